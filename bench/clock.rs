@@ -9,39 +9,43 @@ use rustix::process::setpriority_process;
 use rustix::thread::{clock_nanosleep_absolute, set_current_timer_slack};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-const NANOS/*>NANOS_PER_SECOND*/: u64 = 1_000_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 pub(crate) fn now() -> Monotonic {
-    nanos(clock_gettime(ClockId::Monotonic))
+    from_timespec(clock_gettime(ClockId::Monotonic))
 }
 
 /// Returns the CPU time that all threads of this process have used since it started.
 pub(crate) fn cpu_time() -> Duration {
-    Duration::from_nanos(nanos(clock_gettime(ClockId::ProcessCPUTime)).0)
+    Duration::from_nanos(from_timespec(clock_gettime(ClockId::ProcessCPUTime)).0)
 }
 
-fn nanos/*>from_timespec*/(time: Timespec) -> Monotonic {
+fn from_timespec(time: Timespec) -> Monotonic {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
-    Monotonic(seconds.saturating_mul(NANOS).saturating_add(nanos))
+    Monotonic(
+        seconds
+            .saturating_mul(NANOS_PER_SECOND)
+            .saturating_add(nanos),
+    )
 }
 
 /// Blocks the calling thread until `deadline`.
 pub(crate) fn sleep_until(deadline: Monotonic) {
-    let deadline = timespec(Duration::from_nanos(deadline.0));
+    let deadline = to_timespec(Duration::from_nanos(deadline.0));
     // A signal interrupts the sleep. The deadline is absolute, so the call can simply be repeated.
     while clock_nanosleep_absolute(rustix::thread::ClockId::Monotonic, &deadline).is_err() {}
 }
 
 /// Makes the calling thread's timers precise. By default, the kernel may fire them 50 µs late.
-pub(crate) fn sharpen_timers/*>minimize_timer_slack*/() {
+pub(crate) fn minimize_timer_slack() {
     // If this fails, the slack stays as it is, and shows in the send lag.
     let _ = set_current_timer_slack(NonZeroU64::new(1));
 }
 
 /// Raises the calling thread's scheduling priority, because a generator that waits for a CPU sends
 /// late. Returns the new niceness, or 0 if the change is not permitted.
-pub(crate) fn go_first/*>raise_priority*/() -> i32 {
+pub(crate) fn raise_priority() -> i32 {
     const NICENESS: i32 = -15;
     match setpriority_process(None, NICENESS) {
         Ok(()) => NICENESS,
@@ -49,7 +53,7 @@ pub(crate) fn go_first/*>raise_priority*/() -> i32 {
     }
 }
 
-pub(crate) fn timespec/*>to_timespec*/(duration: Duration) -> Timespec {
+pub(crate) fn to_timespec(duration: Duration) -> Timespec {
     Timespec {
         tv_sec: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
         tv_nsec: i64::from(duration.subsec_nanos()),
@@ -62,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_after_its_moment() {
-        sharpen_timers();
+        minimize_timer_slack();
         let deadline = now() + Duration::from_millis(2);
         sleep_until(deadline);
         assert!(now() >= deadline);

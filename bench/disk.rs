@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::histogram::{self, Times, times};
+use crate::histogram::{self, LatencyHistogram, new_histogram};
 use crate::{Error, clock};
 
 /// Linux's `open` flag for direct I/O. Its value depends on the architecture.
@@ -16,25 +16,25 @@ const O_DIRECT: i32 = if cfg!(target_arch = "aarch64") {
     0x4000
 };
 /// The alignment of buffers and file positions that direct I/O requires.
-const ALIGNED_BYTES/*>ALIGNMENT_BYTES*/: usize = 4096;
+const ALIGNMENT_BYTES: usize = 4096;
 /// The size of each read, and of the largest write.
-const LARGE_BYTES/*>BLOCK_BYTES_MAX*/: usize = 1 << 20;
+const BLOCK_BYTES_MAX: usize = 1 << 20;
 /// The size of the probe file. Reads and writes wrap around at its end.
 const FILE_BYTES: usize = 64 << 20;
 /// The number of concurrent reads, enough to keep the disk busy.
-const READERS/*>READER_THREADS*/: usize = 4;
+const READER_THREADS: usize = 4;
 
 /// A file for timing direct reads and writes. It is unlinked, so it leaves nothing behind.
 #[derive(Debug)]
-pub(crate) struct Disk/*>DiskProbe*/ {
+pub(crate) struct DiskProbe {
     file: File,
     /// The bytes to write, with padding for alignment.
-    memory/*>buffer*/: Vec<u8>,
+    buffer: Vec<u8>,
     /// The index of the first byte in the buffer that is aligned for direct I/O.
-    aligned/*>aligned_start*/: usize,
+    aligned_start: usize,
 }
 
-impl Disk {
+impl DiskProbe {
     /// Creates the probe file in `dir` and fills it, so that later writes allocate no blocks.
     ///
     /// # Errors
@@ -50,17 +50,17 @@ impl Disk {
         options.custom_flags(O_DIRECT);
         let file = options.open(&path).map_err(io_error())?;
         std::fs::remove_file(&path).map_err(io_error())?;
-        let buffer = vec![0x5a; LARGE_BYTES + ALIGNED_BYTES];
-        let aligned_start = buffer.as_ptr().align_offset(ALIGNED_BYTES);
+        let buffer = vec![0x5a; BLOCK_BYTES_MAX + ALIGNMENT_BYTES];
+        let aligned_start = buffer.as_ptr().align_offset(ALIGNMENT_BYTES);
         let disk = Self {
             file,
-            memory: buffer,
-            aligned: aligned_start,
+            buffer,
+            aligned_start,
         };
-        for position in (0..FILE_BYTES).step_by(LARGE_BYTES) {
+        for position in (0..FILE_BYTES).step_by(BLOCK_BYTES_MAX) {
             let written = disk
                 .file
-                .write_all_at(disk.block(LARGE_BYTES), position as u64);
+                .write_all_at(disk.aligned_block(BLOCK_BYTES_MAX), position as u64);
             written.map_err(io_error())?;
         }
         disk.file.sync_all().map_err(io_error())?;
@@ -68,23 +68,23 @@ impl Disk {
     }
 
     /// Returns an aligned slice of length `bytes` to write.
-    fn block/*>aligned_block*/(&self, bytes: usize) -> &[u8] {
-        &self.memory[self.aligned..self.aligned + bytes]
+    fn aligned_block(&self, bytes: usize) -> &[u8] {
+        &self.buffer[self.aligned_start..self.aligned_start + bytes]
     }
 
     /// Writes and flushes `count` blocks in sequence, records each latency, and returns the total
     /// time. `bytes` is the block size: a multiple of 4 KiB, up to 1 MiB.
-    pub(crate) fn flushes/*>time_flushes*/(
+    pub(crate) fn time_flushes(
         &self,
         bytes: usize,
         count: usize,
-        latencies: &mut Times,
+        latencies: &mut LatencyHistogram,
     ) -> Result<Duration, Error> {
         let begin = clock::now();
         for n in 0..count {
             let start = clock::now();
             let position = (n * bytes % FILE_BYTES) as u64;
-            let written = self.file.write_all_at(self.block(bytes), position);
+            let written = self.file.write_all_at(self.aligned_block(bytes), position);
             written
                 .and_then(|()| self.file.sync_data())
                 .map_err(Error::io("write and flush a block"))?;
@@ -93,31 +93,38 @@ impl Disk {
         Ok(clock::now().since(begin))
     }
 
-    /// Reads `count` blocks of 1 MiB on [`READERS`] threads, records each latency, and returns the
-    /// total time.
-    pub(crate) fn reads/*>time_reads*/(&self, count: usize, latencies: &mut Times) -> Result<Duration, Error> {
+    /// Reads `count` blocks of 1 MiB on [`READER_THREADS`] threads, records each latency, and
+    /// returns the total time.
+    pub(crate) fn time_reads(
+        &self,
+        count: usize,
+        latencies: &mut LatencyHistogram,
+    ) -> Result<Duration, Error> {
         let begin = clock::now();
-        let read = |reader: usize| -> std::io::Result<Times> {
-            let mut reader_latencies = times();
-            let mut buffer = vec![0; LARGE_BYTES + ALIGNED_BYTES];
-            let aligned_start = buffer.as_ptr().align_offset(ALIGNED_BYTES);
-            let block = &mut buffer[aligned_start..aligned_start + LARGE_BYTES];
-            for n in (reader..count).step_by(READERS) {
+        let read = |reader: usize| -> std::io::Result<LatencyHistogram> {
+            let mut reader_latencies = new_histogram();
+            let mut buffer = vec![0; BLOCK_BYTES_MAX + ALIGNMENT_BYTES];
+            let aligned_start = buffer.as_ptr().align_offset(ALIGNMENT_BYTES);
+            let block = &mut buffer[aligned_start..aligned_start + BLOCK_BYTES_MAX];
+            for n in (reader..count).step_by(READER_THREADS) {
                 let start = clock::now();
-                let position = (n * LARGE_BYTES % FILE_BYTES) as u64;
+                let position = (n * BLOCK_BYTES_MAX % FILE_BYTES) as u64;
                 self.file.read_exact_at(block, position)?;
                 histogram::record(&mut reader_latencies, clock::now().since(start));
             }
             Ok(reader_latencies)
         };
         std::thread::scope(|scope| {
-            let readers: Vec<_> = (0..READERS)
+            let readers: Vec<_> = (0..READER_THREADS)
                 .map(|reader| scope.spawn(move || read(reader)))
                 .collect();
             for reader in readers {
                 let reader_latencies = reader.join().expect("a reader panicked");
-                let reader_latencies = reader_latencies.map_err(Error::io("read a block directly"))?;
-                latencies.add(&reader_latencies).expect("all histograms have the same bounds");
+                let reader_latencies =
+                    reader_latencies.map_err(Error::io("read a block directly"))?;
+                latencies
+                    .add(&reader_latencies)
+                    .expect("all histograms have the same bounds");
             }
             Ok::<(), Error>(())
         })?;

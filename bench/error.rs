@@ -7,7 +7,7 @@ use corelog_connect::{ConnectError, Mismatch};
 
 /// The category of a benchmark error, which callers branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// The settings contradict each other or the topic.
     Usage,
     /// No broker could be reached, or a connection broke or timed out.
@@ -23,7 +23,7 @@ pub enum Kind/*>ErrorKind*/ {
 /// A failure of the benchmark, with its category, context and cause.
 #[derive(Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// The operation that failed, or the whole message if there is no underlying error.
     pub context: String,
     /// How the security settings don't fit the listener, if that is the cause.
@@ -32,7 +32,7 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn new(kind: Kind, context: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ErrorKind, context: impl Into<String>) -> Self {
         Self {
             kind,
             context: context.into(),
@@ -42,21 +42,21 @@ impl Error {
     }
 
     /// Wraps the error of a client library. A security `mismatch` overrides `kind` with `Refused`.
-    fn of_client/*>from_client*/(kind: Kind, mismatch: Option<Mismatch>, context: String) -> Self {
+    fn from_client(kind: ErrorKind, mismatch: Option<Mismatch>, context: String) -> Self {
         Self {
             mismatch,
-            ..Self::new(mismatch.map_or(kind, |_| Kind::Refused), context)
+            ..Self::new(mismatch.map_or(kind, |_| ErrorKind::Refused), context)
         }
     }
 
     /// Creates an error for settings that can't be used.
     pub(crate) fn usage(context: impl Into<String>) -> Self {
-        Self::new(Kind::Usage, context)
+        Self::new(ErrorKind::Usage, context)
     }
 
     /// Creates an error that was caused by `source`.
-    pub(crate) fn with/*>with_source*/(
-        kind: Kind,
+    pub(crate) fn with_source(
+        kind: ErrorKind,
         context: impl Into<String>,
         source: impl std::error::Error + Send + Sync + 'static,
     ) -> Self {
@@ -71,7 +71,7 @@ impl Error {
     /// Returns a function for `map_err` that wraps a local I/O error. `context` names the
     /// operation, as a verb phrase.
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
-        move |error| Self::with(Kind::Io, context, error)
+        move |error| Self::with_source(ErrorKind::Io, context, error)
     }
 }
 
@@ -94,14 +94,14 @@ impl std::error::Error for Error {
 
 impl From<corelog_client::Error> for Error {
     fn from(error: corelog_client::Error) -> Self {
-        use corelog_client::Kind as Client;
+        use corelog_client::ErrorKind as Client;
         let kind = match error.kind {
-            Client::Connect | Client::Disconnected | Client::TimedOut => Kind::Unreachable,
-            Client::Invalid => Kind::Usage,
-            Client::Protocol | Client::Unsupported | Client::Record(_) => Kind::Protocol,
-            Client::Broker(_) | Client::Closed => Kind::Refused,
+            Client::Connect | Client::Disconnected | Client::TimedOut => ErrorKind::Unreachable,
+            Client::Invalid => ErrorKind::Usage,
+            Client::Protocol | Client::Unsupported | Client::Record(_) => ErrorKind::Protocol,
+            Client::Broker(_) | Client::Closed => ErrorKind::Refused,
         };
-        Self::of_client(kind, error.mismatch(), error.to_string())
+        Self::from_client(kind, error.mismatch(), error.to_string())
     }
 }
 
@@ -109,32 +109,32 @@ impl From<corelog_native::Error> for Error {
     fn from(error: corelog_native::Error) -> Self {
         use corelog_native::Kind as Client;
         let kind = match error.kind {
-            Client::Connect | Client::Disconnected | Client::TimedOut => Kind::Unreachable,
-            Client::Invalid => Kind::Usage,
-            Client::Protocol | Client::Unsupported | Client::Record(_) => Kind::Protocol,
-            Client::Broker(_) | Client::Sequence | Client::Closed => Kind::Refused,
+            Client::Connect | Client::Disconnected | Client::TimedOut => ErrorKind::Unreachable,
+            Client::Invalid => ErrorKind::Usage,
+            Client::Protocol | Client::Unsupported | Client::Record(_) => ErrorKind::Protocol,
+            Client::Broker(_) | Client::Sequence | Client::Closed => ErrorKind::Refused,
         };
-        Self::of_client(kind, error.mismatch(), error.to_string())
+        Self::from_client(kind, error.mismatch(), error.to_string())
     }
 }
 
 impl From<ConnectError> for Error {
     fn from(error: ConnectError) -> Self {
         match error.source {
-            Some(source) => Self::with(Kind::Refused, error.context, source),
-            None => Self::new(Kind::Refused, error.context),
+            Some(source) => Self::with_source(ErrorKind::Refused, error.context, source),
+            None => Self::new(ErrorKind::Refused, error.context),
         }
     }
 }
 
 impl From<corelog_wire::Error> for Error {
     fn from(error: corelog_wire::Error) -> Self {
-        Self::with(Kind::Protocol, "decode the broker's response", error)
+        Self::with_source(ErrorKind::Protocol, "decode the broker's response", error)
     }
 }
 
 impl From<corelog_record::Error> for Error {
     fn from(error: corelog_record::Error) -> Self {
-        Self::with(Kind::Protocol, "read a record batch", error)
+        Self::with_source(ErrorKind::Protocol, "read a record batch", error)
     }
 }

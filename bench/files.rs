@@ -10,33 +10,33 @@ use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
 use serde_json::Value;
 
-use crate::histogram::{self, Sparse, Times};
-use crate::totals::{Interval, Totals};
-use crate::{Error, Outcome, report};
+use crate::histogram::{self, LatencyHistogram, SparseHistogram};
+use crate::totals::{IntervalLatencies, RunTotals};
+use crate::{Error, RunOutcome, report};
 
 /// The divisor for values in .hgrm files and in the plain column of .hlog files. Plotters expect
 /// these in milliseconds.
-const MILLI/*>NANOS_PER_MS*/: f64 = 1e6;
+const NANOS_PER_MS: f64 = 1e6;
 /// The rows of a percentile distribution for each halving of the distance to 100 %.
-const TICKS/*>TICKS_PER_HALF_DISTANCE*/: u32 = 5;
+const TICKS_PER_HALF_DISTANCE: u32 = 5;
 /// The sub-buckets per bucket of an HdrHistogram with three significant digits.
 const SUB_BUCKETS: u32 = 2048;
 
 /// Creates `dir` and its missing parents.
-pub(crate) fn make/*>create_dir*/(dir: &Path) -> Result<(), Error> {
+pub(crate) fn create_dir(dir: &Path) -> Result<(), Error> {
     fs::create_dir_all(dir).map_err(Error::io(format!("create {}", dir.display())))
 }
 
 /// Writes result.json, env.json, report.html and each histogram that has samples into `dir`.
-pub(crate) fn write/*>write_run*/(
+pub(crate) fn write_run(
     dir: &Path,
-    outcome: &Outcome,
-    totals: &Totals,
+    outcome: &RunOutcome,
+    totals: &RunTotals,
     environment: &Value,
 ) -> Result<(), Error> {
-    write_text(dir, "result.json", &json(outcome)?)?;
-    write_text(dir, "env.json", &json(environment)?)?;
-    let page = report::of_run(outcome, totals, environment);
+    write_text(dir, "result.json", &to_json(outcome)?)?;
+    write_text(dir, "env.json", &to_json(environment)?)?;
+    let page = report::render_run(outcome, totals, environment);
     write_text(dir, "report.html", &page)?;
     let published = &totals.published;
     let consumed = &totals.consumed;
@@ -44,28 +44,32 @@ pub(crate) fn write/*>write_run*/(
         ("publish", &published.publish),
         ("end_to_end", &consumed.end_to_end),
         ("service", &published.service),
-        ("send_lag", &published.lag),
+        ("send_lag", &published.send_lag),
     ];
     for (name, latencies) in histograms {
         if !latencies.is_empty() {
             let file = format!("{name}.hgrm");
-            into(dir, &file, |out| distribution(out, latencies))?;
+            write_file(dir, &file, |out| write_distribution(out, latencies))?;
         }
     }
     let start_time = SystemTime::UNIX_EPOCH + Duration::from_millis(outcome.started_ms);
     if !published.publish.is_empty() {
-        let select = |interval: &Interval| interval.publish.clone();
-        into(dir, "publish.hlog", |out| log(out, start_time, totals, select))?;
+        let select = |interval: &IntervalLatencies| interval.publish.clone();
+        write_file(dir, "publish.hlog", |out| {
+            write_interval_log(out, start_time, totals, select)
+        })?;
     }
     if !consumed.end_to_end.is_empty() {
-        let select = |interval: &Interval| interval.end_to_end.clone();
-        into(dir, "end_to_end.hlog", |out| log(out, start_time, totals, select))?;
+        let select = |interval: &IntervalLatencies| interval.end_to_end.clone();
+        write_file(dir, "end_to_end.hlog", |out| {
+            write_interval_log(out, start_time, totals, select)
+        })?;
     }
     Ok(())
 }
 
 /// Returns `value` as indented JSON with a final newline.
-pub(crate) fn json/*>to_json*/(value: &impl serde::Serialize) -> Result<String, Error> {
+pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<String, Error> {
     let text = serde_json::to_string_pretty(value);
     let text = text.map_err(|error| Error::io("write JSON")(error.into()))?;
     Ok(text + "\n")
@@ -73,11 +77,11 @@ pub(crate) fn json/*>to_json*/(value: &impl serde::Serialize) -> Result<String, 
 
 /// Creates or overwrites `file` in `dir` with `text`.
 pub(crate) fn write_text(dir: &Path, file: &str, text: &str) -> Result<(), Error> {
-    into(dir, file, |out| out.write_all(text.as_bytes()))
+    write_file(dir, file, |out| out.write_all(text.as_bytes()))
 }
 
 /// Creates or overwrites `file` in `dir`, and lets `write` fill it.
-fn into/*>write_file*/(
+fn write_file(
     dir: &Path,
     file: &str,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
@@ -93,39 +97,39 @@ fn into/*>write_file*/(
 
 /// Writes HdrHistogram's interval log (version 2), with the histogram that `select` returns for
 /// each interval. The values are in nanoseconds.
-fn log/*>write_interval_log*/(
+fn write_interval_log(
     out: &mut BufWriter<File>,
     start_time: SystemTime,
-    totals: &Totals,
-    select: impl Fn(&Interval) -> Sparse,
+    totals: &RunTotals,
+    select: impl Fn(&IntervalLatencies) -> SparseHistogram,
 ) -> io::Result<()> {
     let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("[Histogram log format version 1.3]")
         .with_start_time(start_time)
         .with_base_time(start_time)
-        .with_max_value_divisor(MILLI)
+        .with_max_value_divisor(NANOS_PER_MS)
         .begin_log_with(out, &mut serializer)?;
-    let mut latencies = histogram::times();
+    let mut latencies = histogram::new_histogram();
     for interval in &totals.intervals {
-        select(interval).fill(&mut latencies);
-        log.write_histogram(&latencies, interval.at, interval.time, None)
+        select(interval).expand_into(&mut latencies);
+        log.write_histogram(&latencies, interval.start, interval.duration, None)
             .map_err(|error| io::Error::other(error.to_string()))?;
     }
     Ok(())
 }
 
 /// Writes HdrHistogram's percentile distribution, in milliseconds.
-fn distribution/*>write_distribution*/(out: &mut impl Write, latencies: &Times) -> io::Result<()> {
+fn write_distribution(out: &mut impl Write, latencies: &LatencyHistogram) -> io::Result<()> {
     writeln!(
         out,
         "{:>12} {:>14} {:>10} {:>14}\n",
         "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
     )?;
     let mut count = 0;
-    for step in latencies.iter_quantiles(TICKS) {
+    for step in latencies.iter_quantiles(TICKS_PER_HALF_DISTANCE) {
         count += step.count_since_last_iteration();
-        let value = step.value_iterated_to() as f64 / MILLI;
+        let value = step.value_iterated_to() as f64 / NANOS_PER_MS;
         let quantile = step.quantile_iterated_to();
         write!(out, "{value:>12.6} {quantile:>14.12} {count:>10}")?;
         if quantile < 1.0 {
@@ -134,7 +138,7 @@ fn distribution/*>write_distribution*/(out: &mut impl Write, latencies: &Times) 
             writeln!(out)?
         }
     }
-    let ms = |nanos: f64| nanos / MILLI;
+    let ms = |nanos: f64| nanos / NANOS_PER_MS;
     writeln!(
         out,
         "#[Mean    = {:>12.6}, StdDeviation   = {:>12.6}]",

@@ -5,43 +5,44 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 /// The upper bound of a histogram. Longer latencies are recorded as this value.
-pub(crate) const NANOS_MAX/*>LATENCY_NS_MAX*/: u64 = 60_000_000_000;
+pub(crate) const LATENCY_NS_MAX: u64 = 60_000_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// A histogram of durations in nanoseconds.
-pub(crate) type Times/*>LatencyHistogram*/ = Histogram<u64>;
+pub(crate) type LatencyHistogram = Histogram<u64>;
 
 /// Returns an empty latency histogram. It takes 216 KiB, so callers reset and reuse it.
-pub(crate) fn times/*>new_histogram*/() -> Times {
-    Histogram::new_with_bounds(1, NANOS_MAX, SIGNIFICANT_DIGITS).expect("the bounds are valid")
+pub(crate) fn new_histogram() -> LatencyHistogram {
+    Histogram::new_with_bounds(1, LATENCY_NS_MAX, SIGNIFICANT_DIGITS).expect("the bounds are valid")
 }
 
 /// Adds one sample, clamped to the histogram's range.
-pub(crate) fn record(histogram: &mut Times, latency: Duration) {
+pub(crate) fn record(histogram: &mut LatencyHistogram, latency: Duration) {
     let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
     histogram.saturating_record(nanos);
 }
 
-/// Adds the samples of `from` to `to`. Both must have been created by [`times`].
-pub(crate) fn add(to: &mut Times, from: &Times) {
+/// Adds the samples of `from` to `to`. Both must have been created by [`new_histogram`].
+pub(crate) fn add(to: &mut LatencyHistogram, from: &LatencyHistogram) {
     to.add(from).expect("the bounds are the same");
 }
 
 /// A compact copy of a histogram: each recorded value in nanoseconds, with its count.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Sparse/*>SparseHistogram*/(pub(crate) Vec<(u64, u64)>);
+pub(crate) struct SparseHistogram(pub(crate) Vec<(u64, u64)>);
 
-impl Sparse {
-    pub(crate) fn of/*>from_histogram*/(histogram: &Times) -> Self {
+impl SparseHistogram {
+    pub(crate) fn from_histogram(histogram: &LatencyHistogram) -> Self {
         let steps = histogram.iter_recorded();
         Self(
-            steps.map(|step| (step.value_iterated_to(), step.count_at_value()))
+            steps
+                .map(|step| (step.value_iterated_to(), step.count_at_value()))
                 .collect(),
         )
     }
 
     /// Replaces the content of `histogram` with these samples.
-    pub(crate) fn fill/*>expand_into*/(&self, histogram: &mut Times) {
+    pub(crate) fn expand_into(&self, histogram: &mut LatencyHistogram) {
         histogram.reset();
         for (value, count) in &self.0 {
             histogram
@@ -56,13 +57,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sparse_ones_are_the_same/*>a_sparse_histogram_round_trips*/() {
-        let mut before = times();
+    fn a_sparse_histogram_round_trips() {
+        let mut before = new_histogram();
         for nanos in [0, 1, 999, 1_234_567, 59_000_000_000, 70_000_000_000] {
             record(&mut before, Duration::from_nanos(nanos));
         }
-        let mut after = times();
-        Sparse::of(&before).fill(&mut after);
+        let mut after = new_histogram();
+        SparseHistogram::from_histogram(&before).expand_into(&mut after);
         assert!(before == after);
         assert_eq!(after.len(), 6);
     }

@@ -8,7 +8,8 @@
 //! one blocking thread per consumer. The caller's thread collects their statistics. The benchmark
 //! uses only sockets and files, and never looks into a broker.
 
-mod bootstrap/*>resampling*/;
+mod assignment;
+mod baseline;
 mod clock;
 mod compare;
 mod disk;
@@ -17,11 +18,11 @@ mod during;
 mod environment;
 mod error;
 mod files;
-mod floor/*>baseline*/;
-mod folder/*>stored_run*/;
 mod histogram;
+mod host_latency;
+mod interleaved;
 mod kafka;
-mod latency/*>host_latency*/;
+mod library_worker;
 mod login;
 mod native;
 mod outcome;
@@ -30,48 +31,49 @@ mod payload;
 mod progress;
 mod protocol;
 mod report;
+mod resampling;
 mod run;
 mod schedule;
 mod settings;
 mod sink;
 mod sink_native;
 mod socket;
-mod spread/*>assignment*/;
+mod stats;
 mod stop;
+mod stored_run;
 mod stream;
 mod summary;
 mod svg;
 mod sweep;
-mod tally/*>stats*/;
 mod totals;
-mod turns/*>interleaved*/;
 mod worker;
-mod writer/*>library_worker*/;
 
 #[cfg(test)]
 mod compare_test;
 #[cfg(test)]
 mod during_test;
 #[cfg(test)]
+mod interleaved_test;
+#[cfg(test)]
 mod outcome_test;
 #[cfg(test)]
 mod run_test;
-#[cfg(test)]
-mod turns_test/*>interleaved_test*/;
 
-pub use bootstrap::Estimate;
-pub use compare::{Compare, Comparison, compare};
-pub use during::{During, Event, Pauses};
+pub use baseline::{Baseline, OperationBaseline, measure_baseline};
+pub use compare::{Comparison, MetricComparison, compare};
+pub use during::{CommandEvent, DuringCommand, PauseSummary};
 pub use environment::environment;
-pub use error::{Error, Kind};
-pub use floor::{Floor, FloorLine, floor};
-pub use latency::{Latency, latencies};
-pub use outcome::{Counted, Generator, Outcome, Stalls};
-pub use overhead::Overhead;
+pub use error::{Error, ErrorKind};
+pub use host_latency::{HostLatency, measure_host_latencies};
+pub use interleaved::run_against;
+pub use outcome::{GeneratorSummary, RunCounts, RunOutcome, StallSummary};
+pub use overhead::GeneratorOverhead;
 pub use protocol::Driver;
+pub use resampling::Estimate;
 pub use run::run;
-pub use settings::{Acks, Arrivals, Load, Mode, Rate, Settings, Target, parse_cpus};
-pub use stop::Stop;
-pub use summary::Summary;
-pub use sweep::{Rates, Sweep, SweepPoint, sweep};
-pub use turns::against;
+pub use settings::{
+    Acks, Arrivals, BenchTarget, LoadSettings, ProduceRate, RunMode, RunSettings, parse_cpus,
+};
+pub use stop::StopSignal;
+pub use summary::LatencySummary;
+pub use sweep::{SweepOutcome, SweepPoint, SweepRates, sweep};

@@ -5,28 +5,28 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::during::{self, Done, Event, Pauses};
-use crate::overhead::Overhead;
-use crate::settings::Settings;
-use crate::summary::Summary;
-use crate::tally::{LATE, SLOT};
-use crate::totals::Totals;
+use crate::during::{self, CommandEvent, CommandExecution, PauseSummary};
+use crate::overhead::GeneratorOverhead;
+use crate::settings::RunSettings;
+use crate::stats::{LATE_THRESHOLD, SLOT_DURATION};
+use crate::summary::LatencySummary;
+use crate::totals::RunTotals;
 
 /// The format version of result.json. Readers refuse a higher one.
-pub(crate) const FORMAT/*>RESULT_FORMAT*/: u32 = 1;
+pub(crate) const RESULT_FORMAT: u32 = 1;
 /// The fraction of requests that may start late in a valid run.
-const LATE_PART_MAX/*>LATE_FRACTION_MAX*/: f64 = 0.01;
+const LATE_FRACTION_MAX: f64 = 0.01;
 /// The fraction of the requested rate that a valid run must reach.
-const RATE_PART_MIN/*>RATE_FRACTION_MIN*/: f64 = 0.99;
+const RATE_FRACTION_MIN: f64 = 0.99;
 /// The number of requests by which any run may miss its rate. In a short run, those in flight at
 /// the ends of the window would otherwise exceed the allowed fraction.
-const SHORT_MAX/*>SHORTFALL_REQUESTS_MAX*/: u64 = 2;
+const SHORTFALL_REQUESTS_MAX: u64 = 2;
 /// The latency above which a request makes its timeline slot count as stalled.
-const STALL/*>STALL_THRESHOLD*/: Duration = Duration::from_millis(50);
+const STALL_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// The results of one benchmark run, as written to result.json.
 #[derive(Debug, Serialize)]
-pub struct Outcome/*>RunOutcome*/ {
+pub struct RunOutcome {
     /// The format version of result.json.
     pub format: u32,
     /// The version of corelog that ran the benchmark.
@@ -46,33 +46,33 @@ pub struct Outcome/*>RunOutcome*/ {
     /// Bytes of keys and values acknowledged per second, or bytes read if the run doesn't produce.
     pub bytes_per_s: f64,
     /// The time from the intended start of a request to its acknowledgement.
-    pub publish_latency_us: Option<Summary>,
+    pub publish_latency_us: Option<LatencySummary>,
     /// The time from the intended start of a request until a consumer had received its batch.
-    pub end_to_end_latency_us: Option<Summary>,
+    pub end_to_end_latency_us: Option<LatencySummary>,
     /// The time from the actual start of a request to its acknowledgement.
-    pub service_time_us: Option<Summary>,
+    pub service_time_us: Option<LatencySummary>,
     /// The time from the intended to the actual start of a request.
-    pub send_lag_us: Option<Summary>,
+    pub send_lag_us: Option<LatencySummary>,
     /// The time from requesting records to receiving them. Set only if consumers read existing
     /// records.
-    pub fetch_time_us: Option<Summary>,
+    pub fetch_time_us: Option<LatencySummary>,
     /// The longest time that a request waited for its acknowledgement.
     pub longest_pause_ms: Option<f64>,
     /// The executions of the `--during` command.
-    pub events: Vec<Event>,
+    pub events: Vec<CommandEvent>,
     /// The distribution of the producers' pauses over `events`.
-    pub event_pause_ms: Option<Pauses>,
-    pub counted: Counted,
-    pub stalls: Stalls,
-    pub generator: Generator,
-    pub settings: Settings,
+    pub event_pause_ms: Option<PauseSummary>,
+    pub counted: RunCounts,
+    pub stalls: StallSummary,
+    pub generator: GeneratorSummary,
+    pub settings: RunSettings,
     /// The durability settings that the cluster reported, by name.
     pub durability: BTreeMap<String, String>,
 }
 
 /// The numbers of requests and of consumed records in a run's measurement window.
 #[derive(Debug, Serialize)]
-pub struct Counted/*>RunCounts*/ {
+pub struct RunCounts {
     /// Requests whose intended start lies in the window.
     pub requests_scheduled: u64,
     /// Acknowledgements that arrived in the window.
@@ -95,7 +95,7 @@ pub struct Counted/*>RunCounts*/ {
 /// The number and length of a run's stalls. A stall is a series of consecutive timeline slots that
 /// each have a slow request.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-pub struct Stalls/*>StallSummary*/ {
+pub struct StallSummary {
     /// The latency above which a request counts as slow.
     pub limit_ms: f64,
     pub count: u64,
@@ -105,9 +105,9 @@ pub struct Stalls/*>StallSummary*/ {
 
 /// The load generator's own cost and setup, which affect the results.
 #[derive(Debug, Serialize)]
-pub struct Generator/*>GeneratorSummary*/ {
+pub struct GeneratorSummary {
     #[serde(flatten)]
-    pub overhead: Overhead,
+    pub overhead: GeneratorOverhead,
     /// The generator's CPU time per acknowledged request, over all threads and the whole run.
     pub cpu_us_per_request: f64,
     /// The send lag above which a request counts as late.
@@ -121,34 +121,34 @@ pub struct Generator/*>GeneratorSummary*/ {
 
 /// The inputs to a run's outcome other than its settings and statistics.
 #[derive(Debug)]
-pub(crate) struct Facts/*>RunFacts*/ {
+pub(crate) struct RunFacts {
     /// The command line that started the run.
     pub command: Vec<String>,
     /// When the measurement window began, in milliseconds since the Unix epoch.
     pub started_ms: u64,
     /// The durability settings that the cluster reported, as names and values.
     pub durability: Vec<(String, String)>,
-    pub overhead: Overhead,
+    pub overhead: GeneratorOverhead,
     /// The CPU time that this process used during the run.
-    pub cpu/*>cpu_time*/: Duration,
+    pub cpu_time: Duration,
     /// The number of producing threads.
     pub workers: usize,
     /// The length of the measurement window, or of the part before an interruption.
     pub measured: Duration,
     pub interrupted: bool,
     /// The executions of the `--during` command.
-    pub events/*>executions*/: Vec<Done>,
+    pub executions: Vec<CommandExecution>,
     /// The errors of the run's threads and of its `--during` command.
     pub failures: Vec<String>,
 }
 
-impl Outcome {
+impl RunOutcome {
     /// Computes the rates and latency summaries of a finished run, and decides whether it is valid.
-    pub(crate) fn of/*>new*/(settings: &Settings, totals: &Totals, facts: Facts) -> Self {
+    pub(crate) fn new(settings: &RunSettings, totals: &RunTotals, facts: RunFacts) -> Self {
         let published = &totals.published;
         let consumed = &totals.consumed;
-        let counts = count(settings, totals, facts.measured);
-        let reasons = reasons(settings, totals, &facts, &counts);
+        let counts = run_counts(settings, totals, facts.measured);
+        let reasons = invalid_reasons(settings, totals, &facts, &counts);
         let seconds = facts.measured.as_secs_f64().max(1e-9);
         let record_bytes = (settings.load.size + settings.load.key_bytes) as f64;
         let produced_per_s = published.acknowledged as f64 * settings.load.batch as f64 / seconds;
@@ -157,34 +157,35 @@ impl Outcome {
         } else {
             (counts.read_records_per_s, counts.read_bytes_per_s)
         };
-        let requests = published.acknowledged_in_all.max(1) as f64;
+        let requests = published.acknowledged_total.max(1) as f64;
         let reads_history = settings.mode.reads_history();
-        let publish_latency_us = Summary::of(&published.publish);
-        let events = during::events(published.window, &totals.slots, &facts.events);
+        let publish_latency_us = LatencySummary::from_histogram(&published.publish);
+        let events = during::command_events(published.window, &totals.slots, &facts.executions);
         Self {
-            format: FORMAT,
+            format: RESULT_FORMAT,
             version: env!("CARGO_PKG_VERSION"),
             started_ms: facts.started_ms,
             command: facts.command,
             valid: reasons.is_empty(),
             reasons,
-            notes: notes(settings),
+            notes: caveats(settings),
             rate_per_s: rounded(rate_per_s),
             bytes_per_s: rounded(bytes_per_s),
             longest_pause_ms: publish_latency_us.map(|summary| rounded(summary.max / 1e3)),
-            event_pause_ms: Pauses::of(&events),
+            event_pause_ms: PauseSummary::from_events(&events),
             events,
             publish_latency_us,
-            end_to_end_latency_us: Summary::of(&consumed.end_to_end),
-            service_time_us: Summary::of(&published.service),
-            send_lag_us: Summary::of(&published.lag),
-            fetch_time_us: Summary::of(&consumed.fetch).filter(|_| reads_history),
+            end_to_end_latency_us: LatencySummary::from_histogram(&consumed.end_to_end),
+            service_time_us: LatencySummary::from_histogram(&published.service),
+            send_lag_us: LatencySummary::from_histogram(&published.send_lag),
+            fetch_time_us: LatencySummary::from_histogram(&consumed.fetch)
+                .filter(|_| reads_history),
             counted: counts,
-            stalls: stalls(totals),
-            generator: Generator {
+            stalls: summarize_stalls(totals),
+            generator: GeneratorSummary {
                 overhead: facts.overhead,
-                cpu_us_per_request: rounded(facts.cpu.as_secs_f64() * 1e6 / requests),
-                late_after_us: LATE.as_secs_f64() * 1e6,
+                cpu_us_per_request: rounded(facts.cpu_time.as_secs_f64() * 1e6 / requests),
+                late_after_us: LATE_THRESHOLD.as_secs_f64() * 1e6,
                 workers: facts.workers,
                 niceness: published.niceness,
             },
@@ -195,22 +196,24 @@ impl Outcome {
 }
 
 /// Extracts the counts and read rates from `totals`. `measured` is the length of the measurement.
-fn count/*>run_counts*/(settings: &Settings, totals: &Totals, measured: Duration) -> Counted {
+fn run_counts(settings: &RunSettings, totals: &RunTotals, measured: Duration) -> RunCounts {
     let published = &totals.published;
     let consumed = &totals.consumed;
     // History is read once, so its rate counts from the first fetch to the last response.
-    let span = consumed.span.map(|(first, last)| last.since(first));
+    let span = consumed
+        .active_period
+        .map(|(first, last)| last.since(first));
     let read_time = if settings.mode.reads_history() {
         span.unwrap_or_default()
     } else {
         measured
     };
     let read_time = read_time.as_secs_f64().max(1e-9);
-    let consumes_own_records = settings.mode == crate::Mode::Both;
+    let consumes_own_records = settings.mode == crate::RunMode::Both;
     let missing = published
-        .acknowledged_in_all
-        .saturating_sub(consumed.batches_in_all);
-    Counted {
+        .acknowledged_total
+        .saturating_sub(consumed.batches_total);
+    RunCounts {
         requests_scheduled: published.scheduled,
         requests_acknowledged: published.acknowledged,
         requests_unanswered: published.unanswered,
@@ -225,7 +228,12 @@ fn count/*>run_counts*/(settings: &Settings, totals: &Totals, measured: Duration
 }
 
 /// Returns the reasons why a run is invalid, or nothing if it is valid.
-fn reasons/*>invalid_reasons*/(settings: &Settings, totals: &Totals, facts: &Facts, counts: &Counted) -> Vec<String> {
+fn invalid_reasons(
+    settings: &RunSettings,
+    totals: &RunTotals,
+    facts: &RunFacts,
+    counts: &RunCounts,
+) -> Vec<String> {
     let mut reasons = facts.failures.clone();
     let mut add = |applies: bool, reason: String| {
         if applies {
@@ -241,9 +249,9 @@ fn reasons/*>invalid_reasons*/(settings: &Settings, totals: &Totals, facts: &Fac
     let acknowledged = counts.requests_acknowledged;
     if settings.requests_per_s().is_some() && settings.mode.produces() {
         let late_fraction = counts.requests_late as f64 / scheduled.max(1) as f64;
-        let limit_ms = LATE.as_secs_f64() * 1e3;
+        let limit_ms = LATE_THRESHOLD.as_secs_f64() * 1e3;
         add(
-            late_fraction > LATE_PART_MAX,
+            late_fraction > LATE_FRACTION_MAX,
             format!(
                 "{:.1} % of the requests started over {limit_ms} ms late",
                 late_fraction * 100.0
@@ -251,16 +259,13 @@ fn reasons/*>invalid_reasons*/(settings: &Settings, totals: &Totals, facts: &Fac
         );
         let reached_fraction = acknowledged as f64 / scheduled.max(1) as f64;
         add(
-            reached_fraction < RATE_PART_MIN && scheduled.saturating_sub(acknowledged) > SHORT_MAX,
+            reached_fraction < RATE_FRACTION_MIN
+                && scheduled.saturating_sub(acknowledged) > SHORTFALL_REQUESTS_MAX,
             format!("{:.1} % of the rate was reached", reached_fraction * 100.0),
         );
     }
     let refused: u64 = counts.requests_refused.values().sum();
-    let errors: Vec<&str> = counts
-        .requests_refused
-        .keys()
-        .map(String::as_str)
-        .collect();
+    let errors: Vec<&str> = counts.requests_refused.keys().map(String::as_str).collect();
     add(
         refused > 0,
         format!("{refused} requests were refused: {}", errors.join(", ")),
@@ -286,14 +291,14 @@ fn reasons/*>invalid_reasons*/(settings: &Settings, totals: &Totals, facts: &Fac
         "nothing was acknowledged".to_owned(),
     );
     add(
-        settings.mode.consumes() && totals.consumed.span.is_none(),
+        settings.mode.consumes() && totals.consumed.active_period.is_none(),
         "nothing was read".to_owned(),
     );
     reasons
 }
 
 /// Returns the notes that a reader needs to interpret a run with these settings.
-fn notes/*>caveats*/(settings: &Settings) -> Vec<String> {
+fn caveats(settings: &RunSettings) -> Vec<String> {
     let mut notes = Vec::new();
     let mut add = |applies: bool, note: &str| {
         if applies {
@@ -330,20 +335,26 @@ fn notes/*>caveats*/(settings: &Settings) -> Vec<String> {
 }
 
 /// Groups consecutive slow slots of the timeline into stalls.
-fn stalls/*>summarize_stalls*/(totals: &Totals) -> Stalls {
-    let slow = totals.slots.iter().filter(|(_, slot)| slot.slowest > STALL);
+fn summarize_stalls(totals: &RunTotals) -> StallSummary {
+    let slow = totals
+        .slots
+        .iter()
+        .filter(|(_, slot)| slot.slowest > STALL_THRESHOLD);
     let slow_slots: Vec<u64> = slow.map(|(number, _)| *number).collect();
     let mut stall_lengths: Vec<u64> = Vec::new();
     for (index, number) in slow_slots.iter().enumerate() {
-        let is_consecutive = index > 0 && slow_slots.get(index - 1).is_some_and(|last| last + 1 == *number);
+        let is_consecutive = index > 0
+            && slow_slots
+                .get(index - 1)
+                .is_some_and(|last| last + 1 == *number);
         match stall_lengths.last_mut() {
             Some(length) if is_consecutive => *length += 1,
             _ => stall_lengths.push(1),
         }
     }
-    let slot_ms = SLOT.as_secs_f64() * 1e3;
-    Stalls {
-        limit_ms: STALL.as_secs_f64() * 1e3,
+    let slot_ms = SLOT_DURATION.as_secs_f64() * 1e3;
+    StallSummary {
+        limit_ms: STALL_THRESHOLD.as_secs_f64() * 1e3,
         count: stall_lengths.len() as u64,
         total_ms: slot_ms * slow_slots.len() as f64,
         longest_ms: slot_ms * stall_lengths.iter().max().copied().unwrap_or(0) as f64,

@@ -5,20 +5,20 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_record::Codec;
 
-use crate::outcome::{Facts, Outcome};
-use crate::overhead::Overhead;
-use crate::tally::{Sent, Wanted, Window};
-use crate::totals::Totals;
-use crate::{Acks, Arrivals, Driver, Load, Mode, Rate, Settings, Target};
+use crate::outcome::{RunFacts, RunOutcome};
+use crate::overhead::GeneratorOverhead;
+use crate::stats::{MeasurementWindow, RecordFilter, RequestStart};
+use crate::totals::RunTotals;
+use crate::{Acks, Arrivals, BenchTarget, Driver, LoadSettings, ProduceRate, RunMode, RunSettings};
 
-const WINDOW: Window = Window {
+const WINDOW: MeasurementWindow = MeasurementWindow {
     begin: Monotonic(1_000_000_000),
     end: Monotonic(2_000_000_000),
 };
 
-pub(crate) fn settings(rate: Rate) -> Settings {
-    Settings {
-        target: Target {
+pub(crate) fn settings(rate: ProduceRate) -> RunSettings {
+    RunSettings {
+        target: BenchTarget {
             driver: Driver::Kafka,
             bootstrap: Vec::new(),
             topic: String::new(),
@@ -27,7 +27,7 @@ pub(crate) fn settings(rate: Rate) -> Settings {
             request_timeout: Duration::from_secs(30),
             security: corelog_connect::Security::plaintext(),
         },
-        load: Load {
+        load: LoadSettings {
             rate,
             arrivals: Arrivals::Uniform,
             acks: Acks::All,
@@ -39,7 +39,7 @@ pub(crate) fn settings(rate: Rate) -> Settings {
             in_flight: 1,
             consumers: 1,
         },
-        mode: Mode::Produce,
+        mode: RunMode::Produce,
         duration: Duration::from_secs(1),
         warmup: Duration::ZERO,
         pin: Vec::new(),
@@ -49,44 +49,44 @@ pub(crate) fn settings(rate: Rate) -> Settings {
 }
 
 /// Returns the facts of a run without failures or interruption.
-pub(crate) fn facts() -> Facts {
-    Facts {
+pub(crate) fn facts() -> RunFacts {
+    RunFacts {
         command: Vec::new(),
         started_ms: 0,
         durability: Vec::new(),
-        overhead: Overhead {
+        overhead: GeneratorOverhead {
             clock_ns: 0.0,
             record_ns: 0.0,
             prepare_ns: 0.0,
         },
-        cpu: Duration::ZERO,
+        cpu_time: Duration::ZERO,
         workers: 1,
         measured: Duration::from_secs(1),
         interrupted: false,
-        events: Vec::new(),
+        executions: Vec::new(),
         failures: Vec::new(),
     }
 }
 
 /// Asserts the reasons of a run with 1,000 requests in one second, of which `late` start 2 ms late
 /// and `lost` get no response.
-fn check(rate: Rate, late: u64, lost: u64, expected: &[&str]) {
-    let mut totals = Totals::new(WINDOW, Wanted::AnyRun);
+fn check(rate: ProduceRate, late: u64, lost: u64, expected: &[&str]) {
+    let mut totals = RunTotals::new(WINDOW, RecordFilter::AnyRun);
     for n in 0..1000 {
         let intended = WINDOW.begin + Duration::from_millis(n);
         let lag = Duration::from_micros(if n < late { 2000 } else { 999 });
-        let sent = Sent {
+        let sent = RequestStart {
             intended,
             started: intended + lag,
         };
-        totals.published.started(sent);
+        totals.published.record_started(sent);
         if n < lost {
-            totals.published.unanswered(sent, WINDOW.end);
+            totals.published.record_unanswered(sent, WINDOW.end);
         } else {
-            totals.published.acknowledged(sent, intended);
+            totals.published.record_acknowledged(sent, intended);
         }
     }
-    let outcome = Outcome::of(&settings(rate), &totals, facts());
+    let outcome = RunOutcome::new(&settings(rate), &totals, facts());
     assert_eq!(outcome.reasons, expected);
     assert_eq!(outcome.valid, expected.is_empty());
     assert_eq!(outcome.rate_per_s, (1000 - lost) as f64 * 2.0);
@@ -95,7 +95,7 @@ fn check(rate: Rate, late: u64, lost: u64, expected: &[&str]) {
 
 #[test]
 fn a_generator_that_is_late_spoils_the_run() {
-    let rate = Rate::PerSecond(2000.0);
+    let rate = ProduceRate::PerSecond(2000.0);
     check(rate, 0, 0, &[]);
     check(rate, 10, 0, &[]);
     check(
@@ -105,12 +105,12 @@ fn a_generator_that_is_late_spoils_the_run() {
         &["1.1 % of the requests started over 1 ms late"],
     );
     // The closed loop has no schedule to be late for.
-    check(Rate::Max, 500, 0, &[]);
+    check(ProduceRate::Max, 500, 0, &[]);
 }
 
 #[test]
 fn a_rate_that_is_not_reached_spoils_the_run() {
-    let rate = Rate::PerSecond(2000.0);
+    let rate = ProduceRate::PerSecond(2000.0);
     check(rate, 0, 5, &["5 requests got no answer"]);
     check(
         rate,

@@ -4,35 +4,38 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use crate::histogram::Times;
-use crate::settings::Settings;
-use crate::totals::Totals;
+use crate::histogram::LatencyHistogram;
+use crate::settings::RunSettings;
+use crate::totals::RunTotals;
 
 /// Formats the rates and latencies of the latest interval, which lasted for `elapsed`.
-pub(crate) fn line/*>format_line*/(
-    settings: &Settings,
-    totals: &Totals,
+pub(crate) fn format_line(
+    settings: &RunSettings,
+    totals: &RunTotals,
     now: Monotonic,
     elapsed: Duration,
 ) -> String {
     let window = totals.published.window;
-    let latest = &totals.fresh;
+    let latest = &totals.latest;
     let mut line = match window.begin.since(now) {
         left if !left.is_zero() => format!("warm-up, {:.0} s left", left.as_secs_f64().ceil()),
         _ => format!("{:4.0} s", now.since(window.begin).as_secs_f64()),
     };
     let seconds = elapsed.as_secs_f64().max(1e-3);
     if settings.mode.produces() {
-        let requests = latest.published.acknowledged_in_all as f64;
+        let requests = latest.published.acknowledged_total as f64;
         let records = requests * settings.load.batch as f64 / seconds;
         line += &format!(
             "  {records:.0}/s written{}",
-            times(&latest.published.publish)
+            format_latencies(&latest.published.publish)
         );
     }
     if settings.mode.consumes() {
         let records = latest.consumed.records as f64 / seconds;
-        line += &format!("  {records:.0}/s read{}", times(&latest.consumed.end_to_end));
+        line += &format!(
+            "  {records:.0}/s read{}",
+            format_latencies(&latest.consumed.end_to_end)
+        );
     }
     if latest.published.late > 0 {
         line += &format!("  {} late", latest.published.late);
@@ -41,7 +44,7 @@ pub(crate) fn line/*>format_line*/(
 }
 
 /// Formats p50, p99 and the maximum in milliseconds. Returns an empty string without samples.
-fn times/*>format_latencies*/(latencies: &Times) -> String {
+fn format_latencies(latencies: &LatencyHistogram) -> String {
     if latencies.is_empty() {
         return String::new();
     }

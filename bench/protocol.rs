@@ -21,7 +21,7 @@ pub enum Driver {
 
 impl Driver {
     /// Returns the driver's name for the title of a report.
-    pub(crate) fn protocol/*>description*/(self) -> &'static str {
+    pub(crate) fn description(self) -> &'static str {
         match self {
             Self::Kafka => "Kafka's protocol",
             Self::Native => "the native protocol",
@@ -32,7 +32,7 @@ impl Driver {
 
 /// The result of one Produce request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer/*>ProduceOutcome*/ {
+pub(crate) enum ProduceOutcome {
     Acknowledged,
     /// The request failed. Holds the name of the broker's error code, or the client library's kind
     /// of error.
@@ -40,7 +40,7 @@ pub(crate) enum Answer/*>ProduceOutcome*/ {
 }
 
 /// The settings of a topic or broker that decide which failures a record survives.
-const DURABILITY/*>DURABILITY_SETTINGS*/: [&str; 8] = [
+const DURABILITY_SETTINGS: [&str; 8] = [
     "durability",
     "corelog.durability",
     "flush.messages",
@@ -53,11 +53,11 @@ const DURABILITY/*>DURABILITY_SETTINGS*/: [&str; 8] = [
 
 /// Returns a setting's label and value for the report, or `None` if it is unset or doesn't affect
 /// durability. `scope` is `topic` or `broker`.
-pub(crate) fn durability/*>durability_entry*/(
+pub(crate) fn durability_entry(
     scope: &str,
     name: &str,
     value: Option<String>,
 ) -> Option<(String, String)> {
-    let value = value.filter(|_| DURABILITY.contains(&name))?;
+    let value = value.filter(|_| DURABILITY_SETTINGS.contains(&name))?;
     Some((format!("{scope} {name}"), value))
 }

@@ -2,15 +2,15 @@
 
 use serde_json::Value;
 
-use crate::histogram::Times;
-use crate::summary::is_told;
-use crate::svg::{Axis, Chart, Point, Scale, Series, escape};
-use crate::tally::SLOT;
-use crate::totals::Totals;
-use crate::{Outcome, Summary};
+use crate::histogram::LatencyHistogram;
+use crate::stats::SLOT_DURATION;
+use crate::summary::has_enough_samples;
+use crate::svg::{Axis, AxisScale, Chart, DataPoint, Series, escape_html};
+use crate::totals::RunTotals;
+use crate::{LatencySummary, RunOutcome};
 
 /// The points of a percentile curve for each halving of the distance to 100 %.
-const TICKS/*>TICKS_PER_HALF_DISTANCE*/: u32 = 8;
+const TICKS_PER_HALF_DISTANCE: u32 = 8;
 /// The maximum number of points in the timeline chart. In a longer run, a point shows the slowest
 /// of several slots.
 const TIMELINE_POINTS_MAX: usize = 2_000;
@@ -18,7 +18,7 @@ const TIMELINE_POINTS_MAX: usize = 2_000;
 const PLOTTED_MS_MIN: f64 = 1e-3;
 
 /// The settings that a report shows: a label, and a JSON pointer into the settings of result.json.
-const LOAD/*>LOAD_FACTS*/: [(&str, &str); 10] = [
+const LOAD_FACTS: [(&str, &str); 10] = [
     ("mode", "/mode"),
     ("seconds", "/duration_s"),
     ("security protocol", "/target/security_protocol"),
@@ -31,7 +31,7 @@ const LOAD/*>LOAD_FACTS*/: [(&str, &str); 10] = [
     ("consumers", "/load/consumers"),
 ];
 /// The properties of the host that a report shows: a label, and a JSON pointer into env.json.
-const HOST/*>HOST_FACTS*/: [(&str, &str); 6] = [
+const HOST_FACTS: [(&str, &str); 6] = [
     ("CPU", "/cpu/model"),
     ("CPUs allowed", "/cpu/allowed"),
     ("governor", "/cpu/governor"),
@@ -50,8 +50,8 @@ const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;mar
     white-space:pre-wrap;overflow-wrap:anywhere;font-size:12px}.bad{color:#b00020;font-weight:600}";
 
 /// Returns a complete HTML document. Escapes `title`, but not `body`.
-pub(crate) fn page/*>render_page*/(title: &str, body: &str) -> String {
-    let title = escape(title);
+pub(crate) fn render_page(title: &str, body: &str) -> String {
+    let title = escape_html(title);
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>{title}</title>\n\
          <style>{STYLE}</style></head>\n<body>\n<h1>{title}</h1>\n{body}</body></html>\n"
@@ -59,24 +59,24 @@ pub(crate) fn page/*>render_page*/(title: &str, body: &str) -> String {
 }
 
 /// Renders the report.html of one run.
-pub(crate) fn of_run/*>render_run*/(outcome: &Outcome, totals: &Totals, environment: &Value) -> String {
-    let mut body = verdict(outcome);
-    body += &summaries(outcome);
-    let curves = curves(&[
+pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: &Value) -> String {
+    let mut body = render_verdict(outcome);
+    body += &render_latency_table(outcome);
+    let curves = percentile_chart(&[
         ("publish", &totals.published.publish),
         ("end to end", &totals.consumed.end_to_end),
         ("service time", &totals.published.service),
-        ("send lag", &totals.published.lag),
+        ("send lag", &totals.published.send_lag),
     ]);
-    body += &curves.svg();
+    body += &curves.to_svg();
     body += "<p>Dashed where fewer than 100 samples lie above.</p>\n";
     if !totals.slots.is_empty() {
-        body += &timeline(totals).svg();
+        body += &timeline_chart(totals).to_svg();
         let stalls = outcome.stalls;
         body += &format!(
             "<p>The slowest request of those that were meant to start in each {} ms. Above {} ms: \
              {} times, {:.1} s in all, {:.1} s at the longest.</p>\n",
-            SLOT.as_millis(),
+            SLOT_DURATION.as_millis(),
             stalls.limit_ms,
             stalls.count,
             stalls.total_ms / 1e3,
@@ -90,22 +90,22 @@ pub(crate) fn of_run/*>render_run*/(outcome: &Outcome, totals: &Totals, environm
             pauses.count, pauses.p50, pauses.p99, pauses.max
         );
     }
-    body += &details(outcome, environment);
+    body += &render_details(outcome, environment);
     let target = &outcome.settings.target;
     let topic = &target.topic;
-    let protocol = target.driver.protocol();
+    let protocol = target.driver.description();
     let rate = outcome.settings.load.rate;
-    page(&format!("{topic} at {rate}/s, {protocol}"), &body)
+    render_page(&format!("{topic} at {rate}/s, {protocol}"), &body)
 }
 
 /// Renders whether the run is valid, its throughput, and its notes.
-fn verdict/*>render_verdict*/(outcome: &Outcome) -> String {
+fn render_verdict(outcome: &RunOutcome) -> String {
     let mut html = if outcome.valid {
         "<p>Valid.</p>\n".to_owned()
     } else {
         format!(
             "<p class=\"bad\">Not valid: {}.</p>\n",
-            escape(&outcome.reasons.join("; "))
+            escape_html(&outcome.reasons.join("; "))
         )
     };
     html += &format!(
@@ -116,13 +116,13 @@ fn verdict/*>render_verdict*/(outcome: &Outcome) -> String {
         outcome.counted.read_bytes_per_s / 1e6
     );
     for note in &outcome.notes {
-        html += &format!("<p>Note: {}.</p>\n", escape(note));
+        html += &format!("<p>Note: {}.</p>\n", escape_html(note));
     }
     html
 }
 
 /// Renders a table with the percentiles of each measured latency.
-fn summaries/*>render_latency_table*/(outcome: &Outcome) -> String {
+fn render_latency_table(outcome: &RunOutcome) -> String {
     let rows = [
         ("publish", outcome.publish_latency_us),
         ("end to end", outcome.end_to_end_latency_us),
@@ -135,18 +135,18 @@ fn summaries/*>render_latency_table*/(outcome: &Outcome) -> String {
         .to_owned();
     for (name, summary) in rows {
         if let Some(summary) = summary {
-            html += &row(name, &summary);
+            html += &render_latency_row(name, &summary);
         }
     }
-    end_latencies(&html)
+    close_latency_table(&html)
 }
 
 /// Closes an HTML table of percentiles, and adds a note if some lack enough samples.
-pub(crate) fn end_latencies/*>close_latency_table*/(table: &str) -> String {
+pub(crate) fn close_latency_table(table: &str) -> String {
     if table.contains("&ndash;") {
         format!(
             "{table}</table>\n<p>Note: {}.</p>\n",
-            Summary::TOO_FEW_SAMPLES
+            LatencySummary::TOO_FEW_SAMPLES
         )
     } else {
         format!("{table}</table>\n")
@@ -154,7 +154,7 @@ pub(crate) fn end_latencies/*>close_latency_table*/(table: &str) -> String {
 }
 
 /// Renders a table row with the percentiles, maximum and sample count of `summary`.
-fn row/*>render_latency_row*/(name: &str, summary: &Summary) -> String {
+fn render_latency_row(name: &str, summary: &LatencySummary) -> String {
     let cell = |value: Option<f64>| match value {
         Some(value) => format!("<td>{value:.1}</td>"),
         None => "<td>&ndash;</td>".to_owned(),
@@ -169,46 +169,48 @@ fn row/*>render_latency_row*/(name: &str, summary: &Summary) -> String {
 
 /// Returns a chart of latency by percentile, with a curve for each named histogram that has
 /// samples.
-pub(crate) fn curves/*>percentile_chart*/(histograms: &[(&str, &Times)]) -> Chart {
-    let non_empty = histograms.iter().filter(|(_, latencies)| !latencies.is_empty());
+pub(crate) fn percentile_chart(histograms: &[(&str, &LatencyHistogram)]) -> Chart {
+    let non_empty = histograms
+        .iter()
+        .filter(|(_, latencies)| !latencies.is_empty());
     let series = non_empty.map(|(name, latencies)| Series {
         name: (*name).to_owned(),
-        points: curve(latencies),
+        points: percentile_points(latencies),
         joined: true,
     });
     Chart {
         title: "Latency by percentile".to_owned(),
         x: Axis {
             title: "percentile".to_owned(),
-            scale: Scale::Percentile,
+            scale: AxisScale::Percentile,
         },
         y: Axis {
             title: "ms".to_owned(),
-            scale: Scale::Log,
+            scale: AxisScale::Log,
         },
         series: series.collect(),
     }
 }
 
 /// Returns the points of a curve of latency, in milliseconds, over the quantile.
-fn curve/*>percentile_points*/(latencies: &Times) -> Vec<Point> {
+fn percentile_points(latencies: &LatencyHistogram) -> Vec<DataPoint> {
     let samples = latencies.len();
     // The percentile axis never reaches 1, so the slowest sample is drawn just below it.
     let quantile_max = 1.0 - 1.0 / samples as f64;
-    let steps = latencies.iter_quantiles(TICKS);
+    let steps = latencies.iter_quantiles(TICKS_PER_HALF_DISTANCE);
     let points = steps.map(|step| {
         let quantile = step.quantile_iterated_to().min(quantile_max);
-        Point {
+        DataPoint {
             x: quantile,
             y: (step.value_iterated_to() as f64 / 1e6).max(PLOTTED_MS_MIN),
-            weak: !is_told(samples, quantile),
+            uncertain: !has_enough_samples(samples, quantile),
         }
     });
     points.collect()
 }
 
 /// Returns a chart of the highest publish latency over time.
-fn timeline/*>timeline_chart*/(totals: &Totals) -> Chart {
+fn timeline_chart(totals: &RunTotals) -> Chart {
     let slots: Vec<(u64, f64)> = totals
         .slots
         .iter()
@@ -217,21 +219,21 @@ fn timeline/*>timeline_chart*/(totals: &Totals) -> Chart {
     let slots_per_point = slots.len().div_ceil(TIMELINE_POINTS_MAX).max(1);
     let points = slots.chunks(slots_per_point).filter_map(|chunk| {
         let slowest = chunk.iter().map(|(_, ms)| *ms).fold(0.0, f64::max);
-        Some(Point {
-            x: chunk.first()?.0 as f64 * SLOT.as_secs_f64(),
+        Some(DataPoint {
+            x: chunk.first()?.0 as f64 * SLOT_DURATION.as_secs_f64(),
             y: slowest.max(PLOTTED_MS_MIN),
-            weak: false,
+            uncertain: false,
         })
     });
     Chart {
         title: "Stalls: the slowest request over time".to_owned(),
         x: Axis {
             title: "seconds since the measured window began".to_owned(),
-            scale: Scale::Linear,
+            scale: AxisScale::Linear,
         },
         y: Axis {
             title: "ms".to_owned(),
-            scale: Scale::Log,
+            scale: AxisScale::Log,
         },
         series: vec![Series {
             name: "publish".to_owned(),
@@ -242,7 +244,7 @@ fn timeline/*>timeline_chart*/(totals: &Totals) -> Chart {
 }
 
 /// Renders the sections on the generator, command, durability, load and host.
-fn details/*>render_details*/(outcome: &Outcome, environment: &Value) -> String {
+fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
     let generator = &outcome.generator;
     let mut html = format!(
         "<h2>Generator</h2>\n<p>Reading the clock {} ns, counting a time {} ns, preparing a request \
@@ -253,14 +255,22 @@ fn details/*>render_details*/(outcome: &Outcome, environment: &Value) -> String 
         generator.cpu_us_per_request,
         generator.late_after_us
     );
-    let command = escape(&outcome.command.join(" "));
+    let command = escape_html(&outcome.command.join(" "));
     html += &format!("<h2>Command</h2>\n<pre>{command}</pre>\n");
     let durability = outcome.durability.iter();
-    let durability: Vec<String> = durability.map(|(name, value)| fact(name, value)).collect();
+    let durability: Vec<String> = durability
+        .map(|(name, value)| render_fact_row(name, value))
+        .collect();
     let sections = [
         ("Durability, as the cluster reports it", durability),
-        ("Load", facts(&serde_json::json!(outcome.settings), &LOAD)),
-        ("Host of the generator", facts(environment, &HOST)),
+        (
+            "Load",
+            render_fact_rows(&serde_json::json!(outcome.settings), &LOAD_FACTS),
+        ),
+        (
+            "Host of the generator",
+            render_fact_rows(environment, &HOST_FACTS),
+        ),
     ];
     for (title, rows) in sections {
         html += &if rows.is_empty() {
@@ -276,22 +286,22 @@ fn details/*>render_details*/(outcome: &Outcome, environment: &Value) -> String 
 }
 
 /// Renders a table row for each label in `shown` whose JSON pointer has a value in `json`.
-fn facts/*>render_fact_rows*/(json: &Value, shown: &[(&str, &str)]) -> Vec<String> {
+fn render_fact_rows(json: &Value, shown: &[(&str, &str)]) -> Vec<String> {
     let rows = shown
         .iter()
         .filter_map(|(name, pointer)| match json.pointer(pointer)? {
             Value::Null => None,
-            Value::String(text) => Some(fact(name, text)),
-            other => Some(fact(name, &other.to_string())),
+            Value::String(text) => Some(render_fact_row(name, text)),
+            other => Some(render_fact_row(name, &other.to_string())),
         });
     rows.collect()
 }
 
 /// Renders a table row with a name and a value.
-fn fact/*>render_fact_row*/(name: &str, value: &str) -> String {
+fn render_fact_row(name: &str, value: &str) -> String {
     format!(
         "<tr><td>{}</td><td>{}</td></tr>\n",
-        escape(name),
-        escape(value)
+        escape_html(name),
+        escape_html(value)
     )
 }

@@ -8,15 +8,15 @@ use corelog_base::Monotonic;
 use corelog_record::Codec;
 use tempfile::TempDir;
 
-use crate::sink::{AnswerAt, Sink};
+use crate::sink::{RespondAt, SinkBroker};
 use crate::{
-    Acks, Arrivals, Driver, Kind, Load, Mode, Outcome, Rate, Rates, Settings, Stop, Target, run,
-    sweep,
+    Acks, Arrivals, BenchTarget, Driver, ErrorKind, LoadSettings, ProduceRate, RunMode, RunOutcome,
+    RunSettings, StopSignal, SweepRates, run, sweep,
 };
 
-pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
-    Settings {
-        target: Target {
+pub(crate) fn settings(sink: &SinkBroker, dir: &TempDir, rate: ProduceRate) -> RunSettings {
+    RunSettings {
+        target: BenchTarget {
             driver: Driver::Kafka,
             bootstrap: vec![sink.address()],
             topic: "any".to_owned(),
@@ -25,7 +25,7 @@ pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
             request_timeout: Duration::from_secs(30),
             security: corelog_connect::Security::plaintext(),
         },
-        load: Load {
+        load: LoadSettings {
             rate,
             arrivals: Arrivals::Uniform,
             acks: Acks::All,
@@ -37,7 +37,7 @@ pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
             in_flight: 4,
             consumers: 1,
         },
-        mode: Mode::Produce,
+        mode: RunMode::Produce,
         duration: Duration::from_secs(2),
         warmup: Duration::from_millis(500),
         pin: Vec::new(),
@@ -49,21 +49,21 @@ pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
 /// Runs the benchmark against a fake broker, with settings adjusted by `change`. Returns the
 /// outcome and the output directory.
 pub(crate) fn measure(
-    respond_at: Option<AnswerAt>,
-    rate: Rate,
-    change: impl FnOnce(&mut Settings),
-) -> (Outcome, TempDir) {
-    let sink = Sink::start(respond_at).unwrap();
+    respond_at: Option<RespondAt>,
+    rate: ProduceRate,
+    change: impl FnOnce(&mut RunSettings),
+) -> (RunOutcome, TempDir) {
+    let sink = SinkBroker::start(respond_at).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, rate);
     change(&mut settings);
-    let outcome = run(&settings, &[], &Stop::default(), &mut |_| {}).unwrap();
+    let outcome = run(&settings, &[], &StopSignal::default(), &mut |_| {}).unwrap();
     (outcome, dir)
 }
 
 /// Checks that a latency of up to a second is near `expected_ms`. It may be 30 ms lower, or 100 ms
 /// higher, because a busy machine adds delay.
-pub(crate) fn near/*>check_near*/(micros: Option<f64>, expected_ms: f64) -> Result<(), String> {
+pub(crate) fn check_near(micros: Option<f64>, expected_ms: f64) -> Result<(), String> {
     let ms = micros.expect("there are enough samples") / 1e3;
     if (expected_ms - 30.0..=expected_ms + 100.0).contains(&ms) {
         Ok(())
@@ -77,7 +77,7 @@ pub(crate) fn near/*>check_near*/(micros: Option<f64>, expected_ms: f64) -> Resu
 /// A busy machine delays both the generator and the fake broker, which the benchmark rightly
 /// reports. A real bug fails every try. The cases mostly wait, so their first tries run in
 /// parallel. Retries run alone.
-pub(crate) fn one_of_three/*>assert_passes_in_three_tries*/<T: Copy + Send + Sync>(
+pub(crate) fn assert_passes_in_three_tries<T: Copy + Send + Sync>(
     cases: &[T],
     measurement: fn(T) -> Result<(), String>,
 ) {
@@ -104,10 +104,11 @@ fn known_delays_are_reported() {
         (Driver::Kafka, Arrivals::Poisson),
         (Driver::Native, Arrivals::Poisson),
     ];
-    one_of_three(&cases, |(driver, arrivals)| {
+    assert_passes_in_three_tries(&cases, |(driver, arrivals)| {
         const TICK: u64 = 1_000_000_000;
-        let respond_at: AnswerAt = Arc::new(|arrival: Monotonic| Monotonic((arrival.0 / TICK + 1) * TICK));
-        let rate = Rate::PerSecond(6000.0);
+        let respond_at: RespondAt =
+            Arc::new(|arrival: Monotonic| Monotonic((arrival.0 / TICK + 1) * TICK));
+        let rate = ProduceRate::PerSecond(6000.0);
         let (outcome, _dir) = measure(Some(respond_at), rate, |settings| {
             settings.target.driver = driver;
             settings.load.arrivals = arrivals;
@@ -118,11 +119,11 @@ fn known_delays_are_reported() {
         let publish = outcome.publish_latency_us.unwrap();
         assert!((11_000..13_000).contains(&publish.samples), "{publish:?}");
         assert_eq!(publish.p99_9, None);
-        near(publish.p50, 500.0)?;
-        near(publish.p90, 900.0)?;
-        near(publish.p99, 990.0)?;
-        near(Some(publish.max), 1000.0)?;
-        near(Some(publish.mean), 500.0)?;
+        check_near(publish.p50, 500.0)?;
+        check_near(publish.p90, 900.0)?;
+        check_near(publish.p99, 990.0)?;
+        check_near(Some(publish.max), 1000.0)?;
+        check_near(Some(publish.mean), 500.0)?;
         if (outcome.rate_per_s / 6000.0 - 1.0).abs() < 0.1 {
             Ok(())
         } else {
@@ -136,9 +137,9 @@ fn known_delays_are_reported() {
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_stall_hits_every_request_that_fell_into_it() {
-    one_of_three(&[Driver::Kafka, Driver::Native], |driver| {
+    assert_passes_in_three_tries(&[Driver::Kafka, Driver::Native], |driver| {
         let first = OnceLock::new();
-        let respond_at: AnswerAt = Arc::new(move |arrival| {
+        let respond_at: RespondAt = Arc::new(move |arrival| {
             let from = *first.get_or_init(|| arrival) + Duration::from_secs(1);
             let until = from + Duration::from_millis(500);
             if (from..until).contains(&arrival) {
@@ -147,24 +148,24 @@ fn a_stall_hits_every_request_that_fell_into_it() {
                 arrival
             }
         });
-        let rate = Rate::PerSecond(6000.0);
+        let rate = ProduceRate::PerSecond(6000.0);
         let (outcome, _dir) = measure(Some(respond_at), rate, |settings| {
             settings.target.driver = driver;
         });
         let publish = outcome.publish_latency_us.unwrap();
-        near(publish.p50, 0.0)?;
-        near(publish.p90, 300.0)?;
-        near(publish.p99, 480.0)?;
-        near(Some(publish.max), 500.0)?;
-        near(Some(outcome.stalls.longest_ms * 1e3), 500.0)?;
+        check_near(publish.p50, 0.0)?;
+        check_near(publish.p90, 300.0)?;
+        check_near(publish.p99, 480.0)?;
+        check_near(Some(publish.max), 500.0)?;
+        check_near(Some(outcome.stalls.longest_ms * 1e3), 500.0)?;
         // The generator was not the cause: it sent on time throughout.
-        near(outcome.send_lag_us.unwrap().p50, 0.0)
+        check_near(outcome.send_lag_us.unwrap().p50, 0.0)
     });
 }
 
 #[test]
-fn a_run_leaves_its_folder/*>a_run_writes_its_output_directory*/() {
-    let (outcome, dir) = measure(None, Rate::PerSecond(2000.0), |settings| {
+fn a_run_writes_its_output_directory() {
+    let (outcome, dir) = measure(None, ProduceRate::PerSecond(2000.0), |settings| {
         settings.duration = Duration::from_secs(2);
         settings.load.batch = 10;
         settings.load.key_bytes = 8;
@@ -194,16 +195,24 @@ fn a_run_leaves_its_folder/*>a_run_writes_its_output_directory*/() {
 
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-fn the_closed_loop_keeps_so_many_in_flight/*>the_closed_loop_keeps_a_fixed_number_in_flight*/() {
+fn the_closed_loop_keeps_a_fixed_number_in_flight() {
     const WAIT: Duration = Duration::from_millis(20);
-    let respond_at: AnswerAt = Arc::new(|arrival| arrival + WAIT);
-    let (outcome, _dir) = measure(Some(respond_at), Rate::Max, |settings| {
+    let respond_at: RespondAt = Arc::new(|arrival| arrival + WAIT);
+    let (outcome, _dir) = measure(Some(respond_at), ProduceRate::Max, |settings| {
         settings.duration = Duration::from_secs(2);
     });
     // Four in flight, each for 20 ms or a little more.
     let rate_max = 4.0 / WAIT.as_secs_f64();
-    assert!(outcome.rate_per_s <= rate_max * 1.02, "{}", outcome.rate_per_s);
-    assert!(outcome.rate_per_s >= rate_max * 0.5, "{}", outcome.rate_per_s);
+    assert!(
+        outcome.rate_per_s <= rate_max * 1.02,
+        "{}",
+        outcome.rate_per_s
+    );
+    assert!(
+        outcome.rate_per_s >= rate_max * 0.5,
+        "{}",
+        outcome.rate_per_s
+    );
     assert!(outcome.valid, "{:?}", outcome.reasons);
     assert!(
         outcome
@@ -216,11 +225,11 @@ fn the_closed_loop_keeps_so_many_in_flight/*>the_closed_loop_keeps_a_fixed_numbe
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn what_was_measured_before_a_stop_is_kept() {
-    let sink = Sink::start(None).unwrap();
+    let sink = SinkBroker::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut settings = settings(&sink, &dir, Rate::PerSecond(1000.0));
+    let mut settings = settings(&sink, &dir, ProduceRate::PerSecond(1000.0));
     settings.duration = Duration::from_secs(3600);
-    let stop = Stop::default();
+    let stop = StopSignal::default();
     let mut seconds = 0;
     let mut on_progress = |_: &str| {
         seconds += 1;
@@ -246,7 +255,7 @@ fn what_was_measured_before_a_stop_is_kept() {
 
 #[test]
 fn without_acknowledgements_the_kernel_counts() {
-    let (outcome, _dir) = measure(None, Rate::PerSecond(500.0), |settings| {
+    let (outcome, _dir) = measure(None, ProduceRate::PerSecond(500.0), |settings| {
         settings.load.acks = Acks::None;
         settings.load.compression = Codec::Lz4;
         settings.duration = Duration::from_secs(1);
@@ -258,7 +267,7 @@ fn without_acknowledgements_the_kernel_counts() {
 /// Compressed batches vary in length, and the native protocol has no `acks=0`.
 #[test]
 fn the_native_driver_compresses_and_refuses_acks_0() {
-    let (outcome, _dir) = measure(None, Rate::PerSecond(500.0), |settings| {
+    let (outcome, _dir) = measure(None, ProduceRate::PerSecond(500.0), |settings| {
         settings.target.driver = Driver::Native;
         settings.load.compression = Codec::Zstd;
         settings.load.batch = 5;
@@ -266,23 +275,23 @@ fn the_native_driver_compresses_and_refuses_acks_0() {
     });
     assert_eq!(outcome.publish_latency_us.unwrap().samples, 100);
     assert_eq!(outcome.counted.requests_unanswered, 0);
-    let sink = Sink::start(None).unwrap();
+    let sink = SinkBroker::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut settings = settings(&sink, &dir, Rate::Max);
+    let mut settings = settings(&sink, &dir, ProduceRate::Max);
     settings.target.driver = Driver::Native;
     settings.load.acks = Acks::None;
-    let error = run(&settings, &[], &Stop::default(), &mut |_| {}).unwrap_err();
-    assert_eq!(error.kind, Kind::Usage);
+    let error = run(&settings, &[], &StopSignal::default(), &mut |_| {}).unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Usage);
 }
 
 #[test]
-fn a_sweep_leaves_a_folder_a_rate/*>a_sweep_writes_a_directory_per_rate*/() {
-    let sink = Sink::start(None).unwrap();
+fn a_sweep_writes_a_directory_per_rate() {
+    let sink = SinkBroker::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut settings = settings(&sink, &dir, Rate::Max);
+    let mut settings = settings(&sink, &dir, ProduceRate::Max);
     settings.duration = Duration::from_secs(1);
-    let rates = Rates::Listed(vec![400.0, 200.0]);
-    let swept = sweep(&settings, &rates, &[], &Stop::default(), &mut |_| {}).unwrap();
+    let rates = SweepRates::Listed(vec![400.0, 200.0]);
+    let swept = sweep(&settings, &rates, &[], &StopSignal::default(), &mut |_| {}).unwrap();
     let requested = swept.points.iter().map(|point| point.requested_rate_per_s);
     // A rate appears twice if its first run was invalid.
     let mut requested: Vec<f64> = requested.collect();
@@ -295,6 +304,6 @@ fn a_sweep_leaves_a_folder_a_rate/*>a_sweep_writes_a_directory_per_rate*/() {
     }
     let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
     assert!(page.contains("Latency by load") && page.contains("publish p50"));
-    settings.mode = Mode::Consume;
-    assert!(sweep(&settings, &rates, &[], &Stop::default(), &mut |_| {}).is_err());
+    settings.mode = RunMode::Consume;
+    assert!(sweep(&settings, &rates, &[], &StopSignal::default(), &mut |_| {}).is_err());
 }

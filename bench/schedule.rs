@@ -9,22 +9,22 @@ use crate::Arrivals;
 /// The schedules of workers that share a rate interleave. Together they are as uniform, or as
 /// random, as a single schedule would be.
 #[derive(Debug)]
-pub(crate) struct Schedule/*>RequestSchedule*/ {
+pub(crate) struct RequestSchedule {
     start: Monotonic,
     /// The mean time between two requests of this worker.
-    gap/*>mean_gap_ns*/: f64,
+    mean_gap_ns: f64,
     /// The time from `start` to the next request.
-    next/*>next_ns*/: f64,
-    kind/*>arrivals*/: Kind,
+    next_ns: f64,
+    arrivals: ArrivalProcess,
 }
 
 /// The state that generates the gaps between requests.
 #[derive(Debug)]
-enum Kind/*>ArrivalProcess*/ {
+enum ArrivalProcess {
     /// Equal gaps. Each start is computed from a count, so that rounding errors don't add up.
     Uniform {
         /// The time from the schedule's start to the first request. It staggers the workers.
-        first/*>first_ns*/: f64,
+        first_ns: f64,
         /// The number of start times generated so far.
         count: u64,
     },
@@ -34,26 +34,28 @@ enum Kind/*>ArrivalProcess*/ {
 
 /// Identifies one worker among those that share a request rate equally.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Share/*>RateShare*/ {
-    pub index/*>worker_index*/: usize,
-    pub of/*>worker_count*/: usize,
+pub(crate) struct RateShare {
+    pub worker_index: usize,
+    pub worker_count: usize,
 }
 
-impl Schedule {
+impl RequestSchedule {
     /// Creates one worker's schedule. `per_s` is the request rate of all workers together.
-    pub(crate) fn new(arrivals: Arrivals, per_s: f64, share: Share, start: Monotonic) -> Self {
-        let mean_gap_ns = 1e9 / per_s * share.of as f64;
+    pub(crate) fn new(arrivals: Arrivals, per_s: f64, share: RateShare, start: Monotonic) -> Self {
+        let mean_gap_ns = 1e9 / per_s * share.worker_count as f64;
         let mut schedule = Self {
             start,
-            gap: mean_gap_ns,
-            next: 0.0,
-            kind: match arrivals {
-                Arrivals::Uniform => Kind::Uniform {
-                    first: mean_gap_ns * share.index as f64 / share.of as f64,
+            mean_gap_ns,
+            next_ns: 0.0,
+            arrivals: match arrivals {
+                Arrivals::Uniform => ArrivalProcess::Uniform {
+                    first_ns: mean_gap_ns * share.worker_index as f64 / share.worker_count as f64,
                     count: 0,
                 },
                 // Each worker has its own fixed seed, so that all runs have the same schedule.
-                Arrivals::Poisson => Kind::Poisson(Random::new(share.index as u64 + 1)),
+                Arrivals::Poisson => {
+                    ArrivalProcess::Poisson(Random::new(share.worker_index as u64 + 1))
+                }
             },
         };
         schedule.advance();
@@ -62,21 +64,24 @@ impl Schedule {
 
     /// Returns the intended start of the next request.
     pub(crate) fn peek(&self) -> Monotonic {
-        Monotonic(self.start.0.saturating_add(self.next as u64))
+        Monotonic(self.start.0.saturating_add(self.next_ns as u64))
     }
 
     /// Moves on to the following request.
     pub(crate) fn advance(&mut self) {
-        match &mut self.kind {
-            Kind::Uniform { first, count } => {
-                self.next = *first + *count as f64 * self.gap;
+        match &mut self.arrivals {
+            ArrivalProcess::Uniform {
+                first_ns: first,
+                count,
+            } => {
+                self.next_ns = *first + *count as f64 * self.mean_gap_ns;
                 *count += 1;
             }
-            Kind::Poisson(random) => {
+            ArrivalProcess::Poisson(random) => {
                 // Draw from (0, 1] with the 53 bits of an `f64`. The negated logarithm of such a
                 // number is exponentially distributed.
                 let uniform = ((random.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64;
-                self.next -= uniform.ln() * self.gap;
+                self.next_ns -= uniform.ln() * self.mean_gap_ns;
             }
         }
     }
@@ -89,8 +94,11 @@ mod tests {
     fn starts(arrivals: Arrivals, per_s: f64, workers: usize, until: u64) -> Vec<u64> {
         let mut starts_ns = Vec::new();
         for index in 0..workers {
-            let share = Share { index, of: workers };
-            let mut schedule = Schedule::new(arrivals, per_s, share, Monotonic(1000));
+            let share = RateShare {
+                worker_index: index,
+                worker_count: workers,
+            };
+            let mut schedule = RequestSchedule::new(arrivals, per_s, share, Monotonic(1000));
             while schedule.peek() < Monotonic(1000 + until) {
                 starts_ns.push(schedule.peek().0 - 1000);
                 schedule.advance();

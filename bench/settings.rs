@@ -9,12 +9,12 @@ use corelog_connect::Security;
 use corelog_record::Codec;
 use serde::Serialize;
 
-use crate::{Driver, During, Error};
+use crate::{Driver, DuringCommand, Error};
 
 /// The smallest size of a record's value, which must hold the run id and the send time.
-pub(crate) const SIZE_BYTES_MIN/*>VALUE_BYTES_MIN*/: usize = 16;
+pub(crate) const VALUE_BYTES_MIN: usize = 16;
 /// The limit on a key, on a value, and on all keys and values of a batch together.
-const SIZE_BYTES_MAX/*>PAYLOAD_BYTES_MAX*/: usize = 64 << 20;
+const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 /// The highest rate that may be requested, in records per second.
 const RATE_MAX: f64 = 1e9;
 /// The limit on a run's length, including its warm-up.
@@ -22,28 +22,28 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The configuration of one benchmark run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Settings/*>RunSettings*/ {
-    pub target: Target,
-    pub load: Load,
-    pub mode: Mode,
+pub struct RunSettings {
+    pub target: BenchTarget,
+    pub load: LoadSettings,
+    pub mode: RunMode,
     /// The length of the measurement window, which follows the warm-up.
-    #[serde(rename = "duration_s", serialize_with = "seconds")]
+    #[serde(rename = "duration_s", serialize_with = "serialize_seconds")]
     pub duration: Duration,
     /// The time at the start during which requests are sent but not measured.
-    #[serde(rename = "warmup_s", serialize_with = "seconds")]
+    #[serde(rename = "warmup_s", serialize_with = "serialize_seconds")]
     pub warmup: Duration,
     /// The CPUs to which the generator's threads are pinned, round-robin. If empty, they are not
     /// pinned.
     pub pin: Vec<usize>,
     /// A command that disturbs the cluster during the measurement.
-    pub during: Option<During>,
+    pub during: Option<DuringCommand>,
     /// The directory for the results. It is created if it is missing.
     pub out: PathBuf,
 }
 
 /// The cluster and topic to measure, and how to connect to them.
 #[derive(Clone, Debug, Serialize)]
-pub struct Target/*>BenchTarget*/ {
+pub struct BenchTarget {
     pub driver: Driver,
     pub bootstrap: Vec<String>,
     pub topic: String,
@@ -53,14 +53,17 @@ pub struct Target/*>BenchTarget*/ {
     /// The replication factor that the topic must have, or is created with. `None` accepts any.
     pub replicas: Option<i16>,
     /// How long a client library waits for a response before it retries.
-    #[serde(rename = "request_timeout_s", serialize_with = "seconds")]
+    #[serde(rename = "request_timeout_s", serialize_with = "serialize_seconds")]
     pub request_timeout: Duration,
     /// The TLS and SASL settings. Reports show only the name of the security protocol.
-    #[serde(rename = "security_protocol", serialize_with = "protocol")]
+    #[serde(
+        rename = "security_protocol",
+        serialize_with = "serialize_security_protocol"
+    )]
     pub security: Security,
 }
 
-impl Target {
+impl BenchTarget {
     /// Refuses a topic that has too few partitions or a different replication factor than
     /// requested. `replicas` is `None` if the cluster doesn't report it.
     pub(crate) fn check_topic(
@@ -84,14 +87,17 @@ impl Target {
     }
 }
 
-fn protocol/*>serialize_security_protocol*/<S: serde::Serializer>(security: &Security, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_security_protocol<S: serde::Serializer>(
+    security: &Security,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&security.protocol())
 }
 
 /// The shape of the load: rate, record sizes, batching and connections.
 #[derive(Clone, Debug, Serialize)]
-pub struct Load/*>LoadSettings*/ {
-    pub rate: Rate,
+pub struct LoadSettings {
+    pub rate: ProduceRate,
     pub arrivals: Arrivals,
     pub acks: Acks,
     /// The size of a record's value in bytes, at least 16.
@@ -100,7 +106,7 @@ pub struct Load/*>LoadSettings*/ {
     pub key_bytes: usize,
     /// The number of records per batch. A request carries one batch.
     pub batch: usize,
-    #[serde(serialize_with = "shown")]
+    #[serde(serialize_with = "serialize_codec_name")]
     pub compression: Codec,
     /// The number of producing connections. Each broker that leads a partition gets at least one.
     pub connections: usize,
@@ -112,7 +118,7 @@ pub struct Load/*>LoadSettings*/ {
 
 /// How fast the benchmark produces.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Rate/*>ProduceRate*/ {
+pub enum ProduceRate {
     /// A fixed number of records per second (open loop).
     PerSecond(f64),
     /// The highest rate that the broker accepts with a fixed number of requests in flight (closed
@@ -120,7 +126,7 @@ pub enum Rate/*>ProduceRate*/ {
     Max,
 }
 
-impl FromStr for Rate {
+impl FromStr for ProduceRate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -139,7 +145,7 @@ impl FromStr for Rate {
     }
 }
 
-impl fmt::Display for Rate {
+impl fmt::Display for ProduceRate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PerSecond(rate) => rate.fmt(f),
@@ -148,7 +154,7 @@ impl fmt::Display for Rate {
     }
 }
 
-impl Serialize for Rate {
+impl Serialize for ProduceRate {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::PerSecond(rate) => serializer.serialize_f64(*rate),
@@ -180,7 +186,7 @@ pub enum Acks {
 
 impl Acks {
     /// Returns the value of the `acks` field in a Produce request.
-    pub(crate) fn number/*>wire_value*/(self) -> i16 {
+    pub(crate) fn wire_value(self) -> i16 {
         match self {
             Self::None => 0,
             Self::Leader => 1,
@@ -192,7 +198,7 @@ impl Acks {
 /// Selects whether a run produces, consumes or both, and which records it consumes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mode/*>RunMode*/ {
+pub enum RunMode {
     /// Producers only.
     Produce,
     /// Consumers only. They read the topic's existing records once, as fast as they can.
@@ -205,7 +211,7 @@ pub enum Mode/*>RunMode*/ {
     CatchUp,
 }
 
-impl Mode {
+impl RunMode {
     pub(crate) fn produces(self) -> bool {
         matches!(self, Self::Produce | Self::Both | Self::CatchUp)
     }
@@ -221,22 +227,22 @@ impl Mode {
     }
 }
 
-impl Settings {
+impl RunSettings {
     /// Checks that all settings are in range and compatible.
     ///
     /// # Errors
     /// `Usage`, with the first rule that is violated.
-    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
+    pub(crate) fn validate(&self) -> Result<(), Error> {
         let load = &self.load;
-        let sizes = SIZE_BYTES_MIN..=SIZE_BYTES_MAX;
+        let sizes = VALUE_BYTES_MIN..=PAYLOAD_BYTES_MAX;
         let record_bytes = load.size.saturating_add(load.key_bytes);
         let refusals = [
             (
-                !sizes.contains(&load.size) || load.key_bytes > SIZE_BYTES_MAX,
+                !sizes.contains(&load.size) || load.key_bytes > PAYLOAD_BYTES_MAX,
                 "a record's value must have 16 B to 64 MiB, and its key at most 64 MiB",
             ),
             (
-                load.batch == 0 || record_bytes.saturating_mul(load.batch) > SIZE_BYTES_MAX,
+                load.batch == 0 || record_bytes.saturating_mul(load.batch) > PAYLOAD_BYTES_MAX,
                 "a batch must have at least one record and at most 64 MiB",
             ),
             (
@@ -249,13 +255,13 @@ impl Settings {
             ),
             (
                 self.target.driver == Driver::Client
-                    && (self.mode != Mode::Produce || load.rate == Rate::Max),
+                    && (self.mode != RunMode::Produce || load.rate == ProduceRate::Max),
                 "the client driver only produces, and needs a fixed rate: use --mode produce --rate PER_S",
             ),
             (
                 self.during.as_ref().is_some_and(|during| {
-                    let never_runs = during.at >= self.duration || !self.mode.produces();
-                    never_runs || during.every.is_some_and(|every| every.is_zero())
+                    let never_runs = during.delay >= self.duration || !self.mode.produces();
+                    never_runs || during.period.is_some_and(|every| every.is_zero())
                 }),
                 "--during needs a mode that produces, a start before the run ends, and a period above 0",
             ),
@@ -282,15 +288,15 @@ impl Settings {
         match self.target.driver {
             Driver::Kafka => false,
             Driver::Client => true,
-            Driver::Native => self.during.is_some() && self.load.rate != Rate::Max,
+            Driver::Native => self.during.is_some() && self.load.rate != ProduceRate::Max,
         }
     }
 
     /// Returns the request rate of the open loop, or `None` at rate `max`.
     pub(crate) fn requests_per_s(&self) -> Option<f64> {
         match self.load.rate {
-            Rate::PerSecond(rate) => Some(rate / self.load.batch as f64),
-            Rate::Max => None,
+            ProduceRate::PerSecond(rate) => Some(rate / self.load.batch as f64),
+            ProduceRate::Max => None,
         }
     }
 }
@@ -319,11 +325,17 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
     Ok(cpus)
 }
 
-pub(crate) fn seconds/*>serialize_seconds*/<S: serde::Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize_seconds<S: serde::Serializer>(
+    duration: &Duration,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.serialize_f64(duration.as_secs_f64())
 }
 
-fn shown/*>serialize_codec_name*/<S: serde::Serializer>(codec: &Codec, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_codec_name<S: serde::Serializer>(
+    codec: &Codec,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(codec.name())
 }
 
@@ -333,10 +345,10 @@ mod tests {
 
     #[test]
     fn rates_and_cpus() {
-        assert_eq!("max".parse(), Ok(Rate::Max));
-        assert_eq!("10_000".parse(), Ok(Rate::PerSecond(10_000.0)));
+        assert_eq!("max".parse(), Ok(ProduceRate::Max));
+        assert_eq!("10_000".parse(), Ok(ProduceRate::PerSecond(10_000.0)));
         for invalid in ["0", "-1", "nan", "inf", "fast"] {
-            assert!(invalid.parse::<Rate>().is_err(), "{invalid}");
+            assert!(invalid.parse::<ProduceRate>().is_err(), "{invalid}");
         }
         assert_eq!(parse_cpus("0,2-4"), Ok(vec![0, 2, 3, 4]));
         for invalid in ["", "a", "3-1", "1,,2", "99999"] {

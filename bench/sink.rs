@@ -20,33 +20,33 @@ use corelog_wire::kafka::{
     MetadataResponsePartition, MetadataResponseTopic, PartitionProduceResponse, ProduceRequest,
     ProduceResponse, RequestHeader, TopicProduceResponse, frame_bytes,
 };
-use corelog_wire::native::{Api, HEADER_BYTES, Header};
+use corelog_wire::native::{Api, HEADER_BYTES, NativeHeader};
 
-use crate::{Error, Kind, clock, sink_native};
+use crate::{Error, ErrorKind, clock, sink_native};
 
 const FRAME_BYTES_MAX: usize = 128 << 20;
 /// The number of partitions that the sink reports for every topic.
 const PARTITIONS: i32 = 64;
-const NODE/*>NODE_ID*/: i32 = 1;
+const NODE_ID: i32 = 1;
 
 /// Maps the arrival time of a Produce request to the time of its response. Responses keep their
 /// order.
-pub(crate) type AnswerAt/*>RespondAt*/ = Arc<dyn Fn(Monotonic) -> Monotonic + Send + Sync>;
+pub(crate) type RespondAt = Arc<dyn Fn(Monotonic) -> Monotonic + Send + Sync>;
 
 /// A fake broker on a loopback port that acknowledges and discards records. It accepts connections
 /// until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Sink/*>SinkBroker*/ {
+pub(crate) struct SinkBroker {
     address: SocketAddr,
     /// Makes the accepting thread exit at its next connection.
-    ended/*>stopped*/: Arc<AtomicBool>,
-    accepting/*>accept_thread*/: Option<JoinHandle<()>>,
+    stopped: Arc<AtomicBool>,
+    accept_thread: Option<JoinHandle<()>>,
 }
 
-impl Sink {
+impl SinkBroker {
     /// Starts listening on a free loopback port. Without `respond_at`, the sink responds
     /// immediately.
-    pub(crate) fn start(respond_at: Option<AnswerAt>) -> Result<Self, Error> {
+    pub(crate) fn start(respond_at: Option<RespondAt>) -> Result<Self, Error> {
         let io_error = |error| Error::io("serve the sink")(error);
         let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error)?;
         let address = listener.local_addr().map_err(io_error)?;
@@ -57,13 +57,13 @@ impl Sink {
             for stream in streams.take_while(|_| !stop_flag.load(Ordering::Acquire)) {
                 let respond_at = respond_at.clone();
                 // The thread is never joined. It ends when the client closes the connection.
-                std::thread::spawn(move || Peer { stream, address }.serve(respond_at));
+                std::thread::spawn(move || SinkConnection { stream, address }.serve(respond_at));
             }
         };
         Ok(Self {
             address,
-            ended: stopped,
-            accepting: Some(std::thread::spawn(accept)),
+            stopped,
+            accept_thread: Some(std::thread::spawn(accept)),
         })
     }
 
@@ -72,12 +72,12 @@ impl Sink {
     }
 }
 
-impl Drop for Sink {
+impl Drop for SinkBroker {
     fn drop(&mut self) {
-        self.ended.store(true, Ordering::Release);
+        self.stopped.store(true, Ordering::Release);
         // Wake the accepting thread, so that it sees the flag.
         let woken = TcpStream::connect(self.address).is_ok();
-        if let Some(thread) = self.accepting.take()
+        if let Some(thread) = self.accept_thread.take()
             && woken
         {
             // `drop` has no way to report a panic of that thread.
@@ -87,36 +87,40 @@ impl Drop for Sink {
 }
 
 /// The sink's side of one client connection.
-struct Peer/*>SinkConnection*/ {
+struct SinkConnection {
     stream: TcpStream,
     /// The sink's own listening address, which it advertises in metadata.
     address: SocketAddr,
 }
 
 /// The time at which a response is due, and its encoded frame.
-type Due/*>DelayedResponse*/ = (Monotonic, Vec<u8>);
+type DelayedResponse = (Monotonic, Vec<u8>);
 
-impl Peer {
+impl SinkConnection {
     /// Serves requests until the client closes the connection or sends an unsupported request.
     /// Always returns `None`.
-    fn serve(self, respond_at: Option<AnswerAt>) -> Option<()> {
-        clock::sharpen_timers();
+    fn serve(self, respond_at: Option<RespondAt>) -> Option<()> {
+        clock::minimize_timer_slack();
         self.stream.set_nodelay(true).ok()?;
         let mut reader = self.stream.try_clone().ok()?;
         let (sender, receiver) = channel();
-        let delayed: Option<Sender<Due>> = respond_at.is_some().then_some(sender);
+        let delayed: Option<Sender<DelayedResponse>> = respond_at.is_some().then_some(sender);
         if delayed.is_some() {
             let stream = self.stream.try_clone().ok()?;
-            std::thread::spawn(move || answer(stream, &receiver));
+            std::thread::spawn(move || write_delayed_responses(stream, &receiver));
         }
         let mut frame = Vec::new();
         loop {
-            let (is_produce, response) = self.exchange(&mut reader, &mut frame)?;
+            let (is_produce, response) = self.handle_next_request(&mut reader, &mut frame)?;
             let arrival = clock::now();
             let Some(bytes) = response else { continue };
             match (&delayed, &respond_at) {
                 (Some(delayed), Some(respond_at)) => {
-                    let due = if is_produce { respond_at(arrival) } else { arrival };
+                    let due = if is_produce {
+                        respond_at(arrival)
+                    } else {
+                        arrival
+                    };
                     delayed.send((due, bytes)).ok()?;
                 }
                 _ => (&self.stream).write_all(&bytes).ok()?,
@@ -126,7 +130,7 @@ impl Peer {
 
     /// Reads the next request, in either protocol, into `frame`. Returns whether it is a Produce
     /// request, and its response if it needs one. Returns `None` on any error.
-    fn exchange/*>handle_next_request*/(
+    fn handle_next_request(
         &self,
         reader: &mut TcpStream,
         frame: &mut Vec<u8>,
@@ -138,37 +142,40 @@ impl Peer {
             frame.extend_from_slice(&prefix);
             frame.resize(HEADER_BYTES, 0);
             reader.read_exact(frame.get_mut(prefix.len()..)?).ok()?;
-            let bytes = Header::parse(frame, sink_native::LIMITS)
+            let bytes = NativeHeader::parse(frame, sink_native::LIMITS)
                 .ok()?
                 .frame_bytes();
             frame.resize(bytes, 0);
             reader.read_exact(frame.get_mut(HEADER_BYTES..)?).ok()?;
-            let (api, response) = sink_native::answer(frame, self.address).ok()?;
+            let (api, response) = sink_native::handle_request(frame, self.address).ok()?;
             return Some((api == Api::Produce, Some(response)));
         }
         frame.resize(frame_bytes(prefix, FRAME_BYTES_MAX).ok()?, 0);
         reader.read_exact(frame).ok()?;
-        let (key, response) = self.answer_to(frame).ok()?;
+        let (key, response) = self.handle_kafka_request(frame).ok()?;
         Some((key == ApiKey::Produce, response))
     }
 
     /// Returns the API of a Kafka request, and its encoded response. A Produce request with
     /// `acks=0` has none.
-    fn answer_to/*>handle_kafka_request*/(&self, frame: &[u8]) -> Result<(ApiKey, Option<Vec<u8>>), Error> {
+    fn handle_kafka_request(&self, frame: &[u8]) -> Result<(ApiKey, Option<Vec<u8>>), Error> {
         let (header, body) = RequestHeader::decode(frame)?;
         let key = header.api();
-        let key = key.ok_or(Error::new(Kind::Protocol, "the sink does not support this API"))?;
+        let key = key.ok_or(Error::new(
+            ErrorKind::Protocol,
+            "the sink does not support this API",
+        ))?;
         let version = header.version;
         let mut encoder = Encoder::response(key, version, header.correlation_id);
         match key {
-            ApiKey::ApiVersions => versions().encode(version, &mut encoder),
+            ApiKey::ApiVersions => api_versions_response().encode(version, &mut encoder),
             ApiKey::Metadata => {
                 let request = MetadataRequest::decode(version, body)?;
-                self.metadata(&request, version, &mut encoder);
+                self.encode_metadata_response(&request, version, &mut encoder);
             }
             ApiKey::ListOffsets => {
                 let request = ListOffsetsRequest::decode(version, body)?;
-                offsets(&request).encode(version, &mut encoder);
+                list_offsets_response(&request).encode(version, &mut encoder);
             }
             // The sink has no durability settings to report.
             ApiKey::DescribeConfigs => {
@@ -179,19 +186,29 @@ impl Peer {
                 if request.acks == 0 {
                     return Ok((key, None));
                 }
-                produced(&request).encode(version, &mut encoder);
+                produce_response(&request).encode(version, &mut encoder);
             }
-            _ => return Err(Error::new(Kind::Protocol, "the sink does not support this API")),
+            _ => {
+                return Err(Error::new(
+                    ErrorKind::Protocol,
+                    "the sink does not support this API",
+                ));
+            }
         }
         let parts: Vec<Bytes> = encoder.finish()?;
         Ok((key, Some(parts.concat())))
     }
 
     /// Encodes a response in which every requested topic exists, and the sink leads all partitions.
-    fn metadata/*>encode_metadata_response*/(&self, request: &MetadataRequest<'_>, version: i16, encoder: &mut Encoder) {
+    fn encode_metadata_response(
+        &self,
+        request: &MetadataRequest<'_>,
+        version: i16,
+        encoder: &mut Encoder,
+    ) {
         let host = self.address.ip().to_string();
         let broker = MetadataResponseBroker {
-            node_id: NODE,
+            node_id: NODE_ID,
             host: &host,
             port: i32::from(self.address.port()),
             rack: None,
@@ -199,9 +216,9 @@ impl Peer {
         let partitions: Vec<MetadataResponsePartition<'_>> = (0..PARTITIONS)
             .map(|index| MetadataResponsePartition {
                 partition_index: index,
-                leader_id: NODE,
-                replica_nodes: vec![NODE].into(),
-                isr_nodes: vec![NODE].into(),
+                leader_id: NODE_ID,
+                replica_nodes: vec![NODE_ID].into(),
+                isr_nodes: vec![NODE_ID].into(),
                 ..Default::default()
             })
             .collect();
@@ -213,7 +230,7 @@ impl Peer {
         });
         let response = MetadataResponse {
             brokers: vec![broker].into(),
-            controller_id: NODE,
+            controller_id: NODE_ID,
             topics: topics.collect(),
             ..Default::default()
         };
@@ -223,8 +240,8 @@ impl Peer {
 
 /// Writes each response when it is due, until the channel closes. Responses that are due together
 /// share one write.
-fn answer/*>write_delayed_responses*/(mut stream: TcpStream, responses: &Receiver<Due>) {
-    clock::sharpen_timers();
+fn write_delayed_responses(mut stream: TcpStream, responses: &Receiver<DelayedResponse>) {
+    clock::minimize_timer_slack();
     let mut next = responses.recv().ok();
     while let Some((due_at, mut bytes)) = next {
         clock::sleep_until(due_at);
@@ -242,7 +259,7 @@ fn answer/*>write_delayed_responses*/(mut stream: TcpStream, responses: &Receive
 }
 
 /// Lists the Kafka APIs that the sink advertises.
-fn versions/*>api_versions_response*/() -> ApiVersionsResponse<'static> {
+fn api_versions_response() -> ApiVersionsResponse<'static> {
     let served = [
         ApiKey::Produce,
         // Fetch is never served, but the benchmark negotiates its version for every leader.
@@ -264,7 +281,7 @@ fn versions/*>api_versions_response*/() -> ApiVersionsResponse<'static> {
 }
 
 /// Builds a response that reports every requested partition as empty.
-fn offsets/*>list_offsets_response*/<'a>(request: &ListOffsetsRequest<'a>) -> ListOffsetsResponse<'a> {
+fn list_offsets_response<'a>(request: &ListOffsetsRequest<'a>) -> ListOffsetsResponse<'a> {
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
@@ -284,7 +301,7 @@ fn offsets/*>list_offsets_response*/<'a>(request: &ListOffsetsRequest<'a>) -> Li
 }
 
 /// Builds a response that acknowledges every partition of `request`.
-fn produced/*>produce_response*/<'a>(request: &ProduceRequest<'a>) -> ProduceResponse<'a> {
+fn produce_response<'a>(request: &ProduceRequest<'a>) -> ProduceResponse<'a> {
     let topics = request.topic_data.iter().map(|topic| TopicProduceResponse {
         name: topic.name,
         topic_id: topic.topic_id,

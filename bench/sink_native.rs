@@ -4,13 +4,15 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use corelog_wire::native::v1::{
-    CreateTopicRequest, CreateTopicResponse, HelloResponse, ListOffsetsRequest,
-    ListOffsetsResponse, Listed, MetadataRequest, MetadataResponse, Partition, ProduceResponse,
-    Produced, Range, Topic,
+    ApiVersionRange, CreateTopicRequest, CreateTopicResponse, HelloResponse, ListOffsetsRequest,
+    ListOffsetsResponse, ListedPart, MetadataRequest, MetadataResponse, Partition, ProduceResponse,
+    ProducedPart, Topic,
 };
-use corelog_wire::native::{Api, ApiRange, Header, Limits, META_BYTES_MAX, Meta, encode, v2};
+use corelog_wire::native::{
+    Api, ApiRange, FrameMeta, META_BYTES_MAX, NativeFrameLimits, NativeHeader, encode, v2,
+};
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The first bytes of a native frame. As the length of a Kafka frame they would exceed the limit,
 /// so they identify the protocol.
@@ -18,27 +20,27 @@ pub(crate) const MAGIC: [u8; 2] = [0x63, 0x4c];
 /// The number of partitions that the sink reports for every topic.
 const PARTITIONS: i32 = 64;
 /// The id that the sink reports for every topic.
-const TOPIC/*>TOPIC_ID*/: [u8; 16] = [1; 16];
+const TOPIC_ID: [u8; 16] = [1; 16];
 /// The size limits of the native frames that the sink accepts.
-pub(crate) const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 128 << 20,
 };
 
 /// Returns the API of the native request in `frame`, and its encoded response. `address` is the
 /// sink's own.
-pub(crate) fn answer/*>handle_request*/(frame: &[u8], address: SocketAddr) -> Result<(Api, Vec<u8>), Error> {
-    let header = Header::parse(frame, LIMITS)?;
-    let meta = Meta::of(header, frame)?;
-    let unsupported = || Error::new(Kind::Protocol, "the sink does not support this API");
+pub(crate) fn handle_request(frame: &[u8], address: SocketAddr) -> Result<(Api, Vec<u8>), Error> {
+    let header = NativeHeader::parse(frame, LIMITS)?;
+    let meta = FrameMeta::from_frame(header, frame)?;
+    let unsupported = || Error::new(ErrorKind::Protocol, "the sink does not support this API");
     let api = Api::from_number(header.api).ok_or_else(unsupported)?;
     let correlation = header.correlation;
     let parts: Vec<Bytes> = match api {
-        Api::Hello => encode(correlation, 0, &hello(address), Vec::new())?,
+        Api::Hello => encode(correlation, 0, &hello_response(address), Vec::new())?,
         Api::Metadata => {
             let request = meta.read::<MetadataRequest>()?;
             let names = request.topics.as_ref().map_or(&[][..], |names| names);
-            let topics = names.iter().map(|name| topic(name.as_str()));
+            let topics = names.iter().map(|name| topic_metadata(name.as_str()));
             let response = MetadataResponse {
                 error: 0,
                 message: String::new(),
@@ -56,7 +58,7 @@ pub(crate) fn answer/*>handle_request*/(frame: &[u8], address: SocketAddr) -> Re
         }
         Api::ListOffsets => {
             let request = meta.read::<ListOffsetsRequest>()?;
-            let empty = Listed {
+            let empty = ListedPart {
                 error: 0,
                 offset: 0,
                 time: -1,
@@ -67,14 +69,14 @@ pub(crate) fn answer/*>handle_request*/(frame: &[u8], address: SocketAddr) -> Re
             };
             encode(correlation, 0, &response, Vec::new())?
         }
-        Api::Produce => produced(&meta)?,
+        Api::Produce => encode_produce_response(&meta)?,
         _ => return Err(unsupported()),
     };
     Ok((api, parts.concat()))
 }
 
 /// Describes the sink as a node with one core that listens at `address`.
-fn hello/*>hello_response*/(address: SocketAddr) -> HelloResponse {
+fn hello_response(address: SocketAddr) -> HelloResponse {
     // The sink supports only the first version of every API except Produce.
     let supported = |api: Api| ApiRange {
         max: if api == Api::Produce { 2 } else { 1 },
@@ -83,7 +85,7 @@ fn hello/*>hello_response*/(address: SocketAddr) -> HelloResponse {
     // The sink has no durability settings to report, and no coordinators.
     let apis = Api::ALL.into_iter();
     let apis = apis.filter(|api| *api < Api::DescribeTopic);
-    let ranges = apis.map(supported).map(|range| Range {
+    let ranges = apis.map(supported).map(|range| ApiVersionRange {
         api: range.api,
         min: range.min,
         max: range.max,
@@ -103,7 +105,7 @@ fn hello/*>hello_response*/(address: SocketAddr) -> HelloResponse {
 }
 
 /// Describes a topic whose partitions are all led by the sink.
-fn topic/*>topic_metadata*/(name: &str) -> Topic {
+fn topic_metadata(name: &str) -> Topic {
     let partitions = (0..PARTITIONS).map(|index| Partition {
         index,
         leader: 1,
@@ -112,14 +114,14 @@ fn topic/*>topic_metadata*/(name: &str) -> Topic {
     });
     Topic {
         name: name.to_owned(),
-        id: TOPIC,
+        id: TOPIC_ID,
         error: 0,
         partitions: partitions.collect(),
     }
 }
 
 /// Encodes a response that acknowledges every part of the Produce request in `meta`.
-fn produced/*>encode_produce_response*/(meta: &Meta) -> Result<Vec<Bytes>, Error> {
+fn encode_produce_response(meta: &FrameMeta) -> Result<Vec<Bytes>, Error> {
     let header = meta.header();
     let count = match header.version {
         1 => meta
@@ -128,7 +130,7 @@ fn produced/*>encode_produce_response*/(meta: &Meta) -> Result<Vec<Bytes>, Error
             .len(),
         _ => meta.read::<v2::ProduceRequest>()?.parts.len(),
     };
-    let part = Produced {
+    let part = ProducedPart {
         error: 0,
         base_offset: 0,
     };

@@ -10,28 +10,28 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_connect::Tls;
 use corelog_wire::kafka::frame_bytes;
-use corelog_wire::native::{HEADER_BYTES, Header, Limits, META_BYTES_MAX};
+use corelog_wire::native::{HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader};
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::stream::Stream;
-use crate::{Error, Kind, clock};
+use crate::stream::MaybeTlsStream;
+use crate::{Error, ErrorKind, clock};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest Kafka frame that is accepted from a broker.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 /// The size limits of the native frames that are accepted from a broker.
-pub(crate) const NATIVE_LIMITS: Limits = Limits {
+pub(crate) const NATIVE_LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 255 << 20,
 };
 /// How long one step of a login may take, including the wait behind all requests in flight.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The initial size of the input buffer, and its minimum free space after growing.
-const READ_BYTES/*>READ_BUFFER_BYTES*/: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The size from which a send goes straight to the kernel, without a copy into the output buffer.
-const GATHER_BYTES/*>UNBUFFERED_WRITE_BYTES_MIN*/: usize = 16 << 10;
+const UNBUFFERED_WRITE_BYTES_MIN: usize = 16 << 10;
 /// The size of the length prefix of a Kafka frame.
-const LENGTH_BYTES/*>KAFKA_LENGTH_BYTES*/: usize = 4;
+const KAFKA_LENGTH_BYTES: usize = 4;
 
 /// The way in which a byte stream is split into frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ impl Framing {
     /// Returns how many bytes of a frame are needed to determine its length.
     fn prefix_bytes(self) -> usize {
         match self {
-            Self::Kafka => LENGTH_BYTES,
+            Self::Kafka => KAFKA_LENGTH_BYTES,
             Self::Native => HEADER_BYTES,
         }
     }
@@ -55,7 +55,7 @@ impl Framing {
     /// Returns how many leading bytes are stripped from a frame before the caller gets it.
     fn skipped_bytes(self) -> usize {
         match self {
-            Self::Kafka => LENGTH_BYTES,
+            Self::Kafka => KAFKA_LENGTH_BYTES,
             Self::Native => 0,
         }
     }
@@ -64,32 +64,32 @@ impl Framing {
     fn frame_bytes(self, prefix: &[u8]) -> Result<usize, Error> {
         match (self, prefix.first_chunk()) {
             (Self::Kafka, Some(length)) => {
-                Ok(frame_bytes(*length, FRAME_BYTES_MAX)? + LENGTH_BYTES)
+                Ok(frame_bytes(*length, FRAME_BYTES_MAX)? + KAFKA_LENGTH_BYTES)
             }
-            _ => Ok(Header::parse(prefix, NATIVE_LIMITS)?.frame_bytes()),
+            _ => Ok(NativeHeader::parse(prefix, NATIVE_LIMITS)?.frame_bytes()),
         }
     }
 }
 
 /// A buffered connection to a broker, blocking or not, that splits its input into frames.
 #[derive(Debug)]
-pub(crate) struct Socket/*>FramedSocket*/ {
-    stream: Stream,
+pub(crate) struct FramedSocket {
+    stream: MaybeTlsStream,
     framing: Framing,
     address: String,
     /// The bytes queued for sending.
-    out/*>output*/: Vec<u8>,
+    output: Vec<u8>,
     /// The length of the prefix of the output that has already been written.
-    sent/*>written_bytes*/: usize,
+    written_bytes: usize,
     /// The receive buffer.
     input: Vec<u8>,
     /// The part of `input` that has been received but not yet returned as a frame.
-    filled/*>unread*/: Range<usize>,
+    unread: Range<usize>,
     /// The end of the throttling that the broker has requested (KIP-219).
     throttled_until: Option<Monotonic>,
 }
 
-impl Socket {
+impl FramedSocket {
     /// Opens a blocking connection, trying each IP address that `address` resolves to.
     ///
     /// # Errors
@@ -99,24 +99,30 @@ impl Socket {
         framing: Framing,
         tls: Option<&Tls>,
     ) -> Result<Self, Error> {
-        let connect_error = |error| Error::with(Kind::Unreachable, format!("connect to {address}"), error);
+        let connect_error = |error| {
+            Error::with_source(
+                ErrorKind::Unreachable,
+                format!("connect to {address}"),
+                error,
+            )
+        };
         let mut last_error = io::Error::from(io::ErrorKind::NotFound);
         for resolved in address.to_socket_addrs().map_err(connect_error)? {
             match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
                 Ok(stream) => {
                     stream.set_nodelay(true).map_err(connect_error)?;
                     let stream = match tls {
-                        Some(tls) => secured(stream, tls, address).map_err(connect_error)?,
-                        None => Stream::plain(stream),
+                        Some(tls) => tls_handshake(stream, tls, address).map_err(connect_error)?,
+                        None => MaybeTlsStream::plain(stream),
                     };
                     return Ok(Self {
                         stream,
                         framing,
                         address: address.to_owned(),
-                        out: Vec::new(),
-                        sent: 0,
-                        input: vec![0; READ_BYTES],
-                        filled: 0..0,
+                        output: Vec::new(),
+                        written_bytes: 0,
+                        input: vec![0; READ_BUFFER_BYTES],
+                        unread: 0..0,
                         throttled_until: None,
                     });
                 }
@@ -156,9 +162,9 @@ impl Socket {
     }
 
     /// Wraps an I/O error as `Unreachable`, with the broker's address.
-    fn broken/*>connection_error*/(&self, error: io::Error) -> Error {
-        Error::with(
-            Kind::Unreachable,
+    fn connection_error(&self, error: io::Error) -> Error {
+        Error::with_source(
+            ErrorKind::Unreachable,
             format!("the connection to {} broke", self.address),
             error,
         )
@@ -168,18 +174,21 @@ impl Socket {
     pub(crate) fn send(&mut self, parts: [&[u8]; 3]) -> Result<(), Error> {
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
         let mut written = 0;
-        if self.out.is_empty() && bytes >= GATHER_BYTES && self.throttled_until().is_none() {
+        if self.output.is_empty()
+            && bytes >= UNBUFFERED_WRITE_BYTES_MIN
+            && self.throttled_until().is_none()
+        {
             let slices = parts.map(IoSlice::new);
             written = match self.stream.write_vectored(&slices) {
                 Ok(count) => count,
-                Err(error) if is_wait(&error) => 0,
-                Err(error) => return Err(self.broken(error)),
+                Err(error) if would_block(&error) => 0,
+                Err(error) => return Err(self.connection_error(error)),
             };
         }
         // Queue whatever the kernel has not accepted.
         for part in parts {
             let part_written = written.min(part.len());
-            self.out.extend_from_slice(&part[part_written..]);
+            self.output.extend_from_slice(&part[part_written..]);
             written -= part_written;
         }
         Ok(())
@@ -187,20 +196,22 @@ impl Socket {
 
     /// Writes as many queued bytes as the kernel accepts. Returns whether all have been written.
     pub(crate) fn flush(&mut self) -> Result<bool, Error> {
-        while self.sent < self.out.len() {
-            match self.stream.write(&self.out[self.sent..]) {
-                Ok(count) => self.sent += count,
+        while self.written_bytes < self.output.len() {
+            match self.stream.write(&self.output[self.written_bytes..]) {
+                Ok(count) => self.written_bytes += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if is_wait(&error) => return Ok(false),
-                Err(error) => return Err(self.broken(error)),
+                Err(error) if would_block(&error) => return Ok(false),
+                Err(error) => return Err(self.connection_error(error)),
             }
         }
-        self.out.clear();
-        self.sent = 0;
+        self.output.clear();
+        self.written_bytes = 0;
         match self.stream.flush() {
             Ok(()) => Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted || is_wait(&error) => Ok(false),
-            Err(error) => Err(self.broken(error)),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted || would_block(&error) => {
+                Ok(false)
+            }
+            Err(error) => Err(self.connection_error(error)),
         }
     }
 
@@ -217,41 +228,44 @@ impl Socket {
             let mut flags = PollFlags::IN;
             flags.set(PollFlags::OUT, !self.flush()?);
             let mut watched = [PollFd::new(self.stream.tcp(), flags)];
-            let wait = clock::timespec(deadline.since(clock::now()));
+            let wait = clock::to_timespec(deadline.since(clock::now()));
             if poll(&mut watched, Some(&wait)).is_ok_and(|ready| ready > 0)
                 && self.fill()?
-                && let Some(response) = self.take_out(&is_response)?
+                && let Some(response) = self.remove_frame(&is_response)?
             {
                 return Ok(response);
             }
         }
-        Err(self.broken(io::ErrorKind::TimedOut.into()))
+        Err(self.connection_error(io::ErrorKind::TimedOut.into()))
     }
 
     /// Removes and returns the first complete frame that `is_wanted` accepts. Other frames stay in
     /// the input.
-    fn take_out/*>remove_frame*/(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, Error> {
-        let unread_start = self.filled.start;
+    fn remove_frame(
+        &mut self,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let unread_start = self.unread.start;
         let mut wanted = None;
         while wanted.is_none()
-            && let Some(frame) = self.frame()?
+            && let Some(frame) = self.next_frame()?
         {
             wanted = Some(frame).filter(|frame| is_wanted(self.bytes(frame.clone())));
         }
         // Rewind, so that the frames before the wanted one are unread again.
-        self.filled.start = unread_start;
+        self.unread.start = unread_start;
         Ok(wanted.map(|frame| {
             let bytes = self.bytes(frame.clone()).to_vec();
             let start = frame.start - self.framing.skipped_bytes();
-            self.input.copy_within(frame.end..self.filled.end, start);
-            self.filled.end -= frame.end - start;
+            self.input.copy_within(frame.end..self.unread.end, start);
+            self.unread.end -= frame.end - start;
             bytes
         }))
     }
 
     /// Returns the number of bytes that have not been written yet.
-    pub(crate) fn waiting_bytes/*>queued_bytes*/(&self) -> usize {
-        self.out.len() - self.sent
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.output.len() - self.written_bytes
     }
 
     /// Reads from the kernel once, into the input buffer. Returns whether any bytes arrived.
@@ -270,76 +284,85 @@ impl Socket {
     /// Makes space in the input buffer, and reads from the stream once. Returns whether any bytes
     /// arrived.
     fn fill_once(&mut self) -> Result<bool, Error> {
-        if self.filled.is_empty() {
-            self.filled = 0..0;
+        if self.unread.is_empty() {
+            self.unread = 0..0;
         }
         let prefix_bytes = self.framing.prefix_bytes();
-        let needed_bytes = self.frame_end().transpose()?.unwrap_or(prefix_bytes);
-        if self.filled.start + needed_bytes > self.input.len() || self.filled.end == self.input.len() {
-            self.input.copy_within(self.filled.clone(), 0);
-            self.filled = 0..self.filled.len();
+        let needed_bytes = self.next_frame_bytes().transpose()?.unwrap_or(prefix_bytes);
+        if self.unread.start + needed_bytes > self.input.len()
+            || self.unread.end == self.input.len()
+        {
+            self.input.copy_within(self.unread.clone(), 0);
+            self.unread = 0..self.unread.len();
             // The frame's declared length is within its limit. Still, grow by doubling as its bytes
             // arrive.
             let doubled = self.input.len() * 2;
-            if needed_bytes > self.input.len() || self.filled.end == self.input.len() {
-                let capacity = needed_bytes.min(doubled).max(self.filled.end + READ_BYTES);
+            if needed_bytes > self.input.len() || self.unread.end == self.input.len() {
+                let capacity = needed_bytes
+                    .min(doubled)
+                    .max(self.unread.end + READ_BUFFER_BYTES);
                 self.input.resize(capacity, 0);
             }
         }
-        match self.stream.read(&mut self.input[self.filled.end..]) {
-            Ok(0) => Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
+        match self.stream.read(&mut self.input[self.unread.end..]) {
+            Ok(0) => Err(self.connection_error(io::ErrorKind::UnexpectedEof.into())),
             Ok(count) => {
-                self.filled.end += count;
+                self.unread.end += count;
                 Ok(true)
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted || is_wait(&error) => Ok(false),
-            Err(error) => Err(self.broken(error)),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted || would_block(&error) => {
+                Ok(false)
+            }
+            Err(error) => Err(self.connection_error(error)),
         }
     }
 
     /// Returns the total length of the next frame, or `None` until its prefix has arrived.
-    fn frame_end/*>next_frame_bytes*/(&self) -> Option<Result<usize, Error>> {
-        let unread = self.input.get(self.filled.clone())?;
+    fn next_frame_bytes(&self) -> Option<Result<usize, Error>> {
+        let unread = self.input.get(self.unread.clone())?;
         let prefix = unread.get(..self.framing.prefix_bytes())?;
         Some(self.framing.frame_bytes(prefix))
     }
 
     /// Consumes the next complete frame, if there is one. Returns its range for [`Self::bytes`],
     /// which is valid until the next [`Self::fill`].
-    pub(crate) fn frame/*>next_frame*/(&mut self) -> Result<Option<Range<usize>>, Error> {
-        let Some(bytes) = self.frame_end().transpose()? else {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, Error> {
+        let Some(bytes) = self.next_frame_bytes().transpose()? else {
             return Ok(None);
         };
-        if self.filled.len() < bytes {
+        if self.unread.len() < bytes {
             return Ok(None);
         }
-        let start = self.filled.start + self.framing.skipped_bytes();
-        let end = self.filled.start + bytes;
-        self.filled.start = end;
+        let start = self.unread.start + self.framing.skipped_bytes();
+        let end = self.unread.start + bytes;
+        self.unread.start = end;
         Ok(Some(start..end))
     }
 
-    /// Returns the content of a frame that [`Self::frame`] has located.
+    /// Returns the content of a frame that [`Self::next_frame`] has located.
     pub(crate) fn bytes(&self, frame: Range<usize>) -> &[u8] {
         self.input.get(frame).unwrap_or_default()
     }
 }
 
-impl AsFd for Socket {
+impl AsFd for FramedSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.stream.tcp().as_fd()
     }
 }
 
 /// Performs the client's TLS handshake on `tcp`, with a read timeout.
-fn secured/*>tls_handshake*/(tcp: TcpStream, tls: &Tls, address: &str) -> io::Result<Stream> {
+fn tls_handshake(tcp: TcpStream, tls: &Tls, address: &str) -> io::Result<MaybeTlsStream> {
     tcp.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-    Stream::secure(tcp, tls.session(address)?)
+    MaybeTlsStream::secure(tcp, tls.session(address)?)
 }
 
 /// Returns whether `error` only means that the socket was not ready in time.
-fn is_wait/*>would_block*/(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+fn would_block(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
+    )
 }
 
 #[cfg(test)]
@@ -351,7 +374,7 @@ mod tests {
     fn frames_come_whole_whatever_their_pieces() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
+        let mut socket = FramedSocket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         let sizes = [0usize, 1, 5, 70_000, 3, 400_000];
         let writer = std::thread::spawn(move || {
@@ -365,7 +388,7 @@ mod tests {
         });
         for size in sizes {
             let frame = loop {
-                if let Some(frame) = socket.frame().unwrap() {
+                if let Some(frame) = socket.next_frame().unwrap() {
                     break socket.bytes(frame).to_vec();
                 }
                 socket.fill().unwrap();
@@ -373,14 +396,14 @@ mod tests {
             assert_eq!(frame, vec![size as u8; size]);
         }
         writer.join().unwrap();
-        assert_eq!(socket.fill().unwrap_err().kind, Kind::Unreachable);
+        assert_eq!(socket.fill().unwrap_err().kind, ErrorKind::Unreachable);
     }
 
     #[test]
     fn an_answer_is_taken_from_between_others() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
+        let mut socket = FramedSocket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         peer.write_all(b"\0\0\0\x01a\0\0\0\x02me\0\0\0\x01z")
             .unwrap();
@@ -389,10 +412,10 @@ mod tests {
             b"me"
         );
         for expected in [b"a", b"z"] {
-            let frame = socket.frame().unwrap().unwrap();
+            let frame = socket.next_frame().unwrap().unwrap();
             assert_eq!(socket.bytes(frame), expected);
         }
-        assert_eq!(socket.frame().unwrap(), None);
+        assert_eq!(socket.next_frame().unwrap(), None);
     }
 
     #[test]
@@ -400,7 +423,7 @@ mod tests {
         use corelog_wire::native::{encode, v1};
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Native, None).unwrap();
+        let mut socket = FramedSocket::connect(&address, Framing::Native, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         let payload = vec![7; 300_000];
         let message = v1::DeleteTopicRequest { name: "a".into() };
@@ -410,7 +433,7 @@ mod tests {
             std::thread::scope(|scope| {
                 scope.spawn(|| peer.write_all(&frame).unwrap());
                 let received = loop {
-                    if let Some(received) = socket.frame().unwrap() {
+                    if let Some(received) = socket.next_frame().unwrap() {
                         break socket.bytes(received);
                     }
                     socket.fill().unwrap();
@@ -424,7 +447,7 @@ mod tests {
     fn large_and_small_parts_arrive_in_order() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
+        let mut socket = FramedSocket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         let large: Vec<u8> = (0..3_000_000u32).map(|i| (i % 251) as u8).collect();
         let expected = [b"ab".as_slice(), &large, b"z", b"1", b"2", b"3"].concat();
@@ -437,7 +460,7 @@ mod tests {
         socket.send([b"ab", &large, b"z"]).unwrap();
         socket.send([b"1", b"2", b"3"]).unwrap();
         assert!(socket.flush().unwrap());
-        assert_eq!(socket.waiting_bytes(), 0);
+        assert_eq!(socket.queued_bytes(), 0);
         assert!(reader.join().unwrap() == expected);
     }
 }

@@ -9,13 +9,13 @@ use corelog_base::Monotonic;
 use crate::clock;
 
 /// How long producers wait for outstanding responses after the last request.
-pub(crate) const DRAIN_MAX/*>DRAIN_TIMEOUT*/: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A signal that ends a run early. The measurements up to then are kept. Clones share the signal.
 #[derive(Clone, Default, Debug)]
-pub struct Stop/*>StopSignal*/(Arc<AtomicU64>);
+pub struct StopSignal(Arc<AtomicU64>);
 
-impl Stop {
+impl StopSignal {
     /// Requests the stop, and records its time.
     pub fn request(&self) {
         // 0 means that no stop was requested.
@@ -27,11 +27,11 @@ impl Stop {
     }
 
     pub fn is_requested(&self) -> bool {
-        self.moment().is_some()
+        self.requested_at().is_some()
     }
 
     /// Returns when the stop was first requested, if it was.
-    pub(crate) fn moment/*>requested_at*/(&self) -> Option<Monotonic> {
+    pub(crate) fn requested_at(&self) -> Option<Monotonic> {
         let nanos = self.0.load(Ordering::Acquire);
         (nanos > 0).then_some(Monotonic(nanos))
     }

@@ -7,28 +7,28 @@ use std::ops::Range;
 use corelog_tls::rustls::ClientConnection;
 
 /// The most bytes that are encrypted, or read from the kernel, at a time.
-const STEP_BYTES/*>TLS_BUFFER_BYTES*/: usize = 256 << 10;
+const TLS_BUFFER_BYTES: usize = 256 << 10;
 
 /// A TCP stream that encrypts and decrypts if it has a TLS session.
 #[derive(Debug)]
-pub(crate) struct Stream/*>MaybeTlsStream*/ {
+pub(crate) struct MaybeTlsStream {
     tcp: TcpStream,
-    tls: Option<Box<Tls>>,
+    tls: Option<Box<TlsState>>,
 }
 
 /// A client's TLS session, with its receive buffer.
 #[derive(Debug)]
-struct Tls/*>TlsState*/ {
+struct TlsState {
     session: ClientConnection,
     /// The buffer for ciphertext. Without it, rustls would read only 4 KiB per system call.
     received: Vec<u8>,
     /// The part of `received` that rustls has not consumed yet.
     unread: Range<usize>,
     /// The number of bytes that rustls has decrypted and the caller has not read yet.
-    plain_bytes/*>plaintext_bytes*/: usize,
+    plaintext_bytes: usize,
 }
 
-impl Stream {
+impl MaybeTlsStream {
     pub(crate) fn plain(tcp: TcpStream) -> Self {
         Self { tcp, tls: None }
     }
@@ -38,12 +38,12 @@ impl Stream {
         while session.is_handshaking() {
             session.complete_io(&mut tcp)?;
         }
-        session.set_buffer_limit(Some(STEP_BYTES));
-        let tls = Some(Box::new(Tls {
+        session.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+        let tls = Some(Box::new(TlsState {
             session,
-            received: vec![0; STEP_BYTES],
+            received: vec![0; TLS_BUFFER_BYTES],
             unread: 0..0,
-            plain_bytes: 0,
+            plaintext_bytes: 0,
         }));
         Ok(Self { tcp, tls })
     }
@@ -54,12 +54,12 @@ impl Stream {
 
     /// Returns whether the TLS layer has buffered input, which epoll doesn't report.
     pub(crate) fn has_unread(&self) -> bool {
-        let has_buffered = |tls: &Tls| tls.plain_bytes > 0 || !tls.unread.is_empty();
+        let has_buffered = |tls: &TlsState| tls.plaintext_bytes > 0 || !tls.unread.is_empty();
         self.tls.as_deref().is_some_and(has_buffered)
     }
 }
 
-impl Read for Stream {
+impl Read for MaybeTlsStream {
     /// Reads from the kernel only if no input is buffered. Also fails with `WouldBlock` if only
     /// part of a TLS record has arrived.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -73,7 +73,7 @@ impl Read for Stream {
                 return Ok(0);
             }
         }
-        while tls.plain_bytes == 0 && !tls.unread.is_empty() {
+        while tls.plaintext_bytes == 0 && !tls.unread.is_empty() {
             match tls
                 .session
                 .read_tls(&mut &tls.received[tls.unread.clone()])?
@@ -84,15 +84,15 @@ impl Read for Stream {
             }
             let state = tls.session.process_new_packets();
             let state = state.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-            tls.plain_bytes = state.plaintext_bytes_to_read();
+            tls.plaintext_bytes = state.plaintext_bytes_to_read();
         }
         let count = tls.session.reader().read(buffer)?;
-        tls.plain_bytes = tls.plain_bytes.saturating_sub(count);
+        tls.plaintext_bytes = tls.plaintext_bytes.saturating_sub(count);
         Ok(count)
     }
 }
 
-impl Write for Stream {
+impl Write for MaybeTlsStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }

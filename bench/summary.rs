@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::histogram::Times;
+use crate::histogram::LatencyHistogram;
 
 /// The number of samples that must lie above a percentile for it to be reported.
 const SAMPLES_ABOVE_MIN: f64 = 100.0;
@@ -10,7 +10,7 @@ const SAMPLES_ABOVE_MIN: f64 = 100.0;
 /// The distribution of a latency, in microseconds. A percentile with fewer than 100 samples above
 /// it is `None`.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Summary/*>LatencySummary*/ {
+pub struct LatencySummary {
     /// The number of samples. A sample is a request or a batch, never a single record of one.
     pub samples: u64,
     pub min: f64,
@@ -24,7 +24,7 @@ pub struct Summary/*>LatencySummary*/ {
 }
 
 /// The percentiles of a summary, each as its name and its quantile.
-pub(crate) const PARTS/*>PERCENTILES*/: [(&str, f64); 5] = [
+pub(crate) const PERCENTILES: [(&str, f64); 5] = [
     ("p50", 0.5),
     ("p90", 0.9),
     ("p99", 0.99),
@@ -32,24 +32,25 @@ pub(crate) const PARTS/*>PERCENTILES*/: [(&str, f64); 5] = [
     ("p99_99", 0.9999),
 ];
 
-impl Summary {
+impl LatencySummary {
     /// The note below a table in which a percentile is missing.
     pub const TOO_FEW_SAMPLES: &str = "a dash means too few samples: p50 needs 200, p99 needs 10,000, and each \
         further 9 ten times as many";
 
     /// Summarizes `histogram`. Returns `None` if it is empty.
-    pub(crate) fn of/*>from_histogram*/(histogram: &Times) -> Option<Self> {
-        let [p50, p90, p99, p99_9, p99_99] = PARTS.map(|(_, quantile)| percentile(histogram, quantile));
+    pub(crate) fn from_histogram(histogram: &LatencyHistogram) -> Option<Self> {
+        let [p50, p90, p99, p99_9, p99_99] =
+            PERCENTILES.map(|(_, quantile)| percentile_us(histogram, quantile));
         (!histogram.is_empty()).then(|| Self {
             samples: histogram.len(),
-            min: micros(histogram.min() as f64),
-            mean: micros(histogram.mean()),
+            min: nanos_to_micros(histogram.min() as f64),
+            mean: nanos_to_micros(histogram.mean()),
             p50,
             p90,
             p99,
             p99_9,
             p99_99,
-            max: micros(histogram.max() as f64),
+            max: nanos_to_micros(histogram.max() as f64),
         })
     }
 
@@ -60,36 +61,37 @@ impl Summary {
 }
 
 /// Returns the latency at `quantile`, or `None` if there are too few samples.
-fn percentile/*>percentile_us*/(histogram: &Times, quantile: f64) -> Option<f64> {
-    is_told(histogram.len(), quantile).then(|| micros(histogram.value_at_quantile(quantile) as f64))
+fn percentile_us(histogram: &LatencyHistogram, quantile: f64) -> Option<f64> {
+    has_enough_samples(histogram.len(), quantile)
+        .then(|| nanos_to_micros(histogram.value_at_quantile(quantile) as f64))
 }
 
 /// Returns whether enough of `samples` lie above `quantile` (0 to 1) to report it.
-pub(crate) fn is_told/*>has_enough_samples*/(samples: u64, quantile: f64) -> bool {
+pub(crate) fn has_enough_samples(samples: u64, quantile: f64) -> bool {
     // The margin allows for the rounding error in `1.0 - quantile`.
     samples as f64 * (1.0 - quantile) >= SAMPLES_ABOVE_MIN - 1e-6
 }
 
 /// Converts to microseconds, rounded to three decimal places.
-fn micros/*>nanos_to_micros*/(nanos: f64) -> f64 {
+fn nanos_to_micros(nanos: f64) -> f64 {
     nanos.round() / 1e3
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::histogram::{record, times};
+    use crate::histogram::{new_histogram, record};
     use std::time::Duration;
 
     fn check(samples: u64, reported: [bool; 5]) {
-        let mut latencies = times();
+        let mut latencies = new_histogram();
         for n in 1..=samples {
             record(&mut latencies, Duration::from_micros(n));
         }
-        let summary = Summary::of(&latencies).unwrap();
+        let summary = LatencySummary::from_histogram(&latencies).unwrap();
         let percentiles = summary.percentiles();
         assert_eq!(percentiles.map(|p| p.is_some()), reported, "{samples}");
-        for (value, (name, quantile)) in percentiles.iter().zip(PARTS) {
+        for (value, (name, quantile)) in percentiles.iter().zip(PERCENTILES) {
             let expected = samples as f64 * quantile;
             let near = value.is_none_or(|v| (v / expected - 1.0).abs() < 0.002);
             assert!(near, "{name} {value:?} {expected}");
@@ -104,6 +106,6 @@ mod tests {
         check(9_999, [true, true, false, false, false]);
         check(10_000, [true, true, true, false, false]);
         check(1_000_000, [true; 5]);
-        assert_eq!(Summary::of(&times()), None);
+        assert_eq!(LatencySummary::from_histogram(&new_histogram()), None);
     }
 }

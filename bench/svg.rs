@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-const WIDTH/*>CHART_WIDTH*/: f64 = 860.0;
-const HEIGHT/*>CHART_HEIGHT*/: f64 = 340.0;
-const LEFT/*>MARGIN_LEFT*/: f64 = 70.0;
+const CHART_WIDTH: f64 = 860.0;
+const CHART_HEIGHT: f64 = 340.0;
+const MARGIN_LEFT: f64 = 70.0;
 /// The space to the right of the plot, which holds the legend.
-const RIGHT/*>MARGIN_RIGHT*/: f64 = 130.0;
-const TOP/*>MARGIN_TOP*/: f64 = 30.0;
-const BOTTOM/*>MARGIN_BOTTOM*/: f64 = 50.0;
+const MARGIN_RIGHT: f64 = 130.0;
+const MARGIN_TOP: f64 = 30.0;
+const MARGIN_BOTTOM: f64 = 50.0;
 const LEGEND_LINE_HEIGHT: f64 = 18.0;
 /// The number of points up to which a line also gets a marker at each point.
 const MARKED_POINTS_MAX: usize = 40;
@@ -19,7 +19,7 @@ const COLOURS: [&str; 6] = [
 
 /// The mapping from a value to its position along an axis.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) enum Scale/*>AxisScale*/ {
+pub(crate) enum AxisScale {
     Linear,
     Log,
     /// A scale for quantiles, on which 0, 0.9, 0.99 and so on are equally far apart.
@@ -30,26 +30,26 @@ pub(crate) enum Scale/*>AxisScale*/ {
 #[derive(Clone, Debug)]
 pub(crate) struct Axis {
     pub title: String,
-    pub scale: Scale,
+    pub scale: AxisScale,
 }
 
 /// A named sequence of points, drawn in one colour.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub name: String,
-    pub points: Vec<Point>,
+    pub points: Vec<DataPoint>,
     /// Whether a line connects the points. Otherwise only their markers are drawn.
     pub joined: bool,
 }
 
 /// A point of a series, in the units of the axes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Point/*>DataPoint*/ {
+pub(crate) struct DataPoint {
     pub x: f64,
     pub y: f64,
     /// Whether the point has too few samples or comes from an invalid run. It is then drawn hollow,
     /// with a dashed line.
-    pub weak/*>uncertain*/: bool,
+    pub uncertain: bool,
 }
 
 /// A line chart with two axes and any number of series.
@@ -61,9 +61,9 @@ pub(crate) struct Chart {
     pub series: Vec<Series>,
 }
 
-impl Scale {
+impl AxisScale {
     /// Returns the position of `value` along the axis, before conversion to SVG coordinates.
-    fn place/*>position*/(self, value: f64) -> f64 {
+    fn position(self, value: f64) -> f64 {
         match self {
             Self::Linear => value,
             Self::Log => value.max(1e-9).log10(),
@@ -84,13 +84,15 @@ impl Scale {
                 let first = (low / step).ceil() as i64;
                 let last = (high / step).floor() as i64;
                 let values = (first..=last).map(|n| n as f64 * step);
-                values.map(|value| (value, number(value))).collect()
+                values.map(|value| (value, format_tick(value))).collect()
             }
             Self::Log => {
                 let decades = low.floor() as i32..=high.ceil() as i32;
                 let marks = decades.flat_map(|n| [1.0, 2.0, 5.0].map(|m| m * 10f64.powi(n)));
                 let inside = marks.filter(|m| (low..=high).contains(&m.log10()));
-                inside.map(|value| (value.log10(), number(value))).collect()
+                inside
+                    .map(|value| (value.log10(), format_tick(value)))
+                    .collect()
             }
             Self::Percentile => {
                 let nines = 0..=high.floor() as i32;
@@ -110,23 +112,23 @@ impl Scale {
 }
 
 /// Formats a tick's label, with the suffix `k` or `M` for large values.
-fn number/*>format_tick*/(value: f64) -> String {
+fn format_tick(value: f64) -> String {
     match value.abs() {
-        v if v >= 1e6 => format!("{} M", trimmed(value / 1e6)),
-        v if v >= 1e4 => format!("{} k", trimmed(value / 1e3)),
-        _ => trimmed(value),
+        v if v >= 1e6 => format!("{} M", format_decimal(value / 1e6)),
+        v if v >= 1e4 => format!("{} k", format_decimal(value / 1e3)),
+        _ => format_decimal(value),
     }
 }
 
 /// Formats `value` with up to three decimal places and no trailing zeros.
-fn trimmed/*>format_decimal*/(value: f64) -> String {
+fn format_decimal(value: f64) -> String {
     let text = format!("{value:.3}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Returns the lowest and highest position of an axis that shows `values` with a small margin.
-fn range/*>axis_range*/(scale: Scale, values: impl Iterator<Item = f64>) -> (f64, f64) {
-    let positions = values.map(|value| scale.place(value));
+fn axis_range(scale: AxisScale, values: impl Iterator<Item = f64>) -> (f64, f64) {
+    let positions = values.map(|value| scale.position(value));
     let (low, high) = positions.fold((f64::MAX, f64::MIN), |(low, high), position| {
         (low.min(position), high.max(position))
     });
@@ -135,8 +137,8 @@ fn range/*>axis_range*/(scale: Scale, values: impl Iterator<Item = f64>) -> (f64
         return (0.0, 1.0);
     }
     let low = match scale {
-        Scale::Linear | Scale::Percentile => low.min(0.0),
-        Scale::Log => low - 0.05,
+        AxisScale::Linear | AxisScale::Percentile => low.min(0.0),
+        AxisScale::Log => low - 0.05,
     };
     let high = high + (high - low) * 0.03;
     if high - low < 1e-6 {
@@ -147,26 +149,26 @@ fn range/*>axis_range*/(scale: Scale, values: impl Iterator<Item = f64>) -> (f64
 
 impl Chart {
     /// Renders the chart and its legend as an `<svg>` element.
-    pub(crate) fn svg/*>to_svg*/(&self) -> String {
+    pub(crate) fn to_svg(&self) -> String {
         let points = || self.series.iter().flat_map(|series| series.points.iter());
-        let x_range = range(self.x.scale, points().map(|point| point.x));
-        let y_range = range(self.y.scale, points().map(|point| point.y));
-        let area = Frame { xs: x_range, ys: y_range };
+        let x_range = axis_range(self.x.scale, points().map(|point| point.x));
+        let y_range = axis_range(self.y.scale, points().map(|point| point.y));
+        let area = PlotArea { x_range, y_range };
         let mut out = format!(
-            "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{}\">\n",
-            escape(&self.title)
+            "<svg viewBox=\"0 0 {CHART_WIDTH} {CHART_HEIGHT}\" role=\"img\" aria-label=\"{}\">\n",
+            escape_html(&self.title)
         );
         self.draw_axes(&area, &mut out);
         for (index, series) in self.series.iter().enumerate() {
             let colour = COLOURS[index % COLOURS.len()];
             self.draw_series(series, colour, &area, &mut out);
-            let y = TOP + 14.0 + LEGEND_LINE_HEIGHT * index as f64;
-            let x = WIDTH - RIGHT + 10.0;
-            tag(
+            let y = MARGIN_TOP + 14.0 + LEGEND_LINE_HEIGHT * index as f64;
+            let x = CHART_WIDTH - MARGIN_RIGHT + 10.0;
+            push_line(
                 &mut out,
                 &format!(
                     "<text x=\"{x:.0}\" y=\"{y:.0}\" fill=\"{colour}\">{}</text>",
-                    escape(&series.name)
+                    escape_html(&series.name)
                 ),
             );
         }
@@ -174,63 +176,63 @@ impl Chart {
     }
 
     /// Appends the grid, the tick labels and the titles to `out`.
-    fn draw_axes(&self, area: &Frame, out: &mut String) {
-        let bottom = HEIGHT - BOTTOM;
-        let right = WIDTH - RIGHT;
-        for (position, label) in self.x.scale.ticks(area.xs.0, area.xs.1) {
+    fn draw_axes(&self, area: &PlotArea, out: &mut String) {
+        let bottom = CHART_HEIGHT - MARGIN_BOTTOM;
+        let right = CHART_WIDTH - MARGIN_RIGHT;
+        for (position, label) in self.x.scale.ticks(area.x_range.0, area.x_range.1) {
             let x = area.x(position);
-            tag(
+            push_line(
                 out,
                 &format!(
-                    "<path class=\"grid\" d=\"M{x:.1} {TOP}V{bottom}\"/>\
+                    "<path class=\"grid\" d=\"M{x:.1} {MARGIN_TOP}V{bottom}\"/>\
                      <text class=\"x\" x=\"{x:.1}\" y=\"{:.1}\">{label}</text>",
                     bottom + 16.0
                 ),
             );
         }
-        for (position, label) in self.y.scale.ticks(area.ys.0, area.ys.1) {
+        for (position, label) in self.y.scale.ticks(area.y_range.0, area.y_range.1) {
             let y = area.y(position);
-            tag(
+            push_line(
                 out,
                 &format!(
-                    "<path class=\"grid\" d=\"M{LEFT} {y:.1}H{right}\"/>\
+                    "<path class=\"grid\" d=\"M{MARGIN_LEFT} {y:.1}H{right}\"/>\
                      <text class=\"y\" x=\"{:.1}\" y=\"{:.1}\">{label}</text>",
-                    LEFT - 6.0,
+                    MARGIN_LEFT - 6.0,
                     y + 4.0
                 ),
             );
         }
-        let middle = (LEFT + right) / 2.0;
-        let below = HEIGHT - 10.0;
-        tag(
+        let middle = (MARGIN_LEFT + right) / 2.0;
+        let below = CHART_HEIGHT - 10.0;
+        push_line(
             out,
             &format!(
-                "<text class=\"title\" x=\"{LEFT}\" y=\"18\">{}</text>\
+                "<text class=\"title\" x=\"{MARGIN_LEFT}\" y=\"18\">{}</text>\
                  <text class=\"x\" x=\"{middle}\" y=\"{below}\">{}</text>\
                  <text class=\"y\" x=\"{:.0}\" y=\"18\">{}</text>",
-                escape(&self.title),
-                escape(&self.x.title),
-                LEFT - 6.0,
-                escape(&self.y.title)
+                escape_html(&self.title),
+                escape_html(&self.x.title),
+                MARGIN_LEFT - 6.0,
+                escape_html(&self.y.title)
             ),
         );
     }
 
     /// Appends the line and the markers of `series` to `out`.
-    fn draw_series(&self, series: &Series, colour: &str, area: &Frame, out: &mut String) {
-        let coordinates = |point: &Point| {
-            let x = area.x(self.x.scale.place(point.x));
-            (x, area.y(self.y.scale.place(point.y)))
+    fn draw_series(&self, series: &Series, colour: &str, area: &PlotArea, out: &mut String) {
+        let coordinates = |point: &DataPoint| {
+            let x = area.x(self.x.scale.position(point.x));
+            (x, area.y(self.y.scale.position(point.y)))
         };
         if series.joined {
             for uncertain in [false, true] {
-                let path = path(series, uncertain, coordinates);
+                let path = path_data(series, uncertain, coordinates);
                 let dash = if uncertain {
                     " stroke-dasharray=\"4 4\""
                 } else {
                     ""
                 };
-                tag(
+                push_line(
                     out,
                     &format!("<path class=\"line\" stroke=\"{colour}\"{dash} d=\"{path}\"/>"),
                 );
@@ -239,8 +241,8 @@ impl Chart {
         if !series.joined || series.points.len() <= MARKED_POINTS_MAX {
             for point in &series.points {
                 let (x, y) = coordinates(point);
-                let fill = if point.weak { "white" } else { colour };
-                tag(
+                let fill = if point.uncertain { "white" } else { colour };
+                push_line(
                     out,
                     &format!(
                         "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2.5\" stroke=\"{colour}\" \
@@ -254,53 +256,57 @@ impl Chart {
 
 /// Returns the SVG path of either the uncertain segments of a line, or the others. A segment is
 /// uncertain if its later point is.
-fn path/*>path_data*/(series: &Series, uncertain: bool, coordinates: impl Fn(&Point) -> (f64, f64)) -> String {
+fn path_data(
+    series: &Series,
+    uncertain: bool,
+    coordinates: impl Fn(&DataPoint) -> (f64, f64),
+) -> String {
     let mut path = String::new();
     let mut pen = None;
     for pair in series.points.windows(2) {
         let [from, to] = pair else { continue };
-        if to.weak != uncertain {
+        if to.uncertain != uncertain {
             continue;
         }
         let (x0, y0) = coordinates(from);
         let (x, y) = coordinates(to);
         if pen != Some((x0, y0)) {
-            tag(&mut path, &format!("M{x0:.1} {y0:.1}"));
+            push_line(&mut path, &format!("M{x0:.1} {y0:.1}"));
         }
-        tag(&mut path, &format!("L{x:.1} {y:.1}"));
+        push_line(&mut path, &format!("L{x:.1} {y:.1}"));
         pen = Some((x, y));
     }
     path.replace('\n', "")
 }
 
 /// Maps positions along the axes to SVG coordinates.
-struct Frame/*>PlotArea*/ {
+struct PlotArea {
     /// The axis positions at the left and the right edge.
-    xs/*>x_range*/: (f64, f64),
+    x_range: (f64, f64),
     /// The axis positions at the bottom and the top edge.
-    ys/*>y_range*/: (f64, f64),
+    y_range: (f64, f64),
 }
 
-impl Frame {
+impl PlotArea {
     /// Returns the SVG coordinate of a position along the x axis.
     fn x(&self, position: f64) -> f64 {
-        let fraction = (position - self.xs.0) / (self.xs.1 - self.xs.0);
-        LEFT + fraction * (WIDTH - LEFT - RIGHT)
+        let fraction = (position - self.x_range.0) / (self.x_range.1 - self.x_range.0);
+        MARGIN_LEFT + fraction * (CHART_WIDTH - MARGIN_LEFT - MARGIN_RIGHT)
     }
 
     /// Returns the SVG coordinate of a position along the y axis.
     fn y(&self, position: f64) -> f64 {
-        let fraction = (position - self.ys.0) / (self.ys.1 - self.ys.0);
-        HEIGHT - BOTTOM - fraction * (HEIGHT - TOP - BOTTOM)
+        let fraction = (position - self.y_range.0) / (self.y_range.1 - self.y_range.0);
+        CHART_HEIGHT - MARGIN_BOTTOM - fraction * (CHART_HEIGHT - MARGIN_TOP - MARGIN_BOTTOM)
     }
 }
 
-fn tag/*>push_line*/(out: &mut String, text: &str) {
+fn push_line(out: &mut String, text: &str) {
     // Writing to a string cannot fail.
     let _ = writeln!(out, "{text}");
 }
 
-pub(crate) fn escape/*>escape_html*/(text: &str) -> String {
+pub(crate) fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -312,17 +318,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_stand_where_their_scales_say/*>points_are_placed_according_to_their_scales*/() {
-        let point = |x, y| Point { x, y, weak: false };
+    fn points_are_placed_according_to_their_scales() {
+        let point = |x, y| DataPoint {
+            x,
+            y,
+            uncertain: false,
+        };
         let chart = Chart {
             title: "a < b".to_owned(),
             x: Axis {
                 title: "percentile".to_owned(),
-                scale: Scale::Percentile,
+                scale: AxisScale::Percentile,
             },
             y: Axis {
                 title: "ms".to_owned(),
-                scale: Scale::Log,
+                scale: AxisScale::Log,
             },
             series: vec![Series {
                 name: "one".to_owned(),
@@ -330,7 +340,7 @@ mod tests {
                 joined: true,
             }],
         };
-        let svg = chart.svg();
+        let svg = chart.to_svg();
         assert!(
             svg.contains("a &lt; b") && svg.contains("99 %") && svg.contains(">50<"),
             "{svg}"
@@ -347,18 +357,18 @@ mod tests {
 
     #[test]
     fn ticks_are_round_numbers() {
-        let labels = |scale: Scale, low, high| {
+        let labels = |scale: AxisScale, low, high| {
             let ticks = scale.ticks(low, high).into_iter();
             ticks.map(|(_, label)| label).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(labels(Scale::Linear, 0.0, 10.0), "0 2 4 6 8 10");
+        assert_eq!(labels(AxisScale::Linear, 0.0, 10.0), "0 2 4 6 8 10");
         assert_eq!(
-            labels(Scale::Linear, 0.0, 45_000.0),
+            labels(AxisScale::Linear, 0.0, 45_000.0),
             "0 10 k 20 k 30 k 40 k"
         );
-        assert_eq!(labels(Scale::Log, -1.1, 1.0), "0.1 0.2 0.5 1 2 5 10");
+        assert_eq!(labels(AxisScale::Log, -1.1, 1.0), "0.1 0.2 0.5 1 2 5 10");
         assert_eq!(
-            labels(Scale::Percentile, 0.0, 4.2),
+            labels(AxisScale::Percentile, 0.0, 4.2),
             "0 % 90 % 99 % 99.9 % 99.99 %"
         );
     }

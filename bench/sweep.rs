@@ -3,28 +3,30 @@
 
 use serde::Serialize;
 
-use crate::svg::{Axis, Chart, Point, Scale, Series, escape};
-use crate::{Error, Outcome, Rate, Settings, Stop, Summary, files, report, run};
+use crate::svg::{Axis, AxisScale, Chart, DataPoint, Series, escape_html};
+use crate::{
+    Error, LatencySummary, ProduceRate, RunOutcome, RunSettings, StopSignal, files, report, run,
+};
 
 /// The highest rate that a sweep tries, in records per second.
 const RATE_MAX: f64 = 1e9;
 /// The number of rates to try between the highest that was reached and the lowest that was not.
-const REFINEMENTS/*>BISECTION_STEPS*/: usize = 3;
+const BISECTION_STEPS: usize = 3;
 /// The number of invalid runs after which a rate counts as not reached. One may be bad luck.
-const TRIES/*>ATTEMPTS_PER_RATE*/: usize = 2;
+const ATTEMPTS_PER_RATE: usize = 2;
 
 /// The rates that a sweep tries, in records per second.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Rates/*>SweepRates*/ {
+pub enum SweepRates {
     /// Exactly these rates, in this order.
     Listed(Vec<f64>),
     /// Starts at this rate, doubles it until a rate is not reached, and then bisects.
-    From/*>DoublingFrom*/(f64),
+    DoublingFrom(f64),
 }
 
 /// The results of runs at a series of rates, as written to sweep.json.
 #[derive(Debug, Serialize)]
-pub struct Sweep/*>SweepOutcome*/ {
+pub struct SweepOutcome {
     /// The command line that started the sweep.
     pub command: Vec<String>,
     /// The runs, sorted by requested rate.
@@ -46,12 +48,12 @@ pub struct SweepPoint {
     pub valid: bool,
     /// The reasons why the run is invalid.
     pub reasons: Vec<String>,
-    pub publish_latency_us: Option<Summary>,
-    pub end_to_end_latency_us: Option<Summary>,
+    pub publish_latency_us: Option<LatencySummary>,
+    pub end_to_end_latency_us: Option<LatencySummary>,
 }
 
 impl SweepPoint {
-    fn of/*>new*/(dir_name: String, requested_rate: f64, outcome: Outcome) -> Self {
+    fn new(dir_name: String, requested_rate: f64, outcome: RunOutcome) -> Self {
         Self {
             folder: dir_name,
             requested_rate_per_s: requested_rate,
@@ -70,28 +72,28 @@ impl SweepPoint {
 /// # Errors
 /// `Usage` if the mode doesn't produce, or a rate is out of range. Also any error of [`run`].
 pub fn sweep(
-    settings: &Settings,
-    rates: &Rates,
+    settings: &RunSettings,
+    rates: &SweepRates,
     command: &[String],
-    stop: &Stop,
+    stop: &StopSignal,
     on_progress: &mut dyn FnMut(&str),
-) -> Result<Sweep, Error> {
-    check(settings, rates)?;
-    files::make(&settings.out)?;
+) -> Result<SweepOutcome, Error> {
+    validate_sweep(settings, rates)?;
+    files::create_dir(&settings.out)?;
     let mut points = Vec::new();
     let mut try_rate = |rate: f64| -> Result<bool, Error> {
-        for attempt in 1..=TRIES {
+        for attempt in 1..=ATTEMPTS_PER_RATE {
             let dir_name = match attempt {
                 1 => format!("rate-{rate:.0}"),
                 attempt => format!("rate-{rate:.0}-{attempt}"),
             };
             on_progress(&format!("{dir_name}:"));
             let mut settings = settings.clone();
-            settings.load.rate = Rate::PerSecond(rate);
+            settings.load.rate = ProduceRate::PerSecond(rate);
             settings.out = settings.out.join(&dir_name);
             let outcome = run(&settings, command, stop, on_progress)?;
             let valid = outcome.valid;
-            points.push(SweepPoint::of(dir_name, rate, outcome));
+            points.push(SweepPoint::new(dir_name, rate, outcome));
             if valid || stop.is_requested() {
                 return Ok(valid);
             }
@@ -99,33 +101,37 @@ pub fn sweep(
         Ok(false)
     };
     let saturated = match rates {
-        Rates::Listed(rates) => listed(rates, stop, &mut try_rate)?,
-        Rates::From(rate) => saturate(*rate, stop, &mut try_rate)?,
+        SweepRates::Listed(rates) => try_listed_rates(rates, stop, &mut try_rate)?,
+        SweepRates::DoublingFrom(rate) => search_highest_rate(*rate, stop, &mut try_rate)?,
     };
     points.sort_by(|a, b| a.requested_rate_per_s.total_cmp(&b.requested_rate_per_s));
     let valid = points.iter().filter(|point| point.valid);
     let highest = valid
         .map(|point| point.requested_rate_per_s)
         .reduce(f64::max);
-    let sweep = Sweep {
+    let sweep = SweepOutcome {
         command: command.to_vec(),
         highest_valid_rate_per_s: highest,
         saturated,
         points,
     };
-    files::write_text(&settings.out, "sweep.json", &files::json(&sweep)?)?;
-    files::write_text(&settings.out, "report.html", &page(settings, &sweep))?;
+    files::write_text(&settings.out, "sweep.json", &files::to_json(&sweep)?)?;
+    files::write_text(
+        &settings.out,
+        "report.html",
+        &render_sweep(settings, &sweep),
+    )?;
     Ok(sweep)
 }
 
 /// Checks that the mode produces, and that there are rates and all are in range.
-fn check/*>validate_sweep*/(settings: &Settings, rates: &Rates) -> Result<(), Error> {
+fn validate_sweep(settings: &RunSettings, rates: &SweepRates) -> Result<(), Error> {
     if !settings.mode.produces() {
         return Err(Error::usage("a sweep needs a mode that writes"));
     }
     let rates = match rates {
-        Rates::Listed(rates) => rates.as_slice(),
-        Rates::From(rate) => std::slice::from_ref(rate),
+        SweepRates::Listed(rates) => rates.as_slice(),
+        SweepRates::DoublingFrom(rate) => std::slice::from_ref(rate),
     };
     let in_range = rates.iter().all(|rate| *rate > 0.0 && *rate <= RATE_MAX);
     if rates.is_empty() || !in_range {
@@ -136,9 +142,9 @@ fn check/*>validate_sweep*/(settings: &Settings, rates: &Rates) -> Result<(), Er
 }
 
 /// Calls `try_rate` for each rate until stopped. Returns whether any rate was not reached.
-fn listed/*>try_listed_rates*/(
+fn try_listed_rates(
     rates: &[f64],
-    stop: &Stop,
+    stop: &StopSignal,
     try_rate: &mut dyn FnMut(f64) -> Result<bool, Error>,
 ) -> Result<bool, Error> {
     let mut saturated = false;
@@ -153,9 +159,9 @@ fn listed/*>try_listed_rates*/(
 
 /// Doubles the rate until `try_rate` returns false, and then bisects. Returns whether any rate was
 /// not reached.
-fn saturate/*>search_highest_rate*/(
+fn search_highest_rate(
     first_rate: f64,
-    stop: &Stop,
+    stop: &StopSignal,
     try_rate: &mut dyn FnMut(f64) -> Result<bool, Error>,
 ) -> Result<bool, Error> {
     let mut reached = None;
@@ -171,7 +177,7 @@ fn saturate/*>search_highest_rate*/(
         return Ok(true);
     };
     let mut missed = rate;
-    for _ in 0..REFINEMENTS {
+    for _ in 0..BISECTION_STEPS {
         if stop.is_requested() {
             break;
         }
@@ -187,7 +193,7 @@ fn saturate/*>search_highest_rate*/(
 
 /// Returns the report's opening sentence, which names the highest valid rate. A run may reach its
 /// rate and still be invalid, so the sentence is only about validity.
-fn verdict/*>sweep_verdict*/(sweep: &Sweep) -> String {
+fn sweep_verdict(sweep: &SweepOutcome) -> String {
     let Some(rate) = sweep.highest_valid_rate_per_s else {
         return "No run is valid: the table shows why".to_owned();
     };
@@ -201,9 +207,9 @@ fn verdict/*>sweep_verdict*/(sweep: &Sweep) -> String {
 }
 
 /// Renders the report.html of a sweep.
-fn page/*>render_sweep*/(settings: &Settings, sweep: &Sweep) -> String {
-    let mut body = format!("<p>{}.</p>\n", verdict(sweep));
-    body += &chart(sweep).svg();
+fn render_sweep(settings: &RunSettings, sweep: &SweepOutcome) -> String {
+    let mut body = format!("<p>{}.</p>\n", sweep_verdict(sweep));
+    body += &latency_by_load_chart(sweep).to_svg();
     body += "<p>Hollow and dashed where a run is not valid.</p>\n<table><tr><th>records/s</th>\
         <th>reached</th><th>p50 &micro;s</th><th>p99 &micro;s</th><th>p99.9 &micro;s</th>\
         <th>max &micro;s</th><th>valid</th></tr>\n";
@@ -222,20 +228,20 @@ fn page/*>render_sweep*/(settings: &Settings, sweep: &Sweep) -> String {
             if point.valid {
                 "yes".to_owned()
             } else {
-                escape(&point.reasons.join("; "))
+                escape_html(&point.reasons.join("; "))
             }
         );
     }
-    body = report::end_latencies(&body);
-    body += &format!("<pre>{}</pre>\n", escape(&sweep.command.join(" ")));
-    report::page(&format!("{} by load", settings.target.topic), &body)
+    body = report::close_latency_table(&body);
+    body += &format!("<pre>{}</pre>\n", escape_html(&sweep.command.join(" ")));
+    report::render_page(&format!("{} by load", settings.target.topic), &body)
 }
 
 /// Returns a chart of the latency percentiles over the requested rate.
-fn chart/*>latency_by_load_chart*/(sweep: &Sweep) -> Chart {
+fn latency_by_load_chart(sweep: &SweepOutcome) -> Chart {
     /// Picks one latency from a run, in microseconds.
-    type Pick/*>SelectLatency*/ = fn(&SweepPoint) -> Option<f64>;
-    let selectors: [(&str, Pick); 5] = [
+    type SelectLatency = fn(&SweepPoint) -> Option<f64>;
+    let selectors: [(&str, SelectLatency); 5] = [
         ("publish p50", |point| point.publish_latency_us?.p50),
         ("publish p99", |point| point.publish_latency_us?.p99),
         ("publish p99.9", |point| point.publish_latency_us?.p99_9),
@@ -244,10 +250,10 @@ fn chart/*>latency_by_load_chart*/(sweep: &Sweep) -> Chart {
     ];
     let series = selectors.map(|(name, select)| {
         let points = sweep.points.iter().filter_map(|point| {
-            Some(Point {
+            Some(DataPoint {
                 x: point.requested_rate_per_s,
                 y: select(point)? / 1e3,
-                weak: !point.valid,
+                uncertain: !point.valid,
             })
         });
         Series {
@@ -260,11 +266,11 @@ fn chart/*>latency_by_load_chart*/(sweep: &Sweep) -> Chart {
         title: "Latency by load".to_owned(),
         x: Axis {
             title: "records per second".to_owned(),
-            scale: Scale::Linear,
+            scale: AxisScale::Linear,
         },
         y: Axis {
             title: "ms".to_owned(),
-            scale: Scale::Log,
+            scale: AxisScale::Log,
         },
         series: series
             .into_iter()
@@ -284,7 +290,7 @@ mod tests {
             tried.push(rate);
             Ok(rate <= limit)
         };
-        let saturated = saturate(from, &Stop::default(), &mut try_rate).unwrap();
+        let saturated = search_highest_rate(from, &StopSignal::default(), &mut try_rate).unwrap();
         assert!(saturated);
         assert_eq!(tried, expected);
     }
@@ -305,7 +311,7 @@ mod tests {
                 publish_latency_us: None,
                 end_to_end_latency_us: None,
             });
-            let text = verdict(&Sweep {
+            let text = sweep_verdict(&SweepOutcome {
                 command: Vec::new(),
                 points: points.into(),
                 highest_valid_rate_per_s: highest,
@@ -323,14 +329,14 @@ mod tests {
             &[1000.0, 2000.0, 4000.0, 8000.0, 6000.0, 5000.0, 5500.0],
         );
         check(1000.0, 10.0, &[1000.0]);
-        let stop = Stop::default();
+        let stop = StopSignal::default();
         stop.request();
         let mut count = 0;
         let mut try_rate = |_| {
             count += 1;
             Ok(count < 3)
         };
-        assert!(saturate(1.0, &stop, &mut try_rate).unwrap());
+        assert!(search_highest_rate(1.0, &stop, &mut try_rate).unwrap());
         assert_eq!(count, 3);
     }
 }

@@ -5,58 +5,60 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use crate::histogram::Sparse;
-use crate::tally::{Consumed, Counts, Published, Slot, Wanted, Window};
+use crate::histogram::SparseHistogram;
+use crate::stats::{
+    ConsumerStats, MeasurementWindow, ProducerStats, RecordFilter, SharedStats, TimelineSlot,
+};
 
 /// The latencies recorded in about one second, for the interval log and for resampling.
 #[derive(Clone, Debug)]
-pub(crate) struct Interval/*>IntervalLatencies*/ {
+pub(crate) struct IntervalLatencies {
     /// The interval's start, counted from that of the measurement window. Zero if it began earlier.
-    pub at/*>start*/: Duration,
-    pub time/*>duration*/: Duration,
-    pub publish: Sparse,
-    pub end_to_end: Sparse,
+    pub start: Duration,
+    pub duration: Duration,
+    pub publish: SparseHistogram,
+    pub end_to_end: SparseHistogram,
 }
 
 /// The merged statistics of all threads of a run.
 #[derive(Debug)]
-pub(crate) struct Totals/*>RunTotals*/ {
-    pub published: Published,
-    pub consumed: Consumed,
+pub(crate) struct RunTotals {
+    pub published: ProducerStats,
+    pub consumed: ConsumerStats,
     /// The timeline of publish latencies, by slot index.
-    pub slots: BTreeMap<u64, Slot>,
+    pub slots: BTreeMap<u64, TimelineSlot>,
     /// The latencies of each collection that had samples, in order.
-    pub intervals: Vec<Interval>,
+    pub intervals: Vec<IntervalLatencies>,
     /// The statistics that the latest collection added.
-    pub fresh/*>latest*/: Fresh,
+    pub latest: IntervalStats,
     /// The time of the latest collection, or the start of the window if that is later.
-    collected/*>collected_at*/: Monotonic,
+    collected_at: Monotonic,
     /// Buffers to swap with each thread's statistics, so that histograms are reused.
-    spare: (Box<Published>, Box<Consumed>),
+    spare: (Box<ProducerStats>, Box<ConsumerStats>),
 }
 
 /// The statistics of all threads between two collections.
 #[derive(Debug)]
-pub(crate) struct Fresh/*>IntervalStats*/ {
-    pub published: Published,
-    pub consumed: Consumed,
+pub(crate) struct IntervalStats {
+    pub published: ProducerStats,
+    pub consumed: ConsumerStats,
 }
 
-impl Totals {
-    pub(crate) fn new(window: Window, filter: Wanted) -> Self {
+impl RunTotals {
+    pub(crate) fn new(window: MeasurementWindow, filter: RecordFilter) -> Self {
         Self {
-            published: Published::new(window),
-            consumed: Consumed::new(window, filter),
+            published: ProducerStats::new(window),
+            consumed: ConsumerStats::new(window, filter),
             slots: BTreeMap::new(),
             intervals: Vec::new(),
-            fresh: Fresh {
-                published: Published::new(window),
-                consumed: Consumed::new(window, filter),
+            latest: IntervalStats {
+                published: ProducerStats::new(window),
+                consumed: ConsumerStats::new(window, filter),
             },
-            collected: window.begin,
+            collected_at: window.begin,
             spare: (
-                Box::new(Published::new(window)),
-                Box::new(Consumed::new(window, filter)),
+                Box::new(ProducerStats::new(window)),
+                Box::new(ConsumerStats::new(window, filter)),
             ),
         }
     }
@@ -66,38 +68,38 @@ impl Totals {
     pub(crate) fn collect(
         &mut self,
         now: Monotonic,
-        published: &[Counts<Published>],
-        consumed: &[Counts<Consumed>],
+        published: &[SharedStats<ProducerStats>],
+        consumed: &[SharedStats<ConsumerStats>],
     ) {
-        let latest = &mut self.fresh;
+        let latest = &mut self.latest;
         latest.published.reset();
         latest.consumed.reset();
         for stats in published {
             let spare = &mut self.spare.0;
             spare.reset();
-            stats.take(spare);
-            latest.published.add(spare);
+            stats.swap(spare);
+            latest.published.merge(spare);
             for (index, slot) in &spare.slots {
-                self.slots.entry(*index).or_default().add(*slot);
+                self.slots.entry(*index).or_default().merge(*slot);
             }
         }
         for stats in consumed {
             let spare = &mut self.spare.1;
             spare.reset();
-            stats.take(spare);
-            latest.consumed.add(spare);
+            stats.swap(spare);
+            latest.consumed.merge(spare);
         }
-        self.published.add(&latest.published);
-        self.consumed.add(&latest.consumed);
-        let interval = Interval {
-            at: self.collected.since(self.published.window.begin),
-            time: now.since(self.collected),
-            publish: Sparse::of(&latest.published.publish),
-            end_to_end: Sparse::of(&latest.consumed.end_to_end),
+        self.published.merge(&latest.published);
+        self.consumed.merge(&latest.consumed);
+        let interval = IntervalLatencies {
+            start: self.collected_at.since(self.published.window.begin),
+            duration: now.since(self.collected_at),
+            publish: SparseHistogram::from_histogram(&latest.published.publish),
+            end_to_end: SparseHistogram::from_histogram(&latest.consumed.end_to_end),
         };
         if !interval.publish.0.is_empty() || !interval.end_to_end.0.is_empty() {
             self.intervals.push(interval);
         }
-        self.collected = now.max(self.published.window.begin);
+        self.collected_at = now.max(self.published.window.begin);
     }
 }

@@ -10,74 +10,74 @@ use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 
-use crate::driver::Lane;
-use crate::login::Session;
-use crate::protocol::Answer;
-use crate::schedule::Schedule;
-use crate::socket::Socket;
-use crate::stop::{DRAIN_MAX, Stop};
-use crate::tally::{Counts, Published, Sent, Window};
+use crate::driver::ProduceCodec;
+use crate::login::LoginSession;
+use crate::protocol::ProduceOutcome;
+use crate::schedule::RequestSchedule;
+use crate::socket::FramedSocket;
+use crate::stats::{MeasurementWindow, ProducerStats, RequestStart, SharedStats};
+use crate::stop::{DRAIN_TIMEOUT, StopSignal};
 use crate::{Error, clock};
 
 /// How long a worker waits for outstanding responses after the run was stopped early.
-const DRAIN_STOPPED_MAX/*>STOPPED_DRAIN_TIMEOUT*/: Duration = Duration::from_secs(2);
+const STOPPED_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most requests that a worker starts before it checks for responses again.
-const STARTS_MAX/*>STARTS_PER_TURN_MAX*/: usize = 64;
+const STARTS_PER_TURN_MAX: usize = 64;
 /// The most requests that one worker has in flight. At this limit the broker is far behind, and the
 /// run is invalid.
 const IN_FLIGHT_MAX: usize = 1 << 20;
 /// The unsent bytes, over all connections of a worker, at which it starts no more requests.
-const WAITING_BYTES_MAX/*>QUEUED_BYTES_MAX*/: usize = 256 << 20;
+const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// How often a waiting worker checks whether the run was stopped.
-const LOOK/*>STOP_CHECK_INTERVAL*/: Duration = Duration::from_millis(100);
-const EVENTS_MAX/*>EPOLL_EVENTS_MAX*/: usize = 256;
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const EPOLL_EVENTS_MAX: usize = 256;
 
 /// The rule that decides when a worker starts a request.
 #[derive(Debug)]
-pub(crate) enum Pace/*>Pacing*/ {
+pub(crate) enum Pacing {
     /// Requests follow a schedule, however fast the broker responds.
-    Open/*>OpenLoop*/(Schedule),
+    OpenLoop(RequestSchedule),
     /// Each response starts a new request, which keeps `in_flight` requests on each connection.
-    Closed/*>ClosedLoop*/ { in_flight: usize },
+    ClosedLoop { in_flight: usize },
 }
 
 /// A non-blocking connection that produces, with its requests in flight.
 #[derive(Debug)]
-pub(crate) struct Line/*>ProducerConnection*/ {
-    lane/*>codec*/: Lane,
-    socket: Socket,
-    session: Session,
+pub(crate) struct ProducerConnection {
+    codec: ProduceCodec,
+    socket: FramedSocket,
+    session: LoginSession,
     /// The requests that await a response, oldest first.
-    sent/*>in_flight*/: VecDeque<Sent>,
+    in_flight: VecDeque<RequestStart>,
     /// Whether the kernel's send buffer is full. epoll then reports when the socket is writable.
-    blocked/*>write_blocked*/: bool,
+    write_blocked: bool,
 }
 
 /// The event loop of one producing thread, which sends requests and times their responses.
 #[derive(Debug)]
-pub(crate) struct Worker/*>ProducerWorker*/ {
-    lines/*>connections*/: Vec<Line>,
-    pace/*>pacing*/: Pace,
-    window: Window,
-    counts/*>stats*/: Counts<Published>,
-    stop: Stop,
+pub(crate) struct ProducerWorker {
+    connections: Vec<ProducerConnection>,
+    pacing: Pacing,
+    window: MeasurementWindow,
+    stats: SharedStats<ProducerStats>,
+    stop: StopSignal,
     /// Whether `acks` is 0. A request is then complete once the kernel has accepted its bytes.
-    unanswered/*>without_acks*/: bool,
+    without_acks: bool,
     epoll: OwnedFd,
     /// The index of the connection that gets the next scheduled request.
-    turn/*>next_connection*/: usize,
+    next_connection: usize,
     /// The number of requests in flight on all connections.
     in_flight: usize,
 }
 
-impl Worker {
+impl ProducerWorker {
     /// Creates a worker, and registers its connections with epoll. `without_acks` is true for
     /// `acks=0`.
     pub(crate) fn new(
-        connections: Vec<Line>,
-        pacing: Pace,
-        stats: Counts<Published>,
-        stop: Stop,
+        connections: Vec<ProducerConnection>,
+        pacing: Pacing,
+        stats: SharedStats<ProducerStats>,
+        stop: StopSignal,
         without_acks: bool,
     ) -> Result<Self, Error> {
         let io_error = |errno: Errno| Error::io("watch a socket")(errno.into());
@@ -88,65 +88,67 @@ impl Worker {
         }
         let window = stats.lock().window;
         Ok(Self {
-            lines: connections,
-            pace: pacing,
+            connections,
+            pacing,
             window,
-            counts: stats,
+            stats,
             stop,
-            unanswered: without_acks,
+            without_acks,
             epoll,
-            turn: 0,
+            next_connection: 0,
             in_flight: 0,
         })
     }
 
     /// Produces from `start` until every request of the window has a response or is given up.
     pub(crate) fn run(mut self, start: Monotonic) -> Result<(), Error> {
-        clock::sharpen_timers();
-        let niceness = clock::go_first();
-        self.counts.lock().niceness = niceness;
+        clock::minimize_timer_slack();
+        let niceness = clock::raise_priority();
+        self.stats.lock().niceness = niceness;
         clock::sleep_until(start);
-        let result = self.drive();
-        self.give_up();
+        let result = self.event_loop();
+        self.record_unfinished();
         result
     }
 
     /// Sends and receives until the run is over, and its last responses have arrived or timed out.
-    fn drive/*>event_loop*/(&mut self) -> Result<(), Error> {
-        let mut events = Vec::with_capacity(EVENTS_MAX);
+    fn event_loop(&mut self) -> Result<(), Error> {
+        let mut events = Vec::with_capacity(EPOLL_EVENTS_MAX);
         loop {
             let now = clock::now();
             let stopped = self.stop.is_requested();
             self.renew_sessions(now)?;
             if !stopped {
-                self.start(now)?;
+                self.start_due_requests(now)?;
             }
             self.flush()?;
-            let done = stopped || now >= self.window.end && self.is_all_started();
+            let done = stopped || now >= self.window.end && self.is_schedule_finished();
             if done && self.in_flight == 0 {
                 return Ok(());
             }
             let drain_timeout = if stopped {
-                DRAIN_STOPPED_MAX
+                STOPPED_DRAIN_TIMEOUT
             } else {
-                DRAIN_MAX
+                DRAIN_TIMEOUT
             };
-            if now >= self.end(stopped) + drain_timeout {
+            if now >= self.sending_end(stopped) + drain_timeout {
                 return Ok(());
             }
-            self.wait(&mut events)?;
+            self.poll_sockets(&mut events)?;
         }
     }
 
     /// Logs in again on each connection whose session needs it. Requests that are due meanwhile
     /// start late, as they would in an application.
     fn renew_sessions(&mut self, now: Monotonic) -> Result<(), Error> {
-        for index in 0..self.lines.len() {
-            let connection = &mut self.lines[index];
-            if connection.session.is_due(now) && connection.socket.throttled_until().is_none() {
+        for index in 0..self.connections.len() {
+            let connection = &mut self.connections[index];
+            if connection.session.needs_renewal(now)
+                && connection.socket.throttled_until().is_none()
+            {
                 connection.session.renew(&mut connection.socket)?;
                 // The login may have buffered other responses, which epoll won't report.
-                self.take_answers(index)?;
+                self.handle_responses(index)?;
             }
         }
         Ok(())
@@ -154,8 +156,8 @@ impl Worker {
 
     /// Returns when the worker stops starting requests: at the end of the window, or at an earlier
     /// stop.
-    fn end/*>sending_end*/(&self, stopped: bool) -> Monotonic {
-        match self.stop.moment() {
+    fn sending_end(&self, stopped: bool) -> Monotonic {
+        match self.stop.requested_at() {
             Some(stopped_at) if stopped => stopped_at.min(self.window.end),
             _ => self.window.end,
         }
@@ -163,58 +165,65 @@ impl Worker {
 
     /// Returns whether the schedule has no further request in the window. Always true in a closed
     /// loop.
-    fn is_all_started/*>is_schedule_finished*/(&self) -> bool {
-        match &self.pace {
-            Pace::Open(schedule) => schedule.peek() >= self.window.end,
-            Pace::Closed { .. } => true,
+    fn is_schedule_finished(&self) -> bool {
+        match &self.pacing {
+            Pacing::OpenLoop(schedule) => schedule.peek() >= self.window.end,
+            Pacing::ClosedLoop { .. } => true,
         }
     }
 
     /// Returns whether the limit on requests in flight or on queued bytes is reached.
     fn is_full(&self) -> bool {
-        let queued: usize = self.lines.iter().map(|connection| connection.socket.waiting_bytes()).sum();
-        self.in_flight >= IN_FLIGHT_MAX || queued >= WAITING_BYTES_MAX
+        let queued: usize = self
+            .connections
+            .iter()
+            .map(|connection| connection.socket.queued_bytes())
+            .sum();
+        self.in_flight >= IN_FLIGHT_MAX || queued >= QUEUED_BYTES_MAX
     }
 
     /// Queues the requests that are due at `now`. In a closed loop, fills each connection up to its
     /// number in flight.
-    fn start/*>start_due_requests*/(&mut self, now: Monotonic) -> Result<(), Error> {
-        let mut stats = self.counts.lock();
-        match &mut self.pace {
-            Pace::Open(schedule) => {
+    fn start_due_requests(&mut self, now: Monotonic) -> Result<(), Error> {
+        let mut stats = self.stats.lock();
+        match &mut self.pacing {
+            Pacing::OpenLoop(schedule) => {
                 // The end of the window is exclusive.
                 let due_through = now.min(Monotonic(self.window.end.0.saturating_sub(1)));
-                for _ in 0..STARTS_MAX {
+                for _ in 0..STARTS_PER_TURN_MAX {
                     let intended = schedule.peek();
-                    let queued = self.lines.iter().map(|connection| connection.socket.waiting_bytes());
+                    let queued = self
+                        .connections
+                        .iter()
+                        .map(|connection| connection.socket.queued_bytes());
                     let full = self.in_flight >= IN_FLIGHT_MAX
-                        || queued.sum::<usize>() >= WAITING_BYTES_MAX;
+                        || queued.sum::<usize>() >= QUEUED_BYTES_MAX;
                     if intended > due_through || full {
                         break;
                     }
                     schedule.advance();
-                    let index = self.turn;
-                    self.turn = (index + 1) % self.lines.len();
-                    let connection = &mut self.lines[index];
-                    let request = Sent {
+                    let index = self.next_connection;
+                    self.next_connection = (index + 1) % self.connections.len();
+                    let connection = &mut self.connections[index];
+                    let request = RequestStart {
                         intended,
                         started: clock::now(),
                     };
                     connection.send(request)?;
-                    stats.started(request);
+                    stats.record_started(request);
                     self.in_flight += 1;
                 }
             }
-            Pace::Closed { in_flight } => {
-                for connection in &mut self.lines {
-                    while now < self.window.end && connection.sent.len() < *in_flight {
+            Pacing::ClosedLoop { in_flight } => {
+                for connection in &mut self.connections {
+                    while now < self.window.end && connection.in_flight.len() < *in_flight {
                         let started = clock::now();
-                        let request = Sent {
+                        let request = RequestStart {
                             intended: started,
                             started,
                         };
                         connection.send(request)?;
-                        stats.started(request);
+                        stats.record_started(request);
                         self.in_flight += 1;
                     }
                 }
@@ -225,9 +234,9 @@ impl Worker {
 
     /// Flushes each connection that isn't waiting to become writable.
     fn flush(&mut self) -> Result<(), Error> {
-        for index in 0..self.lines.len() {
-            if !self.lines[index].blocked {
-                self.flush_line(index)?;
+        for index in 0..self.connections.len() {
+            if !self.connections[index].write_blocked {
+                self.flush_connection(index)?;
             }
         }
         Ok(())
@@ -235,44 +244,47 @@ impl Worker {
 
     /// Writes the queued bytes of one connection unless it is throttled, and updates its epoll
     /// interest. With `acks=0`, this also completes its requests.
-    fn flush_line/*>flush_connection*/(&mut self, index: usize) -> Result<(), Error> {
-        let connection = &mut self.lines[index];
+    fn flush_connection(&mut self, index: usize) -> Result<(), Error> {
+        let connection = &mut self.connections[index];
         let is_throttled = connection.socket.throttled_until().is_some();
         let blocked = !is_throttled && !connection.socket.flush()?;
-        if blocked != connection.blocked {
-            connection.blocked = blocked;
+        if blocked != connection.write_blocked {
+            connection.write_blocked = blocked;
             let mut flags = EventFlags::IN;
             flags.set(EventFlags::OUT, blocked);
             let data = EventData::new_u64(index as u64);
             epoll::modify(&self.epoll, &connection.socket, data, flags)
                 .map_err(|errno| Error::io("watch a socket")(errno.into()))?;
         }
-        if self.unanswered && !blocked && !connection.sent.is_empty() {
+        if self.without_acks && !blocked && !connection.in_flight.is_empty() {
             let now = clock::now();
-            let mut stats = self.counts.lock();
-            self.in_flight -= connection.sent.len();
-            for request in connection.sent.drain(..) {
-                stats.acknowledged(request, now);
+            let mut stats = self.stats.lock();
+            self.in_flight -= connection.in_flight.len();
+            for request in connection.in_flight.drain(..) {
+                stats.record_acknowledged(request, now);
             }
         }
         Ok(())
     }
 
     /// Waits for socket events, at most until the next request is due, and handles them.
-    fn wait/*>poll_sockets*/(&mut self, events: &mut Vec<Event>) -> Result<(), Error> {
+    fn poll_sockets(&mut self, events: &mut Vec<Event>) -> Result<(), Error> {
         let now = clock::now();
-        let until_next = match &self.pace {
-            Pace::Open(schedule) if !self.is_all_started() && !self.is_full() => {
+        let until_next = match &self.pacing {
+            Pacing::OpenLoop(schedule) if !self.is_schedule_finished() && !self.is_full() => {
                 schedule.peek().since(now)
             }
-            _ => LOOK,
+            _ => STOP_CHECK_INTERVAL,
         };
         let throttled = self
-            .lines
+            .connections
             .iter()
             .filter_map(|connection| connection.socket.throttled_until());
-        let until_unthrottled = throttled.min().map_or(LOOK, |end| end.since(now));
-        let timeout = clock::timespec(until_next.min(until_unthrottled).min(LOOK));
+        let until_unthrottled = throttled
+            .min()
+            .map_or(STOP_CHECK_INTERVAL, |end| end.since(now));
+        let timeout =
+            clock::to_timespec(until_next.min(until_unthrottled).min(STOP_CHECK_INTERVAL));
         events.clear();
         match epoll::wait(&self.epoll, spare_capacity(events), Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
@@ -283,7 +295,7 @@ impl Worker {
             let flags = event.flags;
             let index = usize::try_from(data.u64()).unwrap_or(usize::MAX);
             if flags.intersects(EventFlags::OUT) {
-                self.flush_line(index)?;
+                self.flush_connection(index)?;
             }
             if flags.intersects(EventFlags::IN | EventFlags::HUP | EventFlags::ERR) {
                 self.receive(index)?;
@@ -294,27 +306,29 @@ impl Worker {
 
     /// Reads from the connection at `index`, and handles the responses that are complete.
     fn receive(&mut self, index: usize) -> Result<(), Error> {
-        if self.lines[index].socket.fill()? {
-            self.take_answers(index)
+        if self.connections[index].socket.fill()? {
+            self.handle_responses(index)
         } else {
             Ok(())
         }
     }
 
     /// Records the outcome of each complete response that the connection at `index` has buffered.
-    fn take_answers/*>handle_responses*/(&mut self, index: usize) -> Result<(), Error> {
-        let connection = &mut self.lines[index];
+    fn handle_responses(&mut self, index: usize) -> Result<(), Error> {
+        let connection = &mut self.connections[index];
         let now = clock::now();
-        let mut stats = self.counts.lock();
-        while let Some(frame) = connection.socket.frame()? {
-            let (request_index, outcome) = connection.lane.answer(&mut connection.socket, frame)?;
-            let Some(request) = connection.sent.remove(request_index) else {
+        let mut stats = self.stats.lock();
+        while let Some(frame) = connection.socket.next_frame()? {
+            let (request_index, outcome) = connection
+                .codec
+                .decode_response(&mut connection.socket, frame)?;
+            let Some(request) = connection.in_flight.remove(request_index) else {
                 continue;
             };
             self.in_flight -= 1;
             match outcome {
-                Answer::Acknowledged => stats.acknowledged(request, now),
-                Answer::Refused(reason) => stats.refused(reason),
+                ProduceOutcome::Acknowledged => stats.record_acknowledged(request, now),
+                ProduceOutcome::Refused(reason) => stats.record_refused(reason),
             }
         }
         Ok(())
@@ -322,43 +336,43 @@ impl Worker {
 
     /// Counts the requests that have no response, and those that were due before the end but never
     /// sent.
-    fn give_up/*>record_unfinished*/(&mut self) {
+    fn record_unfinished(&mut self) {
         let now = clock::now();
-        let end = self.end(self.stop.is_requested());
-        let mut stats = self.counts.lock();
-        for connection in &mut self.lines {
-            for request in connection.sent.drain(..) {
-                stats.unanswered(request, now);
+        let end = self.sending_end(self.stop.is_requested());
+        let mut stats = self.stats.lock();
+        for connection in &mut self.connections {
+            for request in connection.in_flight.drain(..) {
+                stats.record_unanswered(request, now);
             }
         }
-        if let Pace::Open(schedule) = &mut self.pace {
+        if let Pacing::OpenLoop(schedule) = &mut self.pacing {
             while schedule.peek() < end.min(now) {
-                stats.never_started(schedule.peek());
+                stats.record_unsent(schedule.peek());
                 schedule.advance();
             }
         }
     }
 }
 
-impl Line {
+impl ProducerConnection {
     /// Connects and logs in, and then switches the socket to non-blocking mode.
-    pub(crate) fn open(mut codec: Lane, security: &Security) -> Result<Self, Error> {
+    pub(crate) fn open(mut codec: ProduceCodec, security: &Security) -> Result<Self, Error> {
         let (socket, session) = codec.connect(security)?;
         socket.set_nonblocking()?;
         Ok(Self {
-            lane: codec,
+            codec,
             socket,
             session,
-            sent: VecDeque::new(),
-            blocked: false,
+            in_flight: VecDeque::new(),
+            write_blocked: false,
         })
     }
 
     /// Queues the next Produce request, and tracks it as in flight.
-    fn send(&mut self, request: Sent) -> Result<(), Error> {
+    fn send(&mut self, request: RequestStart) -> Result<(), Error> {
         // Track the request first. If sending fails, it may still have left, and counts as
         // unanswered.
-        self.sent.push_back(request);
-        self.lane.send(&mut self.socket, request.intended)
+        self.in_flight.push_back(request);
+        self.codec.send(&mut self.socket, request.intended)
     }
 }

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use corelog_base::{NodeId, PartitionIndex, TimestampMs};
 use corelog_client::{
-    Client, ConfigResource, Isolation, NewTopic, OffsetAt, Options, TopicFilter, TopicMetadata,
-    TopicPartition,
+    Client, ClientOptions, ConfigResource, Isolation, NewTopic, OffsetSpec, TopicFilter,
+    TopicMetadata, TopicPartition,
 };
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 
-use super::{CLIENT_ID, Lane, Reader};
-use crate::payload::Template;
+use super::{CLIENT_ID, FetchReader, KafkaProduceCodec};
+use crate::assignment::{ConnectionAssignment, PartitionSpan, assign_exclusive, assign_shared};
+use crate::payload::BatchTemplate;
 use crate::protocol;
-use crate::settings::Target;
-use crate::spread::{Share, Span, divide, spread};
-use crate::{Error, Kind, Settings};
+use crate::settings::BenchTarget;
+use crate::{Error, ErrorKind, RunSettings};
 
 /// The last version of Produce that identifies topics by name.
 const PRODUCE_VERSION_MAX: i16 = 12;
@@ -27,78 +27,82 @@ const FETCH_VERSION_MIN: i16 = 4;
 
 /// The topic's partitions, grouped by the broker that leads them.
 #[derive(Debug)]
-pub(crate) struct Layout/*>KafkaLayout*/ {
-    leaders: Vec<Leader>,
+pub(crate) struct KafkaLayout {
+    leaders: Vec<LeaderBroker>,
     /// The durability settings that the cluster reported, as names and values.
     pub(crate) durability: Vec<(String, String)>,
 }
 
 /// A broker, the partitions of the topic that it leads, and the API versions to use with it.
 #[derive(Clone, Debug)]
-pub(super) struct Leader/*>LeaderBroker*/ {
+pub(super) struct LeaderBroker {
     pub address: String,
-    pub partitions: Vec<Span>,
+    pub partitions: Vec<PartitionSpan>,
     pub produce_version: i16,
     pub fetch_version: i16,
 }
 
-impl Layout {
+impl KafkaLayout {
     /// Looks up the topic and its leaders, and creates the topic if it is missing. Blocks the
     /// thread.
     ///
     /// # Errors
     /// If the cluster is unreachable or rejects a request. `Usage` if the topic has too few
     /// partitions or a different replication factor.
-    pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
+    pub(crate) fn open(settings: &RunSettings) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(Error::io("start a runtime"))?;
-        runtime.block_on(Self::find(&settings.target))
+        runtime.block_on(Self::discover(&settings.target))
     }
 
     /// Finds or creates the topic, and requests its leaders, offsets and durability settings.
-    async fn find/*>discover*/(target: &Target) -> Result<Self, Error> {
-        let options = Options {
+    async fn discover(target: &BenchTarget) -> Result<Self, Error> {
+        let options = ClientOptions {
             client_id: CLIENT_ID.to_owned(),
-            ..Options::default()
+            ..ClientOptions::default()
         };
         let client =
             Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
-        let topic = find_or_create(&client, target).await?;
+        let topic = find_or_create_topic(&client, target).await?;
         let mut leaders: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for index in 0..target.partitions {
             let index = PartitionIndex(index);
             let metadata = topic.partitions.get(&index);
             let Some(leader) = metadata.and_then(|partition| partition.leader) else {
                 let message = format!("partition {index} of '{}' is offline", target.topic);
-                return Err(Error::new(Kind::Refused, message));
+                return Err(Error::new(ErrorKind::Refused, message));
             };
             leaders.entry(leader).or_default().push(index);
         }
-        let spans = spans(&client, target).await?;
+        let spans = fetch_spans(&client, target).await?;
         let mut layout = Self {
             leaders: Vec::new(),
-            durability: durability(&client, target, &topic).await,
+            durability: fetch_durability(&client, target, &topic).await,
         };
         for (node, indexes) in leaders {
             let led_spans = indexes.iter().filter_map(|index| spans.get(index).copied());
-            let leader = leader(&client, node, led_spans.collect()).await?;
+            let leader = describe_leader(&client, node, led_spans.collect()).await?;
             layout.leaders.push(leader);
         }
         Ok(layout)
     }
 
     /// Builds one codec per producing connection. Their batches are stamped with `run_id`.
-    pub(crate) fn lanes/*>produce_codecs*/(&self, settings: &Settings, run_id: u64) -> Result<Vec<Lane>, Error> {
+    pub(crate) fn produce_codecs(
+        &self,
+        settings: &RunSettings,
+        run_id: u64,
+    ) -> Result<Vec<KafkaProduceCodec>, Error> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(0));
         let load = &settings.load;
-        let assignments = spread(&self.spans(), load.connections);
+        let assignments = assign_shared(&self.spans_by_leader(), load.connections);
         let codecs = (1..).zip(assignments).map(|(seed, assignment)| {
-            let template = Template::new(load, run_id, TimestampMs(now), seed)?;
-            Lane::new(
-                &self.leader(assignment),
+            let template = BatchTemplate::new(load, run_id, TimestampMs(now), seed)?;
+            KafkaProduceCodec::new(
+                &self.assigned_leader(assignment),
                 &settings.target.topic,
                 load.acks,
                 template,
@@ -108,24 +112,35 @@ impl Layout {
     }
 
     /// Opens the consuming connections, and divides the partitions among them.
-    pub(crate) fn readers/*>connect_readers*/(&self, settings: &Settings) -> Result<Vec<Reader>, Error> {
+    pub(crate) fn connect_readers(
+        &self,
+        settings: &RunSettings,
+    ) -> Result<Vec<FetchReader>, Error> {
         let reads_history = settings.mode.reads_history();
         // Producers may share a partition, but consumers would read its records twice.
-        let assignments = divide(&self.spans(), settings.load.consumers);
-        assignments.into_iter().map(|assignment| Reader::new(&self.leader(assignment), &settings.target, reads_history))
+        let assignments = assign_exclusive(&self.spans_by_leader(), settings.load.consumers);
+        assignments
+            .into_iter()
+            .map(|assignment| {
+                FetchReader::new(
+                    &self.assigned_leader(assignment),
+                    &settings.target,
+                    reads_history,
+                )
+            })
             .collect()
     }
 
     /// Returns the leader of `assignment`, with only the assigned partitions.
-    fn leader/*>assigned_leader*/(&self, assignment: Share) -> Leader {
-        Leader {
+    fn assigned_leader(&self, assignment: ConnectionAssignment) -> LeaderBroker {
+        LeaderBroker {
             partitions: assignment.partitions,
-            ..self.leaders[assignment.owner].clone()
+            ..self.leaders[assignment.leader_index].clone()
         }
     }
 
     /// Returns the partitions of each leader, with their offsets.
-    fn spans/*>spans_by_leader*/(&self) -> Vec<&[Span]> {
+    fn spans_by_leader(&self) -> Vec<&[PartitionSpan]> {
         let leaders = self.leaders.iter();
         leaders.map(|leader| leader.partitions.as_slice()).collect()
     }
@@ -133,7 +148,10 @@ impl Layout {
 
 /// Returns the topic's metadata, after creating the topic if it is missing. Fails if the topic
 /// doesn't match `target`.
-async fn find_or_create/*>find_or_create_topic*/(client: &Client, target: &Target) -> Result<TopicMetadata, Error> {
+async fn find_or_create_topic(
+    client: &Client,
+    target: &BenchTarget,
+) -> Result<TopicMetadata, Error> {
     let name = target.topic.as_str();
     let metadata = client.metadata(TopicFilter::Named(&[name])).await?;
     let missing = metadata
@@ -154,24 +172,27 @@ async fn find_or_create/*>find_or_create_topic*/(client: &Client, target: &Targe
     let mut topics = client.topics(TopicFilter::Named(&[name])).await?;
     let topic = topics.remove(name).ok_or_else(|| {
         Error::new(
-            Kind::Protocol,
+            ErrorKind::Protocol,
             format!("the cluster's metadata has no topic '{name}'"),
         )
     })?;
-    target.check_topic(topic.partitions.len(), replicas(&topic))?;
+    target.check_topic(topic.partitions.len(), replication_factor(&topic))?;
     Ok(topic)
 }
 
 /// Returns the lowest replica count among the partitions. A partition has extra replicas while it
 /// is reassigned.
-fn replicas/*>replication_factor*/(topic: &TopicMetadata) -> Option<i16> {
+fn replication_factor(topic: &TopicMetadata) -> Option<i16> {
     let fewest = topic.partitions.values().map(|p| p.replicas.len()).min()?;
     i16::try_from(fewest).ok()
 }
 
 /// Requests the earliest and the latest offset of each partition that the run uses.
-async fn spans/*>fetch_spans*/(client: &Client, target: &Target) -> Result<BTreeMap<PartitionIndex, Span>, Error> {
-    let list_offsets = async |position: OffsetAt| {
+async fn fetch_spans(
+    client: &Client,
+    target: &BenchTarget,
+) -> Result<BTreeMap<PartitionIndex, PartitionSpan>, Error> {
+    let list_offsets = async |position: OffsetSpec| {
         let partitions = (0..target.partitions).map(|index| {
             let partition = TopicPartition::new(&target.topic, PartitionIndex(index));
             (partition, position)
@@ -184,53 +205,60 @@ async fn spans/*>fetch_spans*/(client: &Client, target: &Target) -> Result<BTree
         }
         Ok::<_, Error>(offsets)
     };
-    let first = list_offsets(OffsetAt::Earliest).await?;
-    let end = list_offsets(OffsetAt::Latest).await?;
+    let first = list_offsets(OffsetSpec::Earliest).await?;
+    let end = list_offsets(OffsetSpec::Latest).await?;
     let spans = first.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
-        Some((index, Span { index, first, end }))
+        Some((index, PartitionSpan { index, first, end }))
     });
     Ok(spans.collect())
 }
 
 /// Connects to the broker `node` to negotiate the versions of Produce and Fetch.
-async fn leader/*>describe_leader*/(client: &Client, node: NodeId, partitions: Vec<Span>) -> Result<Leader, Error> {
-    let metadata = client.known();
+async fn describe_leader(
+    client: &Client,
+    node: NodeId,
+    partitions: Vec<PartitionSpan>,
+) -> Result<LeaderBroker, Error> {
+    let metadata = client.cached_metadata();
     let Some(broker) = metadata.brokers.get(&node) else {
         let message = format!("broker {node} leads partitions but is missing from the metadata");
-        return Err(Error::new(Kind::Refused, message));
+        return Err(Error::new(ErrorKind::Refused, message));
     };
     let address = broker.address();
-    let connection = client.open(&address).await?;
+    let connection = client.open_connection(&address).await?;
     let versions = connection.versions();
-    Ok(Leader {
+    Ok(LeaderBroker {
         address,
         partitions,
-        produce_version: versions.pick(ApiKey::Produce, PRODUCE_VERSION_MIN..=PRODUCE_VERSION_MAX)?,
+        produce_version: versions
+            .pick(ApiKey::Produce, PRODUCE_VERSION_MIN..=PRODUCE_VERSION_MAX)?,
         fetch_version: versions.pick(ApiKey::Fetch, FETCH_VERSION_MIN..=FETCH_VERSION_MAX)?,
     })
 }
 
 /// Returns the replication factor, and the durability settings of the topic and of one broker.
 /// Omits settings that the cluster doesn't report.
-async fn durability/*>fetch_durability*/(
+async fn fetch_durability(
     client: &Client,
-    target: &Target,
+    target: &BenchTarget,
     topic: &TopicMetadata,
 ) -> Vec<(String, String)> {
     let mut settings = Vec::new();
-    if let Some(replicas) = replicas(topic) {
+    if let Some(replicas) = replication_factor(topic) {
         settings.push(("replicas".to_owned(), replicas.to_string()));
     }
     let mut resources = vec![("topic", ConfigResource::Topic(target.topic.clone()))];
-    let metadata = client.known();
+    let metadata = client.cached_metadata();
     if let Some(node) = metadata.brokers.keys().next() {
         resources.push(("broker", ConfigResource::Broker(*node)));
     }
     for (scope, resource) in resources {
         let entries = client.describe_configs(&resource).await.unwrap_or_default();
         let configs = entries.into_iter();
-        settings.extend(configs.filter_map(|entry| protocol::durability(scope, &entry.name, entry.value)));
+        settings.extend(
+            configs.filter_map(|entry| protocol::durability_entry(scope, &entry.name, entry.value)),
+        );
     }
     settings
 }

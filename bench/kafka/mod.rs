@@ -4,15 +4,15 @@
 //! are pre-encoded, so sending one allocates nothing. Only the `client` driver, which survives a
 //! leader change, produces through corelog-client.
 
-mod lane/*>produce_codec*/;
 mod layout;
+mod produce_codec;
 mod producer;
 mod reader;
 
-pub(crate) use lane::Lane;
-pub(crate) use layout::Layout;
-pub(crate) use producer::Producer;
-pub(crate) use reader::Reader;
+pub(crate) use layout::KafkaLayout;
+pub(crate) use produce_codec::KafkaProduceCodec;
+pub(crate) use producer::KafkaLibraryProducer;
+pub(crate) use reader::FetchReader;
 
 /// The client id, which brokers use in their logs and for quotas.
 const CLIENT_ID: &str = "corelog-bench";

@@ -1,32 +1,32 @@
 //! Produces through the client library for Kafka's protocol.
 
 use corelog_base::PartitionIndex;
-use corelog_client::{Acks, Client, NewRecord, Options, ProducerOptions};
+use corelog_client::{Acks, Client, ClientOptions, NewRecord, ProducerOptions};
 
 use super::CLIENT_ID;
-use crate::payload::Records;
-use crate::protocol::{Answer, BUFFERED_BYTES_MAX};
-use crate::{Error, Settings};
+use crate::payload::RequestRecords;
+use crate::protocol::{BUFFERED_BYTES_MAX, ProduceOutcome};
+use crate::{Error, RunSettings};
 
 /// A corelog-client producer that is bound to the benchmark's topic.
 #[derive(Debug)]
-pub(crate) struct Producer/*>KafkaLibraryProducer*/ {
+pub(crate) struct KafkaLibraryProducer {
     producer: corelog_client::Producer,
     topic: String,
 }
 
-impl Producer {
+impl KafkaLibraryProducer {
     /// Connects to the cluster. The producer is idempotent with `acks=all`.
     ///
     /// # Errors
     /// If the cluster cannot be reached.
-    pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
+    pub(crate) async fn connect(settings: &RunSettings) -> Result<Self, Error> {
         let target = &settings.target;
         let load = &settings.load;
-        let options = Options {
+        let options = ClientOptions {
             client_id: CLIENT_ID.to_owned(),
             request_timeout: target.request_timeout,
-            ..Options::default()
+            ..ClientOptions::default()
         };
         let client =
             Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
@@ -49,10 +49,14 @@ impl Producer {
     }
 
     /// Sends `records` to `partition`, and returns whether they were acknowledged or why not.
-    pub(crate) async fn write/*>produce*/(&self, partition: PartitionIndex, records: &Records) -> Answer {
+    pub(crate) async fn produce(
+        &self,
+        partition: PartitionIndex,
+        records: &RequestRecords,
+    ) -> ProduceOutcome {
         match self.deliver(partition, records).await {
-            Ok(()) => Answer::Acknowledged,
-            Err(error) => Answer::Refused(match error.code() {
+            Ok(()) => ProduceOutcome::Acknowledged,
+            Err(error) => ProduceOutcome::Refused(match error.code() {
                 Some(code) => code.to_string(),
                 None => format!("{:?}", error.kind),
             }),
@@ -63,7 +67,7 @@ impl Producer {
     async fn deliver(
         &self,
         partition: PartitionIndex,
-        records: &Records,
+        records: &RequestRecords,
     ) -> Result<(), corelog_client::Error> {
         let mut deliveries = Vec::new();
         for value in records.values() {

@@ -3,20 +3,20 @@
 //!
 //! The native client library looks up the topic. The load goes through the benchmark's own sockets,
 //! which don't reconnect. Only a run that must survive a leader change goes through the library:
-//! see `Settings::follows_leaders`.
+//! see `RunSettings::follows_leaders`.
 
+mod connection;
 mod consumer;
-mod greeting/*>connection*/;
-mod lane/*>produce_codec*/;
 mod layout;
+mod produce_codec;
 mod producer;
 mod reader;
 
-pub(crate) use consumer::Consumer;
-pub(crate) use lane::Lane;
-pub(crate) use layout::Layout;
-pub(crate) use producer::Producer;
-pub(crate) use reader::Reader;
+pub(crate) use consumer::NativeLibraryConsumer;
+pub(crate) use layout::NativeLayout;
+pub(crate) use produce_codec::NativeProduceCodec;
+pub(crate) use producer::NativeLibraryProducer;
+pub(crate) use reader::SubscriptionReader;
 
 /// The client's name, as shown in the broker's log.
 const CLIENT_NAME: &str = "corelog-bench";

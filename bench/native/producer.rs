@@ -5,33 +5,33 @@ use std::fmt;
 use corelog_base::PartitionIndex;
 use corelog_native::{Acks, ErrorCode, Record};
 
-use super::greeting::connect;
-use crate::payload::Records;
-use crate::protocol::{Answer, BUFFERED_BYTES_MAX};
-use crate::{Error, Settings};
+use super::connection::connect_client;
+use crate::payload::RequestRecords;
+use crate::protocol::{BUFFERED_BYTES_MAX, ProduceOutcome};
+use crate::{Error, RunSettings};
 
 /// A corelog-native producer that is bound to the benchmark's topic.
-pub(crate) struct Producer/*>NativeLibraryProducer*/(corelog_native::Producer);
+pub(crate) struct NativeLibraryProducer(corelog_native::Producer);
 
-impl fmt::Debug for Producer {
+impl fmt::Debug for NativeLibraryProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Producer").finish_non_exhaustive()
     }
 }
 
-impl Producer {
+impl NativeLibraryProducer {
     /// Connects to the cluster. The producer is idempotent with `acks=all`.
     ///
     /// # Errors
     /// If the cluster cannot be reached.
-    pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
+    pub(crate) async fn connect(settings: &RunSettings) -> Result<Self, Error> {
         let target = &settings.target;
         let load = &settings.load;
         let acks = match load.acks {
             crate::Acks::None | crate::Acks::Leader => Acks::Committed,
             crate::Acks::All => Acks::All,
         };
-        let client = connect(target, Some(target.request_timeout)).await?;
+        let client = connect_client(target, Some(target.request_timeout)).await?;
         let builder = client
             .producer(&target.topic)
             .acks(acks)
@@ -42,10 +42,14 @@ impl Producer {
     }
 
     /// Sends `records` to `partition`, and returns whether they were acknowledged or why not.
-    pub(crate) async fn write/*>produce*/(&self, partition: PartitionIndex, records: &Records) -> Answer {
+    pub(crate) async fn produce(
+        &self,
+        partition: PartitionIndex,
+        records: &RequestRecords,
+    ) -> ProduceOutcome {
         match self.deliver(partition, records).await {
-            Ok(()) => Answer::Acknowledged,
-            Err(error) => Answer::Refused(match error.code() {
+            Ok(()) => ProduceOutcome::Acknowledged,
+            Err(error) => ProduceOutcome::Refused(match error.code() {
                 Some(code) => ErrorCode(code).to_string(),
                 None => format!("{:?}", error.kind),
             }),
@@ -56,7 +60,7 @@ impl Producer {
     async fn deliver(
         &self,
         partition: PartitionIndex,
-        records: &Records,
+        records: &RequestRecords,
     ) -> Result<(), corelog_native::Error> {
         let mut acks = Vec::new();
         for value in records.values() {

@@ -11,4 +11,4 @@ mod kafka;
 mod status;
 
 pub use kafka::KAFKA_APIS;
-pub use status::{Backlog, Breakdown, Desk, PartitionLag};
+pub use status::{ConsumerLag, PartitionBreakdown, PartitionLag, StatusService};

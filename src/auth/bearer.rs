@@ -4,10 +4,13 @@
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
 use crate::error::Error;
-use crate::scram::Header;
+use crate::scram::Gs2Header;
 
 /// Encodes the client's OAUTHBEARER message from a bearer token and SASL extensions.
-pub(crate) fn message/*>encode_message*/(token: &SecretString, extensions: &[(String, String)]) -> SecretSlice<u8> {
+pub(crate) fn encode_message(
+    token: &SecretString,
+    extensions: &[(String, String)],
+) -> SecretSlice<u8> {
     let pairs = extensions
         .iter()
         .map(|(key, value)| format!("{key}={value}\x01"));
@@ -24,9 +27,9 @@ pub(crate) fn message/*>encode_message*/(token: &SecretString, extensions: &[(St
 
 /// Parses a client's OAUTHBEARER message into its authorization id and its token. Extensions are
 /// ignored, because they are not signed.
-pub(crate) fn parse/*>parse_message*/(message: &str) -> Result<(Option<String>, SecretString), Error> {
+pub(crate) fn parse_message(message: &str) -> Result<(Option<String>, SecretString), Error> {
     let malformed = || Error::malformed("the OAUTHBEARER message has no bearer token");
-    let (header, rest) = Header::split(message)?;
+    let (header, rest) = Gs2Header::split(message)?;
     let pairs = rest
         .strip_prefix('\x01')
         .and_then(|rest| rest.strip_suffix("\x01\x01"));
@@ -34,7 +37,7 @@ pub(crate) fn parse/*>parse_message*/(message: &str) -> Result<(Option<String>, 
     let value = pairs.find_map(|pair| pair.strip_prefix("auth="));
     match value.and_then(|value| value.split_once(' ')) {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => {
-            Ok((header.acts_for, token.trim_start().into()))
+            Ok((header.authorization_id, token.trim_start().into()))
         }
         _ => Err(malformed()),
     }

@@ -3,10 +3,10 @@
 use corelog_base::fill_with_entropy;
 use secrecy::{SecretSlice, SecretString};
 
-use crate::credential::Hash;
+use crate::credential::ScramHash;
 use crate::error::Error;
-use crate::mechanism::Mechanism;
-use crate::scram::{self, Introduced, NONCE_BYTES, Proven};
+use crate::mechanism::SaslMechanism;
+use crate::scram::{self, ClientAwaitingChallenge, ClientAwaitingSignature, NONCE_BYTES};
 use crate::{bearer, plain};
 
 /// The most characters of a server's refusal that an error message quotes.
@@ -14,13 +14,13 @@ const REFUSAL_CHARACTERS_MAX: usize = 200;
 
 /// The credentials with which a client logs in. The variant selects the SASL mechanism.
 #[derive(Clone, Debug)]
-pub enum Credentials/*>ClientCredentials*/ {
+pub enum ClientCredentials {
     Plain {
         user: String,
         password: SecretString,
     },
     Scram {
-        hash: Hash,
+        hash: ScramHash,
         user: String,
         password: SecretString,
     },
@@ -34,7 +34,7 @@ pub enum Credentials/*>ClientCredentials*/ {
 
 /// The client's state machine for one SASL login. The caller sends each message, and passes the
 /// server's response to [`ClientLogin::step`].
-pub struct ClientLogin(State);
+pub struct ClientLogin(ClientLoginState);
 
 /// The client's next action in a SASL login.
 #[must_use]
@@ -47,30 +47,30 @@ pub enum ClientStep {
 }
 
 /// The progress of a client's SASL login.
-enum State/*>ClientLoginState*/ {
+enum ClientLoginState {
     /// The only message of PLAIN or OAUTHBEARER was sent. An empty response means success.
-    Sent/*>AwaitingOutcome*/,
+    AwaitingOutcome,
     /// SCRAM's client-first message was sent.
-    Introduced/*>AwaitingChallenge*/(Introduced),
+    AwaitingChallenge(ClientAwaitingChallenge),
     /// SCRAM's client-final message was sent.
-    Proven/*>AwaitingSignature*/(Proven),
+    AwaitingSignature(ClientAwaitingSignature),
     /// The login has succeeded or failed.
-    Over/*>Finished*/,
+    Finished,
 }
 
-impl Credentials {
-    pub fn mechanism(&self) -> Mechanism {
+impl ClientCredentials {
+    pub fn mechanism(&self) -> SaslMechanism {
         match self {
-            Credentials::Plain { .. } => Mechanism::Plain,
-            Credentials::Scram { hash, .. } => Mechanism::Scram(*hash),
-            Credentials::Bearer { .. } => Mechanism::OAuthBearer,
+            ClientCredentials::Plain { .. } => SaslMechanism::Plain,
+            ClientCredentials::Scram { hash, .. } => SaslMechanism::Scram(*hash),
+            ClientCredentials::Bearer { .. } => SaslMechanism::OAuthBearer,
         }
     }
 }
 
 impl ClientLogin {
     /// Starts a login with a random nonce. Returns the state machine and the first message to send.
-    pub fn start(credentials: &Credentials) -> (Self, SecretSlice<u8>) {
+    pub fn start(credentials: &ClientCredentials) -> (Self, SecretSlice<u8>) {
         let mut nonce = [0; NONCE_BYTES];
         fill_with_entropy(&mut nonce);
         Self::start_with_nonce(credentials, nonce)
@@ -79,24 +79,33 @@ impl ClientLogin {
     /// Like [`ClientLogin::start`], but with the caller's nonce, so that a simulation is
     /// deterministic.
     pub fn start_with_nonce(
-        credentials: &Credentials,
+        credentials: &ClientCredentials,
         nonce: [u8; NONCE_BYTES],
     ) -> (Self, SecretSlice<u8>) {
         match credentials {
-            Credentials::Plain { user, password } => {
-                (Self(State::Sent), plain::message(user, password))
-            }
-            Credentials::Bearer { token, extensions } => {
-                (Self(State::Sent), bearer::message(token, extensions))
-            }
-            Credentials::Scram {
+            ClientCredentials::Plain { user, password } => (
+                Self(ClientLoginState::AwaitingOutcome),
+                plain::encode_message(user, password),
+            ),
+            ClientCredentials::Bearer { token, extensions } => (
+                Self(ClientLoginState::AwaitingOutcome),
+                bearer::encode_message(token, extensions),
+            ),
+            ClientCredentials::Scram {
                 hash,
                 user,
                 password,
             } => {
-                let (state, client_first) =
-                    Introduced::new(*hash, user, password.clone(), scram::nonce(nonce));
-                (Self(State::Introduced(state)), client_first.into_bytes().into())
+                let (state, client_first) = ClientAwaitingChallenge::new(
+                    *hash,
+                    user,
+                    password.clone(),
+                    scram::encode_nonce(nonce),
+                );
+                (
+                    Self(ClientLoginState::AwaitingChallenge(state)),
+                    client_first.into_bytes().into(),
+                )
             }
         }
     }
@@ -109,22 +118,27 @@ impl ClientLogin {
     /// the user's credential. The login can't continue after an error.
     pub fn step(&mut self, response_bytes: &[u8]) -> Result<ClientStep, Error> {
         let response = String::from_utf8_lossy(response_bytes);
-        match std::mem::replace(&mut self.0, State::Over) {
-            State::Sent if response.is_empty() => Ok(ClientStep::Done),
-            State::Sent => {
-                let reason = response.chars().filter(|c| !c.is_control()).take(REFUSAL_CHARACTERS_MAX);
+        match std::mem::replace(&mut self.0, ClientLoginState::Finished) {
+            ClientLoginState::AwaitingOutcome if response.is_empty() => Ok(ClientStep::Done),
+            ClientLoginState::AwaitingOutcome => {
+                let reason = response
+                    .chars()
+                    .filter(|c| !c.is_control())
+                    .take(REFUSAL_CHARACTERS_MAX);
                 let reason: String = reason.collect();
                 Err(Error::refused(format!(
                     "the server refused the credentials: {reason}"
                 )))
             }
-            State::Introduced(state) => {
+            ClientLoginState::AwaitingChallenge(state) => {
                 let (next_state, client_final) = state.prove(&response)?;
-                self.0 = State::Proven(next_state);
+                self.0 = ClientLoginState::AwaitingSignature(next_state);
                 Ok(ClientStep::Send(client_final.into_bytes().into()))
             }
-            State::Proven(next_state) => next_state.verify(&response).map(|()| ClientStep::Done),
-            State::Over => Err(Error::malformed("the login has already ended")),
+            ClientLoginState::AwaitingSignature(next_state) => {
+                next_state.verify(&response).map(|()| ClientStep::Done)
+            }
+            ClientLoginState::Finished => Err(Error::malformed("the login has already ended")),
         }
     }
 }

@@ -20,14 +20,14 @@ const PASSWORD_CHARACTERS: usize = 32;
 
 /// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Hash/*>ScramHash*/ {
+pub enum ScramHash {
     Sha256,
     Sha512,
 }
 
 /// The SCRAM credential that a server stores for one user and one hash function.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credential/*>StoredCredential*/ {
+pub struct StoredCredential {
     /// The PBKDF2 iteration count.
     pub iterations: u32,
     pub salt: Vec<u8>,
@@ -37,25 +37,27 @@ pub struct Credential/*>StoredCredential*/ {
     pub server_key: Vec<u8>,
 }
 
-impl Hash {
-    pub const ALL: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
+impl ScramHash {
+    pub const ALL: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 
     /// Returns the number of this SCRAM mechanism in Kafka's admin APIs.
-    pub fn number/*>mechanism_code*/(self) -> i8 {
+    pub fn mechanism_code(self) -> i8 {
         match self {
-            Hash::Sha256 => 1,
-            Hash::Sha512 => 2,
+            ScramHash::Sha256 => 1,
+            ScramHash::Sha512 => 2,
         }
     }
 
     /// Returns the hash function for a SCRAM mechanism number of Kafka's admin APIs, if the number
     /// is valid.
-    pub fn from_number/*>from_mechanism_code*/(code: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|hash| hash.number() == code)
+    pub fn from_mechanism_code(code: i8) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|hash| hash.mechanism_code() == code)
     }
 
     /// Returns the length of a digest, which is also the length of each key.
-    pub fn bytes/*>digest_bytes*/(self) -> usize {
+    pub fn digest_bytes(self) -> usize {
         self.algorithms().0.output_len()
     }
 
@@ -81,12 +83,12 @@ impl Hash {
         pbkdf2::Algorithm,
     ) {
         match self {
-            Hash::Sha256 => (
+            ScramHash::Sha256 => (
                 &digest::SHA256,
                 hmac::HMAC_SHA256,
                 pbkdf2::PBKDF2_HMAC_SHA256,
             ),
-            Hash::Sha512 => (
+            ScramHash::Sha512 => (
                 &digest::SHA512,
                 hmac::HMAC_SHA512,
                 pbkdf2::PBKDF2_HMAC_SHA512,
@@ -95,16 +97,21 @@ impl Hash {
     }
 }
 
-impl Credential {
+impl StoredCredential {
     /// Derives a credential from a password with PBKDF2. This takes milliseconds, so it must not
     /// run on a core.
-    pub fn derive(hash: Hash, password: &SecretString, salt: &[u8], iterations: u32) -> Self {
+    pub fn derive(hash: ScramHash, password: &SecretString, salt: &[u8], iterations: u32) -> Self {
         let salted = salted_password(hash, password, salt, iterations);
         Self::from_salted_password(hash, salted.expose_secret(), salt, iterations)
     }
 
     /// Derives a credential from the output of [`salted_password`].
-    pub fn from_salted_password(hash: Hash, salted: &[u8], salt: &[u8], iterations: u32) -> Self {
+    pub fn from_salted_password(
+        hash: ScramHash,
+        salted: &[u8],
+        salt: &[u8],
+        iterations: u32,
+    ) -> Self {
         Self {
             iterations,
             salt: salt.to_vec(),
@@ -117,14 +124,14 @@ impl Credential {
     }
 
     /// Returns whether this credential was derived from `password`. Takes as long as
-    /// [`Credential::derive`].
-    pub(crate) fn is_of/*>matches_password*/(&self, hash: Hash, password: &SecretString) -> bool {
+    /// [`StoredCredential::derive`].
+    pub(crate) fn matches_password(&self, hash: ScramHash, password: &SecretString) -> bool {
         let derived = Self::derive(hash, password, &self.salt, self.iterations);
-        is_same(&derived.stored_key, &self.stored_key)
+        constant_time_eq(&derived.stored_key, &self.stored_key)
     }
 }
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for StoredCredential {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = formatter.debug_struct("Credential");
         fields
@@ -136,14 +143,14 @@ impl fmt::Debug for Credential {
 /// Computes SCRAM's `SaltedPassword`: PBKDF2 of the password's UTF-8 bytes. As in Kafka, the
 /// password is not normalized first. Zero iterations count as one.
 pub fn salted_password(
-    hash: Hash,
+    hash: ScramHash,
     password: &SecretString,
     salt: &[u8],
     iterations: u32,
 ) -> SecretSlice<u8> {
     let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
     let password = password.expose_secret().as_bytes();
-    let mut salted = vec![0; hash.bytes()];
+    let mut salted = vec![0; hash.digest_bytes()];
     pbkdf2::derive(hash.algorithms().2, iterations, salt, password, &mut salted);
     salted.into()
 }
@@ -158,13 +165,15 @@ pub fn random_salt() -> Vec<u8> {
 /// file.
 pub fn random_password() -> SecretString {
     let random_bytes = std::iter::repeat_with(random_salt).flatten();
-    let characters = random_bytes.filter(u8::is_ascii_alphanumeric).map(char::from);
+    let characters = random_bytes
+        .filter(u8::is_ascii_alphanumeric)
+        .map(char::from);
     let mut password = String::with_capacity(PASSWORD_CHARACTERS);
     password.extend(characters.take(PASSWORD_CHARACTERS));
     password.into()
 }
 
 /// Compares two secrets in a time that depends only on their lengths.
-pub(crate) fn is_same/*>constant_time_eq*/(left: &[u8], right: &[u8]) -> bool {
+pub(crate) fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     constant_time::verify_slices_are_equal(left, right).is_ok()
 }

@@ -9,7 +9,7 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
     pub kind: ErrorKind,
-    text/*>message*/: String,
+    message: String,
 }
 
 /// The category of an authentication [`Error`].
@@ -26,7 +26,7 @@ pub enum ErrorKind {
 impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { kind, text: message }
+        Self { kind, message }
     }
 
     pub(crate) fn malformed(message: impl Into<String>) -> Self {
@@ -50,7 +50,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.text)
+        formatter.write_str(&self.message)
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_tls::{ClientOptions, Connector};
+use corelog_tls::{Connector, TlsClientOptions};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{ACCEPT, HOST, USER_AGENT};
 use hyper::http::request::Builder;
@@ -28,27 +28,27 @@ use crate::error::Error;
 /// The size limit of a fetched file or response body.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// The time limit of a fetch, from the DNS lookup to the last byte.
-const FETCH_WAIT/*>FETCH_TIMEOUT*/: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The `User-Agent` header of each request. Some firewalls refuse a request without one.
-const AGENT/*>USER_AGENT_VALUE*/: &str = concat!("corelog/", env!("CARGO_PKG_VERSION"));
+const USER_AGENT_VALUE: &str = concat!("corelog/", env!("CARGO_PKG_VERSION"));
 /// The `Accept` header of a GET request. Kubernetes serves a key set only under the media type of
 /// RFC 7517.
-const DOCUMENT_TYPES/*>ACCEPTED_MEDIA_TYPES*/: &str = "application/json, application/jwk-set+json, */*;q=0.2";
+const ACCEPTED_MEDIA_TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.2";
 
 /// The URL of a key set or a token: `https://…`, `http://…`, `file:PATH`, or an absolute path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Url/*>DocumentUrl*/(pub(crate) Place);
+pub struct DocumentUrl(pub(crate) UrlTarget);
 
-/// The file or HTTP resource that a [`Url`] points to.
+/// The file or HTTP resource that a [`DocumentUrl`] points to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Place/*>UrlTarget*/ {
+pub(crate) enum UrlTarget {
     File(PathBuf),
-    Web/*>Http*/(Web),
+    Http(HttpEndpoint),
 }
 
 /// A parsed `http` or `https` URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Web/*>HttpEndpoint*/ {
+pub(crate) struct HttpEndpoint {
     uri: Uri,
     has_tls: bool,
     /// The host name or IP address, in lower case and without the brackets of IPv6.
@@ -56,7 +56,7 @@ pub(crate) struct Web/*>HttpEndpoint*/ {
     port: u16,
 }
 
-impl FromStr for Url {
+impl FromStr for DocumentUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -67,7 +67,7 @@ impl FromStr for Url {
             let path = Some(path)
                 .filter(|path| !path.is_empty())
                 .ok_or_else(invalid_url)?;
-            return Ok(Self(Place::File(path.into())));
+            return Ok(Self(UrlTarget::File(path.into())));
         }
         let uri: Uri = text.parse().map_err(|_| invalid_url())?;
         let (has_tls, default_port) = match uri.scheme_str() {
@@ -87,7 +87,7 @@ impl FromStr for Url {
         if host.is_empty() {
             return Err(invalid_url());
         }
-        Ok(Self(Place::Web(Web {
+        Ok(Self(UrlTarget::Http(HttpEndpoint {
             uri,
             has_tls,
             host,
@@ -96,22 +96,22 @@ impl FromStr for Url {
     }
 }
 
-impl fmt::Display for Url {
+impl fmt::Display for DocumentUrl {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Place::File(path) => write!(formatter, "file:{}", path.display()),
-            Place::Web(web) => web.uri.fmt(formatter),
+            UrlTarget::File(path) => write!(formatter, "file:{}", path.display()),
+            UrlTarget::Http(web) => web.uri.fmt(formatter),
         }
     }
 }
 
-impl Url {
+impl DocumentUrl {
     /// Returns whether the document is safe from being read or changed on the network: it comes
     /// from a file, over HTTPS, or from loopback.
-    pub fn is_private/*>is_secure*/(&self) -> bool {
+    pub fn is_secure(&self) -> bool {
         match &self.0 {
-            Place::File(_) => true,
-            Place::Web(Web { has_tls, host, .. }) => {
+            UrlTarget::File(_) => true,
+            UrlTarget::Http(HttpEndpoint { has_tls, host, .. }) => {
                 *has_tls
                     || host == "localhost"
                     || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
@@ -120,10 +120,10 @@ impl Url {
     }
 
     /// Returns the path if this URL names a local file.
-    pub fn file/*>file_path*/(&self) -> Option<&Path> {
+    pub fn file_path(&self) -> Option<&Path> {
         match &self.0 {
-            Place::File(path) => Some(path),
-            Place::Web(_) => None,
+            UrlTarget::File(path) => Some(path),
+            UrlTarget::Http(_) => None,
         }
     }
 
@@ -132,37 +132,37 @@ impl Url {
     ///
     /// # Errors
     /// `Unavailable` for every failure, including an HTTP status other than 200.
-    pub async fn get/*>fetch*/(&self, tls: Option<Arc<ClientConfig>>) -> Result<Bytes, Error> {
-        let request = Request::builder().header(ACCEPT, DOCUMENT_TYPES);
+    pub async fn fetch(&self, tls: Option<Arc<ClientConfig>>) -> Result<Bytes, Error> {
+        let request = Request::builder().header(ACCEPT, ACCEPTED_MEDIA_TYPES);
         let document = async {
             match &self.0 {
-                Place::File(path) => read(path.clone()).await,
-                Place::Web(web) => match web.send(request, Bytes::new(), tls).await? {
+                UrlTarget::File(path) => read_file(path.clone()).await,
+                UrlTarget::Http(web) => match web.send_request(request, Bytes::new(), tls).await? {
                     (StatusCode::OK, body) => Ok(body),
                     (status, _) => Err(format!("the server responded with {status}")),
                 },
             }
         };
-        self.in_time(document).await
+        self.with_timeout(document).await
     }
 
-    /// Runs `fetch` for at most [`FETCH_WAIT`], and turns its failure into an `Unavailable` error
-    /// that names this URL.
-    pub(crate) async fn in_time/*>with_timeout*/<T>(
+    /// Runs `fetch` for at most [`FETCH_TIMEOUT`], and turns its failure into an `Unavailable`
+    /// error that names this URL.
+    pub(crate) async fn with_timeout<T>(
         &self,
         fetch: impl Future<Output = Result<T, String>>,
     ) -> Result<T, Error> {
-        let timed_out = |_| Err(format!("no response within {} s", FETCH_WAIT.as_secs()));
-        let result = tokio::time::timeout(FETCH_WAIT, fetch)
+        let timed_out = |_| Err(format!("no response within {} s", FETCH_TIMEOUT.as_secs()));
+        let result = tokio::time::timeout(FETCH_TIMEOUT, fetch)
             .await
             .unwrap_or_else(timed_out);
         result.map_err(|reason| Error::unavailable(format!("cannot read {self}: {reason}")))
     }
 }
 
-impl Web {
+impl HttpEndpoint {
     /// Sends one HTTP request on a new connection, and returns the status and body of the response.
-    pub(crate) async fn send/*>send_request*/(
+    pub(crate) async fn send_request(
         &self,
         request: Builder,
         body: Bytes,
@@ -175,24 +175,24 @@ impl Web {
         let request = request
             .uri(format!("{}{query}", self.uri.path()))
             .header(HOST, self.uri.authority().map_or("", |host| host.as_str()))
-            .header(USER_AGENT, AGENT)
+            .header(USER_AGENT, USER_AGENT_VALUE)
             .body(Full::new(body));
-        let request = request.map_err(words)?;
+        let request = request.map_err(error_message)?;
         let socket = TcpStream::connect((self.host.as_str(), self.port));
-        let socket = socket.await.map_err(words)?;
+        let socket = socket.await.map_err(error_message)?;
         if !self.has_tls {
-            return exchange(Box::new(socket), request).await;
+            return http_round_trip(Box::new(socket), request).await;
         }
         let config = match tls {
             Some(config) => config,
-            None => Connector::new(&ClientOptions::default())
-                .map_err(words)?
+            None => Connector::new(&TlsClientOptions::default())
+                .map_err(error_message)?
                 .config(),
         };
-        let name = corelog_tls::server_name(&self.host).map_err(words)?;
+        let name = corelog_tls::server_name(&self.host).map_err(error_message)?;
         let stream = TlsConnector::from(config).connect(name, socket).await;
-        let stream = stream.map_err(|error| corelog_tls::explain(&error))?;
-        exchange(Box::new(stream), request).await
+        let stream = stream.map_err(|error| corelog_tls::explain_error(&error))?;
+        http_round_trip(Box::new(stream), request).await
     }
 }
 
@@ -203,17 +203,20 @@ trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 /// Sends an HTTP/1.1 request on `stream`, and reads a response of up to [`DOCUMENT_BYTES_MAX`].
-async fn exchange/*>http_round_trip*/(
+async fn http_round_trip(
     stream: Box<dyn Transport>,
     request: Request<Full<Bytes>>,
 ) -> Result<(StatusCode, Bytes), String> {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(words)?;
+    let (mut sender, connection) = handshake.await.map_err(error_message)?;
     let mut round_trip = pin!(async move {
-        let response = sender.send_request(request).await.map_err(words)?;
+        let response = sender.send_request(request).await.map_err(error_message)?;
         let status = response.status();
         let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX);
-        Ok((status, body.collect().await.map_err(words)?.to_bytes()))
+        Ok((
+            status,
+            body.collect().await.map_err(error_message)?.to_bytes(),
+        ))
     });
     // The connection may end before the last bytes of the body are consumed. Its result can be
     // ignored, because its error also fails `round_trip`.
@@ -225,7 +228,7 @@ async fn exchange/*>http_round_trip*/(
 }
 
 /// Reads a file of up to [`DOCUMENT_BYTES_MAX`] on a blocking thread.
-async fn read/*>read_file*/(path: PathBuf) -> Result<Bytes, String> {
+async fn read_file(path: PathBuf) -> Result<Bytes, String> {
     let task = tokio::task::spawn_blocking(move || {
         let mut bytes = Vec::new();
         let file = std::fs::File::open(path)?;
@@ -234,7 +237,7 @@ async fn read/*>read_file*/(path: PathBuf) -> Result<Bytes, String> {
             .read_to_end(&mut bytes)?;
         std::io::Result::Ok(bytes)
     });
-    let bytes = task.await.map_err(words)?.map_err(words)?;
+    let bytes = task.await.map_err(error_message)?.map_err(error_message)?;
     if bytes.len() <= DOCUMENT_BYTES_MAX {
         Ok(bytes.into())
     } else {
@@ -242,6 +245,6 @@ async fn read/*>read_file*/(path: PathBuf) -> Result<Bytes, String> {
     }
 }
 
-fn words/*>error_message*/(error: impl fmt::Display) -> String {
+fn error_message(error: impl fmt::Display) -> String {
     error.to_string()
 }

@@ -1,16 +1,16 @@
-//! Parses HTTP's `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
+//! Parses HTTP's `AuthorizationHeader` header: Basic (RFC 7617) or Bearer (RFC 6750).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use secrecy::SecretString;
 
-use crate::credential::Hash;
+use crate::credential::ScramHash;
 use crate::error::Error;
-use crate::users::check_name;
+use crate::users::check_username;
 
-/// The credentials in an HTTP `Authorization` header.
+/// The credentials in an HTTP `AuthorizationHeader` header.
 #[derive(Debug)]
-pub enum Authorization/*>AuthorizationHeader*/ {
+pub enum AuthorizationHeader {
     Basic {
         user: String,
         password: SecretString,
@@ -18,8 +18,8 @@ pub enum Authorization/*>AuthorizationHeader*/ {
     Bearer(SecretString),
 }
 
-impl Authorization {
-    /// Parses the value of an `Authorization` header.
+impl AuthorizationHeader {
+    /// Parses the value of an `AuthorizationHeader` header.
     ///
     /// # Errors
     /// If the scheme is neither Basic nor Bearer, or the value is malformed.
@@ -38,7 +38,7 @@ impl Authorization {
             .filter(|_| scheme.eq_ignore_ascii_case("Basic"))
             .ok_or_else(malformed)?;
         let (user, password) = credentials.split_once(':').ok_or_else(malformed)?;
-        check_name(user)?;
+        check_username(user)?;
         let user = user.into();
         let password = password.into();
         Ok(Self::Basic { user, password })
@@ -47,7 +47,7 @@ impl Authorization {
     /// Returns the SHA-256 of a header value. A cache can recognize a verified header by it,
     /// without storing the secret.
     pub fn digest(header: &[u8]) -> Vec<u8> {
-        Hash::Sha256.digest(header).as_ref().to_vec()
+        ScramHash::Sha256.digest(header).as_ref().to_vec()
     }
 }
 
@@ -60,13 +60,13 @@ mod tests {
     #[test]
     fn the_examples_of_the_rfcs_are_read() {
         let check = |header: &str, expected: Option<&str>| {
-            let parsed = Authorization::parse(header.as_bytes())
+            let parsed = AuthorizationHeader::parse(header.as_bytes())
                 .ok()
                 .map(|parsed| match parsed {
-                    Authorization::Basic { user, password } => {
+                    AuthorizationHeader::Basic { user, password } => {
                         format!("{user}/{}", password.expose_secret())
                     }
-                    Authorization::Bearer(token) => token.expose_secret().to_owned(),
+                    AuthorizationHeader::Bearer(token) => token.expose_secret().to_owned(),
                 });
             assert_eq!(parsed.as_deref(), expected, "{header}");
         };

@@ -6,13 +6,13 @@ use std::str::Chars;
 use secrecy::{ExposeSecret, SecretString};
 
 /// The message for a JAAS line that can't be parsed. It follows the setting's name.
-const FORM/*>SYNTAX_ERROR*/: &str = "is not of the form CLASS required name=\"value\" …;";
+const SYNTAX_ERROR: &str = "is not of the form CLASS required name=\"value\" …;";
 /// The JAAS control flags, one of which must follow the class name.
-const FLAGS/*>CONTROL_FLAGS*/: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// A parsed `sasl.jaas.config`: one login module with its options. Any value may be a password.
 #[derive(Clone, Debug)]
-pub struct Jaas/*>JaasConfig*/ {
+pub struct JaasConfig {
     /// The Java class name of the login module.
     pub module: String,
     options: Vec<(String, SecretString)>,
@@ -27,47 +27,47 @@ pub enum LoginModule {
 }
 
 /// A lexical token of a JAAS line.
-enum Token/*>JaasToken*/ {
+enum JaasToken {
     /// A bare word or a quoted string.
     Text(SecretString),
     Equals,
-    End/*>Semicolon*/,
+    Semicolon,
 }
 
-impl Jaas {
+impl JaasConfig {
     /// Parses a JAAS line with exactly one login module.
     ///
     /// # Errors
     /// If the syntax is invalid. The message is meant to follow the setting's name, and quotes
     /// nothing of `text`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let tokens = tokens(text)?;
-        let [Token::Text(module), Token::Text(flag), rest @ ..] = &tokens[..] else {
-            return Err(FORM.into());
+        let tokens = tokenize(text)?;
+        let [JaasToken::Text(module), JaasToken::Text(flag), rest @ ..] = &tokens[..] else {
+            return Err(SYNTAX_ERROR.into());
         };
-        if !FLAGS
+        if !CONTROL_FLAGS
             .iter()
             .any(|valid_flag| valid_flag.eq_ignore_ascii_case(flag.expose_secret()))
         {
-            return Err(FORM.into());
+            return Err(SYNTAX_ERROR.into());
         }
         let mut options = Vec::new();
         let mut rest = rest;
         loop {
             match rest {
                 [
-                    Token::Text(name),
-                    Token::Equals,
-                    Token::Text(value),
+                    JaasToken::Text(name),
+                    JaasToken::Equals,
+                    JaasToken::Text(value),
                     tail @ ..,
                 ] => {
                     options.push((name.expose_secret().to_owned(), value.clone()));
                     rest = tail;
                 }
-                [Token::End] => break,
+                [JaasToken::Semicolon] => break,
                 [] => return Err("must end with a semicolon".into()),
-                [Token::End, ..] => return Err("must name only one login module".into()),
-                _ => return Err(FORM.into()),
+                [JaasToken::Semicolon, ..] => return Err("must name only one login module".into()),
+                _ => return Err(SYNTAX_ERROR.into()),
             }
         }
         let module = module.expose_secret().to_owned();
@@ -76,7 +76,10 @@ impl Jaas {
 
     /// Returns the value of the option `name`. If the option is repeated, the last value wins.
     pub fn get(&self, name: &str) -> Option<&SecretString> {
-        let option = self.options.iter().rfind(|(option_name, _)| option_name == name);
+        let option = self
+            .options
+            .iter()
+            .rfind(|(option_name, _)| option_name == name);
         option.map(|(_, value)| value)
     }
 
@@ -89,7 +92,7 @@ impl Jaas {
 
     /// Returns the login module that the class name refers to, or `None` if the class is not
     /// supported.
-    pub fn kind/*>login_module*/(&self) -> Option<LoginModule> {
+    pub fn login_module(&self) -> Option<LoginModule> {
         match self
             .module
             .strip_prefix("org.apache.kafka.common.security.")?
@@ -103,14 +106,14 @@ impl Jaas {
 }
 
 /// Splits a JAAS line into tokens, skipping whitespace and Java comments.
-fn tokens/*>tokenize*/(text: &str) -> Result<Vec<Token>, String> {
+fn tokenize(text: &str) -> Result<Vec<JaasToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.chars().peekable();
     while let Some(first) = rest.next() {
         match first {
-            '=' => tokens.push(Token::Equals),
-            ';' => tokens.push(Token::End),
-            '"' | '\'' => tokens.push(Token::Text(quoted(&mut rest, first)?)),
+            '=' => tokens.push(JaasToken::Equals),
+            ';' => tokens.push(JaasToken::Semicolon),
+            '"' | '\'' => tokens.push(JaasToken::Text(read_quoted(&mut rest, first)?)),
             '/' if rest.next_if_eq(&'/').is_some() => {
                 while rest.next_if(|c| *c != '\n').is_some() {}
             }
@@ -125,7 +128,7 @@ fn tokens/*>tokenize*/(text: &str) -> Result<Vec<Token>, String> {
                 let is_word_char = |c: &char| !c.is_whitespace() && !"=;\"'".contains(*c);
                 let word =
                     std::iter::once(first).chain(std::iter::from_fn(|| rest.next_if(is_word_char)));
-                tokens.push(Token::Text(word.collect::<String>().into()));
+                tokens.push(JaasToken::Text(word.collect::<String>().into()));
             }
         }
     }
@@ -134,7 +137,7 @@ fn tokens/*>tokenize*/(text: &str) -> Result<Vec<Token>, String> {
 
 /// Reads a string from after its opening `quote` through the closing one. Resolves the escapes of
 /// Java's `StreamTokenizer`, with which Kafka parses the line.
-fn quoted/*>read_quoted*/(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<SecretString, String> {
+fn read_quoted(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result<SecretString, String> {
     let unclosed = || "has a quote that is not closed".to_owned();
     let mut text = String::new();
     loop {
@@ -147,7 +150,7 @@ fn quoted/*>read_quoted*/(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result
                 'r' => '\r',
                 't' => '\t',
                 'v' => '\x0b',
-                first @ '0'..='7' => octal(first, rest),
+                first @ '0'..='7' => read_octal_escape(first, rest),
                 other => other,
             }),
             last if last == quote => return Ok(text.into()),
@@ -158,7 +161,7 @@ fn quoted/*>read_quoted*/(rest: &mut Peekable<Chars<'_>>, quote: char) -> Result
 
 /// Reads an octal escape that starts with the digit `first`. It has up to three digits and a value
 /// of at most 255.
-fn octal/*>read_octal_escape*/(first: char, rest: &mut Peekable<Chars<'_>>) -> char {
+fn read_octal_escape(first: char, rest: &mut Peekable<Chars<'_>>) -> char {
     let next_digits = std::iter::from_fn(|| rest.next_if(|c| c.is_digit(8)));
     let digits = std::iter::once(first).chain(next_digits.take(if first <= '3' { 2 } else { 1 }));
     let number = digits
@@ -176,8 +179,8 @@ mod tests {
     #[test]
     fn lines_as_people_write_them() {
         let check = |options: &str, expected: &[(&str, &str)]| {
-            let jaas = Jaas::parse(&format!("{PLAIN} required{options}")).unwrap();
-            assert_eq!(jaas.kind(), Some(LoginModule::Plain));
+            let jaas = JaasConfig::parse(&format!("{PLAIN} required{options}")).unwrap();
+            assert_eq!(jaas.login_module(), Some(LoginModule::Plain));
             let actual = jaas
                 .options()
                 .map(|(name, value)| (name, value.expose_secret()));
@@ -191,9 +194,12 @@ mod tests {
         check(" a=b c=\"\";", &[("a", "b"), ("c", "")]);
         check(r#" a="q\"\\\t\101\477ä";"#, &[("a", "q\"\\\tA'7ä")]);
         check(" /* a=b **/ c=\"//\" // d=e\n;", &[("c", "//")]);
-        let other = Jaas::parse("com.example.PlainLoginModule REQUIRED a=1 a=2;").unwrap();
+        let other = JaasConfig::parse("com.example.PlainLoginModule REQUIRED a=1 a=2;").unwrap();
         assert_eq!(
-            (other.kind(), other.get("a").unwrap().expose_secret()),
+            (
+                other.login_module(),
+                other.get("a").unwrap().expose_secret()
+            ),
             (None, "2")
         );
     }
@@ -209,13 +215,13 @@ mod tests {
             ("M required a=\"hidden;", "quote"),
             ("M required; N required a=hidden;", "only one"),
         ] {
-            let message = Jaas::parse(text).unwrap_err();
+            let message = JaasConfig::parse(text).unwrap_err();
             assert!(
                 message.contains(expected) && !message.contains("hidden"),
                 "{text}: {message}"
             );
         }
-        let jaas = Jaas::parse("M required a=hidden;").unwrap();
+        let jaas = JaasConfig::parse("M required a=hidden;").unwrap();
         assert!(!format!("{jaas:?}").contains("hidden"));
     }
 }

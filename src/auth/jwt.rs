@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 use tokio::sync::Notify;
 
 use crate::error::Error;
-use crate::key_set::{KeySet, TokenHeader};
-use crate::users::{Identity, check_name};
+use crate::key_set::{JwtHeader, KeySet};
+use crate::users::{AuthenticatedUser, check_username};
 
 /// The requirements on the claims of a JWT.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub struct TokenVerifier {
     /// The issuer's public keys, or `None` until they are first loaded.
     keys: Mutex<Option<Arc<KeySet>>>,
     /// Notified when a token names a key id that is not in the key set.
-    missed/*>unknown_key_seen*/: Notify,
+    unknown_key_seen: Notify,
 }
 
 impl TokenVerifier {
@@ -44,7 +44,7 @@ impl TokenVerifier {
         Self {
             rules,
             keys: Mutex::new(None),
-            missed: Notify::new(),
+            unknown_key_seen: Notify::new(),
         }
     }
 
@@ -54,15 +54,15 @@ impl TokenVerifier {
 
     /// Waits until a token names a key that is not in the key set, which may mean that the issuer
     /// has a new key.
-    pub async fn key_missed/*>wait_for_unknown_key*/(&self) {
-        self.missed.notified().await;
+    pub async fn wait_for_unknown_key(&self) {
+        self.unknown_key_seen.notified().await;
     }
 
     /// Verifies a JWT, and returns the user that it names.
     ///
     /// No claim is read before the signature is verified. The login expires with the token, plus
     /// the clock skew.
-    pub(crate) fn verify(&self, token: &str, now: TimestampMs) -> Result<Identity, Error> {
+    pub(crate) fn verify(&self, token: &str, now: TimestampMs) -> Result<AuthenticatedUser, Error> {
         let keys = self
             .keys
             .lock()
@@ -70,29 +70,37 @@ impl TokenVerifier {
             .clone();
         let keys =
             keys.ok_or_else(|| Error::unavailable("the key set for tokens is not loaded"))?;
-        let (message, signature) = token.rsplit_once('.').ok_or_else(no_jwt)?;
-        let (header, claims) = message.split_once('.').ok_or_else(no_jwt)?;
-        let header: TokenHeader = decode(header)?;
+        let (message, signature) = token.rsplit_once('.').ok_or_else(malformed_jwt)?;
+        let (header, claims) = message.split_once('.').ok_or_else(malformed_jwt)?;
+        let header: JwtHeader = decode_part(header)?;
         if header.crit.is_some() {
             return Err(Error::refused(
                 "the token has a critical header that is not supported",
             ));
         }
-        if header.kid.as_ref().is_some_and(|id| !keys.has(id)) {
-            self.missed.notify_one();
+        if header
+            .kid
+            .as_ref()
+            .is_some_and(|id| !keys.contains_key_id(id))
+        {
+            self.unknown_key_seen.notify_one();
             return Err(Error::refused("the token's key is not in the key set"));
         }
-        if !keys.has_signed(&header, message, signature) {
+        if !keys.is_signature_valid(&header, message, signature) {
             return Err(Error::refused("the token's signature is not valid"));
         }
-        self.rules.judge(&decode(claims)?, now)
+        self.rules.check_claims(&decode_part(claims)?, now)
     }
 }
 
 impl TokenRules {
     /// Checks the issuer, audience and validity period of a JWT, and returns the user that it
     /// names.
-    fn judge/*>check_claims*/(&self, claims: &Map<String, Value>, now: TimestampMs) -> Result<Identity, Error> {
+    fn check_claims(
+        &self,
+        claims: &Map<String, Value>,
+        now: TimestampMs,
+    ) -> Result<AuthenticatedUser, Error> {
         if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
             return Err(Error::refused("the token is from another issuer (iss)"));
         }
@@ -106,27 +114,32 @@ impl TokenRules {
             return Err(Error::refused("the token is for another audience (aud)"));
         }
         let skew_ms = i64::try_from(self.clock_skew.as_millis()).unwrap_or(i64::MAX);
-        let expiry_ms = time_ms(claims, "exp")?;
+        let expiry_ms = time_claim_ms(claims, "exp")?;
         let expiry_ms = expiry_ms.ok_or_else(|| Error::refused("the token has no expiry (exp)"))?;
         let expires = TimestampMs(expiry_ms.saturating_add(skew_ms));
         if expires <= now {
             return Err(Error::refused("the token has expired"));
         }
-        if time_ms(claims, "nbf")?.is_some_and(|not_before_ms| not_before_ms.saturating_sub(skew_ms) > now.0) {
+        if time_claim_ms(claims, "nbf")?
+            .is_some_and(|not_before_ms| not_before_ms.saturating_sub(skew_ms) > now.0)
+        {
             return Err(Error::refused("the token is not valid yet (nbf)"));
         }
         let claim = &self.principal_claim;
         let name = claims.get(claim).and_then(Value::as_str);
         let name =
             name.ok_or_else(|| Error::refused(format!("the token names no user ({claim})")))?;
-        check_name(name)?;
-        Ok(Identity::unstored(name, Some(expires)))
+        check_username(name)?;
+        Ok(AuthenticatedUser::without_stored_credential(
+            name,
+            Some(expires),
+        ))
     }
 }
 
 /// Returns the claim `name` in milliseconds since 1970, or `None` if it is absent. The token has it
 /// in seconds, possibly with a fraction.
-fn time_ms/*>time_claim_ms*/(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
+fn time_claim_ms(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
     let to_ms = |value: &Value| match value.as_f64() {
         // The cast saturates.
         Some(seconds) => Ok((seconds * 1000.0) as i64),
@@ -138,11 +151,11 @@ fn time_ms/*>time_claim_ms*/(claims: &Map<String, Value>, name: &str) -> Result<
 }
 
 /// Decodes the header or the claims of a JWT, which are JSON in base64url.
-fn decode/*>decode_part*/<T: DeserializeOwned>(part: &str) -> Result<T, Error> {
-    let json = URL_SAFE_NO_PAD.decode(part).map_err(|_| no_jwt())?;
-    serde_json::from_slice(&json).map_err(|_| no_jwt())
+fn decode_part<T: DeserializeOwned>(part: &str) -> Result<T, Error> {
+    let json = URL_SAFE_NO_PAD.decode(part).map_err(|_| malformed_jwt())?;
+    serde_json::from_slice(&json).map_err(|_| malformed_jwt())
 }
 
-fn no_jwt/*>malformed_jwt*/() -> Error {
+fn malformed_jwt() -> Error {
     Error::malformed("the token is not a signed JWT")
 }

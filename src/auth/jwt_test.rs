@@ -17,7 +17,7 @@ const MODULUS: &str = "tb6qICvhg0UdndUqaSt6DqorZyJK_TWVqedkivbh0DC1zHhmBFvQTIwbq
     9Rdl7IcB8WKAxTKOaQUr3VPzFMSCb2YPRzQXL8_SSnoyb_bzbVJKk80RVknd3NBgHq5AqOgIoyAotFmNB9DvbCXpDK1XQgbW\
     4wBe4Q9v6_zKRlKmxCa4gYWaW_LYA47Rc_DD42-604m55PkfY2S9Vw";
 /// A token for the user `billing`, which OpenSSL signed with the key of [`MODULUS`].
-const RS256/*>RS256_TOKEN*/: &str = "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovL2lzc3Vlci50ZXN0IiwiYXVkIjoiY29yZWxvZyIsInN1YiI6ImJpbGx\
+const RS256_TOKEN: &str = "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovL2lzc3Vlci50ZXN0IiwiYXVkIjoiY29yZWxvZyIsInN1YiI6ImJpbGx\
     pbmciLCJleHAiOjIwMDB9.JoNLJGzfXVpdLeLirR8cU7VCbLf44HdfG-UCWijHH7-wTE6eylld_WoqYBVy1-tmfh5cGG7IKe\
     2U56VDIUUqGg8JL0fNF1Kd6UfqpaumTLt_XaMIRTm2sS7jJQZu4ZAqGCunhIWZ16KDdmbVzaj2C56gXz__UWW5Wh-CSsJaex\
     VP-17Jfdas-Q5sB7DyQiZzptQ9tQI9LbMiK0INXFWeVg4RMRFTytRgVgwB_V_e52JJJQQK1X5eGb26c_5dBlcsGurwVVxqiT\
@@ -41,7 +41,7 @@ fn check(keys: &str, token: &str, expected: &str) {
     assert!(actual.contains(expected), "{actual}, and not {expected}");
 }
 
-fn claims/*>valid_claims*/() -> Value {
+fn valid_claims() -> Value {
     json!({"iss": TestIssuer::ISSUER, "aud": "corelog", "sub": "billing", "exp": 2000})
 }
 
@@ -66,31 +66,36 @@ fn issuer_audience_and_times_are_all_checked() {
         ("sub", json!(7), "names no user"),
         ("sub", Value::Null, "names no user"),
     ] {
-        let mut claims = claims();
+        let mut claims = valid_claims();
         claims[claim] = value;
         claims
             .as_object_mut()
             .unwrap()
             .retain(|_, value| !value.is_null());
         check(
-            &issuer.key_set(),
+            &issuer.key_set_json(),
             &issuer.sign(&json!({"alg": "EdDSA"}), &claims),
             expected,
         );
     }
     let identity =
-        verifier(&issuer.key_set()).verify(&issuer.token("a", TimestampMs(2_000_000)), NOW);
+        verifier(&issuer.key_set_json()).verify(&issuer.token("a", TimestampMs(2_000_000)), NOW);
     assert_eq!(identity.unwrap().expires, Some(TimestampMs(2_030_000)));
 }
 
 #[test]
 fn the_key_decides_the_algorithm() {
-    let rsa =
-        |extra_fields: &str| format!(r#"{{"keys":[{{"kty":"RSA","n":"{MODULUS}","e":"AQAB"{extra_fields}}}]}}"#);
-    check(&rsa(""), RS256, "User:billing");
-    check(&rsa(r#","alg":"RS256","use":"sig""#), RS256, "User:billing");
-    check(&rsa(r#","alg":"PS256""#), RS256, "signature");
-    let claims = URL_SAFE_NO_PAD.encode(claims().to_string());
+    let rsa = |extra_fields: &str| {
+        format!(r#"{{"keys":[{{"kty":"RSA","n":"{MODULUS}","e":"AQAB"{extra_fields}}}]}}"#)
+    };
+    check(&rsa(""), RS256_TOKEN, "User:billing");
+    check(
+        &rsa(r#","alg":"RS256","use":"sig""#),
+        RS256_TOKEN,
+        "User:billing",
+    );
+    check(&rsa(r#","alg":"PS256""#), RS256_TOKEN, "signature");
+    let claims = URL_SAFE_NO_PAD.encode(valid_claims().to_string());
     let message = |alg: &str| {
         format!(
             "{}.{claims}",
@@ -99,7 +104,8 @@ fn the_key_decides_the_algorithm() {
     };
     check(&rsa(""), &format!("{}.", message("none")), "signature");
     let public = URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
-    let forged = URL_SAFE_NO_PAD.encode(Hash::Sha256.hmac(&public, message("HS256").as_bytes()));
+    let forged =
+        URL_SAFE_NO_PAD.encode(ScramHash::Sha256.hmac(&public, message("HS256").as_bytes()));
     check(
         &rsa(""),
         &format!("{}.{forged}", message("HS256")),
@@ -123,24 +129,24 @@ fn the_signature_of_the_rfc_passes() {
 async fn only_keys_of_the_set_count() {
     let trusted = TestIssuer::new(1);
     let untrusted = TestIssuer::new(2);
-    let keys = trusted.key_set();
-    let untrusted_keys: Value = serde_json::from_str(&untrusted.key_set()).unwrap();
+    let keys = trusted.key_set_json();
+    let untrusted_keys: Value = serde_json::from_str(&untrusted.key_set_json()).unwrap();
     check(
         &keys,
-        &untrusted.sign(&json!({"alg": "EdDSA", "kid": "key-1"}), &claims()),
+        &untrusted.sign(&json!({"alg": "EdDSA", "kid": "key-1"}), &valid_claims()),
         "signature",
     );
     check(
         &keys,
         &untrusted.sign(
             &json!({"alg": "EdDSA", "jwk": untrusted_keys["keys"][0]}),
-            &claims(),
+            &valid_claims(),
         ),
         "signature",
     );
     check(
         &keys,
-        &trusted.sign(&json!({"alg": "EdDSA", "crit": ["b64"]}), &claims()),
+        &trusted.sign(&json!({"alg": "EdDSA", "crit": ["b64"]}), &valid_claims()),
         "critical",
     );
     for token in ["", "a.b", "a.b.c", "a.b.c.d.e"] {
@@ -149,8 +155,8 @@ async fn only_keys_of_the_set_count() {
     let verifier = verifier(&keys);
     let token = untrusted.token("a", TimestampMs(2_000_000));
     assert!(verifier.verify(&token, NOW).is_err());
-    verifier.key_missed().await;
-    verifier.set_keys(KeySet::parse(untrusted.key_set().as_bytes()).unwrap());
+    verifier.wait_for_unknown_key().await;
+    verifier.set_keys(KeySet::parse(untrusted.key_set_json().as_bytes()).unwrap());
     assert!(verifier.verify(&token, NOW).is_ok());
     assert!(
         verifier
@@ -161,7 +167,9 @@ async fn only_keys_of_the_set_count() {
 
 #[test]
 fn a_key_set_needs_a_public_signing_key() {
-    let rsa = |extra_fields: &str| format!(r#"{{"kty":"RSA","n":"{MODULUS}","e":"AQAB",{extra_fields}}}"#);
+    let rsa = |extra_fields: &str| {
+        format!(r#"{{"kty":"RSA","n":"{MODULUS}","e":"AQAB",{extra_fields}}}"#)
+    };
     let unusable_keys = [
         r#"{"kty":"oct","k":"c2VjcmV0"}"#.to_owned(),
         r#"{"kty":"future"}"#.to_owned(),

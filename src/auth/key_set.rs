@@ -12,22 +12,22 @@ const KEYS_MAX: usize = 64;
 
 /// The public keys with which an identity provider's JWTs are verified. Never empty.
 #[derive(Debug)]
-pub struct KeySet(Vec<Key>);
+pub struct KeySet(Vec<VerificationKey>);
 
 /// A public key of a key set, with the one algorithm for which it is used.
 #[derive(Debug)]
-struct Key/*>VerificationKey*/ {
+struct VerificationKey {
     /// The key id (`kid`) by which tokens refer to this key.
     id: Option<String>,
     /// The only signature algorithm accepted with this key. If the token could choose, a forger
     /// would choose `none`, or HMAC with the public key as the secret.
     algorithm: Algorithm,
-    public/*>public_key*/: DecodingKey,
+    public_key: DecodingKey,
 }
 
 /// A JSON Web Key Set whose keys are not parsed yet, so that an unsupported key can be skipped.
 #[derive(Deserialize)]
-struct Document/*>JwksDocument*/ {
+struct JwksDocument {
     keys: Vec<serde_json::Value>,
 }
 
@@ -37,12 +37,16 @@ impl KeySet {
     /// # Errors
     /// If the JSON is not a key set, or has no usable key or too many.
     pub fn parse(json: &[u8]) -> Result<Self, Error> {
-        let document: Document = serde_json::from_slice(json).map_err(|_| {
+        let document: JwksDocument = serde_json::from_slice(json).map_err(|_| {
             Error::malformed(
                 "the document is not a JSON Web Key Set: it must be an object with an array \"keys\"",
             )
         })?;
-        let keys: Vec<Key> = document.keys.into_iter().filter_map(Key::of).collect();
+        let keys: Vec<VerificationKey> = document
+            .keys
+            .into_iter()
+            .filter_map(VerificationKey::from_jwk)
+            .collect();
         match keys.len() {
             1..=KEYS_MAX => Ok(Self(keys)),
             count => Err(Error::malformed(format!(
@@ -51,20 +55,31 @@ impl KeySet {
         }
     }
 
-    pub(crate) fn has/*>contains_key_id*/(&self, id: &str) -> bool {
+    pub(crate) fn contains_key_id(&self, id: &str) -> bool {
         self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 
     /// Returns whether `message` was signed by a key with the header's algorithm and, if the header
     /// has one, its key id.
-    pub(crate) fn has_signed/*>is_signature_valid*/(&self, header: &TokenHeader, message: &str, signature: &str) -> bool {
+    pub(crate) fn is_signature_valid(
+        &self,
+        header: &JwtHeader,
+        message: &str,
+        signature: &str,
+    ) -> bool {
         let claimed_algorithm = header.alg.parse::<Algorithm>().ok();
-        let is_candidate = |key: &&Key| {
-            (header.kid.is_none() || key.id == header.kid) && Some(key.algorithm) == claimed_algorithm
+        let is_candidate = |key: &&VerificationKey| {
+            (header.kid.is_none() || key.id == header.kid)
+                && Some(key.algorithm) == claimed_algorithm
         };
         self.0.iter().filter(is_candidate).any(|key| {
-            jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.public, key.algorithm)
-                .unwrap_or(false)
+            jsonwebtoken::crypto::verify(
+                signature,
+                message.as_bytes(),
+                &key.public_key,
+                key.algorithm,
+            )
+            .unwrap_or(false)
         })
     }
 }
@@ -72,7 +87,7 @@ impl KeySet {
 /// The fields of a JWT's header that verification reads. A key or a URL in the header is never
 /// used.
 #[derive(Deserialize)]
-pub(crate) struct TokenHeader/*>JwtHeader*/ {
+pub(crate) struct JwtHeader {
     /// The signature algorithm that the token claims.
     alg: String,
     /// The id of the signing key.
@@ -81,9 +96,9 @@ pub(crate) struct TokenHeader/*>JwtHeader*/ {
     pub(crate) crit: Option<serde_json::Value>,
 }
 
-impl Key {
+impl VerificationKey {
     /// Parses a JSON Web Key. Returns `None` unless it is a supported public key for signatures.
-    fn of/*>from_jwk*/(json: serde_json::Value) -> Option<Self> {
+    fn from_jwk(json: serde_json::Value) -> Option<Self> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
         let jwk: Jwk = serde_json::from_value(json).ok()?;
         let usage = &jwk.common.public_key_use;
@@ -114,7 +129,7 @@ impl Key {
             None => *allowed_algorithms.first()?,
         };
         Some(Self {
-            public: DecodingKey::from_jwk(&jwk).ok()?,
+            public_key: DecodingKey::from_jwk(&jwk).ok()?,
             id: jwk.common.key_id,
             algorithm,
         })

@@ -1,8 +1,8 @@
 //! Authentication: both sides of each SASL mechanism, as state machines without I/O.
 //!
 //! A client runs a [`ClientLogin`] and a listener runs a [`ServerLogin`]. The caller transports
-//! their messages. Only [`Url`], [`TokenEndpoint`] and [`read_saved_text`] access files or the
-//! network. The crate stores no users, and never decides what a principal may do.
+//! their messages. Only [`DocumentUrl`], [`TokenEndpoint`] and [`read_saved_text`] access files or
+//! the network. The crate stores no users, and never decides what a principal may do.
 
 mod bearer;
 mod client;
@@ -14,10 +14,10 @@ mod jaas;
 mod jwt;
 mod key_set;
 mod mechanism;
-mod pasted/*>secret_text*/;
 mod plain;
 mod properties;
 mod scram;
+mod secret_text;
 mod server;
 pub mod testing;
 mod token_endpoint;
@@ -30,22 +30,22 @@ mod jwt_test;
 #[cfg(test)]
 mod login_test;
 
-pub use client::{ClientLogin, ClientStep, Credentials};
+pub use client::{ClientCredentials, ClientLogin, ClientStep};
 pub use credential::{
-    Credential, Hash, ITERATIONS_MAX, ITERATIONS_MIN, SALT_BYTES, random_password, random_salt,
-    salted_password,
+    ITERATIONS_MAX, ITERATIONS_MIN, SALT_BYTES, ScramHash, StoredCredential, random_password,
+    random_salt, salted_password,
 };
 pub use error::{Error, ErrorKind};
-pub use fetch::Url;
-pub use http_header::Authorization;
-pub use jaas::{Jaas, LoginModule};
+pub use fetch::DocumentUrl;
+pub use http_header::AuthorizationHeader;
+pub use jaas::{JaasConfig, LoginModule};
 pub use jwt::{TokenRules, TokenVerifier};
 pub use key_set::KeySet;
-pub use mechanism::Mechanism;
-pub use pasted::{read_saved_text, stray_characters};
-pub use properties::{Property, properties, read_as_latin1};
+pub use mechanism::SaslMechanism;
+pub use properties::{Property, parse_properties, read_as_latin1};
 pub use scram::NONCE_BYTES;
 pub use secrecy::{ExposeSecret, SecretSlice, SecretString};
-pub use server::{Check, ServerLogin, ServerStep, Verifiers};
-pub use token_endpoint::{Token, TokenEndpoint};
-pub use users::{Identity, Passwords, Users};
+pub use secret_text::{describe_stray_characters, read_saved_text};
+pub use server::{CredentialCheck, CredentialVerifiers, ServerLogin, ServerStep};
+pub use token_endpoint::{AccessToken, TokenEndpoint};
+pub use users::{AuthenticatedUser, ConfiguredPasswords, UserStore};

@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use corelog_base::{Random, TimestampMs};
 
-use crate::scram::{ClientFirst, Introduced};
+use crate::scram::{ClientAwaitingChallenge, ClientFirstMessage};
 use crate::testing::TestIssuer;
-use crate::users::Account;
+use crate::users::UserAccount;
 use crate::*;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
@@ -22,38 +22,38 @@ const SIGNATURE: &str = "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
 
 /// An in-memory user store, in the order in which the credentials were set.
 #[derive(Default)]
-struct Stored/*>TestUsers*/(Vec<(&'static str, Hash, Credential)>);
+struct TestUsers(Vec<(&'static str, ScramHash, StoredCredential)>);
 
-impl Stored {
-    fn with/*>with_user*/(mut self, name: &'static str, hash: Hash, password: &str) -> Self {
+impl TestUsers {
+    fn with_user(mut self, name: &'static str, hash: ScramHash, password: &str) -> Self {
         let salt = STANDARD.decode(SALT).unwrap();
         self.0.push((
             name,
             hash,
-            Credential::derive(hash, &password.into(), &salt, 4096),
+            StoredCredential::derive(hash, &password.into(), &salt, 4096),
         ));
         self
     }
 }
 
-impl Users for Stored {
+impl UserStore for TestUsers {
     fn are_known(&self) -> bool {
         true
     }
 
-    fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
+    fn credential(&self, name: &str, hash: ScramHash) -> Option<StoredCredential> {
         let entry = self.0.iter().find(|user| (user.0, user.1) == (name, hash));
         entry.map(|user| user.2.clone())
     }
 
-    fn newest(&self, name: &str) -> Option<Hash> {
+    fn newest_hash(&self, name: &str) -> Option<ScramHash> {
         self.0
             .iter()
             .rfind(|user| user.0 == name)
             .map(|user| user.1)
     }
 
-    fn example(&self, hash: Hash) -> Option<Credential> {
+    fn decoy_template(&self, hash: ScramHash) -> Option<StoredCredential> {
         self.0
             .iter()
             .find(|user| user.1 == hash)
@@ -65,28 +65,28 @@ impl Users for Stored {
     }
 }
 
-fn scram(hash: Hash, user: &str, password: &str) -> Credentials {
+fn scram(hash: ScramHash, user: &str, password: &str) -> ClientCredentials {
     let user = user.into();
     let password = password.into();
-    Credentials::Scram {
+    ClientCredentials::Scram {
         hash,
         user,
         password,
     }
 }
 
-fn plain(user: &str, password: &str) -> Credentials {
+fn plain(user: &str, password: &str) -> ClientCredentials {
     let user = user.into();
     let password = password.into();
-    Credentials::Plain { user, password }
+    ClientCredentials::Plain { user, password }
 }
 
 /// Runs a complete login between a client and a server, and returns the server's result.
 fn login(
-    credentials: &Credentials,
-    users: &Stored,
-    verifiers: &Verifiers,
-) -> Result<Identity, Error> {
+    credentials: &ClientCredentials,
+    users: &TestUsers,
+    verifiers: &CredentialVerifiers,
+) -> Result<AuthenticatedUser, Error> {
     let mut server = ServerLogin::new(credentials.mechanism(), [1; NONCE_BYTES]);
     let (mut client, mut message) = ClientLogin::start(credentials);
     loop {
@@ -104,11 +104,12 @@ fn login(
 
 /// Runs the server of the RFC's example with `client_final`, and returns the server's final
 /// message.
-fn finish/*>run_example_server*/(hash: Hash, client_final: &str) -> Result<String, Error> {
-    let users = Stored::default().with("user", hash, "pencil");
+fn run_example_server(hash: ScramHash, client_final: &str) -> Result<String, Error> {
+    let users = TestUsers::default().with_user("user", hash, "pencil");
     let client_first = format!("n,,n=user,r={CLIENT_NONCE}");
-    let client_first = ClientFirst::parse(&client_first).unwrap();
-    let (server, challenge) = client_first.challenge(Account::find(&users, "user", hash), SERVER_NONCE);
+    let client_first = ClientFirstMessage::parse(&client_first).unwrap();
+    let (server, challenge) =
+        client_first.challenge(UserAccount::find(&users, "user", hash), SERVER_NONCE);
     assert_eq!(
         challenge,
         format!("r={CLIENT_NONCE}{SERVER_NONCE},s={SALT},i=4096")
@@ -117,27 +118,29 @@ fn finish/*>run_example_server*/(hash: Hash, client_final: &str) -> Result<Strin
 }
 
 /// Returns the client of the RFC's example, after its first message.
-fn client/*>example_client*/(hash: Hash) -> Introduced {
-    let (client, first) = Introduced::new(hash, "user", "pencil".into(), CLIENT_NONCE.into());
+fn example_client(hash: ScramHash) -> ClientAwaitingChallenge {
+    let (client, first) =
+        ClientAwaitingChallenge::new(hash, "user", "pencil".into(), CLIENT_NONCE.into());
     assert_eq!(first, format!("n,,n=user,r={CLIENT_NONCE}"));
     client
 }
 
 #[test]
 fn scram_is_that_of_rfc_7677() {
-    // No RFC has an example of SHA-512. This one is the same exchange, computed by Python's hashlib.
+    // No RFC has an example of SHA-512. This one is the same exchange, computed by Python's
+    // hashlib.
     let sha512_example = (
-        Hash::Sha512,
+        ScramHash::Sha512,
         "gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
         "ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
     );
-    for (hash, proof, signature) in [(Hash::Sha256, PROOF, SIGNATURE), sha512_example] {
+    for (hash, proof, signature) in [(ScramHash::Sha256, PROOF, SIGNATURE), sha512_example] {
         let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
-        let (client, client_final) = client(hash)
+        let (client, client_final) = example_client(hash)
             .prove(&format!("r={nonce},s={SALT},i=4096"))
             .unwrap();
         assert_eq!(client_final, format!("c=biws,r={nonce},p={proof}"));
-        let server_final = finish(hash, &client_final).unwrap();
+        let server_final = run_example_server(hash, &client_final).unwrap();
         assert_eq!(server_final, format!("v={signature}"));
         client.verify(&server_final).unwrap();
     }
@@ -147,7 +150,7 @@ fn scram_is_that_of_rfc_7677() {
 #[test]
 fn the_server_accepts_its_own_nonce_in_exactly_two_forms() {
     let check = |nonce: String, proof: &str, expected: Result<(), &str>| {
-        let actual = finish(Hash::Sha256, &format!("c=biws,r={nonce},p={proof}"));
+        let actual = run_example_server(ScramHash::Sha256, &format!("c=biws,r={nonce},p={proof}"));
         let actual = actual.map(drop).map_err(|error| error.to_string());
         assert_eq!(actual, expected.map_err(str::to_owned), "{nonce}");
     };
@@ -185,12 +188,15 @@ fn a_proof_of_another_length_or_header_is_refused() {
             "c={binding},r={CLIENT_NONCE}{SERVER_NONCE},p={}",
             STANDARD.encode(proof)
         );
-        assert!(finish(Hash::Sha256, &client_final).is_err(), "{client_final}");
+        assert!(
+            run_example_server(ScramHash::Sha256, &client_final).is_err(),
+            "{client_final}"
+        );
     }
 }
 
 #[test]
-fn a_client_believes_no_false_server/*>a_client_refuses_a_server_with_invalid_scram_messages*/() {
+fn a_client_refuses_a_server_with_invalid_scram_messages() {
     let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
     for challenge in [
         format!("r={SERVER_NONCE},s={SALT},i=4096"),
@@ -200,7 +206,7 @@ fn a_client_believes_no_false_server/*>a_client_refuses_a_server_with_invalid_sc
         String::new(),
     ] {
         assert!(
-            client(Hash::Sha256).prove(&challenge).is_err(),
+            example_client(ScramHash::Sha256).prove(&challenge).is_err(),
             "{challenge}"
         );
     }
@@ -210,7 +216,7 @@ fn a_client_believes_no_false_server/*>a_client_refuses_a_server_with_invalid_sc
         "e=other-error".into(),
         String::new(),
     ] {
-        let (client, _) = client(Hash::Sha256)
+        let (client, _) = example_client(ScramHash::Sha256)
             .prove(&format!("r={nonce},s={SALT},i=4096"))
             .unwrap();
         assert!(client.verify(&server_final).is_err(), "{server_final}");
@@ -219,36 +225,35 @@ fn a_client_believes_no_false_server/*>a_client_refuses_a_server_with_invalid_sc
 
 #[test]
 fn an_empty_password_is_refused_also_if_it_is_the_configured_one() {
-    let mut verifiers = Verifiers::default();
+    let mut verifiers = CredentialVerifiers::default();
     verifiers.passwords.insert("c", &"".into());
-    let check = Check::password("c", "".into(), &Stored::default(), &verifiers);
+    let check = CredentialCheck::for_password("c", "".into(), &TestUsers::default(), &verifiers);
     let actual = check.and_then(|check| check.run(NOW));
     assert_eq!(actual, Err(Error::malformed("the password is empty")));
 }
 
 #[test]
 fn only_the_right_password_logs_in() {
-    let users =
-        Stored::default()
-            .with("a=,ä", Hash::Sha256, "pä,ss")
-            .with("b", Hash::Sha512, "word");
-    let mut verifiers = Verifiers::default();
+    let users = TestUsers::default()
+        .with_user("a=,ä", ScramHash::Sha256, "pä,ss")
+        .with_user("b", ScramHash::Sha512, "word");
+    let mut verifiers = CredentialVerifiers::default();
     verifiers.passwords.insert("c", &"listed".into());
-    let check = |credentials: Credentials, expected: Option<&str>| {
+    let check = |credentials: ClientCredentials, expected: Option<&str>| {
         let actual = login(&credentials, &users, &verifiers);
         let actual = actual.map(|identity| identity.principal.name().to_owned());
         let expected = expected.map(str::to_owned).ok_or(Error::wrong_password());
         assert_eq!(actual, expected, "{credentials:?}");
     };
-    check(scram(Hash::Sha256, "a=,ä", "pä,ss"), Some("a=,ä"));
-    check(scram(Hash::Sha512, "b", "word"), Some("b"));
+    check(scram(ScramHash::Sha256, "a=,ä", "pä,ss"), Some("a=,ä"));
+    check(scram(ScramHash::Sha512, "b", "word"), Some("b"));
     check(plain("a=,ä", "pä,ss"), Some("a=,ä"));
     check(plain("b", "word"), Some("b"));
     check(plain("c", "listed"), Some("c"));
-    check(scram(Hash::Sha512, "b", "wor"), None);
-    check(scram(Hash::Sha256, "b", "word"), None);
-    check(scram(Hash::Sha256, "c", "listed"), None);
-    check(scram(Hash::Sha512, "nobody", "word"), None);
+    check(scram(ScramHash::Sha512, "b", "wor"), None);
+    check(scram(ScramHash::Sha256, "b", "word"), None);
+    check(scram(ScramHash::Sha256, "c", "listed"), None);
+    check(scram(ScramHash::Sha512, "nobody", "word"), None);
     check(plain("b", "listed"), None);
     check(plain("c", "word"), None);
     check(plain("nobody", "word"), None);
@@ -257,12 +262,13 @@ fn only_the_right_password_logs_in() {
 #[test]
 fn an_unknown_user_gets_a_challenge_like_a_known_one() {
     let salt = b"0f3kq9z7x1m2n8b4v6c5l0p1a";
-    let real = Credential::derive(Hash::Sha256, &"x".into(), salt, 8192);
-    let users = Stored(vec![("known", Hash::Sha256, real)]);
+    let real = StoredCredential::derive(ScramHash::Sha256, &"x".into(), salt, 8192);
+    let users = TestUsers(vec![("known", ScramHash::Sha256, real)]);
     let challenge = |user: &str| {
-        let mut server = ServerLogin::new(Mechanism::Scram(Hash::Sha256), [1; NONCE_BYTES]);
+        let mut server =
+            ServerLogin::new(SaslMechanism::Scram(ScramHash::Sha256), [1; NONCE_BYTES]);
         let first = format!("n,,n={user},r=abc");
-        let step = server.step(first.as_bytes(), &users, &Verifiers::default());
+        let step = server.step(first.as_bytes(), &users, &CredentialVerifiers::default());
         let Ok(ServerStep::Challenge(challenge)) = step else {
             panic!("{user} gets no challenge");
         };
@@ -276,21 +282,26 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
     );
     assert_eq!(unknown_challenge, challenge("unknown"));
     assert_ne!(unknown_challenge, challenge("another"));
-    let decoy = Account::find_newest(&users, "unknown");
+    let decoy = UserAccount::find_newest(&users, "unknown");
     assert_eq!(
         (decoy.hash, decoy.credential.iterations),
-        (Hash::Sha256, 8192)
+        (ScramHash::Sha256, 8192)
     );
     assert!(decoy.credential.salt.iter().all(u8::is_ascii_alphanumeric));
 }
 
 #[test]
 fn an_identity_is_revoked_with_its_credential() {
-    let users = |password| Stored::default().with("a", Hash::Sha256, password);
-    let identity = login(&plain("a", "old"), &users("old"), &Verifiers::default()).unwrap();
-    assert!(!identity.is_revoked(&users("old").with("b", Hash::Sha256, "other")));
+    let users = |password| TestUsers::default().with_user("a", ScramHash::Sha256, password);
+    let identity = login(
+        &plain("a", "old"),
+        &users("old"),
+        &CredentialVerifiers::default(),
+    )
+    .unwrap();
+    assert!(!identity.is_revoked(&users("old").with_user("b", ScramHash::Sha256, "other")));
     assert!(identity.is_revoked(&users("new")));
-    assert!(identity.is_revoked(&Stored::default()));
+    assert!(identity.is_revoked(&TestUsers::default()));
 }
 
 #[test]
@@ -299,10 +310,10 @@ fn plain_and_bearer_messages_are_those_of_their_rfcs() {
     let tim = "\0tim\0tanstaaftanstaaf";
     let (_, sent) = ClientLogin::start(&plain("tim", "tanstaaftanstaaf"));
     assert_eq!(sent.expose_secret(), tim.as_bytes());
-    assert_eq!(plain::parse(tim).unwrap().0, "tim");
+    assert_eq!(plain::parse_message(tim).unwrap().0, "tim");
     for invalid in ["", "tim", "\0tim", "\0tim\0", "\0\0x", "\0tim\0a\0b"] {
         assert_eq!(
-            plain::parse(invalid).unwrap_err().kind,
+            plain::parse_message(invalid).unwrap_err().kind,
             ErrorKind::Malformed,
             "{invalid:?}"
         );
@@ -310,14 +321,14 @@ fn plain_and_bearer_messages_are_those_of_their_rfcs() {
     // RFC 7628, section 4.1.
     let example = "n,a=user@example.com,\x01host=server.example.com\x01port=143\x01\
                    auth=Bearer vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg==\x01\x01";
-    let (authorization_id, token) = bearer::parse(example).unwrap();
+    let (authorization_id, token) = bearer::parse_message(example).unwrap();
     assert_eq!(authorization_id.as_deref(), Some("user@example.com"));
     assert_eq!(
         token.expose_secret(),
         "vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg=="
     );
     let extensions = vec![("a".into(), "b".into())];
-    let (mut client, sent) = ClientLogin::start(&Credentials::Bearer {
+    let (mut client, sent) = ClientLogin::start(&ClientCredentials::Bearer {
         token: "t".into(),
         extensions,
     });
@@ -329,21 +340,21 @@ fn plain_and_bearer_messages_are_those_of_their_rfcs() {
 #[test]
 fn nobody_acts_for_another_user() {
     let issuer = TestIssuer::new(1);
-    let users = Stored::default().with("kurt", Hash::Sha256, "x");
-    let verifiers = Verifiers {
+    let users = TestUsers::default().with_user("kurt", ScramHash::Sha256, "x");
+    let verifiers = CredentialVerifiers {
         tokens: Some(Arc::new(issuer.verifier())),
-        ..Verifiers::default()
+        ..CredentialVerifiers::default()
     };
     let token = issuer.token("kurt", TimestampMs(2_000_000));
     for (id, passes) in [("kurt", true), ("admin", false)] {
         for (mechanism, message) in [
-            (Mechanism::Plain, format!("{id}\0kurt\0x")),
+            (SaslMechanism::Plain, format!("{id}\0kurt\0x")),
             (
-                Mechanism::Scram(Hash::Sha256),
+                SaslMechanism::Scram(ScramHash::Sha256),
                 format!("n,a={id},n=kurt,r=abc"),
             ),
             (
-                Mechanism::OAuthBearer,
+                SaslMechanism::OAuthBearer,
                 format!("n,a={id},\x01auth=Bearer {token}\x01\x01"),
             ),
         ] {
@@ -360,16 +371,16 @@ fn nobody_acts_for_another_user() {
 #[test]
 fn a_token_without_a_key_set_is_refused() {
     let token = TestIssuer::new(1).token("a", TimestampMs(2_000_000)).into();
-    let credentials = Credentials::Bearer {
+    let credentials = ClientCredentials::Bearer {
         token,
         extensions: Vec::new(),
     };
     let check = |tokens: Option<TokenVerifier>| {
-        let verifiers = Verifiers {
+        let verifiers = CredentialVerifiers {
             tokens: tokens.map(Arc::new),
-            ..Verifiers::default()
+            ..CredentialVerifiers::default()
         };
-        login(&credentials, &Stored::default(), &verifiers)
+        login(&credentials, &TestUsers::default(), &verifiers)
             .err()
             .map(|error| error.kind)
     };
@@ -383,15 +394,15 @@ fn a_token_without_a_key_set_is_refused() {
 
 #[test]
 fn mutated_messages_never_panic_and_never_log_in() {
-    let users = Stored::default().with("user", Hash::Sha256, "pencil");
-    let verifiers = Verifiers {
+    let users = TestUsers::default().with_user("user", ScramHash::Sha256, "pencil");
+    let verifiers = CredentialVerifiers {
         tokens: Some(Arc::new(TestIssuer::new(1).verifier())),
-        ..Verifiers::default()
+        ..CredentialVerifiers::default()
     };
     let client_first = format!("n,a=user,n=user,r={CLIENT_NONCE},x=y");
     let client_final = format!(
         "c=bixhPXVzZXIs,r={CLIENT_NONCE}{},p={PROOF}",
-        scram::nonce([1; NONCE_BYTES])
+        scram::encode_nonce([1; NONCE_BYTES])
     );
     let bearer = format!(
         "n,,\x01auth=Bearer {}\x01\x01",
@@ -400,13 +411,25 @@ fn mutated_messages_never_panic_and_never_log_in() {
     let mut random = Random::new(5);
     for round in 0..6000 {
         let (mechanism, previous_message, seed) = [
-            (Mechanism::Scram(Hash::Sha256), None, client_first.as_str()),
-            (Mechanism::Scram(Hash::Sha256), Some(&client_first), client_final.as_str()),
-            (Mechanism::OAuthBearer, None, bearer.as_str()),
+            (
+                SaslMechanism::Scram(ScramHash::Sha256),
+                None,
+                client_first.as_str(),
+            ),
+            (
+                SaslMechanism::Scram(ScramHash::Sha256),
+                Some(&client_first),
+                client_final.as_str(),
+            ),
+            (SaslMechanism::OAuthBearer, None, bearer.as_str()),
         ][round % 3];
         let mut server = ServerLogin::new(mechanism, [1; NONCE_BYTES]);
         if let Some(previous_message) = previous_message {
-            assert!(server.step(previous_message.as_bytes(), &users, &verifiers).is_ok());
+            assert!(
+                server
+                    .step(previous_message.as_bytes(), &users, &verifiers)
+                    .is_ok()
+            );
         }
         let mutant = corelog_fuzz::mutate(&mut random, seed.as_bytes(), "=,ä\x01".as_bytes());
         match server.step(&mutant, &users, &verifiers) {
@@ -418,9 +441,9 @@ fn mutated_messages_never_panic_and_never_log_in() {
 
 #[test]
 fn secrets_never_print() {
-    let mut passwords = Passwords::default();
+    let mut passwords = ConfiguredPasswords::default();
     passwords.insert("a", &"hidden".into());
-    let credential = Credential::derive(Hash::Sha256, &"hidden".into(), b"salt", 4096);
+    let credential = StoredCredential::derive(ScramHash::Sha256, &"hidden".into(), b"salt", 4096);
     let output = format!("{:?} {passwords:?} {credential:?}", plain("a", "hidden"));
     assert!(
         !output.contains("hidden") && !output.contains("key"),

@@ -20,14 +20,14 @@ pub struct Property {
 /// Unlike Java, this removes quotes around a whole value, because nobody intends them to be part of
 /// it. It also lets PEM text span lines without backslashes. Java would take each line of a private
 /// key for a name, and names appear in messages.
-pub fn properties/*>parse_properties*/(text: &str) -> Vec<Property> {
+pub fn parse_properties(text: &str) -> Vec<Property> {
     let mut lines = (1..).zip(text.lines()).peekable();
     let mut entries = Vec::new();
     while let Some((line, first_line)) = lines.next() {
         let mut entry = first_line.trim_start().to_owned();
         let is_comment = entry.starts_with(['#', '!']);
         loop {
-            if ends_open(&entry) && !is_comment {
+            if has_line_continuation(&entry) && !is_comment {
                 entry.pop();
                 entry += lines.next().map_or("", |(_, next)| next.trim_start());
             } else if let Some((_, next)) = lines.next_if(|(_, next)| continues_pem(&entry, next)) {
@@ -40,7 +40,7 @@ pub fn properties/*>parse_properties*/(text: &str) -> Vec<Property> {
         if entry.is_empty() || is_comment {
             continue;
         }
-        let (name, value) = split(&entry);
+        let (name, value) = split_name_value(&entry);
         let value = unescape(value);
         entries.push(Property {
             line,
@@ -68,7 +68,7 @@ fn continues_pem(entry: &str, line: &str) -> bool {
         .trim_end_matches("\\n");
     // A PEM section may follow another section, or start the value of an `ssl.` setting.
     if line.starts_with(BEGIN) {
-        let (name, value) = split(entry);
+        let (name, value) = split_name_value(entry);
         let is_empty = value.trim_matches([' ', '"', '\'', '\\']).is_empty();
         return entry.contains(BEGIN) || name.contains("ssl.") && is_empty;
     }
@@ -88,13 +88,13 @@ fn continues_pem(entry: &str, line: &str) -> bool {
 
 /// Returns whether `line` ends with an unescaped backslash, that is, with an odd number of
 /// backslashes.
-fn ends_open/*>has_line_continuation*/(line: &str) -> bool {
+fn has_line_continuation(line: &str) -> bool {
     let backslash_count = line.len() - line.trim_end_matches('\\').len();
     backslash_count % 2 == 1
 }
 
 /// Splits an entry into its name and value at the first unescaped `=`, `:` or whitespace.
-fn split/*>split_name_value*/(line: &str) -> (&str, &str) {
+fn split_name_value(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
         let is_separator = !escaped && (matches!(c, '=' | ':') || c.is_whitespace());
@@ -123,10 +123,10 @@ fn unescape(text: &str) -> String {
             Some('f') => unescaped.push('\u{c}'),
             Some('u') => {
                 // A character beyond 16 bits is written as two escapes.
-                let mut units = vec![unit(&mut chars)];
+                let mut units = vec![read_utf16_unit(&mut chars)];
                 while let Some(rest) = chars.as_str().strip_prefix("\\u") {
                     chars = rest.chars();
-                    units.push(unit(&mut chars));
+                    units.push(read_utf16_unit(&mut chars));
                 }
                 unescaped += &String::from_utf16_lossy(&units);
             }
@@ -139,7 +139,7 @@ fn unescape(text: &str) -> String {
 
 /// Reads the four hex digits of a `\u` escape. Returns U+FFFD, the replacement character, if they
 /// are invalid.
-fn unit/*>read_utf16_unit*/(chars: &mut std::str::Chars<'_>) -> u16 {
+fn read_utf16_unit(chars: &mut std::str::Chars<'_>) -> u16 {
     let digits: String = chars.take(4).collect();
     u16::from_str_radix(&digits, 16).unwrap_or(0xfffd)
 }
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn entries_as_java_reads_them() {
         let check = |text: &str, expected: &[(usize, &str, &str)]| {
-            let entries = properties(text);
+            let entries = parse_properties(text);
             let entries: Vec<_> = entries
                 .iter()
                 .map(|entry| (entry.line, entry.name.as_str(), entry.value.as_str()))
@@ -197,7 +197,7 @@ mod tests {
             (format!("#ssl.key={}", continued(" \\\n")), ""),
             (format!("rack=\n{pem}"), "rack-----BEGIN"),
         ] {
-            let entries = properties(&format!("{text}\ndata=x"));
+            let entries = parse_properties(&format!("{text}\ndata=x"));
             let names: String = entries.into_iter().map(|entry| entry.name).collect();
             assert_eq!(names, format!("{expected}data"), "{text}");
         }

@@ -13,7 +13,7 @@ use crate::key_set::KeySet;
 
 /// An issuer of JWTs for tests. Its Ed25519 key is predictable.
 pub struct TestIssuer {
-    id/*>key_id*/: String,
+    key_id: String,
     key: Ed25519KeyPair,
 }
 
@@ -24,15 +24,16 @@ impl TestIssuer {
     /// Creates an issuer whose key and key id are derived from `seed`.
     pub fn new(seed: u8) -> Self {
         Self {
-            id: format!("key-{seed}"),
+            key_id: format!("key-{seed}"),
             key: Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a seed has 32 bytes"),
         }
     }
 
     /// Returns the issuer's public key as a JSON Web Key Set.
-    pub fn key_set/*>key_set_json*/(&self) -> String {
+    pub fn key_set_json(&self) -> String {
         let public_key = URL_SAFE_NO_PAD.encode(self.key.public_key());
-        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.id, "x": public_key}]}).to_string()
+        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.key_id, "x": public_key}]})
+            .to_string()
     }
 
     /// Returns rules that accept this issuer's tokens, with no tolerance for clock skew.
@@ -48,7 +49,9 @@ impl TestIssuer {
     /// Returns a verifier with this issuer's rules and key.
     pub fn verifier(&self) -> TokenVerifier {
         let verifier = TokenVerifier::new(Self::rules());
-        verifier.set_keys(KeySet::parse(self.key_set().as_bytes()).expect("the key set has a signing key"));
+        verifier.set_keys(
+            KeySet::parse(self.key_set_json().as_bytes()).expect("the key set has a signing key"),
+        );
         verifier
     }
 
@@ -57,7 +60,7 @@ impl TestIssuer {
         let seconds = expires.0 / 1000;
         let claims =
             json!({"iss": Self::ISSUER, "aud": Self::AUDIENCE, "sub": user, "exp": seconds});
-        self.sign(&json!({"alg": "EdDSA", "kid": self.id}), &claims)
+        self.sign(&json!({"alg": "EdDSA", "kid": self.key_id}), &claims)
     }
 
     /// Returns a signed JWT with any header and claims.

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::error::Error;
-use crate::fetch::{Place, Url};
+use crate::fetch::{DocumentUrl, UrlTarget};
 
 /// The longest OAuth error code that an error message quotes.
 const ERROR_CODE_BYTES_MAX: usize = 63;
@@ -21,20 +21,20 @@ const ERROR_CODE_BYTES_MAX: usize = 63;
 #[derive(Clone, Debug)]
 pub struct TokenEndpoint {
     /// The endpoint's URL, or a file that contains the token itself.
-    pub url: Url,
+    pub url: DocumentUrl,
     pub client_id: String,
     pub client_secret: SecretString,
     pub scope: Option<String>,
     /// Whether the id, secret and scope are URL-encoded (RFC 6749, section 2.3.1). By default,
     /// Kafka's clients don't encode them.
-    pub urlencodes/*>url_encodes_credentials*/: bool,
+    pub url_encodes_credentials: bool,
     /// The TLS configuration for HTTPS. If `None`, the host's certificate authorities are trusted.
     pub tls: Option<Arc<ClientConfig>>,
 }
 
 /// An OAuth access token from a [`TokenEndpoint`].
 #[derive(Clone, Debug)]
-pub struct Token/*>AccessToken*/ {
+pub struct AccessToken {
     pub value: SecretString,
     /// How long the token is valid after it was fetched, if the endpoint reports that.
     pub lifetime: Option<Duration>,
@@ -46,32 +46,39 @@ impl TokenEndpoint {
     /// # Errors
     /// `Refused` if the endpoint rejects the client. `Malformed` if the response has no token.
     /// `Unavailable` if the endpoint can't be reached, or responds with 429 or a server error.
-    pub async fn fetch(&self) -> Result<Token, Error> {
+    pub async fn fetch(&self) -> Result<AccessToken, Error> {
         let url = &self.url;
-        let Place::Web(endpoint) = &url.0 else {
-            let bytes = url.get(None).await?;
-            return self.token(str::from_utf8(&bytes).ok(), None);
+        let UrlTarget::Http(endpoint) = &url.0 else {
+            let bytes = url.fetch(None).await?;
+            return self.parse_token(str::from_utf8(&bytes).ok(), None);
         };
         let credentials = [self.client_id.as_str(), self.client_secret.expose_secret()];
-        let credentials = credentials.map(|text| self.encoded(text)).join(":");
+        let credentials = credentials
+            .map(|text| self.encode_parameter(text))
+            .join(":");
         let request = Request::builder()
             .method(Method::POST)
-            .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)))
+            .header(
+                AUTHORIZATION,
+                format!("Basic {}", STANDARD.encode(credentials)),
+            )
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let scope = self
-            .scope
-            .as_deref()
-            .map(|scope| format!("&scope={}", self.encoded(scope).replace(' ', "%20")));
+        let scope = self.scope.as_deref().map(|scope| {
+            format!(
+                "&scope={}",
+                self.encode_parameter(scope).replace(' ', "%20")
+            )
+        });
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
         let (status, body) = url
-            .in_time(endpoint.send(request, form.into(), self.tls.clone()))
+            .with_timeout(endpoint.send_request(request, form.into(), self.tls.clone()))
             .await?;
         let response: Value = serde_json::from_slice(&body).unwrap_or_default();
         if matches!(status, StatusCode::OK | StatusCode::CREATED) {
             let seconds = &response["expires_in"];
             let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
-            return self.token(
+            return self.parse_token(
                 response["access_token"]
                     .as_str()
                     .or(response["id_token"].as_str()),
@@ -80,7 +87,8 @@ impl TokenEndpoint {
         }
         // Quote only the error code, because the error's description may contain the secret.
         let is_code = |code: &&str| {
-            code.len() <= ERROR_CODE_BYTES_MAX && code.chars().all(|c| c.is_ascii_lowercase() || c == '_')
+            code.len() <= ERROR_CODE_BYTES_MAX
+                && code.chars().all(|c| c.is_ascii_lowercase() || c == '_')
         };
         let code = response["error"].as_str().filter(is_code);
         let code = code.map_or(String::new(), |code| format!(" ({code})"));
@@ -93,7 +101,7 @@ impl TokenEndpoint {
     }
 
     /// Trims `text`, and URL-encodes it if the endpoint is configured for that.
-    fn encoded/*>encode_parameter*/(&self, text: &str) -> String {
+    fn encode_parameter(&self, text: &str) -> String {
         let encode = |byte: u8| match byte {
             b' ' => "+".to_owned(),
             _ if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) => {
@@ -101,7 +109,7 @@ impl TokenEndpoint {
             }
             _ => format!("%{byte:02X}"),
         };
-        if self.urlencodes {
+        if self.url_encodes_credentials {
             text.trim().bytes().map(encode).collect()
         } else {
             text.trim().to_owned()
@@ -109,7 +117,11 @@ impl TokenEndpoint {
     }
 
     /// Turns `text` into a token. Fails if it is missing, empty, or not printable ASCII.
-    fn token/*>parse_token*/(&self, text: Option<&str>, lifetime: Option<Duration>) -> Result<Token, Error> {
+    fn parse_token(
+        &self,
+        text: Option<&str>,
+        lifetime: Option<Duration>,
+    ) -> Result<AccessToken, Error> {
         let text = text.unwrap_or_default().trim();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Error::malformed(format!(
@@ -118,6 +130,6 @@ impl TokenEndpoint {
             )));
         }
         let value = text.into();
-        Ok(Token { value, lifetime })
+        Ok(AccessToken { value, lifetime })
     }
 }

@@ -7,7 +7,9 @@ use std::fmt;
 use corelog_base::{Principal, TimestampMs};
 use secrecy::{ExposeSecret, SecretString};
 
-use crate::credential::{Credential, Hash, ITERATIONS_MIN, SALT_BYTES, is_same};
+use crate::credential::{
+    ITERATIONS_MIN, SALT_BYTES, ScramHash, StoredCredential, constant_time_eq,
+};
 use crate::error::{Error, ErrorKind};
 use crate::properties::read_as_latin1;
 
@@ -15,20 +17,20 @@ use crate::properties::read_as_latin1;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Read access to the SCRAM credentials that the cluster stores.
-pub trait Users/*>UserStore*/ {
+pub trait UserStore {
     /// Returns whether the set of users is known. False while the cluster may still be creating its
     /// first user.
     fn are_known(&self) -> bool;
 
     /// Returns the credential of the user `name` for `hash`, if there is one.
-    fn credential(&self, name: &str, hash: Hash) -> Option<Credential>;
+    fn credential(&self, name: &str, hash: ScramHash) -> Option<StoredCredential>;
 
     /// Returns the hash function of the user's most recently set credential.
-    fn newest/*>newest_hash*/(&self, name: &str) -> Option<Hash>;
+    fn newest_hash(&self, name: &str) -> Option<ScramHash>;
 
     /// Returns the credential of an arbitrary user, the same one at each call. Decoys for unknown
     /// users copy its iteration count and the form of its salt.
-    fn example/*>decoy_template*/(&self, hash: Hash) -> Option<Credential>;
+    fn decoy_template(&self, hash: ScramHash) -> Option<StoredCredential>;
 
     /// Returns the key from which the salts of unknown users are derived.
     ///
@@ -40,12 +42,12 @@ pub trait Users/*>UserStore*/ {
 /// The result of a successful login: the principal, and the conditions under which the login stays
 /// valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Identity/*>AuthenticatedUser*/ {
+pub struct AuthenticatedUser {
     pub principal: Principal,
     /// The time at which the bearer token expires. `None` for a login with a password.
     pub expires: Option<TimestampMs>,
     /// The stored credential that the password matched.
-    pub(crate) credential: Option<(Hash, Credential)>,
+    pub(crate) credential: Option<(ScramHash, StoredCredential)>,
     /// Whether a stored user sent the password in cleartext. Such a login is valid only while the
     /// matched credential is the user's newest.
     pub is_cleartext: bool,
@@ -55,35 +57,37 @@ pub struct Identity/*>AuthenticatedUser*/ {
 ///
 /// Only two digests are kept per user: of the password as written, and as Java reads it.
 #[derive(Clone, Default)]
-pub struct Passwords/*>ConfiguredPasswords*/(BTreeMap<String, [Vec<u8>; 2]>);
+pub struct ConfiguredPasswords(BTreeMap<String, [Vec<u8>; 2]>);
 
 /// The credential that a login is checked against. For an unknown user it is a decoy, which matches
 /// no password and takes as long to check.
-pub(crate) struct Account/*>UserAccount*/ {
+pub(crate) struct UserAccount {
     pub(crate) name: String,
-    pub(crate) hash: Hash,
-    pub(crate) credential: Credential,
+    pub(crate) hash: ScramHash,
+    pub(crate) credential: StoredCredential,
     /// Whether the credential belongs to a stored user, and is not a decoy.
     is_real: bool,
 }
 
-impl Identity {
+impl AuthenticatedUser {
     /// Returns whether the user was deleted, or the password was changed, since the login.
-    pub fn is_revoked(&self, users: &dyn Users) -> bool {
-        self.credential.as_ref().is_some_and(|(hash, login_credential)| {
-            let name = self.principal.name();
-            users.credential(name, *hash).as_ref() != Some(login_credential)
-                || self.is_cleartext && users.newest(name) != Some(*hash)
-        })
+    pub fn is_revoked(&self, users: &dyn UserStore) -> bool {
+        self.credential
+            .as_ref()
+            .is_some_and(|(hash, login_credential)| {
+                let name = self.principal.name();
+                users.credential(name, *hash).as_ref() != Some(login_credential)
+                    || self.is_cleartext && users.newest_hash(name) != Some(*hash)
+            })
     }
 
     /// Returns the hash function of the stored credential that the password matched, if any.
-    pub fn hash/*>credential_hash*/(&self) -> Option<Hash> {
+    pub fn credential_hash(&self) -> Option<ScramHash> {
         self.credential.as_ref().map(|(hash, _)| *hash)
     }
 
     /// Creates the login result for a user from a token or from the node's configuration.
-    pub(crate) fn unstored/*>without_stored_credential*/(name: &str, expires: Option<TimestampMs>) -> Self {
+    pub(crate) fn without_stored_credential(name: &str, expires: Option<TimestampMs>) -> Self {
         Self {
             principal: Principal::user(name),
             expires,
@@ -93,7 +97,7 @@ impl Identity {
     }
 }
 
-impl Passwords {
+impl ConfiguredPasswords {
     /// Adds a user, or replaces the user's password.
     ///
     /// A Java client reads its properties as Latin-1, so it sends a non-ASCII password differently.
@@ -101,7 +105,7 @@ impl Passwords {
     pub fn insert(&mut self, name: &str, password: &SecretString) {
         let as_latin1 = read_as_latin1(password.expose_secret()).into();
         self.0
-            .insert(name.to_owned(), [password, &as_latin1].map(digest));
+            .insert(name.to_owned(), [password, &as_latin1].map(password_digest));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -109,31 +113,31 @@ impl Passwords {
     }
 
     /// Returns whether `password` is the configured password of the user `name`.
-    pub(crate) fn has/*>matches*/(&self, name: &str, password: &SecretString) -> bool {
-        let presented = digest(password);
-        self.0
-            .get(name)
-            .is_some_and(|[as_written, as_latin1]| is_same(as_written, &presented) | is_same(as_latin1, &presented))
+    pub(crate) fn matches(&self, name: &str, password: &SecretString) -> bool {
+        let presented = password_digest(password);
+        self.0.get(name).is_some_and(|[as_written, as_latin1]| {
+            constant_time_eq(as_written, &presented) | constant_time_eq(as_latin1, &presented)
+        })
     }
 }
 
-impl fmt::Debug for Passwords {
+impl fmt::Debug for ConfiguredPasswords {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_set().entries(self.0.keys()).finish()
     }
 }
 
 /// Returns the unsalted SHA-256 of a password.
-fn digest/*>password_digest*/(password: &SecretString) -> Vec<u8> {
-    let digest = Hash::Sha256.digest(password.expose_secret().as_bytes());
+fn password_digest(password: &SecretString) -> Vec<u8> {
+    let digest = ScramHash::Sha256.digest(password.expose_secret().as_bytes());
     digest.as_ref().to_vec()
 }
 
-impl Account {
+impl UserAccount {
     /// Looks up the user's credential for `hash`, and substitutes a decoy if there is none.
-    pub(crate) fn find(users: &dyn Users, name: &str, hash: Hash) -> Self {
+    pub(crate) fn find(users: &dyn UserStore, name: &str, hash: ScramHash) -> Self {
         // The decoy is made for real users too, so that both take the same time.
-        let decoy = decoy(users, name, hash);
+        let decoy = decoy_credential(users, name, hash);
         let real = users.credential(name, hash);
         Self {
             name: name.to_owned(),
@@ -145,12 +149,13 @@ impl Account {
 
     /// Looks up the user's newest credential, or a decoy, for the check of a cleartext password. An
     /// older credential may belong to an older password.
-    pub(crate) fn find_newest(users: &dyn Users, name: &str) -> Self {
-        let [sha256_account, sha512_account] = Hash::ALL.map(|hash| Self::find(users, name, hash));
-        let is_sha256_in_use = users.example(Hash::Sha256).is_some();
+    pub(crate) fn find_newest(users: &dyn UserStore, name: &str) -> Self {
+        let [sha256_account, sha512_account] =
+            ScramHash::ALL.map(|hash| Self::find(users, name, hash));
+        let is_sha256_in_use = users.decoy_template(ScramHash::Sha256).is_some();
         if users
-            .newest(name)
-            .map_or(is_sha256_in_use, |hash| hash == Hash::Sha256)
+            .newest_hash(name)
+            .map_or(is_sha256_in_use, |hash| hash == ScramHash::Sha256)
         {
             sha256_account
         } else {
@@ -160,11 +165,11 @@ impl Account {
 
     /// Completes a login: returns the user if the password was proven and the account is not a
     /// decoy.
-    pub(crate) fn admit/*>authenticate*/(self, is_proven: bool) -> Result<Identity, Error> {
+    pub(crate) fn authenticate(self, is_proven: bool) -> Result<AuthenticatedUser, Error> {
         if !(is_proven & self.is_real) {
             return Err(Error::wrong_password());
         }
-        Ok(Identity {
+        Ok(AuthenticatedUser {
             principal: Principal::user(&self.name),
             expires: None,
             credential: Some((self.hash, self.credential)),
@@ -175,14 +180,19 @@ impl Account {
 
 /// Makes a deterministic fake credential for `name` that looks like a real one and matches no
 /// password.
-fn decoy/*>decoy_credential*/(users: &dyn Users, name: &str, hash: Hash) -> Credential {
+fn decoy_credential(users: &dyn UserStore, name: &str, hash: ScramHash) -> StoredCredential {
     const BASE_36: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    let template = users.example(hash);
+    let template = users.decoy_template(hash);
     // If real users have the same salt for both mechanisms, the decoy must have too.
-    let [sha256_salt, sha512_salt] = Hash::ALL.map(|hash| users.example(hash).map(|real| real.salt));
-    let seed_hash = if sha256_salt == sha512_salt { Hash::Sha256 } else { hash };
-    let seed = [&seed_hash.number().to_be_bytes(), name.as_bytes()].concat();
-    let mut salt = Hash::Sha512
+    let [sha256_salt, sha512_salt] =
+        ScramHash::ALL.map(|hash| users.decoy_template(hash).map(|real| real.salt));
+    let seed_hash = if sha256_salt == sha512_salt {
+        ScramHash::Sha256
+    } else {
+        hash
+    };
+    let seed = [&seed_hash.mechanism_code().to_be_bytes(), name.as_bytes()].concat();
+    let mut salt = ScramHash::Sha512
         .hmac(&users.decoy_key(), &seed)
         .as_ref()
         .to_vec();
@@ -196,18 +206,19 @@ fn decoy/*>decoy_credential*/(users: &dyn Users, name: &str, hash: Hash) -> Cred
             *byte = BASE_36[usize::from(*byte) % BASE_36.len()];
         }
     }
-    Credential {
+    StoredCredential {
         iterations: template.map_or(ITERATIONS_MIN, |real| real.iterations),
         salt,
-        stored_key: vec![0; hash.bytes()],
-        server_key: vec![0; hash.bytes()],
+        stored_key: vec![0; hash.digest_bytes()],
+        server_key: vec![0; hash.digest_bytes()],
     }
 }
 
 /// Fails with `Unavailable` while the stored users are not known. Clients treat a refusal as final,
 /// so a password that may be correct must not be refused.
-pub(crate) fn check_known/*>check_users_known*/(users: &dyn Users) -> Result<(), Error> {
-    let message = "the cluster's users are not known yet, because not all of its nodes have started";
+pub(crate) fn check_users_known(users: &dyn UserStore) -> Result<(), Error> {
+    let message =
+        "the cluster's users are not known yet, because not all of its nodes have started";
     users
         .are_known()
         .then_some(())
@@ -215,7 +226,7 @@ pub(crate) fn check_known/*>check_users_known*/(users: &dyn Users) -> Result<(),
 }
 
 /// Checks that a username is neither empty nor longer than [`NAME_BYTES_MAX`].
-pub(crate) fn check_name/*>check_username*/(name: &str) -> Result<(), Error> {
+pub(crate) fn check_username(name: &str) -> Result<(), Error> {
     match name.len() {
         1..=NAME_BYTES_MAX => Ok(()),
         _ => Err(Error::malformed(format!(
@@ -226,7 +237,10 @@ pub(crate) fn check_name/*>check_username*/(name: &str) -> Result<(), Error> {
 
 /// Checks that the SASL authorization id is absent or equals the username. A client may not act for
 /// another user.
-pub(crate) fn check_acts_for/*>check_authorization_id*/(authorization_id: Option<&str>, name: &str) -> Result<(), Error> {
+pub(crate) fn check_authorization_id(
+    authorization_id: Option<&str>,
+    name: &str,
+) -> Result<(), Error> {
     if authorization_id.is_none_or(|id| id == name) {
         Ok(())
     } else {

@@ -18,7 +18,7 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     // The last step of a CRC inverts the digest's state, so invert it back to resume.
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
     digest.update(bytes);
-    narrow(digest.finalize())
+    narrow_crc(digest.finalize())
 }
 
 /// Computes the CRC32C of two adjacent slices from their checksums and the length of the second.
@@ -27,32 +27,32 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 /// times that.
 pub fn crc32c_combine(first_crc: u32, second_crc: u32, second_bytes: u64) -> u32 {
     // A checksum is a polynomial, and each byte that follows multiplies it by x^8.
-    let digits = second_bytes.to_le_bytes().into_iter().zip(&POWERS);
+    let digits = second_bytes.to_le_bytes().into_iter().zip(&POWERS_OF_X);
     let factors = digits.filter(|(digit, _)| *digit != 0);
     second_crc
         ^ factors.fold(first_crc, |crc, (digit, powers)| {
-            multiply(crc, powers[usize::from(digit)])
+            multiply_polynomials(crc, powers[usize::from(digit)])
         })
 }
 
 /// The generator polynomial of CRC32C. Bit 31 is the coefficient of x^0, as in a checksum.
 const POLYNOMIAL: u32 = 0x82F6_3B78;
 /// The polynomial 1, in the bit order of [`POLYNOMIAL`].
-const ONE/*>POLYNOMIAL_ONE*/: u32 = 1 << 31;
+const POLYNOMIAL_ONE: u32 = 1 << 31;
 
 /// The factors that shift a checksum past a number of bytes, one per base-256 digit of that number:
 /// `[position][digit]` is x^(8 * digit * 256^position).
-static POWERS/*>POWERS_OF_X*/: [[u32; 256]; 8] = {
-    let mut powers = [[ONE; 256]; 8];
+static POWERS_OF_X: [[u32; 256]; 8] = {
+    let mut powers = [[POLYNOMIAL_ONE; 256]; 8];
     let mut position = 0;
-    let mut step = ONE >> 8;
+    let mut step = POLYNOMIAL_ONE >> 8;
     while position < 8 {
         let mut digit = 1;
         while digit < 256 {
-            powers[position][digit] = multiply(powers[position][digit - 1], step);
+            powers[position][digit] = multiply_polynomials(powers[position][digit - 1], step);
             digit += 1;
         }
-        step = multiply(powers[position][255], step);
+        step = multiply_polynomials(powers[position][255], step);
         position += 1;
     }
     powers
@@ -60,7 +60,7 @@ static POWERS/*>POWERS_OF_X*/: [[u32; 256]; 8] = {
 
 /// The bytewise CRC table: `[byte]` is the result of multiplying these lowest 8 bits of a
 /// polynomial by x^8.
-static CARRIES/*>REDUCTION_TABLE*/: [u32; 256] = {
+static REDUCTION_TABLE: [u32; 256] = {
     let mut carries = [0; 256];
     let mut byte = 0;
     while byte < 256 {
@@ -77,7 +77,7 @@ static CARRIES/*>REDUCTION_TABLE*/: [u32; 256] = {
 };
 
 /// Multiplies two polynomials over GF(2), modulo [`POLYNOMIAL`].
-const fn multiply/*>multiply_polynomials*/(a: u32, b: u32) -> u32 {
+const fn multiply_polynomials(a: u32, b: u32) -> u32 {
     // Build a carry-less product from integer products. If only every fourth bit of the factors is
     // set, the carries fall into the bits between, and are masked out.
     const EVERY_4TH_BIT: u64 = 0x1111_1111_1111_1111;
@@ -95,14 +95,14 @@ const fn multiply/*>multiply_polynomials*/(a: u32, b: u32) -> u32 {
     // Reduce the terms from x^32 upwards, one byte at a time.
     let mut byte = 0;
     while byte < 4 {
-        high_terms = (high_terms >> 8) ^ CARRIES[(high_terms & 0xff) as usize];
+        high_terms = (high_terms >> 8) ^ REDUCTION_TABLE[(high_terms & 0xff) as usize];
         byte += 1;
     }
     low_terms ^ high_terms
 }
 
 /// Converts a 32-bit checksum to `u32`. `crc_fast` returns checksums of every width as `u64`.
-fn narrow/*>narrow_crc*/(crc: u64) -> u32 {
+fn narrow_crc(crc: u64) -> u32 {
     debug_assert!(crc <= u64::from(u32::MAX));
     (crc & u64::from(u32::MAX)) as u32
 }
@@ -129,7 +129,11 @@ mod tests {
         }
         for length in [1 << 24, (1 << 32) + 5, u64::MAX >> 1] {
             let expected = crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, 7, 9, length);
-            assert_eq!(crc32c_combine(7, 9, length), narrow(expected), "{length}");
+            assert_eq!(
+                crc32c_combine(7, 9, length),
+                narrow_crc(expected),
+                "{length}"
+            );
         }
     }
 

@@ -45,7 +45,7 @@ impl EntryKind {
 
 /// One entry of a Raft log. If it takes no offset, `base_offset` equals `next_offset`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry/*>LogEntry*/ {
+pub struct LogEntry {
     pub index: LogIndex,
     pub term: Term,
     pub kind: EntryKind,
@@ -69,7 +69,7 @@ pub struct HardState {
 
 /// A member of a Raft group: a broker, and the id of its replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Member/*>RaftMember*/ {
+pub struct RaftMember {
     pub node: NodeId,
     /// The replica id, above 0. Each assignment gets a new one, which is never reused.
     pub id: u64,

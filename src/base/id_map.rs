@@ -13,7 +13,7 @@ thread_local! {
 /// Returns how many keys this thread has hashed for any [`IdMap`]. Tests use the count to bound the
 /// cost of a request.
 #[cfg(debug_assertions)]
-pub fn lookups/*>id_map_lookups*/() -> u64 {
+pub fn id_map_lookups() -> u64 {
     LOOKUPS.get()
 }
 

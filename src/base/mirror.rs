@@ -10,7 +10,7 @@ use crate::{MirrorCause, MirrorHold, Offset, TopicId};
 
 /// A partition's role in mirroring, which determines the writes that it accepts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub enum Role/*>MirrorRole*/ {
+pub enum MirrorRole {
     /// An ordinary partition, which accepts everything except mirrored batches.
     #[default]
     Writable = 0,
@@ -26,7 +26,7 @@ pub enum Role/*>MirrorRole*/ {
 /// The health of one partition's mirroring, in either direction. Variants are ordered from best to
 /// worst.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum CopyState/*>MirroringState*/ {
+pub enum MirroringState {
     #[default]
     Running = 0,
     /// The other cluster doesn't respond or refuses requests, so the lag is unknown.
@@ -42,7 +42,7 @@ pub enum CopyState/*>MirroringState*/ {
 pub struct MirrorTarget {
     /// A counter that starts at 1 and increases with each change of this target.
     pub revision: u32,
-    pub role: Role,
+    pub role: MirrorRole,
     /// A counter that increases with each change of the role. The log of an ordinary topic has
     /// generation 0.
     pub generation: u32,
@@ -58,7 +58,7 @@ pub struct MirrorTarget {
 /// The mirror process's latest report on a partition. Only the leader keeps it, in memory.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct MirrorReport {
-    pub state: CopyState,
+    pub state: MirroringState,
     /// The end of the other cluster's log (exclusive), or `None` if it was never seen.
     pub source_end: Option<Offset>,
     pub lag_records: u64,
@@ -78,7 +78,7 @@ pub struct MirrorReport {
 pub struct MirrorProgress {
     /// An end offset of the source's log, and how long ago the log ended there. A mirror counts as
     /// caught up to that time only if its log reaches the offset.
-    pub level/*>caught_up_to*/: Option<(Offset, Duration)>,
+    pub caught_up_to: Option<(Offset, Duration)>,
     /// The source's log start, if the source has responded recently.
     pub source_start: Option<Offset>,
     /// The source's `delete.retention.ms`, if it compacts the topic.
@@ -87,7 +87,7 @@ pub struct MirrorProgress {
 
 /// The latest time up to which a mirror has all records of its source.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub enum LastLevel/*>LastCaughtUp*/ {
+pub enum LastCaughtUp {
     /// The partition is not a mirror, or became one below feature level 7 and has not caught up
     /// since.
     #[default]
@@ -101,8 +101,8 @@ pub enum LastLevel/*>LastCaughtUp*/ {
 /// The mirroring status of a partition at its leader: the committed role and offsets, and the
 /// latest report.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct MirrorStanding/*>MirrorPartitionStatus*/ {
-    pub role: Role,
+pub struct MirrorPartitionStatus {
+    pub role: MirrorRole,
     /// The [`MirrorTarget::generation`] that led to this role.
     pub generation: u32,
     /// The log end offset at which the partition entered its current role.
@@ -120,16 +120,16 @@ pub struct MirrorStanding/*>MirrorPartitionStatus*/ {
     /// The mirror process's report on the topic's consumer groups, and its age. Only partition 0
     /// has it. It is opaque to brokers.
     pub detail: Option<(Bytes, Duration)>,
-    pub last_level/*>last_caught_up*/: LastLevel,
+    pub last_caught_up: LastCaughtUp,
     /// The time since the promotion offset was set. No record from that offset on is older.
     pub promotion_age: Option<Duration>,
     /// The hold that keeps records from being deleted, if there is one.
     pub hold: Option<MirrorHold>,
 }
 
-impl Role {
+impl MirrorRole {
     /// Decodes a stored or received role. Returns `None` for an unknown number.
-    pub fn of_number/*>from_number*/(number: u8) -> Option<Self> {
+    pub fn from_number(number: u8) -> Option<Self> {
         let roles = [Self::Writable, Self::Fenced, Self::Mirror, Self::Promoting];
         roles.get(usize::from(number)).copied()
     }
@@ -140,9 +140,9 @@ impl Role {
     }
 }
 
-impl CopyState {
+impl MirroringState {
     /// Decodes a received state. Returns `None` for an unknown number.
-    pub fn of_number/*>from_number*/(number: u8) -> Option<Self> {
+    pub fn from_number(number: u8) -> Option<Self> {
         let states = [Self::Running, Self::Retrying, Self::Stopped, Self::Stranded];
         states.get(usize::from(number)).copied()
     }
@@ -165,7 +165,7 @@ impl MirrorReport {
     pub const MESSAGE_BYTES_MAX: usize = 512;
 }
 
-impl MirrorStanding {
-    /// The maximum size of [`MirrorStanding::detail`].
+impl MirrorPartitionStatus {
+    /// The maximum size of [`MirrorPartitionStatus::detail`].
     pub const DETAIL_BYTES_MAX: usize = 64 << 10;
 }

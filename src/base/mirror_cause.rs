@@ -1,6 +1,6 @@
 //! The reasons for which the mirroring of a partition stalls or stops, and the remedy for each.
 
-use crate::{MirrorReport, Role};
+use crate::{MirrorReport, MirrorRole};
 
 /// The start of the remedy that version 0.3.0 appends to its message instead of sending a cause.
 /// That remedy is wrong for a promoted topic, so it is replaced.
@@ -41,7 +41,7 @@ pub enum MirrorCause {
 
 impl MirrorCause {
     /// Decodes a received cause. An unknown number, as a later version may send, becomes `Other`.
-    pub fn of_number/*>from_number*/(number: u8) -> Self {
+    pub fn from_number(number: u8) -> Self {
         match number {
             1 => Self::Truncated,
             2 => Self::Diverged,
@@ -61,9 +61,9 @@ impl MirrorCause {
 
     /// Returns advice for the operator, if there is any. `role` is the topic's role in the cluster
     /// `cluster_id`.
-    fn remedy(self, role: Role, cluster_id: &str) -> Option<String> {
+    fn remedy(self, role: MirrorRole, cluster_id: &str) -> Option<String> {
         let local = format!("cluster {cluster_id}");
-        let (sender, receiver) = if role == Role::Mirror {
+        let (sender, receiver) = if role == MirrorRole::Mirror {
             ("the source", local.as_str())
         } else {
             (local.as_str(), "the other cluster")
@@ -74,11 +74,11 @@ impl MirrorCause {
             | Self::Diverged
             | Self::OpenTransactions
             | Self::Deleted
-            | Self::Recreated => start_over(role, cluster_id),
+            | Self::Recreated => start_over_remedy(role, cluster_id),
             Self::Tombstones => format!(
                 "{}. Before that, raise delete.retention.ms at {sender} above the time that a \
                  full copy takes",
-                start_over(role, cluster_id)
+                start_over_remedy(role, cluster_id)
             ),
             Self::Unreadable => format!(
                 "Delete these records at {sender} and restart `corelog mirror run`, or leave the \
@@ -100,9 +100,9 @@ impl MirrorCause {
 
 impl MirrorReport {
     /// Returns the message followed by its remedy, for the cluster in which the topic has `role`.
-    pub fn explain(&self, role: Role, cluster_id: &str) -> String {
+    pub fn explain(&self, role: MirrorRole, cluster_id: &str) -> String {
         let (message, remedy) = match self.message.split_once(LEGACY_REMEDY) {
-            Some((message, _)) => (message, Some(start_over(role, cluster_id))),
+            Some((message, _)) => (message, Some(start_over_remedy(role, cluster_id))),
             None => (self.message.as_str(), self.cause.remedy(role, cluster_id)),
         };
         match remedy {
@@ -113,8 +113,8 @@ impl MirrorReport {
 }
 
 /// Returns the instructions for mirroring a topic again from the beginning.
-fn start_over/*>start_over_remedy*/(role: Role, cluster_id: &str) -> String {
-    if role == Role::Mirror {
+fn start_over_remedy(role: MirrorRole, cluster_id: &str) -> String {
+    if role == MirrorRole::Mirror {
         format!(
             "The mirror keeps its records: use them with `corelog mirror failover`. To start over, \
              delete the mirrored topic at cluster {cluster_id}, and run `corelog mirror include`, \
@@ -145,9 +145,9 @@ mod tests {
                 message,
                 ..MirrorReport::default()
             };
-            let at_standby = report.explain(Role::Mirror, "A");
+            let at_standby = report.explain(MirrorRole::Mirror, "A");
             assert!(at_standby.contains("delete the mirrored topic at cluster A"));
-            let at_primary = report.explain(Role::Writable, "B");
+            let at_primary = report.explain(MirrorRole::Writable, "B");
             assert!(at_primary.starts_with("a gap. Keep the topic at cluster B"));
             assert!(!at_primary.contains("delete the mirrored topic"));
         }

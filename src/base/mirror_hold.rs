@@ -1,7 +1,7 @@
 //! The records that a partition keeps for the other cluster of a mirror, as its leader reports
 //! them.
 
-use crate::{Offset, Role};
+use crate::{MirrorRole, Offset};
 
 /// A hold that keeps a partition from deleting records that mirroring still needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub enum HoldState {
 
 impl HoldState {
     /// Decodes a received state. Returns `None` for an unknown number.
-    pub fn of_number/*>from_number*/(number: u8) -> Option<Self> {
+    pub fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             0 => Self::Holding,
             1 => Self::EndsSoonByTime,
@@ -48,8 +48,8 @@ impl HoldState {
 impl MirrorHold {
     /// Returns a warning with a remedy if the hold has ended or will end soon. `role` is the
     /// topic's role.
-    pub fn warning(&self, role: Role) -> Option<String> {
-        let (records, stall) = if role == Role::Mirror {
+    pub fn warning(&self, role: MirrorRole) -> Option<String> {
+        let (records, stall) = if role == MirrorRole::Mirror {
             (
                 "records that the source still has",
                 "the source has not reported its log start",

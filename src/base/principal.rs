@@ -7,12 +7,12 @@ use std::sync::{Arc, LazyLock};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Principal(Arc<str>);
 
-const USER/*>USER_PREFIX*/: &str = "User:";
+const USER_PREFIX: &str = "User:";
 
 impl Principal {
     /// Returns the principal `User:<name>`.
     pub fn user(name: &str) -> Self {
-        Self(format!("{USER}{name}").into())
+        Self(format!("{USER_PREFIX}{name}").into())
     }
 
     /// Returns `User:ANONYMOUS`, the principal of a client that has not authenticated.
@@ -23,7 +23,7 @@ impl Principal {
 
     /// Returns the name without the prefix `User:`.
     pub fn name(&self) -> &str {
-        &self.0[USER.len()..]
+        &self.0[USER_PREFIX.len()..]
     }
 
     /// Returns the principal with its prefix `User:`.

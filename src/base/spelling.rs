@@ -2,9 +2,9 @@
 
 /// Returns the candidate with the smallest edit distance to `name`, if that distance is at most a
 /// third of the candidate's length.
-pub fn nearest/*>nearest_name*/<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest_name<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     candidates
-        .map(|candidate| (distance(name, candidate), candidate))
+        .map(|candidate| (edit_distance(name, candidate), candidate))
         .min()
         .filter(|(edits, candidate)| *edits <= candidate.len() / 3)
         .map(|(_, candidate)| candidate)
@@ -12,7 +12,7 @@ pub fn nearest/*>nearest_name*/<'a>(name: &str, candidates: impl Iterator<Item =
 
 /// Returns the Levenshtein distance. Only the first 64 characters of each name count, which bounds
 /// the cost.
-fn distance/*>edit_distance*/(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     const LENGTH_MAX: usize = 64;
     let b: Vec<char> = b.chars().take(LENGTH_MAX).collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
@@ -35,11 +35,14 @@ mod tests {
     #[test]
     fn the_name_that_was_meant() {
         let candidates = ["retention.ms", "retention.bytes", "segment.ms"];
-        let suggest = |name| nearest(name, candidates.into_iter());
+        let suggest = |name| nearest_name(name, candidates.into_iter());
         assert_eq!(suggest("retention.m"), Some("retention.ms"));
         assert_eq!(suggest("retention_bytes"), Some("retention.bytes"));
         assert_eq!(suggest("cleanup"), None);
         assert_eq!(suggest(&"x".repeat(10_000)), None);
-        assert_eq!((distance("", "abc"), distance("kitten", "sitting")), (3, 3));
+        assert_eq!(
+            (edit_distance("", "abc"), edit_distance("kitten", "sitting")),
+            (3, 3)
+        );
     }
 }

@@ -20,7 +20,7 @@ const HIGH_SURROGATES: Range<u16> = 0xD800..0xDC00;
 
 /// The character encoding of a text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Encoding/*>TextEncoding*/ {
+pub enum TextEncoding {
     Utf8,
     Utf16Le,
     Utf16Be,
@@ -35,35 +35,35 @@ pub enum TextError {
     /// The text starts with the byte order mark of UTF-32, which is not supported.
     Utf32,
     /// The text ends within a character, or has an unpaired surrogate.
-    BrokenUtf16/*>InvalidUtf16*/,
+    InvalidUtf16,
     /// The decoded text contains NUL bytes.
     Binary,
 }
 
 /// Converts a stream to UTF-8, chunk by chunk. UTF-8 input passes through without validation.
 #[derive(Debug)]
-pub struct Decoder/*>TextDecoder*/ {
-    encoding: Encoding,
+pub struct TextDecoder {
+    encoding: TextEncoding,
     /// The first bytes, at most three, of a character that the next chunk completes.
     pending: Vec<u8>,
 }
 
 /// The content of a text file, converted to UTF-8.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SavedText/*>DecodedText*/ {
+pub struct DecodedText {
     /// The text without byte order marks, and with `\n` as the only line ending.
     pub text: String,
     /// The numbers, counted from 1, of the lines that are not UTF-8 and were assumed to be Latin-1.
     pub latin1_lines: Vec<usize>,
 }
 
-impl Encoding {
+impl TextEncoding {
     /// Returns the encoding that a leading byte order mark indicates, and the length of that mark.
     /// Returns `None` if there is no mark.
     ///
     /// # Errors
     /// If the mark is that of UTF-32.
-    pub fn of_mark/*>from_bom*/(start: &[u8]) -> Result<Option<(Self, usize)>, TextError> {
+    pub fn from_bom(start: &[u8]) -> Result<Option<(Self, usize)>, TextError> {
         match start {
             // UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
             [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(TextError::Utf32),
@@ -74,9 +74,9 @@ impl Encoding {
         }
     }
 
-    /// Returns whether `start` may be an incomplete byte order mark, so that [`Encoding::of_mark`]
-    /// needs more bytes.
-    pub fn is_part_of_mark/*>is_partial_bom*/(start: &[u8]) -> bool {
+    /// Returns whether `start` may be an incomplete byte order mark, so that
+    /// [`TextEncoding::from_bom`] needs more bytes.
+    pub fn is_partial_bom(start: &[u8]) -> bool {
         let marks: [&[u8]; 4] = [
             BYTE_ORDER_MARK,
             b"\xFF\xFE\0\0",
@@ -91,17 +91,17 @@ impl Encoding {
     ///
     /// The text must have at least two characters, of which three quarters are ASCII and none is
     /// NUL.
-    pub fn of_unmarked_utf16/*>detect_utf16_without_bom*/(start: &[u8]) -> Option<Self> {
+    pub fn detect_utf16_without_bom(start: &[u8]) -> Option<Self> {
         let (pairs, _) = start[..start.len().min(SNIFFED_BYTES_MAX)].as_chunks::<2>();
         [Self::Utf16Le, Self::Utf16Be].into_iter().find(|encoding| {
-            let units = || pairs.iter().map(|pair| encoding.unit(*pair));
+            let units = || pairs.iter().map(|pair| encoding.utf16_code_unit(*pair));
             let ascii = units().filter(|unit| matches!(unit, 0x09 | 0x0A | 0x0D | 0x20..0x7F));
             pairs.len() >= 2 && 4 * ascii.count() >= 3 * pairs.len() && units().all(|u| u != 0)
         })
     }
 
     /// Reads a UTF-16 code unit in this encoding's byte order.
-    fn unit/*>utf16_code_unit*/(self, pair: [u8; 2]) -> u16 {
+    fn utf16_code_unit(self, pair: [u8; 2]) -> u16 {
         match self {
             Self::Utf16Be => u16::from_be_bytes(pair),
             _ => u16::from_le_bytes(pair),
@@ -109,8 +109,8 @@ impl Encoding {
     }
 }
 
-impl Decoder {
-    pub fn new(encoding: Encoding) -> Self {
+impl TextDecoder {
+    pub fn new(encoding: TextEncoding) -> Self {
         let pending = Vec::new();
         Self { encoding, pending }
     }
@@ -121,9 +121,9 @@ impl Decoder {
     /// If the UTF-16 is invalid. `out` then has the characters before the invalid one.
     pub fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
         match self.encoding {
-            Encoding::Utf8 => out.extend_from_slice(chunk),
-            Encoding::Latin1 => out.extend_from_slice(latin1(chunk).as_bytes()),
-            Encoding::Utf16Le | Encoding::Utf16Be => return self.push_utf16(chunk, out),
+            TextEncoding::Utf8 => out.extend_from_slice(chunk),
+            TextEncoding::Latin1 => out.extend_from_slice(decode_latin1(chunk).as_bytes()),
+            TextEncoding::Utf16Le | TextEncoding::Utf16Be => return self.push_utf16(chunk, out),
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Decoder {
         if self.pending.is_empty() {
             Ok(())
         } else {
-            Err(TextError::BrokenUtf16)
+            Err(TextError::InvalidUtf16)
         }
     }
 
@@ -148,12 +148,13 @@ impl Decoder {
         let (mut pairs, _) = self.pending.as_chunks::<2>();
         // Keep a trailing high surrogate: the rest of its pair is in the next chunk.
         if let Some((last, before)) = pairs.split_last()
-            && HIGH_SURROGATES.contains(&encoding.unit(*last))
+            && HIGH_SURROGATES.contains(&encoding.utf16_code_unit(*last))
         {
             pairs = before;
         }
-        for decoded in char::decode_utf16(pairs.iter().map(|pair| encoding.unit(*pair))) {
-            let character = decoded.map_err(|_| TextError::BrokenUtf16)?;
+        for decoded in char::decode_utf16(pairs.iter().map(|pair| encoding.utf16_code_unit(*pair)))
+        {
+            let character = decoded.map_err(|_| TextError::InvalidUtf16)?;
             out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
         let consumed_bytes = 2 * pairs.len();
@@ -162,7 +163,7 @@ impl Decoder {
     }
 }
 
-impl SavedText {
+impl DecodedText {
     /// Detects the encoding of a text file, and decodes it. The choice between UTF-8 and Latin-1 is
     /// made per line, because people paste lines from one file into another.
     ///
@@ -171,12 +172,12 @@ impl SavedText {
     pub fn decode(bytes: &[u8]) -> Result<Self, TextError> {
         let guess_encoding = || {
             (
-                Encoding::of_unmarked_utf16(bytes).unwrap_or(Encoding::Utf8),
+                TextEncoding::detect_utf16_without_bom(bytes).unwrap_or(TextEncoding::Utf8),
                 0,
             )
         };
-        let (encoding, mark_bytes) = Encoding::of_mark(bytes)?.unwrap_or_else(guess_encoding);
-        let mut decoder = Decoder::new(encoding);
+        let (encoding, mark_bytes) = TextEncoding::from_bom(bytes)?.unwrap_or_else(guess_encoding);
+        let mut decoder = TextDecoder::new(encoding);
         let mut decoded = Vec::new();
         decoder.push(&bytes[mark_bytes..], &mut decoded)?;
         decoder.finish()?;
@@ -193,7 +194,7 @@ impl SavedText {
             let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
             String::from_utf8(line.to_vec()).unwrap_or_else(|_| {
                 latin1_lines.push(number);
-                latin1(line)
+                decode_latin1(line)
             })
         });
         let text = lines.collect::<Vec<_>>().join("\n");
@@ -205,14 +206,14 @@ impl fmt::Display for TextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Utf32 => "is saved as UTF-32: save it as UTF-8",
-            Self::BrokenUtf16 => "begins as UTF-16, but has a broken character: save it as UTF-8",
+            Self::InvalidUtf16 => "begins as UTF-16, but has a broken character: save it as UTF-8",
             Self::Binary => "is not text, because it has zero bytes: save it as UTF-8",
         })
     }
 }
 
 /// Decodes Latin-1 with the additions of Windows-1252.
-fn latin1/*>decode_latin1*/(bytes: &[u8]) -> String {
+fn decode_latin1(bytes: &[u8]) -> String {
     let character = |byte: &u8| match byte {
         0x80..0xA0 => WINDOWS_1252[usize::from(byte - 0x80)],
         _ => char::from(*byte),
@@ -224,7 +225,7 @@ fn latin1/*>decode_latin1*/(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn utf16/*>encode_utf16*/(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    fn encode_utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(bytes).collect()
     }
 
@@ -238,35 +239,35 @@ mod tests {
             (text.replace('\n', "\r").into_bytes(), vec![]),
             (marked.clone().into_bytes(), vec![]),
             (text.replace('\n', "\n\u{feff}").into_bytes(), vec![]),
-            (utf16(&marked, u16::to_le_bytes), vec![]),
-            (utf16(&marked, u16::to_be_bytes), vec![]),
-            (utf16(&windows, u16::to_le_bytes), vec![]),
-            (utf16(text, u16::to_be_bytes), vec![]),
+            (encode_utf16(&marked, u16::to_le_bytes), vec![]),
+            (encode_utf16(&marked, u16::to_be_bytes), vec![]),
+            (encode_utf16(&windows, u16::to_le_bytes), vec![]),
+            (encode_utf16(text, u16::to_be_bytes), vec![]),
             (b"# a comment\r\nrack = K\xF6ln \x80\r\n".to_vec(), vec![2]),
         ] {
             let text = text.to_owned();
-            let expected = Ok(SavedText { text, latin1_lines });
-            assert_eq!(SavedText::decode(&bytes), expected, "{bytes:?}");
+            let expected = Ok(DecodedText { text, latin1_lines });
+            assert_eq!(DecodedText::decode(&bytes), expected, "{bytes:?}");
         }
-        let mixed = SavedText::decode(b"# B\xFCro\nK\xC3\xB6ln").unwrap();
+        let mixed = DecodedText::decode(b"# B\xFCro\nK\xC3\xB6ln").unwrap();
         assert_eq!(mixed.text, "# Büro\nKöln");
     }
 
     #[test]
     fn the_cause_of_a_refusal_is_named() {
-        let check = |bytes: &[u8], error| assert_eq!(SavedText::decode(bytes), Err(error));
+        let check = |bytes: &[u8], error| assert_eq!(DecodedText::decode(bytes), Err(error));
         check(b"\xFF\xFE\0\0a\0\0\0", TextError::Utf32);
-        check(b"\xFF\xFEa\0b", TextError::BrokenUtf16);
-        check(b"\xFF\xFE\x00\xDCa\0", TextError::BrokenUtf16);
+        check(b"\xFF\xFEa\0b", TextError::InvalidUtf16);
+        check(b"\xFF\xFE\x00\xDCa\0", TextError::InvalidUtf16);
         check(b"\x7FELF\x02\x01\0\0\0\0", TextError::Binary);
     }
 
     #[test]
     fn a_chunk_may_end_within_a_character() {
         let text = "a😀ü\n";
-        let bytes = utf16(text, u16::to_le_bytes);
+        let bytes = encode_utf16(text, u16::to_le_bytes);
         for chunk_bytes in 1..bytes.len() {
-            let mut decoder = Decoder::new(Encoding::Utf16Le);
+            let mut decoder = TextDecoder::new(TextEncoding::Utf16Le);
             let mut out = Vec::new();
             for chunk in bytes.chunks(chunk_bytes) {
                 decoder.push(chunk, &mut out).unwrap();

@@ -75,13 +75,13 @@ pub enum Error {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MirrorRefusal {
     /// Another mirror process has claimed the partition.
-    Holder/*>OtherHolder*/,
+    OtherHolder,
     /// The partition has another role or generation, or is still changing to this one.
-    Role/*>RoleMismatch*/,
+    RoleMismatch,
     /// The topic mirrors a source topic with a different id.
-    Source/*>SourceMismatch*/,
+    SourceMismatch,
     /// The batch does not start at the log's end.
-    Offset/*>OffsetMismatch*/ { end: Offset },
+    OffsetMismatch { end: Offset },
 }
 
 /// The result of a broker operation.
@@ -91,7 +91,7 @@ impl Error {
     /// Returns whether the controller refused a metadata change because the client is not
     /// authorized.
     pub fn is_forbidden(&self) -> bool {
-        matches!(self, Error::Cluster(refusal) if matches!(refusal.kind, corelog_cluster::Kind::Forbidden(_)))
+        matches!(self, Error::Cluster(refusal) if matches!(refusal.kind, corelog_cluster::ErrorKind::Forbidden(_)))
     }
 }
 
@@ -161,10 +161,10 @@ Error::Mirror(refusal) => refusal.fmt(f),
 impl fmt::Display for MirrorRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Holder => f.write_str("another mirror process holds this partition"),
-            Self::Role => f.write_str("the partition is not a mirror of this generation"),
-            Self::Source => f.write_str("the topic mirrors a topic with another id"),
-            Self::Offset { end } => write!(f, "the next batch must start at offset {end}"),
+            Self::OtherHolder => f.write_str("another mirror process holds this partition"),
+            Self::RoleMismatch => f.write_str("the partition is not a mirror of this generation"),
+            Self::SourceMismatch => f.write_str("the topic mirrors a topic with another id"),
+            Self::OffsetMismatch { end } => write!(f, "the next batch must start at offset {end}"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The broker: one shard per core, and the handle by which the listeners of a core reach all of them.
+//! The broker: one shard per core, and the handle by which the listeners of a core reach all of
+//! them.
 //!
 //! A [`Broker`] is the handle of one core. It splits an operation by the cores that own the
 //! partitions, sends each at most one message over the mesh, and gathers the replies. A shard is
@@ -45,19 +46,25 @@ mod view;
 
 pub use api::admin::{AdminReply, AdminRequest, CreatedTopic};
 pub use api::{
-    Aborted, Acks, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest, Fetched,
-    Isolation, Leadership, MarkerEpoch, MarkerPart, MirrorEnds, MirrorHolder, MirrorPart,
-    OffsetFound, OffsetPart, OffsetQuery, Outcomes, PartitionKey, PartitionSize, ProducePart,
-    ProduceRequest, Produced, ProducerInfo, Quorum, RemainingReplica, ReplicaTraffic, Route,
-    Source, Standing, StandingPart, TrimPart, Verified,
+    AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchPart,
+    FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
+    MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
+    OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
+    ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
+    RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
+    TransactionVerification, TrimPart,
 };
-pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
+pub use core::{
+    BrokerSetup, BrokerTransport, FramePriority, MeshEndpoint, NoPeers, OpenedBroker, build_mesh,
+};
 pub use error::{Error, MirrorRefusal, Result};
-pub use handle::{Broker, LEADER_WAIT_MAX, Stats, SubmittedMirror, SubmittedProduce};
+pub use handle::{Broker, BrokerStats, LEADER_WAIT_MAX, SubmittedMirror, SubmittedProduce};
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
-pub use repair::leaderless::Leaderless;
-pub use repair::recovery::{Left, Remains};
+pub use repair::leaderless::LeaderlessPartition;
+pub use repair::recovery::{RecoverableNode, RecoverablePartition};
 pub use shard::aside_files;
-pub use status::cluster::{Behind, ClusterHealth, Lacking, NodeHealth};
-pub use status::findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
+pub use status::cluster::{ClusterHealth, NodeHealth, OutOfSyncReplica, UnhealthyPartition};
+pub use status::findings::{
+    Finding, FindingKind, FindingScope, FindingSubject, FindingSummary, ReportedFinding, Severity,
+};
 pub use status::route_changes::RouteChanges;

@@ -9,47 +9,48 @@ use corelog_base::Principal;
 use corelog_client::{Acl, AclPattern, AclPermission, AclResource, Client, Error};
 use serde_json::{Value, json};
 
-use super::acl_enforcement::Enforcement;
-use super::acl_scope::Scope;
+use super::acl_enforcement::AclEnforcementArgs;
+use super::acl_scope::AclScopeArgs;
 use super::common::{
-    Common, EXIT_PARTIAL, Failure, has_code, outcomes, print, print_json, run, say, table,
+    CommandError, CommonArgs, EXIT_PARTIAL, check_failures, format_table, has_error_code, print,
+    print_json, print_stderr, run,
 };
-use super::terminal::visible;
+use super::terminal::escape_line;
 
 /// Manage ACLs. Once clients authenticate, they can only do what an ACL allows.
 #[derive(Args)]
-pub(crate) struct Acls/*>AclArgs*/ {
+pub(crate) struct AclArgs {
     #[command(subcommand)]
-    command: Command,
+    command: AclCommand,
 }
 
 /// The subcommands of `corelog acl`.
 #[derive(Subcommand)]
-enum Command/*>AclCommand*/ {
+enum AclCommand {
     /// Grant permissions to a user, such as: corelog acl allow billing --read 'orders-*' --group
     /// billing
     #[command(alias = "grant")]
-    Allow(Change),
+    Allow(AclChangeArgs),
     /// Deny permissions to a user. A deny ACL takes precedence over every allow ACL.
-    Deny(Change),
+    Deny(AclChangeArgs),
     /// List ACLs.
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListAclsArgs),
     /// Delete the ACLs that 'acl allow' created with the same flags.
     #[command(aliases = ["delete", "rm"])]
-    Revoke(Revoke),
+    Revoke(RevokeAclsArgs),
     /// Choose whether a node's own settings can turn ACLs off.
-    Enforcement(Enforcement),
+    Enforcement(AclEnforcementArgs),
 }
 
 /// The arguments that `acl allow`, `acl deny` and `acl revoke` share.
 #[derive(Args)]
-struct Change/*>AclChangeArgs*/ {
+struct AclChangeArgs {
     /// A user, the principal of a certificate or a token, ANONYMOUS, or '*' for all.
     #[arg(value_name = "USER", value_parser = parse_principal)]
     principal: String,
     #[command(flatten)]
-    scope: Scope,
+    scope: AclScopeArgs,
     /// Apply only to clients at this IP address, or in this range, such as 10.0.0.0/8. Default: all
     /// addresses.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = parse_host)]
@@ -58,14 +59,14 @@ struct Change/*>AclChangeArgs*/ {
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog acl revoke`.
 #[derive(Args)]
-struct Revoke/*>RevokeAclsArgs*/ {
+struct RevokeAclsArgs {
     #[command(flatten)]
-    change: Change,
+    change: AclChangeArgs,
     /// Revoke all of the user's allow ACLs, or with --deny all of its deny ACLs.
     #[arg(long)]
     all: bool,
@@ -76,7 +77,7 @@ struct Revoke/*>RevokeAclsArgs*/ {
 
 /// The arguments of `corelog acl list`.
 #[derive(Args)]
-struct List/*>ListAclsArgs*/ {
+struct ListAclsArgs {
     /// Only the ACLs that apply to this user.
     #[arg(value_name = "USER", value_parser = parse_principal)]
     principal: Option<String>,
@@ -87,7 +88,7 @@ struct List/*>ListAclsArgs*/ {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// Parses a user name, with or without `User:`, into the principal `User:NAME`.
@@ -104,28 +105,31 @@ fn parse_host(text: &str) -> Result<String, String> {
     if text == "*" || address.parse::<IpAddr>().is_ok() {
         Ok(text.to_owned())
     } else {
-        Err("give an IP address, or a range such as 10.0.0.0/8; host names are not supported".to_owned())
+        Err(
+            "give an IP address, or a range such as 10.0.0.0/8; host names are not supported"
+                .to_owned(),
+        )
     }
 }
 
-impl Acls {
+impl AclArgs {
     /// Runs the selected `acl` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::Allow(change) => run(change.add(AclPermission::Allow)),
-            Command::Deny(change) => run(change.add(AclPermission::Deny)),
-            Command::List(list) => run(list.run()),
-            Command::Revoke(revoke) => run(revoke.run()),
-            Command::Enforcement(enforcement) => run(enforcement.run()),
+            AclCommand::Allow(change) => run(change.create_acls(AclPermission::Allow)),
+            AclCommand::Deny(change) => run(change.create_acls(AclPermission::Deny)),
+            AclCommand::List(list) => run(list.run()),
+            AclCommand::Revoke(revoke) => run(revoke.run()),
+            AclCommand::Enforcement(enforcement) => run(enforcement.run()),
         }
     }
 }
 
 /// Fetches all ACLs of the cluster. If it has no authorizer, the error's hint explains how to
 /// enable one.
-async fn existing/*>fetch_acls*/(client: &Client) -> Result<Vec<Acl>, Failure> {
-    client.acls().await.map_err(|error| if has_code(&error, &["SECURITY_DISABLED"]) {
-Failure {
+async fn fetch_acls(client: &Client) -> Result<Vec<Acl>, CommandError> {
+    client.acls().await.map_err(|error| if has_error_code(&error, &["SECURITY_DISABLED"]) {
+CommandError {
             hint: Some(
                 "A corelog cluster keeps ACLs once it has a user: 'corelog user create NAME'. Apache Kafka needs \
                  authorizer.class.name."
@@ -138,11 +142,11 @@ error.into()
 })
 }
 
-impl Change {
+impl AclChangeArgs {
     /// Creates the requested ACLs that don't exist yet, and prints the results.
-    async fn add/*>create_acls*/(self, permission: AclPermission) -> Result<(), Failure> {
+    async fn create_acls(self, permission: AclPermission) -> Result<(), CommandError> {
         let mut requested = Vec::new();
-        for acl in self.scope.acls(&self.principal, permission)? {
+        for acl in self.scope.to_acls(&self.principal, permission)? {
             let hosts = self.host.iter().map(|host| Acl {
                 host: host.clone(),
                 ..acl.clone()
@@ -151,25 +155,26 @@ impl Change {
             requested.extend(self.host.is_empty().then_some(acl));
         }
         requested.dedup();
-        let client = self.common.client().await?;
-        let existing_acls = existing(&client).await?;
-        let (unchanged, new_acls): (Vec<Acl>, Vec<Acl>) =
-            requested.into_iter().partition(|acl| existing_acls.contains(acl));
+        let client = self.common.connect().await?;
+        let existing_acls = fetch_acls(&client).await?;
+        let (unchanged, new_acls): (Vec<Acl>, Vec<Acl>) = requested
+            .into_iter()
+            .partition(|acl| existing_acls.contains(acl));
         // Collect the notes first: the change may take away this command's own permissions.
-        let notes = self.notes(&client, permission, &existing_acls).await;
+        let notes = self.usage_notes(&client, permission, &existing_acls).await;
         let results = if self.dry || new_acls.is_empty() {
             new_acls.iter().map(|_| Ok(())).collect()
         } else {
             client.create_acls(&new_acls).await?
         };
         let verb = if self.dry { "Would add" } else { "Added" };
-        self.tell(verb, new_acls.into_iter().zip(results), &unchanged)?;
-        notes.iter().for_each(|note| say(note));
+        self.print_results(verb, new_acls.into_iter().zip(results), &unchanged)?;
+        notes.iter().for_each(|note| print_stderr(note));
         Ok(())
     }
 
     /// Returns notes about likely mistakes: an unknown user, or read access without a group.
-    async fn notes/*>usage_notes*/(
+    async fn usage_notes(
         &self,
         client: &Client,
         permission: AclPermission,
@@ -195,22 +200,22 @@ impl Change {
     }
 
     /// Prints the changed and the unchanged ACLs. Fails if any change has failed.
-    fn tell/*>print_results*/(
+    fn print_results(
         &self,
         verb: &str,
         results: impl Iterator<Item = (Acl, Result<(), Error>)>,
         unchanged: &[Acl],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandError> {
         let mut changed = Vec::new();
         let mut failed = Vec::new();
         for (acl, result) in results {
             match result {
                 Ok(()) => changed.push(acl),
-                Err(error) => failed.push((format!("'{}'", sentence(&acl)), error)),
+                Err(error) => failed.push((format!("'{}'", format_acl(&acl)), error)),
             }
         }
         if self.common.is_json() {
-            let to_json_array = |acls: &[Acl]| acls.iter().map(as_json).collect::<Value>();
+            let to_json_array = |acls: &[Acl]| acls.iter().map(acl_to_json).collect::<Value>();
             print_json(
                 &json!({ "changed": to_json_array(&changed), "unchanged": to_json_array(unchanged), "dry": self.dry }),
             )?;
@@ -218,15 +223,15 @@ impl Change {
             for (verb, acls) in [(verb, &changed[..]), ("Already there", unchanged)] {
                 let lines = acls
                     .iter()
-                    .map(|acl| format!("{verb}: {}\n", visible(&sentence(acl))));
+                    .map(|acl| format!("{verb}: {}\n", escape_line(&format_acl(acl))));
                 print(&lines.collect::<String>())?;
             }
         }
-        outcomes(changed.len(), &failed, "ACL")
+        check_failures(changed.len(), &failed, "ACL")
     }
 }
 
-impl Revoke {
+impl RevokeAclsArgs {
     /// Returns whether allow or deny ACLs are revoked.
     fn permission(&self) -> AclPermission {
         if self.deny {
@@ -237,23 +242,25 @@ impl Revoke {
     }
 
     /// Returns the ACLs that the flags name, or `None` for `--all`.
-    fn named/*>requested_acls*/(&self) -> Result<Option<BTreeSet<Acl>>, Failure> {
-        let Change {
+    fn requested_acls(&self) -> Result<Option<BTreeSet<Acl>>, CommandError> {
+        let AclChangeArgs {
             scope, principal, ..
         } = &self.change;
         match (self.all, scope.is_empty()) {
             (true, true) => Ok(None),
-            (true, false) => Err(Failure::usage("give either --all or flags such as --read, not both")),
-            (false, _) => scope.acls(principal, self.permission()).map(Some),
+            (true, false) => Err(CommandError::usage(
+                "give either --all or flags such as --read, not both",
+            )),
+            (false, _) => scope.to_acls(principal, self.permission()).map(Some),
         }
     }
 
     /// Deletes the matching ACLs. Fails if a requested ACL does not exist.
-    async fn run(self) -> Result<(), Failure> {
+    async fn run(self) -> Result<(), CommandError> {
         let change = &self.change;
         let permission = self.permission();
-        let requested = self.named()?;
-        let client = change.common.client().await?;
+        let requested = self.requested_acls()?;
+        let client = change.common.connect().await?;
         let is_selected = |acl: &Acl| {
             // The requested ACLs all have the host `*`; `--host` is compared separately.
             let for_any_host = Acl {
@@ -266,7 +273,7 @@ impl Revoke {
                     .as_ref()
                     .is_none_or(|requested| requested.contains(&for_any_host))
         };
-        let selected: Vec<Acl> = existing(&client)
+        let selected: Vec<Acl> = fetch_acls(&client)
             .await?
             .into_iter()
             .filter(is_selected)
@@ -274,13 +281,13 @@ impl Revoke {
         let hint = Some(format!(
             "'corelog acl list {}' shows its ACLs. Revoke one by the name that it has there, or override it with \
              'corelog acl deny'.",
-            visible(change.principal.trim_start_matches("User:"))
+            escape_line(change.principal.trim_start_matches("User:"))
         ));
         if selected.is_empty() {
-            let message = format!("{} has no such ACL", visible(&change.principal));
-            return Err(Failure {
+            let message = format!("{} has no such ACL", escape_line(&change.principal));
+            return Err(CommandError {
                 hint,
-                ..Failure::refused(message)
+                ..CommandError::refused(message)
             });
         }
         let exists = |acl: &&Acl| {
@@ -293,7 +300,7 @@ impl Revoke {
         };
         let missing = requested.iter().flatten().filter(|acl| !exists(acl));
         let missing: Vec<String> = missing
-            .map(|acl| format!("there is no ACL '{}'", visible(&sentence(acl))))
+            .map(|acl| format!("there is no ACL '{}'", escape_line(&format_acl(acl))))
             .collect();
         let results = if change.dry {
             selected.iter().map(|_| Ok(())).collect()
@@ -305,11 +312,11 @@ impl Revoke {
         } else {
             "Revoked"
         };
-        change.tell(verb, selected.into_iter().zip(results), &[])?;
+        change.print_results(verb, selected.into_iter().zip(results), &[])?;
         if missing.is_empty() {
             Ok(())
         } else {
-            Err(Failure {
+            Err(CommandError {
                 code: EXIT_PARTIAL,
                 message: missing.join("\ncorelog: "),
                 hint,
@@ -318,10 +325,10 @@ impl Revoke {
     }
 }
 
-impl List {
+impl ListAclsArgs {
     /// Prints the ACLs that match the filters.
-    async fn run(self) -> Result<(), Failure> {
-        let mut acls = existing(&self.common.client().await?).await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let mut acls = fetch_acls(&self.common.connect().await?).await?;
         let names = [
             (AclResource::Topic, &self.topic),
             (AclResource::Group, &self.group),
@@ -340,7 +347,7 @@ impl List {
                         .any(|(resource, name)| acl.covers(*resource, name)))
         });
         if self.common.is_json() {
-            return print_json(&acls.iter().map(as_json).collect());
+            return print_json(&acls.iter().map(acl_to_json).collect());
         }
         let rows = acls.iter().map(|acl| {
             let cells = [
@@ -348,7 +355,7 @@ impl List {
                 acl.permission.name(),
                 acl.operation.name(),
                 acl.resource.name(),
-                &shown_name(acl),
+                &format_resource_name(acl),
                 &acl.host,
             ];
             cells.map(str::to_owned).to_vec()
@@ -361,7 +368,7 @@ impl List {
             "NAME",
             "HOST",
         ];
-        print(&table(&header, &rows.collect::<Vec<_>>()))
+        print(&format_table(&header, &rows.collect::<Vec<_>>()))
     }
 }
 
@@ -371,7 +378,7 @@ fn applies_to(acl: &Acl, principal: &str) -> bool {
 }
 
 /// Returns the ACL's resource name, followed by `*` if it is a prefix.
-fn shown_name/*>format_resource_name*/(acl: &Acl) -> String {
+fn format_resource_name(acl: &Acl) -> String {
     match acl.pattern {
         AclPattern::Prefixed => format!("{}*", acl.name),
         _ => acl.name.clone(),
@@ -379,12 +386,12 @@ fn shown_name/*>format_resource_name*/(acl: &Acl) -> String {
 }
 
 /// Formats an ACL as one line, such as `allow User:billing read on topic orders-* from 10.0.0.1`.
-fn sentence/*>format_acl*/(acl: &Acl) -> String {
+fn format_acl(acl: &Acl) -> String {
     let permission = acl.permission.name();
     let operation = acl.operation.name();
     let resource = match acl.resource {
         AclResource::Cluster => "the cluster".to_owned(),
-        resource => format!("{} {}", resource.name(), shown_name(acl)),
+        resource => format!("{} {}", resource.name(), format_resource_name(acl)),
     };
     let host_suffix = (acl.host != "*").then(|| format!(" from {}", acl.host));
     format!(
@@ -394,7 +401,7 @@ fn sentence/*>format_acl*/(acl: &Acl) -> String {
     )
 }
 
-fn as_json/*>acl_to_json*/(acl: &Acl) -> Value {
+fn acl_to_json(acl: &Acl) -> Value {
     json!({
         "principal": acl.principal,
         "permission": acl.permission.name(),

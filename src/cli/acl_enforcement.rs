@@ -4,21 +4,21 @@
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::common::{Common, Failure, print, print_json};
+use super::common::{CommandError, CommonArgs, print, print_json};
 
 /// The arguments of `corelog acl enforcement`.
 #[derive(Args)]
-pub(super) struct Enforcement/*>AclEnforcementArgs*/ {
+pub(super) struct AclEnforcementArgs {
     /// Whether the cluster or each node decides that ACLs are enforced.
     #[arg(value_enum)]
-    scope: Scope,
+    scope: EnforcementScope,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The place where it is decided whether ACLs are enforced.
 #[derive(Clone, Copy, ValueEnum)]
-enum Scope/*>EnforcementScope*/ {
+enum EnforcementScope {
     /// All nodes enforce ACLs. A cluster switches to this automatically once all its nodes enforce
     /// them.
     Cluster,
@@ -26,22 +26,22 @@ enum Scope/*>EnforcementScope*/ {
     PerNode,
 }
 
-impl Enforcement {
+impl AclEnforcementArgs {
     /// Sets the cluster's enforcement scope, and prints a confirmation.
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
         let (level, name, message) = match self.scope {
-            Scope::Cluster => (
+            EnforcementScope::Cluster => (
                 1,
                 "cluster",
                 "All nodes enforce ACLs, regardless of their settings\n",
             ),
-            Scope::PerNode => (
+            EnforcementScope::PerNode => (
                 0,
                 "per-node",
                 "Each node enforces ACLs only if its own settings enable them\n",
             ),
         };
-        let client = self.common.client().await?;
+        let client = self.common.connect().await?;
         client.set_acl_enforcement(level).await?;
         if self.common.is_json() {
             print_json(&json!({ "enforcement": name }))

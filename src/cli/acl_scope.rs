@@ -5,30 +5,30 @@ use std::collections::BTreeSet;
 use clap::Args;
 use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 
-use super::common::Failure;
+use super::common::CommandError;
 
 /// The name that Kafka's ACLs use for the cluster resource.
-const CLUSTER/*>CLUSTER_RESOURCE_NAME*/: &str = "kafka-cluster";
+const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";
 
 /// The flags that select the resources and operations to allow or deny. Each may be repeated.
 #[derive(Args, Default, PartialEq)]
-pub(crate) struct Scope/*>AclScopeArgs*/ {
+pub(crate) struct AclScopeArgs {
     /// Consume these topics, separated by commas. 'orders-*' matches a prefix, and '*' matches all
     /// topics.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
-    read: Vec<Name>,
+    read: Vec<NamePattern>,
     /// Produce to these topics.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
-    write: Vec<Name>,
+    write: Vec<NamePattern>,
     /// Create, change, trim and delete these topics.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
-    manage: Vec<Name>,
+    manage: Vec<NamePattern>,
     /// Join this group, and commit its offsets. '*' works as for topics.
     #[arg(long, value_name = "GROUP", value_parser = parse_name_pattern)]
-    group: Vec<Name>,
+    group: Vec<NamePattern>,
     /// Run transactions with this transactional id. '*' works as for topics.
     #[arg(long, alias = "txn", value_name = "ID", value_parser = parse_name_pattern)]
-    transactional_id: Vec<Name>,
+    transactional_id: Vec<NamePattern>,
     /// See the cluster, its health, and all topics, groups and settings, but no records.
     #[arg(long)]
     monitor: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Scope/*>AclScopeArgs*/ {
     operation: Vec<AclOperation>,
     /// With --operation: these topics.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern, requires = "operation")]
-    topic: Vec<Name>,
+    topic: Vec<NamePattern>,
     /// With --operation: the cluster.
     #[arg(long, requires = "operation")]
     cluster: bool,
@@ -49,22 +49,24 @@ pub(crate) struct Scope/*>AclScopeArgs*/ {
 
 /// A resource name in an ACL, and whether it matches literally or as a prefix.
 #[derive(Clone, PartialEq, Debug)]
-struct Name/*>NamePattern*/(AclPattern, String);
+struct NamePattern(AclPattern, String);
 
 /// Parses `NAME`, `PREFIX*` or `*`.
-fn parse_name_pattern(text: &str) -> Result<Name, String> {
+fn parse_name_pattern(text: &str) -> Result<NamePattern, String> {
     match text.strip_suffix('*') {
         _ if text.is_empty() => Err("the name must not be empty: use '*' for all".to_owned()),
-        Some("") => Ok(literal("*")),
-        Some(prefix) if !prefix.contains('*') => Ok(Name(AclPattern::Prefixed, prefix.to_owned())),
-        None if !text.contains('*') => Ok(literal(text)),
+        Some("") => Ok(literal_pattern("*")),
+        Some(prefix) if !prefix.contains('*') => {
+            Ok(NamePattern(AclPattern::Prefixed, prefix.to_owned()))
+        }
+        None if !text.contains('*') => Ok(literal_pattern(text)),
         _ => Err("'*' is only allowed at the end, as in 'orders-*'".to_owned()),
     }
 }
 
 /// Parses a topic name or pattern. Rejects characters that no topic name can have, because such an
 /// ACL would silently match nothing.
-fn parse_topic_pattern(text: &str) -> Result<Name, String> {
+fn parse_topic_pattern(text: &str) -> Result<NamePattern, String> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*".contains(c);
     if text.trim().chars().all(is_legal) {
         parse_name_pattern(text.trim())
@@ -76,8 +78,8 @@ fn parse_topic_pattern(text: &str) -> Result<Name, String> {
     }
 }
 
-fn literal/*>literal_pattern*/(name: &str) -> Name {
-    Name(AclPattern::Literal, name.to_owned())
+fn literal_pattern(name: &str) -> NamePattern {
+    NamePattern(AclPattern::Literal, name.to_owned())
 }
 
 /// Parses an operation such as `describe-configs`. Also accepts Kafka's spellings,
@@ -85,7 +87,8 @@ fn literal/*>literal_pattern*/(name: &str) -> Name {
 fn parse_operation(text: &str) -> Result<AclOperation, String> {
     let normalize = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
     let operations = AclOperation::ALL.iter().copied();
-    operations.clone()
+    operations
+        .clone()
         .find(|candidate| normalize(candidate.name()) == normalize(text))
         .ok_or_else(|| {
             let names: Vec<&str> = operations.map(AclOperation::name).collect();
@@ -93,7 +96,7 @@ fn parse_operation(text: &str) -> Result<AclOperation, String> {
         })
 }
 
-impl Scope {
+impl AclScopeArgs {
     /// Returns whether none of the flags was given.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -109,18 +112,18 @@ impl Scope {
     ///
     /// # Errors
     /// If the flags select no ACL.
-    pub(crate) fn acls/*>to_acls*/(
+    pub(crate) fn to_acls(
         &self,
         principal: &str,
         permission: AclPermission,
-    ) -> Result<BTreeSet<Acl>, Failure> {
+    ) -> Result<BTreeSet<Acl>, CommandError> {
         use AclOperation::{
             All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
         };
         use AclResource::{Cluster, Group, Topic, TransactionalId};
         let mut acls = BTreeSet::new();
-        let mut add = |resource, names: &[Name], operations: &[AclOperation]| {
-            for Name(pattern, name) in names {
+        let mut add = |resource, names: &[NamePattern], operations: &[AclOperation]| {
+            for NamePattern(pattern, name) in names {
                 acls.extend(operations.iter().map(|operation| Acl {
                     principal: principal.to_owned(),
                     permission,
@@ -144,15 +147,23 @@ impl Scope {
         add(Topic, &self.manage, &[Create, Delete, Alter, AlterConfigs]);
         add(Topic, &self.topic, &self.operation);
         add(Group, &self.group, &operations_or(Read));
-        add(TransactionalId, &self.transactional_id, &operations_or(Write));
+        add(
+            TransactionalId,
+            &self.transactional_id,
+            &operations_or(Write),
+        );
         if self.cluster {
-            add(Cluster, &[literal(CLUSTER)], &self.operation);
+            add(
+                Cluster,
+                &[literal_pattern(CLUSTER_RESOURCE_NAME)],
+                &self.operation,
+            );
         }
         for (resource, name) in [
             (Topic, "*"),
             (Group, "*"),
             (TransactionalId, "*"),
-            (Cluster, CLUSTER),
+            (Cluster, CLUSTER_RESOURCE_NAME),
         ] {
             let operations: &[AclOperation] = match (self.admin, self.monitor) {
                 (true, _) => &[All],
@@ -160,15 +171,15 @@ impl Scope {
                 (false, true) => &[Describe, DescribeConfigs],
                 (false, false) => &[],
             };
-            add(resource, &[literal(name)], operations);
+            add(resource, &[literal_pattern(name)], operations);
         }
         match (acls.is_empty(), self.operation.is_empty()) {
             (false, _) => Ok(acls),
-            (true, true) => Err(Failure::usage(
+            (true, true) => Err(CommandError::usage(
                 "name a permission: --read TOPIC, --write TOPIC, --manage TOPIC, --group GROUP, --transactional-id ID, \
                  --monitor or --admin",
             )),
-            (true, false) => Err(Failure::usage(
+            (true, false) => Err(CommandError::usage(
                 "--operation needs --topic, --group, --transactional-id or --cluster",
             )),
         }
@@ -181,11 +192,11 @@ mod tests {
 
     #[test]
     fn names_and_operations_as_people_write_them() {
-        assert_eq!(parse_topic_pattern("*"), Ok(literal("*")));
-        assert_eq!(parse_topic_pattern(" a.b"), Ok(literal("a.b")));
+        assert_eq!(parse_topic_pattern("*"), Ok(literal_pattern("*")));
+        assert_eq!(parse_topic_pattern(" a.b"), Ok(literal_pattern("a.b")));
         assert_eq!(
             parse_topic_pattern("a-*"),
-            Ok(Name(AclPattern::Prefixed, "a-".to_owned()))
+            Ok(NamePattern(AclPattern::Prefixed, "a-".to_owned()))
         );
         for invalid in ["", "*a", "a*b*", "**", "'a-*'", "a b", "^a.+"] {
             assert!(parse_topic_pattern(invalid).is_err(), "{invalid}");

@@ -12,14 +12,14 @@ use super::{
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]
 #[command(name = "corelog", version, max_term_width = 100, after_help = EXIT_CODES_HELP)]
-struct Arguments/*>CliArgs*/<L: Local> {
+struct CliArgs<L: LocalCommand> {
     #[command(subcommand)]
-    command: Command<L>,
+    command: TopLevelCommand<L>,
 }
 
 /// The subcommands that the binary adds. They connect to no broker: they run one, or inspect its
 /// files.
-pub trait Local/*>LocalCommand*/: Subcommand {
+pub trait LocalCommand: Subcommand {
     /// Runs the subcommand, and returns the exit code of the process.
     fn run(self) -> ExitCode;
 }
@@ -29,30 +29,30 @@ const EXIT_CODES_HELP: &str = "Exit codes: 0 success, 1 refused or corrupt, 2 in
 
 /// The subcommands of `corelog`.
 #[derive(Subcommand)]
-enum Command/*>TopLevelCommand*/<L: Local> {
+enum TopLevelCommand<L: LocalCommand> {
     #[command(flatten)]
     Local(L),
     #[command(alias = "topics")]
-    Topic(topic::Topic),
-    Produce(produce::Produce),
-    Consume(consume::Consume),
+    Topic(topic::TopicArgs),
+    Produce(produce::ProduceArgs),
+    Consume(consume::ConsumeArgs),
     #[command(aliases = ["groups", "consumer-groups"])]
-    Group(group::Group),
+    Group(group::GroupArgs),
     #[command(alias = "transactions")]
-    Txn(txn::Txn),
-    Cluster(cluster::Cluster),
-    Mirror(super::mirror::Mirror),
-    Top(super::top::Top),
+    Txn(txn::TxnArgs),
+    Cluster(cluster::ClusterArgs),
+    Mirror(super::mirror::MirrorArgs),
+    Top(super::top::TopArgs),
     #[command(alias = "users")]
-    User(user::User),
+    User(user::UserArgs),
     #[command(alias = "acls")]
-    Acl(acl::Acls),
+    Acl(acl::AclArgs),
     #[command(alias = "quotas")]
-    Quota(quota::Quota),
-    Bench(bench::Bench),
-    Generate(super::generate::Generate),
-    Completions(completions::Completions),
-    ManPages(super::man_pages::ManPages),
+    Quota(quota::QuotaArgs),
+    Bench(bench::BenchArgs),
+    Generate(super::generate::GenerateArgs),
+    Completions(completions::CompletionsArgs),
+    ManPages(super::man_pages::ManPagesArgs),
     /// Print the help of all commands as Markdown.
     Reference,
     /// Print the version of this program.
@@ -60,31 +60,31 @@ enum Command/*>TopLevelCommand*/<L: Local> {
 }
 
 /// Parses the command line and runs its subcommand. Invalid usage ends the process with code 2.
-pub fn run<L: Local>() -> ExitCode {
+pub fn run<L: LocalCommand>() -> ExitCode {
     corelog_logging::install();
-    match Arguments::<L>::parse().command {
-        Command::Local(local) => local.run(),
-        Command::Topic(topic) => topic.run(),
-        Command::Produce(produce) => produce.run(),
-        Command::Consume(consume) => consume.run(),
-        Command::Group(group) => group.run(),
-        Command::Txn(txn) => txn.run(),
-        Command::Cluster(cluster) => cluster.run(),
-        Command::Mirror(mirror) => mirror.run(),
-        Command::Top(top) => top.run(),
-        Command::User(user) => user.run(),
-        Command::Acl(acl) => acl.run(),
-        Command::Quota(quota) => quota.run(),
-        Command::Bench(bench) => bench.run(),
-        Command::Generate(generate) => generate.run(),
-        Command::Completions(completions) => completions.run(Arguments::<L>::command()),
-        Command::ManPages(pages) => pages.run(Arguments::<L>::command()),
-        Command::Reference => {
-            let page = reference::markdown(Arguments::<L>::command());
+    match CliArgs::<L>::parse().command {
+        TopLevelCommand::Local(local) => local.run(),
+        TopLevelCommand::Topic(topic) => topic.run(),
+        TopLevelCommand::Produce(produce) => produce.run(),
+        TopLevelCommand::Consume(consume) => consume.run(),
+        TopLevelCommand::Group(group) => group.run(),
+        TopLevelCommand::Txn(txn) => txn.run(),
+        TopLevelCommand::Cluster(cluster) => cluster.run(),
+        TopLevelCommand::Mirror(mirror) => mirror.run(),
+        TopLevelCommand::Top(top) => top.run(),
+        TopLevelCommand::User(user) => user.run(),
+        TopLevelCommand::Acl(acl) => acl.run(),
+        TopLevelCommand::Quota(quota) => quota.run(),
+        TopLevelCommand::Bench(bench) => bench.run(),
+        TopLevelCommand::Generate(generate) => generate.run(),
+        TopLevelCommand::Completions(completions) => completions.run(CliArgs::<L>::command()),
+        TopLevelCommand::ManPages(pages) => pages.run(CliArgs::<L>::command()),
+        TopLevelCommand::Reference => {
+            let page = reference::render_markdown(CliArgs::<L>::command());
             common::run(async move { common::print(&page) })
         }
-        Command::Version => {
-            let version = Arguments::<L>::command().render_version();
+        TopLevelCommand::Version => {
+            let version = CliArgs::<L>::command().render_version();
             common::run(async move { common::print(&version) })
         }
     }

@@ -6,42 +6,43 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use corelog_bench::{
-    Comparison, During, Error, Estimate, Kind, Outcome, Rate, Rates, Settings, Stop, Summary,
+    Comparison, DuringCommand, Error, ErrorKind, Estimate, LatencySummary, ProduceRate, RunOutcome,
+    RunSettings, StopSignal, SweepRates,
 };
 
+use super::bench_load::{BenchLoadArgs, parse_driver_addresses};
 use super::common::{
-    EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, Failure, Format, hint_for, print, print_json, run,
-    say, table,
+    CommandError, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, OutputFormat, format_table,
+    hint_for_error_code, print, print_json, print_stderr, run,
 };
-use super::credentials::{Route, without_secret};
-use super::load::{LoadArgs, brokers};
+use super::credentials::{ClusterRoute, redact_argument};
 use super::quantity::parse_duration;
 
 const BYTES_PER_MB: f64 = 1e6;
 
 /// Benchmark a broker in an open loop: latency counts from a request's scheduled start.
 #[derive(Args)]
-pub(crate) struct Bench/*>BenchArgs*/ {
+pub(crate) struct BenchArgs {
     #[command(subcommand)]
-    command: Command,
+    command: BenchCommand,
 }
 
 /// The subcommands of `corelog bench`.
 #[derive(Subcommand)]
-enum Command/*>BenchCommand*/ {
-    Run(Run),
-    Sweep(Sweep),
-    Compare(Compare),
-    Floor(Floor),
-    Env(Env),
+enum BenchCommand {
+    Run(BenchRunArgs),
+    Sweep(BenchSweepArgs),
+    Compare(BenchCompareArgs),
+    Floor(BenchFloorArgs),
+    Env(BenchEnvArgs),
 }
 
 /// Measure latency at several rates. Without --rates, the rate starts at --from and doubles until
 /// the broker cannot keep up. The sweep then narrows down the highest sustainable rate.
 #[derive(Args)]
-struct Sweep/*>BenchSweepArgs*/ {
+struct BenchSweepArgs {
     #[command(flatten)]
-    load: LoadArgs,
+    load: BenchLoadArgs,
     /// The initial rate, in records per second.
     #[arg(long, value_name = "PER_S", value_parser = parse_numeric_rate, default_value_t = 1000.0)]
     from: f64,
@@ -62,7 +63,7 @@ struct Sweep/*>BenchSweepArgs*/ {
 /// Report whether B differs from A, with confidence intervals. Works best with five or more
 /// alternating runs on each side. Exits with 1 if a run is not valid.
 #[derive(Args)]
-struct Compare/*>BenchCompareArgs*/ {
+struct BenchCompareArgs {
     /// The results of A: the directory of a run, or a directory of such directories.
     a: PathBuf,
     /// The results of B, in the same form.
@@ -72,38 +73,38 @@ struct Compare/*>BenchCompareArgs*/ {
     out: Option<PathBuf>,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
 /// Print the properties of this host that affect a benchmark. Every run saves them in env.json.
 #[derive(Args)]
-struct Env/*>BenchEnvArgs*/ {
+struct BenchEnvArgs {
     /// A directory on the disk to inspect.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
 }
 
-/// Measure the limits of this machine: write and flush, loopback, and the load generator alone. Compare
-/// them only with runs of the same hour.
+/// Measure the limits of this machine: write and flush, loopback, and the load generator alone.
+/// Compare them only with runs of the same hour.
 #[derive(Args)]
-struct Floor/*>BenchFloorArgs*/ {
+struct BenchFloorArgs {
     /// A directory on the disk that the broker writes to.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
 /// Measure one run at one rate. Writes result.json, histograms and a report to a directory. Exits
 /// with 1 if the run is not valid.
 #[derive(Args)]
-struct Run/*>BenchRunArgs*/ {
+struct BenchRunArgs {
     #[command(flatten)]
-    load: LoadArgs,
+    load: BenchLoadArgs,
     /// Records per second, or max: as many as the broker accepts, in a closed loop.
     #[arg(long, value_name = "PER_S|max")]
-    rate: Rate,
+    rate: ProduceRate,
     /// The directory for the results.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -137,34 +138,34 @@ struct Run/*>BenchRunArgs*/ {
 /// Parses a rate in records per second as `bench run` does, but rejects `max`.
 fn parse_numeric_rate(text: &str) -> Result<f64, String> {
     match text.parse()? {
-        Rate::PerSecond(rate) => Ok(rate),
-        Rate::Max => {
+        ProduceRate::PerSecond(rate) => Ok(rate),
+        ProduceRate::Max => {
             Err("a sweep needs numbers: 'bench run --rate max' finds the highest rate".into())
         }
     }
 }
 
-impl Bench {
+impl BenchArgs {
     /// Runs the selected `bench` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::Run(command) => run(measuring(move |stop| command.run(stop))),
-            Command::Sweep(command) => run(measuring(move |stop| command.run(stop))),
-            Command::Compare(command) => run(async move { command.run() }),
-            Command::Env(command) => {
+            BenchCommand::Run(command) => run(run_interruptible(move |stop| command.run(stop))),
+            BenchCommand::Sweep(command) => run(run_interruptible(move |stop| command.run(stop))),
+            BenchCommand::Compare(command) => run(async move { command.run() }),
+            BenchCommand::Env(command) => {
                 run(async move { print_json(&corelog_bench::environment(&command.dir)) })
             }
-            Command::Floor(command) => run(measuring(move |stop| command.run(stop))),
+            BenchCommand::Floor(command) => run(run_interruptible(move |stop| command.run(stop))),
         }
     }
 }
 
 /// Runs a measurement on a blocking thread. Ctrl-C requests it to stop, and the results so far are
 /// kept.
-async fn measuring/*>run_interruptible*/(
-    work: impl FnOnce(&Stop) -> Result<(), Failure> + Send + 'static,
-) -> Result<(), Failure> {
-    let stop = Stop::default();
+async fn run_interruptible(
+    work: impl FnOnce(&StopSignal) -> Result<(), CommandError> + Send + 'static,
+) -> Result<(), CommandError> {
+    let stop = StopSignal::default();
     let worker_stop = stop.clone();
     let mut work = tokio::task::spawn_blocking(move || work(&worker_stop));
     let result = tokio::select! {
@@ -174,52 +175,65 @@ async fn measuring/*>run_interruptible*/(
             work.await
         }
     };
-    result.unwrap_or_else(|error| Err(Failure::refused(error.to_string())))
+    result.unwrap_or_else(|error| Err(CommandError::refused(error.to_string())))
 }
 
-impl Run {
+impl BenchRunArgs {
     /// Runs the benchmark once, or alternately on two clusters with `--against`, and prints the
     /// results.
-    fn run(self, stop: &Stop) -> Result<(), Failure> {
+    fn run(self, stop: &StopSignal) -> Result<(), CommandError> {
         let duration = self.load.duration;
-        let during = self.during.map(|command| During {
+        let during = self.during.map(|command| DuringCommand {
             command,
-            at: self.at.or(self.every).unwrap_or(duration / 2),
-            every: self.every,
+            delay: self.at.or(self.every).unwrap_or(duration / 2),
+            period: self.every,
         });
-        let (settings, route) = self.load.settings(self.rate, self.out, during)?;
+        let (settings, route) = self.load.into_settings(self.rate, self.out, during)?;
         let out_dir = settings.out.clone();
         if !self.against.is_empty() {
-            let other_brokers = brokers(&self.against, settings.target.driver)?;
+            let other_brokers = parse_driver_addresses(&self.against, settings.target.driver)?;
             let rounds = usize::from(self.rounds);
-            let comparison = by_route(&route, settings, |settings| {
-                corelog_bench::against(settings, &other_brokers, rounds, &command(), stop, &mut say)
+            let comparison = measure_with_fallback(&route, settings, |settings| {
+                corelog_bench::run_against(
+                    settings,
+                    &other_brokers,
+                    rounds,
+                    &redacted_command_line(),
+                    stop,
+                    &mut print_stderr,
+                )
             });
-            return tell(&comparison?, Format::Text, Some(&out_dir));
+            return print_comparison(&comparison?, OutputFormat::Text, Some(&out_dir));
         }
-        let outcome = by_route(&route, settings, |settings| {
-            corelog_bench::run(settings, &command(), stop, &mut say)
+        let outcome = measure_with_fallback(&route, settings, |settings| {
+            corelog_bench::run(settings, &redacted_command_line(), stop, &mut print_stderr)
         })?;
-        print(&text(&outcome))?;
-        name_report(&out_dir)?;
+        print(&format_outcome(&outcome))?;
+        print_report_path(&out_dir)?;
         print(&format!("{}\n", out_dir.join("result.json").display()))?;
-        judge(&outcome)
+        check_run_valid(&outcome)
     }
 }
 
-impl Sweep {
+impl BenchSweepArgs {
     /// Runs the sweep, and prints a row per rate. Fails if no run is valid.
-    fn run(self, stop: &Stop) -> Result<(), Failure> {
+    fn run(self, stop: &StopSignal) -> Result<(), CommandError> {
         let rates = if self.rates.is_empty() {
-            Rates::From(self.from)
+            SweepRates::DoublingFrom(self.from)
         } else {
-            Rates::Listed(self.rates)
+            SweepRates::Listed(self.rates)
         };
-        // `Rate::Max` is a placeholder: the sweep sets the rate of each run.
-        let (settings, route) = self.load.settings(Rate::Max, self.out, None)?;
+        // `ProduceRate::Max` is a placeholder: the sweep sets the rate of each run.
+        let (settings, route) = self.load.into_settings(ProduceRate::Max, self.out, None)?;
         let out_dir = settings.out.clone();
-        let sweep = by_route(&route, settings, |settings| {
-            corelog_bench::sweep(settings, &rates, &command(), stop, &mut say)
+        let sweep = measure_with_fallback(&route, settings, |settings| {
+            corelog_bench::sweep(
+                settings,
+                &rates,
+                &redacted_command_line(),
+                stop,
+                &mut print_stderr,
+            )
         })?;
         let cell = |value: Option<f64>| value.map_or("-".to_owned(), |v| format!("{v:.0}"));
         let rows: Vec<Vec<String>> = sweep
@@ -247,30 +261,31 @@ impl Sweep {
             "MAX US",
             "NOT VALID",
         ];
-        print(&latencies(&header, &rows))?;
-        name_report(&out_dir)?;
+        print(&format_latency_table(&header, &rows))?;
+        print_report_path(&out_dir)?;
         match sweep.highest_valid_rate_per_s {
             Some(rate) => print(&format!(
                 "\n{rate:.0} records/s is the highest valid rate\n"
             )),
-            None => Err(Failure::refused("no run is valid".to_owned())),
+            None => Err(CommandError::refused("no run is valid".to_owned())),
         }
     }
 }
 
-impl Compare {
-    fn run(self) -> Result<(), Failure> {
+impl BenchCompareArgs {
+    fn run(self) -> Result<(), CommandError> {
         let comparison = corelog_bench::compare(&self.a, &self.b, self.out.as_deref());
-        let comparison = comparison.map_err(|error| failure(&error))?;
-        tell(&comparison, self.format, self.out.as_deref())
+        let comparison = comparison.map_err(|error| to_command_error(&error))?;
+        print_comparison(&comparison, self.format, self.out.as_deref())
     }
 }
 
-impl Floor {
+impl BenchFloorArgs {
     /// Measures the baselines of this machine, and prints them.
-    fn run(self, stop: &Stop) -> Result<(), Failure> {
-        let floor = corelog_bench::floor(&self.dir, stop).map_err(|error| failure(&error))?;
-        if self.format == Format::Json {
+    fn run(self, stop: &StopSignal) -> Result<(), CommandError> {
+        let floor = corelog_bench::measure_baseline(&self.dir, stop)
+            .map_err(|error| to_command_error(&error))?;
+        if self.format == OutputFormat::Json {
             return print_json(&serde_json::json!(floor));
         }
         let cell = |value: Option<f64>| value.map_or("-".to_owned(), |v| format!("{v:.1}"));
@@ -279,7 +294,7 @@ impl Floor {
             .iter()
             .map(|line| {
                 vec![
-                    line.what.to_owned(),
+                    line.name.to_owned(),
                     cell(line.time_us.p50),
                     cell(line.time_us.p99),
                     format!("{:.0}", line.per_s),
@@ -287,7 +302,7 @@ impl Floor {
                 ]
             })
             .collect();
-        print(&latencies(
+        print(&format_latency_table(
             &["FLOOR", "P50 US", "P99 US", "PER S", "MB/S"],
             &rows,
         ))
@@ -296,29 +311,33 @@ impl Floor {
 
 /// Calls `measure`. If the security settings don't match the listener, retries once with the
 /// fallback settings of `route`.
-fn by_route/*>measure_with_fallback*/<T>(
-    route: &Route,
-    mut settings: Settings,
-    measure: impl Fn(&Settings) -> Result<T, Error>,
-) -> Result<T, Failure> {
+fn measure_with_fallback<T>(
+    route: &ClusterRoute,
+    mut settings: RunSettings,
+    measure: impl Fn(&RunSettings) -> Result<T, Error>,
+) -> Result<T, CommandError> {
     let mut result = measure(&settings);
     if let Some(fallback) = result
         .as_ref()
         .err()
-        .and_then(|error| route.instead(error.mismatch))
+        .and_then(|error| route.fallback_security(error.mismatch))
     {
         settings.target.security = fallback;
         result = measure(&settings);
     }
     result.map_err(|error| match error.mismatch {
-        Some(_) => route.explained(failure(&error), error.mismatch),
-        None => failure(&error),
+        Some(_) => route.with_connect_hint(to_command_error(&error), error.mismatch),
+        None => to_command_error(&error),
     })
 }
 
 /// Prints a comparison. Fails if one of its runs is not valid.
-fn tell/*>print_comparison*/(comparison: &Comparison, format: Format, out_dir: Option<&Path>) -> Result<(), Failure> {
-    if format == Format::Json {
+fn print_comparison(
+    comparison: &Comparison,
+    format: OutputFormat,
+    out_dir: Option<&Path>,
+) -> Result<(), CommandError> {
+    if format == OutputFormat::Json {
         print_json(&serde_json::json!(comparison))?;
     } else {
         let cell = |e: &Estimate| format!("{:.1} [{:.1}, {:.1}]", e.value, e.low, e.high);
@@ -326,7 +345,7 @@ fn tell/*>print_comparison*/(comparison: &Comparison, format: Format, out_dir: O
             .lines
             .iter()
             .map(|line| {
-                let label = format!("{} ({})", line.what, line.unit);
+                let label = format!("{} ({})", line.name, line.unit);
                 let ratio = format!("{:.2}", line.ratio.value);
                 vec![
                     label,
@@ -338,48 +357,48 @@ fn tell/*>print_comparison*/(comparison: &Comparison, format: Format, out_dir: O
             })
             .collect();
         let header = ["FIGURE", "A", "B", "VERDICT", "B/A"];
-        print(&table(&header, &rows))?;
+        print(&format_table(&header, &rows))?;
         for warning in &comparison.warnings {
             print(&format!("({warning})\n"))?;
         }
-        out_dir.map_or(Ok(()), name_report)?;
+        out_dir.map_or(Ok(()), print_report_path)?;
         print(&format!("\n{}\n", comparison.verdict))?;
     }
     if comparison.valid {
         Ok(())
     } else {
-        Err(Failure::refused("a run is not valid".to_owned()))
+        Err(CommandError::refused("a run is not valid".to_owned()))
     }
 }
 
-fn name_report/*>print_report_path*/(out_dir: &Path) -> Result<(), Failure> {
+fn print_report_path(out_dir: &Path) -> Result<(), CommandError> {
     print(&format!("\n{}\n", out_dir.join("report.html").display()))
 }
 
 /// Formats a table of percentiles, with a footnote if one is missing for lack of samples.
-fn latencies/*>format_latency_table*/(header: &[&str], rows: &[Vec<String>]) -> String {
-    let text = table(header, rows);
+fn format_latency_table(header: &[&str], rows: &[Vec<String>]) -> String {
+    let text = format_table(header, rows);
     if rows.iter().flatten().any(|cell| cell == "-") {
-        format!("{text}({})\n", Summary::TOO_FEW_SAMPLES)
+        format!("{text}({})\n", LatencySummary::TOO_FEW_SAMPLES)
     } else {
         text
     }
 }
 
 /// Returns the arguments of this process with secrets hidden, for the report.
-fn command/*>redacted_command_line*/() -> Vec<String> {
+fn redacted_command_line() -> Vec<String> {
     let arguments = std::env::args_os();
     arguments
-        .map(|argument| without_secret(&argument.to_string_lossy()))
+        .map(|argument| redact_argument(&argument.to_string_lossy()))
         .collect()
 }
 
 /// Fails with the reasons if the benchmark run is not valid.
-fn judge/*>check_run_valid*/(outcome: &Outcome) -> Result<(), Failure> {
+fn check_run_valid(outcome: &RunOutcome) -> Result<(), CommandError> {
     if outcome.valid {
         Ok(())
     } else {
-        Err(Failure::refused(format!(
+        Err(CommandError::refused(format!(
             "the run is not valid: {}",
             outcome.reasons.join("; ")
         )))
@@ -387,20 +406,20 @@ fn judge/*>check_run_valid*/(outcome: &Outcome) -> Result<(), Failure> {
 }
 
 /// Converts an error of the benchmark into an exit code, a message and a hint.
-fn failure/*>to_command_error*/(error: &Error) -> Failure {
-    Failure {
+fn to_command_error(error: &Error) -> CommandError {
+    CommandError {
         code: match error.kind {
-            Kind::Usage => EXIT_USAGE,
-            Kind::Unreachable => EXIT_UNREACHABLE,
-            Kind::Refused | Kind::Protocol | Kind::Io => EXIT_REFUSED,
+            ErrorKind::Usage => EXIT_USAGE,
+            ErrorKind::Unreachable => EXIT_UNREACHABLE,
+            ErrorKind::Refused | ErrorKind::Protocol | ErrorKind::Io => EXIT_REFUSED,
         },
         message: error.to_string(),
-        hint: hint_for(&error.to_string()),
+        hint: hint_for_error_code(&error.to_string()),
     }
 }
 
 /// Formats the latencies, throughput, pauses and notes of one run.
-fn text/*>format_outcome*/(outcome: &Outcome) -> String {
+fn format_outcome(outcome: &RunOutcome) -> String {
     let header = [
         "MICROSECONDS",
         "P50",
@@ -420,9 +439,9 @@ fn text/*>format_outcome*/(outcome: &Outcome) -> String {
     ];
     let rows: Vec<Vec<String>> = lines
         .iter()
-        .filter_map(|(name, summary)| Some(row(name, summary.as_ref()?)))
+        .filter_map(|(name, summary)| Some(latency_row(name, summary.as_ref()?)))
         .collect();
-    let mut text = latencies(&header, &rows);
+    let mut text = format_latency_table(&header, &rows);
     text += &format!(
         "\n{:.0} records/s, {:.1} MB/s\n",
         outcome.rate_per_s,
@@ -451,7 +470,7 @@ fn text/*>format_outcome*/(outcome: &Outcome) -> String {
 }
 
 /// Returns the cells for one kind of latency: its name, percentiles, maximum and sample count.
-fn row/*>latency_row*/(name: &str, summary: &Summary) -> Vec<String> {
+fn latency_row(name: &str, summary: &LatencySummary) -> Vec<String> {
     let cell = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.0}"));
     let mut row = vec![name.to_owned()];
     row.extend(summary.percentiles().map(cell));

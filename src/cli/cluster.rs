@@ -8,75 +8,77 @@ use corelog_client::{Client, ClusterHealth, ClusterInfo, ClusterNode, NodeHealth
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::common::{Common, Failure, LEADERS_WAIT, print, print_json, run, say, table};
-use super::drain::{Drain, Remove, Undrain};
-use super::health::Health;
-use super::log_level::LogLevel;
-use super::may_stop::MayStop;
-use super::moves::Moves;
-use super::recover::Recover;
-use super::upgrade::Upgrade;
+use super::common::{
+    CommandError, CommonArgs, LEADERS_WAIT, format_table, print, print_json, print_stderr, run,
+};
+use super::drain::{DrainArgs, RemoveNodeArgs, UndrainArgs};
+use super::health::HealthArgs;
+use super::log_level::LogLevelArgs;
+use super::may_stop::MayStopArgs;
+use super::moves::MovesArgs;
+use super::recover::RecoverArgs;
+use super::upgrade::UpgradeArgs;
 
 /// Inspect a cluster, and change its members.
 #[derive(Args)]
-pub(crate) struct Cluster/*>ClusterArgs*/ {
+pub(crate) struct ClusterArgs {
     #[command(subcommand)]
-    command: Command,
+    command: ClusterCommand,
 }
 
 /// The subcommands of `corelog cluster`.
 #[derive(Subcommand)]
-enum Command/*>ClusterCommand*/ {
-    /// Show the cluster's id and its brokers; a star marks the active controller. A broker is alive, draining,
-    /// drained, fenced, or lost if it can't be reached.
+enum ClusterCommand {
+    /// Show the cluster's id and its brokers; a star marks the active controller. A broker is
+    /// alive, draining, drained, fenced, or lost if it can't be reached.
     #[command(visible_alias = "status", alias = "describe")]
-    Info(Info),
-    Health(Health),
-    MayStop(MayStop),
+    Info(ClusterInfoArgs),
+    Health(HealthArgs),
+    MayStop(MayStopArgs),
     #[command(visible_alias = "reassignments")]
-    Moves(Moves),
-    Drain(Drain),
+    Moves(MovesArgs),
+    Drain(DrainArgs),
     #[command(visible_alias = "recommission")]
-    Undrain(Undrain),
+    Undrain(UndrainArgs),
     #[command(visible_alias = "decommission")]
-    Remove(Remove),
-    Recover(Recover),
-    Upgrade(Upgrade),
-    LogLevel(LogLevel),
+    Remove(RemoveNodeArgs),
+    Recover(RecoverArgs),
+    Upgrade(UpgradeArgs),
+    LogLevel(LogLevelArgs),
 }
 
 /// The arguments of `corelog cluster info`.
 #[derive(Args)]
-struct Info/*>ClusterInfoArgs*/ {
+struct ClusterInfoArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-impl Cluster {
+impl ClusterArgs {
     /// Runs the selected `cluster` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::Info(info) => run(info.run()),
-            Command::Health(health) => health.run(),
-            Command::MayStop(may_stop) => run(may_stop.run()),
-            Command::Moves(moves) => run(moves.run()),
-            Command::Drain(drain) => run(drain.run()),
-            Command::Undrain(undrain) => run(undrain.run()),
-            Command::Remove(remove) => run(remove.run()),
-            Command::Recover(recover) => run(recover.run()),
-            Command::Upgrade(upgrade) => run(upgrade.run()),
-            Command::LogLevel(level) => run(level.run()),
+            ClusterCommand::Info(info) => run(info.run()),
+            ClusterCommand::Health(health) => health.run(),
+            ClusterCommand::MayStop(may_stop) => run(may_stop.run()),
+            ClusterCommand::Moves(moves) => run(moves.run()),
+            ClusterCommand::Drain(drain) => run(drain.run()),
+            ClusterCommand::Undrain(undrain) => run(undrain.run()),
+            ClusterCommand::Remove(remove) => run(remove.run()),
+            ClusterCommand::Recover(recover) => run(recover.run()),
+            ClusterCommand::Upgrade(upgrade) => run(upgrade.run()),
+            ClusterCommand::LogLevel(level) => run(level.run()),
         }
     }
 }
 
-impl Info {
+impl ClusterInfoArgs {
     /// Prints the cluster's id and its brokers.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let (info, health) = client.describe_health().await?;
-        let controller = controller(&client, &info).await;
-        let health_of = |id| health_of(&health, id);
+        let controller = find_active_controller(&client, &info).await;
+        let health_of = |id| find_node_health(&health, id);
         let id = info.cluster_id.clone().unwrap_or_default();
         if self.common.is_json() {
             let brokers: Vec<_> = info
@@ -92,9 +94,9 @@ impl Info {
                         "fenced": node.fenced,
                         "reachable": health_of(broker.node).map(|node| node.is_reachable),
                         "cores": health_of(broker.node).and_then(|node| node.cores),
-                        "leads": health_of(broker.node).map(|node| node.leads),
-                        "copies": health_of(broker.node).map(|node| node.holds),
-                        "state": state(node, &health),
+                        "leads": health_of(broker.node).map(|node| node.leader_count),
+                        "copies": health_of(broker.node).map(|node| node.replica_count),
+                        "state": node_state(node, &health),
                     })
                 })
                 .collect();
@@ -104,9 +106,12 @@ impl Info {
                 "brokers": brokers,
             }));
         }
-        let rows = info.nodes.iter().map(|node| row(node, controller, &health));
+        let rows = info
+            .nodes
+            .iter()
+            .map(|node| broker_row(node, controller, &health));
         let rows: Vec<Vec<String>> = rows.collect();
-        let brokers = table(
+        let brokers = format_table(
             &[
                 "ID", "HOST", "PORT", "RACK", "STATE", "CORES", "LEADS", "COPIES",
             ],
@@ -120,46 +125,52 @@ impl Info {
 ///
 /// The controller in `info` is only a fallback: each broker names itself there, because it forwards
 /// changes to the leader.
-async fn controller/*>find_active_controller*/(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
+async fn find_active_controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
     match timeout(LEADERS_WAIT, client.controller_quorum()).await {
         Ok(Ok(Some(quorum))) => quorum.leader,
         // With ZooKeeper there is no quorum, and brokers name the real controller.
         Ok(Ok(None)) => info.controller,
         Ok(Err(_)) | Err(_) => {
-            say("corelog: warning: no active controller is known: see 'corelog cluster health'");
+            print_stderr(
+                "corelog: warning: no active controller is known: see 'corelog cluster health'",
+            );
             None
         }
     }
 }
 
-fn health_of/*>find_node_health*/(health: &ClusterHealth, id: NodeId) -> Option<&NodeHealth> {
+fn find_node_health(health: &ClusterHealth, id: NodeId) -> Option<&NodeHealth> {
     health.nodes.iter().find(|node| node.node == id)
 }
 
 /// Returns a broker's state: `alive`, `draining`, `drained`, `fenced` or `lost`.
-fn state/*>node_state*/(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
+fn node_state(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
     let id = node.broker.node;
     // An empty list means that the brokers don't report which nodes are active.
-    let is_drained = !health.active.is_empty() && !health.active.contains(&id);
-    match health_of(health, id) {
+    let is_drained = !health.active_nodes.is_empty() && !health.active_nodes.contains(&id);
+    match find_node_health(health, id) {
         Some(status) if !status.is_reachable => "lost",
         _ if node.fenced => "fenced",
-        Some(status) if is_drained && status.holds == 0 => "drained",
+        Some(status) if is_drained && status.replica_count == 0 => "drained",
         Some(_) if is_drained => "draining",
         _ => "alive",
     }
 }
 
 /// Returns the cells of one broker in the table of `cluster info`.
-fn row/*>broker_row*/(node: &ClusterNode, controller: Option<NodeId>, health: &ClusterHealth) -> Vec<String> {
+fn broker_row(
+    node: &ClusterNode,
+    controller: Option<NodeId>,
+    health: &ClusterHealth,
+) -> Vec<String> {
     let broker = &node.broker;
     let star = if controller == Some(broker.node) {
         "*"
     } else {
         ""
     };
-    let state = state(node, health);
-    let health = health_of(health, broker.node);
+    let state = node_state(node, health);
+    let health = find_node_health(health, broker.node);
     let count = |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
     vec![
         format!("{}{star}", broker.node.0),
@@ -168,7 +179,7 @@ fn row/*>broker_row*/(node: &ClusterNode, controller: Option<NodeId>, health: &C
         broker.rack.clone().unwrap_or_default(),
         state.to_owned(),
         count(health.and_then(|health| health.cores)),
-        count(health.map(|health| health.leads)),
-        count(health.map(|health| health.holds)),
+        count(health.map(|health| health.leader_count)),
+        count(health.map(|health| health.replica_count)),
     ]
 }

@@ -9,14 +9,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use corelog_client::{Client, Error, Kind, Options, TopicFilter, TopicMetadata};
+use corelog_client::{Client, ClientOptions, Error, ErrorKind, TopicFilter, TopicMetadata};
 
 use super::address::KAFKA_PORT;
-use super::credentials::{Brokers, Credentials};
-use super::health::first_named;
-use super::patience::explain_waits;
-pub(crate) use super::terminal::table;
-use super::terminal::{harmless, visible};
+use super::credentials::{BootstrapBrokers, CredentialArgs};
+use super::health::abbreviate_list;
+use super::stall_reporter::report_stalls;
+pub(crate) use super::terminal::format_table;
+use super::terminal::{escape_line, escape_output};
 
 /// The exit code when the cluster was reached, and refused the request.
 pub(crate) const EXIT_REFUSED: u8 = 1;
@@ -37,7 +37,7 @@ pub(crate) const BOOTSTRAP_ALIASES: [&str; 3] = ["brokers", "bootstrap-servers",
 
 /// How results are printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Format/*>OutputFormat*/ {
+pub enum OutputFormat {
     /// Human-readable tables and lines.
     Text,
     /// JSON: one document, or one per line for streaming output.
@@ -46,7 +46,7 @@ pub enum Format/*>OutputFormat*/ {
 
 /// The flags of every command that connects to a cluster: brokers, credentials and output format.
 #[derive(Args, Debug)]
-pub(crate) struct Common/*>CommonArgs*/ {
+pub(crate) struct CommonArgs {
     /// Bootstrap brokers, as HOST:PORT, separated by commas. Default: bootstrap.servers of the
     /// client settings, or 127.0.0.1:9092.
     #[arg(
@@ -60,38 +60,41 @@ pub(crate) struct Common/*>CommonArgs*/ {
     )]
     pub bootstrap: Vec<String>,
     #[command(flatten)]
-    credentials: Credentials,
+    credentials: CredentialArgs,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    pub format: Format,
+    pub format: OutputFormat,
 }
 
-impl Common {
+impl CommonArgs {
     /// Connects to the cluster for a command that is expected to finish soon. If the command takes
     /// long, a background task prints the cause.
-    pub(crate) async fn client/*>connect*/(&self) -> Result<Client, Failure> {
-        let client = self.client_with(Options::default()).await?;
-        tokio::spawn(explain_waits(client.clone()));
+    pub(crate) async fn connect(&self) -> Result<Client, CommandError> {
+        let client = self.connect_with(ClientOptions::default()).await?;
+        tokio::spawn(report_stalls(client.clone()));
         Ok(client)
     }
 
     /// Connects to the cluster with these options. Long waits are not reported.
-    pub(crate) async fn client_with/*>connect_with*/(&self, options: Options) -> Result<Client, Failure> {
-        let route = self.credentials.route(&Brokers {
+    pub(crate) async fn connect_with(
+        &self,
+        options: ClientOptions,
+    ) -> Result<Client, CommandError> {
+        let route = self.credentials.resolve_route(&BootstrapBrokers {
             given: &self.bootstrap,
-            port: KAFKA_PORT,
+            default_port: KAFKA_PORT,
         })?;
-        route.client(options).await
+        route.connect_client(options).await
     }
 
     pub(crate) fn is_json(&self) -> bool {
-        self.format == Format::Json
+        self.format == OutputFormat::Json
     }
 }
 
 /// The failure of a command: its exit code, and the text for standard error.
 #[derive(Debug)]
-pub struct Failure/*>CommandError*/ {
+pub struct CommandError {
     /// The exit code of the process.
     pub code: u8,
     /// The error message. Empty if there is nothing more to print.
@@ -100,7 +103,7 @@ pub struct Failure/*>CommandError*/ {
     pub hint: Option<String>,
 }
 
-impl Failure {
+impl CommandError {
     /// Creates an error for invalid arguments or input, with exit code 2.
     pub fn usage(message: impl Display) -> Self {
         Self {
@@ -119,24 +122,24 @@ impl Failure {
     }
 
     /// Converts an error of the client, and chooses the exit code and the hint for it.
-    pub(crate) fn of/*>from_client_error*/(error: &Error) -> Self {
+    pub(crate) fn from_client_error(error: &Error) -> Self {
         let code = match error.kind {
             // The broker was reached, but its TLS or SASL settings differ from the client's.
             _ if error.mismatch().is_some() => EXIT_REFUSED,
-            Kind::Connect | Kind::Disconnected | Kind::TimedOut => EXIT_UNREACHABLE,
-            Kind::Invalid => EXIT_USAGE,
+            ErrorKind::Connect | ErrorKind::Disconnected | ErrorKind::TimedOut => EXIT_UNREACHABLE,
+            ErrorKind::Invalid => EXIT_USAGE,
             _ => EXIT_REFUSED,
         };
         Self {
             code,
-            message: visible(&error.to_string()),
-            hint: hint(error),
+            message: escape_line(&error.to_string()),
+            hint: hint_for_error(error),
         }
     }
 
     /// Converts a failed write to standard output. A closed pipe is no failure: it gives exit code
     /// 0 and no message.
-    pub(crate) fn output/*>from_output_error*/(error: &io::Error) -> Self {
+    pub(crate) fn from_output_error(error: &io::Error) -> Self {
         let is_broken_pipe = error.kind() == io::ErrorKind::BrokenPipe;
         Self {
             code: if is_broken_pipe { 0 } else { EXIT_REFUSED },
@@ -150,39 +153,39 @@ impl Failure {
     }
 
     /// Prints the message and the hint to standard error, and returns the exit code.
-    pub fn tell/*>report*/(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         // A failed write to standard error cannot be reported anywhere.
         let mut stderr = io::stderr().lock();
         if !self.message.is_empty() {
-            let _ = writeln!(stderr, "corelog: {}", harmless(&self.message));
+            let _ = writeln!(stderr, "corelog: {}", escape_output(&self.message));
         }
         if let Some(hint) = &self.hint {
-            let _ = writeln!(stderr, "{}", harmless(hint));
+            let _ = writeln!(stderr, "{}", escape_output(hint));
         }
         ExitCode::from(self.code)
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
-        Self::of(&error)
+        Self::from_client_error(&error)
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
-        Self::output(&error)
+        Self::from_output_error(&error)
     }
 }
 
 /// Returns whether the name of the broker's error code starts with one of `prefixes`.
-pub(crate) fn has_code/*>has_error_code*/(error: &Error, prefixes: &[&str]) -> bool {
+pub(crate) fn has_error_code(error: &Error, prefixes: &[&str]) -> bool {
     let code = error.code().map(|code| code.to_string());
     code.is_some_and(|code| prefixes.iter().any(|prefix| code.starts_with(prefix)))
 }
 
 /// Returns advice on how to resolve an error of the client, if there is any.
-fn hint/*>hint_for_error*/(error: &Error) -> Option<String> {
+fn hint_for_error(error: &Error) -> Option<String> {
     match error.mismatch() {
         Some(mismatch) => Some(mismatch.remedy().to_owned()),
         // The broker's message already names the setting or the command that helps.
@@ -192,12 +195,12 @@ fn hint/*>hint_for_error*/(error: &Error) -> Option<String> {
         {
             None
         }
-        None => hint_for(&error.code()?.to_string()),
+        None => hint_for_error_code(&error.code()?.to_string()),
     }
 }
 
 /// Returns advice for the Kafka error code whose name occurs in `message`.
-pub(crate) fn hint_for/*>hint_for_error_code*/(message: &str) -> Option<String> {
+pub(crate) fn hint_for_error_code(message: &str) -> Option<String> {
     let text = match message {
         _ if message.contains("TOPIC_AUTHORIZATION_FAILED") => {
             "No ACL allows this on the topic. An administrator adds one with 'corelog acl allow USER' and \
@@ -214,7 +217,9 @@ pub(crate) fn hint_for/*>hint_for_error_code*/(message: &str) -> Option<String> 
             "No ACL allows this on the cluster. An administrator adds one with 'corelog acl allow USER' and \
              --monitor or --admin. A producer needs only --write TOPIC."
         }
-        _ if message.contains("THROTTLING_QUOTA_EXCEEDED") => "'corelog quota list' shows the quotas.",
+        _ if message.contains("THROTTLING_QUOTA_EXCEEDED") => {
+            "'corelog quota list' shows the quotas."
+        }
         _ if message.contains("UNKNOWN_TOPIC") => {
             "'corelog topic list' shows the topics; 'corelog topic create NAME' creates one."
         }
@@ -245,57 +250,67 @@ pub(crate) fn hint_for/*>hint_for_error_code*/(message: &str) -> Option<String> 
 }
 
 /// Runs a command on a new tokio runtime, prints its error if it fails, and returns the exit code.
-pub fn run(command: impl Future<Output = Result<(), Failure>>) -> ExitCode {
+pub fn run(command: impl Future<Output = Result<(), CommandError>>) -> ExitCode {
     run_pinned(pin!(command))
 }
 
 /// The non-generic body of [`run`], so that tokio's runtime is compiled once and not once per
 /// command.
-fn run_pinned(command: Pin<&mut dyn Future<Output = Result<(), Failure>>>) -> ExitCode {
+fn run_pinned(command: Pin<&mut dyn Future<Output = Result<(), CommandError>>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(command),
-        Err(error) => Err(Failure::refused(format!("cannot start threads: {error}"))),
+        Err(error) => Err(CommandError::refused(format!(
+            "cannot start threads: {error}"
+        ))),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.tell(),
+        Err(failure) => failure.report(),
     }
 }
 
 /// Fetches the metadata of the named topics. Waits at most [`LEADERS_WAIT`] for offline partitions,
 /// so that they don't block the others.
-pub(crate) async fn topics_named/*>fetch_topics*/(
+pub(crate) async fn fetch_topics(
     client: &Client,
     names: &[String],
 ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let filter = TopicFilter::Named(&names);
-    client.topics_led(filter, LEADERS_WAIT).await
+    client.topics_with_leader_wait(filter, LEADERS_WAIT).await
 }
 
 /// Fails with one line per item in `failed`, unless that is empty. The exit code is
 /// [`EXIT_PARTIAL`] if other items succeeded.
 ///
 /// `action` is the phrase that goes before an item's name, such as "delete topic".
-pub(crate) fn outcomes/*>check_failures*/(success_count: usize, failed: &[(String, Error)], action: &str) -> Result<(), Failure> {
+pub(crate) fn check_failures(
+    success_count: usize,
+    failed: &[(String, Error)],
+    action: &str,
+) -> Result<(), CommandError> {
     let Some((_, first_error)) = failed.first() else {
         return Ok(());
     };
     let line = |(name, error): &(String, Error)| {
-        if error.names(name) {
-            visible(&error.to_string())
+        if error.mentions(name) {
+            escape_line(&error.to_string())
         } else {
-            visible(&format!("{action} {name}: {error}"))
+            escape_line(&format!("{action} {name}: {error}"))
         }
     };
     let lines: Vec<String> = failed.iter().map(line).collect();
-    let failure = Failure::of(first_error);
-    Err(Failure {
-        code: if success_count > 0 { EXIT_PARTIAL } else { failure.code },
+    let failure = CommandError::from_client_error(first_error);
+    Err(CommandError {
+        code: if success_count > 0 {
+            EXIT_PARTIAL
+        } else {
+            failure.code
+        },
         message: lines.join("\ncorelog: "),
         hint: failure.hint,
     })
@@ -303,36 +318,42 @@ pub(crate) fn outcomes/*>check_failures*/(success_count: usize, failed: &[(Strin
 
 /// Fails with [`EXIT_PARTIAL`] if `offline` names any partition. `consequence` describes what the
 /// result lacks because of them.
-pub(crate) fn despite_offline/*>check_none_offline*/(consequence: &str, offline: &[String]) -> Result<(), Failure> {
+pub(crate) fn check_none_offline(
+    consequence: &str,
+    offline: &[String],
+) -> Result<(), CommandError> {
     let verb = match offline.len() {
         0 => return Ok(()),
         1 => "is",
         _ => "are",
     };
-    Err(Failure {
+    Err(CommandError {
         code: EXIT_PARTIAL,
-        message: format!("{consequence}: {} {verb} offline", first_named(offline, 0)),
+        message: format!(
+            "{consequence}: {} {verb} offline",
+            abbreviate_list(offline, 0)
+        ),
         hint: Some("'corelog cluster health' shows which nodes can't be reached.".to_owned()),
     })
 }
 
 /// Prints one escaped line to standard error. Ignores a failed write, so that the command
 /// continues.
-pub(crate) fn say/*>print_stderr*/(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", visible(line));
+pub(crate) fn print_stderr(line: &str) {
+    let _ = writeln!(io::stderr().lock(), "{}", escape_line(line));
 }
 
 /// Prints text to standard output with terminal control codes escaped, and flushes it.
 ///
 /// # Errors
 /// If the write fails. For a closed pipe, the error has exit code 0.
-pub fn print(text: &str) -> Result<(), Failure> {
+pub fn print(text: &str) -> Result<(), CommandError> {
     let mut stdout = io::stdout().lock();
-    stdout.write_all(harmless(text).as_bytes())?;
+    stdout.write_all(escape_output(text).as_bytes())?;
     Ok(stdout.flush()?)
 }
 
 /// Prints one JSON document.
-pub fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
+pub fn print_json(value: &serde_json::Value) -> Result<(), CommandError> {
     print(&format!("{value:#}\n"))
 }

@@ -10,12 +10,12 @@ use super::common::{print, run};
 /// Print a completion script for a shell.
 #[derive(Args)]
 #[command(after_help = "For example: corelog completions bash > /etc/bash_completion.d/corelog")]
-pub(crate) struct Completions/*>CompletionsArgs*/ {
+pub(crate) struct CompletionsArgs {
     #[arg(value_enum)]
     shell: Shell,
 }
 
-impl Completions {
+impl CompletionsArgs {
     pub(crate) fn run(self, mut command: clap::Command) -> ExitCode {
         let mut script = Vec::new();
         generate(self.shell, &mut command, "corelog", &mut script);

@@ -11,20 +11,21 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use corelog_auth::{ExposeSecret, SecretString, read_saved_text};
-use corelog_client::{Client, Error, Mismatch, Options, Properties, Security, SecurityError};
+use corelog_client::{Client, ClientOptions, Error, Mismatch, Properties, Security, SecurityError};
 use corelog_tls::Protocol;
-use corelog_tls::authority::Directory;
+use corelog_tls::authority::SecurityDir;
 
-use super::address::{KAFKA_PORT, addresses, protocol_of};
-use super::common::Failure;
-use super::owner::Owner;
+use super::address::{KAFKA_PORT, parse_addresses, protocol_from_scheme};
+use super::common::CommandError;
+use super::owner::FileOwner;
 
 /// The hint that explains how to pass client settings.
-const SETTINGS_HINT: &str = "Give settings with -F client.properties, or one by one with -X KEY=VALUE.";
+const SETTINGS_HINT: &str =
+    "Give settings with -F client.properties, or one by one with -X KEY=VALUE.";
 
 /// The flags `-F` and `-X`, which give TLS and SASL settings.
 #[derive(Args, Clone, Default, Debug)]
-pub(crate) struct Credentials/*>CredentialArgs*/ {
+pub(crate) struct CredentialArgs {
     /// A client.properties with TLS and SASL settings, under Java's or librdkafka's names. Default:
     /// ~/.config/corelog/client.properties, or on a node its security directory.
     #[arg(
@@ -42,39 +43,39 @@ pub(crate) struct Credentials/*>CredentialArgs*/ {
 }
 
 /// The bootstrap brokers of a command, and the security settings for connecting to them.
-pub(crate) struct Route/*>ClusterRoute*/ {
+pub(crate) struct ClusterRoute {
     /// The bootstrap brokers, each as `HOST:PORT`.
     pub addresses: Vec<String>,
     /// The `client.id` of the settings, if they have one.
     pub client_id: Option<String>,
     /// The security settings to try. The first is preferred; the others are fallbacks for a
-    /// listener that doesn't match it. See [`Route::connect`].
-    ways/*>security_candidates*/: Vec<Security>,
+    /// listener that doesn't match it. See [`ClusterRoute::connect_with_fallback`].
+    security_candidates: Vec<Security>,
     /// A sentence for error hints that names where the settings came from.
-    origin/*>origin_hint*/: String,
+    origin_hint: String,
 }
 
 /// Client settings that were found in a default location, and not named on the command line.
-struct Found/*>DiscoveredSettings*/ {
+struct DiscoveredSettings {
     /// The file or security directory that the settings came from.
     path: PathBuf,
     /// The user as whom their files are read.
-    owner: Owner,
+    owner: FileOwner,
     /// The alternative settings, in order of preference. A node has its administrator's password,
     /// its own key, or both.
-    choices/*>candidates*/: Vec<Properties>,
+    candidates: Vec<Properties>,
     /// Whether the settings came from a node's security directory.
-    is_of_node/*>is_from_node*/: bool,
+    is_from_node: bool,
     /// Whether the node has recorded that its own listener uses TLS.
-    has_tls/*>listener_has_tls*/: bool,
+    listener_has_tls: bool,
 }
 
 /// The bootstrap brokers of a command, before defaults are applied.
-pub(crate) struct Brokers/*>BootstrapBrokers*/<'a> {
+pub(crate) struct BootstrapBrokers<'a> {
     /// The addresses from the command line or the environment. May be empty.
     pub given: &'a [String],
     /// The port for addresses that have none.
-    pub port/*>default_port*/: u16,
+    pub default_port: u16,
 }
 
 /// Parses the `KEY=VALUE` of `-X`. The value is treated as a secret.
@@ -83,28 +84,31 @@ fn parse_property(text: &str) -> Result<(String, SecretString), String> {
     Ok((key.trim().to_owned(), value.into()))
 }
 
-impl From<SecurityError> for Failure {
+impl From<SecurityError> for CommandError {
     fn from(error: SecurityError) -> Self {
         Self::usage(error)
     }
 }
 
-impl Credentials {
+impl CredentialArgs {
     /// Resolves the brokers and security settings from `-F`, or else from a default location, with
     /// `-X` applied on top.
-    pub(crate) fn route/*>resolve_route*/(&self, brokers: &Brokers<'_>) -> Result<Route, Failure> {
+    pub(crate) fn resolve_route(
+        &self,
+        brokers: &BootstrapBrokers<'_>,
+    ) -> Result<ClusterRoute, CommandError> {
         let file = self.command_config.as_deref();
         if let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) {
-            let (properties, owner, origin) = read_named(path)?;
-            return self.named(properties, &owner, brokers, origin);
+            let (properties, owner, origin) = read_settings_file(path)?;
+            return self.route_from_explicit(properties, &owner, brokers, origin);
         }
-        match Found::look()? {
-            Some(discovered) => self.found(discovered, brokers),
-            None => self.named(
+        match DiscoveredSettings::discover()? {
+            Some(discovered) => self.route_from_discovered(discovered, brokers),
+            None => self.route_from_explicit(
                 Properties::new(),
-                &Owner::default(),
+                &FileOwner::default(),
                 brokers,
-                format!("{SETTINGS_HINT} {}", Directory::AFTER_JOIN),
+                format!("{SETTINGS_HINT} {}", SecurityDir::NOT_FOUND_HINT),
             ),
         }
     }
@@ -114,38 +118,45 @@ impl Credentials {
     /// # Errors
     /// If the settings or addresses are invalid, or an address's scheme contradicts
     /// `security.protocol`.
-    fn named/*>route_from_explicit*/(
+    fn route_from_explicit(
         &self,
         properties: Properties,
-        owner: &Owner,
-        brokers: &Brokers<'_>,
+        owner: &FileOwner,
+        brokers: &BootstrapBrokers<'_>,
         origin: String,
-    ) -> Result<Route, Failure> {
-        let mut properties = self.overridden(properties, owner)?;
-        let listed = brokers.listed(&properties);
-        if let Some(requested) = protocol_of(&listed) {
+    ) -> Result<ClusterRoute, CommandError> {
+        let mut properties = self.apply_overrides(properties, owner)?;
+        let listed = brokers.with_defaults(&properties);
+        if let Some(requested) = protocol_from_scheme(&listed) {
             let configured = properties.protocol().map(str::parse::<Protocol>);
-            if let Some(Ok(configured)) = configured.filter(|configured| *configured != Ok(requested)) {
-                let message =
-                    format!("the address requires {requested}, but security.protocol is {configured}");
-                return Err(Failure::usage(message));
+            if let Some(Ok(configured)) =
+                configured.filter(|configured| *configured != Ok(requested))
+            {
+                let message = format!(
+                    "the address requires {requested}, but security.protocol is {configured}"
+                );
+                return Err(CommandError::usage(message));
             }
             properties.set("security.protocol", requested.to_string());
         }
-        let security = security_of(&properties, owner, &origin)?;
-        Ok(Route {
-            addresses: addresses(&listed, brokers.port)?,
+        let security = load_security(&properties, owner, &origin)?;
+        Ok(ClusterRoute {
+            addresses: parse_addresses(&listed, brokers.default_port)?,
             client_id: properties.client_id().map(str::to_owned),
-            ways: vec![security],
-            origin,
+            security_candidates: vec![security],
+            origin_hint: origin,
         })
     }
 
     /// Builds a route from discovered settings. Leaves them out if their credentials could reach an
     /// untrusted broker.
-    fn found/*>route_from_discovered*/(&self, mut discovered: Found, brokers: &Brokers<'_>) -> Result<Route, Failure> {
+    fn route_from_discovered(
+        &self,
+        mut discovered: DiscoveredSettings,
+        brokers: &BootstrapBrokers<'_>,
+    ) -> Result<ClusterRoute, CommandError> {
         let path = discovered.path.display();
-        let origin = if discovered.is_of_node {
+        let origin = if discovered.is_from_node {
             format!(
                 "The settings are from {path}, and trust only the cluster's authority: with a certificate of your \
                  own, see docs/tls.md. {SETTINGS_HINT}"
@@ -153,29 +164,30 @@ impl Credentials {
         } else {
             format!("The settings are from {path}. {SETTINGS_HINT}")
         };
-        let mut preferred = discovered.choices.remove(0);
+        let mut preferred = discovered.candidates.remove(0);
         // With an explicit login, neither authenticate with the node's key nor fall back to an
         // anonymous connection.
         let has_explicit_login = self
             .command_property
             .iter()
             .any(|(key, _)| key.starts_with("sasl."));
-        if has_explicit_login && discovered.is_of_node {
+        if has_explicit_login && discovered.is_from_node {
             preferred.set("ssl.keystore.location", "");
         }
         let has_brokers = preferred.bootstrap().is_some();
-        let configured = Brokers {
+        let configured = BootstrapBrokers {
             given: &[],
-            port: KAFKA_PORT,
+            default_port: KAFKA_PORT,
         }
-        .listed(&preferred);
-        let preferred = self.overridden(preferred, &discovered.owner)?;
-        let configured = addresses(&configured, KAFKA_PORT)?;
-        let listed = brokers.listed(&preferred);
-        let requested = addresses(&listed, brokers.port)?;
-        let targets_configured = has_brokers && requested.iter().all(|address| configured.contains(address));
-        if targets_configured && !discovered.is_of_node {
-            return self.named(preferred, &discovered.owner, brokers, origin);
+        .with_defaults(&preferred);
+        let preferred = self.apply_overrides(preferred, &discovered.owner)?;
+        let configured = parse_addresses(&configured, KAFKA_PORT)?;
+        let listed = brokers.with_defaults(&preferred);
+        let requested = parse_addresses(&listed, brokers.default_port)?;
+        let targets_configured =
+            has_brokers && requested.iter().all(|address| configured.contains(address));
+        if targets_configured && !discovered.is_from_node {
+            return self.route_from_explicit(preferred, &discovered.owner, brokers, origin);
         }
         // An override that trusts another authority, or turns TLS off, could leak the discovered
         // password.
@@ -183,44 +195,51 @@ impl Credentials {
             key.starts_with("sasl.") || ["client.id", "bootstrap.servers"].contains(&key.as_str())
         });
         let security = if keeps_trust {
-            security_of(&preferred, &discovered.owner, &origin)?
+            load_security(&preferred, &discovered.owner, &origin)?
         } else {
             Security::plaintext()
         };
         if !security.tls().is_some_and(|tls| tls.is_pinned()) {
             let mut bare = Properties::new();
             bare.set("bootstrap.servers", listed.join(","));
-            let origin = format!("The settings in {path} were not used for this command. {SETTINGS_HINT}");
-            return self.named(bare, &Owner::default(), brokers, origin);
+            let origin =
+                format!("The settings in {path} were not used for this command. {SETTINGS_HINT}");
+            return self.route_from_explicit(bare, &FileOwner::default(), brokers, origin);
         }
         let mut candidates = vec![security];
         if !has_explicit_login {
             let fallbacks = discovered
-                .choices
+                .candidates
                 .iter()
-                .map(|properties| security_of(properties, &discovered.owner, &origin));
+                .map(|properties| load_security(properties, &discovered.owner, &origin));
             candidates.extend(fallbacks.flatten());
             // A plaintext listener at an address that should have TLS belongs to someone else.
-            let needs_tls = protocol_of(&listed).is_some() || targets_configured && discovered.has_tls;
+            let needs_tls = protocol_from_scheme(&listed).is_some()
+                || targets_configured && discovered.listener_has_tls;
             candidates.extend((!needs_tls).then(Security::plaintext));
         }
-        Ok(Route {
+        Ok(ClusterRoute {
             addresses: requested,
             client_id: preferred.client_id().map(str::to_owned),
-            ways: candidates,
-            origin,
+            security_candidates: candidates,
+            origin_hint: origin,
         })
     }
 
     /// Returns `properties` with the settings of `-X` applied.
-    fn overridden/*>apply_overrides*/(&self, mut properties: Properties, owner: &Owner) -> Result<Properties, Failure> {
+    fn apply_overrides(
+        &self,
+        mut properties: Properties,
+        owner: &FileOwner,
+    ) -> Result<Properties, CommandError> {
         for (key, value) in &self.command_property {
             let value = value.expose_secret();
             if key == "sasl.password.file" && !value.is_empty() && owner.is_foreign() {
-                // The caller names this file, and the owner of the other settings may not be able to read it.
-                let unreadable = |e| Failure::usage(format!("{value} can't be read: {e}"));
+                // The caller names this file, and the owner of the other settings may not be able
+                // to read it.
+                let unreadable = |e| CommandError::usage(format!("{value} can't be read: {e}"));
                 let read = || read_saved_text(Path::new(value)).map_err(unreadable);
-                let text = Owner::of_file(Path::new(value)).act(read)?;
+                let text = FileOwner::for_file(Path::new(value)).run_as(read)?;
                 let line = text.lines().next();
                 properties.set("sasl.password", line.unwrap_or_default());
             } else {
@@ -233,24 +252,29 @@ impl Credentials {
 
 /// Reads a `client.properties` as its owner. Returns the settings, the owner, and a hint that names
 /// the file.
-fn read_named/*>read_settings_file*/(path: &Path) -> Result<(Properties, Owner, String), Failure> {
+fn read_settings_file(path: &Path) -> Result<(Properties, FileOwner, String), CommandError> {
     let origin = format!("The settings are from {}.", path.display());
-    let owner = Owner::of_file(path);
-    let properties = owner.act(|| Ok(Properties::read(path)?))?;
+    let owner = FileOwner::for_file(path);
+    let properties = owner.run_as(|| Ok(Properties::read(path)?))?;
     Ok((properties, owner, origin))
 }
 
 /// Builds the TLS and SASL configuration. Reads the files that the settings name as the owner of
 /// the settings.
-fn security_of/*>load_security*/(properties: &Properties, owner: &Owner, origin: &str) -> Result<Security, Failure> {
-    let with_origin = |failure| Failure {
+fn load_security(
+    properties: &Properties,
+    owner: &FileOwner,
+    origin: &str,
+) -> Result<Security, CommandError> {
+    let with_origin = |failure| CommandError {
         hint: Some(origin.to_owned()),
         ..failure
     };
-    let security =
-        owner.act(|| Security::from_properties(properties).map_err(|error| with_origin(error.into())))?;
+    let security = owner.run_as(|| {
+        Security::from_properties(properties).map_err(|error| with_origin(error.into()))
+    })?;
     if owner.is_foreign() && security.login().is_some_and(|login| login.reads_file()) {
-        Err(with_origin(Failure::usage(
+        Err(with_origin(CommandError::usage(
             "root does not read a token file that another user's settings name: run this as that user",
         )))
     } else {
@@ -258,11 +282,13 @@ fn security_of/*>load_security*/(properties: &Properties, owner: &Owner, origin:
     }
 }
 
-impl Brokers<'_> {
+impl BootstrapBrokers<'_> {
     /// Returns the given addresses, else `bootstrap.servers`, else this host. `bootstrap.servers`
     /// only counts for the Kafka protocol.
-    fn listed/*>with_defaults*/(&self, properties: &Properties) -> Vec<String> {
-        let configured = properties.bootstrap().filter(|_| self.port == KAFKA_PORT);
+    fn with_defaults(&self, properties: &Properties) -> Vec<String> {
+        let configured = properties
+            .bootstrap()
+            .filter(|_| self.default_port == KAFKA_PORT);
         match (self.given, configured) {
             ([], Some(list)) => list.split(',').map(str::to_owned).collect(),
             ([], None) => vec!["127.0.0.1".to_owned()],
@@ -271,37 +297,40 @@ impl Brokers<'_> {
     }
 }
 
-impl Found {
+impl DiscoveredSettings {
     /// Searches the user's configuration directory for settings, and then this machine's security
     /// directory.
-    fn look/*>discover*/() -> Result<Option<Self>, Failure> {
+    fn discover() -> Result<Option<Self>, CommandError> {
         let env_path = |name| {
             env::var_os(name)
                 .filter(|value| !value.is_empty())
                 .map(PathBuf::from)
         };
-        let config_dir = env_path("XDG_CONFIG_HOME").or_else(|| Some(env_path("HOME")?.join(".config")));
+        let config_dir =
+            env_path("XDG_CONFIG_HOME").or_else(|| Some(env_path("HOME")?.join(".config")));
         let user_file = config_dir.map(|config_dir| config_dir.join("corelog/client.properties"));
         let Some(path) = user_file.filter(|path| path.exists()) else {
-            let Some(directory) = Directory::of_this_machine() else {
+            let Some(directory) = SecurityDir::from_env_or_default() else {
                 return Ok(None);
             };
-            let owner =
-                Owner::of_directory(&directory).or(Owner::of_file(&directory.client_properties()));
-            let settings = owner.act(|| Self::of_node(&directory))?;
-            let has_login = settings.as_ref().is_some_and(|settings| settings.choices.len() > 1);
+            let owner = FileOwner::for_directory(&directory)
+                .or(FileOwner::for_file(&directory.client_properties_path()));
+            let settings = owner.run_as(|| Self::from_security_directory(&directory))?;
+            let has_login = settings
+                .as_ref()
+                .is_some_and(|settings| settings.candidates.len() > 1);
             if !has_login {
-                owner.warn_of_roots_keys(&directory);
+                owner.warn_if_root_owns_key(&directory);
             }
             return Ok(settings.map(|settings| Self { owner, ..settings }));
         };
-        let owner = Owner::of_file(&path);
+        let owner = FileOwner::for_file(&path);
         Ok(Some(Self {
-            choices: vec![owner.act(|| Ok(Properties::read(&path)?))?],
+            candidates: vec![owner.run_as(|| Ok(Properties::read(&path)?))?],
             owner,
             path,
-            is_of_node: false,
-            has_tls: false,
+            is_from_node: false,
+            listener_has_tls: false,
         }))
     }
 
@@ -310,67 +339,70 @@ impl Found {
     ///
     /// Only the owner of the files can read the secrets. Other users get just the authority, and
     /// can add a login with `-X`.
-    fn of_node/*>from_security_directory*/(directory: &Directory) -> Result<Option<Self>, Failure> {
+    fn from_security_directory(directory: &SecurityDir) -> Result<Option<Self>, CommandError> {
         let is_readable = |path: &Path| File::open(path).is_ok();
-        if !is_readable(&directory.authority_certificate()) {
+        if !is_readable(&directory.authority_certificate_path()) {
             return Ok(None);
         }
         let mut candidates = Vec::new();
-        if is_readable(&directory.client_properties()) {
-            candidates.push(Properties::read(directory.client_properties())?);
+        if is_readable(&directory.client_properties_path()) {
+            candidates.push(Properties::read(directory.client_properties_path())?);
         }
         let mut with_node_key = Properties::new();
-        if is_readable(&directory.node_key_store()) {
+        if is_readable(&directory.node_key_store_path()) {
             with_node_key.set(
                 "ssl.keystore.location",
-                directory.node_key_store().to_string_lossy(),
+                directory.node_key_store_path().to_string_lossy(),
             );
         }
         candidates.push(with_node_key);
         for candidate in &mut candidates {
             candidate.set(
                 "ssl.truststore.location",
-                directory.authority_certificate().to_string_lossy(),
+                directory.authority_certificate_path().to_string_lossy(),
             );
-            if let Some(address) = directory.bootstrap() {
+            if let Some(address) = directory.bootstrap_server() {
                 candidate.set("bootstrap.servers", address);
             }
         }
         Ok(Some(Self {
             path: directory.path().to_owned(),
-            owner: Owner::default(),
-            choices: candidates,
-            is_of_node: true,
-            has_tls: directory.address().has_tls,
+            owner: FileOwner::default(),
+            candidates,
+            is_from_node: true,
+            listener_has_tls: directory.load_address().has_tls,
         }))
     }
 }
 
-impl Route {
+impl ClusterRoute {
     /// Builds the route to a second cluster from this file alone, which must have
     /// `bootstrap.servers`.
-    pub(crate) fn of_file/*>from_file*/(path: &Path) -> Result<Self, Failure> {
-        let (properties, owner, origin) = read_named(path)?;
+    pub(crate) fn from_file(path: &Path) -> Result<Self, CommandError> {
+        let (properties, owner, origin) = read_settings_file(path)?;
         if properties.bootstrap().is_none() {
             let path = path.display();
-            return Err(Failure::usage(format!(
+            return Err(CommandError::usage(format!(
                 "{path} names no broker: add bootstrap.servers=HOST:PORT"
             )));
         }
-        let brokers = Brokers {
+        let brokers = BootstrapBrokers {
             given: &[],
-            port: KAFKA_PORT,
+            default_port: KAFKA_PORT,
         };
-        Credentials::default().named(properties, &owner, &brokers, origin)
+        CredentialArgs::default().route_from_explicit(properties, &owner, &brokers, origin)
     }
 
     /// Connects a Kafka client. A `client.id` in the settings overrides the one in `options`.
-    pub(crate) async fn client/*>connect_client*/(&self, mut options: Options) -> Result<Client, Failure> {
+    pub(crate) async fn connect_client(
+        &self,
+        mut options: ClientOptions,
+    ) -> Result<Client, CommandError> {
         if let Some(id) = &self.client_id {
             options.client_id.clone_from(id);
         }
         let open = |security| Client::connect_secure(&self.addresses, options.clone(), security);
-        self.connect(open).await
+        self.connect_with_fallback(open).await
     }
 
     /// Calls `open` with the preferred security settings, and after a mismatch once more with a
@@ -378,33 +410,39 @@ impl Route {
     ///
     /// A plaintext listener is retried without credentials. If the administrator's password is
     /// refused because it was changed, the node's key is tried.
-    pub(crate) async fn connect/*>connect_with_fallback*/<T, F>(&self, open: impl Fn(Security) -> F) -> Result<T, Failure>
+    pub(crate) async fn connect_with_fallback<T, F>(
+        &self,
+        open: impl Fn(Security) -> F,
+    ) -> Result<T, CommandError>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let error = match open(self.security()).await {
+        let error = match open(self.preferred_security()).await {
             Ok(opened) => return Ok(opened),
             Err(error) => error,
         };
-        if let Some(fallback) = self.instead(error.mismatch()) {
+        if let Some(fallback) = self.fallback_security(error.mismatch()) {
             match open(fallback).await {
                 Ok(opened) => return Ok(opened),
                 Err(fallback_error) if error.mismatch() == Some(Mismatch::HasNoTls) => {
-                    return Err(self.explained(Failure::of(&fallback_error), fallback_error.mismatch()));
+                    return Err(self.with_connect_hint(
+                        CommandError::from_client_error(&fallback_error),
+                        fallback_error.mismatch(),
+                    ));
                 }
                 Err(_) => {}
             }
         }
-        Err(self.explained(Failure::of(&error), error.mismatch()))
+        Err(self.with_connect_hint(CommandError::from_client_error(&error), error.mismatch()))
     }
 
     /// Returns the security settings to try first.
-    pub(crate) fn security/*>preferred_security*/(&self) -> Security {
-        self.ways[0].clone()
+    pub(crate) fn preferred_security(&self) -> Security {
+        self.security_candidates[0].clone()
     }
 
     /// Returns the security settings to try after the preferred ones failed with `mismatch`.
-    pub(crate) fn instead/*>fallback_security*/(&self, mismatch: Option<Mismatch>) -> Option<Security> {
+    pub(crate) fn fallback_security(&self, mismatch: Option<Mismatch>) -> Option<Security> {
         let needs_tls = match mismatch? {
             Mismatch::HasNoTls => false,
             Mismatch::Credentials
@@ -413,14 +451,20 @@ impl Route {
             | Mismatch::ClientCertificate => true,
             _ => return None,
         };
-        let mut fallbacks = self.ways.iter().skip(1);
-        fallbacks.find(|security| security.tls().is_some() == needs_tls).cloned()
+        let mut fallbacks = self.security_candidates.iter().skip(1);
+        fallbacks
+            .find(|security| security.tls().is_some() == needs_tls)
+            .cloned()
     }
 
     /// Adds a hint on what to do to the error of a failed first connection.
-    pub(crate) fn explained/*>with_connect_hint*/(&self, failure: Failure, mismatch: Option<Mismatch>) -> Failure {
+    pub(crate) fn with_connect_hint(
+        &self,
+        failure: CommandError,
+        mismatch: Option<Mismatch>,
+    ) -> CommandError {
         let hint = match (mismatch, failure.hint) {
-            (Some(mismatch), _) => format!("{} {}", mismatch.remedy(), self.origin),
+            (Some(mismatch), _) => format!("{} {}", mismatch.remedy(), self.origin_hint),
             (None, Some(hint)) => hint,
             (None, None)
                 if failure.message.contains("closed the connection")
@@ -435,7 +479,7 @@ impl Route {
                 self.addresses.join(", ")
             ),
         };
-        Failure {
+        CommandError {
             hint: Some(hint),
             ..failure
         }
@@ -444,7 +488,7 @@ impl Route {
 
 /// Replaces the value of a `sasl.*` or `ssl.*` setting in a command-line argument with `[hidden]`,
 /// so that a report can include the argument.
-pub(crate) fn without_secret/*>redact_argument*/(argument: &str) -> String {
+pub(crate) fn redact_argument(argument: &str) -> String {
     let start = ["sasl.", "ssl."]
         .iter()
         .filter_map(|start| argument.find(start))
@@ -471,7 +515,7 @@ mod tests {
             ),
             ("--topic=a", "--topic=a"),
         ] {
-            assert_eq!(without_secret(argument), redacted);
+            assert_eq!(redact_argument(argument), redacted);
         }
     }
 }

@@ -5,25 +5,26 @@ use std::time::Duration;
 
 use clap::Args;
 use corelog_base::NodeId;
-use corelog_client::{Client, Error, NodeWish};
+use corelog_client::{Client, DesiredNodeState, Error};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::common::{Common, Failure, print, say};
-use super::leaving::{Look, Stage};
-use super::moves::Progress;
-use super::terminal::counted;
+use super::common::{CommandError, CommonArgs, print, print_stderr};
+use super::drain_stage::{DrainSnapshot, DrainStage};
+use super::moves::DrainRateTracker;
+use super::terminal::pluralize;
 
 /// The pause between two polls of `--watch`.
-const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a poll may take before the brokers are reported as unresponsive.
-const SILENCE_MAX/*>POLL_TIMEOUT*/: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Move a node's replicas to other nodes. It stays a member, and gets replicas again after `undrain`.
+/// Move a node's replicas to other nodes. It stays a member, and gets replicas again after
+/// `undrain`.
 #[derive(Args)]
-pub(super) struct Drain/*>DrainArgs*/ {
+pub(super) struct DrainArgs {
     #[command(flatten)]
-    node: Node,
+    node: TargetNodeArgs,
     /// Wait until the node has no partitions left, and print the progress.
     #[arg(short, long)]
     watch: bool,
@@ -31,17 +32,17 @@ pub(super) struct Drain/*>DrainArgs*/ {
 
 /// Cancel the drain or the removal of a node, so that it gets replicas again.
 #[derive(Args)]
-pub(super) struct Undrain/*>UndrainArgs*/ {
+pub(super) struct UndrainArgs {
     #[command(flatten)]
-    node: Node,
+    node: TargetNodeArgs,
 }
 
-/// Move a node's replicas to other nodes, and then remove it from the cluster. Its process can be stopped once it
-/// has left.
+/// Move a node's replicas to other nodes, and then remove it from the cluster. Its process can be
+/// stopped once it has left.
 #[derive(Args)]
-pub(super) struct Remove/*>RemoveNodeArgs*/ {
+pub(super) struct RemoveNodeArgs {
     #[command(flatten)]
-    node: Node,
+    node: TargetNodeArgs,
     /// Wait until the node has left the cluster, and print the progress.
     #[arg(short, long)]
     watch: bool,
@@ -49,101 +50,105 @@ pub(super) struct Remove/*>RemoveNodeArgs*/ {
 
 /// The arguments that `cluster drain`, `undrain` and `remove` share.
 #[derive(Args)]
-struct Node/*>TargetNodeArgs*/ {
+struct TargetNodeArgs {
     /// The node's id: 'corelog cluster info' shows it.
     #[arg(value_name = "NODE")]
     id: i32,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-impl Drain {
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        self.node.ask(NodeWish::Drained, self.watch).await
+impl DrainArgs {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        self.node
+            .request_state(DesiredNodeState::Drained, self.watch)
+            .await
     }
 }
 
-impl Undrain {
+impl UndrainArgs {
     /// Makes the node active again, and prints a confirmation.
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        let client = self.node.common.client().await?;
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.node.common.connect().await?;
         client
-            .set_node(NodeId(self.node.id), NodeWish::Active)
+            .set_node_state(NodeId(self.node.id), DesiredNodeState::Active)
             .await?;
         let id = self.node.id;
-        self.node.say(
+        self.node.print_status(
             &format!("node {id} accepts partitions again"),
             json!({ "state": "active" }),
         )
     }
 }
 
-impl Remove {
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        self.node.ask(NodeWish::Removed, self.watch).await
+impl RemoveNodeArgs {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        self.node
+            .request_state(DesiredNodeState::Removed, self.watch)
+            .await
     }
 }
 
 /// Polls a node that is being drained or removed, and prints its progress.
-struct Watch/*>DrainWatcher*/<'a> {
-    node: &'a Node,
-    wish/*>desired_state*/: NodeWish,
+struct DrainWatcher<'a> {
+    node: &'a TargetNodeArgs,
+    desired_state: DesiredNodeState,
     client: Client,
     /// The highest number of partitions seen on the node, which is shown as the total.
-    most/*>partitions_max*/: u32,
+    partitions_max: u32,
     /// The lowest number of partitions seen on the node.
-    least/*>partitions_min*/: u32,
-    progress: Progress,
+    partitions_min: u32,
+    progress: DrainRateTracker,
     /// The number of consecutive polls in which no partition was moving off the node.
-    quiet/*>idle_polls*/: u32,
+    idle_polls: u32,
     /// The status line that was printed last, so that it is not repeated.
-    said/*>last_status*/: String,
+    last_status: String,
     /// The error that was printed last. Empty after a successful poll.
-    noted/*>last_error*/: String,
+    last_error: String,
 }
 
-impl Watch<'_> {
+impl DrainWatcher<'_> {
     /// Polls until the node has reached the desired state. Retriable errors and timeouts are
     /// printed, and polling continues.
-    async fn follow/*>run*/(mut self) -> Result<(), Failure> {
+    async fn run(mut self) -> Result<(), CommandError> {
         loop {
             let poll_start = Instant::now();
-            match timeout(SILENCE_MAX, self.look()).await {
+            match timeout(POLL_TIMEOUT, self.poll()).await {
                 Ok(Ok((stage, estimate))) => {
-                    self.noted.clear();
-                    if self.tell(stage, &estimate)? {
+                    self.last_error.clear();
+                    if self.report_stage(stage, &estimate)? {
                         return Ok(());
                     }
                 }
                 Ok(Err(error)) if !error.is_retriable() => return Err(error.into()),
-                Ok(Err(error)) => self.note(&error.to_string()),
-                Err(_) => match self.client.trouble().since(poll_start) {
-                    Some(error) => self.note(&error.to_string()),
-                    None => self.note("no broker responds"),
+                Ok(Err(error)) => self.report_poll_error(&error.to_string()),
+                Err(_) => match self.client.last_retry_error().since(poll_start) {
+                    Some(error) => self.report_poll_error(&error.to_string()),
+                    None => self.report_poll_error("no broker responds"),
                 },
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Returns the current stage of the drain, with a text about its speed while partitions are
     /// moving.
-    async fn look/*>poll*/(&mut self) -> Result<(Stage, String), Error> {
+    async fn poll(&mut self) -> Result<(DrainStage, String), Error> {
         let id = NodeId(self.node.id);
-        let snapshot = Look::at(&self.client, id).await?;
-        let stage = snapshot.stage(id, self.quiet, self.least);
-        if let Stage::Moves(remaining) | Stage::Waits(remaining, _) = stage {
-            self.least = self.least.min(remaining);
+        let snapshot = DrainSnapshot::fetch(&self.client, id).await?;
+        let stage = snapshot.stage(id, self.idle_polls, self.partitions_min);
+        if let DrainStage::Moving(remaining) | DrainStage::Blocked(remaining, _) = stage {
+            self.partitions_min = self.partitions_min.min(remaining);
         }
-        self.quiet = if snapshot.is_leaving(id) {
+        self.idle_polls = if snapshot.has_moves_from(id) {
             0
         } else {
-            self.quiet + 1
+            self.idle_polls + 1
         };
         let estimate = match stage {
-            Stage::Moves(_) => self
+            DrainStage::Moving(_) => self
                 .progress
-                .look(&self.client, Some(id))
+                .sample(&self.client, Some(id))
                 .await?
                 .to_string(),
             _ => String::new(),
@@ -155,91 +160,100 @@ impl Watch<'_> {
     ///
     /// # Errors
     /// If the node was undrained meanwhile, or printing fails.
-    fn tell/*>report_stage*/(&mut self, stage: Stage, estimate: &str) -> Result<bool, Failure> {
+    fn report_stage(&mut self, stage: DrainStage, estimate: &str) -> Result<bool, CommandError> {
         let node = self.node.id;
         let cancel = format!("cancel with `corelog cluster undrain {node}`");
         let (text, details) = match stage {
-            Stage::Gone => {
+            DrainStage::Removed => {
                 let text = format!("node {node} has left the cluster");
-                self.node.say(&text, json!({ "state": "removed" }))?;
+                self.node
+                    .print_status(&text, json!({ "state": "removed" }))?;
                 return Ok(true);
             }
-            Stage::Empty(_) if self.wish == NodeWish::Drained => {
+            DrainStage::Empty(_) if self.desired_state == DesiredNodeState::Drained => {
                 let text = format!("node {node} has no partitions any more");
-                self.node.say(&text, json!({ "partitions": 0 }))?;
+                self.node.print_status(&text, json!({ "partitions": 0 }))?;
                 return Ok(true);
             }
-            Stage::Undrained => {
-                return Err(Failure::refused(format!(
+            DrainStage::Undrained => {
+                return Err(CommandError::refused(format!(
                     "node {node} accepts partitions again: somebody has undrained it"
                 )));
             }
-            Stage::Empty(None) => (
+            DrainStage::Empty(None) => (
                 format!("node {node} has no partitions any more, and is about to leave"),
                 json!({ "partitions": 0 }),
             ),
-            Stage::Empty(Some(reason)) => (
+            DrainStage::Empty(Some(reason)) => (
                 format!(
                     "node {node} has no partitions any more, and waits until it may leave: {reason}"
                 ),
                 json!({ "partitions": 0, "waits": reason }),
             ),
-            Stage::Moves(remaining) => {
-                self.most = self.most.max(remaining);
-                let total = counted(self.most as usize, "partition");
+            DrainStage::Moving(remaining) => {
+                self.partitions_max = self.partitions_max.max(remaining);
+                let total = pluralize(self.partitions_max as usize, "partition");
                 (
                     format!("node {node}: {remaining} of {total} left, {estimate}; {cancel}"),
                     json!({ "partitions": remaining, "progress": estimate }),
                 )
             }
-            Stage::Waits(remaining, reason) => (
+            DrainStage::Blocked(remaining, reason) => (
                 format!(
                     "node {node}: {} left; {reason}; {cancel}",
-                    counted(remaining as usize, "partition")
+                    pluralize(remaining as usize, "partition")
                 ),
                 json!({ "partitions": remaining, "waits": reason }),
             ),
         };
-        if text != self.said {
-            self.node.say(&text, details)?;
-            self.said = text;
+        if text != self.last_status {
+            self.node.print_status(&text, details)?;
+            self.last_status = text;
         }
         Ok(false)
     }
 
     /// Prints why a poll failed, unless the previous one failed for the same reason.
-    fn note/*>report_poll_error*/(&mut self, reason: &str) {
-        if self.noted != reason {
-            say(&format!("corelog: cannot get the progress, retrying: {reason}"));
-            reason.clone_into(&mut self.noted);
+    fn report_poll_error(&mut self, reason: &str) {
+        if self.last_error != reason {
+            print_stderr(&format!(
+                "corelog: cannot get the progress, retrying: {reason}"
+            ));
+            reason.clone_into(&mut self.last_error);
         }
     }
 }
 
-impl Node {
+impl TargetNodeArgs {
     /// Requests the drain or removal of the node. Then either watches it to the end, or prints how
     /// many partitions must move.
-    async fn ask/*>request_state*/(self, desired_state: NodeWish, should_watch: bool) -> Result<(), Failure> {
+    async fn request_state(
+        self,
+        desired_state: DesiredNodeState,
+        should_watch: bool,
+    ) -> Result<(), CommandError> {
         let node = NodeId(self.id);
-        let client = self.common.client().await?;
-        client.set_node(node, desired_state).await?;
+        let client = self.common.connect().await?;
+        client.set_node_state(node, desired_state).await?;
         if should_watch {
-            let watcher = Watch {
+            let watcher = DrainWatcher {
                 node: &self,
-                wish: desired_state,
+                desired_state,
                 client,
-                most: 0,
-                least: u32::MAX,
-                progress: Progress::default(),
-                quiet: 0,
-                said: String::new(),
-                noted: String::new(),
+                partitions_max: 0,
+                partitions_min: u32::MAX,
+                progress: DrainRateTracker::default(),
+                idle_polls: 0,
+                last_status: String::new(),
+                last_error: String::new(),
             };
-            return watcher.follow().await;
+            return watcher.run().await;
         }
         let health = client.health().await?;
         let mut nodes = health.nodes.iter();
-        let replica_count = nodes.find(|status| status.node == node).map(|n| n.holds);
+        let replica_count = nodes
+            .find(|status| status.node == node)
+            .map(|n| n.replica_count);
         let replica_count = replica_count.unwrap_or(0);
         let hint = match replica_count {
             0 => "",
@@ -247,13 +261,13 @@ impl Node {
         };
         let text = format!(
             "node {node} is moving {} to other nodes{hint}",
-            counted(replica_count as usize, "partition")
+            pluralize(replica_count as usize, "partition")
         );
-        self.say(&text, json!({ "partitions": replica_count }))
+        self.print_status(&text, json!({ "partitions": replica_count }))
     }
 
     /// Prints `text`, or with `--format json` one line with `details` and the node's id.
-    fn say/*>print_status*/(&self, text: &str, mut details: serde_json::Value) -> Result<(), Failure> {
+    fn print_status(&self, text: &str, mut details: serde_json::Value) -> Result<(), CommandError> {
         if !self.common.is_json() {
             return print(&format!("{text}\n"));
         }

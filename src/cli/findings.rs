@@ -4,13 +4,13 @@ use corelog_client::Finding;
 use serde_json::{Value, json};
 
 /// The number of partitions that a finding names besides its first. The rest are only counted.
-const OTHERS_MAX/*>OTHER_PARTITIONS_MAX*/: usize = 2;
+const OTHER_PARTITIONS_MAX: usize = 2;
 
 /// Formats a finding as one line: its node and partitions, its message, and the command that
 /// resolves it. The message and the command refer to the first partition.
-pub(super) fn line/*>format_finding*/(finding: &Finding) -> String {
+pub(super) fn format_finding(finding: &Finding) -> String {
     let node = finding.node.map(|node| format!("node {node}"));
-    let location: Vec<String> = node.into_iter().chain(partitions(finding)).collect();
+    let location: Vec<String> = node.into_iter().chain(format_partitions(finding)).collect();
     let mut line = if location.is_empty() {
         finding.message.clone()
     } else {
@@ -22,7 +22,7 @@ pub(super) fn line/*>format_finding*/(finding: &Finding) -> String {
     line
 }
 
-pub(super) fn documents/*>findings_to_json*/(findings: &[Finding]) -> Vec<Value> {
+pub(super) fn findings_to_json(findings: &[Finding]) -> Vec<Value> {
     let document = |finding: &Finding| {
         let partitions = finding.partitions.iter();
         let partitions =
@@ -41,11 +41,11 @@ pub(super) fn documents/*>findings_to_json*/(findings: &[Finding]) -> Vec<Value>
 
 /// Names the partitions of a finding, as in `t-0 (also t-1, t-2 and 6 more)`. Returns `None` if it
 /// has none.
-fn partitions/*>format_partitions*/(finding: &Finding) -> Option<String> {
+fn format_partitions(finding: &Finding) -> Option<String> {
     let names = finding.partitions.iter();
     let mut names = names.map(|(topic, index)| format!("{topic}-{index}"));
     let first = names.next()?;
-    let others: Vec<String> = names.take(OTHERS_MAX).collect();
+    let others: Vec<String> = names.take(OTHER_PARTITIONS_MAX).collect();
     let more = (finding.partition_count as usize).saturating_sub(1 + others.len());
     Some(match (others.join(", "), more) {
         (others, _) if others.is_empty() => first,
@@ -60,7 +60,7 @@ mod tests {
     use corelog_base::NodeId;
 
     #[test]
-    fn a_line_says_where_why_and_what_to_run/*>a_line_has_location_message_and_command*/() {
+    fn a_line_has_location_message_and_command() {
         let mut finding = Finding {
             kind: "k".into(),
             node: None,
@@ -69,12 +69,12 @@ mod tests {
             message: "why".into(),
             command: None,
         };
-        assert_eq!(line(&finding), "why");
+        assert_eq!(format_finding(&finding), "why");
         finding.node = Some(NodeId(2));
         finding.partitions = (0..4).map(|index| ("t".into(), index)).collect();
         finding.partition_count = 9;
         finding.command = Some("end t 0".into());
         let expected = "node 2, t-0 (also t-1, t-2 and 6 more): why; run 'end t 0'";
-        assert_eq!(line(&finding), expected);
+        assert_eq!(format_finding(&finding), expected);
     }
 }

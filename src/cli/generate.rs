@@ -4,21 +4,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use corelog_metrics::prometheus::{AlertOptions, dashboard, rule_file};
+use corelog_metrics::prometheus::{AlertOptions, alert_rules_yaml, dashboard};
 
 use super::common::{print, run};
 use super::quantity::parse_duration;
 
 /// Print alerts for Prometheus, or a dashboard for Grafana.
 #[derive(Args)]
-pub(crate) struct Generate/*>GenerateArgs*/ {
+pub(crate) struct GenerateArgs {
     #[command(subcommand)]
-    what/*>command*/: What,
+    command: GenerateCommand,
 }
 
 /// The subcommands of `corelog generate`.
 #[derive(Subcommand)]
-enum What/*>GenerateCommand*/ {
+enum GenerateCommand {
     /// Print ten alerting rules, as a file for Prometheus' rule_files.
     #[command(
         after_help = "For example: corelog generate alerts > /etc/prometheus/corelog.rules.yml"
@@ -47,20 +47,20 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "give a time from 1s to 1h: the metrics change once per second".to_owned())
 }
 
-impl Generate {
+impl GenerateArgs {
     /// Prints the alerting rules or the dashboard.
     pub(crate) fn run(self) -> ExitCode {
-        let text = match self.what {
-            What::Alerts {
+        let text = match self.command {
+            GenerateCommand::Alerts {
                 scrape_interval,
                 lag,
                 manual,
-            } => rule_file(&AlertOptions {
+            } => alert_rules_yaml(&AlertOptions {
                 scrape_interval,
                 lag_max: lag,
-                manual,
+                manual_url: manual,
             }),
-            What::Grafana => format!("{:#}\n", dashboard()),
+            GenerateCommand::Grafana => format!("{:#}\n", dashboard()),
         };
         run(async move { print(&text) })
     }

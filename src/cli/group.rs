@@ -9,59 +9,60 @@ use corelog_client::{Client, Error, Isolation, ListedGroup, TopicPartition};
 use serde_json::json;
 
 use super::common::{
-    Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named,
+    CommandError, CommonArgs, check_failures, fetch_topics, format_table, has_error_code, print,
+    print_json, print_stderr, run,
 };
-use super::group_details::{Describe, no_such_group, shown};
-use super::group_lags::lags;
-use super::listing::GROUPS;
-use super::selection::Partitions;
-use super::start::{Located, OFFSET_HELP, Place, parse_offset_arg};
-use super::terminal::{counted, visible};
+use super::group_details::{DescribeGroupsArgs, display_or_dash, no_such_group};
+use super::group_lags::fetch_group_lags;
+use super::listing::GROUP_LISTING;
+use super::offsets::{OFFSET_HELP, OffsetArg, ResolvedOffset, parse_offset_arg};
+use super::selection::PartitionFilterArgs;
+use super::terminal::{escape_line, pluralize};
 
 /// List, describe and delete consumer groups, and reset their offsets.
 #[derive(Args)]
-pub(crate) struct Group/*>GroupArgs*/ {
+pub(crate) struct GroupArgs {
     #[command(subcommand)]
-    command: Command,
+    command: GroupCommand,
 }
 
 /// The subcommands of `corelog group`.
 #[derive(Subcommand)]
-enum Command/*>GroupCommand*/ {
+enum GroupCommand {
     /// List groups, with their lag in records.
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListGroupsArgs),
     /// Show a group's members, its committed offsets and its lag.
     #[command(visible_alias = "info")]
-    Describe(Describe),
+    Describe(DescribeGroupsArgs),
     /// Reset a group's offsets; it must have no members.
     #[command(alias = "reset-offsets")]
-    Seek(Seek),
+    Seek(SeekGroupArgs),
     /// Delete some of a group's offsets.
     #[command(alias = "delete-offsets")]
-    OffsetDelete(OffsetDelete),
+    OffsetDelete(DeleteOffsetsArgs),
     /// Delete groups without members, with all their offsets.
     #[command(visible_alias = "rm")]
-    Delete(Delete),
+    Delete(DeleteGroupsArgs),
 }
 
 /// The arguments of `corelog group list`.
 #[derive(Args)]
-struct List/*>ListGroupsArgs*/ {
+struct ListGroupsArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog group seek`.
 #[derive(Args)]
 #[command(after_help = OFFSET_HELP)]
-struct Seek/*>SeekGroupArgs*/ {
+struct SeekGroupArgs {
     /// The group id.
     #[arg(value_name = "GROUP")]
     group: String,
     /// The new offset: start, end, N, +N after the start, -N before the end, @TIME.
     #[arg(long, value_name = "OFFSET", value_parser = parse_offset_arg, allow_hyphen_values = true)]
-    to: Place,
+    to: OffsetArg,
     /// Only these topics. Default: all topics in which the group has committed offsets.
     #[arg(
         short,
@@ -72,17 +73,17 @@ struct Seek/*>SeekGroupArgs*/ {
     )]
     topics: Vec<String>,
     #[command(flatten)]
-    partitions: Partitions,
+    partitions: PartitionFilterArgs,
     /// Only show the new offsets.
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog group offset-delete`.
 #[derive(Args)]
-struct OffsetDelete/*>DeleteOffsetsArgs*/ {
+struct DeleteOffsetsArgs {
     /// The group id.
     #[arg(value_name = "GROUP")]
     group: String,
@@ -97,17 +98,17 @@ struct OffsetDelete/*>DeleteOffsetsArgs*/ {
     )]
     topics: Vec<String>,
     #[command(flatten)]
-    partitions: Partitions,
+    partitions: PartitionFilterArgs,
     /// Only show which offsets would be deleted.
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog group delete`.
 #[derive(Args)]
-struct Delete/*>DeleteGroupsArgs*/ {
+struct DeleteGroupsArgs {
     /// The group ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
@@ -115,41 +116,53 @@ struct Delete/*>DeleteGroupsArgs*/ {
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-impl Group {
+impl GroupArgs {
     /// Runs the selected `group` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::List(list) => run(list.run()),
-            Command::Describe(describe) => run(describe.run()),
-            Command::Seek(seek) => run(seek.run()),
-            Command::OffsetDelete(delete) => run(delete.run()),
-            Command::Delete(delete) => run(delete.run()),
+            GroupCommand::List(list) => run(list.run()),
+            GroupCommand::Describe(describe) => run(describe.run()),
+            GroupCommand::Seek(seek) => run(seek.run()),
+            GroupCommand::OffsetDelete(delete) => run(delete.run()),
+            GroupCommand::Delete(delete) => run(delete.run()),
         }
     }
 }
 
-impl List {
+impl ListGroupsArgs {
     /// Prints the groups with their lag. Fails afterwards if the list may be incomplete.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let list = async || client.list_known_groups().await;
-        let ((groups, failed), completeness) = GROUPS.ask(&client, list).await?;
-        let lags = lags(&client, &groups).await;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let list = async || client.list_reachable_groups().await;
+        let ((groups, failed), completeness) = GROUP_LISTING.fetch(&client, list).await?;
+        let lags = fetch_group_lags(&client, &groups).await;
         self.print(groups, &lags)?;
-        let responded_count = client.known().brokers.len().saturating_sub(failed.len());
+        let responded_count = client
+            .cached_metadata()
+            .brokers
+            .len()
+            .saturating_sub(failed.len());
         let failed = failed.into_iter().map(|(broker, error)| {
             let name = format!("broker {} at {}", broker.node, broker.address());
             (name, error)
         });
-        outcomes(responded_count, &failed.collect::<Vec<_>>(), "list the groups of")?;
+        check_failures(
+            responded_count,
+            &failed.collect::<Vec<_>>(),
+            "list the groups of",
+        )?;
         completeness
     }
 
     /// Prints the groups as a table or as JSON. `lags` has the known lags by group id.
-    fn print(&self, groups: Vec<ListedGroup>, lags: &BTreeMap<String, u64>) -> Result<(), Failure> {
+    fn print(
+        &self,
+        groups: Vec<ListedGroup>,
+        lags: &BTreeMap<String, u64>,
+    ) -> Result<(), CommandError> {
         if self.common.is_json() {
             let groups = groups.iter().map(|group| {
                 json!({
@@ -165,33 +178,34 @@ impl List {
         }
         let rows = groups.into_iter().map(|group| {
             let coordinator = group.coordinator.to_string();
-            let lag = shown(lags.get(&group.id));
+            let lag = display_or_dash(lags.get(&group.id));
             vec![group.id, group.kind, group.state, coordinator, lag]
         });
         let rows: Vec<Vec<String>> = rows.collect();
-        print(&table(
+        print(&format_table(
             &["GROUP", "TYPE", "STATE", "COORDINATOR", "LAG"],
             &rows,
         ))
     }
 }
 
-impl Seek {
+impl SeekGroupArgs {
     /// Commits the new offsets, and prints each partition's offset before and after.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let committed = client.committed(&self.group).await?;
-        let partitions = self.partitions(&client, &committed).await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let committed = client.committed_offsets(&self.group).await?;
+        let partitions = self.select_partitions(&client, &committed).await?;
         let resolved = self
             .to
-            .find(&client, &partitions, Isolation::Uncommitted)
+            .resolve(&client, &partitions, Isolation::Uncommitted)
             .await?;
-        let targets: Vec<(TopicPartition, Offset)> = resolved.into_iter().map(within_log).collect();
+        let targets: Vec<(TopicPartition, Offset)> =
+            resolved.into_iter().map(clamp_to_log).collect();
         let results = if self.dry {
             targets.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
         } else {
             let request = client.commit_offsets(&self.group, None, targets.clone());
-            request.await.map_err(|error| self.explain(&error))?
+            request.await.map_err(|error| self.commit_error(&error))?
         };
         let new_offsets: BTreeMap<TopicPartition, Offset> = targets.into_iter().collect();
         let mut rows = Vec::new();
@@ -207,8 +221,8 @@ impl Seek {
             rows.push(vec![
                 partition.topic.clone(),
                 partition.partition.to_string(),
-                shown(before),
-                shown(after),
+                display_or_dash(before),
+                display_or_dash(after),
             ]);
             values.push(json!({
                 "topic": partition.topic,
@@ -220,48 +234,51 @@ impl Seek {
         if let [(_, error), ..] = failed.as_slice()
             && rows.is_empty()
         {
-            return Err(self.explain(error));
+            return Err(self.commit_error(error));
         }
         if self.common.is_json() {
             print_json(&json!(values))?
         } else {
-            print(&table(&["TOPIC", "PARTITION", "BEFORE", "AFTER"], &rows))?
+            print(&format_table(
+                &["TOPIC", "PARTITION", "BEFORE", "AFTER"],
+                &rows,
+            ))?
         }
-        outcomes(rows.len(), &failed, "reset the offset of")
+        check_failures(rows.len(), &failed, "reset the offset of")
     }
 
     /// Returns the partitions to reset: the selected ones of `--topics`, or else of the committed
     /// offsets.
-    async fn partitions/*>select_partitions*/(
+    async fn select_partitions(
         &self,
         client: &Client,
         committed: &BTreeMap<TopicPartition, Offset>,
-    ) -> Result<Vec<TopicPartition>, Failure> {
+    ) -> Result<Vec<TopicPartition>, CommandError> {
         if !self.topics.is_empty() {
             return self
                 .partitions
-                .of_topics(&topics_named(client, &self.topics).await?);
+                .select_in_topics(&fetch_topics(client, &self.topics).await?);
         }
-        let missing = match self.partitions.choose(committed.keys().cloned().collect()) {
+        let missing = match self.partitions.select(committed.keys().cloned().collect()) {
             Ok(selected) if !selected.is_empty() => return Ok(selected),
             Ok(_) => "no offsets".to_owned(),
             Err(index) => format!("no offset for partition {index}"),
         };
-        let group = visible(&self.group);
-        Err(Failure::usage(format!(
+        let group = escape_line(&self.group);
+        Err(CommandError::usage(format!(
             "group {group} has {missing}: name topics with --topics"
         )))
     }
 
     /// Converts the error of a refused commit, with a hint if the group still has members.
-    fn explain/*>commit_error*/(&self, error: &Error) -> Failure {
-        let failure = Failure::of(error);
-        let has_members = has_code(error, &["UNKNOWN_MEMBER_ID"]);
-        Failure {
+    fn commit_error(&self, error: &Error) -> CommandError {
+        let failure = CommandError::from_client_error(error);
+        let has_members = has_error_code(error, &["UNKNOWN_MEMBER_ID"]);
+        CommandError {
             hint: if has_members {
                 Some(format!(
                     "Group {} has members: stop them first; 'corelog group describe {0}' shows them.",
-                    visible(&self.group)
+                    escape_line(&self.group)
                 ))
             } else {
                 failure.hint
@@ -271,13 +288,13 @@ impl Seek {
     }
 }
 
-impl OffsetDelete {
+impl DeleteOffsetsArgs {
     /// Deletes the offsets of the selected partitions, and prints how many there were.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let topics = topics_named(&client, &self.topics).await?;
-        let partitions = self.partitions.of_topics(&topics)?;
-        let committed = client.committed(&self.group).await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let topics = fetch_topics(&client, &self.topics).await?;
+        let partitions = self.partitions.select_in_topics(&topics)?;
+        let committed = client.committed_offsets(&self.group).await?;
         let results = if self.dry {
             partitions.into_iter().map(|p| (p, Ok(()))).collect()
         } else {
@@ -297,16 +314,19 @@ impl OffsetDelete {
         if self.common.is_json() {
             print_json(&json!(succeeded))?
         } else {
-            print(&format!("{verb} {}\n", counted(deleted_count, "committed offset")))?
+            print(&format!(
+                "{verb} {}\n",
+                pluralize(deleted_count, "committed offset")
+            ))?
         }
-        outcomes(succeeded.len(), &failed, "delete the offset of")
+        check_failures(succeeded.len(), &failed, "delete the offset of")
     }
 }
 
-impl Delete {
+impl DeleteGroupsArgs {
     /// Deletes each group, or with `--dry` checks that it could be deleted.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let mut succeeded = Vec::new();
         let mut failed = Vec::new();
         for group in &self.groups {
@@ -326,33 +346,33 @@ impl Delete {
         } else {
             let lines = succeeded
                 .iter()
-                .map(|group| format!("{verb} {}\n", visible(group)));
+                .map(|group| format!("{verb} {}\n", escape_line(group)));
             print(&lines.collect::<String>())?;
         }
-        outcomes(succeeded.len(), &failed, "delete group")
+        check_failures(succeeded.len(), &failed, "delete group")
     }
 }
 
 /// Moves an offset outside the log to the nearer end, as Kafka's tool does, and prints a warning.
-fn within_log/*>clamp_to_log*/(resolved: Located) -> (TopicPartition, Offset) {
+fn clamp_to_log(resolved: ResolvedOffset) -> (TopicPartition, Offset) {
     let offset = resolved.offset.min(resolved.end).max(resolved.start);
-    if let Some(outside) = resolved.outside() {
-        say(&format!("corelog: warning: {outside}: using {offset}"));
+    if let Some(outside) = resolved.out_of_range_message() {
+        print_stderr(&format!("corelog: warning: {outside}: using {offset}"));
     }
     (resolved.partition, offset)
 }
 
 /// Fails unless the group exists and has no members. The protocol has no request that only checks a
 /// deletion.
-async fn check_deletable(client: &Client, group: &str) -> Result<(), Failure> {
+async fn check_deletable(client: &Client, group: &str) -> Result<(), CommandError> {
     let described = client.describe_group(group).await?;
     match described.members.len() {
         _ if described.state == "Dead" => Err(no_such_group(&[group])),
         0 => Ok(()),
-        count => Err(Failure::refused(format!(
+        count => Err(CommandError::refused(format!(
             "group {} has {}: only a group without members can be deleted",
-            visible(group),
-            counted(count, "member")
+            escape_line(group),
+            pluralize(count, "member")
         ))),
     }
 }

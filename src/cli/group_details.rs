@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use corelog_base::Offset;
-use corelog_client::{Client, DescribedGroup, Error, Isolation, OffsetAt, TopicPartition};
+use corelog_client::{Client, DescribedGroup, Error, Isolation, OffsetSpec, TopicPartition};
 use corelog_metrics::{has_left_topic, lag_records};
 use serde_json::json;
 
 use super::common::{
-    Common, EXIT_PARTIAL, Failure, despite_offline, has_code, outcomes, print, print_json, say,
-    table, topics_named,
+    CommandError, CommonArgs, EXIT_PARTIAL, check_failures, check_none_offline, fetch_topics,
+    format_table, has_error_code, print, print_json, print_stderr,
 };
-use super::keyboard::until_quit;
-use super::screen::{REDRAW_EVERY, impatient, redraw};
-use super::terminal::{fields, visible};
+use super::keyboard::run_until_quit;
+use super::screen::{REDRAW_INTERVAL, redraw, short_timeout_options};
+use super::terminal::{escape_line, format_fields};
 
 /// The arguments of `corelog group describe`.
 #[derive(Args)]
-pub(super) struct Describe/*>DescribeGroupsArgs*/ {
+pub(super) struct DescribeGroupsArgs {
     /// The group ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
@@ -26,60 +26,63 @@ pub(super) struct Describe/*>DescribeGroupsArgs*/ {
     #[arg(short, long)]
     watch: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The result of describing the groups once, in both output formats.
-struct Looked/*>GroupsReport*/ {
+struct GroupsReport {
     text: String,
-    value/*>json*/: serde_json::Value,
+    json: serde_json::Value,
     /// Warnings about committed offsets beyond the end of a log.
     warnings: Vec<String>,
     /// An error if a group is missing, could not be described, or has an unknown lag.
-    outcome: Result<(), Failure>,
+    outcome: Result<(), CommandError>,
 }
 
 /// The offsets of a partition in which a group has a committed offset or an assignment.
-pub(super) struct Row/*>GroupPartitionRow*/ {
+pub(super) struct GroupPartitionRow {
     partition: TopicPartition,
     committed: Option<Offset>,
     /// The log start offset, if the leader has reported it.
-    start/*>log_start*/: Option<Offset>,
+    log_start: Option<Offset>,
     /// The high watermark, if the leader has reported it.
-    end/*>log_end*/: Option<Offset>,
+    log_end: Option<Offset>,
     /// The id of the member to which the partition is assigned.
     member: Option<String>,
     /// Whether the topic was deleted, so that there is no lag. Otherwise a missing end offset means
     /// that the lag is unknown.
-    is_deleted/*>is_topic_deleted*/: bool,
+    is_topic_deleted: bool,
     /// Whether the group's members now read only other topics. The lag then counts as 0.
-    is_left/*>is_topic_abandoned*/: bool,
+    is_topic_abandoned: bool,
 }
 
-impl Row {
+impl GroupPartitionRow {
     /// Returns the lag in records, or `None` if the log's offsets are unknown.
     fn lag(&self) -> Option<u64> {
-        let records = lag_records(self.committed.map(|offset| offset.0), self.start?.0..self.end?.0);
-        Some(if self.is_left { 0 } else { records })
+        let records = lag_records(
+            self.committed.map(|offset| offset.0),
+            self.log_start?.0..self.log_end?.0,
+        );
+        Some(if self.is_topic_abandoned { 0 } else { records })
     }
 
     /// Returns whether the lag is unknown although the topic exists.
-    fn is_unknown/*>is_lag_unknown*/(&self) -> bool {
-        self.lag().is_none() && !self.is_deleted
+    fn is_lag_unknown(&self) -> bool {
+        self.lag().is_none() && !self.is_topic_deleted
     }
 
     /// Returns `TOPIC-PARTITION`.
-    fn name/*>partition_name*/(&self) -> String {
+    fn partition_name(&self) -> String {
         format!("{}-{}", self.partition.topic, self.partition.partition)
     }
 }
 
 /// Looks up one offset per partition with ListOffsets. Leaves out the partitions for which that
 /// fails.
-async fn positions/*>fetch_offsets*/(
+async fn fetch_offsets(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
-    spec: OffsetAt,
+    spec: OffsetSpec,
 ) -> BTreeMap<TopicPartition, Offset> {
     let items = partitions.iter().map(|p| (p.clone(), spec)).collect();
     let results = client.list_offsets(items, Isolation::Uncommitted).await;
@@ -91,7 +94,7 @@ async fn positions/*>fetch_offsets*/(
 
 /// Returns the partitions that have a leader, and the names of deleted topics. Waits for offline
 /// partitions here, so that later requests don't wait again.
-async fn led/*>find_online_partitions*/(
+async fn find_online_partitions(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
 ) -> Result<(BTreeSet<TopicPartition>, Vec<String>), Error> {
@@ -100,11 +103,12 @@ async fn led/*>find_online_partitions*/(
     let mut deleted = Vec::new();
     // One unknown topic fails the whole lookup, so drop that topic and retry.
     let topics = loop {
-        match topics_named(client, &names).await {
+        match fetch_topics(client, &names).await {
             Ok(topics) => break topics,
             Err(error) => {
-                let deleted_index = names.iter().position(|name| error.names(name));
-                let deleted_index = deleted_index.filter(|_| has_code(&error, &["UNKNOWN_TOPIC"]));
+                let deleted_index = names.iter().position(|name| error.mentions(name));
+                let deleted_index =
+                    deleted_index.filter(|_| has_error_code(&error, &["UNKNOWN_TOPIC"]));
                 deleted.push(names.remove(deleted_index.ok_or(error)?));
             }
         }
@@ -114,74 +118,91 @@ async fn led/*>find_online_partitions*/(
         let metadata = topic.and_then(|topic| topic.partitions.get(&partition.partition));
         metadata.is_some_and(|metadata| metadata.leader.is_some())
     };
-    Ok((partitions.iter().filter(has_leader).cloned().collect(), deleted))
+    Ok((
+        partitions.iter().filter(has_leader).cloned().collect(),
+        deleted,
+    ))
 }
 
 /// Returns a group's partitions with their committed offsets, members and log offsets.
-async fn rows/*>fetch_rows*/(client: &Client, group: &str, described: &DescribedGroup) -> Result<Vec<Row>, Error> {
-    let mut rows = commits(client, group, described).await?;
+async fn fetch_rows(
+    client: &Client,
+    group: &str,
+    described: &DescribedGroup,
+) -> Result<Vec<GroupPartitionRow>, Error> {
+    let mut rows = fetch_committed_rows(client, group, described).await?;
     add_log_offsets(client, rows.iter_mut().collect()).await?;
     Ok(rows)
 }
 
 /// Returns a group's partitions with their committed offsets and members, but no log offsets yet.
-pub(super) async fn commits/*>fetch_committed_rows*/(
+pub(super) async fn fetch_committed_rows(
     client: &Client,
     group: &str,
     described: &DescribedGroup,
-) -> Result<Vec<Row>, Error> {
+) -> Result<Vec<GroupPartitionRow>, Error> {
     let committed = match described.kind {
-        "share" => client.share_starts(group).await?,
-        _ => client.committed(group).await?,
+        "share" => client.share_start_offsets(group).await?,
+        _ => client.committed_offsets(group).await?,
     };
     let mut assignees: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &described.members {
         let assigned = member.assigned.iter();
         assignees.extend(assigned.map(|partition| (partition.clone(), member.id.clone())));
     }
-    let partitions: BTreeSet<TopicPartition> = committed.keys().chain(assignees.keys()).cloned().collect();
-    let assigned_topics: BTreeSet<&str> = assignees.keys().map(|assigned| assigned.topic.as_str()).collect();
-    let rows = partitions.into_iter().map(|partition| Row {
+    let partitions: BTreeSet<TopicPartition> =
+        committed.keys().chain(assignees.keys()).cloned().collect();
+    let assigned_topics: BTreeSet<&str> = assignees
+        .keys()
+        .map(|assigned| assigned.topic.as_str())
+        .collect();
+    let rows = partitions.into_iter().map(|partition| GroupPartitionRow {
         committed: committed.get(&partition).copied(),
-        start: None,
-        end: None,
+        log_start: None,
+        log_end: None,
         member: assignees.get(&partition).cloned(),
-        is_deleted: false,
-        is_left: has_left_topic(&partition.topic, &assigned_topics),
+        is_topic_deleted: false,
+        is_topic_abandoned: has_left_topic(&partition.topic, &assigned_topics),
         partition,
     });
     Ok(rows.collect())
 }
 
 /// Fetches and fills in the log start and end offsets. The rows may belong to any number of groups.
-pub(super) async fn add_log_offsets(client: &Client, rows: Vec<&mut Row>) -> Result<(), Error> {
+pub(super) async fn add_log_offsets(
+    client: &Client,
+    rows: Vec<&mut GroupPartitionRow>,
+) -> Result<(), Error> {
     let partitions = rows.iter().map(|row| row.partition.clone()).collect();
-    let (online, deleted) = led(client, &partitions).await?;
-    let starts = positions(client, &online, OffsetAt::Earliest).await;
-    let ends = positions(client, &online, OffsetAt::Latest).await;
+    let (online, deleted) = find_online_partitions(client, &partitions).await?;
+    let starts = fetch_offsets(client, &online, OffsetSpec::Earliest).await;
+    let ends = fetch_offsets(client, &online, OffsetSpec::Latest).await;
     for row in rows {
-        row.start = starts.get(&row.partition).copied();
-        row.end = ends.get(&row.partition).copied();
-        row.is_deleted = deleted.contains(&row.partition.topic);
+        row.log_start = starts.get(&row.partition).copied();
+        row.log_end = ends.get(&row.partition).copied();
+        row.is_topic_deleted = deleted.contains(&row.partition.topic);
     }
     Ok(())
 }
 
 /// Formats a value for a table cell, or `-` if there is none.
-pub(super) fn shown/*>display_or_dash*/<T: std::fmt::Display>(value: Option<T>) -> String {
+pub(super) fn display_or_dash<T: std::fmt::Display>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-impl Describe {
+impl DescribeGroupsArgs {
     /// Prints the groups once, or continuously with `--watch`.
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
         if self.watch {
-            return until_quit(self.follow()).await;
+            return run_until_quit(self.watch_groups()).await;
         }
-        let report = self.look(&self.common.client().await?).await;
-        report.warnings.iter().for_each(|warning| say(warning));
+        let report = self.build_report(&self.common.connect().await?).await;
+        report
+            .warnings
+            .iter()
+            .for_each(|warning| print_stderr(warning));
         if self.common.is_json() {
-            print_json(&report.value)?
+            print_json(&report.json)?
         } else {
             print(&report.text)?
         }
@@ -190,31 +211,31 @@ impl Describe {
 
     /// Polls the groups, and prints each change. A failed poll is shown as a change, and does not
     /// end the command. JSON is one line per change.
-    async fn follow/*>watch_groups*/(self) -> Result<(), Failure> {
-        let client = self.common.client_with(impatient()).await?;
+    async fn watch_groups(self) -> Result<(), CommandError> {
+        let client = self.common.connect_with(short_timeout_options()).await?;
         let mut last_text = None;
         loop {
-            let report = self.look(&client).await;
+            let report = self.build_report(&client).await;
             let mut notes = report.warnings;
             let failure = report.outcome.err();
             notes.extend(failure.map(|failure| format!("corelog: {}", failure.message)));
-            let notes_text: String = notes.iter().map(|note| visible(note) + "\n").collect();
+            let notes_text: String = notes.iter().map(|note| escape_line(note) + "\n").collect();
             let text = report.text + &notes_text;
             if last_text.as_ref() != Some(&text) {
                 if self.common.is_json() {
-                    notes.iter().for_each(|note| say(note));
-                    print(&format!("{}\n", report.value))?;
+                    notes.iter().for_each(|note| print_stderr(note));
+                    print(&format!("{}\n", report.json))?;
                 } else {
                     redraw(&text)?;
                 }
                 last_text = Some(text);
             }
-            tokio::time::sleep(REDRAW_EVERY).await;
+            tokio::time::sleep(REDRAW_INTERVAL).await;
         }
     }
 
     /// Describes each group, and collects the output, warnings and errors.
-    async fn look/*>build_report*/(&self, client: &Client) -> Looked {
+    async fn build_report(&self, client: &Client) -> GroupsReport {
         let mut warnings = Vec::new();
         let mut texts = Vec::new();
         let mut values = Vec::new();
@@ -224,73 +245,86 @@ impl Describe {
         for group in &self.groups {
             let described = client.describe_group(group).await;
             // Brokers report a group that does not exist as `Dead`.
-            if described.as_ref().is_ok_and(|description| description.state == "Dead") {
+            if described
+                .as_ref()
+                .is_ok_and(|description| description.state == "Dead")
+            {
                 missing.push(group.as_str());
                 continue;
             }
             let result = match described {
                 Ok(described) => {
-                    let rows = rows(client, group, &described).await;
+                    let rows = fetch_rows(client, group, &described).await;
                     rows.map(|rows| (described, rows))
                 }
                 Err(error) => Err(error),
             };
             match result {
                 Ok((described, rows)) => {
-                    warnings.extend(rows.iter().filter_map(|row| warning(group, row)));
-                    offline.extend(rows.iter().filter(|row| row.is_unknown()).map(Row::name));
-                    texts.push(text(group, &described, &rows));
-                    values.push(value(group, &described, &rows));
+                    warnings.extend(
+                        rows.iter()
+                            .filter_map(|row| commit_beyond_end_warning(group, row)),
+                    );
+                    offline.extend(
+                        rows.iter()
+                            .filter(|row| row.is_lag_unknown())
+                            .map(GroupPartitionRow::partition_name),
+                    );
+                    texts.push(format_group(group, &described, &rows));
+                    values.push(group_to_json(group, &described, &rows));
                 }
                 Err(error) => failed.push((group.clone(), error)),
             }
         }
         let completeness = match (missing.is_empty(), texts.is_empty()) {
-            (true, _) => despite_offline("the lag is unknown", &Vec::from_iter(offline)),
+            (true, _) => check_none_offline("the lag is unknown", &Vec::from_iter(offline)),
             (false, true) => Err(no_such_group(&missing)),
-            (false, false) => Err(Failure {
+            (false, false) => Err(CommandError {
                 code: EXIT_PARTIAL,
                 ..no_such_group(&missing)
             }),
         };
-        Looked {
+        GroupsReport {
             text: texts.join("\n"),
-            value: json!(values),
+            json: json!(values),
             warnings,
-            outcome: outcomes(texts.len(), &failed, "describe group").and(completeness),
+            outcome: check_failures(texts.len(), &failed, "describe group").and(completeness),
         }
     }
 }
 
 /// Creates the error for groups that don't exist.
-pub(super) fn no_such_group(groups: &[&str]) -> Failure {
-    Failure {
+pub(super) fn no_such_group(groups: &[&str]) -> CommandError {
+    CommandError {
         hint: Some("'corelog group list' shows the groups.".to_owned()),
-        ..Failure::refused(format!("no such group: {}", visible(&groups.join(", "))))
+        ..CommandError::refused(format!(
+            "no such group: {}",
+            escape_line(&groups.join(", "))
+        ))
     }
 }
 
 /// Returns a warning if the committed offset is beyond the end of the log. A lag of 0 would hide
 /// that.
-fn warning/*>commit_beyond_end_warning*/(group: &str, row: &Row) -> Option<String> {
+fn commit_beyond_end_warning(group: &str, row: &GroupPartitionRow) -> Option<String> {
     let committed = row.committed?;
-    let end = row.end?;
+    let end = row.log_end?;
     (committed > end).then(|| {
         format!(
             "corelog: warning: group {group} has committed offset {committed} of {}, which ends at {end}",
-            row.name()
+            row.partition_name()
         )
     })
 }
 
 /// Returns the sum of the partitions' lags, or `None` if one of them is unknown.
-pub(super) fn lag/*>total_lag*/(rows: &[Row]) -> Option<u64> {
-    let is_known = !rows.iter().any(Row::is_unknown);
-    is_known.then(|| rows.iter().filter_map(Row::lag).sum())
+pub(super) fn total_lag(rows: &[GroupPartitionRow]) -> Option<u64> {
+    let is_known = !rows.iter().any(GroupPartitionRow::is_lag_unknown);
+    is_known.then(|| rows.iter().filter_map(GroupPartitionRow::lag).sum())
 }
 
 /// Formats a group as a summary, a table of partitions and a table of members.
-fn text/*>format_group*/(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
+fn format_group(group: &str, described: &DescribedGroup, rows: &[GroupPartitionRow]) -> String {
     let header = [
         ("GROUP", group.to_owned()),
         ("TYPE", described.kind.to_owned()),
@@ -298,18 +332,18 @@ fn text/*>format_group*/(group: &str, described: &DescribedGroup, rows: &[Row]) 
         ("PROTOCOL", described.protocol.clone()),
         ("COORDINATOR", described.coordinator.to_string()),
         ("MEMBERS", described.members.len().to_string()),
-        ("TOTAL-LAG", shown(lag(rows))),
+        ("TOTAL-LAG", display_or_dash(total_lag(rows))),
     ];
-    let mut text = fields(&header);
+    let mut text = format_fields(&header);
     let cells = rows.iter().map(|row| {
         vec![
             row.partition.topic.clone(),
             row.partition.partition.to_string(),
-            shown(row.committed),
-            shown(row.start),
-            shown(row.end),
-            shown(row.lag()),
-            shown(row.member.as_ref()),
+            display_or_dash(row.committed),
+            display_or_dash(row.log_start),
+            display_or_dash(row.log_end),
+            display_or_dash(row.lag()),
+            display_or_dash(row.member.as_ref()),
         ]
     });
     let cells: Vec<Vec<String>> = cells.collect();
@@ -323,13 +357,13 @@ fn text/*>format_group*/(group: &str, described: &DescribedGroup, rows: &[Row]) 
             "LAG",
             "MEMBER",
         ];
-        text += &format!("\n{}", table(&header, &cells));
+        text += &format!("\n{}", format_table(&header, &cells));
     }
     let members = described.members.iter().map(|member| {
         vec![
             member.id.clone(),
-            shown(member.instance.as_ref()),
-            member.client.clone(),
+            display_or_dash(member.instance_id.as_ref()),
+            member.client_id.clone(),
             member.host.clone(),
             member.assigned.len().to_string(),
         ]
@@ -337,19 +371,23 @@ fn text/*>format_group*/(group: &str, described: &DescribedGroup, rows: &[Row]) 
     let members: Vec<Vec<String>> = members.collect();
     if !members.is_empty() {
         let header = ["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"];
-        text += &format!("\n{}", table(&header, &members));
+        text += &format!("\n{}", format_table(&header, &members));
     }
     text
 }
 
-fn value/*>group_to_json*/(group: &str, described: &DescribedGroup, rows: &[Row]) -> serde_json::Value {
+fn group_to_json(
+    group: &str,
+    described: &DescribedGroup,
+    rows: &[GroupPartitionRow],
+) -> serde_json::Value {
     let partitions = rows.iter().map(|row| {
         json!({
             "topic": row.partition.topic,
             "partition": row.partition.partition.0,
             "committed": row.committed.map(|o| o.0),
-            "start": row.start.map(|o| o.0),
-            "end": row.end.map(|o| o.0),
+            "start": row.log_start.map(|o| o.0),
+            "end": row.log_end.map(|o| o.0),
             "lag": row.lag(),
             "member": row.member,
         })
@@ -357,8 +395,8 @@ fn value/*>group_to_json*/(group: &str, described: &DescribedGroup, rows: &[Row]
     let members = described.members.iter().map(|member| {
         json!({
             "id": member.id,
-            "instance": member.instance,
-            "client": member.client,
+            "instance": member.instance_id,
+            "client": member.client_id,
             "host": member.host,
         })
     });
@@ -368,7 +406,7 @@ fn value/*>group_to_json*/(group: &str, described: &DescribedGroup, rows: &[Row]
         "state": described.state,
         "protocol": described.protocol,
         "coordinator": described.coordinator.0,
-        "total_lag": lag(rows),
+        "total_lag": total_lag(rows),
         "partitions": partitions.collect::<Vec<_>>(),
         "members": members.collect::<Vec<_>>(),
     })

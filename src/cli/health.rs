@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use clap::Args;
 use corelog_base::{NodeId, TimestampMs};
-use corelog_client::{Client, ClusterHealth, LackingPartition};
+use corelog_client::{Client, ClusterHealth, UnhealthyPartitionInfo};
 use serde_json::{Value, json};
 
-use super::common::{Common, EXIT_REFUSED, Failure, print, run};
-use super::findings::{documents, line};
-use super::hints::Hints;
-use super::screen::impatient;
-use super::start::now;
+use super::common::{CommandError, CommonArgs, EXIT_REFUSED, print, run};
+use super::findings::{findings_to_json, format_finding};
+use super::hints::HealthHints;
+use super::offsets::wall_clock_now;
+use super::screen::short_timeout_options;
 
 /// The pause between two polls of `--watch`.
-const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of partitions that one message names. The rest are only counted.
-const NAMED_MAX/*>LISTED_NAMES_MAX*/: usize = 3;
+const LISTED_NAMES_MAX: usize = 3;
 /// The kind of the problem that keeps all replicas of a node out of sync.
 const DISK_FULL: &str = "disk_full";
 
@@ -26,34 +26,34 @@ const DISK_FULL: &str = "disk_full";
 /// a problem. Exits with 0 if so, 1 if not, and 3 if no broker was reached. Warnings and hints
 /// don't change the exit code.
 #[derive(Args)]
-pub(super) struct Health/*>HealthArgs*/ {
+pub(super) struct HealthArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
     /// Keep running and print each change, until interrupted.
     #[arg(short, long)]
     watch: bool,
 }
 
-impl Health {
+impl HealthArgs {
     pub(super) fn run(self) -> ExitCode {
-        run(self.tell())
+        run(self.check_health())
     }
 
     /// Prints the health report, and fails if the cluster is unhealthy. With `--watch`, keeps
     /// polling instead.
-    async fn tell/*>check_health*/(self) -> Result<(), Failure> {
+    async fn check_health(self) -> Result<(), CommandError> {
         if self.watch {
-            return self.follow().await;
+            return self.watch_health().await;
         }
-        let client = self.common.client().await?;
+        let client = self.common.connect().await?;
         let health = client.health().await?;
-        let hints = Hints::of(&client).await;
-        print(&self.told(&client, &health, &hints).await?)?;
+        let hints = HealthHints::fetch(&client).await;
+        print(&self.format_report(&client, &health, &hints).await?)?;
         if health.is_healthy() {
             Ok(())
         } else {
             // The report above has the reasons.
-            Err(Failure {
+            Err(CommandError {
                 code: EXIT_REFUSED,
                 message: String::new(),
                 hint: None,
@@ -63,25 +63,25 @@ impl Health {
 
     /// Polls the health, and prints each change. Losing contact with the brokers counts as a
     /// change.
-    async fn follow/*>watch_health*/(self) -> Result<(), Failure> {
-        let client = self.common.client_with(impatient()).await?;
+    async fn watch_health(self) -> Result<(), CommandError> {
+        let client = self.common.connect_with(short_timeout_options()).await?;
         let mut last_state = None;
         loop {
             let result = client.health().await;
             let hints = if result.is_ok() {
-                Hints::of(&client).await
+                HealthHints::fetch(&client).await
             } else {
-                Hints::default()
+                HealthHints::default()
             };
             // Compare without durations, which change with every poll.
             let state = result
                 .as_ref()
-                .map(|health| (reasons(health, None), warnings(health)));
+                .map(|health| (unhealthy_reasons(health, None), format_warnings(health)));
             let state = (state.map_err(drop), hints);
             if last_state.as_ref() != Some(&state) {
                 let report = match result {
-                    Ok(health) => self.told(&client, &health, &state.1).await,
-                    Err(error) => Ok(self.unknown(&error.to_string())),
+                    Ok(health) => self.format_report(&client, &health, &state.1).await,
+                    Err(error) => Ok(self.format_unknown(&error.to_string())),
                 };
                 // If the brokers stopped responding in between, the next poll reports it.
                 if let Ok(report) = report {
@@ -89,12 +89,12 @@ impl Health {
                     last_state = Some(state);
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Formats the report for a poll that failed.
-    fn unknown/*>format_unknown*/(&self, reason: &str) -> String {
+    fn format_unknown(&self, reason: &str) -> String {
         if self.common.is_json() {
             format!("{}\n", json!({ "healthy": false, "reasons": [reason] }))
         } else {
@@ -103,23 +103,23 @@ impl Health {
     }
 
     /// Formats the health, warnings and hints as text or as JSON.
-    async fn told/*>format_report*/(
+    async fn format_report(
         &self,
         client: &Client,
         health: &ClusterHealth,
-        hints: &Hints,
-    ) -> Result<String, Failure> {
-        let reasons = reasons(health, health.now.or(Some(now())));
+        hints: &HealthHints,
+    ) -> Result<String, CommandError> {
+        let reasons = unhealthy_reasons(health, health.now.or(Some(wall_clock_now())));
         if !self.common.is_json() {
             let state = if health.is_healthy() {
-                healthy(client, health).await?
+                format_healthy_summary(client, health).await?
             } else {
                 format!("not healthy\n  {}\n", reasons.join("\n  "))
             };
-            return Ok(state + &warnings(health) + &hints.lines());
+            return Ok(state + &format_warnings(health) + &hints.to_text());
         }
-        let mut document = document(health, &reasons);
-        document["hints"] = hints.document();
+        let mut document = health_to_json(health, &reasons);
+        document["hints"] = hints.to_json();
         Ok(if self.watch {
             format!("{document}\n")
         } else {
@@ -129,7 +129,10 @@ impl Health {
 }
 
 /// Formats the line for a healthy cluster: its numbers of nodes, partitions and replicas.
-async fn healthy/*>format_healthy_summary*/(client: &Client, health: &ClusterHealth) -> Result<String, Failure> {
+async fn format_healthy_summary(
+    client: &Client,
+    health: &ClusterHealth,
+) -> Result<String, CommandError> {
     let metadata = client.metadata(corelog_client::TopicFilter::All).await?;
     let partitions = metadata.topics.values().flat_map(|t| t.partitions.values());
     let factors: BTreeSet<usize> = partitions
@@ -156,14 +159,14 @@ async fn healthy/*>format_healthy_summary*/(client: &Client, health: &ClusterHea
     ))
 }
 
-fn document/*>health_to_json*/(health: &ClusterHealth, reasons: &[String]) -> Value {
+fn health_to_json(health: &ClusterHealth, reasons: &[String]) -> Value {
     let nodes = health.nodes.iter().map(|node| {
         json!({
             "id": node.node.0,
             "reachable": node.is_reachable,
             "since": node.since.map(|since| since.0),
-            "leads": node.leads,
-            "copies": node.holds,
+            "leads": node.leader_count,
+            "copies": node.replica_count,
             "cores": node.cores,
         })
     });
@@ -174,42 +177,44 @@ fn document/*>health_to_json*/(health: &ClusterHealth, reasons: &[String]) -> Va
         "leaderless": health.leaderless,
         "under_replicated": health.under_replicated,
         "reasons": reasons,
-        "problems": documents(&health.problems),
-        "warnings": documents(&health.warnings),
+        "problems": findings_to_json(&health.problems),
+        "warnings": findings_to_json(&health.warnings),
     })
 }
 
 /// Formats one line per warning.
-fn warnings/*>format_warnings*/(health: &ClusterHealth) -> String {
-    let lines = health.warnings.iter().map(line);
+fn format_warnings(health: &ClusterHealth) -> String {
+    let lines = health.warnings.iter().map(format_finding);
     lines.map(|line| format!("warning: {line}\n")).collect()
 }
 
 /// A partition in which a node is out of sync, and since when.
-type Lack/*>OutOfSyncSince*/<'p> = (&'p LackingPartition, Option<TimestampMs>);
+type OutOfSyncSince<'p> = (&'p UnhealthyPartitionInfo, Option<TimestampMs>);
 
 /// Returns why the cluster is unhealthy: one sentence per problem, unreachable node and out-of-sync
 /// node, and for offline and under-replicated partitions. With `now`, the sentences include
 /// durations.
-fn reasons/*>unhealthy_reasons*/(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
-    let mut reasons: Vec<String> = health.problems.iter().map(line).collect();
+fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
+    let mut reasons: Vec<String> = health.problems.iter().map(format_finding).collect();
     let unreachable = health.nodes.iter().filter(|node| !node.is_reachable);
     for node in unreachable {
-        let since = since(node.since, now);
+        let since = format_elapsed(node.since, now);
         let id = node.node;
-        let replicas = node.holds;
+        let replicas = node.replica_count;
         reasons.push(format!(
             "node {id} cannot be reached{since}; it has {replicas} replicas"
         ));
     }
     // Grouped by node id, and by whether the replica has lost its state.
-    let mut out_of_sync: BTreeMap<(i32, bool), Vec<Lack<'_>>> = BTreeMap::new();
-    for partition in &health.lacking {
-        for replica in &partition.behind {
+    let mut out_of_sync: BTreeMap<(i32, bool), Vec<OutOfSyncSince<'_>>> = BTreeMap::new();
+    for partition in &health.unhealthy_partitions {
+        for replica in &partition.out_of_sync {
             let is_unreachable =
                 |node: &corelog_client::NodeHealth| node.node == replica.node && !node.is_reachable;
-            if !health.nodes.iter().any(is_unreachable) && !is_explained(health, partition, replica.node) {
-                let key = (replica.node.0, replica.has_forgotten);
+            if !health.nodes.iter().any(is_unreachable)
+                && !is_explained_by_problem(health, partition, replica.node)
+            {
+                let key = (replica.node.0, replica.has_lost_state);
                 out_of_sync
                     .entry(key)
                     .or_default()
@@ -218,9 +223,9 @@ fn reasons/*>unhealthy_reasons*/(health: &ClusterHealth, now: Option<TimestampMs
         }
     }
     for ((node, has_lost_state), partitions) in out_of_sync {
-        let names = named(partitions.iter().map(|(partition, _)| *partition), 0);
+        let names = abbreviate_partitions(partitions.iter().map(|(partition, _)| *partition), 0);
         let earliest = partitions.iter().filter_map(|(_, since)| *since).min();
-        let since = since(earliest, now);
+        let since = format_elapsed(earliest, now);
         reasons.push(if has_lost_state {
             format!("node {node} has lost its state of {names}{since}")
         } else {
@@ -228,8 +233,11 @@ fn reasons/*>unhealthy_reasons*/(health: &ClusterHealth, now: Option<TimestampMs
         });
     }
     if health.leaderless > 0 {
-        let leaderless = health.lacking.iter().filter(|p| p.leader.is_none());
-        let names = named(leaderless, health.leaderless as usize);
+        let leaderless = health
+            .unhealthy_partitions
+            .iter()
+            .filter(|p| p.leader.is_none());
+        let names = abbreviate_partitions(leaderless, health.leaderless as usize);
         reasons.push(match health.leaderless {
             _ if names.is_empty() => format!("offline partitions: {}", health.leaderless),
             1 => format!("{names} is offline"),
@@ -237,16 +245,20 @@ fn reasons/*>unhealthy_reasons*/(health: &ClusterHealth, now: Option<TimestampMs
         });
     }
     // In these partitions all replicas are in sync, but new ones are still being built.
-    let awaits_replicas = |p: &&LackingPartition| p.leader.is_some() && p.behind.is_empty();
-    let growing = named(health.lacking.iter().filter(awaits_replicas), 0);
+    let awaits_replicas =
+        |p: &&UnhealthyPartitionInfo| p.leader.is_some() && p.out_of_sync.is_empty();
+    let growing = abbreviate_partitions(
+        health.unhealthy_partitions.iter().filter(awaits_replicas),
+        0,
+    );
     if !growing.is_empty() {
         reasons.push(format!(
             "under-replicated until new replicas have caught up: {growing}"
         ));
     }
     // Brokers list only a limited number of unhealthy partitions.
-    let listed = health.lacking.iter();
-    let listed = listed.filter(|p| !p.behind.is_empty() || p.leader.is_some());
+    let listed = health.unhealthy_partitions.iter();
+    let listed = listed.filter(|p| !p.out_of_sync.is_empty() || p.leader.is_some());
     if listed.count() < health.under_replicated as usize {
         let count = health.under_replicated;
         reasons.push(format!("under-replicated partitions in total: {count}"));
@@ -256,24 +268,33 @@ fn reasons/*>unhealthy_reasons*/(health: &ClusterHealth, now: Option<TimestampMs
 
 /// Returns whether a reported problem already explains why the node's replica of this partition is
 /// out of sync.
-fn is_explained/*>is_explained_by_problem*/(health: &ClusterHealth, unhealthy: &LackingPartition, node: NodeId) -> bool {
+fn is_explained_by_problem(
+    health: &ClusterHealth,
+    unhealthy: &UnhealthyPartitionInfo,
+    node: NodeId,
+) -> bool {
     let is_same_partition =
         |(topic, index): &(String, i32)| (topic, *index) == (&unhealthy.topic, unhealthy.partition);
     let mut problems = health.problems.iter().filter(|p| p.node == Some(node));
-    problems.any(|problem| problem.kind == DISK_FULL || problem.partitions.iter().any(is_same_partition))
+    problems.any(|problem| {
+        problem.kind == DISK_FULL || problem.partitions.iter().any(is_same_partition)
+    })
 }
 
 /// Lists the first few partitions by name, and counts the rest. `total` is the full count, or 0 if
 /// unknown.
-fn named/*>abbreviate_partitions*/<'p>(partitions: impl Iterator<Item = &'p LackingPartition>, total: usize) -> String {
+fn abbreviate_partitions<'p>(
+    partitions: impl Iterator<Item = &'p UnhealthyPartitionInfo>,
+    total: usize,
+) -> String {
     let names = partitions.map(|partition| format!("{}-{}", partition.topic, partition.partition));
-    first_named(&names.collect::<Vec<_>>(), total)
+    abbreviate_list(&names.collect::<Vec<_>>(), total)
 }
 
 /// Joins the first few names and counts the rest, as in `a, b, c and 2 more`. `total` is the full
 /// count if `names` is incomplete, or else 0.
-pub(super) fn first_named/*>abbreviate_list*/(names: &[String], total: usize) -> String {
-    let first = &names[..names.len().min(NAMED_MAX)];
+pub(super) fn abbreviate_list(names: &[String], total: usize) -> String {
+    let first = &names[..names.len().min(LISTED_NAMES_MAX)];
     match (first, names.len().max(total) - first.len()) {
         ([], _) => String::new(),
         (first, 0) => first.join(", "),
@@ -283,7 +304,7 @@ pub(super) fn first_named/*>abbreviate_list*/(names: &[String], total: usize) ->
 
 /// Formats the time from `since` to `now` as a suffix, such as ` since 3 min`. Empty if either is
 /// unknown.
-fn since/*>format_elapsed*/(since: Option<TimestampMs>, now: Option<TimestampMs>) -> String {
+fn format_elapsed(since: Option<TimestampMs>, now: Option<TimestampMs>) -> String {
     let (Some(since), Some(now)) = (since, now) else {
         return String::new();
     };
@@ -299,56 +320,60 @@ fn since/*>format_elapsed*/(since: Option<TimestampMs>, now: Option<TimestampMs>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use corelog_client::{Finding, LackingCopy, NodeHealth};
+    use corelog_client::{Finding, NodeHealth, OutOfSyncReplicaInfo};
 
     fn node(id: i32, is_reachable: bool) -> NodeHealth {
         NodeHealth {
             node: NodeId(id),
             is_reachable,
             since: Some(TimestampMs(1_000)),
-            leads: 1,
-            holds: 2,
+            leader_count: 1,
+            replica_count: 2,
             cores: Some(1),
         }
     }
 
-    fn lacking/*>unhealthy_partition*/(partition: i32, leader: Option<i32>, behind: &[(i32, bool)]) -> LackingPartition {
-        LackingPartition {
+    fn unhealthy_partition(
+        partition: i32,
+        leader: Option<i32>,
+        behind: &[(i32, bool)],
+    ) -> UnhealthyPartitionInfo {
+        UnhealthyPartitionInfo {
             topic: "t".into(),
             partition,
             leader: leader.map(NodeId),
-            copies: 3,
-            behind: behind
+            replica_count: 3,
+            out_of_sync: behind
                 .iter()
-                .map(|(node, has_forgotten)| LackingCopy {
+                .map(|(node, has_forgotten)| OutOfSyncReplicaInfo {
                     node: NodeId(*node),
                     since: Some(TimestampMs(5_000)),
-                    has_forgotten: *has_forgotten,
+                    has_lost_state: *has_forgotten,
                 })
                 .collect(),
         }
     }
 
     #[test]
-    fn each_reason_is_told_once/*>each_reason_is_reported_once*/() {
+    fn each_reason_is_reported_once() {
         let health = ClusterHealth {
             nodes: vec![node(1, true), node(2, false), node(3, true)],
-            active: Vec::new(),
+            active_nodes: Vec::new(),
             partitions: 9,
             leaderless: 1,
             under_replicated: 7,
-            lacking: vec![
-                lacking(0, Some(1), &[(2, false)]),
-                lacking(1, None, &[(2, false), (3, true)]),
-                lacking(2, Some(1), &[(3, false)]),
-                lacking(3, Some(1), &[(3, false)]),
-                lacking(4, Some(1), &[(3, false)]),
-                lacking(5, Some(1), &[(3, false)]),
-                lacking(6, Some(1), &[]),
+            unhealthy_partitions: vec![
+                unhealthy_partition(0, Some(1), &[(2, false)]),
+                unhealthy_partition(1, None, &[(2, false), (3, true)]),
+                unhealthy_partition(2, Some(1), &[(3, false)]),
+                unhealthy_partition(3, Some(1), &[(3, false)]),
+                unhealthy_partition(4, Some(1), &[(3, false)]),
+                unhealthy_partition(5, Some(1), &[(3, false)]),
+                unhealthy_partition(6, Some(1), &[]),
             ],
             ..ClusterHealth::default()
         };
-        let reported = reasons(&health, Some(TimestampMs(200_000)));
+        let reported = unhealthy_reasons(&health, Some(TimestampMs(200_000)));
         assert_eq!(
             reported,
             [
@@ -360,7 +385,7 @@ mod tests {
             ]
         );
         assert!(!health.is_healthy());
-        assert_eq!(document(&health, &reported)["leaderless"], 1);
+        assert_eq!(health_to_json(&health, &reported)["leaderless"], 1);
     }
 
     #[test]
@@ -379,9 +404,9 @@ mod tests {
         let health = ClusterHealth {
             nodes: vec![node(1, true), node(2, true), node(3, true)],
             under_replicated: 2,
-            lacking: vec![
-                lacking(0, Some(1), &[(2, false), (3, true)]),
-                lacking(1, Some(1), &[(2, false), (3, false)]),
+            unhealthy_partitions: vec![
+                unhealthy_partition(0, Some(1), &[(2, false), (3, true)]),
+                unhealthy_partition(1, Some(1), &[(2, false), (3, false)]),
             ],
             problems: vec![problem(DISK_FULL, 2, &[]), problem("corrupt", 3, &[0])],
             ..ClusterHealth::default()
@@ -391,7 +416,7 @@ mod tests {
             "node 3, t-0: corrupt",
             "node 3 is out of sync in t-1",
         ];
-        assert_eq!(reasons(&health, None), expected);
+        assert_eq!(unhealthy_reasons(&health, None), expected);
     }
 
     /// A broker names a thousand partitions at most.
@@ -399,23 +424,26 @@ mod tests {
     fn partitions_that_are_not_named_are_counted() {
         let mut health = ClusterHealth {
             nodes: vec![node(1, true), node(3, true)],
-            active: Vec::new(),
+            active_nodes: Vec::new(),
             partitions: 9_000,
             leaderless: 70,
             under_replicated: 5_000,
-            lacking: vec![lacking(0, None, &[(3, false)])],
+            unhealthy_partitions: vec![unhealthy_partition(0, None, &[(3, false)])],
             ..ClusterHealth::default()
         };
         assert_eq!(
-            reasons(&health, None),
+            unhealthy_reasons(&health, None),
             [
                 "node 3 is out of sync in t-0",
                 "70 partitions are offline: t-0 and 69 more",
                 "under-replicated partitions in total: 5000",
             ]
         );
-        health.lacking.clear();
-        assert_eq!(reasons(&health, None)[0], "offline partitions: 70");
+        health.unhealthy_partitions.clear();
+        assert_eq!(
+            unhealthy_reasons(&health, None)[0],
+            "offline partitions: 70"
+        );
     }
 
     #[test]
@@ -425,6 +453,6 @@ mod tests {
             partitions: 3,
             ..ClusterHealth::default()
         };
-        assert!(health.is_healthy() && reasons(&health, None).is_empty());
+        assert!(health.is_healthy() && unhealthy_reasons(&health, None).is_empty());
     }
 }

@@ -24,22 +24,22 @@ Copy a topic with its partitions, keys, tombstones, headers, timestamps and bina
 /// needs up to six characters per byte.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
-type Object/*>JsonObject*/ = Map<String, Value>;
+type JsonObject = Map<String, Value>;
 
 /// Converts a record into the object that `consume --format json` prints.
-pub(super) fn json_of/*>record_to_json*/(record: &ConsumedRecord) -> Value {
-    let mut object = Object::new();
+pub(super) fn record_to_json(record: &ConsumedRecord) -> Value {
+    let mut object = JsonObject::new();
     object.insert("topic".to_owned(), json!(record.partition.topic));
     object.insert("partition".to_owned(), json!(record.partition.partition.0));
     object.insert("offset".to_owned(), json!(record.offset.0));
     object.insert("timestamp".to_owned(), json!(record.timestamp.0));
-    put(&mut object, "key", record.key.as_ref());
-    put(&mut object, "value", record.value.as_ref());
+    insert_bytes(&mut object, "key", record.key.as_ref());
+    insert_bytes(&mut object, "value", record.value.as_ref());
     if !record.headers.is_empty() {
         let headers = record.headers.iter().map(|(key, value)| {
-            let mut header = Object::new();
-            put(&mut header, "key", Some(key));
-            put(&mut header, "value", value.as_ref());
+            let mut header = JsonObject::new();
+            insert_bytes(&mut header, "key", Some(key));
+            insert_bytes(&mut header, "value", value.as_ref());
             Value::Object(header)
         });
         object.insert("headers".to_owned(), headers.collect());
@@ -47,9 +47,9 @@ pub(super) fn json_of/*>record_to_json*/(record: &ConsumedRecord) -> Value {
     Value::Object(object)
 }
 
-/// Whether this line looks like one that [`json_of`] has printed.
-pub(super) fn is_printed_record/*>looks_like_consume_output*/(line: &[u8]) -> bool {
-    let record = parse(line, 1);
+/// Whether this line looks like one that [`record_to_json`] has printed.
+pub(super) fn looks_like_consume_output(line: &[u8]) -> bool {
+    let record = parse_record(line, 1);
     record.is_ok_and(|r| r.topic.is_some() && r.partition.is_some() && r.timestamp.is_some())
 }
 
@@ -69,13 +69,13 @@ pub(super) struct JsonRecord {
 
 /// Parses one JSON record per line, and counts the lines.
 #[derive(Default)]
-pub(super) struct JsonReader/*>JsonRecordReader*/ {
+pub(super) struct JsonRecordReader {
     line: u64,
 }
 
-impl JsonReader {
+impl JsonRecordReader {
     /// Returns the number of the line that was read last, whether valid or not.
-    pub(super) fn line/*>line_number*/(&self) -> u64 {
+    pub(super) fn line_number(&self) -> u64 {
         self.line
     }
 
@@ -83,7 +83,10 @@ impl JsonReader {
     ///
     /// # Errors
     /// If the line is unreadable, too long, or not a valid record.
-    pub(super) fn next/*>read_record*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<JsonRecord>> {
+    pub(super) fn read_record(
+        &mut self,
+        input: &mut impl BufRead,
+    ) -> io::Result<Option<JsonRecord>> {
         loop {
             self.line += 1;
             let mut bytes = Vec::new();
@@ -99,15 +102,18 @@ impl JsonReader {
             let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
             let text = text.trim_ascii_end();
             if !text.is_empty() {
-                return parse(text, self.line).map(Some).map_err(io::Error::other);
+                return parse_record(text, self.line)
+                    .map(Some)
+                    .map_err(io::Error::other);
             }
         }
     }
 }
 
 /// Parses one line of JSON. `line` is its number in the input.
-fn parse/*>parse_record*/(text: &[u8], line: u64) -> Result<JsonRecord, String> {
-    let value = serde_json::from_slice(text).map_err(|error| not_json(text, &error))?;
+fn parse_record(text: &[u8], line: u64) -> Result<JsonRecord, String> {
+    let value =
+        serde_json::from_slice(text).map_err(|error| describe_syntax_error(text, &error))?;
     let Value::Object(mut object) = value else {
         return Err(r#"a record is a JSON object, such as {"key":"k","value":"v"}"#.into());
     };
@@ -124,14 +130,15 @@ fn parse/*>parse_record*/(text: &[u8], line: u64) -> Result<JsonRecord, String> 
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(headers)) => {
             let numbered = (1..).zip(headers);
-            let parsed = numbered.map(|(n, h)| header(h).map_err(|reason| format!("header {n}: {reason}")));
+            let parsed = numbered
+                .map(|(n, h)| parse_header(h).map_err(|reason| format!("header {n}: {reason}")));
             parsed.collect::<Result<_, _>>()?
         }
         Some(_) => {
             return Err(r#"headers must be a list, such as [{"key":"k","value":"v"}]"#.into());
         }
     };
-    let (key, value) = key_and_value(object)?;
+    let (key, value) = into_key_and_value(object)?;
     Ok(JsonRecord {
         line,
         topic,
@@ -144,7 +151,7 @@ fn parse/*>parse_record*/(text: &[u8], line: u64) -> Result<JsonRecord, String> 
 }
 
 /// Returns the error message for a line that is not valid JSON.
-fn not_json/*>describe_syntax_error*/(text: &[u8], error: &serde_json::Error) -> String {
+fn describe_syntax_error(text: &[u8], error: &serde_json::Error) -> String {
     if std::str::from_utf8(text).is_err() {
         return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1"
             .into();
@@ -160,11 +167,11 @@ fn not_json/*>describe_syntax_error*/(text: &[u8], error: &serde_json::Error) ->
 }
 
 /// Parses one element of `headers` into its key and value.
-fn header/*>parse_header*/(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
+fn parse_header(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
     let Value::Object(object) = header else {
         return Err(r#"it must be an object, such as {"key":"k","value":"v"}"#.into());
     };
-    let (key, value) = key_and_value(object)?;
+    let (key, value) = into_key_and_value(object)?;
     Ok((key.ok_or("it has no key")?, value))
 }
 
@@ -172,7 +179,7 @@ fn header/*>parse_header*/(header: Value) -> Result<(Bytes, Option<Bytes>), Stri
 ///
 /// An unknown field or a missing value is an error. Otherwise a misspelt name would drop a key, or
 /// write a tombstone.
-fn key_and_value/*>into_key_and_value*/(mut object: Object) -> Result<(Option<Bytes>, Option<Bytes>), String> {
+fn into_key_and_value(mut object: JsonObject) -> Result<(Option<Bytes>, Option<Bytes>), String> {
     let has_value = object.contains_key("value") || object.contains_key("value_hex");
     let key = take_bytes(&mut object, "key")?;
     let value = take_bytes(&mut object, "value")?;
@@ -187,7 +194,7 @@ fn key_and_value/*>into_key_and_value*/(mut object: Object) -> Result<(Option<By
 
 /// Removes the integer field `name`. Returns `None` if it is missing or null. `max` must be the
 /// largest value of `N`, because only the conversion checks it.
-fn take_number<N>(object: &mut Object, name: &str, min: N, max: N) -> Result<Option<N>, String>
+fn take_number<N>(object: &mut JsonObject, name: &str, min: N, max: N) -> Result<Option<N>, String>
 where
     N: TryFrom<i64> + PartialOrd + std::fmt::Display,
 {
@@ -201,7 +208,7 @@ where
 }
 
 /// Inserts `bytes` under `name` as text or null, or under `{name}_hex` if they are not UTF-8.
-fn put/*>insert_bytes*/(object: &mut Object, name: &str, bytes: Option<&Bytes>) {
+fn insert_bytes(object: &mut JsonObject, name: &str, bytes: Option<&Bytes>) {
     let Some(bytes) = bytes else {
         object.insert(name.to_owned(), Value::Null);
         return;
@@ -215,8 +222,9 @@ fn put/*>insert_bytes*/(object: &mut Object, name: &str, bytes: Option<&Bytes>) 
     };
 }
 
-/// Removes and decodes a field that [`put`] has written. Returns `None` if it is missing or null.
-fn take_bytes(object: &mut Object, name: &str) -> Result<Option<Bytes>, String> {
+/// Removes and decodes a field that [`insert_bytes`] has written. Returns `None` if it is missing
+/// or null.
+fn take_bytes(object: &mut JsonObject, name: &str) -> Result<Option<Bytes>, String> {
     match (object.remove(name), object.remove(&format!("{name}_hex"))) {
         (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_hex: give one")),
         (None | Some(Value::Null), None) => Ok(None),

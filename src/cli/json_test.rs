@@ -1,13 +1,13 @@
 use super::*;
 
-fn read/*>read_records*/(mut input: &[u8]) -> Result<Vec<JsonRecord>, String> {
-    let mut reader = JsonReader::default();
+fn read_records(mut input: &[u8]) -> Result<Vec<JsonRecord>, String> {
+    let mut reader = JsonRecordReader::default();
     let mut records = Vec::new();
     loop {
-        match reader.next(&mut input) {
+        match reader.read_record(&mut input) {
             Ok(Some(record)) => records.push(record),
             Ok(None) => return Ok(records),
-            Err(error) => return Err(format!("{}: {error}", reader.line())),
+            Err(error) => return Err(format!("{}: {error}", reader.line_number())),
         }
     }
 }
@@ -18,9 +18,9 @@ fn bytes_come_back_as_they_were_printed() {
     let texts = ["", "null", "\u{feff}a\r\n\0\t\"\\ü\u{2028}😀"];
     let values = texts.map(|text| Some(Bytes::from(text)));
     for bytes in values.into_iter().chain([None, Some(every_byte)]) {
-        let mut object = Object::new();
-        put(&mut object, "key", bytes.as_ref());
-        put(&mut object, "value", bytes.as_ref());
+        let mut object = JsonObject::new();
+        insert_bytes(&mut object, "key", bytes.as_ref());
+        insert_bytes(&mut object, "value", bytes.as_ref());
         let expected = JsonRecord {
             line: 1,
             key: bytes.clone(),
@@ -28,18 +28,18 @@ fn bytes_come_back_as_they_were_printed() {
             ..JsonRecord::default()
         };
         let line = Value::Object(object).to_string();
-        assert_eq!(read(line.as_bytes()), Ok(vec![expected]));
+        assert_eq!(read_records(line.as_bytes()), Ok(vec![expected]));
     }
 }
 
 #[test]
 fn files_of_windows_are_read() {
     let text = "\u{feff}{\"value\":\"a\\r\"}\r\n \r\n\u{feff}{\"value\":\"b\"}";
-    let records = read(text.as_bytes()).unwrap().into_iter();
+    let records = read_records(text.as_bytes()).unwrap().into_iter();
     let parsed: Vec<_> = records.map(|r| (r.line, r.value.unwrap())).collect();
     assert_eq!(parsed, [(1, "a\r".into()), (3, "b".into())]);
-    assert_eq!(read(BYTE_ORDER_MARK), Ok(Vec::new()));
-    let error = read(b"{\"value\":\"K\xF6ln\"}").unwrap_err();
+    assert_eq!(read_records(BYTE_ORDER_MARK), Ok(Vec::new()));
+    let error = read_records(b"{\"value\":\"K\xF6ln\"}").unwrap_err();
     assert!(error.starts_with("1: it is not UTF-8"), "{error}");
 }
 
@@ -64,7 +64,7 @@ fn a_wrong_line_is_named_with_its_fault() {
         (r#"{"value":"","headers":{}}"#, "headers must be a list"),
         (r#"{"value":"","headers":[{"value":""}]}"#, "header 1: it"),
     ] {
-        let error = read(format!("{{\"value\":null}}\n\n{line}\n").as_bytes()).unwrap_err();
+        let error = read_records(format!("{{\"value\":null}}\n\n{line}\n").as_bytes()).unwrap_err();
         assert!(error.starts_with("3: "), "{error}");
         assert!(error.contains(expected), "{line}: {error}");
     }

@@ -8,29 +8,31 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcsetattr,
 };
 
-use super::common::Failure;
-use super::screen::is_terminal;
-use super::stop::Stop;
+use super::common::CommandError;
+use super::screen::is_stdout_terminal;
+use super::stop_signals::StopSignals;
 
-const READ_EVERY/*>KEY_POLL_INTERVAL*/: Duration = Duration::from_millis(100);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A shell reports this plus the signal's number for a process that a signal has ended.
 const SIGNAL_EXIT_CODE_BASE: i32 = 128;
 
 /// Runs `watch` until it ends or, on a terminal, until the user presses `q`. After a stop signal,
 /// restores the terminal's modes and exits the process.
-pub(super) async fn until_quit/*>run_until_quit*/(
-    watch: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
+pub(super) async fn run_until_quit(
+    watch: impl Future<Output = Result<(), CommandError>>,
+) -> Result<(), CommandError> {
     let keyboard = match tcgetattr(stdin()) {
-        Ok(saved_modes) if is_terminal() && !is_in_background() => Keyboard { former: saved_modes },
+        Ok(saved_modes) if is_stdout_terminal() && !is_in_background() => {
+            KeyboardGuard { saved_modes }
+        }
         _ => return watch.await,
     };
-    let mut stop = Stop::listen()?;
+    let mut stop = StopSignals::listen()?;
     let signal = tokio::select! {
         result = watch => return result,
-        () = keyboard.quit() => return Ok(()),
-        signal = stop.asked() => signal,
+        () = keyboard.wait_for_quit_key() => return Ok(()),
+        signal = stop.recv() => signal,
     };
     // `exit` runs no destructors, so restore the terminal's modes first.
     drop(keyboard);
@@ -38,15 +40,15 @@ pub(super) async fn until_quit/*>run_until_quit*/(
 }
 
 /// Reads single keys from the terminal, and restores the terminal's modes when it is dropped.
-struct Keyboard/*>KeyboardGuard*/ {
-    former/*>saved_modes*/: Termios,
+struct KeyboardGuard {
+    saved_modes: Termios,
 }
 
-impl Keyboard {
+impl KeyboardGuard {
     /// Turns off line buffering and echo, and waits until the user presses `q`.
-    async fn quit/*>wait_for_quit_key*/(&self) {
+    async fn wait_for_quit_key(&self) {
         // With these modes, a read returns the keys pressed so far and never blocks.
-        let mut modes = self.former.clone();
+        let mut modes = self.saved_modes.clone();
         modes
             .local_modes
             .remove(LocalModes::ICANON | LocalModes::ECHO);
@@ -55,26 +57,26 @@ impl Keyboard {
         loop {
             let mut keys = [0u8; 64];
             // Set the modes on each poll, because the shell sets its own after Ctrl-Z.
-            if set_modes(&modes)
+            if set_terminal_modes(&modes)
                 && rustix::io::read(stdin(), &mut keys).is_ok()
                 && keys.contains(&b'q')
             {
                 return;
             }
-            tokio::time::sleep(READ_EVERY).await;
+            tokio::time::sleep(KEY_POLL_INTERVAL).await;
         }
     }
 }
 
-impl Drop for Keyboard {
+impl Drop for KeyboardGuard {
     fn drop(&mut self) {
-        set_modes(&self.former);
+        set_terminal_modes(&self.saved_modes);
     }
 }
 
 /// Applies `modes` to the terminal. Returns false if the terminal is gone, or belongs to another
 /// job.
-fn set_modes/*>set_terminal_modes*/(modes: &Termios) -> bool {
+fn set_terminal_modes(modes: &Termios) -> bool {
     !is_in_background() && tcsetattr(stdin(), OptionalActions::Now, modes).is_ok()
 }
 

@@ -10,44 +10,45 @@ use corelog_base::{LeaderEpoch, NodeId};
 use corelog_client::{Client, Error, TopicFilter};
 use tokio::time::{Instant, sleep};
 
-use super::common::{Failure, LEADERS_WAIT, despite_offline};
+use super::common::{CommandError, LEADERS_WAIT, check_none_offline};
 
 /// The pause before a list that may be incomplete is requested again.
-const LOOK_EVERY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A kind of item that coordinators list: groups or transactions.
 #[derive(Clone, Copy)]
-pub(super) struct Listed/*>CoordinatorListing*/ {
+pub(super) struct CoordinatorListing {
     /// The plural name of the items, for messages.
-    what/*>item_name*/: &'static str,
+    item_name: &'static str,
     /// The internal topic whose leaders are the coordinators.
     topic: &'static str,
 }
 
-pub(super) const GROUPS/*>GROUP_LISTING*/: Listed = Listed {
-    what: "groups",
+pub(super) const GROUP_LISTING: CoordinatorListing = CoordinatorListing {
+    item_name: "groups",
     topic: "__consumer_offsets",
 };
-pub(super) const TRANSACTIONS/*>TRANSACTION_LISTING*/: Listed = Listed {
-    what: "transactions",
+pub(super) const TRANSACTION_LISTING: CoordinatorListing = CoordinatorListing {
+    item_name: "transactions",
     topic: "__transaction_state",
 };
 
-impl Listed {
+impl CoordinatorListing {
     /// Calls `list`, and retries for up to [`LEADERS_WAIT`] while coordinators are offline or
     /// changing. Returns the last list, together with an error if it may be incomplete.
-    pub(super) async fn ask/*>fetch*/<T>(
+    pub(super) async fn fetch<T>(
         self,
         client: &Client,
         list: impl AsyncFn() -> Result<T, Error>,
-    ) -> Result<(T, Result<(), Failure>), Error> {
+    ) -> Result<(T, Result<(), CommandError>), Error> {
         let mut deadline = None;
         loop {
-            let before = self.leaders(client).await?;
+            let before = self.fetch_leaders(client).await?;
             let listed = list().await?;
-            let after = self.leaders(client).await?;
+            let after = self.fetch_leaders(client).await?;
             let unstable = after.iter().enumerate();
-            let unstable = unstable.filter(|(index, leader)| leader.is_none() || before.get(*index) != Some(leader));
+            let unstable = unstable
+                .filter(|(index, leader)| leader.is_none() || before.get(*index) != Some(leader));
             let unstable: Vec<String> = unstable
                 .map(|(index, _)| format!("{}-{index}", self.topic))
                 .collect();
@@ -57,16 +58,19 @@ impl Listed {
             // The time counts from the first response, which may itself have waited for a broker
             // that hangs.
             if Instant::now() > *deadline.get_or_insert_with(|| Instant::now() + LEADERS_WAIT) {
-                let consequence = format!("{} may be missing", self.what);
-                return Ok((listed, despite_offline(&consequence, &unstable)));
+                let consequence = format!("{} may be missing", self.item_name);
+                return Ok((listed, check_none_offline(&consequence, &unstable)));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Returns the leader and epoch of each partition of the internal topic, or `None` where no
     /// listed broker leads. Empty before the topic is created.
-    async fn leaders/*>fetch_leaders*/(self, client: &Client) -> Result<Vec<Option<(NodeId, LeaderEpoch)>>, Error> {
+    async fn fetch_leaders(
+        self,
+        client: &Client,
+    ) -> Result<Vec<Option<(NodeId, LeaderEpoch)>>, Error> {
         let metadata = client.metadata(TopicFilter::Named(&[self.topic])).await?;
         let topics = metadata.topics.values();
         let partitions = topics.flat_map(|topic| topic.partitions.values());

@@ -6,13 +6,13 @@ use corelog_client::{Client, ConfigChange, ConfigResource, Error};
 use corelog_logging::Level;
 use serde_json::json;
 
-use super::common::{Common, Failure, outcomes, print, print_json, table};
+use super::common::{CommandError, CommonArgs, check_failures, format_table, print, print_json};
 
-const ROOT/*>ROOT_LOGGER*/: &str = "root";
+const ROOT_LOGGER: &str = "root";
 
 /// Show or change the log level of the running nodes. A change lasts until the node restarts.
 #[derive(Args)]
-pub(super) struct LogLevel/*>LogLevelArgs*/ {
+pub(super) struct LogLevelArgs {
     /// The new level: error, warn, info, debug or trace.
     #[arg(value_parser = parse_log_level)]
     level: Option<Level>,
@@ -23,30 +23,32 @@ pub(super) struct LogLevel/*>LogLevelArgs*/ {
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 fn parse_log_level(text: &str) -> Result<Level, String> {
-    text.parse().map_err(|reason| format!("the log level {reason}"))
+    text.parse()
+        .map_err(|reason| format!("the log level {reason}"))
 }
 
-impl LogLevel {
+impl LogLevelArgs {
     /// Applies the change, if any, to each selected node, and prints their levels.
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let (info, _) = client.describe_health().await?;
         let mut nodes: Vec<NodeId> = info.nodes.iter().map(|node| node.broker.node).collect();
         if let Some(id) = self.node {
             nodes.retain(|node| node.0 == id);
             if nodes.is_empty() {
-                let message = format!("there is no node {id}: 'corelog cluster info' lists the nodes");
-                return Err(Failure::refused(message));
+                let message =
+                    format!("there is no node {id}: 'corelog cluster info' lists the nodes");
+                return Err(CommandError::refused(message));
             }
         }
         let mut levels = Vec::new();
         let mut failed = Vec::new();
         for node in nodes {
-            match self.ask(&client, node).await {
+            match self.apply_to_node(&client, node).await {
                 Ok(level) => levels.push((node, level)),
                 Err(error) => failed.push((node.to_string(), error)),
             }
@@ -58,23 +60,23 @@ impl LogLevel {
         } else {
             let rows = levels.iter();
             let rows = rows.map(|(node, level)| vec![node.to_string(), level.clone()]);
-            print(&table(&["NODE", "LEVEL"], &rows.collect::<Vec<_>>()))?;
+            print(&format_table(&["NODE", "LEVEL"], &rows.collect::<Vec<_>>()))?;
         }
-        outcomes(levels.len(), &failed, "node")
+        check_failures(levels.len(), &failed, "node")
     }
 
     /// Sets or resets the node's log level if the flags request it. Returns the level afterwards.
-    async fn ask/*>apply_to_node*/(&self, client: &Client, node: NodeId) -> Result<String, Error> {
+    async fn apply_to_node(&self, client: &Client, node: NodeId) -> Result<String, Error> {
         let logger = ConfigResource::BrokerLogger(node);
         let change = match self.level {
-            Some(level) => Some(ConfigChange::Set(ROOT.into(), level.to_string())),
-            None => self.reset.then(|| ConfigChange::Delete(ROOT.into())),
+            Some(level) => Some(ConfigChange::Set(ROOT_LOGGER.into(), level.to_string())),
+            None => self.reset.then(|| ConfigChange::Delete(ROOT_LOGGER.into())),
         };
         if let Some(change) = change {
             client.alter_configs(&logger, &[change], false).await?;
         }
         let mut loggers = client.describe_configs(&logger).await?.into_iter();
-        let root = loggers.find(|logger| logger.name == ROOT);
+        let root = loggers.find(|logger| logger.name == ROOT_LOGGER);
         Ok(root.and_then(|root| root.value).unwrap_or_default())
     }
 }

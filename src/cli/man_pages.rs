@@ -9,24 +9,26 @@ use clap::Args;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-use super::common::{Failure, run};
+use super::common::{CommandError, run};
 
 /// Write the help of each command as a page for man(1).
 #[derive(Args)]
 #[command(after_help = "For example: corelog man-pages /usr/local/share/man/man1")]
-pub(crate) struct ManPages/*>ManPagesArgs*/ {
+pub(crate) struct ManPagesArgs {
     /// The directory for the pages. It is created if it is missing.
     dir: PathBuf,
 }
 
-impl ManPages {
+impl ManPagesArgs {
     /// Writes the man pages of `command` and of all its subcommands.
     pub(crate) fn run(self, command: clap::Command) -> ExitCode {
         let mut command = command.disable_help_subcommand(true);
         command.build();
         let written = std::fs::create_dir_all(&self.dir)
             .and_then(|()| write_pages(&command, &self.dir))
-            .map_err(|e| Failure::refused(format!("cannot write to {}: {e}", self.dir.display())));
+            .map_err(|e| {
+                CommandError::refused(format!("cannot write to {}: {e}", self.dir.display()))
+            });
         run(async move { written })
     }
 }
@@ -37,15 +39,17 @@ fn write_pages(command: &clap::Command, dir: &Path) -> io::Result<()> {
     let mut file = File::create(dir.join(page.get_filename()))?;
     page.render(&mut file)?;
     if let Some(text) = command.get_after_help() {
-        notes(&text.to_string()).to_writer(&mut file)?;
+        notes_section(&text.to_string()).to_writer(&mut file)?;
     }
-    let mut shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+    let mut shown = command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set());
     shown.try_for_each(|subcommand| write_pages(subcommand, dir))
 }
 
 /// Renders the text after the options as the section NOTES. An indented line is an example, or a
 /// name and its meaning with two spaces between them.
-fn notes/*>notes_section*/(text: &str) -> Roff {
+fn notes_section(text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", ["NOTES"]);
     for line in text.lines() {

@@ -14,21 +14,21 @@ use corelog_client::{
 };
 use serde_json::json;
 
-use super::common::{Common, EXIT_REFUSED, Failure, print, print_json};
-use super::health::first_named;
-use super::start::now;
+use super::common::{CommandError, CommonArgs, EXIT_REFUSED, print, print_json};
+use super::health::abbreviate_list;
+use super::offsets::wall_clock_now;
 
 /// The time after a node's return during which the ISRs may be stale. Leaders check their replicas
 /// once per second, and may not have reported yet that the node is out of sync.
-const NEW_MAX/*>REJOIN_GRACE_PERIOD*/: Duration = Duration::from_secs(3);
+const REJOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The topic name under which brokers report the metadata log.
-const METADATA_NAME/*>METADATA_TOPIC*/: &str = "__cluster_metadata";
+const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Check whether a node can be stopped safely now. Exits with 0 if so, 1 if not, and 3 if no broker
 /// was reached.
 #[derive(Args)]
-pub(super) struct MayStop/*>MayStopArgs*/ {
+pub(super) struct MayStopArgs {
     /// The node's id: 'corelog cluster info' shows it.
     #[arg(value_name = "NODE")]
     id: i32,
@@ -37,11 +37,11 @@ pub(super) struct MayStop/*>MayStopArgs*/ {
     #[arg(long)]
     accept_pause: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The cluster state from which `may-stop` derives its verdict if the brokers give none.
-struct Known/*>StopCheckSnapshot*/ {
+struct StopCheckSnapshot {
     health: ClusterHealth,
     metadata: Metadata,
     moves: Vec<PartitionMove>,
@@ -53,32 +53,29 @@ struct Known/*>StopCheckSnapshot*/ {
 
 /// The way in which stopping a node would harm a partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Harm/*>StopImpact*/ {
+enum StopImpact {
     /// The node has the partition's only replica.
     OnlyReplica,
     /// The partition is offline, so its ISR is unknown. The node may be needed to elect a leader.
     NoLeader,
     /// The remaining in-sync replicas would not be a majority.
-    NoQuorum {
-        in_sync: usize,
-        replicas: usize,
-    },
+    NoQuorum { in_sync: usize, replicas: usize },
     /// The remaining in-sync replicas would be a majority, but fewer than `min.insync.replicas`.
-    TooFew/*>BelowMinIsr*/ {
+    BelowMinIsr {
         in_sync: usize,
         replicas: usize,
-        least/*>min_in_sync*/: usize,
+        min_in_sync: usize,
     },
 }
 
-impl MayStop {
+impl MayStopArgs {
     /// Prints the verdict with its reasons, and fails if the node must not be stopped.
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
         let node = NodeId(self.id);
-        let client = self.common.client().await?;
+        let client = self.common.connect().await?;
         let obstacles = match client.stop_obstacles(node).await? {
             Some(obstacles) => obstacles,
-            None => Known::obstacles_of(&client, node).await?,
+            None => StopCheckSnapshot::fetch_obstacles(&client, node).await?,
         };
         let could_accept = obstacles.iter().all(|obstacle| obstacle.is_by_design);
         let mut reasons = Vec::new();
@@ -115,7 +112,7 @@ impl MayStop {
             Ok(())
         } else {
             // The reasons were printed above.
-            Err(Failure {
+            Err(CommandError {
                 code: EXIT_REFUSED,
                 message: String::new(),
                 hint: None,
@@ -124,18 +121,26 @@ impl MayStop {
     }
 }
 
-impl Known {
+impl StopCheckSnapshot {
     /// Fetches the cluster's state, and returns the reasons not to stop `node`. Fails if there is
     /// no such node.
-    async fn obstacles_of/*>fetch_obstacles*/(client: &Client, node: NodeId) -> Result<Vec<StopObstacle>, Failure> {
-        let snapshot = Self::ask(client, node).await?;
-        if snapshot.health.nodes.iter().all(|status| status.node != node) {
-            return Err(Failure {
+    async fn fetch_obstacles(
+        client: &Client,
+        node: NodeId,
+    ) -> Result<Vec<StopObstacle>, CommandError> {
+        let snapshot = Self::fetch(client, node).await?;
+        if snapshot
+            .health
+            .nodes
+            .iter()
+            .all(|status| status.node != node)
+        {
+            return Err(CommandError {
                 hint: Some("'corelog cluster info' shows the nodes.".to_owned()),
-                ..Failure::usage(format!("the cluster has no node {node}"))
+                ..CommandError::usage(format!("the cluster has no node {node}"))
             });
         }
-        Ok(snapshot.obstacles(node, snapshot.health.now.unwrap_or_else(now)))
+        Ok(snapshot.obstacles(node, snapshot.health.now.unwrap_or_else(wall_clock_now)))
     }
 
     /// Returns the messages of all obstacles.
@@ -147,8 +152,8 @@ impl Known {
 
     /// Fetches the cluster's state, with `min.insync.replicas` of the topics that have a replica on
     /// `node`.
-    async fn ask/*>fetch*/(client: &Client, node: NodeId) -> Result<Self, Failure> {
-        let moves = client.moves().await?;
+    async fn fetch(client: &Client, node: NodeId) -> Result<Self, CommandError> {
+        let moves = client.list_moves().await?;
         let voters = client.metadata_voters().await?;
         let metadata = client.metadata(TopicFilter::All).await?;
         // Fetched after the metadata, so that a node that went down meanwhile is seen as down.
@@ -173,7 +178,7 @@ impl Known {
     }
 
     /// Returns whether `node` would still be reachable after `stopped` has stopped.
-    fn is_left/*>remains_up*/(&self, node: NodeId, stopped: NodeId) -> bool {
+    fn remains_up(&self, node: NodeId, stopped: NodeId) -> bool {
         let mut nodes = self.health.nodes.iter();
         // Apache Kafka doesn't list the nodes that are down.
         node != stopped && nodes.any(|status| status.node == node && status.is_reachable)
@@ -185,9 +190,12 @@ impl Known {
             message,
             is_by_design: false,
         };
-        let mut reasons: Vec<StopObstacle> = self.unsettled(node, now).map(temporary).collect();
-        reasons.extend(self.metadata_harm(node));
-        let mut by_impact: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
+        let mut reasons: Vec<StopObstacle> = self
+            .recent_rejoin_reasons(node, now)
+            .map(temporary)
+            .collect();
+        reasons.extend(self.controller_quorum_obstacle(node));
+        let mut by_impact: BTreeMap<StopImpact, Vec<String>> = BTreeMap::new();
         let mut replicas = BTreeSet::new();
         for (name, topic) in &self.metadata.topics {
             let min_in_sync = self.min_in_sync.get(name).copied().unwrap_or(1);
@@ -196,9 +204,9 @@ impl Known {
                     continue;
                 }
                 replicas.insert(TopicPartition::new(name.as_str(), *index));
-                if let Some(impact) =
-                    Harm::of(partition, min_in_sync, |replica| self.is_left(replica, node))
-                {
+                if let Some(impact) = StopImpact::assess(partition, min_in_sync, |replica| {
+                    self.remains_up(replica, node)
+                }) {
                     by_impact
                         .entry(impact)
                         .or_default()
@@ -207,18 +215,22 @@ impl Known {
             }
         }
         reasons.extend(by_impact.iter().map(|(impact, partitions)| StopObstacle {
-            message: impact.tell(partitions),
+            message: impact.describe(partitions),
             is_by_design: impact.is_by_design(),
         }));
         let moving = self.moves.iter().filter(|reassignment| {
             let mut nodes = reassignment.adding.iter().chain(&reassignment.removing);
             replicas.contains(&reassignment.partition) || nodes.any(|moving| *moving == node)
         });
-        let moving =
-            moving.map(|reassignment| format!("{}-{}", reassignment.partition.topic, reassignment.partition.partition));
+        let moving = moving.map(|reassignment| {
+            format!(
+                "{}-{}",
+                reassignment.partition.topic, reassignment.partition.partition
+            )
+        });
         let moving: Vec<String> = moving.collect();
         if !moving.is_empty() {
-            let names = first_named(&moving, 0);
+            let names = abbreviate_list(&moving, 0);
             reasons.push(temporary(format!("still being reassigned: {names}")));
         }
         reasons
@@ -229,12 +241,16 @@ impl Known {
     ///
     /// Older nodes don't report their time, and the clocks of machines differ. So a time in the
     /// future counts too, but only if it is near.
-    fn unsettled/*>recent_rejoin_reasons*/(&self, node: NodeId, now: TimestampMs) -> impl Iterator<Item = String> {
+    fn recent_rejoin_reasons(
+        &self,
+        node: NodeId,
+        now: TimestampMs,
+    ) -> impl Iterator<Item = String> {
         let others = self.health.nodes.iter();
         let others = others.filter(move |other| other.node != node && other.is_reachable);
         let rejoined = others.filter(move |other| {
             let since = other.since.map(|since| now.0.abs_diff(since.0));
-            since.is_some_and(|ms| Duration::from_millis(ms) < NEW_MAX)
+            since.is_some_and(|ms| Duration::from_millis(ms) < REJOIN_GRACE_PERIOD)
         });
         rejoined.map(|other| {
             let id = other.node;
@@ -243,17 +259,18 @@ impl Known {
     }
 
     /// Returns an obstacle if the controller quorum would lose its majority without the node.
-    fn metadata_harm/*>controller_quorum_obstacle*/(&self, node: NodeId) -> Option<StopObstacle> {
+    fn controller_quorum_obstacle(&self, node: NodeId) -> Option<StopObstacle> {
         if !self.voters.contains(&node) {
             return None;
         }
-        let unhealthy = self.health.lacking.iter();
-        let metadata = unhealthy.filter(|unhealthy| unhealthy.topic == METADATA_NAME);
+        let unhealthy = self.health.unhealthy_partitions.iter();
+        let metadata = unhealthy.filter(|unhealthy| unhealthy.topic == METADATA_TOPIC);
         let out_of_sync: Vec<NodeId> = metadata
-            .flat_map(|unhealthy| unhealthy.behind.iter().map(|replica| replica.node))
+            .flat_map(|unhealthy| unhealthy.out_of_sync.iter().map(|replica| replica.node))
             .collect();
         let remaining = self.voters.iter();
-        let remaining = remaining.filter(|voter| self.is_left(**voter, node) && !out_of_sync.contains(voter));
+        let remaining = remaining
+            .filter(|voter| self.remains_up(**voter, node) && !out_of_sync.contains(voter));
         let remaining = remaining.count();
         let total = self.voters.len();
         (remaining <= total / 2).then(|| {
@@ -274,10 +291,10 @@ impl Known {
     }
 }
 
-impl Harm {
+impl StopImpact {
     /// Returns how the partition would be harmed if only the nodes that pass `remains_up` were
     /// left. `min_in_sync` is its `min.insync.replicas`.
-    fn of/*>assess*/(
+    fn assess(
         partition: &PartitionMetadata,
         min_in_sync: usize,
         remains_up: impl Fn(NodeId) -> bool,
@@ -294,10 +311,10 @@ impl Harm {
             _ if replicas == 1 => Some(Self::OnlyReplica),
             _ if partition.leader.is_none() => Some(Self::NoLeader),
             _ if in_sync <= replicas / 2 => Some(Self::NoQuorum { in_sync, replicas }),
-            _ if in_sync < min_in_sync => Some(Self::TooFew {
+            _ if in_sync < min_in_sync => Some(Self::BelowMinIsr {
                 in_sync,
                 replicas,
-                least: min_in_sync,
+                min_in_sync,
             }),
             _ => None,
         }
@@ -310,15 +327,15 @@ impl Harm {
             Self::OnlyReplica => true,
             Self::NoLeader => false,
             Self::NoQuorum { in_sync, replicas }
-            | Self::TooFew {
+            | Self::BelowMinIsr {
                 in_sync, replicas, ..
             } => in_sync + 1 == replicas,
         }
     }
 
     /// Formats the message about this impact on `partitions`.
-    fn tell/*>describe*/(&self, partitions: &[String]) -> String {
-        let names = first_named(partitions, 0);
+    fn describe(&self, partitions: &[String]) -> String {
+        let names = abbreviate_list(partitions, 0);
         match self {
             Self::OnlyReplica => format!("the node has the only replica of {names}"),
             Self::NoLeader => format!(
@@ -327,7 +344,11 @@ impl Harm {
             Self::NoQuorum { in_sync, replicas } => format!(
                 "{names} would lose the quorum: {in_sync} of {replicas} replicas would be in sync"
             ),
-            Self::TooFew { in_sync, least: min_in_sync, .. } => format!(
+            Self::BelowMinIsr {
+                in_sync,
+                min_in_sync,
+                ..
+            } => format!(
                 "{names} would refuse acks=all: the ISR would have {in_sync}, and \
                  min.insync.replicas is {min_in_sync}"
             ),

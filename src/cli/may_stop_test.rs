@@ -6,13 +6,13 @@ use super::*;
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
 /// Returns a cluster of three voters, with a topic whose partitions have these replicas.
-fn cluster(replicas: &[&[i32]]) -> Known {
+fn cluster(replicas: &[&[i32]]) -> StopCheckSnapshot {
     let nodes = (1..=3).map(|id| NodeHealth {
         node: NodeId(id),
         is_reachable: true,
         since: Some(TimestampMs(1_000)),
-        leads: 1,
-        holds: 2,
+        leader_count: 1,
+        replica_count: 2,
         cores: Some(1),
     });
     let health = ClusterHealth {
@@ -35,7 +35,7 @@ fn cluster(replicas: &[&[i32]]) -> Known {
         partitions: partitions.collect(),
         ..TopicMetadata::default()
     };
-    Known {
+    StopCheckSnapshot {
         health,
         metadata: Metadata {
             topics: [("t".to_owned(), topic)].into(),
@@ -49,7 +49,7 @@ fn cluster(replicas: &[&[i32]]) -> Known {
 
 /// Asserts the reasons why node 1 must not stop.
 #[track_caller]
-fn check(snapshot: &Known, forbidden_by: &[&str]) {
+fn check(snapshot: &StopCheckSnapshot, forbidden_by: &[&str]) {
     assert_eq!(snapshot.reasons(NodeId(1), NOW), forbidden_by);
 }
 
@@ -120,6 +120,8 @@ fn moves_that_concern_the_node_are_waited_for() {
     };
     snapshot.moves = vec![reassignment(2, 3, 2)];
     check(&snapshot, &[]);
-    snapshot.moves.extend([reassignment(0, 4, 3), reassignment(1, 1, 2)]);
+    snapshot
+        .moves
+        .extend([reassignment(0, 4, 3), reassignment(1, 1, 2)]);
     check(&snapshot, &["still being reassigned: t-0, t-1"]);
 }

@@ -7,42 +7,43 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, value_parser};
-use corelog_client::{Client, Options};
+use corelog_client::{Client, ClientOptions};
 use corelog_logging::Format as LogFormat;
-use corelog_mirror::{Error, Kind, RunOptions, Selection, Sides};
+use corelog_mirror::{ClusterPair, Error, ErrorKind, RunOptions, TopicSelection};
 
-use super::common::{Common, EXIT_UNREACHABLE, Failure, run};
-use super::credentials::Route;
-use super::mirror_exits::{
+use super::common::{CommandError, CommonArgs, EXIT_UNREACHABLE, run};
+use super::credentials::ClusterRoute;
+use super::mirror_membership::{ExcludeArgs, IncludeArgs, exclude, include};
+use super::mirror_recovery::{
     EndReverseArgs, ReattachArgs, UnfenceArgs, end_reverse, reattach, unfence,
 };
-use super::mirror_membership::{ExcludeArgs, IncludeArgs, exclude, include};
-use super::mirror_status::{StatusArgs, status};
+use super::mirror_status::{MirrorStatusArgs, show_status};
 use super::mirror_switch::{FailbackArgs, FailoverArgs, PromoteArgs, failback, failover, promote};
 use super::quantity::parse_size;
-use super::stop::Stop;
-use super::terminal::visible;
+use super::stop_signals::StopSignals;
+use super::terminal::escape_line;
 
 /// The prefix of the environment variables of `mirror run`.
-const VARIABLE_PREFIX/*>ENV_PREFIX*/: &str = "CORELOG_MIRROR_";
+const ENV_PREFIX: &str = "CORELOG_MIRROR_";
 
 /// Mirror topics from Kafka or another corelog at the same offsets, and switch over to them.
 ///
 /// In all subcommands, -b and -F name the destination, and --source names the other cluster.
 #[derive(Args)]
-pub(crate) struct Mirror/*>MirrorArgs*/ {
+pub(crate) struct MirrorArgs {
     #[command(subcommand)]
-    command: Command,
+    command: MirrorCommand,
 }
 
 /// The subcommands of `corelog mirror`.
 #[derive(Subcommand)]
-enum Command/*>MirrorCommand*/ {
-    /// Mirror topics and their groups' offsets until stopped. It stores nothing, and can be restarted at any time.
-    Run(RunArgs),
+enum MirrorCommand {
+    /// Mirror topics and their groups' offsets until stopped. It stores nothing, and can be
+    /// restarted at any time.
+    Run(MirrorRunArgs),
     /// Show each topic's role and lag, and which groups are safe to move. It needs only the
     /// destination.
-    Status(StatusArgs),
+    Status(MirrorStatusArgs),
     /// Stop writes at the source, wait for its last records, and make the topics writable at the
     /// destination.
     Promote(PromoteArgs),
@@ -75,10 +76,11 @@ pub(crate) struct SourceArgs {
 
 /// The arguments of `corelog mirror run`.
 #[derive(Args)]
-struct RunArgs/*>MirrorRunArgs*/ {
+struct MirrorRunArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Names or patterns, such as 'orders-*'. They are not regular expressions. New topics that match are mirrored too.
+    /// Names or patterns, such as 'orders-*'. They are not regular expressions. New topics that
+    /// match are mirrored too.
     #[arg(long, alias = "topic", required = true, num_args = 1.., value_delimiter = ',')]
     #[arg(env = "CORELOG_MIRROR_TOPICS", value_name = "PATTERN")]
     topics: Vec<String>,
@@ -96,36 +98,39 @@ struct RunArgs/*>MirrorRunArgs*/ {
     #[arg(long, env = "CORELOG_MIRROR_REPLICAS", value_name = "N", value_parser = value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-impl Mirror {
+impl MirrorArgs {
     /// Runs the selected `mirror` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::Run(arguments) => run(until_stopped(arguments)),
-            Command::Status(arguments) => run(status(arguments)),
-            Command::Promote(arguments) => run(promote(arguments)),
-            Command::Failover(arguments) => run(failover(arguments)),
-            Command::Failback(arguments) => run(failback(arguments)),
-            Command::EndReverse(arguments) => run(end_reverse(arguments)),
-            Command::Unfence(arguments) => run(unfence(arguments)),
-            Command::Reattach(arguments) => run(reattach(arguments)),
-            Command::Include(arguments) => run(include(arguments)),
-            Command::Exclude(arguments) => run(exclude(arguments)),
+            MirrorCommand::Run(arguments) => run(run_until_stopped(arguments)),
+            MirrorCommand::Status(arguments) => run(show_status(arguments)),
+            MirrorCommand::Promote(arguments) => run(promote(arguments)),
+            MirrorCommand::Failover(arguments) => run(failover(arguments)),
+            MirrorCommand::Failback(arguments) => run(failback(arguments)),
+            MirrorCommand::EndReverse(arguments) => run(end_reverse(arguments)),
+            MirrorCommand::Unfence(arguments) => run(unfence(arguments)),
+            MirrorCommand::Reattach(arguments) => run(reattach(arguments)),
+            MirrorCommand::Include(arguments) => run(include(arguments)),
+            MirrorCommand::Exclude(arguments) => run(exclude(arguments)),
         }
     }
 }
 
 impl SourceArgs {
     /// Connects to the source, and pairs it with the client of the destination.
-    pub(crate) async fn connect/*>connect_pair*/(&self, destination: Client) -> Result<Sides, Failure> {
-        Ok(Sides::of(self.client().await?, destination).await?)
+    pub(crate) async fn connect_pair(
+        &self,
+        destination: Client,
+    ) -> Result<ClusterPair, CommandError> {
+        Ok(ClusterPair::identify(self.connect_source().await?, destination).await?)
     }
 
     /// Connects to the source cluster. Errors name the source and its settings file.
-    pub(crate) async fn client/*>connect_source*/(&self) -> Result<Client, Failure> {
-        let with_hint = |mut failure: Failure| {
+    pub(crate) async fn connect_source(&self) -> Result<Client, CommandError> {
+        let with_hint = |mut failure: CommandError| {
             // The usual hint names -b, which is the destination here.
             if failure.code == EXIT_UNREACHABLE {
                 let path = self.source.display();
@@ -135,40 +140,43 @@ impl SourceArgs {
             } else if !self.source.exists() {
                 failure.hint = Some("--source names a file with the line bootstrap.servers=HOST:PORT, and any TLS and SASL settings.".into());
             }
-            of_side("source", failure)
+            prefix_with_side("source", failure)
         };
-        let route = Route::of_file(&self.source).map_err(with_hint)?;
-        route.client(options()).await.map_err(with_hint)
+        let route = ClusterRoute::from_file(&self.source).map_err(with_hint)?;
+        route
+            .connect_client(mirror_client_options())
+            .await
+            .map_err(with_hint)
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
-        let message = visible(&error.to_string());
+        let message = escape_line(&error.to_string());
         match &error.kind {
-            Kind::Client(cause) => Self {
+            ErrorKind::Client(cause) => Self {
                 message,
-                ..Self::of(cause)
+                ..Self::from_client_error(cause)
             },
-            Kind::Invalid => Self::usage(message),
-            Kind::Refused | Kind::TimedOut => Self::refused(message),
+            ErrorKind::Invalid => Self::usage(message),
+            ErrorKind::Refused | ErrorKind::TimedOut => Self::refused(message),
         }
     }
 }
 
 /// Prefixes the error's message with the cluster that it concerns: "source" or "destination".
-fn of_side/*>prefix_with_side*/(side: &str, failure: Failure) -> Failure {
-    Failure {
+fn prefix_with_side(side: &str, failure: CommandError) -> CommandError {
+    CommandError {
         message: format!("the {side}: {}", failure.message),
         ..failure
     }
 }
 
 /// Returns client options with the client id `corelog-mirror`, which quotas can name.
-fn options/*>mirror_client_options*/() -> Options {
-    Options {
+fn mirror_client_options() -> ClientOptions {
+    ClientOptions {
         client_id: "corelog-mirror".to_owned(),
-        ..Options::default()
+        ..ClientOptions::default()
     }
 }
 
@@ -184,25 +192,23 @@ fn parse_byte_rate(text: &str) -> Result<u64, String> {
 /// Logs a warning for each environment variable that looks like a misspelt one of `mirror run`. A
 /// misspelt line of `mirror.env` is only a warning: a service that ran with it must still start.
 fn warn_of_unknown_variables() {
-    let command = RunArgs::augment_args(clap::Command::new("run"));
+    let command = MirrorRunArgs::augment_args(clap::Command::new("run"));
     let known_names = Vec::from_iter(
         command
             .get_arguments()
             .filter_map(|flag| flag.get_env()?.to_str()),
     );
     for (name, _) in std::env::vars_os() {
-        let name = visible(&name.to_string_lossy());
+        let name = escape_line(&name.to_string_lossy());
         // Kubernetes sets these for a service that is called corelog-mirror.
         let is_from_kubernetes = name.contains("_SERVICE_") || name.contains("_PORT");
         if is_from_kubernetes || known_names.contains(&name.as_str()) {
             continue;
         }
-        let similar = corelog_base::nearest(&name, known_names.iter().copied());
-        let hint = match similar.filter(|similar| similar.starts_with(VARIABLE_PREFIX)) {
+        let similar = corelog_base::nearest_name(&name, known_names.iter().copied());
+        let hint = match similar.filter(|similar| similar.starts_with(ENV_PREFIX)) {
             Some(similar) => format!("did you mean {similar}?"),
-            None if name.starts_with(VARIABLE_PREFIX) => {
-                "see 'corelog mirror run --help'".to_owned()
-            }
+            None if name.starts_with(ENV_PREFIX) => "see 'corelog mirror run --help'".to_owned(),
             None => continue,
         };
         tracing::warn!("the variable {name} is not known, and has no effect: {hint}");
@@ -211,17 +217,17 @@ fn warn_of_unknown_variables() {
 
 /// Runs the mirror until it fails or a stop signal arrives. The mirror stores nothing, so a signal
 /// may end it at any point.
-async fn until_stopped/*>run_until_stopped*/(arguments: RunArgs) -> Result<(), Failure> {
-    let mut stop = Stop::listen()?;
+async fn run_until_stopped(arguments: MirrorRunArgs) -> Result<(), CommandError> {
+    let mut stop = StopSignals::listen()?;
     if arguments.common.is_json() {
         corelog_logging::configure(corelog_logging::level(), LogFormat::Json);
     }
     warn_of_unknown_variables();
-    let mut running = pin!(mirror(arguments));
+    let mut running = pin!(run_mirror(arguments));
     let result = loop {
         tokio::select! {
             result = &mut running => break result,
-            _ = stop.asked() => break Ok(()),
+            _ = stop.recv() => break Ok(()),
             () = tokio::time::sleep(Duration::from_secs(1)) => corelog_logging::log_due_repeats(),
         }
     };
@@ -230,16 +236,16 @@ async fn until_stopped/*>run_until_stopped*/(arguments: RunArgs) -> Result<(), F
 }
 
 /// Connects to both clusters, and mirrors the selected topics.
-async fn mirror/*>run_mirror*/(arguments: RunArgs) -> Result<(), Failure> {
+async fn run_mirror(arguments: MirrorRunArgs) -> Result<(), CommandError> {
     let run_options = RunOptions {
-        topics: Selection::parse(&arguments.topics)?,
+        topics: TopicSelection::parse(&arguments.topics)?,
         acls: arguments.acls,
         follow_deletes: arguments.follow_deletes,
         rate: arguments.rate,
         replicas: arguments.replicas,
     };
-    let destination = arguments.common.client_with(options()).await;
-    let destination = destination.map_err(|failure| of_side("destination", failure))?;
-    let clusters = arguments.source.connect(destination).await?;
+    let destination = arguments.common.connect_with(mirror_client_options()).await;
+    let destination = destination.map_err(|failure| prefix_with_side("destination", failure))?;
+    let clusters = arguments.source.connect_pair(destination).await?;
     Ok(corelog_mirror::run(clusters, run_options).await?)
 }

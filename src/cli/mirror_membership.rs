@@ -4,10 +4,10 @@ use clap::Args;
 use corelog_mirror::pair;
 use serde_json::{Value, json};
 
-use super::common::{Common, Failure, print, print_json, say};
+use super::common::{CommandError, CommonArgs, print, print_json, print_stderr};
 use super::mirror::SourceArgs;
-use super::mirror_switch::failure;
-use super::terminal::visible;
+use super::mirror_switch::multiline_error;
+use super::terminal::escape_line;
 
 /// The arguments of `corelog mirror include`.
 #[derive(Args)]
@@ -18,7 +18,7 @@ pub(crate) struct IncludeArgs {
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog mirror exclude`.
@@ -28,37 +28,40 @@ pub(crate) struct ExcludeArgs {
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// Runs `mirror include`, which adds topics to the mirrored set.
-pub(crate) async fn include(arguments: IncludeArgs) -> Result<(), Failure> {
-    let destination = arguments.common.client().await?;
-    let clusters = arguments.source.connect(destination).await?;
+pub(crate) async fn include(arguments: IncludeArgs) -> Result<(), CommandError> {
+    let destination = arguments.common.connect().await?;
+    let clusters = arguments.source.connect_pair(destination).await?;
     let lines = pair::include(&clusters, &arguments.topics)
         .await
-        .map_err(failure)?;
+        .map_err(multiline_error)?;
     if lines.is_empty() {
-        say("These topics are mirrored or promoted already.");
+        print_stderr("These topics are mirrored or promoted already.");
     }
-    print_lines(&arguments.common, &lines)
+    print_topic_messages(&arguments.common, &lines)
 }
 
 /// Runs `mirror exclude`, which keeps topics out of the mirrored set.
-pub(crate) async fn exclude(arguments: ExcludeArgs) -> Result<(), Failure> {
-    let destination = arguments.common.client().await?;
+pub(crate) async fn exclude(arguments: ExcludeArgs) -> Result<(), CommandError> {
+    let destination = arguments.common.connect().await?;
     let lines = pair::exclude(&destination, &arguments.topics).await?;
-    print_lines(&arguments.common, &lines)
+    print_topic_messages(&arguments.common, &lines)
 }
 
 /// Prints pairs of a topic and a message, as lines or as JSON.
-fn print_lines/*>print_topic_messages*/(common: &Common, lines: &[(String, String)]) -> Result<(), Failure> {
+fn print_topic_messages(
+    common: &CommonArgs,
+    lines: &[(String, String)],
+) -> Result<(), CommandError> {
     let lines = lines.iter();
     if common.is_json() {
         let done = lines.map(|(topic, text)| json!({"topic": topic, "message": text}));
         return print_json(&json!({"done": Value::from_iter(done)}));
     }
     print(&String::from_iter(lines.map(|(topic, text)| {
-        visible(&format!("{topic}: {text}")) + "\n"
+        escape_line(&format!("{topic}: {text}")) + "\n"
     })))
 }

@@ -2,55 +2,57 @@
 //! clusters.
 
 use clap::Args;
-use corelog_mirror::{GroupStatus, ReportedDifference, Selection, Status, TopicStatus};
+use corelog_mirror::{GroupStatus, MirrorStatus, ReportedDifference, TopicSelection, TopicStatus};
 use serde_json::json;
 
-use super::common::{Common, Failure, despite_offline, print, print_json, table};
-use super::terminal::visible;
+use super::common::{
+    CommandError, CommonArgs, check_none_offline, format_table, print, print_json,
+};
+use super::terminal::escape_line;
 
 /// The arguments of `corelog mirror status`.
 #[derive(Args)]
-pub(crate) struct StatusArgs/*>MirrorStatusArgs*/ {
+pub(crate) struct MirrorStatusArgs {
     /// Names or patterns, such as 'orders-*'. Default: all mirrored topics.
     #[arg(value_name = "PATTERN")]
     topics: Vec<String>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// Runs `mirror status`. Fails if the patterns match nothing, or if offline partitions hide a part
 /// of the lag.
-pub(crate) async fn status/*>show_status*/(arguments: StatusArgs) -> Result<(), Failure> {
-    let StatusArgs { topics, common } = arguments;
+pub(crate) async fn show_status(arguments: MirrorStatusArgs) -> Result<(), CommandError> {
+    let MirrorStatusArgs { topics, common } = arguments;
     let selection = (!topics.is_empty())
-        .then(|| Selection::parse(&topics))
+        .then(|| TopicSelection::parse(&topics))
         .transpose()?;
-    let client = common.client().await?;
+    let client = common.connect().await?;
     let status = corelog_mirror::status(&client, selection.as_ref()).await?;
     let has_topic_difference = status
         .differences
         .iter()
         .any(|reported| reported.difference.topic.is_some());
     if status.topics.is_empty() && selection.is_some() && !has_topic_difference {
-        return Err(Failure {
+        return Err(CommandError {
             hint: Some("'corelog mirror status' shows all mirrored topics.".to_owned()),
-            ..Failure::refused(format!("no mirrored topic matches {}", topics.join(", ")))
+            ..CommandError::refused(format!("no mirrored topic matches {}", topics.join(", ")))
         });
     }
     if common.is_json() {
         print_json(&json!(status))?
     } else {
-        print(&text(&status))?
+        print(&format_status(&status))?
     }
-    despite_offline("the lag is not known", &status.offline)
+    check_none_offline("the lag is not known", &status.offline)
 }
 
 /// Formats the tables of topics and groups, followed by differences and warnings.
-fn text/*>format_status*/(status: &Status) -> String {
+fn format_status(status: &MirrorStatus) -> String {
     if status.topics.is_empty() && !status.differences.is_empty() {
         return format!(
             "No topic is mirrored.\n\n{}",
-            differences_text(&status.differences)
+            format_differences(&status.differences)
         );
     }
     if status.topics.is_empty() {
@@ -66,13 +68,13 @@ fn text/*>format_status*/(status: &Status) -> String {
         "MESSAGE",
     ];
     let rows: Vec<_> = status.topics.iter().map(topic_row).collect();
-    let mut parts = vec![table(&header, &rows)];
+    let mut parts = vec![format_table(&header, &rows)];
     if !status.groups.is_empty() {
         let rows: Vec<_> = status.groups.iter().map(group_row).collect();
-        parts.push(table(&["GROUP", "SAFE TO MOVE", "WHY"], &rows));
+        parts.push(format_table(&["GROUP", "SAFE TO MOVE", "WHY"], &rows));
     }
     if !status.differences.is_empty() {
-        parts.push(differences_text(&status.differences));
+        parts.push(format_differences(&status.differences));
     }
     for (title, lines) in [
         (
@@ -87,7 +89,7 @@ fn text/*>format_status*/(status: &Status) -> String {
         ("Warnings", &status.warnings),
     ] {
         if !lines.is_empty() {
-            let lines: Vec<_> = lines.iter().map(|line| visible(line)).collect();
+            let lines: Vec<_> = lines.iter().map(|line| escape_line(line)).collect();
             parts.push(format!("{title}:\n  {}\n", lines.join("\n  ")));
         }
     }
@@ -95,7 +97,7 @@ fn text/*>format_status*/(status: &Status) -> String {
 }
 
 /// Formats each difference between the clusters, with its remedy on a second line.
-fn differences_text/*>format_differences*/(differences: &[ReportedDifference]) -> String {
+fn format_differences(differences: &[ReportedDifference]) -> String {
     let mut text = "Differences between the clusters:\n".to_owned();
     for reported in differences {
         let difference = &reported.difference;
@@ -103,9 +105,9 @@ fn differences_text/*>format_differences*/(differences: &[ReportedDifference]) -
             "  {} ({}, {}): {}.\n    {}\n",
             difference.severity.name(),
             difference.kind.name(),
-            reported.when(),
-            visible(&difference.message),
-            visible(&difference.remedy)
+            reported.format_age(),
+            escape_line(&difference.message),
+            escape_line(&difference.remedy)
         );
     }
     text
@@ -133,5 +135,9 @@ fn topic_row(topic: &TopicStatus) -> Vec<String> {
 /// Returns the table cells of one group: its id, whether it is safe to move, and why.
 fn group_row(group: &GroupStatus) -> Vec<String> {
     let safe_to_move = if group.safe_to_move { "yes" } else { "no" };
-    vec![group.group.clone(), safe_to_move.to_owned(), group.why.clone()]
+    vec![
+        group.group.clone(),
+        safe_to_move.to_owned(),
+        group.reason.clone(),
+    ]
 }

@@ -5,21 +5,22 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use corelog_mirror::switch::{Failback, Failover, Line, Promotion};
+use corelog_mirror::switch::{Failback, Failover, OutputLine, Promotion};
 use corelog_mirror::{Difference, DifferenceKind, Error};
 use serde_json::{Value, json};
 
-use super::common::{Common, Failure, print, print_json, say};
+use super::common::{CommandError, CommonArgs, print, print_json, print_stderr};
 use super::mirror::SourceArgs;
 use super::quantity::parse_duration;
-use super::terminal::visible;
+use super::terminal::escape_line;
 
 /// The arguments of `corelog mirror promote`.
 #[derive(Args)]
 pub(crate) struct PromoteArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Send new records back to the source, so that 'failback' can return to it. This also works after a failover.
+    /// Send new records back to the source, so that 'failback' can return to it. This also works
+    /// after a failover.
     #[arg(long)]
     reverse: bool,
     /// Don't fence the source. Use this only if you have stopped the producers.
@@ -33,16 +34,16 @@ pub(crate) struct PromoteArgs {
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
-    accepted: Accepted,
+    accepted: AcceptArgs,
     #[command(flatten)]
-    choice/*>switch*/: Choice,
+    switch: SwitchArgs,
 }
 
 /// The arguments of `corelog mirror failover`.
 #[derive(Args)]
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
-    choice/*>switch*/: Choice,
+    switch: SwitchArgs,
 }
 
 /// The arguments of `corelog mirror failback`.
@@ -57,14 +58,14 @@ pub(crate) struct FailbackArgs {
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
-    accepted: Accepted,
+    accepted: AcceptArgs,
     #[command(flatten)]
-    choice/*>switch*/: Choice,
+    switch: SwitchArgs,
 }
 
 /// The flag `--accept`, which overrides differences that would block a switch.
 #[derive(Args)]
-struct Accepted/*>AcceptArgs*/ {
+struct AcceptArgs {
     /// Switch despite blocking differences of these kinds: topics, partitions, groups, settings,
     /// permissions. The plan names each one.
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = parse_difference_kind)]
@@ -73,7 +74,7 @@ struct Accepted/*>AcceptArgs*/ {
 
 /// The arguments of all mirror commands that show a plan and then execute it.
 #[derive(Args)]
-pub(super) struct Choice/*>SwitchArgs*/ {
+pub(super) struct SwitchArgs {
     /// The topics, by name or by a pattern such as 'orders-*'.
     #[arg(value_name = "TOPIC", required = true)]
     pub(super) topics: Vec<String>,
@@ -84,24 +85,27 @@ pub(super) struct Choice/*>SwitchArgs*/ {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    pub(super) common: Common,
+    pub(super) common: CommonArgs,
 }
 
 /// Runs `mirror promote`, the planned switch of writes from the source to the destination.
-pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
-    let switch = arguments.choice;
-    let destination = switch.common.client().await?;
+pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), CommandError> {
+    let switch = arguments.switch;
+    let destination = switch.common.connect().await?;
     let command = Promotion {
-        sides: arguments.source.connect(destination).await?,
+        sides: arguments.source.connect_pair(destination).await?,
         reverse: arguments.reverse,
         no_fence: arguments.no_fence,
         principal: arguments.source_principal,
         timeout: arguments.timeout,
         accept: arguments.accepted.accept,
     };
-    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    let plan = command
+        .plan(&switch.topics)
+        .await
+        .map_err(multiline_error)?;
     switch
-        .carry_out_switch(
+        .execute_switch(
             plan.lines.clone(),
             plan.differences.clone(),
             command.run(plan),
@@ -110,13 +114,16 @@ pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), Failure> {
 }
 
 /// Runs `mirror failover`, which makes the destination writable without the source.
-pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), Failure> {
-    let switch = arguments.choice;
-    let destination = switch.common.client().await?;
+pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), CommandError> {
+    let switch = arguments.switch;
+    let destination = switch.common.connect().await?;
     let command = Failover { destination };
-    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    let plan = command
+        .plan(&switch.topics)
+        .await
+        .map_err(multiline_error)?;
     switch
-        .carry_out_switch(
+        .execute_switch(
             plan.lines.clone(),
             plan.differences.clone(),
             command.run(plan),
@@ -125,18 +132,21 @@ pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), Failure> {
 }
 
 /// Runs `mirror failback`, which switches writes back to the source.
-pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
-    let switch = arguments.choice;
-    let destination = switch.common.client().await?;
+pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), CommandError> {
+    let switch = arguments.switch;
+    let destination = switch.common.connect().await?;
     let command = Failback {
-        sides: arguments.source.connect(destination).await?,
+        sides: arguments.source.connect_pair(destination).await?,
         new_offsets: arguments.new_offsets,
         timeout: arguments.timeout,
         accept: arguments.accepted.accept,
     };
-    let plan = command.plan(&switch.topics).await.map_err(failure)?;
+    let plan = command
+        .plan(&switch.topics)
+        .await
+        .map_err(multiline_error)?;
     switch
-        .carry_out_switch(
+        .execute_switch(
             plan.lines.clone(),
             plan.differences.clone(),
             command.run(plan),
@@ -144,77 +154,77 @@ pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), Failure> {
         .await
 }
 
-impl Choice {
+impl SwitchArgs {
     /// Prints the plan and, unless `--dry` is set, awaits `run` after a confirmation.
-    pub(super) async fn carry_out/*>execute_plan*/(
+    pub(super) async fn execute_plan(
         &self,
-        plan: Vec<Line>,
-        run: impl Future<Output = Result<Vec<Line>, Error>>,
-    ) -> Result<(), Failure> {
-        self.carry_out_switch(plan, Vec::new(), run).await
+        plan: Vec<OutputLine>,
+        run: impl Future<Output = Result<Vec<OutputLine>, Error>>,
+    ) -> Result<(), CommandError> {
+        self.execute_switch(plan, Vec::new(), run).await
     }
 
     /// Prints the plan and, unless `--dry` is set, awaits `run` after a confirmation. Then prints
     /// the results, which in JSON include `differences`.
-    async fn carry_out_switch/*>execute_switch*/(
+    async fn execute_switch(
         &self,
-        plan: Vec<Line>,
+        plan: Vec<OutputLine>,
         differences: Vec<Difference>,
-        run: impl Future<Output = Result<Vec<Line>, Error>>,
-    ) -> Result<(), Failure> {
+        run: impl Future<Output = Result<Vec<OutputLine>, Error>>,
+    ) -> Result<(), CommandError> {
         if self.common.is_json() {
-            plan.iter().for_each(|line| say(&line.to_string()))
+            plan.iter().for_each(|line| print_stderr(&line.to_string()))
         } else {
             // A closed pipe normally gives exit code 0, which here would look like a completed
             // switch.
-            print(&text(&plan)).map_err(|_| {
-                Failure::refused("the plan can't be printed, so nothing was changed")
+            print(&format_lines(&plan)).map_err(|_| {
+                CommandError::refused("the plan can't be printed, so nothing was changed")
             })?
         }
         let done = if self.dry {
-            say("Nothing was changed.");
+            print_stderr("Nothing was changed.");
             Vec::new()
         } else {
             self.confirm()?;
-            say("If this command is interrupted, run it again.");
-            Box::pin(run).await.map_err(failure)?
+            print_stderr("If this command is interrupted, run it again.");
+            Box::pin(run).await.map_err(multiline_error)?
         };
         if self.common.is_json() {
             print_json(&json!({
-                "plan": values(&plan),
+                "plan": lines_to_json(&plan),
                 "differences": differences,
-                "done": values(&done),
+                "done": lines_to_json(&done),
                 "dry": self.dry,
             }))
         } else {
-            print(&text(&done))
+            print(&format_lines(&done))
         }
     }
 
     /// Prompts for confirmation, and fails if the user declines. Skipped with `--yes`, or if
     /// standard input is not a terminal.
-    fn confirm(&self) -> Result<(), Failure> {
+    fn confirm(&self) -> Result<(), CommandError> {
         if self.yes || !io::stdin().is_terminal() {
             return Ok(());
         }
-        say("Continue? [y/N]");
+        print_stderr("Continue? [y/N]");
         let mut answer = String::new();
         let read = io::stdin().read_line(&mut answer);
-        read.map_err(|error| Failure::usage(format!("cannot read the answer: {error}")))?;
+        read.map_err(|error| CommandError::usage(format!("cannot read the answer: {error}")))?;
         if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             Ok(())
         } else {
-            Err(Failure::refused("nothing was changed"))
+            Err(CommandError::refused("nothing was changed"))
         }
     }
 }
 
 /// Converts an error of the mirror, and keeps its line breaks: it has one line per topic.
-pub(super) fn failure/*>multiline_error*/(error: Error) -> Failure {
-    let lines: Vec<String> = error.to_string().lines().map(visible).collect();
-    Failure {
+pub(super) fn multiline_error(error: Error) -> CommandError {
+    let lines: Vec<String> = error.to_string().lines().map(escape_line).collect();
+    CommandError {
         message: lines.join("\n"),
-        ..Failure::from(error)
+        ..CommandError::from(error)
     }
 }
 
@@ -240,14 +250,14 @@ pub(super) fn parse_principal(text: &str) -> Result<String, String> {
 }
 
 /// Formats the lines of a plan or a result, escaped for the terminal.
-fn text/*>format_lines*/(lines: &[Line]) -> String {
+fn format_lines(lines: &[OutputLine]) -> String {
     lines
         .iter()
-        .map(|line| visible(&line.to_string()) + "\n")
+        .map(|line| escape_line(&line.to_string()) + "\n")
         .collect()
 }
 
-fn values/*>lines_to_json*/(lines: &[Line]) -> Value {
+fn lines_to_json(lines: &[OutputLine]) -> Value {
     lines
         .iter()
         .map(|line| json!({"topic": line.topic, "message": line.text}))

@@ -10,7 +10,7 @@ use corelog_base::NodeId;
 use corelog_client::{Client, ClusterHealth, Error, PartitionMove, TopicPartition};
 use serde_json::json;
 
-use super::common::{Common, Failure, outcomes, print, print_json, table};
+use super::common::{CommandError, CommonArgs, check_failures, format_table, print, print_json};
 use super::selection::parse_topic_partition;
 
 const KIB: u64 = 1 << 10;
@@ -18,44 +18,47 @@ const MIB: u64 = 1 << 20;
 
 /// The time between two samples of the replicas' sizes. It must be one second, because their
 /// difference is used as bytes per second.
-const LOOK_AFTER/*>RATE_SAMPLE_INTERVAL*/: Duration = Duration::from_secs(1);
+const RATE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Show the partitions that are being reassigned, each with its reason, and its progress or what it
 /// waits for.
 #[derive(Args)]
-pub(super) struct Moves/*>MovesArgs*/ {
+pub(super) struct MovesArgs {
     /// Cancel the reassignment of a partition, such as orders-3 or orders:3; may be repeated.
     #[arg(long, value_name = "TOPIC:PARTITION", value_delimiter = ',', value_parser = parse_topic_partition)]
     cancel: Vec<TopicPartition>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The size in bytes of each replica, by node and partition.
-type Sizes/*>ReplicaSizes*/ = BTreeMap<(NodeId, TopicPartition), u64>;
+type ReplicaSizes = BTreeMap<(NodeId, TopicPartition), u64>;
 
-impl Moves {
+impl MovesArgs {
     /// Prints the reassignments with their progress, or cancels those of `--cancel`.
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         if !self.cancel.is_empty() {
-            return self.cancel(&client).await;
+            return self.cancel_moves(&client).await;
         }
-        let moves = client.moves().await?;
+        let moves = client.list_moves().await?;
         let mut rows = Vec::new();
         let mut values = Vec::new();
         if !moves.is_empty() {
-            let before = sizes(&client).await?;
-            tokio::time::sleep(LOOK_AFTER).await;
-            let after = sizes(&client).await?;
+            let before = fetch_replica_sizes(&client).await?;
+            tokio::time::sleep(RATE_SAMPLE_INTERVAL).await;
+            let after = fetch_replica_sizes(&client).await?;
             let health = client.health().await?;
             for reassignment in &moves {
-                let estimate = Estimate {
-                    left: left(reassignment, &after),
-                    per_second: copied(reassignment, &after).saturating_sub(copied(reassignment, &before)),
+                let estimate = MoveEstimate {
+                    bytes_left: bytes_remaining(reassignment, &after),
+                    bytes_per_second: bytes_copied(reassignment, &after)
+                        .saturating_sub(bytes_copied(reassignment, &before)),
                 };
-                let is_measured = after.keys().any(|(_, partition)| *partition == reassignment.partition);
-                let state = waits_for(reassignment, &health).unwrap_or_else(|| {
+                let is_measured = after
+                    .keys()
+                    .any(|(_, partition)| *partition == reassignment.partition);
+                let state = move_blocker(reassignment, &health).unwrap_or_else(|| {
                     if is_measured {
                         estimate.to_string()
                     } else {
@@ -69,15 +72,18 @@ impl Moves {
                     "to": reassignment.adding.iter().map(|node| node.0).collect::<Vec<_>>(),
                     "from": reassignment.removing.iter().map(|node| node.0).collect::<Vec<_>>(),
                     "reason": reason,
-                    "bytes_left": is_measured.then_some(estimate.left),
-                    "bytes_per_second": estimate.per_second,
+                    "bytes_left": is_measured.then_some(estimate.bytes_left),
+                    "bytes_per_second": estimate.bytes_per_second,
                     "state": state,
                 }));
-                let name = format!("{}:{}", reassignment.partition.topic, reassignment.partition.partition.0);
+                let name = format!(
+                    "{}:{}",
+                    reassignment.partition.topic, reassignment.partition.partition.0
+                );
                 rows.push(vec![
                     name,
-                    list(&reassignment.adding),
-                    list(&reassignment.removing),
+                    format_node_ids(&reassignment.adding),
+                    format_node_ids(&reassignment.removing),
                     reason,
                     state,
                 ]);
@@ -86,7 +92,7 @@ impl Moves {
         match (self.common.is_json(), rows.is_empty()) {
             (true, _) => print_json(&json!(values)),
             (false, true) => print("no partition moves\n"),
-            (false, false) => print(&table(
+            (false, false) => print(&format_table(
                 &["PARTITION", "TO", "FROM", "REASON", "STATE"],
                 &rows,
             )),
@@ -94,7 +100,7 @@ impl Moves {
     }
 
     /// Cancels the reassignments that `--cancel` names, and prints the outcome of each.
-    async fn cancel/*>cancel_moves*/(&self, client: &Client) -> Result<(), Failure> {
+    async fn cancel_moves(&self, client: &Client) -> Result<(), CommandError> {
         let mut lines = Vec::new();
         let mut values = Vec::new();
         let mut failed = Vec::new();
@@ -119,13 +125,13 @@ impl Moves {
         } else {
             print(&lines.concat())?
         }
-        outcomes(lines.len(), &failed, "cancel the reassignment of")
+        check_failures(lines.len(), &failed, "cancel the reassignment of")
     }
 }
 
 /// Returns what blocks a reassignment, if that is visible: an unreachable target node, or a missing
 /// leader.
-pub(super) fn waits_for/*>move_blocker*/(reassignment: &PartitionMove, health: &ClusterHealth) -> Option<String> {
+pub(super) fn move_blocker(reassignment: &PartitionMove, health: &ClusterHealth) -> Option<String> {
     let is_unreachable = |node: &&NodeId| {
         let mut nodes = health.nodes.iter();
         nodes.any(|status| status.node == **node && !status.is_reachable)
@@ -133,7 +139,7 @@ pub(super) fn waits_for/*>move_blocker*/(reassignment: &PartitionMove, health: &
     if let Some(node) = reassignment.adding.iter().find(is_unreachable) {
         return Some(format!("waits for node {node}, which can't be reached"));
     }
-    let is_leaderless = health.lacking.iter().any(|unhealthy| {
+    let is_leaderless = health.unhealthy_partitions.iter().any(|unhealthy| {
         unhealthy.leader.is_none()
             && unhealthy.topic == reassignment.partition.topic
             && unhealthy.partition == reassignment.partition.partition.0
@@ -142,7 +148,7 @@ pub(super) fn waits_for/*>move_blocker*/(reassignment: &PartitionMove, health: &
 }
 
 /// Joins node ids with commas, or returns `-` if there are none.
-fn list/*>format_node_ids*/(nodes: &[NodeId]) -> String {
+fn format_node_ids(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     if nodes.is_empty() {
         "-".to_owned()
@@ -152,8 +158,8 @@ fn list/*>format_node_ids*/(nodes: &[NodeId]) -> String {
 }
 
 /// Fetches the sizes of all replicas. Leaves out brokers that don't respond.
-async fn sizes/*>fetch_replica_sizes*/(client: &Client) -> Result<Sizes, Error> {
-    let mut sizes = Sizes::new();
+async fn fetch_replica_sizes(client: &Client) -> Result<ReplicaSizes, Error> {
+    let mut sizes = ReplicaSizes::new();
     let health = client.health().await?;
     for node in health.nodes.iter().filter(|node| node.is_reachable) {
         let dirs = client
@@ -168,14 +174,14 @@ async fn sizes/*>fetch_replica_sizes*/(client: &Client) -> Result<Sizes, Error> 
 }
 
 /// Returns the total size of the replicas that a reassignment adds.
-fn copied/*>bytes_copied*/(reassignment: &PartitionMove, sizes: &Sizes) -> u64 {
+fn bytes_copied(reassignment: &PartitionMove, sizes: &ReplicaSizes) -> u64 {
     let size = |node: &NodeId| sizes.get(&(*node, reassignment.partition.clone()));
     reassignment.adding.iter().filter_map(size).sum()
 }
 
 /// Returns the bytes that the new replicas still lack, compared with the partition's largest
 /// replica.
-fn left/*>bytes_remaining*/(reassignment: &PartitionMove, sizes: &Sizes) -> u64 {
+fn bytes_remaining(reassignment: &PartitionMove, sizes: &ReplicaSizes) -> u64 {
     let replicas = sizes
         .iter()
         .filter(|((_, partition), _)| *partition == reassignment.partition);
@@ -186,21 +192,25 @@ fn left/*>bytes_remaining*/(reassignment: &PartitionMove, sizes: &Sizes) -> u64 
             .copied()
             .unwrap_or(0)
     };
-    reassignment.adding.iter().map(|node| full_size - size(node)).sum()
+    reassignment
+        .adding
+        .iter()
+        .map(|node| full_size - size(node))
+        .sum()
 }
 
 /// The bytes that remain to be copied, and the current rate. It is displayed with the expected time
 /// to finish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Estimate/*>MoveEstimate*/ {
-    left/*>bytes_left*/: u64,
-    per_second/*>bytes_per_second*/: u64,
+pub(super) struct MoveEstimate {
+    bytes_left: u64,
+    bytes_per_second: u64,
 }
 
-impl fmt::Display for Estimate {
+impl fmt::Display for MoveEstimate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mib = |bytes: u64| bytes.div_ceil(MIB);
-        match (self.left, self.per_second) {
+        match (self.bytes_left, self.bytes_per_second) {
             (left, rate) if left < rate || left == 0 => f.write_str("nearly done"),
             (left, 0) => write!(f, "{} MiB to copy", mib(left)),
             (left, rate) => {
@@ -223,28 +233,36 @@ impl fmt::Display for Estimate {
 /// Measures how fast data moves off a node. Holds the time and the remaining bytes of the previous
 /// sample.
 #[derive(Default)]
-pub(super) struct Progress/*>DrainRateTracker*/(Option<(Instant, u64)>);
+pub(super) struct DrainRateTracker(Option<(Instant, u64)>);
 
-impl Progress {
+impl DrainRateTracker {
     /// Estimates the bytes that must still leave `node`, including partitions that don't move yet,
     /// and the rate since the previous call.
-    pub(super) async fn look/*>sample*/(
+    pub(super) async fn sample(
         &mut self,
         client: &Client,
         node: Option<NodeId>,
-    ) -> Result<Estimate, Error> {
-        let sizes = sizes(client).await?;
-        let moves = client.moves().await?;
-        let replicas = sizes.iter().filter(|((replica_node, _), _)| Some(*replica_node) == node);
+    ) -> Result<MoveEstimate, Error> {
+        let sizes = fetch_replica_sizes(client).await?;
+        let moves = client.list_moves().await?;
+        let replicas = sizes
+            .iter()
+            .filter(|((replica_node, _), _)| Some(*replica_node) == node);
         let total_bytes: u64 = replicas.map(|(_, bytes)| *bytes).sum();
-        let copied_bytes: u64 = moves.iter().map(|reassignment| copied(reassignment, &sizes)).sum();
+        let copied_bytes: u64 = moves
+            .iter()
+            .map(|reassignment| bytes_copied(reassignment, &sizes))
+            .sum();
         let left = total_bytes.saturating_sub(copied_bytes);
         let before = self.0.replace((Instant::now(), left));
         let per_second = before.map_or(0, |(sampled_at, before)| {
             let elapsed_ms = u64::try_from(sampled_at.elapsed().as_millis()).unwrap_or(u64::MAX);
             before.saturating_sub(left).saturating_mul(1000) / elapsed_ms.max(1)
         });
-        Ok(Estimate { left, per_second })
+        Ok(MoveEstimate {
+            bytes_left: left,
+            bytes_per_second: per_second,
+        })
     }
 }
 
@@ -255,9 +273,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_estimate_says_when_it_is_done/*>an_estimate_shows_the_remaining_time*/() {
+    fn an_estimate_shows_the_remaining_time() {
         let check = |left, per_second, expected| {
-            assert_eq!(Estimate { left, per_second }.to_string(), expected);
+            assert_eq!(
+                MoveEstimate {
+                    bytes_left: left,
+                    bytes_per_second: per_second
+                }
+                .to_string(),
+                expected
+            );
         };
         check(0, 9, "nearly done");
         check(5 << 20, 0, "5 MiB to copy");
@@ -267,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_new_replica_lacks_is_what_the_largest_has_more/*>remaining_bytes_are_measured_against_the_largest_replica*/() {
+    fn remaining_bytes_are_measured_against_the_largest_replica() {
         let partition = TopicPartition::new("t", PartitionIndex(0));
         let reassignment = PartitionMove {
             partition: partition.clone(),
@@ -276,7 +301,13 @@ mod tests {
             reason: None,
         };
         let size = |node, bytes| ((NodeId(node), partition.clone()), bytes);
-        let sizes = Sizes::from([size(1, 100), size(2, 90), size(3, 30)]);
-        assert_eq!((left(&reassignment, &sizes), copied(&reassignment, &sizes)), (170, 30));
+        let sizes = ReplicaSizes::from([size(1, 100), size(2, 90), size(3, 30)]);
+        assert_eq!(
+            (
+                bytes_remaining(&reassignment, &sizes),
+                bytes_copied(&reassignment, &sizes)
+            ),
+            (170, 30)
+        );
     }
 }

@@ -1,54 +1,54 @@
 //! Root reads and writes another user's files only as that user.
 //!
-//! So a link, a path or a config provider that the user has put there leads to nothing that the user could not read or
-//! write anyway. And what root writes belongs to the user.
+//! So a link, a path or a config provider that the user has put there leads to nothing that the
+//! user could not read or write anyway. And what root writes belongs to the user.
 
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use corelog_tls::authority::Directory;
+use corelog_tls::authority::SecurityDir;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
-use super::common::Failure;
+use super::common::CommandError;
 
 /// The group `nogroup`.
 const NO_GROUP: u32 = 65534;
 /// The maximum length of a chain of symbolic links, as in Linux.
-const LINKS_MAX/*>SYMLINKS_MAX*/: usize = 40;
+const SYMLINKS_MAX: usize = 40;
 
 /// The user as whom files are accessed. The default is the user of this process; only root ever
 /// switches to another one.
 #[derive(Default)]
-pub struct Owner/*>FileOwner*/(Option<Foreign>);
+pub struct FileOwner(Option<ForeignOwner>);
 
 /// A user other than root who controls a file that root is about to access.
-struct Foreign/*>ForeignOwner*/ {
-    user/*>uid*/: u32,
-    group/*>gid*/: u32,
+struct ForeignOwner {
+    uid: u32,
+    gid: u32,
     /// The file or directory that the user owns.
     path: PathBuf,
 }
 
-impl Owner {
+impl FileOwner {
     /// Returns the user who can write or replace this file. The user who ran `sudo` counts as the
     /// caller, and not as another user.
-    pub fn of_file/*>for_file*/(path: &Path) -> Self {
+    pub fn for_file(path: &Path) -> Self {
         let is_open_descriptor = ["/dev/stdin", "/dev/fd", "/proc/self/fd"]
             .iter()
             .any(|prefix| path.starts_with(prefix));
         let sudo_uid = std::env::var("SUDO_UID")
             .ok()
             .and_then(|id| id.parse().ok());
-        Self(foreign(path, sudo_uid).filter(|_| !is_open_descriptor))
+        Self(find_foreign_owner(path, sudo_uid).filter(|_| !is_open_descriptor))
     }
 
     /// Returns the user who can replace the files of a security directory.
-    pub fn of_directory/*>for_directory*/(dir: &Directory) -> Self {
-        let paths = [dir.path().join("LOCK"), dir.authority_key()];
-        Self(paths.iter().find_map(|path| foreign(path, None)))
+    pub fn for_directory(dir: &SecurityDir) -> Self {
+        let paths = [dir.path().join("LOCK"), dir.authority_key_path()];
+        Self(paths.iter().find_map(|path| find_foreign_owner(path, None)))
     }
 
     /// Returns whether files are accessed as another user than that of this process.
@@ -60,12 +60,12 @@ impl Owner {
     ///
     /// A node that runs as root writes keys that this user can't read. They are not handed over
     /// automatically, because they give access to the cluster.
-    pub(crate) fn warn_of_roots_keys/*>warn_if_root_owns_key*/(&self, dir: &Directory) {
-        let key = dir.node_key_store().symlink_metadata();
-        if let Some(Foreign { user, .. }) = &self.0
+    pub(crate) fn warn_if_root_owns_key(&self, dir: &SecurityDir) {
+        let key = dir.node_key_store_path().symlink_metadata();
+        if let Some(ForeignOwner { uid: user, .. }) = &self.0
             && key.is_ok_and(|key| key.uid() == 0)
         {
-            let key_dir = dir.files();
+            let key_dir = dir.files_dir();
             // A failed write to standard error cannot be reported anywhere.
             let _ = writeln!(
                 io::stderr(),
@@ -84,15 +84,20 @@ impl Owner {
     ///
     /// # Errors
     /// If `work` fails, or the kernel refuses the change of identity.
-    pub fn act/*>run_as*/<O: Send>(
+    pub fn run_as<O: Send>(
         &self,
-        work: impl FnOnce() -> Result<O, Failure> + Send,
-    ) -> Result<O, Failure> {
-        let Some(Foreign { user, group, path }) = &self.0 else {
+        work: impl FnOnce() -> Result<O, CommandError> + Send,
+    ) -> Result<O, CommandError> {
+        let Some(ForeignOwner {
+            uid: user,
+            gid: group,
+            path,
+        }) = &self.0
+        else {
             return work();
         };
         let description = format!("user {user}, who owns {}", path.display());
-        let groups: Vec<Gid> = groups_of(*user).unwrap_or_default();
+        let groups: Vec<Gid> = groups_of_user(*user).unwrap_or_default();
         // `chown USER DIR` leaves root's group, which may read files that the owner may not.
         let group = Gid::from_raw(if *group == 0 { NO_GROUP } else { *group });
         let user = Uid::from_raw(*user);
@@ -101,10 +106,10 @@ impl Owner {
             set_thread_groups(&groups)
                 .and_then(|()| set_thread_res_gid(group, group, group))
                 .and_then(|()| set_thread_res_uid(user, user, user))
-                .map_err(|e| Failure::refused(format!("cannot act as {description}: {e}")))?;
+                .map_err(|e| CommandError::refused(format!("cannot act as {description}: {e}")))?;
             work().map_err(|failure| {
                 if failure.message.contains("Permission denied") {
-                    Failure {
+                    CommandError {
                         hint: Some(format!("Root acts here as {description}.")),
                         ..failure
                     }
@@ -122,13 +127,13 @@ impl Owner {
 /// following symbolic links. Returns `None` unless this process runs as root.
 ///
 /// The directory is checked first, because its owner can swap the file between two checks.
-fn foreign/*>find_foreign_owner*/(path: &Path, sudo_uid: Option<u32>) -> Option<Foreign> {
+fn find_foreign_owner(path: &Path, sudo_uid: Option<u32>) -> Option<ForeignOwner> {
     let first = std::path::absolute(path)
         .ok()
         .filter(|_| geteuid().is_root());
     let follow_link = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
     std::iter::successors(first, follow_link)
-        .take(LINKS_MAX)
+        .take(SYMLINKS_MAX)
         .find_map(|path| {
             let parent_dir = path.parent()?;
             let candidates = [
@@ -137,10 +142,12 @@ fn foreign/*>find_foreign_owner*/(path: &Path, sudo_uid: Option<u32>) -> Option<
                 (&*path, path.symlink_metadata()),
             ];
             candidates.into_iter().find_map(|(path, metadata)| {
-                let (user, group) = metadata.map(|metadata| (metadata.uid(), metadata.gid())).ok()?;
-                (user != 0 && Some(user) != sudo_uid).then(|| Foreign {
-                    user,
-                    group,
+                let (user, group) = metadata
+                    .map(|metadata| (metadata.uid(), metadata.gid()))
+                    .ok()?;
+                (user != 0 && Some(user) != sudo_uid).then(|| ForeignOwner {
+                    uid: user,
+                    gid: group,
                     path: path.to_owned(),
                 })
             })
@@ -149,7 +156,7 @@ fn foreign/*>find_foreign_owner*/(path: &Path, sudo_uid: Option<u32>) -> Option<
 
 /// Returns a local user's groups from `/etc/passwd` and `/etc/group`. A service often reads its
 /// settings or its key store through one of them.
-fn groups_of/*>groups_of_user*/(user: u32) -> Option<Vec<Gid>> {
+fn groups_of_user(user: u32) -> Option<Vec<Gid>> {
     let users = fs::read_to_string("/etc/passwd").ok()?;
     let (name, primary) =
         users
@@ -159,12 +166,13 @@ fn groups_of/*>groups_of_user*/(user: u32) -> Option<Vec<Gid>> {
                 _ => None,
             })?;
     let groups = fs::read_to_string("/etc/group").ok()?;
-    let supplementary = groups
-        .lines()
-        .filter_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
-            [_, _, id, members] if members.split(',').any(|member| member == name) => Some(id),
-            _ => None,
-        });
+    let supplementary =
+        groups
+            .lines()
+            .filter_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+                [_, _, id, members] if members.split(',').any(|member| member == name) => Some(id),
+                _ => None,
+            });
     Some(
         supplementary
             .chain([primary])
@@ -186,8 +194,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let original = identity();
         let inside = || {
-            Owner::of_directory(&Directory::at(dir.path()))
-                .act(|| Ok(identity()))
+            FileOwner::for_directory(&SecurityDir::new(dir.path()))
+                .run_as(|| Ok(identity()))
                 .ok()
                 .unwrap()
         };

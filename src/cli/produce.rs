@@ -6,39 +6,41 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use corelog_base::{PartitionIndex, TimestampMs};
-use corelog_client::{Acks, Delivered, Kind, NewRecord, Options, Producer, ProducerOptions};
+use corelog_client::{
+    Acks, ClientOptions, DeliveredRecord, ErrorKind, NewRecord, Producer, ProducerOptions,
+};
 use corelog_record::Codec;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::common::{Common, Failure, run, say};
-use super::decoded::InputEncoding;
-use super::input::{Input, Reader, read};
-use super::json::{COPY_HELP, JsonReader, JsonRecord, is_printed_record};
-use super::moment::parse_time;
-use super::patience::Patience;
+use super::common::{CommandError, CommonArgs, print_stderr, run};
+use super::datetime::parse_time;
+use super::deliveries::{DeliveryTally, InFlightRecords};
+use super::input::{InputParser, ParsedRecord, spawn_stdin_reader};
+use super::input_encoding::InputEncoding;
+use super::json::{COPY_HELP, JsonRecord, JsonRecordReader, looks_like_consume_output};
+use super::offsets::wall_clock_now;
 use super::selection::parse_partition_index;
-use super::start::now;
-use super::tally::{Flying, Tally};
-use super::template::{Field, TEMPLATE_HELP, InputRecord, Template, parse_template};
+use super::stall_reporter::ProduceStallReporter;
+use super::template::{RecordField, RecordTemplate, TEMPLATE_HELP, TemplateRecord, parse_template};
 use super::timestamps::TimestampCheck;
 
 /// The number of pending deliveries at which reading more input pauses.
 const IN_FLIGHT_MAX: usize = 10_000;
 /// How long to wait for the next pending delivery after a fatal error.
-const SILENCE_MAX/*>FINAL_DELIVERY_TIMEOUT*/: Duration = Duration::from_secs(5);
+const FINAL_DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The hint for input that names a partition which the topic doesn't have.
-const TOO_FEW_PARTITIONS/*>TOO_FEW_PARTITIONS_HINT*/: &str = "Give the topic as many partitions as the original has ('corelog topic \
+const TOO_FEW_PARTITIONS_HINT: &str = "Give the topic as many partitions as the original has ('corelog topic \
     add-partitions'), or place records by their keys with --repartition.";
 /// The warning for JSON records that are piped in without `-f json`.
-const JSON_AS_VALUES/*>JSON_AS_VALUES_WARNING*/: &str = "corelog: warning: the input looks like the output of 'consume --format \
+const JSON_AS_VALUES_WARNING: &str = "corelog: warning: the input looks like the output of 'consume --format \
     json', and each line is stored as a value. To copy the records themselves, add -f json.";
 
 /// Write records from standard input, one per line, and print the partition and offset of each.
 #[derive(Args)]
 #[command(after_help = format!("{TEMPLATE_HELP}\n\n{COPY_HELP}"))]
-pub(crate) struct Produce/*>ProduceArgs*/ {
+pub(crate) struct ProduceArgs {
     /// The topic for records whose format names none. With -f json, the topic for all records.
     topic: Option<String>,
     /// The topic as a flag, as Kafka's console producer takes it.
@@ -79,7 +81,7 @@ pub(crate) struct Produce/*>ProduceArgs*/ {
         value_enum,
         default_value = "none"
     )]
-    compression: Compression,
+    compression: CompressionArg,
     /// Which replicas must have a record before it counts as written; -1 is all.
     #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
     acks: AcksArg,
@@ -90,13 +92,13 @@ pub(crate) struct Produce/*>ProduceArgs*/ {
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The value of `produce -f`: a template, or lines of JSON.
 #[derive(Clone)]
 enum InputFormat {
-    Template(Template),
+    Template(RecordTemplate),
     Json,
 }
 
@@ -112,7 +114,7 @@ fn parse_input_format(text: &str) -> Result<InputFormat, String> {
 
 /// The values of `--compression`.
 #[derive(Clone, Copy, ValueEnum)]
-enum Compression/*>CompressionArg*/ {
+enum CompressionArg {
     None,
     Gzip,
     Snappy,
@@ -137,7 +139,7 @@ fn parse_header_flag(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-impl Produce {
+impl ProduceArgs {
     pub(crate) fn run(mut self) -> ExitCode {
         self.topic = self.topic.or(self.flagged.take());
         run(self.produce())
@@ -145,7 +147,7 @@ impl Produce {
 
     /// Returns the producer's options. It creates missing topics, and is idempotent with
     /// `acks=all`.
-    fn options/*>producer_options*/(&self) -> ProducerOptions {
+    fn producer_options(&self) -> ProducerOptions {
         let acks = match self.acks {
             AcksArg::None => Acks::None,
             AcksArg::Leader => Acks::Leader,
@@ -154,11 +156,11 @@ impl Produce {
         ProducerOptions {
             acks,
             codec: match self.compression {
-                Compression::None => Codec::None,
-                Compression::Gzip => Codec::Gzip,
-                Compression::Snappy => Codec::Snappy,
-                Compression::Lz4 => Codec::Lz4,
-                Compression::Zstd => Codec::Zstd,
+                CompressionArg::None => Codec::None,
+                CompressionArg::Gzip => Codec::Gzip,
+                CompressionArg::Snappy => Codec::Snappy,
+                CompressionArg::Lz4 => Codec::Lz4,
+                CompressionArg::Zstd => Codec::Zstd,
             },
             idempotent: acks == Acks::All,
             create_topics: true,
@@ -168,66 +170,68 @@ impl Produce {
 
     /// Sends records until the input ends or a fatal error occurs, and reports the deliveries in
     /// input order.
-    async fn produce(self) -> Result<(), Failure> {
+    async fn produce(self) -> Result<(), CommandError> {
         let reader = match &self.f {
-            InputFormat::Template(template) => Reader::Template(template.reader().map_err(Failure::usage)?),
-            InputFormat::Json => Reader::Json(JsonReader::default()),
+            InputFormat::Template(template) => {
+                InputParser::Template(template.to_reader().map_err(CommandError::usage)?)
+            }
+            InputFormat::Json => InputParser::Json(JsonRecordReader::default()),
         };
-        let client = self.common.client_with(Options::default()).await?;
-        let producer = Producer::new(&client, self.options())?;
-        let mut input = read(reader, self.encoding);
-        let mut in_flight = Flying::default();
-        let mut tally = Tally::new(self.quiet);
+        let client = self.common.connect_with(ClientOptions::default()).await?;
+        let producer = Producer::new(&client, self.producer_options())?;
+        let mut input = spawn_stdin_reader(reader, self.encoding);
+        let mut in_flight = InFlightRecords::default();
+        let mut tally = DeliveryTally::new(self.quiet);
         let mut is_reading = true;
         let mut timestamps = TimestampCheck::new(client.clone());
-        let stall_reporter = Patience::start(client);
+        let stall_reporter = ProduceStallReporter::spawn(client);
         while is_reading || !in_flight.is_empty() {
-            stall_reporter.waits(!in_flight.is_empty());
+            stall_reporter.set_waiting(!in_flight.is_empty());
             let may_read = is_reading && in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                (line, outcome) = in_flight.next() => {
-                    stall_reporter.news();
+                (line, outcome) = in_flight.next_outcome() => {
+                    stall_reporter.record_progress();
                     match outcome {
-                        Ok(delivered) => tally.delivered(|| self.line(&delivered)),
-                        Err(error) => tally.failed(line, &error),
+                        Ok(delivered) => tally.record_delivery(|| self.format_delivery(&delivered)),
+                        Err(error) => tally.record_failure(line, &error),
                     }
-                    is_reading &= !tally.is_over();
+                    is_reading &= !tally.has_fatal_error();
                 }
                 batch = input.recv(), if may_read => match batch {
                     Some(Ok(records)) => {
-                        stall_reporter.waits(true);
-                        let sent = self.send(&producer, records, &mut in_flight, &mut tally, &mut timestamps);
+                        stall_reporter.set_waiting(true);
+                        let sent = self.send_records(&producer, records, &mut in_flight, &mut tally, &mut timestamps);
                         is_reading = sent.await;
                     }
                     // The records before the invalid line are still delivered.
                     Some(Err(message)) => {
-                        tally.wrong = Some(Failure::usage(message));
+                        tally.input_error = Some(CommandError::usage(message));
                         is_reading = false;
                     }
                     None => is_reading = false,
                 },
-                () = sleep(SILENCE_MAX), if tally.is_over() => break,
+                () = sleep(FINAL_DELIVERY_TIMEOUT), if tally.has_fatal_error() => break,
             }
         }
-        tally.end(in_flight.len() as u64)
+        tally.finish(in_flight.len() as u64)
     }
 
     /// Passes the records to the producer. Returns false if an invalid record or a fatal error must
     /// end the reading.
-    async fn send/*>send_records*/(
+    async fn send_records(
         &self,
         producer: &Producer,
-        records: Vec<Input>,
-        in_flight: &mut Flying,
-        tally: &mut Tally,
+        records: Vec<ParsedRecord>,
+        in_flight: &mut InFlightRecords,
+        tally: &mut DeliveryTally,
         timestamps: &mut TimestampCheck,
     ) -> bool {
         for input in records {
-            let (line, record) = match self.record(input) {
+            let (line, record) = match self.build_record(input) {
                 Ok(built) => built,
                 Err(failure) => {
-                    tally.wrong = Some(failure);
+                    tally.input_error = Some(failure);
                     return false;
                 }
             };
@@ -241,15 +245,15 @@ impl Produce {
                     }
                 }
                 Err(error) => {
-                    tally.failed(line, &error);
-                    let lacks_partition = error.kind == Kind::Invalid
+                    tally.record_failure(line, &error);
+                    let lacks_partition = error.kind == ErrorKind::Invalid
                         && error.to_string().contains("has no partition");
                     if names_partition && lacks_partition {
-                        say(TOO_FEW_PARTITIONS);
+                        print_stderr(TOO_FEW_PARTITIONS_HINT);
                     }
                 }
             }
-            if tally.is_over() {
+            if tally.has_fatal_error() {
                 return false;
             }
         }
@@ -257,10 +261,12 @@ impl Produce {
     }
 
     /// Combines a parsed record with the flags. Returns its line number, and the record to produce.
-    fn record/*>build_record*/(&self, input: Input) -> Result<(u64, NewRecord), Failure> {
+    fn build_record(&self, input: ParsedRecord) -> Result<(u64, NewRecord), CommandError> {
         let (line, mut record) = match input {
-            Input::Template(InputRecord { line, fields }) => (line, self.of_fields(fields, line)?),
-            Input::Json(json) => (json.line, self.of_json(json)),
+            ParsedRecord::Template(TemplateRecord { line, fields }) => {
+                (line, self.record_from_fields(fields, line)?)
+            }
+            ParsedRecord::Json(json) => (json.line, self.record_from_json(json)),
         };
         if self.repartition {
             record.partition = None;
@@ -269,7 +275,7 @@ impl Produce {
             record.value = None;
         }
         if record.topic.is_empty() {
-            return Err(Failure::usage(match self.f {
+            return Err(CommandError::usage(match self.f {
                 InputFormat::Template(_) => {
                     "name a topic: corelog produce TOPIC, or %t in the format".to_owned()
                 }
@@ -285,7 +291,7 @@ impl Produce {
 
     /// Returns a record with an empty value, and the topic, partition, key and headers of the
     /// command line.
-    fn of_flags/*>record_from_flags*/(&self) -> NewRecord {
+    fn record_from_flags(&self) -> NewRecord {
         NewRecord {
             topic: self.topic.clone().unwrap_or_default(),
             partition: self.partition,
@@ -302,8 +308,8 @@ impl Produce {
 
     /// Builds a record from a line of JSON. The flags override its topic and partition, because
     /// these name where the record came from.
-    fn of_json/*>record_from_json*/(&self, json: JsonRecord) -> NewRecord {
-        let flags = self.of_flags();
+    fn record_from_json(&self, json: JsonRecord) -> NewRecord {
+        let flags = self.record_from_flags();
         NewRecord {
             topic: self.topic.clone().or(json.topic).unwrap_or_default(),
             partition: flags.partition.or(json.partition),
@@ -315,31 +321,42 @@ impl Produce {
     }
 
     /// Builds a record from the fields of a template, with the flags as defaults.
-    fn of_fields/*>record_from_fields*/(&self, fields: Vec<(Field, Bytes)>, line: u64) -> Result<NewRecord, Failure> {
-        let invalid = |reason| Failure::usage(format!("line {line} of the input: {reason}"));
-        let mut record = self.of_flags();
+    fn record_from_fields(
+        &self,
+        fields: Vec<(RecordField, Bytes)>,
+        line: u64,
+    ) -> Result<NewRecord, CommandError> {
+        let invalid = |reason| CommandError::usage(format!("line {line} of the input: {reason}"));
+        let mut record = self.record_from_flags();
         for (field, bytes) in fields {
             match field {
-                Field::Topic => record.topic = String::from_utf8_lossy(&bytes).into_owned(),
-                Field::Key => record.key = Some(bytes),
-                Field::Value => record.value = Some(bytes),
-                Field::Timestamp => record.timestamp = Some(timestamp(&bytes).map_err(invalid)?),
-                Field::Partition => {
+                RecordField::Topic => record.topic = String::from_utf8_lossy(&bytes).into_owned(),
+                RecordField::Key => record.key = Some(bytes),
+                RecordField::Value => record.value = Some(bytes),
+                RecordField::Timestamp => {
+                    record.timestamp = Some(parse_timestamp_field(&bytes).map_err(invalid)?)
+                }
+                RecordField::Partition => {
                     let index = parse_partition_index(&String::from_utf8_lossy(&bytes));
                     record.partition = Some(index.map_err(invalid)?);
                 }
                 // `Headers` is the only other field that an input template may have.
-                _ => record.headers.extend(headers(&bytes)),
+                _ => record.headers.extend(parse_headers_field(&bytes)),
             }
         }
-        if line == 1 && record.value.as_deref().is_some_and(is_printed_record) {
-            say(JSON_AS_VALUES);
+        if line == 1
+            && record
+                .value
+                .as_deref()
+                .is_some_and(looks_like_consume_output)
+        {
+            print_stderr(JSON_AS_VALUES_WARNING);
         }
         Ok(record)
     }
 
     /// Formats the partition, offset and timestamp of a delivered record, as text or JSON.
-    fn line/*>format_delivery*/(&self, delivered: &Delivered) -> String {
+    fn format_delivery(&self, delivered: &DeliveredRecord) -> String {
         let partition = delivered.partition.partition.0;
         let offset = delivered.offset.map(|o| o.0);
         let timestamp = delivered.timestamp.0;
@@ -360,14 +377,14 @@ impl Produce {
 
 /// Parses the field `%d`. A number is always milliseconds here, as `consume` prints it; -1 stands
 /// for none.
-fn timestamp/*>parse_timestamp_field*/(bytes: &[u8]) -> Result<TimestampMs, String> {
+fn parse_timestamp_field(bytes: &[u8]) -> Result<TimestampMs, String> {
     let text = String::from_utf8_lossy(bytes);
     let millis = text.trim().parse().map(TimestampMs);
-    millis.or_else(|_| parse_time(&text, now()))
+    millis.or_else(|_| parse_time(&text, wall_clock_now()))
 }
 
 /// Parses the field `%h`, as in `k=v,k=v`. A header without `=` has a null value.
-fn headers/*>parse_headers_field*/(bytes: &Bytes) -> Vec<(Bytes, Option<Bytes>)> {
+fn parse_headers_field(bytes: &Bytes) -> Vec<(Bytes, Option<Bytes>)> {
     let pairs = bytes.split(|b| *b == b',').filter(|pair| !pair.is_empty());
     pairs
         .map(|pair| match pair.iter().position(|b| *b == b'=') {

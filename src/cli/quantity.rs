@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
-use corelog_base::Unit;
+use corelog_base::SettingUnit;
 
 /// Parses a duration such as `500ms` or `1h30m`. A bare number is seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let millis = amount(Unit::Milliseconds, text)?;
-    let seconds = millis.map(|ms| ms / 1000.0).or_else(|| number(text));
+    let millis = sum_terms(SettingUnit::Milliseconds, text)?;
+    let seconds = millis.map(|ms| ms / 1000.0).or_else(|| parse_float(text));
     let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     duration.ok_or_else(|| "give a time such as 10s, 500ms or 2m".to_owned())
 }
 
 /// Parses a size such as `64KiB` into bytes. A bare number is bytes.
 pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
-    let bytes = with_unit(Unit::Bytes, text)?.and_then(|bytes| usize::try_from(bytes).ok());
+    let bytes =
+        parse_with_unit(SettingUnit::Bytes, text)?.and_then(|bytes| usize::try_from(bytes).ok());
     let bytes = bytes.or_else(|| text.trim().parse().ok());
     bytes.ok_or_else(|| "give a number of bytes, or a size such as 64KiB or 1MB".to_owned())
 }
@@ -25,22 +26,22 @@ pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
 ///
 /// # Errors
 /// If the suffix is ambiguous. The message names both meanings.
-pub(crate) fn with_unit/*>parse_with_unit*/(unit: Unit, text: &str) -> Result<Option<i64>, String> {
+pub(crate) fn parse_with_unit(unit: SettingUnit, text: &str) -> Result<Option<i64>, String> {
     /// The bound up to which an `f64` represents every integer exactly.
     const EXACT_MAX: f64 = (1u64 << 53) as f64;
     /// The distance from an integer that counts as a rounding error, as in `1.1MB`.
     const ROUNDING_TOLERANCE: f64 = 1e-3;
-    let Some(amount) = amount(unit, text)? else {
+    let Some(amount) = sum_terms(unit, text)? else {
         return Ok(None);
     };
     let is_integer = amount < EXACT_MAX && (amount - amount.round()).abs() < ROUNDING_TOLERANCE;
     let integer = is_integer.then(|| amount.round() as i64);
-    Ok(unit.convert(text).or(integer))
+    Ok(unit.parse_value(text).or(integer))
 }
 
 /// Adds up terms such as `1h` and `30m`, in `unit`. Only a duration may have several terms. Returns
 /// `None` for invalid text, and an error for an ambiguous suffix.
-fn amount/*>sum_terms*/(unit: Unit, text: &str) -> Result<Option<f64>, String> {
+fn sum_terms(unit: SettingUnit, text: &str) -> Result<Option<f64>, String> {
     let text = text.trim();
     let mut rest = text;
     let mut sum = None;
@@ -53,16 +54,18 @@ fn amount/*>sum_terms*/(unit: Unit, text: &str) -> Result<Option<f64>, String> {
         if let Some(ambiguity) = unit.ambiguity(&term) {
             return Err(format!("{term} {ambiguity}"));
         }
-        let Some(count) = number(count) else {
+        let Some(count) = parse_float(count) else {
             return Ok(None);
         };
         if let Some(ambiguity) = unit.ambiguity(&unit_term) {
-            return Err(format!("the unit of {term} is ambiguous. {unit_term} {ambiguity}"));
+            return Err(format!(
+                "the unit of {term} is ambiguous. {unit_term} {ambiguity}"
+            ));
         }
-        let Some(factor) = unit.convert(&unit_term) else {
+        let Some(factor) = unit.parse_value(&unit_term) else {
             return Ok(None);
         };
-        if sum.is_some() && unit == Unit::Bytes {
+        if sum.is_some() && unit == SettingUnit::Bytes {
             return Ok(None);
         }
         sum = Some(sum.unwrap_or(0.0) + count * factor as f64);
@@ -71,7 +74,7 @@ fn amount/*>sum_terms*/(unit: Unit, text: &str) -> Result<Option<f64>, String> {
     Ok(sum)
 }
 
-fn number/*>parse_float*/(text: &str) -> Option<f64> {
+fn parse_float(text: &str) -> Option<f64> {
     text.trim().parse().ok()
 }
 

@@ -7,45 +7,45 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use corelog_client::{QuotaEntity, QuotaValues};
 use serde_json::{Value, json};
 
-use super::common::{Common, Failure, print, print_json, run, table};
+use super::common::{CommandError, CommonArgs, format_table, print, print_json, run};
 use super::quantity::parse_size;
-use super::terminal::visible;
+use super::terminal::escape_line;
 
 /// The types of quota entities, each with Kafka's name, its JSON key and its table column.
-const TYPES/*>ENTITY_TYPES*/: [(&str, &str, &str); 3] = [
+const ENTITY_TYPES: [(&str, &str, &str); 3] = [
     ("user", "user", "USER"),
     ("client-id", "client_id", "CLIENT ID"),
     ("ip", "ip", "IP"),
 ];
 /// The name that Kafka's tools show for the default entity, which covers all without a quota of
 /// their own.
-const DEFAULT/*>DEFAULT_ENTITY*/: &str = "<default>";
+const DEFAULT_ENTITY: &str = "<default>";
 
 /// Limit the load that a user or a client id may put on each node.
 #[derive(Args)]
-pub(crate) struct Quota/*>QuotaArgs*/ {
+pub(crate) struct QuotaArgs {
     #[command(subcommand)]
-    command: Command,
+    command: QuotaCommand,
 }
 
 /// The subcommands of `corelog quota`.
 #[derive(Subcommand)]
-enum Command/*>QuotaCommand*/ {
+enum QuotaCommand {
     /// Set limits, such as: corelog quota set billing --produce 10MB. Other limits stay as they
     /// are.
-    Set(Set),
+    Set(SetQuotaArgs),
     /// List the quotas.
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListQuotasArgs),
     /// Remove the limits of a user, a client id or an address.
     #[command(visible_alias = "rm")]
-    Delete(Delete),
+    Delete(DeleteQuotaArgs),
 }
 
 /// The flags that select the user, client id or IP address of a quota.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
-struct Whom/*>QuotaEntityArgs*/ {
+struct QuotaEntityArgs {
     /// The user to which the quota applies.
     #[arg(value_parser = parse_quota_user)]
     user: Option<String>,
@@ -70,9 +70,9 @@ struct Whom/*>QuotaEntityArgs*/ {
 /// The arguments of `corelog quota set`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
-struct Set/*>SetQuotaArgs*/ {
+struct SetQuotaArgs {
     #[command(flatten)]
-    whom/*>entity*/: Whom,
+    entity: QuotaEntityArgs,
     /// The maximum produce rate in bytes per second, such as 10MB.
     #[arg(long, aliases = ["write", "producer-byte-rate"], group = "limits", value_name = "BYTES", value_parser = parse_byte_rate)]
     produce: Option<f64>,
@@ -89,31 +89,31 @@ struct Set/*>SetQuotaArgs*/ {
     #[arg(long, alias = "connection-creation-rate", group = "limits", value_name = "N", value_parser = parse_positive_number)]
     connections: Option<f64>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog quota list`.
 #[derive(Args)]
-struct List/*>ListQuotasArgs*/ {
+struct ListQuotasArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog quota delete`.
 #[derive(Args)]
-struct Delete/*>DeleteQuotaArgs*/ {
+struct DeleteQuotaArgs {
     #[command(flatten)]
-    whom/*>entity*/: Whom,
+    entity: QuotaEntityArgs,
     /// Only these limits, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "LIMIT")]
-    only: Vec<Limit>,
+    only: Vec<QuotaLimit>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// A kind of limit that a quota can have.
 #[derive(Clone, Copy, ValueEnum)]
-enum Limit/*>QuotaLimit*/ {
+enum QuotaLimit {
     Produce,
     Fetch,
     RequestTime,
@@ -121,9 +121,9 @@ enum Limit/*>QuotaLimit*/ {
     Connections,
 }
 
-impl Limit {
+impl QuotaLimit {
     /// Returns Kafka's key for this limit, and the heading of its table column.
-    fn names/*>key_and_column*/(self) -> (&'static str, &'static str) {
+    fn key_and_column(self) -> (&'static str, &'static str) {
         match self {
             Self::Produce => ("producer_byte_rate", "PRODUCE B/S"),
             Self::Fetch => ("consumer_byte_rate", "FETCH B/S"),
@@ -137,24 +137,24 @@ impl Limit {
 /// Parses the user of a quota. Rejects `*` and `<default>`, for which there is `--default-user`.
 fn parse_quota_user(text: &str) -> Result<String, String> {
     match text {
-        "*" | DEFAULT => Err("use --default-user for all users".to_owned()),
+        "*" | DEFAULT_ENTITY => Err("use --default-user for all users".to_owned()),
         _ => super::user::parse_user_name(text),
     }
 }
 
 /// Parses a positive number of bytes per second, such as `10MB` or `10MB/s`.
 fn parse_byte_rate(text: &str) -> Result<f64, String> {
-    above_zero(parse_size(text.trim_end_matches("/s"))? as f64)
+    check_positive(parse_size(text.trim_end_matches("/s"))? as f64)
 }
 
 /// Parses a positive number, which may end with `%` or `/s`.
 fn parse_positive_number(text: &str) -> Result<f64, String> {
     let parsed = text.trim_end_matches('%').trim_end_matches("/s").parse();
-    above_zero(parsed.map_err(|_| "give a number")?)
+    check_positive(parsed.map_err(|_| "give a number")?)
 }
 
 /// Returns `value` if it is positive and finite.
-fn above_zero/*>check_positive*/(value: f64) -> Result<f64, String> {
+fn check_positive(value: f64) -> Result<f64, String> {
     if value > 0.0 && value.is_finite() {
         Ok(value)
     } else {
@@ -162,27 +162,27 @@ fn above_zero/*>check_positive*/(value: f64) -> Result<f64, String> {
     }
 }
 
-impl Quota {
+impl QuotaArgs {
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::Set(set) => run(set.run()),
-            Command::List(list) => run(list.run()),
-            Command::Delete(delete) => run(delete.run()),
+            QuotaCommand::Set(set) => run(set.run()),
+            QuotaCommand::List(list) => run(list.run()),
+            QuotaCommand::Delete(delete) => run(delete.run()),
         }
     }
 }
 
-impl Whom {
+impl QuotaEntityArgs {
     /// Builds the quota entity that the flags select. A part without a name is the default of its
     /// type.
-    fn entity/*>to_entity*/(&self) -> QuotaEntity {
+    fn to_entity(&self) -> QuotaEntity {
         // In the order of the table of entity types.
         let parts = [
             (self.user.clone(), self.default_user),
             (self.client_id.clone(), self.default_client_id),
             (self.ip.map(|ip| ip.to_string()), self.default_ip),
         ];
-        let given = TYPES
+        let given = ENTITY_TYPES
             .iter()
             .zip(parts)
             .filter(|(_, (name, is_default))| name.is_some() || *is_default);
@@ -192,9 +192,9 @@ impl Whom {
     }
 }
 
-impl Set {
+impl SetQuotaArgs {
     /// Sets the given limits, and prints them.
-    async fn run(self) -> Result<(), Failure> {
+    async fn run(self) -> Result<(), CommandError> {
         // In the order of the variants with which they are zipped below.
         let values = [
             self.produce,
@@ -203,61 +203,73 @@ impl Set {
             self.mutations,
             self.connections,
         ];
-        let limits = Limit::value_variants().iter().zip(values);
+        let limits = QuotaLimit::value_variants().iter().zip(values);
         let new_values: QuotaValues = limits
-            .filter_map(|(limit, value)| Some((limit.names().0.to_owned(), value?)))
+            .filter_map(|(limit, value)| Some((limit.key_and_column().0.to_owned(), value?)))
             .collect();
         let changes: Vec<_> = new_values
             .iter()
             .map(|(key, value)| (key.as_str(), Some(*value)))
             .collect();
-        let entity = self.whom.entity();
+        let entity = self.entity.to_entity();
         self.common
-            .client()
+            .connect()
             .await?
             .alter_quota(&entity, &changes)
             .await?;
-        tell(&self.common, "Set", &entity, &new_values)
+        print_changes(&self.common, "Set", &entity, &new_values)
     }
 }
 
-impl Delete {
+impl DeleteQuotaArgs {
     /// Deletes the selected limits, and prints them. Fails if the entity has none of them.
-    async fn run(self) -> Result<(), Failure> {
-        let entity = self.whom.entity();
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let entity = self.entity.to_entity();
+        let client = self.common.connect().await?;
         let mut values = client.quotas().await?.remove(&entity).unwrap_or_default();
         values.retain(|key, _| {
-            self.only.is_empty() || self.only.iter().any(|limit| limit.names().0 == key)
+            self.only.is_empty()
+                || self
+                    .only
+                    .iter()
+                    .any(|limit| limit.key_and_column().0 == key)
         });
         if values.is_empty() {
-            return Err(Failure {
+            return Err(CommandError {
                 hint: Some("'corelog quota list' shows the quotas.".to_owned()),
-                ..Failure::refused(format!("{} has no such quota", named(&entity)))
+                ..CommandError::refused(format!("{} has no such quota", format_entity(&entity)))
             });
         }
         let changes: Vec<_> = values.keys().map(|key| (key.as_str(), None)).collect();
         client.alter_quota(&entity, &changes).await?;
-        tell(&self.common, "Deleted", &entity, &values)
+        print_changes(&self.common, "Deleted", &entity, &values)
     }
 }
 
-impl List {
+impl ListQuotasArgs {
     /// Prints one row per entity that has a quota.
-    async fn run(self) -> Result<(), Failure> {
-        let quotas = self.common.client().await?.quotas().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let quotas = self.common.connect().await?.quotas().await?;
         if self.common.is_json() {
             return print_json(
                 &quotas
                     .iter()
-                    .map(|(entity, values)| as_json(entity, values))
+                    .map(|(entity, values)| quota_to_json(entity, values))
                     .collect(),
             );
         }
-        let limits = Limit::value_variants().iter().map(|limit| limit.names());
+        let limits = QuotaLimit::value_variants()
+            .iter()
+            .map(|limit| limit.key_and_column());
         let rows = quotas.iter().map(|(entity, values)| {
-            let names = TYPES.iter().map(|(kind, ..)| {
-                Some(entity.get(*kind)?.as_deref().unwrap_or(DEFAULT).to_owned())
+            let names = ENTITY_TYPES.iter().map(|(kind, ..)| {
+                Some(
+                    entity
+                        .get(*kind)?
+                        .as_deref()
+                        .unwrap_or(DEFAULT_ENTITY)
+                        .to_owned(),
+                )
             });
             let values = limits
                 .clone()
@@ -267,25 +279,28 @@ impl List {
                 .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
                 .collect()
         });
-        let header = TYPES
+        let header = ENTITY_TYPES
             .iter()
             .map(|(.., column)| *column)
             .chain(limits.clone().map(|(_, column)| column));
-        print(&table(&header.collect::<Vec<_>>(), &rows.collect::<Vec<_>>()))
+        print(&format_table(
+            &header.collect::<Vec<_>>(),
+            &rows.collect::<Vec<_>>(),
+        ))
     }
 }
 
 /// Prints the limits of `entity` that were set or deleted. `verb` starts each line.
-fn tell/*>print_changes*/(
-    common: &Common,
+fn print_changes(
+    common: &CommonArgs,
     verb: &str,
     entity: &QuotaEntity,
     values: &QuotaValues,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     if common.is_json() {
-        return print_json(&as_json(entity, values));
+        return print_json(&quota_to_json(entity, values));
     }
-    let entity_name = named(entity);
+    let entity_name = format_entity(entity);
     let lines = values
         .iter()
         .map(|(key, value)| format!("{verb} {key}={value} of {entity_name}\n"));
@@ -293,17 +308,17 @@ fn tell/*>print_changes*/(
 }
 
 /// Formats a quota entity, as in `user billing with client-id <default>`.
-fn named/*>format_entity*/(entity: &QuotaEntity) -> String {
+fn format_entity(entity: &QuotaEntity) -> String {
     let parts = entity
         .iter()
         .rev()
-        .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT)));
-    visible(&parts.collect::<Vec<_>>().join(" with "))
+        .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY)));
+    escape_line(&parts.collect::<Vec<_>>().join(" with "))
 }
 
 /// Converts a quota to JSON. The entity has a key for each of its types, with null for the default.
-fn as_json/*>quota_to_json*/(entity: &QuotaEntity, values: &QuotaValues) -> Value {
-    let parts = TYPES
+fn quota_to_json(entity: &QuotaEntity, values: &QuotaValues) -> Value {
+    let parts = ENTITY_TYPES
         .iter()
         .filter_map(|(kind, key, _)| Some((*key, entity.get(*kind)?.clone())));
     json!({ "entity": parts.collect::<Value>(), "values": values })

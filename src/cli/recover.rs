@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use corelog_client::{Client, ClusterHealth, Election, LostMajority, Prospect};
+use corelog_client::{
+    Client, ClusterHealth, OfflinePartitionReport, RecoveryProspect, UncleanElectionStatus,
+};
 use serde_json::json;
 
-use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
+use super::common::{CommandError, CommonArgs, EXIT_PARTIAL, print, print_json};
 
 /// The kind of the health problem that reports a lost controller quorum.
 pub(super) const QUORUM_LOST: &str = "controller_quorum_lost";
@@ -18,7 +20,7 @@ pub(super) const NO_CONTROLLER: &str = "no_controller";
 /// Show the partitions that have lost their quorum, and bring them back online with the remaining
 /// replicas.
 #[derive(Args)]
-pub(super) struct Recover/*>RecoverArgs*/ {
+pub(super) struct RecoverArgs {
     /// The ids of the nodes whose records are given up. Name all unreachable nodes, and those that
     /// the listing shows with replicas that are corrupt or have lost their state. Each partition
     /// without a quorum then continues from its most complete intact replica, or empty if there is
@@ -26,65 +28,81 @@ pub(super) struct Recover/*>RecoverArgs*/ {
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<i32>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-impl Recover {
+impl RecoverArgs {
     /// Lists the offline partitions, and with `--lost` recovers them.
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let health = client.health().await?;
-        let offline = client.lost_majorities().await?;
-        let no_quorum = health.problems.iter().find(|finding| finding.kind == QUORUM_LOST);
-        let no_leader = health.problems.iter().find(|finding| finding.kind == NO_CONTROLLER);
+        let offline = client.offline_partitions().await?;
+        let no_quorum = health
+            .problems
+            .iter()
+            .find(|finding| finding.kind == QUORUM_LOST);
+        let no_leader = health
+            .problems
+            .iter()
+            .find(|finding| finding.kind == NO_CONTROLLER);
         if !self.lost.is_empty() {
             if let Some(problem) = no_quorum {
-                return Err(Failure::refused(problem.message.clone()));
+                return Err(CommandError::refused(problem.message.clone()));
             }
-            judge(&self.lost, &health, &offline).map_err(Failure::refused)?;
+            validate_lost_nodes(&self.lost, &health, &offline).map_err(CommandError::refused)?;
         }
         if self.common.is_json() {
             let offline = offline.iter().map(|report| {
                 json!({
                     "topic": report.partition.topic,
                     "partition": report.partition.partition.0,
-                    "left": report.left,
-                    "lost": report.lost,
+                    "left": report.description,
+                    "lost": report.lost_nodes,
                 })
             });
             print_json(&json!(offline.collect::<Vec<_>>()))?;
         } else if let Some(problem) = no_quorum.or(no_leader) {
-            print(&format!("{}\n{}\n", lines(&offline), problem.message))?;
+            print(&format!(
+                "{}\n{}\n",
+                format_partitions(&offline),
+                problem.message
+            ))?;
         } else {
-            print(&tell(&offline, &self.lost, &health))?;
+            print(&format_listing(&offline, &self.lost, &health))?;
         }
         if self.lost.is_empty() {
             Ok(())
         } else {
-            self.give_up(&client, &offline).await
+            self.recover_all(&client, &offline).await
         }
     }
 
     /// Forces a leader for each offline partition that cannot elect one. The records on the
     /// `--lost` nodes are given up.
-    async fn give_up/*>recover_all*/(&self, client: &Client, offline: &[LostMajority]) -> Result<(), Failure> {
+    async fn recover_all(
+        &self,
+        client: &Client,
+        offline: &[OfflinePartitionReport],
+    ) -> Result<(), CommandError> {
         // Skip the partitions that will elect a leader by themselves.
-        let to_recover = offline.iter().filter(|report| report.prospect != Prospect::Elects);
-        let to_recover: Vec<&LostMajority> = to_recover.collect();
+        let to_recover = offline
+            .iter()
+            .filter(|report| report.prospect != RecoveryProspect::CanElect);
+        let to_recover: Vec<&OfflinePartitionReport> = to_recover.collect();
         let mut failed = Vec::new();
         for report in &to_recover {
             // Recovery can take long. Check again, so that a node that went down meanwhile is not
             // given up without being named.
-            if let Err(reason) = judge(&self.lost, &client.health().await?, offline) {
+            if let Err(reason) = validate_lost_nodes(&self.lost, &client.health().await?, offline) {
                 failed.push(reason);
                 break;
             }
-            failed.extend(self.go_on(client, report).await.err());
+            failed.extend(self.recover_partition(client, report).await.err());
         }
         if !failed.is_empty() {
-            return Err(Failure {
+            return Err(CommandError {
                 code: EXIT_PARTIAL,
-                ..Failure::refused(failed.join("\n"))
+                ..CommandError::refused(failed.join("\n"))
             });
         }
         if self.common.is_json() || to_recover.is_empty() {
@@ -100,21 +118,25 @@ impl Recover {
 
     /// Requests an unclean election, or an empty start if no replica is left, until the partition
     /// has a leader.
-    async fn go_on/*>recover_partition*/(&self, client: &Client, report: &LostMajority) -> Result<(), String> {
+    async fn recover_partition(
+        &self,
+        client: &Client,
+        report: &OfflinePartitionReport,
+    ) -> Result<(), String> {
         let partition = &report.partition;
         let mut report = report.clone();
         loop {
-            check_named(&self.lost, &report)?;
+            check_losses_accepted(&self.lost, &report)?;
             let election = match report.prospect {
-                Prospect::NoReplica => client.start_empty(partition).await,
+                RecoveryProspect::NoReplica => client.restart_partition_empty(partition).await,
                 _ => client.elect_unclean(partition).await,
             };
-            if election.map_err(|error| error.to_string())? == Election::Done {
+            if election.map_err(|error| error.to_string())? == UncleanElectionStatus::Done {
                 return Ok(());
             }
             // The chosen replica is still reading its log, and may turn out to be corrupt. The next
             // request chooses again, so check again what it would give up.
-            let offline = client.lost_majorities().await;
+            let offline = client.offline_partitions().await;
             let mut offline = offline.map_err(|error| error.to_string())?.into_iter();
             match offline.find(|current| current.partition == *partition) {
                 Some(current) => report = current,
@@ -125,51 +147,62 @@ impl Recover {
 }
 
 /// Fails if recovering the partition would give up the records of a node that is not in `lost`.
-fn check_named/*>check_losses_accepted*/(lost: &[i32], report: &LostMajority) -> Result<(), String> {
-    let Some(node) = missed(report).find(|node| !lost.contains(node)) else {
+fn check_losses_accepted(lost: &[i32], report: &OfflinePartitionReport) -> Result<(), String> {
+    let Some(node) = nodes_to_give_up(report).find(|node| !lost.contains(node)) else {
         return Ok(());
     };
-    let required: BTreeSet<i32> = missed(report).chain(lost.iter().copied()).collect();
+    let required: BTreeSet<i32> = nodes_to_give_up(report)
+        .chain(lost.iter().copied())
+        .collect();
     Err(format!(
         "{} was not recovered: the replica on node {node} is corrupt or has lost its state, and may have records that \
          no other replica has. To continue without them, pass --lost {}",
         report.partition,
-        list(required)
+        format_node_ids(required)
     ))
 }
 
 /// Returns the nodes whose records a recovery of the partition would give up.
-fn missed/*>nodes_to_give_up*/(report: &LostMajority) -> impl Iterator<Item = i32> {
-    report.lost.iter().copied()
+fn nodes_to_give_up(report: &OfflinePartitionReport) -> impl Iterator<Item = i32> {
+    report.lost_nodes.iter().copied()
 }
 
-fn unreachable/*>unreachable_nodes*/(health: &ClusterHealth) -> BTreeSet<i32> {
+fn unreachable_nodes(health: &ClusterHealth) -> BTreeSet<i32> {
     let lost = health.nodes.iter().filter(|node| !node.is_reachable);
     lost.map(|node| node.node.0).collect()
 }
 
 /// Joins node ids with commas, as `--lost` takes them.
-fn list/*>format_node_ids*/(nodes: impl IntoIterator<Item = i32>) -> String {
+fn format_node_ids(nodes: impl IntoIterator<Item = i32>) -> String {
     let nodes: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
     nodes.join(",")
 }
 
 /// Checks `--lost`, so that no records are given up by mistake. It must name every unreachable
 /// node, and otherwise only nodes whose replica an offline partition has lost.
-fn judge/*>validate_lost_nodes*/(lost: &[i32], health: &ClusterHealth, offline: &[LostMajority]) -> Result<(), String> {
-    let unreachable = unreachable(health);
+fn validate_lost_nodes(
+    lost: &[i32],
+    health: &ClusterHealth,
+    offline: &[OfflinePartitionReport],
+) -> Result<(), String> {
+    let unreachable = unreachable_nodes(health);
     for node in lost {
         if health.nodes.iter().all(|status| status.node.0 != *node) {
             let remedy = if unreachable.is_empty() {
                 "no node is lost".to_owned()
             } else {
-                format!("pass --lost {}", list(unreachable))
+                format!("pass --lost {}", format_node_ids(unreachable))
             };
             return Err(format!(
                 "the cluster has no node {node}. If it was removed, it has no replicas that could be given up: {remedy}"
             ));
         }
-        if !unreachable.contains(node) && !offline.iter().flat_map(missed).any(|id| id == *node) {
+        if !unreachable.contains(node)
+            && !offline
+                .iter()
+                .flat_map(nodes_to_give_up)
+                .any(|id| id == *node)
+        {
             return Err(format!("node {node} can be reached: it is not lost"));
         }
     }
@@ -178,53 +211,57 @@ fn judge/*>validate_lost_nodes*/(lost: &[i32], health: &ClusterHealth, offline: 
         None => Ok(()),
         Some(node) => Err(format!(
             "node {node} can't be reached either: start it, or pass --lost {} if it is lost, too",
-            list(unreachable.iter().copied())
+            format_node_ids(unreachable.iter().copied())
         )),
     }
 }
 
 /// Formats the offline partitions, followed by advice unless `--lost` was given.
-fn tell/*>format_listing*/(offline: &[LostMajority], lost: &[i32], health: &ClusterHealth) -> String {
+fn format_listing(
+    offline: &[OfflinePartitionReport],
+    lost: &[i32],
+    health: &ClusterHealth,
+) -> String {
     if offline.is_empty() {
         return "all partitions have a leader\n".to_owned();
     }
-    let mut listing = lines(offline);
+    let mut listing = format_partitions(offline);
     if lost.is_empty() {
         listing += "\n";
-        listing += &advice(offline, &unreachable(health));
+        listing += &recovery_advice(offline, &unreachable_nodes(health));
     }
     listing
 }
 
 /// Formats one line per offline partition, with what remains of its replicas.
-fn lines/*>format_partitions*/(offline: &[LostMajority]) -> String {
+fn format_partitions(offline: &[OfflinePartitionReport]) -> String {
     let lines = offline.iter().map(|report| {
         let topic = &report.partition.topic;
         let index = report.partition.partition;
-        format!("{topic}:{index}  {}\n", report.left)
+        format!("{topic}:{index}  {}\n", report.description)
     });
     lines.collect()
 }
 
 /// Returns advice on how these partitions can get a leader again.
-fn advice/*>recovery_advice*/(offline: &[LostMajority], unreachable: &BTreeSet<i32>) -> String {
+fn recovery_advice(offline: &[OfflinePartitionReport], unreachable: &BTreeSet<i32>) -> String {
     let any_has = |prospect| offline.iter().any(|report| report.prospect == prospect);
-    if !any_has(Prospect::NeedsNodes) && !any_has(Prospect::NoReplica) {
-        let status = if any_has(Prospect::AwaitsAnswer) {
+    if !any_has(RecoveryProspect::NeedsNodes) && !any_has(RecoveryProspect::NoReplica) {
+        let status = if any_has(RecoveryProspect::AwaitsReport) {
             "Some nodes have not reported their replicas yet"
         } else {
             "Nothing has to be given up"
         };
         return format!("{status}: check again in a few seconds.\n");
     }
-    let mut lost: BTreeSet<i32> = offline.iter().flat_map(missed).collect();
+    let mut lost: BTreeSet<i32> = offline.iter().flat_map(nodes_to_give_up).collect();
     let mut advice = String::new();
     let reachable: Vec<i32> = lost.difference(unreachable).copied().collect();
     if !reachable.is_empty() {
         advice += &format!(
             "Replicas on these nodes are corrupt or have lost their state: {}. Their remaining data stays on their disks, \
              for 'corelog log salvage'.\n",
-            list(reachable)
+            format_node_ids(reachable)
         );
     }
     lost.extend(unreachable);
@@ -241,7 +278,7 @@ fn advice/*>recovery_advice*/(offline: &[LostMajority], unreachable: &BTreeSet<i
     advice
         + &format!(
             "{opening} lost for good, recover the partitions from the remaining replicas: --lost {}\n",
-            list(lost)
+            format_node_ids(lost)
         )
 }
 
@@ -258,8 +295,8 @@ mod tests {
             node: NodeId(id),
             is_reachable: !lost.contains(&id),
             since: None,
-            leads: 0,
-            holds: 0,
+            leader_count: 0,
+            replica_count: 0,
             cores: Some(1),
         };
         ClusterHealth {
@@ -270,10 +307,17 @@ mod tests {
 
     #[test]
     fn each_lost_node_is_named_and_no_other_one() {
-        let offline = [lost(Prospect::NeedsNodes, &[2, 4])];
-        let check = |named: &[i32], expected: &str| match judge(named, &health(&[2, 3]), &offline) {
+        let offline = [offline_partition(RecoveryProspect::NeedsNodes, &[2, 4])];
+        let check = |named: &[i32], expected: &str| match validate_lost_nodes(
+            named,
+            &health(&[2, 3]),
+            &offline,
+        ) {
             Ok(()) => assert_eq!("", expected),
-            Err(reason) => assert!(!expected.is_empty() && reason.contains(expected), "{reason}"),
+            Err(reason) => assert!(
+                !expected.is_empty() && reason.contains(expected),
+                "{reason}"
+            ),
         };
         check(&[2, 3], "");
         check(&[3, 2], "");
@@ -286,29 +330,35 @@ mod tests {
         );
     }
 
-    fn lost/*>offline_partition*/(prospect: Prospect, lost: &[i32]) -> LostMajority {
-        LostMajority {
+    fn offline_partition(prospect: RecoveryProspect, lost: &[i32]) -> OfflinePartitionReport {
+        OfflinePartitionReport {
             partition: TopicPartition::new("orders", PartitionIndex(0)),
-            left: "node 1 has some".to_owned(),
+            description: "node 1 has some".to_owned(),
             prospect,
-            lost: lost.to_vec(),
+            lost_nodes: lost.to_vec(),
         }
     }
 
     /// The advice gives up nodes only if a partition needs that.
     #[test]
     fn the_advice_follows_from_what_partitions_miss() {
-        let check = |offline: &[&LostMajority], unreachable: &[i32], expected: &[&str]| {
-            let offline: Vec<LostMajority> = offline.iter().map(|report| (*report).clone()).collect();
-            let text = advice(&offline, &unreachable.iter().copied().collect());
-            let has_all = expected.iter().all(|words| text.contains(words));
-            assert!(has_all && text.lines().count() == expected.len(), "{text}");
-        };
-        let soon = &lost(Prospect::Elects, &[]);
-        let silent = &lost(Prospect::AwaitsAnswer, &[]);
-        let two = &lost(Prospect::NeedsNodes, &[2, 3]);
-        let none = &lost(Prospect::NoReplica, &[2, 3]);
-        check(&[soon, silent], &[], &["have not reported their replicas yet"]);
+        let check =
+            |offline: &[&OfflinePartitionReport], unreachable: &[i32], expected: &[&str]| {
+                let offline: Vec<OfflinePartitionReport> =
+                    offline.iter().map(|report| (*report).clone()).collect();
+                let text = recovery_advice(&offline, &unreachable.iter().copied().collect());
+                let has_all = expected.iter().all(|words| text.contains(words));
+                assert!(has_all && text.lines().count() == expected.len(), "{text}");
+            };
+        let soon = &offline_partition(RecoveryProspect::CanElect, &[]);
+        let silent = &offline_partition(RecoveryProspect::AwaitsReport, &[]);
+        let two = &offline_partition(RecoveryProspect::NeedsNodes, &[2, 3]);
+        let none = &offline_partition(RecoveryProspect::NoReplica, &[2, 3]);
+        check(
+            &[soon, silent],
+            &[],
+            &["have not reported their replicas yet"],
+        );
         check(&[soon], &[4], &["check again"]);
         check(&[two], &[2, 3, 4], &["--lost 2,3,4"]);
         // The replica of node 2 is corrupt.
@@ -319,13 +369,18 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_says_how_to_go_on/*>a_listing_explains_how_to_recover*/() {
-        let offline = [lost(Prospect::NeedsNodes, &[2, 3])];
-        let listing = tell(&offline, &[], &health(&[2, 3]));
+    fn a_listing_explains_how_to_recover() {
+        let offline = [offline_partition(RecoveryProspect::NeedsNodes, &[2, 3])];
+        let listing = format_listing(&offline, &[], &health(&[2, 3]));
         assert!(listing.starts_with("orders:0  node 1 has") && listing.ends_with("--lost 2,3\n"));
-        assert_eq!(tell(&offline, &[2, 3], &health(&[2, 3])).lines().count(), 1);
         assert_eq!(
-            tell(&[], &[], &health(&[])),
+            format_listing(&offline, &[2, 3], &health(&[2, 3]))
+                .lines()
+                .count(),
+            1
+        );
+        assert_eq!(
+            format_listing(&[], &[], &health(&[])),
             "all partitions have a leader\n"
         );
     }

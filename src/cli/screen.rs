@@ -3,45 +3,45 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use corelog_client::Options;
+use corelog_client::ClientOptions;
 use terminal_size::{Height, Width, terminal_size};
 
-use super::common::{Failure, print};
-use super::terminal::harmless;
+use super::common::{CommandError, print};
+use super::terminal::escape_output;
 
 /// The pause between two updates of the screen.
-pub(super) const REDRAW_EVERY/*>REDRAW_INTERVAL*/: Duration = Duration::from_secs(2);
+pub(super) const REDRAW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a watching command waits for the brokers before it reports an error.
-const SILENCE_MAX/*>WATCH_TIMEOUT*/: Duration = Duration::from_secs(5);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns client options that give up soon, for commands that report an error and poll again.
-pub(super) fn impatient/*>short_timeout_options*/() -> Options {
-    Options {
-        connect_timeout: SILENCE_MAX,
-        request_timeout: SILENCE_MAX,
-        retry_for: SILENCE_MAX,
-        ..Options::default()
+pub(super) fn short_timeout_options() -> ClientOptions {
+    ClientOptions {
+        connect_timeout: WATCH_TIMEOUT,
+        request_timeout: WATCH_TIMEOUT,
+        retry_for: WATCH_TIMEOUT,
+        ..ClientOptions::default()
     }
 }
 
-pub(super) fn is_terminal/*>is_stdout_terminal*/() -> bool {
+pub(super) fn is_stdout_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
 /// Returns the terminal's columns and lines, or `None` if standard output is not a terminal.
-pub(super) fn size/*>screen_size*/() -> Option<(usize, usize)> {
-    let (Width(columns), Height(lines)) = terminal_size().filter(|_| is_terminal())?;
+pub(super) fn screen_size() -> Option<(usize, usize)> {
+    let (Width(columns), Height(lines)) = terminal_size().filter(|_| is_stdout_terminal())?;
     Some((columns.into(), lines.into()))
 }
 
 /// Replaces the contents of the terminal with `text`. Without a terminal, prints the text and an
 /// empty line.
-pub(super) fn redraw(text: &str) -> Result<(), Failure> {
-    if !is_terminal() {
+pub(super) fn redraw(text: &str) -> Result<(), CommandError> {
+    if !is_stdout_terminal() {
         return print(&format!("{text}\n"));
     }
-    let (columns, lines) = size().unwrap_or((usize::MAX, usize::MAX));
-    let text = fitted(&harmless(text), columns, lines);
+    let (columns, lines) = screen_size().unwrap_or((usize::MAX, usize::MAX));
+    let text = fit_to_screen(&escape_output(text), columns, lines);
     let mut stdout = io::stdout().lock();
     // Move the cursor home, clear the rest of each line, and clear the rest of the screen. Clearing
     // first would flicker.
@@ -51,7 +51,7 @@ pub(super) fn redraw(text: &str) -> Result<(), Failure> {
 
 /// Wraps a sentence into lines of at most `columns` characters, unless one word is longer. Later
 /// lines are indented.
-pub(super) fn wrapped/*>wrap_sentence*/(sentence: &str, columns: usize) -> String {
+pub(super) fn wrap_sentence(sentence: &str, columns: usize) -> String {
     let mut text = String::new();
     let mut line_width = 0;
     for word in sentence.split(' ') {
@@ -62,7 +62,11 @@ pub(super) fn wrapped/*>wrap_sentence*/(sentence: &str, columns: usize) -> Strin
             _ => " ",
         };
         // After a line break, only the two spaces of the indent precede the word.
-        line_width = if separator.len() > 1 { 2 } else { line_width + separator.len() } + length;
+        line_width = if separator.len() > 1 {
+            2
+        } else {
+            line_width + separator.len()
+        } + length;
         text.extend([separator, word]);
     }
     text + "\n"
@@ -70,7 +74,7 @@ pub(super) fn wrapped/*>wrap_sentence*/(sentence: &str, columns: usize) -> Strin
 
 /// Shortens a name to `columns` characters, which must be 1 or more. `…` replaces its middle,
 /// because long names differ at their ends.
-pub(super) fn shortened/*>shorten_middle*/(name: &str, columns: usize) -> String {
+pub(super) fn shorten_middle(name: &str, columns: usize) -> String {
     let mut letters: Vec<char> = name.chars().collect();
     if letters.len() > columns {
         let start = columns / 2;
@@ -83,7 +87,7 @@ pub(super) fn shortened/*>shorten_middle*/(name: &str, columns: usize) -> String
 
 /// Cuts text to the size of the terminal, and notes how many lines are left out. The last column
 /// and the last line stay free. Otherwise the terminal would wrap or scroll.
-fn fitted/*>fit_to_screen*/(text: &str, columns: usize, lines: usize) -> String {
+fn fit_to_screen(text: &str, columns: usize, lines: usize) -> String {
     let cut = |line: &str| -> String { line.chars().take(columns.saturating_sub(1)).collect() };
     let mut shown: Vec<String> = text.lines().map(cut).collect();
     if shown.len() >= lines {
@@ -102,10 +106,10 @@ mod tests {
     #[test]
     fn text_fits_the_terminal() {
         assert_eq!(
-            wrapped("one two three four", 7),
+            wrap_sentence("one two three four", 7),
             "one two\n  three\n  four\n"
         );
-        assert_eq!(fitted("abcdef\ng\n", 4, 3), "abc\ng\n");
-        assert_eq!(fitted("a\nb\nc\n", 80, 3), "a\nand 2 more lines\n");
+        assert_eq!(fit_to_screen("abcdef\ng\n", 4, 3), "abc\ng\n");
+        assert_eq!(fit_to_screen("a\nb\nc\n", 80, 3), "a\nand 2 more lines\n");
     }
 }

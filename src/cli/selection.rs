@@ -7,12 +7,12 @@ use clap::Args;
 use corelog_base::PartitionIndex;
 use corelog_client::{TopicMetadata, TopicPartition};
 
-use super::common::{Failure, say};
-use super::moment::is_number;
+use super::common::{CommandError, print_stderr};
+use super::datetime::is_digits;
 
 /// One or more topic names, given as positional arguments or with `--topic`.
 #[derive(Args)]
-pub(crate) struct Topics/*>TopicNamesArgs*/ {
+pub(crate) struct TopicNamesArgs {
     /// The topics, by name.
     #[arg(value_name = "TOPIC", required_unless_present = "flagged")]
     topics: Vec<String>,
@@ -23,13 +23,13 @@ pub(crate) struct Topics/*>TopicNamesArgs*/ {
 
 /// The flag `--partitions`, which selects some partitions of each topic, or all.
 #[derive(Args)]
-pub(crate) struct Partitions/*>PartitionFilterArgs*/ {
+pub(crate) struct PartitionFilterArgs {
     /// Only these partitions, such as 0,2-5. Default: all.
     #[arg(short, long, alias = "partition", value_delimiter = ',', value_name = "N", value_parser = parse_partition_range)]
     partitions: Vec<RangeInclusive<i32>>,
 }
 
-impl Topics {
+impl TopicNamesArgs {
     /// Returns the topic names in the given order, without duplicates.
     pub(crate) fn names(&self) -> Vec<String> {
         let mut names: Vec<String> = Vec::new();
@@ -42,20 +42,20 @@ impl Topics {
     }
 }
 
-impl Partitions {
+impl PartitionFilterArgs {
     /// Returns the selected partitions of these topics. Warns about a topic that has none of them.
     ///
     /// # Errors
     /// If a selected partition exists in none of the topics.
-    pub(crate) fn of_topics/*>select_in_topics*/(
+    pub(crate) fn select_in_topics(
         &self,
         topics: &BTreeMap<String, TopicMetadata>,
-    ) -> Result<Vec<TopicPartition>, Failure> {
+    ) -> Result<Vec<TopicPartition>, CommandError> {
         let available = topics.iter().flat_map(|(name, topic)| {
             let indexes = topic.partitions.keys();
             indexes.map(move |index| TopicPartition::new(name, *index))
         });
-        let selected = self.choose(available.collect()).map_err(|missing| {
+        let selected = self.select(available.collect()).map_err(|missing| {
             let counts = topics
                 .iter()
                 .map(|(name, topic)| match topic.partitions.len() {
@@ -63,11 +63,11 @@ impl Partitions {
                     count => format!("topic {name} has partitions 0 to {}", count - 1),
                 });
             let counts = counts.collect::<Vec<_>>().join(", ");
-            Failure::usage(format!("there is no partition {missing}: {counts}"))
+            CommandError::usage(format!("there is no partition {missing}: {counts}"))
         })?;
         for name in topics.keys() {
             if selected.iter().all(|partition| partition.topic != *name) {
-                say(&format!(
+                print_stderr(&format!(
                     "corelog: warning: topic {name} has none of these partitions"
                 ));
             }
@@ -79,9 +79,22 @@ impl Partitions {
     ///
     /// # Errors
     /// The first selected index that no available partition has.
-    pub(crate) fn choose/*>select*/(&self, mut available: Vec<TopicPartition>) -> Result<Vec<TopicPartition>, i32> {
-        let exists = |index: &i32| available.iter().any(|candidate| candidate.partition.0 == *index);
-        if let Some(missing) = self.partitions.iter().cloned().flatten().find(|i| !exists(i)) {
+    pub(crate) fn select(
+        &self,
+        mut available: Vec<TopicPartition>,
+    ) -> Result<Vec<TopicPartition>, i32> {
+        let exists = |index: &i32| {
+            available
+                .iter()
+                .any(|candidate| candidate.partition.0 == *index)
+        };
+        if let Some(missing) = self
+            .partitions
+            .iter()
+            .cloned()
+            .flatten()
+            .find(|i| !exists(i))
+        {
             return Err(missing);
         }
         let is_named = |index: i32| self.partitions.iter().any(|named| named.contains(&index));
@@ -93,7 +106,7 @@ impl Partitions {
 /// Parses the index of a partition, which has no sign.
 pub(crate) fn parse_partition_index(text: &str) -> Result<PartitionIndex, String> {
     let text = text.trim();
-    let index = text.parse().ok().filter(|_| is_number(text));
+    let index = text.parse().ok().filter(|_| is_digits(text));
     let invalid = || format!("'{text}' is not a partition: give a number of 0 or more");
     index.map(PartitionIndex).ok_or_else(invalid)
 }
@@ -148,8 +161,11 @@ mod tests {
             let partitions = list.iter().map(|text| parse_partition_range(text).unwrap());
             let partitions = partitions.collect();
             let available = (0..4).map(|index| TopicPartition::new("t", PartitionIndex(index)));
-            let selected = Partitions { partitions }.choose(available.collect())?;
-            Ok(selected.iter().map(|candidate| candidate.partition.0).collect::<Vec<_>>())
+            let selected = PartitionFilterArgs { partitions }.select(available.collect())?;
+            Ok(selected
+                .iter()
+                .map(|candidate| candidate.partition.0)
+                .collect::<Vec<_>>())
         };
         assert_eq!(choose(&[]), Ok(vec![0, 1, 2, 3]));
         assert_eq!(choose(&["3", " 0-1", "1"]), Ok(vec![0, 1, 3]));

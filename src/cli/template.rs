@@ -7,7 +7,7 @@ use corelog_client::ConsumedRecord;
 
 /// The part of a record that a `%` placeholder stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Field/*>RecordField*/ {
+pub(crate) enum RecordField {
     Topic,
     Partition,
     Offset,
@@ -25,14 +25,14 @@ pub(crate) enum Field/*>RecordField*/ {
 
 /// One element of a template: literal bytes, or a placeholder.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Part/*>TemplatePart*/ {
+enum TemplatePart {
     Text(Vec<u8>),
-    Field(Field),
+    Field(RecordField),
 }
 
 /// A parsed format string such as `%k:%v`, by which records are printed or read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Template/*>RecordTemplate*/(Vec<Part>);
+pub(crate) struct RecordTemplate(Vec<TemplatePart>);
 
 /// The help on placeholders and escapes, for `produce` and `consume`.
 pub(crate) const TEMPLATE_HELP: &str = "\
@@ -41,8 +41,8 @@ Format: %t topic, %p partition, %o offset, %k key, %v value, %K and %V their len
 %y producer epoch, %% a percent sign; \\n \\t \\r \\0 \\\\ and \\xFF stand for single bytes.";
 
 /// Parses a format string with `%` placeholders and backslash escapes.
-pub(crate) fn parse_template(text: &str) -> Result<Template, String> {
-    let mut parts: Vec<Part> = Vec::new();
+pub(crate) fn parse_template(text: &str) -> Result<RecordTemplate, String> {
+    let mut parts: Vec<TemplatePart> = Vec::new();
     let mut literal = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -51,44 +51,44 @@ pub(crate) fn parse_template(text: &str) -> Result<Template, String> {
                 Some('%') => literal.push(b'%'),
                 letter => {
                     if !literal.is_empty() {
-                        parts.push(Part::Text(std::mem::take(&mut literal)));
+                        parts.push(TemplatePart::Text(std::mem::take(&mut literal)));
                     }
-                    parts.push(Part::Field(field(letter)?));
+                    parts.push(TemplatePart::Field(parse_placeholder(letter)?));
                 }
             },
-            '\\' => literal.push(escape(&mut chars)?),
+            '\\' => literal.push(parse_escape(&mut chars)?),
             other => literal.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
     if !literal.is_empty() {
-        parts.push(Part::Text(literal));
+        parts.push(TemplatePart::Text(literal));
     }
-    Ok(Template(parts))
+    Ok(RecordTemplate(parts))
 }
 
 /// Returns the field for the character after a `%`. `None` is the end of the format.
-fn field/*>parse_placeholder*/(letter: Option<char>) -> Result<Field, String> {
+fn parse_placeholder(letter: Option<char>) -> Result<RecordField, String> {
     Ok(match letter {
-        Some('t') => Field::Topic,
-        Some('p') => Field::Partition,
-        Some('o') => Field::Offset,
-        Some('k') => Field::Key,
-        Some('K') => Field::KeyLength,
-        Some('v') => Field::Value,
-        Some('V') => Field::ValueLength,
-        Some('d') => Field::Timestamp,
-        Some('h') => Field::Headers,
-        Some('H') => Field::HeaderCount,
-        Some('e') => Field::LeaderEpoch,
-        Some('x') => Field::ProducerId,
-        Some('y') => Field::ProducerEpoch,
+        Some('t') => RecordField::Topic,
+        Some('p') => RecordField::Partition,
+        Some('o') => RecordField::Offset,
+        Some('k') => RecordField::Key,
+        Some('K') => RecordField::KeyLength,
+        Some('v') => RecordField::Value,
+        Some('V') => RecordField::ValueLength,
+        Some('d') => RecordField::Timestamp,
+        Some('h') => RecordField::Headers,
+        Some('H') => RecordField::HeaderCount,
+        Some('e') => RecordField::LeaderEpoch,
+        Some('x') => RecordField::ProducerId,
+        Some('y') => RecordField::ProducerEpoch,
         Some(other) => return Err(format!("%{other} is not a field; %% is a percent sign")),
         None => return Err("a format cannot end in %; %% is a percent sign".to_owned()),
     })
 }
 
 /// Consumes the characters after a backslash, and returns the byte that they stand for.
-fn escape/*>parse_escape*/(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
+fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
     Ok(match chars.next() {
         Some('n') => b'\n',
         Some('t') => b'\t',
@@ -107,13 +107,13 @@ fn escape/*>parse_escape*/(chars: &mut std::str::Chars<'_>) -> Result<u8, String
     })
 }
 
-impl Template {
+impl RecordTemplate {
     /// Appends the record to `out`, formatted by this template.
-    pub(crate) fn write/*>render*/(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+    pub(crate) fn render(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
         for part in &self.0 {
             match part {
-                Part::Text(text) => out.extend_from_slice(text),
-                Part::Field(field) => write_field(*field, record, out),
+                TemplatePart::Text(text) => out.extend_from_slice(text),
+                TemplatePart::Field(field) => write_field(*field, record, out),
             }
         }
     }
@@ -123,29 +123,34 @@ impl Template {
     /// # Errors
     /// If the template has no field, a field that is only for output, or a field without a
     /// delimiter after it.
-    pub(crate) fn reader/*>to_reader*/(&self) -> Result<RecordReader, String> {
+    pub(crate) fn to_reader(&self) -> Result<TemplateReader, String> {
         let mut prefix = Vec::new();
-        let mut fields: Vec<(Field, Vec<u8>)> = Vec::new();
+        let mut fields: Vec<(RecordField, Vec<u8>)> = Vec::new();
         for part in &self.0 {
             match part {
-                Part::Text(text) => match fields.last_mut() {
+                TemplatePart::Text(text) => match fields.last_mut() {
                     Some((_, delimiter)) => delimiter.clone_from(text),
                     None => prefix.clone_from(text),
                 },
-                Part::Field(field) => {
+                TemplatePart::Field(field) => {
                     let readable = matches!(
                         field,
-                        Field::Topic
-                            | Field::Partition
-                            | Field::Key
-                            | Field::Value
-                            | Field::Timestamp
-                            | Field::Headers
+                        RecordField::Topic
+                            | RecordField::Partition
+                            | RecordField::Key
+                            | RecordField::Value
+                            | RecordField::Timestamp
+                            | RecordField::Headers
                     );
                     if !readable {
-                        return Err("only %t %p %k %v %d %h can be used in an input format".to_owned());
+                        return Err(
+                            "only %t %p %k %v %d %h can be used in an input format".to_owned()
+                        );
                     }
-                    if fields.last().is_some_and(|(_, delimiter)| delimiter.is_empty()) {
+                    if fields
+                        .last()
+                        .is_some_and(|(_, delimiter)| delimiter.is_empty())
+                    {
                         return Err("put text between two fields, such as %k:%v\\n".to_owned());
                     }
                     fields.push((*field, Vec::new()));
@@ -157,22 +162,22 @@ impl Template {
             Some((_, delimiter)) if delimiter.is_empty() => {
                 Err("an input format must end with a delimiter, such as %v\\n".to_owned())
             }
-            Some(_) => Ok(RecordReader::new(prefix, fields)),
+            Some(_) => Ok(TemplateReader::new(prefix, fields)),
         }
     }
 }
 
 /// Appends one field of the record to `out`. A null key or value is empty, and its length is -1.
-fn write_field(field: Field, record: &ConsumedRecord, out: &mut Vec<u8>) {
+fn write_field(field: RecordField, record: &ConsumedRecord, out: &mut Vec<u8>) {
     let bytes = |bytes: &Option<Bytes>| bytes.clone().unwrap_or_default();
     let length = |bytes: &Option<Bytes>| match bytes {
         Some(bytes) => bytes.len().to_string(),
         None => "-1".to_owned(),
     };
     let text = match field {
-        Field::Key => return out.extend_from_slice(&bytes(&record.key)),
-        Field::Value => return out.extend_from_slice(&bytes(&record.value)),
-        Field::Headers => {
+        RecordField::Key => return out.extend_from_slice(&bytes(&record.key)),
+        RecordField::Value => return out.extend_from_slice(&bytes(&record.value)),
+        RecordField::Headers => {
             for (index, (key, value)) in record.headers.iter().enumerate() {
                 if index > 0 {
                     out.push(b',');
@@ -183,70 +188,72 @@ fn write_field(field: Field, record: &ConsumedRecord, out: &mut Vec<u8>) {
             }
             return;
         }
-        Field::Topic => record.partition.topic.clone(),
-        Field::Partition => record.partition.partition.0.to_string(),
-        Field::Offset => record.offset.0.to_string(),
-        Field::KeyLength => length(&record.key),
-        Field::ValueLength => length(&record.value),
-        Field::Timestamp => record.timestamp.0.to_string(),
-        Field::HeaderCount => record.headers.len().to_string(),
-        Field::LeaderEpoch => record.leader_epoch.0.to_string(),
-        Field::ProducerId => record.producer_id.0.to_string(),
-        Field::ProducerEpoch => record.producer_epoch.0.to_string(),
+        RecordField::Topic => record.partition.topic.clone(),
+        RecordField::Partition => record.partition.partition.0.to_string(),
+        RecordField::Offset => record.offset.0.to_string(),
+        RecordField::KeyLength => length(&record.key),
+        RecordField::ValueLength => length(&record.value),
+        RecordField::Timestamp => record.timestamp.0.to_string(),
+        RecordField::HeaderCount => record.headers.len().to_string(),
+        RecordField::LeaderEpoch => record.leader_epoch.0.to_string(),
+        RecordField::ProducerId => record.producer_id.0.to_string(),
+        RecordField::ProducerEpoch => record.producer_epoch.0.to_string(),
     };
     out.extend_from_slice(text.as_bytes());
 }
 
 /// The fields of one input record, as a template has split them.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct InputRecord/*>TemplateRecord*/ {
+pub(crate) struct TemplateRecord {
     /// The number of the line on which the record begins, from 1.
     pub(crate) line: u64,
-    pub(crate) fields: Vec<(Field, Bytes)>,
+    pub(crate) fields: Vec<(RecordField, Bytes)>,
 }
 
 /// Splits input into records and fields, by the delimiters of a template.
-pub(crate) struct RecordReader/*>TemplateReader*/ {
+pub(crate) struct TemplateReader {
     /// The literal text before the first field of each record.
-    lead/*>prefix*/: Vec<u8>,
+    prefix: Vec<u8>,
     /// The fields in order, each with the delimiter that ends it.
-    fields: Vec<(Field, Vec<u8>)>,
+    fields: Vec<(RecordField, Vec<u8>)>,
     /// The number of the line on which the current record begins.
-    line/*>record_line*/: u64,
+    record_line: u64,
     /// The number of line ends that were consumed.
-    lines/*>lines_read*/: u64,
+    lines_read: u64,
 }
 
-impl RecordReader {
-    fn new(prefix: Vec<u8>, fields: Vec<(Field, Vec<u8>)>) -> Self {
+impl TemplateReader {
+    fn new(prefix: Vec<u8>, fields: Vec<(RecordField, Vec<u8>)>) -> Self {
         Self {
-            lead: prefix,
+            prefix,
             fields,
-            line: 1,
-            lines: 0,
+            record_line: 1,
+            lines_read: 0,
         }
     }
 
     /// Returns the line on which the last record, or the invalid one, begins.
-    pub(crate) fn line/*>line_number*/(&self) -> u64 {
-        self.line
+    pub(crate) fn line_number(&self) -> u64 {
+        self.record_line
     }
 
     /// Returns the text that ends a record.
-    fn end/*>record_delimiter*/(&self) -> &[u8] {
+    fn record_delimiter(&self) -> &[u8] {
         self.fields.last().map_or(&[], |(_, end)| end)
     }
 
     /// Returns whether a record ends with LF, and the format has no CR of its own.
     pub(crate) fn reads_lines(&self) -> bool {
-        let mut texts = self.fields.iter().map(|(_, end)| end).chain([&self.lead]);
-        self.end().ends_with(b"\n") && texts.all(|text| !text.contains(&b'\r'))
+        let mut texts = self.fields.iter().map(|(_, end)| end).chain([&self.prefix]);
+        self.record_delimiter().ends_with(b"\n") && texts.all(|text| !text.contains(&b'\r'))
     }
 
     /// Returns whether the buffered `bytes` appear to hold a complete record, so that reading it
     /// won't block.
-    pub(crate) fn has_next/*>has_complete_record*/(&self, bytes: &[u8]) -> bool {
-        self.end().last().is_some_and(|last| bytes.contains(last))
+    pub(crate) fn has_complete_record(&self, bytes: &[u8]) -> bool {
+        self.record_delimiter()
+            .last()
+            .is_some_and(|last| bytes.contains(last))
     }
 
     /// Parses the next record, or returns `None` at the end of the input. The last record may lack
@@ -254,81 +261,105 @@ impl RecordReader {
     ///
     /// # Errors
     /// If a record lacks a field, or does not begin with the template's prefix.
-    pub(crate) fn next/*>read_record*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<InputRecord>> {
+    pub(crate) fn read_record(
+        &mut self,
+        input: &mut impl BufRead,
+    ) -> io::Result<Option<TemplateRecord>> {
         loop {
             if input.fill_buf()?.is_empty() {
                 return Ok(None);
             }
-            self.line = self.lines + 1;
-            if let Some(fields) = self.read(input)? {
-                let line = self.line;
-                return Ok(Some(InputRecord { line, fields }));
+            self.record_line = self.lines_read + 1;
+            if let Some(fields) = self.read_fields(input)? {
+                let line = self.record_line;
+                return Ok(Some(TemplateRecord { line, fields }));
             }
         }
     }
 
     /// Reads the fields of one record. Returns `None` for a blank record that is skipped.
-    fn read/*>read_fields*/(&mut self, input: &mut impl BufRead) -> io::Result<Option<Vec<(Field, Bytes)>>> {
-        for expected in &self.lead {
+    fn read_fields(
+        &mut self,
+        input: &mut impl BufRead,
+    ) -> io::Result<Option<Vec<(RecordField, Bytes)>>> {
+        for expected in &self.prefix {
             let mut byte = [0];
             input.read_exact(&mut byte)?;
             if byte[0] != *expected {
-                return Err(wrong("it does not begin with the text before the format's first field"));
+                return Err(invalid_input(
+                    "it does not begin with the text before the format's first field",
+                ));
             }
-            self.lines += u64::from(byte[0] == b'\n');
+            self.lines_read += u64::from(byte[0] == b'\n');
         }
         let mut values = Vec::with_capacity(self.fields.len());
         for index in 0..self.fields.len() {
             let (field, delimiter) = &self.fields[index];
             // A field ends with its record at the latest.
-            let record_end = self.end();
-            let is_last = index + 1 == self.fields.len() || delimiter.windows(record_end.len()).any(|w| w == record_end);
+            let record_end = self.record_delimiter();
+            let is_last = index + 1 == self.fields.len()
+                || delimiter.windows(record_end.len()).any(|w| w == record_end);
             let delimiters = [delimiter.as_slice(), record_end];
-            let delimiters = if is_last { &delimiters[..1] } else { &delimiters[..] };
+            let delimiters = if is_last {
+                &delimiters[..1]
+            } else {
+                &delimiters[..]
+            };
             let is_line = record_end == b"\n";
-            let (bytes, matched) = read_to(input, delimiters)?;
-            let line_count = line_ends(&bytes) + matched.map_or(0, |which| line_ends(delimiters[which]));
+            let (bytes, matched) = read_to_delimiter(input, delimiters)?;
+            let line_count = count_line_ends(&bytes)
+                + matched.map_or(0, |which| count_line_ends(delimiters[which]));
             // The record or the input has ended before this field's own delimiter.
             if matched != Some(0) && index + 1 < self.fields.len() {
                 let is_blank = bytes.is_empty() || is_line && bytes.trim_ascii().is_empty();
-                if matched.is_some() && index == 0 && is_blank && self.lead.is_empty() {
-                    self.lines += line_count;
+                if matched.is_some() && index == 0 && is_blank && self.prefix.is_empty() {
+                    self.lines_read += line_count;
                     return Ok(None);
                 }
-                let delimiter = String::from_utf8_lossy(delimiter).escape_debug().to_string();
-                return Err(wrong(format!(
+                let delimiter = String::from_utf8_lossy(delimiter)
+                    .escape_debug()
+                    .to_string();
+                return Err(invalid_input(format!(
                     "there is no '{delimiter}' after field {}",
                     index + 1
                 )));
             }
             values.push((*field, Bytes::from(bytes)));
-            self.lines += line_count;
+            self.lines_read += line_count;
         }
         Ok(Some(values))
     }
 }
 
-fn line_ends/*>count_line_ends*/(bytes: &[u8]) -> u64 {
+fn count_line_ends(bytes: &[u8]) -> u64 {
     bytes.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
-fn wrong/*>invalid_input*/(message: impl Into<String>) -> io::Error {
+fn invalid_input(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 /// Reads through the first of `delimiters` that occurs. Returns the bytes before it, and its index,
 /// which is `None` if the input ended first.
-fn read_to/*>read_to_delimiter*/(input: &mut impl BufRead, delimiters: &[&[u8]]) -> io::Result<(Vec<u8>, Option<usize>)> {
+fn read_to_delimiter(
+    input: &mut impl BufRead,
+    delimiters: &[&[u8]],
+) -> io::Result<(Vec<u8>, Option<usize>)> {
     let mut bytes = Vec::new();
     loop {
         let has_more = match delimiters {
-            [delimiter] => input.read_until(delimiter.last().copied().unwrap_or(0), &mut bytes)? > 0,
+            [delimiter] => {
+                input.read_until(delimiter.last().copied().unwrap_or(0), &mut bytes)? > 0
+            }
             _ => read_until_any(input, delimiters, &mut bytes)? > 0,
         };
         if !has_more {
             return Ok((bytes, None));
         }
-        if let Some(index) = delimiters.iter().position(|delimiter| bytes.ends_with(delimiter)) {
+        if let Some(index) = delimiters
+            .iter()
+            .position(|delimiter| bytes.ends_with(delimiter))
+        {
             bytes.truncate(bytes.len() - delimiters[index].len());
             return Ok((bytes, Some(index)));
         }
@@ -343,7 +374,11 @@ fn read_until_any(
     bytes: &mut Vec<u8>,
 ) -> io::Result<usize> {
     let buffer = input.fill_buf()?;
-    let is_last = |byte: &u8| delimiters.iter().any(|delimiter| delimiter.last() == Some(byte));
+    let is_last = |byte: &u8| {
+        delimiters
+            .iter()
+            .any(|delimiter| delimiter.last() == Some(byte))
+    };
     let count = buffer
         .iter()
         .position(is_last)
@@ -358,18 +393,18 @@ mod tests {
     use super::*;
 
     fn read(format: &str, input: &str) -> io::Result<Vec<Vec<String>>> {
-        let mut reader = parse_template(format).unwrap().reader().unwrap();
+        let mut reader = parse_template(format).unwrap().to_reader().unwrap();
         let mut input = input.as_bytes();
         let mut records = Vec::new();
-        while let Some(record) = reader.next(&mut input)? {
-            let text = |(_, b): &(Field, Bytes)| String::from_utf8(b.to_vec()).unwrap();
+        while let Some(record) = reader.read_record(&mut input)? {
+            let text = |(_, b): &(RecordField, Bytes)| String::from_utf8(b.to_vec()).unwrap();
             records.push(record.fields.iter().map(text).collect());
         }
         Ok(records)
     }
 
     #[test]
-    fn records_are_read_as_the_format_says/*>records_are_split_by_the_format*/() {
+    fn records_are_split_by_the_format() {
         assert_eq!(
             read("%v\\n", "a\nb\n\nc").unwrap(),
             [["a"], ["b"], [""], ["c"]]
@@ -399,10 +434,13 @@ mod tests {
             pairs
         );
         let check = |format: &str, input: &str, line: u64| {
-            let mut reader = parse_template(format).unwrap().reader().unwrap();
+            let mut reader = parse_template(format).unwrap().to_reader().unwrap();
             let mut input = input.as_bytes();
-            while reader.next(&mut input).is_ok_and(|record| record.is_some()) {}
-            assert_eq!(reader.line(), line);
+            while reader
+                .read_record(&mut input)
+                .is_ok_and(|record| record.is_some())
+            {}
+            assert_eq!(reader.line_number(), line);
             assert!(!input.is_empty(), "the input after the error is not read");
         };
         check("%k:%v\\n", "wer;was\nanna:brot\n", 1);
@@ -411,13 +449,13 @@ mod tests {
     }
 
     #[test]
-    fn wrong_formats_say_what_to_do/*>invalid_formats_are_rejected*/() {
+    fn invalid_formats_are_rejected() {
         for invalid in ["%", "%q", "\\", "\\q", "\\x1"] {
             assert!(parse_template(invalid).is_err(), "{invalid}");
         }
         for unreadable in ["%k%v\\n", "text", "%o\\n", "%v"] {
             let template = parse_template(unreadable).unwrap();
-            assert!(template.reader().is_err(), "{unreadable}");
+            assert!(template.to_reader().is_err(), "{unreadable}");
         }
     }
 }

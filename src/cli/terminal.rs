@@ -5,25 +5,25 @@ use std::fmt::Write;
 
 /// Escapes every character that a terminal would interpret, including line ends, so that a name or
 /// a message stays on one line.
-pub(crate) fn visible/*>escape_line*/(text: &str) -> String {
-    spelt_out(text, |c| c.is_control() || is_layout(c))
+pub(crate) fn escape_line(text: &str) -> String {
+    escape_matching(text, |c| c.is_control() || is_unicode_layout_control(c))
 }
 
 /// Escapes the characters that a terminal would interpret, except line feeds and tabs. JSON keeps
 /// its meaning, because it has such characters only in strings and escapes them in the same way.
-pub(crate) fn harmless/*>escape_output*/(text: &str) -> String {
-    spelt_out(text, |c| {
-        c.is_control() && c != '\n' && c != '\t' || is_layout(c)
+pub(crate) fn escape_output(text: &str) -> String {
+    escape_matching(text, |c| {
+        c.is_control() && c != '\n' && c != '\t' || is_unicode_layout_control(c)
     })
 }
 
 /// Formats a table whose columns are as wide as their widest cell, and two spaces apart. Cells are
 /// escaped, so a row is always one line.
-pub fn table/*>format_table*/(header: &[&str], rows: &[Vec<String>]) -> String {
-    let header: Vec<String> = header.iter().map(|cell| visible(cell)).collect();
+pub fn format_table(header: &[&str], rows: &[Vec<String>]) -> String {
+    let header: Vec<String> = header.iter().map(|cell| escape_line(cell)).collect();
     let rows = rows
         .iter()
-        .map(|row| row.iter().map(|c| visible(c)).collect());
+        .map(|row| row.iter().map(|c| escape_line(c)).collect());
     let lines: Vec<Vec<String>> = [header].into_iter().chain(rows).collect();
     let width = |column: usize| {
         let cells = lines.iter().filter_map(|line| line.get(column));
@@ -39,13 +39,13 @@ pub fn table/*>format_table*/(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Formats one line per name and value, with the values aligned.
-pub(crate) fn fields/*>format_fields*/(fields: &[(&str, String)]) -> String {
-    let line = |(name, value): &(&str, String)| format!("{name:12} {}\n", visible(value));
+pub(crate) fn format_fields(fields: &[(&str, String)]) -> String {
+    let line = |(name, value): &(&str, String)| format!("{name:12} {}\n", escape_line(value));
     fields.iter().map(line).collect()
 }
 
 /// Formats a count with its noun: `1 partition`, `2 partitions`.
-pub fn counted/*>pluralize*/(count: usize, noun: &str) -> String {
+pub fn pluralize(count: usize, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),
         count => format!("{count} {noun}s"),
@@ -53,12 +53,12 @@ pub fn counted/*>pluralize*/(count: usize, noun: &str) -> String {
 }
 
 /// Returns whether `c` is a Unicode line or paragraph separator, or changes the direction of text.
-fn is_layout/*>is_unicode_layout_control*/(c: char) -> bool {
+fn is_unicode_layout_control(c: char) -> bool {
     matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Replaces each character that `needs_escape` selects with its JSON escape sequence.
-fn spelt_out/*>escape_matching*/(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
+fn escape_matching(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
@@ -81,13 +81,13 @@ mod tests {
         let rows = ["a\nb", "\x1b[31m", "grün", "\u{202e}"].map(|c| vec![c.into(), "x".into()]);
         let expected =
             "A           B\na\\nb        x\n\\u001b[31m  x\ngrün        x\n\\u202e      x\n";
-        assert_eq!(table(&["A", "B"], &rows), expected);
+        assert_eq!(format_table(&["A", "B"], &rows), expected);
     }
 
     #[test]
     fn json_keeps_its_meaning() {
         let value = serde_json::json!({ "id": "\\\u{9b}31m\x7f\u{2028}\x1b\n" });
-        let printed = harmless(&format!("{value:#}"));
+        let printed = escape_output(&format!("{value:#}"));
         assert!(printed.is_ascii() && !printed.contains('\x7f'), "{printed}");
         let read: serde_json::Value = serde_json::from_str(&printed).unwrap();
         assert_eq!(read, value);

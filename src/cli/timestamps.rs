@@ -10,30 +10,28 @@ use corelog_base::TimestampMs;
 use corelog_client::{Client, ConfigResource};
 use tokio::time::timeout;
 
-use super::common::say;
-use super::start::now;
+use super::common::print_stderr;
+use super::offsets::wall_clock_now;
 
 /// How long to wait for a topic's settings. After that, its records are written without the check.
-const SETTINGS_WAIT/*>DESCRIBE_CONFIGS_TIMEOUT*/: Duration = Duration::from_secs(3);
+const DESCRIBE_CONFIGS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The way in which a topic treats the timestamps of produced records.
 #[derive(Clone, Copy)]
-enum Policy/*>TimestampPolicy*/ {
+enum TimestampPolicy {
     /// There is nothing to warn about, or the warning has been printed.
-    Quiet/*>NoWarning*/,
+    NoWarning,
     /// The broker replaces the timestamps with the time of the append.
-    Replaces/*>LogAppendTime*/,
+    LogAppendTime,
     /// Retention deletes the records that are older than `retention_ms`.
-    Expires {
-        retention_ms: i64,
-    },
+    Expires { retention_ms: i64 },
 }
 
 /// Warns if a topic replaces the input's timestamps, or will soon delete records because of them.
 /// Fetches settings and warns at most once per topic.
 pub(super) struct TimestampCheck {
     client: Client,
-    topics: BTreeMap<String, Policy>,
+    topics: BTreeMap<String, TimestampPolicy>,
 }
 
 impl TimestampCheck {
@@ -48,41 +46,47 @@ impl TimestampCheck {
         let policy = match self.topics.get(&topic) {
             Some(policy) => *policy,
             None => {
-                let policy = self.policy(&topic).await.unwrap_or(Policy::Quiet);
+                let policy = self
+                    .fetch_policy(&topic)
+                    .await
+                    .unwrap_or(TimestampPolicy::NoWarning);
                 self.topics.insert(topic.clone(), policy);
                 policy
             }
         };
         // A negative timestamp stands for none.
-        let is_older = |ms: i64| (0..now().0.saturating_sub(ms)).contains(&timestamp.0);
+        let is_older = |ms: i64| (0..wall_clock_now().0.saturating_sub(ms)).contains(&timestamp.0);
         let warning = match policy {
-            Policy::Replaces => format!(
+            TimestampPolicy::LogAppendTime => format!(
                 "topic {topic} replaces the timestamps of the input, because its \
                  message.timestamp.type is LogAppendTime"
             ),
-            Policy::Expires { retention_ms } if is_older(retention_ms) => format!(
+            TimestampPolicy::Expires { retention_ms } if is_older(retention_ms) => format!(
                 "line {line} of the input is older than retention.ms={retention_ms} of topic {topic}, \
                  which will soon delete such records. To keep them: corelog topic alter {topic} --set \
                  retention.ms=-1"
             ),
-            Policy::Expires { .. } | Policy::Quiet => return,
+            TimestampPolicy::Expires { .. } | TimestampPolicy::NoWarning => return,
         };
-        say(&format!("corelog: warning: {warning}"));
-        self.topics.insert(topic, Policy::Quiet);
+        print_stderr(&format!("corelog: warning: {warning}"));
+        self.topics.insert(topic, TimestampPolicy::NoWarning);
     }
 
     /// Derives the policy from the topic's settings. Returns `None` if they are unavailable, or
     /// give no cause for a warning.
-    async fn policy/*>fetch_policy*/(&self, topic: &str) -> Option<Policy> {
+    async fn fetch_policy(&self, topic: &str) -> Option<TimestampPolicy> {
         let resource = ConfigResource::Topic(topic.to_owned());
-        let request = timeout(SETTINGS_WAIT, self.client.describe_configs(&resource));
+        let request = timeout(
+            DESCRIBE_CONFIGS_TIMEOUT,
+            self.client.describe_configs(&resource),
+        );
         let settings = request.await.ok()?.ok()?;
         let value = |name: &str| settings.iter().find(|s| s.name == name)?.value.as_deref();
         if value("message.timestamp.type") == Some("LogAppendTime") {
-            return Some(Policy::Replaces);
+            return Some(TimestampPolicy::LogAppendTime);
         }
         let retention_ms = value("retention.ms")?.parse().ok()?;
         let expires = retention_ms >= 0 && value("cleanup.policy")?.contains("delete");
-        expires.then_some(Policy::Expires { retention_ms })
+        expires.then_some(TimestampPolicy::Expires { retention_ms })
     }
 }

@@ -1,17 +1,23 @@
 //! Formats a cluster's status as the text of `corelog top`.
 
-use corelog_metrics::words::{bytes, count, counted, micros, name, seconds, trend};
-use corelog_metrics::{Client, Finding, Group, Move, Node, Status, Timing, Topic};
+use corelog_metrics::humanize::{
+    format_bytes, format_count, format_micros, format_name, format_quantity, format_seconds,
+    format_trend,
+};
+use corelog_metrics::{
+    ClientRates, ClusterOverview, ConsumerGroupMetrics, LatencyPercentiles, NodeOverview,
+    ReassignmentOverview, StatusFinding, TopicOverview,
+};
 
-use super::screen::{shortened, wrapped};
-use super::terminal::{table, visible};
+use super::screen::{shorten_middle, wrap_sentence};
+use super::terminal::{escape_line, format_table};
 
 /// The minimum width to which a name is shortened.
 const NAME_COLUMNS_MIN: usize = 12;
 
 /// The space that is available for the output of `top`.
 #[derive(Clone, Copy)]
-pub(super) struct Layout/*>TopLayout*/ {
+pub(super) struct TopLayout {
     /// The width in characters. Sentences are wrapped, and names are shortened so that their
     /// metrics fit.
     pub(super) columns: usize,
@@ -21,15 +27,15 @@ pub(super) struct Layout/*>TopLayout*/ {
 
 /// Formats the summary, the findings and hints, and the tables of nodes, topics, groups, clients
 /// and moves.
-pub(super) fn text/*>format_status*/(status: &Status, layout: Layout) -> String {
-    let wrap = |sentence: String| wrapped(&visible(&sentence), layout.columns);
+pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> String {
+    let wrap = |sentence: String| wrap_sentence(&escape_line(&sentence), layout.columns);
     let hints = status
         .hints
         .iter()
         .map(|hint| format!("hint: {}", hint.message));
     let (problems, warnings): (Vec<_>, Vec<_>) = status.findings.iter().partition(|f| f.is_problem);
-    let sentences = problems.into_iter().map(finding).chain(hints);
-    let sentences = sentences.chain(warnings.into_iter().map(finding));
+    let sentences = problems.into_iter().map(format_finding).chain(hints);
+    let sentences = sentences.chain(warnings.into_iter().map(format_finding));
     let nodes = [
         "NODE",
         "STATE",
@@ -56,29 +62,42 @@ pub(super) fn text/*>format_status*/(status: &Status, layout: Layout) -> String 
     ];
     let moves = ["MOVING", "FROM", "TO", "REASON"];
     let rows = usize::MAX;
-    let unlimited = Layout { rows, ..layout };
+    let unlimited = TopLayout { rows, ..layout };
     let sections: [String; 7] = [
-        summary(status).into_iter().map(wrap).collect(),
+        summary_lines(status).into_iter().map(wrap).collect(),
         sentences.map(wrap).collect(),
-        listed(&nodes, &status.nodes, unlimited, 0, |node_status| {
-            node(node_status, status.now_ms)
+        format_top_rows(&nodes, &status.nodes, unlimited, 0, |node_status| {
+            node_row(node_status, status.now_ms)
         }),
-        listed(&topics, &status.topics, layout, status.topic_count, topic),
-        listed(&groups, &status.groups, layout, status.group_count, group),
-        listed(
+        format_top_rows(
+            &topics,
+            &status.topics,
+            layout,
+            status.topic_count,
+            topic_row,
+        ),
+        format_top_rows(
+            &groups,
+            &status.groups,
+            layout,
+            status.group_count,
+            group_row,
+        ),
+        format_top_rows(
             &clients,
             &status.clients,
-            layout, status.clients.len(),
-            client,
+            layout,
+            status.clients.len(),
+            client_row,
         ),
-        listed(&moves, &status.moves, layout, status.move_count, moved),
+        format_top_rows(&moves, &status.moves, layout, status.move_count, move_row),
     ];
     let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
     sections.join("\n")
 }
 
 /// Returns the opening lines: health, throughput, and the phases of the slowest produce requests.
-fn summary/*>summary_lines*/(status: &Status) -> Vec<String> {
+fn summary_lines(status: &ClusterOverview) -> Vec<String> {
     let down_count = status
         .nodes
         .iter()
@@ -86,19 +105,19 @@ fn summary/*>summary_lines*/(status: &Status) -> Vec<String> {
         .count();
     let part = |number: u64, state: &str| match number {
         0 => String::new(),
-        number => format!(", {} {state}", count(number)),
+        number => format!(", {} {state}", format_count(number)),
     };
     let mut lines = vec![format!(
         "{}: {}{}; {}{}{}",
-        status.verdict(),
-        counted(status.nodes.len() as u64, "node"),
+        status.health_label(),
+        format_quantity(status.nodes.len() as u64, "node"),
         part(down_count as u64, "down"),
-        counted(status.partitions.into(), "partition"),
+        format_quantity(status.partitions.into(), "partition"),
         part(status.offline.into(), "offline"),
         part(status.under_replicated.into(), "under-replicated"),
     )];
-    let written = bytes(status.in_bytes_per_second);
-    let read = bytes(status.out_bytes_per_second);
+    let written = format_bytes(status.in_bytes_per_second);
+    let read = format_bytes(status.out_bytes_per_second);
     lines.push(format!("in {written}/s, out {read}/s"));
     if let Some(node) = status.slowest_node {
         let phases = status.phases;
@@ -109,10 +128,10 @@ fn summary/*>summary_lines*/(status: &Status) -> Vec<String> {
             phases.replication_us,
             phases.send_us,
         ];
-        let [queue, hop, flush, replication, send] = phases.map(micros);
+        let [queue, hop, flush, replication, send] = phases.map(format_micros);
         lines.push(format!(
             "produce p99 {} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}, send {send}",
-            micros(status.produce.p99_us)
+            format_micros(status.produce.p99_us)
         ));
     }
     for produce in &status.slowest_produces {
@@ -123,7 +142,7 @@ fn summary/*>summary_lines*/(status: &Status) -> Vec<String> {
             produce.flush_us,
             produce.replication_us,
         ]
-        .map(micros);
+        .map(format_micros);
         let node = produce.node;
         lines.push(format!("slowest {total} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}"));
     }
@@ -137,7 +156,7 @@ fn summary/*>summary_lines*/(status: &Status) -> Vec<String> {
 }
 
 /// Formats a problem or a warning as one line, with its node, partition and suggested command.
-fn finding/*>format_finding*/(finding: &Finding) -> String {
+fn format_finding(finding: &StatusFinding) -> String {
     let mut line = if finding.is_problem {
         "problem: "
     } else {
@@ -163,10 +182,10 @@ fn finding/*>format_finding*/(finding: &Finding) -> String {
 
 /// Formats a table of the first items, and notes how many of `total` are left out. Empty without
 /// items.
-fn listed/*>format_top_rows*/<T>(
+fn format_top_rows<T>(
     header: &[&str],
     items: &[T],
-    layout: Layout,
+    layout: TopLayout,
     total: usize,
     row: impl Fn(&T) -> Vec<String>,
 ) -> String {
@@ -174,8 +193,12 @@ fn listed/*>format_top_rows*/<T>(
     shorten_names(header, &mut rows, layout.columns);
     match (rows.len(), total.saturating_sub(rows.len())) {
         (0, _) => String::new(),
-        (_, 0) => table(header, &rows),
-        (_, more) => format!("{}and {} more\n", table(header, &rows), count(more as u64)),
+        (_, 0) => format_table(header, &rows),
+        (_, more) => format!(
+            "{}and {} more\n",
+            format_table(header, &rows),
+            format_count(more as u64)
+        ),
     }
 }
 
@@ -183,16 +206,17 @@ fn listed/*>format_top_rows*/<T>(
 /// them, and may be cut off.
 fn shorten_names(header: &[&str], rows: &mut [Vec<String>], columns: usize) {
     let width = |header: &[&str]| {
-        let text = table(header, rows);
+        let text = format_table(header, rows);
         text.lines()
             .map(|line| line.chars().count())
             .max()
             .unwrap_or(0)
     };
-    let metrics_width = width(header.strip_suffix(&["PRINCIPAL"]).unwrap_or(header)) - width(&header[..1]);
+    let metrics_width =
+        width(header.strip_suffix(&["PRINCIPAL"]).unwrap_or(header)) - width(&header[..1]);
     let name_width = columns.saturating_sub(metrics_width).max(NAME_COLUMNS_MIN);
     for row in rows {
-        row[0] = shortened(&visible(&row[0]), name_width);
+        row[0] = shorten_middle(&escape_line(&row[0]), name_width);
     }
 }
 
@@ -202,12 +226,12 @@ fn or_dash(cell: Option<String>) -> String {
 
 /// Returns the table cells of a node. Without metrics, these are only its id, state and leader
 /// count.
-fn node/*>node_row*/(node: &Node, now_ms: i64) -> Vec<String> {
+fn node_row(node: &NodeOverview, now_ms: i64) -> Vec<String> {
     let elapsed_ms = node
         .since_ms
         .and_then(|since_ms| u64::try_from(now_ms - since_ms).ok());
     let state = match (node.is_reachable, elapsed_ms) {
-        (false, Some(ms)) => format!("down for {}", seconds(ms / 1_000)),
+        (false, Some(ms)) => format!("down for {}", format_seconds(ms / 1_000)),
         (false, None) => "down".to_owned(),
         (true, _) if node.figures.is_none() => "no figures".to_owned(),
         (true, _) if node.is_draining => "draining".to_owned(),
@@ -217,7 +241,8 @@ fn node/*>node_row*/(node: &Node, now_ms: i64) -> Vec<String> {
     let Some(metrics) = &node.figures else {
         return row;
     };
-    let time = |timing: Timing, us| or_dash((timing.count > 0).then(|| micros(us)));
+    let time =
+        |timing: LatencyPercentiles, us| or_dash((timing.count > 0).then(|| format_micros(us)));
     let busiest = metrics.cores.iter().max_by_key(|core| core.busy_percent);
     let busiest = busiest.map(|core| {
         let cause = core.busiest.as_ref().map(|cause| match cause.partition {
@@ -227,55 +252,55 @@ fn node/*>node_row*/(node: &Node, now_ms: i64) -> Vec<String> {
         format!("{} %{}", core.busy_percent, cause.unwrap_or_default())
     });
     row.extend([
-        bytes(metrics.in_bytes_per_second),
-        bytes(metrics.out_bytes_per_second),
+        format_bytes(metrics.in_bytes_per_second),
+        format_bytes(metrics.out_bytes_per_second),
         time(metrics.produce, metrics.produce.p99_us),
         time(metrics.flush, metrics.flush.p50_us),
         format!("{} %", metrics.disk.used_percent()),
-        or_dash(metrics.disk.full_in_seconds.map(seconds)),
+        or_dash(metrics.disk.full_in_seconds.map(format_seconds)),
         or_dash(busiest),
     ]);
     row
 }
 
 /// Returns the table cells of a topic: its partitions, throughput and size.
-fn topic/*>topic_row*/(topic: &Topic) -> Vec<String> {
+fn topic_row(topic: &TopicOverview) -> Vec<String> {
     vec![
         topic.name.clone(),
         topic.partitions.to_string(),
-        bytes(topic.in_bytes_per_second),
-        bytes(topic.out_bytes_per_second),
-        bytes(topic.size_bytes),
+        format_bytes(topic.in_bytes_per_second),
+        format_bytes(topic.out_bytes_per_second),
+        format_bytes(topic.size_bytes),
     ]
 }
 
 /// Returns the table cells of a consumer group: its members, lag and trend.
-fn group/*>group_row*/(group: &Group) -> Vec<String> {
+fn group_row(group: &ConsumerGroupMetrics) -> Vec<String> {
     vec![
-        name(&group.id),
+        format_name(&group.id),
         or_dash(group.members.map(|members| members.to_string())),
-        count(group.lag_records),
-        seconds(group.lag_seconds),
-        or_dash(group.trend_records_per_minute.map(trend)),
+        format_count(group.lag_records),
+        format_seconds(group.lag_seconds),
+        or_dash(group.trend_records_per_minute.map(format_trend)),
     ]
 }
 
 /// Returns the table cells of a client: its rates, share of a core and principal.
-fn client/*>client_row*/(client: &Client) -> Vec<String> {
+fn client_row(client: &ClientRates) -> Vec<String> {
     vec![
-        name(&client.id),
+        format_name(&client.id),
         client.address.clone(),
-        count(client.requests_per_second),
-        bytes(client.in_bytes_per_second),
-        bytes(client.out_bytes_per_second),
-        or_dash(client.produce_bytes().map(bytes)),
+        format_count(client.requests_per_second),
+        format_bytes(client.in_bytes_per_second),
+        format_bytes(client.out_bytes_per_second),
+        or_dash(client.mean_produce_bytes().map(format_bytes)),
         format!("{:.1} %", client.busy_per_mille as f64 / 10.0),
-        name(&client.principal),
+        format_name(&client.principal),
     ]
 }
 
 /// Returns the table cells of a reassignment.
-fn moved/*>move_row*/(reassignment: &Move) -> Vec<String> {
+fn move_row(reassignment: &ReassignmentOverview) -> Vec<String> {
     let list = |nodes: &[i32]| {
         let nodes: Vec<String> = nodes.iter().map(i32::to_string).collect();
         nodes.join(",")
@@ -308,7 +333,7 @@ mod tests {
                 "trend_records_per_minute": 54000}, {"id": "other"}],
             "group_count": 7
         }"#;
-        let status = Status::from_json(json.as_bytes()).unwrap();
+        let status = ClusterOverview::from_json(json.as_bytes()).unwrap();
         let expected = "\
 not healthy: 2 nodes, 1 down; 6 partitions, 6 under-replicated
 in 0 B/s, out 0 B/s
@@ -326,17 +351,20 @@ and 6 more
 ";
         let columns = 100;
         let rows = 1;
-        assert_eq!(text(&status, Layout { columns, rows }), expected);
+        assert_eq!(
+            format_status(&status, TopLayout { columns, rows }),
+            expected
+        );
     }
 
     #[test]
     fn problems_come_first_and_a_long_name_leaves_room_for_the_figures() {
         let json = r#"{"hints": [{"message": "h"}], "findings": [{"is_problem": true, "message": "p"}],
             "groups": [{"id": "köln.example.billing.production.v2"}]}"#;
-        let status = Status::from_json(json.as_bytes()).unwrap();
+        let status = ClusterOverview::from_json(json.as_bytes()).unwrap();
         let columns = 44;
         let rows = 1;
-        let shown = text(&status, Layout { columns, rows });
+        let shown = format_status(&status, TopLayout { columns, rows });
         assert!(shown.contains("problem: p\nhint: h\n"), "{shown}");
         let group = "\nGROUP          MEMBERS  LAG  LAG-TIME  TREND\nköln.e…ion.v2  -";
         assert!(shown.contains(group), "{shown}");

@@ -3,58 +3,60 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_base::{Unit, nearest};
+use corelog_base::{SettingUnit, nearest_name};
 use corelog_client::{
     Client, ConfigChange, ConfigResource, Error, NewTopic, TopicFilter, TopicMetadata,
 };
 use serde_json::json;
 
 use super::common::{
-    Common, Failure, has_code, outcomes, print, print_json, run, say, topics_named,
+    CommandError, CommonArgs, check_failures, fetch_topics, has_error_code, print, print_json,
+    print_stderr, run,
 };
-use super::quantity::with_unit;
-use super::selection::Topics;
-use super::terminal::{counted, visible};
-use super::topic_details::describe;
-use super::topic_list::{list, replicas};
-use super::topic_trim::Trim;
+use super::quantity::parse_with_unit;
+use super::selection::TopicNamesArgs;
+use super::terminal::{escape_line, pluralize};
+use super::topic_details::describe_topics;
+use super::topic_list::{print_topic_list, replication_factor};
+use super::topic_trim::TrimTopicArgs;
 
 /// Create, list, describe, change, trim and delete topics.
 #[derive(Args)]
-pub(crate) struct Topic/*>TopicArgs*/ {
+pub(crate) struct TopicArgs {
     #[command(subcommand)]
-    command: Command,
+    command: TopicCommand,
 }
 
 /// The subcommands of `corelog topic`.
 #[derive(Subcommand)]
-enum Command/*>TopicCommand*/ {
+enum TopicCommand {
     /// Create topics.
-    Create(Create),
-    /// List topics, with the size of all their replicas and the bytes per second that clients write and read.
+    Create(CreateTopicsArgs),
+    /// List topics, with the size of all their replicas and the bytes per second that clients write
+    /// and read.
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListTopicsArgs),
     /// Show a topic's partitions, offsets and settings.
     #[command(visible_alias = "info")]
-    Describe(Describe),
+    Describe(DescribeTopicsArgs),
     /// Change a topic's settings.
     #[command(visible_alias = "alter-config")]
-    Alter(Alter),
+    Alter(AlterTopicsArgs),
     /// Add partitions to topics.
-    AddPartitions(AddPartitions),
+    AddPartitions(AddPartitionsArgs),
     /// Delete the records before an offset.
     #[command(visible_alias = "trim-prefix")]
-    Trim(Trim),
+    Trim(TrimTopicArgs),
     /// Delete topics with all their records.
     #[command(visible_alias = "rm")]
-    Delete(Delete),
+    Delete(DeleteTopicsArgs),
 }
 
 /// The arguments of `corelog topic create`.
 #[derive(Args)]
-struct Create/*>CreateTopicsArgs*/ {
+struct CreateTopicsArgs {
     #[command(flatten)]
-    topics: Topics,
+    topics: TopicNamesArgs,
     /// Number of partitions; the broker's default if not given.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
@@ -63,7 +65,7 @@ struct Create/*>CreateTopicsArgs*/ {
     replicas: Option<i16>,
     /// A setting, such as retention.ms=7d; may be repeated.
     #[arg(short = 'c', long = "topic-config", alias = "config", value_name = "KEY=VALUE", value_parser = parse_setting)]
-    configs: Vec<Setting>,
+    configs: Vec<TopicSettingArg>,
     /// Only check that the topics could be created.
     #[arg(short, long, alias = "dry-run")]
     dry: bool,
@@ -71,12 +73,12 @@ struct Create/*>CreateTopicsArgs*/ {
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog topic list`.
 #[derive(Args)]
-struct List/*>ListTopicsArgs*/ {
+struct ListTopicsArgs {
     /// Only these topics. Default: all.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
@@ -84,35 +86,35 @@ struct List/*>ListTopicsArgs*/ {
     #[arg(short, long)]
     internal: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog topic describe`.
 #[derive(Args)]
-struct Describe/*>DescribeTopicsArgs*/ {
+struct DescribeTopicsArgs {
     #[command(flatten)]
-    topics: Topics,
+    topics: TopicNamesArgs,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog topic alter`.
 #[derive(Args)]
-struct Alter/*>AlterTopicsArgs*/ {
+struct AlterTopicsArgs {
     #[command(flatten)]
-    topics: Topics,
+    topics: TopicNamesArgs,
     /// Give a setting a value; may be repeated.
     #[arg(short, long, visible_short_alias = 'c', aliases = ["config", "add-config"], value_name = "KEY=VALUE", value_parser = parse_setting)]
-    set: Vec<Setting>,
+    set: Vec<TopicSettingArg>,
     /// Reset a setting to its default; may be repeated.
     #[arg(short, long, alias = "delete-config", value_name = "KEY")]
     delete: Vec<String>,
     /// Add a value to a setting that is a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
-    append: Vec<Setting>,
+    append: Vec<TopicSettingArg>,
     /// Remove a value from a setting that is a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
-    subtract: Vec<Setting>,
+    subtract: Vec<TopicSettingArg>,
     /// Change the replication factor. New replicas catch up in the background: 'corelog cluster
     /// moves' shows the progress.
     #[arg(short, long, visible_alias = "replication-factor", alias = "replication", value_parser = clap::value_parser!(u16).range(1..))]
@@ -124,14 +126,14 @@ struct Alter/*>AlterTopicsArgs*/ {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog topic add-partitions`.
 #[derive(Args)]
-struct AddPartitions/*>AddPartitionsArgs*/ {
+struct AddPartitionsArgs {
     #[command(flatten)]
-    topics: Topics,
+    topics: TopicNamesArgs,
     /// The number of partitions to add.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     num: i32,
@@ -139,14 +141,14 @@ struct AddPartitions/*>AddPartitionsArgs*/ {
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog topic delete`.
 #[derive(Args)]
-struct Delete/*>DeleteTopicsArgs*/ {
+struct DeleteTopicsArgs {
     #[command(flatten)]
-    topics: Topics,
+    topics: TopicNamesArgs,
     /// Only show which topics would be deleted.
     #[arg(long, alias = "dry-run")]
     dry: bool,
@@ -154,73 +156,75 @@ struct Delete/*>DeleteTopicsArgs*/ {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// A topic setting, given as `KEY=VALUE`. A duration or a size may have a unit, even if the cluster
 /// only accepts a number.
 #[derive(Clone)]
-struct Setting/*>TopicSettingArg*/ {
+struct TopicSettingArg {
     key: String,
     /// The value to send to the cluster, with any unit converted.
     value: String,
     /// A sentence that shows how a value with a unit was converted.
-    understood/*>conversion_note*/: Option<String>,
+    conversion_note: Option<String>,
 }
 
 /// Parses `KEY=VALUE`, and converts a duration or size with a unit into the setting's plain number.
-fn parse_setting(text: &str) -> Result<Setting, String> {
+fn parse_setting(text: &str) -> Result<TopicSettingArg, String> {
     let (key, value) = text.split_once('=').ok_or("give it as KEY=VALUE")?;
     let key = key.trim();
-    let unit = Unit::of_setting(key);
-    let converted = unit.map_or(Ok(None), |unit| with_unit(unit, value))?;
-    let reading = unit
-        .zip(converted)
-        .map(|(unit, number)| unit.reading(value).unwrap_or_else(|| number.to_string()));
-    Ok(Setting {
+    let unit = SettingUnit::from_setting_name(key);
+    let converted = unit.map_or(Ok(None), |unit| parse_with_unit(unit, value))?;
+    let reading = unit.zip(converted).map(|(unit, number)| {
+        unit.describe_value(value)
+            .unwrap_or_else(|| number.to_string())
+    });
+    Ok(TopicSettingArg {
         key: key.to_owned(),
         value: converted.map_or(value.to_owned(), |number| number.to_string()),
-        understood: reading.map(|reading| format!("{key}={} is read as {reading}", value.trim())),
+        conversion_note: reading
+            .map(|reading| format!("{key}={} is read as {reading}", value.trim())),
     })
 }
 
 /// Prints how each duration and size was converted. It uses standard error, because programs read
 /// the output.
-fn say_understood/*>print_conversion_notes*/(settings: &[Setting]) {
-    let lines = settings.iter().filter_map(|s| s.understood.as_deref());
-    lines.for_each(say);
+fn print_conversion_notes(settings: &[TopicSettingArg]) {
+    let lines = settings.iter().filter_map(|s| s.conversion_note.as_deref());
+    lines.for_each(print_stderr);
 }
 
-fn pairs/*>key_value_pairs*/(settings: &[Setting]) -> impl Iterator<Item = (String, String)> {
+fn key_value_pairs(settings: &[TopicSettingArg]) -> impl Iterator<Item = (String, String)> {
     settings.iter().map(|s| (s.key.clone(), s.value.clone()))
 }
 
-impl Topic {
+impl TopicArgs {
     /// Runs the selected `topic` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         run(async {
             match self.command {
-                Command::Create(args) => args.run().await,
-                Command::List(args) => args.run().await,
-                Command::Describe(args) => args.run().await,
-                Command::Alter(args) => args.run().await,
-                Command::AddPartitions(args) => args.run().await,
-                Command::Trim(args) => args.run().await,
-                Command::Delete(args) => args.run().await,
+                TopicCommand::Create(args) => args.run().await,
+                TopicCommand::List(args) => args.run().await,
+                TopicCommand::Describe(args) => args.run().await,
+                TopicCommand::Alter(args) => args.run().await,
+                TopicCommand::AddPartitions(args) => args.run().await,
+                TopicCommand::Trim(args) => args.run().await,
+                TopicCommand::Delete(args) => args.run().await,
             }
         })
     }
 }
 
 /// The report of a successful operation on a topic, in both output formats.
-struct Done/*>TopicChangeReport*/ {
+struct TopicChangeReport {
     /// The line for the text output.
     line: String,
     /// The details for the JSON output.
     result: serde_json::Value,
 }
 
-impl Done {
+impl TopicChangeReport {
     fn new(verb: &str, name: &str, result: serde_json::Value) -> Self {
         let line = format!("{verb} topic {name}");
         Self { line, result }
@@ -229,18 +233,18 @@ impl Done {
 
 /// Prints the outcome for each topic, and fails if any has failed. `action` goes before the name of
 /// a failed topic.
-fn report/*>print_results*/(
-    common: &Common,
-    results: Vec<(String, Result<Done, Error>)>,
+fn print_results(
+    common: &CommonArgs,
+    results: Vec<(String, Result<TopicChangeReport, Error>)>,
     action: &str,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let mut lines = Vec::new();
     let mut values = Vec::new();
     let mut failed = Vec::new();
     for (name, result) in results {
         match result {
-            Ok(Done { line, result }) => {
-                lines.push(visible(&line) + "\n");
+            Ok(TopicChangeReport { line, result }) => {
+                lines.push(escape_line(&line) + "\n");
                 values.push(json!({"topic": name, "status": "OK", "result": result}));
             }
             Err(error) => {
@@ -254,20 +258,24 @@ fn report/*>print_results*/(
     } else {
         print(&lines.concat())?
     }
-    outcomes(lines.len(), &failed, action)
+    check_failures(lines.len(), &failed, action)
 }
 
 /// Fails if one of these topics is internal. `consequence` describes what the command would do to
 /// it.
-async fn spare_internal/*>check_not_internal*/(client: &Client, names: &[String], consequence: &str) -> Result<(), Failure> {
+async fn check_not_internal(
+    client: &Client,
+    names: &[String],
+    consequence: &str,
+) -> Result<(), CommandError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let topics = client.metadata(TopicFilter::Named(&names)).await?.topics;
     let is_internal = |topic: &TopicMetadata| topic.internal && topic.error.is_none();
     match topics.iter().find(|(_, topic)| is_internal(topic)) {
         None => Ok(()),
-        Some((name, _)) => Err(Failure {
+        Some((name, _)) => Err(CommandError {
             hint: Some("Nothing was changed. Add --force to do it anyway.".to_owned()),
-            ..Failure::refused(format!(
+            ..CommandError::refused(format!(
                 "{name} is an internal topic: {consequence} the state of groups or transactions"
             ))
         }),
@@ -276,27 +284,27 @@ async fn spare_internal/*>check_not_internal*/(client: &Client, names: &[String]
 
 /// Builds the report for a topic that already exists. It shows the partition count and replication
 /// factor, which may differ from the requested ones.
-async fn existing/*>describe_existing*/(client: &Client, name: &str) -> Done {
-    let topics = topics_named(client, &[name.to_owned()]).await;
+async fn describe_existing(client: &Client, name: &str) -> TopicChangeReport {
+    let topics = fetch_topics(client, &[name.to_owned()]).await;
     let topic = topics.ok().and_then(|topics| topics.into_values().next());
     let shape = topic.map_or_else(String::new, |topic| {
-        let partitions = counted(topic.partitions.len(), "partition");
+        let partitions = pluralize(topic.partitions.len(), "partition");
         format!(
             " with {partitions} and replication factor {}",
-            replicas(&topic)
+            replication_factor(&topic)
         )
     });
-    Done {
+    TopicChangeReport {
         line: format!("Topic {name} already exists{shape}: nothing was changed"),
         result: json!({"existed": true}),
     }
 }
 
-impl Create {
+impl CreateTopicsArgs {
     /// Creates the topics, or with `--dry` validates them, and prints the outcomes.
-    async fn run(self) -> Result<(), Failure> {
-        say_understood(&self.configs);
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        print_conversion_notes(&self.configs);
+        let client = self.common.connect().await?;
         let topics: Vec<NewTopic> = self
             .topics
             .names()
@@ -305,7 +313,7 @@ impl Create {
                 name: name.clone(),
                 partitions: self.partitions,
                 replicas: self.replicas,
-                configs: pairs(&self.configs).collect(),
+                configs: key_value_pairs(&self.configs).collect(),
             })
             .collect();
         let created = client.create_topics(&topics, self.dry).await?;
@@ -322,16 +330,18 @@ impl Create {
                         "partitions": topic.partitions,
                         "replicas": topic.replicas,
                     });
-                    Ok(Done::new(verb, &name, result))
+                    Ok(TopicChangeReport::new(verb, &name, result))
                 }
-                Err(error) if self.if_not_exists && has_code(&error, &["TOPIC_ALREADY_EXISTS"]) => {
-                    Ok(existing(&client, &name).await)
+                Err(error)
+                    if self.if_not_exists && has_error_code(&error, &["TOPIC_ALREADY_EXISTS"]) =>
+                {
+                    Ok(describe_existing(&client, &name).await)
                 }
                 Err(error) => Err(error),
             };
             results.push((name, result));
         }
-        report(&self.common, results, "create topic")
+        print_results(&self.common, results, "create topic")
     }
 }
 
@@ -339,7 +349,7 @@ impl Create {
 /// continues with one of two replicas, so its users expect that.
 async fn warn_of_two_replicas(client: &Client, topic: &str) {
     if is_corelog(client).await {
-        say(&format!(
+        print_stderr(&format!(
             "warning: a partition with two replicas needs both for a quorum, so topic {topic} is partly offline while \
              one of its nodes is stopped. Three replicas tolerate that: 'corelog topic alter {topic} --replicas 3'"
         ));
@@ -352,58 +362,64 @@ async fn is_corelog(client: &Client) -> bool {
     let Some(node) = metadata.ok().and_then(|metadata| metadata.controller) else {
         return false;
     };
-    matches!(client.feature(node, "corelog.version").await, Ok(Some(_)))
+    matches!(
+        client.describe_feature(node, "corelog.version").await,
+        Ok(Some(_))
+    )
 }
 
-impl List {
+impl ListTopicsArgs {
     /// Prints the topics. Internal ones appear only with `--internal`, or if they are named.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let lists_all = self.topics.is_empty();
         let topics = if lists_all {
             client.metadata(TopicFilter::All).await?.topics
         } else {
-            topics_named(&client, &self.topics).await?
+            fetch_topics(&client, &self.topics).await?
         };
         let shown = topics
             .iter()
             .filter(|(_, topic)| self.internal || !topic.internal || !lists_all);
-        list(&client, &self.common, &shown.collect::<Vec<_>>()).await
+        print_topic_list(&client, &self.common, &shown.collect::<Vec<_>>()).await
     }
 }
 
-impl Describe {
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        describe(&client, &self.common, &self.topics.names()).await
+impl DescribeTopicsArgs {
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        describe_topics(&client, &self.common, &self.topics.names()).await
     }
 }
 
-impl Alter {
+impl AlterTopicsArgs {
     /// Changes the settings and then the replication factor of each topic, and prints the outcomes.
-    async fn run(self) -> Result<(), Failure> {
-        say_understood(&self.set);
+    async fn run(self) -> Result<(), CommandError> {
+        print_conversion_notes(&self.set);
         let names = self.topics.names();
-        let to_changes = |settings: &[Setting], make: fn(String, String) -> ConfigChange| {
-            pairs(settings).map(|(k, v)| make(k, v)).collect::<Vec<_>>()
+        let to_changes = |settings: &[TopicSettingArg],
+                          make: fn(String, String) -> ConfigChange| {
+            key_value_pairs(settings)
+                .map(|(k, v)| make(k, v))
+                .collect::<Vec<_>>()
         };
         let mut changes = to_changes(&self.set, ConfigChange::Set);
         changes.extend(self.delete.iter().cloned().map(ConfigChange::Delete));
         changes.extend(to_changes(&self.append, ConfigChange::Append));
         changes.extend(to_changes(&self.subtract, ConfigChange::Subtract));
         if changes.is_empty() && self.replicas.is_none() {
-            return Err(Failure::usage(
+            return Err(CommandError::usage(
                 "nothing to change: give --set KEY=VALUE, --delete KEY or --replicas N",
             ));
         }
-        let client = self.common.client().await?;
-        self.check_deleted(&client, &names).await?;
+        let client = self.common.connect().await?;
+        self.check_deleted_keys(&client, &names).await?;
         let lists = [&self.set, &self.append, &self.subtract]
             .into_iter()
             .flatten();
         let mut keys = lists.map(|setting| &setting.key).chain(&self.delete);
         if !self.force && keys.any(|key| key == "cleanup.policy") {
-            spare_internal(&client, &names, "another cleanup.policy may delete").await?;
+            check_not_internal(&client, &names, "another cleanup.policy may delete").await?;
         }
         let verb = if self.dry { "Could alter" } else { "Altered" };
         let mut results = Vec::new();
@@ -414,20 +430,24 @@ impl Alter {
                 altered = client.alter_configs(&resource, &changes, self.dry).await;
             }
             if let (Ok(()), Some(replicas)) = (&altered, self.replicas) {
-                altered = client.set_replicas(name, replicas).await;
+                altered = client.set_replication_factor(name, replicas).await;
                 if altered.is_ok() && replicas == 2 {
                     warn_of_two_replicas(&client, name).await;
                 }
             }
-            let done = altered.map(|()| Done::new(verb, name, json!({})));
+            let done = altered.map(|()| TopicChangeReport::new(verb, name, json!({})));
             results.push((name.clone(), done));
         }
-        report(&self.common, results, "alter topic")
+        print_results(&self.common, results, "alter topic")
     }
 
     /// Fails if `--delete` names an unknown setting. Brokers accept the deletion of any key, as
     /// Kafka does, so a misspelt one would look like a success.
-    async fn check_deleted/*>check_deleted_keys*/(&self, client: &Client, names: &[String]) -> Result<(), Failure> {
+    async fn check_deleted_keys(
+        &self,
+        client: &Client,
+        names: &[String],
+    ) -> Result<(), CommandError> {
         if self.delete.is_empty() {
             return Ok(());
         }
@@ -443,21 +463,21 @@ impl Alter {
         let Some(key) = self.delete.iter().find(is_unknown) else {
             return Ok(());
         };
-        let hint = match nearest(key, known_keys.iter().map(String::as_str)) {
+        let hint = match nearest_name(key, known_keys.iter().map(String::as_str)) {
             Some(similar) => format!("did you mean {similar}?"),
             None => "'corelog topic describe NAME' lists them".to_owned(),
         };
-        Err(Failure::usage(format!(
+        Err(CommandError::usage(format!(
             "{key} is not a setting of topics: {hint}"
         )))
     }
 }
 
-impl AddPartitions {
+impl AddPartitionsArgs {
     /// Adds `--num` partitions to each topic, and prints the outcomes.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let topics = topics_named(&client, &self.topics.names()).await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let topics = fetch_topics(&client, &self.topics.names()).await?;
         let verb = if self.dry {
             "Could add partitions to"
         } else {
@@ -468,26 +488,27 @@ impl AddPartitions {
             let current_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             let new_count = current_count.saturating_add(self.num);
             let result = client.create_partitions(name, new_count, self.dry).await;
-            let done = result.map(|()| Done::new(verb, name, json!({"partitions": new_count})));
+            let done = result
+                .map(|()| TopicChangeReport::new(verb, name, json!({"partitions": new_count})));
             results.push((name.clone(), done));
         }
-        report(&self.common, results, "add partitions to topic")
+        print_results(&self.common, results, "add partitions to topic")
     }
 }
 
-impl Delete {
+impl DeleteTopicsArgs {
     /// Deletes the topics, or with `--dry` checks that they exist, and prints the outcomes.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let names = self.topics.names();
         if !self.force {
-            spare_internal(&client, &names, "deleting it deletes").await?;
+            check_not_internal(&client, &names, "deleting it deletes").await?;
         }
         let verb = if self.dry { "Would delete" } else { "Deleted" };
         let mut outcomes = Vec::new();
         if self.dry {
             for name in names {
-                let lookup = topics_named(&client, std::slice::from_ref(&name)).await;
+                let lookup = fetch_topics(&client, std::slice::from_ref(&name)).await;
                 outcomes.push((name, lookup.map(drop)));
             }
         } else {
@@ -495,9 +516,9 @@ impl Delete {
             outcomes = client.delete_topics(&names).await?;
         }
         let results = outcomes.into_iter().map(|(name, outcome)| {
-            let done = outcome.map(|()| Done::new(verb, &name, json!({})));
+            let done = outcome.map(|()| TopicChangeReport::new(verb, &name, json!({})));
             (name, done)
         });
-        report(&self.common, results.collect(), "delete topic")
+        print_results(&self.common, results.collect(), "delete topic")
     }
 }

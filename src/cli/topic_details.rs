@@ -4,36 +4,39 @@ use std::collections::BTreeMap;
 
 use corelog_base::{Offset, PartitionIndex};
 use corelog_client::{
-    Client, ConfigEntry, ConfigResource, Error, Isolation, OffsetAt, TopicMetadata, TopicPartition,
+    Client, ConfigEntry, ConfigResource, Error, Isolation, OffsetSpec, TopicMetadata,
+    TopicPartition,
 };
 use serde_json::json;
 
-use super::common::{Common, Failure, outcomes, print, print_json, table, topics_named};
+use super::common::{
+    CommandError, CommonArgs, check_failures, fetch_topics, format_table, print, print_json,
+};
 
 /// One offset per partition of a topic.
-type Offsets/*>PartitionOffsets*/ = BTreeMap<PartitionIndex, Offset>;
+type PartitionOffsets = BTreeMap<PartitionIndex, Offset>;
 
 /// The metadata, offsets and settings of one topic.
-struct Details/*>TopicDetails*/ {
+struct TopicDetails {
     topic: TopicMetadata,
-    starts/*>log_starts*/: Offsets,
-    ends/*>high_watermarks*/: Offsets,
+    log_starts: PartitionOffsets,
+    high_watermarks: PartitionOffsets,
     configs: Vec<ConfigEntry>,
 }
 
 /// Prints the details of each topic. If one fails, the others are still printed.
-pub(super) async fn describe/*>describe_topics*/(
+pub(super) async fn describe_topics(
     client: &Client,
-    common: &Common,
+    common: &CommonArgs,
     names: &[String],
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let mut values = Vec::new();
     let mut texts = Vec::new();
     let mut failed = Vec::new();
     for name in names {
-        match look(client, name).await {
-            Ok(details) if common.is_json() => values.push(value(name, &details)),
-            Ok(details) => texts.push(text(name, &details)),
+        match fetch_details(client, name).await {
+            Ok(details) if common.is_json() => values.push(topic_to_json(name, &details)),
+            Ok(details) => texts.push(format_topic(name, &details)),
             Err(error) => failed.push((name.clone(), error)),
         }
     }
@@ -42,29 +45,29 @@ pub(super) async fn describe/*>describe_topics*/(
     } else {
         print(&texts.join("\n"))?
     }
-    outcomes(values.len() + texts.len(), &failed, "describe topic")
+    check_failures(values.len() + texts.len(), &failed, "describe topic")
 }
 
 /// Fetches a topic's metadata, offsets and settings.
-async fn look/*>fetch_details*/(client: &Client, name: &str) -> Result<Details, Error> {
-    let topics = topics_named(client, &[name.to_owned()]).await?;
+async fn fetch_details(client: &Client, name: &str) -> Result<TopicDetails, Error> {
+    let topics = fetch_topics(client, &[name.to_owned()]).await?;
     let topic = topics.into_values().next().unwrap_or_default();
     let resource = ConfigResource::Topic(name.to_owned());
-    Ok(Details {
-        starts: offsets(client, name, &topic, OffsetAt::Earliest).await?,
-        ends: offsets(client, name, &topic, OffsetAt::Latest).await?,
+    Ok(TopicDetails {
+        log_starts: fetch_offsets(client, name, &topic, OffsetSpec::Earliest).await?,
+        high_watermarks: fetch_offsets(client, name, &topic, OffsetSpec::Latest).await?,
         configs: client.describe_configs(&resource).await?,
         topic,
     })
 }
 
 /// Looks up the offset that `spec` selects in each partition that has a leader.
-async fn offsets/*>fetch_offsets*/(
+async fn fetch_offsets(
     client: &Client,
     name: &str,
     topic: &TopicMetadata,
-    spec: OffsetAt,
-) -> Result<Offsets, Error> {
+    spec: OffsetSpec,
+) -> Result<PartitionOffsets, Error> {
     let online = topic.partitions.iter().filter(|(_, p)| p.leader.is_some());
     let items = online.map(|(index, _)| (TopicPartition::new(name, *index), spec));
     let request = client.list_offsets(items.collect(), Isolation::Uncommitted);
@@ -78,7 +81,7 @@ async fn offsets/*>fetch_offsets*/(
 }
 
 /// Formats the sections SUMMARY, PARTITIONS and CONFIGS.
-fn text/*>format_topic*/(name: &str, details: &Details) -> String {
+fn format_topic(name: &str, details: &TopicDetails) -> String {
     let rows = details.configs.iter().map(|config| {
         let value = config.value.clone().unwrap_or_default();
         vec![config.name.clone(), value, config.source.name().to_owned()]
@@ -88,22 +91,36 @@ fn text/*>format_topic*/(name: &str, details: &Details) -> String {
         details.topic.id,
         details.topic.partitions.len(),
         durability_note(details).map_or(String::new(), |note| format!("durability  {note}\n")),
-        partitions_table(&details.topic, &details.starts, &details.ends),
-        table(&["KEY", "VALUE", "SOURCE"], &rows.collect::<Vec<_>>()),
+        partitions_table(
+            &details.topic,
+            &details.log_starts,
+            &details.high_watermarks
+        ),
+        format_table(&["KEY", "VALUE", "SOURCE"], &rows.collect::<Vec<_>>()),
     )
 }
 
 /// Formats one row per partition, with its leader, replicas, ISR and offsets.
-fn partitions_table(topic: &TopicMetadata, starts: &Offsets, ends: &Offsets) -> String {
+fn partitions_table(
+    topic: &TopicMetadata,
+    starts: &PartitionOffsets,
+    ends: &PartitionOffsets,
+) -> String {
     let format_nodes = |nodes: &[corelog_base::NodeId]| {
         let nodes: Vec<String> = nodes.iter().map(|n| n.0.to_string()).collect();
         nodes.join(",")
     };
-    let offset_cell = |by_partition: &Offsets, index| by_partition.get(&index).map_or("-".to_owned(), |o| o.0.to_string());
+    let offset_cell = |by_partition: &PartitionOffsets, index| {
+        by_partition
+            .get(&index)
+            .map_or("-".to_owned(), |o| o.0.to_string())
+    };
     let rows = topic.partitions.iter().map(|(index, partition)| {
         vec![
             index.0.to_string(),
-            partition.leader.map_or("none".to_owned(), |n| n.0.to_string()),
+            partition
+                .leader
+                .map_or("none".to_owned(), |n| n.0.to_string()),
             partition.leader_epoch.0.to_string(),
             format_nodes(&partition.replicas),
             format_nodes(&partition.in_sync),
@@ -120,14 +137,14 @@ fn partitions_table(topic: &TopicMetadata, starts: &Offsets, ends: &Offsets) -> 
         "LOG-START-OFFSET",
         "HIGH-WATERMARK",
     ];
-    table(&header, &rows.collect::<Vec<_>>())
+    format_table(&header, &rows.collect::<Vec<_>>())
 }
 
-fn value/*>topic_to_json*/(name: &str, details: &Details) -> serde_json::Value {
-    let Details {
+fn topic_to_json(name: &str, details: &TopicDetails) -> serde_json::Value {
+    let TopicDetails {
         topic,
-        starts,
-        ends,
+        log_starts: starts,
+        high_watermarks: ends,
         configs,
     } = details;
     let ids = |nodes: &[corelog_base::NodeId]| nodes.iter().map(|n| n.0).collect::<Vec<_>>();
@@ -165,9 +182,10 @@ fn value/*>topic_to_json*/(name: &str, details: &Details) -> serde_json::Value {
 ///
 /// Other replicas rely on what one replica has acknowledged, so that must survive the end of the
 /// replica's process.
-fn durability_note(details: &Details) -> Option<&'static str> {
-    let is_memory =
-        |config: &ConfigEntry| config.name == "durability" && config.value.as_deref() == Some("memory");
+fn durability_note(details: &TopicDetails) -> Option<&'static str> {
+    let is_memory = |config: &ConfigEntry| {
+        config.name == "durability" && config.value.as_deref() == Some("memory")
+    };
     let mut partitions = details.topic.partitions.values();
     let is_replicated = partitions.any(|partition| partition.replicas.len() > 1);
     (is_replicated && details.configs.iter().any(is_memory))

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_client::{Client, TopicMetadata};
-use corelog_metrics::words::bytes;
-use corelog_metrics::{Detail, Topic};
+use corelog_metrics::humanize::format_bytes;
+use corelog_metrics::{StatusDetail, TopicOverview};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::common::{Common, Failure, print, print_json, table};
+use super::common::{CommandError, CommonArgs, format_table, print, print_json};
 
 /// How long the list waits for sizes and rates. It is then printed without the missing ones.
-const FIGURES_WAIT/*>METRICS_TIMEOUT*/: Duration = Duration::from_secs(4);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Fetches the sizes and rates, and prints one row per topic.
-pub(super) async fn list/*>print_topic_list*/(
+pub(super) async fn print_topic_list(
     client: &Client,
-    common: &Common,
+    common: &CommonArgs,
     topics: &[(&String, &TopicMetadata)],
-) -> Result<(), Failure> {
-    let (sizes, rates) = tokio::join!(sizes(client), rates(client));
+) -> Result<(), CommandError> {
+    let (sizes, rates) = tokio::join!(fetch_topic_sizes(client), fetch_topic_rates(client));
     let metrics = |name: &str| {
         let rate = rates.get(name);
         [
@@ -37,7 +37,7 @@ pub(super) async fn list/*>print_topic_list*/(
                 "name": name,
                 "id": topic.id.to_string(),
                 "partitions": topic.partitions.len(),
-                "replicas": replicas(topic),
+                "replicas": replication_factor(topic),
                 "internal": topic.internal,
                 "size_bytes": size,
                 "in_bytes_per_second": written,
@@ -47,29 +47,32 @@ pub(super) async fn list/*>print_topic_list*/(
         return print_json(&values.collect());
     }
     let rows = topics.iter().map(|(name, topic)| {
-        let counts = [topic.partitions.len(), replicas(topic)].map(|count| count.to_string());
+        let counts =
+            [topic.partitions.len(), replication_factor(topic)].map(|count| count.to_string());
         // A cell has no space, because scripts split lines there.
-        let cell =
-            |metric: Option<u64>| metric.map_or("-".to_owned(), |n| bytes(n).replace(' ', ""));
+        let cell = |metric: Option<u64>| {
+            metric.map_or("-".to_owned(), |n| format_bytes(n).replace(' ', ""))
+        };
         [&[(*name).clone()][..], &counts, &metrics(name).map(cell)].concat()
     });
     let header = ["NAME", "PARTITIONS", "REPLICAS", "SIZE", "IN/S", "OUT/S"];
-    print(&table(&header, &rows.collect::<Vec<_>>()))
+    print(&format_table(&header, &rows.collect::<Vec<_>>()))
 }
 
 /// Returns the highest number of replicas among the topic's partitions.
-pub(super) fn replicas/*>replication_factor*/(topic: &TopicMetadata) -> usize {
+pub(super) fn replication_factor(topic: &TopicMetadata) -> usize {
     let counts = topic.partitions.values().map(|p| p.replicas.len());
     counts.max().unwrap_or(0)
 }
 
 /// Returns the bytes of each topic, summed over its replicas on the brokers that respond. Works
 /// with Apache Kafka too.
-async fn sizes/*>fetch_topic_sizes*/(client: &Client) -> BTreeMap<String, u64> {
+async fn fetch_topic_sizes(client: &Client) -> BTreeMap<String, u64> {
     let mut requests = JoinSet::new();
-    for node in client.known().brokers.keys().copied() {
+    for node in client.cached_metadata().brokers.keys().copied() {
         let client = client.clone();
-        requests.spawn(async move { timeout(FIGURES_WAIT, client.describe_log_dirs(node)).await });
+        requests
+            .spawn(async move { timeout(METRICS_TIMEOUT, client.describe_log_dirs(node)).await });
     }
     // Skip the requests that timed out or failed.
     let dirs = requests
@@ -88,8 +91,8 @@ async fn sizes/*>fetch_topic_sizes*/(client: &Client) -> BTreeMap<String, u64> {
 
 /// Returns the throughput of the busiest topics, by name. Empty until all nodes report their
 /// metrics, because the rate of one node would mislead.
-async fn rates/*>fetch_topic_rates*/(client: &Client) -> BTreeMap<String, Topic> {
-    let status = timeout(FIGURES_WAIT, client.status(Detail::Figures)).await;
+async fn fetch_topic_rates(client: &Client) -> BTreeMap<String, TopicOverview> {
+    let status = timeout(METRICS_TIMEOUT, client.status(StatusDetail::Metrics)).await;
     let status = status.ok().and_then(Result::ok).flatten();
     let status = status.filter(|status| status.is_upgrade_finalized || status.nodes.len() == 1);
     let topics = status.into_iter().flat_map(|status| status.topics);

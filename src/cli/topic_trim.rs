@@ -4,45 +4,48 @@ use clap::Args;
 use corelog_client::{Client, Error, Isolation, TopicPartition};
 use serde_json::json;
 
-use super::common::{Common, Failure, outcomes, print, print_json, say, table, topics_named};
-use super::selection::Partitions;
-use super::start::{Located, OFFSET_HELP, Place, parse_offset_arg};
+use super::common::{
+    CommandError, CommonArgs, check_failures, fetch_topics, format_table, print, print_json,
+    print_stderr,
+};
+use super::offsets::{OFFSET_HELP, OffsetArg, ResolvedOffset, parse_offset_arg};
+use super::selection::PartitionFilterArgs;
 
 /// The arguments of `corelog topic trim`.
 #[derive(Args)]
 #[command(after_help = OFFSET_HELP)]
-pub(super) struct Trim/*>TrimTopicArgs*/ {
+pub(super) struct TrimTopicArgs {
     /// The topic, by name.
     #[arg(value_name = "TOPIC")]
     topic: String,
     /// The first record to keep: N, end, -N before the end, or @TIME.
     #[arg(short, long, value_parser = parse_offset_arg, allow_hyphen_values = true)]
-    offset: Place,
+    offset: OffsetArg,
     #[command(flatten)]
-    partitions: Partitions,
+    partitions: PartitionFilterArgs,
     /// Only show where each partition would start.
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The new log start offset of each partition, or its error.
-type Starts/*>TrimResults*/ = Vec<(TopicPartition, Result<i64, Error>)>;
+type TrimResults = Vec<(TopicPartition, Result<i64, Error>)>;
 
-impl Trim {
+impl TrimTopicArgs {
     /// Trims the selected partitions, and prints their new log start offsets.
-    pub(super) async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let topics = topics_named(&client, std::slice::from_ref(&self.topic)).await?;
-        let partitions = self.partitions.of_topics(&topics)?;
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let topics = fetch_topics(&client, std::slice::from_ref(&self.topic)).await?;
+        let partitions = self.partitions.select_in_topics(&topics)?;
         let targets = self
             .offset
-            .find(&client, &partitions, Isolation::Uncommitted);
+            .resolve(&client, &partitions, Isolation::Uncommitted);
         let starts = if self.dry {
-            foresee(targets.await?)?
+            preview_trim(targets.await?)?
         } else {
-            trim(&client, targets.await?).await
+            trim_partitions(&client, targets.await?).await
         };
         let mut rows = Vec::new();
         let mut values = Vec::new();
@@ -67,34 +70,41 @@ impl Trim {
         if self.common.is_json() {
             print_json(&json!(values))?
         } else {
-            print(&table(&["TOPIC", "PARTITION", "LOG-START-OFFSET"], &rows))?
+            print(&format_table(
+                &["TOPIC", "PARTITION", "LOG-START-OFFSET"],
+                &rows,
+            ))?
         }
-        outcomes(rows.len(), &failed, "trim")
+        check_failures(rows.len(), &failed, "trim")
     }
 }
 
 /// Deletes the records before each target offset, with DeleteRecords.
-async fn trim/*>trim_partitions*/(client: &Client, targets: Vec<Located>) -> Starts {
-    let items = targets.into_iter().map(|target| (target.partition, Some(target.offset)));
+async fn trim_partitions(client: &Client, targets: Vec<ResolvedOffset>) -> TrimResults {
+    let items = targets
+        .into_iter()
+        .map(|target| (target.partition, Some(target.offset)));
     let trimmed = client.delete_records(items.collect()).await.into_iter();
     let start = |(partition, deleted): (_, Result<corelog_client::DeletedRecords, _>)| {
-        (partition, deleted.map(|deleted| deleted.start.0))
+        (partition, deleted.map(|deleted| deleted.log_start.0))
     };
     trimmed.map(start).collect()
 }
 
-/// Computes the results of [`trim`] for `--dry`, and prints how many offsets it would delete. The
-/// protocol has no request that only checks a trim.
-fn foresee/*>preview_trim*/(targets: Vec<Located>) -> Result<Starts, Failure> {
+/// Computes the results of [`trim_partitions`] for `--dry`, and prints how many offsets it would
+/// delete. The protocol has no request that only checks a trim.
+fn preview_trim(targets: Vec<ResolvedOffset>) -> Result<TrimResults, CommandError> {
     let mut beyond = targets.iter().filter(|target| target.offset > target.end);
-    if let Some(outside) = beyond.find_map(Located::outside) {
-        return Err(Failure::refused(outside));
+    if let Some(outside) = beyond.find_map(ResolvedOffset::out_of_range_message) {
+        return Err(CommandError::refused(outside));
     }
-    let counts = targets.iter().map(|target| (target.offset.0 - target.start.0).max(0));
-    say(&format!(
+    let counts = targets
+        .iter()
+        .map(|target| (target.offset.0 - target.start.0).max(0));
+    print_stderr(&format!(
         "Nothing was changed. Offsets that would be deleted: {}",
         counts.sum::<i64>()
     ));
-    let start = |target: Located| (target.partition, Ok(target.offset.max(target.start).0));
+    let start = |target: ResolvedOffset| (target.partition, Ok(target.offset.max(target.start).0));
     Ok(targets.into_iter().map(start).collect())
 }

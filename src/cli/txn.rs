@@ -12,38 +12,39 @@ use corelog_client::{
 use serde_json::json;
 
 use super::common::{
-    Common, EXIT_REFUSED, Failure, LEADERS_WAIT, despite_offline, outcomes, print, print_json, run,
-    table,
+    CommandError, CommonArgs, EXIT_REFUSED, LEADERS_WAIT, check_failures, check_none_offline,
+    format_table, print, print_json, run,
 };
-use super::listing::TRANSACTIONS;
+use super::listing::TRANSACTION_LISTING;
+use super::offsets::parse_offset;
 use super::selection::parse_partition_index;
-use super::start::parse_offset;
-use super::terminal::{fields, visible};
+use super::terminal::{escape_line, format_fields};
 
 /// List, describe and abort transactions.
 #[derive(Args)]
-pub(crate) struct Txn/*>TxnArgs*/ {
+pub(crate) struct TxnArgs {
     #[command(subcommand)]
-    command: Command,
+    command: TxnCommand,
 }
 
 /// The subcommands of `corelog txn`.
 #[derive(Subcommand)]
-enum Command/*>TxnCommand*/ {
+enum TxnCommand {
     /// List transactional ids; or with --hanging the transactions that no coordinator will end.
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListTransactionsArgs),
     /// Show the transaction of each transactional id: state, producer, start time and partitions.
     #[command(visible_alias = "info")]
-    Describe(Describe),
+    Describe(DescribeTransactionsArgs),
     /// Abort transactions, by transactional id or in a single partition.
-    Abort(Abort),
+    Abort(AbortTransactionsArgs),
 }
 
 /// The arguments of `corelog txn list`.
 #[derive(Args)]
-struct List/*>ListTransactionsArgs*/ {
-    /// Only these states: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort.
+struct ListTransactionsArgs {
+    /// Only these states: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit,
+    /// CompleteAbort.
     #[arg(long, value_delimiter = ',', value_name = "STATE")]
     states: Vec<String>,
     /// List the transactions that are open in a partition, but unknown to their coordinator. They
@@ -60,22 +61,22 @@ struct List/*>ListTransactionsArgs*/ {
     )]
     topics: Vec<String>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog txn describe`.
 #[derive(Args)]
-struct Describe/*>DescribeTransactionsArgs*/ {
+struct DescribeTransactionsArgs {
     /// Transactional ids.
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 /// The arguments of `corelog txn abort`.
 #[derive(Args)]
-struct Abort/*>AbortTransactionsArgs*/ {
+struct AbortTransactionsArgs {
     /// Transactional ids: their open transactions are aborted, and their producers fenced.
     #[arg(value_name = "ID", required_unless_present_any = ["topic", "hanging"])]
     ids: Vec<String>,
@@ -95,36 +96,39 @@ struct Abort/*>AbortTransactionsArgs*/ {
     #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-impl Txn {
+impl TxnArgs {
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            Command::List(list) => run(list.run()),
-            Command::Describe(describe) => run(describe.run()),
-            Command::Abort(abort) => run(abort.run()),
+            TxnCommand::List(list) => run(list.run()),
+            TxnCommand::Describe(describe) => run(describe.run()),
+            TxnCommand::Abort(abort) => run(abort.run()),
         }
     }
 }
 
 /// A transaction that is open in a partition: the partition, its first offset there, and its
 /// producer.
-type Open/*>OpenTransaction*/ = (TopicPartition, Offset, PartitionProducer);
+type OpenTransaction = (TopicPartition, Offset, PartitionProducer);
 
 /// The open transactions that were found, and an error if offline partitions may have more.
-type Found/*>OpenTransactionScan*/ = (Vec<Open>, Result<(), Failure>);
+type OpenTransactionScan = (Vec<OpenTransaction>, Result<(), CommandError>);
 
 /// Requests the open transactions from the partition leaders of `topics`, or of all topics if that
 /// is empty.
-async fn open/*>find_open_transactions*/(client: &Client, topics: &[String]) -> Result<Found, Failure> {
+async fn find_open_transactions(
+    client: &Client,
+    topics: &[String],
+) -> Result<OpenTransactionScan, CommandError> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let filter = if names.is_empty() {
         TopicFilter::All
     } else {
         TopicFilter::Named(&names)
     };
-    let topics = client.topics_led(filter, LEADERS_WAIT).await?;
+    let topics = client.topics_with_leader_wait(filter, LEADERS_WAIT).await?;
     let mut open = Vec::new();
     let mut failed = Vec::new();
     let mut partitions = Vec::new();
@@ -141,29 +145,32 @@ async fn open/*>find_open_transactions*/(client: &Client, topics: &[String]) -> 
     for (partition, result) in client.describe_producers(partitions).await {
         match result {
             Ok(producers) => open.extend(producers.into_iter().filter_map(|producer| {
-                let first_offset = producer.open_from?;
+                let first_offset = producer.transaction_start?;
                 Some((partition.clone(), first_offset, producer))
             })),
             Err(error) => failed.push((partition.to_string(), error)),
         }
     }
-    outcomes(open.len(), &failed, "describe the producers of")?;
+    check_failures(open.len(), &failed, "describe the producers of")?;
     Ok((
         open,
-        despite_offline("transactions may be missing", &offline),
+        check_none_offline("transactions may be missing", &offline),
     ))
 }
 
 /// Returns the transactions that are open in a partition, although no coordinator lists that
 /// partition for them.
-async fn hanging/*>find_hanging_transactions*/(client: &Client, topics: &[String]) -> Result<Found, Failure> {
+async fn find_hanging_transactions(
+    client: &Client,
+    topics: &[String],
+) -> Result<OpenTransactionScan, CommandError> {
     // Query the partitions before the coordinators, so that a transaction that begins in between is
     // not mistaken for hanging.
-    let (open, completeness) = open(client, topics).await?;
+    let (open, completeness) = find_open_transactions(client, topics).await?;
     let producers: BTreeSet<ProducerId> = open.iter().map(|(_, _, p)| p.producer).collect();
     let mut by_producer: BTreeMap<ProducerId, DescribedTransaction> = BTreeMap::new();
     let list = async || client.list_transactions(&[]).await;
-    let (listing, listing_completeness) = TRANSACTIONS.ask(client, list).await?;
+    let (listing, listing_completeness) = TRANSACTION_LISTING.fetch(client, list).await?;
     // A transaction that is missing from the list would be mistaken for hanging, and an operator
     // might abort a part of it.
     listing_completeness?;
@@ -173,14 +180,14 @@ async fn hanging/*>find_hanging_transactions*/(client: &Client, topics: &[String
             by_producer.insert(listed.producer, described);
         }
     }
-    let is_known = |(partition, _, producer): &Open| {
+    let is_known = |(partition, _, producer): &OpenTransaction| {
         let transaction = by_producer.get(&producer.producer);
         transaction.is_some_and(|transaction| transaction.partitions.contains(partition))
     };
     let mut hanging = Vec::new();
     for candidate in open {
         // Check again: the transaction may have ended between the two queries.
-        if !is_known(&candidate) && still_open(client, &candidate).await? {
+        if !is_known(&candidate) && is_still_open(client, &candidate).await? {
             hanging.push(candidate);
         }
     }
@@ -188,34 +195,37 @@ async fn hanging/*>find_hanging_transactions*/(client: &Client, topics: &[String
 }
 
 /// Returns whether the partition's leader still reports this transaction as open.
-async fn still_open/*>is_still_open*/(client: &Client, transaction: &Open) -> Result<bool, Error> {
+async fn is_still_open(client: &Client, transaction: &OpenTransaction) -> Result<bool, Error> {
     let (partition, first_offset, owner) = transaction;
     for (_, result) in client.describe_producers(vec![partition.clone()]).await {
         let mut producers = result?.into_iter();
-        if producers.any(|p| p.producer == owner.producer && p.open_from == Some(*first_offset)) {
+        if producers
+            .any(|p| p.producer == owner.producer && p.transaction_start == Some(*first_offset))
+        {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-impl List {
+impl ListTransactionsArgs {
     /// Prints the transactional ids, or the hanging transactions. Fails afterwards if the list may
     /// be incomplete.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         if self.hanging {
-            let (transactions, completeness) = hanging(&client, &self.topics).await?;
+            let (transactions, completeness) =
+                find_hanging_transactions(&client, &self.topics).await?;
             return self.print_hanging(&transactions).and(completeness);
         }
         let list = async || client.list_transactions(&self.states).await;
-        let (listed, listing_completeness) = TRANSACTIONS.ask(&client, list).await?;
+        let (listed, listing_completeness) = TRANSACTION_LISTING.fetch(&client, list).await?;
         self.print(listed)?;
         listing_completeness
     }
 
     /// Prints the transactional ids as a table or as JSON.
-    fn print(&self, listed: Vec<ListedTransaction>) -> Result<(), Failure> {
+    fn print(&self, listed: Vec<ListedTransaction>) -> Result<(), CommandError> {
         if self.common.is_json() {
             let values = listed.iter().map(|transaction| {
                 json!({
@@ -238,51 +248,58 @@ impl List {
             ]
         });
         let rows: Vec<Vec<String>> = rows.collect();
-        print(&table(&["ID", "PRODUCER", "STATE", "COORDINATOR"], &rows))
+        print(&format_table(
+            &["ID", "PRODUCER", "STATE", "COORDINATOR"],
+            &rows,
+        ))
     }
 
     /// Prints hanging transactions as a table or as JSON.
-    fn print_hanging(&self, transactions: &[Open]) -> Result<(), Failure> {
+    fn print_hanging(&self, transactions: &[OpenTransaction]) -> Result<(), CommandError> {
         if self.common.is_json() {
-            let values = transactions.iter().map(|(partition, first_offset, producer)| {
-                json!({
-                    "topic": partition.topic,
-                    "partition": partition.partition.0,
-                    "start": first_offset.0,
-                    "producer_id": producer.producer.0,
-                    "producer_epoch": producer.epoch,
-                    "last_timestamp_ms": producer.last_timestamp.0,
-                })
-            });
+            let values = transactions
+                .iter()
+                .map(|(partition, first_offset, producer)| {
+                    json!({
+                        "topic": partition.topic,
+                        "partition": partition.partition.0,
+                        "start": first_offset.0,
+                        "producer_id": producer.producer.0,
+                        "producer_epoch": producer.epoch,
+                        "last_timestamp_ms": producer.last_timestamp.0,
+                    })
+                });
             return print_json(&values.collect());
         }
-        let rows = transactions.iter().map(|(partition, first_offset, producer)| {
-            vec![
-                partition.topic.clone(),
-                partition.partition.to_string(),
-                first_offset.to_string(),
-                producer.producer.0.to_string(),
-                producer.epoch.to_string(),
-            ]
-        });
+        let rows = transactions
+            .iter()
+            .map(|(partition, first_offset, producer)| {
+                vec![
+                    partition.topic.clone(),
+                    partition.partition.to_string(),
+                    first_offset.to_string(),
+                    producer.producer.0.to_string(),
+                    producer.epoch.to_string(),
+                ]
+            });
         let rows: Vec<Vec<String>> = rows.collect();
         let header = ["TOPIC", "PARTITION", "START", "PRODUCER", "EPOCH"];
-        print(&table(&header, &rows))
+        print(&format_table(&header, &rows))
     }
 }
 
-impl Describe {
+impl DescribeTransactionsArgs {
     /// Prints the transaction of each id. If one fails, the others are still printed.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         let mut texts = Vec::new();
         let mut values = Vec::new();
         let mut failed = Vec::new();
         for id in &self.ids {
             match client.describe_transaction(id).await {
                 Ok(described) => {
-                    texts.push(text(id, &described));
-                    values.push(value(id, &described));
+                    texts.push(format_transaction(id, &described));
+                    values.push(transaction_to_json(id, &described));
                 }
                 Err(error) => failed.push((id.clone(), error)),
             }
@@ -292,12 +309,12 @@ impl Describe {
         } else {
             print(&texts.join("\n"))?
         }
-        outcomes(texts.len(), &failed, "describe")
+        check_failures(texts.len(), &failed, "describe")
     }
 }
 
 /// Formats a transaction as a summary and a table of its partitions.
-fn text/*>format_transaction*/(id: &str, described: &DescribedTransaction) -> String {
+fn format_transaction(id: &str, described: &DescribedTransaction) -> String {
     let started = described.started.map_or(-1, |started| started.0);
     let header = [
         ("ID", id.to_owned()),
@@ -308,17 +325,17 @@ fn text/*>format_transaction*/(id: &str, described: &DescribedTransaction) -> St
         ("STARTED-MS", started.to_string()),
         ("COORDINATOR", described.coordinator.to_string()),
     ];
-    let mut text = fields(&header);
+    let mut text = format_fields(&header);
     let rows = described.partitions.iter();
     let rows = rows.map(|p| vec![p.topic.clone(), p.partition.to_string()]);
     let rows: Vec<Vec<String>> = rows.collect();
     if !rows.is_empty() {
-        text += &format!("\n{}", table(&["TOPIC", "PARTITION"], &rows));
+        text += &format!("\n{}", format_table(&["TOPIC", "PARTITION"], &rows));
     }
     text
 }
 
-fn value/*>transaction_to_json*/(id: &str, described: &DescribedTransaction) -> serde_json::Value {
+fn transaction_to_json(id: &str, described: &DescribedTransaction) -> serde_json::Value {
     let partitions = described.partitions.iter();
     let partitions = partitions.map(|partition| {
         json!({
@@ -338,39 +355,44 @@ fn value/*>transaction_to_json*/(id: &str, described: &DescribedTransaction) -> 
     })
 }
 
-impl Abort {
+impl AbortTransactionsArgs {
     /// Aborts all hanging transactions, those of the given ids, or the one at the given offset.
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
         if self.hanging {
-            let (transactions, completeness) = hanging(&client, &[]).await?;
-            return self.abort_all(&client, &transactions).await.and(completeness);
+            let (transactions, completeness) = find_hanging_transactions(&client, &[]).await?;
+            return self
+                .abort_in_partitions(&client, &transactions)
+                .await
+                .and(completeness);
         }
         let (Some(topic), Some(partition), Some(start)) = (&self.topic, self.partition, self.start)
         else {
-            return self.abort_ids(&client).await;
+            return self.abort_by_id(&client).await;
         };
-        let (mut transactions, completeness) = open(&client, std::slice::from_ref(topic)).await?;
-        transactions.retain(|(p, first_offset, _)| p.partition == partition && first_offset.0 == start);
+        let (mut transactions, completeness) =
+            find_open_transactions(&client, std::slice::from_ref(topic)).await?;
+        transactions
+            .retain(|(p, first_offset, _)| p.partition == partition && first_offset.0 == start);
         if transactions.is_empty() {
             // The transaction may be in an offline partition. Nothing was aborted, so this is no
             // partial success.
-            completeness.map_err(|offline| Failure {
+            completeness.map_err(|offline| CommandError {
                 code: EXIT_REFUSED,
                 ..offline
             })?;
-            return Err(Failure {
+            return Err(CommandError {
                 hint: Some("See 'corelog txn list --hanging'.".to_owned()),
-                ..Failure::refused(format!(
+                ..CommandError::refused(format!(
                     "no transaction begins at offset {start} of '{topic}' partition {partition}"
                 ))
             });
         }
-        self.abort_all(&client, &transactions).await
+        self.abort_in_partitions(&client, &transactions).await
     }
 
     /// Fences the producer of each transactional id, which aborts its open transaction.
-    async fn abort_ids/*>abort_by_id*/(&self, client: &Client) -> Result<(), Failure> {
+    async fn abort_by_id(&self, client: &Client) -> Result<(), CommandError> {
         let mut fenced = Vec::new();
         let mut failed = Vec::new();
         for id in &self.ids {
@@ -386,7 +408,10 @@ impl Abort {
         }
         let verb = if self.dry { "would fence" } else { "fenced" };
         let lines = fenced.iter().map(|(id, state)| {
-            format!("{verb} the producer of {} in state {state}\n", visible(id))
+            format!(
+                "{verb} the producer of {} in state {state}\n",
+                escape_line(id)
+            )
         });
         let values = fenced
             .iter()
@@ -396,18 +421,22 @@ impl Abort {
         } else {
             print(&lines.collect::<String>())?
         }
-        outcomes(fenced.len(), &failed, "abort")
+        check_failures(fenced.len(), &failed, "abort")
     }
 
     /// Aborts each transaction directly in its partition, without its coordinator.
-    async fn abort_all/*>abort_in_partitions*/(&self, client: &Client, transactions: &[Open]) -> Result<(), Failure> {
+    async fn abort_in_partitions(
+        &self,
+        client: &Client,
+        transactions: &[OpenTransaction],
+    ) -> Result<(), CommandError> {
         let mut succeeded = Vec::new();
         let mut failed = Vec::new();
         for (partition, first_offset, producer) in transactions {
             let aborted = if self.dry {
                 Ok(())
             } else {
-                client.abort_in_partition(partition, *producer).await
+                client.abort_hanging_transaction(partition, *producer).await
             };
             match aborted {
                 Ok(()) => succeeded.push((partition, first_offset)),
@@ -415,9 +444,9 @@ impl Abort {
             }
         }
         let verb = if self.dry { "would abort" } else { "aborted" };
-        let lines = succeeded
-            .iter()
-            .map(|(partition, first_offset)| format!("{verb} at offset {first_offset} of {partition}\n"));
+        let lines = succeeded.iter().map(|(partition, first_offset)| {
+            format!("{verb} at offset {first_offset} of {partition}\n")
+        });
         let values = succeeded.iter().map(
             |(partition, first_offset)| json!({"topic": partition.topic, "partition": partition.partition.0, "start": first_offset.0}),
         );
@@ -426,6 +455,6 @@ impl Abort {
         } else {
             print(&lines.collect::<String>())?
         }
-        outcomes(succeeded.len(), &failed, "abort the transaction in")
+        check_failures(succeeded.len(), &failed, "abort the transaction in")
     }
 }

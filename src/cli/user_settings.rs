@@ -3,34 +3,39 @@
 use std::fmt::Write;
 use std::path::PathBuf;
 
-use corelog_auth::{Hash, Mechanism};
+use corelog_auth::{SaslMechanism, ScramHash};
 use corelog_client::{Broker, Client};
 
 /// The client settings that are printed for a user. They reach the cluster as this command did: by
 /// the same listener, with the same trust store.
-pub(crate) struct ClientSettings/*>UserClientSettings*/<'a> {
+pub(crate) struct UserClientSettings<'a> {
     /// The lines that are the same for Java and librdkafka.
-    shared/*>common_lines*/: String,
-    trust: Trust,
+    common_lines: String,
+    trust: TrustStoreFile,
     user: &'a str,
     password: &'a str,
 }
 
 /// The trust store that a client needs to verify the brokers.
-enum Trust/*>TrustStoreFile*/ {
+enum TrustStoreFile {
     /// The connection has no TLS, or uses the host's certificate authorities.
     NotNeeded,
     /// A file of PEM certificates.
     Pem(PathBuf),
     /// JKS or PKCS12, which librdkafka doesn't read as a trust store.
-    OfJava/*>JavaKeyStore*/(PathBuf),
+    JavaKeyStore(PathBuf),
 }
 
-impl<'a> ClientSettings<'a> {
+impl<'a> UserClientSettings<'a> {
     /// Derives the settings from the brokers and the TLS configuration of `client`.
-    pub(crate) fn of/*>from_client*/(client: &Client, hash: Hash, user: &'a str, password: &'a str) -> Self {
+    pub(crate) fn from_client(
+        client: &Client,
+        hash: ScramHash,
+        user: &'a str,
+        password: &'a str,
+    ) -> Self {
         let brokers: Vec<String> = client
-            .known()
+            .cached_metadata()
             .brokers
             .values()
             .map(Broker::address)
@@ -44,18 +49,18 @@ impl<'a> ClientSettings<'a> {
             } else {
                 "SASL_PLAINTEXT"
             },
-            Mechanism::Scram(hash)
+            SaslMechanism::Scram(hash)
         );
         let file = tls.and_then(|tls| std::path::absolute(tls.trust_file()?).ok());
         let trust = match file {
-            None => Trust::NotNeeded,
+            None => TrustStoreFile::NotNeeded,
             Some(path) => match std::fs::read_to_string(&path) {
-                Ok(text) if text.contains("BEGIN CERTIFICATE") => Trust::Pem(path),
-                _ => Trust::OfJava(path),
+                Ok(text) if text.contains("BEGIN CERTIFICATE") => TrustStoreFile::Pem(path),
+                _ => TrustStoreFile::JavaKeyStore(path),
             },
         };
         Self {
-            shared,
+            common_lines: shared,
             trust,
             user,
             password,
@@ -63,42 +68,43 @@ impl<'a> ClientSettings<'a> {
     }
 
     /// Formats the settings as a `client.properties` for Java clients.
-    pub(crate) fn java/*>to_java*/(&self) -> String {
+    pub(crate) fn to_java(&self) -> String {
         // Escape twice: for a JAAS string, and then for the properties file.
-        let quoted = |text: &str| escaped(&text.replace('\\', "\\\\").replace('"', "\\\""));
+        let quoted =
+            |text: &str| escape_java_property(&text.replace('\\', "\\\\").replace('"', "\\\""));
         let location = |path: &PathBuf| {
             format!(
                 "ssl.truststore.location={}\n",
-                escaped(&path.to_string_lossy())
+                escape_java_property(&path.to_string_lossy())
             )
         };
         let trust = match &self.trust {
-            Trust::NotNeeded => String::new(),
-            Trust::Pem(path) => location(path) + "ssl.truststore.type=PEM\n",
-            Trust::OfJava(path) => {
+            TrustStoreFile::NotNeeded => String::new(),
+            TrustStoreFile::Pem(path) => location(path) + "ssl.truststore.type=PEM\n",
+            TrustStoreFile::JavaKeyStore(path) => {
                 location(path) + "# Add ssl.truststore.password, if the store has one.\n"
             }
         };
         format!(
             "{}sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"{}\" password=\"{}\";\n{trust}",
-            self.shared,
+            self.common_lines,
             quoted(self.user),
             quoted(self.password)
         )
     }
 
     /// Formats the settings for librdkafka and kcat.
-    pub(crate) fn librdkafka/*>to_librdkafka*/(&self) -> String {
+    pub(crate) fn to_librdkafka(&self) -> String {
         let trust = match &self.trust {
-            Trust::NotNeeded => String::new(),
-            Trust::Pem(path) => format!("ssl.ca.location={}\n", path.display()),
-            Trust::OfJava(_) => {
+            TrustStoreFile::NotNeeded => String::new(),
+            TrustStoreFile::Pem(path) => format!("ssl.ca.location={}\n", path.display()),
+            TrustStoreFile::JavaKeyStore(_) => {
                 "# Add ssl.ca.location, with the authority's certificate as PEM.\n".to_owned()
             }
         };
         let Self {
-            shared,
+            common_lines: shared,
             user,
             password,
             ..
@@ -108,7 +114,7 @@ impl<'a> ClientSettings<'a> {
 }
 
 /// Escapes a value as printable ASCII for `java.util.Properties`, which reads Latin-1.
-fn escaped/*>escape_java_property*/(text: &str) -> String {
+fn escape_java_property(text: &str) -> String {
     let mut out = String::new();
     for unit in text.replace('\\', "\\\\").encode_utf16() {
         match u8::try_from(unit) {
@@ -121,21 +127,21 @@ fn escaped/*>escape_java_property*/(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use corelog_auth::{ExposeSecret, Jaas, properties};
+    use corelog_auth::{ExposeSecret, JaasConfig, parse_properties};
 
     use super::*;
 
     #[test]
     fn any_name_survives_both_layers_of_javas_escapes() {
         let user = "DOM\\Jö \"x\"";
-        let settings = ClientSettings {
-            shared: String::new(),
-            trust: Trust::NotNeeded,
+        let settings = UserClientSettings {
+            common_lines: String::new(),
+            trust: TrustStoreFile::NotNeeded,
             user,
             password: "p",
         };
-        assert!(settings.java().is_ascii());
-        let jaas = Jaas::parse(&properties(&settings.java())[0].value).unwrap();
+        assert!(settings.to_java().is_ascii());
+        let jaas = JaasConfig::parse(&parse_properties(&settings.to_java())[0].value).unwrap();
         assert_eq!(jaas.get("username").unwrap().expose_secret(), user);
     }
 }

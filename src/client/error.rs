@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corelog_connect::{ConnectError, Failure, Mismatch};
+use corelog_connect::{ConnectError, Mismatch, RetriableError};
 use corelog_wire::kafka::ErrorCode;
 
 use crate::TopicPartition;
 
 /// The category of an [`Error`], for callers to branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// No connection could be made.
     Connect,
     /// The connection closed before the response arrived. The request may have taken effect.
@@ -24,7 +24,7 @@ pub enum Kind/*>ErrorKind*/ {
     /// The broker refused the request with this error code.
     Broker(ErrorCode),
     /// Record bytes that cannot be read, or records that do not fit a batch.
-    Record(corelog_record::Kind),
+    Record(corelog_record::ErrorKind),
     /// The caller passed invalid arguments or options.
     Invalid,
     /// The producer, consumer or client was closed.
@@ -35,7 +35,7 @@ pub enum Kind/*>ErrorKind*/ {
 /// error to every waiting call.
 #[derive(Clone, Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// The operation that failed, followed by the broker's message if there is one.
     pub context: String,
     /// How the security settings differ from the listener's, if that is the cause.
@@ -44,7 +44,7 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn new(kind: Kind, context: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ErrorKind, context: impl Into<String>) -> Self {
         Self {
             kind,
             context: context.into(),
@@ -54,8 +54,8 @@ impl Error {
     }
 
     /// Creates an error that was caused by `source`.
-    pub(crate) fn with/*>with_source*/(
-        kind: Kind,
+    pub(crate) fn with_source(
+        kind: ErrorKind,
         context: impl Into<String>,
         source: impl std::error::Error + Send + Sync + 'static,
     ) -> Self {
@@ -68,7 +68,7 @@ impl Error {
     }
 
     /// Puts `context` in front of the error's message.
-    pub(crate) fn of/*>with_context*/(self, context: impl fmt::Display) -> Self {
+    pub(crate) fn with_context(self, context: impl fmt::Display) -> Self {
         Self {
             context: format!("{context}: {}", self.context),
             ..self
@@ -81,29 +81,29 @@ impl Error {
             Some(message) if !message.is_empty() => format!("{context}: {message}"),
             _ => context.to_string(),
         };
-        Self::new(Kind::Broker(code), context)
+        Self::new(ErrorKind::Broker(code), context)
     }
 
     /// Creates the error for security settings that don't match the listener's.
-    pub(crate) fn mismatched/*>security_mismatch*/(mismatch: Mismatch, context: impl Into<String>) -> Self {
+    pub(crate) fn security_mismatch(mismatch: Mismatch, context: impl Into<String>) -> Self {
         ConnectError::mismatched(mismatch, context.into()).into()
     }
 
     /// Returns the TLS refusal that caused this failure of a connection's first request, or the
     /// error itself if it has another cause.
-    pub(crate) fn or_refusal_by_tls/*>or_tls_refusal*/(self, address: &str) -> Self {
+    pub(crate) fn or_tls_refusal(self, address: &str) -> Self {
         let io_error = self
             .source
             .as_deref()
             .and_then(|source| source.downcast_ref::<std::io::Error>());
-        let refusal = io_error.and_then(|io_error| ConnectError::of_tls(address, io_error));
+        let refusal = io_error.and_then(|io_error| ConnectError::from_tls(address, io_error));
         refusal.map_or(self, Self::from)
     }
 
     /// Returns how the client's security settings differ from the listener's, if that is the cause.
     /// [`Mismatch::remedy`] describes the fix. Such an error is never retriable.
     pub fn mismatch(&self) -> Option<Mismatch> {
-        let is_refused = self.kind == Kind::Broker(ErrorCode::SASL_AUTHENTICATION_FAILED);
+        let is_refused = self.kind == ErrorKind::Broker(ErrorCode::SASL_AUTHENTICATION_FAILED);
         self.mismatch
             .or(is_refused.then_some(Mismatch::Credentials))
     }
@@ -111,17 +111,21 @@ impl Error {
     /// Returns whether the same call may succeed later, without any other change.
     pub fn is_retriable(&self) -> bool {
         match self.kind {
-            Kind::Connect | Kind::Disconnected | Kind::TimedOut => self.mismatch.is_none(),
-            Kind::Broker(code) => code.is_retriable(),
-            Kind::Protocol | Kind::Unsupported | Kind::Record(_) | Kind::Invalid | Kind::Closed => {
-                false
+            ErrorKind::Connect | ErrorKind::Disconnected | ErrorKind::TimedOut => {
+                self.mismatch.is_none()
             }
+            ErrorKind::Broker(code) => code.is_retriable(),
+            ErrorKind::Protocol
+            | ErrorKind::Unsupported
+            | ErrorKind::Record(_)
+            | ErrorKind::Invalid
+            | ErrorKind::Closed => false,
         }
     }
 
     /// Returns whether the message already contains `name`, so that a caller need not repeat it.
     /// `name` is that of a topic, a group or a transaction, or a partition as it is displayed.
-    pub fn names/*>mentions*/(&self, name: &str) -> bool {
+    pub fn mentions(&self, name: &str) -> bool {
         // Messages put names in quotes. A displayed partition already has them around its topic.
         let is_partition = name.contains('\'') && self.context.contains(name);
         is_partition || self.context.contains(&format!("'{name}'"))
@@ -130,7 +134,7 @@ impl Error {
     /// Returns Kafka's error code, if the broker refused the request.
     pub fn code(&self) -> Option<ErrorCode> {
         match self.kind {
-            Kind::Broker(code) => Some(code),
+            ErrorKind::Broker(code) => Some(code),
             _ => None,
         }
     }
@@ -138,7 +142,7 @@ impl Error {
 
 /// Converts a response's error code and message to a `Result`. `context` names the operation, and
 /// is called only for an error.
-pub(crate) fn check/*>check_code*/(
+pub(crate) fn check_code(
     code: ErrorCode,
     message: Option<&str>,
     context: impl FnOnce() -> String,
@@ -150,9 +154,9 @@ pub(crate) fn check/*>check_code*/(
 }
 
 /// Creates the error for a response that omits a requested partition.
-pub(crate) fn unanswered/*>missing_partition_error*/(partition: &TopicPartition) -> Error {
+pub(crate) fn missing_partition_error(partition: &TopicPartition) -> Error {
     Error::new(
-        Kind::Protocol,
+        ErrorKind::Protocol,
         format!("the broker's response omits {partition}"),
     )
 }
@@ -160,7 +164,7 @@ pub(crate) fn unanswered/*>missing_partition_error*/(partition: &TopicPartition)
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.context)?;
-        if let Kind::Broker(code) = self.kind {
+        if let ErrorKind::Broker(code) = self.kind {
             write!(f, ": {code}")?;
         }
         match &self.source {
@@ -178,20 +182,20 @@ impl std::error::Error for Error {
     }
 }
 
-impl Failure for Error {
-    fn may_pass(&self) -> bool {
+impl RetriableError for Error {
+    fn should_retry(&self) -> bool {
         self.is_retriable()
     }
 
-    fn names_unknown_topic(&self) -> bool {
-        self.kind == Kind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    fn reports_unknown_topic(&self) -> bool {
+        self.kind == ErrorKind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 }
 
 impl From<ConnectError> for Error {
     fn from(error: ConnectError) -> Self {
         Self {
-            kind: Kind::Connect,
+            kind: ErrorKind::Connect,
             context: error.context,
             mismatch: error.mismatch,
             source: error.source,
@@ -201,12 +205,12 @@ impl From<ConnectError> for Error {
 
 impl From<corelog_wire::Error> for Error {
     fn from(error: corelog_wire::Error) -> Self {
-        Self::with(Kind::Protocol, "decode the broker's response", error)
+        Self::with_source(ErrorKind::Protocol, "decode the broker's response", error)
     }
 }
 
 impl From<corelog_record::Error> for Error {
     fn from(error: corelog_record::Error) -> Self {
-        Self::with(Kind::Record(error.kind), "read a record batch", error)
+        Self::with_source(ErrorKind::Record(error.kind), "read a record batch", error)
     }
 }

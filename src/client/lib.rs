@@ -3,12 +3,12 @@
 //! It works with corelog, and with any Kafka cluster that supports record format 2 (0.11 and
 //! later). API versions are negotiated per connection. It runs on a tokio runtime, never on a
 //! shard's core. It owns sockets, metadata, and the buffers of producers and consumers. All of them
-//! are bounded: see [`Options`], [`ProducerOptions`] and [`ConsumerOptions`].
+//! are bounded: see [`ClientOptions`], [`ProducerOptions`] and [`ConsumerOptions`].
 //!
 //! [`Client`] finds the cluster and makes administrative calls. [`Producer`] writes records, and
 //! [`Consumer`] reads the partitions that are assigned to it. [`Security`] adds TLS and a login.
 //! Every [`Error`] reports whether a retry may help, and calls retry by themselves until
-//! [`Options::retry_for`] has passed.
+//! [`ClientOptions::retry_for`] has passed.
 //!
 //! Each folder uses only the folders above it in this table:
 //!
@@ -35,35 +35,34 @@ mod testing;
 mod topic_partition;
 
 pub use admin::{
-    Acl, AclOperation, AclPattern, AclPermission, AclResource, ClusterHealth, ClusterInfo,
-    ClusterNode, Commit, ConfigChange, ConfigEntry, ConfigResource, ControllerQuorum, CreatedTopic,
-    DeletedRecords, DescribedGroup, DescribedMember, DescribedTransaction, Election, Feature,
-    Finding, FoundOffset, GroupBeat, GroupMember, GroupOffsets, Isolation, LackingCopy,
-    LackingPartition, ListedGroup, ListedTransaction, LogDir, LostMajority, NewTopic, NodeHealth,
-    NodeWish, OffsetAt, PartitionMove, PartitionOutcomes, PartitionProducer, QuotaEntity,
-    QuotaValues, ReplicaSize, StopObstacle, User,
+    Acl, AclOperation, AclPattern, AclPermission, AclResource, BrokerFeature, ClusterHealth,
+    ClusterInfo, ClusterNode, ConfigChange, ConfigEntry, ConfigResource, ControllerQuorum,
+    CreatedTopic, DeletedRecords, DescribedGroup, DescribedMember, DescribedTransaction,
+    DesiredNodeState, Finding, GroupHeartbeatReply, GroupMember, GroupOffsets, Isolation,
+    ListedGroup, ListedOffset, ListedTransaction, LogDir, NewTopic, NodeHealth,
+    OfflinePartitionReport, OffsetAndMetadata, OffsetSpec, OutOfSyncReplicaInfo, PartitionMove,
+    PartitionOutcomes, PartitionProducer, QuotaEntity, QuotaValues, ReplicaSize, ScramUserInfo,
+    StopObstacle, UncleanElectionStatus, UnhealthyPartitionInfo,
 };
 pub use connection::{
-    AnyRequest, Connecting, Connection, Network, Reply, Socket, Versions,
+    AnyRequest, BrokerApiVersions, ConnectFuture, Connection, Network, Reply, Socket,
 };
 pub use consumer::{
-    Assignment, ConsumedRecord, Consumer, ConsumerOptions, FetchLimits, OutOfRange, RawFetched,
-    Start, Wanted,
+    Assignment, ConsumedRecord, Consumer, ConsumerOptions, ConsumerStart, FetchLimits,
+    OffsetResetPolicy, PartitionToFetch, RawPartitionData,
 };
-pub use corelog_auth::{Hash, SecretString};
+pub use corelog_auth::{ScramHash, SecretString};
 pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
 pub use corelog_record::key_partition;
-pub use corelog_wire::kafka::{ConfigSource, Prospect};
-pub use error::{Error, Kind};
+pub use corelog_wire::kafka::{ConfigSource, RecoveryProspect};
+pub use error::{Error, ErrorKind};
 pub use mirror::{
-    AuthoredOffsets, MirrorAppend, MirrorEnds, MirroredOffsetChange, MirroredTopic,
-    OffsetNoteChange, PairPatterns, PairTopic,
+    AuthoredOffsets, MirrorAppend, MirrorLogBounds, MirroredOffsetChange, MirroredTopic,
+    OffsetNoteChange, PairPatterns, TopicMirrorConfig,
 };
-pub use options::Options;
-pub use producer::{
-    Acks, Delivered, Delivery, NewRecord, Producer, ProducerOptions,
-};
+pub use options::ClientOptions;
+pub use producer::{Acks, DeliveredRecord, DeliveryFuture, NewRecord, Producer, ProducerOptions};
 pub use routing::{
-    Broker, Client, Metadata, PartitionMetadata, TopicFilter, TopicMetadata, Trouble,
+    Broker, Client, LastRetryError, Metadata, PartitionMetadata, TopicFilter, TopicMetadata,
 };
 pub use topic_partition::TopicPartition;

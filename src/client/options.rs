@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The timeouts and limits of a client, which also apply to its producers and consumers.
 #[derive(Clone, Debug)]
-pub struct Options/*>ClientOptions*/ {
+pub struct ClientOptions {
     /// The `client.id`, which brokers use in logs and for quotas.
     pub client_id: String,
     /// The time limit for opening a socket, including the TLS handshake.
@@ -25,7 +25,7 @@ pub struct Options/*>ClientOptions*/ {
     pub in_flight_max: usize,
 }
 
-impl Default for Options {
+impl Default for ClientOptions {
     fn default() -> Self {
         Self {
             client_id: "corelog".to_string(),
@@ -48,7 +48,7 @@ mod tests {
     /// Programs may list every field, so adding one would break their build.
     #[test]
     fn options_may_be_written_out() {
-        let options = Options {
+        let options = ClientOptions {
             client_id: "me".to_owned(),
             connect_timeout: Duration::ZERO,
             request_timeout: Duration::ZERO,

@@ -18,7 +18,7 @@ pub(crate) const TOPIC: &str = "t";
 pub(crate) const TOPIC_ID: TopicId = TopicId([7; 16]);
 
 /// Reads the next request frame. Returns `None` once the client has disconnected.
-pub(crate) async fn next/*>read_request*/(socket: &mut TcpStream) -> Option<Vec<u8>> {
+pub(crate) async fn read_request(socket: &mut TcpStream) -> Option<Vec<u8>> {
     let length = socket.read_u32().await.ok()?;
     let mut frame = vec![0; usize::try_from(length).ok()?];
     socket.read_exact(&mut frame).await.ok()?;
@@ -26,7 +26,7 @@ pub(crate) async fn next/*>read_request*/(socket: &mut TcpStream) -> Option<Vec<
 }
 
 /// Encodes `message` as the response to the request with `header`.
-pub(crate) fn encode/*>encode_response*/<'m>(
+pub(crate) fn encode_response<'m>(
     api: ApiKey,
     header: &RequestHeader<'_>,
     message: &impl Message<'m>,
@@ -37,7 +37,7 @@ pub(crate) fn encode/*>encode_response*/<'m>(
 }
 
 /// Responds to the ApiVersions request in `frame`, with one version per API.
-pub(crate) async fn tell_versions/*>send_api_versions*/(socket: &mut TcpStream, frame: &[u8]) {
+pub(crate) async fn send_api_versions(socket: &mut TcpStream, frame: &[u8]) {
     let (header, _) = RequestHeader::decode(frame).unwrap();
     let supported = [
         (ApiKey::ListOffsets, 1),
@@ -56,34 +56,37 @@ pub(crate) async fn tell_versions/*>send_api_versions*/(socket: &mut TcpStream, 
         api_keys: supported[..].into(),
         ..Default::default()
     };
-    let encoded = encode(ApiKey::ApiVersions, &header, &response);
+    let encoded = encode_response(ApiKey::ApiVersions, &header, &response);
     socket.write_all(&encoded).await.unwrap();
 }
 
 /// Starts a broker whose only partition has five old records, and returns its address. The
 /// partition gains a record after each ListOffsets request.
 pub(crate) async fn busy_broker() -> String {
-    broker(1).await
+    start_broker(1).await
 }
 
 /// Starts a broker that reports no leader for its partition, and returns its address.
-pub(crate) async fn lonely_broker/*>leaderless_broker*/() -> String {
-    broker(-1).await
+pub(crate) async fn leaderless_broker() -> String {
+    start_broker(-1).await
 }
 
 /// A broker that refuses every Produce request, and names itself as the leader of a newer epoch.
-pub(crate) struct Moved/*>RedirectingBroker*/ {
+pub(crate) struct RedirectingBroker {
     pub(crate) address: String,
-    pub(crate) asked/*>request_count*/: Arc<AtomicI64>,
+    pub(crate) request_count: Arc<AtomicI64>,
 }
 
-pub(crate) async fn moved_broker/*>redirecting_broker*/() -> Moved {
+pub(crate) async fn redirecting_broker() -> RedirectingBroker {
     let request_count = Arc::<AtomicI64>::default();
     let address = listen(1, Arc::clone(&request_count)).await;
-    Moved { address, asked: request_count }
+    RedirectingBroker {
+        address,
+        request_count,
+    }
 }
 
-async fn broker/*>start_broker*/(leader: i32) -> String {
+async fn start_broker(leader: i32) -> String {
     listen(leader, Arc::default()).await
 }
 
@@ -95,7 +98,7 @@ async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
         while let Ok((socket, _)) = listener.accept().await {
             tokio::spawn(serve(
                 socket,
-                metadata(address.port(), leader),
+                metadata_response(address.port(), leader),
                 Arc::clone(&request_count),
             ));
         }
@@ -103,19 +106,27 @@ async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
     address.to_string()
 }
 
-async fn serve(mut socket: TcpStream, cluster: MetadataResponse<'static>, request_count: Arc<AtomicI64>) {
-    while let Some(frame) = next(&mut socket).await {
+async fn serve(
+    mut socket: TcpStream,
+    cluster: MetadataResponse<'static>,
+    request_count: Arc<AtomicI64>,
+) {
+    while let Some(frame) = read_request(&mut socket).await {
         let (header, body) = RequestHeader::decode(&frame).unwrap();
         if header.key == ApiKey::ApiVersions.number() {
-            tell_versions(&mut socket, &frame).await;
+            send_api_versions(&mut socket, &frame).await;
             continue;
         }
         let encoded = match ApiKey::from_number(header.key) {
-            Some(ApiKey::Metadata) => encode(ApiKey::Metadata, &header, &cluster),
-            Some(ApiKey::Fetch) => encode(ApiKey::Fetch, &header, &nothing_new()),
+            Some(ApiKey::Metadata) => encode_response(ApiKey::Metadata, &header, &cluster),
+            Some(ApiKey::Fetch) => encode_response(ApiKey::Fetch, &header, &empty_fetch_response()),
             Some(ApiKey::Produce) => {
                 let epoch = request_count.fetch_add(1, Ordering::Relaxed) + 1;
-                encode(ApiKey::Produce, &header, &moved(epoch.try_into().unwrap()))
+                encode_response(
+                    ApiKey::Produce,
+                    &header,
+                    &not_leader_response(epoch.try_into().unwrap()),
+                )
             }
             _ => {
                 let request = ListOffsetsRequest::decode(header.version, body).unwrap();
@@ -128,7 +139,7 @@ async fn serve(mut socket: TcpStream, cluster: MetadataResponse<'static>, reques
                     (_, 0) => -1,
                     (_, _) => 5,
                 };
-                encode(ApiKey::ListOffsets, &header, &listed(offset))
+                encode_response(ApiKey::ListOffsets, &header, &list_offsets_response(offset))
             }
         };
         socket.write_all(&encoded).await.unwrap();
@@ -136,7 +147,7 @@ async fn serve(mut socket: TcpStream, cluster: MetadataResponse<'static>, reques
 }
 
 /// Builds the metadata of a cluster with broker 1 and one partition.
-pub(crate) fn metadata/*>metadata_response*/(port: u16, leader: i32) -> MetadataResponse<'static> {
+pub(crate) fn metadata_response(port: u16, leader: i32) -> MetadataResponse<'static> {
     let broker = MetadataResponseBroker {
         node_id: 1,
         host: "127.0.0.1",
@@ -161,7 +172,7 @@ pub(crate) fn metadata/*>metadata_response*/(port: u16, leader: i32) -> Metadata
 }
 
 /// Builds a refusal of a Produce request that names broker 1 as the leader of `epoch`.
-fn moved/*>not_leader_response*/(epoch: i32) -> ProduceResponse<'static> {
+fn not_leader_response(epoch: i32) -> ProduceResponse<'static> {
     let partition = PartitionProduceResponse {
         error_code: ErrorCode::NOT_LEADER_OR_FOLLOWER,
         current_leader: LeaderIdAndEpoch {
@@ -181,7 +192,7 @@ fn moved/*>not_leader_response*/(epoch: i32) -> ProduceResponse<'static> {
     }
 }
 
-fn nothing_new/*>empty_fetch_response*/() -> FetchResponse<'static> {
+fn empty_fetch_response() -> FetchResponse<'static> {
     let partition = PartitionData {
         high_watermark: 5,
         ..Default::default()
@@ -197,7 +208,7 @@ fn nothing_new/*>empty_fetch_response*/() -> FetchResponse<'static> {
     }
 }
 
-pub(crate) fn listed/*>list_offsets_response*/(offset: i64) -> ListOffsetsResponse<'static> {
+pub(crate) fn list_offsets_response(offset: i64) -> ListOffsetsResponse<'static> {
     let partition = ListOffsetsPartitionResponse {
         offset,
         ..Default::default()
@@ -213,12 +224,12 @@ pub(crate) fn listed/*>list_offsets_response*/(offset: i64) -> ListOffsetsRespon
 }
 
 /// Returns options whose timeouts are longer than any test.
-pub(crate) fn never_times_out() -> crate::Options {
+pub(crate) fn never_times_out() -> crate::ClientOptions {
     let hour = std::time::Duration::from_secs(3600);
-    crate::Options {
+    crate::ClientOptions {
         connect_timeout: hour,
         request_timeout: hour,
         retry_for: hour,
-        ..crate::Options::default()
+        ..crate::ClientOptions::default()
     }
 }

@@ -1,15 +1,15 @@
-//! The wire format of a [`Caller`] between nodes, from feature level 6 on. The format is frozen: a
-//! change needs a new version.
+//! The wire format of a [`CallerIdentity`] between nodes, from feature level 6 on. The format is
+//! frozen: a change needs a new version.
 
 use bytes::Bytes;
 use corelog_base::Principal;
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 
-use crate::codec::aligned;
+use crate::codec::copy_aligned;
 use crate::v5::CredentialV1;
-use crate::{Caller, StoredLogin};
+use crate::{CallerIdentity, StoredLogin};
 
-/// The wire form of a [`Caller`].
+/// The wire form of a [`CallerIdentity`].
 #[derive(Archive, Serialize, Deserialize)]
 struct CallerV1 {
     /// The principal's name, without `User:`.
@@ -21,12 +21,12 @@ struct CallerV1 {
 }
 
 /// Encodes a client's identity, so that its request can be forwarded to the controller.
-pub fn encode_caller(caller: &Caller) -> Bytes {
+pub fn encode_caller(caller: &CallerIdentity) -> Bytes {
     let login = caller.login.as_ref();
     let archive = rkyv::to_bytes::<rancor::Error>(&CallerV1 {
         name: caller.principal.name().to_owned(),
         address: caller.address.to_string(),
-        needs_no_acl: caller.needs_no_acl,
+        needs_no_acl: caller.bypasses_acls,
         login: login.map(|login| (CredentialV1::from(&login.credential), login.is_cleartext)),
     });
     archive
@@ -36,8 +36,8 @@ pub fn encode_caller(caller: &Caller) -> Bytes {
 }
 
 /// Decodes the result of [`encode_caller`]. Returns `None` if the bytes are malformed.
-pub fn decode_caller(archive: &[u8]) -> Option<Caller> {
-    let caller = rkyv::from_bytes::<CallerV1, rancor::Error>(&aligned(archive)).ok()?;
+pub fn decode_caller(archive: &[u8]) -> Option<CallerIdentity> {
+    let caller = rkyv::from_bytes::<CallerV1, rancor::Error>(&copy_aligned(archive)).ok()?;
     let login = match caller.login {
         Some((credential, is_cleartext)) => Some(StoredLogin {
             credential: credential.try_into().ok()?,
@@ -45,10 +45,10 @@ pub fn decode_caller(archive: &[u8]) -> Option<Caller> {
         }),
         None => None,
     };
-    Some(Caller {
+    Some(CallerIdentity {
         principal: Principal::user(&caller.name),
         address: caller.address.parse().ok()?,
-        needs_no_acl: caller.needs_no_acl,
+        bypasses_acls: caller.needs_no_acl,
         login,
     })
 }

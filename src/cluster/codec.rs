@@ -24,8 +24,9 @@ use rkyv::util::AlignedVec;
 use corelog_base::{NodeId, TopicId};
 
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL, LEVEL_FEATURE, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_MIRRORS,
-    LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, Node, Record, Snapshot, TopicCreated,
+    ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, LEVEL_FEATURE, LEVEL_OF_MIRROR_FACTS,
+    LEVEL_OF_MIRRORS, LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, MetadataRecord, MetadataSnapshot,
+    NodeRegistration, TopicCreated,
 };
 use crate::v1::{
     ClusterV1, ConfigsChangedV1, FeatureV1, NodeV1, PartitionsAddedV1, ProducerIdsV1, SnapshotV1,
@@ -37,10 +38,10 @@ use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
 use crate::v5::{PolicyChangeV1, PolicyRequestV1, SnapshotV5};
 use crate::v6::{MirrorV1, SnapshotV6};
 use crate::v7::{PairChangeV1, SnapshotV7};
-use crate::{ClusterId, Error, Kind, PolicyRequest};
+use crate::{ClusterId, Error, ErrorKind, PolicyRequest};
 
 /// The version of the container layout, in the first two bytes of an entry.
-const FORMAT/*>CONTAINER_FORMAT*/: u16 = 1;
+const CONTAINER_FORMAT: u16 = 1;
 /// The size of the container's header and of each record's header. Records are also aligned to it.
 const HEADER_BYTES: usize = 8;
 
@@ -73,15 +74,15 @@ mod kind {
 /// Encodes records as the payload of one metadata log entry.
 ///
 /// # Panics
-/// If there are more than `u16::MAX` records, or one exceeds `u32::MAX` bytes. Planned changes are
-/// far smaller.
-pub fn encode(records: &[Record]) -> Bytes {
+/// If there are more than `u16::LONG_MAX` records, or one exceeds `u32::LONG_MAX` bytes. Planned
+/// changes are far smaller.
+pub fn encode(records: &[MetadataRecord]) -> Bytes {
     let mut payload = BytesMut::new();
-    payload.put_u16_le(FORMAT);
+    payload.put_u16_le(CONTAINER_FORMAT);
     payload.put_u16_le(u16::try_from(records.len()).expect("plans are bounded"));
     payload.put_u32_le(0);
     for record in records {
-        let (kind, version, archive) = archive(record);
+        let (kind, version, archive) = archive_record(record);
         payload.put_u16_le(kind);
         payload.put_u16_le(version);
         payload.put_u32_le(u32::try_from(archive.len()).expect("plans are bounded"));
@@ -101,30 +102,32 @@ macro_rules! bytes {
 }
 
 /// Serializes one record. Returns its kind, the version of that kind, and the bytes.
-fn archive/*>archive_record*/(record: &Record) -> (u16, u16, AlignedVec) {
+fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
     match record {
-        Record::Cluster(id) => (kind::CLUSTER, 1, bytes!(&ClusterV1 { id: id.0 })),
-        Record::Node(node) => (kind::NODE, 2, bytes!(&NodeV2::from(node))),
-        Record::Voters(voters) => (kind::VOTERS, 1, bytes!(&VotersV1::new(voters))),
-        Record::Learners(learners) => (kind::LEARNERS, 1, bytes!(&VotersV1::new(learners))),
-        Record::Admitted(admitted) => (kind::ADMITTED, 1, bytes!(&AdmittedV1::from(admitted))),
-        Record::NodeRemoved(node) => {
+        MetadataRecord::Cluster(id) => (kind::CLUSTER, 1, bytes!(&ClusterV1 { id: id.0 })),
+        MetadataRecord::Node(node) => (kind::NODE, 2, bytes!(&NodeV2::from(node))),
+        MetadataRecord::Voters(voters) => (kind::VOTERS, 1, bytes!(&VotersV1::new(voters))),
+        MetadataRecord::Learners(learners) => (kind::LEARNERS, 1, bytes!(&VotersV1::new(learners))),
+        MetadataRecord::NodeAdmitted(admitted) => {
+            (kind::ADMITTED, 1, bytes!(&AdmittedV1::from(admitted)))
+        }
+        MetadataRecord::NodeRemoved(node) => {
             let removed = NodeRemovedV1 { node: node.0 };
             (kind::NODE_REMOVED, 1, bytes!(&removed))
         }
-        Record::TopicCreated(topic) => {
+        MetadataRecord::TopicCreated(topic) => {
             let topic = TopicCreatedV1::from(topic);
             (kind::TOPIC_CREATED, 1, bytes!(&topic))
         }
-        Record::PartitionsAdded { topic, partitions } => {
+        MetadataRecord::PartitionsAdded { topic, partitions } => {
             let added = PartitionsAddedV1::new(*topic, partitions);
             (kind::PARTITIONS_ADDED, 1, bytes!(&added))
         }
-        Record::TopicDeleted(topic) => {
+        MetadataRecord::TopicDeleted(topic) => {
             let deleted = TopicDeletedV1 { topic: topic.0 };
             (kind::TOPIC_DELETED, 1, bytes!(&deleted))
         }
-        Record::Moving {
+        MetadataRecord::MoveStarted {
             topic,
             partition,
             moving,
@@ -132,7 +135,7 @@ fn archive/*>archive_record*/(record: &Record) -> (u16, u16, AlignedVec) {
             let moving = MovingV1::new(*topic, *partition, moving);
             (kind::MOVING, 1, bytes!(&moving))
         }
-        Record::Moved {
+        MetadataRecord::MoveCompleted {
             topic,
             partition,
             replicas,
@@ -140,32 +143,40 @@ fn archive/*>archive_record*/(record: &Record) -> (u16, u16, AlignedVec) {
             let moved = MovedV1::new(*topic, *partition, replicas);
             (kind::MOVED, 1, bytes!(&moved))
         }
-        Record::ConfigsChanged(changed) => archive_configs(changed),
-        Record::TopicPinned { topic, is_pinned } => {
+        MetadataRecord::ConfigsChanged(changed) => archive_configs(changed),
+        MetadataRecord::TopicPinned { topic, is_pinned } => {
             let topic = topic.0;
             let is_pinned = *is_pinned;
             let pinned = TopicPinnedV1 { topic, is_pinned };
             (kind::TOPIC_PINNED, 1, bytes!(&pinned))
         }
-        Record::NodeFile(file) => (kind::NODE_FILE, 1, bytes!(&NodeFileV1::from(file))),
-        Record::ClusterSettings(values) => (kind::CLUSTER_SETTINGS, 1, bytes!(&SettingsV1::new(values))),
-        Record::ProducerIds { next } => {
+        MetadataRecord::NodeConfigFile(file) => {
+            (kind::NODE_FILE, 1, bytes!(&NodeFileV1::from(file)))
+        }
+        MetadataRecord::ClusterSettings(values) => {
+            (kind::CLUSTER_SETTINGS, 1, bytes!(&SettingsV1::new(values)))
+        }
+        MetadataRecord::ProducerIds { next } => {
             let next = ProducerIdsV1 { next: *next };
             (kind::PRODUCER_IDS, 1, bytes!(&next))
         }
-        Record::Feature { name, level } => {
+        MetadataRecord::Feature { name, level } => {
             let name = name.clone();
             let level = *level;
             (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
         }
-        Record::Snapshot(snapshot) => archive_snapshot(snapshot),
-        Record::Mirror(topic, target) => (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target))),
-        Record::Pair(change) => (kind::PAIR, 1, bytes!(&PairChangeV1::from(change.clone()))),
-        Record::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
+        MetadataRecord::Snapshot(snapshot) => archive_snapshot(snapshot),
+        MetadataRecord::Mirror(topic, target) => {
+            (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target)))
+        }
+        MetadataRecord::Pair(change) => {
+            (kind::PAIR, 1, bytes!(&PairChangeV1::from(change.clone())))
+        }
+        MetadataRecord::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
 
-/// Serializes a config change like [`archive`]. Group configs have their own record kind.
+/// Serializes a config change like [`archive_record`]. Group configs have their own record kind.
 fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
     match &changed.scope {
         ConfigScope::Group(group) => {
@@ -179,8 +190,9 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
     }
 }
 
-/// Serializes a snapshot like [`archive`], in the newest version that its feature level allows.
-fn archive_snapshot(snapshot: &Snapshot) -> (u16, u16, AlignedVec) {
+/// Serializes a snapshot like [`archive_record`], in the newest version that its feature level
+/// allows.
+fn archive_snapshot(snapshot: &MetadataSnapshot) -> (u16, u16, AlignedVec) {
     match snapshot.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
         LEVEL_OF_MIRROR_FACTS.. => (kind::SNAPSHOT, 7, bytes!(&SnapshotV7::from(snapshot))),
         LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(snapshot))),
@@ -194,20 +206,20 @@ fn archive_snapshot(snapshot: &Snapshot) -> (u16, u16, AlignedVec) {
 ///
 /// # Errors
 /// `Malformed` if the bytes are invalid, or were written by a newer version of corelog.
-pub fn decode(data: &[u8]) -> Result<Vec<Record>, Error> {
-    let ([format, record_count, ..], mut rest) = header(data)?;
-    if format != FORMAT {
+pub fn decode(data: &[u8]) -> Result<Vec<MetadataRecord>, Error> {
+    let ([format, record_count, ..], mut rest) = split_header(data)?;
+    if format != CONTAINER_FORMAT {
         return Err(malformed(format!("container format {format} is unknown")));
     }
     let mut records = Vec::new();
     for _ in 0..record_count {
-        let ([kind, version, length_low, length_high], body) = header(rest)?;
+        let ([kind, version, length_low, length_high], body) = split_header(rest)?;
         let archive_bytes = usize::from(length_low) | usize::from(length_high) << 16;
-        let archive = body.get(..archive_bytes).ok_or_else(truncated)?;
-        records.push(record(kind, version, archive)?);
+        let archive = body.get(..archive_bytes).ok_or_else(truncated_error)?;
+        records.push(decode_record(kind, version, archive)?);
         rest = body
             .get(archive_bytes.next_multiple_of(HEADER_BYTES)..)
-            .ok_or_else(truncated)?;
+            .ok_or_else(truncated_error)?;
     }
     if !rest.is_empty() {
         return Err(malformed(format!(
@@ -220,17 +232,17 @@ pub fn decode(data: &[u8]) -> Result<Vec<Record>, Error> {
 
 /// Splits off a header as four little-endian `u16` words, and returns them with the remaining
 /// bytes.
-fn header/*>split_header*/(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
+fn split_header(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
     let (head, rest) = data
         .split_first_chunk::<HEADER_BYTES>()
-        .ok_or_else(truncated)?;
+        .ok_or_else(truncated_error)?;
     let word = |i: usize| u16::from_le_bytes([head[2 * i], head[2 * i + 1]]);
     Ok(([word(0), word(1), word(2), word(3)], rest))
 }
 
 /// Decodes the archive of one record, whose type is selected by `kind` and `version`.
-fn record/*>decode_record*/(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
-    let aligned = aligned(archive);
+fn decode_record(kind: u16, version: u16, archive: &[u8]) -> Result<MetadataRecord, Error> {
+    let aligned = copy_aligned(archive);
     /// Validates the archive and deserializes it as the given type.
     macro_rules! value {
         ($type:ty) => {
@@ -239,24 +251,26 @@ fn record/*>decode_record*/(kind: u16, version: u16, archive: &[u8]) -> Result<R
         };
     }
     Ok(match (kind, version) {
-        (kind::CLUSTER, 1) => Record::Cluster(ClusterId(value!(ClusterV1).id)),
-        (kind::NODE, 1) => Record::Node(Node::from(value!(NodeV1))),
-        (kind::NODE, 2) => Record::Node(Node::try_from(value!(NodeV2))?),
-        (kind::VOTERS, 1) => Record::Voters(value!(VotersV1).into_members()),
-        (kind::LEARNERS, 1) => Record::Learners(value!(VotersV1).into_members()),
-        (kind::ADMITTED, 1) => Record::Admitted(value!(AdmittedV1).into()),
-        (kind::NODE_REMOVED, 1) => Record::NodeRemoved(NodeId(value!(NodeRemovedV1).node)),
+        (kind::CLUSTER, 1) => MetadataRecord::Cluster(ClusterId(value!(ClusterV1).id)),
+        (kind::NODE, 1) => MetadataRecord::Node(NodeRegistration::from(value!(NodeV1))),
+        (kind::NODE, 2) => MetadataRecord::Node(NodeRegistration::try_from(value!(NodeV2))?),
+        (kind::VOTERS, 1) => MetadataRecord::Voters(value!(VotersV1).into_members()),
+        (kind::LEARNERS, 1) => MetadataRecord::Learners(value!(VotersV1).into_members()),
+        (kind::ADMITTED, 1) => MetadataRecord::NodeAdmitted(value!(AdmittedV1).into()),
+        (kind::NODE_REMOVED, 1) => MetadataRecord::NodeRemoved(NodeId(value!(NodeRemovedV1).node)),
         (kind::TOPIC_CREATED, 1) => {
-            Record::TopicCreated(TopicCreated::from(value!(TopicCreatedV1)))
+            MetadataRecord::TopicCreated(TopicCreated::from(value!(TopicCreatedV1)))
         }
         (kind::PARTITIONS_ADDED, 1) => {
             let (topic, partitions) = value!(PartitionsAddedV1).into_parts();
-            Record::PartitionsAdded { topic, partitions }
+            MetadataRecord::PartitionsAdded { topic, partitions }
         }
-        (kind::TOPIC_DELETED, 1) => Record::TopicDeleted(TopicId(value!(TopicDeletedV1).topic)),
+        (kind::TOPIC_DELETED, 1) => {
+            MetadataRecord::TopicDeleted(TopicId(value!(TopicDeletedV1).topic))
+        }
         (kind::MOVING, 1) => {
             let (topic, partition, moving) = value!(MovingV1).into_parts()?;
-            Record::Moving {
+            MetadataRecord::MoveStarted {
                 topic,
                 partition,
                 moving,
@@ -264,36 +278,52 @@ fn record/*>decode_record*/(kind: u16, version: u16, archive: &[u8]) -> Result<R
         }
         (kind::MOVED, 1) => {
             let (topic, partition, replicas) = value!(MovedV1).into_parts();
-            Record::Moved {
+            MetadataRecord::MoveCompleted {
                 topic,
                 partition,
                 replicas,
             }
         }
         (kind::CONFIGS_CHANGED, 1) => {
-            Record::ConfigsChanged(ConfigsChanged::try_from(value!(ConfigsChangedV1))?)
+            MetadataRecord::ConfigsChanged(ConfigsChanged::try_from(value!(ConfigsChangedV1))?)
         }
         (kind::GROUP_CONFIGURED, 1) => {
-            Record::ConfigsChanged(value!(GroupConfiguredV1).into_changed())
+            MetadataRecord::ConfigsChanged(value!(GroupConfiguredV1).into_configs_changed())
         }
         (kind::TOPIC_PINNED, 1) => value!(TopicPinnedV1).into(),
-        (kind::NODE_FILE, 1) => Record::NodeFile(value!(NodeFileV1).into()),
-        (kind::CLUSTER_SETTINGS, 1) => Record::ClusterSettings(value!(SettingsV1).into_configs()),
-        (kind::PRODUCER_IDS, 1) => Record::ProducerIds {
+        (kind::NODE_FILE, 1) => MetadataRecord::NodeConfigFile(value!(NodeFileV1).into()),
+        (kind::CLUSTER_SETTINGS, 1) => {
+            MetadataRecord::ClusterSettings(value!(SettingsV1).into_configs())
+        }
+        (kind::PRODUCER_IDS, 1) => MetadataRecord::ProducerIds {
             next: value!(ProducerIdsV1).next,
         },
-        (kind::FEATURE, 1) => feature(value!(FeatureV1))?,
-        (kind::SNAPSHOT, 1) => Record::Snapshot(Box::new(Snapshot::from(value!(SnapshotV1)))),
-        (kind::SNAPSHOT, 2) => snapshot(Snapshot::try_from(value!(SnapshotV2))?)?,
-        (kind::SNAPSHOT, 3) => snapshot(Snapshot::try_from(value!(SnapshotV3))?)?,
-        (kind::SNAPSHOT, 4) => snapshot(Snapshot::try_from(value!(SnapshotV4))?)?,
-        (kind::SNAPSHOT, 5) => snapshot(Snapshot::try_from(value!(SnapshotV5))?)?,
-        (kind::SNAPSHOT, 6) => snapshot(Snapshot::try_from(value!(SnapshotV6))?)?,
-        (kind::SNAPSHOT, 7) => snapshot(Snapshot::try_from(value!(SnapshotV7))?)?,
-        (kind::PAIR, 1) => Record::Pair(value!(PairChangeV1).try_into()?),
+        (kind::FEATURE, 1) => checked_feature_record(value!(FeatureV1))?,
+        (kind::SNAPSHOT, 1) => {
+            MetadataRecord::Snapshot(Box::new(MetadataSnapshot::from(value!(SnapshotV1))))
+        }
+        (kind::SNAPSHOT, 2) => {
+            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV2))?)?
+        }
+        (kind::SNAPSHOT, 3) => {
+            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV3))?)?
+        }
+        (kind::SNAPSHOT, 4) => {
+            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV4))?)?
+        }
+        (kind::SNAPSHOT, 5) => {
+            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV5))?)?
+        }
+        (kind::SNAPSHOT, 6) => {
+            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV6))?)?
+        }
+        (kind::SNAPSHOT, 7) => {
+            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV7))?)?
+        }
+        (kind::PAIR, 1) => MetadataRecord::Pair(value!(PairChangeV1).try_into()?),
         (kind::MIRROR, 1) => value!(MirrorV1).into_record()?,
-        (kind::POLICY, 1) => Record::Policy(value!(PolicyChangeV1).try_into()?),
-        _ => return Err(unknown(kind, version)),
+        (kind::POLICY, 1) => MetadataRecord::Policy(value!(PolicyChangeV1).try_into()?),
+        _ => return Err(unknown_record_error(kind, version)),
     })
 }
 
@@ -307,20 +337,20 @@ pub fn encode_policy_request(request: &PolicyRequest) -> Bytes {
 /// # Errors
 /// `Malformed` if the bytes are invalid.
 pub fn decode_policy_request(archive: &[u8]) -> Result<PolicyRequest, Error> {
-    let request = rkyv::from_bytes::<PolicyRequestV1, rancor::Error>(&aligned(archive));
+    let request = rkyv::from_bytes::<PolicyRequestV1, rancor::Error>(&copy_aligned(archive));
     let request = request.map_err(|error| malformed(format!("a request: {error}")))?;
     request.try_into()
 }
 
 /// Copies the bytes into a buffer that is aligned for rkyv. Slices from the log or the network may
 /// have any alignment.
-pub(crate) fn aligned/*>copy_aligned*/(archive: &[u8]) -> AlignedVec<16> {
+pub(crate) fn copy_aligned(archive: &[u8]) -> AlignedVec<16> {
     let mut aligned = AlignedVec::with_capacity(archive.len());
     aligned.extend_from_slice(archive);
     aligned
 }
 
-fn unknown/*>unknown_record_error*/(kind: u16, version: u16) -> Error {
+fn unknown_record_error(kind: u16, version: u16) -> Error {
     malformed(format!(
         "a newer version of corelog wrote a record that this one does not know (kind {kind}, \
          version {version}): start the newer one"
@@ -328,38 +358,38 @@ fn unknown/*>unknown_record_error*/(kind: u16, version: u16) -> Error {
 }
 
 /// Converts a decoded feature to a record, unless [`check_level`] rejects it.
-fn feature/*>checked_feature_record*/(FeatureV1 { name, level }: FeatureV1) -> Result<Record, Error> {
+fn checked_feature_record(FeatureV1 { name, level }: FeatureV1) -> Result<MetadataRecord, Error> {
     check_level(&name, level)?;
-    Ok(Record::Feature { name, level })
+    Ok(MetadataRecord::Feature { name, level })
 }
 
 /// Wraps a decoded snapshot in a record, unless [`check_level`] rejects one of its features.
-fn snapshot/*>checked_snapshot_record*/(snapshot: Snapshot) -> Result<Record, Error> {
+fn checked_snapshot_record(snapshot: MetadataSnapshot) -> Result<MetadataRecord, Error> {
     for (name, level) in &snapshot.features {
         check_level(name, *level)?;
     }
-    Ok(Record::Snapshot(Box::new(snapshot)))
+    Ok(MetadataRecord::Snapshot(Box::new(snapshot)))
 }
 
 /// Rejects a feature level above the highest one that this version supports. Such a cluster may
 /// rely on behaviour that this version lacks.
 fn check_level(feature: &str, level: u16) -> Result<(), Error> {
-    if feature != LEVEL_FEATURE || level <= LEVEL {
+    if feature != LEVEL_FEATURE || level <= FEATURE_LEVEL_MAX {
         return Ok(());
     }
     Err(malformed(format!(
         "the cluster has reached feature level {level}, and this version of corelog knows levels up to \
-         {LEVEL}: start a newer one"
+         {FEATURE_LEVEL_MAX}: start a newer one"
     )))
 }
 
-fn truncated/*>truncated_error*/() -> Error {
+fn truncated_error() -> Error {
     malformed("metadata ends early".into())
 }
 
 /// Creates an error of the kind `Malformed`.
 fn malformed(message: String) -> Error {
-    Error::new(Kind::Malformed, message)
+    Error::new(ErrorKind::Malformed, message)
 }
 
 #[cfg(test)]

@@ -1,28 +1,29 @@
 //! Tests that records survive a round trip, that old formats stay readable, and that invalid bytes
 //! are rejected.
 
-use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
-use corelog_fuzz::{Counting, Fuzz, Seed};
+use corelog_base::{GroupId, NodeId, PartitionIndex, RaftMember, TopicId};
+use corelog_fuzz::{CountingAllocator, Fuzz, Seed};
 
 use super::*;
 use crate::ClusterId;
 use crate::policy::{
-    Acl, AclOperation, Credential, PatternType, Permission, Policy, PolicyChange, QuotaEntity,
-    QuotaKind, QuotaName, ResourceType, ScramMechanism, SecurityEntry,
+    Acl, AclOperation, PatternType, Permission, PolicyChange, QuotaEntity, QuotaKind, QuotaName,
+    ResourceType, ScramMechanism, SecurityEntry, SecurityPolicy, UserCredential,
 };
 use crate::record::{
-    Admitted, ConfigScope, ConfigsChanged, Endpoint, ListenerAddress, MoveReason, Moving, Node,
-    NodeFile, NodeState, Partition, Snapshot, TopicCreated,
+    AdmittedNode, ConfigScope, ConfigsChanged, ListenerAddress, MetadataSnapshot, MoveReason,
+    NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState, PartitionMove,
+    PartitionRegistration, TopicCreated,
 };
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-fn partition(index: i32) -> Partition {
-    Partition {
+fn partition(index: i32) -> PartitionRegistration {
+    PartitionRegistration {
         index: PartitionIndex(index),
         group: GroupId(100 + u64::from(index.unsigned_abs())),
-        replicas: vec![Member {
+        replicas: vec![RaftMember {
             id: 7,
             node: NodeId(1),
         }],
@@ -30,29 +31,29 @@ fn partition(index: i32) -> Partition {
     }
 }
 
-fn moving() -> Moving {
-    let member = |id, node| Member {
+fn moving() -> PartitionMove {
+    let member = |id, node| RaftMember {
         id,
         node: NodeId(node),
     };
-    Moving {
+    PartitionMove {
         target: vec![member(9, 3), member(7, 1)],
-        others: vec![member(8, 2)],
+        leftover_members: vec![member(8, 2)],
         reason: MoveReason::Drain,
         epoch: 6,
     }
 }
 
 /// Returns a snapshot that uses nothing from feature level 3 or above.
-fn snapshot_2/*>level_2_snapshot*/() -> Snapshot {
+fn level_2_snapshot() -> MetadataSnapshot {
     match samples().pop() {
-        Some(Record::Snapshot(image)) => *image,
+        Some(MetadataRecord::Snapshot(image)) => *image,
         other => panic!("{other:?}"),
     }
 }
 
-fn node() -> Node {
-    Node {
+fn node() -> NodeRegistration {
+    NodeRegistration {
         id: NodeId(1),
         host: "a.example".into(),
         port: 9092,
@@ -63,19 +64,19 @@ fn node() -> Node {
         }],
         cores: 4,
         rack: Some("left".into()),
-        peers: Some(Endpoint {
+        peers: Some(NodeEndpoint {
             host: "a.internal".into(),
             port: 9292,
         }),
         native: None,
         incarnation: u64::MAX - 1,
-        versions: 2..=3,
+        supported_levels: 2..=3,
         state: NodeState::Leaving,
     }
 }
 
 /// Returns a record of each kind.
-fn samples() -> Vec<Record> {
+fn samples() -> Vec<MetadataRecord> {
     let node = node();
     let topic = TopicCreated {
         id: TopicId([9; 16]),
@@ -87,89 +88,90 @@ fn samples() -> Vec<Record> {
         scope: ConfigScope::Broker(NodeId(1)),
         changes: [("a".into(), None), ("b".into(), Some("2".into()))].into(),
     };
-    let snapshot = Snapshot {
-        cluster: Some(ClusterId([3; 16])),
+    let snapshot = MetadataSnapshot {
+        cluster_id: Some(ClusterId([3; 16])),
         nodes: vec![node.clone()],
         voters: partition(0).replicas,
         learners: Vec::new(),
         admitted: Vec::new(),
-        members_most: 3,
+        peak_node_count: 3,
         topics: vec![topic.clone()],
         pinned: Vec::new(),
         mirrors: Vec::new(),
         pairs: Vec::new(),
-        brokers: [("c".into(), "3".into())].into(),
-        broker: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
-        groups: [("billing".into(), [("e".into(), "5".into())].into())].into(),
-        files: Vec::new(),
+        broker_defaults: [("c".into(), "3".into())].into(),
+        broker_configs: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
+        group_configs: [("billing".into(), [("e".into(), "5".into())].into())].into(),
+        config_files: Vec::new(),
         cluster_settings: None,
         features: [("metadata".into(), 1)].into(),
         next_group: GroupId(200),
         next_replica: 8,
         next_node: 0,
-        changes: 0,
+        reconfiguration_count: 0,
         members_epoch: 0,
         next_producer: 1000,
-        policy: Policy::default(),
+        policy: SecurityPolicy::default(),
     };
     let mut records = samples_of_level_3(&topic, snapshot.clone());
     records.extend(samples_of_level_5(snapshot.clone()));
     records.extend([
-        Record::Cluster(ClusterId([3; 16])),
-        Record::Node(node),
-        Record::Voters(partition(0).replicas),
-        Record::PartitionsAdded {
+        MetadataRecord::Cluster(ClusterId([3; 16])),
+        MetadataRecord::Node(node),
+        MetadataRecord::Voters(partition(0).replicas),
+        MetadataRecord::PartitionsAdded {
             topic: topic.id,
             partitions: vec![partition(3)],
         },
-        Record::TopicDeleted(topic.id),
-        Record::TopicCreated(topic),
-        Record::ConfigsChanged(ConfigsChanged {
+        MetadataRecord::TopicDeleted(topic.id),
+        MetadataRecord::TopicCreated(topic),
+        MetadataRecord::ConfigsChanged(ConfigsChanged {
             scope: ConfigScope::Group("billing".into()),
             ..changed.clone()
         }),
-        Record::ConfigsChanged(changed),
-        Record::ProducerIds { next: 5 },
-        Record::Feature {
+        MetadataRecord::ConfigsChanged(changed),
+        MetadataRecord::ProducerIds { next: 5 },
+        MetadataRecord::Feature {
             name: "metadata".into(),
             level: 1,
         },
-        Record::Snapshot(Box::new(snapshot)),
+        MetadataRecord::Snapshot(Box::new(snapshot)),
     ]);
     records
 }
 
 /// Returns the records of feature level 5 and above.
-fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
-    let file = NodeFile {
+fn samples_of_level_5(mut snapshot: MetadataSnapshot) -> Vec<MetadataRecord> {
+    let file = NodeConfigFile {
         node: NodeId(1),
         incarnation: 77,
         values: [("f".into(), "6".into())].into(),
-        proposes: ["f".into()].into(),
+        pending_edits: ["f".into()].into(),
     };
-    let settings = snapshot.brokers.clone();
+    let settings = snapshot.broker_defaults.clone();
     snapshot.features = [(LEVEL_FEATURE.into(), 5)].into();
-    (snapshot.files, snapshot.cluster_settings) = (vec![file.clone()], Some(settings.clone()));
+    (snapshot.config_files, snapshot.cluster_settings) =
+        (vec![file.clone()], Some(settings.clone()));
     let topic = snapshot.topics[0].id;
     snapshot.pinned = vec![topic];
     let is_pinned = true;
-    snapshot.policy = Policy::restore(&policy_changes(), [9, 8, 7, 6]);
+    snapshot.policy = SecurityPolicy::restore(&policy_changes(), [9, 8, 7, 6]);
     let mut records = vec![
-        Record::TopicPinned { topic, is_pinned },
-        Record::NodeFile(file),
-        Record::ClusterSettings(settings),
-        Record::Snapshot(Box::new(snapshot.clone())),
+        MetadataRecord::TopicPinned { topic, is_pinned },
+        MetadataRecord::NodeConfigFile(file),
+        MetadataRecord::ClusterSettings(settings),
+        MetadataRecord::Snapshot(Box::new(snapshot.clone())),
     ];
     records.extend(samples_of_level_7(snapshot.clone()));
     records.extend(samples_of_level_6(snapshot));
-    records.extend(policy_changes().into_iter().map(Record::Policy));
+    records.extend(policy_changes().into_iter().map(MetadataRecord::Policy));
     records
 }
 
-fn samples_of_level_6(mut snapshot: Snapshot) -> [Record; 2] {
+fn samples_of_level_6(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 2] {
     let target = corelog_base::MirrorTarget {
         revision: 3,
-        role: corelog_base::Role::Fenced,
+        role: corelog_base::MirrorRole::Fenced,
         generation: 2,
         source: TopicId([4; 16]),
         reverse: true,
@@ -179,21 +181,24 @@ fn samples_of_level_6(mut snapshot: Snapshot) -> [Record; 2] {
     snapshot.features = [(LEVEL_FEATURE.into(), 6)].into();
     snapshot.mirrors = vec![(topic, target.clone())];
     [
-        Record::Mirror(topic, target),
-        Record::Snapshot(Box::new(snapshot)),
+        MetadataRecord::Mirror(topic, target),
+        MetadataRecord::Snapshot(Box::new(snapshot)),
     ]
 }
 
-fn samples_of_level_7(mut snapshot: Snapshot) -> [Record; 2] {
-    let exclusion = corelog_base::Exclusion::PromotedDeleted(TopicId([4; 16]));
+fn samples_of_level_7(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 2] {
+    let exclusion = corelog_base::MirrorExclusion::PromotedDeleted(TopicId([4; 16]));
     let change = corelog_base::PairChange::Exclude("orders".into(), exclusion);
     snapshot.features = [(LEVEL_FEATURE.into(), 7)].into();
     snapshot.pairs = vec![change.clone()];
-    [Record::Pair(change), Record::Snapshot(Box::new(snapshot))]
+    [
+        MetadataRecord::Pair(change),
+        MetadataRecord::Snapshot(Box::new(snapshot)),
+    ]
 }
 
 fn policy_changes() -> Vec<PolicyChange> {
-    let credential = Credential::new(ScramMechanism::Sha256, 4096, b"salt", &[1; 32], &[2; 32]);
+    let credential = UserCredential::new(ScramMechanism::Sha256, 4096, b"salt", &[1; 32], &[2; 32]);
     let acl = |permission| Acl {
         resource_type: ResourceType::Group,
         pattern_type: PatternType::Prefixed,
@@ -220,37 +225,37 @@ fn policy_changes() -> Vec<PolicyChange> {
 }
 
 /// Returns the records for membership changes, which feature level 3 added.
-fn samples_of_level_3(topic: &TopicCreated, mut snapshot: Snapshot) -> Vec<Record> {
-    let admitted = Admitted {
+fn samples_of_level_3(topic: &TopicCreated, mut snapshot: MetadataSnapshot) -> Vec<MetadataRecord> {
+    let admitted = AdmittedNode {
         node: NodeId(4),
         name: "d.internal:9292".into(),
         incarnation: 77,
     };
     snapshot.features = [(LEVEL_FEATURE.into(), 3)].into();
-    snapshot.learners = moving().others;
+    snapshot.learners = moving().leftover_members;
     snapshot.admitted = vec![admitted.clone()];
     snapshot.next_node = 5;
-    (snapshot.changes, snapshot.members_epoch) = (9, 4);
+    (snapshot.reconfiguration_count, snapshot.members_epoch) = (9, 4);
     let mut other = topic.clone();
     other.id = TopicId([8; 16]);
     other.partitions[1].moving = Some(Box::new(moving()));
     other.partitions[2].moving = Some(Box::new(moving()));
     snapshot.topics.push(other);
     vec![
-        Record::Learners(moving().others),
-        Record::Admitted(admitted),
-        Record::NodeRemoved(NodeId(4)),
-        Record::Moving {
+        MetadataRecord::Learners(moving().leftover_members),
+        MetadataRecord::NodeAdmitted(admitted),
+        MetadataRecord::NodeRemoved(NodeId(4)),
+        MetadataRecord::MoveStarted {
             topic: topic.id,
             partition: PartitionIndex(2),
             moving: moving(),
         },
-        Record::Moved {
+        MetadataRecord::MoveCompleted {
             topic: topic.id,
             partition: PartitionIndex(2),
             replicas: moving().target,
         },
-        Record::Snapshot(Box::new(snapshot)),
+        MetadataRecord::Snapshot(Box::new(snapshot)),
     ]
 }
 
@@ -259,9 +264,15 @@ fn every_kind_is_read_as_it_was_written() {
     let records = samples();
     for record in &records {
         let single = std::slice::from_ref(record);
-        assert_eq!(decode(&encode(single)).expect("the encoding is valid"), single);
+        assert_eq!(
+            decode(&encode(single)).expect("the encoding is valid"),
+            single
+        );
     }
-    assert_eq!(decode(&encode(&records)).expect("the encoding is valid"), records);
+    assert_eq!(
+        decode(&encode(&records)).expect("the encoding is valid"),
+        records
+    );
     assert_eq!(decode(&encode(&[])).expect("the encoding is valid"), []);
 }
 
@@ -330,33 +341,33 @@ fn unhex(text: &str) -> Vec<u8> {
 
 #[test]
 fn what_the_first_release_wrote_is_read() {
-    let node = Node {
+    let node = NodeRegistration {
         id: NodeId(1),
         host: "a.example".into(),
         port: 9092,
         cores: 4,
         rack: Some("left".into()),
-        versions: 1..=1,
-        ..Node::default()
+        supported_levels: 1..=1,
+        ..NodeRegistration::default()
     };
     assert_eq!(
         decode(&unhex(NODE_V1)),
-        Ok(vec![Record::Node(node.clone())])
+        Ok(vec![MetadataRecord::Node(node.clone())])
     );
-    let mut expected = snapshot_2();
+    let mut expected = level_2_snapshot();
     expected.nodes = vec![node];
     expected.voters = Vec::new();
-    expected.groups.clear();
-    expected.members_most = 1;
+    expected.group_configs.clear();
+    expected.peak_node_count = 1;
     assert_eq!(
         decode(&unhex(SNAPSHOT_V1)),
-        Ok(vec![Record::Snapshot(Box::new(expected))])
+        Ok(vec![MetadataRecord::Snapshot(Box::new(expected))])
     );
 }
 
 #[test]
 fn a_cluster_of_level_2_gets_snapshots_that_its_nodes_can_read() {
-    let snapshot = [Record::Snapshot(Box::new(snapshot_2()))];
+    let snapshot = [MetadataRecord::Snapshot(Box::new(level_2_snapshot()))];
     assert_eq!(encode(&snapshot), unhex(SNAPSHOT_V2));
     assert_eq!(decode(&unhex(SNAPSHOT_V2)).unwrap(), snapshot);
 }
@@ -371,17 +382,23 @@ fn what_a_newer_version_wrote_is_refused_with_what_to_do() {
         assert!(message.contains("newer version of corelog"), "{message}");
         assert!(message.contains("start the newer one"), "{message}");
     }
-    let level = Record::Feature {
+    let level = MetadataRecord::Feature {
         name: LEVEL_FEATURE.into(),
-        level: LEVEL + 1,
+        level: FEATURE_LEVEL_MAX + 1,
     };
-    let snapshot = Record::Snapshot(Box::new(Snapshot {
-        features: [(LEVEL_FEATURE.into(), LEVEL + 1)].into(),
-        ..Snapshot::default()
+    let snapshot = MetadataRecord::Snapshot(Box::new(MetadataSnapshot {
+        features: [(LEVEL_FEATURE.into(), FEATURE_LEVEL_MAX + 1)].into(),
+        ..MetadataSnapshot::default()
     }));
     for record in [level, snapshot] {
         let message = refused(&encode(&[record]));
-        assert!(message.contains(&format!("level {}", LEVEL + 1)), "{message}");
-        assert!(message.contains(&format!("up to {LEVEL}")), "{message}");
+        assert!(
+            message.contains(&format!("level {}", FEATURE_LEVEL_MAX + 1)),
+            "{message}"
+        );
+        assert!(
+            message.contains(&format!("up to {FEATURE_LEVEL_MAX}")),
+            "{message}"
+        );
     }
 }

@@ -6,7 +6,7 @@ use crate::acl_terms::ResourceType;
 
 /// The category of an [`Error`]. The Kafka listener maps each to a Kafka error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// A topic's name is illegal or collides with another one's.
     InvalidTopic,
     TopicExists,
@@ -24,11 +24,11 @@ pub enum Kind/*>ErrorKind*/ {
     /// A limit of this cluster would be exceeded.
     PolicyViolation,
     /// There is no reassignment to cancel.
-    NothingMoves/*>NoReassignmentInProgress*/,
+    NoReassignmentInProgress,
     /// `delete.topic.enable` is false.
     DeletionDisabled,
     /// The change needs a higher feature level than the cluster has finalized.
-    LevelTooLow/*>FeatureLevelTooLow*/,
+    FeatureLevelTooLow,
     /// The user name, iteration count, salt or keys of a SCRAM credential are invalid.
     UnacceptableCredential,
     /// The user has no credential for this mechanism.
@@ -45,12 +45,12 @@ pub enum Kind/*>ErrorKind*/ {
 /// A rejected metadata change or a decoding failure, with a message for the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     pub message: String,
 }
 
 impl Error {
-    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
             message: message.into(),

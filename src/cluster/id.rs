@@ -8,7 +8,8 @@ use std::str::FromStr;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClusterId(pub [u8; 16]);
 
-const ALPHABET/*>BASE64_URL_ALPHABET*/: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const BASE64_URL_ALPHABET: &[u8; 64] =
+    b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl ClusterId {
     /// Creates a version 4 UUID from random bytes.
@@ -28,9 +29,9 @@ impl fmt::Display for ClusterId {
         let mut text = String::with_capacity(22);
         for digit in 0..21u32 {
             let value = (bits >> (122 - 6 * digit)) & 63;
-            text.push(ALPHABET[value as usize] as char);
+            text.push(BASE64_URL_ALPHABET[value as usize] as char);
         }
-        text.push(ALPHABET[((bits & 3) << 4) as usize] as char);
+        text.push(BASE64_URL_ALPHABET[((bits & 3) << 4) as usize] as char);
         f.write_str(&text)
     }
 }
@@ -44,7 +45,10 @@ impl FromStr for ClusterId {
         }
         let mut bits = 0u128;
         for (i, byte) in text.bytes().enumerate() {
-            let value = ALPHABET.iter().position(|a| *a == byte).ok_or(())? as u128;
+            let value = BASE64_URL_ALPHABET
+                .iter()
+                .position(|a| *a == byte)
+                .ok_or(())? as u128;
             if i < 21 {
                 bits = (bits << 6) | value;
             } else if value & 15 == 0 {

@@ -1,13 +1,13 @@
 //! The metadata image: the state that results from applying all records so far.
 
 mod change;
+mod cluster_settings;
+mod config_warnings;
 mod configs;
 mod cordons;
 mod dead_letters;
 mod describe;
-mod doubts/*>config_warnings*/;
 mod enforcement;
-mod files/*>cluster_settings*/;
 mod members;
 mod pairs;
 mod policy;
@@ -18,30 +18,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corelog_base::{
-    GroupId, Member, MirrorTarget, NodeId, PartitionIndex, SourceSettings, TopicId,
+    GroupId, MirrorTarget, NodeId, PartitionIndex, RaftMember, SourceSettings, TopicId,
 };
 
-pub use self::change::Change;
-use self::configs::keep_durable;
+pub use self::change::MetadataChange;
+use self::configs::protect_internal_topic;
 pub use self::describe::{ConfigSynonym, DescribedConfig};
-pub use self::enforcement::{ACL_SCOPE_FEATURE, AclScope, AclStance};
-use self::pairs::Pairs;
-use crate::config::{Configs, Layers, Local};
-use crate::load::Load;
-use crate::names::collision_key;
-use crate::policy::Policy;
+pub use self::enforcement::{ACL_SCOPE_FEATURE, AclScope, NodeAclMode};
+use self::pairs::MirrorPairs;
+use crate::config::{ConfigLayers, Configs, StaticBrokerConfig};
+use crate::load::ClusterLoad;
+use crate::policy::SecurityPolicy;
 use crate::record::{
-    Admitted, LEVEL_FEATURE, Moving, Node, NodeFile, Partition, Record, TopicCreated,
+    AdmittedNode, LEVEL_FEATURE, MetadataRecord, NodeConfigFile, NodeRegistration, PartitionMove,
+    PartitionRegistration, TopicCreated,
 };
+use crate::topic_names::collision_key;
 use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
 
 /// The metadata of one topic: its partitions, its configs, and the effective settings that follow
 /// from them.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Topic/*>TopicImage*/ {
+pub struct TopicImage {
     pub id: TopicId,
     pub name: String,
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionRegistration>,
     /// The configs that are set on the topic itself.
     configs: Configs,
     settings: TopicSettings,
@@ -53,14 +54,14 @@ pub struct Topic/*>TopicImage*/ {
     source_settings: SourceSettings,
 }
 
-impl Topic {
+impl TopicImage {
     /// Returns the partitions, ordered by index.
-    pub fn partitions(&self) -> &[Partition] {
+    pub fn partitions(&self) -> &[PartitionRegistration] {
         &self.partitions
     }
 
     #[inline]
-    pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
+    pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionRegistration> {
         self.partitions.get(usize::try_from(index.0).ok()?)
     }
 
@@ -70,7 +71,7 @@ impl Topic {
     }
 
     /// Returns the number of replicas of the first partition, or its target number during a move.
-    pub fn replication/*>replication_factor*/(&self) -> usize {
+    pub fn replication_factor(&self) -> usize {
         self.partitions.first().map_or(0, |p| p.target().len())
     }
 
@@ -95,43 +96,43 @@ impl Topic {
     }
 
     /// Returns whether the planner may move the topic's replicas to balance racks, disks and nodes.
-    pub fn is_balanced/*>allows_balancing*/(&self) -> bool {
-        self.settings.balances && !self.is_pinned
+    pub fn allows_balancing(&self) -> bool {
+        self.settings.balancing_enabled && !self.is_pinned
     }
 }
 
 /// All cluster metadata as of one position in the metadata log. A clone shares the topics with the
 /// original.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Image/*>MetadataImage*/ {
+pub struct MetadataImage {
     /// The local node's static configuration. It is not replicated.
-    local: Arc<Local>,
-    cluster/*>cluster_id*/: Option<ClusterId>,
-    nodes: BTreeMap<NodeId, Node>,
+    local: Arc<StaticBrokerConfig>,
+    cluster_id: Option<ClusterId>,
+    nodes: BTreeMap<NodeId, NodeRegistration>,
     /// The target voters of the controller quorum.
-    voters: Vec<Member>,
+    voters: Vec<RaftMember>,
     /// The target non-voting replicas of the metadata group.
-    learners: Vec<Member>,
+    learners: Vec<RaftMember>,
     /// The nodes that may join and have not registered yet.
-    admitted: BTreeMap<NodeId, Admitted>,
+    admitted: BTreeMap<NodeId, AdmittedNode>,
     /// The largest number of nodes that the cluster has ever had.
-    members_most/*>peak_node_count*/: u32,
+    peak_node_count: u32,
     /// The replica and leader counts per core, derived from `nodes` and `topics`.
-    load: Load,
+    load: ClusterLoad,
     /// The partitions with a move in progress, derived from `topics`.
     moving: BTreeSet<(TopicId, PartitionIndex)>,
-    topics: BTreeMap<TopicId, Arc<Topic>>,
-    names/*>topic_ids_by_name*/: BTreeMap<Arc<str>, TopicId>,
+    topics: BTreeMap<TopicId, Arc<TopicImage>>,
+    topic_ids_by_name: BTreeMap<Arc<str>, TopicId>,
     /// The topics by their names with `.` replaced by `_`. These keys must be unique too.
-    collisions/*>topic_ids_by_collision_key*/: BTreeMap<String, TopicId>,
+    topic_ids_by_collision_key: BTreeMap<String, TopicId>,
     /// The dynamic configs for all brokers.
-    brokers/*>broker_defaults*/: Configs,
+    broker_defaults: Configs,
     /// The dynamic configs of individual brokers.
-    broker/*>broker_configs*/: BTreeMap<NodeId, Configs>,
+    broker_configs: BTreeMap<NodeId, Configs>,
     /// The configs of consumer groups, by group id.
-    groups/*>group_configs*/: BTreeMap<String, Configs>,
+    group_configs: BTreeMap<String, Configs>,
     /// The cluster-wide settings in each node's configuration file, as the node has reported them.
-    files/*>config_files*/: BTreeMap<NodeId, NodeFile>,
+    config_files: BTreeMap<NodeId, NodeConfigFile>,
     /// The recorded cluster-wide settings, which replace those in the nodes' files.
     cluster_settings: Option<Configs>,
     /// The effective settings of the local broker.
@@ -146,55 +147,55 @@ pub struct Image/*>MetadataImage*/ {
     next_node: i32,
     /// The number of membership changes started so far, in partitions and in the metadata group.
     /// Each takes its epoch from this counter.
-    changes/*>reconfiguration_count*/: u32,
+    reconfiguration_count: u32,
     /// The epoch of the latest change to `voters` or `learners`.
     members_epoch: u32,
     /// The first producer id that has not been allocated.
     next_producer: i64,
     partition_count: u64,
     /// The users, ACLs, quotas and security entries.
-    policy: Policy,
-    pairs: Arc<Pairs>,
+    policy: SecurityPolicy,
+    pairs: Arc<MirrorPairs>,
 }
 
-impl Default for Image {
+impl Default for MetadataImage {
     fn default() -> Self {
-        Self::new(Arc::new(Local::default()))
+        Self::new(Arc::new(StaticBrokerConfig::default()))
     }
 }
 
-impl Image {
+impl MetadataImage {
     /// Creates an empty image, to which no record has been applied.
-    pub fn new(local: Arc<Local>) -> Self {
+    pub fn new(local: Arc<StaticBrokerConfig>) -> Self {
         let mut image = Self {
             local,
-            cluster: None,
+            cluster_id: None,
             nodes: BTreeMap::new(),
             voters: Vec::new(),
             learners: Vec::new(),
             admitted: BTreeMap::new(),
-            members_most: 0,
-            load: Load::default(),
+            peak_node_count: 0,
+            load: ClusterLoad::default(),
             moving: BTreeSet::new(),
             topics: BTreeMap::new(),
-            names: BTreeMap::new(),
-            collisions: BTreeMap::new(),
-            brokers: Configs::new(),
-            broker: BTreeMap::new(),
-            groups: BTreeMap::new(),
-            files: BTreeMap::new(),
+            topic_ids_by_name: BTreeMap::new(),
+            topic_ids_by_collision_key: BTreeMap::new(),
+            broker_defaults: Configs::new(),
+            broker_configs: BTreeMap::new(),
+            group_configs: BTreeMap::new(),
+            config_files: BTreeMap::new(),
             cluster_settings: None,
-            settings: BrokerSettings::resolve(&Layers::default()),
+            settings: BrokerSettings::resolve(&ConfigLayers::default()),
             features: BTreeMap::new(),
             // Group 0 is the metadata group, and 0 is not a valid replica id.
             next_group: GroupId(1),
             next_replica: 1,
             next_node: 1,
-            changes: 0,
+            reconfiguration_count: 0,
             members_epoch: 0,
             next_producer: 0,
             partition_count: 0,
-            policy: Policy::default(),
+            policy: SecurityPolicy::default(),
             pairs: Arc::default(),
         };
         image.settings = BrokerSettings::resolve(&image.layers());
@@ -203,26 +204,26 @@ impl Image {
 
     /// Returns the cluster id, or `None` before the first record.
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.cluster
+        self.cluster_id
     }
 
     /// Returns the registered nodes, ordered by id.
-    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeRegistration> {
         self.nodes.values()
     }
 
     #[inline]
-    pub fn node(&self, id: NodeId) -> Option<&Node> {
+    pub fn node(&self, id: NodeId) -> Option<&NodeRegistration> {
         self.nodes.get(&id)
     }
 
     /// Returns the target voters of the controller quorum. Empty until they are recorded.
-    pub fn voters(&self) -> &[Member] {
+    pub fn voters(&self) -> &[RaftMember] {
         &self.voters
     }
 
     /// Returns the target non-voting replicas of the metadata group.
-    pub fn learners(&self) -> &[Member] {
+    pub fn learners(&self) -> &[RaftMember] {
         &self.learners
     }
 
@@ -234,24 +235,26 @@ impl Image {
 
     /// Returns the number of membership changes started so far, in partitions and in the metadata
     /// group.
-    pub fn changes/*>reconfiguration_count*/(&self) -> u32 {
-        self.changes
+    pub fn reconfiguration_count(&self) -> u32 {
+        self.reconfiguration_count
     }
 
     /// Returns the nodes that may join and have not registered yet.
-    pub fn admitted(&self) -> impl Iterator<Item = &Admitted> {
+    pub fn admitted(&self) -> impl Iterator<Item = &AdmittedNode> {
         self.admitted.values()
     }
 
     /// Returns the cluster's feature level, which determines the records and peer messages in use.
     /// Every node supports it.
     #[inline]
-    pub fn level/*>feature_level*/(&self) -> u16 {
+    pub fn feature_level(&self) -> u16 {
         self.features.get(LEVEL_FEATURE).copied().unwrap_or(1)
     }
 
     /// Returns each move in progress, with its topic and partition.
-    pub fn moves(&self) -> impl Iterator<Item = (&Topic, &Partition, &Moving)> {
+    pub fn moves(
+        &self,
+    ) -> impl Iterator<Item = (&TopicImage, &PartitionRegistration, &PartitionMove)> {
         self.moving.iter().filter_map(|(topic, partition)| {
             let topic = self.topic(*topic)?;
             let partition = topic.partition(*partition)?;
@@ -262,32 +265,36 @@ impl Image {
     /// Returns the highest possible replication factor for a new partition: the number of nodes
     /// that are not leaving, including initial members that have not registered yet.
     pub fn replicas_max(&self) -> usize {
-        self.hosts().count()
+        self.placement_candidates().count()
     }
 
     /// Returns the replica and leader counts of each core.
-    pub(crate) fn load(&self) -> &Load {
+    pub(crate) fn load(&self) -> &ClusterLoad {
         &self.load
     }
 
     /// Returns all topics, ordered by name.
-    pub fn topics(&self) -> impl Iterator<Item = &Topic> {
-        self.names.values().filter_map(|id| self.topic(*id))
+    pub fn topics(&self) -> impl Iterator<Item = &TopicImage> {
+        self.topic_ids_by_name
+            .values()
+            .filter_map(|id| self.topic(*id))
     }
 
     #[inline]
-    pub fn topic(&self, id: TopicId) -> Option<&Topic> {
+    pub fn topic(&self, id: TopicId) -> Option<&TopicImage> {
         self.topics.get(&id).map(|topic| &**topic)
     }
 
     #[inline]
-    pub fn topic_named(&self, name: &str) -> Option<&Topic> {
-        self.names.get(name).and_then(|id| self.topic(*id))
+    pub fn topic_named(&self, name: &str) -> Option<&TopicImage> {
+        self.topic_ids_by_name
+            .get(name)
+            .and_then(|id| self.topic(*id))
     }
 
     /// Returns the topic whose name equals `name` if `.` and `_` count as the same character.
-    pub(crate) fn colliding/*>colliding_topic*/(&self, name: &str) -> Option<&Topic> {
-        let id = self.collisions.get(&collision_key(name))?;
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&TopicImage> {
+        let id = self.topic_ids_by_collision_key.get(&collision_key(name))?;
         self.topic(*id)
     }
 
@@ -297,7 +304,7 @@ impl Image {
     }
 
     /// Returns the effective settings of a topic, or the defaults if the topic doesn't exist.
-    pub fn settings/*>topic_settings*/(&self, topic: TopicId) -> TopicSettings {
+    pub fn topic_settings(&self, topic: TopicId) -> TopicSettings {
         match self.topic(topic) {
             Some(topic) => topic.settings.clone(),
             None => TopicSettings::resolve(&Configs::new(), &self.layers()),
@@ -310,41 +317,41 @@ impl Image {
     }
 
     /// Returns the local node's id and static configuration.
-    pub fn local(&self) -> &Local {
+    pub fn local(&self) -> &StaticBrokerConfig {
         &self.local
     }
 
     /// Returns the dynamic configs that are set for all brokers.
-    pub fn brokers_configs/*>broker_defaults*/(&self) -> &BTreeMap<String, String> {
-        &self.brokers
+    pub fn broker_defaults(&self) -> &BTreeMap<String, String> {
+        &self.broker_defaults
     }
 
     /// Returns the dynamic configs that are set for one broker, if any.
     pub fn broker_configs(&self, node: NodeId) -> Option<&BTreeMap<String, String>> {
-        self.broker.get(&node)
+        self.broker_configs.get(&node)
     }
 
     /// Returns the configs that are set on a consumer group, if any.
     pub fn group_configs(&self, group: &str) -> Option<&BTreeMap<String, String>> {
-        self.groups.get(group)
+        self.group_configs.get(group)
     }
 
     /// Returns the ids of the groups on which configs are set.
     pub fn configured_groups(&self) -> impl Iterator<Item = &str> {
-        self.groups.keys().map(String::as_str)
+        self.group_configs.keys().map(String::as_str)
     }
 
     /// Returns the effective settings of a group, or `None` if it has no configs and uses the
     /// defaults.
-    pub fn own_group_settings/*>custom_group_settings*/(&self, group: &str) -> Option<GroupSettings> {
-        let configs = self.groups.get(group)?;
+    pub fn custom_group_settings(&self, group: &str) -> Option<GroupSettings> {
+        let configs = self.group_configs.get(group)?;
         Some(GroupSettings::resolve(configs, &self.layers()))
     }
 
     /// Returns the effective settings of a group.
     pub fn group_settings(&self, group: &str) -> GroupSettings {
-        let custom = self.own_group_settings(group);
-        custom.unwrap_or(self.settings.each_group)
+        let custom = self.custom_group_settings(group);
+        custom.unwrap_or(self.settings.group_defaults)
     }
 
     /// Returns the finalized level of each feature.
@@ -375,13 +382,13 @@ impl Image {
     }
 
     /// Returns the config layers of the local broker.
-    pub(crate) fn layers(&self) -> Layers<'_> {
-        Layers {
-            broker: self.broker.get(&self.local.node()),
-            brokers: Some(&self.brokers),
+    pub(crate) fn layers(&self) -> ConfigLayers<'_> {
+        ConfigLayers {
+            per_broker: self.broker_configs.get(&self.local.node()),
+            broker_defaults: Some(&self.broker_defaults),
             local: Some(&self.local),
             cluster: self.cluster_settings.as_ref(),
-            members_most: self.members_most,
+            peak_node_count: self.peak_node_count,
         }
     }
 
@@ -390,78 +397,78 @@ impl Image {
     /// # Panics
     /// If the record contradicts the image, for example by an unknown topic or a gap between
     /// partitions. That is a bug, because each record is planned against the image that it changes.
-    pub fn apply(&mut self, record: &Record) -> Change {
+    pub fn apply(&mut self, record: &MetadataRecord) -> MetadataChange {
         match record {
-            Record::Cluster(id) => {
+            MetadataRecord::Cluster(id) => {
                 assert!(
-                    self.cluster.is_none_or(|current| current == *id),
+                    self.cluster_id.is_none_or(|current| current == *id),
                     "the cluster id never changes"
                 );
-                self.cluster = Some(*id);
-                Change::Nothing
+                self.cluster_id = Some(*id);
+                MetadataChange::Nothing
             }
-            Record::Node(node) => {
-                self.register(node);
-                Change::Nothing
+            MetadataRecord::Node(node) => {
+                self.register_node(node);
+                MetadataChange::Nothing
             }
-            Record::Voters(voters) => self.choose_voters(voters),
-            Record::Learners(learners) => self.choose_learners(learners),
-            Record::Admitted(admitted) => self.admit(admitted),
-            Record::NodeRemoved(node) => self.forget(*node),
-            Record::TopicCreated(created) => {
-                self.insert(created);
-                Change::TopicCreated { topic: created.id }
+            MetadataRecord::Voters(voters) => self.set_voters(voters),
+            MetadataRecord::Learners(learners) => self.set_learners(learners),
+            MetadataRecord::NodeAdmitted(admitted) => self.admit(admitted),
+            MetadataRecord::NodeRemoved(node) => self.remove_node(*node),
+            MetadataRecord::TopicCreated(created) => {
+                self.insert_topic(created);
+                MetadataChange::TopicCreated { topic: created.id }
             }
-            Record::PartitionsAdded { topic, partitions } => {
+            MetadataRecord::PartitionsAdded { topic, partitions } => {
                 self.add_partitions(*topic, partitions);
-                Change::PartitionsAdded { topic: *topic }
+                MetadataChange::PartitionsAdded { topic: *topic }
             }
-            Record::TopicDeleted(topic) => self.remove(*topic),
-            Record::Moving {
+            MetadataRecord::TopicDeleted(topic) => self.remove_topic(*topic),
+            MetadataRecord::MoveStarted {
                 topic,
                 partition,
                 moving,
             } => self.begin_move(*topic, *partition, moving),
-            Record::Moved {
+            MetadataRecord::MoveCompleted {
                 topic,
                 partition,
                 replicas,
             } => self.end_move(*topic, *partition, replicas),
-            Record::ConfigsChanged(changed) => self.configure(changed),
-            Record::TopicPinned { topic, is_pinned } => self.pin(*topic, *is_pinned),
-            Record::Mirror(topic, target) => self.set_mirror(*topic, target),
-            Record::Pair(change) => self.change_pair(change),
-            Record::NodeFile(file) => self.note_file(file),
-            Record::ClusterSettings(values) => self.record_settings(values),
-            Record::ProducerIds { next } => {
+            MetadataRecord::ConfigsChanged(changed) => self.apply_config_changes(changed),
+            MetadataRecord::TopicPinned { topic, is_pinned } => self.set_pinned(*topic, *is_pinned),
+            MetadataRecord::Mirror(topic, target) => self.set_mirror(*topic, target),
+            MetadataRecord::Pair(change) => self.apply_pair_change(change),
+            MetadataRecord::NodeConfigFile(file) => self.set_config_file(file),
+            MetadataRecord::ClusterSettings(values) => self.set_cluster_settings(values),
+            MetadataRecord::ProducerIds { next } => {
                 assert!(
                     *next >= self.next_producer,
                     "producer ids are never given twice"
                 );
                 self.next_producer = *next;
-                Change::Nothing
+                MetadataChange::Nothing
             }
-            Record::Feature { name, level } => {
+            MetadataRecord::Feature { name, level } => {
                 self.features.insert(name.clone(), *level);
-                Change::Nothing
+                MetadataChange::Nothing
             }
-            Record::Policy(change) => {
+            MetadataRecord::Policy(change) => {
                 self.policy.apply(change);
-                Change::Nothing
+                MetadataChange::Nothing
             }
-            Record::Snapshot(snapshot) => {
+            MetadataRecord::Snapshot(snapshot) => {
                 self.restore(snapshot);
-                Change::Everything
+                MetadataChange::Everything
             }
         }
     }
 
     /// Adds a new topic, and updates the indexes and counters.
-    fn insert/*>insert_topic*/(&mut self, created: &TopicCreated) {
-        self.count(created.id, 0, &created.partitions);
+    fn insert_topic(&mut self, created: &TopicCreated) {
+        self.account_for_partitions(created.id, 0, &created.partitions);
         let mut configs = created.configs.clone();
-        keep_durable(&created.name, &mut configs);
-        let topic = Topic {
+        protect_internal_topic(&created.name, &mut configs);
+        let topic = TopicImage {
             id: created.id,
             name: created.name.clone(),
             partitions: created.partitions.clone(),
@@ -471,19 +478,21 @@ impl Image {
             mirror: None,
             source_settings: SourceSettings::new(),
         };
-        let previous = self.names.insert(created.name.as_str().into(), created.id);
+        let previous = self
+            .topic_ids_by_name
+            .insert(created.name.as_str().into(), created.id);
         assert!(previous.is_none(), "a name belongs to one topic");
-        self.collisions
+        self.topic_ids_by_collision_key
             .insert(collision_key(&created.name), created.id);
         let previous = self.topics.insert(created.id, Arc::new(topic));
         assert!(previous.is_none(), "an id is never reused");
     }
 
     /// Appends partitions to an existing topic.
-    fn add_partitions(&mut self, id: TopicId, partitions: &[Partition]) {
-        let first_index = self.topic(id).map(Topic::partition_count);
+    fn add_partitions(&mut self, id: TopicId, partitions: &[PartitionRegistration]) {
+        let first_index = self.topic(id).map(TopicImage::partition_count);
         let first_index = first_index.expect("partitions are added to a topic");
-        self.count(id, first_index, partitions);
+        self.account_for_partitions(id, first_index, partitions);
         let topic = self.topics.get_mut(&id).expect("the topic exists");
         Arc::make_mut(topic)
             .partitions
@@ -492,7 +501,12 @@ impl Image {
 
     /// Updates the load, the id counters and the set of moves for new partitions. Their indexes
     /// must be consecutive, starting at `first_index`.
-    fn count/*>account_for_partitions*/(&mut self, topic: TopicId, first_index: u32, partitions: &[Partition]) {
+    fn account_for_partitions(
+        &mut self,
+        topic: TopicId,
+        first_index: u32,
+        partitions: &[PartitionRegistration],
+    ) {
         for (partition, index) in partitions.iter().zip(first_index..) {
             assert_eq!(i64::from(partition.index.0), i64::from(index), "no gaps");
             self.load.add(partition);
@@ -509,19 +523,20 @@ impl Image {
     }
 
     /// Removes a topic, and updates the indexes and counters.
-    fn remove/*>remove_topic*/(&mut self, id: TopicId) -> Change {
+    fn remove_topic(&mut self, id: TopicId) -> MetadataChange {
         let topic = self
             .topics
             .remove(&id)
             .expect("only an existing topic is deleted");
-        self.names.remove(topic.name.as_str());
-        self.collisions.remove(&collision_key(&topic.name));
+        self.topic_ids_by_name.remove(topic.name.as_str());
+        self.topic_ids_by_collision_key
+            .remove(&collision_key(&topic.name));
         self.partition_count -= topic.partitions.len() as u64;
         for partition in &topic.partitions {
             self.load.remove(partition);
             self.moving.remove(&(id, partition.index));
         }
-        Change::TopicDeleted {
+        MetadataChange::TopicDeleted {
             topic: id,
             groups: topic
                 .partitions

@@ -8,7 +8,12 @@ use crate::{
     plan_delete_topic, plan_producer_ids,
 };
 
-fn configure(image: &mut Image, resource: &ConfigResource, name: &str, value: &str) -> Change {
+fn configure(
+    image: &mut MetadataImage,
+    resource: &ConfigResource,
+    name: &str,
+    value: &str,
+) -> MetadataChange {
     let records = plan_configs(image, resource, &[set(name, value)], false).unwrap();
     apply(image, &records)
 }
@@ -18,7 +23,7 @@ fn a_topic_comes_grows_and_goes() {
     let mut image = cluster(1);
     let topic = id(1);
     let change = create(&mut image, topic, &spec("orders", 2));
-    assert_eq!(change, Change::TopicCreated { topic });
+    assert_eq!(change, MetadataChange::TopicCreated { topic });
     let stored = image.topic_named("orders").unwrap();
     assert_eq!((stored.id, stored.partition_count()), (topic, 2));
     assert_eq!(image.partition_count(), 2);
@@ -27,9 +32,9 @@ fn a_topic_comes_grows_and_goes() {
         total: 5,
         assignments: Vec::new(),
     };
-    let records = plan_add_partitions(&image, &crate::Observed::default(), &more).unwrap();
+    let records = plan_add_partitions(&image, &crate::ObservedState::default(), &more).unwrap();
     let change = apply(&mut image, &records);
-    assert_eq!(change, Change::PartitionsAdded { topic });
+    assert_eq!(change, MetadataChange::PartitionsAdded { topic });
     let stored = image.topic(topic).unwrap();
     let indexes: Vec<i32> = stored.partitions().iter().map(|p| p.index.0).collect();
     assert_eq!(indexes, [0, 1, 2, 3, 4]);
@@ -42,7 +47,7 @@ fn a_topic_comes_grows_and_goes() {
         .collect();
     let records = plan_delete_topic(&image, topic).unwrap();
     let change = apply(&mut image, &records);
-    assert_eq!(change, Change::TopicDeleted { topic, groups });
+    assert_eq!(change, MetadataChange::TopicDeleted { topic, groups });
     assert!(image.topic(topic).is_none() && image.topic_named("orders").is_none());
     assert_eq!(image.partition_count(), 0);
 }
@@ -52,7 +57,7 @@ fn a_name_can_be_taken_again_and_an_id_of_a_group_cannot() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("a.b", 3));
     let before = image.next_group();
-    let _ = image.apply(&Record::TopicDeleted(id(1)));
+    let _ = image.apply(&MetadataRecord::TopicDeleted(id(1)));
     let _ = create(&mut image, id(2), &spec("a_b", 1));
     let topic = image.topic(id(2)).unwrap();
     assert_eq!(topic.partitions()[0].group, before);
@@ -67,7 +72,8 @@ fn groups_and_replicas_are_numbered_once() {
         wanted.replication = 3;
         let _ = create(&mut image, id(n), &wanted);
     }
-    let partitions: Vec<&Partition> = image.topics().flat_map(Topic::partitions).collect();
+    let partitions: Vec<&PartitionRegistration> =
+        image.topics().flat_map(TopicImage::partitions).collect();
     let mut groups: Vec<u64> = partitions.iter().map(|p| p.group.0).collect();
     let replicas = partitions.iter().flat_map(|p| &p.replicas);
     let mut ids: Vec<u64> = replicas.map(|r| r.id).collect();
@@ -88,7 +94,7 @@ fn groups_and_replicas_are_numbered_once() {
 fn layers_of_configuration_are_resolved_for_every_topic() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    let age = |image: &Image| image.settings(id(1)).retention_age;
+    let age = |image: &MetadataImage| image.topic_settings(id(1)).retention_age;
     let days = |n: u64| Some(Duration::from_secs(n * 86_400));
     assert_eq!(age(&image), days(7));
     let change = configure(
@@ -97,24 +103,24 @@ fn layers_of_configuration_are_resolved_for_every_topic() {
         "log.retention.ms",
         "172800000",
     );
-    assert_eq!(change, Change::BrokersConfigured);
+    assert_eq!(change, MetadataChange::BrokersConfigured);
     assert_eq!(age(&image), days(2));
     let broker = ConfigResource::Broker(NodeId(0));
     let _ = configure(&mut image, &broker, "log.retention.ms", "86400000");
     assert_eq!(age(&image), days(1));
     let topic = ConfigResource::Topic("t".into());
     let change = configure(&mut image, &topic, "retention.ms", "-1");
-    assert_eq!(change, Change::TopicConfigured { topic: id(1) });
+    assert_eq!(change, MetadataChange::TopicConfigured { topic: id(1) });
     assert_eq!(age(&image), None);
     // An unknown topic has the default settings.
-    assert_eq!(image.settings(id(9)).retention_age, days(1));
-    let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged {
+    assert_eq!(image.topic_settings(id(9)).retention_age, days(1));
+    let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(id(1)),
         changes: [("retention.ms".to_owned(), None)].into(),
     }));
     assert_eq!(age(&image), days(1));
     // The configs of another node don't apply to this one.
-    let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged {
+    let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Broker(NodeId(4)),
         changes: [("log.retention.ms".to_owned(), Some("5".to_owned()))].into(),
     }));
@@ -129,39 +135,42 @@ fn a_value_that_is_not_legal_any_more_is_passed_over() {
         .configs
         .push(("segment.bytes".into(), Some("2097152".into())));
     let _ = create(&mut image, id(1), &wanted);
-    assert_eq!(image.settings(id(1)).segment_bytes, 2 << 20);
-    let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged {
+    assert_eq!(image.topic_settings(id(1)).segment_bytes, 2 << 20);
+    let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(id(1)),
         changes: [("segment.bytes".to_owned(), Some("many".to_owned()))].into(),
     }));
-    assert_eq!(image.settings(id(1)).segment_bytes, 1 << 30);
+    assert_eq!(image.topic_settings(id(1)).segment_bytes, 1 << 30);
 }
 
 /// A data directory from an earlier version may hold such values.
 #[test]
-fn what_would_be_refused_today_counts_as_it_did_and_is_told/*>a_legacy_value_stays_in_effect_and_gets_a_warning*/() {
+fn a_legacy_value_stays_in_effect_and_gets_a_warning() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    assert_eq!(image.doubts(), [""; 0]);
+    assert_eq!(image.config_warnings(), [""; 0]);
     let mut stored = |scope, pairs: &[(&str, &str)]| {
         let changes = pairs.iter().map(|(n, v)| ((*n).into(), Some((*v).into())));
         let changes = changes.collect();
-        let _ = image.apply(&Record::ConfigsChanged(ConfigsChanged { scope, changes }));
+        let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
+            scope,
+            changes,
+        }));
     };
     let heartbeat = "group.consumer.heartbeat.interval.ms";
     let configs = [("log.retention.ms", "0"), (heartbeat, "60000")];
-    stored(ConfigScope::Brokers, &configs);
+    stored(ConfigScope::AllBrokers, &configs);
     let lags = [
         ("min.compaction.lag.ms", "7"),
         ("max.compaction.lag.ms", "5"),
     ];
     stored(ConfigScope::Topic(id(1)), &lags);
-    let settings = image.settings(id(1));
+    let settings = image.topic_settings(id(1));
     assert_eq!(settings.retention_age, Some(Duration::ZERO));
     assert_eq!(settings.compaction.lag_max, Some(Duration::from_millis(5)));
-    let groups = &image.broker_settings().each_group;
-    assert_eq!(groups.consumer_heartbeat, Duration::from_secs(60));
-    let warnings = image.doubts();
+    let groups = &image.broker_settings().group_defaults;
+    assert_eq!(groups.consumer_heartbeat_interval, Duration::from_secs(60));
+    let warnings = image.config_warnings();
     assert_eq!(warnings.len(), 3, "{warnings:?}");
     for (warning, about) in warnings
         .iter()
@@ -174,12 +183,15 @@ fn what_would_be_refused_today_counts_as_it_did_and_is_told/*>a_legacy_value_sta
     let topic = ConfigResource::Topic("t".into());
     let _ = configure(&mut image, &topic, "segment.ms", "9");
     // Nor do they block a tool that sends back all configs that are set.
-    let mut configs = image.brokers_configs().clone();
+    let mut configs = image.broker_defaults().clone();
     configs.insert("log.roll.ms".into(), "10".into());
-    let configs: Vec<_> = configs.iter().map(|(name, value)| set(name, value)).collect();
+    let configs: Vec<_> = configs
+        .iter()
+        .map(|(name, value)| set(name, value))
+        .collect();
     let records = plan_configs(&image, &ConfigResource::Brokers, &configs, true).unwrap();
     let _ = apply(&mut image, &records);
-    let now = image.brokers_configs();
+    let now = image.broker_defaults();
     assert_eq!(
         (&*now["log.roll.ms"], &*now["log.retention.ms"]),
         ("10", "0")
@@ -191,7 +203,7 @@ fn a_snapshot_gives_the_same_image() {
     let mut image = cluster(2);
     let _ = create(&mut image, id(1), &spec("gone", 4));
     let _ = create(&mut image, id(2), &spec("a.b", 3));
-    let _ = image.apply(&Record::TopicDeleted(id(1)));
+    let _ = image.apply(&MetadataRecord::TopicDeleted(id(1)));
     let _ = configure(
         &mut image,
         &ConfigResource::Topic("a.b".into()),
@@ -208,24 +220,24 @@ fn a_snapshot_gives_the_same_image() {
     let _ = configure(&mut image, &broker, "log.segment.bytes", "1048576");
     let (ids, records) = plan_producer_ids(&image);
     let _ = apply(&mut image, &records);
-    let member = |node, id| Member {
+    let member = |node, id| RaftMember {
         node: NodeId(node),
         id,
     };
-    let moving = Moving {
+    let moving = PartitionMove {
         target: vec![member(1, 50), member(0, 51)],
-        others: vec![member(2, 52)],
+        leftover_members: vec![member(2, 52)],
         reason: MoveReason::Drain,
         epoch: 0,
     };
     let members = [
-        Record::Moving {
+        MetadataRecord::MoveStarted {
             topic: id(2),
             partition: PartitionIndex(1),
             moving,
         },
-        Record::Learners(vec![member(7, 53)]),
-        Record::Admitted(Admitted {
+        MetadataRecord::Learners(vec![member(7, 53)]),
+        MetadataRecord::NodeAdmitted(AdmittedNode {
             node: NodeId(7),
             name: "d:1".into(),
             incarnation: 9,
@@ -237,7 +249,7 @@ fn a_snapshot_gives_the_same_image() {
     assert_eq!(read.as_deref(), Ok(std::slice::from_ref(&snapshot)));
     let mut other = cluster(1);
     let _ = create(&mut other, id(7), &spec("other", 1));
-    assert_eq!(other.apply(&snapshot), Change::Everything);
+    assert_eq!(other.apply(&snapshot), MetadataChange::Everything);
     assert_eq!(other, image);
     // Ids that were assigned before the snapshot are not reused.
     assert_eq!(plan_producer_ids(&other).0.start, ids.end);
@@ -246,7 +258,7 @@ fn a_snapshot_gives_the_same_image() {
         other.topic(id(3)).unwrap().partitions()[0].group,
         image.next_group()
     );
-    assert!(other.colliding("a_b").is_some());
+    assert!(other.colliding_topic("a_b").is_some());
 }
 
 #[test]
@@ -262,7 +274,7 @@ fn topics_come_by_name() {
 #[test]
 #[should_panic(expected = "the cluster id never changes")]
 fn another_cluster_id_is_a_bug() {
-    let _ = cluster(1).apply(&Record::Cluster(ClusterId([6; 16])));
+    let _ = cluster(1).apply(&MetadataRecord::Cluster(ClusterId([6; 16])));
 }
 
 #[test]
@@ -272,7 +284,7 @@ fn a_gap_between_partitions_is_a_bug() {
     let _ = create(&mut image, id(1), &spec("t", 1));
     let mut partition = image.topic(id(1)).unwrap().partitions()[0].clone();
     partition.index = PartitionIndex(2);
-    let _ = image.apply(&Record::PartitionsAdded {
+    let _ = image.apply(&MetadataRecord::PartitionsAdded {
         topic: id(1),
         partitions: vec![partition],
     });
@@ -284,7 +296,7 @@ fn producer_ids_that_go_back_are_a_bug() {
     let mut image = cluster(1);
     let (_, records) = plan_producer_ids(&image);
     let _ = apply(&mut image, &records);
-    let _ = image.apply(&Record::ProducerIds { next: 1 });
+    let _ = image.apply(&MetadataRecord::ProducerIds { next: 1 });
 }
 
 #[test]
@@ -303,8 +315,8 @@ fn internal_topics_are_flushed_whatever_others_are() {
     let _ = create(&mut image, id(2), &internal);
     let resource = ConfigResource::Topic("__consumer_offsets".into());
     let _ = configure(&mut image, &resource, "durability", "written");
-    assert_eq!(image.settings(id(1)).durability, Durability::Memory);
-    assert_eq!(image.settings(id(2)).durability, Durability::Disk);
+    assert_eq!(image.topic_settings(id(1)).durability, Durability::Memory);
+    assert_eq!(image.topic_settings(id(2)).durability, Durability::Disk);
     // The stored configs match the effective settings.
     let topic = image.topic(id(2)).unwrap();
     assert_eq!(topic.configs()["durability"], "disk");
@@ -314,11 +326,11 @@ fn internal_topics_are_flushed_whatever_others_are() {
 fn an_internal_topic_that_was_created_like_any_other_is_compacted() {
     let mut image = cluster(1);
     let planned = crate::plan_create_topic(&image, &Default::default(), &spec("t", 1), id(1));
-    let crate::Record::TopicCreated(mut created) = planned.unwrap().remove(0) else {
+    let crate::MetadataRecord::TopicCreated(mut created) = planned.unwrap().remove(0) else {
         panic!("the first record creates the topic");
     };
     created.name = "__consumer_offsets".into();
-    let _ = image.apply(&crate::Record::TopicCreated(created));
-    let cleanup = image.settings(id(1)).cleanup;
+    let _ = image.apply(&crate::MetadataRecord::TopicCreated(created));
+    let cleanup = image.topic_settings(id(1)).cleanup;
     assert!(cleanup.compact && !cleanup.delete);
 }

@@ -7,7 +7,7 @@ use corelog_base::{CollectTree, GroupId, NodeId};
 
 /// The live state of the cluster as the controller observes it. The default is a healthy cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Observed/*>ObservedState*/ {
+pub struct ObservedState {
     /// Nodes that cannot be reached at the moment.
     pub unreachable: BTreeSet<NodeId>,
     /// The nodes that have been unreachable for so long that other nodes take over their work.
@@ -26,7 +26,7 @@ pub struct Observed/*>ObservedState*/ {
     pub disks: BTreeMap<NodeId, DiskUsage>,
     /// Whether all nodes report their disks, so that the planner waits for a missing report.
     /// Otherwise it plans by replica counts alone.
-    pub awaits_disks/*>expects_disk_reports*/: bool,
+    pub expects_disk_reports: bool,
 }
 
 /// A node's report of its disk capacity and the sizes of its replicas.
@@ -49,7 +49,7 @@ pub struct ReplicaSize {
     pub is_complete: bool,
 }
 
-impl Observed {
+impl ObservedState {
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         !self.unreachable.contains(&node)
     }
@@ -68,7 +68,7 @@ impl Observed {
 
     /// Returns whether the node's disk report has arrived, or none is expected.
     pub(crate) fn is_measured(&self, node: NodeId) -> bool {
-        !self.awaits_disks || self.disks.contains_key(&node)
+        !self.expects_disk_reports || self.disks.contains_key(&node)
     }
 }
 

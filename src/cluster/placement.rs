@@ -5,107 +5,114 @@
 
 use corelog_base::{GroupId, NodeId};
 
-use crate::fit::Fit;
-use crate::load::{Tasks, core_at};
-use crate::record::Partition;
-use crate::space::{Fill, Space};
-use crate::{Error, Image, Kind, Observed};
+use crate::disk_space::{DiskFill, DiskProjection};
+use crate::load::{ReplicaCounts, core_index};
+use crate::placement_rank::PlacementRank;
+use crate::record::PartitionRegistration;
+use crate::{Error, ErrorKind, MetadataImage, ObservedState};
 
 /// The Raft group id and the nodes that were chosen for a new partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Placed/*>PartitionPlacement*/ {
+pub(crate) struct PartitionPlacement {
     pub(crate) group: GroupId,
     /// The nodes of the replicas, with the preferred leader first.
     pub(crate) nodes: Vec<NodeId>,
 }
 
 /// Places the new partitions of one topic. Each placement accounts for the earlier ones.
-pub(crate) struct Placer/*>PartitionPlacer*/<'a> {
-    image: &'a Image,
-    observed: &'a Observed,
-    space: Space<'a>,
+pub(crate) struct PartitionPlacer<'a> {
+    image: &'a MetadataImage,
+    observed: &'a ObservedState,
+    space: DiskProjection<'a>,
     /// The candidate nodes. The methods refer to them by their index in this list.
-    hosts/*>candidates*/: Vec<Host>,
+    candidates: Vec<CandidateNode>,
     /// The lowest Raft group id that is still available.
-    next/*>next_group*/: u64,
+    next_group: u64,
 }
 
 /// A node that may get replicas, with its load including the partitions placed so far.
-struct Host/*>CandidateNode*/ {
+struct CandidateNode {
     node: NodeId,
     /// Whether the node is active and reachable, so that it can be a preferred leader.
     may_lead: bool,
     /// The state of the node's disk with one more replica.
-    fill: Fill,
+    fill: DiskFill,
     /// The replica counts of each core.
-    tasks/*>cores*/: Vec<Tasks>,
+    cores: Vec<ReplicaCounts>,
     /// The number of this topic's partitions that each core leads.
-    own/*>topic_leaders*/: Vec<u32>,
+    topic_leaders: Vec<u32>,
 }
 
 /// The number of group ids on the leader's core that are compared, to find lightly loaded cores on
 /// the followers. If all nodes have the same core count, one id is enough, because all map to the
 /// same cores.
-const IDS_TRIED/*>GROUP_IDS_TRIED*/: u64 = 8;
+const GROUP_IDS_TRIED: u64 = 8;
 
-impl<'a> Placer<'a> {
+impl<'a> PartitionPlacer<'a> {
     /// Creates a placer for a topic that already has the partitions `existing`.
-    pub(crate) fn new(image: &'a Image, observed: &'a Observed, existing: &[Partition]) -> Self {
+    pub(crate) fn new(
+        image: &'a MetadataImage,
+        observed: &'a ObservedState,
+        existing: &[PartitionRegistration],
+    ) -> Self {
         let mut load = image.load().clone();
-        let space = Space::reported(image, observed);
+        let space = DiskProjection::from_reports(image, observed);
         // Assume that an unregistered node has as many cores as the first registered one.
-        for node in image.unregistered() {
+        for node in image.unregistered_voters() {
             let cores = image.nodes().next().map_or(1, |first| first.cores);
-            load.set(node, cores, image.topics().flat_map(|t| t.partitions()));
+            load.recount_node(node, cores, image.topics().flat_map(|t| t.partitions()));
         }
         let candidate = |node: NodeId| {
-            let fill = space.fill_for_empty(node, load.of(node).replicas);
-            let core_counts = load.cores(node).to_vec();
+            let fill = space.fill_for_empty(node, load.node_counts(node).replicas);
+            let core_counts = load.core_counts(node).to_vec();
             let mut topic_leaders = vec![0; core_counts.len()];
-            let is_led_by_node = |p: &&Partition| p.target().first().is_some_and(|r| r.node == node);
+            let is_led_by_node =
+                |p: &&PartitionRegistration| p.target().first().is_some_and(|r| r.node == node);
             for partition in existing.iter().filter(is_led_by_node) {
-                topic_leaders[core_at(partition.group.0, core_counts.len())] += 1;
+                topic_leaders[core_index(partition.group.0, core_counts.len())] += 1;
             }
-            Host {
+            CandidateNode {
                 node,
                 may_lead: !image.is_drained(node) && observed.is_reachable(node),
                 fill,
-                tasks: core_counts,
-                own: topic_leaders,
+                cores: core_counts,
+                topic_leaders,
             }
         };
         let nodes = image
             .nodes()
             .map(|node| node.id)
-            .chain(image.unregistered());
+            .chain(image.unregistered_voters());
         Self {
             image,
             observed,
-            hosts: nodes.map(candidate).collect(),
+            candidates: nodes.map(candidate).collect(),
             space,
-            next: image.next_group().0,
+            next_group: image.next_group().0,
         }
     }
 
     /// Chooses nodes and cores for `new_count` partitions, which bring the topic to `total`.
     ///
-    /// Nodes are ranked by [`Fit`]. So a node that is draining, full or unreachable gets replicas
-    /// only if there are too few others. A node that is leaving or cordoned gets none.
+    /// Nodes are ranked by [`PlacementRank`]. So a node that is draining, full or unreachable gets
+    /// replicas only if there are too few others. A node that is leaving or cordoned gets none.
     ///
     /// Among nodes of equal rank, no core and no node leads more than its share of the topic,
     /// rounded up. So the topic is spread even if one node has hardly any other partitions.
     ///
     /// # Errors
     /// `InvalidReplicationFactor` if there are fewer nodes than replicas, or no node can lead.
-    pub(crate) fn spread/*>place_partitions*/(
+    pub(crate) fn place_partitions(
         mut self,
         total: u32,
         new_count: u32,
         replication: usize,
-    ) -> Result<Vec<Placed>, Error> {
+    ) -> Result<Vec<PartitionPlacement>, Error> {
         let is_uncordoned = |node: &NodeId| !self.image.is_cordoned(*node);
-        let (eligible, cordoned): (Vec<NodeId>, Vec<NodeId>) = self.image.hosts().partition(is_uncordoned);
-        self.hosts.retain(|candidate| eligible.contains(&candidate.node));
+        let (eligible, cordoned): (Vec<NodeId>, Vec<NodeId>) =
+            self.image.placement_candidates().partition(is_uncordoned);
+        self.candidates
+            .retain(|candidate| eligible.contains(&candidate.node));
         let available = eligible.len();
         if replication > available {
             let mut message =
@@ -113,35 +120,41 @@ impl<'a> Placer<'a> {
             if let Some(node) = cordoned.first() {
                 message += &format!(": broker {node} is cordoned (cordoned.log.dirs)");
             }
-            return Err(Error::new(Kind::InvalidReplicationFactor, message));
+            return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
         }
-        if !self.hosts.iter().any(|candidate| candidate.may_lead) {
-            let message = "no broker takes partitions: all are draining, leaving, or can't be reached";
-            return Err(Error::new(Kind::InvalidReplicationFactor, message));
+        if !self.candidates.iter().any(|candidate| candidate.may_lead) {
+            let message =
+                "no broker takes partitions: all are draining, leaving, or can't be reached";
+            return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
         }
-        let mut core_counts = self.hosts.iter().map(|candidate| candidate.tasks.len());
+        let mut core_counts = self
+            .candidates
+            .iter()
+            .map(|candidate| candidate.cores.len());
         let first = core_counts.next();
         let ids_to_try = if core_counts.all(|count| Some(count) == first) {
             1
         } else {
-            IDS_TRIED
+            GROUP_IDS_TRIED
         };
         let mut placed = Vec::new();
         for _ in 0..new_count {
-            let (leader, group) = self.choose_leader(&self.leaders(replication), total);
+            let (leader, group) = self.choose_leader(&self.leader_candidates(replication), total);
             // Ids that differ by the leader's core count map to the same core there. Take the one
             // whose cores have the fewest replicas in total.
-            let step = self.hosts[leader].tasks.len() as u64;
+            let step = self.candidates[leader].cores.len() as u64;
             let ids = (0..ids_to_try).map(|i| group + i * step);
             let (_, group, chosen) = ids
                 .map(|group| {
-                    let chosen = self.complete(vec![leader], group, replication);
-                    let replicas = |index: &usize| u64::from(self.hosts[*index].at(group).replicas);
+                    let chosen = self.fill_replicas(vec![leader], group, replication);
+                    let replicas = |index: &usize| {
+                        u64::from(self.candidates[*index].owning_core_counts(group).replicas)
+                    };
                     (chosen.iter().map(replicas).sum::<u64>(), group, chosen)
                 })
                 .min()
                 .expect("at least one id is tried");
-            placed.push(self.take(group, &chosen));
+            placed.push(self.record_placement(group, &chosen));
         }
         Ok(placed)
     }
@@ -151,25 +164,32 @@ impl<'a> Placer<'a> {
     ///
     /// # Panics
     /// If a node is not registered.
-    pub(crate) fn assign(&mut self, nodes: &[NodeId]) -> Placed {
-        let index_of = |node: &NodeId| self.hosts.iter().position(|candidate| candidate.node == *node);
+    pub(crate) fn assign(&mut self, nodes: &[NodeId]) -> PartitionPlacement {
+        let index_of = |node: &NodeId| {
+            self.candidates
+                .iter()
+                .position(|candidate| candidate.node == *node)
+        };
         let chosen: Option<Vec<usize>> = nodes.iter().map(index_of).collect();
         let chosen = chosen.expect("assignments are checked");
-        let (_, distance) = self.hosts[chosen[0]]
-            .quietest(self.next, u32::MAX)
+        let (_, distance) = self.candidates[chosen[0]]
+            .least_loaded_core(self.next_group, u32::MAX)
             .expect("without a limit, every core qualifies");
-        self.take(self.next + distance, &chosen)
+        self.record_placement(self.next_group + distance, &chosen)
     }
 
     /// Ranks the candidate at `index` for a partition whose other replicas are on `other_replicas`.
-    fn fit/*>rank*/(&self, index: usize, other_replicas: &[NodeId]) -> Fit {
-        let Host { node, fill, .. } = self.hosts[index];
-        Fit::new(self.image, self.observed, node, fill, other_replicas)
+    fn rank(&self, index: usize, other_replicas: &[NodeId]) -> PlacementRank {
+        let CandidateNode { node, fill, .. } = self.candidates[index];
+        PlacementRank::new(self.image, self.observed, node, fill, other_replicas)
     }
 
     /// Converts indexes of candidates to node ids.
-    fn nodes/*>node_ids*/(&self, chosen: &[usize]) -> Vec<NodeId> {
-        chosen.iter().map(|index| self.hosts[*index].node).collect()
+    fn node_ids(&self, chosen: &[usize]) -> Vec<NodeId> {
+        chosen
+            .iter()
+            .map(|index| self.candidates[*index].node)
+            .collect()
     }
 
     /// Returns the indexes of the candidates that may lead the next partition.
@@ -177,57 +197,85 @@ impl<'a> Placer<'a> {
     /// Balancing leaders is the lowest goal, so a leader should belong to an optimal set of
     /// replicas. A node qualifies if it could replace a member of one such set without ranking
     /// worse.
-    fn leaders/*>leader_candidates*/(&self, replication: usize) -> Vec<usize> {
-        let eligible = (0..self.hosts.len()).filter(|index| self.hosts[*index].may_lead);
+    fn leader_candidates(&self, replication: usize) -> Vec<usize> {
+        let eligible = (0..self.candidates.len()).filter(|index| self.candidates[*index].may_lead);
         let eligible: Vec<usize> = eligible.collect();
-        if eligible.iter().all(|index| self.hosts[*index].fill == Fill::Even) {
+        if eligible
+            .iter()
+            .all(|index| self.candidates[*index].fill == DiskFill::Balanced)
+        {
             return eligible;
         }
-        let best = self.complete(Vec::new(), self.next, replication);
+        let best = self.fill_replicas(Vec::new(), self.next_group, replication);
         let fits_as_well = |other: &usize| {
             best.contains(other)
                 || best.iter().any(|index| {
-                    let mut rest = self.nodes(&best);
-                    rest.retain(|node| *node != self.hosts[*index].node);
-                    self.fit(*other, &rest) <= self.fit(*index, &rest)
+                    let mut rest = self.node_ids(&best);
+                    rest.retain(|node| *node != self.candidates[*index].node);
+                    self.rank(*other, &rest) <= self.rank(*index, &rest)
                 })
         };
         let fitting: Vec<usize> = eligible.iter().copied().filter(fits_as_well).collect();
-        if fitting.is_empty() { eligible } else { fitting }
+        if fitting.is_empty() {
+            eligible
+        } else {
+            fitting
+        }
     }
 
     /// Chooses the next leader among `leaders`, for a topic with `total` partitions. Returns its
     /// index, and the lowest available group id on its chosen core.
     fn choose_leader(&self, leaders: &[usize], total: u32) -> (usize, u64) {
-        let cores: usize = leaders.iter().map(|index| self.hosts[*index].tasks.len()).sum();
+        let cores: usize = leaders
+            .iter()
+            .map(|index| self.candidates[*index].cores.len())
+            .sum();
         let share = |core_count: usize| (total as usize * core_count).div_ceil(cores);
         let core_share = u32::try_from(share(1)).unwrap_or(u32::MAX);
         let ranked = leaders.iter().filter_map(|index| {
-            let candidate = &self.hosts[*index];
-            let is_below_share = (candidate.own.iter().sum::<u32>() as usize) < share(candidate.tasks.len());
-            let (counts, distance) = candidate.quietest(self.next, core_share).filter(|_| is_below_share)?;
-            let leads: u64 = candidate.tasks.iter().map(|core| u64::from(core.leads)).sum();
+            let candidate = &self.candidates[*index];
+            let is_below_share = (candidate.topic_leaders.iter().sum::<u32>() as usize)
+                < share(candidate.cores.len());
+            let (counts, distance) = candidate
+                .least_loaded_core(self.next_group, core_share)
+                .filter(|_| is_below_share)?;
+            let leads: u64 = candidate
+                .cores
+                .iter()
+                .map(|core| u64::from(core.leaders))
+                .sum();
             // The node's mean number of leaders per core, in thousandths.
-            let leaders_per_core = leads * 1000 / candidate.tasks.len() as u64;
-            Some((counts.leads, leaders_per_core, counts.replicas, distance, *index))
+            let leaders_per_core = leads * 1000 / candidate.cores.len() as u64;
+            Some((
+                counts.leaders,
+                leaders_per_core,
+                counts.replicas,
+                distance,
+                *index,
+            ))
         });
         // The shares are rounded up, so together they cover all partitions.
         let (.., distance, leader) = ranked.min().expect("some core has not had its share");
-        (leader, self.next + distance)
+        (leader, self.next_group + distance)
     }
 
     /// Extends `chosen` to `replication` candidates by adding the best ranked ones. Ties go to the
     /// node whose owning core has the fewest replicas.
-    fn complete/*>fill_replicas*/(&self, mut chosen: Vec<usize>, group: u64, replication: usize) -> Vec<usize> {
+    fn fill_replicas(&self, mut chosen: Vec<usize>, group: u64, replication: usize) -> Vec<usize> {
         while chosen.len() < replication {
-            let other_replicas = self.nodes(&chosen);
+            let other_replicas = self.node_ids(&chosen);
             let rank = |index: &usize| {
-                let candidate = &self.hosts[*index];
+                let candidate = &self.candidates[*index];
                 // The hash spreads the followers of one node's partitions over all others.
-                let hash = mix(group, candidate.node);
-                (self.fit(*index, &other_replicas), candidate.at(group).replicas, hash, *index)
+                let hash = placement_hash(group, candidate.node);
+                (
+                    self.rank(*index, &other_replicas),
+                    candidate.owning_core_counts(group).replicas,
+                    hash,
+                    *index,
+                )
             };
-            let others = (0..self.hosts.len()).filter(|index| !chosen.contains(index));
+            let others = (0..self.candidates.len()).filter(|index| !chosen.contains(index));
             chosen.push(others.min_by_key(rank).expect("as many nodes as replicas"));
         }
         chosen
@@ -235,49 +283,53 @@ impl<'a> Placer<'a> {
 
     /// Adds a partition to the load of the `chosen` candidates, of which the first leads, and
     /// consumes its group id.
-    fn take/*>record_placement*/(&mut self, group: u64, chosen: &[usize]) -> Placed {
+    fn record_placement(&mut self, group: u64, chosen: &[usize]) -> PartitionPlacement {
         for (position, index) in chosen.iter().enumerate() {
-            let candidate = &mut self.hosts[*index];
-            let core = core_at(group, candidate.tasks.len());
-            candidate.tasks[core].replicas += 1;
+            let candidate = &mut self.candidates[*index];
+            let core = core_index(group, candidate.cores.len());
+            candidate.cores[core].replicas += 1;
             if position == 0 {
-                candidate.tasks[core].leads += 1;
-                candidate.own[core] += 1;
+                candidate.cores[core].leaders += 1;
+                candidate.topic_leaders[core] += 1;
             }
-            let replicas = candidate.tasks.iter().map(|core| core.replicas).sum();
+            let replicas = candidate.cores.iter().map(|core| core.replicas).sum();
             candidate.fill = self.space.fill_for_empty(candidate.node, replicas);
         }
-        self.next = group + 1;
-        Placed {
+        self.next_group = group + 1;
+        PartitionPlacement {
             group: GroupId(group),
-            nodes: self.nodes(chosen),
+            nodes: self.node_ids(chosen),
         }
     }
 }
 
-impl Host {
+impl CandidateNode {
     /// Returns the counts of the core that owns `group`.
-    fn at/*>owning_core_counts*/(&self, group: u64) -> Tasks {
-        self.tasks[core_at(group, self.tasks.len())]
+    fn owning_core_counts(&self, group: u64) -> ReplicaCounts {
+        self.cores[core_index(group, self.cores.len())]
     }
 
     /// Finds the core with the fewest leaders, among those that lead fewer than `topic_leaders_max`
     /// partitions of this topic. Returns its counts, and the distance from `next_group` to the
     /// first id that maps to it.
-    fn quietest/*>least_loaded_core*/(&self, next_group: u64, topic_leaders_max: u32) -> Option<(Tasks, u64)> {
-        let first = core_at(next_group, self.tasks.len());
-        let ahead = |core: usize| (core + self.tasks.len() - first) % self.tasks.len();
-        let cores = self.tasks.iter().zip(&self.own).enumerate();
+    fn least_loaded_core(
+        &self,
+        next_group: u64,
+        topic_leaders_max: u32,
+    ) -> Option<(ReplicaCounts, u64)> {
+        let first = core_index(next_group, self.cores.len());
+        let ahead = |core: usize| (core + self.cores.len() - first) % self.cores.len();
+        let cores = self.cores.iter().zip(&self.topic_leaders).enumerate();
         cores
             .filter(|(_, (_, topic_leaders))| **topic_leaders < topic_leaders_max)
-            .map(|(core, (counts, _))| (counts.leads, counts.replicas, ahead(core), counts))
+            .map(|(core, (counts, _))| (counts.leaders, counts.replicas, ahead(core), counts))
             .min_by_key(|(leads, replicas, ahead, _)| (*leads, *replicas, *ahead))
             .map(|(_, _, ahead, counts)| (*counts, ahead as u64))
     }
 }
 
 /// Hashes a group id and a node id, to break ties deterministically.
-pub(crate) fn mix/*>placement_hash*/(group: u64, node: NodeId) -> u64 {
+pub(crate) fn placement_hash(group: u64, node: NodeId) -> u64 {
     let mut hash = group ^ u64::from(node.0.unsigned_abs()).rotate_left(32);
     // This is the finalizer of SplitMix64.
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

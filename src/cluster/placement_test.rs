@@ -4,8 +4,8 @@ use corelog_base::CoreId;
 
 use super::*;
 use crate::testing::{cluster, create, id, node, spec};
+use crate::{MetadataRecord, ObservedState};
 use crate::{NodeState, core_of};
-use crate::{Observed, Record};
 
 #[test]
 fn the_core_of_a_group() {
@@ -16,41 +16,41 @@ fn the_core_of_a_group() {
 }
 
 /// Returns a cluster with one node per element of `core_counts`. Node ids start at 0.
-fn with_cores(core_counts: &[u16]) -> Image {
+fn with_cores(core_counts: &[u16]) -> MetadataImage {
     let mut image = cluster(0);
     for (n, cores) in (0..).zip(core_counts) {
         let mut node = node(n);
         node.cores = *cores;
-        let _ = image.apply(&Record::Node(node));
+        let _ = image.apply(&MetadataRecord::Node(node));
     }
     image
 }
 
 /// Creates topics of 1, 3 and 12 partitions, and deletes some of them again.
-fn fill(image: &mut Image, topics: u8, replication: i16) {
+fn fill(image: &mut MetadataImage, topics: u8, replication: i16) {
     for n in 0..topics {
         let mut wanted = spec(&format!("t{n}"), [1, 3, 1, 12, 1, 3][usize::from(n % 6)]);
         wanted.replication = replication;
         let _ = create(image, id(n), &wanted);
         if n % 5 == 4 {
-            let _ = image.apply(&Record::TopicDeleted(id(n / 2)));
+            let _ = image.apply(&MetadataRecord::TopicDeleted(id(n / 2)));
         }
     }
 }
 
 /// Returns the ratio of the highest count to the mean.
-fn peak/*>max_to_mean*/(counts: impl Iterator<Item = u32>) -> f64 {
+fn max_to_mean(counts: impl Iterator<Item = u32>) -> f64 {
     let counts: Vec<u32> = counts.collect();
     let most = counts.iter().max().copied().unwrap_or(0);
     f64::from(most) * counts.len() as f64 / f64::from(counts.iter().sum::<u32>())
 }
 
-fn cores_of(image: &Image) -> impl Iterator<Item = &[Tasks]> {
-    image.nodes().map(|node| image.load().cores(node.id))
+fn cores_of(image: &MetadataImage) -> impl Iterator<Item = &[ReplicaCounts]> {
+    image.nodes().map(|node| image.load().core_counts(node.id))
 }
 
-fn leads/*>leader_imbalance*/(image: &Image) -> f64 {
-    peak(cores_of(image).flatten().map(|core| core.leads))
+fn leader_imbalance(image: &MetadataImage) -> f64 {
+    max_to_mean(cores_of(image).flatten().map(|core| core.leaders))
 }
 
 #[test]
@@ -59,9 +59,13 @@ fn no_core_has_much_more_to_do_than_others() {
         for replication in 1..=3 {
             let mut image = with_cores(&[cores; 3]);
             fill(&mut image, 120, replication);
-            let replica_imbalance = peak(cores_of(&image).flatten().map(|core| core.replicas));
-            let leads = leads(&image);
-            assert!(leads < 1.2, "{cores} cores, {replication} replicas: {leads}");
+            let replica_imbalance =
+                max_to_mean(cores_of(&image).flatten().map(|core| core.replicas));
+            let leads = leader_imbalance(&image);
+            assert!(
+                leads < 1.2,
+                "{cores} cores, {replication} replicas: {leads}"
+            );
             assert!(
                 replica_imbalance < 1.2,
                 "{cores} cores, {replication} replicas: {replica_imbalance}"
@@ -75,11 +79,11 @@ fn nodes_of_different_sizes_lead_by_their_cores() {
     for cores in [[2, 4, 8], [2, 3, 5], [8, 7, 2], [3, 3, 4]] {
         let mut image = with_cores(&cores);
         fill(&mut image, 200, 3);
-        let imbalance = leads(&image);
+        let imbalance = leader_imbalance(&image);
         assert!(imbalance < 1.2, "{cores:?}: {imbalance}");
         // Each node has a replica of every partition, spread over its cores.
         for counts in cores_of(&image) {
-            let replica_imbalance = peak(counts.iter().map(|core| core.replicas));
+            let replica_imbalance = max_to_mean(counts.iter().map(|core| core.replicas));
             assert!(replica_imbalance < 1.2, "{cores:?}: {replica_imbalance}");
         }
     }
@@ -89,7 +93,7 @@ fn nodes_of_different_sizes_lead_by_their_cores() {
 fn a_topic_is_spread_although_a_new_node_has_nothing() {
     let mut image = with_cores(&[2, 2]);
     fill(&mut image, 60, 2);
-    let _ = image.apply(&Record::Node(node(2)));
+    let _ = image.apply(&MetadataRecord::Node(node(2)));
     let _ = create(&mut image, id(200), &spec("new", 12));
     let new = image.topic(id(200)).unwrap().partitions();
     let mut by_core = BTreeMap::new();
@@ -106,7 +110,7 @@ fn replicas_are_distinct_and_in_different_racks() {
     for (n, rack) in (0..).zip(["a", "b", "a", "b", "c", "c"]) {
         let mut node = node(n);
         node.rack = Some(rack.into());
-        let _ = image.apply(&Record::Node(node));
+        let _ = image.apply(&MetadataRecord::Node(node));
     }
     fill(&mut image, 120, 3);
     let mut pairs = BTreeMap::new();
@@ -130,19 +134,19 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
         let mut image = cluster(3);
         let mut other = node(1);
         other.state = state;
-        let _ = image.apply(&Record::Node(other));
+        let _ = image.apply(&MetadataRecord::Node(other));
         let mut wanted = spec("t", 4);
         wanted.replication = replication;
         let records =
-            crate::plan_create_topic(&image, &crate::Observed::default(), &wanted, id(1))?;
+            crate::plan_create_topic(&image, &crate::ObservedState::default(), &wanted, id(1))?;
         let _ = crate::testing::apply(&mut image, &records);
         Ok::<_, Error>(
             image
                 .load()
-                .cores(NodeId(1))
+                .core_counts(NodeId(1))
                 .iter()
                 .fold((0, 0), |sum, core| {
-                    (sum.0 + core.leads, sum.1 + core.replicas)
+                    (sum.0 + core.leaders, sum.1 + core.replicas)
                 }),
         )
     };
@@ -153,22 +157,23 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
     assert!(refused.message.contains("there are 2"), "{refused}");
 }
 
-fn silent/*>with_unreachable*/(nodes: &[i32]) -> Observed {
-    Observed {
+fn with_unreachable(nodes: &[i32]) -> ObservedState {
+    ObservedState {
         unreachable: nodes.iter().copied().map(NodeId).collect(),
-        ..Observed::default()
+        ..ObservedState::default()
     }
 }
 
 /// Creates a topic with 4 partitions while the `lost` ones of 4 nodes are unreachable. Returns the
 /// initial nodes of each partition.
-fn place_without(lost: &[i32], replication: i16) -> (Image, Vec<Vec<i32>>) {
+fn place_without(lost: &[i32], replication: i16) -> (MetadataImage, Vec<Vec<i32>>) {
     let mut image = cluster(4);
     let mut wanted = spec("t", 4);
     wanted.replication = replication;
-    let records = crate::plan_create_topic(&image, &silent(lost), &wanted, id(1)).unwrap();
+    let records =
+        crate::plan_create_topic(&image, &with_unreachable(lost), &wanted, id(1)).unwrap();
     let _ = crate::testing::apply(&mut image, &records);
-    let nodes = |p: &Partition| p.replicas.iter().map(|r| r.node.0).collect();
+    let nodes = |p: &PartitionRegistration| p.replicas.iter().map(|r| r.node.0).collect();
     let partitions = image.topic(id(1)).unwrap().partitions();
     let initial_nodes = partitions.iter().map(nodes).collect();
     (image, initial_nodes)
@@ -183,7 +188,7 @@ fn nodes_that_are_away_get_what_has_no_other_place() {
             assert_eq!(nodes.len(), replication as usize);
             assert!(!lost.contains(&nodes[0]), "{nodes:?}");
         }
-        assert_eq!(image.load().of(NodeId(3)).replicas, holds);
+        assert_eq!(image.load().node_counts(NodeId(3)).replicas, holds);
     }
 }
 
@@ -191,20 +196,20 @@ fn nodes_that_are_away_get_what_has_no_other_place() {
 fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
     let (mut image, initial_nodes) = place_without(&[1, 2, 3], 2);
     assert_eq!(initial_nodes, vec![[0]; 4]);
-    let replica_count = |image: &Image| {
+    let replica_count = |image: &MetadataImage| {
         (0..4)
-            .map(|n| image.load().of(NodeId(n)).replicas)
+            .map(|n| image.load().node_counts(NodeId(n)).replicas)
             .sum::<u32>()
     };
     assert_eq!((image.moves().count(), replica_count(&image)), (4, 8));
     // The moves wait for these nodes, or for replacements once the nodes count as lost.
-    let mut lost = silent(&[1, 2, 3]);
+    let mut lost = with_unreachable(&[1, 2, 3]);
     lost.lost = lost.unreachable.clone();
-    assert_eq!(crate::plan_steps(&image, &lost), []);
-    let _ = image.apply(&Record::Node(node(4)));
-    let records = crate::plan_steps(&image, &lost);
+    assert_eq!(crate::plan_maintenance(&image, &lost), []);
+    let _ = image.apply(&MetadataRecord::Node(node(4)));
+    let records = crate::plan_maintenance(&image, &lost);
     let _ = crate::testing::apply(&mut image, &records);
-    assert_eq!(image.load().of(NodeId(4)).replicas, 4);
+    assert_eq!(image.load().node_counts(NodeId(4)).replicas, 4);
     // A partition can't start with only unreachable nodes.
     let mut wanted = spec("u", -1);
     wanted.assignments = vec![(corelog_base::PartitionIndex(0), vec![NodeId(1), NodeId(2)])];
@@ -217,16 +222,16 @@ fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
 
 #[test]
 fn initial_members_that_have_not_registered_yet_are_counted_on() {
-    let mut image = Image::default();
+    let mut image = MetadataImage::default();
     let voters: Vec<_> = (0..3).map(crate::testing::voter).collect();
-    let _ = image.apply(&Record::Voters(voters));
-    let _ = image.apply(&Record::Node(node(1)));
+    let _ = image.apply(&MetadataRecord::Voters(voters));
+    let _ = image.apply(&MetadataRecord::Node(node(1)));
     for n in 0..4 {
         let _ = create(&mut image, id(n), &spec(&format!("t{n}"), 3));
     }
-    let _ = image.apply(&Record::Node(node(0)));
-    let _ = image.apply(&Record::Node(node(2)));
+    let _ = image.apply(&MetadataRecord::Node(node(0)));
+    let _ = image.apply(&MetadataRecord::Node(node(2)));
     let mut partitions = image.topics().flat_map(|topic| topic.partitions());
     assert!(partitions.all(|p| p.replicas.len() == 3));
-    assert_eq!(leads(&image), 1.0);
+    assert_eq!(leader_imbalance(&image), 1.0);
 }

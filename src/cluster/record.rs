@@ -5,51 +5,53 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use corelog_base::{GroupId, Member, MirrorTarget, NodeId, PairChange, PartitionIndex, TopicId};
+use corelog_base::{
+    GroupId, MirrorTarget, NodeId, PairChange, PartitionIndex, RaftMember, TopicId,
+};
 
 use crate::ClusterId;
-use crate::policy::{Policy, PolicyChange};
+use crate::policy::{PolicyChange, SecurityPolicy};
 
 /// A record of the metadata log: one change, or a complete snapshot. It is applied by
-/// [`Image::apply`](crate::Image::apply).
+/// [`MetadataImage::apply`](crate::MetadataImage::apply).
 #[derive(Clone, PartialEq, Debug)]
-pub enum Record/*>MetadataRecord*/ {
+pub enum MetadataRecord {
     /// Sets the cluster id. This is the first record, and is written once.
     Cluster(ClusterId),
     /// Registers a node, or updates its addresses, core count or state.
-    Node(Node),
+    Node(NodeRegistration),
     /// Sets the target voters of the controller quorum. The current voters are in the Raft log of
     /// the metadata group.
-    Voters(Vec<Member>),
+    Voters(Vec<RaftMember>),
     /// Sets the target non-voting replicas of the metadata group.
-    Learners(Vec<Member>),
+    Learners(Vec<RaftMember>),
     /// Allows a node to join. The node is a learner of the metadata group, and has not registered
     /// yet.
-    Admitted/*>NodeAdmitted*/(Admitted),
+    NodeAdmitted(AdmittedNode),
     /// Removes a node. Its id is never reused.
     NodeRemoved(NodeId),
     TopicCreated(TopicCreated),
     /// Adds partitions to a topic. Their indexes follow the existing ones.
     PartitionsAdded {
         topic: TopicId,
-        partitions: Vec<Partition>,
+        partitions: Vec<PartitionRegistration>,
     },
     TopicDeleted(TopicId),
     /// Starts the reassignment of a partition, or changes the target of one in progress.
-    Moving/*>MoveStarted*/ {
+    MoveStarted {
         topic: TopicId,
         partition: PartitionIndex,
-        moving: Moving,
+        moving: PartitionMove,
     },
     /// Completes a reassignment. The partition's Raft group now has exactly these replicas.
-    Moved/*>MoveCompleted*/ {
+    MoveCompleted {
         topic: TopicId,
         partition: PartitionIndex,
-        replicas: Vec<Member>,
+        replicas: Vec<RaftMember>,
     },
     ConfigsChanged(ConfigsChanged),
     /// Updates the cluster-wide settings that a node has reported from its configuration file.
-    NodeFile/*>NodeConfigFile*/(NodeFile),
+    NodeConfigFile(NodeConfigFile),
     /// Replaces all recorded cluster-wide settings, by broker config name. They override the nodes'
     /// files.
     ClusterSettings(BTreeMap<String, String>),
@@ -69,7 +71,7 @@ pub enum Record/*>MetadataRecord*/ {
         level: u16,
     },
     /// Replaces the whole image.
-    Snapshot(Box<Snapshot>),
+    Snapshot(Box<MetadataSnapshot>),
     /// Changes a user, an ACL, a quota or a security entry. Needs feature level 5.
     Policy(PolicyChange),
     /// Sets the mirroring role that a topic's partitions must take. Needs feature level 6.
@@ -85,18 +87,18 @@ pub enum Record/*>MetadataRecord*/ {
 pub const LEVEL_FEATURE: &str = "corelog.version";
 
 /// The highest feature level that this version supports. What a cluster writes depends on the level
-/// that it has reached: see [`Image::level`](crate::Image::level).
+/// that it has reached: see [`MetadataImage::feature_level`](crate::MetadataImage::feature_level).
 ///
 /// Level 1 supported only single nodes. From level 3 on, nodes join and leave, and partitions move.
 /// Level 4 is the first that an operator has to finalize. Level 5 came with version 0.2.0.
-pub const LEVEL/*>FEATURE_LEVEL_MAX*/: u16 = 7;
+pub const FEATURE_LEVEL_MAX: u16 = 7;
 
 /// The feature level from which nodes can join and leave, and partitions can move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
 
 /// The feature level from which a partition that has lost its quorum can continue with one
 /// surviving replica.
-pub(crate) const LEVEL_OF_SURVIVORS/*>LEVEL_OF_FORCED_RECONFIGURATION*/: u16 = 4;
+pub(crate) const LEVEL_OF_FORCED_RECONFIGURATION: u16 = 4;
 
 /// The feature level from which all nodes follow the rules of `docs/reliability.md` that need their
 /// own records or messages.
@@ -129,11 +131,11 @@ pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
 
 /// The feature levels at which this version can be part of a cluster with several nodes. A new
 /// cluster is formed at the lowest one.
-pub const LEVELS/*>SUPPORTED_FEATURE_LEVELS*/: RangeInclusive<u16> = 2..=LEVEL;
+pub const SUPPORTED_FEATURE_LEVELS: RangeInclusive<u16> = 2..=FEATURE_LEVEL_MAX;
 
 /// A broker as it is registered in the metadata: its addresses, capabilities and state.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Node/*>NodeRegistration*/ {
+pub struct NodeRegistration {
     pub id: NodeId,
     /// The host that the node advertises to Kafka clients.
     pub host: String,
@@ -146,18 +148,18 @@ pub struct Node/*>NodeRegistration*/ {
     pub rack: Option<String>,
     /// The address at which other nodes reach core 0, or `None` if the node doesn't listen for
     /// peers.
-    pub peers: Option<Endpoint>,
+    pub peers: Option<NodeEndpoint>,
     /// The address at which native clients reach core 0, or `None` if the native protocol is off.
-    pub native: Option<Endpoint>,
+    pub native: Option<NodeEndpoint>,
     /// The random number that identifies the node's data directory. It is 0 in records that predate
     /// incarnations.
     pub incarnation: u64,
     /// The feature levels that the node supports.
-    pub versions/*>supported_levels*/: RangeInclusive<u16>,
+    pub supported_levels: RangeInclusive<u16>,
     pub state: NodeState,
 }
 
-impl Default for Node {
+impl Default for NodeRegistration {
     /// Returns an active node with this version's feature levels. All other fields are
     /// placeholders.
     fn default() -> Self {
@@ -171,7 +173,7 @@ impl Default for Node {
             peers: None,
             native: None,
             incarnation: 0,
-            versions: LEVELS,
+            supported_levels: SUPPORTED_FEATURE_LEVELS,
             state: NodeState::Active,
         }
     }
@@ -188,12 +190,12 @@ pub struct ListenerAddress {
 
 /// A node's host, and the port of its core 0. Core `i` listens on `port + i`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Endpoint/*>NodeEndpoint*/ {
+pub struct NodeEndpoint {
     pub host: String,
     pub port: u16,
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for NodeEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
@@ -203,7 +205,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-impl FromStr for Endpoint {
+impl FromStr for NodeEndpoint {
     type Err = ();
 
     /// Parses `HOST:PORT`. An IPv6 address may be in brackets.
@@ -229,7 +231,7 @@ pub enum NodeState {
 
 /// A node that may join and has not registered yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Admitted/*>AdmittedNode*/ {
+pub struct AdmittedNode {
     pub node: NodeId,
     /// The `HOST:PORT` at which other nodes reach the node.
     pub name: String,
@@ -239,34 +241,34 @@ pub struct Admitted/*>AdmittedNode*/ {
 
 /// The metadata of a partition: its Raft group, its replicas, and its move in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Partition/*>PartitionRegistration*/ {
+pub struct PartitionRegistration {
     pub index: PartitionIndex,
     /// The id of the partition's Raft group.
     pub group: GroupId,
     /// The current replicas, with the preferred leader first.
-    pub replicas: Vec<Member>,
+    pub replicas: Vec<RaftMember>,
     /// The move in progress, if any.
-    pub moving: Option<Box<Moving>>,
+    pub moving: Option<Box<PartitionMove>>,
 }
 
-impl Admitted {
+impl AdmittedNode {
     /// Returns the registration that peers use until the node registers itself. It has one core,
     /// because the node receives the metadata on core 0 before that.
-    pub fn node/*>provisional_registration*/(&self) -> Node {
-        Node {
+    pub fn provisional_registration(&self) -> NodeRegistration {
+        NodeRegistration {
             id: self.node,
             cores: 1,
             peers: self.name.parse().ok(),
             incarnation: self.incarnation,
-            ..Node::default()
+            ..NodeRegistration::default()
         }
     }
 }
 
-impl Partition {
+impl PartitionRegistration {
     /// Returns the replicas after the move in progress, or the current ones if there is no move.
     /// The preferred leader is first.
-    pub fn target(&self) -> &[Member] {
+    pub fn target(&self) -> &[RaftMember] {
         self.moving
             .as_ref()
             .map_or(&self.replicas, |moving| &moving.target)
@@ -277,7 +279,7 @@ impl Partition {
         self.replicas.iter().map(|member| member.node).collect()
     }
 
-    /// Returns the nodes of [`Partition::target`], with the preferred leader first.
+    /// Returns the nodes of [`PartitionRegistration::target`], with the preferred leader first.
     pub fn target_nodes(&self) -> Vec<NodeId> {
         self.target().iter().map(|member| member.node).collect()
     }
@@ -289,35 +291,39 @@ impl Partition {
 
     /// Returns all replicas that may be members of the Raft group, including those of a move in
     /// progress. There is at most one per node.
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
-        let stays = |replica: &&Member| self.heir(replica.node).is_none();
-        self.replicas.iter().filter(stays).chain(self.newcomers())
+    pub fn members(&self) -> impl Iterator<Item = &RaftMember> {
+        let stays = |replica: &&RaftMember| self.forced_successor(replica.node).is_none();
+        self.replicas
+            .iter()
+            .filter(stays)
+            .chain(self.added_members())
     }
 
     /// Returns the new identity of the replica on `node` during a forced reconfiguration. After the
     /// quorum is lost for good, the surviving replica continues alone under a new replica id.
-    pub fn heir/*>forced_successor*/(&self, node: NodeId) -> Option<&Member> {
-        let is_on_node = |member: &&Member| member.node == node;
+    pub fn forced_successor(&self, node: NodeId) -> Option<&RaftMember> {
+        let is_on_node = |member: &&RaftMember| member.node == node;
         self.replicas.iter().find(is_on_node)?;
-        self.newcomers().find(is_on_node)
+        self.added_members().find(is_on_node)
     }
 
     /// Returns the members of the move in progress that are not among the current replicas.
-    fn newcomers/*>added_members*/(&self) -> impl Iterator<Item = &Member> {
+    fn added_members(&self) -> impl Iterator<Item = &RaftMember> {
         let moving = self.moving.iter();
-        let members = moving.flat_map(|moving| moving.target.iter().chain(&moving.others));
+        let members =
+            moving.flat_map(|moving| moving.target.iter().chain(&moving.leftover_members));
         members.filter(|member| !self.replicas.contains(member))
     }
 }
 
 /// A reassignment of a partition's replicas that is in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Moving/*>PartitionMove*/ {
+pub struct PartitionMove {
     /// The replicas after the move, with the preferred leader first.
-    pub target: Vec<Member>,
+    pub target: Vec<RaftMember>,
     /// The replicas that are neither current nor in `target`, but may be members of the Raft group
     /// until its leader reports otherwise.
-    pub others/*>leftover_members*/: Vec<Member>,
+    pub leftover_members: Vec<RaftMember>,
     pub reason: MoveReason,
     /// A number that orders the moves of all partitions: later moves have higher epochs. The
     /// planner leaves it 0, and it is assigned when the record is applied.
@@ -328,11 +334,11 @@ pub struct Moving/*>PartitionMove*/ {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MoveReason {
     /// A client has requested these nodes or this replication factor.
-    Asked/*>Requested*/,
+    Requested,
     /// A node is being drained.
     Drain,
     /// The partition gets replicas that it has lost, or that it was created without.
-    Replicas/*>MissingReplicas*/,
+    MissingReplicas,
     /// The planner balances replicas over racks, disks or nodes.
     Balance,
 }
@@ -343,7 +349,7 @@ pub struct TopicCreated {
     pub id: TopicId,
     pub name: String,
     /// The partitions, with consecutive indexes from 0.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionRegistration>,
     pub configs: BTreeMap<String, String>,
 }
 
@@ -352,7 +358,7 @@ pub struct TopicCreated {
 pub enum ConfigScope {
     Topic(TopicId),
     /// The default for all brokers. In Kafka, this is the BROKER resource with an empty name.
-    Brokers/*>AllBrokers*/,
+    AllBrokers,
     Broker(NodeId),
     /// A consumer group, by its id. The group need not exist.
     Group(String),
@@ -369,7 +375,7 @@ pub struct ConfigsChanged {
 
 /// The cluster-wide settings in a node's configuration file, as the node has reported them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NodeFile/*>NodeConfigFile*/ {
+pub struct NodeConfigFile {
     pub node: NodeId,
     /// The incarnation of the node's data directory at the time of the report.
     pub incarnation: u64,
@@ -377,21 +383,21 @@ pub struct NodeFile/*>NodeConfigFile*/ {
     pub values: BTreeMap<String, String>,
     /// The settings that were edited in this file and are not in effect yet, because another node's
     /// file has a different value.
-    pub proposes/*>pending_edits*/: BTreeSet<String>,
+    pub pending_edits: BTreeSet<String>,
 }
 
 /// The whole image as one record, which allows the metadata log before it to be deleted.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Snapshot/*>MetadataSnapshot*/ {
-    pub cluster/*>cluster_id*/: Option<ClusterId>,
-    pub nodes: Vec<Node>,
+pub struct MetadataSnapshot {
+    pub cluster_id: Option<ClusterId>,
+    pub nodes: Vec<NodeRegistration>,
     /// The target voters of the controller quorum.
-    pub voters: Vec<Member>,
+    pub voters: Vec<RaftMember>,
     /// The target non-voting replicas of the metadata group.
-    pub learners: Vec<Member>,
-    pub admitted: Vec<Admitted>,
+    pub learners: Vec<RaftMember>,
+    pub admitted: Vec<AdmittedNode>,
     /// The largest number of nodes that the cluster has ever had.
-    pub members_most/*>peak_node_count*/: u32,
+    pub peak_node_count: u32,
     pub topics: Vec<TopicCreated>,
     /// The topics that are excluded from balancing, because their replicas were assigned
     /// explicitly.
@@ -401,12 +407,12 @@ pub struct Snapshot/*>MetadataSnapshot*/ {
     /// The changes that rebuild the mirror patterns, exclusions and source settings.
     pub pairs: Vec<PairChange>,
     /// The dynamic configs for all brokers.
-    pub brokers/*>broker_defaults*/: BTreeMap<String, String>,
+    pub broker_defaults: BTreeMap<String, String>,
     /// The dynamic configs of individual brokers.
-    pub broker/*>broker_configs*/: BTreeMap<NodeId, BTreeMap<String, String>>,
+    pub broker_configs: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// The configs of consumer groups, by group id.
-    pub groups/*>group_configs*/: BTreeMap<String, BTreeMap<String, String>>,
-    pub files/*>config_files*/: Vec<NodeFile>,
+    pub group_configs: BTreeMap<String, BTreeMap<String, String>>,
+    pub config_files: Vec<NodeConfigFile>,
     /// The recorded cluster-wide settings, or `None` until all members have reported their files.
     pub cluster_settings: Option<BTreeMap<String, String>>,
     pub features: BTreeMap<String, u16>,
@@ -415,11 +421,11 @@ pub struct Snapshot/*>MetadataSnapshot*/ {
     /// The next unused node id. It is 0 in older snapshots, and is then derived from the nodes.
     pub next_node: i32,
     /// The number of membership changes started so far, in partitions and in the metadata group.
-    pub changes/*>reconfiguration_count*/: u32,
+    pub reconfiguration_count: u32,
     /// The epoch of the latest change to `voters` or `learners`.
     pub members_epoch: u32,
     /// The first producer id that has not been allocated.
     pub next_producer: i64,
     /// The users, ACLs, quotas and security entries.
-    pub policy: Policy,
+    pub policy: SecurityPolicy,
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use crate::GroupSettings;
 use crate::config::{
-    BALANCE, Configs, ConnectionLimits, Layers, NEAREST, broker_definition, topic_definition,
+    BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR,
+    broker_definition, topic_definition,
 };
-use crate::throttle::{self, Throttled};
+use crate::throttle::{self, ThrottledReplicas};
 
 /// The topic config `durability`: how safely a record is stored before it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -48,7 +49,7 @@ pub enum Compression {
 
 /// The topic config `cleanup.policy`: how old records are removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Cleanup/*>CleanupPolicy*/ {
+pub struct CleanupPolicy {
     /// Whether retention by time and size applies.
     pub delete: bool,
     /// Whether the topic is compacted to the last value of each key. Records without a key are then
@@ -58,7 +59,7 @@ pub struct Cleanup/*>CleanupPolicy*/ {
 
 /// The settings for the log compaction of a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Compaction/*>CompactionSettings*/ {
+pub struct CompactionSettings {
     /// The minimum time that a record stays uncompacted.
     pub lag_min: Duration,
     /// The maximum time that a record stays uncompacted. `None` means no limit.
@@ -80,15 +81,15 @@ pub struct TopicSettings {
     pub retention_bytes: Option<u64>,
     /// The time for which records are retained. `None` means forever.
     pub retention_age: Option<Duration>,
-    pub cleanup: Cleanup,
-    pub compaction: Compaction,
+    pub cleanup: CleanupPolicy,
+    pub compaction: CompactionSettings,
     /// The maximum size of a whole record batch.
     pub message_bytes_max: u32,
     /// The maximum size of a batch after decompression.
     pub decompressed_bytes_max: u32,
     pub compression: Compression,
     /// Whether the broker sets each timestamp to the time of the append (LogAppendTime).
-    pub append_time/*>uses_log_append_time*/: bool,
+    pub uses_log_append_time: bool,
     /// The maximum time by which a timestamp may be behind the broker's clock. `None` means no
     /// limit.
     pub timestamp_before_max: Option<Duration>,
@@ -97,11 +98,11 @@ pub struct TopicSettings {
     pub timestamp_after_max: Option<Duration>,
     pub min_insync_replicas: u32,
     /// Whether replicas may move automatically to less loaded nodes.
-    pub balances/*>balancing_enabled*/: bool,
+    pub balancing_enabled: bool,
     /// The replicas to which the leader's replication throttle applies.
-    pub throttled_leaders: Throttled,
+    pub throttled_leaders: ThrottledReplicas,
     /// The replicas to which the follower's replication throttle applies.
-    pub throttled_followers: Throttled,
+    pub throttled_followers: ThrottledReplicas,
 }
 
 /// The effective values of a broker's Kafka configs.
@@ -118,9 +119,9 @@ pub struct BrokerSettings {
     pub replica_lag_time_max: Duration,
     /// The bytes per second that this broker may send to replicas that are catching up. `None`
     /// means no limit.
-    pub repair_bytes/*>leader_throttle_rate*/: Option<u64>,
+    pub leader_throttle_rate: Option<u64>,
     /// Whether consumers that set `client.rack` fetch from a replica in their rack.
-    pub reads_nearest/*>rack_aware_fetch*/: bool,
+    pub rack_aware_fetch: bool,
     /// The largest request, in bytes.
     pub request_bytes_max: u32,
     /// The time after which a connection without a request is closed. `None` means never.
@@ -137,10 +138,10 @@ pub struct BrokerSettings {
     /// `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
     /// Whether compressed batches are decompressed and validated before they are stored.
-    pub checks_compressed/*>validates_compressed*/: bool,
+    pub validates_compressed: bool,
     pub groups: GroupLimits,
     /// The settings of groups that have no configs of their own.
-    pub each_group/*>group_defaults*/: GroupSettings,
+    pub group_defaults: GroupSettings,
     pub transactions: TransactionLimits,
 }
 
@@ -183,17 +184,17 @@ fn millis(value: i64) -> Duration {
     Duration::from_millis(u64::try_from(value).unwrap_or(0))
 }
 
-/// Converts a limit in milliseconds. Returns `None` for a negative value or `i64::MAX`, by which
-/// Kafka means no limit.
-fn bounded/*>optional_millis*/(value: i64) -> Option<Duration> {
+/// Converts a limit in milliseconds. Returns `None` for a negative value or `i64::LONG_MAX`, by
+/// which Kafka means no limit.
+fn optional_millis(value: i64) -> Option<Duration> {
     (value >= 0 && value != i64::MAX).then(|| millis(value))
 }
 
 impl TopicSettings {
     /// Computes the settings of a topic on which `configs` are set, with defaults from `layers`.
-    pub(crate) fn resolve(configs: &Configs, layers: &Layers<'_>) -> Self {
-        let text = |name| layers.topic_value(configs, topic_definition(name));
-        let long = |name: &'static str| number(name, &text(name));
+    pub(crate) fn resolve(configs: &Configs, layers: &ConfigLayers<'_>) -> Self {
+        let text = |name| layers.resource_value(configs, topic_definition(name));
+        let long = |name: &'static str| parse_validated_number(name, &text(name));
         let cleanup = text("cleanup.policy");
         let has_policy = |wanted| cleanup.split(',').any(|part| part.trim() == wanted);
         Self {
@@ -205,15 +206,15 @@ impl TopicSettings {
             segment_bytes: u64::try_from(long("segment.bytes")).unwrap_or(0),
             segment_age: millis(long("segment.ms")),
             retention_bytes: u64::try_from(long("retention.bytes")).ok(),
-            retention_age: bounded(long("retention.ms")),
-            cleanup: Cleanup {
+            retention_age: optional_millis(long("retention.ms")),
+            cleanup: CleanupPolicy {
                 delete: has_policy("delete"),
                 compact: has_policy("compact"),
             },
-            compaction: Compaction {
+            compaction: CompactionSettings {
                 lag_min: millis(long("min.compaction.lag.ms")),
-                lag_max: bounded(long("max.compaction.lag.ms")),
-                dirty_ppm_min: millionths(&text("min.cleanable.dirty.ratio")),
+                lag_max: optional_millis(long("max.compaction.lag.ms")),
+                dirty_ppm_min: parse_ppm(&text("min.cleanable.dirty.ratio")),
                 delete_retention: millis(long("delete.retention.ms")),
             },
             message_bytes_max: u32::try_from(long("max.message.bytes")).unwrap_or(0),
@@ -227,25 +228,29 @@ impl TopicSettings {
                 "zstd" => Compression::Zstd,
                 _ => Compression::Producer,
             },
-            append_time: text("message.timestamp.type") == "LogAppendTime",
-            timestamp_before_max: bounded(long("message.timestamp.before.max.ms")),
-            timestamp_after_max: bounded(long("message.timestamp.after.max.ms")),
+            uses_log_append_time: text("message.timestamp.type") == "LogAppendTime",
+            timestamp_before_max: optional_millis(long("message.timestamp.before.max.ms")),
+            timestamp_after_max: optional_millis(long("message.timestamp.after.max.ms")),
             min_insync_replicas: u32::try_from(long("min.insync.replicas")).unwrap_or(1),
-            balances: text(BALANCE) == "true",
-            throttled_leaders: Throttled::parse(&text("leader.replication.throttled.replicas")),
-            throttled_followers: Throttled::parse(&text("follower.replication.throttled.replicas")),
+            balancing_enabled: text(BALANCE_ENABLE) == "true",
+            throttled_leaders: ThrottledReplicas::parse(&text(
+                "leader.replication.throttled.replicas",
+            )),
+            throttled_followers: ThrottledReplicas::parse(&text(
+                "follower.replication.throttled.replicas",
+            )),
         }
     }
 }
 
 impl BrokerSettings {
     /// Computes the broker's settings from the config layers.
-    pub(crate) fn resolve(layers: &Layers<'_>) -> Self {
+    pub(crate) fn resolve(layers: &ConfigLayers<'_>) -> Self {
         let text = |name| {
             let definition = broker_definition(name).expect("the config is in the table");
             layers.broker_value(definition).unwrap_or_default()
         };
-        let long = |name: &'static str| number(name, &text(name));
+        let long = |name: &'static str| parse_validated_number(name, &text(name));
         let replication = |name| u16::try_from(long(name)).unwrap_or(1);
         Self {
             auto_create_topics: text("auto.create.topics.enable") == "true",
@@ -253,13 +258,13 @@ impl BrokerSettings {
             partitions_default: u32::try_from(long("num.partitions")).unwrap_or(1),
             replication_default: replication("default.replication.factor"),
             replica_lag_time_max: millis(long("replica.lag.time.max.ms")),
-            repair_bytes: throttle::bytes(long("leader.replication.throttled.rate")),
-            reads_nearest: text("replica.selector.class") == NEAREST,
+            leader_throttle_rate: throttle::rate_limit(long("leader.replication.throttled.rate")),
+            rack_aware_fetch: text("replica.selector.class") == RACK_AWARE_SELECTOR,
             request_bytes_max: u32::try_from(long("socket.request.max.bytes")).unwrap_or(0),
-            connection_idle_max: bounded(long("connections.max.idle.ms")),
+            connection_idle_max: optional_millis(long("connections.max.idle.ms")),
             connections: ConnectionLimits {
                 per_address: u32::try_from(long(ConnectionLimits::PER_ADDRESS)).unwrap_or(u32::MAX),
-                overrides: ConnectionLimits::overrides(
+                overrides: ConnectionLimits::merge_overrides(
                     &text(ConnectionLimits::OVERRIDES),
                     layers
                         .local
@@ -271,8 +276,8 @@ impl BrokerSettings {
             compaction_backoff: millis(long("log.cleaner.backoff.ms")),
             mirror_hold: millis(long("mirror.hold.ms")),
             retention_interval: millis(long("log.retention.check.interval.ms")),
-            checks_compressed: text("corelog.compressed.check.enable") == "true",
-            each_group: GroupSettings::resolve(&Configs::new(), layers),
+            validates_compressed: text("corelog.compressed.check.enable") == "true",
+            group_defaults: GroupSettings::resolve(&Configs::new(), layers),
             transactions: TransactionLimits {
                 timeout_max: millis(long("transaction.max.timeout.ms")),
                 id_expiration: millis(long("transactional.id.expiration.ms")),
@@ -297,7 +302,7 @@ impl BrokerSettings {
 }
 
 /// Converts a validated fraction to parts per million.
-fn millionths/*>parse_ppm*/(text: &str) -> u32 {
+fn parse_ppm(text: &str) -> u32 {
     let fraction: f64 = text.parse().unwrap_or(1.0);
     // The clamp keeps the result within a `u32`.
     (fraction.clamp(0.0, 1.0) * 1e6).round() as u32
@@ -307,7 +312,7 @@ fn millionths/*>parse_ppm*/(text: &str) -> u32 {
 ///
 /// # Panics
 /// If it is not a number. The layers return only validated values.
-fn number/*>parse_validated_number*/(name: &str, text: &str) -> i64 {
+fn parse_validated_number(name: &str, text: &str) -> i64 {
     text.parse()
         .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}"))
 }

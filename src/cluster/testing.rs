@@ -1,10 +1,11 @@
 //! Test helpers that build images with nodes and topics, using only planned records.
 
-use corelog_base::{Member, NodeId, TopicId};
+use corelog_base::{NodeId, RaftMember, TopicId};
 
 use crate::{
-    Change, ClusterId, ConfigChange, ConfigOperation, Image, Node, Observed, Record, TopicSpec,
-    plan_bootstrap, plan_create_topic, plan_level, plan_register_node,
+    ClusterId, ConfigChange, ConfigOperation, MetadataChange, MetadataImage, MetadataRecord,
+    NodeRegistration, ObservedState, TopicSpec, plan_automatic_upgrade, plan_bootstrap,
+    plan_create_topic, plan_register_node,
 };
 
 pub(crate) fn id(n: u8) -> TopicId {
@@ -12,19 +13,19 @@ pub(crate) fn id(n: u8) -> TopicId {
 }
 
 /// Returns the registration of an active node with two cores.
-pub(crate) fn node(id: i32) -> Node {
-    Node {
+pub(crate) fn node(id: i32) -> NodeRegistration {
+    NodeRegistration {
         id: NodeId(id),
         host: format!("b{id}"),
         port: 9092,
         cores: 2,
-        ..Node::default()
+        ..NodeRegistration::default()
     }
 }
 
 /// Returns the metadata group's replica on the node `id`.
-pub(crate) fn voter(id: i32) -> Member {
-    Member {
+pub(crate) fn voter(id: i32) -> RaftMember {
+    RaftMember {
         node: NodeId(id),
         id: u64::from(id.unsigned_abs()) + 1,
     }
@@ -49,27 +50,31 @@ pub(crate) fn set(name: &str, value: &str) -> ConfigChange {
 }
 
 /// Applies the records, and returns the change of the last one.
-pub(crate) fn apply(image: &mut Image, records: &[Record]) -> Change {
+pub(crate) fn apply(image: &mut MetadataImage, records: &[MetadataRecord]) -> MetadataChange {
     let changes = records.iter().map(|record| image.apply(record));
-    changes.last().unwrap_or(Change::Nothing)
+    changes.last().unwrap_or(MetadataChange::Nothing)
 }
 
 /// Returns a cluster with the node ids `0..nodes`.
-pub(crate) fn cluster(nodes: i32) -> Image {
-    let mut image = Image::default();
+pub(crate) fn cluster(nodes: i32) -> MetadataImage {
+    let mut image = MetadataImage::default();
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(0)]);
     let _ = apply(&mut image, &records);
     for n in 0..nodes {
         let records = plan_register_node(&image, &node(n)).unwrap();
         let _ = apply(&mut image, &records);
     }
-    let records = plan_level(&image);
+    let records = plan_automatic_upgrade(&image);
     let _ = apply(&mut image, &records);
     image
 }
 
 /// Plans and applies the creation of a topic.
-pub(crate) fn create(image: &mut Image, topic: TopicId, spec: &TopicSpec) -> Change {
-    let records = plan_create_topic(image, &Observed::default(), spec, topic).unwrap();
+pub(crate) fn create(
+    image: &mut MetadataImage,
+    topic: TopicId,
+    spec: &TopicSpec,
+) -> MetadataChange {
+    let records = plan_create_topic(image, &ObservedState::default(), spec, topic).unwrap();
     apply(image, &records)
 }

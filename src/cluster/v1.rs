@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{CollectTree, GroupId, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{CollectTree, GroupId, NodeId, PartitionIndex, RaftMember, TopicId};
 
-use crate::policy::Policy;
-use crate::record::{ConfigScope, ConfigsChanged, Node, Partition, Snapshot, TopicCreated};
-use crate::{ClusterId, Error, Kind};
+use crate::policy::SecurityPolicy;
+use crate::record::{
+    ConfigScope, ConfigsChanged, MetadataSnapshot, NodeRegistration, PartitionRegistration,
+    TopicCreated,
+};
+use crate::{ClusterId, Error, ErrorKind};
 
 /// The on-disk record that sets the cluster id.
 #[derive(Archive, Serialize, Deserialize)]
@@ -16,7 +19,7 @@ pub(crate) struct ClusterV1 {
     pub(crate) id: [u8; 16],
 }
 
-/// The first on-disk form of a [`Node`]. It is only read.
+/// The first on-disk form of a [`NodeRegistration`]. It is only read.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeV1 {
     id: i32,
@@ -26,14 +29,14 @@ pub(crate) struct NodeV1 {
     rack: Option<String>,
 }
 
-/// The on-disk form of a [`Member`]: a node id and a replica id.
+/// The on-disk form of a [`RaftMember`]: a node id and a replica id.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ReplicaV1 {
     node: i32,
     id: u64,
 }
 
-/// The on-disk form of a [`Partition`], without its move.
+/// The on-disk form of a [`PartitionRegistration`], without its move.
 #[derive(Archive, Serialize, Deserialize)]
 struct PartitionV1 {
     index: i32,
@@ -107,15 +110,15 @@ pub(crate) struct BrokerConfigsV1 {
     configs: Vec<ConfigV1>,
 }
 
-/// The first on-disk form of a [`Snapshot`]. It is only read.
+/// The first on-disk form of a [`MetadataSnapshot`]. It is only read.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV1 {
     cluster: Option<[u8; 16]>,
     nodes: Vec<NodeV1>,
     topics: Vec<TopicCreatedV1>,
     /// The dynamic configs for all brokers.
-    brokers/*>broker_defaults*/: Vec<ConfigV1>,
-    broker/*>broker_configs*/: Vec<BrokerConfigsV1>,
+    broker_defaults: Vec<ConfigV1>,
+    broker_configs: Vec<BrokerConfigsV1>,
     features: Vec<FeatureV1>,
     next_group: u64,
     next_replica: u64,
@@ -125,9 +128,9 @@ pub(crate) struct SnapshotV1 {
 /// A map from config names to their values.
 pub(crate) type Configs = BTreeMap<String, String>;
 /// A map from config names to their new values. `None` removes a config.
-type Changes/*>ConfigChanges*/ = BTreeMap<String, Option<String>>;
+type ConfigChanges = BTreeMap<String, Option<String>>;
 
-pub(crate) fn configs_out/*>configs_to_v1*/(configs: &Configs) -> Vec<ConfigV1> {
+pub(crate) fn configs_to_v1(configs: &Configs) -> Vec<ConfigV1> {
     let convert = |(name, value): (&String, &String)| ConfigV1 {
         name: name.clone(),
         value: value.clone(),
@@ -135,14 +138,14 @@ pub(crate) fn configs_out/*>configs_to_v1*/(configs: &Configs) -> Vec<ConfigV1> 
     configs.iter().map(convert).collect()
 }
 
-pub(crate) fn configs_in/*>configs_from_v1*/(configs: Vec<ConfigV1>) -> Configs {
+pub(crate) fn configs_from_v1(configs: Vec<ConfigV1>) -> Configs {
     configs
         .into_iter()
         .map(|config| (config.name, config.value))
         .collect_tree()
 }
 
-pub(crate) fn changes_out/*>changes_to_v1*/(changes: &Changes) -> Vec<ConfigChangeV1> {
+pub(crate) fn changes_to_v1(changes: &ConfigChanges) -> Vec<ConfigChangeV1> {
     let convert = |(name, value): (&String, &Option<String>)| ConfigChangeV1 {
         name: name.clone(),
         value: value.clone(),
@@ -150,23 +153,23 @@ pub(crate) fn changes_out/*>changes_to_v1*/(changes: &Changes) -> Vec<ConfigChan
     changes.iter().map(convert).collect()
 }
 
-pub(crate) fn changes_in/*>changes_from_v1*/(changes: Vec<ConfigChangeV1>) -> Changes {
+pub(crate) fn changes_from_v1(changes: Vec<ConfigChangeV1>) -> ConfigChanges {
     changes
         .into_iter()
         .map(|config| (config.name, config.value))
         .collect_tree()
 }
 
-pub(crate) fn members_out/*>members_to_v1*/(members: &[Member]) -> Vec<ReplicaV1> {
-    let convert = |member: &Member| ReplicaV1 {
+pub(crate) fn members_to_v1(members: &[RaftMember]) -> Vec<ReplicaV1> {
+    let convert = |member: &RaftMember| ReplicaV1 {
         node: member.node.0,
         id: member.id,
     };
     members.iter().map(convert).collect()
 }
 
-pub(crate) fn members_in/*>members_from_v1*/(members: Vec<ReplicaV1>) -> Vec<Member> {
-    let convert = |member: ReplicaV1| Member {
+pub(crate) fn members_from_v1(members: Vec<ReplicaV1>) -> Vec<RaftMember> {
+    let convert = |member: ReplicaV1| RaftMember {
         node: NodeId(member.node),
         id: member.id,
     };
@@ -174,21 +177,21 @@ pub(crate) fn members_in/*>members_from_v1*/(members: Vec<ReplicaV1>) -> Vec<Mem
 }
 
 /// Converts partitions to their on-disk form. Moves are stored separately.
-fn partitions_out/*>partitions_to_v1*/(partitions: &[Partition]) -> Vec<PartitionV1> {
-    let convert = |partition: &Partition| PartitionV1 {
+fn partitions_to_v1(partitions: &[PartitionRegistration]) -> Vec<PartitionV1> {
+    let convert = |partition: &PartitionRegistration| PartitionV1 {
         index: partition.index.0,
         group: partition.group.0,
-        replicas: members_out(&partition.replicas),
+        replicas: members_to_v1(&partition.replicas),
     };
     partitions.iter().map(convert).collect()
 }
 
 /// Converts partitions from their on-disk form, which has no moves.
-fn partitions_in/*>partitions_from_v1*/(partitions: Vec<PartitionV1>) -> Vec<Partition> {
-    let convert = |partition: PartitionV1| Partition {
+fn partitions_from_v1(partitions: Vec<PartitionV1>) -> Vec<PartitionRegistration> {
+    let convert = |partition: PartitionV1| PartitionRegistration {
         index: PartitionIndex(partition.index),
         group: GroupId(partition.group),
-        replicas: members_in(partition.replicas),
+        replicas: members_from_v1(partition.replicas),
         moving: None,
     };
     partitions.into_iter().map(convert).collect()
@@ -198,18 +201,18 @@ impl BrokerConfigsV1 {
     pub(crate) fn new(node: NodeId, configs: &Configs) -> Self {
         Self {
             node: node.0,
-            configs: configs_out(configs),
+            configs: configs_to_v1(configs),
         }
     }
 }
 
 impl From<BrokerConfigsV1> for (NodeId, Configs) {
     fn from(broker: BrokerConfigsV1) -> Self {
-        (NodeId(broker.node), configs_in(broker.configs))
+        (NodeId(broker.node), configs_from_v1(broker.configs))
     }
 }
 
-impl From<NodeV1> for Node {
+impl From<NodeV1> for NodeRegistration {
     fn from(node: NodeV1) -> Self {
         Self {
             id: NodeId(node.id),
@@ -217,7 +220,7 @@ impl From<NodeV1> for Node {
             port: node.port,
             cores: node.cores,
             rack: node.rack,
-            versions: 1..=1,
+            supported_levels: 1..=1,
             ..Self::default()
         }
     }
@@ -228,8 +231,8 @@ impl From<&TopicCreated> for TopicCreatedV1 {
         Self {
             id: topic.id.0,
             name: topic.name.clone(),
-            partitions: partitions_out(&topic.partitions),
-            configs: configs_out(&topic.configs),
+            partitions: partitions_to_v1(&topic.partitions),
+            configs: configs_to_v1(&topic.configs),
         }
     }
 }
@@ -239,22 +242,22 @@ impl From<TopicCreatedV1> for TopicCreated {
         Self {
             id: TopicId(topic.id),
             name: topic.name,
-            partitions: partitions_in(topic.partitions),
-            configs: configs_in(topic.configs),
+            partitions: partitions_from_v1(topic.partitions),
+            configs: configs_from_v1(topic.configs),
         }
     }
 }
 
 impl PartitionsAddedV1 {
-    pub(crate) fn new(topic: TopicId, partitions: &[Partition]) -> Self {
+    pub(crate) fn new(topic: TopicId, partitions: &[PartitionRegistration]) -> Self {
         Self {
             topic: topic.0,
-            partitions: partitions_out(partitions),
+            partitions: partitions_to_v1(partitions),
         }
     }
 
-    pub(crate) fn into_parts(self) -> (TopicId, Vec<Partition>) {
-        (TopicId(self.topic), partitions_in(self.partitions))
+    pub(crate) fn into_parts(self) -> (TopicId, Vec<PartitionRegistration>) {
+        (TopicId(self.topic), partitions_from_v1(self.partitions))
     }
 }
 
@@ -262,7 +265,7 @@ impl From<&ConfigsChanged> for ConfigsChangedV1 {
     fn from(changed: &ConfigsChanged) -> Self {
         let (scope, topic, node) = match &changed.scope {
             ConfigScope::Topic(topic) => (1, topic.0, 0),
-            ConfigScope::Brokers => (2, [0; 16], 0),
+            ConfigScope::AllBrokers => (2, [0; 16], 0),
             ConfigScope::Broker(node) => (3, [0; 16], node.0),
             ConfigScope::Group(_) => unreachable!("group configs have their own record kind"),
         };
@@ -270,7 +273,7 @@ impl From<&ConfigsChanged> for ConfigsChangedV1 {
             scope,
             topic,
             node,
-            changes: changes_out(&changed.changes),
+            changes: changes_to_v1(&changed.changes),
         }
     }
 }
@@ -281,38 +284,46 @@ impl TryFrom<ConfigsChangedV1> for ConfigsChanged {
     fn try_from(changed: ConfigsChangedV1) -> Result<Self, Error> {
         let scope = match changed.scope {
             1 => ConfigScope::Topic(TopicId(changed.topic)),
-            2 => ConfigScope::Brokers,
+            2 => ConfigScope::AllBrokers,
             3 => ConfigScope::Broker(NodeId(changed.node)),
             other => {
                 let message = format!("a config change has the unknown scope {other}");
-                return Err(Error::new(Kind::Malformed, message));
+                return Err(Error::new(ErrorKind::Malformed, message));
             }
         };
         Ok(Self {
             scope,
-            changes: changes_in(changed.changes),
+            changes: changes_from_v1(changed.changes),
         })
     }
 }
 
-impl From<SnapshotV1> for Snapshot {
+impl From<SnapshotV1> for MetadataSnapshot {
     fn from(stored: SnapshotV1) -> Self {
         Self {
-            cluster: stored.cluster.map(ClusterId),
-            members_most: u32::try_from(stored.nodes.len()).unwrap_or(u32::MAX),
-            nodes: stored.nodes.into_iter().map(Node::from).collect(),
+            cluster_id: stored.cluster.map(ClusterId),
+            peak_node_count: u32::try_from(stored.nodes.len()).unwrap_or(u32::MAX),
+            nodes: stored
+                .nodes
+                .into_iter()
+                .map(NodeRegistration::from)
+                .collect(),
             voters: Vec::new(),
             learners: Vec::new(),
             admitted: Vec::new(),
             topics: stored.topics.into_iter().map(TopicCreated::from).collect(),
-            brokers: configs_in(stored.brokers),
-            broker: stored.broker.into_iter().map(Into::into).collect_tree(),
-            groups: BTreeMap::new(),
+            broker_defaults: configs_from_v1(stored.broker_defaults),
+            broker_configs: stored
+                .broker_configs
+                .into_iter()
+                .map(Into::into)
+                .collect_tree(),
+            group_configs: BTreeMap::new(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
             pairs: Vec::new(),
-            policy: Policy::default(),
-            files: Vec::new(),
+            policy: SecurityPolicy::default(),
+            config_files: Vec::new(),
             cluster_settings: None,
             features: stored
                 .features
@@ -322,7 +333,7 @@ impl From<SnapshotV1> for Snapshot {
             next_group: GroupId(stored.next_group),
             next_replica: stored.next_replica,
             next_node: 0,
-            changes: 0,
+            reconfiguration_count: 0,
             members_epoch: 0,
             next_producer: stored.next_producer,
         }

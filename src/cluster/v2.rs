@@ -6,19 +6,20 @@ use std::ops::RangeInclusive;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{CollectTree, GroupId, Member, NodeId};
+use corelog_base::{CollectTree, GroupId, NodeId, RaftMember};
 
-use crate::policy::Policy;
+use crate::policy::SecurityPolicy;
 use crate::record::{
-    ConfigScope, ConfigsChanged, Endpoint, ListenerAddress, Node, NodeState, Snapshot, TopicCreated,
+    ConfigScope, ConfigsChanged, ListenerAddress, MetadataSnapshot, NodeEndpoint, NodeRegistration,
+    NodeState, TopicCreated,
 };
 use crate::v1::{
     BrokerConfigsV1, ConfigChangeV1, ConfigV1, Configs, FeatureV1, ReplicaV1, TopicCreatedV1,
-    changes_in, changes_out, configs_in, configs_out, members_in, members_out,
+    changes_from_v1, changes_to_v1, configs_from_v1, configs_to_v1, members_from_v1, members_to_v1,
 };
-use crate::{ClusterId, Error, Kind};
+use crate::{ClusterId, Error, ErrorKind};
 
-/// The on-disk form of an [`Endpoint`].
+/// The on-disk form of an [`NodeEndpoint`].
 #[derive(Archive, Serialize, Deserialize)]
 struct EndpointV2 {
     host: String,
@@ -33,7 +34,7 @@ struct ListenerV2 {
     port: u16,
 }
 
-/// The on-disk form of a [`Node`].
+/// The on-disk form of a [`NodeRegistration`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeV2 {
     id: i32,
@@ -75,17 +76,17 @@ pub(crate) struct GroupConfiguredV1 {
     changes: Vec<ConfigChangeV1>,
 }
 
-/// The on-disk form of a [`Snapshot`] up to feature level 2. All later versions embed it.
+/// The on-disk form of a [`MetadataSnapshot`] up to feature level 2. All later versions embed it.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV2 {
     cluster: Option<[u8; 16]>,
     nodes: Vec<NodeV2>,
     voters: Vec<ReplicaV1>,
-    members_most/*>peak_node_count*/: u32,
+    peak_node_count: u32,
     topics: Vec<TopicCreatedV1>,
     /// The dynamic configs for all brokers.
-    brokers/*>broker_defaults*/: Vec<ConfigV1>,
-    broker/*>broker_configs*/: Vec<BrokerConfigsV1>,
+    broker_defaults: Vec<ConfigV1>,
+    broker_configs: Vec<BrokerConfigsV1>,
     groups: Vec<GroupConfigsV2>,
     features: Vec<FeatureV1>,
     next_group: u64,
@@ -93,8 +94,8 @@ pub(crate) struct SnapshotV2 {
     next_producer: i64,
 }
 
-impl From<&Endpoint> for EndpointV2 {
-    fn from(endpoint: &Endpoint) -> Self {
+impl From<&NodeEndpoint> for EndpointV2 {
+    fn from(endpoint: &NodeEndpoint) -> Self {
         Self {
             host: endpoint.host.clone(),
             port: endpoint.port,
@@ -102,7 +103,7 @@ impl From<&Endpoint> for EndpointV2 {
     }
 }
 
-impl From<EndpointV2> for Endpoint {
+impl From<EndpointV2> for NodeEndpoint {
     fn from(endpoint: EndpointV2) -> Self {
         Self {
             host: endpoint.host,
@@ -111,8 +112,8 @@ impl From<EndpointV2> for Endpoint {
     }
 }
 
-impl From<&Node> for NodeV2 {
-    fn from(node: &Node) -> Self {
+impl From<&NodeRegistration> for NodeV2 {
+    fn from(node: &NodeRegistration) -> Self {
         Self {
             id: node.id.0,
             host: node.host.clone(),
@@ -123,8 +124,8 @@ impl From<&Node> for NodeV2 {
             peers: node.peers.as_ref().map(EndpointV2::from),
             native: node.native.as_ref().map(EndpointV2::from),
             incarnation: node.incarnation,
-            version_min: *node.versions.start(),
-            version_max: *node.versions.end(),
+            version_min: *node.supported_levels.start(),
+            version_max: *node.supported_levels.end(),
             state: match node.state {
                 NodeState::Active => 1,
                 NodeState::Draining => 2,
@@ -134,7 +135,7 @@ impl From<&Node> for NodeV2 {
     }
 }
 
-impl TryFrom<NodeV2> for Node {
+impl TryFrom<NodeV2> for NodeRegistration {
     type Error = Error;
 
     fn try_from(node: NodeV2) -> Result<Self, Error> {
@@ -144,7 +145,7 @@ impl TryFrom<NodeV2> for Node {
             3 => NodeState::Leaving,
             other => {
                 let message = format!("a node has the unknown state {other}");
-                return Err(Error::new(Kind::Malformed, message));
+                return Err(Error::new(ErrorKind::Malformed, message));
             }
         };
         Ok(Self {
@@ -154,10 +155,10 @@ impl TryFrom<NodeV2> for Node {
             listeners: node.listeners.into_iter().map(Into::into).collect(),
             cores: node.cores,
             rack: node.rack,
-            peers: node.peers.map(Endpoint::from),
-            native: node.native.map(Endpoint::from),
+            peers: node.peers.map(NodeEndpoint::from),
+            native: node.native.map(NodeEndpoint::from),
             incarnation: node.incarnation,
-            versions: RangeInclusive::new(node.version_min, node.version_max),
+            supported_levels: RangeInclusive::new(node.version_min, node.version_max),
             state,
         })
     }
@@ -187,49 +188,53 @@ impl GroupConfiguredV1 {
     pub(crate) fn new(group: &str, changes: &BTreeMap<String, Option<String>>) -> Self {
         Self {
             group: group.to_owned(),
-            changes: changes_out(changes),
+            changes: changes_to_v1(changes),
         }
     }
 
-    pub(crate) fn into_changed/*>into_configs_changed*/(self) -> ConfigsChanged {
+    pub(crate) fn into_configs_changed(self) -> ConfigsChanged {
         ConfigsChanged {
             scope: ConfigScope::Group(self.group),
-            changes: changes_in(self.changes),
+            changes: changes_from_v1(self.changes),
         }
     }
 }
 
 impl VotersV1 {
-    pub(crate) fn new(voters: &[Member]) -> Self {
+    pub(crate) fn new(voters: &[RaftMember]) -> Self {
         Self {
-            voters: members_out(voters),
+            voters: members_to_v1(voters),
         }
     }
 
-    pub(crate) fn into_members(self) -> Vec<Member> {
-        members_in(self.voters)
+    pub(crate) fn into_members(self) -> Vec<RaftMember> {
+        members_from_v1(self.voters)
     }
 }
 
-impl From<&Snapshot> for SnapshotV2 {
-    fn from(snapshot: &Snapshot) -> Self {
+impl From<&MetadataSnapshot> for SnapshotV2 {
+    fn from(snapshot: &MetadataSnapshot) -> Self {
         let feature = |(name, level): (&String, &u16)| FeatureV1 {
             name: name.clone(),
             level: *level,
         };
         let group = |(group, configs): (&String, &Configs)| GroupConfigsV2 {
             group: group.clone(),
-            configs: configs_out(configs),
+            configs: configs_to_v1(configs),
         };
         Self {
-            cluster: snapshot.cluster.map(|id| id.0),
+            cluster: snapshot.cluster_id.map(|id| id.0),
             nodes: snapshot.nodes.iter().map(NodeV2::from).collect(),
-            voters: members_out(&snapshot.voters),
-            members_most: snapshot.members_most,
+            voters: members_to_v1(&snapshot.voters),
+            peak_node_count: snapshot.peak_node_count,
             topics: snapshot.topics.iter().map(TopicCreatedV1::from).collect(),
-            brokers: configs_out(&snapshot.brokers),
-            broker: snapshot.broker.iter().map(|(node, configs)| BrokerConfigsV1::new(*node, configs)).collect(),
-            groups: snapshot.groups.iter().map(group).collect(),
+            broker_defaults: configs_to_v1(&snapshot.broker_defaults),
+            broker_configs: snapshot
+                .broker_configs
+                .iter()
+                .map(|(node, configs)| BrokerConfigsV1::new(*node, configs))
+                .collect(),
+            groups: snapshot.group_configs.iter().map(group).collect(),
             features: snapshot.features.iter().map(feature).collect(),
             next_group: snapshot.next_group.0,
             next_replica: snapshot.next_replica,
@@ -238,35 +243,39 @@ impl From<&Snapshot> for SnapshotV2 {
     }
 }
 
-impl TryFrom<SnapshotV2> for Snapshot {
+impl TryFrom<SnapshotV2> for MetadataSnapshot {
     type Error = Error;
 
     fn try_from(stored: SnapshotV2) -> Result<Self, Error> {
-        let nodes = stored.nodes.into_iter().map(Node::try_from);
-        let group = |g: GroupConfigsV2| (g.group, configs_in(g.configs));
+        let nodes = stored.nodes.into_iter().map(NodeRegistration::try_from);
+        let group = |g: GroupConfigsV2| (g.group, configs_from_v1(g.configs));
         let features = stored.features.into_iter().map(|f| (f.name, f.level));
         Ok(Self {
-            cluster: stored.cluster.map(ClusterId),
+            cluster_id: stored.cluster.map(ClusterId),
             nodes: nodes.collect::<Result<_, _>>()?,
-            voters: members_in(stored.voters),
+            voters: members_from_v1(stored.voters),
             learners: Vec::new(),
             admitted: Vec::new(),
-            members_most: stored.members_most,
+            peak_node_count: stored.peak_node_count,
             topics: stored.topics.into_iter().map(TopicCreated::from).collect(),
-            brokers: configs_in(stored.brokers),
-            broker: stored.broker.into_iter().map(Into::into).collect_tree(),
-            groups: stored.groups.into_iter().map(group).collect_tree(),
+            broker_defaults: configs_from_v1(stored.broker_defaults),
+            broker_configs: stored
+                .broker_configs
+                .into_iter()
+                .map(Into::into)
+                .collect_tree(),
+            group_configs: stored.groups.into_iter().map(group).collect_tree(),
             pinned: Vec::new(),
             mirrors: Vec::new(),
             pairs: Vec::new(),
-            policy: Policy::default(),
-            files: Vec::new(),
+            policy: SecurityPolicy::default(),
+            config_files: Vec::new(),
             cluster_settings: None,
             features: features.collect_tree(),
             next_group: GroupId(stored.next_group),
             next_replica: stored.next_replica,
             next_node: 0,
-            changes: 0,
+            reconfiguration_count: 0,
             members_epoch: 0,
             next_producer: stored.next_producer,
         })

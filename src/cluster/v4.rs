@@ -7,7 +7,7 @@ use corelog_base::{CollectTree, NodeId, TopicId};
 
 use crate::Error;
 use crate::config::Configs;
-use crate::record::{NodeFile, Record, Snapshot};
+use crate::record::{MetadataRecord, MetadataSnapshot, NodeConfigFile};
 use crate::v3::SnapshotV3;
 
 /// The on-disk form of a set of cluster-wide settings.
@@ -17,22 +17,22 @@ pub(crate) struct SettingsV1 {
     values: Vec<(String, String)>,
 }
 
-/// The on-disk form of a [`NodeFile`].
+/// The on-disk form of a [`NodeConfigFile`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct NodeFileV1 {
     node: i32,
     incarnation: u64,
     values: SettingsV1,
     /// The settings that were edited in the file and are not in effect yet.
-    proposes/*>pending_edits*/: Vec<String>,
+    pending_edits: Vec<String>,
 }
 
-/// The on-disk form of a [`Snapshot`] that adds cluster-wide settings and pinned topics. It is
-/// written only as part of later versions.
+/// The on-disk form of a [`MetadataSnapshot`] that adds cluster-wide settings and pinned topics. It
+/// is written only as part of later versions.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV4 {
     /// The fields of the previous version.
-    before/*>base*/: SnapshotV3,
+    base: SnapshotV3,
     files: Vec<NodeFileV1>,
     settings: Option<SettingsV1>,
     /// The ids of the topics that are excluded from balancing.
@@ -58,7 +58,7 @@ impl SettingsV1 {
     }
 }
 
-impl From<TopicPinnedV1> for Record {
+impl From<TopicPinnedV1> for MetadataRecord {
     fn from(pinned: TopicPinnedV1) -> Self {
         Self::TopicPinned {
             topic: TopicId(pinned.topic),
@@ -67,48 +67,48 @@ impl From<TopicPinnedV1> for Record {
     }
 }
 
-impl From<&NodeFile> for NodeFileV1 {
-    fn from(file: &NodeFile) -> Self {
+impl From<&NodeConfigFile> for NodeFileV1 {
+    fn from(file: &NodeConfigFile) -> Self {
         Self {
             node: file.node.0,
             incarnation: file.incarnation,
             values: SettingsV1::new(&file.values),
-            proposes: file.proposes.iter().cloned().collect(),
+            pending_edits: file.pending_edits.iter().cloned().collect(),
         }
     }
 }
 
-impl From<NodeFileV1> for NodeFile {
+impl From<NodeFileV1> for NodeConfigFile {
     fn from(file: NodeFileV1) -> Self {
         Self {
             node: NodeId(file.node),
             incarnation: file.incarnation,
             values: file.values.into_configs(),
-            proposes: file.proposes.into_iter().collect_tree(),
+            pending_edits: file.pending_edits.into_iter().collect_tree(),
         }
     }
 }
 
-impl From<&Snapshot> for SnapshotV4 {
-    fn from(snapshot: &Snapshot) -> Self {
+impl From<&MetadataSnapshot> for SnapshotV4 {
+    fn from(snapshot: &MetadataSnapshot) -> Self {
         Self {
-            before: SnapshotV3::from(snapshot),
-            files: snapshot.files.iter().map(NodeFileV1::from).collect(),
+            base: SnapshotV3::from(snapshot),
+            files: snapshot.config_files.iter().map(NodeFileV1::from).collect(),
             settings: snapshot.cluster_settings.as_ref().map(SettingsV1::new),
             pinned: snapshot.pinned.iter().map(|topic| topic.0).collect(),
         }
     }
 }
 
-impl TryFrom<SnapshotV4> for Snapshot {
+impl TryFrom<SnapshotV4> for MetadataSnapshot {
     type Error = Error;
 
     fn try_from(stored: SnapshotV4) -> Result<Self, Error> {
         Ok(Self {
-            files: stored.files.into_iter().map(NodeFile::from).collect(),
+            config_files: stored.files.into_iter().map(NodeConfigFile::from).collect(),
             cluster_settings: stored.settings.map(SettingsV1::into_configs),
             pinned: stored.pinned.into_iter().map(TopicId).collect(),
-            ..Self::try_from(stored.before)?
+            ..Self::try_from(stored.base)?
         })
     }
 }

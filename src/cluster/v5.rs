@@ -8,13 +8,13 @@ use rkyv::{Archive, Deserialize, Serialize};
 use secrecy::ExposeSecret;
 
 use crate::policy::{
-    Acl, AclOperation, Credential, PatternType, Permission, Policy, PolicyChange, PolicyRequest,
-    QuotaChange, QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, SecurityEntry,
-    UserChange,
+    Acl, AclOperation, PatternType, Permission, PolicyChange, PolicyRequest, QuotaChange,
+    QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, SecurityEntry, SecurityPolicy,
+    UserChange, UserCredential,
 };
-use crate::record::Snapshot;
+use crate::record::MetadataSnapshot;
 use crate::v4::SnapshotV4;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The on-disk form of a [`PolicyChange`].
 #[derive(Archive, Serialize, Deserialize)]
@@ -24,15 +24,15 @@ pub(crate) enum PolicyChangeV1 {
     AclCreated(AclV1),
     AclDeleted(AclV1),
     /// An entity and its limits, each with the number of its [`QuotaKind`].
-    Quotas(EntityV1, Vec<(u8, f64)>),
-    Entry(EntryV1),
+    Quotas(QuotaEntityV1, Vec<(u8, f64)>),
+    Entry(SecurityEntryV1),
 }
 
-/// The on-disk form of a [`Snapshot`] at feature level 5. It adds users, ACLs and quotas.
+/// The on-disk form of a [`MetadataSnapshot`] at feature level 5. It adds users, ACLs and quotas.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV5 {
     /// The fields of the previous version.
-    before/*>base*/: SnapshotV4,
+    base: SnapshotV4,
     /// The changes that rebuild the users, ACLs, quotas and security entries from an empty state.
     policy: Vec<PolicyChangeV1>,
     /// The change counters of the users, ACLs, quotas and security entries.
@@ -53,12 +53,12 @@ pub(crate) enum PolicyRequestV1 {
     },
     /// A compare-and-set of a security entry.
     SetEntry {
-        expected: EntryV1,
-        new: EntryV1,
+        expected: SecurityEntryV1,
+        new: SecurityEntryV1,
     },
 }
 
-/// The serialized form of a SCRAM [`Credential`].
+/// The serialized form of a SCRAM [`UserCredential`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct CredentialV1 {
     mechanism: i8,
@@ -96,7 +96,7 @@ pub(crate) struct AclV1 {
 /// default. No user has an empty name. From feature level 6 on, an empty user name marks
 /// `client_id` as an IP address.
 #[derive(Archive, Serialize, Deserialize)]
-pub(crate) struct EntityV1/*>QuotaEntityV1*/ {
+pub(crate) struct QuotaEntityV1 {
     user: Option<Option<String>>,
     client_id: Option<Option<String>>,
 }
@@ -104,14 +104,14 @@ pub(crate) struct EntityV1/*>QuotaEntityV1*/ {
 /// The wire form of a [`QuotaChange`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct QuotaChangeV1 {
-    entity: EntityV1,
+    entity: QuotaEntityV1,
     /// The new limits, each with the number of its [`QuotaKind`].
     values: Vec<(u8, Option<f64>)>,
 }
 
 /// The serialized form of a [`SecurityEntry`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(crate) struct EntryV1/*>SecurityEntryV1*/ {
+pub(crate) struct SecurityEntryV1 {
     key: String,
     value: Option<Vec<u8>>,
 }
@@ -119,7 +119,9 @@ pub(crate) struct EntryV1/*>SecurityEntryV1*/ {
 impl From<&PolicyChange> for PolicyChangeV1 {
     fn from(change: &PolicyChange) -> Self {
         match change {
-            PolicyChange::User(name, credentials) => Self::User(name.clone(), all_out(credentials)),
+            PolicyChange::User(name, credentials) => {
+                Self::User(name.clone(), list_to_v1(credentials))
+            }
             PolicyChange::AclCreated(acl) => Self::AclCreated(acl.into()),
             PolicyChange::AclDeleted(acl) => Self::AclDeleted(acl.into()),
             PolicyChange::Quotas(entity, limits) => {
@@ -136,11 +138,13 @@ impl TryFrom<PolicyChangeV1> for PolicyChange {
 
     fn try_from(change: PolicyChangeV1) -> Result<Self, Error> {
         Ok(match change {
-            PolicyChangeV1::User(name, credentials) => Self::User(name, all_in(credentials)?),
+            PolicyChangeV1::User(name, credentials) => Self::User(name, list_from_v1(credentials)?),
             PolicyChangeV1::AclCreated(acl) => Self::AclCreated(acl.try_into()?),
             PolicyChangeV1::AclDeleted(acl) => Self::AclDeleted(acl.try_into()?),
             PolicyChangeV1::Quotas(entity, limits) => {
-                let limits = limits.into_iter().map(|(number, limit)| by_kind(number, limit));
+                let limits = limits
+                    .into_iter()
+                    .map(|(number, limit)| with_quota_kind(number, limit));
                 Self::Quotas(entity.into(), limits.collect::<Result<_, _>>()?)
             }
             PolicyChangeV1::Entry(entry) => Self::Entry(entry.into()),
@@ -148,11 +152,11 @@ impl TryFrom<PolicyChangeV1> for PolicyChange {
     }
 }
 
-impl From<&Snapshot> for SnapshotV5 {
-    fn from(snapshot: &Snapshot) -> Self {
-        let changes = snapshot.policy.changes();
+impl From<&MetadataSnapshot> for SnapshotV5 {
+    fn from(snapshot: &MetadataSnapshot) -> Self {
+        let changes = snapshot.policy.to_changes();
         Self {
-            before: SnapshotV4::from(snapshot),
+            base: SnapshotV4::from(snapshot),
             policy: changes
                 .map(|change| PolicyChangeV1::from(&change))
                 .collect(),
@@ -161,14 +165,14 @@ impl From<&Snapshot> for SnapshotV5 {
     }
 }
 
-impl TryFrom<SnapshotV5> for Snapshot {
+impl TryFrom<SnapshotV5> for MetadataSnapshot {
     type Error = Error;
 
     fn try_from(stored: SnapshotV5) -> Result<Self, Error> {
-        let changes: Vec<PolicyChange> = all_in(stored.policy)?;
+        let changes: Vec<PolicyChange> = list_from_v1(stored.policy)?;
         Ok(Self {
-            policy: Policy::restore(&changes, stored.revisions),
-            ..Self::try_from(stored.before)?
+            policy: SecurityPolicy::restore(&changes, stored.revisions),
+            ..Self::try_from(stored.base)?
         })
     }
 }
@@ -176,19 +180,19 @@ impl TryFrom<SnapshotV5> for Snapshot {
 impl From<&PolicyRequest> for PolicyRequestV1 {
     fn from(request: &PolicyRequest) -> Self {
         match request {
-            PolicyRequest::AlterUsers(changes) => Self::AlterUsers(all_out(changes)),
+            PolicyRequest::AlterUsers(changes) => Self::AlterUsers(list_to_v1(changes)),
             PolicyRequest::FirstUser {
                 name,
                 credentials,
                 acls,
-            } => Self::FirstUser(name.clone(), all_out(credentials), all_out(acls)),
-            PolicyRequest::CreateAcls(acls) => Self::CreateAcls(all_out(acls)),
-            PolicyRequest::DeleteAcls(acls) => Self::DeleteAcls(all_out(acls)),
+            } => Self::FirstUser(name.clone(), list_to_v1(credentials), list_to_v1(acls)),
+            PolicyRequest::CreateAcls(acls) => Self::CreateAcls(list_to_v1(acls)),
+            PolicyRequest::DeleteAcls(acls) => Self::DeleteAcls(list_to_v1(acls)),
             PolicyRequest::AlterQuotas {
                 changes,
                 validate_only,
             } => Self::AlterQuotas {
-                changes: all_out(changes),
+                changes: list_to_v1(changes),
                 validate_only: *validate_only,
             },
             PolicyRequest::SetEntry { expected, new } => Self::SetEntry {
@@ -204,19 +208,19 @@ impl TryFrom<PolicyRequestV1> for PolicyRequest {
 
     fn try_from(request: PolicyRequestV1) -> Result<Self, Error> {
         Ok(match request {
-            PolicyRequestV1::AlterUsers(changes) => Self::AlterUsers(all_in(changes)?),
+            PolicyRequestV1::AlterUsers(changes) => Self::AlterUsers(list_from_v1(changes)?),
             PolicyRequestV1::FirstUser(name, credentials, acls) => Self::FirstUser {
                 name,
-                credentials: all_in(credentials)?,
-                acls: all_in(acls)?,
+                credentials: list_from_v1(credentials)?,
+                acls: list_from_v1(acls)?,
             },
-            PolicyRequestV1::CreateAcls(acls) => Self::CreateAcls(all_in(acls)?),
-            PolicyRequestV1::DeleteAcls(acls) => Self::DeleteAcls(all_in(acls)?),
+            PolicyRequestV1::CreateAcls(acls) => Self::CreateAcls(list_from_v1(acls)?),
+            PolicyRequestV1::DeleteAcls(acls) => Self::DeleteAcls(list_from_v1(acls)?),
             PolicyRequestV1::AlterQuotas {
                 changes,
                 validate_only,
             } => Self::AlterQuotas {
-                changes: all_in(changes)?,
+                changes: list_from_v1(changes)?,
                 validate_only,
             },
             PolicyRequestV1::SetEntry { expected, new } => Self::SetEntry {
@@ -227,8 +231,8 @@ impl TryFrom<PolicyRequestV1> for PolicyRequest {
     }
 }
 
-impl From<&Credential> for CredentialV1 {
-    fn from(credential: &Credential) -> Self {
+impl From<&UserCredential> for CredentialV1 {
+    fn from(credential: &UserCredential) -> Self {
         Self {
             mechanism: credential.mechanism().number(),
             iterations: credential.iterations(),
@@ -239,12 +243,12 @@ impl From<&Credential> for CredentialV1 {
     }
 }
 
-impl TryFrom<CredentialV1> for Credential {
+impl TryFrom<CredentialV1> for UserCredential {
     type Error = Error;
 
     fn try_from(stored: CredentialV1) -> Result<Self, Error> {
         Ok(Self::new(
-            known(ScramMechanism::of_number(stored.mechanism))?,
+            require_known(ScramMechanism::from_number(stored.mechanism))?,
             stored.iterations,
             &stored.salt,
             &stored.stored_key,
@@ -257,7 +261,7 @@ impl From<&UserChange> for UserChangeV1 {
     fn from(change: &UserChange) -> Self {
         Self {
             name: change.name.clone(),
-            set: all_out(&change.set),
+            set: list_to_v1(&change.set),
             delete: change.delete.iter().map(|m| m.number()).collect(),
         }
     }
@@ -267,11 +271,11 @@ impl TryFrom<UserChangeV1> for UserChange {
     type Error = Error;
 
     fn try_from(change: UserChangeV1) -> Result<Self, Error> {
-        let delete = change.delete.into_iter().map(ScramMechanism::of_number);
+        let delete = change.delete.into_iter().map(ScramMechanism::from_number);
         Ok(Self {
             name: change.name,
-            set: all_in(change.set)?,
-            delete: known(delete.collect())?,
+            set: list_from_v1(change.set)?,
+            delete: require_known(delete.collect())?,
         })
     }
 }
@@ -295,10 +299,10 @@ impl TryFrom<AclV1> for Acl {
 
     fn try_from(acl: AclV1) -> Result<Self, Error> {
         Ok(Self {
-            resource_type: known(ResourceType::of_number(acl.resource_type))?,
-            pattern_type: known(PatternType::of_number(acl.pattern_type))?,
-            operation: known(AclOperation::of_number(acl.operation))?,
-            permission: known(Permission::of_number(acl.permission))?,
+            resource_type: require_known(ResourceType::of_number(acl.resource_type))?,
+            pattern_type: require_known(PatternType::of_number(acl.pattern_type))?,
+            operation: require_known(AclOperation::of_number(acl.operation))?,
+            permission: require_known(Permission::of_number(acl.permission))?,
             name: acl.name,
             principal: acl.principal,
             host: acl.host,
@@ -306,7 +310,7 @@ impl TryFrom<AclV1> for Acl {
     }
 }
 
-impl From<&QuotaEntity> for EntityV1 {
+impl From<&QuotaEntity> for QuotaEntityV1 {
     fn from(entity: &QuotaEntity) -> Self {
         let name = |name: &QuotaName| name.as_str().map(str::to_owned);
         if let Some(ip) = &entity.ip {
@@ -322,8 +326,8 @@ impl From<&QuotaEntity> for EntityV1 {
     }
 }
 
-impl From<EntityV1> for QuotaEntity {
-    fn from(entity: EntityV1) -> Self {
+impl From<QuotaEntityV1> for QuotaEntity {
+    fn from(entity: QuotaEntityV1) -> Self {
         let name = |name: Option<String>| name.map_or(QuotaName::Default, QuotaName::Named);
         if entity.user == Some(Some(String::new())) {
             return Self {
@@ -343,7 +347,7 @@ impl From<&QuotaChange> for QuotaChangeV1 {
     fn from(change: &QuotaChange) -> Self {
         let values = change.values.iter();
         Self {
-            entity: EntityV1::from(&change.entity),
+            entity: QuotaEntityV1::from(&change.entity),
             values: values.map(|(kind, v)| (kind.number(), *v)).collect(),
         }
     }
@@ -353,7 +357,10 @@ impl TryFrom<QuotaChangeV1> for QuotaChange {
     type Error = Error;
 
     fn try_from(change: QuotaChangeV1) -> Result<Self, Error> {
-        let values = change.values.into_iter().map(|(number, limit)| by_kind(number, limit));
+        let values = change
+            .values
+            .into_iter()
+            .map(|(number, limit)| with_quota_kind(number, limit));
         Ok(Self {
             entity: change.entity.into(),
             values: values.collect::<Result<_, _>>()?,
@@ -361,39 +368,40 @@ impl TryFrom<QuotaChangeV1> for QuotaChange {
     }
 }
 
-impl From<&SecurityEntry> for EntryV1 {
+impl From<&SecurityEntry> for SecurityEntryV1 {
     fn from(entry: &SecurityEntry) -> Self {
         let SecurityEntry { key, value } = entry.clone();
         Self { key, value }
     }
 }
 
-impl From<EntryV1> for SecurityEntry {
-    fn from(EntryV1 { key, value }: EntryV1) -> Self {
+impl From<SecurityEntryV1> for SecurityEntry {
+    fn from(SecurityEntryV1 { key, value }: SecurityEntryV1) -> Self {
         Self { key, value }
     }
 }
 
 /// Converts each item to its serialized form.
-fn all_out/*>list_to_v1*/<'a, T, V: From<&'a T>>(items: &'a [T]) -> Vec<V> {
+fn list_to_v1<'a, T, V: From<&'a T>>(items: &'a [T]) -> Vec<V> {
     items.iter().map(V::from).collect()
 }
 
 /// Converts each item from its serialized form, and stops at the first error.
-fn all_in/*>list_from_v1*/<V, T: TryFrom<V, Error = Error>>(items: Vec<V>) -> Result<Vec<T>, Error> {
+fn list_from_v1<V, T: TryFrom<V, Error = Error>>(items: Vec<V>) -> Result<Vec<T>, Error> {
     items.into_iter().map(T::try_from).collect()
 }
 
 /// Pairs `value` with the quota kind that has this number. Fails if the number is unknown.
-fn by_kind/*>with_quota_kind*/<T>(number: u8, value: T) -> Result<(QuotaKind, T), Error> {
+fn with_quota_kind<T>(number: u8, value: T) -> Result<(QuotaKind, T), Error> {
     Ok((
-        known(QuotaKind::ALL.get(usize::from(number)).copied())?,
+        require_known(QuotaKind::ALL.get(usize::from(number)).copied())?,
         value,
     ))
 }
 
 /// Turns the `None` of an unknown enum code into a `Malformed` error.
-fn known/*>require_known*/<T>(value: Option<T>) -> Result<T, Error> {
-    let message = "a user, an ACL or a quota has a number that this version of corelog doesn't know";
-    value.ok_or_else(|| Error::new(Kind::Malformed, message))
+fn require_known<T>(value: Option<T>) -> Result<T, Error> {
+    let message =
+        "a user, an ACL or a quota has a number that this version of corelog doesn't know";
+    value.ok_or_else(|| Error::new(ErrorKind::Malformed, message))
 }

@@ -1,12 +1,12 @@
 //! The on-disk records for the mirroring roles of topics, from feature level 6 on. The format is
 //! frozen: a change needs a new version.
 
-use corelog_base::{MirrorTarget, Role, TopicId};
+use corelog_base::{MirrorRole, MirrorTarget, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::record::{Record, Snapshot};
+use crate::record::{MetadataRecord, MetadataSnapshot};
 use crate::v5::SnapshotV5;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The on-disk form of a topic's [`MirrorTarget`].
 #[derive(Archive, Serialize, Deserialize)]
@@ -20,11 +20,11 @@ pub(crate) struct MirrorV1 {
     note: Vec<u8>,
 }
 
-/// The on-disk form of a [`Snapshot`] at feature level 6. It adds the mirroring roles.
+/// The on-disk form of a [`MetadataSnapshot`] at feature level 6. It adds the mirroring roles.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV6 {
     /// The fields of the previous version.
-    before/*>base*/: SnapshotV5,
+    base: SnapshotV5,
     mirrors: Vec<MirrorV1>,
 }
 
@@ -41,9 +41,9 @@ impl MirrorV1 {
         }
     }
 
-    pub(crate) fn into_record(self) -> Result<Record, Error> {
+    pub(crate) fn into_record(self) -> Result<MetadataRecord, Error> {
         let (topic, target) = self.into_parts()?;
-        Ok(Record::Mirror(topic, target))
+        Ok(MetadataRecord::Mirror(topic, target))
     }
 
     /// Converts to the in-memory types. Fails if the role is unknown.
@@ -51,7 +51,8 @@ impl MirrorV1 {
         let message = "a topic has a role that this version of corelog doesn't know";
         let target = MirrorTarget {
             revision: self.revision,
-            role: Role::of_number(self.role).ok_or_else(|| Error::new(Kind::Malformed, message))?,
+            role: MirrorRole::from_number(self.role)
+                .ok_or_else(|| Error::new(ErrorKind::Malformed, message))?,
             generation: self.generation,
             source: TopicId(self.source),
             reverse: self.reverse,
@@ -61,11 +62,11 @@ impl MirrorV1 {
     }
 }
 
-impl From<&Snapshot> for SnapshotV6 {
-    fn from(snapshot: &Snapshot) -> Self {
+impl From<&MetadataSnapshot> for SnapshotV6 {
+    fn from(snapshot: &MetadataSnapshot) -> Self {
         let mirrors = snapshot.mirrors.iter();
         Self {
-            before: SnapshotV5::from(snapshot),
+            base: SnapshotV5::from(snapshot),
             mirrors: mirrors
                 .map(|(id, target)| MirrorV1::new(*id, target))
                 .collect(),
@@ -73,14 +74,14 @@ impl From<&Snapshot> for SnapshotV6 {
     }
 }
 
-impl TryFrom<SnapshotV6> for Snapshot {
+impl TryFrom<SnapshotV6> for MetadataSnapshot {
     type Error = Error;
 
     fn try_from(stored: SnapshotV6) -> Result<Self, Error> {
         let mirrors = stored.mirrors.into_iter().map(MirrorV1::into_parts);
         Ok(Self {
             mirrors: mirrors.collect::<Result<_, _>>()?,
-            ..Self::try_from(stored.before)?
+            ..Self::try_from(stored.base)?
         })
     }
 }

@@ -2,14 +2,14 @@
 //! on. The format is frozen: a change needs a new version.
 
 use corelog_base::{
-    CollectTree, Exclusion, PairChange, PairPattern, SettingsUpdate, SourceSetting, TopicId,
-    UnmirroredTopic,
+    CollectTree, MirrorExclusion, MirrorSettingsUpdate, PairChange, PairPattern, SourceSetting,
+    TopicId, UnmirroredTopic,
 };
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::record::Snapshot;
+use crate::record::MetadataSnapshot;
 use crate::v6::SnapshotV6;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The on-disk form of a [`PairChange`].
 #[derive(Archive, Serialize, Deserialize)]
@@ -19,7 +19,8 @@ pub(crate) enum PairChangeV1 {
     SetPattern([String; 2], Vec<[String; 3]>),
     /// Removes a pattern. Holds the source cluster's id and the pattern.
     RemovePattern([String; 2]),
-    /// Excludes a topic from mirroring. Holds its name and the result of [`Exclusion::to_parts`].
+    /// Excludes a topic from mirroring. Holds its name and the result of
+    /// [`MirrorExclusion::to_parts`].
     Exclude(String, i8, [u8; 16]),
     /// Removes the exclusion of the topic with this name.
     Include(String),
@@ -27,7 +28,7 @@ pub(crate) enum PairChangeV1 {
     FollowSettings(SettingsUpdateV1),
 }
 
-/// The on-disk form of a [`SettingsUpdate`].
+/// The on-disk form of a [`MirrorSettingsUpdate`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SettingsUpdateV1 {
     topic: String,
@@ -47,12 +48,12 @@ struct SourceSettingV1 {
     is_overridden: bool,
 }
 
-/// The on-disk form of a [`Snapshot`] at feature level 7. It adds mirror patterns, exclusions and
-/// source settings.
+/// The on-disk form of a [`MetadataSnapshot`] at feature level 7. It adds mirror patterns,
+/// exclusions and source settings.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV7 {
     /// The fields of the previous version.
-    before/*>base*/: SnapshotV6,
+    base: SnapshotV6,
     pairs: Vec<PairChangeV1>,
 }
 
@@ -61,7 +62,8 @@ impl From<PairChange> for PairChangeV1 {
         let key = |pattern: PairPattern| [pattern.source_cluster, pattern.pattern];
         match change {
             PairChange::SetPattern(pattern, unmirrored) => {
-                let texts = |finding: UnmirroredTopic| [finding.topic, finding.message, finding.remedy];
+                let texts =
+                    |finding: UnmirroredTopic| [finding.topic, finding.message, finding.remedy];
                 Self::SetPattern(key(pattern), unmirrored.into_iter().map(texts).collect())
             }
             PairChange::RemovePattern(pattern) => Self::RemovePattern(key(pattern)),
@@ -94,8 +96,9 @@ impl TryFrom<PairChangeV1> for PairChange {
             }
             PairChangeV1::RemovePattern(key) => Self::RemovePattern(pattern(key)),
             PairChangeV1::Exclude(topic, number, source) => {
-                let unknown = || Error::new(Kind::Malformed, "a topic has an unknown exclusion");
-                let exclusion = Exclusion::from_parts(number, TopicId(source));
+                let unknown =
+                    || Error::new(ErrorKind::Malformed, "a topic has an unknown exclusion");
+                let exclusion = MirrorExclusion::from_parts(number, TopicId(source));
                 Self::Exclude(topic, exclusion.ok_or_else(unknown)?)
             }
             PairChangeV1::Include(topic) => Self::Include(topic),
@@ -104,8 +107,8 @@ impl TryFrom<PairChangeV1> for PairChange {
     }
 }
 
-impl From<SettingsUpdate> for SettingsUpdateV1 {
-    fn from(update: SettingsUpdate) -> Self {
+impl From<MirrorSettingsUpdate> for SettingsUpdateV1 {
+    fn from(update: MirrorSettingsUpdate) -> Self {
         let stored = |(key, setting): (String, SourceSetting)| SourceSettingV1 {
             key,
             value: setting.value,
@@ -123,7 +126,7 @@ impl From<SettingsUpdate> for SettingsUpdateV1 {
     }
 }
 
-impl From<SettingsUpdateV1> for SettingsUpdate {
+impl From<SettingsUpdateV1> for MirrorSettingsUpdate {
     fn from(update: SettingsUpdateV1) -> Self {
         let source_settings = update.source_settings.into_iter().map(|stored| {
             let setting = SourceSetting {
@@ -144,23 +147,23 @@ impl From<SettingsUpdateV1> for SettingsUpdate {
     }
 }
 
-impl From<&Snapshot> for SnapshotV7 {
-    fn from(snapshot: &Snapshot) -> Self {
+impl From<&MetadataSnapshot> for SnapshotV7 {
+    fn from(snapshot: &MetadataSnapshot) -> Self {
         Self {
-            before: SnapshotV6::from(snapshot),
+            base: SnapshotV6::from(snapshot),
             pairs: snapshot.pairs.iter().cloned().map(Into::into).collect(),
         }
     }
 }
 
-impl TryFrom<SnapshotV7> for Snapshot {
+impl TryFrom<SnapshotV7> for MetadataSnapshot {
     type Error = Error;
 
     fn try_from(stored: SnapshotV7) -> Result<Self, Error> {
         let pairs = stored.pairs.into_iter().map(PairChange::try_from);
         Ok(Self {
             pairs: pairs.collect::<Result<_, _>>()?,
-            ..Self::try_from(stored.before)?
+            ..Self::try_from(stored.base)?
         })
     }
 }

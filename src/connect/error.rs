@@ -51,7 +51,7 @@ impl ConnectError {
     }
 
     /// Wraps a socket error, after which a retry may succeed.
-    pub fn of_socket/*>from_io*/(address: &str, error: io::Error) -> Self {
+    pub fn from_io(address: &str, error: io::Error) -> Self {
         Self {
             context: format!("connect to {address}"),
             mismatch: None,
@@ -61,14 +61,14 @@ impl ConnectError {
 
     /// Converts a TLS rejection, and returns `None` for any other error. See
     /// [`Mismatch::of_handshake`].
-    pub fn of_tls/*>from_tls*/(address: &str, error: &io::Error) -> Option<Self> {
+    pub fn from_tls(address: &str, error: &io::Error) -> Option<Self> {
         let mismatch = Mismatch::of_handshake(error)?;
         let message = format!("connect to {address}: {}", mismatch.cause(error));
         Some(Self::mismatched(mismatch, message))
     }
 
     /// Creates the error for a TLS client that has reached a plaintext listener.
-    pub fn has_no_tls/*>listener_without_tls*/(address: &str) -> Self {
+    pub fn listener_without_tls(address: &str) -> Self {
         let message = format!("connect to {address}: the listener doesn't speak TLS");
         Self::mismatched(Mismatch::HasNoTls, message)
     }

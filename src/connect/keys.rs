@@ -1,12 +1,12 @@
 //! The supported keys of `client.properties`, grouped by the client whose spelling they are.
 
-use corelog_base::nearest;
+use corelog_base::nearest_name;
 
 /// The key that selects whether the OAuth client's id and secret are URL-encoded.
-pub(crate) const URLENCODE/*>URLENCODE_KEY*/: &str = "sasl.oauthbearer.header.urlencode";
+pub(crate) const URLENCODE_KEY: &str = "sasl.oauthbearer.header.urlencode";
 
 /// The keys that Java's client doesn't have: librdkafka's, and corelog's own.
-pub(crate) const OF_LIBRDKAFKA/*>LIBRDKAFKA_KEYS*/: &[&str] = &[
+pub(crate) const LIBRDKAFKA_KEYS: &[&str] = &[
     "enable.ssl.certificate.verification",
     "https.ca.location",
     "metadata.broker.list",
@@ -28,7 +28,7 @@ pub(crate) const OF_LIBRDKAFKA/*>LIBRDKAFKA_KEYS*/: &[&str] = &[
 ];
 
 /// The keys that Java's client and librdkafka share.
-pub(crate) const OF_BOTH/*>COMMON_KEYS*/: &[&str] = &[
+pub(crate) const COMMON_KEYS: &[&str] = &[
     "bootstrap.servers",
     "client.id",
     "sasl.mechanism",
@@ -44,9 +44,9 @@ pub(crate) const OF_BOTH/*>COMMON_KEYS*/: &[&str] = &[
 ];
 
 /// The keys that only Java's client has.
-const OF_JAVA/*>JAVA_KEYS*/: &[&str] = &[
+const JAVA_KEYS: &[&str] = &[
     "sasl.jaas.config",
-    URLENCODE,
+    URLENCODE_KEY,
     "ssl.enabled.protocols",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
@@ -59,7 +59,7 @@ const OF_JAVA/*>JAVA_KEYS*/: &[&str] = &[
 
 /// The prefixes of valid Kafka keys that have no effect here. They are not reported as
 /// misspellings.
-const WITHOUT_EFFECT/*>IGNORED_KEY_PREFIXES*/: &[&str] = &[
+const IGNORED_KEY_PREFIXES: &[&str] = &[
     "sasl.client.callback.",
     "sasl.kerberos.",
     "sasl.login.",
@@ -84,33 +84,35 @@ const WITHOUT_EFFECT/*>IGNORED_KEY_PREFIXES*/: &[&str] = &[
 ];
 
 /// Iterates over all keys that have an effect.
-fn all/*>supported_keys*/() -> impl Iterator<Item = &'static str> {
-    [OF_LIBRDKAFKA, OF_BOTH, OF_JAVA]
+fn supported_keys() -> impl Iterator<Item = &'static str> {
+    [LIBRDKAFKA_KEYS, COMMON_KEYS, JAVA_KEYS]
         .into_iter()
         .flatten()
         .copied()
 }
 
 /// Returns whether `key` has an effect.
-pub(crate) fn is_read/*>is_supported*/(key: &str) -> bool {
-    all().any(|supported| supported == key)
+pub(crate) fn is_supported(key: &str) -> bool {
+    supported_keys().any(|supported| supported == key)
 }
 
 /// Returns the supported key of which `key` is probably a misspelling.
-pub(crate) fn meant/*>suggest_key*/(key: &str) -> Option<&'static str> {
-    let is_ignored = WITHOUT_EFFECT.iter().any(|prefix| key.starts_with(prefix));
-    nearest(key, all()).filter(|_| !is_ignored)
+pub(crate) fn suggest_key(key: &str) -> Option<&'static str> {
+    let is_ignored = IGNORED_KEY_PREFIXES
+        .iter()
+        .any(|prefix| key.starts_with(prefix));
+    nearest_name(key, supported_keys()).filter(|_| !is_ignored)
 }
 
 /// Returns whether a key concerns TLS or logins. A file's other keys, such as `acks`, are meant for
 /// other programs.
-pub(crate) fn is_about_security/*>is_security_key*/(key: &str) -> bool {
+pub(crate) fn is_security_key(key: &str) -> bool {
     ["sasl.", "ssl.", "security."]
         .iter()
         .any(|prefix| key.starts_with(prefix))
 }
 
 /// Returns whether the value of `key` names a file.
-pub(crate) fn is_path/*>is_path_key*/(key: &str) -> bool {
+pub(crate) fn is_path_key(key: &str) -> bool {
     key.ends_with(".location") || key.ends_with(".file")
 }

@@ -6,14 +6,14 @@
 //! an error.
 
 mod backoff;
+mod config_providers;
 mod error;
-mod exchange/*>sasl_exchange*/;
 mod keys;
 mod login;
 mod mismatch;
 mod pool;
 mod properties;
-mod providers/*>config_providers*/;
+mod sasl_exchange;
 mod security;
 mod tls;
 mod tokens;
@@ -21,12 +21,12 @@ mod tokens;
 #[cfg(test)]
 mod security_test;
 
-pub use backoff::{Backoff, Failure};
+pub use backoff::{Backoff, RetriableError};
 pub use error::{ConnectError, SecurityError};
-pub use exchange::Exchange;
 pub use login::Login;
 pub use mismatch::Mismatch;
-pub use pool::{Pool, Slot};
+pub use pool::{SharedConnection, SharedConnectionPool};
 pub use properties::Properties;
+pub use sasl_exchange::SaslExchange;
 pub use security::Security;
 pub use tls::Tls;

@@ -69,7 +69,10 @@ impl Mismatch {
             Self::ClientCertificate => {
                 format!("the broker wants a client certificate that it trusts: {error}")
             }
-            Self::Handshake => format!("the TLS handshake failed: {}", corelog_tls::explain(error)),
+            Self::Handshake => format!(
+                "the TLS handshake failed: {}",
+                corelog_tls::explain_error(error)
+            ),
             _ => format!("the TLS handshake failed: {error}"),
         }
     }

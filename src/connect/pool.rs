@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-/// A pool of shared connections, with one [`Slot`] per key.
+/// A pool of shared connections, with one [`SharedConnection`] per key.
 #[derive(Debug)]
-pub struct Pool/*>SharedConnectionPool*/<K, C, E>(Mutex<BTreeMap<K, Slot<C, E>>>);
+pub struct SharedConnectionPool<K, C, E>(Mutex<BTreeMap<K, SharedConnection<C, E>>>);
 
 /// Holds one lazily opened connection `C`, whose opening may fail with `E`. Clones share the
 /// connection.
 #[derive(Clone, Debug)]
-pub struct Slot/*>SharedConnection*/<C, E>(Arc<AsyncMutex<State<C, E>>>);
+pub struct SharedConnection<C, E>(Arc<AsyncMutex<OpenState<C, E>>>);
 
 /// The result of the last attempt to open a shared connection.
 #[derive(Debug)]
-enum State/*>OpenState*/<C, E> {
+enum OpenState<C, E> {
     /// There was no attempt, or the last one has not finished.
     Empty,
     Open(C),
@@ -25,33 +25,33 @@ enum State/*>OpenState*/<C, E> {
     Failed(Instant, E),
 }
 
-impl<K, C, E> Default for Pool<K, C, E> {
+impl<K, C, E> Default for SharedConnectionPool<K, C, E> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Ord, C: Clone, E: Clone> Pool<K, C, E> {
+impl<K: Ord, C: Clone, E: Clone> SharedConnectionPool<K, C, E> {
     /// Returns the entry for `key`, and creates an unopened one if there is none.
-    pub fn slot(&self, key: K) -> Slot<C, E> {
+    pub fn slot(&self, key: K) -> SharedConnection<C, E> {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slots.entry(key).or_default().clone()
     }
 }
 
-impl<C, E> Default for Slot<C, E> {
+impl<C, E> Default for SharedConnection<C, E> {
     fn default() -> Self {
-        Self(Arc::new(AsyncMutex::new(State::Empty)))
+        Self(Arc::new(AsyncMutex::new(OpenState::Empty)))
     }
 }
 
-impl<C: Clone, E: Clone> Slot<C, E> {
+impl<C: Clone, E: Clone> SharedConnection<C, E> {
     /// Returns the connection if it is usable, or else opens a new one. Callers that arrive
     /// meanwhile share the outcome of `open`. If this call is cancelled, the next caller tries.
     ///
     /// # Errors
     /// If `open` fails.
-    pub async fn get/*>get_or_open*/<F: Future<Output = Result<C, E>>>(
+    pub async fn get_or_open<F: Future<Output = Result<C, E>>>(
         &self,
         is_usable: impl Fn(&C) -> bool,
         open: impl FnOnce() -> F,
@@ -59,17 +59,19 @@ impl<C: Clone, E: Clone> Slot<C, E> {
         let called_at = Instant::now();
         let mut state = self.0.lock().await;
         match &*state {
-            State::Open(connection) if is_usable(connection) => return Ok(connection.clone()),
+            OpenState::Open(connection) if is_usable(connection) => return Ok(connection.clone()),
             // Share a failure that happened during the wait for the lock. Otherwise, if a broker
             // hangs, the callers would time out one after the other.
-            State::Failed(failed_at, error) if *failed_at >= called_at => return Err(error.clone()),
+            OpenState::Failed(failed_at, error) if *failed_at >= called_at => {
+                return Err(error.clone());
+            }
             _ => {}
         }
-        *state = State::Empty;
+        *state = OpenState::Empty;
         let opened = open().await;
         *state = match opened.clone() {
-            Ok(connection) => State::Open(connection),
-            Err(error) => State::Failed(Instant::now(), error),
+            Ok(connection) => OpenState::Open(connection),
+            Err(error) => OpenState::Failed(Instant::now(), error),
         };
         opened
     }
@@ -86,17 +88,17 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Gets a connection whose opening takes a second. Connection 0 is not usable.
-    async fn get(slot: Slot<u8, u8>, outcome: Result<u8, u8>) -> Result<u8, u8> {
+    async fn get(slot: SharedConnection<u8, u8>, outcome: Result<u8, u8>) -> Result<u8, u8> {
         let open = || async move {
             sleep(SECOND).await;
             outcome
         };
-        slot.get(|connection| *connection != 0, open).await
+        slot.get_or_open(|connection| *connection != 0, open).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_a_try_and_a_usable_connection() {
-        let pool = Pool::default();
+        let pool = SharedConnectionPool::default();
         let both = tokio::join!(get(pool.slot('a'), Err(1)), get(pool.slot('a'), Err(2)));
         assert_eq!(both, (Err(1), Err(1)));
         sleep(SECOND).await;

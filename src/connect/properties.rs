@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use corelog_auth::{ExposeSecret, Property, SecretString, properties};
-use corelog_base::SavedText;
+use corelog_auth::{ExposeSecret, Property, SecretString, parse_properties};
+use corelog_base::DecodedText;
 
-use crate::{SecurityError, keys, providers};
+use crate::{SecurityError, config_providers, keys};
 
 /// The size limit of a settings, password or token file. It ends the read of a device such as
 /// `/dev/zero`.
@@ -30,10 +30,14 @@ impl Properties {
     /// If it can't be read, or has a misspelt security key.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
-        let parsed = Self::parse(&text_of(path)?);
+        let parsed = Self::parse(&read_text(path)?);
         let mut settings =
             parsed.map_err(|error| SecurityError::new(format!("{}: {error}", path.display())))?;
-        for (_, value) in settings.0.iter_mut().filter(|(key, _)| keys::is_path(key)) {
+        for (_, value) in settings
+            .0
+            .iter_mut()
+            .filter(|(key, _)| keys::is_path_key(key))
+        {
             let sibling = path.with_file_name(value.expose_secret());
             if sibling.is_file() {
                 *value = sibling.to_string_lossy().into_owned().into();
@@ -47,28 +51,34 @@ impl Properties {
     /// # Errors
     /// If a security key is misspelt, or a placeholder has no value.
     pub fn parse(text: &str) -> Result<Self, SecurityError> {
-        let entries = properties(text);
-        let is_librdkafka = |entry: &Property| keys::OF_LIBRDKAFKA.contains(&entry.name.as_str());
+        let entries = parse_properties(text);
+        let is_librdkafka = |entry: &Property| keys::LIBRDKAFKA_KEYS.contains(&entry.name.as_str());
         let is_for_kcat = entries.iter().any(is_librdkafka);
         let mut settings = Self::new();
         let mut lines = (1..).zip(text.lines());
         for entry in &entries {
             let key = entry.name.as_str();
-            if !keys::is_read(key) {
-                check_unread(entry)?;
+            if !keys::is_supported(key) {
+                check_unsupported_key(entry)?;
                 continue;
             }
             // kcat has no escapes and no quotes, so a password keeps its backslashes.
-            let is_literal = is_librdkafka(entry) || is_for_kcat && keys::OF_BOTH.contains(&key);
+            let is_literal =
+                is_librdkafka(entry) || is_for_kcat && keys::COMMON_KEYS.contains(&key);
             let line = lines.find(|(number, _)| *number == entry.line);
             let literal = line.and_then(|(_, line)| line.split_once('='));
             let value = match literal {
-                Some((name, value)) if is_literal && is_secret(key) && name.trim() == key => {
+                Some((name, value))
+                    if is_literal && is_credential_key(key) && name.trim() == key =>
+                {
                     value.trim()
                 }
                 _ => &entry.value,
             };
-            settings.set(key, providers::resolve(value, &entries)?);
+            settings.set(
+                key,
+                config_providers::resolve_placeholders(value, &entries)?,
+            );
         }
         Ok(settings)
     }
@@ -92,7 +102,7 @@ impl Properties {
 
     /// Returns the comma-separated value of `bootstrap.servers`.
     pub fn bootstrap(&self) -> Option<&str> {
-        self.first(&["bootstrap.servers", "metadata.broker.list"])
+        self.get_any(&["bootstrap.servers", "metadata.broker.list"])
     }
 
     /// Returns the value of `client.id`.
@@ -108,35 +118,37 @@ impl Properties {
     /// Returns the value of `key`. An empty value counts as unset, because templates leave unused
     /// keys empty.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.written(key).filter(|value| !value.is_empty())
+        self.get_raw(key).filter(|value| !value.is_empty())
     }
 
     /// Returns the value of `key`, even if it is empty.
-    pub(crate) fn written/*>get_raw*/(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get_raw(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(ExposeSecret::expose_secret)
     }
 
     /// Returns the value of the first of `keys` that is set.
-    pub(crate) fn first/*>get_any*/(&self, keys: &[&str]) -> Option<&str> {
+    pub(crate) fn get_any(&self, keys: &[&str]) -> Option<&str> {
         keys.iter().find_map(|key| self.get(key))
     }
 
-    /// Iterates over the non-empty settings. It skips [`keys::URLENCODE`], which templates set
+    /// Iterates over the non-empty settings. It skips [`keys::URLENCODE_KEY`], which templates set
     /// whatever the login is.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0
             .keys()
-            .filter(|key| *key != keys::URLENCODE)
+            .filter(|key| *key != keys::URLENCODE_KEY)
             .filter_map(|key| Some((key.as_str(), self.get(key)?)))
     }
 
     /// Fails if [`Properties::set`] has added an unsupported key.
     pub(crate) fn check_keys(&self) -> Result<(), SecurityError> {
-        let Some(key) = self.0.keys().find(|key| !keys::is_read(key)) else {
+        let Some(key) = self.0.keys().find(|key| !keys::is_supported(key)) else {
             return Ok(());
         };
-        Err(SecurityError::new(match keys::meant(key) {
-            Some(suggestion) => format!("there is no client setting '{key}': did you mean {suggestion}?"),
+        Err(SecurityError::new(match keys::suggest_key(key) {
+            Some(suggestion) => {
+                format!("there is no client setting '{key}': did you mean {suggestion}?")
+            }
             None => format!(
                 "'{key}' has no effect: only bootstrap.servers, client.id, security.protocol, ssl.* and sasl.* are read"
             ),
@@ -145,7 +157,7 @@ impl Properties {
 }
 
 /// Returns whether the value of `key` is a user name, a password or a secret.
-fn is_secret/*>is_credential_key*/(key: &str) -> bool {
+fn is_credential_key(key: &str) -> bool {
     [".password", ".secret", ".username"]
         .iter()
         .any(|suffix| key.ends_with(suffix))
@@ -153,14 +165,14 @@ fn is_secret/*>is_credential_key*/(key: &str) -> bool {
 
 /// Fails for a misspelt security key or a revocation list. Ignoring those would make the connection
 /// less secure than the file specifies.
-fn check_unread/*>check_unsupported_key*/(entry: &Property) -> Result<(), SecurityError> {
+fn check_unsupported_key(entry: &Property) -> Result<(), SecurityError> {
     let line = entry.line;
     let key = &entry.name;
     if key == "ssl.crl.location" && !entry.value.is_empty() {
         let message = format!("line {line}: revocation lists are not supported: remove {key}");
         return Err(SecurityError::new(message));
     }
-    match keys::meant(key).filter(|_| keys::is_about_security(key)) {
+    match keys::suggest_key(key).filter(|_| keys::is_security_key(key)) {
         Some(suggestion) => Err(SecurityError::new(format!(
             "line {line}: there is no client setting '{key}': did you mean {suggestion}?"
         ))),
@@ -169,7 +181,7 @@ fn check_unread/*>check_unsupported_key*/(entry: &Property) -> Result<(), Securi
 }
 
 /// Reads a file of less than 1 MiB as UTF-8, UTF-16 or Latin-1.
-pub(crate) fn text_of/*>read_text*/(path: &Path) -> Result<String, SecurityError> {
+pub(crate) fn read_text(path: &Path) -> Result<String, SecurityError> {
     let failed = |message: String| SecurityError::new(format!("{} {message}", path.display()));
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
@@ -177,13 +189,13 @@ pub(crate) fn text_of/*>read_text*/(path: &Path) -> Result<String, SecurityError
     if bytes.len() as u64 == FILE_BYTES_MAX {
         return Err(failed("is too large: it has 1 MiB or more".to_owned()));
     }
-    let saved = SavedText::decode(&bytes).map_err(|error| failed(error.to_string()))?;
+    let saved = DecodedText::decode(&bytes).map_err(|error| failed(error.to_string()))?;
     Ok(saved.text)
 }
 
 /// Reads the first line of a file, without its line ending. Fails if that line is empty.
-pub(crate) fn secret_of/*>read_secret*/(path: &Path) -> Result<SecretString, SecurityError> {
-    match text_of(path)?.lines().next() {
+pub(crate) fn read_secret(path: &Path) -> Result<SecretString, SecurityError> {
+    match read_text(path)?.lines().next() {
         None | Some("") => Err(SecurityError::new(format!(
             "the first line of {} is empty",
             path.display()

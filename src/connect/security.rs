@@ -45,8 +45,10 @@ impl Security {
             None if has_prefix("ssl.") => Protocol::Ssl,
             None => Protocol::Plaintext,
         };
-        let login = protocol.has_sasl().then(|| Login::of(properties));
-        let tls = protocol.has_tls().then(|| Tls::of(properties));
+        let login = protocol
+            .has_sasl()
+            .then(|| Login::from_properties(properties));
+        let tls = protocol.has_tls().then(|| Tls::from_properties(properties));
         Ok(Self {
             login: login.transpose()?.map(Arc::new),
             tls: tls.transpose()?.map(Arc::new),
@@ -69,16 +71,18 @@ impl Security {
     ) -> Result<T, E> {
         let fallback = self
             .login()
-            .and_then(|login| Some((login, login.of_java()?)));
+            .and_then(|login| Some((login, login.latin1_fallback()?)));
         let (login, as_latin1) = match (open(self.clone()).await, fallback) {
-            (Err(error), Some(fallback)) if mismatch(&error) == Some(Mismatch::Credentials) => fallback,
+            (Err(error), Some(fallback)) if mismatch(&error) == Some(Mismatch::Credentials) => {
+                fallback
+            }
             (outcome, _) => return outcome,
         };
         let fallback = Self {
             tls: self.tls.clone(),
             login: Some(Arc::new(as_latin1)),
         };
-        open(fallback).await.inspect(|_| login.keep_java())
+        open(fallback).await.inspect(|_| login.switch_to_latin1())
     }
 
     /// Returns the effective `security.protocol`.

@@ -7,14 +7,15 @@ use corelog_auth::ExposeSecret;
 use corelog_base::TimestampMs;
 use corelog_tls::testing::TestAuthority;
 
-use crate::exchange::renewal_after;
+use crate::sasl_exchange::reauth_delay;
 use crate::{Properties, Security};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 fn security(text: &str) -> Result<Security, String> {
-    let security = Properties::parse(text).and_then(|properties| Security::from_properties(&properties));
+    let security =
+        Properties::parse(text).and_then(|properties| Security::from_properties(&properties));
     security.map_err(|error| error.to_string())
 }
 
@@ -182,8 +183,8 @@ fn what_cannot_be_used_is_refused_without_its_secret() {
 
 #[test]
 fn a_session_is_renewed_before_it_ends() {
-    assert_eq!(renewal_after(0), None);
-    assert_eq!(renewal_after(10_000), Some(Duration::from_secs(5)));
-    assert_eq!(renewal_after(1_000_000), Some(Duration::from_secs(850)));
-    assert_eq!(renewal_after(5), Some(Duration::from_millis(1100)));
+    assert_eq!(reauth_delay(0), None);
+    assert_eq!(reauth_delay(10_000), Some(Duration::from_secs(5)));
+    assert_eq!(reauth_delay(1_000_000), Some(Duration::from_secs(850)));
+    assert_eq!(reauth_delay(5), Some(Duration::from_millis(1100)));
 }

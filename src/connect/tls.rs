@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use corelog_tls::authority::lineage;
 use corelog_tls::rustls::ClientConnection;
 use corelog_tls::rustls::pki_types::ServerName;
-use corelog_tls::{ClientOptions, Connector, HostNameCheck, Stores, Trust, server_name};
+use corelog_tls::{
+    Connector, HostNameCheck, StoreOptions, TlsClientOptions, TrustStore, server_name,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::properties::text_of;
+use crate::properties::read_text;
 use crate::{Properties, SecurityError};
 
 /// A client's TLS configuration: the authorities that it trusts, and its own certificate.
@@ -25,24 +27,25 @@ pub struct Tls {
 
 impl Tls {
     /// Loads the trust store and the key store that the `ssl.*` keys name.
-    pub(crate) fn of/*>from_properties*/(properties: &Properties) -> Result<Self, SecurityError> {
-        let mut stores = Stores::default();
+    pub(crate) fn from_properties(properties: &Properties) -> Result<Self, SecurityError> {
+        let mut stores = StoreOptions::default();
         for (key, value) in properties.iter() {
-            // For librdkafka, `probe` and a directory such as /etc/ssl/certs both stand for many authorities.
+            // For librdkafka, `probe` and a directory such as /etc/ssl/certs both stand for many
+            // authorities.
             match (key, value) {
                 ("ssl.ca.location", "probe") => {}
                 ("ssl.ca.location", path) if Path::new(path).is_dir() => {
-                    stores.trusted = Some(certificates_in(Path::new(path))?);
+                    stores.trusted = Some(read_certificate_dir(Path::new(path))?);
                 }
                 _ => drop(stores.set(key, value)?),
             }
         }
-        let trust = stores.trust()?;
-        let identity = stores.identity()?;
+        let trust = stores.load_trust_store()?;
+        let identity = stores.load_identity()?;
         if let Some(identity) = &identity {
             identity.check_valid(corelog_tls::now())?;
         }
-        let has_one_authority = |trust: &Trust| {
+        let has_one_authority = |trust: &TrustStore| {
             let mut certificates = trust.certificates().iter();
             let first = certificates.next();
             certificates.all(|next| {
@@ -51,7 +54,7 @@ impl Tls {
         };
         let is_pinned = trust.as_ref().is_some_and(has_one_authority);
         let versions = properties.get("ssl.enabled.protocols").map(str::parse);
-        let options = ClientOptions {
+        let options = TlsClientOptions {
             trust,
             identity,
             host_name_check: host_name_check(properties)?,
@@ -76,7 +79,7 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let connector = TlsConnector::from(self.connector.config());
-        connector.connect(name_of(address)?, stream).await
+        connector.connect(parse_server_name(address)?, stream).await
     }
 
     /// Creates a rustls session before its handshake, for a caller that does the I/O itself.
@@ -84,7 +87,8 @@ impl Tls {
     /// # Errors
     /// If `address` has no valid host name.
     pub fn session(&self, address: &str) -> io::Result<ClientConnection> {
-        ClientConnection::new(self.connector.config(), name_of(address)?).map_err(io::Error::other)
+        ClientConnection::new(self.connector.config(), parse_server_name(address)?)
+            .map_err(io::Error::other)
     }
 
     /// Returns the path of the trust store, if it is a file.
@@ -100,7 +104,7 @@ impl Tls {
 }
 
 /// Extracts the TLS server name from `HOST:PORT`, without IPv6 brackets or zone.
-fn name_of/*>parse_server_name*/(address: &str) -> io::Result<ServerName<'static>> {
+fn parse_server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_matches(['[', ']']);
     let without_zone = host.split('%').next().unwrap_or(host);
@@ -116,7 +120,7 @@ fn host_name_check(properties: &Properties) -> Result<HostNameCheck, SecurityErr
             "enable.ssl.certificate.verification can only be true: name the broker's authority in ssl.ca.location",
         ));
     }
-    let algorithm = properties.written("ssl.endpoint.identification.algorithm");
+    let algorithm = properties.get_raw("ssl.endpoint.identification.algorithm");
     match algorithm.map(str::to_ascii_lowercase).as_deref() {
         None | Some("https") => Ok(HostNameCheck::On),
         Some("" | "none") => Ok(HostNameCheck::Off),
@@ -127,14 +131,14 @@ fn host_name_check(properties: &Properties) -> Result<HostNameCheck, SecurityErr
 }
 
 /// Concatenates the PEM certificates in a directory. Skips unreadable files.
-fn certificates_in/*>read_certificate_dir*/(directory: &Path) -> Result<String, SecurityError> {
+fn read_certificate_dir(directory: &Path) -> Result<String, SecurityError> {
     let entries = directory.read_dir().map_err(|error| {
         SecurityError::new(format!("{} can't be read: {error}", directory.display()))
     })?;
     let paths = entries.flatten().map(|entry| entry.path());
     let texts = paths
         .filter(|path| path.is_file())
-        .filter_map(|path| text_of(&path).ok());
+        .filter_map(|path| read_text(&path).ok());
     let certificates = texts.filter(|text| text.contains("BEGIN CERTIFICATE"));
     Ok(certificates.map(|text| text + "\n").collect())
 }

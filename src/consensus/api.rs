@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Member, Monotonic, NodeId, Offset,
-    Term,
+    EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart, Monotonic, NodeId, Offset,
+    RaftMember, Term,
 };
 
 use crate::reconfiguration::TargetConfiguration;
@@ -14,20 +14,20 @@ use crate::{Configuration, PeerMessage};
 /// A configuration in the log overrides these members. The local replica need not be one of them
 /// yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Spec/*>GroupSpec*/ {
+pub struct GroupSpec {
     pub group: GroupId,
     /// The id of the local replica. Every assignment gets a fresh id, which is never 0.
-    pub me/*>replica_id*/: u64,
+    pub replica_id: u64,
     /// The initial voters, with the preferred leader first.
-    pub voters: Vec<Member>,
+    pub voters: Vec<RaftMember>,
     /// The initial members that receive the log but don't vote.
-    pub learners: Vec<Member>,
+    pub learners: Vec<RaftMember>,
 }
 
 /// The Raft state of a group as recovered from the local log. The default is a group that has never
 /// been written.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Restored/*>RestoredRaftState*/ {
+pub struct RestoredRaftState {
     /// The stored term, vote and commit index.
     pub hard_state: HardState,
     /// The start of the log. Earlier entries have been deleted.
@@ -39,14 +39,14 @@ pub struct Restored/*>RestoredRaftState*/ {
     /// The offset that follows the entry at `settled_index`.
     pub settled_offset: Offset,
     /// The entries after `settled_index`, without gaps.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<LogEntry>,
     /// The first index of each term in the log, in ascending order.
-    pub terms/*>term_starts*/: Vec<(LogIndex, Term)>,
+    pub term_starts: Vec<(LogIndex, Term)>,
     /// The index and data of the last configuration entry that is known to be committed. `None` if
     /// the members have never changed.
-    pub members/*>configuration_entry*/: Option<(LogIndex, Bytes)>,
+    pub configuration_entry: Option<(LogIndex, Bytes)>,
     /// The state that the replica may have lost before this start.
-    pub forgot/*>state_loss*/: StateLoss,
+    pub state_loss: StateLoss,
     /// Whether a restored backup may have continued this log as its only voter. Such a log is never
     /// matched with a leader's by index and term.
     pub is_forked: bool,
@@ -74,7 +74,7 @@ pub enum StateLoss {
 impl StateLoss {
     /// Returns whether votes may be lost. Such a replica *has lost its state*: it never campaigns,
     /// and its vote doesn't count towards a majority.
-    pub fn is_state/*>includes_votes*/(self) -> bool {
+    pub fn includes_votes(self) -> bool {
         matches!(self, Self::Votes | Self::Everything)
     }
 }
@@ -90,12 +90,12 @@ pub struct LogSnapshot {
     pub state: Bytes,
     /// The index and data of the last committed configuration entry, if any. A leader that sends
     /// the snapshot replaces this with its own.
-    pub members/*>configuration_entry*/: Option<(LogIndex, Bytes)>,
+    pub configuration_entry: Option<(LogIndex, Bytes)>,
 }
 
 /// The role of a replica in its Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role/*>RaftRole*/ {
+pub enum RaftRole {
     Leader,
     Follower,
     /// The replica requests votes or pre-votes.
@@ -105,7 +105,7 @@ pub enum Role/*>RaftRole*/ {
 /// An event or command for the Raft groups of a core, passed to
 /// [`Consensus::step`](crate::Consensus::step).
 #[derive(Debug)]
-pub enum In/*>ConsensusInput*/ {
+pub enum ConsensusInput {
     /// Advances the election and heartbeat timers by one tick. Quiesced groups and leaders without
     /// other members are skipped.
     Tick,
@@ -116,66 +116,55 @@ pub enum In/*>ConsensusInput*/ {
     /// # Panics
     /// If the group already exists on this core.
     Create {
-        spec: Spec,
-        restored: Restored,
+        spec: GroupSpec,
+        restored: RestoredRaftState,
     },
     /// Stops the local replica of a group, and drops its state in memory.
-    Remove {
-        group: GroupId,
-    },
+    Remove { group: GroupId },
     /// Starts an election now, unless the group has a leader. The campaign is repeated within
     /// milliseconds, because the other members of a new group may not have started yet.
-    Campaign {
-        group: GroupId,
-    },
+    Campaign { group: GroupId },
     /// Sets the members that the group should have. Every replica gets this input, and the leader
     /// carries out the change.
     TargetConfiguration {
         group: GroupId,
-        wish/*>target*/: TargetConfiguration,
+        target: TargetConfiguration,
     },
     /// Makes this replica the only member, because all others are permanently lost. Ignored if that
     /// has already happened, or if the replica has no usable log.
-    Force/*>ForceConfiguration*/ {
+    ForceConfiguration {
         group: GroupId,
         /// The new identity under which this replica continues.
-        me/*>survivor*/: Member,
+        survivor: RaftMember,
         /// A term above any that the lost members can have reached. The survivor leads in a higher
         /// one.
         term: Term,
     },
     /// Transfers the leadership to another replica. Ignored unless this replica leads and the other
     /// one has caught up.
-    Transfer/*>TransferLeadership*/ {
+    TransferLeadership {
         group: GroupId,
         /// The replica id of the new leader.
         to: u64,
     },
     /// Transfers the leadership to the member that is furthest ahead, and stops campaigning until
-    /// [`In::Campaign`]. Used when the disk has failed or the process is about to stop.
-    GiveUp/*>Resign*/ {
-        group: GroupId,
-    },
-    /// Resigns in every group that has other members, as [`In::GiveUp`] does in one.
-    GiveUpAll/*>ResignAll*/,
+    /// [`ConsensusInput::Campaign`]. Used when the disk has failed or the process is about to stop.
+    Resign { group: GroupId },
+    /// Resigns in every group that has other members, as [`ConsensusInput::Resign`] does in one.
+    ResignAll,
     /// Reports whether this core's disk currently accepts no writes, because it hangs or is full.
     /// If so, leaderships move to members whose disks work.
-    Stuck/*>DiskStuck*/(bool),
+    DiskStuck(bool),
     /// The connections to another node have closed. The groups that it led elect a new leader at
     /// once. No other group sends a message.
-    Unreachable {
-        node: NodeId,
-    },
+    Unreachable { node: NodeId },
     /// Another node is reachable, but one of its cores may be unresponsive. Quiesced followers wake
     /// up to check their leaders on that node.
-    Doubted/*>Suspected*/ {
-        node: NodeId,
-    },
+    Suspected { node: NodeId },
     /// Another node has become reachable. Its replicas are sent their missing entries at once.
-    Reachable {
-        node: NodeId,
-    },
-    /// Proposes one entry for the leader to append. A refusal is reported by [`Out::Refused`].
+    Reachable { node: NodeId },
+    /// Proposes one entry for the leader to append. A refusal is reported by
+    /// [`ConsensusOutput::ProposalRefused`].
     Propose {
         group: GroupId,
         kind: EntryKind,
@@ -194,66 +183,52 @@ pub enum In/*>ConsensusInput*/ {
         group: GroupId,
         hard_state: HardState,
     },
-    /// The entries that [`Out::Read`] requested for a lagging follower. `entries` is empty if the
-    /// read failed.
-    Fetched/*>EntriesRead*/ {
+    /// The entries that [`ConsensusOutput::ReadEntries`] requested for a lagging follower.
+    /// `entries` is empty if the read failed.
+    EntriesRead {
         group: GroupId,
         from: LogIndex,
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
     },
     /// The start of the log has advanced. All earlier entries must have been applied.
-    Compact {
-        group: GroupId,
-        start: LogStart,
-    },
+    Compact { group: GroupId, start: LogStart },
     /// Reports whether the local log has corrupt records. The leader is notified, and other
     /// replicas are preferred as leaders.
-    Corrupt {
-        group: GroupId,
-        is_corrupt: bool,
-    },
+    Corrupt { group: GroupId, is_corrupt: bool },
     /// Requests a rebuild from the leader, because the local log cannot be repaired. This takes
     /// effect only if enough other members hold all that this replica has acknowledged. Ignored if
     /// this replica leads.
-    DiscardLog {
-        group: GroupId,
-        why/*>reason*/: String,
-    },
+    DiscardLog { group: GroupId, reason: String },
     /// Makes the leader send a snapshot to a follower with an empty log, even though the leader
     /// still has all entries.
-    PreferSnapshot {
-        group: GroupId,
-    },
-    /// Sends a follower the snapshot that [`Out::SnapshotNeeded`] requested.
+    PreferSnapshot { group: GroupId },
+    /// Sends a follower the snapshot that [`ConsensusOutput::SnapshotNeeded`] requested.
     SendSnapshot {
         group: GroupId,
         /// The replica id of the follower.
         to: u64,
-        beginning/*>snapshot*/: LogSnapshot,
+        snapshot: LogSnapshot,
     },
 }
 
 /// An action or notification that consensus gives to its caller. The outputs of one group must be
 /// handled in order.
 #[derive(Debug)]
-pub enum Out/*>ConsensusOutput*/ {
+pub enum ConsensusOutput {
     /// Write these entries and this hard state to the log, and report their durability by
-    /// [`In::Persisted`] and [`In::HardStatePersisted`]. If the log already has the index of the
-    /// first entry, it is truncated there.
+    /// [`ConsensusInput::Persisted`] and [`ConsensusInput::HardStatePersisted`]. If the log already
+    /// has the index of the first entry, it is truncated there.
     Append {
         group: GroupId,
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
         hard_state: Option<HardState>,
     },
     /// Send a Raft message to another node.
-    Send {
-        to: NodeId,
-        message: PeerMessage,
-    },
+    Send { to: NodeId, message: PeerMessage },
     /// Apply these committed entries. Each entry is delivered once, in order.
     Committed {
         group: GroupId,
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
         /// Whether these and all earlier entries are durable locally. False if a quorum of other
         /// replicas committed them ahead of the local disk.
         is_durable: bool,
@@ -262,11 +237,11 @@ pub enum Out/*>ConsensusOutput*/ {
     Durable {
         group: GroupId,
         /// The last entry that is both committed and durable.
-        upto/*>through*/: LogIndex,
+        through: LogIndex,
     },
     /// A new configuration of the group has taken effect. Replicas that lose their vote or their
     /// membership may leave once [`Configuration::is_joint`] is false.
-    Members/*>ConfigurationChanged*/ {
+    ConfigurationChanged {
         group: GroupId,
         configuration: Configuration,
     },
@@ -274,110 +249,96 @@ pub enum Out/*>ConsensusOutput*/ {
     Leadership {
         group: GroupId,
         term: Term,
-        leader: Option<Member>,
-        role: Role,
+        leader: Option<RaftMember>,
+        role: RaftRole,
         /// The offset after the last entry of the local log.
         log_end: Offset,
     },
     /// This leader's opening entry is committed, so its commit index is up to date.
-    Ready/*>LeaderReady*/ {
-        group: GroupId,
-    },
+    LeaderReady { group: GroupId },
     /// A proposal was refused, because this replica does not lead or is transferring its
     /// leadership.
     ///
-    /// All further proposals are refused until the next [`Out::Leadership`]. If the transfer fails,
-    /// [`Out::Leadership`] and [`Out::Ready`] are repeated for the same term.
-    Refused/*>ProposalRefused*/ {
-        group: GroupId,
-        base_offset: Offset,
-    },
-    /// Read entries from the log for a lagging follower, and return them by [`In::Fetched`].
-    Read/*>ReadEntries*/ {
+    /// All further proposals are refused until the next [`ConsensusOutput::Leadership`]. If the
+    /// transfer fails, [`ConsensusOutput::Leadership`] and [`ConsensusOutput::LeaderReady`] are
+    /// repeated for the same term.
+    ProposalRefused { group: GroupId, base_offset: Offset },
+    /// Read entries from the log for a lagging follower, and return them by
+    /// [`ConsensusInput::EntriesRead`].
+    ReadEntries {
         group: GroupId,
         from: LogIndex,
         bytes_max: u32,
     },
-    /// A member cannot catch up from this leader's log. Reply with [`In::SendSnapshot`]. The output
-    /// is repeated while the member still needs a snapshot.
-    SnapshotNeeded {
-        group: GroupId,
-        member: Member,
-    },
+    /// A member cannot catch up from this leader's log. Reply with
+    /// [`ConsensusInput::SendSnapshot`]. The output is repeated while the member still needs a
+    /// snapshot.
+    SnapshotNeeded { group: GroupId, member: RaftMember },
     /// Replace the local log with an empty one that starts at the leader's snapshot.
     ///
     /// Once the data that the snapshot covers has been fetched, stop the group with
-    /// [`Consensus::end`](crate::Consensus::end). Create it again when the new log is durable.
-    /// Report a failure with [`Consensus::retry_snapshot`](crate::Consensus::retry_snapshot).
+    /// [`Consensus::stop_for_snapshot`](crate::Consensus::stop_for_snapshot). Create it again when
+    /// the new log is durable. Report a failure with
+    /// [`Consensus::retry_snapshot`](crate::Consensus::retry_snapshot).
     InstallSnapshot {
         group: GroupId,
         /// The unique id of this attempt to install a snapshot.
-        number/*>install_id*/: u64,
+        install_id: u64,
         /// The node of the leader that sent the snapshot.
         leader: NodeId,
         /// The term, vote and commit index for the new log.
         hard_state: HardState,
         /// The loss that the replica still has to recover from after the install.
-        forgot/*>state_loss*/: StateLoss,
-        beginning/*>snapshot*/: LogSnapshot,
+        state_loss: StateLoss,
+        snapshot: LogSnapshot,
     },
     /// This replica may have lost entries or votes that others rely on. Its part in elections and
-    /// commits is restricted until [`Out::Recovered`].
+    /// commits is restricted until [`ConsensusOutput::Recovered`].
     StateLost {
         group: GroupId,
-        forgot/*>state_loss*/: StateLoss,
+        state_loss: StateLoss,
         /// The cause of the loss, in words for an operator.
-        why/*>reason*/: String,
+        reason: String,
     },
     /// This replica has recovered from a loss of state. Either it holds all lost entries again, or
     /// it was elected and its log is now authoritative.
-    Recovered {
-        group: GroupId,
-    },
+    Recovered { group: GroupId },
     /// This replica is about to lead, but the last acknowledged entries may be gone, because too
     /// many members have lost entries.
-    Shortened/*>TailMayBeLost*/ {
-        group: GroupId,
-    },
+    TailMayBeLost { group: GroupId },
     /// A leader's entries conflict with entries that this voter has committed. The voter keeps its
     /// log, and refuses that leader for as long as
-    /// [`Consensus::contradicted`](crate::Consensus::contradicted) lists the group.
-    Contradicted {
-        group: GroupId,
-        why/*>reason*/: String,
-    },
+    /// [`Consensus::contradicted_groups`](crate::Consensus::contradicted_groups) lists the group.
+    Contradicted { group: GroupId, reason: String },
     /// The group's engine has failed, and the group was taken out of service on this node.
-    Quarantined {
-        group: GroupId,
-        reason: String,
-    },
+    Quarantined { group: GroupId, reason: String },
 }
 
 /// The replication status and health of one voter, as its leader sees them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing/*>RaftStatus*/ {
-    pub member: Member,
+pub struct RaftStatus {
+    pub member: RaftMember,
     /// The time at which the voter last held all committed entries, or else the start of this
     /// leadership. `None` if the voter is in sync.
-    pub behind_since/*>out_of_sync_since*/: Option<Monotonic>,
+    pub out_of_sync_since: Option<Monotonic>,
     /// The time at which the voter's node was lost, if the node is reachable again but the voter
     /// has not been seen to catch up since. The voter may be in sync anyway, if only a connection
     /// was lost.
-    pub back_since/*>rejoining_since*/: Option<Monotonic>,
+    pub rejoining_since: Option<Monotonic>,
     /// Whether the voter's node is lost, or the voter has not responded to this leader yet. It
     /// still counts as in sync for a while.
-    pub is_away/*>is_unreachable*/: bool,
+    pub is_unreachable: bool,
     /// Whether the voter has lost records and has not recovered them yet.
-    pub has_forgotten/*>is_recovering*/: bool,
+    pub is_recovering: bool,
     /// Whether some of the voter's records are corrupt.
     pub is_corrupt: bool,
     /// Whether the voter's disk currently accepts no writes, because it hangs or is full.
-    pub is_stuck/*>is_disk_stuck*/: bool,
+    pub is_disk_stuck: bool,
 }
 
 /// The memory limits of a core's Raft groups, and the condition of its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits/*>ConsensusLimits*/ {
+pub struct ConsensusLimits {
     /// The most bytes of entries that all leaders of the core keep in memory for lagging followers.
     /// Older entries are read from the log.
     ///
@@ -387,18 +348,18 @@ pub struct Limits/*>ConsensusLimits*/ {
     /// The largest share of `window_bytes_max` that one group may use.
     pub group_window_bytes_max: u64,
     /// Whether this node's disk has little free space.
-    pub is_short/*>is_low_on_space*/: bool,
+    pub is_low_on_space: bool,
     /// Whether the disk currently accepts no writes, because it hangs or is full.
-    pub is_stuck/*>is_disk_stuck*/: bool,
+    pub is_disk_stuck: bool,
 }
 
-impl Default for Limits {
+impl Default for ConsensusLimits {
     fn default() -> Self {
         Self {
             window_bytes_max: 64 << 20,
             group_window_bytes_max: 8 << 20,
-            is_short: false,
-            is_stuck: false,
+            is_low_on_space: false,
+            is_disk_stuck: false,
         }
     }
 }

@@ -5,39 +5,39 @@ use std::ops::Range;
 use corelog_base::{LogIndex, NodeId};
 use raft::{GetEntriesContext, Progress, ProgressState};
 
-use crate::engine::Engine;
-use crate::members::Peer;
+use crate::engine::GroupEngine;
+use crate::members::PeerState;
 
 /// The size limit of one catch-up read, unless a single entry is larger. It is small because new
 /// records queue behind it, on the network and at the follower's disk.
 pub(crate) const READ_BYTES_MAX: u32 = 256 << 10;
 /// The most followers that may wait for one read. Any further follower is retried on its next
 /// response.
-const MARKS_MAX/*>WAITERS_MAX*/: usize = 8;
+const WAITERS_MAX: usize = 8;
 /// The most catch-up reads that one group may have in flight.
 const READS_MAX: usize = 8;
 
 /// A read from the log that is in flight for lagging followers.
-struct Fetch/*>CatchUpRead*/ {
+struct CatchUpRead {
     /// The index of the first entry to read.
     from: LogIndex,
     /// The raft-rs contexts that identify the followers waiting for the read.
-    marks/*>waiters*/: Vec<GetEntriesContext>,
+    waiters: Vec<GetEntriesContext>,
 }
 
 /// The catch-up reads that a group has in flight. raft-rs repeats its request on each response of a
 /// follower, and this list prevents duplicate reads.
 #[derive(Default)]
-pub(crate) struct Fetches/*>CatchUpReads*/(Vec<Fetch>);
+pub(crate) struct CatchUpReads(Vec<CatchUpRead>);
 
-impl Fetches {
+impl CatchUpReads {
     /// Registers a follower that waits for the entries starting at `from`. Returns true if the
     /// caller must start a new read.
     #[must_use]
-    pub(crate) fn want/*>add_waiter*/(&mut self, from: LogIndex, waiter: GetEntriesContext) -> bool {
+    pub(crate) fn add_waiter(&mut self, from: LogIndex, waiter: GetEntriesContext) -> bool {
         if let Some(read) = self.0.iter_mut().find(|read| read.from == from) {
-            if read.marks.len() < MARKS_MAX {
-                read.marks.push(waiter);
+            if read.waiters.len() < WAITERS_MAX {
+                read.waiters.push(waiter);
             }
             return false;
         }
@@ -45,20 +45,20 @@ impl Fetches {
             return false;
         }
         let waiters = vec![waiter];
-        self.0.push(Fetch { from, marks: waiters });
+        self.0.push(CatchUpRead { from, waiters });
         true
     }
 
     /// Removes the read that starts at `from`, and returns the followers that waited for it.
-    pub(crate) fn take/*>finish*/(&mut self, from: LogIndex) -> Vec<GetEntriesContext> {
+    pub(crate) fn finish(&mut self, from: LogIndex) -> Vec<GetEntriesContext> {
         let position = self.0.iter().position(|read| read.from == from);
-        position.map_or_else(Vec::new, |position| self.0.swap_remove(position).marks)
+        position.map_or_else(Vec::new, |position| self.0.swap_remove(position).waiters)
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Returns the nodes of the followers whose next entry is `index`, voters first.
-    pub(crate) fn awaits/*>nodes_waiting_for*/(&self, index: LogIndex) -> Vec<NodeId> {
+    pub(crate) fn nodes_waiting_for(&self, index: LogIndex) -> Vec<NodeId> {
         let followers = self.followers();
         let waiting = followers.filter(|(_, progress)| progress.next_idx == index.0);
         waiting.map(|(peer, _)| peer.member.node).collect()
@@ -66,14 +66,14 @@ impl Engine {
 
     /// Returns whether `entries` were sent to a reachable follower that has neither acknowledged
     /// nor rejected them.
-    pub(crate) fn are_underway/*>are_in_flight*/(&self, entries: &Range<LogIndex>) -> bool {
+    pub(crate) fn are_in_flight(&self, entries: &Range<LogIndex>) -> bool {
         let first = entries.start.0;
         let end = entries.end.0;
         // A follower with a full disk may never get the entries, and its metadata must not wait
         // behind them.
         let mut reachable = self
             .followers()
-            .filter(|(peer, _)| peer.is_there() && !peer.status.is_full);
+            .filter(|(peer, _)| peer.is_reachable() && !peer.status.is_disk_full);
         reachable.any(|(_, progress)| match progress.state {
             ProgressState::Replicate => progress.matched + 1 < end && end <= progress.next_idx,
             // A probe is repeated until it gets a response, so `next_idx` stays at its first entry.
@@ -82,10 +82,10 @@ impl Engine {
     }
 
     /// Returns each other member with its replication progress. Empty unless this replica leads.
-    pub(crate) fn followers(&self) -> impl Iterator<Item = (&Peer, &Progress)> {
-        let others = self.members.others().filter(|_| self.leads());
+    pub(crate) fn followers(&self) -> impl Iterator<Item = (&PeerState, &Progress)> {
+        let others = self.members.others().filter(|_| self.is_leader());
         others.filter_map(|peer| {
-            let progress = self.node.raft.prs().get(peer.member.id)?;
+            let progress = self.raw_node.raft.prs().get(peer.member.id)?;
             Some((peer, progress))
         })
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use raft::ProgressState;
 
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 
 /// How long a new commit index waits for an append to carry it, before it is sent on its own.
-const QUIET/*>COMMIT_NOTICE_DELAY*/: Duration = Duration::from_millis(2);
+const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 /// The deadline and the value of a commit index that has not been sent to all followers yet.
 #[derive(Default)]
@@ -16,21 +16,25 @@ pub(crate) struct CommitNotice(Option<(Monotonic, u64)>);
 
 impl CommitNotice {
     /// Returns when the pending commit index must be sent, if there is one.
-    pub(crate) fn due/*>deadline*/(&self) -> Option<Monotonic> {
+    pub(crate) fn deadline(&self) -> Option<Monotonic> {
         self.0.map(|(deadline, _)| deadline)
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Schedules a commit notice if a follower has not been sent the current commit index. Called
     /// after each turn.
-    pub(crate) fn note_commit/*>schedule_commit_notice*/(&mut self, now: Monotonic) {
-        if self.commit_notice.0.is_some() || self.members.is_lone() || !self.leads() {
+    pub(crate) fn schedule_commit_notice(&mut self, now: Monotonic) {
+        if self.commit_notice.0.is_some() || self.members.is_sole_member() || !self.is_leader() {
             return;
         }
-        let committed = self.node.raft.raft_log.committed;
-        if self.members.others().any(|peer| peer.told < committed) {
-            self.commit_notice.0 = Some((now + QUIET, committed));
+        let committed = self.raw_node.raft.raft_log.committed;
+        if self
+            .members
+            .others()
+            .any(|peer| peer.commit_sent < committed)
+        {
+            self.commit_notice.0 = Some((now + COMMIT_NOTICE_DELAY, committed));
         }
     }
 
@@ -40,23 +44,26 @@ impl Engine {
         let Some((_, committed)) = self.commit_notice.0.take() else {
             return;
         };
-        if !self.leads() {
+        if !self.is_leader() {
             return;
         }
-        let outdated = self.members.others().filter(|peer| peer.told < committed);
+        let outdated = self
+            .members
+            .others()
+            .filter(|peer| peer.commit_sent < committed);
         let outdated: Vec<u64> = outdated.map(|peer| peer.member.id).collect();
         for id in outdated {
-            let raft = &mut self.node.raft;
+            let raft = &mut self.raw_node.raft;
             let progress = raft.prs().get(id);
             if progress.is_some_and(|progress| progress.state == ProgressState::Replicate) {
                 raft.send_append(id);
             }
             let latest_commit = raft.raft_log.committed;
             if let Some(peer) = self.members.get_mut(id) {
-                peer.told = latest_commit;
+                peer.commit_sent = latest_commit;
             }
         }
         // The commit index may have advanced again for the followers that were skipped.
-        self.note_commit(now);
+        self.schedule_commit_notice(now);
     }
 }

@@ -10,7 +10,7 @@
 //! | 12 each | members, in the order of the counts: id u64, node i32 |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{Member, NodeId};
+use corelog_base::{NodeId, RaftMember};
 
 use crate::api::StateLoss;
 
@@ -28,12 +28,12 @@ pub(crate) const MEMBERS_MAX: usize = 255;
 pub struct Configuration {
     /// The voters, with the preferred leader first. In a joint configuration, these are the
     /// incoming voters.
-    pub voters: Vec<Member>,
+    pub voters: Vec<RaftMember>,
     /// The previous voters during joint consensus, otherwise empty. A majority of them must agree
     /// too. Some may become learners afterwards.
-    pub before/*>outgoing_voters*/: Vec<Member>,
+    pub outgoing_voters: Vec<RaftMember>,
     /// The members that receive the log but don't vote.
-    pub learners: Vec<Member>,
+    pub learners: Vec<RaftMember>,
     /// The epoch of the target configuration that this one is a step towards.
     pub epoch: u32,
     /// Whether this entry completes a change by repeating the previous configuration.
@@ -45,9 +45,15 @@ pub struct Configuration {
 
 impl Configuration {
     /// Returns all members without duplicates, voters first.
-    pub fn members(&self) -> Vec<Member> {
-        let mut members: Vec<Member> = Vec::with_capacity(self.voters.len() + self.learners.len());
-        for member in self.voters.iter().chain(&self.before).chain(&self.learners) {
+    pub fn members(&self) -> Vec<RaftMember> {
+        let mut members: Vec<RaftMember> =
+            Vec::with_capacity(self.voters.len() + self.learners.len());
+        for member in self
+            .voters
+            .iter()
+            .chain(&self.outgoing_voters)
+            .chain(&self.learners)
+        {
             if !members.contains(member) {
                 members.push(*member);
             }
@@ -56,30 +62,30 @@ impl Configuration {
     }
 
     /// Decodes the data of a configuration entry. Returns `None` if it is invalid.
-    pub fn read/*>from_entry_data*/(bytes: &[u8]) -> Option<Self> {
+    pub fn from_entry_data(bytes: &[u8]) -> Option<Self> {
         Self::decode(bytes).ok()
     }
 
     /// Returns whether the voters are changing by joint consensus.
     pub fn is_joint(&self) -> bool {
-        !self.before.is_empty()
+        !self.outgoing_voters.is_empty()
     }
 
     /// Returns whether the replica on `node` can commit without any other replica.
     pub fn is_only_voter(&self, node: NodeId) -> bool {
         self.voters
             .iter()
-            .chain(&self.before)
+            .chain(&self.outgoing_voters)
             .all(|voter| voter.node == node)
     }
 
     /// Returns whether the voters that satisfy `is_included` are a majority. A joint configuration
     /// also needs a majority of the outgoing voters.
-    pub fn has_quorum(&self, is_included: impl Fn(&Member) -> bool) -> bool {
-        let has_majority = |voters: &[Member]| {
+    pub fn has_quorum(&self, is_included: impl Fn(&RaftMember) -> bool) -> bool {
+        let has_majority = |voters: &[RaftMember]| {
             2 * voters.iter().filter(|voter| is_included(voter)).count() > voters.len()
         };
-        has_majority(&self.voters) && (!self.is_joint() || has_majority(&self.before))
+        has_majority(&self.voters) && (!self.is_joint() || has_majority(&self.outgoing_voters))
     }
 
     /// Returns whether the group can elect a leader without an operator. `loss_of` returns what a
@@ -87,34 +93,40 @@ impl Configuration {
     ///
     /// An election takes a quorum of intact voters, or else all voters. `lost_state.rs` explains
     /// why.
-    pub fn can_elect(&self, loss_of: impl Fn(&Member) -> Option<StateLoss>) -> bool {
+    pub fn can_elect(&self, loss_of: impl Fn(&RaftMember) -> Option<StateLoss>) -> bool {
         self.has_quorum(|voter| loss_of(voter) == Some(StateLoss::Nothing))
-            || self.elects_unanimously(loss_of)
+            || self.can_elect_unanimously(loss_of)
     }
 
     /// Returns whether all voters respond, and those that kept their state hold every committed
     /// entry between them. Only then do the votes of replicas with a loss count.
-    pub(crate) fn elects_unanimously/*>can_elect_unanimously*/(&self, loss_of: impl Fn(&Member) -> Option<StateLoss>) -> bool {
-        let voters = || self.voters.iter().chain(&self.before);
+    pub(crate) fn can_elect_unanimously(
+        &self,
+        loss_of: impl Fn(&RaftMember) -> Option<StateLoss>,
+    ) -> bool {
+        let voters = || self.voters.iter().chain(&self.outgoing_voters);
         let has_state = |id| {
-            voters().any(|voter| voter.id == id && loss_of(voter).is_some_and(|loss| !loss.is_state()))
+            voters().any(|voter| {
+                voter.id == id && loss_of(voter).is_some_and(|loss| !loss.includes_votes())
+            })
         };
-        voters().all(|voter| loss_of(voter).is_some()) && self.meets_every_quorum(has_state)
+        voters().all(|voter| loss_of(voter).is_some()) && self.intersects_every_quorum(has_state)
     }
 
     /// Returns whether every quorum contains a voter whose id satisfies `is_included`. If so, these
     /// voters together hold every committed entry.
-    pub(crate) fn meets_every_quorum/*>intersects_every_quorum*/(&self, is_included: impl Fn(u64) -> bool) -> bool {
+    pub(crate) fn intersects_every_quorum(&self, is_included: impl Fn(u64) -> bool) -> bool {
         // Half of the voters is enough, because the other half is not a majority.
-        let intersects = |voters: &[Member]| {
+        let intersects = |voters: &[RaftMember]| {
             2 * voters.iter().filter(|voter| is_included(voter.id)).count() >= voters.len()
         };
-        intersects(&self.voters) && intersects(&self.before)
+        intersects(&self.voters) && intersects(&self.outgoing_voters)
     }
 
-    /// Encodes the configuration as the data of a log entry. [`Configuration::read`] decodes it.
+    /// Encodes the configuration as the data of a log entry. [`Configuration::from_entry_data`]
+    /// decodes it.
     pub fn encode(&self) -> Bytes {
-        let lists = [&self.voters, &self.before, &self.learners];
+        let lists = [&self.voters, &self.outgoing_voters, &self.learners];
         let count: usize = lists.iter().map(|list| list.len()).sum();
         let mut bytes = BytesMut::with_capacity(HEADER_BYTES + MEMBER_BYTES * count);
         bytes.put_u8(VERSION);
@@ -147,8 +159,8 @@ impl Configuration {
         if *version != VERSION || rest.len() != members_bytes || *voters == 0 || is_final > 1 {
             return Err(malformed());
         }
-        let mut read_members = |count| -> Vec<Member> {
-            let member = |_| Member {
+        let mut read_members = |count| -> Vec<RaftMember> {
+            let member = |_| RaftMember {
                 id: rest.get_u64_le(),
                 node: NodeId(rest.get_i32_le()),
             };
@@ -156,12 +168,12 @@ impl Configuration {
         };
         let configuration = Self {
             voters: read_members(counts[0]),
-            before: read_members(counts[1]),
+            outgoing_voters: read_members(counts[1]),
             learners: read_members(counts[2]),
             epoch: u32::from_le_bytes(epoch.try_into().map_err(|_| malformed())?),
             is_final: is_final == 1,
         };
-        configuration.check()?;
+        configuration.validate()?;
         Ok(configuration)
     }
 
@@ -169,15 +181,24 @@ impl Configuration {
     ///
     /// # Errors
     /// If there are no voters, a voter is also a learner, or a replica id is 0 or duplicated.
-    pub(crate) fn check/*>validate*/(&self) -> Result<(), String> {
-        let has_duplicate = |list: &[Member]| {
-            let is_duplicate =
-                |(position, member): (usize, &Member)| list[..position].iter().any(|other| other.id == member.id);
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let has_duplicate = |list: &[RaftMember]| {
+            let is_duplicate = |(position, member): (usize, &RaftMember)| {
+                list[..position].iter().any(|other| other.id == member.id)
+            };
             list.iter().enumerate().any(is_duplicate)
         };
         let members = self.members();
-        let lists = [&self.voters, &self.before, &self.learners, &members];
-        let learns_and_votes = self.learners.iter().any(|other| self.voters.contains(other));
+        let lists = [
+            &self.voters,
+            &self.outgoing_voters,
+            &self.learners,
+            &members,
+        ];
+        let learns_and_votes = self
+            .learners
+            .iter()
+            .any(|other| self.voters.contains(other));
         if self.voters.is_empty()
             || learns_and_votes
             || members.iter().any(|member| member.id == 0)
@@ -193,8 +214,8 @@ impl Configuration {
 mod tests {
     use super::*;
 
-    fn members(ids: &[u64]) -> Vec<Member> {
-        let member = |id: &u64| Member {
+    fn members(ids: &[u64]) -> Vec<RaftMember> {
+        let member = |id: &u64| RaftMember {
             node: NodeId(*id as i32 * 10),
             id: *id,
         };
@@ -205,7 +226,7 @@ mod tests {
     fn what_is_written_is_read_and_anything_else_refused() {
         let configuration = Configuration {
             voters: members(&[3, 1, 4]),
-            before: members(&[1, 2, 3]),
+            outgoing_voters: members(&[1, 2, 3]),
             learners: members(&[2, 9]),
             epoch: 7,
             is_final: true,
@@ -240,14 +261,14 @@ mod tests {
     /// `states` has one letter per replica, from id 1: `s` for intact state, `u` for unflushed
     /// records lost, `l` for lost state, and `-` for unreachable.
     #[test]
-    fn an_election_takes_a_sound_quorum_or_all_voters/*>an_election_takes_an_intact_quorum_or_all_voters*/() {
+    fn an_election_takes_an_intact_quorum_or_all_voters() {
         let check = |voters: &[u64], outgoing: &[u64], states: &str, expected: bool| {
             let configuration = Configuration {
                 voters: members(voters),
-                before: members(outgoing),
+                outgoing_voters: members(outgoing),
                 ..Configuration::default()
             };
-            let loss_of = |voter: &Member| match states.as_bytes()[voter.id as usize - 1] {
+            let loss_of = |voter: &RaftMember| match states.as_bytes()[voter.id as usize - 1] {
                 b's' => Some(StateLoss::Nothing),
                 b'u' => Some(StateLoss::Records),
                 b'l' => Some(StateLoss::Votes),

@@ -14,59 +14,59 @@
 //! may lose the end of its log with the durability *written*. So a learner is rebuilt from a
 //! snapshot, and the log sets its files aside.
 
-use corelog_base::{Member, Random};
+use corelog_base::{RaftMember, Random};
 use raft::prelude::MessageType;
 
-use crate::api::{Out, StateLoss};
-use crate::engine::Engine;
+use crate::api::{ConsensusOutput, StateLoss};
+use crate::engine::GroupEngine;
 use crate::validation::TERM_MAX;
 
 /// The most contradicting leaders that a replica refuses at a time. A group has fewer voters.
-const REFUSED_MAX/*>REFUSED_LEADERS_MAX*/: usize = 16;
+const REFUSED_LEADERS_MAX: usize = 16;
 /// The exclusive upper bound on the random number of terms that the first candidate after a start
 /// skips.
 pub const SKIPPED_TERMS_MAX: u64 = 1024;
 
 /// The state that keeps a replica from mixing its log with a conflicting history.
 #[derive(Default)]
-pub(crate) struct Contradiction/*>ContradictionGuard*/ {
+pub(crate) struct ContradictionGuard {
     /// The replica ids of the leaders that contradicted committed entries, newest last.
-    leaders/*>refused_leaders*/: Vec<u64>,
+    refused_leaders: Vec<u64>,
     /// Whether the log may come from an undetected backup. Cleared once the replica has followed a
     /// leader or requested votes.
     may_be_outdated: bool,
 }
 
-impl Contradiction {
+impl ContradictionGuard {
     pub(crate) fn new(may_be_outdated: bool) -> Self {
         Self {
-            leaders: Vec::new(),
+            refused_leaders: Vec::new(),
             may_be_outdated,
         }
     }
 
     /// Returns whether all messages from this replica are dropped.
     pub(crate) fn refuses(&self, replica_id: u64) -> bool {
-        self.leaders.contains(&replica_id)
+        self.refused_leaders.contains(&replica_id)
     }
 
     /// Returns the id of the most recently refused leader.
-    pub(crate) fn last/*>last_refused*/(&self) -> Option<u64> {
-        self.leaders.last().copied()
+    pub(crate) fn last_refused(&self) -> Option<u64> {
+        self.refused_leaders.last().copied()
     }
 
     /// Stops refusing the replicas that are no longer among `members`.
-    pub(crate) fn keep_only/*>retain_members*/(&mut self, members: &[Member]) {
+    pub(crate) fn retain_members(&mut self, members: &[RaftMember]) {
         let is_member = |id: &u64| members.iter().any(|member| member.id == *id);
-        self.leaders.retain(is_member);
+        self.refused_leaders.retain(is_member);
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Raises the term by a random amount if this is the first candidacy of a possibly outdated
     /// log. Called after each input, before a new term is stored or sent.
     pub(crate) fn skip_terms(&mut self, random: &mut Random) {
-        let raft = &mut self.node.raft;
+        let raft = &mut self.raw_node.raft;
         let is_candidate = raft.state == raft::StateRole::Candidate;
         if self.contradiction.may_be_outdated && is_candidate {
             raft.term = TERM_MAX.min(raft.term + random.below(SKIPPED_TERMS_MAX));
@@ -83,24 +83,24 @@ impl Engine {
 
     /// Handles a `leader` of `term` whose entries conflict with locally committed ones. A voter
     /// refuses that leader from now on. A learner gives up its log to be rebuilt.
-    pub(crate) fn contradict/*>handle_contradiction*/(
+    pub(crate) fn handle_contradiction(
         &mut self,
         leader: u64,
         term: u64,
         reason: String,
-        out: &mut Vec<Out>,
+        out: &mut Vec<ConsensusOutput>,
     ) {
-        if !self.node.raft.promotable() {
-            return self.note_lost_state(StateLoss::Everything, reason, out);
+        if !self.raw_node.raft.promotable() {
+            return self.start_recovery(StateLoss::Everything, reason, out);
         }
         let guard = &mut self.contradiction;
-        if guard.leaders.len() == REFUSED_MAX {
-            guard.leaders.remove(0);
+        if guard.refused_leaders.len() == REFUSED_LEADERS_MAX {
+            guard.refused_leaders.remove(0);
         }
-        guard.leaders.push(leader);
-        let raft = &mut self.node.raft;
+        guard.refused_leaders.push(leader);
+        let raft = &mut self.raw_node.raft;
         raft.become_follower(raft.term.max(term), raft::INVALID_ID);
         let group = self.group;
-        out.push(Out::Contradicted { group, why: reason });
+        out.push(ConsensusOutput::Contradicted { group, reason });
     }
 }

@@ -6,105 +6,108 @@ use corelog_base::{Monotonic, NodeId};
 use raft::prelude::{Message, MessageType};
 use raft::{INVALID_ID, ProgressState, StateRole};
 
-use crate::api::Out;
-use crate::engine::Engine;
+use crate::api::ConsensusOutput;
+use crate::engine::GroupEngine;
 use crate::observation::ElectionReason;
 use crate::validation::TERM_MAX;
 
 /// The expected duration of one round of vote requests when few groups elect. After the leader is
 /// lost, each voter campaigns one round later than the previous one.
-const ROUND/*>VOTE_ROUND_MIN*/: Duration = Duration::from_millis(4);
+const VOTE_ROUND_MIN: Duration = Duration::from_millis(4);
 /// The time that each group adds to a round of vote requests when many groups elect at once.
-const ROUND_PER_GROUP/*>VOTE_ROUND_PER_GROUP*/: Duration = Duration::from_micros(250);
+const VOTE_ROUND_PER_GROUP: Duration = Duration::from_micros(250);
 /// The upper bound on the expected duration of a round of vote requests.
-const ROUND_MAX/*>VOTE_ROUND_MAX*/: Duration = Duration::from_millis(400);
+const VOTE_ROUND_MAX: Duration = Duration::from_millis(400);
 /// The number of vote rounds until an early candidate first retries. The backoff doubles with each
 /// retry.
-const PATIENCE/*>INITIAL_BACKOFF_ROUNDS*/: u32 = 2;
+const INITIAL_BACKOFF_ROUNDS: u32 = 2;
 /// The backoff beyond which an early campaign ends, and the election timeout takes over.
-const PATIENCE_MAX/*>CAMPAIGN_BACKOFF_MAX*/: Duration = Duration::from_millis(300);
+const CAMPAIGN_BACKOFF_MAX: Duration = Duration::from_millis(300);
 /// How long a voter waits for another candidate to win before it campaigns itself.
-const COURTESY/*>CANDIDATE_GRACE*/: Duration = Duration::from_millis(50);
-/// The minimum length of [`PATIENCE_MAX`] and [`COURTESY`] in vote rounds, for when rounds are
-/// slow.
-const ROUNDS_MIN/*>WAIT_ROUNDS_MIN*/: u32 = 4;
+const CANDIDATE_GRACE: Duration = Duration::from_millis(50);
+/// The minimum length of [`CAMPAIGN_BACKOFF_MAX`] and [`CANDIDATE_GRACE`] in vote rounds, for when
+/// rounds are slow.
+const WAIT_ROUNDS_MIN: u32 = 4;
 /// The first retry delay of a voter that cannot campaign yet because its log is being flushed.
-const FLUSH_PAUSE_MIN/*>FLUSH_BACKOFF_MIN*/: Duration = Duration::from_millis(1);
+const FLUSH_BACKOFF_MIN: Duration = Duration::from_millis(1);
 /// How long a leader's disk may take to flush an entry that a quorum already has. After that, the
 /// leader transfers its leadership.
-const FLUSH_MAX/*>LEADER_FLUSH_TIME_MAX*/: Duration = Duration::from_secs(1);
+const LEADER_FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 /// The longest time since a member's last message for it to be chosen as the next leader.
-const SILENCE_MAX/*>SUCCESSOR_SILENCE_MAX*/: Duration = Duration::from_millis(500);
+const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// Whether and when this replica campaigns without waiting for the election timeout.
 #[derive(Default)]
-pub(crate) struct Election/*>ElectionState*/ {
+pub(crate) struct ElectionState {
     /// The campaign that is scheduled ahead of the election timeout, if any.
-    early/*>early_campaign*/: Option<EarlyCampaign>,
+    early_campaign: Option<EarlyCampaign>,
     /// Whether this replica has stopped campaigning, and transfers any leadership that it has.
-    gives_up/*>has_resigned*/: bool,
+    has_resigned: bool,
 }
 
 /// The retry schedule of a campaign that runs ahead of the election timeout.
 struct EarlyCampaign {
-    at/*>next_attempt_at*/: Monotonic,
+    next_attempt_at: Monotonic,
     /// The delay between the next attempt and the one after it.
-    pause/*>backoff*/: Duration,
+    backoff: Duration,
     /// The expected duration of one round of vote requests.
-    round/*>vote_round*/: Duration,
-    /// The delay if the local log is still being flushed. It doubles each time, up to [`COURTESY`].
-    flush_pause/*>flush_backoff*/: Duration,
+    vote_round: Duration,
+    /// The delay if the local log is still being flushed. It doubles each time, up to
+    /// [`CANDIDATE_GRACE`].
+    flush_backoff: Duration,
     /// Whether a preferred voter may win instead, because the only cause of the campaign is a lost
     /// leader.
-    yields/*>yields_to_preferred*/: bool,
+    yields_to_preferred: bool,
 }
 
 impl EarlyCampaign {
     fn new(next_attempt_at: Monotonic, vote_round: Duration) -> Self {
         Self {
-            at: next_attempt_at,
-            pause: vote_round * PATIENCE,
-            round: vote_round,
-            flush_pause: FLUSH_PAUSE_MIN,
-            yields: false,
+            next_attempt_at,
+            backoff: vote_round * INITIAL_BACKOFF_ROUNDS,
+            vote_round,
+            flush_backoff: FLUSH_BACKOFF_MIN,
+            yields_to_preferred: false,
         }
     }
 
     /// Returns `wait`, extended if necessary to the time that votes may take to arrive.
-    fn calm/*>allow_for_votes*/(&self, wait: Duration) -> Duration {
-        wait.max(self.round * ROUNDS_MIN)
+    fn allow_for_votes(&self, wait: Duration) -> Duration {
+        wait.max(self.vote_round * WAIT_ROUNDS_MIN)
     }
 }
 
-impl Election {
+impl ElectionState {
     /// Returns the time of the next attempt of the early campaign, if there is one.
-    pub(crate) fn due/*>deadline*/(&self) -> Option<Monotonic> {
-        self.early.as_ref().map(|campaign| campaign.at)
+    pub(crate) fn deadline(&self) -> Option<Monotonic> {
+        self.early_campaign
+            .as_ref()
+            .map(|campaign| campaign.next_attempt_at)
     }
 
-    pub(crate) fn has_given_up/*>has_resigned*/(&self) -> bool {
-        self.gives_up
+    pub(crate) fn has_resigned(&self) -> bool {
+        self.has_resigned
     }
 
     /// Returns whether this replica is trying to gain the leadership, or has resigned.
     pub(crate) fn is_pending(&self) -> bool {
-        self.early.is_some() || self.gives_up
+        self.early_campaign.is_some() || self.has_resigned
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Returns whether raft-rs counts the entire local log as durable.
     pub(crate) fn is_flushed(&self) -> bool {
-        let log = &self.node.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         log.persisted == log.last_index()
     }
 
     /// Returns whether this replica may start an election. It must be a voter that has kept its
     /// state, has not resigned, and has flushed its log.
     pub(crate) fn may_campaign(&self) -> bool {
-        let raft = &self.node.raft;
-        !self.lost_state.forgot.is_state()
-            && !self.election.gives_up
+        let raft = &self.raw_node.raft;
+        !self.recovery.state_loss.includes_votes()
+            && !self.election.has_resigned
             && raft.promotable()
             && raft.term < TERM_MAX
             && self.is_flushed()
@@ -112,51 +115,60 @@ impl Engine {
 
     /// Starts an early campaign with a first attempt now. This also cancels a resignation.
     pub(crate) fn campaign(&mut self, now: Monotonic) -> Result<(), String> {
-        self.election = Election {
-            early: Some(EarlyCampaign::new(now, ROUND)),
-            gives_up: false,
+        self.election = ElectionState {
+            early_campaign: Some(EarlyCampaign::new(now, VOTE_ROUND_MIN)),
+            has_resigned: false,
         };
-        self.campaign_now(now)
+        self.attempt_campaign(now)
     }
 
     /// Makes one attempt of the early campaign, and schedules the next. The campaign ends once
     /// there is a leader or the backoff exceeds its limit.
-    pub(crate) fn campaign_now/*>attempt_campaign*/(&mut self, now: Monotonic) -> Result<(), String> {
-        let Some(mut campaign) = self.election.early.take() else {
+    pub(crate) fn attempt_campaign(&mut self, now: Monotonic) -> Result<(), String> {
+        let Some(mut campaign) = self.election.early_campaign.take() else {
             return Ok(());
         };
-        if self.node.raft.leader_id != INVALID_ID || campaign.pause > campaign.calm(PATIENCE_MAX) {
+        if self.raw_node.raft.leader_id != INVALID_ID
+            || campaign.backoff > campaign.allow_for_votes(CAMPAIGN_BACKOFF_MAX)
+        {
             return Ok(());
         }
-        if campaign.yields && !self.is_flushed() && campaign.flush_pause <= COURTESY {
+        if campaign.yields_to_preferred
+            && !self.is_flushed()
+            && campaign.flush_backoff <= CANDIDATE_GRACE
+        {
             // The last entries of the lost leader are being flushed. That takes less time than a
             // vote round of many groups, so retry sooner.
-            campaign.at = now + campaign.flush_pause;
-            campaign.flush_pause *= 2;
-            self.election.early = Some(campaign);
+            campaign.next_attempt_at = now + campaign.flush_backoff;
+            campaign.flush_backoff *= 2;
+            self.election.early_campaign = Some(campaign);
             return Ok(());
         }
         // A pre-candidate can simply retry, but a candidate waits, because votes may be in flight.
         // The exception is a split vote: two candidates have voted for themselves and reject each
         // other, so one of them must start over.
-        let is_candidate = self.node.raft.state == StateRole::Candidate;
-        let (_, rejections, _) = self.node.raft.prs().tally_votes();
-        let awaits_votes = is_candidate && (rejections == 0 || campaign.pause < campaign.calm(COURTESY));
+        let is_candidate = self.raw_node.raft.state == StateRole::Candidate;
+        let (_, rejections, _) = self.raw_node.raft.prs().tally_votes();
+        let awaits_votes = is_candidate
+            && (rejections == 0 || campaign.backoff < campaign.allow_for_votes(CANDIDATE_GRACE));
         if !awaits_votes && self.may_campaign() {
-            self.node.campaign().map_err(|error| error.to_string())?;
+            self.raw_node
+                .campaign()
+                .map_err(|error| error.to_string())?;
         }
-        if !self.leads() {
+        if !self.is_leader() {
             // Stagger the retries by preference, so that candidates don't collide again.
-            campaign.at = now + campaign.pause + campaign.round * self.turn(None);
-            campaign.pause *= 2;
-            self.election.early = Some(campaign);
+            campaign.next_attempt_at =
+                now + campaign.backoff + campaign.vote_round * self.preference_rank(None);
+            campaign.backoff *= 2;
+            self.election.early_campaign = Some(campaign);
         }
         Ok(())
     }
 
     /// Returns whether the group's current leader is on `node`.
     pub(crate) fn is_led_by(&self, node: NodeId) -> bool {
-        let leader = self.members.member(self.node.raft.leader_id);
+        let leader = self.members.locate(self.raw_node.raft.leader_id);
         leader.is_some_and(|leader| leader.node == node)
     }
 
@@ -165,53 +177,57 @@ impl Engine {
     ///
     /// The timeout may expire before that node is reported unreachable. A candidate that lost this
     /// round would otherwise wait for another timeout.
-    pub(crate) fn asks_for_vote_of/*>awaits_vote_from*/(&self, node: NodeId) -> bool {
+    pub(crate) fn awaits_vote_from(&self, node: NodeId) -> bool {
         matches!(
-            self.node.raft.state,
+            self.raw_node.raft.state,
             StateRole::PreCandidate | StateRole::Candidate
-        ) && self.election.early.is_none()
-            && self.members.on(node).next().is_some()
+        ) && self.election.early_campaign.is_none()
+            && self.members.ids_on_node(node).next().is_some()
     }
 
     /// Schedules an early campaign because the leader's `node` is unreachable. `group_count` is the
     /// number of groups on this core that now elect.
     ///
     /// The voters campaign one after another in order of preference, to avoid a split vote.
-    pub(crate) fn lose_leader/*>handle_leader_lost*/(
+    pub(crate) fn handle_leader_lost(
         &mut self,
         now: Monotonic,
         node: NodeId,
         group_count: u32,
     ) -> Result<(), String> {
-        self.node.raft.leader_id = INVALID_ID;
-        self.elected_for = ElectionReason::LeaderLost;
-        if !self.node.raft.promotable() {
+        self.raw_node.raft.leader_id = INVALID_ID;
+        self.election_reason = ElectionReason::LeaderLost;
+        if !self.raw_node.raft.promotable() {
             return Ok(());
         }
-        let rank = self.turn(Some(node));
-        let round = ROUND_PER_GROUP.saturating_mul(group_count);
-        let round = round.clamp(ROUND, ROUND_MAX);
+        let rank = self.preference_rank(Some(node));
+        let round = VOTE_ROUND_PER_GROUP.saturating_mul(group_count);
+        let round = round.clamp(VOTE_ROUND_MIN, VOTE_ROUND_MAX);
         // Two remaining voters cannot split the vote: see `yield_to`. So the second one doesn't
         // wait for a round of many groups. It may have ignored the first one's request, if that
         // arrived before the loss of the leader was detected.
-        let voters = self.members.all.iter();
+        let voters = self.members.peers.iter();
         let remaining = voters.filter(|peer| peer.is_voter && peer.member.node != node);
-        let delay = if remaining.count() <= 2 { ROUND } else { round };
-        self.election.early = Some(EarlyCampaign {
-            yields: true,
+        let delay = if remaining.count() <= 2 {
+            VOTE_ROUND_MIN
+        } else {
+            round
+        };
+        self.election.early_campaign = Some(EarlyCampaign {
+            yields_to_preferred: true,
             ..EarlyCampaign::new(now + delay * rank, round)
         });
         match rank {
-            0 => self.campaign_now(now),
+            0 => self.attempt_campaign(now),
             _ => Ok(()),
         }
     }
 
     /// Returns how many voters are preferred to this one as leader, not counting those on the
     /// `excluded` node.
-    fn turn/*>preference_rank*/(&self, excluded: Option<NodeId>) -> u32 {
-        let others = self.members.all.iter();
-        let others = others.take_while(|peer| peer.member.id != self.node.raft.id);
+    fn preference_rank(&self, excluded: Option<NodeId>) -> u32 {
+        let others = self.members.peers.iter();
+        let others = others.take_while(|peer| peer.member.id != self.raw_node.raft.id);
         let preferred = others.filter(|peer| peer.is_voter && Some(peer.member.node) != excluded);
         u32::try_from(preferred.count()).unwrap_or(u32::MAX)
     }
@@ -219,22 +235,23 @@ impl Engine {
     /// Reschedules the early campaign after responding to the vote request of `candidate`. A
     /// granted vote delays the campaign, so that the candidate can win. After a rejection, this
     /// replica campaigns at once.
-    pub(crate) fn answered_candidate/*>reschedule_after_vote*/(&mut self, now: Monotonic, candidate: u64) {
+    pub(crate) fn reschedule_after_vote(&mut self, now: Monotonic, candidate: u64) {
         use MessageType::{MsgRequestPreVoteResponse, MsgRequestVoteResponse};
         let is_response = |message: &&Message| {
             let kind = message.get_msg_type();
-            message.to == candidate && matches!(kind, MsgRequestPreVoteResponse | MsgRequestVoteResponse)
+            message.to == candidate
+                && matches!(kind, MsgRequestPreVoteResponse | MsgRequestVoteResponse)
         };
-        let response = self.node.raft.msgs.iter().rev().find(is_response);
+        let response = self.raw_node.raft.msgs.iter().rev().find(is_response);
         if let Some(is_rejected) = response.map(|response| response.reject)
-            && let Some(campaign) = &mut self.election.early
+            && let Some(campaign) = &mut self.election.early_campaign
         {
-            campaign.at = if is_rejected {
+            campaign.next_attempt_at = if is_rejected {
                 now
             } else {
-                now + campaign.calm(COURTESY)
+                now + campaign.allow_for_votes(CANDIDATE_GRACE)
             };
-            if !is_rejected && campaign.yields {
+            if !is_rejected && campaign.yields_to_preferred {
                 self.yield_to(candidate);
             }
         }
@@ -246,8 +263,8 @@ impl Engine {
     /// would vote for itself. The less preferred one stops in time, because it receives the other's
     /// request before the other's grant.
     fn yield_to(&mut self, candidate: u64) {
-        let raft = &mut self.node.raft;
-        let ids = self.members.all.iter().map(|peer| peer.member.id);
+        let raft = &mut self.raw_node.raft;
+        let ids = self.members.peers.iter().map(|peer| peer.member.id);
         let is_preferred = ids
             .take_while(|id| *id != raft.id)
             .any(|id| id == candidate);
@@ -257,18 +274,18 @@ impl Engine {
     }
 
     /// Marks the replicas on an unreachable `node` as silent, and stops sending them entries.
-    pub(crate) fn hold_back/*>pause_replication_to*/(&mut self, now: Monotonic, node: NodeId) {
-        for peer in &mut self.members.all {
+    pub(crate) fn pause_replication_to(&mut self, now: Monotonic, node: NodeId) {
+        for peer in &mut self.members.peers {
             if peer.member.node == node {
-                peer.is_back = false;
+                peer.has_reconnected = false;
                 if !peer.is_silent {
                     peer.is_silent = true;
-                    peer.lost = Some(now);
+                    peer.disconnected_at = Some(now);
                 }
             }
         }
-        let tracker = self.node.raft.mut_prs();
-        for id in self.members.on(node) {
+        let tracker = self.raw_node.raft.mut_prs();
+        for id in self.members.ids_on_node(node) {
             let Some(progress) = tracker.get_mut(id) else {
                 continue;
             };
@@ -282,12 +299,12 @@ impl Engine {
 
     /// Resumes replication to a `node` that is reachable again, after the last entry that each of
     /// its replicas acknowledged.
-    pub(crate) fn resume/*>resume_replication_to*/(&mut self, node: NodeId) {
-        for peer in &mut self.members.all {
-            peer.is_back |= peer.member.node == node;
+    pub(crate) fn resume_replication_to(&mut self, node: NodeId) {
+        for peer in &mut self.members.peers {
+            peer.has_reconnected |= peer.member.node == node;
         }
-        for id in self.members.on(node).collect::<Vec<u64>>() {
-            let Some(progress) = self.node.raft.mut_prs().get_mut(id) else {
+        for id in self.members.ids_on_node(node).collect::<Vec<u64>>() {
+            let Some(progress) = self.raw_node.raft.mut_prs().get_mut(id) else {
                 continue;
             };
             // Appends that were in flight may have been lost with the connection.
@@ -295,56 +312,59 @@ impl Engine {
                 progress.become_probe();
             }
             progress.resume();
-            self.node.raft.send_append(id);
+            self.raw_node.raft.send_append(id);
         }
     }
 
     /// Starts a leader transfer to replica `to`, but only if it has caught up. The group accepts no
     /// proposals until that replica holds the entire log.
-    pub(crate) fn transfer/*>transfer_leadership*/(&mut self, to: u64) {
-        if self.leads() && self.members.is_close(&self.node, to) {
-            self.node.transfer_leader(to);
+    pub(crate) fn transfer_leadership(&mut self, to: u64) {
+        if self.is_leader() && self.members.is_caught_up(&self.raw_node, to) {
+            self.raw_node.transfer_leader(to);
         }
     }
 
     /// Campaigns at once, at the request of a leader that transfers its leadership.
-    pub(crate) fn take_over/*>handle_timeout_now*/(&mut self, request: Message) {
-        self.elected_for = ElectionReason::Transfer;
-        self.see(request);
+    pub(crate) fn handle_timeout_now(&mut self, request: Message) {
+        self.election_reason = ElectionReason::Transfer;
+        self.step_raft(request);
     }
 
     /// Stops campaigning, and transfers the leadership if this replica has it.
-    pub(crate) fn give_up/*>resign*/(&mut self, now: Monotonic, out: &mut Vec<Out>) {
+    pub(crate) fn resign(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
         self.unquiesce(now, out);
-        self.election = Election {
-            early: None,
-            gives_up: true,
+        self.election = ElectionState {
+            early_campaign: None,
+            has_resigned: true,
         };
-        self.hand_over(now);
+        self.transfer_to_best_successor(now);
     }
 
     /// Starts a leader transfer to the most suitable voter, if this replica leads and no transfer
     /// is in progress.
-    pub(crate) fn hand_over/*>transfer_to_best_successor*/(&mut self, now: Monotonic) {
-        let silence_max = self.peer_timeout(SILENCE_MAX, now);
-        if self.leads()
-            && self.node.raft.lead_transferee.is_none()
-            && let Some(to) = self.members.furthest(&self.node, now, silence_max)
+    pub(crate) fn transfer_to_best_successor(&mut self, now: Monotonic) {
+        let silence_max = self.peer_timeout(SUCCESSOR_SILENCE_MAX, now);
+        if self.is_leader()
+            && self.raw_node.raft.lead_transferee.is_none()
+            && let Some(to) = self
+                .members
+                .best_successor(&self.raw_node, now, silence_max)
         {
-            self.node.transfer_leader(to);
+            self.raw_node.transfer_leader(to);
         }
     }
 
     /// Transfers the leadership if this replica has resigned, is losing its vote, or has a disk
     /// that holds up the group. Called on each tick of a leader.
-    pub(crate) fn leave_if_useless/*>transfer_if_unfit*/(&mut self, now: Monotonic) {
-        let oldest_unflushed = self.durable.waits_since();
-        let is_slow = oldest_unflushed.is_some_and(|since| now.since(since) > FLUSH_MAX);
-        let committed = self.node.raft.raft_log.committed;
-        let is_bottleneck =
-            is_slow && committed > self.durable.index.0 || self.members.is_outdone(&self.node);
-        if self.election.gives_up || self.is_leaving() || is_bottleneck {
-            self.hand_over(now);
+    pub(crate) fn transfer_if_unfit(&mut self, now: Monotonic) {
+        let oldest_unflushed = self.durable.oldest_unflushed_at();
+        let is_slow =
+            oldest_unflushed.is_some_and(|since| now.since(since) > LEADER_FLUSH_TIME_MAX);
+        let committed = self.raw_node.raft.raft_log.committed;
+        let is_bottleneck = is_slow && committed > self.durable.index.0
+            || self.members.has_healthier_successor(&self.raw_node);
+        if self.election.has_resigned || self.is_outgoing_voter() || is_bottleneck {
+            self.transfer_to_best_successor(now);
         }
     }
 }

@@ -11,75 +11,78 @@
 use raft::ProgressState;
 use raft::prelude::{Message, MessageType};
 
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 
 /// The state of the empty append by which a leader checks whether earlier entries have reached a
 /// follower.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Question/*>DeliveryCheck*/ {
+pub(crate) enum DeliveryCheck {
     /// No check is in progress.
     #[default]
     None,
     /// The check was sent, and no append response has arrived since.
-    Open/*>Sent*/,
+    Sent,
     /// An append response has arrived since the check, and the leader has not acted on it yet.
-    Answered/*>Responded*/,
+    Responded,
 }
 
-impl Engine {
+impl GroupEngine {
     /// Marks the sender's delivery check as responded to, if `message` is an append response.
     ///
     /// This runs before validation. A follower with a conflicting history sends invalid responses,
     /// and only the entries of a repeated probe let it detect the contradiction.
-    pub(crate) fn note_answer/*>record_append_response*/(&mut self, message: &Message) {
+    pub(crate) fn record_append_response(&mut self, message: &Message) {
         if message.get_msg_type() == MessageType::MsgAppendResponse
             && let Some(peer) = self.members.get_mut(message.from)
-            && peer.question == Question::Open
+            && peer.delivery_check == DeliveryCheck::Sent
         {
-            peer.question = Question::Answered;
+            peer.delivery_check = DeliveryCheck::Responded;
         }
     }
 
     /// Passes a follower's response to raft-rs. If replication to the follower is paused, a
     /// heartbeat response triggers a delivery check instead.
-    pub(crate) fn see_answer/*>step_follower_response*/(&mut self, response: Message) {
+    pub(crate) fn step_follower_response(&mut self, response: Message) {
         let from = response.from;
-        let has_responded = self.set_question(from, Question::None) == Question::Answered;
+        let has_responded =
+            self.replace_delivery_check(from, DeliveryCheck::None) == DeliveryCheck::Responded;
         if response.get_msg_type() == MessageType::MsgHeartbeatResponse {
-            let Some(check) = self.question_for(from).filter(|_| !has_responded) else {
-                return self.see(response);
+            let Some(check) = self.build_delivery_check(from).filter(|_| !has_responded) else {
+                return self.step_raft(response);
             };
-            self.set_question(from, Question::Open);
-            return self.node.raft.msgs.push(check);
+            self.replace_delivery_check(from, DeliveryCheck::Sent);
+            return self.raw_node.raft.msgs.push(check);
         }
-        let progress = self.node.raft.prs().get(from);
+        let progress = self.raw_node.raft.prs().get(from);
         // raft-rs ignores a response that acknowledges nothing new. But such a response shows that
         // the follower has not appended the probe.
         let is_probe_lost = progress.is_some_and(|progress| {
-            progress.state == ProgressState::Probe && !response.reject && response.index <= progress.matched
+            progress.state == ProgressState::Probe
+                && !response.reject
+                && response.index <= progress.matched
         });
-        self.see(response);
+        self.step_raft(response);
         if has_responded
             && is_probe_lost
-            && let Some(progress) = self.node.raft.mut_prs().get_mut(from)
+            && let Some(progress) = self.raw_node.raft.mut_prs().get_mut(from)
         {
             progress.resume();
-            self.node.raft.send_append(from);
+            self.raw_node.raft.send_append(from);
         }
     }
 
     /// Sets the state of the delivery check for replica `id`, and returns the previous state.
-    fn set_question/*>replace_delivery_check*/(&mut self, id: u64, state: Question) -> Question {
+    fn replace_delivery_check(&mut self, id: u64, state: DeliveryCheck) -> DeliveryCheck {
         let peer = self.members.get_mut(id);
-        peer.map_or(Question::None, |peer| {
-            std::mem::replace(&mut peer.question, state)
+        peer.map_or(DeliveryCheck::None, |peer| {
+            std::mem::replace(&mut peer.delivery_check, state)
         })
     }
 
     /// Builds an empty append for follower `to`. Returns `None` unless replication to it is paused
     /// until it responds.
-    fn question_for/*>build_delivery_check*/(&self, to: u64) -> Option<Message> {
-        let raft = &self.node.raft;
+    fn build_delivery_check(&self, to: u64) -> Option<Message> {
+        let raft = &self.raw_node.raft;
         let progress = raft.prs().get(to).filter(|progress| progress.is_paused())?;
         let mut append = Message::default();
         append.set_msg_type(MessageType::MsgAppend);
@@ -101,23 +104,27 @@ mod tests {
 
     use crate::machine_test::{NOW, propose};
     use crate::peers_test::{from_peer, leader_of_three};
-    use crate::{Consensus, In, Out};
+    use crate::{Consensus, ConsensusInput, ConsensusOutput};
 
     /// Steps `input`, and returns the previous index and the entry count of each append to follower
     /// `to`.
-    fn sent/*>sent_appends*/(consensus: &mut Consensus, to: u64, input: In) -> Vec<(u64, usize)> {
+    fn sent_appends(
+        consensus: &mut Consensus,
+        to: u64,
+        input: ConsensusInput,
+    ) -> Vec<(u64, usize)> {
         let mut out = Vec::new();
         consensus.step(NOW, input, &mut out);
         consensus.flush(NOW, &mut out);
         let messages = out.iter().filter_map(|output| match output {
-            Out::Send { message, .. } => Some(&message.raft),
+            ConsensusOutput::Send { message, .. } => Some(&message.raft),
             _ => None,
         });
         let appends = messages.filter(|m| m.to == to && m.get_msg_type() == MsgAppend);
         appends.map(|m| (m.index, m.entries.len())).collect()
     }
 
-    fn answer/*>response*/(from: u64, kind: MessageType, index: u64, reject: bool) -> In {
+    fn response(from: u64, kind: MessageType, index: u64, reject: bool) -> ConsensusInput {
         from_peer(kind, 2, |m| {
             m.from = from;
             m.index = index;
@@ -130,7 +137,7 @@ mod tests {
     /// waits.
     fn with_full_window() -> Consensus {
         let mut consensus = leader_of_three();
-        let appends = (3..68).flat_map(|base| sent(&mut consensus, 12, propose(base, 1)));
+        let appends = (3..68).flat_map(|base| sent_appends(&mut consensus, 12, propose(base, 1)));
         assert_eq!(appends.count(), 64);
         consensus
     }
@@ -138,7 +145,8 @@ mod tests {
     #[test]
     fn heartbeats_do_not_widen_a_full_window() {
         let consensus = &mut with_full_window();
-        let mut receive = |kind, index| sent(consensus, 12, answer(12, kind, index, false));
+        let mut receive =
+            |kind, index| sent_appends(consensus, 12, response(12, kind, index, false));
         assert_eq!(receive(MsgHeartbeatResponse, 4), [(68, 0)]);
         assert_eq!(receive(MsgHeartbeatResponse, 4), [(68, 0)]);
         assert_eq!(receive(MsgAppendResponse, 5), [(68, 1)]);
@@ -147,7 +155,8 @@ mod tests {
     #[test]
     fn a_probe_is_repeated_once_it_is_known_to_be_lost() {
         let consensus = &mut with_full_window();
-        let mut receive = |kind, index, reject| sent(consensus, 12, answer(12, kind, index, reject));
+        let mut receive =
+            |kind, index, reject| sent_appends(consensus, 12, response(12, kind, index, reject));
         assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(68, 0)]);
         assert_eq!(receive(MsgAppendResponse, 68, true), [(4, 65)]);
         assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(4, 0)]);

@@ -11,38 +11,38 @@
 //! change before its end. Any later configuration in the log takes precedence: the group may have
 //! continued without this replica.
 
-use corelog_base::{EntryKind, HardState, LogIndex, Member, Monotonic, Term};
+use corelog_base::{EntryKind, HardState, LogIndex, Monotonic, RaftMember, Term};
 
-use crate::api::{Out, Restored, Spec, StateLoss};
+use crate::api::{ConsensusOutput, GroupSpec, RestoredRaftState, StateLoss};
 use crate::configuration::Configuration;
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 
-impl Engine {
+impl GroupEngine {
     /// Starts to make this replica the group's only member, as `survivor` and with at least `term`.
     /// Does nothing if that has already happened, or if the replica has no usable log.
     pub(crate) fn force_configuration(
         &mut self,
         now: Monotonic,
-        survivor: Member,
+        survivor: RaftMember,
         term: Term,
-        out: &mut Vec<Out>,
+        out: &mut Vec<ConsensusOutput>,
     ) {
-        if is_since(self.members.configuration(), survivor)
-            || self.lost_state.forgot == StateLoss::Everything
+        if is_after_force(self.members.configuration(), survivor)
+            || self.recovery.state_loss == StateLoss::Everything
         {
             return;
         }
         self.unquiesce(now, out);
-        if forced_at(&self.node.store().to_restored(), survivor).is_none() {
+        if index_before_force(&self.raw_node.store().to_restored(), survivor).is_none() {
             // This log is now authoritative, although producers may have written more.
             self.recover_as_leader(out);
-            out.push(Out::Shortened { group: self.group });
+            out.push(ConsensusOutput::TailMayBeLost { group: self.group });
         }
-        self.forced = Some((survivor, term));
-        if self.leads() {
+        self.pending_force = Some((survivor, term));
+        if self.is_leader() {
             // The leader has not detected the loss of its quorum yet. Step down and accept no more
             // proposals, so that the entire log gets flushed.
-            let raft = &mut self.node.raft;
+            let raft = &mut self.raw_node.raft;
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
         self.force_if_flushed();
@@ -52,16 +52,21 @@ impl Engine {
     /// durable. The new engine treats all entries as durable. Also called on each tick.
     pub(crate) fn force_if_flushed(&mut self) {
         // The latest proposals may not have reached the store yet.
-        let is_stored = self.node.raft.raft_log.last_index() == self.node.store().last().0.0;
+        let is_stored =
+            self.raw_node.raft.raft_log.last_index() == self.raw_node.store().last_entry().0.0;
         let is_flushed = is_stored && self.durable.unflushed.is_empty();
-        self.turn.restarts |= self.forced.is_some() && is_flushed;
+        self.schedule.needs_restart |= self.pending_force.is_some() && is_flushed;
     }
 
     /// Returns the state from which a new engine starts with `survivor` as the only member.
-    pub(crate) fn as_forced/*>forced_restart_state*/(&self, survivor: Member, term: Term) -> (Spec, Restored) {
-        let spec = Spec {
+    pub(crate) fn forced_restart_state(
+        &self,
+        survivor: RaftMember,
+        term: Term,
+    ) -> (GroupSpec, RestoredRaftState) {
+        let spec = GroupSpec {
             group: self.group,
-            me: survivor.id,
+            replica_id: survivor.id,
             voters: vec![survivor],
             learners: Vec::new(),
         };
@@ -71,32 +76,37 @@ impl Engine {
             epoch: self.members.configuration().epoch,
             ..Configuration::default()
         };
-        let raft = &self.node.raft;
-        let restored = self.node.store().to_restored();
-        let (configuration_index, hard_state, state_loss) = match forced_at(&restored, survivor) {
-            // The request is a repeat, so keep the term, vote and loss. Members that joined since
-            // may have voted for others, and may hold more entries.
-            Some(index) => {
-                let hard_state = HardState {
-                    term: Term(raft.term),
-                    vote: raft.vote,
-                    commit: LogIndex(raft.raft_log.committed),
-                };
-                (index, hard_state, self.lost_state.forgot)
-            }
-            None => {
-                let hard_state = HardState {
-                    term: term.max(Term(raft.term)),
-                    vote: 0,
-                    commit: self.applied,
-                };
-                (self.node.store().last().0, hard_state, StateLoss::Nothing)
-            }
-        };
-        let restored = Restored {
+        let raft = &self.raw_node.raft;
+        let restored = self.raw_node.store().to_restored();
+        let (configuration_index, hard_state, state_loss) =
+            match index_before_force(&restored, survivor) {
+                // The request is a repeat, so keep the term, vote and loss. Members that joined
+                // since may have voted for others, and may hold more entries.
+                Some(index) => {
+                    let hard_state = HardState {
+                        term: Term(raft.term),
+                        vote: raft.vote,
+                        commit: LogIndex(raft.raft_log.committed),
+                    };
+                    (index, hard_state, self.recovery.state_loss)
+                }
+                None => {
+                    let hard_state = HardState {
+                        term: term.max(Term(raft.term)),
+                        vote: 0,
+                        commit: self.applied,
+                    };
+                    (
+                        self.raw_node.store().last_entry().0,
+                        hard_state,
+                        StateLoss::Nothing,
+                    )
+                }
+            };
+        let restored = RestoredRaftState {
             hard_state,
-            members: Some((configuration_index, configuration.encode())),
-            forgot: state_loss,
+            configuration_entry: Some((configuration_index, configuration.encode())),
+            state_loss,
             ..restored
         };
         (spec, restored)
@@ -105,7 +115,7 @@ impl Engine {
 
 /// Returns whether `configuration` dates from the forced reconfiguration to `survivor` or later.
 /// Replica ids are assigned in ascending order.
-fn is_since/*>is_after_force*/(configuration: &Configuration, survivor: Member) -> bool {
+fn is_after_force(configuration: &Configuration, survivor: RaftMember) -> bool {
     configuration
         .members()
         .iter()
@@ -114,13 +124,13 @@ fn is_since/*>is_after_force*/(configuration: &Configuration, survivor: Member) 
 
 /// Returns the index before the first configuration entry that `survivor` wrote, or `None` if the
 /// log has no such entry yet.
-fn forced_at/*>index_before_force*/(restored: &Restored, survivor: Member) -> Option<LogIndex> {
+fn index_before_force(restored: &RestoredRaftState, survivor: RaftMember) -> Option<LogIndex> {
     let mut entries = restored.entries.iter();
     let first = entries.find(|entry| {
         let is_change = entry.kind == EntryKind::Members;
         is_change
-            && Configuration::read(&entry.data)
-                .is_some_and(|configuration| is_since(&configuration, survivor))
+            && Configuration::from_entry_data(&entry.data)
+                .is_some_and(|configuration| is_after_force(&configuration, survivor))
     })?;
     Some(LogIndex(first.index.0 - 1))
 }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use corelog_base::{GroupId, Offset};
 use raft::prelude::{Entry, EntryType, Message, MessageType};
 
-use crate::engine::Engine;
-use crate::members::Peer;
+use crate::engine::GroupEngine;
+use crate::members::PeerState;
 use crate::piggyback::Piggyback;
 use crate::{Consensus, PeerMessage};
 
@@ -28,44 +28,50 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 impl Consensus {
     /// Returns the log start offset in a heartbeat from this replica's current leader. Returns
     /// `None` for any other sender, which may have different records at the same offsets.
-    pub fn leaders_start/*>leader_log_start*/(&self, message: &PeerMessage) -> Option<Offset> {
+    pub fn leader_log_start(&self, message: &PeerMessage) -> Option<Offset> {
         let heartbeat = &message.raft;
         if heartbeat.get_msg_type() != MessageType::MsgHeartbeat || heartbeat.index == 0 {
             return None;
         }
         let engine = self.groups.get(&message.group())?;
-        let raft = &engine.node.raft;
-        let is_from_leader = (heartbeat.from, heartbeat.to, heartbeat.term) == (raft.leader_id, raft.id, raft.term);
+        let raft = &engine.raw_node.raft;
+        let is_from_leader =
+            (heartbeat.from, heartbeat.to, heartbeat.term) == (raft.leader_id, raft.id, raft.term);
         let start = Offset(i64::try_from(heartbeat.index).ok()?);
         // A replica that has lost its state may hold a different history, until its log has been
         // matched with the leader's.
         let log = &raft.raft_log;
-        let is_matched = heartbeat.commit >= log.committed && log.match_term(heartbeat.commit, heartbeat.commit_term);
-        let recovery = &engine.lost_state;
-        let may_match = !recovery.is_forked && recovery.forgot != crate::StateLoss::Everything;
-        let has_same_history = is_matched && may_match || !recovery.forgot.is_state();
-        (is_from_leader && has_same_history && !engine.contradiction.refuses(heartbeat.from)).then_some(start)
+        let is_matched = heartbeat.commit >= log.committed
+            && log.match_term(heartbeat.commit, heartbeat.commit_term);
+        let recovery = &engine.recovery;
+        let may_match = !recovery.is_forked && recovery.state_loss != crate::StateLoss::Everything;
+        let has_same_history = is_matched && may_match || !recovery.state_loss.includes_votes();
+        (is_from_leader && has_same_history && !engine.contradiction.refuses(heartbeat.from))
+            .then_some(start)
     }
 
     /// Returns whether this replica leads, and has no quorum without a follower whose disk is full.
-    pub fn lacks_space/*>quorum_lacks_space*/(&self, group: GroupId) -> bool {
+    pub fn quorum_lacks_space(&self, group: GroupId) -> bool {
         self.groups
             .get(&group)
-            .is_some_and(|engine| engine.leads() && engine.lacks_space())
+            .is_some_and(|engine| engine.is_leader() && engine.quorum_lacks_space())
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Returns whether replica `id` has reported that its disk is full.
-    pub(crate) fn is_full/*>has_full_disk*/(&self, id: u64) -> bool {
-        self.members.get(id).is_some_and(|peer| peer.status.is_full)
+    pub(crate) fn has_full_disk(&self, id: u64) -> bool {
+        self.members
+            .get(id)
+            .is_some_and(|peer| peer.status.is_disk_full)
     }
 
     /// Returns whether followers must get entries despite full disks: for the metadata, or if
     /// pending entries cannot commit without them.
     pub(crate) fn needs_full_followers(&self) -> bool {
-        let log = &self.node.raft.raft_log;
-        self.group == GroupId::METADATA || log.committed < log.last_index() && self.lacks_space()
+        let log = &self.raw_node.raft.raft_log;
+        self.group == GroupId::METADATA
+            || log.committed < log.last_index() && self.quorum_lacks_space()
     }
 
     /// Cuts `append` off at its first batch, if the receiver's disk is full and no quorum needs the
@@ -77,36 +83,37 @@ impl Engine {
                 .get(append.to)
                 .is_some_and(|peer| peer.is_voter)
         };
-        if self.is_full(append.to) && !(may_be_needed() && self.needs_full_followers()) {
+        if self.has_full_disk(append.to) && !(may_be_needed() && self.needs_full_followers()) {
             limit_batches(append, 0);
         }
     }
 
     /// Returns whether a voter's disk is full, and the voters that can still write are not a
     /// quorum.
-    fn lacks_space/*>quorum_lacks_space*/(&self) -> bool {
+    fn quorum_lacks_space(&self) -> bool {
         let full_voters = self
             .members
             .others()
-            .filter(|peer| peer.is_voter && peer.status.is_full);
-        let Some(latest_contact) = full_voters.map(|peer| peer.heard).max() else {
+            .filter(|peer| peer.is_voter && peer.status.is_disk_full);
+        let Some(latest_contact) = full_voters.map(|peer| peer.last_contact).max() else {
             return false;
         };
-        let can_store = |peer: &Peer| {
-            let is_unreachable = peer.is_silent && latest_contact.since(peer.heard) > SILENCE_MAX;
-            !is_unreachable && !peer.status.is_full && !peer.status.is_stuck
+        let can_store = |peer: &PeerState| {
+            let is_unreachable =
+                peer.is_silent && latest_contact.since(peer.last_contact) > SILENCE_MAX;
+            !is_unreachable && !peer.status.is_disk_full && !peer.status.is_disk_stuck
         };
         !self.members.configuration().has_quorum(|voter| {
-            voter.id == self.node.raft.id || self.members.get(voter.id).is_some_and(can_store)
+            voter.id == self.raw_node.raft.id || self.members.get(voter.id).is_some_and(can_store)
         })
     }
 }
 
 impl PeerMessage {
     /// Marks the sender's disk as full. Has no effect on a leader's message.
-    pub fn set_full/*>set_disk_full*/(&mut self) {
+    pub fn set_disk_full(&mut self) {
         if let Piggyback::Member(member) = &mut self.piggyback {
-            member.status.is_full = true;
+            member.status.is_disk_full = true;
         }
     }
 

@@ -5,43 +5,43 @@
 //! that its sender followed when the *heartbeat* was sent. Each heartbeat carries the number of its
 //! round, which is the time at which that round started. The response echoes the number.
 
-use corelog_base::{Member, Monotonic};
+use corelog_base::{Monotonic, RaftMember};
 
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 
-impl Engine {
+impl GroupEngine {
     /// Starts a new heartbeat round. Its number is higher than the last, even if the clock has not
     /// advanced.
-    pub(crate) fn start_round/*>start_heartbeat_round*/(&mut self, now: Monotonic) {
-        self.members.round = now.0.max(self.members.round + 1);
+    pub(crate) fn start_heartbeat_round(&mut self, now: Monotonic) {
+        self.members.heartbeat_round = now.0.max(self.members.heartbeat_round + 1);
     }
 
     /// Returns the start of the last heartbeat round that a quorum has acknowledged. Returns `None`
     /// before the first one, and during a leader transfer.
-    pub(crate) fn followed_at/*>lease_start*/(&self, now: Monotonic) -> Option<Monotonic> {
+    pub(crate) fn lease_start(&self, now: Monotonic) -> Option<Monotonic> {
         // The voters elect the successor at once, however recent this leader's last heartbeat is.
-        if self.node.raft.lead_transferee.is_some() {
+        if self.raw_node.raft.lead_transferee.is_some() {
             return None;
         }
-        let acked_round = |voter: &Member| {
-            if voter.id == self.node.raft.id {
+        let acked_round = |voter: &RaftMember| {
+            if voter.id == self.raw_node.raft.id {
                 return now.0;
             }
             // A replica that has lost its state may have voted for another leader before.
             let peer = self
                 .members
                 .get(voter.id)
-                .filter(|peer| peer.lost_state.is_intact());
-            peer.map_or(0, |peer| peer.lost_state.answered().min(now.0))
+                .filter(|peer| peer.recovery.is_intact());
+            peer.map_or(0, |peer| peer.recovery.acked_round().min(now.0))
         };
-        let quorum_round = |voters: &[Member]| {
+        let quorum_round = |voters: &[RaftMember]| {
             let mut rounds: Vec<u64> = voters.iter().map(acked_round).collect();
             rounds.sort_unstable_by(|a, b| b.cmp(a));
             rounds.get(voters.len() / 2).copied()
         };
         // Outside joint consensus there are no outgoing voters, and that list yields no round.
         let configuration = self.members.configuration();
-        let round = [&configuration.voters, &configuration.before]
+        let round = [&configuration.voters, &configuration.outgoing_voters]
             .into_iter()
             .filter_map(|voters| quorum_round(voters))
             .min();
@@ -57,21 +57,21 @@ mod tests {
 
     use crate::machine_test::{GROUP, NOW};
     use crate::peers_test::{from_peer, leader_of_three};
-    use crate::{In, Out};
+    use crate::{ConsensusInput, ConsensusOutput};
 
     /// The leader was suspended for five seconds while the response waited in a socket.
     #[test]
     fn a_lease_counts_from_when_the_heartbeat_was_sent() {
         let mut consensus = leader_of_three();
-        assert_eq!(consensus.followed_at(GROUP, NOW), None);
+        assert_eq!(consensus.lease_start(GROUP, NOW), None);
         let sent_at = NOW + Duration::from_secs(1);
         let mut out = Vec::new();
         for _ in 0..2 {
-            consensus.step(sent_at, In::Tick, &mut out);
+            consensus.step(sent_at, ConsensusInput::Tick, &mut out);
             consensus.flush(sent_at, &mut out);
         }
         let heartbeat = out.iter().find_map(|output| match output {
-            Out::Send { message, .. }
+            ConsensusOutput::Send { message, .. }
                 if message.raft.get_msg_type() == MessageType::MsgHeartbeat =>
             {
                 Some(&message.raft)
@@ -85,7 +85,7 @@ mod tests {
             m.context = context;
         });
         consensus.step(resumed_at, response, &mut out);
-        let lease_start = consensus.followed_at(GROUP, resumed_at).unwrap();
+        let lease_start = consensus.lease_start(GROUP, resumed_at).unwrap();
         assert!(lease_start >= sent_at && lease_start.since(sent_at) < Duration::from_micros(1));
     }
 }

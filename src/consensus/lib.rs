@@ -8,12 +8,13 @@
 //! The caller must follow these rules:
 //!
 //! - Pass appends to the log in order, and report the log's events in order.
-//! - When a journal frame is durable, report the group's last entry in it by [`In::Persisted`].
+//! - When a journal frame is durable, report the group's last entry in it by
+//!   [`ConsensusInput::Persisted`].
 //! - When a proposal is refused, treat all later proposals as refused too. The next
-//!   [`Out::Leadership`] reports where the log ends.
-//! - Call [`Consensus::flush`] no later than [`Consensus::due`].
+//!   [`ConsensusOutput::Leadership`] reports where the log ends.
+//! - Call [`Consensus::flush`] no later than [`Consensus::next_deadline`].
 //!
-//! [`Consensus::compactable`] returns how far the log start may advance before a member
+//! [`Consensus::log_start_max_for_all`] returns how far the log start may advance before a member
 //! needs a snapshot.
 //!
 //! Start with `machine.rs` (all groups of a core) and `engine.rs` (one group). Each extension to
@@ -32,8 +33,6 @@
 //! | `quiesce` | idle groups |
 //! | `single_voter` | the fast path without replication |
 
-#[cfg(test)]
-mod any_test/*>random_input_test*/;
 mod api;
 mod catch_up;
 mod commit_notice;
@@ -65,6 +64,8 @@ mod proposals;
 mod proposals_test;
 mod queries;
 mod quiesce;
+#[cfg(test)]
+mod random_input_test;
 mod ready;
 mod reconfiguration;
 #[cfg(test)]
@@ -84,11 +85,14 @@ mod store;
 mod stuck_test;
 mod validation;
 
-pub use api::{In, Limits, LogSnapshot, Out, Restored, Role, Spec, Standing, StateLoss};
+pub use api::{
+    ConsensusInput, ConsensusLimits, ConsensusOutput, GroupSpec, LogSnapshot, RaftRole, RaftStatus,
+    RestoredRaftState, StateLoss,
+};
 pub use configuration::Configuration;
 pub use contradiction::SKIPPED_TERMS_MAX;
 pub use machine::Consensus;
-pub use message::{MessageError, PeerMessage};
+pub use message::{MessageDecodeError, PeerMessage};
 pub use observation::{ElectionReason, FollowerLag};
-pub use piggyback::Strain;
+pub use piggyback::ProducerLoad;
 pub use reconfiguration::TargetConfiguration;

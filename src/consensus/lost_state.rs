@@ -46,16 +46,16 @@
 //! A replica whose log is corrupt or missing gets a new log first: see `snapshot.rs`.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex, Member};
+use corelog_base::{GroupId, LogIndex, RaftMember};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-use crate::api::{Out, StateLoss};
-use crate::engine::Engine;
-use crate::members::Peer;
+use crate::api::{ConsensusOutput, StateLoss};
+use crate::engine::GroupEngine;
+use crate::members::PeerState;
 use crate::message::PeerMessage;
-use crate::piggyback::{FromLeader, FromMember, Loss, STATE_LOST};
-use crate::snapshot::Discard;
+use crate::piggyback::{LeaderPiggyback, MemberPiggyback, ReportedLoss, STATE_LOST};
+use crate::snapshot::PendingDiscard;
 
 /// How long a leader waits for all voters to respond before it appends a fence. Heartbeat rounds
 /// are numbered in nanoseconds.
@@ -63,22 +63,22 @@ const FENCE_AFTER_NS: u64 = 500_000_000;
 
 /// The entries or votes that the local replica may have lost, and the progress of its recovery.
 #[derive(Default)]
-pub(crate) struct LostState/*>LocalRecovery*/ {
-    pub(crate) forgot/*>state_loss*/: StateLoss,
+pub(crate) struct LocalRecovery {
+    pub(crate) state_loss: StateLoss,
     /// Whether a restored backup may have continued this log alone. See
-    /// [`crate::Restored::is_forked`].
+    /// [`crate::RestoredRaftState::is_forked`].
     pub(crate) is_forked: bool,
     /// The id by which the leader distinguishes this loss from earlier ones. 0 while nothing is
     /// lost.
-    life/*>recovery_id*/: u64,
+    recovery_id: u64,
     /// The term of the leader that resends the log, and the index at which the recovery is
     /// complete.
     goal: Option<(u64, LogIndex)>,
     /// The request to discard the local log, while it waits for other members to hold the entries.
-    pub(crate) discard/*>pending_discard*/: Option<Discard>,
+    pub(crate) pending_discard: Option<PendingDiscard>,
     /// The id of the snapshot install in progress: see `snapshot.rs`. The id is needed because an
     /// earlier attempt may still be running.
-    pub(crate) begins/*>pending_install*/: Option<u64>,
+    pub(crate) pending_install: Option<u64>,
     /// The votes for this replica's latest campaign.
     ballot: Ballot,
 }
@@ -89,10 +89,10 @@ struct Ballot {
     /// The local term and role that identify the election or its pre-vote.
     election: (u64, StateRole),
     /// Each granted vote, with the loss that its voter reported.
-    granted: Vec<(Message, Loss)>,
+    granted: Vec<(Message, ReportedLoss)>,
 }
 
-impl LostState {
+impl LocalRecovery {
     /// Starts the recovery from `state_loss`. `recovery_id` must differ from any that this replica
     /// used before.
     pub(crate) fn new(state_loss: StateLoss, recovery_id: u64) -> Self {
@@ -102,37 +102,39 @@ impl LostState {
             _ => recovery_id.clamp(1, STATE_LOST - 1),
         };
         Self {
-            forgot: state_loss,
-            life: recovery_id,
+            state_loss,
+            recovery_id,
             ..Self::default()
         }
     }
 
     /// Returns the loss that this replica reports in its responses and vote requests.
-    pub(crate) fn loss/*>reported_loss*/(&self) -> Loss {
-        let recovery_id = self.life;
-        match self.forgot {
-            StateLoss::Nothing => Loss::Nothing,
-            StateLoss::Records => Loss::Records { life: recovery_id },
-            StateLoss::Votes | StateLoss::Everything => Loss::State { life: recovery_id },
+    pub(crate) fn reported_loss(&self) -> ReportedLoss {
+        let recovery_id = self.recovery_id;
+        match self.state_loss {
+            StateLoss::Nothing => ReportedLoss::Nothing,
+            StateLoss::Records => ReportedLoss::Records { recovery_id },
+            StateLoss::Votes | StateLoss::Everything => ReportedLoss::State { recovery_id },
         }
     }
 
     /// Reduces a leader's append or heartbeat to a bare heartbeat while this replica has a loss
     /// that the leader has not confirmed, or has no usable log. Once the leader confirms the loss,
     /// records the index to recover to.
-    pub(crate) fn restrain/*>restrict_leader_message*/(&mut self, message: &mut PeerMessage) {
-        let leader = message.of_leader();
+    pub(crate) fn restrict_leader_message(&mut self, message: &mut PeerMessage) {
+        let leader = message.leader_piggyback();
         let raft = &mut message.raft;
         let kind = raft.get_msg_type();
-        let is_intact = self.forgot == StateLoss::Nothing;
+        let is_intact = self.state_loss == StateLoss::Nothing;
         if is_intact || !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
-        if leader.known_life == self.life && self.forgot != StateLoss::Everything {
+        if leader.confirmed_recovery_id == self.recovery_id
+            && self.state_loss != StateLoss::Everything
+        {
             // Keep the first index of each leader. Under load, its last index keeps moving.
             if self.goal.is_none_or(|(term, _)| term != raft.term) {
-                self.goal = Some((raft.term, leader.recover_upto));
+                self.goal = Some((raft.term, leader.recover_through));
             }
             return;
         }
@@ -146,8 +148,8 @@ impl LostState {
     ///
     /// Such a replica cannot lead, so its log must not block another candidate. The candidate
     /// counts the vote only if replicas with state have approved its log.
-    pub(crate) fn waive_log/*>waive_log_check*/(&self, request: &mut Message) {
-        if self.forgot.is_state() {
+    pub(crate) fn waive_log_check(&self, request: &mut Message) {
+        if self.state_loss.includes_votes() {
             request.log_term = u64::MAX;
             request.index = u64::MAX;
         }
@@ -155,7 +157,7 @@ impl LostState {
 
     /// Ends the recovery if the outgoing append `response` acknowledges all entries that were lost.
     /// Returns whether it did.
-    pub(crate) fn recovers/*>complete_if_caught_up*/(&mut self, response: &Message) -> bool {
+    pub(crate) fn complete_if_caught_up(&mut self, response: &Message) -> bool {
         let is_recovered = self.goal.is_some_and(|(term, index)| {
             response.term == term && !response.reject && response.index >= index.0.max(1)
         });
@@ -168,127 +170,138 @@ impl LostState {
 
 /// A leader's record of whether a member has lost state, and whether it can be trusted again.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct PeerLoss/*>PeerRecovery*/ {
+pub(crate) struct PeerRecovery {
     /// The recovery id that the member reported. 0 if it has lost nothing, and [`STATE_LOST`] if
     /// its version is too old to send an id.
-    life/*>recovery_id*/: u64,
+    recovery_id: u64,
     /// The last heartbeat round before the member reported that it may have lost votes. `None` if
     /// the member is trusted.
-    doubted/*>distrusted_since*/: Option<u64>,
+    distrusted_since: Option<u64>,
     /// The index of the fence entry that was appended after the member reported lost votes.
-    fence/*>fence_index*/: Option<u64>,
+    fence_index: Option<u64>,
     /// The last heartbeat round that the member has responded to.
-    answered/*>acked_round*/: u64,
+    acked_round: u64,
 }
 
-impl PeerLoss {
+impl PeerRecovery {
     /// Returns the last heartbeat round that the member has responded to, or 0 if there is none.
-    pub(crate) fn answered/*>acked_round*/(&self) -> u64 {
-        self.answered
+    pub(crate) fn acked_round(&self) -> u64 {
+        self.acked_round
     }
 
     /// Returns whether the member reports no loss of entries or votes.
     pub(crate) fn is_intact(&self) -> bool {
-        self.life == 0
+        self.recovery_id == 0
     }
 
     /// Returns false if the member has lost its state and its version is too old to recover.
     pub(crate) fn may_recover(&self) -> bool {
-        self.life != STATE_LOST
+        self.recovery_id != STATE_LOST
     }
 
     /// Writes the member's recovery id and the index to recover to into a leader's message. A
     /// distrusted member gets [`STATE_LOST`] instead of its id, and an intact member gets nothing.
-    pub(crate) fn tell/*>confirm_loss*/(&self, piggyback: &mut FromLeader, last_index: LogIndex) {
+    pub(crate) fn confirm_loss(&self, piggyback: &mut LeaderPiggyback, last_index: LogIndex) {
         if !self.is_intact() {
-            piggyback.known_life = if self.doubted.is_some() {
+            piggyback.confirmed_recovery_id = if self.distrusted_since.is_some() {
                 STATE_LOST
             } else {
-                self.life
+                self.recovery_id
             };
-            piggyback.recover_upto = last_index;
+            piggyback.recover_through = last_index;
         }
     }
 }
 
-impl Engine {
-    /// Starts a new recovery after a loss was detected at run time, and outputs [`Out::StateLost`].
-    pub(crate) fn note_lost_state/*>start_recovery*/(&mut self, state_loss: StateLoss, reason: String, out: &mut Vec<Out>) {
+impl GroupEngine {
+    /// Starts a new recovery after a loss was detected at run time, and outputs
+    /// [`ConsensusOutput::StateLost`].
+    pub(crate) fn start_recovery(
+        &mut self,
+        state_loss: StateLoss,
+        reason: String,
+        out: &mut Vec<ConsensusOutput>,
+    ) {
         let group = self.group;
-        self.life = self.life.wrapping_add(1);
-        self.lost_state = LostState::new(state_loss, self.life);
-        out.push(Out::StateLost { group, forgot: state_loss, why: reason });
+        self.recovery_id = self.recovery_id.wrapping_add(1);
+        self.recovery = LocalRecovery::new(state_loss, self.recovery_id);
+        out.push(ConsensusOutput::StateLost {
+            group,
+            state_loss,
+            reason,
+        });
     }
 
     /// Marks a forked log for a rebuild if `message` comes from a current leader. While the group
     /// has no leader, the log stays in place for an operator.
-    pub(crate) fn leave_fork/*>abandon_forked_log*/(&mut self, message: &Message, out: &mut Vec<Out>) {
+    pub(crate) fn abandon_forked_log(&mut self, message: &Message, out: &mut Vec<ConsensusOutput>) {
         let is_from_leader = matches!(
             message.get_msg_type(),
             MessageType::MsgAppend | MessageType::MsgHeartbeat
         );
-        if self.lost_state.is_forked && is_from_leader && message.term >= self.node.raft.term {
+        if self.recovery.is_forked && is_from_leader && message.term >= self.raw_node.raft.term {
             let reason = "its log may have diverged after a restore from a backup".to_owned();
-            self.note_lost_state(StateLoss::Everything, reason, out);
+            self.start_recovery(StateLoss::Everything, reason, out);
         }
     }
 
     /// Returns whether this newly elected leader may lack committed entries, because a majority of
     /// the voters reported a loss.
-    pub(crate) fn is_shortened/*>may_have_lost_tail*/(&self) -> bool {
-        let ballot = &self.lost_state.ballot;
-        let is_current = ballot.election == (self.node.raft.term, StateRole::Candidate);
+    pub(crate) fn may_have_lost_tail(&self) -> bool {
+        let ballot = &self.recovery.ballot;
+        let is_current = ballot.election == (self.raw_node.raft.term, StateRole::Candidate);
         let lost = ballot
             .granted
             .iter()
-            .filter(|(_, loss)| *loss != Loss::Nothing);
+            .filter(|(_, loss)| *loss != ReportedLoss::Nothing);
         let others = if is_current { lost.count() } else { 0 };
-        let lost = others + usize::from(self.lost_state.forgot != StateLoss::Nothing);
+        let lost = others + usize::from(self.recovery.state_loss != StateLoss::Nothing);
         let voters = self.members.others().filter(|peer| peer.is_voter).count() + 1;
         lost > voters / 2
     }
 
     /// Ends any recovery, because this replica becomes the leader and its log is now authoritative.
-    pub(crate) fn recover_as_leader(&mut self, out: &mut Vec<Out>) {
-        if self.lost_state.forgot != StateLoss::Nothing {
-            self.lost_state = LostState::default();
-            out.push(Out::Recovered { group: self.group });
+    pub(crate) fn recover_as_leader(&mut self, out: &mut Vec<ConsensusOutput>) {
+        if self.recovery.state_loss != StateLoss::Nothing {
+            self.recovery = LocalRecovery::default();
+            out.push(ConsensusOutput::Recovered { group: self.group });
         }
     }
 
     /// Records the status and loss in a follower's response, and restarts replication to it after a
     /// new loss. Returns false if the response must not be passed to raft-rs.
-    pub(crate) fn hear/*>record_follower_status*/(&mut self, message: &PeerMessage) -> bool {
+    pub(crate) fn record_follower_status(&mut self, message: &PeerMessage) -> bool {
         let from = message.raft.from;
-        let last_index = self.node.raft.raft_log.last_index();
-        let round = self.members.round;
-        let is_needed = self.is_full(from) && self.needs_full_followers();
+        let last_index = self.raw_node.raft.raft_log.last_index();
+        let round = self.members.heartbeat_round;
+        let is_needed = self.has_full_disk(from) && self.needs_full_followers();
         let Some(peer) = self.members.get_mut(from) else {
             return false;
         };
-        let Some(FromMember { status, loss }) = message.of_member() else {
+        let Some(MemberPiggyback { status, loss }) = message.member_piggyback() else {
             return false;
         };
         peer.status = status;
-        let is_stuck = peer.status.is_stuck && !is_needed;
-        if let Some(acked_round) = round_of(&message.raft.context) {
-            peer.lost_state.answered = acked_round;
+        let is_stuck = peer.status.is_disk_stuck && !is_needed;
+        if let Some(acked_round) = decode_heartbeat_round(&message.raft.context) {
+            peer.recovery.acked_round = acked_round;
         }
         let (recovery_id, lost_votes) = match loss {
-            Loss::Nothing => (0, false),
-            Loss::Records { life: recovery_id } => (recovery_id, false),
-            Loss::State { life: 0 } => (STATE_LOST, true),
-            Loss::State { life: recovery_id } => (recovery_id, true),
+            ReportedLoss::Nothing => (0, false),
+            ReportedLoss::Records { recovery_id } => (recovery_id, false),
+            ReportedLoss::State { recovery_id: 0 } => (STATE_LOST, true),
+            ReportedLoss::State { recovery_id } => (recovery_id, true),
         };
-        let has_changed = std::mem::replace(&mut peer.lost_state.life, recovery_id) != recovery_id;
+        let has_changed =
+            std::mem::replace(&mut peer.recovery.recovery_id, recovery_id) != recovery_id;
         if has_changed {
-            peer.lost_state.doubted = lost_votes.then_some(round);
-            peer.lost_state.fence = None;
+            peer.recovery.distrusted_since = lost_votes.then_some(round);
+            peer.recovery.fence_index = None;
         }
         // Send entries only to a member that is trusted and has a usable log.
-        let is_distrusted = peer.lost_state.doubted.is_some();
+        let is_distrusted = peer.recovery.distrusted_since.is_some();
         let must_wait = is_distrusted || peer.status.needs_snapshot;
-        let Some(progress) = self.node.raft.mut_prs().get_mut(from) else {
+        let Some(progress) = self.raw_node.raft.mut_prs().get_mut(from) else {
             return false;
         };
         // A distrusted member must not count for check-quorum.
@@ -313,67 +326,69 @@ impl Engine {
         if must_wait {
             progress.pause()
         } else {
-            self.node.raft.send_append(from)
+            self.raw_node.raft.send_append(from)
         }
         false
     }
 
     /// Resumes replication to members that may have lost votes, once no lost vote can elect another
     /// leader. Appends a fence if a voter stays silent for too long.
-    pub(crate) fn trust/*>restore_trust*/(&mut self) {
-        for position in 0..self.members.all.len() {
-            let peer = &self.members.all[position];
+    pub(crate) fn restore_trust(&mut self) {
+        for position in 0..self.members.peers.len() {
+            let peer = &self.members.peers[position];
             let id = peer.member.id;
-            let recovery = peer.lost_state;
-            let Some(round) = recovery.doubted.filter(|_| recovery.may_recover()) else {
+            let recovery = peer.recovery;
+            let Some(round) = recovery.distrusted_since.filter(|_| recovery.may_recover()) else {
                 continue;
             };
-            let has_responded = |peer: &Peer| peer.lost_state.answered > round;
-            let is_awaited = |peer: &Peer| {
-                peer.is_voter && peer.lost_state.doubted.is_none() && !has_responded(peer)
+            let has_responded = |peer: &PeerState| peer.recovery.acked_round > round;
+            let is_awaited = |peer: &PeerState| {
+                peer.is_voter && peer.recovery.distrusted_since.is_none() && !has_responded(peer)
             };
-            let holds_fence = |peer: &Peer| {
-                let progress = self.node.raft.prs().get(peer.member.id);
+            let holds_fence = |peer: &PeerState| {
+                let progress = self.raw_node.raft.prs().get(peer.member.id);
                 progress
-                    .zip(recovery.fence)
+                    .zip(recovery.fence_index)
                     .is_some_and(|(progress, fence)| progress.matched >= fence)
             };
             if !peer.is_voter
                 || !self.members.others().any(is_awaited)
-                || self.is_in_every_quorum(holds_fence)
+                || self.every_quorum_has(holds_fence)
             {
-                self.members.all[position].lost_state.doubted = None;
-                if let Some(progress) = self.node.raft.mut_prs().get_mut(id) {
+                self.members.peers[position].recovery.distrusted_since = None;
+                if let Some(progress) = self.raw_node.raft.mut_prs().get_mut(id) {
                     progress.resume();
-                    self.node.raft.send_append(id);
+                    self.raw_node.raft.send_append(id);
                 }
-            } else if recovery.fence.is_none()
-                && self.members.round.saturating_sub(round) >= FENCE_AFTER_NS
-                && self.is_in_every_quorum(|peer| {
-                    peer.member.id == self.node.raft.id || has_responded(peer)
+            } else if recovery.fence_index.is_none()
+                && self.members.heartbeat_round.saturating_sub(round) >= FENCE_AFTER_NS
+                && self.every_quorum_has(|peer| {
+                    peer.member.id == self.raw_node.raft.id || has_responded(peer)
                 })
             {
-                self.members.all[position].lost_state.fence = self.append_fence();
+                self.members.peers[position].recovery.fence_index = self.append_fence();
             }
         }
     }
 
     /// Returns whether every quorum contains an intact voter that satisfies `predicate`.
-    fn is_in_every_quorum/*>every_quorum_has*/(&self, predicate: impl Fn(&Peer) -> bool) -> bool {
+    fn every_quorum_has(&self, predicate: impl Fn(&PeerState) -> bool) -> bool {
         let is_included = |id| {
             self.members
                 .get(id)
-                .is_some_and(|peer| peer.lost_state.is_intact() && predicate(peer))
+                .is_some_and(|peer| peer.recovery.is_intact() && predicate(peer))
         };
-        self.members.configuration().meets_every_quorum(is_included)
+        self.members
+            .configuration()
+            .intersects_every_quorum(is_included)
     }
 
     /// Appends the current configuration again as a fence, and returns its index. Returns `None`
     /// during a leader transfer or a reconfiguration.
     fn append_fence(&mut self) -> Option<u64> {
-        let raft = &self.node.raft;
+        let raft = &self.raw_node.raft;
         let configuration = self.members.configuration().clone();
-        if !self.leads()
+        if !self.is_leader()
             || raft.lead_transferee.is_some()
             || raft.has_pending_conf()
             || configuration.is_joint()
@@ -381,13 +396,13 @@ impl Engine {
             return None;
         }
         let previous_last = raft.raft_log.last_index();
-        self.propose_members(&configuration);
-        Some(self.node.raft.raft_log.last_index()).filter(|last| *last > previous_last)
+        self.propose_configuration(&configuration);
+        Some(self.raw_node.raft.raft_log.last_index()).filter(|last| *last > previous_last)
     }
 
     /// Encodes the current round number as the context of a heartbeat.
-    pub(crate) fn round_to_tell/*>encode_heartbeat_round*/(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.members.round.to_le_bytes())
+    pub(crate) fn encode_heartbeat_round(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.members.heartbeat_round.to_le_bytes())
     }
 
     /// Records a granted vote or pre-vote, and returns the votes that raft-rs may count now. If the
@@ -396,8 +411,8 @@ impl Engine {
     /// Votes for one term may be requested repeatedly, and a voter may have lost its disk in
     /// between. So its latest response counts, and raft-rs gets all votes whenever they are
     /// complete.
-    pub(crate) fn count/*>tally_vote*/(&mut self, message: PeerMessage) -> Vec<Message> {
-        let raft = &self.node.raft;
+    pub(crate) fn tally_vote(&mut self, message: PeerMessage) -> Vec<Message> {
+        let raft = &self.raw_node.raft;
         let vote = &message.raft;
         let is_current = match vote.get_msg_type() {
             MessageType::MsgRequestPreVoteResponse => {
@@ -406,11 +421,12 @@ impl Engine {
             _ => raft.state == StateRole::Candidate && vote.term == raft.term,
         };
         // A vote from an earlier ballot must not replace a later response.
-        let Some(FromMember { loss, .. }) = message.of_member().filter(|_| is_current) else {
+        let Some(MemberPiggyback { loss, .. }) = message.member_piggyback().filter(|_| is_current)
+        else {
             return Vec::new();
         };
-        let election = (self.node.raft.term, self.node.raft.state);
-        let ballot = &mut self.lost_state.ballot;
+        let election = (self.raw_node.raft.term, self.raw_node.raft.state);
+        let ballot = &mut self.recovery.ballot;
         if ballot.election != election {
             *ballot = Ballot {
                 election,
@@ -419,7 +435,8 @@ impl Engine {
         }
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
-        let are_both_intact = self.lost_state.forgot == StateLoss::Nothing && loss == Loss::Nothing;
+        let are_both_intact =
+            self.recovery.state_loss == StateLoss::Nothing && loss == ReportedLoss::Nothing;
         let vote = *message.raft;
         ballot
             .granted
@@ -428,36 +445,48 @@ impl Engine {
             ballot.granted.push((vote.clone(), loss));
         }
         let granted = &ballot.granted;
-        let loss_of = |voter: &Member| {
-            if voter.id == self.node.raft.id {
-                return Some(self.lost_state.forgot);
+        let loss_of = |voter: &RaftMember| {
+            if voter.id == self.raw_node.raft.id {
+                return Some(self.recovery.state_loss);
             }
             let (_, loss) = granted.iter().find(|(vote, _)| vote.from == voter.id)?;
             Some(match loss {
-                Loss::Nothing => StateLoss::Nothing,
-                Loss::State { .. } => StateLoss::Votes,
-                Loss::Records { .. } => StateLoss::Records,
+                ReportedLoss::Nothing => StateLoss::Nothing,
+                ReportedLoss::State { .. } => StateLoss::Votes,
+                ReportedLoss::Records { .. } => StateLoss::Records,
             })
         };
-        if self.members.configuration().elects_unanimously(loss_of) {
+        if self.members.configuration().can_elect_unanimously(loss_of) {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
-        if are_both_intact { vec![vote] } else { Vec::new() }
+        if are_both_intact {
+            vec![vote]
+        } else {
+            Vec::new()
+        }
     }
 }
 
-/// Outputs [`Out::StateLost`] for a replica that starts with a loss.
-pub(crate) fn report_lost_state(group: GroupId, state_loss: StateLoss, out: &mut Vec<Out>) {
+/// Outputs [`ConsensusOutput::StateLost`] for a replica that starts with a loss.
+pub(crate) fn report_lost_state(
+    group: GroupId,
+    state_loss: StateLoss,
+    out: &mut Vec<ConsensusOutput>,
+) {
     let reason = match state_loss {
         StateLoss::Nothing => return,
         StateLoss::Records => "it stopped before its last records were flushed",
         StateLoss::Votes | StateLoss::Everything => "it has lost its state",
     };
     let reason = reason.to_owned();
-    out.push(Out::StateLost { group, forgot: state_loss, why: reason });
+    out.push(ConsensusOutput::StateLost {
+        group,
+        state_loss,
+        reason,
+    });
 }
 
 /// Decodes the round number from the context of a heartbeat or its response.
-pub(crate) fn round_of/*>decode_heartbeat_round*/(context: &[u8]) -> Option<u64> {
+pub(crate) fn decode_heartbeat_round(context: &[u8]) -> Option<u64> {
     context.try_into().ok().map(u64::from_le_bytes)
 }

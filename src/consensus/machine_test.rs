@@ -2,40 +2,40 @@
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Member, Monotonic, NodeId, Offset,
-    Term,
+    EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart, Monotonic, NodeId, Offset,
+    RaftMember, Term,
 };
 
-use crate::{Consensus, In, Out, Restored, Spec};
+use crate::{Consensus, ConsensusInput, ConsensusOutput, GroupSpec, RestoredRaftState};
 
 pub(crate) const GROUP: GroupId = GroupId(5);
 pub(crate) const NOW: Monotonic = Monotonic(0);
 
-fn lone/*>single_voter_spec*/() -> Spec {
-    let member = Member {
+fn single_voter_spec() -> GroupSpec {
+    let member = RaftMember {
         node: NodeId(1),
         id: 11,
     };
-    Spec {
+    GroupSpec {
         group: GROUP,
-        me: 11,
+        replica_id: 11,
         voters: vec![member],
         learners: Vec::new(),
     }
 }
 
 /// Steps `input`, flushes, and returns a short description of each output.
-pub(crate) fn said/*>run_turn*/(consensus: &mut Consensus, input: In) -> Vec<String> {
+pub(crate) fn run_turn(consensus: &mut Consensus, input: ConsensusInput) -> Vec<String> {
     let mut out = Vec::new();
     consensus.step(NOW, input, &mut out);
     consensus.flush(NOW, &mut out);
-    out.iter().map(words).collect()
+    out.iter().map(describe_output).collect()
 }
 
 /// Returns the short description of an output that tests and scenario files compare.
-pub(crate) fn words/*>describe_output*/(output: &Out) -> String {
+pub(crate) fn describe_output(output: &ConsensusOutput) -> String {
     match output {
-        Out::Append {
+        ConsensusOutput::Append {
             entries,
             hard_state,
             ..
@@ -43,57 +43,60 @@ pub(crate) fn words/*>describe_output*/(output: &Out) -> String {
             let entries = entries.iter().map(|entry| {
                 let base = entry.base_offset;
                 let next = entry.next_offset;
-                format!("{:?} {}@{} {base}..{next}", entry.kind, entry.index, entry.term)
+                format!(
+                    "{:?} {}@{} {base}..{next}",
+                    entry.kind, entry.index, entry.term
+                )
             });
             let state = hard_state.map(|s| format!("state {} {} {}", s.term, s.vote, s.commit));
             let parts: Vec<String> = entries.chain(state).collect();
             format!("append {}", parts.join(", "))
         }
-        Out::Committed { entries, .. } => {
+        ConsensusOutput::Committed { entries, .. } => {
             let last = entries.last().map_or(0, |entry| entry.index.0);
             format!("committed {} to {last}", entries.len())
         }
-        Out::Durable { upto: through, .. } => format!("durable up to {through}"),
-        Out::Leadership {
+        ConsensusOutput::Durable { through, .. } => format!("durable up to {through}"),
+        ConsensusOutput::Leadership {
             term,
             role,
             log_end,
             ..
         } => format!("{role:?} {term} end {log_end}"),
-        Out::Ready { .. } => "ready".into(),
-        Out::Refused { .. } => "refused".into(),
-        Out::Quarantined { reason, .. } => format!("quarantined: {reason}"),
-        Out::Send { .. } => "send".into(),
-        Out::Read { from, .. } => format!("read from {from}"),
-        Out::StateLost { why: reason, .. } => format!("state lost: {reason}"),
-        Out::Contradicted { why: reason, .. } => format!("contradicted: {reason}"),
-        Out::Recovered { .. } => "recovered".into(),
-        Out::Shortened { .. } => "the end may be lost".into(),
-        Out::Members { configuration, .. } => {
-            let ids = |list: &[Member]| {
+        ConsensusOutput::LeaderReady { .. } => "ready".into(),
+        ConsensusOutput::ProposalRefused { .. } => "refused".into(),
+        ConsensusOutput::Quarantined { reason, .. } => format!("quarantined: {reason}"),
+        ConsensusOutput::Send { .. } => "send".into(),
+        ConsensusOutput::ReadEntries { from, .. } => format!("read from {from}"),
+        ConsensusOutput::StateLost { reason, .. } => format!("state lost: {reason}"),
+        ConsensusOutput::Contradicted { reason, .. } => format!("contradicted: {reason}"),
+        ConsensusOutput::Recovered { .. } => "recovered".into(),
+        ConsensusOutput::TailMayBeLost { .. } => "the end may be lost".into(),
+        ConsensusOutput::ConfigurationChanged { configuration, .. } => {
+            let ids = |list: &[RaftMember]| {
                 let ids = list.iter().map(|member| member.id.to_string());
                 ids.collect::<Vec<_>>().join(" ")
             };
             let mut text = format!("members {}", ids(&configuration.voters));
             if configuration.is_joint() {
-                text += &format!(", with {}", ids(&configuration.before));
+                text += &format!(", with {}", ids(&configuration.outgoing_voters));
             }
             if !configuration.learners.is_empty() {
                 text += &format!(", learning {}", ids(&configuration.learners));
             }
             text
         }
-        Out::SnapshotNeeded { member, .. } => format!("{} needs a snapshot", member.id),
-        Out::InstallSnapshot { beginning: snapshot, .. } => {
+        ConsensusOutput::SnapshotNeeded { member, .. } => format!("{} needs a snapshot", member.id),
+        ConsensusOutput::InstallSnapshot { snapshot, .. } => {
             format!("installs a snapshot at {}", snapshot.start.index)
         }
     }
 }
 
 /// Returns an entry with one record, whose offset is `index - 1`.
-pub(crate) fn entry(index: u64, term: u64) -> Entry {
+pub(crate) fn entry(index: u64, term: u64) -> LogEntry {
     let base = index as i64 - 1;
-    Entry {
+    LogEntry {
         index: LogIndex(index),
         term: Term(term),
         kind: EntryKind::Batch,
@@ -112,8 +115,8 @@ pub(crate) fn batch(base: i64, records: i32) -> Bytes {
     Bytes::from(bytes)
 }
 
-pub(crate) fn propose(base: i64, records: i32) -> In {
-    In::Propose {
+pub(crate) fn propose(base: i64, records: i32) -> ConsensusInput {
+    ConsensusInput::Propose {
         group: GROUP,
         kind: EntryKind::Batch,
         base_offset: Offset(base),
@@ -121,16 +124,16 @@ pub(crate) fn propose(base: i64, records: i32) -> In {
     }
 }
 
-pub(crate) fn persisted(index: u64, term: u64) -> In {
-    In::Persisted {
+pub(crate) fn persisted(index: u64, term: u64) -> ConsensusInput {
+    ConsensusInput::Persisted {
         group: GROUP,
         index: LogIndex(index),
         term: Term(term),
     }
 }
 
-pub(crate) fn state_persisted(term: u64, commit: u64) -> In {
-    In::HardStatePersisted {
+pub(crate) fn state_persisted(term: u64, commit: u64) -> ConsensusInput {
+    ConsensusInput::HardStatePersisted {
         group: GROUP,
         hard_state: HardState {
             term: Term(term),
@@ -141,16 +144,16 @@ pub(crate) fn state_persisted(term: u64, commit: u64) -> In {
 }
 
 /// Returns a single voter that leads term 1. Its opening entry is not durable yet.
-fn elected/*>elected_single_voter*/() -> Consensus {
+fn elected_single_voter() -> Consensus {
     let mut consensus = Consensus::new(1, NodeId(1));
-    let create = In::Create {
-        spec: lone(),
-        restored: Restored::default(),
+    let create = ConsensusInput::Create {
+        spec: single_voter_spec(),
+        restored: RestoredRaftState::default(),
     };
-    assert_eq!(said(&mut consensus, create), ["Follower 0 end 0"]);
-    let campaign = In::Campaign { group: GROUP };
+    assert_eq!(run_turn(&mut consensus, create), ["Follower 0 end 0"]);
+    let campaign = ConsensusInput::Campaign { group: GROUP };
     assert_eq!(
-        said(&mut consensus, campaign),
+        run_turn(&mut consensus, campaign),
         ["Leader 1 end 0", "append Opening 1@1 0..0, state 1 11 0"]
     );
     consensus
@@ -158,39 +161,42 @@ fn elected/*>elected_single_voter*/() -> Consensus {
 
 #[test]
 fn a_lone_replica_leads_once_its_opening_entry_and_state_are_durable() {
-    let mut consensus = elected();
+    let mut consensus = elected_single_voter();
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, persisted(1, 1)), none);
+    assert_eq!(run_turn(&mut consensus, persisted(1, 1)), none);
     assert_eq!(
-        said(&mut consensus, state_persisted(1, 0)),
+        run_turn(&mut consensus, state_persisted(1, 0)),
         ["committed 1 to 1", "ready"]
     );
 }
 
 #[test]
 fn commit_follows_durability_and_proposals_share_an_append() {
-    let mut consensus = elected();
-    said(&mut consensus, persisted(1, 1));
-    said(&mut consensus, state_persisted(1, 0));
+    let mut consensus = elected_single_voter();
+    run_turn(&mut consensus, persisted(1, 1));
+    run_turn(&mut consensus, state_persisted(1, 0));
     let mut out = Vec::new();
     consensus.step(NOW, propose(0, 3), &mut out);
     consensus.step(NOW, propose(3, 1), &mut out);
     assert!(out.is_empty());
     consensus.flush(NOW, &mut out);
-    let outputs: Vec<String> = out.iter().map(words).collect();
+    let outputs: Vec<String> = out.iter().map(describe_output).collect();
     assert_eq!(outputs, ["append Batch 2@1 0..3, Batch 3@1 3..4"]);
     assert_eq!(
-        said(&mut consensus, persisted(2, 1)),
+        run_turn(&mut consensus, persisted(2, 1)),
         ["committed 1 to 2"],
         "half of an append"
     );
-    assert_eq!(said(&mut consensus, persisted(3, 1)), ["committed 1 to 3"]);
+    assert_eq!(
+        run_turn(&mut consensus, persisted(3, 1)),
+        ["committed 1 to 3"]
+    );
 }
 
 #[test]
 fn a_restart_keeps_offsets_and_raises_the_term() {
     let mut consensus = Consensus::new(1, NodeId(1));
-    let restored = Restored {
+    let restored = RestoredRaftState {
         hard_state: HardState {
             term: Term(4),
             vote: 11,
@@ -199,15 +205,15 @@ fn a_restart_keeps_offsets_and_raises_the_term() {
         settled_index: LogIndex(9),
         settled_term: Term(4),
         settled_offset: Offset(100),
-        terms: vec![(LogIndex(1), Term(4))],
-        ..Restored::default()
+        term_starts: vec![(LogIndex(1), Term(4))],
+        ..RestoredRaftState::default()
     };
-    let create = In::Create {
-        spec: lone(),
+    let create = ConsensusInput::Create {
+        spec: single_voter_spec(),
         restored,
     };
-    assert_eq!(said(&mut consensus, create), ["Follower 4 end 100"]);
-    let campaign = said(&mut consensus, In::Campaign { group: GROUP });
+    assert_eq!(run_turn(&mut consensus, create), ["Follower 4 end 100"]);
+    let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign[0], "Leader 5 end 100");
     assert_eq!(campaign[1], "append Opening 10@5 100..100, state 5 11 9");
 }
@@ -216,7 +222,7 @@ fn a_restart_keeps_offsets_and_raises_the_term() {
 /// settled. The commit index in the hard state lags behind.
 fn check_restart_before_start(settled: u64) {
     let mut consensus = Consensus::new(1, NodeId(1));
-    let restored = Restored {
+    let restored = RestoredRaftState {
         hard_state: HardState {
             term: Term(4),
             vote: 11,
@@ -231,18 +237,18 @@ fn check_restart_before_start(settled: u64) {
         settled_term: Term(4 * settled.min(1)),
         settled_offset: Offset(settled as i64),
         entries: (settled + 1..=4).map(|index| entry(index, 4)).collect(),
-        terms: vec![(LogIndex(1), Term(4))],
-        ..Restored::default()
+        term_starts: vec![(LogIndex(1), Term(4))],
+        ..RestoredRaftState::default()
     };
-    let create = In::Create {
-        spec: lone(),
+    let create = ConsensusInput::Create {
+        spec: single_voter_spec(),
         restored,
     };
-    assert_eq!(said(&mut consensus, create), ["Follower 4 end 4"]);
-    let campaign = said(&mut consensus, In::Campaign { group: GROUP });
+    assert_eq!(run_turn(&mut consensus, create), ["Follower 4 end 4"]);
+    let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign[0], "Leader 5 end 4");
-    said(&mut consensus, state_persisted(5, 11));
-    let outputs = said(&mut consensus, persisted(5, 5));
+    run_turn(&mut consensus, state_persisted(5, 11));
+    let outputs = run_turn(&mut consensus, persisted(5, 5));
     assert_eq!(outputs, ["committed 3 to 5", "ready"]);
 }
 
@@ -256,32 +262,35 @@ fn a_restart_knows_that_what_is_before_the_start_was_committed() {
 #[test]
 fn a_follower_refuses_and_unknown_groups_are_ignored() {
     let mut consensus = Consensus::new(1, NodeId(1));
-    let create = In::Create {
-        spec: lone(),
-        restored: Restored::default(),
+    let create = ConsensusInput::Create {
+        spec: single_voter_spec(),
+        restored: RestoredRaftState::default(),
     };
-    said(&mut consensus, create);
-    assert_eq!(said(&mut consensus, propose(0, 1)), ["refused"]);
-    let other = In::Campaign { group: GroupId(9) };
-    assert!(said(&mut consensus, other).is_empty());
+    run_turn(&mut consensus, create);
+    assert_eq!(run_turn(&mut consensus, propose(0, 1)), ["refused"]);
+    let other = ConsensusInput::Campaign { group: GroupId(9) };
+    assert!(run_turn(&mut consensus, other).is_empty());
 }
 
 #[test]
 fn a_batch_at_a_wrong_offset_quarantines_its_group_alone() {
-    let mut consensus = elected();
-    let outputs = said(&mut consensus, propose(7, 1));
-    assert!(outputs.last().unwrap().starts_with("quarantined: "), "{outputs:?}");
-    assert_eq!(consensus.followed_at(GROUP, NOW), None);
+    let mut consensus = elected_single_voter();
+    let outputs = run_turn(&mut consensus, propose(7, 1));
+    assert!(
+        outputs.last().unwrap().starts_with("quarantined: "),
+        "{outputs:?}"
+    );
+    assert_eq!(consensus.lease_start(GROUP, NOW), None);
 }
 
 #[test]
 fn a_compacted_log_keeps_the_terms_that_it_needs() {
-    let mut consensus = elected();
-    said(&mut consensus, persisted(1, 1));
-    said(&mut consensus, state_persisted(1, 0));
-    said(&mut consensus, propose(0, 3));
-    said(&mut consensus, persisted(2, 1));
-    let compact = |index, offset| In::Compact {
+    let mut consensus = elected_single_voter();
+    run_turn(&mut consensus, persisted(1, 1));
+    run_turn(&mut consensus, state_persisted(1, 0));
+    run_turn(&mut consensus, propose(0, 3));
+    run_turn(&mut consensus, persisted(2, 1));
+    let compact = |index, offset| ConsensusInput::Compact {
         group: GROUP,
         start: LogStart {
             index: LogIndex(index),
@@ -290,13 +299,16 @@ fn a_compacted_log_keeps_the_terms_that_it_needs() {
         },
     };
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, compact(3, 3)), none);
+    assert_eq!(run_turn(&mut consensus, compact(3, 3)), none);
     assert_eq!(
-        said(&mut consensus, propose(3, 1)),
+        run_turn(&mut consensus, propose(3, 1)),
         ["append Batch 3@1 3..4"]
     );
-    assert_eq!(said(&mut consensus, persisted(3, 1)), ["committed 1 to 3"]);
-    let beyond = said(&mut consensus, compact(9, 9));
+    assert_eq!(
+        run_turn(&mut consensus, persisted(3, 1)),
+        ["committed 1 to 3"]
+    );
+    let beyond = run_turn(&mut consensus, compact(9, 9));
     assert!(
         beyond[0].starts_with("quarantined: log start 9 is beyond"),
         "{beyond:?}"
@@ -305,16 +317,19 @@ fn a_compacted_log_keeps_the_terms_that_it_needs() {
 
 #[test]
 fn a_group_that_was_removed_is_gone() {
-    let mut consensus = elected();
+    let mut consensus = elected_single_voter();
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, In::Remove { group: GROUP }), none);
-    assert_eq!(said(&mut consensus, persisted(1, 1)), none);
+    assert_eq!(
+        run_turn(&mut consensus, ConsensusInput::Remove { group: GROUP }),
+        none
+    );
+    assert_eq!(run_turn(&mut consensus, persisted(1, 1)), none);
 }
 
 #[test]
 fn restored_entries_with_a_hole_quarantine_the_group() {
     let mut consensus = Consensus::new(1, NodeId(1));
-    let entry = Entry {
+    let entry = LogEntry {
         index: LogIndex(2),
         term: Term(1),
         kind: EntryKind::Opening,
@@ -322,15 +337,15 @@ fn restored_entries_with_a_hole_quarantine_the_group() {
         next_offset: Offset(0),
         data: Bytes::new(),
     };
-    let restored = Restored {
+    let restored = RestoredRaftState {
         entries: vec![entry],
-        ..Restored::default()
+        ..RestoredRaftState::default()
     };
-    let create = In::Create {
-        spec: lone(),
+    let create = ConsensusInput::Create {
+        spec: single_voter_spec(),
         restored,
     };
-    let outputs = said(&mut consensus, create);
+    let outputs = run_turn(&mut consensus, create);
     assert_eq!(outputs, ["quarantined: restored entry 2 does not follow 0"]);
 }
 
@@ -338,18 +353,18 @@ fn restored_entries_with_a_hole_quarantine_the_group() {
 /// durable.
 #[test]
 fn a_lone_replica_keeps_no_data_of_what_is_done() {
-    let mut consensus = elected();
-    said(&mut consensus, persisted(1, 1));
-    said(&mut consensus, state_persisted(1, 0));
+    let mut consensus = elected_single_voter();
+    run_turn(&mut consensus, persisted(1, 1));
+    run_turn(&mut consensus, state_persisted(1, 0));
     let data = batch(0, 1);
-    let proposal = In::Propose {
+    let proposal = ConsensusInput::Propose {
         group: GROUP,
         kind: EntryKind::Batch,
         base_offset: Offset(0),
         data: data.clone(),
     };
-    said(&mut consensus, proposal);
+    run_turn(&mut consensus, proposal);
     assert!(!data.is_unique());
-    said(&mut consensus, persisted(2, 1));
+    run_turn(&mut consensus, persisted(2, 1));
     assert!(data.is_unique());
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use corelog_base::{ColdSort, LogIndex, Member, Monotonic, NodeId};
+use corelog_base::{ColdSort, LogIndex, Monotonic, NodeId, RaftMember};
 use raft::RawNode;
 
-use crate::api::Standing;
+use crate::api::RaftStatus;
 use crate::configuration::Configuration;
-use crate::flow::Question;
-use crate::lost_state::PeerLoss;
-use crate::piggyback::Status;
-use crate::store::Store;
+use crate::flow::DeliveryCheck;
+use crate::lost_state::PeerRecovery;
+use crate::piggyback::MemberFlags;
+use crate::store::RaftStore;
 
 /// A limit on the time since a member last responded or caught up, with an allowance for the rare
 /// heartbeats of a quiesced group.
@@ -24,62 +24,62 @@ pub(crate) struct PeerTimeout {
 
 /// One member of a group, with the state that a leader tracks for it beside the progress in
 /// raft-rs.
-pub(crate) struct Peer/*>PeerState*/ {
-    pub(crate) member: Member,
+pub(crate) struct PeerState {
+    pub(crate) member: RaftMember,
     /// Whether the member votes. This includes the outgoing voters of a joint configuration.
     pub(crate) is_voter: bool,
     /// Whether the member is a voter once any joint configuration has ended.
-    pub(crate) stays/*>stays_voter*/: bool,
+    pub(crate) stays_voter: bool,
     /// The time of the member's last message, or the start of this leadership if that is later.
-    pub(crate) heard/*>last_contact*/: Monotonic,
+    pub(crate) last_contact: Monotonic,
     /// Whether no message has arrived from the member since its node was lost, or since this
     /// leadership began.
     pub(crate) is_silent: bool,
     /// The time at which the member's node last became unreachable while this replica led.
-    pub(crate) lost/*>disconnected_at*/: Option<Monotonic>,
+    pub(crate) disconnected_at: Option<Monotonic>,
     /// Whether the member's node has become reachable again. The member itself may not be running
     /// yet.
-    pub(crate) is_back/*>has_reconnected*/: bool,
+    pub(crate) has_reconnected: bool,
     /// The last time at which this leader saw the member hold all committed entries.
-    caught_up/*>caught_up_at*/: Option<Monotonic>,
+    caught_up_at: Option<Monotonic>,
     /// The highest commit index that was sent to the member.
-    pub(crate) told/*>commit_sent*/: u64,
+    pub(crate) commit_sent: u64,
     /// The state of the check whether earlier appends have reached the member. See `flow.rs`.
-    pub(crate) question/*>delivery_check*/: Question,
+    pub(crate) delivery_check: DeliveryCheck,
     /// The loss of state that the member has reported, and the progress of its recovery.
-    pub(crate) lost_state/*>recovery*/: PeerLoss,
+    pub(crate) recovery: PeerRecovery,
     /// The status flags from the member's last response.
-    pub(crate) status: Status,
+    pub(crate) status: MemberFlags,
     /// The time at which the member was last sent a snapshot.
-    pub(crate) offered/*>snapshot_sent_at*/: Option<Monotonic>,
+    pub(crate) snapshot_sent_at: Option<Monotonic>,
     /// The last entry covered by the snapshot that the member was sent. The leader retains all
     /// later entries, as if the member held this one.
-    pub(crate) begins/*>snapshot_index*/: Option<u64>,
+    pub(crate) snapshot_index: Option<u64>,
 }
 
-impl Peer {
-    fn new(member: Member, now: Monotonic) -> Self {
+impl PeerState {
+    fn new(member: RaftMember, now: Monotonic) -> Self {
         Self {
             member,
             is_voter: false,
-            stays: false,
-            heard: now,
+            stays_voter: false,
+            last_contact: now,
             is_silent: false,
-            lost: None,
-            is_back: false,
-            caught_up: None,
-            told: 0,
-            question: Question::None,
-            lost_state: PeerLoss::default(),
-            status: Status::default(),
-            offered: None,
-            begins: None,
+            disconnected_at: None,
+            has_reconnected: false,
+            caught_up_at: None,
+            commit_sent: 0,
+            delivery_check: DeliveryCheck::None,
+            recovery: PeerRecovery::default(),
+            status: MemberFlags::default(),
+            snapshot_sent_at: None,
+            snapshot_index: None,
         }
     }
 
     /// Returns whether this leader considers the member's node reachable.
-    pub(crate) fn is_there/*>is_reachable*/(&self) -> bool {
-        self.is_back || !self.is_silent
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.has_reconnected || !self.is_silent
     }
 
     /// Returns the duration of `timeout` for this member. A silent member gets no grace.
@@ -93,59 +93,59 @@ impl Peer {
 }
 
 /// The most replicas outside the configuration whose nodes are recorded for responses.
-const STRANGERS_MAX/*>NON_MEMBERS_MAX*/: usize = 16;
+const NON_MEMBERS_MAX: usize = 16;
 
 /// The current configuration of a group, with the liveness and health of each member.
-pub(crate) struct Members/*>GroupMembers*/ {
+pub(crate) struct GroupMembers {
     /// The id of the local replica.
-    me/*>local_id*/: u64,
+    local_id: u64,
     configuration: Configuration,
     /// All members, including the local replica. The voters come first, in order of preference.
-    pub(crate) all/*>peers*/: Vec<Peer>,
+    pub(crate) peers: Vec<PeerState>,
     /// The replicas outside the local configuration that may need a response, newest last. The
     /// local log ends before they joined, or after they left.
-    strangers/*>non_members*/: Vec<Member>,
+    non_members: Vec<RaftMember>,
     /// The time at which this replica last became the leader.
-    led_since/*>leader_since*/: Monotonic,
+    leader_since: Monotonic,
     /// The time of the leader's last tick, and the commit index at that time.
-    ticked/*>last_tick*/: (Monotonic, u64),
+    last_tick: (Monotonic, u64),
     /// The last entry held by all members that can catch up, as reported by the leader.
-    pub(crate) held/*>replicated_to_all*/: LogIndex,
+    pub(crate) replicated_to_all: LogIndex,
     /// Whether the local disk has little free space.
-    pub(crate) is_short/*>is_low_on_space*/: bool,
+    pub(crate) is_low_on_space: bool,
     /// Whether the local disk currently accepts no writes, because it hangs or is full.
-    pub(crate) is_stuck/*>is_disk_stuck*/: bool,
+    pub(crate) is_disk_stuck: bool,
     /// Whether some records of the local replica are corrupt.
     pub(crate) is_corrupt: bool,
     /// The round number that heartbeats carry. It increases on each tick: see `lease.rs`.
-    pub(crate) round/*>heartbeat_round*/: u64,
+    pub(crate) heartbeat_round: u64,
 }
 
-impl Members {
+impl GroupMembers {
     /// Starts to track the members of `configuration`. Replica `local_id` is one of them, or is
     /// about to join.
     ///
     /// # Errors
     /// If the configuration is invalid, or `local_id` is 0.
     pub(crate) fn new(local_id: u64, configuration: Configuration) -> Result<Self, String> {
-        configuration.check()?;
+        configuration.validate()?;
         if local_id == 0 {
             return Err("the local replica has the invalid id 0".to_owned());
         }
         let mut members = Self {
-            me: local_id,
+            local_id,
             configuration: Configuration::default(),
-            all: Vec::new(),
-            strangers: Vec::new(),
-            led_since: Monotonic(0),
-            ticked: (Monotonic(0), 0),
-            held: LogIndex(0),
-            is_short: false,
-            is_stuck: false,
+            peers: Vec::new(),
+            non_members: Vec::new(),
+            leader_since: Monotonic(0),
+            last_tick: (Monotonic(0), 0),
+            replicated_to_all: LogIndex(0),
+            is_low_on_space: false,
+            is_disk_stuck: false,
             is_corrupt: false,
-            round: 0,
+            heartbeat_round: 0,
         };
-        members.change(Monotonic(0), configuration);
+        members.set_configuration(Monotonic(0), configuration);
         Ok(members)
     }
 
@@ -154,137 +154,147 @@ impl Members {
     }
 
     /// Replaces the configuration, and keeps the tracked state of the members that remain.
-    pub(crate) fn change/*>set_configuration*/(&mut self, now: Monotonic, configuration: Configuration) {
-        let mut previous = std::mem::take(&mut self.all);
+    pub(crate) fn set_configuration(&mut self, now: Monotonic, configuration: Configuration) {
+        let mut previous = std::mem::take(&mut self.peers);
         for member in configuration.members() {
             let position = previous.iter().position(|peer| peer.member == member);
-            let mut peer = position.map_or_else(|| Peer::new(member, now), |position| previous.swap_remove(position));
-            peer.stays = configuration.voters.contains(&member);
-            peer.is_voter = peer.stays || configuration.before.contains(&member);
-            self.all.push(peer);
+            let mut peer = position.map_or_else(
+                || PeerState::new(member, now),
+                |position| previous.swap_remove(position),
+            );
+            peer.stays_voter = configuration.voters.contains(&member);
+            peer.is_voter = peer.stays_voter || configuration.outgoing_voters.contains(&member);
+            self.peers.push(peer);
         }
         // Removed members may keep sending messages until they receive the new configuration.
         for peer in previous {
-            self.meet(peer.member);
+            self.record_non_member(peer.member);
         }
         self.configuration = configuration;
     }
 
     /// Records the node of a replica outside the configuration, so that responses can reach it.
-    pub(crate) fn meet/*>record_non_member*/(&mut self, member: Member) {
+    pub(crate) fn record_non_member(&mut self, member: RaftMember) {
         if self.get(member.id).is_some() {
             return;
         }
-        self.strangers.retain(|other| other.id != member.id);
-        self.strangers.push(member);
-        if self.strangers.len() > STRANGERS_MAX {
-            self.strangers.remove(0);
+        self.non_members.retain(|other| other.id != member.id);
+        self.non_members.push(member);
+        if self.non_members.len() > NON_MEMBERS_MAX {
+            self.non_members.remove(0);
         }
     }
 
     /// Sorts the members by leader preference, which is the order of the target's `voters`.
     /// Learners come last.
-    pub(crate) fn prefer/*>sort_by_preference*/(&mut self, voters: &[Member]) {
-        let rank = |peer: &Peer| voters.iter().position(|voter| *voter == peer.member);
-        self.all
+    pub(crate) fn sort_by_preference(&mut self, voters: &[RaftMember]) {
+        let rank = |peer: &PeerState| voters.iter().position(|voter| *voter == peer.member);
+        self.peers
             .cold_sort_by_key(|peer| (!peer.is_voter, rank(peer).unwrap_or(usize::MAX)));
     }
 
     /// Returns whether the local replica is the group's only member.
-    pub(crate) fn is_lone/*>is_sole_member*/(&self) -> bool {
-        self.all.len() == 1 && self.all[0].member.id == self.me
+    pub(crate) fn is_sole_member(&self) -> bool {
+        self.peers.len() == 1 && self.peers[0].member.id == self.local_id
     }
 
     /// Returns the tracked state of the member with this replica id.
-    pub(crate) fn get(&self, id: u64) -> Option<&Peer> {
-        self.all.iter().find(|peer| peer.member.id == id)
+    pub(crate) fn get(&self, id: u64) -> Option<&PeerState> {
+        self.peers.iter().find(|peer| peer.member.id == id)
     }
 
     /// Returns the tracked state of the member with this replica id, for updating.
-    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut Peer> {
-        self.all.iter_mut().find(|peer| peer.member.id == id)
+    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut PeerState> {
+        self.peers.iter_mut().find(|peer| peer.member.id == id)
     }
 
     /// Returns replica `id` with its node, if it is a member or a recorded non-member.
-    pub(crate) fn member/*>locate*/(&self, id: u64) -> Option<Member> {
-        let non_member = || self.strangers.iter().find(|member| member.id == id);
+    pub(crate) fn locate(&self, id: u64) -> Option<RaftMember> {
+        let non_member = || self.non_members.iter().find(|member| member.id == id);
         let configured = self.get(id).map(|peer| peer.member);
         configured.or_else(|| non_member().copied())
     }
 
     /// Returns whether replica `id` has sent a message within `silence_max`. Always true for the
     /// local replica.
-    pub(crate) fn is_heard/*>is_responsive*/(&self, id: u64, now: Monotonic, silence_max: PeerTimeout) -> bool {
+    pub(crate) fn is_responsive(&self, id: u64, now: Monotonic, silence_max: PeerTimeout) -> bool {
         let peer = self.get(id);
-        let is_responsive =
-            |peer: &Peer| !peer.is_silent && now.since(peer.heard) <= peer.time_allowed(silence_max);
-        id == self.me || peer.is_some_and(is_responsive)
+        let is_responsive = |peer: &PeerState| {
+            !peer.is_silent && now.since(peer.last_contact) <= peer.time_allowed(silence_max)
+        };
+        id == self.local_id || peer.is_some_and(is_responsive)
     }
 
     /// Returns whether this leader and the voters that are not silent form a majority.
-    pub(crate) fn may_decide/*>has_responsive_majority*/(&self) -> bool {
-        let voters = self.all.iter().filter(|peer| peer.is_voter);
-        let (responsive, silent): (Vec<&Peer>, Vec<&Peer>) =
-            voters.partition(|peer| peer.member.id == self.me || !peer.is_silent);
+    pub(crate) fn has_responsive_majority(&self) -> bool {
+        let voters = self.peers.iter().filter(|peer| peer.is_voter);
+        let (responsive, silent): (Vec<&PeerState>, Vec<&PeerState>) =
+            voters.partition(|peer| peer.member.id == self.local_id || !peer.is_silent);
         responsive.len() > silent.len()
     }
 
     /// Returns the replica ids of the other members on `node`.
-    pub(crate) fn on/*>ids_on_node*/(&self, node: NodeId) -> impl Iterator<Item = u64> {
+    pub(crate) fn ids_on_node(&self, node: NodeId) -> impl Iterator<Item = u64> {
         let others = self.others().filter(move |peer| peer.member.node == node);
         others.map(|peer| peer.member.id)
     }
 
     /// Returns all members except the local replica, voters first.
-    pub(crate) fn others(&self) -> impl DoubleEndedIterator<Item = &Peer> {
-        self.all.iter().filter(|peer| peer.member.id != self.me)
+    pub(crate) fn others(&self) -> impl DoubleEndedIterator<Item = &PeerState> {
+        self.peers
+            .iter()
+            .filter(|peer| peer.member.id != self.local_id)
     }
 
     /// Resets the tracked state of all members, because the local replica has become the leader.
-    pub(crate) fn lead/*>reset_for_new_leader*/(&mut self, now: Monotonic, committed: u64) {
-        self.led_since = now;
-        self.ticked = (now, committed);
-        for peer in &mut self.all {
-            peer.heard = now;
+    pub(crate) fn reset_for_new_leader(&mut self, now: Monotonic, committed: u64) {
+        self.leader_since = now;
+        self.last_tick = (now, committed);
+        for peer in &mut self.peers {
+            peer.last_contact = now;
             peer.is_silent = true;
-            peer.caught_up = None;
-            peer.is_back = false;
-            peer.told = 0;
-            peer.question = Question::None;
-            peer.lost_state = PeerLoss::default();
-            peer.offered = None;
-            peer.begins = None;
+            peer.caught_up_at = None;
+            peer.has_reconnected = false;
+            peer.commit_sent = 0;
+            peer.delivery_check = DeliveryCheck::None;
+            peer.recovery = PeerRecovery::default();
+            peer.snapshot_sent_at = None;
+            peer.snapshot_index = None;
         }
     }
 
     /// Updates the time at which each member last held all committed entries. Called on each tick,
     /// and when the opening entry commits.
-    pub(crate) fn look/*>update_caught_up_times*/(&mut self, raw_node: &RawNode<Store>, now: Monotonic) {
-        for position in 0..self.all.len() {
-            self.all[position].caught_up = self.caught_up(&self.all[position], raw_node);
+    pub(crate) fn update_caught_up_times(&mut self, raw_node: &RawNode<RaftStore>, now: Monotonic) {
+        for position in 0..self.peers.len() {
+            self.peers[position].caught_up_at = self.caught_up_at(&self.peers[position], raw_node);
         }
-        self.ticked = (now, raw_node.raft.raft_log.committed);
+        self.last_tick = (now, raw_node.raft.raft_log.committed);
     }
 
     /// Returns the last time at which `peer` is known to have held all committed entries.
     ///
     /// Under steady load, the slowest member never holds all that is committed now. But it soon
     /// holds what was committed at the last tick, and then counts as caught up at that time.
-    fn caught_up/*>caught_up_at*/(&self, peer: &Peer, raw_node: &RawNode<Store>) -> Option<Monotonic> {
-        let matched = matched(raw_node, peer);
-        let (tick_time, committed_at_tick) = self.ticked;
+    fn caught_up_at(&self, peer: &PeerState, raw_node: &RawNode<RaftStore>) -> Option<Monotonic> {
+        let matched = match_index(raw_node, peer);
+        let (tick_time, committed_at_tick) = self.last_tick;
         if matched >= raw_node.raft.raft_log.committed {
-            peer.caught_up.max(Some(peer.heard))
-        } else if matched >= committed_at_tick && peer.heard >= tick_time {
-            peer.caught_up.max(Some(tick_time))
+            peer.caught_up_at.max(Some(peer.last_contact))
+        } else if matched >= committed_at_tick && peer.last_contact >= tick_time {
+            peer.caught_up_at.max(Some(tick_time))
         } else {
-            peer.caught_up
+            peer.caught_up_at
         }
     }
 
     /// Returns how many committed entries `peer` lacks, and when it last had all. Returns `None` if
     /// it lacks none.
-    pub(crate) fn lag(&self, peer: &Peer, raw_node: &RawNode<Store>) -> Option<(u64, Monotonic)> {
+    pub(crate) fn lag(
+        &self,
+        peer: &PeerState,
+        raw_node: &RawNode<RaftStore>,
+    ) -> Option<(u64, Monotonic)> {
         let progress = raw_node.raft.prs().get(peer.member.id)?;
         // If the member has acknowledged nothing to this leader, assume that it has all entries
         // before the next probe.
@@ -293,25 +303,29 @@ impl Members {
             matched => matched,
         };
         let missing = raw_node.raft.raft_log.committed.saturating_sub(last_index);
-        let since = || self.caught_up(peer, raw_node).unwrap_or(self.led_since);
+        let since = || {
+            self.caught_up_at(peer, raw_node)
+                .unwrap_or(self.leader_since)
+        };
         (missing > 0).then(|| (missing, since()))
     }
 
     /// Returns whether member `id` is intact and holds all that was committed at the last tick.
     /// Such a member can help to commit, or take over, at once.
-    pub(crate) fn is_close/*>is_caught_up*/(&self, raw_node: &RawNode<Store>, id: u64) -> bool {
-        self.get(id)
-            .is_some_and(|peer| peer.lost_state.is_intact() && matched(raw_node, peer) >= self.ticked.1)
+    pub(crate) fn is_caught_up(&self, raw_node: &RawNode<RaftStore>, id: u64) -> bool {
+        self.get(id).is_some_and(|peer| {
+            peer.recovery.is_intact() && match_index(raw_node, peer) >= self.last_tick.1
+        })
     }
 
     /// Returns the status flags that member `id` last reported. For the local replica, returns its
     /// own corruption and disk flags.
-    fn health(&self, id: u64) -> Status {
-        if id == self.me {
-            Status {
+    fn health(&self, id: u64) -> MemberFlags {
+        if id == self.local_id {
+            MemberFlags {
                 is_corrupt: self.is_corrupt,
-                is_stuck: self.is_stuck,
-                ..Status::default()
+                is_disk_stuck: self.is_disk_stuck,
+                ..MemberFlags::default()
             }
         } else {
             self.get(id).map(|peer| peer.status).unwrap_or_default()
@@ -325,32 +339,32 @@ impl Members {
 
     /// Returns whether the local disk is stuck, and a voter with a working disk could take over
     /// now.
-    pub(crate) fn is_outdone/*>has_healthier_successor*/(&self, raw_node: &RawNode<Store>) -> bool {
-        let can_take_over = |peer: &Peer| {
-            let is_healthy = peer.stays && !peer.is_silent && !peer.status.is_stuck;
-            is_healthy && self.is_close(raw_node, peer.member.id)
+    pub(crate) fn has_healthier_successor(&self, raw_node: &RawNode<RaftStore>) -> bool {
+        let can_take_over = |peer: &PeerState| {
+            let is_healthy = peer.stays_voter && !peer.is_silent && !peer.status.is_disk_stuck;
+            is_healthy && self.is_caught_up(raw_node, peer.member.id)
         };
-        self.is_stuck && self.others().any(can_take_over)
+        self.is_disk_stuck && self.others().any(can_take_over)
     }
 
     /// Returns the id of the best next leader among the intact voters that responded within
     /// `silence_max`. The criteria are, in order: caught up, working disk, no corruption, longest
     /// log, and preference.
-    pub(crate) fn furthest/*>best_successor*/(
+    pub(crate) fn best_successor(
         &self,
-        raw_node: &RawNode<Store>,
+        raw_node: &RawNode<RaftStore>,
         now: Monotonic,
         silence_max: PeerTimeout,
     ) -> Option<u64> {
         let eligible = self.others().filter(|peer| {
-            let is_responsive = now.since(peer.heard) <= peer.time_allowed(silence_max);
-            peer.stays && peer.lost_state.is_intact() && is_responsive
+            let is_responsive = now.since(peer.last_contact) <= peer.time_allowed(silence_max);
+            peer.stays_voter && peer.recovery.is_intact() && is_responsive
         });
-        let fitness = |peer: &&Peer| {
+        let fitness = |peer: &&PeerState| {
             let status = peer.status;
-            let is_caught_up = self.is_close(raw_node, peer.member.id);
-            let health = (!status.is_stuck, !status.is_corrupt);
-            (is_caught_up, health, matched(raw_node, peer))
+            let is_caught_up = self.is_caught_up(raw_node, peer.member.id);
+            let health = (!status.is_disk_stuck, !status.is_corrupt);
+            (is_caught_up, health, match_index(raw_node, peer))
         };
         // `max_by_key` returns the last of equals, so the reversal picks the preferred voter.
         let best = eligible.rev().max_by_key(fitness);
@@ -359,44 +373,46 @@ impl Members {
 
     /// Returns the last entry that all other members hold, ignoring those that need a snapshot
     /// anyway. Returns `u64::MAX` if no member is left.
-    pub(crate) fn held_by_others/*>replicated_to_others*/(&self, raw_node: &RawNode<Store>) -> LogIndex {
+    pub(crate) fn replicated_to_others(&self, raw_node: &RawNode<RaftStore>) -> LogIndex {
         // A member whose log ends before our start needs a snapshot wherever the start moves,
         // unless it was already sent one. The log of a member that has not responded to this leader
         // is unknown, so entries are retained for it.
-        let start = raw_node.store().start().0;
-        let last_index_of = |peer: &Peer| holds(raw_node, peer).max(peer.begins.unwrap_or(0));
-        let needs_snapshot = |peer: &Peer| {
+        let start = raw_node.store().start_index().0;
+        let last_index_of = |peer: &PeerState| {
+            estimated_last_index(raw_node, peer).max(peer.snapshot_index.unwrap_or(0))
+        };
+        let needs_snapshot = |peer: &PeerState| {
             let last_index = last_index_of(peer);
-            last_index + 1 < start && (last_index > 0 || !peer.lost_state.is_intact())
+            last_index + 1 < start && (last_index > 0 || !peer.recovery.is_intact())
         };
         let waited_for = self
             .others()
-            .filter(|peer| peer.lost_state.may_recover() && !needs_snapshot(peer));
+            .filter(|peer| peer.recovery.may_recover() && !needs_snapshot(peer));
         LogIndex(waited_for.map(last_index_of).min().unwrap_or(u64::MAX))
     }
 
     /// Returns the last entry that is durable on a quorum of voters that are not corrupt and have
     /// lost nothing.
-    pub(crate) fn held_by_sound_quorum/*>replicated_to_intact_quorum*/(&self, raw_node: &RawNode<Store>) -> LogIndex {
+    pub(crate) fn replicated_to_intact_quorum(&self, raw_node: &RawNode<RaftStore>) -> LogIndex {
         let intact_index = |id| {
             let intact = self
                 .get(id)
-                .filter(|peer| peer.lost_state.is_intact() && !self.is_corrupt(id));
-            intact.map_or(0, |peer| matched(raw_node, peer))
+                .filter(|peer| peer.recovery.is_intact() && !self.is_corrupt(id));
+            intact.map_or(0, |peer| match_index(raw_node, peer))
         };
         let is_on_quorum = |index: &u64| {
             self.configuration()
                 .has_quorum(|voter| intact_index(voter.id) >= *index)
         };
-        let indexes = self.all.iter().map(|peer| intact_index(peer.member.id));
+        let indexes = self.peers.iter().map(|peer| intact_index(peer.member.id));
         LogIndex(indexes.filter(is_on_quorum).max().unwrap_or(0))
     }
 
     /// Returns the last entry that is durable on `count` voters, or on all voters if there are
     /// fewer.
-    pub(crate) fn held_by/*>replicated_to*/(&self, raw_node: &RawNode<Store>, count: usize) -> LogIndex {
-        let voters = self.all.iter().filter(|peer| peer.is_voter);
-        let mut indexes: Vec<u64> = voters.map(|peer| matched(raw_node, peer)).collect();
+    pub(crate) fn replicated_to(&self, raw_node: &RawNode<RaftStore>, count: usize) -> LogIndex {
+        let voters = self.peers.iter().filter(|peer| peer.is_voter);
+        let mut indexes: Vec<u64> = voters.map(|peer| match_index(raw_node, peer)).collect();
         indexes.sort_unstable_by(|a, b| b.cmp(a));
         indexes.truncate(count);
         LogIndex(indexes.last().copied().unwrap_or(0))
@@ -404,29 +420,29 @@ impl Members {
 
     /// Returns the status of every voter as the leader sees it. A voter is in sync if it is intact
     /// and has caught up within `lag_max`.
-    pub(crate) fn standings/*>voter_statuses*/(
+    pub(crate) fn voter_statuses(
         &self,
-        raw_node: &RawNode<Store>,
+        raw_node: &RawNode<RaftStore>,
         now: Monotonic,
         lag_max: PeerTimeout,
-    ) -> impl Iterator<Item = Standing> {
-        let voters = self.all.iter().filter(|peer| peer.is_voter);
+    ) -> impl Iterator<Item = RaftStatus> {
+        let voters = self.peers.iter().filter(|peer| peer.is_voter);
         voters.map(move |peer| {
-            let caught_up = self.caught_up(peer, raw_node);
+            let caught_up = self.caught_up_at(peer, raw_node);
             let lag_max = peer.time_allowed(lag_max);
-            let is_in_sync = peer.member.id == self.me
-                || peer.lost_state.is_intact()
+            let is_in_sync = peer.member.id == self.local_id
+                || peer.recovery.is_intact()
                     && caught_up.is_some_and(|time| now.since(time) <= lag_max);
-            Standing {
+            RaftStatus {
                 member: peer.member,
-                behind_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.led_since)),
-                back_since: peer
-                    .lost
-                    .filter(|lost_at| peer.is_there() && caught_up.is_none_or(|time| time <= *lost_at)),
-                is_away: peer.member.id != self.me && !peer.is_there(),
-                has_forgotten: !peer.lost_state.is_intact(),
+                out_of_sync_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.leader_since)),
+                rejoining_since: peer.disconnected_at.filter(|lost_at| {
+                    peer.is_reachable() && caught_up.is_none_or(|time| time <= *lost_at)
+                }),
+                is_unreachable: peer.member.id != self.local_id && !peer.is_reachable(),
+                is_recovering: !peer.recovery.is_intact(),
                 is_corrupt: self.is_corrupt(peer.member.id),
-                is_stuck: self.health(peer.member.id).is_stuck,
+                is_disk_stuck: self.health(peer.member.id).is_disk_stuck,
             }
         })
     }
@@ -434,16 +450,16 @@ impl Members {
 
 /// Returns the last entry of the leader's log that `peer` is taken to have. After a loss, its
 /// acknowledgements no longer count, so this is the end of the log that it reported.
-fn holds/*>estimated_last_index*/(raw_node: &RawNode<Store>, peer: &Peer) -> u64 {
+fn estimated_last_index(raw_node: &RawNode<RaftStore>, peer: &PeerState) -> u64 {
     let progress = raw_node.raft.prs().get(peer.member.id);
     progress.map_or(0, |progress| match progress.matched {
-        0 if !peer.lost_state.is_intact() => progress.next_idx.saturating_sub(1),
+        0 if !peer.recovery.is_intact() => progress.next_idx.saturating_sub(1),
         matched => matched,
     })
 }
 
 /// Returns Raft's match index: the last entry of the leader's log that is durable on `peer`.
-fn matched/*>match_index*/(raw_node: &RawNode<Store>, peer: &Peer) -> u64 {
+fn match_index(raw_node: &RawNode<RaftStore>, peer: &PeerState) -> u64 {
     let progress = raw_node.raft.prs().get(peer.member.id);
     progress.map_or(0, |progress| progress.matched)
 }

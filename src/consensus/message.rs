@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 2 |
-//! | 1 | kind: its position in [`KINDS`] |
+//! | 1 | kind: its position in [`WIRE_MESSAGE_TYPES`] |
 //! | 1 | flags: bit 0 is *reject*, the others 0 |
 //! | 1 | 0 |
 //! | 4 | number of entries |
@@ -36,23 +36,23 @@
 //! support for snapshots are sent one.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{Gathered, GroupId, LogIndex, NodeId, crc32c, crc32c_combine};
+use corelog_base::{GatheredBytes, GroupId, LogIndex, NodeId, crc32c, crc32c_combine};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
-use crate::piggyback::{FromLeader, FromMember, Piggyback, Strain};
+use crate::piggyback::{LeaderPiggyback, MemberPiggyback, Piggyback, ProducerLoad};
 
 /// The format version of a Raft message.
 const VERSION: u8 = 2;
 /// The size of a message without its context and entries.
 const HEADER_BYTES: usize = 120;
 /// The encoded size of an entry without its context and data.
-const ENTRY_BYTES/*>ENTRY_HEADER_BYTES*/: usize = 24;
+const ENTRY_HEADER_BYTES: usize = 24;
 /// The smallest entry data that is sent without copying. Copying shorter data costs less than
 /// counting, checksumming and sending one more part.
 const GATHERED_BYTES_MIN: usize = 2048;
 /// The position in a record batch at which its CRC32C field ends. The checksum covers all bytes
 /// from here on.
-const BATCH_SUMMED_AT/*>BATCH_CRC_END*/: usize = 21;
+const BATCH_CRC_END: usize = 21;
 
 /// A Raft message between two replicas of one group.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,11 +72,11 @@ pub struct PeerMessage {
 
 /// The error for bytes that are not a valid Raft message of a supported version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MessageError/*>MessageDecodeError*/;
+pub struct MessageDecodeError;
 
 /// The message types that are sent between nodes. A type's position is its number on the wire, so
 /// the order must never change.
-pub(crate) const KINDS/*>WIRE_MESSAGE_TYPES*/: [MessageType; 10] = [
+pub(crate) const WIRE_MESSAGE_TYPES: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgRequestVote,
@@ -103,15 +103,15 @@ impl PeerMessage {
 
     /// Returns the fields that a leader has piggybacked, or defaults if the message is not a
     /// leader's.
-    pub(crate) fn of_leader/*>leader_piggyback*/(&self) -> FromLeader {
+    pub(crate) fn leader_piggyback(&self) -> LeaderPiggyback {
         match self.piggyback {
             Piggyback::Leader(leader) => leader,
-            Piggyback::Member(_) => FromLeader::default(),
+            Piggyback::Member(_) => LeaderPiggyback::default(),
         }
     }
 
     /// Returns the status and loss that the sender reports, or `None` for a leader's message.
-    pub(crate) fn of_member/*>member_piggyback*/(&self) -> Option<FromMember> {
+    pub(crate) fn member_piggyback(&self) -> Option<MemberPiggyback> {
         match self.piggyback {
             Piggyback::Leader(_) => None,
             Piggyback::Member(member) => Some(member),
@@ -120,7 +120,7 @@ impl PeerMessage {
 
     /// Sets the piggybacked fields from their three words on the wire.
     #[cfg(test)]
-    pub(crate) fn with_words/*>with_piggyback_words*/(mut self, words: [u64; 3]) -> Self {
+    pub(crate) fn with_piggyback_words(mut self, words: [u64; 3]) -> Self {
         self.piggyback = Piggyback::decode(words, &mut self.raft);
         self
     }
@@ -128,7 +128,7 @@ impl PeerMessage {
     /// Records the node that the message came from. Responses go there if the sender is not a known
     /// member yet.
     #[must_use]
-    pub fn from_node/*>with_sender*/(self, node: NodeId) -> Self {
+    pub fn with_sender(self, node: NodeId) -> Self {
         Self {
             sender: Some(node),
             ..self
@@ -143,7 +143,7 @@ impl PeerMessage {
     ///
     /// These messages may be long, and must keep their order. An empty append that overtakes others
     /// is rejected, and the leader then resends all of them.
-    pub fn is_of_log/*>is_append_or_snapshot*/(&self) -> bool {
+    pub fn is_append_or_snapshot(&self) -> bool {
         let kind = self.raft.get_msg_type();
         matches!(kind, MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
@@ -165,14 +165,14 @@ impl PeerMessage {
 
     /// Returns the sender's node and the producer load that it reports, or `None` for a leader's
     /// message.
-    pub fn strain/*>sender_load*/(&self) -> Option<(NodeId, Strain)> {
-        Some((self.sender?, self.of_member()?.status.strain))
+    pub fn sender_load(&self) -> Option<(NodeId, ProducerLoad)> {
+        Some((self.sender?, self.member_piggyback()?.status.load))
     }
 
     /// Sets the producer load that this node reports. Has no effect on a leader's message.
-    pub fn set_strain/*>set_load*/(&mut self, load: Strain) {
+    pub fn set_load(&mut self, load: ProducerLoad) {
         if let Piggyback::Member(member) = &mut self.piggyback {
-            member.status.strain = load;
+            member.status.load = load;
         }
     }
 
@@ -205,17 +205,17 @@ impl PeerMessage {
     ///
     /// A resent batch must be read. If it had changed in memory, no follower would ever accept a
     /// message with its old checksum.
-    pub(crate) fn note_proposed/*>mark_newly_proposed*/(&mut self, from: LogIndex) {
+    pub(crate) fn mark_newly_proposed(&mut self, from: LogIndex) {
         self.proposed_from = Some(from);
     }
 
     /// Returns the CRC32C of an entry's data, derived from the checksum in a newly proposed batch.
     /// Returns `None` for other entries.
-    fn known_sum/*>precomputed_crc*/(&self, entry: &RaftEntry) -> Option<u32> {
+    fn precomputed_crc(&self, entry: &RaftEntry) -> Option<u32> {
         let is_batch = entry.get_entry_type() == EntryType::EntryNormal && entry.context.is_empty();
         self.proposed_from
             .filter(|from| is_batch && from.0 <= entry.index)?;
-        let (head, covered) = entry.data.split_at_checked(BATCH_SUMMED_AT)?;
+        let (head, covered) = entry.data.split_at_checked(BATCH_CRC_END)?;
         let crc = u32::from_be_bytes(*head.last_chunk()?);
         Some(crc32c_combine(crc32c(head), crc, covered.len() as u64))
     }
@@ -225,7 +225,7 @@ impl PeerMessage {
     ///
     /// # Panics
     /// If the message type is local to raft-rs, or an entry has 4 GiB or more.
-    pub fn encode(&self, prefix: &[u8]) -> Gathered {
+    pub fn encode(&self, prefix: &[u8]) -> GatheredBytes {
         let raft = &self.raft;
         let is_copied = |entry: &RaftEntry| entry.data.len() < GATHERED_BYTES_MIN;
         let copied_bytes = |entry| {
@@ -238,17 +238,18 @@ impl PeerMessage {
         let entry_sizes = raft
             .entries
             .iter()
-            .map(|entry| ENTRY_BYTES + entry.context.len() + copied_bytes(entry));
-        let capacity = prefix.len() + HEADER_BYTES + raft.context.len() + entry_sizes.sum::<usize>();
+            .map(|entry| ENTRY_HEADER_BYTES + entry.context.len() + copied_bytes(entry));
+        let capacity =
+            prefix.len() + HEADER_BYTES + raft.context.len() + entry_sizes.sum::<usize>();
         let mut buffer = BytesMut::with_capacity(capacity);
-        let mut parts = Gathered::default();
+        let mut parts = GatheredBytes::default();
         buffer.put_slice(prefix);
         self.encode_header(&mut buffer);
         for entry in raft.entries.iter() {
             buffer.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
-            buffer.put_u8(length(entry.context.len()));
+            buffer.put_u8(narrow_length(entry.context.len()));
             buffer.put_u16_le(0);
-            buffer.put_u32_le(length(entry.data.len()));
+            buffer.put_u32_le(narrow_length(entry.data.len()));
             buffer.put_u64_le(entry.term);
             buffer.put_u64_le(entry.index);
             buffer.put_slice(&entry.context);
@@ -257,8 +258,8 @@ impl PeerMessage {
                 continue;
             }
             parts.push(buffer.split().freeze());
-            match self.known_sum(entry) {
-                Some(crc) => parts.push_summed(entry.data.clone(), crc),
+            match self.precomputed_crc(entry) {
+                Some(crc) => parts.push_with_crc(entry.data.clone(), crc),
                 None => parts.push(entry.data.clone()),
             }
         }
@@ -271,13 +272,15 @@ impl PeerMessage {
     /// Writes the fixed header and the context of the message to `buffer`.
     fn encode_header(&self, buffer: &mut BytesMut) {
         let raft = &self.raft;
-        let kind = KINDS.iter().position(|known_kind| *known_kind == raft.get_msg_type());
+        let kind = WIRE_MESSAGE_TYPES
+            .iter()
+            .position(|known_kind| *known_kind == raft.get_msg_type());
         let kind = kind.expect("only message types with a wire number are sent");
         buffer.put_u8(VERSION);
-        buffer.put_u8(length(kind));
+        buffer.put_u8(narrow_length(kind));
         buffer.put_u8(u8::from(raft.reject));
         buffer.put_u8(0);
-        buffer.put_u32_le(length(raft.entries.len()));
+        buffer.put_u32_le(narrow_length(raft.entries.len()));
         let [reject_hint, word_1, word_2, word_3] = self.piggyback.encode(raft);
         for word in [
             self.group.0,
@@ -297,7 +300,7 @@ impl PeerMessage {
         }
         buffer.put_u32_le(u32::try_from(raft.priority).unwrap_or(0));
         buffer.put_u64_le(0);
-        buffer.put_u32_le(length(raft.context.len()));
+        buffer.put_u32_le(narrow_length(raft.context.len()));
         buffer.put_slice(&raft.context);
     }
 
@@ -306,17 +309,19 @@ impl PeerMessage {
     ///
     /// # Errors
     /// If the bytes are not exactly one valid message of a supported version.
-    pub fn decode(mut bytes: Bytes) -> Result<Self, MessageError> {
+    pub fn decode(mut bytes: Bytes) -> Result<Self, MessageDecodeError> {
         if bytes.len() < HEADER_BYTES || bytes.get_u8() != VERSION {
-            return Err(MessageError);
+            return Err(MessageDecodeError);
         }
         let mut raft = Message::default();
-        let kind = KINDS.get(usize::from(bytes.get_u8())).ok_or(MessageError)?;
+        let kind = WIRE_MESSAGE_TYPES
+            .get(usize::from(bytes.get_u8()))
+            .ok_or(MessageDecodeError)?;
         raft.set_msg_type(*kind);
         let flags = bytes.get_u8();
         let reserved = bytes.get_u8();
         if flags > 1 || reserved != 0 {
-            return Err(MessageError);
+            return Err(MessageDecodeError);
         }
         raft.reject = flags == 1;
         let entry_count = bytes.get_u32_le();
@@ -333,25 +338,26 @@ impl PeerMessage {
         let piggyback = Piggyback::decode(words, &mut raft);
         raft.priority = i64::from(bytes.get_u32_le());
         if bytes.get_u64_le() != 0 {
-            return Err(MessageError);
+            return Err(MessageDecodeError);
         }
         let context_bytes = bytes.get_u32_le();
-        raft.context = take(&mut bytes, context_bytes)?;
-        raft.entries = Vec::with_capacity((entry_count as usize).min(bytes.len() / ENTRY_BYTES)).into();
+        raft.context = take_bytes(&mut bytes, context_bytes)?;
+        raft.entries =
+            Vec::with_capacity((entry_count as usize).min(bytes.len() / ENTRY_HEADER_BYTES)).into();
         let mut previous_index = raft.index;
         let mut previous_term = raft.log_term;
         for _ in 0..entry_count {
             let entry = decode_entry(&mut bytes)?;
             let follows = previous_index.checked_add(1) == Some(entry.index);
             if !follows || entry.term < previous_term.max(1) || entry.term > raft.term {
-                return Err(MessageError);
+                return Err(MessageDecodeError);
             }
             previous_index = entry.index;
             previous_term = entry.term;
             raft.entries.push(entry);
         }
         if !bytes.is_empty() {
-            return Err(MessageError);
+            return Err(MessageDecodeError);
         }
         Ok(Self {
             group,
@@ -364,40 +370,40 @@ impl PeerMessage {
 }
 
 /// Decodes one entry from the front of `bytes`, without copying its data.
-fn decode_entry(bytes: &mut Bytes) -> Result<RaftEntry, MessageError> {
-    if bytes.len() < ENTRY_BYTES {
-        return Err(MessageError);
+fn decode_entry(bytes: &mut Bytes) -> Result<RaftEntry, MessageDecodeError> {
+    if bytes.len() < ENTRY_HEADER_BYTES {
+        return Err(MessageDecodeError);
     }
     let mut entry = RaftEntry::default();
     entry.set_entry_type(match bytes.get_u8() {
         0 => EntryType::EntryNormal,
         1 => EntryType::EntryConfChangeV2,
-        _ => return Err(MessageError),
+        _ => return Err(MessageDecodeError),
     });
     let context_bytes = bytes.get_u8();
     if bytes.get_u16_le() != 0 {
-        return Err(MessageError);
+        return Err(MessageDecodeError);
     }
     let data_bytes = bytes.get_u32_le();
     entry.term = bytes.get_u64_le();
     entry.index = bytes.get_u64_le();
-    entry.context = take(bytes, u32::from(context_bytes))?;
-    entry.data = take(bytes, data_bytes)?;
+    entry.context = take_bytes(bytes, u32::from(context_bytes))?;
+    entry.data = take_bytes(bytes, data_bytes)?;
     Ok(entry)
 }
 
 /// Splits `count` bytes off the front of `bytes`, or fails if there are fewer.
-fn take/*>take_bytes*/(bytes: &mut Bytes, count: u32) -> Result<Bytes, MessageError> {
-    let count = usize::try_from(count).map_err(|_| MessageError)?;
+fn take_bytes(bytes: &mut Bytes, count: u32) -> Result<Bytes, MessageDecodeError> {
+    let count = usize::try_from(count).map_err(|_| MessageDecodeError)?;
     if count > bytes.len() {
-        return Err(MessageError);
+        return Err(MessageDecodeError);
     }
     Ok(bytes.split_to(count))
 }
 
 /// Converts a length in an outgoing message to the width of its field, and panics if it doesn't
 /// fit.
-fn length/*>narrow_length*/<T: TryFrom<usize>>(length: usize) -> T {
+fn narrow_length<T: TryFrom<usize>>(length: usize) -> T {
     let narrow = T::try_from(length).ok();
     narrow.expect("an outgoing message is bounded by MESSAGE_BYTES_MAX and one batch")
 }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex, Random, crc32c};
-use corelog_fuzz::{Counting, Fuzz, Seed};
+use corelog_fuzz::{CountingAllocator, Fuzz, Seed};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
 use crate::PeerMessage;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn entry(term: u64, index: u64, context: &'static [u8], data: Vec<u8>) -> RaftEntry {
     RaftEntry {
@@ -21,7 +21,7 @@ fn entry(term: u64, index: u64, context: &'static [u8], data: Vec<u8>) -> RaftEn
 }
 
 /// Returns an append with three entries of different sizes.
-fn sample/*>sample_append*/() -> PeerMessage {
+fn sample_append() -> PeerMessage {
     let mut raft = Message::default();
     raft.set_msg_type(MessageType::MsgAppend);
     raft.from = 1;
@@ -37,10 +37,10 @@ fn sample/*>sample_append*/() -> PeerMessage {
         raft.entries
             .push(entry(6, 41 + u64::from(i), b"123456789", data));
     }
-    PeerMessage::new(GroupId(9), raft).with_words([38, 77, 43])
+    PeerMessage::new(GroupId(9), raft).with_piggyback_words([38, 77, 43])
 }
 
-fn joined/*>encode_to_bytes*/(message: &PeerMessage) -> Bytes {
+fn encode_to_bytes(message: &PeerMessage) -> Bytes {
     Bytes::from(message.encode(&[]).concat())
 }
 
@@ -62,7 +62,7 @@ fn golden_bytes() {
     change.set_entry_type(EntryType::EntryConfChangeV2);
     raft.entries.push(change);
     raft.priority = 12;
-    let message = PeerMessage::new(GroupId(0x0102), raft).with_words([9, 10, 11]);
+    let message = PeerMessage::new(GroupId(0x0102), raft).with_piggyback_words([9, 10, 11]);
     let mut golden = vec![2, 1, 1, 0, 1, 0, 0, 0];
     for word in [0x0102u64, 1, 2, 4, 3, 5, 6, 7, 8, 9, 10, 11] {
         golden.extend(word.to_le_bytes());
@@ -74,7 +74,7 @@ fn golden_bytes() {
     golden.extend(3u64.to_le_bytes());
     golden.extend(6u64.to_le_bytes());
     golden.extend(b"kdata");
-    assert_eq!(joined(&message), golden);
+    assert_eq!(encode_to_bytes(&message), golden);
     assert_eq!(PeerMessage::decode(Bytes::from(golden)), Ok(message));
 }
 
@@ -96,24 +96,24 @@ fn the_numbers_of_kinds_are_frozen() {
     for (number, kind) in kinds.into_iter().enumerate() {
         let mut raft = Message::default();
         raft.set_msg_type(kind);
-        let bytes = joined(&PeerMessage::new(GroupId(1), raft));
+        let bytes = encode_to_bytes(&PeerMessage::new(GroupId(1), raft));
         assert_eq!(usize::from(bytes[1]), number);
     }
-    let mut unknown = joined(&sample()).to_vec();
+    let mut unknown = encode_to_bytes(&sample_append()).to_vec();
     unknown[1] = 10;
     assert!(PeerMessage::decode(Bytes::from(unknown)).is_err());
 }
 
 #[test]
 fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
-    let bytes = joined(&sample());
+    let bytes = encode_to_bytes(&sample_append());
     let inside = |part: &Bytes, buffer: &Bytes| {
         let part = part.as_ptr_range();
         let buffer = buffer.as_ptr_range();
         buffer.start <= part.start && part.end <= buffer.end
     };
     let message = PeerMessage::decode(bytes.clone()).unwrap();
-    assert_eq!(message, sample());
+    assert_eq!(message, sample_append());
     let parts = message.encode(&[]);
     assert_eq!(parts.concat(), bytes);
     assert!(inside(&message.raft.entries[2].data, &bytes));
@@ -129,7 +129,7 @@ fn batch(bytes: usize) -> Vec<u8> {
 
 #[test]
 fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
-    let mut message = sample();
+    let mut message = sample_append();
     let mut changed = batch(5000);
     changed[4000] ^= 1;
     let data = [
@@ -143,7 +143,7 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
     for ((index, data), context) in (44..).zip(data).zip(contexts) {
         message.raft.entries.push(entry(7, index, context, data));
     }
-    message.note_proposed(LogIndex(45));
+    message.mark_newly_proposed(LogIndex(45));
     let parts = message.encode(b"prefix");
     let encoded = parts.concat();
     assert_eq!(parts.crc(), crc32c(&encoded));
@@ -156,7 +156,7 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
 
 #[test]
 fn every_cut_and_every_tail_is_refused() {
-    let bytes = joined(&sample());
+    let bytes = encode_to_bytes(&sample_append());
     for cut in 0..bytes.len() {
         assert!(
             PeerMessage::decode(bytes.slice(..cut)).is_err(),
@@ -176,16 +176,19 @@ fn entries_must_follow_each_other() {
         |raft| raft.term = 5,
     ];
     for (number, break_it) in breaks.into_iter().enumerate() {
-        let mut message = sample();
+        let mut message = sample_append();
         break_it(&mut message.raft);
-        assert!(PeerMessage::decode(joined(&message)).is_err(), "{number}");
+        assert!(
+            PeerMessage::decode(encode_to_bytes(&message)).is_err(),
+            "{number}"
+        );
     }
 }
 
 /// Any accepted mutant must encode back to exactly the same bytes.
 #[test]
 fn mutations_never_panic_and_never_alias() {
-    let bytes = joined(&sample());
+    let bytes = encode_to_bytes(&sample_append());
     let mut random = Random::new(1);
     let mut accepted = 0;
     for _ in 0..50_000 {
@@ -196,7 +199,7 @@ fn mutations_never_panic_and_never_alias() {
         }
         let mutated = Bytes::from(mutated);
         if let Ok(message) = PeerMessage::decode(mutated.clone()) {
-            assert_eq!(joined(&message), mutated);
+            assert_eq!(encode_to_bytes(&message), mutated);
             accepted += 1;
         }
     }
@@ -214,7 +217,7 @@ fn random_bytes_never_panic() {
         }
         let bytes = Bytes::from(bytes);
         if let Ok(message) = PeerMessage::decode(bytes.clone()) {
-            assert_eq!(joined(&message), bytes);
+            assert_eq!(encode_to_bytes(&message), bytes);
         }
     }
 }
@@ -223,20 +226,24 @@ fn random_bytes_never_panic() {
 fn mutations() {
     let mut empty = Message::default();
     empty.set_msg_type(MessageType::MsgHeartbeat);
-    let mut change = sample();
+    let mut change = sample_append();
     for entry in change.raft.entries.iter_mut() {
         entry.set_entry_type(EntryType::EntryConfChangeV2);
     }
-    let messages = [sample(), change, PeerMessage::new(GroupId(1), empty)];
+    let messages = [sample_append(), change, PeerMessage::new(GroupId(1), empty)];
     let seeds = messages.map(|message| Seed {
         label: "message".into(),
-        bytes: joined(&message).to_vec(),
+        bytes: encode_to_bytes(&message).to_vec(),
     });
     let mut accepted = 0;
     Fuzz::from_env(1).run("peer message", &seeds, |bytes| {
         if let Ok(message) = PeerMessage::decode(Bytes::copy_from_slice(bytes)) {
             accepted += 1;
-            assert_eq!(joined(&message), bytes, "one form for each message");
+            assert_eq!(
+                encode_to_bytes(&message),
+                bytes,
+                "one form for each message"
+            );
         }
     });
     assert!(accepted > 3, "no mutant was accepted");

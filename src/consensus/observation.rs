@@ -26,9 +26,9 @@ pub enum ElectionReason {
 pub struct FollowerLag {
     pub node: NodeId,
     /// The number of committed entries that the member lacks.
-    pub entries/*>missing_entries*/: u64,
+    pub missing_entries: u64,
     /// The number of entries in the leader's log.
-    pub of_entries/*>total_entries*/: u64,
+    pub total_entries: u64,
     /// The time since the member last held all committed entries.
     pub time: Duration,
 }
@@ -37,29 +37,33 @@ impl Consensus {
     /// Returns the reason for the last campaign of the group's local replica.
     pub fn election_reason(&self, group: GroupId) -> ElectionReason {
         let engine = self.groups.get(&group);
-        engine.map_or_else(ElectionReason::default, |engine| engine.elected_for)
+        engine.map_or_else(ElectionReason::default, |engine| engine.election_reason)
     }
 
     /// Returns the lag of each voter and learner that lacks committed entries. Empty unless this
     /// replica leads.
-    pub fn lags/*>follower_lags*/(&self, group: GroupId, now: Monotonic) -> impl Iterator<Item = FollowerLag> {
-        let engine = self.groups.get(&group).filter(|engine| engine.leads());
+    pub fn follower_lags(
+        &self,
+        group: GroupId,
+        now: Monotonic,
+    ) -> impl Iterator<Item = FollowerLag> {
+        let engine = self.groups.get(&group).filter(|engine| engine.is_leader());
         engine.into_iter().flat_map(move |engine| {
-            let store = engine.node.store();
-            let total_entries = (store.last().0.0 + 1).saturating_sub(store.start().0);
+            let store = engine.raw_node.store();
+            let total_entries = (store.last_entry().0.0 + 1).saturating_sub(store.start_index().0);
             // The members of a quiesced group rarely respond, so the idle time is not lag.
-            let was_quiesced = !engine.patience(now).is_zero();
+            let was_quiesced = !engine.quiescence_grace(now).is_zero();
             engine.members.others().filter_map(move |peer| {
-                let (missing, since) = engine.members.lag(peer, &engine.node)?;
-                let time = if was_quiesced && peer.is_there() {
+                let (missing, since) = engine.members.lag(peer, &engine.raw_node)?;
+                let time = if was_quiesced && peer.is_reachable() {
                     Duration::ZERO
                 } else {
                     now.since(since)
                 };
                 Some(FollowerLag {
                     node: peer.member.node,
-                    entries: missing.min(total_entries),
-                    of_entries: total_entries,
+                    missing_entries: missing.min(total_entries),
+                    total_entries,
                     time,
                 })
             })

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use corelog_base::{HardState, LogIndex, Member, NodeId, Offset, Term};
+use corelog_base::{HardState, LogIndex, NodeId, Offset, RaftMember, Term};
 use raft::prelude::{Message, MessageType};
 
 use crate::machine_test::{
-    GROUP, NOW, batch, entry, persisted, propose, said, state_persisted, words,
+    GROUP, NOW, batch, describe_output, entry, persisted, propose, run_turn, state_persisted,
 };
 use crate::{
-    Configuration, Consensus, In, Limits, Out, PeerMessage, Restored, Spec, StateLoss,
-    TargetConfiguration,
+    Configuration, Consensus, ConsensusInput, ConsensusLimits, ConsensusOutput, GroupSpec,
+    PeerMessage, RestoredRaftState, StateLoss, TargetConfiguration,
 };
 
-fn replica(id: u64) -> Member {
-    Member {
+fn replica(id: u64) -> RaftMember {
+    RaftMember {
         node: NodeId(id as i32),
         id,
     }
@@ -23,41 +23,45 @@ fn replica(id: u64) -> Member {
 /// Returns member 11 of three in term 1, with three durable entries of that term.
 fn one_of_three() -> Consensus {
     let mut consensus = Consensus::new(1, NodeId(11));
-    let spec = Spec {
+    let spec = GroupSpec {
         group: GROUP,
-        me: 11,
+        replica_id: 11,
         voters: vec![replica(11), replica(12), replica(13)],
         learners: Vec::new(),
     };
     let entries = (1..=3).map(|index| entry(index, 1));
-    let restored = Restored {
+    let restored = RestoredRaftState {
         hard_state: HardState {
             term: Term(1),
             vote: 12,
             commit: LogIndex(0),
         },
         entries: entries.collect(),
-        ..Restored::default()
+        ..RestoredRaftState::default()
     };
-    let create = In::Create { spec, restored };
-    assert_eq!(said(&mut consensus, create), ["Follower 1 end 3"]);
+    let create = ConsensusInput::Create { spec, restored };
+    assert_eq!(run_turn(&mut consensus, create), ["Follower 1 end 3"]);
     consensus
 }
 
 /// Returns a message from replica 12 to replica 11, after `customize` has changed it.
-pub(crate) fn from_peer(kind: MessageType, term: u64, customize: impl FnOnce(&mut Message)) -> In {
+pub(crate) fn from_peer(
+    kind: MessageType,
+    term: u64,
+    customize: impl FnOnce(&mut Message),
+) -> ConsensusInput {
     let mut m = Message::default();
     m.set_msg_type(kind);
     m.from = 12;
     m.to = 11;
     m.term = term;
     customize(&mut m);
-    In::Peer(PeerMessage::new(GROUP, m))
+    ConsensusInput::Peer(PeerMessage::new(GROUP, m))
 }
 
 /// Returns an append from replica 12 that follows the entry with the index and term `after`. It has
 /// one single-record batch per item of `terms`.
-fn append(term: u64, after: (u64, u64), terms: &[u64]) -> In {
+fn append(term: u64, after: (u64, u64), terms: &[u64]) -> ConsensusInput {
     from_peer(MessageType::MsgAppend, term, |m| {
         (m.index, m.log_term) = after;
         for (index, term) in (after.0 + 1..).zip(terms) {
@@ -74,29 +78,29 @@ fn append(term: u64, after: (u64, u64), terms: &[u64]) -> In {
 #[test]
 fn a_follower_answers_once_what_it_took_is_durable() {
     let mut consensus = one_of_three();
-    let outputs = said(&mut consensus, append(2, (3, 1), &[2, 2]));
+    let outputs = run_turn(&mut consensus, append(2, (3, 1), &[2, 2]));
     let expected = [
         "Follower 2 end 5",
         "append Batch 4@2 3..4, Batch 5@2 4..5, state 2 0 0",
     ];
     assert_eq!(outputs, expected);
-    assert!(said(&mut consensus, persisted(5, 2)).is_empty());
-    let state = In::HardStatePersisted {
+    assert!(run_turn(&mut consensus, persisted(5, 2)).is_empty());
+    let state = ConsensusInput::HardStatePersisted {
         group: GROUP,
         hard_state: HardState {
             term: Term(2),
             ..HardState::default()
         },
     };
-    assert_eq!(said(&mut consensus, state), ["send"]);
+    assert_eq!(run_turn(&mut consensus, state), ["send"]);
 }
 
 #[test]
 fn one_flush_is_acknowledged_once() {
     let mut consensus = one_of_three();
-    said(&mut consensus, append(1, (3, 1), &[1]));
-    said(&mut consensus, append(1, (4, 1), &[1]));
-    assert_eq!(said(&mut consensus, persisted(5, 1)), ["send"]);
+    run_turn(&mut consensus, append(1, (3, 1), &[1]));
+    run_turn(&mut consensus, append(1, (4, 1), &[1]));
+    assert_eq!(run_turn(&mut consensus, persisted(5, 1)), ["send"]);
 }
 
 /// The leader of term 3 replaces entries of term 2 with one of term 1. The earlier flush of the
@@ -104,40 +108,44 @@ fn one_flush_is_acknowledged_once() {
 #[test]
 fn what_replaces_other_entries_waits_for_its_own_flush() {
     let mut consensus = one_of_three();
-    said(&mut consensus, append(2, (3, 1), &[2, 2, 2]));
-    let state = |term| In::HardStatePersisted {
+    run_turn(&mut consensus, append(2, (3, 1), &[2, 2, 2]));
+    let state = |term| ConsensusInput::HardStatePersisted {
         group: GROUP,
         hard_state: HardState {
             term: Term(term),
             ..HardState::default()
         },
     };
-    said(&mut consensus, state(2));
+    run_turn(&mut consensus, state(2));
     let truncating = append(3, (3, 1), &[1]);
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, truncating), none, "it waits for the flush");
     assert_eq!(
-        said(&mut consensus, persisted(6, 2)),
+        run_turn(&mut consensus, truncating),
+        none,
+        "it waits for the flush"
+    );
+    assert_eq!(
+        run_turn(&mut consensus, persisted(6, 2)),
         [
             "send",
             "Follower 3 end 4",
             "append Batch 4@1 3..4, state 3 0 0"
         ]
     );
-    said(&mut consensus, state(3));
-    assert_eq!(said(&mut consensus, persisted(6, 2)), none, "stale");
-    assert_eq!(said(&mut consensus, persisted(4, 2)), none, "cut off");
-    assert_eq!(said(&mut consensus, persisted(4, 1)), ["send"]);
+    run_turn(&mut consensus, state(3));
+    assert_eq!(run_turn(&mut consensus, persisted(6, 2)), none, "stale");
+    assert_eq!(run_turn(&mut consensus, persisted(4, 2)), none, "cut off");
+    assert_eq!(run_turn(&mut consensus, persisted(4, 1)), ["send"]);
 }
 
 #[test]
 fn a_follower_that_knows_its_leader_refuses_proposals() {
     let mut consensus = one_of_three();
-    said(
+    run_turn(
         &mut consensus,
         from_peer(MessageType::MsgHeartbeat, 1, |_| {}),
     );
-    assert_eq!(said(&mut consensus, propose(3, 1)), ["refused"]);
+    assert_eq!(run_turn(&mut consensus, propose(3, 1)), ["refused"]);
 }
 
 #[test]
@@ -145,33 +153,33 @@ fn a_message_for_an_earlier_assignment_is_ignored() {
     let mut consensus = one_of_three();
     let none: [&str; 0] = [];
     let to_another = from_peer(MessageType::MsgHeartbeat, 5, |m| m.to = 7);
-    assert_eq!(said(&mut consensus, to_another), none);
+    assert_eq!(run_turn(&mut consensus, to_another), none);
     let from_another = from_peer(MessageType::MsgHeartbeat, 5, |m| m.from = 7);
-    assert_eq!(said(&mut consensus, from_another), none);
+    assert_eq!(run_turn(&mut consensus, from_another), none);
     let right = from_peer(MessageType::MsgHeartbeat, 5, |_| {});
     let expected = ["send", "Follower 5 end 3", "append state 5 0 0"];
-    assert_eq!(said(&mut consensus, right), expected);
+    assert_eq!(run_turn(&mut consensus, right), expected);
 }
 
 /// Returns member 11 as the leader of term 2. Its opening entry was committed with replica 12.
 pub(crate) fn leader_of_three() -> Consensus {
     let mut consensus = one_of_three();
-    let campaign = said(&mut consensus, In::Campaign { group: GROUP });
+    let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign, ["Candidate 1 end 3", "send", "send"]);
     let granted = from_peer(MessageType::MsgRequestPreVoteResponse, 2, |_| {});
     let candidate = ["Candidate 2 end 3", "append state 2 11 0"];
-    assert_eq!(said(&mut consensus, granted), candidate);
+    assert_eq!(run_turn(&mut consensus, granted), candidate);
     assert_eq!(
-        said(&mut consensus, state_persisted(2, 0)),
+        run_turn(&mut consensus, state_persisted(2, 0)),
         ["send", "send"]
     );
     let granted = from_peer(MessageType::MsgRequestVoteResponse, 2, |_| {});
-    let led = said(&mut consensus, granted);
+    let led = run_turn(&mut consensus, granted);
     assert_eq!(led[0], "Leader 2 end 3");
     assert_eq!(led[3], "append Opening 4@2 3..3");
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 4);
-    said(&mut consensus, ack);
-    let committed = said(&mut consensus, persisted(4, 2));
+    run_turn(&mut consensus, ack);
+    let committed = run_turn(&mut consensus, persisted(4, 2));
     assert_eq!(committed, ["send", "committed 4 to 4", "ready"]);
     consensus
 }
@@ -181,17 +189,17 @@ pub(crate) fn leader_of_three() -> Consensus {
 #[test]
 fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
     let mut consensus = leader_of_three();
-    let target = |other, epoch| In::TargetConfiguration {
+    let target = |other, epoch| ConsensusInput::TargetConfiguration {
         group: GROUP,
-        wish: TargetConfiguration {
+        target: TargetConfiguration {
             voters: vec![replica(11), replica(other)],
             learners: Vec::new(),
             epoch,
         },
     };
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, target(13, 1)), none);
-    let changed = said(&mut consensus, target(12, 2));
+    assert_eq!(run_turn(&mut consensus, target(13, 1)), none);
+    let changed = run_turn(&mut consensus, target(12, 2));
     assert!(
         changed.contains(&"append Members 5@2 3..3".to_owned()),
         "{changed:?}"
@@ -201,28 +209,32 @@ fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
 #[test]
 fn a_handover_that_fails_gives_the_leadership_back() {
     let mut consensus = leader_of_three();
-    let transfer = || In::Transfer {
+    let transfer = || ConsensusInput::TransferLeadership {
         group: GROUP,
         to: 13,
     };
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, transfer()), none, "it has not kept up");
+    assert_eq!(
+        run_turn(&mut consensus, transfer()),
+        none,
+        "it has not kept up"
+    );
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
         m.from = 13;
         m.index = 4;
     });
-    said(&mut consensus, ack);
-    assert_eq!(said(&mut consensus, transfer()), ["send"]);
-    assert_eq!(said(&mut consensus, propose(3, 1)), ["refused"]);
+    run_turn(&mut consensus, ack);
+    assert_eq!(run_turn(&mut consensus, transfer()), ["send"]);
+    assert_eq!(run_turn(&mut consensus, propose(3, 1)), ["refused"]);
     let mut again = Vec::new();
     for _ in 0..2 * 10 {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |_| {});
-        again.extend(said(&mut consensus, active));
-        again.extend(said(&mut consensus, In::Tick));
+        again.extend(run_turn(&mut consensus, active));
+        again.extend(run_turn(&mut consensus, ConsensusInput::Tick));
     }
     again.retain(|output| output != "send");
     assert_eq!(again, ["Leader 2 end 3", "ready"]);
-    let taken = said(&mut consensus, propose(3, 1));
+    let taken = run_turn(&mut consensus, propose(3, 1));
     assert!(
         taken.contains(&"append Batch 5@2 3..4".to_owned()),
         "{taken:?}"
@@ -233,32 +245,32 @@ fn a_handover_that_fails_gives_the_leadership_back() {
 #[test]
 fn a_heartbeat_is_answered_while_an_append_is_flushed() {
     let mut consensus = one_of_three();
-    said(&mut consensus, append(1, (3, 1), &[1]));
+    run_turn(&mut consensus, append(1, (3, 1), &[1]));
     let heartbeat = from_peer(MessageType::MsgHeartbeat, 1, |_| {});
-    assert_eq!(said(&mut consensus, heartbeat), ["send"]);
+    assert_eq!(run_turn(&mut consensus, heartbeat), ["send"]);
 }
 
 /// The second proposal was made before the refusal of the first was known. It would leave a gap in
 /// the offsets.
 #[test]
-fn after_a_refusal_nothing_is_taken_until_the_leadership_is_said_again/*>after_a_refusal_nothing_is_accepted_until_the_leadership_is_reported_again*/() {
+fn after_a_refusal_nothing_is_accepted_until_the_leadership_is_reported_again() {
     let mut consensus = leader_of_three();
-    let transfer = In::Transfer {
+    let transfer = ConsensusInput::TransferLeadership {
         group: GROUP,
         to: 12,
     };
-    said(&mut consensus, transfer);
-    assert_eq!(said(&mut consensus, propose(3, 1)), ["refused"]);
+    run_turn(&mut consensus, transfer);
+    assert_eq!(run_turn(&mut consensus, propose(3, 1)), ["refused"]);
     let mut out = Vec::new();
     // Tick until the leader transfer has timed out.
     for _ in 0..10 {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |_| {});
         consensus.step(NOW, active, &mut out);
-        consensus.step(NOW, In::Tick, &mut out);
+        consensus.step(NOW, ConsensusInput::Tick, &mut out);
     }
     consensus.step(NOW, propose(4, 1), &mut out);
     consensus.flush(NOW, &mut out);
-    let mut outputs: Vec<String> = out.iter().map(words).collect();
+    let mut outputs: Vec<String> = out.iter().map(describe_output).collect();
     outputs.retain(|output| output != "send");
     assert_eq!(outputs, ["refused", "Leader 2 end 3", "ready"]);
 }
@@ -281,28 +293,29 @@ fn a_follower_that_is_always_a_little_behind_is_in_sync() {
             consensus.step(now, ack, &mut out);
         }
         consensus.step(now, persisted(index, 2), &mut out);
-        consensus.step(now, In::Tick, &mut out);
+        consensus.step(now, ConsensusInput::Tick, &mut out);
         consensus.flush(now, &mut out);
     }
-    let mut in_sync = consensus.standings(GROUP, now, Duration::from_secs(1));
-    in_sync.retain(|status| status.behind_since.is_none());
+    let mut in_sync = consensus.voter_statuses(GROUP, now, Duration::from_secs(1));
+    in_sync.retain(|status| status.out_of_sync_since.is_none());
     assert_eq!(in_sync.len(), 3, "{in_sync:?}");
 }
 
 #[test]
 fn a_leader_knows_how_many_hold_an_entry() {
     let mut consensus = leader_of_three();
-    said(&mut consensus, propose(3, 1));
-    said(&mut consensus, persisted(5, 2));
-    let all_hold =
-        |consensus: &Consensus| [1, 2, 3, 4].map(|count| consensus.held_by(GROUP, count).0 == 5);
+    run_turn(&mut consensus, propose(3, 1));
+    run_turn(&mut consensus, persisted(5, 2));
+    let all_hold = |consensus: &Consensus| {
+        [1, 2, 3, 4].map(|count| consensus.replicated_to(GROUP, count).0 == 5)
+    };
     assert_eq!(all_hold(&consensus), [true, false, false, false]);
     for (from, expected) in [(12, [true, true, false, false]), (13, [true; 4])] {
         let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
             m.from = from;
             m.index = 5;
         });
-        said(&mut consensus, ack);
+        run_turn(&mut consensus, ack);
         assert_eq!(
             all_hold(&consensus),
             expected,
@@ -315,13 +328,13 @@ fn a_leader_knows_how_many_hold_an_entry() {
 #[test]
 fn a_leader_whose_disk_hangs_hands_over() {
     let mut consensus = leader_of_three();
-    said(&mut consensus, propose(3, 1));
+    run_turn(&mut consensus, propose(3, 1));
     for from in [12, 13] {
         let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
             m.from = from;
             m.index = 5;
         });
-        said(&mut consensus, ack);
+        run_turn(&mut consensus, ack);
     }
     let mut out = Vec::new();
     let later = NOW + Duration::from_millis(1_100);
@@ -329,10 +342,12 @@ fn a_leader_whose_disk_hangs_hands_over() {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = from);
         consensus.step(later, active, &mut out);
     }
-    consensus.step(later, In::Tick, &mut out);
+    consensus.step(later, ConsensusInput::Tick, &mut out);
     consensus.flush(later, &mut out);
     let is_handed_over = out.iter().any(|output| match output {
-        Out::Send { message, .. } => message.raft.get_msg_type() == MessageType::MsgTimeoutNow,
+        ConsensusOutput::Send { message, .. } => {
+            message.raft.get_msg_type() == MessageType::MsgTimeoutNow
+        }
         _ => false,
     });
     assert!(is_handed_over, "{out:?}");
@@ -340,18 +355,21 @@ fn a_leader_whose_disk_hangs_hands_over() {
 
 #[test]
 fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
-    let limits = Limits {
+    let limits = ConsensusLimits {
         window_bytes_max: 0,
-        ..Limits::default()
+        ..ConsensusLimits::default()
     };
     let mut consensus = leader_of_three();
     consensus.set_limits(limits);
     // Replicas 11 and 12 commit the entry. Replica 13 has nothing, and nothing stays in memory for
     // it.
-    said(&mut consensus, propose(3, 2));
+    run_turn(&mut consensus, propose(3, 2));
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 5);
-    said(&mut consensus, ack);
-    assert_eq!(said(&mut consensus, persisted(5, 2)), ["committed 1 to 5"]);
+    run_turn(&mut consensus, ack);
+    assert_eq!(
+        run_turn(&mut consensus, persisted(5, 2)),
+        ["committed 1 to 5"]
+    );
     let behind = || {
         from_peer(MessageType::MsgAppendResponse, 2, |m| {
             m.from = 13;
@@ -360,15 +378,19 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
             m.reject_hint = 0;
         })
     };
-    assert_eq!(said(&mut consensus, behind()), ["read from 1"]);
+    assert_eq!(run_turn(&mut consensus, behind()), ["read from 1"]);
     let none: [&str; 0] = [];
     let heartbeat = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = 13);
-    assert_eq!(said(&mut consensus, heartbeat), none, "the read is in flight");
+    assert_eq!(
+        run_turn(&mut consensus, heartbeat),
+        none,
+        "the read is in flight"
+    );
     let read = LogIndex(1)..LogIndex(4);
-    assert_eq!(consensus.awaits(GROUP, read.start), [NodeId(13)]);
-    assert_eq!(consensus.awaits(GROUP, LogIndex(2)), []);
+    assert_eq!(consensus.nodes_waiting_for(GROUP, read.start), [NodeId(13)]);
+    assert_eq!(consensus.nodes_waiting_for(GROUP, LogIndex(2)), []);
     let entries = (1..=3).map(|index| entry(index, 1));
-    let fetched = In::Fetched {
+    let fetched = ConsensusInput::EntriesRead {
         group: GROUP,
         from: LogIndex(1),
         entries: entries.collect(),
@@ -376,47 +398,50 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     let mut out = Vec::new();
     consensus.step(NOW, fetched, &mut out);
     consensus.flush(NOW, &mut out);
-    let Some(Out::Send { message, .. }) = out.first() else {
-        panic!("{:?}", out.iter().map(words).collect::<Vec<_>>());
+    let Some(ConsensusOutput::Send { message, .. }) = out.first() else {
+        panic!("{:?}", out.iter().map(describe_output).collect::<Vec<_>>());
     };
     let indexes: Vec<u64> = message.raft.entries.iter().map(|e| e.index).collect();
     assert_eq!((message.to(), indexes), (13, vec![1, 2, 3]));
-    assert!(consensus.are_underway(GROUP, &read));
+    assert!(consensus.are_in_flight(GROUP, &read));
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
         m.from = 13;
         m.index = 3;
     });
-    assert_eq!(said(&mut consensus, ack), ["read from 4"]);
-    assert!(!consensus.are_underway(GROUP, &read));
+    assert_eq!(run_turn(&mut consensus, ack), ["read from 4"]);
+    assert!(!consensus.are_in_flight(GROUP, &read));
 }
 
 /// raft-rs panics on a commit index beyond the log.
 #[test]
-fn a_replica_that_has_forgotten_records_ends_nothing/*>a_replica_that_has_lost_records_does_not_panic*/() {
+fn a_replica_that_has_lost_records_does_not_panic() {
     let mut consensus = one_of_three();
     let beyond = from_peer(MessageType::MsgHeartbeat, 1, |m| m.commit = 99);
-    let outputs = said(&mut consensus, beyond);
-    assert!(outputs[0].starts_with("state lost: index 99"), "{outputs:?}");
+    let outputs = run_turn(&mut consensus, beyond);
+    assert!(
+        outputs[0].starts_with("state lost: index 99"),
+        "{outputs:?}"
+    );
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, In::Tick), none);
+    assert_eq!(run_turn(&mut consensus, ConsensusInput::Tick), none);
 }
 
 /// The voters are changing from 11 and 12 to 11 and 13, so an election needs both of the others.
 #[test]
-fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts/*>a_voter_that_lost_its_disk_between_two_pre_vote_rounds_counts*/() {
+fn a_voter_that_lost_its_disk_between_two_pre_vote_rounds_counts() {
     let mut consensus = Consensus::new(1, NodeId(11));
     let configuration = Configuration {
         voters: vec![replica(11), replica(13)],
-        before: vec![replica(11), replica(12)],
+        outgoing_voters: vec![replica(11), replica(12)],
         ..Configuration::default()
     };
-    let spec = Spec {
+    let spec = GroupSpec {
         group: GROUP,
-        me: 11,
+        replica_id: 11,
         voters: configuration.voters.clone(),
         learners: Vec::new(),
     };
-    let restored = Restored {
+    let restored = RestoredRaftState {
         hard_state: HardState {
             term: Term(1),
             vote: 12,
@@ -425,31 +450,31 @@ fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts/*>a_voter_that
         settled_index: LogIndex(3),
         settled_term: Term(1),
         settled_offset: Offset(3),
-        terms: vec![(LogIndex(1), Term(1))],
-        members: Some((LogIndex(3), configuration.encode())),
-        ..Restored::default()
+        term_starts: vec![(LogIndex(1), Term(1))],
+        configuration_entry: Some((LogIndex(3), configuration.encode())),
+        ..RestoredRaftState::default()
     };
-    said(&mut consensus, In::Create { spec, restored });
+    run_turn(&mut consensus, ConsensusInput::Create { spec, restored });
     let vote = |from: u64, recovery_id: u64| {
         let mut m = Message::default();
         m.set_msg_type(MessageType::MsgRequestPreVoteResponse);
         m.from = from;
         m.to = 11;
         m.term = 2;
-        In::Peer(PeerMessage::new(GROUP, m).with_words([0, recovery_id, 0]))
+        ConsensusInput::Peer(PeerMessage::new(GROUP, m).with_piggyback_words([0, recovery_id, 0]))
     };
-    let campaign = In::Campaign { group: GROUP };
+    let campaign = ConsensusInput::Campaign { group: GROUP };
     assert_eq!(
-        said(&mut consensus, campaign),
+        run_turn(&mut consensus, campaign),
         ["Candidate 1 end 3", "send", "send"]
     );
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, vote(12, 0)), none);
+    assert_eq!(run_turn(&mut consensus, vote(12, 0)), none);
     // Replica 13 is unreachable, so the requests are sent to all voters again.
-    let campaign = In::Campaign { group: GROUP };
-    assert_eq!(said(&mut consensus, campaign), ["send", "send"]);
-    assert_eq!(said(&mut consensus, vote(12, 7)), none);
-    let outputs = said(&mut consensus, vote(13, 0));
+    let campaign = ConsensusInput::Campaign { group: GROUP };
+    assert_eq!(run_turn(&mut consensus, campaign), ["send", "send"]);
+    assert_eq!(run_turn(&mut consensus, vote(12, 7)), none);
+    let outputs = run_turn(&mut consensus, vote(13, 0));
     assert_eq!(outputs[0], "Candidate 2 end 3", "{outputs:?}");
 }
 
@@ -457,7 +482,7 @@ fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts/*>a_voter_that
 #[test]
 fn a_member_votes_until_its_new_log_is_there() {
     let mut consensus = one_of_three();
-    said(
+    run_turn(
         &mut consensus,
         from_peer(MessageType::MsgHeartbeat, 1, |_| {}),
     );
@@ -468,9 +493,16 @@ fn a_member_votes_until_its_new_log_is_there() {
             m.context = vec![0; 16].into();
         })
     };
-    assert_eq!(said(&mut consensus, snapshot_at(8)), ["installs a snapshot at 9"]);
+    assert_eq!(
+        run_turn(&mut consensus, snapshot_at(8)),
+        ["installs a snapshot at 9"]
+    );
     let none: [&str; 0] = [];
-    assert_eq!(said(&mut consensus, snapshot_at(9)), none, "one install at a time");
+    assert_eq!(
+        run_turn(&mut consensus, snapshot_at(9)),
+        none,
+        "one install at a time"
+    );
 
     let vote = from_peer(MessageType::MsgRequestVote, 2, |m| {
         m.index = 9;
@@ -478,21 +510,23 @@ fn a_member_votes_until_its_new_log_is_there() {
         // The candidate campaigns because of a leader transfer.
         m.context = b"CampaignTransfer".to_vec().into();
     });
-    let voted = said(&mut consensus, vote);
+    let voted = run_turn(&mut consensus, vote);
     assert!(
         voted.iter().any(|out| out.starts_with("append state 2 12")),
         "{voted:?}"
     );
     // The old leader's node doesn't respond.
-    let install_id = consensus.begins(GROUP).expect("an install is pending");
+    let install_id = consensus
+        .pending_snapshot_install(GROUP)
+        .expect("an install is pending");
     assert_eq!(
-        consensus.end(GROUP, Term(0), LogIndex(8), Term(0)),
+        consensus.stop_for_snapshot(GROUP, Term(0), LogIndex(8), Term(0)),
         None,
         "a later leader has written"
     );
     consensus.retry_snapshot(GROUP, install_id);
-    assert_eq!(consensus.begins(GROUP), None);
-    said(
+    assert_eq!(consensus.pending_snapshot_install(GROUP), None);
+    run_turn(
         &mut consensus,
         from_peer(MessageType::MsgHeartbeat, 2, |_| {}),
     );
@@ -501,11 +535,18 @@ fn a_member_votes_until_its_new_log_is_there() {
         m.log_term = 1;
         m.context = vec![0; 16].into();
     });
-    assert_eq!(said(&mut consensus, again), ["installs a snapshot at 9"]);
+    assert_eq!(
+        run_turn(&mut consensus, again),
+        ["installs a snapshot at 9"]
+    );
     // A late failure of the first install must not cancel the second.
     consensus.retry_snapshot(GROUP, install_id);
-    assert!(consensus.begins(GROUP).is_some_and(|next| next != install_id));
-    let stopped = consensus.end(GROUP, Term(2), LogIndex(8), Term(1));
+    assert!(
+        consensus
+            .pending_snapshot_install(GROUP)
+            .is_some_and(|next| next != install_id)
+    );
+    let stopped = consensus.stop_for_snapshot(GROUP, Term(2), LogIndex(8), Term(1));
     let (hard_state, state_loss) = stopped.expect("its leader is the same");
     assert_eq!((hard_state.term, hard_state.vote), (Term(2), 12));
     assert_eq!(state_loss, StateLoss::Nothing);

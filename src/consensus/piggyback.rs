@@ -2,9 +2,9 @@
 //!
 //! | word | from a leader | from any other member |
 //! |---|---|---|
-//! | 1 | [`FromLeader::held`] | the bits of [`Status`] |
-//! | 2 | [`FromLeader::known_life`] | 0, its recovery id, or [`STATE_LOST`] |
-//! | 3 | [`FromLeader::recover_upto`] | its recovery id after [`STATE_LOST`], else 0 |
+//! | 1 | [`LeaderPiggyback::replicated_to_all`] | the bits of [`MemberFlags`] |
+//! | 2 | [`LeaderPiggyback::confirmed_recovery_id`] | 0, its recovery id, or [`STATE_LOST`] |
+//! | 3 | [`LeaderPiggyback::recover_through`] | its recovery id after [`STATE_LOST`], else 0 |
 //!
 //! A heartbeat requests quiescence by the value 1 in its otherwise unused *reject hint*.
 //! `lost_state.rs` explains recovery ids.
@@ -15,7 +15,7 @@ use raft::prelude::{Message, MessageType};
 /// The marker that replaces a recovery id on the wire if the member may also have lost votes.
 pub(crate) const STATE_LOST: u64 = u64::MAX;
 /// The reject hint by which a heartbeat requests the follower to quiesce.
-const ASKS_TO_QUIESCE/*>QUIESCE_REQUEST*/: u64 = 1;
+const QUIESCE_REQUEST: u64 = 1;
 
 /// The bits of the status word that this version does not define: bit 9 and above.
 const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 9;
@@ -24,60 +24,61 @@ const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 9;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Piggyback {
     /// The fields of appends, heartbeats, snapshots and leader transfers.
-    Leader(FromLeader),
+    Leader(LeaderPiggyback),
     /// The fields of all responses and of vote requests.
-    Member(FromMember),
+    Member(MemberPiggyback),
 }
 
 /// The fields that a leader adds to its Raft messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct FromLeader/*>LeaderPiggyback*/ {
+pub(crate) struct LeaderPiggyback {
     /// The last entry held by all members for which the leader still retains its log.
-    pub(crate) held/*>replicated_to_all*/: LogIndex,
+    pub(crate) replicated_to_all: LogIndex,
     /// Whether the leader requests the follower to quiesce. Set only in heartbeats: see
     /// `quiesce.rs`.
-    pub(crate) asks_to_quiesce/*>requests_quiesce*/: bool,
+    pub(crate) requests_quiesce: bool,
     /// The receiver's recovery id, echoed to confirm its loss. 0 if the leader has no report of a
     /// loss, and [`STATE_LOST`] while it distrusts the receiver.
-    pub(crate) known_life/*>confirmed_recovery_id*/: u64,
+    pub(crate) confirmed_recovery_id: u64,
     /// The last entry that a receiver with a loss must hold to have recovered.
     ///
-    /// For a corrupt receiver that has lost nothing, see [`FromLeader::held_without_receiver`].
-    pub(crate) recover_upto/*>recover_through*/: LogIndex,
+    /// For a corrupt receiver that has lost nothing, see
+    /// [`LeaderPiggyback::replicated_without_receiver`].
+    pub(crate) recover_through: LogIndex,
 }
 
-impl FromLeader {
+impl LeaderPiggyback {
     /// Returns the last entry that a quorum of intact voters holds, from a heartbeat to a corrupt
     /// member. Older leaders send 0. Returns `None` if the receiver is recovering from a loss.
-    pub(crate) fn held_without_receiver/*>replicated_without_receiver*/(&self) -> Option<LogIndex> {
-        (self.known_life == 0).then_some(self.recover_upto)
+    pub(crate) fn replicated_without_receiver(&self) -> Option<LogIndex> {
+        (self.confirmed_recovery_id == 0).then_some(self.recover_through)
     }
 }
 
 /// The fields that a member adds to its responses and vote requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct FromMember/*>MemberPiggyback*/ {
-    pub(crate) status: Status,
-    pub(crate) loss: Loss,
+pub(crate) struct MemberPiggyback {
+    pub(crate) status: MemberFlags,
+    pub(crate) loss: ReportedLoss,
 }
 
 /// The loss of acknowledged entries or granted votes that a member reports in its messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Loss/*>ReportedLoss*/ {
+pub(crate) enum ReportedLoss {
     /// The sender is intact.
     #[default]
     Nothing,
     /// The sender may have lost entries at the end of its log.
-    Records { life/*>recovery_id*/: u64 },
+    Records { recovery_id: u64 },
     /// The sender may also have lost votes. The id is 0 if its version is too old to send one.
-    State { life/*>recovery_id*/: u64 },
+    State { recovery_id: u64 },
 }
 
 /// The status flags that a member reports to its leader, packed into one word on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Status/*>MemberFlags*/ {
+pub(crate) struct MemberFlags {
     /// Whether the member's disk has little free space (bit 0).
-    pub(crate) is_short/*>is_low_on_space*/: bool,
+    pub(crate) is_low_on_space: bool,
     /// Whether the member can install a snapshot now (bit 1).
     pub(crate) accepts_snapshot: bool,
     /// Whether the member has no usable log to append to (bit 2).
@@ -87,48 +88,48 @@ pub(crate) struct Status/*>MemberFlags*/ {
     /// Whether the member has quiesced, and expects no frequent heartbeats (bit 4).
     pub(crate) is_quiesced: bool,
     /// Whether the member's disk currently accepts no writes, or the member has resigned (bit 5).
-    pub(crate) is_stuck/*>is_disk_stuck*/: bool,
+    pub(crate) is_disk_stuck: bool,
     /// Whether producers wait for the member's node (bit 6), and whether a repair slows them (bit
     /// 7).
-    pub(crate) strain/*>load*/: Strain,
+    pub(crate) load: ProducerLoad,
     /// Whether the member's disk is full up to its reserve (bit 8). See `full_disk.rs`.
-    pub(crate) is_full/*>is_disk_full*/: bool,
+    pub(crate) is_disk_full: bool,
     /// The bits that this version does not interpret, in their original positions.
-    pub(crate) unknown/*>unknown_bits*/: u64,
+    pub(crate) unknown_bits: u64,
 }
 
 /// Whether a node serves producers, and whether its flushes have slowed down. The broker paces
 /// repairs by it. Consensus only carries it from members to their leaders.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Strain/*>ProducerLoad*/ {
+pub enum ProducerLoad {
     /// No producer waits for the node.
     #[default]
     Idle,
     /// Producers wait for the node, and its flushes take their usual time.
-    Calm/*>Normal*/,
+    Normal,
     /// Producers wait for the node, and its flushes take much longer than usual.
-    Strained/*>Overloaded*/,
+    Overloaded,
 }
 
-impl Status {
+impl MemberFlags {
     /// Unpacks the flags from their word on the wire.
     fn decode(bits: u64) -> Self {
         let is_set = |bit: u32| bits >> bit & 1 == 1;
         Self {
-            is_short: is_set(0),
+            is_low_on_space: is_set(0),
             accepts_snapshot: is_set(1),
             needs_snapshot: is_set(2),
             is_corrupt: is_set(3),
             is_quiesced: is_set(4),
-            is_stuck: is_set(5),
-            is_full: is_set(8),
-            strain: match (is_set(6), is_set(7)) {
-                (false, _) => Strain::Idle,
-                (true, false) => Strain::Calm,
-                (true, true) => Strain::Strained,
+            is_disk_stuck: is_set(5),
+            is_disk_full: is_set(8),
+            load: match (is_set(6), is_set(7)) {
+                (false, _) => ProducerLoad::Idle,
+                (true, false) => ProducerLoad::Normal,
+                (true, true) => ProducerLoad::Overloaded,
             },
             // Bit 7 means nothing without bit 6.
-            unknown: if is_set(6) {
+            unknown_bits: if is_set(6) {
                 bits & UNDEFINED_STATUS_BITS
             } else {
                 (bits & UNDEFINED_STATUS_BITS) | (bits & (1 << 7))
@@ -139,20 +140,20 @@ impl Status {
     /// Packs the flags into their word on the wire.
     fn encode(self) -> u64 {
         let flags = [
-            self.is_short,
+            self.is_low_on_space,
             self.accepts_snapshot,
             self.needs_snapshot,
             self.is_corrupt,
             self.is_quiesced,
-            self.is_stuck,
-            self.strain != Strain::Idle,
-            self.strain == Strain::Strained,
-            self.is_full,
+            self.is_disk_stuck,
+            self.load != ProducerLoad::Idle,
+            self.load == ProducerLoad::Overloaded,
+            self.is_disk_full,
         ];
         let bits = (0..)
             .zip(flags)
             .map(|(bit, is_set): (u32, bool)| u64::from(is_set) << bit);
-        bits.sum::<u64>() | self.unknown
+        bits.sum::<u64>() | self.unknown_bits
     }
 }
 
@@ -162,9 +163,9 @@ impl Piggyback {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot, MsgTimeoutNow};
         match kind {
             MsgAppend | MsgHeartbeat | MsgSnapshot | MsgTimeoutNow => {
-                Self::Leader(FromLeader::default())
+                Self::Leader(LeaderPiggyback::default())
             }
-            _ => Self::Member(FromMember::default()),
+            _ => Self::Member(MemberPiggyback::default()),
         }
     }
 
@@ -174,27 +175,27 @@ impl Piggyback {
         let [word_1, word_2, word_3] = words;
         let kind = message.get_msg_type();
         let loss = match (Self::empty(kind), word_2, word_3) {
-            (Self::Member(_), 0, 0) => Loss::Nothing,
-            (Self::Member(_), STATE_LOST, recovery_id) => Loss::State { life: recovery_id },
-            (Self::Member(_), recovery_id, 0) => Loss::Records { life: recovery_id },
+            (Self::Member(_), 0, 0) => ReportedLoss::Nothing,
+            (Self::Member(_), STATE_LOST, recovery_id) => ReportedLoss::State { recovery_id },
+            (Self::Member(_), recovery_id, 0) => ReportedLoss::Records { recovery_id },
             // Leaders older than 0.2.0 also put a leader's words into their responses to
             // candidates.
             _ => {
                 let requests_quiesce =
-                    kind == MessageType::MsgHeartbeat && message.reject_hint == ASKS_TO_QUIESCE;
+                    kind == MessageType::MsgHeartbeat && message.reject_hint == QUIESCE_REQUEST;
                 if requests_quiesce {
                     message.reject_hint = 0;
                 }
-                return Self::Leader(FromLeader {
-                    held: LogIndex(word_1),
-                    asks_to_quiesce: requests_quiesce,
-                    known_life: word_2,
-                    recover_upto: LogIndex(word_3),
+                return Self::Leader(LeaderPiggyback {
+                    replicated_to_all: LogIndex(word_1),
+                    requests_quiesce,
+                    confirmed_recovery_id: word_2,
+                    recover_through: LogIndex(word_3),
                 });
             }
         };
-        let status = Status::decode(word_1);
-        Self::Member(FromMember { status, loss })
+        let status = MemberFlags::decode(word_1);
+        Self::Member(MemberPiggyback { status, loss })
     }
 
     /// Returns the reject hint of `message` and the three piggyback words, as they go on the wire.
@@ -202,22 +203,24 @@ impl Piggyback {
         let hint = message.reject_hint;
         match self {
             Self::Leader(leader) => {
-                let hint = if leader.asks_to_quiesce {
-                    ASKS_TO_QUIESCE
+                let hint = if leader.requests_quiesce {
+                    QUIESCE_REQUEST
                 } else {
                     hint
                 };
                 [
                     hint,
-                    leader.held.0,
-                    leader.known_life,
-                    leader.recover_upto.0,
+                    leader.replicated_to_all.0,
+                    leader.confirmed_recovery_id,
+                    leader.recover_through.0,
                 ]
             }
-            Self::Member(FromMember { status, loss }) => match loss {
-                Loss::Nothing => [hint, status.encode(), 0, 0],
-                Loss::Records { life: recovery_id } => [hint, status.encode(), recovery_id, 0],
-                Loss::State { life: recovery_id } => [hint, status.encode(), STATE_LOST, recovery_id],
+            Self::Member(MemberPiggyback { status, loss }) => match loss {
+                ReportedLoss::Nothing => [hint, status.encode(), 0, 0],
+                ReportedLoss::Records { recovery_id } => [hint, status.encode(), recovery_id, 0],
+                ReportedLoss::State { recovery_id } => {
+                    [hint, status.encode(), STATE_LOST, recovery_id]
+                }
             },
         }
     }
@@ -240,11 +243,11 @@ mod tests {
     #[test]
     fn a_leaders_words_are_frozen() {
         let leader = |requests_quiesce| {
-            Piggyback::Leader(FromLeader {
-                held: LogIndex(7),
-                asks_to_quiesce: requests_quiesce,
-                known_life: 8,
-                recover_upto: LogIndex(9),
+            Piggyback::Leader(LeaderPiggyback {
+                replicated_to_all: LogIndex(7),
+                requests_quiesce,
+                confirmed_recovery_id: 8,
+                recover_through: LogIndex(9),
             })
         };
         check(MessageType::MsgHeartbeat, [1, 7, 8, 9], leader(true));
@@ -260,32 +263,40 @@ mod tests {
     #[test]
     fn a_members_words_are_frozen() {
         let kind = MessageType::MsgAppendResponse;
-        let member = |status, loss| Piggyback::Member(FromMember { status, loss });
-        let none = Status::default();
-        check(kind, [1, 0, 5, 0], member(none, Loss::Records { life: 5 }));
+        let member = |status, loss| Piggyback::Member(MemberPiggyback { status, loss });
+        let none = MemberFlags::default();
+        check(
+            kind,
+            [1, 0, 5, 0],
+            member(none, ReportedLoss::Records { recovery_id: 5 }),
+        );
         check(
             kind,
             [0, 0, u64::MAX, 5],
-            member(none, Loss::State { life: 5 }),
+            member(none, ReportedLoss::State { recovery_id: 5 }),
         );
-        let flags: [fn(&mut Status); 9] = [
-            |s| s.is_short = true,
+        let flags: [fn(&mut MemberFlags); 9] = [
+            |s| s.is_low_on_space = true,
             |s| s.accepts_snapshot = true,
             |s| s.needs_snapshot = true,
             |s| s.is_corrupt = true,
             |s| s.is_quiesced = true,
-            |s| s.is_stuck = true,
-            |s| s.strain = Strain::Calm,
-            |s| s.unknown = 128,
-            |s| s.is_full = true,
+            |s| s.is_disk_stuck = true,
+            |s| s.load = ProducerLoad::Normal,
+            |s| s.unknown_bits = 128,
+            |s| s.is_disk_full = true,
         ];
         for (bit, set) in flags.into_iter().enumerate() {
             let mut status = none;
             set(&mut status);
-            check(kind, [0, 1 << bit, 0, 0], member(status, Loss::Nothing));
+            check(
+                kind,
+                [0, 1 << bit, 0, 0],
+                member(status, ReportedLoss::Nothing),
+            );
         }
-        let load = Strain::Strained;
-        let overloaded = member(Status { strain: load, ..none }, Loss::Nothing);
+        let load = ProducerLoad::Overloaded;
+        let overloaded = member(MemberFlags { load, ..none }, ReportedLoss::Nothing);
         check(kind, [0, 192, 0, 0], overloaded);
     }
 }

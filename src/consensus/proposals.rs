@@ -9,30 +9,30 @@ use bytes::Bytes;
 use corelog_base::{EntryKind, Offset};
 use raft::prelude::{Entry as RaftEntry, Message, MessageType};
 
-use crate::engine::Engine;
-use crate::store::context;
+use crate::engine::GroupEngine;
+use crate::store::encode_entry_context;
 
 /// The size limit for the proposals of one raft-rs step. They must fit into one message, or the
 /// rest would wait for the follower's response.
 const STEP_BYTES_MAX: usize = 256 << 10;
 /// An upper bound on the bytes that raft-rs counts for an entry in addition to its data.
-const ENTRY_BYTES_MAX/*>ENTRY_OVERHEAD_BYTES_MAX*/: usize = 64;
+const ENTRY_OVERHEAD_BYTES_MAX: usize = 64;
 
 /// The accepted proposals that have not been passed to raft-rs yet.
 #[derive(Default)]
-pub(crate) struct Proposals/*>ProposalBuffer*/ {
+pub(crate) struct ProposalBuffer {
     entries: Vec<RaftEntry>,
     /// The size of `entries`, including the overhead per entry.
     bytes: usize,
 }
 
-impl Proposals {
+impl ProposalBuffer {
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Accepts an entry for appending. Returns false if it is refused, because this replica does
     /// not lead or is transferring its leadership.
     ///
@@ -48,26 +48,29 @@ impl Engine {
         base_offset: Offset,
         data: Bytes,
     ) -> Result<bool, String> {
-        if self.is_alone() && !self.wants_change {
-            self.propose_alone(kind, base_offset, data)?;
+        if self.try_enter_fast_path() && !self.needs_reconfiguration {
+            self.propose_on_fast_path(kind, base_offset, data)?;
             return Ok(true);
         }
-        if self.alone.is_some() {
+        if self.fast_path.is_some() {
             // The fast path is draining, so that a new engine can change the members.
-            self.refused = true;
+            self.has_refused_proposal = true;
             return Ok(false);
         }
-        if !self.takes_proposals() || self.refused || self.said != Some(self.said_now()) {
-            self.refused = self.leads();
+        if !self.raft_accepts_proposals()
+            || self.has_refused_proposal
+            || self.reported_leadership != Some(self.leadership())
+        {
+            self.has_refused_proposal = self.is_leader();
             return Ok(false);
         }
-        let bytes = ENTRY_BYTES_MAX + data.len();
+        let bytes = ENTRY_OVERHEAD_BYTES_MAX + data.len();
         if self.proposals.bytes + bytes > STEP_BYTES_MAX {
             self.step_proposals()?;
         }
         self.proposals.bytes += bytes;
         self.proposals.entries.push(RaftEntry {
-            context: context(kind, base_offset),
+            context: encode_entry_context(kind, base_offset),
             data,
             ..RaftEntry::default()
         });
@@ -75,24 +78,25 @@ impl Engine {
     }
 
     /// Returns whether raft-rs would accept a proposal now.
-    fn takes_proposals/*>raft_accepts_proposals*/(&self) -> bool {
-        let raft = &self.node.raft;
-        self.leads() && raft.lead_transferee.is_none() && raft.prs().get(raft.id).is_some()
+    fn raft_accepts_proposals(&self) -> bool {
+        let raft = &self.raw_node.raft;
+        self.is_leader() && raft.lead_transferee.is_none() && raft.prs().get(raft.id).is_some()
     }
 
     /// Passes all buffered proposals to raft-rs in one step.
     ///
     /// # Errors
-    /// If raft-rs refuses proposals that [`Engine::propose`] has accepted.
+    /// If raft-rs refuses proposals that [`GroupEngine::propose`] has accepted.
     pub(crate) fn step_proposals(&mut self) -> Result<(), String> {
         if self.proposals.is_empty() {
             return Ok(());
         }
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
-        message.from = self.node.raft.id;
+        message.from = self.raw_node.raft.id;
         message.entries = std::mem::take(&mut self.proposals).entries.into();
-        let stepped = self.node.step(message);
-        stepped.map_err(|error| format!("Raft refused proposals that were already accepted: {error}"))
+        let stepped = self.raw_node.step(message);
+        stepped
+            .map_err(|error| format!("Raft refused proposals that were already accepted: {error}"))
     }
 }

@@ -3,58 +3,65 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{GroupId, LogIndex, Member, Monotonic, NodeId, Term};
+use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, RaftMember, Term};
 
-use crate::api::{Standing, StateLoss};
+use crate::api::{RaftStatus, StateLoss};
 use crate::configuration::Configuration;
 use crate::machine::Consensus;
 
 impl Consensus {
     /// Returns the last entry that is durable on `count` voters, or on all voters if there are
     /// fewer. Returns 0 unless this replica leads.
-    pub fn held_by/*>replicated_to*/(&self, group: GroupId, count: usize) -> LogIndex {
-        let engine = self.groups.get(&group).filter(|engine| engine.leads());
+    pub fn replicated_to(&self, group: GroupId, count: usize) -> LogIndex {
+        let engine = self.groups.get(&group).filter(|engine| engine.is_leader());
         engine.map_or(LogIndex(0), |engine| {
-            if engine.members.is_lone() {
+            if engine.members.is_sole_member() {
                 // The single-voter fast path bypasses raft-rs, whose progress is therefore stale.
                 engine.durable.index
             } else {
-                engine.members.held_by(&engine.node, count)
+                engine.members.replicated_to(&engine.raw_node, count)
             }
         })
     }
 
     /// Returns the status of every voter. A voter is in sync if it is intact and has caught up
     /// within `lag_max`. Empty unless this replica leads.
-    pub fn standings/*>voter_statuses*/(&self, group: GroupId, now: Monotonic, lag_max: Duration) -> Vec<Standing> {
-        let engine = self.groups.get(&group).filter(|engine| engine.leads());
+    pub fn voter_statuses(
+        &self,
+        group: GroupId,
+        now: Monotonic,
+        lag_max: Duration,
+    ) -> Vec<RaftStatus> {
+        let engine = self.groups.get(&group).filter(|engine| engine.is_leader());
         engine.map_or_else(Vec::new, |engine| {
             let lag_max = engine.peer_timeout(lag_max, now);
-            let statuses = engine.members.standings(&engine.node, now, lag_max);
+            let statuses = engine
+                .members
+                .voter_statuses(&engine.raw_node, now, lag_max);
             statuses.collect()
         })
     }
 
-    /// Returns the nodes of the followers that still wait for the [`crate::Out::Read`] that starts
-    /// at `from`, voters first.
-    pub fn awaits/*>nodes_waiting_for*/(&self, group: GroupId, from: LogIndex) -> Vec<NodeId> {
+    /// Returns the nodes of the followers that still wait for the
+    /// [`crate::ConsensusOutput::ReadEntries`] that starts at `from`, voters first.
+    pub fn nodes_waiting_for(&self, group: GroupId, from: LogIndex) -> Vec<NodeId> {
         let engine = self.groups.get(&group);
-        engine.map_or_else(Vec::new, |engine| engine.awaits(from))
+        engine.map_or_else(Vec::new, |engine| engine.nodes_waiting_for(from))
     }
 
     /// Returns whether this replica leads, and a follower may be installing its snapshot.
-    pub fn rebuilds_follower/*>is_rebuilding_follower*/(&self, group: GroupId) -> bool {
+    pub fn is_rebuilding_follower(&self, group: GroupId) -> bool {
         self.groups.get(&group).is_some_and(|engine| {
             engine.followers().any(|(peer, progress)| {
-                !peer.status.accepts_snapshot || peer.begins > Some(progress.matched)
+                !peer.status.accepts_snapshot || peer.snapshot_index > Some(progress.matched)
             })
         })
     }
 
     /// Returns whether this leader has sent `entries` to a follower, and waits for the response.
-    pub fn are_underway/*>are_in_flight*/(&self, group: GroupId, entries: &Range<LogIndex>) -> bool {
+    pub fn are_in_flight(&self, group: GroupId, entries: &Range<LogIndex>) -> bool {
         let engine = self.groups.get(&group);
-        engine.is_some_and(|engine| engine.are_underway(entries))
+        engine.is_some_and(|engine| engine.are_in_flight(entries))
     }
 
     /// Returns the configuration that the local replica has applied, or `None` if there is no such
@@ -66,27 +73,27 @@ impl Consensus {
 
     /// Returns the highest index at which the group's log may start without any member needing a
     /// snapshot.
-    pub fn compactable/*>log_start_max_for_all*/(&self, group: GroupId) -> LogIndex {
+    pub fn log_start_max_for_all(&self, group: GroupId) -> LogIndex {
         let engine = self.groups.get(&group);
-        engine.map_or(LogIndex(0), |engine| engine.compactable())
+        engine.map_or(LogIndex(0), |engine| engine.log_start_max_for_all())
     }
 
     /// Returns the highest index at which the group's log may start, regardless of other members. A
     /// member that lacks earlier entries then gets a snapshot.
-    pub fn removable/*>log_start_max*/(&self, group: GroupId) -> LogIndex {
+    pub fn log_start_max(&self, group: GroupId) -> LogIndex {
         let engine = self.groups.get(&group);
-        engine.map_or(LogIndex(0), |engine| engine.removable())
+        engine.map_or(LogIndex(0), |engine| engine.log_start_max())
     }
 
     /// Returns the term and index of the last entry in the local log. The term is 0 for a forked
     /// log. Returns `None` if there is no such group, or its log is unusable.
-    pub fn last/*>last_entry*/(&self, group: GroupId) -> Option<(Term, LogIndex)> {
+    pub fn last_entry(&self, group: GroupId) -> Option<(Term, LogIndex)> {
         let engine = self.groups.get(&group);
-        let engine = engine.filter(|engine| engine.lost_state.forgot != StateLoss::Everything)?;
-        let (index, term) = engine.node.store().last();
+        let engine = engine.filter(|engine| engine.recovery.state_loss != StateLoss::Everything)?;
+        let (index, term) = engine.raw_node.store().last_entry();
         // The terms of a forked log are meaningless, so any other log must rank higher.
         Some((
-            if engine.lost_state.is_forked {
+            if engine.recovery.is_forked {
                 Term(0)
             } else {
                 term
@@ -96,16 +103,16 @@ impl Consensus {
     }
 
     /// Returns each group in which this replica refuses a leader, with the most recently refused
-    /// one. See [`crate::Out::Contradicted`].
-    pub fn contradicted/*>contradicted_groups*/(&self) -> impl Iterator<Item = (GroupId, Member)> {
-        let groups = self.shared.iter();
-        groups.filter_map(|group| Some((*group, self.refused(*group)?)))
+    /// one. See [`crate::ConsensusOutput::Contradicted`].
+    pub fn contradicted_groups(&self) -> impl Iterator<Item = (GroupId, RaftMember)> {
+        let groups = self.replicated.iter();
+        groups.filter_map(|group| Some((*group, self.refused_leader(*group)?)))
     }
 
     /// Returns the last leader that this replica has refused for contradicting committed entries,
     /// if it still refuses one.
-    pub fn refused/*>refused_leader*/(&self, group: GroupId) -> Option<Member> {
+    pub fn refused_leader(&self, group: GroupId) -> Option<RaftMember> {
         let engine = self.groups.get(&group)?;
-        engine.members.member(engine.contradiction.last()?)
+        engine.members.locate(engine.contradiction.last_refused()?)
     }
 }

@@ -19,15 +19,17 @@
 
 use std::time::Duration;
 
-use corelog_base::{Entry, EntryKind, GroupId, HardState, LogIndex, Member, Monotonic, Term};
+use corelog_base::{
+    EntryKind, GroupId, HardState, LogEntry, LogIndex, Monotonic, RaftMember, Term,
+};
 use raft::prelude::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry as RaftEntry,
     EntryType,
 };
 
-use crate::api::{Out, Restored, Spec};
+use crate::api::{ConsensusOutput, GroupSpec, RestoredRaftState};
 use crate::configuration::{Configuration, MEMBERS_MAX};
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 
 /// The longest time since a member's last message for a reconfiguration to rely on it. This covers
 /// a few heartbeats.
@@ -36,15 +38,15 @@ const SILENCE_MAX: Duration = Duration::from_millis(400);
 /// How long the promotion of new voters that have caught up waits for the remaining ones. Two
 /// voters stop if either fails, so a group that grows from one to three should not pass through
 /// two.
-const LATE_MAX/*>STRAGGLER_WAIT_MAX*/: Duration = Duration::from_secs(5);
+const STRAGGLER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The voters and learners that a Raft group should have at the end of a reconfiguration.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TargetConfiguration {
     /// The desired voters, with the preferred leader first.
-    pub voters: Vec<Member>,
+    pub voters: Vec<RaftMember>,
     /// The desired members that receive the log but don't vote.
-    pub learners: Vec<Member>,
+    pub learners: Vec<RaftMember>,
     /// The version of the target, which is higher than that of any earlier one. An outdated target
     /// is ignored.
     pub epoch: u32,
@@ -53,15 +55,20 @@ pub struct TargetConfiguration {
 impl TargetConfiguration {
     /// Returns the next step from the `current` configuration towards this target, or `None` if the
     /// target is reached. `is_ready` returns whether a learner may be promoted.
-    fn next/*>next_step*/(&self, current: &Configuration, is_ready: impl Fn(&Member) -> bool) -> Option<Next> {
+    fn next_step(
+        &self,
+        current: &Configuration,
+        is_ready: impl Fn(&RaftMember) -> bool,
+    ) -> Option<ReconfigurationStep> {
         if current.is_joint() {
-            return Some(Next::Change(Configuration {
-                before: Vec::new(),
+            return Some(ReconfigurationStep::Propose(Configuration {
+                outgoing_voters: Vec::new(),
                 ..current.clone()
             }));
         }
-        let is_same =
-            |a: &[Member], b: &[Member]| a.len() == b.len() && a.iter().all(|member| b.contains(member));
+        let is_same = |a: &[RaftMember], b: &[RaftMember]| {
+            a.len() == b.len() && a.iter().all(|member| b.contains(member))
+        };
         let has_target_voters = is_same(&current.voters, &self.voters);
         let is_final = has_target_voters && is_same(&current.learners, &self.learners);
         if is_final && current.is_final && current.epoch == self.epoch {
@@ -69,43 +76,52 @@ impl TargetConfiguration {
         }
         let mut next = Configuration {
             voters: self.voters.clone(),
-            before: Vec::new(),
+            outgoing_voters: Vec::new(),
             learners: self.learners.clone(),
             epoch: self.epoch,
             is_final,
         };
         if has_target_voters {
-            return Some(Next::Change(next));
+            return Some(ReconfigurationStep::Propose(next));
         }
-        let new_voters = self.voters.iter().filter(|member| !current.voters.contains(member));
-        let are_learners = new_voters.clone().all(|member| current.learners.contains(member));
+        let new_voters = self
+            .voters
+            .iter()
+            .filter(|member| !current.voters.contains(member));
+        let are_learners = new_voters
+            .clone()
+            .all(|member| current.learners.contains(member));
         if are_learners && new_voters.clone().all(is_ready) {
-            next.before = current.voters.clone();
-            return Some(Next::Change(next));
+            next.outgoing_voters = current.voters.clone();
+            return Some(ReconfigurationStep::Propose(next));
         }
         next.voters = current.voters.clone();
         // A voter that is to become a learner keeps its vote until joint consensus ends.
-        next.learners.retain(|member| !current.voters.contains(member));
+        next.learners
+            .retain(|member| !current.voters.contains(member));
         next.learners.extend(new_voters);
         // Other learners still join and leave meanwhile, because a failed new voter may never be
         // ready.
         Some(if is_same(&next.learners, &current.learners) {
-            Next::Wait
+            ReconfigurationStep::Wait
         } else {
-            Next::Change(next)
+            ReconfigurationStep::Propose(next)
         })
     }
 
     /// Returns an interim target in which the new voters that have not caught up stay learners.
     /// Returns `None` if this target removes a voter, or no new voter has caught up.
-    fn without_late/*>without_stragglers*/(
+    fn without_stragglers(
         &self,
         current: &Configuration,
-        is_ready: impl Fn(&Member) -> bool,
+        is_ready: impl Fn(&RaftMember) -> bool,
     ) -> Option<Self> {
-        let has_caught_up = |member: &Member| current.learners.contains(member) && is_ready(member);
-        let can_vote = |member: &&Member| current.voters.contains(member) || has_caught_up(member);
-        let (voters, stragglers): (Vec<Member>, Vec<Member>) = self.voters.iter().partition(can_vote);
+        let has_caught_up =
+            |member: &RaftMember| current.learners.contains(member) && is_ready(member);
+        let can_vote =
+            |member: &&RaftMember| current.voters.contains(member) || has_caught_up(member);
+        let (voters, stragglers): (Vec<RaftMember>, Vec<RaftMember>) =
+            self.voters.iter().partition(can_vote);
         let only_adds = current.voters.iter().all(|member| voters.contains(member));
         (only_adds && voters.len() > current.voters.len()).then(|| Self {
             voters,
@@ -118,7 +134,7 @@ impl TargetConfiguration {
     ///
     /// # Errors
     /// If there are too many members, or they don't form a valid configuration.
-    fn check/*>validate*/(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
         // New voters join as learners, so both lists together must fit into one.
         if self.voters.len().max(self.learners.len()) >= MEMBERS_MAX / 2 {
             return Err("a group has at most 126 members".to_owned());
@@ -128,20 +144,20 @@ impl TargetConfiguration {
             learners: self.learners.clone(),
             ..Configuration::default()
         };
-        configuration.check()
+        configuration.validate()
     }
 }
 
 /// The leader's next action towards a target configuration.
 #[derive(PartialEq, Eq, Debug)]
-enum Next/*>ReconfigurationStep*/ {
+enum ReconfigurationStep {
     /// Append this configuration to the log.
-    Change/*>Propose*/(Configuration),
+    Propose(Configuration),
     /// Wait for a new voter to catch up.
     Wait,
 }
 
-impl Engine {
+impl GroupEngine {
     /// Sets the members that the group should have. A leader takes the first step at once, if it
     /// can.
     ///
@@ -152,47 +168,51 @@ impl Engine {
         now: Monotonic,
         target: TargetConfiguration,
     ) -> Result<(), String> {
-        target.check()?;
-        self.members.prefer(&target.voters);
-        self.wish = Some(target);
-        self.compare();
-        self.change(now);
+        target.validate()?;
+        self.members.sort_by_preference(&target.voters);
+        self.target = Some(target);
+        self.compare_with_target();
+        self.advance_reconfiguration(now);
         Ok(())
     }
 
     /// Returns whether the group needs ticks: it is not quiesced, and it has other members, a
     /// pending reconfiguration, or no leader yet.
-    pub(crate) fn needs_clock/*>needs_ticks*/(&self) -> bool {
-        !self.is_quiesced() && (!self.members.is_lone() || self.wants_change || !self.leads())
+    pub(crate) fn needs_ticks(&self) -> bool {
+        !self.is_quiesced()
+            && (!self.members.is_sole_member() || self.needs_reconfiguration || !self.is_leader())
     }
 
     /// Recomputes whether a reconfiguration is needed, after the configuration or the target has
     /// changed.
-    fn compare/*>compare_with_target*/(&mut self) {
+    fn compare_with_target(&mut self) {
         let configuration = self.members.configuration();
-        self.wants_change = self.wish.as_ref().is_some_and(|target| {
-            let next = target.next(configuration, |_| true);
+        self.needs_reconfiguration = self.target.as_ref().is_some_and(|target| {
+            let next = target.next_step(configuration, |_| true);
             target.epoch >= configuration.epoch && next.is_some()
         });
-        self.turn.is_changed = true;
+        self.schedule.needs_reclassifying = true;
     }
 
     /// Proposes the next configuration towards the target, if this replica leads and the previous
     /// step is complete.
-    pub(crate) fn change/*>advance_reconfiguration*/(&mut self, now: Monotonic) {
-        if self.alone.is_some() {
-            return self.end_alone();
+    pub(crate) fn advance_reconfiguration(&mut self, now: Monotonic) {
+        if self.fast_path.is_some() {
+            return self.leave_fast_path_if_drained();
         }
-        self.late_since = self
-            .late_since
-            .filter(|_| self.leads() && self.opening.is_none());
-        let raft = &self.node.raft;
+        self.stragglers_since = self
+            .stragglers_since
+            .filter(|_| self.is_leader() && self.opening_index.is_none());
+        let raft = &self.raw_node.raft;
         let is_busy = raft.has_pending_conf() || raft.lead_transferee.is_some();
-        if !self.leads() || self.opening.is_some() || is_busy || self.said != Some(self.said_now())
+        if !self.is_leader()
+            || self.opening_index.is_some()
+            || is_busy
+            || self.reported_leadership != Some(self.leadership())
         {
             return;
         }
-        let Some(target) = self.wish.as_ref().filter(|_| !self.is_leaving()) else {
+        let Some(target) = self.target.as_ref().filter(|_| !self.is_outgoing_voter()) else {
             return;
         };
         let configuration = self.members.configuration();
@@ -201,39 +221,44 @@ impl Engine {
             return;
         }
         let silence_max = self.peer_timeout(SILENCE_MAX, now);
-        let is_responsive = |id| self.members.is_heard(id, now, silence_max);
-        let is_ready = |member: &Member| is_responsive(member.id) && self.members.is_close(&self.node, member.id);
-        let interim = target.without_late(configuration, is_ready);
-        self.late_since = interim.as_ref().map(|_| self.late_since.unwrap_or(now));
+        let is_responsive = |id| self.members.is_responsive(id, now, silence_max);
+        let is_ready = |member: &RaftMember| {
+            is_responsive(member.id) && self.members.is_caught_up(&self.raw_node, member.id)
+        };
+        let interim = target.without_stragglers(configuration, is_ready);
+        self.stragglers_since = interim
+            .as_ref()
+            .map(|_| self.stragglers_since.unwrap_or(now));
         let is_overdue = self
-            .late_since
-            .is_some_and(|since| now.since(since) >= LATE_MAX);
+            .stragglers_since
+            .is_some_and(|since| now.since(since) >= STRAGGLER_WAIT_MAX);
         let interim = interim.filter(|_| is_overdue && self.group != GroupId::METADATA);
 
         let target = interim.as_ref().unwrap_or(target);
-        let Some(Next::Change(next)) = target.next(configuration, is_ready) else {
+        let Some(ReconfigurationStep::Propose(next)) = target.next_step(configuration, is_ready)
+        else {
             return;
         };
         // If all new voters are corrupt, records that only the outgoing voters hold would be lost.
-        let is_corrupt = |member: &Member| self.members.is_corrupt(member.id);
+        let is_corrupt = |member: &RaftMember| self.members.is_corrupt(member.id);
         let loses_records =
-            next.voters.iter().all(is_corrupt) && !next.before.iter().all(is_corrupt);
+            next.voters.iter().all(is_corrupt) && !next.outgoing_voters.iter().all(is_corrupt);
         // The new voters must be able to commit at once. One that is still catching up would hold
         // up producers, so the outgoing voters keep their votes until then.
         let ready_count = next.voters.iter().filter(|member| is_ready(member)).count();
         if ready_count * 2 > next.voters.len() && !loses_records || !next.is_joint() {
-            self.propose_members(&next);
+            self.propose_configuration(&next);
         }
     }
 
     /// Appends `configuration` to this leader's log, and sends it to the followers.
-    pub(crate) fn propose_members/*>propose_configuration*/(&mut self, configuration: &Configuration) {
+    pub(crate) fn propose_configuration(&mut self, configuration: &Configuration) {
         let mut entry = RaftEntry {
             data: configuration.encode(),
             ..RaftEntry::default()
         };
         entry.set_entry_type(EntryType::EntryConfChangeV2);
-        let raft = &mut self.node.raft;
+        let raft = &mut self.raw_node.raft;
         if raft.append_entry(&mut [entry]) {
             raft.pending_conf_index = raft.raft_log.last_index();
             raft.bcast_append();
@@ -244,39 +269,39 @@ impl Engine {
     ///
     /// # Errors
     /// If a configuration is invalid, or raft-rs rejects the change.
-    pub(crate) fn take_members/*>apply_configurations*/(
+    pub(crate) fn apply_configurations(
         &mut self,
         now: Monotonic,
         after: LogIndex,
-        out: &mut Vec<Out>,
+        out: &mut Vec<ConsensusOutput>,
     ) -> Result<(), String> {
         let entries =
-            (after.0 + 1..=self.applied.0).filter_map(|index| self.node.store().get(index));
+            (after.0 + 1..=self.applied.0).filter_map(|index| self.raw_node.store().get(index));
         let changes = entries.filter(|entry| entry.kind == EntryKind::Members);
-        let changes: Vec<Entry> = changes.cloned().collect();
+        let changes: Vec<LogEntry> = changes.cloned().collect();
         for entry in changes {
             // A restart or a snapshot may already have supplied this configuration, or a later one.
             if self
-                .members_at
+                .configuration_entry
                 .as_ref()
                 .is_some_and(|(current_index, _)| *current_index >= entry.index)
             {
                 continue;
             }
             let configuration = Configuration::decode(&entry.data)?;
-            self.leave_if_out(now, &configuration);
-            for step in steps(self.members.configuration(), &configuration) {
-                let result = self.node.apply_conf_change(&step);
+            self.step_down_if_removed(now, &configuration);
+            for step in raft_conf_changes(self.members.configuration(), &configuration) {
+                let result = self.raw_node.apply_conf_change(&step);
                 result.map_err(|error| error.to_string())?;
             }
-            self.members.change(now, configuration.clone());
-            self.contradiction.keep_only(&configuration.members());
-            if let Some(target) = &self.wish {
-                self.members.prefer(&target.voters);
+            self.members.set_configuration(now, configuration.clone());
+            self.contradiction.retain_members(&configuration.members());
+            if let Some(target) = &self.target {
+                self.members.sort_by_preference(&target.voters);
             }
-            self.members_at = Some((entry.index, entry.data));
-            self.compare();
-            out.push(Out::Members {
+            self.configuration_entry = Some((entry.index, entry.data));
+            self.compare_with_target();
+            out.push(ConsensusOutput::ConfigurationChanged {
                 group: self.group,
                 configuration,
             });
@@ -286,30 +311,35 @@ impl Engine {
 
     /// Returns whether this leader loses its vote in the applied joint configuration. It must then
     /// transfer its leadership to a remaining voter, which completes the change.
-    pub(crate) fn is_leaving/*>is_outgoing_voter*/(&self) -> bool {
+    pub(crate) fn is_outgoing_voter(&self) -> bool {
         let configuration = self.members.configuration();
-        let local_id = self.node.raft.id;
-        let stays = configuration.voters.iter().any(|member| member.id == local_id);
-        configuration.is_joint() && !stays && !self.node.raft.has_pending_conf()
+        let local_id = self.raw_node.raft.id;
+        let stays = configuration
+            .voters
+            .iter()
+            .any(|member| member.id == local_id);
+        configuration.is_joint() && !stays && !self.raw_node.raft.has_pending_conf()
     }
 
     /// Steps down if this leader has no vote in `configuration`, and makes a remaining voter
     /// campaign at once. This happens if an earlier leader proposed the removal.
-    fn leave_if_out/*>step_down_if_removed*/(&mut self, now: Monotonic, configuration: &Configuration) {
-        let local_id = self.node.raft.id;
-        let is_other = |member: &Member| member.id != local_id;
-        if !self.leads()
+    fn step_down_if_removed(&mut self, now: Monotonic, configuration: &Configuration) {
+        let local_id = self.raw_node.raft.id;
+        let is_other = |member: &RaftMember| member.id != local_id;
+        if !self.is_leader()
             || !configuration
                 .voters
                 .iter()
-                .chain(&configuration.before)
+                .chain(&configuration.outgoing_voters)
                 .all(is_other)
         {
             return;
         }
         let silence_max = self.peer_timeout(SILENCE_MAX, now);
-        let successor = self.members.furthest(&self.node, now, silence_max);
-        let raft = &mut self.node.raft;
+        let successor = self
+            .members
+            .best_successor(&self.raw_node, now, silence_max);
+        let raft = &mut self.raw_node.raft;
         if let Some(successor) = successor {
             raft.send_timeout_now(successor);
         }
@@ -318,53 +348,53 @@ impl Engine {
 
     /// Requests an engine restart if a single voter's members must change, and all its entries are
     /// durable and applied. raft-rs has to load the entries that the fast path appended without it.
-    pub(crate) fn end_alone/*>leave_fast_path_if_drained*/(&mut self) {
-        let is_drained = self.alone.as_ref().is_some_and(Vec::is_empty)
+    pub(crate) fn leave_fast_path_if_drained(&mut self) {
+        let is_drained = self.fast_path.as_ref().is_some_and(Vec::is_empty)
             && self.durable.index == self.applied
-            && self.applied == self.node.store().last().0;
-        self.turn.restarts = is_drained && self.wants_change;
+            && self.applied == self.raw_node.store().last_entry().0;
+        self.schedule.needs_restart = is_drained && self.needs_reconfiguration;
     }
 
     /// Replaces this engine with a new one on the same log, and campaigns. This applies a pending
     /// forced reconfiguration, or ends the single-voter fast path.
     pub(crate) fn restart(&mut self, now: Monotonic, recovery_id: u64) -> Result<(), String> {
-        let (spec, restored) = match self.forced.take() {
-            Some((survivor, term)) => self.as_forced(survivor, term),
-            None => self.as_it_is(),
+        let (spec, restored) = match self.pending_force.take() {
+            Some((survivor, term)) => self.forced_restart_state(survivor, term),
+            None => self.restart_state(),
         };
         let mut engine = Self::new(&spec, restored, recovery_id)?;
-        engine.wish = self.wish.take();
-        engine.turn = std::mem::take(&mut self.turn);
-        engine.compare();
+        engine.target = self.target.take();
+        engine.schedule = std::mem::take(&mut self.schedule);
+        engine.compare_with_target();
         *self = engine;
         self.campaign(now)
     }
 
     /// Returns the state from which a new engine continues with the same identity, members and log.
-    fn as_it_is/*>restart_state*/(&self) -> (Spec, Restored) {
-        let raft = &self.node.raft;
+    fn restart_state(&self) -> (GroupSpec, RestoredRaftState) {
+        let raft = &self.raw_node.raft;
         let configuration = self.members.configuration();
-        let spec = Spec {
+        let spec = GroupSpec {
             group: self.group,
-            me: raft.id,
+            replica_id: raft.id,
             voters: configuration.voters.clone(),
             learners: configuration.learners.clone(),
         };
-        let restored = Restored {
+        let restored = RestoredRaftState {
             hard_state: HardState {
                 term: Term(raft.term),
                 vote: raft.vote,
                 commit: self.applied,
             },
-            members: self.members_at.clone(),
-            ..self.node.store().to_restored()
+            configuration_entry: self.configuration_entry.clone(),
+            ..self.raw_node.store().to_restored()
         };
         (spec, restored)
     }
 }
 
 /// Returns the raft-rs changes that lead from the `old` configuration to the `new` one.
-fn steps/*>raft_conf_changes*/(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
+fn raft_conf_changes(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     let mut steps = Vec::new();
     if old.is_joint() {
@@ -387,30 +417,51 @@ fn steps/*>raft_conf_changes*/(old: &Configuration, new: &Configuration) -> Vec<
     // First adjust the voters one by one to those that `new` starts from. For consecutive
     // configurations of one group, there is nothing to adjust.
     let base_voters = if new.is_joint() {
-        &new.before
+        &new.outgoing_voters
     } else {
         &new.voters
     };
-    let missing = base_voters.iter().filter(|member| !old.voters.contains(member));
+    let missing = base_voters
+        .iter()
+        .filter(|member| !old.voters.contains(member));
     steps.extend(missing.map(|member| step(vec![single(member.id, AddNode)])));
-    let removed = old.voters.iter().filter(|member| !base_voters.contains(member));
+    let removed = old
+        .voters
+        .iter()
+        .filter(|member| !base_voters.contains(member));
     steps.extend(removed.map(|member| step(vec![single(member.id, RemoveNode)])));
     if new.is_joint() {
         let mut changes = Vec::new();
-        let removed = new.before.iter().filter(|member| !new.voters.contains(member));
+        let removed = new
+            .outgoing_voters
+            .iter()
+            .filter(|member| !new.voters.contains(member));
         changes.extend(removed.map(|member| single(member.id, RemoveNode)));
         changes.extend(new.voters.iter().map(|member| single(member.id, AddNode)));
-        changes.extend(new.learners.iter().map(|member| single(member.id, AddLearnerNode)));
-        let removed_learners = old.learners.iter().filter(|member| !new.members().contains(member));
+        changes.extend(
+            new.learners
+                .iter()
+                .map(|member| single(member.id, AddLearnerNode)),
+        );
+        let removed_learners = old
+            .learners
+            .iter()
+            .filter(|member| !new.members().contains(member));
         changes.extend(removed_learners.map(|member| single(member.id, RemoveNode)));
         let mut enter_joint = step(changes);
         enter_joint.set_transition(ConfChangeTransition::Explicit);
         steps.push(enter_joint);
         return steps;
     }
-    let removed_learners = old.learners.iter().filter(|member| !new.members().contains(member));
+    let removed_learners = old
+        .learners
+        .iter()
+        .filter(|member| !new.members().contains(member));
     steps.extend(removed_learners.map(|member| step(vec![single(member.id, RemoveNode)])));
-    let learners = new.learners.iter().filter(|member| !old.learners.contains(member));
+    let learners = new
+        .learners
+        .iter()
+        .filter(|member| !old.learners.contains(member));
     steps.extend(learners.map(|member| step(vec![single(member.id, AddLearnerNode)])));
     steps
 }
@@ -421,8 +472,8 @@ mod tests {
 
     use super::*;
 
-    fn members(nodes: &[i32]) -> Vec<Member> {
-        let member = |node: &i32| Member {
+    fn members(nodes: &[i32]) -> Vec<RaftMember> {
+        let member = |node: &i32| RaftMember {
             node: NodeId(*node),
             id: u64::from(node.unsigned_abs()),
         };
@@ -433,8 +484,8 @@ mod tests {
     fn a_voter_keeps_its_vote_until_those_that_stay_are_a_quorum_in_sync() {
         use raft::prelude::{Message, MessageType};
 
-        use crate::machine_test::{GROUP, said};
-        use crate::{In, PeerMessage};
+        use crate::machine_test::{GROUP, run_turn};
+        use crate::{ConsensusInput, PeerMessage};
 
         let from_13 = |kind, index| {
             let mut message = Message::default();
@@ -443,14 +494,16 @@ mod tests {
             message.to = 11;
             message.term = 2;
             message.index = index;
-            In::Peer(PeerMessage::new(GROUP, message))
+            ConsensusInput::Peer(PeerMessage::new(GROUP, message))
         };
         let mut consensus = crate::peers_test::leader_of_three();
-        let mut changes = |inputs: Vec<In>| {
+        let mut changes = |inputs: Vec<ConsensusInput>| {
             let outputs = inputs
                 .into_iter()
-                .flat_map(|input| said(&mut consensus, input));
-            outputs.filter(|output| output.contains("append Members")).count()
+                .flat_map(|input| run_turn(&mut consensus, input));
+            outputs
+                .filter(|output| output.contains("append Members"))
+                .count()
         };
         let target = TargetConfiguration {
             voters: members(&[11, 13]),
@@ -459,10 +512,21 @@ mod tests {
         };
         // Replica 13 responds, but holds no entries.
         let lags = from_13(MessageType::MsgHeartbeatResponse, 0);
-        let shrinks = In::TargetConfiguration { group: GROUP, wish: target };
-        assert_eq!(changes(vec![In::Tick, lags, shrinks, In::Tick]), 0);
+        let shrinks = ConsensusInput::TargetConfiguration {
+            group: GROUP,
+            target,
+        };
+        assert_eq!(
+            changes(vec![
+                ConsensusInput::Tick,
+                lags,
+                shrinks,
+                ConsensusInput::Tick
+            ]),
+            0
+        );
         let holds_all = from_13(MessageType::MsgAppendResponse, 4);
-        assert_eq!(changes(vec![holds_all, In::Tick]), 1);
+        assert_eq!(changes(vec![holds_all, ConsensusInput::Tick]), 1);
     }
 
     /// The new voter may have died before it caught up, and the learner may be its replacement.
@@ -478,13 +542,16 @@ mod tests {
             learners: members(&[4]),
             epoch: 1,
         };
-        let is_ready = |member: &Member| member.id != 3;
-        let Some(Next::Change(next)) = target.next(&current, is_ready) else {
+        let is_ready = |member: &RaftMember| member.id != 3;
+        let Some(ReconfigurationStep::Propose(next)) = target.next_step(&current, is_ready) else {
             panic!("node 4 waits for the metadata");
         };
         assert_eq!(next.voters, current.voters);
         assert_eq!(next.learners, members(&[4, 2, 3]));
         current = next;
-        assert_eq!(target.next(&current, is_ready), Some(Next::Wait));
+        assert_eq!(
+            target.next_step(&current, is_ready),
+            Some(ReconfigurationStep::Wait)
+        );
     }
 }

@@ -3,48 +3,48 @@
 //! An operator sets new targets, sometimes in the middle of a change. The nodes receive a target
 //! late, and one by one. A replica is deleted once the group has reported its removal.
 
-use corelog_base::Member;
+use corelog_base::RaftMember;
 
-use crate::simulated_node_test::{GROUP, Node, member};
-use crate::simulation_test::{Bug, Sim, run, seeds};
-use crate::{In, StateLoss, TargetConfiguration};
+use crate::simulated_node_test::{GROUP, SimulatedNode, member};
+use crate::simulation_test::{PlantedBug, Simulation, run, seeds};
+use crate::{ConsensusInput, StateLoss, TargetConfiguration};
 
 /// The replica assignment of the simulated group, as the controller would record it.
-pub(crate) struct Metadata/*>SimulatedMetadata*/ {
+pub(crate) struct SimulatedMetadata {
     /// Whether the members change in this run.
-    pub(crate) changes/*>reconfigures*/: bool,
+    pub(crate) reconfigures: bool,
     /// The voters as of the last completed move.
-    pub(crate) replicas: Vec<Member>,
-    learners: Vec<Member>,
+    pub(crate) replicas: Vec<RaftMember>,
+    learners: Vec<RaftMember>,
     /// The target of the move in progress, and the replicas outside it that may be members until
     /// the move ends.
-    moving/*>pending_move*/: Option<(TargetConfiguration, Vec<Member>)>,
+    pending_move: Option<(TargetConfiguration, Vec<RaftMember>)>,
     /// The number of completed moves.
     pub(crate) moves: u32,
     /// The epoch of the latest target.
     epoch: u32,
     /// The number of replicas that moves have created, from which fresh ids are derived.
-    made/*>replicas_created*/: u64,
+    replicas_created: u64,
 }
 
-impl Metadata {
-    pub(crate) fn new(replicas: Vec<Member>) -> Self {
+impl SimulatedMetadata {
+    pub(crate) fn new(replicas: Vec<RaftMember>) -> Self {
         Self {
-            changes: false,
+            reconfigures: false,
             replicas,
             learners: Vec::new(),
-            moving: None,
+            pending_move: None,
             moves: 0,
             epoch: 0,
-            made: 0,
+            replicas_created: 0,
         }
     }
 
     /// Returns all replicas that should be running, possibly with duplicates.
-    fn placed/*>assigned_replicas*/(&self) -> Vec<Member> {
+    fn assigned_replicas(&self) -> Vec<RaftMember> {
         let mut replicas = self.replicas.clone();
         replicas.extend(&self.learners);
-        if let Some((target, others)) = &self.moving {
+        if let Some((target, others)) = &self.pending_move {
             replicas.extend(&target.voters);
             replicas.extend(&target.learners);
             replicas.extend(others);
@@ -53,63 +53,73 @@ impl Metadata {
     }
 
     /// Returns whether replica `id` should be running.
-    pub(crate) fn hosts/*>is_assigned*/(&self, id: u64) -> bool {
-        self.placed().iter().any(|member| member.id == id)
+    pub(crate) fn is_assigned(&self, id: u64) -> bool {
+        self.assigned_replicas()
+            .iter()
+            .any(|member| member.id == id)
     }
 
     /// Returns whether the group can afford to lose a disk: no move is in progress, and enough
     /// other replicas have all entries.
     pub(crate) fn may_lose_a_disk(&self) -> bool {
-        !self.changes || self.moving.is_none() && self.replicas.len() > 2
+        !self.reconfigures || self.pending_move.is_none() && self.replicas.len() > 2
     }
 
     /// Returns whether no move is in progress.
     pub(crate) fn is_idle(&self) -> bool {
-        self.moving.is_none()
+        self.pending_move.is_none()
     }
 }
 
-impl Sim {
+impl Simulation {
     /// Simulates one turn of the operator, the controller, and the delivery of metadata to the
     /// nodes.
-    pub(crate) fn operate/*>step_metadata*/(&mut self, faults: bool) {
-        if !self.metadata.changes {
+    pub(crate) fn step_metadata(&mut self, faults: bool) {
+        if !self.metadata.reconfigures {
             return;
         }
         let are_all_intact = self
             .nodes
             .iter()
-            .all(|node| node.disk.forgot == StateLoss::Nothing);
+            .all(|node| node.disk.state_loss == StateLoss::Nothing);
         // A new target occasionally interrupts a move.
-        let per_mille = if self.metadata.moving.is_some() {
+        let per_mille = if self.metadata.pending_move.is_some() {
             2
         } else {
             40
         };
         if faults && are_all_intact && self.random.chance(per_mille) {
-            self.wish();
+            self.start_random_move();
         }
         if self.random.chance(100) {
-            self.hear();
+            self.deliver_target();
         }
-        self.end_move();
+        self.complete_move_if_done();
     }
 
     /// Sets a random target, and creates the replicas that it needs.
-    fn wish/*>start_random_move*/(&mut self) {
-        let assigned = self.metadata.placed();
+    fn start_random_move(&mut self) {
+        let assigned = self.metadata.assigned_replicas();
         let mut nodes: Vec<u64> = (1..=self.nodes.len() as u64).collect();
         let count = 1 + self.random.below(nodes.len() as u64);
         let mut voters = Vec::new();
         for _ in 0..count {
             let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
             let existing = assigned.iter().find(|m| m.id % 100 == node);
-            voters.push(existing.copied().unwrap_or_else(|| self.place(node)));
+            voters.push(
+                existing
+                    .copied()
+                    .unwrap_or_else(|| self.create_replica(node)),
+            );
         }
         let learners = match self.random.below(4) {
             0 if !nodes.is_empty() => {
                 let existing = assigned.iter().find(|m| m.id % 100 == nodes[0]);
-                vec![existing.copied().unwrap_or_else(|| self.place(nodes[0]))]
+                vec![
+                    existing
+                        .copied()
+                        .unwrap_or_else(|| self.create_replica(nodes[0])),
+                ]
             }
             _ => Vec::new(),
         };
@@ -122,46 +132,52 @@ impl Sim {
             learners,
             epoch: self.metadata.epoch,
         };
-        self.metadata.moving = Some((target, others));
+        self.metadata.pending_move = Some((target, others));
     }
 
     /// Creates a replica with a fresh id and an empty disk on `node`.
-    fn place/*>create_replica*/(&mut self, node: u64) -> Member {
-        self.metadata.made += 1;
-        let id = self.metadata.made * 100 + node;
-        self.nodes[node as usize - 1] = Node::new(id);
+    fn create_replica(&mut self, node: u64) -> RaftMember {
+        self.metadata.replicas_created += 1;
+        let id = self.metadata.replicas_created * 100 + node;
+        self.nodes[node as usize - 1] = SimulatedNode::new(id);
         member(id)
     }
 
     /// Delivers the current target to one random node.
-    fn hear/*>deliver_target*/(&mut self) {
+    fn deliver_target(&mut self) {
         let node_index = self.random.below(self.nodes.len() as u64) as usize;
         let current = TargetConfiguration {
             voters: self.metadata.replicas.clone(),
             learners: self.metadata.learners.clone(),
             epoch: self.metadata.epoch,
         };
-        let moving = self.metadata.moving.as_ref();
+        let moving = self.metadata.pending_move.as_ref();
         let target = moving.map_or(current, |(target, _)| target.clone());
-        self.nodes[node_index].wish = Some(target.clone());
-        if self.nodes[node_index].up {
-            self.step(node_index, vec![In::TargetConfiguration { group: GROUP, wish: target }]);
+        self.nodes[node_index].target = Some(target.clone());
+        if self.nodes[node_index].is_up {
+            self.step(
+                node_index,
+                vec![ConsensusInput::TargetConfiguration {
+                    group: GROUP,
+                    target,
+                }],
+            );
         }
     }
 
     /// Completes the move and deletes the removed replicas, once a leader reports that the target
     /// is reached.
-    fn end_move/*>complete_move_if_done*/(&mut self) {
-        let Some((target, others)) = &self.metadata.moving else {
+    fn complete_move_if_done(&mut self) {
+        let Some((target, others)) = &self.metadata.pending_move else {
             return;
         };
-        let removes_early = self.bug == Bug::GoEarly;
-        let is_done = |node: &Node| {
+        let removes_early = self.bug == PlantedBug::RemoveReplicasEarly;
+        let is_done = |node: &SimulatedNode| {
             let configuration = node.configuration.as_ref();
-            node.up
-                && node.ready
+            node.is_up
+                && node.is_leader_ready
                 && configuration.is_some_and(|configuration| {
-                    let is_same = |desired: &[Member], list: &[Member]| {
+                    let is_same = |desired: &[RaftMember], list: &[RaftMember]| {
                         desired.len() == list.len() && desired.iter().all(|m| list.contains(m))
                     };
                     (configuration.is_final || removes_early && !configuration.is_joint())
@@ -178,13 +194,13 @@ impl Sim {
         let learners = target.learners.clone();
         for node in &mut self.nodes {
             if removed.contains(&node.id) {
-                *node = Node::new(node.id);
+                *node = SimulatedNode::new(node.id);
             }
         }
         self.metadata.moves += 1;
         self.metadata.replicas = replicas;
         self.metadata.learners = learners;
-        self.metadata.moving = None;
+        self.metadata.pending_move = None;
     }
 }
 
@@ -196,10 +212,11 @@ fn members_change_and_nothing_is_lost() {
     let mut replaced = 0;
     for seed in seeds {
         let count = [1, 3, 2, 4][seed as usize % 4];
-        let outcome = run(seed, count, Bug::None, true);
-        let outcome = outcome.unwrap_or_else(|reason| panic!("{count} replicas, seed {seed}: {reason}"));
+        let outcome = run(seed, count, PlantedBug::None, true);
+        let outcome =
+            outcome.unwrap_or_else(|reason| panic!("{count} replicas, seed {seed}: {reason}"));
         moves += outcome.moves as usize;
-        replaced += outcome.replaced;
+        replaced += outcome.disks_replaced;
     }
     println!("{seed_count} seeds: {moves} moves, {replaced} disks were lost");
     assert!(moves > seed_count, "{moves} moves in {seed_count} seeds");
@@ -208,6 +225,7 @@ fn members_change_and_nothing_is_lost() {
 
 #[test]
 fn replicas_that_go_early_are_missed() {
-    let caught = (0..400).filter(|seed| run(*seed, 2, Bug::GoEarly, true).is_err());
+    let caught =
+        (0..400).filter(|seed| run(*seed, 2, PlantedBug::RemoveReplicasEarly, true).is_err());
     assert!(caught.count() > 0);
 }

@@ -4,33 +4,42 @@
 //! released sample keeps its name and its value.
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Member, NodeId, Offset, Term};
-use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use corelog_base::{
+    EntryKind, GroupId, LogEntry, LogIndex, LogStart, NodeId, Offset, RaftMember, Term,
+};
+use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-use crate::engine::Engine;
-use crate::lost_state::round_of;
-use crate::message::KINDS;
-use crate::piggyback::{FromLeader, FromMember, Loss, Piggyback, Status, Strain};
-use crate::store::{from_raft, to_raft};
-use crate::{Configuration, LogSnapshot, Out, PeerMessage, Restored, Spec, snapshot};
+use crate::engine::GroupEngine;
+use crate::lost_state::decode_heartbeat_round;
+use crate::message::WIRE_MESSAGE_TYPES;
+use crate::piggyback::{
+    LeaderPiggyback, MemberFlags, MemberPiggyback, Piggyback, ProducerLoad, ReportedLoss,
+};
+use crate::store::{from_raft_entry, to_raft_entry};
+use crate::{
+    Configuration, ConsensusOutput, GroupSpec, LogSnapshot, PeerMessage, RestoredRaftState,
+    snapshot,
+};
 
 /// Sample values, each with its name in the recorded file.
-type Named/*>NamedSamples*/<T> = Vec<(&'static str, T)>;
+type NamedSamples<T> = Vec<(&'static str, T)>;
 
 const GROUP: GroupId = GroupId(0x51);
 const TERM: u64 = 9;
 /// The base offset of the first entry in each sample append.
-const BASE/*>BASE_OFFSET*/: Offset = Offset(0x70);
+const BASE_OFFSET: Offset = Offset(0x70);
 
 #[test]
 fn messages_are_as_recorded() {
-    let messages = [kinds(), of_leaders(), of_members()].concat().into_iter();
-    let messages = messages.map(|(name, message)| Sample::new(name, message, encode, decode));
+    let messages = [message_type_samples(), leader_samples(), member_samples()]
+        .concat()
+        .into_iter();
+    let messages = messages.map(|(name, message)| FrameSample::new(name, message, encode, decode));
     let mut samples: Vec<_> = messages.collect();
-    for (name, entries) in appends() {
-        samples.push(Sample::new(
+    for (name, entries) in append_samples() {
+        samples.push(FrameSample::new(
             name,
             entries,
             |entries| encode_append(entries),
@@ -39,16 +48,16 @@ fn messages_are_as_recorded() {
     }
     let members = Some((LogIndex(5), configuration().encode()));
     for (name, members) in [("snapshot", None), ("snapshot/members", members)] {
-        let read = |bytes: &[u8]| snapshot::read(&decode(bytes)?.raft);
-        samples.push(Sample::new(
+        let read = |bytes: &[u8]| snapshot::decode_snapshot(&decode(bytes)?.raft);
+        samples.push(FrameSample::new(
             name,
             log_snapshot(members),
             encode_snapshot,
             read,
         ));
     }
-    let read = |bytes: &[u8]| round_of(&decode(bytes)?.raft.context);
-    samples.push(Sample::new(
+    let read = |bytes: &[u8]| decode_heartbeat_round(&decode(bytes)?.raft.context);
+    samples.push(FrameSample::new(
         "heartbeat/round",
         0x0102,
         |round| encode_round(*round),
@@ -59,11 +68,11 @@ fn messages_are_as_recorded() {
             is_final,
             ..configuration()
         };
-        samples.push(Sample::new(
+        samples.push(FrameSample::new(
             name,
             members,
             |members| members.encode().to_vec(),
-            Configuration::read,
+            Configuration::from_entry_data,
         ));
     }
     check_recorded("raft.txt", &samples);
@@ -71,19 +80,34 @@ fn messages_are_as_recorded() {
 
 #[test]
 fn each_variant_has_a_sample() {
-    let sampled = kinds().into_iter();
+    let sampled = message_type_samples().into_iter();
     let sampled: Vec<_> = sampled.map(|(_, sent)| sent.raft.get_msg_type()).collect();
-    assert_eq!(sampled, KINDS);
-    let members = of_members().into_iter();
-    let members: Vec<_> = members.filter_map(|(_, sent)| sent.of_member()).collect();
+    assert_eq!(sampled, WIRE_MESSAGE_TYPES);
+    let members = member_samples().into_iter();
+    let members: Vec<_> = members
+        .filter_map(|(_, sent)| sent.member_piggyback())
+        .collect();
     let losses = members.iter().map(|member| member.loss);
     assert_each_variant!(
         losses,
-        [Loss::Nothing, Loss::Records { .. }, Loss::State { .. }]
+        [
+            ReportedLoss::Nothing,
+            ReportedLoss::Records { .. },
+            ReportedLoss::State { .. }
+        ]
     );
-    let loads = members.iter().map(|member| member.status.strain);
-    assert_each_variant!(loads, [Strain::Idle, Strain::Calm, Strain::Strained]);
-    let entries = appends().into_iter().flat_map(|(_, entries)| entries);
+    let loads = members.iter().map(|member| member.status.load);
+    assert_each_variant!(
+        loads,
+        [
+            ProducerLoad::Idle,
+            ProducerLoad::Normal,
+            ProducerLoad::Overloaded
+        ]
+    );
+    let entries = append_samples()
+        .into_iter()
+        .flat_map(|(_, entries)| entries);
     assert_each_variant!(
         entries.map(|entry| entry.kind),
         [
@@ -97,15 +121,20 @@ fn each_variant_has_a_sample() {
     );
 }
 
-/// The samples must cover each bit that the decoder does not leave in [`Status::unknown`].
+/// The samples must cover each bit that the decoder does not leave in
+/// [`MemberFlags::unknown_bits`].
 #[test]
 fn each_bit_of_the_status_has_a_sample() {
     let bits_of = |sent: &PeerMessage| sent.piggyback.encode(&sent.raft)[1];
-    let sampled = of_members()
+    let sampled = member_samples()
         .iter()
         .fold(0, |bits, (_, sent)| bits | bits_of(sent));
-    let all_bits_set = message(MessageType::MsgAppendResponse).with_words([u64::MAX, 0, 0]);
-    assert_eq!(sampled, !all_bits_set.of_member().unwrap().status.unknown);
+    let all_bits_set =
+        message(MessageType::MsgAppendResponse).with_piggyback_words([u64::MAX, 0, 0]);
+    assert_eq!(
+        sampled,
+        !all_bits_set.member_piggyback().unwrap().status.unknown_bits
+    );
 }
 
 fn encode(message: &PeerMessage) -> Vec<u8> {
@@ -133,7 +162,7 @@ fn message(kind: MessageType) -> PeerMessage {
 }
 
 /// Returns one message of each type, in the order of their wire numbers.
-fn kinds/*>message_type_samples*/() -> Named<PeerMessage> {
+fn message_type_samples() -> NamedSamples<PeerMessage> {
     use MessageType::*;
     let kinds = [
         ("kind/append", MsgAppend),
@@ -151,15 +180,15 @@ fn kinds/*>message_type_samples*/() -> Named<PeerMessage> {
 }
 
 /// Returns messages with a leader's piggybacked fields.
-fn of_leaders/*>leader_samples*/() -> Named<PeerMessage> {
+fn leader_samples() -> NamedSamples<PeerMessage> {
     let leader = |kind, requests_quiesce| {
         let mut sent = message(kind);
         sent.raft.reject_hint = 0;
-        sent.piggyback = Piggyback::Leader(FromLeader {
-            held: LogIndex(0x41),
-            asks_to_quiesce: requests_quiesce,
-            known_life: 0x42,
-            recover_upto: LogIndex(0x43),
+        sent.piggyback = Piggyback::Leader(LeaderPiggyback {
+            replicated_to_all: LogIndex(0x41),
+            requests_quiesce,
+            confirmed_recovery_id: 0x42,
+            recover_through: LogIndex(0x43),
         });
         sent
     };
@@ -175,25 +204,31 @@ fn of_leaders/*>leader_samples*/() -> Named<PeerMessage> {
 }
 
 /// Returns one response for each loss and each status flag.
-fn of_members/*>member_samples*/() -> Named<PeerMessage> {
+fn member_samples() -> NamedSamples<PeerMessage> {
     let member = |status, loss| {
         let mut sent = message(MessageType::MsgAppendResponse);
-        sent.piggyback = Piggyback::Member(FromMember { status, loss });
+        sent.piggyback = Piggyback::Member(MemberPiggyback { status, loss });
         sent
     };
-    let lost = |loss| member(Status::default(), loss);
-    let status = |set: fn(&mut Status)| {
-        let mut status = Status::default();
+    let lost = |loss| member(MemberFlags::default(), loss);
+    let status = |set: fn(&mut MemberFlags)| {
+        let mut status = MemberFlags::default();
         set(&mut status);
-        member(status, Loss::Nothing)
+        member(status, ReportedLoss::Nothing)
     };
-    let mut rejection = lost(Loss::Nothing);
+    let mut rejection = lost(ReportedLoss::Nothing);
     rejection.raft.reject = true;
     vec![
         ("member/rejects", rejection),
-        ("member/lost-records", lost(Loss::Records { life: 0x42 })),
-        ("member/lost-state", lost(Loss::State { life: 0x42 })),
-        ("status/short-disk", status(|s| s.is_short = true)),
+        (
+            "member/lost-records",
+            lost(ReportedLoss::Records { recovery_id: 0x42 }),
+        ),
+        (
+            "member/lost-state",
+            lost(ReportedLoss::State { recovery_id: 0x42 }),
+        ),
+        ("status/short-disk", status(|s| s.is_low_on_space = true)),
         (
             "status/accepts-snapshot",
             status(|s| s.accepts_snapshot = true),
@@ -201,15 +236,18 @@ fn of_members/*>member_samples*/() -> Named<PeerMessage> {
         ("status/needs-snapshot", status(|s| s.needs_snapshot = true)),
         ("status/corrupt", status(|s| s.is_corrupt = true)),
         ("status/quiesced", status(|s| s.is_quiesced = true)),
-        ("status/stuck", status(|s| s.is_stuck = true)),
-        ("status/calm", status(|s| s.strain = Strain::Calm)),
-        ("status/strained", status(|s| s.strain = Strain::Strained)),
-        ("status/full-disk", status(|s| s.is_full = true)),
+        ("status/stuck", status(|s| s.is_disk_stuck = true)),
+        ("status/calm", status(|s| s.load = ProducerLoad::Normal)),
+        (
+            "status/strained",
+            status(|s| s.load = ProducerLoad::Overloaded),
+        ),
+        ("status/full-disk", status(|s| s.is_disk_full = true)),
     ]
 }
 
-fn member(node: u8) -> Member {
-    Member {
+fn member(node: u8) -> RaftMember {
+    RaftMember {
         node: NodeId(0x60 + i32::from(node)),
         id: node.into(),
     }
@@ -218,7 +256,7 @@ fn member(node: u8) -> Member {
 fn configuration() -> Configuration {
     Configuration {
         voters: vec![member(2), member(1), member(3)],
-        before: vec![member(4), member(5)],
+        outgoing_voters: vec![member(4), member(5)],
         learners: vec![member(6)],
         epoch: 7,
         is_final: false,
@@ -226,18 +264,18 @@ fn configuration() -> Configuration {
 }
 
 /// Returns lists of entries that together cover each kind of entry.
-fn appends/*>append_samples*/() -> Named<Vec<Entry>> {
-    let entry = |kind, offsets, data: &[u8]| Entry {
+fn append_samples() -> NamedSamples<Vec<LogEntry>> {
+    let entry = |kind, offsets, data: &[u8]| LogEntry {
         index: LogIndex(0x31),
         term: Term(6),
         kind,
-        base_offset: BASE,
-        next_offset: BASE.plus(offsets),
+        base_offset: BASE_OFFSET,
+        next_offset: BASE_OFFSET.plus(offsets),
         data: Bytes::copy_from_slice(data),
     };
     // A record batch, up to the delta of its last offset.
-    let batch = [&BASE.0.to_be_bytes()[..], &[0xbb; 15], &[0, 0, 0, 2]].concat();
-    let batch = Entry {
+    let batch = [&BASE_OFFSET.0.to_be_bytes()[..], &[0xbb; 15], &[0, 0, 0, 2]].concat();
+    let batch = LogEntry {
         index: LogIndex(0x32),
         term: Term(7),
         ..entry(EntryKind::Batch, 3, &batch)
@@ -262,28 +300,30 @@ fn appends/*>append_samples*/() -> Named<Vec<Entry>> {
     ]
 }
 
-fn encode_append(entries: &[Entry]) -> Vec<u8> {
+fn encode_append(entries: &[LogEntry]) -> Vec<u8> {
     let mut append = message(MessageType::MsgAppend);
-    append.raft.entries = entries.iter().map(to_raft).collect();
+    append.raft.entries = entries.iter().map(to_raft_entry).collect();
     encode(&append)
 }
 
-fn decode_append(bytes: &[u8]) -> Option<Vec<Entry>> {
+fn decode_append(bytes: &[u8]) -> Option<Vec<LogEntry>> {
     let entries = decode(bytes)?.raft.take_entries().into_iter();
-    entries.map(|entry| from_raft(entry, BASE).ok()).collect()
+    entries
+        .map(|entry| from_raft_entry(entry, BASE_OFFSET).ok())
+        .collect()
 }
 
 /// Returns an engine that was made the leader without an election.
-fn leader() -> Engine {
-    let spec = Spec {
+fn leader() -> GroupEngine {
+    let spec = GroupSpec {
         group: GROUP,
-        me: 1,
+        replica_id: 1,
         voters: vec![member(1), member(2)],
         learners: Vec::new(),
     };
-    let mut engine = Engine::new(&spec, Restored::default(), 1).unwrap();
-    engine.node.raft.term = TERM;
-    engine.node.raft.state = StateRole::Leader;
+    let mut engine = GroupEngine::new(&spec, RestoredRaftState::default(), 1).unwrap();
+    engine.raw_node.raft.term = TERM;
+    engine.raw_node.raft.state = StateRole::Leader;
     engine
 }
 
@@ -294,18 +334,20 @@ fn log_snapshot(members: Option<(LogIndex, Bytes)>) -> LogSnapshot {
             term_before: Term(4),
             offset: Offset(0x6f),
         },
-        next_offset: BASE,
+        next_offset: BASE_OFFSET,
         state: Bytes::from_static(b"state"),
-        members,
+        configuration_entry: members,
     }
 }
 
 fn encode_snapshot(snapshot: &LogSnapshot) -> Vec<u8> {
     let mut leader = leader();
-    leader.members_at.clone_from(&snapshot.members);
+    leader
+        .configuration_entry
+        .clone_from(&snapshot.configuration_entry);
     let mut out = Vec::new();
     leader.send_snapshot(2, snapshot, &mut out);
-    let [Out::Send { message, .. }] = &out[..] else {
+    let [ConsensusOutput::Send { message, .. }] = &out[..] else {
         panic!("{out:?}");
     };
     encode(message)
@@ -313,8 +355,8 @@ fn encode_snapshot(snapshot: &LogSnapshot) -> Vec<u8> {
 
 fn encode_round(round: u64) -> Vec<u8> {
     let mut leader = leader();
-    leader.members.round = round;
+    leader.members.heartbeat_round = round;
     let mut heartbeat = message(MessageType::MsgHeartbeat);
-    heartbeat.raft.context = leader.round_to_tell();
+    heartbeat.raft.context = leader.encode_heartbeat_round();
     encode(&heartbeat)
 }

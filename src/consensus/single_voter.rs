@@ -10,58 +10,68 @@
 use bytes::Bytes;
 use corelog_base::{EntryKind, Offset};
 
-use crate::api::Out;
-use crate::engine::Engine;
+use crate::api::ConsensusOutput;
+use crate::engine::GroupEngine;
 
-impl Engine {
+impl GroupEngine {
     /// Enters the single-voter fast path if this leader is the only member and raft-rs has no work
     /// left. Returns whether the fast path is active.
-    pub(crate) fn is_alone/*>try_enter_fast_path*/(&mut self) -> bool {
-        if self.alone.is_none()
-            && self.members.is_lone()
-            && !self.wants_change
-            && self.leads()
-            && self.opening.is_none()
+    pub(crate) fn try_enter_fast_path(&mut self) -> bool {
+        if self.fast_path.is_none()
+            && self.members.is_sole_member()
+            && !self.needs_reconfiguration
+            && self.is_leader()
+            && self.opening_index.is_none()
             && self.durable.unflushed.is_empty()
-            && self.applied == self.node.store().last().0
+            && self.applied == self.raw_node.store().last_entry().0
             && !self.has_ready()
         {
-            self.alone = Some(Vec::new());
+            self.fast_path = Some(Vec::new());
         }
-        self.alone.is_some()
+        self.fast_path.is_some()
     }
 
     /// Appends a single voter's entry directly to the store, bypassing raft-rs.
     ///
     /// # Errors
     /// If the entry is malformed, or does not follow the last one.
-    pub(crate) fn propose_alone/*>propose_on_fast_path*/(
+    pub(crate) fn propose_on_fast_path(
         &mut self,
         kind: EntryKind,
         base_offset: Offset,
         data: Bytes,
     ) -> Result<(), String> {
-        let entry = self.node.mut_store().extend(kind, base_offset, data)?;
-        self.alone.get_or_insert_default().push(entry);
+        let entry = self
+            .raw_node
+            .mut_store()
+            .append_in_last_term(kind, base_offset, data)?;
+        self.fast_path.get_or_insert_default().push(entry);
         Ok(())
     }
 
     /// Outputs a single voter's new entries for appending, and its durable entries as committed.
-    pub(crate) fn ready_alone/*>collect_fast_path_outputs*/(&mut self, out: &mut Vec<Out>) -> Result<(), String> {
+    pub(crate) fn collect_fast_path_outputs(
+        &mut self,
+        out: &mut Vec<ConsensusOutput>,
+    ) -> Result<(), String> {
         let group = self.group;
-        let entries = self.alone.as_mut().map(std::mem::take).unwrap_or_default();
+        let entries = self
+            .fast_path
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default();
         if !entries.is_empty() {
-            out.push(Out::Append {
+            out.push(ConsensusOutput::Append {
                 group,
                 entries,
                 hard_state: None,
             });
         }
         if self.durable.index > self.applied {
-            self.apply_to(self.durable.index, true, out)?;
-            self.node.mut_store().forget(self.applied);
+            self.deliver_committed(self.durable.index, true, out)?;
+            self.raw_node.mut_store().evict_through(self.applied);
         }
-        self.end_alone();
+        self.leave_fast_path_if_drained();
         Ok(())
     }
 }

@@ -2,24 +2,26 @@
 //! the leader's starts.
 //!
 //! A snapshot holds the leader's log start and the application's state at that point. The receiving
-//! engine does not interpret that state. It outputs [`Out::InstallSnapshot`] and keeps running.
-//! Fetching the new log may take hours, and meanwhile the member votes and responds as before.
+//! engine does not interpret that state. It outputs [`ConsensusOutput::InstallSnapshot`] and keeps
+//! running. Fetching the new log may take hours, and meanwhile the member votes and responds as
+//! before.
 //!
-//! Then [`Consensus::end`](crate::Consensus::end) stops the engine, and the member keeps only its
-//! term and its vote. It is created again once the new log is durable, and catches up like any
-//! other lagging member. The leader retains the entries after the snapshot until then.
+//! Then [`Consensus::stop_for_snapshot`](crate::Consensus::stop_for_snapshot) stops the engine, and
+//! the member keeps only its term and its vote. It is created again once the new log is durable,
+//! and catches up like any other lagging member. The leader retains the entries after the snapshot
+//! until then.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{HardState, LogIndex, LogStart, Monotonic, Offset, Term};
 use raft::prelude::{Message, MessageType};
 
-use crate::api::{LogSnapshot, Out, StateLoss};
+use crate::api::{ConsensusOutput, LogSnapshot, StateLoss};
 use crate::configuration::Configuration;
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 use crate::message::PeerMessage;
 
 /// The minimum time between two snapshots for the same member.
-const PATIENCE/*>SNAPSHOT_RETRY_INTERVAL*/: std::time::Duration = std::time::Duration::from_secs(2);
+const SNAPSHOT_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The size of the two offsets at the start of a snapshot message's context.
 const OFFSETS_BYTES: usize = 16;
@@ -31,57 +33,66 @@ const CONFIGURATION_PREFIX_BYTES: usize = 12;
 const DISCARD_TICKS: u32 = 6;
 
 /// A request to discard the local log, which waits because a majority may still need that log.
-pub(crate) struct Discard/*>PendingDiscard*/ {
+pub(crate) struct PendingDiscard {
     /// The end of the log at the time of the request. No later entry is acknowledged meanwhile,
     /// because its commit could rest on only this replica and the leader.
-    pub(crate) last/*>last_index*/: u64,
+    pub(crate) last_index: u64,
     /// The number of ticks until the request expires.
-    ticks/*>ticks_left*/: u32,
+    ticks_left: u32,
     /// The reason why the log cannot be repaired, in words for an operator.
-    why/*>reason*/: String,
+    reason: String,
 }
 
-impl Discard {
+impl PendingDiscard {
     /// Counts one tick, and returns whether the request has expired. The log then stays in use,
     /// because other members still lack entries.
-    pub(crate) fn is_over/*>count_down*/(&mut self) -> bool {
-        self.ticks -= 1;
-        self.ticks == 0
+    pub(crate) fn count_down(&mut self) -> bool {
+        self.ticks_left -= 1;
+        self.ticks_left == 0
     }
 }
 
-impl Engine {
+impl GroupEngine {
     /// Requests that the unrepairable local log be discarded. That happens once all other members,
     /// or a quorum of intact ones, hold all that this replica has acknowledged.
-    pub(crate) fn discard_log(&mut self, now: Monotonic, reason: String, out: &mut Vec<Out>) {
-        if self.leads() || self.lost_state.forgot != StateLoss::Nothing {
+    pub(crate) fn discard_log(
+        &mut self,
+        now: Monotonic,
+        reason: String,
+        out: &mut Vec<ConsensusOutput>,
+    ) {
+        if self.is_leader() || self.recovery.state_loss != StateLoss::Nothing {
             return;
         }
         self.unquiesce(now, out);
-        self.lost_state.discard = Some(Discard {
-            last: self.node.raft.raft_log.last_index(),
-            ticks: DISCARD_TICKS,
-            why: reason,
+        self.recovery.pending_discard = Some(PendingDiscard {
+            last_index: self.raw_node.raft.raft_log.last_index(),
+            ticks_left: DISCARD_TICKS,
+            reason,
         });
-        self.discard_if_held(None, out);
+        self.discard_if_replicated(None, out);
     }
 
     /// Carries out a pending discard if the leader reports that enough members hold all local
     /// entries. `quorum_index` is the last entry on a quorum of intact voters, if reported.
-    pub(crate) fn discard_if_held/*>discard_if_replicated*/(&mut self, quorum_index: Option<LogIndex>, out: &mut Vec<Out>) {
+    pub(crate) fn discard_if_replicated(
+        &mut self,
+        quorum_index: Option<LogIndex>,
+        out: &mut Vec<ConsensusOutput>,
+    ) {
         let replicated = self
             .members
-            .held
+            .replicated_to_all
             .0
             .max(quorum_index.map_or(0, |index| index.0));
-        let discard = &mut self.lost_state.discard;
-        if let Some(discard) = discard.take_if(|discard| discard.last <= replicated) {
-            self.note_lost_state(StateLoss::Everything, discard.why, out);
+        let discard = &mut self.recovery.pending_discard;
+        if let Some(discard) = discard.take_if(|discard| discard.last_index <= replicated) {
+            self.start_recovery(StateLoss::Everything, discard.reason, out);
         }
     }
 
-    /// Outputs [`Out::SnapshotNeeded`] if follower `from` cannot catch up from this leader's log.
-    /// raft-rs alone would wait for a snapshot forever.
+    /// Outputs [`ConsensusOutput::SnapshotNeeded`] if follower `from` cannot catch up from this
+    /// leader's log. raft-rs alone would wait for a snapshot forever.
     ///
     /// Called after a rejected append, and after a heartbeat response, which reports the follower's
     /// last index as `follower_last`.
@@ -90,20 +101,20 @@ impl Engine {
         now: Monotonic,
         from: u64,
         follower_last: Option<u64>,
-        out: &mut Vec<Out>,
+        out: &mut Vec<ConsensusOutput>,
     ) {
         // If snapshots are preferred, treat entry 1 as deleted: an empty follower then needs one.
         let start = self
-            .node
+            .raw_node
             .store()
-            .start()
+            .start_index()
             .0
             .max(1 + u64::from(self.prefers_snapshot));
-        let last_index = self.node.raft.raft_log.last_index();
+        let last_index = self.raw_node.raft.raft_log.last_index();
         let Some(peer) = self.members.get_mut(from) else {
             return;
         };
-        let Some(progress) = self.node.raft.mut_prs().get_mut(from) else {
+        let Some(progress) = self.raw_node.raft.mut_prs().get_mut(from) else {
             return;
         };
         if progress.next_idx >= start && !peer.status.needs_snapshot {
@@ -118,10 +129,12 @@ impl Engine {
             progress.next_idx = follower_last.min(last_index) + 1;
             return;
         }
-        let may_send = peer.offered.is_none_or(|sent_at| now.since(sent_at) >= PATIENCE);
+        let may_send = peer
+            .snapshot_sent_at
+            .is_none_or(|sent_at| now.since(sent_at) >= SNAPSHOT_RETRY_INTERVAL);
         if peer.status.accepts_snapshot && may_send {
-            peer.offered = Some(now);
-            out.push(Out::SnapshotNeeded {
+            peer.snapshot_sent_at = Some(now);
+            out.push(ConsensusOutput::SnapshotNeeded {
                 group: self.group,
                 member: peer.member,
             });
@@ -130,25 +143,31 @@ impl Engine {
 
     /// Sends member `to` the snapshot at which its new log starts. Does nothing unless this replica
     /// leads.
-    pub(crate) fn send_snapshot(&mut self, to: u64, snapshot: &LogSnapshot, out: &mut Vec<Out>) {
-        let Some(member) = self.members.member(to).filter(|_| self.leads()) else {
+    pub(crate) fn send_snapshot(
+        &mut self,
+        to: u64,
+        snapshot: &LogSnapshot,
+        out: &mut Vec<ConsensusOutput>,
+    ) {
+        let Some(member) = self.members.locate(to).filter(|_| self.is_leader()) else {
             return;
         };
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgSnapshot);
-        message.from = self.node.raft.id;
+        message.from = self.raw_node.raft.id;
         message.to = to;
-        message.term = self.node.raft.term;
+        message.term = self.raw_node.raft.term;
         message.index = snapshot.start.index.0.saturating_sub(1);
         message.log_term = snapshot.start.term_before.0;
         let mut context = BytesMut::with_capacity(OFFSETS_BYTES + snapshot.state.len());
         context.put_i64_le(snapshot.start.offset.0);
         context.put_i64_le(snapshot.next_offset.0);
-        if let Some((index, configuration)) = &self.members_at {
+        if let Some((index, configuration)) = &self.configuration_entry {
             // In a snapshot, the reject flag indicates that a configuration follows.
             message.reject = true;
             context.put_u64_le(index.0);
-            context.put_u32_le(u32::try_from(configuration.len()).expect("a configuration is small"));
+            context
+                .put_u32_le(u32::try_from(configuration.len()).expect("a configuration is small"));
             context.put_slice(configuration);
         }
         context.put_slice(&snapshot.state);
@@ -156,42 +175,43 @@ impl Engine {
         if let Some(peer) = self.members.get_mut(to) {
             // The member has yet to fetch the sealed segments, so retain the log from its current
             // start.
-            peer.begins = Some(message.index.min(self.node.store().start().0 - 1));
+            peer.snapshot_index =
+                Some(message.index.min(self.raw_node.store().start_index().0 - 1));
         }
-        out.push(Out::Send {
+        out.push(ConsensusOutput::Send {
             to: member.node,
             message: PeerMessage::new(self.group, message),
         });
     }
 
-    /// Outputs [`Out::InstallSnapshot`] for a snapshot from the current leader, unless it is
-    /// obsolete or malformed, or another install is in progress.
-    pub(crate) fn receive_snapshot(&mut self, message: &Message, out: &mut Vec<Out>) {
-        let raft = &self.node.raft;
+    /// Outputs [`ConsensusOutput::InstallSnapshot`] for a snapshot from the current leader, unless
+    /// it is obsolete or malformed, or another install is in progress.
+    pub(crate) fn receive_snapshot(&mut self, message: &Message, out: &mut Vec<ConsensusOutput>) {
+        let raft = &self.raw_node.raft;
         let is_from_leader = message.term == raft.term && message.from == raft.leader_id;
         if !is_from_leader
-            || self.lost_state.begins.is_some()
+            || self.recovery.pending_install.is_some()
             || !self.needs_snapshot(message.index, message.log_term)
         {
             return;
         }
-        let leader = self.members.member(message.from);
-        let (Some(leader), Some(snapshot)) = (leader, read(message)) else {
+        let leader = self.members.locate(message.from);
+        let (Some(leader), Some(snapshot)) = (leader, decode_snapshot(message)) else {
             return;
         };
-        let (hard_state, state_loss) = self.keeps(message.index);
-        self.begun += 1;
+        let (hard_state, state_loss) = self.state_after_snapshot(message.index);
+        self.snapshots_accepted += 1;
         // The sum is unique: neither number ever decreases, and no other engine had this recovery
         // id.
-        let install_id = self.life.wrapping_add(self.begun);
-        self.lost_state.begins = Some(install_id);
-        out.push(Out::InstallSnapshot {
+        let install_id = self.recovery_id.wrapping_add(self.snapshots_accepted);
+        self.recovery.pending_install = Some(install_id);
+        out.push(ConsensusOutput::InstallSnapshot {
             group: self.group,
-            number: install_id,
+            install_id,
             leader: leader.node,
             hard_state,
-            forgot: state_loss,
-            beginning: snapshot,
+            state_loss,
+            snapshot,
         });
     }
 
@@ -206,28 +226,29 @@ impl Engine {
         last_index: LogIndex,
         last_term: Term,
     ) -> bool {
-        let is_current = self.node.raft.raft_log.last_term() <= leader_term.0 && !self.leads();
+        let is_current =
+            self.raw_node.raft.raft_log.last_term() <= leader_term.0 && !self.is_leader();
         is_current && self.needs_snapshot(last_index.0, last_term.0)
     }
 
     /// Returns whether the local log is unusable, or lacks the entry at which a snapshot ends.
     /// False for a late or duplicate snapshot.
     fn needs_snapshot(&self, index: u64, term: u64) -> bool {
-        let log = &self.node.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         let has_entry = index <= log.committed || log.term(index) == Ok(term);
-        self.lost_state.forgot == StateLoss::Everything || !has_entry
+        self.recovery.state_loss == StateLoss::Everything || !has_entry
     }
 
     /// Returns the hard state and the remaining loss of this replica after it installs a snapshot
     /// that ends at `index`.
-    pub(crate) fn keeps/*>state_after_snapshot*/(&self, index: u64) -> (HardState, StateLoss) {
-        let raft = &self.node.raft;
+    pub(crate) fn state_after_snapshot(&self, index: u64) -> (HardState, StateLoss) {
+        let raft = &self.raw_node.raft;
         let hard_state = HardState {
             term: Term(raft.term),
             vote: raft.vote,
             commit: LogIndex(index),
         };
-        let state_loss = match self.lost_state.forgot {
+        let state_loss = match self.recovery.state_loss {
             // The snapshot provides a valid log, but cannot bring back lost votes.
             StateLoss::Everything => StateLoss::Votes,
             other => other,
@@ -236,9 +257,9 @@ impl Engine {
     }
 }
 
-/// Decodes the snapshot in a message from [`Engine::send_snapshot`]. Returns `None` if it is
+/// Decodes the snapshot in a message from [`GroupEngine::send_snapshot`]. Returns `None` if it is
 /// malformed.
-pub(crate) fn read/*>decode_snapshot*/(message: &Message) -> Option<LogSnapshot> {
+pub(crate) fn decode_snapshot(message: &Message) -> Option<LogSnapshot> {
     let mut state: Bytes = message.context.clone();
     if state.len() < OFFSETS_BYTES {
         return None;
@@ -246,7 +267,7 @@ pub(crate) fn read/*>decode_snapshot*/(message: &Message) -> Option<LogSnapshot>
     let offset = Offset(state.get_i64_le());
     let next_offset = Offset(state.get_i64_le());
     let configuration_entry = if message.reject {
-        Some(members(&mut state)?)
+        Some(take_configuration_entry(&mut state)?)
     } else {
         None
     };
@@ -260,13 +281,13 @@ pub(crate) fn read/*>decode_snapshot*/(message: &Message) -> Option<LogSnapshot>
         start,
         next_offset,
         state,
-        members: configuration_entry,
+        configuration_entry,
     })
 }
 
 /// Splits the index and data of a configuration entry off the front of `context`. Returns `None` if
 /// they are malformed.
-fn members/*>take_configuration_entry*/(context: &mut Bytes) -> Option<(LogIndex, Bytes)> {
+fn take_configuration_entry(context: &mut Bytes) -> Option<(LogIndex, Bytes)> {
     if context.len() < CONFIGURATION_PREFIX_BYTES {
         return None;
     }

@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, HardState, LogIndex, LogStart, Offset, Term};
+use corelog_base::{EntryKind, HardState, LogEntry, LogIndex, LogStart, Offset, Term};
 use raft::prelude::{ConfState, Entry as RaftEntry, EntryType, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::api::Restored;
+use crate::api::RestoredRaftState;
 
 /// The size of a non-empty entry context: one byte for the kind, and eight for the base offset.
 const CONTEXT_BYTES: usize = 9;
 /// The position of the last offset delta in a record batch v2.
-const BATCH_DELTA_AT/*>LAST_OFFSET_DELTA_POSITION*/: usize = 23;
+const LAST_OFFSET_DELTA_POSITION: usize = 23;
 
 /// The entry just before the in-memory window, without its data.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ struct WindowBase {
 
 /// The raft-rs storage of one group. It keeps a window at the end of the log in memory. Earlier
 /// entries are in the log's segments.
-pub(crate) struct Store/*>RaftStore*/ {
+pub(crate) struct RaftStore {
     /// The hard state at the start of the engine. It is not updated.
     hard_state: HardState,
     /// The configuration at the start of the engine. It is not updated.
@@ -34,27 +34,27 @@ pub(crate) struct Store/*>RaftStore*/ {
     /// The start of the entire log, which may lie before the window.
     start: LogStart,
     /// The entry just before the window.
-    before/*>base*/: WindowBase,
+    base: WindowBase,
     /// The window: the latest entries of the log, without gaps.
-    entries: VecDeque<Entry>,
+    entries: VecDeque<LogEntry>,
     /// The total size of the data in `entries`.
-    bytes/*>window_bytes*/: u64,
+    window_bytes: u64,
     /// The first index of each term, in ascending order. This covers the entire log, including
     /// entries before the window.
-    terms/*>term_starts*/: Vec<(LogIndex, Term)>,
+    term_starts: Vec<(LogIndex, Term)>,
     /// The requests of raft-rs for entries before the window: the first index, and the context that
     /// identifies the follower.
-    wanted/*>read_requests*/: RefCell<Vec<(LogIndex, GetEntriesContext)>>,
+    read_requests: RefCell<Vec<(LogIndex, GetEntriesContext)>>,
     /// Consecutive entries before the window that were just read from the log for a follower.
-    fetched/*>catch_up_entries*/: Vec<Entry>,
+    catch_up_entries: Vec<LogEntry>,
 }
 
-impl Store {
+impl RaftStore {
     /// Creates a store whose window holds the recovered entries.
     ///
     /// # Errors
     /// If the entries are not consecutive, or the log start lies outside the log.
-    pub(crate) fn new(conf_state: ConfState, restored: Restored) -> Result<Self, String> {
+    pub(crate) fn new(conf_state: ConfState, restored: RestoredRaftState) -> Result<Self, String> {
         let base = WindowBase {
             index: restored.settled_index,
             term: restored.settled_term,
@@ -64,25 +64,26 @@ impl Store {
             hard_state: restored.hard_state,
             conf_state,
             start: restored.start,
-            before: base,
+            base,
             entries: VecDeque::with_capacity(restored.entries.len()),
-            bytes: 0,
-            terms: restored.terms,
-            wanted: RefCell::default(),
-            fetched: Vec::new(),
+            window_bytes: 0,
+            term_starts: restored.term_starts,
+            read_requests: RefCell::default(),
+            catch_up_entries: Vec::new(),
         };
         // `push` adds the terms that start inside the window again.
-        store.terms.retain(|(index, _)| *index <= base.index);
+        store.term_starts.retain(|(index, _)| *index <= base.index);
         for entry in restored.entries {
-            let follows = entry.index == store.last().0.next() && entry.term >= store.last().1;
-            if !follows || entry.base_offset != store.end() {
+            let follows =
+                entry.index == store.last_entry().0.next() && entry.term >= store.last_entry().1;
+            if !follows || entry.base_offset != store.end_offset() {
                 let index = entry.index;
-                let last = store.last().0;
+                let last = store.last_entry().0;
                 return Err(format!("restored entry {index} does not follow {last}"));
             }
             store.push(entry);
         }
-        let (last, term) = store.last();
+        let (last, term) = store.last_entry();
         if store.start.index.0 == 0 || store.start.index > last.next() {
             let start = store.start.index;
             return Err(format!("the log starts at {start}, but ends at {last}"));
@@ -99,49 +100,55 @@ impl Store {
     }
 
     /// Returns the hard state as it was recovered at the start.
-    pub(crate) fn hard_state/*>initial_hard_state*/(&self) -> HardState {
+    pub(crate) fn initial_hard_state(&self) -> HardState {
         self.hard_state
     }
 
     /// Returns the store's contents as the state from which a new engine can start.
-    pub(crate) fn to_restored(&self) -> Restored {
-        Restored {
+    pub(crate) fn to_restored(&self) -> RestoredRaftState {
+        RestoredRaftState {
             hard_state: self.hard_state,
             start: self.start,
-            settled_index: self.before.index,
-            settled_term: self.before.term,
-            settled_offset: self.before.next_offset,
+            settled_index: self.base.index,
+            settled_term: self.base.term,
+            settled_offset: self.base.next_offset,
             entries: self.entries.iter().cloned().collect(),
-            terms: self.terms.clone(),
-            ..Restored::default()
+            term_starts: self.term_starts.clone(),
+            ..RestoredRaftState::default()
         }
     }
 
     /// Adds an entry to the end of the window, and records the start of a new term.
-    fn push(&mut self, entry: Entry) {
-        if self.terms.last().is_none_or(|(_, term)| *term < entry.term) {
-            self.terms.push((entry.index, entry.term));
+    fn push(&mut self, entry: LogEntry) {
+        if self
+            .term_starts
+            .last()
+            .is_none_or(|(_, term)| *term < entry.term)
+        {
+            self.term_starts.push((entry.index, entry.term));
         }
-        self.bytes += entry.data.len() as u64;
+        self.window_bytes += entry.data.len() as u64;
         self.entries.push_back(entry);
     }
 
     /// Returns the index and term of the log's last entry.
-    pub(crate) fn last/*>last_entry*/(&self) -> (LogIndex, Term) {
+    pub(crate) fn last_entry(&self) -> (LogIndex, Term) {
         match self.entries.back() {
             Some(entry) => (entry.index, entry.term),
-            None => (self.before.index, self.before.term),
+            None => (self.base.index, self.base.term),
         }
     }
 
     /// Returns the index of the log's first entry.
-    pub(crate) fn start/*>start_index*/(&self) -> LogIndex {
+    pub(crate) fn start_index(&self) -> LogIndex {
         self.start.index
     }
 
     /// Returns the offset after the last entry.
-    pub(crate) fn end/*>end_offset*/(&self) -> Offset {
-        self.entries.back().map_or(self.before.next_offset, |entry| entry.next_offset)
+    pub(crate) fn end_offset(&self) -> Offset {
+        self.entries
+            .back()
+            .map_or(self.base.next_offset, |entry| entry.next_offset)
     }
 
     /// Advances the log start, and drops the terms that end before it. The start never moves
@@ -154,25 +161,30 @@ impl Store {
             self.start.offset = self.start.offset.max(start.offset);
             return Ok(());
         }
-        if start.index > self.last().0.next() {
-            let last = self.last().0;
-            return Err(format!("log start {} is beyond the last index {last}", start.index));
+        if start.index > self.last_entry().0.next() {
+            let last = self.last_entry().0;
+            return Err(format!(
+                "log start {} is beyond the last index {last}",
+                start.index
+            ));
         }
         self.start = start;
-        let after = self.terms.partition_point(|(first, _)| *first <= start.index);
-        self.terms.drain(..after.saturating_sub(1));
+        let after = self
+            .term_starts
+            .partition_point(|(first, _)| *first <= start.index);
+        self.term_starts.drain(..after.saturating_sub(1));
         Ok(())
     }
 
     /// Returns whether the window has all entries from `index` on.
     pub(crate) fn reaches_back_to(&self, index: u64) -> bool {
-        self.place(index).is_some()
+        self.window_position(index).is_some()
     }
 
     /// Returns the position of `index` in the window, or `None` if it lies before the window. The
     /// position may be beyond the end.
-    fn place/*>window_position*/(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.before.index.0 + 1)?).ok()
+    fn window_position(&self, index: u64) -> Option<usize> {
+        usize::try_from(index.checked_sub(self.base.index.0 + 1)?).ok()
     }
 
     /// Appends raft-rs entries after truncating any overlap, and returns them as entries for the
@@ -180,28 +192,36 @@ impl Store {
     ///
     /// # Errors
     /// If the entries start before the window, leave a gap, or are malformed.
-    pub(crate) fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Vec<Entry>, String> {
+    pub(crate) fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Vec<LogEntry>, String> {
         #[cfg(debug_assertions)]
         let entries = self.without_conflicts(entries);
         let Some(first) = entries.first() else {
             return Ok(Vec::new());
         };
         let kept_count = self
-            .place(first.index)
+            .window_position(first.index)
             .ok_or("an append starts before the entries in memory")?;
         if kept_count > self.entries.len() {
-            return Err(format!("an append leaves a gap before index {}", first.index));
+            return Err(format!(
+                "an append leaves a gap before index {}",
+                first.index
+            ));
         }
         let truncated = self.entries.drain(kept_count..);
-        self.bytes -= truncated.map(|removed| removed.data.len() as u64).sum::<u64>();
+        self.window_bytes -= truncated
+            .map(|removed| removed.data.len() as u64)
+            .sum::<u64>();
         let first = first.index;
-        self.terms.retain(|(index, _)| index.0 < first);
-        entries.into_iter().map(|entry| self.add(entry)).collect()
+        self.term_starts.retain(|(index, _)| index.0 < first);
+        entries
+            .into_iter()
+            .map(|entry| self.push_raft_entry(entry))
+            .collect()
     }
 
     /// Converts a raft-rs entry, adds it to the end of the window, and returns it.
-    fn add/*>push_raft_entry*/(&mut self, raft: RaftEntry) -> Result<Entry, String> {
-        let entry = from_raft(raft, self.end())?;
+    fn push_raft_entry(&mut self, raft: RaftEntry) -> Result<LogEntry, String> {
+        let entry = from_raft_entry(raft, self.end_offset())?;
         self.push(entry.clone());
         Ok(entry)
     }
@@ -210,17 +230,17 @@ impl Store {
     ///
     /// # Errors
     /// If the data are malformed, or their offsets don't follow the last entry.
-    pub(crate) fn extend/*>append_in_last_term*/(
+    pub(crate) fn append_in_last_term(
         &mut self,
         kind: EntryKind,
         base_offset: Offset,
         data: Bytes,
-    ) -> Result<Entry, String> {
-        let (last, term) = self.last();
-        self.add(RaftEntry {
+    ) -> Result<LogEntry, String> {
+        let (last, term) = self.last_entry();
+        self.push_raft_entry(RaftEntry {
             index: last.next().0,
             term: term.0,
-            context: context(kind, base_offset),
+            context: encode_entry_context(kind, base_offset),
             data,
             ..RaftEntry::default()
         })
@@ -229,80 +249,88 @@ impl Store {
     /// Drops the entries that would replace existing ones, if the planted bug is enabled.
     #[cfg(debug_assertions)]
     fn without_conflicts(&self, mut entries: Vec<RaftEntry>) -> Vec<RaftEntry> {
-        let last = self.last().0;
+        let last = self.last_entry().0;
         entries.retain(|entry| !crate::planted::keeps_conflicts() || entry.index > last.0);
         entries
     }
 
     /// Evicts all entries through `index` from memory.
-    pub(crate) fn forget/*>evict_through*/(&mut self, index: LogIndex) {
-        while self.entries.front().is_some_and(|entry| entry.index <= index) {
-            self.forget_first();
+    pub(crate) fn evict_through(&mut self, index: LogIndex) {
+        while self
+            .entries
+            .front()
+            .is_some_and(|entry| entry.index <= index)
+        {
+            self.evict_first();
         }
     }
 
     /// Evicts the oldest entries until the window fits into `bytes_max`, but none after `through`.
     /// Followers that need them are served from the log.
-    pub(crate) fn forget_beyond/*>evict_to_fit*/(&mut self, bytes_max: u64, through: LogIndex) {
-        let may_evict = |entry: &Entry| entry.index <= through;
-        while self.bytes > bytes_max && self.entries.front().is_some_and(may_evict) {
-            self.forget_first();
+    pub(crate) fn evict_to_fit(&mut self, bytes_max: u64, through: LogIndex) {
+        let may_evict = |entry: &LogEntry| entry.index <= through;
+        while self.window_bytes > bytes_max && self.entries.front().is_some_and(may_evict) {
+            self.evict_first();
         }
     }
 
     /// Evicts the oldest entry of the window from memory.
-    fn forget_first/*>evict_first*/(&mut self) {
+    fn evict_first(&mut self) {
         if let Some(first) = self.entries.pop_front() {
-            self.before = WindowBase {
+            self.base = WindowBase {
                 index: first.index,
                 term: first.term,
                 next_offset: first.next_offset,
             };
-            self.bytes -= first.data.len() as u64;
+            self.window_bytes -= first.data.len() as u64;
         }
     }
 
     /// Returns the term of the entry at `index`, if it is in the log or just before the log's
     /// start.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
-        if index == self.before.index {
-            return Some(self.before.term);
+        if index == self.base.index {
+            return Some(self.base.term);
         }
         if Some(index.0) == self.start.index.0.checked_sub(1) {
             return Some(self.start.term_before);
         }
-        if index < self.start.index || index > self.last().0 {
+        if index < self.start.index || index > self.last_entry().0 {
             return None;
         }
-        let after = self.terms.partition_point(|(first, _)| *first <= index);
-        let term = after.checked_sub(1).and_then(|position| self.terms.get(position));
+        let after = self
+            .term_starts
+            .partition_point(|(first, _)| *first <= index);
+        let term = after
+            .checked_sub(1)
+            .and_then(|position| self.term_starts.get(position));
         term.map(|(_, term)| *term)
     }
 
     /// Returns whether raft-rs has requested entries that must be read from the log.
-    pub(crate) fn wants/*>has_read_requests*/(&self) -> bool {
-        !self.wanted.borrow().is_empty()
+    pub(crate) fn has_read_requests(&self) -> bool {
+        !self.read_requests.borrow().is_empty()
     }
 
     /// Removes and returns the requests of raft-rs for entries that must be read from the log.
-    pub(crate) fn take_wanted/*>take_read_requests*/(&mut self) -> Vec<(LogIndex, GetEntriesContext)> {
-        std::mem::take(self.wanted.get_mut())
+    pub(crate) fn take_read_requests(&mut self) -> Vec<(LogIndex, GetEntriesContext)> {
+        std::mem::take(self.read_requests.get_mut())
     }
 
     /// Makes entries that were read for a follower available to raft-rs, replacing any earlier
     /// ones.
-    pub(crate) fn set_fetched/*>set_catch_up_entries*/(&mut self, entries: Vec<Entry>) {
-        self.fetched = entries;
+    pub(crate) fn set_catch_up_entries(&mut self, entries: Vec<LogEntry>) {
+        self.catch_up_entries = entries;
     }
 
     /// Returns the entry at `index`, if it is in memory.
-    pub(crate) fn get(&self, index: u64) -> Option<&Entry> {
-        self.entries.get(self.place(index)?)
+    pub(crate) fn get(&self, index: u64) -> Option<&LogEntry> {
+        self.entries.get(self.window_position(index)?)
     }
 }
 
 /// Converts a log entry to its raft-rs form.
-pub(crate) fn to_raft/*>to_raft_entry*/(entry: &Entry) -> RaftEntry {
+pub(crate) fn to_raft_entry(entry: &LogEntry) -> RaftEntry {
     let mut raft = RaftEntry::default();
     raft.set_entry_type(match entry.kind {
         EntryKind::Members => EntryType::EntryConfChangeV2,
@@ -311,13 +339,13 @@ pub(crate) fn to_raft/*>to_raft_entry*/(entry: &Entry) -> RaftEntry {
     raft.index = entry.index.0;
     raft.term = entry.term.0;
     raft.data = entry.data.clone();
-    raft.context = context(entry.kind, entry.base_offset);
+    raft.context = encode_entry_context(entry.kind, entry.base_offset);
     raft
 }
 
 /// Encodes an entry's kind and base offset as its raft-rs context. The context is empty for
 /// batches, openings and configurations, where both can be derived.
-pub(crate) fn context/*>encode_entry_context*/(kind: EntryKind, base_offset: Offset) -> Bytes {
+pub(crate) fn encode_entry_context(kind: EntryKind, base_offset: Offset) -> Bytes {
     if matches!(
         kind,
         EntryKind::Batch | EntryKind::Opening | EntryKind::Members
@@ -334,15 +362,15 @@ pub(crate) fn context/*>encode_entry_context*/(kind: EntryKind, base_offset: Off
 ///
 /// # Errors
 /// If the entry is malformed, or has another base offset.
-pub(crate) fn from_raft/*>from_raft_entry*/(raft: RaftEntry, log_end: Offset) -> Result<Entry, String> {
-    let (kind, base_offset, next_offset) = describe(&raft, log_end)?;
+pub(crate) fn from_raft_entry(raft: RaftEntry, log_end: Offset) -> Result<LogEntry, String> {
+    let (kind, base_offset, next_offset) = decode_kind_and_offsets(&raft, log_end)?;
     if base_offset != log_end {
         return Err(format!(
             "entry {} begins at offset {base_offset}, but the log ends at {log_end}",
             raft.index
         ));
     }
-    Ok(Entry {
+    Ok(LogEntry {
         index: LogIndex(raft.index),
         term: Term(raft.term),
         kind,
@@ -354,13 +382,18 @@ pub(crate) fn from_raft/*>from_raft_entry*/(raft: RaftEntry, log_end: Offset) ->
 
 /// Returns the kind, base offset and next offset of a raft-rs entry. Openings and configurations
 /// occupy no offsets, and lie at `log_end`.
-fn describe/*>decode_kind_and_offsets*/(raft: &RaftEntry, log_end: Offset) -> Result<(EntryKind, Offset, Offset), String> {
+fn decode_kind_and_offsets(
+    raft: &RaftEntry,
+    log_end: Offset,
+) -> Result<(EntryKind, Offset, Offset), String> {
     if raft.get_entry_type() != EntryType::EntryNormal {
         return Ok((EntryKind::Members, log_end, log_end));
     }
     if let Some((kind, base)) = raft.context.split_first() {
         let kind = EntryKind::from_u8(*kind).ok_or("an entry has an unknown kind")?;
-        let base = base.try_into().map_err(|_| "an entry has a malformed context")?;
+        let base = base
+            .try_into()
+            .map_err(|_| "an entry has a malformed context")?;
         let base = Offset(i64::from_le_bytes(base));
         let offset_count = i64::from(kind == EntryKind::Metadata);
         return Ok((kind, base, base.plus(offset_count)));
@@ -372,7 +405,9 @@ fn describe/*>decode_kind_and_offsets*/(raft: &RaftEntry, log_end: Offset) -> Re
         .data
         .first_chunk::<8>()
         .ok_or("a batch has an incomplete header")?;
-    let delta = raft.data.get(BATCH_DELTA_AT..BATCH_DELTA_AT + size_of::<i32>());
+    let delta = raft
+        .data
+        .get(LAST_OFFSET_DELTA_POSITION..LAST_OFFSET_DELTA_POSITION + size_of::<i32>());
     let delta = delta
         .and_then(|bytes| bytes.first_chunk::<4>())
         .ok_or("a batch has an incomplete header")?;
@@ -386,7 +421,10 @@ fn describe/*>decode_kind_and_offsets*/(raft: &RaftEntry, log_end: Offset) -> Re
 }
 
 /// Converts as many entries to their raft-rs form as fit into `bytes_max`, but at least one.
-fn limited/*>to_raft_entries*/<'a>(available: impl Iterator<Item = &'a Entry>, bytes_max: u64) -> Vec<RaftEntry> {
+fn to_raft_entries<'a>(
+    available: impl Iterator<Item = &'a LogEntry>,
+    bytes_max: u64,
+) -> Vec<RaftEntry> {
     let mut bytes_left = bytes_max;
     let mut entries = Vec::new();
     for entry in available {
@@ -395,12 +433,12 @@ fn limited/*>to_raft_entries*/<'a>(available: impl Iterator<Item = &'a Entry>, b
             break;
         }
         bytes_left = bytes_left.saturating_sub(bytes);
-        entries.push(to_raft(entry));
+        entries.push(to_raft_entry(entry));
     }
     entries
 }
 
-impl Storage for Store {
+impl Storage for RaftStore {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let mut hard_state = raft::prelude::HardState::default();
         hard_state.term = self.hard_state.term.0;
@@ -408,13 +446,23 @@ impl Storage for Store {
         // The stored commit index may lag. Settled entries were committed, and so were all entries
         // before the log start.
         let last_deleted = LogIndex(self.start.index.0.saturating_sub(1));
-        let commit = self.hard_state.commit.max(self.before.index).max(last_deleted);
+        let commit = self
+            .hard_state
+            .commit
+            .max(self.base.index)
+            .max(last_deleted);
         // A configuration is proposed only after the previous one has committed. So the last but
         // one is committed.
-        let changes = self.entries.iter().filter(|entry| entry.kind == EntryKind::Members);
-        let commit = changes.rev().nth(1).map_or(commit, |entry| commit.max(entry.index));
+        let changes = self
+            .entries
+            .iter()
+            .filter(|entry| entry.kind == EntryKind::Members);
+        let commit = changes
+            .rev()
+            .nth(1)
+            .map_or(commit, |entry| commit.max(entry.index));
         // A commit index beyond the end of the log would leave a gap.
-        let committed = commit.min(self.last().0);
+        let committed = commit.min(self.last_entry().0);
         hard_state.commit = committed.0;
         Ok(RaftState {
             hard_state,
@@ -433,32 +481,43 @@ impl Storage for Store {
             return Err(Error::Store(StorageError::Compacted));
         }
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
-        if let Some(from) = self.place(low) {
-            let to = usize::try_from(high - low).map_or(usize::MAX, |count| from.saturating_add(count));
+        if let Some(from) = self.window_position(low) {
+            let to =
+                usize::try_from(high - low).map_or(usize::MAX, |count| from.saturating_add(count));
             let to = to.min(self.entries.len());
-            return Ok(limited(self.entries.range(from.min(to)..to), bytes_max));
+            return Ok(to_raft_entries(
+                self.entries.range(from.min(to)..to),
+                bytes_max,
+            ));
         }
-        let fetched = self.fetched.iter().skip_while(|entry| entry.index.0 < low);
+        let fetched = self
+            .catch_up_entries
+            .iter()
+            .skip_while(|entry| entry.index.0 < low);
         let mut fetched = fetched.take_while(|entry| entry.index.0 < high).peekable();
         if fetched.peek().is_some_and(|entry| entry.index.0 == low) {
-            return Ok(limited(fetched, bytes_max));
+            return Ok(to_raft_entries(fetched, bytes_max));
         }
         if !context.can_async() {
             return Err(Error::Store(StorageError::Unavailable));
         }
-        self.wanted.borrow_mut().push((LogIndex(low), context));
+        self.read_requests
+            .borrow_mut()
+            .push((LogIndex(low), context));
         Err(Error::Store(StorageError::LogTemporarilyUnavailable))
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        self.term_at(LogIndex(index)).map(|term| term.0).ok_or_else(|| {
-            let compacted = index < self.start.index.0;
-            Error::Store(if compacted {
-                StorageError::Compacted
-            } else {
-                StorageError::Unavailable
+        self.term_at(LogIndex(index))
+            .map(|term| term.0)
+            .ok_or_else(|| {
+                let compacted = index < self.start.index.0;
+                Error::Store(if compacted {
+                    StorageError::Compacted
+                } else {
+                    StorageError::Unavailable
+                })
             })
-        })
     }
 
     fn first_index(&self) -> raft::Result<u64> {
@@ -466,7 +525,7 @@ impl Storage for Store {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last().0.0)
+        Ok(self.last_entry().0.0)
     }
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {

@@ -8,19 +8,19 @@ use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
 use crate::api::StateLoss;
-use crate::engine::Engine;
+use crate::engine::GroupEngine;
 
 /// The highest valid term. Terms are Kafka's leader epochs, which are `i32`.
 pub(crate) const TERM_MAX: u64 = i32::MAX as u64;
 
 /// The result of validating a received Raft message against the local state.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Verdict/*>MessageVerdict*/ {
+pub(crate) enum MessageVerdict {
     /// The message can safely be passed to raft-rs.
-    Sound/*>Valid*/,
+    Valid,
     /// The message must be dropped: it is late, duplicated or forged. No correct member sends it to
     /// a replica in this state.
-    Senseless/*>Invalid*/,
+    Invalid,
     /// The message shows that this replica has lost entries that it acknowledged. The text has the
     /// details.
     LostState(String),
@@ -29,25 +29,25 @@ pub(crate) enum Verdict/*>MessageVerdict*/ {
     Contradiction(String),
 }
 
-impl Engine {
+impl GroupEngine {
     /// Checks a received message against the local term, role and log.
-    pub(crate) fn validate(&self, message: &Message) -> Verdict {
+    pub(crate) fn validate(&self, message: &Message) -> MessageVerdict {
         use MessageType::*;
-        let raft = &self.node.raft;
+        let raft = &self.raw_node.raft;
         if message.term == 0 || message.term > TERM_MAX {
-            return Verdict::Senseless;
+            return MessageVerdict::Invalid;
         }
         // raft-rs at most responds to an earlier term with the current one, and ignores the
         // content.
         if message.term < raft.term {
-            return Verdict::Sound;
+            return MessageVerdict::Valid;
         }
         let is_valid = match message.get_msg_type() {
             // There is only one leader per term.
-            MsgAppend | MsgHeartbeat if self.leads() && message.term == raft.term => false,
+            MsgAppend | MsgHeartbeat if self.is_leader() && message.term == raft.term => false,
             MsgAppend => return self.validate_append(message),
             MsgHeartbeat => return self.validate_commit(message),
-            MsgAppendResponse if self.leads() => self.is_sound_answer(message),
+            MsgAppendResponse if self.is_leader() => self.is_valid_append_response(message),
             // A candidate requests votes only once its log is durable, and requests pre-votes for
             // its next term.
             MsgRequestVoteResponse if raft.state == StateRole::Candidate => {
@@ -58,38 +58,43 @@ impl Engine {
             }
             MsgTimeoutNow => {
                 let is_leader = message.term == raft.term && message.from == raft.leader_id;
-                is_leader && self.lost_state.forgot == StateLoss::Nothing && self.may_campaign()
+                is_leader && self.recovery.state_loss == StateLoss::Nothing && self.may_campaign()
             }
             _ => true,
         };
         if is_valid {
-            Verdict::Sound
+            MessageVerdict::Valid
         } else {
-            Verdict::Senseless
+            MessageVerdict::Invalid
         }
     }
 
     /// Returns whether the local entry at `index` has `term`, or its term is unknown.
-    fn agrees/*>may_have_term*/(&self, index: u64, term: u64) -> bool {
-        let local_term = self.node.raft.raft_log.term(index).unwrap_or(0);
+    fn may_have_term(&self, index: u64, term: u64) -> bool {
+        let local_term = self.raw_node.raft.raft_log.term(index).unwrap_or(0);
         local_term == 0 || local_term == term
     }
 
     /// Checks that an append agrees with all locally committed entries, as that of any correct
     /// leader does.
-    fn validate_append(&self, message: &Message) -> Verdict {
+    fn validate_append(&self, message: &Message) -> MessageVerdict {
         // raft-rs gives every index beyond its log the term 0, so such an append would appear to
         // match.
         if message.log_term == 0 && message.index != 0 {
-            return Verdict::Senseless;
+            return MessageVerdict::Invalid;
         }
-        let committed = self.node.raft.raft_log.committed;
+        let committed = self.raw_node.raft.raft_log.committed;
         let previous = std::iter::once((message.index, message.log_term));
-        let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
-        let mut overlap = previous.chain(entries).take_while(|(entry_index, _)| *entry_index <= committed);
-        match overlap.find(|(index, term)| !self.agrees(*index, *term)) {
-            None => Verdict::Sound,
-            Some((index, term)) => Verdict::Contradiction(format!(
+        let entries = message
+            .entries
+            .iter()
+            .map(|entry| (entry.index, entry.term));
+        let mut overlap = previous
+            .chain(entries)
+            .take_while(|(entry_index, _)| *entry_index <= committed);
+        match overlap.find(|(index, term)| !self.may_have_term(*index, *term)) {
+            None => MessageVerdict::Valid,
+            Some((index, term)) => MessageVerdict::Contradiction(format!(
                 "the leader of term {} has an entry of term {term} at index {index}, \
                      where another was committed",
                 message.term
@@ -99,11 +104,12 @@ impl Engine {
 
     /// Checks that the local log has the entry at a heartbeat's commit index. A leader sends no
     /// commit index beyond what this replica has acknowledged, so a missing entry was lost.
-    fn validate_commit(&self, message: &Message) -> Verdict {
-        let log = &self.node.raft.raft_log;
-        let has_entry = message.commit <= log.last_index() && self.agrees(message.commit, message.commit_term);
+    fn validate_commit(&self, message: &Message) -> MessageVerdict {
+        let log = &self.raw_node.raft.raft_log;
+        let has_entry = message.commit <= log.last_index()
+            && self.may_have_term(message.commit, message.commit_term);
         if message.commit <= log.committed || has_entry {
-            return Verdict::Sound;
+            return MessageVerdict::Valid;
         }
         let reason = format!(
             "index {} of term {} was acknowledged here, but the log ends at index {} of term {}",
@@ -112,15 +118,16 @@ impl Engine {
             log.last_index(),
             log.last_term()
         );
-        Verdict::LostState(reason)
+        MessageVerdict::LostState(reason)
     }
 
     /// Returns whether an append response acknowledges or rejects an entry that this leader has.
-    fn is_sound_answer/*>is_valid_append_response*/(&self, response: &Message) -> bool {
-        let last_index = self.node.raft.raft_log.last_index();
+    fn is_valid_append_response(&self, response: &Message) -> bool {
+        let last_index = self.raw_node.raft.raft_log.last_index();
         if response.reject {
             return response.index <= last_index && response.reject_hint <= response.index;
         }
-        response.index <= last_index && (response.log_term == 0 || self.agrees(response.index, response.log_term))
+        response.index <= last_index
+            && (response.log_term == 0 || self.may_have_term(response.index, response.log_term))
     }
 }

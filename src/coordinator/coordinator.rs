@@ -7,7 +7,7 @@ use corelog_base::{LeaderEpoch, Monotonic, PartitionIndex, TimestampMs, TopicId}
 
 use crate::api::mirror::TopicRole;
 use crate::api::{groups, shares, transactions};
-use crate::{Bookmark, Producer, ProgressPage, Result, Settings};
+use crate::{CoordinatorSettings, ProducerIdAndEpoch, ProgressCursor, ProgressPage, Result};
 
 /// The state machine of one partition of an internal topic.
 ///
@@ -21,25 +21,30 @@ pub trait Coordinator {
     /// record.
     fn replay(
         &mut self,
-        cx: &At<'_>,
-        record: &Replayed<'_>,
+        cx: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error>;
 
     /// Applies the commit or abort marker of a transaction whose records were replayed.
-    fn replay_marker(&mut self, marker: &Marker);
+    fn replay_marker(&mut self, marker: &CoordinatorMarker);
 
     /// Finishes loading, after which requests follow.
     ///
     /// This must not append: the disk may be full, and a coordinator whose append fails is loaded
     /// again.
-    fn loaded(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>);
+    fn loaded(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>);
 
     /// Handles one event, and adds the work that the host must do to `effects`.
-    fn step(&mut self, cx: &At<'_>, event: Event, effects: &mut Vec<Effect>);
+    fn step(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        event: CoordinatorEvent,
+        effects: &mut Vec<CoordinatorEffect>,
+    );
 
     /// Emits records whose replay restores the whole state, and no other effects. After that
     /// replay, a group counts as empty since the time of its record.
-    fn retell/*>snapshot*/(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>);
+    fn snapshot(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>);
 
     /// Returns when the next `Tick` is due, if any is.
     ///
@@ -48,13 +53,13 @@ pub trait Coordinator {
     fn deadline(&self) -> Option<Monotonic>;
 
     /// Returns one page of the groups' positions in their partitions, for computing lag.
-    fn progress(&self, _from: &Bookmark, _topics: &dyn Topics) -> ProgressPage {
+    fn progress(&self, _from: &ProgressCursor, _topics: &dyn TopicCatalog) -> ProgressPage {
         ProgressPage::default()
     }
 }
 
 /// The clocks, the topic metadata and the settings that one step of a coordinator may read.
-pub struct At/*>CoordinatorEnv*/<'a> {
+pub struct CoordinatorEnv<'a> {
     pub now: Monotonic,
     /// The wall-clock time with which records are stamped.
     pub wall: TimestampMs,
@@ -63,31 +68,31 @@ pub struct At/*>CoordinatorEnv*/<'a> {
     pub steady: TimestampMs,
     /// The time by which offsets and transactional ids expire: that of the node's last permit to
     /// delete. It does not advance while `settings` may be outdated.
-    pub permitted/*>deletion_time*/: TimestampMs,
-    pub topics: &'a dyn Topics,
-    pub settings: &'a Settings,
+    pub deletion_time: TimestampMs,
+    pub topics: &'a dyn TopicCatalog,
+    pub settings: &'a CoordinatorSettings,
 }
 
 /// The delay beyond which a tick shows that the broker was stalled, or that the disk was full.
-const LATE/*>LATE_TICK_THRESHOLD*/: Duration = Duration::from_secs(1);
+const LATE_TICK_THRESHOLD: Duration = Duration::from_secs(1);
 
-impl At<'_> {
+impl CoordinatorEnv<'_> {
     /// Returns whether a deadline is handled so late that clients may have been unable to reach the
     /// coordinator meanwhile.
     pub(crate) fn is_late(&self, due: Monotonic) -> bool {
-        self.now.since(due) > LATE
+        self.now.since(due) > LATE_TICK_THRESHOLD
     }
 }
 
 /// A coordinator's view of the cluster's metadata: all topics including internal ones, and the
 /// settings of groups.
-pub trait Topics/*>TopicCatalog*/ {
+pub trait TopicCatalog {
     /// Returns a topic's id and partition count.
-    fn named/*>by_name*/(&self, name: &str) -> Option<(TopicId, u32)>;
+    fn by_name(&self, name: &str) -> Option<(TopicId, u32)>;
     /// Returns a topic's name and partition count.
-    fn with_id/*>by_id*/(&self, id: TopicId) -> Option<(&str, u32)>;
+    fn by_id(&self, id: TopicId) -> Option<(&str, u32)>;
     /// Calls `visit` with the name, id and partition count of every topic, in order of name.
-    fn each/*>for_each_topic*/(&self, visit: &mut dyn FnMut(&str, TopicId, u32));
+    fn for_each_topic(&self, visit: &mut dyn FnMut(&str, TopicId, u32));
     /// Returns the epoch of a partition's leader, if this node has one.
     fn leader_epoch(&self, _topic: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
         None
@@ -98,26 +103,26 @@ pub trait Topics/*>TopicCatalog*/ {
         None
     }
     /// Returns whether the ACLs allow a client to describe a topic.
-    fn is_visible(&self, _viewer: &groups::Viewer, _name: &str) -> bool {
+    fn is_visible(&self, _viewer: &groups::TopicViewer, _name: &str) -> bool {
         false
     }
     /// Returns `defaults` with one group's own configuration applied.
-    fn settings_of/*>group_settings*/(&self, _group: &str, defaults: &Settings) -> Settings {
+    fn group_settings(&self, _group: &str, defaults: &CoordinatorSettings) -> CoordinatorSettings {
         *defaults
     }
 }
 
 /// Identifies a pending request to a coordinator. Exactly one reply carries it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Token/*>CoordinatorToken*/(pub u64);
+pub struct CoordinatorToken(pub u64);
 
 /// An input to a coordinator.
 #[derive(Debug)]
-pub enum Event/*>CoordinatorEvent*/ {
+pub enum CoordinatorEvent {
     /// A client's request, whose reply carries `token`.
     Request {
-        token: Token,
-        request: Request,
+        token: CoordinatorToken,
+        request: CoordinatorRequest,
     },
     /// The coordinator's deadline has passed, so it handles its due timers.
     Tick,
@@ -126,39 +131,43 @@ pub enum Event/*>CoordinatorEvent*/ {
     /// Reports topics that were deleted permanently.
     TopicsDeleted(Vec<TopicId>),
     /// A transaction that wrote to this partition has ended, and its marker has committed.
-    Marker(Marker),
-    /// The host has written all markers of an [`Effect::Mark`].
-    Marked/*>MarkersWritten*/(transactions::Marked),
-    /// An [`Effect::DeadLetters`] has ended. Its first `count` letters need no further attempt.
+    Marker(CoordinatorMarker),
+    /// The host has written all markers of an [`CoordinatorEffect::WriteMarkers`].
+    MarkersWritten(transactions::WrittenMarkers),
+    /// An [`CoordinatorEffect::WriteDeadLetters`] has ended. Its first `count` letters need no
+    /// further attempt.
     DeadLettersWritten {
-        key: shares::Key,
+        key: shares::SharePartitionKey,
         count: usize,
     },
 }
 
 /// An action that the host carries out for a coordinator. Effects are applied in order.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Effect/*>CoordinatorEffect*/ {
+pub enum CoordinatorEffect {
     /// Appends records atomically to the coordinator's partition.
     Append {
-        records: Vec<Stored>,
+        records: Vec<CoordinatorRecord>,
         /// The producer whose transaction the records belong to. They take effect only if it
         /// commits.
-        producer: Option<Producer>,
+        producer: Option<ProducerIdAndEpoch>,
     },
     /// Sends a reply, once all earlier appends have committed.
-    Reply { token: Token, reply: Result<Reply> },
+    Reply {
+        token: CoordinatorToken,
+        reply: Result<CoordinatorReply>,
+    },
     /// Writes transaction markers, once all earlier appends have committed. Then reports
-    /// [`Event::Marked`].
-    Mark/*>WriteMarkers*/(transactions::Mark),
+    /// [`CoordinatorEvent::MarkersWritten`].
+    WriteMarkers(transactions::PendingMarkers),
     /// Makes one attempt to write dead letters, once all earlier appends have committed. Then
-    /// reports [`Event::DeadLettersWritten`].
-    DeadLetters/*>WriteDeadLetters*/(shares::DeadLetters),
+    /// reports [`CoordinatorEvent::DeadLettersWritten`].
+    WriteDeadLetters(shares::DeadLetters),
 }
 
 /// A record that a coordinator appends to its internal topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Stored/*>CoordinatorRecord*/ {
+pub struct CoordinatorRecord {
     pub key: Bytes,
     /// The encoded value, or `None` for a tombstone.
     pub value: Option<Bytes>,
@@ -166,45 +175,45 @@ pub struct Stored/*>CoordinatorRecord*/ {
 
 /// A committed record of the internal topic, which a loading coordinator replays.
 #[derive(Clone, Copy, Debug)]
-pub struct Replayed/*>ReplayedRecord*/<'a> {
+pub struct ReplayedRecord<'a> {
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
     pub timestamp: TimestampMs,
     /// The producer of a transactional record, which takes effect only with a commit marker.
-    pub producer: Option<Producer>,
+    pub producer: Option<ProducerIdAndEpoch>,
 }
 
 /// The commit or abort marker of a transaction that wrote to a coordinator's partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Marker/*>CoordinatorMarker*/ {
-    pub producer: Producer,
+pub struct CoordinatorMarker {
+    pub producer: ProducerIdAndEpoch,
     pub committed: bool,
 }
 
 /// A request to a coordinator of any kind.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request/*>CoordinatorRequest*/ {
-    Group(groups::Request),
-    Share(shares::Request),
-    Transaction(transactions::Request),
+pub enum CoordinatorRequest {
+    Group(groups::GroupRequest),
+    Share(shares::ShareStateRequest),
+    Transaction(transactions::TxnRequest),
 }
 
 /// The reply of a coordinator of any kind.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply/*>CoordinatorReply*/ {
-    Group(groups::Reply),
-    Share(shares::Reply),
-    Transaction(transactions::Reply),
+pub enum CoordinatorReply {
+    Group(groups::GroupReply),
+    Share(shares::ShareStateReply),
+    Transaction(transactions::TxnReply),
 }
 
-impl Request {
+impl CoordinatorRequest {
     /// Returns whether the request never appends a record. Such a request is also served while the
     /// disk is full.
-    pub fn only_reads/*>is_read_only*/(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         match self {
-            Request::Group(request) => request.only_reads(),
-            Request::Share(request) => request.only_reads(),
-            Request::Transaction(request) => request.only_reads(),
+            CoordinatorRequest::Group(request) => request.is_read_only(),
+            CoordinatorRequest::Share(request) => request.is_read_only(),
+            CoordinatorRequest::Transaction(request) => request.is_read_only(),
         }
     }
 }

@@ -1,18 +1,18 @@
 //! Creates the state machine for each kind of coordinator.
 
-use crate::groups::Groups;
-use crate::shares::Shares;
-use crate::transactions::Transactions;
-use crate::{Coordinator, Kind};
+use crate::groups::GroupCoordinator;
+use crate::shares::ShareCoordinator;
+use crate::transactions::TransactionCoordinator;
+use crate::{Coordinator, CoordinatorKind};
 
-impl Kind {
+impl CoordinatorKind {
     /// Creates an empty coordinator of this kind. `seed` determines the member ids that it
     /// generates.
-    pub fn coordinator/*>new_coordinator*/(self, seed: u64) -> Box<dyn Coordinator> {
+    pub fn new_coordinator(self, seed: u64) -> Box<dyn Coordinator> {
         match self {
-            Kind::Groups => Box::new(Groups::new(seed)),
-            Kind::ShareState => Box::new(Shares::default()),
-            Kind::Transactions => Box::new(Transactions::default()),
+            CoordinatorKind::Groups => Box::new(GroupCoordinator::new(seed)),
+            CoordinatorKind::ShareState => Box::new(ShareCoordinator::default()),
+            CoordinatorKind::Transactions => Box::new(TransactionCoordinator::default()),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 /// The kind of a coordinator. Each kind has its own internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Kind/*>CoordinatorKind*/ {
+pub enum CoordinatorKind {
     /// Groups and their offsets; keyed by group id.
     Groups,
     /// Transactions; keyed by transactional id.
@@ -11,26 +11,32 @@ pub enum Kind/*>CoordinatorKind*/ {
     ShareState,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 3] = [Kind::Groups, Kind::Transactions, Kind::ShareState];
+impl CoordinatorKind {
+    pub const ALL: [CoordinatorKind; 3] = [
+        CoordinatorKind::Groups,
+        CoordinatorKind::Transactions,
+        CoordinatorKind::ShareState,
+    ];
 
     /// Returns the name of the internal topic that holds the state.
     pub fn topic(self) -> &'static str {
         match self {
-            Kind::Groups => "__consumer_offsets",
-            Kind::Transactions => "__transaction_state",
-            Kind::ShareState => "__share_group_state",
+            CoordinatorKind::Groups => "__consumer_offsets",
+            CoordinatorKind::Transactions => "__transaction_state",
+            CoordinatorKind::ShareState => "__share_group_state",
         }
     }
 
     /// Returns the kind whose internal topic has this name, or `None` for any other topic.
-    pub fn of_topic/*>from_topic*/(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.topic() == name)
+    pub fn from_topic(name: &str) -> Option<CoordinatorKind> {
+        CoordinatorKind::ALL
+            .into_iter()
+            .find(|kind| kind.topic() == name)
     }
 
     /// Returns the partition of the internal topic that coordinates `key`, or `None` if it has no
     /// partitions. This is Kafka's own mapping, so that its tools find the records.
-    pub fn partition_of/*>partition_for*/(self, key: &str, partition_count: u32) -> Option<u32> {
+    pub fn partition_for(self, key: &str, partition_count: u32) -> Option<u32> {
         // Kafka takes the absolute value, and 0 for `i32::MIN`, which has none.
         let hash = java_hash(key).checked_abs().unwrap_or(0);
         hash.unsigned_abs().checked_rem(partition_count)
@@ -63,8 +69,11 @@ mod tests {
 
     #[test]
     fn the_hash_without_an_absolute_value_is_partition_0() {
-        assert_eq!(Kind::Groups.partition_of("polygenelubricants", 50), Some(0));
-        assert_eq!(Kind::Groups.partition_of("a", 50), Some(47));
-        assert_eq!(Kind::Groups.partition_of("a", 0), None);
+        assert_eq!(
+            CoordinatorKind::Groups.partition_for("polygenelubricants", 50),
+            Some(0)
+        );
+        assert_eq!(CoordinatorKind::Groups.partition_for("a", 50), Some(47));
+        assert_eq!(CoordinatorKind::Groups.partition_for("a", 0), None);
     }
 }

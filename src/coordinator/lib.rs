@@ -1,8 +1,8 @@
 //! The group, transaction and share coordinators.
 //!
-//! A coordinator belongs to one partition of an internal topic ([`Kind`]), and lives on the core
-//! that leads it. It is a pure state machine: [`Coordinator::step`] takes an [`Event`], changes the
-//! state at once, and emits [`Effect`]s.
+//! A coordinator belongs to one partition of an internal topic ([`CoordinatorKind`]), and lives on
+//! the core that leads it. It is a pure state machine: [`Coordinator::step`] takes an
+//! [`CoordinatorEvent`], changes the state at once, and emits [`CoordinatorEffect`]s.
 //!
 //! The broker hosts it. The broker appends the records, and sends a reply only once all earlier
 //! records have committed. It passes the records to [`Coordinator::replay`] when the partition's
@@ -26,11 +26,15 @@ pub mod shares;
 mod testing;
 pub mod transactions;
 
-pub use api::producer::Producer;
+pub use api::producer::ProducerIdAndEpoch;
 pub use coordinator::{
-    At, Coordinator, Effect, Event, Marker, Replayed, Reply, Request, Stored, Token, Topics,
+    Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
+    CoordinatorRecord, CoordinatorReply, CoordinatorRequest, CoordinatorToken, ReplayedRecord,
+    TopicCatalog,
 };
 pub use error::{Error, Result};
-pub use kind::{Kind, java_hash};
-pub use progress::{Bookmark, PAGE_STEPS, Progress, ProgressPage};
-pub use settings::{GroupSettings, Settings, ShareSettings, StreamsSettings, TransactionSettings};
+pub use kind::{CoordinatorKind, java_hash};
+pub use progress::{GroupPartitionProgress, PROGRESS_PAGE_STEPS, ProgressCursor, ProgressPage};
+pub use settings::{
+    CoordinatorSettings, GroupSettings, ShareSettings, StreamsSettings, TransactionSettings,
+};

@@ -13,7 +13,7 @@ const COMPILED_BYTES_MAX: usize = 256 << 10;
 ///
 /// # Errors
 /// `InvalidRegularExpression` if the pattern is malformed or too large.
-pub(crate) fn whole/*>compile_anchored*/(pattern: &str) -> Result<Regex> {
+pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(Error::InvalidRegularExpression);
     }

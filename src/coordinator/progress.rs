@@ -7,14 +7,14 @@ use std::sync::Arc;
 use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// The most groups and partitions, counted together, that are visited for one page of progress.
-pub const PAGE_STEPS/*>PROGRESS_PAGE_STEPS*/: usize = 128;
+pub const PROGRESS_PAGE_STEPS: usize = 128;
 
 /// The position of one group in one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Progress/*>GroupPartitionProgress*/ {
+pub struct GroupPartitionProgress {
     pub group: Arc<str>,
     /// The number of members. `None` for a share group, whose members another coordinator tracks.
-    pub members/*>member_count*/: Option<u32>,
+    pub member_count: Option<u32>,
     pub topic: TopicId,
     pub partition: PartitionIndex,
     /// The first offset that the group has not finished, or `None` if it has committed none in this
@@ -23,20 +23,20 @@ pub struct Progress/*>GroupPartitionProgress*/ {
     /// The time of the commit. `None` without a commit, and for a share group.
     pub committed_at: Option<TimestampMs>,
     /// The number of records after `offset` that a share group has finished already.
-    pub done/*>completed_count*/: u64,
+    pub completed_count: u64,
 }
 
 /// One page of the positions of a coordinator's groups.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ProgressPage {
-    pub rows: Vec<Progress>,
+    pub rows: Vec<GroupPartitionProgress>,
     /// The start of the next page, or `None` after the last page.
-    pub next: Option<Bookmark>,
+    pub next: Option<ProgressCursor>,
 }
 
 /// The group and the partition at which a page of progress begins. The default is the first page.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Bookmark/*>ProgressCursor*/ {
+pub struct ProgressCursor {
     pub(crate) group: String,
     /// The topic's name, by which committed offsets are sorted.
     pub(crate) topic: String,
@@ -44,5 +44,5 @@ pub struct Bookmark/*>ProgressCursor*/ {
     pub(crate) topic_id: TopicId,
     pub(crate) partition: i32,
     /// The topics that the members of `group` read. They are looked up once for all of its pages.
-    pub(crate) read/*>consumed_topics*/: Option<Arc<BTreeSet<String>>>,
+    pub(crate) consumed_topics: Option<Arc<BTreeSet<String>>>,
 }

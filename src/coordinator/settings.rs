@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The settings of all kinds of coordinators, as of one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Settings/*>CoordinatorSettings*/ {
+pub struct CoordinatorSettings {
     pub groups: GroupSettings,
     pub shares: ShareSettings,
     pub streams: StreamsSettings,
@@ -15,9 +15,9 @@ pub struct Settings/*>CoordinatorSettings*/ {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupSettings {
     /// `group.min.session.timeout.ms`, of classic members.
-    pub session_min/*>session_timeout_min*/: Duration,
+    pub session_timeout_min: Duration,
     /// `group.max.session.timeout.ms`, of classic members.
-    pub session_max/*>session_timeout_max*/: Duration,
+    pub session_timeout_max: Duration,
     /// `group.initial.rebalance.delay.ms`: how long an empty classic group waits for more members.
     pub initial_delay: Duration,
     /// `group.max.size`: the most members of one group.
@@ -27,22 +27,22 @@ pub struct GroupSettings {
     /// `offsets.retention.minutes`: how long offsets outlive their group's last member.
     pub offsets_retention: Duration,
     /// `group.consumer.session.timeout.ms`, of members of KIP-848.
-    pub consumer_session/*>consumer_session_timeout*/: Duration,
+    pub consumer_session_timeout: Duration,
     /// `group.consumer.heartbeat.interval.ms`, of members of KIP-848.
-    pub consumer_heartbeat/*>consumer_heartbeat_interval*/: Duration,
+    pub consumer_heartbeat_interval: Duration,
 }
 
 impl Default for GroupSettings {
     fn default() -> Self {
         Self {
-            session_min: Duration::from_secs(6),
-            session_max: Duration::from_secs(30 * 60),
+            session_timeout_min: Duration::from_secs(6),
+            session_timeout_max: Duration::from_secs(30 * 60),
             initial_delay: Duration::from_secs(3),
             members_max: i32::MAX.unsigned_abs(),
             offset_metadata_bytes_max: 4096,
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),
-            consumer_session: Duration::from_secs(45),
-            consumer_heartbeat: Duration::from_secs(5),
+            consumer_session_timeout: Duration::from_secs(45),
+            consumer_heartbeat_interval: Duration::from_secs(5),
         }
     }
 }
@@ -51,12 +51,12 @@ impl Default for GroupSettings {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShareSettings {
     /// The time for which an acquired record stays locked for its member.
-    pub lock/*>lock_duration*/: Duration,
+    pub lock_duration: Duration,
     /// The number of deliveries after which a record that is not accepted is archived.
     pub deliveries_max: i16,
     /// The most records per partition whose delivery has begun and is not complete.
-    pub records_max/*>in_flight_records_max*/: u32,
-    pub session/*>session_timeout*/: Duration,
+    pub in_flight_records_max: u32,
+    pub session_timeout: Duration,
     /// Whether records that are rejected or reach the delivery limit go to a dead-letter topic
     /// (KIP-1191).
     pub has_dead_letter_topic: bool,
@@ -65,11 +65,11 @@ pub struct ShareSettings {
 impl Default for ShareSettings {
     fn default() -> Self {
         Self {
-            lock: Duration::from_secs(30),
+            lock_duration: Duration::from_secs(30),
             deliveries_max: 5,
-            records_max: 2_000,
+            in_flight_records_max: 2_000,
             has_dead_letter_topic: false,
-            session: Duration::from_secs(45),
+            session_timeout: Duration::from_secs(45),
         }
     }
 }
@@ -77,19 +77,19 @@ impl Default for ShareSettings {
 /// The settings of Kafka Streams groups. The defaults are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamsSettings {
-    pub session/*>session_timeout*/: Duration,
+    pub session_timeout: Duration,
     /// The time for which a new group waits for more members.
     pub initial_delay: Duration,
     /// The number of standbys per stateful task.
-    pub standbys/*>standby_replicas*/: u32,
+    pub standby_replicas: u32,
 }
 
 impl Default for StreamsSettings {
     fn default() -> Self {
         Self {
-            session: Duration::from_secs(45),
+            session_timeout: Duration::from_secs(45),
             initial_delay: Duration::from_secs(3),
-            standbys: 0,
+            standby_replicas: 0,
         }
     }
 }

@@ -2,19 +2,19 @@
 
 use corelog_base::TopicId;
 
-use crate::Topics;
+use crate::TopicCatalog;
 
 /// A cluster without a topic.
 pub(crate) struct NoTopics;
 
-impl Topics for NoTopics {
-    fn named(&self, _name: &str) -> Option<(TopicId, u32)> {
+impl TopicCatalog for NoTopics {
+    fn by_name(&self, _name: &str) -> Option<(TopicId, u32)> {
         None
     }
 
-    fn with_id(&self, _id: TopicId) -> Option<(&str, u32)> {
+    fn by_id(&self, _id: TopicId) -> Option<(&str, u32)> {
         None
     }
 
-    fn each(&self, _visit: &mut dyn FnMut(&str, TopicId, u32)) {}
+    fn for_each_topic(&self, _visit: &mut dyn FnMut(&str, TopicId, u32)) {}
 }

@@ -4,83 +4,87 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{Failure, Format, Owner, print, print_json, run_command, table};
-use corelog_node::{Flags, Sources, check_start, explain};
+use corelog_cli::{
+    CommandError, FileOwner, OutputFormat, format_table, print, print_json, run_command,
+};
+use corelog_node::{SettingFlags, SettingsLoader, check_start, explain};
 use serde_json::json;
 
-use crate::serve::{refused, variables};
+use crate::serve::{env_variables, invalid_settings};
 
 /// Check and explain the settings of a broker, without starting it.
 #[derive(Args)]
-pub(crate) struct Config/*>ConfigArgs*/ {
+pub(crate) struct ConfigArgs {
     #[command(subcommand)]
-    command: Command,
+    command: ConfigCommand,
 }
 
 /// The subcommands of `corelog config`.
 #[derive(Subcommand)]
-enum Command/*>ConfigCommand*/ {
+enum ConfigCommand {
     /// Check whether a broker would start on this machine with a file, and list the settings that
     /// have no effect. Reads the environment and flags too, as serve does.
-    Check(Check),
+    Check(CheckArgs),
     /// List every setting with its value and where that comes from.
-    Explain(Explain),
+    Explain(ExplainArgs),
 }
 
 /// The arguments of `corelog config check`.
 #[derive(Args)]
-struct Check/*>CheckArgs*/ {
+struct CheckArgs {
     /// The settings file: TOML, or a Kafka server.properties.
     #[arg(env = "CORELOG_CONFIG")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    flags: Flags,
+    flags: SettingFlags,
 }
 
 /// The arguments of `corelog config explain`.
 #[derive(Args)]
-struct Explain/*>ExplainArgs*/ {
+struct ExplainArgs {
     /// The settings file: TOML, or a Kafka server.properties.
     #[arg(env = "CORELOG_CONFIG")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    flags: Flags,
+    flags: SettingFlags,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
-impl Config {
+impl ConfigArgs {
     /// Runs the subcommand. Root runs it as the user who owns the settings file.
     pub(crate) fn run(self) -> ExitCode {
-        let (Command::Check(Check { file, .. }) | Command::Explain(Explain { file, .. })) =
-            &self.command;
-        let owner = file.as_deref().map(Owner::of_file).unwrap_or_default();
+        let (ConfigCommand::Check(CheckArgs { file, .. })
+        | ConfigCommand::Explain(ExplainArgs { file, .. })) = &self.command;
+        let owner = file.as_deref().map(FileOwner::for_file).unwrap_or_default();
         owner
-            .act(|| Ok(self.run_as_owner()))
-            .unwrap_or_else(|failure| failure.tell())
+            .run_as(|| Ok(self.run_as_owner()))
+            .unwrap_or_else(|failure| failure.report())
     }
 
     /// Runs the subcommand after the switch to the owner of the settings file.
     fn run_as_owner(self) -> ExitCode {
         run_command(async {
             match self.command {
-                Command::Check(check) => check.run().await,
-                Command::Explain(explain) => explain.run().await,
+                ConfigCommand::Check(check) => check.run().await,
+                ConfigCommand::Explain(explain) => explain.run().await,
             }
         })
     }
 }
 
-impl Check {
+impl CheckArgs {
     /// Prints the warnings about the settings, or fails if a broker would not start with them.
-    async fn run(self) -> Result<(), Failure> {
-        let sources = self.flags.sources(self.file.as_deref(), &variables());
+    async fn run(self) -> Result<(), CommandError> {
+        let sources = self
+            .flags
+            .load_sources(self.file.as_deref(), &env_variables());
         let explain_command = match &self.file {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let mut lines = check(sources, &explain_command).await?;
+        let mut lines = check_settings(sources, &explain_command).await?;
         let verdict = if lines.iter().any(|line| line.starts_with("warning:")) {
             "a node starts with these settings, but see the warnings above"
         } else {
@@ -91,44 +95,57 @@ impl Check {
     }
 }
 
-impl Explain {
+impl ExplainArgs {
     /// Prints each setting with its value and source, then fails if the settings are invalid.
-    async fn run(self) -> Result<(), Failure> {
-        let mut sources = self.flags.sources(self.file.as_deref(), &variables());
+    async fn run(self) -> Result<(), CommandError> {
+        let mut sources = self
+            .flags
+            .load_sources(self.file.as_deref(), &env_variables());
         let rows = explain(&mut sources);
-        if self.format == Format::Json {
+        if self.format == OutputFormat::Json {
             let rows = rows.iter().map(|row| {
                 json!({
                     "name": row.name,
                     "value": row.value,
-                    "from": row.from,
-                    "without_effect": row.idle,
-                    "note": row.note,
+                    "from": row.origin,
+                    "without_effect": row.ignored_reason,
+                    "note": row.default_note,
                 })
             });
             print_json(&json!(rows.collect::<Vec<_>>()))?;
         } else {
             let cells = rows.into_iter().map(|row| {
-                let note = row.idle.map(|reason| format!("; without effect: {reason}"));
-                let from = row.from + &note.unwrap_or_default();
-                vec![row.name, row.value.or(row.note).unwrap_or_default(), from]
+                let note = row
+                    .ignored_reason
+                    .map(|reason| format!("; without effect: {reason}"));
+                let from = row.origin + &note.unwrap_or_default();
+                vec![
+                    row.name,
+                    row.value.or(row.default_note).unwrap_or_default(),
+                    from,
+                ]
             });
-            print(&table(
+            print(&format_table(
                 &["SETTING", "VALUE", "FROM"],
                 &cells.collect::<Vec<_>>(),
             ))?;
         }
         // Report errors last, because the list shows where each invalid value comes from.
-        check(sources, "").await.map(drop)
+        check_settings(sources, "").await.map(drop)
     }
 }
 
 /// Validates the settings, and returns the notes and warnings that a start would print.
 /// `explain_command` is the command that these lines recommend for details.
-async fn check/*>check_settings*/(sources: Sources, explain_command: &str) -> Result<Vec<String>, Failure> {
-    let (settings, lines) = sources.finish(explain_command).map_err(|errors| refused(&errors))?;
+async fn check_settings(
+    sources: SettingsLoader,
+    explain_command: &str,
+) -> Result<Vec<String>, CommandError> {
+    let (settings, lines) = sources
+        .finish(explain_command)
+        .map_err(|errors| invalid_settings(&errors))?;
     check_start(&settings)
         .await
-        .map_err(|errors| refused(&errors))?;
+        .map_err(|errors| invalid_settings(&errors))?;
     Ok(lines)
 }

@@ -6,7 +6,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use corelog_cli::Local;
+use corelog_cli::LocalCommand;
 
 mod config;
 mod join_tokens;
@@ -24,16 +24,16 @@ static ALLOCATOR: corelog_rt::Allocator = corelog_rt::Allocator;
 
 /// The subcommands that run on a node's own machine.
 #[derive(Subcommand)]
-enum OnTheNode/*>NodeCommand*/ {
+enum NodeCommand {
     /// Run a broker.
-    Serve(Box<serve::Serve>),
-    Config(Box<config::Config>),
-    Log(offline::Log),
-    Security(security::Security),
-    Tune(tuning::Tune),
+    Serve(Box<serve::ServeArgs>),
+    Config(Box<config::ConfigArgs>),
+    Log(offline::LogArgs),
+    Security(security::SecurityArgs),
+    Tune(tuning::TuneArgs),
 }
 
-impl Local for OnTheNode {
+impl LocalCommand for NodeCommand {
     fn run(self) -> ExitCode {
         match self {
             Self::Serve(serve) => serve.run(),
@@ -46,5 +46,5 @@ impl Local for OnTheNode {
 }
 
 fn main() -> ExitCode {
-    corelog_cli::run::<OnTheNode>()
+    corelog_cli::run::<NodeCommand>()
 }

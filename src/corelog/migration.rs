@@ -11,12 +11,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use corelog_cli::{Failure, Owner, print};
-use corelog_node::{LEVEL_OF_JOIN_TOKENS, Sources, stored_level};
-use corelog_tls::authority::Directory;
+use corelog_cli::{CommandError, FileOwner, print};
+use corelog_node::{LEVEL_OF_JOIN_TOKENS, SettingsLoader, stored_feature_level};
+use corelog_tls::authority::SecurityDir;
 
-use crate::serve::{refused, variables};
-use crate::tuning::PACKAGE_FOLDER;
+use crate::serve::{env_variables, invalid_settings};
+use crate::tuning::PACKAGE_WORKING_DIR;
 
 /// The mode bits that let other users list and enter a directory.
 const OTHERS_READ_EXECUTE: u32 = 0o005;
@@ -25,41 +25,43 @@ const GROUP_READ_EXECUTE: u32 = 0o050;
 
 /// The arguments of `corelog security migrate`.
 #[derive(Args)]
-pub(crate) struct Migrate/*>MigrateArgs*/ {
+pub(crate) struct MigrateArgs {
     /// The new directory for the node's files.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/corelog-security")]
     to: PathBuf,
 }
 
-impl Migrate {
+impl MigrateArgs {
     /// Moves the node's files out of `dir`, and makes root its owner. Does nothing if root already
     /// owns it, or if the upgrade is not finalized.
-    pub(crate) fn run(self, dir: &Directory) -> Result<(), Failure> {
-        let io_failure =
-            |path: &Path, error: io::Error| Failure::refused(format!("{}: {error}", path.display()));
+    pub(crate) fn run(self, dir: &SecurityDir) -> Result<(), CommandError> {
+        let io_failure = |path: &Path, error: io::Error| {
+            CommandError::refused(format!("{}: {error}", path.display()))
+        };
         let from = dir.path();
-        let to = std::path::absolute(self.to).map_err(Failure::usage)?;
-        let (handle, metadata) = open_folder(from).map_err(|error| io_failure(from, error))?;
+        let to = std::path::absolute(self.to).map_err(CommandError::usage)?;
+        let (handle, metadata) =
+            open_dir_no_follow(from).map_err(|error| io_failure(from, error))?;
         if metadata.uid() == 0 {
             return Ok(());
         }
-        let owner = Owner::of_directory(dir);
+        let owner = FileOwner::for_directory(dir);
         let shown = from.display();
-        if owner.act(|| level(&from.join("corelog.toml")))? < LEVEL_OF_JOIN_TOKENS {
+        if owner.run_as(|| read_feature_level(&from.join("corelog.toml")))? < LEVEL_OF_JOIN_TOKENS {
             return print(&format!(
                 "{shown} stays the service's until `corelog cluster upgrade finalize`.\n"
             ));
         }
         let permits = |bits: u32| metadata.mode() & bits == bits;
         if !permits(OTHERS_READ_EXECUTE) && (metadata.gid() == 0 || !permits(GROUP_READ_EXECUTE)) {
-            return Err(Failure::refused(format!(
+            return Err(CommandError::refused(format!(
                 "the service could not read {shown} if root owned it: chmod 755 {shown}"
             )));
         }
         // Only the owner keeps write permission.
         let mode = Permissions::from_mode(metadata.mode() & 0o755);
-        make_folder(&to, &metadata, mode.clone()).map_err(|error| io_failure(&to, error))?;
-        owner.act(|| dir.move_files(&to).map_err(Failure::refused))?;
+        create_dir_like(&to, &metadata, mode.clone()).map_err(|error| io_failure(&to, error))?;
+        owner.run_as(|| dir.move_files(&to).map_err(CommandError::refused))?;
         let chowned = handle
             .set_permissions(mode.clone())
             .and_then(|()| fchown(&handle, Some(0), None));
@@ -75,17 +77,19 @@ impl Migrate {
 }
 
 /// Returns the feature level stored in the data directory that the file `config` names.
-fn level/*>read_feature_level*/(config: &Path) -> Result<u16, Failure> {
-    let mut sources = Sources::default();
-    sources.file(config);
-    sources.variables(variables().into_iter());
-    let settings = sources.unchecked().map_err(|errors| refused(&errors))?;
-    stored_level(&settings, Path::new(PACKAGE_FOLDER)).map_err(Failure::refused)
+fn read_feature_level(config: &Path) -> Result<u16, CommandError> {
+    let mut sources = SettingsLoader::default();
+    sources.load_file(config);
+    sources.load_env(env_variables().into_iter());
+    let settings = sources
+        .finish_unchecked()
+        .map_err(|errors| invalid_settings(&errors))?;
+    stored_feature_level(&settings, Path::new(PACKAGE_WORKING_DIR)).map_err(CommandError::refused)
 }
 
 /// Opens a directory, and returns it with its metadata. Rejects a symbolic link, even one that
 /// appears between the check and the open.
-fn open_folder/*>open_dir_no_follow*/(path: &Path) -> io::Result<(File, Metadata)> {
+fn open_dir_no_follow(path: &Path) -> io::Result<(File, Metadata)> {
     // `components` strips a trailing slash, with which the kernel would follow a link.
     let named = path.components().as_path().symlink_metadata()?;
     if named.is_dir() {
@@ -102,12 +106,12 @@ fn open_folder/*>open_dir_no_follow*/(path: &Path) -> io::Result<(File, Metadata
 
 /// Creates a directory with the owner and group of `template`. An existing directory is reused if
 /// it is empty or already has that owner.
-fn make_folder/*>create_dir_like*/(path: &Path, template: &Metadata, mode: Permissions) -> io::Result<()> {
+fn create_dir_like(path: &Path, template: &Metadata, mode: Permissions) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let (handle, metadata) = open_folder(path)?;
+    let (handle, metadata) = open_dir_no_follow(path)?;
     if metadata.uid() != template.uid() && path.read_dir()?.next().is_some() {
         return Err(io::Error::other("it holds another user's files"));
     }

@@ -5,60 +5,60 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{Failure, Format, counted, print, print_json, run_command};
-use corelog_log::{Finding, Salvaged};
-use corelog_node::{Remains, log_tools};
+use corelog_cli::{CommandError, OutputFormat, pluralize, print, print_json, run_command};
+use corelog_log::{SalvagedLog, VerifyFinding};
+use corelog_node::{RecoveryReport, log_tools};
 use serde_json::json;
 
 /// Inspect or recover the data directory of a stopped node.
 #[derive(Args)]
-pub(crate) struct Log/*>LogArgs*/ {
+pub(crate) struct LogArgs {
     #[command(subcommand)]
-    command: Command,
+    command: LogCommand,
 }
 
 /// The subcommands of `corelog log`.
 #[derive(Subcommand)]
-enum Command/*>LogCommand*/ {
+enum LogCommand {
     /// Check every journal, map and segment, and name each corrupt range. Changes nothing; exit
     /// code 1 if there is one.
-    Verify(Verify),
+    Verify(VerifyArgs),
     /// Print one line per journal frame and per segment.
-    Dump(Dump),
+    Dump(DumpArgs),
     /// Copy every intact batch to plain Kafka segments, and name the offsets that are lost.
-    Salvage(Salvage),
+    Salvage(SalvageArgs),
     /// Let one node continue alone after its cluster has lost the controller quorum permanently.
     /// Without --lost, only list what the node has, and change nothing.
-    Recover(Recover),
+    Recover(RecoverArgs),
     /// Let this directory rejoin the cluster at its next start, after the node has run on another
     /// directory, such as an empty mount point. Its replicas keep their records, and count as
     /// having lost their state.
-    Reclaim(Reclaim),
+    Reclaim(ReclaimArgs),
     /// Mark another cluster, which lists this node's name, as abandoned. That cluster never stops
     /// the node's writes again. The node may be running.
-    Dismiss(Dismiss),
+    Dismiss(DismissArgs),
 }
 
 /// The arguments of `corelog log verify`.
 #[derive(Args)]
-struct Verify/*>VerifyArgs*/ {
+struct VerifyArgs {
     /// The data directory.
     dir: PathBuf,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
 /// The arguments of `corelog log dump`.
 #[derive(Args)]
-struct Dump/*>DumpArgs*/ {
+struct DumpArgs {
     /// The data directory.
     dir: PathBuf,
 }
 
 /// The arguments of `corelog log salvage`.
 #[derive(Args)]
-struct Salvage/*>SalvageArgs*/ {
+struct SalvageArgs {
     /// The data directory. It is not changed.
     dir: PathBuf,
     /// A directory for the salvaged segments: OUT/TOPIC_ID-PARTITION/BASE_OFFSET.log. Must not
@@ -66,12 +66,12 @@ struct Salvage/*>SalvageArgs*/ {
     out: PathBuf,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
 /// The arguments of `corelog log recover`.
 #[derive(Args)]
-struct Recover/*>RecoverArgs*/ {
+struct RecoverArgs {
     /// The data directory.
     dir: PathBuf,
     /// The ids of all other nodes of the cluster. Records that only they have are lost.
@@ -79,19 +79,19 @@ struct Recover/*>RecoverArgs*/ {
     lost: Option<Vec<i32>>,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
 /// The arguments of `corelog log reclaim`.
 #[derive(Args)]
-struct Reclaim/*>ReclaimArgs*/ {
+struct ReclaimArgs {
     /// The data directory.
     dir: PathBuf,
 }
 
 /// The arguments of `corelog log dismiss`.
 #[derive(Args)]
-struct Dismiss/*>DismissArgs*/ {
+struct DismissArgs {
     /// The data directory.
     dir: PathBuf,
     /// The id of the other cluster, as 'corelog cluster health' names it.
@@ -99,17 +99,17 @@ struct Dismiss/*>DismissArgs*/ {
     cluster: String,
 }
 
-impl Log {
+impl LogArgs {
     /// Runs the subcommand, and returns the exit code of the process.
     pub(crate) fn run(self) -> ExitCode {
         run_command(async {
             match self.command {
-                Command::Verify(verify) => verify.run(),
-                Command::Dump(dump) => dump.run(),
-                Command::Salvage(salvage) => salvage.run(),
-                Command::Recover(recover) => recover.run(),
-                Command::Reclaim(reclaim) => reclaim.run(),
-                Command::Dismiss(dismiss) => dismiss.run(),
+                LogCommand::Verify(verify) => verify.run(),
+                LogCommand::Dump(dump) => dump.run(),
+                LogCommand::Salvage(salvage) => salvage.run(),
+                LogCommand::Recover(recover) => recover.run(),
+                LogCommand::Reclaim(reclaim) => reclaim.run(),
+                LogCommand::Dismiss(dismiss) => dismiss.run(),
             }
         })
     }
@@ -117,9 +117,9 @@ impl Log {
 
 /// Fails unless `dir` is a data directory that no node has locked. A running node would change the
 /// files while they are read.
-fn check_stopped(dir: &Path) -> Result<(), Failure> {
+fn check_stopped(dir: &Path) -> Result<(), CommandError> {
     if !dir.join("journal").is_dir() {
-        return Err(Failure::usage(format!(
+        return Err(CommandError::usage(format!(
             "{} is not a data directory: it has no subdirectory 'journal'",
             dir.display()
         )));
@@ -127,7 +127,7 @@ fn check_stopped(dir: &Path) -> Result<(), Failure> {
     if let Ok(lock) = File::open(dir.join("LOCK"))
         && lock.try_lock_shared().is_err()
     {
-        return Err(Failure::usage(format!(
+        return Err(CommandError::usage(format!(
             "{} is in use: stop the node first",
             dir.display()
         )));
@@ -135,18 +135,18 @@ fn check_stopped(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-impl Verify {
+impl VerifyArgs {
     /// Prints each corrupt range, and fails if there is one.
-    fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
-        let findings = log_tools::verify(&self.dir).map_err(Failure::refused)?;
+        let findings = log_tools::verify(&self.dir).map_err(CommandError::refused)?;
         match self.format {
-            Format::Json => {
+            OutputFormat::Json => {
                 let values: Vec<_> = findings.iter().map(finding_json).collect();
                 print_json(&json!(values))?;
             }
-            Format::Text if findings.is_empty() => print("no corruption found\n")?,
-            Format::Text => {
+            OutputFormat::Text if findings.is_empty() => print("no corruption found\n")?,
+            OutputFormat::Text => {
                 let lines: Vec<String> = findings.iter().map(finding_line).collect();
                 print(&(lines.join("\n") + "\n"))?;
             }
@@ -154,27 +154,27 @@ impl Verify {
         if findings.is_empty() {
             return Ok(());
         }
-        Err(Failure::refused(counted(findings.len(), "finding")))
+        Err(CommandError::refused(pluralize(findings.len(), "finding")))
     }
 }
 
-impl Salvage {
+impl SalvageArgs {
     /// Copies the intact batches to the output directory, and prints a summary per partition.
-    fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
         if self.out.exists() {
-            return Err(Failure::usage(format!(
+            return Err(CommandError::usage(format!(
                 "{} exists: name a directory that does not exist yet",
                 self.out.display()
             )));
         }
-        let salvaged = log_tools::salvage(&self.dir, &self.out).map_err(Failure::refused)?;
+        let salvaged = log_tools::salvage(&self.dir, &self.out).map_err(CommandError::refused)?;
         match self.format {
-            Format::Json => {
+            OutputFormat::Json => {
                 let values: Vec<_> = salvaged.iter().map(salvaged_json).collect();
                 print_json(&json!(values))
             }
-            Format::Text => {
+            OutputFormat::Text => {
                 let lines: Vec<String> = salvaged.iter().map(salvaged_line).collect();
                 print(&(lines.join("\n") + "\n"))
             }
@@ -182,24 +182,24 @@ impl Salvage {
     }
 }
 
-impl Recover {
+impl RecoverArgs {
     /// Prints the node's replicas. With `--lost`, also makes the node a cluster of its own.
-    fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
         let report = log_tools::recover(&self.dir, self.lost);
-        let report = report.map_err(Failure::refused)?;
+        let report = report.map_err(CommandError::refused)?;
         match self.format {
-            Format::Json => print_json(&remains_json(&report)),
-            Format::Text => print(&remains_text(&report)),
+            OutputFormat::Json => print_json(&recovery_json(&report)),
+            OutputFormat::Text => print(&recovery_text(&report)),
         }
     }
 }
 
-impl Reclaim {
+impl ReclaimArgs {
     /// Marks the data directory to rejoin its cluster at the next start.
-    fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
-        let (node, cluster) = log_tools::reclaim(&self.dir).map_err(Failure::refused)?;
+        let (node, cluster) = log_tools::reclaim(&self.dir).map_err(CommandError::refused)?;
         print(&format!(
             "At its next start, this directory takes the place of node {node} in cluster {cluster}; all other members \
              must run then. They repair its replicas. 'corelog cluster recover' shows the partitions that only it has.\n"
@@ -207,10 +207,10 @@ impl Reclaim {
     }
 }
 
-impl Dismiss {
+impl DismissArgs {
     /// Records in the data directory that the other cluster is abandoned.
-    fn run(self) -> Result<(), Failure> {
-        log_tools::dismiss(&self.dir, self.cluster.clone()).map_err(Failure::refused)?;
+    fn run(self) -> Result<(), CommandError> {
+        log_tools::dismiss(&self.dir, self.cluster.clone()).map_err(CommandError::refused)?;
         print(&format!(
             "Cluster {} is dismissed on this node. 'corelog cluster health' names the nodes that still need this.\n",
             self.cluster
@@ -219,10 +219,10 @@ impl Dismiss {
 }
 
 /// Formats the output of `log recover`: one line per partition, then the next step.
-fn remains_text/*>recovery_text*/(report: &Remains) -> String {
+fn recovery_text(report: &RecoveryReport) -> String {
     let node = report.node;
     let describe = |(id, name): &(_, String)| format!("{id} ({name})");
-    let others: Vec<String> = report.others.iter().map(describe).collect();
+    let others: Vec<String> = report.other_members.iter().map(describe).collect();
     let mut text = format!(
         "node {node} of cluster {}; the others are {}\n",
         report.cluster,
@@ -233,7 +233,11 @@ fn remains_text/*>recovery_text*/(report: &Remains) -> String {
         }
     );
     for partition in &report.partitions {
-        let others: Vec<String> = partition.others.iter().map(ToString::to_string).collect();
+        let others: Vec<String> = partition
+            .other_nodes
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         text += &format!("{}:{}  ", partition.topic, partition.partition);
         text += &match &partition.offsets {
             Some(offsets) => format!("offsets {} to {} are here", offsets.start, offsets.end),
@@ -249,7 +253,7 @@ fn remains_text/*>recovery_text*/(report: &Remains) -> String {
         }
         text += "\n";
     }
-    text + &match &report.alone {
+    text + &match &report.new_cluster {
         Some(cluster) => format!(
             "node {node} has these records alone now, as cluster {cluster}. Start it as always, and let new machines \
              join it\n"
@@ -257,30 +261,30 @@ fn remains_text/*>recovery_text*/(report: &Remains) -> String {
         None => format!(
             "Nothing was changed. If the other nodes are gone for good, --lost {} lets this one go on alone. What only \
              they have is lost then, also records that were acknowledged\n",
-            ids(report).join(",")
+            other_node_ids(report).join(",")
         ),
     }
 }
 
 /// Returns the ids to suggest for `--lost`, or a placeholder if the other nodes are unknown.
-fn ids/*>other_node_ids*/(report: &Remains) -> Vec<String> {
-    if report.others.is_empty() {
+fn other_node_ids(report: &RecoveryReport) -> Vec<String> {
+    if report.other_members.is_empty() {
         return vec!["IDS_OF_THE_OTHER_NODES".into()];
     }
-    let others = report.others.iter();
+    let others = report.other_members.iter();
     others.map(|(id, _)| id.to_string()).collect()
 }
 
 /// Formats the output of `log recover` as JSON.
-fn remains_json/*>recovery_json*/(report: &Remains) -> serde_json::Value {
-    let others = report.others.iter();
+fn recovery_json(report: &RecoveryReport) -> serde_json::Value {
+    let others = report.other_members.iter();
     let partitions = report.partitions.iter().map(|partition| {
         json!({
             "topic": partition.topic,
             "partition": partition.partition.0,
             "offsets": partition.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
             "damaged": partition.is_corrupt,
-            "others": partition.others.iter().map(|node| node.0).collect::<Vec<_>>(),
+            "others": partition.other_nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
         })
     });
     json!({
@@ -288,15 +292,19 @@ fn remains_json/*>recovery_json*/(report: &Remains) -> serde_json::Value {
         "cluster": report.cluster,
         "others": others.map(|(id, name)| json!({ "node": id.0, "name": name })).collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(),
-        "recovered_as": report.alone,
+        "recovered_as": report.new_cluster,
     })
 }
 
 /// Formats what was salvaged of one partition, and which offsets are lost.
-fn salvaged_line(salvaged: &Salvaged) -> String {
+fn salvaged_line(salvaged: &SalvagedLog) -> String {
     let mut line = format!(
         "{}: {} batches, {} bytes, offsets {}..{}",
-        salvaged.name, salvaged.batches, salvaged.bytes, salvaged.offsets.start, salvaged.offsets.end
+        salvaged.name,
+        salvaged.batches,
+        salvaged.bytes,
+        salvaged.offsets.start,
+        salvaged.offsets.end
     );
     for lost in &salvaged.lost {
         line += &format!(", lost {}..{}", lost.start, lost.end);
@@ -308,8 +316,11 @@ fn salvaged_line(salvaged: &Salvaged) -> String {
 }
 
 /// Formats what was salvaged of one partition as JSON.
-fn salvaged_json(salvaged: &Salvaged) -> serde_json::Value {
-    let lost = salvaged.lost.iter().map(|range| json!([range.start.0, range.end.0]));
+fn salvaged_json(salvaged: &SalvagedLog) -> serde_json::Value {
+    let lost = salvaged
+        .lost
+        .iter()
+        .map(|range| json!([range.start.0, range.end.0]));
     json!({
         "topic_id": salvaged.topic.to_string(),
         "partition": salvaged.partition.0,
@@ -323,7 +334,7 @@ fn salvaged_json(salvaged: &Salvaged) -> serde_json::Value {
 }
 
 /// Formats a corrupt range as one line: file, bytes, offsets and description.
-fn finding_line(finding: &Finding) -> String {
+fn finding_line(finding: &VerifyFinding) -> String {
     let mut line = finding.path.display().to_string();
     if !finding.bytes.is_empty() {
         line += &format!(" bytes {}..{}", finding.bytes.start, finding.bytes.end);
@@ -331,25 +342,30 @@ fn finding_line(finding: &Finding) -> String {
     if let Some(offsets) = &finding.offsets {
         line += &format!(" offsets {}..{}", offsets.start, offsets.end);
     }
-    line + ": " + &finding.what
+    line + ": " + &finding.message
 }
 
 /// Formats a corrupt range as JSON.
-fn finding_json(finding: &Finding) -> serde_json::Value {
+fn finding_json(finding: &VerifyFinding) -> serde_json::Value {
     json!({
         "path": finding.path.display().to_string(),
         "bytes": [finding.bytes.start, finding.bytes.end],
         "group": finding.group.map(|group| group.0),
         "offsets": finding.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
-        "what": finding.what,
+        "what": finding.message,
     })
 }
 
-impl Dump {
+impl DumpArgs {
     /// Prints one line per journal frame and per segment.
-    fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
-        let lines = log_tools::dump(&self.dir).map_err(Failure::refused)?;
-        print(&lines.iter().map(|line| format!("{line}\n")).collect::<String>())
+        let lines = log_tools::dump(&self.dir).map_err(CommandError::refused)?;
+        print(
+            &lines
+                .iter()
+                .map(|line| format!("{line}\n"))
+                .collect::<String>(),
+        )
     }
 }

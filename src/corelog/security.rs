@@ -6,44 +6,48 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use corelog_base::TimestampMs;
 use corelog_cli::{
-    EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, Owner, print, print_json, run_command, table,
+    CommandError, EXIT_PARTIAL, EXIT_UNREACHABLE, FileOwner, OutputFormat, format_table, print,
+    print_json, run_command,
 };
 use corelog_node::{
-    Authorities, Enabled, NodeReport, Operator, PeerName, Rotation, Stage, authority, init,
+    AuthorityFingerprints, EnableProgress, NodeSecurityReport, PeerName, PeerTlsStage,
+    RotationStep, SecurityClient, init_security_dir, load_authority,
 };
-use corelog_tls::authority::{ADMIN, Directory, KeyRing};
-use corelog_tls::date;
+use corelog_tls::authority::{ADMIN, AuthorityKeyRing, SecurityDir};
+use corelog_tls::format_date;
 use serde_json::{Value, json};
 
-use crate::join_tokens::Tokens;
-use crate::migration::Migrate;
+use crate::join_tokens::TokenArgs;
+use crate::migration::MigrateArgs;
 
-/// Secure a cluster: its certificate authority, join tokens, and TLS between nodes. Run these on a node's machine, as
-/// the user of the node or as root.
+/// Secure a cluster: its certificate authority, join tokens, and TLS between nodes. Run these on a
+/// node's machine, as the user of the node or as root.
 #[derive(Args)]
-pub(crate) struct Security/*>SecurityArgs*/ {
-    /// The node's security directory. Default: /etc/corelog; or corelog-data/security, if that has an authority.
-    #[arg(long, global = true, value_name = "DIR", env = Directory::VARIABLE, alias = "security-dir")]
+pub(crate) struct SecurityArgs {
+    /// The node's security directory. Default: /etc/corelog; or corelog-data/security, if that has
+    /// an authority.
+    #[arg(long, global = true, value_name = "DIR", env = SecurityDir::ENV_VAR, alias = "security-dir")]
     dir: Option<OsString>,
     #[command(subcommand)]
-    command: Command,
+    command: SecurityCommand,
 }
 
 /// The subcommands of `corelog security`.
 #[derive(Subcommand)]
-enum Command/*>SecurityCommand*/ {
+enum SecurityCommand {
     /// Create the cluster's authority, this node's certificate, and the first administrator. Run it
     /// on one machine only. Never overwrites.
     Init,
     /// Print a token with which machines can join: `corelog serve --token`. Keep it as secret as
     /// the authority's key.
-    Token(Tokens),
-    /// Replace the authority while the cluster runs: add, reissue, drop. Repeat a step after an interruption.
+    Token(TokenArgs),
+    /// Replace the authority while the cluster runs: add, reissue, drop. Repeat a step after an
+    /// interruption.
     Authority {
         #[command(subcommand)]
-        step: Step,
+        step: AuthorityCommand,
         #[command(flatten)]
-        node: Node,
+        node: TargetNodeArgs,
         /// Change only the directory's files, for nodes that get authority.key from a Secret.
         #[arg(long, global = true, conflicts_with = "node")]
         offline: bool,
@@ -51,22 +55,22 @@ enum Command/*>SecurityCommand*/ {
     /// Show each node's stage of TLS, and when the certificates expire.
     Status {
         #[command(flatten)]
-        node: Node,
+        node: TargetNodeArgs,
         /// How results are printed.
         #[arg(long, value_enum, default_value = "text")]
-        format: Format,
+        format: OutputFormat,
     },
-    /// Turn on TLS between the nodes of a running cluster, once each has its certificate. Repeat it after an
-    /// interruption.
-    Enable(Node),
+    /// Turn on TLS between the nodes of a running cluster, once each has its certificate. Repeat it
+    /// after an interruption.
+    Enable(TargetNodeArgs),
     /// Move the node's files out of the settings directory, and give that directory to root. The
     /// service runs this before each start. It does nothing until the upgrade is finalized.
-    Migrate(Migrate),
+    Migrate(MigrateArgs),
 }
 
 /// The subcommands of `corelog security authority`.
 #[derive(Subcommand)]
-enum Step/*>AuthorityCommand*/ {
+enum AuthorityCommand {
     /// Create a new authority, which all nodes trust beside the old one. Then give authority.pem to
     /// all clients.
     Add,
@@ -78,76 +82,80 @@ enum Step/*>AuthorityCommand*/ {
 
 /// The `--node` flag, which selects the node that a command connects to.
 #[derive(Args)]
-pub(crate) struct Node/*>TargetNodeArgs*/ {
+pub(crate) struct TargetNodeArgs {
     /// A node's peer address. Default: the address of this machine's node.
     #[arg(long, global = true, value_name = "HOST:PORT")]
     node: Option<PeerName>,
 }
 
-impl Security {
+impl SecurityArgs {
     /// Finds the security directory, and runs the subcommand as the owner of that directory.
     pub(crate) fn run(self) -> ExitCode {
-        let is_init = matches!(self.command, Command::Init);
+        let is_init = matches!(self.command, SecurityCommand::Init);
         let named = self.dir.clone().filter(|dir| !dir.is_empty());
         let dir = named
-            .map(Directory::at)
-            .or_else(|| Directory::of_this_machine().filter(|_| !is_init));
-        let dir = dir.unwrap_or_else(|| Directory::at(Directory::DEFAULT));
+            .map(SecurityDir::new)
+            .or_else(|| SecurityDir::from_env_or_default().filter(|_| !is_init));
+        let dir = dir.unwrap_or_else(|| SecurityDir::new(SecurityDir::DEFAULT));
         let owner = match self.command {
             // The migration needs root, and switches to the owner itself.
-            Command::Migrate(_) => Owner::default(),
-            _ => Owner::of_directory(&dir),
+            SecurityCommand::Migrate(_) => FileOwner::default(),
+            _ => FileOwner::for_directory(&dir),
         };
         owner
-            .act(|| Ok(self.run_in(dir)))
-            .unwrap_or_else(|failure| failure.tell())
+            .run_as(|| Ok(self.run_in(dir)))
+            .unwrap_or_else(|failure| failure.report())
     }
 
     /// Runs the subcommand on the security directory `dir`.
-    fn run_in(self, dir: Directory) -> ExitCode {
+    fn run_in(self, dir: SecurityDir) -> ExitCode {
         run_command(async {
-            if dir.path().as_os_str() == Directory::OFF {
-                return Err(Failure::usage(
+            if dir.path().as_os_str() == SecurityDir::OFF {
+                return Err(CommandError::usage(
                     "the security directory is off: name one with --dir DIR",
                 ));
             }
-            let authority = || authority(&dir).map_err(Failure::usage);
+            let authority = || load_authority(&dir).map_err(CommandError::usage);
             match self.command {
-                Command::Init => run_init(&dir),
-                Command::Migrate(migrate) => migrate.run(&dir),
-                Command::Token(tokens) => tokens.run(&dir, &authority()?).await,
-                Command::Authority {
+                SecurityCommand::Init => run_init(&dir),
+                SecurityCommand::Migrate(migrate) => migrate.run(&dir),
+                SecurityCommand::Token(tokens) => tokens.run(&dir, &authority()?).await,
+                SecurityCommand::Authority {
                     step,
                     node,
                     offline,
-                } => rotate(&dir, &authority()?, step, (!offline).then_some(&node)).await,
-                Command::Status { node, format } => {
-                    status(&dir, &authority()?, &node, format).await
+                } => rotate_authority(&dir, &authority()?, step, (!offline).then_some(&node)).await,
+                SecurityCommand::Status { node, format } => {
+                    print_status(&dir, &authority()?, &node, format).await
                 }
-                Command::Enable(node) => enable(&dir, &authority()?, &node).await,
+                SecurityCommand::Enable(node) => enable_peer_tls(&dir, &authority()?, &node).await,
             }
         })
     }
 }
 
-impl Node {
+impl TargetNodeArgs {
     /// Returns a client for the selected node. `None` if `--node` is absent and no node has
     /// listened for peers with this directory.
-    pub(crate) fn operator/*>client*/(
+    pub(crate) fn client(
         &self,
-        dir: &Directory,
-        authority: &KeyRing,
-    ) -> Result<Option<Operator>, Failure> {
+        dir: &SecurityDir,
+        authority: &AuthorityKeyRing,
+    ) -> Result<Option<SecurityClient>, CommandError> {
         let name = self.node.as_ref().map(ToString::to_string);
-        let name = name.or_else(|| dir.address().peers);
-        let client = name.map(|name| Operator::new(authority, name));
-        client.transpose().map_err(Failure::refused)
+        let name = name.or_else(|| dir.load_address().peers);
+        let client = name.map(|name| SecurityClient::new(authority, name));
+        client.transpose().map_err(CommandError::refused)
     }
 
     /// Returns a client for the selected node, or a usage error if no node is known.
-    pub(crate) fn needed/*>require_client*/(&self, dir: &Directory, authority: &KeyRing) -> Result<Operator, Failure> {
-        self.operator(dir, authority)?.ok_or_else(|| {
-            Failure::usage(format!(
+    pub(crate) fn require_client(
+        &self,
+        dir: &SecurityDir,
+        authority: &AuthorityKeyRing,
+    ) -> Result<SecurityClient, CommandError> {
+        self.client(dir, authority)?.ok_or_else(|| {
+            CommandError::usage(format!(
                 "no node has listened for peers with {} yet: restart this machine's node with that directory, or name \
                  another one with --node HOST:9292",
                 dir.path().display()
@@ -158,43 +166,45 @@ impl Node {
 
 /// Runs one step of replacing the authority, and prints what to do next. If `node` is `None`, only
 /// the directory changes.
-async fn rotate/*>rotate_authority*/(
-    dir: &Directory,
-    keys: &KeyRing,
-    step: Step,
-    node: Option<&Node>,
-) -> Result<(), Failure> {
+async fn rotate_authority(
+    dir: &SecurityDir,
+    keys: &AuthorityKeyRing,
+    step: AuthorityCommand,
+    node: Option<&TargetNodeArgs>,
+) -> Result<(), CommandError> {
     let (rotation, message) = match step {
-        Step::Add => (
-            Rotation::Add,
+        AuthorityCommand::Add => (
+            RotationStep::Add,
             "Both authorities are trusted. Give authority.pem to all clients, then run `corelog security authority reissue`.",
         ),
-        Step::Reissue => (
-            Rotation::Reissue,
+        AuthorityCommand::Reissue => (
+            RotationStep::Reissue,
             "The new authority signs. Once all clients work, run `corelog security authority drop`.",
         ),
-        Step::Drop => (
-            Rotation::Drop,
+        AuthorityCommand::Drop => (
+            RotationStep::Drop,
             "Only one authority is trusted. Give authority.pem to all clients that still trust an earlier one.",
         ),
     };
     let (rotated, prefix) = match node {
         Some(node) => (
-            rotation.in_cluster(&node.needed(dir, keys)?, keys).await,
+            rotation
+                .apply_to_cluster(&node.require_client(dir, keys)?, keys)
+                .await,
             "",
         ),
         None => (
-            rotation.in_directory(dir),
+            rotation.apply_to_directory(dir),
             "First restart each node with this authority.key. After that:\n",
         ),
     };
-    rotated.map_err(Failure::refused)?;
+    rotated.map_err(CommandError::refused)?;
     print(&format!("{prefix}{message}\n"))
 }
 
 /// Formats the status line of the added or outgoing authority. Empty unless the authority is being
 /// replaced.
-fn rotation_text(authorities: Authorities) -> String {
+fn rotation_text(authorities: AuthorityFingerprints) -> String {
     match (authorities.next, authorities.previous) {
         (Some(next), _) => format!("added        {next}\n"),
         (_, Some(previous)) => format!("to drop      {previous}\n"),
@@ -203,19 +213,19 @@ fn rotation_text(authorities: Authorities) -> String {
 }
 
 /// Runs `corelog security init`, and prints the created files and the next steps.
-fn run_init(dir: &Directory) -> Result<(), Failure> {
-    init(dir).map_err(Failure::refused)?;
+fn run_init(dir: &SecurityDir) -> Result<(), CommandError> {
+    init_security_dir(dir).map_err(CommandError::refused)?;
     let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_owned());
     let shown = path.display();
-    let export = if path.as_os_str() == Directory::DEFAULT {
+    let export = if path.as_os_str() == SecurityDir::DEFAULT {
         String::new()
     } else {
         format!(
             "  export {}='{shown}'\n      so that the node and all commands find this directory\n",
-            Directory::VARIABLE
+            SecurityDir::ENV_VAR
         )
     };
-    let files = Directory::at(&path).files();
+    let files = SecurityDir::new(&path).files_dir();
     let shown = files.display();
     print(&format!(
         "Created in {shown}:\n  \
@@ -238,20 +248,20 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
 
 /// Prints the authority, the local certificate and each node's TLS stage. Fails afterwards if a
 /// node has not responded.
-async fn status/*>print_status*/(
-    dir: &Directory,
-    authority: &KeyRing,
-    node: &Node,
-    format: Format,
-) -> Result<(), Failure> {
-    let surveyed = match node.operator(dir, authority)? {
-        Some(client) => client.survey().await,
+async fn print_status(
+    dir: &SecurityDir,
+    authority: &AuthorityKeyRing,
+    node: &TargetNodeArgs,
+    format: OutputFormat,
+) -> Result<(), CommandError> {
+    let surveyed = match node.client(dir, authority)? {
+        Some(client) => client.member_statuses().await,
         None => Ok(Vec::new()),
     };
     let reports = surveyed.as_deref().unwrap_or_default();
     let anchor = authority.signer().anchor();
-    let local_expiry = dir.node_key().map(|key| key.certificate().not_after);
-    if format == Format::Json {
+    let local_expiry = dir.load_node_key().map(|key| key.certificate().not_after);
+    if format == OutputFormat::Json {
         print_json(&json!({
             "dir": dir.path().to_string_lossy(),
             "authority": {"fingerprint": anchor.fingerprint().to_string(), "expires_ms": anchor.not_after().0},
@@ -262,11 +272,14 @@ async fn status/*>print_status*/(
         print(&format!(
             "directory    {}\nauthority    expires {}\nfingerprint  {}\n{}certificate  {}\n\n{}",
             dir.path().display(),
-            date(anchor.not_after()),
+            format_date(anchor.not_after()),
             anchor.fingerprint(),
-            rotation_text(Authorities::of(authority)),
-            local_expiry.map_or("none yet".to_owned(), |expiry| format!("expires {}", date(expiry))),
-            surveyed.as_deref().map(nodes_text).unwrap_or_default(),
+            rotation_text(AuthorityFingerprints::from_keys(authority)),
+            local_expiry.map_or("none yet".to_owned(), |expiry| format!(
+                "expires {}",
+                format_date(expiry)
+            )),
+            surveyed.as_deref().map(nodes_table).unwrap_or_default(),
         ))?;
     }
     let node_errors = reports.iter().filter_map(|report| {
@@ -275,20 +288,20 @@ async fn status/*>print_status*/(
     });
     let node_errors: Vec<String> = node_errors.collect();
     match surveyed {
-        Err(error) => Err(Failure {
+        Err(error) => Err(CommandError {
             code: EXIT_UNREACHABLE,
-            ..Failure::refused(error)
+            ..CommandError::refused(error)
         }),
         Ok(_) if node_errors.is_empty() => Ok(()),
-        Ok(_) => Err(Failure {
+        Ok(_) => Err(CommandError {
             code: EXIT_PARTIAL,
-            ..Failure::refused(node_errors.join("\ncorelog: "))
+            ..CommandError::refused(node_errors.join("\ncorelog: "))
         }),
     }
 }
 
 /// Formats one node's security status as JSON.
-fn report_json(report: &NodeReport) -> Value {
+fn report_json(report: &NodeSecurityReport) -> Value {
     let status = report.status.as_ref().ok();
     json!({
         "node": report.node,
@@ -302,15 +315,15 @@ fn report_json(report: &NodeReport) -> Value {
 }
 
 /// Formats each node's TLS stage and certificate expiry, with a hint if TLS is not required yet.
-fn nodes_text/*>nodes_table*/(reports: &[NodeReport]) -> String {
+fn nodes_table(reports: &[NodeSecurityReport]) -> String {
     if reports.is_empty() {
         return "No node has listened for peers with this directory yet.\n".to_owned();
     }
-    let row = |report: &NodeReport| {
+    let row = |report: &NodeSecurityReport| {
         let (stage, expires) = match &report.status {
             Ok(status) => (
                 status.stage.name(),
-                date(TimestampMs(status.certificate_expires_ms)),
+                format_date(TimestampMs(status.certificate_expires_ms)),
             ),
             Err(_) => ("-", "-".to_owned()),
         };
@@ -323,29 +336,35 @@ fn nodes_text/*>nodes_table*/(reports: &[NodeReport]) -> String {
     };
     let rows: Vec<_> = reports.iter().map(row).collect();
     let mut statuses = reports.iter().flat_map(|report| &report.status);
-    let hint = if statuses.any(|status| status.stage < Stage::Require) {
+    let hint = if statuses.any(|status| status.stage < PeerTlsStage::Require) {
         "Nodes don't require TLS of each other yet: run `corelog security enable`.\n"
     } else {
         ""
     };
-    table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + hint
+    format_table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + hint
 }
 
 /// Turns on TLS between the nodes, and prints each completed step.
-async fn enable/*>enable_peer_tls*/(dir: &Directory, authority: &KeyRing, node: &Node) -> Result<(), Failure> {
-    let client = node.needed(dir, authority)?;
+async fn enable_peer_tls(
+    dir: &SecurityDir,
+    authority: &AuthorityKeyRing,
+    node: &TargetNodeArgs,
+) -> Result<(), CommandError> {
+    let client = node.require_client(dir, authority)?;
     let on_progress = |step| {
         let line = match step {
-            Enabled::AnonymousAllowed => {
+            EnableProgress::AnonymousAllowed => {
                 "ACLs allow User:ANONYMOUS everything, so clients without a login go on. Delete them once all \
                  clients log in.\n"
             }
-            Enabled::AclsKept => {
+            EnableProgress::AclsKept => {
                 "The cluster enforces ACLs already, so they are left as they are.\n"
             }
-            Enabled::Stage(Stage::Off | Stage::Accept) => "All nodes accept TLS of each other.\n",
-            Enabled::Stage(Stage::Dial) => "All nodes dial each other with TLS.\n",
-            Enabled::Stage(Stage::Require) => {
+            EnableProgress::Stage(PeerTlsStage::Off | PeerTlsStage::Accept) => {
+                "All nodes accept TLS of each other.\n"
+            }
+            EnableProgress::Stage(PeerTlsStage::Dial) => "All nodes dial each other with TLS.\n",
+            EnableProgress::Stage(PeerTlsStage::Require) => {
                 "All nodes require TLS of each other. Listeners for clients are unchanged: see docs/security.md for \
                  the next steps.\n"
             }
@@ -353,5 +372,8 @@ async fn enable/*>enable_peer_tls*/(dir: &Directory, authority: &KeyRing, node: 
         // The rollout continues even if stdout is closed.
         drop(print(line));
     };
-    client.enable(on_progress).await.map_err(Failure::refused)
+    client
+        .enable_tls(on_progress)
+        .await
+        .map_err(CommandError::refused)
 }

@@ -6,59 +6,61 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use corelog_cli::Failure;
-use corelog_node::{Flags, KEYS, Names, Settings, sandbox_hint, serve, wait_for_names};
+use corelog_cli::CommandError;
+use corelog_node::{
+    NamesResolved, NodeSettings, SETTING_KEYS, SettingFlags, sandbox_hint, serve, wait_for_names,
+};
 
 /// How many times in a row invalid settings with host names are read before the start fails. A DNS
 /// lookup may fail between two that succeed.
-const REFUSALS_MAX/*>READ_ATTEMPTS_MAX*/: u32 = 3;
+const READ_ATTEMPTS_MAX: u32 = 3;
 
 /// Run a broker. Settings come from defaults, then --config FILE, then the environment
 /// (CORELOG_KAFKA__LISTEN is kafka.listen), then flags; a later one wins.
 #[derive(Args)]
-#[command(after_help = keys())]
-pub(crate) struct Serve/*>ServeArgs*/ {
+#[command(after_help = settings_help())]
+pub(crate) struct ServeArgs {
     /// Settings in TOML (the keys below, and Kafka's broker configurations in the section broker),
     /// or a Kafka server.properties.
     #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    flags: Flags,
+    flags: SettingFlags,
 }
 
 /// Formats the table of settings for the end of `--help`.
-fn keys/*>settings_help*/() -> String {
-    let lines = KEYS
+fn settings_help() -> String {
+    let lines = SETTING_KEYS
         .iter()
         .map(|key| format!("  {:<25}  {}", key.name, key.help));
     format!("Settings:\n{}", lines.collect::<Vec<_>>().join("\n"))
 }
 
-impl Serve {
+impl ServeArgs {
     /// Runs the broker until it stops, and returns the exit code of the process.
     pub(crate) fn run(&self) -> ExitCode {
-        let served = self.settings().and_then(|settings| {
-            serve(&settings).map_err(|end| Failure {
+        let served = self.load_settings().and_then(|settings| {
+            serve(&settings).map_err(|end| CommandError {
                 code: end.exit_code(),
-                ..Failure::refused(&end)
+                ..CommandError::refused(&end)
             })
         });
         match served {
             Ok(()) => ExitCode::SUCCESS,
             Err(failure) => {
                 let hint = sandbox_hint(&failure.message);
-                Failure { hint, ..failure }.tell()
+                CommandError { hint, ..failure }.report()
             }
         }
     }
 
     /// Reads the settings, and prints the notes and warnings about them.
-    fn settings/*>load_settings*/(&self) -> Result<Settings, Failure> {
+    fn load_settings(&self) -> Result<NodeSettings, CommandError> {
         let explain_command = match &self.config {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let (settings, lines) = self.read(&explain_command)?;
+        let (settings, lines) = self.read_settings(&explain_command)?;
         // The broker starts even if stdout is closed.
         let mut out = io::stdout().lock();
         let _ = lines.iter().try_for_each(|line| writeln!(out, "{line}"));
@@ -67,29 +69,38 @@ impl Serve {
 
     /// Returns the settings with their notes and warnings. Waits until the host names of the
     /// listeners resolve, and reads the settings again if it had to wait.
-    fn read/*>read_settings*/(&self, explain_command: &str) -> Result<(Settings, Vec<String>), Failure> {
+    fn read_settings(
+        &self,
+        explain_command: &str,
+    ) -> Result<(NodeSettings, Vec<String>), CommandError> {
         // A pipe would be empty the second time.
         let is_pipe = self.config.as_ref().is_some_and(|path| !path.is_file());
         let mut attempts = 0;
         loop {
-            let mut sources = self.flags.sources(self.config.as_deref(), &variables());
+            let mut sources = self
+                .flags
+                .load_sources(self.config.as_deref(), &env_variables());
             let names = sources.listen_names();
-            let result = sources.finish(explain_command).map_err(|errors| refused(&errors));
+            let result = sources
+                .finish(explain_command)
+                .map_err(|errors| invalid_settings(&errors));
             if names.is_empty() {
                 return result;
             }
             attempts += 1;
-            match wait_for_names(&names).map_err(Failure::refused)? {
-                Names::AtOnce if result.is_ok() || is_pipe || attempts == REFUSALS_MAX => {
+            match wait_for_names(&names).map_err(CommandError::refused)? {
+                NamesResolved::Immediately
+                    if result.is_ok() || is_pipe || attempts == READ_ATTEMPTS_MAX =>
+                {
                     return result;
                 }
-                Names::AtOnce => {}
-                Names::Late if is_pipe => {
-                    return Err(Failure::refused(
+                NamesResolved::Immediately => {}
+                NamesResolved::AfterWaiting if is_pipe => {
+                    return Err(CommandError::refused(
                         "the names resolve now, and --config can't be read twice: start again",
                     ));
                 }
-                Names::Late => attempts = 0,
+                NamesResolved::AfterWaiting => attempts = 0,
             }
         }
     }
@@ -97,7 +108,7 @@ impl Serve {
 
 /// Returns all environment variables. Another program's variable may hold bytes that are not UTF-8;
 /// they become U+FFFD.
-pub(crate) fn variables/*>env_variables*/() -> Vec<(String, String)> {
+pub(crate) fn env_variables() -> Vec<(String, String)> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     std::env::vars_os()
         .map(move |(name, value)| (text(name), text(value)))
@@ -105,6 +116,6 @@ pub(crate) fn variables/*>env_variables*/() -> Vec<(String, String)> {
 }
 
 /// Builds a usage failure with one line per error.
-pub(crate) fn refused/*>invalid_settings*/(errors: &[String]) -> Failure {
-    Failure::usage(errors.join("\ncorelog: "))
+pub(crate) fn invalid_settings(errors: &[String]) -> CommandError {
+    CommandError::usage(errors.join("\ncorelog: "))
 }

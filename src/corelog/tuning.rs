@@ -6,25 +6,31 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{Failure, Format, Latency, Owner, latencies, print, print_json, run_command};
-use corelog_node::{CoreChoice, Sources};
-use corelog_tune::{Broker, Cores, Error, Host, Kind, Selection, apply, survey, undo};
+use corelog_cli::{
+    CommandError, FileOwner, HostLatency, OutputFormat, measure_host_latencies, print, print_json,
+    run_command,
+};
+use corelog_node::{CoreChoice, SettingsLoader};
+use corelog_tune::{
+    CoresSetting, Error, ErrorKind, Host, SettingFilter, TuningTarget, apply, inspect_host, undo,
+};
 use serde_json::{Value, json};
 
-use crate::serve::refused;
-use crate::tuning_report::{self as report, UNIT};
+use crate::serve::invalid_settings;
+use crate::tuning_report::{self as report, TUNE_UNIT};
 
 /// The settings file that the package installs.
 const PACKAGE_CONFIG: &str = "/etc/corelog/corelog.toml";
 /// The directory in which the package's systemd unit starts the broker.
-pub(crate) const PACKAGE_FOLDER/*>PACKAGE_WORKING_DIR*/: &str = "/var/lib/corelog";
+pub(crate) const PACKAGE_WORKING_DIR: &str = "/var/lib/corelog";
 
 /// Compare this host with what a dedicated one should set, and change it. Without a command: check.
 #[derive(Args)]
-pub(crate) struct Tune/*>TuneArgs*/ {
+pub(crate) struct TuneArgs {
     #[command(subcommand)]
-    command: Option<Command>,
-    /// The broker's settings, for its data directory and cores. Without it: /etc/corelog/corelog.toml, if that exists.
+    command: Option<TuneCommand>,
+    /// The broker's settings, for its data directory and cores. Without it:
+    /// /etc/corelog/corelog.toml, if that exists.
     #[arg(long, global = true, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
     /// The broker's data directory, if the settings don't have it.
@@ -44,24 +50,26 @@ pub(crate) struct Tune/*>TuneArgs*/ {
     measure: bool,
     /// How results are printed.
     #[arg(long, global = true, value_enum, default_value = "text")]
-    format: Format,
+    format: OutputFormat,
 }
 
 /// The subcommands of `corelog tune`.
 #[derive(Subcommand)]
-enum Command/*>TuneCommand*/ {
-    /// List the settings that deviate. Changes nothing and needs no root; exit code 1 if a setting deviates.
+enum TuneCommand {
+    /// List the settings that deviate. Changes nothing and needs no root; exit code 1 if a setting
+    /// deviates.
     Check {
         #[command(flatten)]
-        only: Only,
+        only: SettingIds,
         /// List every setting, with its status and its id.
         #[arg(long)]
         all: bool,
     },
-    /// Save the present values, and set the proposed ones until the next reboot. Lists what is left to do by hand.
-    Apply(Only),
+    /// Save the present values, and set the proposed ones until the next reboot. Lists what is left
+    /// to do by hand.
+    Apply(SettingIds),
     /// Restore the values from before the first apply since the host has booted.
-    Undo(Only),
+    Undo(SettingIds),
     /// Show why each setting is proposed, what it risks, and whether it survives a reboot.
     Explain {
         /// Ids of settings, or parts of ids such as io_uring. Without it: all.
@@ -72,7 +80,7 @@ enum Command/*>TuneCommand*/ {
 
 /// The host settings to which a subcommand is limited.
 #[derive(Args)]
-struct Only/*>SettingIds*/ {
+struct SettingIds {
     /// Ids of settings. Without it: all.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
@@ -80,124 +88,139 @@ struct Only/*>SettingIds*/ {
 
 /// The results of `--measure`. Both lists are empty without that flag.
 #[derive(Default)]
-struct Measured/*>MeasuredLatencies*/ {
+struct MeasuredLatencies {
     /// The latencies before any change to the host.
-    before: Vec<Latency>,
+    before: Vec<HostLatency>,
     /// The latencies after `apply` or `undo`. Empty for the other subcommands.
-    after: Vec<Latency>,
+    after: Vec<HostLatency>,
 }
 
-impl Tune {
+impl TuneArgs {
     /// Runs the subcommand, or `check` if there is none.
     pub(crate) fn run(self) -> ExitCode {
         run_command(async {
-            let host = Host::at(&self.root).map_err(failure)?;
-            let selected = |chosen: Result<Selection, Error>| {
-                chosen.and_then(|selection| selection.without(&self.skip)).map_err(failure)
+            let host = Host::open(&self.root).map_err(to_failure)?;
+            let selected = |chosen: Result<SettingFilter, Error>| {
+                chosen
+                    .and_then(|selection| selection.without(&self.skip))
+                    .map_err(to_failure)
             };
-            let only = |only: &Only| selected(Selection::only(&only.ids));
+            let only = |only: &SettingIds| selected(SettingFilter::only(&only.ids));
             match &self.command {
-                None => self.check(&host, &selected(Selection::only(&[]))?),
-                Some(Command::Check { only: ids, .. }) => self.check(&host, &only(ids)?),
-                Some(Command::Apply(ids)) => self.apply(&host, &only(ids)?),
-                Some(Command::Undo(ids)) => self.undo(&host, &only(ids)?),
-                Some(Command::Explain { ids }) => {
-                    self.explain(&host, &selected(Selection::matching(ids))?)
+                None => self.check(&host, &selected(SettingFilter::only(&[]))?),
+                Some(TuneCommand::Check { only: ids, .. }) => self.check(&host, &only(ids)?),
+                Some(TuneCommand::Apply(ids)) => self.apply(&host, &only(ids)?),
+                Some(TuneCommand::Undo(ids)) => self.undo(&host, &only(ids)?),
+                Some(TuneCommand::Explain { ids }) => {
+                    self.explain(&host, &selected(SettingFilter::matching(ids))?)
                 }
             }
         })
     }
 
     /// Prints how the host's settings compare with the proposed ones, and fails if one deviates.
-    fn check(&self, host: &Host, selection: &Selection) -> Result<(), Failure> {
-        let broker = self.broker(host)?;
-        let surveyed = survey(host, &broker, selection);
-        let measured = Measured {
-            before: self.latencies(host)?,
+    fn check(&self, host: &Host, selection: &SettingFilter) -> Result<(), CommandError> {
+        let broker = self.broker_settings(host)?;
+        let surveyed = inspect_host(host, &broker, selection);
+        let measured = MeasuredLatencies {
+            before: self.measure_latencies(host)?,
             after: Vec::new(),
         };
         let text = match self.command {
-            Some(Command::Check { all: true, .. }) => report::all_settings(&surveyed.findings),
-            _ => report::deviations(&surveyed.findings),
+            Some(TuneCommand::Check { all: true, .. }) => {
+                report::all_settings_text(&surveyed.findings)
+            }
+            _ => report::deviations_text(&surveyed.findings),
         };
-        let text = text + &report::place(&broker, &surveyed);
+        let text = text + &report::data_location_text(&broker, &surveyed);
         self.print(text, report::survey_json(&broker, &surveyed), &measured)?;
-        report::verdict(&surveyed.findings, host.check_may_change().err())
+        report::check_no_deviations(&surveyed.findings, host.check_may_change().err())
     }
 
     /// Prints the purpose and the risk of each selected setting.
-    fn explain(&self, host: &Host, selection: &Selection) -> Result<(), Failure> {
+    fn explain(&self, host: &Host, selection: &SettingFilter) -> Result<(), CommandError> {
         if self.measure {
-            return Err(Failure::usage("--measure goes with check, apply or undo"));
+            return Err(CommandError::usage(
+                "--measure goes with check, apply or undo",
+            ));
         }
-        let broker = self.broker(host)?;
-        let surveyed = survey(host, &broker, selection);
+        let broker = self.broker_settings(host)?;
+        let surveyed = inspect_host(host, &broker, selection);
         let json = report::survey_json(&broker, &surveyed);
         self.print(
-            report::explanations(&surveyed.findings),
+            report::explanations_text(&surveyed.findings),
             json,
-            &Measured::default(),
+            &MeasuredLatencies::default(),
         )
     }
 
     /// Sets the proposed values on the host, and prints the changes.
-    fn apply(&self, host: &Host, selection: &Selection) -> Result<(), Failure> {
-        host.check_may_change().map_err(failure)?;
-        let broker = self.broker(host)?;
-        let before = self.latencies(host)?;
-        let applied = apply(host, &broker, selection).map_err(failure)?;
-        let (measured, measure_result) = self.measure_again(host, before);
-        let text = report::applied(&applied, host.is_enabled(UNIT));
+    fn apply(&self, host: &Host, selection: &SettingFilter) -> Result<(), CommandError> {
+        host.check_may_change().map_err(to_failure)?;
+        let broker = self.broker_settings(host)?;
+        let before = self.measure_latencies(host)?;
+        let applied = apply(host, &broker, selection).map_err(to_failure)?;
+        let (measured, measure_result) = self.measure_after_change(host, before);
+        let text = report::applied_text(&applied, host.is_unit_enabled(TUNE_UNIT));
         self.print(text, report::applied_json(&applied), &measured)?;
-        report::failures(&applied.outcomes).and(measure_result)
+        report::check_no_failures(&applied.outcomes).and(measure_result)
     }
 
     /// Restores the saved values, and prints the changes. It reads the broker's settings only for
     /// `--measure`, so that an error in them can't block the undo.
-    fn undo(&self, host: &Host, selection: &Selection) -> Result<(), Failure> {
-        host.check_may_change().map_err(failure)?;
-        let before = self.latencies(host)?;
-        let undone = undo(host, selection).map_err(failure)?;
-        let (measured, measure_result) = self.measure_again(host, before);
-        let text = report::undone(&undone, host.is_enabled(UNIT));
+    fn undo(&self, host: &Host, selection: &SettingFilter) -> Result<(), CommandError> {
+        host.check_may_change().map_err(to_failure)?;
+        let before = self.measure_latencies(host)?;
+        let undone = undo(host, selection).map_err(to_failure)?;
+        let (measured, measure_result) = self.measure_after_change(host, before);
+        let text = report::undone_text(&undone, host.is_unit_enabled(TUNE_UNIT));
         self.print(text, report::undone_json(&undone), &measured)?;
-        report::failures(&undone.outcomes).and(measure_result)
+        report::check_no_failures(&undone.outcomes).and(measure_result)
     }
 
     /// Measures the latencies after a change to the host. A failure is returned separately, so that
     /// the caller can print the changes first.
-    fn measure_again/*>measure_after_change*/(&self, host: &Host, before: Vec<Latency>) -> (Measured, Result<(), Failure>) {
-        let (after, result) = match self.latencies(host) {
+    fn measure_after_change(
+        &self,
+        host: &Host,
+        before: Vec<HostLatency>,
+    ) -> (MeasuredLatencies, Result<(), CommandError>) {
+        let (after, result) = match self.measure_latencies(host) {
             Ok(after) => (after, Ok(())),
             Err(failure) => {
                 let code = corelog_cli::EXIT_PARTIAL;
-                (Vec::new(), Err(Failure { code, ..failure }))
+                (Vec::new(), Err(CommandError { code, ..failure }))
             }
         };
-        (Measured { before, after }, result)
+        (MeasuredLatencies { before, after }, result)
     }
 
     /// Measures latencies on the broker's disk and CPUs. Returns none without `--measure`.
-    fn latencies/*>measure_latencies*/(&self, host: &Host) -> Result<Vec<Latency>, Failure> {
+    fn measure_latencies(&self, host: &Host) -> Result<Vec<HostLatency>, CommandError> {
         if !self.measure {
             return Ok(Vec::new());
         }
-        let broker = self.broker(host)?;
-        let cpus = survey(host, &broker, &Selection::default()).cpus;
-        let data = host.path(&broker.data);
+        let broker = self.broker_settings(host)?;
+        let cpus = inspect_host(host, &broker, &SettingFilter::default()).cpus;
+        let data = host.path(&broker.data_dir);
         // The data directory may not exist yet.
         let dir = data.ancestors().find(|dir| dir.is_dir());
-        latencies(dir.unwrap_or(&data), &cpus).map_err(|error| Failure {
+        measure_host_latencies(dir.unwrap_or(&data), &cpus).map_err(|error| CommandError {
             hint: Some("--measure writes 64 MiB to the data directory, with direct I/O.".into()),
-            ..Failure::refused(error)
+            ..CommandError::refused(error)
         })
     }
 
     /// Prints `text` or `json`, as `--format` selects, together with the measured latencies.
-    fn print(&self, text: String, mut json: Value, measured: &Measured) -> Result<(), Failure> {
-        let Measured { before, after } = measured;
-        if self.format == Format::Text {
-            return print(&(text + &report::latencies(before, after)));
+    fn print(
+        &self,
+        text: String,
+        mut json: Value,
+        measured: &MeasuredLatencies,
+    ) -> Result<(), CommandError> {
+        let MeasuredLatencies { before, after } = measured;
+        if self.format == OutputFormat::Text {
+            return print(&(text + &report::latencies_text(before, after)));
         }
         if self.measure {
             json["latency"] = json!({ "before": before, "after": after });
@@ -206,57 +229,63 @@ impl Tune {
     }
 
     /// Returns the broker's data directory and cores, from the same sources that `serve` uses.
-    fn broker/*>broker_settings*/(&self, host: &Host) -> Result<Broker, Failure> {
+    fn broker_settings(&self, host: &Host) -> Result<TuningTarget, CommandError> {
         let package_config = host.path(PACKAGE_CONFIG);
-        let owner = Owner::of_file(self.config.as_ref().unwrap_or(&package_config));
-        owner.act(|| self.read_broker(package_config))
+        let owner = FileOwner::for_file(self.config.as_ref().unwrap_or(&package_config));
+        owner.run_as(|| self.read_broker_settings(package_config))
     }
 
     /// Reads the data directory and cores from the file, the environment and the flags. The file is
     /// `package_config` unless `--config` names another.
-    fn read_broker/*>read_broker_settings*/(&self, package_config: PathBuf) -> Result<Broker, Failure> {
+    fn read_broker_settings(&self, package_config: PathBuf) -> Result<TuningTarget, CommandError> {
         let uses_package_config = match std::fs::File::open(&package_config) {
             Ok(_) => true,
             // A user who may not read the file can name the data directory instead.
             Err(error) => error.kind() != std::io::ErrorKind::NotFound && self.data.is_none(),
         };
-        let file = self.config.as_ref().or(uses_package_config.then_some(&package_config));
-        let mut sources = Sources::default();
+        let file = self
+            .config
+            .as_ref()
+            .or(uses_package_config.then_some(&package_config));
+        let mut sources = SettingsLoader::default();
         if let Some(file) = file {
-            sources.file(file);
+            sources.load_file(file);
         }
         let text = |text: OsString| text.to_string_lossy().into_owned();
-        sources.variables(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
+        sources.load_env(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
         for (name, value) in [("data", &self.data), ("cores", &self.cores)] {
             if let Some(value) = value {
-                sources.flag(&format!("--{name}"), name, value);
+                sources.load_flag(&format!("--{name}"), name, value);
             }
         }
-        let settings = sources.unchecked().map_err(|errors| Failure {
+        let settings = sources.finish_unchecked().map_err(|errors| CommandError {
             hint: (file == Some(&package_config) && std::fs::File::open(&package_config).is_err())
                 .then(|| "Use sudo, or name the data directory with --data.".into()),
-            ..refused(&errors)
+            ..invalid_settings(&errors)
         })?;
         let is_overridden = self.data.is_some() || std::env::var_os("CORELOG_DATA").is_some();
         // A relative path in the package's file starts at the service's working directory.
         let data = if file == Some(&package_config) && !is_overridden {
-            Path::new(PACKAGE_FOLDER).join(&settings.data)
+            Path::new(PACKAGE_WORKING_DIR).join(&settings.data_dir)
         } else {
-            std::path::absolute(&settings.data).map_err(Failure::usage)?
+            std::path::absolute(&settings.data_dir).map_err(CommandError::usage)?
         };
         let cores = match settings.cores {
-            CoreChoice::All => Cores::All,
-            CoreChoice::Count(count) => Cores::Count(count.into()),
-            CoreChoice::Cpus(cpus) => Cores::Cpus(cpus),
+            CoreChoice::All => CoresSetting::All,
+            CoreChoice::Count(count) => CoresSetting::Count(count.into()),
+            CoreChoice::Cpus(cpus) => CoresSetting::Cpus(cpus),
         };
-        Ok(Broker { data, cores })
+        Ok(TuningTarget {
+            data_dir: data,
+            cores,
+        })
     }
 }
 
 /// Converts a tuning error to a command failure with the matching exit code.
-fn failure/*>to_failure*/(error: Error) -> Failure {
+fn to_failure(error: Error) -> CommandError {
     match error.kind {
-        Kind::Usage => Failure::usage(error),
-        Kind::Forbidden | Kind::Storage => Failure::refused(error),
+        ErrorKind::Usage => CommandError::usage(error),
+        ErrorKind::Forbidden | ErrorKind::Storage => CommandError::refused(error),
     }
 }

@@ -1,36 +1,43 @@
 //! The output of `corelog tune` as text and as JSON, and its exit codes.
 
-use corelog_cli::{EXIT_PARTIAL, Failure, Latency, counted, table};
-use corelog_tune::{Applied, Broker, Effect, Error, Finding, Outcome, Survey, Undone, Verdict};
+use corelog_cli::{CommandError, EXIT_PARTIAL, HostLatency, format_table, pluralize};
+use corelog_tune::{
+    ApplyReport, ChangeStatus, Error, HostReport, SettingOutcome, TuningFinding, TuningTarget,
+    TuningVerdict, UndoReport,
+};
 use serde_json::{Value, json};
 
 /// The systemd unit that repeats `apply` at each boot.
-pub(crate) const UNIT/*>TUNE_UNIT*/: &str = "corelog-tune.service";
+pub(crate) const TUNE_UNIT: &str = "corelog-tune.service";
 /// The column headers of the table that `check` prints.
-const HEAD/*>FINDING_COLUMNS*/: [&str; 4] = ["SETTING", "NOW", "PROPOSED", "WHY"];
+const FINDING_COLUMNS: [&str; 4] = ["SETTING", "NOW", "PROPOSED", "WHY"];
 
 /// Formats a table of the settings that deviate, followed by the manual steps.
-pub(crate) fn deviations/*>deviations_text*/(findings: &[Finding]) -> String {
+pub(crate) fn deviations_text(findings: &[TuningFinding]) -> String {
     let deviating = findings.iter().filter(|finding| finding.verdict.deviates());
-    match deviating.map(cells).collect::<Vec<_>>() {
+    match deviating.map(finding_row).collect::<Vec<_>>() {
         rows if rows.is_empty() => "nothing deviates\n".to_owned(),
-        rows => table(&HEAD, &rows) + &by_hand(findings),
+        rows => format_table(&FINDING_COLUMNS, &rows) + &manual_steps_text(findings),
     }
 }
 
 /// Formats a table of all settings with status and id, followed by the manual steps.
-pub(crate) fn all_settings/*>all_settings_text*/(findings: &[Finding]) -> String {
-    let row = |finding: &Finding| {
-        let more = vec![finding.verdict.word().to_owned(), finding.setting.id.clone()];
-        [cells(finding), more].concat()
+pub(crate) fn all_settings_text(findings: &[TuningFinding]) -> String {
+    let row = |finding: &TuningFinding| {
+        let more = vec![
+            finding.verdict.as_str().to_owned(),
+            finding.setting.id.clone(),
+        ];
+        [finding_row(finding), more].concat()
     };
     let rows: Vec<_> = findings.iter().map(row).collect();
-    table(&[&HEAD[..], &["STATUS", "ID"]].concat(), &rows) + &by_hand(findings)
+    format_table(&[&FINDING_COLUMNS[..], &["STATUS", "ID"]].concat(), &rows)
+        + &manual_steps_text(findings)
 }
 
 /// Names the data directory and the inspected disks. A wrong data directory would otherwise go
 /// unnoticed.
-pub(crate) fn place/*>data_location_text*/(broker: &Broker, survey: &Survey) -> String {
+pub(crate) fn data_location_text(broker: &TuningTarget, survey: &HostReport) -> String {
     let disks = if survey.disks.is_empty() {
         "no disk that this host shows".to_owned()
     } else {
@@ -38,30 +45,32 @@ pub(crate) fn place/*>data_location_text*/(broker: &Broker, survey: &Survey) -> 
     };
     format!(
         "\nThe data directory is {}, on {disks}.\n",
-        broker.data.display()
+        broker.data_dir.display()
     )
 }
 
 /// Formats one paragraph per setting for `tune explain`.
-pub(crate) fn explanations/*>explanations_text*/(findings: &[Finding]) -> String {
-    let explain = |finding: &Finding| {
+pub(crate) fn explanations_text(findings: &[TuningFinding]) -> String {
+    let explain = |finding: &TuningFinding| {
         let setting = finding.setting;
         let status = match &finding.verdict {
-            Verdict::Good => "ok".to_owned(),
-            Verdict::Change(_) => format!("deviates: corelog tune apply {}", setting.id),
-            Verdict::Manual(how) => format!("deviates, and apply can't change it: {how}"),
-            Verdict::Note => "nothing to do".to_owned(),
-            Verdict::Unknown => "this kernel, container or virtual machine doesn't show it".into(),
+            TuningVerdict::Good => "ok".to_owned(),
+            TuningVerdict::Change(_) => format!("deviates: corelog tune apply {}", setting.id),
+            TuningVerdict::Manual(how) => format!("deviates, and apply can't change it: {how}"),
+            TuningVerdict::Note => "nothing to do".to_owned(),
+            TuningVerdict::Unknown => {
+                "this kernel, container or virtual machine doesn't show it".into()
+            }
         };
         let reboot = if setting.survives_reboot {
             "survives".to_owned()
         } else {
-            format!("doesn't survive, unless {UNIT} is enabled")
+            format!("doesn't survive, unless {TUNE_UNIT} is enabled")
         };
         let lines = [
             ("id", setting.id.as_str()),
-            ("now", cell(finding.now.as_deref())),
-            ("proposed", cell(finding.proposal())),
+            ("now", or_dash(finding.current.as_deref())),
+            ("proposed", or_dash(finding.recommended_value())),
             ("status", &status),
             ("why", &setting.detail),
             ("risk", &setting.risk),
@@ -74,22 +83,22 @@ pub(crate) fn explanations/*>explanations_text*/(findings: &[Finding]) -> String
 }
 
 /// Formats the changes that `apply` has made, the manual steps, and how to undo the changes.
-pub(crate) fn applied/*>applied_text*/(applied: &Applied, applies_at_boot: bool) -> String {
+pub(crate) fn applied_text(applied: &ApplyReport, applies_at_boot: bool) -> String {
     let text = if applied.outcomes.is_empty() {
         "nothing to change\n".to_owned()
     } else {
-        outcomes(&applied.outcomes)
+        outcomes_table(&applied.outcomes)
     };
-    let text = text + &by_hand(&applied.by_hand);
+    let text = text + &manual_steps_text(&applied.manual_findings);
     if applied
         .outcomes
         .iter()
-        .all(|outcome| outcome.effect != Effect::Changed)
+        .all(|outcome| outcome.status != ChangeStatus::Changed)
     {
         return text;
     }
     let reboot_note = if applies_at_boot {
-        format!("{UNIT} applies the settings again at each boot.")
+        format!("{TUNE_UNIT} applies the settings again at each boot.")
     } else {
         "So does a reboot, unless you run 'systemctl enable corelog-tune'.".to_owned()
     };
@@ -97,9 +106,9 @@ pub(crate) fn applied/*>applied_text*/(applied: &Applied, applies_at_boot: bool)
 }
 
 /// Formats the values that `undo` has restored, and warns if the next boot changes them again.
-pub(crate) fn undone/*>undone_text*/(undone: &Undone, applies_at_boot: bool) -> String {
+pub(crate) fn undone_text(undone: &UndoReport, applies_at_boot: bool) -> String {
     let text = if !undone.outcomes.is_empty() {
-        outcomes(&undone.outcomes)
+        outcomes_table(&undone.outcomes)
     } else if undone.has_rebooted {
         "nothing to undo: a reboot has taken it back\n".to_owned()
     } else {
@@ -113,12 +122,16 @@ pub(crate) fn undone/*>undone_text*/(undone: &Undone, applies_at_boot: bool) -> 
 }
 
 /// Formats a table of p50 and p90 latencies. Empty if nothing was measured.
-pub(crate) fn latencies/*>latencies_text*/(before: &[Latency], after: &[Latency]) -> String {
+pub(crate) fn latencies_text(before: &[HostLatency], after: &[HostLatency]) -> String {
     let format_us = |value: Option<f64>| value.map_or("-".to_owned(), |us| format!("{us:.1}"));
-    let row = |(index, latency): (usize, &Latency)| {
+    let row = |(index, latency): (usize, &HostLatency)| {
         let both = [latency].into_iter().chain(after.get(index));
-        let percentiles = both.flat_map(|latency| [latency.time_us.p50, latency.time_us.p90].map(format_us));
-        [latency.what.to_owned()].into_iter().chain(percentiles).collect()
+        let percentiles =
+            both.flat_map(|latency| [latency.time_us.p50, latency.time_us.p90].map(format_us));
+        [latency.name.to_owned()]
+            .into_iter()
+            .chain(percentiles)
+            .collect()
     };
     let rows: Vec<Vec<String>> = before.iter().enumerate().map(row).collect();
     let columns: &[&str] = match (before, after) {
@@ -132,28 +145,28 @@ pub(crate) fn latencies/*>latencies_text*/(before: &[Latency], after: &[Latency]
             "P90 US AFTER",
         ],
     };
-    format!("\n{}", table(columns, &rows))
+    format!("\n{}", format_table(columns, &rows))
 }
 
 /// Formats the result of `check` or `explain` as JSON.
-pub(crate) fn survey_json(broker: &Broker, survey: &Survey) -> Value {
+pub(crate) fn survey_json(broker: &TuningTarget, survey: &HostReport) -> Value {
     json!({
-        "data": broker.data.display().to_string(),
+        "data": broker.data_dir.display().to_string(),
         "disks": survey.disks,
         "settings": survey.findings.iter().map(finding_json).collect::<Value>(),
     })
 }
 
 /// Formats the result of `apply` as JSON.
-pub(crate) fn applied_json(applied: &Applied) -> Value {
+pub(crate) fn applied_json(applied: &ApplyReport) -> Value {
     json!({
         "changes": applied.outcomes.iter().map(outcome_json).collect::<Value>(),
-        "by_hand": applied.by_hand.iter().map(finding_json).collect::<Value>(),
+        "by_hand": applied.manual_findings.iter().map(finding_json).collect::<Value>(),
     })
 }
 
 /// Formats the result of `undo` as JSON.
-pub(crate) fn undone_json(undone: &Undone) -> Value {
+pub(crate) fn undone_json(undone: &UndoReport) -> Value {
     json!({
         "changes": undone.outcomes.iter().map(outcome_json).collect::<Value>(),
         "rebooted": undone.has_rebooted,
@@ -162,10 +175,13 @@ pub(crate) fn undone_json(undone: &Undone) -> Value {
 
 /// Fails if a setting deviates. `forbidden` is the reason why this process may not change the host,
 /// if there is one.
-pub(crate) fn verdict/*>check_no_deviations*/(findings: &[Finding], forbidden: Option<Error>) -> Result<(), Failure> {
+pub(crate) fn check_no_deviations(
+    findings: &[TuningFinding],
+    forbidden: Option<Error>,
+) -> Result<(), CommandError> {
     let deviating = findings.iter().filter(|finding| finding.verdict.deviates());
     let (manual, automatic): (Vec<_>, Vec<_>) =
-        deviating.partition(|finding| finding.verdict.by_hand().is_some());
+        deviating.partition(|finding| finding.verdict.manual_instructions().is_some());
     let message = match manual.len() + automatic.len() {
         0 => return Ok(()),
         1 => "1 setting deviates".to_owned(),
@@ -174,28 +190,33 @@ pub(crate) fn verdict/*>check_no_deviations*/(findings: &[Finding], forbidden: O
     let apply = match (automatic.len(), forbidden) {
         (0, _) => String::new(),
         (count, None) => format!("'corelog tune apply' changes {count}. "),
-        (count, Some(reason)) => format!("'corelog tune apply' would change {count}, but {reason}. "),
+        (count, Some(reason)) => {
+            format!("'corelog tune apply' would change {count}, but {reason}. ")
+        }
     };
-    Err(Failure {
+    Err(CommandError {
         hint: Some(apply + "'corelog tune explain' says what each change risks."),
-        ..Failure::refused(message)
+        ..CommandError::refused(message)
     })
 }
 
 /// Fails if the kernel has rejected a value. The exit code shows whether others were changed.
-pub(crate) fn failures/*>check_no_failures*/(outcomes: &[Outcome]) -> Result<(), Failure> {
+pub(crate) fn check_no_failures(outcomes: &[SettingOutcome]) -> Result<(), CommandError> {
     let failed = outcomes
         .iter()
-        .filter(|outcome| matches!(outcome.effect, Effect::Failed(_)));
+        .filter(|outcome| matches!(outcome.status, ChangeStatus::Failed(_)));
     let failure = match failed.count() {
         0 => return Ok(()),
-        count => Failure::refused(format!(
+        count => CommandError::refused(format!(
             "{} could not be changed",
-            counted(count, "setting")
+            pluralize(count, "setting")
         )),
     };
-    if outcomes.iter().any(|outcome| outcome.effect == Effect::Changed) {
-        Err(Failure {
+    if outcomes
+        .iter()
+        .any(|outcome| outcome.status == ChangeStatus::Changed)
+    {
+        Err(CommandError {
             code: EXIT_PARTIAL,
             ..failure
         })
@@ -205,24 +226,30 @@ pub(crate) fn failures/*>check_no_failures*/(outcomes: &[Outcome]) -> Result<(),
 }
 
 /// Returns the value for a table cell, or `-` if there is none.
-fn cell/*>or_dash*/(value: Option<&str>) -> &str {
+fn or_dash(value: Option<&str>) -> &str {
     value.unwrap_or("-")
 }
 
-/// Returns the cells of one setting, in the order of [`HEAD`].
-fn cells/*>finding_row*/(finding: &Finding) -> Vec<String> {
+/// Returns the cells of one setting, in the order of [`FINDING_COLUMNS`].
+fn finding_row(finding: &TuningFinding) -> Vec<String> {
     let cells = [
         &finding.name,
-        cell(finding.now.as_deref()),
-        cell(finding.proposal()),
-        &finding.setting.why,
+        or_dash(finding.current.as_deref()),
+        or_dash(finding.recommended_value()),
+        &finding.setting.rationale,
     ];
     cells.map(str::to_owned).into()
 }
 
 /// Lists the changes that the operator must make by hand. Empty if there are none.
-fn by_hand/*>manual_steps_text*/(findings: &[Finding]) -> String {
-    let line = |finding: &Finding| Some(format!("  {}: {}\n", finding.name, finding.verdict.by_hand()?));
+fn manual_steps_text(findings: &[TuningFinding]) -> String {
+    let line = |finding: &TuningFinding| {
+        Some(format!(
+            "  {}: {}\n",
+            finding.name,
+            finding.verdict.manual_instructions()?
+        ))
+    };
     match findings.iter().filter_map(line).collect::<String>() {
         lines if lines.is_empty() => lines,
         lines => format!("\nTo do by hand:\n{lines}"),
@@ -230,11 +257,11 @@ fn by_hand/*>manual_steps_text*/(findings: &[Finding]) -> String {
 }
 
 /// Formats a table of attempted changes, each with its old value, new value and result.
-fn outcomes/*>outcomes_table*/(outcomes: &[Outcome]) -> String {
-    let row = |outcome: &Outcome| {
-        let result = match outcome.effect.reason() {
-            Some(reason) => format!("{}: {reason}", outcome.effect.word()),
-            None => outcome.effect.word().to_owned(),
+fn outcomes_table(outcomes: &[SettingOutcome]) -> String {
+    let row = |outcome: &SettingOutcome| {
+        let result = match outcome.status.reason() {
+            Some(reason) => format!("{}: {reason}", outcome.status.as_str()),
+            None => outcome.status.as_str().to_owned(),
         };
         vec![
             outcome.name.clone(),
@@ -244,33 +271,33 @@ fn outcomes/*>outcomes_table*/(outcomes: &[Outcome]) -> String {
         ]
     };
     let rows: Vec<_> = outcomes.iter().map(row).collect();
-    table(&["SETTING", "BEFORE", "NOW", "RESULT"], &rows)
+    format_table(&["SETTING", "BEFORE", "NOW", "RESULT"], &rows)
 }
 
 /// Formats one host setting and its status as JSON.
-fn finding_json(finding: &Finding) -> Value {
+fn finding_json(finding: &TuningFinding) -> Value {
     json!({
         "id": finding.setting.id,
         "name": finding.name,
-        "status": finding.verdict.word(),
-        "now": finding.now,
-        "proposed": finding.proposal(),
-        "why": finding.setting.why,
+        "status": finding.verdict.as_str(),
+        "now": finding.current,
+        "proposed": finding.recommended_value(),
+        "why": finding.setting.rationale,
         "detail": finding.setting.detail,
         "risk": finding.setting.risk,
         "survives_reboot": finding.setting.survives_reboot,
-        "by_hand": finding.verdict.by_hand(),
+        "by_hand": finding.verdict.manual_instructions(),
     })
 }
 
 /// Formats one attempted change as JSON.
-fn outcome_json(outcome: &Outcome) -> Value {
+fn outcome_json(outcome: &SettingOutcome) -> Value {
     json!({
         "id": outcome.id,
         "name": outcome.name,
         "before": outcome.before,
         "now": outcome.after,
-        "result": outcome.effect.word(),
-        "reason": outcome.effect.reason(),
+        "result": outcome.status.as_str(),
+        "reason": outcome.status.reason(),
     })
 }

@@ -11,7 +11,6 @@
 mod access;
 pub mod audit;
 mod connection;
-mod housekeeping/*>tokio_host*/;
 pub mod kafka;
 mod linger;
 pub mod login;
@@ -21,13 +20,17 @@ mod quota;
 mod recovering;
 mod sasl;
 mod tls;
+mod tokio_host;
 
-pub use access::{Access, Needs, Viewer, Want, report_audit_losses};
-pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
-pub use connection::{Budget, Census, Counters, Door, Options, Reply, Started, Task};
-pub use housekeeping::Housekeeping;
+pub use access::{AccessControl, AclAction, ClientIdentity, RequiredAcls, report_audit_losses};
+pub use connection::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, RequestsSample};
+pub use connection::{
+    ClientListener, ConnectionRegistry, ListenerBudget, ListenerCounters, ListenerOptions, Reply,
+    Started, Task,
+};
 pub use linger::linger;
 pub use operation::{api_name, error_name};
-pub use quota::{Account, Ledger};
-pub use sasl::Sasl;
-pub use tls::{Accepted, ClientNames, ListenerTls, note_unexpected_tls};
+pub use quota::{QuotaAccount, QuotaLedger};
+pub use sasl::SaslOptions;
+pub use tls::{AcceptedStream, CertificateAuth, ListenerTls, warn_unexpected_tls};
+pub use tokio_host::TokioTlsHost;

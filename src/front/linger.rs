@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use corelog_broker::Broker;
 
-use crate::Door;
+use crate::ClientListener;
 
 /// The time without any request after which the clients are assumed to have moved to other nodes.
-const QUIET/*>QUIET_PERIOD*/: Duration = Duration::from_millis(50);
+const QUIET_PERIOD: Duration = Duration::from_millis(50);
 /// The longest time that a stopping node waits for its clients. Some never leave: those of
 /// partitions with one replica, and those that request metadata.
 const LINGER_MAX: Duration = Duration::from_millis(500);
@@ -18,8 +18,9 @@ const LINGER_MAX: Duration = Duration::from_millis(500);
 /// Waits briefly until the clients of a stopping node have stopped sending requests. Returns at
 /// once if no other node is reachable.
 ///
-/// Call it after [`Broker::hand_over`] on all cores, and before [`Door::drain`] on any.
-pub async fn linger(broker: &Broker, listeners: &[Door]) {
+/// Call it after [`Broker::transfer_leaderships`] on all cores, and before
+/// [`ClientListener::drain`] on any.
+pub async fn linger(broker: &Broker, listeners: &[ClientListener]) {
     let nodes: Vec<_> = broker.image(|image| image.nodes().map(|node| node.id).collect());
     let is_reachable_peer = |node| node != broker.node() && broker.can_reach(node);
     if !nodes.into_iter().any(is_reachable_peer) {
@@ -27,11 +28,11 @@ pub async fn linger(broker: &Broker, listeners: &[Door]) {
     }
     let rt = broker.runtime();
     let deadline = rt.now() + LINGER_MAX;
-    let counters = || listeners.iter().map(Door::counters);
+    let counters = || listeners.iter().map(ClientListener::counters);
     let requests = || counters().map(|counts| counts.requests).sum::<u64>();
     while rt.now() < deadline && counters().any(|counts| counts.connections_open > 0) {
         let requests_before = requests();
-        rt.sleep(QUIET).await;
+        rt.sleep(QUIET_PERIOD).await;
         if requests() == requests_before {
             return;
         }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_rt::{Listener, Runtime, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 
-use crate::audit::Audit;
+use crate::audit::AuditLog;
 use crate::tls::ListenerTls;
 
 /// The most connections per port during recovery, when the node has not set aside any memory yet.
@@ -17,7 +17,7 @@ const CONNECTIONS_MAX: u64 = 64;
 pub(crate) const FRAME_BYTES_MAX: usize = 2 << 20;
 
 /// Delimits and answers the requests of one protocol while the node recovers.
-pub(crate) trait Answers/*>RecoveryResponder*/: Clone + 'static {
+pub(crate) trait RecoveryResponder: Clone + 'static {
     /// The number of leading bytes from which a frame's length can be determined.
     const PREFIX_BYTES: usize;
 
@@ -31,7 +31,7 @@ pub(crate) trait Answers/*>RecoveryResponder*/: Clone + 'static {
 
 /// Accepts connections and answers their requests until the future is dropped, which closes all of
 /// them. `wait` is how long a client may take to send its next frame, and to receive the response.
-pub(crate) async fn answer/*>serve_during_recovery*/<A: Answers>(
+pub(crate) async fn serve_during_recovery<A: RecoveryResponder>(
     rt: &Runtime,
     responder: A,
     listener: Listener,
@@ -39,8 +39,8 @@ pub(crate) async fn answer/*>serve_during_recovery*/<A: Answers>(
     wait: Duration,
 ) {
     let serving = listener.serve(rt, CONNECTIONS_MAX, async move |rt, stream| {
-        if let Some(stream) = secure(rt, stream, tls, wait).await {
-            serve(rt, &responder, stream, wait).await;
+        if let Some(stream) = handshake(rt, stream, tls, wait).await {
+            serve_connection(rt, &responder, stream, wait).await;
         }
     });
     serving.await;
@@ -48,7 +48,7 @@ pub(crate) async fn answer/*>serve_during_recovery*/<A: Answers>(
 
 /// Runs the TLS handshake if the listener has TLS, and returns `None` if it fails. The login is not
 /// audited, because nothing is served yet.
-async fn secure/*>handshake*/(
+async fn handshake(
     rt: &Runtime,
     socket: TcpStream,
     tls: Option<ListenerTls>,
@@ -57,13 +57,18 @@ async fn secure/*>handshake*/(
     let Some(tls) = tls else {
         return Some(MaybeTls::Plain(socket));
     };
-    let accepted = tls.accept(rt, socket, wait, &Audit::default()).await;
+    let accepted = tls.accept(rt, socket, wait, &AuditLog::default()).await;
     accepted.map(|accepted| accepted.stream)
 }
 
 /// Answers one connection's requests until it closes, times out or sends an invalid frame.
-async fn serve/*>serve_connection*/<A: Answers>(rt: &Runtime, responder: &A, stream: impl Stream, wait: Duration) {
-    while let Ok(Ok(Some(frame))) = timeout(rt, wait, next(responder, &stream)).await
+async fn serve_connection<A: RecoveryResponder>(
+    rt: &Runtime,
+    responder: &A,
+    stream: impl Stream,
+    wait: Duration,
+) {
+    while let Ok(Ok(Some(frame))) = timeout(rt, wait, read_frame(responder, &stream)).await
         && let Some(parts) = responder.reply(&frame)
     {
         // Without a timeout, a client that doesn't read would keep one of the few slots until the
@@ -75,19 +80,26 @@ async fn serve/*>serve_connection*/<A: Answers>(rt: &Runtime, responder: &A, str
 }
 
 /// Reads the next frame, or returns `None` if its prefix is invalid.
-async fn next/*>read_frame*/<A: Answers>(responder: &A, stream: &impl Stream) -> io::Result<Option<Vec<u8>>> {
+async fn read_frame<A: RecoveryResponder>(
+    responder: &A,
+    stream: &impl Stream,
+) -> io::Result<Option<Vec<u8>>> {
     let mut frame = Vec::new();
-    fill(stream, &mut frame, A::PREFIX_BYTES).await?;
+    read_until_length(stream, &mut frame, A::PREFIX_BYTES).await?;
     let bytes = responder.frame_bytes(&frame);
     let Some(bytes) = bytes.filter(|n| *n >= A::PREFIX_BYTES) else {
         return Ok(None);
     };
-    fill(stream, &mut frame, bytes).await?;
+    read_until_length(stream, &mut frame, bytes).await?;
     Ok(Some(frame))
 }
 
 /// Receives until `frame` holds `bytes`, without reading any of the next frame.
-async fn fill/*>read_until_length*/(stream: &impl Stream, frame: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
+async fn read_until_length(
+    stream: &impl Stream,
+    frame: &mut Vec<u8>,
+    bytes: usize,
+) -> io::Result<()> {
     while frame.len() < bytes {
         let (received, part) = stream
             .recv(BytesMut::with_capacity(bytes - frame.len()))

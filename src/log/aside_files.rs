@@ -13,12 +13,12 @@ use bytes::Bytes;
 use corelog_base::{GroupId, Offset, crc32c};
 use corelog_rt::Runtime;
 
-use crate::disk::folders::list;
-use crate::disk::layout::{beside, numbers};
-use crate::error::is_lost;
-use crate::segment::files::Folder;
-use crate::state::group::Group;
-use crate::{AsideFile, Error, Kind, Log};
+use crate::disk::dirs::list_dir;
+use crate::disk::layout::{files_by_offset, next_log_path};
+use crate::error::is_data_loss;
+use crate::segment::files::PartitionDir;
+use crate::state::group::GroupState;
+use crate::{AsideFile, Error, ErrorKind, Log};
 
 const MAGIC: [u8; 8] = *b"CLGASIDE";
 const VERSION: u32 = 1;
@@ -28,16 +28,16 @@ const SUFFIX: &str = ".aside";
 
 /// The reason why an aside file cannot be read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Flaw/*>AsideFileDefect*/ {
+pub(crate) enum AsideFileDefect {
     Missing,
     Corrupt,
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for AsideFileDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Flaw::Missing => "is missing",
-            Flaw::Corrupt => "is corrupt",
+            AsideFileDefect::Missing => "is missing",
+            AsideFileDefect::Corrupt => "is corrupt",
         })
     }
 }
@@ -54,7 +54,7 @@ impl<'a> AsideFiles<'a> {
         Self { log, group }
     }
 
-    /// Writes a file durably. See [`Log::put_aside`].
+    /// Writes a file durably. See [`Log::write_aside_file`].
     pub(crate) async fn put(&self, name: Offset, data: &[u8]) -> Result<(), Error> {
         // The hold keeps the directory from being removed during the write.
         let hold = self.log.hold(self.group).await;
@@ -78,10 +78,12 @@ impl<'a> AsideFiles<'a> {
         written.map_err(|e| Error::io("write list of aborted transactions", &path, e))
     }
 
-    /// Returns the names of all files, ascending. See [`Log::aside`].
+    /// Returns the names of all files, ascending. See [`Log::list_aside_files`].
     pub(crate) async fn names(&self) -> Result<Vec<Offset>, Error> {
-        let files = list(&self.log.rt, &self.dir()?).await?;
-        let mut names: Vec<Offset> = numbers(&files, SUFFIX).map(|(name, _)| name).collect();
+        let files = list_dir(&self.log.rt, &self.dir()?).await?;
+        let mut names: Vec<Offset> = files_by_offset(&files, SUFFIX)
+            .map(|(name, _)| name)
+            .collect();
         for file in self.expected_files(Offset(0)..Offset(i64::MAX)) {
             // The file may have been written since the directory was listed.
             if let Err(insert_index) = names.binary_search(&file.last)
@@ -93,21 +95,21 @@ impl<'a> AsideFiles<'a> {
         Ok(names)
     }
 
-    /// Writes a file for the log that the next snapshot begins. See [`Log::copy_aside`].
+    /// Writes a file for the log that the next snapshot begins. See [`Log::copy_aside_file`].
     pub(crate) async fn put_for_snapshot(&self, name: Offset, data: &[u8]) -> Result<(), Error> {
-        let dir = beside(&self.dir()?);
+        let dir = next_log_path(&self.dir()?);
         self.write_file(&dir, name, data).await
     }
 
-    /// Reads a file and verifies its checksum. See [`Log::read_aside`].
+    /// Reads a file and verifies its checksum. See [`Log::read_aside_file`].
     pub(crate) async fn read(&self, name: Offset) -> Result<Option<Bytes>, Error> {
         let path = aside_path(&self.dir()?, name);
-        let mut loaded = load(&self.log.rt, &path).await?;
+        let mut loaded = load_aside_file(&self.log.rt, &path).await?;
         if loaded.is_err() {
             // The directory is briefly absent while a snapshot is installed. Retry under the hold,
             // which waits for that.
             let hold = self.log.hold(self.group).await;
-            let reloaded = load(&self.log.rt, &path).await;
+            let reloaded = load_aside_file(&self.log.rt, &path).await;
             self.log.release_hold(hold);
             loaded = reloaded?;
         }
@@ -120,24 +122,29 @@ impl<'a> AsideFiles<'a> {
                 });
                 Ok(Some(data))
             }
-            Err(defect) => self.judge_absent(name, defect, &path).map(|()| None),
+            Err(defect) => self.handle_unreadable(name, defect, &path).map(|()| None),
         }
     }
 
     /// Reports a missing or corrupt file as corruption. Returns Ok instead if the file is no longer
     /// needed, and `OutOfRange` if the owner doesn't list it.
-    fn judge_absent/*>handle_unreadable*/(&self, name: Offset, defect: Flaw, path: &Path) -> Result<(), Error> {
+    fn handle_unreadable(
+        &self,
+        name: Offset,
+        defect: AsideFileDefect,
+        path: &Path,
+    ) -> Result<(), Error> {
         let group = self.group;
         const CONTEXT: &str = "read list of aborted transactions";
         let needed_from = self
             .log
-            .with(|core| core.group(group).map(Group::aside_needed_from))?;
+            .with(|core| core.group(group).map(GroupState::aside_needed_from))?;
         if name < needed_from {
             return Ok(());
         }
         let expected = self.expected_files(name..name.plus(1));
         let Some(file) = expected.into_iter().find(|file| file.last == name) else {
-            return Err(Error::new(Kind::OutOfRange, CONTEXT).group(group));
+            return Err(Error::new(ErrorKind::OutOfRange, CONTEXT).with_group(group));
         };
         let is_newly_lost = self.log.with(|core| {
             let state = core.groups.get_mut(&group);
@@ -147,21 +154,21 @@ impl<'a> AsideFiles<'a> {
             let path = path.display();
             tracing::warn!("{path}: this list of aborted transactions {defect}");
         }
-        let error = Error::corrupt(CONTEXT, group, file.offsets_from(needed_from)).at(path);
+        let error = Error::corrupt(CONTEXT, group, file.offsets_from(needed_from)).with_path(path);
         self.log.report_corruption(&error);
         Err(error)
     }
 
-    /// Verifies the files that cover these offsets. See [`Log::check_aside`].
+    /// Verifies the files that cover these offsets. See [`Log::verify_aside_files`].
     pub(crate) async fn check(&self, offsets: Range<Offset>) -> Result<(), Error> {
         let mut outcome = Ok(());
         for file in self.expected_files(offsets) {
             if self.log.with(|core| core.disk.is_closing()) {
-                return Err(Error::new(Kind::Closed, "check files").group(self.group));
+                return Err(Error::new(ErrorKind::Closed, "check files").with_group(self.group));
             }
             match self.read(file.last).await {
-                Err(error) if error.kind == Kind::Corrupt => outcome = outcome.and(Err(error)),
-                Err(error) if error.kind != Kind::OutOfRange => return Err(error),
+                Err(error) if error.kind == ErrorKind::Corrupt => outcome = outcome.and(Err(error)),
+                Err(error) if error.kind != ErrorKind::OutOfRange => return Err(error),
                 // The file is intact, or belongs to a log that was replaced meanwhile.
                 _ => {}
             }
@@ -174,30 +181,30 @@ impl<'a> AsideFiles<'a> {
         let Range { start, end } = offsets;
         self.log
             .checkpoints
-            .with(|checkpoints| checkpoints.aborted_aside(self.group, start, end))
+            .with(|checkpoints| checkpoints.aside_files(self.group, start, end))
     }
 
-    /// Removes the unneeded files named `through` or lower. See [`Log::drop_aside`].
+    /// Removes the unneeded files named `through` or lower. See [`Log::remove_aside_files`].
     pub(crate) async fn remove_through(&self, through: Offset) -> Result<(), Error> {
         let group = self.group;
         // The hold keeps a snapshot from installing files of the same names meanwhile.
         let hold = self.log.hold(group).await;
-        let result = self.remove_held(through).await;
+        let result = self.remove_while_held(through).await;
         self.log.release_hold(hold);
         result
     }
 
     /// Removes the unneeded files named `through` or lower. The caller holds the group.
-    async fn remove_held/*>remove_while_held*/(&self, through: Offset) -> Result<(), Error> {
+    async fn remove_while_held(&self, through: Offset) -> Result<(), Error> {
         let group = self.group;
         let dir = self.dir()?;
-        let files = list(&self.log.rt, &dir).await?;
+        let files = list_dir(&self.log.rt, &dir).await?;
         // The caller's bound may come from a log that was compacted further, and that a snapshot
         // has since replaced.
         let needed_from = self
             .log
-            .with(|core| core.group(group).map(Group::aside_needed_from))?;
-        let names = numbers(&files, SUFFIX).map(|(name, _)| name);
+            .with(|core| core.group(group).map(GroupState::aside_needed_from))?;
+        let names = files_by_offset(&files, SUFFIX).map(|(name, _)| name);
         for name in names.filter(|name| *name <= through && *name < needed_from) {
             let path = aside_path(&dir, name);
             let removed = self.log.rt.remove_file(&path).await;
@@ -207,10 +214,10 @@ impl<'a> AsideFiles<'a> {
     }
 
     /// Returns the directory of the group's segments.
-    fn dir(&self) -> Result<Folder, Error> {
+    fn dir(&self) -> Result<PartitionDir, Error> {
         self.log.with(|core| {
             let state = core.group(self.group)?;
-            Ok(state.segments.folder())
+            Ok(state.segments.dir())
         })
     }
 }
@@ -224,19 +231,24 @@ pub(crate) fn aside_path(dir: &Path, name: Offset) -> PathBuf {
 ///
 /// # Errors
 /// `Io` for a failure that is not caused by the file itself.
-pub(crate) async fn load/*>load_aside_file*/(rt: &Runtime, path: &Path) -> Result<Result<Bytes, Flaw>, Error> {
+pub(crate) async fn load_aside_file(
+    rt: &Runtime,
+    path: &Path,
+) -> Result<Result<Bytes, AsideFileDefect>, Error> {
     let bytes = match rt.read_small(path).await {
         Ok(bytes) => Bytes::from(bytes),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Err(Flaw::Missing)),
-        Err(error) if is_lost(&error) => return Ok(Err(Flaw::Corrupt)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(Err(AsideFileDefect::Missing));
+        }
+        Err(error) if is_data_loss(&error) => return Ok(Err(AsideFileDefect::Corrupt)),
         Err(error) => return Err(Error::io("read list of aborted transactions", path, error)),
     };
     let Some((header, data)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-        return Ok(Err(Flaw::Corrupt));
+        return Ok(Err(AsideFileDefect::Corrupt));
     };
     let checksum = crc32c(data).to_le_bytes();
     if header[..8] != MAGIC || header[8..12] != VERSION.to_le_bytes() || header[12..] != checksum {
-        return Ok(Err(Flaw::Corrupt));
+        return Ok(Err(AsideFileDefect::Corrupt));
     }
     Ok(Ok(bytes.slice(HEADER_BYTES..)))
 }

@@ -34,13 +34,13 @@ pub(crate) fn put<const N: usize>(bytes: &mut [u8], position: usize, field: [u8;
 
 /// Converts a length or position to `usize`. Compiles only on 64-bit machines, where this is
 /// lossless.
-pub(crate) fn index/*>to_usize*/(value: u64) -> usize {
+pub(crate) fn to_usize(value: u64) -> usize {
     const _: () = assert!(usize::BITS >= 64);
     value as usize
 }
 
 /// Converts a length to the `u64` that formats and state use.
-pub(crate) fn count/*>to_u64*/(value: usize) -> u64 {
+pub(crate) fn to_u64(value: usize) -> u64 {
     value as u64
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn count/*>to_u64*/(value: usize) -> u64 {
 ///
 /// # Panics
 /// If it exceeds 4 GiB: frames and map records are far smaller.
-pub(crate) fn count_u32/*>to_u32*/(value: usize) -> u32 {
+pub(crate) fn to_u32(value: usize) -> u32 {
     u32::try_from(value).expect("a bounded length fits u32")
 }
 

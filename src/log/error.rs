@@ -9,7 +9,7 @@ use corelog_base::{GroupId, Offset};
 
 /// The reason why an operation of the log failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// The group is not in this core's log.
     NoSuchGroup,
     /// The group is already in this core's log.
@@ -22,8 +22,8 @@ pub enum Kind/*>ErrorKind*/ {
     Fenced,
     /// The disk is full or nearly so. Nothing was written, and the caller may retry later.
     DiskFull,
-    /// The memory budget for unsettled entries is used up. Retry after [`crate::Event::Pressure`]
-    /// reports `false`.
+    /// The memory budget for unsettled entries is used up. Retry after
+    /// [`crate::LogEvent::Pressure`] reports `false`.
     Overloaded,
     /// One entry is larger than a journal frame can be.
     TooLarge,
@@ -36,18 +36,18 @@ pub enum Kind/*>ErrorKind*/ {
 /// An error of the log: its kind, the operation that failed, and the group or file concerned.
 #[derive(Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// The operation that failed, as a lower-case verb phrase: "read segment map".
     pub context: &'static str,
     pub group: Option<GroupId>,
-    /// The offsets that cannot be read, if the kind is [`Kind::Corrupt`].
+    /// The offsets that cannot be read, if the kind is [`ErrorKind::Corrupt`].
     pub range: Option<Range<Offset>>,
     pub path: Option<PathBuf>,
     source: Option<io::Error>,
 }
 
 impl Error {
-    pub fn new(kind: Kind, context: &'static str) -> Self {
+    pub fn new(kind: ErrorKind, context: &'static str) -> Self {
         Self {
             kind,
             context,
@@ -65,24 +65,24 @@ impl Error {
     }
 
     /// Returns whether the cause is a missing file, or data that the disk reports as lost.
-    pub(crate) fn is_lost/*>is_data_loss*/(&self) -> bool {
-        self.source.as_ref().is_some_and(is_lost)
+    pub(crate) fn is_data_loss(&self) -> bool {
+        self.source.as_ref().is_some_and(is_data_loss)
     }
 
     /// Creates a `Fenced` error that names the failure which fenced the log.
     pub(crate) fn fenced(context: &'static str, reason: &str) -> Self {
         Self {
-            source: Some(io::Error::other(format!("{}: {reason}", Kind::Fenced))),
-            ..Self::new(Kind::Fenced, context)
+            source: Some(io::Error::other(format!("{}: {reason}", ErrorKind::Fenced))),
+            ..Self::new(ErrorKind::Fenced, context)
         }
     }
 
     /// Wraps an I/O error as `Io`, or as `DiskFull` if space ran out.
     pub(crate) fn io(context: &'static str, path: &Path, source: io::Error) -> Self {
-        let kind = if is_full(&source) {
-            Kind::DiskFull
+        let kind = if is_out_of_space(&source) {
+            ErrorKind::DiskFull
         } else {
-            Kind::Io
+            ErrorKind::Io
         };
         Self {
             path: Some(path.to_path_buf()),
@@ -91,14 +91,14 @@ impl Error {
         }
     }
 
-    pub(crate) fn group/*>with_group*/(self, group: GroupId) -> Self {
+    pub(crate) fn with_group(self, group: GroupId) -> Self {
         Self {
             group: Some(group),
             ..self
         }
     }
 
-    pub(crate) fn at/*>with_path*/(self, path: &Path) -> Self {
+    pub(crate) fn with_path(self, path: &Path) -> Self {
         Self {
             path: Some(path.to_path_buf()),
             ..self
@@ -109,14 +109,14 @@ impl Error {
     pub(crate) fn corrupt(context: &'static str, group: GroupId, range: Range<Offset>) -> Self {
         Self {
             range: Some(range),
-            ..Self::new(Kind::Corrupt, context).group(group)
+            ..Self::new(ErrorKind::Corrupt, context).with_group(group)
         }
     }
 }
 
 /// Returns whether the disk is full or a quota is exceeded. Such an error causes back-pressure, and
 /// does not fence the log.
-pub fn is_full/*>is_out_of_space*/(error: &io::Error) -> bool {
+pub fn is_out_of_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
@@ -128,16 +128,16 @@ pub fn is_full/*>is_out_of_space*/(error: &io::Error) -> bool {
 /// A read with O_DIRECT gets the block layer's code: ENODATA (61) for a bad sector, EILSEQ (84) for
 /// a wrong integrity checksum, EREMOTEIO (121) for a device error. Other reads get EIO (5). File
 /// systems report corruption as EBADMSG (74) or EUCLEAN (117).
-const LOST/*>DATA_LOSS_ERRNOS*/: [i32; 6] = [5, 61, 84, 121, 74, 117];
+const DATA_LOSS_ERRNOS: [i32; 6] = [5, 61, 84, 121, 74, 117];
 
 /// Returns whether an error means that a file or its data is lost. Other errors are transient, such
 /// as too many open files or a lack of memory.
-pub(crate) fn is_lost/*>is_data_loss*/(error: &io::Error) -> bool {
-    let is_loss_code = |code| LOST.contains(&code);
+pub(crate) fn is_data_loss(error: &io::Error) -> bool {
+    let is_loss_code = |code| DATA_LOSS_ERRNOS.contains(&code);
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error().is_some_and(is_loss_code)
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for ErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoSuchGroup => "no such group on this core",
@@ -174,7 +174,9 @@ impl fmt::Display for Error {
                 f.write_str("; the user that runs corelog must own all files of the data directory")
             }
             io::ErrorKind::NotFound => Ok(()),
-            _ if is_lost(source) => f.write_str("; check the disk, and replace it if this repeats"),
+            _ if is_data_loss(source) => {
+                f.write_str("; check the disk, and replace it if this repeats")
+            }
             _ => Ok(()),
         }
     }
@@ -211,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_sector_is_told_apart_from_what_passes/*>a_bad_sector_is_data_loss_and_a_transient_error_is_not*/() {
+    fn a_bad_sector_is_data_loss_and_a_transient_error_is_not() {
         // ENODATA: a direct read of a bad sector. EIO: any other read of it.
         for code in [61, 5] {
-            assert!(is_lost(&io::Error::from_raw_os_error(code)), "{code}");
+            assert!(is_data_loss(&io::Error::from_raw_os_error(code)), "{code}");
         }
         // ENOMEM, EMFILE.
         for code in [12, 24] {
-            assert!(!is_lost(&io::Error::from_raw_os_error(code)), "{code}");
+            assert!(!is_data_loss(&io::Error::from_raw_os_error(code)), "{code}");
         }
     }
 }

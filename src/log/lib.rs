@@ -2,9 +2,10 @@
 //!
 //! Owns every byte under `DIR/journal` and `DIR/topics` (see *Disk* in
 //! `docs/internals/formats.md`). Each core has one [`Log`]. Nothing in it crosses a thread except
-//! [`Share`], which a [`scan`] hands out at startup. [`Log::append`] is synchronous, and fills the
-//! pending journal frame. The log's own task writes frames, and [`Log::events`] reports what has
-//! become durable. Committed entries are later *settled*: written to their partition's segments.
+//! [`ScanShare`], which a [`scan`] hands out at startup. [`Log::append`] is synchronous, and fills
+//! the pending journal frame. The log's own task writes frames, and [`Log::events`] reports what
+//! has become durable. Committed entries are later *settled*: written to their partition's
+//! segments.
 //!
 //! The log decides nothing about consensus, offsets or producers. It stores entries in the order of
 //! their appends, and never acknowledges one before it is as durable as its group requires.
@@ -47,27 +48,28 @@ mod tools;
 mod types;
 mod write;
 
-pub use error::{Error, Kind, is_full};
+pub use error::{Error, ErrorKind, is_out_of_space};
 pub use options::{
-    BulkOptions, CompactionConfig, Durability, GroupConfig, JournalOptions, Options, ScrubOptions,
+    BulkOptions, CompactionConfig, Durability, GroupConfig, JournalOptions, LogOptions,
+    ScrubOptions,
 };
-pub use read::plans::{Entries, EntriesPlan, Read, ReadPlan};
-pub use recovery::retired_journals::retire;
-pub use recovery::scan::{Scan, Share, scan, scan_reporting};
-pub use repair::blocks::Hole;
+pub use read::plans::{BatchRead, EntryRead, EntryReadPlan, ReadPlan};
+pub use recovery::retired_journals::remove_retired_journals;
+pub use recovery::scan::{RecoveryScan, ScanShare, scan, scan_with_progress};
+pub use repair::blocks::SegmentHole;
 pub use repair::kept_logs::{KeptLog, LogEnd, has_unconfirmed_logs};
 pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use scheduler::{Urgency, WorkKind, WorkSample};
-pub use settle::retention::Ages;
-pub use state::disk_status::Fill;
+pub use settle::retention::RetentionTimes;
+pub use state::disk_status::DiskFill;
 pub use state::flush_times::FlushTimes;
 pub use state::handle::Log;
 pub use state::load::{DiskLoad, DiskUsers};
-pub use tools::salvage::{Salvaged, salvage};
-pub use tools::verify::{Finding, dump, verify, verify_with};
+pub use tools::salvage::{SalvagedLog, salvage};
+pub use tools::verify::{VerifyFinding, dump, verify, verify_with_aside_files};
 pub use types::{
-    AbortedRange, AsideFile, Checkpoint, Checkpoints, CompactionStats, CoreStats, CorruptRange,
-    Event, GroupStats, JournalId, LastOf, NoCheckpoints, Position, RestoredGroup, ScrubStats,
-    TermStart,
+    AbortedRange, AsideFile, Checkpoint, CompactionStats, CoreStats, CorruptRange, GroupStats,
+    JournalId, LastProducerWrite, LogEvent, LogPosition, NoProducerState, ProducerStateSource,
+    RestoredGroup, ScrubStats, TermStart,
 };

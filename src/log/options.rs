@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The directory, budgets and thresholds of one core's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Options/*>LogOptions*/ {
+pub struct LogOptions {
     /// The node's data directory, in which `journal/` and `topics/` are created.
     pub dir: PathBuf,
     pub journal: JournalOptions,
@@ -13,7 +13,7 @@ pub struct Options/*>LogOptions*/ {
     pub tail_cache_bytes_max: u64,
     /// The memory budget for entries that are not settled yet.
     ///
-    /// From half of it on, the largest groups are settled. [`crate::Event::Pressure`] reports
+    /// From half of it on, the largest groups are settled. [`crate::LogEvent::Pressure`] reports
     /// `true` when the budget is used up, or when [`crate::Log::admit`] refuses an append. It
     /// reports `false` below 75 %, once the refused append fits.
     pub unsettled_bytes_max: u64,
@@ -37,7 +37,7 @@ pub struct Options/*>LogOptions*/ {
     pub scrub: ScrubOptions,
 }
 
-impl Default for Options {
+impl Default for LogOptions {
     fn default() -> Self {
         Self {
             dir: PathBuf::from("corelog-data"),
@@ -86,14 +86,14 @@ pub struct ScrubOptions {
     /// The scrubber's maximum read rate. 0 disables it.
     pub bytes_per_second: u64,
     /// The time between the starts of two passes, unless a pass takes longer.
-    pub every/*>pass_interval*/: Duration,
+    pub pass_interval: Duration,
 }
 
 impl Default for ScrubOptions {
     fn default() -> Self {
         Self {
             bytes_per_second: 8 << 20,
-            every: Duration::from_secs(24 * 3600),
+            pass_interval: Duration::from_secs(24 * 3600),
         }
     }
 }

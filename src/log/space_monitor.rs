@@ -5,40 +5,44 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::{Runtime, Space, timeout};
+use corelog_rt::{FileSystemSpace, Runtime, timeout};
 
 use crate::disk::files::open_or_create;
 use crate::journal::file_io::write_zeros;
 use crate::repair::former_log::FormerLog;
 use crate::scheduler::{Urgency, WorkKind};
-use crate::state::disk_status::Distance;
-use crate::{Error, JournalOptions, Kind, Log};
+use crate::state::disk_status::SpaceMargin;
+use crate::{Error, ErrorKind, JournalOptions, Log};
 
 /// The time between two checks of the free space.
-const LOOK_EVERY/*>CHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two checks while little space is left above the reserve.
-const LOOK_EVERY_NEAR/*>LOW_SPACE_CHECK_INTERVAL*/: Duration = Duration::from_millis(100);
+const LOW_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two test writes to a disk that has run out of space.
-const PROBE_EVERY/*>PROBE_INTERVAL*/: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// All journals of a node together use at most the file system's size divided by this.
-const JOURNALS_SHARE/*>JOURNAL_SPACE_DIVISOR*/: u64 = 4;
+const JOURNAL_SPACE_DIVISOR: u64 = 4;
 /// The minimum size of a journal file, unless a smaller one is configured.
-const FILE_BYTES_LEAST/*>JOURNAL_FILE_BYTES_MIN*/: u64 = 4 << 20;
+const JOURNAL_FILE_BYTES_MIN: u64 = 4 << 20;
 /// The free space up to which startup considers a file system full.
-const FULL_BYTES/*>FULL_DISK_FREE_BYTES*/: u64 = 16 << 20;
+const FULL_DISK_FREE_BYTES: u64 = 16 << 20;
 /// The time between two warnings that the journal is blocked, and before the first one.
-const SAY_EVERY/*>BLOCKED_WARNING_INTERVAL*/: Duration = Duration::from_secs(5);
+const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// The time that startup waits on a full disk before it retries.
 const STARTUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the size of journal files on a file system of `total_bytes`. It is the configured size,
 /// or less on a small disk.
-pub(crate) fn fitting_file_bytes/*>journal_file_bytes_for_disk*/(options: &JournalOptions, total_bytes: u64, cores: u64) -> u64 {
+pub(crate) fn journal_file_bytes_for_disk(
+    options: &JournalOptions,
+    total_bytes: u64,
+    cores: u64,
+) -> u64 {
     let files = cores.max(1) * u64::from(options.files_max);
-    let share = total_bytes / JOURNALS_SHARE / files;
+    let share = total_bytes / JOURNAL_SPACE_DIVISOR / files;
     let rounded_to_mib = share >> 20 << 20;
     rounded_to_mib
-        .max(FILE_BYTES_LEAST.min(options.file_bytes))
+        .max(JOURNAL_FILE_BYTES_MIN.min(options.file_bytes))
         .min(options.file_bytes)
 }
 
@@ -55,43 +59,45 @@ pub(crate) async fn monitor_space(log: Log) {
             return;
         }
         let dir = log.with(|core| core.options.dir.clone());
-        let mut interval = LOOK_EVERY;
+        let mut interval = CHECK_INTERVAL;
         match log.rt.space(&dir).await {
             // A deletion of segments needs all free space, so no other work may resume.
-            Ok(_) if log.with(|core| core.is_all_space_claimed()) => interval = LOOK_EVERY_NEAR,
+            Ok(_) if log.with(|core| core.is_all_space_claimed()) => {
+                interval = LOW_SPACE_CHECK_INTERVAL
+            }
             Ok(space) => {
-                if log.rt.now().since(last_probe) >= PROBE_EVERY
+                if log.rt.now().since(last_probe) >= PROBE_INTERVAL
                     && let Some(bytes) = log.with(|core| core.probe_bytes(space))
                 {
-                    if probe(&log, &dir, bytes).await.is_ok() {
-                        log.with(|core| core.disk.note_probed());
+                    if probe_disk(&log, &dir, bytes).await.is_ok() {
+                        log.with(|core| core.disk.record_successful_probe());
                     }
                     last_probe = log.rt.now();
                 }
                 // Work that runs out of space wakes this task. Retrying it at once would spin.
                 let now = log.rt.now();
-                let retries_stalled_work = now.since(last_retry) >= LOOK_EVERY_NEAR;
+                let retries_stalled_work = now.since(last_retry) >= LOW_SPACE_CHECK_INTERVAL;
                 if retries_stalled_work {
                     last_retry = now;
                 } else {
-                    interval = LOOK_EVERY_NEAR;
+                    interval = LOW_SPACE_CHECK_INTERVAL;
                 }
                 let margin = log.with(|core| {
-                    core.disk.note_space(space);
-                    core.look_at(space.free_bytes, retries_stalled_work)
+                    core.disk.record_space(space);
+                    core.apply_free_space(space.free_bytes, retries_stalled_work)
                 });
-                if margin == Distance::Near {
-                    interval = LOOK_EVERY_NEAR;
+                if margin == SpaceMargin::Narrow {
+                    interval = LOW_SPACE_CHECK_INTERVAL;
                 }
-                if log.with(|core| core.is_tight(space.free_bytes)) {
+                if log.with(|core| core.is_nearly_full(space.free_bytes)) {
                     FormerLog::set_all_aside(&log);
                 }
-                blocked_since = say_waits(&log, blocked_since, space);
+                blocked_since = warn_if_journal_blocked(&log, blocked_since, space);
             }
             Err(error) => tracing::warn!("could not measure the free disk space: {error}"),
         }
         // The disk may have run out of space since the writer last checked the backlog.
-        if log.with(|core| core.journal.is_blocked() && core.overtake()) {
+        if log.with(|core| core.journal.is_blocked() && core.overtake_backlog()) {
             log.wake.write.notify();
         }
         log.wake.grow.notify();
@@ -104,24 +110,28 @@ pub(crate) async fn monitor_space(log: Log) {
 
 /// Tests whether the disk accepts a new file of this size. The file is unlinked first, so a crash
 /// leaves at most an empty one.
-async fn probe/*>probe_disk*/(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
+async fn probe_disk(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
     let rt = &log.rt;
     let path = dir.join(format!(".space-probe-{}", rt.core().0));
     let file = open_or_create(rt, &path, true).await?;
     rt.remove_file(&path).await?;
     let job = log
         .scheduler
-        .job(WorkKind::JournalGrowth, None, Urgency::Awaited);
+        .begin_job(WorkKind::JournalGrowth, None, Urgency::Awaited);
     write_zeros(&file, 0..bytes, &job).await
 }
 
-/// Logs a warning if the journal has been blocked for [`SAY_EVERY`]. Returns the `since` for the
-/// next call, which is None while the journal is not blocked.
-fn say_waits/*>warn_if_journal_blocked*/(log: &Log, since: Option<Monotonic>, space: Space) -> Option<Monotonic> {
-    let reason = log.with(|c| c.waits_for(space.free_bytes))?;
+/// Logs a warning if the journal has been blocked for [`BLOCKED_WARNING_INTERVAL`]. Returns the
+/// `since` for the next call, which is None while the journal is not blocked.
+fn warn_if_journal_blocked(
+    log: &Log,
+    since: Option<Monotonic>,
+    space: FileSystemSpace,
+) -> Option<Monotonic> {
+    let reason = log.with(|c| c.journal_blocked_reason(space.free_bytes))?;
     let now = log.rt.now();
     match since {
-        Some(since) if now.since(since) < SAY_EVERY => Some(since),
+        Some(since) if now.since(since) < BLOCKED_WARNING_INTERVAL => Some(since),
         Some(_) => {
             let dir = log.with(|c| c.options.dir.clone());
             let core = log.rt.core().0;
@@ -143,11 +153,11 @@ pub(crate) async fn wait_for_space(
     bytes: u64,
     error: Error,
 ) -> Result<(), Error> {
-    if error.kind != Kind::DiskFull {
+    if error.kind != ErrorKind::DiskFull {
         return Err(error);
     }
     // A file system needs some of its free space for itself, so allow a margin.
-    let plenty_bytes = FULL_BYTES.max(2 * bytes);
+    let plenty_bytes = FULL_DISK_FREE_BYTES.max(2 * bytes);
     let free_bytes = match rt.space(dir).await {
         Ok(space) if space.free_bytes <= plenty_bytes => space.free_bytes,
         _ => return Err(error),
@@ -168,7 +178,7 @@ mod tests {
     fn journal_files_fit_the_disk() {
         let options = JournalOptions::default();
         let check = |total: u64, cores: u64, mib: u64| {
-            let bytes = fitting_file_bytes(&options, total, cores);
+            let bytes = journal_file_bytes_for_disk(&options, total, cores);
             assert_eq!(bytes, mib << 20, "{total} bytes, {cores} cores");
         };
         check(1 << 40, 32, 256);
@@ -179,6 +189,6 @@ mod tests {
             file_bytes: 1 << 20,
             ..options
         };
-        assert_eq!(fitting_file_bytes(&small, 1 << 20, 8), 1 << 20);
+        assert_eq!(journal_file_bytes_for_disk(&small, 1 << 20, 8), 1 << 20);
     }
 }

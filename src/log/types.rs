@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, GroupId, HardState, LogIndex, LogStart, Offset, PartitionIndex, ProducerEpoch,
+    GroupId, HardState, LogEntry, LogIndex, LogStart, Offset, PartitionIndex, ProducerEpoch,
     ProducerId, Term, TopicId,
 };
 
@@ -16,7 +16,7 @@ pub struct JournalId(pub u64);
 /// A notification from a core's log to the broker. Events arrive in the order in which they
 /// occurred.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Event/*>LogEvent*/ {
+pub enum LogEvent {
     /// The group's entries through `index` are as durable as its configuration requires. `term` is
     /// that entry's term. The event is stale if the entry was truncated meanwhile.
     Persisted {
@@ -30,7 +30,7 @@ pub enum Event/*>LogEvent*/ {
         hard_state: HardState,
     },
     /// A write or flush failed: this core appends nothing more. Sent once.
-    Fenced { why/*>reason*/: String },
+    Fenced { reason: String },
     /// Memory pressure has begun (true) or ended (false). Connections should not be read meanwhile.
     Pressure(bool),
     /// The entries through `index` are in segments. Compaction of the Raft log may follow.
@@ -59,7 +59,7 @@ pub struct TermStart {
 
 /// The point in a group's log just after the entry at `index`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Position/*>LogPosition*/ {
+pub struct LogPosition {
     pub index: LogIndex,
     /// The term of the entry at `index`, or 0 at the very beginning.
     pub term: Term,
@@ -67,9 +67,9 @@ pub struct Position/*>LogPosition*/ {
     pub next_offset: Offset,
 }
 
-impl Position {
+impl LogPosition {
     /// Returns the position just after `entry`.
-    pub(crate) fn of/*>after_entry*/(entry: &Entry) -> Self {
+    pub(crate) fn after_entry(entry: &LogEntry) -> Self {
         Self {
             index: entry.index,
             term: entry.term,
@@ -88,30 +88,30 @@ pub struct Checkpoint {
 
 /// The callbacks through which settling and compaction get a group's producer and transaction state
 /// from its owner. They run on the log's core.
-pub trait Checkpoints/*>ProducerStateSource*/: 'static {
+pub trait ProducerStateSource: 'static {
     /// Returns the committed producer state, which each settle cycle stores. It may be older than
     /// the commit index, because a restart replays the entries after [`Checkpoint::index`].
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint>;
 
     /// Returns the aborted transactions in memory that may have records in `from..end`, for
     /// compaction.
-    fn aborted/*>aborted_transactions*/(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange>;
+    fn aborted_transactions(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange>;
 
     /// Returns the aside files that may list further aborted transactions in this range, in
     /// ascending order. Each must exist, unless its last marker lies below the log start or in a
     /// compacted segment.
-    fn aborted_aside/*>aside_files*/(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AsideFile> {
+    fn aside_files(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AsideFile> {
         Vec::new()
     }
 
     /// Decodes an aside file, and returns its aborted transactions that may have records in this
     /// range.
-    fn read_aborted/*>decode_aborted*/(&self, _aside: &[u8], _from: Offset, _end: Offset) -> Vec<AbortedRange> {
+    fn decode_aborted(&self, _aside: &[u8], _from: Offset, _end: Offset) -> Vec<AbortedRange> {
         Vec::new()
     }
 
     /// Returns a producer's last write, for compaction, or None if the producer is unknown.
-    fn last_of/*>last_write_of*/(&self, group: GroupId, producer: ProducerId) -> Option<LastOf>;
+    fn last_write_of(&self, group: GroupId, producer: ProducerId) -> Option<LastProducerWrite>;
 }
 
 /// The offset range of an aborted transaction.
@@ -126,25 +126,30 @@ pub struct AbortedRange {
 
 /// The last write of a producer. Compaction keeps the header of that batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LastOf/*>LastProducerWrite*/ {
+pub struct LastProducerWrite {
     pub epoch: ProducerEpoch,
     /// The offset of the producer's last record, or None if only a marker has this epoch.
     pub offset: Option<Offset>,
 }
 
-/// A [`Checkpoints`] without any producers or transactions, for tests and tools.
-pub struct NoCheckpoints/*>NoProducerState*/;
+/// A [`ProducerStateSource`] without any producers or transactions, for tests and tools.
+pub struct NoProducerState;
 
-impl Checkpoints for NoCheckpoints {
+impl ProducerStateSource for NoProducerState {
     fn checkpoint(&self, _group: GroupId) -> Option<Checkpoint> {
         None
     }
 
-    fn aborted(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AbortedRange> {
+    fn aborted_transactions(
+        &self,
+        _group: GroupId,
+        _from: Offset,
+        _end: Offset,
+    ) -> Vec<AbortedRange> {
         Vec::new()
     }
 
-    fn last_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastOf> {
+    fn last_write_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastProducerWrite> {
         None
     }
 }
@@ -174,14 +179,14 @@ pub struct RestoredGroup {
     pub hard_state: HardState,
     pub start: LogStart,
     /// The last entry that is in segments.
-    pub settled: Position,
+    pub settled: LogPosition,
     /// The entries after `settled`. They are contiguous except for the ranges in `corruption`.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<LogEntry>,
     /// The start of each term since the log start, in ascending order.
     pub terms: Vec<TermStart>,
     pub checkpoint: Option<Checkpoint>,
     /// The ranges of lost entries. If there are any, appends are refused, and reads of their
-    /// offsets fail with [`crate::Kind::Corrupt`].
+    /// offsets fail with [`crate::ErrorKind::Corrupt`].
     pub corruption: Vec<CorruptRange>,
     /// This replica has lost an earlier log, and with it its votes. See
     /// [`crate::Log::set_lost_state`].
@@ -194,18 +199,20 @@ pub struct RestoredGroup {
     pub members: Option<(LogIndex, Bytes)>,
     /// The highest log start in the known settled entries, or 0.
     ///
-    /// The process may have ended before it called [`crate::Log::set_start`], and these entries are
-    /// never applied again.
-    pub start_said/*>settled_log_start*/: Offset,
+    /// The process may have ended before it called [`crate::Log::advance_log_start`], and these
+    /// entries are never applied again.
+    pub settled_log_start: Offset,
     /// The highest offset below which a leader has permitted compaction in the known settled
     /// entries, or 0.
-    pub bound_said/*>settled_compaction_bound*/: Offset,
+    pub settled_compaction_bound: Offset,
 }
 
 impl RestoredGroup {
     /// Returns the position of the last entry in the log.
-    pub fn last(&self) -> Position {
-        self.entries.last().map_or(self.settled, Position::of)
+    pub fn last(&self) -> LogPosition {
+        self.entries
+            .last()
+            .map_or(self.settled, LogPosition::after_entry)
     }
 }
 

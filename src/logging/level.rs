@@ -16,30 +16,30 @@ pub enum Level {
 }
 
 /// The level in effect, as an index into [`Level::ALL`].
-static CURRENT/*>CURRENT_LEVEL*/: AtomicUsize = AtomicUsize::new(Level::Info as usize);
+static CURRENT_LEVEL: AtomicUsize = AtomicUsize::new(Level::Info as usize);
 /// The level from the settings, as an index into [`Level::ALL`].
-static CONFIGURED/*>CONFIGURED_LEVEL*/: AtomicUsize = AtomicUsize::new(Level::Info as usize);
+static CONFIGURED_LEVEL: AtomicUsize = AtomicUsize::new(Level::Info as usize);
 
 /// Returns the current log level. Lines of this level and of more severe levels are logged.
 pub fn level() -> Level {
-    Level::ALL[CURRENT.load(Ordering::Relaxed)]
+    Level::ALL[CURRENT_LEVEL.load(Ordering::Relaxed)]
 }
 
 /// Changes the log level of the whole process. [`reset_level`] reverts the change.
 pub fn set_level(level: Level) {
-    CURRENT.store(level as usize, Ordering::Relaxed);
+    CURRENT_LEVEL.store(level as usize, Ordering::Relaxed);
     // Each call site caches whether it is enabled, so that a disabled line costs one comparison.
     tracing::callsite::rebuild_interest_cache();
 }
 
 /// Restores the log level from the settings.
 pub fn reset_level() {
-    set_level(Level::ALL[CONFIGURED.load(Ordering::Relaxed)]);
+    set_level(Level::ALL[CONFIGURED_LEVEL.load(Ordering::Relaxed)]);
 }
 
 /// Sets the current log level, and makes it the level that [`reset_level`] restores.
 pub(crate) fn configure_level(level: Level) {
-    CONFIGURED.store(level as usize, Ordering::Relaxed);
+    CONFIGURED_LEVEL.store(level as usize, Ordering::Relaxed);
     set_level(level);
 }
 
@@ -53,8 +53,10 @@ impl Level {
         Self::Trace,
     ];
 
-    pub(crate) fn of/*>from_tracing*/(level: tracing::Level) -> Self {
-        let matching = Self::ALL.into_iter().find(|candidate| candidate.to_tracing() == level);
+    pub(crate) fn from_tracing(level: tracing::Level) -> Self {
+        let matching = Self::ALL
+            .into_iter()
+            .find(|candidate| candidate.to_tracing() == level);
         matching.unwrap_or(Self::Trace)
     }
 
@@ -69,7 +71,7 @@ impl Level {
     }
 
     /// Returns the number that syslog and journald use for this level.
-    pub(crate) fn priority/*>syslog_priority*/(self) -> u8 {
+    pub(crate) fn syslog_priority(self) -> u8 {
         match self {
             Self::Error => 3,
             Self::Warn => 4,

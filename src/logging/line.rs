@@ -20,7 +20,7 @@ pub enum Format {
 
 /// The kind of destination that standard error is connected to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reader/*>StderrTarget*/ {
+pub(crate) enum StderrTarget {
     /// systemd's journal, which reads the priority from a `<N>` prefix and adds its own timestamp.
     Journald,
     /// A terminal, a file or a pipe.
@@ -29,7 +29,7 @@ pub(crate) enum Reader/*>StderrTarget*/ {
 
 /// A log event before formatting. It has no timestamp, so repeated events compare equal.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Line/*>LogLine*/ {
+pub(crate) struct LogLine {
     pub(crate) level: Level,
     pub(crate) message: String,
     /// The structured fields, each as its name, its value as text, and its value as JSON.
@@ -48,7 +48,7 @@ impl FromStr for Format {
     }
 }
 
-impl Line {
+impl LogLine {
     pub(crate) fn new(level: Level, message: &str) -> Self {
         Self {
             level,
@@ -64,17 +64,17 @@ impl Line {
     }
 
     /// Formats the line for output, with control characters escaped and a trailing newline.
-    pub(crate) fn render(&self, format: Format, target: Reader, time: &str) -> String {
+    pub(crate) fn render(&self, format: Format, target: StderrTarget, time: &str) -> String {
         let mut out = match target {
-            Reader::Journald => format!("<{}>", self.level.priority()),
-            Reader::Other => String::new(),
+            StderrTarget::Journald => format!("<{}>", self.level.syslog_priority()),
+            StderrTarget::Other => String::new(),
         };
         match (format, target) {
-            (Format::Json, _) => spell_out(&self.json(time), &mut out),
-            (Format::Text, Reader::Journald) => spell_out(&self.text(), &mut out),
-            (Format::Text, Reader::Other) => {
-                spell_out(
-                    &format!("{time} {:>5} {}", self.level, self.text()),
+            (Format::Json, _) => push_escaped(&self.to_json(time), &mut out),
+            (Format::Text, StderrTarget::Journald) => push_escaped(&self.to_text(), &mut out),
+            (Format::Text, StderrTarget::Other) => {
+                push_escaped(
+                    &format!("{time} {:>5} {}", self.level, self.to_text()),
                     &mut out,
                 );
             }
@@ -83,14 +83,14 @@ impl Line {
     }
 
     /// Returns the message, followed by the fields as `key=value` pairs.
-    fn text/*>to_text*/(&self) -> String {
+    fn to_text(&self) -> String {
         let fields = self.fields.iter();
         let fields = fields.map(|(name, text, _)| format!(" {name}={text}"));
         fields.fold(self.message.clone(), |line, field| line + &field)
     }
 
     /// Returns the line as a JSON object.
-    fn json/*>to_json*/(&self, time: &str) -> String {
+    fn to_json(&self, time: &str) -> String {
         let standard_fields = [
             ("time", Value::from(time)),
             ("level", self.level.to_string().into()),
@@ -105,10 +105,13 @@ impl Line {
         let standard_pairs = standard_fields
             .iter()
             .map(|(name, value)| format!("\"{name}\":{value}"));
-        format!("{{{}}}", standard_pairs.chain(fields).collect::<Vec<_>>().join(","))
+        format!(
+            "{{{}}}",
+            standard_pairs.chain(fields).collect::<Vec<_>>().join(",")
+        )
     }
 
-    fn push/*>push_field*/(&mut self, field: &Field, text: String, value: Value) {
+    fn push_field(&mut self, field: &Field, text: String, value: Value) {
         self.fields.push((field.name(), text, value));
     }
 }
@@ -117,7 +120,7 @@ impl Line {
 ///
 /// Clients choose names that appear in the log. Without escaping, a name could forge a line or send
 /// commands to a terminal. The escapes are those of JSON, so a JSON line keeps its meaning.
-fn spell_out/*>push_escaped*/(text: &str, out: &mut String) {
+fn push_escaped(text: &str, out: &mut String) {
     for c in text.chars() {
         // Unicode's line and paragraph separators, and its controls for bidirectional text.
         let is_layout = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -131,29 +134,29 @@ fn spell_out/*>push_escaped*/(text: &str, out: &mut String) {
     }
 }
 
-impl Visit for Line {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
         match field.name() {
             "message" => self.message = text,
-            _ => self.push(field, text.clone(), text.into()),
+            _ => self.push_field(field, text.clone(), text.into()),
         }
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.push(field, format!("{value:?}"), value.into());
+        self.push_field(field, format!("{value:?}"), value.into());
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.push(field, value.to_string(), value.into());
+        self.push_field(field, value.to_string(), value.into());
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.push(field, value.to_string(), value.into());
+        self.push_field(field, value.to_string(), value.into());
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.push(field, value.to_string(), value.into());
+        self.push_field(field, value.to_string(), value.into());
     }
 }
 
@@ -163,24 +166,24 @@ mod tests {
 
     #[test]
     fn each_reader_gets_its_form() {
-        let line = Line::new(Level::Warn, "lost").with_count("node", 3);
+        let line = LogLine::new(Level::Warn, "lost").with_count("node", 3);
         let check = |format, target, expected: &str| {
             assert_eq!(line.render(format, target, "T"), format!("{expected}\n"));
         };
         let json = r#"{"time":"T","level":"WARN","message":"lost","node":3}"#;
-        check(Format::Text, Reader::Other, "T  WARN lost node=3");
-        check(Format::Text, Reader::Journald, "<4>lost node=3");
-        check(Format::Json, Reader::Other, json);
-        check(Format::Json, Reader::Journald, &format!("<4>{json}"));
+        check(Format::Text, StderrTarget::Other, "T  WARN lost node=3");
+        check(Format::Text, StderrTarget::Journald, "<4>lost node=3");
+        check(Format::Json, StderrTarget::Other, json);
+        check(Format::Json, StderrTarget::Journald, &format!("<4>{json}"));
     }
 
     #[test]
     fn a_name_forges_no_line() {
         let name = "a\n<3>b\x1b[31m\u{9b}\u{202e}\"grün";
-        let line = Line::new(Level::Info, name).with_count("level", 5);
-        let text = line.render(Format::Text, Reader::Journald, "T");
+        let line = LogLine::new(Level::Info, name).with_count("level", 5);
+        let text = line.render(Format::Text, StderrTarget::Journald, "T");
         assert_eq!(text, "<6>a\\n<3>b\\u001b[31m\\u009b\\u202e\"grün level=5\n");
-        let json = line.render(Format::Json, Reader::Other, "T");
+        let json = line.render(Format::Json, StderrTarget::Other, "T");
         let parsed: Value = serde_json::from_str(&json).unwrap();
         assert_eq!([&parsed["message"], &parsed["level"]], [name, "INFO"]);
     }

@@ -1,10 +1,10 @@
 //! Metrics of the disk's background work.
 
-use crate::latencies::Latencies;
+use crate::latencies::LatencyHistogram;
 
 /// The metrics of one kind of background disk work in one interval, summed over all cores.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct BackgroundFigures/*>BackgroundWorkMetrics*/ {
+pub struct BackgroundWorkMetrics {
     /// The kind's name, such as `settling`.
     pub kind: &'static str,
     /// The bytes that are still to be read, written or deleted.
@@ -12,5 +12,5 @@ pub struct BackgroundFigures/*>BackgroundWorkMetrics*/ {
     /// The bytes that were read, written or deleted in the interval.
     pub done_bytes: u64,
     /// How long each step of the work held a core before other tasks could run.
-    pub steps: Latencies,
+    pub steps: LatencyHistogram,
 }

@@ -31,7 +31,8 @@ mod tests {
             committed.map(|offset| lag_records(offset, 40..100)),
             [60, 60, 30, 0]
         );
-        let consumed_topics: [BTreeSet<&str>; 3] = [[].into(), ["new", "old"].into(), ["new"].into()];
+        let consumed_topics: [BTreeSet<&str>; 3] =
+            [[].into(), ["new", "old"].into(), ["new"].into()];
         assert_eq!(
             consumed_topics.map(|consumed_topics| has_left_topic("old", &consumed_topics)),
             [false, false, true]

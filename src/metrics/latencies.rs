@@ -6,63 +6,64 @@ use hdrhistogram::Histogram;
 
 /// The longest duration that a histogram distinguishes: one hour. Longer durations count as this
 /// value.
-const MICROS_MAX/*>DURATION_US_MAX*/: u64 = 3_600_000_000;
+const DURATION_US_MAX: u64 = 3_600_000_000;
 /// The precision of a histogram. One decimal digit gives 16 buckets per power of two, so a bucket's
 /// midpoint is within 3.2 % of its values.
-const DIGITS/*>SIGNIFICANT_DIGITS*/: u8 = 1;
+const SIGNIFICANT_DIGITS: u8 = 1;
 
 /// Records the durations of one interval in a histogram.
-pub struct Recorder/*>LatencyRecorder*/ {
+pub struct LatencyRecorder {
     histogram: Histogram<u64>,
     sum_seconds: f64,
 }
 
 /// A distribution of durations. The histograms of several intervals can be merged.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Latencies/*>LatencyHistogram*/ {
+pub struct LatencyHistogram {
     /// The non-empty buckets in ascending order, each as its midpoint in microseconds and its
     /// count. There are at most 500.
     buckets: Vec<(u64, u64)>,
     sum_seconds: f64,
 }
 
-impl Default for Recorder {
+impl Default for LatencyRecorder {
     fn default() -> Self {
         Self {
-            histogram: Histogram::new_with_max(MICROS_MAX, DIGITS).expect("the bounds are valid"),
+            histogram: Histogram::new_with_max(DURATION_US_MAX, SIGNIFICANT_DIGITS)
+                .expect("the bounds are valid"),
             sum_seconds: 0.0,
         }
     }
 }
 
-impl Recorder {
+impl LatencyRecorder {
     /// Records `count` operations that each took `duration`.
     pub fn record(&mut self, duration: Duration, count: u64) {
-        let micros = u64::try_from(duration.as_micros()).unwrap_or(MICROS_MAX);
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(DURATION_US_MAX);
         self.histogram
-            .saturating_record_n(micros.min(MICROS_MAX), count);
+            .saturating_record_n(micros.min(DURATION_US_MAX), count);
         self.sum_seconds += duration.as_secs_f64() * count as f64;
     }
 
     /// Returns the distribution recorded so far, without resetting the recorder.
-    pub fn finish/*>to_histogram*/(&self) -> Latencies {
+    pub fn to_histogram(&self) -> LatencyHistogram {
         let buckets = self.histogram.iter_recorded().map(|bucket| {
             let midpoint = self.histogram.median_equivalent(bucket.value_iterated_to());
             (midpoint, bucket.count_at_value())
         });
-        Latencies {
+        LatencyHistogram {
             buckets: buckets.collect(),
             sum_seconds: self.sum_seconds,
         }
     }
 }
 
-impl Latencies {
+impl LatencyHistogram {
     /// Creates a histogram of `count` operations that each took `duration`.
-    pub fn of/*>from_duration*/(duration: Duration, count: u64) -> Self {
-        let mut recorder = Recorder::default();
+    pub fn from_duration(duration: Duration, count: u64) -> Self {
+        let mut recorder = LatencyRecorder::default();
         recorder.record(duration, count);
-        recorder.finish()
+        recorder.to_histogram()
     }
 
     /// Returns the number of recorded durations.
@@ -123,18 +124,21 @@ mod tests {
 
     #[test]
     fn quantiles_of_merged_intervals_are_within_a_few_percent() {
-        let mut even = Recorder::default();
-        let mut odd = Recorder::default();
+        let mut even = LatencyRecorder::default();
+        let mut odd = LatencyRecorder::default();
         for micros in 1..=100_000 {
             let recorder = if micros % 2 == 0 { &mut even } else { &mut odd };
             recorder.record(Duration::from_micros(micros), 3);
         }
-        let mut merged = even.finish();
-        merged.merge(&odd.finish());
+        let mut merged = even.to_histogram();
+        merged.merge(&odd.to_histogram());
         assert_eq!(merged.count(), 300_000);
         for quantile in [0.01, 0.5, 0.99, 1.0] {
             let seconds = merged.quantile_seconds(quantile).unwrap();
-            assert!((seconds / (0.1 * quantile) - 1.0).abs() < 0.035, "{seconds}");
+            assert!(
+                (seconds / (0.1 * quantile) - 1.0).abs() < 0.035,
+                "{seconds}"
+            );
         }
         assert!((merged.mean_seconds().unwrap() - 0.05).abs() < 1e-5);
         assert!(merged.buckets.len() < 250);
@@ -142,10 +146,13 @@ mod tests {
 
     #[test]
     fn nothing_has_no_quantile_and_no_duration_is_too_long() {
-        let empty = Recorder::default().finish();
+        let empty = LatencyRecorder::default().to_histogram();
         assert_eq!((empty.quantile_seconds(0.5), empty.count()), (None, 0));
-        let long = Latencies::of(Duration::MAX, 2);
+        let long = LatencyHistogram::from_duration(Duration::MAX, 2);
         assert_eq!((long.count(), long.count_within(60.0)), (2, 0));
-        assert_eq!(Latencies::of(Duration::ZERO, 1).count_within(0.0), 1);
+        assert_eq!(
+            LatencyHistogram::from_duration(Duration::ZERO, 1).count_within(0.0),
+            1
+        );
     }
 }

@@ -1,44 +1,48 @@
 //! The data behind `/metrics`, the status page, `corelog top` and hints.
 //!
-//! The housekeeping thread collects [`Figures`] once per second. A node's [`Monitor`] aggregates
-//! the last ten intervals, compares them with the node's history, derives [`Hint`]s, and builds a
-//! [`Report`]. [`prometheus`] exposes the metrics and hints of one node, and a [`Status`] merges
-//! the reports of all nodes.
+//! The housekeeping thread collects [`IntervalMetrics`] once per second. A node's [`NodeMonitor`]
+//! aggregates the last ten intervals, compares them with the node's history, derives [`Hint`]s, and
+//! builds a [`MetricsReport`]. [`prometheus`] exposes the metrics and hints of one node, and a
+//! [`ClusterOverview`] merges the reports of all nodes.
 //!
 //! The crate does no I/O, and reads no clock.
 
 mod arrivals;
 mod background;
-mod figures/*>interval*/;
+pub mod humanize;
+mod interval;
 mod lag;
 mod latencies;
 mod mirror;
 mod monitor;
+mod problems;
+pub mod process_wide;
 pub mod prometheus;
 mod ranking;
 mod recent;
 mod status;
-pub mod tallies/*>process_wide*/;
-mod troubles/*>problems*/;
 mod window;
-pub mod words/*>humanize*/;
 
-pub use arrivals::Arrivals;
-pub use background::BackgroundFigures;
-pub use figures::{
-    ClientFigures, ClusterFigures, CoreFigures, Count, Degraded, Figures, HOT_PARTITIONS_MAX,
-    NAMED_MAX, PartitionFigures, PeerFigures, Phase, REST, RequestFigures, TopicFigures,
-    TopicShare, Traffic,
+pub use arrivals::ArrivalTimes;
+pub use background::BackgroundWorkMetrics;
+pub use interval::{
+    ApiMetrics, ClientMetrics, ClientTraffic, ClusterMetrics, CoreMetrics, DegradedPartitionCounts,
+    HOT_PARTITIONS_MAX, IntervalMetrics, NAMED_ROWS_MAX, NamedCount, OTHER_ROW_NAME,
+    PartitionMetrics, PeerMetrics, RequestPhase, TopicCoreShare, TopicMetrics,
 };
 pub use lag::{has_left_topic, lag_records};
-pub use latencies::{Latencies, Recorder};
-pub use mirror::{Mirror, MirrorState};
-pub use monitor::Monitor;
-pub use ranking::{Ranked, Ranking};
+pub use latencies::{LatencyHistogram, LatencyRecorder};
+pub use mirror::{MirrorHealth, MirrorMetrics};
+pub use monitor::NodeMonitor;
+pub use problems::{Hint, HintChange};
+pub use ranking::{Ranking, RankingCandidate};
 pub use recent::{
-    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, SlowProduce, Timing, TopicLoad,
+    BusiestTopic, ClientRates, ConsumerGroupMetrics, CoreUtilization, DiskSpaceMetrics,
+    LatencyPercentiles, PartitionSkew, ProducePhaseLatencies, RecentMetrics, SlowProduce,
+    TopicLoad,
 };
 pub use status::{
-    Detail, Finding, Heard, Move, Node, POINT_SECONDS, Point, Report, Resource, Status, Topic,
+    ClusterOverview, HISTORY_STEP_SECONDS, HistoryPoint, MetricsReport, NodeOverview,
+    ReassignmentOverview, ReceivedReport, StatusDetail, StatusFinding, StatusResource,
+    TopicOverview,
 };
-pub use troubles::{Hint, HintChange};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The health of a partition's mirroring, ordered from best to worst.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum MirrorState/*>MirrorHealth*/ {
+pub enum MirrorHealth {
     /// The topic needs no mirror process.
     #[default]
     Idle,
@@ -31,7 +31,7 @@ pub enum MirrorState/*>MirrorHealth*/ {
 /// The mirroring state and lag of one or more partitions of a topic that is or was mirrored.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Mirror/*>MirrorMetrics*/ {
+pub struct MirrorMetrics {
     pub topic: String,
     /// The name of the topic's mirror role in this cluster.
     pub role: String,
@@ -40,7 +40,7 @@ pub struct Mirror/*>MirrorMetrics*/ {
     /// The number of partitions that these values cover.
     pub partitions: u32,
     /// The state of the worst partition.
-    pub state: MirrorState,
+    pub state: MirrorHealth,
     /// The explanation of the worst partition's state. It may be empty.
     pub message: String,
     /// The total lag of the partitions, or `None` unless all of them are running.
@@ -51,7 +51,7 @@ pub struct Mirror/*>MirrorMetrics*/ {
     pub skipped_offsets: u64,
 }
 
-impl MirrorState {
+impl MirrorHealth {
     /// Returns the value of the Prometheus label `state`.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -66,12 +66,12 @@ impl MirrorState {
     }
 }
 
-impl Mirror {
+impl MirrorMetrics {
     /// Merges `parts` into one entry per topic, worst state first.
-    pub fn by_topic/*>merge_by_topic*/<'a>(parts: impl Iterator<Item = &'a Self>) -> Vec<Self> {
+    pub fn merge_by_topic<'a>(parts: impl Iterator<Item = &'a Self>) -> Vec<Self> {
         let mut sums: BTreeMap<&str, Self> = BTreeMap::new();
         for part in parts {
-            let sum = sums.entry(&part.topic).and_modify(|sum| sum.absorb(part));
+            let sum = sums.entry(&part.topic).and_modify(|sum| sum.merge(part));
             sum.or_insert_with(|| part.clone());
         }
         let mut sums = Vec::from_iter(sums.into_values());
@@ -80,7 +80,7 @@ impl Mirror {
     }
 
     /// Adds the values of further partitions of the same topic.
-    fn absorb/*>merge*/(&mut self, part: &Self) {
+    fn merge(&mut self, part: &Self) {
         // Between equal states, prefer the one that has a message.
         if (part.state, !part.message.is_empty()) > (self.state, !self.message.is_empty()) {
             (self.state, self.message) = (part.state, part.message.clone());

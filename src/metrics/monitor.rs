@@ -3,21 +3,21 @@
 
 use std::sync::Arc;
 
-use crate::figures::Figures;
-use crate::status::{History, Report};
-use crate::troubles::HintChange;
-use crate::window::Window;
+use crate::interval::IntervalMetrics;
+use crate::problems::HintChange;
+use crate::status::{MetricsReport, NodeHistory};
+use crate::window::MetricsWindow;
 
 /// Turns the metrics of each interval into a node's report and hints.
-pub struct Monitor/*>NodeMonitor*/ {
-    window: Window,
-    history: History,
+pub struct NodeMonitor {
+    window: MetricsWindow,
+    history: NodeHistory,
 }
 
-impl Monitor {
+impl NodeMonitor {
     pub fn new(node: i32) -> Self {
-        let window = Window::default();
-        let history = History::new(node);
+        let window = MetricsWindow::default();
+        let history = NodeHistory::new(node);
         Self { window, history }
     }
 
@@ -28,17 +28,17 @@ impl Monitor {
     pub fn observe(
         &mut self,
         second: u64,
-        metrics: Figures,
-    ) -> (Arc<Figures>, Report, Vec<HintChange>) {
+        metrics: IntervalMetrics,
+    ) -> (Arc<IntervalMetrics>, MetricsReport, Vec<HintChange>) {
         self.history.set_node_count(metrics.cluster.nodes as usize);
         self.history.observe_background(second, &metrics.background);
         let changes = self
             .history
-            .observe(second, metrics.at_ms, self.window.add(metrics));
+            .observe(second, metrics.end_ms, self.window.add(metrics));
         let report = self.history.report();
         let latest = self.window.latest_mut();
         let annotated = Arc::make_mut(latest);
-        annotated.hints = self.history.hints().cloned().collect();
+        annotated.hints = self.history.active_hints().cloned().collect();
         annotated.disk = report.figures.disk;
         (Arc::clone(latest), report, changes)
     }
@@ -47,21 +47,21 @@ impl Monitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::BackgroundFigures;
+    use crate::BackgroundWorkMetrics;
 
     /// Returns the messages of the hints that begin or end within ten minutes. `backlog_mb` gives
     /// the backlog at each second.
-    fn hints/*>hint_messages*/(backlog_mb: fn(u64) -> u64) -> Vec<String> {
-        let mut monitor = Monitor::new(3);
+    fn hint_messages(backlog_mb: fn(u64) -> u64) -> Vec<String> {
+        let mut monitor = NodeMonitor::new(3);
         let changes = (0..600).flat_map(|second| {
-            let background = vec![BackgroundFigures {
+            let background = vec![BackgroundWorkMetrics {
                 kind: "compaction",
                 backlog_bytes: backlog_mb(second) * 1_000_000,
-                ..BackgroundFigures::default()
+                ..BackgroundWorkMetrics::default()
             }];
-            let metrics = Figures {
+            let metrics = IntervalMetrics {
                 background,
-                ..Figures::default()
+                ..IntervalMetrics::default()
             };
             monitor.observe(second, metrics).2
         });
@@ -71,14 +71,16 @@ mod tests {
 
     #[test]
     fn a_backlog_that_grows_for_minutes_is_named() {
-        let expected =
-            "node 3: background work (compaction) is falling behind; its backlog has grown for 5 minutes to 300 MB";
-        assert_eq!(hints(|second| second + second % 20 * 50), [expected]);
+        let expected = "node 3: background work (compaction) is falling behind; its backlog has grown for 5 minutes to 300 MB";
+        assert_eq!(
+            hint_messages(|second| second + second % 20 * 50),
+            [expected]
+        );
     }
 
     #[test]
-    fn bursts_and_a_level_backlog_are_no_trouble/*>bursts_and_a_constant_backlog_give_no_hint*/() {
-        assert_eq!(hints(|second| second % 200 * 50), [""; 0]);
-        assert_eq!(hints(|second| 5_000 + second / 60), [""; 0]);
+    fn bursts_and_a_constant_backlog_give_no_hint() {
+        assert_eq!(hint_messages(|second| second % 200 * 50), [""; 0]);
+        assert_eq!(hint_messages(|second| 5_000 + second / 60), [""; 0]);
     }
 }

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 /// The time constant with which a row's past activity decays.
-const MEMORY_SECONDS/*>ACTIVITY_DECAY_SECONDS*/: f64 = 60.0;
+const ACTIVITY_DECAY_SECONDS: f64 = 60.0;
 /// The factor by which a row must exceed a named row to displace it. Each displacement starts a new
 /// Prometheus series, so it should be rare.
-const LEAD/*>NAMED_ROW_WEIGHT*/: f64 = 1.25;
+const NAMED_ROW_WEIGHT: f64 = 1.25;
 /// The number of rows whose activity is tracked, as a multiple of the number of named rows.
-const REMEMBERED/*>TRACKED_ROWS_FACTOR*/: usize = 4;
+const TRACKED_ROWS_FACTOR: usize = 4;
 
 /// Selects the top rows by size and recent activity, and favours the rows that it selected last
 /// time.
@@ -17,11 +17,11 @@ pub struct Ranking<K> {
     /// The number of rows to select.
     named_max: usize,
     /// Each tracked row's decayed activity, and whether the row was selected last time.
-    known/*>tracked*/: HashMap<K, (f64, bool)>,
+    tracked: HashMap<K, (f64, bool)>,
 }
 
 /// A row that competes in a [`Ranking`]. Its score is its size plus its recent activity.
-pub struct Ranked/*>RankingCandidate*/<K, T> {
+pub struct RankingCandidate<K, T> {
     /// The identity of the row across intervals.
     pub key: K,
     pub size: f64,
@@ -30,7 +30,7 @@ pub struct Ranked/*>RankingCandidate*/<K, T> {
     pub row: T,
 }
 
-impl<K: Clone + Ord + Hash, T> Ranked<K, T> {
+impl<K: Clone + Ord + Hash, T> RankingCandidate<K, T> {
     /// Orders two candidates by weighted size, largest first. Ties go to the higher weight, and
     /// then to the lower key.
     fn compare_weighted(&self, weight: f64, other: &Self, other_weight: f64) -> std::cmp::Ordering {
@@ -44,7 +44,7 @@ impl<K: Clone + Ord + Hash> Ranking<K> {
     pub fn new(named_max: usize) -> Self {
         Self {
             named_max,
-            known: HashMap::new(),
+            tracked: HashMap::new(),
         }
     }
 
@@ -53,25 +53,33 @@ impl<K: Clone + Ord + Hash> Ranking<K> {
     pub fn split<T>(
         &mut self,
         elapsed_seconds: f64,
-        rows: impl Iterator<Item = Ranked<K, T>>,
+        rows: impl Iterator<Item = RankingCandidate<K, T>>,
     ) -> (Vec<T>, Vec<T>) {
-        let decay = (-elapsed_seconds / MEMORY_SECONDS).exp();
+        let decay = (-elapsed_seconds / ACTIVITY_DECAY_SECONDS).exp();
         let rows = rows.map(|mut row| {
-            let (past_activity, was_named) = self.known.get(&row.key).copied().unwrap_or_default();
+            let (past_activity, was_named) =
+                self.tracked.get(&row.key).copied().unwrap_or_default();
             row.activity += past_activity * decay;
             row.size += row.activity;
-            (row, if was_named { LEAD } else { 1.0 })
+            (row, if was_named { NAMED_ROW_WEIGHT } else { 1.0 })
         });
         let mut rows: Vec<_> = rows.collect();
-        rows.sort_unstable_by(|(a, a_weight), (b, b_weight)| a.compare_weighted(*a_weight, b, *b_weight));
-        let tracked = rows.iter().take(REMEMBERED * self.named_max).enumerate();
+        rows.sort_unstable_by(|(a, a_weight), (b, b_weight)| {
+            a.compare_weighted(*a_weight, b, *b_weight)
+        });
+        let tracked = rows
+            .iter()
+            .take(TRACKED_ROWS_FACTOR * self.named_max)
+            .enumerate();
         let tracked = tracked
             .map(|(rank, (row, _))| (row.key.clone(), (row.activity, rank < self.named_max)));
-        self.known = tracked.collect();
+        self.tracked = tracked.collect();
         let rest = rows.split_off(self.named_max.min(rows.len()));
         // The weights only decide which rows are selected, not their order.
         rows.sort_by(|(a, _), (b, _)| a.compare_weighted(1.0, b, 1.0));
-        let into_rows = |rows: Vec<(Ranked<K, T>, f64)>| rows.into_iter().map(|(r, _)| r.row).collect();
+        let into_rows = |rows: Vec<(RankingCandidate<K, T>, f64)>| {
+            rows.into_iter().map(|(r, _)| r.row).collect()
+        };
         (into_rows(rows), into_rows(rest))
     }
 }
@@ -84,7 +92,7 @@ mod tests {
     /// index.
     #[track_caller]
     fn check(ranking: &mut Ranking<usize>, rows: &[(u32, u32)], expected: &[usize]) {
-        let ranked = rows.iter().enumerate().map(|(key, row)| Ranked {
+        let ranked = rows.iter().enumerate().map(|(key, row)| RankingCandidate {
             key,
             size: row.0.into(),
             activity: row.1.into(),
@@ -105,6 +113,6 @@ mod tests {
         // A busy row stays selected through an idle second.
         check(ranking, &[(130, 0), (100, 0), (0, 0)], &[2, 0]);
         check(ranking, &[(0, 0); 10_000], &[2, 0]);
-        assert_eq!(ranking.known.len(), 2 * REMEMBERED);
+        assert_eq!(ranking.tracked.len(), 2 * TRACKED_ROWS_FACTOR);
     }
 }

@@ -2,50 +2,50 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mirror::Mirror;
+use crate::mirror::MirrorMetrics;
 
 /// A node's rates and latencies over about the last ten seconds, with its current disk usage and
-/// lags. The fields marked as derived are filled in by [`crate::Monitor`].
+/// lags. The fields marked as derived are filled in by [`crate::NodeMonitor`].
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RecentFigures/*>RecentMetrics*/ {
-    pub cores: Vec<Core>,
+pub struct RecentMetrics {
+    pub cores: Vec<CoreUtilization>,
     /// The rate of bytes from producers. Replication is not included.
     pub in_bytes_per_second: u64,
     pub in_records_per_second: u64,
     /// The rate of bytes to consumers.
     pub out_bytes_per_second: u64,
     /// The total latency of produce requests.
-    pub produce: Timing,
-    pub phases: Phases,
+    pub produce: LatencyPercentiles,
+    pub phases: ProducePhaseLatencies,
     /// The slowest produce requests, slowest first, and at most one from each second.
     pub slowest_produces: Vec<SlowProduce>,
     /// The latency of journal flushes.
-    pub flush: Timing,
+    pub flush: LatencyPercentiles,
     pub flush_mean_us: u64,
     /// The median flush latency while the disk was not slow (derived).
     pub usual_flush_us: Option<u64>,
-    pub disk: Disk,
+    pub disk: DiskSpaceMetrics,
     pub topics: Vec<TopicLoad>,
     /// The consumer groups that this node coordinates.
-    pub groups: Vec<Group>,
-    pub clients: Vec<Client>,
-    pub mirrors: Vec<Mirror>,
+    pub groups: Vec<ConsumerGroupMetrics>,
+    pub clients: Vec<ClientRates>,
+    pub mirrors: Vec<MirrorMetrics>,
 }
 
 /// The recent utilization of one core, and its main cause.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Core/*>CoreUtilization*/ {
+pub struct CoreUtilization {
     pub busy_percent: u8,
     /// The topic that caused the most work, or `None` if no topic had traffic.
-    pub busiest: Option<Busiest>,
+    pub busiest: Option<BusiestTopic>,
 }
 
 /// The topic that causes the most work on a core.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Busiest/*>BusiestTopic*/ {
+pub struct BusiestTopic {
     pub topic: String,
     /// The partition that causes more than two thirds of the topic's work on the core, if there is
     /// one.
@@ -55,13 +55,13 @@ pub struct Busiest/*>BusiestTopic*/ {
     pub percent: u8,
     /// The share of `partition` in the topic's writes. Set only if this node leads the partition,
     /// and has replicas of several other partitions of the topic to compare it with.
-    pub skew: Option<Skew>,
+    pub skew: Option<PartitionSkew>,
 }
 
 /// The write rate of one partition, compared with its topic.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Skew/*>PartitionSkew*/ {
+pub struct PartitionSkew {
     pub in_bytes_per_second: u64,
     /// The partition's share of the bytes written to all replicas of its topic on this node.
     pub percent: u8,
@@ -85,17 +85,17 @@ pub struct SlowProduce {
 /// The median and the 99th percentile of an operation's latency.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Timing/*>LatencyPercentiles*/ {
+pub struct LatencyPercentiles {
     /// The number of measurements. The percentiles are meaningless if it is 0.
     pub count: u64,
     pub p50_us: u64,
     pub p99_us: u64,
 }
 
-/// The 99th percentile of the time that produce requests spend in each [`crate::Phase`].
+/// The 99th percentile of the time that produce requests spend in each [`crate::RequestPhase`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Phases/*>ProducePhaseLatencies*/ {
+pub struct ProducePhaseLatencies {
     pub queue_us: u64,
     /// The time until the core that owns the partition has appended the batch.
     pub hop_us: u64,
@@ -107,7 +107,7 @@ pub struct Phases/*>ProducePhaseLatencies*/ {
 /// The size and free space of the file system that holds a node's data directory.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Disk/*>DiskSpaceMetrics*/ {
+pub struct DiskSpaceMetrics {
     /// The size of the file system, or 0 if it is not known yet.
     pub total_bytes: u64,
     pub free_bytes: u64,
@@ -137,7 +137,7 @@ pub struct TopicLoad {
 /// The lag and commit activity of a consumer group or share group.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Group/*>ConsumerGroupMetrics*/ {
+pub struct ConsumerGroupMetrics {
     pub id: String,
     /// The number of members, or `None` for a share group.
     pub members: Option<u32>,
@@ -165,7 +165,7 @@ pub struct Group/*>ConsumerGroupMetrics*/ {
 /// principal.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Client/*>ClientRates*/ {
+pub struct ClientRates {
     pub id: String,
     pub principal: String,
     /// The IP address of one of the client's connections.
@@ -186,17 +186,17 @@ fn is_zero(rate: &u64) -> bool {
 }
 
 /// The number of slow produce requests that a report or status lists.
-const SLOWEST_MAX/*>SLOWEST_PRODUCES_MAX*/: usize = 3;
+const SLOWEST_PRODUCES_MAX: usize = 3;
 
-/// Returns up to [`SLOWEST_MAX`] of the requests, slowest first.
-pub(crate) fn slowest/*>select_slowest*/(requests: impl Iterator<Item = SlowProduce>) -> Vec<SlowProduce> {
+/// Returns up to [`SLOWEST_PRODUCES_MAX`] of the requests, slowest first.
+pub(crate) fn select_slowest(requests: impl Iterator<Item = SlowProduce>) -> Vec<SlowProduce> {
     let mut requests = Vec::from_iter(requests);
     requests.sort_by_key(|request| std::cmp::Reverse(request.total_us));
-    requests.truncate(SLOWEST_MAX);
+    requests.truncate(SLOWEST_PRODUCES_MAX);
     requests
 }
 
-impl Disk {
+impl DiskSpaceMetrics {
     /// Returns the free space above the reserve, which records may still use.
     pub fn usable_bytes(&self) -> u64 {
         self.free_bytes.saturating_sub(self.reserve_bytes)
@@ -210,9 +210,9 @@ impl Disk {
     }
 }
 
-impl Client {
+impl ClientRates {
     /// Returns the mean size of the client's produce requests, or `None` if it sends none.
-    pub fn produce_bytes/*>mean_produce_bytes*/(&self) -> Option<u64> {
+    pub fn mean_produce_bytes(&self) -> Option<u64> {
         self.in_bytes_per_second
             .checked_div(self.produces_per_second)
     }

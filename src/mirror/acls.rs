@@ -2,25 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{MirrorTarget, Role};
+use corelog_base::{MirrorRole, MirrorTarget};
 use corelog_client::{
     Acl, AclOperation, AclPattern, AclPermission, AclResource, Client, Error as ClientError,
-    Kind as ClientKind,
+    ErrorKind as ClientKind,
 };
 use corelog_wire::kafka::ErrorCode;
 
-use crate::groups::{Side, list_groups};
+use crate::groups::{ClusterSide, list_groups};
 use crate::permissions::{AclIndex, EVERYONE};
-use crate::{Error, Note, Sides};
+use crate::{ClusterPair, Error, TopicNote};
 
 /// The number of consecutive listings that must lack an ACL before it counts as deleted. A single
 /// listing may come from a lagging broker.
 const ABSENCES_MIN: u8 = 2;
-const ACLS_AT_ONCE/*>ACLS_PER_REQUEST_MAX*/: usize = 500;
+const ACLS_PER_REQUEST_MAX: usize = 500;
 
 /// The users and ACLs in which the clusters differ, as text for `mirror status`.
 #[derive(Clone, Default)]
-pub(crate) struct Access/*>AccessReport*/ {
+pub(crate) struct AccessReport {
     /// The SCRAM users that only the source has.
     pub missing_users: Vec<String>,
     /// The source's ACLs that were deliberately not added at the destination.
@@ -35,14 +35,14 @@ pub(crate) struct Access/*>AccessReport*/ {
 pub(crate) struct AclFollower {
     /// The ACLs seen at the source, except for possible fences. Each has the number of consecutive
     /// recent listings that lacked it.
-    seen/*>absence_counts*/: BTreeMap<Acl, u8>,
+    absence_counts: BTreeMap<Acl, u8>,
     /// The restrictions that the last round skipped to protect moved applications. They remain
     /// skipped while a moved group restarts and has no members.
-    spared/*>skipped_restrictions*/: BTreeSet<Acl>,
+    skipped_restrictions: BTreeSet<Acl>,
 }
 
 /// The ACLs of both clusters and the destination's mirror targets, as one round read them.
-struct Listings/*>AclListings*/ {
+struct AclListings {
     source: BTreeSet<Acl>,
     destination: BTreeSet<Acl>,
     /// The mirror targets by topic name. They were read after the source's ACLs.
@@ -51,7 +51,7 @@ struct Listings/*>AclListings*/ {
 
 /// The ACL changes that one round makes at the destination, and those that it only reports.
 #[derive(Default, PartialEq, Debug)]
-struct Plan/*>AclSyncPlan*/ {
+struct AclSyncPlan {
     add: Vec<Acl>,
     remove: Vec<Acl>,
     /// The source's ACLs that are not added. They may be part of a fence, or concern an application
@@ -63,14 +63,14 @@ struct Plan/*>AclSyncPlan*/ {
 
 /// An operation on the destination's ACLs.
 #[derive(Clone, Copy)]
-enum Change/*>AclChange*/ {
+enum AclChange {
     Add,
     Remove,
 }
 
-impl Access {
+impl AccessReport {
     /// Creates a report of the users that the destination lacks. A failure becomes a warning.
-    pub(crate) async fn of_users/*>compare_users*/(sides: &Sides) -> Self {
+    pub(crate) async fn compare_users(sides: &ClusterPair) -> Self {
         let mut access = Self::default();
         match missing_users(sides).await {
             Ok(users) => access.missing_users = users,
@@ -81,18 +81,18 @@ impl Access {
 }
 
 /// Returns the names of the SCRAM users that only the source has.
-async fn missing_users(sides: &Sides) -> Result<Vec<String>, Error> {
+async fn missing_users(sides: &ClusterPair) -> Result<Vec<String>, Error> {
     let source_users = match sides.source.users().await {
         Ok(users) => users,
         Err(error) if error.kind == ClientKind::Unsupported => Vec::new(),
         // Without this permission, ListGroups silently omits groups. So warn about them here.
         Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            return Err(Error::of(
+            return Err(Error::from_client(
                 error,
                 "users and groups may be missing: allow Describe on the source cluster",
             ));
         }
-        Err(error) => return Err(Error::of(error, "list the source's users")),
+        Err(error) => return Err(Error::from_client(error, "list the source's users")),
     };
     if source_users.is_empty() {
         return Ok(Vec::new());
@@ -101,8 +101,11 @@ async fn missing_users(sides: &Sides) -> Result<Vec<String>, Error> {
         .destination
         .users()
         .await
-        .map_err(|error| Error::of(error, "list the destination's users"))?;
-    let destination_users: BTreeSet<_> = destination_users.into_iter().map(|user| user.name).collect();
+        .map_err(|error| Error::from_client(error, "list the destination's users"))?;
+    let destination_users: BTreeSet<_> = destination_users
+        .into_iter()
+        .map(|user| user.name)
+        .collect();
     Ok(source_users
         .into_iter()
         .map(|user| user.name)
@@ -113,16 +116,21 @@ async fn missing_users(sides: &Sides) -> Result<Vec<String>, Error> {
 impl AclFollower {
     /// Lists the ACLs of both clusters, updates the destination, and adds the remaining differences
     /// to `access`. A failed listing changes neither the destination nor this state.
-    pub(crate) async fn round/*>run_round*/(&mut self, sides: &Sides, access: &mut Access) -> Result<(), Error> {
+    pub(crate) async fn run_round(
+        &mut self,
+        sides: &ClusterPair,
+        access: &mut AccessReport,
+    ) -> Result<(), Error> {
         let source = sides
             .source
             .acls()
             .await
-            .map_err(|error| Error::of(error, "--acls: list the source's ACLs"))?;
-        let failed = |error| Error::of(error, "--acls: list or change the destination's ACLs");
+            .map_err(|error| Error::from_client(error, "--acls: list the source's ACLs"))?;
+        let failed =
+            |error| Error::from_client(error, "--acls: list or change the destination's ACLs");
         let destination = sides.destination.acls().await.map_err(failed)?;
         let topics = sides.destination.mirrored_topics().await.map_err(failed)?;
-        let listings = Listings {
+        let listings = AclListings {
             source: source.into_iter().collect(),
             destination: destination.into_iter().collect(),
             targets: topics
@@ -134,12 +142,12 @@ impl AclFollower {
         let mut moved = BTreeSet::new();
         let mut listing_failures = Vec::new();
         if plan.restrictions().next().is_some() {
-            let side = Side::new(&sides.destination, "destination");
+            let side = ClusterSide::new(&sides.destination, "destination");
             let mut groups = list_groups(&side, &mut listing_failures).await?;
             groups.retain(|group| !["Empty", "Dead"].contains(&group.state.as_str()));
             moved = listings.moved_principals(groups.iter().map(|group| group.id.as_str()));
         }
-        self.spare(&mut plan, &moved);
+        self.protect_moved_applications(&mut plan, &moved);
         // If the list of groups is incomplete, any owner of a group may have moved unnoticed.
         if let Some(failure) = listing_failures.first()
             && plan.postpone(&listings.group_owners()) > 0
@@ -147,21 +155,23 @@ impl AclFollower {
             let warning = format!("--acls postpones restrictions for users of groups: {failure}");
             access.warnings.push(warning);
         }
-        for principal in BTreeSet::from_iter(self.spared.iter().map(|acl| &acl.principal)) {
+        for principal in
+            BTreeSet::from_iter(self.skipped_restrictions.iter().map(|acl| &acl.principal))
+        {
             access.warnings.push(format!(
                 "the source has restricted {principal}, but --acls doesn't follow that, because applications that have moved may need these ACLs. To restrict it at the destination too, use 'corelog acl'"
             ));
         }
-        access.missing_acls = plan.withheld.iter().map(words).collect();
-        access.extra_acls = plan.extra.iter().map(words).collect();
+        access.missing_acls = plan.withheld.iter().map(format_acl).collect();
+        access.extra_acls = plan.extra.iter().map(format_acl).collect();
         // Restrictions come first. If one is refused, skip the changes that allow more on that type
         // of resource.
         let mut blocked = BTreeSet::new();
         for (change, acls, permission, forbids) in [
-            (Change::Add, &plan.add, AclPermission::Deny, true),
-            (Change::Remove, &plan.remove, AclPermission::Allow, true),
-            (Change::Add, &plan.add, AclPermission::Allow, false),
-            (Change::Remove, &plan.remove, AclPermission::Deny, false),
+            (AclChange::Add, &plan.add, AclPermission::Deny, true),
+            (AclChange::Remove, &plan.remove, AclPermission::Allow, true),
+            (AclChange::Add, &plan.add, AclPermission::Allow, false),
+            (AclChange::Remove, &plan.remove, AclPermission::Deny, false),
         ] {
             let mut acls = acls.clone();
             acls.retain(|acl| {
@@ -175,7 +185,7 @@ impl AclFollower {
                 blocked.extend(forbids.then_some(acl.resource));
                 access.warnings.push(format!(
                     "the destination refuses the ACL '{}': {error}",
-                    words(&acl)
+                    format_acl(&acl)
                 ));
             }
         }
@@ -183,32 +193,35 @@ impl AclFollower {
     }
 
     /// Updates the absence counts from new listings, and plans the changes at the destination.
-    fn plan(&mut self, listings: &Listings) -> Plan {
-        let Listings {
+    fn plan(&mut self, listings: &AclListings) -> AclSyncPlan {
+        let AclListings {
             source,
             destination,
             ..
         } = listings;
-        let mut plan = Plan::default();
-        self.seen.retain(|acl, absences| {
+        let mut plan = AclSyncPlan::default();
+        self.absence_counts.retain(|acl, absences| {
             *absences = if source.contains(acl) {
                 0
             } else {
                 absences.saturating_add(1)
             };
-            destination.contains(acl) && !listings.is_of_promoted(acl)
+            destination.contains(acl) && !listings.names_promoted_topic(acl)
         });
-        for acl in source.iter().filter(|acl| !listings.is_of_promoted(acl)) {
+        for acl in source
+            .iter()
+            .filter(|acl| !listings.names_promoted_topic(acl))
+        {
             let missing = (!destination.contains(acl)).then(|| acl.clone());
             if !listings.may_be_fence(acl) {
-                self.seen.insert(acl.clone(), 0);
+                self.absence_counts.insert(acl.clone(), 0);
                 plan.add.extend(missing);
-            } else if !listings.is_noted(acl) {
+            } else if !listings.is_recorded_fence(acl) {
                 plan.withheld.extend(missing);
             }
         }
         for acl in destination.difference(source) {
-            match self.seen.get(acl) {
+            match self.absence_counts.get(acl) {
                 Some(absences) if *absences >= ABSENCES_MIN => plan.remove.push(acl.clone()),
                 Some(_) => {}
                 // This process has not tracked the ACL at the source, so it never removes it.
@@ -220,20 +233,21 @@ impl AclFollower {
 
     /// Removes the changes from the plan that would lock out the `moved` principals. Operators lock
     /// a moved application out of the source, so that it can't return by mistake.
-    fn spare/*>protect_moved_applications*/(&mut self, plan: &mut Plan, moved: &BTreeSet<String>) {
-        let is_spared = |acl: &&Acl| self.spared.contains(*acl) || may_concern(acl, moved);
-        self.spared = plan.restrictions().filter(is_spared).cloned().collect();
-        plan.withhold(&self.spared);
+    fn protect_moved_applications(&mut self, plan: &mut AclSyncPlan, moved: &BTreeSet<String>) {
+        let is_spared =
+            |acl: &&Acl| self.skipped_restrictions.contains(*acl) || may_affect(acl, moved);
+        self.skipped_restrictions = plan.restrictions().filter(is_spared).cloned().collect();
+        plan.withhold(&self.skipped_restrictions);
     }
 }
 
-impl Plan {
+impl AclSyncPlan {
     /// Removes the restrictions that may affect these principals, for this round only. Returns
     /// their number.
     fn postpone(&mut self, principals: &BTreeSet<String>) -> usize {
         let concerned = self
             .restrictions()
-            .filter(|acl| may_concern(acl, principals));
+            .filter(|acl| may_affect(acl, principals));
         let postponed: BTreeSet<Acl> = concerned.cloned().collect();
         self.withhold(&postponed);
         postponed.len()
@@ -282,17 +296,17 @@ impl Plan {
     }
 }
 
-impl Listings {
+impl AclListings {
     /// Returns the principals whose applications may have moved to the destination. Its ACLs allow
     /// them to use a promoted topic, or one of `groups`, which have members there.
     fn moved_principals<'a>(&'a self, groups: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
-        let acls = AclIndex::of(self.destination.iter().cloned());
+        let acls = AclIndex::new(self.destination.iter().cloned());
         let promoted = self
             .targets
             .iter()
-            .filter(|(_, target)| target.role != Role::Mirror);
-        let topics = promoted.map(|(name, _)| acls.on(AclResource::Topic, name));
-        let groups = groups.map(|group| acls.on(AclResource::Group, group));
+            .filter(|(_, target)| target.role != MirrorRole::Mirror);
+        let topics = promoted.map(|(name, _)| acls.for_resource(AclResource::Topic, name));
+        let groups = groups.map(|group| acls.for_resource(AclResource::Group, group));
         let mut moved = BTreeSet::new();
         for resource in topics.chain(groups) {
             for operation in [AclOperation::Read, AclOperation::Write] {
@@ -312,14 +326,14 @@ impl Listings {
     }
 
     /// Returns the mirror target of the ACL's topic, if the ACL names exactly one topic.
-    fn target/*>topic_target*/(&self, acl: &Acl) -> Option<&MirrorTarget> {
+    fn topic_target(&self, acl: &Acl) -> Option<&MirrorTarget> {
         self.targets.get(&acl.name).filter(|_| names_one_topic(acl))
     }
 
     /// Returns whether the ACL names a promoted topic, whose ACLs no longer follow the source.
-    fn is_of_promoted/*>names_promoted_topic*/(&self, acl: &Acl) -> bool {
-        self.target(acl)
-            .is_some_and(|target| target.role != Role::Mirror)
+    fn names_promoted_topic(&self, acl: &Acl) -> bool {
+        self.topic_target(acl)
+            .is_some_and(|target| target.role != MirrorRole::Mirror)
     }
 
     /// Returns whether an ACL of the source may be part of a promotion's fence.
@@ -330,18 +344,22 @@ impl Listings {
     fn may_be_fence(&self, acl: &Acl) -> bool {
         let denies_write =
             acl.permission == AclPermission::Deny && acl.operation == AclOperation::Write;
-        let is_untouched = self.target(acl).is_some_and(|target| target.revision == 1);
+        let is_untouched = self
+            .topic_target(acl)
+            .is_some_and(|target| target.revision == 1);
         denies_write && names_one_topic(acl) && acl.host == "*" && !is_untouched
     }
 
     /// Returns whether the note of the ACL's topic lists its principal as fenced.
-    fn is_noted/*>is_recorded_fence*/(&self, acl: &Acl) -> bool {
-        let note = self.target(acl).and_then(|target| Note::of(target).ok());
+    fn is_recorded_fence(&self, acl: &Acl) -> bool {
+        let note = self
+            .topic_target(acl)
+            .and_then(|target| TopicNote::from_target(target).ok());
         note.is_some_and(|note| note.fence.contains(&acl.principal))
     }
 }
 
-impl Change {
+impl AclChange {
     /// Creates or deletes the ACLs, and returns those that were refused individually.
     ///
     /// # Errors
@@ -352,14 +370,14 @@ impl Change {
         acls: &[Acl],
     ) -> Result<Vec<(Acl, ClientError)>, ClientError> {
         let mut refused = Vec::new();
-        for acls in acls.chunks(ACLS_AT_ONCE) {
+        for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
             let (verb, outcomes) = match self {
                 Self::Add => ("added", client.create_acls(acls).await?),
                 Self::Remove => ("removed", client.delete_acls(acls).await?),
             };
             for (acl, outcome) in acls.iter().zip(outcomes) {
                 match outcome {
-                    Ok(()) => tracing::info!("{verb} the ACL '{}'", words(acl)),
+                    Ok(()) => tracing::info!("{verb} the ACL '{}'", format_acl(acl)),
                     Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                         return Err(error);
                     }
@@ -372,7 +390,7 @@ impl Change {
 }
 
 /// Returns whether a change of the ACL may affect one of these principals.
-fn may_concern/*>may_affect*/(acl: &Acl, principals: &BTreeSet<String>) -> bool {
+fn may_affect(acl: &Acl, principals: &BTreeSet<String>) -> bool {
     principals.contains(&acl.principal)
         || (acl.principal == EVERYONE && !principals.is_empty())
         // Any user may have moved, and needs its own groups and transactional ids.
@@ -394,7 +412,7 @@ fn names_one_topic(acl: &Acl) -> bool {
 }
 
 /// Formats an ACL for log lines and `mirror status`.
-fn words/*>format_acl*/(acl: &Acl) -> String {
+fn format_acl(acl: &Acl) -> String {
     let Acl {
         principal,
         name,

@@ -3,29 +3,29 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{MirrorStanding, Offset};
+use corelog_base::{MirrorPartitionStatus, Offset};
 use corelog_client::{
-    Client, Error as ClientError, FoundOffset, Metadata, MirroredTopic, TopicFilter, TopicMetadata,
-    TopicPartition,
+    Client, Error as ClientError, ListedOffset, Metadata, MirroredTopic, TopicFilter,
+    TopicMetadata, TopicPartition,
 };
 use corelog_wire::kafka::ErrorCode;
 
-use crate::record::{Record, is_unchanged, partitions};
-use crate::wait::{Obstacle, Wait};
-use crate::{Error, Kind, Selection};
+use crate::topic_record::{TopicRecord, all_partitions, is_unchanged};
+use crate::wait::{Obstacle, Poller};
+use crate::{Error, ErrorKind, TopicSelection};
 
 /// A value for each partition.
-pub(crate) type Each/*>PerPartition*/<T> = BTreeMap<TopicPartition, T>;
+pub(crate) type PerPartition<T> = BTreeMap<TopicPartition, T>;
 
 /// A client of the source or the destination, whose errors name that cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Cluster/*>ClusterClient*/<'a> {
+pub(crate) struct ClusterClient<'a> {
     pub client: &'a Client,
     /// The cluster's name in messages, such as "source" or "destination".
     pub side: &'static str,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> ClusterClient<'a> {
     pub(crate) fn source(client: &'a Client) -> Self {
         Self {
             client,
@@ -41,14 +41,14 @@ impl<'a> Cluster<'a> {
     }
 
     /// Wraps a client error with the failed `action`, a verb phrase, and this cluster's name.
-    pub(crate) fn failed/*>request_error*/(self, action: &str, error: ClientError) -> Error {
-        Error::of(error, format!("{action} at the {}", self.side))
+    pub(crate) fn request_error(self, action: &str, error: ClientError) -> Error {
+        Error::from_client(error, format!("{action} at the {}", self.side))
     }
 
     /// Lists the topics that have a mirror target, by name.
-    pub(crate) async fn mirrored/*>mirrored_topics*/(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
+    pub(crate) async fn mirrored_topics(self) -> Result<BTreeMap<String, MirroredTopic>, Error> {
         let topics = self.client.mirrored_topics().await;
-        let topics = topics.map_err(|error| self.failed("list the mirrors", error))?;
+        let topics = topics.map_err(|error| self.request_error("list the mirrors", error))?;
         Ok(topics
             .into_iter()
             .map(|topic| (topic.name.clone(), topic))
@@ -60,34 +60,37 @@ impl<'a> Cluster<'a> {
     /// # Errors
     /// `Refused` if a pattern matches no topic. A mistyped name would otherwise leave one topic of
     /// an application in the other cluster.
-    pub(crate) async fn select/*>select_records*/(self, patterns: &[String]) -> Result<Vec<Record>, Error> {
-        let selection = Selection::parse(patterns)?;
-        let mut topics = self.mirrored().await?;
+    pub(crate) async fn select_records(
+        self,
+        patterns: &[String],
+    ) -> Result<Vec<TopicRecord>, Error> {
+        let selection = TopicSelection::parse(patterns)?;
+        let mut topics = self.mirrored_topics().await?;
         for pattern in patterns {
-            let single_pattern = Selection::parse(std::slice::from_ref(pattern))?;
+            let single_pattern = TopicSelection::parse(std::slice::from_ref(pattern))?;
             if !topics.keys().any(|name| single_pattern.matches(name)) {
                 let message = format!(
                     "no mirrored topic matches '{pattern}'. 'corelog mirror status' lists them"
                 );
-                return Err(Error::new(Kind::Refused, message));
+                return Err(Error::new(ErrorKind::Refused, message));
             }
         }
         topics.retain(|name, _| selection.matches(name));
-        topics.into_values().map(Record::of).collect()
+        topics.into_values().map(TopicRecord::decode).collect()
     }
 
     /// Reads this cluster's records of the topics that have the same names as `records`. Topics
     /// without a mirror target are omitted.
-    pub(crate) async fn namesakes/*>read_records_by_name*/(
+    pub(crate) async fn read_records_by_name(
         self,
-        records: &[Record],
-    ) -> Result<BTreeMap<String, Record>, Error> {
-        let mut topics = self.mirrored().await?;
+        records: &[TopicRecord],
+    ) -> Result<BTreeMap<String, TopicRecord>, Error> {
+        let mut topics = self.mirrored_topics().await?;
         let matching = records
             .iter()
             .filter_map(|record| topics.remove_entry(record.name()));
         matching
-            .map(|(name, topic)| Ok((name, Record::of(topic)?)))
+            .map(|(name, topic)| Ok((name, TopicRecord::decode(topic)?)))
             .collect()
     }
 
@@ -95,24 +98,28 @@ impl<'a> Cluster<'a> {
     ///
     /// # Errors
     /// `Refused` if a topic was deleted or recreated.
-    pub(crate) async fn reread/*>reload_records*/(self, records: &[Record]) -> Result<Vec<Record>, Error> {
-        let mut latest = self.namesakes(records).await?;
-        let reload = |record: &Record| {
+    pub(crate) async fn reload_records(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<Vec<TopicRecord>, Error> {
+        let mut latest = self.read_records_by_name(records).await?;
+        let reload = |record: &TopicRecord| {
             let same_topic = latest
                 .remove(record.name())
                 .filter(|latest| latest.topic.id == record.topic.id);
-            same_topic.ok_or_else(|| record.refusal(format_args!("it was deleted at the {}", self.side)))
+            same_topic
+                .ok_or_else(|| record.refusal(format_args!("it was deleted at the {}", self.side)))
         };
         records.iter().map(reload).collect()
     }
 
     /// Fails with `Refused` if a topic's revision or partition count differs from `records`.
-    pub(crate) async fn check_unchanged(self, records: &[Record]) -> Result<(), Error> {
-        if is_unchanged(records, &self.reread(records).await?) {
+    pub(crate) async fn check_unchanged(self, records: &[TopicRecord]) -> Result<(), Error> {
+        if is_unchanged(records, &self.reload_records(records).await?) {
             Ok(())
         } else {
             Err(Error::new(
-                Kind::Refused,
+                ErrorKind::Refused,
                 "another command has changed these topics",
             ))
         }
@@ -122,10 +129,10 @@ impl<'a> Cluster<'a> {
     ///
     /// # Errors
     /// The first change that failed. `records` still reflects the changes that succeeded.
-    pub(crate) async fn change/*>update_records*/(
+    pub(crate) async fn update_records(
         self,
-        records: &mut [Record],
-        edit: impl Fn(&mut Record),
+        records: &mut [TopicRecord],
+        edit: impl Fn(&mut TopicRecord),
     ) -> Result<(), Error> {
         let mut changed = Vec::new();
         let mut changes = Vec::new();
@@ -140,14 +147,14 @@ impl<'a> Cluster<'a> {
         }
         let stored = self.client.alter_mirrors(&changes).await;
         let stored =
-            stored.map_err(|error| self.failed("change the roles of the topics", error))?;
+            stored.map_err(|error| self.request_error("change the roles of the topics", error))?;
         let mut outcome = Ok(());
         for ((record, note), stored) in changed.into_iter().zip(stored) {
             match stored {
                 Ok(target) => (record.topic.target, record.note) = (target, note),
                 Err(error) => {
                     let action = format!("change the role of topic '{}'", record.name());
-                    outcome = outcome.and(Err(self.failed(&action, error)));
+                    outcome = outcome.and(Err(self.request_error(&action, error)));
                 }
             }
         }
@@ -160,20 +167,20 @@ impl<'a> Cluster<'a> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let metadata = self
             .client
-            .metadata_from_all(TopicFilter::Named(&names))
+            .metadata_from_all_brokers(TopicFilter::Named(&names))
             .await;
-        metadata.map_err(|error| self.failed("describe the topics", error))
+        metadata.map_err(|error| self.request_error("describe the topics", error))
     }
 
     /// Reads the metadata of these topics, by name. Topics that don't exist are omitted.
-    pub(crate) async fn topics/*>describe_topics*/(
+    pub(crate) async fn describe_topics(
         self,
-        records: &[Record],
+        records: &[TopicRecord],
     ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
-        let names: Vec<&str> = records.iter().map(Record::name).collect();
+        let names: Vec<&str> = records.iter().map(TopicRecord::name).collect();
         let metadata = self.client.metadata(TopicFilter::Named(&names)).await;
         let mut topics = metadata
-            .map_err(|error| self.failed("describe the topics", error))?
+            .map_err(|error| self.request_error("describe the topics", error))?
             .topics;
         topics.retain(|_, topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         if let Some((name, topic)) = topics.iter().find(|(_, topic)| !topic.error.is_none()) {
@@ -181,22 +188,32 @@ impl<'a> Cluster<'a> {
                 "describe topic '{name}' at the {}: {}",
                 self.side, topic.error
             );
-            return Err(Error::new(Kind::Refused, message));
+            return Err(Error::new(ErrorKind::Refused, message));
         }
         Ok(topics)
     }
 
     /// Reads the mirroring status of each partition of these topics from its leader.
-    pub(crate) async fn standings/*>partition_statuses*/(self, records: &[Record]) -> Result<Each<MirrorStanding>, Error> {
-        let requested = partitions(records);
-        self.complete(&requested, self.client.mirror_standings(&requested).await, Some)
+    pub(crate) async fn partition_statuses(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<PerPartition<MirrorPartitionStatus>, Error> {
+        let requested = all_partitions(records);
+        self.require_all(
+            &requested,
+            self.client.mirror_statuses(&requested).await,
+            Some,
+        )
     }
 
     /// Reads the log end offset of each partition that these topics have in this cluster. There may
     /// be more partitions than `records` count.
-    pub(crate) async fn log_ends(self, records: &[Record]) -> Result<Each<Offset>, Error> {
+    pub(crate) async fn log_ends(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<PerPartition<Offset>, Error> {
         let mut requested = Vec::new();
-        for (name, topic) in self.topics(records).await? {
+        for (name, topic) in self.describe_topics(records).await? {
             requested.extend(
                 topic
                     .partitions
@@ -204,32 +221,36 @@ impl<'a> Cluster<'a> {
                     .map(|index| TopicPartition::new(name.as_str(), *index)),
             );
         }
-        self.complete(
+        self.require_all(
             &requested,
-            self.client.log_ends(&requested).await,
-            |listed: FoundOffset| listed.offset,
+            self.client.log_end_offsets(&requested).await,
+            |listed: ListedOffset| listed.offset,
         )
     }
 
     /// Extracts a value from the response for each requested partition. Fails if a partition has an
     /// error, no response or no value.
-    fn complete/*>require_all*/<A, T>(
+    fn require_all<A, T>(
         self,
         requested: &[TopicPartition],
         responses: impl IntoIterator<Item = (TopicPartition, Result<A, ClientError>)>,
         extract: impl Fn(A) -> Option<T>,
-    ) -> Result<Each<T>, Error> {
-        let mut responses: Each<_> = responses.into_iter().collect();
+    ) -> Result<PerPartition<T>, Error> {
+        let mut responses: PerPartition<_> = responses.into_iter().collect();
         let take_value = |partition: &TopicPartition| {
             let response = responses.remove(partition).transpose();
-            let response = response.map_err(|error| self.failed(&format!("query {partition}"), error))?;
+            let response = response
+                .map_err(|error| self.request_error(&format!("query {partition}"), error))?;
             let missing = || {
                 Error::new(
-                    Kind::Refused,
+                    ErrorKind::Refused,
                     format!("the {}'s response omits {partition}", self.side),
                 )
             };
-            Ok((partition.clone(), response.and_then(&extract).ok_or_else(missing)?))
+            Ok((
+                partition.clone(),
+                response.and_then(&extract).ok_or_else(missing)?,
+            ))
         };
         requested.iter().map(take_value).collect()
     }
@@ -238,18 +259,21 @@ impl<'a> Cluster<'a> {
     /// act on the old role.
     pub(crate) async fn await_roles(
         self,
-        records: &[Record],
-        wait: &mut Wait,
+        records: &[TopicRecord],
+        wait: &mut Poller,
     ) -> Result<(), Error> {
-        while wait.goes_on(self.lacks_role(records)).await? {
+        while wait.is_blocked(self.find_pending_role(records)).await? {
             self.check_unchanged(records).await?;
         }
         Ok(())
     }
 
     /// Describes the first partition that has not yet committed its topic's target role, if any.
-    pub(crate) async fn lacks_role/*>find_pending_role*/(self, records: &[Record]) -> Result<Obstacle, Error> {
-        let statuses = self.standings(records).await?;
+    pub(crate) async fn find_pending_role(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<Obstacle, Error> {
+        let statuses = self.partition_statuses(records).await?;
         for record in records {
             let expected = (record.topic.target.generation, record.role());
             for partition in record.partitions() {

@@ -2,21 +2,21 @@
 
 use std::fmt;
 
-use corelog_base::{MirrorTarget, Role};
+use corelog_base::{MirrorRole, MirrorTarget};
 use corelog_client::{Client, MirroredTopic, TopicPartition};
 use serde::{Deserialize, Serialize};
 
-use crate::Sides;
-use crate::cluster::Cluster;
+use crate::ClusterPair;
+use crate::cluster::ClusterClient;
 
 /// The topics that a comparison covers, and the switch that it prepares.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope/*>ComparisonScope*/<'a> {
-    pub sides: &'a Sides,
+pub(crate) struct ComparisonScope<'a> {
+    pub sides: &'a ClusterPair,
     /// The topics as the destination lists them, sorted by name.
     pub topics: &'a [MirroredTopic],
     /// The patterns that selected these topics. They may also match topics that have no mirror.
-    pub selection: &'a crate::Selection,
+    pub selection: &'a crate::TopicSelection,
     pub direction: SwitchDirection,
     /// The flags of the switch command. `None` in `mirror run`, which prepares no particular
     /// switch.
@@ -48,17 +48,17 @@ pub(crate) struct SwitchFlags<'a> {
 impl SwitchDirection {
     /// Returns whether records are mirrored in this direction, given the target of the
     /// destination's topic.
-    pub(crate) fn carries/*>is_flow_of*/(self, target: &MirrorTarget) -> bool {
+    pub(crate) fn is_flow_of(self, target: &MirrorTarget) -> bool {
         match self {
-            Self::ToDestination => target.role == Role::Mirror,
-            Self::ToSource => target.role != Role::Mirror && target.reverse,
+            Self::ToDestination => target.role == MirrorRole::Mirror,
+            Self::ToSource => target.role != MirrorRole::Mirror && target.reverse,
         }
     }
 
     /// Returns clients of the old and the new primary, in this order.
-    pub(crate) fn clusters/*>primaries*/(self, sides: &Sides) -> (Cluster<'_>, Cluster<'_>) {
-        let source = Cluster::source(&sides.source);
-        let destination = Cluster::destination(&sides.destination);
+    pub(crate) fn primaries(self, sides: &ClusterPair) -> (ClusterClient<'_>, ClusterClient<'_>) {
+        let source = ClusterClient::source(&sides.source);
+        let destination = ClusterClient::destination(&sides.destination);
         match self {
             Self::ToDestination => (source, destination),
             Self::ToSource => (destination, source),
@@ -74,7 +74,7 @@ impl SwitchDirection {
     }
 }
 
-impl Scope<'_> {
+impl ComparisonScope<'_> {
     /// Returns whether the comparison prepares `failback --new-offsets`.
     pub(crate) fn has_new_offsets(&self) -> bool {
         self.switch.is_some_and(|flags| flags.new_offsets)
@@ -180,8 +180,13 @@ impl Difference {
         }
     }
 
-    /// Creates a difference of the kind `Partitions`, whose message starts with the partition.
-    pub(crate) fn of_partition/*>for_partition*/(partition: &TopicPartition, severity: Severity, message: &str) -> Self {
+    /// Creates a difference of the kind `ReversePartitions`, whose message starts with the
+    /// partition.
+    pub(crate) fn for_partition(
+        partition: &TopicPartition,
+        severity: Severity,
+        message: &str,
+    ) -> Self {
         Self::new(
             DifferenceKind::Partitions,
             severity,

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The category of a mirror error.
 #[derive(Clone, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// A request to one of the clusters failed.
     Client(corelog_client::Error),
     /// The state of a cluster doesn't allow the operation.
@@ -18,14 +18,14 @@ pub enum Kind/*>ErrorKind*/ {
 /// A failure of the mirror process or of a mirror command.
 #[derive(Clone, Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// The message, which names the cluster and any known remedy. For a client error, it is the
     /// operation that failed.
     pub context: String,
 }
 
 impl Error {
-    pub(crate) fn new(kind: Kind, context: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ErrorKind, context: impl Into<String>) -> Self {
         Self {
             kind,
             context: context.into(),
@@ -34,20 +34,20 @@ impl Error {
 
     /// Wraps a client error. `context` is a verb phrase that names the cluster, such as "list the
     /// source's groups".
-    pub(crate) fn of/*>from_client*/(error: corelog_client::Error, context: impl Into<String>) -> Self {
-        Self::new(Kind::Client(error), context)
+    pub(crate) fn from_client(error: corelog_client::Error, context: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Client(error), context)
     }
 
     /// Returns whether this is a client error that a retry may resolve.
     pub fn is_retriable(&self) -> bool {
-        matches!(&self.kind, Kind::Client(error) if error.is_retriable())
+        matches!(&self.kind, ErrorKind::Client(error) if error.is_retriable())
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
-            Kind::Client(error) => write!(f, "{}: {error}", self.context),
+            ErrorKind::Client(error) => write!(f, "{}: {error}", self.context),
             _ => f.write_str(&self.context),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! This crate is a client of both clusters, on tokio, and never runs in a broker. It has no storage
 //! of its own: its position is the destination's log end offset, and commands keep their state in a
-//! [`Note`] in the destination's metadata.
+//! [`TopicNote`] in the destination's metadata.
 //!
 //! The *source* and the *destination* keep their names in both directions. A topic's *primary* is
 //! the cluster that accepts its writes, and the other one is its *standby*. A *switch* (promotion,
@@ -10,8 +10,8 @@
 //! back, sends the records of a promoted topic to the source.
 
 mod acls;
-pub mod back/*>reverse*/;
 mod cluster;
+mod cluster_pair;
 mod comparison;
 mod copy;
 mod difference;
@@ -20,19 +20,19 @@ pub mod groups;
 mod note;
 pub mod pair;
 mod permissions;
-mod record/*>topic_record*/;
+pub mod reverse;
 pub mod rules;
 mod run;
 mod selection;
-mod sides/*>cluster_pair*/;
 mod status;
 pub mod switch;
+mod topic_record;
 mod wait;
 
+pub use cluster_pair::ClusterPair;
 pub use difference::{Difference, DifferenceKind, Severity};
-pub use error::{Error, Kind};
-pub use note::{Note, Step};
+pub use error::{Error, ErrorKind};
+pub use note::{SwitchStep, TopicNote};
 pub use run::{RunOptions, run};
-pub use selection::Selection;
-pub use sides::Sides;
-pub use status::{GroupStatus, ReportedDifference, Status, TopicStatus, status};
+pub use selection::TopicSelection;
+pub use status::{GroupStatus, MirrorStatus, ReportedDifference, TopicStatus, status};

@@ -4,17 +4,17 @@ use bytes::Bytes;
 use corelog_base::MirrorTarget;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The state that the mirror commands store in a topic's mirror target. It is JSON, so keys may be
 /// added.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Note/*>TopicNote*/ {
+pub struct TopicNote {
     /// The id of the other cluster.
     pub source_cluster: String,
     /// The progress of an unfinished switch.
-    pub step: Step,
+    pub step: SwitchStep,
     /// The principals to which the fence denies Write at the source. Each has an ACL with the
     /// topic's literal name, for any host.
     pub fence: Vec<String>,
@@ -31,7 +31,7 @@ pub struct Note/*>TopicNote*/ {
 /// The progress of a switch that has started on a topic. A repeated command resumes from here.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Step/*>SwitchStep*/ {
+pub enum SwitchStep {
     /// No switch is in progress.
     #[default]
     None,
@@ -41,15 +41,15 @@ pub enum Step/*>SwitchStep*/ {
     Lifting,
 }
 
-impl Note {
+impl TopicNote {
     /// Decodes the note of a mirror target.
     ///
     /// # Errors
     /// `Refused` if this version cannot read the note.
-    pub fn of/*>from_target*/(target: &MirrorTarget) -> Result<Self, Error> {
+    pub fn from_target(target: &MirrorTarget) -> Result<Self, Error> {
         serde_json::from_slice(&target.note).map_err(|error| {
             let message = format!("read the topic's mirror record: {error}. Use the corelog that wrote it, or a later one");
-            Error::new(Kind::Refused, message)
+            Error::new(ErrorKind::Refused, message)
         })
     }
 

@@ -4,17 +4,17 @@ use std::fmt;
 
 use regex::RegexSet;
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// Patterns of topic names, in which `*` stands for any characters and `?` for one.
 #[derive(Clone, Debug)]
-pub struct Selection/*>TopicSelection*/ {
+pub struct TopicSelection {
     patterns: Vec<String>,
     /// The compiled patterns, in the order of `patterns`.
-    set/*>regexes*/: RegexSet,
+    regexes: RegexSet,
 }
 
-impl Selection {
+impl TopicSelection {
     /// Compiles the patterns. Ignores whitespace around a pattern, and empty patterns beside
     /// others, as in `a, b,`.
     ///
@@ -33,7 +33,7 @@ impl Selection {
                     "{pattern:?} is no pattern of topics: give a name, with * for any characters \
                      and ? for one, such as 'orders-*'. Patterns are not regular expressions"
                 );
-                return Err(Error::new(Kind::Invalid, message));
+                return Err(Error::new(ErrorKind::Invalid, message));
             }
             let expression = pattern
                 .replace('.', r"\.")
@@ -41,13 +41,17 @@ impl Selection {
                 .replace('*', ".*");
             expressions.push(format!("^{expression}$"));
         }
-        let set = RegexSet::new(expressions)
-            .map_err(|error| Error::new(Kind::Invalid, format!("read the patterns: {error}")))?;
-        Ok(Self { patterns, set })
+        let set = RegexSet::new(expressions).map_err(|error| {
+            Error::new(ErrorKind::Invalid, format!("read the patterns: {error}"))
+        })?;
+        Ok(Self {
+            patterns,
+            regexes: set,
+        })
     }
 
     pub fn matches(&self, topic: &str) -> bool {
-        self.set.is_match(topic)
+        self.regexes.is_match(topic)
     }
 
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &str> {
@@ -56,7 +60,7 @@ impl Selection {
 
     /// Returns the first pattern that matches the topic.
     pub(crate) fn first_match(&self, topic: &str) -> Option<&str> {
-        let index = self.set.matches(topic).into_iter().next()?;
+        let index = self.regexes.matches(topic).into_iter().next()?;
         Some(&self.patterns[index])
     }
 
@@ -89,15 +93,16 @@ impl Selection {
 
     /// Returns the patterns that match none of these topics.
     pub fn unmatched(&self, topics: &[&str]) -> Vec<&str> {
-        let mut remaining = Vec::from_iter(self.patterns.iter().map(|pattern| Some(pattern.as_str())));
-        for index in topics.iter().flat_map(|topic| self.set.matches(topic)) {
+        let mut remaining =
+            Vec::from_iter(self.patterns.iter().map(|pattern| Some(pattern.as_str())));
+        for index in topics.iter().flat_map(|topic| self.regexes.matches(topic)) {
             remaining[index] = None;
         }
         remaining.into_iter().flatten().collect()
     }
 }
 
-impl fmt::Display for Selection {
+impl fmt::Display for TopicSelection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'{}'", self.patterns.join("', '"))
     }
@@ -109,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_regular_expression_that_leaves_topics_out_is_named() {
-        let selection = Selection::parse(&["orders.*".into()]).unwrap();
+        let selection = TopicSelection::parse(&["orders.*".into()]).unwrap();
         assert!(selection.warnings(&["orders.us", "other"]).is_empty());
         let warning = selection.warnings(&["orders.us", "orders-eu"]).concat();
         assert!(
@@ -120,13 +125,16 @@ mod tests {
 
     #[test]
     fn a_pattern_covers_the_name_and_a_dot_is_a_dot() {
-        let selection = Selection::parse(&["a.*".into(), "b?".into()]).unwrap();
+        let selection = TopicSelection::parse(&["a.*".into(), "b?".into()]).unwrap();
         let matches =
             ["a.", "a.x", "b1", "ax", "b", "b12", "xb1"].map(|name| selection.matches(name));
         assert_eq!(matches, [true, true, true, false, false, false, false]);
         assert_eq!(selection.unmatched(&["a.x", "c"]), ["b?"]);
         for invalid in ["", "a|b", "^a", "a b"] {
-            assert!(Selection::parse(&[invalid.into()]).is_err(), "{invalid}");
+            assert!(
+                TopicSelection::parse(&[invalid.into()]).is_err(),
+                "{invalid}"
+            );
         }
     }
 }

@@ -5,18 +5,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{CopyState, MirrorReport, MirrorStanding, Role};
+use corelog_base::{MirrorPartitionStatus, MirrorReport, MirrorRole, MirroringState};
 use corelog_client::{Client, MirroredTopic};
 use serde::Serialize;
 
-use crate::comparison::{AgedDifference, Detail, Verdict};
-use crate::groups::Side;
-use crate::record::partitions_of;
-use crate::{Difference, Error, Note, Selection, Step, pair};
+use crate::comparison::{AgedDifference, ComparisonReport, GroupVerdict};
+use crate::groups::ClusterSide;
+use crate::topic_record::partitions_of;
+use crate::{Difference, Error, SwitchStep, TopicNote, TopicSelection, pair};
 
 /// The reason that is shown for a group that is safe to move.
-const EQUAL/*>SAFE_TO_MOVE_REASON*/: &str = "it has no members, and its offsets are equal";
-const OLD_PROCESS/*>OLD_PROCESS_WARNING*/: &str =
+const SAFE_TO_MOVE_REASON: &str = "it has no members, and its offsets are equal";
+const OLD_PROCESS_WARNING: &str =
     "a 'corelog mirror run' of version 0.3.0 compares only the offsets of groups: upgrade it";
 /// The age beyond which a verdict no longer makes a group safe to move: four comparison rounds.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
@@ -24,7 +24,7 @@ const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
 /// The result of `mirror status`. The field names are the keys of `--format json`.
 #[derive(Default, Debug, Serialize)]
 #[non_exhaustive]
-pub struct Status/*>MirrorStatus*/ {
+pub struct MirrorStatus {
     pub topics: Vec<TopicStatus>,
     pub groups: Vec<GroupStatus>,
     /// The differences that `mirror run` last found, the most severe first.
@@ -48,8 +48,8 @@ pub struct TopicStatus {
     pub topic: String,
     /// The name of the target role, or `promoting` until all partitions have become writable.
     pub role: &'static str,
-    /// The state of the worst partition: a [`CopyState`], `silent`, `offline`, or `idle` if there
-    /// is nothing to mirror.
+    /// The state of the worst partition: a [`MirroringState`], `silent`, `offline`, or `idle` if
+    /// there is nothing to mirror.
     pub state: &'static str,
     /// Whether the topic's records are mirrored back to the source.
     pub reverse: bool,
@@ -72,7 +72,7 @@ pub struct GroupStatus {
     pub safe_to_move: bool,
     /// The reason for the value of `safe_to_move`.
     #[serde(rename = "why")]
-    pub why/*>reason*/: String,
+    pub reason: String,
 }
 
 /// A difference that `mirror run` has found.
@@ -87,7 +87,7 @@ pub struct ReportedDifference {
 
 impl ReportedDifference {
     /// Formats the age for an operator, such as "found 5 s ago".
-    pub fn when/*>format_age*/(&self) -> String {
+    pub fn format_age(&self) -> String {
         match self.age_seconds {
             Some(age) => format!("found {age:.0} s ago"),
             None => "on record".to_owned(),
@@ -100,15 +100,19 @@ impl ReportedDifference {
 ///
 /// # Errors
 /// If the cluster is unreachable, or refuses a request.
-pub async fn status(destination: &Client, selection: Option<&Selection>) -> Result<Status, Error> {
+pub async fn status(
+    destination: &Client,
+    selection: Option<&TopicSelection>,
+) -> Result<MirrorStatus, Error> {
     let topics = destination.mirrored_topics().await;
-    let mut topics = topics.map_err(|error| Error::of(error, "list the destination's mirrors"))?;
+    let mut topics =
+        topics.map_err(|error| Error::from_client(error, "list the destination's mirrors"))?;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
-    let side = Side::new(destination, "destination");
+    let side = ClusterSide::new(destination, "destination");
     let cluster_id = side.metadata(&topics).await?.cluster_id.unwrap_or_default();
     let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
-    let mut statuses = side.standings(&partitions).await?;
-    let views = topics.into_iter().map(|topic| View {
+    let mut statuses = side.partition_statuses(&partitions).await?;
+    let views = topics.into_iter().map(|topic| TopicView {
         partitions: partitions_of(&topic)
             .iter()
             .map(|partition| statuses.remove(partition))
@@ -117,17 +121,17 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
         topic,
     });
     let views: Vec<_> = views.collect();
-    let mut status = summary(&views, &cluster_id);
+    let mut status = summarize(&views, &cluster_id);
     let stored = pair::stored_differences(destination)
         .await
         .unwrap_or_else(|error| {
             status.warnings.insert(error.to_string());
             Vec::new()
         });
-    status.differences = differences(&views, stored);
+    status.differences = merge_differences(&views, stored);
     if let Some(selection) = selection {
         let shown: BTreeSet<_> = status.groups.iter().map(|row| &row.group).collect();
-        let details = views.iter().filter_map(View::detail);
+        let details = views.iter().filter_map(TopicView::comparison_report);
         let compared_groups: BTreeSet<_> = details
             .flat_map(|(detail, _)| detail.groups)
             .map(|verdict| verdict.group)
@@ -139,7 +143,9 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
                     (Some(group), _) if shown.contains(group) => true,
                     (_, Some(topic)) => selection.matches(topic),
                     // A group that could not be read may read any topic.
-                    (group, None) => group.as_ref().is_none_or(|group| !compared_groups.contains(group)),
+                    (group, None) => group
+                        .as_ref()
+                        .is_none_or(|group| !compared_groups.contains(group)),
                 }
             });
     }
@@ -148,9 +154,9 @@ pub async fn status(destination: &Client, selection: Option<&Selection>) -> Resu
 
 /// Merges the differences that the leaders report with the `stored` ones, the most severe first.
 /// Each appears once, with its smallest age.
-fn differences/*>merge_differences*/(views: &[View], stored: Vec<Difference>) -> Vec<ReportedDifference> {
+fn merge_differences(views: &[TopicView], stored: Vec<Difference>) -> Vec<ReportedDifference> {
     let mut by_message: BTreeMap<String, ReportedDifference> = BTreeMap::new();
-    for (detail, since_sent) in views.iter().filter_map(View::detail) {
+    for (detail, since_sent) in views.iter().filter_map(TopicView::comparison_report) {
         for AgedDifference { difference, age_ms } in detail.differences {
             let age = since_sent.saturating_add(Duration::from_millis(age_ms));
             let age_seconds = Some(age.as_secs_f64());
@@ -175,107 +181,125 @@ fn differences/*>merge_differences*/(views: &[View], stored: Vec<Difference>) ->
             });
     }
     let mut merged: Vec<_> = by_message.into_values().collect();
-    merged.sort_by_key(|reported| (Reverse(reported.difference.severity), reported.difference.kind));
+    merged.sort_by_key(|reported| {
+        (
+            Reverse(reported.difference.severity),
+            reported.difference.kind,
+        )
+    });
     merged
 }
 
 /// A topic of the destination, with the status that its leaders returned.
-struct View/*>TopicView*/ {
+struct TopicView {
     topic: MirroredTopic,
     /// The status of each partition, by index. `None` if the partition is offline.
-    partitions: Vec<Option<MirrorStanding>>,
+    partitions: Vec<Option<MirrorPartitionStatus>>,
     /// Whether the topic is in the user's selection.
     is_shown: bool,
 }
 
 /// A partition's mirroring state as `mirror status` shows it, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State/*>PartitionState*/ {
+enum PartitionState {
     /// There is nothing to mirror.
     Idle,
     /// The mirror process reports that it is running or retrying.
-    Going/*>Active*/(CopyState),
+    Active(MirroringState),
     /// No mirror process has reported recently.
     Silent,
     /// The partition's leader didn't respond.
     Offline,
     /// The mirror process has reported a stop, or stranded records.
-    Halted(CopyState),
+    Halted(MirroringState),
 }
 
-impl State {
+impl PartitionState {
     /// Returns the lower-case name that users see.
     fn name(self) -> &'static str {
         match self {
             Self::Idle => "idle",
             Self::Silent => "silent",
             Self::Offline => "offline",
-            Self::Going(state) | Self::Halted(state) => state.name(),
+            Self::Active(state) | Self::Halted(state) => state.name(),
         }
     }
 }
 
-impl View {
+impl TopicView {
     fn is_mirror(&self) -> bool {
-        self.topic.target.role == Role::Mirror
+        self.topic.target.role == MirrorRole::Mirror
     }
 
     /// Returns whether the topic is mirrored in either direction, which needs `mirror run`.
-    fn needs_process/*>needs_mirror_process*/(&self) -> bool {
+    fn needs_mirror_process(&self) -> bool {
         self.is_mirror() || self.topic.target.reverse
     }
 
     /// Returns a partition's state, and a message that may be empty. `partition` is `None` if it is
     /// offline.
-    fn state_of/*>partition_state*/(&self, partition: Option<&MirrorStanding>, cluster_id: &str) -> (State, String) {
+    fn partition_state(
+        &self,
+        partition: Option<&MirrorPartitionStatus>,
+        cluster_id: &str,
+    ) -> (PartitionState, String) {
         let Some(status) = partition else {
-            return (State::Offline, "its leader doesn't answer".to_owned());
+            return (
+                PartitionState::Offline,
+                "its leader doesn't answer".to_owned(),
+            );
         };
         let explain = |report: &MirrorReport| report.explain(self.topic.target.role, cluster_id);
         // A report of a stop or of stranded records never expires.
         let current = status.report.as_ref().filter(|(report, age)| {
-            report.state >= CopyState::Stopped || *age < MirrorReport::SILENCE_MAX
+            report.state >= MirroringState::Stopped || *age < MirrorReport::SILENCE_MAX
         });
         match current.map(|(report, _)| report) {
             // Reverse mirroring that was ended may have left its last report.
-            Some(report) if report.state == CopyState::Stopped && !self.needs_process() => {
-                (State::Idle, String::new())
+            Some(report)
+                if report.state == MirroringState::Stopped && !self.needs_mirror_process() =>
+            {
+                (PartitionState::Idle, String::new())
             }
-            Some(report) if report.state >= CopyState::Stopped => {
-                (State::Halted(report.state), explain(report))
+            Some(report) if report.state >= MirroringState::Stopped => {
+                (PartitionState::Halted(report.state), explain(report))
             }
-            Some(report) if self.needs_process() => (State::Going(report.state), explain(report)),
-            Some(report) if report.state == CopyState::Retrying => (
-                State::Idle,
+            Some(report) if self.needs_mirror_process() => {
+                (PartitionState::Active(report.state), explain(report))
+            }
+            Some(report) if report.state == MirroringState::Retrying => (
+                PartitionState::Idle,
                 format!("stranded records would go unnoticed: {}", explain(report)),
             ),
-            None if self.needs_process() => {
+            None if self.needs_mirror_process() => {
                 let message = "no process reports. Is 'corelog mirror run' running?";
-                (State::Silent, message.to_owned())
+                (PartitionState::Silent, message.to_owned())
             }
-            _ => (State::Idle, String::new()),
+            _ => (PartitionState::Idle, String::new()),
         }
     }
 
     /// Summarizes the topic's partitions as its row in `mirror status`.
-    fn row/*>topic_status*/(&self, cluster_id: &str) -> TopicStatus {
+    fn topic_status(&self, cluster_id: &str) -> TopicStatus {
         let target = &self.topic.target;
         let states = self
             .partitions
             .iter()
-            .map(|status| self.state_of(status.as_ref(), cluster_id))
+            .map(|status| self.partition_state(status.as_ref(), cluster_id))
             .enumerate();
         // `max_by_key` returns the last maximum, so reversing selects the lowest partition index.
         let worst = states
             .rev()
             .max_by_key(|(_, (state, message))| (*state, !message.is_empty()));
-        let (index, (state, message)) = worst.unwrap_or((0, (State::Idle, String::new())));
+        let (index, (state, message)) = worst.unwrap_or((0, (PartitionState::Idle, String::new())));
         let mut messages = Vec::new();
-        match Note::of(target).map(|note| note.step) {
-            Ok(Step::Promoting | Step::Lifting) => {
+        match TopicNote::from_target(target).map(|note| note.step) {
+            Ok(SwitchStep::Promoting | SwitchStep::Lifting) => {
                 messages.push("'mirror promote' has not finished".to_owned())
             }
-            Ok(Step::FailingBack) => messages.push("'mirror failback' has not finished".to_owned()),
+            Ok(SwitchStep::FailingBack) => {
+                messages.push("'mirror failback' has not finished".to_owned())
+            }
             _ => {}
         }
         if !message.is_empty() {
@@ -287,11 +311,12 @@ impl View {
                 .filter_map(|status| status.report.as_ref())
                 .map(|(report, _)| report)
         };
-        let is_running = state == State::Going(CopyState::Running);
-        let is_promoting = target.role == Role::Writable
-            && statuses().any(|status| matches!(status.role, Role::Mirror | Role::Promoting));
+        let is_running = state == PartitionState::Active(MirroringState::Running);
+        let is_promoting = target.role == MirrorRole::Writable
+            && statuses()
+                .any(|status| matches!(status.role, MirrorRole::Mirror | MirrorRole::Promoting));
         let role = if is_promoting {
-            Role::Promoting
+            MirrorRole::Promoting
         } else {
             target.role
         };
@@ -315,20 +340,20 @@ impl View {
 
     /// Returns the last comparison report for the topic's current role, and the time since it was
     /// sent.
-    fn detail/*>comparison_report*/(&self) -> Option<(Detail, Duration)> {
+    fn comparison_report(&self) -> Option<(ComparisonReport, Duration)> {
         let (bytes, age) = self.partitions.first()?.as_ref()?.detail.as_ref()?;
-        let detail: Detail = serde_json::from_slice(bytes).ok()?;
+        let detail: ComparisonReport = serde_json::from_slice(bytes).ok()?;
         (detail.generation == self.topic.target.generation).then_some((detail, *age))
     }
 }
 
 /// Builds the status of topics, groups, users and ACLs. It leaves `differences` empty.
-fn summary/*>summarize*/(views: &[View], cluster_id: &str) -> Status {
-    let mut status = Status::default();
-    let mut groups: BTreeMap<String, Vec<(&View, Verdict)>> = BTreeMap::new();
+fn summarize(views: &[TopicView], cluster_id: &str) -> MirrorStatus {
+    let mut status = MirrorStatus::default();
+    let mut groups: BTreeMap<String, Vec<(&TopicView, GroupVerdict)>> = BTreeMap::new();
     let mut unchecked = Vec::new();
     for view in views {
-        let row = view.row(cluster_id);
+        let row = view.topic_status(cluster_id);
         let name = view.topic.name.as_str();
         let state = row.state;
         if view.is_shown {
@@ -342,15 +367,15 @@ fn summary/*>summarize*/(views: &[View], cluster_id: &str) -> Status {
                 .offline
                 .extend(offline.map(|(index, _)| format!("{name}/{index}")));
         }
-        if !view.needs_process() {
+        if !view.needs_mirror_process() {
             continue;
         }
-        let Some((detail, age)) = view.detail() else {
+        let Some((detail, age)) = view.comparison_report() else {
             unchecked.push(name);
             continue;
         };
         if !detail.is_compared {
-            status.warnings.insert(OLD_PROCESS.to_owned());
+            status.warnings.insert(OLD_PROCESS_WARNING.to_owned());
         }
         let age = age.saturating_add(Duration::from_millis(detail.age_ms));
         let is_stale = age > VERDICT_AGE_MAX;
@@ -361,7 +386,7 @@ fn summary/*>summarize*/(views: &[View], cluster_id: &str) -> Status {
                     "not known: it was last checked {} s ago",
                     age.as_secs()
                 ));
-            } else if state != CopyState::Running.name() {
+            } else if state != MirroringState::Running.name() {
                 verdict.obstacle = Some(format!("the mirror of topic '{name}' is {state}"));
             }
             groups
@@ -377,7 +402,9 @@ fn summary/*>summarize*/(views: &[View], cluster_id: &str) -> Status {
     status.warnings.extend(unchecked_warning(views, &unchecked));
     for (group, verdicts) in groups {
         if verdicts.iter().any(|(view, _)| view.is_shown) {
-            status.groups.push(judged(group, &verdicts, &unchecked));
+            status
+                .groups
+                .push(merge_verdicts(group, &verdicts, &unchecked));
         }
     }
     status
@@ -385,7 +412,7 @@ fn summary/*>summarize*/(views: &[View], cluster_id: &str) -> Status {
 
 /// Returns a warning about the topics that lack a current comparison. It never names a topic
 /// outside the selection.
-fn unchecked_warning(views: &[View], unchecked: &[&str]) -> Option<String> {
+fn unchecked_warning(views: &[TopicView], unchecked: &[&str]) -> Option<String> {
     let unchecked: BTreeSet<&str> = unchecked.iter().copied().collect();
     let mut shown = views
         .iter()
@@ -410,7 +437,11 @@ fn unchecked_warning(views: &[View], unchecked: &[&str]) -> Option<String> {
 
 /// Merges the verdicts of a group's topics, which may come from several processes. `unchecked`
 /// lists the topics that lack a current comparison.
-fn judged/*>merge_verdicts*/(group: String, verdicts: &[(&View, Verdict)], unchecked: &[&str]) -> GroupStatus {
+fn merge_verdicts(
+    group: String,
+    verdicts: &[(&TopicView, GroupVerdict)],
+    unchecked: &[&str],
+) -> GroupStatus {
     // While one of its topics is a mirror, only the move to the destination counts.
     let is_forward = verdicts.iter().any(|(view, _)| view.is_mirror());
     let mut counted = verdicts
@@ -422,14 +453,16 @@ fn judged/*>merge_verdicts*/(group: String, verdicts: &[(&View, Verdict)], unche
         .any(|(_, verdict)| verdict.topics > verdicts.len());
     let (safe_to_move, reason) = match (obstacle, unchecked.first()) {
         (Some(obstacle), _) => (false, obstacle),
-        _ if !reads_more => (true, EQUAL.to_owned()),
+        _ if !reads_more => (true, SAFE_TO_MOVE_REASON.to_owned()),
         (None, Some(topic)) => (
             false,
             format!("not known: it may also read topic '{topic}'"),
         ),
         (None, None) => (
             true,
-            format!("{EQUAL}; it also has offsets in topics that are not being mirrored"),
+            format!(
+                "{SAFE_TO_MOVE_REASON}; it also has offsets in topics that are not being mirrored"
+            ),
         ),
     };
     let direction = if is_forward {
@@ -440,7 +473,7 @@ fn judged/*>merge_verdicts*/(group: String, verdicts: &[(&View, Verdict)], unche
     GroupStatus {
         group,
         safe_to_move,
-        why: format!("{direction}{reason}"),
+        reason: format!("{direction}{reason}"),
     }
 }
 

@@ -5,36 +5,36 @@ use corelog_base::{MirrorTarget, TopicId};
 use super::*;
 
 /// Returns a running mirror, whose only group has offsets in `topic_count` topics.
-fn view(obstacle: Option<&str>, topic_count: usize) -> View {
-    let verdict = Verdict {
+fn view(obstacle: Option<&str>, topic_count: usize) -> TopicView {
+    let verdict = GroupVerdict {
         group: "g".into(),
         obstacle: obstacle.map(str::to_owned),
         topics: topic_count,
     };
-    let detail = Detail {
+    let detail = ComparisonReport {
         generation: 1,
         groups: vec![verdict],
         ..Default::default()
     };
-    let partition = MirrorStanding {
-        role: Role::Mirror,
+    let partition = MirrorPartitionStatus {
+        role: MirrorRole::Mirror,
         report: Some(Default::default()),
         detail: Some((detail.encode(), Duration::ZERO)),
         ..Default::default()
     };
     let target = MirrorTarget {
         revision: 1,
-        role: Role::Mirror,
+        role: MirrorRole::Mirror,
         generation: 1,
         source: TopicId::ZERO,
         reverse: false,
-        note: Note::default().encode(),
+        note: TopicNote::default().encode(),
     };
-    View {
+    TopicView {
         topic: MirroredTopic {
             name: "t".into(),
             id: TopicId::ZERO,
-            partitions: 1,
+            partition_count: 1,
             target,
         },
         partitions: vec![Some(partition)],
@@ -43,10 +43,12 @@ fn view(obstacle: Option<&str>, topic_count: usize) -> View {
 }
 
 /// Applies `change`, and returns the topic's state and lag, and whether the group is safe to move.
-fn after/*>status_after*/(change: impl FnOnce(&mut MirrorStanding)) -> (&'static str, Option<u64>, bool) {
+fn status_after(
+    change: impl FnOnce(&mut MirrorPartitionStatus),
+) -> (&'static str, Option<u64>, bool) {
     let mut view = view(None, 1);
     change(view.partitions[0].as_mut().unwrap());
-    let status = summary(&[view], "b");
+    let status = summarize(&[view], "b");
     (
         status.topics[0].state,
         status.topics[0].lag_records,
@@ -55,31 +57,36 @@ fn after/*>status_after*/(change: impl FnOnce(&mut MirrorStanding)) -> (&'static
 }
 
 #[test]
-fn old_news_is_never_safe/*>a_stale_report_is_never_safe*/() {
+fn a_stale_report_is_never_safe() {
     let old = Duration::from_secs(31);
-    assert_eq!(after(|_| {}), ("running", Some(0), true));
-    assert_eq!(after(|partition| partition.report = None), ("silent", None, false));
+    assert_eq!(status_after(|_| {}), ("running", Some(0), true));
     assert_eq!(
-        after(|partition| partition.report.as_mut().unwrap().1 = old),
+        status_after(|partition| partition.report = None),
         ("silent", None, false)
     );
     assert_eq!(
-        after(|partition| partition.detail.as_mut().unwrap().1 = old),
+        status_after(|partition| partition.report.as_mut().unwrap().1 = old),
+        ("silent", None, false)
+    );
+    assert_eq!(
+        status_after(|partition| partition.detail.as_mut().unwrap().1 = old),
         ("running", Some(0), false)
     );
     assert_eq!(
-        after(|partition| partition.report.as_mut().unwrap().0.state = CopyState::Stopped),
+        status_after(
+            |partition| partition.report.as_mut().unwrap().0.state = MirroringState::Stopped
+        ),
         ("stopped", None, false)
     );
 }
 
 #[test]
 fn a_group_is_judged_also_by_topics_that_are_not_shown() {
-    let is_safe = |other: View| {
-        let status = summary(
+    let is_safe = |other: TopicView| {
+        let status = summarize(
             &[
                 view(None, 2),
-                View {
+                TopicView {
                     is_shown: false,
                     ..other
                 },
@@ -91,7 +98,7 @@ fn a_group_is_judged_also_by_topics_that_are_not_shown() {
     };
     assert!(is_safe(view(None, 2)));
     assert!(!is_safe(view(Some("it lags"), 2)));
-    assert!(!is_safe(View {
+    assert!(!is_safe(TopicView {
         partitions: vec![None],
         ..view(None, 2)
     }));
@@ -101,8 +108,8 @@ fn a_group_is_judged_also_by_topics_that_are_not_shown() {
 fn verdicts_end_with_their_role() {
     let mut view = view(None, 1);
     let target = &mut view.topic.target;
-    (target.role, target.generation, target.reverse) = (Role::Writable, 2, true);
-    let status = summary(&[view], "b");
+    (target.role, target.generation, target.reverse) = (MirrorRole::Writable, 2, true);
+    let status = summarize(&[view], "b");
     assert_eq!(status.topics[0].role, "promoting");
     assert_eq!((status.groups.len(), status.warnings.len()), (0, 1));
 }
@@ -119,7 +126,7 @@ fn a_difference_is_shown_once_with_its_whole_age() {
             difference: difference.clone(),
             age_ms: 2000,
         };
-        let detail = Detail {
+        let detail = ComparisonReport {
             generation: 1,
             differences: vec![aged],
             ..Default::default()
@@ -129,17 +136,21 @@ fn a_difference_is_shown_once_with_its_whole_age() {
             Some((detail.encode(), Duration::from_secs(seconds)));
         view
     });
-    let shown = differences(&views, vec![difference]);
+    let shown = merge_differences(&views, vec![difference]);
     assert_eq!((shown.len(), shown[0].age_seconds), (1, Some(6.0)));
 }
 
 #[test]
-fn a_promoted_topic_whose_source_refuses_says_so/*>a_promoted_topic_reports_that_its_source_refuses*/() {
+fn a_promoted_topic_reports_that_its_source_refuses() {
     let mut view = view(None, 1);
-    view.topic.target.role = Role::Writable;
+    view.topic.target.role = MirrorRole::Writable;
     let partition = view.partitions[0].as_mut().unwrap();
-    partition.report.as_mut().unwrap().0.state = CopyState::Retrying;
-    assert!(view.row("b").message.contains("would go unnoticed"));
+    partition.report.as_mut().unwrap().0.state = MirroringState::Retrying;
+    assert!(
+        view.topic_status("b")
+            .message
+            .contains("would go unnoticed")
+    );
 }
 
 #[test]
@@ -151,8 +162,8 @@ fn a_lost_comparison_is_called_unknown_and_names_only_a_shown_topic() {
         view.partitions[0].as_mut().unwrap().detail = None;
         view
     });
-    let warning = summary(&views, "b").warnings.pop_first().unwrap();
+    let warning = summarize(&views, "b").warnings.pop_first().unwrap();
     assert!(warning.contains("topic 't'. It is unknown"), "{warning}");
-    let warning = summary(&views[..1], "b").warnings.pop_first().unwrap();
+    let warning = summarize(&views[..1], "b").warnings.pop_first().unwrap();
     assert!(!warning.contains("'other'"), "{warning}");
 }

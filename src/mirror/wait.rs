@@ -7,42 +7,42 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The pause between two checks of a condition.
-pub(crate) const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time that a committed metadata change may take to reach all brokers.
-const SPREAD_MAX/*>PROPAGATION_TIMEOUT*/: Duration = Duration::from_secs(60);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The duration beyond which a check, and not the last obstacle, is reported as the cause of a
 /// timeout. A check may wait 5 s by design.
-const SLOW_LOOK/*>SLOW_CHECK_THRESHOLD*/: Duration = Duration::from_secs(6);
-/// The maximum number of futures that [`all`] runs at once.
-const CALLS_MAX/*>CONCURRENT_CALLS_MAX*/: usize = 32;
+const SLOW_CHECK_THRESHOLD: Duration = Duration::from_secs(6);
+/// The maximum number of futures that [`join_bounded`] runs at once.
+const CONCURRENT_CALLS_MAX: usize = 32;
 
 /// The reason why the caller must keep waiting, or `None` once its condition holds.
 pub(crate) type Obstacle = Option<String>;
 
 /// Paces the repeated checks of conditions, within one overall timeout.
-pub(crate) struct Wait/*>Poller*/ {
+pub(crate) struct Poller {
     started: Instant,
     /// The timeout, counted from `started`.
     time_max: Duration,
     /// The result of the last check, which explains a timeout.
-    last/*>last_obstacle*/: Obstacle,
+    last_obstacle: Obstacle,
 }
 
-impl Wait {
-    pub(crate) fn lasting/*>with_timeout*/(time_max: Duration) -> Self {
+impl Poller {
+    pub(crate) fn with_timeout(time_max: Duration) -> Self {
         Self {
             started: Instant::now(),
             time_max,
-            last: None,
+            last_obstacle: None,
         }
     }
 
     /// Creates a poller that waits for a committed metadata change to reach the brokers.
-    pub(crate) fn for_brokers/*>for_propagation*/() -> Self {
-        Self::lasting(SPREAD_MAX)
+    pub(crate) fn for_propagation() -> Self {
+        Self::with_timeout(PROPAGATION_TIMEOUT)
     }
 
     /// Runs `check` once. Returns `false` if the condition holds. After an obstacle or a retriable
@@ -52,45 +52,48 @@ impl Wait {
     ///
     /// # Errors
     /// `TimedOut` at the timeout, or an error of `check` that is not retriable.
-    pub(crate) async fn goes_on/*>is_blocked*/(
+    pub(crate) async fn is_blocked(
         &mut self,
         check: impl Future<Output = Result<Obstacle, Error>>,
     ) -> Result<bool, Error> {
         let remaining = self.time_max.saturating_sub(self.started.elapsed());
         let check_started = Instant::now();
-        self.last = match timeout(remaining, check).await {
+        self.last_obstacle = match timeout(remaining, check).await {
             Ok(Ok(obstacle)) => obstacle,
             Ok(Err(error)) if error.is_retriable() => Some(error.to_string()),
             Ok(Err(error)) => return Err(error),
-            Err(_) if check_started.elapsed() > SLOW_LOOK => {
+            Err(_) if check_started.elapsed() > SLOW_CHECK_THRESHOLD => {
                 let message = format!(
                     "timed out: the clusters have not answered all requests within {:.0?}. Check \
                      their brokers, or raise --timeout",
                     check_started.elapsed()
                 );
-                return Err(Error::new(Kind::TimedOut, message));
+                return Err(Error::new(ErrorKind::TimedOut, message));
             }
-            Err(_) => return Err(self.timed_out()),
+            Err(_) => return Err(self.timeout_error()),
         };
-        if self.last.is_none() {
+        if self.last_obstacle.is_none() {
             return Ok(false);
         }
         if remaining.is_zero() {
-            return Err(self.timed_out());
+            return Err(self.timeout_error());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         Ok(true)
     }
 
-    fn timed_out/*>timeout_error*/(&self) -> Error {
-        let reason = self.last.as_deref().unwrap_or("a broker has not answered");
-        Error::new(Kind::TimedOut, format!("timed out: {reason}"))
+    fn timeout_error(&self) -> Error {
+        let reason = self
+            .last_obstacle
+            .as_deref()
+            .unwrap_or("a broker has not answered");
+        Error::new(ErrorKind::TimedOut, format!("timed out: {reason}"))
     }
 }
 
 /// Runs the futures with bounded concurrency, each to completion even if another fails. Returns the
 /// results in any order, or the first error.
-pub(crate) async fn all/*>join_bounded*/<T, F: Future<Output = Result<T, Error>>>(
+pub(crate) async fn join_bounded<T, F: Future<Output = Result<T, Error>>>(
     calls: impl Iterator<Item = F>,
 ) -> Result<Vec<T>, Error> {
     let mut calls = calls.map(Box::pin).fuse();
@@ -98,7 +101,7 @@ pub(crate) async fn all/*>join_bounded*/<T, F: Future<Output = Result<T, Error>>
     let mut results = Vec::new();
     poll_fn(|context| {
         loop {
-            let free = CALLS_MAX - running.len();
+            let free = CONCURRENT_CALLS_MAX - running.len();
             running.extend(calls.by_ref().take(free));
             let count = running.len();
             running.retain_mut(|call| {

@@ -5,7 +5,7 @@ use corelog_wire::native::v1::{
     Config, CreateTopicRequest, CreateTopicResponse, DeleteTopicRequest, DeleteTopicResponse,
 };
 
-use crate::error::check;
+use crate::error::check_code;
 use crate::{Client, Error};
 
 /// The settings of a topic to create. Each one that is not set takes the broker's default.
@@ -72,9 +72,9 @@ impl Client {
             configs: configs.collect(),
             dry: topic.dry,
         };
-        self.call_front(Api::CreateTopic, &request, |reply| {
+        self.call_any_node(Api::CreateTopic, &request, |reply| {
             let response = reply.meta.read::<CreateTopicResponse>()?;
-            check(response.error.to_native(), &response.message, || {
+            check_code(response.error.to_native(), &response.message, || {
                 format!("create topic '{name}'")
             })
         })
@@ -92,9 +92,9 @@ impl Client {
         let request = DeleteTopicRequest {
             name: name.to_owned(),
         };
-        self.call_front(Api::DeleteTopic, &request, |reply| {
+        self.call_any_node(Api::DeleteTopic, &request, |reply| {
             let response = reply.meta.read::<DeleteTopicResponse>()?;
-            check(response.error.to_native(), &response.message, || {
+            check_code(response.error.to_native(), &response.message, || {
                 format!("delete topic '{name}'")
             })
         })

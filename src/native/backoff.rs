@@ -2,32 +2,32 @@
 
 use std::time::Duration;
 
-use corelog_base::{Pauses, entropy};
+use corelog_base::{JitteredBackoff, entropy};
 
 use crate::Error;
-use crate::options::{Options, UNKNOWN_TOPIC_TRIES};
+use crate::options::{ClientOptions, UNKNOWN_TOPIC_TRIES};
 
 /// The retry state of one call: growing pauses, until `retry_for` has passed.
 #[derive(Debug)]
 pub(crate) struct Backoff(corelog_connect::Backoff);
 
 /// Returns a new series of randomised pauses, which grow from `backoff_min` to `backoff_max`.
-pub(crate) fn pauses/*>retry_pauses*/(options: &Options) -> Pauses {
-    Pauses::new(options.backoff_min, options.backoff_max, entropy())
+pub(crate) fn retry_pauses(options: &ClientOptions) -> JitteredBackoff {
+    JitteredBackoff::new(options.backoff_min, options.backoff_max, entropy())
 }
 
 impl Backoff {
-    pub(crate) fn new(options: &Options) -> Self {
-        let backoff = corelog_connect::Backoff::new(pauses(options), options.retry_for);
+    pub(crate) fn new(options: &ClientOptions) -> Self {
+        let backoff = corelog_connect::Backoff::new(retry_pauses(options), options.retry_for);
         Self(backoff.unknown_topic_tries(UNKNOWN_TOPIC_TRIES))
     }
 
     /// Sleeps before the next attempt, or returns `error` if it is not to be retried. See
-    /// [`corelog_connect::Backoff::again`].
-    pub(crate) async fn again/*>wait_before_retry*/(&mut self, error: Error) -> Result<(), Error> {
+    /// [`corelog_connect::Backoff::wait_before_retry`].
+    pub(crate) async fn wait_before_retry(&mut self, error: Error) -> Result<(), Error> {
         let log_retry = |error: Error, pause: Duration| {
             tracing::debug!(%error, ?pause, "trying again");
         };
-        self.0.again(error, log_retry).await
+        self.0.wait_for_retry(error, log_retry).await
     }
 }

@@ -8,39 +8,42 @@ use corelog_wire::native::{Api, Outbound, encode, v2};
 use tokio::runtime::Handle;
 
 use crate::backoff::Backoff;
-use crate::cluster::{Answer, Cluster, Followed, Front, Pool, Told, Watchers};
+use crate::cluster::{
+    ClusterView, ConnectionPool, HomeConnection, MetadataUpdate, MetadataWatcher, TopicMetadata,
+    WatchedTopic,
+};
 use crate::connection::Connection;
 use crate::counters::{Count, Counters};
-use crate::options::{Builder, Options};
+use crate::options::{Builder, ClientOptions};
 use crate::reply::Reply;
-use crate::topics::{Leader, Partition, Topic};
+use crate::topics::{LeaderCore, Partition, Topic};
 use crate::{Error, Kind};
 
 /// A client of one cluster, which may be a single broker. Clones share connections and metadata.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<ClientInner>,
 }
 
 /// The metadata and connections that all clones of a [`Client`] share.
-struct Shared/*>ClientInner*/ {
-    cluster: Arc<Cluster>,
-    front/*>home*/: Front,
-    pool: Pool,
+struct ClientInner {
+    cluster: Arc<ClusterView>,
+    home: HomeConnection,
+    pool: ConnectionPool,
     /// Keeps the metadata watches running for as long as the client lives.
-    _watchers: Watchers,
+    _watchers: MetadataWatcher,
 }
 
 /// The topics that a Metadata request covers.
 #[derive(Clone, Copy)]
-pub(crate) enum Wanted/*>TopicQuery*/<'a> {
+pub(crate) enum TopicQuery<'a> {
     /// No topic. The response still lists the nodes.
-    Nothing/*>NodesOnly*/,
+    NodesOnly,
     All,
     Named(&'a str),
     /// One topic, which the broker creates if it is missing and auto-creation is enabled, as for
     /// Kafka's clients.
-    OrCreate/*>NamedOrCreate*/(&'a str),
+    NamedOrCreate(&'a str),
 }
 
 impl Builder {
@@ -65,25 +68,25 @@ impl Client {
     }
 
     /// Connects to a first node, with retries, and starts the metadata watches.
-    async fn connect(mut options: Options) -> Result<Self, Error> {
+    async fn connect(mut options: ClientOptions) -> Result<Self, Error> {
         // Clones of one builder would otherwise share their counters.
         options.totals = Arc::default();
         let mut backoff = Backoff::new(&options);
-        let cluster = Arc::new(Cluster::new(options));
-        let home = Front::new(Arc::clone(&cluster));
-        while let Err(error) = home.get().await {
-            backoff.again(error).await?;
+        let cluster = Arc::new(ClusterView::new(options));
+        let home = HomeConnection::new(Arc::clone(&cluster));
+        while let Err(error) = home.get_or_connect().await {
+            backoff.wait_before_retry(error).await?;
         }
-        let shared = Arc::new(Shared {
-            _watchers: Watchers::start(&home),
+        let shared = Arc::new(ClientInner {
+            _watchers: MetadataWatcher::start(&home),
             cluster,
-            front: home,
-            pool: Pool::default(),
+            home,
+            pool: ConnectionPool::default(),
         });
         Ok(Self { shared })
     }
 
-    pub(crate) fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &ClientOptions {
         &self.shared.cluster.options
     }
 
@@ -97,7 +100,7 @@ impl Client {
         self.options().totals.read()
     }
 
-    pub(crate) fn count/*>add_to_counter*/(&self, counter: Count, amount: u64) {
+    pub(crate) fn add_to_counter(&self, counter: Count, amount: u64) {
         self.options().totals.add(counter, amount);
     }
 
@@ -111,9 +114,10 @@ impl Client {
     /// Returns `HOST:PORT` of the node and core that lead a partition of [`Client::topic`].
     ///
     /// # Errors
-    /// `Broker(LEADER_NOT_AVAILABLE)` if it has no leader, or the leader's native address is not known.
+    /// `Broker(LEADER_NOT_AVAILABLE)` if it has no leader, or the leader's native address is not
+    /// known.
     pub fn leader_address(&self, partition: &Partition) -> Result<String, Error> {
-        self.shared.cluster.address(partition.led_by()?)
+        self.shared.cluster.address(partition.leader_core()?)
     }
 
     /// Fetches a topic's current id, partitions and leaders.
@@ -124,7 +128,9 @@ impl Client {
     /// # Cancel safety
     /// Cancel safe: the call only reads.
     pub async fn topic(&self, name: &str) -> Result<Topic, Error> {
-        let metadata = self.retrying(|| self.find(Wanted::Named(name))).await?;
+        let metadata = self
+            .with_retries(|| self.fetch_topic(TopicQuery::Named(name)))
+            .await?;
         Ok(metadata.topic)
     }
 
@@ -136,7 +142,9 @@ impl Client {
     /// # Cancel safety
     /// Cancel safe: the call only reads.
     pub async fn topics(&self) -> Result<Vec<Topic>, Error> {
-        let topics = self.retrying(|| self.ask_topics(Wanted::All)).await?;
+        let topics = self
+            .with_retries(|| self.fetch_metadata(TopicQuery::All))
+            .await?;
         let mut topics: Vec<Topic> = topics.into_iter().map(|metadata| metadata.topic).collect();
         topics.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
@@ -144,7 +152,10 @@ impl Client {
 
     /// Runs `attempt`, with back-off, until it succeeds, its error is not retriable, or `retry_for`
     /// has passed.
-    pub(crate) async fn retrying/*>with_retries*/<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, Error>
+    pub(crate) async fn with_retries<T, F>(
+        &self,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -152,49 +163,51 @@ impl Client {
         loop {
             match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(error) => backoff.again(error).await?,
+                Err(error) => backoff.wait_before_retry(error).await?,
             }
         }
     }
 
     /// Fetches a topic's metadata, with retries, and returns a handle that keeps its routes up to
     /// date.
-    pub(crate) async fn follow/*>watch_topic*/(&self, query: Wanted<'_>) -> Result<Followed, Error> {
-        let metadata = self.retrying(|| self.find(query)).await?;
-        Ok(self.shared.cluster.follow(&metadata))
+    pub(crate) async fn watch_topic(&self, query: TopicQuery<'_>) -> Result<WatchedTopic, Error> {
+        let metadata = self.with_retries(|| self.fetch_topic(query)).await?;
+        Ok(self.shared.cluster.watch_topic(&metadata))
     }
 
     /// Requests the routes of a watched topic again, unless a node can be expected to push them.
     /// Makes one attempt.
-    pub(crate) async fn refresh/*>refresh_routes*/(&self, name: &str) -> Result<(), Error> {
-        if self.shared.cluster.must_ask(name) {
-            self.find(Wanted::Named(name)).await?;
+    pub(crate) async fn refresh_routes(&self, name: &str) -> Result<(), Error> {
+        if self.shared.cluster.should_refresh(name) {
+            self.fetch_topic(TopicQuery::Named(name)).await?;
         }
         Ok(())
     }
 
     /// Fetches the metadata of one topic, and checks that it has no error and no gap in its
     /// partitions. Makes one attempt.
-    pub(crate) async fn find/*>fetch_topic*/(&self, query: Wanted<'_>) -> Result<Told, Error> {
-        let metadata = self.ask_topics(query).await?.into_iter().next();
-        let metadata =
-            metadata.ok_or_else(|| Error::new(Kind::Protocol, "the Metadata response has no topic"))?;
-        metadata.topic.check()?;
+    pub(crate) async fn fetch_topic(&self, query: TopicQuery<'_>) -> Result<TopicMetadata, Error> {
+        let metadata = self.fetch_metadata(query).await?.into_iter().next();
+        let metadata = metadata
+            .ok_or_else(|| Error::new(Kind::Protocol, "the Metadata response has no topic"))?;
+        metadata.topic.validate()?;
         Ok(metadata)
     }
 
     /// Sends one Metadata request, merges the response into the cluster state, and returns its
     /// topics.
-    async fn ask_topics/*>fetch_metadata*/(&self, query: Wanted<'_>) -> Result<Vec<Told>, Error> {
-        let home = self.front().await?;
+    async fn fetch_metadata(&self, query: TopicQuery<'_>) -> Result<Vec<TopicMetadata>, Error> {
+        let home = self.home_connection().await?;
         let names = match query {
-            Wanted::Nothing => Some(Vec::new()),
-            Wanted::All => None,
-            Wanted::Named(name) | Wanted::OrCreate(name) => Some(vec![name.to_owned()]),
+            TopicQuery::NodesOnly => Some(Vec::new()),
+            TopicQuery::All => None,
+            TopicQuery::Named(name) | TopicQuery::NamedOrCreate(name) => {
+                Some(vec![name.to_owned()])
+            }
         };
         let request = MetadataRequest {
             topics: names,
-            create: matches!(query, Wanted::OrCreate(_)),
+            create: matches!(query, TopicQuery::NamedOrCreate(_)),
         };
         let version = home.hello().version(Api::Metadata)?;
         let encode_request = |correlation| match version {
@@ -206,21 +219,24 @@ impl Client {
                 Vec::new(),
             ),
         };
-        let update = Answer::of(&home.call(Api::Metadata, encode_request).await?, home.address())?;
-        self.shared.cluster.hear_answer(&update);
+        let update = MetadataUpdate::decode(
+            &home.call(Api::Metadata, encode_request).await?,
+            home.address(),
+        )?;
+        self.shared.cluster.apply_response(&update);
         Ok(update.topics)
     }
 
     /// Sends a request that any node can serve, and decodes the response. Retries as
-    /// [`Client::retrying`] does.
-    pub(crate) async fn call_front/*>call_any_node*/<T>(
+    /// [`Client::with_retries`] does.
+    pub(crate) async fn call_any_node<T>(
         &self,
         api: Api,
         request: &impl Outbound,
         decode: impl Fn(&Reply) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.retrying(|| async {
-            let home = self.front().await?;
+        self.with_retries(|| async {
+            let home = self.home_connection().await?;
             let encode_request = |correlation| request.frame(correlation, 0, Vec::new());
             decode(&home.call(api, encode_request).await?)
         })
@@ -229,30 +245,34 @@ impl Client {
 
     /// Returns the connection for requests that any node can serve, and reconnects if it has
     /// closed.
-    pub(crate) async fn front/*>home_connection*/(&self) -> Result<Connection, Error> {
-        self.shared.front.get().await
+    pub(crate) async fn home_connection(&self) -> Result<Connection, Error> {
+        self.shared.home.get_or_connect().await
     }
 
-    /// Returns the connection of [`Client::front`], or one to another node if the home node lacks
-    /// `api`, as it may during an upgrade.
-    pub(crate) async fn front_with/*>connection_supporting*/(&self, api: Api) -> Result<Connection, Error> {
-        let home = self.front().await?;
+    /// Returns the connection of [`Client::home_connection`], or one to another node if the home
+    /// node lacks `api`, as it may during an upgrade.
+    pub(crate) async fn connection_supporting(&self, api: Api) -> Result<Connection, Error> {
+        let home = self.home_connection().await?;
         let Err(unsupported) = home.hello().version(api) else {
             return Ok(home);
         };
         // A new client may not have the list of nodes yet.
-        self.ask_topics(Wanted::Nothing).await?;
-        let other = self.shared.pool.any_with(&self.shared.cluster, api).await;
+        self.fetch_metadata(TopicQuery::NodesOnly).await?;
+        let other = self
+            .shared
+            .pool
+            .any_supporting(&self.shared.cluster, api)
+            .await;
         other.ok_or(unsupported)
     }
 
     /// Opens a new connection to `leader`, for the caller alone.
-    pub(crate) async fn open/*>open_dedicated*/(&self, leader: Leader) -> Result<Connection, Error> {
-        self.shared.cluster.open(leader).await
+    pub(crate) async fn open_dedicated(&self, leader: LeaderCore) -> Result<Connection, Error> {
+        self.shared.cluster.connect_to_core(leader).await
     }
 
     /// Returns the shared connection to `leader`, and opens it if necessary.
-    pub(crate) async fn connection/*>pooled_connection*/(&self, leader: Leader) -> Result<Connection, Error> {
+    pub(crate) async fn pooled_connection(&self, leader: LeaderCore) -> Result<Connection, Error> {
         self.shared.pool.get(&self.shared.cluster, leader).await
     }
 }

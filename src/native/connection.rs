@@ -14,26 +14,26 @@ use tokio::time::timeout;
 
 use crate::Error;
 use crate::counters::Count;
-use crate::hello::{self, Hello};
-use crate::link::{Link, Many, Once};
-use crate::login::{self, Renewal};
-use crate::options::Options;
+use crate::hello::{self, BrokerInfo};
+use crate::link::{Link, ResponseCallback, StreamCallback};
+use crate::login::{self, LoginRenewal};
+use crate::options::ClientOptions;
 use crate::reply::Reply;
-use crate::socket::{Failure, Socket};
+use crate::socket::{Socket, SocketError};
 
 /// The future that opens a connection. It is boxed, because connecting is rare and would otherwise
 /// make up most of every call's future.
-type Opening/*>ConnectFuture*/<'a> = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send + 'a>>;
+type ConnectFuture<'a> = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send + 'a>>;
 
 /// An established connection to one core, with negotiated API versions. Clones share it, and it
 /// closes with the last clone.
 #[derive(Clone)]
 pub(crate) struct Connection {
     link: Arc<Link>,
-    hello: Arc<Hello>,
+    hello: Arc<BrokerInfo>,
     request_timeout: Duration,
     /// Keeps the re-authentication task alive, if the SASL session expires.
-    _renewal: Option<Arc<Renewal>>,
+    _renewal: Option<Arc<LoginRenewal>>,
 }
 
 impl Connection {
@@ -41,17 +41,17 @@ impl Connection {
     /// outcome.
     pub(crate) async fn open(
         address: &str,
-        options: &Options,
+        options: &ClientOptions,
         runtime: &Handle,
     ) -> Result<Self, Error> {
         let open = |security| async move {
-            let options = Options {
+            let options = ClientOptions {
                 security,
                 ..options.clone()
             };
             Self::open_once(address, &options, runtime).await
         };
-        let opening: Opening<'_> = Box::pin(options.security.open(open, Error::mismatch));
+        let opening: ConnectFuture<'_> = Box::pin(options.security.open(open, Error::mismatch));
         let opened = opening.await;
         match &opened {
             Ok(connection) => {
@@ -67,28 +67,40 @@ impl Connection {
     }
 
     /// Makes one attempt to connect, with exactly the security settings of `options`.
-    async fn open_once(address: &str, options: &Options, runtime: &Handle) -> Result<Self, Error> {
-        let socket = timeout(options.connect_timeout, connect(address, options, runtime)).await;
+    async fn open_once(
+        address: &str,
+        options: &ClientOptions,
+        runtime: &Handle,
+    ) -> Result<Self, Error> {
+        let socket = timeout(
+            options.connect_timeout,
+            connect_socket(address, options, runtime),
+        )
+        .await;
         let socket = socket
-            .map_err(|_| ConnectError::of_socket(address, io::ErrorKind::TimedOut.into()))??;
+            .map_err(|_| ConnectError::from_io(address, io::ErrorKind::TimedOut.into()))??;
         let link = Arc::new(Link::start(address, socket, options, runtime));
-        let established = Self::begin(link, options, runtime).await;
-        established.map_err(|error| error.or_refusal_by_tls(address))
+        let established = Self::handshake(link, options, runtime).await;
+        established.map_err(|error| error.or_tls_rejection(address))
     }
 
     /// Logs in if credentials are set, and exchanges Hello on a new link.
-    async fn begin/*>handshake*/(link: Arc<Link>, options: &Options, runtime: &Handle) -> Result<Self, Error> {
+    async fn handshake(
+        link: Arc<Link>,
+        options: &ClientOptions,
+        runtime: &Handle,
+    ) -> Result<Self, Error> {
         let renewal = login::start(&link, options, runtime).await?;
-        let reply = greet(&link, options).await?;
-        let hello = Hello::of(&reply, link.address(), options).map_err(|error| {
+        let reply = send_hello(&link, options).await?;
+        let hello = BrokerInfo::decode(&reply, link.address(), options).map_err(|error| {
             if error.mismatch().is_some() && options.security.login().is_none() {
                 let context = format!("connect to {}: the listener needs a login", link.address());
-                Error::mismatched(Mismatch::NeedsLogin, context)
+                Error::security_mismatch(Mismatch::NeedsLogin, context)
             } else {
                 error
             }
         })?;
-        link.note_greeted();
+        link.mark_established();
         Ok(Self {
             hello: Arc::new(hello),
             link,
@@ -97,7 +109,7 @@ impl Connection {
         })
     }
 
-    pub(crate) fn hello(&self) -> &Hello {
+    pub(crate) fn hello(&self) -> &BrokerInfo {
         &self.hello
     }
 
@@ -106,17 +118,17 @@ impl Connection {
     }
 
     /// Returns a reference that can close the connection, but doesn't keep it open.
-    pub(crate) fn link/*>weak_link*/(&self) -> Weak<Link> {
+    pub(crate) fn weak_link(&self) -> Weak<Link> {
         Arc::downgrade(&self.link)
     }
 
-    pub(crate) fn is_ended/*>is_closed*/(&self) -> bool {
-        self.link.ended().is_some()
+    pub(crate) fn is_closed(&self) -> bool {
+        self.link.close_reason().is_some()
     }
 
     /// Fails all pending and future requests with `error`. The socket closes with the last clone.
-    pub(crate) fn end/*>close*/(&self, error: Error) {
-        self.link.end(error);
+    pub(crate) fn close(&self, error: Error) {
+        self.link.close(error);
     }
 
     /// Sends a request, and waits for its response. `encode_request` receives the correlation id.
@@ -125,12 +137,13 @@ impl Connection {
         api: Api,
         encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
-        self.call_held(api, Duration::ZERO, encode_request).await
+        self.call_long_poll(api, Duration::ZERO, encode_request)
+            .await
     }
 
     /// Sends a request whose response the broker may delay by `hold_time`, and waits for it. The
     /// request timeout is extended by that time.
-    pub(crate) async fn call_held/*>call_long_poll*/(
+    pub(crate) async fn call_long_poll(
         &self,
         api: Api,
         hold_time: Duration,
@@ -138,19 +151,21 @@ impl Connection {
     ) -> Result<Reply, Error> {
         let version = self.hello.version(api)?;
         let time_limit = self.request_timeout.saturating_add(hold_time);
-        self.link.call(time_limit, api, version, encode_request).await
+        self.link
+            .call(time_limit, api, version, encode_request)
+            .await
     }
 
     /// Sends a request without waiting. `on_response` is called once, with the response or an
     /// error.
-    pub(crate) fn ask/*>send_request*/(
+    pub(crate) fn send_request(
         &self,
         encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
-        on_response: Once,
+        on_response: ResponseCallback,
     ) {
-        let correlation = self.link.correlation();
+        let correlation = self.link.next_correlation();
         match encode_request(correlation) {
-            Ok(parts) => self.link.ask(correlation, parts, on_response),
+            Ok(parts) => self.link.send_request(correlation, parts, on_response),
             Err(error) => on_response(Err(error.into())),
         }
     }
@@ -159,66 +174,66 @@ impl Connection {
     pub(crate) fn subscribe(
         &self,
         encode_request: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
-        on_frame: Many,
+        on_frame: StreamCallback,
     ) -> Result<u64, Error> {
         self.hello.version(Api::Credit)?;
-        let correlation = self.link.correlation();
+        let correlation = self.link.next_correlation();
         let parts = encode_request(correlation)?;
-        self.link.ask_many(correlation, parts, on_frame);
+        self.link.send_stream_request(correlation, parts, on_frame);
         Ok(correlation)
     }
 
     /// Allows the broker to send `bytes` more on a subscription.
-    pub(crate) fn credit/*>grant_credit*/(&self, subscription: u64, bytes: u64) -> Result<(), Error> {
+    pub(crate) fn grant_credit(&self, subscription: u64, bytes: u64) -> Result<(), Error> {
         let request = CreditRequest {
             subscription,
             bytes,
         };
-        let parts = encode(self.link.correlation(), 0, &request, Vec::new())?;
-        self.link.tell(parts);
+        let parts = encode(self.link.next_correlation(), 0, &request, Vec::new())?;
+        self.link.send_one_way(parts);
         Ok(())
     }
 
     /// Ends a subscription. Frames that still arrive for it are dropped.
     pub(crate) fn unsubscribe(&self, subscription: u64) {
-        self.link.forget(subscription);
+        self.link.remove_waiter(subscription);
         let request = UnsubscribeRequest { subscription };
-        if let Ok(parts) = encode(self.link.correlation(), 0, &request, Vec::new()) {
-            self.link.tell(parts);
+        if let Ok(parts) = encode(self.link.next_correlation(), 0, &request, Vec::new()) {
+            self.link.send_one_way(parts);
         }
     }
 }
 
 /// Opens the TCP or TLS stream. If the TLS handshake fails, checks whether the listener is a
 /// plaintext one.
-async fn connect/*>connect_socket*/(
+async fn connect_socket(
     address: &str,
-    options: &Options,
+    options: &ClientOptions,
     runtime: &Handle,
 ) -> Result<Socket, ConnectError> {
     let error = match Socket::connect(address, options.security.tls()).await {
         Ok(socket) => return Ok(socket),
-        Err(Failure::Tcp(error)) => return Err(ConnectError::of_socket(address, error)),
-        Err(Failure::Handshake(error)) => error,
+        Err(SocketError::Tcp(error)) => return Err(ConnectError::from_io(address, error)),
+        Err(SocketError::Handshake(error)) => error,
     };
-    if let Some(refused) = ConnectError::of_tls(address, &error) {
+    if let Some(refused) = ConnectError::from_tls(address, &error) {
         return Err(refused);
     }
     // A plaintext listener closes the connection during the handshake, and so does a broker that
     // stops. A plaintext Hello distinguishes the two, and contains no credentials.
     if let Ok(plain) = Socket::connect(address, None).await
-        && greet(&Link::start(address, plain, options, runtime), options)
+        && send_hello(&Link::start(address, plain, options, runtime), options)
             .await
             .is_ok()
     {
-        return Err(ConnectError::has_no_tls(address));
+        return Err(ConnectError::listener_without_tls(address));
     }
-    Err(ConnectError::of_socket(address, error))
+    Err(ConnectError::from_io(address, error))
 }
 
 /// Sends a Hello request, and waits for its response.
-async fn greet/*>send_hello*/(link: &Link, options: &Options) -> Result<Reply, Error> {
-    let request = hello::request(options);
+async fn send_hello(link: &Link, options: &ClientOptions) -> Result<Reply, Error> {
+    let request = hello::build_request(options);
     let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
     link.call(options.connect_timeout, Api::Hello, 1, encode_request)
         .await

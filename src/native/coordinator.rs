@@ -8,55 +8,55 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId};
-use corelog_connect::Slot;
+use corelog_connect::SharedConnection;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::groups::{
-    FindCoordinatorRequest, FindCoordinatorResponse, GROUP, TRANSACTION,
+    FindCoordinatorRequest, FindCoordinatorResponse, KEY_KIND_GROUP, KEY_KIND_TRANSACTION,
 };
 use corelog_wire::native::{Api, Outbound};
 use tokio::time::sleep;
 
 use crate::connection::Connection;
-use crate::error::check;
+use crate::error::check_code;
 use crate::reply::Reply;
-use crate::topics::Leader;
+use crate::topics::LeaderCore;
 use crate::{Client, Error, Kind};
 
 /// How often a waiting caller checks whether the coordinator has moved.
-const RECHECK/*>RECHECK_INTERVAL*/: Duration = Duration::from_millis(250);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Finds the coordinator of one group or transactional id, and sends requests to it. Clones share
 /// one dedicated connection, so that a heartbeat never queues behind records.
 #[derive(Clone)]
-pub(crate) struct Coordinator/*>CoordinatorClient*/ {
+pub(crate) struct CoordinatorClient {
     client: Client,
-    wanted/*>find_request*/: FindCoordinatorRequest,
+    find_request: FindCoordinatorRequest,
     /// The cached connection to the coordinator.
-    slot: Slot<Found, Error>,
+    slot: SharedConnection<CoordinatorConnection, Error>,
 }
 
 /// A connection to a coordinator, with the node and core that it goes to.
 #[derive(Clone)]
-struct Found/*>CoordinatorConnection*/ {
-    leader: Leader,
+struct CoordinatorConnection {
+    leader: LeaderCore,
     connection: Connection,
 }
 
-impl Coordinator {
-    pub(crate) fn of_group/*>for_group*/(client: &Client, group: &str) -> Self {
-        Self::new(client, GROUP, group)
+impl CoordinatorClient {
+    pub(crate) fn for_group(client: &Client, group: &str) -> Self {
+        Self::new(client, KEY_KIND_GROUP, group)
     }
 
-    pub(crate) fn of_transaction/*>for_transaction*/(client: &Client, id: &str) -> Self {
-        Self::new(client, TRANSACTION, id)
+    pub(crate) fn for_transaction(client: &Client, id: &str) -> Self {
+        Self::new(client, KEY_KIND_TRANSACTION, id)
     }
 
     fn new(client: &Client, kind: u8, key: &str) -> Self {
         let key = key.to_owned();
         Self {
             client: client.clone(),
-            wanted: FindCoordinatorRequest { kind, key },
-            slot: Slot::default(),
+            find_request: FindCoordinatorRequest { kind, key },
+            slot: SharedConnection::default(),
         }
     }
 
@@ -74,49 +74,55 @@ impl Coordinator {
         hold_time: Duration,
         decode: impl FnOnce(&Reply) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let is_usable = |cached: &Found| !cached.connection.is_ended();
-        let Found { leader, connection } = self.slot.get(is_usable, || self.connect()).await?;
-        let (api, _) = request.outcome();
+        let is_usable = |cached: &CoordinatorConnection| !cached.connection.is_closed();
+        let CoordinatorConnection { leader, connection } =
+            self.slot.get_or_open(is_usable, || self.connect()).await?;
+        let (api, _) = request.api_and_error();
         let encode_request = |correlation| request.frame(correlation, 0, Vec::new());
         let reply = tokio::select! {
             biased;
-            reply = connection.call_held(api, hold_time, encode_request) => reply,
-            moved = self.until_moved(leader, hold_time) => Err(moved),
+            reply = connection.call_long_poll(api, hold_time, encode_request) => reply,
+            moved = self.wait_until_moved(leader, hold_time) => Err(moved),
         };
         let outcome = reply.and_then(|reply| decode(&reply));
-        if outcome.as_ref().is_err_and(may_be_elsewhere) {
+        if outcome.as_ref().is_err_and(may_have_moved) {
             // The next call then looks the coordinator up again.
-            connection.end(self.left(leader));
+            connection.close(self.moved_error(leader));
         }
         outcome
     }
 
     /// Finds the coordinator, and opens a connection to it.
-    async fn connect(&self) -> Result<Found, Error> {
+    async fn connect(&self) -> Result<CoordinatorConnection, Error> {
         let leader = self.find().await?;
         // Until an election has ended, the nodes may name a coordinator that hangs.
         let connection = tokio::select! {
-            open = self.client.open(leader) => open?,
-            moved = self.until_moved(leader, Duration::ZERO) => return Err(moved),
+            open = self.client.open_dedicated(leader) => open?,
+            moved = self.wait_until_moved(leader, Duration::ZERO) => return Err(moved),
         };
         tracing::debug!(
-            of = self.name(),
+            of = self.describe_key(),
             node = leader.node.0,
             "connected to the coordinator"
         );
-        Ok(Found { leader, connection })
+        Ok(CoordinatorConnection { leader, connection })
     }
 
     /// Sends one FindCoordinator request, and returns the coordinator's node and core.
-    async fn find(&self) -> Result<Leader, Error> {
-        let connection = self.client.front_with(Api::FindCoordinator).await?;
-        let encode_request = |correlation| self.wanted.frame(correlation, 0, Vec::new());
-        let reply = connection.call(Api::FindCoordinator, encode_request).await?;
+    async fn find(&self) -> Result<LeaderCore, Error> {
+        let connection = self
+            .client
+            .connection_supporting(Api::FindCoordinator)
+            .await?;
+        let encode_request = |correlation| self.find_request.frame(correlation, 0, Vec::new());
+        let reply = connection
+            .call(Api::FindCoordinator, encode_request)
+            .await?;
         let response = reply.meta.read::<FindCoordinatorResponse>()?;
-        check(response.error.to_native(), &response.message, || {
-            format!("find the coordinator of {}", self.name())
+        check_code(response.error.to_native(), &response.message, || {
+            format!("find the coordinator of {}", self.describe_key())
         })?;
-        Ok(Leader {
+        Ok(LeaderCore {
             node: NodeId(response.node.to_native()),
             core: CoreId(response.core.to_native()),
         })
@@ -124,36 +130,36 @@ impl Coordinator {
 
     /// Polls FindCoordinator, starting after `hold_time`, until it names another core than
     /// `current`. Returns the error for the waiting call. A failed lookup doesn't count as a move.
-    async fn until_moved/*>wait_until_moved*/(&self, current: Leader, hold_time: Duration) -> Error {
-        sleep(hold_time.saturating_add(RECHECK)).await;
+    async fn wait_until_moved(&self, current: LeaderCore, hold_time: Duration) -> Error {
+        sleep(hold_time.saturating_add(RECHECK_INTERVAL)).await;
         // Boxed, because a lookup is rare and its future is large.
         while Box::pin(self.find()).await.unwrap_or(current) == current {
-            sleep(RECHECK).await;
+            sleep(RECHECK_INTERVAL).await;
         }
-        self.left(current)
+        self.moved_error(current)
     }
 
     /// Returns the error for calls that are pending when the coordinator moves. It is
     /// `Disconnected`, because they were not rejected and may have taken effect.
-    fn left/*>moved_error*/(&self, leader: Leader) -> Error {
+    fn moved_error(&self, leader: LeaderCore) -> Error {
         let node = leader.node;
-        let name = self.name();
+        let name = self.describe_key();
         let context = format!("node {node} no longer serves as the coordinator of {name}");
         Error::new(Kind::Disconnected, context)
     }
 
     /// Formats the group or the transactional id for messages.
-    fn name/*>describe_key*/(&self) -> String {
-        match self.wanted.kind {
-            GROUP => format!("group '{}'", self.wanted.key),
-            _ => format!("transactional id '{}'", self.wanted.key),
+    fn describe_key(&self) -> String {
+        match self.find_request.kind {
+            KEY_KIND_GROUP => format!("group '{}'", self.find_request.key),
+            _ => format!("transactional id '{}'", self.find_request.key),
         }
     }
 }
 
 /// Returns whether the coordinator should be looked up again after this error. That includes
 /// `Unsupported`: a node that is too old gets no request, so it can't report a move.
-fn may_be_elsewhere/*>may_have_moved*/(error: &Error) -> bool {
+fn may_have_moved(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Disconnected

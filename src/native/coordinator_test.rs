@@ -6,36 +6,37 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_wire::native::groups::{
-    FindCoordinatorResponse, GroupHeartbeatRequest, GroupHeartbeatResponse, Member,
+    FindCoordinatorResponse, GroupHeartbeatRequest, GroupHeartbeatResponse, GroupMemberIdentity,
 };
 use corelog_wire::native::{
-    Api, ApiRange, FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Meta, Outbound, v1, v2,
+    Api, ApiRange, FLAG_MORE, FrameMeta, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits,
+    NativeHeader, Outbound, v1, v2,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::Coordinator;
-use crate::error::check;
+use super::CoordinatorClient;
+use crate::error::check_code;
 use crate::testing::{lock, soon};
 use crate::{Builder, Client, Error, ErrorCode, Kind, Properties, Security};
 
 /// A timeout that never expires in real time during a test.
 const HOUR: Duration = Duration::from_secs(3600);
-const LIMITS: Limits = Limits {
+const LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 0,
 };
 
 /// The behaviour of the fake nodes, and the requests that they have received.
 #[derive(Default)]
-struct State/*>FakeClusterState*/ {
+struct FakeClusterState {
     /// The ports of nodes 0 to 2.
     ports: Vec<u16>,
     coordinator: i32,
     /// The nodes that don't support consumer groups.
-    old/*>old_nodes*/: Vec<i32>,
+    old_nodes: Vec<i32>,
     /// The node that responds to nothing.
     hung: Option<i32>,
     /// The node that Metadata reports as down.
@@ -44,26 +45,26 @@ struct State/*>FakeClusterState*/ {
     finds: u32,
     /// The number of pings on connections that have carried a heartbeat.
     pings: u32,
-    watches: Vec<Asked>,
-    heartbeats: Vec<Asked>,
+    watches: Vec<PendingRequest>,
+    heartbeats: Vec<PendingRequest>,
 }
 
 /// A request that a fake node has received, with the channel for its responses.
 #[derive(Clone)]
-struct Asked/*>PendingRequest*/ {
+struct PendingRequest {
     node: i32,
     correlation: u64,
     out: mpsc::UnboundedSender<Vec<Bytes>>,
 }
 
-impl Asked {
+impl PendingRequest {
     fn send(&self, flags: u8, response: &impl Outbound) {
         let frame = response.frame(self.correlation, flags, Vec::new());
         drop(self.out.send(frame.unwrap()));
     }
 
     /// Responds to a heartbeat with a member epoch or an error.
-    fn answer/*>respond*/(&self, outcome: Result<i32, ErrorCode>) {
+    fn respond(&self, outcome: Result<i32, ErrorCode>) {
         let response = GroupHeartbeatResponse {
             error: outcome.err().map_or(0, |code| code.0),
             message: String::new(),
@@ -76,9 +77,9 @@ impl Asked {
     }
 }
 
-impl State {
+impl FakeClusterState {
     /// Responds to a request at once. Heartbeats are only recorded.
-    fn take/*>handle_request*/(&mut self, request: Asked, meta: &Meta) {
+    fn handle_request(&mut self, request: PendingRequest, meta: &FrameMeta) {
         let error = 0;
         let message = String::new();
         let header = meta.header();
@@ -129,12 +130,12 @@ impl State {
     }
 
     fn hello(&self, node: i32) -> v1::HelloResponse {
-        let ranges = if self.old.contains(&node) {
+        let ranges = if self.old_nodes.contains(&node) {
             crate::Api::ALL.map(crate::Api::range).to_vec()
         } else {
             Api::ALL.map(Api::range).to_vec()
         };
-        let range = |ApiRange { api, min, max }| v1::Range { api, min, max };
+        let range = |ApiRange { api, min, max }| v1::ApiVersionRange { api, min, max };
         v1::HelloResponse {
             error: 0,
             message: String::new(),
@@ -168,12 +169,12 @@ impl State {
 
 /// Three fake nodes on loopback ports.
 #[derive(Clone)]
-struct Nodes/*>FakeCluster*/(watch::Sender<State>);
+struct FakeCluster(watch::Sender<FakeClusterState>);
 
-impl Nodes {
+impl FakeCluster {
     /// Starts the nodes. Node 0 is the bootstrap address, and node 1 the coordinator.
     async fn start() -> Self {
-        let nodes = Self(watch::Sender::new(State::default()));
+        let nodes = Self(watch::Sender::new(FakeClusterState::default()));
         for node in 0..3 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             nodes.change(|state| state.ports.push(listener.local_addr().unwrap().port()));
@@ -200,23 +201,25 @@ impl Nodes {
         loop {
             let mut frame = vec![0; HEADER_BYTES];
             read.read_exact(&mut frame).await?;
-            let header = Header::parse(&frame, LIMITS).unwrap();
+            let header = NativeHeader::parse(&frame, LIMITS).unwrap();
             frame.resize(header.frame_bytes(), 0);
             read.read_exact(&mut frame[HEADER_BYTES..]).await?;
-            let request = Asked {
+            let request = PendingRequest {
                 node,
                 correlation: header.correlation,
                 out: out.clone(),
             };
-            self.change(|state| state.take(request, &Meta::of(header, &frame).unwrap()));
+            self.change(|state| {
+                state.handle_request(request, &FrameMeta::from_frame(header, &frame).unwrap())
+            });
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut FakeClusterState)) {
         self.0.send_modify(change);
     }
 
-    async fn until/*>wait_until*/(&self, condition: impl FnMut(&State) -> bool) {
+    async fn wait_until(&self, condition: impl FnMut(&FakeClusterState) -> bool) {
         let mut changes = self.0.subscribe();
         assert!(soon(changes.wait_for(condition)).await.is_ok());
     }
@@ -236,28 +239,34 @@ impl Nodes {
 
     /// Connects a client, waits until it watches all nodes, and returns its coordinator client for
     /// a group.
-    async fn group(&self, builder: Builder) -> Coordinator {
+    async fn group(&self, builder: Builder) -> CoordinatorClient {
         let watches = self.0.borrow().watches.len() + 3;
         let client = builder.connect().await.unwrap();
-        self.until(|state| state.watches.len() >= watches).await;
-        Coordinator::of_group(&client, "billing")
+        self.wait_until(|state| state.watches.len() >= watches)
+            .await;
+        CoordinatorClient::for_group(&client, "billing")
     }
 
     /// Sends a heartbeat, and waits until a node has it.
-    async fn arrived/*>deliver_heartbeat*/(&self, group: &Coordinator, hold_time: Duration) -> (Call, Asked) {
+    async fn deliver_heartbeat(
+        &self,
+        group: &CoordinatorClient,
+        hold_time: Duration,
+    ) -> (HeartbeatTask, PendingRequest) {
         let index = self.0.borrow().heartbeats.len();
         let call = heartbeat(group, hold_time);
-        self.until(|state| state.heartbeats.len() > index).await;
+        self.wait_until(|state| state.heartbeats.len() > index)
+            .await;
         (call, self.0.borrow().heartbeats[index].clone())
     }
 }
 
 /// A heartbeat in flight, which yields the member epoch of its response.
-type Call/*>HeartbeatTask*/ = JoinHandle<Result<i32, Error>>;
+type HeartbeatTask = JoinHandle<Result<i32, Error>>;
 
-fn heartbeat(group: &Coordinator, hold_time: Duration) -> Call {
+fn heartbeat(group: &CoordinatorClient, hold_time: Duration) -> HeartbeatTask {
     let request = GroupHeartbeatRequest {
-        member: Member {
+        member: GroupMemberIdentity {
             group: "billing".into(),
             id: "m".into(),
             epoch: 1,
@@ -274,19 +283,20 @@ fn heartbeat(group: &Coordinator, hold_time: Duration) -> Call {
     tokio::spawn(async move {
         let call = group.call(&request, hold_time, |reply| {
             let response = reply.meta.read::<GroupHeartbeatResponse>()?;
-            check(response.error.to_native(), "", String::new)?;
+            check_code(response.error.to_native(), "", String::new)?;
             Ok(response.epoch.to_native())
         });
         call.await
     })
 }
 
-async fn outcome(call: Call) -> Result<i32, Kind> {
+async fn outcome(call: HeartbeatTask) -> Result<i32, Kind> {
     soon(call).await.unwrap().map_err(|error| error.kind)
 }
 
-/// Moves the clock on, and lets the timers fire. The clock then runs by itself again, because the sockets are real.
-async fn skip/*>advance_clock*/(time: Duration) {
+/// Moves the clock on, and lets the timers fire. The clock then runs by itself again, because the
+/// sockets are real.
+async fn advance_clock(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time + Duration::from_secs(1)).await;
     tokio::time::resume();
@@ -295,66 +305,66 @@ async fn skip/*>advance_clock*/(time: Duration) {
 
 #[tokio::test]
 async fn answers_come_in_any_order_and_a_late_one_goes_nowhere() {
-    let nodes = Nodes::start().await;
+    let nodes = FakeCluster::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (cancelled, first) = nodes.arrived(&group, HOUR).await;
+    let (cancelled, first) = nodes.deliver_heartbeat(&group, HOUR).await;
     cancelled.abort();
-    let (long_poll, second) = nodes.arrived(&group, HOUR).await;
-    let (quick, third) = nodes.arrived(&group, Duration::ZERO).await;
-    first.answer(Err(ErrorCode::NOT_COORDINATOR));
-    third.answer(Ok(3));
+    let (long_poll, second) = nodes.deliver_heartbeat(&group, HOUR).await;
+    let (quick, third) = nodes.deliver_heartbeat(&group, Duration::ZERO).await;
+    first.respond(Err(ErrorCode::NOT_COORDINATOR));
+    third.respond(Ok(3));
     assert_eq!(outcome(quick).await, Ok(3));
-    second.answer(Ok(2));
+    second.respond(Ok(2));
     assert_eq!(outcome(long_poll).await, Ok(2));
     assert!(first.out.same_channel(&third.out));
 }
 
 #[tokio::test]
 async fn a_held_answer_outlasts_the_time_outs_unless_the_node_is_silent() {
-    let nodes = Nodes::start().await;
+    let nodes = FakeCluster::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (long_poll, _) = nodes.arrived(&group, 100 * HOUR).await;
-    skip(Duration::ZERO).await;
+    let (long_poll, _) = nodes.deliver_heartbeat(&group, 100 * HOUR).await;
+    advance_clock(Duration::ZERO).await;
     for (pings, hung) in [(0, None), (1, None), (2, Some(1))] {
-        nodes.until(|state| state.pings == pings).await;
+        nodes.wait_until(|state| state.pings == pings).await;
         // This response follows the last ping's, so the client has both before the clock advances.
-        let (call, request) = nodes.arrived(&group, HOUR).await;
-        request.answer(Ok(7));
+        let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
+        request.respond(Ok(7));
         assert_eq!(outcome(call).await, Ok(7));
         nodes.change(|state| state.hung = hung);
         // The first hour had a response. The second one is silent, and ends with a ping.
-        skip(HOUR).await;
-        skip(HOUR).await;
+        advance_clock(HOUR).await;
+        advance_clock(HOUR).await;
     }
     assert!(!long_poll.is_finished());
-    skip(HOUR).await;
+    advance_clock(HOUR).await;
     assert_eq!(outcome(long_poll).await, Err(Kind::TimedOut));
 }
 
 #[tokio::test]
 async fn only_a_refusal_that_means_a_move_leaves_the_node() {
-    let nodes = Nodes::start().await;
+    let nodes = FakeCluster::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (long_poll, _) = nodes.arrived(&group, HOUR).await;
+    let (long_poll, _) = nodes.deliver_heartbeat(&group, HOUR).await;
     nodes.change(|state| state.coordinator = 2);
     for code in [
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::NOT_COORDINATOR,
     ] {
-        let (call, request) = nodes.arrived(&group, HOUR).await;
+        let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
         assert_eq!(request.node, 1);
-        request.answer(Err(code));
+        request.respond(Err(code));
         assert_eq!(outcome(call).await, Err(Kind::Broker(code)));
     }
     assert_eq!(outcome(long_poll).await, Err(Kind::Disconnected));
-    assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 2);
+    assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 2);
 }
 
 #[tokio::test]
 async fn a_node_that_hangs_is_left_without_a_time_out() {
-    let nodes = Nodes::start().await;
+    let nodes = FakeCluster::start().await;
     let group = nodes.group(nodes.builder()).await;
-    let (long_poll, _) = nodes.arrived(&group, HOUR).await;
+    let (long_poll, _) = nodes.deliver_heartbeat(&group, HOUR).await;
     nodes.change(|state| {
         (state.hung, state.down, state.finds) = (Some(1), Some(1), 0);
         for watch in state.watches.iter().filter(|watch| watch.node != 1) {
@@ -365,26 +375,26 @@ async fn a_node_that_hangs_is_left_without_a_time_out() {
 
     // The election ends while the client connects to the same node again.
     let connecting = heartbeat(&group, HOUR);
-    nodes.until(|state| state.finds > 1).await;
+    nodes.wait_until(|state| state.finds > 1).await;
     nodes.change(|state| state.coordinator = 2);
     assert_eq!(outcome(connecting).await, Err(Kind::Disconnected));
 
     // No node reports this one as down.
-    let (overdue, request) = nodes.arrived(&group, Duration::ZERO).await;
+    let (overdue, request) = nodes.deliver_heartbeat(&group, Duration::ZERO).await;
     assert_eq!(request.node, 2);
     nodes.change(|state| state.coordinator = 0);
     assert_eq!(outcome(overdue).await, Err(Kind::Disconnected));
-    assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 0);
+    assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 0);
 }
 
 #[tokio::test]
 async fn an_old_node_is_named_or_passed_over() {
     for (old, named) in [(vec![0, 1, 2], 0), (vec![0, 1], 1)] {
-        let nodes = Nodes::start().await;
-        nodes.change(|state| state.old = old);
+        let nodes = FakeCluster::start().await;
+        nodes.change(|state| state.old_nodes = old);
         // The client doesn't have the list of nodes yet.
         let client = nodes.builder().connect().await.unwrap();
-        let group = Coordinator::of_group(&client, "billing");
+        let group = CoordinatorClient::for_group(&client, "billing");
         let error = soon(heartbeat(&group, HOUR)).await.unwrap().unwrap_err();
         assert_eq!(error.kind, Kind::Unsupported);
         let lack = format!(
@@ -395,7 +405,7 @@ async fn an_old_node_is_named_or_passed_over() {
         assert!(error.context.contains("upgrade"), "{error}");
         if named == 1 {
             nodes.change(|state| state.coordinator = 2);
-            assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 2);
+            assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 2);
         }
     }
 }
@@ -404,9 +414,9 @@ async fn an_old_node_is_named_or_passed_over() {
 static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 /// Appends tracing output to [`LOG`].
-struct Log/*>LogWriter*/;
+struct LogWriter;
 
-impl Write for Log {
+impl Write for LogWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Write::write(&mut *lock(&LOG), bytes)
     }
@@ -419,17 +429,17 @@ impl Write for Log {
 #[tokio::test]
 async fn connections_are_counted_and_traced_without_secrets() {
     let events = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
-    events.with_writer(|| Log).init();
+    events.with_writer(|| LogWriter).init();
     // Another test may have met an event while the subscriber was installed.
     tracing::callsite::rebuild_interest_cache();
     let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=hunter2";
     let security = Security::from_properties(&Properties::parse(login).unwrap());
-    let nodes = Nodes::start().await;
+    let nodes = FakeCluster::start().await;
     let builder = nodes.builder().security(security.unwrap());
     let other = nodes.group(builder.clone()).await.client;
     let group = nodes.group(builder).await;
-    let (call, request) = nodes.arrived(&group, HOUR).await;
-    request.answer(Err(ErrorCode::NOT_COORDINATOR));
+    let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
+    request.respond(Err(ErrorCode::NOT_COORDINATOR));
     assert!(outcome(call).await.is_err());
     let counters = group.client.counters();
     assert_eq!(
@@ -442,12 +452,12 @@ async fn connections_are_counted_and_traced_without_secrets() {
 
     nodes.change(|state| (state.hung, state.finds) = (Some(1), 0));
     let call = heartbeat(&group, HOUR);
-    nodes.until(|state| state.finds > 1).await;
-    skip(HOUR).await;
+    nodes.wait_until(|state| state.finds > 1).await;
+    advance_clock(HOUR).await;
     let error = soon(call).await.unwrap().unwrap_err();
     assert_eq!(group.client.counters().connections_failed, 1);
     let mut backoff = crate::backoff::Backoff::new(other.options());
-    backoff.again(error).await.unwrap();
+    backoff.wait_before_retry(error).await.unwrap();
 
     let log = String::from_utf8(lock(&LOG).clone()).unwrap();
     let address = nodes.address(1);

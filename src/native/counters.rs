@@ -72,6 +72,7 @@ counters! {
     connections_opened: ConnectionsOpened,
     /// Attempts to open a connection that have failed.
     connections_failed: ConnectionsFailed,
-    /// Connections that broke, timed out, or were closed because a node was down or a coordinator had moved.
+    /// Connections that broke, timed out, or were closed because a node was down or a coordinator
+    /// had moved.
     connections_lost: ConnectionsLost,
 }

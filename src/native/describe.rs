@@ -5,7 +5,7 @@ use corelog_wire::kafka::ConfigSource;
 use corelog_wire::native::Api;
 use corelog_wire::native::v1::{DescribeTopicRequest, DescribeTopicResponse};
 
-use crate::error::check;
+use crate::error::check_code;
 use crate::{Client, Error};
 
 /// A topic's replication factor and effective settings, including defaults.
@@ -49,9 +49,9 @@ impl Client {
         let request = DescribeTopicRequest {
             name: name.to_owned(),
         };
-        self.call_front(Api::DescribeTopic, &request, |reply| {
+        self.call_any_node(Api::DescribeTopic, &request, |reply| {
             let response = reply.meta.read::<DescribeTopicResponse>()?;
-            check(response.error.to_native(), &response.message, || {
+            check_code(response.error.to_native(), &response.message, || {
                 format!("describe topic '{name}'")
             })?;
             let configs = response.configs.iter().map(|config| TopicConfig {

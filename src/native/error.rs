@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corelog_connect::{ConnectError, Failure, Mismatch};
+use corelog_connect::{ConnectError, Mismatch, RetriableError};
 use corelog_wire::kafka::ErrorCode;
 
 /// The category of an [`Error`], on which callers can branch.
@@ -25,7 +25,7 @@ pub enum Kind {
     /// producer took this one's id, or acknowledged records were lost. The batch was not written.
     Sequence,
     /// Record bytes that cannot be read, or records that do not fit a batch.
-    Record(corelog_record::Kind),
+    Record(corelog_record::ErrorKind),
     /// An argument or a setting is invalid.
     Invalid,
     /// The producer, consumer or client was closed.
@@ -55,7 +55,7 @@ impl Error {
     }
 
     /// Creates an error that wraps its underlying cause.
-    pub(crate) fn with/*>with_source*/(
+    pub(crate) fn with_source(
         kind: Kind,
         context: impl Into<String>,
         source: impl std::error::Error + Send + Sync + 'static,
@@ -69,18 +69,18 @@ impl Error {
     }
 
     /// Creates the error for security settings that don't fit the listener.
-    pub(crate) fn mismatched/*>security_mismatch*/(mismatch: Mismatch, context: impl Into<String>) -> Self {
+    pub(crate) fn security_mismatch(mismatch: Mismatch, context: impl Into<String>) -> Self {
         ConnectError::mismatched(mismatch, context.into()).into()
     }
 
     /// Returns the TLS rejection that caused this failure of a connection's first request, if there
     /// is one, and otherwise the error itself.
-    pub(crate) fn or_refusal_by_tls/*>or_tls_rejection*/(self, address: &str) -> Self {
+    pub(crate) fn or_tls_rejection(self, address: &str) -> Self {
         let io = self
             .source
             .as_deref()
             .and_then(|source| source.downcast_ref::<std::io::Error>());
-        let refusal = io.and_then(|io| ConnectError::of_tls(address, io));
+        let refusal = io.and_then(|io| ConnectError::from_tls(address, io));
         refusal.map_or(self, Self::from)
     }
 
@@ -129,7 +129,7 @@ impl Error {
 
 /// Converts a response's error code to a result. The error has `context`, and the broker's
 /// `message` if it sent one.
-pub(crate) fn check/*>check_code*/(
+pub(crate) fn check_code(
     code: i16,
     message: &str,
     context: impl FnOnce() -> String,
@@ -146,7 +146,7 @@ pub(crate) fn check/*>check_code*/(
 }
 
 /// Returns the error for an operation whose task, producer or client has shut down.
-pub(crate) fn closed/*>closed_error*/() -> Error {
+pub(crate) fn closed_error() -> Error {
     Error::new(Kind::Closed, "the client, producer or consumer was closed")
 }
 
@@ -171,12 +171,12 @@ impl std::error::Error for Error {
     }
 }
 
-impl Failure for Error {
-    fn may_pass(&self) -> bool {
+impl RetriableError for Error {
+    fn should_retry(&self) -> bool {
         self.is_retriable()
     }
 
-    fn names_unknown_topic(&self) -> bool {
+    fn reports_unknown_topic(&self) -> bool {
         self.is_unknown_topic()
     }
 }
@@ -194,12 +194,12 @@ impl From<ConnectError> for Error {
 
 impl From<corelog_wire::Error> for Error {
     fn from(error: corelog_wire::Error) -> Self {
-        Self::with(Kind::Protocol, "decode the broker's response", error)
+        Self::with_source(Kind::Protocol, "decode the broker's response", error)
     }
 }
 
 impl From<corelog_record::Error> for Error {
     fn from(error: corelog_record::Error) -> Self {
-        Self::with(Kind::Record(error.kind), "read a record batch", error)
+        Self::with_source(Kind::Record(error.kind), "read a record batch", error)
     }
 }

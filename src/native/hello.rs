@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
-use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
-use corelog_wire::native::{Api, ApiRange, common};
+use corelog_wire::native::v1::{ApiVersionRange, HelloRequest, HelloResponse};
+use corelog_wire::native::{Api, ApiRange, negotiate_version};
 
-use crate::error::check;
-use crate::options::Options;
+use crate::error::check_code;
+use crate::options::ClientOptions;
 use crate::reply::Reply;
 use crate::{Error, Kind};
 
 /// A broker's identity, addresses and negotiated API versions, from its Hello response.
 #[derive(Debug)]
-pub(crate) struct Hello/*>BrokerInfo*/ {
+pub(crate) struct BrokerInfo {
     pub node: NodeId,
-    pub cluster/*>cluster_id*/: [u8; 16],
+    pub cluster_id: [u8; 16],
     /// The advertised host. If it is empty, the host that was connected to applies.
     pub host: String,
     /// The port of each core.
@@ -30,7 +30,7 @@ pub(crate) struct Hello/*>BrokerInfo*/ {
 
 /// Returns the versions of `api` that this client uses, which may be fewer than `corelog_wire`
 /// defines.
-pub(crate) fn spoken/*>supported_versions*/(api: Api) -> ApiRange {
+pub(crate) fn supported_versions(api: Api) -> ApiRange {
     let max = match api {
         Api::Produce => 3,
         Api::Metadata | Api::Subscribe | Api::ListOffsets => 2,
@@ -40,8 +40,8 @@ pub(crate) fn spoken/*>supported_versions*/(api: Api) -> ApiRange {
 }
 
 /// Builds a Hello request with the client's name and supported versions.
-pub(crate) fn request/*>build_request*/(options: &Options) -> HelloRequest {
-    let ranges = options.ranges.iter().map(|range| Range {
+pub(crate) fn build_request(options: &ClientOptions) -> HelloRequest {
+    let ranges = options.api_ranges.iter().map(|range| ApiVersionRange {
         api: range.api,
         min: range.min,
         max: range.max,
@@ -53,11 +53,15 @@ pub(crate) fn request/*>build_request*/(options: &Options) -> HelloRequest {
     }
 }
 
-impl Hello {
+impl BrokerInfo {
     /// Decodes a Hello response, and picks the highest common version of each API.
-    pub(crate) fn of/*>decode*/(reply: &Reply, address: &str, options: &Options) -> Result<Self, Error> {
+    pub(crate) fn decode(
+        reply: &Reply,
+        address: &str,
+        options: &ClientOptions,
+    ) -> Result<Self, Error> {
         let response = reply.meta.read::<HelloResponse>()?;
-        check(response.error.to_native(), &response.message, || {
+        check_code(response.error.to_native(), &response.message, || {
             "greet the broker".to_owned()
         })?;
         let broker_ranges = response.ranges.iter().map(|range| ApiRange {
@@ -65,14 +69,15 @@ impl Hello {
             min: range.min.to_native(),
             max: range.max.to_native(),
         });
-        let broker_ranges: BTreeMap<u16, ApiRange> = broker_ranges.map(|range| (range.api, range)).collect();
-        let versions = options.ranges.iter().filter_map(|client_range| {
-            let version = common(*client_range, *broker_ranges.get(&client_range.api)?)?;
+        let broker_ranges: BTreeMap<u16, ApiRange> =
+            broker_ranges.map(|range| (range.api, range)).collect();
+        let versions = options.api_ranges.iter().filter_map(|client_range| {
+            let version = negotiate_version(*client_range, *broker_ranges.get(&client_range.api)?)?;
             Some((client_range.api, version))
         });
         Ok(Self {
             node: NodeId(response.node.to_native()),
-            cluster: response.cluster,
+            cluster_id: response.cluster,
             host: response.host.as_str().to_owned(),
             ports: response.ports.iter().map(|port| port.to_native()).collect(),
             payload_bytes_max: response.payload_bytes_max.to_native(),
@@ -85,23 +90,23 @@ impl Hello {
     /// implements.
     pub(crate) fn version(&self, api: Api) -> Result<u16, Error> {
         let version = self.versions.get(&api.number()).copied();
-        let client_range = spoken(api);
+        let client_range = supported_versions(api);
         version
             .filter(|version| (client_range.min..=client_range.max).contains(version))
             .ok_or_else(|| match api {
-                Api::FindCoordinator => self.lacks("consumer groups and transactions"),
+                Api::FindCoordinator => self.unsupported_error("consumer groups and transactions"),
                 Api::GroupHeartbeat | Api::OffsetCommit | Api::OffsetFetch => {
-                    self.lacks("consumer groups")
+                    self.unsupported_error("consumer groups")
                 }
                 Api::InitTransactions | Api::TxnOffsetCommit | Api::EndTransaction => {
-                    self.lacks("transactions")
+                    self.unsupported_error("transactions")
                 }
-                _ => self.lacks(&format!("this client's version of {api:?}")),
+                _ => self.unsupported_error(&format!("this client's version of {api:?}")),
             })
     }
 
     /// Returns the error for a node that is too old to support `feature`.
-    pub(crate) fn lacks/*>unsupported_error*/(&self, feature: &str) -> Error {
+    pub(crate) fn unsupported_error(&self, feature: &str) -> Error {
         let node = self.node;
         let address = &self.address;
         let context = format!(

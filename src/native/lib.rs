@@ -66,9 +66,10 @@
 //!
 //! # Monitoring
 //!
-//! [`Client::counters`] has the totals of records, bytes, commits and connections. The crate emits `tracing` events under
-//! the target `corelog_native`: failed connections at `WARN`, lost ones at `INFO`, and new ones, logins and retries at
-//! `DEBUG`. No event holds a record's contents or a secret.
+//! [`Client::counters`] has the totals of records, bytes, commits and connections. The crate emits
+//! `tracing` events under the target `corelog_native`: failed connections at `WARN`, lost ones at
+//! `INFO`, and new ones, logins and retries at `DEBUG`. No event holds a record's contents or a
+//! secret.
 
 mod admin;
 mod backoff;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corelog_connect::{Exchange, Login, Security};
+use corelog_connect::{Login, SaslExchange, Security};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
 use corelog_wire::native::{Api, encode};
@@ -11,21 +11,21 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::error::check;
+use crate::error::check_code;
 use crate::link::Link;
-use crate::options::Options;
+use crate::options::ClientOptions;
 use crate::{Error, Kind};
 
 /// The version of Hello that carries a login step.
 const LOGIN_VERSION: u16 = 2;
 /// The pause after a renewal has failed for a transient reason, such as a token endpoint that is
 /// down.
-const AGAIN_AFTER/*>RENEWAL_RETRY_PAUSE*/: Duration = Duration::from_secs(1);
+const RENEWAL_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The handle of the task that keeps a connection logged in. Dropping it aborts the task.
-pub(crate) struct Renewal/*>LoginRenewal*/(AbortHandle);
+pub(crate) struct LoginRenewal(AbortHandle);
 
-impl Drop for Renewal {
+impl Drop for LoginRenewal {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -35,9 +35,9 @@ impl Drop for Renewal {
 /// session never expires.
 pub(crate) async fn start(
     link: &Arc<Link>,
-    options: &Options,
+    options: &ClientOptions,
     runtime: &Handle,
-) -> Result<Option<Renewal>, Error> {
+) -> Result<Option<LoginRenewal>, Error> {
     let Some(login) = options.security.login() else {
         return Ok(None);
     };
@@ -45,18 +45,23 @@ pub(crate) async fn start(
     Ok(due.map(|due| {
         let link = Arc::downgrade(link);
         let security = options.security.clone();
-        let task = runtime.spawn(renew(link, security, due, options.request_timeout));
-        Renewal(task.abort_handle())
+        let task = runtime.spawn(run_renewals(link, security, due, options.request_timeout));
+        LoginRenewal(task.abort_handle())
     }))
 }
 
 /// Logs in again each time a renewal is due, until the link is gone. A permanent failure closes the
 /// link.
-async fn renew/*>run_renewals*/(link: Weak<Link>, security: Security, first_due: Instant, time_limit: Duration) {
+async fn run_renewals(
+    link: Weak<Link>,
+    security: Security,
+    first_due: Instant,
+    time_limit: Duration,
+) {
     let mut next = Some(first_due);
     while let Some(due) = next {
         sleep_until(due).await;
-        let link = link.upgrade().filter(|link| link.ended().is_none());
+        let link = link.upgrade().filter(|link| link.close_reason().is_none());
         let (Some(link), Some(login)) = (link, security.login()) else {
             return;
         };
@@ -64,46 +69,55 @@ async fn renew/*>run_renewals*/(link: Weak<Link>, security: Security, first_due:
             Ok(due) => due,
             Err(error) if error.is_retriable() => {
                 tracing::warn!(address = link.address(), %error, "could not log in again");
-                Some(Instant::now() + AGAIN_AFTER)
+                Some(Instant::now() + RENEWAL_RETRY_PAUSE)
             }
-            Err(error) => return link.end(error),
+            Err(error) => return link.close(error),
         };
     }
 }
 
 /// Runs one SASL exchange, and returns when the next login is due, if ever.
-async fn log_in(link: &Link, login: &Login, time_limit: Duration) -> Result<Option<Instant>, Error> {
+async fn log_in(
+    link: &Link,
+    login: &Login,
+    time_limit: Duration,
+) -> Result<Option<Instant>, Error> {
     let address = link.address();
     let mechanism = login.mechanism();
-    let mut exchange = Exchange::start(login, address).await?;
-    while let Some(token) = exchange.message() {
+    let mut exchange = SaslExchange::start(login, address).await?;
+    while let Some(token) = exchange.next_message() {
         let request = LoginRequest {
             mechanism: mechanism.to_owned(),
             token: token.to_vec(),
         };
         let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
-        let reply = match link.call(time_limit, Api::Hello, LOGIN_VERSION, encode_request).await {
+        let reply = match link
+            .call(time_limit, Api::Hello, LOGIN_VERSION, encode_request)
+            .await
+        {
             // The broker is too old to support logins.
             Err(error) if error.kind == Kind::Broker(ErrorCode::UNSUPPORTED_VERSION) => {
-                return Err(exchange.no_sasl().into());
+                return Err(exchange.no_sasl_error().into());
             }
             reply => reply?,
         };
         let response = reply.meta.read::<LoginResponse>()?;
         match ErrorCode(response.error.to_native()) {
-            ErrorCode::ILLEGAL_SASL_STATE => return Err(exchange.no_sasl().into()),
+            ErrorCode::ILLEGAL_SASL_STATE => return Err(exchange.no_sasl_error().into()),
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 let supported: Vec<&str> = response
                     .mechanisms
                     .iter()
                     .map(|name| name.as_str())
                     .collect();
-                return Err(exchange.only(&supported.join(", ")).into());
+                return Err(exchange
+                    .unsupported_mechanism_error(&supported.join(", "))
+                    .into());
             }
-            code => check(code.0, &response.message, || exchange.context())?,
+            code => check_code(code.0, &response.message, || exchange.error_context())?,
         }
-        exchange.hear(&response.token, response.lifetime_ms.to_native())?;
+        exchange.handle_response(&response.token, response.lifetime_ms.to_native())?;
     }
     tracing::debug!(address, mechanism, user = login.user(), "logged in");
-    Ok(exchange.renewal())
+    Ok(exchange.reauth_at())
 }

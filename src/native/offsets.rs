@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
-use corelog_wire::native::v1::{ArchivedListed, ListOffsetsRequest, ListOffsetsResponse, ListPart};
+use corelog_wire::native::v1::{
+    ArchivedListedPart, ListOffsetsPart, ListOffsetsRequest, ListOffsetsResponse,
+};
 use corelog_wire::native::{Api, encode, v2};
 
-use crate::client::Wanted;
-use crate::error::check;
-use crate::topics::{Leader, Topic};
+use crate::client::TopicQuery;
+use crate::error::check_code;
+use crate::topics::{LeaderCore, Topic};
 use crate::{Client, Error, Kind};
 
 /// The timestamp with which ListOffsets requests the end of a partition.
@@ -41,10 +43,10 @@ pub enum Isolation {
 
 impl Isolation {
     /// Returns the number that stands for this level in requests.
-    pub(crate) fn number/*>wire_value*/(self) -> u8 {
+    pub(crate) fn wire_value(self) -> u8 {
         match self {
-            Self::Uncommitted => v2::UNCOMMITTED,
-            Self::Committed => v2::COMMITTED,
+            Self::Uncommitted => v2::READ_UNCOMMITTED,
+            Self::Committed => v2::READ_COMMITTED,
         }
     }
 }
@@ -52,7 +54,7 @@ impl Isolation {
 impl Position {
     /// Returns the timestamp for a ListOffsets request, or `None` for an offset, which needs no
     /// lookup.
-    fn time/*>lookup_timestamp*/(self) -> Option<i64> {
+    fn lookup_timestamp(self) -> Option<i64> {
         match self {
             Self::Offset(_) => None,
             Self::Latest => Some(LATEST_TIMESTAMP),
@@ -75,28 +77,28 @@ impl Client {
         topic: &str,
         positions: &BTreeMap<PartitionIndex, Position>,
     ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
-        self.offsets_under(topic, positions, Isolation::Uncommitted)
+        self.offsets_with_isolation(topic, positions, Isolation::Uncommitted)
             .await
     }
 
     /// Resolves positions to offsets, with fresh metadata and retries. With
     /// [`Isolation::Committed`], a partition ends where its first open transaction starts.
-    pub(crate) async fn offsets_under/*>offsets_with_isolation*/(
+    pub(crate) async fn offsets_with_isolation(
         &self,
         topic: &str,
         positions: &BTreeMap<PartitionIndex, Position>,
         isolation: Isolation,
     ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
-        self.retrying(|| async {
-            let topic = self.find(Wanted::Named(topic)).await?.topic;
-            self.look_up(&topic, positions, isolation).await
+        self.with_retries(|| async {
+            let topic = self.fetch_topic(TopicQuery::Named(topic)).await?.topic;
+            self.look_up_offsets(&topic, positions, isolation).await
         })
         .await
     }
 
     /// Resolves positions to offsets, in one attempt. A time after the last record resolves to the
     /// end of the partition.
-    pub(crate) async fn look_up/*>look_up_offsets*/(
+    pub(crate) async fn look_up_offsets(
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
@@ -107,8 +109,11 @@ impl Client {
         let timed = positions.iter();
         let timed = timed.filter(|(_, position)| matches!(position, Position::Time(_)));
         let ends = timed.map(|(partition, _)| (*partition, Position::Latest));
-        let ends = self.list(topic, &ends.collect(), isolation).await?;
-        let offsets = self.list(topic, positions, isolation).await?.into_iter();
+        let ends = self.list_offsets(topic, &ends.collect(), isolation).await?;
+        let offsets = self
+            .list_offsets(topic, positions, isolation)
+            .await?
+            .into_iter();
         let offsets = offsets.map(|(partition, offset)| {
             let end = ends.get(&partition).copied().flatten();
             (partition, offset.or(end).unwrap_or_default())
@@ -116,8 +121,8 @@ impl Client {
         Ok(offsets.collect())
     }
 
-    /// Resolves one partition's position to an offset, as [`Client::look_up`] does.
-    pub(crate) async fn look_up_one/*>look_up_offset*/(
+    /// Resolves one partition's position to an offset, as [`Client::look_up_offsets`] does.
+    pub(crate) async fn look_up_offset(
         &self,
         topic: &Topic,
         partition: PartitionIndex,
@@ -125,58 +130,66 @@ impl Client {
         isolation: Isolation,
     ) -> Result<Offset, Error> {
         let positions = BTreeMap::from([(partition, position)]);
-        let offsets = self.look_up(topic, &positions, isolation).await?;
+        let offsets = self.look_up_offsets(topic, &positions, isolation).await?;
         Ok(offsets.get(&partition).copied().unwrap_or_default())
     }
 
     /// Sends one ListOffsets request per leader. An offset is `None` if no record has the requested
     /// time or a later one.
-    async fn list/*>list_offsets*/(
+    async fn list_offsets(
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
         isolation: Isolation,
     ) -> Result<BTreeMap<PartitionIndex, Option<Offset>>, Error> {
         let mut offsets = BTreeMap::new();
-        let mut by_leader: BTreeMap<Leader, Vec<ListPart>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<LeaderCore, Vec<ListOffsetsPart>> = BTreeMap::new();
         for (partition, position) in positions {
-            let route = topic.existing(*partition)?;
-            match (position, position.time()) {
+            let route = topic.require_partition(*partition)?;
+            match (position, position.lookup_timestamp()) {
                 (Position::Offset(offset), _) => drop(offsets.insert(*partition, Some(*offset))),
                 (_, None) => {}
-                (_, Some(time)) => by_leader.entry(route.led_by()?).or_default().push(ListPart {
-                    topic: topic.id.0,
-                    partition: partition.0,
-                    epoch: -1,
-                    time,
-                }),
+                (_, Some(time)) => {
+                    by_leader
+                        .entry(route.leader_core()?)
+                        .or_default()
+                        .push(ListOffsetsPart {
+                            topic: topic.id.0,
+                            partition: partition.0,
+                            epoch: -1,
+                            time,
+                        })
+                }
             }
         }
         for (leader, parts) in by_leader {
             let request = ListOffsetsRequest { parts };
-            let connection = self.connection(leader).await?;
+            let connection = self.pooled_connection(leader).await?;
             let version = connection.hello().version(Api::ListOffsets)?;
             let encode_request = |correlation| match version {
                 1 => encode(correlation, 0, &request, Vec::new()),
                 _ => {
                     let request = v2::ListOffsetsRequest {
-                        isolation: isolation.number(),
+                        isolation: isolation.wire_value(),
                         parts: request.parts.clone(),
                     };
                     encode(correlation, 0, &request, Vec::new())
                 }
             };
             let reply = connection.call(Api::ListOffsets, encode_request).await?;
-            let parts: &[ArchivedListed] = match version {
+            let parts: &[ArchivedListedPart] = match version {
                 1 => &reply.meta.read::<ListOffsetsResponse>()?.parts,
                 _ => &reply.meta.read::<v2::ListOffsetsResponse>()?.parts,
             };
             if parts.len() != request.parts.len() {
-                return Err(other_partitions());
+                return Err(partition_mismatch_error());
             }
             for (requested, listed) in request.parts.iter().zip(parts) {
-                check(listed.error.to_native(), "", || {
-                    format!("look up offsets of '{}'/{}", topic.name, requested.partition)
+                check_code(listed.error.to_native(), "", || {
+                    format!(
+                        "look up offsets of '{}'/{}",
+                        topic.name, requested.partition
+                    )
                 })?;
                 let offset = Some(Offset(listed.offset.to_native())).filter(|o| o.0 >= 0);
                 offsets.insert(PartitionIndex(requested.partition), offset);
@@ -187,7 +200,7 @@ impl Client {
 }
 
 /// Returns the error for a response whose number of partitions differs from the request's.
-pub(crate) fn other_partitions/*>partition_mismatch_error*/() -> Error {
+pub(crate) fn partition_mismatch_error() -> Error {
     let context = "the broker's response doesn't match the requested partitions";
     Error::new(Kind::Protocol, context)
 }

@@ -7,12 +7,12 @@ use corelog_connect::Security;
 use corelog_wire::native::{Api, ApiRange};
 
 use crate::counters::Totals;
-use crate::hello::spoken;
+use crate::hello::supported_versions;
 
 /// The timeouts and limits of a client, and of its producers and consumers. [`Builder`] describes
 /// them.
 #[derive(Clone, Debug)]
-pub(crate) struct Options/*>ClientOptions*/ {
+pub(crate) struct ClientOptions {
     /// The bootstrap addresses, each `HOST:PORT`.
     pub bootstrap: Vec<String>,
     /// The client id, which the broker's logs show.
@@ -29,7 +29,7 @@ pub(crate) struct Options/*>ClientOptions*/ {
     /// The largest payload that the client accepts in one frame.
     pub payload_bytes_max: u32,
     /// The API versions that the client offers in its Hello.
-    pub ranges/*>api_ranges*/: Vec<ApiRange>,
+    pub api_ranges: Vec<ApiRange>,
     pub security: Security,
     /// The counters that the client and its connections update.
     pub totals: Arc<Totals>,
@@ -42,13 +42,13 @@ pub(crate) const UNKNOWN_TOPIC_TRIES: u32 = 4;
 /// The settings of a [`crate::Client`].
 #[derive(Clone, Debug)]
 pub struct Builder {
-    pub(crate) options: Options,
+    pub(crate) options: ClientOptions,
 }
 
 impl Builder {
     pub(crate) fn new() -> Self {
         Self {
-            options: Options {
+            options: ClientOptions {
                 bootstrap: Vec::new(),
                 name: "corelog-native".to_owned(),
                 connect_timeout: Duration::from_secs(10),
@@ -59,7 +59,7 @@ impl Builder {
                 keep_alive: Duration::from_secs(10),
                 metadata_age_max: Duration::from_secs(60),
                 payload_bytes_max: 256 << 20,
-                ranges: Api::ALL.into_iter().map(spoken).collect(),
+                api_ranges: Api::ALL.into_iter().map(supported_versions).collect(),
                 security: Security::plaintext(),
                 totals: Arc::default(),
             },
@@ -140,7 +140,7 @@ impl Builder {
     /// Overrides the API versions that the client offers, to test version negotiation.
     #[doc(hidden)]
     pub fn ranges(mut self, ranges: Vec<ApiRange>) -> Self {
-        self.options.ranges = ranges;
+        self.options.api_ranges = ranges;
         self
     }
 }

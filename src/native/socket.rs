@@ -9,7 +9,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Mutex;
 
 /// The size of the write buffer with TLS, so that small queued frames share one TLS record.
-const RECORD_BYTES/*>TLS_RECORD_BYTES*/: usize = 16 << 10;
+const TLS_RECORD_BYTES: usize = 16 << 10;
 
 /// The two halves of a connected TCP or TLS stream.
 pub(crate) struct Socket {
@@ -26,16 +26,18 @@ pub(crate) enum WriteHalf {
 }
 
 /// A failure to connect, in TCP or in the TLS handshake.
-pub(crate) enum Failure/*>SocketError*/ {
+pub(crate) enum SocketError {
     Tcp(io::Error),
     Handshake(io::Error),
 }
 
 impl Socket {
     /// Connects to `address` with `TCP_NODELAY`, and runs the TLS handshake if `tls` is given.
-    pub(crate) async fn connect(address: &str, tls: Option<&Tls>) -> Result<Self, Failure> {
-        let stream = TcpStream::connect(address).await.map_err(Failure::Tcp)?;
-        stream.set_nodelay(true).map_err(Failure::Tcp)?;
+    pub(crate) async fn connect(address: &str, tls: Option<&Tls>) -> Result<Self, SocketError> {
+        let stream = TcpStream::connect(address)
+            .await
+            .map_err(SocketError::Tcp)?;
+        stream.set_nodelay(true).map_err(SocketError::Tcp)?;
         let Some(tls) = tls else {
             let (read, write) = stream.into_split();
             return Ok(Self {
@@ -44,11 +46,14 @@ impl Socket {
             });
         };
         let stream = tls.connect(address, stream).await;
-        let (read, write) = tokio::io::split(stream.map_err(Failure::Handshake)?);
+        let (read, write) = tokio::io::split(stream.map_err(SocketError::Handshake)?);
         let write: Box<dyn AsyncWrite + Send + Unpin> = Box::new(write);
         Ok(Self {
             read: Box::new(read),
-            write: WriteHalf::Tls(Mutex::new(BufWriter::with_capacity(RECORD_BYTES, write))),
+            write: WriteHalf::Tls(Mutex::new(BufWriter::with_capacity(
+                TLS_RECORD_BYTES,
+                write,
+            ))),
         })
     }
 }

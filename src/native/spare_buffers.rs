@@ -31,10 +31,12 @@ impl SpareBuffers {
         let needed = buffer.len() + more;
         let mut spares = self.0.iter_mut();
         let free = spares.position(|(spare, bytes)| *bytes >= needed && spare.try_reclaim(*bytes));
-        let (mut block, bytes) = free.and_then(|index| self.0.remove(index)).unwrap_or_else(|| {
-            let bytes = needed.next_multiple_of(LARGE_BYTES_MIN);
-            (BytesMut::with_capacity(bytes), bytes)
-        });
+        let (mut block, bytes) = free
+            .and_then(|index| self.0.remove(index))
+            .unwrap_or_else(|| {
+                let bytes = needed.next_multiple_of(LARGE_BYTES_MIN);
+                (BytesMut::with_capacity(bytes), bytes)
+            });
         // Keep an empty handle to the block. It can reclaim the whole block once all other handles
         // are dropped.
         self.0.push_back((block.split_off(bytes), bytes));
@@ -47,7 +49,7 @@ impl SpareBuffers {
 
     /// Frees the oldest spare block if the frame was small. So a connection with small frames gives
     /// up its blocks one by one.
-    pub(crate) fn shrink/*>shrink_after_frame*/(&mut self, frame_bytes: usize) {
+    pub(crate) fn shrink_after_frame(&mut self, frame_bytes: usize) {
         if frame_bytes < LARGE_BYTES_MIN {
             self.0.pop_front();
         }
@@ -75,7 +77,7 @@ mod tests {
         let (third, blocks) = frame(3);
         assert_eq!((third.as_ptr(), blocks), (address, 2));
         assert!(second == vec![2; 100_001] && third == vec![3; 100_001]);
-        (0..2).for_each(|_| spares.shrink(48));
+        (0..2).for_each(|_| spares.shrink_after_frame(48));
         assert!(spares.0.is_empty());
     }
 }

@@ -4,7 +4,7 @@ use corelog_base::{ColdSort, CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicI
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::ArchivedPartition;
 
-use crate::error::check;
+use crate::error::check_code;
 use crate::{Error, Kind};
 
 /// A topic as the broker describes it.
@@ -31,27 +31,32 @@ pub struct Partition {
 
 /// The node and the core that lead a partition or host a coordinator. Each has its own port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Leader/*>LeaderCore*/ {
+pub(crate) struct LeaderCore {
     pub node: NodeId,
     pub core: CoreId,
 }
 
 impl Partition {
     /// Returns the leading node and core, or `LEADER_NOT_AVAILABLE` if the partition is offline.
-    pub(crate) fn led_by/*>leader_core*/(&self) -> Result<Leader, Error> {
+    pub(crate) fn leader_core(&self) -> Result<LeaderCore, Error> {
         let index = self.index;
         let core = self.core;
         let node = self.leader.ok_or_else(|| {
             let code = Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE);
             Error::new(code, format!("partition {index} is offline"))
         })?;
-        Ok(Leader { node, core })
+        Ok(LeaderCore { node, core })
     }
 }
 
 impl Topic {
     /// Converts a topic of a Metadata response, and sorts its partitions.
-    pub(crate) fn of/*>from_response*/(name: &str, id: [u8; 16], error: i16, archived: &[ArchivedPartition]) -> Self {
+    pub(crate) fn from_response(
+        name: &str,
+        id: [u8; 16],
+        error: i16,
+        archived: &[ArchivedPartition],
+    ) -> Self {
         let partitions = archived.iter().map(|partition| Partition {
             index: PartitionIndex(partition.index.to_native()),
             leader: Some(NodeId(partition.leader.to_native())).filter(|node| node.0 >= 0),
@@ -77,12 +82,16 @@ impl Topic {
     ///
     /// # Errors
     /// The broker's error for this topic. `Protocol` if there is a gap, or no partition.
-    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
-        check(self.error, "", || format!("topic '{}'", self.name))?;
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        check_code(self.error, "", || format!("topic '{}'", self.name))?;
         let numbered = (0..).zip(&self.partitions);
-        let mut numbered = numbered.map(|(index, partition)| partition.index == PartitionIndex(index));
+        let mut numbered =
+            numbered.map(|(index, partition)| partition.index == PartitionIndex(index));
         if self.partitions.is_empty() || numbered.any(|is_in_order| !is_in_order) {
-            let context = format!("topic '{}' has missing partitions in its metadata", self.name);
+            let context = format!(
+                "topic '{}' has missing partitions in its metadata",
+                self.name
+            );
             return Err(Error::new(Kind::Protocol, context));
         }
         Ok(())
@@ -93,7 +102,7 @@ impl Topic {
     }
 
     /// Returns a partition, or an `Invalid` error if the topic doesn't have it.
-    pub(crate) fn existing/*>require_partition*/(&self, index: PartitionIndex) -> Result<&Partition, Error> {
+    pub(crate) fn require_partition(&self, index: PartitionIndex) -> Result<&Partition, Error> {
         self.partition(index).ok_or_else(|| {
             let name = &self.name;
             let count = self.partitions.len();
@@ -103,7 +112,7 @@ impl Topic {
     }
 
     /// Returns a partition's leader, or an error if the partition doesn't exist or is offline.
-    pub(crate) fn leader(&self, index: PartitionIndex) -> Result<Leader, Error> {
-        self.existing(index)?.led_by()
+    pub(crate) fn leader(&self, index: PartitionIndex) -> Result<LeaderCore, Error> {
+        self.require_partition(index)?.leader_core()
     }
 }

@@ -4,20 +4,20 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use corelog_tls::Protocol;
-use corelog_tls::authority::Directory;
+use corelog_tls::authority::SecurityDir;
 
-use crate::config::Settings;
-use crate::config::broker_configs::creates_topics;
+use crate::config::NodeSettings;
+use crate::config::broker_configs::auto_creates_topics_by_default;
 use crate::config::listeners::HostPort;
-use crate::config::protocols::{HTTP, ListenerKind, NATIVE};
-use crate::cores::plan::Plan;
+use crate::config::protocols::{HTTP_LISTENER_NAME, ListenerKind, NATIVE_LISTENER_NAME};
+use crate::cores::plan::NodePlan;
 use crate::host::peer_address::PeerAddress;
 
 /// Prints the `is ready` line, the node's addresses and a first command to try. The broker serves
 /// even if stdout is closed and this fails.
 pub(crate) fn print_banner(
-    settings: &Settings,
-    plan: &Plan,
+    settings: &NodeSettings,
+    plan: &NodePlan,
     peer_address: Option<&PeerAddress>,
     startup_time: Duration,
 ) -> io::Result<()> {
@@ -36,7 +36,7 @@ pub(crate) fn print_banner(
         "  node        {node} of cluster {cluster}, {cores} cores, {} runtime",
         settings.runtime()
     )?;
-    writeln!(out, "  data        {}", settings.data.display())?;
+    writeln!(out, "  data        {}", settings.data_dir.display())?;
     print_listeners(&mut out, settings, plan)?;
     if let Some(PeerAddress { name, listen }) = peer_address {
         let last_port = listen.port().saturating_add(cores - 1);
@@ -45,51 +45,55 @@ pub(crate) fn print_banner(
             "  peers       {listen} to {last_port}, one port per core (other nodes are told {name})"
         )?;
     }
-    if let Some(security) = security(settings) {
+    if let Some(security) = security_summary(settings) {
         writeln!(out, "  security    {security}")?;
     }
     writeln!(
         out,
         "  http        {} (/live /ready /metrics){}",
         settings.http_listen,
-        protocol(settings, ListenerKind::Http, HTTP)
+        protocol_suffix(settings, ListenerKind::Http, HTTP_LISTENER_NAME)
     )?;
-    writeln!(out, "  status page {}", status_page(settings, plan))?;
+    writeln!(out, "  status page {}", status_page_url(settings, plan))?;
     if let Some(address) = settings.metrics_listen {
         writeln!(out, "  metrics     {address} (/metrics, no login)")?;
     }
-    writeln!(out, "  durability  {}", durability(settings))?;
-    if let Some(first) = plan.listeners.first() {
-        let advertised = HostPort::of(first.host.clone(), first.port);
-        writeln!(out, "Try: {}", first_command(settings, &advertised))?;
+    writeln!(out, "  durability  {}", durability_summary(settings))?;
+    if let Some(first) = plan.kafka_listeners.first() {
+        let advertised = HostPort::new(first.advertised_host.clone(), first.advertised_port);
+        writeln!(out, "Try: {}", example_command(settings, &advertised))?;
     }
     out.flush()
 }
 
 /// Prints one line per Kafka listener, and one for the native listener.
-fn print_listeners(out: &mut impl Write, settings: &Settings, plan: &Plan) -> io::Result<()> {
+fn print_listeners(
+    out: &mut impl Write,
+    settings: &NodeSettings,
+    plan: &NodePlan,
+) -> io::Result<()> {
     let cores = plan.node.cores;
-    for listener in &plan.listeners {
-        let name = match plan.listeners.len() {
+    for listener in &plan.kafka_listeners {
+        let name = match plan.kafka_listeners.len() {
             1 => String::new(),
             _ => format!("{}: ", listener.name),
         };
         writeln!(
             out,
             "  kafka       {name}{} (clients are told {}:{}){}",
-            listener.at,
-            listener.host,
-            listener.port,
-            protocol(settings, ListenerKind::Kafka, &listener.name)
+            listener.bind_address,
+            listener.advertised_host,
+            listener.advertised_port,
+            protocol_suffix(settings, ListenerKind::Kafka, &listener.name)
         )?;
     }
     if let Ok(Some(listen)) = settings.native_listen() {
         let last_port = listen.port().saturating_add(cores - 1);
-        let advertised = settings.native_host(listen);
+        let advertised = settings.native_advertised_host(listen);
         writeln!(
             out,
             "  native      {listen} to {last_port}, one port per core (clients are told {advertised}){}",
-            protocol(settings, ListenerKind::Native, NATIVE)
+            protocol_suffix(settings, ListenerKind::Native, NATIVE_LISTENER_NAME)
         )?;
     }
     Ok(())
@@ -97,25 +101,34 @@ fn print_listeners(out: &mut impl Write, settings: &Settings, plan: &Plan) -> io
 
 /// Returns the URL of the status page. No browser opens 0.0.0.0, so the advertised host replaces
 /// that address.
-fn status_page/*>status_page_url*/(settings: &Settings, plan: &Plan) -> String {
+fn status_page_url(settings: &NodeSettings, plan: &NodePlan) -> String {
     let address = settings.http_listen;
-    let has_tls = settings.protocol_of(ListenerKind::Http, HTTP).has_tls();
+    let has_tls = settings
+        .protocol_of(ListenerKind::Http, HTTP_LISTENER_NAME)
+        .has_tls();
     let scheme = if has_tls { "https" } else { "http" };
-    match plan.listeners.first().filter(|_| address.ip().is_unspecified()) {
-        Some(listener) => format!("{scheme}://{}/", HostPort::of(listener.host.clone(), address.port())),
+    match plan
+        .kafka_listeners
+        .first()
+        .filter(|_| address.ip().is_unspecified())
+    {
+        Some(listener) => format!(
+            "{scheme}://{}/",
+            HostPort::new(listener.advertised_host.clone(), address.port())
+        ),
         None => format!("{scheme}://{address}/"),
     }
 }
 
 /// Returns a shell command that produces a record from another terminal of this machine.
-fn first_command/*>example_command*/(settings: &Settings, advertised: &HostPort) -> String {
+fn example_command(settings: &NodeSettings, advertised: &HostPort) -> String {
     let dir = settings.security_dir().filter(|_| settings.is_secure());
     let dir = dir.and_then(|dir| std::path::absolute(dir.path()).ok());
-    let export = match dir.filter(|dir| dir.as_os_str() != Directory::DEFAULT) {
-        Some(dir) => format!("export {}='{}' && ", Directory::VARIABLE, dir.display()),
+    let export = match dir.filter(|dir| dir.as_os_str() != SecurityDir::DEFAULT) {
+        Some(dir) => format!("export {}='{}' && ", SecurityDir::ENV_VAR, dir.display()),
         None => String::new(),
     };
-    let create = if creates_topics_now(settings) {
+    let create = if auto_creates_topics(settings) {
         String::new()
     } else {
         format!("corelog topic create greetings --if-not-exists -b {advertised} && ")
@@ -125,7 +138,7 @@ fn first_command/*>example_command*/(settings: &Settings, advertised: &HostPort)
 
 /// Names the security directory, and whether nodes require TLS of each other. `None` if the node
 /// has no certificate.
-fn security/*>security_summary*/(settings: &Settings) -> Option<String> {
+fn security_summary(settings: &NodeSettings) -> Option<String> {
     let peer_tls = if settings.is_secure() {
         "nodes require TLS of each other"
     } else {
@@ -136,9 +149,9 @@ fn security/*>security_summary*/(settings: &Settings) -> Option<String> {
 }
 
 /// Returns the end of a listener's line, such as ", SASL_SSL". Empty for PLAINTEXT.
-fn protocol/*>protocol_suffix*/(settings: &Settings, kind: ListenerKind, name: &str) -> String {
+fn protocol_suffix(settings: &NodeSettings, kind: ListenerKind, name: &str) -> String {
     let mut endpoints = settings.endpoints().into_iter();
-    let takes_both = endpoints.any(|endpoint| endpoint.kind == kind && endpoint.takes_plaintext);
+    let takes_both = endpoints.any(|endpoint| endpoint.kind == kind && endpoint.accepts_plaintext);
     match settings.protocol_of(kind, name) {
         Protocol::Plaintext => String::new(),
         protocol if takes_both => format!(", {protocol} and PLAINTEXT"),
@@ -147,15 +160,15 @@ fn protocol/*>protocol_suffix*/(settings: &Settings, kind: ListenerKind, name: &
 }
 
 /// Returns whether producing to a missing topic creates it.
-fn creates_topics_now/*>auto_creates_topics*/(settings: &Settings) -> bool {
+fn auto_creates_topics(settings: &NodeSettings) -> bool {
     let configured = settings.broker.get("auto.create.topics.enable");
     let is_on = configured.map(|value| value.trim().eq_ignore_ascii_case("true"));
-    is_on.unwrap_or_else(|| creates_topics(settings))
+    is_on.unwrap_or_else(|| auto_creates_topics_by_default(settings))
 }
 
 /// Describes how durable an acknowledged record is in this data directory.
-fn durability/*>durability_summary*/(settings: &Settings) -> &'static str {
-    if corelog_rt::is_memory(&settings.data).unwrap_or(false) {
+fn durability_summary(settings: &NodeSettings) -> &'static str {
+    if corelog_rt::is_memory_backed(&settings.data_dir).unwrap_or(false) {
         "NONE: the data directory is in memory (tmpfs), and is gone when the host stops"
     } else {
         "disk: flushed before acknowledged (a topic may choose written or memory)"

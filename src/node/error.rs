@@ -7,7 +7,7 @@ use std::fmt::{self, Display};
 use std::io;
 use std::sync::Arc;
 
-use corelog_log::is_full;
+use corelog_log::is_out_of_space;
 
 /// Any error or message that can cause an [`Error`].
 type BoxError = Box<dyn StdError + Send + Sync>;
@@ -61,10 +61,10 @@ impl Error {
             cause = source;
         }
         match cause.downcast_ref::<io::Error>() {
-            Some(error) if error.raw_os_error().is_some() => is_full(error),
+            Some(error) if error.raw_os_error().is_some() => is_out_of_space(error),
             // A fenced log, a starting broker and the security directory keep only the text of the
             // operating system's error.
-            _ => quoted_os_errors(&cause.to_string()).any(|error| is_full(&error)),
+            _ => quoted_os_errors(&cause.to_string()).any(|error| is_out_of_space(&error)),
         }
     }
 }

@@ -16,44 +16,45 @@ mod certificates;
 mod config;
 mod cores;
 mod data_dir;
-mod end/*>exit_reason*/;
+mod disk_space;
 mod error;
-mod figures/*>metrics*/;
+mod exit_reason;
 mod host;
 mod logins;
 mod membership;
+mod metrics;
 mod metrics_listener;
+mod monitoring;
 mod offline;
 mod preflight;
 mod process;
 mod security;
 mod server;
-mod service/*>monitoring*/;
-mod space/*>disk_space*/;
 
 pub use config::{
-    CoreChoice, Explained, Flags, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources,
-    explain,
+    CoreChoice, ExplainedSetting, LatencyChoice, NativeListen, NodeSettings, PeerName,
+    SETTING_KEYS, SettingFlags, SettingKey, SettingsLoader, explain,
 };
 pub use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
-pub use corelog_peers::Stage;
-pub use cores::metrics::metrics;
+pub use corelog_peers::PeerTlsStage;
+pub use cores::metrics::metric_descriptions;
 pub use cores::stages::CoreStats;
-pub use end::End;
 pub use error::Error;
-pub use host::listen_names::{Names, wait_for_names};
-pub use host::machine::{CoreMain, Machine, OnStart, Resources};
+pub use exit_reason::ExitReason;
+pub use host::listen_names::{NamesResolved, wait_for_names};
+pub use host::machine::{CoreMain, CoreStartHook, Machine, MachineResources};
 pub use host::sandbox::sandbox_hint;
 #[cfg(debug_assertions)]
 pub use membership::planted;
 pub use membership::reclamation::reclaim;
 pub use membership::split_brain::dismiss;
 pub use offline::log_tools;
-pub use offline::recovery::{Remains, recover};
+pub use offline::recovery::{RecoveryReport, recover};
 pub use preflight::check_start;
 pub use process::serve;
 pub use security::{
-    Authorities, Enabled, ListedToken, NodeReport, Operator, Rotation, Status, USES_MAX, authority,
-    init, stored_level,
+    AuthorityFingerprints, EnableProgress, ListedToken, NodeSecurityReport, RotationStep,
+    SecurityClient, SecurityStatus, TOKEN_USES_MAX, init_security_dir, load_authority,
+    stored_feature_level,
 };
 pub use server::Server;

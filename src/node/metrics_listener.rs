@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use corelog_admin::http::{self, Board};
+use corelog_admin::http::{self, HttpState};
 use corelog_rt::Runtime;
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::error::{Context, Error};
 use crate::host::checks::wait_for_metrics_port;
 
 /// Starts to serve `/metrics` on `metrics.listen`, if that is set, until the process ends.
-pub(crate) async fn open_metrics/*>open_metrics_listener*/(
+pub(crate) async fn open_metrics_listener(
     rt: &Runtime,
-    settings: &Settings,
-    http_state: &Arc<Board>,
+    settings: &NodeSettings,
+    http_state: &Arc<HttpState>,
 ) -> Result<(), Error> {
     let Some(address) = settings.metrics_listen else {
         return Ok(());

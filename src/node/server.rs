@@ -1,4 +1,5 @@
-//! The life of a node, on a real host or in the simulator: it finds its cluster, boots, serves and drains.
+//! The life of a node, on a real host or in the simulator: it finds its cluster, boots, serves and
+//! drains.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -6,50 +7,50 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use corelog_admin::http::Board;
-use corelog_broker::Subject;
-use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
-use corelog_front::kafka::Listener;
-use corelog_front::native::Address;
+use corelog_admin::http::HttpState;
+use corelog_broker::FindingSubject;
+use corelog_cluster::{ListenerAddress, MetadataImage, NodeEndpoint, NodeRegistration};
+use corelog_front::kafka::KafkaListenerConfig;
+use corelog_front::native::NativeAddress;
 use corelog_peers::Introduction;
 use corelog_rt::{BoxFuture, Runtime, timeout};
 use futures_lite::future::{or, pending};
 use tokio::sync::{mpsc, watch};
 
-use crate::certificates::Certificates;
-use crate::config::broker_configs::local;
-use crate::config::{PeerName, Settings};
-use crate::cores::findings::Reporter;
-use crate::cores::plan::Plan;
-use crate::cores::startup_status::tell_status;
+use crate::certificates::CertificateWatcher;
+use crate::config::broker_configs::build_static_config;
+use crate::config::{NodeSettings, PeerName};
+use crate::cores::findings::FindingReporter;
+use crate::cores::plan::NodePlan;
+use crate::cores::startup_status::report_startup_status;
 use crate::cores::supervisor::Supervisor;
-use crate::data_dir::identity::{DirState, Identity, read_state};
-use crate::data_dir::member::{Member, replicas};
+use crate::data_dir::identity::{DataDirState, NodeIdentity, load_data_dir_state};
+use crate::data_dir::member::{LocalMember, metadata_replicas};
 use crate::data_dir::removal;
-use crate::end::End;
+use crate::disk_space;
 use crate::error::Error;
+use crate::exit_reason::ExitReason;
 use crate::host::checks::core_ports;
 use crate::host::default_ports;
 use crate::host::machine::Machine;
-use crate::host::memory::Limits;
-use crate::host::peer_address::{PeerAddress, Unplaced, by_default};
-use crate::logins::{Enforcement, Logins};
+use crate::host::memory::ProcessLimits;
+use crate::host::peer_address::{PeerAddress, PeerAddressError, default_peer_address};
+use crate::logins::{AclEnforcement, LoginConfig};
 use crate::membership::blank_members::{self, REPLACEMENT_WAITS};
-use crate::membership::formation_driver::Waiting;
-use crate::membership::metadata_link::{CoreEnd, MetadataLink};
-use crate::membership::monitor::{Introductions, monitor};
-use crate::membership::reclamation::Reclaim;
+use crate::membership::formation_driver::WaitReporter;
+use crate::membership::metadata_link::{MetadataLink, MetadataLinkCoreEnd};
+use crate::membership::monitor::{IntroductionQueue, monitor_membership};
+use crate::membership::reclamation::ReclaimState;
 use crate::membership::rendezvous::Rendezvous;
-use crate::membership::split_brain::SplitBrain;
+use crate::membership::split_brain::SplitBrainGuard;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link};
-use crate::process::Process;
-use crate::security::start::{self as security, Starting};
-use crate::service::attend_cores;
-use crate::space;
+use crate::monitoring::monitor_cores;
+use crate::process::HostProcess;
+use crate::security::start::{self as security, JoiningSecurity};
 
 /// How long a graceful shutdown may take. After that the process exits anyway, because acknowledged
 /// records are on disk.
-const DRAIN_MAX/*>DRAIN_TIMEOUT*/: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs one node from startup to shutdown, on a real host or in the simulator.
 pub struct Server<'a> {
@@ -57,28 +58,28 @@ pub struct Server<'a> {
     rt: &'a Runtime,
     machine: &'a dyn Machine,
     /// The readiness and status that the HTTP listener serves.
-    board/*>http_state*/: &'a Board,
+    http_state: &'a HttpState,
     /// The real host. `None` in the simulator, which has no HTTP, terminal, service manager or
     /// other programs.
-    process: Option<&'a Process>,
+    process: Option<&'a HostProcess>,
 }
 
 impl<'a> Server<'a> {
     /// Creates a node without the parts of a real host. It reports its readiness to `http_state`.
-    pub fn new(rt: &'a Runtime, machine: &'a dyn Machine, http_state: &'a Board) -> Self {
+    pub fn new(rt: &'a Runtime, machine: &'a dyn Machine, http_state: &'a HttpState) -> Self {
         Self {
             rt,
             machine,
-            board: http_state,
+            http_state,
             process: None,
         }
     }
 
     /// Creates a node that runs on a real host.
-    pub(crate) fn in_process/*>on_host*/(rt: &'a Runtime, process: &'a Process) -> Self {
+    pub(crate) fn on_host(rt: &'a Runtime, process: &'a HostProcess) -> Self {
         Self {
             process: Some(process),
-            ..Self::new(rt, process, process.board())
+            ..Self::new(rt, process, process.http_state())
         }
     }
 
@@ -87,14 +88,16 @@ impl<'a> Server<'a> {
     ///
     /// # Errors
     /// If the node fails, or is removed from its cluster.
-    pub fn run(self, mut settings: Settings) -> BoxFuture<'a, Result<(), End>> {
+    pub fn run(self, mut settings: NodeSettings) -> BoxFuture<'a, Result<(), ExitReason>> {
         Box::pin(async move {
-            let mut result = match self.unless_stopped(self.enter(&mut settings)).await {
+            let mut result = match self.run_startup_phase(self.prepare(&mut settings)).await {
                 Ok(prepared) => self.serve(&settings, prepared).await,
                 Err(reason) => Err(reason),
             };
-            if let Err(End::Removed(message) | End::StaysRemoved(message)) = &mut result {
-                message.extend(removal::warning(self.rt, &settings.data).await);
+            if let Err(ExitReason::Removed(message) | ExitReason::AlreadyRemoved(message)) =
+                &mut result
+            {
+                message.extend(removal::salvage_hint(self.rt, &settings.data_dir).await);
             }
             result
         })
@@ -102,18 +105,18 @@ impl<'a> Server<'a> {
 
     /// Runs a phase of startup, and fails if a stop signal arrives first. If the phase finds the
     /// disk full, the process restarts after a pause.
-    async fn unless_stopped/*>run_startup_phase*/<O>(
+    async fn run_startup_phase<O>(
         &self,
-        phase: impl Future<Output = Result<O, End>>,
-    ) -> Result<O, End> {
+        phase: impl Future<Output = Result<O, ExitReason>>,
+    ) -> Result<O, ExitReason> {
         let stopped = async {
             self.machine.stop_signal().await;
-            Err(End::Failed("stopped while starting".into()))
+            Err(ExitReason::Failed("stopped while starting".into()))
         };
         let phase = async {
             match phase.await {
-                Err(End::Failed(error)) if error.is_disk_full() => {
-                    Err(self.start_again(error).await)
+                Err(ExitReason::Failed(error)) if error.is_disk_full() => {
+                    Err(self.restart_after_disk_full(error).await)
                 }
                 result => result,
             }
@@ -123,161 +126,198 @@ impl<'a> Server<'a> {
 
     /// Pauses, then replaces this process with a new one, because the contents of the disk are
     /// unknown after a failed flush. Returns only if the restart fails.
-    async fn start_again/*>restart_after_disk_full*/(&self, cause: Error) -> End {
-        space::pause(self.rt, self.board, &cause).await;
+    async fn restart_after_disk_full(&self, cause: Error) -> ExitReason {
+        disk_space::pause_before_restart(self.rt, self.http_state, &cause).await;
         let error = self.machine.restart().await;
-        End::Failed(cause.hint(format!(
+        ExitReason::Failed(cause.hint(format!(
             ". The node could not start again by itself: {error}"
         )))
     }
 
     /// Does all that precedes the start of the cores: security, addresses, checks of the host, and
     /// joining the cluster.
-    async fn enter/*>prepare*/(&self, settings: &mut Settings) -> Result<Entered, End> {
+    async fn prepare(&self, settings: &mut NodeSettings) -> Result<PreparedNode, ExitReason> {
         let rt = self.rt;
         let resources = self.machine.resources();
         let cores = resources.cores;
-        let limits = Limits::of(resources);
-        let mut dir_state = state_unless_removed(rt, settings).await?;
+        let limits = ProcessLimits::from_resources(resources);
+        let mut dir_state = read_state_unless_removed(rt, settings).await?;
         let security = security::start(rt, settings, &mut dir_state).await?;
-        let names = bootstrap::names(settings, &dir_state)?;
-        let certificates = Certificates::load(settings)?;
-        let logins = Logins::start(settings, self.board, self.machine.key_set()).await?;
-        let peer_address = self.locate(settings, &dir_state, &names).await?;
+        let names = bootstrap::candidate_names(settings, &dir_state)?;
+        let certificates = CertificateWatcher::load(settings)?;
+        let logins = LoginConfig::start(settings, self.http_state, self.machine.key_set()).await?;
+        let peer_address = self
+            .resolve_peer_address(settings, &dir_state, &names)
+            .await?;
         // Reject a host that is too small before a cluster is formed with it. The peers' core
         // counts are only a guess so far.
         limits.connections_max(
             settings,
             cores,
-            &vec![cores; bootstrap::others(settings, &dir_state)],
+            &vec![cores; bootstrap::peer_count(settings, &dir_state)],
         )?;
-        space::wait_for_first_start(rt, self.board, settings, cores).await?;
+        disk_space::wait_for_first_start(rt, self.http_state, settings, cores).await?;
         if let Some(process) = self.process {
             process.probe_disk(settings).await?;
         }
-        let (mut plan, link, identity, member) =
-            self.join(settings, dir_state, peer_address.as_ref(), security).await?;
-        certificates.watch(settings, plan.findings.clone()).await?;
-        let peer_cores = cores_of_others(rt, settings, identity, &member, cores).await?;
+        let (mut plan, link, identity, member) = self
+            .join_cluster(settings, dir_state, peer_address.as_ref(), security)
+            .await?;
+        certificates.start(settings, plan.findings.clone()).await?;
+        let peer_cores = peer_core_counts(rt, settings, identity, &member, cores).await?;
         plan.logins = logins;
-        plan.log.segment_files_max = resources.segment_files_max;
-        plan.door.connections_max = limits.connections_max(settings, cores, &peer_cores)?;
-        Ok(Entered {
+        plan.log_options.segment_files_max = resources.segment_files_max;
+        plan.listener_options.connections_max =
+            limits.connections_max(settings, cores, &peer_cores)?;
+        Ok(PreparedNode {
             plan,
-            link,
+            metadata_link: link,
             identity,
             member,
-            own: peer_address,
+            peer_address,
         })
     }
 
     /// Determines this node's peer address, reserves its ports, and opens HTTP. Returns `None` if
     /// no other node can reach it.
-    async fn locate/*>resolve_peer_address*/(
+    async fn resolve_peer_address(
         &self,
-        settings: &mut Settings,
-        dir_state: &DirState,
+        settings: &mut NodeSettings,
+        dir_state: &DataDirState,
         names: &[PeerName],
     ) -> Result<Option<PeerAddress>, Error> {
         let rt = self.rt;
         let cores = self.machine.resources().cores;
         // A node that may have to wait opens HTTP first, to report that at `/ready`. Any other node
         // first reports errors about its client ports.
-        if let Some(process) = self.process.filter(|_| discovery::seeks(dir_state, names)) {
+        if let Some(process) = self
+            .process
+            .filter(|_| discovery::may_need_peers(dir_state, names))
+        {
             process.open_http(rt, settings).await?;
         }
-        let mut waiting = Waiting::new(rt, self.board);
+        let mut waiting = WaitReporter::new(rt, self.http_state);
         let peer_address = loop {
-            match discovery::locate(rt, settings, dir_state, names, |reason| waiting.say(reason)).await {
-                Err(Unplaced::Late(reason)) => waiting.say(reason),
+            match discovery::discover_local_address(rt, settings, dir_state, names, |reason| {
+                waiting.report(reason)
+            })
+            .await
+            {
+                Err(PeerAddressError::Transient(reason)) => waiting.report(reason),
                 result => break result?,
             }
             if let Some(process) = self.process {
                 process.open_http(rt, settings).await?;
             }
-            rt.sleep(discovery::SEEK_EVERY).await;
+            rt.sleep(discovery::DISCOVERY_INTERVAL).await;
         };
         if let Some(peer_address) = &peer_address {
-            default_ports::move_native(settings, peer_address.listen, cores);
+            default_ports::adjust_native_ports(settings, peer_address.listen, cores);
         }
         settings.check()?;
-        settings.check_found_peers_address(peer_address.as_ref().map(|peer_address| peer_address.listen))?;
+        settings.check_discovered_peer_address(
+            peer_address
+                .as_ref()
+                .map(|peer_address| peer_address.listen),
+        )?;
         let Some(process) = self.process else {
-            return Ok(peer_address.or_else(|| by_default(settings, cores)));
+            return Ok(peer_address.or_else(|| default_peer_address(settings, cores)));
         };
-        let peer_address = process.hold_ports(rt, settings, peer_address).await?;
+        let peer_address = process.reserve_ports(rt, settings, peer_address).await?;
         process.open_http(rt, settings).await?;
         Ok(peer_address)
     }
 
     /// Waits until this node is a member of a cluster, and builds the plan for its cores.
-    async fn join/*>join_cluster*/(
+    async fn join_cluster(
         &self,
-        settings: &Settings,
-        dir_state: DirState,
+        settings: &NodeSettings,
+        dir_state: DataDirState,
         peer_address: Option<&PeerAddress>,
-        security: Option<Starting>,
-    ) -> Result<(Plan, MetadataLink, Identity, Member), Error> {
+        security: Option<JoiningSecurity>,
+    ) -> Result<(NodePlan, MetadataLink, NodeIdentity, LocalMember), Error> {
         let rt = self.rt;
-        let http_state = self.board;
+        let http_state = self.http_state;
         let cores = self.machine.resources().cores;
-        let entering = bootstrap::enter_cluster(rt, settings, dir_state, peer_address, cores, http_state);
+        let entering =
+            bootstrap::enter_cluster(rt, settings, dir_state, peer_address, cores, http_state);
         let (identity, mut member, security) = match security {
             Some(starting) => {
-                let (identity, member) = or(entering, starting.until_refused()).await?;
-                let security = starting.certify(settings, &member, peer_address).await?;
+                let (identity, member) = or(entering, starting.renew_until_refused()).await?;
+                let security = starting
+                    .into_member(settings, &member, peer_address)
+                    .await?;
                 (identity, member, Some(security))
             }
             None => entering
                 .await
                 .map(|(identity, member)| (identity, member, None))?,
         };
-        let (core_end, link) = metadata_link::open();
-        let mut plan = plan(settings, identity, cores, core_end)?;
+        let (core_end, link) = metadata_link::channel();
+        let mut plan = plan_from_settings(settings, identity, cores, core_end)?;
         if let Some(audit) = self.machine.audit_log() {
-            plan.door.access = plan.door.access.with_audit(audit);
+            plan.listener_options.access = plan.listener_options.access.with_audit(audit);
         }
         if self.process.is_some() {
-            http_state.desk().open();
-            plan.status = Some(http_state.desk());
+            http_state.status_service().start();
+            plan.status = Some(http_state.status_service());
         }
-        plan.voters = replicas(&member.voters);
-        plan.learners = replicas(&member.learners);
-        plan.is_replaced = member.replaces;
+        plan.voters = metadata_replicas(&member.voters);
+        plan.learners = metadata_replicas(&member.learners);
+        plan.is_replacement = member.is_replacement;
         plan.node.incarnation = member.incarnation;
-        if Reclaim::of(rt, &settings.data, identity, &member).await? != Reclaim::NotAsked {
-            plan.staleness.set();
+        if ReclaimState::load(rt, &settings.data_dir, identity, &member).await?
+            != ReclaimState::NotRequested
+        {
+            plan.staleness.mark_stale();
         }
-        plan.split_brain = SplitBrain::load(rt, &settings.data, identity.cluster).await;
+        plan.split_brain = SplitBrainGuard::load(rt, &settings.data_dir, identity.cluster).await;
         if let Some(peer_address) = peer_address {
-            plan.node.peers = Some(Endpoint {
+            plan.node.peers = Some(NodeEndpoint {
                 host: peer_address.name.host.clone(),
                 port: peer_address.name.port,
             });
             let listen = core_ports(peer_address.listen, cores)?;
-            let transport_plan =
-                bootstrap::transport_plan(rt, settings, identity, &mut member, peer_address, listen).await;
+            let transport_plan = bootstrap::build_transport_config(
+                rt,
+                settings,
+                identity,
+                &mut member,
+                peer_address,
+                listen,
+            )
+            .await;
             plan.security = security.map(|security| {
                 let directories = &transport_plan.directories;
-                security.enter(identity, &member, &link.member_list, directories, &plan.door)
+                security.attach_cluster(
+                    identity,
+                    &member,
+                    &link.member_list,
+                    directories,
+                    &plan.listener_options,
+                )
             });
-            plan.transport_plan = Some(transport_plan);
+            plan.transport_config = Some(transport_plan);
         }
         Ok((plan, link, identity, member))
     }
 
     /// Starts the cores, serves until a signal, a failure or a removal, and then drains.
-    async fn serve(&self, settings: &Settings, prepared: Entered) -> Result<(), End> {
-        let Entered {
+    async fn serve(
+        &self,
+        settings: &NodeSettings,
+        prepared: PreparedNode,
+    ) -> Result<(), ExitReason> {
+        let PreparedNode {
             plan,
-            link,
+            metadata_link: link,
             identity,
             member,
-            own: peer_address,
+            peer_address,
         } = prepared;
         let mut supervisor = Supervisor::start(self.rt, self.machine, plan)?;
         let plan = supervisor.plan();
-        let introductions = Introductions::new();
+        let introductions = IntroductionQueue::new();
         let context = plan.monitor_context();
         let introduction_sender = introductions.sender.clone();
         let rendezvous = Rendezvous {
@@ -286,19 +326,28 @@ impl<'a> Server<'a> {
             member: &member,
             name: context.name.clone(),
         };
-        let monitoring = monitor(
+        let monitoring = monitor_membership(
             self.rt,
             context,
-            identity, member.clone(),
+            identity,
+            member.clone(),
             link,
             introductions,
         );
-        let monitoring = or(monitoring, self.watch_others(&plan));
-        let mut monitoring = pin!(or(plan.staleness.restart(self.machine), monitoring));
-        self.unless_stopped(self.boot(&mut supervisor, rendezvous, introduction_sender, &mut monitoring))
-            .await?;
+        let monitoring = or(monitoring, self.watch_peers(&plan));
+        let mut monitoring = pin!(or(
+            plan.staleness.restart_when_detected(self.machine),
+            monitoring
+        ));
+        self.run_startup_phase(self.boot(
+            &mut supervisor,
+            rendezvous,
+            introduction_sender,
+            &mut monitoring,
+        ))
+        .await?;
         if let Some(process) = self.process {
-            process.announce(settings, &plan, peer_address.as_ref());
+            process.announce_ready(settings, &plan, peer_address.as_ref());
         }
         self.machine.on_serving();
         let node = plan.node.id;
@@ -308,22 +357,22 @@ impl<'a> Server<'a> {
             biased;
             reason = monitoring => Err(reason),
             () = self.machine.stop_signal() => Ok(()),
-            error = attend_cores(self.rt, &mut supervisor, self.board, self.process) => Err(End::Failed(error)),
+            error = monitor_cores(self.rt, &mut supervisor, self.http_state, self.process) => Err(ExitReason::Failed(error)),
         };
         let drained = self.drain(&mut supervisor).await;
-        plan.door.access.audit().flush();
-        result.and(drained.map_err(End::Failed))
+        plan.listener_options.access.audit().flush();
+        result.and(drained.map_err(ExitReason::Failed))
     }
 
     /// Persists rival clusters, and reports members that wait with an empty disk. Never returns.
-    async fn watch_others/*>watch_peers*/(&self, plan: &Plan) -> End {
+    async fn watch_peers(&self, plan: &NodePlan) -> ExitReason {
         let report = |finding| {
             plan.findings
-                .put(REPLACEMENT_WAITS, Subject::Cluster, finding)
+                .put(REPLACEMENT_WAITS, FindingSubject::Cluster, finding)
         };
         let peers = plan.monitor_context().peers;
-        let blank = blank_members::watch(self.rt, plan.node.id, peers, report);
-        match or(plan.split_brain.keep(self.rt), blank).await {}
+        let blank = blank_members::watch_blocked_replacements(self.rt, plan.node.id, peers, report);
+        match or(plan.split_brain.sync_with_disk(self.rt), blank).await {}
     }
 
     /// Boots the cores until they serve. Meanwhile it contacts the other members, and reports what
@@ -333,50 +382,56 @@ impl<'a> Server<'a> {
         supervisor: &mut Supervisor<'_>,
         rendezvous: Rendezvous<'_>,
         introduction_sender: mpsc::Sender<Introduction>,
-        monitor: impl Future<Output = End>,
-    ) -> Result<(), End> {
+        monitor: impl Future<Output = ExitReason>,
+    ) -> Result<(), ExitReason> {
         let plan = supervisor.plan();
         let (waiting_sender, waiting_for) = watch::channel(None);
         tokio::select! {
             biased;
-            reason = monitor => return Err(reason.at_start()),
+            reason = monitor => return Err(reason.during_startup()),
             booted = supervisor.boot() => booted?,
-            error = rendezvous.run(self.rt, &waiting_sender, introduction_sender) => return Err(End::Failed(error)),
+            error = rendezvous.run(self.rt, &waiting_sender, introduction_sender) => return Err(ExitReason::Failed(error)),
             // This future is dropped only once the cores listen, so a client whose connection it
             // closes reaches them at its next attempt.
-            never = tell_status(self.rt, &plan, self.board, waiting_for) => match never {},
+            never = report_startup_status(self.rt, &plan, self.http_state, waiting_for) => match never {},
         }
-        self.board.set_unready(supervisor.unready());
+        self.http_state
+            .set_unready_reason(supervisor.unready_reason());
         Ok(())
     }
 
-    /// Stops the cores gracefully, within [`DRAIN_MAX`]. Another signal ends the process at once.
+    /// Stops the cores gracefully, within [`DRAIN_TIMEOUT`]. Another signal ends the process at
+    /// once.
     async fn drain(&self, supervisor: &mut Supervisor<'_>) -> Result<(), Error> {
         let node = supervisor.plan().node.id;
         tracing::info!("node {node} is stopping");
-        self.board.set_unready(Some("stopping".into()));
+        self.http_state.set_unready_reason(Some("stopping".into()));
         let interrupted = async {
             match self.process {
-                Some(process) => process.stopping().await,
+                Some(process) => process.exit_on_next_signal().await,
                 None => pending().await,
             }
         };
-        let drained = or(interrupted, timeout(self.rt, DRAIN_MAX, supervisor.stop())).await;
-        drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))??;
+        let drained = or(
+            interrupted,
+            timeout(self.rt, DRAIN_TIMEOUT, supervisor.stop()),
+        )
+        .await;
+        drained.map_err(|_| format!("not drained within {DRAIN_TIMEOUT:?}"))??;
         tracing::info!("node {node} has stopped");
         Ok(())
     }
 }
 
 /// A node that is a member of its cluster, and whose cores don't run yet.
-struct Entered/*>PreparedNode*/ {
-    plan: Plan,
+struct PreparedNode {
+    plan: NodePlan,
     /// The membership monitor's end of the channels to core 0.
-    link/*>metadata_link*/: MetadataLink,
-    identity: Identity,
-    member: Member,
+    metadata_link: MetadataLink,
+    identity: NodeIdentity,
+    member: LocalMember,
     /// This node's address for peers. `None` if no other node can reach it.
-    own/*>peer_address*/: Option<PeerAddress>,
+    peer_address: Option<PeerAddress>,
 }
 
 /// Queries how many cores each other member has. A member that doesn't respond is assumed to have
@@ -384,26 +439,35 @@ struct Entered/*>PreparedNode*/ {
 ///
 /// # Errors
 /// If another process runs as this node.
-async fn cores_of_others/*>peer_core_counts*/(
+async fn peer_core_counts(
     rt: &Runtime,
-    settings: &Settings,
-    identity: Identity,
-    member: &Member,
+    settings: &NodeSettings,
+    identity: NodeIdentity,
+    member: &LocalMember,
     cores: u16,
 ) -> Result<Vec<u16>, Error> {
-    let Some(peer_count @ 1..) = member.all().count().checked_sub(1) else {
+    let Some(peer_count @ 1..) = member.members().count().checked_sub(1) else {
         return Ok(Vec::new());
     };
-    let responses = duplicate::check(rt, identity, member, &settings.credentials()).await?;
+    let responses =
+        duplicate::check_not_running(rt, identity, member, &settings.credentials()).await?;
     let reported = responses.iter().map(|response| response.cores);
-    Ok(reported.chain(std::iter::repeat(cores)).take(peer_count).collect())
+    Ok(reported
+        .chain(std::iter::repeat(cores))
+        .take(peer_count)
+        .collect())
 }
 
 /// Reads the state of the data directory, and fails if it records that the node was removed.
-async fn state_unless_removed/*>read_state_unless_removed*/(rt: &Runtime, settings: &Settings) -> Result<DirState, End> {
-    match read_state(rt, &settings.data, settings.node_id).await? {
-        DirState::Member(identity, _) if removal::is_noted(rt, &settings.data, identity).await => {
-            Err(End::StaysRemoved(removal::words(identity)))
+async fn read_state_unless_removed(
+    rt: &Runtime,
+    settings: &NodeSettings,
+) -> Result<DataDirState, ExitReason> {
+    match load_data_dir_state(rt, &settings.data_dir, settings.node_id).await? {
+        DataDirState::Member(identity, _)
+            if removal::has_marker(rt, &settings.data_dir, identity).await =>
+        {
+            Err(ExitReason::AlreadyRemoved(removal::exit_message(identity)))
         }
         dir_state => Ok(dir_state),
     }
@@ -411,94 +475,97 @@ async fn state_unless_removed/*>read_state_unless_removed*/(rt: &Runtime, settin
 
 /// Builds the parts of the plan that follow from the settings. The caller adds the members, the
 /// transport and the logins.
-fn plan/*>plan_from_settings*/(
-    settings: &Settings,
-    identity: Identity,
+fn plan_from_settings(
+    settings: &NodeSettings,
+    identity: NodeIdentity,
     cores: u16,
-    core_end: CoreEnd,
-) -> Result<Plan, Error> {
-    let local = local(settings, identity.node, cores)?;
-    let resolved = Image::new(Arc::clone(&local));
+    core_end: MetadataLinkCoreEnd,
+) -> Result<NodePlan, Error> {
+    let local = build_static_config(settings, identity.node, cores)?;
+    let resolved = MetadataImage::new(Arc::clone(&local));
     let broker = resolved.broker_settings();
     let listeners = settings.listeners()?;
     let first = listeners.first().ok_or("no listener for clients")?;
     let mut log = settings.log.clone();
-    log.dir = settings.data.clone();
-    let listener_options = corelog_front::Options {
-        access: settings.access()?,
+    log.dir = settings.data_dir.clone();
+    let listener_options = corelog_front::ListenerOptions {
+        access: settings.build_access_control()?,
         request_bytes_max: broker.request_bytes_max,
         idle_max: broker.connection_idle_max,
         memory_bytes: settings.request_memory(),
         connections_max: settings.connections_max,
         frame_wait: settings.request_wait,
         send_wait: settings.response_wait,
-        ..corelog_front::Options::default()
+        ..corelog_front::ListenerOptions::default()
     };
-    let native = native(settings, cores)?;
-    Ok(Plan {
+    let native = native_addresses(settings, cores)?;
+    Ok(NodePlan {
         status: None,
-        enforcement: Enforcement::new(settings, &listener_options.access),
-        dir: settings.data.clone(),
+        enforcement: AclEnforcement::new(settings, &listener_options.access),
+        data_dir: settings.data_dir.clone(),
         cluster: identity.cluster,
         voters: Vec::new(),
         learners: Vec::new(),
-        is_replaced: false,
-        transport_plan: None,
-        core_end,
+        is_replacement: false,
+        transport_config: None,
+        metadata_link: core_end,
         security: None,
-        split_brain: SplitBrain::default(),
+        split_brain: SplitBrainGuard::default(),
         staleness: Arc::default(),
-        findings: Reporter::new(),
-        node: Node {
+        findings: FindingReporter::new(),
+        node: NodeRegistration {
             id: identity.node,
-            host: first.host.clone(),
-            port: first.port,
+            host: first.advertised_host.clone(),
+            port: first.advertised_port,
             // A single listener serves all clients. If there are several, each is registered by
             // name, including the first.
             listeners: match listeners.len() {
                 1 => Vec::new(),
-                _ => listeners.iter().map(address_of).collect(),
+                _ => listeners.iter().map(advertised_address).collect(),
             },
             cores,
             rack: settings.rack.clone(),
-            native: native.as_ref().map(|(_, advertised)| Endpoint {
+            native: native.as_ref().map(|(_, advertised)| NodeEndpoint {
                 host: advertised.host.clone(),
                 port: advertised.port,
             }),
             #[cfg(debug_assertions)]
-            versions: crate::planted::levels(),
-            ..Node::default()
+            supported_levels: crate::planted::feature_levels(),
+            ..NodeRegistration::default()
         },
-        local,
-        log,
-        door: listener_options,
+        local_config: local,
+        log_options: log,
+        listener_options,
         tls: settings.tls_listeners()?,
-        logins: Logins::default(),
-        listeners,
-        native,
+        logins: LoginConfig::default(),
+        kafka_listeners: listeners,
+        native_listener: native,
         recovered_bytes: AtomicU64::new(0),
-        recovered: AtomicBool::new(false),
+        is_recovered: AtomicBool::new(false),
     })
 }
 
 /// Returns each core's address for the native protocol, and the advertised address. `None` if that
 /// protocol is off.
-fn native/*>native_addresses*/(settings: &Settings, cores: u16) -> Result<Option<(Vec<SocketAddr>, Address)>, Error> {
+fn native_addresses(
+    settings: &NodeSettings,
+    cores: u16,
+) -> Result<Option<(Vec<SocketAddr>, NativeAddress)>, Error> {
     let Some(listen) = settings.native_listen()? else {
         return Ok(None);
     };
-    let advertised = Address {
-        host: settings.native_host(listen),
+    let advertised = NativeAddress {
+        host: settings.native_advertised_host(listen),
         port: listen.port(),
     };
     Ok(Some((core_ports(listen, cores)?, advertised)))
 }
 
 /// Returns the name, host and port that other nodes advertise for this listener.
-fn address_of/*>advertised_address*/(listener: &Listener) -> ListenerAddress {
+fn advertised_address(listener: &KafkaListenerConfig) -> ListenerAddress {
     ListenerAddress {
         name: listener.name.clone(),
-        host: listener.host.clone(),
-        port: listener.port,
+        host: listener.advertised_host.clone(),
+        port: listener.advertised_port,
     }
 }

@@ -14,10 +14,13 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::forgotten::{Forgotten, RANGES_MAX};
-use crate::producer::{AHEAD_MAX, Appended, BATCHES_MAX, Producer};
-use crate::producers::Known;
-use crate::{Aborted, AbortedIndex, Aside, ControlSections, MirrorFacts, Producers};
+use crate::forgotten::{ForgottenProducerIds, RANGES_MAX};
+use crate::producer::{ProducerEntry, RECENT_BATCHES_MAX, RecentBatch, SEQUENCE_DISTANCE_MAX};
+use crate::producers::CommittedProducer;
+use crate::{
+    AbortedIndex, AbortedSpillFile, AbortedTransaction, ControlSections, MirrorFacts,
+    ProducerStates,
+};
 
 /// The checkpoint version that is written if there are no control sections.
 const VERSION: u8 = 3;
@@ -31,8 +34,8 @@ const TRANSACTIONS_VERSION_MIN: u8 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RestoreError;
 
-impl Producers {
-    /// Encodes the committed state as a checkpoint, which [`Producers::restore`] decodes.
+impl ProducerStates {
+    /// Encodes the committed state as a checkpoint, which [`ProducerStates::restore`] decodes.
     pub fn checkpoint(&self) -> Bytes {
         let mut out = BytesMut::new();
         let sections = ControlSections {
@@ -51,7 +54,7 @@ impl Producers {
             out.put_i64_le(ids.start);
             out.put_i64_le(ids.end);
         }
-        out.put_i64_le(self.torn.0);
+        out.put_i64_le(self.torn_offset.0);
         out.put_u32_le(self.committed.len() as u32);
         for (id, producer) in &self.committed {
             out.put_i64_le(id.0);
@@ -60,13 +63,13 @@ impl Producers {
         out.put_u32_le(self.aborted().len() as u32);
         for aborted in self.aborted().iter() {
             out.put_i64_le(aborted.producer.0);
-            out.put_i64_le(aborted.first.0);
-            out.put_i64_le(aborted.last.0);
+            out.put_i64_le(aborted.first_offset.0);
+            out.put_i64_le(aborted.marker_offset.0);
         }
-        out.put_u32_le(self.aborted().aside().len() as u32);
-        for file in self.aborted().aside() {
-            out.put_i64_le(file.first.0);
-            out.put_i64_le(file.last.0);
+        out.put_u32_le(self.aborted().spill_files().len() as u32);
+        for file in self.aborted().spill_files() {
+            out.put_i64_le(file.first_offset.0);
+            out.put_i64_le(file.last_marker.0);
         }
         out.put_slice(&sections);
         out.freeze()
@@ -78,7 +81,7 @@ impl Producers {
     /// # Errors
     /// If the checkpoint is malformed, or its version is unknown.
     pub fn restore(bytes: &[u8], now: TimestampMs) -> Result<Self, RestoreError> {
-        let mut input = Input(bytes);
+        let mut input = CheckpointReader(bytes);
         let stored_version = input.u8()?;
         // Up to its sections, version 4 has the layout of version 3.
         let version = stored_version.min(VERSION);
@@ -86,38 +89,38 @@ impl Producers {
             return Err(RestoreError);
         }
         let (forgotten, torn) = match version {
-            VERSION => (forgotten(&mut input)?, Offset(input.i64()?)),
-            _ => (Forgotten::all(), Offset(0)),
+            VERSION => (read_forgotten_ids(&mut input)?, Offset(input.i64()?)),
+            _ => (ForgottenProducerIds::all_ids(), Offset(0)),
         };
         let mut committed = BTreeMap::new();
         for _ in 0..input.u32()? {
             let id = ProducerId(input.i64()?);
-            committed.insert(id, producer(&mut input, version, now)?);
+            committed.insert(id, read_producer(&mut input, version, now)?);
         }
         let mut aborted = AbortedIndex::default();
         if version >= TRANSACTIONS_VERSION_MIN {
             for _ in 0..input.u32()? {
-                let transaction = Aborted {
+                let transaction = AbortedTransaction {
                     producer: ProducerId(input.i64()?),
-                    first: Offset(input.i64()?),
-                    last: Offset(input.i64()?),
+                    first_offset: Offset(input.i64()?),
+                    marker_offset: Offset(input.i64()?),
                 };
                 // The index requires ascending marker offsets.
                 if aborted
                     .iter()
                     .next_back()
-                    .is_some_and(|previous| previous.last >= transaction.last)
+                    .is_some_and(|previous| previous.marker_offset >= transaction.marker_offset)
                 {
                     return Err(RestoreError);
                 }
-                aborted.note(transaction);
+                aborted.push(transaction);
             }
         }
         if version == VERSION {
             for _ in 0..input.u32()? {
-                aborted.note_aside(Aside {
-                    first: Offset(input.i64()?),
-                    last: Offset(input.i64()?),
+                aborted.restore_spill_file(AbortedSpillFile {
+                    first_offset: Offset(input.i64()?),
+                    last_marker: Offset(input.i64()?),
                 });
             }
         }
@@ -126,8 +129,8 @@ impl Producers {
             _ if input.0.is_empty() => ControlSections::default(),
             _ => return Err(RestoreError),
         };
-        let mut producers = Self::of(committed, aborted, forgotten);
-        producers.torn = torn;
+        let mut producers = Self::from_committed(committed, aborted, forgotten);
+        producers.torn_offset = torn;
         producers.role = sections.role.unwrap_or_default();
         producers.facts = sections.facts.unwrap_or_default();
         producers.hidden_below = sections.hidden_below;
@@ -136,8 +139,10 @@ impl Producers {
 }
 
 /// Decodes the ranges of producer ids that the partition may have forgotten.
-fn forgotten/*>read_forgotten_ids*/(input: &mut Input<'_>) -> Result<Forgotten, RestoreError> {
-    let mut forgotten = Forgotten::default();
+fn read_forgotten_ids(
+    input: &mut CheckpointReader<'_>,
+) -> Result<ForgottenProducerIds, RestoreError> {
+    let mut forgotten = ForgottenProducerIds::default();
     let count = input.u8()?;
     if usize::from(count) > RANGES_MAX {
         return Err(RestoreError);
@@ -149,27 +154,31 @@ fn forgotten/*>read_forgotten_ids*/(input: &mut Input<'_>) -> Result<Forgotten, 
 }
 
 /// Encodes the state of one producer, without its id.
-fn put_producer(out: &mut BytesMut, committed: &Known) {
+fn put_producer(out: &mut BytesMut, committed: &CommittedProducer) {
     let producer = &committed.state;
     out.put_i16_le(producer.epoch.0);
     out.put_i64_le(committed.last_timestamp.0);
-    out.put_i64_le(committed.appended.0);
+    out.put_i64_le(committed.last_append_time.0);
     out.put_i32_le(producer.coordinator_epoch);
-    out.put_i64_le(producer.transaction.map_or(-1, |offset| offset.0));
-    out.put_i64_le(producer.ended.map_or(-1, |offset| offset.0));
-    out.put_u32_le(producer.dropped);
-    out.put_u8(producer.batches.len() as u8);
-    for batch in &producer.batches {
+    out.put_i64_le(producer.transaction_start.map_or(-1, |offset| offset.0));
+    out.put_i64_le(producer.last_marker.map_or(-1, |offset| offset.0));
+    out.put_u32_le(producer.evicted_records);
+    out.put_u8(producer.recent_batches.len() as u8);
+    for batch in &producer.recent_batches {
         out.put_i32_le(batch.base_sequence);
         out.put_i32_le(batch.last_sequence);
-        out.put_i64_le(batch.base.0);
-        out.put_i64_le(batch.last.0);
+        out.put_i64_le(batch.base_offset.0);
+        out.put_i64_le(batch.last_offset.0);
     }
 }
 
 /// Decodes the state of one producer, after its id. Fields that `version` lacks get defaults.
-fn producer/*>read_producer*/(input: &mut Input<'_>, version: u8, now: TimestampMs) -> Result<Known, RestoreError> {
-    let mut producer = Producer::new(ProducerEpoch(input.i16()?));
+fn read_producer(
+    input: &mut CheckpointReader<'_>,
+    version: u8,
+    now: TimestampMs,
+) -> Result<CommittedProducer, RestoreError> {
+    let mut producer = ProducerEntry::new(ProducerEpoch(input.i16()?));
     let last_timestamp = TimestampMs(input.i64()?);
     let last_append_time = match version {
         VERSION => TimestampMs(input.i64()?),
@@ -177,39 +186,39 @@ fn producer/*>read_producer*/(input: &mut Input<'_>, version: u8, now: Timestamp
     };
     if version >= TRANSACTIONS_VERSION_MIN {
         producer.coordinator_epoch = input.i32()?;
-        producer.transaction = input.offset()?;
-        producer.ended = input.offset()?;
+        producer.transaction_start = input.optional_offset()?;
+        producer.last_marker = input.optional_offset()?;
     }
     if version == VERSION {
-        producer.dropped = input.u32()?.min(AHEAD_MAX);
+        producer.evicted_records = input.u32()?.min(SEQUENCE_DISTANCE_MAX);
     }
     let batch_count = usize::from(input.u8()?);
-    if batch_count > BATCHES_MAX {
+    if batch_count > RECENT_BATCHES_MAX {
         return Err(RestoreError);
     }
     // Older versions don't count evicted records. Any number may precede a full window.
-    if version != VERSION && batch_count == BATCHES_MAX {
-        producer.dropped = AHEAD_MAX;
+    if version != VERSION && batch_count == RECENT_BATCHES_MAX {
+        producer.evicted_records = SEQUENCE_DISTANCE_MAX;
     }
     for _ in 0..batch_count {
-        producer.batches.push_back(Appended {
+        producer.recent_batches.push_back(RecentBatch {
             base_sequence: input.i32()?,
             last_sequence: input.i32()?,
-            base: Offset(input.i64()?),
-            last: Offset(input.i64()?),
+            base_offset: Offset(input.i64()?),
+            last_offset: Offset(input.i64()?),
         });
     }
-    Ok(Known {
+    Ok(CommittedProducer {
         state: producer,
         last_timestamp,
-        appended: last_append_time,
+        last_append_time,
     })
 }
 
 /// Reads little-endian integers from a checkpoint or a control entry. Every read is bounds-checked.
-pub(crate) struct Input/*>CheckpointReader*/<'a>(pub(crate) &'a [u8]);
+pub(crate) struct CheckpointReader<'a>(pub(crate) &'a [u8]);
 
-impl Input<'_> {
+impl CheckpointReader<'_> {
     /// Consumes the next `N` bytes.
     fn take<const N: usize>(&mut self) -> Result<[u8; N], RestoreError> {
         let (head, rest) = self.0.split_first_chunk::<N>().ok_or(RestoreError)?;
@@ -238,7 +247,7 @@ impl Input<'_> {
     }
 
     /// Reads an offset. A negative value means `None`.
-    pub(crate) fn offset/*>optional_offset*/(&mut self) -> Result<Option<Offset>, RestoreError> {
+    pub(crate) fn optional_offset(&mut self) -> Result<Option<Offset>, RestoreError> {
         let offset = self.i64()?;
         Ok((offset >= 0).then_some(Offset(offset)))
     }

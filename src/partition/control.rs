@@ -2,10 +2,10 @@
 //! checkpoint ends with the same sections.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use corelog_base::{Offset, Role, TimestampMs};
+use corelog_base::{MirrorRole, Offset, TimestampMs};
 
-use crate::checkpoint::Input;
-use crate::{LevelTime, MirrorFacts, RestoreError, RoleState};
+use crate::checkpoint::CheckpointReader;
+use crate::{CaughtUpTime, MirrorFacts, RestoreError, RoleState};
 
 /// The tag that identifies a control section, and the length of its fields in bytes.
 type SectionHeader = (u8, u32);
@@ -16,8 +16,8 @@ const HIDDEN_BELOW_SECTION: SectionHeader = (3, 8);
 
 /// The encoding of a missing offset or time.
 const UNKNOWN: i64 = -1;
-/// The encoding of [`LevelTime::Never`].
-const NEVER_LEVEL/*>NEVER_CAUGHT_UP*/: i64 = -2;
+/// The encoding of [`CaughtUpTime::Never`].
+const NEVER_CAUGHT_UP: i64 = -2;
 
 /// The changes to a partition's mirroring state that one control entry carries. All sections except
 /// the role need feature level 7.
@@ -37,15 +37,15 @@ impl ControlSections {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         if let Some(role) = &self.role {
-            put_head(&mut out, ROLE_SECTION);
+            put_section_header(&mut out, ROLE_SECTION);
             put_role(&mut out, role);
         }
         if let Some(facts) = &self.facts {
-            put_head(&mut out, FACTS_SECTION);
+            put_section_header(&mut out, FACTS_SECTION);
             put_facts(&mut out, facts);
         }
         if let Some(offset) = self.hidden_below {
-            put_head(&mut out, HIDDEN_BELOW_SECTION);
+            put_section_header(&mut out, HIDDEN_BELOW_SECTION);
             out.put_i64_le(offset.0);
         }
         out.freeze()
@@ -56,13 +56,13 @@ impl ControlSections {
     /// # Errors
     /// If the input is empty or malformed, or has an unknown section.
     pub fn parse(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let mut input = Input(bytes);
+        let mut input = CheckpointReader(bytes);
         let mut sections = Self::default();
         loop {
             match (input.u8()?, input.u32()?) {
                 ROLE_SECTION => sections.role = Some(read_role(&mut input)?),
                 FACTS_SECTION => sections.facts = Some(read_facts(&mut input)?),
-                HIDDEN_BELOW_SECTION => sections.hidden_below = input.offset()?,
+                HIDDEN_BELOW_SECTION => sections.hidden_below = input.optional_offset()?,
                 _ => return Err(RestoreError),
             }
             if input.0.is_empty() {
@@ -72,7 +72,7 @@ impl ControlSections {
     }
 }
 
-fn put_head/*>put_section_header*/(out: &mut BytesMut, header: SectionHeader) {
+fn put_section_header(out: &mut BytesMut, header: SectionHeader) {
     let (tag, bytes) = header;
     out.put_u8(tag);
     out.put_u32_le(bytes);
@@ -92,46 +92,46 @@ fn put_role(out: &mut BytesMut, role: &RoleState) {
 }
 
 /// Decodes the fields of a role section.
-fn read_role(input: &mut Input<'_>) -> Result<RoleState, RestoreError> {
+fn read_role(input: &mut CheckpointReader<'_>) -> Result<RoleState, RestoreError> {
     Ok(RoleState {
-        role: Role::of_number(input.u8()?).ok_or(RestoreError)?,
+        role: MirrorRole::from_number(input.u8()?).ok_or(RestoreError)?,
         generation: input.u32()?,
         offset: Offset(input.i64()?),
-        promotion_offset: input.offset()?,
-        producers_from: input.offset()?,
+        promotion_offset: input.optional_offset()?,
+        producers_from: input.optional_offset()?,
     })
 }
 
 /// Encodes the fields of the section with the progress of mirroring.
 fn put_facts(out: &mut BytesMut, facts: &MirrorFacts) {
     out.put_i64_le(facts.end.0);
-    out.put_i64_le(match facts.level {
-        LevelTime::Unknown => UNKNOWN,
-        LevelTime::Never => NEVER_LEVEL,
-        LevelTime::At(time) => time.0,
+    out.put_i64_le(match facts.caught_up {
+        CaughtUpTime::Unknown => UNKNOWN,
+        CaughtUpTime::Never => NEVER_CAUGHT_UP,
+        CaughtUpTime::At(time) => time.0,
     });
     for time in [facts.promoted_at, facts.stalled_since] {
         out.put_i64_le(time.map_or(UNKNOWN, |time| time.0));
     }
-    for offset in [facts.source_start, facts.way_back_end, facts.released_upto] {
+    for offset in [facts.source_start, facts.reverse_end, facts.released_below] {
         out.put_i64_le(offset.map_or(UNKNOWN, |offset| offset.0));
     }
 }
 
 /// Decodes the fields of the section with the progress of mirroring.
-fn read_facts(input: &mut Input<'_>) -> Result<MirrorFacts, RestoreError> {
+fn read_facts(input: &mut CheckpointReader<'_>) -> Result<MirrorFacts, RestoreError> {
     let time = |millis: i64| (millis >= 0).then_some(TimestampMs(millis));
     Ok(MirrorFacts {
         end: Offset(input.i64()?),
-        level: match input.i64()? {
-            NEVER_LEVEL => LevelTime::Never,
-            millis => time(millis).map_or(LevelTime::Unknown, LevelTime::At),
+        caught_up: match input.i64()? {
+            NEVER_CAUGHT_UP => CaughtUpTime::Never,
+            millis => time(millis).map_or(CaughtUpTime::Unknown, CaughtUpTime::At),
         },
         promoted_at: time(input.i64()?),
         stalled_since: time(input.i64()?),
-        source_start: input.offset()?,
-        way_back_end: input.offset()?,
-        released_upto: input.offset()?,
+        source_start: input.optional_offset()?,
+        reverse_end: input.optional_offset()?,
+        released_below: input.optional_offset()?,
     })
 }
 
@@ -145,12 +145,12 @@ mod tests {
             role: None,
             facts: Some(MirrorFacts {
                 end: Offset(1),
-                level: LevelTime::Never,
+                caught_up: CaughtUpTime::Never,
                 promoted_at: Some(TimestampMs(3)),
                 stalled_since: None,
                 source_start: Some(Offset(5)),
-                way_back_end: Some(Offset(6)),
-                released_upto: Some(Offset(7)),
+                reverse_end: Some(Offset(6)),
+                released_below: Some(Offset(7)),
             }),
             hidden_below: Some(Offset(8)),
         };

@@ -15,15 +15,15 @@ pub struct EpochEnd {
 /// The start offsets of a partition's leader epochs. Only epochs with records are kept, so there is
 /// one entry per leader that has written since the log start.
 #[derive(Clone, Debug, Default)]
-pub struct Epochs/*>LeaderEpochCache*/ {
+pub struct LeaderEpochCache {
     /// Each epoch with its first offset, ascending in both.
     starts: Vec<(LeaderEpoch, Offset)>,
 }
 
-impl Epochs {
+impl LeaderEpochCache {
     /// Records `base` as the start of `epoch`, if this is the epoch's first batch. Must be called
     /// in log order.
-    pub fn note/*>record_batch*/(&mut self, epoch: LeaderEpoch, base: Offset) {
+    pub fn record_batch(&mut self, epoch: LeaderEpoch, base: Offset) {
         match self.starts.last() {
             Some((last, _)) if *last >= epoch => {}
             _ => self.starts.push((epoch, base)),
@@ -50,7 +50,7 @@ impl Epochs {
     /// An epoch whose records were all deleted ends where the first known epoch begins, so a
     /// consumer that had read them continues there. Returns `None` if `requested` is negative or
     /// above `current`.
-    pub fn end_of/*>end_offset_for*/(
+    pub fn end_offset_for(
         &self,
         requested: LeaderEpoch,
         current: LeaderEpoch,
@@ -65,21 +65,25 @@ impl Epochs {
         if requested > current || requested.0 < 0 {
             return None;
         }
-        let after = self.starts.partition_point(|(epoch, _)| *epoch <= requested);
-        let preceding = after.checked_sub(1).and_then(|index| self.starts.get(index));
+        let after = self
+            .starts
+            .partition_point(|(epoch, _)| *epoch <= requested);
+        let preceding = after
+            .checked_sub(1)
+            .and_then(|index| self.starts.get(index));
         let epoch = preceding.map_or(requested, |(epoch, _)| *epoch);
         let end = self.starts.get(after).map_or(end, |(_, start)| *start);
         Some(EpochEnd { epoch, end })
     }
 
     /// Returns the epoch of the record at `offset`, if it is known.
-    pub fn at/*>epoch_at*/(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.starts.partition_point(|(_, start)| *start <= offset);
         Some(self.starts.get(after.checked_sub(1)?)?.0)
     }
 
     /// Returns the epoch of the last record.
-    pub fn last/*>latest_epoch*/(&self) -> Option<LeaderEpoch> {
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.starts.last().map(|(epoch, _)| *epoch)
     }
 }
@@ -88,49 +92,49 @@ impl Epochs {
 mod tests {
     use super::*;
 
-    fn filled/*>sample_epochs*/() -> Epochs {
-        let mut epochs = Epochs::default();
+    fn sample_epochs() -> LeaderEpochCache {
+        let mut epochs = LeaderEpochCache::default();
         for (epoch, base) in [(1, 0), (1, 5), (3, 10), (3, 12), (6, 20)] {
-            epochs.note(LeaderEpoch(epoch), Offset(base));
+            epochs.record_batch(LeaderEpoch(epoch), Offset(base));
         }
         epochs
     }
 
-    fn ask/*>epoch_end*/(epochs: &Epochs, requested: i32) -> Option<(i32, i64)> {
+    fn epoch_end(epochs: &LeaderEpochCache, requested: i32) -> Option<(i32, i64)> {
         epochs
-            .end_of(LeaderEpoch(requested), LeaderEpoch(7), Offset(30))
+            .end_offset_for(LeaderEpoch(requested), LeaderEpoch(7), Offset(30))
             .map(|e| (e.epoch.0, e.end.0))
     }
 
     #[test]
     fn ends() {
-        let epochs = filled();
-        assert_eq!(ask(&epochs, 0), Some((0, 0)));
-        assert_eq!(ask(&epochs, 1), Some((1, 10)));
-        assert_eq!(ask(&epochs, 2), Some((1, 10)));
-        assert_eq!(ask(&epochs, 3), Some((3, 20)));
-        assert_eq!(ask(&epochs, 5), Some((3, 20)));
-        assert_eq!(ask(&epochs, 6), Some((6, 30)));
-        assert_eq!(ask(&epochs, 7), Some((7, 30)));
-        assert_eq!(ask(&epochs, 8), None);
-        assert_eq!(ask(&epochs, -1), None);
+        let epochs = sample_epochs();
+        assert_eq!(epoch_end(&epochs, 0), Some((0, 0)));
+        assert_eq!(epoch_end(&epochs, 1), Some((1, 10)));
+        assert_eq!(epoch_end(&epochs, 2), Some((1, 10)));
+        assert_eq!(epoch_end(&epochs, 3), Some((3, 20)));
+        assert_eq!(epoch_end(&epochs, 5), Some((3, 20)));
+        assert_eq!(epoch_end(&epochs, 6), Some((6, 30)));
+        assert_eq!(epoch_end(&epochs, 7), Some((7, 30)));
+        assert_eq!(epoch_end(&epochs, 8), None);
+        assert_eq!(epoch_end(&epochs, -1), None);
     }
 
     #[test]
     fn an_epoch_without_records_ends_where_the_log_goes_on() {
-        assert_eq!(ask(&Epochs::default(), 2), Some((2, 30)));
-        assert_eq!(ask(&Epochs::default(), 7), Some((7, 30)));
-        assert_eq!(ask(&Epochs::default(), 8), None);
+        assert_eq!(epoch_end(&LeaderEpochCache::default(), 2), Some((2, 30)));
+        assert_eq!(epoch_end(&LeaderEpochCache::default(), 7), Some((7, 30)));
+        assert_eq!(epoch_end(&LeaderEpochCache::default(), 8), None);
     }
 
     #[test]
     fn truncate_and_trim() {
-        let mut epochs = filled();
+        let mut epochs = sample_epochs();
         epochs.truncate(Offset(20));
-        assert_eq!(epochs.last(), Some(LeaderEpoch(3)));
+        assert_eq!(epochs.latest_epoch(), Some(LeaderEpoch(3)));
         epochs.trim(Offset(11));
-        assert_eq!(ask(&epochs, 1), Some((1, 11)));
-        assert_eq!(epochs.at(Offset(11)), Some(LeaderEpoch(3)));
-        assert_eq!(epochs.at(Offset(3)), None);
+        assert_eq!(epoch_end(&epochs, 1), Some((1, 11)));
+        assert_eq!(epochs.epoch_at(Offset(11)), Some(LeaderEpoch(3)));
+        assert_eq!(epochs.epoch_at(Offset(3)), None);
     }
 }

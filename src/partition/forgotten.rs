@@ -15,21 +15,25 @@ pub(crate) const RANGES_MAX: usize = 64;
 
 /// A superset of the ids of the producers whose state the partition has dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Forgotten/*>ForgottenProducerIds*/ {
+pub(crate) struct ForgottenProducerIds {
     /// Ascending ranges of producer ids that neither touch nor overlap.
     ranges: Vec<Range<i64>>,
 }
 
-impl Forgotten {
+impl ForgottenProducerIds {
     /// Returns the set of all ids, for a partition that may have forgotten any producer.
-    pub(crate) fn all/*>all_ids*/() -> Self {
+    pub(crate) fn all_ids() -> Self {
         let every_id = 0..i64::MAX;
-        Self { ranges: vec![every_id] }
+        Self {
+            ranges: vec![every_id],
+        }
     }
 
     pub(crate) fn contains(&self, id: ProducerId) -> bool {
         let after = self.ranges.partition_point(|range| range.start <= id.0);
-        let before = after.checked_sub(1).and_then(|index| self.ranges.get(index));
+        let before = after
+            .checked_sub(1)
+            .and_then(|index| self.ranges.get(index));
         before.is_some_and(|range| id.0 < range.end)
     }
 
@@ -49,12 +53,12 @@ impl Forgotten {
         self.ranges.drain(from..to);
         self.ranges.insert(from, start..end);
         if self.ranges.len() > RANGES_MAX {
-            self.join_closest();
+            self.merge_closest();
         }
     }
 
     /// Merges the two ranges with the smallest gap. The ids in the gap then count as forgotten.
-    fn join_closest/*>merge_closest*/(&mut self) {
+    fn merge_closest(&mut self) {
         let pairs = self.ranges.windows(2).enumerate();
         let gaps = pairs.map(|(index, pair)| (pair[1].start - pair[0].end, index));
         if let Some((_, index)) = gaps.min() {
@@ -64,7 +68,7 @@ impl Forgotten {
     }
 
     /// Removes the ids from `next` on, which were never assigned and so can't have been forgotten.
-    pub(crate) fn bound/*>truncate*/(&mut self, next: ProducerId) {
+    pub(crate) fn truncate(&mut self, next: ProducerId) {
         while let Some(last) = self.ranges.last_mut()
             && last.end > next.0
         {
@@ -89,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    fn is_sound/*>assert_invariants*/(forgotten: &Forgotten) {
+    fn assert_invariants(forgotten: &ForgottenProducerIds) {
         let ranges = forgotten.ranges();
         assert!(ranges.len() <= RANGES_MAX);
         assert!(ranges.iter().all(|range| !range.is_empty()), "{ranges:?}");
@@ -101,7 +105,7 @@ mod tests {
     fn what_was_forgotten_is_known_and_new_blocks_are_not() {
         for seed in 0..200 {
             let mut random = Random::new(seed);
-            let mut forgotten = Forgotten::default();
+            let mut forgotten = ForgottenProducerIds::default();
             let mut expired = BTreeSet::new();
             // Ten cores assign ids from their own blocks.
             let ids = 1 + random.below(900);
@@ -110,7 +114,7 @@ mod tests {
                 let id = i64::try_from(id).unwrap();
                 expired.insert(id);
                 forgotten.add(id..id + 1);
-                is_sound(&forgotten);
+                assert_invariants(&forgotten);
             }
             assert!(expired.iter().all(|id| forgotten.contains(ProducerId(*id))));
             for block in 0..10 {
@@ -122,7 +126,7 @@ mod tests {
 
     #[test]
     fn ranges_join_where_they_touch() {
-        let mut forgotten = Forgotten::default();
+        let mut forgotten = ForgottenProducerIds::default();
         for ids in [5..6, 1..3, 8..9, 3..5, 6..6] {
             forgotten.add(ids);
         }
@@ -133,12 +137,12 @@ mod tests {
 
     #[test]
     fn ids_that_were_never_given_out_are_not_forgotten() {
-        let mut forgotten = Forgotten::all();
+        let mut forgotten = ForgottenProducerIds::all_ids();
         assert!(forgotten.contains(ProducerId(7)));
-        forgotten.bound(ProducerId(7));
+        forgotten.truncate(ProducerId(7));
         assert!(!forgotten.contains(ProducerId(7)));
         assert!(forgotten.contains(ProducerId(6)));
-        forgotten.bound(ProducerId(0));
-        assert_eq!(forgotten, Forgotten::default());
+        forgotten.truncate(ProducerId(0));
+        assert_eq!(forgotten, ForgottenProducerIds::default());
     }
 }

@@ -22,13 +22,16 @@ mod role;
 mod transactions_test;
 mod waiters;
 
-pub use aborted::{Aborted, AbortedIndex, Aside};
+pub use aborted::{AbortedIndex, AbortedSpillFile, AbortedTransaction};
 pub use checkpoint::RestoreError;
 pub use control::ControlSections;
-pub use epochs::{EpochEnd, Epochs};
-pub use mirror_facts::{LevelTime, MirrorFacts};
-pub use partition::{Accepted, Admission, Origin, Partition, Refusal};
-pub use producer::{End, MarkerEpoch, Sequenced, Standing, Verdict, Verified};
-pub use producers::{ProducerInfo, Producers};
+pub use epochs::{EpochEnd, LeaderEpochCache};
+pub use mirror_facts::{CaughtUpTime, MirrorFacts};
+pub use partition::{AcceptedBatch, AppendOrigin, BatchAdmission, BatchRefusal, Partition};
+pub use producer::{
+    MarkerEpochRule, ProducerBatch, ProducerTransactionStatus, ProducerVerdict, TransactionEnd,
+    TransactionVerification,
+};
+pub use producers::{ProducerInfo, ProducerStates};
 pub use role::RoleState;
 pub use waiters::{CommitWaiters, FetchWaiters};

@@ -1,6 +1,6 @@
 //! The progress of mirroring that a partition stores in its log, from feature level 7 on.
 
-use corelog_base::{Offset, Role, TimestampMs};
+use corelog_base::{MirrorRole, Offset, TimestampMs};
 
 use crate::RoleState;
 
@@ -11,24 +11,24 @@ pub struct MirrorFacts {
     /// The log end offset at the control entry that stored these facts.
     pub end: Offset,
     /// The latest time up to which the mirror has all records of its source.
-    pub level/*>caught_up*/: LevelTime,
+    pub caught_up: CaughtUpTime,
     /// The time at which the promotion offset was set.
     pub promoted_at: Option<TimestampMs>,
     /// The log start that the source last reported. It is kept after a promotion.
     pub source_start: Option<Offset>,
     /// The first offset that reverse mirroring has not yet copied to the other cluster.
-    pub way_back_end/*>reverse_end*/: Option<Offset>,
+    pub reverse_end: Option<Offset>,
     /// The time since which the other cluster has made no progress. It is `None` while there is
     /// progress, so a healthy partition writes no entries for it.
     pub stalled_since: Option<TimestampMs>,
     /// The offset below which held records were released for deletion, for lack of disk space.
-    pub released_upto/*>released_below*/: Option<Offset>,
+    pub released_below: Option<Offset>,
 }
 
 /// The latest time up to which a mirror has all records of its source: the stored form of
-/// [`corelog_base::LastLevel`]. Later times compare greater.
+/// [`corelog_base::LastCaughtUp`]. Later times compare greater.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum LevelTime/*>CaughtUpTime*/ {
+pub enum CaughtUpTime {
     /// No time has been recorded.
     #[default]
     Unknown,
@@ -48,26 +48,26 @@ impl MirrorFacts {
             ..Self::default()
         };
         match next.role {
-            Role::Mirror if end == Offset(0) => empty,
-            Role::Mirror => Self {
-                level: LevelTime::Never,
+            MirrorRole::Mirror if end == Offset(0) => empty,
+            MirrorRole::Mirror => Self {
+                caught_up: CaughtUpTime::Never,
                 ..empty
             },
-            Role::Promoting => Self {
+            MirrorRole::Promoting => Self {
                 promoted_at: Some(now),
                 source_start: self.source_start,
                 ..empty
             },
-            Role::Writable | Role::Fenced => Self { end, ..self },
+            MirrorRole::Writable | MirrorRole::Fenced => Self { end, ..self },
         }
     }
 
     /// Returns the facts that still hold after the log is truncated to `end`.
-    pub(crate) fn cut/*>truncated*/(mut self, end: Offset) -> Self {
+    pub(crate) fn truncated(mut self, end: Offset) -> Self {
         if self.end > end {
             self.end = end;
-            self.level = self.level.min(LevelTime::Never);
-            self.way_back_end = self.way_back_end.map(|offset| offset.min(end));
+            self.caught_up = self.caught_up.min(CaughtUpTime::Never);
+            self.reverse_end = self.reverse_end.map(|offset| offset.min(end));
         }
         self
     }

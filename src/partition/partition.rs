@@ -1,24 +1,25 @@
 //! The state of a partition at one replica, and the leader's decision whether to append a batch.
 
 use corelog_base::{
-    LeaderEpoch, MirrorTarget, Offset, ProducerEpoch, ProducerId, Role, TimestampMs,
+    LeaderEpoch, MirrorRole, MirrorTarget, Offset, ProducerEpoch, ProducerId, TimestampMs,
 };
 use corelog_record::{BatchHeader, EndMarker};
 
 use crate::{
-    Aborted, ControlSections, End, Epochs, MarkerEpoch, MirrorFacts, Producers, RoleState,
-    Sequenced, Standing, Verdict, Verified,
+    AbortedTransaction, ControlSections, LeaderEpochCache, MarkerEpochRule, MirrorFacts,
+    ProducerBatch, ProducerStates, ProducerTransactionStatus, ProducerVerdict, RoleState,
+    TransactionEnd, TransactionVerification,
 };
 
 /// The writer of a batch, which determines the checks that the leader applies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Origin/*>AppendOrigin*/ {
+pub enum AppendOrigin {
     /// A client's producer, with the result of verifying its transaction.
-    Client(Verified),
+    Client(TransactionVerification),
     /// The coordinator that stores its state in this partition. Its batches have no sequences.
     Coordinator,
     /// The transaction coordinator, which writes a commit or abort marker.
-    Marker(EndMarker, MarkerEpoch),
+    Marker(EndMarker, MarkerEpochRule),
     /// The partition itself, which aborts a transaction that no coordinator will end.
     Abort(EndMarker),
     /// The mirror process. The batch has its offsets already.
@@ -28,7 +29,7 @@ pub enum Origin/*>AppendOrigin*/ {
 /// The result for a batch that has passed the leader's checks: it is new, or a duplicate.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Admission/*>BatchAdmission*/ {
+pub enum BatchAdmission {
     /// The batch is new, and is to be appended at offset `base`.
     Append { base: Offset },
     /// The batch was already proposed at `base..=last`. The request succeeds once the high
@@ -38,18 +39,18 @@ pub enum Admission/*>BatchAdmission*/ {
 
 /// The reason why a partition refuses to append a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refusal/*>BatchRefusal*/ {
+pub enum BatchRefusal {
     /// This replica is not the leader.
     NotLeader,
     /// The leader has not yet committed an entry of its term, or a role entry is uncommitted. The
     /// caller should retry.
     NotReady,
     /// The producer has already written with a newer epoch.
-    Fenced/*>ProducerFenced*/,
+    ProducerFenced,
     /// Sequence numbers are missing before this batch.
-    Gap/*>SequenceGap*/,
+    SequenceGap,
     /// The batch was appended so long ago that its offset is no longer known.
-    Forgotten/*>OldDuplicate*/,
+    OldDuplicate,
     /// The coordinator has not confirmed that the batch's transaction includes this partition.
     Unverified,
     /// The batch is not transactional, but its producer has an open transaction.
@@ -59,14 +60,14 @@ pub enum Refusal/*>BatchRefusal*/ {
     /// The marker's coordinator epoch is older than that of the producer's last marker.
     CoordinatorFenced,
     /// The partition's mirroring role accepts no batches of this origin.
-    Role/*>WrongRole*/,
+    WrongRole,
     /// A mirrored batch does not start at the log's end.
-    Misplaced/*>OffsetMismatch*/,
+    OffsetMismatch,
 }
 
 /// The offsets and the leader epoch that the leader has assigned to a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Accepted/*>AcceptedBatch*/ {
+pub struct AcceptedBatch {
     /// The offset of the batch's first record.
     pub base: Offset,
     /// The first offset after the batch.
@@ -85,20 +86,20 @@ pub struct Partition {
     high_watermark: Offset,
     /// The offset of the next record that the leader accepts.
     next_offset: Offset,
-    epochs: Epochs,
-    producers: Producers,
+    epochs: LeaderEpochCache,
+    producers: ProducerStates,
     /// The leader's state, or `None` if this replica is not the leader.
-    leading/*>leadership*/: Option<Leading>,
+    leadership: Option<PartitionLeadership>,
 }
 
 /// The state that a replica has only while it leads the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Leading/*>PartitionLeadership*/ {
+struct PartitionLeadership {
     epoch: LeaderEpoch,
     /// Whether the leader's opening entry has been committed.
-    ready/*>is_ready*/: bool,
+    is_ready: bool,
     /// Whether the leader has proposed a role entry that is not committed yet.
-    changes_role/*>is_changing_role*/: bool,
+    is_changing_role: bool,
 }
 
 impl Partition {
@@ -106,8 +107,8 @@ impl Partition {
     pub fn restore(
         log_start: Offset,
         committed_end: Offset,
-        epochs: Epochs,
-        mut producers: Producers,
+        epochs: LeaderEpochCache,
+        mut producers: ProducerStates,
     ) -> Self {
         assert!(log_start <= committed_end);
         producers.trim(log_start);
@@ -117,7 +118,7 @@ impl Partition {
             next_offset: committed_end,
             epochs,
             producers,
-            leading: None,
+            leadership: None,
         }
     }
 
@@ -152,16 +153,20 @@ impl Partition {
 
     /// Returns the aborted transactions that overlap `from..end`, sorted by first offset.
     /// Transactions in spill files are not included.
-    pub fn aborted/*>aborted_transactions*/(&self, from: Offset, end: Offset) -> Vec<Aborted> {
+    pub fn aborted_transactions(&self, from: Offset, end: Offset) -> Vec<AbortedTransaction> {
         self.producers
             .aborted()
-            .within(from.max(self.log_start), end)
+            .overlapping(from.max(self.log_start), end)
     }
 
     /// Returns the status of a producer's transaction at this leader, including uncommitted
     /// batches.
-    pub fn standing/*>transaction_status*/(&self, producer: ProducerId, epoch: ProducerEpoch) -> Standing {
-        self.producers.standing(producer, epoch)
+    pub fn transaction_status(
+        &self,
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> ProducerTransactionStatus {
+        self.producers.transaction_status(producer, epoch)
     }
 
     /// Returns the end (exclusive) of the leader's log, including uncommitted records.
@@ -169,61 +174,61 @@ impl Partition {
         self.next_offset
     }
 
-    pub fn epochs(&self) -> &Epochs {
+    pub fn epochs(&self) -> &LeaderEpochCache {
         &self.epochs
     }
 
-    pub fn producers(&self) -> &Producers {
+    pub fn producers(&self) -> &ProducerStates {
         &self.producers
     }
 
-    pub fn producers_mut(&mut self) -> &mut Producers {
+    pub fn producers_mut(&mut self) -> &mut ProducerStates {
         &mut self.producers
     }
 
     /// Returns the leader epoch if this replica is the leader.
-    pub fn leading/*>leading_epoch*/(&self) -> Option<LeaderEpoch> {
-        self.leading.map(|leader| leader.epoch)
+    pub fn leading_epoch(&self) -> Option<LeaderEpoch> {
+        self.leadership.map(|leader| leader.epoch)
     }
 
     /// Returns whether this replica leads and has committed an entry of its epoch, so that its
     /// committed state is current.
     pub fn is_ready(&self) -> bool {
-        self.leading.is_some_and(|leader| leader.ready)
+        self.leadership.is_some_and(|leader| leader.is_ready)
     }
 
     /// Records that all replicas may have lost the writes just before `end`, so that producers may
-    /// skip sequences. See [`Producers::assume_torn`].
-    pub fn lose_end/*>record_lost_tail*/(&mut self, end: Offset) {
+    /// skip sequences. See [`ProducerStates::assume_torn`].
+    pub fn record_lost_tail(&mut self, end: Offset) {
         self.producers.assume_torn();
-        self.producers.bound_torn(end);
+        self.producers.limit_torn_offset(end);
     }
 
     /// Makes this replica the leader of a log that ends at `log_end`, and discards the proposals of
     /// an earlier leadership.
-    pub fn lead/*>become_leader*/(&mut self, epoch: LeaderEpoch, log_end: Offset) {
+    pub fn become_leader(&mut self, epoch: LeaderEpoch, log_end: Offset) {
         assert!(log_end >= self.high_watermark);
         self.producers.discard_proposed();
-        self.producers.bound_torn(log_end);
+        self.producers.limit_torn_offset(log_end);
         self.next_offset = log_end;
-        self.leading = Some(Leading {
+        self.leadership = Some(PartitionLeadership {
             epoch,
-            ready: false,
-            changes_role: false,
+            is_ready: false,
+            is_changing_role: false,
         });
     }
 
     /// Records that the leader's opening entry has been committed, so that it can admit batches.
-    pub fn opened/*>mark_ready*/(&mut self) {
-        if let Some(leading) = &mut self.leading {
-            leading.ready = true;
+    pub fn mark_ready(&mut self) {
+        if let Some(leading) = &mut self.leadership {
+            leading.is_ready = true;
         }
     }
 
     /// Ends this replica's leadership, and discards its uncommitted state.
-    pub fn follow/*>become_follower*/(&mut self) {
+    pub fn become_follower(&mut self) {
         self.producers.discard_proposed();
-        self.leading = None;
+        self.leadership = None;
         self.next_offset = self.high_watermark;
     }
 
@@ -236,21 +241,22 @@ impl Partition {
     /// batch is admitted until that entry commits.
     pub fn propose_role(&mut self, target: &MirrorTarget) -> Option<RoleState> {
         // A promotion ends only after all open transactions have been aborted.
-        if self.role().role == Role::Promoting && self.producers.first_unstable().is_some() {
+        if self.role().role == MirrorRole::Promoting && self.producers.first_unstable().is_some() {
             return None;
         }
-        let next = self.role().towards(target, self.next_offset)?;
+        let next = self.role().next_towards(target, self.next_offset)?;
         let leading = self
-            .leading
+            .leadership
             .as_mut()
-            .filter(|leader| leader.ready && !leader.changes_role)?;
-        leading.changes_role = true;
+            .filter(|leader| leader.is_ready && !leader.is_changing_role)?;
+        leading.is_changing_role = true;
         Some(next)
     }
 
     /// Whether this leader has proposed a role entry that is not committed yet.
     pub fn is_changing_role(&self) -> bool {
-        self.leading.is_some_and(|leading| leading.changes_role)
+        self.leadership
+            .is_some_and(|leading| leading.is_changing_role)
     }
 
     /// Returns the committed progress of mirroring.
@@ -262,8 +268,8 @@ impl Partition {
     pub fn commit_control(&mut self, sections: &ControlSections) {
         if let Some(role) = sections.role {
             self.producers.commit_role(role);
-            if let Some(leading) = &mut self.leading {
-                leading.changes_role = false;
+            if let Some(leading) = &mut self.leadership {
+                leading.is_changing_role = false;
             }
         }
         if let Some(facts) = sections.facts {
@@ -277,60 +283,81 @@ impl Partition {
     /// # Errors
     /// If this replica is not a ready leader, or if the role or the producer's state forbids the
     /// batch.
-    pub fn admit(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
-        match self.leading {
-            None => return Err(Refusal::NotLeader),
-            Some(leader) if !leader.ready || leader.changes_role => return Err(Refusal::NotReady),
+    pub fn admit(
+        &self,
+        header: &BatchHeader,
+        origin: AppendOrigin,
+    ) -> Result<BatchAdmission, BatchRefusal> {
+        match self.leadership {
+            None => return Err(BatchRefusal::NotLeader),
+            Some(leader) if !leader.is_ready || leader.is_changing_role => {
+                return Err(BatchRefusal::NotReady);
+            }
             Some(_) => {}
         }
-        let admission = self.judge(header, origin);
+        let admission = self.check_batch(header, origin);
         let role_permits = match (self.role().role, origin) {
-            (role, Origin::Mirror { generation }) => {
-                role == Role::Mirror && generation == self.role().generation
+            (role, AppendOrigin::Mirror { generation }) => {
+                role == MirrorRole::Mirror && generation == self.role().generation
             }
-            (Role::Writable, _) | (Role::Fenced | Role::Promoting, Origin::Abort(_)) => true,
+            (MirrorRole::Writable, _)
+            | (MirrorRole::Fenced | MirrorRole::Promoting, AppendOrigin::Abort(_)) => true,
             // Only a marker that ends an open transaction may be appended. Otherwise the log end is
             // final, because the other cluster continues from it.
-            (Role::Fenced, Origin::Marker(..)) => {
+            (MirrorRole::Fenced, AppendOrigin::Marker(..)) => {
                 let producer = self.producers.get(header.producer_id);
-                producer.is_some_and(|producer| producer.transaction.is_some())
+                producer.is_some_and(|producer| producer.transaction_start.is_some())
             }
             // A producer that retries a batch from before the fence must still receive its offset.
-            (Role::Fenced, _) => matches!(admission, Ok(Admission::Duplicate { .. })),
-            (Role::Mirror | Role::Promoting, _) => false,
+            (MirrorRole::Fenced, _) => matches!(admission, Ok(BatchAdmission::Duplicate { .. })),
+            (MirrorRole::Mirror | MirrorRole::Promoting, _) => false,
         };
-        if role_permits { admission } else { Err(Refusal::Role) }
+        if role_permits {
+            admission
+        } else {
+            Err(BatchRefusal::WrongRole)
+        }
     }
 
     /// Checks a batch against its producer's state, or a mirrored batch against the log end. It
     /// ignores leadership and role.
-    fn judge/*>check_batch*/(&self, header: &BatchHeader, origin: Origin) -> Result<Admission, Refusal> {
-        let verdict = match (origin, sequenced(header)) {
-            (Origin::Mirror { .. }, _) if header.base_offset != self.next_offset => {
-                return Err(Refusal::Misplaced);
+    fn check_batch(
+        &self,
+        header: &BatchHeader,
+        origin: AppendOrigin,
+    ) -> Result<BatchAdmission, BatchRefusal> {
+        let verdict = match (origin, producer_batch(header)) {
+            (AppendOrigin::Mirror { .. }, _) if header.base_offset != self.next_offset => {
+                return Err(BatchRefusal::OffsetMismatch);
             }
-            (Origin::Abort(marker), _) => self
+            (AppendOrigin::Abort(marker), _) => self
                 .producers
-                .judge_end(&end(header, marker), MarkerEpoch::AtLeast),
-            (Origin::Marker(marker, rule), _) => {
-                self.producers.judge_end(&end(header, marker), rule)
+                .check_marker(&transaction_end(header, marker), MarkerEpochRule::AtLeast),
+            (AppendOrigin::Marker(marker, rule), _) => self
+                .producers
+                .check_marker(&transaction_end(header, marker), rule),
+            (AppendOrigin::Mirror { .. }, _) | (_, None) => ProducerVerdict::Append,
+            (AppendOrigin::Coordinator, Some(batch)) => {
+                self.producers.check_coordinator_batch(&batch)
             }
-            (Origin::Mirror { .. }, _) | (_, None) => Verdict::Append,
-            (Origin::Coordinator, Some(batch)) => self.producers.judge_coordinated(&batch),
-            (Origin::Client(verified), Some(batch)) => self.producers.judge(&batch, verified),
+            (AppendOrigin::Client(verified), Some(batch)) => {
+                self.producers.check_batch(&batch, verified)
+            }
         };
         match verdict {
-            Verdict::Append => Ok(Admission::Append {
+            ProducerVerdict::Append => Ok(BatchAdmission::Append {
                 base: self.next_offset,
             }),
-            Verdict::Duplicate { base, last } => Ok(Admission::Duplicate { base, last }),
-            Verdict::Forgotten => Err(Refusal::Forgotten),
-            Verdict::Fenced => Err(Refusal::Fenced),
-            Verdict::Gap => Err(Refusal::Gap),
-            Verdict::Unverified => Err(Refusal::Unverified),
-            Verdict::OutsideTransaction => Err(Refusal::OutsideTransaction),
-            Verdict::Full => Err(Refusal::TransactionsFull),
-            Verdict::CoordinatorFenced => Err(Refusal::CoordinatorFenced),
+            ProducerVerdict::Duplicate { base, last } => {
+                Ok(BatchAdmission::Duplicate { base, last })
+            }
+            ProducerVerdict::OldDuplicate => Err(BatchRefusal::OldDuplicate),
+            ProducerVerdict::Fenced => Err(BatchRefusal::ProducerFenced),
+            ProducerVerdict::SequenceGap => Err(BatchRefusal::SequenceGap),
+            ProducerVerdict::Unverified => Err(BatchRefusal::Unverified),
+            ProducerVerdict::OutsideTransaction => Err(BatchRefusal::OutsideTransaction),
+            ProducerVerdict::TransactionsFull => Err(BatchRefusal::TransactionsFull),
+            ProducerVerdict::CoordinatorFenced => Err(BatchRefusal::CoordinatorFenced),
         }
     }
 
@@ -338,18 +365,19 @@ impl Partition {
     ///
     /// # Panics
     /// If this replica is not the leader, which [`Partition::admit`] rules out.
-    pub fn accept(&mut self, header: &BatchHeader, origin: Origin) -> Accepted {
-        let leading = self.leading.expect("only a leader admits batches");
+    pub fn accept(&mut self, header: &BatchHeader, origin: AppendOrigin) -> AcceptedBatch {
+        let leading = self.leadership.expect("only a leader admits batches");
         let base = self.next_offset;
-        if let Origin::Marker(marker, _) | Origin::Abort(marker) = origin {
-            self.producers.propose_end(&end(header, marker), base);
-        } else if let Some(batch) = sequenced(header)
-            && !matches!(origin, Origin::Mirror { .. })
+        if let AppendOrigin::Marker(marker, _) | AppendOrigin::Abort(marker) = origin {
+            self.producers
+                .propose_marker(&transaction_end(header, marker), base);
+        } else if let Some(batch) = producer_batch(header)
+            && !matches!(origin, AppendOrigin::Mirror { .. })
         {
             self.producers.propose(&batch, base);
         }
         self.next_offset = base.plus(i64::from(header.last_offset_delta) + 1);
-        Accepted {
+        AcceptedBatch {
             base,
             next: self.next_offset,
             epoch: leading.epoch,
@@ -365,39 +393,47 @@ impl Partition {
     /// # Panics
     /// If the batch does not start at the high watermark.
     pub fn commit(&mut self, header: &BatchHeader, marker: Option<EndMarker>, now: TimestampMs) {
-        if self.is_trimmed(header) {
-            return self.remember(header, marker, now);
+        if self.is_below_log_start(header) {
+            return self.apply_to_producer(header, marker, now);
         }
-        self.assert_follows(header);
-        if self.leading.is_none() {
+        self.assert_contiguous(header);
+        if self.leadership.is_none() {
             // The batch comes from the leader's log, so any loss lies before it.
-            self.producers.bound_torn(header.base_offset);
+            self.producers.limit_torn_offset(header.base_offset);
         }
-        self.epochs.note(header.leader_epoch, header.base_offset);
-        self.remember(header, marker, now);
-        self.advance(header.next_offset());
+        self.epochs
+            .record_batch(header.leader_epoch, header.base_offset);
+        self.apply_to_producer(header, marker, now);
+        self.advance_high_watermark(header.next_offset());
     }
 
     /// Advances the high watermark and the leader epochs past a committed batch that the restored
     /// producer state already includes.
-    pub fn recommit/*>commit_checkpointed*/(&mut self, header: &BatchHeader) {
-        if self.is_trimmed(header) {
+    pub fn commit_checkpointed(&mut self, header: &BatchHeader) {
+        if self.is_below_log_start(header) {
             return;
         }
-        self.assert_follows(header);
-        self.epochs.note(header.leader_epoch, header.base_offset);
-        self.advance(header.next_offset());
+        self.assert_contiguous(header);
+        self.epochs
+            .record_batch(header.leader_epoch, header.base_offset);
+        self.advance_high_watermark(header.next_offset());
     }
 
     /// Updates the producer state with a committed batch, without moving any offset.
     ///
     /// Recovery calls this directly for batches that will not be committed again: in log order,
     /// before the first commit.
-    pub fn remember/*>apply_to_producer*/(&mut self, header: &BatchHeader, marker: Option<EndMarker>, now: TimestampMs) {
+    pub fn apply_to_producer(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndMarker>,
+        now: TimestampMs,
+    ) {
         let base = header.base_offset;
         if let Some(marker) = marker {
-            self.producers.commit_end(&end(header, marker), base, now);
-        } else if let Some(batch) = sequenced(header) {
+            self.producers
+                .commit_marker(&transaction_end(header, marker), base, now);
+        } else if let Some(batch) = producer_batch(header) {
             self.producers.commit(&batch, base, now);
         }
     }
@@ -406,22 +442,25 @@ impl Partition {
     ///
     /// The log may keep such batches for other replicas. After a restart they are committed again,
     /// and update only their producers.
-    fn is_trimmed/*>is_below_log_start*/(&self, header: &BatchHeader) -> bool {
+    fn is_below_log_start(&self, header: &BatchHeader) -> bool {
         self.high_watermark == self.log_start && header.next_offset() <= self.log_start
     }
 
     /// Asserts that a committed batch starts at the high watermark.
-    fn assert_follows/*>assert_contiguous*/(&self, header: &BatchHeader) {
+    fn assert_contiguous(&self, header: &BatchHeader) {
         let base = header.base_offset;
         let end = self.high_watermark;
         // After a restart, everything below the log start counts as committed. The log start may
         // lie inside the first replayed batch, which then begins below the high watermark.
         let spans_log_start = end == self.log_start && base < end && header.next_offset() > end;
-        assert!(base == end || spans_log_start, "a batch at {base} after {end}");
+        assert!(
+            base == end || spans_log_start,
+            "a batch at {base} after {end}"
+        );
     }
 
     /// Moves the high watermark forward, and the log end with it if that is behind.
-    fn advance/*>advance_high_watermark*/(&mut self, offset: Offset) {
+    fn advance_high_watermark(&mut self, offset: Offset) {
         assert!(offset >= self.high_watermark);
         self.high_watermark = offset;
         self.next_offset = self.next_offset.max(offset);
@@ -431,8 +470,8 @@ impl Partition {
     /// not ahead of it, or is above the high watermark, is ignored.
     ///
     /// A crash may undo the move, so the aborted transactions below it are kept until
-    /// [`Producers::trim`].
-    pub fn trim/*>advance_log_start*/(&mut self, start: Offset) -> bool {
+    /// [`ProducerStates::trim`].
+    pub fn advance_log_start(&mut self, start: Offset) -> bool {
         if start <= self.log_start || start > self.high_watermark {
             return false;
         }
@@ -444,10 +483,10 @@ impl Partition {
 
 /// Extracts the producer's fields from a batch header. Returns `None` for a producer that is not
 /// idempotent, and for control batches, which have no sequence.
-fn sequenced/*>producer_batch*/(header: &BatchHeader) -> Option<Sequenced> {
+fn producer_batch(header: &BatchHeader) -> Option<ProducerBatch> {
     let has_producer = header.producer_id != ProducerId::NONE && !header.attributes.is_control();
     let transactional = header.attributes.is_transactional();
-    (has_producer && (header.base_sequence >= 0 || transactional)).then_some(Sequenced {
+    (has_producer && (header.base_sequence >= 0 || transactional)).then_some(ProducerBatch {
         producer: header.producer_id,
         epoch: header.producer_epoch,
         base_sequence: header.base_sequence,
@@ -458,8 +497,8 @@ fn sequenced/*>producer_batch*/(header: &BatchHeader) -> Option<Sequenced> {
 }
 
 /// Combines a marker with the producer and the timestamp from its batch header.
-fn end/*>transaction_end*/(header: &BatchHeader, marker: EndMarker) -> End {
-    End {
+fn transaction_end(header: &BatchHeader, marker: EndMarker) -> TransactionEnd {
+    TransactionEnd {
         producer: header.producer_id,
         epoch: header.producer_epoch,
         committed: marker.committed,
@@ -487,15 +526,15 @@ mod tests {
         BatchHeader::parse(&bytes).unwrap()
     }
 
-    fn restored/*>empty_partition_at*/(start: i64) -> Partition {
-        let epochs = Epochs::default();
-        let producers = Producers::default();
+    fn empty_partition_at(start: i64) -> Partition {
+        let epochs = LeaderEpochCache::default();
+        let producers = ProducerStates::default();
         Partition::restore(Offset(start), Offset(start), epochs, producers)
     }
 
     #[test]
     fn a_restart_commits_the_batch_that_holds_the_log_start() {
-        let mut partition = restored(6);
+        let mut partition = empty_partition_at(6);
         partition.commit(&batch(4, 3), None, NOW);
         assert_eq!(partition.high_watermark(), Offset(7));
         partition.commit(&batch(7, 1), None, NOW);
@@ -504,7 +543,7 @@ mod tests {
 
     #[test]
     fn a_batch_below_the_log_start_moves_nothing() {
-        let mut partition = restored(6);
+        let mut partition = empty_partition_at(6);
         partition.commit(&batch(4, 2), None, NOW);
         assert_eq!(partition.high_watermark(), Offset(6));
         partition.commit(&batch(6, 1), None, NOW);
@@ -514,7 +553,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "a batch at 4 after 7")]
     fn a_batch_that_comes_twice_is_a_bug() {
-        let mut partition = restored(6);
+        let mut partition = empty_partition_at(6);
         partition.commit(&batch(6, 1), None, NOW);
         partition.commit(&batch(4, 2), None, NOW);
     }
@@ -522,6 +561,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "a batch at 7 after 6")]
     fn a_hole_is_a_bug() {
-        restored(6).commit(&batch(7, 1), None, NOW);
+        empty_partition_at(6).commit(&batch(7, 1), None, NOW);
     }
 }

@@ -10,23 +10,24 @@ use std::ops::Range;
 
 use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::forgotten::Forgotten;
-use crate::producer::{Lost, Producer, Sequenced};
+use crate::forgotten::ForgottenProducerIds;
+use crate::producer::{LostHistory, ProducerBatch, ProducerEntry};
 use crate::{
-    Aborted, AbortedIndex, End, MarkerEpoch, MirrorFacts, RoleState, Standing, Verdict, Verified,
+    AbortedIndex, AbortedTransaction, MarkerEpochRule, MirrorFacts, ProducerTransactionStatus,
+    ProducerVerdict, RoleState, TransactionEnd, TransactionVerification,
 };
 
 /// The maximum number of producers per partition. Beyond it, the producer that has been idle
 /// longest is forgotten, as if it had expired.
 pub(crate) const PRODUCERS_MAX: usize = 100_000;
-/// The maximum number of producers that one call of [`Producers::expire`] removes.
-const EXPIRED_MAX/*>EXPIRED_PER_CALL_MAX*/: usize = 10_000;
+/// The maximum number of producers that one call of [`ProducerStates::expire`] removes.
+const EXPIRED_PER_CALL_MAX: usize = 10_000;
 /// The maximum number of transactions that are open in a partition at once.
-pub(crate) const OPEN_MAX/*>OPEN_TRANSACTIONS_MAX*/: usize = 100_000;
+pub(crate) const OPEN_TRANSACTIONS_MAX: usize = 100_000;
 /// The granularity of a producer's last append time.
-const AGE_STEP_MS/*>APPEND_TIME_STEP_MS*/: i64 = 1000;
+const APPEND_TIME_STEP_MS: i64 = 1000;
 /// The generation at which a topic that was created as a mirror gets its first local producers.
-const FIRST_PROMOTION/*>FIRST_PROMOTION_GENERATION*/: u32 = 2;
+const FIRST_PROMOTION_GENERATION: u32 = 2;
 
 /// The state of one producer, as DescribeProducers reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,37 +41,37 @@ pub struct ProducerInfo {
     /// The coordinator epoch of the last marker, or -1 before the first.
     pub coordinator_epoch: i32,
     /// The first offset of the open transaction.
-    pub transaction/*>transaction_start*/: Option<Offset>,
+    pub transaction_start: Option<Offset>,
 }
 
 /// The committed state of a producer, with the times of its last write.
 #[derive(Clone, Debug)]
-pub(crate) struct Known/*>CommittedProducer*/ {
-    pub(crate) state: Producer,
+pub(crate) struct CommittedProducer {
+    pub(crate) state: ProducerEntry,
     /// The maximum timestamp of the last batch. It is not part of `state`, because the broker may
     /// set it after the batch was proposed.
     pub(crate) last_timestamp: TimestampMs,
-    /// The broker's time at the producer's last write, rounded up to [`AGE_STEP_MS`].
-    pub(crate) appended/*>last_append_time*/: TimestampMs,
+    /// The broker's time at the producer's last write, rounded up to [`APPEND_TIME_STEP_MS`].
+    pub(crate) last_append_time: TimestampMs,
 }
 
 /// The producers and transactions of one partition, and the mirroring state that is checkpointed
 /// with them.
 #[derive(Clone, Debug, Default)]
-pub struct Producers/*>ProducerStates*/ {
-    pub(crate) committed: BTreeMap<ProducerId, Known>,
+pub struct ProducerStates {
+    pub(crate) committed: BTreeMap<ProducerId, CommittedProducer>,
     /// The complete states of the producers with uncommitted batches. They take precedence over
     /// `committed`.
-    proposed: BTreeMap<ProducerId, Producer>,
+    proposed: BTreeMap<ProducerId, ProducerEntry>,
     /// The committed producers without an open transaction, ordered by last append time.
     idle: BTreeSet<(TimestampMs, ProducerId)>,
     /// The committed producers with an open transaction, by its first offset.
-    open/*>open_transactions*/: BTreeMap<Offset, ProducerId>,
+    open_transactions: BTreeMap<Offset, ProducerId>,
     aborted: AbortedIndex,
-    pub(crate) forgotten: Forgotten,
+    pub(crate) forgotten: ForgottenProducerIds,
     /// The offset just before which a crash may have lost writes, or 0 if none has. A producer that
     /// has written nothing since may skip sequences.
-    pub(crate) torn/*>torn_offset*/: Offset,
+    pub(crate) torn_offset: Offset,
     /// The mirroring role, which determines the cluster that the producer ids belong to. It is
     /// therefore checkpointed with them.
     pub(crate) role: RoleState,
@@ -80,22 +81,22 @@ pub struct Producers/*>ProducerStates*/ {
     pub(crate) hidden_below: Option<Offset>,
 }
 
-impl Known {
+impl CommittedProducer {
     fn new(epoch: ProducerEpoch) -> Self {
         Self {
-            state: Producer::new(epoch),
+            state: ProducerEntry::new(epoch),
             last_timestamp: TimestampMs::NONE,
-            appended: TimestampMs::NONE,
+            last_append_time: TimestampMs::NONE,
         }
     }
 }
 
-impl Producers {
+impl ProducerStates {
     /// Builds the state and its indexes from the committed parts that a checkpoint stores.
-    pub(crate) fn of/*>from_committed*/(
-        committed: BTreeMap<ProducerId, Known>,
+    pub(crate) fn from_committed(
+        committed: BTreeMap<ProducerId, CommittedProducer>,
         aborted: AbortedIndex,
-        forgotten: Forgotten,
+        forgotten: ForgottenProducerIds,
     ) -> Self {
         let mut producers = Self {
             aborted,
@@ -103,98 +104,126 @@ impl Producers {
             ..Self::default()
         };
         for (id, producer) in &committed {
-            producers.place(*id, producer.state.transaction, producer.appended);
+            producers.add_to_index(
+                *id,
+                producer.state.transaction_start,
+                producer.last_append_time,
+            );
         }
         producers.committed = committed;
         producers
     }
 
     /// Returns a producer's proposed state, or else its committed state.
-    fn known/*>latest_state*/(&self, id: ProducerId) -> Option<&Producer> {
+    fn latest_state(&self, id: ProducerId) -> Option<&ProducerEntry> {
         let committed = || self.committed.get(&id).map(|entry| &entry.state);
         self.proposed.get(&id).or_else(committed)
     }
 
     /// Checks the epoch, the sequence and the transaction of a client's batch against its
     /// producer's latest state.
-    pub fn judge/*>check_batch*/(&self, batch: &Sequenced, verification: Verified) -> Verdict {
-        let state = self.known(batch.producer);
+    pub fn check_batch(
+        &self,
+        batch: &ProducerBatch,
+        verification: TransactionVerification,
+    ) -> ProducerVerdict {
+        let state = self.latest_state(batch.producer);
         // With one epoch per transaction, even a forgotten producer restarts at sequence 0.
-        let was_forgotten =
-            || verification != Verified::ByEpoch && self.forgotten.contains(batch.producer);
+        let was_forgotten = || {
+            verification != TransactionVerification::ByEpoch
+                && self.forgotten.contains(batch.producer)
+        };
         let verdict = match state {
             Some(producer) => {
-                let torn = self.torn;
-                let lost = Lost {
-                    torn,
+                let torn = self.torn_offset;
+                let lost = LostHistory {
+                    torn_offset: torn,
                     was_forgotten,
                 };
-                producer.judge(batch, verification, lost)
+                producer.check_batch(batch, verification, lost)
             }
-            None if batch.transactional && !verification.may_open(None) => Verdict::Unverified,
-            None if batch.base_sequence <= 0 || was_forgotten() => Verdict::Append,
+            None if batch.transactional && !verification.may_open(None) => {
+                ProducerVerdict::Unverified
+            }
+            None if batch.base_sequence <= 0 || was_forgotten() => ProducerVerdict::Append,
             // The new producer's first batch was refused, and must be retried before this one.
-            None => Verdict::Gap,
+            None => ProducerVerdict::SequenceGap,
         };
-        let opens_transaction = batch.transactional && state.is_none_or(|p| p.transaction.is_none());
-        let is_full = self.open.len() >= OPEN_MAX;
+        let opens_transaction =
+            batch.transactional && state.is_none_or(|p| p.transaction_start.is_none());
+        let is_full = self.open_transactions.len() >= OPEN_TRANSACTIONS_MAX;
         match verdict {
-            Verdict::Append if opens_transaction && is_full => Verdict::Full,
+            ProducerVerdict::Append if opens_transaction && is_full => {
+                ProducerVerdict::TransactionsFull
+            }
             verdict => verdict,
         }
     }
 
     /// Checks a batch of the coordinator that stores its state in this partition. Only the epoch is
     /// checked, because the coordinator has verified the transaction.
-    pub fn judge_coordinated/*>check_coordinator_batch*/(&self, batch: &Sequenced) -> Verdict {
-        match self.known(batch.producer) {
-            Some(producer) if batch.epoch < producer.epoch => Verdict::Fenced,
-            _ => Verdict::Append,
+    pub fn check_coordinator_batch(&self, batch: &ProducerBatch) -> ProducerVerdict {
+        match self.latest_state(batch.producer) {
+            Some(producer) if batch.epoch < producer.epoch => ProducerVerdict::Fenced,
+            _ => ProducerVerdict::Append,
         }
     }
 
     /// Checks the epochs of a transaction marker. A marker for an unknown producer is accepted.
-    pub fn judge_end/*>check_marker*/(&self, marker: &End, rule: MarkerEpoch) -> Verdict {
-        let state = self.known(marker.producer);
-        state.map_or(Verdict::Append, |producer| producer.judge_end(marker, rule))
+    pub fn check_marker(&self, marker: &TransactionEnd, rule: MarkerEpochRule) -> ProducerVerdict {
+        let state = self.latest_state(marker.producer);
+        state.map_or(ProducerVerdict::Append, |producer| {
+            producer.check_marker(marker, rule)
+        })
     }
 
     /// Returns the status of the transaction of `producer` in `epoch`, including uncommitted
     /// batches.
-    pub fn standing/*>transaction_status*/(&self, producer: ProducerId, epoch: ProducerEpoch) -> Standing {
-        match self.known(producer) {
-            None => Standing::Closed { ended: None },
-            Some(state) if epoch < state.epoch => Standing::Fenced,
-            Some(state) if epoch == state.epoch && state.transaction.is_some() => Standing::Open,
-            Some(state) => Standing::Closed { ended: state.ended },
+    pub fn transaction_status(
+        &self,
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> ProducerTransactionStatus {
+        match self.latest_state(producer) {
+            None => ProducerTransactionStatus::Closed { last_marker: None },
+            Some(state) if epoch < state.epoch => ProducerTransactionStatus::Fenced,
+            Some(state) if epoch == state.epoch && state.transaction_start.is_some() => {
+                ProducerTransactionStatus::Open
+            }
+            Some(state) => ProducerTransactionStatus::Closed {
+                last_marker: state.last_marker,
+            },
         }
     }
 
     /// Returns a producer's proposed state. On first use it is a copy of the committed state, or
     /// empty.
-    fn proposed/*>proposed_state_mut*/(&mut self, id: ProducerId, epoch: ProducerEpoch) -> &mut Producer {
+    fn proposed_state_mut(&mut self, id: ProducerId, epoch: ProducerEpoch) -> &mut ProducerEntry {
         let committed = &self.committed;
         self.proposed.entry(id).or_insert_with(|| {
             let state = committed.get(&id).map(|entry| entry.state.clone());
-            state.unwrap_or_else(|| Producer::new(epoch))
+            state.unwrap_or_else(|| ProducerEntry::new(epoch))
         })
     }
 
-    /// Adds a batch that [`Producers::judge`] has allowed to the leader's proposed state.
-    pub fn propose(&mut self, batch: &Sequenced, base: Offset) {
-        self.proposed(batch.producer, batch.epoch)
+    /// Adds a batch that [`ProducerStates::check_batch`] has allowed to the leader's proposed
+    /// state.
+    pub fn propose(&mut self, batch: &ProducerBatch, base: Offset) {
+        self.proposed_state_mut(batch.producer, batch.epoch)
             .append(batch, base);
     }
 
-    /// Adds a marker that [`Producers::judge_end`] has allowed to the leader's proposed state.
-    pub fn propose_end/*>propose_marker*/(&mut self, marker: &End, offset: Offset) {
-        self.proposed(marker.producer, marker.epoch).end(marker, offset);
+    /// Adds a marker that [`ProducerStates::check_marker`] has allowed to the leader's proposed
+    /// state.
+    pub fn propose_marker(&mut self, marker: &TransactionEnd, offset: Offset) {
+        self.proposed_state_mut(marker.producer, marker.epoch)
+            .end_transaction(marker, offset);
     }
 
     /// Applies a committed batch, on the leader or a follower. Must be called once per batch, in
     /// log order.
-    pub fn commit(&mut self, batch: &Sequenced, base: Offset, now: TimestampMs) {
-        self.change(batch.producer, batch.epoch, now, |entry| {
+    pub fn commit(&mut self, batch: &ProducerBatch, base: Offset, now: TimestampMs) {
+        self.update_committed(batch.producer, batch.epoch, now, |entry| {
             entry.last_timestamp = batch.max_timestamp;
             entry.state.append(batch, base);
         });
@@ -202,18 +231,19 @@ impl Producers {
 
     /// Applies a committed marker, and indexes its transaction if that was aborted. Must be called
     /// once per marker, in log order.
-    pub fn commit_end/*>commit_marker*/(&mut self, marker: &End, offset: Offset, now: TimestampMs) {
-        let transaction_start = self.change(marker.producer, marker.epoch, now, |entry| {
-            entry.last_timestamp = marker.timestamp;
-            entry.state.end(marker, offset)
-        });
+    pub fn commit_marker(&mut self, marker: &TransactionEnd, offset: Offset, now: TimestampMs) {
+        let transaction_start =
+            self.update_committed(marker.producer, marker.epoch, now, |entry| {
+                entry.last_timestamp = marker.timestamp;
+                entry.state.end_transaction(marker, offset)
+            });
         if let Some(first) = transaction_start
             && !marker.committed
         {
-            self.aborted.note(Aborted {
+            self.aborted.push(AbortedTransaction {
                 producer: marker.producer,
-                first,
-                last: offset,
+                first_offset: first,
+                marker_offset: offset,
             });
         }
     }
@@ -226,7 +256,7 @@ impl Producers {
     /// Only this cluster's producers count as forgotten, so that one that was idle meanwhile can
     /// continue its sequence. Any other must begin at 0, or its retries could overtake each other.
     pub(crate) fn commit_role(&mut self, role: RoleState) {
-        if role.is_foreign() && !self.role.is_foreign() {
+        if role.uses_source_ids() && !self.role.uses_source_ids() {
             for id in self.committed.keys() {
                 self.forgotten.add(id.0..id.0.saturating_add(1));
             }
@@ -238,10 +268,10 @@ impl Producers {
             self.facts = previous.facts;
             self.hidden_below = previous.hidden_below;
             // A restart may already have detected a loss after this entry.
-            if previous.torn >= role.offset {
+            if previous.torn_offset >= role.offset {
                 self.forgotten = previous.forgotten;
-                self.torn = previous.torn;
-            } else if role.generation > FIRST_PROMOTION {
+                self.torn_offset = previous.torn_offset;
+            } else if role.generation > FIRST_PROMOTION_GENERATION {
                 self.forgotten = previous.forgotten;
             }
         }
@@ -250,53 +280,62 @@ impl Producers {
 
     /// Returns the producers that have an open transaction in the committed state, oldest
     /// transaction first.
-    pub fn in_transaction/*>with_open_transaction*/(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
-        self.open.values().filter_map(|id| self.get(*id))
+    pub fn with_open_transaction(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
+        self.open_transactions
+            .values()
+            .filter_map(|id| self.get(*id))
     }
 
     /// Applies `change` to a producer's committed state, which is created if necessary. Also
     /// updates the last append time and the indexes.
-    fn change/*>update_committed*/<O>(
+    fn update_committed<O>(
         &mut self,
         id: ProducerId,
         epoch: ProducerEpoch,
         now: TimestampMs,
-        change: impl FnOnce(&mut Known) -> O,
+        change: impl FnOnce(&mut CommittedProducer) -> O,
     ) -> O {
         if !self.committed.contains_key(&id) && self.committed.len() >= PRODUCERS_MAX {
             self.forget_oldest();
         }
         let entry = self.committed.entry(id);
-        let entry = entry.or_insert_with(|| Known::new(epoch));
-        let before = (entry.state.transaction, entry.appended);
+        let entry = entry.or_insert_with(|| CommittedProducer::new(epoch));
+        let before = (entry.state.transaction_start, entry.last_append_time);
         let result = change(entry);
-        entry.appended = round_up(now);
-        let after = (entry.state.transaction, entry.appended);
+        entry.last_append_time = round_up_append_time(now);
+        let after = (entry.state.transaction_start, entry.last_append_time);
         // All of the producer's proposals are committed, so its proposed state is redundant.
         if self.proposed.get(&id) == Some(&entry.state) {
             self.proposed.remove(&id);
         }
         if before != after {
             match before {
-                (Some(first), _) => _ = self.open.remove(&first),
+                (Some(first), _) => _ = self.open_transactions.remove(&first),
                 (None, append_time) => _ = self.idle.remove(&(append_time, id)),
             }
-            self.place(id, after.0, after.1);
+            self.add_to_index(id, after.0, after.1);
         }
         result
     }
 
     /// Indexes a producer by the start of its open transaction, or else by its last append time.
-    fn place/*>add_to_index*/(&mut self, id: ProducerId, transaction: Option<Offset>, append_time: TimestampMs) {
+    fn add_to_index(
+        &mut self,
+        id: ProducerId,
+        transaction: Option<Offset>,
+        append_time: TimestampMs,
+    ) {
         match transaction {
-            Some(first) => _ = self.open.insert(first, id),
+            Some(first) => _ = self.open_transactions.insert(first, id),
             None => _ = self.idle.insert((append_time, id)),
         }
     }
 
     /// Returns the first offset of the oldest open transaction in the committed state.
     pub fn first_unstable(&self) -> Option<Offset> {
-        self.open.first_key_value().map(|(first, _)| *first)
+        self.open_transactions
+            .first_key_value()
+            .map(|(first, _)| *first)
     }
 
     pub fn aborted(&self) -> &AbortedIndex {
@@ -324,10 +363,10 @@ impl Producers {
     /// Removes an idle producer, and adds its id to the forgotten ones.
     fn forget(&mut self, id: ProducerId) {
         if let Some(entry) = self.committed.remove(&id) {
-            self.idle.remove(&(entry.appended, id));
+            self.idle.remove(&(entry.last_append_time, id));
         }
         // In a mirror, the id belongs to the other cluster.
-        if !self.role.is_foreign() {
+        if !self.role.uses_source_ids() {
             self.forgotten.add(id.0..id.0.saturating_add(1));
         }
     }
@@ -342,7 +381,10 @@ impl Producers {
     pub fn expire(&mut self, before: TimestampMs) {
         let expired = self.idle.range(..(before, ProducerId(i64::MIN)));
         let expired = expired.filter(|(_, id)| !self.proposed.contains_key(id));
-        let expired: Vec<ProducerId> = expired.take(EXPIRED_MAX).map(|(_, id)| *id).collect();
+        let expired: Vec<ProducerId> = expired
+            .take(EXPIRED_PER_CALL_MAX)
+            .map(|(_, id)| *id)
+            .collect();
         for id in expired {
             self.forget(id);
         }
@@ -355,49 +397,49 @@ impl Producers {
     }
 
     /// Stops treating the ids from `next` on as forgotten, because they were never assigned.
-    pub fn bound_forgotten/*>limit_forgotten_ids*/(&mut self, next: ProducerId) {
-        self.forgotten.bound(next);
+    pub fn limit_forgotten_ids(&mut self, next: ProducerId) {
+        self.forgotten.truncate(next);
     }
 
     /// Records that a crash may have lost the unflushed end of the log, so that every producer may
     /// skip sequences. This includes producers that appear only in the part of the log that is yet
     /// to be replayed.
     pub fn assume_torn(&mut self) {
-        self.forgotten = Forgotten::all();
-        self.torn = Offset(i64::MAX);
+        self.forgotten = ForgottenProducerIds::all_ids();
+        self.torn_offset = Offset(i64::MAX);
     }
 
     /// Records that any writes that a crash has lost were made before `end`.
-    pub(crate) fn bound_torn/*>limit_torn_offset*/(&mut self, end: Offset) {
-        self.torn = self.torn.min(end);
+    pub(crate) fn limit_torn_offset(&mut self, end: Offset) {
+        self.torn_offset = self.torn_offset.min(end);
     }
 
     /// Drops the state of everything written from `end` on, and returns the transactions that were
     /// aborted there. The log either replays that part or has lost it: see
-    /// [`Producers::assume_torn`].
+    /// [`ProducerStates::assume_torn`].
     ///
     /// An aborted transaction that began before `end` is reopened, because its marker is missing. A
     /// committed one stays ended, because readers need no marker for its records.
-    pub fn cut/*>truncate*/(&mut self, end: Offset) -> Vec<Aborted> {
+    pub fn truncate(&mut self, end: Offset) -> Vec<AbortedTransaction> {
         let mut committed = std::mem::take(&mut self.committed);
         for entry in committed.values_mut() {
-            entry.state.cut(end);
+            entry.state.truncate(end);
         }
         let mut aborted = std::mem::take(&mut self.aborted);
-        let lost_aborts = aborted.cut(end);
-        for lost in lost_aborts.iter().filter(|lost| lost.first < end) {
+        let lost_aborts = aborted.truncate(end);
+        for lost in lost_aborts.iter().filter(|lost| lost.first_offset < end) {
             let entry = committed.entry(lost.producer);
-            let entry = entry.or_insert_with(|| Known::new(ProducerEpoch(0)));
-            entry.state.transaction = Some(lost.first);
+            let entry = entry.or_insert_with(|| CommittedProducer::new(ProducerEpoch(0)));
+            entry.state.transaction_start = Some(lost.first_offset);
         }
         let forgotten = std::mem::take(&mut self.forgotten);
-        let torn = self.torn;
+        let torn = self.torn_offset;
         *self = Self {
-            torn,
-            role: self.role.cut(end),
-            facts: self.facts.cut(end),
+            torn_offset: torn,
+            role: self.role.truncated(end),
+            facts: self.facts.truncated(end),
             hidden_below: self.hidden_below.map(|offset| offset.min(end)),
-            ..Self::of(committed, aborted, forgotten)
+            ..Self::from_committed(committed, aborted, forgotten)
         };
         lost_aborts
     }
@@ -410,18 +452,21 @@ impl Producers {
     pub fn checkpoint_at(&self, start: Offset, end: Offset) -> bytes::Bytes {
         let producers = Self::restore(&self.checkpoint(), TimestampMs(0));
         let mut producers = producers.expect("a checkpoint can be restored");
-        producers.cut(end);
+        producers.truncate(end);
         if start >= end {
-            producers.aborted_mut().lose_aside();
+            producers.aborted_mut().clear_spill_files();
         }
         producers.checkpoint()
     }
 
     /// Returns a producer's committed epoch, and the offset of its last committed record in that
     /// epoch.
-    pub fn last_of/*>last_write*/(&self, id: ProducerId) -> Option<(ProducerEpoch, Option<Offset>)> {
+    pub fn last_write(&self, id: ProducerId) -> Option<(ProducerEpoch, Option<Offset>)> {
         let producer = &self.committed.get(&id)?.state;
-        Some((producer.epoch, producer.batches.back().map(|b| b.last)))
+        Some((
+            producer.epoch,
+            producer.recent_batches.back().map(|b| b.last_offset),
+        ))
     }
 
     /// Returns the number of producers in the committed state.
@@ -435,17 +480,21 @@ impl Producers {
 
     /// Returns the committed state of a producer.
     pub fn get(&self, id: ProducerId) -> Option<ProducerInfo> {
-        self.committed.get(&id).map(|entry| info(id, entry))
+        self.committed
+            .get(&id)
+            .map(|entry| producer_info(id, entry))
     }
 
     /// Returns the committed state of all producers, ordered by id.
     pub fn list(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
-        self.committed.iter().map(|(id, entry)| info(*id, entry))
+        self.committed
+            .iter()
+            .map(|(id, entry)| producer_info(*id, entry))
     }
 }
 
 /// Summarizes a committed producer for DescribeProducers.
-fn info/*>producer_info*/(producer: ProducerId, entry: &Known) -> ProducerInfo {
+fn producer_info(producer: ProducerId, entry: &CommittedProducer) -> ProducerInfo {
     let state = &entry.state;
     ProducerInfo {
         producer,
@@ -453,13 +502,13 @@ fn info/*>producer_info*/(producer: ProducerId, entry: &Known) -> ProducerInfo {
         last_sequence: state.last_sequence().unwrap_or(-1),
         last_timestamp: entry.last_timestamp,
         coordinator_epoch: state.coordinator_epoch,
-        transaction: state.transaction,
+        transaction_start: state.transaction_start,
     }
 }
 
-/// Rounds up to the next multiple of [`AGE_STEP_MS`], so that a busy producer moves in the index of
-/// idle producers only once per step.
-fn round_up/*>round_up_append_time*/(now: TimestampMs) -> TimestampMs {
-    let steps = now.0.div_euclid(AGE_STEP_MS);
-    TimestampMs(steps.saturating_add(1).saturating_mul(AGE_STEP_MS))
+/// Rounds up to the next multiple of [`APPEND_TIME_STEP_MS`], so that a busy producer moves in the
+/// index of idle producers only once per step.
+fn round_up_append_time(now: TimestampMs) -> TimestampMs {
+    let steps = now.0.div_euclid(APPEND_TIME_STEP_MS);
+    TimestampMs(steps.saturating_add(1).saturating_mul(APPEND_TIME_STEP_MS))
 }

@@ -1,14 +1,14 @@
 //! A partition's mirroring role as its log records it, and the transitions towards the topic's
 //! target.
 
-use corelog_base::{MirrorTarget, Offset, Role};
+use corelog_base::{MirrorRole, MirrorTarget, Offset};
 
 /// A partition's mirroring role, and the offsets at which it changed.
 ///
 /// A role entry stores all fields, so its meaning doesn't depend on a replica's earlier state.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct RoleState {
-    pub role: Role,
+    pub role: MirrorRole,
     /// The generation of the target that led to this role. It is 0 until the first role entry.
     pub generation: u32,
     /// The log end offset at which the partition entered this role.
@@ -22,13 +22,13 @@ pub struct RoleState {
 
 impl RoleState {
     /// Returns whether the producer ids and leader epochs of another cluster are in use.
-    pub fn is_foreign/*>uses_source_ids*/(&self) -> bool {
-        matches!(self.role, Role::Mirror | Role::Promoting)
+    pub fn uses_source_ids(&self) -> bool {
+        matches!(self.role, MirrorRole::Mirror | MirrorRole::Promoting)
     }
 
     /// Returns the next role entry that brings a log that ends at `end` closer to `target`. Returns
     /// `None` if the target is reached, or is older than the log's role.
-    pub(crate) fn towards/*>next_towards*/(&self, target: &MirrorTarget, end: Offset) -> Option<Self> {
+    pub(crate) fn next_towards(&self, target: &MirrorTarget, end: Offset) -> Option<Self> {
         let steps = target.generation.checked_sub(self.generation)?;
         let mut next = Self {
             role: target.role,
@@ -37,20 +37,20 @@ impl RoleState {
             ..*self
         };
         let needs_promotion = match (self.role, target.role) {
-            (Role::Promoting, _) => {
+            (MirrorRole::Promoting, _) => {
                 next.producers_from = Some(end);
                 false
             }
             _ if steps == 0 => return None,
             // Abort markers would take offsets that belong to the source.
-            (_, Role::Mirror) => false,
-            (Role::Mirror, _) => true,
+            (_, MirrorRole::Mirror) => false,
+            (MirrorRole::Mirror, _) => true,
             // The partition had no leader while the topic was a mirror, or did not exist yet.
-            (Role::Fenced, target_role) => target_role == Role::Writable && steps == 2,
-            (Role::Writable, _) => self.generation == 0 && steps > 1 && end == Offset(0),
+            (MirrorRole::Fenced, target_role) => target_role == MirrorRole::Writable && steps == 2,
+            (MirrorRole::Writable, _) => self.generation == 0 && steps > 1 && end == Offset(0),
         };
         if needs_promotion {
-            next.role = Role::Promoting;
+            next.role = MirrorRole::Promoting;
             next.promotion_offset = Some(end);
         }
         Some(next)
@@ -60,11 +60,13 @@ impl RoleState {
     ///
     /// Later role entries are usually replayed. If they are lost, the generation must still not
     /// decrease, and the source's producers must be forgotten again.
-    pub(crate) fn cut/*>truncated*/(mut self, end: Offset) -> Self {
+    pub(crate) fn truncated(mut self, end: Offset) -> Self {
         self.offset = self.offset.min(end);
         self.promotion_offset = self.promotion_offset.map(|offset| offset.min(end));
-        if self.producers_from.take_if(|from| *from > end).is_some() && self.role != Role::Mirror {
-            self.role = Role::Promoting;
+        if self.producers_from.take_if(|from| *from > end).is_some()
+            && self.role != MirrorRole::Mirror
+        {
+            self.role = MirrorRole::Promoting;
         }
         self
     }
@@ -72,7 +74,7 @@ impl RoleState {
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::Role::{Fenced, Mirror, Promoting, Writable};
+    use corelog_base::MirrorRole::{Fenced, Mirror, Promoting, Writable};
     use corelog_base::TopicId;
 
     use super::*;
@@ -80,7 +82,7 @@ mod tests {
     /// Asserts the roles through which a log passes. `from` and `to` are a role with its
     /// generation.
     #[track_caller]
-    fn check(from: (Role, u32), to: (Role, u32), end: i64, expected: &[Role]) {
+    fn check(from: (MirrorRole, u32), to: (MirrorRole, u32), end: i64, expected: &[MirrorRole]) {
         let (role, generation) = from;
         let target = MirrorTarget {
             revision: 1,
@@ -95,8 +97,9 @@ mod tests {
             generation,
             ..RoleState::default()
         };
-        let steps = std::iter::successors(Some(first), |last| last.towards(&target, Offset(end)));
-        let roles: Vec<Role> = steps.skip(1).take(5).map(|step| step.role).collect();
+        let steps =
+            std::iter::successors(Some(first), |last| last.next_towards(&target, Offset(end)));
+        let roles: Vec<MirrorRole> = steps.skip(1).take(5).map(|step| step.role).collect();
         assert_eq!(roles, expected);
     }
 

@@ -1,26 +1,27 @@
 //! Tests of transactions in one partition: markers, the last stable offset and the aborted index.
 
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec, EndMarker};
 
 use crate::{
-    Admission, Epochs, MarkerEpoch, Origin, Partition, Producers, Refusal, Standing, Verified,
+    AppendOrigin, BatchAdmission, BatchRefusal, LeaderEpochCache, MarkerEpochRule, Partition,
+    ProducerStates, ProducerTransactionStatus, TransactionVerification,
 };
 
 const NOW: TimestampMs = TimestampMs(1_000);
 
-fn leader/*>ready_leader*/() -> Partition {
-    let epochs = Epochs::default();
-    let producers = Producers::default();
+fn ready_leader() -> Partition {
+    let epochs = LeaderEpochCache::default();
+    let producers = ProducerStates::default();
     let mut partition = Partition::restore(Offset(0), Offset(0), epochs, producers);
-    partition.lead(LeaderEpoch(1), Offset(0));
-    partition.opened();
+    partition.become_leader(LeaderEpoch(1), Offset(0));
+    partition.mark_ready();
     partition
 }
 
 fn data(id: i64, epoch: i16, base_sequence: i32, transactional: bool) -> BatchHeader {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.producer(ProducerState {
+    builder.producer(BatchProducer {
         id: ProducerId(id),
         epoch: ProducerEpoch(epoch),
         base_sequence,
@@ -39,16 +40,20 @@ fn marker(committed: bool) -> EndMarker {
     }
 }
 
-fn end/*>marker_header*/(id: i64, epoch: i16) -> BatchHeader {
-    let batch = marker(true).batch(ProducerId(id), ProducerEpoch(epoch), NOW);
+fn marker_header(id: i64, epoch: i16) -> BatchHeader {
+    let batch = marker(true).to_batch(ProducerId(id), ProducerEpoch(epoch), NOW);
     BatchHeader::parse(&batch).unwrap()
 }
 
 /// Proposes a batch, and returns its header as the log would store it.
-fn take/*>propose*/(partition: &mut Partition, mut header: BatchHeader, origin: Origin) -> BatchHeader {
+fn propose(
+    partition: &mut Partition,
+    mut header: BatchHeader,
+    origin: AppendOrigin,
+) -> BatchHeader {
     let admitted = partition.admit(&header, origin);
     assert!(
-        matches!(admitted, Ok(Admission::Append { .. })),
+        matches!(admitted, Ok(BatchAdmission::Append { .. })),
         "{admitted:?}"
     );
     let accepted = partition.accept(&header, origin);
@@ -58,55 +63,61 @@ fn take/*>propose*/(partition: &mut Partition, mut header: BatchHeader, origin: 
 }
 
 /// The origin of a batch that was verified before its producer's first marker.
-const FIRST: Origin = Origin::Client(Verified::After(None));
-const BY_EPOCH: Origin = Origin::Client(Verified::ByEpoch);
+const FIRST: AppendOrigin = AppendOrigin::Client(TransactionVerification::AfterMarker(None));
+const BY_EPOCH: AppendOrigin = AppendOrigin::Client(TransactionVerification::ByEpoch);
 /// The origin of an unverified batch, which is enough within an open transaction.
-const OPEN: Origin = Origin::Client(Verified::No);
+const OPEN: AppendOrigin = AppendOrigin::Client(TransactionVerification::Unverified);
 
 /// Proposes and commits a batch.
-fn write(partition: &mut Partition, header: BatchHeader, origin: Origin) {
-    let proposed = take(partition, header, origin);
+fn write(partition: &mut Partition, header: BatchHeader, origin: AppendOrigin) {
+    let proposed = propose(partition, header, origin);
     partition.commit(&proposed, None, NOW);
 }
 
 /// Proposes and commits a marker.
-fn finish/*>write_marker*/(partition: &mut Partition, id: i64, epoch: i16, committed: bool, rule: MarkerEpoch) {
-    let origin = Origin::Marker(marker(committed), rule);
-    let proposed = take(partition, end(id, epoch), origin);
+fn write_marker(
+    partition: &mut Partition,
+    id: i64,
+    epoch: i16,
+    committed: bool,
+    rule: MarkerEpochRule,
+) {
+    let origin = AppendOrigin::Marker(marker(committed), rule);
+    let proposed = propose(partition, marker_header(id, epoch), origin);
     partition.commit(&proposed, Some(marker(committed)), NOW);
 }
 
 #[test]
 fn what_is_stable_ends_at_the_first_open_transaction() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     write(&mut partition, data(-1, -1, -1, false), OPEN);
     write(&mut partition, data(7, 0, 0, true), FIRST);
     write(&mut partition, data(8, 0, 0, true), FIRST);
     write(&mut partition, data(7, 0, 1, true), OPEN);
     assert_eq!(partition.high_watermark(), Offset(4));
     assert_eq!(partition.last_stable(), Offset(1));
-    finish(&mut partition, 7, 0, false, MarkerEpoch::AtLeast);
+    write_marker(&mut partition, 7, 0, false, MarkerEpochRule::AtLeast);
     assert_eq!(partition.last_stable(), Offset(2));
-    finish(&mut partition, 8, 0, true, MarkerEpoch::AtLeast);
+    write_marker(&mut partition, 8, 0, true, MarkerEpochRule::AtLeast);
     assert_eq!(partition.last_stable(), Offset(6));
-    let aborted = partition.aborted(Offset(0), Offset(6));
+    let aborted = partition.aborted_transactions(Offset(0), Offset(6));
     let aborted: Vec<_> = aborted
         .iter()
-        .map(|a| (a.producer.0, a.first.0, a.last.0))
+        .map(|a| (a.producer.0, a.first_offset.0, a.marker_offset.0))
         .collect();
     assert_eq!(aborted, [(7, 1, 4)]);
 }
 
 #[test]
 fn only_what_is_committed_is_unstable_or_stable() {
-    let mut partition = leader();
-    let first = take(&mut partition, data(7, 0, 0, true), FIRST);
+    let mut partition = ready_leader();
+    let first = propose(&mut partition, data(7, 0, 0, true), FIRST);
     assert_eq!(
-        partition.standing(ProducerId(7), ProducerEpoch(0)),
-        Standing::Open
+        partition.transaction_status(ProducerId(7), ProducerEpoch(0)),
+        ProducerTransactionStatus::Open
     );
-    let origin = Origin::Marker(marker(true), MarkerEpoch::AtLeast);
-    let last = take(&mut partition, end(7, 0), origin);
+    let origin = AppendOrigin::Marker(marker(true), MarkerEpochRule::AtLeast);
+    let last = propose(&mut partition, marker_header(7, 0), origin);
     partition.commit(&first, None, NOW);
     assert_eq!(
         (partition.high_watermark(), partition.last_stable()),
@@ -115,143 +126,170 @@ fn only_what_is_committed_is_unstable_or_stable() {
     partition.commit(&last, Some(marker(true)), NOW);
     assert_eq!(partition.last_stable(), Offset(2));
     // Losing the leadership discards the proposed state.
-    let status = |p: &Partition| p.standing(ProducerId(7), ProducerEpoch(0));
+    let status = |p: &Partition| p.transaction_status(ProducerId(7), ProducerEpoch(0));
     let ended = Some(Offset(1));
-    let origin = Origin::Client(Verified::After(ended));
-    let _lost = take(&mut partition, data(7, 0, 1, true), origin);
-    assert_eq!(status(&partition), Standing::Open);
-    partition.follow();
-    assert_eq!(status(&partition), Standing::Closed { ended });
+    let origin = AppendOrigin::Client(TransactionVerification::AfterMarker(ended));
+    let _lost = propose(&mut partition, data(7, 0, 1, true), origin);
+    assert_eq!(status(&partition), ProducerTransactionStatus::Open);
+    partition.become_follower();
+    assert_eq!(
+        status(&partition),
+        ProducerTransactionStatus::Closed { last_marker: ended }
+    );
 }
 
 #[test]
 fn a_late_batch_begins_no_transaction() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     let late = data(7, 0, 0, true);
-    assert_eq!(partition.admit(&late, OPEN), Err(Refusal::Unverified));
+    assert_eq!(partition.admit(&late, OPEN), Err(BatchRefusal::Unverified));
     // In the older protocol, the verification was for a transaction that has since ended.
     write(&mut partition, data(7, 0, 0, true), FIRST);
-    finish(&mut partition, 7, 0, true, MarkerEpoch::AtLeast);
+    write_marker(&mut partition, 7, 0, true, MarkerEpochRule::AtLeast);
     let next = data(7, 0, 1, true);
-    assert_eq!(partition.admit(&next, FIRST), Err(Refusal::Unverified));
-    let fresh = Origin::Client(Verified::After(Some(Offset(1))));
+    assert_eq!(partition.admit(&next, FIRST), Err(BatchRefusal::Unverified));
+    let fresh = AppendOrigin::Client(TransactionVerification::AfterMarker(Some(Offset(1))));
     assert!(partition.admit(&next, fresh).is_ok());
     // With KIP-890 the marker raises the epoch, which fences the batch whatever was verified.
-    finish(&mut partition, 7, 1, true, MarkerEpoch::Above);
+    write_marker(&mut partition, 7, 1, true, MarkerEpochRule::Above);
     for origin in [OPEN, fresh, BY_EPOCH] {
-        assert_eq!(partition.admit(&next, origin), Err(Refusal::Fenced));
+        assert_eq!(
+            partition.admit(&next, origin),
+            Err(BatchRefusal::ProducerFenced)
+        );
     }
 }
 
 #[test]
 fn with_one_epoch_per_transaction_sequences_start_at_0() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     assert_eq!(
         partition.admit(&data(7, 0, 5, true), BY_EPOCH),
-        Err(Refusal::Gap)
+        Err(BatchRefusal::SequenceGap)
     );
     write(&mut partition, data(7, 0, 0, true), BY_EPOCH);
-    finish(&mut partition, 7, 1, true, MarkerEpoch::Above);
+    write_marker(&mut partition, 7, 1, true, MarkerEpochRule::Above);
     assert_eq!(
         partition.admit(&data(7, 1, 1, true), BY_EPOCH),
-        Err(Refusal::Gap)
+        Err(BatchRefusal::SequenceGap)
     );
     assert!(partition.admit(&data(7, 1, 0, true), BY_EPOCH).is_ok());
 }
 
 #[test]
 fn a_producer_with_an_open_transaction_writes_nothing_beside_it() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     write(&mut partition, data(7, 0, 0, true), FIRST);
     let outside = data(7, 0, 1, false);
     assert_eq!(
         partition.admit(&outside, OPEN),
-        Err(Refusal::OutsideTransaction)
+        Err(BatchRefusal::OutsideTransaction)
     );
 }
 
 #[test]
 fn a_newer_epoch_never_joins_a_transaction_that_has_lost_its_marker() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     write(&mut partition, data(7, 0, 0, true), BY_EPOCH);
     for origin in [BY_EPOCH, FIRST] {
         let next = partition.admit(&data(7, 1, 0, true), origin);
-        assert_eq!(next, Err(Refusal::Unverified));
+        assert_eq!(next, Err(BatchRefusal::Unverified));
     }
     let outside = partition.admit(&data(7, 1, 0, false), OPEN);
-    assert_eq!(outside, Err(Refusal::OutsideTransaction));
-    finish(&mut partition, 7, 2, false, MarkerEpoch::Above);
-    assert_eq!(partition.aborted(Offset(0), Offset(2)).len(), 1);
+    assert_eq!(outside, Err(BatchRefusal::OutsideTransaction));
+    write_marker(&mut partition, 7, 2, false, MarkerEpochRule::Above);
+    assert_eq!(
+        partition.aborted_transactions(Offset(0), Offset(2)).len(),
+        1
+    );
     write(&mut partition, data(7, 2, 0, true), BY_EPOCH);
 }
 
 #[test]
 fn markers_have_epochs() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     write(&mut partition, data(7, 3, 0, true), FIRST);
     let admit = |partition: &Partition, epoch, rule, coordinator_epoch| {
         let marker = EndMarker {
             committed: true,
             coordinator_epoch,
         };
-        partition.admit(&end(7, epoch), Origin::Marker(marker, rule))
+        partition.admit(&marker_header(7, epoch), AppendOrigin::Marker(marker, rule))
     };
-    let at_least = MarkerEpoch::AtLeast;
-    let above = MarkerEpoch::Above;
-    assert_eq!(admit(&partition, 2, at_least, 4), Err(Refusal::Fenced));
-    assert_eq!(admit(&partition, 3, above, 4), Err(Refusal::Fenced));
+    let at_least = MarkerEpochRule::AtLeast;
+    let above = MarkerEpochRule::Above;
+    assert_eq!(
+        admit(&partition, 2, at_least, 4),
+        Err(BatchRefusal::ProducerFenced)
+    );
+    assert_eq!(
+        admit(&partition, 3, above, 4),
+        Err(BatchRefusal::ProducerFenced)
+    );
     assert!(admit(&partition, 3, at_least, 4).is_ok());
-    finish(&mut partition, 7, 4, true, above);
+    write_marker(&mut partition, 7, 4, true, above);
     // A repeated marker is a duplicate, and an older coordinator is refused.
-    let again = Admission::Duplicate {
+    let again = BatchAdmission::Duplicate {
         base: Offset(1),
         last: Offset(1),
     };
     assert_eq!(admit(&partition, 4, above, 4), Ok(again));
     assert_eq!(
         admit(&partition, 5, above, 3),
-        Err(Refusal::CoordinatorFenced)
+        Err(BatchRefusal::CoordinatorFenced)
     );
     assert!(admit(&partition, 5, above, 5).is_ok());
 }
 
 #[test]
 fn a_coordinators_own_batches_have_no_sequences_but_epochs() {
-    let mut partition = leader();
-    write(&mut partition, data(7, 2, -1, true), Origin::Coordinator);
-    write(&mut partition, data(7, 2, -1, true), Origin::Coordinator);
+    let mut partition = ready_leader();
+    write(
+        &mut partition,
+        data(7, 2, -1, true),
+        AppendOrigin::Coordinator,
+    );
+    write(
+        &mut partition,
+        data(7, 2, -1, true),
+        AppendOrigin::Coordinator,
+    );
     assert_eq!(partition.last_stable(), Offset(0));
     let older = data(7, 1, -1, true);
     assert_eq!(
-        partition.admit(&older, Origin::Coordinator),
-        Err(Refusal::Fenced)
+        partition.admit(&older, AppendOrigin::Coordinator),
+        Err(BatchRefusal::ProducerFenced)
     );
-    finish(&mut partition, 7, 2, true, MarkerEpoch::AtLeast);
+    write_marker(&mut partition, 7, 2, true, MarkerEpochRule::AtLeast);
     assert_eq!(partition.last_stable(), Offset(3));
 }
 
 #[test]
 fn a_restart_keeps_open_and_aborted_transactions() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     write(&mut partition, data(7, 0, 0, true), FIRST);
-    finish(&mut partition, 7, 1, false, MarkerEpoch::Above);
+    write_marker(&mut partition, 7, 1, false, MarkerEpochRule::Above);
     write(&mut partition, data(8, 0, 0, true), BY_EPOCH);
     let checkpoint = partition.producers().checkpoint();
-    let producers = Producers::restore(&checkpoint, NOW).unwrap();
+    let producers = ProducerStates::restore(&checkpoint, NOW).unwrap();
     assert_eq!(producers.checkpoint(), checkpoint);
-    let mut restarted = Partition::restore(Offset(0), Offset(3), Epochs::default(), producers);
+    let mut restarted =
+        Partition::restore(Offset(0), Offset(3), LeaderEpochCache::default(), producers);
     assert_eq!(restarted.last_stable(), Offset(2));
-    assert_eq!(restarted.aborted(Offset(0), Offset(2)).len(), 1);
-    restarted.lead(LeaderEpoch(2), Offset(3));
-    restarted.opened();
+    assert_eq!(
+        restarted.aborted_transactions(Offset(0), Offset(2)).len(),
+        1
+    );
+    restarted.become_leader(LeaderEpoch(2), Offset(3));
+    restarted.mark_ready();
     assert!(restarted.admit(&data(8, 0, 1, true), OPEN).is_ok());
     assert_eq!(
         restarted.admit(&data(7, 0, 1, true), BY_EPOCH),
-        Err(Refusal::Fenced)
+        Err(BatchRefusal::ProducerFenced)
     );
     for cut in 0..checkpoint.len() {
         assert!(
-            Producers::restore(&checkpoint[..cut], NOW).is_err(),
+            ProducerStates::restore(&checkpoint[..cut], NOW).is_err(),
             "cut at {cut}"
         );
     }
@@ -271,7 +309,7 @@ fn a_checkpoint_of_a_broker_without_transactions_is_read() {
     for offset in [10i64, 11] {
         old.extend(offset.to_le_bytes());
     }
-    let producers = Producers::restore(&old, NOW).unwrap();
+    let producers = ProducerStates::restore(&old, NOW).unwrap();
     let listed: Vec<_> = producers.list().collect();
     assert_eq!(listed.len(), 1);
     assert_eq!(
@@ -279,28 +317,32 @@ fn a_checkpoint_of_a_broker_without_transactions_is_read() {
         (ProducerEpoch(3), 5)
     );
     assert_eq!(
-        (listed[0].transaction, listed[0].coordinator_epoch),
+        (listed[0].transaction_start, listed[0].coordinator_epoch),
         (None, -1)
     );
     assert_eq!(
-        Producers::restore(&producers.checkpoint(), NOW)
+        ProducerStates::restore(&producers.checkpoint(), NOW)
             .unwrap()
             .checkpoint(),
         producers.checkpoint()
     );
     old.push(0);
-    assert!(Producers::restore(&old, NOW).is_err());
+    assert!(ProducerStates::restore(&old, NOW).is_err());
 }
 
 #[test]
 fn a_log_start_forgets_the_aborted_and_passes_the_open() {
-    let mut partition = leader();
+    let mut partition = ready_leader();
     write(&mut partition, data(7, 0, 0, true), FIRST);
-    finish(&mut partition, 7, 0, false, MarkerEpoch::AtLeast);
+    write_marker(&mut partition, 7, 0, false, MarkerEpochRule::AtLeast);
     write(&mut partition, data(8, 0, 0, true), FIRST);
     write(&mut partition, data(-1, -1, -1, false), OPEN);
-    assert!(partition.trim(Offset(3)));
-    assert!(partition.aborted(Offset(0), Offset(9)).is_empty());
+    assert!(partition.advance_log_start(Offset(3)));
+    assert!(
+        partition
+            .aborted_transactions(Offset(0), Offset(9))
+            .is_empty()
+    );
     assert_eq!(partition.last_stable(), Offset(3));
     // A producer with an open transaction never expires.
     partition.producers_mut().expire(TimestampMs(i64::MAX));
@@ -310,8 +352,8 @@ fn a_log_start_forgets_the_aborted_and_passes_the_open() {
 
 #[test]
 fn where_the_broker_stamps_its_own_time_producers_are_forgotten_too() {
-    let mut partition = leader();
-    let mut proposed = take(&mut partition, data(7, 0, 0, false), OPEN);
+    let mut partition = ready_leader();
+    let mut proposed = propose(&mut partition, data(7, 0, 0, false), OPEN);
     proposed.max_timestamp = TimestampMs(NOW.0 + 5);
     partition.commit(&proposed, None, NOW);
     let producers = partition.producers_mut();
@@ -323,19 +365,23 @@ fn where_the_broker_stamps_its_own_time_producers_are_forgotten_too() {
 
 #[test]
 fn what_a_crash_has_taken_stops_no_producer() {
-    let mut producers = Producers::default();
+    let mut producers = ProducerStates::default();
     producers.assume_torn();
-    let mut partition = Partition::restore(Offset(0), Offset(0), Epochs::default(), producers);
+    let mut partition =
+        Partition::restore(Offset(0), Offset(0), LeaderEpochCache::default(), producers);
     // The journal still has two of the acknowledged batches.
-    partition.lead(LeaderEpoch(2), Offset(2));
+    partition.become_leader(LeaderEpoch(2), Offset(2));
     for sequence in 0..2 {
         let mut header = data(7, 0, sequence, false);
         header.base_offset = Offset(i64::from(sequence));
         partition.commit(&header, None, NOW);
     }
-    partition.opened();
+    partition.mark_ready();
     write(&mut partition, data(7, 0, 5, false), OPEN);
     // After that write, gaps are refused again.
     let later = data(7, 0, 7, false);
-    assert_eq!(partition.admit(&later, OPEN), Err(Refusal::Gap));
+    assert_eq!(
+        partition.admit(&later, OPEN),
+        Err(BatchRefusal::SequenceGap)
+    );
 }

@@ -21,13 +21,13 @@ impl<T> Default for CommitWaiters<T> {
 
 impl<T> CommitWaiters<T> {
     /// Adds a waiter that completes once the high watermark is at least `until`.
-    pub fn wait/*>insert*/(&mut self, until: Offset, token: T) {
+    pub fn insert(&mut self, until: Offset, token: T) {
         let index = self.waiting.partition_point(|(offset, _)| *offset <= until);
         self.waiting.insert(index, (until, token));
     }
 
     /// Removes and returns the waiters whose offset the high watermark has reached, in order.
-    pub fn reached/*>take_committed*/(&mut self, high_watermark: Offset) -> impl Iterator<Item = T> + '_ {
+    pub fn take_committed(&mut self, high_watermark: Offset) -> impl Iterator<Item = T> + '_ {
         let count = self
             .waiting
             .partition_point(|(offset, _)| *offset <= high_watermark);
@@ -37,7 +37,8 @@ impl<T> CommitWaiters<T> {
     /// Removes and returns the waiters that match `predicate`, in order.
     pub fn take_if(&mut self, mut predicate: impl FnMut(&T) -> bool) -> Vec<T> {
         let waiting = std::mem::take(&mut self.waiting);
-        let (taken, remaining): (VecDeque<_>, _) = waiting.into_iter().partition(|(_, token)| predicate(token));
+        let (taken, remaining): (VecDeque<_>, _) =
+            waiting.into_iter().partition(|(_, token)| predicate(token));
         self.waiting = remaining;
         taken.into_iter().map(|(_, token)| token).collect()
     }
@@ -59,27 +60,27 @@ impl<T> CommitWaiters<T> {
 /// The fetches that wait for new records in a partition, identified by their wait ids.
 #[derive(Debug, Default)]
 pub struct FetchWaiters {
-    waiting/*>wait_ids*/: BTreeSet<u64>,
+    wait_ids: BTreeSet<u64>,
 }
 
 impl FetchWaiters {
     /// Adds a waiting fetch, unless it is already registered.
-    pub fn arm/*>register*/(&mut self, wait_id: u64) {
-        self.waiting.insert(wait_id);
+    pub fn register(&mut self, wait_id: u64) {
+        self.wait_ids.insert(wait_id);
     }
 
     /// Removes a waiting fetch.
-    pub fn disarm/*>unregister*/(&mut self, wait_id: u64) {
-        self.waiting.remove(&wait_id);
+    pub fn unregister(&mut self, wait_id: u64) {
+        self.wait_ids.remove(&wait_id);
     }
 
     /// Returns the wait ids in ascending order, which is the order in which the waits began.
     pub fn ids(&self) -> impl Iterator<Item = u64> + '_ {
-        self.waiting.iter().copied()
+        self.wait_ids.iter().copied()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.wait_ids.is_empty()
     }
 }
 
@@ -90,11 +91,11 @@ mod tests {
     #[test]
     fn commits_complete_in_order() {
         let mut waiters = CommitWaiters::default();
-        waiters.wait(Offset(5), 'a');
-        waiters.wait(Offset(9), 'b');
-        waiters.wait(Offset(5), 'c');
-        assert_eq!(waiters.reached(Offset(4)).count(), 0);
-        assert_eq!(waiters.reached(Offset(8)).collect::<String>(), "ac");
+        waiters.insert(Offset(5), 'a');
+        waiters.insert(Offset(9), 'b');
+        waiters.insert(Offset(5), 'c');
+        assert_eq!(waiters.take_committed(Offset(4)).count(), 0);
+        assert_eq!(waiters.take_committed(Offset(8)).collect::<String>(), "ac");
         assert_eq!(waiters.drain().collect::<String>(), "b");
         assert!(waiters.is_empty());
     }
@@ -103,22 +104,22 @@ mod tests {
     fn some_are_taken_and_the_others_keep_their_order() {
         let mut waiters = CommitWaiters::default();
         for (until, token) in [(3, 'a'), (5, 'B'), (5, 'c'), (9, 'D')] {
-            waiters.wait(Offset(until), token);
+            waiters.insert(Offset(until), token);
         }
         assert_eq!(waiters.take_if(|t| t.is_uppercase()), ['B', 'D']);
         assert_eq!(waiters.len(), 2);
-        assert_eq!(waiters.reached(Offset(9)).collect::<String>(), "ac");
+        assert_eq!(waiters.take_committed(Offset(9)).collect::<String>(), "ac");
     }
 
     #[test]
     fn fetches_are_registered_once() {
         let mut waiters = FetchWaiters::default();
-        waiters.arm(3);
-        waiters.arm(1);
-        waiters.arm(3);
+        waiters.register(3);
+        waiters.register(1);
+        waiters.register(3);
         assert_eq!(waiters.ids().collect::<Vec<_>>(), [1, 3]);
-        waiters.disarm(3);
-        waiters.disarm(1);
+        waiters.unregister(3);
+        waiters.unregister(1);
         assert!(waiters.is_empty());
     }
 }

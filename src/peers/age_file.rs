@@ -12,20 +12,20 @@
 use bytes::{Buf, BufMut};
 use corelog_base::{CollectTree, NodeId, crc32c};
 
-use crate::age::{Stamp, Stored};
+use crate::age::{AgeStamp, StoredAge};
 
-pub(crate) const NAME/*>AGE_FILE_NAME*/: &str = "age";
+pub(crate) const AGE_FILE_NAME: &str = "age";
 const MAGIC: &[u8; 8] = b"CLGAGE\x01\x00";
 /// The size of this directory's counter and outdated flag.
-const OWN_BYTES/*>LOCAL_STATE_BYTES*/: usize = 9;
-const PEER_BYTES/*>PEER_ENTRY_BYTES*/: usize = 23;
+const LOCAL_STATE_BYTES: usize = 9;
+const PEER_ENTRY_BYTES: usize = 23;
 
 /// Encodes the contents of the file `age` for a member of `cluster`.
-pub(crate) fn encode(cluster: [u8; 16], stored: &Stored) -> Vec<u8> {
+pub(crate) fn encode(cluster: [u8; 16], stored: &StoredAge) -> Vec<u8> {
     let mut body = cluster.to_vec();
     body.put_u64_le(stored.counter);
     body.put_u8(u8::from(stored.is_outdated));
-    for (node, (incarnation, stamp)) in &stored.heard {
+    for (node, (incarnation, stamp)) in &stored.peers {
         body.put_i32_le(node.0);
         body.put_u64_le(*incarnation);
         body.put_u64_le(stamp.counter);
@@ -36,29 +36,32 @@ pub(crate) fn encode(cluster: [u8; 16], stored: &Stored) -> Vec<u8> {
 
 /// Decodes the file `age`, or returns `None` if it is corrupt. A file of another cluster, as after
 /// `corelog log recover`, counts as empty.
-pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<Stored> {
+pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<StoredAge> {
     let (checksum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
     if crc32c(body) != u32::from_le_bytes(*checksum) {
         return None;
     }
     let Some(body) = body.strip_prefix(&cluster) else {
-        return Some(Stored::default());
+        return Some(StoredAge::default());
     };
-    let (mut local, peers) = body.split_at_checked(OWN_BYTES)?;
+    let (mut local, peers) = body.split_at_checked(LOCAL_STATE_BYTES)?;
     let decode_peer = |mut bytes: &[u8]| {
         let node = NodeId(bytes.get_i32_le());
         let incarnation = bytes.get_u64_le();
-        let mut stamp = Stamp {
+        let mut stamp = AgeStamp {
             counter: bytes.get_u64_le(),
             process: [0; 3],
         };
         bytes.copy_to_slice(&mut stamp.process);
         (node, (incarnation, stamp))
     };
-    Some(Stored {
+    Some(StoredAge {
         counter: local.get_u64_le(),
         is_outdated: local.get_u8() != 0,
-        heard: peers.chunks_exact(PEER_BYTES).map(decode_peer).collect_tree(),
+        peers: peers
+            .chunks_exact(PEER_ENTRY_BYTES)
+            .map(decode_peer)
+            .collect_tree(),
     })
 }
 
@@ -67,20 +70,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sound_file_of_this_cluster_counts/*>only_an_intact_file_of_this_cluster_counts*/() {
-        let stamp = Stamp {
+    fn only_an_intact_file_of_this_cluster_counts() {
+        let stamp = AgeStamp {
             counter: 5,
             process: [1, 2, 3],
         };
-        let stored = Stored {
+        let stored = StoredAge {
             counter: 9,
             is_outdated: true,
-            heard: [(NodeId(2), (22, stamp))].into(),
+            peers: [(NodeId(2), (22, stamp))].into(),
         };
         let bytes = encode([7; 16], &stored);
-        assert_eq!(bytes.len(), 28 + OWN_BYTES + PEER_BYTES);
+        assert_eq!(bytes.len(), 28 + LOCAL_STATE_BYTES + PEER_ENTRY_BYTES);
         assert_eq!(decode([7; 16], &bytes), Some(stored));
-        assert_eq!(decode([8; 16], &bytes), Some(Stored::default()));
+        assert_eq!(decode([8; 16], &bytes), Some(StoredAge::default()));
         for position in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[position] ^= 1;

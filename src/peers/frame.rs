@@ -16,37 +16,37 @@
 use bytes::Bytes;
 use corelog_base::{crc32c, crc32c_combine};
 
-pub(crate) const HEADER_BYTES/*>FRAME_HEADER_BYTES*/: usize = 8;
+pub(crate) const FRAME_HEADER_BYTES: usize = 8;
 /// The value of the length field that marks a heartbeat.
-pub(crate) const BEAT/*>HEARTBEAT_MARKER*/: u32 = u32::MAX;
+pub(crate) const HEARTBEAT_MARKER: u32 = u32::MAX;
 /// The value of the length field that marks a heartbeat with an age counter.
-pub(crate) const COUNTER/*>COUNTER_MARKER*/: u32 = u32::MAX - 1;
+pub(crate) const COUNTER_MARKER: u32 = u32::MAX - 1;
 /// The payload size of a heartbeat with an age counter.
 pub(crate) const COUNTER_BYTES: u32 = 8;
 
 /// Encodes a heartbeat without payload.
-pub(crate) fn beat/*>encode_heartbeat*/() -> Bytes {
-    let length = BEAT.to_le_bytes();
+pub(crate) fn encode_heartbeat() -> Bytes {
+    let length = HEARTBEAT_MARKER.to_le_bytes();
     [length, crc32c(&length).to_le_bytes()].concat().into()
 }
 
 /// Encodes a heartbeat that carries the sender's age counter.
-pub(crate) fn counter_beat/*>encode_counter_heartbeat*/(counter: u64) -> Bytes {
+pub(crate) fn encode_counter_heartbeat(counter: u64) -> Bytes {
     let counter = counter.to_le_bytes();
-    let mut header = header(&counter);
-    header[..4].copy_from_slice(&COUNTER.to_le_bytes());
+    let mut header = frame_header(&counter);
+    header[..4].copy_from_slice(&COUNTER_MARKER.to_le_bytes());
     [header, counter].concat().into()
 }
 
 /// Returns the length and checksum that precede `payload`.
-pub(crate) fn header/*>frame_header*/(payload: &[u8]) -> [u8; HEADER_BYTES] {
+pub(crate) fn frame_header(payload: &[u8]) -> [u8; FRAME_HEADER_BYTES] {
     let length = u32::try_from(payload.len()).expect("a frame's length has 32 bits");
-    header_of_summed(length, crc32c(payload))
+    frame_header_from_crc(length, crc32c(payload))
 }
 
 /// Returns the header of a frame whose payload has this length and CRC32C.
-pub(crate) fn header_of_summed/*>frame_header_from_crc*/(length: u32, crc: u32) -> [u8; HEADER_BYTES] {
-    let mut header = [0; HEADER_BYTES];
+pub(crate) fn frame_header_from_crc(length: u32, crc: u32) -> [u8; FRAME_HEADER_BYTES] {
+    let mut header = [0; FRAME_HEADER_BYTES];
     header[..4].copy_from_slice(&length.to_le_bytes());
     let crc = crc32c_combine(crc32c(&header[..4]), crc, length.into());
     header[4..].copy_from_slice(&crc.to_le_bytes());
@@ -59,9 +59,12 @@ mod tests {
 
     #[test]
     fn the_layout_is_frozen() {
-        assert_eq!(header(b"123456789"), [9, 0, 0, 0, 0x78, 0xd2, 0x17, 0x57]);
         assert_eq!(
-            &beat()[..],
+            frame_header(b"123456789"),
+            [9, 0, 0, 0, 0x78, 0xd2, 0x17, 0x57]
+        );
+        assert_eq!(
+            &encode_heartbeat()[..],
             [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]
         );
     }

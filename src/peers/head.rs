@@ -4,7 +4,7 @@
 //! | bytes | head |
 //! |---|---|
 //! | 7 | `corelog` |
-//! | 1 | the [`Kind`] |
+//! | 1 | the [`HeadKind`] |
 //! | 56 | depends on the kind; unused bytes are 0 |
 //!
 //! This layout never changes, so nodes of any two versions can report why they don't match.
@@ -17,13 +17,13 @@ const MAGIC: &[u8; 7] = b"corelog";
 /// The type of a message at the start of a connection. Its value is the eighth byte of the head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub(crate) enum Kind/*>HeadKind*/ {
+pub(crate) enum HeadKind {
     /// Requests the node's introduction.
-    Question/*>Query*/ = b'?',
+    Query = b'?',
     /// A query that also carries the sender's name.
-    Call/*>Announcement*/ = b'+',
+    Announcement = b'+',
     /// The introduction, in response to a query or an announcement.
-    Answer/*>QueryResponse*/ = b'=',
+    QueryResponse = b'=',
     /// The reason why the connection is about to be closed.
     Refusal = b'!',
     /// A core's identity, which starts the handshake.
@@ -34,13 +34,13 @@ pub(crate) enum Kind/*>HeadKind*/ {
     Request = b'*',
 }
 
-impl Kind {
+impl HeadKind {
     /// Returns the kind of a head, or `None` if the bytes are not from a corelog node.
-    pub(crate) fn of/*>from_head*/(head: &[u8; HEAD_BYTES]) -> Option<Self> {
+    pub(crate) fn from_head(head: &[u8; HEAD_BYTES]) -> Option<Self> {
         let kinds = [
-            Self::Question,
-            Self::Call,
-            Self::Answer,
+            Self::Query,
+            Self::Announcement,
+            Self::QueryResponse,
             Self::Refusal,
             Self::Hello,
             Self::Proof,
@@ -51,7 +51,7 @@ impl Kind {
     }
 
     /// Returns a head of this kind whose other fields are zero.
-    pub(crate) fn head/*>new_head*/(self) -> [u8; HEAD_BYTES] {
+    pub(crate) fn new_head(self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
         head[..7].copy_from_slice(MAGIC);
         head[7] = self as u8;
@@ -60,7 +60,7 @@ impl Kind {
 }
 
 /// Copies `N` bytes at `position` out of a head. They must lie within it.
-pub(crate) fn field/*>read_field*/<const N: usize>(head: &[u8; HEAD_BYTES], position: usize) -> [u8; N] {
+pub(crate) fn read_field<const N: usize>(head: &[u8; HEAD_BYTES], position: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&head[position..position + N]);
     field
@@ -71,15 +71,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_tells_its_kind/*>a_head_identifies_its_kind*/() {
-        assert_eq!(&Kind::Hello.head()[..9], b"corelog>\0");
-        assert_eq!(Kind::of(&Kind::Refusal.head()), Some(Kind::Refusal));
-        assert_eq!(Kind::of(&[0; HEAD_BYTES]), None);
-        let mut other = Kind::Hello.head();
+    fn a_head_identifies_its_kind() {
+        assert_eq!(&HeadKind::Hello.new_head()[..9], b"corelog>\0");
+        assert_eq!(
+            HeadKind::from_head(&HeadKind::Refusal.new_head()),
+            Some(HeadKind::Refusal)
+        );
+        assert_eq!(HeadKind::from_head(&[0; HEAD_BYTES]), None);
+        let mut other = HeadKind::Hello.new_head();
         other[7] = b'G';
-        assert_eq!(Kind::of(&other), None);
-        other = Kind::Hello.head();
+        assert_eq!(HeadKind::from_head(&other), None);
+        other = HeadKind::Hello.new_head();
         other[0] = b'C';
-        assert_eq!(Kind::of(&other), None);
+        assert_eq!(HeadKind::from_head(&other), None);
     }
 }

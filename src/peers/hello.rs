@@ -26,11 +26,11 @@ use std::ops::RangeInclusive;
 
 use corelog_base::{CoreId, NodeId};
 
-use crate::head::{HEAD_BYTES, Kind, field};
-use crate::place::Me;
-use crate::receiver::Lane;
-use crate::refusal::Refusal;
-use crate::secret::{PROOF_BYTES, Secret};
+use crate::head::{HEAD_BYTES, HeadKind, read_field};
+use crate::identity::LocalNode;
+use crate::receiver::TrafficClass;
+use crate::refusal::PeerRefusal;
+use crate::secret::{ClusterSecret, MAC_BYTES};
 
 /// The first message of the peer handshake, in which a core identifies itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,14 +44,14 @@ pub(crate) struct Hello {
     /// The protocol versions that the sender supports.
     pub(crate) versions: RangeInclusive<u16>,
     /// The traffic that this connection will carry.
-    pub(crate) lane/*>class*/: Lane,
+    pub(crate) class: TrafficClass,
     /// The random id of the sender's process. Zeros if it sends none.
     pub(crate) process: [u8; 3],
 }
 
 impl Hello {
     /// Builds the local core's hello for a connection of this traffic class.
-    pub(crate) fn of/*>new*/(local: &Me, class: Lane) -> Self {
+    pub(crate) fn new(local: &LocalNode, class: TrafficClass) -> Self {
         Self {
             cluster: local.cluster,
             node: local.node,
@@ -59,14 +59,14 @@ impl Hello {
             core: local.core,
             cores: local.cores,
             versions: local.versions.clone(),
-            lane: class,
+            class,
             process: local.process,
         }
     }
 
     /// Encodes the hello with a nonce, which the peer's proof must cover.
     pub(crate) fn encode(&self, nonce: [u8; 16]) -> [u8; HEAD_BYTES] {
-        let mut head = Kind::Hello.head();
+        let mut head = HeadKind::Hello.new_head();
         head[8..24].copy_from_slice(&self.cluster);
         head[24..28].copy_from_slice(&self.node.0.to_le_bytes());
         head[28..36].copy_from_slice(&self.incarnation.to_le_bytes());
@@ -74,7 +74,7 @@ impl Hello {
         head[38..40].copy_from_slice(&self.cores.to_le_bytes());
         head[40..42].copy_from_slice(&self.versions.start().to_le_bytes());
         head[42..44].copy_from_slice(&self.versions.end().to_le_bytes());
-        head[44] = self.lane as u8;
+        head[44] = self.class as u8;
         head[45..48].copy_from_slice(&self.process);
         head[48..].copy_from_slice(&nonce);
         head
@@ -82,34 +82,34 @@ impl Hello {
 
     /// Decodes a hello. `None` if the head is of another kind, or a field is out of range.
     pub(crate) fn decode(head: &[u8; HEAD_BYTES]) -> Option<Self> {
-        let read_u16 = |position| u16::from_le_bytes(field(head, position));
+        let read_u16 = |position| u16::from_le_bytes(read_field(head, position));
         let hello = Self {
-            cluster: field(head, 8),
-            node: NodeId(i32::from_le_bytes(field(head, 24))),
-            incarnation: u64::from_le_bytes(field(head, 28)),
+            cluster: read_field(head, 8),
+            node: NodeId(i32::from_le_bytes(read_field(head, 24))),
+            incarnation: u64::from_le_bytes(read_field(head, 28)),
             core: CoreId(read_u16(36)),
             cores: read_u16(38),
             versions: read_u16(40)..=read_u16(42),
-            lane: match head[44] {
-                0 => Lane::Urgent,
-                1 => Lane::Bulk,
+            class: match head[44] {
+                0 => TrafficClass::Urgent,
+                1 => TrafficClass::Bulk,
                 _ => return None,
             },
-            process: field(head, 45),
+            process: read_field(head, 45),
         };
         let is_valid = hello.node.0 >= 0 && hello.core.0 < hello.cores;
-        (Kind::of(head) == Some(Kind::Hello) && is_valid).then_some(hello)
+        (HeadKind::from_head(head) == Some(HeadKind::Hello) && is_valid).then_some(hello)
     }
 
     /// Checks that the sender's cluster, incarnation, identity and versions are acceptable.
     /// `expected` is the core that was dialed, if any. `valid_incarnation` is the one recorded for
     /// the sender's node, if any.
-    pub(crate) fn judge/*>validate*/(
+    pub(crate) fn validate(
         &self,
-        local: &Me,
+        local: &LocalNode,
         expected: Option<(NodeId, CoreId)>,
         valid_incarnation: Option<u64>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PeerRefusal> {
         // A sender with this node's id and another directory has a wrong incarnation, not a wrong
         // address.
         let valid_incarnation = if self.node == local.node {
@@ -121,13 +121,15 @@ impl Hello {
         let lowest = *self.versions.start().max(local.versions.start());
         let highest = *self.versions.end().min(local.versions.end());
         if self.cluster != local.cluster {
-            Err(Refusal::Cluster)
-        } else if valid_incarnation.is_some_and(|valid_incarnation| valid_incarnation != self.incarnation) {
-            Err(Refusal::Incarnation)
+            Err(PeerRefusal::WrongCluster)
+        } else if valid_incarnation
+            .is_some_and(|valid_incarnation| valid_incarnation != self.incarnation)
+        {
+            Err(PeerRefusal::WrongIncarnation)
         } else if self.node == local.node || !is_expected {
-            Err(Refusal::Address)
+            Err(PeerRefusal::WrongAddress)
         } else if lowest > highest {
-            Err(Refusal::Versions)
+            Err(PeerRefusal::IncompatibleVersions)
         } else {
             Ok(())
         }
@@ -138,43 +140,47 @@ impl Hello {
 /// other.
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(crate) enum Side/*>HandshakeRole*/ {
-    Connects/*>Connector*/ = b'#',
-    Listens/*>Listener*/ = b'=',
+pub(crate) enum HandshakeRole {
+    Connector = b'#',
+    Listener = b'=',
 }
 
 /// Both encoded hellos, in the order in which they were sent. The proofs are computed over them.
-pub(crate) struct Greeting/*>HandshakeTranscript*/ {
+pub(crate) struct HandshakeTranscript {
     pub(crate) hellos: [[u8; HEAD_BYTES]; 2],
 }
 
-impl Greeting {
+impl HandshakeTranscript {
     /// Returns the byte strings that a proof covers.
-    fn parts/*>mac_input*/<'a>(&'a self, side: &'a [u8; 1]) -> [&'a [u8]; 3] {
+    fn mac_input<'a>(&'a self, side: &'a [u8; 1]) -> [&'a [u8]; 3] {
         [side, &self.hellos[0], &self.hellos[1]]
     }
 
     /// Builds the message with which `side` proves that it knows the secret.
-    pub(crate) fn prove/*>build_proof*/(&self, secret: &Secret, side: Side) -> [u8; HEAD_BYTES] {
-        let mut head = Kind::Proof.head();
-        let proof = secret.prove(&self.parts(&[side as u8]));
-        head[HEAD_BYTES - PROOF_BYTES..].copy_from_slice(&proof);
+    pub(crate) fn build_proof(
+        &self,
+        secret: &ClusterSecret,
+        side: HandshakeRole,
+    ) -> [u8; HEAD_BYTES] {
+        let mut head = HeadKind::Proof.new_head();
+        let proof = secret.sign(&self.mac_input(&[side as u8]));
+        head[HEAD_BYTES - MAC_BYTES..].copy_from_slice(&proof);
         head
     }
 
     /// Verifies the proof from `side`. If the peer has sent a refusal instead, returns that.
-    pub(crate) fn check/*>verify_proof*/(
+    pub(crate) fn verify_proof(
         &self,
-        secret: &Secret,
-        side: Side,
+        secret: &ClusterSecret,
+        side: HandshakeRole,
         head: &[u8; HEAD_BYTES],
-    ) -> Result<(), Refusal> {
-        let proof = &head[HEAD_BYTES - PROOF_BYTES..];
-        match Kind::of(head) {
-            Some(Kind::Refusal) => Err(Refusal::decode(head)),
-            Some(Kind::Proof) if secret.is_proven(&self.parts(&[side as u8]), proof) => Ok(()),
-            Some(Kind::Proof) => Err(Refusal::Secret),
-            _ => Err(Refusal::Stranger),
+    ) -> Result<(), PeerRefusal> {
+        let proof = &head[HEAD_BYTES - MAC_BYTES..];
+        match HeadKind::from_head(head) {
+            Some(HeadKind::Refusal) => Err(PeerRefusal::decode(head)),
+            Some(HeadKind::Proof) if secret.verify(&self.mac_input(&[side as u8]), proof) => Ok(()),
+            Some(HeadKind::Proof) => Err(PeerRefusal::WrongSecret),
+            _ => Err(PeerRefusal::Malformed),
         }
     }
 }

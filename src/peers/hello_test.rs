@@ -1,7 +1,7 @@
 use super::*;
 
-fn me/*>local_node*/() -> Me {
-    Me {
+fn local_node() -> LocalNode {
+    LocalNode {
         cluster: [1; 16],
         node: NodeId(1),
         incarnation: 100,
@@ -9,13 +9,13 @@ fn me/*>local_node*/() -> Me {
         cores: 4,
         process: [5, 6, 7],
         versions: 2..=3,
-        secret: Secret::new("one"),
+        secret: ClusterSecret::new("one"),
     }
 }
 
 #[test]
 fn a_hello_travels_in_a_frozen_layout() {
-    let hello = Hello::of(&me(), Lane::Bulk);
+    let hello = Hello::new(&local_node(), TrafficClass::Bulk);
     let head = hello.encode([9; 16]);
     assert_eq!(Hello::decode(&head), Some(hello));
     let mut expected = b"corelog>".to_vec();
@@ -30,7 +30,7 @@ fn a_hello_travels_in_a_frozen_layout() {
 #[test]
 fn a_hello_that_contradicts_itself_is_none() {
     let refused = |position: usize, byte: u8| {
-        let mut head = Hello::of(&me(), Lane::Bulk).encode([9; 16]);
+        let mut head = Hello::new(&local_node(), TrafficClass::Bulk).encode([9; 16]);
         head[position] = byte;
         assert_eq!(Hello::decode(&head), None, "{position}");
     };
@@ -42,58 +42,98 @@ fn a_hello_that_contradicts_itself_is_none() {
 }
 
 /// Checks how this node validates the hello of a peer that `change` has modified.
-fn check(change: impl Fn(&mut Me), valid_incarnation: Option<u64>, expected: Result<(), Refusal>) {
-    let mut other = Me {
+fn check(
+    change: impl Fn(&mut LocalNode),
+    valid_incarnation: Option<u64>,
+    expected: Result<(), PeerRefusal>,
+) {
+    let mut other = LocalNode {
         node: NodeId(2),
         incarnation: 200,
-        ..me()
+        ..local_node()
     };
     change(&mut other);
-    let hello = Hello::of(&other, Lane::Urgent);
+    let hello = Hello::new(&other, TrafficClass::Urgent);
     let dialed = Some((NodeId(2), CoreId(2)));
-    assert_eq!(hello.judge(&me(), dialed, valid_incarnation), expected);
+    assert_eq!(
+        hello.validate(&local_node(), dialed, valid_incarnation),
+        expected
+    );
 }
 
 #[test]
 fn each_mismatch_has_its_reason() {
     check(|_| {}, None, Ok(()));
     check(|_| {}, Some(200), Ok(()));
-    check(|_| {}, Some(201), Err(Refusal::Incarnation));
+    check(|_| {}, Some(201), Err(PeerRefusal::WrongIncarnation));
     check(
         |other| other.cluster = [2; 16],
         Some(201),
-        Err(Refusal::Cluster),
+        Err(PeerRefusal::WrongCluster),
     );
-    check(|other| other.node = NodeId(3), None, Err(Refusal::Address));
-    check(|other| other.core = CoreId(1), None, Err(Refusal::Address));
+    check(
+        |other| other.node = NodeId(3),
+        None,
+        Err(PeerRefusal::WrongAddress),
+    );
+    check(
+        |other| other.core = CoreId(1),
+        None,
+        Err(PeerRefusal::WrongAddress),
+    );
     check(|other| other.versions = 3..=9, None, Ok(()));
-    check(|other| other.versions = 4..=9, None, Err(Refusal::Versions));
-    check(|other| other.versions = 0..=1, None, Err(Refusal::Versions));
+    check(
+        |other| other.versions = 4..=9,
+        None,
+        Err(PeerRefusal::IncompatibleVersions),
+    );
+    check(
+        |other| other.versions = 0..=1,
+        None,
+        Err(PeerRefusal::IncompatibleVersions),
+    );
     // A second node with this one's id, and this node itself.
     check(
         |other| other.node = NodeId(1),
         None,
-        Err(Refusal::Incarnation),
+        Err(PeerRefusal::WrongIncarnation),
     );
-    check(|other| *other = me(), None, Err(Refusal::Address));
+    check(
+        |other| *other = local_node(),
+        None,
+        Err(PeerRefusal::WrongAddress),
+    );
 }
 
 #[test]
 fn each_side_proves_for_itself() {
-    let secret = Secret::new("one");
-    let transcript = |nonce| Greeting {
-        hellos: [nonce, 1].map(|n| Hello::of(&me(), Lane::Urgent).encode([n; 16])),
+    let secret = ClusterSecret::new("one");
+    let transcript = |nonce| HandshakeTranscript {
+        hellos: [nonce, 1].map(|n| Hello::new(&local_node(), TrafficClass::Urgent).encode([n; 16])),
     };
-    let proof = transcript(0).prove(&secret, Side::Connects);
-    let check = |nonce, secret: &Secret, side| transcript(nonce).check(secret, side, &proof);
-    assert_eq!(check(0, &secret, Side::Connects), Ok(()));
-    assert_eq!(check(0, &secret, Side::Listens), Err(Refusal::Secret));
-    assert_eq!(check(7, &secret, Side::Connects), Err(Refusal::Secret));
+    let proof = transcript(0).build_proof(&secret, HandshakeRole::Connector);
+    let check =
+        |nonce, secret: &ClusterSecret, side| transcript(nonce).verify_proof(secret, side, &proof);
+    assert_eq!(check(0, &secret, HandshakeRole::Connector), Ok(()));
     assert_eq!(
-        check(0, &Secret::new("two"), Side::Connects),
-        Err(Refusal::Secret)
+        check(0, &secret, HandshakeRole::Listener),
+        Err(PeerRefusal::WrongSecret)
     );
-    let verify = |head| transcript(0).check(&secret, Side::Connects, &head);
-    assert_eq!(verify(Refusal::Versions.encode()), Err(Refusal::Versions));
-    assert_eq!(verify(Kind::Hello.head()), Err(Refusal::Stranger));
+    assert_eq!(
+        check(7, &secret, HandshakeRole::Connector),
+        Err(PeerRefusal::WrongSecret)
+    );
+    assert_eq!(
+        check(0, &ClusterSecret::new("two"), HandshakeRole::Connector),
+        Err(PeerRefusal::WrongSecret)
+    );
+    let verify = |head| transcript(0).verify_proof(&secret, HandshakeRole::Connector, &head);
+    assert_eq!(
+        verify(PeerRefusal::IncompatibleVersions.encode()),
+        Err(PeerRefusal::IncompatibleVersions)
+    );
+    assert_eq!(
+        verify(HeadKind::Hello.new_head()),
+        Err(PeerRefusal::Malformed)
+    );
 }

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use corelog_rt::BoxFuture;
-use corelog_tls::authority::{Anchor, Holder, TrustList, peer_config, server_config};
-use corelog_tls::{Acceptor, Connector, Identity};
+use corelog_tls::authority::{
+    CertificateHolder, TrustAnchor, TrustList, peer_client_config, peer_server_config,
+};
+use corelog_tls::{Acceptor, Connector, KeyWithChain};
 use serde::{Deserialize, Serialize};
 
 /// A step in turning on TLS between nodes.
@@ -15,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// whichever of them restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Stage/*>PeerTlsStage*/ {
+pub enum PeerTlsStage {
     /// The node dials without TLS, and may still restart without its certificate.
     #[default]
     Off,
@@ -31,33 +33,33 @@ pub enum Stage/*>PeerTlsStage*/ {
 #[derive(Clone, Copy, Debug)]
 pub struct Requester {
     pub address: SocketAddr,
-    /// The identity in the sender's certificate, or [`Holder::Other`] without one.
-    pub holder: Holder,
+    /// The identity in the sender's certificate, or [`CertificateHolder::Other`] without one.
+    pub holder: CertificateHolder,
 }
 
 /// Turns the body of a security request into the body of its reply.
-type Requests/*>RequestHandler*/ = dyn Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync;
+type RequestHandler = dyn Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync;
 
 /// A node's TLS state for peer connections: its certificate, the trusted authorities and its
-/// [`Stage`]. Clones share the state across threads.
+/// [`PeerTlsStage`]. Clones share the state across threads.
 #[derive(Clone)]
-pub struct MutualTls(Arc<Inner>);
+pub struct MutualTls(Arc<MutualTlsInner>);
 
 /// The state that all clones of a [`MutualTls`] share.
-struct Inner/*>MutualTlsInner*/ {
+struct MutualTlsInner {
     trusted: TrustList,
     acceptor: Acceptor,
     connector: Connector,
-    state: Mutex<State>,
-    requests/*>request_handler*/: OnceLock<Box<Requests>>,
+    state: Mutex<RolloutState>,
+    request_handler: OnceLock<Box<RequestHandler>>,
 }
 
 /// This node's progress in turning on TLS.
-struct State/*>RolloutState*/ {
+struct RolloutState {
     /// The stage in effect, which is stored durably.
-    stage: Stage,
+    stage: PeerTlsStage,
     /// The stage that an operator has requested, which may not be stored yet.
-    wanted/*>requested_stage*/: Stage,
+    requested_stage: PeerTlsStage,
     /// The number of outgoing plaintext connections, open or being dialed.
     plain_links: u32,
     /// Whether this node is about to form a new cluster.
@@ -65,9 +67,9 @@ struct State/*>RolloutState*/ {
 }
 
 /// Counts one outgoing plaintext connection, from before it is dialed until the guard is dropped.
-pub(crate) struct PlainLink/*>PlaintextGuard*/(MutualTls);
+pub(crate) struct PlaintextGuard(MutualTls);
 
-impl Stage {
+impl PeerTlsStage {
     /// Returns the stage's name in JSON and in the output of commands.
     pub fn name(self) -> &'static str {
         match self {
@@ -81,29 +83,29 @@ impl Stage {
 
 impl MutualTls {
     /// Creates the state of a node that presents `identity`, and trusts the authority `anchor`.
-    pub fn new(anchor: &Anchor, identity: &Identity, stage: Stage) -> Self {
-        let trusted = TrustList::of(anchor);
-        Self(Arc::new(Inner {
-            acceptor: Acceptor::from_config(server_config(&trusted, identity)),
-            connector: Connector::from_config(peer_config(&trusted, identity)),
+    pub fn new(anchor: &TrustAnchor, identity: &KeyWithChain, stage: PeerTlsStage) -> Self {
+        let trusted = TrustList::new(anchor);
+        Self(Arc::new(MutualTlsInner {
+            acceptor: Acceptor::from_config(peer_server_config(&trusted, identity)),
+            connector: Connector::from_config(peer_client_config(&trusted, identity)),
             trusted,
-            state: Mutex::new(State {
+            state: Mutex::new(RolloutState {
                 stage,
-                wanted: stage,
+                requested_stage: stage,
                 plain_links: 0,
                 is_forming: false,
             }),
-            requests: OnceLock::new(),
+            request_handler: OnceLock::new(),
         }))
     }
 
     /// Replaces the certificate for new connections. Open ones stay, because closing them would
     /// start elections.
-    pub fn renew/*>set_identity*/(&self, identity: &Identity) {
+    pub fn set_identity(&self, identity: &KeyWithChain) {
         let trusted = &self.0.trusted;
-        let client = peer_config(trusted, identity);
+        let client = peer_client_config(trusted, identity);
         self.0.connector.replace_config(client);
-        let server = server_config(trusted, identity);
+        let server = peer_server_config(trusted, identity);
         self.0.acceptor.replace_config(server);
     }
 
@@ -122,29 +124,30 @@ impl MutualTls {
         self.with(|state| state.is_forming = is_forming);
     }
 
-    pub fn stage(&self) -> Stage {
+    pub fn stage(&self) -> PeerTlsStage {
         self.with(|state| state.stage)
     }
 
     /// Requests a stage. It takes effect only with [`MutualTls::advance`].
-    pub fn want/*>request_stage*/(&self, stage: Stage) {
-        self.with(|state| state.wanted = state.wanted.max(stage));
+    pub fn request_stage(&self, stage: PeerTlsStage) {
+        self.with(|state| state.requested_stage = state.requested_stage.max(stage));
     }
 
     /// Returns the stage that was requested since the last call, unless this node has reached it.
-    pub fn take_wanted/*>take_requested_stage*/(&self) -> Option<Stage> {
+    pub fn take_requested_stage(&self) -> Option<PeerTlsStage> {
         self.with(|state| {
-            Some(std::mem::take(&mut state.wanted)).filter(|requested| *requested > state.stage)
+            Some(std::mem::take(&mut state.requested_stage))
+                .filter(|requested| *requested > state.stage)
         })
     }
 
     /// Puts a later stage into effect. The caller must have stored it durably.
-    pub fn advance(&self, stage: Stage) {
+    pub fn advance(&self, stage: PeerTlsStage) {
         self.with(|state| state.stage = state.stage.max(stage));
     }
 
     /// Returns the number of outgoing plaintext connections, open or being dialed. From
-    /// [`Stage::Dial`] on, it only falls.
+    /// [`PeerTlsStage::Dial`] on, it only falls.
     pub fn plain_links(&self) -> u32 {
         self.with(|state| state.plain_links)
     }
@@ -154,16 +157,20 @@ impl MutualTls {
     ///
     /// # Panics
     /// If it is called twice.
-    pub fn attend/*>set_request_handler*/(
+    pub fn set_request_handler(
         &self,
         handler: impl Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync + 'static,
     ) {
-        assert!(self.0.requests.set(Box::new(handler)).is_ok());
+        assert!(self.0.request_handler.set(Box::new(handler)).is_ok());
     }
 
-    /// Runs the handler, and returns its reply. `None` before [`MutualTls::attend`].
-    pub(crate) async fn answer/*>handle_request*/(&self, requester: Requester, request: Vec<u8>) -> Option<Vec<u8>> {
-        Some(self.0.requests.get()?(requester, request).await)
+    /// Runs the handler, and returns its reply. `None` before [`MutualTls::set_request_handler`].
+    pub(crate) async fn handle_request(
+        &self,
+        requester: Requester,
+        request: Vec<u8>,
+    ) -> Option<Vec<u8>> {
+        Some(self.0.request_handler.get()?(requester, request).await)
     }
 
     pub(crate) fn acceptor(&self) -> &Acceptor {
@@ -175,22 +182,22 @@ impl MutualTls {
     }
 
     /// Counts a new plaintext connection, or returns `None` if this node dials with TLS. One lock
-    /// covers the check and the count. Otherwise the node could confirm [`Stage::Dial`] between the
-    /// two.
-    pub(crate) fn plain_link/*>try_dial_plaintext*/(&self) -> Option<PlainLink> {
+    /// covers the check and the count. Otherwise the node could confirm [`PeerTlsStage::Dial`]
+    /// between the two.
+    pub(crate) fn try_dial_plaintext(&self) -> Option<PlaintextGuard> {
         self.with(|state| {
-            let is_plain = state.stage < Stage::Dial;
+            let is_plain = state.stage < PeerTlsStage::Dial;
             state.plain_links += u32::from(is_plain);
-            is_plain.then(|| PlainLink(self.clone()))
+            is_plain.then(|| PlaintextGuard(self.clone()))
         })
     }
 
-    fn with<O>(&self, visit: impl FnOnce(&mut State) -> O) -> O {
+    fn with<O>(&self, visit: impl FnOnce(&mut RolloutState) -> O) -> O {
         visit(&mut self.0.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Drop for PlainLink {
+impl Drop for PlaintextGuard {
     fn drop(&mut self) {
         self.0.with(|state| state.plain_links -= 1);
     }

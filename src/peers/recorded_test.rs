@@ -5,58 +5,58 @@
 
 use bytes::BytesMut;
 use corelog_base::{CoreId, NodeId};
-use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
 
-use crate::age::{Claim, Stamp};
-use crate::frame::{COUNTER_BYTES, beat, counter_beat, header};
-use crate::head::{HEAD_BYTES, Kind};
-use crate::hello::{Greeting, Hello, Side};
-use crate::inbox::{Inbox, Next};
-use crate::question::name_bytes;
+use crate::age::{AgeClaim, AgeStamp};
+use crate::frame::{COUNTER_BYTES, encode_counter_heartbeat, encode_heartbeat, frame_header};
+use crate::frame_decoder::{FrameDecoder, FrameStart};
+use crate::head::{HEAD_BYTES, HeadKind};
+use crate::hello::{HandshakeRole, HandshakeTranscript, Hello};
+use crate::query::announced_name_length;
 use crate::{
-    ClusterView, History, Introduction, Lane, MemberInfo, Question, Refusal, Secret, answer,
-    caller, request,
+    ClusterSecret, ClusterView, IdentityQuery, Introduction, MemberInfo, MembershipAge,
+    PeerRefusal, TrafficClass, request, respond_to_query, verify_announcement,
 };
 
 const CLUSTER: [u8; 16] = *b"id of a cluster.";
 const NONCE: [u8; 16] = *b"a random number.";
 
-const REFUSALS: &[(&str, Refusal)] = &[
-    ("refusal/newer", Refusal::Newer),
-    ("refusal/stranger", Refusal::Stranger),
-    ("refusal/secret", Refusal::Secret),
-    ("refusal/cluster", Refusal::Cluster),
-    ("refusal/address", Refusal::Address),
-    ("refusal/incarnation", Refusal::Incarnation),
-    ("refusal/versions", Refusal::Versions),
-    ("refusal/starting", Refusal::Starting),
-    ("refusal/full", Refusal::Full),
-    ("refusal/tls-required", Refusal::TlsRequired),
-    ("refusal/no-certificate", Refusal::NoCertificate),
-    ("refusal/certificate", Refusal::Certificate),
-    ("refusal/removed", Refusal::Removed),
+const REFUSALS: &[(&str, PeerRefusal)] = &[
+    ("refusal/newer", PeerRefusal::UnknownReason),
+    ("refusal/stranger", PeerRefusal::Malformed),
+    ("refusal/secret", PeerRefusal::WrongSecret),
+    ("refusal/cluster", PeerRefusal::WrongCluster),
+    ("refusal/address", PeerRefusal::WrongAddress),
+    ("refusal/incarnation", PeerRefusal::WrongIncarnation),
+    ("refusal/versions", PeerRefusal::IncompatibleVersions),
+    ("refusal/starting", PeerRefusal::Starting),
+    ("refusal/full", PeerRefusal::TooManyConnections),
+    ("refusal/tls-required", PeerRefusal::TlsRequired),
+    ("refusal/no-certificate", PeerRefusal::NoCertificate),
+    ("refusal/certificate", PeerRefusal::WrongCertificate),
+    ("refusal/removed", PeerRefusal::Removed),
 ];
 
-fn samples() -> Vec<Sample> {
+fn samples() -> Vec<FrameSample> {
     let mut samples = vec![
-        hello_sample("hello/urgent", Lane::Urgent),
-        hello_sample("hello/bulk", Lane::Bulk),
-        proof("proof/connects", Side::Connects, None),
-        proof("proof/listens", Side::Listens, None),
-        proof("proof/age", Side::Connects, Some(claim())),
-        question_sample(),
-        call(),
-        introduction("introduction/blank", blank()).extended(adds_no_history),
-        introduction("introduction/member", member()).extended(adds_no_history),
+        hello_sample("hello/urgent", TrafficClass::Urgent),
+        hello_sample("hello/bulk", TrafficClass::Bulk),
+        proof("proof/connects", HandshakeRole::Connector, None),
+        proof("proof/listens", HandshakeRole::Listener, None),
+        proof("proof/age", HandshakeRole::Connector, Some(claim())),
+        query_sample(),
+        announcement_sample(),
+        introduction("introduction/blank", blank()).allow_extension(adds_no_history),
+        introduction("introduction/member", member()).allow_extension(adds_no_history),
         introduction("introduction/history", member_with_history()),
         request_sample(),
         frame("frame", Received::Frame(b"payload".to_vec())),
-        frame("frame/beat", Received::Beat),
+        frame("frame/beat", Received::Heartbeat),
         frame("frame/counter", Received::Counter(0x0807_0605_0403_0201)),
     ];
     for (name, refusal) in REFUSALS {
-        let decode = |bytes: &[u8]| Some(Refusal::decode(head(bytes, Kind::Refusal)?));
-        samples.push(Sample::new(
+        let decode = |bytes: &[u8]| Some(PeerRefusal::decode(head(bytes, HeadKind::Refusal)?));
+        samples.push(FrameSample::new(
             name,
             *refusal,
             |refusal| refusal.encode().to_vec(),
@@ -74,56 +74,63 @@ fn frames_are_as_recorded() {
 #[test]
 fn each_variant_has_a_sample() {
     let samples = samples();
-    let encodings = || samples.iter().map(Sample::bytes);
+    let encodings = || samples.iter().map(FrameSample::bytes);
     let heads = || encodings().filter_map(<[u8]>::first_chunk);
     assert_each_variant!(
-        heads().filter_map(Kind::of),
+        heads().filter_map(HeadKind::from_head),
         [
-            Kind::Question,
-            Kind::Call,
-            Kind::Answer,
-            Kind::Refusal,
-            Kind::Hello,
-            Kind::Proof,
-            Kind::Request,
+            HeadKind::Query,
+            HeadKind::Announcement,
+            HeadKind::QueryResponse,
+            HeadKind::Refusal,
+            HeadKind::Hello,
+            HeadKind::Proof,
+            HeadKind::Request,
         ]
     );
-    let classes = heads().filter_map(Hello::decode).map(|hello| hello.lane);
-    assert_each_variant!(classes, [Lane::Urgent, Lane::Bulk]);
-    let frames = encodings().filter_map(|bytes| inbox(bytes).next().ok()?);
-    assert_each_variant!(frames, [Next::Beat, Next::Counter, Next::Frame(_)]);
+    let classes = heads().filter_map(Hello::decode).map(|hello| hello.class);
+    assert_each_variant!(classes, [TrafficClass::Urgent, TrafficClass::Bulk]);
+    let frames = encodings().filter_map(|bytes| decoder_with(bytes).next_header().ok()?);
+    assert_each_variant!(
+        frames,
+        [
+            FrameStart::Heartbeat,
+            FrameStart::AgeCounter,
+            FrameStart::Frame(_)
+        ]
+    );
     assert_each_variant!(
         REFUSALS.iter().map(|(_, refusal)| refusal),
         [
-            Refusal::Newer,
-            Refusal::Stranger,
-            Refusal::Secret,
-            Refusal::Cluster,
-            Refusal::Address,
-            Refusal::Incarnation,
-            Refusal::Versions,
-            Refusal::Starting,
-            Refusal::Full,
-            Refusal::TlsRequired,
-            Refusal::NoCertificate,
-            Refusal::Certificate,
-            Refusal::Removed,
+            PeerRefusal::UnknownReason,
+            PeerRefusal::Malformed,
+            PeerRefusal::WrongSecret,
+            PeerRefusal::WrongCluster,
+            PeerRefusal::WrongAddress,
+            PeerRefusal::WrongIncarnation,
+            PeerRefusal::IncompatibleVersions,
+            PeerRefusal::Starting,
+            PeerRefusal::TooManyConnections,
+            PeerRefusal::TlsRequired,
+            PeerRefusal::NoCertificate,
+            PeerRefusal::WrongCertificate,
+            PeerRefusal::Removed,
         ]
     );
 }
 
-fn secret() -> Secret {
-    Secret::new("the secret")
+fn secret() -> ClusterSecret {
+    ClusterSecret::new("the secret")
 }
 
 /// Returns the first bytes, if they are a head of this kind.
-fn head(bytes: &[u8], kind: Kind) -> Option<&[u8; HEAD_BYTES]> {
+fn head(bytes: &[u8], kind: HeadKind) -> Option<&[u8; HEAD_BYTES]> {
     bytes
         .first_chunk()
-        .filter(|head| Kind::of(head) == Some(kind))
+        .filter(|head| HeadKind::from_head(head) == Some(kind))
 }
 
-fn hello(class: Lane) -> Hello {
+fn hello(class: TrafficClass) -> Hello {
     Hello {
         cluster: CLUSTER,
         node: NodeId(2),
@@ -131,74 +138,76 @@ fn hello(class: Lane) -> Hello {
         core: CoreId(3),
         cores: 4,
         versions: 5..=6,
-        lane: class,
+        class,
         process: [7, 8, 9],
     }
 }
 
-fn hello_sample(name: &str, class: Lane) -> Sample {
+fn hello_sample(name: &str, class: TrafficClass) -> FrameSample {
     let encode = |hello: &Hello| hello.encode(NONCE).to_vec();
-    Sample::new(name, hello(class), encode, |bytes| {
+    FrameSample::new(name, hello(class), encode, |bytes| {
         Hello::decode(bytes.first_chunk()?)
     })
 }
 
-fn claim() -> Claim {
-    Claim {
+fn claim() -> AgeClaim {
+    AgeClaim {
         counter: 1,
-        heard: Stamp {
+        seen_of_receiver: AgeStamp {
             counter: 2,
             process: [3, 4, 5],
         },
-        voters: 6,
+        voter_count: 6,
     }
 }
 
-fn proof(name: &str, side: Side, claim: Option<Claim>) -> Sample {
-    let transcript = || Greeting {
-        hellos: [NONCE, [1; 16]].map(|nonce| hello(Lane::Urgent).encode(nonce)),
+fn proof(name: &str, side: HandshakeRole, claim: Option<AgeClaim>) -> FrameSample {
+    let transcript = || HandshakeTranscript {
+        hellos: [NONCE, [1; 16]].map(|nonce| hello(TrafficClass::Urgent).encode(nonce)),
     };
-    let encode = |claim: &Option<Claim>| {
-        let mut proof = transcript().prove(&secret(), side);
+    let encode = |claim: &Option<AgeClaim>| {
+        let mut proof = transcript().build_proof(&secret(), side);
         if let Some(claim) = claim {
-            claim.write(&mut proof);
+            claim.write_to(&mut proof);
         }
         proof.to_vec()
     };
-    Sample::new(name, claim, encode, move |bytes| {
+    FrameSample::new(name, claim, encode, move |bytes| {
         let proof = bytes.first_chunk()?;
-        transcript().check(&secret(), side, proof).ok()?;
-        Claim::read(proof).ok()
+        transcript().verify_proof(&secret(), side, proof).ok()?;
+        AgeClaim::read_from(proof).ok()
     })
 }
 
-fn question/*>query*/() -> Question {
-    Question::new(NONCE, secret())
+fn query() -> IdentityQuery {
+    IdentityQuery::new(NONCE, secret())
 }
 
 /// Samples a query. It counts as decoded if its sender accepts the response.
-fn question_sample/*>query_sample*/() -> Sample {
-    Sample::new(
+fn query_sample() -> FrameSample {
+    FrameSample::new(
         "question",
         (),
-        |()| question().encode().to_vec(),
+        |()| query().encode().to_vec(),
         |bytes| {
-            let response = answer(bytes.first_chunk()?, &secret(), &blank()).ok()?;
-            read_answer(&response).map(drop)
+            let response = respond_to_query(bytes.first_chunk()?, &secret(), &blank()).ok()?;
+            decode_response(&response).map(drop)
         },
     )
 }
 
-fn call/*>announcement_sample*/() -> Sample {
+fn announcement_sample() -> FrameSample {
     let name = "new.example:9292".to_owned();
-    Sample::new(
+    FrameSample::new(
         "call",
         name,
-        |name| question().call(name),
+        |name| query().encode_announcement(name),
         |bytes| {
-            let head = head(bytes, Kind::Call)?;
-            let name = &bytes[HEAD_BYTES..][..name_bytes(head).ok()?];
-            caller(head, name, &secret()).ok().map(str::to_owned)
+            let head = head(bytes, HeadKind::Announcement)?;
+            let name = &bytes[HEAD_BYTES..][..announced_name_length(head).ok()?];
+            verify_announcement(head, name, &secret())
+                .ok()
+                .map(str::to_owned)
         },
     )
 }
@@ -211,10 +220,10 @@ fn blank() -> Introduction {
         node_id: None,
         cores: 4,
         versions: 2..=3,
-        agreed: None,
-        founded: None,
-        hears: None,
-        refuses: None,
+        agreed_cluster: None,
+        membership: None,
+        connected_nodes: None,
+        join_refusal: None,
         history: None,
     }
 }
@@ -236,20 +245,20 @@ fn member() -> Introduction {
     Introduction {
         join: vec!["b:9292".into(), "c:9292".into()],
         node_id: Some(5),
-        agreed: Some([1; 16]),
-        founded: Some(ClusterView {
+        agreed_cluster: Some([1; 16]),
+        membership: Some(ClusterView {
             cluster: CLUSTER,
             members: vec![learner, new],
             next_replica: 8,
         }),
-        hears: Some(vec![9]),
-        refuses: Some("the reason".into()),
+        connected_nodes: Some(vec![9]),
+        join_refusal: Some("the reason".into()),
         ..blank()
     }
 }
 
 fn member_with_history() -> Introduction {
-    let history = Some(History {
+    let history = Some(MembershipAge {
         members_epoch: 10,
         base: 11,
         process: [12, 13, 14],
@@ -260,14 +269,16 @@ fn member_with_history() -> Introduction {
     }
 }
 
-fn introduction(name: &str, described: Introduction) -> Sample {
-    let encode = |described: &Introduction| answer(&question().encode(), &secret(), described).unwrap();
-    Sample::new(name, described, encode, read_answer)
+fn introduction(name: &str, described: Introduction) -> FrameSample {
+    let encode = |described: &Introduction| {
+        respond_to_query(&query().encode(), &secret(), described).unwrap()
+    };
+    FrameSample::new(name, described, encode, decode_response)
 }
 
-fn read_answer/*>decode_response*/(bytes: &[u8]) -> Option<Introduction> {
+fn decode_response(bytes: &[u8]) -> Option<Introduction> {
     let (head, json) = bytes.split_first_chunk()?;
-    question().read(head, json).ok()
+    query().decode_response(head, json).ok()
 }
 
 /// Since 3d94421, the JSON has the key `history`. Earlier releases ignore unknown keys.
@@ -277,14 +288,14 @@ fn adds_no_history(released: &[u8], today: &[u8]) -> bool {
     json(released) == json(today).replace(r#","history":null"#, "")
 }
 
-fn request_sample() -> Sample {
+fn request_sample() -> FrameSample {
     let content = b"content".to_vec();
-    Sample::new(
+    FrameSample::new(
         "request",
         content,
         |content| request::encode(content),
         |bytes| {
-            let length = request::content_bytes(bytes.first_chunk()?, 1024).ok()?;
+            let length = request::content_length(bytes.first_chunk()?, 1024).ok()?;
             Some(bytes[HEAD_BYTES..][..length].to_vec())
         },
     )
@@ -294,29 +305,31 @@ fn request_sample() -> Sample {
 #[derive(PartialEq)]
 enum Received {
     Frame(Vec<u8>),
-    Beat/*>Heartbeat*/,
+    Heartbeat,
     Counter(u64),
 }
 
-fn inbox/*>decoder_with*/(received: &[u8]) -> Inbox {
-    let mut decoder = Inbox::new(1024);
-    decoder.put(BytesMut::from(received));
+fn decoder_with(received: &[u8]) -> FrameDecoder {
+    let mut decoder = FrameDecoder::new(1024);
+    decoder.return_buffer(BytesMut::from(received));
     decoder
 }
 
-fn frame(name: &str, frame: Received) -> Sample {
+fn frame(name: &str, frame: Received) -> FrameSample {
     let encode = |frame: &Received| match frame {
-        Received::Frame(payload) => [&header(payload)[..], payload].concat(),
-        Received::Beat => beat().to_vec(),
-        Received::Counter(counter) => counter_beat(*counter).to_vec(),
+        Received::Frame(payload) => [&frame_header(payload)[..], payload].concat(),
+        Received::Heartbeat => encode_heartbeat().to_vec(),
+        Received::Counter(counter) => encode_counter_heartbeat(*counter).to_vec(),
     };
-    Sample::new(name, frame, encode, |bytes| {
-        let mut decoder = inbox(bytes);
-        Some(match decoder.next().ok()?? {
-            Next::Frame(length) => Received::Frame(decoder.frame(length).ok()??.to_vec()),
-            Next::Beat => Received::Beat,
-            Next::Counter => {
-                let counter = decoder.frame(COUNTER_BYTES).ok()??;
+    FrameSample::new(name, frame, encode, |bytes| {
+        let mut decoder = decoder_with(bytes);
+        Some(match decoder.next_header().ok()?? {
+            FrameStart::Frame(length) => {
+                Received::Frame(decoder.next_payload(length).ok()??.to_vec())
+            }
+            FrameStart::Heartbeat => Received::Heartbeat,
+            FrameStart::AgeCounter => {
+                let counter = decoder.next_payload(COUNTER_BYTES).ok()??;
                 Received::Counter(u64::from_le_bytes(*counter.first_chunk()?))
             }
         })

@@ -2,85 +2,85 @@
 
 use std::fmt;
 
-use crate::head::{HEAD_BYTES, Kind};
+use crate::head::{HEAD_BYTES, HeadKind};
 
 /// The reason why a peer connection is refused. Both sides log the same message. The numbers are
 /// sent on the wire, and must not change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
-pub enum Refusal/*>PeerRefusal*/ {
+pub enum PeerRefusal {
     /// A newer node has sent a reason that this version doesn't have.
-    Newer/*>UnknownReason*/ = 0,
+    UnknownReason = 0,
     /// The bytes are not a valid message of a corelog node.
-    Stranger/*>Malformed*/ = 1,
+    Malformed = 1,
     /// The nodes have different values of `cluster.secret`.
-    Secret/*>WrongSecret*/ = 2,
+    WrongSecret = 2,
     /// The nodes belong to different clusters.
-    Cluster/*>WrongCluster*/ = 3,
+    WrongCluster = 3,
     /// The address belongs to another node or core than the one that was dialed.
-    Address/*>WrongAddress*/ = 4,
+    WrongAddress = 4,
     /// The cluster has another data directory on record for this node id.
-    Incarnation/*>WrongIncarnation*/ = 5,
+    WrongIncarnation = 5,
     /// The nodes have no protocol version in common.
-    Versions/*>IncompatibleVersions*/ = 6,
+    IncompatibleVersions = 6,
     /// The node does not serve peers yet.
     Starting = 7,
     /// The node has reached its limit of incoming connections.
-    Full/*>TooManyConnections*/ = 8,
+    TooManyConnections = 8,
     /// The connection has no TLS, and the node or the request requires it.
     TlsRequired = 9,
     /// The connection starts with TLS, and the node has no certificate.
     NoCertificate = 10,
     /// The certificate is missing, or names another node than the sender claims to be.
-    Certificate/*>WrongCertificate*/ = 11,
+    WrongCertificate = 11,
     /// The certificate belongs to a member that was removed from the cluster.
     Removed = 12,
 }
 
-impl Refusal {
+impl PeerRefusal {
     const ALL: [Self; 13] = [
-        Self::Newer,
-        Self::Stranger,
-        Self::Secret,
-        Self::Cluster,
-        Self::Address,
-        Self::Incarnation,
-        Self::Versions,
+        Self::UnknownReason,
+        Self::Malformed,
+        Self::WrongSecret,
+        Self::WrongCluster,
+        Self::WrongAddress,
+        Self::WrongIncarnation,
+        Self::IncompatibleVersions,
         Self::Starting,
-        Self::Full,
+        Self::TooManyConnections,
         Self::TlsRequired,
         Self::NoCertificate,
-        Self::Certificate,
+        Self::WrongCertificate,
         Self::Removed,
     ];
 
     /// Encodes the message that the refused node receives before the connection closes.
     pub fn encode(self) -> [u8; HEAD_BYTES] {
-        let mut head = Kind::Refusal.head();
+        let mut head = HeadKind::Refusal.new_head();
         head[8] = self as u8;
         head
     }
 
-    /// Decodes the reason from a head of [`Kind::Refusal`].
+    /// Decodes the reason from a head of [`HeadKind::Refusal`].
     pub(crate) fn decode(head: &[u8; HEAD_BYTES]) -> Self {
         let mut candidates = Self::ALL.into_iter();
         let decoded = candidates.find(|refusal| *refusal as u8 == head[8]);
-        decoded.unwrap_or(Self::Newer)
+        decoded.unwrap_or(Self::UnknownReason)
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for PeerRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Newer => "the other node runs a newer version, which this one does not satisfy",
-            Self::Stranger => "the first bytes are not those of a corelog node",
-            Self::Secret => "the two nodes have different values of cluster.secret",
-            Self::Cluster => "the two nodes belong to different clusters",
-            Self::Address => "another node or core than the expected one listens at the address",
-            Self::Incarnation => "the cluster knows this node id with another data directory",
-            Self::Versions => "the two nodes have no version of the protocol in common",
+            Self::UnknownReason => "the other node runs a newer version, which this one does not satisfy",
+            Self::Malformed => "the first bytes are not those of a corelog node",
+            Self::WrongSecret => "the two nodes have different values of cluster.secret",
+            Self::WrongCluster => "the two nodes belong to different clusters",
+            Self::WrongAddress => "another node or core than the expected one listens at the address",
+            Self::WrongIncarnation => "the cluster knows this node id with another data directory",
+            Self::IncompatibleVersions => "the two nodes have no version of the protocol in common",
             Self::Starting => "the node does not serve its peers yet",
-            Self::Full => "the node has reached its limit of connections",
+            Self::TooManyConnections => "the node has reached its limit of connections",
             Self::TlsRequired => {
                 "one node requires TLS, and the other one dials without it. Start a node that has no certificate \
                  with --token; if it has one, run `corelog security enable`"
@@ -88,13 +88,13 @@ impl fmt::Display for Refusal {
             Self::NoCertificate => {
                 "one node dials with TLS, and the other one has no certificate. Start that one with --token"
             }
-            Self::Certificate => "a node has not shown the certificate of the member that it claims to be",
+            Self::WrongCertificate => "a node has not shown the certificate of the member that it claims to be",
             Self::Removed => "one of the two nodes was removed from the cluster",
         })
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for PeerRefusal {}
 
 #[cfg(test)]
 mod tests {
@@ -102,12 +102,12 @@ mod tests {
 
     #[test]
     fn every_reason_travels() {
-        for (number, refusal) in (0..).zip(Refusal::ALL) {
+        for (number, refusal) in (0..).zip(PeerRefusal::ALL) {
             assert_eq!(refusal as u8, number);
-            assert_eq!(Refusal::decode(&refusal.encode()), refusal);
+            assert_eq!(PeerRefusal::decode(&refusal.encode()), refusal);
         }
-        let mut head = Refusal::Full.encode();
+        let mut head = PeerRefusal::TooManyConnections.encode();
         head[8] = 200;
-        assert_eq!(Refusal::decode(&head), Refusal::Newer);
+        assert_eq!(PeerRefusal::decode(&head), PeerRefusal::UnknownReason);
     }
 }

@@ -14,14 +14,14 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
-use corelog_base::{CoreId, Gathered, NodeId};
+use corelog_base::{CoreId, GatheredBytes, NodeId};
 
-use crate::outbox::FRAME_COST_BYTES;
-use crate::outgoing::Target;
+use crate::outgoing::LinkTarget;
+use crate::send_queue::FRAME_OVERHEAD_BYTES;
 
-/// Returns the most connections between two nodes whose cores share [`Relays`]. Per traffic class
-/// and direction, there is one to each core, and one from each core to core 0.
-pub fn connections_between/*>connections_between_max*/(cores: u16, other_cores: u16) -> u64 {
+/// Returns the most connections between two nodes whose cores share [`RelayMailboxes`]. Per traffic
+/// class and direction, there is one to each core, and one from each core to core 0.
+pub fn connections_between_max(cores: u16, other_cores: u16) -> u64 {
     // Two classes times two directions. The sum counts the connection between both cores 0 twice.
     4 * (u64::from(cores) + u64::from(other_cores)).saturating_sub(1)
 }
@@ -29,44 +29,44 @@ pub fn connections_between/*>connections_between_max*/(cores: u16, other_cores: 
 /// One mailbox per local core, through which the other cores hand it frames to send. Clones share
 /// the mailboxes.
 #[derive(Clone)]
-pub struct Relays/*>RelayMailboxes*/(Arc<[Mutex<Mailbox>]>);
+pub struct RelayMailboxes(Arc<[Mutex<RelayMailbox>]>);
 
 /// The frames that one core is to send for others, and the losses of frames that others have sent
 /// for it.
 #[derive(Default)]
-struct Mailbox/*>RelayMailbox*/ {
+struct RelayMailbox {
     /// Whether the core relays frames. While it doesn't, as during a stop, the other cores connect
     /// directly.
     is_open: bool,
-    parcels/*>frames*/: Vec<Parcel>,
+    frames: Vec<OutgoingFrame>,
     /// The memory charged for the queued frames, per traffic class.
     bytes: [u64; 2],
     /// Wakes the core's relay task.
     waker: Option<Waker>,
     /// The nodes that may have missed a frame that this core has passed to a carrier.
-    doubted/*>nodes_with_losses*/: BTreeSet<NodeId>,
+    nodes_with_losses: BTreeSet<NodeId>,
 }
 
 /// A frame with its sending core and its target, on the way to a link.
-pub(crate) struct Parcel/*>OutgoingFrame*/ {
+pub(crate) struct OutgoingFrame {
     pub(crate) from: CoreId,
-    pub(crate) to: Target,
-    pub(crate) parts: Gathered,
+    pub(crate) to: LinkTarget,
+    pub(crate) parts: GatheredBytes,
     /// The total length of `parts`.
     pub(crate) bytes: u32,
 }
 
 /// The result of passing a frame to its carrier core.
 #[must_use]
-pub(crate) enum Passed/*>RelayOutcome*/ {
+pub(crate) enum RelayOutcome {
     Queued,
     /// The carrier's mailbox is full, and the frame was dropped.
     Full,
     /// The carrier doesn't relay, so the sender gets the frame back to send it directly.
-    Closed(Parcel),
+    Closed(OutgoingFrame),
 }
 
-impl Relays {
+impl RelayMailboxes {
     /// Creates a closed mailbox for each core.
     ///
     /// # Panics
@@ -90,26 +90,31 @@ impl Relays {
     }
 
     /// Closes the mailbox of `core`, and returns the frames that were still in it.
-    pub(crate) fn close(&self, core: CoreId) -> Vec<Parcel> {
-        self.with(core, |mailbox| std::mem::take(mailbox).parcels)
+    pub(crate) fn close(&self, core: CoreId) -> Vec<OutgoingFrame> {
+        self.with(core, |mailbox| std::mem::take(mailbox).frames)
     }
 
     /// Puts a frame into the carrier's mailbox. Per traffic class, a mailbox holds `bytes_max` per
     /// core, or one frame of any size.
-    pub(crate) fn pass/*>push*/(&self, carrier: CoreId, frame: Parcel, bytes_max: u64) -> Passed {
+    pub(crate) fn push(
+        &self,
+        carrier: CoreId,
+        frame: OutgoingFrame,
+        bytes_max: u64,
+    ) -> RelayOutcome {
         let bytes_max = bytes_max * self.0.len() as u64;
-        let cost = u64::from(frame.bytes) + FRAME_COST_BYTES;
+        let cost = u64::from(frame.bytes) + FRAME_OVERHEAD_BYTES;
         let (outcome, waker) = self.with(carrier, |mailbox| {
-            let used = &mut mailbox.bytes[frame.to.lane as usize];
+            let used = &mut mailbox.bytes[frame.to.class as usize];
             if !mailbox.is_open {
-                return (Passed::Closed(frame), None);
+                return (RelayOutcome::Closed(frame), None);
             }
             if *used > 0 && *used + cost > bytes_max {
-                return (Passed::Full, None);
+                return (RelayOutcome::Full, None);
             }
             *used += cost;
-            mailbox.parcels.push(frame);
-            (Passed::Queued, mailbox.waker.take())
+            mailbox.frames.push(frame);
+            (RelayOutcome::Queued, mailbox.waker.take())
         });
         if let Some(waker) = waker {
             waker.wake();
@@ -118,15 +123,15 @@ impl Relays {
     }
 
     /// Waits for frames in the mailbox of `core`, and returns all of them in order. Cancel-safe.
-    pub(crate) async fn take/*>receive*/(&self, core: CoreId) -> Vec<Parcel> {
+    pub(crate) async fn receive(&self, core: CoreId) -> Vec<OutgoingFrame> {
         poll_fn(|context| {
             self.with(core, |mailbox| {
-                if mailbox.parcels.is_empty() {
+                if mailbox.frames.is_empty() {
                     mailbox.waker = Some(context.waker().clone());
                     return Poll::Pending;
                 }
                 mailbox.bytes = [0; 2];
-                Poll::Ready(std::mem::take(&mut mailbox.parcels))
+                Poll::Ready(std::mem::take(&mut mailbox.frames))
             })
         })
         .await
@@ -135,16 +140,18 @@ impl Relays {
     /// Notes that frames from `core` to `node` may be lost. The core reads this only at its next
     /// tick. It reacts by sending again, so two cores would otherwise keep each other busy while
     /// the node is down.
-    pub(crate) fn doubt/*>record_loss*/(&self, core: CoreId, node: NodeId) {
-        self.with(core, |mailbox| mailbox.doubted.insert(node));
+    pub(crate) fn record_loss(&self, core: CoreId, node: NodeId) {
+        self.with(core, |mailbox| mailbox.nodes_with_losses.insert(node));
     }
 
     /// Returns and clears the nodes for which relayed frames of `core` may be lost.
-    pub(crate) fn take_doubted/*>take_losses*/(&self, core: CoreId) -> BTreeSet<NodeId> {
-        self.with(core, |mailbox| std::mem::take(&mut mailbox.doubted))
+    pub(crate) fn take_losses(&self, core: CoreId) -> BTreeSet<NodeId> {
+        self.with(core, |mailbox| {
+            std::mem::take(&mut mailbox.nodes_with_losses)
+        })
     }
 
-    fn with<O>(&self, core: CoreId, visit: impl FnOnce(&mut Mailbox) -> O) -> O {
+    fn with<O>(&self, core: CoreId, visit: impl FnOnce(&mut RelayMailbox) -> O) -> O {
         let mailbox = self.0[usize::from(core.0)].lock();
         visit(&mut mailbox.unwrap_or_else(PoisonError::into_inner))
     }

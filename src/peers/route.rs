@@ -2,26 +2,26 @@
 
 use std::rc::Rc;
 
-use corelog_base::{Gathered, NodeId};
+use corelog_base::{GatheredBytes, NodeId};
 
-use crate::link::Link;
-use crate::outgoing::Target;
-use crate::peers::Inner;
-use crate::receiver::{Dropped, Sent};
-use crate::relay::{Parcel, Passed, Relays};
+use crate::endpoint::EndpointInner;
+use crate::link::OutgoingLink;
+use crate::outgoing::LinkTarget;
+use crate::receiver::{DropReason, SendOutcome};
+use crate::relay::{OutgoingFrame, RelayMailboxes, RelayOutcome};
 
-impl Inner {
+impl EndpointInner {
     /// Checks a frame's size, and queues it on this core's link or at its carrier core.
-    pub(crate) fn route(self: &Rc<Self>, to: Target, parts: Gathered) -> Sent {
-        let bytes_max = self.nodes.with(|table| table.frame_bytes_max(to));
-        let Some(bytes) = u32::try_from(parts.bytes())
+    pub(crate) fn route(self: &Rc<Self>, to: LinkTarget, parts: GatheredBytes) -> SendOutcome {
+        let bytes_max = self.table.with(|table| table.frame_bytes_max(to));
+        let Some(bytes) = u32::try_from(parts.total_bytes())
             .ok()
             .filter(|length| *length <= bytes_max)
         else {
-            return Sent::Dropped(Dropped::TooLong);
+            return SendOutcome::Dropped(DropReason::TooLong);
         };
-        let from = self.me.core;
-        let frame = Parcel {
+        let from = self.local.core;
+        let frame = OutgoingFrame {
             from,
             to,
             parts,
@@ -32,54 +32,57 @@ impl Inner {
         let Some((relays, carrier)) = relay else {
             return self.enqueue(frame);
         };
-        if let Err(reason) = self.keep_in_touch(to.node) {
-            return Sent::Dropped(reason);
+        if let Err(reason) = self.ensure_connected(to.node) {
+            return SendOutcome::Dropped(reason);
         }
-        match relays.pass(carrier, frame, self.options.queue_bytes_max) {
-            Passed::Queued => Sent::Queued,
-            Passed::Full => Sent::Dropped(Dropped::Full),
-            Passed::Closed(frame) => self.enqueue(frame),
+        match relays.push(carrier, frame, self.options.queue_bytes_max) {
+            RelayOutcome::Queued => SendOutcome::Queued,
+            RelayOutcome::Full => SendOutcome::Dropped(DropReason::Full),
+            RelayOutcome::Closed(frame) => self.enqueue(frame),
         }
     }
 
     /// Dials core 0 of `node` unless a connection is open, and fails if the last attempt has
     /// failed. A core whose frames are all relayed must still learn whether the node is reachable.
-    fn keep_in_touch/*>ensure_connected*/(self: &Rc<Self>, node: NodeId) -> Result<(), Dropped> {
-        if self.nodes.with(|table| !table.closed && table.is_up(node)) {
+    fn ensure_connected(self: &Rc<Self>, node: NodeId) -> Result<(), DropReason> {
+        if self
+            .table
+            .with(|table| !table.is_closed && table.is_connected(node))
+        {
             return Ok(());
         }
-        let link = self.link(Target::first(node))?;
-        link.want();
-        if link.fails() {
-            Err(Dropped::Unreachable)
+        let link = self.link(LinkTarget::core_zero(node))?;
+        link.request_connection();
+        if link.has_failed() {
+            Err(DropReason::Unreachable)
         } else {
             Ok(())
         }
     }
 
     /// Queues a frame on this core's own link to the target.
-    fn enqueue(self: &Rc<Self>, frame: Parcel) -> Sent {
+    fn enqueue(self: &Rc<Self>, frame: OutgoingFrame) -> SendOutcome {
         let link = match self.link(frame.to) {
             Ok(link) => link,
-            Err(reason) => return Sent::Dropped(reason),
+            Err(reason) => return SendOutcome::Dropped(reason),
         };
-        if frame.from != self.me.core {
+        if frame.from != self.local.core {
             // The sender may have seen the node return while this core has not, and it already got
             // `Queued` for the frame.
-            link.revive_if_idle();
+            link.clear_failure_if_idle();
         }
         link.send(frame.from, frame.parts, frame.bytes)
     }
 
     /// Sends the frames of other cores. Never returns.
-    pub(crate) async fn carry/*>relay_loop*/(self: &Rc<Self>, relays: &Relays) {
+    pub(crate) async fn relay_loop(self: &Rc<Self>, relays: &RelayMailboxes) {
         loop {
-            for frame in relays.take(self.me.core).await {
+            for frame in relays.receive(self.local.core).await {
                 let from = frame.from;
                 let node = frame.to.node;
-                if let Sent::Dropped(reason) = self.enqueue(frame) {
-                    self.dropped(node, 1, reason);
-                    relays.doubt(from, node);
+                if let SendOutcome::Dropped(reason) = self.enqueue(frame) {
+                    self.record_dropped(node, 1, reason);
+                    relays.record_loss(from, node);
                 }
             }
             // Other cores may fill the mailbox as fast as this one empties it.
@@ -88,36 +91,42 @@ impl Inner {
     }
 
     /// Notifies the other cores that have sent to `node` through this core that frames may be lost.
-    pub(crate) fn doubt_carried/*>report_relay_loss*/(&self, node: NodeId) {
+    pub(crate) fn report_relay_loss(&self, node: NodeId) {
         let Some(relays) = self.relays.get() else {
             return;
         };
-        let links: Vec<Link> = self
-            .nodes
-            .with(|table| table.node(node).links.values().cloned().collect());
-        let senders = links.iter().flat_map(Link::senders);
-        for sender in senders.filter(|sender| *sender != self.me.core) {
-            relays.doubt(sender, node);
+        let links: Vec<OutgoingLink> = self
+            .table
+            .with(|table| table.entry(node).links.values().cloned().collect());
+        let senders = links.iter().flat_map(OutgoingLink::senders);
+        for sender in senders.filter(|sender| *sender != self.local.core) {
+            relays.record_loss(sender, node);
         }
     }
 
     /// Notifies the receiver of the nodes for which carriers may have lost this core's frames.
-    pub(crate) fn report_doubts/*>deliver_relay_losses*/(&self) {
+    pub(crate) fn deliver_relay_losses(&self) {
         if let (Some(relays), Some(receiver)) = (self.relays.get(), self.receiver()) {
-            let affected = relays.take_doubted(self.me.core);
-            affected.into_iter().for_each(|node| receiver.lost(node));
+            let affected = relays.take_losses(self.local.core);
+            affected
+                .into_iter()
+                .for_each(|node| receiver.on_frames_lost(node));
         }
     }
 
     /// Stops relaying, and reports pending frames as lost. The other cores connect directly from
     /// now on.
-    pub(crate) fn stop_carrying/*>close_relay*/(&self) {
+    pub(crate) fn close_relay(&self) {
         if let Some(relays) = self.relays.get() {
-            for frame in relays.close(self.me.core) {
-                relays.doubt(frame.from, frame.to.node);
+            for frame in relays.close(self.local.core) {
+                relays.record_loss(frame.from, frame.to.node);
             }
-            let nodes: Vec<NodeId> = self.nodes.with(|table| table.nodes.keys().copied().collect());
-            nodes.into_iter().for_each(|node| self.doubt_carried(node));
+            let nodes: Vec<NodeId> = self
+                .table
+                .with(|table| table.nodes.keys().copied().collect());
+            nodes
+                .into_iter()
+                .for_each(|node| self.report_relay_loss(node));
         }
     }
 }

@@ -8,41 +8,42 @@ use crate::BatchHeader;
 
 /// The encoded type of an abort marker. The key of a control record is a version and a type, both
 /// i16.
-const ABORT/*>ABORT_TYPE*/: [u8; 2] = [0, 0];
+const ABORT_TYPE: [u8; 2] = [0, 0];
 
 /// Decides which fetched batches belong to aborted transactions. It must see the batches in offset
 /// order.
 #[derive(Debug, Default)]
-pub struct Aborted/*>AbortedFilter*/ {
+pub struct AbortedFilter {
     /// The aborted transactions that have not begun yet, by descending first offset.
-    ahead/*>upcoming*/: Vec<(Offset, ProducerId)>,
+    upcoming: Vec<(Offset, ProducerId)>,
     /// The producers whose aborted transaction has begun, and whose marker is still to come.
-    open/*>aborting_producers*/: BTreeSet<ProducerId>,
+    aborting_producers: BTreeSet<ProducerId>,
 }
 
-impl Aborted {
+impl AbortedFilter {
     /// Creates a filter from the first offset and the producer of each aborted transaction in a
     /// fetch response.
     pub fn new(mut transactions: Vec<(Offset, ProducerId)>) -> Self {
         transactions.sort_unstable_by(|a, b| b.cmp(a));
         Self {
-            ahead: transactions,
-            open: BTreeSet::new(),
+            upcoming: transactions,
+            aborting_producers: BTreeSet::new(),
         }
     }
 
     /// Advances to the next batch, and returns whether it belongs to an aborted transaction.
     /// `control_key` is the key of the record if it is a control batch.
-    pub fn hides/*>should_skip*/(&mut self, header: &BatchHeader, control_key: Option<&[u8]>) -> bool {
-        while let Some((first, producer)) = self.ahead.last()
+    pub fn should_skip(&mut self, header: &BatchHeader, control_key: Option<&[u8]>) -> bool {
+        while let Some((first, producer)) = self.upcoming.last()
             && *first <= header.last_offset()
         {
-            self.open.insert(*producer);
-            self.ahead.pop();
+            self.aborting_producers.insert(*producer);
+            self.upcoming.pop();
         }
-        if control_key.and_then(|key| key.get(2..4)) == Some(&ABORT) {
-            self.open.remove(&header.producer_id);
+        if control_key.and_then(|key| key.get(2..4)) == Some(&ABORT_TYPE) {
+            self.aborting_producers.remove(&header.producer_id);
         }
-        header.attributes.is_transactional() && self.open.contains(&header.producer_id)
+        header.attributes.is_transactional()
+            && self.aborting_producers.contains(&header.producer_id)
     }
 }

@@ -4,9 +4,11 @@ use bytes::{BufMut, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::cursor::{Cursor, VARLONG_BYTES_MAX, put_varlong, varlong_bytes};
-use crate::header::{Attributes, LENGTH_AT, MAGIC_V2, PRODUCER_AT, UNCOUNTED_BYTES};
-use crate::stamp::{put, stamp_crc};
-use crate::{BatchHeader, Codec, Error, Header, Kind, compress};
+use crate::header::{
+    BatchAttributes, LENGTH_POSITION, LOG_OVERHEAD_BYTES, MAGIC_V2, PRODUCER_ID_POSITION,
+};
+use crate::stamp::{put_header_field, stamp_crc};
+use crate::{BatchHeader, Codec, Error, ErrorKind, RecordHeader, compress};
 
 /// The maximum size of a batch's records. It keeps the batch's length well within an i32.
 pub(crate) const RECORDS_BYTES_MAX: usize = 1 << 30;
@@ -14,16 +16,16 @@ pub(crate) const RECORDS_BYTES_MAX: usize = 1 << 30;
 /// The producer id, epoch and base sequence in a batch header, with which brokers detect
 /// duplicates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProducerState/*>BatchProducer*/ {
+pub struct BatchProducer {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
     /// The sequence of the batch's first record, 0 or above; -1 without an id.
     pub base_sequence: i32,
 }
 
-impl ProducerState {
+impl BatchProducer {
     /// The fields of a producer that is not idempotent.
-    pub const NONE: ProducerState = ProducerState {
+    pub const NONE: BatchProducer = BatchProducer {
         id: ProducerId::NONE,
         epoch: ProducerEpoch(-1),
         base_sequence: -1,
@@ -31,8 +33,8 @@ impl ProducerState {
 
     /// Reads the producer from a batch's header, without checking the batch. Returns `None` if the
     /// header is cut short, or if it has no producer id.
-    pub fn of_batch/*>from_batch*/(batch: &[u8]) -> Option<Self> {
-        let mut cursor = Cursor::new(batch.get(PRODUCER_AT..)?);
+    pub fn from_batch(batch: &[u8]) -> Option<Self> {
+        let mut cursor = Cursor::new(batch.get(PRODUCER_ID_POSITION..)?);
         let producer = Self {
             id: ProducerId(i64::from_be_bytes(cursor.array().ok()?)),
             epoch: ProducerEpoch(i16::from_be_bytes(cursor.array().ok()?)),
@@ -46,14 +48,14 @@ impl ProducerState {
 #[derive(Debug)]
 pub struct BatchBuilder {
     codec: Codec,
-    producer: ProducerState,
+    producer: BatchProducer,
     /// The header's attribute bits, without the codec.
     attributes: i16,
     base_offset: Offset,
     epoch: LeaderEpoch,
     base_timestamp: TimestampMs,
     max_timestamp: TimestampMs,
-    count/*>record_count*/: i32,
+    record_count: i32,
     /// Space for the header, followed by the uncompressed records.
     bytes: BytesMut,
 }
@@ -64,32 +66,32 @@ impl BatchBuilder {
         bytes.put_bytes(0, BatchHeader::BYTES);
         Self {
             codec,
-            producer: ProducerState::NONE,
+            producer: BatchProducer::NONE,
             attributes: 0,
             base_offset: Offset(0),
             epoch: LeaderEpoch::UNKNOWN,
             base_timestamp: TimestampMs::NONE,
             max_timestamp: TimestampMs::NONE,
-            count: 0,
+            record_count: 0,
             bytes,
         }
     }
 
     /// Marks the batch as written by an idempotent producer.
-    pub fn producer(&mut self, producer: ProducerState) -> &mut Self {
+    pub fn producer(&mut self, producer: BatchProducer) -> &mut Self {
         self.producer = producer;
         self
     }
 
     /// Marks the batch as part of a transaction.
     pub fn transactional(&mut self) -> &mut Self {
-        self.attributes |= Attributes::TRANSACTIONAL;
+        self.attributes |= BatchAttributes::TRANSACTIONAL;
         self
     }
 
-    /// Marks the batch as a control batch; see [`Attributes::is_control`].
+    /// Marks the batch as a control batch; see [`BatchAttributes::is_control`].
     pub fn control(&mut self) -> &mut Self {
-        self.attributes |= Attributes::CONTROL;
+        self.attributes |= BatchAttributes::CONTROL;
         self
     }
 
@@ -110,52 +112,55 @@ impl BatchBuilder {
         timestamp: TimestampMs,
         key: Option<&[u8]>,
         value: Option<&[u8]>,
-        headers: &[Header<'_>],
+        headers: &[RecordHeader<'_>],
     ) -> Result<(), Error> {
-        let base = match self.count {
+        let base = match self.record_count {
             0 => timestamp,
             _ => self.base_timestamp,
         };
         let timestamp_delta = timestamp.0.checked_sub(base.0).ok_or(Error::new(
-            Kind::Timestamp,
+            ErrorKind::Timestamp,
             "the timestamps are too far apart",
         ))?;
         // The body begins with one byte of attributes, which are unused. Its length precedes it.
         let body_bytes = 1
             + varlong_bytes(timestamp_delta)
-            + varlong_bytes(i64::from(self.count))
-            + nullable_bytes(key)
-            + nullable_bytes(value)
+            + varlong_bytes(i64::from(self.record_count))
+            + nullable_field_bytes(key)
+            + nullable_field_bytes(value)
             + headers_bytes(headers);
         let free_bytes = RECORDS_BYTES_MAX.saturating_sub(self.records_bytes());
-        if body_bytes + VARLONG_BYTES_MAX > free_bytes || self.count == i32::MAX {
-            return Err(Error::new(Kind::TooLarge, "the batch would be too large"));
+        if body_bytes + VARLONG_BYTES_MAX > free_bytes || self.record_count == i32::MAX {
+            return Err(Error::new(
+                ErrorKind::TooLarge,
+                "the batch would be too large",
+            ));
         }
         self.base_timestamp = base;
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let out = &mut self.bytes;
         out.reserve(body_bytes + VARLONG_BYTES_MAX);
-        put_varlong(out, length(body_bytes));
+        put_varlong(out, length_as_i64(body_bytes));
         out.put_u8(0);
         put_varlong(out, timestamp_delta);
-        put_varlong(out, i64::from(self.count));
+        put_varlong(out, i64::from(self.record_count));
         put_nullable(out, key);
         put_nullable(out, value);
-        put_varlong(out, length(headers.len()));
+        put_varlong(out, length_as_i64(headers.len()));
         for header in headers {
             put_nullable(out, Some(header.key));
             put_nullable(out, header.value);
         }
-        self.count += 1;
+        self.record_count += 1;
         Ok(())
     }
 
-    pub fn count/*>record_count*/(&self) -> i32 {
-        self.count
+    pub fn record_count(&self) -> i32 {
+        self.record_count
     }
 
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.record_count == 0
     }
 
     /// Returns the current size of the batch before compression, including its header.
@@ -173,20 +178,20 @@ impl BatchBuilder {
     /// # Panics
     /// If no record was added: Kafka accepts no empty batch from a producer.
     pub fn finish(mut self) -> BytesMut {
-        assert!(self.count > 0, "a batch has records");
-        let header = self.header(self.count - 1);
+        assert!(self.record_count > 0, "a batch has records");
+        let header = self.encode_header(self.record_count - 1);
         if self.codec != Codec::None {
             let compressed = compress(self.codec, &self.bytes[BatchHeader::BYTES..]);
             self.bytes.truncate(BatchHeader::BYTES);
             self.bytes.extend_from_slice(&compressed);
         }
         self.bytes[..BatchHeader::BYTES].copy_from_slice(&header);
-        seal(&mut self.bytes);
+        stamp_length_and_crc(&mut self.bytes);
         self.bytes
     }
 
     /// Encodes the batch header, with zeros for the length and the CRC.
-    fn header/*>encode_header*/(&self, last_offset_delta: i32) -> [u8; BatchHeader::BYTES] {
+    fn encode_header(&self, last_offset_delta: i32) -> [u8; BatchHeader::BYTES] {
         let mut header = [0; BatchHeader::BYTES];
         let mut out = &mut header[..];
         out.put_i64(self.base_offset.0);
@@ -201,7 +206,7 @@ impl BatchBuilder {
         out.put_i64(self.producer.id.0);
         out.put_i16(self.producer.epoch.0);
         out.put_i32(self.producer.base_sequence);
-        out.put_i32(self.count);
+        out.put_i32(self.record_count);
         debug_assert!(out.is_empty());
         header
     }
@@ -212,44 +217,51 @@ impl BatchBuilder {
 ///
 /// # Panics
 /// If `count` is not between 1 and 2^31.
-pub fn filler/*>filler_batch*/(base: Offset, count: u32) -> BytesMut {
+pub fn filler_batch(base: Offset, count: u32) -> BytesMut {
     let delta = i32::try_from(count.wrapping_sub(1)).expect("a filler takes 1 to 2^31 offsets");
     let mut empty = BatchBuilder::new(Codec::None);
-    let header = empty.stamp(base, LeaderEpoch::UNKNOWN).header(delta);
+    let header = empty.stamp(base, LeaderEpoch::UNKNOWN).encode_header(delta);
     empty.bytes.copy_from_slice(&header);
-    seal(&mut empty.bytes);
+    stamp_length_and_crc(&mut empty.bytes);
     empty.bytes
 }
 
 /// Writes the length and the CRC of a batch that is otherwise complete.
-pub(crate) fn seal/*>stamp_length_and_crc*/(batch: &mut [u8]) {
-    let counted = batch.len() - UNCOUNTED_BYTES;
+pub(crate) fn stamp_length_and_crc(batch: &mut [u8]) {
+    let counted = batch.len() - LOG_OVERHEAD_BYTES;
     let counted = i32::try_from(counted).expect("a batch is at most 1 GiB");
-    put(batch, LENGTH_AT, counted.to_be_bytes());
+    put_header_field(batch, LENGTH_POSITION, counted.to_be_bytes());
     stamp_crc(batch);
 }
 
 /// Returns an upper bound on the uncompressed bytes that a record adds to a batch, for checking
 /// limits before it is added.
-pub fn record_bytes_max(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> usize {
+pub fn record_bytes_max(
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: &[RecordHeader<'_>],
+) -> usize {
     // Length, attributes, timestamp delta and offset delta at their longest.
     const FRAME_BYTES_MAX: usize = 5 + 1 + 10 + 5;
-    FRAME_BYTES_MAX + nullable_bytes(key) + nullable_bytes(value) + headers_bytes(headers)
+    FRAME_BYTES_MAX
+        + nullable_field_bytes(key)
+        + nullable_field_bytes(value)
+        + headers_bytes(headers)
 }
 
 /// Returns the encoded size of a record's headers, including their count.
-fn headers_bytes(headers: &[Header<'_>]) -> usize {
+fn headers_bytes(headers: &[RecordHeader<'_>]) -> usize {
     let sizes = headers
         .iter()
-        .map(|header| nullable_bytes(Some(header.key)) + nullable_bytes(header.value));
-    varlong_bytes(length(headers.len())) + sizes.sum::<usize>()
+        .map(|header| nullable_field_bytes(Some(header.key)) + nullable_field_bytes(header.value));
+    varlong_bytes(length_as_i64(headers.len())) + sizes.sum::<usize>()
 }
 
 /// Returns the encoded size of a key or value, including its length prefix.
-fn nullable_bytes/*>nullable_field_bytes*/(bytes: Option<&[u8]>) -> usize {
+fn nullable_field_bytes(bytes: Option<&[u8]>) -> usize {
     match bytes {
         None => varlong_bytes(-1),
-        Some(bytes) => varlong_bytes(length(bytes.len())) + bytes.len(),
+        Some(bytes) => varlong_bytes(length_as_i64(bytes.len())) + bytes.len(),
     }
 }
 
@@ -258,13 +270,13 @@ fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
     match bytes {
         None => put_varlong(out, -1),
         Some(bytes) => {
-            put_varlong(out, length(bytes.len()));
+            put_varlong(out, length_as_i64(bytes.len()));
             out.put_slice(bytes);
         }
     }
 }
 
 /// Converts the length of data in memory, which always fits.
-fn length/*>length_as_i64*/(count: usize) -> i64 {
+fn length_as_i64(count: usize) -> i64 {
     i64::try_from(count).expect("memory is smaller than 2^63")
 }

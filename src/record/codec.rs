@@ -1,7 +1,7 @@
 //! The five compression codecs of a batch. Each enforces a limit on the size of its decompressed
 //! output.
 
-use crate::{Error, Kind, gzip, lz4, snappy, zstandard};
+use crate::{Error, ErrorKind, gzip, lz4, snappy, zstandard};
 
 /// How the records of a batch are compressed. The numbers are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -66,7 +66,7 @@ impl std::str::FromStr for Codec {
         Self::ALL
             .into_iter()
             .find(|codec| codec.name() == text)
-            .ok_or(Error::new(Kind::Codec, "no codec has this name"))
+            .ok_or(Error::new(ErrorKind::Codec, "no codec has this name"))
     }
 }
 
@@ -88,8 +88,8 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> Vec<u8> {
 /// output, and never beyond the limit.
 ///
 /// # Errors
-/// [`Kind::Codec`] if the input is invalid for this codec, and [`Kind::TooLarge`] if the output
-/// exceeds the limit.
+/// [`ErrorKind::Codec`] if the input is invalid for this codec, and [`ErrorKind::TooLarge`] if the
+/// output exceeds the limit.
 pub fn decompress_capped(codec: Codec, bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
     match codec {
         Codec::None if bytes.len() > bytes_max => Err(too_large()),
@@ -104,7 +104,7 @@ pub fn decompress_capped(codec: Codec, bytes: &[u8], bytes_max: usize) -> Result
 /// Returns the error for decompressed output that exceeds its limit.
 pub(crate) fn too_large() -> Error {
     Error::new(
-        Kind::TooLarge,
+        ErrorKind::TooLarge,
         "the batch decompresses to more than is allowed",
     )
 }
@@ -113,12 +113,12 @@ pub(crate) fn too_large() -> Error {
 ///
 /// Beyond it, the buffer grows to its limit in one step. The kernel backs only the pages that are
 /// written, and a buffer that is not reallocated is never in memory twice.
-const DOUBLED_BYTES_MAX/*>DOUBLING_BYTES_MAX*/: usize = 1 << 20;
+const DOUBLING_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the capacity to which a full output buffer grows.
-pub(crate) fn more_room/*>next_capacity*/(capacity: usize, bytes_max: usize) -> usize {
+pub(crate) fn next_capacity(capacity: usize, bytes_max: usize) -> usize {
     let doubled = capacity.saturating_mul(2);
-    if doubled <= DOUBLED_BYTES_MAX {
+    if doubled <= DOUBLING_BYTES_MAX {
         doubled.min(bytes_max)
     } else {
         bytes_max
@@ -126,21 +126,21 @@ pub(crate) fn more_room/*>next_capacity*/(capacity: usize, bytes_max: usize) -> 
 }
 
 /// Releases the spare capacity of a large buffer that is less than half full.
-pub(crate) fn fitted/*>shrink_if_oversized*/(mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn shrink_if_oversized(mut bytes: Vec<u8>) -> Vec<u8> {
     let capacity = bytes.capacity();
-    if capacity > DOUBLED_BYTES_MAX && bytes.len() < capacity / 2 {
+    if capacity > DOUBLING_BYTES_MAX && bytes.len() < capacity / 2 {
         bytes.shrink_to_fit();
     }
     bytes
 }
 
 /// A buffer for decompressed bytes, whose capacity never exceeds a limit.
-pub(crate) struct Output/*>CappedOutput*/ {
+pub(crate) struct CappedOutput {
     bytes: Vec<u8>,
     bytes_max: usize,
 }
 
-impl Output {
+impl CappedOutput {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             bytes: Vec::new(),
@@ -149,20 +149,20 @@ impl Output {
     }
 
     /// Returns how many more bytes fit within the limit.
-    pub(crate) fn room/*>remaining*/(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.bytes_max - self.bytes.len()
     }
 
     /// Appends `count` zeros, and returns the earlier bytes and the new ones. Fails if that exceeds
     /// the limit.
-    pub(crate) fn extend/*>extend_zeroed*/(&mut self, count: usize) -> Result<(&[u8], &mut [u8]), Error> {
-        if count > self.room() {
+    pub(crate) fn extend_zeroed(&mut self, count: usize) -> Result<(&[u8], &mut [u8]), Error> {
+        if count > self.remaining() {
             return Err(too_large());
         }
         let old_len = self.bytes.len();
         let new_len = old_len + count;
         if new_len > self.bytes.capacity() {
-            let capacity = more_room(self.bytes.capacity(), self.bytes_max);
+            let capacity = next_capacity(self.bytes.capacity(), self.bytes_max);
             self.bytes.reserve_exact(capacity.max(new_len) - old_len);
         }
         self.bytes.resize(new_len, 0);
@@ -171,7 +171,7 @@ impl Output {
     }
 
     /// Removes the last `count` bytes.
-    pub(crate) fn shrink/*>discard_last*/(&mut self, count: usize) {
+    pub(crate) fn discard_last(&mut self, count: usize) {
         self.bytes.truncate(self.bytes.len().saturating_sub(count));
     }
 
@@ -180,12 +180,12 @@ impl Output {
     }
 
     /// Returns the output from position `from` on.
-    pub(crate) fn written/*>written_since*/(&self, from: usize) -> &[u8] {
+    pub(crate) fn written_since(&self, from: usize) -> &[u8] {
         self.bytes.get(from..).unwrap_or_default()
     }
 
     /// Returns the output, without excessive spare capacity.
     pub(crate) fn finish(self) -> Vec<u8> {
-        fitted(self.bytes)
+        shrink_if_oversized(self.bytes)
     }
 }

@@ -1,6 +1,6 @@
 //! Reading and writing the integers of a batch. Every read is bounded by the bytes that remain.
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The maximum size of an encoded VARLONG: 64 bits at 7 bits per byte.
 pub(crate) const VARLONG_BYTES_MAX: usize = 10;
@@ -29,7 +29,7 @@ impl<'a> Cursor<'a> {
         let (head, rest) = self
             .rest
             .split_at_checked(count)
-            .ok_or(Error::new(Kind::Length, "a field is truncated"))?;
+            .ok_or(Error::new(ErrorKind::Length, "a field is truncated"))?;
         self.rest = rest;
         Ok(head)
     }
@@ -39,7 +39,7 @@ impl<'a> Cursor<'a> {
         let (head, rest) = self
             .rest
             .split_first_chunk::<N>()
-            .ok_or(Error::new(Kind::Length, "a field is truncated"))?;
+            .ok_or(Error::new(ErrorKind::Length, "a field is truncated"))?;
         self.rest = rest;
         Ok(*head)
     }
@@ -76,14 +76,17 @@ impl<'a> Cursor<'a> {
                 return Ok(unzigzag(value));
             }
         }
-        Err(Error::new(Kind::Length, "a variable integer is too long"))
+        Err(Error::new(
+            ErrorKind::Length,
+            "a variable integer is too long",
+        ))
     }
 
     /// Reads a zigzag variable-length integer of 32 bits (Kafka's VARINT).
     #[inline]
     pub(crate) fn varint(&mut self) -> Result<i32, Error> {
         i32::try_from(self.varlong()?)
-            .map_err(|_| Error::new(Kind::Length, "a variable integer is too large"))
+            .map_err(|_| Error::new(ErrorKind::Length, "a variable integer is too large"))
     }
 
     /// Reads bytes with a varint length prefix. The length -1 means null, and a lower one is an
@@ -94,7 +97,7 @@ impl<'a> Cursor<'a> {
             -1 => Ok(None),
             length => {
                 let count = usize::try_from(length)
-                    .map_err(|_| Error::new(Kind::Length, "a length is negative"))?;
+                    .map_err(|_| Error::new(ErrorKind::Length, "a length is negative"))?;
                 self.take(count).map(Some)
             }
         }
@@ -159,14 +162,14 @@ mod tests {
     #[test]
     fn bad_integers_are_refused() {
         let check = |bytes: &[u8]| Cursor::new(bytes).varlong().map_err(|e| e.kind);
-        assert_eq!(check(&[]), Err(Kind::Length));
-        assert_eq!(check(&[0x80; 3]), Err(Kind::Length));
-        assert_eq!(check(&[0xff; 11]), Err(Kind::Length));
+        assert_eq!(check(&[]), Err(ErrorKind::Length));
+        assert_eq!(check(&[0x80; 3]), Err(ErrorKind::Length));
+        assert_eq!(check(&[0xff; 11]), Err(ErrorKind::Length));
         let mut wide = Vec::new();
         put_varlong(&mut wide, 1 << 40);
         assert_eq!(
             Cursor::new(&wide).varint().map_err(|e| e.kind),
-            Err(Kind::Length)
+            Err(ErrorKind::Length)
         );
         assert!(
             Cursor::new(&[0x03]).nullable_bytes().is_err(),

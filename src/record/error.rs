@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The category of a batch error, on which callers branch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// The input is shorter than a header, or than the batch's length field declares.
     Truncated,
     /// The batch is not in format version 2.
@@ -31,7 +31,7 @@ pub enum Kind/*>ErrorKind*/ {
 /// The reason why a record batch is invalid, or can't be built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     /// A description of the problem for users.
     pub context: &'static str,
     /// The index in the batch of the first invalid record, if the error concerns a record.
@@ -39,7 +39,7 @@ pub struct Error {
 }
 
 impl Error {
-    pub fn new(kind: Kind, context: &'static str) -> Self {
+    pub fn new(kind: ErrorKind, context: &'static str) -> Self {
         Self {
             kind,
             context,
@@ -48,7 +48,7 @@ impl Error {
     }
 
     /// Attributes the error to the record with this index in the batch.
-    pub(crate) fn at/*>for_record*/(self, record: u32) -> Self {
+    pub(crate) fn for_record(self, record: u32) -> Self {
         Self {
             record: Some(record),
             ..self

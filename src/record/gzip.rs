@@ -10,20 +10,20 @@ use std::io::Write;
 use flate2::write::GzEncoder;
 use flate2::{Compression, Crc, Decompress, FlushDecompress, Status};
 
-use crate::codec::{Output, too_large};
+use crate::codec::{CappedOutput, too_large};
 use crate::cursor::Cursor;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The first two bytes of a gzip member.
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
-const DEFLATE/*>METHOD_DEFLATE*/: u8 = 8;
+const METHOD_DEFLATE: u8 = 8;
 const FLAG_HEADER_CHECKSUM: u8 = 1 << 1;
 const FLAG_EXTRA: u8 = 1 << 2;
 const FLAG_NAME: u8 = 1 << 3;
 const FLAG_COMMENT: u8 = 1 << 4;
 const FLAGS_RESERVED: u8 = 0b1110_0000;
 /// The size of the first chunk of output. Each later chunk doubles the output.
-const PIECE_BYTES_MIN/*>CHUNK_BYTES_MIN*/: usize = 4 << 10;
+const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 thread_local! {
     /// The thread's decompressor. It takes about 45 KiB, too much to allocate per batch.
@@ -41,18 +41,18 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
 
 /// Decompresses all gzip members to at most `bytes_max` bytes, and checks their CRCs and sizes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = Output::new(bytes_max);
+    let mut output = CappedOutput::new(bytes_max);
     let mut cursor = Cursor::new(bytes);
     loop {
-        header(&mut cursor)?;
+        skip_header(&mut cursor)?;
         let start = output.len();
         INFLATER.with_borrow_mut(|inflater| inflate(inflater, &mut cursor, &mut output))?;
         let mut crc = Crc::new();
-        crc.update(output.written(start));
-        let stored_crc = field(&mut cursor)?;
-        let stored_size = field(&mut cursor)?;
+        crc.update(output.written_since(start));
+        let stored_crc = read_array(&mut cursor)?;
+        let stored_size = read_array(&mut cursor)?;
         if stored_crc != crc.sum().to_le_bytes() || stored_size != crc.amount().to_le_bytes() {
-            return Err(unsound());
+            return Err(invalid_gzip());
         }
         if cursor.remaining() == 0 {
             return Ok(output.finish());
@@ -61,33 +61,35 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
 }
 
 /// Validates and skips the header of a gzip member.
-fn header/*>skip_header*/(cursor: &mut Cursor<'_>) -> Result<(), Error> {
+fn skip_header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
     let start = cursor.clone();
-    let [first, second, method, flags] = field(cursor)?;
-    if [first, second] != MAGIC || method != DEFLATE || flags & FLAGS_RESERVED != 0 {
-        return Err(unsound());
+    let [first, second, method, flags] = read_array(cursor)?;
+    if [first, second] != MAGIC || method != METHOD_DEFLATE || flags & FLAGS_RESERVED != 0 {
+        return Err(invalid_gzip());
     }
     // Skip the modification time (4 bytes), the extra flags and the operating system.
-    field::<6>(cursor)?;
+    read_array::<6>(cursor)?;
     if flags & FLAG_EXTRA != 0 {
-        let length = u16::from_le_bytes(field(cursor)?);
-        cursor.take(usize::from(length)).map_err(|_| unsound())?;
+        let length = u16::from_le_bytes(read_array(cursor)?);
+        cursor
+            .take(usize::from(length))
+            .map_err(|_| invalid_gzip())?;
     }
     // The name and the comment are NUL-terminated.
     for flag in [FLAG_NAME, FLAG_COMMENT] {
         if flags & flag != 0 {
-            let end = rest(cursor).iter().position(|byte| *byte == 0);
-            let length = end.ok_or_else(unsound)? + 1;
-            cursor.take(length).map_err(|_| unsound())?;
+            let end = unread(cursor).iter().position(|byte| *byte == 0);
+            let length = end.ok_or_else(invalid_gzip)? + 1;
+            cursor.take(length).map_err(|_| invalid_gzip())?;
         }
     }
     if flags & FLAG_HEADER_CHECKSUM != 0 {
         let length = start.remaining() - cursor.remaining();
         let mut crc = Crc::new();
-        crc.update(rest(&start).get(..length).unwrap_or_default());
+        crc.update(unread(&start).get(..length).unwrap_or_default());
         let [low, high, ..] = crc.sum().to_le_bytes();
-        if field(cursor)? != [low, high] {
-            return Err(unsound());
+        if read_array(cursor)? != [low, high] {
+            return Err(invalid_gzip());
         }
     }
     Ok(())
@@ -97,54 +99,54 @@ fn header/*>skip_header*/(cursor: &mut Cursor<'_>) -> Result<(), Error> {
 fn inflate(
     inflater: &mut Decompress,
     cursor: &mut Cursor<'_>,
-    output: &mut Output,
+    output: &mut CappedOutput,
 ) -> Result<(), Error> {
     inflater.reset(false);
     loop {
-        let chunk_bytes = output.len().max(PIECE_BYTES_MIN).min(output.room());
+        let chunk_bytes = output.len().max(CHUNK_BYTES_MIN).min(output.remaining());
         let read_before = inflater.total_in();
         let written_before = inflater.total_out();
         // At the limit, offer one spare byte: the stream must end without writing to it.
         let mut overflow = [0];
         let chunk = match chunk_bytes {
             0 => &mut overflow[..],
-            _ => output.extend(chunk_bytes)?.1,
+            _ => output.extend_zeroed(chunk_bytes)?.1,
         };
-        let status = inflater.decompress(rest(cursor), chunk, FlushDecompress::None);
-        let status = status.map_err(|_| unsound())?;
-        let read = difference(inflater.total_in(), read_before);
-        let written = difference(inflater.total_out(), written_before);
-        cursor.take(read).map_err(|_| unsound())?;
+        let status = inflater.decompress(unread(cursor), chunk, FlushDecompress::None);
+        let status = status.map_err(|_| invalid_gzip())?;
+        let read = bytes_between(inflater.total_in(), read_before);
+        let written = bytes_between(inflater.total_out(), written_before);
+        cursor.take(read).map_err(|_| invalid_gzip())?;
         if chunk_bytes == 0 && written > 0 {
             return Err(too_large());
         }
-        output.shrink(chunk_bytes - written);
+        output.discard_last(chunk_bytes - written);
         match status {
             Status::StreamEnd => return Ok(()),
             // No progress means that the input is truncated.
-            _ if read == 0 && written == 0 => return Err(unsound()),
+            _ if read == 0 && written == 0 => return Err(invalid_gzip()),
             _ => {}
         }
     }
 }
 
 /// Returns the number of bytes between two values of the decompressor's byte counter.
-fn difference/*>bytes_between*/(after: u64, before: u64) -> usize {
+fn bytes_between(after: u64, before: u64) -> usize {
     usize::try_from(after - before).expect("the count is at most the length of a slice")
 }
 
 /// Returns the cursor's remaining bytes without consuming them.
-fn rest/*>unread*/<'a>(cursor: &Cursor<'a>) -> &'a [u8] {
+fn unread<'a>(cursor: &Cursor<'a>) -> &'a [u8] {
     cursor.clone().take(cursor.remaining()).unwrap_or_default()
 }
 
 /// Consumes `N` bytes. Missing bytes are reported as invalid gzip.
-fn field/*>read_array*/<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
-    cursor.array().map_err(|_| unsound())
+fn read_array<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
+    cursor.array().map_err(|_| invalid_gzip())
 }
 
-fn unsound/*>invalid_gzip*/() -> Error {
-    Error::new(Kind::Codec, "the records are not valid gzip")
+fn invalid_gzip() -> Error {
+    Error::new(ErrorKind::Codec, "the records are not valid gzip")
 }
 
 #[cfg(test)]
@@ -191,7 +193,7 @@ mod tests {
         let bytes = [member(0, b"", b"one"), member(FLAG_NAME, b"x\0", b"two")].concat();
         assert_eq!(decompress(&bytes, 6), Ok(b"onetwo".to_vec()));
         let refused = decompress(&bytes, 5).map_err(|error| error.kind);
-        assert_eq!(refused, Err(Kind::TooLarge));
+        assert_eq!(refused, Err(ErrorKind::TooLarge));
         let garbage = [&bytes[..], b"?"].concat();
         assert!(decompress(&garbage, 100).is_err());
     }

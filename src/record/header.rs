@@ -3,37 +3,40 @@
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::cursor::Cursor;
-use crate::{Codec, Error, Kind};
+use crate::{Codec, Error, ErrorKind};
 
 // The byte positions of the header fields that are accessed in place. The crate's documentation
 // has the full layout.
-pub(crate) const LENGTH_AT/*>LENGTH_POSITION*/: usize = 8;
-pub(crate) const EPOCH_AT/*>LEADER_EPOCH_POSITION*/: usize = 12;
-pub(crate) const MAGIC_AT/*>MAGIC_POSITION*/: usize = 16;
-pub(crate) const CRC_AT/*>CRC_POSITION*/: usize = 17;
-pub(crate) const ATTRIBUTES_AT/*>ATTRIBUTES_POSITION*/: usize = 21;
-pub(crate) const BASE_TIMESTAMP_AT/*>BASE_TIMESTAMP_POSITION*/: usize = 27;
-pub(crate) const MAX_TIMESTAMP_AT/*>MAX_TIMESTAMP_POSITION*/: usize = 35;
-pub(crate) const PRODUCER_AT/*>PRODUCER_ID_POSITION*/: usize = 43;
+pub(crate) const LENGTH_POSITION: usize = 8;
+pub(crate) const LEADER_EPOCH_POSITION: usize = 12;
+pub(crate) const MAGIC_POSITION: usize = 16;
+pub(crate) const CRC_POSITION: usize = 17;
+pub(crate) const ATTRIBUTES_POSITION: usize = 21;
+pub(crate) const BASE_TIMESTAMP_POSITION: usize = 27;
+pub(crate) const MAX_TIMESTAMP_POSITION: usize = 35;
+pub(crate) const PRODUCER_ID_POSITION: usize = 43;
 pub(crate) const PRODUCER_EPOCH_POSITION: usize = 51;
 pub(crate) const BASE_SEQUENCE_POSITION: usize = 53;
-pub(crate) const RECORD_COUNT_AT/*>RECORD_COUNT_POSITION*/: usize = 57;
+pub(crate) const RECORD_COUNT_POSITION: usize = 57;
 
 /// The magic byte of the only batch format that is supported.
 pub(crate) const MAGIC_V2: i8 = 2;
 
 /// The bytes that a batch's length field does not count: the base offset and the field itself.
-pub(crate) const UNCOUNTED_BYTES/*>LOG_OVERHEAD_BYTES*/: usize = 12;
+pub(crate) const LOG_OVERHEAD_BYTES: usize = 12;
 
-const _: () = assert!(ATTRIBUTES_AT == CRC_AT + 4 && CRC_AT == MAGIC_AT + 1);
-const _: () = assert!(EPOCH_AT == UNCOUNTED_BYTES && MAGIC_AT == EPOCH_AT + 4);
+const _: () =
+    assert!(ATTRIBUTES_POSITION == CRC_POSITION + 4 && CRC_POSITION == MAGIC_POSITION + 1);
+const _: () = assert!(
+    LEADER_EPOCH_POSITION == LOG_OVERHEAD_BYTES && MAGIC_POSITION == LEADER_EPOCH_POSITION + 4
+);
 
 /// The attribute bits of a batch header: 0 to 2 codec, 3 append time, 4 transactional, 5 control, 6
 /// delete horizon.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Attributes/*>BatchAttributes*/(pub i16);
+pub struct BatchAttributes(pub i16);
 
-impl Attributes {
+impl BatchAttributes {
     pub(crate) const CODEC_MASK: i16 = 0x07;
     pub(crate) const APPEND_TIME: i16 = 0x08;
     pub(crate) const TRANSACTIONAL: i16 = 0x10;
@@ -43,10 +46,12 @@ impl Attributes {
     /// Returns the codec with which the records are compressed.
     ///
     /// # Errors
-    /// [`Kind::Codec`] for the numbers 5 to 7, which Kafka has not assigned.
+    /// [`ErrorKind::Codec`] for the numbers 5 to 7, which Kafka has not assigned.
     pub fn codec(self) -> Result<Codec, Error> {
-        Codec::from_bits(self.0 & Self::CODEC_MASK)
-            .ok_or(Error::new(Kind::Codec, "the batch names an unknown codec"))
+        Codec::from_bits(self.0 & Self::CODEC_MASK).ok_or(Error::new(
+            ErrorKind::Codec,
+            "the batch names an unknown codec",
+        ))
     }
 
     /// Returns whether the timestamp type is LogAppendTime. All records then have the batch's
@@ -67,7 +72,7 @@ impl Attributes {
 }
 
 /// The parsed header of a record batch. Parsing checks neither the CRC nor the records: see
-/// [`crate::verify`].
+/// [`crate::verify_batch`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     pub base_offset: Offset,
@@ -78,7 +83,7 @@ pub struct BatchHeader {
     pub magic: i8,
     /// The CRC32C of the batch from its attributes on.
     pub crc: u32,
-    pub attributes: Attributes,
+    pub attributes: BatchAttributes,
     /// The last offset minus the base offset, 0 or above.
     pub last_offset_delta: i32,
     pub base_timestamp: TimestampMs,
@@ -104,7 +109,7 @@ impl BatchHeader {
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         if bytes.len() < Self::BYTES {
             return Err(Error::new(
-                Kind::Truncated,
+                ErrorKind::Truncated,
                 "the batch is shorter than its header",
             ));
         }
@@ -115,17 +120,17 @@ impl BatchHeader {
         let magic = i8::from_be_bytes(cursor.array()?);
         if magic != MAGIC_V2 {
             return Err(Error::new(
-                Kind::Magic,
+                ErrorKind::Magic,
                 "the batch is not of format version 2",
             ));
         }
         let header = Self {
             base_offset: Offset(base_offset),
-            batch_bytes: batch_bytes(length)?,
+            batch_bytes: batch_bytes_from_length(length)?,
             leader_epoch: LeaderEpoch(leader_epoch),
             magic,
             crc: u32::from_be_bytes(cursor.array()?),
-            attributes: Attributes(i16::from_be_bytes(cursor.array()?)),
+            attributes: BatchAttributes(i16::from_be_bytes(cursor.array()?)),
             last_offset_delta: i32::from_be_bytes(cursor.array()?),
             base_timestamp: TimestampMs(i64::from_be_bytes(cursor.array()?)),
             max_timestamp: TimestampMs(i64::from_be_bytes(cursor.array()?)),
@@ -141,17 +146,20 @@ impl BatchHeader {
     /// Checks that the record count fits the offset range, and that the offsets don't overflow.
     fn check_counts(&self) -> Result<(), Error> {
         if self.last_offset_delta < 0 || self.record_count < 0 {
-            return Err(Error::new(Kind::Count, "a count of the batch is negative"));
+            return Err(Error::new(
+                ErrorKind::Count,
+                "a count of the batch is negative",
+            ));
         }
         if i64::from(self.record_count) > i64::from(self.last_offset_delta) + 1 {
             return Err(Error::new(
-                Kind::Count,
+                ErrorKind::Count,
                 "the batch has more records than offsets",
             ));
         }
         let offset_count = i64::from(self.last_offset_delta) + 1;
         if self.base_offset.0.checked_add(offset_count).is_none() {
-            return Err(Error::new(Kind::Count, "the batch's offsets overflow"));
+            return Err(Error::new(ErrorKind::Count, "the batch's offsets overflow"));
         }
         Ok(())
     }
@@ -159,18 +167,18 @@ impl BatchHeader {
     /// Returns the time from which the batch's tombstones or its marker may be deleted. Compaction
     /// stores it instead of the base timestamp (KIP-534).
     pub fn delete_horizon(&self) -> Option<TimestampMs> {
-        let is_set = self.attributes.0 & Attributes::DELETE_HORIZON != 0;
+        let is_set = self.attributes.0 & BatchAttributes::DELETE_HORIZON != 0;
         is_set.then_some(self.base_timestamp)
     }
 
     /// Returns whether the batch has neither records nor a producer, and only occupies offsets.
-    /// Both [`crate::filler`] and Kafka's cleaner create such batches.
+    /// Both [`crate::filler_batch`] and Kafka's cleaner create such batches.
     pub fn is_filler(&self) -> bool {
         self.record_count == 0 && self.producer_id == ProducerId::NONE
     }
 
     /// Returns the timestamp of a record with this timestamp delta.
-    pub(crate) fn time_of/*>record_timestamp*/(&self, delta: i64) -> Result<TimestampMs, Error> {
+    pub(crate) fn record_timestamp(&self, delta: i64) -> Result<TimestampMs, Error> {
         if self.attributes.is_append_time() {
             return Ok(self.max_timestamp);
         }
@@ -179,7 +187,7 @@ impl BatchHeader {
             .checked_add(delta)
             .map(TimestampMs)
             .ok_or(Error::new(
-                Kind::Timestamp,
+                ErrorKind::Timestamp,
                 "a record's timestamp overflows",
             ))
     }
@@ -208,13 +216,13 @@ impl BatchHeader {
 
 /// Converts a length field to the size of the entire batch, which must be at least that of a
 /// header.
-fn batch_bytes/*>batch_bytes_from_length*/(length: i32) -> Result<u32, Error> {
-    let total = i64::from(length) + UNCOUNTED_BYTES as i64;
+fn batch_bytes_from_length(length: i32) -> Result<u32, Error> {
+    let total = i64::from(length) + LOG_OVERHEAD_BYTES as i64;
     u32::try_from(total)
         .ok()
         .filter(|total| *total as usize >= BatchHeader::BYTES)
         .ok_or(Error::new(
-            Kind::Length,
+            ErrorKind::Length,
             "the batch's length is too small for its header",
         ))
 }

@@ -2,15 +2,15 @@
 
 use corelog_base::{Offset, TimestampMs};
 
-use crate::records::section_of;
-use crate::{BatchHeader, Error, Kind, RecordIter};
+use crate::records::decompress_section;
+use crate::{BatchHeader, Error, ErrorKind, RecordIter};
 
 /// Returns the offset and timestamp of the first record whose timestamp is at least `timestamp`, or
 /// `None` if all are earlier. `batch` is one complete batch.
 ///
 /// # Errors
 /// If the batch is malformed, or decompresses to more than the limit.
-pub fn first_at_or_after/*>first_record_at_or_after*/(
+pub fn first_record_at_or_after(
     batch: &[u8],
     timestamp: TimestampMs,
     decompressed_bytes_max: usize,
@@ -19,7 +19,7 @@ pub fn first_at_or_after/*>first_record_at_or_after*/(
     if header.max_timestamp < timestamp {
         return Ok(None);
     }
-    let section = section_of(&header, batch, decompressed_bytes_max)?;
+    let section = decompress_section(&header, batch, decompressed_bytes_max)?;
     for record in RecordIter::new(&header, &section) {
         let record = record?;
         if record.timestamp >= timestamp {
@@ -38,7 +38,7 @@ pub fn max_timestamp_record(
     decompressed_bytes_max: usize,
 ) -> Result<(Offset, TimestampMs), Error> {
     let header = BatchHeader::parse(batch)?;
-    let section = section_of(&header, batch, decompressed_bytes_max)?;
+    let section = decompress_section(&header, batch, decompressed_bytes_max)?;
     let mut highest: Option<(Offset, TimestampMs)> = None;
     for record in RecordIter::new(&header, &section) {
         let record = record?;
@@ -46,5 +46,5 @@ pub fn max_timestamp_record(
             highest = Some((record.offset, record.timestamp));
         }
     }
-    highest.ok_or(Error::new(Kind::Count, "the batch has no records"))
+    highest.ok_or(Error::new(ErrorKind::Count, "the batch has no records"))
 }

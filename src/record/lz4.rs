@@ -11,20 +11,20 @@ use lz4_flex::block::{
 };
 use twox_hash::XxHash32;
 
-use crate::codec::{Output, too_large};
+use crate::codec::{CappedOutput, too_large};
 use crate::cursor::Cursor;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The first four bytes of an lz4 frame.
 const MAGIC: u32 = 0x184D_2204;
 /// The magic number of a skippable frame, whose lowest 4 bits may have any value.
-const SKIPPABLE/*>SKIPPABLE_MAGIC*/: u32 = 0x184D_2A50;
+const SKIPPABLE_MAGIC: u32 = 0x184D_2A50;
 /// The uncompressed size of the blocks that the encoder writes.
 const BLOCK_BYTES: usize = 64 << 10;
 /// The bit in a block's length that marks the block as uncompressed.
-const STORED/*>UNCOMPRESSED_BIT*/: u32 = 1 << 31;
+const UNCOMPRESSED_BIT: u32 = 1 << 31;
 /// The highest ratio that lz4 can reach: one length byte stands for at most 255 bytes of a match.
-const RATIO_MAX/*>COMPRESSION_RATIO_MAX*/: usize = 255;
+const COMPRESSION_RATIO_MAX: usize = 255;
 /// The block length of 0 that ends a frame.
 const END_MARK: [u8; 4] = [0; 4];
 /// The maximum distance at which a linked block may refer to earlier output.
@@ -56,7 +56,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
         let (length, data) = if count < chunk.len() {
             (block_length(count), &block[..count])
         } else {
-            (block_length(chunk.len()) | STORED, chunk)
+            (block_length(chunk.len()) | UNCOMPRESSED_BIT, chunk)
         };
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(data);
@@ -78,17 +78,17 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
 
 /// Decompresses one or more frames to at most `bytes_max` bytes. Skippable frames are ignored.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = Output::new(bytes_max);
+    let mut output = CappedOutput::new(bytes_max);
     let mut cursor = Cursor::new(bytes);
     loop {
-        let magic = u32::from_le_bytes(field(&mut cursor)?);
+        let magic = u32::from_le_bytes(read_array(&mut cursor)?);
         if magic == MAGIC {
-            frame(&mut cursor, &mut output)?;
-        } else if magic & !0xf == SKIPPABLE {
-            let length = u32::from_le_bytes(field(&mut cursor)?);
-            take(&mut cursor, length)?;
+            decompress_frame(&mut cursor, &mut output)?;
+        } else if magic & !0xf == SKIPPABLE_MAGIC {
+            let length = u32::from_le_bytes(read_array(&mut cursor)?);
+            read_slice(&mut cursor, length)?;
         } else {
-            return Err(unsound());
+            return Err(invalid_lz4());
         }
         if cursor.remaining() == 0 {
             return Ok(output.finish());
@@ -97,43 +97,43 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
 }
 
 /// Decompresses one frame whose magic number has been read, and verifies its checksums and size.
-fn frame/*>decompress_frame*/(cursor: &mut Cursor<'_>, output: &mut Output) -> Result<(), Error> {
-    let frame = Frame::read(cursor, output.room())?;
+fn decompress_frame(cursor: &mut Cursor<'_>, output: &mut CappedOutput) -> Result<(), Error> {
+    let frame = FrameDescriptor::read(cursor, output.remaining())?;
     let start = output.len();
     loop {
-        let length = u32::from_le_bytes(field(cursor)?);
+        let length = u32::from_le_bytes(read_array(cursor)?);
         if length == 0 {
             break;
         }
-        let data = take(cursor, length & !STORED)?;
+        let data = read_slice(cursor, length & !UNCOMPRESSED_BIT)?;
         if data.len() > frame.block_bytes_max {
-            return Err(unsound());
+            return Err(invalid_lz4());
         }
-        if frame.has(FLAG_BLOCK_CHECKSUM) {
-            check(data, field(cursor)?)?;
+        if frame.has_flag(FLAG_BLOCK_CHECKSUM) {
+            verify_checksum(data, read_array(cursor)?)?;
         }
-        if length & STORED != 0 {
-            output.extend(data.len())?.1.copy_from_slice(data);
+        if length & UNCOMPRESSED_BIT != 0 {
+            output.extend_zeroed(data.len())?.1.copy_from_slice(data);
         } else {
-            let history_from = if frame.has(FLAG_INDEPENDENT) {
+            let history_from = if frame.has_flag(FLAG_INDEPENDENT) {
                 output.len()
             } else {
                 start.max(output.len().saturating_sub(WINDOW_BYTES))
             };
-            block(data, frame.block_bytes_max, history_from, output)?;
+            decompress_block(data, frame.block_bytes_max, history_from, output)?;
         }
     }
-    if frame.has(FLAG_CONTENT_CHECKSUM) {
-        check(output.written(start), field(cursor)?)?;
+    if frame.has_flag(FLAG_CONTENT_CHECKSUM) {
+        verify_checksum(output.written_since(start), read_array(cursor)?)?;
     }
     match frame.content_bytes {
-        Some(declared) if declared != output.len() - start => Err(unsound()),
+        Some(declared) if declared != output.len() - start => Err(invalid_lz4()),
         _ => Ok(()),
     }
 }
 
 /// The options at the start of an lz4 frame.
-struct Frame/*>FrameDescriptor*/ {
+struct FrameDescriptor {
     flags: u8,
     /// The maximum uncompressed size of a block.
     block_bytes_max: usize,
@@ -141,24 +141,24 @@ struct Frame/*>FrameDescriptor*/ {
     content_bytes: Option<usize>,
 }
 
-impl Frame {
+impl FrameDescriptor {
     /// Parses and verifies a descriptor. Fails if it declares more than `bytes_max` bytes of
     /// content.
     fn read(cursor: &mut Cursor<'_>, bytes_max: usize) -> Result<Self, Error> {
         let mut start = cursor.clone();
-        let [flags, descriptor] = field(cursor)?;
+        let [flags, descriptor] = read_array(cursor)?;
         let reserved = flags & (FLAG_RESERVED | FLAG_DICTIONARY);
         if flags & FLAG_VERSION_MASK != FLAG_VERSION_1 || reserved != 0 {
-            return Err(unsound());
+            return Err(invalid_lz4());
         }
         let block_bytes_max = match descriptor >> 4 {
             // The codes 4 to 7 mean 64 KiB, 256 KiB, 1 MiB and 4 MiB.
             size @ 4..=7 if descriptor & 0xf == 0 => 1 << (8 + 2 * u32::from(size)),
-            _ => return Err(unsound()),
+            _ => return Err(invalid_lz4()),
         };
         let mut content_bytes = None;
         if flags & FLAG_CONTENT_SIZE != 0 {
-            let declared = u64::from_le_bytes(field(cursor)?);
+            let declared = u64::from_le_bytes(read_array(cursor)?);
             let declared = usize::try_from(declared).map_err(|_| too_large())?;
             if declared > bytes_max {
                 return Err(too_large());
@@ -167,9 +167,9 @@ impl Frame {
         }
         let descriptor = start
             .take(start.remaining() - cursor.remaining())
-            .map_err(|_| unsound())?;
-        if [header_checksum(descriptor)] != field(cursor)? {
-            return Err(unsound());
+            .map_err(|_| invalid_lz4())?;
+        if [header_checksum(descriptor)] != read_array(cursor)? {
+            return Err(invalid_lz4());
         }
         Ok(Self {
             flags,
@@ -178,22 +178,22 @@ impl Frame {
         })
     }
 
-    fn has/*>has_flag*/(&self, flag: u8) -> bool {
+    fn has_flag(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 }
 
 /// Decompresses one block, which may refer to the output from position `history_from` on.
-fn block/*>decompress_block*/(
+fn decompress_block(
     data: &[u8],
     block_bytes_max: usize,
     history_from: usize,
-    output: &mut Output,
+    output: &mut CappedOutput,
 ) -> Result<(), Error> {
     // Bound the buffer by the input's size too, so that a tiny block can't allocate megabytes.
-    let bound = block_bytes_max.min(data.len().saturating_mul(RATIO_MAX));
-    let capacity = bound.min(output.room());
-    let (before, new) = output.extend(capacity)?;
+    let bound = block_bytes_max.min(data.len().saturating_mul(COMPRESSION_RATIO_MAX));
+    let capacity = bound.min(output.remaining());
+    let (before, new) = output.extend_zeroed(capacity)?;
     let history = before.get(history_from..).unwrap_or_default();
     let decoded = if history.is_empty() {
         decompress_into(data, new)
@@ -202,35 +202,35 @@ fn block/*>decompress_block*/(
     };
     match decoded {
         Ok(count) => {
-            output.shrink(capacity - count);
+            output.discard_last(capacity - count);
             Ok(())
         }
         // If the output limit was the tighter bound, the block may be valid but too large.
         Err(_) if capacity < bound => Err(too_large()),
-        Err(_) => Err(unsound()),
+        Err(_) => Err(invalid_lz4()),
     }
 }
 
 /// Consumes `N` bytes. Missing bytes are reported as invalid lz4.
-fn field/*>read_array*/<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
-    cursor.array().map_err(|_| unsound())
+fn read_array<const N: usize>(cursor: &mut Cursor<'_>) -> Result<[u8; N], Error> {
+    cursor.array().map_err(|_| invalid_lz4())
 }
 
 /// Consumes `length` bytes. Missing bytes are reported as invalid lz4.
-fn take/*>read_slice*/<'a>(cursor: &mut Cursor<'a>, length: u32) -> Result<&'a [u8], Error> {
-    let count = usize::try_from(length).map_err(|_| unsound())?;
-    cursor.take(count).map_err(|_| unsound())
+fn read_slice<'a>(cursor: &mut Cursor<'a>, length: u32) -> Result<&'a [u8], Error> {
+    let count = usize::try_from(length).map_err(|_| invalid_lz4())?;
+    cursor.take(count).map_err(|_| invalid_lz4())
 }
 
 /// Checks that `checksum` is the xxHash32 of `bytes`.
-fn check/*>verify_checksum*/(bytes: &[u8], checksum: [u8; 4]) -> Result<(), Error> {
+fn verify_checksum(bytes: &[u8], checksum: [u8; 4]) -> Result<(), Error> {
     if XxHash32::oneshot(0, bytes) == u32::from_le_bytes(checksum) {
         Ok(())
     } else {
-        Err(unsound())
+        Err(invalid_lz4())
     }
 }
 
-fn unsound/*>invalid_lz4*/() -> Error {
-    Error::new(Kind::Codec, "the records are not valid lz4 frames")
+fn invalid_lz4() -> Error {
+    Error::new(ErrorKind::Codec, "the records are not valid lz4 frames")
 }

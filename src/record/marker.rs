@@ -6,7 +6,7 @@
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::{BatchBuilder, BatchHeader, Codec, Error, Kind, ProducerState, records};
+use crate::{BatchBuilder, BatchHeader, BatchProducer, Codec, Error, ErrorKind, read_records};
 
 /// The decompression limit for a marker's batch, which holds one record of a few bytes.
 const MARKER_BYTES_MAX: usize = 4 << 10;
@@ -27,7 +27,7 @@ pub struct EndMarker {
 
 impl EndMarker {
     /// Encodes the marker as a control batch of the given producer.
-    pub fn batch/*>to_batch*/(self, id: ProducerId, epoch: ProducerEpoch, now: TimestampMs) -> BytesMut {
+    pub fn to_batch(self, id: ProducerId, epoch: ProducerEpoch, now: TimestampMs) -> BytesMut {
         // The key and the value each begin with two bytes for the version, 0.
         let mut key = [0; 4];
         let kind = if self.committed { COMMIT } else { ABORT };
@@ -35,7 +35,7 @@ impl EndMarker {
         let mut value = [0; 6];
         value[2..].copy_from_slice(&self.coordinator_epoch.to_be_bytes());
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.transactional().control().producer(ProducerState {
+        builder.transactional().control().producer(BatchProducer {
             id,
             epoch,
             base_sequence: -1,
@@ -54,8 +54,8 @@ impl EndMarker {
         if !header.attributes.is_control() || header.record_count == 0 {
             return Ok(None);
         }
-        let truncated = Error::new(Kind::Truncated, "a control record is too short");
-        let records = records(batch, MARKER_BYTES_MAX)?;
+        let truncated = Error::new(ErrorKind::Truncated, "a control record is too short");
+        let records = read_records(batch, MARKER_BYTES_MAX)?;
         let record = records.iter().next().ok_or(truncated)??;
         let kind = record.key.and_then(|key| key.get(2..4)).ok_or(truncated)?;
         let committed = match i16::from_be_bytes(kind.try_into().map_err(|_| truncated)?) {
@@ -86,7 +86,7 @@ mod tests {
                 committed,
                 coordinator_epoch,
             };
-            let batch = marker.batch(ProducerId(9), ProducerEpoch(3), TimestampMs(5));
+            let batch = marker.to_batch(ProducerId(9), ProducerEpoch(3), TimestampMs(5));
             let header = BatchHeader::parse(&batch).unwrap();
             assert!(header.attributes.is_control() && header.attributes.is_transactional());
             assert_eq!(

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use corelog_base::{Offset, TimestampMs};
 
-use crate::{BatchHeader, Error, RecordIter, section};
+use crate::{BatchHeader, Error, RecordIter, records_section};
 
 /// A record whose key, value and headers are reference-counted slices of its batch, or of the
 /// decompressed records.
@@ -22,20 +22,20 @@ pub struct OwnedRecord {
 /// checked.
 ///
 /// # Errors
-/// The same as for [`section`].
-pub fn owned_section/*>owned_records_section*/(batch: &Bytes, decompressed_bytes_max: usize) -> Result<Bytes, Error> {
-    Ok(match section(batch, decompressed_bytes_max)? {
+/// The same as for [`records_section`].
+pub fn owned_records_section(batch: &Bytes, decompressed_bytes_max: usize) -> Result<Bytes, Error> {
+    Ok(match records_section(batch, decompressed_bytes_max)? {
         Cow::Borrowed(part) => batch.slice_ref(part),
         Cow::Owned(bytes) => Bytes::from(bytes),
     })
 }
 
 /// Iterates over a batch's records from the offset `from` on. `section` is the result of
-/// [`owned_section`].
+/// [`owned_records_section`].
 ///
 /// # Errors
 /// Yields an error for the first malformed record, and then ends.
-pub fn read_owned/*>owned_records*/(
+pub fn owned_records(
     header: &BatchHeader,
     section: &Bytes,
     from: Offset,

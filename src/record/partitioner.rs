@@ -40,9 +40,9 @@ fn murmur2(data: &[u8]) -> u32 {
 /// Chooses partitions for records without a key. It stays with one partition for a while, so that
 /// batches fill (KIP-794).
 #[derive(Debug)]
-pub struct Sticky/*>StickyPartitioner*/ {
+pub struct StickyPartitioner {
     random: Random,
-    current/*>current_partition*/: i32,
+    current_partition: i32,
     /// The bytes that may still go to the current partition before a new one is chosen.
     bytes_left: usize,
 }
@@ -50,28 +50,31 @@ pub struct Sticky/*>StickyPartitioner*/ {
 /// The bytes that go to one partition before the next is chosen: Java's default `batch.size`.
 const STICKY_BYTES: usize = 16 << 10;
 
-impl Sticky {
+impl StickyPartitioner {
     pub fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
-            current: 0,
+            current_partition: 0,
             bytes_left: 0,
         }
     }
 
     /// Returns the partition for the next record. `partition_count` must be positive.
-    pub fn next/*>next_partition*/(&mut self, record_bytes: usize, partition_count: i32) -> PartitionIndex {
-        if self.bytes_left == 0 || self.current >= partition_count {
-            let drawn = self.random.below(u64::from(partition_count.unsigned_abs().max(1)));
-            self.current = i32::try_from(drawn).expect("the index is below the partition count");
+    pub fn next_partition(&mut self, record_bytes: usize, partition_count: i32) -> PartitionIndex {
+        if self.bytes_left == 0 || self.current_partition >= partition_count {
+            let drawn = self
+                .random
+                .below(u64::from(partition_count.unsigned_abs().max(1)));
+            self.current_partition =
+                i32::try_from(drawn).expect("the index is below the partition count");
             self.bytes_left = STICKY_BYTES;
         }
         self.bytes_left = self.bytes_left.saturating_sub(record_bytes);
-        PartitionIndex(self.current)
+        PartitionIndex(self.current_partition)
     }
 
     /// Makes the next record choose a random partition again.
-    pub fn leave/*>reset*/(&mut self) {
+    pub fn reset(&mut self) {
         self.bytes_left = 0;
     }
 }
@@ -103,11 +106,11 @@ mod tests {
 
     #[test]
     fn sticky_moves_on_after_its_bytes() {
-        let mut sticky = Sticky::new(1);
-        let first = sticky.next(100, 1000);
-        assert_eq!(sticky.next(STICKY_BYTES - 200, 1000), first);
-        sticky.next(200, 1000);
-        let moved = (0..3).map(|_| sticky.next(STICKY_BYTES, 1000));
+        let mut sticky = StickyPartitioner::new(1);
+        let first = sticky.next_partition(100, 1000);
+        assert_eq!(sticky.next_partition(STICKY_BYTES - 200, 1000), first);
+        sticky.next_partition(200, 1000);
+        let moved = (0..3).map(|_| sticky.next_partition(STICKY_BYTES, 1000));
         assert!(moved.into_iter().any(|partition| partition != first));
     }
 }

@@ -2,16 +2,17 @@
 
 use bytes::BytesMut;
 
-use crate::header::{ATTRIBUTES_AT, Attributes};
-use crate::records::section_of;
-use crate::stamp::{get, put};
-use crate::{BatchHeader, Codec, Error, Kind, builder, compress};
+use crate::header::{ATTRIBUTES_POSITION, BatchAttributes};
+use crate::records::decompress_section;
+use crate::stamp::{get_header_i16, put_header_field};
+use crate::{BatchHeader, Codec, Error, ErrorKind, builder, compress};
 
 /// Returns the batch with its records compressed by `codec`. Of the other header fields, only the
 /// length and the CRC change. A batch that already has this codec is copied unchanged.
 ///
 /// # Errors
-/// The same as for [`crate::section`], and `TooLarge` if the resulting records exceed 1 GiB.
+/// The same as for [`crate::records_section`], and `TooLarge` if the resulting records exceed 1
+/// GiB.
 pub fn recompress(
     batch: &[u8],
     codec: Codec,
@@ -20,11 +21,11 @@ pub fn recompress(
     let header = BatchHeader::parse(batch)?;
     let original = batch
         .get(..header.batch_bytes as usize)
-        .ok_or(Error::new(Kind::Truncated, "the batch is truncated"))?;
+        .ok_or(Error::new(ErrorKind::Truncated, "the batch is truncated"))?;
     if header.attributes.codec()? == codec {
         return Ok(BytesMut::from(original));
     }
-    let section = section_of(&header, original, decompressed_bytes_max)?;
+    let section = decompress_section(&header, original, decompressed_bytes_max)?;
     let compressed = match codec {
         // Avoid a copy: the decompressed records may be a thousand times the size of the input.
         Codec::None => section,
@@ -32,15 +33,16 @@ pub fn recompress(
     };
     if compressed.len() > builder::RECORDS_BYTES_MAX {
         return Err(Error::new(
-            Kind::TooLarge,
+            ErrorKind::TooLarge,
             "the batch's records would exceed 1 GiB",
         ));
     }
     let mut out = BytesMut::with_capacity(BatchHeader::BYTES + compressed.len());
     out.extend_from_slice(original.get(..BatchHeader::BYTES).unwrap_or_default());
     out.extend_from_slice(&compressed);
-    let attributes = get(&out, ATTRIBUTES_AT) & !Attributes::CODEC_MASK | codec as i16;
-    put(&mut out, ATTRIBUTES_AT, attributes.to_be_bytes());
-    builder::seal(&mut out);
+    let attributes =
+        get_header_i16(&out, ATTRIBUTES_POSITION) & !BatchAttributes::CODEC_MASK | codec as i16;
+    put_header_field(&mut out, ATTRIBUTES_POSITION, attributes.to_be_bytes());
+    builder::stamp_length_and_crc(&mut out);
     Ok(out)
 }

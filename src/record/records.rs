@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::{BatchHeader, Codec, Error, Kind, RecordIter, decompress_capped};
+use crate::{BatchHeader, Codec, Error, ErrorKind, RecordIter, decompress_capped};
 
 /// Returns the uncompressed bytes of a batch's records. They are borrowed if the batch is not
 /// compressed.
@@ -12,13 +12,17 @@ use crate::{BatchHeader, Codec, Error, Kind, RecordIter, decompress_capped};
 /// # Errors
 /// The same as for [`BatchHeader::parse`] and [`decompress_capped`], and `Truncated` if the batch
 /// is incomplete.
-pub fn section/*>records_section*/(batch: &[u8], decompressed_bytes_max: usize) -> Result<Cow<'_, [u8]>, Error> {
+pub fn records_section(
+    batch: &[u8],
+    decompressed_bytes_max: usize,
+) -> Result<Cow<'_, [u8]>, Error> {
     let header = BatchHeader::parse(batch)?;
-    section_of(&header, batch, decompressed_bytes_max)
+    decompress_section(&header, batch, decompressed_bytes_max)
 }
 
-/// Returns the uncompressed records, like [`section`], of a batch whose header is already parsed.
-pub(crate) fn section_of/*>decompress_section*/<'a>(
+/// Returns the uncompressed records, like [`records_section`], of a batch whose header is already
+/// parsed.
+pub(crate) fn decompress_section<'a>(
     header: &BatchHeader,
     batch: &'a [u8],
     decompressed_bytes_max: usize,
@@ -36,13 +40,13 @@ pub(crate) fn section_of/*>decompress_section*/<'a>(
 pub(crate) fn raw_section<'a>(header: &BatchHeader, batch: &'a [u8]) -> Result<&'a [u8], Error> {
     batch
         .get(BatchHeader::BYTES..header.batch_bytes as usize)
-        .ok_or(Error::new(Kind::Truncated, "the batch is truncated"))
+        .ok_or(Error::new(ErrorKind::Truncated, "the batch is truncated"))
 }
 
 /// The header and the uncompressed records of one batch. It owns the records only if they had to be
 /// decompressed.
 #[derive(Debug)]
-pub struct Records/*>BatchRecords*/<'a> {
+pub struct BatchRecords<'a> {
     header: BatchHeader,
     /// The encoded records, uncompressed.
     section: Cow<'a, [u8]>,
@@ -52,14 +56,17 @@ pub struct Records/*>BatchRecords*/<'a> {
 /// only during iteration.
 ///
 /// # Errors
-/// The same as for [`section`].
-pub fn records/*>read_records*/(batch: &[u8], decompressed_bytes_max: usize) -> Result<Records<'_>, Error> {
+/// The same as for [`records_section`].
+pub fn read_records(
+    batch: &[u8],
+    decompressed_bytes_max: usize,
+) -> Result<BatchRecords<'_>, Error> {
     let header = BatchHeader::parse(batch)?;
-    let section = section_of(&header, batch, decompressed_bytes_max)?;
-    Ok(Records { header, section })
+    let section = decompress_section(&header, batch, decompressed_bytes_max)?;
+    Ok(BatchRecords { header, section })
 }
 
-impl Records<'_> {
+impl BatchRecords<'_> {
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
@@ -69,7 +76,7 @@ impl Records<'_> {
     }
 }
 
-impl<'a> IntoIterator for &'a Records<'_> {
+impl<'a> IntoIterator for &'a BatchRecords<'_> {
     type Item = <RecordIter<'a> as Iterator>::Item;
     type IntoIter = RecordIter<'a>;
 

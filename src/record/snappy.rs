@@ -6,25 +6,25 @@
 
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
-use crate::codec::{Output, too_large};
+use crate::codec::{CappedOutput, too_large};
 use crate::cursor::Cursor;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The first bytes of snappy data in xerial's framing.
-const MAGIC/*>XERIAL_MAGIC*/: [u8; 8] = *b"\x82SNAPPY\0";
+const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 /// The framing's version and lowest compatible version, both 1.
-const VERSIONS/*>XERIAL_VERSIONS*/: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
+const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 /// The uncompressed size of the blocks that the encoder writes: Java's default.
 const BLOCK_BYTES: usize = 32 << 10;
 /// The highest ratio that a valid block can declare. The densest element encodes 64 bytes in 3.
-const RATIO_MAX/*>COMPRESSION_RATIO_MAX*/: usize = 22;
+const COMPRESSION_RATIO_MAX: usize = 22;
 
 /// Compresses `bytes` into snappy blocks in xerial's framing.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = Encoder::new();
     let mut out = Vec::with_capacity(64 + bytes.len() / 2);
-    out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&VERSIONS);
+    out.extend_from_slice(&XERIAL_MAGIC);
+    out.extend_from_slice(&XERIAL_VERSIONS);
     let mut block = vec![0; max_compress_len(BLOCK_BYTES.min(bytes.len()))];
     for chunk in bytes.chunks(BLOCK_BYTES) {
         let count = encoder
@@ -39,42 +39,47 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
 
 /// Decompresses raw or xerial-framed snappy to at most `bytes_max` bytes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = Output::new(bytes_max);
+    let mut output = CappedOutput::new(bytes_max);
     let mut cursor = Cursor::new(bytes);
-    if cursor.array::<8>() != Ok(MAGIC) {
+    if cursor.array::<8>() != Ok(XERIAL_MAGIC) {
         // Without the magic, the entire input is one raw block.
-        block(bytes, &mut output)?;
+        decompress_block(bytes, &mut output)?;
         return Ok(output.finish());
     }
-    cursor.take(VERSIONS.len()).map_err(|_| unsound())?;
+    cursor
+        .take(XERIAL_VERSIONS.len())
+        .map_err(|_| invalid_snappy())?;
     while cursor.remaining() > 0 {
-        let length = u32::from_be_bytes(cursor.array().map_err(|_| unsound())?);
-        let length = usize::try_from(length).map_err(|_| unsound())?;
-        block(cursor.take(length).map_err(|_| unsound())?, &mut output)?;
+        let length = u32::from_be_bytes(cursor.array().map_err(|_| invalid_snappy())?);
+        let length = usize::try_from(length).map_err(|_| invalid_snappy())?;
+        decompress_block(
+            cursor.take(length).map_err(|_| invalid_snappy())?,
+            &mut output,
+        )?;
     }
     Ok(output.finish())
 }
 
 /// Decompresses one raw snappy block. Its declared size is checked before any memory is allocated.
-fn block/*>decompress_block*/(bytes: &[u8], output: &mut Output) -> Result<(), Error> {
-    let declared = decompress_len(bytes).map_err(|_| unsound())?;
-    if declared > output.room() {
+fn decompress_block(bytes: &[u8], output: &mut CappedOutput) -> Result<(), Error> {
+    let declared = decompress_len(bytes).map_err(|_| invalid_snappy())?;
+    if declared > output.remaining() {
         return Err(too_large());
     }
-    if declared > bytes.len().saturating_mul(RATIO_MAX) {
-        return Err(unsound());
+    if declared > bytes.len().saturating_mul(COMPRESSION_RATIO_MAX) {
+        return Err(invalid_snappy());
     }
-    let (_, new) = output.extend(declared)?;
+    let (_, new) = output.extend_zeroed(declared)?;
     let count = Decoder::new()
         .decompress(bytes, new)
-        .map_err(|_| unsound())?;
+        .map_err(|_| invalid_snappy())?;
     if count == declared {
         Ok(())
     } else {
-        Err(unsound())
+        Err(invalid_snappy())
     }
 }
 
-fn unsound/*>invalid_snappy*/() -> Error {
-    Error::new(Kind::Codec, "the records are not valid snappy")
+fn invalid_snappy() -> Error {
+    Error::new(ErrorKind::Codec, "the records are not valid snappy")
 }

@@ -15,80 +15,81 @@ use corelog_base::{Offset, TimestampMs};
 
 use crate::cursor::{Cursor, put_varlong, varlong_bytes};
 use crate::header::{
-    ATTRIBUTES_AT, Attributes, BASE_TIMESTAMP_AT, MAX_TIMESTAMP_AT, RECORD_COUNT_AT,
+    ATTRIBUTES_POSITION, BASE_TIMESTAMP_POSITION, BatchAttributes, MAX_TIMESTAMP_POSITION,
+    RECORD_COUNT_POSITION,
 };
-use crate::stamp::{get, put};
-use crate::walk::head;
-use crate::{BatchHeader, Codec, Error, Kind, builder, compress};
+use crate::iter::read_record_prefix;
+use crate::stamp::{get_header_i16, put_header_field};
+use crate::{BatchHeader, Codec, Error, ErrorKind, builder, compress};
 
 /// The fields of a record that compaction needs. Its headers are not parsed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct BareRecord/*>CompactionRecord*/<'a> {
+pub struct CompactionRecord<'a> {
     pub offset: Offset,
     pub timestamp: TimestampMs,
     pub key: Option<&'a [u8]>,
     /// Whether the value is not null. A record with a key and a null value is a tombstone.
     pub has_value: bool,
     /// The record's bytes within the uncompressed records, including its length prefix.
-    place/*>byte_range*/: Range<usize>,
+    byte_range: Range<usize>,
 }
 
 /// An iterator over a batch's records for compaction. Each step takes constant time, whatever the
 /// record's size.
 #[derive(Clone, Debug)]
-pub struct BareRecords/*>CompactionRecords*/<'a> {
+pub struct CompactionRecords<'a> {
     header: BatchHeader,
     /// The total size of the uncompressed records.
-    bytes/*>section_bytes*/: usize,
+    section_bytes: usize,
     cursor: Cursor<'a>,
-    left/*>records_left*/: i32,
+    records_left: i32,
     /// The lowest offset delta that the next record may have.
-    delta_min/*>offset_delta_min*/: i32,
+    offset_delta_min: i32,
 }
 
-impl<'a> BareRecords<'a> {
-    /// Creates an iterator over `section`, which [`crate::section`] has returned for the batch with
-    /// this header.
+impl<'a> CompactionRecords<'a> {
+    /// Creates an iterator over `section`, which [`crate::records_section`] has returned for the
+    /// batch with this header.
     pub fn new(header: &BatchHeader, section: &'a [u8]) -> Self {
         Self {
             header: *header,
-            bytes: section.len(),
+            section_bytes: section.len(),
             cursor: Cursor::new(section),
-            left: header.record_count,
-            delta_min: 0,
+            records_left: header.record_count,
+            offset_delta_min: 0,
         }
     }
 
     /// Returns the position of the next record within the uncompressed records.
-    fn at/*>byte_position*/(&self) -> usize {
-        self.bytes - self.cursor.remaining()
+    fn byte_position(&self) -> usize {
+        self.section_bytes - self.cursor.remaining()
     }
 
     /// Parses the next record, skipping its headers.
-    fn record/*>read_record*/(&mut self) -> Result<BareRecord<'a>, Error> {
-        let start = self.at();
-        let head = head(&mut self.cursor, &self.header, &mut self.delta_min)?;
-        Ok(BareRecord {
+    fn read_record(&mut self) -> Result<CompactionRecord<'a>, Error> {
+        let start = self.byte_position();
+        let head = read_record_prefix(&mut self.cursor, &self.header, &mut self.offset_delta_min)?;
+        Ok(CompactionRecord {
             offset: head.offset,
             timestamp: head.timestamp,
             key: head.key,
             has_value: head.value.is_some(),
-            place: start..self.at(),
+            byte_range: start..self.byte_position(),
         })
     }
 }
 
-impl<'a> Iterator for BareRecords<'a> {
-    type Item = Result<BareRecord<'a>, Error>;
+impl<'a> Iterator for CompactionRecords<'a> {
+    type Item = Result<CompactionRecord<'a>, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left <= 0 {
+        if self.records_left <= 0 {
             return None;
         }
-        self.left -= 1;
-        let record = self.record();
+        self.records_left -= 1;
+        let record = self.read_record();
         if record.is_err() {
-            self.left = 0;
+            self.records_left = 0;
         }
         Some(record)
     }
@@ -96,43 +97,43 @@ impl<'a> Iterator for BareRecords<'a> {
 
 /// Collects the records of a batch that compaction keeps, and builds the smaller batch.
 #[derive(Clone, Debug)]
-pub struct Thinning/*>BatchCompactor*/ {
+pub struct BatchCompactor {
     header: BatchHeader,
     /// The byte ranges of the kept records, ascending. Adjacent ranges are merged.
-    places/*>kept_ranges*/: Vec<Range<usize>>,
-    kept/*>kept_count*/: i32,
+    kept_ranges: Vec<Range<usize>>,
+    kept_count: i32,
     /// The highest timestamp of the kept records.
     max_timestamp: TimestampMs,
     /// Whether any kept record has a null value.
     has_tombstone: bool,
 }
 
-impl Thinning {
+impl BatchCompactor {
     /// Starts compacting the batch with this header. No record is kept yet.
     pub fn new(header: &BatchHeader) -> Self {
         Self {
             header: *header,
-            places: Vec::new(),
-            kept: 0,
+            kept_ranges: Vec::new(),
+            kept_count: 0,
             max_timestamp: TimestampMs::NONE,
             has_tombstone: false,
         }
     }
 
     /// Keeps a record. Must be called in offset order.
-    pub fn keep(&mut self, record: &BareRecord<'_>) {
-        match self.places.last_mut() {
-            Some(last) if last.end == record.place.start => last.end = record.place.end,
-            _ => self.places.push(record.place.clone()),
+    pub fn keep(&mut self, record: &CompactionRecord<'_>) {
+        match self.kept_ranges.last_mut() {
+            Some(last) if last.end == record.byte_range.start => last.end = record.byte_range.end,
+            _ => self.kept_ranges.push(record.byte_range.clone()),
         }
-        self.kept += 1;
+        self.kept_count += 1;
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         self.has_tombstone |= !record.has_value;
     }
 
     /// Returns the number of records that are kept.
-    pub fn kept/*>kept_count*/(&self) -> i32 {
-        self.kept
+    pub fn kept_count(&self) -> i32 {
+        self.kept_count
     }
 
     /// Returns whether any kept record has a null value.
@@ -141,8 +142,8 @@ impl Thinning {
     }
 
     /// Returns whether every record of the batch is kept.
-    pub fn is_whole/*>keeps_all*/(&self) -> bool {
-        self.kept == self.header.record_count
+    pub fn keeps_all(&self) -> bool {
+        self.kept_count == self.header.record_count
     }
 
     /// Builds a batch of the kept records, with the original codec.
@@ -162,12 +163,12 @@ impl Thinning {
         section: &[u8],
         horizon: Option<TimestampMs>,
     ) -> Result<BytesMut, Error> {
-        assert!(self.kept > 0, "at least one record is kept");
+        assert!(self.kept_count > 0, "at least one record is kept");
         let attributes = self.header.attributes;
         let horizon = horizon.filter(|_| self.header.delete_horizon().is_none());
-        let bytes: usize = self.places.iter().map(Range::len).sum();
+        let bytes: usize = self.kept_ranges.iter().map(Range::len).sum();
         let mut kept = Vec::with_capacity(bytes);
-        for range in &self.places {
+        for range in &self.kept_ranges {
             kept.extend_from_slice(section.get(range.clone()).unwrap_or_default());
         }
         // The horizon replaces the base timestamp, so the deltas must change. With LogAppendTime,
@@ -175,7 +176,7 @@ impl Thinning {
         if let Some(horizon) = horizon
             && !attributes.is_append_time()
         {
-            kept = shifted(&kept, self.header.base_timestamp, horizon)?;
+            kept = rebase_timestamps(&kept, self.header.base_timestamp, horizon)?;
         }
         let codec = attributes.codec()?;
         let compressed = match codec {
@@ -184,26 +185,30 @@ impl Thinning {
         };
         if compressed.len() > builder::RECORDS_BYTES_MAX {
             return Err(Error::new(
-                Kind::TooLarge,
+                ErrorKind::TooLarge,
                 "the batch's records would exceed 1 GiB",
             ));
         }
-        let mut out = header_of(batch, compressed.len())?;
+        let mut out = copy_header(batch, compressed.len())?;
         out.extend_from_slice(&compressed);
         if let Some(horizon) = horizon {
-            let attributes = attributes.0 | Attributes::DELETE_HORIZON;
-            put(&mut out, ATTRIBUTES_AT, attributes.to_be_bytes());
-            put(&mut out, BASE_TIMESTAMP_AT, horizon.0.to_be_bytes());
+            let attributes = attributes.0 | BatchAttributes::DELETE_HORIZON;
+            put_header_field(&mut out, ATTRIBUTES_POSITION, attributes.to_be_bytes());
+            put_header_field(&mut out, BASE_TIMESTAMP_POSITION, horizon.0.to_be_bytes());
         }
         if !attributes.is_append_time() {
-            put(
+            put_header_field(
                 &mut out,
-                MAX_TIMESTAMP_AT,
+                MAX_TIMESTAMP_POSITION,
                 self.max_timestamp.0.to_be_bytes(),
             );
         }
-        put(&mut out, RECORD_COUNT_AT, self.kept.to_be_bytes());
-        builder::seal(&mut out);
+        put_header_field(
+            &mut out,
+            RECORD_COUNT_POSITION,
+            self.kept_count.to_be_bytes(),
+        );
+        builder::stamp_length_and_crc(&mut out);
         Ok(out)
     }
 }
@@ -214,24 +219,24 @@ impl Thinning {
 /// # Errors
 /// `Truncated` if the batch is shorter than a header.
 pub fn without_records(batch: &[u8]) -> Result<BytesMut, Error> {
-    let mut out = header_of(batch, 0)?;
-    let cleared_bits = Attributes::CODEC_MASK | Attributes::DELETE_HORIZON;
-    let attributes = get(&out, ATTRIBUTES_AT) & !cleared_bits;
-    put(&mut out, ATTRIBUTES_AT, attributes.to_be_bytes());
-    put(
+    let mut out = copy_header(batch, 0)?;
+    let cleared_bits = BatchAttributes::CODEC_MASK | BatchAttributes::DELETE_HORIZON;
+    let attributes = get_header_i16(&out, ATTRIBUTES_POSITION) & !cleared_bits;
+    put_header_field(&mut out, ATTRIBUTES_POSITION, attributes.to_be_bytes());
+    put_header_field(
         &mut out,
-        BASE_TIMESTAMP_AT,
+        BASE_TIMESTAMP_POSITION,
         TimestampMs::NONE.0.to_be_bytes(),
     );
-    put(&mut out, RECORD_COUNT_AT, 0i32.to_be_bytes());
-    builder::seal(&mut out);
+    put_header_field(&mut out, RECORD_COUNT_POSITION, 0i32.to_be_bytes());
+    builder::stamp_length_and_crc(&mut out);
     Ok(out)
 }
 
 /// Copies a batch's header into a new buffer with capacity for `records_bytes` more.
-fn header_of/*>copy_header*/(batch: &[u8], records_bytes: usize) -> Result<BytesMut, Error> {
+fn copy_header(batch: &[u8], records_bytes: usize) -> Result<BytesMut, Error> {
     let header = batch.get(..BatchHeader::BYTES).ok_or(Error::new(
-        Kind::Truncated,
+        ErrorKind::Truncated,
         "the batch is shorter than its header",
     ))?;
     let mut out = BytesMut::with_capacity(BatchHeader::BYTES + records_bytes);
@@ -240,18 +245,26 @@ fn header_of/*>copy_header*/(batch: &[u8], records_bytes: usize) -> Result<Bytes
 }
 
 /// Rewrites the timestamp deltas of encoded records to be relative to `new_base`.
-fn shifted/*>rebase_timestamps*/(section: &[u8], old_base: TimestampMs, new_base: TimestampMs) -> Result<Vec<u8>, Error> {
+fn rebase_timestamps(
+    section: &[u8],
+    old_base: TimestampMs,
+    new_base: TimestampMs,
+) -> Result<Vec<u8>, Error> {
     // The new deltas may take more bytes, so reserve some extra capacity.
     let mut out = Vec::with_capacity(section.len() + section.len() / 8);
     let mut cursor = Cursor::new(section);
     while cursor.remaining() > 0 {
-        let record = cursor
-            .nullable_bytes()?
-            .ok_or(Error::new(Kind::Length, "a record's length is negative"))?;
+        let record = cursor.nullable_bytes()?.ok_or(Error::new(
+            ErrorKind::Length,
+            "a record's length is negative",
+        ))?;
         let mut rest = Cursor::new(record);
         let attributes = rest.u8()?;
         let delta = rest.varlong()?;
-        let overflow = Error::new(Kind::Timestamp, "a record's timestamp is too far from the delete horizon");
+        let overflow = Error::new(
+            ErrorKind::Timestamp,
+            "a record's timestamp is too far from the delete horizon",
+        );
         let delta = old_base
             .0
             .checked_add(delta)
@@ -260,7 +273,7 @@ fn shifted/*>rebase_timestamps*/(section: &[u8], old_base: TimestampMs, new_base
         let tail = rest.take(rest.remaining())?;
         let bytes = 1 + varlong_bytes(delta) + tail.len();
         let length = i64::try_from(bytes)
-            .map_err(|_| Error::new(Kind::TooLarge, "a record is too large"))?;
+            .map_err(|_| Error::new(ErrorKind::TooLarge, "a record is too large"))?;
         put_varlong(&mut out, length);
         out.push(attributes);
         put_varlong(&mut out, delta);

@@ -2,15 +2,15 @@
 
 use corelog_base::{ProducerId, TimestampMs, crc32c};
 
-use crate::header::ATTRIBUTES_AT;
-use crate::records::section_of;
-use crate::{BatchHeader, Codec, Error, Kind, Record, RecordIter};
+use crate::header::ATTRIBUTES_POSITION;
+use crate::records::decompress_section;
+use crate::{BatchHeader, Codec, Error, ErrorKind, Record, RecordIter};
 
 /// The requirements of a topic on the batches of producers.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy/*>ValidationPolicy*/ {
+pub struct ValidationPolicy {
     /// Whether to decompress batches to check each record. Uncompressed records are always checked.
-    pub walk/*>check_compressed_records*/: bool,
+    pub check_compressed_records: bool,
     /// Whether each record needs a key, as in a compacted topic. Compressed records are then
     /// checked too.
     pub keys_required: bool,
@@ -23,11 +23,11 @@ pub struct Policy/*>ValidationPolicy*/ {
     pub decompressed_bytes_max: usize,
 }
 
-impl Default for Policy {
+impl Default for ValidationPolicy {
     /// Skips compressed records, accepts any timestamp, and decompresses at most 100 MiB.
     fn default() -> Self {
         Self {
-            walk: false,
+            check_compressed_records: false,
             keys_required: false,
             timestamp_min: TimestampMs(i64::MIN),
             timestamp_max: TimestampMs(i64::MAX),
@@ -43,23 +43,27 @@ impl Default for Policy {
 ///
 /// # Errors
 /// `Truncated`, `Magic`, `Length` (also if bytes follow the batch), `Count` or `Checksum`.
-pub fn verify/*>verify_batch*/(batch: &[u8]) -> Result<BatchHeader, Error> {
+pub fn verify_batch(batch: &[u8]) -> Result<BatchHeader, Error> {
     let header = BatchHeader::parse(batch)?;
     let batch_bytes = header.batch_bytes as usize;
     if batch.len() < batch_bytes {
-        return Err(Error::new(Kind::Truncated, "the batch is truncated"));
+        return Err(Error::new(ErrorKind::Truncated, "the batch is truncated"));
     }
     if batch.len() > batch_bytes {
-        return Err(Error::new(Kind::Length, "bytes follow the batch"));
+        return Err(Error::new(ErrorKind::Length, "bytes follow the batch"));
     }
-    let covered = batch.get(ATTRIBUTES_AT..).unwrap_or_default();
+    let covered = batch.get(ATTRIBUTES_POSITION..).unwrap_or_default();
     if crc32c(covered) != header.crc {
-        return Err(Error::new(Kind::Checksum, "the batch's CRC does not match"));
+        return Err(Error::new(
+            ErrorKind::Checksum,
+            "the batch's CRC does not match",
+        ));
     }
     Ok(header)
 }
 
-/// Checks a batch that a producer sent: first with [`verify`], then by the rules of Kafka's broker.
+/// Checks a batch that a producer sent: first with [`verify_batch`], then by the rules of Kafka's
+/// broker.
 ///
 /// - It has at least one record, and its offsets have no gaps.
 /// - Its codec is known, and it is neither a control batch nor marked as LogAppendTime.
@@ -70,44 +74,49 @@ pub fn verify/*>verify_batch*/(batch: &[u8]) -> Result<BatchHeader, Error> {
 /// [`crate::stamp_max_timestamp`] writes that into the batch.
 ///
 /// # Errors
-/// The same as for [`verify`], and `Codec`, `TooLarge`, `NullKey`, `Timestamp` or `Producer`.
-pub fn validate/*>validate_produced_batch*/(batch: &[u8], policy: &Policy) -> Result<BatchHeader, Error> {
-    let mut header = verify(batch)?;
+/// The same as for [`verify_batch`], and `Codec`, `TooLarge`, `NullKey`, `Timestamp` or `Producer`.
+pub fn validate_produced_batch(
+    batch: &[u8],
+    policy: &ValidationPolicy,
+) -> Result<BatchHeader, Error> {
+    let mut header = verify_batch(batch)?;
     check_header(&header)?;
     let codec = header.attributes.codec()?;
-    if codec != Codec::None && !policy.walk && !policy.keys_required {
+    if codec != Codec::None && !policy.check_compressed_records && !policy.keys_required {
         check_timestamp(header.base_timestamp, policy)?;
         check_timestamp(header.max_timestamp, policy)?;
         return Ok(header);
     }
-    let section = section_of(&header, batch, policy.decompressed_bytes_max)?;
+    let section = decompress_section(&header, batch, policy.decompressed_bytes_max)?;
     let mut latest = TimestampMs::NONE;
     for (index, record) in (0u32..).zip(RecordIter::new(&header, &section)) {
         let record = record?;
-        check_record(&record, policy).map_err(|error| error.at(index))?;
+        check_record(&record, policy).map_err(|error| error.for_record(index))?;
         latest = latest.max(record.timestamp);
     }
     header.max_timestamp = latest;
     Ok(header)
 }
 
-/// Returns an error for each record that [`validate`] would refuse, so that clients can send the
-/// other records again.
+/// Returns an error for each record that [`validate_produced_batch`] would refuse, so that clients
+/// can send the other records again.
 ///
 /// It stops after `count_max` errors, or at a malformed record. It costs as much as the validation.
 ///
 /// # Errors
 /// If the batch as a whole can't be parsed or decompressed.
-pub fn refused_records/*>record_errors*/(
+pub fn record_errors(
     batch: &[u8],
-    policy: &Policy,
+    policy: &ValidationPolicy,
     count_max: usize,
 ) -> Result<Vec<Error>, Error> {
     let header = BatchHeader::parse(batch)?;
-    let section = section_of(&header, batch, policy.decompressed_bytes_max)?;
+    let section = decompress_section(&header, batch, policy.decompressed_bytes_max)?;
     let records = (0u32..).zip(RecordIter::new(&header, &section));
     let refused = records.filter_map(|(index, record)| match record {
-        Ok(record) => check_record(&record, policy).err().map(|e| e.at(index)),
+        Ok(record) => check_record(&record, policy)
+            .err()
+            .map(|e| e.for_record(index)),
         Err(error) => Some(error),
     });
     Ok(refused.take(count_max).collect())
@@ -119,37 +128,37 @@ fn check_header(header: &BatchHeader) -> Result<(), Error> {
     let count = i64::from(header.record_count);
     if count != i64::from(header.last_offset_delta) + 1 {
         let message = "the record count does not match the last offset delta";
-        return Err(Error::new(Kind::Count, message));
+        return Err(Error::new(ErrorKind::Count, message));
     }
     if header.attributes.is_control() {
         return Err(Error::new(
-            Kind::Producer,
+            ErrorKind::Producer,
             "a producer may not send control batches",
         ));
     }
     if header.attributes.is_append_time() {
         return Err(Error::new(
-            Kind::Timestamp,
+            ErrorKind::Timestamp,
             "only the broker may set the timestamp type LogAppendTime",
         ));
     }
     let without_sequence = header.producer_epoch.0 < 0 || header.base_sequence < 0;
     if header.producer_id != ProducerId::NONE && (header.producer_id.0 < 0 || without_sequence) {
         let message = "a producer id needs an epoch and a sequence";
-        return Err(Error::new(Kind::Producer, message));
+        return Err(Error::new(ErrorKind::Producer, message));
     }
     if header.attributes.is_transactional() && header.producer_id == ProducerId::NONE {
         let message = "a transactional batch needs a producer id";
-        return Err(Error::new(Kind::Producer, message));
+        return Err(Error::new(ErrorKind::Producer, message));
     }
     Ok(())
 }
 
 /// Checks a record's key and timestamp against the policy.
-fn check_record(record: &Record<'_>, policy: &Policy) -> Result<(), Error> {
+fn check_record(record: &Record<'_>, policy: &ValidationPolicy) -> Result<(), Error> {
     if policy.keys_required && record.key.is_none() {
         return Err(Error::new(
-            Kind::NullKey,
+            ErrorKind::NullKey,
             "a compacted topic needs a key in each record",
         ));
     }
@@ -157,13 +166,13 @@ fn check_record(record: &Record<'_>, policy: &Policy) -> Result<(), Error> {
 }
 
 /// Checks that a timestamp is -1, or within the policy's range.
-fn check_timestamp(timestamp: TimestampMs, policy: &Policy) -> Result<(), Error> {
+fn check_timestamp(timestamp: TimestampMs, policy: &ValidationPolicy) -> Result<(), Error> {
     let permitted = policy.timestamp_min..=policy.timestamp_max;
     if timestamp == TimestampMs::NONE || permitted.contains(&timestamp) {
         return Ok(());
     }
     Err(Error::new(
-        Kind::Timestamp,
+        ErrorKind::Timestamp,
         "a timestamp is out of the permitted range",
     ))
 }

@@ -10,15 +10,15 @@ use std::cell::RefCell;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode;
 use zstd::zstd_safe::{self, DCtx, get_frame_content_size, is_error_kind};
 
-use crate::codec::{fitted, more_room, too_large};
-use crate::{Error, Kind};
+use crate::codec::{next_capacity, shrink_if_oversized, too_large};
+use crate::{Error, ErrorKind};
 
 /// Kafka's default level for zstd.
-const LEVEL/*>COMPRESSION_LEVEL*/: i32 = 3;
+const COMPRESSION_LEVEL: i32 = 3;
 /// The size of the first output buffer as a multiple of the input. Most batches fit into it.
-const FIRST_RATIO/*>INITIAL_CAPACITY_RATIO*/: usize = 8;
+const INITIAL_CAPACITY_RATIO: usize = 8;
 /// The minimum size of the first output buffer.
-const FIRST_BYTES_MIN/*>INITIAL_CAPACITY_BYTES_MIN*/: usize = 16 << 10;
+const INITIAL_CAPACITY_BYTES_MIN: usize = 16 << 10;
 
 thread_local! {
     /// The thread's decompressor. It takes about 160 KiB, too much to allocate per batch.
@@ -28,7 +28,8 @@ thread_local! {
 /// Compresses `bytes` into one zstd frame.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
-    zstd_safe::compress(&mut out, bytes, LEVEL).expect("the output is sized for the worst case");
+    zstd_safe::compress(&mut out, bytes, COMPRESSION_LEVEL)
+        .expect("the output is sized for the worst case");
     out.shrink_to_fit();
     out
 }
@@ -40,18 +41,21 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
     {
         return Err(too_large());
     }
-    let estimate = bytes.len().saturating_mul(FIRST_RATIO);
-    let mut capacity = estimate.max(FIRST_BYTES_MIN).min(bytes_max);
+    let estimate = bytes.len().saturating_mul(INITIAL_CAPACITY_RATIO);
+    let mut capacity = estimate.max(INITIAL_CAPACITY_BYTES_MIN).min(bytes_max);
     loop {
         let mut out = Vec::with_capacity(capacity);
         let result = CONTEXT.with_borrow_mut(|context| context.decompress(&mut out, bytes));
         match result {
-            Ok(_) => return Ok(fitted(out)),
+            Ok(_) => return Ok(shrink_if_oversized(out)),
             Err(code) if !is_error_kind(code, ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall) => {
-                return Err(Error::new(Kind::Codec, "the records are not valid zstd"));
+                return Err(Error::new(
+                    ErrorKind::Codec,
+                    "the records are not valid zstd",
+                ));
             }
             Err(_) if capacity >= bytes_max => return Err(too_large()),
-            Err(_) => capacity = more_room(capacity, bytes_max),
+            Err(_) => capacity = next_capacity(capacity, bytes_max),
         }
     }
 }

@@ -12,9 +12,9 @@ use libmimalloc_sys::{
 };
 
 /// The number of the option `mi_option_purge_delay` in mimalloc 3.
-const PURGE_DELAY/*>PURGE_DELAY_OPTION*/: c_int = 15;
+const PURGE_DELAY_OPTION: c_int = 15;
 /// The value of mimalloc's purge delay if nothing has set it.
-const PURGE_DELAY_MS/*>DEFAULT_PURGE_DELAY_MS*/: c_long = 1000;
+const DEFAULT_PURGE_DELAY_MS: c_long = 1000;
 
 /// The global allocator, a thin wrapper of mimalloc. The `mimalloc` crate requests an alignment for
 /// every allocation, which takes twice the instructions of a plain one.
@@ -59,15 +59,15 @@ unsafe impl GlobalAlloc for Allocator {
 ///
 /// Returns false and changes nothing if the delay is already set, for example by
 /// `MIMALLOC_PURGE_DELAY` in the environment.
-pub fn keep_freed_memory/*>set_memory_purge_delay*/(delay: Duration) -> bool {
+pub fn set_memory_purge_delay(delay: Duration) -> bool {
     let Ok(delay) = c_long::try_from(delay.as_millis()) else {
         return false;
     };
     // SAFETY: only reads an option. mimalloc returns 0 for an unknown one.
-    let is_default = unsafe { mi_option_get(PURGE_DELAY) } == PURGE_DELAY_MS;
+    let is_default = unsafe { mi_option_get(PURGE_DELAY_OPTION) } == DEFAULT_PURGE_DELAY_MS;
     if is_default {
         // SAFETY: writes a number that mimalloc reads at every purge. Any value is valid.
-        unsafe { mi_option_set_default(PURGE_DELAY, delay) };
+        unsafe { mi_option_set_default(PURGE_DELAY_OPTION, delay) };
     }
     is_default
 }
@@ -79,9 +79,12 @@ mod tests {
     #[test]
     fn the_number_is_the_purge_delay() {
         let delay = Duration::from_secs(10);
-        assert!(keep_freed_memory(delay), "another option, or another default");
+        assert!(
+            set_memory_purge_delay(delay),
+            "another option, or another default"
+        );
         // SAFETY: reads a number.
-        assert_eq!(unsafe { mi_option_get(PURGE_DELAY) }, 10_000);
-        assert!(!keep_freed_memory(delay));
+        assert_eq!(unsafe { mi_option_get(PURGE_DELAY_OPTION) }, 10_000);
+        assert!(!set_memory_purge_delay(delay));
     }
 }

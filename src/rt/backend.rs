@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 
-use crate::{AlignedBuf, BoxFuture, DirEntry, OpenMode, Space, Stream};
+use crate::{AlignedBuf, BoxFuture, DirEntry, FileSystemSpace, OpenMode, Stream};
 
 /// A boxed future that borrows nothing.
 pub type Boxed<T> = BoxFuture<'static, T>;
@@ -30,7 +30,7 @@ pub trait RuntimeBackend: Clone + 'static {
     /// Returns the wall-clock time.
     fn wall(&self) -> TimestampMs;
     /// Returns how long this core has worked since its start, without idle time.
-    fn busy/*>busy_time*/(&self) -> Duration {
+    fn busy_time(&self) -> Duration {
         Duration::ZERO
     }
     /// Returns a number from the core's seeded generator.
@@ -65,7 +65,7 @@ pub trait RuntimeBackend: Clone + 'static {
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static;
     /// Returns the size and free space of the file system that contains `path`.
-    fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static;
+    fn space(&self, path: &Path) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static;
 
     /// Runs CPU-heavy work on another thread.
     fn compute<T: Send + 'static>(

@@ -8,22 +8,22 @@ use std::thread::JoinHandle;
 use flume::{Sender, TrySendError};
 
 /// A closure for the blocking thread to run. `None` stops the thread.
-type Job/*>BlockingJob*/ = Option<Box<dyn FnOnce() + Send>>;
+type BlockingJob = Option<Box<dyn FnOnce() + Send>>;
 
 /// The capacity of the thread's queue. When it is full, the futures of further jobs wait.
-const JOBS_MAX/*>QUEUED_JOBS_MAX*/: usize = 16 * 1024;
+const QUEUED_JOBS_MAX: usize = 16 * 1024;
 
 /// A thread that runs blocking jobs in order. Dropping the handle waits for the queued jobs.
-pub(crate) struct Blocking/*>BlockingThread*/ {
-    jobs: Sender<Job>,
+pub(crate) struct BlockingThread {
+    jobs: Sender<BlockingJob>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Blocking {
+impl BlockingThread {
     /// Starts the thread. Call this before the caller is pinned, because a thread inherits the CPU
     /// affinity of its creator.
     pub(crate) fn start() -> io::Result<Self> {
-        let (jobs, queue) = flume::bounded::<Job>(JOBS_MAX);
+        let (jobs, queue) = flume::bounded::<BlockingJob>(QUEUED_JOBS_MAX);
         let thread = std::thread::Builder::new()
             .name("cold".into())
             .spawn(move || {
@@ -48,7 +48,7 @@ impl Blocking {
         W: FnOnce() -> io::Result<T> + Send + 'static,
     {
         let (result_sender, result) = flume::bounded(1);
-        let job: Job = Some(Box::new(move || {
+        let job: BlockingJob = Some(Box::new(move || {
             // The future may have been dropped.
             let _ = result_sender.send(work());
         }));
@@ -73,7 +73,7 @@ impl Blocking {
     }
 }
 
-impl Drop for Blocking {
+impl Drop for BlockingThread {
     fn drop(&mut self) {
         // This fails only if the thread has panicked.
         let _ = self.jobs.send(None);
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn work_is_done_in_order_and_even_if_abandoned() {
-        let blocking = Blocking::start().unwrap();
+        let blocking = BlockingThread::start().unwrap();
         let (tx, rx) = mpsc::channel();
         for n in 0..3 {
             let tx = tx.clone();
@@ -106,8 +106,8 @@ mod tests {
 
     /// Blocks the thread until the returned sender is dropped, and submits more jobs than the queue
     /// holds.
-    fn fill/*>overfill_queue*/(
-        blocking: &Blocking,
+    fn overfill_queue(
+        blocking: &BlockingThread,
     ) -> (
         mpsc::Sender<()>,
         impl Future<Output = io::Result<bool>> + use<>,
@@ -115,14 +115,14 @@ mod tests {
     ) {
         let (release, released) = mpsc::channel::<()>();
         let blocker = blocking.run(move || Ok(released.recv().is_err()));
-        let queued = (0..=JOBS_MAX).map(|_| blocking.run(|| Ok(())));
+        let queued = (0..=QUEUED_JOBS_MAX).map(|_| blocking.run(|| Ok(())));
         (release, blocker, queued.collect())
     }
 
     #[test]
     fn a_job_waits_while_the_queue_is_full() {
-        let blocking = Blocking::start().unwrap();
-        let (release, blocker, queued) = fill(&blocking);
+        let blocking = BlockingThread::start().unwrap();
+        let (release, blocker, queued) = overfill_queue(&blocking);
         let mut last = Box::pin(blocking.run(|| Ok(7)));
         assert!(block_on(poll_once(&mut last)).is_none());
         drop(release);
@@ -135,8 +135,8 @@ mod tests {
 
     #[test]
     fn a_job_that_waits_for_the_queue_fails_when_the_thread_ends() {
-        let blocking = Blocking::start().unwrap();
-        let (release, blocker, queued) = fill(&blocking);
+        let blocking = BlockingThread::start().unwrap();
+        let (release, blocker, queued) = overfill_queue(&blocking);
         let last = blocking.run(|| Ok(7));
         drop(release);
         drop(blocking);

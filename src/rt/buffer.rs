@@ -42,7 +42,7 @@ impl AlignedBuf {
     ///
     /// # Panics
     /// If `capacity` is 0.
-    pub fn uncleared/*>uninitialised*/(capacity: usize) -> Self {
+    pub fn uninitialised(capacity: usize) -> Self {
         // SAFETY: the layout has a size above zero.
         Self::allocate(capacity, |layout| unsafe { alloc(layout) })
     }
@@ -75,7 +75,7 @@ impl AlignedBuf {
     ///
     /// # Panics
     /// If `len` exceeds the capacity, or the bytes ever written to a buffer from
-    /// [`Self::uncleared`].
+    /// [`Self::uninitialised`].
     pub fn set_len(&mut self, len: usize) {
         assert!(len <= self.initialised);
         self.len = len;
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn an_uncleared_buffer_shows_what_was_written() {
-        let mut buf = AlignedBuf::uncleared(5000);
+        let mut buf = AlignedBuf::uninitialised(5000);
         assert_eq!((buf.capacity(), buf.len()), (8192, 0));
         buf.extend_from_slice(b"abc");
         buf.set_len(2);
@@ -199,6 +199,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "initialised")]
     fn uninitialised_bytes_cannot_be_exposed() {
-        AlignedBuf::uncleared(5000).set_len(1);
+        AlignedBuf::uninitialised(5000).set_len(1);
     }
 }

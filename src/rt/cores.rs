@@ -22,7 +22,7 @@ pub struct CorePlan {
 
 /// The settings of a core, which are the same for all runtimes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Options/*>RuntimeOptions*/ {
+pub struct RuntimeOptions {
     /// Whether an idle core keeps polling instead of parking, with a `sched_yield` in each idle
     /// turn. Meant for hosts that run nothing else.
     pub spin: bool,
@@ -44,9 +44,9 @@ pub enum CommitMode {
 /// One counter per core, which increases with every turn of that core's loop. A live core turns at
 /// least four times per second, so a watchdog can report a core whose counter stops.
 #[derive(Clone)]
-pub struct Heartbeats/*>CoreHeartbeats*/(Arc<[(CoreId, Beat)]>);
+pub struct CoreHeartbeats(Arc<[(CoreId, TurnCounter)]>);
 
-impl Heartbeats {
+impl CoreHeartbeats {
     /// Returns the number of turns that a core has made, or `None` if the core doesn't exist.
     pub fn turns(&self, core: CoreId) -> Option<u64> {
         self.0
@@ -63,33 +63,35 @@ impl Heartbeats {
 /// The number of turns of one core's loop. It is aligned to two cache lines to avoid false sharing.
 #[repr(align(128))]
 #[derive(Default)]
-struct Beat/*>TurnCounter*/ {
+struct TurnCounter {
     turns: AtomicU64,
 }
 
 /// The handle with which a core increments its own heartbeat counter.
-pub(crate) struct Pulse/*>HeartbeatWriter*/ {
-    beats/*>heartbeats*/: Heartbeats,
-    place/*>core_index*/: usize,
+pub(crate) struct HeartbeatWriter {
+    heartbeats: CoreHeartbeats,
+    core_index: usize,
 }
 
-impl Pulse {
+impl HeartbeatWriter {
     /// Increments the core's counter. Only that core writes it, so a load and a store are enough.
-    pub(crate) fn beat/*>record_turn*/(&self) {
-        if let Some((_, counter)) = self.beats.0.get(self.place) {
+    pub(crate) fn record_turn(&self) {
+        if let Some((_, counter)) = self.heartbeats.0.get(self.core_index) {
             let turns = counter.turns.load(Ordering::Relaxed);
-            counter.turns.store(turns.wrapping_add(1), Ordering::Relaxed);
+            counter
+                .turns
+                .store(turns.wrapping_add(1), Ordering::Relaxed);
         }
     }
 }
 
 /// The threads of the running cores.
-pub struct Cores/*>CoreThreads*/ {
+pub struct CoreThreads {
     threads: Vec<JoinHandle<()>>,
-    beats/*>heartbeats*/: Heartbeats,
+    heartbeats: CoreHeartbeats,
 }
 
-impl Cores {
+impl CoreThreads {
     /// Waits until the main future of every core has ended and its runtime has shut down.
     pub fn join(self) {
         for thread in self.threads {
@@ -98,65 +100,70 @@ impl Cores {
         }
     }
 
-    /// Returns the number of turns that a core has made. See [`Heartbeats`].
+    /// Returns the number of turns that a core has made. See [`CoreHeartbeats`].
     pub fn heartbeat(&self, core: CoreId) -> Option<u64> {
-        self.beats.turns(core)
+        self.heartbeats.turns(core)
     }
 
     /// Returns the heartbeat counters of all cores, for a watchdog on another thread.
-    pub fn heartbeats(&self) -> Heartbeats {
-        self.beats.clone()
+    pub fn heartbeats(&self) -> CoreHeartbeats {
+        self.heartbeats.clone()
     }
 }
 
 /// The barrier at which a core's thread reports the result of its setup, and waits for the others.
-pub(crate) struct Ready/*>StartBarrier*/ {
-    report/*>setup_result*/: mpsc::Sender<io::Result<()>>,
+pub(crate) struct StartBarrier {
+    setup_result: mpsc::Sender<io::Result<()>>,
     /// Receives a message once all cores are set up, and is closed if one has failed.
-    go/*>start_signal*/: mpsc::Receiver<()>,
+    start_signal: mpsc::Receiver<()>,
 }
 
-impl Ready {
+impl StartBarrier {
     /// Reports a successful setup, and waits for the other cores. Returns false if one of them has
     /// failed, in which case no core runs.
-    pub(crate) fn up/*>wait_for_all*/(self) -> bool {
+    pub(crate) fn wait_for_all(self) -> bool {
         // If the launching thread has given up, the receive below fails too.
-        let _ = self.report.send(Ok(()));
+        let _ = self.setup_result.send(Ok(()));
         // The launching thread collects results until all senders are dropped.
-        drop(self.report);
-        self.go.recv().is_ok()
+        drop(self.setup_result);
+        self.start_signal.recv().is_ok()
     }
 
     /// Reports that this core's setup has failed, so that no core runs.
-    pub(crate) fn failed/*>report_failure*/(self, error: io::Error) {
-        let _ = self.report.send(Err(error));
+    pub(crate) fn report_failure(self, error: io::Error) {
+        let _ = self.setup_result.send(Err(error));
     }
 }
 
-/// Starts a thread for each plan. `body` sets its core up, calls [`Ready::up`] or
-/// [`Ready::failed`], and runs until its main future has ended.
+/// Starts a thread for each plan. `body` sets its core up, calls [`StartBarrier::wait_for_all`] or
+/// [`StartBarrier::report_failure`], and runs until its main future has ended.
 ///
 /// # Errors
 /// The first failure of a core's setup. The other cores have exited by then.
-pub(crate) fn launch<B>(plans: Vec<CorePlan>, body: B) -> io::Result<Cores>
+pub(crate) fn launch<B>(plans: Vec<CorePlan>, body: B) -> io::Result<CoreThreads>
 where
-    B: Fn(CorePlan, Ready, Pulse) + Send + Sync + 'static,
+    B: Fn(CorePlan, StartBarrier, HeartbeatWriter) + Send + Sync + 'static,
 {
-    crate::crypto_thread::keep_off(plans.iter().filter_map(|plan| plan.cpu));
+    crate::crypto_thread::avoid_cpus(plans.iter().filter_map(|plan| plan.cpu));
     let body = Arc::new(body);
-    let heartbeats = Heartbeats(plans.iter().map(|p| (p.core, Beat::default())).collect());
+    let heartbeats = CoreHeartbeats(
+        plans
+            .iter()
+            .map(|p| (p.core, TurnCounter::default()))
+            .collect(),
+    );
     let (report, reports) = mpsc::channel();
     let mut threads = Vec::new();
     let mut start_senders = Vec::new();
     for (core_index, plan) in plans.into_iter().enumerate() {
         let (start_sender, start_signal) = mpsc::channel();
-        let barrier = Ready {
-            report: report.clone(),
-            go: start_signal,
+        let barrier = StartBarrier {
+            setup_result: report.clone(),
+            start_signal,
         };
-        let heartbeat = Pulse {
-            beats: heartbeats.clone(),
-            place: core_index,
+        let heartbeat = HeartbeatWriter {
+            heartbeats: heartbeats.clone(),
+            core_index,
         };
         let body = Arc::clone(&body);
         let thread = std::thread::Builder::new()
@@ -164,7 +171,7 @@ where
             .spawn(move || {
                 let ended = catch_unwind(AssertUnwindSafe(|| body(plan, barrier, heartbeat)));
                 if ended.is_err() {
-                    die(plan.core);
+                    abort_after_panic(plan.core);
                 }
             })?;
         threads.push(thread);
@@ -177,11 +184,18 @@ where
             for sender in start_senders {
                 let _ = sender.send(());
             }
-            Ok(Cores { threads, beats: heartbeats })
+            Ok(CoreThreads {
+                threads,
+                heartbeats,
+            })
         }
         Err(error) => {
             drop(start_senders);
-            Cores { threads, beats: heartbeats }.join();
+            CoreThreads {
+                threads,
+                heartbeats,
+            }
+            .join();
             Err(error)
         }
     }
@@ -189,7 +203,7 @@ where
 
 /// Logs that a core has panicked, and aborts the process. A dead shard in a live process would be
 /// worse than a crash.
-pub(crate) fn die/*>abort_after_panic*/(core: CoreId) -> ! {
+pub(crate) fn abort_after_panic(core: CoreId) -> ! {
     tracing::error!(core = core.0, "a panic on a core ends the process");
     eprintln!("corelog: a panic on core {core} ends the process");
     std::process::abort();
@@ -197,7 +211,7 @@ pub(crate) fn die/*>abort_after_panic*/(core: CoreId) -> ! {
 
 /// Pins the calling thread to the plan's CPU. A failure, as under a container's CPU set, only costs
 /// speed and is logged.
-pub(crate) fn pin/*>pin_current_thread*/(plan: CorePlan) {
+pub(crate) fn pin_current_thread(plan: CorePlan) {
     if let Some(cpu) = plan.cpu
         && !core_affinity::set_for_current(core_affinity::CoreId { id: cpu })
     {
@@ -226,9 +240,9 @@ mod tests {
     fn one_failure_keeps_every_core_from_running() {
         let outcome = launch(plans(3), |plan, barrier, _| {
             if plan.core == CoreId(1) {
-                barrier.failed(io::Error::other("no ring"));
+                barrier.report_failure(io::Error::other("no ring"));
             } else {
-                assert!(!barrier.up());
+                assert!(!barrier.wait_for_all());
             }
         });
         assert_eq!(outcome.err().unwrap().to_string(), "no ring");
@@ -237,8 +251,8 @@ mod tests {
     #[test]
     fn each_core_has_its_own_heartbeat() {
         let cores = launch(plans(2), |plan, barrier, heartbeat| {
-            assert!(barrier.up());
-            (0..=plan.core.0).for_each(|_| heartbeat.beat());
+            assert!(barrier.wait_for_all());
+            (0..=plan.core.0).for_each(|_| heartbeat.record_turn());
         })
         .unwrap();
         let heartbeats = cores.heartbeats();

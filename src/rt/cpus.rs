@@ -15,7 +15,7 @@ pub fn allowed_cpus() -> Vec<usize> {
 /// Returns how many CPUs' worth of time this process gets, or `None` if the kernel doesn't report
 /// it. This is the smaller of its affinity and its cgroup's quota (`cpu.max`), rounded down, and at
 /// least 1.
-pub fn cpus_in_time/*>effective_cpu_count*/() -> Option<usize> {
+pub fn effective_cpu_count() -> Option<usize> {
     let count = std::thread::available_parallelism();
     count.ok().map(usize::from)
 }
@@ -25,6 +25,6 @@ mod tests {
     #[test]
     fn there_is_one_at_least() {
         assert!(!super::allowed_cpus().is_empty());
-        assert!(super::cpus_in_time().is_some_and(|n| n <= super::allowed_cpus().len()));
+        assert!(super::effective_cpu_count().is_some_and(|n| n <= super::allowed_cpus().len()));
     }
 }

@@ -11,23 +11,23 @@ use crate::sys;
 
 /// A closure for the crypto thread. It returns false if it has skipped its work because its future
 /// was dropped.
-type Job/*>CryptoJob*/ = Box<dyn FnOnce() -> bool + Send>;
+type CryptoJob = Box<dyn FnOnce() -> bool + Send>;
 
 /// The most jobs that may wait for the crypto thread, from all cores together.
-const QUEUE_MAX/*>QUEUED_JOBS_MAX*/: usize = 1024;
+const QUEUED_JOBS_MAX: usize = 1024;
 /// The amount by which the thread's nice value is raised. It leaves the thread a tenth of a CPU
 /// whose core is busy. With less, nodes under load could not connect to each other.
-const NICE_STEPS/*>NICE_INCREMENT*/: i32 = 10;
+const NICE_INCREMENT: i32 = 10;
 
 /// The CPUs that cores are pinned to. `None` once the thread has applied them to its affinity.
-static NEWLY_PINNED/*>CPUS_TO_AVOID*/: Mutex<Option<Vec<usize>>> = Mutex::new(Some(Vec::new()));
+static CPUS_TO_AVOID: Mutex<Option<Vec<usize>>> = Mutex::new(Some(Vec::new()));
 
 /// The queue of the crypto thread, which starts on first use. If the thread can't be started, the
 /// queue is closed and every job is refused.
-static QUEUE: LazyLock<flume::Sender<Job>> = LazyLock::new(|| {
-    let (sender, receiver) = flume::bounded::<Job>(QUEUE_MAX);
+static QUEUE: LazyLock<flume::Sender<CryptoJob>> = LazyLock::new(|| {
+    let (sender, receiver) = flume::bounded::<CryptoJob>(QUEUED_JOBS_MAX);
     let thread = std::thread::Builder::new().name("crypto".into());
-    if let Err(error) = thread.spawn(move || work(&receiver)) {
+    if let Err(error) = thread.spawn(move || run_jobs(&receiver)) {
         tracing::error!(%error, "cannot start the thread for handshakes");
     }
     sender
@@ -58,24 +58,24 @@ pub fn on_crypto_thread<T: Send + 'static>(
 
 /// Sets the CPUs of the cores, which the crypto thread avoids from its next job on. The thread may
 /// have started before the cores.
-pub(crate) fn keep_off/*>avoid_cpus*/(cpus: impl Iterator<Item = usize>) {
-    *NEWLY_PINNED.lock().unwrap_or_else(PoisonError::into_inner) = Some(cpus.collect());
+pub(crate) fn avoid_cpus(cpus: impl Iterator<Item = usize>) {
+    *CPUS_TO_AVOID.lock().unwrap_or_else(PoisonError::into_inner) = Some(cpus.collect());
 }
 
 /// Runs the crypto thread's loop.
 ///
 /// The thread inherits the single CPU of the core that first used it. If it can't change its
 /// affinity or its priority, that only costs latency.
-fn work/*>run_jobs*/(jobs: &flume::Receiver<Job>) {
-    if let Err(error) = sys::lower_priority(NICE_STEPS) {
+fn run_jobs(jobs: &flume::Receiver<CryptoJob>) {
+    if let Err(error) = sys::lower_priority(NICE_INCREMENT) {
         tracing::debug!(%error, "cannot lower the priority of the thread for handshakes");
     }
     for job in jobs {
-        let pinned = NEWLY_PINNED
+        let pinned = CPUS_TO_AVOID
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        if let Some(Err(error)) = pinned.map(|cpus| sys::run_beside(&cpus)) {
+        if let Some(Err(error)) = pinned.map(|cpus| sys::set_affinity_avoiding(&cpus)) {
             tracing::debug!(%error, "cannot set the CPU affinity of the thread for handshakes");
         }
         // A yield gives up a whole time slice. If cancelled jobs cost one each, the retries of
@@ -105,7 +105,7 @@ mod tests {
     fn the_thread_gives_way_to_its_caller() {
         let (nice, _) = nice_and_policy();
         let actual = block_on(on_crypto_thread(nice_and_policy)).unwrap();
-        assert_eq!(actual, ((nice + NICE_STEPS).min(19), libc::SCHED_BATCH));
+        assert_eq!(actual, ((nice + NICE_INCREMENT).min(19), libc::SCHED_BATCH));
     }
 
     #[test]
@@ -115,9 +115,9 @@ mod tests {
             assert!(core_affinity::set_for_current(core_affinity::CoreId {
                 id: all_cpus[0]
             }));
-            sys::run_beside(&all_cpus).unwrap();
+            sys::set_affinity_avoiding(&all_cpus).unwrap();
             assert_eq!(allowed_cpus(), all_cpus);
-            sys::run_beside(&all_cpus[1..]).unwrap();
+            sys::set_affinity_avoiding(&all_cpus[1..]).unwrap();
             assert_eq!(allowed_cpus(), all_cpus[..1]);
         });
         moved.join().unwrap();

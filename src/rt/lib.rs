@@ -18,8 +18,8 @@ extern crate self as corelog_rt;
 mod allocator;
 pub mod backend;
 mod blocking;
+mod blocking_fs;
 mod buffer;
-mod cold/*>blocking_fs*/;
 #[cfg(test)]
 mod conformance;
 mod cores;
@@ -33,32 +33,32 @@ mod housekeeping;
 pub mod local;
 pub mod mesh;
 mod network;
-mod parts/*>send_parts*/;
 mod ports;
 mod probe;
 #[cfg(test)]
 mod real_host;
 mod ring;
-mod seam/*>types*/;
+mod send_parts;
 mod sys;
 mod task;
 mod timeout;
+mod types;
 
-pub use allocator::{Allocator, keep_freed_memory};
+pub use allocator::{Allocator, set_memory_purge_delay};
+pub use blocking_fs::{oversized_physical_block, space, unshare_blocks};
 pub use buffer::AlignedBuf;
-pub use cold::{oversized_physical_block, space, unshare};
-pub use cores::{CommitMode, CorePlan, Cores, HOUSEKEEPING, Heartbeats, Options};
-pub use cpus::{allowed_cpus, cpus_in_time};
+pub use cores::{CommitMode, CoreHeartbeats, CorePlan, CoreThreads, HOUSEKEEPING, RuntimeOptions};
+pub use cpus::{allowed_cpus, effective_cpu_count};
 pub use crypto_thread::on_crypto_thread;
 pub use handle::{File, Listener, Runtime, TcpStream, start};
 pub use housekeeping::TokioSocket;
 pub use local::{Credit, Credits, Gate, GatePass, Notify, Shared, WeakShared, oneshot};
-pub use ports::HeldPort;
+pub use ports::PortReservation;
 pub use probe::{
-    Choice, Missing, RuntimeKind, choose_runtime, is_memory, probe, probe_direct_io,
-    raise_descriptor_limit,
+    ProbeError, RuntimeChoice, RuntimeKind, choose_runtime, is_memory_backed, probe,
+    probe_direct_io, raise_descriptor_limit,
 };
-pub use ring::probe_commit;
-pub use seam::{BoxFuture, DirEntry, OpenMode, Space, Stream, WRITES_MAX};
+pub use ring::probe_commit_mode;
 pub use task::{Task, join_all};
 pub use timeout::{Elapsed, timeout, timeout_at};
+pub use types::{BoxFuture, CONCURRENT_WRITES_MAX, DirEntry, FileSystemSpace, OpenMode, Stream};

@@ -60,7 +60,7 @@ impl<T> Clone for WeakShared<T> {
 /// Stores the task's waker in `slot`, and returns the waker that it replaces. The caller must drop
 /// that outside any borrow, because dropping a waker may run code.
 #[must_use]
-fn keep_waker/*>register_waker*/(slot: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> {
+fn register_waker(slot: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> {
     match slot {
         Some(waker) if waker.will_wake(cx.waker()) => None,
         _ => slot.replace(cx.waker().clone()),
@@ -68,34 +68,34 @@ fn keep_waker/*>register_waker*/(slot: &mut Option<Waker>, cx: &Context<'_>) -> 
 }
 
 /// The state that the two ends of a [`oneshot`] channel share.
-struct Slot/*>OneshotState*/<T> {
+struct OneshotState<T> {
     value: Option<T>,
     waker: Option<Waker>,
-    sender_gone/*>is_sender_dropped*/: bool,
-    receiver_gone/*>is_receiver_dropped*/: bool,
+    is_sender_dropped: bool,
+    is_receiver_dropped: bool,
 }
 
 /// Creates a channel that passes one value between two tasks of the same core.
 pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
-    let slot = Shared::new(Slot {
+    let slot = Shared::new(OneshotState {
         value: None,
         waker: None,
-        sender_gone: false,
-        receiver_gone: false,
+        is_sender_dropped: false,
+        is_receiver_dropped: false,
     });
     (Sender(slot.clone()), Receiver(slot))
 }
 
 /// The sending end of a [`oneshot`] channel.
-pub struct Sender<T>(Shared<Slot<T>>);
+pub struct Sender<T>(Shared<OneshotState<T>>);
 /// The receiving end of a [`oneshot`] channel, which is a future of the value.
-pub struct Receiver<T>(Shared<Slot<T>>);
+pub struct Receiver<T>(Shared<OneshotState<T>>);
 
 impl<T> Sender<T> {
     /// Sends the value, or returns it as the error if the receiver was dropped.
     pub fn send(self, value: T) -> Result<(), T> {
         let waker = self.0.with(|slot| {
-            if slot.receiver_gone {
+            if slot.is_receiver_dropped {
                 return Err(value);
             }
             slot.value = Some(value);
@@ -108,15 +108,15 @@ impl<T> Sender<T> {
     }
 
     /// Whether the receiver was dropped.
-    pub fn is_abandoned/*>is_closed*/(&self) -> bool {
-        self.0.with(|slot| slot.receiver_gone)
+    pub fn is_closed(&self) -> bool {
+        self.0.with(|slot| slot.is_receiver_dropped)
     }
 }
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         let waker = self.0.with(|slot| {
-            slot.sender_gone = true;
+            slot.is_sender_dropped = true;
             slot.waker.take()
         });
         if let Some(waker) = waker {
@@ -128,7 +128,7 @@ impl<T> Drop for Sender<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         let unused = self.0.with(|slot| {
-            slot.receiver_gone = true;
+            slot.is_receiver_dropped = true;
             (slot.waker.take(), slot.value.take())
         });
         // Drop both outside the borrow, because their destructors may use this channel.
@@ -144,9 +144,9 @@ impl<T> Future for Receiver<T> {
         let mut old_waker = None;
         self.0.with(|slot| match slot.value.take() {
             Some(value) => Poll::Ready(Some(value)),
-            None if slot.sender_gone => Poll::Ready(None),
+            None if slot.is_sender_dropped => Poll::Ready(None),
             None => {
-                old_waker = keep_waker(&mut slot.waker, cx);
+                old_waker = register_waker(&mut slot.waker, cx);
                 Poll::Pending
             }
         })
@@ -155,7 +155,7 @@ impl<T> Future for Receiver<T> {
 
 /// The flag of a [`Notify`], and its waiting task.
 struct NotifyState {
-    set/*>is_notified*/: bool,
+    is_notified: bool,
     waker: Option<Waker>,
 }
 
@@ -172,7 +172,7 @@ impl Default for Notify {
 impl Notify {
     pub fn new() -> Self {
         Self(Shared::new(NotifyState {
-            set: false,
+            is_notified: false,
             waker: None,
         }))
     }
@@ -180,7 +180,7 @@ impl Notify {
     /// Sets the flag, and wakes the waiting task if there is one.
     pub fn notify(&self) {
         let waker = self.0.with(|state| {
-            state.set = true;
+            state.is_notified = true;
             state.waker.take()
         });
         if let Some(waker) = waker {
@@ -194,10 +194,10 @@ impl Notify {
         poll_fn(move |cx| {
             let mut old_waker = None;
             state.with(|state| {
-                if std::mem::take(&mut state.set) {
+                if std::mem::take(&mut state.is_notified) {
                     return Poll::Ready(());
                 }
-                old_waker = keep_waker(&mut state.waker, cx);
+                old_waker = register_waker(&mut state.waker, cx);
                 Poll::Pending
             })
         })
@@ -206,11 +206,11 @@ impl Notify {
 
 /// The state that a [`Gate`] shares with its passes.
 struct GateState {
-    inside/*>pass_count*/: Cell<u32>,
-    closed/*>is_closed*/: Cell<bool>,
+    pass_count: Cell<u32>,
+    is_closed: Cell<bool>,
     /// The tasks that wait for the last pass to be dropped. Bounded by the tasks that close this
     /// gate.
-    closers/*>close_waiters*/: RefCell<Vec<Waker>>,
+    close_waiters: RefCell<Vec<Waker>>,
 }
 
 /// Counts the work in flight, so that a shutdown can refuse new work and wait for the rest.
@@ -226,40 +226,40 @@ impl Default for Gate {
 impl Gate {
     pub fn new() -> Self {
         Self(Rc::new(GateState {
-            inside: Cell::new(0),
-            closed: Cell::new(false),
-            closers: RefCell::new(Vec::new()),
+            pass_count: Cell::new(0),
+            is_closed: Cell::new(false),
+            close_waiters: RefCell::new(Vec::new()),
         }))
     }
 
     /// Returns a pass that counts as work in flight until it is dropped, or `None` if the gate is
     /// closed.
     pub fn enter(&self) -> Option<GatePass> {
-        if self.0.closed.get() {
+        if self.0.is_closed.get() {
             return None;
         }
-        self.0.inside.set(self.0.inside.get() + 1);
+        self.0.pass_count.set(self.0.pass_count.get() + 1);
         Some(GatePass(Rc::clone(&self.0)))
     }
 
     pub fn is_closed(&self) -> bool {
-        self.0.closed.get()
+        self.0.is_closed.get()
     }
 
     /// Returns the number of passes that have not been dropped.
-    pub fn inside/*>pass_count*/(&self) -> u32 {
-        self.0.inside.get()
+    pub fn pass_count(&self) -> u32 {
+        self.0.pass_count.get()
     }
 
     /// Refuses new passes, and waits until all existing ones are dropped. Any number of tasks may
     /// wait.
     pub async fn close(&self) {
-        self.0.closed.set(true);
+        self.0.is_closed.set(true);
         poll_fn(|cx| {
-            if self.0.inside.get() == 0 {
+            if self.0.pass_count.get() == 0 {
                 return Poll::Ready(());
             }
-            let mut waiters = self.0.closers.borrow_mut();
+            let mut waiters = self.0.close_waiters.borrow_mut();
             if !waiters.iter().any(|waker| waker.will_wake(cx.waker())) {
                 waiters.push(cx.waker().clone());
             }
@@ -274,10 +274,10 @@ pub struct GatePass(Rc<GateState>);
 
 impl Drop for GatePass {
     fn drop(&mut self) {
-        let pass_count = self.0.inside.get() - 1;
-        self.0.inside.set(pass_count);
+        let pass_count = self.0.pass_count.get() - 1;
+        self.0.pass_count.set(pass_count);
         if pass_count == 0 {
-            for waker in self.0.closers.take() {
+            for waker in self.0.close_waiters.take() {
                 waker.wake();
             }
         }
@@ -287,7 +287,7 @@ impl Drop for GatePass {
 /// A task that waits for credits.
 struct CreditWaiter {
     amount: u64,
-    /// The id of the [`Ticket`] that removes this waiter from the queue.
+    /// The id of the [`WaiterGuard`] that removes this waiter from the queue.
     id: u64,
     waker: Waker,
 }
@@ -298,9 +298,9 @@ struct CreditsState {
     total: u64,
     /// The waiting tasks in order of arrival. Bounded by the tasks of the core.
     waiters: VecDeque<CreditWaiter>,
-    next_waiter/*>last_waiter_id*/: u64,
+    last_waiter_id: u64,
     /// The budget of which this one is a share.
-    whole/*>parent*/: Option<Credits>,
+    parent: Option<Credits>,
 }
 
 /// A budget in any unit, like a semaphore for one core. Waiters are served in order of arrival.
@@ -313,8 +313,8 @@ impl Credits {
             free: total,
             total,
             waiters: VecDeque::new(),
-            next_waiter: 0,
-            whole: None,
+            last_waiter_id: 0,
+            parent: None,
         }))
     }
 
@@ -325,15 +325,15 @@ impl Credits {
     /// If this budget is itself a share.
     #[must_use]
     pub fn share(&self, total: u64) -> Self {
-        assert!(self.whole().is_none());
+        assert!(self.parent().is_none());
         let share = Self::new(total.min(self.total()));
-        share.0.with(|state| state.whole = Some(self.clone()));
+        share.0.with(|state| state.parent = Some(self.clone()));
         share
     }
 
     /// Returns the budget of which this one is a share, if any.
-    pub fn whole/*>parent*/(&self) -> Option<Credits> {
-        self.0.with(|state| state.whole.clone())
+    pub fn parent(&self) -> Option<Credits> {
+        self.0.with(|state| state.parent.clone())
     }
 
     /// Returns the amount that is currently available.
@@ -347,7 +347,7 @@ impl Credits {
     }
 
     /// Whether any task waits for credits.
-    pub fn is_awaited/*>has_waiters*/(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         self.0.with(|state| !state.waiters.is_empty())
     }
 
@@ -355,7 +355,7 @@ impl Credits {
     /// waiting.
     pub fn try_take(&self, amount: u64) -> Option<Credit> {
         self.try_reserve(amount).then(|| Credit {
-            home: self.clone(),
+            budget: self.clone(),
             amount,
         })
     }
@@ -364,7 +364,7 @@ impl Credits {
     fn try_reserve(&self, amount: u64) -> bool {
         self.0.with(|state| {
             let fits = state.waiters.is_empty() && state.free >= amount;
-            let taken = fits && state.whole.iter().all(|parent| parent.try_reserve(amount));
+            let taken = fits && state.parent.iter().all(|parent| parent.try_reserve(amount));
             if taken {
                 state.free -= amount;
             }
@@ -382,33 +382,36 @@ impl Credits {
             return credit;
         }
         self.reserve(amount).await;
-        if let Some(parent) = self.whole() {
-            let reserved = Reserved(self, amount);
+        if let Some(parent) = self.parent() {
+            let reserved = ShareReservation(self, amount);
             parent.reserve(amount).await;
             // From here on, the `Credit` returns the amount to both budgets.
             std::mem::forget(reserved);
         }
         Credit {
-            home: self.clone(),
+            budget: self.clone(),
             amount,
         }
     }
 
     /// Waits for `amount`, and subtracts it from this budget only, not from its parent.
     async fn reserve(&self, amount: u64) {
-        let ticket = Ticket {
-            home: self.clone(),
+        let ticket = WaiterGuard {
+            budget: self.clone(),
             id: self.0.with(|state| {
-                state.next_waiter += 1;
-                state.next_waiter
+                state.last_waiter_id += 1;
+                state.last_waiter_id
             }),
         };
         poll_fn(|cx| {
             let waker = cx.waker().clone();
             // The old waker is dropped outside the borrow, because that may run code.
             let mut old_waker = None;
-            ticket.home.0.with(|state| {
-                let queue_index = state.waiters.iter().position(|waiter| waiter.id == ticket.id);
+            ticket.budget.0.with(|state| {
+                let queue_index = state
+                    .waiters
+                    .iter()
+                    .position(|waiter| waiter.id == ticket.id);
                 // Only the first waiter may take credits, or a new task if none is waiting.
                 if queue_index.is_none_or(|index| index == 0)
                     && (queue_index.is_some() || state.waiters.is_empty())
@@ -418,8 +421,14 @@ impl Credits {
                     return Poll::Ready(());
                 }
                 match queue_index {
-                    Some(queue_index) => old_waker = Some(replace(&mut state.waiters[queue_index].waker, waker)),
-                    None => state.waiters.push_back(CreditWaiter { amount, id: ticket.id, waker }),
+                    Some(queue_index) => {
+                        old_waker = Some(replace(&mut state.waiters[queue_index].waker, waker))
+                    }
+                    None => state.waiters.push_back(CreditWaiter {
+                        amount,
+                        id: ticket.id,
+                        waker,
+                    }),
                 }
                 Poll::Pending
             })
@@ -428,8 +437,8 @@ impl Credits {
     }
 
     /// Returns `amount` to this budget and to its parent.
-    fn give/*>release_with_parent*/(&self, amount: u64) {
-        if let Some(parent) = self.whole() {
+    fn release_with_parent(&self, amount: u64) {
+        if let Some(parent) = self.parent() {
             parent.release(amount);
         }
         self.release(amount);
@@ -441,11 +450,11 @@ impl Credits {
             state.free += amount;
             assert!(state.free <= state.total);
         });
-        self.wake_first();
+        self.wake_first_waiter();
     }
 
     /// Wakes the first waiting task if the amount that it needs is free.
-    fn wake_first/*>wake_first_waiter*/(&self) {
+    fn wake_first_waiter(&self) {
         let waker = self.0.with(|state| {
             state
                 .waiters
@@ -461,9 +470,9 @@ impl Credits {
 
 /// An amount that is taken from a share while the task waits for the parent budget. It is returned
 /// if that wait is cancelled.
-struct Reserved/*>ShareReservation*/<'a>(&'a Credits, u64);
+struct ShareReservation<'a>(&'a Credits, u64);
 
-impl Drop for Reserved<'_> {
+impl Drop for ShareReservation<'_> {
     fn drop(&mut self) {
         self.0.release(self.1);
     }
@@ -471,26 +480,29 @@ impl Drop for Reserved<'_> {
 
 /// A guard that removes a waiter from a budget's queue when it is dropped, so that a cancelled
 /// waiter blocks no other.
-struct Ticket/*>WaiterGuard*/ {
-    home/*>budget*/: Credits,
+struct WaiterGuard {
+    budget: Credits,
     id: u64,
 }
 
-impl Drop for Ticket {
+impl Drop for WaiterGuard {
     fn drop(&mut self) {
-        let removed = self.home.0.with(|state| {
-            let queue_index = state.waiters.iter().position(|waiter| waiter.id == self.id)?;
+        let removed = self.budget.0.with(|state| {
+            let queue_index = state
+                .waiters
+                .iter()
+                .position(|waiter| waiter.id == self.id)?;
             state.waiters.remove(queue_index)
         });
         // Drop the waiter outside the borrow, because dropping its waker may run code.
         drop(removed);
-        self.home.wake_first();
+        self.budget.wake_first_waiter();
     }
 }
 
 /// An amount that was taken from a [`Credits`] budget, and is returned when this is dropped.
 pub struct Credit {
-    home/*>budget*/: Credits,
+    budget: Credits,
     amount: u64,
 }
 
@@ -504,7 +516,7 @@ impl Credit {
         if amount < self.amount {
             let surplus = self.amount - amount;
             self.amount = amount;
-            self.home.give(surplus);
+            self.budget.release_with_parent(surplus);
         }
     }
 }
@@ -512,7 +524,7 @@ impl Credit {
 impl Drop for Credit {
     fn drop(&mut self) {
         if self.amount > 0 {
-            self.home.give(self.amount);
+            self.budget.release_with_parent(self.amount);
         }
     }
 }

@@ -18,16 +18,16 @@ use corelog_base::CoreId;
 use crate::{Notify, Runtime, Shared};
 
 /// The most batches that a core receives from one channel before it lets other tasks run.
-const PARCELS_A_TURN/*>BATCHES_PER_TURN_MAX*/: u32 = 16;
+const BATCHES_PER_TURN_MAX: u32 = 16;
 
 /// One core's ends of all mesh channels, before the core has started. It can be sent to that core's
 /// thread.
 pub struct MeshEnd<M> {
     core: CoreId,
     /// The channel to each core, indexed by destination. The entry for this core is unused.
-    lanes_out/*>senders*/: Vec<Sender<Vec<M>>>,
+    senders: Vec<Sender<Vec<M>>>,
     /// The channel from each core, indexed by source. The entry for this core is unused.
-    lanes_in/*>receivers*/: Vec<Receiver<Vec<M>>>,
+    receivers: Vec<Receiver<Vec<M>>>,
 }
 
 /// Creates the channels between `cores` cores, and returns each core's endpoint. A channel holds at
@@ -41,15 +41,15 @@ pub fn build<M: Send + 'static>(cores: u16, batches_max: usize) -> Vec<MeshEnd<M
     let mut endpoints: Vec<MeshEnd<M>> = (0..cores)
         .map(|core| MeshEnd {
             core: CoreId(core),
-            lanes_out: Vec::with_capacity(count),
-            lanes_in: Vec::with_capacity(count),
+            senders: Vec::with_capacity(count),
+            receivers: Vec::with_capacity(count),
         })
         .collect();
     for source in 0..count {
         for destination in 0..count {
             let (tx, rx) = flume::bounded(batches_max);
-            endpoints[source].lanes_out.push(tx);
-            endpoints[destination].lanes_in.push(rx);
+            endpoints[source].senders.push(tx);
+            endpoints[destination].receivers.push(rx);
         }
     }
     endpoints
@@ -59,21 +59,21 @@ pub fn build<M: Send + 'static>(cores: u16, batches_max: usize) -> Vec<MeshEnd<M
 struct Outbox<M> {
     messages: Vec<M>,
     /// Whether the destination has shut down, so that posted messages are dropped at once.
-    closed/*>is_closed*/: bool,
+    is_closed: bool,
 }
 
 /// The sending side of the mesh channel to one other core.
-struct Lane/*>OutgoingChannel*/<M> {
+struct OutgoingChannel<M> {
     outbox: Shared<Outbox<M>>,
     /// Wakes the task that sends the outbox.
-    filled/*>message_posted*/: Notify,
+    message_posted: Notify,
 }
 
-impl<M> Clone for Lane<M> {
+impl<M> Clone for OutgoingChannel<M> {
     fn clone(&self) -> Self {
         Self {
             outbox: self.outbox.clone(),
-            filled: self.filled.clone(),
+            message_posted: self.message_posted.clone(),
         }
     }
 }
@@ -83,14 +83,14 @@ impl<M> Clone for Lane<M> {
 pub struct Mesh<M> {
     core: CoreId,
     /// The channel to each core, indexed by destination.
-    lanes/*>channels*/: Rc<[Lane<M>]>,
+    channels: Rc<[OutgoingChannel<M>]>,
 }
 
 impl<M> Clone for Mesh<M> {
     fn clone(&self) -> Self {
         Self {
             core: self.core,
-            lanes: Rc::clone(&self.lanes),
+            channels: Rc::clone(&self.channels),
         }
     }
 }
@@ -104,7 +104,7 @@ impl<M: Send + 'static> MeshEnd<M> {
     /// and the messages of each batch, in the order of its channel. It must not block.
     pub fn attach(self, rt: &Runtime, on_batch: impl FnMut(CoreId, Vec<M>) + 'static) -> Mesh<M> {
         let on_batch = Shared::new(on_batch);
-        for (source, receiver) in (0u16..).zip(self.lanes_in) {
+        for (source, receiver) in (0u16..).zip(self.receivers) {
             if source == self.core.0 {
                 continue;
             }
@@ -117,43 +117,43 @@ impl<M: Send + 'static> MeshEnd<M> {
                     batch_count = batch_count.wrapping_add(1);
                     // A channel that is never empty is always ready, so this task would never
                     // yield.
-                    if batch_count.is_multiple_of(PARCELS_A_TURN) {
+                    if batch_count.is_multiple_of(BATCHES_PER_TURN_MAX) {
                         task_rt.yield_now().await;
                     }
                 }
             });
         }
         let channels = (0u16..)
-            .zip(self.lanes_out)
+            .zip(self.senders)
             .map(|(destination, sender)| {
-                let channel = Lane {
+                let channel = OutgoingChannel {
                     outbox: Shared::new(Outbox {
                         messages: Vec::new(),
-                        closed: false,
+                        is_closed: false,
                     }),
-                    filled: Notify::new(),
+                    message_posted: Notify::new(),
                 };
                 if destination != self.core.0 {
-                    rt.spawn(carry(channel.clone(), sender));
+                    rt.spawn(forward_outbox(channel.clone(), sender));
                 }
                 channel
             })
             .collect();
         Mesh {
             core: self.core,
-            lanes: channels,
+            channels,
         }
     }
 }
 
 /// Sends a channel's outbox to the other core, one batch at a time, until that core shuts down.
-async fn carry/*>forward_outbox*/<M: Send + 'static>(channel: Lane<M>, sender: Sender<Vec<M>>) {
+async fn forward_outbox<M: Send + 'static>(channel: OutgoingChannel<M>, sender: Sender<Vec<M>>) {
     loop {
-        channel.filled.notified().await;
+        channel.message_posted.notified().await;
         let batch = channel.outbox.with(|outbox| take(&mut outbox.messages));
         if !batch.is_empty() && sender.send_async(batch).await.is_err() {
             let undeliverable = channel.outbox.with(|outbox| {
-                outbox.closed = true;
+                outbox.is_closed = true;
                 take(&mut outbox.messages)
             });
             // Drop the messages outside the borrow, because a destructor may post.
@@ -170,8 +170,8 @@ impl<M: Send + 'static> Mesh<M> {
     }
 
     /// Returns the number of cores in the mesh.
-    pub fn cores/*>core_count*/(&self) -> u16 {
-        self.lanes.len() as u16
+    pub fn core_count(&self) -> u16 {
+        self.channels.len() as u16
     }
 
     /// Queues a message for another core. It never blocks, because the caller holds a credit for
@@ -181,9 +181,9 @@ impl<M: Send + 'static> Mesh<M> {
     /// If `to` is this core. The caller must handle that case without a message.
     pub fn post(&self, to: CoreId, message: M) {
         assert_ne!(to, self.core);
-        let channel = &self.lanes[usize::from(to.0)];
+        let channel = &self.channels[usize::from(to.0)];
         let undeliverable = channel.outbox.with(|outbox| {
-            if outbox.closed {
+            if outbox.is_closed {
                 return Some(message);
             }
             outbox.messages.push(message);
@@ -191,7 +191,7 @@ impl<M: Send + 'static> Mesh<M> {
         });
         // An undeliverable message is dropped on return, outside the borrow.
         if undeliverable.is_none() {
-            channel.filled.notify();
+            channel.message_posted.notify();
         }
     }
 }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use crate::backend::Boxed;
 
 /// The port to which a UDP socket connects to look up a route. Any port would do.
-const PORT/*>ROUTE_LOOKUP_PORT*/: u16 = 9292;
+const ROUTE_LOOKUP_PORT: u16 = 9292;
 
 /// Resolves a host name or a literal IP address. A name server may take seconds, so each lookup has
 /// its own thread, and one that hangs delays nothing else.
@@ -35,7 +35,7 @@ pub(crate) fn source_address(destination: IpAddr) -> io::Result<IpAddr> {
     };
     let socket = UdpSocket::bind((unspecified, 0))?;
     // Connecting a UDP socket selects a route and sends nothing.
-    socket.connect((destination, PORT))?;
+    socket.connect((destination, ROUTE_LOOKUP_PORT))?;
     Ok(socket.local_addr()?.ip())
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn source_address(destination: IpAddr) -> io::Result<IpAddr> {
 pub(crate) fn has_address(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok_and(|socket| match address {
         _ if address.is_loopback() => true,
-        IpAddr::V4(_) => socket.connect((address, PORT)).is_ok(),
+        IpAddr::V4(_) => socket.connect((address, ROUTE_LOOKUP_PORT)).is_ok(),
         IpAddr::V6(_) => source_address(address).is_ok_and(|from| from == address),
     })
 }

@@ -10,11 +10,11 @@ use crate::sys;
 ///
 /// The cores of this process still can, because the kernel only requires SO_REUSEPORT on both
 /// sockets. Another process first tries the port without that option, and fails.
-pub struct HeldPort/*>PortReservation*/ {
+pub struct PortReservation {
     _socket: OwnedFd,
 }
 
-impl HeldPort {
+impl PortReservation {
     /// Reserves the port of `address` for this process.
     ///
     /// If two processes try at the same moment, the kernel lets only one of them `listen`.
@@ -23,7 +23,7 @@ impl HeldPort {
     /// # Errors
     /// `AddrInUse` if another socket listens there or reserves the port. Any other error of the
     /// kernel.
-    pub fn take/*>reserve*/(address: SocketAddr) -> io::Result<Self> {
+    pub fn reserve(address: SocketAddr) -> io::Result<Self> {
         let socket = sys::tcp_socket(address)?;
         // Connections of an earlier process may still linger on the port.
         sys::set_reuse_address(&socket, true)?;
@@ -52,12 +52,12 @@ mod tests {
     #[test]
     fn a_held_port_is_for_the_cores_of_its_holder() {
         let address = free_port();
-        let reservation = HeldPort::take(address).unwrap();
-        assert!(HeldPort::take(address).is_err());
+        let reservation = PortReservation::reserve(address).unwrap();
+        assert!(PortReservation::reserve(address).is_err());
         let wildcard = SocketAddr::new([0, 0, 0, 0].into(), address.port());
-        assert!(HeldPort::take(wildcard).is_err());
+        assert!(PortReservation::reserve(wildcard).is_err());
         let cores = [(); 2].map(|()| TcpListener::from(sys::listen(address).unwrap()));
-        assert!(HeldPort::take(address).is_err());
+        assert!(PortReservation::reserve(address).is_err());
         // The reserving socket takes no connections away from the cores.
         let clients: Vec<_> = (0..8).map(|_| TcpStream::connect(address)).collect();
         let mut accepted = 0;
@@ -68,7 +68,7 @@ mod tests {
         assert_eq!(accepted, clients.iter().flatten().count());
         assert_eq!(accepted, 8);
         drop((cores, clients, reservation));
-        HeldPort::take(address).unwrap();
+        PortReservation::reserve(address).unwrap();
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
             let taken = thread::scope(|scope| {
                 let reserve = || {
                     barrier.wait();
-                    HeldPort::take(address).ok()
+                    PortReservation::reserve(address).ok()
                 };
                 let threads = [(); 3].map(|()| scope.spawn(reserve));
                 threads.map(|handle| handle.join().unwrap())

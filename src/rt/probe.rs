@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use io_uring::{Probe, opcode};
 
-use crate::{OpenMode, cold, ring, sys};
+use crate::{OpenMode, blocking_fs, ring, sys};
 
 /// The smallest RLIMIT_MEMLOCK that glommio accepts, in bytes, even for root.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 /// The name of the temporary file that tests a directory for direct I/O.
-const DIRECT_PROBE/*>DIRECT_IO_PROBE_FILE*/: &str = ".direct-io-probe";
+const DIRECT_IO_PROBE_FILE: &str = ".direct-io-probe";
 
 /// The runtimes on which cores can run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,65 +40,68 @@ impl fmt::Display for RuntimeKind {
 /// The runtime that [`choose_runtime`] has selected.
 #[derive(Debug)]
 #[must_use]
-pub enum Choice/*>RuntimeChoice*/ {
+pub enum RuntimeChoice {
     /// The configured runtime, or the ring if none was configured.
-    Wanted/*>Preferred*/(RuntimeKind),
+    Preferred(RuntimeKind),
     /// The epoll runtime, because the ring is unavailable for this reason.
-    Fallback(Missing),
+    Fallback(ProbeError),
 }
 
-impl Choice {
+impl RuntimeChoice {
     /// Returns the runtime to start.
     pub fn kind(&self) -> RuntimeKind {
         match self {
-            Choice::Wanted(kind) => *kind,
-            Choice::Fallback(_) => RuntimeKind::Epoll,
+            RuntimeChoice::Preferred(kind) => *kind,
+            RuntimeChoice::Fallback(_) => RuntimeKind::Epoll,
         }
     }
 }
 
 /// The reason why this host can't run a runtime or store data. Its message explains the remedy.
 #[derive(Debug)]
-pub enum Missing/*>ProbeError*/ {
+pub enum ProbeError {
     /// The kernel was built without io_uring, or a seccomp filter makes it appear so.
-    IoUring/*>NoIoUring*/,
+    NoIoUring,
     /// `kernel.io_uring_disabled` is 1 (only privileged processes may use io_uring) or 2 (none
     /// may).
-    Enabled/*>IoUringDisabled*/ { level: u32 },
+    IoUringDisabled { level: u32 },
     /// A seccomp filter or a security module denies io_uring, although it is enabled.
-    Permission/*>IoUringDenied*/,
+    IoUringDenied,
     /// The kernel's io_uring lacks operations or features that are needed.
-    Kernel/*>KernelTooOld*/ { release: String },
+    KernelTooOld { release: String },
     /// A ring can't be allocated, most likely because it counts against RLIMIT_MEMLOCK.
-    RingMemory/*>NoRingMemory*/,
+    NoRingMemory,
     /// RLIMIT_MEMLOCK is too low for glommio.
-    Memlock/*>MemlockTooLow*/ { limit_bytes: u64, needed_bytes: u64 },
+    MemlockTooLow { limit_bytes: u64, needed_bytes: u64 },
     /// The file system of this directory doesn't support O_DIRECT.
-    DirectIo/*>NoDirectIo*/ { folder/*>dir*/: PathBuf },
+    NoDirectIo { dir: PathBuf },
     /// The probe itself failed for an unrelated reason.
     Other {
-        looking_at/*>operation*/: String,
+        operation: String,
         source: io::Error,
     },
 }
 
-impl Missing {
+impl ProbeError {
     /// Whether the problem is specific to io_uring, so that the epoll runtime avoids it.
-    pub fn is_of_io_uring/*>concerns_io_uring*/(&self) -> bool {
-        !matches!(self, Missing::DirectIo { .. } | Missing::Other { .. })
+    pub fn concerns_io_uring(&self) -> bool {
+        !matches!(
+            self,
+            ProbeError::NoDirectIo { .. } | ProbeError::Other { .. }
+        )
     }
 }
 
-impl fmt::Display for Missing {
+impl fmt::Display for ProbeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Missing::IoUring => write!(
+            ProbeError::NoIoUring => write!(
                 f,
                 "this kernel has no io_uring, or a seccomp profile hides it. Use Linux 5.19 or \
                  later (6.1 or later for full speed), built with CONFIG_IO_URING, and in a \
                  container allow io_uring_setup, io_uring_enter and io_uring_register"
             ),
-            Missing::Enabled { level } => {
+            ProbeError::IoUringDisabled { level } => {
                 let scope = match level {
                     1 => "for all but privileged processes",
                     _ => "for every process",
@@ -111,7 +114,7 @@ impl fmt::Display for Missing {
                      tune apply`"
                 )
             }
-            Missing::Permission => write!(
+            ProbeError::IoUringDenied => write!(
                 f,
                 "io_uring is refused to this process, though the host has it: most likely by the \
                  seccomp profile of a container. Allow io_uring_setup, io_uring_enter and \
@@ -119,18 +122,18 @@ impl fmt::Display for Missing {
                  Kubernetes with a Localhost seccompProfile, in systemd by adding @aio to \
                  SystemCallFilter"
             ),
-            Missing::Kernel { release } => write!(
+            ProbeError::KernelTooOld { release } => write!(
                 f,
                 "Linux {release} is too old: its io_uring lacks operations that corelog uses. \
                  Run it on 5.19 or later (6.1 or later for full speed)"
             ),
-            Missing::RingMemory => write!(
+            ProbeError::NoRingMemory => write!(
                 f,
                 "io_uring gets no memory for its rings: most likely this kernel counts them as \
                  locked memory. Allow 256 KiB per core with `ulimit -l`, LimitMEMLOCK= in systemd \
                  or `--ulimit memlock=` in Docker"
             ),
-            Missing::Memlock {
+            ProbeError::MemlockTooLow {
                 limit_bytes,
                 needed_bytes,
             } => write!(
@@ -142,21 +145,21 @@ impl fmt::Display for Missing {
                 needed_bytes / 1024,
                 needed_bytes / 1024
             ),
-            Missing::DirectIo { folder: dir } => write!(
+            ProbeError::NoDirectIo { dir } => write!(
                 f,
                 "the file system of {} has no direct I/O, without which nothing can be flushed at \
                  the disk's speed. Put the data on ext4 or XFS",
                 dir.display()
             ),
-            Missing::Other { looking_at: operation, source } => write!(f, "{operation}: {source}"),
+            ProbeError::Other { operation, source } => write!(f, "{operation}: {source}"),
         }
     }
 }
 
-impl std::error::Error for Missing {
+impl std::error::Error for ProbeError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            Missing::Other { source, .. } => Some(source),
+            ProbeError::Other { source, .. } => Some(source),
             _ => None,
         }
     }
@@ -168,20 +171,20 @@ impl std::error::Error for Missing {
 /// # Errors
 /// The reason why the configured runtime can't work, or a failure that is unrelated to io_uring,
 /// such as a lack of descriptors.
-pub fn choose_runtime(configured: Option<RuntimeKind>) -> Result<Choice, Missing> {
-    choose(configured, probe)
+pub fn choose_runtime(configured: Option<RuntimeKind>) -> Result<RuntimeChoice, ProbeError> {
+    choose_with_probe(configured, probe)
 }
 
 /// Selects a runtime as [`choose_runtime`] does, with a probe that tests can replace.
-fn choose/*>choose_with_probe*/(
+fn choose_with_probe(
     configured: Option<RuntimeKind>,
-    probe: impl FnOnce(RuntimeKind) -> Result<(), Missing>,
-) -> Result<Choice, Missing> {
+    probe: impl FnOnce(RuntimeKind) -> Result<(), ProbeError>,
+) -> Result<RuntimeChoice, ProbeError> {
     let preferred = configured.unwrap_or_default();
     match probe(preferred) {
-        Ok(()) => Ok(Choice::Wanted(preferred)),
-        Err(probe_error) if configured.is_none() && probe_error.is_of_io_uring() => {
-            Ok(Choice::Fallback(probe_error))
+        Ok(()) => Ok(RuntimeChoice::Preferred(preferred)),
+        Err(probe_error) if configured.is_none() && probe_error.concerns_io_uring() => {
+            Ok(RuntimeChoice::Fallback(probe_error))
         }
         Err(probe_error) => Err(probe_error),
     }
@@ -189,14 +192,14 @@ fn choose/*>choose_with_probe*/(
 
 /// Checks that a runtime can work on this host. Call it before `start`, because glommio panics
 /// where this check fails.
-pub fn probe(runtime: RuntimeKind) -> Result<(), Missing> {
+pub fn probe(runtime: RuntimeKind) -> Result<(), ProbeError> {
     // Don't even try io_uring, because a seccomp filter may kill the process for that.
     if runtime == RuntimeKind::Epoll {
         return Ok(());
     }
-    let refused = |error| explain(error, disabled_level());
+    let refused = |error| classify_ring_error(error, io_uring_disabled_level());
     // The ring is as large as a core's, because some kernels count it as locked memory.
-    let ring = ring::build().map_err(refused)?;
+    let ring = ring::build_ring().map_err(refused)?;
     let mut opcodes = Probe::new();
     let registered = ring.submitter().register_probe(&mut opcodes);
     // A filter may refuse any one of the three calls.
@@ -207,11 +210,11 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), Missing> {
         && ring.params().is_feature_ext_arg()
         && ring.params().is_feature_nodrop();
     if !is_supported {
-        return Err(too_old());
+        return Err(kernel_too_old());
     }
     if runtime == RuntimeKind::Glommio {
-        let limit_bytes = sys::memlock_bytes().map_err(|source| Missing::Other {
-            looking_at: "read RLIMIT_MEMLOCK".into(),
+        let limit_bytes = sys::memlock_limit_bytes().map_err(|source| ProbeError::Other {
+            operation: "read RLIMIT_MEMLOCK".into(),
             source,
         })?;
         check_memlock(limit_bytes)?;
@@ -220,9 +223,9 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), Missing> {
 }
 
 /// Checks that this limit on locked memory is enough for glommio.
-fn check_memlock(limit_bytes: u64) -> Result<(), Missing> {
+fn check_memlock(limit_bytes: u64) -> Result<(), ProbeError> {
     if limit_bytes < MEMLOCK_BYTES_MIN {
-        return Err(Missing::Memlock {
+        return Err(ProbeError::MemlockTooLow {
             limit_bytes,
             needed_bytes: MEMLOCK_BYTES_MIN,
         });
@@ -231,30 +234,32 @@ fn check_memlock(limit_bytes: u64) -> Result<(), Missing> {
 }
 
 /// Reads `kernel.io_uring_disabled`. Returns `None` on kernels before 6.6, which lack it.
-fn disabled_level/*>io_uring_disabled_level*/() -> Option<u32> {
+fn io_uring_disabled_level() -> Option<u32> {
     let text = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?;
     text.trim().parse().ok()
 }
 
 /// Returns the error for an outdated kernel, with the release of the running one.
-fn too_old/*>kernel_too_old*/() -> Missing {
+fn kernel_too_old() -> ProbeError {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    Missing::Kernel {
+    ProbeError::KernelTooOld {
         release: release.trim().into(),
     }
 }
 
 /// Derives the likely cause of an io_uring error from its code and `kernel.io_uring_disabled`.
-fn explain/*>classify_ring_error*/(source: io::Error, disabled: Option<u32>) -> Missing {
+fn classify_ring_error(source: io::Error, disabled: Option<u32>) -> ProbeError {
     match (source.raw_os_error(), disabled) {
-        (Some(libc::ENOSYS), None) => Missing::IoUring,
-        (Some(libc::EPERM | libc::EACCES), Some(level @ 1..)) => Missing::Enabled { level },
+        (Some(libc::ENOSYS), None) => ProbeError::NoIoUring,
+        (Some(libc::EPERM | libc::EACCES), Some(level @ 1..)) => {
+            ProbeError::IoUringDisabled { level }
+        }
         // A kernel with that setting has io_uring, so ENOSYS comes from a filter, such as Podman's.
-        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) => Missing::Permission,
-        (Some(libc::EINVAL), _) => too_old(),
-        (Some(libc::ENOMEM), _) => Missing::RingMemory,
-        _ => Missing::Other {
-            looking_at: "set up io_uring".into(),
+        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) => ProbeError::IoUringDenied,
+        (Some(libc::EINVAL), _) => kernel_too_old(),
+        (Some(libc::ENOMEM), _) => ProbeError::NoRingMemory,
+        _ => ProbeError::Other {
+            operation: "set up io_uring".into(),
             source,
         },
     }
@@ -262,45 +267,48 @@ fn explain/*>classify_ring_error*/(source: io::Error, disabled: Option<u32>) -> 
 
 /// Checks that files in the existing directory `dir` can be opened for direct I/O. It leaves no
 /// file behind.
-pub fn probe_direct_io(dir: &Path) -> Result<(), Missing> {
-    let path = dir.join(DIRECT_PROBE);
+pub fn probe_direct_io(dir: &Path) -> Result<(), ProbeError> {
+    let path = dir.join(DIRECT_IO_PROBE_FILE);
     // A crash may have left the probe file behind.
     let _ = fs::remove_file(&path);
-    let opened = cold::open(&path, OpenMode::CreateNew);
+    let opened = blocking_fs::open_direct(&path, OpenMode::CreateNew);
     // A file system may create the file and refuse the flag.
     let _ = fs::remove_file(&path);
     // A node that already has data must start even without space or inodes for another file.
     let opened = match opened {
-        Err(error) if is_full(&error) => open_any(dir).unwrap_or(Err(error)),
+        Err(error) if is_disk_full(&error) => open_any_file(dir).unwrap_or(Err(error)),
         other => other,
     };
     match opened {
         Ok(_) => Ok(()),
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Err(Missing::DirectIo {
-            folder: dir.to_path_buf(),
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Err(ProbeError::NoDirectIo {
+            dir: dir.to_path_buf(),
         }),
-        Err(source) => Err(Missing::Other {
-            looking_at: format!("create a file in {}", dir.display()),
+        Err(source) => Err(ProbeError::Other {
+            operation: format!("create a file in {}", dir.display()),
             source,
         }),
     }
 }
 
-fn is_full/*>is_disk_full*/(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
 /// Opens an arbitrary file in `dir` for direct I/O. Returns `None` if there is no file.
-fn open_any/*>open_any_file*/(dir: &Path) -> Option<io::Result<(OwnedFd, u32)>> {
+fn open_any_file(dir: &Path) -> Option<io::Result<(OwnedFd, u32)>> {
     let entries = fs::read_dir(dir).ok()?.flatten();
     let mut files = entries.filter(|e| e.file_type().is_ok_and(|kind| kind.is_file()));
-    Some(cold::open(&files.next()?.path(), OpenMode::Read))
+    Some(blocking_fs::open_direct(
+        &files.next()?.path(),
+        OpenMode::Read,
+    ))
 }
 
 /// Whether `dir` is on tmpfs or ramfs. These accept direct I/O and flushes, but lose everything
 /// when the power fails.
-pub fn is_memory/*>is_memory_backed*/(dir: &Path) -> io::Result<bool> {
-    sys::is_memory(dir)
+pub fn is_memory_backed(dir: &Path) -> io::Result<bool> {
+    sys::is_memory_backed(dir)
 }
 
 /// Raises this process's limit on open descriptors to `wanted`, or to the hard limit if that is
@@ -316,13 +324,13 @@ mod tests {
     #[test]
     fn this_host_is_allowed() {
         probe(RuntimeKind::Ring).unwrap();
-        let dir = crate::real_host::scratch();
+        let dir = crate::real_host::scratch_dir();
         probe_direct_io(dir.path()).unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     fn check(error: i32, disabled: Option<u32>, expected_text: &str) {
-        let text = explain(io::Error::from_raw_os_error(error), disabled).to_string();
+        let text = classify_ring_error(io::Error::from_raw_os_error(error), disabled).to_string();
         assert!(text.contains(expected_text), "{text}");
     }
 
@@ -350,8 +358,9 @@ mod tests {
     fn epoll_is_taken_only_if_none_is_named_and_io_uring_is_refused() {
         use RuntimeKind::{Epoll, Glommio, Ring};
         let check = |configured, error: Option<i32>, expected| {
-            let refusal = error.map(|code| explain(io::Error::from_raw_os_error(code), None));
-            let chosen = choose(configured, |_| refusal.map_or(Ok(()), Err));
+            let refusal =
+                error.map(|code| classify_ring_error(io::Error::from_raw_os_error(code), None));
+            let chosen = choose_with_probe(configured, |_| refusal.map_or(Ok(()), Err));
             let kind = chosen.ok().map(|choice| choice.kind());
             assert_eq!(kind, expected, "{configured:?}, {error:?}");
         };
@@ -379,7 +388,7 @@ mod tests {
         let probe_error = probe_direct_io(Path::new("/proc")).unwrap_err();
         assert!(matches!(
             probe_error,
-            Missing::Other { .. } | Missing::DirectIo { .. }
+            ProbeError::Other { .. } | ProbeError::NoDirectIo { .. }
         ));
         let text = probe_direct_io(Path::new("/no/such"))
             .unwrap_err()
@@ -389,22 +398,22 @@ mod tests {
 
     #[test]
     fn some_file_is_opened_where_none_can_be_made() {
-        let dir = crate::real_host::scratch();
+        let dir = crate::real_host::scratch_dir();
         fs::create_dir(dir.path().join("inner")).unwrap();
-        assert!(open_any(dir.path()).is_none());
+        assert!(open_any_file(dir.path()).is_none());
         fs::write(dir.path().join("LOCK"), "").unwrap();
-        open_any(dir.path()).unwrap().unwrap();
-        assert!(is_full(&io::Error::from_raw_os_error(libc::ENOSPC)));
-        assert!(!is_full(&io::Error::from_raw_os_error(libc::EINVAL)));
+        open_any_file(dir.path()).unwrap().unwrap();
+        assert!(is_disk_full(&io::Error::from_raw_os_error(libc::ENOSPC)));
+        assert!(!is_disk_full(&io::Error::from_raw_os_error(libc::EINVAL)));
     }
 
     #[test]
     fn memory_is_distinguished_from_a_disk() {
-        let dir = crate::real_host::scratch();
-        assert!(!is_memory(dir.path()).unwrap());
-        assert!(is_memory(Path::new("/no/such")).is_err());
+        let dir = crate::real_host::scratch_dir();
+        assert!(!is_memory_backed(dir.path()).unwrap());
+        assert!(is_memory_backed(Path::new("/no/such")).is_err());
         if fs::read_to_string("/proc/mounts").is_ok_and(|m| m.contains(" /dev/shm tmpfs")) {
-            assert!(is_memory(Path::new("/dev/shm")).unwrap());
+            assert!(is_memory_backed(Path::new("/dev/shm")).unwrap());
         }
     }
 

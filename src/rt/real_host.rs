@@ -14,23 +14,19 @@ use corelog_base::CoreId;
 use futures_lite::FutureExt;
 
 use crate::conformance::Harness;
-use crate::{AlignedBuf, CorePlan, OpenMode, Options, Runtime, RuntimeKind, start, sys};
+use crate::{AlignedBuf, CorePlan, OpenMode, Runtime, RuntimeKind, RuntimeOptions, start, sys};
 
 /// The conformance harness for the three real runtimes.
 pub(crate) struct RealHost {
     kind: RuntimeKind,
-    options: Options,
+    options: RuntimeOptions,
     dir: tempfile::TempDir,
 }
 
 impl RealHost {
-    pub(crate) fn new(kind: RuntimeKind, options: Options) -> Self {
-        let dir = scratch();
-        Self {
-            kind,
-            options,
-            dir,
-        }
+    pub(crate) fn new(kind: RuntimeKind, options: RuntimeOptions) -> Self {
+        let dir = scratch_dir();
+        Self { kind, options, dir }
     }
 }
 
@@ -87,7 +83,7 @@ fn plans(cores: u16) -> Vec<CorePlan> {
 
 /// Creates an empty directory on the disk that holds the build, because the default temporary
 /// directory may be in memory.
-pub(crate) fn scratch/*>scratch_dir*/() -> tempfile::TempDir {
+pub(crate) fn scratch_dir() -> tempfile::TempDir {
     let program = std::env::current_exe().unwrap();
     tempfile::tempdir_in(program.parent().unwrap()).unwrap()
 }
@@ -118,48 +114,51 @@ pub(crate) fn a_short_write_is_continued_and_its_failure_reported(harness: &impl
 }
 
 /// The environment variable that marks the child process of an isolated test.
-const MARK/*>CHILD_ENV_VAR*/: &str = "CORELOG_TEST_ALONE";
+const CHILD_ENV_VAR: &str = "CORELOG_TEST_ALONE";
 
 /// Runs the test `name` of this binary in a child process, which calls `test`. Returns the child's
 /// output in the parent, and `None` in the child.
-fn in_child/*>run_in_child*/(name: &str, test: impl FnOnce()) -> Option<Output> {
-    if std::env::var_os(MARK).is_some() {
+fn run_in_child(name: &str, test: impl FnOnce()) -> Option<Output> {
+    if std::env::var_os(CHILD_ENV_VAR).is_some() {
         test();
         return None;
     }
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", name, "--nocapture"])
-        .env(MARK, "1")
+        .env(CHILD_ENV_VAR, "1")
         .output();
     Some(child.unwrap())
 }
 
-fn text/*>output_text*/(child: &Output) -> String {
+fn output_text(child: &Output) -> String {
     let out = String::from_utf8_lossy(&child.stdout);
     format!("{out}\n{}", String::from_utf8_lossy(&child.stderr))
 }
 
 /// Runs a test in its own process, and asserts that it passes.
-pub(crate) fn alone/*>assert_passes_in_child*/(name: &str, test: impl FnOnce()) {
-    if let Some(child) = in_child(name, test) {
-        assert!(child.status.success(), "{}", text(&child));
-        assert!(text(&child).contains("1 passed"), "the name is wrong");
+pub(crate) fn assert_passes_in_child(name: &str, test: impl FnOnce()) {
+    if let Some(child) = run_in_child(name, test) {
+        assert!(child.status.success(), "{}", output_text(&child));
+        assert!(
+            output_text(&child).contains("1 passed"),
+            "the name is wrong"
+        );
     }
 }
 
 /// Runs a test in its own process, and asserts that it aborts with the message for a panic.
-pub(crate) fn aborts/*>assert_aborts_in_child*/(name: &str, test: impl FnOnce()) {
-    if let Some(child) = in_child(name, test) {
+pub(crate) fn assert_aborts_in_child(name: &str, test: impl FnOnce()) {
+    if let Some(child) = run_in_child(name, test) {
         assert_eq!(
             child.status.signal(),
             Some(libc::SIGABRT),
             "{}",
-            text(&child)
+            output_text(&child)
         );
         assert!(
-            text(&child).contains("ends the process"),
+            output_text(&child).contains("ends the process"),
             "{}",
-            text(&child)
+            output_text(&child)
         );
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use corelog_base::{Monotonic, TimestampMs};
 
-use crate::Space;
+use crate::FileSystemSpace;
 
 /// The most connections that the kernel queues for a listener until they are accepted.
 const BACKLOG: libc::c_int = 1024;
@@ -22,7 +22,7 @@ const BACKLOG: libc::c_int = 1024;
 const RAMFS_MAGIC: i64 = 0x8584_58f6;
 
 /// Returns a system call's result, or the error in `errno` if the result is negative.
-pub(crate) fn check/*>check_errno*/(result: libc::c_int) -> io::Result<libc::c_int> {
+pub(crate) fn check_errno(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -32,27 +32,27 @@ pub(crate) fn check/*>check_errno*/(result: libc::c_int) -> io::Result<libc::c_i
 /// Reads CLOCK_BOOTTIME. Unlike CLOCK_MONOTONIC, it advances while the machine is suspended, so
 /// leases expire on time.
 pub(crate) fn monotonic() -> Monotonic {
-    let time = clock(libc::CLOCK_BOOTTIME);
+    let time = read_clock(libc::CLOCK_BOOTTIME);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Monotonic(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
 /// Returns the CPU time of the calling thread, including its time in the kernel.
-pub(crate) fn thread_time/*>thread_cpu_time*/() -> Duration {
-    let time = clock(libc::CLOCK_THREAD_CPUTIME_ID);
+pub(crate) fn thread_cpu_time() -> Duration {
+    let time = read_clock(libc::CLOCK_THREAD_CPUTIME_ID);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 /// Reads the wall clock, CLOCK_REALTIME.
 pub(crate) fn wall() -> TimestampMs {
-    let time = clock(libc::CLOCK_REALTIME);
+    let time = read_clock(libc::CLOCK_REALTIME);
     TimestampMs(time.tv_sec * 1000 + time.tv_nsec / 1_000_000)
 }
 
 /// Calls `clock_gettime` for a clock that must exist.
-fn clock/*>read_clock*/(id: libc::clockid_t) -> libc::timespec {
+fn read_clock(id: libc::clockid_t) -> libc::timespec {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
@@ -70,9 +70,13 @@ pub(crate) fn lower_priority(nice_increment: libc::c_int) -> io::Result<()> {
     // local. On Linux, 0 is the calling thread, and the id of the process is its main thread.
     unsafe {
         let nice = libc::getpriority(libc::PRIO_PROCESS, std::process::id());
-        let lowered = check(libc::setpriority(libc::PRIO_PROCESS, 0, nice + nice_increment));
+        let lowered = check_errno(libc::setpriority(
+            libc::PRIO_PROCESS,
+            0,
+            nice + nice_increment,
+        ));
         let parameters: libc::sched_param = zeroed();
-        check(libc::sched_setscheduler(
+        check_errno(libc::sched_setscheduler(
             0,
             libc::SCHED_BATCH,
             &raw const parameters,
@@ -84,15 +88,19 @@ pub(crate) fn lower_priority(nice_increment: libc::c_int) -> io::Result<()> {
 
 /// Sets the calling thread's affinity to the main thread's CPUs without `avoided`. If that leaves
 /// none, it uses all of them.
-pub(crate) fn run_beside/*>set_affinity_avoiding*/(avoided: &[usize]) -> io::Result<()> {
-    const BYTES/*>CPU_SET_BYTES*/: usize = size_of::<libc::cpu_set_t>();
+pub(crate) fn set_affinity_avoiding(avoided: &[usize]) -> io::Result<()> {
+    const CPU_SET_BYTES: usize = size_of::<libc::cpu_set_t>();
     // SAFETY: a set is an array of integers, the pointers are to live locals of that size, and each
     // CPU is within it.
     unsafe {
         let mut allowed: libc::cpu_set_t = zeroed();
-        check(libc::sched_getaffinity(libc::getpid(), BYTES, &raw mut allowed))?;
+        check_errno(libc::sched_getaffinity(
+            libc::getpid(),
+            CPU_SET_BYTES,
+            &raw mut allowed,
+        ))?;
         let mut spare = allowed;
-        for cpu in avoided.iter().filter(|cpu| **cpu < 8 * BYTES) {
+        for cpu in avoided.iter().filter(|cpu| **cpu < 8 * CPU_SET_BYTES) {
             libc::CPU_CLR(*cpu, &mut spare);
         }
         let chosen = if libc::CPU_COUNT(&spare) > 0 {
@@ -100,7 +108,7 @@ pub(crate) fn run_beside/*>set_affinity_avoiding*/(avoided: &[usize]) -> io::Res
         } else {
             allowed
         };
-        check(libc::sched_setaffinity(0, BYTES, &raw const chosen))?;
+        check_errno(libc::sched_setaffinity(0, CPU_SET_BYTES, &raw const chosen))?;
     }
     Ok(())
 }
@@ -136,14 +144,14 @@ pub(crate) fn direct_io_alignment(file: &File) -> Option<u32> {
 }
 
 /// Returns the size and free space of the file system that contains `path`.
-pub(crate) fn space(path: &Path) -> io::Result<Space> {
+pub(crate) fn space(path: &Path) -> io::Result<FileSystemSpace> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statvfs>::zeroed();
     // SAFETY: the path ends in a zero and the result has room for a statvfs.
-    check(unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) })?;
+    check_errno(unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) })?;
     // SAFETY: every bit pattern is a statvfs, and it was zeroed before.
     let stat = unsafe { stat.assume_init() };
-    Ok(Space {
+    Ok(FileSystemSpace {
         free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
         reserved_bytes: stat
@@ -154,12 +162,12 @@ pub(crate) fn space(path: &Path) -> io::Result<Space> {
 }
 
 /// Whether `path` is on tmpfs or ramfs.
-pub(crate) fn is_memory/*>is_memory_backed*/(path: &Path) -> io::Result<bool> {
+pub(crate) fn is_memory_backed(path: &Path) -> io::Result<bool> {
     const MEMORY_FILE_SYSTEMS: [i64; 2] = [libc::TMPFS_MAGIC, RAMFS_MAGIC];
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statfs>::zeroed();
     // SAFETY: the path ends in a zero and the result has room for a statfs.
-    check(unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) })?;
+    check_errno(unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) })?;
     // SAFETY: every bit pattern is a statfs, and it was zeroed before.
     let stat = unsafe { stat.assume_init() };
     Ok(MEMORY_FILE_SYSTEMS.contains(&stat.f_type))
@@ -167,7 +175,7 @@ pub(crate) fn is_memory/*>is_memory_backed*/(path: &Path) -> io::Result<bool> {
 
 /// Gives a file private copies of the blocks that it shares with other files. Does nothing if the
 /// file system doesn't share blocks.
-pub(crate) fn unshare/*>unshare_blocks*/(file: &File) -> io::Result<()> {
+pub(crate) fn unshare_blocks(file: &File) -> io::Result<()> {
     let bytes = file.metadata()?.len();
     if bytes == 0 {
         return Ok(());
@@ -175,7 +183,7 @@ pub(crate) fn unshare/*>unshare_blocks*/(file: &File) -> io::Result<()> {
     let bytes = libc::off_t::try_from(bytes).map_err(io::Error::other)?;
     let mode = libc::FALLOC_FL_UNSHARE_RANGE;
     // SAFETY: the descriptor is open; takes no pointers.
-    match check(unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, bytes) }) {
+    match check_errno(unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, bytes) }) {
         Err(error) if !matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EINVAL)) => {
             Err(error)
         }
@@ -197,34 +205,40 @@ pub(crate) fn is_unlinked(file: BorrowedFd<'_>) -> bool {
 fn fstat(file: BorrowedFd<'_>) -> io::Result<libc::stat> {
     let mut stat = MaybeUninit::<libc::stat>::zeroed();
     // SAFETY: the descriptor is open and the result has room for a stat.
-    check(unsafe { libc::fstat(file.as_raw_fd(), stat.as_mut_ptr()) })?;
+    check_errno(unsafe { libc::fstat(file.as_raw_fd(), stat.as_mut_ptr()) })?;
     // SAFETY: every bit pattern is a stat, and it was zeroed before.
     Ok(unsafe { stat.assume_init() })
 }
 
 /// Creates a non-blocking eventfd, which other threads signal to wake a core.
-pub(crate) fn event/*>create_eventfd*/() -> io::Result<OwnedFd> {
+pub(crate) fn create_eventfd() -> io::Result<OwnedFd> {
     // SAFETY: takes no pointers.
-    let fd = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
+    let fd = check_errno(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
     // SAFETY: just made, owned by nobody else.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 /// Increments an eventfd's counter. Errors are ignored, because a full counter wakes the reader
 /// too.
-pub(crate) fn signal/*>signal_eventfd*/(eventfd: &OwnedFd) {
+pub(crate) fn signal_eventfd(eventfd: &OwnedFd) {
     let increment = 1u64.to_ne_bytes();
     // SAFETY: eight readable bytes.
-    unsafe { libc::write(eventfd.as_raw_fd(), increment.as_ptr().cast(), increment.len()) };
+    unsafe {
+        libc::write(
+            eventfd.as_raw_fd(),
+            increment.as_ptr().cast(),
+            increment.len(),
+        )
+    };
 }
 
 /// A socket address in the layout that system calls expect.
-pub(crate) struct RawAddress/*>RawSocketAddr*/ {
+pub(crate) struct RawSocketAddr {
     storage: libc::sockaddr_storage,
     len: libc::socklen_t,
 }
 
-impl RawAddress {
+impl RawSocketAddr {
     pub(crate) fn new(address: SocketAddr) -> Self {
         // SAFETY: all zeros is a sockaddr_storage.
         let mut storage: libc::sockaddr_storage = unsafe { zeroed() };
@@ -280,16 +294,22 @@ pub(crate) fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
         SocketAddr::V6(_) => libc::AF_INET6,
     };
     // SAFETY: takes no pointers.
-    let fd = check(unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) })?;
+    let fd =
+        check_errno(unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) })?;
     // SAFETY: just made, owned by nobody else.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 /// Sets a boolean socket option.
-fn set_flag/*>set_socket_flag*/(socket: &OwnedFd, level: libc::c_int, name: libc::c_int, enabled: bool) -> io::Result<()> {
+fn set_socket_flag(
+    socket: &OwnedFd,
+    level: libc::c_int,
+    name: libc::c_int,
+    enabled: bool,
+) -> io::Result<()> {
     let enabled = libc::c_int::from(enabled);
     // SAFETY: the value is a live c_int and its size is given.
-    check(unsafe {
+    check_errno(unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
             level,
@@ -302,24 +322,24 @@ fn set_flag/*>set_socket_flag*/(socket: &OwnedFd, level: libc::c_int, name: libc
 }
 
 pub(crate) fn set_nodelay(socket: &OwnedFd) -> io::Result<()> {
-    set_flag(socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, true)
+    set_socket_flag(socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, true)
 }
 
 pub(crate) fn set_reuse_address(socket: &OwnedFd, enabled: bool) -> io::Result<()> {
-    set_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEADDR, enabled)
+    set_socket_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEADDR, enabled)
 }
 
 pub(crate) fn set_reuse_port(socket: &OwnedFd) -> io::Result<()> {
-    set_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)
+    set_socket_flag(socket, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)
 }
 
 /// Binds `socket` to `address`, and starts to listen.
 pub(crate) fn bind_and_listen(socket: &OwnedFd, address: SocketAddr) -> io::Result<()> {
-    let raw = RawAddress::new(address);
+    let raw = RawSocketAddr::new(address);
     // SAFETY: the address lives through the call and its length is right.
-    check(unsafe { libc::bind(socket.as_raw_fd(), raw.as_ptr(), raw.len()) })?;
+    check_errno(unsafe { libc::bind(socket.as_raw_fd(), raw.as_ptr(), raw.len()) })?;
     // SAFETY: takes no pointers.
-    check(unsafe { libc::listen(socket.as_raw_fd(), BACKLOG) })?;
+    check_errno(unsafe { libc::listen(socket.as_raw_fd(), BACKLOG) })?;
     Ok(())
 }
 
@@ -341,7 +361,7 @@ pub(crate) fn shutdown(socket: &impl AsRawFd) {
 
 /// Sends as much of `slices` as the socket accepts without blocking. Fails with `WouldBlock` if
 /// that is nothing.
-pub(crate) fn send_now/*>try_send*/(socket: &impl AsRawFd, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+pub(crate) fn try_send(socket: &impl AsRawFd, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     // SAFETY: all zeros is a valid, empty msghdr.
     let mut header: libc::msghdr = unsafe { zeroed() };
     // IoSlice has the layout of an iovec, and a send only reads it.
@@ -354,31 +374,31 @@ pub(crate) fn send_now/*>try_send*/(socket: &impl AsRawFd, slices: &[IoSlice<'_>
 }
 
 /// Returns this process's soft and hard limit for a resource.
-fn limit/*>resource_limit*/(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
+fn resource_limit(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,
     };
     // SAFETY: the pointer is to a live rlimit.
-    check(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
+    check_errno(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
     Ok(limit)
 }
 
 fn set_descriptor_limit(limit: libc::rlimit) -> io::Result<()> {
     // SAFETY: a live rlimit.
-    check(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })?;
+    check_errno(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })?;
     Ok(())
 }
 
 /// Returns how much memory this process may lock.
-pub(crate) fn memlock_bytes/*>memlock_limit_bytes*/() -> io::Result<u64> {
-    Ok(limit(libc::RLIMIT_MEMLOCK)?.rlim_cur)
+pub(crate) fn memlock_limit_bytes() -> io::Result<u64> {
+    Ok(resource_limit(libc::RLIMIT_MEMLOCK)?.rlim_cur)
 }
 
 /// Raises the soft limit on descriptors to `wanted`, or to the hard limit if that is lower. Returns
 /// the resulting limit.
 pub(crate) fn raise_descriptor_limit(wanted: u64) -> io::Result<u64> {
-    let mut limit = limit(libc::RLIMIT_NOFILE)?;
+    let mut limit = resource_limit(libc::RLIMIT_NOFILE)?;
     let target = wanted.min(limit.rlim_max);
     if target > limit.rlim_cur {
         limit.rlim_cur = target;
@@ -390,7 +410,7 @@ pub(crate) fn raise_descriptor_limit(wanted: u64) -> io::Result<u64> {
 /// Lowers the limit of descriptors.
 #[cfg(test)]
 pub(crate) fn lower_descriptor_limit(count: u64) -> io::Result<()> {
-    let mut limit = limit(libc::RLIMIT_NOFILE)?;
+    let mut limit = resource_limit(libc::RLIMIT_NOFILE)?;
     limit.rlim_cur = count.min(limit.rlim_max);
     set_descriptor_limit(limit)
 }
@@ -400,10 +420,10 @@ pub(crate) fn lower_descriptor_limit(count: u64) -> io::Result<()> {
 pub(crate) fn limit_file_bytes(bytes: u64) -> io::Result<()> {
     // SAFETY: ignoring a signal runs no code.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
-    let mut limit = limit(libc::RLIMIT_FSIZE)?;
+    let mut limit = resource_limit(libc::RLIMIT_FSIZE)?;
     limit.rlim_cur = bytes;
     // SAFETY: a live rlimit.
-    check(unsafe { libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit) })?;
+    check_errno(unsafe { libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit) })?;
     Ok(())
 }
 

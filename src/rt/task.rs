@@ -11,7 +11,7 @@ use crate::local::{Receiver, Sender};
 use crate::{Credits, Listener, Runtime, TcpStream, oneshot};
 
 /// The pause after a failed accept, which usually means that descriptors are exhausted.
-const ACCEPT_PAUSE/*>ACCEPT_BACKOFF*/: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A handle to a spawned task, and a future of its result. Dropping the handle cancels the task:
 /// its future is never polled again, and is dropped in its next turn.
@@ -19,7 +19,7 @@ const ACCEPT_PAUSE/*>ACCEPT_BACKOFF*/: Duration = Duration::from_millis(100);
 pub struct Task<T> {
     result: Receiver<T>,
     /// A sender that never sends. Dropping it cancels the task.
-    alive/*>cancel_on_drop*/: Sender<()>,
+    cancel_on_drop: Sender<()>,
 }
 
 impl<T: 'static> Task<T> {
@@ -30,15 +30,17 @@ impl<T: 'static> Task<T> {
         let task_rt = rt.clone();
         let cancelled = async { cancelled.await.unwrap_or_default() };
         // `or` polls the cancellation first, so a cancelled task is not polled again.
-        rt.spawn(or(
-            cancelled,
-            async move { drop(result_sender.send(task(&task_rt).await)) },
-        ));
-        Self { result, alive: cancel_on_drop }
+        rt.spawn(or(cancelled, async move {
+            drop(result_sender.send(task(&task_rt).await))
+        }));
+        Self {
+            result,
+            cancel_on_drop,
+        }
     }
 
     pub fn is_finished(&self) -> bool {
-        self.alive.is_abandoned()
+        self.cancel_on_drop.is_closed()
     }
 
     /// Runs one task per item concurrently, and returns the results in the order of the items.
@@ -99,7 +101,7 @@ impl Listener {
             let permit = permits.take(1).await;
             let task = task.clone();
             let Ok(stream) = self.accept().await else {
-                rt.sleep(ACCEPT_PAUSE).await;
+                rt.sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
             tasks.retain(|task| !task.is_finished());

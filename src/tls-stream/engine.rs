@@ -25,81 +25,83 @@ const PLAIN_RECORD_BYTES_MAX: usize = 16 << 10;
 pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + PLAIN_RECORD_BYTES_MAX + 2048;
 /// The most bytes that the enabled ciphers add to a record: the header, an 8-byte nonce and a
 /// 16-byte tag.
-const OVERHEAD_BYTES/*>RECORD_OVERHEAD_BYTES_MAX*/: usize = HEADER_BYTES + 8 + 16;
+const RECORD_OVERHEAD_BYTES_MAX: usize = HEADER_BYTES + 8 + 16;
 /// The limit on buffered records of an incomplete handshake message. It is twice the largest
 /// message that rustls accepts.
-const HELD_BYTES_MAX/*>PARTIAL_HANDSHAKE_BYTES_MAX*/: usize = 128 << 10;
+const PARTIAL_HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 /// The most plaintext that is encrypted for one send. This much stays in the CPU's cache until the
 /// kernel has copied it.
-const PIECE_BYTES_MAX/*>SEND_CHUNK_BYTES_MAX*/: usize = 8 * PLAIN_RECORD_BYTES_MAX;
+const SEND_CHUNK_BYTES_MAX: usize = 8 * PLAIN_RECORD_BYTES_MAX;
 /// The plaintext size of a TLS alert: its level and its description.
 const ALERT_BYTES: usize = 2;
 
 /// The client's or the server's end of an unbuffered rustls connection.
-pub(crate) enum Side/*>RustlsConnection*/ {
+pub(crate) enum RustlsConnection {
     Client(UnbufferedClientConnection),
     Server(UnbufferedServerConnection),
 }
 
 /// Runs the handshake of one TLS connection, and encrypts and decrypts its records, without I/O.
-pub(crate) struct Engine/*>TlsEngine*/ {
-    side/*>connection*/: Side,
+pub(crate) struct TlsEngine {
+    connection: RustlsConnection,
     /// The received records of a handshake message that is still incomplete.
-    held/*>partial_handshake*/: Vec<u8>,
-    buffers: Buffers,
+    partial_handshake: Vec<u8>,
+    buffers: EngineOutput,
     /// The first error of the connection. rustls must get no more input after it.
     failure: Option<Error>,
 }
 
 /// The output of rustls that the stream has not consumed yet.
 #[derive(Default)]
-struct Buffers/*>EngineOutput*/ {
+struct EngineOutput {
     /// Decrypted bytes that did not fit into the caller's buffer. At most one record.
-    plain/*>unread_plaintext*/: BytesMut,
+    unread_plaintext: BytesMut,
     /// The encoded TLS records for the next send.
     outgoing: Vec<u8>,
     /// Whether the peer has sent `close_notify`.
-    is_closed/*>is_peer_closed*/: bool,
+    is_peer_closed: bool,
 }
 
 /// The output to encrypt once rustls has processed its input.
 #[derive(Clone, Copy)]
-enum Write/*>PendingWrite*/<'a> {
+enum PendingWrite<'a> {
     Nothing,
     /// Application data in plaintext.
     Data(&'a [u8]),
-    Close/*>CloseNotify*/,
+    CloseNotify,
 }
 
-impl Engine {
-    pub(crate) fn new(connection: Side) -> Box<Self> {
+impl TlsEngine {
+    pub(crate) fn new(connection: RustlsConnection) -> Box<Self> {
         Box::new(Self {
-            side: connection,
-            held: Vec::new(),
-            buffers: Buffers::default(),
+            connection,
+            partial_handshake: Vec::new(),
+            buffers: EngineOutput::default(),
             failure: None,
         })
     }
 
     /// Returns the rustls state that clients and servers have in common.
     pub(crate) fn state(&self) -> &CommonState {
-        match &self.side {
-            Side::Client(connection) => connection,
-            Side::Server(connection) => connection,
+        match &self.connection {
+            RustlsConnection::Client(connection) => connection,
+            RustlsConnection::Server(connection) => connection,
         }
     }
 
     /// Returns whether the peer has sent `close_notify`.
-    pub(crate) fn is_closed/*>is_peer_closed*/(&self) -> bool {
-        self.buffers.is_closed
+    pub(crate) fn is_peer_closed(&self) -> bool {
+        self.buffers.is_peer_closed
     }
 
     /// Checks that the connection has not failed.
     ///
     /// # Errors
     /// `InvalidData` with the connection's first error.
-    pub(crate) fn check/*>check_failure*/(&self) -> io::Result<()> {
-        self.failure.clone().map_or(Ok(()), |error| Err(invalid(error)))
+    pub(crate) fn check_failure(&self) -> io::Result<()> {
+        self.failure
+            .clone()
+            .map_or(Ok(()), |error| Err(to_io_error(error)))
     }
 
     /// Removes and returns the TLS records that are ready to be sent.
@@ -109,36 +111,40 @@ impl Engine {
 
     /// Processes the complete records in `incoming`, and stops when the handshake ends. After a
     /// failure, rustls's alert is among the outgoing records.
-    pub(crate) fn shake/*>advance_handshake*/(&mut self, incoming: &mut BytesMut) {
+    pub(crate) fn advance_handshake(&mut self, incoming: &mut BytesMut) {
         let mut no_plaintext = BytesMut::new();
         // Run once without input, so that a client emits its ClientHello.
-        self.run(None, &mut no_plaintext, Write::Nothing);
-        while self.state().is_handshaking() && self.take_record(incoming, &mut no_plaintext) {}
+        self.process(None, &mut no_plaintext, PendingWrite::Nothing);
+        while self.state().is_handshaking() && self.process_next_record(incoming, &mut no_plaintext)
+        {
+        }
     }
 
     /// Decrypts records from `incoming`, and appends to `plaintext` up to its capacity. The excess
     /// is kept for the next call.
-    pub(crate) fn open/*>decrypt*/(&mut self, incoming: &mut BytesMut, plaintext: &mut BytesMut) {
-        let unread = &mut self.buffers.plain;
+    pub(crate) fn decrypt(&mut self, incoming: &mut BytesMut, plaintext: &mut BytesMut) {
+        let unread = &mut self.buffers.unread_plaintext;
         if !unread.is_empty() {
-            let count = unread.len().min(room(plaintext));
+            let count = unread.len().min(spare_capacity(plaintext));
             plaintext.extend_from_slice(&unread[..count]);
             unread.advance(count);
         }
-        while room(plaintext) > 0 && self.take_record(incoming, plaintext) {}
+        while spare_capacity(plaintext) > 0 && self.process_next_record(incoming, plaintext) {}
     }
 
-    /// Removes up to [`PIECE_BYTES_MAX`] from the front of `parts`, and encrypts it into outgoing
-    /// records. Small parts are coalesced into full records. No part may be empty.
-    pub(crate) fn seal/*>encrypt_chunk*/(&mut self, parts: &mut VecDeque<Bytes>) {
+    /// Removes up to [`SEND_CHUNK_BYTES_MAX`] from the front of `parts`, and encrypts it into
+    /// outgoing records. Small parts are coalesced into full records. No part may be empty.
+    pub(crate) fn encrypt_chunk(&mut self, parts: &mut VecDeque<Bytes>) {
         let mut remaining_bytes = 0;
         for part in parts.iter() {
-            remaining_bytes = PIECE_BYTES_MAX.min(remaining_bytes + part.len());
-            if remaining_bytes == PIECE_BYTES_MAX {
+            remaining_bytes = SEND_CHUNK_BYTES_MAX.min(remaining_bytes + part.len());
+            if remaining_bytes == SEND_CHUNK_BYTES_MAX {
                 break;
             }
         }
-        self.buffers.outgoing.reserve(sealed_bytes_max(remaining_bytes));
+        self.buffers
+            .outgoing
+            .reserve(encrypted_bytes_max(remaining_bytes));
         let mut coalesced = Vec::new();
         let mut no_plaintext = BytesMut::new();
         while let Some(part) = parts.front_mut().filter(|_| remaining_bytes > 0) {
@@ -146,13 +152,13 @@ impl Engine {
             let count = part.len().min(record_bytes - coalesced.len());
             // A part that fills the record by itself needs no copy.
             if count == record_bytes {
-                self.run(None, &mut no_plaintext, Write::Data(&part[..count]));
+                self.process(None, &mut no_plaintext, PendingWrite::Data(&part[..count]));
             } else {
                 coalesced.reserve_exact(record_bytes - coalesced.len());
                 coalesced.extend_from_slice(&part[..count]);
             }
             if coalesced.len() == record_bytes {
-                self.run(None, &mut no_plaintext, Write::Data(&coalesced));
+                self.process(None, &mut no_plaintext, PendingWrite::Data(&coalesced));
                 coalesced.clear();
             }
             remaining_bytes -= count;
@@ -164,19 +170,23 @@ impl Engine {
     }
 
     /// Appends a `close_notify` alert to the outgoing records.
-    pub(crate) fn seal_close/*>queue_close_notify*/(&mut self) {
-        self.run(None, &mut BytesMut::new(), Write::Close);
+    pub(crate) fn queue_close_notify(&mut self) {
+        self.process(None, &mut BytesMut::new(), PendingWrite::CloseNotify);
     }
 
     /// Removes the first record from `incoming`, and passes it to rustls. Returns false if there is
     /// no complete record, or the connection has failed or closed.
-    fn take_record/*>process_next_record*/(&mut self, incoming: &mut BytesMut, plaintext: &mut BytesMut) -> bool {
-        if self.failure.is_some() || self.buffers.is_closed {
+    fn process_next_record(&mut self, incoming: &mut BytesMut, plaintext: &mut BytesMut) -> bool {
+        if self.failure.is_some() || self.buffers.is_peer_closed {
             return false;
         }
-        match record_bytes(incoming) {
+        match complete_record_bytes(incoming) {
             Ok(Some(bytes)) => {
-                self.run(Some(&mut incoming[..bytes]), plaintext, Write::Nothing);
+                self.process(
+                    Some(&mut incoming[..bytes]),
+                    plaintext,
+                    PendingWrite::Nothing,
+                );
                 incoming.advance(bytes);
                 return true;
             }
@@ -188,11 +198,16 @@ impl Engine {
 
     /// Passes `record` to rustls after any buffered handshake records, and then performs `write`.
     /// An error is stored as the connection's failure.
-    fn run/*>process*/(&mut self, record: Option<&mut [u8]>, plaintext: &mut BytesMut, write: Write<'_>) {
+    fn process(
+        &mut self,
+        record: Option<&mut [u8]>,
+        plaintext: &mut BytesMut,
+        write: PendingWrite<'_>,
+    ) {
         if self.failure.is_some() {
             return;
         }
-        let mut buffered = std::mem::take(&mut self.held);
+        let mut buffered = std::mem::take(&mut self.partial_handshake);
         let result = match record {
             // Usually nothing is buffered, and the record is processed in place.
             Some(record) if buffered.is_empty() => {
@@ -208,7 +223,7 @@ impl Engine {
         self.failure = result.err();
         match buffered.len() {
             0 => {}
-            1..=HELD_BYTES_MAX => self.held = buffered,
+            1..=PARTIAL_HANDSHAKE_BYTES_MAX => self.partial_handshake = buffered,
             _ => self.failure = Some(InvalidMessage::HandshakePayloadTooLarge.into()),
         }
     }
@@ -218,18 +233,19 @@ impl Engine {
         &mut self,
         input: &mut [u8],
         plaintext: &mut BytesMut,
-        write: Write<'_>,
+        write: PendingWrite<'_>,
     ) -> Result<usize, Error> {
         let mut consumed = 0;
         loop {
             match self.step(&mut input[consumed..], plaintext, write) {
-                Ok((count, Progress::GoesOn)) => consumed += count,
-                Ok((count, Progress::Rests)) => return Ok(consumed + count),
+                Ok((count, StepOutcome::Continue)) => consumed += count,
+                Ok((count, StepOutcome::Idle)) => return Ok(consumed + count),
                 Err(error) => {
                     // Collect the alert. rustls emits its queued records before it reads any input.
                     while self.state().wants_write()
-                        && self.step(&mut [], plaintext, Write::Nothing).is_ok()
-                    {}
+                        && self.step(&mut [], plaintext, PendingWrite::Nothing).is_ok()
+                    {
+                    }
                     return Err(error);
                 }
             }
@@ -242,36 +258,38 @@ impl Engine {
         &mut self,
         input: &mut [u8],
         plaintext: &mut BytesMut,
-        write: Write<'_>,
-    ) -> Result<(usize, Progress), Error> {
-        match &mut self.side {
-            Side::Client(connection) => self
-                .buffers
-                .follow(connection.process_tls_records(input), plaintext, write),
-            Side::Server(connection) => self
-                .buffers
-                .follow(connection.process_tls_records(input), plaintext, write),
+        write: PendingWrite<'_>,
+    ) -> Result<(usize, StepOutcome), Error> {
+        match &mut self.connection {
+            RustlsConnection::Client(connection) => {
+                self.buffers
+                    .handle_status(connection.process_tls_records(input), plaintext, write)
+            }
+            RustlsConnection::Server(connection) => {
+                self.buffers
+                    .handle_status(connection.process_tls_records(input), plaintext, write)
+            }
         }
     }
 }
 
 /// Whether rustls has more work after a step.
-enum Progress/*>StepOutcome*/ {
+enum StepOutcome {
     /// rustls needs another step.
-    GoesOn/*>Continue*/,
+    Continue,
     /// rustls waits for input, and the pending write is done.
-    Rests/*>Idle*/,
+    Idle,
 }
 
-impl Buffers {
+impl EngineOutput {
     /// Performs the action that rustls requests in `status`. Returns the number of consumed input
     /// bytes, and whether another step is needed.
-    fn follow/*>handle_status*/<Data>(
+    fn handle_status<Data>(
         &mut self,
         status: UnbufferedStatus<'_, '_, Data>,
         plaintext: &mut BytesMut,
-        write: Write<'_>,
-    ) -> Result<(usize, Progress), Error> {
+        write: PendingWrite<'_>,
+    ) -> Result<(usize, StepOutcome), Error> {
         let mut consumed = status.discard;
         match status.state? {
             ConnectionState::ReadTraffic(mut traffic) => {
@@ -279,14 +297,14 @@ impl Buffers {
                     let record = record?;
                     let (fitting, excess) = record
                         .payload
-                        .split_at(record.payload.len().min(room(plaintext)));
+                        .split_at(record.payload.len().min(spare_capacity(plaintext)));
                     plaintext.extend_from_slice(fitting);
-                    self.plain.extend_from_slice(excess);
+                    self.unread_plaintext.extend_from_slice(excess);
                     consumed += record.discard;
                 }
             }
             ConnectionState::EncodeTlsData(mut data) => {
-                self.append(0, |space| match data.encode(space) {
+                self.append_outgoing(0, |space| match data.encode(space) {
                     Ok(count) => Ok(Ok(count)),
                     Err(EncodeError::InsufficientSize(size)) => Ok(Err(size.required_size)),
                     Err(error) => Err(Error::General(error.to_string())),
@@ -295,22 +313,22 @@ impl Buffers {
             // The records count as sent, because `outgoing` keeps them ahead of everything that is
             // encrypted later.
             ConnectionState::TransmitTlsData(data) => data.done(),
-            ConnectionState::PeerClosed => self.is_closed = true,
+            ConnectionState::PeerClosed => self.is_peer_closed = true,
             ConnectionState::WriteTraffic(traffic) => {
-                self.write(traffic, write)?;
-                return Ok((consumed, Progress::Rests));
+                self.encrypt_write(traffic, write)?;
+                return Ok((consumed, StepOutcome::Idle));
             }
-            _ if matches!(write, Write::Data(_)) => return Err(Error::EncryptError),
-            _ => return Ok((consumed, Progress::Rests)),
+            _ if matches!(write, PendingWrite::Data(_)) => return Err(Error::EncryptError),
+            _ => return Ok((consumed, StepOutcome::Idle)),
         }
-        Ok((consumed, Progress::GoesOn))
+        Ok((consumed, StepOutcome::Continue))
     }
 
     /// Encrypts application data or `close_notify` into the outgoing records.
-    fn write/*>encrypt_write*/<Data>(
+    fn encrypt_write<Data>(
         &mut self,
         mut traffic: WriteTraffic<'_, Data>,
-        write: Write<'_>,
+        write: PendingWrite<'_>,
     ) -> Result<(), Error> {
         let outcome = |written| match written {
             Ok(count) => Ok(Ok(count)),
@@ -318,13 +336,15 @@ impl Buffers {
             Err(EncryptError::EncryptExhausted) => Err(Error::EncryptError),
         };
         match write {
-            Write::Nothing => Ok(()),
-            Write::Data(data) => self.append(sealed_bytes_max(data.len()), |space| {
-                outcome(traffic.encrypt(data, space))
-            }),
-            Write::Close => self.append(sealed_bytes_max(ALERT_BYTES), |space| {
-                outcome(traffic.queue_close_notify(space))
-            }),
+            PendingWrite::Nothing => Ok(()),
+            PendingWrite::Data(data) => self
+                .append_outgoing(encrypted_bytes_max(data.len()), |space| {
+                    outcome(traffic.encrypt(data, space))
+                }),
+            PendingWrite::CloseNotify => self
+                .append_outgoing(encrypted_bytes_max(ALERT_BYTES), |space| {
+                    outcome(traffic.queue_close_notify(space))
+                }),
         }
     }
 
@@ -332,7 +352,7 @@ impl Buffers {
     ///
     /// `fill` returns `Ok(Ok(written))`, or `Ok(Err(needed))` to be called again with that much
     /// space.
-    fn append/*>append_outgoing*/(
+    fn append_outgoing(
         &mut self,
         mut space_bytes: usize,
         mut fill: impl FnMut(&mut [u8]) -> Result<Result<usize, usize>, Error>,
@@ -361,7 +381,7 @@ impl Buffers {
 /// # Errors
 /// If the bytes are not a TLS record, which the first byte may already show, or the record is too
 /// large.
-pub(crate) fn record_bytes/*>complete_record_bytes*/(incoming: &[u8]) -> Result<Option<usize>, Error> {
+pub(crate) fn complete_record_bytes(incoming: &[u8]) -> Result<Option<usize>, Error> {
     match *incoming {
         // A record starts with a content type from 20 to 23, followed by the major version 3.
         [0..=19 | 24..=255, ..] | [_, 0..=2 | 4..=255, ..] => {
@@ -378,23 +398,23 @@ pub(crate) fn record_bytes/*>complete_record_bytes*/(incoming: &[u8]) -> Result<
 }
 
 /// Wraps a rustls error as tokio-rustls does, so that `corelog_tls` can explain the errors of both.
-pub(crate) fn invalid/*>to_io_error*/(error: Error) -> io::Error {
+pub(crate) fn to_io_error(error: Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-pub(crate) fn room/*>spare_capacity*/(buffer: &BytesMut) -> usize {
+pub(crate) fn spare_capacity(buffer: &BytesMut) -> usize {
     buffer.capacity() - buffer.len()
 }
 
 /// Moves the contents of `incoming` to the start of a new buffer. `capacity` must exceed their
 /// length.
-pub(crate) fn renew/*>reallocate*/(incoming: &mut BytesMut, capacity: usize) {
+pub(crate) fn reallocate(incoming: &mut BytesMut, capacity: usize) {
     let mut new_buffer = BytesMut::with_capacity(capacity);
     new_buffer.extend_from_slice(incoming);
     *incoming = new_buffer;
 }
 
 /// Returns an upper bound for the size of the TLS records that carry `plain_bytes` of plaintext.
-fn sealed_bytes_max/*>encrypted_bytes_max*/(plain_bytes: usize) -> usize {
-    plain_bytes + plain_bytes.div_ceil(PLAIN_RECORD_BYTES_MAX) * OVERHEAD_BYTES
+fn encrypted_bytes_max(plain_bytes: usize) -> usize {
+    plain_bytes + plain_bytes.div_ceil(PLAIN_RECORD_BYTES_MAX) * RECORD_OVERHEAD_BYTES_MAX
 }

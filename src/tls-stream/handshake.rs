@@ -14,8 +14,11 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::UnbufferedServerConnection;
 use rustls::time_provider::TimeProvider;
 
-use crate::engine::{Engine, RECORD_BYTES_MAX, Side, invalid, record_bytes, renew, room};
-use crate::host::Host;
+use crate::engine::{
+    RECORD_BYTES_MAX, RustlsConnection, TlsEngine, complete_record_bytes, reallocate,
+    spare_capacity, to_io_error,
+};
+use crate::host::HandshakeHost;
 use crate::stream::TlsStream;
 
 /// The fatal `unexpected_message` alert for a client that doesn't speak TLS. Kafka's clients
@@ -24,7 +27,7 @@ const NOT_TLS_ALERT: &[u8] = &[0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x0a];
 
 /// Performs the server's side of a TLS handshake. `incoming` holds the bytes that were already read
 /// from `stream`.
-pub(crate) async fn as_server/*>server_handshake*/<H: Host, S: Stream>(
+pub(crate) async fn server_handshake<H: HandshakeHost, S: Stream>(
     host: &H,
     acceptor: &Acceptor,
     stream: S,
@@ -34,22 +37,28 @@ pub(crate) async fn as_server/*>server_handshake*/<H: Host, S: Stream>(
     let handshake = async {
         // Wait for a record before creating the TLS state, so that a silent client stays cheap.
         receive_record(&stream, &mut incoming).await?;
-        if let Err(error) = record_bytes(&incoming) {
+        if let Err(error) = complete_record_bytes(&incoming) {
             drop(stream.send(vec![Bytes::from_static(NOT_TLS_ALERT)]).await);
-            return Err(invalid(error));
+            return Err(to_io_error(error));
         }
         let config = acceptor.config();
         let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
         let mut config = Arc::unwrap_or_clone(config);
-        config.time_provider = Clock::of(host);
-        let connection = UnbufferedServerConnection::new(Arc::new(config)).map_err(invalid)?;
-        shake(host, &stream, Engine::new(Side::Server(connection)), incoming).await
+        config.time_provider = HandshakeClock::from_host(host);
+        let connection = UnbufferedServerConnection::new(Arc::new(config)).map_err(to_io_error)?;
+        drive_handshake(
+            host,
+            &stream,
+            TlsEngine::new(RustlsConnection::Server(connection)),
+            incoming,
+        )
+        .await
     };
-    within(host, &stream, timeout, handshake).await
+    with_timeout(host, &stream, timeout, handshake).await
 }
 
 /// Performs the client's side of a TLS handshake with the server `name`.
-pub(crate) async fn as_client/*>client_handshake*/<H: Host, S: Stream>(
+pub(crate) async fn client_handshake<H: HandshakeHost, S: Stream>(
     host: &H,
     connector: &Connector,
     name: ServerName<'static>,
@@ -57,34 +66,37 @@ pub(crate) async fn as_client/*>client_handshake*/<H: Host, S: Stream>(
     timeout: Duration,
 ) -> io::Result<TlsStream<S>> {
     let mut config = Arc::unwrap_or_clone(connector.config());
-    config.time_provider = Clock::of(host);
+    config.time_provider = HandshakeClock::from_host(host);
     let handshake = async {
-        let setup = Start { config, name };
-        let engine = host.offload(|| setup.run()).await?.map_err(invalid)?;
-        shake(host, &stream, engine, BytesMut::new()).await
+        let setup = ClientSetup { config, name };
+        let engine = host
+            .offload(|| setup.into_engine())
+            .await?
+            .map_err(to_io_error)?;
+        drive_handshake(host, &stream, engine, BytesMut::new()).await
     };
-    within(host, &stream, timeout, handshake).await
+    with_timeout(host, &stream, timeout, handshake).await
 }
 
 /// The inputs for creating a client's TLS engine on another thread.
 ///
 /// This struct hides the lifetime of `ServerName`. If a closure captures the name directly, the
 /// compiler can't prove that the future is `Send`.
-struct Start/*>ClientSetup*/ {
+struct ClientSetup {
     config: rustls::ClientConfig,
     name: ServerName<'static>,
 }
 
-impl Start {
+impl ClientSetup {
     /// Creates the client's engine, which generates the key shares of the ClientHello.
-    fn run/*>into_engine*/(self) -> Result<Box<Engine>, rustls::Error> {
+    fn into_engine(self) -> Result<Box<TlsEngine>, rustls::Error> {
         let connection = UnbufferedClientConnection::new(Arc::new(self.config), self.name)?;
-        Ok(Engine::new(Side::Client(connection)))
+        Ok(TlsEngine::new(RustlsConnection::Client(connection)))
     }
 }
 
 /// Awaits `handshake` for at most `timeout`. Closes the socket if the handshake fails or times out.
-async fn within/*>with_timeout*/<H: Host, S: Stream>(
+async fn with_timeout<H: HandshakeHost, S: Stream>(
     host: &H,
     stream: &S,
     timeout: Duration,
@@ -95,19 +107,21 @@ async fn within/*>with_timeout*/<H: Host, S: Stream>(
         let message = format!("the TLS handshake has not ended within {timeout:?}");
         Err(io::Error::new(io::ErrorKind::TimedOut, message))
     };
-    or(handshake, timed_out).await.inspect_err(|_| stream.close())
+    or(handshake, timed_out)
+        .await
+        .inspect_err(|_| stream.close())
 }
 
 /// Exchanges handshake records with the peer until the connection is established.
-async fn shake/*>drive_handshake*/<H: Host, S: Stream>(
+async fn drive_handshake<H: HandshakeHost, S: Stream>(
     host: &H,
     stream: &S,
-    mut engine: Box<Engine>,
+    mut engine: Box<TlsEngine>,
     mut incoming: BytesMut,
 ) -> io::Result<TlsStream<S>> {
     loop {
         let step = move || {
-            engine.shake(&mut incoming);
+            engine.advance_handshake(&mut incoming);
             (engine, incoming)
         };
         (engine, incoming) = host.offload(step).await?;
@@ -119,12 +133,12 @@ async fn shake/*>drive_handshake*/<H: Host, S: Stream>(
         };
         // Check only after the send, so that the peer gets the alert. A TLS error takes precedence
         // over a failed send.
-        engine.check().and(sent)?;
+        engine.check_failure().and(sent)?;
         if !engine.state().is_handshaking() {
             return Ok(TlsStream::new(stream.clone(), engine, incoming));
         }
-        if engine.is_closed() {
-            return Err(closed());
+        if engine.is_peer_closed() {
+            return Err(closed_during_handshake());
         }
         receive_record(stream, &mut incoming).await?;
     }
@@ -133,13 +147,13 @@ async fn shake/*>drive_handshake*/<H: Host, S: Stream>(
 /// Receives until `incoming` starts with a complete TLS record, or with bytes that can't be one.
 async fn receive_record<S: Stream>(stream: &S, incoming: &mut BytesMut) -> io::Result<()> {
     /// The initial size of the receive buffer, which fits the first message of common clients.
-    const FIRST_BYTES/*>INITIAL_BUFFER_BYTES*/: usize = 4 << 10;
-    while record_bytes(incoming) == Ok(None) {
-        if room(incoming) == 0 {
-            renew(
+    const INITIAL_BUFFER_BYTES: usize = 4 << 10;
+    while complete_record_bytes(incoming) == Ok(None) {
+        if spare_capacity(incoming) == 0 {
+            reallocate(
                 incoming,
                 if incoming.is_empty() {
-                    FIRST_BYTES
+                    INITIAL_BUFFER_BYTES
                 } else {
                     RECORD_BYTES_MAX
                 },
@@ -148,14 +162,14 @@ async fn receive_record<S: Stream>(stream: &S, incoming: &mut BytesMut) -> io::R
         let (received, buffer) = stream.recv(std::mem::take(incoming)).await;
         *incoming = buffer;
         if received? == 0 {
-            return Err(closed());
+            return Err(closed_during_handshake());
         }
     }
     Ok(())
 }
 
 /// Returns the error for a peer that has closed the connection during the handshake.
-fn closed/*>closed_during_handshake*/() -> io::Error {
+fn closed_during_handshake() -> io::Error {
     let message = "the other side has closed the connection during the TLS handshake";
     io::Error::new(io::ErrorKind::UnexpectedEof, message)
 }
@@ -163,16 +177,16 @@ fn closed/*>closed_during_handshake*/() -> io::Error {
 /// A clock for rustls that is fixed at the host's time when the handshake started. By default,
 /// rustls reads the operating system's clock, even in a simulation.
 #[derive(Debug)]
-struct Clock/*>HandshakeClock*/(UnixTime);
+struct HandshakeClock(UnixTime);
 
-impl Clock {
-    fn of/*>from_host*/(host: &impl Host) -> Arc<Self> {
+impl HandshakeClock {
+    fn from_host(host: &impl HandshakeHost) -> Arc<Self> {
         let since_1970 = Duration::from_millis(u64::try_from(host.wall_clock().0).unwrap_or(0));
         Arc::new(Self(UnixTime::since_unix_epoch(since_1970)))
     }
 }
 
-impl TimeProvider for Clock {
+impl TimeProvider for HandshakeClock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(self.0)
     }

@@ -8,7 +8,7 @@ use corelog_rt::Runtime;
 
 /// Provides a TLS handshake with a worker thread, a timer and a clock. A thread without a
 /// [`Runtime`] can implement it too.
-pub trait Host/*>HandshakeHost*/ {
+pub trait HandshakeHost {
     /// Runs CPU-heavy `work` on another thread, like [`Runtime::crypto`].
     fn offload<T: Send + 'static>(
         &self,
@@ -20,7 +20,7 @@ pub trait Host/*>HandshakeHost*/ {
     fn wall_clock(&self) -> TimestampMs;
 }
 
-impl Host for Runtime {
+impl HandshakeHost for Runtime {
     fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -3,23 +3,23 @@
 //!
 //! [`accept`] and [`connect`] perform the handshake and return a [`MaybeTls`], which is itself a
 //! stream. Records are encrypted on the caller's thread. The steps of a handshake always run on
-//! another thread: see [`Host`].
+//! another thread: see [`HandshakeHost`].
 //!
 //! This crate never decides whom to trust. The configurations of `corelog-tls` do that.
 
 mod engine;
+mod establish;
 mod handshake;
 mod host;
 mod maybe_tls;
-mod opening/*>establish*/;
 mod sniffed;
 mod stream;
 
 #[cfg(test)]
 mod stream_test;
 
-pub use host::Host;
+pub use establish::{accept, connect};
+pub use host::HandshakeHost;
 pub use maybe_tls::MaybeTls;
-pub use opening::{accept, connect};
-pub use sniffed::{Sniffed, sniff};
+pub use sniffed::{SniffedStream, sniff};
 pub use stream::TlsStream;

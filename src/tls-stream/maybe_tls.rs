@@ -11,8 +11,8 @@ use corelog_rt::Stream;
 use pin_project_lite::pin_project;
 use rustls::pki_types::CertificateDer;
 
-use crate::engine::room;
-use crate::sniffed::Sniffed;
+use crate::engine::spare_capacity;
+use crate::sniffed::SniffedStream;
 use crate::stream::TlsStream;
 
 /// A stream that is either plaintext or encrypted with TLS.
@@ -21,7 +21,7 @@ pub enum MaybeTls<S: Stream> {
     Plain(S),
     /// A plaintext socket whose first byte was read to detect TLS. The first `recv` returns that
     /// byte.
-    Sniffed(Sniffed<S>),
+    Sniffed(SniffedStream<S>),
     Tls(TlsStream<S>),
 }
 
@@ -41,25 +41,27 @@ impl<S: Stream> MaybeTls<S> {
 
     /// Returns the layer that reads and writes go to: the TLS stream if there is one, or else the
     /// socket.
-    fn layer/*>io_layer*/(&self) -> Layer<'_, S> {
+    fn io_layer(&self) -> IoLayer<'_, S> {
         match self {
-            Self::Plain(socket) | Self::Sniffed(Sniffed { socket, .. }) => Layer::Socket(socket),
-            Self::Tls(stream) => Layer::Tls(stream),
+            Self::Plain(socket) | Self::Sniffed(SniffedStream { socket, .. }) => {
+                IoLayer::Socket(socket)
+            }
+            Self::Tls(stream) => IoLayer::Tls(stream),
         }
     }
 }
 
 /// The stream to which a [`MaybeTls`] delegates its I/O.
-enum Layer/*>IoLayer*/<'a, S> {
+enum IoLayer<'a, S> {
     Socket(&'a S),
     Tls(&'a TlsStream<S>),
 }
 
 impl<S: Stream> Stream for MaybeTls<S> {
     fn peer_addr(&self) -> SocketAddr {
-        match self.layer() {
-            Layer::Socket(socket) => socket.peer_addr(),
-            Layer::Tls(stream) => stream.peer_addr(),
+        match self.io_layer() {
+            IoLayer::Socket(socket) => socket.peer_addr(),
+            IoLayer::Tls(stream) => stream.peer_addr(),
         }
     }
 
@@ -68,44 +70,44 @@ impl<S: Stream> Stream for MaybeTls<S> {
         mut buf: BytesMut,
     ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
         if let Self::Sniffed(sniffed) = self
-            && let Some(unread) = sniffed.take(room(&buf))
+            && let Some(unread) = sniffed.take_unread(spare_capacity(&buf))
         {
             buf.extend_from_slice(&unread);
             let output = Some((Ok(unread.len()), buf));
             return Operation::Done { output };
         }
-        match self.layer() {
-            Layer::Socket(socket) => Operation::Plain {
+        match self.io_layer() {
+            IoLayer::Socket(socket) => Operation::Plain {
                 future: socket.recv(buf),
             },
-            Layer::Tls(stream) => Operation::Tls {
+            IoLayer::Tls(stream) => Operation::Tls {
                 future: Box::pin(stream.recv(buf)),
             },
         }
     }
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
-        match self.layer() {
-            Layer::Socket(socket) => Operation::Plain {
+        match self.io_layer() {
+            IoLayer::Socket(socket) => Operation::Plain {
                 future: socket.send(parts),
             },
-            Layer::Tls(stream) => Operation::Tls {
+            IoLayer::Tls(stream) => Operation::Tls {
                 future: Box::pin(stream.send(parts)),
             },
         }
     }
 
     fn close(&self) {
-        match self.layer() {
-            Layer::Socket(socket) => socket.close(),
-            Layer::Tls(stream) => stream.close(),
+        match self.io_layer() {
+            IoLayer::Socket(socket) => socket.close(),
+            IoLayer::Tls(stream) => stream.close(),
         }
     }
 }
 
 pin_project! {
-        /// A receive or a send on a [`MaybeTls`]. The TLS future is boxed, so that it doesn't enlarge
-        /// the plaintext one.
+        /// A receive or a send on a [`MaybeTls`]. The TLS future is boxed, so that it doesn't
+        /// enlarge the plaintext one.
     #[project = Projection]
     enum Operation<P, E, T> {
         Plain { #[pin] future: P },
@@ -122,9 +124,11 @@ impl<T, P: Future<Output = T>, E: Future<Output = T>> Future for Operation<P, E,
         match self.project() {
             Projection::Plain { future } => future.poll(cx),
             Projection::Tls { future } => future.as_mut().poll(cx),
-            Projection::Done { output } => {
-                Poll::Ready(output.take().expect("a future is not polled after it has completed"))
-            }
+            Projection::Done { output } => Poll::Ready(
+                output
+                    .take()
+                    .expect("a future is not polled after it has completed"),
+            ),
         }
     }
 }

@@ -8,12 +8,12 @@ use bytes::BytesMut;
 use corelog_rt::Stream;
 
 /// The first byte of a TLS handshake record.
-const HANDSHAKE/*>CONTENT_TYPE_HANDSHAKE*/: u8 = 0x16;
+const CONTENT_TYPE_HANDSHAKE: u8 = 0x16;
 
 /// A socket whose first byte was read to detect TLS, and is kept for the next reader. Clones share
 /// that byte.
 #[derive(Clone)]
-pub struct Sniffed/*>SniffedStream*/<S> {
+pub struct SniffedStream<S> {
     pub(crate) socket: S,
     is_tls: bool,
     /// The bytes that were read from the socket and not yet passed on.
@@ -25,19 +25,19 @@ pub struct Sniffed/*>SniffedStream*/<S> {
 ///
 /// # Errors
 /// The socket's error, or `UnexpectedEof` if the peer closes the connection first.
-pub async fn sniff<S: Stream>(socket: S) -> io::Result<Sniffed<S>> {
+pub async fn sniff<S: Stream>(socket: S) -> io::Result<SniffedStream<S>> {
     let (received, first_byte) = socket.recv(BytesMut::with_capacity(1)).await;
     if received? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(Sniffed {
+    Ok(SniffedStream {
         socket,
-        is_tls: first_byte.starts_with(&[HANDSHAKE]),
+        is_tls: first_byte.starts_with(&[CONTENT_TYPE_HANDSHAKE]),
         unread: Arc::new(Mutex::new(first_byte)),
     })
 }
 
-impl<S: Stream> Sniffed<S> {
+impl<S: Stream> SniffedStream<S> {
     pub fn peer_addr(&self) -> SocketAddr {
         self.socket.peer_addr()
     }
@@ -48,7 +48,7 @@ impl<S: Stream> Sniffed<S> {
     }
 
     /// Removes and returns up to `count_max` of the sniffed bytes, or `None` if none are left.
-    pub(crate) fn take/*>take_unread*/(&self, count_max: usize) -> Option<BytesMut> {
+    pub(crate) fn take_unread(&self, count_max: usize) -> Option<BytesMut> {
         let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
         let count = unread.len().min(count_max);
         (count > 0).then(|| unread.split_to(count))

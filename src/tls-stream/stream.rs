@@ -9,13 +9,13 @@ use bytes::{Bytes, BytesMut};
 use corelog_rt::Stream;
 use rustls::pki_types::CertificateDer;
 
-use crate::engine::{Engine, RECORD_BYTES_MAX, renew, room};
+use crate::engine::{RECORD_BYTES_MAX, TlsEngine, reallocate, spare_capacity};
 
 /// The largest read that gets only a small receive buffer, because it may wait for hours. A caller
 /// that offers more space expects that many bytes.
-const IDLE_ROOM_BYTES_MAX/*>IDLE_READ_BYTES_MAX*/: usize = 32 << 10;
+const IDLE_READ_BYTES_MAX: usize = 32 << 10;
 /// The most encrypted bytes that one receive reads from the socket.
-const RAW_BYTES_MAX/*>RECEIVE_BUFFER_BYTES_MAX*/: usize = 8 * RECORD_BYTES_MAX;
+const RECEIVE_BUFFER_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 
 /// An established TLS connection over the socket `S`. Clones share the connection.
 ///
@@ -28,44 +28,44 @@ const RAW_BYTES_MAX/*>RECEIVE_BUFFER_BYTES_MAX*/: usize = 8 * RECORD_BYTES_MAX;
 #[derive(Clone)]
 pub struct TlsStream<S> {
     socket: S,
-    session: Arc<Session>,
+    session: Arc<TlsSession>,
 }
 
 /// The part of a [`TlsStream`] that its clones share.
-struct Session/*>TlsSession*/ {
+struct TlsSession {
     peer_certificates: Vec<CertificateDer<'static>>,
     /// The mutable state. The mutex is never contended, and exists so that tokio tasks can hold the
     /// stream.
-    state: Mutex<State>,
+    state: Mutex<SessionState>,
 }
 
 /// The engine and the I/O state of an established TLS connection.
-struct State/*>SessionState*/ {
-    engine: Box<Engine>,
+struct SessionState {
+    engine: Box<TlsEngine>,
     /// The bytes that are received but not yet decrypted. The socket owns this buffer during a
     /// receive.
-    raw/*>incoming*/: BytesMut,
+    incoming: BytesMut,
     /// Whether the last receive filled its buffer, so that more data is probably waiting.
-    is_busy/*>was_buffer_filled*/: bool,
+    was_buffer_filled: bool,
     /// Whether a send has started and not succeeded. The peer may then have a partial record, so no
     /// other send may follow.
     is_sending: bool,
 }
 
 impl<S: Stream> TlsStream<S> {
-    pub(crate) fn new(socket: S, engine: Box<Engine>, incoming: BytesMut) -> Self {
+    pub(crate) fn new(socket: S, engine: Box<TlsEngine>, incoming: BytesMut) -> Self {
         let peer_certificates = engine
             .state()
             .peer_certificates()
             .unwrap_or_default()
             .to_vec();
-        let state = Mutex::new(State {
+        let state = Mutex::new(SessionState {
             engine,
-            raw: incoming,
-            is_busy: false,
+            incoming,
+            was_buffer_filled: false,
             is_sending: false,
         });
-        let session = Arc::new(Session {
+        let session = Arc::new(TlsSession {
             peer_certificates,
             state,
         });
@@ -81,8 +81,11 @@ impl<S: Stream> TlsStream<S> {
     /// Sends `close_notify`, unless a send is in progress. Waits for the socket like any send.
     ///
     /// Without this alert, OpenSSL reports the close as an error.
-    pub async fn notify_close/*>send_close_notify*/(&self) {
-        let encrypted = self.session.state().seal(Engine::seal_close);
+    pub async fn send_close_notify(&self) {
+        let encrypted = self
+            .session
+            .lock_state()
+            .begin_send(TlsEngine::queue_close_notify);
         if let Ok(record) = encrypted {
             drop(self.socket.send(vec![record]).await);
         }
@@ -93,11 +96,15 @@ impl<S: Stream> TlsStream<S> {
     async fn receive(&self, plaintext: &mut BytesMut) -> io::Result<usize> {
         let initial_len = plaintext.len();
         loop {
-            let Some(incoming) = self.session.state().open(plaintext)? else {
+            let Some(incoming) = self
+                .session
+                .lock_state()
+                .decrypt_or_take_buffer(plaintext)?
+            else {
                 return Ok(plaintext.len() - initial_len);
             };
             let (received, incoming) = self.socket.recv(incoming).await;
-            self.session.state().received(incoming);
+            self.session.lock_state().restore_buffer(incoming);
             if received? == 0 {
                 return Ok(0);
             }
@@ -124,9 +131,11 @@ impl<S: Stream> Stream for TlsStream<S> {
         let mut parts = VecDeque::from(parts);
         async move {
             while !parts.is_empty() {
-                let records = session.state().seal(|engine| engine.seal(&mut parts))?;
+                let records = session
+                    .lock_state()
+                    .begin_send(|engine| engine.encrypt_chunk(&mut parts))?;
                 socket.send(vec![records]).await?;
-                session.state().is_sending = false;
+                session.lock_state().is_sending = false;
             }
             Ok(())
         }
@@ -137,50 +146,50 @@ impl<S: Stream> Stream for TlsStream<S> {
     }
 }
 
-impl Session {
-    fn state/*>lock_state*/(&self) -> MutexGuard<'_, State> {
+impl TlsSession {
+    fn lock_state(&self) -> MutexGuard<'_, SessionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl SessionState {
     /// Decrypts buffered records into `plaintext`. Returns a buffer to receive into if more input
     /// is needed, or `None` if bytes were appended or the peer has closed.
-    fn open/*>decrypt_or_take_buffer*/(&mut self, plaintext: &mut BytesMut) -> io::Result<Option<BytesMut>> {
-        let wanted_bytes = room(plaintext);
-        self.engine.open(&mut self.raw, plaintext);
-        if room(plaintext) < wanted_bytes || self.engine.is_closed() {
+    fn decrypt_or_take_buffer(&mut self, plaintext: &mut BytesMut) -> io::Result<Option<BytesMut>> {
+        let wanted_bytes = spare_capacity(plaintext);
+        self.engine.decrypt(&mut self.incoming, plaintext);
+        if spare_capacity(plaintext) < wanted_bytes || self.engine.is_peer_closed() {
             return Ok(None);
         }
         // A failure is reported only after all plaintext before it was delivered.
-        self.engine.check()?;
-        let needs_large_buffer = self.is_busy || wanted_bytes > IDLE_ROOM_BYTES_MAX;
+        self.engine.check_failure()?;
+        let needs_large_buffer = self.was_buffer_filled || wanted_bytes > IDLE_READ_BYTES_MAX;
         // Less than one record is buffered, so both sizes leave free space.
-        renew(
-            &mut self.raw,
+        reallocate(
+            &mut self.incoming,
             if needs_large_buffer {
-                RAW_BYTES_MAX
+                RECEIVE_BUFFER_BYTES_MAX
             } else {
                 RECORD_BYTES_MAX
             },
         );
-        Ok(Some(std::mem::take(&mut self.raw)))
+        Ok(Some(std::mem::take(&mut self.incoming)))
     }
 
     /// Takes the receive buffer back from the socket, and notes whether it was filled.
-    fn received/*>restore_buffer*/(&mut self, incoming: BytesMut) {
-        self.is_busy = room(&incoming) == 0;
-        self.raw = incoming;
+    fn restore_buffer(&mut self, incoming: BytesMut) {
+        self.was_buffer_filled = spare_capacity(&incoming) == 0;
+        self.incoming = incoming;
     }
 
     /// Marks a send as started, runs `write`, and returns the records to send. Fails with
     /// `BrokenPipe` if the previous send has not succeeded.
-    fn seal/*>begin_send*/(&mut self, write: impl FnOnce(&mut Engine)) -> io::Result<Bytes> {
+    fn begin_send(&mut self, write: impl FnOnce(&mut TlsEngine)) -> io::Result<Bytes> {
         if std::mem::replace(&mut self.is_sending, true) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         write(&mut self.engine);
-        self.engine.check()?;
+        self.engine.check_failure()?;
         Ok(self.engine.take_outgoing())
     }
 }

@@ -10,16 +10,16 @@ use corelog_rt::{CorePlan, Runtime, RuntimeKind, Stream, TcpStream};
 use corelog_sim::Sim;
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{
-    Acceptor, Certificate, ClientAuth, ClientOptions, Connector, HostNameCheck, ServerOptions,
-    Versions, explain, is_alert, server_name,
+    Acceptor, CertificateInfo, ClientAuth, Connector, HostNameCheck, TlsClientOptions,
+    TlsServerOptions, TlsVersions, explain_error, is_alert, server_name,
 };
 use futures_lite::future::zip;
 
 use crate::{MaybeTls, accept, connect, sniff};
 
-const WAIT/*>TIMEOUT*/: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-type Opened/*>HandshakeResult*/<S> = io::Result<MaybeTls<S>>;
+type HandshakeResult<S> = io::Result<MaybeTls<S>>;
 
 /// The TLS configurations of a client and of the server that it connects to.
 struct TlsConfigs {
@@ -29,28 +29,28 @@ struct TlsConfigs {
 
 /// Runs `main` on a simulated host, and returns the hash of the trace.
 fn simulate<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(Runtime) -> F) -> u64 {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let host = sim.add_host();
     sim.block_on(&host, main(host.runtime(CoreId(0))));
     sim.trace_hash()
 }
 
 /// Returns options with which both sides present a certificate from `authority`.
-fn options/*>mutual_tls_options*/(authority: &TestAuthority) -> (ClientOptions, ServerOptions) {
-    let client = ClientOptions {
+fn mutual_tls_options(authority: &TestAuthority) -> (TlsClientOptions, TlsServerOptions) {
+    let client = TlsClientOptions {
         trust: Some(authority.trust()),
         identity: Some(authority.issue("billing", &[]).identity()),
-        ..ClientOptions::default()
+        ..TlsClientOptions::default()
     };
-    let server = ServerOptions {
+    let server = TlsServerOptions {
         client_auth: ClientAuth::Required,
         trust: Some(authority.trust()),
-        ..ServerOptions::new(authority.issue("broker", &["broker"]).identity())
+        ..TlsServerOptions::new(authority.issue("broker", &["broker"]).identity())
     };
     (client, server)
 }
 
-fn sides/*>build_configs*/(client: &ClientOptions, server: &ServerOptions) -> TlsConfigs {
+fn build_configs(client: &TlsClientOptions, server: &TlsServerOptions) -> TlsConfigs {
     TlsConfigs {
         connector: Connector::new(client).unwrap(),
         acceptor: Acceptor::new(server).unwrap(),
@@ -59,12 +59,12 @@ fn sides/*>build_configs*/(client: &ClientOptions, server: &ServerOptions) -> Tl
 
 /// Returns configurations with which both sides present a certificate from a new authority.
 fn mutual_tls_configs(authority_name: &str) -> TlsConfigs {
-    let (client, server) = options(&TestAuthority::new(authority_name));
-    sides(&client, &server)
+    let (client, server) = mutual_tls_options(&TestAuthority::new(authority_name));
+    build_configs(&client, &server)
 }
 
 /// Returns the client's and the server's end of a new loopback connection.
-async fn sockets/*>socket_pair*/(rt: &Runtime) -> (TcpStream, TcpStream) {
+async fn socket_pair(rt: &Runtime) -> (TcpStream, TcpStream) {
     let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let (client_socket, server_socket) = zip(
         rt.connect(listener.local_addr().unwrap()),
@@ -75,37 +75,46 @@ async fn sockets/*>socket_pair*/(rt: &Runtime) -> (TcpStream, TcpStream) {
 }
 
 /// Runs both sides of a handshake. Returns the client's and the server's result.
-async fn shake/*>handshake*/<S: Stream>(
+async fn handshake<S: Stream>(
     rt: &Runtime,
     configs: &TlsConfigs,
     ends: (S, S),
-) -> (Opened<S>, Opened<S>) {
-    let TlsConfigs { connector, acceptor } = configs;
+) -> (HandshakeResult<S>, HandshakeResult<S>) {
+    let TlsConfigs {
+        connector,
+        acceptor,
+    } = configs;
     let (client_socket, server_socket) = ends;
-    let client = connect(rt, connector, server_name("broker").unwrap(), client_socket, WAIT);
-    zip(client, accept(rt, acceptor, server_socket, WAIT)).await
+    let client = connect(
+        rt,
+        connector,
+        server_name("broker").unwrap(),
+        client_socket,
+        TIMEOUT,
+    );
+    zip(client, accept(rt, acceptor, server_socket, TIMEOUT)).await
 }
 
 /// Returns a size from 1 byte to 256 KiB. Small sizes are as likely as large ones.
-fn size/*>random_size*/(random: &mut Random) -> usize {
+fn random_size(random: &mut Random) -> usize {
     let bits = random.below(19);
     1 + random.below(1 << bits) as usize
 }
 
 /// Sends random bytes in parts of random sizes, and asserts that they arrive unchanged.
-async fn transfer/*>check_transfer*/(sender: &impl Stream, receiver: &impl Stream, seed: u64, bytes: usize) {
+async fn check_transfer(sender: &impl Stream, receiver: &impl Stream, seed: u64, bytes: usize) {
     let mut random = Random::new(seed);
     let mut payload = vec![0; bytes];
     random.fill(&mut payload);
     let mut rest = Bytes::from(payload.clone());
     let mut parts = vec![Bytes::new()];
     while !rest.is_empty() {
-        parts.push(rest.split_to(size(&mut random).min(rest.len())));
+        parts.push(rest.split_to(random_size(&mut random).min(rest.len())));
     }
     let receiving = async {
         let mut received = Vec::new();
         while received.len() < bytes {
-            let capacity = size(&mut random);
+            let capacity = random_size(&mut random);
             let (count, buf) = receiver.recv(BytesMut::with_capacity(capacity)).await;
             assert!((1..=capacity).contains(&count.unwrap()), "seed {seed}");
             received.extend_from_slice(&buf);
@@ -117,26 +126,30 @@ async fn transfer/*>check_transfer*/(sender: &impl Stream, receiver: &impl Strea
 }
 
 /// Checks the client's certificate, a transfer in both directions, and `close_notify`.
-async fn converse/*>check_connection*/<S: Stream>(handshakes: (Opened<S>, Opened<S>), seed: u64, bytes: usize) {
+async fn check_connection<S: Stream>(
+    handshakes: (HandshakeResult<S>, HandshakeResult<S>),
+    seed: u64,
+    bytes: usize,
+) {
     let (client, server) = handshakes;
     let client = client.unwrap();
     let server = server.unwrap();
-    let leaf = Certificate::parse(&server.peer_certificates()[0]).unwrap();
+    let leaf = CertificateInfo::parse(&server.peer_certificates()[0]).unwrap();
     assert_eq!(leaf.subject, "CN=billing");
-    let to_server = transfer(&client, &server, seed, bytes);
-    zip(to_server, transfer(&server, &client, !seed, bytes)).await;
+    let to_server = check_transfer(&client, &server, seed, bytes);
+    zip(to_server, check_transfer(&server, &client, !seed, bytes)).await;
     let MaybeTls::Tls(client) = client else {
         panic!("no TLS");
     };
-    client.notify_close().await;
+    client.send_close_notify().await;
     assert_eq!(server.recv(BytesMut::with_capacity(1)).await.0.unwrap(), 0);
 }
 
 /// A socket that sends its data in fragments of random sizes, with pauses between them.
 #[derive(Clone)]
-struct Torn/*>FragmentingStream*/(TcpStream, Runtime);
+struct FragmentingStream(TcpStream, Runtime);
 
-impl Stream for Torn {
+impl Stream for FragmentingStream {
     fn peer_addr(&self) -> std::net::SocketAddr {
         self.0.peer_addr()
     }
@@ -151,7 +164,7 @@ impl Stream for Torn {
         async move {
             let mut random = Random::new(rt.random());
             while !rest.is_empty() {
-                let piece = rest.split_to(size(&mut random).min(rest.len()));
+                let piece = rest.split_to(random_size(&mut random).min(rest.len()));
                 socket.send(vec![piece]).await?;
                 rt.sleep(Duration::from_millis(1)).await;
             }
@@ -166,10 +179,13 @@ impl Stream for Torn {
 
 /// Checks a connection over fragmenting sockets. `seed` selects the TLS version and the record
 /// size.
-async fn torn_conversation/*>check_fragmented_connection*/(rt: Runtime, seed: u64) {
-    let mut options = options(&TestAuthority::new("root"));
-    options.0.versions = [Versions::Tls12, Versions::Tls13][seed as usize % 2];
-    let TlsConfigs { connector, acceptor } = sides(&options.0, &options.1);
+async fn check_fragmented_connection(rt: Runtime, seed: u64) {
+    let mut options = mutual_tls_options(&TestAuthority::new("root"));
+    options.0.versions = [TlsVersions::Tls12, TlsVersions::Tls13][seed as usize % 2];
+    let TlsConfigs {
+        connector,
+        acceptor,
+    } = build_configs(&options.0, &options.1);
     // With records of 40 bytes, handshake messages span several records.
     let (record_bytes, bytes) = if seed % 4 < 2 {
         (None, 600_000)
@@ -187,15 +203,18 @@ async fn torn_conversation/*>check_fragmented_connection*/(rt: Runtime, seed: u6
         connector: Connector::from_config(client),
         acceptor: Acceptor::from_config(server),
     };
-    let (client_socket, server_socket) = sockets(&rt).await;
-    let fragmenting = (Torn(client_socket, rt.clone()), Torn(server_socket, rt.clone()));
-    converse(shake(&rt, &configs, fragmenting).await, seed, bytes).await;
+    let (client_socket, server_socket) = socket_pair(&rt).await;
+    let fragmenting = (
+        FragmentingStream(client_socket, rt.clone()),
+        FragmentingStream(server_socket, rt.clone()),
+    );
+    check_connection(handshake(&rt, &configs, fragmenting).await, seed, bytes).await;
 }
 
 #[test]
 fn bytes_arrive_in_order_however_they_are_torn_and_a_seed_replays() {
     for seed in 0..12 {
-        let run = || simulate(seed, |rt| torn_conversation(rt, seed));
+        let run = || simulate(seed, |rt| check_fragmented_connection(rt, seed));
         assert_eq!(run(), run(), "seed {seed}");
     }
 }
@@ -207,10 +226,15 @@ fn bytes_arrive_in_order_on_the_real_runtimes() {
         let cpu = None;
         let main = |rt| async move {
             let configs = mutual_tls_configs("root");
-            converse(shake(&rt, &configs, sockets(&rt).await).await, 1, 8 << 20).await;
+            check_connection(
+                handshake(&rt, &configs, socket_pair(&rt).await).await,
+                1,
+                8 << 20,
+            )
+            .await;
         };
         let plans = vec![CorePlan { core, cpu }];
-        let cores = corelog_rt::start(kind, plans, corelog_rt::Options::default(), main);
+        let cores = corelog_rt::start(kind, plans, corelog_rt::RuntimeOptions::default(), main);
         cores.unwrap().join();
     }
 }
@@ -218,18 +242,23 @@ fn bytes_arrive_in_order_on_the_real_runtimes() {
 /// Connects with options that `change` has modified, and checks the client's and the server's error
 /// message. An empty string expects success.
 fn check(
-    change: impl FnOnce(&TestAuthority, &mut ClientOptions, &mut ServerOptions),
+    change: impl FnOnce(&TestAuthority, &mut TlsClientOptions, &mut TlsServerOptions),
     expected: [&'static str; 2],
 ) {
     let authority = TestAuthority::new("root");
-    let mut options = options(&authority);
+    let mut options = mutual_tls_options(&authority);
     change(&authority, &mut options.0, &mut options.1);
     simulate(1, |rt| async move {
-        let (client, server) = shake(&rt, &sides(&options.0, &options.1), sockets(&rt).await).await;
+        let (client, server) = handshake(
+            &rt,
+            &build_configs(&options.0, &options.1),
+            socket_pair(&rt).await,
+        )
+        .await;
         let server = async { server?.send(vec![Bytes::from_static(b"x")]).await }.await;
         let client = async { client?.recv(BytesMut::with_capacity(1)).await.0.map(drop) }.await;
         for (outcome, expected) in [client, server].into_iter().zip(expected) {
-            let message = outcome.map_or_else(|error| explain(&error), |()| String::new());
+            let message = outcome.map_or_else(|error| explain_error(&error), |()| String::new());
             assert!(
                 message.contains(expected) && message.is_empty() == expected.is_empty(),
                 "{message}"
@@ -312,13 +341,23 @@ fn without_the_check_of_the_name_the_chain_is_still_checked() {
 fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
     simulate(1, |rt| async move {
         let configs = mutual_tls_configs("old");
-        let old_connection = shake(&rt, &configs, sockets(&rt).await).await;
-        let (client, server) = options(&TestAuthority::new("new"));
+        let old_connection = handshake(&rt, &configs, socket_pair(&rt).await).await;
+        let (client, server) = mutual_tls_options(&TestAuthority::new("new"));
         configs.acceptor.replace(&server).unwrap();
-        assert!(shake(&rt, &configs, sockets(&rt).await).await.0.is_err());
+        assert!(
+            handshake(&rt, &configs, socket_pair(&rt).await)
+                .await
+                .0
+                .is_err()
+        );
         configs.connector.replace(&client).unwrap();
-        converse(shake(&rt, &configs, sockets(&rt).await).await, 1, 100).await;
-        converse(old_connection, 1, 100).await;
+        check_connection(
+            handshake(&rt, &configs, socket_pair(&rt).await).await,
+            1,
+            100,
+        )
+        .await;
+        check_connection(old_connection, 1, 100).await;
     });
 }
 
@@ -326,18 +365,37 @@ fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
 fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
     simulate(1, |rt| async move {
         let TlsConfigs { acceptor, .. } = mutual_tls_configs("root");
-        let (client_socket, server_socket) = sockets(&rt).await;
-        client_socket.send(vec![Bytes::from_static(&[0])]).await.unwrap();
-        let error = accept(&rt, &acceptor, server_socket, WAIT).await.err().unwrap();
-        assert!(explain(&error).contains("does not speak TLS"));
-        assert!(is_alert(&client_socket.recv(BytesMut::with_capacity(9)).await.1));
-        let (client_socket, server_socket) = sockets(&rt).await;
-        client_socket.send(vec![Bytes::from_static(&[0x16, 3, 1])])
+        let (client_socket, server_socket) = socket_pair(&rt).await;
+        client_socket
+            .send(vec![Bytes::from_static(&[0])])
             .await
             .unwrap();
-        let error = accept(&rt, &acceptor, server_socket, WAIT).await.err().unwrap();
+        let error = accept(&rt, &acceptor, server_socket, TIMEOUT)
+            .await
+            .err()
+            .unwrap();
+        assert!(explain_error(&error).contains("does not speak TLS"));
+        assert!(is_alert(
+            &client_socket.recv(BytesMut::with_capacity(9)).await.1
+        ));
+        let (client_socket, server_socket) = socket_pair(&rt).await;
+        client_socket
+            .send(vec![Bytes::from_static(&[0x16, 3, 1])])
+            .await
+            .unwrap();
+        let error = accept(&rt, &acceptor, server_socket, TIMEOUT)
+            .await
+            .err()
+            .unwrap();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
-        assert_eq!(client_socket.recv(BytesMut::with_capacity(9)).await.0.unwrap(), 0);
+        assert_eq!(
+            client_socket
+                .recv(BytesMut::with_capacity(9))
+                .await
+                .0
+                .unwrap(),
+            0
+        );
     });
 }
 
@@ -345,8 +403,9 @@ fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
 fn a_forged_record_ends_the_stream_for_good() {
     simulate(1, |rt| async move {
         let configs = mutual_tls_configs("root");
-        let (client_socket, server_socket) = sockets(&rt).await;
-        let (client, server) = shake(&rt, &configs, (client_socket.clone(), server_socket)).await;
+        let (client_socket, server_socket) = socket_pair(&rt).await;
+        let (client, server) =
+            handshake(&rt, &configs, (client_socket.clone(), server_socket)).await;
         let client = client.unwrap();
         let server = server.unwrap();
         let forged = [&[0x17, 3, 3, 0, 40][..], &[7; 40]].concat();
@@ -363,21 +422,33 @@ fn a_forged_record_ends_the_stream_for_good() {
 #[test]
 fn one_port_serves_clients_with_and_without_tls() {
     simulate(1, |rt| async move {
-        let TlsConfigs { connector, acceptor } = mutual_tls_configs("root");
-        let (client_socket, server_socket) = sockets(&rt).await;
+        let TlsConfigs {
+            connector,
+            acceptor,
+        } = mutual_tls_configs("root");
+        let (client_socket, server_socket) = socket_pair(&rt).await;
         let server = async {
             let sniffed = sniff(server_socket).await?;
             assert!(sniffed.is_tls());
-            sniffed.accept(&rt, &acceptor, WAIT).await
+            sniffed.accept(&rt, &acceptor, TIMEOUT).await
         };
-        let client = connect(&rt, &connector, server_name("broker").unwrap(), client_socket, WAIT);
-        converse(zip(client, server).await, 1, 100).await;
-        let (client_socket, server_socket) = sockets(&rt).await;
-        client_socket.send(vec![Bytes::from_static(b"c")]).await.unwrap();
+        let client = connect(
+            &rt,
+            &connector,
+            server_name("broker").unwrap(),
+            client_socket,
+            TIMEOUT,
+        );
+        check_connection(zip(client, server).await, 1, 100).await;
+        let (client_socket, server_socket) = socket_pair(&rt).await;
+        client_socket
+            .send(vec![Bytes::from_static(b"c")])
+            .await
+            .unwrap();
         let sniffed = sniff(server_socket).await.unwrap();
         assert!(!sniffed.is_tls());
-        let plain = sniffed.plain();
+        let plain = sniffed.into_plaintext();
         assert_eq!(plain.recv(BytesMut::with_capacity(9)).await.1, "c");
-        transfer(&client_socket, &plain, 1, 100).await;
+        check_transfer(&client_socket, &plain, 1, 100).await;
     });
 }

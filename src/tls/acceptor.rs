@@ -10,10 +10,10 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 
 use crate::error::{Error, ErrorKind};
-use crate::identity::Identity;
-use crate::provider::{Versions, provider};
-use crate::trust::Trust;
-use crate::verifiers::Clients;
+use crate::identity::KeyWithChain;
+use crate::provider::{TlsVersions, provider};
+use crate::trust::TrustStore;
+use crate::verifiers::ClientVerifier;
 
 /// Whether a server requests or requires client certificates: Kafka's `ssl.client.auth`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -32,17 +32,17 @@ pub enum ClientAuth {
 
 /// The TLS settings of a listener, from which an [`Acceptor`] is built.
 #[derive(Clone, Debug)]
-pub struct ServerOptions/*>TlsServerOptions*/ {
+pub struct TlsServerOptions {
     /// The server's private key and certificate chain.
-    pub identity: Identity,
+    pub identity: KeyWithChain,
     pub client_auth: ClientAuth,
     /// The trust store for client certificates. It never defaults to the host's authorities,
     /// because anybody can get a certificate from those.
-    pub trust: Option<Trust>,
+    pub trust: Option<TrustStore>,
     /// The cluster's certificate authority. Its certificates for member nodes are accepted too, but
     /// no others that it has signed.
-    pub nodes/*>cluster_authority*/: Option<Trust>,
-    pub versions: Versions,
+    pub cluster_authority: Option<TrustStore>,
+    pub versions: TlsVersions,
 }
 
 /// A server's replaceable TLS configuration. Clones share it. A replacement applies to later
@@ -50,24 +50,24 @@ pub struct ServerOptions/*>TlsServerOptions*/ {
 #[derive(Clone)]
 pub struct Acceptor(Arc<RwLock<Option<Arc<ServerConfig>>>>);
 
-impl ServerOptions {
+impl TlsServerOptions {
     /// Creates options for a server that requests no client certificate.
-    pub fn new(identity: Identity) -> Self {
+    pub fn new(identity: KeyWithChain) -> Self {
         Self {
             identity,
             client_auth: ClientAuth::None,
             trust: None,
-            nodes: None,
-            versions: Versions::Both,
+            cluster_authority: None,
+            versions: TlsVersions::Both,
         }
     }
 
-    fn config/*>build_config*/(&self) -> Result<ServerConfig, Error> {
+    fn build_config(&self) -> Result<ServerConfig, Error> {
         let key = SingleCertAndKey::from(self.identity.certified_key());
         let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&self.versions.enabled())
+            .with_protocol_versions(&self.versions.to_rustls())
             .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
-            .with_client_cert_verifier(self.verifier()?)
+            .with_client_cert_verifier(self.client_verifier()?)
             .with_cert_resolver(Arc::new(key));
         // Disable session resumption, so that each connection's certificate is checked against the
         // current time and trust store.
@@ -77,7 +77,7 @@ impl ServerOptions {
     }
 
     /// Builds the verifier of client certificates for the `client_auth` mode.
-    fn verifier/*>client_verifier*/(&self) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, Error> {
         if self.client_auth == ClientAuth::None {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
@@ -86,10 +86,12 @@ impl ServerOptions {
                 "ssl.client.auth needs the authorities of the clients: set ssl.truststore.location";
             Error::new(ErrorKind::Setting, message)
         })?;
-        let mut verifier = Clients::new(trust);
+        let mut verifier = ClientVerifier::new(trust);
         verifier.is_required = self.client_auth == ClientAuth::Required;
         verifier.checks_chain = self.client_auth != ClientAuth::Unchecked;
-        verifier.nodes.clone_from(&self.nodes);
+        verifier
+            .cluster_authority
+            .clone_from(&self.cluster_authority);
         Ok(Arc::new(verifier))
     }
 }
@@ -99,8 +101,8 @@ impl Acceptor {
     ///
     /// # Errors
     /// If client certificates are requested without a trust store.
-    pub fn new(options: &ServerOptions) -> Result<Self, Error> {
-        options.config().map(Self::from_config)
+    pub fn new(options: &TlsServerOptions) -> Result<Self, Error> {
+        options.build_config().map(Self::from_config)
     }
 
     /// Creates an acceptor without a configuration, which refuses handshakes until it gets one.
@@ -116,8 +118,10 @@ impl Acceptor {
     ///
     /// # Errors
     /// The same as for [`Acceptor::new`]. The old configuration then stays in use.
-    pub fn replace(&self, options: &ServerOptions) -> Result<(), Error> {
-        options.config().map(|config| self.replace_config(config))
+    pub fn replace(&self, options: &TlsServerOptions) -> Result<(), Error> {
+        options
+            .build_config()
+            .map(|config| self.replace_config(config))
     }
 
     /// Uses `config` for later handshakes.

@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind};
 
 /// The names, validity period and public key of an X.509 certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Certificate/*>CertificateInfo*/ {
+pub struct CertificateInfo {
     /// The subject in the form of RFC 2253, exactly as Java prints it. So ACLs that were written
     /// for Kafka match the same client.
     pub subject: String,
@@ -29,7 +29,7 @@ pub struct Certificate/*>CertificateInfo*/ {
     /// The DNS names among the subject alternative names.
     pub dns_names: Vec<String>,
     /// The IP addresses among the subject alternative names.
-    pub addresses/*>ip_addresses*/: Vec<IpAddr>,
+    pub ip_addresses: Vec<IpAddr>,
     /// The URIs among the subject alternative names.
     pub uris: Vec<String>,
     /// Whether the certificate is older than X.509 version 3, which rustls requires.
@@ -38,13 +38,14 @@ pub struct Certificate/*>CertificateInfo*/ {
     pub(crate) public_key: Vec<u8>,
 }
 
-impl Certificate {
+impl CertificateInfo {
     /// Parses a certificate in DER, without verifying it.
     ///
     /// # Errors
     /// If the bytes are not a certificate.
     pub fn parse(der: &[u8]) -> Result<Self, Error> {
-        Self::decode(der).map_err(|error| Error::format(format!("a certificate is corrupt ({error})")))
+        Self::decode(der)
+            .map_err(|error| Error::invalid_format(format!("a certificate is corrupt ({error})")))
     }
 
     /// Checks that `now` is within the certificate's validity period.
@@ -53,9 +54,9 @@ impl Certificate {
     /// If the certificate has expired, or is not valid yet.
     pub fn check_valid(&self, now: TimestampMs) -> Result<(), Error> {
         let problem = if now > self.not_after {
-            format!("expired on {}: renew it", date(self.not_after))
+            format!("expired on {}: renew it", format_date(self.not_after))
         } else if now < self.not_before {
-            let start = date(self.not_before);
+            let start = format_date(self.not_before);
             format!("is not valid before {start}: check this host's clock")
         } else {
             return Ok(());
@@ -68,14 +69,14 @@ impl Certificate {
     fn decode(der: &[u8]) -> x509_cert::der::Result<Self> {
         let x509 = x509_cert::Certificate::from_der(der)?;
         let signed = x509.tbs_certificate();
-        let to_timestamp = |time: Time| timestamp(time.to_unix_duration());
+        let to_timestamp = |time: Time| timestamp_from_unix(time.to_unix_duration());
         let mut certificate = Self {
-            subject: rfc2253(signed.subject())?,
-            issuer: rfc2253(signed.issuer())?,
+            subject: format_rfc2253(signed.subject())?,
+            issuer: format_rfc2253(signed.issuer())?,
             not_before: to_timestamp(signed.validity().not_before),
             not_after: to_timestamp(signed.validity().not_after),
             dns_names: Vec::new(),
-            addresses: Vec::new(),
+            ip_addresses: Vec::new(),
             uris: Vec::new(),
             is_version_1: signed.version() != x509_cert::Version::V3,
             public_key: signed.subject_public_key_info().to_der()?,
@@ -88,7 +89,9 @@ impl Certificate {
                     certificate.uris.push(uri.to_string());
                 }
                 GeneralName::IpAddress(octets) => {
-                    certificate.addresses.extend(address(octets.as_bytes()));
+                    certificate
+                        .ip_addresses
+                        .extend(ip_from_octets(octets.as_bytes()));
                 }
                 _ => {}
             }
@@ -99,23 +102,23 @@ impl Certificate {
 
 /// Returns the current time of the operating system's clock.
 pub fn now() -> TimestampMs {
-    timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+    timestamp_from_unix(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 /// Formats a timestamp like `2027-01-31 12:00:00 UTC`.
-pub fn date/*>format_date*/(time_ms: TimestampMs) -> String {
+pub fn format_date(time_ms: TimestampMs) -> String {
     let seconds = u64::try_from(time_ms.0 / 1000).unwrap_or(0);
     let time = DateTime::from_unix_duration(Duration::from_secs(seconds));
     let text = time.unwrap_or(DateTime::INFINITY).to_string();
     text.replace('T', " ").replace('Z', " UTC")
 }
 
-fn timestamp/*>timestamp_from_unix*/(since_1970: Duration) -> TimestampMs {
+fn timestamp_from_unix(since_1970: Duration) -> TimestampMs {
     TimestampMs(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Converts 4 or 16 bytes to an IP address.
-fn address/*>ip_from_octets*/(octets: &[u8]) -> Option<IpAddr> {
+fn ip_from_octets(octets: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))
         .ok()
@@ -123,10 +126,10 @@ fn address/*>ip_from_octets*/(octets: &[u8]) -> Option<IpAddr> {
 
 /// Formats a distinguished name like Java's `X500Principal.getName()`. The format of `x509_cert`
 /// differs in keywords and escapes.
-fn rfc2253/*>format_rfc2253*/(name: &Name) -> x509_cert::der::Result<String> {
+fn format_rfc2253(name: &Name) -> x509_cert::der::Result<String> {
     let mut parts = Vec::new();
     for part in name.iter_rdn() {
-        let attributes: Result<Vec<String>, _> = part.iter().map(attribute).collect();
+        let attributes: Result<Vec<String>, _> = part.iter().map(format_attribute).collect();
         parts.push(attributes?.join("+"));
     }
     // RFC 2253 lists the parts in the reverse of their encoded order.
@@ -136,7 +139,7 @@ fn rfc2253/*>format_rfc2253*/(name: &Name) -> x509_cert::der::Result<String> {
 
 /// Formats one attribute of a distinguished name, such as `CN=broker`. If the type has no keyword
 /// or the value is not text, the value is `#` and its DER in hex.
-fn attribute/*>format_attribute*/(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String> {
+fn format_attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String> {
     const KEYWORDS: [(&str, &str); 9] = [
         ("2.5.4.3", "CN"),
         ("2.5.4.6", "C"),
@@ -152,8 +155,8 @@ fn attribute/*>format_attribute*/(attribute: &AttributeTypeAndValue) -> x509_cer
     let keyword = KEYWORDS.iter().find(|(keyword_oid, _)| *keyword_oid == oid);
     let keyword = keyword.map(|(_, keyword)| *keyword);
     let value = &attribute.value;
-    if let (Some(keyword), Some(text)) = (keyword, text(value.tag(), value.value())) {
-        return Ok(format!("{keyword}={}", escaped(&text)));
+    if let (Some(keyword), Some(text)) = (keyword, decode_asn1_string(value.tag(), value.value())) {
+        return Ok(format!("{keyword}={}", escape_attribute_value(&text)));
     }
     let mut text = format!("{}=#", keyword.unwrap_or(&oid));
     for byte in value.to_der()? {
@@ -164,7 +167,7 @@ fn attribute/*>format_attribute*/(attribute: &AttributeTypeAndValue) -> x509_cer
 
 /// Decodes an ASN.1 string. Returns `None` if it is not valid text, because a lossy conversion
 /// could give two subjects the same name.
-fn text/*>decode_asn1_string*/(tag: Tag, bytes: &[u8]) -> Option<String> {
+fn decode_asn1_string(tag: Tag, bytes: &[u8]) -> Option<String> {
     match tag {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => {
             String::from_utf8(bytes.to_vec()).ok()
@@ -181,7 +184,7 @@ fn text/*>decode_asn1_string*/(tag: Tag, bytes: &[u8]) -> Option<String> {
 
 /// Escapes the special characters and the leading and trailing blanks of a value in a distinguished
 /// name, as Java does.
-fn escaped/*>escape_attribute_value*/(text: &str) -> String {
+fn escape_attribute_value(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
     let trimmed_range =
         text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
@@ -206,25 +209,25 @@ mod tests {
 
     use super::*;
 
-    fn names/*>certificate_with_unusual_names*/() -> Certificate {
+    fn certificate_with_unusual_names() -> CertificateInfo {
         let der = CertificateDer::from_pem_slice(include_bytes!("fixtures/names.pem"));
-        Certificate::parse(&der.unwrap()).unwrap()
+        CertificateInfo::parse(&der.unwrap()).unwrap()
     }
 
     /// The expected text is what Java 17 prints for this certificate.
     #[test]
     fn a_subject_is_written_as_java_writes_it() {
         let java = r#"1.2.840.113549.1.9.1=#160d61406578616d706c652e6f7267,CN=\ two \<words\>\ ,2.5.4.5=#130137,OU=x\=y+UID=\#1,O=A\, B \+ \"C\",STREET=a\;b,ST=Köln,C=DE,DC=org"#;
-        let certificate = names();
+        let certificate = certificate_with_unusual_names();
         assert_eq!(certificate.subject, java);
         assert_eq!(certificate.issuer, "CN=middle");
         assert_eq!(certificate.dns_names, ["localhost"]);
-        assert_eq!(certificate.addresses, [IpAddr::from([127, 0, 0, 1])]);
+        assert_eq!(certificate.ip_addresses, [IpAddr::from([127, 0, 0, 1])]);
     }
 
     #[test]
     fn a_certificate_is_valid_between_its_dates() {
-        let certificate = names();
+        let certificate = certificate_with_unusual_names();
         let check = |time_ms: i64| certificate.check_valid(TimestampMs(time_ms));
         let first = certificate.not_before.0;
         let last = certificate.not_after.0;
@@ -236,6 +239,9 @@ mod tests {
                 .to_string()
                 .contains("expired on 21")
         );
-        assert_eq!(date(TimestampMs(86_401_500)), "1970-01-02 00:00:01 UTC");
+        assert_eq!(
+            format_date(TimestampMs(86_401_500)),
+            "1970-01-02 00:00:01 UTC"
+        );
     }
 }

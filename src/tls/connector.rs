@@ -9,10 +9,10 @@ use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 
 use crate::error::{Error, ErrorKind};
-use crate::identity::Identity;
-use crate::provider::{Versions, provider};
-use crate::trust::Trust;
-use crate::verifiers::Servers;
+use crate::identity::KeyWithChain;
+use crate::provider::{TlsVersions, provider};
+use crate::trust::TrustStore;
+use crate::verifiers::ServerVerifier;
 
 /// Whether the server's certificate must name the host. Its chain is checked in any case.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -24,13 +24,13 @@ pub enum HostNameCheck {
 
 /// The TLS settings of a client, from which a [`Connector`] is built.
 #[derive(Clone, Default, Debug)]
-pub struct ClientOptions/*>TlsClientOptions*/ {
+pub struct TlsClientOptions {
     /// The trust store for server certificates. If `None`, the host's authorities are trusted.
-    pub trust: Option<Trust>,
+    pub trust: Option<TrustStore>,
     /// The key and certificate to present if the server requests a client certificate.
-    pub identity: Option<Identity>,
+    pub identity: Option<KeyWithChain>,
     pub host_name_check: HostNameCheck,
-    pub versions: Versions,
+    pub versions: TlsVersions,
 }
 
 /// A client's replaceable TLS configuration. Clones share it. A replacement applies to later
@@ -43,8 +43,8 @@ impl Connector {
     ///
     /// # Errors
     /// If no trust store is given, and the host has no certificate authorities.
-    pub fn new(options: &ClientOptions) -> Result<Self, Error> {
-        options.config().map(Self::from_config)
+    pub fn new(options: &TlsClientOptions) -> Result<Self, Error> {
+        options.build_config().map(Self::from_config)
     }
 
     pub fn from_config(config: impl Into<Arc<ClientConfig>>) -> Self {
@@ -55,8 +55,10 @@ impl Connector {
     ///
     /// # Errors
     /// The same as for [`Connector::new`]. The old configuration then stays in use.
-    pub fn replace(&self, options: &ClientOptions) -> Result<(), Error> {
-        options.config().map(|config| self.replace_config(config))
+    pub fn replace(&self, options: &TlsClientOptions) -> Result<(), Error> {
+        options
+            .build_config()
+            .map(|config| self.replace_config(config))
     }
 
     /// Uses `config` for later handshakes.
@@ -83,14 +85,17 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, Error> {
     })
 }
 
-impl ClientOptions {
-    fn config/*>build_config*/(&self) -> Result<ClientConfig, Error> {
-        let verifier = Servers {
-            trust: self.trust.clone().map_or_else(Trust::of_host, Ok)?,
-            checks_name: self.host_name_check == HostNameCheck::On,
+impl TlsClientOptions {
+    fn build_config(&self) -> Result<ClientConfig, Error> {
+        let verifier = ServerVerifier {
+            trust: self
+                .trust
+                .clone()
+                .map_or_else(TrustStore::from_system, Ok)?,
+            checks_host_name: self.host_name_check == HostNameCheck::On,
         };
         let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&self.versions.enabled())
+            .with_protocol_versions(&self.versions.to_rustls())
             .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));

@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
     kind: ErrorKind,
-    text/*>message*/: String,
+    message: String,
 }
 
 /// The category of a TLS configuration [`Error`].
@@ -32,7 +32,7 @@ pub enum ErrorKind {
 impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { kind, text: message }
+        Self { kind, message }
     }
 
     pub fn kind(&self) -> ErrorKind {
@@ -40,19 +40,19 @@ impl Error {
     }
 
     /// Creates an error of the kind [`ErrorKind::Format`].
-    pub(crate) fn format/*>invalid_format*/(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid_format(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Format, message)
     }
 
     /// Prefixes the message with the file or the setting that caused the error.
-    pub(crate) fn at/*>with_origin*/(self, origin: impl fmt::Display) -> Self {
-        Self::new(self.kind, format!("{origin}: {}", self.text))
+    pub(crate) fn with_origin(self, origin: impl fmt::Display) -> Self {
+        Self::new(self.kind, format!("{origin}: {}", self.message))
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.text)
+        formatter.write_str(&self.message)
     }
 }
 

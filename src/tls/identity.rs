@@ -9,9 +9,9 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SigningKey};
 use secrecy::SecretString;
 
-use crate::certificate::Certificate;
+use crate::certificate::CertificateInfo;
 use crate::error::{Error, ErrorKind};
-use crate::formats::{self, Contents, Request};
+use crate::formats::{self, StoreContents, StoreRequest};
 use crate::provider::provider;
 
 /// The advice for a certificate of X.509 version 1, which rustls refuses.
@@ -21,23 +21,23 @@ pub(crate) const VERSION_1_REMEDY: &str = "sign it again with an extension, such
 /// A private key with its certificate chain, with which one side of a TLS connection authenticates
 /// itself. Cheap to clone.
 #[derive(Clone)]
-pub struct Identity/*>KeyWithChain*/ {
+pub struct KeyWithChain {
     key: Arc<CertifiedKey>,
     /// The parsed certificates of the chain, leaf first. Never empty.
-    certificates: Arc<[Certificate]>,
+    certificates: Arc<[CertificateInfo]>,
 }
 
-impl Identity {
+impl KeyWithChain {
     /// Parses PEM text that contains the key and the certificates, in any order.
     ///
     /// # Errors
-    /// The same as for [`Identity::from_der`], or if the password is missing or wrong.
+    /// The same as for [`KeyWithChain::from_der`], or if the password is missing or wrong.
     pub fn from_pem(pem: &[u8], password: Option<&SecretString>) -> Result<Self, Error> {
-        let request = Request::Keys {
+        let request = StoreRequest::Keys {
             store_password: None,
             key_password: password,
         };
-        Self::assemble(formats::read(pem, request)?)
+        Self::from_store(formats::parse_store(pem, request)?)
     }
 
     /// Creates an identity from a key and its certificates, in any order.
@@ -49,19 +49,19 @@ impl Identity {
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, Error> {
-        Self::assemble(Contents {
+        Self::from_store(StoreContents {
             keys: vec![key],
             certificates: chain,
         })
     }
 
     /// Returns the leaf certificate, which belongs to the private key.
-    pub fn certificate(&self) -> &Certificate {
+    pub fn certificate(&self) -> &CertificateInfo {
         &self.certificates[0]
     }
 
     /// Returns the parsed chain: the leaf, then the issuer of each certificate.
-    pub fn certificates(&self) -> &[Certificate] {
+    pub fn certificates(&self) -> &[CertificateInfo] {
         &self.certificates
     }
 
@@ -77,7 +77,7 @@ impl Identity {
 
     /// Returns whether the leaf certificate passes the host name check of a client that connects to
     /// `host`.
-    pub fn names/*>matches_host*/(&self, host: &str) -> bool {
+    pub fn matches_host(&self, host: &str) -> bool {
         match (
             ParsedCertificate::try_from(&self.key.cert[0]),
             ServerName::try_from(host),
@@ -98,14 +98,17 @@ impl Identity {
 
     /// Creates an identity from the first key in a store that has a certificate. Certificates
     /// outside its chain are ignored.
-    pub(crate) fn assemble/*>from_store*/(contents: Contents) -> Result<Self, Error> {
-        let parse = |der: CertificateDer<'static>| Ok((Certificate::parse(&der)?, der));
+    pub(crate) fn from_store(contents: StoreContents) -> Result<Self, Error> {
+        let parse = |der: CertificateDer<'static>| Ok((CertificateInfo::parse(&der)?, der));
         let parsed = contents.certificates.into_iter().map(parse);
         let mut certificates: Vec<_> = parsed.collect::<Result<_, Error>>()?;
-        let mut last_error = Error::format("there is no private key: is this a trust store?");
+        let mut last_error =
+            Error::invalid_format("there is no private key: is this a trust store?");
         for key in contents.keys {
             match find_leaf(key, &certificates) {
-                Ok((key, leaf_index)) => return Self::chained(key, certificates.remove(leaf_index), certificates),
+                Ok((key, leaf_index)) => {
+                    return Self::from_leaf(key, certificates.remove(leaf_index), certificates);
+                }
                 Err(error) => last_error = error,
             }
         }
@@ -114,15 +117,17 @@ impl Identity {
 
     /// Creates an identity whose chain starts at `leaf` and follows the issuer names through
     /// `candidates`.
-    fn chained/*>from_leaf*/(
+    fn from_leaf(
         key: Arc<dyn SigningKey>,
-        leaf: Parsed,
-        mut candidates: Vec<Parsed>,
+        leaf: CertificateWithDer,
+        mut candidates: Vec<CertificateWithDer>,
     ) -> Result<Self, Error> {
         let mut chain = vec![leaf];
         while let Some((last, _)) = chain.last()
             && last.issuer != last.subject
-            && let Some(issuer_index) = candidates.iter().position(|(certificate, _)| certificate.subject == last.issuer)
+            && let Some(issuer_index) = candidates
+                .iter()
+                .position(|(certificate, _)| certificate.subject == last.issuer)
         {
             chain.push(candidates.remove(issuer_index));
         }
@@ -145,26 +150,30 @@ impl Identity {
 }
 
 /// A parsed certificate together with its encoding.
-type Parsed/*>CertificateWithDer*/ = (Certificate, CertificateDer<'static>);
+type CertificateWithDer = (CertificateInfo, CertificateDer<'static>);
 
 /// Loads `key`, and returns it with the index of its certificate. If several certificates match, as
 /// after a renewal, the one that expires last is chosen.
 fn find_leaf(
     key: PrivateKeyDer<'static>,
-    certificates: &[Parsed],
+    certificates: &[CertificateWithDer],
 ) -> Result<(Arc<dyn SigningKey>, usize), Error> {
     let key = provider().key_provider.load_private_key(key).map_err(|_| {
-        Error::format(
+        Error::invalid_format(
             "the key is corrupt, or of a kind that is not supported: use RSA with 2048 bits or more, \
              ECDSA or Ed25519 (`keytool -genkeypair -keyalg RSA`)",
         )
     })?;
     let public_key = key.public_key().map(|public_key| public_key.to_vec());
     let matching = certificates.iter().enumerate();
-    let matching = matching.filter(|(_, (certificate, _))| Some(&certificate.public_key) == public_key.as_ref());
-    match (matching.max_by_key(|(_, (certificate, _))| certificate.not_after), certificates.first()) {
+    let matching = matching
+        .filter(|(_, (certificate, _))| Some(&certificate.public_key) == public_key.as_ref());
+    match (
+        matching.max_by_key(|(_, (certificate, _))| certificate.not_after),
+        certificates.first(),
+    ) {
         (Some((index, _)), _) => Ok((key, index)),
-        (None, None) => Err(Error::format("there is a key, but no certificate")),
+        (None, None) => Err(Error::invalid_format("there is a key, but no certificate")),
         (None, Some((first, _))) => Err(Error::new(
             ErrorKind::KeyMismatch,
             format!(
@@ -175,7 +184,7 @@ fn find_leaf(
     }
 }
 
-impl fmt::Debug for Identity {
+impl fmt::Debug for KeyWithChain {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Identity({})", self.certificate().subject)
     }

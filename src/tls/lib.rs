@@ -1,8 +1,8 @@
 //! Certificates and keys: key stores, the configurations of rustls, and the cluster's certificate
 //! authority.
 //!
-//! [`Stores`] holds the locations of keys and certificates, and loads an [`Identity`] and a
-//! [`Trust`] from them. These make up an [`Acceptor`] or a [`Connector`], which configures a
+//! [`StoreOptions`] holds the locations of keys and certificates, and loads an [`KeyWithChain`] and
+//! a [`TrustStore`] from them. These make up an [`Acceptor`] or a [`Connector`], which configures a
 //! handshake.
 //!
 //! This crate never owns a socket.
@@ -11,8 +11,8 @@ mod acceptor;
 pub mod authority;
 mod certificate;
 mod connector;
+mod diagnosis;
 mod error;
-mod failure/*>diagnosis*/;
 mod formats;
 mod identity;
 mod java_pattern;
@@ -25,16 +25,16 @@ mod trust;
 mod trust_entry;
 mod verifiers;
 
-pub use acceptor::{Acceptor, ClientAuth, ServerOptions};
-pub use certificate::{Certificate, date, now};
-pub use connector::{ClientOptions, Connector, HostNameCheck, server_name};
+pub use acceptor::{Acceptor, ClientAuth, TlsServerOptions};
+pub use certificate::{CertificateInfo, format_date, now};
+pub use connector::{Connector, HostNameCheck, TlsClientOptions, server_name};
+pub use diagnosis::{explain_error, is_alert, is_tls_error, starts_handshake};
 pub use error::{Error, ErrorKind};
-pub use failure::{explain, is_alert, is_tls_error, starts_handshake};
-pub use identity::Identity;
+pub use identity::KeyWithChain;
 pub use principal_rules::PrincipalRules;
 pub use protocol::Protocol;
-pub use provider::{Versions, provider};
+pub use provider::{TlsVersions, provider};
 pub use rustls;
 pub use secrecy::{ExposeSecret, SecretString};
-pub use stores::Stores;
-pub use trust::Trust;
+pub use stores::StoreOptions;
+pub use trust::TrustStore;

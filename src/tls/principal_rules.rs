@@ -14,29 +14,29 @@ use crate::java_pattern;
 /// `RULE:pattern/replacement/[L|U]` and `DEFAULT`. The first rule that matches the whole subject
 /// applies.
 #[derive(Clone, Debug)]
-pub struct PrincipalRules(Arc<[Rule]>);
+pub struct PrincipalRules(Arc<[MappingRule]>);
 
 /// One rule of `ssl.principal.mapping.rules`.
 #[derive(Debug)]
-enum Rule/*>MappingRule*/ {
+enum MappingRule {
     /// Uses the subject itself as the username.
     Default,
     /// Rewrites a subject that matches a pattern.
     Replace {
         /// The pattern anchored at both ends, which decides whether the rule applies.
-        whole/*>anchored*/: Regex,
+        anchored: Regex,
         /// The pattern as written, whose matches are replaced.
         pattern: Regex,
         /// The replacement, in the syntax of the regex crate.
         replacement: String,
-        case: Case,
+        case: CaseConversion,
     },
 }
 
 /// The conversion that a rule's suffix `L` or `U` applies to the username.
 #[derive(Clone, Copy, Debug)]
-enum Case/*>CaseConversion*/ {
-    Kept/*>Unchanged*/,
+enum CaseConversion {
+    Unchanged,
     Lower,
     Upper,
 }
@@ -58,9 +58,9 @@ impl PrincipalRules {
     }
 
     /// Returns a warning for each rule that would insert its replacement twice.
-    pub fn doubts/*>warnings*/(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let numbered = (1_u32..).zip(self.0.iter());
-        let repeating = numbered.filter(|(_, rule)| rule.repeats());
+        let repeating = numbered.filter(|(_, rule)| rule.repeats_replacement());
         let warnings = repeating.map(|(number, _)| {
             format!(
                 "rule {number} of ssl.principal.mapping.rules also matches the empty text after a subject, so the \
@@ -73,7 +73,7 @@ impl PrincipalRules {
 
 impl Default for PrincipalRules {
     fn default() -> Self {
-        Self(Arc::new([Rule::Default]))
+        Self(Arc::new([MappingRule::Default]))
     }
 }
 
@@ -83,7 +83,7 @@ impl FromStr for PrincipalRules {
     fn from_str(text: &str) -> Result<Self, String> {
         /// Matches one rule and its separator. The groups are the pattern, the replacement and the
         /// case.
-        static NEXT/*>NEXT_RULE*/: LazyLock<Regex> = LazyLock::new(|| {
+        static NEXT_RULE: LazyLock<Regex> = LazyLock::new(|| {
             let part = r"((?:\\.|[^\\/])*)";
             let rule = format!(r"^(?:DEFAULT|RULE:{part}/{part}/([LU]?))\s*(?:,[,\s]*|$)");
             Regex::new(&rule).expect("the pattern is constant")
@@ -91,12 +91,12 @@ impl FromStr for PrincipalRules {
         let mut rules = Vec::new();
         let mut rest = text.trim().trim_start_matches([',', ' ']);
         while !rest.is_empty() {
-            let captures = NEXT.captures(rest).ok_or_else(|| {
+            let captures = NEXT_RULE.captures(rest).ok_or_else(|| {
                 format!("has {rest:?} where RULE:pattern/replacement/ or DEFAULT must stand")
             })?;
             rules.push(match captures.get(1) {
-                Some(pattern) => Rule::new(pattern.as_str(), &captures[2], &captures[3])?,
-                None => Rule::Default,
+                Some(pattern) => MappingRule::new(pattern.as_str(), &captures[2], &captures[3])?,
+                None => MappingRule::Default,
             });
             rest = &rest[captures[0].len()..];
         }
@@ -108,7 +108,7 @@ impl FromStr for PrincipalRules {
     }
 }
 
-impl Rule {
+impl MappingRule {
     /// Compiles a rule from its pattern and replacement in Java's syntax, and its case suffix.
     fn new(pattern_text: &str, replacement: &str, case: &str) -> Result<Self, String> {
         let invalid_pattern = |reason: String| {
@@ -116,24 +116,26 @@ impl Rule {
             let reason = reason.lines().last().unwrap_or_default();
             format!("has the pattern {pattern_text:?}, which can't be read ({reason})")
         };
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|reason| invalid_pattern(reason.to_string()));
+        let compile = |pattern: &str| {
+            Regex::new(pattern).map_err(|reason| invalid_pattern(reason.to_string()))
+        };
         let translated = java_pattern::translate(pattern_text).map_err(invalid_pattern)?;
         let pattern = compile(&translated)?;
         Ok(Self::Replace {
-            whole: compile(&format!("^(?:{translated})$"))?,
-            replacement: translate(replacement, pattern.captures_len()),
+            anchored: compile(&format!("^(?:{translated})$"))?,
+            replacement: translate_replacement(replacement, pattern.captures_len()),
             pattern,
             case: match case {
-                "L" => Case::Lower,
-                "U" => Case::Upper,
-                _ => Case::Kept,
+                "L" => CaseConversion::Lower,
+                "U" => CaseConversion::Upper,
+                _ => CaseConversion::Unchanged,
             },
         })
     }
 
     /// Returns whether the pattern also matches the empty text at the end of a subject, and so adds
     /// to the name again.
-    fn repeats/*>repeats_replacement*/(&self) -> bool {
+    fn repeats_replacement(&self) -> bool {
         let mut added = String::new();
         if let Self::Replace {
             pattern,
@@ -150,7 +152,7 @@ impl Rule {
     /// Returns the username for `subject`, or `None` if this rule doesn't match.
     fn apply(&self, subject: &str) -> Option<String> {
         let Self::Replace {
-            whole: anchored,
+            anchored,
             pattern,
             replacement,
             case,
@@ -163,9 +165,9 @@ impl Rule {
             .is_match(subject)
             .then(|| replace_all(subject, pattern, replacement))?;
         Some(match case {
-            Case::Kept => name,
-            Case::Lower => name.to_lowercase(),
-            Case::Upper => name.to_uppercase(),
+            CaseConversion::Unchanged => name,
+            CaseConversion::Lower => name.to_lowercase(),
+            CaseConversion::Upper => name.to_uppercase(),
         })
     }
 }
@@ -186,7 +188,10 @@ fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
         search_start = matched.end();
         // Skip a character after an empty match, which would otherwise be found again.
         if matched.is_empty() {
-            search_start += subject[search_start..].chars().next().map_or(1, char::len_utf8);
+            search_start += subject[search_start..]
+                .chars()
+                .next()
+                .map_or(1, char::len_utf8);
         }
     }
     name + &subject[copied_end..]
@@ -197,7 +202,7 @@ fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
 ///
 /// In Java, a backslash escapes the next character, and `$` takes as many digits as form a valid
 /// group number. So `$1_a` is group 1 followed by `_a`.
-fn translate/*>translate_replacement*/(java_replacement: &str, group_count: usize) -> String {
+fn translate_replacement(java_replacement: &str, group_count: usize) -> String {
     let mut translated = String::new();
     let mut chars = java_replacement.chars();
     while let Some(character) = chars.next() {
@@ -275,7 +280,7 @@ mod tests {
             ("RULE:(.*)/$1/L,DEFAULT", "cn=x", 0),
         ] {
             check(rules, "CN=x", Some(name));
-            let actual = rules.parse::<PrincipalRules>().unwrap().doubts();
+            let actual = rules.parse::<PrincipalRules>().unwrap().warnings();
             assert_eq!(actual.len(), warning_count, "{rules}");
         }
     }

@@ -15,7 +15,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// The enabled TLS versions: Kafka's `ssl.enabled.protocols`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Versions/*>TlsVersions*/ {
+pub enum TlsVersions {
     /// TLS 1.2 and TLS 1.3.
     #[default]
     Both,
@@ -23,9 +23,9 @@ pub enum Versions/*>TlsVersions*/ {
     Tls13,
 }
 
-impl Versions {
+impl TlsVersions {
     /// Returns the enabled versions as rustls represents them.
-    pub(crate) fn enabled/*>to_rustls*/(self) -> Vec<&'static SupportedProtocolVersion> {
+    pub(crate) fn to_rustls(self) -> Vec<&'static SupportedProtocolVersion> {
         match self {
             Self::Both => vec![&rustls::version::TLS13, &rustls::version::TLS12],
             Self::Tls12 => vec![&rustls::version::TLS12],
@@ -34,17 +34,24 @@ impl Versions {
     }
 }
 
-impl FromStr for Versions {
+impl FromStr for TlsVersions {
     type Err = String;
 
     /// Parses a comma-separated list. TLS 1.0 and 1.1 may be listed, as in many existing files, but
     /// they stay disabled.
     fn from_str(text: &str) -> Result<Self, String> {
-        let names: Vec<String> = text.split(',').map(|name| name.trim().to_lowercase()).collect();
+        let names: Vec<String> = text
+            .split(',')
+            .map(|name| name.trim().to_lowercase())
+            .collect();
         let is_known =
             |name: &String| ["tlsv1", "tlsv1.1", "tlsv1.2", "tlsv1.3"].contains(&&**name);
         let is_listed = |version: &str| names.iter().any(|name| name == version);
-        match (names.iter().all(is_known), is_listed("tlsv1.2"), is_listed("tlsv1.3")) {
+        match (
+            names.iter().all(is_known),
+            is_listed("tlsv1.2"),
+            is_listed("tlsv1.3"),
+        ) {
             (true, true, true) => Ok(Self::Both),
             (true, true, false) => Ok(Self::Tls12),
             (true, false, true) => Ok(Self::Tls13),
@@ -59,11 +66,11 @@ mod tests {
 
     #[test]
     fn old_versions_may_be_named_but_not_alone() {
-        assert_eq!("TLSv1.2,TLSv1.1,TLSv1".parse(), Ok(Versions::Tls12));
-        assert_eq!("tlsv1.3".parse(), Ok(Versions::Tls13));
-        assert_eq!("TLSv1.3, TLSv1.2".parse(), Ok(Versions::Both));
+        assert_eq!("TLSv1.2,TLSv1.1,TLSv1".parse(), Ok(TlsVersions::Tls12));
+        assert_eq!("tlsv1.3".parse(), Ok(TlsVersions::Tls13));
+        assert_eq!("TLSv1.3, TLSv1.2".parse(), Ok(TlsVersions::Both));
         for invalid in ["", "TLSv1.1", "TLSv1.2,TLS1.3"] {
-            assert!(invalid.parse::<Versions>().is_err(), "{invalid}");
+            assert!(invalid.parse::<TlsVersions>().is_err(), "{invalid}");
         }
     }
 }

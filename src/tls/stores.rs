@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use secrecy::{ExposeSecret, SecretString};
 
 use crate::error::{Error, ErrorKind};
-use crate::formats::{self, Contents, Request};
-use crate::identity::Identity;
-use crate::trust::Trust;
+use crate::formats::{self, StoreContents, StoreRequest};
+use crate::identity::KeyWithChain;
+use crate::trust::TrustStore;
 
 /// The size limit of a key store or trust store. The largest public bundle of authorities has a
 /// tenth of this size.
@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The `ssl.*` settings for the key store and the trust store. Files and inline PEM are combined: a
 /// chain may be in a file, and its key inline.
 #[derive(Clone, Default, Debug)]
-pub struct Stores/*>StoreOptions*/ {
+pub struct StoreOptions {
     /// The key store file, in PEM, PKCS12 or JKS.
     pub keystore: Option<PathBuf>,
     pub keystore_password: Option<SecretString>,
@@ -37,7 +37,7 @@ pub struct Stores/*>StoreOptions*/ {
     pub trusted: Option<String>,
 }
 
-impl Stores {
+impl StoreOptions {
     /// Applies a setting under its name in Java's Kafka or in librdkafka. An empty value clears it.
     /// Returns false if `name` is not a store setting.
     ///
@@ -71,14 +71,15 @@ impl Stores {
         Ok(true)
     }
 
-    /// Returns whether a key or a certificate chain is configured for [`Stores::identity`].
-    pub fn names_identity/*>has_identity*/(&self) -> bool {
+    /// Returns whether a key or a certificate chain is configured for
+    /// [`StoreOptions::load_identity`].
+    pub fn has_identity(&self) -> bool {
         let has_file = self.keystore.is_some() || self.key_file.is_some();
         has_file || self.key.is_some() || self.chain.is_some()
     }
 
-    /// Returns whether trusted certificates are configured for [`Stores::trust`].
-    pub fn names_trust/*>has_trust_store*/(&self) -> bool {
+    /// Returns whether trusted certificates are configured for [`StoreOptions::load_trust_store`].
+    pub fn has_trust_store(&self) -> bool {
         self.truststore.is_some() || self.trusted.is_some()
     }
 
@@ -87,8 +88,8 @@ impl Stores {
     ///
     /// # Errors
     /// If a store can't be read or used. The message names the file or the setting.
-    pub fn identity/*>load_identity*/(&self) -> Result<Option<Identity>, Error> {
-        let request = Request::Keys {
+    pub fn load_identity(&self) -> Result<Option<KeyWithChain>, Error> {
+        let request = StoreRequest::Keys {
             store_password: self.keystore_password.as_ref(),
             key_password: self.key_password.as_ref(),
         };
@@ -100,22 +101,22 @@ impl Stores {
                 self.key.as_ref().map(|key| key.expose_secret()),
             ),
         ];
-        gather(&files, &inline_pems, request, Identity::assemble)
+        load_stores(&files, &inline_pems, request, KeyWithChain::from_store)
     }
 
     /// Loads the trusted certificates, or returns `None` if none are configured. Blocks on file
     /// I/O.
     ///
     /// # Errors
-    /// The same as for [`Stores::identity`].
-    pub fn trust/*>load_trust_store*/(&self) -> Result<Option<Trust>, Error> {
+    /// The same as for [`StoreOptions::load_identity`].
+    pub fn load_trust_store(&self) -> Result<Option<TrustStore>, Error> {
         let password = self.truststore_password.as_ref();
         let inline_pems = [("ssl.truststore.certificates", self.trusted.as_deref())];
-        let trust = |contents: Contents| Trust::from_der(contents.certificates);
-        gather(
+        let trust = |contents: StoreContents| TrustStore::from_der(contents.certificates);
+        load_stores(
             &[&self.truststore],
             &inline_pems,
-            Request::Certificates { password },
+            StoreRequest::Certificates { password },
             trust,
         )
     }
@@ -129,16 +130,18 @@ impl Stores {
 
 /// Parses `files` and `inline_pems`, and passes their combined contents to `build`. Returns `None`
 /// if none of them is set. Each inline PEM is paired with the name of its setting.
-fn gather/*>load_stores*/<T>(
+fn load_stores<T>(
     files: &[&Option<PathBuf>],
     inline_pems: &[(&str, Option<&str>)],
-    request: Request<'_>,
-    build: fn(Contents) -> Result<T, Error>,
+    request: StoreRequest<'_>,
+    build: fn(StoreContents) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
-    let mut contents = Contents::default();
+    let mut contents = StoreContents::default();
     let mut origins = Vec::new();
     let mut add = |origin: String, bytes: &[u8]| {
-        contents.extend(formats::read(bytes, request).map_err(|error| error.at(&origin))?);
+        contents.extend(
+            formats::parse_store(bytes, request).map_err(|error| error.with_origin(&origin))?,
+        );
         origins.push(origin);
         Ok::<(), Error>(())
     };
@@ -153,7 +156,7 @@ fn gather/*>load_stores*/<T>(
     if origins.is_empty() {
         return Ok(None);
     }
-    let built = build(contents).map_err(|error| error.at(origins.join(" and ")));
+    let built = build(contents).map_err(|error| error.with_origin(origins.join(" and ")));
     built.map(Some)
 }
 
@@ -169,9 +172,16 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     let display_path = path.display();
-    read.map_err(|error| Error::new(ErrorKind::Unreadable, format!("read {display_path}: {error}")))?;
+    read.map_err(|error| {
+        Error::new(
+            ErrorKind::Unreadable,
+            format!("read {display_path}: {error}"),
+        )
+    })?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(Error::format("it is too large for a key store").at(display_path));
+        return Err(
+            Error::invalid_format("it is too large for a key store").with_origin(display_path)
+        );
     }
     Ok(bytes)
 }

@@ -3,27 +3,27 @@
 use super::*;
 use crate::testing::TestAuthority;
 
-const STORE/*>STORE_PASSWORD*/: (&str, &str) = ("ssl.keystore.password", "store-secret");
-const KEY/*>KEY_PASSWORD*/: (&str, &str) = ("ssl.key.password", "key-secret");
+const STORE_PASSWORD: (&str, &str) = ("ssl.keystore.password", "store-secret");
+const KEY_PASSWORD: (&str, &str) = ("ssl.key.password", "key-secret");
 
-fn fixture/*>fixture_path*/(name: &str) -> PathBuf {
+fn fixture_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fixtures")
         .join(name)
 }
 
 /// Returns the concatenated text of these fixtures.
-fn text/*>read_fixtures*/(names: &[&str]) -> String {
-    let read = |name: &&str| std::fs::read_to_string(fixture(name)).unwrap();
+fn read_fixtures(names: &[&str]) -> String {
+    let read = |name: &&str| std::fs::read_to_string(fixture_path(name)).unwrap();
     names.iter().map(read).collect()
 }
 
 /// Builds options from `settings`, in which each location is the name of a fixture.
-fn stores/*>store_options*/(settings: &[(&str, &str)]) -> Stores {
-    let mut stores = Stores::default();
+fn store_options(settings: &[(&str, &str)]) -> StoreOptions {
+    let mut stores = StoreOptions::default();
     for (name, value) in settings {
         let value = if name.ends_with(".location") {
-            fixture(value).display().to_string()
+            fixture_path(value).display().to_string()
         } else {
             (*value).to_owned()
         };
@@ -34,7 +34,7 @@ fn stores/*>store_options*/(settings: &[(&str, &str)]) -> Stores {
 
 /// Asserts that `settings` load the broker's certificate, followed by its issuer's.
 fn check_identity(settings: &[(&str, &str)]) {
-    let identity = stores(settings).identity().unwrap().unwrap();
+    let identity = store_options(settings).load_identity().unwrap().unwrap();
     let subjects: Vec<&str> = identity
         .certificates()
         .iter()
@@ -49,8 +49,11 @@ fn check_identity(settings: &[(&str, &str)]) {
 
 /// Asserts that loading fails with `kind` and `remedy`, and that no secret is printed.
 fn check_refused(settings: &[(&str, &str)], kind: ErrorKind, remedy: &str) {
-    let stores = stores(settings);
-    let error = stores.identity().and(stores.trust()).unwrap_err();
+    let stores = store_options(settings);
+    let error = stores
+        .load_identity()
+        .and(stores.load_trust_store())
+        .unwrap_err();
     let output = format!("{error} {stores:?}");
     assert!(error.kind() == kind && output.contains(remedy), "{error:?}");
     assert!(
@@ -60,25 +63,29 @@ fn check_refused(settings: &[(&str, &str)], kind: ErrorKind, remedy: &str) {
 }
 
 #[test]
-fn key_stores_are_told_by_their_content/*>the_format_of_a_key_store_is_detected_from_its_content*/() {
+fn the_format_of_a_key_store_is_detected_from_its_content() {
     for name in ["openssl.p12", "legacy.p12", "keytool.p12"] {
         check_identity(&[
             ("ssl.keystore.location", name),
             ("ssl.keystore.type", "jks"),
-            STORE,
+            STORE_PASSWORD,
         ]);
     }
-    check_identity(&[("ssl.keystore.location", "keytool.jks"), STORE, KEY]);
+    check_identity(&[
+        ("ssl.keystore.location", "keytool.jks"),
+        STORE_PASSWORD,
+        KEY_PASSWORD,
+    ]);
 }
 
 #[test]
 fn pem_is_read_in_any_order_and_from_one_line() {
-    let chain = text(&["middle.pem", "leaf.pem"]);
+    let chain = read_fixtures(&["middle.pem", "leaf.pem"]);
     for key in ["key.pem", "key-sec1.pem", "key-aes.pem"] {
         check_identity(&[
             ("ssl.certificate.pem", &chain),
             ("ssl.key.location", key),
-            KEY,
+            KEY_PASSWORD,
         ]);
     }
     for line_end in [" ", "", "\\n", "\r\n"] {
@@ -89,14 +96,14 @@ fn pem_is_read_in_any_order_and_from_one_line() {
             ),
             (
                 "ssl.keystore.key",
-                &text(&["key.pem"]).replace('\n', line_end),
+                &read_fixtures(&["key.pem"]).replace('\n', line_end),
             ),
         ]);
     }
 }
 
 #[test]
-fn trust_stores_are_told_by_their_content/*>the_format_of_a_trust_store_is_detected_from_its_content*/() {
+fn the_format_of_a_trust_store_is_detected_from_its_content() {
     let password = ("ssl.truststore.password", "store-secret");
     for settings in [
         &[("ssl.truststore.location", "root.pem")][..],
@@ -106,15 +113,17 @@ fn trust_stores_are_told_by_their_content/*>the_format_of_a_trust_store_is_detec
         &[("ssl.truststore.location", "trust.jks")],
         &[(
             "ssl.truststore.certificates",
-            &text(&["root.pem", "key-aes.pem"]),
+            &read_fixtures(&["root.pem", "key-aes.pem"]),
         )],
     ] {
-        let trust = stores(settings).trust().unwrap().unwrap();
+        let trust = store_options(settings).load_trust_store().unwrap().unwrap();
         let subjects: Vec<&str> = trust.certificates().iter().map(|c| &*c.subject).collect();
         assert_eq!(subjects, ["CN=root"], "{settings:?}");
     }
-    let empty = Stores::default();
-    assert!(empty.trust().unwrap().is_none() && empty.identity().unwrap().is_none());
+    let empty = StoreOptions::default();
+    assert!(
+        empty.load_trust_store().unwrap().is_none() && empty.load_identity().unwrap().is_none()
+    );
 }
 
 #[test]
@@ -122,9 +131,12 @@ fn the_chain_of_a_key_is_not_trusted() {
     for name in ["openssl.p12", "keytool.p12", "keytool.jks"] {
         let settings = [
             ("ssl.truststore.location", name),
-            ("ssl.truststore.password", STORE.1),
+            ("ssl.truststore.password", STORE_PASSWORD.1),
         ];
-        let trust = stores(&settings).trust().unwrap().unwrap();
+        let trust = store_options(&settings)
+            .load_trust_store()
+            .unwrap()
+            .unwrap();
         let subjects: Vec<&str> = trust.certificates().iter().map(|c| &*c.subject).collect();
         assert_eq!(subjects, ["CN=broker,O=Example"], "{name}");
     }
@@ -138,17 +150,20 @@ fn a_missing_or_wrong_password_names_its_setting() {
         let store = ("ssl.keystore.location", name);
         check(&[store], "set ssl.keystore.password");
         check(
-            &[store, (STORE.0, "other-secret")],
+            &[store, (STORE_PASSWORD.0, "other-secret")],
             "check ssl.keystore.password",
         );
     }
     check(
-        &[("ssl.keystore.location", "keytool.jks"), STORE],
+        &[("ssl.keystore.location", "keytool.jks"), STORE_PASSWORD],
         "check ssl.key.password",
     );
     let key = ("ssl.key.location", "key-aes.pem");
     check(&[key], "set ssl.key.password");
-    check(&[key, (KEY.0, "other-secret")], "check ssl.key.password");
+    check(
+        &[key, (KEY_PASSWORD.0, "other-secret")],
+        "check ssl.key.password",
+    );
     check(
         &[("ssl.truststore.location", "trust.p12")],
         "set ssl.truststore.password",
@@ -179,7 +194,7 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
     );
     for legacy_key in ["key-pbes1.pem", "key-traditional.pem"] {
         check_refused(
-            &[leaf, (key.0, legacy_key), KEY],
+            &[leaf, (key.0, legacy_key), KEY_PASSWORD],
             ErrorKind::Format,
             "openssl pkcs8 -topk8",
         );
@@ -190,10 +205,12 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
         ErrorKind::Unreadable,
         "missing.pem",
     );
-    let misplaced = stores(&[(key.0, &foreign)]).identity().unwrap_err();
+    let misplaced = store_options(&[(key.0, &foreign)])
+        .load_identity()
+        .unwrap_err();
     assert!(!misplaced.to_string().contains("PRIVATE"), "{misplaced}");
     assert!(
-        Stores::default()
+        StoreOptions::default()
             .set("ssl.keystore.type", "PKCS11")
             .is_err()
     );
@@ -201,13 +218,13 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
 
 #[test]
 fn a_store_that_is_cut_short_is_refused() {
-    let store = SecretString::from(STORE.1);
-    let key = SecretString::from(KEY.1);
-    let keys = Request::Keys {
+    let store = SecretString::from(STORE_PASSWORD.1);
+    let key = SecretString::from(KEY_PASSWORD.1);
+    let keys = StoreRequest::Keys {
         store_password: Some(&store),
         key_password: Some(&key),
     };
-    let certificates = Request::Certificates { password: None };
+    let certificates = StoreRequest::Certificates { password: None };
     for (name, request) in [
         ("keytool.jks", keys),
         ("openssl.p12", keys),
@@ -215,10 +232,10 @@ fn a_store_that_is_cut_short_is_refused() {
         ("trust.jks", certificates),
         ("root.der", certificates),
     ] {
-        let bytes = std::fs::read(fixture(name)).unwrap();
+        let bytes = std::fs::read(fixture_path(name)).unwrap();
         for length in 0..bytes.len() - 1 {
             assert!(
-                formats::read(&bytes[..length], request).is_err(),
+                formats::parse_store(&bytes[..length], request).is_err(),
                 "{name} {length}"
             );
         }

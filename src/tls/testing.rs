@@ -1,4 +1,5 @@
-//! Certificates for tests and simulations. Keys are Ed25519, whose handshakes have a constant length.
+//! Certificates for tests and simulations. Keys are Ed25519, whose handshakes have a constant
+//! length.
 
 use std::time::Duration;
 
@@ -8,15 +9,15 @@ use rcgen::{
     PKCS_ED25519, date_time_ymd,
 };
 
-use crate::identity::Identity;
-use crate::trust::Trust;
+use crate::identity::KeyWithChain;
+use crate::trust::TrustStore;
 
 /// A certificate authority for tests. It is valid from 1970 to 4096, and so under any clock.
 pub struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
 
 /// A test certificate and its private key in PEM, for a server or a client.
 #[derive(Clone)]
-pub struct Issued/*>TestCertificate*/ {
+pub struct TestCertificate {
     pub chain_pem: String,
     pub key_pem: String,
 }
@@ -24,21 +25,21 @@ pub struct Issued/*>TestCertificate*/ {
 impl TestAuthority {
     /// Generates a self-signed authority with the common name `name`.
     pub fn new(name: &str) -> Self {
-        let mut parameters = parameters(name, &[]);
+        let mut parameters = end_entity_params(name, &[]);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self(CertifiedIssuer::self_signed(parameters, key()).expect("sign an authority"))
+        Self(CertifiedIssuer::self_signed(parameters, generate_key()).expect("sign an authority"))
     }
 
     /// Generates a self-signed certificate that is marked `CA:FALSE`, but can still be used to sign
     /// others.
     pub fn end_entity(name: &str) -> Self {
-        let signed = CertifiedIssuer::self_signed(parameters(name, &[]), key());
+        let signed = CertifiedIssuer::self_signed(end_entity_params(name, &[]), generate_key());
         Self(signed.expect("sign a certificate"))
     }
 
     /// Returns the authority's own certificate and private key.
-    pub fn own/*>certificate_and_key*/(&self) -> Issued {
-        Issued {
+    pub fn certificate_and_key(&self) -> TestCertificate {
+        TestCertificate {
             chain_pem: self.pem(),
             key_pem: self.0.key().serialize_pem(),
         }
@@ -50,52 +51,57 @@ impl TestAuthority {
     }
 
     /// Returns a trust store that contains only this authority.
-    pub fn trust(&self) -> Trust {
-        Trust::from_pem(self.pem().as_bytes()).expect("read an authority")
+    pub fn trust(&self) -> TrustStore {
+        TrustStore::from_pem(self.pem().as_bytes()).expect("read an authority")
     }
 
     /// Issues a certificate with the subject `CN=common_name` for `hosts`, which are DNS names or
     /// IP addresses.
-    pub fn issue(&self, common_name: &str, hosts: &[&str]) -> Issued {
-        self.sign(&parameters(common_name, hosts))
+    pub fn issue(&self, common_name: &str, hosts: &[&str]) -> TestCertificate {
+        self.sign(&end_entity_params(common_name, hosts))
     }
 
     /// Issues a certificate that is valid from 1970 until `not_after`.
-    pub fn issue_until(&self, common_name: &str, hosts: &[&str], not_after: TimestampMs) -> Issued {
-        let mut parameters = parameters(common_name, hosts);
+    pub fn issue_until(
+        &self,
+        common_name: &str,
+        hosts: &[&str],
+        not_after: TimestampMs,
+    ) -> TestCertificate {
+        let mut parameters = end_entity_params(common_name, hosts);
         let seconds = not_after.0.unsigned_abs() / 1000;
         parameters.not_after = parameters.not_before + Duration::from_secs(seconds);
         self.sign(&parameters)
     }
 
     /// Generates a key, and signs a certificate for it.
-    fn sign(&self, parameters: &CertificateParams) -> Issued {
-        let key = key();
+    fn sign(&self, parameters: &CertificateParams) -> TestCertificate {
+        let key = generate_key();
         let certificate = parameters.signed_by(&key, &self.0);
-        Issued {
+        TestCertificate {
             chain_pem: certificate.expect("sign a certificate").pem(),
             key_pem: key.serialize_pem(),
         }
     }
 }
 
-impl Issued {
+impl TestCertificate {
     /// Returns the key and the certificate as one PEM key store.
     pub fn pem(&self) -> String {
         format!("{}{}", self.key_pem, self.chain_pem)
     }
 
-    pub fn identity(&self) -> Identity {
-        Identity::from_pem(self.pem().as_bytes(), None).expect("read an issued certificate")
+    pub fn identity(&self) -> KeyWithChain {
+        KeyWithChain::from_pem(self.pem().as_bytes(), None).expect("read an issued certificate")
     }
 }
 
-fn key/*>generate_key*/() -> KeyPair {
+fn generate_key() -> KeyPair {
     KeyPair::generate_for(&PKCS_ED25519).expect("generate a key")
 }
 
 /// Returns the parameters of a certificate that is not an authority and is valid from 1970.
-fn parameters/*>end_entity_params*/(common_name: &str, hosts: &[&str]) -> CertificateParams {
+fn end_entity_params(common_name: &str, hosts: &[&str]) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut parameters = CertificateParams::new(hosts).expect("hosts are ASCII");
     parameters.distinguished_name = DistinguishedName::new();

@@ -7,32 +7,32 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::{DistinguishedName, RootCertStore};
 
-use crate::certificate::Certificate;
+use crate::certificate::CertificateInfo;
 use crate::error::{Error, ErrorKind};
-use crate::formats::{self, Request};
-use crate::trust_entry::{Role, TrustEntry};
+use crate::formats::{self, StoreRequest};
+use crate::trust_entry::{TrustEntry, TrustRole};
 
 /// A non-empty set of trusted certificates. Cheap to clone.
 ///
 /// As in Java, each entry is trusted itself, but only an authority extends that trust to the
 /// certificates that it signs.
 #[derive(Clone)]
-pub struct Trust/*>TrustStore*/ {
+pub struct TrustStore {
     /// The authorities among the entries. There may be none.
     roots: Arc<RootCertStore>,
     /// All trusted certificates, in DER.
     entries: Arc<BTreeSet<Vec<u8>>>,
     /// The entries that could be parsed. Empty for the host's trust store.
-    certificates: Arc<[Certificate]>,
+    certificates: Arc<[CertificateInfo]>,
 }
 
-impl Trust {
+impl TrustStore {
     /// Creates a trust store from the certificates in `pem`.
     ///
     /// # Errors
-    /// The same as for [`Trust::from_der`].
+    /// The same as for [`TrustStore::from_der`].
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
-        let contents = formats::read(pem, Request::Certificates { password: None })?;
+        let contents = formats::parse_store(pem, StoreRequest::Certificates { password: None })?;
         Self::from_der(contents.certificates)
     }
 
@@ -43,30 +43,34 @@ impl Trust {
     pub fn from_der(encoded: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         // Public bundles have old roots that only rustls can parse. They are trusted, but not
         // listed.
-        let certificates = encoded.iter().filter_map(|der| Certificate::parse(der).ok());
+        let certificates = encoded
+            .iter()
+            .filter_map(|der| CertificateInfo::parse(der).ok());
         let certificates = certificates.collect();
         for der in &encoded {
-            let corrupt = |error| Error::format(format!("a certificate is corrupt ({error})"));
+            let corrupt =
+                |error| Error::invalid_format(format!("a certificate is corrupt ({error})"));
             RootCertStore::empty().add(der.clone()).map_err(corrupt)?;
         }
-        Self::of(encoded, certificates).ok_or_else(|| Error::format("there is no certificate"))
+        Self::from_entries(encoded, certificates)
+            .ok_or_else(|| Error::invalid_format("there is no certificate"))
     }
 
     /// Loads the authorities of the operating system, or of `SSL_CERT_FILE`.
-    /// [`Trust::certificates`] doesn't list them.
+    /// [`TrustStore::certificates`] doesn't list them.
     ///
     /// # Errors
     /// If the host has none.
-    pub fn of_host/*>from_system*/() -> Result<Self, Error> {
+    pub fn from_system() -> Result<Self, Error> {
         let encoded = rustls_native_certs::load_native_certs().certs;
-        Self::of(encoded, Arc::new([])).ok_or_else(|| {
+        Self::from_entries(encoded, Arc::new([])).ok_or_else(|| {
             let message = "this host has no certificate authorities: set ssl.truststore.location";
             Error::new(ErrorKind::Setting, message)
         })
     }
 
     /// Returns the names and dates of the entries that could be parsed.
-    pub fn certificates(&self) -> &[Certificate] {
+    pub fn certificates(&self) -> &[CertificateInfo] {
         &self.certificates
     }
 
@@ -77,27 +81,27 @@ impl Trust {
 
     /// Returns the sorted subjects of the entries that act as authorities, but may have been
     /// intended as a single client's certificate.
-    pub fn doubtful_authorities/*>ambiguous_authorities*/(&self) -> Vec<String> {
+    pub fn ambiguous_authorities(&self) -> Vec<String> {
         let ambiguous = self
             .entries
             .iter()
-            .filter(|der| role(der) == Role::DoubtfulAuthority);
-        let subjects = ambiguous.filter_map(|der| Some(Certificate::parse(der).ok()?.subject));
+            .filter(|der| trust_role(der) == TrustRole::AmbiguousAuthority);
+        let subjects = ambiguous.filter_map(|der| Some(CertificateInfo::parse(der).ok()?.subject));
         subjects.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns whether exactly this certificate, in DER, is an entry.
-    pub(crate) fn holds/*>contains*/(&self, certificate: &[u8]) -> bool {
+    pub(crate) fn contains(&self, certificate: &[u8]) -> bool {
         self.entries.contains(certificate)
     }
 
     /// Returns the issuer names that a server sends in its certificate request. A Java client
     /// presents a certificate only if its chain has one of these issuers.
-    pub(crate) fn issuers/*>issuer_hints*/(&self) -> Vec<DistinguishedName> {
-        let entries = self.entries.iter().filter_map(|der| TrustEntry::read(der));
+    pub(crate) fn issuer_hints(&self) -> Vec<DistinguishedName> {
+        let entries = self.entries.iter().filter_map(|der| TrustEntry::parse(der));
         let names = entries.map(|entry| match entry.role {
-            Role::EndEntity => entry.issuer,
-            Role::Authority | Role::DoubtfulAuthority => entry.subject,
+            TrustRole::EndEntity => entry.issuer,
+            TrustRole::Authority | TrustRole::AmbiguousAuthority => entry.subject,
         });
         names
             .collect::<BTreeSet<_>>()
@@ -108,10 +112,17 @@ impl Trust {
 
     /// Creates a trust store from `encoded` certificates and their parsed forms. Returns `None` if
     /// there is no entry.
-    fn of/*>from_entries*/(encoded: Vec<CertificateDer<'static>>, certificates: Arc<[Certificate]>) -> Option<Self> {
+    fn from_entries(
+        encoded: Vec<CertificateDer<'static>>,
+        certificates: Arc<[CertificateInfo]>,
+    ) -> Option<Self> {
         let entries: BTreeSet<_> = encoded.iter().map(|der| der.to_vec()).collect();
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(encoded.into_iter().filter(|der| role(der) != Role::EndEntity));
+        roots.add_parsable_certificates(
+            encoded
+                .into_iter()
+                .filter(|der| trust_role(der) != TrustRole::EndEntity),
+        );
         (!entries.is_empty()).then(|| Self {
             roots: Arc::new(roots),
             entries: Arc::new(entries),
@@ -121,11 +132,11 @@ impl Trust {
 }
 
 /// Returns the role of a certificate in a trust store. A malformed one counts as an end entity.
-fn role/*>trust_role*/(certificate: &[u8]) -> Role {
-    TrustEntry::read(certificate).map_or(Role::EndEntity, |entry| entry.role)
+fn trust_role(certificate: &[u8]) -> TrustRole {
+    TrustEntry::parse(certificate).map_or(TrustRole::EndEntity, |entry| entry.role)
 }
 
-impl fmt::Debug for Trust {
+impl fmt::Debug for TrustStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Trust({} authorities)", self.roots.len())
     }

@@ -1,4 +1,4 @@
-//! Verifies the peer's certificate against a [`Trust`].
+//! Verifies the peer's certificate against a [`TrustStore`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,63 +12,67 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::authority::Holder;
-use crate::certificate::Certificate;
+use crate::authority::CertificateHolder;
+use crate::certificate::CertificateInfo;
 use crate::provider::provider;
-use crate::trust::Trust;
+use crate::trust::TrustStore;
 use crate::trust_entry::TrustEntry;
 
 /// Verifies the certificates of a listener's clients.
 #[derive(Debug)]
-pub(crate) struct Clients/*>ClientVerifier*/ {
+pub(crate) struct ClientVerifier {
     /// Whether a client must present a certificate.
     pub(crate) is_required: bool,
     /// Whether the certificate must be trusted. If false, only the client's handshake signature is
     /// verified.
     pub(crate) checks_chain: bool,
     /// The cluster's authority, if the certificates of member nodes are accepted too.
-    pub(crate) nodes/*>cluster_authority*/: Option<Trust>,
-    trust: Trust,
+    pub(crate) cluster_authority: Option<TrustStore>,
+    trust: TrustStore,
     /// The issuer names that the certificate request lists.
-    issuers/*>issuer_hints*/: Vec<DistinguishedName>,
+    issuer_hints: Vec<DistinguishedName>,
     /// Verifies chains against the authorities of the trust store. `None` if no entry is an
     /// authority.
-    authorities/*>chain_verifier*/: Option<Arc<dyn ClientCertVerifier>>,
+    chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 /// Verifies the certificates of the servers that a client connects to.
 #[derive(Debug)]
-pub(crate) struct Servers/*>ServerVerifier*/ {
-    pub(crate) trust: Trust,
+pub(crate) struct ServerVerifier {
+    pub(crate) trust: TrustStore,
     /// Whether the certificate must name the host that the client connects to.
-    pub(crate) checks_name/*>checks_host_name*/: bool,
+    pub(crate) checks_host_name: bool,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// Creates a verifier that requires a client certificate and verifies its chain.
-    pub(crate) fn new(trust: &Trust) -> Self {
+    pub(crate) fn new(trust: &TrustStore) -> Self {
         let chain_verifier = WebPkiClientVerifier::builder_with_provider(trust.roots(), provider());
         Self {
             is_required: true,
             checks_chain: true,
-            nodes: None,
+            cluster_authority: None,
             trust: trust.clone(),
-            issuers: trust.issuers(),
-            authorities: chain_verifier.build().ok(),
+            issuer_hints: trust.issuer_hints(),
+            chain_verifier: chain_verifier.build().ok(),
         }
     }
 
     /// Returns whether `leaf` is a valid certificate that the cluster's authority issued to a
     /// member node.
-    fn is_of_member/*>is_member_certificate*/(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let (Some(cluster_authority), Ok(parsed)) = (&self.nodes, ParsedCertificate::try_from(leaf)) else {
+    fn is_member_certificate(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
+        let (Some(cluster_authority), Ok(parsed)) =
+            (&self.cluster_authority, ParsedCertificate::try_from(leaf))
+        else {
             return false;
         };
         let roots = cluster_authority.roots();
         let algorithms = provider().signature_verification_algorithms.all;
-        matches!(Holder::of(leaf), Holder::Member(_))
-            && verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
-                .is_ok()
+        matches!(
+            CertificateHolder::from_certificate(leaf),
+            CertificateHolder::Member(_)
+        ) && verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
+            .is_ok()
     }
 }
 
@@ -102,13 +106,13 @@ macro_rules! signature_methods {
     };
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_required
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.issuers
+        &self.issuer_hints
     }
 
     fn verify_client_cert(
@@ -117,10 +121,10 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.checks_chain && !self.is_of_member(leaf, now) {
-            verify(&self.trust, leaf, now, |_| {
+        if self.checks_chain && !self.is_member_certificate(leaf, now) {
+            verify_leaf(&self.trust, leaf, now, |_| {
                 let chain_verifier = self
-                    .authorities
+                    .chain_verifier
                     .as_ref()
                     .ok_or(CertificateError::UnknownIssuer)?;
                 chain_verifier
@@ -134,7 +138,7 @@ impl ClientCertVerifier for Clients {
     signature_methods!();
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -145,7 +149,7 @@ impl ServerCertVerifier for Servers {
     ) -> Result<ServerCertVerified, Error> {
         let roots = self.trust.roots();
         let algorithms = provider().signature_verification_algorithms.all;
-        verify(&self.trust, leaf, now, |parsed| {
+        verify_leaf(&self.trust, leaf, now, |parsed| {
             verify_server_cert_signed_by_trust_anchor(
                 parsed,
                 &roots,
@@ -154,7 +158,7 @@ impl ServerCertVerifier for Servers {
                 algorithms,
             )
         })?;
-        if self.checks_name {
+        if self.checks_host_name {
             verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -165,18 +169,18 @@ impl ServerCertVerifier for Servers {
 
 /// Verifies `leaf` with `check_chain`. If `leaf` is itself an entry of the trust store, only its
 /// validity period is checked.
-fn verify/*>verify_leaf*/(
-    trust: &Trust,
+fn verify_leaf(
+    trust: &TrustStore,
     leaf: &CertificateDer<'_>,
     now: UnixTime,
     check_chain: impl FnOnce(&ParsedCertificate<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let parsed = ParsedCertificate::try_from(leaf)?;
-    if trust.holds(leaf) {
-        return Ok(check_dates(leaf, now)?);
+    if trust.contains(leaf) {
+        return Ok(check_validity_period(leaf, now)?);
     }
     let is_self_issued =
-        || TrustEntry::read(leaf).is_some_and(|entry| entry.issuer == entry.subject);
+        || TrustEntry::parse(leaf).is_some_and(|entry| entry.issuer == entry.subject);
     check_chain(&parsed).map_err(|error| match error {
         // rustls complains that an authority is used as a leaf. The real problem is that the
         // self-signed certificate is not trusted.
@@ -188,11 +192,15 @@ fn verify/*>verify_leaf*/(
 }
 
 /// Checks that the certificate `leaf`, in DER, is valid at `time`.
-fn check_dates/*>check_validity_period*/(leaf: &[u8], time: UnixTime) -> Result<(), CertificateError> {
-    let certificate = Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
-    let to_unix_time =
-        |timestamp: TimestampMs| UnixTime::since_unix_epoch(Duration::from_millis(timestamp.0.unsigned_abs()));
-    match (to_unix_time(certificate.not_before), to_unix_time(certificate.not_after)) {
+fn check_validity_period(leaf: &[u8], time: UnixTime) -> Result<(), CertificateError> {
+    let certificate = CertificateInfo::parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
+    let to_unix_time = |timestamp: TimestampMs| {
+        UnixTime::since_unix_epoch(Duration::from_millis(timestamp.0.unsigned_abs()))
+    };
+    match (
+        to_unix_time(certificate.not_before),
+        to_unix_time(certificate.not_after),
+    ) {
         (not_before, _) if time < not_before => {
             Err(CertificateError::NotValidYetContext { time, not_before })
         }

@@ -7,15 +7,15 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 
 use super::*;
-use crate::{explain, server_name};
+use crate::{explain_error, server_name};
 
 type Signer = CertifiedIssuer<'static, KeyPair>;
 
 const AUTHORITY: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
-const UNKNOWN/*>UNTRUSTED*/: &str = "is not signed by a trusted authority";
+const UNTRUSTED: &str = "is not signed by a trusted authority";
 
 /// Creates a certificate that `issuer` signs, or else a self-signed one.
-fn make/*>make_certificate*/(
+fn make_certificate(
     name: &str,
     issuer: Option<&Signer>,
     change: impl FnOnce(&mut CertificateParams),
@@ -30,54 +30,64 @@ fn make/*>make_certificate*/(
     }
 }
 
-fn trust/*>trust_store_with*/(entry: &CertificateDer<'static>) -> Trust {
-    Trust::from_der(vec![entry.clone()]).unwrap()
+fn trust_store_with(entry: &CertificateDer<'static>) -> TrustStore {
+    TrustStore::from_der(vec![entry.clone()]).unwrap()
 }
 
 /// Verifies `leaf` as a client and as a server against a trust store with only `entry`. The entry
 /// is also sent after the leaf.
 #[track_caller]
 fn check(entry: &CertificateDer<'static>, leaf: &CertificateDer<'_>, expected: &str) {
-    let trust = trust(entry);
+    let trust = trust_store_with(entry);
     let chain = [entry.clone()];
     let now = UnixTime::now();
-    let client = Clients::new(&trust).verify_client_cert(leaf, &chain, now);
-    let verifier = Servers {
+    let client = ClientVerifier::new(&trust).verify_client_cert(leaf, &chain, now);
+    let verifier = ServerVerifier {
         trust,
-        checks_name: false,
+        checks_host_name: false,
     };
     let server = verifier.verify_server_cert(leaf, &chain, &server_name("a").unwrap(), &[], now);
     for refusal in [client.err(), server.err()] {
-        let message = refusal.map_or("passes".into(), |error| explain(&std::io::Error::other(error)));
+        let message = refusal.map_or("passes".into(), |error| {
+            explain_error(&std::io::Error::other(error))
+        });
         assert!(message.contains(expected), "{message}");
     }
 }
 
 #[test]
 fn each_entry_vouches_for_itself_and_only_an_authority_for_others() {
-    let root = make("root", None, |p| p.is_ca = AUTHORITY);
+    let root = make_certificate("root", None, |p| p.is_ca = AUTHORITY);
     for (is_ca, usages, issued) in [
-        (IsCa::NoCa, &[][..], UNKNOWN),
-        (IsCa::ExplicitNoCa, &[KeyUsagePurpose::KeyCertSign], UNKNOWN),
-        (AUTHORITY, &[KeyUsagePurpose::DigitalSignature], UNKNOWN),
+        (IsCa::NoCa, &[][..], UNTRUSTED),
+        (
+            IsCa::ExplicitNoCa,
+            &[KeyUsagePurpose::KeyCertSign],
+            UNTRUSTED,
+        ),
+        (AUTHORITY, &[KeyUsagePurpose::DigitalSignature], UNTRUSTED),
         (AUTHORITY, &[KeyUsagePurpose::KeyCertSign], "passes"),
         (AUTHORITY, &[], "passes"),
     ] {
         for issuer in [None, Some(&root)] {
-            let entry = make("billing", issuer, |p| {
+            let entry = make_certificate("billing", issuer, |p| {
                 (p.is_ca, p.key_usages) = (is_ca, usages.to_vec())
             });
             check(entry.der(), entry.der(), "passes");
             check(
                 entry.der(),
-                make("admin", Some(&entry), |_| {}).der(),
+                make_certificate("admin", Some(&entry), |_| {}).der(),
                 issued,
             );
-            check(entry.der(), make("billing", issuer, |_| {}).der(), UNKNOWN);
-            check(entry.der(), root.der(), UNKNOWN);
+            check(
+                entry.der(),
+                make_certificate("billing", issuer, |_| {}).der(),
+                UNTRUSTED,
+            );
+            check(entry.der(), root.der(), UNTRUSTED);
             let is_ambiguous = is_ca == AUTHORITY && usages.is_empty() && issuer.is_none();
             assert_eq!(
-                trust(entry.der()).doubtful_authorities().len(),
+                trust_store_with(entry.der()).ambiguous_authorities().len(),
                 usize::from(is_ambiguous)
             );
         }
@@ -87,28 +97,29 @@ fn each_entry_vouches_for_itself_and_only_an_authority_for_others() {
 #[test]
 fn an_entry_with_corrupt_names_is_no_authority() {
     let names = CustomExtension::from_oid_content(&[2, 5, 29, 17], vec![0x30, 2, 5, 0]);
-    let entry = make("billing", None, |p| p.custom_extensions.push(names));
-    assert!(Certificate::parse(entry.der()).is_err());
+    let entry = make_certificate("billing", None, |p| p.custom_extensions.push(names));
+    assert!(CertificateInfo::parse(entry.der()).is_err());
     check(
         entry.der(),
-        make("admin", Some(&entry), |_| {}).der(),
-        UNKNOWN,
+        make_certificate("admin", Some(&entry), |_| {}).der(),
+        UNTRUSTED,
     );
 }
 
 #[test]
 fn an_entry_still_needs_its_dates_its_version_and_the_host_s_name() {
-    let expired = make("a", None, |p| p.not_after = date_time_ymd(2000, 1, 1));
+    let expired = make_certificate("a", None, |p| p.not_after = date_time_ymd(2000, 1, 1));
     check(expired.der(), expired.der(), "expired on 2000");
-    let early = make("a", None, |p| p.not_before = date_time_ymd(4000, 1, 1));
+    let early = make_certificate("a", None, |p| p.not_before = date_time_ymd(4000, 1, 1));
     check(early.der(), early.der(), "not valid before 4000");
-    let version_1 = CertificateDer::from_pem_slice(include_bytes!("fixtures/version1.pem")).unwrap();
+    let version_1 =
+        CertificateDer::from_pem_slice(include_bytes!("fixtures/version1.pem")).unwrap();
     check(&version_1, &version_1, "version 1: sign it again");
-    assert!(trust(&version_1).roots().is_empty());
+    assert!(trust_store_with(&version_1).roots().is_empty());
     let leaf = CertificateDer::from_pem_slice(include_bytes!("fixtures/leaf.pem")).unwrap();
-    let verifier = Servers {
-        trust: trust(&leaf),
-        checks_name: true,
+    let verifier = ServerVerifier {
+        trust: trust_store_with(&leaf),
+        checks_host_name: true,
     };
     let passes = |host| {
         verifier
@@ -122,5 +133,9 @@ fn an_entry_still_needs_its_dates_its_version_and_the_host_s_name() {
             .is_ok()
     };
     assert!(passes("localhost") && !passes("other"));
-    assert!(trust(&leaf).issuers()[0].as_ref().ends_with(b"middle"));
+    assert!(
+        trust_store_with(&leaf).issuer_hints()[0]
+            .as_ref()
+            .ends_with(b"middle")
+    );
 }

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 
 use crate::error::Error;
-use crate::finding::{Finding, Verdict};
-use crate::former::{Former, Saved};
+use crate::finding::{TuningFinding, TuningVerdict};
 use crate::host::Host;
-use crate::probes::{Broker, survey};
-use crate::table::Selection;
-use crate::value::{Change, Form};
+use crate::probes::{TuningTarget, inspect_host};
+use crate::table::SettingFilter;
+use crate::undo_state::{SavedValue, UndoState};
+use crate::value::{PlannedWrite, ValueFormat};
 
 /// The errors of a write to the affinity of a kernel-managed interrupt: EIO in older kernels, EPERM
 /// in newer ones.
-const MANAGED/*>MANAGED_IRQ_ERRNOS*/: [i32; 2] = [5, 1];
+const MANAGED_IRQ_ERRNOS: [i32; 2] = [5, 1];
 
 /// The result of applying or undoing one setting. If its files had different results, each result
 /// gets its own outcome.
 #[derive(Debug)]
-pub struct Outcome/*>SettingOutcome*/ {
+pub struct SettingOutcome {
     /// The setting's id in the table.
     pub id: String,
     /// The display name, such as `interrupts of eth0`.
@@ -26,12 +26,12 @@ pub struct Outcome/*>SettingOutcome*/ {
     pub before: String,
     /// The value after the command, for display.
     pub after: String,
-    pub effect/*>status*/: Effect,
+    pub status: ChangeStatus,
 }
 
 /// The result of an attempt to change a kernel setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Effect/*>ChangeStatus*/ {
+pub enum ChangeStatus {
     /// The kernel has accepted the new value.
     Changed,
     /// The kernel manages this interrupt's affinity itself. This is not a failure.
@@ -44,9 +44,9 @@ pub enum Effect/*>ChangeStatus*/ {
     Failed(String),
 }
 
-impl Effect {
+impl ChangeStatus {
     /// Returns the machine-readable name, as the JSON output has it.
-    pub fn word/*>as_str*/(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             Self::Changed => "changed",
             Self::Managed => "managed",
@@ -70,16 +70,16 @@ impl Effect {
 
 /// The result of `corelog tune apply`.
 #[derive(Debug)]
-pub struct Applied/*>ApplyReport*/ {
-    pub outcomes: Vec<Outcome>,
+pub struct ApplyReport {
+    pub outcomes: Vec<SettingOutcome>,
     /// The settings that still deviate, and that the operator must change manually.
-    pub by_hand/*>manual_findings*/: Vec<Finding>,
+    pub manual_findings: Vec<TuningFinding>,
 }
 
 /// The result of `corelog tune undo`.
 #[derive(Debug)]
-pub struct Undone/*>UndoReport*/ {
-    pub outcomes: Vec<Outcome>,
+pub struct UndoReport {
+    pub outcomes: Vec<SettingOutcome>,
     /// Whether the host has rebooted since the last `apply`, which has already reset all values.
     pub has_rebooted: bool,
 }
@@ -90,14 +90,18 @@ pub struct Undone/*>UndoReport*/ {
 /// # Errors
 /// `Forbidden` if this process may not change the host, or `Storage` if the original values can't
 /// be saved. No value is changed before its original is saved.
-pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Applied, Error> {
+pub fn apply(
+    host: &Host,
+    broker: &TuningTarget,
+    selection: &SettingFilter,
+) -> Result<ApplyReport, Error> {
     host.check_may_change()?;
-    let _lock = Former::lock(host)?;
-    let mut undo_state = Former::load(host)?;
-    let findings = survey(host, broker, selection).findings;
-    let mut planned: Vec<(&Finding, &Change)> = Vec::new();
+    let _lock = UndoState::lock(host)?;
+    let mut undo_state = UndoState::load(host)?;
+    let findings = inspect_host(host, broker, selection).findings;
+    let mut planned: Vec<(&TuningFinding, &PlannedWrite)> = Vec::new();
     for finding in &findings {
-        if let Verdict::Change(changes) = &finding.verdict {
+        if let TuningVerdict::Change(changes) = &finding.verdict {
             planned.extend(changes.iter().map(|change| (finding, change)));
         }
     }
@@ -105,13 +109,13 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
     let mut paths = BTreeSet::new();
     planned.retain(|(_, change)| paths.insert(change.path.clone()));
     for (finding, change) in &planned {
-        undo_state.note(finding, change);
-        if let Some(preference) = energy_preference(host, change) {
+        undo_state.record_change(finding, change);
+        if let Some(preference) = implied_energy_preference_change(host, change) {
             let name = "CPU energy preference".to_owned();
-            undo_state.note(
-                &Finding {
+            undo_state.record_change(
+                &TuningFinding {
                     name,
-                    ..Finding::about(finding.setting, "")
+                    ..TuningFinding::new(finding.setting, "")
                 },
                 &preference,
             );
@@ -121,38 +125,41 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
     undo_state.save(host)?;
     let mut file_outcomes = Vec::new();
     for (finding, change) in planned {
-        let (after, status) = write(host, change);
-        if status == Effect::Managed {
+        let (after, status) = write_and_verify(host, change);
+        if status == ChangeStatus::Managed {
             undo_state.managed.insert(change.path.clone());
         } else if after != change.from {
             // The kernel may have rounded the value. `undo` must recognize the result as written by
             // `apply`.
             let to = after.clone();
-            undo_state.note(
+            undo_state.record_change(
                 finding,
-                &Change {
+                &PlannedWrite {
                     to,
                     ..change.clone()
                 },
             );
         }
-        let outcome = Outcome {
+        let outcome = SettingOutcome {
             id: finding.setting.id.clone(),
             name: finding.name.clone(),
             before: change.from.clone(),
             after,
-            effect: status,
+            status,
         };
-        file_outcomes.push((change.form, outcome));
+        file_outcomes.push((change.format, outcome));
     }
     // A file that has its original value needs no undo.
-    let is_original = |s: &Saved| s.form.read(host, &s.path).as_ref() == Some(&s.former);
+    let is_original = |s: &SavedValue| s.form.read(host, &s.path).as_ref() == Some(&s.former);
     undo_state.values.retain(|saved| !is_original(saved));
     undo_state.save(host)?;
-    let mut manual_findings = survey(host, broker, selection).findings;
-    manual_findings.retain(|finding| finding.verdict.by_hand().is_some());
-    let outcomes = merged(file_outcomes);
-    Ok(Applied { outcomes, by_hand: manual_findings })
+    let mut manual_findings = inspect_host(host, broker, selection).findings;
+    manual_findings.retain(|finding| finding.verdict.manual_instructions().is_some());
+    let outcomes = merge_outcomes(file_outcomes);
+    Ok(ApplyReport {
+        outcomes,
+        manual_findings,
+    })
 }
 
 /// Restores the values from before the first `apply` of this boot. A value that can't be restored
@@ -161,25 +168,25 @@ pub fn apply(host: &Host, broker: &Broker, selection: &Selection) -> Result<Appl
 /// # Errors
 /// `Forbidden` if this process may not change the host, or `Storage` if the file of original values
 /// can't be read or written.
-pub fn undo(host: &Host, selection: &Selection) -> Result<Undone, Error> {
+pub fn undo(host: &Host, selection: &SettingFilter) -> Result<UndoReport, Error> {
     host.check_may_change()?;
-    let _lock = Former::lock(host)?;
-    let mut undo_state = Former::load(host)?;
+    let _lock = UndoState::lock(host)?;
+    let mut undo_state = UndoState::load(host)?;
     let mut file_outcomes = Vec::new();
     undo_state.values.retain(|saved| {
-        if !selection.has(&saved.id) {
+        if !selection.includes(&saved.id) {
             return true;
         }
         let Some(outcome) = restore(host, saved) else {
             return false;
         };
-        let has_failed = matches!(outcome.effect, Effect::Failed(_));
+        let has_failed = matches!(outcome.status, ChangeStatus::Failed(_));
         file_outcomes.push((saved.form, outcome));
         has_failed
     });
     undo_state.save(host)?;
-    Ok(Undone {
-        outcomes: merged(file_outcomes),
+    Ok(UndoReport {
+        outcomes: merge_outcomes(file_outcomes),
         has_rebooted: undo_state.has_rebooted,
     })
 }
@@ -189,11 +196,11 @@ pub fn undo(host: &Host, selection: &Selection) -> Result<Undone, Error> {
 ///
 /// amd-pstate doesn't revert the preference, and refuses another one while the governor is
 /// `performance`. So the preference is saved and restored after the governor.
-fn energy_preference/*>implied_energy_preference_change*/(host: &Host, governor: &Change) -> Option<Change> {
+fn implied_energy_preference_change(host: &Host, governor: &PlannedWrite) -> Option<PlannedWrite> {
     let dir = governor.path.strip_suffix("/scaling_governor")?;
     let path = format!("{dir}/energy_performance_preference");
-    let from = governor.form.read(host, &path)?;
-    Some(Change {
+    let from = governor.format.read(host, &path)?;
+    Some(PlannedWrite {
         path,
         from,
         ..governor.clone()
@@ -202,73 +209,83 @@ fn energy_preference/*>implied_energy_preference_change*/(host: &Host, governor:
 
 /// Writes a file's original value back, unless somebody else has changed the file since `apply`.
 /// Returns `None` if it already has its original value.
-fn restore(host: &Host, saved: &Saved) -> Option<Outcome> {
+fn restore(host: &Host, saved: &SavedValue) -> Option<SettingOutcome> {
     let current = saved.form.read(host, &saved.path);
     let (after, status) = match &current {
-        None if host.has(&saved.path) => {
+        None if host.exists(&saved.path) => {
             let reason = format!("{} can't be read", saved.path);
-            (String::new(), Effect::Failed(reason))
+            (String::new(), ChangeStatus::Failed(reason))
         }
-        None => (String::new(), Effect::Gone),
+        None => (String::new(), ChangeStatus::Gone),
         Some(current) if *current == saved.former => return None,
-        Some(current) if !saved.applied.contains(current) => (current.clone(), Effect::Kept),
+        Some(current) if !saved.applied.contains(current) => (current.clone(), ChangeStatus::Kept),
         Some(current) => {
-            let change = Change {
+            let change = PlannedWrite {
                 path: saved.path.clone(),
-                form: saved.form,
+                format: saved.form,
                 from: current.clone(),
                 to: saved.former.clone(),
             };
-            write(host, &change)
+            write_and_verify(host, &change)
         }
     };
-    Some(Outcome {
+    Some(SettingOutcome {
         id: saved.id.clone(),
         name: saved.name.clone(),
         before: current.unwrap_or_default(),
         after,
-        effect: status,
+        status,
     })
 }
 
 /// Writes a change, and returns the value that is read back together with the result. The kernel
 /// accepts some values without applying them.
-fn write/*>write_and_verify*/(host: &Host, change: &Change) -> (String, Effect) {
+fn write_and_verify(host: &Host, change: &PlannedWrite) -> (String, ChangeStatus) {
     let written = host.write(&change.path, &change.to);
-    let after = change.form.read(host, &change.path).unwrap_or_default();
+    let after = change.format.read(host, &change.path).unwrap_or_default();
     let is_interrupt = change.path.starts_with("/proc/irq/");
     let status = match written {
-        Ok(()) if after == change.to => Effect::Changed,
-        Ok(()) => Effect::Failed(format!("the kernel accepted the write to {}, but did not set the value {}", change.path, change.to)),
-        Err(e) if is_interrupt && e.raw_os_error().is_some_and(|n| MANAGED.contains(&n)) => {
-            Effect::Managed
+        Ok(()) if after == change.to => ChangeStatus::Changed,
+        Ok(()) => ChangeStatus::Failed(format!(
+            "the kernel accepted the write to {}, but did not set the value {}",
+            change.path, change.to
+        )),
+        Err(e)
+            if is_interrupt
+                && e.raw_os_error()
+                    .is_some_and(|n| MANAGED_IRQ_ERRNOS.contains(&n)) =>
+        {
+            ChangeStatus::Managed
         }
-        Err(error) => Effect::Failed(format!("write {}: {error}", change.path)),
+        Err(error) => ChangeStatus::Failed(format!("write {}: {error}", change.path)),
     };
     (after, status)
 }
 
 /// Merges the outcomes of files that have the same display name and kind of result. Only the first
 /// reason for a failure is kept.
-fn merged/*>merge_outcomes*/(mut file_outcomes: Vec<(Form, Outcome)>) -> Vec<Outcome> {
+fn merge_outcomes(mut file_outcomes: Vec<(ValueFormat, SettingOutcome)>) -> Vec<SettingOutcome> {
     let mut outcomes = Vec::new();
     while !file_outcomes.is_empty() {
         let (form, first) = file_outcomes.remove(0);
-        let is_alike = |(_, other): &mut (Form, Outcome)| {
-            other.name == first.name && other.effect.word() == first.effect.word()
+        let is_alike = |(_, other): &mut (ValueFormat, SettingOutcome)| {
+            other.name == first.name && other.status.as_str() == first.status.as_str()
         };
-        let alike: Vec<Outcome> = file_outcomes.extract_if(.., is_alike).map(|(_, o)| o).collect();
-        let summarize = |value: fn(&Outcome) -> &str| {
+        let alike: Vec<SettingOutcome> = file_outcomes
+            .extract_if(.., is_alike)
+            .map(|(_, o)| o)
+            .collect();
+        let summarize = |value: fn(&SettingOutcome) -> &str| {
             let values = alike.iter().chain([&first]).map(value);
             let mut non_empty = values.filter(|value| !value.is_empty()).peekable();
             match non_empty.peek() {
-                Some(_) => form.summary(non_empty),
+                Some(_) => form.summarize(non_empty),
                 None => "-".to_owned(),
             }
         };
         let before = summarize(|o| &o.before);
         let after = summarize(|o| &o.after);
-        outcomes.push(Outcome {
+        outcomes.push(SettingOutcome {
             before,
             after,
             ..first

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The category of an [`Error`], on which callers branch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind/*>ErrorKind*/ {
+pub enum ErrorKind {
     /// The user gave an unknown setting id or an invalid directory.
     Usage,
     /// This process may not change the host.
@@ -16,12 +16,12 @@ pub enum Kind/*>ErrorKind*/ {
 /// A failure of `corelog tune`, with a message that states the cause and the remedy.
 #[derive(Debug)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     message: String,
 }
 
 impl Error {
-    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { kind, message }
     }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::cpus::Cpus;
-use crate::host::{Core, Topology};
+use crate::cpus::CpuSet;
+use crate::host::{CpuTopology, PhysicalCore};
 
 /// The number of physical cores from which one is reserved for interrupts. With fewer, that costs
 /// more than it gains.
-const CORES_MIN/*>CORES_FOR_SPARE_MIN*/: usize = 4;
+const CORES_FOR_SPARE_MIN: usize = 4;
 /// The number of a NUMA node's physical cores per core that is reserved for interrupts.
 const CORES_PER_SPARE: usize = 8;
 /// The largest number of cores that `--cores` accepts.
@@ -15,7 +15,7 @@ const BROKER_CORES_MAX: usize = 256;
 
 /// The value of the broker's setting `cores`: the CPUs that it runs on.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Cores/*>CoresSetting*/ {
+pub enum CoresSetting {
     /// Every usable CPU.
     All,
     /// This number of CPUs, starting with the lowest.
@@ -26,39 +26,45 @@ pub enum Cores/*>CoresSetting*/ {
 
 /// The division of the host's CPUs between the broker and interrupts.
 #[derive(Debug)]
-pub(crate) struct Layout/*>CpuLayout*/ {
+pub(crate) struct CpuLayout {
     /// The CPUs that the broker uses with its current settings.
-    pub(crate) configured: Cpus,
+    pub(crate) configured: CpuSet,
     /// A better choice of CPUs, if `configured` has a drawback.
-    pub(crate) proposed: Option<Cpus>,
+    pub(crate) proposed: Option<CpuSet>,
     /// The CPUs to keep interrupts away from: the operator's choice if it leaves any CPU free, and
     /// otherwise the proposal.
-    pub(crate) broker: Cpus,
+    pub(crate) broker: CpuSet,
     /// The CPUs that may handle interrupts. Empty on a small machine whose CPUs all serve the
     /// broker.
-    pub(crate) spare: Cpus,
+    pub(crate) spare: CpuSet,
 }
 
-impl Layout {
+impl CpuLayout {
     /// Evaluates the operator's choice of CPUs, and finds the CPUs that remain for interrupts.
     /// `device_nodes` has the NUMA nodes of the disks and network cards, as far as they are known.
-    pub(crate) fn of/*>new*/(topology: &Topology, choice: &Cores, device_nodes: &BTreeSet<usize>) -> Self {
-        let usable = topology.cpus(|_| true);
-        let configured: Cpus = match choice {
-            Cores::All => usable.clone(),
-            Cores::Count(count) => usable.iter().copied().take(*count).collect(),
-            Cores::Cpus(cpus) => cpus.iter().copied().collect(),
+    pub(crate) fn new(
+        topology: &CpuTopology,
+        choice: &CoresSetting,
+        device_nodes: &BTreeSet<usize>,
+    ) -> Self {
+        let usable = topology.cpus_where(|_| true);
+        let configured: CpuSet = match choice {
+            CoresSetting::All => usable.clone(),
+            CoresSetting::Count(count) => usable.iter().copied().take(*count).collect(),
+            CoresSetting::Cpus(cpus) => cpus.iter().copied().collect(),
         };
-        let recommended = propose(topology, device_nodes);
+        let recommended = recommend_broker_cpus(topology, device_nodes);
         let is_online = configured.is_subset(&topology.online);
         let leaves_spare_cpus = !usable.is_subset(&configured);
-        let threads_taken = |core: &Core| core.threads.intersection(&configured).count();
+        let threads_taken = |core: &PhysicalCore| core.threads.intersection(&configured).count();
         let shares_a_core = topology.cores.iter().any(|core| threads_taken(core) > 1);
-        let near_devices = topology.cpus(|core| device_nodes.contains(&core.node));
-        let is_far_from_devices =
-            !near_devices.is_empty() && near_devices.is_disjoint(&configured) && configured.is_subset(&usable);
-        let is_small = topology.cores.len() < CORES_MIN;
-        let is_good = is_online && (is_small || leaves_spare_cpus && !shares_a_core && !is_far_from_devices);
+        let near_devices = topology.cpus_where(|core| device_nodes.contains(&core.numa_node));
+        let is_far_from_devices = !near_devices.is_empty()
+            && near_devices.is_disjoint(&configured)
+            && configured.is_subset(&usable);
+        let is_small = topology.cores.len() < CORES_FOR_SPARE_MIN;
+        let is_good =
+            is_online && (is_small || leaves_spare_cpus && !shares_a_core && !is_far_from_devices);
         let broker = if is_online && leaves_spare_cpus {
             configured.clone()
         } else {
@@ -66,7 +72,7 @@ impl Layout {
         };
         // Prefer cores that the broker doesn't use at all. Fall back to the other hyperthreads of
         // its cores.
-        let mut spare = topology.cpus(|core| core.threads.is_disjoint(&broker));
+        let mut spare = topology.cpus_where(|core| core.threads.is_disjoint(&broker));
         if spare.is_empty() {
             spare = &usable - &broker;
         }
@@ -79,8 +85,8 @@ impl Layout {
     }
 
     /// Returns the spare CPUs on a device's NUMA node, or all spare CPUs if that node has none.
-    pub(crate) fn spare_near(&self, topology: &Topology, node: Option<usize>) -> Cpus {
-        let near = &self.spare & &topology.cpus(|core| Some(core.node) == node);
+    pub(crate) fn spare_near(&self, topology: &CpuTopology, node: Option<usize>) -> CpuSet {
+        let near = &self.spare & &topology.cpus_where(|core| Some(core.numa_node) == node);
         if near.is_empty() {
             self.spare.clone()
         } else {
@@ -91,25 +97,25 @@ impl Layout {
 
 /// Returns the best CPUs for the broker: one hyperthread per physical core, except for the cores
 /// reserved for interrupts. A small machine gets all its CPUs.
-fn propose/*>recommend_broker_cpus*/(topology: &Topology, device_nodes: &BTreeSet<usize>) -> Cpus {
-    if topology.cores.len() < CORES_MIN {
-        return topology.cpus(|_| true);
+fn recommend_broker_cpus(topology: &CpuTopology, device_nodes: &BTreeSet<usize>) -> CpuSet {
+    if topology.cores.len() < CORES_FOR_SPARE_MIN {
+        return topology.cpus_where(|_| true);
     }
-    let cores_of = |node: &usize| -> Vec<&Core> {
+    let cores_of = |node: &usize| -> Vec<&PhysicalCore> {
         let cores = topology.cores.iter();
-        cores.filter(|core| core.node == *node).collect()
+        cores.filter(|core| core.numa_node == *node).collect()
     };
-    let has_enough_cores = |node| cores_of(node).len() >= CORES_MIN;
+    let has_enough_cores = |node| cores_of(node).len() >= CORES_FOR_SPARE_MIN;
     // If all devices are on one NUMA node with enough cores, use only that node.
     let nodes = if device_nodes.len() == 1 && device_nodes.iter().all(has_enough_cores) {
         device_nodes.clone()
     } else {
-        topology.cores.iter().map(|core| core.node).collect()
+        topology.cores.iter().map(|core| core.numa_node).collect()
     };
     let broker_cores = nodes.iter().flat_map(|node| {
         let cores = cores_of(node);
         let spare = match cores.len() {
-            ..CORES_MIN => 0,
+            ..CORES_FOR_SPARE_MIN => 0,
             count => count.div_ceil(CORES_PER_SPARE),
         };
         cores.into_iter().skip(spare)

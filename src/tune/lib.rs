@@ -12,20 +12,20 @@ mod changes;
 mod cpus;
 mod error;
 mod finding;
-mod former/*>undo_state*/;
 mod host;
 mod layout;
 mod probes;
 mod table;
+mod undo_state;
 mod value;
 
 #[cfg(test)]
 mod unit_tests;
 
-pub use changes::{Applied, Effect, Outcome, Undone, apply, undo};
-pub use error::{Error, Kind};
-pub use finding::{Finding, Verdict};
+pub use changes::{ApplyReport, ChangeStatus, SettingOutcome, UndoReport, apply, undo};
+pub use error::{Error, ErrorKind};
+pub use finding::{TuningFinding, TuningVerdict};
 pub use host::Host;
-pub use layout::Cores;
-pub use probes::{Broker, Survey, dropped_flushes, survey};
-pub use table::{Selection, Setting};
+pub use layout::CoresSetting;
+pub use probes::{HostReport, TuningTarget, dropped_flush_warnings, inspect_host};
+pub use table::{HostSetting, SettingFilter};

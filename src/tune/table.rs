@@ -2,20 +2,20 @@
 
 use std::sync::LazyLock;
 
-use corelog_base::nearest;
+use corelog_base::nearest_name;
 use serde::Deserialize;
 
-use crate::error::{Error, Kind};
+use crate::error::{Error, ErrorKind};
 
 /// A recommended host setting: one entry of `tuning/settings.toml`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Setting/*>HostSetting*/ {
+pub struct HostSetting {
     /// The name that commands and `--skip` accept. For a sysctl, it is the sysctl's name.
     pub id: String,
     /// The reason for the recommendation, in a few words.
     #[serde(rename = "why")]
-    pub why/*>rationale*/: String,
+    pub rationale: String,
     /// The full explanation, for `corelog tune explain`.
     pub detail: String,
     /// The drawback of the change, for `corelog tune explain`.
@@ -35,7 +35,7 @@ pub struct Setting/*>HostSetting*/ {
     #[serde(default)]
     pub(crate) also: Vec<String>,
     #[serde(default)]
-    pub(crate) rule: Rule,
+    pub(crate) rule: Comparison,
     /// The instructions for a manual change. `{}` stands for the proposed value.
     #[serde(default)]
     pub(crate) how: String,
@@ -83,7 +83,7 @@ pub(crate) enum Probe {
 /// The way in which a setting's current value is compared with the recommended value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Rule/*>Comparison*/ {
+pub(crate) enum Comparison {
     /// The value must be `want` or one of `also`.
     #[default]
     Equal,
@@ -92,13 +92,13 @@ pub(crate) enum Rule/*>Comparison*/ {
     AtLeast,
 }
 
-impl Setting {
+impl HostSetting {
     /// Returns all settings of the table, which is compiled in and parsed on first use.
-    pub(crate) fn all/*>table*/() -> &'static [Self] {
+    pub(crate) fn table() -> &'static [Self] {
         /// The top level of `tuning/settings.toml`.
         #[derive(Deserialize)]
         struct Table {
-            setting: Vec<Setting>,
+            setting: Vec<HostSetting>,
         }
         static TABLE: LazyLock<Table> = LazyLock::new(|| {
             toml::from_str(include_str!("../../tuning/settings.toml"))
@@ -108,21 +108,21 @@ impl Setting {
     }
 
     /// Returns the recommended value, followed by the values that are as good.
-    pub(crate) fn good_values/*>accepted_values*/(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn accepted_values(&self) -> impl Iterator<Item = &str> {
         [&self.want].into_iter().chain(&self.also).map(|v| &**v)
     }
 
     /// Returns the value to set instead of `current`, or `None` if `current` is acceptable.
-    pub(crate) fn instead_of/*>replacement_for*/(&self, current: &str) -> Option<String> {
+    pub(crate) fn replacement_for(&self, current: &str) -> Option<String> {
         let numbers = |text: &str| -> Option<Vec<u64>> {
             text.split(' ').map(|number| number.parse().ok()).collect()
         };
         match (self.rule, numbers(current), numbers(&self.want)) {
-            (Rule::AtLeast, Some(current), Some(want)) if current.len() == want.len() => {
+            (Comparison::AtLeast, Some(current), Some(want)) if current.len() == want.len() => {
                 let raised = current.iter().zip(&want).map(|(a, b)| a.max(b).to_string());
                 (current.last() < want.last()).then(|| raised.collect::<Vec<_>>().join(" "))
             }
-            _ if self.good_values().any(|good| good == current) => None,
+            _ if self.accepted_values().any(|good| good == current) => None,
             _ => Some(self.want.clone()),
         }
     }
@@ -130,31 +130,31 @@ impl Setting {
 
 /// Selects the settings that a command applies to. The default selects all settings.
 #[derive(Clone, Debug, Default)]
-pub struct Selection/*>SettingFilter*/ {
+pub struct SettingFilter {
     /// The ids to include. Empty means all.
     only: Vec<String>,
     /// The ids to exclude.
     skip: Vec<String>,
 }
 
-impl Selection {
+impl SettingFilter {
     /// Selects only the settings with these ids, or all settings if `ids` is empty.
     ///
     /// # Errors
     /// `Usage` for an id that the table doesn't have.
     pub fn only(ids: &[String]) -> Result<Self, Error> {
         Ok(Self {
-            only: known(ids)?,
+            only: validate_ids(ids)?,
             skip: Vec::new(),
         })
     }
 
-    /// Selects settings like [`Selection::only`], but a pattern that is not an id selects all ids
-    /// that contain it.
+    /// Selects settings like [`SettingFilter::only`], but a pattern that is not an id selects all
+    /// ids that contain it.
     pub fn matching(patterns: &[String]) -> Result<Self, Error> {
         let mut selected = Vec::new();
         for pattern in patterns {
-            let matches: Vec<String> = ids()
+            let matches: Vec<String> = setting_ids()
                 .filter(|id| id.contains(pattern))
                 .map(Into::into)
                 .collect();
@@ -173,32 +173,36 @@ impl Selection {
     /// # Errors
     /// `Usage` for an id that the table doesn't have.
     pub fn without(self, ids: &[String]) -> Result<Self, Error> {
-        let skip = known(ids)?;
+        let skip = validate_ids(ids)?;
         Ok(Self { skip, ..self })
     }
 
     /// Returns whether the setting with this id is selected.
-    pub(crate) fn has/*>includes*/(&self, id: &str) -> bool {
+    pub(crate) fn includes(&self, id: &str) -> bool {
         let is_in = |ids: &[String]| ids.iter().any(|listed| listed == id);
         (self.only.is_empty() || is_in(&self.only)) && !is_in(&self.skip)
     }
 }
 
-fn ids/*>setting_ids*/<'a>() -> impl Iterator<Item = &'a str> {
-    Setting::all().iter().map(|setting| &*setting.id)
+fn setting_ids<'a>() -> impl Iterator<Item = &'a str> {
+    HostSetting::table().iter().map(|setting| &*setting.id)
 }
 
 /// Returns a copy of the given ids if all are in the table. Otherwise returns a `Usage` error that
 /// suggests a similar id.
-fn known/*>validate_ids*/(given: &[String]) -> Result<Vec<String>, Error> {
-    let Some(unknown) = given.iter().find(|id| ids().all(|valid| valid != *id)) else {
+fn validate_ids(given: &[String]) -> Result<Vec<String>, Error> {
+    let Some(unknown) = given
+        .iter()
+        .find(|id| setting_ids().all(|valid| valid != *id))
+    else {
         return Ok(given.to_vec());
     };
-    let suggestion = nearest(unknown, ids()).or_else(|| ids().find(|id| id.contains(unknown.as_str())));
+    let suggestion = nearest_name(unknown, setting_ids())
+        .or_else(|| setting_ids().find(|id| id.contains(unknown.as_str())));
     let hint = match suggestion {
         Some(suggestion) => format!("did you mean {suggestion}?"),
         None => "'corelog tune check --all' lists the ids of all settings".to_owned(),
     };
     let message = format!("there is no setting {unknown:?}: {hint}");
-    Err(Error::new(Kind::Usage, message))
+    Err(Error::new(ErrorKind::Usage, message))
 }

@@ -8,65 +8,65 @@ use super::*;
 #[test]
 fn a_user_from_creation_to_deletion_leaves_no_password_behind() {
     let node = SecureNode::start(&["--set", "log.level=debug"]);
-    node.ok("topic create orders-1 payroll");
+    node.run_ok("topic create orders-1 payroll");
     let first = node.create_user("billing");
-    node.fails(
+    node.assert_fails(
         "user create billing",
         1,
         &["exists already", "user password billing"],
     );
     fs::write(node.path("input"), "book\n").unwrap();
-    node.fails(
+    node.assert_fails(
         "produce orders-1 -F billing.java",
         1,
         &["AUTHORIZATION_FAILED", "acl allow"],
     );
-    node.ok("acl allow billing --read orders-* --write orders-* --group billing");
-    node.ok("produce orders-1 -F billing.java");
+    node.run_ok("acl allow billing --read orders-* --write orders-* --group billing");
+    node.run_ok("produce orders-1 -F billing.java");
     assert_eq!(
-        node.ok("consume orders-1 -g billing -n 1 -F billing.librdkafka"),
+        node.run_ok("consume orders-1 -g billing -n 1 -F billing.librdkafka"),
         "book\n"
     );
-    node.fails(
+    node.assert_fails(
         "consume payroll -e -F billing.java",
         1,
         &["TOPIC_AUTH", "--read"],
     );
-    node.fails(
+    node.assert_fails(
         "consume orders-1 -g other -F billing.java",
         1,
         &["GROUP_AUTH", "--group"],
     );
-    node.fails(
+    node.assert_fails(
         "user create more -F billing.java",
         1,
         &["CLUSTER_AUTH", "--admin"],
     );
     let by_plain = "topic list -F billing.librdkafka -X sasl.mechanism=PLAIN";
-    assert!(node.ok(by_plain).contains("orders-1"));
+    assert!(node.run_ok(by_plain).contains("orders-1"));
 
     let second = "ä \"chosen\" \\ password";
     fs::write(node.path("input"), format!("{second}\r\n")).unwrap();
     assert!(
         !node
-            .ok("user password billing --password-file -")
+            .run_ok("user password billing --password-file -")
             .contains("chosen")
     );
     for line in ["topic list -F billing.java", by_plain] {
-        node.fails(line, 1, &["SASL_AUTHENTICATION_FAILED", "user password"]);
+        node.assert_fails(line, 1, &["SASL_AUTHENTICATION_FAILED", "user password"]);
     }
     let by_file = "topic list -X sasl.username=billing -X sasl.password.file=input";
-    let listed = node.ok(by_file);
+    let listed = node.run_ok(by_file);
     assert!(
         listed.contains("orders-1") && !listed.contains("payroll"),
         "{listed}"
     );
-    node.fails(
+    node.assert_fails(
         "user delete billing nobody",
         4,
         &["no user 'nobody'", "3 ACLs"],
     );
-    node.fails(by_file, 1, &["SASL_AUTHENTICATION_FAILED"]);
+    node.assert_fails(by_file, 1, &["SASL_AUTHENTICATION_FAILED"]);
     let mechanisms = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
     assert_eq!(
         node.json("user list"),
@@ -76,13 +76,14 @@ fn a_user_from_creation_to_deletion_leaves_no_password_behind() {
     check_no_trace(node, [&first, "chosen"]);
 }
 
-/// Neither these passwords nor the administrator's are in the log, the audit log or the data directory.
+/// Neither these passwords nor the administrator's are in the log, the audit log or the data
+/// directory.
 fn check_no_trace(mut node: SecureNode, passwords: [&str; 2]) {
     assert!(node.process.stop());
-    assert!(node.files_with("User:billing").contains("audit.log"));
-    let admin = fs::read_to_string(node.security().join("admin.password")).unwrap();
+    assert!(node.files_containing("User:billing").contains("audit.log"));
+    let admin = fs::read_to_string(node.security_dir().join("admin.password")).unwrap();
     for password in passwords.into_iter().chain([admin.trim()]) {
-        assert_eq!(node.files_with(password), "");
+        assert_eq!(node.files_containing(password), "");
     }
 }
 
@@ -91,7 +92,7 @@ fn acls_are_added_listed_and_revoked() {
     let node = SecureNode::start(&[]);
     let allow = "acl allow ann --read a,b-* --transactional-id t --host 10.0.0.0/8";
     assert!(
-        node.ok(&format!("{allow} --dry"))
+        node.run_ok(&format!("{allow} --dry"))
             .starts_with("Would add: ")
     );
     let (code, added, notes) = node.run(allow);
@@ -103,7 +104,10 @@ fn acls_are_added_listed_and_revoked() {
         notes.contains("no user 'ann'") && notes.contains("--group"),
         "{notes}"
     );
-    assert_eq!(node.ok(allow), expected.replace("Added", "Already there"));
+    assert_eq!(
+        node.run_ok(allow),
+        expected.replace("Added", "Already there")
+    );
     let denied = node.json("acl deny * --operation DescribeConfigs --topic b-1");
     let denial = json!({
         "principal": "User:*", "permission": "deny", "operation": "describe-configs",
@@ -119,27 +123,27 @@ fn acls_are_added_listed_and_revoked() {
         (&denial, &json!("prefixed"), None)
     );
 
-    node.fails(
+    node.assert_fails(
         "acl revoke ann --read b-1",
         1,
         &["no such ACL", "acl list ann"],
     );
-    node.fails(
+    node.assert_fails(
         "acl revoke ann --read a --write a",
         4,
         &["no ACL 'allow User:ann write on topic a'"],
     );
-    assert_eq!(node.ok("acl revoke ann --all").lines().count(), 2);
+    assert_eq!(node.run_ok("acl revoke ann --all").lines().count(), 2);
     assert_eq!(node.json("acl list ann"), json!([denial]));
-    node.ok("acl revoke * --all --deny");
-    assert_eq!(node.ok("acl list ann").lines().count(), 1);
+    node.run_ok("acl revoke * --all --deny");
+    assert_eq!(node.run_ok("acl list ann").lines().count(), 1);
     for wrong in [
         "",
         " --read *-a",
         " --read a --host db1",
         " --operation read",
     ] {
-        node.fails(&format!("acl allow ann{wrong}"), 2, &[]);
+        node.assert_fails(&format!("acl allow ann{wrong}"), 2, &[]);
     }
 }
 
@@ -147,30 +151,30 @@ fn acls_are_added_listed_and_revoked() {
 fn monitor_manage_and_admin_allow_what_they_say() {
     let node = SecureNode::start(&[]);
     node.create_user("watcher");
-    node.ok("topic create a");
+    node.run_ok("topic create a");
     fs::write(node.path("input"), "secret\n").unwrap();
-    node.ok("produce a");
-    node.ok("acl allow watcher --monitor");
-    node.ok("cluster info -F watcher.java");
-    node.ok("topic describe a -F watcher.java");
-    node.fails("consume a -e -F watcher.java", 1, &["TOPIC_AUTH"]);
-    node.fails("topic delete a -F watcher.java", 1, &["TOPIC_AUTH"]);
-    node.ok("acl allow watcher --manage a");
-    node.ok("topic delete a -F watcher.java");
-    node.ok("acl allow watcher --admin");
-    node.ok("user create more -F watcher.java");
+    node.run_ok("produce a");
+    node.run_ok("acl allow watcher --monitor");
+    node.run_ok("cluster info -F watcher.java");
+    node.run_ok("topic describe a -F watcher.java");
+    node.assert_fails("consume a -e -F watcher.java", 1, &["TOPIC_AUTH"]);
+    node.assert_fails("topic delete a -F watcher.java", 1, &["TOPIC_AUTH"]);
+    node.run_ok("acl allow watcher --manage a");
+    node.run_ok("topic delete a -F watcher.java");
+    node.run_ok("acl allow watcher --admin");
+    node.run_ok("user create more -F watcher.java");
 }
 
 #[test]
 fn quotas_are_set_and_honoured() {
     let node = SecureNode::start(&[]);
-    node.ok("topic create t");
-    let set = node.ok("quota set admin --client-id slow --produce 10kB --mutations 1");
+    node.run_ok("topic create t");
+    let set = node.run_ok("quota set admin --client-id slow --produce 10kB --mutations 1");
     assert!(
         set.contains("Set producer_byte_rate=10000 of user admin with client-id slow"),
         "{set}"
     );
-    node.ok("quota set --default-user --fetch 1MiB");
+    node.run_ok("quota set --default-user --fetch 1MiB");
     let expected = json!([
         {
             "entity": { "user": "admin", "client_id": "slow" },
@@ -179,26 +183,26 @@ fn quotas_are_set_and_honoured() {
         { "entity": { "user": null }, "values": { "consumer_byte_rate": 1_048_576.0 } },
     ]);
     assert_eq!(node.json("quota list"), expected);
-    assert!(node.ok("quota list").contains("<default>"));
+    assert!(node.run_ok("quota list").contains("<default>"));
 
     // The first topic overdraws the quota, so the second is refused until the pause is over.
-    node.ok("topic create -X client.id=slow -p 13 u v");
+    node.run_ok("topic create -X client.id=slow -p 13 u v");
     assert_eq!(node.json("topic list").as_array().unwrap().len(), 3);
 
-    node.ok("quota delete admin --client-id slow --only mutations");
+    node.run_ok("quota delete admin --client-id slow --only mutations");
     assert_eq!(
         node.json("quota list")[0]["values"],
         json!({ "producer_byte_rate": 10_000.0 })
     );
-    node.ok("quota delete --default-user");
-    node.fails("quota delete --default-user", 1, &["no such quota"]);
+    node.run_ok("quota delete --default-user");
+    node.assert_fails("quota delete --default-user", 1, &["no such quota"]);
     for wrong in [
         "admin",
         "--produce 1MB",
         "admin --produce 0",
         "admin --produce 1G",
     ] {
-        node.fails(&format!("quota set {wrong}"), 2, &[]);
+        node.assert_fails(&format!("quota set {wrong}"), 2, &[]);
     }
 }
 
@@ -206,12 +210,12 @@ fn quotas_are_set_and_honoured() {
 fn spaces_and_quotes_around_a_password_are_named() {
     let node = SecureNode::start(&[]);
     fs::write(node.path("input"), "secret \n").unwrap();
-    node.fails(
+    node.assert_fails(
         "user create ann --password-file input",
         0,
         &["ends with a space"],
     );
     let list = "topic list -X sasl.username=ann -X sasl.password";
-    node.ok(&format!("{list}.file=input"));
-    node.fails(&format!("{list}=\"secret\""), 1, &["password has quotes"]);
+    node.run_ok(&format!("{list}.file=input"));
+    node.assert_fails(&format!("{list}=\"secret\""), 1, &["password has quotes"]);
 }

@@ -1,9 +1,9 @@
 //! The authority is replaced while the cluster runs.
 
-use corelog_faults::Secured;
+use corelog_faults::ClusterSecurity;
 
 use super::failover::Writer;
-use super::founding::{Node, nodes};
+use super::formation::{Node, nodes};
 use super::join_tokens::{audits, lists, token};
 use super::secured::{
     CREATE, is_refused, of_each, run_at, security, start, start_secured, until_done,
@@ -21,8 +21,9 @@ fn fails(keys: &Path, name: &str, words: &str) {
     assert!(code == 1 && error.contains(words), "{error}");
 }
 
-/// Lets a step fail at the write of this file, and kills the node there. Then it starts with the token that it had.
-fn interrupt(secured: &Secured, name: &str, node: &mut Node, join: &str, file: &str) {
+/// Lets a step fail at the write of this file, and kills the node there. Then it starts with the
+/// token that it had.
+fn interrupt(secured: &ClusterSecurity, name: &str, node: &mut Node, join: &str, file: &str) {
     let obstacle = node.data().join(format!("security/{file}.new"));
     fs::create_dir(&obstacle).unwrap();
     fails(secured.dir(), name, "run this command again");
@@ -40,12 +41,12 @@ fn certificate_count(keys: &Path) -> usize {
 
 #[test]
 fn it_is_replaced_under_a_producer_with_a_kill_in_each_step() {
-    let keys = scratch();
-    let old = scratch();
+    let keys = scratch_dir();
+    let old = scratch_dir();
     let (mut nodes, join) = nodes(3);
     let keys = keys.path();
     let brokers = nodes[0].kafka();
-    let secured = Secured::init(BINARY, keys);
+    let secured = ClusterSecurity::init(BINARY, keys);
     fs::copy(keys.join("authority.key"), old.path().join("authority.key")).unwrap();
     for (index, node) in nodes.iter_mut().enumerate() {
         start_secured(node, &join, secured.setting(index));
@@ -104,8 +105,8 @@ fn it_is_replaced_under_a_producer_with_a_kill_in_each_step() {
 
 #[test]
 fn a_directory_takes_the_steps_without_a_node() {
-    let keys = scratch();
-    Secured::init(BINARY, keys.path());
+    let keys = scratch_dir();
+    ClusterSecurity::init(BINARY, keys.path());
     for (name, code, count) in [
         ("reissue", 1, 1),
         ("add", 0, 2),

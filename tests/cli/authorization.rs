@@ -1,16 +1,17 @@
-//! A real process that enforces ACLs: its settings, its audit log, and who has changed what in its log.
+//! A real process that enforces ACLs: its settings, its audit log, and who has changed what in its
+//! log.
 
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
 /// Runs commands against one start of a broker. Gives how they ended, and the broker's log.
-fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<Ended>, String) {
+fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<CommandOutput>, String) {
     let address = free_address();
     let path = dir.join("stderr");
     let log = fs::File::create(&path).unwrap();
     let settings = settings.iter().flat_map(|setting| ["-s", setting]);
-    let serve = Serve::new(BINARY).kafka(&address).args(settings);
+    let serve = ServeCommand::new(BINARY).kafka(&address).args(settings);
     let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE").stderr(log));
     let mut process = serve.data(dir.join("data")).start();
     let ended = commands.iter().map(|command| run(&address, command, "v\n"));
@@ -21,7 +22,7 @@ fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<Ended>, 
 
 #[test]
 fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let audit = dir.path().join("data/audit.log");
     let create = &["topic", "create", "orders"][..];
     let produce = &["produce", "orders"][..];
@@ -73,7 +74,7 @@ fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
 
 #[test]
 fn acls_and_the_audit_log_outlast_their_setting_until_a_command_ends_them() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let create = &["topic", "create", "orders"][..];
     let lower = &["acl", "enforcement", "per-node"][..];
     let audit = || fs::read_to_string(dir.path().join("data/audit.log")).unwrap();
@@ -96,6 +97,6 @@ fn acls_and_the_audit_log_outlast_their_setting_until_a_command_ends_them() {
 fn a_user_deletes_itself_together_with_others() {
     let node = super::secure_node::SecureNode::start(&[]);
     node.create_user("billing");
-    let told = node.ok("user delete admin billing");
+    let told = node.run_ok("user delete admin billing");
     assert_eq!(told.matches("Deleted user").count(), 2, "{told}");
 }

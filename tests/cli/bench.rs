@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use corelog_faults::Serve;
+use corelog_faults::ServeCommand;
 use serde_json::Value;
 
-use crate::founding::{Node, cluster, nodes};
-use crate::until::{until, until_json};
-use crate::{BINARY, Broker, free_address, run, scratch};
+use crate::formation::{Node, cluster, nodes};
+use crate::until::{until_json, until_success};
+use crate::{BINARY, Broker, free_address, run, scratch_dir};
 
 fn json(path: &Path) -> Value {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
@@ -118,10 +118,10 @@ fn what_cannot_be_run_says_why() {
 
 #[test]
 fn a_short_run_explains_itself_and_other_replicas_are_refused() {
-    let data = scratch();
+    let data = scratch_dir();
     let kafka = free_address();
     let native = free_address();
-    let serve = Serve::new(BINARY).kafka(&kafka).native(&native);
+    let serve = ServeCommand::new(BINARY).kafka(&kafka).native(&native);
     let _broker = serve.data(data.path()).start();
     for (driver, address) in [("kafka", &kafka), ("native", &native)] {
         let dir = tempfile::tempdir().unwrap();
@@ -261,7 +261,8 @@ fn a_run_outlives_a_node() {
     nodes[1..].iter_mut().for_each(Node::stop);
 }
 
-/// First by sockets of its own, then by the client library. The node that is killed is the only one that it was given.
+/// First by sockets of its own, then by the client library. The node that is killed is the only one
+/// that it was given.
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
@@ -270,7 +271,7 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
     let addresses: Vec<String> = joining.collect();
     nodes.iter().for_each(Node::is_ready);
     let kafka = nodes[1].kafka();
-    until(&kafka, &["topic", "create", "spread", "-p", "6", "-r", "3"]);
+    until_success(&kafka, &["topic", "create", "spread", "-p", "6", "-r", "3"]);
     let describe = ["topic", "describe", "spread"];
     let all = |topics: &Value| topics[0]["partitions"].as_array().unwrap().clone();
     let is_preferred = |partition: &Value| partition["leader"] == partition["replicas"][0];

@@ -5,7 +5,7 @@ use super::*;
 
 #[test]
 fn a_misplaced_setting_is_not_called_good() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let file = dir.path().join("corelog.toml");
     fs::write(&file, "[broker]\nmetrics.listen = \"127.0.0.1:9645\"\n").unwrap();
     let (code, out, error) = run("", &["config", "check", file.to_str().unwrap()], "");
@@ -18,7 +18,7 @@ fn a_misplaced_setting_is_not_called_good() {
 
 #[test]
 fn a_command_without_keys_says_where_a_joined_node_has_them() {
-    let (code, _, error) = security(scratch().path(), &["token"]);
+    let (code, _, error) = security(scratch_dir().path(), &["token"]);
     assert_eq!(code, 2);
     for part in ["data directory", "CORELOG_SECURITY__DIR", "Don't run"] {
         assert!(error.contains(part), "{error}");

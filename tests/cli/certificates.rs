@@ -1,6 +1,6 @@
 //! Whom a certificate names, and who may vouch for it.
 
-use corelog_faults::{Secured, free_ports};
+use corelog_faults::{ClusterSecurity, free_ports};
 use corelog_tls::testing::TestAuthority;
 
 use super::*;
@@ -14,7 +14,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new() -> Self {
-        let dir = scratch();
+        let dir = scratch_dir();
         let port = free_ports();
         Self { dir, port }
     }
@@ -29,7 +29,7 @@ impl Site {
 
     /// From now on, the node and all commands have a security directory.
     pub(super) fn secure(&self) {
-        Secured::init(BINARY, self.dir.path().join("security"));
+        ClusterSecurity::init(BINARY, self.dir.path().join("security"));
     }
 
     fn enter<'c>(&self, command: &'c mut Command) -> &'c mut Command {
@@ -42,7 +42,7 @@ impl Site {
     }
 
     /// `settings` are the lines of a `server.properties`.
-    pub(super) fn serve(&self, settings: &str) -> Process {
+    pub(super) fn serve(&self, settings: &str) -> ChildGuard {
         let [kafka, http, native] = [0, 1, 3].map(|above| self.port + above);
         let all = format!(
             "num.partitions=1\nkafka.listen=localhost:{kafka}\nhttp.listen=127.0.0.1:{http}\n\
@@ -56,7 +56,7 @@ impl Site {
                 .unwrap()
         };
         let log = fs::File::create(self.dir.path().join("log")).unwrap();
-        let serve = Serve::new(BINARY)
+        let serve = ServeCommand::new(BINARY)
             .kafka(last("kafka.listen="))
             .http(last("http.listen="));
         let serve = serve
@@ -68,7 +68,7 @@ impl Site {
             .start()
     }
 
-    pub(super) fn run(&self, line: &str) -> Ended {
+    pub(super) fn run(&self, line: &str) -> CommandOutput {
         let mut command = Command::new("timeout");
         command.args(["300", BINARY]).args(line.split(' '));
         command.env("CORELOG_BOOTSTRAP", format!("localhost:{}", self.port));
@@ -147,8 +147,8 @@ fn a_client_in_the_trust_store_signs_for_nobody_else() {
             "root.pem",
             "a client certificate that it trusts",
         ),
-        (billing.own(), "root.pem", "User:CN=billing"),
-        (shop.own(), "broker.pem", "User:CN=shop"),
+        (billing.certificate_and_key(), "root.pem", "User:CN=billing"),
+        (shop.certificate_and_key(), "broker.pem", "User:CN=shop"),
     ] {
         site.put("client.pem", &shown.pem());
         let (code, _, said) = site.run(&format!(

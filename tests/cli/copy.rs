@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_base::{PartitionIndex, TimestampMs};
-use corelog_client::{Client, NewRecord, Options, Producer, ProducerOptions};
+use corelog_client::{Client, ClientOptions, NewRecord, Producer, ProducerOptions};
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn records(broker: &Broker, topic: &str) -> Vec<Value> {
 /// Every pair of odd keys and values, by a producer that knows nothing of JSON. Returns how many.
 async fn fill(address: &str) -> usize {
     let addresses = [address.to_owned()];
-    let client = Client::connect(&addresses, Options::default()).await;
+    let client = Client::connect(&addresses, ClientOptions::default()).await;
     let producer = Producer::new(&client.unwrap(), ProducerOptions::default()).unwrap();
     let odd = [
         None,

@@ -1,7 +1,7 @@
 //! What a topic's description says about its durability.
 
-use super::founding::cluster;
-use super::until::{json, until};
+use super::formation::cluster;
+use super::until::{json, until_success};
 use super::*;
 
 #[test]
@@ -21,7 +21,7 @@ fn memory_is_described_as_written_on_a_replicated_topic() {
         let created = run(&brokers, &create, "");
         assert_eq!(created.0, 0, "{created:?}");
         let describe = ["topic", "describe", &name];
-        let text = until(&brokers, &describe);
+        let text = until_success(&brokers, &describe);
         assert_eq!(text.contains("durability  written"), is_written, "{text}");
         let note = &json(&brokers, &describe)[0]["durability_note"];
         assert_eq!(note.is_string(), is_written);

@@ -19,7 +19,7 @@ fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
 
 #[test]
 fn a_file_of_settings_is_read_the_same() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let path = dir.path().join("file");
     let file = path.to_str().unwrap();
     for text in [

@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::ChildStdout;
 
-use super::founding::{Node, cluster, nodes};
-use super::until::{json, until, until_it, until_json};
+use super::formation::{Node, cluster, nodes};
+use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
 /// Records between two harms.
@@ -68,7 +68,8 @@ impl Writer {
     }
 }
 
-/// Hears from `cluster health --watch` when the cluster is as it should be. Gives what it said then.
+/// Hears from `cluster health --watch` when the cluster is as it should be. Gives what it said
+/// then.
 #[track_caller]
 pub(super) fn until_healthy(brokers: &str) -> String {
     let mut watch = Command::new(BINARY)
@@ -109,7 +110,7 @@ fn two_replicas_get_a_warning_and_a_stop_needs_an_accepted_pause() {
     assert!(code == 0 && warning.contains("needs both"), "{warning}");
     let id = nodes[0].identity().1.to_string();
     let accepting = ["cluster", "may-stop", &id, "--accept-pause"];
-    let (_, out, _) = until_it(&brokers, &accepting, |(code, ..)| *code == 0);
+    let (_, out, _) = until_output(&brokers, &accepting, |(code, ..)| *code == 0);
     assert!(out.contains("accepted: pairs-"), "{out}");
     let (code, out, _) = run(&brokers, &accepting[..3], "");
     assert!(code == 1 && out.contains("quorum: 1 of 2"), "{out}");
@@ -168,11 +169,11 @@ const LIST: [&str; 2] = ["group", "list"];
 
 /// Makes ten groups. Gives their names, in order.
 fn make_groups(brokers: &str) -> Vec<String> {
-    until(brokers, &["topic", "create", "orders"]);
+    until_success(brokers, &["topic", "create", "orders"]);
     let groups: Vec<String> = (0..10).map(|n| format!("group-{n}")).collect();
     for group in &groups {
         let seek = ["group", "seek", group, "--to", "start", "-t", "orders"];
-        until(brokers, &seek);
+        until_success(brokers, &seek);
     }
     until_healthy(brokers);
     groups
@@ -208,7 +209,8 @@ fn each_node_lists_all_groups_also_after_a_kill() {
     check_each_lists(&nodes, &groups);
 }
 
-/// While a partition of the offsets elects, no broker has its groups. With one copy, this state lasts.
+/// While a partition of the offsets elects, no broker has its groups. With one copy, this state
+/// lasts.
 #[test]
 fn a_list_of_groups_says_when_some_may_be_missing() {
     let (mut nodes, join) = nodes(3);
@@ -225,7 +227,7 @@ fn a_list_of_groups_says_when_some_may_be_missing() {
     check_each_lists(&nodes, &groups);
     kill_a_coordinator(&mut nodes);
     let missing = "groups may be missing: __consumer_offsets-";
-    let (code, out, error) = until_it(&nodes[0].kafka(), &LIST, |(code, _, error)| {
+    let (code, out, error) = until_output(&nodes[0].kafka(), &LIST, |(code, _, error)| {
         *code == 0 || error.contains(missing)
     });
     assert_eq!(code, 4, "{out}{error}");

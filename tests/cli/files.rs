@@ -1,7 +1,7 @@
 //! Settings that decide what is kept belong to the cluster, whatever the file of one node says.
 
-use super::founding::{Node, nodes, stopped_at_level};
-use super::until::{json, until, until_it, until_json};
+use super::formation::{Node, nodes, stopped_at_level};
+use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
 const FOR_EVER: &str = "broker.log.retention.ms=-1";
@@ -59,7 +59,7 @@ fn a_node_that_joins_with_another_retention_deletes_nothing() {
     );
     // Each node gets one partition of each topic.
     for (topic, own) in [("orders", "segment.ms=60000"), ("later", "retention.ms=1")] {
-        until(
+        until_success(
             &address,
             &["topic", "create", topic, "-p", "2", "-r", "1", "-c", own],
         );
@@ -68,9 +68,13 @@ fn a_node_that_joins_with_another_retention_deletes_nothing() {
             assert_eq!(code, 0, "{why}");
         }
     }
-    let count = |topic| until(&address, &["consume", topic, "-e"]).lines().count();
+    let count = |topic| {
+        until_success(&address, &["consume", topic, "-e"])
+            .lines()
+            .count()
+    };
     // Then both nodes have had a round of retention.
-    until_it(&address, &["consume", "later", "-e"], |(code, out, _)| {
+    until_output(&address, &["consume", "later", "-e"], |(code, out, _)| {
         *code == 0 && out.is_empty()
     });
     assert_eq!(count("orders"), 2);
@@ -82,7 +86,7 @@ fn an_edit_holds_when_a_single_node_is_ready_and_in_a_cluster_once_no_file_diffe
     let (mut nodes, _) = nodes(2);
     let first = nodes[0].name();
     start(&mut nodes[0], &first, &[A_DAY]);
-    until(&nodes[0].kafka(), &["topic", "create", "orders"]);
+    until_success(&nodes[0].kafka(), &["topic", "create", "orders"]);
     nodes[0].stop();
     start(&mut nodes[0], &first, &[FOR_EVER]);
     check_retention(&nodes[0], "-1");
@@ -107,7 +111,7 @@ fn an_upgrade_records_the_value_that_keeps_more() {
         node.start(&["-s", setting]);
     }
     nodes.iter().for_each(Node::is_ready);
-    until(&nodes[0].kafka(), &["cluster", "upgrade", "finalize"]);
+    until_success(&nodes[0].kafka(), &["cluster", "upgrade", "finalize"]);
     check_warned(&nodes[0], &[1]);
     check_retention(&nodes[0], "-1");
 }

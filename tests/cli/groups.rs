@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_client::{Client, Options};
+use corelog_client::{Client, ClientOptions};
 use corelog_wire::kafka::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::Broker;
@@ -14,7 +14,7 @@ fn join(broker: &Broker, group: &str, topic: &str) {
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        let options = Options::default();
+        let options = ClientOptions::default();
         let client = Client::connect(&[&broker.address], options).await.unwrap();
         let request = ShareGroupHeartbeatRequest {
             group_id: group,
@@ -26,7 +26,7 @@ fn join(broker: &Broker, group: &str, topic: &str) {
         loop {
             let asked = client.call_node(node, 1..=1, &request, Duration::ZERO);
             let reply = asked.await.unwrap();
-            let joined: ShareGroupHeartbeatResponse<'_> = reply.read().unwrap();
+            let joined: ShareGroupHeartbeatResponse<'_> = reply.decode().unwrap();
             // The coordinator may have to load first.
             if joined.error_code.is_none() {
                 return;

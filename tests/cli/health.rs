@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader};
 
-use super::founding::{Node, cluster, nodes};
+use super::formation::{Node, cluster, nodes};
 use super::*;
 
-/// Asks one node until it names a finding of this kind. Gives the exit code, the finding, and all that was said.
+/// Asks one node until it names a finding of this kind. Gives the exit code, the finding, and all
+/// that was said.
 #[track_caller]
 fn until_found(node: &str, list: &str, kind: &str) -> (i32, Value, Value) {
     let until = Instant::now() + Duration::from_secs(60);
@@ -56,7 +57,7 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
     assert!(code == 1 && message.contains("corelog log recover"));
     says_while_it_waits(&left, "group list", "corelog log recover");
     says_while_it_waits(&left, "topic create waiting", "corelog log recover");
-    let options = corelog_client::Options {
+    let options = corelog_client::ClientOptions {
         request_timeout: Duration::from_secs(2),
         retry_for: Duration::ZERO,
         ..Default::default()
@@ -122,7 +123,8 @@ fn every_node_names_the_full_disk_of_one() {
     }
 }
 
-/// Fills a topic, and changes a bit in its first segment on each node. The nodes run again afterwards.
+/// Fills a topic, and changes a bit in its first segment on each node. The nodes run again
+/// afterwards.
 fn corrupt(count: usize) -> (Vec<Node>, String) {
     let (mut nodes, join, brokers) = cluster(count);
     let create = ["topic", "create", "logs", "-c", "segment.bytes=1048576"];

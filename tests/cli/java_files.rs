@@ -75,7 +75,7 @@ fn give_token(endpoint: &TcpListener) -> String {
 #[test]
 fn a_token_is_asked_for_as_java_asks() {
     let site = Site::new();
-    site.put("keys.json", &TestIssuer::new(1).key_set());
+    site.put("keys.json", &TestIssuer::new(1).key_set_json());
     let _node = site.serve(&format!(
         "protocol=SASL_PLAINTEXT\nsasl.oauth.jwks_url=file:keys.json\nsasl.oauth.issuer={}\nsasl.oauth.audience={}",
         TestIssuer::ISSUER,

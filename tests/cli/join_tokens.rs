@@ -1,8 +1,8 @@
 //! Join tokens are listed, counted, revoked and audited.
 
-use corelog_faults::Secured;
+use corelog_faults::ClusterSecurity;
 
-use super::founding::{Node, nodes};
+use super::formation::{Node, nodes};
 use super::secured::{is_refused, security, start, start_secured, until_done};
 use super::until::WAIT_MAX;
 use super::*;
@@ -56,11 +56,11 @@ pub(super) fn token(keys: &Path, more: &[&str]) -> String {
 
 #[test]
 fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
-    let keys = scratch();
+    let keys = scratch_dir();
     let [mut first, mut second, mut third] = [(); 3].map(|()| Node::new());
     let keys = keys.path();
     let name = first.name();
-    let secured = Secured::init(BINARY, keys);
+    let secured = ClusterSecurity::init(BINARY, keys);
     start_secured(&mut first, &name, secured.setting(0));
     first.is_ready();
     start(
@@ -111,10 +111,10 @@ fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
 
 #[test]
 fn without_a_quorum_a_member_gets_the_key_and_a_revocation_holds() {
-    let keys = scratch();
+    let keys = scratch_dir();
     let (mut nodes, join) = nodes(2);
     let keys = keys.path();
-    let secured = Secured::init(BINARY, keys);
+    let secured = ClusterSecurity::init(BINARY, keys);
     let unlisted = token(keys, &["--valid-for", "2h"]);
     for (index, node) in nodes.iter_mut().enumerate() {
         start_secured(node, &join, secured.setting(index));

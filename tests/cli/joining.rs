@@ -7,13 +7,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use corelog_client::{Client, NewRecord, Options, Producer, ProducerOptions};
+use corelog_client::{Client, ClientOptions, NewRecord, Producer, ProducerOptions};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::founding::{Node, nodes};
-use super::until::{WAIT_MAX, json, until, until_it, until_json};
-use super::{run, scratch};
+use super::formation::{Node, nodes};
+use super::until::{WAIT_MAX, json, until_json, until_output, until_success};
+use super::{run, scratch_dir};
 
 #[track_caller]
 fn produce(address: &str, topic: &str, count: usize) {
@@ -24,7 +24,7 @@ fn produce(address: &str, topic: &str, count: usize) {
 
 #[track_caller]
 fn consume(address: &str, topic: &str) -> usize {
-    let read = until(address, &["consume", topic, "-e", "-f", "%v\\n"]);
+    let read = until_success(address, &["consume", topic, "-e", "-f", "%v\\n"]);
     read.lines().count()
 }
 
@@ -36,7 +36,7 @@ fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
     nodes[0].is_ready();
     nodes[1].join(&name);
     nodes[1].is_ready();
-    until(&nodes[0].kafka(), &["cluster", "remove", "2"]);
+    until_success(&nodes[0].kafka(), &["cluster", "remove", "2"]);
     let ends_with = |node: &mut Node, code| {
         node.says("node 2 was removed from cluster");
         assert_eq!(node.ends(), Some(code));
@@ -68,11 +68,11 @@ async fn a_large_batch_of_a_single_node_gets_a_second_replica() {
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     let large = "max.message.bytes=100000000";
-    until(&broker, &["topic", "create", "t", "-p", "1", "-c", large]);
+    until_success(&broker, &["topic", "create", "t", "-p", "1", "-c", large]);
     produce_large(&broker).await;
     nodes[1].join(&name);
     nodes[1].is_ready();
-    until(&broker, &["topic", "alter", "t", "--replicas", "2"]);
+    until_success(&broker, &["topic", "alter", "t", "--replicas", "2"]);
     let is_done = |moves: &Value| moves.as_array().is_some_and(Vec::is_empty);
     until_json(&broker, &["cluster", "moves"], is_done);
     produce_large(&broker).await;
@@ -80,7 +80,7 @@ async fn a_large_batch_of_a_single_node_gets_a_second_replica() {
 
 /// The command line buffers less.
 async fn produce_large(broker: &str) {
-    let client = Client::connect(&[broker.to_owned()], Options::default()).await;
+    let client = Client::connect(&[broker.to_owned()], ClientOptions::default()).await;
     let options = ProducerOptions {
         buffered_bytes_max: 100_000_000,
         delivery_timeout: WAIT_MAX,
@@ -97,7 +97,7 @@ async fn produce_large(broker: &str) {
 
 /// The data directory that a released version has left when it was stopped.
 pub(super) fn released(version: &str) -> TempDir {
-    let dir = scratch();
+    let dir = scratch_dir();
     let root = env!("CARGO_MANIFEST_DIR");
     let archive = format!("{root}/tests/released/{version}.tar.gz");
     let mut tar = Command::new("tar");
@@ -107,8 +107,9 @@ pub(super) fn released(version: &str) -> TempDir {
     dir
 }
 
-/// Lets others join the first node, gives these topics three copies, and kills the first node once all copies are
-/// there. A producer writes to `orders` until just before the kill. Gives how many records it has written.
+/// Lets others join the first node, gives these topics three copies, and kills the first node once
+/// all copies are there. A producer writes to `orders` until just before the kill. Gives how many
+/// records it has written.
 fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> usize {
     let address = nodes[0].kafka();
     let cluster = nodes[0].identity().0;
@@ -133,7 +134,7 @@ fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> u
             assert_eq!(node.identity().0, cluster);
         }
         let alter = [&["topic", "alter", "--replicas", "3"], topics].concat();
-        until(&address, &alter);
+        until_success(&address, &alter);
         // Nobody has asked for copies of the offsets.
         let describe = [&["topic", "describe", "__consumer_offsets"], topics].concat();
         until_json(&address, &describe, has_three_copies);
@@ -141,7 +142,7 @@ fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> u
         writing.join().unwrap()
     });
     // Soon all of them decide about the metadata, so each may fail.
-    until_it(&address, &["cluster", "may-stop", "1"], |(code, ..)| {
+    until_output(&address, &["cluster", "may-stop", "1"], |(code, ..)| {
         *code == 0 && nodes.iter().all(|node| node.voters() == 3)
     });
     nodes[0].kill();
@@ -171,9 +172,9 @@ fn a_single_node_becomes_a_cluster_of_three_under_load() {
     let first = nodes[0].kafka();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
-    until(&first, &["topic", "create", "orders", "-p", "2"]);
+    until_success(&first, &["topic", "create", "orders", "-p", "2"]);
     produce(&first, "orders", 100);
-    until(&first, &["consume", "orders", "-g", "readers", "-n", "70"]);
+    until_success(&first, &["consume", "orders", "-g", "readers", "-n", "70"]);
     let committed = offsets(&first, &["readers"]);
     let read = committed.iter().filter_map(|[.., offset]| offset.as_i64());
     assert_eq!(read.sum::<i64>(), 70);
@@ -183,7 +184,7 @@ fn a_single_node_becomes_a_cluster_of_three_under_load() {
     let third = nodes[2].kafka();
     assert_eq!(consume(&third, "orders"), written);
     assert_eq!(offsets(&second, &["readers"]), committed);
-    until(&second, &["topic", "create", "safe", "-p", "1", "-r", "3"]);
+    until_success(&second, &["topic", "create", "safe", "-p", "1", "-r", "3"]);
     produce(&third, "safe", 10);
     assert_eq!(consume(&second, "safe"), 10);
     nodes[0].start(&[]);
@@ -202,16 +203,20 @@ fn a_node_with_the_data_of_the_first_release_grows() {
     let listed = json(&first, &["topic", "list"]);
     let listed = listed.as_array().unwrap().iter();
     let topics: Vec<&str> = listed.map(|t| t["name"].as_str().unwrap()).collect();
-    // Values may be no text, so their lengths stand for them. `orders` is counted, because it gets more records.
+    // Values may be no text, so their lengths stand for them. `orders` is counted, because it gets
+    // more records.
     let mut read = vec!["consume", "-e", "-f", "%t %p %o %d %K %V %H\\n"];
     read.extend(topics.iter().filter(|topic| **topic != "orders"));
     let records = |address: &str| {
-        let mut lines: Vec<String> = until(address, &read).lines().map(String::from).collect();
+        let mut lines: Vec<String> = until_success(address, &read)
+            .lines()
+            .map(String::from)
+            .collect();
         lines.sort_unstable();
         lines
     };
     let count_orders = ["consume", "orders", "-e", "-f", "%o\\n"];
-    let orders = |address: &str| until(address, &count_orders).lines().count();
+    let orders = |address: &str| until_success(address, &count_orders).lines().count();
     let groups = ["classic", "classic-static", "consumer"];
     let had = records(&first);
     let had_orders = orders(&first);

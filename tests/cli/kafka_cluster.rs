@@ -1,7 +1,7 @@
 //! The files of a Kafka cluster's nodes start one cluster, or say that they don't.
 
-use super::founding::Node;
-use super::until::{until_it, until_json};
+use super::formation::Node;
+use super::until::{until_json, until_output};
 use super::*;
 
 /// Three nodes and the `server.properties` of each. Their ids are 10, 11 and 12.
@@ -15,7 +15,7 @@ impl Kafka {
     fn new(quorum: fn(&[Node]) -> String) -> Self {
         let kafka = Self {
             nodes: [Node::new(), Node::new(), Node::new()],
-            files: scratch(),
+            files: scratch_dir(),
         };
         for (at, node) in kafka.nodes.iter().enumerate() {
             let text = format!(
@@ -47,7 +47,7 @@ impl Kafka {
             let has_all = |info: &Value| (0..3).all(|at| info["brokers"][at]["id"] == 10 + at);
             until_json(&node.kafka(), &["cluster", "info"], has_all);
             let consume = ["consume", "orders", "-e"];
-            until_it(&node.kafka(), &consume, |(_, out, _)| out == orders);
+            until_output(&node.kafka(), &consume, |(_, out, _)| out == orders);
         }
     }
 }

@@ -1,14 +1,14 @@
 //! A topic that one node has created exists for a node that has not applied that change yet.
 
 use corelog_base::NodeId;
-use corelog_client::{Client, Options};
+use corelog_client::{Client, ClientOptions};
 use corelog_wire::kafka::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, MetadataRequest, MetadataRequestTopic,
     MetadataResponse,
 };
 
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::until::WAIT_MAX;
 
 /// Its only replica is on the node that is asked, so no other one is waited for.
@@ -30,7 +30,7 @@ async fn create(client: &Client, node: NodeId, name: &str) {
     };
     let reply = client.call_node(node, 7..=7, &request, WAIT_MAX);
     let reply = reply.await.unwrap();
-    let response: CreateTopicsResponse<'_> = reply.read().unwrap();
+    let response: CreateTopicsResponse<'_> = reply.decode().unwrap();
     assert_eq!(response.topics.first().unwrap().error_code, ErrorCode::NONE);
 }
 
@@ -46,7 +46,7 @@ async fn describe(client: &Client, node: NodeId, name: &str) -> ErrorCode {
     };
     let reply = client.call_node(node, 12..=12, &request, WAIT_MAX);
     let reply = reply.await.unwrap();
-    let response: MetadataResponse<'_> = reply.read().unwrap();
+    let response: MetadataResponse<'_> = reply.decode().unwrap();
     response.topics.first().unwrap().error_code
 }
 
@@ -58,11 +58,12 @@ async fn delete(client: &Client, node: NodeId, name: &str) -> ErrorCode {
     };
     let reply = client.call_node(node, 5..=5, &request, WAIT_MAX);
     let reply = reply.await.unwrap();
-    let response: DeleteTopicsResponse<'_> = reply.read().unwrap();
+    let response: DeleteTopicsResponse<'_> = reply.decode().unwrap();
     response.responses.first().unwrap().error_code
 }
 
-/// A follower stands still while the topic is created, and finds the request and the change waiting when it goes on.
+/// A follower stands still while the topic is created, and finds the request and the change waiting
+/// when it goes on.
 #[test]
 fn a_topic_that_was_just_created_is_described_and_deleted_by_any_node() {
     let (nodes, ..) = cluster(3);
@@ -71,7 +72,9 @@ fn a_topic_that_was_just_created_is_described_and_deleted_by_any_node() {
         .build();
     runtime.unwrap().block_on(async {
         let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
-        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let client = Client::connect(&brokers, ClientOptions::default())
+            .await
+            .unwrap();
         let id = |node: &Node| NodeId(i32::try_from(node.identity().1).unwrap());
         for round in 0..8 {
             let name = format!("t{round}");

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::*;
 
 #[test]
@@ -58,12 +58,12 @@ fn the_level_changes_while_the_node_runs() {
 
 #[test]
 fn journald_gets_priorities_and_a_line_for_the_start_and_the_stop() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let path = dir.path().join("stream");
     let stream = fs::File::create(&path).unwrap();
     let found = stream.metadata().unwrap();
     let named = format!("{}:{}", found.dev(), found.ino());
-    let serve = Serve::new(BINARY).kafka(&free_address());
+    let serve = ServeCommand::new(BINARY).kafka(&free_address());
     let serve = serve.with(|command| command.env("JOURNAL_STREAM", named).stderr(stream));
     assert!(serve.data(dir.path().join("data")).start().stop());
     let log = fs::read_to_string(path).unwrap();

@@ -10,28 +10,28 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use corelog_auth::testing::TestIssuer;
-use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
+use corelog_auth::{ClientCredentials, ClientLogin, ClientStep, ExposeSecret, ScramHash};
 use corelog_base::TimestampMs;
-use corelog_faults::{Process, Serve, free_ports};
+use corelog_faults::{ChildGuard, ServeCommand, free_ports};
 use corelog_wire::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, Encoder, ErrorCode, Message,
     ResponseHeader, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 
-use super::{BINARY, scratch};
+use super::{BINARY, scratch_dir};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// With logins and without TLS. The next port is HTTP's. Its log is appended to `log`.
-fn serve(dir: &Path, port: u16, settings: &[String]) -> Serve {
+fn serve(dir: &Path, port: u16, settings: &[String]) -> ServeCommand {
     let log = File::options()
         .create(true)
         .append(true)
         .open(dir.join("log"))
         .unwrap();
     let settings = settings.iter().flat_map(|setting| ["--set", setting]);
-    let serve = Serve::new(BINARY)
-        .at("127.0.0.1", port)
+    let serve = ServeCommand::new(BINARY)
+        .listen_at("127.0.0.1", port)
         .data(dir.join("data"))
         .args(settings);
     let serve = serve.args([
@@ -65,7 +65,7 @@ fn ask<'m, M: Message<'m>>(socket: &mut TcpStream, version: i16, request: &M) ->
 }
 
 /// None if the credentials are refused.
-fn login(port: u16, credentials: &Credentials) -> Option<TcpStream> {
+fn login(port: u16, credentials: &ClientCredentials) -> Option<TcpStream> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let mechanism = credentials.mechanism().name();
@@ -84,10 +84,10 @@ fn login(port: u16, credentials: &Credentials) -> Option<TcpStream> {
     Some(socket)
 }
 
-fn admin(hash: Hash, password: &str) -> Credentials {
+fn admin(hash: ScramHash, password: &str) -> ClientCredentials {
     let user = "admin".into();
     let password = password.into();
-    Credentials::Scram {
+    ClientCredentials::Scram {
         hash,
         user,
         password,
@@ -125,7 +125,7 @@ fn status(port: u16, path: &str, authorization: Option<&str>) -> u16 {
 }
 
 /// No file of the node has any of these: not the log, the audit log, or the metadata.
-fn assert_kept_nowhere(mut process: Process, dir: &Path, secrets: &[&str]) {
+fn assert_kept_nowhere(mut process: ChildGuard, dir: &Path, secrets: &[&str]) {
     assert!(process.stop());
     let patterns = secrets.iter().flat_map(|secret| ["-e", secret]);
     let mut grep = Command::new("grep");
@@ -144,7 +144,7 @@ fn small_journal() -> String {
 
 #[test]
 fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let port = free_ports();
     let file = dir.path().join("password");
     let settings = [
@@ -153,8 +153,8 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
     ];
     fs::write(&file, "first-pass word\r\n").unwrap();
     let mut node = serve(dir.path(), port, &settings).start();
-    assert!(login(port, &admin(Hash::Sha256, "wrong-pass")).is_none());
-    let mut socket = login(port, &admin(Hash::Sha512, "first-pass word")).unwrap();
+    assert!(login(port, &admin(ScramHash::Sha256, "wrong-pass")).is_none());
+    let mut socket = login(port, &admin(ScramHash::Sha512, "first-pass word")).unwrap();
     create_topic(&mut socket);
     let basic = |password| format!("Basic {}", STANDARD.encode(format!("admin:{password}")));
     let right = basic("first-pass word");
@@ -171,8 +171,8 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
     assert!(node.stop());
     fs::write(&file, "second-pass").unwrap();
     let node = serve(dir.path(), port, &settings).start();
-    assert!(login(port, &admin(Hash::Sha256, "second-pass")).is_none());
-    assert!(login(port, &admin(Hash::Sha256, "first-pass word")).is_some());
+    assert!(login(port, &admin(ScramHash::Sha256, "second-pass")).is_none());
+    assert!(login(port, &admin(ScramHash::Sha256, "first-pass word")).is_some());
     assert_kept_nowhere(
         node,
         dir.path(),
@@ -206,7 +206,7 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
 
 #[test]
 fn a_key_set_is_needed_at_the_start_and_read_again() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let port = free_ports();
     let file = dir.path().join("keys.json");
     let settings = [
@@ -220,7 +220,7 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
         !serve(dir.path(), port, &settings)
             .spawn()
             .unwrap()
-            .is_started()
+            .wait_until_ready()
     );
     assert!(
         fs::read_to_string(dir.path().join("log"))
@@ -231,13 +231,13 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
     let passes = |token: &str| {
         let token = token.into();
         let extensions = Vec::new();
-        login(port, &Credentials::Bearer { token, extensions }).is_some()
+        login(port, &ClientCredentials::Bearer { token, extensions }).is_some()
     };
-    fs::write(&file, TestIssuer::new(1).key_set()).unwrap();
+    fs::write(&file, TestIssuer::new(1).key_set_json()).unwrap();
     let node = serve(dir.path(), port, &settings).start();
     assert!(passes(&old) && !passes(&new));
     assert_eq!(status(port, "/else", Some(&format!("Bearer {old}"))), 404);
-    fs::write(&file, TestIssuer::new(2).key_set()).unwrap();
+    fs::write(&file, TestIssuer::new(2).key_set_json()).unwrap();
     let began = Instant::now();
     while !passes(&new) {
         assert!(began.elapsed() < PATIENCE, "the key set is not read again");

@@ -1,7 +1,7 @@
 //! Nodes are lost that the metadata can do without, and partitions can't.
 
 use super::failover::{Writer, until_healthy};
-use super::founding::cluster;
+use super::formation::cluster;
 use super::*;
 
 /// Asks until the answer has these words.

@@ -1,9 +1,10 @@
-//! Disks are lost or corrupt. Nothing that some disk still has is destroyed, and what waits for a person says so.
+//! Disks are lost or corrupt. Nothing that some disk still has is destroyed, and what waits for a
+//! person says so.
 
 use std::path::PathBuf;
 
 use super::failover::until_healthy;
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::lost::until_it_says;
 use super::*;
 
@@ -56,7 +57,7 @@ fn kept_logs(node: &Node) -> Vec<PathBuf> {
 
 /// How many of the records `log salvage` gets out of a stopped node.
 fn salvaged(node: &Node, numbers: std::ops::Range<u32>) -> usize {
-    let out = scratch();
+    let out = scratch_dir();
     let mut salvage = Command::new(BINARY);
     salvage
         .args(["log", "salvage"])
@@ -175,7 +176,8 @@ fn a_partition_without_any_replica_starts_empty_and_the_old_one_is_kept() {
     }
 }
 
-/// The second node lags, the third one is lost, and the first one has everything, but for one flipped bit.
+/// The second node lags, the third one is lost, and the first one has everything, but for one
+/// flipped bit.
 #[test]
 fn a_recovery_gives_up_no_replica_that_nobody_has_named() {
     let (mut nodes, join, brokers) = three_with("3");

@@ -6,12 +6,13 @@ mod authorization;
 mod bench;
 mod causes;
 mod certificates;
+mod closed_output;
 mod copy;
 mod durability;
 mod encodings;
 mod failover;
 mod files;
-mod founding/*>formation*/;
+mod formation;
 mod groups;
 mod health;
 mod java_files;
@@ -59,7 +60,6 @@ mod tls;
 mod tune;
 mod turning_secure;
 mod typed;
-mod unheard/*>closed_output*/;
 mod units;
 mod unknown;
 mod until;
@@ -73,7 +73,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use corelog_faults::{Process, Serve, poll_pause};
+use corelog_faults::{ChildGuard, ServeCommand, poll_pause};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -84,14 +84,14 @@ const WORKING_DIR: &str = env!("CARGO_TARGET_TMPDIR");
 
 /// A single broker process on a temporary data directory. Dropping it kills the process.
 struct Broker {
-    process: Process,
+    process: ChildGuard,
     /// The address of the Kafka listener.
     address: String,
     dir: TempDir,
 }
 
 /// The exit code, standard output and standard error of a command.
-type Ended/*>CommandOutput*/ = (i32, String, String);
+type CommandOutput = (i32, String, String);
 
 /// Returns a loopback address with a free port.
 fn free_address() -> String {
@@ -100,7 +100,7 @@ fn free_address() -> String {
 
 /// Creates a temporary directory in the build directory, because the system's directory for
 /// temporary files may be in memory.
-fn scratch/*>scratch_dir*/() -> TempDir {
+fn scratch_dir() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
@@ -111,7 +111,7 @@ impl Broker {
 
     /// Starts a broker with extra arguments for `corelog serve`, and waits until it is ready.
     fn start_with(arguments: &[&str]) -> Self {
-        let dir = scratch();
+        let dir = scratch_dir();
         let address = free_address();
         let process = serve(dir.path(), &address, arguments);
         Self {
@@ -127,7 +127,7 @@ impl Broker {
     }
 
     /// Runs a `corelog` command against this broker, with `input` as its standard input.
-    fn run(&self, arguments: &[&str], input: &str) -> Ended {
+    fn run(&self, arguments: &[&str], input: &str) -> CommandOutput {
         run(&self.address, arguments, input)
     }
 
@@ -141,19 +141,22 @@ impl Broker {
 }
 
 /// Starts a broker on the data directory `dir`, and waits until it is ready.
-fn serve(dir: &Path, address: &str, arguments: &[&str]) -> Process {
-    let serve = Serve::new(BINARY).kafka(address).args(arguments).data(dir);
+fn serve(dir: &Path, address: &str, arguments: &[&str]) -> ChildGuard {
+    let serve = ServeCommand::new(BINARY)
+        .kafka(address)
+        .args(arguments)
+        .data(dir);
     // This variable is meant for the tests, but a broker would read it as a setting.
     serve.with(|c| c.env_remove("CORELOG_REWRITE")).start()
 }
 
 /// Runs a `corelog` command against the broker at `address`, with `input` as its standard input.
-fn run(address: &str, arguments: &[&str], input: &str) -> Ended {
+fn run(address: &str, arguments: &[&str], input: &str) -> CommandOutput {
     run_with_bytes(address, arguments, input.as_bytes())
 }
 
 /// Runs a command like [`run`], with input that need not be UTF-8.
-fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
+fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> CommandOutput {
     // With the timeout, a command that hangs fails its own test and does not block the others.
     let mut process = Command::new("timeout")
         .args(["300", BINARY])
@@ -183,10 +186,10 @@ fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
 
 /// Runs `serve` without `--data`, as the README does, twice.
 #[test]
-fn a_data_directory_is_made_where_one_stands/*>the_default_data_directory_is_in_the_working_directory*/() {
-    let dir = scratch();
+fn the_default_data_directory_is_in_the_working_directory() {
+    let dir = scratch_dir();
     for _ in 0..2 {
-        let serve = Serve::new(BINARY).any_cores();
+        let serve = ServeCommand::new(BINARY).any_cores();
         drop(
             serve
                 .with(|command| command.current_dir(dir.path()))
@@ -200,7 +203,10 @@ fn a_data_directory_is_made_where_one_stands/*>the_default_data_directory_is_in_
 fn records_go_in_and_come_out() {
     let mut broker = Broker::start();
     let created = broker.run(&["topic", "create", "orders", "-p", "3"], "");
-    assert_eq!((created.0, created.1.as_str()), (0, "Created topic orders\n"));
+    assert_eq!(
+        (created.0, created.1.as_str()),
+        (0, "Created topic orders\n")
+    );
     let produce = ["produce", "orders", "-f", "%k:%v\\n", "-H", "from:test"];
     let (code, out, _) = broker.run(
         &[&produce[..], &["-p", "1", "-z", "zstd"]].concat(),
@@ -212,7 +218,8 @@ fn records_go_in_and_come_out() {
     let tombstone = broker.run(&["produce", "orders", "-k", "a", "-p", "1", "-Z"], "\n");
     assert_eq!(tombstone.0, 0);
     let consume = ["consume", "orders", "-e", "-f", "%t/%p/%o %k=%v (%V) %h\\n"];
-    let expected = "orders/1/0 a=1 (1) from=test\norders/1/1 b=2 (1) from=test\norders/1/2 a= (-1) \n";
+    let expected =
+        "orders/1/0 a=1 (1) from=test\norders/1/1 b=2 (1) from=test\norders/1/2 a= (-1) \n";
     assert_eq!(broker.run(&consume, "").1, expected);
     let starts = [
         ("start", 3),
@@ -386,7 +393,7 @@ fn errors_have_a_code_and_a_next_step() {
 }
 
 #[test]
-fn verify_names_damage_in_a_stopped_node/*>verify_reports_corruption_in_a_stopped_node*/() {
+fn verify_reports_corruption_in_a_stopped_node() {
     let mut broker = Broker::start();
     let small = ["topic", "create", "logs", "-c", "segment.bytes=1048576"];
     assert_eq!(broker.run(&small, "").0, 0);

@@ -1,4 +1,5 @@
-//! `/metrics` of a real node, and what `corelog generate` prints. `tests/compat/prometheus` has a cluster and a Prometheus.
+//! `/metrics` of a real node, and what `corelog generate` prints. `tests/compat/prometheus` has a
+//! cluster and a Prometheus.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -117,7 +118,7 @@ fn the_address_of_metrics_shows_all_of_the_table_and_nothing_else() {
     let _broker = Broker::start_with(&["-s", &format!("metrics.listen={address}")]);
     let text = scrape_until(&address, |text| value(text, "node_info", "").is_some());
     let told = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let table = corelog_node::metrics().into_iter();
+    let table = corelog_node::metric_descriptions().into_iter();
     let table = table.map(|metric| format!("{} {}", metric.name, metric.kind.name()));
     assert_eq!(told.collect::<Vec<_>>(), table.collect::<Vec<_>>());
     for request in [
@@ -144,7 +145,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 #[test]
 fn alerts_dashboard_and_manual_use_only_metrics_that_exist() {
     let mut known = BTreeSet::new();
-    for metric in corelog_node::metrics() {
+    for metric in corelog_node::metric_descriptions() {
         if metric.kind.name() == "histogram" {
             known.extend(["bucket", "sum", "count"].map(|part| format!("{}_{part}", metric.name)));
         } else {
@@ -195,7 +196,8 @@ fn a_core_that_spins_is_not_busy() {
         let listen = format!("metrics.listen={address}");
         let _broker = Broker::start_with(&["-s", &listen, "-s", runtime, "-s", "spin=true"]);
         let busy = |text: &str| value(text, "core_busy_seconds_total", "core=\"0\"");
-        // Each interval adds to it. On a busy machine, a core may lose its CPU in the middle of its work.
+        // Each interval adds to it. On a busy machine, a core may lose its CPU in the middle of its
+        // work.
         let mut last = busy(&scrape_until(&address, |text| busy(text) > Some(0.0))).unwrap();
         let is_idle = (0..60).any(|_| {
             let next = busy(&scrape_until(&address, |text| busy(text) > Some(last))).unwrap();

@@ -1,10 +1,10 @@
 //! The permissions of a switch, and the commands for when one of two clusters is lost.
 
 use super::failover::until_healthy;
-use super::founding::{Node, cluster};
-use super::mirror_setup::{Pair, ok, records};
+use super::formation::{Node, cluster};
+use super::mirror_setup::{ClusterPair, committed_records, run_ok};
 use super::secure_node::SecureNode;
-use super::until::{until, until_it, until_json};
+use super::until::{until_json, until_output, until_success};
 use super::*;
 
 fn words(line: &str) -> Vec<&str> {
@@ -12,10 +12,10 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 /// Two clusters, of which the source has a record in the topic `t`.
-fn pair_with_a_record() -> Pair {
-    let pair = Pair::start();
-    until(&pair.source.address, &words("topic create t -p 1"));
-    ok(&pair.source, &words("produce t"), "a\n");
+fn pair_with_a_record() -> ClusterPair {
+    let pair = ClusterPair::start();
+    until_success(&pair.source.address, &words("topic create t -p 1"));
+    run_ok(&pair.source, &words("produce t"), "a\n");
     pair
 }
 
@@ -25,20 +25,20 @@ fn with_source<'a>(line: &'a str, file: &'a str) -> Vec<&'a str> {
 }
 
 #[track_caller]
-fn switch(pair: &Pair, line: &str) {
-    let command = with_source(line, &pair.file);
-    until(
+fn switch(pair: &ClusterPair, line: &str) {
+    let command = with_source(line, &pair.source_properties);
+    until_success(
         &pair.destination.address,
         &[&command[..], &["--dry-run"]].concat(),
     );
-    ok(
+    run_ok(
         &pair.destination,
         &[&command[..], &["--timeout", "120s"]].concat(),
         "",
     );
 }
 
-fn start_mirror(file: &str, destination: &Broker) -> Process {
+fn start_mirror(file: &str, destination: &Broker) -> ChildGuard {
     let mut command = Command::new(BINARY);
     command
         .args(with_source("run --topics *", file))
@@ -48,7 +48,7 @@ fn start_mirror(file: &str, destination: &Broker) -> Process {
 
 #[track_caller]
 fn await_values(address: &str, topic: &str, expected: &str) {
-    until_it(
+    until_output(
         address,
         &["consume", topic, "-e", "-f", "%v"],
         |(_, out, _)| out.trim() == expected,
@@ -58,58 +58,59 @@ fn await_values(address: &str, topic: &str, expected: &str) {
 #[test]
 fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
     let mut old = pair_with_a_record();
-    let mirror = old.mirror(&["--topics", "t"]);
+    let mirror = old.start_mirror(&["--topics", "t"]);
     switch(&old, "promote t --reverse");
     drop(mirror);
     assert!(old.source.stop());
-    ok(&old.destination, &words("produce t"), "b\n");
+    run_ok(&old.destination, &words("produce t"), "b\n");
 
-    let new = Pair::of(old.destination, Broker::start());
-    let _mirror = new.mirror(&["--topics", "t"]);
-    let promote = with_source("promote t --reverse --dry-run", &new.file);
-    until_it(&new.destination.address, &promote, |(code, _, error)| {
+    let new = ClusterPair::new(old.destination, Broker::start());
+    let _mirror = new.start_mirror(&["--topics", "t"]);
+    let promote = with_source("promote t --reverse --dry-run", &new.source_properties);
+    until_output(&new.destination.address, &promote, |(code, _, error)| {
         *code == 1 && error.contains("end-reverse")
     });
     for line in ["mirror end-reverse t --dry-run", "mirror end-reverse t"] {
-        let plan = ok(&new.source, &words(line), "");
+        let plan = run_ok(&new.source, &words(line), "");
         assert!(plan.contains("may lack offsets 1 to 1"), "{plan}");
         assert!(plan.contains("the source was not checked"), "{plan}");
     }
-    assert!(ok(&new.source, &words("mirror end-reverse t"), "").contains("has no way back"));
+    assert!(run_ok(&new.source, &words("mirror end-reverse t"), "").contains("has no way back"));
     until_json(&new.source.address, &words("mirror status"), |status| {
         status["topics"][0]["state"] == "idle"
     });
     switch(&new, "promote t --reverse");
-    ok(&new.destination, &words("produce t"), "c\n");
+    run_ok(&new.destination, &words("produce t"), "c\n");
     await_values(&new.source.address, "t", "abc");
 }
 
 #[test]
 fn records_that_went_back_are_not_stranded_once_the_way_back_has_ended() {
     let pair = pair_with_a_record();
-    let mirror = pair.mirror(&["--topics", "t"]);
+    let mirror = pair.start_mirror(&["--topics", "t"]);
     switch(&pair, "promote t --reverse");
-    ok(&pair.destination, &words("produce t"), "b\n");
+    run_ok(&pair.destination, &words("produce t"), "b\n");
     await_values(&pair.source.address, "t", "ab");
-    ok(&pair.destination, &words("mirror end-reverse t"), "");
-    let (code, _, error) = pair
-        .destination
-        .run(&with_source("promote t --reverse", &pair.file), "");
+    run_ok(&pair.destination, &words("mirror end-reverse t"), "");
+    let (code, _, error) = pair.destination.run(
+        &with_source("promote t --reverse", &pair.source_properties),
+        "",
+    );
     assert!(
         code == 1 && error.contains("was ended") && !error.contains("stranded"),
         "{error}"
     );
     // By the time a new process has mirrored another topic, it has looked at this one too.
     drop(mirror);
-    ok(&pair.source, &words("topic create u -p 1"), "");
-    let mirror = pair.mirror(&["--topics", "t,u"]);
+    run_ok(&pair.source, &words("topic create u -p 1"), "");
+    let mirror = pair.start_mirror(&["--topics", "t,u"]);
     pair.until_status("u", |row| row["state"] == "running");
     assert!(
         !mirror.log().contains("only at the source"),
         "{}",
         mirror.log()
     );
-    ok(&pair.source, &words("topic delete t"), "");
+    run_ok(&pair.source, &words("topic delete t"), "");
     switch(&pair, "promote t --reverse");
     await_values(&pair.source.address, "t", "ab");
 }
@@ -117,10 +118,10 @@ fn records_that_went_back_are_not_stranded_once_the_way_back_has_ended() {
 #[test]
 fn a_fence_is_lifted_while_the_destination_is_down() {
     let mut pair = pair_with_a_record();
-    let mirror = pair.mirror(&["--topics", "t"]);
+    let mirror = pair.start_mirror(&["--topics", "t"]);
     switch(&pair, "promote t");
     drop(mirror);
-    ok(&pair.destination, &words("produce t"), "b\n");
+    run_ok(&pair.destination, &words("produce t"), "b\n");
     assert!(pair.destination.stop());
     for (line, expected, said) in [
         ("unfence t typo", 1, "'typo' matches no topic"),
@@ -128,13 +129,15 @@ fn a_fence_is_lifted_while_the_destination_is_down() {
         ("unfence t", 0, "its fence is lifted"),
         ("unfence t", 0, "has no fence"),
     ] {
-        let (code, out, error) = pair.destination.run(&with_source(line, &pair.file), "");
+        let (code, out, error) = pair
+            .destination
+            .run(&with_source(line, &pair.source_properties), "");
         assert!(
             code == expected && format!("{out}{error}").contains(said),
             "{line}: {out}{error}"
         );
     }
-    ok(&pair.source, &words("produce t"), "x\n");
+    run_ok(&pair.source, &words("produce t"), "x\n");
     pair.destination.process = serve(pair.destination.dir.path(), &pair.destination.address, &[]);
     switch(&pair, "failback t --new-offsets");
     await_values(&pair.source.address, "t", "axb");
@@ -144,14 +147,14 @@ fn a_fence_is_lifted_while_the_destination_is_down() {
 fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
     let (mut nodes, join, brokers) = cluster(3);
     let standby = Broker::start();
-    let dir = scratch();
+    let dir = scratch_dir();
     let file = format!("{}/source.properties", dir.path().display());
     fs::write(&file, format!("bootstrap.servers={brokers}\n")).unwrap();
     let produce =
         |address: &str, topic, value| assert_eq!(run(address, &["produce", topic], value).0, 0);
     let survivor = nodes[0].kafka();
     for topic in ["kept", "cut"] {
-        until(&brokers, &["topic", "create", topic, "-p", "1"]);
+        until_success(&brokers, &["topic", "create", topic, "-p", "1"]);
     }
     until_healthy(&brokers);
     produce(&brokers, "kept", "a\n");
@@ -182,25 +185,25 @@ fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
     produce(&survivor, "cut", "x\n");
     refuses("reattach cut", "has records that the source lacks");
     let reattach = with_source("reattach kept", &file);
-    ok(&standby, &reattach, "");
-    assert!(ok(&standby, &reattach, "").contains("attached already"));
+    run_ok(&standby, &reattach, "");
+    assert!(run_ok(&standby, &reattach, "").contains("attached already"));
     let _mirror = start_mirror(&file, &standby);
     produce(&survivor, "kept", "c\n");
     await_values(&standby.address, "kept", "ac");
-    assert_eq!(records(&standby, "cut"), ["0/0 a", "0/1 b"]);
+    assert_eq!(committed_records(&standby, "cut"), ["0/0 a", "0/1 b"]);
 }
 
 #[test]
 fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
     let source = SecureNode::start(&[]);
     let destination = Broker::start();
-    source.ok("topic create t -p 1");
+    source.run_ok("topic create t -p 1");
     source.create_user("mirror");
-    source.ok("acl allow mirror --operation read,describe-configs --topic t");
-    source.ok("acl allow mirror --operation describe --cluster");
+    source.run_ok("acl allow mirror --operation read,describe-configs --topic t");
+    source.run_ok("acl allow mirror --operation describe --cluster");
     let file = source.path("mirror.java").display().to_string();
     let _mirror = start_mirror(&file, &destination);
-    until(
+    until_success(
         &destination.address,
         &with_source("promote t --no-fence --dry-run", &file),
     );
@@ -212,9 +215,9 @@ fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
     ] {
         let (code, out, error) = destination.run(&[&promote[..], &["--dry-run"]].concat(), "");
         assert!(code == 1 && error.contains(missing), "{out}{error}");
-        source.ok(&format!("acl allow mirror --operation {acl}"));
+        source.run_ok(&format!("acl allow mirror --operation {acl}"));
     }
-    ok(&destination, &promote, "");
-    ok(&destination, &words("produce t"), "back\n");
-    source.until("consume t -e", |(_, out, _)| out.contains("back"));
+    run_ok(&destination, &promote, "");
+    run_ok(&destination, &words("produce t"), "back\n");
+    source.run_until("consume t -e", |(_, out, _)| out.contains("back"));
 }

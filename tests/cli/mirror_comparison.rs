@@ -1,13 +1,13 @@
 //! `status` and the switches name the same differences, and before any fence is set.
 
-use corelog_base::{Offset, PartitionIndex, Role};
+use corelog_base::{MirrorRole, Offset, PartitionIndex};
 use corelog_client::{MirrorAppend, TopicPartition};
 
-use super::mirror_setup::ok;
+use super::mirror_setup::run_ok;
 use super::mirror_switch::{
     Link, await_records, eventually, open_transaction, source, standing, with_client, write,
 };
-use super::until::{until, until_json};
+use super::until::{until_json, until_success};
 use super::*;
 
 const STATUS: &[&str] = &["mirror", "status"];
@@ -16,7 +16,9 @@ fn commit(broker: &Broker, group: &str, offset: i64) {
     let at = TopicPartition::new("t", PartitionIndex(0));
     let commits = vec![(at, (Offset(offset), String::new()))];
     let outcomes = with_client(broker, async |client| {
-        client.commit(group, None, commits).await
+        client
+            .commit_offsets_with_metadata(group, None, commits)
+            .await
     });
     outcomes.unwrap().remove(0).1.unwrap();
 }
@@ -48,7 +50,7 @@ fn trim_mirror(broker: &Broker, start: i64) {
                 progress: None,
                 detail: None,
             }];
-            let connection = client.open(&broker.address).await.unwrap();
+            let connection = client.open_connection(&broker.address).await.unwrap();
             connection.mirror_append(1, &parts).await.unwrap()[0].is_ok()
         })
     });
@@ -77,7 +79,7 @@ fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
     );
     assert!(found["age_seconds"].is_f64(), "{found}");
     for command in [STATUS, &["mirror", "failover", "t", "--dry-run"]] {
-        let out = ok(&b, command, "");
+        let out = run_ok(&b, command, "");
         for words in [LOST, " s ago", found["remedy"].as_str().unwrap()] {
             assert!(out.contains(words), "{out}");
         }
@@ -85,7 +87,7 @@ fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
     link.refuses("promote t --dry-run", "add --accept partitions");
     link.refuses("promote t --yes --accept groups,settings", LOST);
     assert_eq!(link.call("promote t --accept all").0, 2);
-    assert_eq!(standing(&a), Some((Role::Writable, 2)));
+    assert_eq!(standing(&a), Some((MirrorRole::Writable, 2)));
     let out = link.switch("promote t --accept partitions --format json");
     assert!(
         find(&serde_json::from_str(&out).unwrap()).is_some(),
@@ -102,7 +104,7 @@ fn a_group_is_safe_only_with_its_complete_changelog() {
     const CHANGELOG: &str = "shop-counts-changelog";
     let a = source();
     let b = Broker::start();
-    until(&a.address, &["topic", "create", CHANGELOG, "-p", "1"]);
+    until_success(&a.address, &["topic", "create", CHANGELOG, "-p", "1"]);
     commit(&a, "shop", 1);
     let link = Link::between(&a, &b);
     let _input = link.mirror();
@@ -111,7 +113,7 @@ fn a_group_is_safe_only_with_its_complete_changelog() {
     assert!(is_safe(&b, "equal"));
     link.refuses("promote t --dry-run", CHANGELOG);
     drop(state);
-    ok(&a, &["produce", CHANGELOG], "x\n");
+    run_ok(&a, &["produce", CHANGELOG], "x\n");
     assert!(!is_safe(&b, CHANGELOG));
 }
 
@@ -170,11 +172,11 @@ fn a_way_back_needs_each_partition_of_the_source() {
     let mirror = link.mirror();
     await_records(&b, "0:a");
     drop(mirror);
-    ok(&b, &["mirror", "failover", "t"], "");
+    run_ok(&b, &["mirror", "failover", "t"], "");
     let grow = ["topic", "add-partitions", "t", "--num", "1"];
-    ok(&a, &grow, "");
+    run_ok(&a, &grow, "");
     link.refuses("promote t --reverse", "only the source has this partition");
-    ok(&b, &grow, "");
+    run_ok(&b, &grow, "");
     link.switch("promote t --reverse");
 }
 
@@ -182,12 +184,12 @@ fn a_way_back_needs_each_partition_of_the_source() {
 fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
     let a = source();
     let b = Broker::start();
-    ok(&a, &["user", "create", "billing"], "");
+    run_ok(&a, &["user", "create", "billing"], "");
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
     assert!(link.call("promote t --dry-run").1.contains("billing"));
-    eventually(|| ok(&b, &["mirror", "failover", "t", "--dry-run"], "").contains("billing"));
+    eventually(|| run_ok(&b, &["mirror", "failover", "t", "--dry-run"], "").contains("billing"));
     let mut offset = 0;
     commit(&a, "assigned", offset);
     let (_, out, error) = std::thread::scope(|scope| {
@@ -211,9 +213,9 @@ fn new_offsets_name_tombstones_that_may_have_expired() {
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
-    ok(&b, &["mirror", "failover", "t"], "");
+    run_ok(&b, &["mirror", "failover", "t"], "");
     write(&b, "b");
-    let set = |setting: &str| ok(&b, &["topic", "alter", "t", "--set", setting], "");
+    let set = |setting: &str| run_ok(&b, &["topic", "alter", "t", "--set", setting], "");
     set("cleanup.policy=compact");
     eventually(|| {
         let (code, out, _) = link.call(PLAN);
@@ -238,7 +240,7 @@ fn new_offsets_name_returned_records_that_the_source_has_deleted() {
     drop(mirror);
     trim_mirror(&a, 2);
     await_records(&a, "2:c");
-    ok(&a, &["mirror", "failover", "t"], "");
+    run_ok(&a, &["mirror", "failover", "t"], "");
     link.refuses(
         "failback t --new-offsets --dry-run",
         "the source has deleted offsets 0 to 1",

@@ -11,8 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
 use super::Broker;
-use super::mirror_setup::{Pair, offsets, ok, records};
-use super::until::until;
+use super::mirror_setup::{ClusterPair, committed_records, partition_offsets, run_ok};
+use super::until::until_success;
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -26,7 +26,7 @@ enum Fault {
 
 /// The source has the compacted topic `t`, with one batch for each timestamp. The proxy ends with
 /// the runtime.
-fn start(fault: Fault, timestamps: [u32; 2]) -> (Pair, Runtime) {
+fn start(fault: Fault, timestamps: [u32; 2]) -> (ClusterPair, Runtime) {
     let runtime = Runtime::new().unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let proxy = listener.local_addr().unwrap().to_string();
@@ -38,12 +38,12 @@ fn start(fault: Fault, timestamps: [u32; 2]) -> (Pair, Runtime) {
         }
     });
     let create = "topic create t -p 1 -c cleanup.policy=compact";
-    ok(&source, &Vec::from_iter(create.split(' ')), "");
+    run_ok(&source, &Vec::from_iter(create.split(' ')), "");
     for timestamp in timestamps {
         let line = format!("{timestamp}000000000 key{timestamp} a\n");
-        ok(&source, &["produce", "t", "-f", "%d %k %v\\n"], &line);
+        run_ok(&source, &["produce", "t", "-f", "%d %k %v\\n"], &line);
     }
-    (Pair::of(source, Broker::start()), runtime)
+    (ClusterPair::new(source, Broker::start()), runtime)
 }
 
 async fn relay(mut client: TcpStream, address: String, fault: Fault) -> std::io::Result<()> {
@@ -102,7 +102,8 @@ impl Fault {
             }
             Self::SlowTier if wait_ms < 300 => data.records = Records::EMPTY,
             Self::MissingTail => {
-                let batches = corelog_record::batches(data.records.bytes().unwrap_or_default());
+                let batches =
+                    corelog_record::iter_batches(data.records.bytes().unwrap_or_default());
                 let kept = batches
                     .flatten()
                     .filter(|(header, _)| header.base_offset.0 == 0);
@@ -118,16 +119,19 @@ impl Fault {
 fn records_arrive_despite_a_preferred_replica_or_a_slow_tier() {
     for fault in [Fault::PreferredReplica, Fault::SlowTier] {
         let (pair, _proxy) = start(fault, [1700, 1701]);
-        let _mirror = pair.mirror(&["--topics", "t"]);
-        pair.until_equal("t");
-        assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/1 a"]);
+        let _mirror = pair.start_mirror(&["--topics", "t"]);
+        pair.until_caught_up("t");
+        assert_eq!(
+            committed_records(&pair.destination, "t"),
+            ["0/0 a", "0/1 a"]
+        );
     }
 }
 
 #[test]
 fn a_record_that_the_leader_has_and_does_not_deliver_is_no_gap() {
     let (pair, _proxy) = start(Fault::MissingTail, [1700, 1701]);
-    let _mirror = pair.mirror(&["--topics", "t"]);
+    let _mirror = pair.start_mirror(&["--topics", "t"]);
     let row = pair.until_status("t", |row| {
         row["message"]
             .to_string()
@@ -140,13 +144,26 @@ fn a_record_that_the_leader_has_and_does_not_deliver_is_no_gap() {
 fn a_last_gap_is_named_and_only_a_promotion_fills_it() {
     // The newest timestamp lies before the gap, so nothing shows a record there.
     let (pair, _proxy) = start(Fault::MissingTail, [1701, 1700]);
-    let _mirror = pair.mirror(&["--topics", "t"]);
+    let _mirror = pair.start_mirror(&["--topics", "t"]);
     pair.until_status("t", |row| {
         row["state"] == "running" && row["message"].to_string().contains("offsets 1 to 1")
     });
-    assert_eq!(offsets(&pair.destination, "t", "high_watermark"), [1]);
-    let promote = ["mirror", "promote", "t", "--source", &pair.file, "--yes"];
-    let plan = until(&pair.destination.address, &promote);
+    assert_eq!(
+        partition_offsets(&pair.destination, "t", "high_watermark"),
+        [1]
+    );
+    let promote = [
+        "mirror",
+        "promote",
+        "t",
+        "--source",
+        &pair.source_properties,
+        "--yes",
+    ];
+    let plan = until_success(&pair.destination.address, &promote);
     assert!(plan.contains("compaction"), "{plan}");
-    assert_eq!(offsets(&pair.destination, "t", "high_watermark"), [2]);
+    assert_eq!(
+        partition_offsets(&pair.destination, "t", "high_watermark"),
+        [2]
+    );
 }

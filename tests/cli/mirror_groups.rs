@@ -1,15 +1,17 @@
 //! `mirror run` brings groups and ACLs along, and `mirror status` tells how far it is.
 
 use corelog_base::{Offset, PartitionIndex};
-use corelog_client::{Client, Commit, ConfigChange, ConfigResource, Options, TopicPartition};
+use corelog_client::{
+    Client, ClientOptions, ConfigChange, ConfigResource, OffsetAndMetadata, TopicPartition,
+};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
 use super::failover::until_healthy;
-use super::founding::{cluster, nodes};
+use super::formation::{cluster, nodes};
 use super::mirror_switch::eventually;
 use super::secure_node::SecureNode;
-use super::until::{WAIT_MAX, until, until_it, until_json};
+use super::until::{WAIT_MAX, until_json, until_output, until_success};
 use super::*;
 
 const STATUS: &[&str] = &["mirror", "status"];
@@ -22,7 +24,7 @@ const ENFORCING: &[&str] = &[
 ];
 
 /// Starts the mirror as a systemd unit does: all options are variables.
-fn service(source: &str, destination: &Broker, variables: &[(&str, &str)]) -> Process {
+fn service(source: &str, destination: &Broker, variables: &[(&str, &str)]) -> ChildGuard {
     let file = destination.dir.path().join("source.properties");
     fs::write(&file, format!("bootstrap.servers={source}\n")).unwrap();
     let mut command = Command::new(BINARY);
@@ -41,7 +43,7 @@ fn service(source: &str, destination: &Broker, variables: &[(&str, &str)]) -> Pr
 
 #[track_caller]
 fn ok(address: &str, line: &str) -> String {
-    until(address, &line.split(' ').collect::<Vec<_>>())
+    until_success(address, &line.split(' ').collect::<Vec<_>>())
 }
 
 /// A topic of one partition, with records of 1 kB.
@@ -84,9 +86,9 @@ impl Offsets {
     fn of(brokers: &str) -> Self {
         let runtime = Runtime::new().unwrap();
         let brokers: Vec<_> = brokers.split(',').collect();
-        let options = Options {
+        let options = ClientOptions {
             retry_for: WAIT_MAX,
-            ..Options::default()
+            ..ClientOptions::default()
         };
         let client = runtime
             .block_on(Client::connect(&brokers, options))
@@ -98,7 +100,10 @@ impl Offsets {
         let commits = vec![(first(topic), (Offset(offset), format!("at {offset}")))];
         let outcomes = self
             .runtime
-            .block_on(self.client.commit(group, None, commits))
+            .block_on(
+                self.client
+                    .commit_offsets_with_metadata(group, None, commits),
+            )
             .unwrap();
         assert!(outcomes[0].1.is_ok(), "{outcomes:?}");
     }
@@ -108,7 +113,7 @@ impl Offsets {
         let starts = vec![(first("orders"), Offset(start))];
         let outcomes = self
             .runtime
-            .block_on(self.client.set_share_starts("queue", starts));
+            .block_on(self.client.set_share_start_offsets("queue", starts));
         outcomes.unwrap().remove(0).1.unwrap();
         let group = ConfigResource::Group("queue".to_owned());
         let changes = [ConfigChange::Set(
@@ -121,7 +126,9 @@ impl Offsets {
     }
 
     fn queue(&self) -> (i64, String) {
-        let starts = self.runtime.block_on(self.client.share_starts("queue"));
+        let starts = self
+            .runtime
+            .block_on(self.client.share_start_offsets("queue"));
         let group = ConfigResource::Group("queue".to_owned());
         let settings = self.runtime.block_on(self.client.describe_configs(&group));
         let isolation = settings
@@ -135,8 +142,10 @@ impl Offsets {
     }
 
     /// Each group here reads one partition.
-    fn get(&self, group: &str) -> Option<Commit> {
-        let commits = self.runtime.block_on(self.client.commits(group));
+    fn get(&self, group: &str) -> Option<OffsetAndMetadata> {
+        let commits = self
+            .runtime
+            .block_on(self.client.committed_offsets_with_metadata(group));
         commits.unwrap().into_values().next()
     }
 
@@ -165,11 +174,11 @@ fn offsets_follow_and_a_group_that_has_moved_is_not_set_back() {
     old.set("beyond", "emptied", 99);
     let starts = vec![(first("orders"), Offset(3))];
     old.runtime
-        .block_on(old.client.set_share_starts("queue", starts))
+        .block_on(old.client.set_share_start_offsets("queue", starts))
         .unwrap();
     let mut consume = Command::new(BINARY);
     consume.args(["consume", "orders", "-g", "busy", "-b", &source.address]);
-    let mut member = Process::from(consume.stdout(Stdio::null()).spawn().unwrap());
+    let mut member = ChildGuard::from(consume.stdout(Stdio::null()).spawn().unwrap());
 
     let mut mirror = service(&source.address, &destination, &[]);
     for group in ["reset", "moved", "done", "beyond", "queue"] {
@@ -179,7 +188,9 @@ fn offsets_follow_and_a_group_that_has_moved_is_not_set_back() {
     new.reaches("done", 10);
     // KAFKA-12635.
     assert_eq!(new.get("beyond"), Some((Offset(10), String::new())));
-    let starts = new.runtime.block_on(new.client.share_starts("queue"));
+    let starts = new
+        .runtime
+        .block_on(new.client.share_start_offsets("queue"));
     assert_eq!(starts.unwrap()[&first("orders")], Offset(3));
 
     // A member that leaves before its first commit leaves no group to compare.
@@ -267,7 +278,7 @@ fn acls_follow_and_missing_users_are_named() {
     assert_eq!(status["extra_acls"], json!([extra]));
     assert!(ok(new, "acl list").contains("billing"));
     ok(old, "acl revoke billing --all");
-    until_it(new, &["acl", "list"], |(_, out, _)| {
+    until_output(new, &["acl", "list"], |(_, out, _)| {
         out.contains("local") && !out.contains("billing")
     });
 }
@@ -276,7 +287,7 @@ fn acls_follow_and_missing_users_are_named() {
 fn a_wrong_address_password_or_acl_is_named() {
     let source = SecureNode::start(&[]);
     let destination = Broker::start();
-    source.ok("topic create orders");
+    source.run_ok("topic create orders");
     let password = source.create_user("mirror");
     let settings = fs::read_to_string(source.path("mirror.java")).unwrap();
     let fails = |settings: &str, code, words: &[&str]| {
@@ -285,7 +296,7 @@ fn a_wrong_address_password_or_acl_is_named() {
             "mirror run --source old.properties --topics orders --acls -b {}",
             destination.address
         );
-        source.fails(&line, code, words);
+        source.assert_fails(&line, code, words);
     };
     let nobody = free_address();
     fails("", 2, &["the source", "add bootstrap.servers"]);
@@ -299,7 +310,7 @@ fn a_wrong_address_password_or_acl_is_named() {
         1,
         &["the source", "password", "old.properties"],
     );
-    source.ok("acl allow mirror --operation read,describe-configs --topic orders");
+    source.run_ok("acl allow mirror --operation read,describe-configs --topic orders");
     fails(&settings, 1, &["source", "AUTHORIZATION_FAILED"]);
 }
 
@@ -370,7 +381,7 @@ fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() 
         "-b",
         &destination.address,
     ]);
-    let _member = Process::from(consume.stdout(Stdio::null()).spawn().unwrap());
+    let _member = ChildGuard::from(consume.stdout(Stdio::null()).spawn().unwrap());
     assert!(!is_safe(
         &destination,
         "waves",
@@ -385,7 +396,10 @@ fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() 
     );
     switch(&destination, "promote orders --accept groups", 0);
     assert_eq!(new.get("sought").unwrap().0, Offset(1));
-    let waves = new.runtime.block_on(new.client.committed("waves")).unwrap();
+    let waves = new
+        .runtime
+        .block_on(new.client.committed_offsets("waves"))
+        .unwrap();
     assert_eq!(waves[&first("orders")], Offset(8));
 }
 
@@ -410,18 +424,18 @@ fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
 fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
     let source = SecureNode::start(&[]);
     let destination = Broker::start();
-    source.ok("topic create orders -p 1");
+    source.run_ok("topic create orders -p 1");
     source.create_user("mirror");
-    source.ok("acl allow mirror --operation all --topic orders --cluster --transactional-id *");
-    source.ok("acl allow mirror --operation describe --group ours");
+    source.run_ok("acl allow mirror --operation all --topic orders --cluster --transactional-id *");
+    source.run_ok("acl allow mirror --operation describe --group ours");
     for group in ["ours", "foreign"] {
-        source.ok(&format!("group seek {group} --to start -t orders"));
+        source.run_ok(&format!("group seek {group} --to start -t orders"));
     }
     let file = source.path("mirror.java");
     let login = [("CORELOG_MIRROR_SOURCE", file.to_str().unwrap())];
     let _mirror = service(&source.address, &destination, &login);
     assert!(is_safe(&destination, "ours", "equal"));
-    source.ok("acl revoke mirror --operation describe --group ours");
+    source.run_ok("acl revoke mirror --operation describe --group ours");
     fs::copy(&file, destination.dir.path().join("source.properties")).unwrap();
     let said = switch(&destination, "promote orders", 0);
     for group in ["ours", "foreign"] {

@@ -1,13 +1,14 @@
 //! What a node shows of the reports of a mirror process, and what it keeps for one.
 
 use corelog_base::{
-    CopyState, MirrorCause, MirrorReport, MirrorTarget, Offset, PartitionIndex, Role, TopicId,
+    MirrorCause, MirrorReport, MirrorRole, MirrorTarget, MirroringState, Offset, PartitionIndex,
+    TopicId,
 };
 use corelog_client::{
-    Client, Connection, Isolation, MirrorAppend, MirroredTopic, NewTopic, OffsetAt, Options,
-    TopicPartition,
+    Client, ClientOptions, Connection, Isolation, MirrorAppend, MirroredTopic, NewTopic,
+    OffsetSpec, TopicPartition,
 };
-use corelog_metrics::{Detail, MirrorState};
+use corelog_metrics::{MirrorHealth, StatusDetail};
 
 use super::metrics::{scrape_until, value};
 use super::until::until_json;
@@ -24,7 +25,7 @@ async fn create<const N: usize>(client: &Client, names: [&str; N]) -> Vec<Mirror
         };
         let target = MirrorTarget {
             revision: 0,
-            role: Role::Mirror,
+            role: MirrorRole::Mirror,
             generation: 0,
             source: TopicId([7; 16]),
             reverse: false,
@@ -38,12 +39,13 @@ async fn create<const N: usize>(client: &Client, names: [&str; N]) -> Vec<Mirror
     client.mirrored_topics().await.unwrap()
 }
 
-/// Partition 1 is in the state that the topic's name starts with. Parts may be refused at first, so callers repeat it.
+/// Partition 1 is in the state that the topic's name starts with. Parts may be refused at first, so
+/// callers repeat it.
 async fn report(connection: &Connection, topics: &[MirroredTopic]) {
     let parts = topics.iter().flat_map(|topic| {
-        let mut states = (0..).map_while(CopyState::of_number);
+        let mut states = (0..).map_while(MirroringState::from_number);
         let named = states.find(|state| topic.name.starts_with(state.name()));
-        [(0, CopyState::Running), (1, named.unwrap())].map(|(index, state)| MirrorAppend {
+        [(0, MirroringState::Running), (1, named.unwrap())].map(|(index, state)| MirrorAppend {
             topic: topic.id,
             partition: PartitionIndex(index),
             generation: topic.target.generation,
@@ -76,13 +78,18 @@ fn reports_become_metrics_hints_and_warnings() {
         .build()
         .unwrap();
     let client = rt
-        .block_on(Client::connect(&[&broker.address], Options::default()))
+        .block_on(Client::connect(
+            &[&broker.address],
+            ClientOptions::default(),
+        ))
         .unwrap();
     let topics = rt.block_on(create(
         &client,
         ["running", "stopped-a", "stopped-b", "stranded"],
     ));
-    let connection = rt.block_on(client.open(&broker.address)).unwrap();
+    let connection = rt
+        .block_on(client.open_connection(&broker.address))
+        .unwrap();
     let text = scrape_until(&address, |text| {
         rt.block_on(report(&connection, &topics));
         value(text, "hint", "mirror_stopped") == Some(2.0)
@@ -95,12 +102,14 @@ fn reports_become_metrics_hints_and_warnings() {
     assert_eq!(value(&text, "mirror_state", "state=\"stopped\""), Some(2.0));
 
     let status = rt
-        .block_on(client.status(Detail::Figures))
+        .block_on(client.status(StatusDetail::Metrics))
         .unwrap()
         .unwrap();
     assert_eq!(status.mirrors.len(), 4);
-    assert_eq!(status.mirrors[0].state, MirrorState::Stranded);
-    let hidden = status.shown(Detail::Figures, &|_| false).to_json();
+    assert_eq!(status.mirrors[0].state, MirrorHealth::Stranded);
+    let hidden = status
+        .for_viewer(StatusDetail::Metrics, &|_| false)
+        .to_json();
     assert!(!hidden.contains("stopped-a"), "{hidden}");
 
     let (code, told, _) = broker.run(&["cluster", "health"], "");
@@ -109,7 +118,7 @@ fn reports_become_metrics_hints_and_warnings() {
 
     for topic in &topics {
         let wanted = MirrorTarget {
-            role: Role::Writable,
+            role: MirrorRole::Writable,
             ..topic.target.clone()
         };
         rt.block_on(client.alter_mirror(topic.id, &wanted)).unwrap();
@@ -129,11 +138,11 @@ fn deleted_records_wait_for_the_way_back_across_a_restart_until_the_hold_ends() 
         .build()
         .unwrap();
     let client = rt
-        .block_on(Client::connect(&[&address], Options::default()))
+        .block_on(Client::connect(&[&address], ClientOptions::default()))
         .unwrap();
     let topic = rt.block_on(create(&client, ["t"])).remove(0);
     let promoted = MirrorTarget {
-        role: Role::Writable,
+        role: MirrorRole::Writable,
         reverse: true,
         ..topic.target
     };
@@ -151,15 +160,16 @@ fn deleted_records_wait_for_the_way_back_across_a_restart_until_the_hold_ends() 
 
     assert!(broker.stop());
     broker.process = serve(broker.dir.path(), &address, &[]);
-    for which in [OffsetAt::Earliest, OffsetAt::MaxTimestamp] {
+    for which in [OffsetSpec::Earliest, OffsetSpec::MaxTimestamp] {
         let mut found =
             rt.block_on(client.list_offsets(vec![(at.clone(), which)], Isolation::Committed));
         assert_eq!(found.remove(0).1.unwrap().offset, Some(Offset(2)));
     }
     let as_consumer = client.fetch_raw(&at, Offset(0), Isolation::Committed, 1);
     assert!(rt.block_on(as_consumer).is_err());
-    let read_held =
-        || rt.block_on(client.fetch_raw_for_way_back(&at, Offset(0), Isolation::Committed, 1));
+    let read_held = || {
+        rt.block_on(client.fetch_raw_for_reverse_mirroring(&at, Offset(0), Isolation::Committed, 1))
+    };
     assert!(!read_held().unwrap().batches.is_empty());
 
     assert!(broker.stop());

@@ -1,7 +1,7 @@
 //! Which topics belong to a pair of clusters, and which settings they have after a switch.
 
-use super::mirror_setup::{Mirror, Pair, ok, records};
-use super::until::{WAIT_MAX, until_it, until_json};
+use super::mirror_setup::{ClusterPair, MirrorProcess, committed_records, run_ok};
+use super::until::{WAIT_MAX, until_json, until_output};
 use super::*;
 
 fn words(line: &str) -> Vec<&str> {
@@ -10,27 +10,32 @@ fn words(line: &str) -> Vec<&str> {
 
 #[track_caller]
 fn must(broker: &Broker, line: &str) {
-    ok(broker, &words(line), "a\n");
+    run_ok(broker, &words(line), "a\n");
 }
 
 /// Runs a mirror command that needs the source, checks its exit code, and gives all it prints.
 #[track_caller]
-fn command(pair: &Pair, line: &str, expected_code: i32) -> String {
-    let arguments = [&["mirror"], &words(line)[..], &["--source", &pair.file]].concat();
+fn command(pair: &ClusterPair, line: &str, expected_code: i32) -> String {
+    let arguments = [
+        &["mirror"],
+        &words(line)[..],
+        &["--source", &pair.source_properties],
+    ]
+    .concat();
     let (code, out, error) = pair.destination.run(&arguments, "");
     assert_eq!(code, expected_code, "{line}: {out}{error}");
     out + &error
 }
 
 #[track_caller]
-fn assert_refused(pair: &Pair, line: &str, expected: &str) {
+fn assert_refused(pair: &ClusterPair, line: &str, expected: &str) {
     let said = command(pair, line, 1);
     assert!(said.contains(expected), "{said}");
 }
 
 #[track_caller]
 fn until_said(broker: &Broker, line: &str, expected: &str) {
-    until_it(&broker.address, &words(line), |(_, out, error)| {
+    until_output(&broker.address, &words(line), |(_, out, error)| {
         out.contains(expected) || error.contains(expected)
     });
 }
@@ -57,15 +62,15 @@ fn assert_settings(broker: &Broker, settings: &str) {
 }
 
 /// Mirrors `t*`. The topic `t` has one record, and a retention of an hour.
-fn mirrored() -> (Pair, Mirror) {
-    let pair = Pair::start();
+fn mirrored() -> (ClusterPair, MirrorProcess) {
+    let pair = ClusterPair::start();
     must(
         &pair.source,
         "topic create t -p 1 -c retention.ms=3600000 -c durability=written",
     );
     must(&pair.source, "produce t");
-    let mirror = pair.mirror(&["--topics", "t*"]);
-    pair.until_equal("t");
+    let mirror = pair.start_mirror(&["--topics", "t*"]);
+    pair.until_caught_up("t");
     (pair, mirror)
 }
 
@@ -143,13 +148,13 @@ fn a_deleted_topic_is_mirrored_again_only_on_request() {
         "corelog mirror include t",
     );
     command(&pair, "include t", 0);
-    pair.until_equal("t");
+    pair.until_caught_up("t");
 
     command(&pair, "promote t", 0);
     drop(mirror);
     must(&pair.destination, "topic delete t");
-    let mirror = pair.mirror(&["--topics", "t*"]);
-    mirror.until_it_says("promoted and then deleted");
+    let mirror = pair.start_mirror(&["--topics", "t*"]);
+    mirror.until_logged("promoted and then deleted");
     assert_ne!(pair.destination.run(&words("topic describe t"), "").0, 0);
 }
 
@@ -172,7 +177,7 @@ fn a_name_that_is_taken_is_a_finding_until_it_is_excluded() {
         assert_ne!(pair.destination.run(&["mirror", "exclude", wrong], "").0, 0);
     }
     must(&pair.destination, "mirror exclude taken");
-    until_it(
+    until_output(
         &pair.destination.address,
         &words("cluster health"),
         |(_, out, _)| !out.contains(finding),
@@ -194,9 +199,9 @@ fn a_new_topic_of_the_new_primary_blocks_the_failback_until_it_has_a_mirror() {
     );
     command(&pair, "include two", 0);
     command(&pair, "promote two --reverse", 0);
-    pair.until_equal("two");
+    pair.until_caught_up("two");
     command(&pair, "failback t*", 0);
-    assert_eq!(records(&pair.source, "two"), ["0/0 a"]);
+    assert_eq!(committed_records(&pair.source, "two"), ["0/0 a"]);
 }
 
 #[test]
@@ -215,14 +220,19 @@ fn a_topic_that_gets_its_mirror_during_a_switch_is_named() {
         .args(words(
             "mirror promote t* --yes --no-fence --accept topics --timeout 600s",
         ))
-        .args(["--source", &pair.file, "-b", &pair.destination.address])
+        .args([
+            "--source",
+            &pair.source_properties,
+            "-b",
+            &pair.destination.address,
+        ])
         .stdout(out.reopen().unwrap())
         .spawn();
-    let promotion = Process::from(child.unwrap());
+    let promotion = ChildGuard::from(child.unwrap());
     until_printed("will become writable");
     promotion.signal("STOP");
     must(&pair.source, "topic create two -p 1");
-    pair.until_equal("two");
+    pair.until_caught_up("two");
     promotion.signal("CONT");
     until_printed("topic 'two' is newer than the plan");
 }
@@ -235,15 +245,15 @@ fn a_group_does_not_move_without_its_changelog() {
     let finding = "topic 'shop-counts-changelog' belongs to group 'shop', and is not mirrored";
     assert_refused(&pair, "promote t", finding);
     until_said(&pair.destination, "mirror status", finding);
-    let _second = pair.mirror(&["--topics", "shop-*"]);
-    pair.until_equal("shop-counts-changelog");
+    let _second = pair.start_mirror(&["--topics", "shop-*"]);
+    pair.until_caught_up("shop-counts-changelog");
     assert_refused(&pair, "promote t", "this switch leaves it out");
     command(&pair, "promote t shop-*", 0);
 }
 
 #[test]
 fn the_variables_of_the_service_are_read_as_people_write_them() {
-    let pair = Pair::start();
+    let pair = ClusterPair::start();
     must(&pair.source, "topic create orders-eu payments -p 1");
     let log = tempfile::NamedTempFile::new().unwrap();
     let child = Command::new(BINARY)
@@ -251,7 +261,7 @@ fn the_variables_of_the_service_are_read_as_people_write_them() {
             "mirror",
             "run",
             "--source",
-            &pair.file,
+            &pair.source_properties,
             "-b",
             &pair.destination.address,
         ])
@@ -260,9 +270,9 @@ fn the_variables_of_the_service_are_read_as_people_write_them() {
         .env("CORELOG_MIRROR_FOLLOW_DELETE", "true")
         .stderr(log.reopen().unwrap())
         .spawn();
-    let _service = Process::from(child.unwrap());
-    pair.until_equal("orders-eu");
-    pair.until_equal("payments");
+    let _service = ChildGuard::from(child.unwrap());
+    pair.until_caught_up("orders-eu");
+    pair.until_caught_up("payments");
     let said = fs::read_to_string(log.path()).unwrap();
     assert!(
         said.contains("did you mean CORELOG_MIRROR_FOLLOW_DELETES?"),

@@ -3,30 +3,30 @@
 use corelog_native::{Client, Record};
 
 use super::failover::until_healthy;
-use super::founding::cluster;
-use super::mirror_setup::{Pair, offsets, ok, records};
+use super::formation::cluster;
+use super::mirror_setup::{ClusterPair, committed_records, partition_offsets, run_ok};
 use super::secure_node::SecureNode;
-use super::until::{until, until_json};
+use super::until::{until_json, until_success};
 use super::*;
 
 pub(super) const ALL: &[&str] = &["--topics", "*"];
 
 /// The source has the topic `t`, with one batch per input.
-fn pair_with(inputs: &[&str]) -> Pair {
-    let pair = Pair::start();
-    ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+fn pair_with(inputs: &[&str]) -> ClusterPair {
+    let pair = ClusterPair::start();
+    run_ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
     for input in inputs {
         produce(&pair, input);
     }
     pair
 }
 
-fn produce(pair: &Pair, input: &str) {
-    ok(&pair.source, &["produce", "t", "-p", "0"], input);
+fn produce(pair: &ClusterPair, input: &str) {
+    run_ok(&pair.source, &["produce", "t", "-p", "0"], input);
 }
 
-fn trim(pair: &Pair, offset: &str) {
-    ok(
+fn trim(pair: &ClusterPair, offset: &str) {
+    run_ok(
         &pair.source,
         &["topic", "trim", "t", "-o", offset, "-p", "0"],
         "",
@@ -39,7 +39,7 @@ pub(super) fn restart(broker: &mut Broker) {
 
 /// Copies the data directory of a node that has stopped.
 pub(super) fn back_up(broker: &Broker) -> TempDir {
-    let backup = scratch();
+    let backup = scratch_dir();
     let copied = Command::new("cp")
         .arg("-aT")
         .args([broker.dir.path(), backup.path()])
@@ -50,18 +50,18 @@ pub(super) fn back_up(broker: &Broker) -> TempDir {
 
 #[track_caller]
 pub(super) fn command(broker: &Broker, line: &str) {
-    ok(broker, &Vec::from_iter(line.split(' ')), "");
+    run_ok(broker, &Vec::from_iter(line.split(' ')), "");
 }
 
 #[track_caller]
-pub(super) fn until_state(pair: &Pair, state: &str, says: &str) {
+pub(super) fn until_state(pair: &ClusterPair, state: &str, says: &str) {
     pair.until_status("t", |row| {
         row["state"] == state && row["message"].to_string().contains(says)
     });
 }
 
 #[track_caller]
-fn until_described(pair: &Pair, holds: impl Fn(&Value) -> bool) {
+fn until_described(pair: &ClusterPair, holds: impl Fn(&Value) -> bool) {
     until_json(
         &pair.destination.address,
         &["topic", "describe", "t"],
@@ -70,7 +70,7 @@ fn until_described(pair: &Pair, holds: impl Fn(&Value) -> bool) {
 }
 
 #[track_caller]
-fn until_setting(pair: &Pair, key: &str, value: &str) {
+fn until_setting(pair: &ClusterPair, key: &str, value: &str) {
     until_described(pair, |topic| {
         let mut configs = topic["configs"].as_array().into_iter().flatten();
         configs.any(|config| config["key"] == key && config["value"] == value)
@@ -78,16 +78,16 @@ fn until_setting(pair: &Pair, key: &str, value: &str) {
 }
 
 /// As [`pair_with`], with the address of the source's native listener.
-fn native_pair() -> (Pair, String) {
-    let dir = scratch();
+fn native_pair() -> (ClusterPair, String) {
+    let dir = scratch_dir();
     let address = free_address();
     let native = free_address();
-    let process = Serve::new(BINARY)
+    let process = ServeCommand::new(BINARY)
         .kafka(&address)
         .native(&native)
         .data(dir.path())
         .start();
-    let pair = Pair::of(
+    let pair = ClusterPair::new(
         Broker {
             process,
             address,
@@ -95,14 +95,14 @@ fn native_pair() -> (Pair, String) {
         },
         Broker::start(),
     );
-    ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+    run_ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
     (pair, native)
 }
 
 #[test]
 fn transactions_keep_their_offsets_and_outcomes() {
     let (pair, native) = native_pair();
-    let _mirror = pair.mirror(ALL);
+    let _mirror = pair.start_mirror(ALL);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::builder()
             .bootstrap(&native)
@@ -124,7 +124,7 @@ fn transactions_keep_their_offsets_and_outcomes() {
                 .await
                 .unwrap();
             // The mirror doesn't wait for the outcome.
-            pair.until_equal("t");
+            pair.until_caught_up("t");
             match value {
                 "aborted" => transaction.abort().await.unwrap(),
                 _ => transaction.commit().await.unwrap(),
@@ -132,35 +132,38 @@ fn transactions_keep_their_offsets_and_outcomes() {
         }
     });
     until_described(&pair, |topic| topic["partitions"][0]["high_watermark"] == 6);
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/4 b"]);
+    assert_eq!(
+        committed_records(&pair.destination, "t"),
+        ["0/0 a", "0/4 b"]
+    );
 }
 
 #[test]
 fn new_topics_partitions_and_effective_settings_are_followed() {
-    let pair = Pair::of(
+    let pair = ClusterPair::new(
         Broker::start_with(&["--set", "broker.log.retention.ms=-1"]),
         Broker::start(),
     );
     for broker in [&pair.source, &pair.destination] {
-        ok(broker, &["topic", "create", "own"], "");
+        run_ok(broker, &["topic", "create", "own"], "");
     }
-    let mirror = pair.mirror(&["--topics", "t*", "--topics", "own"]);
-    mirror.until_it_says("'t*' matches no topic");
-    mirror.until_it_says("topic 'own' is not mirrored");
-    ok(
+    let mirror = pair.start_mirror(&["--topics", "t*", "--topics", "own"]);
+    mirror.until_logged("'t*' matches no topic");
+    mirror.until_logged("topic 'own' is not mirrored");
+    run_ok(
         &pair.source,
         &["topic", "create", "t", "other", "-p", "1"],
         "",
     );
     until_setting(&pair, "retention.ms", "-1");
 
-    ok(
+    run_ok(
         &pair.source,
         &["topic", "add-partitions", "t", "-n", "1"],
         "",
     );
-    ok(&pair.source, &["produce", "t", "-p", "1"], "a\n");
-    ok(
+    run_ok(&pair.source, &["produce", "t", "-p", "1"], "a\n");
+    run_ok(
         &pair.source,
         &[
             "topic",
@@ -176,26 +179,29 @@ fn new_topics_partitions_and_effective_settings_are_followed() {
     until_setting(&pair, "max.message.bytes", "2000000");
     until_state(&pair, "running", "retention.ms=3600000");
     until_setting(&pair, "retention.ms", "-1");
-    pair.until_equal("t");
-    assert_eq!(records(&pair.destination, "t"), ["1/0 a"]);
-    assert!(!ok(&pair.destination, &["topic", "list"], "").contains("other"));
+    pair.until_caught_up("t");
+    assert_eq!(committed_records(&pair.destination, "t"), ["1/0 a"]);
+    assert!(!run_ok(&pair.destination, &["topic", "list"], "").contains("other"));
 }
 
 #[test]
 fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_a_restart() {
     let mut pair = pair_with(&["a\n", "b\nc\nd\ne\n"]);
     trim(&pair, "2");
-    let mirror = pair.mirror(ALL);
+    let mirror = pair.start_mirror(ALL);
     until_described(&pair, |topic| {
         topic["partitions"][0]["log_start_offset"] == 2
     });
-    pair.until_equal("t");
+    pair.until_caught_up("t");
     trim(&pair, "3");
     until_state(&pair, "running", "before offset 3");
-    assert_eq!(records(&pair.destination, "t"), ["0/2 c", "0/3 d", "0/4 e"]);
+    assert_eq!(
+        committed_records(&pair.destination, "t"),
+        ["0/2 c", "0/3 d", "0/4 e"]
+    );
 
     drop(mirror);
-    let _mirror = pair.mirror(&["--topics", "t", "--follow-deletes"]);
+    let _mirror = pair.start_mirror(&["--topics", "t", "--follow-deletes"]);
     until_described(&pair, |topic| {
         topic["partitions"][0]["log_start_offset"] == 3
     });
@@ -206,9 +212,15 @@ fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_a_restart() {
     assert!(pair.destination.stop());
     restart(&mut pair.destination);
     produce(&pair, "f\n");
-    pair.until_equal("t");
-    assert_eq!(offsets(&pair.destination, "t", "log_start_offset"), [4]);
-    assert_eq!(records(&pair.destination, "t"), ["0/4 e", "0/5 f"]);
+    pair.until_caught_up("t");
+    assert_eq!(
+        partition_offsets(&pair.destination, "t", "log_start_offset"),
+        [4]
+    );
+    assert_eq!(
+        committed_records(&pair.destination, "t"),
+        ["0/4 e", "0/5 f"]
+    );
 }
 
 #[test]
@@ -216,7 +228,7 @@ fn elections_keep_a_start_within_a_batch() {
     let pair = pair_with(&["a\n", "b\nc\nd\ne\n"]);
     let (mut nodes, join, brokers) = cluster(3);
     trim(&pair, "2");
-    let _mirror = pair.mirror_to(
+    let _mirror = pair.start_mirror_to(
         &brokers,
         &["--topics", "t", "--replicas", "3", "--follow-deletes"],
     );
@@ -240,7 +252,7 @@ fn elections_keep_a_start_within_a_batch() {
         partition_with("high_watermark", end);
         partition_with("log_start_offset", start);
         assert_eq!(
-            until(&brokers, &["consume", "t", "-e", "-f", "%o%v "]),
+            until_success(&brokers, &["consume", "t", "-e", "-f", "%o%v "]),
             left
         );
         leader.join(&join);
@@ -251,24 +263,24 @@ fn elections_keep_a_start_within_a_batch() {
 #[test]
 fn a_second_process_takes_over_and_names_what_retention_took() {
     let pair = pair_with(&["a\n"]);
-    let first = pair.mirror(ALL);
-    pair.until_equal("t");
-    let second = pair.mirror(ALL);
-    second.until_it_says("standing by");
+    let first = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
+    let second = pair.start_mirror(ALL);
+    second.until_logged("standing by");
     produce(&pair, "b\n");
     drop(first);
     produce(&pair, "c\n");
-    pair.until_equal("t");
+    pair.until_caught_up("t");
 
     drop(second);
     produce(&pair, "d\ne\n");
     produce(&pair, "f\n");
     trim(&pair, "5");
-    let third = pair.mirror(ALL);
-    third.until_it_says("deleted offsets 3 to 4");
+    let third = pair.start_mirror(ALL);
+    third.until_logged("deleted offsets 3 to 4");
     pair.until_status("t", |row| row["skipped_offsets"] == 2);
     assert_eq!(
-        records(&pair.destination, "t"),
+        committed_records(&pair.destination, "t"),
         ["0/0 a", "0/1 b", "0/2 c", "0/5 f"]
     );
 }
@@ -276,47 +288,51 @@ fn a_second_process_takes_over_and_names_what_retention_took() {
 #[test]
 fn a_topic_that_was_created_again_stops_until_its_mirror_is_deleted() {
     let pair = pair_with(&["a\n"]);
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    ok(&pair.source, &["topic", "delete", "t"], "");
-    ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
+    let _mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
+    run_ok(&pair.source, &["topic", "delete", "t"], "");
+    run_ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
     produce(&pair, "x\ny\n");
     until_state(&pair, "stopped", "created again");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
-    ok(&pair.destination, &["topic", "delete", "t"], "");
-    pair.until_equal("t");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 x", "0/1 y"]);
+    assert_eq!(committed_records(&pair.destination, "t"), ["0/0 a"]);
+    run_ok(&pair.destination, &["topic", "delete", "t"], "");
+    pair.until_caught_up("t");
+    assert_eq!(
+        committed_records(&pair.destination, "t"),
+        ["0/0 x", "0/1 y"]
+    );
 }
 
 #[test]
 fn the_retention_of_a_topic_that_was_created_again_is_not_followed() {
-    let pair = Pair::start();
-    let create = |name, setting| ok(&pair.source, &["topic", "create", name, "-c", setting], "");
+    let pair = ClusterPair::start();
+    let create =
+        |name, setting| run_ok(&pair.source, &["topic", "create", name, "-c", setting], "");
     create("t", "retention.ms=-1");
-    let mirror = pair.mirror(&["--topics", "*", "--follow-deletes"]);
+    let mirror = pair.start_mirror(&["--topics", "*", "--follow-deletes"]);
     until_state(&pair, "running", "");
     mirror.process.signal("STOP");
-    ok(&pair.source, &["topic", "delete", "t"], "");
+    run_ok(&pair.source, &["topic", "delete", "t"], "");
     create("t", "retention.ms=1");
     create("later", "retention.ms=1");
     // The next look at the settings falls due, and starts with the old list of topics.
     std::thread::sleep(Duration::from_secs(3));
     mirror.process.signal("CONT");
-    mirror.until_it_says("created the mirror of topic 'later'");
+    mirror.until_logged("created the mirror of topic 'later'");
     until_setting(&pair, "retention.ms", "-1");
 }
 
 #[test]
 fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
     let mut pair = pair_with(&["a\n"]);
-    let mirror = pair.mirror(ALL);
-    pair.until_equal("t");
+    let mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
     assert!(pair.source.stop());
     until_state(&pair, "retrying", "source");
     let backup = back_up(&pair.source);
     restart(&mut pair.source);
     produce(&pair, "b\n");
-    pair.until_equal("t");
+    pair.until_caught_up("t");
 
     mirror.process.signal("STOP");
     assert!(pair.source.stop());
@@ -326,13 +342,16 @@ fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
     produce(&pair, "y\n");
     mirror.process.signal("CONT");
     until_state(&pair, "stopped", "other records at offset 1");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a", "0/1 b"]);
+    assert_eq!(
+        committed_records(&pair.destination, "t"),
+        ["0/0 a", "0/1 b"]
+    );
 }
 
 #[test]
 fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_records() {
     let (pair, native) = native_pair();
-    let mirror = pair.mirror(&["--topics", "t", "--follow-deletes"]);
+    let mirror = pair.start_mirror(&["--topics", "t", "--follow-deletes"]);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::builder()
             .bootstrap(&native)
@@ -352,7 +371,7 @@ fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_record
             .unwrap()
             .await
             .unwrap();
-        pair.until_equal("t");
+        pair.until_caught_up("t");
         trim(&pair, "1");
         until_described(&pair, |topic| {
             topic["partitions"][0]["log_start_offset"] == 1
@@ -365,25 +384,28 @@ fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_record
     });
     trim(&pair, "2");
     produce(&pair, "b\n");
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    assert_eq!(records(&pair.destination, "t"), ["0/2 b"]);
+    let _mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
+    assert_eq!(committed_records(&pair.destination, "t"), ["0/2 b"]);
 }
 
 #[test]
 fn a_batch_above_the_request_limit_stops_until_the_limit_is_raised() {
     let limit = ["--set", "broker.socket.request.max.bytes=100000"];
-    let mut pair = Pair::of(Broker::start(), Broker::start_with(&limit));
+    let mut pair = ClusterPair::new(Broker::start(), Broker::start_with(&limit));
     command(&pair.source, "topic create t -p 1");
     for bytes in [60_000, 60_000, 200_000] {
         produce(&pair, &("x".repeat(bytes) + "\n"));
     }
-    let _mirror = pair.mirror(ALL);
+    let _mirror = pair.start_mirror(ALL);
     until_state(&pair, "stopped", "Raise socket.request.max.bytes");
-    assert_eq!(offsets(&pair.destination, "t", "high_watermark"), [2]);
+    assert_eq!(
+        partition_offsets(&pair.destination, "t", "high_watermark"),
+        [2]
+    );
     assert!(pair.destination.stop());
     restart(&mut pair.destination);
-    pair.until_equal("t");
+    pair.until_caught_up("t");
 }
 
 #[test]
@@ -392,40 +414,40 @@ fn a_first_copy_under_a_rate_does_not_hold_up_a_topic_that_is_level() {
     let batch = "x".repeat(50_000) + "\n";
     command(&pair.source, "topic create archive -p 40");
     for partition in 0..40 {
-        ok(
+        run_ok(
             &pair.source,
             &["produce", "archive", "-p", &partition.to_string()],
             &batch,
         );
     }
     // Each fetch has space for one batch of the archive.
-    let _mirror = pair.mirror(&["--topics", "*", "--rate", "60KB"]);
+    let _mirror = pair.start_mirror(&["--topics", "*", "--rate", "60KB"]);
     until_state(&pair, "running", "");
     for _ in 0..2 {
         produce(&pair, "a\n");
-        pair.until_equal("t");
+        pair.until_caught_up("t");
     }
-    assert!(offsets(&pair.destination, "archive", "high_watermark").contains(&0));
+    assert!(partition_offsets(&pair.destination, "archive", "high_watermark").contains(&0));
 }
 
 #[test]
 fn a_topic_that_a_lost_acl_hides_is_not_taken_for_deleted() {
     let source = SecureNode::start(&[]);
-    source.ok("topic create t promoted -p 1");
+    source.run_ok("topic create t promoted -p 1");
     source.create_user("mirror");
     for topic in ["t", "promoted"] {
-        source.ok(&format!(
+        source.run_ok(&format!(
             "acl allow mirror --operation read,describe-configs --topic {topic}"
         ));
     }
-    source.ok("acl allow mirror --operation describe --cluster");
-    let mut pair = Pair::start();
-    pair.file = source.path("mirror.java").display().to_string();
-    let _mirror = pair.mirror(ALL);
+    source.run_ok("acl allow mirror --operation describe --cluster");
+    let mut pair = ClusterPair::start();
+    pair.source_properties = source.path("mirror.java").display().to_string();
+    let _mirror = pair.start_mirror(ALL);
     pair.until_status("promoted", |row| row["state"] == "running");
     command(&pair.destination, "mirror failover promoted --yes");
     for topic in ["t", "promoted"] {
-        source.ok(&format!(
+        source.run_ok(&format!(
             "acl revoke mirror --operation read,describe-configs --topic {topic}"
         ));
     }
@@ -440,10 +462,10 @@ fn a_topic_that_a_lost_acl_hides_is_not_taken_for_deleted() {
 #[test]
 fn records_that_reach_the_source_after_a_failover_are_named() {
     let pair = pair_with(&["a\n"]);
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
-    ok(&pair.destination, &["mirror", "failover", "t", "--yes"], "");
+    let _mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
+    run_ok(&pair.destination, &["mirror", "failover", "t", "--yes"], "");
     produce(&pair, "b\nc\n");
     until_state(&pair, "stranded", "offsets 1 to 2");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+    assert_eq!(committed_records(&pair.destination, "t"), ["0/0 a"]);
 }

@@ -2,58 +2,65 @@
 
 use tempfile::NamedTempFile;
 
-use super::until::{WAIT_MAX, until, until_it, until_json};
+use super::until::{WAIT_MAX, until_json, until_output, until_success};
 use super::*;
 
 /// The source and the destination of a mirror, each a single broker.
-pub(super) struct Pair/*>ClusterPair*/ {
+pub(super) struct ClusterPair {
     pub(super) source: Broker,
     pub(super) destination: Broker,
     /// The path of the client properties file to pass with `--source`.
-    pub(super) file/*>source_properties*/: String,
+    pub(super) source_properties: String,
     dir: TempDir,
 }
 
 /// A running `corelog mirror run`. Dropping it kills the process.
-pub(super) struct Mirror/*>MirrorProcess*/ {
-    pub(super) process: Process,
+pub(super) struct MirrorProcess {
+    pub(super) process: ChildGuard,
     /// The file that receives the standard error of the process.
     log: NamedTempFile,
 }
 
-impl Pair {
+impl ClusterPair {
     /// Starts both brokers, but no mirror.
     pub(super) fn start() -> Self {
-        Self::of(Broker::start(), Broker::start())
+        Self::new(Broker::start(), Broker::start())
     }
 
     /// Pairs two running brokers, and writes the properties file for `--source`.
-    pub(super) fn of/*>new*/(source: Broker, destination: Broker) -> Self {
-        let dir = scratch();
+    pub(super) fn new(source: Broker, destination: Broker) -> Self {
+        let dir = scratch_dir();
         let file = format!("{}/source.properties", dir.path().display());
         fs::write(&file, format!("bootstrap.servers={}\n", source.address)).unwrap();
         Self {
             source,
             destination,
-            file,
+            source_properties: file,
             dir,
         }
     }
 
     /// Starts `mirror run` with extra arguments, which include `--topics`.
-    pub(super) fn mirror/*>start_mirror*/(&self, arguments: &[&str]) -> Mirror {
-        self.mirror_to(&self.destination.address, arguments)
+    pub(super) fn start_mirror(&self, arguments: &[&str]) -> MirrorProcess {
+        self.start_mirror_to(&self.destination.address, arguments)
     }
 
     /// Starts `mirror run` with `brokers` as its destination, instead of the pair's.
-    pub(super) fn mirror_to/*>start_mirror_to*/(&self, brokers: &str, arguments: &[&str]) -> Mirror {
+    pub(super) fn start_mirror_to(&self, brokers: &str, arguments: &[&str]) -> MirrorProcess {
         let log = NamedTempFile::new_in(self.dir.path()).unwrap();
         let child = Command::new(BINARY)
-            .args(["mirror", "run", "--source", &self.file, "-b", brokers])
+            .args([
+                "mirror",
+                "run",
+                "--source",
+                &self.source_properties,
+                "-b",
+                brokers,
+            ])
             .args(arguments)
             .stderr(log.reopen().unwrap())
             .spawn();
-        Mirror {
+        MirrorProcess {
             process: child.unwrap().into(),
             log,
         }
@@ -61,8 +68,8 @@ impl Pair {
 
     /// Waits until the topic has the same partitions and high watermarks on both sides.
     #[track_caller]
-    pub(super) fn until_equal/*>until_caught_up*/(&self, topic: &str) {
-        let high_watermarks = |broker| offsets(broker, topic, "high_watermark");
+    pub(super) fn until_caught_up(&self, topic: &str) {
+        let high_watermarks = |broker| partition_offsets(broker, topic, "high_watermark");
         let deadline = Instant::now() + WAIT_MAX;
         while high_watermarks(&self.source) != high_watermarks(&self.destination) {
             assert!(
@@ -81,7 +88,7 @@ impl Pair {
             |out: &str| serde_json::from_str::<Value>(out).unwrap_or_default()["topics"][0].clone();
         let command = ["mirror", "status", topic, "--format", "json"];
         row(
-            &until_it(&self.destination.address, &command, |(_, out, _)| {
+            &until_output(&self.destination.address, &command, |(_, out, _)| {
                 condition(&row(out))
             })
             .1,
@@ -89,7 +96,7 @@ impl Pair {
     }
 }
 
-impl Mirror {
+impl MirrorProcess {
     /// Returns what the process has logged so far.
     pub(super) fn log(&self) -> String {
         fs::read_to_string(self.log.path()).unwrap()
@@ -97,7 +104,7 @@ impl Mirror {
 
     /// Waits until the log contains `text`.
     #[track_caller]
-    pub(super) fn until_it_says/*>until_logged*/(&self, text: &str) {
+    pub(super) fn until_logged(&self, text: &str) {
         let deadline = Instant::now() + WAIT_MAX;
         while !self.log().contains(text) {
             assert!(Instant::now() < deadline, "{text}: {}", self.log());
@@ -108,7 +115,7 @@ impl Mirror {
 
 /// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
-pub(super) fn ok/*>run_ok*/(broker: &Broker, arguments: &[&str], input: &str) -> String {
+pub(super) fn run_ok(broker: &Broker, arguments: &[&str], input: &str) -> String {
     let (code, out, error) = broker.run(arguments, input);
     assert_eq!(code, 0, "{arguments:?}: {error}");
     out
@@ -117,10 +124,13 @@ pub(super) fn ok/*>run_ok*/(broker: &Broker, arguments: &[&str], input: &str) ->
 /// Waits until the topic exists, and returns one offset per partition. `key` is `high_watermark` or
 /// `log_start_offset`.
 #[track_caller]
-pub(super) fn offsets/*>partition_offsets*/(broker: &Broker, topic: &str, key: &str) -> Vec<i64> {
+pub(super) fn partition_offsets(broker: &Broker, topic: &str, key: &str) -> Vec<i64> {
     let read = |described: &Value| -> Option<Vec<i64>> {
         let partitions = described[0]["partitions"].as_array()?;
-        partitions.iter().map(|partition| partition[key].as_i64()).collect()
+        partitions
+            .iter()
+            .map(|partition| partition[key].as_i64())
+            .collect()
     };
     let command = ["topic", "describe", topic];
     read(&until_json(&broker.address, &command, |description| {
@@ -131,7 +141,7 @@ pub(super) fn offsets/*>partition_offsets*/(broker: &Broker, topic: &str, key: &
 
 /// Returns the topic's committed records as `PARTITION/OFFSET VALUE`, sorted as text.
 #[track_caller]
-pub(super) fn records/*>committed_records*/(broker: &Broker, topic: &str) -> Vec<String> {
+pub(super) fn committed_records(broker: &Broker, topic: &str) -> Vec<String> {
     let command = [
         "consume",
         topic,
@@ -140,7 +150,11 @@ pub(super) fn records/*>committed_records*/(broker: &Broker, topic: &str) -> Vec
         "-f",
         "%p/%o %v\\n",
     ];
-    let mut lines = Vec::from_iter(until(&broker.address, &command).lines().map(str::to_owned));
+    let mut lines = Vec::from_iter(
+        until_success(&broker.address, &command)
+            .lines()
+            .map(str::to_owned),
+    );
     lines.sort();
     lines
 }

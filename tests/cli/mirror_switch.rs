@@ -2,17 +2,18 @@
 
 use bytes::Bytes;
 use corelog_base::{
-    MirrorTarget, Offset, PartitionIndex, ProducerEpoch, ProducerId, Role, TimestampMs, TopicId,
+    MirrorRole, MirrorTarget, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs,
+    TopicId,
 };
-use corelog_client::{Client, MirrorAppend, NewTopic, Options, TopicPartition};
-use corelog_record::{BatchBuilder, Codec, ProducerState, filler};
+use corelog_client::{Client, ClientOptions, MirrorAppend, NewTopic, TopicPartition};
+use corelog_record::{BatchBuilder, BatchProducer, Codec, filler_batch};
 use corelog_wire::kafka::{
     InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData, ProduceRequest,
     ProduceResponse, TopicProduceData,
 };
 
-use super::mirror_setup::ok;
-use super::until::{WAIT_MAX, until, until_it};
+use super::mirror_setup::run_ok;
+use super::until::{WAIT_MAX, until_output, until_success};
 use super::*;
 
 const READ: [&str; 6] = ["consume", "t", "-e", "--read-committed", "-f", "%o:%v "];
@@ -26,7 +27,7 @@ pub(super) struct Link {
 impl Link {
     pub(super) fn between(from: &Broker, to: &Broker) -> Self {
         let to = to.address.clone();
-        let dir = scratch();
+        let dir = scratch_dir();
         fs::write(
             dir.path().join("source"),
             format!("bootstrap.servers={}\n", from.address),
@@ -48,7 +49,7 @@ impl Link {
         )
     }
 
-    pub(super) fn spawn(&self, words: &str) -> Process {
+    pub(super) fn spawn(&self, words: &str) -> ChildGuard {
         self.with_words(words, |words| {
             let mut command = Command::new(BINARY);
             command
@@ -59,17 +60,17 @@ impl Link {
         })
     }
 
-    pub(super) fn mirror(&self) -> Process {
+    pub(super) fn mirror(&self) -> ChildGuard {
         self.spawn("run --topics t")
     }
 
-    pub(super) fn call(&self, words: &str) -> Ended {
+    pub(super) fn call(&self, words: &str) -> CommandOutput {
         self.with_words(words, |words| run(&self.to, words, ""))
     }
 
     pub(super) fn await_ready(&self, words: &str) {
         self.with_words(&format!("{words} --dry-run"), |words| {
-            until(&self.to, words)
+            until_success(&self.to, words)
         });
     }
 
@@ -91,7 +92,7 @@ impl Link {
 pub(super) fn with_client<T>(broker: &Broker, call: impl AsyncFnOnce(Client) -> T) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(async {
-        let client = Client::connect(&[&broker.address], Options::default()).await;
+        let client = Client::connect(&[&broker.address], ClientOptions::default()).await;
         call(client.unwrap()).await
     })
 }
@@ -106,9 +107,9 @@ pub(super) fn eventually(mut holds: impl FnMut() -> bool) {
 }
 
 /// The role and the end of the topic's only partition.
-pub(super) fn standing(broker: &Broker) -> Option<(Role, i64)> {
+pub(super) fn standing(broker: &Broker) -> Option<(MirrorRole, i64)> {
     let at = [TopicPartition::new("t", PartitionIndex(0))];
-    let mut found = with_client(broker, async |client| client.mirror_standings(&at).await);
+    let mut found = with_client(broker, async |client| client.mirror_statuses(&at).await);
     let standing = found.pop_first()?.1.ok()?;
     Some((standing.role, standing.end.0))
 }
@@ -116,19 +117,19 @@ pub(super) fn standing(broker: &Broker) -> Option<(Role, i64)> {
 /// A source with one record.
 pub(super) fn source() -> Broker {
     let broker = Broker::start();
-    until(&broker.address, &["topic", "create", "t", "-p", "1"]);
+    until_success(&broker.address, &["topic", "create", "t", "-p", "1"]);
     write(&broker, "a");
     broker
 }
 
 #[track_caller]
 pub(super) fn write(broker: &Broker, value: &str) {
-    ok(broker, &["produce", "t"], &format!("{value}\n"));
+    run_ok(broker, &["produce", "t"], &format!("{value}\n"));
 }
 
 #[track_caller]
 pub(super) fn await_records(broker: &Broker, expected: &str) {
-    until_it(&broker.address, &READ, |(_, out, _)| out.trim() == expected);
+    until_output(&broker.address, &READ, |(_, out, _)| out.trim() == expected);
 }
 
 fn batch_of(value: &str) -> BatchBuilder {
@@ -152,12 +153,12 @@ pub(super) fn open_transaction(broker: &Broker) {
             producer_epoch: -1,
             ..Default::default()
         };
-        let connection = client.open(&broker.address).await.unwrap();
+        let connection = client.open_connection(&broker.address).await.unwrap();
         let reply = connection.call(0..=4, &request, WAIT_MAX).await.unwrap();
-        let given: InitProducerIdResponse = reply.read().unwrap();
+        let given: InitProducerIdResponse = reply.decode().unwrap();
         assert!(given.error_code.is_none(), "{}", given.error_code);
         let mut batch = batch_of("open");
-        batch.transactional().producer(ProducerState {
+        batch.transactional().producer(BatchProducer {
             id: ProducerId(given.producer_id),
             epoch: ProducerEpoch(given.producer_epoch),
             base_sequence: 0,
@@ -170,7 +171,7 @@ pub(super) fn open_transaction(broker: &Broker) {
 /// The same producer id, epoch and sequence each time.
 fn write_as_one_producer(broker: &Broker, value: &str) {
     let mut batch = batch_of(value);
-    batch.producer(ProducerState {
+    batch.producer(BatchProducer {
         id: ProducerId(7),
         epoch: ProducerEpoch(0),
         base_sequence: 0,
@@ -196,11 +197,11 @@ fn produce(broker: &Broker, transactional_id: Option<&str>, batch: &Bytes) {
     };
     eventually(|| {
         let reply = with_client(broker, async |client| {
-            let connection = client.open(&broker.address).await.unwrap();
+            let connection = client.open_connection(&broker.address).await.unwrap();
             // This version adds the partition to the transaction.
             connection.call(12..=12, &request, WAIT_MAX).await.unwrap()
         });
-        let response: ProduceResponse<'_> = reply.read().unwrap();
+        let response: ProduceResponse<'_> = reply.decode().unwrap();
         let topic = response.responses.first().unwrap();
         topic
             .partition_responses
@@ -213,7 +214,7 @@ fn produce(broker: &Broker, transactional_id: Option<&str>, batch: &Bytes) {
 
 #[track_caller]
 fn fail_over(broker: &Broker) -> String {
-    ok(broker, &["mirror", "failover", "t"], "")
+    run_ok(broker, &["mirror", "failover", "t"], "")
 }
 
 #[test]
@@ -230,7 +231,7 @@ fn a_topic_goes_there_and_back_at_the_same_offsets() {
             .contains("Nothing was changed")
     );
     link.refuses("promote t typo --yes", "'typo'");
-    assert_eq!(standing(&b), Some((Role::Mirror, 1)));
+    assert_eq!(standing(&b), Some((MirrorRole::Mirror, 1)));
     std::thread::scope(|scope| {
         scope.spawn(|| link.switch("promote t --reverse"));
         link.switch("promote t --reverse");
@@ -239,13 +240,13 @@ fn a_topic_goes_there_and_back_at_the_same_offsets() {
         link.switch("promote t --reverse")
             .contains("promoted already")
     );
-    assert_eq!(standing(&a), Some((Role::Mirror, 1)));
+    assert_eq!(standing(&a), Some((MirrorRole::Mirror, 1)));
     write(&b, "b");
     open_transaction(&b);
     let out = link.switch("failback t");
     assert!(out.contains("aborted the open transaction 'open'"), "{out}");
     link.switch("failback t");
-    assert_eq!(standing(&b), Some((Role::Mirror, 4)));
+    assert_eq!(standing(&b), Some((MirrorRole::Mirror, 4)));
     write(&a, "c");
     await_records(&a, "0:a 1:b 4:c");
     await_records(&b, "0:a 1:b 4:c");
@@ -258,24 +259,24 @@ fn a_killed_promotion_is_undone_or_finished_by_the_next() {
     let link = Link::between(&a, &b);
     let kill_behind_the_fence = |value, end| {
         let mirror = link.mirror();
-        eventually(|| standing(&b) == Some((Role::Mirror, end - 1)));
+        eventually(|| standing(&b) == Some((MirrorRole::Mirror, end - 1)));
         link.await_ready("promote t");
         // Its last report stays, but the promotion can't get the next record.
         drop(mirror);
         write(&a, value);
         let _promotion = link.spawn("promote t --yes --timeout 120s");
-        eventually(|| standing(&a) == Some((Role::Fenced, end)));
+        eventually(|| standing(&a) == Some((MirrorRole::Fenced, end)));
     };
     kill_behind_the_fence("b", 2);
     link.refuses("failback t --yes", "a promotion has started");
     link.refuses("promote t --yes --timeout 1s", "the source is not fenced");
-    assert_eq!(standing(&a), Some((Role::Writable, 2)));
+    assert_eq!(standing(&a), Some((MirrorRole::Writable, 2)));
     kill_behind_the_fence("c", 3);
     let _mirror = link.mirror();
     link.switch("promote t");
     write(&b, "d");
     await_records(&b, "0:a 1:b 2:c 3:d");
-    assert_eq!(standing(&a), Some((Role::Fenced, 3)));
+    assert_eq!(standing(&a), Some((MirrorRole::Fenced, 3)));
     link.refuses("failback t --yes", "promote --reverse");
     link.switch("promote t --reverse");
     await_records(&a, "0:a 1:b 2:c 3:d");
@@ -288,7 +289,7 @@ fn a_failover_names_what_is_aborted_and_stranded() {
     open_transaction(&a);
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
-    eventually(|| standing(&b) == Some((Role::Mirror, 2)));
+    eventually(|| standing(&b) == Some((MirrorRole::Mirror, 2)));
     let out = fail_over(&b);
     for told in [
         "offset 2 on are lost",
@@ -302,7 +303,7 @@ fn a_failover_names_what_is_aborted_and_stranded() {
     write(&b, "b");
     await_records(&b, "0:a 3:b");
     link.refuses("promote t --reverse --yes", "offsets 2 to 3 are stranded");
-    until(&a.address, &["topic", "delete", "t"]);
+    until_success(&a.address, &["topic", "delete", "t"]);
     link.switch("promote t --reverse");
     await_records(&a, "0:a 3:b");
 }
@@ -313,7 +314,7 @@ fn a_record_that_the_source_has_aborted_goes_back() {
     let b = Broker::start();
     // Records are then compared without their timestamps.
     let times = "message.timestamp.type=LogAppendTime";
-    until(
+    until_success(
         &a.address,
         &["topic", "create", "t", "-p", "1", "-c", times],
     );
@@ -338,13 +339,16 @@ fn new_offsets_keep_metadata_and_spare_a_group_that_stayed_at_the_source() {
     let commit = |broker: &Broker, group: &str, offset| {
         with_client(broker, async |client| {
             client
-                .commit(group, None, vec![(at.clone(), entry(offset))])
+                .commit_offsets_with_metadata(group, None, vec![(at.clone(), entry(offset))])
                 .await
                 .unwrap();
         });
     };
     let committed = |broker: &Broker, group: &str| {
-        with_client(broker, async |client| client.commits(group).await.unwrap()).remove(&at)
+        with_client(broker, async |client| {
+            client.committed_offsets_with_metadata(group).await.unwrap()
+        })
+        .remove(&at)
     };
     let a = source();
     let b = Broker::start();
@@ -364,7 +368,7 @@ fn new_offsets_keep_metadata_and_spare_a_group_that_stayed_at_the_source() {
 
 #[test]
 fn a_record_that_the_source_has_lost_goes_back() {
-    let older = scratch();
+    let older = scratch_dir();
     let mut a = source();
     let b = Broker::start();
     assert!(a.stop());
@@ -404,8 +408,8 @@ fn a_failback_fails_if_the_sources_topic_is_created_again_meanwhile() {
         })
     });
     failback.signal("STOP");
-    ok(&a, &["topic", "delete", "t"], "");
-    ok(&a, &["topic", "create", "t"], "");
+    run_ok(&a, &["topic", "delete", "t"], "");
+    run_ok(&a, &["topic", "create", "t"], "");
     failback.signal("CONT");
     assert_eq!(failback.wait().unwrap().code(), Some(1));
     write(&a, "x");
@@ -452,7 +456,7 @@ fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
         };
         let target = MirrorTarget {
             revision: 0,
-            role: Role::Mirror,
+            role: MirrorRole::Mirror,
             generation: 0,
             source,
             reverse: false,
@@ -466,10 +470,10 @@ fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
             .unwrap();
         client.mirrored_topics().await.unwrap().remove(0)
     });
-    eventually(|| standing(&a) == Some((Role::Mirror, 0)));
+    eventually(|| standing(&a) == Some((MirrorRole::Mirror, 0)));
     let batches = vec![
         batch_of("a").finish().freeze(),
-        filler(Offset(1), 9).freeze(),
+        filler_batch(Offset(1), 9).freeze(),
     ];
     let parts = [MirrorAppend {
         topic: topic.id,
@@ -483,7 +487,7 @@ fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
         detail: None,
     }];
     with_client(&a, async |client| {
-        let connection = client.open(&a.address).await.unwrap();
+        let connection = client.open_connection(&a.address).await.unwrap();
         connection
             .mirror_append(1, &parts)
             .await

@@ -1,32 +1,32 @@
 //! A mirror that may have missed a tombstone stops.
 
 use super::mirror_run::{ALL, back_up, command, restart, until_state};
-use super::mirror_setup::{Pair, ok, records};
-use super::until::{until, until_it};
+use super::mirror_setup::{ClusterPair, committed_records, run_ok};
+use super::until::{until_output, until_success};
 use super::*;
 
 /// The source has the topic `t` with the key `gone`. Both nodes remove tombstones quickly.
-fn compacted_pair(delete_retention_ms: u32) -> Pair {
+fn compacted_pair(delete_retention_ms: u32) -> ClusterPair {
     let start = || Broker::start_with(&["--set", "broker.log.cleaner.backoff.ms=100"]);
-    let pair = Pair::of(start(), start());
+    let pair = ClusterPair::new(start(), start());
     let create = format!(
         "topic create t -p 1 -c cleanup.policy=compact -c max.compaction.lag.ms=100 \
          -c segment.ms=100 -c delete.retention.ms={delete_retention_ms}"
     );
     command(&pair.source, &create);
-    ok(&pair.source, &["produce", "t", "-k", "gone"], "a\n");
+    run_ok(&pair.source, &["produce", "t", "-k", "gone"], "a\n");
     pair
 }
 
 /// Deletes the key `gone`, and waits until compaction has removed its tombstone.
 fn delete_key(broker: &Broker) {
-    ok(broker, &["produce", "t", "-k", "gone", "-Z"], "\n");
-    until_it(
+    run_ok(broker, &["produce", "t", "-k", "gone", "-Z"], "\n");
+    until_output(
         &broker.address,
         &["consume", "t", "-e", "-f", "%k\\n"],
         |(code, out, _)| {
             // New records bring the cleaner back.
-            ok(broker, &["produce", "t", "-k", "stays"], "b\n");
+            run_ok(broker, &["produce", "t", "-k", "stays"], "b\n");
             *code == 0 && !out.contains("gone")
         },
     );
@@ -35,8 +35,8 @@ fn delete_key(broker: &Broker) {
 #[test]
 fn a_pause_beyond_the_retention_of_tombstones_stops() {
     let mut pair = compacted_pair(100);
-    let mirror = pair.mirror(ALL);
-    pair.until_equal("t");
+    let mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
     drop(mirror);
     delete_key(&pair.source);
     // A longer retention doesn't bring the tombstone back.
@@ -44,28 +44,28 @@ fn a_pause_beyond_the_retention_of_tombstones_stops() {
         &pair.source,
         "topic alter t --set delete.retention.ms=86400000",
     );
-    let mirror = pair.mirror(ALL);
+    let mirror = pair.start_mirror(ALL);
     until_state(&pair, "stopped", "raise delete.retention.ms");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+    assert_eq!(committed_records(&pair.destination, "t"), ["0/0 a"]);
 
     // Neither the process nor the leader remembers the stop.
     drop(mirror);
     assert!(pair.destination.stop());
     restart(&mut pair.destination);
-    pair.mirror(ALL).until_it_says("is stopped");
-    assert_eq!(records(&pair.destination, "t"), ["0/0 a"]);
+    pair.start_mirror(ALL).until_logged("is stopped");
+    assert_eq!(committed_records(&pair.destination, "t"), ["0/0 a"]);
 }
 
 #[test]
 fn a_standby_that_was_restored_from_before_a_removed_tombstone_stops() {
     let mut pair = compacted_pair(4000);
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
+    let _mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
     assert!(pair.destination.stop());
     let backup = back_up(&pair.destination);
     restart(&mut pair.destination);
-    ok(&pair.source, &["produce", "t", "-k", "other"], "c\n");
-    pair.until_equal("t");
+    run_ok(&pair.source, &["produce", "t", "-k", "other"], "c\n");
+    pair.until_caught_up("t");
     delete_key(&pair.source);
     assert!(pair.destination.stop());
     pair.destination.dir = backup;
@@ -77,19 +77,25 @@ fn a_standby_that_was_restored_from_before_a_removed_tombstone_stops() {
 fn an_old_primary_that_returns_too_late_stops_and_the_new_one_keeps_its_topic() {
     let pair = compacted_pair(1000);
     let primary = &pair.destination;
-    let _mirror = pair.mirror(ALL);
-    pair.until_equal("t");
+    let _mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
     command(primary, "mirror failover t --yes");
     delete_key(primary);
-    let promote = ["mirror", "promote", "t", "--source", &pair.file];
-    until(
+    let promote = [
+        "mirror",
+        "promote",
+        "t",
+        "--source",
+        &pair.source_properties,
+    ];
+    until_success(
         &primary.address,
         &[&promote[..], &["--reverse", "--yes"]].concat(),
     );
     until_state(&pair, "stopped", "Keep the topic at cluster");
-    let (_, health, _) = until_it(&primary.address, &["cluster", "health"], |(_, out, _)| {
+    let (_, health, _) = until_output(&primary.address, &["cluster", "health"], |(_, out, _)| {
         out.contains("Keep the topic at cluster")
     });
     assert!(!health.contains("delete the mirrored topic"), "{health}");
-    assert_eq!(records(&pair.source, "t"), ["0/0 a"]);
+    assert_eq!(committed_records(&pair.source, "t"), ["0/0 a"]);
 }

@@ -1,7 +1,7 @@
 //! Partitions move between nodes while a producer writes.
 
 use super::failover::{Writer, until_healthy, until_it_may_stop};
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::secured::until_done;
 use super::*;
 
@@ -100,7 +100,8 @@ fn a_cluster_of_three_becomes_a_single_node() {
     nodes.iter_mut().for_each(Node::stop);
 }
 
-/// A partition that was on this node alone gets copies elsewhere; then this one is killed, and loses its own.
+/// A partition that was on this node alone gets copies elsewhere; then this one is killed, and
+/// loses its own.
 #[test]
 fn a_node_starts_whose_copies_went_while_it_was_down() {
     let (mut nodes, _, brokers) = cluster(3);

@@ -1,17 +1,18 @@
 //! Consumers that say in which rack they are read from a copy there.
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_client::{Client, Options, TopicFilter};
+use corelog_client::{Client, ClientOptions, TopicFilter};
 use corelog_wire::kafka::{ErrorCode, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 
 use super::failover::until_healthy;
-use super::founding::{Node, nodes};
+use super::formation::{Node, nodes};
 use super::*;
 
 const SELECTOR: &str =
     "broker.replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// What a node answers to a consumer in this rack: the error, whether there are records, and where to read instead.
+/// What a node answers to a consumer in this rack: the error, whether there are records, and where
+/// to read instead.
 async fn fetch(client: &Client, node: NodeId, rack: &str) -> (ErrorCode, bool, i32) {
     let partition = FetchPartition {
         partition_max_bytes: 1000,
@@ -31,7 +32,7 @@ async fn fetch(client: &Client, node: NodeId, rack: &str) -> (ErrorCode, bool, i
     };
     let reply = client.call_node(node, 11..=12, &request, Duration::from_secs(5));
     let reply = reply.await.unwrap();
-    let response: FetchResponse<'_> = reply.read().unwrap();
+    let response: FetchResponse<'_> = reply.decode().unwrap();
     let topic = response.responses.first().unwrap();
     let found = topic.partitions.first().unwrap();
     let has_records = found.records.bytes().is_some_and(|bytes| !bytes.is_empty());
@@ -55,7 +56,9 @@ fn a_consumer_reads_in_its_rack() {
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let client = Client::connect(&brokers, ClientOptions::default())
+            .await
+            .unwrap();
         let metadata = client
             .metadata(TopicFilter::Named(&["orders"]))
             .await
@@ -69,7 +72,8 @@ fn a_consumer_reads_in_its_rack() {
         let none = ErrorCode::NONE;
         assert_eq!(fetch(&client, leader, &rack).await, (none, false, near.0));
         assert_eq!(fetch(&client, near, &rack).await, (none, true, -1));
-        // It reads from the leader if that is as near, if no copy is, and if it doesn't say where it is.
+        // It reads from the leader if that is as near, if no copy is, and if it doesn't say where
+        // it is.
         for rack in [rack_of(&leader).as_str(), "elsewhere", ""] {
             assert_eq!(
                 fetch(&client, leader, rack).await,

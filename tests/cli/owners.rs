@@ -3,9 +3,9 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::PathBuf;
 
-use corelog_faults::{Secured, say_skipped};
+use corelog_faults::{ClusterSecurity, report_skipped};
 
-use super::founding::Node;
+use super::formation::Node;
 use super::secured::{run_at, security, start, until_done};
 use super::*;
 
@@ -18,13 +18,14 @@ fn give_away(path: &Path) -> bool {
     chown.arg(path).output().unwrap().status.success()
 }
 
-/// A made-up host and its `etc/corelog`, which is the service's. Only root may read its file `secret`.
+/// A made-up host and its `etc/corelog`, which is the service's. Only root may read its file
+/// `secret`.
 fn host() -> Option<(TempDir, PathBuf)> {
     // Other users may not get to the folder of the build.
     let top = tempfile::tempdir().unwrap();
     let etc = top.path().join("etc/corelog");
     let secret = top.path().join("secret");
-    Secured::init(BINARY, &etc);
+    ClusterSecurity::init(BINARY, &etc);
     fs::write(&secret, "only_for_root = 1\n").unwrap();
     for (path, mode) in [(top.path(), 0o755), (&secret, 0o600)] {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
@@ -35,7 +36,7 @@ fn host() -> Option<(TempDir, PathBuf)> {
 #[test]
 fn root_reads_the_settings_of_the_service_as_its_user() {
     let Some((top, etc)) = host() else {
-        return say_skipped("reading as another user", "needs root");
+        return report_skipped("reading as another user", "needs root");
     };
     let root = top.path().to_str().unwrap();
     let nobody = free_address();
@@ -79,7 +80,7 @@ fn root_reads_the_settings_of_the_service_as_its_user() {
 #[test]
 fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() {
     let Some((top, etc)) = host() else {
-        return say_skipped("the migration of a security directory", "needs root");
+        return report_skipped("the migration of a security directory", "needs root");
     };
     let [data, to, link] = ["data", "state", "link"].map(|name| top.path().join(name));
     fs::create_dir(&data).unwrap();
@@ -133,7 +134,7 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
 #[test]
 fn root_is_told_the_remedy_for_its_keys_in_the_folder_of_another_user() {
     let Some((_top, etc)) = host() else {
-        return say_skipped("root's keys in another user's folder", "needs root");
+        return report_skipped("root's keys in another user's folder", "needs root");
     };
     for name in ["authority.key", "node.pem", "client.properties"] {
         std::os::unix::fs::chown(etc.join(name), Some(0), None).unwrap();

@@ -1,12 +1,13 @@
-//! Users, ACLs and quotas in real processes: across nodes, through a recovery, and before an upgrade is finalized.
+//! Users, ACLs and quotas in real processes: across nodes, through a recovery, and before an
+//! upgrade is finalized.
 
 use corelog_base::NodeId;
-use corelog_client::{Client, Options};
+use corelog_client::{Client, ClientOptions};
 use corelog_wire::kafka::*;
 
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::joining::released;
-use super::until::{WAIT_MAX, until};
+use super::until::{WAIT_MAX, until_success};
 use super::*;
 
 /// Asks exactly this node, and reads its response.
@@ -20,12 +21,12 @@ fn ask<'a, Q: Request<'a> + Sync, O>(
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        let client = Client::connect(&[node.kafka()], Options::default())
+        let client = Client::connect(&[node.kafka()], ClientOptions::default())
             .await
             .unwrap();
         let id = NodeId(node.identity().1.try_into().unwrap());
         let reply = client.call_node(id, version..=version, request, WAIT_MAX);
-        read(reply.await.unwrap().read().unwrap())
+        read(reply.await.unwrap().decode().unwrap())
     })
 }
 
@@ -122,7 +123,7 @@ fn a_change_through_any_node_holds_on_all_and_survives_their_loss() {
             .for_each(|other| assert_eq!(counts(other), [count; 3]));
     }
     // A node has this on disk only once it has heard that the changes before it are committed.
-    until(&nodes[0].kafka(), &["topic", "create", "later"]);
+    until_success(&nodes[0].kafka(), &["topic", "create", "later"]);
     nodes.iter_mut().for_each(Node::kill);
     let mut recover = Command::new(BINARY);
     recover.args(["log", "recover", "--lost", "2,3"]);
@@ -142,7 +143,7 @@ fn an_upgrade_must_be_finalized_first() {
     let (code, why) = create_user(&node, "ann");
     assert_eq!(code, ErrorCode::UNSUPPORTED_VERSION);
     assert!(why.contains("`corelog cluster upgrade finalize`"), "{why}");
-    until(&node.kafka(), &["cluster", "upgrade", "finalize"]);
+    until_success(&node.kafka(), &["cluster", "upgrade", "finalize"]);
     create_all(&node, "ann");
     node.stop();
     node.start(&[]);
@@ -158,7 +159,7 @@ fn a_password_for_one_mechanism_replaces_both_credentials_of_user_create() {
     let mechanisms =
         || super::until::json(&node.kafka(), &["user", "list"])[0]["mechanisms"].to_string();
     for command in ["create", "password"] {
-        until(&node.kafka(), &["user", command, "billing"]);
+        until_success(&node.kafka(), &["user", command, "billing"]);
         assert_eq!(mechanisms(), r#"["SCRAM-SHA-256","SCRAM-SHA-512"]"#);
     }
     assert_eq!(create_user(&node, "billing").0, ErrorCode::NONE);

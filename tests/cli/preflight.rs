@@ -3,12 +3,12 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use super::founding::Node;
+use super::formation::Node;
 use super::*;
 
 #[test]
 fn check_refuses_what_serve_refuses() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let same = free_address();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let file = path("meta.properties");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::failover::{Writer, until_healthy};
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::*;
 
 fn recovers(node: &Node, arguments: &[&str]) -> Command {
@@ -57,7 +57,7 @@ fn has(broker: &str, records: usize) {
 }
 
 fn copy(dir: &Path) -> TempDir {
-    let copy = scratch();
+    let copy = scratch_dir();
     for (path, bytes) in bytes(dir) {
         let to = copy.path().join(path.strip_prefix(dir).unwrap());
         fs::create_dir_all(to.parent().unwrap()).unwrap();
@@ -131,8 +131,8 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     }
     let alter = ["topic", "alter", "orders", "--replicas", "3"];
     // The controller looks once a second who is there.
-    let is_final = |(code, _, why): &Ended| *code == 0 || !why.contains("can be reached");
-    let (code, _, why) = super::until::until_it(&alone, &alter, is_final);
+    let is_final = |(code, _, why): &CommandOutput| *code == 0 || !why.contains("can be reached");
+    let (code, _, why) = super::until::until_output(&alone, &alter, is_final);
     assert_eq!(code, 0, "{why}");
     until_healthy(&alone);
     has(&nodes[2].kafka(), 250);
@@ -194,7 +194,8 @@ fn a_majority_that_was_given_up_by_mistake_serves_on() {
     assert_eq!(new.identity().0, nodes[1].identity().0);
 }
 
-/// The metadata has its majority, and a partition with two copies has none. Nobody is given up for it.
+/// The metadata has its majority, and a partition with two copies has none. Nobody is given up for
+/// it.
 #[test]
 fn a_copy_of_the_directory_is_recovered_while_the_node_runs() {
     let (mut nodes, join, brokers) = cluster(3);

@@ -1,14 +1,14 @@
-//! The pages under `docs/reference` are made from the code's tables, and must be current. To write them again:
-//! `CORELOG_REWRITE=1 cargo test --test cli reference::`.
+//! The pages under `docs/reference` are made from the code's tables, and must be current. To write
+//! them again: `CORELOG_REWRITE=1 cargo test --test cli reference::`.
 
 use corelog_admin::KAFKA_APIS;
 use corelog_base::NodeId;
-use corelog_client::{Client, Options};
+use corelog_client::{Client, ClientOptions};
 use corelog_cluster::{
-    Access, Check, ConfigType, Definition, Local, ResourceType, broker_definitions,
-    group_definitions, topic_definitions,
+    ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator, ResourceType, StaticBrokerConfig,
+    broker_definitions, group_definitions, topic_definitions,
 };
-use corelog_node::KEYS;
+use corelog_node::SETTING_KEYS;
 use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
 use super::*;
@@ -67,20 +67,26 @@ fn commands() {
     check("commands.md", &page);
 }
 
-fn values(definition: &Definition) -> String {
+fn values(definition: &ConfigDefinition) -> String {
     let is_unbounded = |max| max >= i64::from(i32::MAX);
-    match (definition.check, definition.kind) {
-        (Check::Range(min, max), _) if is_unbounded(max) => format!("{min} or more"),
-        (Check::Range(min, max), _) => format!("{min} to {max}"),
-        (Check::Bound(max), _) if is_unbounded(max) => "1 or more; -1 is no limit".to_owned(),
-        (Check::Bound(max), _) => format!("1 to {max}; -1 is no limit"),
-        (Check::Fraction, _) => "0 to 1".to_owned(),
-        (Check::OneOf(words), _) => codes(words),
-        (Check::Each(words), _) => format!("a list of {}", codes(words)),
-        (Check::Only(word, why), _) => format!("only {}: {why}", code(word)),
-        (Check::Throttled, _) => "`*`, or a list of `PARTITION:BROKER`".to_owned(),
-        (Check::AddressCounts, _) => "a list of `ADDRESS:COUNT`".to_owned(),
-        (Check::Start, _) => "`latest`, `earliest`, `by_duration:PT1H`".to_owned(),
+    match (definition.validator, definition.kind) {
+        (ConfigValidator::Range(min, max), _) if is_unbounded(max) => format!("{min} or more"),
+        (ConfigValidator::Range(min, max), _) => format!("{min} to {max}"),
+        (ConfigValidator::Limit(max), _) if is_unbounded(max) => {
+            "1 or more; -1 is no limit".to_owned()
+        }
+        (ConfigValidator::Limit(max), _) => format!("1 to {max}; -1 is no limit"),
+        (ConfigValidator::Fraction, _) => "0 to 1".to_owned(),
+        (ConfigValidator::OneOf(words), _) => codes(words),
+        (ConfigValidator::ListOf(words), _) => format!("a list of {}", codes(words)),
+        (ConfigValidator::Only(word, why), _) => format!("only {}: {why}", code(word)),
+        (ConfigValidator::ThrottledReplicas, _) => {
+            "`*`, or a list of `PARTITION:BROKER`".to_owned()
+        }
+        (ConfigValidator::AddressCounts, _) => "a list of `ADDRESS:COUNT`".to_owned(),
+        (ConfigValidator::ShareOffsetReset, _) => {
+            "`latest`, `earliest`, `by_duration:PT1H`".to_owned()
+        }
         (_, ConfigType::Boolean) => codes([true, false]),
         (_, ConfigType::List) => "a list".to_owned(),
         (_, ConfigType::String | ConfigType::Password) => "text".to_owned(),
@@ -88,12 +94,12 @@ fn values(definition: &Definition) -> String {
     }
 }
 
-fn default(definition: &Definition) -> String {
+fn default(definition: &ConfigDefinition) -> String {
     definition.default.map_or("not set".to_owned(), code)
 }
 
 /// Of topics or of groups.
-fn settings_table(definitions: &[Definition]) -> String {
+fn settings_table(definitions: &[ConfigDefinition]) -> String {
     let rows = definitions.iter().map(|d| {
         let inherited = codes(d.synonyms.iter().map(|(name, _)| name));
         vec![
@@ -110,22 +116,22 @@ fn settings_table(definitions: &[Definition]) -> String {
     )
 }
 
-fn broker_row(definition: &Definition) -> Vec<String> {
-    let mut file = Local::new(NodeId(0));
+fn broker_row(definition: &ConfigDefinition) -> Vec<String> {
+    let mut file = StaticBrokerConfig::new(NodeId(0));
     let mut values_to_try = definition.default.into_iter().chain(["1"]);
     let is_set = values_to_try.any(|value| file.set(definition.name, value).is_ok());
-    let scope = if is_set && !file.shared().is_empty() {
+    let scope = if is_set && !file.cluster_wide_values().is_empty() {
         "cluster"
     } else {
         "node"
     };
-    let when = if definition.access == Access::Dynamic {
+    let when = if definition.access == ConfigAccess::Dynamic {
         "any time"
     } else {
         "start"
     };
-    let mut meaning = definition.meaning().to_owned();
-    let inherits = |other: &&Definition| {
+    let mut meaning = definition.description().to_owned();
+    let inherits = |other: &&ConfigDefinition| {
         other
             .synonyms
             .iter()
@@ -152,13 +158,17 @@ fn broker_row(definition: &Definition) -> Vec<String> {
 
 #[test]
 fn settings() {
-    let node = KEYS
-        .iter()
-        .map(|key| vec![code(key.name), key.default().into(), key.meaning().into()]);
+    let node = SETTING_KEYS.iter().map(|key| {
+        vec![
+            code(key.name),
+            key.default().into(),
+            key.description().into(),
+        ]
+    });
     let node = table(&["setting", "default", "meaning"], node);
     let (told, set): (Vec<_>, Vec<_>) = broker_definitions()
         .iter()
-        .partition(|d| d.access == Access::Told);
+        .partition(|d| d.access == ConfigAccess::Informational);
     let head = [
         "setting",
         "default",
@@ -218,7 +228,7 @@ and else the default.
 fn kafka_apis() {
     let broker = Broker::start();
     let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = Client::connect(&[&broker.address], Options::default())
+        let client = Client::connect(&[&broker.address], ClientOptions::default())
             .await
             .unwrap();
         let node = client.describe_cluster().await.unwrap().nodes[0]
@@ -234,7 +244,7 @@ fn kafka_apis() {
             .await
             .unwrap()
     });
-    let told: ApiVersionsResponse<'_> = reply.read().unwrap();
+    let told: ApiVersionsResponse<'_> = reply.decode().unwrap();
     let range = |min, max| {
         if min == max {
             format!("{min}")
@@ -324,13 +334,13 @@ fn acls() {
         "note",
     ];
     let rows = KAFKA_APIS.rows().iter().map(|api| {
-        let on = |kind| api.needs.on(kind, "").map(|want| want.operation);
+        let on = |kind| api.needs.action_for(kind, "").map(|want| want.operation);
         let operations = [
             on(TransactionalId),
             on(Group),
             on(Topic),
             on(Cluster),
-            api.needs.instead,
+            api.needs.cluster_alternative,
         ];
         let mut row = vec![format!("{:?}", api.key)];
         row.extend(operations.map(|one| one.map(|one| format!("{one:?}")).unwrap_or_default()));
@@ -359,11 +369,13 @@ ConsumerGroupHeartbeat, InitTransactions an InitProducerId, and EndTransaction a
 
 #[test]
 fn metrics() {
-    let rows = corelog_node::metrics().into_iter().map(|metric| {
-        let kind = metric.kind.name().to_owned();
-        let help = format!("{}.", metric.help);
-        vec![code(&metric.name), kind, codes(metric.labels), help]
-    });
+    let rows = corelog_node::metric_descriptions()
+        .into_iter()
+        .map(|metric| {
+            let kind = metric.kind.name().to_owned();
+            let help = format!("{}.", metric.help);
+            vec![code(&metric.name), kind, codes(metric.labels), help]
+        });
     let page = format!(
         "# Metrics
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::founding::{Node, nodes};
+use super::formation::{Node, nodes};
 use super::{BINARY, run};
 
 /// Asks again until the answer is right. The time is ample on a busy machine.

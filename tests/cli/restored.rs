@@ -1,14 +1,14 @@
 //! Members that are started from an older data directory.
 
 use super::failover::until_healthy;
-use super::founding::{Node, cluster};
+use super::formation::{Node, cluster};
 use super::*;
 
 const OUTDATED: &str = "the data directory is older than what the other nodes have received";
 
 /// Of a node that is stopped.
 fn backup(node: &Node) -> TempDir {
-    let copy = scratch();
+    let copy = scratch_dir();
     let mut command = Command::new("cp");
     command.args(["-a", "--reflink=never"]);
     command.arg(node.data().join(".")).arg(copy.path());

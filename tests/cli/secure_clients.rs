@@ -12,27 +12,27 @@ fn found_credentials_go_only_where_the_authority_vouches() {
     let open = Broker::start();
     let elsewhere = format!("-b {}", foreign.address);
     let plain = format!("-b {}", open.address);
-    node.fails(
+    node.assert_fails(
         &format!("topic list {elsewhere}"),
         1,
         &["unknown authority", "authority.pem"],
     );
     let trusting = format!(
         "-X ssl.ca.location={}/authority.pem",
-        foreign.security().display()
+        foreign.security_dir().display()
     );
-    node.fails(
+    node.assert_fails(
         &format!("topic list {elsewhere} {trusting}"),
         1,
         &["needs a login", "were not used"],
     );
-    node.ok(&format!("topic list {plain}"));
-    node.fails(
+    node.run_ok(&format!("topic list {plain}"));
+    node.assert_fails(
         &format!("topic list -b SASL_SSL://{}", open.address),
         1,
         &["doesn't speak TLS"],
     );
-    node.fails(
+    node.assert_fails(
         "topic list -X security.protocol=PLAINTEXT",
         1,
         &["only TLS", "SASL_SSL"],
@@ -40,25 +40,26 @@ fn found_credentials_go_only_where_the_authority_vouches() {
 
     // The node's own key ends a lock-out.
     node.create_user("ann");
-    node.ok("user password admin");
-    node.ok("user list");
+    node.run_ok("user password admin");
+    node.run_ok("user list");
 
-    // The user's own file goes before the node's. Without an authority of its own, it is only for its own brokers.
+    // The user's own file goes before the node's. Without an authority of its own, it is only for
+    // its own brokers.
     let own = node.path(".config/corelog/client.properties");
     fs::create_dir_all(own.parent().unwrap()).unwrap();
     fs::copy(node.path("ann.librdkafka"), &own).unwrap();
-    node.fails("user list", 1, &["CLUSTER_AUTHORIZATION_FAILED"]);
+    node.assert_fails("user list", 1, &["CLUSTER_AUTHORIZATION_FAILED"]);
     let settings = fs::read_to_string(&own).unwrap();
     fs::write(&own, settings.replace("SASL_SSL", "SASL_PLAINTEXT")).unwrap();
-    node.ok(&format!("topic list {plain}"));
-    node.fails(
+    node.run_ok(&format!("topic list {plain}"));
+    node.assert_fails(
         &format!("topic list {plain} -F {}", own.display()),
         1,
         &["has no SASL"],
     );
-    node.fails("topic list -F missing", 2, &["missing can't be read"]);
+    node.assert_fails("topic list -F missing", 2, &["missing can't be read"]);
     assert!(foreign.process.stop());
-    assert_eq!(foreign.files_with("User:ann"), "");
+    assert_eq!(foreign.files_containing("User:ann"), "");
 }
 
 /// Each connection outlives two sessions.
@@ -67,7 +68,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
 fn the_benchmark_logs_in_again_with_each_driver() {
     let node = SecureNode::start(&["--set", "sasl.session_max_ms=8000"]);
     let password = node.create_user("ann");
-    node.ok("acl allow ann --read * --write * --manage *");
+    node.run_ok("acl allow ann --read * --write * --manage *");
     std::thread::scope(|scope| {
         for (driver, address) in [
             ("kafka", &node.address),
@@ -97,17 +98,20 @@ fn the_benchmark_logs_in_again_with_each_driver() {
 async fn the_native_client_logs_in_and_names_what_does_not_fit() {
     let node = SecureNode::start(&["--set", "sasl.session_max_ms=3000"]);
     node.create_user("ann");
-    node.ok("topic create t");
-    node.ok("acl allow ann --read t --write t");
+    node.run_ok("topic create t");
+    node.run_ok("acl allow ann --read t --write t");
     let connect = async |address: &str, key, value| {
         let mut properties = Properties::read(node.path("ann.java")).unwrap();
         let security = Security::from_properties(properties.set(key, value)).unwrap();
         let builder = Client::builder().bootstrap(address).security(security);
         builder.retry_for(Duration::from_secs(3600)).connect().await
     };
-    let dir = scratch();
+    let dir = scratch_dir();
     let open = free_address();
-    let _open = Serve::new(BINARY).native(&open).data(dir.path()).start();
+    let _open = ServeCommand::new(BINARY)
+        .native(&open)
+        .data(dir.path())
+        .start();
     for (address, key, value, expected) in [
         (
             &node.native,
@@ -171,8 +175,9 @@ async fn write_and_read_until_deleted(node: &SecureNode, client: &Client) {
         );
     }
 
-    // Once the user is gone, a record fails for that reason, and not at the end of its delivery timeout.
-    node.ok("user delete ann");
+    // Once the user is gone, a record fails for that reason, and not at the end of its delivery
+    // timeout.
+    node.run_ok("user delete ann");
     let error = loop {
         pace.tick().await;
         if let Err(error) = producer.send(Record::new("late")).await.unwrap().await {
@@ -187,5 +192,5 @@ fn a_plain_broker_at_a_secure_nodes_address_gets_nothing() {
     let mut node = SecureNode::start(&[]);
     assert!(node.process.stop());
     let _other = serve(&node.path("other"), &node.address, &[]);
-    node.fails("user create ann", 1, &["doesn't speak TLS"]);
+    node.assert_fails("user create ann", 1, &["doesn't speak TLS"]);
 }

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use corelog_faults::Secured;
+use corelog_faults::ClusterSecurity;
 
 use super::until::WAIT_MAX;
 use super::*;
@@ -12,24 +12,24 @@ use super::*;
 pub(super) struct SecureNode {
     /// The broker process. It is declared before `dir`, so it is killed before its files are
     /// removed.
-    pub(super) process: Process,
+    pub(super) process: ChildGuard,
     /// The address of the Kafka listener.
     pub(super) address: String,
     /// The address of the native listener.
     pub(super) native: String,
-    secured: Secured,
+    secured: ClusterSecurity,
     dir: TempDir,
 }
 
 impl SecureNode {
     /// Starts a broker with extra arguments, and waits until its administrator can log in.
     pub(super) fn start(arguments: &[&str]) -> Self {
-        let dir = scratch();
+        let dir = scratch_dir();
         let address = free_address();
         let native = free_address();
-        let secured = Secured::init(BINARY, dir.path().join("security"));
+        let secured = ClusterSecurity::init(BINARY, dir.path().join("security"));
         let log = File::create(dir.path().join("log")).unwrap();
-        let serve = Serve::new(BINARY).kafka(&address).native(&native);
+        let serve = ServeCommand::new(BINARY).kafka(&address).native(&native);
         let serve = serve
             .secured(&secured, 0)
             .args(arguments)
@@ -45,8 +45,8 @@ impl SecureNode {
             dir,
         };
         // The first administrator is created soon after the start.
-        let admin = node.security().join("client.properties");
-        node.until(
+        let admin = node.security_dir().join("client.properties");
+        node.run_until(
             &format!("user list -b {} -F {}", node.address, admin.display()),
             |(code, ..)| *code == 0,
         );
@@ -54,7 +54,7 @@ impl SecureNode {
     }
 
     /// Returns the directory that `corelog security init` has filled.
-    pub(super) fn security/*>security_dir*/(&self) -> &Path {
+    pub(super) fn security_dir(&self) -> &Path {
         self.secured.dir()
     }
 
@@ -65,11 +65,11 @@ impl SecureNode {
 
     /// Runs a command line as a user who may read the node's security directory. The file `input`
     /// is its standard input, if that file exists.
-    pub(super) fn run(&self, line: &str) -> Ended {
+    pub(super) fn run(&self, line: &str) -> CommandOutput {
         let mut command = Command::new("timeout");
         command.args(["300", BINARY]).args(line.split(' '));
         command.env_clear().env("HOME", self.dir.path());
-        command.env("CORELOG_SECURITY__DIR", self.security());
+        command.env("CORELOG_SECURITY__DIR", self.security_dir());
         command.stdin(File::open(self.path("input")).map_or_else(|_| Stdio::null(), Stdio::from));
         let output = command.current_dir(self.dir.path()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -82,7 +82,11 @@ impl SecureNode {
 
     /// Repeats a command until its output meets `condition`, and returns that output.
     #[track_caller]
-    pub(super) fn until/*>run_until*/(&self, line: &str, condition: impl Fn(&Ended) -> bool) -> Ended {
+    pub(super) fn run_until(
+        &self,
+        line: &str,
+        condition: impl Fn(&CommandOutput) -> bool,
+    ) -> CommandOutput {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let output = self.run(line);
@@ -96,7 +100,7 @@ impl SecureNode {
 
     /// Runs a command that must succeed, and returns its standard output.
     #[track_caller]
-    pub(super) fn ok/*>run_ok*/(&self, line: &str) -> String {
+    pub(super) fn run_ok(&self, line: &str) -> String {
         let (code, out, error) = self.run(line);
         assert_eq!(code, 0, "{line}: {out}{error}");
         out
@@ -105,16 +109,19 @@ impl SecureNode {
     /// Runs a command that must succeed with `--format json`, and parses its output.
     #[track_caller]
     pub(super) fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.ok(&format!("{line} --format json"))).unwrap()
+        serde_json::from_str(&self.run_ok(&format!("{line} --format json"))).unwrap()
     }
 
     /// Asserts that the command exits with `expected_code` and prints all `words` to standard
     /// error. It must do so before the 30 s for which a client would retry.
     #[track_caller]
-    pub(super) fn fails/*>assert_fails*/(&self, line: &str, expected_code: i32, words: &[&str]) {
+    pub(super) fn assert_fails(&self, line: &str, expected_code: i32, words: &[&str]) {
         let (code, out, error) = super::until::without_retries(|| self.run(line));
         let has_all_words = words.iter().all(|word| error.contains(word));
-        assert!(code == expected_code && has_all_words, "{line}: {code}: {out}{error}");
+        assert!(
+            code == expected_code && has_all_words,
+            "{line}: {code}: {out}{error}"
+        );
     }
 
     /// Creates a user, and returns its password. Writes the user's client settings to `NAME.java`
@@ -130,7 +137,7 @@ impl SecureNode {
 
     /// Lists the files that contain `text`, one per line. Searches the broker's log, the audit log
     /// and the data directory.
-    pub(super) fn files_with/*>files_containing*/(&self, text: &str) -> String {
+    pub(super) fn files_containing(&self, text: &str) -> String {
         let mut grep = Command::new("grep");
         grep.args(["-rlaF", "-e", text, "log", "data"]);
         let output = grep.current_dir(self.dir.path()).output().unwrap();

@@ -2,17 +2,17 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use corelog_faults::Secured;
+use corelog_faults::ClusterSecurity;
 
 use super::failover::{Writer, until_healthy};
-use super::founding::{Node, cluster, nodes};
-use super::until::{WAIT_MAX, until, until_it};
+use super::formation::{Node, cluster, nodes};
+use super::until::{WAIT_MAX, until_output, until_success};
 use super::*;
 
 pub(super) const CREATE: [&str; 6] = ["topic", "create", "orders", "-p", "3", "--if-not-exists"];
 
 /// A command on the machine that has this security directory.
-pub(super) fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> Ended {
+pub(super) fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> CommandOutput {
     let mut command = Command::new("timeout");
     command.args(["300", BINARY]).args(arguments);
     command.env("CORELOG_SECURITY__DIR", dir);
@@ -22,13 +22,13 @@ pub(super) fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> Ended {
     (code, text(ended.stdout), text(ended.stderr))
 }
 
-pub(super) fn security(dir: &Path, arguments: &[&str]) -> Ended {
+pub(super) fn security(dir: &Path, arguments: &[&str]) -> CommandOutput {
     run_at(dir, "", &[&["security"], arguments].concat())
 }
 
 /// Repeats something until it succeeds. Gives what it has printed.
 #[track_caller]
-pub(super) fn until_done(command: impl Fn() -> Ended) -> String {
+pub(super) fn until_done(command: impl Fn() -> CommandOutput) -> String {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         match command() {
@@ -67,9 +67,9 @@ pub(super) fn is_refused(node: &mut Node, words: &str, code: i32) {
 
 #[test]
 fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
-    let keys = scratch();
+    let keys = scratch_dir();
     let (mut nodes, join) = nodes(3);
-    let secured = Secured::init(BINARY, keys.path());
+    let secured = ClusterSecurity::init(BINARY, keys.path());
     // It waits for the node that has the authority, and is killed meanwhile.
     start_secured(&mut nodes[1], &join, secured.setting(1));
     nodes[1].says("waits for a node that takes its token");
@@ -89,7 +89,8 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     let (code, out, _) = security(keys.path(), &["enable"]);
     assert!(code == 0 && !out.contains("ANONYMOUS"), "{out}");
 
-    // A restart needs no token. As after a kill just behind the first write, it has only the authority's key.
+    // A restart needs no token. As after a kill just behind the first write, it has only the
+    // authority's key.
     nodes[2].kill();
     let kept = nodes[2].data().join("security");
     let data = nodes[2].data().to_str().unwrap();
@@ -141,9 +142,9 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
 
 #[test]
 fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
-    let keys = scratch();
-    let other_keys = scratch();
-    let secured = Secured::init(BINARY, keys.path());
+    let keys = scratch_dir();
+    let other_keys = scratch_dir();
+    let secured = ClusterSecurity::init(BINARY, keys.path());
     let before = fs::read(keys.path().join("authority.key")).unwrap();
     let (code, _, error) = security(keys.path(), &["init"]);
     assert!(
@@ -158,7 +159,7 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     // It listens for 2.5 s before it forms a cluster, so the brief token has expired by then.
     start_secured(&mut first, &name, secured.setting(0));
     first.is_ready();
-    let foreign = Secured::init(BINARY, other_keys.path());
+    let foreign = ClusterSecurity::init(BINARY, other_keys.path());
     let cut = &secured.token()[..60];
     for (token, words, code) in [
         (brief.trim(), "the token expired at", 1),
@@ -181,8 +182,8 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     is_refused(&mut second, "one node requires TLS", 1);
 
     let third = Node::new();
-    let data = scratch();
-    let serve = Serve::new(BINARY).data(data.path());
+    let data = scratch_dir();
+    let serve = ServeCommand::new(BINARY).data(data.path());
     let serve = serve.args(["--join", &name, "--listen-peers", &third.name()]);
     let _third = serve
         .with(|command| command.env("CORELOG_SECURITY__TOKEN", secured.token()))
@@ -193,9 +194,9 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn certificates_renew_themselves() {
-    let keys = scratch();
+    let keys = scratch_dir();
     let (mut nodes, join) = nodes(2);
-    let secured = Secured::init(BINARY, keys.path());
+    let secured = ClusterSecurity::init(BINARY, keys.path());
     for (index, node) in nodes.iter_mut().enumerate() {
         let (key, value) = secured.setting(index);
         let setting = format!("{key}={value}");
@@ -227,7 +228,7 @@ fn certificates_renew_themselves() {
 
 /// Restarts each node with its certificate, and takes all through the stages.
 fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
-    let secured = Secured::init(BINARY, keys);
+    let secured = ClusterSecurity::init(BINARY, keys);
     for (index, node) in nodes.iter_mut().enumerate() {
         stop_in_turn(node);
         start_secured(node, join, secured.setting(index));
@@ -256,7 +257,8 @@ fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
     assert_eq!(of_each(keys, "plain_connections"), [0; 3]);
 }
 
-/// Restarts each node with a second listener, which has TLS and logins. Gives the address of the last one.
+/// Restarts each node with a second listener, which has TLS and logins. Gives the address of the
+/// last one.
 fn add_listeners(nodes: &mut [Node], join: &str, keys: &Path) -> String {
     let mut secure = String::new();
     for (index, node) in nodes.iter_mut().enumerate() {
@@ -279,15 +281,15 @@ fn add_listeners(nodes: &mut [Node], join: &str, keys: &Path) -> String {
 
 fn stop_in_turn(node: &mut Node) {
     let id = node.identity().1.to_string();
-    until(&node.kafka(), &["cluster", "may-stop", &id]);
+    until_success(&node.kafka(), &["cluster", "may-stop", &id]);
     node.stop();
 }
 
 #[test]
 fn a_running_cluster_turns_security_on_under_a_producer() {
-    let keys = scratch();
+    let keys = scratch_dir();
     let (mut nodes, join, brokers) = cluster(3);
-    until(&brokers, &CREATE);
+    until_success(&brokers, &CREATE);
     let is_done = AtomicBool::new(false);
     let (written, secure) = std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
@@ -307,7 +309,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
         (writing.join().unwrap(), turned.unwrap())
     });
     until_healthy(&brokers);
-    let read = until(&brokers, &["consume", "orders", "-e", "-f", "%v\\n"]);
+    let read = until_success(&brokers, &["consume", "orders", "-e", "-f", "%v\\n"]);
     let mut read: Vec<usize> = read
         .lines()
         .map(|line| line[1..].parse().unwrap())
@@ -329,7 +331,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
             &["acl", "revoke", "ANONYMOUS", "--all"],
         )
     });
-    until_it(&brokers, &["topic", "describe", "orders"], |(code, ..)| {
+    until_output(&brokers, &["topic", "describe", "orders"], |(code, ..)| {
         *code == 1
     });
     let (code, out, _) = security(keys.path(), &["enable"]);

@@ -1,9 +1,10 @@
-//! What a service manager sees, and what a package needs of the program. `tests/package` has a real systemd.
+//! What a service manager sees, and what a package needs of the program. `tests/package` has a real
+//! systemd.
 
 use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::os::unix::net::UnixDatagram;
 
-use corelog_faults::{Serve, say_skipped};
+use corelog_faults::{ServeCommand, report_skipped};
 
 use super::*;
 
@@ -27,14 +28,14 @@ fn told_until(socket: &UnixDatagram, last: &str) -> Vec<String> {
 
 #[test]
 fn systemd_is_told_when_clients_are_served() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let address = free_address();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket
         .set_read_timeout(Some(Duration::from_secs(30)))
         .unwrap();
-    let process = Serve::new(BINARY)
+    let process = ServeCommand::new(BINARY)
         .kafka(&address)
         .data(dir.path().join("data"))
         .with(|command| command.env("NOTIFY_SOCKET", &path).stdout(Stdio::null()))
@@ -65,12 +66,12 @@ fn init_by_root(dir: &Path) -> std::process::Output {
 
 #[test]
 fn root_makes_the_authority_for_the_owner_of_the_directory() {
-    let top = scratch();
+    let top = scratch_dir();
     let dir = top.path().join("etc");
     let secret = top.path().join("secret");
     fs::create_dir(&dir).unwrap();
     if chown(&dir, Some(SERVICE_USER), Some(SERVICE_USER)).is_err() {
-        return say_skipped("security init for another user", "needs root");
+        return report_skipped("security init for another user", "needs root");
     }
     // Root would copy what this link leads to into a file that the owner reads.
     fs::write(&secret, "only for root").unwrap();
@@ -98,7 +99,7 @@ fn root_makes_the_authority_for_the_owner_of_the_directory() {
 
 #[test]
 fn each_command_has_a_man_page() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let pages = dir.path().join("man1");
     let arguments = ["man-pages", pages.to_str().unwrap()];
     assert_eq!(run("", &arguments, ""), (0, String::new(), String::new()));

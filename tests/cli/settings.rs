@@ -1,5 +1,6 @@
-//! Files and variables that people bring from Kafka. The first line of each says what becomes of it:
-//! `starts`, and something that the start names as without effect; or `refused`, and the reason.
+//! Files and variables that people bring from Kafka. The first line of each says what becomes of
+//! it: `starts`, and something that the start names as without effect; or `refused`, and the
+//! reason.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +40,7 @@ fn variables(text: &str) -> Vec<(String, String)> {
     pairs.collect()
 }
 
-fn corelog(arguments: &[&str], variables: &[(String, String)]) -> Ended {
+fn corelog(arguments: &[&str], variables: &[(String, String)]) -> CommandOutput {
     let ended = Command::new(BINARY)
         .args(arguments)
         .current_dir(WORKING_DIR)
@@ -75,9 +76,9 @@ fn check(path: &Path, text: &str, arguments: &[&str], variables: &[(String, Stri
 
 /// A broker with these settings, but on ports and in a folder of its own.
 fn start(arguments: &[&str], variables: &[(String, String)]) {
-    let dir = scratch();
+    let dir = scratch_dir();
     let address = free_address();
-    let started = Serve::new(BINARY)
+    let started = ServeCommand::new(BINARY)
         .kafka(&address)
         .args(["--advertise-kafka", &address])
         .args(arguments)
@@ -116,7 +117,7 @@ fn compose_files_start_or_say_why_not() {
 
 #[test]
 fn clients_are_told_the_address_of_their_listener() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let inside = free_address();
     let outside = free_address();
     let listen = format!("INSIDE://{inside},OUTSIDE://{outside}");
@@ -145,7 +146,7 @@ fn clients_are_told_the_address_of_their_listener() {
 /// Earlier releases did not know that `~` is the home folder, and made a folder of that name.
 #[test]
 fn data_in_a_folder_that_is_called_like_home_stays_in_use() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let corelog = |arguments: &[&str]| {
         let mut command = Command::new(BINARY);
         command.args(arguments).current_dir(dir.path());
@@ -154,7 +155,7 @@ fn data_in_a_folder_that_is_called_like_home_stays_in_use() {
         command
     };
     for data in ["./~/corelog", "~/corelog"] {
-        drop(Serve::by(corelog(&[])).data(data).start());
+        drop(ServeCommand::from_command(corelog(&[])).data(data).start());
     }
     assert!(!dir.path().join("home").exists(), "no second cluster");
     let checked = corelog(&["config", "check", "--data", "~/corelog"]).output();
@@ -164,7 +165,7 @@ fn data_in_a_folder_that_is_called_like_home_stays_in_use() {
 
 #[test]
 fn kafkas_own_data_is_left_alone() {
-    let dir = scratch();
+    let dir = scratch_dir();
     fs::write(dir.path().join("meta.properties"), "version=1\n").unwrap();
     let shown = dir.path().to_str().unwrap();
     let (code, _, error) = corelog(&["serve", "--data", shown], &[]);
@@ -182,7 +183,7 @@ fn kafkas_own_data_is_left_alone() {
 /// Nobody listens where clients are told to go.
 #[test]
 fn a_producer_says_why_nothing_is_written() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let address = free_address();
     let nobody = free_address();
     let mut broker = serve(dir.path(), &address, &["--advertise-kafka", &nobody]);

@@ -1,9 +1,10 @@
-//! Share groups whose place in a partition is kept on another node than the one that leads the partition.
+//! Share groups whose place in a partition is kept on another node than the one that leads the
+//! partition.
 
 use std::collections::BTreeSet;
 
 use corelog_base::{NodeId, PartitionIndex, TopicId};
-use corelog_client::{Client, Options, TopicFilter};
+use corelog_client::{Client, ClientOptions, TopicFilter};
 use corelog_wire::kafka::{
     AcknowledgementBatch, ErrorCode, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
@@ -11,8 +12,8 @@ use corelog_wire::kafka::{
 };
 
 use super::failover::until_healthy;
-use super::founding::{Node, cluster, nodes};
-use super::until::{WAIT_MAX, until_it};
+use super::formation::{Node, cluster, nodes};
+use super::until::{WAIT_MAX, until_output};
 use super::*;
 
 const PARTITIONS: i32 = 8;
@@ -41,7 +42,7 @@ async fn configure(client: &Client, node: NodeId, group: &str, (name, value): (&
     };
     let reply = client.call_node(node, 1..=1, &request, Duration::from_secs(60));
     let reply = reply.await.unwrap();
-    let response: IncrementalAlterConfigsResponse<'_> = reply.read().unwrap();
+    let response: IncrementalAlterConfigsResponse<'_> = reply.decode().unwrap();
     assert_eq!(
         response.responses.first().unwrap().error_code,
         ErrorCode::NONE
@@ -89,7 +90,7 @@ async fn fetch_with(
     };
     let reply = client.call_node(leader, 1..=2, &request, wait);
     let reply = reply.await.unwrap();
-    let response: ShareFetchResponse<'_> = reply.read().unwrap();
+    let response: ShareFetchResponse<'_> = reply.decode().unwrap();
     assert_eq!(response.error_code, ErrorCode::NONE);
     let topic = response.responses.first();
     let Some(found) = topic.and_then(|topic| topic.partitions.first()) else {
@@ -126,7 +127,9 @@ fn records_of_every_partition_are_shared_once() {
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let client = Client::connect(&brokers, ClientOptions::default())
+            .await
+            .unwrap();
         let metadata = client.metadata(TopicFilter::Named(&["orders"]));
         let topic = &metadata.await.unwrap().topics["orders"];
         for index in 0..PARTITIONS {
@@ -148,7 +151,8 @@ fn records_of_every_partition_are_shared_once() {
     nodes.iter_mut().for_each(Node::stop);
 }
 
-/// The leader stands still while the setting is made, and finds the fetch and the setting waiting when it goes on.
+/// The leader stands still while the setting is made, and finds the fetch and the setting waiting
+/// when it goes on.
 #[test]
 fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
     let (nodes, _, brokers) = cluster(3);
@@ -163,7 +167,9 @@ fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
         .build();
     runtime.unwrap().block_on(async {
         let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
-        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let client = Client::connect(&brokers, ClientOptions::default())
+            .await
+            .unwrap();
         let metadata = client.metadata(TopicFilter::Named(&["orders"]));
         let topic = &metadata.await.unwrap().topics["orders"];
         for round in 0..9 {
@@ -213,7 +219,8 @@ async fn reject_first(client: &Client, index: i32, gone: Option<NodeId>) {
     assert_eq!(rejected.await.1, ErrorCode::NONE);
 }
 
-/// Of eight partitions, most have their leader, their coordinator or the dead-letter topic on another node.
+/// Of eight partitions, most have their leader, their coordinator or the dead-letter topic on
+/// another node.
 #[test]
 fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
     let (mut nodes, join, brokers) = cluster(3);
@@ -235,7 +242,9 @@ fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
         .build();
     let away = runtime.unwrap().block_on(async {
         let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
-        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let client = Client::connect(&brokers, ClientOptions::default())
+            .await
+            .unwrap();
         let names = TopicFilter::Named(&["orders", "dlq.orders"]);
         let topics = client.metadata(names).await.unwrap().topics;
         let keeper = topics["dlq.orders"].partitions[&PartitionIndex(0)].replicas[0];
@@ -259,9 +268,10 @@ fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
     });
     nodes[away].join(&join);
     let expected: BTreeSet<String> = (0..PARTITIONS).map(|index| index.to_string()).collect();
-    let has_all =
-        |(_, out, _): &Ended| out.lines().map(str::to_owned).collect::<BTreeSet<_>>() == expected;
-    until_it(
+    let has_all = |(_, out, _): &CommandOutput| {
+        out.lines().map(str::to_owned).collect::<BTreeSet<_>>() == expected
+    };
+    until_output(
         &brokers,
         &["consume", "dlq.orders", "--exit-at-end"],
         has_all,

@@ -1,4 +1,5 @@
-//! `corelog top`, the figures in lists, and what the status page asks for. `tests/page` has the page in a browser.
+//! `corelog top`, the figures in lists, and what the status page asks for. `tests/page` has the
+//! page in a browser.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
@@ -6,8 +7,8 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::failover::until_healthy;
-use super::founding::{Node, cluster, stopped_at_level};
-use super::until::{json, until, until_it, until_json};
+use super::formation::{Node, cluster, stopped_at_level};
+use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
 /// The status code, the head and the body. `headers` has a Host.
@@ -45,7 +46,7 @@ fn measured_nodes(status: &Value) -> usize {
 #[test]
 fn each_node_tells_of_all_and_goes_on_without_a_quorum() {
     let (mut nodes, _, brokers) = cluster(3);
-    until(&brokers, &["topic", "create", "t", "-p", "3", "-r", "3"]);
+    until_success(&brokers, &["topic", "create", "t", "-p", "3", "-r", "3"]);
     until_healthy(&brokers);
     for partition in ["0", "1", "2"] {
         let written = run(&brokers, &["produce", "t", "-p", partition], "a\nb\n");
@@ -68,14 +69,15 @@ fn each_node_tells_of_all_and_goes_on_without_a_quorum() {
 
     let first = nodes[0].kafka();
     nodes[2].kill();
-    let says =
-        |words: &'static str| move |(code, out, _): &Ended| *code == 1 && out.contains(words);
-    until_it(&first, &["cluster", "health"], says("hint: node 3 at "));
+    let says = |words: &'static str| {
+        move |(code, out, _): &CommandOutput| *code == 1 && out.contains(words)
+    };
+    until_output(&first, &["cluster", "health"], says("hint: node 3 at "));
     until_json(&first, &["top"], |status| measured_nodes(status) == 2);
     nodes[1].kill();
     let lost = "hint: the quorum is lost: nodes 2 and 3 are down";
-    until_it(&first, &["cluster", "health"], says(lost));
-    let top = until(&first, &["top"]);
+    until_output(&first, &["cluster", "health"], says(lost));
+    let top = until_success(&first, &["top"]);
     assert!(
         top.starts_with("not healthy: 3 nodes, 2 down") && top.contains(lost),
         "{top}"
@@ -98,8 +100,8 @@ fn nodes_exchange_figures_only_once_the_upgrade_is_finalized() {
     }
     let status = json(&first, &["top"]);
     assert_eq!(measured_nodes(&status), 1, "{status}");
-    assert!(until(&first, &["top"]).contains("until the upgrade is finalized"));
-    until(&first, &["cluster", "upgrade", "finalize"]);
+    assert!(until_success(&first, &["top"]).contains("until the upgrade is finalized"));
+    until_success(&first, &["cluster", "upgrade", "finalize"]);
     until_json(&first, &["top"], |status| measured_nodes(status) == 2);
 }
 
@@ -109,7 +111,7 @@ fn the_page_refuses_what_it_must_not_show() {
     node.start(&[]);
     node.is_ready();
     let kafka = node.kafka();
-    until(&kafka, &["topic", "create", "t"]);
+    until_success(&kafka, &["topic", "create", "t"]);
     let check = |path: &str, headers: &[&str], expected: u16, words: &str| {
         let (code, head, body) = get(&kafka, path, headers);
         assert!(
@@ -155,7 +157,7 @@ fn the_page_refuses_what_it_must_not_show() {
 #[test]
 fn lists_end_with_size_rate_and_lag() {
     let broker = Broker::start();
-    until(&broker.address, &["topic", "create", "t", "-p", "2"]);
+    until_success(&broker.address, &["topic", "create", "t", "-p", "2"]);
     let list = ["topic", "list"];
     until_json(&broker.address, &list, |topics| {
         assert_eq!(broker.run(&["produce", "t"], &"x".repeat(999)).0, 0);
@@ -167,7 +169,10 @@ fn lists_end_with_size_rate_and_lag() {
             .map(String::from)
             .collect::<Vec<_>>()
     };
-    let topics: Vec<_> = until(&broker.address, &list).lines().map(words).collect();
+    let topics: Vec<_> = until_success(&broker.address, &list)
+        .lines()
+        .map(words)
+        .collect();
     assert_eq!(
         topics[0],
         ["NAME", "PARTITIONS", "REPLICAS", "SIZE", "IN/S", "OUT/S"]
@@ -177,19 +182,19 @@ fn lists_end_with_size_rate_and_lag() {
         "{topics:?}"
     );
 
-    until(
+    until_success(
         &broker.address,
         &["group", "seek", "g", "--to", "end", "-t", "t"],
     );
     assert_eq!(broker.run(&["produce", "t"], "a\nb\nc\n").0, 0);
     assert_eq!(broker.json(&["group", "list"])[0]["lag"], 3);
-    let groups = until(&broker.address, &["group", "list"]);
+    let groups = until_success(&broker.address, &["group", "list"]);
     let last: Vec<_> = groups
         .lines()
         .map(|line| words(line).pop().unwrap())
         .collect();
     assert_eq!(last, ["LAG", "3"]);
-    until(&broker.address, &["topic", "trim", "t", "-o", "end"]);
+    until_success(&broker.address, &["topic", "trim", "t", "-o", "end"]);
     assert_eq!(broker.json(&["group", "list"])[0]["lag"], 0);
     assert_eq!(broker.json(&["group", "describe", "g"])[0]["total_lag"], 0);
     assert!(broker.json(&["cluster", "health"])["hints"].is_array());
@@ -198,8 +203,8 @@ fn lists_end_with_size_rate_and_lag() {
 #[test]
 fn a_group_is_watched_as_its_lag_changes() {
     let broker = Broker::start();
-    until(&broker.address, &["topic", "create", "t"]);
-    until(
+    until_success(&broker.address, &["topic", "create", "t"]);
+    until_success(
         &broker.address,
         &["group", "seek", "g", "--to", "end", "-t", "t"],
     );
@@ -227,14 +232,14 @@ fn a_group_is_watched_as_its_lag_changes() {
 #[test]
 fn a_key_is_found_in_whichever_partition_it_is() {
     let broker = Broker::start();
-    until(&broker.address, &["topic", "create", "t", "-p", "2"]);
+    until_success(&broker.address, &["topic", "create", "t", "-p", "2"]);
     for (key, partition, values) in [("k", "0", "a\n"), ("kk", "0", "b\n"), ("k", "1", "c\nd\n")] {
         let produce = ["produce", "t", "-k", key, "-p", partition];
         assert_eq!(broker.run(&produce, values).0, 0);
     }
     assert_eq!(broker.run(&["produce", "t"], "no key\n").0, 0);
     let read = |more: &[&str]| {
-        let out = until(&broker.address, &[&["consume", "t", "-e"], more].concat());
+        let out = until_success(&broker.address, &[&["consume", "t", "-e"], more].concat());
         let mut values: Vec<&str> = out.lines().collect();
         values.sort_unstable();
         values.concat()
@@ -258,7 +263,7 @@ fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
     let (host, port) = kafka.split_once(':').unwrap();
     let url = format!("http://{host}:{}/", port.parse::<u16>().unwrap() + 1);
     assert!(line.contains(&url), "{line}");
-    until(&kafka, &["top"]);
+    until_success(&kafka, &["top"]);
     let on_terminal = "import pty, sys; pty.spawn(sys.argv[1:])";
     let script = r#"trap : INT; was=$(stty -g); "$0" top -b "$1"; code=$?; [ "$(stty -g)" = "$was" ] && echo restored $code"#;
     for (key, end) in [(b"q", "restored 0"), (b"\x03", "restored 130")] {
@@ -280,7 +285,7 @@ fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
 #[test]
 fn top_has_the_phases_of_the_slowest_requests() {
     let (_nodes, _, brokers) = cluster(3);
-    until(&brokers, &["topic", "create", "slow", "-r", "3"]);
+    until_success(&brokers, &["topic", "create", "slow", "-r", "3"]);
     until_json(&brokers, &["top"], |status| {
         // They are listed for ten seconds only.
         assert_eq!(run(&brokers, &["produce", "slow"], "a\n").0, 0);

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::status::get;
-use super::until::until_it;
+use super::until::until_output;
 use super::*;
 
 /// Of every user.
@@ -20,20 +20,20 @@ fn login(user: &str) -> [String; 4] {
 }
 
 struct Secured {
-    _process: Process,
+    _process: ChildGuard,
     address: String,
     dir: TempDir,
 }
 
 impl Secured {
     fn start() -> Self {
-        let dir = scratch();
+        let dir = scratch_dir();
         let port = corelog_faults::free_ports();
         let file = dir.path().join("password");
         fs::write(&file, PASSWORD).unwrap();
         let admin = format!("sasl.admin_password_file={}", file.display());
         let settings = [&admin, "kafka.protocol=SASL_PLAINTEXT", "security.dir=off"];
-        let serve = Serve::new(BINARY).at("127.0.0.1", port);
+        let serve = ServeCommand::new(BINARY).listen_at("127.0.0.1", port);
         let serve = serve.args(settings.iter().flat_map(|setting| ["-s", setting]));
         let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE"));
         Self {
@@ -45,7 +45,7 @@ impl Secured {
 
     /// Runs a command as a user, until it ends as wanted.
     #[track_caller]
-    fn until(&self, user: &str, command: &str, holds: impl Fn(&Ended) -> bool) -> String {
+    fn until(&self, user: &str, command: &str, holds: impl Fn(&CommandOutput) -> bool) -> String {
         let login = login(user);
         let file = self.dir.path().join("password");
         let words = command.split(' ');
@@ -57,7 +57,7 @@ impl Secured {
             }
         });
         let all: Vec<&str> = words.chain(login.iter().flat_map(|x| ["-X", x])).collect();
-        until_it(&self.address, &all, holds).1
+        until_output(&self.address, &all, holds).1
     }
 
     fn page(&self, user: &str, path: &str) -> (u16, String) {
@@ -120,8 +120,9 @@ fn a_viewer_sees_what_its_acls_allow() {
     ] {
         node.until("admin", command, |(code, ..)| *code == 0);
     }
-    let has_all =
-        |(_, out, _): &Ended| out.contains("secret-readers") && out.contains("open-readers");
+    let has_all = |(_, out, _): &CommandOutput| {
+        out.contains("secret-readers") && out.contains("open-readers")
+    };
     node.until("admin", "top", has_all);
     let top = node.until("viewer", "top --format json", |(code, ..)| *code == 0);
     for shown in [top, node.check_page("viewer", "/api/status", 200)] {
@@ -148,7 +149,8 @@ fn a_viewer_sees_what_its_acls_allow() {
     node.check_page("nobody", "/api/status", 403);
     node.check_page("nobody", "/metrics", 403);
     node.check_page("viewer", "/metrics", 200);
-    let is_refused = |(code, _, why): &Ended| *code == 1 && why.contains("Describe on the cluster");
+    let is_refused =
+        |(code, _, why): &CommandOutput| *code == 1 && why.contains("Describe on the cluster");
     assert_eq!(node.until("nobody", "top", is_refused), "");
     for path in ["/api/status", "/api/records?topic=open"] {
         assert_eq!(get(&node.address, path, &["Host: localhost"]).0, 401);

@@ -1,4 +1,5 @@
-//! What a real process tells its operator about refused connections and lost lines of the audit log.
+//! What a real process tells its operator about refused connections and lost lines of the audit
+//! log.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -9,12 +10,14 @@ use super::*;
 
 #[test]
 fn health_warns_of_an_audit_log_that_cannot_be_written() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let address = free_address();
     let folder = dir.path().join("logs");
     fs::create_dir(&folder).unwrap();
     let setting = format!("audit.file={}/audit.log", folder.display());
-    let serve = Serve::new(BINARY).kafka(&address).args(["-s", &setting]);
+    let serve = ServeCommand::new(BINARY)
+        .kafka(&address)
+        .args(["-s", &setting]);
     let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE"));
     let _process = serve.data(dir.path().join("data")).start();
     fs::remove_dir_all(folder).unwrap();
@@ -31,13 +34,13 @@ fn health_warns_of_an_audit_log_that_cannot_be_written() {
 
 #[test]
 fn each_refused_connection_is_counted_and_few_are_logged() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let address = free_address();
     let http = free_address();
     let path = dir.path().join("stderr");
     let log = fs::File::create(&path).unwrap();
     let setting = "broker.max.connections.per.ip.overrides=localhost:0";
-    let serve = Serve::new(BINARY).kafka(&address).args([
+    let serve = ServeCommand::new(BINARY).kafka(&address).args([
         "-s",
         setting,
         "-s",

@@ -1,11 +1,12 @@
-//! Moves that a throttle keeps under way: what commands say of them, and how they end when a node dies.
+//! Moves that a throttle keeps under way: what commands say of them, and how they end when a node
+//! dies.
 
 use std::io::{BufRead, BufReader};
 use std::sync::mpsc::{Receiver, channel};
 
 use super::failover::until_healthy;
-use super::founding::{Node, nodes};
-use super::until::{WAIT_MAX, json, until, until_json};
+use super::formation::{Node, nodes};
+use super::until::{WAIT_MAX, json, until_json, until_success};
 use super::*;
 
 /// Of a kilobyte each: more than a minute's worth at the rates of these tests.
@@ -79,7 +80,7 @@ impl Four {
 
     fn throttle(&self, replicas: &str) {
         let setting = format!("{THROTTLED}={replicas}");
-        until(&self.brokers, &["topic", "alter", "orders", "-s", &setting]);
+        until_success(&self.brokers, &["topic", "alter", "orders", "-s", &setting]);
     }
 
     fn partition(&self) -> Value {
@@ -108,7 +109,7 @@ impl Four {
             ids(&partition["replicas"]) == ids(replicas)
                 && ids(&partition["in_sync"]) == ids(replicas)
         });
-        let read = until(&self.brokers, &["consume", "orders", "-e"]);
+        let read = until_success(&self.brokers, &["consume", "orders", "-e"]);
         assert!(read == records(), "{} records", read.lines().count());
     }
 }
@@ -206,7 +207,7 @@ fn a_drain_whose_target_dies_says_so_and_is_taken_back() {
     let (code, _, error) = run(&four.brokers, &cancel, "");
     assert!(code == 1 && error.contains(&undrain), "{code}: {error}");
 
-    until(&four.brokers, &["cluster", "undrain", &source.to_string()]);
+    until_success(&four.brokers, &["cluster", "undrain", &source.to_string()]);
     four.check_rests_on(&four.replicas);
     drain.says("accepts partitions again: somebody has undrained it");
     assert_eq!(drain.ends(), Some(1));

@@ -7,9 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use corelog_base::TimestampMs;
 use corelog_tls::rustls::{ClientConnection, StreamOwned};
 use corelog_tls::testing::TestAuthority;
-use corelog_tls::{Certificate, ClientOptions, Connector, Identity, Trust, server_name};
+use corelog_tls::{
+    CertificateInfo, Connector, KeyWithChain, TlsClientOptions, TrustStore, server_name,
+};
 
-use super::founding::Node;
+use super::formation::Node;
 use super::until::until_json;
 use super::*;
 
@@ -41,11 +43,11 @@ fn http(node: &Node) -> String {
     format!("127.0.0.1:{}", port + 1)
 }
 
-pub(super) fn connect(address: &str, trust: Trust, identity: Option<Identity>) -> Tls {
-    let options = ClientOptions {
+pub(super) fn connect(address: &str, trust: TrustStore, identity: Option<KeyWithChain>) -> Tls {
+    let options = TlsClientOptions {
         trust: Some(trust),
         identity,
-        ..ClientOptions::default()
+        ..TlsClientOptions::default()
     };
     let config = Connector::new(&options).unwrap().config();
     let client = ClientConnection::new(config, server_name("127.0.0.1").unwrap());
@@ -71,7 +73,7 @@ fn greet(stream: &mut Tls) -> std::io::Result<String> {
     stream.read_exact(&mut length)?;
     stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize])?;
     let leaf = &stream.conn.peer_certificates().unwrap()[0];
-    Ok(Certificate::parse(leaf).unwrap().subject)
+    Ok(CertificateInfo::parse(leaf).unwrap().subject)
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
         client.unwrap().topics().await.unwrap()
     });
     assert_eq!(topics.len(), 1);
-    let trust = Trust::from_pem(&fs::read(fixture("root.pem")).unwrap()).unwrap();
+    let trust = TrustStore::from_pem(&fs::read(fixture("root.pem")).unwrap()).unwrap();
     assert_eq!(get(connect(&http(&node), trust, None), "/metrics"), "200");
     let plain =
         ["/live", "/metrics", "/"].map(|path| get(TcpStream::connect(http(&node)).unwrap(), path));
@@ -132,7 +134,7 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
 #[test]
 fn wrong_client_certificates_are_refused_and_probes_need_none() {
     let authority = TestAuthority::new("root");
-    let keys = scratch();
+    let keys = scratch_dir();
     let path = keys.path().join("broker.pem");
     fs::write(&path, authority.issue("broker", &["127.0.0.1"]).pem()).unwrap();
     let node = start(&[
@@ -151,7 +153,7 @@ fn wrong_client_certificates_are_refused_and_probes_need_none() {
         (None, "requires"),
     ] {
         let mut stream = connect(&node.kafka(), authority.trust(), identity);
-        let said = corelog_tls::explain(&stream.read(&mut [0]).unwrap_err());
+        let said = corelog_tls::explain_error(&stream.read(&mut [0]).unwrap_err());
         assert!(said.contains(why), "{said}");
     }
     node.says("the other side's certificate expired on 1970-01-01");
@@ -177,7 +179,7 @@ fn wrong_client_certificates_are_refused_and_probes_need_none() {
 #[test]
 fn a_renewed_certificate_is_served_and_open_connections_stay() {
     let authority = TestAuthority::new("root");
-    let keys = scratch();
+    let keys = scratch_dir();
     let path = keys.path().join("broker.pem");
     let soon = TimestampMs(corelog_tls::now().0 + 86_400_000);
     fs::write(
@@ -220,7 +222,7 @@ fn a_renewed_certificate_is_served_and_open_connections_stay() {
 
 #[test]
 fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
-    let keys = scratch();
+    let keys = scratch_dir();
     let dir = keys.path().join("security");
     let init = run(
         "",
@@ -232,7 +234,7 @@ fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
         format!("security.dir={}", dir.display()),
         "security.certificate_seconds=10".into(),
     ]);
-    let trust = Trust::from_pem(&fs::read(dir.join("authority.pem")).unwrap()).unwrap();
+    let trust = TrustStore::from_pem(&fs::read(dir.join("authority.pem")).unwrap()).unwrap();
     // None if the certificate has expired, because a busy machine has held up its renewal.
     let served = || {
         let mut stream = connect(&node.kafka(), trust.clone(), None);
@@ -258,7 +260,7 @@ fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
 
 #[test]
 fn a_store_that_cannot_be_read_stops_the_start_and_the_check() {
-    let data = scratch();
+    let data = scratch_dir();
     let store = format!("ssl.keystore.location={}", fixture("keytool.jks"));
     let data = data.path().to_str().unwrap();
     let listen = free_address();

@@ -13,7 +13,7 @@ fn parent() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
 }
 
-fn tune(tree: &Tree, arguments: &[&str]) -> Ended {
+fn tune(tree: &Tree, arguments: &[&str]) -> CommandOutput {
     let mut command = Command::new(BINARY);
     command
         .env_clear()

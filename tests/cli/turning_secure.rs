@@ -4,7 +4,7 @@ use std::io::Read;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use corelog_tls::Trust;
+use corelog_tls::TrustStore;
 
 use super::certificates::Site;
 use super::secured::until_done;
@@ -25,7 +25,7 @@ fn check_new_clients(site: &Site) {
         refused.mismatch(),
         Some(corelog_native::Mismatch::NeedsLogin)
     );
-    let trust = Trust::from_pem(site.text("security/authority.pem").as_bytes()).unwrap();
+    let trust = TrustStore::from_pem(site.text("security/authority.pem").as_bytes()).unwrap();
     let login = format!("admin:{}", site.text("security/admin.password").trim());
     let login = STANDARD.encode(login);
     until_done(|| {

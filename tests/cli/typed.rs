@@ -22,7 +22,8 @@ impl Broker {
     }
 }
 
-/// Topic `t` with two partitions. Partition 0 has the records a, b and c, at 12:00:00, 12:00:30 and 12:01:00.
+/// Topic `t` with two partitions. Partition 0 has the records a, b and c, at 12:00:00, 12:00:30 and
+/// 12:01:00.
 fn broker() -> Broker {
     let broker = Broker::start();
     broker.check("topic create t -p 2 -c retention.ms=-1", 0, "Created");
@@ -35,13 +36,13 @@ fn broker() -> Broker {
 /// Commits any offset of t-0 for group `g`, as a consumer may.
 fn commit(broker: &Broker, offset: i64) {
     use corelog_base::{Offset, PartitionIndex};
-    use corelog_client::{Client, Options, TopicPartition};
+    use corelog_client::{Client, ClientOptions, TopicPartition};
 
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        let client = Client::connect(&[&broker.address], Options::default())
+        let client = Client::connect(&[&broker.address], ClientOptions::default())
             .await
             .unwrap();
         let offsets = vec![(TopicPartition::new("t", PartitionIndex(0)), Offset(offset))];
@@ -112,7 +113,7 @@ fn the_spellings_of_kafkas_tools_are_taken() {
         &format!("corelog {}\n", env!("CARGO_PKG_VERSION")),
     );
     broker.check("cluster decommission 9", 1, "remove node 9");
-    let out = scratch();
+    let out = scratch_dir();
     let bench =
         "bench run --topic b --rate 50 --duration 0.2s --warmup 0 --acks -1 --replication-factor 1";
     let bench = format!("{bench} {to} --out {}/run --size", out.path().display());

@@ -1,6 +1,6 @@
 //! Times and sizes that people mean in different ways.
 
-use corelog_client::{Client, ConfigChange, ConfigResource, Options};
+use corelog_client::{Client, ClientOptions, ConfigChange, ConfigResource};
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn a_command_refuses_two_readings_and_says_what_it_has_understood() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let refused = runtime.block_on(async {
         let addresses = [broker.address.clone()];
-        let client = Client::connect(&addresses, Options::default()).await;
+        let client = Client::connect(&addresses, ClientOptions::default()).await;
         let topic = ConfigResource::Topic("t".into());
         let changes = [ConfigChange::Set("retention.ms".into(), "6M".into())];
         client.unwrap().alter_configs(&topic, &changes, false).await
@@ -48,7 +48,7 @@ fn a_command_refuses_two_readings_and_says_what_it_has_understood() {
 
 #[test]
 fn a_file_keeps_its_meaning_with_a_warning() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let path = dir.path().join("server.properties");
     fs::write(&path, "log.retention.ms=6M\n").unwrap();
     let path = path.to_str().unwrap();

@@ -1,8 +1,8 @@
 //! A figure that nobody knows is not 0, and a node is shown as what it is.
 
 use super::failover::until_healthy;
-use super::founding::cluster;
-use super::until::{json, until, until_it, until_json};
+use super::formation::cluster;
+use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
 const INFO: [&str; 2] = ["cluster", "info"];
@@ -24,16 +24,16 @@ fn nodes_and_lag_are_shown_as_they_are() {
         assert!(Instant::now() < deadline, "{told:?}");
         poll_pause();
     }
-    until(&brokers, &["cluster", "drain", "1"]);
+    until_success(&brokers, &["cluster", "drain", "1"]);
     until_json(&brokers, &INFO, |info| {
         info["brokers"][0]["state"] == "drained"
     });
-    assert_eq!(until(&brokers, &INFO).matches("alive").count(), 2);
-    until(&brokers, &["cluster", "undrain", "1"]);
+    assert_eq!(until_success(&brokers, &INFO).matches("alive").count(), 2);
+    until_success(&brokers, &["cluster", "undrain", "1"]);
 
-    until(&brokers, &["topic", "create", "t", "-r", "1"]);
+    until_success(&brokers, &["topic", "create", "t", "-r", "1"]);
     assert_eq!(run(&brokers, &["produce", "t"], "a\nb\n").0, 0);
-    until(
+    until_success(
         &brokers,
         &["group", "seek", "g", "-t", "t", "--to", "start"],
     );
@@ -47,7 +47,8 @@ fn nodes_and_lag_are_shown_as_they_are() {
     until_json(&left, &["topic", "describe", "t"], |found| {
         found[0]["partitions"][0]["leader"].is_null()
     });
-    let (code, out, error) = until_it(&left, &describe, |(_, out, _)| out.contains("total_lag"));
+    let (code, out, error) =
+        until_output(&left, &describe, |(_, out, _)| out.contains("total_lag"));
     assert!(
         code == 4 && error.contains("the lag is unknown: t-0 is offline"),
         "{error}"

@@ -7,13 +7,17 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Repeats a command until it succeeds, and returns its standard output.
 #[track_caller]
-pub(super) fn until/*>until_success*/(address: &str, command: &[&str]) -> String {
-    until_it(address, command, |(code, ..)| *code == 0).1
+pub(super) fn until_success(address: &str, command: &[&str]) -> String {
+    until_output(address, command, |(code, ..)| *code == 0).1
 }
 
 /// Repeats a command until its output meets `condition`, and returns that output.
 #[track_caller]
-pub(super) fn until_it/*>until_output*/(address: &str, command: &[&str], condition: impl Fn(&Ended) -> bool) -> Ended {
+pub(super) fn until_output(
+    address: &str,
+    command: &[&str],
+    condition: impl Fn(&CommandOutput) -> bool,
+) -> CommandOutput {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         let output = run(address, command, "");
@@ -21,7 +25,10 @@ pub(super) fn until_it/*>until_output*/(address: &str, command: &[&str], conditi
             return output;
         }
         let (code, out, error) = output;
-        assert!(Instant::now() < deadline, "{command:?}: {code}: {out}{error}");
+        assert!(
+            Instant::now() < deadline,
+            "{command:?}: {code}: {out}{error}"
+        );
         poll_pause();
     }
 }
@@ -34,11 +41,15 @@ pub(super) fn json(address: &str, command: &[&str]) -> Value {
 
 /// Repeats a command with `--format json` until it succeeds and its output meets `condition`.
 #[track_caller]
-pub(super) fn until_json(address: &str, command: &[&str], condition: impl Fn(&Value) -> bool) -> Value {
+pub(super) fn until_json(
+    address: &str,
+    command: &[&str],
+    condition: impl Fn(&Value) -> bool,
+) -> Value {
     let command = [command, &["--format", "json"]].concat();
     let parse = |out: &str| serde_json::from_str(out).unwrap();
-    let is_wanted = |(code, out, _): &Ended| *code == 0 && condition(&parse(out));
-    parse(&until_it(address, &command, is_wanted).1)
+    let is_wanted = |(code, out, _): &CommandOutput| *code == 0 && condition(&parse(out));
+    parse(&until_output(address, &command, is_wanted).1)
 }
 
 /// Runs a command, and asserts that it ends well before the 30 s for which a client retries. A slow

@@ -1,8 +1,8 @@
 //! A cluster keeps the level of an earlier version until somebody finalizes the next one.
 
 use super::failover::until_healthy;
-use super::founding::{Node, stopped_at_level};
-use super::until::{json, until, until_it, until_json};
+use super::formation::{Node, stopped_at_level};
+use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
 /// Of the version that has written the data.
@@ -32,18 +32,18 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     nodes.iter_mut().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
     let first = nodes[0].kafka();
-    until(&first, &["topic", "alter", "orders", "--replicas", "3"]);
-    until(&first, &["cluster", "may-stop", "3"]);
+    until_success(&first, &["topic", "alter", "orders", "--replicas", "3"]);
+    until_success(&first, &["cluster", "may-stop", "3"]);
     until_json(&first, &SHOW, |told| {
         told["forbids"].is_null() && nodes.iter().all(|node| node.voters() == 3)
     });
     check_level(&nodes, &LEVEL_BEFORE.into());
     let next = json(&first, &SHOW)["next"].clone();
     assert!(next.as_i64() > Some(LEVEL_BEFORE), "{next}");
-    let told = until(&first, &SHOW);
+    let told = until_success(&first, &SHOW);
     assert!(told.contains("Each node can still go back"), "{told}");
     // A warning leaves the exit code 0.
-    let told = until(&first, &["cluster", "health"]);
+    let told = until_success(&first, &["cluster", "health"]);
     assert!(
         told.contains("warning: feature level 5 is not finalized"),
         "{told}"
@@ -52,7 +52,7 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     // A node that is away may come back with the version before.
     nodes[2].kill();
     let away = format!("node {} can't be reached", nodes[2].identity().1);
-    until_it(&first, &SHOW, |(_, told, _)| told.contains(&away));
+    until_output(&first, &SHOW, |(_, told, _)| told.contains(&away));
     let listed = json(&first, &SHOW)["nodes"].clone();
     let all = listed.as_array().unwrap();
     let silent = all.iter().filter(|node| node["version"].is_null());
@@ -62,7 +62,7 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
         (3, vec![nodes[2].identity().1]),
         "{listed}"
     );
-    let (code, _, error) = until_it(&first, &FINALIZE, |(code, _, error)| {
+    let (code, _, error) = until_output(&first, &FINALIZE, |(code, _, error)| {
         *code == 0 || error.contains(&away)
     });
     assert_eq!(code, 1, "{error}");
@@ -70,19 +70,22 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     nodes[2].is_ready();
     check_level(&nodes, &LEVEL_BEFORE.into());
 
-    let said = until(&first, &FINALIZE);
+    let said = until_success(&first, &FINALIZE);
     assert_eq!(said, format!("the cluster has feature level {next}\n"));
     check_level(&nodes, &next);
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter_mut().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
     check_level(&nodes, &next);
-    let told = until(&first, &SHOW);
-    assert!(told.contains("the highest that its nodes support"), "{told}");
+    let told = until_success(&first, &SHOW);
+    assert!(
+        told.contains("the highest that its nodes support"),
+        "{told}"
+    );
     until_healthy(&first);
-    let told = until(&first, &["cluster", "health"]);
+    let told = until_success(&first, &["cluster", "health"]);
     assert!(!told.contains("not finalized"), "{told}");
-    let read = until(&nodes[2].kafka(), &["consume", "orders", "-e"]);
+    let read = until_success(&nodes[2].kafka(), &["consume", "orders", "-e"]);
     assert_eq!(read, "a\nb\nc\n");
     nodes.iter_mut().for_each(Node::stop);
 }

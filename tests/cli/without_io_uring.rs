@@ -1,4 +1,5 @@
-//! A broker in a default container: a seccomp filter refuses io_uring, and little memory may be locked.
+//! A broker in a default container: a seccomp filter refuses io_uring, and little memory may be
+//! locked.
 
 use super::*;
 
@@ -14,9 +15,9 @@ fn confined(error: &str) -> Command {
 }
 
 /// Its data is in `data` of the folder, and its log in `log`.
-fn broker(dir: &Path, error: &str) -> Serve {
+fn broker(dir: &Path, error: &str) -> ServeCommand {
     let log = fs::File::create(dir.join("log")).unwrap();
-    let serve = Serve::by(confined(error)).data(dir.join("data"));
+    let serve = ServeCommand::from_command(confined(error)).data(dir.join("data"));
     serve.with(|command| command.stderr(log))
 }
 
@@ -26,7 +27,7 @@ fn log(dir: &Path) -> String {
 
 #[test]
 fn it_starts_says_why_and_loses_nothing_to_kills() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let address = free_address();
     let start = |error| broker(dir.path(), error).kafka(&address).cores(2).start();
     let mut process = start("EPERM");
@@ -65,17 +66,17 @@ fn it_starts_says_why_and_loses_nothing_to_kills() {
 
 #[test]
 fn a_runtime_that_is_named_is_never_replaced() {
-    let dir = scratch();
+    let dir = scratch_dir();
     let file = dir.path().join("corelog.toml");
     fs::write(&file, "runtime = \"ring\"\n").unwrap();
-    let ways: [&dyn Fn(Serve) -> Serve; 3] = [
+    let ways: [&dyn Fn(ServeCommand) -> ServeCommand; 3] = [
         &|serve| serve.args(["--runtime", "glommio"]),
         &|serve| serve.args(["--config"]).args([&file]),
         &|serve| serve.with(|command| command.env("CORELOG_RUNTIME", "ring")),
     ];
     for name in ways {
         let mut process = name(broker(dir.path(), "EPERM")).spawn().unwrap();
-        assert!(!process.is_started());
+        assert!(!process.wait_until_ready());
         assert_eq!(process.wait().unwrap().code(), Some(1));
         let said = log(dir.path());
         assert!(

@@ -36,11 +36,11 @@ async fn read_through(log: &Log, upto: i64, bytes_max: usize) -> (Vec<u8>, usize
     while next < Offset(upto) {
         let read = log.read(GROUP, next, Offset(upto), bytes_max as u32, true);
         let parts = match read.unwrap() {
-            Read::Ready(parts) => parts,
-            Read::Disk(plan) => plan.run(log).await.unwrap(),
+            BatchRead::Ready(parts) => parts,
+            BatchRead::Disk(plan) => plan.run(log).await.unwrap(),
         };
         let found = parts.concat();
-        let batches = corelog_record::batches(&found).map(Result::unwrap);
+        let batches = corelog_record::iter_batches(&found).map(Result::unwrap);
         let mut count = 0;
         let mut last = next;
         for (header, _) in batches {
@@ -56,7 +56,7 @@ async fn read_through(log: &Log, upto: i64, bytes_max: usize) -> (Vec<u8>, usize
 }
 
 fn check(count: u64, size: usize, bytes_max: usize) {
-    in_folder(move |rt, path| async move {
+    in_temp_dir(move |rt, path| async move {
         let log = settled(&rt, &path, count, size).await;
         let written = all(count, size);
         let (bytes, steps) = read_through(&log, end(count), bytes_max).await;
@@ -93,15 +93,15 @@ fn batches_that_lie_in_four_blocks() {
     check(6, MIB, 8 * MIB);
 }
 
-/// Whoever reads somewhere asks the disk for no more at once than who reads on, and is answered once
-/// there is enough.
+/// Whoever reads somewhere asks the disk for no more at once than who reads on, and is answered
+/// once there is enough.
 #[test]
 fn a_read_in_the_middle_does_not_wait_for_all_of_it() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = settled(&rt, &path, 2700, 1500).await;
         let middle = Offset(end(1000));
         let read = log.read(GROUP, middle, Offset(end(2700)), 8 * MIB as u32, true);
-        let Ok(Read::Disk(plan)) = read else {
+        let Ok(BatchRead::Disk(plan)) = read else {
             panic!("{middle} is not on disk");
         };
         let found = plan.run(&log).await.unwrap().concat();
@@ -113,11 +113,11 @@ fn a_read_in_the_middle_does_not_wait_for_all_of_it() {
 
 #[test]
 fn entries_for_a_follower() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = settled(&rt, &path, 2700, 1500).await;
         let bytes = all(2700, 1500).len();
         let entries = entries_all(&log, 1, 2701).await;
-        let wanted: Vec<Entry> = (1..=2700).map(|index| batch_entry(index, 1500)).collect();
+        let wanted: Vec<LogEntry> = (1..=2700).map(|index| batch_entry(index, 1500)).collect();
         assert!(entries == wanted);
         let reads = log.core_stats().disk_reads as usize;
         assert!(reads <= bytes / MIB + 6, "{reads}");
@@ -127,7 +127,7 @@ fn entries_for_a_follower() {
 
 #[test]
 fn two_who_read_the_same_wait_for_the_same_bytes() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = settled(&rt, &path, 2700, 1500).await;
         let written = all(2700, 1500);
         let mut readers = [0, 1].map(|_| {
@@ -151,7 +151,7 @@ fn two_who_read_the_same_wait_for_the_same_bytes() {
 /// What lies before the damage is given, and the damage is named as without reading ahead.
 #[test]
 fn damage_ahead_is_met_where_it_lies() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = settled(&rt, &path, 2700, 1500).await;
         let folder = path.join("topics").join(TOPIC.to_string()).join("2");
         let segment = folder.join(format!("{:020}.log", 0));
@@ -160,20 +160,21 @@ fn damage_ahead_is_met_where_it_lies() {
         fs::write(&segment, bytes).unwrap();
         let mut next = Offset(0);
         let error = loop {
-            let Ok(Read::Disk(plan)) = log.read(GROUP, next, Offset(i64::MAX), 100 << 10, true)
+            let Ok(BatchRead::Disk(plan)) =
+                log.read(GROUP, next, Offset(i64::MAX), 100 << 10, true)
             else {
                 panic!("{next} is not on disk");
             };
             match plan.run(&log).await {
                 Ok(parts) => {
-                    for found in corelog_record::batches(&Bytes::from(parts.concat())) {
+                    for found in corelog_record::iter_batches(&Bytes::from(parts.concat())) {
                         next = found.unwrap().0.next_offset();
                     }
                 }
                 Err(error) => break error,
             }
         };
-        assert_eq!(error.kind, Kind::Corrupt);
+        assert_eq!(error.kind, ErrorKind::Corrupt);
         let range = error.range.unwrap();
         assert!(range.contains(&next), "{next} {range:?}");
         // The batches of one chunk, and the one that begins before it.

@@ -5,9 +5,9 @@ use super::*;
 const SIZE: usize = 2000;
 
 /// The entry at an index of a log whose first entry has an index and an offset.
-fn entry_from(first: (u64, i64), index: u64) -> Entry {
+fn entry_from(first: (u64, i64), index: u64) -> LogEntry {
     let base = first.1 + (index - first.0) as i64 * RECORDS;
-    Entry {
+    LogEntry {
         index: LogIndex(index),
         term: Term(2),
         kind: EntryKind::Batch,
@@ -19,7 +19,7 @@ fn entry_from(first: (u64, i64), index: u64) -> Entry {
 
 /// Begins anew behind, in and before what there is, also where an old segment begins.
 fn check(index: u64, offset: i64) {
-    in_folder(move |rt, path| async move {
+    in_temp_dir(move |rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=250, SIZE).await;
         let start = LogStart {
@@ -43,7 +43,7 @@ fn check(index: u64, offset: i64) {
         begun.await.unwrap();
         let begins = (start, Offset(offset));
         assert_eq!(log.offset_at_start(GROUP).await.unwrap(), begins);
-        assert_eq!(log.last(GROUP).unwrap().index, LogIndex(index - 1));
+        assert_eq!(log.last_position(GROUP).unwrap().index, LogIndex(index - 1));
         log.close().await.unwrap();
         drop(log);
 
@@ -55,7 +55,7 @@ fn check(index: u64, offset: i64) {
         let kept = group.checkpoint.as_ref().unwrap();
         assert_eq!((kept.index, &kept.data), (LogIndex(index - 1), &checkpoint));
         let log = open(&rt, path.clone(), found, &[JournalId(1)]).await;
-        let entries: Vec<Entry> = (index..index + 200)
+        let entries: Vec<LogEntry> = (index..index + 200)
             .map(|at| entry_from((index, offset), at))
             .collect();
         let last = LogIndex(index + 199);
@@ -68,7 +68,7 @@ fn check(index: u64, offset: i64) {
         drop(log);
 
         let log = again(&rt, &path).await;
-        assert_eq!(log.last(GROUP).unwrap().index, last);
+        assert_eq!(log.last_position(GROUP).unwrap().index, last);
         assert_eq!(log.offset_at_start(GROUP).await.unwrap(), begins);
         assert!(read_all(&log, offset, end).await == data);
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
@@ -86,13 +86,13 @@ fn nothing_of_the_old_log_comes_back() {
 /// An empty log takes the place of one of which everything counts as lost.
 #[test]
 fn a_damaged_group_is_sound_again() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let found = scan(&rt, &path, &[]).await.unwrap();
         let log = open(&rt, path.clone(), found, &[JournalId(1)]).await;
         log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
         let entry = |index| entry_from((1, 0), index);
         let refused = log.append(GROUP, vec![entry(1)], None);
-        assert_eq!(refused.unwrap_err().kind, Kind::Corrupt);
+        assert_eq!(refused.unwrap_err().kind, ErrorKind::Corrupt);
         let start = LogStart::default();
         let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
         begun.await.unwrap();
@@ -101,7 +101,7 @@ fn a_damaged_group_is_sound_again() {
         log.close().await.unwrap();
         drop(log);
         let log = again(&rt, &path).await;
-        assert_eq!(log.last(GROUP).unwrap().index, LogIndex(2));
+        assert_eq!(log.last_position(GROUP).unwrap().index, LogIndex(2));
         log.close().await.unwrap();
     });
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, LogIndex, Offset, ProducerId};
 use corelog_log::{
-    AbortedRange, AsideFile, Checkpoint, Checkpoints, Event, JournalId, Kind, LastOf, Log, Options,
-    ScrubOptions, scan, verify_with,
+    AbortedRange, AsideFile, Checkpoint, ErrorKind, JournalId, LastProducerWrite, Log, LogEvent,
+    LogOptions, ProducerStateSource, ScrubOptions, scan, verify_with_aside_files,
 };
 use corelog_rt::Runtime;
 
-use crate::common::{GROUP, in_folder};
+use crate::common::{GROUP, in_temp_dir};
 use crate::compact::{ask_to_compact, compact, config, open, options, write_from};
 use crate::mend::segments;
 
@@ -24,7 +24,7 @@ const FILE: AsideFile = AsideFile {
 /// Names one file, for ever.
 struct Owner;
 
-impl Checkpoints for Owner {
+impl ProducerStateSource for Owner {
     fn checkpoint(&self, _group: GroupId) -> Option<Checkpoint> {
         Some(Checkpoint {
             index: LogIndex(1),
@@ -32,15 +32,20 @@ impl Checkpoints for Owner {
         })
     }
 
-    fn aborted(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<AbortedRange> {
+    fn aborted_transactions(
+        &self,
+        _group: GroupId,
+        _from: Offset,
+        _upto: Offset,
+    ) -> Vec<AbortedRange> {
         Vec::new()
     }
 
-    fn aborted_aside(&self, _group: GroupId, from: Offset, upto: Offset) -> Vec<AsideFile> {
+    fn aside_files(&self, _group: GroupId, from: Offset, upto: Offset) -> Vec<AsideFile> {
         Vec::from_iter((FILE.last >= from && FILE.first < upto).then_some(FILE))
     }
 
-    fn last_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastOf> {
+    fn last_write_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastProducerWrite> {
         None
     }
 }
@@ -48,15 +53,15 @@ impl Checkpoints for Owner {
 async fn reopen(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     let scrub = ScrubOptions {
         bytes_per_second,
-        every: Duration::from_millis(1),
+        pass_interval: Duration::from_millis(1),
     };
-    let options = Options {
+    let options = LogOptions {
         scrub,
         ..options(path)
     };
     let ids = [JournalId(1)];
     let found = scan(rt, path, &ids).await.unwrap();
-    let share = found.share_out(&ids, 1, |_| CoreId(0)).remove(0);
+    let share = found.split_by_core(&ids, 1, |_| CoreId(0)).remove(0);
     let log = Log::open(rt.clone(), options, share, Box::new(Owner));
     let log = log.await.unwrap();
     log.configure(GROUP, config());
@@ -72,27 +77,31 @@ async fn write(rt: &Runtime, path: &Path) -> PathBuf {
     log.create_group(GROUP, topic, partition, config()).unwrap();
     write_from(&log, 1, 200).await;
     log.settle_all(GROUP).await.unwrap();
-    log.put_aside(GROUP, FILE.last, b"rows").await.unwrap();
+    log.write_aside_file(GROUP, FILE.last, b"rows")
+        .await
+        .unwrap();
     log.close().await.unwrap();
     let first = &segments(path)[0].1;
     first.with_file_name(format!("{:020}.aside", FILE.last.0))
 }
 
 async fn findings(rt: &Runtime, path: &Path) -> Vec<(PathBuf, String)> {
-    let found = verify_with(rt, path, &|_| vec![FILE]).await.unwrap();
-    found.into_iter().map(|f| (f.path, f.what)).collect()
+    let found = verify_with_aside_files(rt, path, &|_| vec![FILE])
+        .await
+        .unwrap();
+    found.into_iter().map(|f| (f.path, f.message)).collect()
 }
 
 async fn is_named(log: &Log) {
     let range = FILE.first..FILE.last.plus(1);
     let group = GROUP;
-    let told = Event::Corrupt { group, range };
+    let told = LogEvent::Corrupt { group, range };
     while !log.events().await.contains(&told) {}
 }
 
 #[test]
 fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let file = write(&rt, &path).await;
         assert_eq!(findings(&rt, &path).await, []);
         let sound = fs::read(&file).unwrap();
@@ -111,16 +120,17 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
             while log.core_stats().compaction.given_up == 0 {
                 ask_to_compact(&rt, &log).await;
             }
-            assert_eq!(log.compacted_upto(GROUP), Offset(0));
+            assert_eq!(log.compacted_end(GROUP), Offset(0));
             log.close().await.unwrap();
             // A start finds it, though the scrubber is off.
             let log = reopen(&rt, &path, 0).await;
             log.start_scrubber();
             is_named(&log).await;
-            let read = log.read_aside(GROUP, FILE.last).await;
-            assert_eq!(read.unwrap_err().kind, Kind::Corrupt);
-            // Another replica that is being rebuilt gets an error for the names, or for the contents.
-            assert_eq!(log.aside(GROUP).await.is_err(), bytes.is_none());
+            let read = log.read_aside_file(GROUP, FILE.last).await;
+            assert_eq!(read.unwrap_err().kind, ErrorKind::Corrupt);
+            // Another replica that is being rebuilt gets an error for the names, or for the
+            // contents.
+            assert_eq!(log.list_aside_files(GROUP).await.is_err(), bytes.is_none());
             log.close().await.unwrap();
         }
     });
@@ -128,7 +138,7 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
 
 #[test]
 fn the_scrubber_finds_a_list_that_goes_later_and_that_comes_back() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let file = write(&rt, &path).await;
         let log = reopen(&rt, &path, 1 << 30).await;
         log.start_scrubber();
@@ -148,26 +158,26 @@ fn the_scrubber_finds_a_list_that_goes_later_and_that_comes_back() {
 /// A file goes without waiting for a checkpoint, so the last checkpoint may still name it.
 #[test]
 fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         for way in ["deleted", "compacted"] {
             let path = path.join(way);
             let file = write(&rt, &path).await;
             let log = reopen(&rt, &path, 0).await;
-            log.drop_aside(GROUP, FILE.last).await.unwrap();
+            log.remove_aside_files(GROUP, FILE.last).await.unwrap();
             assert!(file.exists(), "it is still needed");
             if way == "compacted" {
                 compact(&rt, &log).await;
             } else {
-                let start = log.start_at(GROUP, FILE.last.plus(1), LogIndex(u64::MAX));
-                log.set_start(GROUP, start.unwrap());
+                let start = log.log_start_for(GROUP, FILE.last.plus(1), LogIndex(u64::MAX));
+                log.advance_log_start(GROUP, start.unwrap());
             }
-            log.drop_aside(GROUP, FILE.last).await.unwrap();
+            log.remove_aside_files(GROUP, FILE.last).await.unwrap();
             assert!(!file.exists());
             log.close().await.unwrap();
             assert_eq!(findings(&rt, &path).await, []);
             let log = reopen(&rt, &path, 0).await;
-            assert_eq!(log.read_aside(GROUP, FILE.last).await.unwrap(), None);
-            assert_eq!(log.aside(GROUP).await.unwrap(), []);
+            assert_eq!(log.read_aside_file(GROUP, FILE.last).await.unwrap(), None);
+            assert_eq!(log.list_aside_files(GROUP).await.unwrap(), []);
             log.close().await.unwrap();
         }
     });

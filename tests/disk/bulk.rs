@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 
 /// A batch, at an index below which each entry is one.
-pub(super) fn batch_entry(index: u64, size: usize) -> Entry {
+pub(super) fn batch_entry(index: u64, size: usize) -> LogEntry {
     common::batch_entry(index, RECORDS, |base| batch(base, size))
 }
 
@@ -22,7 +22,7 @@ pub(super) async fn write_ahead(log: &Log, indexes: std::ops::RangeInclusive<u64
 #[test]
 fn bulk_goes_on_from_segment_to_segment() {
     const SIZE: usize = 20_000;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let mut options = options(&path);
         options.bulk.entry_bytes_min = 1 << 10;
         options.bulk.bytes_ahead_min = 1 << 16;
@@ -32,7 +32,7 @@ fn bulk_goes_on_from_segment_to_segment() {
         for index in 1..=3 {
             write_ahead(&log, index..=index, SIZE).await;
         }
-        while log.stats(GROUP).unwrap().segments == 0 {
+        while log.group_stats(GROUP).unwrap().segments == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
         // Nothing waits for the next segment, and a busy machine takes its time to begin it.
@@ -46,7 +46,7 @@ fn bulk_goes_on_from_segment_to_segment() {
         // The first of five in each segment goes by way of the journal.
         let bulk = log.core_stats().bulk_bytes_written;
         assert!(bulk > all.len() as u64 / 3 * 2, "{:?}", log.core_stats());
-        assert!(log.stats(GROUP).unwrap().segments > 8);
+        assert!(log.group_stats(GROUP).unwrap().segments > 8);
         assert!(read_all(&log, 0, 180).await == all);
         log.close().await.unwrap();
         drop(log);
@@ -61,7 +61,7 @@ fn bulk_goes_on_from_segment_to_segment() {
 #[test]
 fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
     const SIZE: usize = 20_000;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let mut options = options(&path);
         options.bulk.entry_bytes_min = 1 << 10;
         options.bulk.bytes_ahead_min = 1 << 16;
@@ -69,13 +69,13 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
         write_ahead(&log, 1..=1, SIZE).await;
         log.settle_all(GROUP).await.unwrap();
         // The first segment is closed for its age, and an empty one begins.
-        while log.stats(GROUP).unwrap().segments < 2 {
-            log.compact(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
+        while log.group_stats(GROUP).unwrap().segments < 2 {
+            log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
             rt.sleep(Duration::from_millis(1)).await;
         }
         let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
         log.append(GROUP, entries, None).unwrap();
-        let is_last = |e: &Event| matches!(e, Event::Persisted { index, .. } if index.0 == 6);
+        let is_last = |e: &LogEvent| matches!(e, LogEvent::Persisted { index, .. } if index.0 == 6);
         while !log.events().await.iter().any(is_last) {}
         assert!(log.core_stats().bulk_bytes_written > 0);
         log.close().await.unwrap();
@@ -100,7 +100,7 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
 #[test]
 fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
     const SIZE: usize = 20_000;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let mut options = options(&path);
         options.bulk.entry_bytes_min = 1 << 10;
         options.bulk.bytes_ahead_min = 1 << 16;
@@ -109,7 +109,7 @@ fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
         log.settle_all(GROUP).await.unwrap();
         let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
         log.append(GROUP, entries, None).unwrap();
-        let is_last = |e: &Event| matches!(e, Event::Persisted { index, .. } if index.0 == 6);
+        let is_last = |e: &LogEvent| matches!(e, LogEvent::Persisted { index, .. } if index.0 == 6);
         while !log.events().await.iter().any(is_last) {}
         let segment = crate::mend::segments(&path).pop().unwrap().1;
         let kept = corelog_log::KeptLog {
@@ -118,7 +118,7 @@ fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
             path: segment.parent().unwrap().into(),
         };
         assert_eq!(
-            log.kept_end(&kept).await.unwrap().unwrap().offset,
+            log.kept_log_end(&kept).await.unwrap().unwrap().offset,
             Offset(6 * RECORDS)
         );
         log.close().await.unwrap();

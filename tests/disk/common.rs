@@ -6,9 +6,9 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 use corelog_base::{
-    CoreId, Entry, EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId,
+    CoreId, EntryKind, GroupId, LogEntry, LogIndex, Offset, PartitionIndex, Term, TopicId,
 };
-use corelog_log::{JournalOptions, Options};
+use corelog_log::{JournalOptions, LogOptions};
 use corelog_rt::{CorePlan, Runtime};
 
 pub(crate) const GROUP: GroupId = GroupId(7);
@@ -16,7 +16,7 @@ pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
 pub(crate) const PARTITION: PartitionIndex = PartitionIndex(2);
 
 /// Runs `body` on one core of the io_uring runtime, with a new temporary directory.
-pub(crate) fn in_folder/*>in_temp_dir*/<F: Future<Output = ()> + 'static>(
+pub(crate) fn in_temp_dir<F: Future<Output = ()> + 'static>(
     body: impl Fn(Runtime, PathBuf) -> F + Send + Sync + 'static,
 ) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -47,7 +47,7 @@ pub(crate) fn in_folder/*>in_temp_dir*/<F: Future<Output = ()> + 'static>(
 pub(crate) fn in_simulation<F: Future<Output = ()> + 'static>(
     body: impl FnOnce(Runtime, PathBuf) -> F,
 ) {
-    let sim = corelog_sim::Sim::new(1, corelog_sim::Options::default());
+    let sim = corelog_sim::Sim::new(1, corelog_sim::SimOptions::default());
     let host = sim.add_host();
     sim.block_on(&host, body(host.runtime(CoreId(0)), "/data".into()));
     sim.shut_down();
@@ -59,8 +59,8 @@ pub(crate) async fn poll_pause(rt: &Runtime) {
 }
 
 /// Returns log options with small journal files, and settle cycles of `settle_bytes`.
-pub(crate) fn options(dir: &Path, settle_bytes: u64) -> Options {
-    Options {
+pub(crate) fn options(dir: &Path, settle_bytes: u64) -> LogOptions {
+    LogOptions {
         dir: dir.to_path_buf(),
         journal: JournalOptions {
             file_bytes: 2 << 20,
@@ -70,15 +70,19 @@ pub(crate) fn options(dir: &Path, settle_bytes: u64) -> Options {
         },
         disk_reserve_bytes: 0,
         settle_bytes,
-        ..Options::default()
+        ..LogOptions::default()
     }
 }
 
 /// Builds the batch entry at `index` in term 1, for a log in which every entry has `record_count`
 /// records. `build_batch` gets the base offset.
-pub(crate) fn batch_entry(index: u64, record_count: i64, build_batch: impl FnOnce(i64) -> Bytes) -> Entry {
+pub(crate) fn batch_entry(
+    index: u64,
+    record_count: i64,
+    build_batch: impl FnOnce(i64) -> Bytes,
+) -> LogEntry {
     let base_offset = (index - 1) as i64 * record_count;
-    Entry {
+    LogEntry {
         index: LogIndex(index),
         term: Term(1),
         kind: EntryKind::Batch,

@@ -7,21 +7,21 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{CoreId, Entry, HardState, LeaderEpoch, LogIndex, Offset, Term, TimestampMs};
+use corelog_base::{CoreId, HardState, LeaderEpoch, LogEntry, LogIndex, Offset, Term, TimestampMs};
 use corelog_log::{
-    CompactionConfig, Event, GroupConfig, JournalId, Log, NoCheckpoints, Options, Read, salvage,
-    scan, verify,
+    BatchRead, CompactionConfig, GroupConfig, JournalId, Log, LogEvent, LogOptions,
+    NoProducerState, salvage, scan, verify,
 };
-use corelog_record::{BatchBuilder, Codec, batches, records};
+use corelog_record::{BatchBuilder, Codec, iter_batches, read_records};
 use corelog_rt::Runtime;
 
-use crate::common::{self, GROUP, PARTITION, TOPIC, in_folder};
+use crate::common::{self, GROUP, PARTITION, TOPIC, in_temp_dir};
 
 pub(crate) const RECORDS: i64 = 4;
 const KEYS: i64 = 10;
 pub(crate) const ENTRIES: u64 = 600;
 
-pub(crate) fn options(dir: &Path) -> Options {
+pub(crate) fn options(dir: &Path) -> LogOptions {
     common::options(dir, 16 << 10)
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn larger() -> GroupConfig {
 }
 
 /// The entry at an index: four records of some of ten keys, at times that ascend.
-pub(crate) fn entry(index: u64) -> Entry {
+pub(crate) fn entry(index: u64) -> LogEntry {
     common::batch_entry(index, RECORDS, |base| {
         let mut builder = BatchBuilder::new(Codec::None);
         builder.stamp(Offset(base), LeaderEpoch(1));
@@ -67,15 +67,15 @@ pub(crate) async fn open(rt: &Runtime, dir: &Path, is_first: bool) -> Log {
     open_with(rt, options(dir), is_first).await
 }
 
-pub(crate) async fn open_with(rt: &Runtime, options: Options, is_first: bool) -> Log {
+pub(crate) async fn open_with(rt: &Runtime, options: LogOptions, is_first: bool) -> Log {
     let dir = &options.dir.clone();
     let ids = [JournalId(1)];
     let found = scan(rt, dir, if is_first { &[] } else { &ids })
         .await
         .unwrap();
-    let mut shares = found.share_out(&ids, 1, |_| CoreId(0));
+    let mut shares = found.split_by_core(&ids, 1, |_| CoreId(0));
     let share = shares.remove(0);
-    let log = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints))
+    let log = Log::open(rt.clone(), options, share, Box::new(NoProducerState))
         .await
         .unwrap();
     if is_first {
@@ -101,7 +101,8 @@ pub(crate) async fn write_from(log: &Log, first: u64, count: u64) {
         log.append(GROUP, vec![entry(index)], state).unwrap();
         loop {
             let events = log.events().await;
-            let done = |e: &Event| matches!(e, Event::Persisted { index: at, .. } if at.0 >= index);
+            let done =
+                |e: &LogEvent| matches!(e, LogEvent::Persisted { index: at, .. } if at.0 >= index);
             if events.iter().any(done) {
                 break;
             }
@@ -129,17 +130,17 @@ pub(crate) async fn compact(rt: &Runtime, log: &Log) {
 /// Asks once, and lets the log work.
 pub(crate) async fn ask_to_compact(rt: &Runtime, log: &Log) {
     let end = Offset(ENTRIES as i64 * RECORDS);
-    if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), end) {
+    if let Some(start) = log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), end) {
         assert_eq!(start.offset, Offset(0), "only the index moves");
-        log.set_start(GROUP, start);
+        log.advance_log_start(GROUP, start);
     }
     rt.yield_now().await;
 }
 
 async fn read(log: &Log, from: Offset, upto: Offset) -> Vec<Bytes> {
     match log.read(GROUP, from, upto, 10 << 20, true).unwrap() {
-        Read::Ready(parts) => parts,
-        Read::Disk(plan) => plan.run(log).await.unwrap(),
+        BatchRead::Ready(parts) => parts,
+        BatchRead::Disk(plan) => plan.run(log).await.unwrap(),
     }
 }
 
@@ -150,10 +151,10 @@ pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
     let mut found = BTreeMap::new();
     while from < end {
         let bytes = read(log, from, end).await.concat();
-        for batch in batches(&bytes) {
+        for batch in iter_batches(&bytes) {
             let (header, batch) = batch.unwrap();
             from = header.next_offset();
-            for record in records(batch, 1 << 20).unwrap().iter() {
+            for record in read_records(batch, 1 << 20).unwrap().iter() {
                 let record = record.unwrap();
                 found.insert(record.offset.0, record.key.unwrap().to_vec());
             }
@@ -189,20 +190,20 @@ fn names(dir: &Path) -> Vec<String> {
 
 #[test]
 fn the_last_of_each_key_is_left_read_found_by_time_verified_and_salvaged() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
-        let before = log.stats(GROUP).unwrap();
+        let before = log.group_stats(GROUP).unwrap();
         compact(&rt, &log).await;
-        let compacted = log.compacted_upto(GROUP);
+        let compacted = log.compacted_end(GROUP);
         assert!(compacted > Offset(1000), "{compacted}");
         let expected = expected(compacted.0);
         assert!(read_all(&log).await == expected, "the last of each key");
-        assert!(log.stats(GROUP).unwrap().bytes * 2 < before.bytes);
+        assert!(log.group_stats(GROUP).unwrap().bytes * 2 < before.bytes);
         // A read in the gap begins with the next that is left; so does a look by time.
         let first = *expected.keys().next().unwrap();
         assert!(first > 500, "the gap is large: {first}");
         let found = read(&log, Offset(5), Offset(ENTRIES as i64 * RECORDS)).await;
-        let header = batches(&found[0]).next().unwrap().unwrap().0;
+        let header = iter_batches(&found[0]).next().unwrap().unwrap().0;
         assert!(header.base_offset.0 <= first && header.next_offset().0 > first);
         let upto = Offset(ENTRIES as i64 * RECORDS);
         let found = log.offset_at_time(GROUP, TimestampMs(1005), upto).await;
@@ -222,7 +223,7 @@ fn the_last_of_each_key_is_left_read_found_by_time_verified_and_salvaged() {
         let saved = salvage(&rt, &path, &path.join("out")).await.unwrap();
         assert_eq!(saved[0].lost, vec![], "a gap is no loss");
         let log = open(&rt, &path, false).await;
-        assert_eq!(log.compacted_upto(GROUP), compacted);
+        assert_eq!(log.compacted_end(GROUP), compacted);
         assert_eq!(read_all(&log).await, expected);
         log.close().await.unwrap();
     });
@@ -230,7 +231,7 @@ fn the_last_of_each_key_is_left_read_found_by_time_verified_and_salvaged() {
 
 #[test]
 fn what_was_cut_short_is_removed_and_damage_is_named() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
         let plain = names(&path);
         let old: Vec<(String, Vec<u8>)> = plain
@@ -238,7 +239,7 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
             .map(|n| (n.clone(), fs::read(folder(&path).join(n)).unwrap()))
             .collect();
         compact(&rt, &log).await;
-        let expected = expected(log.compacted_upto(GROUP).0);
+        let expected = expected(log.compacted_end(GROUP).0);
         log.close().await.unwrap();
         drop(log);
         let sound = names(&path);
@@ -302,10 +303,10 @@ async fn check_kept_without_replacement(rt: &Runtime, path: &Path) {
 /// Everything in it follows from the segment and from the next map.
 #[test]
 fn a_map_that_is_missing_is_made_anew() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
         compact(&rt, &log).await;
-        let expected = expected(log.compacted_upto(GROUP).0);
+        let expected = expected(log.compacted_end(GROUP).0);
         log.close().await.unwrap();
         drop(log);
         let sound = names(&path);
@@ -349,7 +350,7 @@ fn a_pass_runs_although_segments_keep_closing() {
         let log = open(&rt, &path, true).await;
         let mut next = 1;
         for _ in 0..20 {
-            let segments = |log: &Log| log.stats(GROUP).unwrap().segments;
+            let segments = |log: &Log| log.group_stats(GROUP).unwrap().segments;
             let before = segments(&log).max(1);
             while segments(&log) <= before && log.core_stats().compaction.passes == 0 {
                 write_from(&log, next, 10).await;
@@ -358,8 +359,10 @@ fn a_pass_runs_although_segments_keep_closing() {
             if log.core_stats().compaction.passes > 0 {
                 return log.close().await.unwrap();
             }
-            if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), Offset(i64::MAX)) {
-                log.set_start(GROUP, start);
+            if let Some(start) =
+                log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(i64::MAX))
+            {
+                log.advance_log_start(GROUP, start);
             }
         }
         panic!("no pass has ended: {:?}", log.core_stats().compaction);
@@ -369,14 +372,14 @@ fn a_pass_runs_although_segments_keep_closing() {
 /// Retention deletes the oldest segment while a pass reads the keys.
 #[test]
 fn a_pass_outlives_its_oldest_segment() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
         while log.core_stats().compaction.read_bytes == 0 {
             ask_to_compact(&rt, &log).await;
         }
         let (start, _) = log.offset_at_start(GROUP).await.unwrap();
         let offset = log.segment_end(GROUP, Offset(0));
-        log.set_start(GROUP, corelog_base::LogStart { offset, ..start });
+        log.advance_log_start(GROUP, corelog_base::LogStart { offset, ..start });
         let stats = || log.core_stats().compaction;
         while stats().passes + stats().given_up == 0 {
             rt.yield_now().await;

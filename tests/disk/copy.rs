@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_base::{Entry, HardState, LogIndex, LogStart, Offset, Term, TimestampMs};
-use corelog_log::{Entries, GroupConfig, Kind, Log, SegmentFile, Urgency, verify};
+use corelog_base::{HardState, LogEntry, LogIndex, LogStart, Offset, Term, TimestampMs};
+use corelog_log::{EntryRead, ErrorKind, GroupConfig, Log, SegmentFile, Urgency, verify};
 use corelog_rt::Runtime;
 use corelog_sim::Simulated;
 
-use crate::common::{GROUP, PARTITION, TOPIC, in_folder, in_simulation, poll_pause};
+use crate::common::{GROUP, PARTITION, TOPIC, in_simulation, in_temp_dir, poll_pause};
 use crate::compact::{ENTRIES, RECORDS, compact, entry, larger, open, read_all, write, written};
 
 const PIECE_BYTES: u32 = 10 << 10;
@@ -28,8 +28,8 @@ async fn source(rt: &Runtime, path: &Path, compacts: bool) -> Log {
     write(&log).await;
     let end = Offset(ENTRIES as i64 * RECORDS);
     loop {
-        if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), end) {
-            log.set_start(GROUP, start);
+        if let Some(start) = log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), end) {
+            log.advance_log_start(GROUP, start);
             return log;
         }
         poll_pause(rt).await;
@@ -37,10 +37,11 @@ async fn source(rt: &Runtime, path: &Path, compacts: bool) -> Log {
 }
 
 async fn copy(from: &Log, to: &Log, file: SegmentFile) {
-    let map = from.segment_to_copy(GROUP, file).await.unwrap();
+    let map = from.segment_map_to_copy(GROUP, file).await.unwrap();
     let mut copy = to.copy_segment(GROUP, &map).await.unwrap();
     loop {
-        let read = from.read_to_copy(GROUP, file, copy.position(), PIECE_BYTES, Urgency::Awaited);
+        let read =
+            from.read_segment_to_copy(GROUP, file, copy.position(), PIECE_BYTES, Urgency::Awaited);
         let bytes = read.await.unwrap();
         if bytes.is_empty() {
             return copy.finish().await.unwrap();
@@ -48,15 +49,15 @@ async fn copy(from: &Log, to: &Log, file: SegmentFile) {
         let mut flipped = bytes.to_vec();
         flipped[bytes.len() / 2] ^= 1;
         let refused = copy.write(&flipped).await;
-        assert_eq!(refused.unwrap_err().kind, Kind::Corrupt);
+        assert_eq!(refused.unwrap_err().kind, ErrorKind::Corrupt);
         copy.write(&bytes).await.unwrap();
     }
 }
 
 /// Copies what lies below the start, and begins there, or so many offsets behind it.
-async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, Kind> {
+async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, ErrorKind> {
     let at_start = from.offset_at_start(GROUP).await.unwrap();
-    let (start, next_offset) = from.behind_sealed(GROUP).await.unwrap_or(at_start);
+    let (start, next_offset) = from.start_after_sealed(GROUP).await.unwrap_or(at_start);
     let files = from.segments_to_copy(GROUP).await.unwrap();
     assert!(!files.is_empty());
     to.begin_copy(GROUP).await.unwrap();
@@ -76,7 +77,7 @@ async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, Kind> {
 }
 
 fn check(compacts: bool) {
-    in_folder(move |rt, path| async move {
+    in_temp_dir(move |rt, path| async move {
         let from = source(&rt, &path, compacts).await;
         let expected = read_all(&from).await;
         assert_eq!(expected.len() < 1000, compacts);
@@ -85,21 +86,21 @@ fn check(compacts: bool) {
         std::fs::create_dir(&other).unwrap();
         let to = written(&rt, &other).await;
         let before = read_all(&to).await;
-        assert_eq!(begin(&from, &to, 1).await, Err(Kind::OutOfRange));
+        assert_eq!(begin(&from, &to, 1).await, Err(ErrorKind::OutOfRange));
         assert!(read_all(&to).await == before, "the old log stays");
         let start = begin(&from, &to, 0).await.unwrap();
-        let rest: Vec<Entry> = (start.index.0..=ENTRIES).map(entry).collect();
+        let rest: Vec<LogEntry> = (start.index.0..=ENTRIES).map(entry).collect();
         to.append(GROUP, rest, None).unwrap();
         assert!(to.flush().await);
         to.commit(GROUP, LogIndex(ENTRIES));
         assert!(read_all(&to).await == expected);
-        assert_eq!(to.compacted_upto(GROUP), from.compacted_upto(GROUP));
+        assert_eq!(to.compacted_end(GROUP), from.compacted_end(GROUP));
         to.close().await.unwrap();
         drop(to);
         assert_eq!(verify(&rt, &other).await.unwrap(), vec![]);
         let to = open(&rt, &other, false).await;
         assert!(read_all(&to).await == expected);
-        assert_eq!(to.stats(GROUP).unwrap().start, Offset(0));
+        assert_eq!(to.group_stats(GROUP).unwrap().start, Offset(0));
         to.close().await.unwrap();
 
         let files = from.segments_to_copy(GROUP).await.unwrap();
@@ -108,9 +109,9 @@ fn check(compacts: bool) {
             ..files[0]
         };
         let gone = from
-            .read_to_copy(GROUP, replaced, 0, 1, Urgency::Awaited)
+            .read_segment_to_copy(GROUP, replaced, 0, 1, Urgency::Awaited)
             .await;
-        assert_eq!(gone.unwrap_err().kind, Kind::OutOfRange);
+        assert_eq!(gone.unwrap_err().kind, ErrorKind::OutOfRange);
         from.close().await.unwrap();
     });
 }
@@ -127,10 +128,10 @@ fn segments_that_are_to_be_compacted_are_copied() {
 
 #[test]
 fn a_log_of_copied_sealed_segments_has_all_their_entries() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let from = written(&rt, &path).await;
         assert_eq!(
-            from.behind_sealed(GROUP).await,
+            from.start_after_sealed(GROUP).await,
             None,
             "compaction may merge them"
         );
@@ -144,7 +145,8 @@ fn a_log_of_copied_sealed_segments_has_all_their_entries() {
         drop(to);
         let to = open(&rt, &other, false).await;
         assert_eq!(to.log_start(GROUP), from.log_start(GROUP));
-        let Ok(Entries::Disk(plan)) = to.entries(GROUP, LogIndex(1), LogIndex(3), u32::MAX) else {
+        let Ok(EntryRead::Disk(plan)) = to.read_entries(GROUP, LogIndex(1), LogIndex(3), u32::MAX)
+        else {
             panic!("they are in a segment");
         };
         assert_eq!(plan.run(&to).await.unwrap(), [entry(1), entry(2)]);
@@ -153,22 +155,23 @@ fn a_log_of_copied_sealed_segments_has_all_their_entries() {
     });
 }
 
-/// Starts a copy of a log that is due for compaction, and asks for compaction for 300 ms. Gives the files to copy.
+/// Starts a copy of a log that is due for compaction, and asks for compaction for 300 ms. Gives the
+/// files to copy.
 async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
     let end = Offset(ENTRIES as i64 * RECORDS);
-    let compact = || log.compact(GROUP, TimestampMs(i64::MAX / 2), end);
+    let compact = || log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), end);
     let start = loop {
         match compact() {
             Some(start) => break start,
             None => poll_pause(rt).await,
         }
     };
-    log.set_start(GROUP, start);
+    log.advance_log_start(GROUP, start);
     let files = log.segments_to_copy(GROUP).await.unwrap();
     assert!(files.len() > 2);
     let until = rt.now() + Duration::from_millis(300);
     while rt.now() < until {
-        assert!(compact().is_none() || log.is_short());
+        assert!(compact().is_none() || log.is_short_of_space());
         poll_pause(rt).await;
     }
     files
@@ -180,9 +183,9 @@ fn compaction_waits_for_a_copy() {
     in_simulation(|rt, path| async move {
         let log = written(&rt, &path).await;
         for file in compact_during_a_copy(&rt, &log).await {
-            log.segment_to_copy(GROUP, file).await.unwrap();
+            log.segment_map_to_copy(GROUP, file).await.unwrap();
         }
-        assert!(!log.is_short());
+        assert!(!log.is_short_of_space());
         assert_eq!(log.core_stats().compaction.passes, 0);
         log.close().await.unwrap();
     });
@@ -194,7 +197,7 @@ fn compaction_waits_for_no_copy_where_room_is_short() {
         rt.host().disk(|disk| disk.faults.foreign_bytes = 1 << 50);
         let log = written(&rt, &path).await;
         compact_during_a_copy(&rt, &log).await;
-        assert!(log.is_short());
+        assert!(log.is_short_of_space());
         let is_compacted = corelog_rt::timeout(&rt, Duration::from_secs(2), compact(&rt, &log));
         is_compacted.await.unwrap();
         log.close().await.unwrap();
@@ -203,10 +206,12 @@ fn compaction_waits_for_no_copy_where_room_is_short() {
 
 #[test]
 fn what_was_copied_goes_with_its_group() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
         log.begin_copy(GROUP).await.unwrap();
-        log.copy_aside(GROUP, Offset(1), b"rows").await.unwrap();
+        log.copy_aside_file(GROUP, Offset(1), b"rows")
+            .await
+            .unwrap();
         let topic = path.join("topics").join(TOPIC.to_string());
         let folders = || std::fs::read_dir(&topic).unwrap().count();
         assert_eq!(folders(), 2);

@@ -8,10 +8,10 @@ use super::*;
 
 #[test]
 fn a_deleted_segment_is_truncated_unless_it_has_another_name() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = create(&rt, options(&path), 1 << 20).await;
         write(&log, 1..=900, 1500).await;
-        while log.stats(GROUP).unwrap().segments < 4 {
+        while log.group_stats(GROUP).unwrap().segments < 4 {
             rt.sleep(Duration::from_millis(5)).await;
         }
         let folder = path.join(format!("topics/{TOPIC}/{PARTITION}"));
@@ -29,8 +29,8 @@ fn a_deleted_segment_is_truncated_unless_it_has_another_name() {
             producers: true,
             ..DiskUsers::default()
         });
-        let start = log.start_at(GROUP, entry(899, 1).base_offset, LogIndex(u64::MAX));
-        log.set_start(GROUP, start.unwrap());
+        let start = log.log_start_for(GROUP, entry(899, 1).base_offset, LogIndex(u64::MAX));
+        log.advance_log_start(GROUP, start.unwrap());
         while segments[1].exists() {
             rt.sleep(Duration::from_millis(5)).await;
         }

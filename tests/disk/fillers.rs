@@ -1,14 +1,14 @@
 //! A mirror's log, whose fillers take more offsets than 32 bits count.
 
 use super::*;
-use corelog_record::{BatchHeader, filler, without_records};
+use corelog_record::{BatchHeader, filler_batch, without_records};
 
 const GAP: i64 = 1 << 31;
 const END: i64 = 5 * GAP + 2 * RECORDS;
 
 /// Two fillers, a batch, a filler, a batch, two fillers.
-async fn write_mirror(log: &Log) -> Vec<Entry> {
-    let gap = |base| filler(Offset(base), 1 << 31).freeze();
+async fn write_mirror(log: &Log) -> Vec<LogEntry> {
+    let gap = |base| filler_batch(Offset(base), 1 << 31).freeze();
     let all = [
         gap(0),
         gap(GAP),
@@ -21,10 +21,10 @@ async fn write_mirror(log: &Log) -> Vec<Entry> {
     write_batches(log, &all).await
 }
 
-async fn write_batches(log: &Log, batches: &[Bytes]) -> Vec<Entry> {
+async fn write_batches(log: &Log, batches: &[Bytes]) -> Vec<LogEntry> {
     let entry = |(index, data): (u64, &Bytes)| {
         let header = BatchHeader::parse(data).unwrap();
-        Entry {
+        LogEntry {
             base_offset: header.base_offset,
             next_offset: header.next_offset(),
             ..common::batch_entry(index, 1, |_| data.clone())
@@ -41,12 +41,12 @@ async fn read(log: &Log, from: i64, bytes_max: u32) -> Vec<u8> {
         .read(GROUP, Offset(from), Offset(END), bytes_max, true)
         .unwrap()
     {
-        Read::Ready(parts) => parts.concat(),
-        Read::Disk(plan) => plan.run(log).await.unwrap().concat(),
+        BatchRead::Ready(parts) => parts.concat(),
+        BatchRead::Disk(plan) => plan.run(log).await.unwrap().concat(),
     }
 }
 
-async fn check(log: &Log, all: &[Entry]) {
+async fn check(log: &Log, all: &[LogEntry]) {
     let bytes =
         |which: &[usize]| Vec::from_iter(which.iter().flat_map(|at| all[*at].data.to_vec()));
     assert_eq!(read(log, 0, 1 << 20).await, bytes(&[2, 4]));
@@ -73,7 +73,7 @@ fn clients_read_past_fillers_and_replicas_and_tools_see_them() {
             check(&log, &all).await;
             // Closes the segment, so that the reads after the start go to disk.
             while log.segment_end(GROUP, Offset(END - 1)) != Offset(END) {
-                log.compact(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
+                log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
                 common::poll_pause(&rt).await;
             }
             log.close().await.unwrap();
@@ -104,18 +104,23 @@ fn compaction_removes_empty_batches_but_for_the_one_that_reaches_the_end() {
             .unwrap();
         let all = [
             without_records(&marker.finish()).unwrap(),
-            filler(Offset(1), 1 << 31),
-            filler(Offset(GAP + 1), 9),
+            filler_batch(Offset(1), 1 << 31),
+            filler_batch(Offset(GAP + 1), 9),
         ];
         let all = write_batches(&log, &all.map(Bytes::from)).await;
         while log.core_stats().compaction.passes == 0 {
-            if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), Offset(END)) {
-                log.set_start(GROUP, start);
+            if let Some(start) =
+                log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(END))
+            {
+                log.advance_log_start(GROUP, start);
             }
             common::poll_pause(&rt).await;
         }
         assert_eq!(read(&log, 0, 1 << 20).await, all[2].data);
-        assert_eq!(log.stats(GROUP).unwrap().bytes, BatchHeader::BYTES as u64);
+        assert_eq!(
+            log.group_stats(GROUP).unwrap().bytes,
+            BatchHeader::BYTES as u64
+        );
         log.close().await.unwrap();
     });
 }
@@ -126,12 +131,12 @@ fn a_filler_has_no_time_that_would_make_records_expire() {
         let log = first(&rt, &path).await;
         write_mirror(&log).await;
         let start_at = |now| {
-            let ages = Ages {
+            let ages = RetentionTimes {
                 now: TimestampMs(now),
-                fresh: Offset(END),
-                quiet: TimestampMs(0),
+                recent_from: Offset(END),
+                idle_since: TimestampMs(0),
             };
-            log.retention(GROUP, &ages).map(|start| start.offset)
+            log.check_retention(GROUP, &ages).map(|start| start.offset)
         };
         // The times of these records are about their offsets.
         assert_eq!(start_at(2 * GAP), None);

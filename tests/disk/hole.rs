@@ -21,7 +21,8 @@ fn frames(journal: &[u8]) -> Vec<(usize, usize, u64)> {
     found.map(frame).collect()
 }
 
-/// One entry of each group in turns, each in a frame of its own; and a few of the second one at last. Nothing is settled.
+/// One entry of each group in turns, each in a frame of its own; and a few of the second one at
+/// last. Nothing is settled.
 async fn write_by_turns(log: &Log) {
     let config = GroupConfig::default();
     let created = log.create_group(OTHER, TOPIC, PartitionIndex(5), config);
@@ -36,7 +37,7 @@ async fn write_by_turns(log: &Log) {
 /// Whatever was there before, the next frame says which records are gone, and nothing else suffers.
 #[test]
 fn a_lost_frame_costs_what_was_in_it() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write_by_turns(&log).await;
         log.close().await.unwrap();
@@ -71,10 +72,11 @@ fn a_lost_frame_costs_what_was_in_it() {
     });
 }
 
-/// The next frame holds only the group's record. It is the first of its process, so it repeats no directory.
+/// The next frame holds only the group's record. It is the first of its process, so it repeats no
+/// directory.
 #[test]
 fn a_lost_frame_is_missed_if_only_a_record_follows() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write_by_turns(&log).await;
         log.close().await.unwrap();
@@ -111,7 +113,7 @@ fn a_lost_frame_is_missed_if_only_a_record_follows() {
 #[test]
 fn a_lost_block_of_128_kib_is_missed() {
     const BLOCK: usize = 128 << 10;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write_by_turns(&log).await;
         for index in 31..=70 {

@@ -5,13 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use common::{GROUP, PARTITION, TOPIC, in_folder};
+use common::{GROUP, PARTITION, TOPIC, in_temp_dir};
 use corelog_base::{
-    CoreId, Entry, EntryKind, HardState, LogIndex, LogStart, Offset, Term, TimestampMs,
+    CoreId, EntryKind, HardState, LogEntry, LogIndex, LogStart, Offset, Term, TimestampMs,
 };
 use corelog_log::{
-    Ages, Entries, Event, GroupConfig, JournalId, Kind, Log, NoCheckpoints, Options, Read, Scan,
-    scan, verify,
+    BatchRead, EntryRead, ErrorKind, GroupConfig, JournalId, Log, LogEvent, LogOptions,
+    NoProducerState, RecoveryScan, RetentionTimes, scan, verify,
 };
 use corelog_record::{BatchBuilder, Codec};
 use corelog_rt::{Runtime, oneshot};
@@ -36,8 +36,8 @@ mod start;
 
 const RECORDS: i64 = 3;
 
-fn options(dir: &Path) -> Options {
-    Options {
+fn options(dir: &Path) -> LogOptions {
+    LogOptions {
         tail_cache_bytes_max: 32 << 10,
         ..common::options(dir, 64 << 10)
     }
@@ -56,7 +56,7 @@ fn batch(base: i64, size: usize) -> Bytes {
 }
 
 /// The entry at an index: every tenth takes no offset.
-fn entry(index: u64, size: usize) -> Entry {
+fn entry(index: u64, size: usize) -> LogEntry {
     let bare = |index: u64| index.is_multiple_of(10);
     let before = (1..index).filter(|i| !bare(*i)).count() as i64 * RECORDS;
     let (kind, data, next) = if bare(index) {
@@ -64,7 +64,7 @@ fn entry(index: u64, size: usize) -> Entry {
     } else {
         (EntryKind::Batch, batch(before, size), before + RECORDS)
     };
-    Entry {
+    LogEntry {
         index: LogIndex(index),
         term: Term(1 + index / 100),
         kind,
@@ -89,9 +89,9 @@ async fn write(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
         log.append(GROUP, vec![entry(index, size)], state).unwrap();
         loop {
             let events = log.events().await;
-            let done = events
-                .iter()
-                .any(|event| matches!(event, Event::Persisted { index: at, .. } if at.0 >= index));
+            let done = events.iter().any(
+                |event| matches!(event, LogEvent::Persisted { index: at, .. } if at.0 >= index),
+            );
             if done {
                 break;
             }
@@ -100,14 +100,19 @@ async fn write(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
     }
 }
 
-async fn open(rt: &Runtime, dir: PathBuf, found: Scan, ids: &[JournalId]) -> Log {
+async fn open(rt: &Runtime, dir: PathBuf, found: RecoveryScan, ids: &[JournalId]) -> Log {
     open_with(rt, options(&dir), found, ids).await
 }
 
-async fn open_with(rt: &Runtime, options: Options, found: Scan, ids: &[JournalId]) -> Log {
-    let mut shares = found.share_out(ids, 1, |_| CoreId(0));
+async fn open_with(
+    rt: &Runtime,
+    options: LogOptions,
+    found: RecoveryScan,
+    ids: &[JournalId],
+) -> Log {
+    let mut shares = found.split_by_core(ids, 1, |_| CoreId(0));
     let share = shares.remove(0);
-    let log = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints));
+    let log = Log::open(rt.clone(), options, share, Box::new(NoProducerState));
     log.await.unwrap()
 }
 
@@ -116,7 +121,7 @@ async fn commit_through(log: &Log, last: LogIndex) {
     let mut durable = LogIndex(0);
     while durable < last {
         for event in log.events().await {
-            if let Event::Persisted { index, .. } = event {
+            if let LogEvent::Persisted { index, .. } = event {
                 log.commit(GROUP, index);
                 durable = index;
             }
@@ -125,7 +130,7 @@ async fn commit_through(log: &Log, last: LogIndex) {
 }
 
 /// A new log, and the group in it.
-async fn create(rt: &Runtime, options: Options, segment_bytes_max: u64) -> Log {
+async fn create(rt: &Runtime, options: LogOptions, segment_bytes_max: u64) -> Log {
     let found = scan(rt, &options.dir, &[]).await.unwrap();
     let log = open_with(rt, options, found, &[JournalId(1)]).await;
     let config = GroupConfig {
@@ -153,12 +158,12 @@ async fn read_all(log: &Log, from: i64, upto: i64) -> Vec<u8> {
     while next < Offset(upto) {
         let read = log.read(GROUP, next, Offset(upto), 40 << 10, true).unwrap();
         let parts = match read {
-            Read::Ready(parts) => parts,
-            Read::Disk(plan) => plan.run(log).await.unwrap(),
+            BatchRead::Ready(parts) => parts,
+            BatchRead::Disk(plan) => plan.run(log).await.unwrap(),
         };
         assert!(!parts.is_empty(), "nothing at {next}");
         for part in parts {
-            for found in corelog_record::batches(&part) {
+            for found in corelog_record::iter_batches(&part) {
                 next = found.unwrap().0.next_offset();
             }
             bytes.extend_from_slice(&part);
@@ -167,13 +172,13 @@ async fn read_all(log: &Log, from: i64, upto: i64) -> Vec<u8> {
     bytes
 }
 
-async fn entries_all(log: &Log, from: u64, to: u64) -> Vec<Entry> {
-    let mut all: Vec<Entry> = Vec::new();
+async fn entries_all(log: &Log, from: u64, to: u64) -> Vec<LogEntry> {
+    let mut all: Vec<LogEntry> = Vec::new();
     while all.last().map_or(from, |e| e.index.0 + 1) < to {
         let next = LogIndex(all.last().map_or(from, |e| e.index.0 + 1));
-        match log.entries(GROUP, next, LogIndex(to), 50_000).unwrap() {
-            Entries::Ready(entries) => all.extend(entries),
-            Entries::Disk(plan) => all.extend(plan.run(log).await.unwrap()),
+        match log.read_entries(GROUP, next, LogIndex(to), 50_000).unwrap() {
+            EntryRead::Ready(entries) => all.extend(entries),
+            EntryRead::Disk(plan) => all.extend(plan.run(log).await.unwrap()),
         }
     }
     all
@@ -185,12 +190,12 @@ fn expected(indexes: std::ops::RangeInclusive<u64>, size: usize) -> Vec<u8> {
 
 #[test]
 fn what_is_settled_is_read_back_before_and_after_a_restart() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=900, 1500).await;
         let end = entry(900, 1).base_offset.0;
         let written = expected(1..=900, 1500);
-        let stats = log.stats(GROUP).unwrap();
+        let stats = log.group_stats(GROUP).unwrap();
         assert!(stats.segments > 5, "{stats:?}");
         assert!(read_all(&log, 0, end).await == written);
         let entries = entries_all(&log, 1, 901).await;
@@ -212,7 +217,7 @@ fn what_is_settled_is_read_back_before_and_after_a_restart() {
 #[test]
 fn a_backlog_larger_than_the_journal_gets_through() {
     const LAST: u64 = 120;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let mut options = options(&path);
         options.journal.files_max = 2;
         let found = scan(&rt, &path, &[]).await.unwrap();
@@ -231,7 +236,7 @@ fn a_backlog_larger_than_the_journal_gets_through() {
 
 #[test]
 fn records_are_found_by_time_in_segments_and_in_memory() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=500, 1000).await;
         let end = entry(500, 1).base_offset;
@@ -254,18 +259,18 @@ fn records_are_found_by_time_in_segments_and_in_memory() {
 
 #[test]
 fn a_moved_start_frees_whole_segments() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=900, 1500).await;
-        let before = log.stats(GROUP).unwrap();
+        let before = log.group_stats(GROUP).unwrap();
         let start = log
-            .start_at(GROUP, Offset(1000), LogIndex(u64::MAX))
+            .log_start_for(GROUP, Offset(1000), LogIndex(u64::MAX))
             .unwrap();
         assert_eq!(start.offset, Offset(1000));
-        log.set_start(GROUP, start);
+        log.advance_log_start(GROUP, start);
         let below = log.read(GROUP, Offset(999), Offset(2000), 1, true);
-        assert_eq!(below.err().unwrap().kind, Kind::OutOfRange);
-        while log.stats(GROUP).unwrap().segments == before.segments {
+        assert_eq!(below.err().unwrap().kind, ErrorKind::OutOfRange);
+        while log.group_stats(GROUP).unwrap().segments == before.segments {
             rt.sleep(std::time::Duration::from_millis(5)).await;
         }
         let end = entry(900, 1).base_offset.0;
@@ -277,11 +282,11 @@ fn a_moved_start_frees_whole_segments() {
             term_before: Term(10),
             offset: Offset(end),
         };
-        log.set_start(GROUP, start);
+        log.advance_log_start(GROUP, start);
         write(&log, 901..=990, 1500).await;
         log.close().await.unwrap();
         let log = again(&rt, &path).await;
-        assert!(log.stats(GROUP).unwrap().start == Offset(end));
+        assert!(log.group_stats(GROUP).unwrap().start == Offset(end));
         let upto = entry(990, 1).base_offset.0;
         assert!(read_all(&log, end, upto).await == expected(901..=990, 1500));
         log.close().await.unwrap();
@@ -290,7 +295,7 @@ fn a_moved_start_frees_whole_segments() {
 
 #[test]
 fn retention_asks_for_whole_segments() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=900, 1500).await;
         let config = GroupConfig {
@@ -300,13 +305,13 @@ fn retention_asks_for_whole_segments() {
         };
         log.configure(GROUP, config.clone());
         // Written long ago.
-        let at = |now| Ages {
+        let at = |now| RetentionTimes {
             now: TimestampMs(now),
-            fresh: Offset(i64::MAX),
-            quiet: TimestampMs(0),
+            recent_from: Offset(i64::MAX),
+            idle_since: TimestampMs(0),
         };
-        let start = log.retention(GROUP, &at(0)).unwrap();
-        let left = log.stats(GROUP).unwrap().end.0 - start.offset.0;
+        let start = log.check_retention(GROUP, &at(0)).unwrap();
+        let left = log.group_stats(GROUP).unwrap().end.0 - start.offset.0;
         let bytes = left * 1500;
         assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");
         let config = GroupConfig {
@@ -315,21 +320,21 @@ fn retention_asks_for_whole_segments() {
             ..config
         };
         log.configure(GROUP, config);
-        assert_eq!(log.retention(GROUP, &at(1500)), None);
-        let some = log.retention(GROUP, &at(3500)).unwrap();
+        assert_eq!(log.check_retention(GROUP, &at(1500)), None);
+        let some = log.check_retention(GROUP, &at(3500)).unwrap();
         assert!(
             some.offset > Offset(1000) && some.offset <= Offset(1500),
             "{some:?}"
         );
-        let all = log.retention(GROUP, &at(100_000)).unwrap();
-        assert_eq!(all.offset, log.stats(GROUP).unwrap().end);
+        let all = log.check_retention(GROUP, &at(100_000)).unwrap();
+        assert_eq!(all.offset, log.group_stats(GROUP).unwrap().end);
         log.close().await.unwrap();
     });
 }
 
 #[test]
 fn a_removed_group_leaves_no_file() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=200, 1500).await;
         let folder = path.join("topics").join(TOPIC.to_string()).join("2");
@@ -342,7 +347,7 @@ fn a_removed_group_leaves_no_file() {
 
 #[test]
 fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=300, 1500).await;
         log.close().await.unwrap();
@@ -365,11 +370,11 @@ fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
             let mut next = Offset(0);
             while next < Offset(90) {
                 match log.read(GROUP, next, Offset(i64::MAX), 1, true).unwrap() {
-                    Read::Ready(_) => {}
-                    Read::Disk(plan) => match plan.run(&log).await {
+                    BatchRead::Ready(_) => {}
+                    BatchRead::Disk(plan) => match plan.run(&log).await {
                         Ok(parts) => assert_eq!(parts[0], batch(next.0, 1500)),
                         Err(error) => {
-                            assert_eq!(error.kind, Kind::Corrupt);
+                            assert_eq!(error.kind, ErrorKind::Corrupt);
                             assert!(error.range.unwrap().contains(&next));
                             damaged += 1;
                         }
@@ -387,11 +392,13 @@ fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
 
 #[test]
 fn damage_below_the_log_start_loses_nothing() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=300, 1500).await;
-        let start = log.start_at(GROUP, Offset(60), LogIndex(u64::MAX)).unwrap();
-        log.set_start(GROUP, start);
+        let start = log
+            .log_start_for(GROUP, Offset(60), LogIndex(u64::MAX))
+            .unwrap();
+        log.advance_log_start(GROUP, start);
         log.close().await.unwrap();
         let folder = path.join("topics").join(TOPIC.to_string()).join("2");
         let segment = folder.join(format!("{:020}.log", 0));
@@ -408,7 +415,7 @@ fn damage_below_the_log_start_loses_nothing() {
                 let from = finding.offsets.as_ref().map(|offsets| offsets.start);
                 assert_eq!(from, lost, "{at}: {finding:?}");
                 let told = finding
-                    .what
+                    .message
                     .ends_with("below the log start: nothing is lost");
                 assert_eq!(told, lost.is_none(), "{at}: {finding:?}");
             }

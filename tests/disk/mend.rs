@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{HardState, LogIndex, LogStart, Offset, Term};
-use corelog_log::{Event, Hole, Kind, Log, Read, salvage, verify};
+use corelog_log::{BatchRead, ErrorKind, Log, LogEvent, SegmentHole, salvage, verify};
 use corelog_rt::Runtime;
 
-use crate::common::{GROUP, PARTITION, TOPIC, in_folder};
+use crate::common::{GROUP, PARTITION, TOPIC, in_temp_dir};
 use crate::compact::{ENTRIES, RECORDS, larger, open, read_all, write, write_from};
 
 const END: Offset = Offset(ENTRIES as i64 * RECORDS);
@@ -41,15 +41,16 @@ pub(crate) fn segments(path: &Path) -> Vec<(Offset, PathBuf)> {
     segments
 }
 
-async fn holes(log: &Log, path: &Path) -> Vec<Hole> {
+async fn holes(log: &Log, path: &Path) -> Vec<SegmentHole> {
     let mut found = Vec::new();
     for (base, _) in segments(path) {
-        found.extend(log.holes(GROUP, base..END).await.unwrap());
+        found.extend(log.find_holes(GROUP, base..END).await.unwrap());
     }
     found
 }
 
-/// A bit flips in the first segment; the second one has nothing of what it had; half of the third is gone.
+/// A bit flips in the first segment; the second one has nothing of what it had; half of the third
+/// is gone.
 fn corruption(path: &Path) {
     let segments = segments(path);
     let change = |at: usize, change: fn(&mut Vec<u8>)| {
@@ -65,7 +66,7 @@ fn corruption(path: &Path) {
 
 #[test]
 fn what_another_log_has_fills_the_holes() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let other = log(&rt, &path.join("other")).await;
         let expected = read_all(&other).await;
         let path = path.join("damaged");
@@ -75,12 +76,13 @@ fn what_another_log_has_fills_the_holes() {
         let found = holes(&damaged, &path).await;
         assert!(found.len() >= 3, "{found:?}");
         for hole in found {
-            let read = other.read_for_repair(GROUP, hole.offsets.start, hole.skip, hole.bytes);
+            let read =
+                other.read_for_repair(GROUP, hole.offsets.start, hole.skip_bytes, hole.bytes);
             let bytes = read.await.unwrap();
             let mut flipped = bytes.to_vec();
             flipped[bytes.len() / 2] ^= 1;
             let refused = damaged.repair_hole(hole.clone(), flipped.into()).await;
-            assert_eq!(refused.unwrap_err().kind, Kind::Corrupt);
+            assert_eq!(refused.unwrap_err().kind, ErrorKind::Corrupt);
             damaged.repair_hole(hole, bytes).await.unwrap();
         }
         assert_eq!(holes(&damaged, &path).await, []);
@@ -94,27 +96,31 @@ fn what_another_log_has_fills_the_holes() {
 /// The disk gives nothing, as for a sector that is lost.
 #[test]
 fn what_cannot_be_read_is_named() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = log(&rt, &path).await;
         let segments = segments(&path);
         fs::remove_file(&segments[0].1).unwrap();
         fs::write(segments[1].1.with_extension("map"), []).unwrap();
-        for ((from, _), kind) in segments.into_iter().zip([Kind::Io, Kind::Corrupt]) {
-            let Read::Disk(plan) = log.read(GROUP, from, END, 1, true).unwrap() else {
+        for ((from, _), kind) in segments
+            .into_iter()
+            .zip([ErrorKind::Io, ErrorKind::Corrupt])
+        {
+            let BatchRead::Disk(plan) = log.read(GROUP, from, END, 1, true).unwrap() else {
                 panic!("it is in no memory");
             };
             assert_eq!(plan.run(&log).await.unwrap_err().kind, kind);
-            let is_named = |event: &Event| matches!(event, Event::Unreadable { group: GROUP, range } if range.start == from);
+            let is_named = |event: &LogEvent| matches!(event, LogEvent::Unreadable { group: GROUP, range } if range.start == from);
             while !log.events().await.iter().any(is_named) {}
         }
         log.close().await.unwrap();
     });
 }
 
-/// The log starts within the second chunk: what is below shares chunks with what is not, and compaction reads it.
+/// The log starts within the second chunk: what is below shares chunks with what is not, and
+/// compaction reads it.
 #[test]
 fn what_clients_have_deleted_is_mended_too() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let other = log(&rt, &path.join("other")).await;
         let path = path.join("damaged");
         let damaged = log(&rt, &path).await;
@@ -124,7 +130,7 @@ fn what_clients_have_deleted_is_mended_too() {
             offset: Offset(100 * RECORDS),
         };
         for log in [&other, &damaged] {
-            log.set_start(GROUP, start);
+            log.advance_log_start(GROUP, start);
         }
         let (_, file) = &segments(&path)[0];
         let mut bytes = fs::read(file).unwrap();
@@ -137,7 +143,8 @@ fn what_clients_have_deleted_is_mended_too() {
         assert_eq!(is_needed, [false, true]);
         for hole in found {
             assert!(hole.offsets.start < start.offset);
-            let read = other.read_for_repair(GROUP, hole.offsets.start, hole.skip, hole.bytes);
+            let read =
+                other.read_for_repair(GROUP, hole.offsets.start, hole.skip_bytes, hole.bytes);
             damaged
                 .repair_hole(hole, read.await.unwrap())
                 .await
@@ -152,7 +159,7 @@ fn what_clients_have_deleted_is_mended_too() {
 /// Of one of its segments nobody knows any more what lies where.
 #[test]
 fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let (path, others) = (path.join("damaged"), path.join("other"));
         let damaged = log(&rt, &path).await;
         let expected = read_all(&damaged).await;
@@ -173,11 +180,12 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
                 begun.await.unwrap();
                 other.close().await.unwrap();
                 other = open(&rt, &others, false).await;
-                assert_eq!(other.last(GROUP).unwrap().index, LogIndex(0));
+                assert_eq!(other.last_position(GROUP).unwrap().index, LogIndex(0));
             }
             assert_eq!(old.exists(), has_begun);
             for hole in &found {
-                let read = other.read_for_repair(GROUP, hole.offsets.start, hole.skip, hole.bytes);
+                let read =
+                    other.read_for_repair(GROUP, hole.offsets.start, hole.skip_bytes, hole.bytes);
                 let mended = damaged.repair_hole(hole.clone(), read.await.unwrap());
                 mended.await.unwrap();
             }
@@ -192,10 +200,11 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
     });
 }
 
-/// A walk through a segment without a map begins where another one has been: it may be a gigabyte long.
+/// A walk through a segment without a map begins where another one has been: it may be a gigabyte
+/// long.
 #[test]
 fn nobody_walks_twice_through_a_segment_without_a_map() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = crate::create(&rt, crate::options(&path), 16 << 20).await;
         crate::write(&log, 1..=59, 30_000).await;
         log.close().await.unwrap();
@@ -217,7 +226,7 @@ fn nobody_walks_twice_through_a_segment_without_a_map() {
 /// The others that had these records are lost, or else the present log would have them.
 #[test]
 fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         for (is_whole, has_map) in [(true, true), (false, true), (false, false)] {
             let path = path.join(format!("{is_whole} {has_map}"));
             let log = log(&rt, &path).await;
@@ -247,7 +256,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             }
             let found = log.kept_logs(Some(TOPIC)).await.unwrap().remove(0);
             // Without its map, a segment may end within a batch's header.
-            let end = log.kept_end(&found).await.unwrap();
+            let end = log.kept_log_end(&found).await.unwrap();
             assert!(end.is_some() || !has_map);
             let confirmed = end.filter(|end| log.has_committed(GROUP, *end));
             assert_eq!(confirmed.is_some(), is_whole, "{end:?}");
@@ -255,9 +264,13 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
                 let mut other = end;
                 other.term.0 += 1;
                 assert!(!log.has_committed(GROUP, other));
-                log.delete_kept(&found, Some((GROUP, other))).await.unwrap();
+                log.delete_kept_log(&found, Some((GROUP, other)))
+                    .await
+                    .unwrap();
                 assert!(kept.exists(), "it is not the log that was confirmed");
-                log.delete_kept(&found, Some((GROUP, end))).await.unwrap();
+                log.delete_kept_log(&found, Some((GROUP, end)))
+                    .await
+                    .unwrap();
             }
             log.close().await.unwrap();
             assert_eq!(kept.exists(), !is_whole);
@@ -291,24 +304,24 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
 /// The replica leaves its node before its leader has sent it anything.
 #[test]
 fn a_confirmed_end_says_nothing_of_the_former_log() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = log(&rt, &path).await;
         log.commit(GROUP, LogIndex(ENTRIES));
-        let before = log.end(GROUP);
+        let before = log.log_end(GROUP);
         log.set_lost_state(GROUP, true);
         let start = LogStart::default();
         let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
         begun.await.unwrap();
-        let end = log.end(GROUP);
+        let end = log.log_end(GROUP);
         assert_eq!(end.unwrap().offset, Offset(0));
         let removed = log.set_group_aside(GROUP, TOPIC, PARTITION, end);
         removed.await.unwrap();
         let kept = log.kept_logs(Some(TOPIC)).await.unwrap();
         assert_eq!(kept.len(), 1);
-        assert_eq!(log.kept_end(&kept[0]).await.unwrap(), before);
+        assert_eq!(log.kept_log_end(&kept[0]).await.unwrap(), before);
         // Nobody can confirm a log whose end is unknown.
         log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
-        assert_eq!(log.end(GROUP), None);
+        assert_eq!(log.log_end(GROUP), None);
         log.close().await.unwrap();
     });
 }
@@ -316,7 +329,7 @@ fn a_confirmed_end_says_nothing_of_the_former_log() {
 /// A chunk's sum goes on from the bytes that it should have.
 #[test]
 fn nothing_is_added_to_a_damaged_chunk() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = open(&rt, &path, true).await;
         write_from(&log, 1, 30).await;
         log.close().await.unwrap();
@@ -326,7 +339,7 @@ fn nothing_is_added_to_a_damaged_chunk() {
         fs::write(file, bytes).unwrap();
         let log = open(&rt, &path, false).await;
         let damaged = Offset(0)..Offset(1);
-        log.roll_corrupt(GROUP, &damaged);
+        log.roll_corrupt_segment(GROUP, &damaged);
         write_from(&log, 31, 30).await;
         log.close().await.unwrap();
         let log = open(&rt, &path, false).await;
@@ -340,21 +353,21 @@ fn nothing_is_added_to_a_damaged_chunk() {
 /// Whoever asks knows then that these bytes never come.
 #[test]
 fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = log(&rt, &path).await;
         let last = LogStart {
             index: LogIndex(ENTRIES),
             term_before: Term(1),
             offset: Offset((ENTRIES as i64 - 1) * RECORDS),
         };
-        log.set_start(GROUP, last);
+        log.advance_log_start(GROUP, last);
         while segments(&path)[0].0 == Offset(0) {
             crate::common::poll_pause(&rt).await;
         }
         let gone = log.read_for_repair(GROUP, Offset(0), 0, 100).await;
         assert!(gone.unwrap().is_empty());
         let early = log.read_for_repair(GROUP, END, 0, 100).await;
-        assert_eq!(early.unwrap_err().kind, Kind::OutOfRange);
+        assert_eq!(early.unwrap_err().kind, ErrorKind::OutOfRange);
         log.close().await.unwrap();
     });
 }
@@ -362,23 +375,26 @@ fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
 /// A start leaves a segment without a map out. The one before is sound, and does not stand for it.
 #[test]
 fn a_segment_that_is_gone_is_not_whole() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
         let lost = found[1].0;
         let next = found[2].0;
         fs::remove_file(found[1].1.with_extension("map")).unwrap();
         let log = open(&rt, &path, false).await;
-        let error = log.holes(GROUP, lost..END).await.unwrap_err();
-        assert_eq!((error.kind, error.range), (Kind::Corrupt, Some(lost..next)));
-        assert_eq!(log.holes(GROUP, Offset(0)..END).await.unwrap(), []);
+        let error = log.find_holes(GROUP, lost..END).await.unwrap_err();
+        assert_eq!(
+            (error.kind, error.range),
+            (ErrorKind::Corrupt, Some(lost..next))
+        );
+        assert_eq!(log.find_holes(GROUP, Offset(0)..END).await.unwrap(), []);
         log.close().await.unwrap();
     });
 }
 
 #[test]
 fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let losses: [fn(&Path); 3] = [
             |file| fs::remove_file(file).unwrap(),
             |file| fs::remove_file(file.with_extension("map")).unwrap(),
@@ -400,7 +416,7 @@ fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
 /// What doesn't fill a block is in the map, so the newest file is shorter than its segment.
 #[test]
 fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = crate::first(&rt, &path).await;
         crate::write(&log, 1..=900, 1_501).await;
         log.close().await.unwrap();
@@ -416,14 +432,15 @@ fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
     });
 }
 
-/// A recovery has chosen a replica between a snapshot and the entry whose members that snapshot named.
+/// A recovery has chosen a replica between a snapshot and the entry whose members that snapshot
+/// named.
 #[test]
 fn members_that_a_log_never_reaches_give_way_to_its_next_ones() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = log(&rt, &path).await;
         log.set_members(GROUP, Some((LogIndex(ENTRIES + 50), "lost".into())));
         log.backdate_members(GROUP, |members| members == "lost");
-        let next = corelog_base::Entry {
+        let next = corelog_base::LogEntry {
             index: LogIndex(ENTRIES + 1),
             term: Term(1),
             kind: corelog_base::EntryKind::Members,

@@ -4,14 +4,15 @@ use std::fs;
 use std::ops::Range;
 
 use corelog_base::{LogIndex, Offset, TimestampMs};
-use corelog_log::{Event, Kind, Log, Options, Read, ScrubOptions, salvage, verify};
+use corelog_log::{BatchRead, ErrorKind, Log, LogEvent, LogOptions, ScrubOptions, salvage, verify};
 use corelog_rt::Runtime;
 
-use crate::common::{GROUP, in_folder, poll_pause};
+use crate::common::{GROUP, in_temp_dir, poll_pause};
 use crate::compact::{RECORDS, compact, entry, open, open_with, options, write_from, written};
 use crate::mend::segments;
 
-/// Appends and commits entries until the log has taken them, and has said what is lost if something is.
+/// Appends and commits entries until the log has taken them, and has said what is lost if something
+/// is.
 async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
     let mut sound_from = Offset(0);
     let mut next = first;
@@ -23,11 +24,11 @@ async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
         }
         for event in log.events().await {
             match event {
-                Event::Persisted { index, .. } => {
+                LogEvent::Persisted { index, .. } => {
                     log.commit(GROUP, index);
                     durable = index;
                 }
-                Event::Unreadable { range, .. } => sound_from = range.end,
+                LogEvent::Unreadable { range, .. } => sound_from = range.end,
                 _ => {}
             }
         }
@@ -38,7 +39,7 @@ async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
 /// Nothing else on the core may suffer, and the partition itself goes on.
 #[test]
 fn a_missing_file_costs_no_more_than_its_records() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         for lost in [&["log"][..], &["map"], &["log", "map"], &[]] {
             let path = path.join(lost.concat());
             let log = open(&rt, &path, true).await;
@@ -71,7 +72,7 @@ fn a_missing_file_costs_no_more_than_its_records() {
 /// What trimming has not taken was lost some other way, and nobody else may have it.
 #[test]
 fn a_segment_without_a_map_stays_for_salvage() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let data = path.join("data");
         let log = crate::mend::log(&rt, &data).await;
         log.close().await.unwrap();
@@ -88,8 +89,8 @@ fn a_segment_without_a_map_stays_for_salvage() {
 }
 
 /// What a read from there on ends with.
-async fn refused(log: &Log, from: Offset) -> Option<Kind> {
-    let Ok(Read::Disk(plan)) = log.read(GROUP, from, from.plus(1), 1, true) else {
+async fn refused(log: &Log, from: Offset) -> Option<ErrorKind> {
+    let Ok(BatchRead::Disk(plan)) = log.read(GROUP, from, from.plus(1), 1, true) else {
         panic!("it is in no memory");
     };
     plan.run(log).await.err().map(|error| error.kind)
@@ -100,7 +101,7 @@ async fn missed(log: &Log, upto: Offset) -> Vec<Range<Offset>> {
     let mut found: Vec<Range<Offset>> = Vec::new();
     while found.iter().all(|range| range.start < upto) {
         for event in log.events().await {
-            if let Event::Unreadable { range, .. } | Event::Corrupt { range, .. } = event {
+            if let LogEvent::Unreadable { range, .. } | LogEvent::Corrupt { range, .. } = event {
                 found.push(range);
             }
         }
@@ -111,15 +112,15 @@ async fn missed(log: &Log, upto: Offset) -> Vec<Range<Offset>> {
 /// Readers have the file open, and some of its blocks are in memory.
 #[test]
 fn a_deleted_segment_is_not_served_once_it_is_missed() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = crate::mend::log(&rt, &path).await;
         let (first, file) = segments(&path)[0].clone();
         assert_eq!(refused(&log, first).await, None);
         fs::remove_file(file).unwrap();
         log.start_scrubber();
         assert_eq!(missed(&log, first).await[0].start, first);
-        assert_eq!(refused(&log, first).await, Some(Kind::Io));
-        let holes = log.holes(GROUP, first..first.plus(1)).await;
+        assert_eq!(refused(&log, first).await, Some(ErrorKind::Io));
+        let holes = log.find_holes(GROUP, first..first.plus(1)).await;
         assert!(holes.unwrap_err().is_missing());
         log.close().await.unwrap();
     });
@@ -128,7 +129,7 @@ fn a_deleted_segment_is_not_served_once_it_is_missed() {
 /// Long before anybody reads there, or looks for damage.
 #[test]
 fn a_start_names_what_is_gone_of_segments() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         written(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
         let third = found[2].0;
@@ -150,8 +151,8 @@ fn a_start_names_what_is_gone_of_segments() {
         let missed = missed(&log, *newest).await;
         assert_eq!(missed[..2], [Offset(0)..third, third..fourth]);
         // Not behind the end: a consumer would go on somewhere else.
-        assert_eq!(refused(&log, Offset(0)).await, Some(Kind::Corrupt));
-        assert!(log.holes(GROUP, Offset(0)..third).await.is_err());
+        assert_eq!(refused(&log, Offset(0)).await, Some(ErrorKind::Corrupt));
+        assert!(log.find_holes(GROUP, Offset(0)..third).await.is_err());
         log.close().await.unwrap();
     });
 }
@@ -159,15 +160,16 @@ fn a_start_names_what_is_gone_of_segments() {
 /// Its map is gone before anybody has read it, so only the next segment tells where it ends.
 #[test]
 fn a_trim_passes_a_segment_without_a_map() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         written(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
         let log = open(&rt, &path, false).await;
         fs::remove_file(found[0].1.with_extension("map")).unwrap();
         assert!(log.segments_to_copy(GROUP).await.is_err());
-        log.set_start(
+        log.advance_log_start(
             GROUP,
-            log.start_at(GROUP, found[1].0, LogIndex(u64::MAX)).unwrap(),
+            log.log_start_for(GROUP, found[1].0, LogIndex(u64::MAX))
+                .unwrap(),
         );
         assert_eq!(log.offset_at_start(GROUP).await.unwrap().1, found[1].0);
         while found[0].1.exists() {
@@ -185,7 +187,7 @@ async fn start(rt: &Runtime, path: &std::path::Path) -> Log {
     };
     let log = open_with(
         rt,
-        Options {
+        LogOptions {
             scrub,
             ..options(path)
         },
@@ -196,10 +198,11 @@ async fn start(rt: &Runtime, path: &std::path::Path) -> Log {
     log
 }
 
-/// A merged segment would cover the gap, and the next start would take a file in it for one that was replaced.
+/// A merged segment would cover the gap, and the next start would take a file in it for one that
+/// was replaced.
 #[test]
 fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         for lost in [&["map"][..], &["map", "log"]] {
             let path = path.join(lost.concat());
             written(&rt, &path).await.close().await.unwrap();
@@ -215,10 +218,10 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
                 // All ends are known, so a sound log would ask for a new start index now.
                 let now = TimestampMs(i64::MAX / 2);
                 let end = Offset(i64::MAX);
-                assert_eq!(log.compact(GROUP, now, end), None);
+                assert_eq!(log.request_compaction(GROUP, now, end), None);
                 let listed = log.segments_to_copy(GROUP).await;
                 assert_eq!(listed.unwrap_err().range, Some(gap.clone()));
-                assert_eq!(refused(&log, gap.start).await, Some(Kind::Corrupt));
+                assert_eq!(refused(&log, gap.start).await, Some(ErrorKind::Corrupt));
                 log.close().await.unwrap();
             }
             assert_eq!(file.exists(), lost == ["map"]);
@@ -227,8 +230,8 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
             // Below the log start, a gap is no corruption.
             let log = start(&rt, &path).await;
             missed(&log, gap.start).await;
-            let behind = log.start_at(GROUP, gap.end, LogIndex(u64::MAX));
-            log.set_start(GROUP, behind.unwrap());
+            let behind = log.log_start_for(GROUP, gap.end, LogIndex(u64::MAX));
+            log.advance_log_start(GROUP, behind.unwrap());
             assert!(log.segments_to_copy(GROUP).await.is_ok());
             log.close().await.unwrap();
         }
@@ -237,7 +240,7 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
 
 #[test]
 fn a_start_names_older_segments_that_are_too_short() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         for way in ["plain", "compacted"] {
             let path = path.join(way);
             let log = written(&rt, &path).await;
@@ -264,7 +267,7 @@ fn a_start_names_older_segments_that_are_too_short() {
 
 #[test]
 fn a_start_misses_the_newest_segment_before_anybody_reads() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = open(&rt, &path, true).await;
         write_from(&log, 1, 30).await;
         log.close().await.unwrap();
@@ -274,7 +277,7 @@ fn a_start_misses_the_newest_segment_before_anybody_reads() {
         options.scrub.bytes_per_second = 0;
         let log = open_with(&rt, options, false).await;
         log.start_scrubber();
-        let is_missed = |event: &Event| matches!(event, Event::Unreadable { .. });
+        let is_missed = |event: &LogEvent| matches!(event, LogEvent::Unreadable { .. });
         let missed = async { while !log.events().await.iter().any(is_missed) {} };
         let limit = std::time::Duration::from_secs(30);
         assert!(corelog_rt::timeout(&rt, limit, missed).await.is_ok());

@@ -10,7 +10,7 @@ const SIZE: usize = 500;
 const DAMAGED: GroupId = GroupId(8);
 
 async fn peek(rt: &Runtime, dir: &Path) -> (Vec<RestoredGroup>, Log) {
-    let peeked = Log::peek(rt.clone(), options(dir), &[JournalId(1)]);
+    let peeked = Log::open_read_only(rt.clone(), options(dir), &[JournalId(1)]);
     let (groups, log, is_incomplete) = peeked.await.unwrap();
     assert!(!is_incomplete);
     (groups, log)
@@ -33,7 +33,7 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 
 #[test]
 fn all_entries_are_read_and_nothing_is_written() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=149, SIZE).await;
         // Not committed, so no cycle settles it.
@@ -45,17 +45,17 @@ fn all_entries_are_read_and_nothing_is_written() {
         assert!(groups[0].settled.index > LogIndex(0) && !groups[0].entries.is_empty());
         let last = entry(150, SIZE);
         assert_eq!(groups[0].last().index, last.index);
-        let all: Vec<Entry> = (1..=150).map(|index| entry(index, SIZE)).collect();
+        let all: Vec<LogEntry> = (1..=150).map(|index| entry(index, SIZE)).collect();
         assert!(entries_all(&log, 1, 151).await == all);
         let refused = log.append(GROUP, vec![entry(151, SIZE)], None);
-        assert_eq!(refused.unwrap_err().kind, Kind::Closed);
+        assert_eq!(refused.unwrap_err().kind, ErrorKind::Closed);
         assert!(files(&path) == before);
     });
 }
 
 #[test]
 fn all_that_is_committed_is_settled_on_demand() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=10, SIZE).await;
         log.settle_all(GROUP).await.unwrap();
@@ -72,12 +72,12 @@ fn all_that_is_committed_is_settled_on_demand() {
 
 #[test]
 fn a_damaged_log_hears_of_its_members() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         log.create_corrupt_group(DAMAGED, TOPIC, PartitionIndex(3))
             .unwrap();
         let members = (LogIndex(1), Bytes::from_static(b"me"));
-        log.amend(DAMAGED, Term(70), members.clone());
+        log.force_term_and_members(DAMAGED, Term(70), members.clone());
         assert!(log.flush().await);
         log.close().await.unwrap();
         let (groups, _) = peek(&rt, &path).await;

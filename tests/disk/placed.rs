@@ -62,7 +62,7 @@ async fn check_sound(rt: &Runtime, path: &Path, log: Log) {
 
 #[test]
 fn the_scrubber_repairs_them_from_memory() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = placed(&rt, &path).await;
         flip(&path, 6);
         log.start_scrubber();
@@ -76,7 +76,7 @@ fn the_scrubber_repairs_them_from_memory() {
 
 #[test]
 fn a_sound_copy_in_the_journal_wins() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         placed(&rt, &path).await.close().await.unwrap();
         flip(&path, SMALL);
         let found = verify(&rt, &path).await.unwrap();
@@ -89,7 +89,7 @@ fn a_sound_copy_in_the_journal_wins() {
 
 #[test]
 fn one_can_be_restored_after_it_has_moved_to_another_journal() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         placed(&rt, &path).await.close().await.unwrap();
         flip(&path, LAST);
         let lost = Offset(7 * RECORDS)..Offset(8 * RECORDS);
@@ -105,12 +105,12 @@ fn one_can_be_restored_after_it_has_moved_to_another_journal() {
             open(&rt, path.clone(), found, &[JournalId(2)]).await
         };
         reopen(1).await.close().await.unwrap();
-        corelog_log::retire(&rt, &path, &[JournalId(2)])
+        corelog_log::remove_retired_journals(&rt, &path, &[JournalId(2)])
             .await
             .unwrap();
         let log = reopen(2).await;
         let sound = batch_entry(LAST, size(LAST));
-        let other = Entry {
+        let other = LogEntry {
             data: data(2..3).into(),
             ..sound.clone()
         };
@@ -122,7 +122,7 @@ fn one_can_be_restored_after_it_has_moved_to_another_journal() {
 
 #[test]
 fn a_repair_that_was_forbidden_stays_so() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         placed(&rt, &path).await.close().await.unwrap();
         flip(&path, 6);
         for repairable in [1, 0] {
@@ -138,7 +138,7 @@ fn a_repair_that_was_forbidden_stays_so() {
 
 #[test]
 fn salvage_needs_neither_journal_nor_map_for_them() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         placed(&rt, &path).await.close().await.unwrap();
         flip(&path, 6);
         fs::remove_dir_all(path.join("journal")).unwrap();
@@ -159,7 +159,7 @@ fn salvage_needs_neither_journal_nor_map_for_them() {
 
 #[test]
 fn what_map_and_journal_had_is_in_the_file_when_they_are_given_up() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         placed(&rt, &path).await.close().await.unwrap();
         let file = segment(&path);
         fs::remove_file(&file).unwrap();

@@ -8,8 +8,8 @@ use corelog_rt::Runtime;
 use super::bulk::{batch_entry, write_ahead};
 use super::*;
 
-fn short(path: &Path) -> Options {
-    Options {
+fn short(path: &Path) -> LogOptions {
+    LogOptions {
         unsettled_bytes_max: 256 << 10,
         ..common::options(path, 4 << 20)
     }
@@ -18,8 +18,8 @@ fn short(path: &Path) -> Options {
 /// So much does not fit now, and does once the log says that there is room.
 async fn refused_then_taken(rt: &Runtime, log: &Log, bytes: u64) {
     let refused = log.admit(GROUP, bytes).unwrap_err();
-    assert_eq!(refused.kind, Kind::Overloaded);
-    let told = async { while !log.events().await.contains(&Event::Pressure(false)) {} };
+    assert_eq!(refused.kind, ErrorKind::Overloaded);
+    let told = async { while !log.events().await.contains(&LogEvent::Pressure(false)) {} };
     let told = corelog_rt::timeout(rt, Duration::from_secs(120), told).await;
     assert!(told.is_ok(), "{:?}", log.core_stats());
     log.admit(GROUP, bytes).unwrap();
@@ -55,7 +55,7 @@ fn short_memory_is_settled_at_once() {
 #[test]
 fn whoever_is_refused_is_told_of_room() {
     const SIZE: usize = 6_000;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let options = short(&path);
         let budget = options.unsettled_bytes_max;
         let log = create(&rt, options, 16 << 20).await;
@@ -73,7 +73,7 @@ fn whoever_is_refused_is_told_of_room() {
 #[test]
 fn many_small_groups_make_room() {
     const GROUPS: u64 = 200;
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let options = short(&path);
         let budget = options.unsettled_bytes_max;
         let log = create(&rt, options, 16 << 20).await;
@@ -87,7 +87,7 @@ fn many_small_groups_make_room() {
         let mut persisted = 0;
         while persisted < GROUPS {
             for event in log.events().await {
-                if let Event::Persisted { group, index, .. } = event {
+                if let LogEvent::Persisted { group, index, .. } = event {
                     log.commit(group, index);
                     persisted += 1;
                 }
@@ -101,11 +101,11 @@ fn many_small_groups_make_room() {
 /// The same where all that is left are entries without records, as each leader's first.
 #[test]
 fn entries_without_records_make_room() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let options = short(&path);
         let budget = options.unsettled_bytes_max;
         let log = create(&rt, options, 16 << 20).await;
-        let opening = Entry {
+        let opening = LogEntry {
             kind: EntryKind::Opening,
             next_offset: Offset(0),
             data: Bytes::new(),

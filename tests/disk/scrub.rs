@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{LogIndex, Offset};
-use corelog_log::{Event, Log, Options, ScrubOptions, verify};
+use corelog_log::{Log, LogEvent, LogOptions, ScrubOptions, verify};
 use corelog_rt::{Runtime, timeout};
 
-use crate::common::{GROUP, in_folder};
+use crate::common::{GROUP, in_temp_dir};
 use crate::compact::{open_with, options};
 use crate::mend::{log, segments};
 
@@ -21,9 +21,9 @@ async fn open(rt: &Runtime, path: &Path) -> Log {
 async fn open_at(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     let scrub = ScrubOptions {
         bytes_per_second,
-        every: Duration::from_millis(1),
+        pass_interval: Duration::from_millis(1),
     };
-    let options = Options {
+    let options = LogOptions {
         scrub,
         ..options(path)
     };
@@ -51,7 +51,7 @@ fn flip(path: &Path, positions: &[usize]) {
 
 #[test]
 fn damage_is_told_before_anybody_reads() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
@@ -62,7 +62,7 @@ fn damage_is_told_before_anybody_reads() {
         let mut told = BTreeSet::new();
         while told.len() < 3 {
             for event in log.events().await {
-                if let Event::Corrupt { group, range } = event {
+                if let LogEvent::Corrupt { group, range } = event {
                     assert_eq!(group, GROUP);
                     told.insert(range.start);
                 }
@@ -105,7 +105,7 @@ fn a_pass_ends_although_a_partition_grows_faster() {
 /// Sound records may have its offsets by now.
 #[test]
 fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = crate::create(&rt, crate::options(&path), 2 << 20).await;
         crate::write(&log, 1..=60, 30_000).await;
         log.close().await.unwrap();
@@ -120,8 +120,10 @@ fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
         while log.core_stats().scrub.read_bytes < 256 << 10 {
             rt.sleep(Duration::from_millis(1)).await;
         }
-        let start = log.start_at(GROUP, second, LogIndex(u64::MAX)).unwrap();
-        log.set_start(GROUP, start);
+        let start = log
+            .log_start_for(GROUP, second, LogIndex(u64::MAX))
+            .unwrap();
+        log.advance_log_start(GROUP, start);
         pass(&rt, &log).await;
         assert!(!first.exists());
         assert_eq!(log.core_stats().scrub.corrupt, 0);
@@ -132,14 +134,14 @@ fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
 /// The next start would miss what memory still has.
 #[test]
 fn what_a_damaged_journal_holds_is_written_again() {
-    in_folder(|rt, path| async move {
-        let options = |scrub| Options {
+    in_temp_dir(|rt, path| async move {
+        let options = |scrub| LogOptions {
             scrub,
             ..crate::options(&path)
         };
         let scrub = ScrubOptions {
             bytes_per_second: 1 << 30,
-            every: Duration::from_millis(1),
+            pass_interval: Duration::from_millis(1),
         };
         let log = open_with(&rt, options(scrub), true).await;
         crate::compact::write_from(&log, 1, 20).await;
@@ -158,14 +160,14 @@ fn what_a_damaged_journal_holds_is_written_again() {
         drop(log);
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         let log = open(&rt, &path).await;
-        assert_eq!(log.last(GROUP).unwrap().index, LogIndex(40));
+        assert_eq!(log.last_position(GROUP).unwrap().index, LogIndex(40));
         log.close().await.unwrap();
     });
 }
 
 #[test]
 fn what_the_disk_does_not_give_counts_as_damage() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
         fs::remove_file(&found[0].1).unwrap();
@@ -180,7 +182,7 @@ fn what_the_disk_does_not_give_counts_as_damage() {
 /// With the other copy the segment would be lost.
 #[test]
 fn a_map_with_one_sound_copy_is_written_anew() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         for (at, (_, segment)) in segments(&path).iter().enumerate() {
             let map = segment.with_extension("map");
@@ -199,18 +201,18 @@ fn a_map_with_one_sound_copy_is_written_anew() {
 /// The newest one is always in memory. The next cycle goes on behind what was written anew.
 #[test]
 fn a_map_of_which_nothing_is_left_comes_from_memory() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         let log = open(&rt, &path).await;
         let newest = segments(&path).pop().unwrap().1.with_extension("map");
         fs::write(&newest, []).unwrap();
         pass(&rt, &log).await;
-        let end = log.last(GROUP).unwrap();
+        let end = log.last_position(GROUP).unwrap();
         crate::compact::write_from(&log, end.index.0 + 1, 100).await;
         log.close().await.unwrap();
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         let log = crate::compact::open(&rt, &path, false).await;
-        assert_eq!(log.last(GROUP).unwrap().index.0, end.index.0 + 100);
+        assert_eq!(log.last_position(GROUP).unwrap().index.0, end.index.0 + 100);
         log.close().await.unwrap();
     });
 }

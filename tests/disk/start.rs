@@ -4,46 +4,22 @@ use super::*;
 
 const SIZE: usize = 1500;
 
-/// The process ends once the entry is in a segment, and before anybody has moved the log's start by it.
+/// The process ends once the entry is in a segment, and before anybody has moved the log's start by
+/// it.
 #[test]
 fn a_start_finds_the_log_start_that_is_settled() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=29, SIZE).await;
         let deleted = Offset(30);
-        let start = Entry {
+        let start = LogEntry {
             kind: EntryKind::LogStart,
             data: Bytes::copy_from_slice(&deleted.0.to_le_bytes()),
             ..entry(30, SIZE)
         };
         log.append(GROUP, vec![start], None).unwrap();
         write(&log, 31..=200, SIZE).await;
-        while log.settled_upto(GROUP) < entry(31, SIZE).next_offset {
-            crate::common::poll_pause(&rt).await;
-        }
-        log.close().await.unwrap();
-        drop(log);
-        let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
-        let group = &found.groups()[0];
-        assert!(group.settled.index > LogIndex(30));
-        assert_eq!((group.start.offset, group.start_said), (Offset(0), deleted));
-    });
-}
-
-/// Without it, a follower that restarts keeps replaced values until its leader compacts again.
-#[test]
-fn a_start_finds_the_bound_of_compaction_that_is_settled() {
-    in_folder(|rt, path| async move {
-        let log = first(&rt, &path).await;
-        write(&log, 1..=29, SIZE).await;
-        let bound = Entry {
-            kind: EntryKind::LogStart,
-            data: Bytes::copy_from_slice(&(-20i64).to_le_bytes()),
-            ..entry(30, SIZE)
-        };
-        log.append(GROUP, vec![bound], None).unwrap();
-        write(&log, 31..=200, SIZE).await;
-        while log.settled_upto(GROUP) < entry(31, SIZE).next_offset {
+        while log.settled_end(GROUP) < entry(31, SIZE).next_offset {
             crate::common::poll_pause(&rt).await;
         }
         log.close().await.unwrap();
@@ -52,7 +28,35 @@ fn a_start_finds_the_bound_of_compaction_that_is_settled() {
         let group = &found.groups()[0];
         assert!(group.settled.index > LogIndex(30));
         assert_eq!(
-            (group.start_said, group.bound_said),
+            (group.start.offset, group.settled_log_start),
+            (Offset(0), deleted)
+        );
+    });
+}
+
+/// Without it, a follower that restarts keeps replaced values until its leader compacts again.
+#[test]
+fn a_start_finds_the_bound_of_compaction_that_is_settled() {
+    in_temp_dir(|rt, path| async move {
+        let log = first(&rt, &path).await;
+        write(&log, 1..=29, SIZE).await;
+        let bound = LogEntry {
+            kind: EntryKind::LogStart,
+            data: Bytes::copy_from_slice(&(-20i64).to_le_bytes()),
+            ..entry(30, SIZE)
+        };
+        log.append(GROUP, vec![bound], None).unwrap();
+        write(&log, 31..=200, SIZE).await;
+        while log.settled_end(GROUP) < entry(31, SIZE).next_offset {
+            crate::common::poll_pause(&rt).await;
+        }
+        log.close().await.unwrap();
+        drop(log);
+        let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
+        let group = &found.groups()[0];
+        assert!(group.settled.index > LogIndex(30));
+        assert_eq!(
+            (group.settled_log_start, group.settled_compaction_bound),
             (Offset(0), Offset(20))
         );
     });
@@ -61,7 +65,7 @@ fn a_start_finds_the_bound_of_compaction_that_is_settled() {
 /// Nobody knows what it has promised, however often a start is killed.
 #[test]
 fn a_journal_that_is_gone_is_not_a_new_one() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let ids = [JournalId(1)];
         let look = async || scan(&rt, &path, &ids).await.unwrap();
         for last in [0, 200] {
@@ -95,7 +99,7 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
 /// A lost write of a map takes both copies of its record. The journal still has what it was about.
 #[test]
 fn the_end_of_a_map_comes_from_the_journal() {
-    in_folder(|rt, path| async move {
+    in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=200, SIZE).await;
         log.close().await.unwrap();

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use corelog_history::Kind as AnomalyKind;
+pub use corelog_history::AnomalyKind;
 
 /// One violation of a checked property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Anomaly {
-    pub name/*>kind*/: AnomalyKind,
-    pub what/*>details*/: String,
+    pub kind: AnomalyKind,
+    pub details: String,
 }
 
 /// Counts anomalies by kind, and keeps the details of the first few of each kind.
@@ -29,12 +29,12 @@ impl Anomalies {
         *count += 1;
         if *count <= EXAMPLES_MAX {
             let details = details();
-            self.examples.push(Anomaly { name: kind, what: details });
+            self.examples.push(Anomaly { kind, details });
         }
     }
 
     /// Adds the counts and examples of `other`.
-    pub fn absorb/*>merge*/(&mut self, other: &Anomalies) {
+    pub fn merge(&mut self, other: &Anomalies) {
         for (kind, count) in &other.counts {
             *self.counts.entry(*kind).or_default() += count;
         }
@@ -54,7 +54,7 @@ impl Anomalies {
     }
 
     /// Returns the kinds that have occurred at least once.
-    pub fn names/*>kinds*/(&self) -> Vec<AnomalyKind> {
+    pub fn kinds(&self) -> Vec<AnomalyKind> {
         self.counts.keys().copied().collect()
     }
 }
@@ -62,7 +62,7 @@ impl Anomalies {
 impl fmt::Display for Anomalies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for anomaly in &self.examples {
-            writeln!(f, "  {}: {}", anomaly.name.name(), anomaly.what)?;
+            writeln!(f, "  {}: {}", anomaly.kind.name(), anomaly.details)?;
         }
         for (kind, count) in &self.counts {
             writeln!(f, "  {} × {}", count, kind.name())?;

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::{Process, Serve};
+use crate::{ChildGuard, ServeCommand};
 
 /// How long the process may take to start, to drain, or to die after SIGKILL.
-const PATIENCE/*>PROCESS_TIMEOUT*/: Duration = Duration::from_secs(40);
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(40);
 /// The unit of `/proc/PID/statm`.
 const PAGE_BYTES: u64 = 4096;
 
 /// The binary, addresses and settings with which a broker is started.
 #[derive(Clone, Debug)]
-pub struct Setup/*>BrokerSetup*/ {
+pub struct BrokerSetup {
     pub binary: PathBuf,
-    pub data/*>data_dir*/: PathBuf,
+    pub data_dir: PathBuf,
     /// The local IP address that the broker listens on.
     pub host: String,
     /// The Kafka port. The HTTP port is the next one, followed by one peer port per core.
@@ -34,36 +34,36 @@ pub struct Setup/*>BrokerSetup*/ {
     pub settings: Vec<(&'static str, String)>,
     pub environment: Vec<(String, String)>,
     /// The file to which the broker's standard output and standard error are appended.
-    pub log/*>log_path*/: PathBuf,
+    pub log_path: PathBuf,
 }
 
 /// A running broker. Dropping it kills the process.
-pub struct Broker/*>BrokerProcess*/ {
-    child: Process,
-    started/*>started_at*/: Instant,
+pub struct BrokerProcess {
+    child: ChildGuard,
+    started_at: Instant,
     /// Resolves when the broker reports that it is ready. `None` after the first wait.
     ready: Option<oneshot::Receiver<()>>,
-    log/*>log_path*/: PathBuf,
+    log_path: PathBuf,
 }
 
-impl Setup {
-    pub fn address/*>kafka_address*/(&self) -> String {
+impl BrokerSetup {
+    pub fn kafka_address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
     /// Returns the address of the HTTP listener, which serves metrics and probes.
-    pub fn http/*>http_address*/(&self) -> String {
+    pub fn http_address(&self) -> String {
         format!("{}:{}", self.host, self.port + 1)
     }
 
     /// Returns the address at which other nodes reach the broker, which is also its name in
     /// `--join`.
-    pub fn name/*>peer_address*/(&self) -> String {
+    pub fn peer_address(&self) -> String {
         format!("{}:{}", self.host, self.port + 2)
     }
 
     /// Builds the `corelog serve` command, within the network namespace if there is one.
-    fn command(&self) -> Serve {
+    fn command(&self) -> ServeCommand {
         let command = match &self.namespace {
             Some(name) => {
                 let mut ip = Command::new("ip");
@@ -72,14 +72,14 @@ impl Setup {
             }
             None => Command::new(&self.binary),
         };
-        let mut serve = Serve::by(command).at(&self.host, self.port);
-        serve = serve.cores(self.cores).data(&self.data);
+        let mut serve = ServeCommand::from_command(command).listen_at(&self.host, self.port);
+        serve = serve.cores(self.cores).data(&self.data_dir);
         if self.namespace.is_some() {
             // The address is not loopback, but the network is private to this test.
             serve = serve.args(["--insecure"]);
         }
         if let Some(join) = &self.join {
-            serve = serve.args(["--join", join, "--listen-peers", &self.name()]);
+            serve = serve.args(["--join", join, "--listen-peers", &self.peer_address()]);
         }
         for (key, value) in &self.settings {
             serve = serve.args(["--set", &format!("{key}={value}")]);
@@ -91,11 +91,11 @@ impl Setup {
     ///
     /// # Errors
     /// If it cannot be started, or its log cannot be written.
-    pub fn start/*>spawn*/(&self) -> io::Result<Broker> {
+    pub fn spawn(&self) -> io::Result<BrokerProcess> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
-            .open(&self.log)?;
+            .open(&self.log_path)?;
         let stderr = log.try_clone()?;
         let serve = self
             .command()
@@ -103,30 +103,30 @@ impl Setup {
         let mut child = serve.spawn()?;
         let stdout = child.stdout.take().expect("standard output is piped");
         let (ready_sender, ready) = oneshot::channel();
-        std::thread::spawn(move || copy_lines(BufReader::new(stdout), log, ready_sender));
-        Ok(Broker {
+        std::thread::spawn(move || copy_output_to_log(BufReader::new(stdout), log, ready_sender));
+        Ok(BrokerProcess {
             child,
-            started: Instant::now(),
+            started_at: Instant::now(),
             ready: Some(ready),
-            log: self.log.clone(),
+            log_path: self.log_path.clone(),
         })
     }
 
     /// Starts the process and waits until it is ready. Returns it with its startup time.
     ///
     /// # Errors
-    /// The errors of [`Setup::start`] and [`Broker::ready`].
-    pub async fn serve/*>start_and_wait*/(&self) -> Result<(Broker, Duration), String> {
-        let spawned = self.start();
+    /// The errors of [`BrokerSetup::spawn`] and [`BrokerProcess::ready`].
+    pub async fn start_and_wait(&self) -> Result<(BrokerProcess, Duration), String> {
+        let spawned = self.spawn();
         let mut broker = spawned.map_err(|e| format!("start {}: {e}", self.binary.display()))?;
-        let startup_time = broker.ready().await?;
+        let startup_time = broker.wait_ready().await?;
         Ok((broker, startup_time))
     }
 }
 
 /// Copies the broker's output to `log` until the process exits. Signals `ready` at the first `Try:`
 /// line, which a broker prints once it serves.
-fn copy_lines/*>copy_output_to_log*/(stdout: impl BufRead, mut log: File, ready: oneshot::Sender<()>) {
+fn copy_output_to_log(stdout: impl BufRead, mut log: File, ready: oneshot::Sender<()>) {
     let mut ready = Some(ready);
     for line in stdout.lines().map_while(Result::ok) {
         // The log only helps to investigate a failure. The outcome does not depend on it.
@@ -139,30 +139,36 @@ fn copy_lines/*>copy_output_to_log*/(stdout: impl BufRead, mut log: File, ready:
     }
 }
 
-impl Broker {
+impl BrokerProcess {
     /// Waits until the broker is ready, and returns the time since its start. Later calls return
     /// zero at once.
     ///
     /// # Errors
     /// If the process exits first, or the wait times out.
-    pub async fn ready/*>wait_ready*/(&mut self) -> Result<Duration, String> {
+    pub async fn wait_ready(&mut self) -> Result<Duration, String> {
         let Some(ready) = self.ready.take() else {
             return Ok(Duration::ZERO);
         };
-        let failed = |reason: &str| format!("{reason}; see {}: {}", self.log.display(), self.last());
-        match timeout(PATIENCE, ready).await {
-            Ok(Ok(())) => Ok(self.started.elapsed()),
+        let failed = |reason: &str| {
+            format!(
+                "{reason}; see {}: {}",
+                self.log_path.display(),
+                self.last_log_line()
+            )
+        };
+        match timeout(PROCESS_TIMEOUT, ready).await {
+            Ok(Ok(())) => Ok(self.started_at.elapsed()),
             Ok(Err(_)) => Err(failed("the broker exited during its start")),
             Err(_) => Err(failed("the broker was not ready in time")),
         }
     }
 
-    fn last/*>last_log_line*/(&self) -> String {
-        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
+    fn last_log_line(&self) -> String {
+        let text = std::fs::read_to_string(&self.log_path).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()
     }
 
-    pub fn id/*>pid*/(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
@@ -200,11 +206,11 @@ impl Broker {
     ///
     /// # Errors
     /// If the wait times out.
-    pub fn cease/*>kill_and_wait_for_threads*/(&self) -> Result<(), String> {
+    pub fn kill_and_wait_for_threads(&self) -> Result<(), String> {
         self.signal("KILL");
         let started = Instant::now();
-        while !self.has_ceased() {
-            if started.elapsed() > PATIENCE {
+        while !self.have_threads_stopped() {
+            if started.elapsed() > PROCESS_TIMEOUT {
                 return Err("the broker still runs after SIGKILL".to_owned());
             }
             std::thread::sleep(std::time::Duration::from_millis(1));
@@ -213,8 +219,8 @@ impl Broker {
     }
 
     /// Returns whether every thread of the killed process has left user mode for good.
-    fn has_ceased/*>have_threads_stopped*/(&self) -> bool {
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.id()));
+    fn have_threads_stopped(&self) -> bool {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
         tasks.into_iter().flatten().flatten().all(|task| {
             let stat = std::fs::read_to_string(task.path().join("stat"));
             // A thread whose file cannot be read has just exited.
@@ -236,7 +242,7 @@ impl Broker {
             let _ = exit_sender.send(status.map(|status| status.code()));
             let _ = broker_sender.send(self);
         });
-        match timeout(PATIENCE, exit_code).await {
+        match timeout(PROCESS_TIMEOUT, exit_code).await {
             Ok(Ok(Ok(Some(0)))) => Ok(()),
             Ok(other) => Err(format!("the drain ended with {other:?}")),
             Err(_) => {
@@ -251,7 +257,7 @@ impl Broker {
     /// # Errors
     /// If the process does not exist.
     pub(crate) fn resident_bytes(&self) -> Result<u64, String> {
-        let path = format!("/proc/{}/statm", self.id());
+        let path = format!("/proc/{}/statm", self.pid());
         let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
         let pages = text.split(' ').nth(1).and_then(|n| n.parse::<u64>().ok());
         let bytes = pages.map(|pages| pages * PAGE_BYTES);

@@ -3,71 +3,72 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use corelog_client::{Client, ClusterHealth, Options};
+use corelog_client::{Client, ClientOptions, ClusterHealth};
 
-use crate::network::Network;
-use crate::{Bench, Broker, Run, Setup, pause};
+use crate::network::NodeNetwork;
+use crate::{BrokerProcess, BrokerSetup, CheckedTopic, ScenarioRun, pause};
 
 /// How long a cluster may take to become healthy once all its nodes run.
-const HEALTHY_WITHIN/*>HEALTHY_TIMEOUT*/: Duration = Duration::from_secs(90);
-const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(20);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A member of a test cluster, which may be running or stopped.
-pub(crate) struct Node/*>ClusterNode*/ {
-    pub(crate) setup: Setup,
+pub(crate) struct ClusterNode {
+    pub(crate) setup: BrokerSetup,
     /// The node's process. `None` before its start, and after the test has killed or stopped it.
-    broker: Option<Broker>,
+    broker: Option<BrokerProcess>,
 }
 
 /// The broker processes on this host that form one cluster.
-pub(crate) struct Cluster/*>TestCluster*/ {
-    pub(crate) nodes: Vec<Node>,
+pub(crate) struct TestCluster {
+    pub(crate) nodes: Vec<ClusterNode>,
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts a new cluster with the planned number of nodes, and waits until they are ready. Each
     /// node has its own address, and a random number of cores up to `cores_max`.
     ///
     /// # Errors
     /// If a node does not become ready.
-    pub(crate) async fn found/*>form*/(
-        run: &mut Run,
+    pub(crate) async fn form(
+        run: &mut ScenarioRun,
         cores_max: usize,
         settings: &[(&'static str, String)],
     ) -> Result<Self, String> {
-        let mut cluster = Self::plan(run, cores_max, settings)?;
+        let mut cluster = Self::configure(run, cores_max, settings)?;
         cluster.start_all()?;
-        cluster.ready().await?;
+        cluster.wait_ready().await?;
         Ok(cluster)
     }
 
-    /// Configures the nodes as [`Cluster::found`] does, but starts none of them.
+    /// Configures the nodes as [`TestCluster::form`] does, but starts none of them.
     ///
     /// # Errors
     /// If the parent of their data directories cannot be created.
-    pub(crate) fn plan/*>configure*/(
-        run: &mut Run,
+    pub(crate) fn configure(
+        run: &mut ScenarioRun,
         cores_max: usize,
         settings: &[(&'static str, String)],
     ) -> Result<Self, String> {
-        let template = run.setup()?;
-        let nodes = (1..=run.plan.nodes)
+        let template = run.fresh_setup()?;
+        let nodes = (1..=run.plan.node_count)
             .map(|number| {
                 let mut setup = template.clone();
-                setup.data = template.data.join(number.to_string());
+                setup.data_dir = template.data_dir.join(number.to_string());
                 setup.host = Self::host(run, number);
                 if run.has_networks {
-                    setup.namespace = Some(Network::name(number));
+                    setup.namespace = Some(NodeNetwork::namespace(number));
                 }
-                setup.log = run.plan.dir.join(format!("broker-{number}.log"));
+                setup.log_path = run.plan.dir.join(format!("broker-{number}.log"));
                 setup.settings = settings.to_vec();
-                setup.cores = 1 + u16::try_from(run.index(cores_max)).unwrap_or(0);
-                Node::new(setup)
+                setup.cores = 1 + u16::try_from(run.random_index(cores_max)).unwrap_or(0);
+                ClusterNode::new(setup)
             })
             .collect();
-        std::fs::create_dir_all(&template.data).map_err(|e| format!("create {:?}: {e}", template.data))?;
+        std::fs::create_dir_all(&template.data_dir)
+            .map_err(|e| format!("create {:?}: {e}", template.data_dir))?;
         let mut cluster = Self { nodes };
-        let names = cluster.names();
+        let names = cluster.join_list();
         for node in &mut cluster.nodes {
             node.setup.join = Some(names.clone());
         }
@@ -75,26 +76,33 @@ impl Cluster {
     }
 
     /// Returns the IP address of a node. Node numbers start at 1.
-    pub(crate) fn host(run: &Run, number: u8) -> String {
+    pub(crate) fn host(run: &ScenarioRun, number: u8) -> String {
         if run.has_networks {
-            Network::host(number)
+            NodeNetwork::host(number)
         } else {
             format!("127.0.0.{}", 1 + number)
         }
     }
 
     /// Returns the peer addresses of all nodes as a value for `--join`.
-    pub(crate) fn names/*>join_list*/(&self) -> String {
-        let names: Vec<String> = self.nodes.iter().map(|node| node.setup.name()).collect();
+    pub(crate) fn join_list(&self) -> String {
+        let names: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|node| node.setup.peer_address())
+            .collect();
         names.join(",")
     }
 
-    pub(crate) fn addresses/*>kafka_addresses*/(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.setup.address()).collect()
+    pub(crate) fn kafka_addresses(&self) -> Vec<String> {
+        self.nodes
+            .iter()
+            .map(|node| node.setup.kafka_address())
+            .collect()
     }
 
     /// Returns how many nodes may be down while the others still have a quorum.
-    pub(crate) fn spare/*>tolerated_failures*/(&self) -> usize {
+    pub(crate) fn tolerated_failures(&self) -> usize {
         (self.nodes.len() - 1) / 2
     }
 
@@ -103,30 +111,30 @@ impl Cluster {
     /// # Errors
     /// If a process cannot be started.
     pub(crate) fn start_all(&mut self) -> Result<(), String> {
-        self.nodes.iter_mut().try_for_each(Node::start)
+        self.nodes.iter_mut().try_for_each(ClusterNode::start)
     }
 
     /// Sends SIGKILL to all nodes with one `kill` command, and waits until they have exited.
     ///
     /// # Panics
     /// If the signals cannot be sent.
-    pub(crate) fn kill_all(&mut self, topic: &Bench) {
-        topic.fault("kill all nodes");
+    pub(crate) fn kill_all(&mut self, topic: &CheckedTopic) {
+        topic.record_fault("kill all nodes");
         let brokers = self.nodes.iter_mut().filter_map(|node| node.broker.take());
-        let brokers: Vec<Broker> = brokers.collect();
-        let pids = brokers.iter().map(|broker| broker.id().to_string());
+        let brokers: Vec<BrokerProcess> = brokers.collect();
+        let pids = brokers.iter().map(|broker| broker.pid().to_string());
         let sent = Command::new("kill").arg("-KILL").args(pids).status();
         assert!(sent.is_ok_and(|s| s.success()), "kill all nodes");
-        brokers.into_iter().for_each(Broker::kill);
+        brokers.into_iter().for_each(BrokerProcess::kill);
     }
 
     /// Waits until each started node is ready.
     ///
     /// # Errors
     /// If a node exits, or the wait times out.
-    pub(crate) async fn ready/*>wait_ready*/(&mut self) -> Result<(), String> {
+    pub(crate) async fn wait_ready(&mut self) -> Result<(), String> {
         for node in &mut self.nodes {
-            node.ready().await?;
+            node.wait_ready().await?;
         }
         Ok(())
     }
@@ -136,23 +144,23 @@ impl Cluster {
     ///
     /// # Errors
     /// If a node has exited, or the wait times out. A timeout includes the last health report.
-    pub(crate) async fn healthy/*>wait_healthy*/(&mut self) -> Result<Duration, String> {
+    pub(crate) async fn wait_healthy(&mut self) -> Result<Duration, String> {
         let started = Instant::now();
         for node in &mut self.nodes {
             loop {
-                let health = health_of(&node.setup).await;
+                let health = request_health(&node.setup).await;
                 if health.as_ref().is_ok_and(ClusterHealth::is_healthy) {
                     break;
                 }
                 let is_running = node.is_running();
-                let log = node.setup.log.display();
+                let log = node.setup.log_path.display();
                 if !is_running {
                     return Err(format!("a node has exited; see {log}"));
                 }
-                if started.elapsed() > HEALTHY_WITHIN {
+                if started.elapsed() > HEALTHY_TIMEOUT {
                     return Err(format!("not healthy; see {log}: {health:?}"));
                 }
-                pause(LOOK_EVERY).await;
+                pause(POLL_INTERVAL).await;
             }
         }
         Ok(started.elapsed())
@@ -160,19 +168,19 @@ impl Cluster {
 }
 
 /// Requests the cluster's health over a new client that bootstraps from this node.
-async fn health_of/*>request_health*/(setup: &Setup) -> Result<ClusterHealth, corelog_client::Error> {
-    let options = Options {
+async fn request_health(setup: &BrokerSetup) -> Result<ClusterHealth, corelog_client::Error> {
+    let options = ClientOptions {
         request_timeout: Duration::from_secs(5),
         retry_for: Duration::from_secs(5),
-        ..Options::default()
+        ..ClientOptions::default()
     };
-    let client = Client::connect(&[setup.address()], options).await?;
+    let client = Client::connect(&[setup.kafka_address()], options).await?;
     client.health().await
 }
 
-impl Node {
+impl ClusterNode {
     /// Creates a node without starting it.
-    pub(crate) fn new(setup: Setup) -> Self {
+    pub(crate) fn new(setup: BrokerSetup) -> Self {
         let broker = None;
         Self { setup, broker }
     }
@@ -183,7 +191,7 @@ impl Node {
     /// If the process cannot be started.
     pub(crate) fn start(&mut self) -> Result<(), String> {
         if self.broker.is_none() {
-            let started = self.setup.start();
+            let started = self.setup.spawn();
             self.broker = Some(started.map_err(|e| format!("start a node: {e}"))?);
         }
         Ok(())
@@ -193,17 +201,17 @@ impl Node {
     ///
     /// # Errors
     /// If the process exits, or the wait times out.
-    pub(crate) async fn ready/*>wait_ready*/(&mut self) -> Result<(), String> {
+    pub(crate) async fn wait_ready(&mut self) -> Result<(), String> {
         match &mut self.broker {
-            Some(broker) => broker.ready().await.map(drop),
+            Some(broker) => broker.wait_ready().await.map(drop),
             None => Ok(()),
         }
     }
 
     /// Kills the node's process, if any, and records the fault in the topic's history.
-    pub(crate) fn kill(&mut self, topic: &Bench) {
+    pub(crate) fn kill(&mut self, topic: &CheckedTopic) {
         if let Some(broker) = self.broker.take() {
-            topic.fault(format!("kill {}", self.setup.host));
+            topic.record_fault(format!("kill {}", self.setup.host));
             broker.kill();
         }
     }
@@ -213,10 +221,10 @@ impl Node {
     ///
     /// # Errors
     /// If the wait times out, or the exit code is not 0.
-    pub(crate) async fn drain(&mut self, topic: &Bench) -> Result<(), String> {
+    pub(crate) async fn drain(&mut self, topic: &CheckedTopic) -> Result<(), String> {
         match self.broker.take() {
             Some(broker) => {
-                topic.fault(format!("stop {}", self.setup.host));
+                topic.record_fault(format!("stop {}", self.setup.host));
                 broker.drain().await
             }
             None => Ok(()),
@@ -224,8 +232,8 @@ impl Node {
     }
 
     /// Sends a signal such as `STOP` to the node, and records it in the topic's history.
-    pub(crate) fn signal(&self, name: &str, topic: &Bench) {
-        topic.fault(format!("{name} to {}", self.setup.host));
+    pub(crate) fn signal(&self, name: &str, topic: &CheckedTopic) {
+        topic.record_fault(format!("{name} to {}", self.setup.host));
         if let Some(broker) = &self.broker {
             broker.signal(name);
         }
@@ -239,13 +247,15 @@ impl Node {
         if self.broker.is_some() && !self.is_running() {
             return Err(format!(
                 "a node has exited; see {}",
-                self.setup.log.display()
+                self.setup.log_path.display()
             ));
         }
-        self.broker.as_ref().map_or(Ok(0), Broker::resident_bytes)
+        self.broker
+            .as_ref()
+            .map_or(Ok(0), BrokerProcess::resident_bytes)
     }
 
     pub(crate) fn is_running(&mut self) -> bool {
-        self.broker.as_mut().is_some_and(Broker::is_running)
+        self.broker.as_mut().is_some_and(BrokerProcess::is_running)
     }
 }

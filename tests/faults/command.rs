@@ -5,14 +5,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use corelog_faults::{Outcome, Plan, Run, enter, remove, scenarios};
+use corelog_faults::{
+    RunOutcome, RunPlan, ScenarioRun, enter_private_network, remove_dir_if_exists, scenarios,
+};
 
 /// Injects one kind of fault into a broker under load, and checks the history of its clients. Exit
 /// code 1 means that an anomaly was found; the history is then kept.
 #[derive(Parser)]
 struct Arguments {
     /// The scenario to run.
-    name: Name,
+    name: ScenarioName,
     /// The number of rounds to run.
     #[arg(long, default_value_t = 20)]
     rounds: u64,
@@ -44,7 +46,7 @@ struct Arguments {
 
 /// The scenarios, as the command line names them. `docs/internals/testing.md` describes them.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Name/*>ScenarioName*/ {
+enum ScenarioName {
     /// SIGKILL at a random time under load.
     Kill,
     /// Like `kill`, with a changing number of cores.
@@ -81,7 +83,8 @@ enum Name/*>ScenarioName*/ {
     NodesStop,
     /// Network partitions between nodes.
     NodesCut,
-    /// Three nodes on small disks, for `--seconds`: one is dead, then one is slow, then one is full.
+    /// Three nodes on small disks, for `--seconds`: one is dead, then one is slow, then one is
+    /// full.
     NodesDegraded,
     /// Provokes seven problems on three nodes, and saves what the status page, `top` and
     /// `cluster health` report for each.
@@ -102,8 +105,8 @@ enum Name/*>ScenarioName*/ {
     Planted,
 }
 
-impl Name {
-    fn text/*>cli_name*/(self) -> String {
+impl ScenarioName {
+    fn cli_name(self) -> String {
         self.to_possible_value()
             .map(|value| value.get_name().to_owned())
             .unwrap_or_default()
@@ -112,7 +115,7 @@ impl Name {
     /// Runs the scenario. `duration` applies to `nodes-degraded`, and `only` to `nodes-explain`.
     async fn run(
         self,
-        run: &mut Run,
+        run: &mut ScenarioRun,
         duration: Duration,
         only: &[scenarios::Situation],
     ) -> Result<(), String> {
@@ -149,32 +152,32 @@ impl Name {
 }
 
 /// Runs the chosen scenario in an empty directory, which is removed if the run finds no anomaly.
-async fn run(arguments: Arguments) -> Result<Outcome, String> {
-    if matches!(arguments.name, Name::NodesCut) {
-        enter();
+async fn run(arguments: Arguments) -> Result<RunOutcome, String> {
+    if matches!(arguments.name, ScenarioName::NodesCut) {
+        enter_private_network();
     }
-    let name = arguments.name.text();
+    let name = arguments.name.cli_name();
     let dir = arguments.dir.join(&name);
-    remove(&dir)?;
-    let plan = Plan {
-        older: arguments.older.unwrap_or_else(|| arguments.binary.clone()),
+    remove_dir_if_exists(&dir)?;
+    let plan = RunPlan {
+        older_binary: arguments.older.unwrap_or_else(|| arguments.binary.clone()),
         binary: arguments.binary,
         dir: dir.clone(),
         port: arguments.port,
         rounds: arguments.rounds,
-        nodes: arguments.nodes,
+        node_count: arguments.nodes,
         seed: arguments.seed,
-        progress: true,
+        prints_progress: true,
         environment: Vec::new(),
     };
-    let mut run = Run::new(&name, plan)?;
+    let mut run = ScenarioRun::new(&name, plan)?;
     let duration = Duration::from_secs(arguments.seconds);
     arguments
         .name
         .run(&mut run, duration, &arguments.only)
         .await?;
     if run.outcome.is_clean() {
-        remove(&dir)?;
+        remove_dir_if_exists(&dir)?;
     }
     Ok(run.outcome)
 }

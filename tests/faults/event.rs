@@ -14,19 +14,19 @@ use serde::{Deserialize, Serialize};
 
 /// One line of a history: the invocation or the completion of an operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Event/*>HistoryEvent*/ {
+pub struct HistoryEvent {
     /// Microseconds since the start of the history. Lines are in the order of observation.
     pub us: u64,
     /// The number of the producer or consumer. Faults have the number 0.
     pub process: u32,
-    pub kind: Kind,
-    pub op: Op,
+    pub kind: EventKind,
+    pub op: HistoryOp,
 }
 
 /// Whether an event begins an operation, or with which result it completes one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind/*>EventKind*/ {
+pub enum EventKind {
     /// The operation begins.
     Invoke,
     /// The operation succeeded.
@@ -48,41 +48,32 @@ pub enum Acks {
 /// An operation of a client, or an injected fault.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Op/*>HistoryOp*/ {
+pub enum HistoryOp {
     /// A producer sends one record.
-    Send(Place),
+    Send(SentRecord),
     /// A consumer receives records of one partition in one response.
     Poll {
         partition: i32,
-        records: Vec<Seen>,
+        records: Vec<PolledRecord>,
     },
     /// A consumer seeks to an offset of a partition.
-    Assign {
-        partition: i32,
-        offset: i64,
-    },
+    Assign { partition: i32, offset: i64 },
     /// A full read of a partition from its start. It consists of all that its process polls between
     /// the invocation and the completion. `end` is the offset that the read reached.
     #[serde(rename = "whole")]
-    Whole/*>FullRead*/ {
-        partition: i32,
-        end: i64,
-    },
+    FullRead { partition: i32, end: i64 },
     /// A producer commits or aborts a transaction.
-    End {
-        transaction: u64,
-        commit: bool,
-    },
+    End { transaction: u64, commit: bool },
     /// A note on what the test did to a broker. The checker ignores it.
     Fault {
         #[serde(rename = "what")]
-        what/*>description*/: String,
+        description: String,
     },
 }
 
 /// A record that a producer sends, with its offset once it is acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Place/*>SentRecord*/ {
+pub struct SentRecord {
     pub partition: i32,
     /// The unique number from which the record's bytes are derived.
     pub value: u64,
@@ -99,7 +90,7 @@ pub struct Place/*>SentRecord*/ {
 
 /// A record that a consumer has read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Seen/*>PolledRecord*/ {
+pub struct PolledRecord {
     pub offset: i64,
     /// The number that the record's bytes encode. `None` if no producer can have sent these bytes.
     pub value: Option<u64>,

@@ -4,11 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::image::list;
+use crate::image::list_files;
 
 /// The alignment of frames in a journal file.
-const BLOCK/*>BLOCK_BYTES*/: usize = 4096;
-const MAGIC/*>FRAME_MAGIC*/: &[u8] = b"CLGFRAME";
+const BLOCK_BYTES: usize = 4096;
+const FRAME_MAGIC: &[u8] = b"CLGFRAME";
 const FRAME_HEADER_BYTES: usize = 128;
 const ENTRY_HEADER_BYTES: usize = 64;
 const ENTRY_ALIGNMENT: usize = 8;
@@ -35,7 +35,7 @@ mod entry_field {
 
 /// The location and a summary of one frame in a journal file.
 #[derive(Clone, Debug)]
-pub(crate) struct Frame/*>JournalFrame*/ {
+pub(crate) struct JournalFrame {
     /// The journal file, relative to the data directory.
     pub(crate) path: PathBuf,
     /// The frame's byte position in the file.
@@ -44,11 +44,11 @@ pub(crate) struct Frame/*>JournalFrame*/ {
     /// The frame's length, including its padding.
     pub(crate) bytes: usize,
     /// The position of the frame's directory, from the start of the frame.
-    pub(crate) directory/*>directory_position*/: usize,
+    pub(crate) directory_position: usize,
     /// The frame's length without padding, up to the end of its directory.
     pub(crate) content_bytes: usize,
     /// The number of records in the frame's batches.
-    pub(crate) records/*>record_count*/: usize,
+    pub(crate) record_count: usize,
     /// Whether the frame holds the group record or entries of the metadata group.
     pub(crate) has_metadata: bool,
 }
@@ -57,31 +57,32 @@ pub(crate) struct Frame/*>JournalFrame*/ {
 ///
 /// # Errors
 /// If a journal cannot be read.
-pub(crate) fn frames/*>read_journal_frames*/(data_dir: &Path) -> Result<Vec<Frame>, String> {
+pub(crate) fn read_journal_frames(data_dir: &Path) -> Result<Vec<JournalFrame>, String> {
     let mut parsed = Vec::new();
-    for (path, _) in list(data_dir)? {
+    for (path, _) in list_files(data_dir)? {
         if path
             .extension()
             .is_none_or(|extension| extension != "journal")
         {
             continue;
         }
-        let bytes = fs::read(data_dir.join(&path)).map_err(|e| format!("{}: {e}", path.display()))?;
-        let positions = (0..bytes.len()).step_by(BLOCK);
-        parsed.extend(positions.filter_map(|start| frame(&path, start, &bytes[start..])));
+        let bytes =
+            fs::read(data_dir.join(&path)).map_err(|e| format!("{}: {e}", path.display()))?;
+        let positions = (0..bytes.len()).step_by(BLOCK_BYTES);
+        parsed.extend(positions.filter_map(|start| parse_frame(&path, start, &bytes[start..])));
     }
     parsed.sort_by_key(|frame| frame.sequence);
     Ok(parsed)
 }
 
 /// Parses the frame at the start of `bytes`. Returns `None` if no frame starts there.
-fn frame/*>parse_frame*/(path: &Path, position: usize, bytes: &[u8]) -> Option<Frame> {
+fn parse_frame(path: &Path, position: usize, bytes: &[u8]) -> Option<JournalFrame> {
     let u32_at = |start: usize| {
         let bytes = bytes.get(start..)?.first_chunk()?;
         usize::try_from(u32::from_le_bytes(*bytes)).ok()
     };
     let u64_at = |start: usize| Some(u64::from_le_bytes(*bytes.get(start..)?.first_chunk()?));
-    bytes.starts_with(MAGIC).then_some(())?;
+    bytes.starts_with(FRAME_MAGIC).then_some(())?;
     let mut entry_start = FRAME_HEADER_BYTES;
     let mut records = 0;
     for _ in 0..u32_at(frame_field::ENTRY_COUNT)? {
@@ -95,14 +96,16 @@ fn frame/*>parse_frame*/(path: &Path, position: usize, bytes: &[u8]) -> Option<F
     }
     let directory_position = u32_at(frame_field::DIRECTORY_POSITION)?;
     let row_count = u32_at(frame_field::ROW_COUNT)?;
-    Some(Frame {
+    Some(JournalFrame {
         path: path.to_owned(),
         position,
         sequence: u64_at(frame_field::SEQUENCE)?,
         bytes: u32_at(frame_field::FRAME_BYTES)?,
-        directory: directory_position,
-        content_bytes: directory_position + DIRECTORY_HEADER_BYTES + DIRECTORY_ROW_BYTES * row_count,
-        records,
+        directory_position,
+        content_bytes: directory_position
+            + DIRECTORY_HEADER_BYTES
+            + DIRECTORY_ROW_BYTES * row_count,
+        record_count: records,
         has_metadata: has_metadata(bytes, directory_position, row_count),
     })
 }

@@ -15,7 +15,7 @@ const PORTS_PER_BLOCK: u16 = 6;
 ///
 /// # Panics
 /// If it was not built.
-pub fn binary/*>broker_binary*/() -> PathBuf {
+pub fn broker_binary() -> PathBuf {
     if let Some(path) = std::env::var_os("BINARY") {
         // Tests run in the crate's directory, but a relative path is meant from the workspace's
         // root.
@@ -24,7 +24,9 @@ pub fn binary/*>broker_binary*/() -> PathBuf {
     }
     let test = std::env::current_exe().expect("the test executable has a path");
     let target = test.parent().and_then(Path::parent);
-    let path = target.expect("the test executable is in `deps`").join("corelog");
+    let path = target
+        .expect("the test executable is in `deps`")
+        .join("corelog");
     assert!(
         path.exists(),
         "{} is missing; run `cargo build`",
@@ -60,7 +62,7 @@ pub fn free_ports() -> u16 {
 ///
 /// # Panics
 /// If its output is not piped, or was taken already.
-pub fn is_started/*>wait_until_ready*/(broker: &mut Child) -> bool {
+pub fn wait_until_ready(broker: &mut Child) -> bool {
     let output = broker.stdout.take().expect("standard output is piped");
     let mut lines = BufReader::new(output).lines().map_while(Result::ok);
     lines.any(|line| line.starts_with("Try:"))
@@ -68,7 +70,7 @@ pub fn is_started/*>wait_until_ready*/(broker: &mut Child) -> bool {
 
 /// Reports that a check cannot run on this machine. The line bypasses the output capture of
 /// `cargo test`, which hides what a passing test prints. `.ci/run` fails on the word `SKIPPED`.
-pub fn say_skipped/*>report_skipped*/(check: &str, reason: &str) {
+pub fn report_skipped(check: &str, reason: &str) {
     // There is nowhere left to report a failure of this write.
     let _ = std::io::stderr().write_all(format!("\n{check}: SKIPPED: {reason}\n").as_bytes());
 }
@@ -77,7 +79,7 @@ pub fn say_skipped/*>report_skipped*/(check: &str, reason: &str) {
 ///
 /// # Errors
 /// If it cannot be started or fails. The message includes its standard error.
-pub(crate) fn succeed/*>run_checked*/(command: &mut Command) -> Result<Output, String> {
+pub(crate) fn run_checked(command: &mut Command) -> Result<Output, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().map_err(|e| format!("{name}: {e}"))?;
     if output.status.success() {

@@ -6,16 +6,20 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::Setup;
+use crate::BrokerSetup;
 
-const ANSWER_WITHIN/*>RESPONSE_TIMEOUT*/: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the value of each series of the metric `name`, such as one per core.
 ///
 /// # Errors
 /// If the broker does not respond.
-pub(crate) async fn figures/*>metric_values*/(setup: &Setup, name: &str) -> Result<Vec<u64>, String> {
-    let text = timeout(ANSWER_WITHIN, get(&setup.http(), "/metrics")).await;
+pub(crate) async fn metric_values(setup: &BrokerSetup, name: &str) -> Result<Vec<u64>, String> {
+    let text = timeout(
+        RESPONSE_TIMEOUT,
+        http_get(&setup.http_address(), "/metrics"),
+    )
+    .await;
     let text = text.map_err(|_| "no response from the HTTP port")?;
     let text = text.map_err(|e| format!("request metrics: {e}"))?;
     let values = text.lines().filter_map(|line| {
@@ -27,13 +31,13 @@ pub(crate) async fn figures/*>metric_values*/(setup: &Setup, name: &str) -> Resu
 }
 
 /// Returns whether `/ready` responds with status 200.
-pub(crate) async fn is_ready(setup: &Setup) -> bool {
-    let text = timeout(ANSWER_WITHIN, get(&setup.http(), "/ready")).await;
+pub(crate) async fn is_ready(setup: &BrokerSetup) -> bool {
+    let text = timeout(RESPONSE_TIMEOUT, http_get(&setup.http_address(), "/ready")).await;
     text.is_ok_and(|text| text.is_ok_and(|text| text.starts_with("HTTP/1.1 200")))
 }
 
 /// Sends a GET request, and returns the whole response, including its headers.
-async fn get/*>http_get*/(address: &str, path: &str) -> std::io::Result<String> {
+async fn http_get(address: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;

@@ -3,30 +3,30 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::host::succeed;
-use crate::remove;
+use crate::host::run_checked;
+use crate::remove_dir_if_exists;
 
 /// A file system image that is mounted through a loop device. Dropping it unmounts it.
-pub(crate) struct Mount/*>LoopMount*/ {
+pub(crate) struct LoopMount {
     /// The mount point.
     pub(crate) dir: PathBuf,
     /// The image file to delete after the unmount, if this mount has created it.
-    image/*>owned_image*/: Option<PathBuf>,
+    owned_image: Option<PathBuf>,
 }
 
 /// How many inodes a new file system has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Inodes/*>InodeCount*/ {
+pub(crate) enum InodeCount {
     /// The default of `mkfs.ext4`.
     Plenty,
     /// Few enough that a test can use them up.
     Few,
 }
 
-/// The value of `mkfs.ext4 -N` for [`Inodes::Few`].
-const FEW/*>FEW_INODES*/: &str = "96";
+/// The value of `mkfs.ext4 -N` for [`InodeCount::Few`].
+const FEW_INODES: &str = "96";
 
-impl Mount {
+impl LoopMount {
     /// Creates an ext4 image of `bytes` under `dir`, and mounts it.
     ///
     /// `number` names the image and its mount point, and must not be reused: a process that has
@@ -34,16 +34,16 @@ impl Mount {
     ///
     /// # Errors
     /// If this machine lacks root permissions, loop devices or `mkfs.ext4`.
-    pub(crate) fn make/*>create*/(
+    pub(crate) fn create(
         dir: &Path,
         number: u64,
         bytes: u64,
-        inodes: Inodes,
+        inodes: InodeCount,
     ) -> Result<Self, String> {
         let image = dir.join(format!("disk-{number}.img"));
-        make_image(&image, bytes, inodes)?;
-        let mut mount = Self::of(&image, &dir.join(format!("disk-{number}")))?;
-        mount.image = Some(image);
+        create_ext4_image(&image, bytes, inodes)?;
+        let mut mount = Self::from_image(&image, &dir.join(format!("disk-{number}")))?;
+        mount.owned_image = Some(image);
         Ok(mount)
     }
 
@@ -51,15 +51,15 @@ impl Mount {
     ///
     /// # Errors
     /// The reason why this machine cannot mount it.
-    pub(crate) fn of/*>from_image*/(file: &Path, dir: &Path) -> Result<Self, String> {
-        remove(dir)?;
+    pub(crate) fn from_image(file: &Path, dir: &Path) -> Result<Self, String> {
+        remove_dir_if_exists(dir)?;
         let created = std::fs::create_dir_all(dir);
         created.map_err(|e| format!("{}: {e}", dir.display()))?;
         let mut command = Command::new("mount");
-        succeed(command.args(["-o", "loop"]).arg(file).arg(dir))?;
+        run_checked(command.args(["-o", "loop"]).arg(file).arg(dir))?;
         Ok(Self {
             dir: dir.to_owned(),
-            image: None,
+            owned_image: None,
         })
     }
 
@@ -95,7 +95,7 @@ impl Mount {
     }
 }
 
-impl Drop for Mount {
+impl Drop for LoopMount {
     fn drop(&mut self) {
         // A process that has just been killed may keep the mount busy, so fall back to a lazy
         // unmount.
@@ -104,7 +104,7 @@ impl Drop for Mount {
             let _ = Command::new("umount").arg("-l").arg(&self.dir).status();
         }
         // The space is freed when the last user closes the file.
-        if let Some(image) = &self.image {
+        if let Some(image) = &self.owned_image {
             let _ = std::fs::remove_file(image);
         }
     }
@@ -124,25 +124,29 @@ pub(crate) fn free_bytes(dir: &Path) -> u64 {
 ///
 /// # Errors
 /// If there is no mkfs, or no space.
-pub(crate) fn make_image/*>create_ext4_image*/(image: &Path, bytes: u64, inodes: Inodes) -> Result<(), String> {
+pub(crate) fn create_ext4_image(
+    image: &Path,
+    bytes: u64,
+    inodes: InodeCount,
+) -> Result<(), String> {
     // This truncates any earlier image at the same path.
     let file = std::fs::File::create(image).and_then(|file| file.set_len(bytes));
     file.map_err(|e| format!("{}: {e}", image.display()))?;
     let mut mkfs = Command::new("mkfs.ext4");
     mkfs.args(["-q", "-F", "-m", "0"]);
-    if inodes == Inodes::Few {
-        mkfs.args(["-N", FEW]);
+    if inodes == InodeCount::Few {
+        mkfs.args(["-N", FEW_INODES]);
     }
-    succeed(mkfs.arg(image)).map(drop)
+    run_checked(mkfs.arg(image)).map(drop)
 }
 
 /// Checks that the file system in `image` needs no repair beyond the replay of its journal.
 ///
 /// # Errors
 /// If `e2fsck` finds a problem.
-pub(crate) fn check_unmended/*>check_file_system*/(image: &Path) -> Result<(), String> {
+pub(crate) fn check_file_system(image: &Path) -> Result<(), String> {
     let replayed = Command::new("e2fsck").args(["-p"]).arg(image).output();
     replayed.map_err(|e| format!("e2fsck: {e}"))?;
     let mut check = Command::new("e2fsck");
-    succeed(check.args(["-f", "-n"]).arg(image)).map(drop)
+    run_checked(check.args(["-f", "-n"]).arg(image)).map(drop)
 }

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::host::{free_ports, is_started};
-use crate::secured::Secured;
+use crate::host::{free_ports, wait_until_ready};
+use crate::secured::ClusterSecurity;
 
 /// Builds a `corelog serve` command. The defaults let several brokers run side by side: one core,
 /// free loopback ports, and no native listener. Standard output is piped.
-pub struct Serve/*>ServeCommand*/ {
+pub struct ServeCommand {
     command: Command,
     /// The value of `--listen-kafka`. `None` means a free port.
     kafka: Option<String>,
@@ -25,16 +25,16 @@ pub struct Serve/*>ServeCommand*/ {
 }
 
 /// The process of a broker or a client. Dropping the guard kills the process.
-pub struct Process/*>ChildGuard*/(Child);
+pub struct ChildGuard(Child);
 
-impl Serve {
+impl ServeCommand {
     pub fn new(binary: impl AsRef<OsStr>) -> Self {
-        Self::by(Command::new(binary))
+        Self::from_command(Command::new(binary))
     }
 
     /// Appends `serve` to a command whose last word is the binary. The command may be a wrapper
     /// that runs the binary, and may set an environment.
-    pub fn by/*>from_command*/(mut command: Command) -> Self {
+    pub fn from_command(mut command: Command) -> Self {
         command.arg("serve").stdout(Stdio::piped());
         Self {
             command,
@@ -46,7 +46,7 @@ impl Serve {
     }
 
     /// Puts the Kafka listener at `port`, and the HTTP listener at the next port.
-    pub fn at/*>listen_at*/(mut self, host: &str, port: u16) -> Self {
+    pub fn listen_at(mut self, host: &str, port: u16) -> Self {
         self.http = Some(format!("{host}:{}", port + 1));
         self.kafka(&format!("{host}:{port}"))
     }
@@ -86,8 +86,8 @@ impl Serve {
         self.args([OsStr::new("--data"), dir.as_ref().as_os_str()])
     }
 
-    /// Enables TLS and SASL for the node at `node_index`, from 0. See [`Secured::setting`].
-    pub fn secured(self, secured: &Secured, node_index: usize) -> Self {
+    /// Enables TLS and SASL for the node at `node_index`, from 0. See [`ClusterSecurity::setting`].
+    pub fn secured(self, secured: &ClusterSecurity, node_index: usize) -> Self {
         let (key, value) = secured.setting(node_index);
         self.args(["--set", &format!("{key}={value}")])
     }
@@ -106,14 +106,14 @@ impl Serve {
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn spawn(mut self) -> io::Result<Process> {
+    pub fn spawn(mut self) -> io::Result<ChildGuard> {
         let free_address = || format!("127.0.0.1:{}", free_ports());
         let command = &mut self.command;
         command.args(["--listen-kafka", &self.kafka.unwrap_or_else(free_address)]);
         command.args(["--listen-http", &self.http.unwrap_or_else(free_address)]);
         command.args(["--listen-native", &self.native]);
         command.args(self.cores.iter().flat_map(|cores| ["--cores", cores]));
-        command.spawn().map(Process)
+        command.spawn().map(ChildGuard)
     }
 
     /// Starts the process, and waits until it is ready.
@@ -121,10 +121,13 @@ impl Serve {
     /// # Panics
     /// If the process exits first.
     #[track_caller]
-    pub fn start(self) -> Process {
+    pub fn start(self) -> ChildGuard {
         let line = format!("{:?}", self.command);
         let mut process = self.spawn().expect("the binary can be run");
-        assert!(process.is_started(), "the broker did not start: {line}");
+        assert!(
+            process.wait_until_ready(),
+            "the broker did not start: {line}"
+        );
         process
     }
 }
@@ -143,10 +146,10 @@ fn next_cpu() -> String {
     }
 }
 
-impl Process {
+impl ChildGuard {
     /// Blocks until the broker is ready. Returns false if it exits first.
-    pub fn is_started/*>wait_until_ready*/(&mut self) -> bool {
-        is_started(&mut self.0)
+    pub fn wait_until_ready(&mut self) -> bool {
+        wait_until_ready(&mut self.0)
     }
 
     /// Sends a signal by its name, such as `STOP`.
@@ -166,13 +169,13 @@ impl Process {
     }
 }
 
-impl From<Child> for Process {
+impl From<Child> for ChildGuard {
     fn from(child: Child) -> Self {
         Self(child)
     }
 }
 
-impl Deref for Process {
+impl Deref for ChildGuard {
     type Target = Child;
 
     fn deref(&self) -> &Child {
@@ -180,13 +183,13 @@ impl Deref for Process {
     }
 }
 
-impl DerefMut for Process {
+impl DerefMut for ChildGuard {
     fn deref_mut(&mut self) -> &mut Child {
         &mut self.0
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.0.kill();

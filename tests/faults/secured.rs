@@ -6,12 +6,12 @@ use std::process::Command;
 
 /// A cluster's certificate authority and join token. The first node uses the authority's directory,
 /// and all others join with the token.
-pub struct Secured/*>ClusterSecurity*/ {
+pub struct ClusterSecurity {
     dir: PathBuf,
     token: String,
 }
 
-impl Secured {
+impl ClusterSecurity {
     /// Runs `corelog security init` and `corelog security token` on `dir`.
     ///
     /// # Panics
@@ -20,7 +20,10 @@ impl Secured {
         let dir = dir.into();
         let run = |subcommand| {
             let mut command = Command::new(&binary);
-            let output = command.args(["security", subcommand, "--dir"]).arg(&dir).output();
+            let output = command
+                .args(["security", subcommand, "--dir"])
+                .arg(&dir)
+                .output();
             let output = output.expect("the binary can be run");
             assert!(output.status.success(), "{output:?}");
             String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -42,8 +45,8 @@ impl Secured {
     }
 
     /// Returns the setting that secures the node at `node_index`, from 0, for
-    /// [`crate::Setup::settings`] or [`crate::Serve::secured`]. All nodes but the first also need
-    /// `--join`.
+    /// [`crate::BrokerSetup::settings`] or [`crate::ServeCommand::secured`]. All nodes but the
+    /// first also need `--join`.
     pub fn setting(&self, node_index: usize) -> (&'static str, String) {
         match node_index {
             0 => ("security.dir", self.dir.display().to_string()),

@@ -4,30 +4,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{PartitionIndex, TimestampMs};
-use corelog_client::{Client, Options, TopicFilter};
+use corelog_client::{Client, ClientOptions, TopicFilter};
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use tokio::task::JoinSet;
 
 use crate::pause;
 
-const RETRY_AFTER/*>RETRY_BACKOFF*/: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The shape and pace of a load that sends the same batch repeatedly.
 #[derive(Clone, Copy)]
-pub(crate) struct Traffic/*>RepeatedTraffic*/ {
-    pub(crate) client/*>client_id*/: &'static str,
+pub(crate) struct RepeatedTraffic {
+    pub(crate) client_id: &'static str,
     pub(crate) topic: &'static str,
     pub(crate) codec: Codec,
-    pub(crate) records/*>records_per_batch*/: usize,
+    pub(crate) records_per_batch: usize,
     pub(crate) value_bytes: usize,
     /// The number of concurrent produce requests per partition.
-    pub(crate) in_flight/*>in_flight_per_partition*/: usize,
+    pub(crate) in_flight_per_partition: usize,
     /// The pause between a response and the next request of the same task.
     pub(crate) pause: Duration,
 }
 
-impl Traffic {
+impl RepeatedTraffic {
     /// Spawns tasks that write to these partitions until `tasks` is dropped. They ignore errors.
     ///
     /// # Errors
@@ -38,28 +38,28 @@ impl Traffic {
         partitions: &[i32],
         tasks: &mut JoinSet<()>,
     ) -> Result<(), String> {
-        let options = Options {
-            client_id: self.client.to_owned(),
-            ..Options::default()
+        let options = ClientOptions {
+            client_id: self.client_id.to_owned(),
+            ..ClientOptions::default()
         };
         let client = Client::connect(brokers, options).await;
         let client = client.map_err(|e| e.to_string())?;
-        let batch = self.batch()?;
+        let batch = self.build_batch()?;
         for partition in partitions {
-            for _ in 0..self.in_flight {
-                tasks.spawn(self.write(client.clone(), *partition, batch.clone()));
+            for _ in 0..self.in_flight_per_partition {
+                tasks.spawn(self.write_forever(client.clone(), *partition, batch.clone()));
             }
         }
         Ok(())
     }
 
     /// Builds the batch that all requests send.
-    fn batch/*>build_batch*/(self) -> Result<Bytes, String> {
+    fn build_batch(self) -> Result<Bytes, String> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = TimestampMs(i64::try_from(now.as_millis()).unwrap_or(0));
         let mut builder = BatchBuilder::new(self.codec);
         let value = vec![b'.'; self.value_bytes];
-        for _ in 0..self.records {
+        for _ in 0..self.records_per_batch {
             let pushed = builder.push(now, None, Some(&value), &[]);
             pushed.map_err(|e| e.to_string())?;
         }
@@ -68,9 +68,9 @@ impl Traffic {
 
     /// Sends `batch` to the leader of partition `index` in a loop. Refreshes the metadata after a
     /// request without a response.
-    async fn write/*>write_forever*/(self, client: Client, index: i32, batch: Bytes) {
+    async fn write_forever(self, client: Client, index: i32, batch: Bytes) {
         loop {
-            let metadata = client.known();
+            let metadata = client.cached_metadata();
             let topic = metadata.topics.get(self.topic);
             let leader =
                 topic.and_then(|topic| topic.partitions.get(&PartitionIndex(index))?.leader);
@@ -97,7 +97,7 @@ impl Traffic {
                 None => false,
             };
             if !has_response {
-                pause(RETRY_AFTER).await;
+                pause(RETRY_BACKOFF).await;
                 drop(client.metadata(TopicFilter::Named(&[self.topic])).await);
             } else if !self.pause.is_zero() {
                 pause(self.pause).await;

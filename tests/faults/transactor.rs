@@ -1,8 +1,8 @@
 //! A transactional producer that duplicates and delays its requests.
 //!
 //! It builds Kafka's requests itself, because a client library would send each one once and in
-//! order. Any request may be repeated up to [`LATE_MAX`] later, when its transaction has ended and
-//! later ones have begun. The response to such a duplicate is ignored.
+//! order. Any request may be repeated up to [`DUPLICATE_DELAY_MAX`] later, when its transaction has
+//! ended and later ones have begun. The response to such a duplicate is ignored.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use corelog_base::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Random, TimestampMs};
 use corelog_client::{AnyRequest, Client, Reply, TopicFilter};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_wire::kafka::{
     EndTxnRequest, EndTxnResponse, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse,
     InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData, ProduceRequest,
@@ -18,38 +18,41 @@ use corelog_wire::kafka::{
 };
 use tokio::sync::watch;
 
-use crate::value::bytes_of;
-use crate::{Acks, Bench, Kind, Op, Place, pause};
+use crate::value::encode_value;
+use crate::{Acks, CheckedTopic, EventKind, HistoryOp, SentRecord, pause};
 
-const LATE_MAX/*>DUPLICATE_DELAY_MAX*/: Duration = Duration::from_secs(4);
+const DUPLICATE_DELAY_MAX: Duration = Duration::from_secs(4);
 /// The chance that an attempt is sent again later.
-const TWICE_PER_MILLE/*>DUPLICATE_PER_MILLE*/: u64 = 300;
+const DUPLICATE_PER_MILLE: u64 = 300;
 /// The chance that a transaction whose writes succeeded is committed and not aborted.
 const COMMIT_PER_MILLE: u64 = 700;
 /// How long one request is retried.
-const TRIES_FOR/*>RETRY_TIMEOUT*/: Duration = Duration::from_secs(60);
-const TRY_EVERY/*>RETRY_BACKOFF*/: Duration = Duration::from_millis(20);
-const ANSWER_WITHIN/*>RESPONSE_TIMEOUT*/: Duration = Duration::from_secs(2);
-const BATCHES_MAX/*>BATCHES_PER_TRANSACTION_MAX*/: u64 = 5;
-const RECORDS_MAX/*>RECORDS_PER_BATCH_MAX*/: u64 = 4;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const BATCHES_PER_TRANSACTION_MAX: u64 = 5;
+const RECORDS_PER_BATCH_MAX: u64 = 4;
 const TRANSACTION_TIMEOUT_MS: i32 = 20_000;
 /// The key type of FindCoordinator for a transactional id.
 const KEY_TYPE_TRANSACTION: i8 = 1;
 
 /// The error code of a failed request. `None` means that the request's outcome is unknown.
-type Refused/*>RequestError*/ = Option<ErrorCode>;
+type RequestError = Option<ErrorCode>;
 
 /// A request of the transaction protocol, which may be sent again at any time.
-trait Request/*>RepeatableRequest*/: Clone + Send + Sync + 'static {
-    type Answer/*>Response*/: Send;
+trait RepeatableRequest: Clone + Send + Sync + 'static {
+    type Response: Send;
     /// Looks up the responsible node, and sends the request to it once.
-    fn ask/*>send*/(&self, client: &Way) -> impl Future<Output = Result<Self::Answer, Refused>> + Send;
+    fn send(
+        &self,
+        client: &TransactionClient,
+    ) -> impl Future<Output = Result<Self::Response, RequestError>> + Send;
 }
 
 /// A client, with the topic and the transactional id that its requests name.
 #[derive(Clone)]
-struct Way/*>TransactionClient*/ {
-    client/*>kafka*/: Client,
+struct TransactionClient {
+    kafka: Client,
     topic: String,
     transactional_id: String,
 }
@@ -57,48 +60,48 @@ struct Way/*>TransactionClient*/ {
 /// The producer id and epoch of one transaction. The coordinator bumps the epoch for the next one
 /// (KIP-890).
 #[derive(Clone, Copy)]
-struct Identity/*>ProducerIdentity*/ {
+struct ProducerIdentity {
     id: i64,
     epoch: i16,
 }
 
 /// An InitProducerId request, which also ends any transaction that the producer has left open.
 #[derive(Clone)]
-struct Begin/*>InitProducer*/;
+struct InitProducer;
 
 /// A Produce request with one transactional batch.
 #[derive(Clone)]
-struct Write/*>ProduceBatch*/ {
+struct ProduceBatch {
     partition: i32,
     batch: Bytes,
 }
 
 /// An EndTxn request, which commits or aborts.
 #[derive(Clone)]
-struct End/*>EndTransaction*/ {
-    identity: Identity,
+struct EndTransaction {
+    identity: ProducerIdentity,
     commit: bool,
 }
 
-impl Way {
+impl TransactionClient {
     /// Sends a request to `node` once, in `version_min` or a later version.
     async fn call(
         &self,
         node: NodeId,
         version_min: i16,
         request: &dyn AnyRequest,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, RequestError> {
         let versions = version_min..=i16::MAX;
         let result = self
-            .client
-            .call_node(node, versions, request, ANSWER_WITHIN)
+            .kafka
+            .call_node(node, versions, request, RESPONSE_TIMEOUT)
             .await;
         result.map_err(|error| error.code())
     }
 
     /// Looks up the coordinator of the transactional id.
-    async fn coordinator/*>find_coordinator*/(&self) -> Result<NodeId, Refused> {
-        let metadata = self.client.metadata(TopicFilter::None).await;
+    async fn find_coordinator(&self) -> Result<NodeId, RequestError> {
+        let metadata = self.kafka.metadata(TopicFilter::None).await;
         let metadata = metadata.map_err(|error| error.code())?;
         let any_broker = metadata.brokers.keys().next().ok_or(None)?;
         let key = self.transactional_id.as_str();
@@ -109,14 +112,14 @@ impl Way {
         };
         // Version 4 is the first that returns a list of coordinators.
         let reply = self.call(*any_broker, 4, &request).await?;
-        let response: FindCoordinatorResponse<'_> = reply.read().map_err(|_| None)?;
+        let response: FindCoordinatorResponse<'_> = reply.decode().map_err(|_| None)?;
         let coordinator = response.coordinators.first().ok_or(None)?;
-        good(coordinator.error_code)?;
+        check_error_code(coordinator.error_code)?;
         Ok(NodeId(coordinator.node_id))
     }
 }
 
-fn good/*>check_error_code*/(code: ErrorCode) -> Result<(), Refused> {
+fn check_error_code(code: ErrorCode) -> Result<(), RequestError> {
     if code.is_none() {
         Ok(())
     } else {
@@ -124,36 +127,40 @@ fn good/*>check_error_code*/(code: ErrorCode) -> Result<(), Refused> {
     }
 }
 
-impl Request for Begin {
-    type Answer = Identity;
+impl RepeatableRequest for InitProducer {
+    type Response = ProducerIdentity;
 
-    async fn ask(&self, client: &Way) -> Result<Identity, Refused> {
+    async fn send(&self, client: &TransactionClient) -> Result<ProducerIdentity, RequestError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(&client.transactional_id),
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
             ..Default::default()
         };
-        let reply = client.call(client.coordinator().await?, 0, &request).await?;
-        let response: InitProducerIdResponse = reply.read().map_err(|_| None)?;
-        good(response.error_code)?;
-        Ok(Identity {
+        let reply = client
+            .call(client.find_coordinator().await?, 0, &request)
+            .await?;
+        let response: InitProducerIdResponse = reply.decode().map_err(|_| None)?;
+        check_error_code(response.error_code)?;
+        Ok(ProducerIdentity {
             id: response.producer_id,
             epoch: response.producer_epoch,
         })
     }
 }
 
-impl Request for Write {
+impl RepeatableRequest for ProduceBatch {
     /// The base offset, or `None` if the broker rejected the batch as a duplicate.
-    type Answer = Option<i64>;
+    type Response = Option<i64>;
 
-    async fn ask(&self, client: &Way) -> Result<Option<i64>, Refused> {
+    async fn send(&self, client: &TransactionClient) -> Result<Option<i64>, RequestError> {
         let names = [client.topic.as_str()];
-        let metadata = client.client.metadata(TopicFilter::Named(&names)).await;
+        let metadata = client.kafka.metadata(TopicFilter::Named(&names)).await;
         let metadata = metadata.map_err(|error| error.code())?;
         let topic = metadata.topics.get(&client.topic).ok_or(None)?;
         let partition = topic.partitions.get(&PartitionIndex(self.partition));
-        let leader = partition.and_then(|partition| partition.leader).ok_or(None)?;
+        let leader = partition
+            .and_then(|partition| partition.leader)
+            .ok_or(None)?;
         let data = PartitionProduceData {
             index: self.partition,
             records: self.batch.clone().into(),
@@ -161,7 +168,7 @@ impl Request for Write {
         let request = ProduceRequest {
             transactional_id: Some(&client.transactional_id),
             acks: -1,
-            timeout_ms: i32::try_from(ANSWER_WITHIN.as_millis()).unwrap_or(i32::MAX),
+            timeout_ms: i32::try_from(RESPONSE_TIMEOUT.as_millis()).unwrap_or(i32::MAX),
             topic_data: vec![TopicProduceData {
                 name: &client.topic,
                 topic_id: topic.id,
@@ -171,22 +178,22 @@ impl Request for Write {
         };
         // From version 12 on, a produce request adds its partition to the transaction.
         let reply = client.call(leader, 12, &request).await?;
-        let response: ProduceResponse<'_> = reply.read().map_err(|_| None)?;
+        let response: ProduceResponse<'_> = reply.decode().map_err(|_| None)?;
         let topic = response.responses.first().ok_or(None)?;
         let partition = topic.partition_responses.first().ok_or(None)?;
         if partition.error_code == ErrorCode::DUPLICATE_SEQUENCE_NUMBER {
             return Ok(None);
         }
-        good(partition.error_code)?;
+        check_error_code(partition.error_code)?;
         Ok(Some(partition.base_offset))
     }
 }
 
-impl Request for End {
+impl RepeatableRequest for EndTransaction {
     /// The producer id and epoch for the next transaction.
-    type Answer = Identity;
+    type Response = ProducerIdentity;
 
-    async fn ask(&self, client: &Way) -> Result<Identity, Refused> {
+    async fn send(&self, client: &TransactionClient) -> Result<ProducerIdentity, RequestError> {
         let request = EndTxnRequest {
             transactional_id: &client.transactional_id,
             producer_id: self.identity.id,
@@ -194,10 +201,12 @@ impl Request for End {
             committed: self.commit,
         };
         // From version 5 on, the response has the next producer id and epoch.
-        let reply = client.call(client.coordinator().await?, 5, &request).await?;
-        let response: EndTxnResponse = reply.read().map_err(|_| None)?;
-        good(response.error_code)?;
-        Ok(Identity {
+        let reply = client
+            .call(client.find_coordinator().await?, 5, &request)
+            .await?;
+        let response: EndTxnResponse = reply.decode().map_err(|_| None)?;
+        check_error_code(response.error_code)?;
+        Ok(ProducerIdentity {
             id: response.producer_id,
             epoch: response.producer_epoch,
         })
@@ -205,35 +214,35 @@ impl Request for End {
 }
 
 /// Runs random transactions, duplicates some of their requests, and records them in a history.
-pub(crate) struct Transactor/*>TransactionalWriter*/ {
-    bench/*>topic*/: Bench,
-    way/*>client*/: Way,
+pub(crate) struct TransactionalWriter {
+    topic: CheckedTopic,
+    client: TransactionClient,
     /// This producer's number in the history.
     process: u32,
     random: Random,
     /// The identity for the next transaction. `None` at first, and after a transaction whose
     /// outcome is unknown.
-    identity: Option<Identity>,
-    values/*>record_count*/: u64,
-    transactions/*>transaction_count*/: u64,
+    identity: Option<ProducerIdentity>,
+    record_count: u64,
+    transaction_count: u64,
 }
 
-impl Transactor {
-    pub(crate) fn new(topic: Bench, kafka: Client, seed: u64) -> Self {
-        let process = topic.process();
-        let client = Way {
-            client: kafka,
-            topic: topic.topic.clone(),
-            transactional_id: format!("{}-{process}", topic.topic),
+impl TransactionalWriter {
+    pub(crate) fn new(topic: CheckedTopic, kafka: Client, seed: u64) -> Self {
+        let process = topic.next_process();
+        let client = TransactionClient {
+            kafka,
+            topic: topic.name.clone(),
+            transactional_id: format!("{}-{process}", topic.name),
         };
         Self {
-            bench: topic,
-            way: client,
+            topic,
+            client,
             process,
             random: Random::new(seed),
             identity: None,
-            values: 0,
-            transactions: 0,
+            record_count: 0,
+            transaction_count: 0,
         }
     }
 
@@ -241,67 +250,77 @@ impl Transactor {
     pub(crate) async fn run(mut self, stopped: watch::Receiver<bool>) {
         while !*stopped.borrow() {
             self.identity = match self.identity {
-                Some(identity) => self.transaction(identity).await,
-                None => self.settle(Begin).await.ok(),
+                Some(identity) => self.run_transaction(identity).await,
+                None => self.send_with_retries(InitProducer).await.ok(),
             };
         }
         if self.identity.is_none() {
             // InitProducerId ends the transaction that may still be open.
-            let _ = self.settle(Begin).await;
+            let _ = self.send_with_retries(InitProducer).await;
         }
     }
 
     /// Writes a few batches, and commits or aborts them. Returns the identity for the next
     /// transaction, or `None` if the outcome is unknown.
-    async fn transaction/*>run_transaction*/(&mut self, identity: Identity) -> Option<Identity> {
-        self.transactions += 1;
-        let transaction = u64::from(self.process) << 32 | self.transactions;
+    async fn run_transaction(&mut self, identity: ProducerIdentity) -> Option<ProducerIdentity> {
+        self.transaction_count += 1;
+        let transaction = u64::from(self.process) << 32 | self.transaction_count;
         let mut sequences = BTreeMap::new();
         let mut is_complete = true;
-        for _ in 0..=self.random.below(BATCHES_MAX) {
-            let partitions = self.bench.partitions.unsigned_abs().into();
+        for _ in 0..=self.random.below(BATCHES_PER_TRANSACTION_MAX) {
+            let partitions = self.topic.partition_count.unsigned_abs().into();
             let partition = i32::try_from(self.random.below(partitions)).unwrap_or(0);
             let sequence = sequences.entry(partition).or_default();
-            is_complete &= self.write(transaction, identity, partition, sequence).await;
+            is_complete &= self
+                .write_batch(transaction, identity, partition, sequence)
+                .await;
             if !is_complete {
                 break;
             }
         }
         let commit = is_complete && self.random.chance(COMMIT_PER_MILLE);
-        let op = Op::End {
+        let op = HistoryOp::End {
             transaction,
             commit,
         };
         let process = self.process;
-        self.bench.history().add(process, Kind::Invoke, op.clone());
-        let result = self.settle(End { identity, commit }).await;
-        let kind = if result.is_ok() { Kind::Ok } else { Kind::Info };
-        self.bench.history().add(process, kind, op);
+        self.topic
+            .history()
+            .add(process, EventKind::Invoke, op.clone());
+        let result = self
+            .send_with_retries(EndTransaction { identity, commit })
+            .await;
+        let kind = if result.is_ok() {
+            EventKind::Ok
+        } else {
+            EventKind::Info
+        };
+        self.topic.history().add(process, kind, op);
         result.ok()
     }
 
     /// Writes a batch of a few records, and advances `sequence`. Returns false if it is unknown
     /// whether the batch was written.
-    async fn write/*>write_batch*/(
+    async fn write_batch(
         &mut self,
         transaction: u64,
-        identity: Identity,
+        identity: ProducerIdentity,
         partition: i32,
         sequence: &mut i32,
     ) -> bool {
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.transactional().producer(ProducerState {
+        builder.transactional().producer(BatchProducer {
             id: ProducerId(identity.id),
             epoch: ProducerEpoch(identity.epoch),
             base_sequence: *sequence,
         });
         let mut records = Vec::new();
-        for _ in 0..=self.random.below(RECORDS_MAX) {
-            self.values += 1;
-            let value = u64::from(self.process) << 32 | self.values;
-            let pushed = builder.push(now(), None, Some(&bytes_of(value)), &[]);
+        for _ in 0..=self.random.below(RECORDS_PER_BATCH_MAX) {
+            self.record_count += 1;
+            let value = u64::from(self.process) << 32 | self.record_count;
+            let pushed = builder.push(now(), None, Some(&encode_value(value)), &[]);
             pushed.expect("a few records fit into a batch");
-            records.push(Place {
+            records.push(SentRecord {
                 partition,
                 value,
                 acks: Acks::All,
@@ -310,58 +329,65 @@ impl Transactor {
                 error: None,
             });
         }
-        *sequence += builder.count();
+        *sequence += builder.record_count();
         for record in &records {
-            let invoke = Op::Send(record.clone());
-            self.bench.history().add(self.process, Kind::Invoke, invoke);
+            let invoke = HistoryOp::Send(record.clone());
+            self.topic
+                .history()
+                .add(self.process, EventKind::Invoke, invoke);
         }
         let batch = builder.finish().freeze();
-        let written = self.settle(Write { partition, batch }).await;
-        let mut history = self.bench.history();
+        let written = self
+            .send_with_retries(ProduceBatch { partition, batch })
+            .await;
+        let mut history = self.topic.history();
         for (offset_delta, mut record) in (0..).zip(records) {
             let kind = match &written {
                 Ok(base_offset) => {
                     record.offset = base_offset.map(|base| base + offset_delta);
-                    Kind::Ok
+                    EventKind::Ok
                 }
                 Err(error) => {
                     record.error = Some(format!("{error:?}"));
-                    Kind::Info
+                    EventKind::Info
                 }
             };
-            history.add(self.process, kind, Op::Send(record));
+            history.add(self.process, kind, HistoryOp::Send(record));
         }
         written.is_ok()
     }
 
     /// Retries a request until it succeeds, fails for good, or times out. Each attempt may be
     /// duplicated later.
-    async fn settle/*>send_with_retries*/<R: Request>(&mut self, request: R) -> Result<R::Answer, Refused> {
+    async fn send_with_retries<R: RepeatableRequest>(
+        &mut self,
+        request: R,
+    ) -> Result<R::Response, RequestError> {
         let started = Instant::now();
         loop {
-            if self.random.chance(TWICE_PER_MILLE) {
+            if self.random.chance(DUPLICATE_PER_MILLE) {
                 self.repeat_later(request.clone());
             }
-            let error = match request.ask(&self.way).await {
+            let error = match request.send(&self.client).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let is_retriable = error.is_none_or(ErrorCode::is_retriable);
-            if !is_retriable || started.elapsed() > TRIES_FOR {
+            if !is_retriable || started.elapsed() > RETRY_TIMEOUT {
                 return Err(error);
             }
-            pause(TRY_EVERY).await;
+            pause(RETRY_BACKOFF).await;
         }
     }
 
     /// Spawns a task that sends the request after a random delay, and ignores the response.
-    fn repeat_later<R: Request>(&mut self, request: R) {
-        let delay_ms_max = u64::try_from(LATE_MAX.as_millis()).unwrap_or(u64::MAX);
+    fn repeat_later<R: RepeatableRequest>(&mut self, request: R) {
+        let delay_ms_max = u64::try_from(DUPLICATE_DELAY_MAX.as_millis()).unwrap_or(u64::MAX);
         let delay = Duration::from_millis(self.random.below(delay_ms_max));
-        let client = self.way.clone();
+        let client = self.client.clone();
         tokio::spawn(async move {
             pause(delay).await;
-            let _ = request.ask(&client).await;
+            let _ = request.send(&client).await;
         });
     }
 }

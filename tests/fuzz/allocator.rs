@@ -9,11 +9,11 @@ use mimalloc::MiMalloc;
 /// Wraps mimalloc, the product's allocator, and counts allocations per thread. A test installs it
 /// as its `#[global_allocator]`.
 #[derive(Debug)]
-pub struct Counting/*>CountingAllocator*/;
+pub struct CountingAllocator;
 
 /// The heap usage of a piece of code, as reported by [`measure`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Usage/*>MemoryUsage*/ {
+pub struct MemoryUsage {
     /// The number of allocations and reallocations.
     pub allocations: u64,
     /// The peak of allocated bytes, not counting those that were allocated before the code ran.
@@ -22,49 +22,49 @@ pub struct Usage/*>MemoryUsage*/ {
 
 /// The allocation counters of one thread.
 #[derive(Clone, Copy)]
-struct Counters/*>ThreadCounters*/ {
+struct ThreadCounters {
     allocations: u64,
     /// Bytes allocated minus bytes freed. Negative if the thread has freed enough memory that other
     /// threads allocated.
-    held/*>live_bytes*/: isize,
+    live_bytes: isize,
     /// The maximum of the live bytes since the innermost [`measure`] call began.
-    peak/*>peak_bytes*/: isize,
+    peak_bytes: isize,
 }
 
 thread_local! {
-    static COUNTERS: Cell<Counters> =
-        const { Cell::new(Counters { allocations: 0, held: 0, peak: 0 }) };
+    static COUNTERS: Cell<ThreadCounters> =
+        const { Cell::new(ThreadCounters { allocations: 0, live_bytes: 0, peak_bytes: 0 }) };
 }
 
 /// Records one call of the allocator in this thread's counters.
 #[inline]
-fn count/*>update_counters*/(allocated_bytes: usize, freed_bytes: usize) {
+fn update_counters(allocated_bytes: usize, freed_bytes: usize) {
     // The counters of an exiting thread may be gone. Nothing reads them then.
     let _ = COUNTERS.try_with(|cell| {
         let mut counters = cell.get();
         counters.allocations += u64::from(allocated_bytes > 0);
-        counters.held = counters
-            .held
+        counters.live_bytes = counters
+            .live_bytes
             .saturating_add_unsigned(allocated_bytes)
             .saturating_sub_unsigned(freed_bytes);
-        counters.peak = counters.peak.max(counters.held);
+        counters.peak_bytes = counters.peak_bytes.max(counters.live_bytes);
         cell.set(counters);
     });
 }
 
-/// Returns the bytes that this thread has allocated and not freed. Always 0 unless [`Counting`] is
-/// installed.
+/// Returns the bytes that this thread has allocated and not freed. Always 0 unless
+/// [`CountingAllocator`] is installed.
 pub fn held_bytes() -> isize {
-    COUNTERS.with(|cell| cell.get().held)
+    COUNTERS.with(|cell| cell.get().live_bytes)
 }
 
 /// Runs `code`, and returns its result with this thread's heap usage during the call. The usage is
-/// zero unless [`Counting`] is installed.
-pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Usage) {
+/// zero unless [`CountingAllocator`] is installed.
+pub fn measure<T>(code: impl FnOnce() -> T) -> (T, MemoryUsage) {
     let before = COUNTERS.with(|cell| {
         let counters = cell.get();
-        cell.set(Counters {
-            peak: counters.held,
+        cell.set(ThreadCounters {
+            peak_bytes: counters.live_bytes,
             ..counters
         });
         counters
@@ -73,45 +73,48 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Usage) {
     // Restore the overall peak, in case this call is nested in another measurement.
     let after = COUNTERS.with(|cell| {
         let counters = cell.get();
-        cell.set(Counters {
-            peak: counters.peak.max(before.peak),
+        cell.set(ThreadCounters {
+            peak_bytes: counters.peak_bytes.max(before.peak_bytes),
             ..counters
         });
         counters
     });
-    let usage = Usage {
+    let usage = MemoryUsage {
         allocations: after.allocations - before.allocations,
-        peak_bytes: after.peak.saturating_sub(before.held).unsigned_abs(),
+        peak_bytes: after
+            .peak_bytes
+            .saturating_sub(before.live_bytes)
+            .unsigned_abs(),
     };
     (value, usage)
 }
 
 // SAFETY: every call is forwarded to mimalloc unchanged, and counting does not allocate.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size(), 0);
+        update_counters(layout.size(), 0);
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout.size(), 0);
+        update_counters(layout.size(), 0);
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        count(0, layout.size());
+        update_counters(0, layout.size());
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.dealloc(pointer, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count(size, layout.size());
+        update_counters(size, layout.size());
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.realloc(pointer, layout, size) }
     }
@@ -122,10 +125,10 @@ mod tests {
     use super::*;
 
     #[global_allocator]
-    static ALLOCATOR: Counting = Counting;
+    static ALLOCATOR: CountingAllocator = CountingAllocator;
 
     #[test]
-    fn peak_and_calls/*>measure_reports_the_peak_and_the_number_of_allocations*/() {
+    fn measure_reports_the_peak_and_the_number_of_allocations() {
         let ((), usage) = measure(|| {
             drop(std::hint::black_box(vec![1u8; 1000]));
             drop(std::hint::black_box(vec![1u8; 3000]));
@@ -145,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn one_within_another/*>measurements_can_be_nested*/() {
+    fn measurements_can_be_nested() {
         let ((), usage) = measure(|| {
             drop(std::hint::black_box(vec![1u8; 3000]));
             let ((), inner) = measure(|| drop(std::hint::black_box(vec![1u8; 1000])));

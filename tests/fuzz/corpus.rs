@@ -26,12 +26,12 @@ pub fn read_corpus(path: &Path) -> Vec<Seed> {
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
-        .map(|line| parse(line).unwrap_or_else(|| panic!("{}: {line:?}", path.display())))
+        .map(|line| parse_seed(line).unwrap_or_else(|| panic!("{}: {line:?}", path.display())))
         .collect()
 }
 
 /// Parses a `label hex` line. Returns `None` if the hex digits are invalid.
-pub(crate) fn parse/*>parse_seed*/(line: &str) -> Option<Seed> {
+pub(crate) fn parse_seed(line: &str) -> Option<Seed> {
     // A label without digits stands for an empty input.
     let (label, digits) = line
         .trim_end()
@@ -65,13 +65,13 @@ mod tests {
 
     #[test]
     fn a_line_is_a_seed() {
-        let seed = parse("v3 00ff7a").expect("the line is valid");
+        let seed = parse_seed("v3 00ff7a").expect("the line is valid");
         assert_eq!(
             (seed.label.as_str(), hex(&seed.bytes).as_str()),
             ("v3", "00ff7a")
         );
-        assert_eq!(parse("empty").map(|s| s.bytes), Some(vec![]));
-        assert_eq!(parse("odd 00f"), None);
-        assert_eq!(parse("not hex"), None);
+        assert_eq!(parse_seed("empty").map(|s| s.bytes), Some(vec![]));
+        assert_eq!(parse_seed("odd 00f"), None);
+        assert_eq!(parse_seed("not hex"), None);
     }
 }

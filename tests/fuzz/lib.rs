@@ -25,9 +25,9 @@ mod recorded;
 mod run;
 mod timing;
 
-pub use allocator::{Counting, Usage, held_bytes, measure};
+pub use allocator::{CountingAllocator, MemoryUsage, held_bytes, measure};
 pub use corpus::{Seed, hex, read_corpus};
 pub use mutate::mutate;
-pub use recorded::{Sample, check_recorded};
+pub use recorded::{FrameSample, check_recorded};
 pub use run::Fuzz;
 pub use timing::time;

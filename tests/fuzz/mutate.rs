@@ -7,7 +7,7 @@ use corelog_base::Random;
 const INPUT_BYTES_MAX: usize = 4096;
 
 /// Boundary values of lengths and counts, as big-endian integers and as varints.
-const EDGES/*>BOUNDARY_VALUES*/: [&[u8]; 12] = [
+const BOUNDARY_VALUES: [&[u8]; 12] = [
     &[0x00],
     &[0xff],
     &[0x80],
@@ -27,16 +27,16 @@ const EDGES/*>BOUNDARY_VALUES*/: [&[u8]; 12] = [
 pub fn mutate(random: &mut Random, input: &[u8], donor: &[u8]) -> Vec<u8> {
     let mut bytes = input.to_vec();
     for _ in 0..=random.below(4) {
-        change(random, &mut bytes, donor);
+        mutate_once(random, &mut bytes, donor);
     }
     bytes.truncate(INPUT_BYTES_MAX);
     bytes
 }
 
 /// Applies one mutation of a random kind at a random position.
-fn change/*>mutate_once*/(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]) {
-    let position = index(random, bytes.len() + 1);
-    let end = position + index(random, (bytes.len() - position).min(16) + 1);
+fn mutate_once(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]) {
+    let position = random_index(random, bytes.len() + 1);
+    let end = position + random_index(random, (bytes.len() - position).min(16) + 1);
     match random.below(8) {
         0 => bytes.truncate(position),
         1 => drop(bytes.drain(position..end)),
@@ -47,12 +47,12 @@ fn change/*>mutate_once*/(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]
         }
         // Replace the tail with a suffix of the donor.
         3 => {
-            let donor_start = index(random, donor.len() + 1);
+            let donor_start = random_index(random, donor.len() + 1);
             drop(bytes.splice(position.., donor[donor_start..].iter().copied()));
         }
         // Replace a range with up to 8 random bytes.
         4 => {
-            let mut piece = vec![0; index(random, 9)];
+            let mut piece = vec![0; random_index(random, 9)];
             random.fill(&mut piece);
             drop(bytes.splice(position..end, piece));
         }
@@ -70,7 +70,7 @@ fn change/*>mutate_once*/(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]
         }
         // Overwrite with a boundary value.
         _ => {
-            let boundary = EDGES[index(random, EDGES.len())];
+            let boundary = BOUNDARY_VALUES[random_index(random, BOUNDARY_VALUES.len())];
             let end = (position + boundary.len()).min(bytes.len());
             drop(bytes.splice(position..end, boundary.iter().copied()));
         }
@@ -78,7 +78,7 @@ fn change/*>mutate_once*/(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]
 }
 
 /// Returns a random index in `0..bound`.
-fn index/*>random_index*/(random: &mut Random, bound: usize) -> usize {
+fn random_index(random: &mut Random, bound: usize) -> usize {
     random.below(bound as u64) as usize
 }
 

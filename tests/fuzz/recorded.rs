@@ -8,29 +8,29 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::corpus::{Seed, hex, parse};
+use crate::corpus::{Seed, hex, parse_seed};
 
 /// The heading of the section for frames that no release has written yet.
 const UNRELEASED: &str = "[unreleased]";
 
 /// A named value with its codec, to be compared with a recorded frame. The fields of the value
 /// should differ from each other, so that swapping two fields changes the bytes.
-pub struct Sample/*>FrameSample*/ {
+pub struct FrameSample {
     name: String,
     /// The output of the current encoder.
     bytes: Vec<u8>,
-    decodes_to_value: Box<Decodes>,
+    decodes_to_value: Box<DecodeCheck>,
     /// Accepts compatible changes of the encoding. If `None`, the bytes must match exactly.
-    is_extension: Option<Extension>,
+    is_extension: Option<ExtensionCheck>,
 }
 
 /// Returns whether the bytes decode to the value of a sample.
-type Decodes/*>DecodeCheck*/ = dyn Fn(&[u8]) -> bool;
+type DecodeCheck = dyn Fn(&[u8]) -> bool;
 /// Returns whether the current bytes (second argument) are a compatible extension of the released
 /// bytes (first argument).
-type Extension/*>ExtensionCheck*/ = fn(&[u8], &[u8]) -> bool;
+type ExtensionCheck = fn(&[u8], &[u8]) -> bool;
 
-impl Sample {
+impl FrameSample {
     /// Creates a sample by encoding `value`. `name` is the label of the recorded line, and must not
     /// change when code is renamed.
     pub fn new<T: PartialEq + 'static>(
@@ -50,7 +50,7 @@ impl Sample {
     /// Allows the current bytes to differ from those of a release. `is_extension` receives both,
     /// the released ones first. It checks that the current bytes only add what the release ignores.
     #[must_use]
-    pub fn extended/*>allow_extension*/(self, is_extension: Extension) -> Self {
+    pub fn allow_extension(self, is_extension: ExtensionCheck) -> Self {
         Self {
             is_extension: Some(is_extension),
             ..self
@@ -65,7 +65,7 @@ impl Sample {
     /// Describes how the current codec is incompatible with the `released` bytes. Returns `None` if
     /// it is compatible.
     fn mismatch(&self, released: &[u8]) -> Option<String> {
-        let is_extension = |check: Extension| check(released, &self.bytes);
+        let is_extension = |check: ExtensionCheck| check(released, &self.bytes);
         if !(self.decodes_to_value)(released) {
             Some("doesn't decode to its sample".to_owned())
         } else if released != self.bytes && !self.is_extension.is_some_and(is_extension) {
@@ -82,12 +82,13 @@ impl Sample {
 /// # Panics
 /// If a recorded frame has no sample, decodes to another value, or is now encoded differently. Also
 /// if a sample isn't recorded.
-pub fn check_recorded(file: &str, samples: &[Sample]) {
+pub fn check_recorded(file: &str, samples: &[FrameSample]) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/frames");
     let path = dir.join(file);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));
     let expected = with_unreleased(&text, samples);
-    let expected = expected.unwrap_or_else(|mismatches| panic!("{file}:\n{}", mismatches.join("\n")));
+    let expected =
+        expected.unwrap_or_else(|mismatches| panic!("{file}:\n{}", mismatches.join("\n")));
     if text != expected && std::env::var_os("CORELOG_REWRITE").is_some() {
         fs::write(&path, expected).unwrap_or_else(|error| panic!("{file}: {error}"));
         return;
@@ -101,10 +102,10 @@ pub fn check_recorded(file: &str, samples: &[Sample]) {
 
 /// Returns the expected file content: the released sections of `text`, followed by an
 /// `[unreleased]` section with the new and changed frames. The error lists each mismatch.
-fn with_unreleased(text: &str, samples: &[Sample]) -> Result<String, Vec<String>> {
+fn with_unreleased(text: &str, samples: &[FrameSample]) -> Result<String, Vec<String>> {
     let released = text.lines().take_while(|line| *line != UNRELEASED);
     let released = released.collect::<Vec<_>>().join("\n");
-    let frames = frames(&released);
+    let frames = parse_frames(&released);
     let mut mismatches = Vec::new();
     for (release, Seed { label, bytes }) in &frames {
         let mismatch = match samples.iter().find(|sample| sample.name == *label) {
@@ -136,14 +137,14 @@ fn with_unreleased(text: &str, samples: &[Sample]) -> Result<String, Vec<String>
 }
 
 /// Parses the frames of a file, each with the heading of its section.
-fn frames/*>parse_frames*/(text: &str) -> Vec<(&str, Seed)> {
+fn parse_frames(text: &str) -> Vec<(&str, Seed)> {
     let mut release = "";
     let mut frames = Vec::new();
     for line in text.lines() {
         if line.starts_with('[') {
             release = line;
         } else if !line.is_empty() && !line.starts_with('#') {
-            let frame = parse(line).unwrap_or_else(|| panic!("not `name hex`: {line}"));
+            let frame = parse_seed(line).unwrap_or_else(|| panic!("not `name hex`: {line}"));
             frames.push((release, frame));
         }
     }
@@ -176,14 +177,14 @@ mod tests {
 
     /// Returns a sample that encodes two bytes in the given order, followed by a `tail` that its
     /// decoder ignores.
-    fn pair(name: &str, order: [usize; 2], tail: &[u8]) -> Sample {
+    fn pair(name: &str, order: [usize; 2], tail: &[u8]) -> FrameSample {
         let encode = |pair: &[u8; 2]| [&order.map(|index| pair[index]), tail].concat();
-        Sample::new(name, [1, 2], encode, move |bytes| {
+        FrameSample::new(name, [1, 2], encode, move |bytes| {
             Some(order.map(|index| bytes[index]))
         })
     }
 
-    fn check(text: &str, samples: &[Sample], expected: Result<&str, &str>) {
+    fn check(text: &str, samples: &[FrameSample], expected: Result<&str, &str>) {
         let actual = with_unreleased(text, samples).map_err(|lines| lines.join("\n"));
         assert_eq!(actual.as_deref().map_err(String::as_str), expected);
     }
@@ -200,7 +201,7 @@ mod tests {
 
     #[test]
     fn new_and_extended_frames_replace_the_unreleased_section() {
-        let extended = pair("pair", [0, 1], &[3]).extended(|old, new| new.starts_with(old));
+        let extended = pair("pair", [0, 1], &[3]).allow_extension(|old, new| new.starts_with(old));
         let samples = [extended, pair("new", [1, 0], &[])];
         let expected = format!("{RELEASED}\n[unreleased]\npair 010203\nnew 0201\n");
         check(RELEASED, &samples, Ok(&expected));

@@ -7,10 +7,10 @@ use corelog_base::Random;
 
 use crate::{Seed, hex, measure, mutate};
 
-/// The bytes that a decoder may allocate per byte of input, in addition to [`FIXED_BYTES`].
-const INPUT_FACTOR/*>MEMORY_PER_INPUT_BYTE*/: usize = 4;
+/// The bytes that a decoder may allocate per byte of input, in addition to [`MEMORY_BASE_BYTES`].
+const MEMORY_PER_INPUT_BYTE: usize = 4;
 /// The bytes that a decoder may allocate regardless of the size of its input.
-const FIXED_BYTES/*>MEMORY_BASE_BYTES*/: usize = 64 << 10;
+const MEMORY_BASE_BYTES: usize = 64 << 10;
 
 /// The minimum number of mutations per run, so that a timed run is meaningful even on a busy
 /// machine.
@@ -18,7 +18,7 @@ const MUTATIONS_MIN: u64 = 500;
 
 /// The condition that ends a fuzz run.
 #[derive(Clone, Copy, Debug)]
-enum Limit/*>RunLimit*/ {
+enum RunLimit {
     /// Stop after this time.
     Time(Duration),
     /// Stop after this many mutations, however long they take. The run then prints its statistics.
@@ -28,14 +28,14 @@ enum Limit/*>RunLimit*/ {
 /// A mutation fuzzer, configured with the length of its runs and a random seed.
 #[derive(Clone, Debug)]
 pub struct Fuzz {
-    limit: Limit,
+    limit: RunLimit,
     /// The seed of the random generator that chooses the mutations.
     seed: u64,
 }
 
 /// The statistics of one fuzz run.
 #[derive(Clone, Copy, Default, Debug)]
-struct Seen/*>RunStats*/ {
+struct RunStats {
     /// The number of inputs tried.
     inputs: u64,
     /// The largest amount by which the target's peak memory exceeded four times its input.
@@ -53,14 +53,14 @@ impl Fuzz {
     /// # Panics
     /// If a variable is not a number.
     pub fn from_env(target_count: u32) -> Fuzz {
-        let time = number("CORELOG_FUZZ_SECONDS").map(Duration::from_secs);
-        let time = time.map(|time| Limit::Time(time / target_count.max(1)));
-        let mutations = number("CORELOG_FUZZ_INPUTS").map(Limit::Mutations);
+        let time = env_number("CORELOG_FUZZ_SECONDS").map(Duration::from_secs);
+        let time = time.map(|time| RunLimit::Time(time / target_count.max(1)));
+        let mutations = env_number("CORELOG_FUZZ_INPUTS").map(RunLimit::Mutations);
         Fuzz {
             limit: mutations
                 .or(time)
-                .unwrap_or(Limit::Mutations(MUTATIONS_MIN)),
-            seed: number("CORELOG_FUZZ_SEED").unwrap_or(1),
+                .unwrap_or(RunLimit::Mutations(MUTATIONS_MIN)),
+            seed: env_number("CORELOG_FUZZ_SEED").unwrap_or(1),
         }
     }
 
@@ -74,12 +74,12 @@ impl Fuzz {
         let generate = |random: &mut Random| match unchanged.next() {
             Some(seed) => seed.bytes.clone(),
             None => {
-                let input = pick(random, seeds);
-                let donor = pick(random, seeds);
+                let input = pick_seed(random, seeds);
+                let donor = pick_seed(random, seeds);
                 mutate(random, input, donor)
             }
         };
-        self.run_made(name, seeds.len() as u64, generate, target)
+        self.run_generated(name, seeds.len() as u64, generate, target)
     }
 
     /// Like [`Fuzz::run`], but takes its inputs from `generate`. The first `fixed_count` inputs do
@@ -87,7 +87,7 @@ impl Fuzz {
     ///
     /// # Panics
     /// As [`Fuzz::run`].
-    pub fn run_made/*>run_generated*/(
+    pub fn run_generated(
         &self,
         name: &str,
         fixed_count: u64,
@@ -96,15 +96,17 @@ impl Fuzz {
     ) -> u64 {
         let mut random = Random::new(self.seed);
         let start = Instant::now();
-        let mut stats = Seen::default();
-        while stats.inputs < fixed_count || !self.is_over(stats.inputs - fixed_count, start) {
+        let mut stats = RunStats::default();
+        while stats.inputs < fixed_count
+            || !self.has_reached_limit(stats.inputs - fixed_count, start)
+        {
             let input = generate(&mut random);
-            let peak_bytes = check(name, self.seed, &input, &mut target);
-            let excess = peak_bytes.saturating_sub(input.len() * INPUT_FACTOR);
+            let peak_bytes = check_input(name, self.seed, &input, &mut target);
+            let excess = peak_bytes.saturating_sub(input.len() * MEMORY_PER_INPUT_BYTE);
             stats.excess_bytes = stats.excess_bytes.max(excess);
             stats.inputs += 1;
         }
-        if let Limit::Mutations(_) = self.limit {
+        if let RunLimit::Mutations(_) = self.limit {
             let inputs = stats.inputs;
             let excess = stats.excess_bytes;
             let elapsed = start.elapsed();
@@ -113,23 +115,23 @@ impl Fuzz {
         stats.inputs
     }
 
-    fn is_over/*>has_reached_limit*/(&self, mutations: u64, start: Instant) -> bool {
+    fn has_reached_limit(&self, mutations: u64, start: Instant) -> bool {
         match self.limit {
-            Limit::Time(time) => mutations >= MUTATIONS_MIN && start.elapsed() >= time,
-            Limit::Mutations(count) => mutations >= count.max(MUTATIONS_MIN),
+            RunLimit::Time(time) => mutations >= MUTATIONS_MIN && start.elapsed() >= time,
+            RunLimit::Mutations(count) => mutations >= count.max(MUTATIONS_MIN),
         }
     }
 }
 
 /// Parses the environment variable `name` as a number. Returns `None` if it is not set.
-fn number/*>env_number*/(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is not a number")))
 }
 
 /// Returns the bytes of a random seed, or an empty input if there are no seeds.
-fn pick/*>pick_seed*/<'a>(random: &mut Random, seeds: &'a [Seed]) -> &'a [u8] {
+fn pick_seed<'a>(random: &mut Random, seeds: &'a [Seed]) -> &'a [u8] {
     match seeds.len() {
         0 => &[],
         n => &seeds[random.below(n as u64) as usize].bytes,
@@ -138,15 +140,15 @@ fn pick/*>pick_seed*/<'a>(random: &mut Random, seeds: &'a [Seed]) -> &'a [u8] {
 
 /// Calls `target` with one input, and asserts the memory limit. Returns the peak of allocated
 /// bytes.
-fn check/*>check_input*/(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8])) -> usize {
-    let report = Report {
+fn check_input(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8])) -> usize {
+    let report = FailureGuard {
         name,
         seed,
         input,
         passed: Cell::new(false),
     };
     let ((), usage) = measure(|| target(input));
-    let allowed = input.len() * INPUT_FACTOR + FIXED_BYTES;
+    let allowed = input.len() * MEMORY_PER_INPUT_BYTE + MEMORY_BASE_BYTES;
     assert!(
         usage.peak_bytes <= allowed,
         "{name} allocated {} bytes for an input of {} bytes; the limit is {allowed}",
@@ -158,14 +160,14 @@ fn check/*>check_input*/(name: &str, seed: u64, input: &[u8], target: &mut impl 
 }
 
 /// Prints the input as a corpus line when dropped, unless the target has passed.
-struct Report/*>FailureGuard*/<'a> {
+struct FailureGuard<'a> {
     name: &'a str,
     seed: u64,
     input: &'a [u8],
     passed: Cell<bool>,
 }
 
-impl Drop for Report<'_> {
+impl Drop for FailureGuard<'_> {
     fn drop(&mut self) {
         if !self.passed.get() {
             eprintln!(
@@ -189,16 +191,16 @@ mod tests {
             bytes: vec![0, 0, 0, 1, 7],
         }];
         let fuzz = Fuzz {
-            limit: Limit::Mutations(100_000),
+            limit: RunLimit::Mutations(100_000),
             seed: 1,
         };
         catch_unwind(AssertUnwindSafe(|| fuzz.run("target", &seeds, target))).is_err()
     }
 
     #[test]
-    fn runs_as_often_as_it_is_told/*>runs_the_configured_number_of_mutations*/() {
+    fn runs_the_configured_number_of_mutations() {
         let fuzz = Fuzz {
-            limit: Limit::Mutations(2_000),
+            limit: RunLimit::Mutations(2_000),
             seed: 1,
         };
         let seed = Seed {
@@ -213,7 +215,7 @@ mod tests {
         assert_eq!(inputs[0], 3);
         let mut lengths = 0..;
         let generate = |_: &mut Random| vec![0; lengths.next().unwrap_or(0)];
-        assert_eq!(fuzz.run_made("target", 3, generate, |_| ()), 2_003);
+        assert_eq!(fuzz.run_generated("target", 3, generate, |_| ()), 2_003);
     }
 
     #[test]
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn passes_what_is_sound/*>passes_a_correct_target*/() {
+    fn passes_a_correct_target() {
         assert!(!fails(|input| assert!(
             str::from_utf8(input).is_ok() || !input.is_ascii()
         )));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// The number of timed rounds from which the median is taken.
 const ROUNDS: usize = 21;
 /// The minimum duration of a timed round. The calls per round are doubled until it is reached.
-const ROUND_MIN/*>ROUND_DURATION_MIN*/: Duration = Duration::from_millis(50);
+const ROUND_DURATION_MIN: Duration = Duration::from_millis(50);
 
 /// Prints the time per call of `code`: the median and the range of several rounds.
 pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
@@ -16,7 +16,7 @@ pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
         start.elapsed()
     };
     let mut calls = 1;
-    while round(calls) < ROUND_MIN {
+    while round(calls) < ROUND_DURATION_MIN {
         calls *= 2;
     }
     let mut times = [(); ROUNDS].map(|()| round(calls) / calls);

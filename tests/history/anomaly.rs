@@ -4,7 +4,7 @@ use crate::history::Key;
 
 /// The property that an [`Anomaly`] violates.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Kind/*>AnomalyKind*/ {
+pub enum AnomalyKind {
     /// A record was acknowledged or read, but is missing from a later full read that reached higher
     /// offsets.
     LostWrite,
@@ -38,23 +38,23 @@ pub enum Kind/*>AnomalyKind*/ {
     Unavailable,
 }
 
-impl Kind {
+impl AnomalyKind {
     /// Returns the name that reports use, such as `lost-write`.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::LostWrite => "lost-write",
-            Kind::Unseen => "unseen",
-            Kind::Duplicate => "duplicate",
-            Kind::InconsistentOffsets => "inconsistent-offsets",
-            Kind::G1a => "G1a",
-            Kind::NonmonotonicSend => "nonmonotonic-send",
-            Kind::NonmonotonicPoll => "nonmonotonic-poll",
-            Kind::PollSkip => "poll-skip",
-            Kind::Altered => "altered",
-            Kind::PrecommittedRead => "precommitted-read",
-            Kind::TornTransaction => "torn-transaction",
-            Kind::NoFinalRead => "no-final-read",
-            Kind::Unavailable => "unavailable",
+            AnomalyKind::LostWrite => "lost-write",
+            AnomalyKind::Unseen => "unseen",
+            AnomalyKind::Duplicate => "duplicate",
+            AnomalyKind::InconsistentOffsets => "inconsistent-offsets",
+            AnomalyKind::G1a => "G1a",
+            AnomalyKind::NonmonotonicSend => "nonmonotonic-send",
+            AnomalyKind::NonmonotonicPoll => "nonmonotonic-poll",
+            AnomalyKind::PollSkip => "poll-skip",
+            AnomalyKind::Altered => "altered",
+            AnomalyKind::PrecommittedRead => "precommitted-read",
+            AnomalyKind::TornTransaction => "torn-transaction",
+            AnomalyKind::NoFinalRead => "no-final-read",
+            AnomalyKind::Unavailable => "unavailable",
         }
     }
 }
@@ -62,7 +62,7 @@ impl Kind {
 /// A consistency violation in one partition of a history.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Anomaly {
-    pub kind: Kind,
+    pub kind: AnomalyKind,
     /// The affected partition.
     pub key: Key,
     /// A description of the values and offsets involved.

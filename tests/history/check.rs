@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::Monotonic;
 
-use super::facts::{Facts, Place, Run, Whole, key};
-use super::fates::{Fate, Fates};
-use super::{Anomaly, Kind};
-use crate::history::{Action, History, Key, Operation, Process, Value, View};
+use super::facts::{FullRead, ObservedRecord, PartitionFacts, PollRun, partition_of};
+use super::transactions::{TransactionOutcome, TransactionOutcomes};
+use super::{Anomaly, AnomalyKind};
+use crate::history::{Action, History, Key, Operation, Process, ReadIsolation, Value};
 
 /// The maximum number of skipped offsets that one anomaly lists.
 const REPORTED_SKIPS_MAX: usize = 10;
@@ -15,18 +15,18 @@ const REPORTED_SKIPS_MAX: usize = 10;
 /// Checks a finished history, and returns its anomalies in sorted order. The list is empty if the
 /// history is consistent.
 pub fn check(history: &History) -> Vec<Anomaly> {
-    let mut checker = Checker::default();
+    let mut checker = HistoryChecker::default();
     for operation in history.operations() {
         checker.add(operation);
-        if history.orders(operation.process) {
-            checker.order(operation.process);
+        if history.is_ordered(operation.process) {
+            checker.mark_ordered(operation.process);
         }
     }
     let mut anomalies = Vec::new();
-    for (key, facts) in &mut checker.keys {
-        facts.is_compacted = history.compacts(*key);
-        if facts.last(View::All).is_none() && !facts.sent.is_empty() {
-            let kind = Kind::NoFinalRead;
+    for (key, facts) in &mut checker.partitions {
+        facts.is_compacted = history.is_compacted(*key);
+        if facts.final_read(ReadIsolation::All).is_none() && !facts.sent.is_empty() {
+            let kind = AnomalyKind::NoFinalRead;
             let key = *key;
             let details = String::new();
             anomalies.push(Anomaly { kind, key, details });
@@ -40,51 +40,55 @@ pub fn check(history: &History) -> Vec<Anomaly> {
 /// Checks a history incrementally, while it still grows. It stores each record once, however often
 /// the record is polled.
 #[derive(Default)]
-pub struct Checker/*>HistoryChecker*/ {
-    keys/*>partitions*/: BTreeMap<Key, Facts>,
-    fates/*>transactions*/: Fates,
+pub struct HistoryChecker {
+    partitions: BTreeMap<Key, PartitionFacts>,
+    transactions: TransactionOutcomes,
     /// The processes whose sends must be written in the order of their values.
-    ordered/*>ordered_processes*/: BTreeSet<Process>,
+    ordered_processes: BTreeSet<Process>,
 }
 
-impl Checker {
+impl HistoryChecker {
     /// Records an operation. The operations of each process must be added in their order. An
     /// operation may be added twice, the first time without its outcome.
     pub fn add(&mut self, operation: &Operation) {
-        if let Action::End {
+        if let Action::EndTransaction {
             transaction,
             committed,
         } = operation.action
         {
-            self.fates.add_end(operation, transaction, committed);
+            self.transactions.add_end(operation, transaction, committed);
         }
-        if let Some(key) = key(&operation.action) {
-            self.keys.entry(key).or_default().add(operation);
+        if let Some(key) = partition_of(&operation.action) {
+            self.partitions.entry(key).or_default().add(operation);
         }
     }
 
     /// Declares that the sends of `process` are written in the order of their values, like
-    /// [`History::order`].
-    pub fn order/*>mark_ordered*/(&mut self, process: Process) {
-        self.ordered.insert(process);
+    /// [`History::mark_ordered`].
+    pub fn mark_ordered(&mut self, process: Process) {
+        self.ordered_processes.insert(process);
     }
 
     /// Returns the anomalies in the operations added so far, sorted and without duplicates.
     pub fn anomalies(&self) -> Vec<Anomaly> {
-        let transactions = self.fates_with_reads();
+        let transactions = self.infer_transaction_outcomes();
         let mut anomalies = Vec::new();
-        for (key, facts) in &self.keys {
+        for (key, facts) in &self.partitions {
             let mut report = |kind, details| {
                 let key = *key;
                 anomalies.push(Anomaly { kind, key, details });
             };
             facts.check_offsets(&mut report);
-            facts.check_sends(&self.ordered, &mut report);
-            facts.check_sources(&transactions, &mut report);
-            let views: BTreeSet<View> = facts.runs.iter().map(|run| run.view).collect();
+            facts.check_send_order(&self.ordered_processes, &mut report);
+            facts.check_read_origins(&transactions, &mut report);
+            let views: BTreeSet<ReadIsolation> = facts.runs.iter().map(|run| run.view).collect();
             for view in views {
-                let expected = Promised::new(facts, view, &transactions);
-                for full_read in facts.wholes.iter().filter(|full_read| full_read.view == view) {
+                let expected = ExpectedRecords::new(facts, view, &transactions);
+                for full_read in facts
+                    .full_reads
+                    .iter()
+                    .filter(|full_read| full_read.view == view)
+                {
                     expected.check_losses(full_read, &mut report);
                 }
                 expected.check_polls(&mut report);
@@ -97,12 +101,15 @@ impl Checker {
 
     /// Returns the transaction outcomes, refined by what consumers have read. Reading one record as
     /// committed proves the commit, so all other records of that transaction must be present.
-    fn fates_with_reads/*>infer_transaction_outcomes*/(&self) -> Fates {
-        let mut transactions = self.fates.clone();
-        for facts in self.keys.values() {
-            for (_, read) in facts.reads().filter(|(view, _)| *view == View::Committed) {
-                if let Some(transaction) = facts.within(read.value) {
-                    transactions.add_read(transaction, read.at);
+    fn infer_transaction_outcomes(&self) -> TransactionOutcomes {
+        let mut transactions = self.transactions.clone();
+        for facts in self.partitions.values() {
+            for (_, read) in facts
+                .reads()
+                .filter(|(view, _)| *view == ReadIsolation::Committed)
+            {
+                if let Some(transaction) = facts.transaction_of(read.value) {
+                    transactions.add_read(transaction, read.time);
                 }
             }
         }
@@ -110,14 +117,14 @@ impl Checker {
     }
 }
 
-impl Facts {
+impl PartitionFacts {
     /// Reports values with several offsets, and offsets with several values. Each era is checked
     /// separately, because offsets are reused after a loss.
-    fn check_offsets(&self, report: &mut impl FnMut(Kind, String)) {
+    fn check_offsets(&self, report: &mut impl FnMut(AnomalyKind, String)) {
         let mut by_offset: BTreeMap<(usize, i64), BTreeSet<Value>> = BTreeMap::new();
         let mut by_value: BTreeMap<(usize, Value), BTreeSet<i64>> = BTreeMap::new();
         for (_, read) in self.reads() {
-            let era = self.life(read.at);
+            let era = self.era_at(read.time);
             by_offset
                 .entry((era, read.offset))
                 .or_default()
@@ -128,49 +135,74 @@ impl Facts {
                 .insert(read.offset);
         }
         for ((_, value), offsets) in &by_value {
-            if offsets.len() > 1 && !self.has_doubted {
-                report(Kind::Duplicate, format!("{value:?} at {offsets:?}"));
+            if offsets.len() > 1 && !self.may_lack_producer_state {
+                report(AnomalyKind::Duplicate, format!("{value:?} at {offsets:?}"));
             }
         }
-        for Place { at: time, offset, value } in &self.acknowledged {
-            let era = self.life(*time);
+        for ObservedRecord {
+            time,
+            offset,
+            value,
+        } in &self.acknowledged
+        {
+            let era = self.era_at(*time);
             by_offset.entry((era, *offset)).or_default().insert(*value);
-            let later_reads = (era..=self.losses.len()).filter_map(|era| by_value.get(&(era, *value)));
+            let later_reads =
+                (era..=self.losses.len()).filter_map(|era| by_value.get(&(era, *value)));
             // A partition that lost its producer state may write a retried batch twice, which also
             // excuses duplicates above. Readers may have seen only the earlier write.
             let is_earlier_write = |read: &BTreeSet<i64>| read.iter().all(|first| first < offset);
-            let later_reads = later_reads.filter(|read| !(self.has_doubted && is_earlier_write(read)));
+            let later_reads = later_reads
+                .filter(|read| !(self.may_lack_producer_state && is_earlier_write(read)));
             for read in later_reads.filter(|read| !read.contains(offset)) {
                 let details = format!("{value:?} acknowledged at {offset}, read at {read:?}");
-                report(Kind::InconsistentOffsets, details);
+                report(AnomalyKind::InconsistentOffsets, details);
             }
         }
         for ((_, offset), values) in &by_offset {
             if values.len() > 1 {
-                report(Kind::InconsistentOffsets, format!("{values:?} at {offset}"));
+                report(
+                    AnomalyKind::InconsistentOffsets,
+                    format!("{values:?} at {offset}"),
+                );
             }
         }
     }
 
     /// Reports reads of values that were never sent, whose send failed, or whose transaction was
     /// aborted or not yet committed.
-    fn check_sources/*>check_read_origins*/(&self, transactions: &Fates, report: &mut impl FnMut(Kind, String)) {
-        for (view, Place { at: time, offset, value }) in self.reads() {
+    fn check_read_origins(
+        &self,
+        transactions: &TransactionOutcomes,
+        report: &mut impl FnMut(AnomalyKind, String),
+    ) {
+        for (
+            view,
+            ObservedRecord {
+                time,
+                offset,
+                value,
+            },
+        ) in self.reads()
+        {
             let details = || format!("{value:?} read at {offset}");
             let Some(sent) = self.sent.get(&value).filter(|sent| sent.invoked <= time) else {
-                report(Kind::Altered, details());
+                report(AnomalyKind::Altered, details());
                 continue;
             };
             if sent.failed {
-                report(Kind::G1a, details());
+                report(AnomalyKind::G1a, details());
             }
-            if view == View::All {
+            if view == ReadIsolation::All {
                 continue;
             }
-            match transactions.of(sent.within) {
-                Fate::Aborted => report(Kind::G1a, details()),
-                Fate::Committed { invoked, .. } | Fate::Either(invoked) if invoked > time => {
-                    report(Kind::PrecommittedRead, details());
+            match transactions.outcome(sent.transaction) {
+                TransactionOutcome::Aborted => report(AnomalyKind::G1a, details()),
+                TransactionOutcome::Committed { invoked, .. }
+                | TransactionOutcome::Unknown(invoked)
+                    if invoked > time =>
+                {
+                    report(AnomalyKind::PrecommittedRead, details());
                 }
                 _ => {}
             }
@@ -178,22 +210,29 @@ impl Facts {
     }
 
     /// Reports batches of one process that were acknowledged out of order.
-    fn check_sends/*>check_send_order*/(&self, ordered: &BTreeSet<Process>, report: &mut impl FnMut(Kind, String)) {
+    fn check_send_order(
+        &self,
+        ordered: &BTreeSet<Process>,
+        report: &mut impl FnMut(AnomalyKind, String),
+    ) {
         for (process, batches) in &self.batches {
             let mut batches: Vec<_> = batches.iter().collect();
-            let is_ordered = ordered.contains(process) && !self.has_doubted;
+            let is_ordered = ordered.contains(process) && !self.may_lack_producer_state;
             if is_ordered {
-                batches.sort_by_key(|batch| batch.first);
+                batches.sort_by_key(|batch| batch.first_value);
             }
             for pair in batches.windows(2) {
                 let earlier = pair[0];
                 let later = pair[1];
                 // Concurrent sends may be written in any order, unless the process is ordered.
                 let must_follow = is_ordered || later.invoked >= earlier.completed;
-                let same_era = self.life(earlier.completed) == self.life(later.completed);
-                if must_follow && same_era && later.base <= earlier.last {
-                    let details = format!("{process:?} sent {}, then {}", earlier.last, later.base);
-                    report(Kind::NonmonotonicSend, details);
+                let same_era = self.era_at(earlier.completed) == self.era_at(later.completed);
+                if must_follow && same_era && later.base_offset <= earlier.last_offset {
+                    let details = format!(
+                        "{process:?} sent {}, then {}",
+                        earlier.last_offset, later.base_offset
+                    );
+                    report(AnomalyKind::NonmonotonicSend, details);
                 }
             }
         }
@@ -201,30 +240,39 @@ impl Facts {
 }
 
 /// The records that readers with one isolation level must find in a partition.
-struct Promised/*>ExpectedRecords*/<'a> {
-    facts: &'a Facts,
-    view: View,
-    fates/*>transactions*/: &'a Fates,
+struct ExpectedRecords<'a> {
+    facts: &'a PartitionFacts,
+    view: ReadIsolation,
+    transactions: &'a TransactionOutcomes,
     /// The expected records, each with the time from which it must be visible.
-    places/*>records*/: Vec<(Place, Monotonic)>,
+    records: Vec<(ObservedRecord, Monotonic)>,
     /// The highest offset per record key, among the known records that were not aborted.
-    last_of_key/*>last_offset_by_key*/: BTreeMap<u64, i64>,
+    last_offset_by_key: BTreeMap<u64, i64>,
     /// The values whose transaction is not known to have committed. Compaction may remove them.
-    aborted/*>maybe_aborted*/: BTreeSet<Value>,
+    maybe_aborted: BTreeSet<Value>,
 }
 
-impl<'a> Promised<'a> {
-    fn new(facts: &'a Facts, view: View, transactions: &'a Fates) -> Self {
-        let records = facts.promised(view, transactions);
+impl<'a> ExpectedRecords<'a> {
+    fn new(
+        facts: &'a PartitionFacts,
+        view: ReadIsolation,
+        transactions: &'a TransactionOutcomes,
+    ) -> Self {
+        let records = facts.expected_records(view, transactions);
         let mut last_offset_by_key = BTreeMap::new();
         let mut maybe_aborted = BTreeSet::new();
         if facts.is_compacted {
             for (record, _) in &records {
-                if !matches!(facts.fate(record.value, transactions), Fate::Committed { .. }) {
+                if !matches!(
+                    facts.outcome_of(record.value, transactions),
+                    TransactionOutcome::Committed { .. }
+                ) {
                     maybe_aborted.insert(record.value);
                 }
-                if facts.fate(record.value, transactions) != Fate::Aborted {
-                    let last = last_offset_by_key.entry(record.value.record_key()).or_insert(0);
+                if facts.outcome_of(record.value, transactions) != TransactionOutcome::Aborted {
+                    let last = last_offset_by_key
+                        .entry(record.value.record_key())
+                        .or_insert(0);
                     *last = record.offset.max(*last);
                 }
             }
@@ -232,48 +280,62 @@ impl<'a> Promised<'a> {
         Self {
             facts,
             view,
-            fates: transactions,
-            places: records,
-            last_of_key: last_offset_by_key,
-            aborted: maybe_aborted,
+            transactions,
+            records,
+            last_offset_by_key,
+            maybe_aborted,
         }
     }
 
     /// Returns whether compaction may have removed the record, because it is superseded or possibly
     /// aborted.
-    fn may_be_compacted(&self, record: &Place) -> bool {
+    fn may_be_compacted(&self, record: &ObservedRecord) -> bool {
         if !self.facts.is_compacted {
             return false;
         }
-        let last = self.last_of_key.get(&record.value.record_key());
+        let last = self.last_offset_by_key.get(&record.value.record_key());
         let is_replaced = last.is_some_and(|last| *last > record.offset);
-        is_replaced || self.aborted.contains(&record.value)
+        is_replaced || self.maybe_aborted.contains(&record.value)
     }
 
     /// Reports the expected records that are missing from a full read.
-    fn check_losses(&self, full_read: &Whole, report: &mut impl FnMut(Kind, String)) {
+    fn check_losses(&self, full_read: &FullRead, report: &mut impl FnMut(AnomalyKind, String)) {
         let facts = self.facts;
-        let highest = full_read.highest();
-        let survivors = self.survivors(full_read);
+        let highest = full_read.highest_offset();
+        let survivors = self.highest_surviving_offsets(full_read);
         let mut report_missing = |value: Value, kind, details| {
-            let is_torn = self.view == View::Committed && self.fates.was_seen(facts.within(value));
-            report(if is_torn { Kind::TornTransaction } else { kind }, details);
+            let is_torn = self.view == ReadIsolation::Committed
+                && self.transactions.was_read(facts.transaction_of(value));
+            report(
+                if is_torn {
+                    AnomalyKind::TornTransaction
+                } else {
+                    kind
+                },
+                details,
+            );
         };
-        for (record, since) in &self.places {
-            let Place { at: time, offset, value } = record;
+        for (record, since) in &self.records {
+            let ObservedRecord {
+                time,
+                offset,
+                value,
+            } = record;
             let is_in_lost_tail = |highest: &i64| offset > highest;
-            if *offset < facts.start
-                || !full_read.owes(*since)
-                || full_read.has(*value)
+            if *offset < facts.log_start
+                || !full_read.must_include(*since)
+                || full_read.contains_value(*value)
                 || self.may_be_compacted(record)
-                || survivors.get(facts.life(*time)).is_some_and(is_in_lost_tail)
+                || survivors
+                    .get(facts.era_at(*time))
+                    .is_some_and(is_in_lost_tail)
             {
                 continue;
             }
             let kind = if *offset < highest {
-                Kind::LostWrite
+                AnomalyKind::LostWrite
             } else {
-                Kind::Unseen
+                AnomalyKind::Unseen
             };
             report_missing(
                 *value,
@@ -282,13 +344,20 @@ impl<'a> Promised<'a> {
             );
         }
         // Records with an unknown offset can only be checked if nothing may have been deleted.
-        let retains_everything = facts.start == 0 && facts.losses.is_empty() && !facts.is_compacted;
-        for (time, value) in facts.written.iter().filter(|_| retains_everything) {
-            let since = facts.owed_since(self.view, *value, *time, self.fates);
-            if since.is_some_and(|since| full_read.owes(since)) && !full_read.has(*value) {
+        let retains_everything =
+            facts.log_start == 0 && facts.losses.is_empty() && !facts.is_compacted;
+        for (time, value) in facts
+            .acknowledged_without_offset
+            .iter()
+            .filter(|_| retains_everything)
+        {
+            let since = facts.visible_since(self.view, *value, *time, self.transactions);
+            if since.is_some_and(|since| full_read.must_include(since))
+                && !full_read.contains_value(*value)
+            {
                 report_missing(
                     *value,
-                    Kind::LostWrite,
+                    AnomalyKind::LostWrite,
                     format!("{value:?} was written somewhere"),
                 );
             }
@@ -296,8 +365,8 @@ impl<'a> Promised<'a> {
     }
 
     /// Returns the expected records, without the times from which they must be visible.
-    fn places/*>records*/(&self) -> impl Iterator<Item = &Place> {
-        self.places.iter().map(|(record, _)| record)
+    fn records(&self) -> impl Iterator<Item = &ObservedRecord> {
+        self.records.iter().map(|(record, _)| record)
     }
 
     /// Returns, for each permitted loss, the highest offset observed before it whose record
@@ -305,44 +374,51 @@ impl<'a> Promised<'a> {
     ///
     /// A loss removes only the tail of the log, so all lower offsets must have survived. A record
     /// that a producer has resent to another offset does not count.
-    fn survivors/*>highest_surviving_offsets*/(&self, full_read: &Whole) -> Vec<i64> {
+    fn highest_surviving_offsets(&self, full_read: &FullRead) -> Vec<i64> {
         let losses = self.facts.losses.iter();
         losses
             .map(|loss| {
-                let observed = self.places().filter(|record| record.at <= *loss);
-                let surviving = observed.filter(|record| full_read.has_at(record));
+                let observed = self.records().filter(|record| record.time <= *loss);
+                let surviving = observed.filter(|record| full_read.contains_record(record));
                 surviving.map(|record| record.offset).max().unwrap_or(-1)
             })
             .collect()
     }
 
     /// Reports consumers that went backwards or skipped a record.
-    fn check_polls(&self, report: &mut impl FnMut(Kind, String)) {
+    fn check_polls(&self, report: &mut impl FnMut(AnomalyKind, String)) {
         let facts = self.facts;
-        let final_read = facts.last(self.view);
+        let final_read = facts.final_read(self.view);
         for era in 0..=facts.losses.len() {
             // Expect the records of this era, and those of earlier eras that survived.
-            let is_expected = |record: &&Place| {
-                let observed_era = facts.life(record.at);
-                observed_era == era || observed_era < era && final_read.is_some_and(|final_read| final_read.has_at(record))
+            let is_expected = |record: &&ObservedRecord| {
+                let observed_era = facts.era_at(record.time);
+                observed_era == era
+                    || observed_era < era
+                        && final_read.is_some_and(|final_read| final_read.contains_record(record))
             };
-            let expected = self.places().filter(is_expected);
+            let expected = self.records().filter(is_expected);
             let expected = expected.filter(|record| !self.may_be_compacted(record));
             let expected: BTreeSet<i64> = expected.map(|record| record.offset).collect();
             let runs = facts.runs.iter();
-            for run in runs.filter(|run| run.life == era && run.view == self.view) {
+            for run in runs.filter(|run| run.era == era && run.view == self.view) {
                 self.check_run(run, &expected, report);
             }
         }
     }
 
     /// Reports each jump in `run` that goes backwards, or skips one of the `record_offsets`.
-    fn check_run(&self, run: &Run, record_offsets: &BTreeSet<i64>, report: &mut impl FnMut(Kind, String)) {
-        let log_start = self.facts.start;
+    fn check_run(
+        &self,
+        run: &PollRun,
+        record_offsets: &BTreeSet<i64>,
+        report: &mut impl FnMut(AnomalyKind, String),
+    ) {
+        let log_start = self.facts.log_start;
         for (expected, actual) in run.jumps.iter().copied() {
             if actual < expected {
                 report(
-                    Kind::NonmonotonicPoll,
+                    AnomalyKind::NonmonotonicPoll,
                     format!("{actual} where {expected} was next"),
                 );
                 continue;
@@ -351,7 +427,7 @@ impl<'a> Promised<'a> {
             let skipped: Vec<i64> = skipped.copied().take(REPORTED_SKIPS_MAX).collect();
             if !skipped.is_empty() {
                 report(
-                    Kind::PollSkip,
+                    AnomalyKind::PollSkip,
                     format!("{skipped:?} from {expected} to {actual}"),
                 );
             }

@@ -3,19 +3,19 @@
 
 use corelog_base::Monotonic;
 
-use crate::history::{Action, History, Key, Outcome, Process, Transaction, Value, View};
-use crate::{Kind, check};
+use crate::history::{Action, History, Key, Outcome, Process, ReadIsolation, Transaction, Value};
+use crate::{AnomalyKind, check};
 
 const KEY: Key = Key(1);
 
 /// Builds a history of sequential operations on one partition.
 #[derive(Default)]
-struct Script/*>HistoryBuilder*/ {
+struct HistoryBuilder {
     history: History,
     now: u64,
 }
 
-impl Script {
+impl HistoryBuilder {
     /// Advances the clock, and returns the new time.
     fn tick(&mut self) -> Monotonic {
         self.now += 1;
@@ -23,7 +23,7 @@ impl Script {
     }
 
     /// Appends an operation that completes before the next one begins.
-    fn op/*>operation*/(mut self, process: u32, action: Action, outcome: Outcome) -> Self {
+    fn operation(mut self, process: u32, action: Action, outcome: Outcome) -> Self {
         let now = self.tick();
         let id = self.history.invoke(now, Process(process), action);
         let now = self.tick();
@@ -32,10 +32,10 @@ impl Script {
     }
 
     fn send(self, process: u32, values: &[u64], outcome: Outcome) -> Self {
-        self.send_within(process, None, values, outcome)
+        self.send_in_transaction(process, None, values, outcome)
     }
 
-    fn send_within/*>send_in_transaction*/(
+    fn send_in_transaction(
         self,
         process: u32,
         transaction: Option<u64>,
@@ -45,9 +45,9 @@ impl Script {
         let send = Action::Send {
             key: KEY,
             values: values.iter().map(|v| Value(*v)).collect(),
-            within: transaction.map(Transaction),
+            transaction: transaction.map(Transaction),
         };
-        self.op(process, send, outcome)
+        self.operation(process, send, outcome)
     }
 
     /// Appends a send that is acknowledged at the offset `base`.
@@ -57,63 +57,71 @@ impl Script {
 
     /// Appends a poll that returns these pairs of offset and value.
     fn poll(self, process: u32, records: &[(i64, u64)]) -> Self {
-        self.poll_as(View::All, process, records)
+        self.poll_as(ReadIsolation::All, process, records)
     }
 
-    fn poll_as(self, view: View, process: u32, records: &[(i64, u64)]) -> Self {
-        self.op(process, Action::Poll { key: KEY, view }, read(records))
+    fn poll_as(self, view: ReadIsolation, process: u32, records: &[(i64, u64)]) -> Self {
+        self.operation(
+            process,
+            Action::Poll { key: KEY, view },
+            read_outcome(records),
+        )
     }
 
-    fn end/*>end_transaction*/(self, transaction: u64, committed: bool, outcome: Outcome) -> Self {
+    fn end_transaction(self, transaction: u64, committed: bool, outcome: Outcome) -> Self {
         let transaction = Transaction(transaction);
-        let end = Action::End {
+        let end = Action::EndTransaction {
             transaction,
             committed,
         };
-        self.op(0, end, outcome)
+        self.operation(0, end, outcome)
     }
 
     /// Appends an event after which the tail of the log may be lost.
-    fn lose/*>allow_loss*/(self) -> Self {
-        self.op(0, Action::Loss { key: KEY }, Outcome::Done)
+    fn allow_loss(self) -> Self {
+        self.operation(0, Action::Loss { key: KEY }, Outcome::Done)
     }
 
-    fn last_as/*>final_read_as*/(self, view: View, records: &[(i64, u64)]) -> Self {
-        self.op(0, Action::FinalRead { key: KEY, view }, read(records))
+    fn final_read_as(self, view: ReadIsolation, records: &[(i64, u64)]) -> Self {
+        self.operation(
+            0,
+            Action::FinalRead { key: KEY, view },
+            read_outcome(records),
+        )
     }
 
     fn seek(self, process: u32, offset: i64) -> Self {
-        self.op(process, Action::Seek { key: KEY, offset }, Outcome::Done)
+        self.operation(process, Action::Seek { key: KEY, offset }, Outcome::Done)
     }
 
-    fn last/*>final_read*/(self, records: &[(i64, u64)]) -> Self {
-        self.last_as(View::All, records)
+    fn final_read(self, records: &[(i64, u64)]) -> Self {
+        self.final_read_as(ReadIsolation::All, records)
     }
 
     fn trim(self, before: i64, outcome: Outcome) -> Self {
-        self.op(0, Action::Trim { key: KEY, before }, outcome)
+        self.operation(0, Action::Trim { key: KEY, before }, outcome)
     }
 
     /// Asserts that the checker finds exactly these kinds of anomalies.
     #[track_caller]
-    fn finds/*>assert_anomalies*/(self, expected: &[Kind]) {
-        let mut kinds: Vec<Kind> = check(&self.history).iter().map(|a| a.kind).collect();
+    fn assert_anomalies(self, expected: &[AnomalyKind]) {
+        let mut kinds: Vec<AnomalyKind> = check(&self.history).iter().map(|a| a.kind).collect();
         kinds.dedup();
         assert_eq!(kinds, expected, "{}", self.history);
     }
 }
 
-fn read/*>read_outcome*/(records: &[(i64, u64)]) -> Outcome {
+fn read_outcome(records: &[(i64, u64)]) -> Outcome {
     let records = records.iter().map(|(o, v)| (*o, Value(*v))).collect();
     Outcome::Read { records }
 }
 
-fn script() -> Script {
-    Script::default()
+fn script() -> HistoryBuilder {
+    HistoryBuilder::default()
 }
 
 #[test]
-fn a_sound_history_is_sound/*>a_valid_history_has_no_anomalies*/() {
+fn a_valid_history_has_no_anomalies() {
     script()
         .sent(1, &[10, 11], 0)
         .send(2, &[12], Outcome::Unknown)
@@ -124,23 +132,23 @@ fn a_sound_history_is_sound/*>a_valid_history_has_no_anomalies*/() {
         .poll(3, &[(2, 12)])
         .seek(3, 0)
         .poll(3, &[(0, 10)])
-        .last(&[(0, 10), (1, 11), (2, 12), (3, 15)])
-        .finds(&[]);
+        .final_read(&[(0, 10), (1, 11), (2, 12), (3, 15)])
+        .assert_anomalies(&[]);
 }
 
 #[test]
 fn lost_write() {
     let script = || script().sent(1, &[10, 11], 0).sent(1, &[12], 2);
     script()
-        .last(&[(0, 10), (2, 12)])
-        .finds(&[Kind::LostWrite, Kind::PollSkip]);
+        .final_read(&[(0, 10), (2, 12)])
+        .assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::PollSkip]);
     // A record that was read must persist, even if it was never acknowledged.
     script()
         .send(2, &[13], Outcome::Unknown)
         .sent(1, &[14], 4)
         .poll(3, &[(3, 13)])
-        .last(&[(0, 10), (1, 11), (2, 12), (4, 14)])
-        .finds(&[Kind::LostWrite, Kind::PollSkip]);
+        .final_read(&[(0, 10), (1, 11), (2, 12), (4, 14)])
+        .assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::PollSkip]);
 }
 
 #[test]
@@ -148,17 +156,20 @@ fn unseen() {
     script()
         .sent(1, &[10, 11], 0)
         .sent(1, &[12], 2)
-        .last(&[(0, 10), (1, 11)])
-        .finds(&[Kind::Unseen]);
-    script().sent(1, &[10], 0).last(&[]).finds(&[Kind::Unseen]);
+        .final_read(&[(0, 10), (1, 11)])
+        .assert_anomalies(&[AnomalyKind::Unseen]);
+    script()
+        .sent(1, &[10], 0)
+        .final_read(&[])
+        .assert_anomalies(&[AnomalyKind::Unseen]);
 }
 
 #[test]
 fn duplicate() {
     script()
         .send(1, &[10], Outcome::Unknown)
-        .last(&[(0, 10), (1, 10)])
-        .finds(&[Kind::Duplicate]);
+        .final_read(&[(0, 10), (1, 10)])
+        .assert_anomalies(&[AnomalyKind::Duplicate]);
 }
 
 #[test]
@@ -167,27 +178,27 @@ fn inconsistent_offsets() {
         .send(1, &[10], Outcome::Unknown)
         .send(1, &[11], Outcome::Unknown)
         .poll(2, &[(0, 10)])
-        .last(&[(0, 11), (1, 10)])
-        .finds(&[Kind::Duplicate, Kind::InconsistentOffsets]);
+        .final_read(&[(0, 11), (1, 10)])
+        .assert_anomalies(&[AnomalyKind::Duplicate, AnomalyKind::InconsistentOffsets]);
     // The value is read at another offset than the acknowledged one.
     script()
         .sent(1, &[10], 5)
-        .last(&[(6, 10)])
-        .finds(&[Kind::InconsistentOffsets]);
+        .final_read(&[(6, 10)])
+        .assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
     // Two values are acknowledged at the same offset.
     script()
         .sent(1, &[10], 0)
         .sent(2, &[11], 0)
-        .last(&[(0, 10)])
-        .finds(&[Kind::Unseen, Kind::InconsistentOffsets]);
+        .final_read(&[(0, 10)])
+        .assert_anomalies(&[AnomalyKind::Unseen, AnomalyKind::InconsistentOffsets]);
 }
 
 #[test]
 fn g1a() {
     script()
         .send(1, &[10], Outcome::Failed)
-        .last(&[(0, 10)])
-        .finds(&[Kind::G1a]);
+        .final_read(&[(0, 10)])
+        .assert_anomalies(&[AnomalyKind::G1a]);
 }
 
 #[test]
@@ -195,14 +206,14 @@ fn nonmonotonic_send() {
     script()
         .sent(1, &[10], 1)
         .sent(1, &[11], 0)
-        .last(&[(0, 11), (1, 10)])
-        .finds(&[Kind::NonmonotonicSend]);
+        .final_read(&[(0, 11), (1, 10)])
+        .assert_anomalies(&[AnomalyKind::NonmonotonicSend]);
     // The sends of different processes may be written in any order.
     script()
         .sent(1, &[10], 1)
         .sent(2, &[11], 0)
-        .last(&[(0, 11), (1, 10)])
-        .finds(&[]);
+        .final_read(&[(0, 11), (1, 10)])
+        .assert_anomalies(&[]);
 }
 
 #[test]
@@ -211,8 +222,8 @@ fn nonmonotonic_poll() {
         .sent(1, &[10, 11], 0)
         .poll(2, &[(0, 10), (1, 11)])
         .poll(2, &[(1, 11)])
-        .last(&[(0, 10), (1, 11)])
-        .finds(&[Kind::NonmonotonicPoll]);
+        .final_read(&[(0, 10), (1, 11)])
+        .assert_anomalies(&[AnomalyKind::NonmonotonicPoll]);
 }
 
 #[test]
@@ -221,26 +232,28 @@ fn poll_skip() {
         .sent(1, &[10, 11, 12], 0)
         .poll(2, &[(0, 10)])
         .poll(2, &[(2, 12)])
-        .last(&[(0, 10), (1, 11), (2, 12)])
-        .finds(&[Kind::PollSkip]);
+        .final_read(&[(0, 10), (1, 11), (2, 12)])
+        .assert_anomalies(&[AnomalyKind::PollSkip]);
     // Skipping an offset is valid if no record was ever observed there.
     script()
         .sent(1, &[10], 0)
         .sent(1, &[12], 2)
         .poll(2, &[(0, 10)])
         .poll(2, &[(2, 12)])
-        .last(&[(0, 10), (2, 12)])
-        .finds(&[]);
+        .final_read(&[(0, 10), (2, 12)])
+        .assert_anomalies(&[]);
 }
 
 #[test]
 fn never_sent() {
-    script().last(&[(0, 10)]).finds(&[Kind::Altered]);
+    script()
+        .final_read(&[(0, 10)])
+        .assert_anomalies(&[AnomalyKind::Altered]);
     script()
         .poll(2, &[(0, 10)])
         .sent(1, &[10], 0)
-        .last(&[(0, 10)])
-        .finds(&[Kind::Altered]);
+        .final_read(&[(0, 10)])
+        .assert_anomalies(&[AnomalyKind::Altered]);
 }
 
 #[test]
@@ -250,52 +263,58 @@ fn what_is_trimmed_may_be_missing() {
             .sent(1, &[10, 11], 0)
             .sent(1, &[12], 2)
             .trim(2, outcome)
-            .last(&[(2, 12)])
+            .final_read(&[(2, 12)])
     };
-    script(Outcome::Done).finds(&[]);
-    script(Outcome::Unknown).finds(&[]);
-    script(Outcome::Failed).finds(&[Kind::LostWrite]);
+    script(Outcome::Done).assert_anomalies(&[]);
+    script(Outcome::Unknown).assert_anomalies(&[]);
+    script(Outcome::Failed).assert_anomalies(&[AnomalyKind::LostWrite]);
 }
 
 #[test]
 fn a_forgotten_final_read_is_an_anomaly() {
-    script().sent(1, &[10], 0).finds(&[Kind::NoFinalRead]);
+    script()
+        .sent(1, &[10], 0)
+        .assert_anomalies(&[AnomalyKind::NoFinalRead]);
 }
 
 #[test]
-fn a_loss_takes_the_end/*>a_loss_removes_only_the_tail*/() {
+fn a_loss_removes_only_the_tail() {
     let script = || {
         script()
             .sent(1, &[10], 0)
             .sent(1, &[11, 12], 1)
             .poll(2, &[(0, 10), (1, 11), (2, 12)])
-            .lose()
+            .allow_loss()
             .sent(1, &[13, 14], 1)
             .poll(2, &[(1, 13), (2, 14)])
     };
-    script().last(&[(0, 10), (1, 13), (2, 14)]).finds(&[]);
-    script().last(&[(0, 10), (1, 13)]).finds(&[Kind::Unseen]);
+    script()
+        .final_read(&[(0, 10), (1, 13), (2, 14)])
+        .assert_anomalies(&[]);
+    script()
+        .final_read(&[(0, 10), (1, 13)])
+        .assert_anomalies(&[AnomalyKind::Unseen]);
     script()
         .sent(1, &[15], 3)
-        .last(&[(1, 13), (2, 14), (3, 15)])
-        .finds(&[]);
+        .final_read(&[(1, 13), (2, 14), (3, 15)])
+        .assert_anomalies(&[]);
     // All records before a surviving record must have survived too.
     script()
         .sent(1, &[15], 3)
-        .last(&[(1, 11), (2, 14), (3, 15)])
-        .finds(&[Kind::LostWrite, Kind::InconsistentOffsets]);
+        .final_read(&[(1, 11), (2, 14), (3, 15)])
+        .assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::InconsistentOffsets]);
 }
 
 #[test]
 fn a_partition_is_compacted() {
     let script = |last: &[(i64, u64)]| {
         let mut script = script().sent(1, &[7, 8, 14], 0);
-        script.history.compact(KEY);
-        script.poll(2, &[(1, 8), (2, 14)]).last(last)
+        script.history.mark_compacted(KEY);
+        script.poll(2, &[(1, 8), (2, 14)]).final_read(last)
     };
     assert_eq!(Value(7).record_key(), Value(14).record_key());
-    script(&[(1, 8), (2, 14)]).finds(&[]);
-    script(&[(0, 7), (2, 14)]).finds(&[Kind::LostWrite, Kind::PollSkip]);
+    script(&[(1, 8), (2, 14)]).assert_anomalies(&[]);
+    script(&[(0, 7), (2, 14)]).assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::PollSkip]);
 }
 
 /// A producer resends a lost record, and a marker has taken its old offset.
@@ -304,22 +323,22 @@ fn what_was_lost_may_come_back_elsewhere() {
     script()
         .send(1, &[10, 11], Outcome::Unknown)
         .poll(2, &[(0, 10), (1, 11)])
-        .lose()
+        .allow_loss()
         .poll(3, &[(0, 10), (2, 11)])
-        .last(&[(0, 10), (2, 11)])
-        .finds(&[]);
+        .final_read(&[(0, 10), (2, 11)])
+        .assert_anomalies(&[]);
 }
 
 /// The process has several batches in flight at once.
 #[test]
 fn an_idempotent_process_writes_in_order() {
-    let script = |script: Script, bases: [i64; 2]| {
+    let script = |script: HistoryBuilder, bases: [i64; 2]| {
         let mut script = script;
-        script.history.order(Process(1));
+        script.history.mark_ordered(Process(1));
         let sends = [10, 11].map(|value| Action::Send {
             key: KEY,
             values: vec![Value(value)],
-            within: None,
+            transaction: None,
         });
         let ids = sends.map(|send| {
             let now = script.tick();
@@ -331,31 +350,35 @@ fn an_idempotent_process_writes_in_order() {
         }
         let mut records = [(bases[0], 10), (bases[1], 11)];
         records.sort_unstable();
-        script.last(&records)
+        script.final_read(&records)
     };
-    script(Script::default(), [0, 1]).finds(&[]);
-    script(Script::default(), [1, 0]).finds(&[Kind::NonmonotonicSend]);
-    let state_loss = Action::Doubt { key: KEY };
-    let after_state_loss = Script::default().op(0, state_loss, Outcome::Done);
-    script(after_state_loss, [1, 0]).finds(&[]);
+    script(HistoryBuilder::default(), [0, 1]).assert_anomalies(&[]);
+    script(HistoryBuilder::default(), [1, 0]).assert_anomalies(&[AnomalyKind::NonmonotonicSend]);
+    let state_loss = Action::ProducerStateUnknown { key: KEY };
+    let after_state_loss = HistoryBuilder::default().operation(0, state_loss, Outcome::Done);
+    script(after_state_loss, [1, 0]).assert_anomalies(&[]);
 }
 
 #[test]
-fn after_a_doubt_a_batch_may_have_been_written_before/*>a_batch_may_be_written_twice_without_producer_state*/() {
+fn a_batch_may_be_written_twice_without_producer_state() {
     let script = |has_lost_state: bool, read| {
         let script = if has_lost_state {
-            Script::default().op(0, Action::Doubt { key: KEY }, Outcome::Done)
+            HistoryBuilder::default().operation(
+                0,
+                Action::ProducerStateUnknown { key: KEY },
+                Outcome::Done,
+            )
         } else {
-            Script::default()
+            HistoryBuilder::default()
         };
         script
             .sent(1, &[10], 3)
             .poll(2, &[(read, 10)])
-            .last(&[(read, 10)])
+            .final_read(&[(read, 10)])
     };
-    script(true, 1).finds(&[]);
-    script(true, 5).finds(&[Kind::InconsistentOffsets]);
-    script(false, 1).finds(&[Kind::InconsistentOffsets]);
+    script(true, 1).assert_anomalies(&[]);
+    script(true, 5).assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
+    script(false, 1).assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
 }
 
 #[test]
@@ -365,12 +388,12 @@ fn a_batch_that_was_split_may_have_been_written_whole() {
         .poll(2, &[(0, 10), (1, 11)])
         .sent(1, &[10], 0)
         .send(1, &[11], Outcome::Written)
-        .last(&[(0, 10), (1, 11)])
-        .finds(&[]);
+        .final_read(&[(0, 10), (1, 11)])
+        .assert_anomalies(&[]);
     script()
         .send(1, &[10], Outcome::Written)
-        .last(&[])
-        .finds(&[Kind::LostWrite]);
+        .final_read(&[])
+        .assert_anomalies(&[AnomalyKind::LostWrite]);
 }
 
 #[test]
@@ -378,85 +401,89 @@ fn readers_of_committed_transactions() {
     let sent = |base| Outcome::Sent { base };
     let script = |committed, outcome| {
         script()
-            .send_within(1, Some(1), &[10], sent(0))
+            .send_in_transaction(1, Some(1), &[10], sent(0))
             .sent(2, &[11], 1)
-            .end(1, committed, outcome)
+            .end_transaction(1, committed, outcome)
     };
-        let both: &[_] = &[(0, 10), (1, 11)];
-        let plain_only: &[_] = &[(1, 11)];
+    let both: &[_] = &[(0, 10), (1, 11)];
+    let plain_only: &[_] = &[(1, 11)];
     for (committed, outcome, last, expected) in [
         (true, Outcome::Done, both, &[][..]),
-        (true, Outcome::Done, plain_only, &[Kind::LostWrite]),
+        (true, Outcome::Done, plain_only, &[AnomalyKind::LostWrite]),
         (true, Outcome::Unknown, both, &[]),
         (true, Outcome::Unknown, plain_only, &[]),
-        (true, Outcome::Failed, both, &[Kind::G1a]),
-        (false, Outcome::Unknown, both, &[Kind::G1a]),
+        (true, Outcome::Failed, both, &[AnomalyKind::G1a]),
+        (false, Outcome::Unknown, both, &[AnomalyKind::G1a]),
         (false, Outcome::Done, plain_only, &[]),
     ] {
         let script = script(committed, outcome);
-        let script = script.last(both).last_as(View::Committed, last);
-        script.finds(expected);
+        let script = script
+            .final_read(both)
+            .final_read_as(ReadIsolation::Committed, last);
+        script.assert_anomalies(expected);
     }
     script(true, Outcome::Done)
-        .last(both)
-        .poll_as(View::Committed, 3, both)
-        .last_as(View::Committed, both)
-        .finds(&[]);
+        .final_read(both)
+        .poll_as(ReadIsolation::Committed, 3, both)
+        .final_read_as(ReadIsolation::Committed, both)
+        .assert_anomalies(&[]);
 }
 
 #[test]
 fn precommitted_read() {
     script()
-        .send_within(1, Some(1), &[10], Outcome::Sent { base: 0 })
-        .poll_as(View::Committed, 2, &[(0, 10)])
-        .end(1, true, Outcome::Done)
-        .last(&[(0, 10)])
-        .last_as(View::Committed, &[(0, 10)])
-        .finds(&[Kind::PrecommittedRead]);
+        .send_in_transaction(1, Some(1), &[10], Outcome::Sent { base: 0 })
+        .poll_as(ReadIsolation::Committed, 2, &[(0, 10)])
+        .end_transaction(1, true, Outcome::Done)
+        .final_read(&[(0, 10)])
+        .final_read_as(ReadIsolation::Committed, &[(0, 10)])
+        .assert_anomalies(&[AnomalyKind::PrecommittedRead]);
 }
 
 #[test]
 fn torn_transaction() {
     let script = |outcome| {
         script()
-            .send_within(1, Some(1), &[10], Outcome::Sent { base: 0 })
-            .send_within(1, Some(1), &[11], Outcome::Sent { base: 1 })
-            .end(1, true, outcome)
-            .last(&[(0, 10), (1, 11)])
-            .last_as(View::Committed, &[(0, 10)])
+            .send_in_transaction(1, Some(1), &[10], Outcome::Sent { base: 0 })
+            .send_in_transaction(1, Some(1), &[11], Outcome::Sent { base: 1 })
+            .end_transaction(1, true, outcome)
+            .final_read(&[(0, 10), (1, 11)])
+            .final_read_as(ReadIsolation::Committed, &[(0, 10)])
     };
-    script(Outcome::Unknown).finds(&[Kind::TornTransaction]);
-    script(Outcome::Done).finds(&[Kind::TornTransaction]);
+    script(Outcome::Unknown).assert_anomalies(&[AnomalyKind::TornTransaction]);
+    script(Outcome::Done).assert_anomalies(&[AnomalyKind::TornTransaction]);
 }
 
 #[test]
-fn a_poll_starts_where_its_process_went/*>a_poll_starts_at_the_offset_of_the_last_seek*/() {
+fn a_poll_starts_at_the_offset_of_the_last_seek() {
     let records = [(0, 10), (1, 11), (2, 12)];
     let script = |read| {
         script()
             .sent(1, &[10, 11, 12], 0)
             .seek(2, 1)
             .poll(2, &[read])
-            .last(&records)
+            .final_read(&records)
     };
-    script((0, 10)).finds(&[Kind::NonmonotonicPoll]);
-    script((1, 11)).finds(&[]);
-    script((2, 12)).finds(&[Kind::PollSkip]);
+    script((0, 10)).assert_anomalies(&[AnomalyKind::NonmonotonicPoll]);
+    script((1, 11)).assert_anomalies(&[]);
+    script((2, 12)).assert_anomalies(&[AnomalyKind::PollSkip]);
 }
 
 #[test]
-fn a_whole_read_owes_what_was_known_before_it/*>a_full_read_must_contain_what_was_observed_before_it*/() {
+fn a_full_read_must_contain_what_was_observed_before_it() {
     let script = |records| {
-        let full_read = Action::WholeRead {
+        let full_read = Action::FullRead {
             key: KEY,
-            view: View::All,
+            view: ReadIsolation::All,
         };
-        let script = script().sent(1, &[10], 0).op(2, full_read, read(records));
-        script.sent(1, &[11], 1).last(&[(0, 10), (1, 11)])
+        let script = script()
+            .sent(1, &[10], 0)
+            .operation(2, full_read, read_outcome(records));
+        script.sent(1, &[11], 1).final_read(&[(0, 10), (1, 11)])
     };
-    script(&[(0, 10)]).finds(&[]);
+    script(&[(0, 10)]).assert_anomalies(&[]);
     // This is an anomaly although the final read contains the record.
-    script(&[]).finds(&[Kind::Unseen]);
+    script(&[]).assert_anomalies(&[AnomalyKind::Unseen]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::fmt;
 use corelog_base::Monotonic;
 
 /// The id of a client in a history. A client runs one operation at a time, unless it is declared
-/// with [`History::order`].
+/// with [`History::mark_ordered`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Process(pub u32);
 
@@ -19,16 +19,16 @@ pub struct Key(pub u32);
 pub struct Value(pub u64);
 
 /// The number of record keys that are reused in a compacted partition.
-const RECORD_KEYS/*>SHARED_KEY_COUNT*/: u64 = 7;
+const SHARED_KEY_COUNT: u64 = 7;
 
 impl Value {
     /// Returns the key of this value's record, by which compaction deduplicates. Every third value
     /// has a unique key, and the others share a few keys.
     pub fn record_key(self) -> u64 {
         if self.shares_its_key() {
-            self.0 % RECORD_KEYS
+            self.0 % SHARED_KEY_COUNT
         } else {
-            RECORD_KEYS + self.0
+            SHARED_KEY_COUNT + self.0
         }
     }
 
@@ -45,7 +45,7 @@ pub struct Transaction(pub u64);
 
 /// The isolation level of a read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum View/*>ReadIsolation*/ {
+pub enum ReadIsolation {
     /// `read_uncommitted`: returns all records.
     All,
     /// `read_committed`: omits the records of open and aborted transactions.
@@ -60,23 +60,23 @@ pub enum Action {
     Send {
         key: Key,
         values: Vec<Value>,
-        within/*>transaction*/: Option<Transaction>,
+        transaction: Option<Transaction>,
     },
     /// Commits or aborts a transaction. A transaction without this action is never committed.
-    End/*>EndTransaction*/ {
+    EndTransaction {
         transaction: Transaction,
         committed: bool,
     },
     /// Moves the read position of the process to `offset`.
     Seek { key: Key, offset: i64 },
     /// Reads records from the current position of the process.
-    Poll { key: Key, view: View },
+    Poll { key: Key, view: ReadIsolation },
     /// Reads the whole partition after all faults are healed. It is independent of the read
     /// position of any process.
-    FinalRead { key: Key, view: View },
+    FinalRead { key: Key, view: ReadIsolation },
     /// Reads the whole partition while other clients continue. It must find all records that were
     /// acknowledged or read before its invocation.
-    WholeRead/*>FullRead*/ { key: Key, view: View },
+    FullRead { key: Key, view: ReadIsolation },
     /// Allows the deletion of all records below the offset `before`.
     Trim { key: Key, before: i64 },
     /// Marks that the tail of the partition may be lost, because a fault exceeded what its
@@ -84,7 +84,7 @@ pub enum Action {
     Loss { key: Key },
     /// Marks that the partition can't determine whether it has lost records, although it has lost
     /// none. It may then accept a producer's batch that follows a rejected one.
-    Doubt/*>ProducerStateUnknown*/ { key: Key },
+    ProducerStateUnknown { key: Key },
 }
 
 /// The result of an [`Operation`], as its client observed it.
@@ -127,30 +127,31 @@ pub struct OperationId(usize);
 pub struct History {
     operations: Vec<Operation>,
     /// The processes that send with sequence numbers, as idempotent producers do.
-    ordered/*>ordered_processes*/: BTreeSet<Process>,
-    compacted/*>compacted_partitions*/: BTreeSet<Key>,
+    ordered_processes: BTreeSet<Process>,
+    compacted_partitions: BTreeSet<Key>,
 }
 
 impl History {
     /// Declares that the sends of `process` to a partition are written in the order of their
     /// values, even with several batches in flight.
-    pub fn order/*>mark_ordered*/(&mut self, process: Process) {
-        self.ordered.insert(process);
+    pub fn mark_ordered(&mut self, process: Process) {
+        self.ordered_processes.insert(process);
     }
 
-    /// Returns whether `process` was declared with [`History::order`] to write its values in order.
-    pub fn orders/*>is_ordered*/(&self, process: Process) -> bool {
-        self.ordered.contains(&process)
+    /// Returns whether `process` was declared with [`History::mark_ordered`] to write its values in
+    /// order.
+    pub fn is_ordered(&self, process: Process) -> bool {
+        self.ordered_processes.contains(&process)
     }
 
     /// Declares that a partition is compacted: a record may disappear once a later record has the
     /// same key.
-    pub fn compact/*>mark_compacted*/(&mut self, key: Key) {
-        self.compacted.insert(key);
+    pub fn mark_compacted(&mut self, key: Key) {
+        self.compacted_partitions.insert(key);
     }
 
-    pub fn compacts/*>is_compacted*/(&self, key: Key) -> bool {
-        self.compacted.contains(&key)
+    pub fn is_compacted(&self, key: Key) -> bool {
+        self.compacted_partitions.contains(&key)
     }
 
     pub fn operations(&self) -> &[Operation] {
@@ -183,7 +184,9 @@ impl History {
     pub fn highest_acknowledged(&self, partition: Key) -> i64 {
         let bases = self.operations.iter().filter_map(|operation| {
             match (&operation.action, &operation.completed) {
-                (Action::Send { key, .. }, Some((_, Outcome::Sent { base }))) if *key == partition => {
+                (Action::Send { key, .. }, Some((_, Outcome::Sent { base })))
+                    if *key == partition =>
+                {
                     Some(*base)
                 }
                 _ => None,
@@ -193,15 +196,18 @@ impl History {
     }
 
     /// Returns whether `partition` may have lost its producer state at some time.
-    pub fn has_doubted/*>may_lack_producer_state*/(&self, partition: Key) -> bool {
-        let state_losses = [Action::Loss { key: partition }, Action::Doubt { key: partition }];
+    pub fn may_lack_producer_state(&self, partition: Key) -> bool {
+        let state_losses = [
+            Action::Loss { key: partition },
+            Action::ProducerStateUnknown { key: partition },
+        ];
         let mut operations = self.operations.iter();
         operations.any(|operation| state_losses.contains(&operation.action))
     }
 
     /// Counts the sends by outcome, and the records that polls have returned.
-    pub fn counts(&self) -> Counts {
-        let mut counts = Counts::default();
+    pub fn counts(&self) -> HistoryCounts {
+        let mut counts = HistoryCounts::default();
         for operation in &self.operations {
             match (
                 &operation.action,
@@ -225,7 +231,7 @@ impl History {
 /// The numbers of sends and polled records in a history, which show how much progress a workload
 /// made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counts/*>HistoryCounts*/ {
+pub struct HistoryCounts {
     /// Batches that were acknowledged.
     pub acknowledged: usize,
     /// Batches that certainly were not written.
@@ -249,17 +255,22 @@ impl fmt::Display for History {
 }
 
 /// Formats `items` as a JSON array.
-fn list/*>json_array*/<T>(items: &[T], to_json: impl Fn(&T) -> String) -> String {
+fn json_array<T>(items: &[T], to_json: impl Fn(&T) -> String) -> String {
     let items: Vec<String> = items.iter().map(to_json).collect();
     format!("[{}]", items.join(","))
 }
 
 /// Writes the JSON fields that describe a read action.
-fn read/*>write_read_fields*/(f: &mut fmt::Formatter<'_>, name: &str, key: Key, view: View) -> fmt::Result {
+fn write_read_fields(
+    f: &mut fmt::Formatter<'_>,
+    name: &str,
+    key: Key,
+    view: ReadIsolation,
+) -> fmt::Result {
     write!(f, r#""f":"{name}","key":{}"#, key.0)?;
     match view {
-        View::All => Ok(()),
-        View::Committed => f.write_str(r#","committed":true"#),
+        ReadIsolation::All => Ok(()),
+        ReadIsolation::Committed => f.write_str(r#","committed":true"#),
     }
 }
 
@@ -272,15 +283,15 @@ impl fmt::Display for Operation {
             Action::Send {
                 key,
                 values,
-                within,
+                transaction: within,
             } => {
-                let values = list(values, |v| v.0.to_string());
+                let values = json_array(values, |v| v.0.to_string());
                 write!(f, r#""f":"send","key":{},"values":{values}"#, key.0)?;
                 if let Some(transaction) = within {
                     write!(f, r#","transaction":{}"#, transaction.0)?;
                 }
             }
-            Action::End {
+            Action::EndTransaction {
                 transaction,
                 committed,
             } => {
@@ -293,11 +304,11 @@ impl fmt::Display for Operation {
             Action::Seek { key, offset } => {
                 write!(f, r#""f":"seek","key":{},"offset":{offset}"#, key.0)?;
             }
-            Action::Poll { key, view } => read(f, "poll", *key, *view)?,
-            Action::FinalRead { key, view } => read(f, "final-read", *key, *view)?,
-            Action::WholeRead { key, view } => read(f, "whole-read", *key, *view)?,
+            Action::Poll { key, view } => write_read_fields(f, "poll", *key, *view)?,
+            Action::FinalRead { key, view } => write_read_fields(f, "final-read", *key, *view)?,
+            Action::FullRead { key, view } => write_read_fields(f, "whole-read", *key, *view)?,
             Action::Loss { key } => write!(f, r#""f":"loss","key":{}"#, key.0)?,
-            Action::Doubt { key } => write!(f, r#""f":"doubt","key":{}"#, key.0)?,
+            Action::ProducerStateUnknown { key } => write!(f, r#""f":"doubt","key":{}"#, key.0)?,
             Action::Trim { key, before } => {
                 write!(f, r#""f":"trim","key":{},"before":{before}"#, key.0)?;
             }
@@ -311,7 +322,8 @@ impl fmt::Display for Operation {
             Outcome::Written => f.write_str(r#""type":"ok"}"#),
             Outcome::Split => f.write_str(r#""type":"split"}"#),
             Outcome::Read { records } => {
-                let records = list(records, |(offset, value)| format!("[{offset},{}]", value.0));
+                let records =
+                    json_array(records, |(offset, value)| format!("[{offset},{}]", value.0));
                 write!(f, r#""type":"ok","records":{records}}}"#)
             }
             Outcome::Done => f.write_str(r#""type":"ok"}"#),

@@ -8,12 +8,12 @@ mod check;
 #[cfg(test)]
 mod checker_test;
 mod facts;
-mod fates/*>transactions*/;
 mod history;
+mod transactions;
 
-pub use anomaly::{Anomaly, Kind};
-pub use check::{Checker, check};
+pub use anomaly::{Anomaly, AnomalyKind};
+pub use check::{HistoryChecker, check};
 pub use history::{
-    Action, Counts, History, Key, Operation, OperationId, Outcome, Process, Transaction, Value,
-    View,
+    Action, History, HistoryCounts, Key, Operation, OperationId, Outcome, Process, ReadIsolation,
+    Transaction, Value,
 };

@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use corelog_faults::remove;
-use corelog_hostile::{Plan, Report, Size, scenarios};
+use corelog_faults::remove_dir_if_exists;
+use corelog_hostile::{AttackPlan, AttackReport, RunLength, scenarios};
 
 /// Starts a broker, and attacks it while a healthy client works. Exit code 1 means that a check
 /// failed.
 #[derive(Parser)]
 struct Arguments {
     /// The scenario to run.
-    name: Name,
+    name: ScenarioName,
     /// The seed for the random choices of the run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -35,7 +35,7 @@ struct Arguments {
 
 /// The scenarios, as the command line names them. `docs/internals/testing.md` describes them.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Name/*>ScenarioName*/ {
+enum ScenarioName {
     /// More connections than the broker allows.
     Flood,
     /// Requests that stall halfway.
@@ -58,8 +58,8 @@ enum Name/*>ScenarioName*/ {
     Handshakes,
 }
 
-impl Name {
-    async fn run(self, plan: &Plan) -> Result<Report, String> {
+impl ScenarioName {
+    async fn run(self, plan: &AttackPlan) -> Result<AttackReport, String> {
         match self {
             Self::Flood => scenarios::flood(plan).await,
             Self::SlowLoris => scenarios::slow_loris(plan).await,
@@ -76,24 +76,24 @@ impl Name {
 }
 
 /// Runs the chosen scenario, and removes its directory if all checks pass.
-async fn run(arguments: Arguments) -> Result<Report, String> {
+async fn run(arguments: Arguments) -> Result<AttackReport, String> {
     let value = arguments.name.to_possible_value();
     let name = value.map_or(String::new(), |value| value.get_name().to_owned());
-    let plan = Plan {
+    let plan = AttackPlan {
         binary: arguments.binary,
         dir: arguments.dir.join(name),
         port: arguments.port,
         seed: arguments.seed,
         tls: arguments.tls,
-        size: if arguments.short {
-            Size::Short
+        length: if arguments.short {
+            RunLength::Short
         } else {
-            Size::Long
+            RunLength::Long
         },
     };
     let report = arguments.name.run(&plan).await?;
     if report.is_clean() {
-        remove(&plan.dir)?;
+        remove_dir_if_exists(&plan.dir)?;
     }
     Ok(report)
 }

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-const TELL_EVERY/*>PROGRESS_INTERVAL*/: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether a scenario runs in its short or its full form.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Size/*>RunLength*/ {
+pub enum RunLength {
     /// A few seconds, in `just test-timed`.
     Short,
     /// The full run of `just hostile NAME`, whose results are published.
@@ -17,25 +17,25 @@ pub enum Size/*>RunLength*/ {
 
 /// The parameters of a run, as given on the command line.
 #[derive(Clone, Debug)]
-pub struct Plan/*>AttackPlan*/ {
+pub struct AttackPlan {
     pub binary: PathBuf,
     /// The directory for data and logs. It is emptied first, and removed if all checks pass.
     pub dir: PathBuf,
     /// The Kafka port. The HTTP port is the next one, followed by the native port.
     pub port: u16,
     pub seed: u64,
-    pub size/*>length*/: Size,
+    pub length: RunLength,
     /// Whether all listeners use TLS, and the attack runs over it.
     pub tls: bool,
 }
 
-impl Plan {
+impl AttackPlan {
     /// Prints the progress of a long run, at most once in five seconds.
-    pub fn tell/*>print_progress*/(&self, progress: impl std::fmt::Display) {
+    pub fn print_progress(&self, progress: impl std::fmt::Display) {
         static LAST: Mutex<Option<Instant>> = Mutex::new(None);
         let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = last.is_none_or(|last| last.elapsed() >= TELL_EVERY);
-        if self.size == Size::Long && is_due {
+        let is_due = last.is_none_or(|last| last.elapsed() >= PROGRESS_INTERVAL);
+        if self.length == RunLength::Long && is_due {
             *last = Some(Instant::now());
             eprintln!("  {progress}");
         }
@@ -43,9 +43,9 @@ impl Plan {
 
     /// Returns `short` in a short run, and `long` in a long one.
     pub fn pick<T>(&self, short: T, long: T) -> T {
-        match self.size {
-            Size::Short => short,
-            Size::Long => long,
+        match self.length {
+            RunLength::Short => short,
+            RunLength::Long => long,
         }
     }
 }

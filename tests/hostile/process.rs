@@ -5,22 +5,22 @@ use std::time::Duration;
 
 /// The current and the peak resident set size of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Memory/*>MemoryUsage*/ {
-    pub resident/*>resident_bytes*/: u64,
-    /// The largest resident size since the start, or since [`Process::forget_peak`].
-    pub peak/*>peak_bytes*/: u64,
+pub struct MemoryUsage {
+    pub resident_bytes: u64,
+    /// The largest resident size since the start, or since [`ProcessMonitor::reset_peak`].
+    pub peak_bytes: u64,
 }
 
 /// Reads the resource usage of the process with this id from `/proc`.
 #[derive(Clone, Copy, Debug)]
-pub struct Process/*>ProcessMonitor*/(pub u32);
+pub struct ProcessMonitor(pub u32);
 
-impl Process {
+impl ProcessMonitor {
     /// Returns the current and the peak resident set size.
     ///
     /// # Errors
     /// If the process is gone.
-    pub fn memory(self) -> Result<Memory, String> {
+    pub fn memory(self) -> Result<MemoryUsage, String> {
         let path = format!("/proc/{}/status", self.0);
         let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
         let field = |name: &str| {
@@ -30,14 +30,17 @@ impl Process {
         };
         let sizes = field("VmRSS:").zip(field("VmHWM:"));
         let (resident, peak) = sizes.ok_or_else(|| format!("{path} lacks VmRSS or VmHWM"))?;
-        Ok(Memory { resident, peak })
+        Ok(MemoryUsage {
+            resident_bytes: resident,
+            peak_bytes: peak,
+        })
     }
 
     /// Resets the peak resident size to the current one.
     ///
     /// # Errors
     /// If the process is gone, or belongs to another user.
-    pub fn forget_peak/*>reset_peak*/(self) -> Result<(), String> {
+    pub fn reset_peak(self) -> Result<(), String> {
         let path = format!("/proc/{}/clear_refs", self.0);
         // The value 5 resets the peak; see proc(5).
         fs::write(&path, "5").map_err(|e| format!("{path}: {e}"))
@@ -47,7 +50,7 @@ impl Process {
     ///
     /// # Errors
     /// If the process is gone.
-    pub(crate) fn turns/*>scheduler_times*/(self) -> Result<(Duration, Duration), String> {
+    pub(crate) fn scheduler_times(self) -> Result<(Duration, Duration), String> {
         let path = format!("/proc/{}/task", self.0);
         let threads = fs::read_dir(&path).map_err(|e| format!("{path}: {e}"))?;
         let mut running_ns = 0;
@@ -59,14 +62,17 @@ impl Process {
             running_ns += times.next().unwrap_or(0);
             waiting_ns += times.next().unwrap_or(0);
         }
-        Ok((Duration::from_nanos(running_ns), Duration::from_nanos(waiting_ns)))
+        Ok((
+            Duration::from_nanos(running_ns),
+            Duration::from_nanos(waiting_ns),
+        ))
     }
 
     /// Returns the number of open file descriptors.
     ///
     /// # Errors
     /// If the process is gone.
-    pub fn descriptors/*>descriptor_count*/(self) -> Result<u64, String> {
+    pub fn descriptor_count(self) -> Result<u64, String> {
         let path = format!("/proc/{}/fd", self.0);
         let entries = fs::read_dir(&path).map_err(|e| format!("{path}: {e}"))?;
         Ok(entries.count() as u64)
@@ -79,15 +85,15 @@ mod tests {
 
     #[test]
     fn this_process_has_memory_and_descriptors() {
-        let process = Process(std::process::id());
+        let process = ProcessMonitor(std::process::id());
         let memory = process.memory().unwrap();
-        assert!(memory.resident > 0 && memory.peak >= memory.resident);
-        let before = process.descriptors().unwrap();
+        assert!(memory.resident_bytes > 0 && memory.peak_bytes >= memory.resident_bytes);
+        let before = process.descriptor_count().unwrap();
         let file = fs::File::open("/proc/self/status").unwrap();
-        assert!(process.descriptors().unwrap() >= before);
+        assert!(process.descriptor_count().unwrap() >= before);
         drop(file);
-        assert!(process.turns().unwrap().0 > Duration::ZERO);
-        assert!(Process(u32::MAX).memory().is_err());
-        assert!(Process(u32::MAX).turns().is_err());
+        assert!(process.scheduler_times().unwrap().0 > Duration::ZERO);
+        assert!(ProcessMonitor(u32::MAX).memory().is_err());
+        assert!(ProcessMonitor(u32::MAX).scheduler_times().is_err());
     }
 }

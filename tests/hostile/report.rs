@@ -4,14 +4,14 @@ use std::fmt;
 
 /// The measurements and the failed checks of one scenario.
 #[derive(Clone, Default, Debug)]
-pub struct Report/*>AttackReport*/ {
+pub struct AttackReport {
     name: String,
     /// The name and the formatted value of each measurement.
-    figures/*>stats*/: Vec<(String, String)>,
+    stats: Vec<(String, String)>,
     failures: Vec<String>,
 }
 
-impl Report {
+impl AttackReport {
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -20,13 +20,13 @@ impl Report {
     }
 
     /// Adds a named measurement to the summary line.
-    pub fn figure/*>add_stat*/(&mut self, name: impl Into<String>, value: impl fmt::Display) {
-        self.figures.push((name.into(), value.to_string()));
+    pub fn add_stat(&mut self, name: impl Into<String>, value: impl fmt::Display) {
+        self.stats.push((name.into(), value.to_string()));
     }
 
     /// Adds a measurement in bytes, which is shown in MiB.
-    pub fn bytes/*>add_size*/(&mut self, name: impl Into<String>, bytes: u64) {
-        self.figure(name, format_args!("{} MiB", bytes >> 20));
+    pub fn add_size(&mut self, name: impl Into<String>, bytes: u64) {
+        self.add_stat(name, format_args!("{} MiB", bytes >> 20));
     }
 
     /// Records `message` as a failure unless `condition` holds.
@@ -37,8 +37,8 @@ impl Report {
     }
 
     /// Adds the measurements and failures of `other`.
-    pub fn absorb/*>merge*/(&mut self, other: &Report) {
-        self.figures.extend(other.figures.iter().cloned());
+    pub fn merge(&mut self, other: &AttackReport) {
+        self.stats.extend(other.stats.iter().cloned());
         self.failures.extend(other.failures.iter().cloned());
     }
 
@@ -48,13 +48,13 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for AttackReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for failure in &self.failures {
             writeln!(f, "  {}: {failure}", self.name)?;
         }
         write!(f, "{}:", self.name)?;
-        for (name, value) in &self.figures {
+        for (name, value) in &self.stats {
             write!(f, " {name} {value};")?;
         }
         let verdict = if self.is_clean() { "PASSED" } else { "FAILED" };
@@ -68,13 +68,13 @@ mod tests {
 
     #[test]
     fn what_does_not_hold_fails() {
-        let mut report = Report::new("x");
+        let mut report = AttackReport::new("x");
         report.require(true, "fine");
-        report.figure("n", 3);
+        report.add_stat("n", 3);
         assert!(report.is_clean());
         assert_eq!(report.to_string(), "x: n 3; PASSED");
-        let mut sum = Report::new("y");
-        sum.absorb(&report);
+        let mut sum = AttackReport::new("y");
+        sum.merge(&report);
         assert_eq!(sum.to_string(), "y: n 3; PASSED");
         report.require(false, "too slow");
         assert!(!report.is_clean());

@@ -8,12 +8,12 @@ use corelog_wire::kafka::{
     FetchTopic, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-pub(crate) const PRODUCE/*>PRODUCE_VERSION*/: i16 = 9;
-pub(crate) const FETCH/*>FETCH_VERSION*/: i16 = 11;
-pub(crate) const CREATE/*>CREATE_TOPICS_VERSION*/: i16 = 7;
+pub(crate) const PRODUCE_VERSION: i16 = 9;
+pub(crate) const FETCH_VERSION: i16 = 11;
+pub(crate) const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Builds a request that writes one batch to one partition, with `acks=all`.
-pub(crate) fn produce/*>produce_request*/(topic: &str, partition: i32, batch: Bytes) -> ProduceRequest<'_> {
+pub(crate) fn produce_request(topic: &str, partition: i32, batch: Bytes) -> ProduceRequest<'_> {
     let data = PartitionProduceData {
         index: partition,
         records: batch.into(),
@@ -32,7 +32,12 @@ pub(crate) fn produce/*>produce_request*/(topic: &str, partition: i32, batch: By
 }
 
 /// Builds a request that reads from one partition without waiting for records.
-pub(crate) fn fetch/*>fetch_request*/(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> FetchRequest<'_> {
+pub(crate) fn fetch_request(
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    bytes_max: i32,
+) -> FetchRequest<'_> {
     let partition = FetchPartition {
         partition,
         fetch_offset: offset,
@@ -52,7 +57,7 @@ pub(crate) fn fetch/*>fetch_request*/(topic: &str, partition: i32, offset: i64, 
 }
 
 /// Builds a request that creates one topic with a single replica.
-pub(crate) fn create/*>create_topic_request*/<'a>(
+pub(crate) fn create_topic_request<'a>(
     topic: &'a str,
     partitions: i32,
     configs: &[(&'a str, &'a str)],
@@ -76,7 +81,7 @@ pub(crate) fn create/*>create_topic_request*/<'a>(
 }
 
 /// Builds a batch of one record with a fixed key.
-pub(crate) fn batch/*>single_record_batch*/(codec: Codec, value: &[u8]) -> Bytes {
+pub(crate) fn single_record_batch(codec: Codec, value: &[u8]) -> Bytes {
     let mut builder = BatchBuilder::new(codec);
     let pushed = builder.push(now(), Some(b"key"), Some(value), &[]);
     pushed.expect("one record is not too large");

@@ -17,52 +17,54 @@ use crate::tls;
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// A TCP stream, with or without TLS.
-trait Io/*>ByteStream*/: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+trait ByteStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> ByteStream for T {}
 
 /// A connection to a loopback port, for arbitrary bytes or Kafka requests. It uses TLS if the
 /// port's listener does.
-pub struct Socket/*>RawConnection*/ {
-    stream: Box<dyn Io>,
+pub struct RawConnection {
+    stream: Box<dyn ByteStream>,
     /// The correlation id of the last request.
-    correlation/*>correlation_id*/: i32,
+    correlation_id: i32,
 }
 
-fn address/*>loopback_address*/(port: u16) -> SocketAddr {
+fn loopback_address(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-impl Socket {
+impl RawConnection {
     /// Connects to a loopback port, with TLS if its listener uses TLS.
     ///
     /// # Errors
     /// If the connection or the handshake fails.
     pub async fn connect(port: u16) -> io::Result<Self> {
-        let stream = TcpStream::connect(address(port)).await?;
+        let stream = TcpStream::connect(loopback_address(port)).await?;
         stream.set_nodelay(true)?;
-        Self::secured(stream, port).await
+        Self::handshake_if_tls(stream, port).await
     }
 
     /// Connects without TLS, even if the listener uses TLS.
-    pub(crate) async fn bare/*>connect_plaintext*/(port: u16) -> io::Result<Self> {
-        TcpStream::connect(address(port)).await.map(Self::over)
+    pub(crate) async fn connect_plaintext(port: u16) -> io::Result<Self> {
+        TcpStream::connect(loopback_address(port))
+            .await
+            .map(Self::from_stream)
     }
 
     /// Wraps a connected stream, after a TLS handshake if the listener at `port` uses TLS.
-    async fn secured/*>handshake_if_tls*/(stream: TcpStream, port: u16) -> io::Result<Self> {
+    async fn handshake_if_tls(stream: TcpStream, port: u16) -> io::Result<Self> {
         let Some(connector) = tls::connector(port) else {
-            return Ok(Self::over(stream));
+            return Ok(Self::from_stream(stream));
         };
         let name = corelog_tls::server_name(tls::HOST).map_err(io::Error::other)?;
         let connector = TlsConnector::from(connector.config());
-        connector.connect(name, stream).await.map(Self::over)
+        connector.connect(name, stream).await.map(Self::from_stream)
     }
 
-    fn over/*>from_stream*/(stream: impl Io + 'static) -> Self {
+    fn from_stream(stream: impl ByteStream + 'static) -> Self {
         Self {
             stream: Box::new(stream),
-            correlation: 0,
+            correlation_id: 0,
         }
     }
 
@@ -71,10 +73,10 @@ impl Socket {
     ///
     /// # Errors
     /// If the connection or the handshake fails.
-    pub async fn narrow/*>connect_with_tiny_buffer*/(port: u16) -> io::Result<Self> {
+    pub async fn connect_with_tiny_buffer(port: u16) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.set_recv_buffer_size(2048)?;
-        Self::secured(socket.connect(address(port)).await?, port).await
+        Self::handshake_if_tls(socket.connect(loopback_address(port)).await?, port).await
     }
 
     /// Writes and flushes all bytes.
@@ -107,7 +109,7 @@ impl Socket {
     ///
     /// # Errors
     /// If the socket fails, or the length is negative or too large.
-    pub async fn frame/*>read_frame*/(&mut self) -> io::Result<Option<Bytes>> {
+    pub async fn read_frame(&mut self) -> io::Result<Option<Bytes>> {
         let mut prefix = [0; 4];
         if let Err(error) = self.stream.read_exact(&mut prefix).await {
             return match error.kind() {
@@ -117,7 +119,9 @@ impl Socket {
         }
         let length = usize::try_from(i32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
         if length > FRAME_BYTES_MAX {
-            return Err(io::Error::other(format!("a response of {length} bytes is too large")));
+            return Err(io::Error::other(format!(
+                "a response of {length} bytes is too large"
+            )));
         }
         let mut frame = vec![0; length];
         self.stream.read_exact(&mut frame).await?;
@@ -136,32 +140,38 @@ impl Socket {
     /// # Errors
     /// If the socket fails, or the response has another correlation id. `UnexpectedEof` if the
     /// broker closes the connection.
-    pub async fn ask/*>request*/<'m, M: Message<'m>>(
+    pub async fn request<'m, M: Message<'m>>(
         &mut self,
         version: i16,
         message: &M,
     ) -> io::Result<Bytes> {
-        self.correlation = self.correlation.wrapping_add(1);
-        let frame = frame(version, self.correlation, message);
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let frame = encode_request(version, self.correlation_id, message);
         self.write(&frame).await?;
-        self.answer(M::API, version).await
+        self.read_response(M::API, version).await
     }
 
     /// Reads the response to the last request, and returns its body.
-    async fn answer/*>read_response*/(&mut self, api: ApiKey, version: i16) -> io::Result<Bytes> {
-        let frame = self.frame().await?;
+    async fn read_response(&mut self, api: ApiKey, version: i16) -> io::Result<Bytes> {
+        let frame = self.read_frame().await?;
         let frame = frame.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
         let decoded = ResponseHeader::decode(api, version, &frame).map_err(io::Error::other)?;
         let (header, body) = decoded;
-        if header.correlation_id != self.correlation {
-            return Err(io::Error::other("the response has the wrong correlation id"));
+        if header.correlation_id != self.correlation_id {
+            return Err(io::Error::other(
+                "the response has the wrong correlation id",
+            ));
         }
         Ok(frame.slice(frame.len() - body.len()..))
     }
 }
 
 /// Encodes a request with its header and its length prefix.
-pub(crate) fn frame/*>encode_request*/<'m, M: Message<'m>>(version: i16, correlation_id: i32, message: &M) -> Vec<u8> {
+pub(crate) fn encode_request<'m, M: Message<'m>>(
+    version: i16,
+    correlation_id: i32,
+    message: &M,
+) -> Vec<u8> {
     let mut encoder = Encoder::request(M::API, version, correlation_id, Some("hostile"));
     message.encode(version, &mut encoder);
     let parts = encoder.finish().expect("the request fits into a frame");

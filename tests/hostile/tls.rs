@@ -8,9 +8,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::sync::{Mutex, PoisonError};
 
 use corelog_tls::testing::TestAuthority;
-use corelog_tls::{ClientOptions, Connector};
+use corelog_tls::{Connector, TlsClientOptions};
 
-use crate::Plan;
+use crate::AttackPlan;
 
 /// The name in the broker's certificate.
 pub(crate) const HOST: &str = "127.0.0.1";
@@ -26,7 +26,7 @@ pub(crate) fn connector(port: u16) -> Option<Connector> {
 
 /// Issues a certificate if the plan uses TLS, and registers the connector for the plan's three
 /// ports. Returns the broker's TLS settings.
-pub(crate) fn prepare(plan: &Plan) -> Result<Vec<(&'static str, String)>, String> {
+pub(crate) fn prepare(plan: &AttackPlan) -> Result<Vec<(&'static str, String)>, String> {
     let mut connector = None;
     let mut settings = Vec::new();
     if plan.tls {
@@ -41,9 +41,9 @@ pub(crate) fn prepare(plan: &Plan) -> Result<Vec<(&'static str, String)>, String
             file.write_all(authority.issue("broker", &[HOST]).pem().as_bytes())
         });
         written.map_err(|e| format!("write {}: {e}", path.display()))?;
-        let options = ClientOptions {
+        let options = TlsClientOptions {
             trust: Some(authority.trust()),
-            ..ClientOptions::default()
+            ..TlsClientOptions::default()
         };
         connector = Some(Connector::new(&options).map_err(|e| e.to_string())?);
         settings = vec![

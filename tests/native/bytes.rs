@@ -4,11 +4,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use corelog_client::{NewRecord, Options, ProducerOptions, TopicFilter};
+use corelog_client::{ClientOptions, NewRecord, ProducerOptions, TopicFilter};
 use corelog_native::{Codec, Record};
 use corelog_wire::kafka::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use corelog_wire::native::{
-    Api, FLAG_RESPONSE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Meta, encode, v1,
+    Api, FLAG_RESPONSE, FrameMeta, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader,
+    encode, v1,
 };
 
 use crate::{Broker, TOPIC};
@@ -17,7 +18,7 @@ const BYTES_MAX: i32 = 1 << 20;
 
 /// The partition's batches through Kafka's door.
 async fn over_kafka(client: &corelog_client::Client) -> Vec<u8> {
-    let node = *client.known().brokers.keys().next().unwrap();
+    let node = *client.cached_metadata().brokers.keys().next().unwrap();
     let partition = FetchPartition {
         partition: 0,
         fetch_offset: 0,
@@ -36,36 +37,39 @@ async fn over_kafka(client: &corelog_client::Client) -> Vec<u8> {
     };
     let reply = client.call_node(node, 4..=12, &request, Duration::ZERO);
     let reply = reply.await.unwrap();
-    let response: FetchResponse<'_> = reply.read().unwrap();
+    let response: FetchResponse<'_> = reply.decode().unwrap();
     let topic = response.responses.first().unwrap();
     let data = topic.partitions.first().unwrap();
     data.records.bytes().unwrap().to_vec()
 }
 
-fn exchange(stream: &mut TcpStream, parts: Vec<bytes::Bytes>) -> (Meta, Vec<u8>) {
+fn exchange(stream: &mut TcpStream, parts: Vec<bytes::Bytes>) -> (FrameMeta, Vec<u8>) {
     stream.write_all(&parts.concat()).unwrap();
-    let limits = Limits {
+    let limits = NativeFrameLimits {
         meta_bytes_max: META_BYTES_MAX,
         payload_bytes_max: 1 << 26,
     };
     let mut frame = vec![0; HEADER_BYTES];
     stream.read_exact(&mut frame).unwrap();
-    let header = Header::parse(&frame, limits).unwrap();
+    let header = NativeHeader::parse(&frame, limits).unwrap();
     assert_eq!(header.flags, FLAG_RESPONSE);
     frame.resize(header.frame_bytes(), 0);
     stream.read_exact(&mut frame[HEADER_BYTES..]).unwrap();
-    let payload = frame[header.payload_at()..].to_vec();
-    (Meta::of(header, &frame).unwrap(), payload)
+    let payload = frame[header.payload_position()..].to_vec();
+    (FrameMeta::from_frame(header, &frame).unwrap(), payload)
 }
 
 /// The same through the native door, frame by frame.
 fn over_native(address: &str, topic: [u8; 16]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).unwrap();
-    let ranges = Api::ALL.into_iter().map(Api::range).map(|range| v1::Range {
-        api: range.api,
-        min: range.min,
-        max: 1,
-    });
+    let ranges = Api::ALL
+        .into_iter()
+        .map(Api::range)
+        .map(|range| v1::ApiVersionRange {
+            api: range.api,
+            min: range.min,
+            max: 1,
+        });
     let hello = v1::HelloRequest {
         client: "test".into(),
         software: String::new(),
@@ -96,7 +100,7 @@ async fn both_doors_have_the_same_batches() {
     let broker = Broker::start();
     let native = broker.client(1).await;
     let bootstrap = [&broker.kafka];
-    let kafka = corelog_client::Client::connect(&bootstrap, Options::default());
+    let kafka = corelog_client::Client::connect(&bootstrap, ClientOptions::default());
     let kafka = kafka.await.unwrap();
     kafka.metadata(TopicFilter::Named(&[TOPIC])).await.unwrap();
     for codec in Codec::ALL {
@@ -129,9 +133,9 @@ async fn both_doors_have_the_same_batches() {
     let over_kafka = over_kafka(&kafka).await;
     assert!(over_native == over_kafka);
     let mut records = 0;
-    for batch in corelog_record::batches(&over_native) {
+    for batch in corelog_record::iter_batches(&over_native) {
         let (header, batch) = batch.unwrap();
-        corelog_record::verify(batch).unwrap();
+        corelog_record::verify_batch(batch).unwrap();
         records += header.record_count;
     }
     assert_eq!(records, 500);

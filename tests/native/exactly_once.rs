@@ -1,26 +1,28 @@
-//! Three processes of the example `exactly_once` on three nodes, while nodes and instances die and hang.
+//! Three processes of the example `exactly_once` on three nodes, while nodes and instances die and
+//! hang.
 //!
-//! A round has each fault once. `COPY_ROUNDS` sets the rounds, and `COPY_SEED` the order of the faults,
-//! their victims and their delays.
+//! A round has each fault once. `COPY_ROUNDS` sets the rounds, and `COPY_SEED` the order of the
+//! faults, their victims and their delays.
 
 use std::fs::File;
 use std::process::Command;
 use std::time::Duration;
 
 use corelog_base::Random;
-use corelog_faults::{Process, pause};
+use corelog_faults::{ChildGuard, pause};
 use corelog_native::{
     Client, Consumed, Consumer, Isolation, NewTopic, PartitionIndex, Position, Producer, Record,
 };
 use tempfile::NamedTempFile;
 use tokio::sync::watch;
 
-use crate::nodes::{Nodes, create, soon, until};
+use crate::nodes::{NativeCluster, create_test_topic, until, with_timeout};
 use crate::{TOPIC, copier};
 
 const TARGET: &str = "copied";
 const PARTITIONS: i32 = 6;
-/// With this variable the test is an instance, and the value has its arguments. So an instance is never an older build.
+/// With this variable the test is an instance, and the value has its arguments. So an instance is
+/// never an older build.
 const INSTANCE: &str = "COPY_INSTANCE";
 const TEST: &str = "exactly_once::three_instances_copy_each_record_once_under_kills";
 const SETTINGS: &[&str] = &[
@@ -41,13 +43,13 @@ enum Fault {
 
 struct Instance {
     id: String,
-    process: Process,
+    process: ChildGuard,
     output: NamedTempFile,
 }
 
 struct Run {
     instances: Vec<Instance>,
-    nodes: Nodes,
+    nodes: NativeCluster,
     /// The highest number that was sent to the source's partitions.
     sent: watch::Receiver<u64>,
     /// Reads the target, with its open and aborted transactions.
@@ -64,10 +66,10 @@ async fn three_instances_copy_each_record_once_under_kills() {
             .await
             .unwrap();
     }
-    let nodes = Nodes::start_with_settings(None, SETTINGS);
-    let client = Client::builder().bootstrap(nodes.native(0));
+    let nodes = NativeCluster::start_with_settings(None, SETTINGS);
+    let client = Client::builder().bootstrap(nodes.native_address(0));
     let client = client.connect().await.unwrap();
-    create(&client, PARTITIONS, 3).await;
+    create_test_topic(&client, PARTITIONS, 3).await;
     let target = NewTopic::new().partitions(PARTITIONS).replicas(3);
     client.create_topic(TARGET, target).await.unwrap();
     let (sending, sent) = watch::channel(0);
@@ -106,7 +108,7 @@ async fn three_instances_copy_each_record_once_under_kills() {
 
     // The writer ends without its receiver. The instances and the nodes run on.
     drop(run.sent);
-    let last = soon("the writer", writer).await.unwrap();
+    let last = with_timeout("the writer", writer).await.unwrap();
     assert_eq!(client.counters().records_failed, 0);
     check(read(&client, Isolation::Committed).await, last).await;
     println!(
@@ -145,7 +147,9 @@ fn number_of(record: &Consumed) -> u64 {
 async fn check(mut consumer: Consumer, last: u64) {
     let mut numbers = [0; PARTITIONS as usize];
     while numbers.iter().any(|number| *number < last) {
-        let record = soon("a committed record", consumer.next()).await.unwrap();
+        let record = with_timeout("a committed record", consumer.next())
+            .await
+            .unwrap();
         let expected = &mut numbers[record.partition.0 as usize];
         *expected += 1;
         assert_eq!(number_of(&record), *expected, "{record:?}");
@@ -156,7 +160,7 @@ impl Run {
     async fn suffer(&mut self, fault: Fault) {
         match fault {
             Fault::KillNode(at) => {
-                self.nodes.until_it_may_stop(at);
+                self.nodes.until_may_stop(at);
                 self.nodes.kill(at);
                 self.until_all_commit().await;
                 self.nodes.restart(at);
@@ -169,7 +173,8 @@ impl Run {
                 self.instances[at]
                     .freeze_in_a_transaction(&self.nodes)
                     .await;
-                // Its partitions move only after its session timeout. It wakes with records that others have copied.
+                // Its partitions move only after its session timeout. It wakes with records that
+                // others have copied.
                 self.until_all_partitions_move().await;
                 self.instances[at].process.signal("CONT");
             }
@@ -179,7 +184,7 @@ impl Run {
     /// Waits until each partition of the target has a record that is not yet in the source.
     async fn until_all_partitions_move(&mut self) {
         let sent = *self.sent.borrow();
-        soon("new records in all partitions", async {
+        with_timeout("new records in all partitions", async {
             while self.tail_numbers.iter().any(|number| *number <= sent) {
                 let record = self.tail.next().await.unwrap();
                 let highest = &mut self.tail_numbers[record.partition.0 as usize];
@@ -202,9 +207,9 @@ impl Run {
 }
 
 impl Instance {
-    fn start(nodes: &Nodes, at: usize) -> Self {
+    fn start(nodes: &NativeCluster, at: usize) -> Self {
         let id = format!("copier-{at}");
-        let addresses = [0, 1, 2].map(|node| nodes.native(node)).join(",");
+        let addresses = [0, 1, 2].map(|node| nodes.native_address(node)).join(",");
         let output = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let appending = || File::options().append(true).open(output.path()).unwrap();
         let process = Command::new(std::env::current_exe().unwrap())
@@ -216,7 +221,7 @@ impl Instance {
             .stdout(appending())
             .stderr(appending())
             .spawn()
-            .map(Process::from)
+            .map(ChildGuard::from)
             .unwrap();
         Self {
             id,
@@ -240,10 +245,10 @@ impl Instance {
         self.said().lines().filter(|line| is_commit(line)).count()
     }
 
-    async fn freeze_in_a_transaction(&self, nodes: &Nodes) {
+    async fn freeze_in_a_transaction(&self, nodes: &NativeCluster) {
         until("an open transaction", async || {
             self.process.signal("STOP");
-            let said = nodes.until(&["txn", "describe", &self.id]);
+            let said = nodes.run_until_success(&["txn", "describe", &self.id]);
             let is_open = String::from_utf8_lossy(&said).contains("Ongoing");
             if !is_open {
                 self.process.signal("CONT");

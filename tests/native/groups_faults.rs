@@ -5,21 +5,21 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use corelog_faults::Secured;
+use corelog_faults::ClusterSecurity;
 use corelog_native::{
     Api, Client, Commit, ErrorCode, Event, GroupConsumerBuilder, Kind, Offset, Properties, Security,
 };
 use serde_json::Value;
 
 use crate::groups_setup::{
-    DESCRIBE, GROUP, at, broker, broker_with, create_with, event, expect, idling, join, member,
-    run, write,
+    DESCRIBE_GROUP, GROUP, create_with_numbers, expect_numbers, idle_during, join, member_builder,
+    next_event, run_command, start_broker, start_broker_with, topic_partition, write_numbers,
 };
-use crate::nodes::{Nodes, create, id, soon, until};
+use crate::nodes::{NativeCluster, create_test_topic, node_id, until, with_timeout};
 use crate::{BINARY, TOPIC};
 
 async fn refusal(builder: GroupConsumerBuilder) -> Option<Kind> {
-    soon("an answer", builder.build())
+    with_timeout("an answer", builder.build())
         .await
         .err()
         .map(|error| error.kind)
@@ -33,7 +33,7 @@ async fn start(mut call: Pin<&mut impl Future>) {
 
 #[tokio::test]
 async fn build_says_what_is_wrong() {
-    let broker = broker();
+    let broker = start_broker();
     // A refusal that was tried again would outlast the test.
     let builder = broker.builder().retry_for(Duration::from_secs(3600));
     let client = builder.clone().connect().await.unwrap();
@@ -43,18 +43,18 @@ async fn build_says_what_is_wrong() {
         (client.group(GROUP), Kind::Invalid),
         (client.group("").topics([TOPIC]), Kind::Invalid),
         (
-            member(&client).commit(Commit::Every(Duration::ZERO)),
+            member_builder(&client).commit(Commit::Every(Duration::ZERO)),
             Kind::Invalid,
         ),
         (
-            member(&client).pattern("("),
+            member_builder(&client).pattern("("),
             Kind::Broker(ErrorCode::INVALID_REGULAR_EXPRESSION),
         ),
         (
-            member(&client).assignor("best"),
+            member_builder(&client).assignor("best"),
             Kind::Broker(ErrorCode::UNSUPPORTED_ASSIGNOR),
         ),
-        (member(&old), Kind::Unsupported),
+        (member_builder(&old), Kind::Unsupported),
     ] {
         assert_eq!(refusal(builder).await, Some(kind));
     }
@@ -63,8 +63,8 @@ async fn build_says_what_is_wrong() {
 #[tokio::test]
 async fn a_member_needs_the_acls_of_its_group_and_topics() {
     let keys = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let secured = Secured::init(BINARY, keys.path());
-    let broker = broker_with(5000, |serve| serve.secured(&secured, 0));
+    let secured = ClusterSecurity::init(BINARY, keys.path());
+    let broker = start_broker_with(5000, |serve| serve.secured(&secured, 0));
     let path = |name: &str| keys.path().join(name).display().to_string();
     let settings = path("client.properties");
     let password = path("password");
@@ -74,9 +74,9 @@ async fn a_member_needs_the_acls_of_its_group_and_topics() {
         builder.connect().await.unwrap()
     };
     let administrator = connect(Security::from_file(&settings).unwrap()).await;
-    create_with(&administrator, TOPIC, 0..3).await;
+    create_with_numbers(&administrator, TOPIC, 0..3).await;
     std::fs::write(&password, "a-password-for-a-test").unwrap();
-    run(
+    run_command(
         &broker,
         &[
             "user",
@@ -98,74 +98,81 @@ async fn a_member_needs_the_acls_of_its_group_and_topics() {
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, "--read", TOPIC),
     ] {
         let denied = Some(Kind::Broker(code));
-        assert_eq!(refusal(member(&client)).await, denied);
-        run(
+        assert_eq!(refusal(member_builder(&client)).await, denied);
+        run_command(
             &broker,
             &["acl", "allow", "app", flag, name, "-F", &settings],
         );
-        until("the ACL", async || refusal(member(&client)).await != denied).await;
+        until("the ACL", async || {
+            refusal(member_builder(&client)).await != denied
+        })
+        .await;
     }
-    let mut consumer = join(member(&client)).await;
-    expect(&mut consumer, 0..3).await;
+    let mut consumer = join(member_builder(&client)).await;
+    expect_numbers(&mut consumer, 0..3).await;
     consumer.close().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_member_that_is_not_polled_leaves_and_joins_again() {
-    let broker = broker();
+    let broker = start_broker();
     let client = broker.client(1).await;
     let limit = Duration::from_millis(400);
-    let builder = member(&client).commit(Commit::Manual);
-    write(&client, TOPIC, 0..2).await;
+    let builder = member_builder(&client).commit(Commit::Manual);
+    write_numbers(&client, TOPIC, 0..2).await;
     let mut slow = join(builder.clone().max_poll_interval(limit)).await;
-    expect(&mut slow, 0..2).await;
-    idling(&mut slow, corelog_faults::pause(2 * limit)).await;
+    expect_numbers(&mut slow, 0..2).await;
+    idle_during(&mut slow, corelog_faults::pause(2 * limit)).await;
     assert_eq!(client.counters().partitions_lost, 0, "waiting is polling");
 
     until("the loss", async || client.counters().partitions_lost == 1).await;
     let mut other = join(builder).await;
-    expect(&mut other, 0..1).await;
+    expect_numbers(&mut other, 0..1).await;
     other.commit().await.unwrap();
     other.close().await.unwrap();
     let error = slow.commit().await.unwrap_err();
     assert_eq!(error.kind, Kind::Broker(ErrorCode::FENCED_MEMBER_EPOCH));
-    assert_eq!(event(&mut slow).await, Event::Lost(vec![at(TOPIC, 0)]));
-    expect(&mut slow, 1..2).await;
+    assert_eq!(
+        next_event(&mut slow).await,
+        Event::Lost(vec![topic_partition(TOPIC, 0)])
+    );
+    expect_numbers(&mut slow, 1..2).await;
 }
 
 #[tokio::test]
 async fn offsets_from_before_a_loss_are_refused_after_the_next_join() {
-    let broker = broker();
+    let broker = start_broker();
     let client = broker.client(1).await;
-    write(&client, TOPIC, 0..1).await;
+    write_numbers(&client, TOPIC, 0..1).await;
     let producer = client.producer(TOPIC).transactional("a");
     let mut producer = producer.build().await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
-    // A static member comes back in the same epoch. So does one that gives up its session before the coordinator does.
-    let builder = member(&client).commit(Commit::Manual).instance("a");
+    // A static member comes back in the same epoch. So does one that gives up its session before
+    // the coordinator does.
+    let builder = member_builder(&client).commit(Commit::Manual).instance("a");
     let mut consumer = join(builder.max_poll_interval(Duration::from_millis(400))).await;
-    expect(&mut consumer, 0..1).await;
+    expect_numbers(&mut consumer, 0..1).await;
 
     // The request is made now, and waits for its connection.
     let offsets = consumer.offsets();
     let mut late = pin!(transaction.send_offsets(&offsets));
     start(late.as_mut()).await;
     until("the loss", async || client.counters().partitions_lost > 0).await;
-    expect(&mut consumer, 0..1).await;
-    let sent = idling(&mut consumer, late).await;
+    expect_numbers(&mut consumer, 0..1).await;
+    let sent = idle_during(&mut consumer, late).await;
     let error = sent.expect_err("the record was handed out again, and would count twice");
     assert_eq!(error.kind, Kind::Broker(ErrorCode::UNKNOWN_MEMBER_ID));
 }
 
 #[tokio::test]
 async fn a_commit_replaces_one_that_was_cancelled() {
-    let broker = broker();
+    let broker = start_broker();
     let client = broker.client(1).await;
-    write(&client, TOPIC, 0..3).await;
-    let mut consumer = join(member(&client).commit(Commit::Manual)).await;
-    expect(&mut consumer, 0..1).await;
+    write_numbers(&client, TOPIC, 0..3).await;
+    let mut consumer = join(member_builder(&client).commit(Commit::Manual)).await;
+    expect_numbers(&mut consumer, 0..1).await;
     consumer.commit().await.unwrap();
-    let zero = at(TOPIC, 0);
+    let zero = topic_partition(TOPIC, 0);
     start(pin!(consumer.commit_offsets([(zero.clone(), Offset(3))]))).await;
     let has_arrived = async || consumer.committed().await.unwrap()[&zero] == Offset(3);
     until("the cancelled commit", has_arrived).await;
@@ -175,41 +182,45 @@ async fn a_commit_replaces_one_that_was_cancelled() {
 
 #[tokio::test]
 async fn partitions_are_lost_when_the_coordinator_is_silent_for_a_session() {
-    let broker = broker_with(300, |serve| serve);
+    let broker = start_broker_with(300, |serve| serve);
     let client = broker.client(1).await;
-    let mut consumer = join(member(&client)).await;
-    let all = vec![at(TOPIC, 0)];
-    assert_eq!(event(&mut consumer).await, Event::Assigned(all.clone()));
+    let mut consumer = join(member_builder(&client)).await;
+    let all = vec![topic_partition(TOPIC, 0)];
+    assert_eq!(
+        next_event(&mut consumer).await,
+        Event::Assigned(all.clone())
+    );
     broker.process.signal("STOP");
-    assert_eq!(event(&mut consumer).await, Event::Lost(all.clone()));
+    assert_eq!(next_event(&mut consumer).await, Event::Lost(all.clone()));
     assert!(consumer.assignment().is_empty());
     broker.process.signal("CONT");
-    assert_eq!(event(&mut consumer).await, Event::Assigned(all));
+    assert_eq!(next_event(&mut consumer).await, Event::Assigned(all));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_outlives_the_node_of_its_coordinator() {
-    let mut nodes = Nodes::start();
+    let mut nodes = NativeCluster::start();
     let client = Client::builder()
-        .bootstrap(nodes.native(0))
+        .bootstrap(nodes.native_address(0))
         .connect()
         .await
         .unwrap();
-    create(&client, 3, 3).await;
-    write(&client, TOPIC, 0..30).await;
-    let mut consumer = join(member(&client).commit(Commit::Manual)).await;
-    expect(&mut consumer, 0..30).await;
-    let described: Value = serde_json::from_slice(&nodes.until(&DESCRIBE)).unwrap();
+    create_test_topic(&client, 3, 3).await;
+    write_numbers(&client, TOPIC, 0..30).await;
+    let mut consumer = join(member_builder(&client).commit(Commit::Manual)).await;
+    expect_numbers(&mut consumer, 0..30).await;
+    let described: Value =
+        serde_json::from_slice(&nodes.run_until_success(&DESCRIBE_GROUP)).unwrap();
     let victim = (0..3)
-        .find(|at| described[0]["coordinator"] == id(*at).0)
+        .find(|at| described[0]["coordinator"] == node_id(*at).0)
         .unwrap();
-    nodes.until_it_may_stop(victim);
+    nodes.until_may_stop(victim);
     nodes.kill(victim);
-    write(&client, TOPIC, 30..60).await;
-    expect(&mut consumer, 30..60).await;
+    write_numbers(&client, TOPIC, 30..60).await;
+    expect_numbers(&mut consumer, 30..60).await;
     consumer.commit().await.unwrap();
     consumer.close().await.unwrap();
-    write(&client, TOPIC, 60..63).await;
-    expect(&mut join(member(&client)).await, 60..63).await;
+    write_numbers(&client, TOPIC, 60..63).await;
+    expect_numbers(&mut join(member_builder(&client)).await, 60..63).await;
     assert_eq!(client.counters().partitions_lost, 0);
 }

@@ -13,34 +13,34 @@ use corelog_native::{Client, Consumer, Offset, PartitionIndex, Position, Produce
 use tokio::task::JoinHandle;
 
 use crate::TOPIC;
-use crate::nodes::{soon, until};
+use crate::nodes::{until, with_timeout};
 
 /// The number of batches per partition that the producer may have in flight.
-const BURST/*>BURST_BATCHES*/: i64 = 5;
+const BURST_BATCHES: i64 = 5;
 
 /// A shared list of the observed records of each partition, in order of arrival.
 #[derive(Clone, Default)]
-struct Ledger/*>RecordLedger*/(Arc<Mutex<Vec<Records>>>);
+struct RecordLedger(Arc<Mutex<Vec<PartitionRecords>>>);
 
 /// The offset and the value of each observed record of one partition.
-type Records/*>PartitionRecords*/ = Vec<(i64, i64)>;
+type PartitionRecords = Vec<(i64, i64)>;
 
 /// A background producer and consumer, with the records that each has observed.
-pub(crate) struct Traffic/*>CheckedTraffic*/ {
-    acknowledged: Ledger,
-    consumed: Ledger,
-    is_over/*>should_stop*/: Arc<AtomicBool>,
+pub(crate) struct CheckedTraffic {
+    acknowledged: RecordLedger,
+    consumed: RecordLedger,
+    should_stop: Arc<AtomicBool>,
     writers: Vec<JoinHandle<()>>,
     reader: JoinHandle<()>,
 }
 
-impl Ledger {
+impl RecordLedger {
     fn new(partitions: i32) -> Self {
         let lists = (0..partitions).map(|_| Vec::new());
         Self(Arc::new(Mutex::new(lists.collect())))
     }
 
-    fn note/*>record*/(&self, partition: PartitionIndex, offset: Offset, value: i64) {
+    fn record(&self, partition: PartitionIndex, offset: Offset, value: i64) {
         let index = usize::try_from(partition.0).unwrap();
         self.0.lock().unwrap()[index].push((offset.0, value));
     }
@@ -56,45 +56,58 @@ impl Ledger {
     fn check(&self, description: &str, counts: &[usize]) {
         let partitions = self.0.lock().unwrap();
         for (partition, (records, count)) in partitions.iter().zip(counts).enumerate() {
-            assert_eq!(judge(records, *count), Ok(()), "{description}, partition {partition}");
+            assert_eq!(
+                check_sequence(records, *count),
+                Ok(()),
+                "{description}, partition {partition}"
+            );
         }
     }
 }
 
 /// Checks that there are `count` records, and that record *n* has offset *n* and value *n*.
-fn judge/*>check_sequence*/(records: &[(i64, i64)], count: usize) -> Result<(), String> {
+fn check_sequence(records: &[(i64, i64)], count: usize) -> Result<(), String> {
     match (0..).zip(records).find(|(n, record)| **record != (*n, *n)) {
-        Some((n, (offset, value))) => Err(format!("record {n} has value {value} at offset {offset}")),
-        None if records.len() != count => Err(format!("{} of {count} records arrived", records.len())),
+        Some((n, (offset, value))) => {
+            Err(format!("record {n} has value {value} at offset {offset}"))
+        }
+        None if records.len() != count => {
+            Err(format!("{} of {count} records arrived", records.len()))
+        }
         None => Ok(()),
     }
 }
 
-impl Traffic {
+impl CheckedTraffic {
     /// Starts one writer task per partition of the test topic, and one consumer.
     pub(crate) async fn start(client: &Client, partitions: i32) -> Self {
-        let acknowledged = Ledger::new(partitions);
-        let consumed = Ledger::new(partitions);
+        let acknowledged = RecordLedger::new(partitions);
+        let consumed = RecordLedger::new(partitions);
         // Each record is its own batch, so several are in flight when a node dies.
         let producer = client.producer(TOPIC).batch_bytes(1);
-        let producer = soon("a producer", producer.build()).await.unwrap();
+        let producer = with_timeout("a producer", producer.build()).await.unwrap();
         let should_stop = Arc::new(AtomicBool::new(false));
         let writers = (0..partitions).map(PartitionIndex).map(|partition| {
             let producer = producer.clone();
             let should_stop = Arc::clone(&should_stop);
-            tokio::spawn(write(producer, partition, acknowledged.clone(), should_stop))
+            tokio::spawn(write(
+                producer,
+                partition,
+                acknowledged.clone(),
+                should_stop,
+            ))
         });
         Self {
             writers: writers.collect(),
             reader: tokio::spawn(read(consumer(client).await, consumed.clone())),
             acknowledged,
             consumed,
-            is_over: should_stop,
+            should_stop,
         }
     }
 
     /// Waits until records that were sent after this call have been read from each partition.
-    pub(crate) async fn goes_on/*>until_progress*/(&self, description: &str) {
+    pub(crate) async fn until_progress(&self, description: &str) {
         let before = self.acknowledged.counts();
         until(description, async || {
             let has_failed = self
@@ -107,7 +120,7 @@ impl Traffic {
                 "{description}: the producer or the consumer has failed"
             );
             let mut counts = self.consumed.counts().into_iter().zip(&before);
-            counts.all(|(now, before)| now > before + 3 * BURST.unsigned_abs() as usize)
+            counts.all(|(now, before)| now > before + 3 * BURST_BATCHES.unsigned_abs() as usize)
         })
         .await;
     }
@@ -115,14 +128,16 @@ impl Traffic {
     /// Stops the traffic. Checks the acknowledgements, the consumed records, and a new read of the
     /// log.
     pub(crate) async fn check(self, client: &Client) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
-            soon("the last acknowledgements", writer).await.unwrap();
+            with_timeout("the last acknowledgements", writer)
+                .await
+                .unwrap();
         }
         let counts = self.acknowledged.counts();
         self.acknowledged.check("acknowledged", &counts);
         let partitions = i32::try_from(counts.len()).unwrap();
-        let stored = Ledger::new(partitions);
+        let stored = RecordLedger::new(partitions);
         let second_reader = tokio::spawn(read(consumer(client).await, stored.clone()));
         for (description, ledger) in [("consumed", &self.consumed), ("stored", &stored)] {
             let has_all = async || {
@@ -135,32 +150,43 @@ impl Traffic {
             until(description, has_all).await;
             ledger.check(description, &counts);
         }
-        [second_reader, self.reader].iter().for_each(JoinHandle::abort);
+        [second_reader, self.reader]
+            .iter()
+            .for_each(JoinHandle::abort);
         let latest = (0..partitions).map(|index| (PartitionIndex(index), Position::Latest));
         let ends = client.offsets(TOPIC, &latest.collect()).await.unwrap();
         let ends = ends.values().map(|end| usize::try_from(end.0).unwrap());
-        assert_eq!(ends.collect::<Vec<_>>(), counts, "the log ends after the acknowledged records");
+        assert_eq!(
+            ends.collect::<Vec<_>>(),
+            counts,
+            "the log ends after the acknowledged records"
+        );
     }
 }
 
 /// Creates a consumer of the test topic that starts at offset 0.
 async fn consumer(client: &Client) -> Consumer {
     let consumer = client.consumer(TOPIC).start(Position::Offset(Offset(0)));
-    soon("a consumer", consumer.build()).await.unwrap()
+    with_timeout("a consumer", consumer.build()).await.unwrap()
 }
 
 /// Writes ascending values to `partition` in bursts, and records their acknowledgements. Any error
 /// fails the test.
-async fn write(producer: Producer, partition: PartitionIndex, ledger: Ledger, should_stop: Arc<AtomicBool>) {
-    for first in (0..).map(|round| round * BURST) {
+async fn write(
+    producer: Producer,
+    partition: PartitionIndex,
+    ledger: RecordLedger,
+    should_stop: Arc<AtomicBool>,
+) {
+    for first in (0..).map(|round| round * BURST_BATCHES) {
         let mut acks = Vec::new();
-        for value in first..first + BURST {
+        for value in first..first + BURST_BATCHES {
             let record = Record::new(value.to_string()).partition(partition);
             acks.push((value, producer.send(record).await.unwrap()));
         }
         for (value, ack) in acks {
             let written = ack.await.unwrap();
-            ledger.note(written.partition, written.offset, value);
+            ledger.record(written.partition, written.offset, value);
         }
         if should_stop.load(Ordering::Relaxed) {
             return;
@@ -171,17 +197,17 @@ async fn write(producer: Producer, partition: PartitionIndex, ledger: Ledger, sh
 }
 
 /// Records every consumed record in `ledger`, until the task is aborted.
-async fn read(mut consumer: Consumer, ledger: Ledger) {
+async fn read(mut consumer: Consumer, ledger: RecordLedger) {
     loop {
         let record = consumer.next().await.unwrap();
         let value = std::str::from_utf8(record.value.as_ref().unwrap()).unwrap();
-        ledger.note(record.partition, record.offset, value.parse().unwrap());
+        ledger.record(record.partition, record.offset, value.parse().unwrap());
     }
 }
 
 #[test]
 fn the_check_finds_duplicates_gaps_and_swaps() {
-    assert_eq!(judge(&[(0, 0), (1, 1), (2, 2)], 3), Ok(()));
+    assert_eq!(check_sequence(&[(0, 0), (1, 1), (2, 2)], 3), Ok(()));
     for wrong in [
         // In the log.
         &[(0, 0), (1, 1), (2, 1)][..],
@@ -194,6 +220,6 @@ fn the_check_finds_duplicates_gaps_and_swaps() {
         &[(0, 0), (2, 2), (1, 1)],
         &[(0, 0), (1, 1)],
     ] {
-        assert!(judge(wrong, 3).is_err(), "{wrong:?}");
+        assert!(check_sequence(wrong, 3).is_err(), "{wrong:?}");
     }
 }

@@ -20,7 +20,7 @@ mod round_trip;
 mod tail;
 mod transactions;
 
-use corelog_faults::{Process, Serve};
+use corelog_faults::{ChildGuard, ServeCommand};
 use corelog_native::{Builder, Client, NewTopic};
 use tempfile::TempDir;
 
@@ -29,7 +29,7 @@ const TOPIC: &str = "events";
 
 /// A single broker process with a native listener, on a temporary data directory.
 struct Broker {
-    process: Process,
+    process: ChildGuard,
     /// The address of the Kafka listener.
     kafka: String,
     /// The address of the native listener of core 0.
@@ -83,13 +83,13 @@ impl Broker {
 }
 
 /// Starts a broker with these listener addresses, and waits until it is ready.
-fn serve(dir: &TempDir, kafka: &str, native: &str, cores: &str) -> Process {
-    let serve = Serve::new(BINARY).kafka(kafka).native(native);
+fn serve(dir: &TempDir, kafka: &str, native: &str, cores: &str) -> ChildGuard {
+    let serve = ServeCommand::new(BINARY).kafka(kafka).native(native);
     serve.cores(cores).data(dir.path()).start()
 }
 
 #[tokio::test]
-async fn the_example_does_what_it_says/*>the_round_trip_example_has_the_expected_output*/() {
+async fn the_round_trip_example_has_the_expected_output() {
     let broker = Broker::start();
     let output = round_trip::run(&broker.native).await.unwrap();
     assert_eq!(

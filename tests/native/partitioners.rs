@@ -7,11 +7,11 @@ use corelog_native::{
     key_partition,
 };
 
-use crate::nodes::{soon, until};
+use crate::nodes::{until, with_timeout};
 use crate::{Broker, TOPIC};
 
-/// Where librdkafka 2.16.0 has put these keys among 13 partitions, with its default settings. It has spread records with
-/// an empty key as those without one.
+/// Where librdkafka 2.16.0 has put these keys among 13 partitions, with its default settings. It
+/// has spread records with an empty key as those without one.
 const LIBRDKAFKA: [(&[u8], i32); 9] = [
     (b"a", 10),
     (b"ann", 12),
@@ -25,7 +25,7 @@ const LIBRDKAFKA: [(&[u8], i32); 9] = [
 ];
 
 async fn write(producer: &Producer, topic: &str, record: Record) -> Result<Acknowledged, Error> {
-    soon("an acknowledgement", producer.send_to(topic, record).await?).await
+    with_timeout("an acknowledgement", producer.send_to(topic, record).await?).await
 }
 
 async fn partition(producer: &Producer, record: Record) -> PartitionIndex {

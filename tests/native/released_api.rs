@@ -1,4 +1,5 @@
-//! The API of 23bcccd's client, as a program may use it. If this file must change, released programs break.
+//! The API of 23bcccd's client, as a program may use it. If this file must change, released
+//! programs break.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,7 +15,7 @@ use corelog_native::{
     TopicDescription, TopicId, key_partition,
 };
 
-use crate::nodes::{WAIT_MAX, soon};
+use crate::nodes::{WAIT_MAX, with_timeout};
 use crate::{Broker, TOPIC};
 
 const FIRST: PartitionIndex = PartitionIndex(0_i32);
@@ -95,7 +96,7 @@ async fn a_released_program_works() {
     let broker = Broker::start();
     // Spawning compiles only if the future of each call is `Send`.
     let program = tokio::spawn(program(broker.native.clone()));
-    soon("the program", program).await.unwrap().unwrap();
+    with_timeout("the program", program).await.unwrap().unwrap();
 }
 
 async fn program(address: String) -> Result<(), Error> {

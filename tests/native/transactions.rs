@@ -7,7 +7,7 @@ use corelog_native::{
     Position, Record, Transaction, TransactionalProducer,
 };
 
-use crate::nodes::{soon, until};
+use crate::nodes::{until, with_timeout};
 use crate::{Broker, TOPIC};
 
 const OUT: &str = "out";
@@ -45,7 +45,8 @@ async fn commit(producer: &mut TransactionalProducer, value: &'static str) -> Re
     begin(producer, value).await?.commit().await
 }
 
-/// The committed values of a topic, once no transaction is open there. It reads up to a record of its own.
+/// The committed values of a topic, once no transaction is open there. It reads up to a record of
+/// its own.
 async fn committed(client: &Client, topic: &str) -> Vec<Bytes> {
     let producer = client.producer(topic).build().await.unwrap();
     let end = producer.send(Record::tombstone("end")).await.unwrap();
@@ -54,7 +55,9 @@ async fn committed(client: &Client, topic: &str) -> Vec<Bytes> {
     let mut consumer = consumer.start(Position::Earliest).build().await.unwrap();
     let mut values = Vec::new();
     loop {
-        let record = soon("a committed record", consumer.next()).await.unwrap();
+        let record = with_timeout("a committed record", consumer.next())
+            .await
+            .unwrap();
         if record.offset == end {
             return values;
         }
@@ -75,7 +78,9 @@ async fn member(client: &Client, poll_interval: Duration) -> GroupConsumer {
 }
 
 async fn next(consumer: &mut GroupConsumer) -> Message {
-    soon("a member's record", consumer.next()).await.unwrap()
+    with_timeout("a member's record", consumer.next())
+        .await
+        .unwrap()
 }
 
 /// A transaction with the consumer's next record, and its offset.

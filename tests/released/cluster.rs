@@ -1,7 +1,7 @@
 //! The data of a released cluster: with all nodes, without each one, and each node alone.
 //!
-//! Members store each other's names, so their ports are fixed. Each test runs in a network of its own. Where the system
-//! forbids that, the tests take turns.
+//! Members store each other's names, so their ports are fixed. Each test runs in a network of its
+//! own. Where the system forbids that, the tests take turns.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,14 +14,15 @@ use corelog_client::{NewRecord, Producer, ProducerOptions, TopicFilter};
 use corelog_faults::pause;
 use serde_json::{Value, json};
 
-use crate::node::{BINARY, Node, Process};
+use crate::node::{BINARY, NodeClient, NodeProcess};
 use crate::{compare, groups, unpack};
 
 pub(crate) const MEMBERS: [u16; 3] = [1, 2, 3];
 /// Tells a test that its network is its own.
 const ENTERED: &str = "RELEASED_NETWORK";
 const WITHIN: Duration = Duration::from_secs(180);
-/// The counter in the file `age` rises by at least this much if the directory is taken for outdated.
+/// The counter in the file `age` rises by at least this much if the directory is taken for
+/// outdated.
 const AGE_JUMP: u64 = 1 << 32;
 
 /// Runs `check`, the body of the test with this name, where the ports of the members are free.
@@ -68,7 +69,7 @@ pub(crate) fn port(node: u16) -> u16 {
     23_800 + 10 * node
 }
 
-fn start(facts: &Value, variant: &str, dir: &Path, node: u16) -> Process {
+fn start(facts: &Value, variant: &str, dir: &Path, node: u16) -> NodeProcess {
     let of = |node: u16, key: &str| facts["nodes"][node.to_string()][key].as_str().unwrap();
     let join = MEMBERS.map(|member| of(member, "name")).join(",");
     let line = format!(
@@ -82,7 +83,7 @@ fn start(facts: &Value, variant: &str, dir: &Path, node: u16) -> Process {
         1 => facts["variants"][variant]["file"].clone(),
         _ => Value::Null,
     };
-    Process::start(dir, port(node), &file, &line.split(' ').collect::<Vec<_>>())
+    NodeProcess::start(dir, port(node), &file, &line.split(' ').collect::<Vec<_>>())
 }
 
 /// Repeats a command at a node until it succeeds, and gives what it has printed.
@@ -113,7 +114,7 @@ pub(crate) async fn until_done(command: &mut Command) -> String {
 
 /// Writes a number to the topic `later`.
 async fn write_later(node: u16, number: u16) {
-    let node = Node::connect(port(node)).await;
+    let node = NodeClient::connect(port(node)).await;
     let producer = Producer::new(&node.client, ProducerOptions::default()).unwrap();
     let record = NewRecord {
         topic: "later".to_owned(),
@@ -130,10 +131,10 @@ async fn until_healthy() {
 }
 
 /// The exit code of a node that must not serve.
-async fn refusal(mut process: Process) -> i32 {
+async fn refusal(mut process: NodeProcess) -> i32 {
     let since = Instant::now();
     loop {
-        if let Some(code) = process.code() {
+        if let Some(code) = process.exit_code() {
             return code;
         }
         assert!(since.elapsed() < WITHIN, "the node does not end");
@@ -149,9 +150,12 @@ pub(crate) async fn together(facts: &Value, variant: &str) {
     let expected = &facts["variants"][variant];
     let name = format!("{} {variant}", facts["name"]);
     let mut running = BTreeMap::from(MEMBERS.map(|n| (n, start_member(n))));
-    assert!(running.values_mut().all(Process::is_started), "{name}");
+    assert!(
+        running.values_mut().all(NodeProcess::wait_until_ready),
+        "{name}"
+    );
     until_healthy().await;
-    let node = Node::connect(port(1)).await;
+    let node = NodeClient::connect(port(1)).await;
     check_cluster(&name, &node, expected).await;
     compare(&name, &node, expected).await;
     let removed = start(facts, variant, &dir.path().join("removed"), 4);
@@ -169,30 +173,30 @@ pub(crate) async fn together(facts: &Value, variant: &str) {
         keep_topics(&mut served, |nodes| {
             nodes.len() == MEMBERS.len() || !nodes.contains(&json!(away))
         });
-        compare(&name, &Node::connect(port(other)).await, &served).await;
+        compare(&name, &NodeClient::connect(port(other)).await, &served).await;
         write_later(other, away).await;
         if away == 2 {
             let replaced = start(facts, variant, &dir.path().join("replaced"), away);
             assert_ne!(refusal(replaced).await, 0, "{name}");
         }
         let back = running.entry(away).or_insert_with(|| start_member(away));
-        assert!(back.is_started(), "{name}");
+        assert!(back.wait_until_ready(), "{name}");
         until_healthy().await;
     }
     until(1, "cluster upgrade finalize").await;
     until_healthy().await;
-    let node = Node::connect(port(1)).await;
+    let node = NodeClient::connect(port(1)).await;
     compare(&format!("{name} finalized"), &node, expected).await;
     check_pinned(&name, &node, expected).await;
     assert_eq!(until(1, "consume later -e").await, "1\n2\n3\n");
-    running.into_values().for_each(Process::stop);
+    running.into_values().for_each(NodeProcess::stop);
     for id in MEMBERS {
         check_files(&format!("{name} node {id}"), &data(id), expected, id);
     }
 }
 
 /// The cluster has neither moved the replicas of pinned topics nor changed their order.
-async fn check_pinned(name: &str, node: &Node, expected: &Value) {
+async fn check_pinned(name: &str, node: &NodeClient, expected: &Value) {
     let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
     let pinned = expected["pinned"].as_array().into_iter().flatten();
     let pinned = pinned.map(|topic| topic.as_str().unwrap());
@@ -228,7 +232,7 @@ fn check_files(name: &str, data: &Path, expected: &Value, node: u16) {
 }
 
 /// Who the cluster is, its level, its nodes with their settings, and where the replicas are.
-async fn check_cluster(name: &str, node: &Node, expected: &Value) {
+async fn check_cluster(name: &str, node: &NodeClient, expected: &Value) {
     let upgrade = until(1, "cluster upgrade --format json").await;
     let upgrade: Value = serde_json::from_str(&upgrade).unwrap();
     assert_eq!(upgrade["level"], expected["level"], "{name}");
@@ -256,7 +260,8 @@ async fn check_cluster(name: &str, node: &Node, expected: &Value) {
     }
 }
 
-/// Only this reads every replica: among several nodes, one that doesn't open would be fetched again from the others.
+/// Only this reads every replica: among several nodes, one that doesn't open would be fetched again
+/// from the others.
 pub(crate) async fn alone(facts: &Value, variant: &str) {
     let dir = unpack(facts, &[variant]);
     for id in MEMBERS {
@@ -273,8 +278,8 @@ pub(crate) async fn alone(facts: &Value, variant: &str) {
         let ended = recover.output().unwrap();
         assert!(ended.status.success(), "{name}: {ended:?}");
         let mut process = start(facts, variant, &data, id);
-        assert!(process.is_started(), "{name}");
-        let node = Node::connect(port(id)).await;
+        assert!(process.wait_until_ready(), "{name}");
+        let node = NodeClient::connect(port(id)).await;
         let expected = held_by(&facts["variants"][variant], id);
         compare(&name, &node, &expected).await;
         groups::check_share(&name, &node, &expected).await;
@@ -310,7 +315,8 @@ fn held_by(expected: &Value, node: u16) -> Value {
     held
 }
 
-/// Keeps the topics of which each partition is on nodes that are accepted. Topics of the last load are on all nodes.
+/// Keeps the topics of which each partition is on nodes that are accepted. Topics of the last load
+/// are on all nodes.
 fn keep_topics(expected: &mut Value, accepts: impl Fn(&[Value]) -> bool) {
     let copies = expected["copies"].clone();
     let topics = expected["topics"].as_object_mut().unwrap();

@@ -12,7 +12,7 @@ use corelog_wire::kafka::{
 };
 use serde_json::{Value, json};
 
-use crate::node::{ANSWERED_WITHIN, Node, To};
+use crate::node::{NodeClient, RESPONSE_TIMEOUT, Recipient};
 use crate::records;
 
 const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
@@ -22,7 +22,7 @@ const REJECT: i8 = 3;
 /// Topic, partition, offset, metadata.
 type Committed = (String, i32, i64, String);
 
-pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
+pub(crate) async fn check(name: &str, node: &NodeClient, expected: &Value) {
     let listed = node.client.list_groups().await.unwrap();
     let kinds: BTreeMap<_, _> = listed.into_iter().map(|g| (g.id, g.kind)).collect();
     for absent in expected["absent"]["groups"].as_array().unwrap() {
@@ -53,7 +53,7 @@ pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
     }
 }
 
-pub(crate) async fn offsets(node: &Node, group: &str) -> Vec<Committed> {
+pub(crate) async fn offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
     let asked = OffsetFetchRequestGroup {
         group_id: group,
         topics: None,
@@ -64,12 +64,12 @@ pub(crate) async fn offsets(node: &Node, group: &str) -> Vec<Committed> {
         ..Default::default()
     };
     // Version 10 names topics by id only.
-    let reply = node.ask_at(To::Coordinator(group), 8..=9, &request, |reply| {
-        let response: OffsetFetchResponse<'_> = reply.read().unwrap();
+    let reply = node.request_to(Recipient::Coordinator(group), 8..=9, &request, |reply| {
+        let response: OffsetFetchResponse<'_> = reply.decode().unwrap();
         response.groups.first().unwrap().error_code
     });
     let reply = reply.await;
-    let response: OffsetFetchResponse<'_> = reply.read().unwrap();
+    let response: OffsetFetchResponse<'_> = reply.decode().unwrap();
     let found = response.groups.first().unwrap();
     assert_eq!(found.error_code, ErrorCode::NONE, "{group}");
     let mut all = Vec::new();
@@ -85,7 +85,7 @@ pub(crate) async fn offsets(node: &Node, group: &str) -> Vec<Committed> {
     all
 }
 
-async fn share_offsets(node: &Node, group: &str) -> Vec<Committed> {
+async fn share_offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
     let asked = DescribeShareGroupOffsetsRequestGroup {
         group_id: group,
         topics: None,
@@ -93,12 +93,17 @@ async fn share_offsets(node: &Node, group: &str) -> Vec<Committed> {
     let request = DescribeShareGroupOffsetsRequest {
         groups: vec![asked].into(),
     };
-    let reply = node.ask_at(To::Coordinator(group), 0..=i16::MAX, &request, |reply| {
-        let response: DescribeShareGroupOffsetsResponse<'_> = reply.read().unwrap();
-        response.groups.first().unwrap().error_code
-    });
+    let reply = node.request_to(
+        Recipient::Coordinator(group),
+        0..=i16::MAX,
+        &request,
+        |reply| {
+            let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode().unwrap();
+            response.groups.first().unwrap().error_code
+        },
+    );
     let reply = reply.await;
-    let response: DescribeShareGroupOffsetsResponse<'_> = reply.read().unwrap();
+    let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode().unwrap();
     let found = response.groups.first().unwrap();
     assert_eq!(found.error_code, ErrorCode::NONE, "{group}");
     let mut all = Vec::new();
@@ -112,7 +117,7 @@ async fn share_offsets(node: &Node, group: &str) -> Vec<Committed> {
 }
 
 /// A new member of the share group gets exactly the records that are left.
-pub(crate) async fn check_share(name: &str, node: &Node, expected: &Value) {
+pub(crate) async fn check_share(name: &str, node: &NodeClient, expected: &Value) {
     let share = &expected["share"];
     let group = share["group"].as_str().unwrap();
     let topic = share["topic"].as_str().unwrap();
@@ -122,7 +127,7 @@ pub(crate) async fn check_share(name: &str, node: &Node, expected: &Value) {
 }
 
 /// A new record that the share group rejects arrives in its dead-letter topic.
-pub(crate) async fn check_letters(name: &str, node: &Node, expected: &Value) {
+pub(crate) async fn check_letters(name: &str, node: &NodeClient, expected: &Value) {
     let Some(letters) = expected.get("letters") else {
         return;
     };
@@ -143,14 +148,20 @@ pub(crate) async fn check_letters(name: &str, node: &Node, expected: &Value) {
     let dead = TopicPartition::new(dead, PartitionIndex(0));
     let range = (dead_offset, dead_offset + 1);
     let read = records::read(node, &dead, Isolation::Uncommitted, range);
-    let found = tokio::time::timeout(ANSWERED_WITHIN, read).await;
+    let found = tokio::time::timeout(RESPONSE_TIMEOUT, read).await;
     let found = found.unwrap_or_else(|_| panic!("{name}: no dead letter arrives"));
     assert_eq!(found[0].value.as_deref(), Some(value), "{name}");
 }
 
-/// A new member acquires at least `count` records. Gives their offsets, and the topic and next epoch of its session.
-async fn take(node: &Node, group: &str, topic: &str, count: usize) -> (Vec<i64>, (TopicId, i32)) {
-    let id = node.client.known().topics[topic].id;
+/// A new member acquires at least `count` records. Gives their offsets, and the topic and next
+/// epoch of its session.
+async fn take(
+    node: &NodeClient,
+    group: &str,
+    topic: &str,
+    count: usize,
+) -> (Vec<i64>, (TopicId, i32)) {
+    let id = node.client.cached_metadata().topics[topic].id;
     let mut epoch = 0;
     // The first answer may come before the coordinator has given out the partitions.
     while !join(node, group, topic, &mut epoch).await {
@@ -165,7 +176,7 @@ async fn take(node: &Node, group: &str, topic: &str, count: usize) -> (Vec<i64>,
     (acquired, (id, session))
 }
 
-async fn join(node: &Node, group: &str, topic: &str, epoch: &mut i32) -> bool {
+async fn join(node: &NodeClient, group: &str, topic: &str, epoch: &mut i32) -> bool {
     let request = ShareGroupHeartbeatRequest {
         group_id: group,
         member_id: MEMBER,
@@ -173,8 +184,8 @@ async fn join(node: &Node, group: &str, topic: &str, epoch: &mut i32) -> bool {
         subscribed_topic_names: Some(vec![topic].into()),
         ..Default::default()
     };
-    let reply = node.ask(&request).await;
-    let response: ShareGroupHeartbeatResponse<'_> = reply.read().unwrap();
+    let reply = node.request(&request).await;
+    let response: ShareGroupHeartbeatResponse<'_> = reply.decode().unwrap();
     if response.error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
         return false;
     }
@@ -185,7 +196,7 @@ async fn join(node: &Node, group: &str, topic: &str, epoch: &mut i32) -> bool {
 }
 
 async fn acquire(
-    node: &Node,
+    node: &NodeClient,
     group: &str,
     (topic, session): (TopicId, i32),
     acknowledged: Vec<AcknowledgementBatch<'_>>,
@@ -209,8 +220,8 @@ async fn acquire(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let reply = node.ask(&request).await;
-    let response: ShareFetchResponse<'_> = reply.read().unwrap();
+    let reply = node.request(&request).await;
+    let response: ShareFetchResponse<'_> = reply.decode().unwrap();
     assert_eq!(response.error_code, ErrorCode::NONE);
     let mut acquired = Vec::new();
     for topic in response.responses.iter() {

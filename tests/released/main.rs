@@ -15,7 +15,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use node::Node;
+use node::NodeClient;
 
 /// One test per archive of a cluster and variant, so that they run side by side.
 macro_rules! cluster_tests {
@@ -68,7 +68,8 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// Unpacks folders of an archive, or all of it, beside the build: what a system has for temporary files may be in memory.
+/// Unpacks folders of an archive, or all of it, beside the build: what a system has for temporary
+/// files may be in memory.
 fn unpack(facts: &Value, folders: &[&str]) -> TempDir {
     let archive = folder().join(facts["archive"].as_str().unwrap());
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -97,7 +98,7 @@ fn archives() -> (Vec<Value>, Vec<Value>) {
 }
 
 /// Topics, records, producers, groups and transactions.
-async fn compare(name: &str, node: &Node, expected: &Value) {
+async fn compare(name: &str, node: &NodeClient, expected: &Value) {
     node.check_topics(name, expected).await;
     node.check_inherited(name, expected).await;
     records::check(name, node, expected).await;
@@ -115,7 +116,8 @@ async fn data_of_every_release_opens_whole() {
         for (variant, cores) in [("stopped", "1"), ("killed", "2")] {
             let expected = &facts["variants"][variant];
             let name = format!("{} {variant}", facts["name"]);
-            let (process, node) = Node::start(&dir.path().join(variant), cores, expected).await;
+            let (process, node) =
+                NodeClient::start(&dir.path().join(variant), cores, expected).await;
             node.check_identity(&name, expected).await;
             compare(&name, &node, expected).await;
             groups::check_share(&name, &node, expected).await;
@@ -123,7 +125,7 @@ async fn data_of_every_release_opens_whole() {
             process.stop();
         }
         let (process, node) =
-            Node::start(&dir.path().join("damaged"), "1", &facts["damaged"]).await;
+            NodeClient::start(&dir.path().join("damaged"), "1", &facts["damaged"]).await;
         records::check_damage(&node, &facts["damaged"]).await;
         process.stop();
     }

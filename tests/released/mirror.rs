@@ -6,14 +6,14 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use corelog_base::{NodeId, Offset, PartitionIndex};
-use corelog_client::{Hash, Isolation, TopicPartition};
+use corelog_client::{Isolation, ScramHash, TopicPartition};
 use corelog_cluster::LEVEL_FEATURE;
 use corelog_faults::pause;
 use corelog_wire::kafka::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use crate::cluster::{command_at, port, until, until_done};
-use crate::node::{ANSWERED_WITHIN, BINARY, Node, Process};
+use crate::node::{BINARY, NodeClient, NodeProcess, RESPONSE_TIMEOUT};
 use crate::{groups, records, secure, unpack};
 
 /// The two clusters have the ports of these nodes.
@@ -26,8 +26,8 @@ struct Side<'a> {
     /// [`DESTINATION`] or [`SOURCE`].
     number: u16,
     expected: &'a Value,
-    process: Process,
-    node: Node,
+    process: NodeProcess,
+    node: NodeClient,
 }
 
 pub(crate) async fn check(facts: &Value, variant: &str) {
@@ -83,8 +83,8 @@ impl<'a> Side<'a> {
         assert_eq!(expected["clock"], stored_ms, "{folder}");
         let started = Instant::now();
         let flags = [&["--cores", "1", "--listen-peers", peers], flags].concat();
-        let mut process = Process::start(data, port(number), &Value::Null, &flags);
-        assert!(process.is_started(), "{folder} opens");
+        let mut process = NodeProcess::start(data, port(number), &Value::Null, &flags);
+        assert!(process.wait_until_ready(), "{folder} opens");
         eventually("a new `clock`", async || believed_ms(data) != stored_ms).await;
         let passed_ms = u128::try_from(believed_ms(data) - stored_ms).unwrap();
         assert!(passed_ms <= started.elapsed().as_millis(), "{folder}");
@@ -93,7 +93,7 @@ impl<'a> Side<'a> {
             number,
             expected,
             process,
-            node: Node::connect(port(number)).await,
+            node: NodeClient::connect(port(number)).await,
         }
     }
 
@@ -109,7 +109,11 @@ impl<'a> Side<'a> {
         node.check_inherited(name, expected).await;
         records::check(name, node, expected).await;
         groups::check(name, node, expected).await;
-        let level = node.client.feature(NodeId(1), LEVEL_FEATURE).await.unwrap();
+        let level = node
+            .client
+            .describe_feature(NodeId(1), LEVEL_FEATURE)
+            .await
+            .unwrap();
         assert_eq!(json!(level.unwrap().finalized), expected["level"], "{name}");
         assert_eq!(roles(node).await, expected["roles"], "{name}");
         assert_eq!(mechanisms(node).await, expected["users"], "{name}");
@@ -136,7 +140,7 @@ impl<'a> Side<'a> {
 async fn eventually(what: &str, is_there: impl AsyncFn() -> bool) {
     let since = Instant::now();
     while !is_there().await {
-        assert!(since.elapsed() < ANSWERED_WITHIN, "waiting for {what}");
+        assert!(since.elapsed() < RESPONSE_TIMEOUT, "waiting for {what}");
         pause(Duration::from_millis(50)).await;
     }
 }
@@ -148,14 +152,14 @@ fn believed_ms(data: &Path) -> i64 {
 }
 
 /// Each topic's target in the metadata, and the role in the log of each partition.
-async fn roles(node: &Node) -> Value {
+async fn roles(node: &NodeClient) -> Value {
     let mut found = Map::new();
     for topic in node.client.mirrored_topics().await.unwrap() {
-        let indexes = 0..i32::try_from(topic.partitions).unwrap();
+        let indexes = 0..i32::try_from(topic.partition_count).unwrap();
         let partitions =
             indexes.map(|index| TopicPartition::new(&topic.name, PartitionIndex(index)));
         let partitions: Vec<_> = partitions.collect();
-        let standings = node.client.mirror_standings(&partitions).await;
+        let standings = node.client.mirror_statuses(&partitions).await;
         let partitions = standings.into_values().map(|standing| {
             let standing = standing.unwrap();
             json!({
@@ -181,7 +185,7 @@ async fn roles(node: &Node) -> Value {
 }
 
 /// The SCRAM mechanisms of each user.
-async fn mechanisms(node: &Node) -> Value {
+async fn mechanisms(node: &NodeClient) -> Value {
     let mut users = secure::users(node).await;
     for credentials in users.as_object_mut().unwrap().values_mut() {
         let rows = credentials.as_array().unwrap().iter();
@@ -191,11 +195,11 @@ async fn mechanisms(node: &Node) -> Value {
 }
 
 /// A new password for one mechanism deletes the other credential of the old password.
-async fn check_twins(node: &Node) {
+async fn check_twins(node: &NodeClient) {
     let password = "a new password".into();
     let set = node
         .client
-        .set_password("twins", &password, &[Hash::Sha256]);
+        .set_password("twins", &password, &[ScramHash::Sha256]);
     set.await.unwrap();
     assert_eq!(mechanisms(node).await["twins"], json!(["SCRAM-SHA-256"]));
 }
@@ -234,7 +238,7 @@ async fn check_mirroring(dir: &Path, source: &Side<'_>, destination: &Side<'_>) 
     let topics = topics.cloned().collect::<Vec<_>>().join(",");
     let mut run = command_at(DESTINATION, &format!("mirror run --topics {topics}"));
     let run = run.arg("--source").arg(&properties).spawn().unwrap();
-    let _killed_when_dropped = corelog_faults::Process::from(run);
+    let _killed_when_dropped = corelog_faults::ChildGuard::from(run);
     for (topic, from, to) in [
         ("mirrored", source, destination),
         ("returned", source, destination),

@@ -7,39 +7,41 @@ use std::time::{Duration, Instant};
 
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_client::{
-    AnyRequest, Client, ConfigEntry, ConfigResource, ConfigSource, Error, Options, Reply, Security,
-    TopicFilter,
+    AnyRequest, Client, ClientOptions, ConfigEntry, ConfigResource, ConfigSource, Error, Reply,
+    Security, TopicFilter,
 };
-use corelog_faults::Serve;
+use corelog_faults::ServeCommand;
 use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 /// How long a leader or a coordinator may take to become available.
-pub(crate) const ANSWERED_WITHIN/*>RESPONSE_TIMEOUT*/: Duration = Duration::from_secs(120);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running broker. Dropping it kills the process.
-pub(crate) struct Process/*>NodeProcess*/(corelog_faults::Process);
+pub(crate) struct NodeProcess(corelog_faults::ChildGuard);
 
 /// A client of one broker, or of a cluster.
-pub(crate) struct Node/*>NodeClient*/ {
+pub(crate) struct NodeClient {
     pub(crate) client: Client,
 }
 
 /// The role of the node that a request is sent to.
 #[derive(Clone, Copy)]
-pub(crate) enum To/*>Recipient*/<'a> {
+pub(crate) enum Recipient<'a> {
     /// The leader of this topic and partition.
     Leader(&'a str, i32),
     /// The coordinator of this consumer group.
     Coordinator(&'a str),
 }
 
-impl Process {
+impl NodeProcess {
     /// Starts a broker without waiting for it, with Kafka at `port` and HTTP at the next port.
     /// `settings` is a JSON object of values for `--set`, or null.
     pub(crate) fn start(dir: &Path, port: u16, settings: &Value, arguments: &[&str]) -> Self {
-        let mut serve = Serve::new(BINARY).at("127.0.0.1", port).any_cores();
+        let mut serve = ServeCommand::new(BINARY)
+            .listen_at("127.0.0.1", port)
+            .any_cores();
         for (key, value) in settings.as_object().into_iter().flatten() {
             serve = serve.args(["-s", &format!("{key}={}", value.as_str().unwrap())]);
         }
@@ -47,12 +49,12 @@ impl Process {
     }
 
     /// Blocks until the broker is ready. Returns false if it exits first.
-    pub(crate) fn is_started/*>wait_until_ready*/(&mut self) -> bool {
-        self.0.is_started()
+    pub(crate) fn wait_until_ready(&mut self) -> bool {
+        self.0.wait_until_ready()
     }
 
     /// Returns the exit code, or `None` while the process runs.
-    pub(crate) fn code/*>exit_code*/(&mut self) -> Option<i32> {
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
         self.0
             .try_wait()
             .unwrap()
@@ -65,13 +67,17 @@ impl Process {
     }
 }
 
-impl Node {
+impl NodeClient {
     /// Starts a single broker at free ports with the settings in `expected["file"]`, and connects
     /// to it.
-    pub(crate) async fn start(dir: &Path, cores: &str, expected: &Value) -> (Process, Self) {
+    pub(crate) async fn start(dir: &Path, cores: &str, expected: &Value) -> (NodeProcess, Self) {
         let port = corelog_faults::free_ports();
-        let mut process = Process::start(dir, port, &expected["file"], &["--cores", cores]);
-        assert!(process.is_started(), "the broker did not start on {}", dir.display());
+        let mut process = NodeProcess::start(dir, port, &expected["file"], &["--cores", cores]);
+        assert!(
+            process.wait_until_ready(),
+            "the broker did not start on {}",
+            dir.display()
+        );
         (process, Self::connect(port).await)
     }
 
@@ -87,11 +93,11 @@ impl Node {
         client_id: &str,
         security: Security,
     ) -> Result<Self, Error> {
-        let options = Options {
+        let options = ClientOptions {
             client_id: client_id.to_owned(),
-            connect_timeout: ANSWERED_WITHIN,
-            retry_for: ANSWERED_WITHIN,
-            ..Options::default()
+            connect_timeout: RESPONSE_TIMEOUT,
+            retry_for: RESPONSE_TIMEOUT,
+            ..ClientOptions::default()
         };
         let client =
             Client::connect_secure(&[format!("127.0.0.1:{port}")], options, security).await?;
@@ -99,24 +105,24 @@ impl Node {
     }
 
     /// Sends a request to the only node, and returns its reply.
-    pub(crate) async fn ask/*>request*/(&self, request: &dyn AnyRequest) -> Reply {
+    pub(crate) async fn request(&self, request: &dyn AnyRequest) -> Reply {
         let wait = Duration::from_secs(1);
         let call = self
             .client
-            .call_node(self.node(), 0..=i16::MAX, request, wait);
+            .call_node(self.first_node_id(), 0..=i16::MAX, request, wait);
         call.await.unwrap()
     }
 
     /// Sends a request to a leader or coordinator. Retries while `code_of` finds an error in the
     /// reply which means that another node has the role, or none has it yet.
-    pub(crate) async fn ask_at/*>request_to*/(
+    pub(crate) async fn request_to(
         &self,
-        recipient: To<'_>,
+        recipient: Recipient<'_>,
         versions: RangeInclusive<i16>,
         request: &dyn AnyRequest,
         code_of: impl Fn(&Reply) -> ErrorCode,
     ) -> Reply {
-        const LATER/*>RETRIABLE*/: [ErrorCode; 5] = [
+        const RETRIABLE: [ErrorCode; 5] = [
             ErrorCode::LEADER_NOT_AVAILABLE,
             ErrorCode::NOT_LEADER_OR_FOLLOWER,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -126,10 +132,10 @@ impl Node {
         let started = Instant::now();
         let wait = Duration::from_secs(30);
         loop {
-            let node = self.find(recipient).await;
+            let node = self.find_recipient(recipient).await;
             let call = self.client.call_node(node, versions.clone(), request, wait);
             let reply = call.await.unwrap();
-            if !LATER.contains(&code_of(&reply)) || started.elapsed() > ANSWERED_WITHIN {
+            if !RETRIABLE.contains(&code_of(&reply)) || started.elapsed() > RESPONSE_TIMEOUT {
                 return reply;
             }
             corelog_faults::pause(Duration::from_millis(50)).await;
@@ -137,10 +143,10 @@ impl Node {
     }
 
     /// Looks up the node that currently has the role.
-    async fn find/*>find_recipient*/(&self, recipient: To<'_>) -> NodeId {
+    async fn find_recipient(&self, recipient: Recipient<'_>) -> NodeId {
         match recipient {
-            To::Coordinator(group) => self.client.group_coordinator(group).await.unwrap(),
-            To::Leader(topic, partition) => {
+            Recipient::Coordinator(group) => self.client.group_coordinator(group).await.unwrap(),
+            Recipient::Leader(topic, partition) => {
                 let topics = self.client.topics(TopicFilter::Named(&[topic])).await;
                 let partition = PartitionIndex(partition);
                 topics.unwrap()[topic].partitions[&partition]
@@ -151,16 +157,16 @@ impl Node {
     }
 
     /// Returns the id of the first broker in the client's metadata.
-    fn node/*>first_node_id*/(&self) -> NodeId {
-        *self.client.known().brokers.keys().next().unwrap()
+    fn first_node_id(&self) -> NodeId {
+        *self.client.cached_metadata().brokers.keys().next().unwrap()
     }
 
     /// Asserts that a single node has the expected cluster id, node id and broker settings.
     pub(crate) async fn check_identity(&self, name: &str, expected: &Value) {
         let cluster = self.client.describe_cluster().await.unwrap();
         assert_eq!(expected["cluster_id"], json!(cluster.cluster_id), "{name}");
-        assert_eq!(expected["node_id"], json!(self.node().0), "{name}");
-        let settings = self.settings_of(self.node()).await;
+        assert_eq!(expected["node_id"], json!(self.first_node_id().0), "{name}");
+        let settings = self.settings_of(self.first_node_id()).await;
         assert_eq!(expected["broker_settings"], settings, "{name}");
     }
 
@@ -168,7 +174,7 @@ impl Node {
     pub(crate) async fn settings_of(&self, node: NodeId) -> Value {
         let resource = ConfigResource::Broker(node);
         let configs = self.client.describe_configs(&resource).await.unwrap();
-        json!(made(
+        json!(configs_from_sources(
             configs,
             &[ConfigSource::Broker, ConfigSource::AllBrokers]
         ))
@@ -200,7 +206,7 @@ impl Node {
                 assert_eq!(actual.id.to_string(), id, "{name} {topic}");
                 let resource = ConfigResource::Topic(topic.clone());
                 let configs = self.client.describe_configs(&resource).await.unwrap();
-                let settings = made(configs, &[ConfigSource::Topic]);
+                let settings = configs_from_sources(configs, &[ConfigSource::Topic]);
                 assert_eq!(expected["settings"], json!(settings), "{name} {topic}");
             }
         }
@@ -208,7 +214,10 @@ impl Node {
 }
 
 /// Returns the names and values of the configs that come from one of `sources`.
-fn made/*>configs_from_sources*/(configs: Vec<ConfigEntry>, sources: &[ConfigSource]) -> BTreeMap<String, Option<String>> {
+fn configs_from_sources(
+    configs: Vec<ConfigEntry>,
+    sources: &[ConfigSource],
+) -> BTreeMap<String, Option<String>> {
     let matching = configs.into_iter().filter(|c| sources.contains(&c.source));
     matching.map(|entry| (entry.name, entry.value)).collect()
 }

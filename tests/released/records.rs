@@ -7,8 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_client::{
-    Assignment, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetAt, Reply, Start,
-    TopicPartition,
+    Assignment, ConsumedRecord, Consumer, ConsumerOptions, ConsumerStart, Isolation, OffsetSpec,
+    Reply, TopicPartition,
 };
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::{
@@ -19,7 +19,7 @@ use corelog_wire::kafka::{
 };
 use serde_json::{Value, json};
 
-use crate::node::{Node, To};
+use crate::node::{NodeClient, Recipient};
 
 /// How a leader has answered a write or a fetch.
 pub(crate) struct Outcome {
@@ -74,7 +74,7 @@ impl Sum {
 
 /// Every record from `first` to `end`, which the partition must have.
 pub(crate) async fn read(
-    node: &Node,
+    node: &NodeClient,
     partition: &TopicPartition,
     isolation: Isolation,
     (first, end): (i64, i64),
@@ -83,7 +83,7 @@ pub(crate) async fn read(
     if first >= end {
         return records;
     }
-    let start = Start::Offset(Offset(first));
+    let start = ConsumerStart::Offset(Offset(first));
     let assignment = Assignment {
         partition: partition.clone(),
         start,
@@ -103,9 +103,9 @@ pub(crate) async fn read(
 }
 
 async fn offset_at(
-    node: &Node,
+    node: &NodeClient,
     partition: &TopicPartition,
-    at: OffsetAt,
+    at: OffsetSpec,
     isolation: Isolation,
 ) -> i64 {
     let asked = node
@@ -116,11 +116,11 @@ async fn offset_at(
 }
 
 /// The offset behind the last record.
-pub(crate) async fn end(node: &Node, partition: &TopicPartition) -> i64 {
-    offset_at(node, partition, OffsetAt::Latest, Isolation::Uncommitted).await
+pub(crate) async fn end(node: &NodeClient, partition: &TopicPartition) -> i64 {
+    offset_at(node, partition, OffsetSpec::Latest, Isolation::Uncommitted).await
 }
 
-pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
+pub(crate) async fn check(name: &str, node: &NodeClient, expected: &Value) {
     for (topic, expected) in expected["topics"].as_object().unwrap() {
         let partitions = expected["partitions"].as_array().unwrap();
         for (index, expected) in (0..).zip(partitions) {
@@ -131,16 +131,21 @@ pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
     }
 }
 
-async fn check_partition(name: &str, node: &Node, partition: &TopicPartition, expected: &Value) {
+async fn check_partition(
+    name: &str,
+    node: &NodeClient,
+    partition: &TopicPartition,
+    expected: &Value,
+) {
     let end = expected["end"].as_i64().unwrap();
     // The JSON of a secured cluster has only the end and the sum.
     let first = expected["first"].as_i64().unwrap_or(0);
     let last_stable = expected["last_stable"].as_i64().unwrap_or(end);
     let uncommitted = Isolation::Uncommitted;
-    let found_first = offset_at(node, partition, OffsetAt::Earliest, uncommitted).await;
+    let found_first = offset_at(node, partition, OffsetSpec::Earliest, uncommitted).await;
     assert_eq!(found_first, first, "first of {name}");
     let found_end = self::end(node, partition).await;
-    let stable = offset_at(node, partition, OffsetAt::Latest, Isolation::Committed).await;
+    let stable = offset_at(node, partition, OffsetSpec::Latest, Isolation::Committed).await;
     // Not acknowledged, or the marker of a transaction that has run out of time since.
     if expected["more"] == true || partition.topic == "open" {
         assert!(found_end >= end, "end of {name}: {found_end}");
@@ -156,7 +161,8 @@ async fn check_partition(name: &str, node: &Node, partition: &TopicPartition, ex
         ("all records", &all, expected),
         ("committed records", &committed, &expected["committed"]),
     ] {
-        // Each replica of a cluster is compacted by itself: only the last values are the same in all.
+        // Each replica of a cluster is compacted by itself: only the last values are the same in
+        // all.
         if expected.get("crc32").is_none() {
             continue;
         }
@@ -189,7 +195,7 @@ fn latest(records: &[ConsumedRecord]) -> Sum {
     sum
 }
 
-async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expected: &Value) {
+async fn check_epochs(name: &str, node: &NodeClient, partition: &TopicPartition, expected: &Value) {
     for row in expected.as_array().into_iter().flatten() {
         let epoch = row[0].as_i64().unwrap();
         let end = row[1].as_i64().unwrap();
@@ -207,7 +213,7 @@ async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expec
             ..Default::default()
         };
         let answer = |reply: &Reply| {
-            let response: OffsetForLeaderEpochResponse<'_> = reply.read().unwrap();
+            let response: OffsetForLeaderEpochResponse<'_> = reply.decode().unwrap();
             let topic = response.topics.first().unwrap();
             let found = topic.partitions.first().unwrap();
             (
@@ -216,16 +222,16 @@ async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expec
                 found.end_offset,
             )
         };
-        let to = To::Leader(&partition.topic, partition.partition.0);
-        let reply = node.ask_at(to, 0..=i16::MAX, &request, |reply| answer(reply).0);
+        let to = Recipient::Leader(&partition.topic, partition.partition.0);
+        let reply = node.request_to(to, 0..=i16::MAX, &request, |reply| answer(reply).0);
         let expected = (ErrorCode::NONE, epoch, end);
         assert_eq!(answer(&reply.await), expected, "epoch of {name}");
     }
 }
 
 /// Writes one batch as it is: what the partition says, and where the batch is.
-async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Outcome, i64) {
-    let to = To::Leader(topic, partition);
+async fn write(node: &NodeClient, topic: &str, partition: i32, batch: Bytes) -> (Outcome, i64) {
+    let to = Recipient::Leader(topic, partition);
     let data = PartitionProduceData {
         index: partition,
         records: Records::Part(batch),
@@ -242,7 +248,7 @@ async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Outco
         ..Default::default()
     };
     let answer = |reply: &Reply| {
-        let response: ProduceResponse<'_> = reply.read().unwrap();
+        let response: ProduceResponse<'_> = reply.decode().unwrap();
         let topic = response.responses.first().unwrap();
         let found = topic.partition_responses.first().unwrap();
         let outcome = Outcome {
@@ -252,12 +258,12 @@ async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Outco
         (outcome, found.base_offset)
     };
     // Later versions name topics by id only.
-    let reply = node.ask_at(to, 3..=12, &request, |reply| answer(reply).0.code);
+    let reply = node.request_to(to, 3..=12, &request, |reply| answer(reply).0.code);
     answer(&reply.await)
 }
 
 /// Writes one record to partition 0. It has a key, because a compacted topic requires one.
-pub(crate) async fn write_value(node: &Node, topic: &str, value: &[u8]) -> Outcome {
+pub(crate) async fn write_value(node: &NodeClient, topic: &str, value: &[u8]) -> Outcome {
     let mut batch = BatchBuilder::new(Codec::None);
     let key = Some(&b"key"[..]);
     batch.push(TimestampMs(0), key, Some(value), &[]).unwrap();
@@ -265,7 +271,7 @@ pub(crate) async fn write_value(node: &Node, topic: &str, value: &[u8]) -> Outco
 }
 
 /// Batches that come again are known, and are not written again.
-pub(crate) async fn check_producers(name: &str, node: &Node, expected: &Value) {
+pub(crate) async fn check_producers(name: &str, node: &NodeClient, expected: &Value) {
     for sent in expected["producers"].as_array().unwrap() {
         let topic = sent["topic"].as_str().unwrap();
         let index = i32::try_from(sent["partition"].as_i64().unwrap()).unwrap();
@@ -280,7 +286,7 @@ pub(crate) async fn check_producers(name: &str, node: &Node, expected: &Value) {
 }
 
 /// What is sound is served; what is lost is said to be.
-pub(crate) async fn check_damage(node: &Node, expected: &Value) {
+pub(crate) async fn check_damage(node: &NodeClient, expected: &Value) {
     let topic = expected["topic"].as_str().unwrap();
     let partition = TopicPartition::new(topic, PartitionIndex(0));
     for sound in expected["sound"].as_array().unwrap() {
@@ -306,8 +312,8 @@ pub(crate) async fn check_damage(node: &Node, expected: &Value) {
 }
 
 /// Fetches from partition 0, and waits for records or an error.
-pub(crate) async fn fetch(node: &Node, topic: &str, offset: i64) -> Outcome {
-    let to = To::Leader(topic, 0);
+pub(crate) async fn fetch(node: &NodeClient, topic: &str, offset: i64) -> Outcome {
+    let to = Recipient::Leader(topic, 0);
     let partition = FetchPartition {
         fetch_offset: offset,
         partition_max_bytes: 1 << 20,
@@ -326,7 +332,7 @@ pub(crate) async fn fetch(node: &Node, topic: &str, offset: i64) -> Outcome {
         ..Default::default()
     };
     let answer = |reply: &Reply| {
-        let response: FetchResponse<'_> = reply.read().unwrap();
+        let response: FetchResponse<'_> = reply.decode().unwrap();
         let topic = response.responses.first().unwrap();
         Outcome {
             code: topic.partitions.first().unwrap().error_code,
@@ -334,6 +340,6 @@ pub(crate) async fn fetch(node: &Node, topic: &str, offset: i64) -> Outcome {
         }
     };
     // Later versions name topics by id only.
-    let reply = node.ask_at(to, 4..=12, &request, |reply| answer(reply).code);
+    let reply = node.request_to(to, 4..=12, &request, |reply| answer(reply).code);
     answer(&reply.await)
 }

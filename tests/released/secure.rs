@@ -12,11 +12,12 @@ use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::cluster::{MEMBERS, command_at, port, until_done};
-use crate::node::{BINARY, Node, Process};
+use crate::node::{BINARY, NodeClient, NodeProcess};
 use crate::{records, unpack};
 
-/// 45 s of the lowest quota, of which 10 s are free. The debt shrinks while the write is committed, but outlasts the
-/// request's timeout of 30 s. So the response has a throttle time on a machine of any speed.
+/// 45 s of the lowest quota, of which 10 s are free. The debt shrinks while the write is committed,
+/// but outlasts the request's timeout of 30 s. So the response has a throttle time on a machine of
+/// any speed.
 const BULKY_BYTES: usize = 900_000;
 
 /// User, mechanism and password.
@@ -34,7 +35,7 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
     let dir = unpacked.path().join(variant);
     let expected = &facts["variants"][variant];
     let mut running = MEMBERS.map(|node| start(facts, &dir, node));
-    assert!(running.iter_mut().all(Process::is_started));
+    assert!(running.iter_mut().all(NodeProcess::wait_until_ready));
     let keys = dir.join("security1");
     assert_eq!(stages(&keys).await, expected["stages"]);
     let clients = Clients { keys, expected };
@@ -60,10 +61,10 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
         clients.check_logins(node).await;
     }
     clients.check_throttled().await;
-    running.into_iter().for_each(Process::stop);
+    running.into_iter().for_each(NodeProcess::stop);
 }
 
-fn start(facts: &Value, dir: &Path, node: u16) -> Process {
+fn start(facts: &Value, dir: &Path, node: u16) -> NodeProcess {
     let name = |node: u16| facts["secure"][node.to_string()]["name"].as_str().unwrap();
     let own = name(node);
     let join = MEMBERS.map(name).join(",");
@@ -72,7 +73,7 @@ fn start(facts: &Value, dir: &Path, node: u16) -> Process {
     let [data, keys] = ["node", "security"].map(|kind| dir.join(format!("{kind}{node}")));
     let mut more: Vec<&str> = line.split(' ').collect();
     more.extend(["--security-dir", keys.to_str().unwrap()]);
-    Process::start(&data, port(node), &Value::Null, &more)
+    NodeProcess::start(&data, port(node), &Value::Null, &more)
 }
 
 /// The first three columns of a row.
@@ -100,16 +101,21 @@ impl Clients<'_> {
         ]
     }
 
-    async fn connect(&self, node: u16, login: Login<'_>, client_id: &str) -> Result<Node, Error> {
+    async fn connect(
+        &self,
+        node: u16,
+        login: Login<'_>,
+        client_id: &str,
+    ) -> Result<NodeClient, Error> {
         let mut properties = Properties::new();
         for (key, value) in self.settings(login) {
             properties.set(key, value);
         }
         let security = Security::from_properties(&properties).unwrap();
-        Node::connect_as(port(node), client_id, security).await
+        NodeClient::connect_as(port(node), client_id, security).await
     }
 
-    async fn of(&self, user: &str, client_id: &str) -> Node {
+    async fn of(&self, user: &str, client_id: &str) -> NodeClient {
         let login = self.logins(user)[0];
         self.connect(1, login, client_id).await.unwrap()
     }
@@ -142,7 +148,8 @@ impl Clients<'_> {
             let node = self.of(user, client_id).await;
             let outcome = match action {
                 "write" => records::write_value(&node, "bulky", &vec![0; BULKY_BYTES]).await,
-                // The first record is 12 s of the lowest quota, and is charged at the moment of the response.
+                // The first record is 12 s of the lowest quota, and is charged at the moment of the
+                // response.
                 "read" => records::fetch(&node, "bulky", 0).await,
                 _ => panic!("unknown action {action}"),
             };
@@ -161,18 +168,19 @@ async fn stages(keys: &Path) -> Value {
 }
 
 /// The mechanism and the iterations of each credential, by user.
-pub(crate) async fn users(admin: &Node) -> Value {
+pub(crate) async fn users(admin: &NodeClient) -> Value {
     let mut found = BTreeMap::new();
     for user in admin.client.users().await.unwrap() {
         let rows = user.credentials.into_iter();
-        let rows = rows.map(|(hash, count)| (format!("SCRAM-SHA-{}", 8 * hash.bytes()), count));
+        let rows =
+            rows.map(|(hash, count)| (format!("SCRAM-SHA-{}", 8 * hash.digest_bytes()), count));
         found.insert(user.name, rows.collect::<Vec<_>>());
     }
     json!(found)
 }
 
 /// Sorted, and in librdkafka's spelling.
-async fn acls(admin: &Node) -> Value {
+async fn acls(admin: &NodeClient) -> Value {
     let spelt = |word: &str| word.to_uppercase().replace('-', "_");
     let mut rows = Vec::new();
     for acl in admin.client.acls().await.unwrap() {
@@ -195,7 +203,7 @@ async fn acls(admin: &Node) -> Value {
 }
 
 /// A refusal is the code of a partition, or an error of the client.
-async fn attempt(node: &Node, action: &str, name: &str) -> Result<ErrorCode, Error> {
+async fn attempt(node: &NodeClient, action: &str, name: &str) -> Result<ErrorCode, Error> {
     let client = &node.client;
     if matches!(action, "read" | "write") {
         // A user without any permission on a topic is not told its leader.

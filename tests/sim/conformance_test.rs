@@ -10,15 +10,15 @@ use corelog_base::CoreId;
 use corelog_rt::Runtime;
 
 use crate::conformance::{self, Harness, conformance_tests};
-use crate::{Host, Options, Sim, Simulated as _};
+use crate::{Host, Sim, SimOptions, Simulated as _};
 
 /// The conformance harness for the simulator. The field is the seed.
 struct Simulated(u64);
 
 /// Makes the host's file descriptors available again when dropped.
-struct Exhausted/*>ExhaustionGuard*/(Host);
+struct ExhaustionGuard(Host);
 
-impl Drop for Exhausted {
+impl Drop for ExhaustionGuard {
     fn drop(&mut self) {
         self.0.exhaust_descriptors(false);
     }
@@ -30,7 +30,7 @@ impl Harness for Simulated {
         F: Fn(Runtime) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ()> + 'static,
     {
-        let sim = Sim::new(self.0, Options::default());
+        let sim = Sim::new(self.0, SimOptions::default());
         let host = sim.add_host();
         let finished_cores = Rc::new(Cell::new(0));
         for core in (0..cores).map(CoreId) {
@@ -57,7 +57,7 @@ impl Harness for Simulated {
     fn exhaust_descriptors(rt: &Runtime) -> Box<dyn Any> {
         let host = rt.host();
         host.exhaust_descriptors(true);
-        Box::new(Exhausted(host))
+        Box::new(ExhaustionGuard(host))
     }
 }
 

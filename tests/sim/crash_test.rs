@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::CoreId;
 use corelog_rt::{AlignedBuf, OpenMode, Runtime, Stream};
 
-use crate::{Options, Sim};
+use crate::{Sim, SimOptions};
 
 /// Returns a 4 KiB buffer filled with `byte`.
 fn page(byte: u8) -> AlignedBuf {
@@ -17,7 +17,7 @@ fn page(byte: u8) -> AlignedBuf {
 }
 
 /// Exchanges messages with an echo server, and commits a page after each round trip.
-async fn talk/*>run_client*/(rt: Runtime, server: std::net::SocketAddr) {
+async fn run_client(rt: Runtime, server: std::net::SocketAddr) {
     let stream = rt.connect(server).await.unwrap();
     let file = rt
         .open(Path::new("/log"), OpenMode::CreateNew)
@@ -39,8 +39,8 @@ async fn talk/*>run_client*/(rt: Runtime, server: std::net::SocketAddr) {
 }
 
 /// Runs a client and an echo server, and returns the trace hash.
-fn two_hosts/*>run_two_hosts*/(seed: u64) -> u64 {
-    let sim = Sim::new(seed, Options::default());
+fn run_two_hosts(seed: u64) -> u64 {
+    let sim = Sim::new(seed, SimOptions::default());
     let client = sim.add_host();
     let server = sim.add_host();
     server.start(2, |rt| async move {
@@ -58,7 +58,7 @@ fn two_hosts/*>run_two_hosts*/(seed: u64) -> u64 {
     });
     sim.run_for(Duration::from_millis(1));
     let rt = client.runtime(CoreId(0));
-    sim.block_on(&client, talk(rt, "10.0.0.2:9092".parse().unwrap()));
+    sim.block_on(&client, run_client(rt, "10.0.0.2:9092".parse().unwrap()));
     client.power_loss();
     sim.run_for(Duration::from_secs(1));
     sim.shut_down();
@@ -67,8 +67,8 @@ fn two_hosts/*>run_two_hosts*/(seed: u64) -> u64 {
 
 #[test]
 fn a_seed_replays() {
-    let hashes: Vec<u64> = (0..20).map(two_hosts).collect();
-    let replayed: Vec<u64> = (0..20).map(two_hosts).collect();
+    let hashes: Vec<u64> = (0..20).map(run_two_hosts).collect();
+    let replayed: Vec<u64> = (0..20).map(run_two_hosts).collect();
     assert_eq!(hashes, replayed);
     let mut distinct = hashes;
     distinct.sort_unstable();
@@ -79,8 +79,8 @@ fn a_seed_replays() {
 /// Repeatedly writes one page and commits another, crashes at a random time, and checks the file.
 /// Returns the last round whose commit completed, and the round that is stored in the committed
 /// page.
-fn interrupted/*>crash_while_writing*/(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>) {
-    let sim = Sim::new(seed, Options::default());
+fn crash_while_writing(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>) {
+    let sim = Sim::new(seed, SimOptions::default());
     let driver = sim.add_host();
     let host = sim.add_host();
     let path = Path::new("/f");
@@ -116,7 +116,11 @@ fn interrupted/*>crash_while_writing*/(seed: u64, loses_power: bool) -> (Option<
     sim.shut_down();
     // The file holds the last committed round, or the round that was in flight.
     if let Some(round) = committed {
-        assert!(content[..4096].iter().all(|b| *b == round || *b == round + 1));
+        assert!(
+            content[..4096]
+                .iter()
+                .all(|b| *b == round || *b == round + 1)
+        );
         if !loses_power {
             let second = &content[4096..];
             assert!(second.iter().all(|b| *b >= round && *b <= round + 1));
@@ -127,17 +131,23 @@ fn interrupted/*>crash_while_writing*/(seed: u64, loses_power: bool) -> (Option<
 
 #[test]
 fn commits_survive_everything_and_writes_survive_a_kill() {
-    let outcomes: Vec<_> = (0..200).map(|seed| interrupted(seed, true)).collect();
+    let outcomes: Vec<_> = (0..200)
+        .map(|seed| crash_while_writing(seed, true))
+        .collect();
     assert!(outcomes.iter().any(|(committed, _)| committed.is_none()));
-    assert!(outcomes.iter().any(|(committed, stored)| stored > committed));
+    assert!(
+        outcomes
+            .iter()
+            .any(|(committed, stored)| stored > committed)
+    );
     for seed in 0..200 {
-        interrupted(seed, false);
+        crash_while_writing(seed, false);
     }
 }
 
 #[test]
 fn a_dead_process_does_nothing_more() {
-    let sim = Sim::new(1, Options::default());
+    let sim = Sim::new(1, SimOptions::default());
     let driver = sim.add_host();
     let host = sim.add_host();
     let dead_rt = host.runtime(CoreId(0));
@@ -157,7 +167,7 @@ fn a_dead_process_does_nothing_more() {
 #[test]
 #[should_panic(expected = "deadlock")]
 fn a_deadlock_is_found() {
-    let sim = Sim::new(1, Options::default());
+    let sim = Sim::new(1, SimOptions::default());
     let host = sim.add_host();
     sim.block_on(&host, std::future::pending::<()>());
 }

@@ -12,8 +12,8 @@ use corelog_rt::{Shared, oneshot};
 use crate::host::Host;
 use crate::links::Links;
 use crate::runtime::SimRuntime;
-use crate::watch::Whereabouts;
-use crate::world::{Event, Next, Options, World};
+use crate::watch::PollTracker;
+use crate::world::{NextStep, ScheduledEvent, SimOptions, World};
 
 /// A handle to one deterministic simulation of hosts, disks and a network. Clones share the
 /// simulation.
@@ -22,8 +22,8 @@ pub struct Sim(pub(crate) Shared<World>);
 
 impl Sim {
     /// Creates a simulation without hosts. Later panics on this thread print `seed`.
-    pub fn new(seed: u64, options: Options) -> Self {
-        crate::seed_report::remember(seed);
+    pub fn new(seed: u64, options: SimOptions) -> Self {
+        crate::seed_report::print_on_panic(seed);
         Self(Shared::new(World::new(seed, options)))
     }
 
@@ -44,8 +44,8 @@ impl Sim {
     }
 
     /// Returns a handle that reports when and on which host the current task runs.
-    pub fn whereabouts/*>poll_tracker*/(&self) -> Whereabouts {
-        self.0.with(|world| world.whereabouts.clone())
+    pub fn poll_tracker(&self) -> PollTracker {
+        self.0.with(|world| world.poll_tracker.clone())
     }
 
     /// Returns an independent random generator, seeded from that of the simulation.
@@ -67,7 +67,8 @@ impl Sim {
     /// Spawns `main` on core 0 of `host`, and runs the whole simulation until `main` completes.
     ///
     /// # Panics
-    /// If a task panics, if `main` is killed or deadlocks, or if a limit of [`Options`] is reached.
+    /// If a task panics, if `main` is killed or deadlocks, or if a limit of [`SimOptions`] is
+    /// reached.
     pub fn block_on<T: 'static>(&self, host: &Host, main: impl Future<Output = T> + 'static) -> T {
         let (tx, mut rx) = oneshot();
         host.runtime(CoreId(0)).spawn(async move {
@@ -97,20 +98,20 @@ impl Sim {
 
     /// Polls one task or fires one event. Returns false if nothing is left to run.
     pub fn step(&self) -> bool {
-        match self.0.with(World::next) {
-            Next::Nothing => return false,
-            Next::Fire(event) => self.fire(event),
-            Next::Poll {
+        match self.0.with(World::next_step) {
+            NextStep::Idle => return false,
+            NextStep::Fire(event) => self.fire(event),
+            NextStep::Poll {
                 task,
                 mut future,
                 waker,
             } => {
-                waker.will_run();
+                waker.clear_queued();
                 let waker = Waker::from(waker);
                 let mut context = Context::from_waker(&waker);
                 let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut context).is_ready());
                 let done = catch_unwind(poll).unwrap_or_else(|panic| {
-                    self.abort(panic);
+                    self.handle_task_panic(panic);
                     true
                 });
                 // The task may have killed its own process during the poll. A future is dropped
@@ -126,15 +127,15 @@ impl Sim {
                 drop(to_drop);
             }
         }
-        self.0.with(|world| world.assert_alive());
+        self.0.with(|world| world.assert_within_limits());
         true
     }
 
     /// Passes a task's panic to the panic watcher of its host. Unless the watcher handles it by
     /// ending the process, the panic ends the simulation.
-    fn abort/*>handle_task_panic*/(&self, panic: Box<dyn Any + Send>) {
-        let host = self.whereabouts().get().1 as usize;
-        let watcher = self.0.with(|world| world.host(host).on_panic.clone());
+    fn handle_task_panic(&self, panic: Box<dyn Any + Send>) {
+        let host = self.poll_tracker().get().1 as usize;
+        let watcher = self.0.with(|world| world.host(host).panic_watcher.clone());
         let watched = watcher.zip(panic.downcast_ref::<String>());
         if !watched.is_some_and(|(watcher, message)| watcher(message)) {
             resume_unwind(panic);
@@ -142,27 +143,27 @@ impl Sim {
     }
 
     /// Executes an event that is due.
-    fn fire(&self, event: Event) {
+    fn fire(&self, event: ScheduledEvent) {
         match event {
-            Event::Wake(waker) => waker.wake(),
-            Event::Call(call) => call(self),
-            Event::Disk { host, operation } => self.complete(host, operation),
-            Event::Resume => {}
+            ScheduledEvent::Wake(waker) => waker.wake(),
+            ScheduledEvent::Call(call) => call(self),
+            ScheduledEvent::Disk { host, operation } => self.complete_disk_request(host, operation),
+            ScheduledEvent::Resume => {}
         }
     }
 
     /// Returns the runtime of a core in the host's current process.
     pub(crate) fn runtime(&self, host: usize, core: CoreId) -> SimRuntime {
         let (generation, index) = self.0.with(|world| {
-            let index = world.core(host, core);
-            (world.host(host).life, index)
+            let index = world.core_index(host, core);
+            (world.host(host).generation, index)
         });
         SimRuntime {
             sim: self.clone(),
             host,
             core,
-            life: generation,
-            index,
+            generation,
+            core_index: index,
         }
     }
 
@@ -172,7 +173,7 @@ impl Sim {
         loop {
             let removed = self.0.with(|world| {
                 for host in &mut world.hosts {
-                    host.life += 1;
+                    host.generation += 1;
                 }
                 let hosts = 0..world.hosts.len();
                 let removed = hosts.map(|host| {
@@ -188,7 +189,7 @@ impl Sim {
                 break;
             }
         }
-        let events_and_disks = self.0.with(World::take_rest);
+        let events_and_disks = self.0.with(World::take_events_and_disks);
         drop(events_and_disks);
     }
 }

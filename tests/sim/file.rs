@@ -7,8 +7,8 @@ use std::sync::Arc;
 use corelog_rt::AlignedBuf;
 use corelog_rt::backend::FileBackend;
 
-use crate::disk::{Data, Inode};
-use crate::request::{Reply, Request};
+use crate::disk::{Inode, WriteData};
+use crate::disk_request::{DiskReply, DiskRequest};
 use crate::runtime::SimRuntime;
 
 /// Linux's error number for a write to a file that is open only for reading.
@@ -26,8 +26,8 @@ pub(crate) struct SimFile {
 }
 
 /// Asserts that a reply carries no data.
-fn done/*>expect_done*/(reply: Reply) {
-    assert!(matches!(reply, Reply::Done));
+fn expect_done(reply: DiskReply) {
+    assert!(matches!(reply, DiskReply::Done));
 }
 
 impl SimFile {
@@ -54,11 +54,11 @@ impl SimFile {
     /// Writes `buf` at `position`, as the plain or durable write that `make_request` builds.
     /// Returns the buffer with the result.
     #[track_caller]
-    fn put/*>submit_write*/(
+    fn submit_write(
         &self,
         buf: AlignedBuf,
         position: u64,
-        make_request: fn(Inode, Data) -> Request,
+        make_request: fn(Inode, WriteData) -> DiskRequest,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + use<> + 'static {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
@@ -66,13 +66,16 @@ impl SimFile {
         // Don't move this into a closure: `#[track_caller]` would report the closure as the call
         // site.
         let reply = if writable && !buf.is_empty() {
-            Some(self.rt.ask(make_request(self.inode, Data::new(position, &buf))))
+            Some(
+                self.rt
+                    .submit(make_request(self.inode, WriteData::new(position, &buf))),
+            )
         } else {
             None
         };
         async move {
             match reply {
-                Some(reply) => (reply.await.map(done), buf),
+                Some(reply) => (reply.await.map(expect_done), buf),
                 None if writable => (Ok(()), buf),
                 None => (Err(io::Error::from_raw_os_error(EBADF)), buf),
             }
@@ -91,8 +94,8 @@ impl FileBackend for SimFile {
 
     #[track_caller]
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        let reply = self.rt.ask(Request::Bytes(self.inode));
-        async move { reply.await.map(Reply::bytes) }
+        let reply = self.rt.submit(DiskRequest::Length(self.inode));
+        async move { reply.await.map(DiskReply::into_length) }
     }
 
     #[track_caller]
@@ -103,15 +106,15 @@ impl FileBackend for SimFile {
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + 'static {
         self.assert_aligned(position);
         self.assert_aligned(buf.capacity() as u64);
-        let reply = self.rt.ask(Request::Read {
+        let reply = self.rt.submit(DiskRequest::Read {
             file: self.inode,
             position,
-            room: buf.capacity(),
+            bytes_max: buf.capacity(),
         });
         async move {
             buf.set_len(0);
             let result = reply.await.map(|reply| {
-                let content = reply.content();
+                let content = reply.into_content();
                 buf.extend_from_slice(&content);
                 content.len() as u32
             });
@@ -125,7 +128,10 @@ impl FileBackend for SimFile {
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static {
-        self.put(buf, position, |file, data| Request::Write { file, data })
+        self.submit_write(buf, position, |file, data| DiskRequest::Write {
+            file,
+            data,
+        })
     }
 
     #[track_caller]
@@ -134,44 +140,47 @@ impl FileBackend for SimFile {
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static {
-        self.put(buf, position, |file, data| Request::Commit { file, data })
+        self.submit_write(buf, position, |file, data| DiskRequest::Commit {
+            file,
+            data,
+        })
     }
 
     #[track_caller]
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        let flush = Request::Flush {
+        let flush = DiskRequest::Flush {
             file: self.inode,
-            upto: 0,
+            through: 0,
         };
-        let reply = self.rt.ask(flush);
-        async move { reply.await.map(done) }
+        let reply = self.rt.submit(flush);
+        async move { reply.await.map(expect_done) }
     }
 
     #[track_caller]
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        let flush = Request::Flush {
+        let flush = DiskRequest::Flush {
             file: self.inode,
-            upto: 0,
+            through: 0,
         };
-        let reply = self.rt.ask(flush);
-        async move { reply.await.map(done) }
+        let reply = self.rt.submit(flush);
+        async move { reply.await.map(expect_done) }
     }
 
     #[track_caller]
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = self.inode;
-        let reply = self.rt.ask(Request::SetBytes { file, bytes });
-        async move { reply.await.map(done) }
+        let reply = self.rt.submit(DiskRequest::SetLength { file, bytes });
+        async move { reply.await.map(expect_done) }
     }
 }
 
 impl SimFile {
     /// Builds the request for a buffered write of a whole small file. Its length need not be
     /// aligned.
-    pub(crate) fn small/*>whole_file_write*/(&self, bytes: &[u8]) -> Request {
-        Request::Write {
+    pub(crate) fn whole_file_write(&self, bytes: &[u8]) -> DiskRequest {
+        DiskRequest::Write {
             file: self.inode,
-            data: Data::new(0, bytes),
+            data: WriteData::new(0, bytes),
         }
     }
 }

@@ -9,10 +9,10 @@ use corelog_base::CoreId;
 use corelog_rt::Runtime;
 
 use crate::disk::Disk;
+use crate::disk_request::CrashKind;
 use crate::executor::Sim;
-use crate::request::End;
 use crate::stream::host_address;
-use crate::watch::Removal;
+use crate::watch::FileRemoval;
 
 /// A handle to a simulated machine with cores, one disk and an IP address. Clones refer to the same
 /// machine.
@@ -39,7 +39,7 @@ impl Host {
 
     /// Returns an id of the current boot, which changes with each power loss.
     pub fn boot_id(&self) -> String {
-        let power_losses = self.sim.0.with(|world| world.host(self.index).boot);
+        let power_losses = self.sim.0.with(|world| world.host(self.index).power_losses);
         format!("{}-{power_losses}", self.index)
     }
 
@@ -73,10 +73,10 @@ impl Host {
 
     /// Registers `watcher` to be called after each operation that may have unlinked, replaced or
     /// truncated a file. No task runs during the call, and the watcher may inspect all disks.
-    pub fn watch_removals(&self, watcher: impl Fn(&Removal) + 'static) {
+    pub fn watch_removals(&self, watcher: impl Fn(&FileRemoval) + 'static) {
         self.sim
             .0
-            .with(|world| world.host(self.index).watcher = Some(Rc::new(watcher)));
+            .with(|world| world.host(self.index).removal_watcher = Some(Rc::new(watcher)));
     }
 
     /// Registers `watcher` to receive the message of each panic on this host. It either kills the
@@ -84,36 +84,36 @@ impl Host {
     pub fn watch_panics(&self, watcher: impl Fn(&str) -> bool + 'static) {
         self.sim
             .0
-            .with(|world| world.host(self.index).on_panic = Some(Rc::new(watcher)));
+            .with(|world| world.host(self.index).panic_watcher = Some(Rc::new(watcher)));
     }
 
     /// Kills the process at once, like SIGKILL. The operating system keeps running, so completed
     /// writes survive.
     pub fn kill(&self) {
-        self.end(End::Kill);
+        self.crash(CrashKind::Kill);
     }
 
     /// Cuts the power. The process dies, and unflushed writes may be lost.
     pub fn power_loss(&self) {
-        self.end(End::PowerLoss);
+        self.crash(CrashKind::PowerLoss);
     }
 
     /// Ends the current process: interrupts its disk operations, and drops its tasks and listeners.
-    fn end/*>crash*/(&self, kind: End) {
+    fn crash(&self, kind: CrashKind) {
         let mut removals = Vec::new();
         let to_drop = self.sim.0.with(|world| {
             let host = &mut world.hosts[self.index];
-            host.life += 1;
-            host.descriptors_gone = false;
-            host.dark = kind == End::PowerLoss;
+            host.generation += 1;
+            host.descriptors_exhausted = false;
+            host.lost_power = kind == CrashKind::PowerLoss;
             let listeners = std::mem::take(&mut host.listeners);
-            let in_flight = std::mem::take(&mut host.underway);
+            let in_flight = std::mem::take(&mut host.in_flight);
             for operation in in_flight.values() {
                 removals.extend(operation.removals(host));
                 operation.interrupt(&mut host.disk, &mut world.random);
             }
-            if kind == End::PowerLoss {
-                host.boot += 1;
+            if kind == CrashKind::PowerLoss {
+                host.power_losses += 1;
                 host.disk.power_loss(&mut world.random);
             }
             world.trace(self.index as u64);
@@ -121,14 +121,14 @@ impl Host {
         });
         // Drop these after the borrow has ended, because their destructors may access the world.
         drop(to_drop);
-        self.sim.tell_removals(self.index, &removals);
+        self.sim.report_removals(self.index, &removals);
     }
 
     /// Shuts one core down. Its tasks are dropped, along with any that they spawn while being
     /// dropped.
     pub fn stop_core(&self, core: CoreId) {
         let index = self.sim.0.with(|world| {
-            let index = world.core(self.index, core);
+            let index = world.core_index(self.index, core);
             world.cores[index].stopped = true;
             index
         });
@@ -156,6 +156,6 @@ impl Host {
     pub fn exhaust_descriptors(&self, exhausted: bool) {
         self.sim
             .0
-            .with(|world| world.host(self.index).descriptors_gone = exhausted);
+            .with(|world| world.host(self.index).descriptors_exhausted = exhausted);
     }
 }

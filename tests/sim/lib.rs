@@ -28,7 +28,7 @@
 //! other directories and of file data. This is weaker than ext4 with ordered data, which commits
 //! directory changes in one global order.
 //!
-//! **Reordering** ([`Disk::held`]): a test may stall the files of one directory, so that
+//! **Reordering** ([`Disk::stalled_dirs`]): a test may stall the files of one directory, so that
 //! later writes to other files become durable first.
 //!
 //! **I/O errors** ([`DiskFaults`]): a failed write may have changed any of its sectors. A failed
@@ -41,13 +41,13 @@
 //! **Bit flips** change both the visible and the durable bytes.
 //!
 //! **Operator actions**: files are deleted ([`Disk::delete`]), the disk is replaced by an empty
-//! one, or a [`Snapshot`] is restored.
+//! one, or a [`DiskSnapshot`] is restored.
 //!
 //! **Network** ([`Links`]): messages between hosts are dropped, duplicated, delayed and thereby
 //! reordered. A link may be cut in one direction or both. Streams behave like TCP: bytes arrive in
 //! order or not at all. While a link is cut, the sender retransmits with exponential backoff, and
 //! connection attempts wait. Each connection gets the bandwidth of its link
-//! ([`Links::slow`]), and [`Sim::reset_streams`] breaks connections.
+//! ([`Links::limit_bandwidth`]), and [`Sim::reset_streams`] breaks connections.
 //!
 //! The connections of a killed process are closed. After a power loss they stay half open: the peer
 //! notices nothing until it has sent something and the machine runs again.
@@ -59,14 +59,14 @@
 //! **Pauses**: a core or a whole host is suspended for a while ([`Host::pause`]).
 
 mod disk;
+mod disk_request;
 mod executor;
 mod file;
 mod host;
 mod links;
 mod listener;
-mod names/*>name_server*/;
+mod name_server;
 mod pipe;
-mod request/*>disk_request*/;
 mod runtime;
 mod seed_report;
 mod stream;
@@ -85,11 +85,13 @@ mod crash_test;
 #[cfg(test)]
 mod stream_test;
 
-pub use disk::{Bandwidth, Disk, DiskFaults, DiskProfile, Site, Snapshot, StoredFile};
+pub use disk::{
+    Bandwidth, Disk, DiskCallSite, DiskFaults, DiskProfile, DiskSnapshot, FileSnapshot,
+};
 pub use executor::Sim;
 pub use host::Host;
-pub use links::{Links, Weather};
-pub use names::NameServer;
+pub use links::{Links, PacketFaults};
+pub use name_server::NameServer;
 pub use runtime::Simulated;
-pub use watch::{Removal, Whereabouts};
-pub use world::Options;
+pub use watch::{FileRemoval, PollTracker};
+pub use world::SimOptions;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use corelog_base::Random;
 
 use crate::executor::Sim;
-use crate::pipe::Wire;
-use crate::world::Event;
+use crate::pipe::WeakConnection;
+use crate::world::ScheduledEvent;
 
 /// The extra delay of a stream's packet that is lost and retransmitted.
 const RETRANSMIT_DELAY_US: u64 = 200_000;
@@ -19,24 +19,24 @@ const MESSAGE_DELAY_US_MIN: u64 = 20;
 /// The random loss, duplication and delay of messages and of the packets of streams. A stream never
 /// loses, duplicates or reorders bytes: its lost packets are retransmitted, and arrive later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Weather/*>PacketFaults*/ {
+pub struct PacketFaults {
     /// The rate at which messages and packets are lost.
-    pub lost/*>lost_per_mille*/: u32,
+    pub lost_per_mille: u32,
     /// The rate at which messages are delivered twice.
-    pub doubled/*>duplicated_per_mille*/: u32,
+    pub duplicated_per_mille: u32,
     /// The rate at which messages and packets are delayed by up to half a second, so that other
     /// messages overtake them.
-    pub late/*>late_per_mille*/: u32,
+    pub late_per_mille: u32,
     /// The upper bound on the ordinary random delay of each message and packet.
     pub delay_us_max: u32,
 }
 
-impl Default for Weather {
+impl Default for PacketFaults {
     fn default() -> Self {
         Self {
-            lost: 0,
-            doubled: 0,
-            late: 0,
+            lost_per_mille: 0,
+            duplicated_per_mille: 0,
+            late_per_mille: 0,
             delay_us_max: 300,
         }
     }
@@ -46,17 +46,17 @@ impl Default for Weather {
 /// always reach itself.
 #[derive(Default)]
 pub struct Links {
-    pub weather/*>packet_faults*/: Weather,
+    pub packet_faults: PacketFaults,
     /// The links that drop all traffic, as `(from, to)`.
     cut: BTreeSet<(usize, usize)>,
     /// The bytes per second and connection, for each link that has a limit.
-    paces/*>bandwidth_limits*/: BTreeMap<(usize, usize), u64>,
+    bandwidth_limits: BTreeMap<(usize, usize), u64>,
     /// The additional delay of each stream packet, for each link that has one.
-    lags/*>extra_latencies*/: BTreeMap<(usize, usize), Duration>,
+    extra_latencies: BTreeMap<(usize, usize), Duration>,
     /// The hosts whose streams are exempt from packet faults and extra latency.
-    sheltered/*>exempt_hosts*/: BTreeSet<usize>,
+    exempt_hosts: BTreeSet<usize>,
     /// Weak references to all connections, for [`Sim::reset_streams`].
-    pub(crate) wires/*>connections*/: Vec<Wire>,
+    pub(crate) connections: Vec<WeakConnection>,
 }
 
 impl Links {
@@ -67,8 +67,8 @@ impl Links {
 
     /// Exempts the streams of `host` from packet faults and extra latency. Clients can then keep
     /// the nodes busy while the nodes barely reach each other.
-    pub fn shelter/*>exempt_from_delays*/(&mut self, host: usize) {
-        self.sheltered.insert(host);
+    pub fn exempt_from_delays(&mut self, host: usize) {
+        self.exempt_hosts.insert(host);
     }
 
     /// Partitions the network: cuts all links between the hosts in `side` and the others among the
@@ -88,20 +88,20 @@ impl Links {
     ///
     /// # Panics
     /// If the rate is 0.
-    pub fn slow/*>limit_bandwidth*/(&mut self, from: usize, to: usize, bytes_per_second: u64) {
+    pub fn limit_bandwidth(&mut self, from: usize, to: usize, bytes_per_second: u64) {
         assert!(bytes_per_second > 0);
-        self.paces.insert((from, to), bytes_per_second);
+        self.bandwidth_limits.insert((from, to), bytes_per_second);
     }
 
     /// Delays all later stream packets from one host to another by `latency`.
-    pub fn lag/*>set_extra_latency*/(&mut self, from: usize, to: usize, latency: Duration) {
-        self.lags.insert((from, to), latency);
+    pub fn set_extra_latency(&mut self, from: usize, to: usize, latency: Duration) {
+        self.extra_latencies.insert((from, to), latency);
     }
 
     /// Returns how long sending `bytes` takes under the link's bandwidth limit, or zero without a
     /// limit.
-    pub(crate) fn pace/*>transmission_time*/(&self, from: usize, to: usize, bytes: usize) -> Duration {
-        let rate = self.paces.get(&(from, to));
+    pub(crate) fn transmission_time(&self, from: usize, to: usize, bytes: usize) -> Duration {
+        let rate = self.bandwidth_limits.get(&(from, to));
         let micros = |rate| bytes as u64 * 1_000_000 / rate;
         Duration::from_micros(rate.copied().map_or(0, micros))
     }
@@ -109,8 +109,8 @@ impl Links {
     /// Removes all cuts, bandwidth limits and extra latencies. The random packet faults remain.
     pub fn heal(&mut self) {
         self.cut.clear();
-        self.paces.clear();
-        self.lags.clear();
+        self.bandwidth_limits.clear();
+        self.extra_latencies.clear();
     }
 
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -118,33 +118,39 @@ impl Links {
     }
 
     /// Draws the delay that packet faults and extra latency add to the next packet of a stream.
-    pub(crate) fn delay/*>packet_delay*/(&self, from: usize, to: usize, random: &mut Random) -> Duration {
-        let faults = self.weather;
-        if from == to || self.sheltered.contains(&from) || self.sheltered.contains(&to) {
+    pub(crate) fn packet_delay(&self, from: usize, to: usize, random: &mut Random) -> Duration {
+        let faults = self.packet_faults;
+        if from == to || self.exempt_hosts.contains(&from) || self.exempt_hosts.contains(&to) {
             return Duration::ZERO;
         }
         let mut micros = random.below(u64::from(faults.delay_us_max) + 1);
-        if random.chance(u64::from(faults.lost)) {
+        if random.chance(u64::from(faults.lost_per_mille)) {
             micros += RETRANSMIT_DELAY_US;
         }
-        if random.chance(u64::from(faults.late)) {
+        if random.chance(u64::from(faults.late_per_mille)) {
             micros += random.below(LATE_DELAY_US_MAX);
         }
-        Duration::from_micros(micros) + self.lags.get(&(from, to)).copied().unwrap_or_default()
+        Duration::from_micros(micros)
+            + self
+                .extra_latencies
+                .get(&(from, to))
+                .copied()
+                .unwrap_or_default()
     }
 
     /// Draws the delay of each delivery of a message: none if it is lost, and two if it is
     /// duplicated.
-    fn fates/*>delivery_delays*/(&self, random: &mut Random) -> Vec<Duration> {
-        let faults = self.weather;
-        if random.chance(u64::from(faults.lost)) {
+    fn delivery_delays(&self, random: &mut Random) -> Vec<Duration> {
+        let faults = self.packet_faults;
+        if random.chance(u64::from(faults.lost_per_mille)) {
             return Vec::new();
         }
-        let copies = 1 + usize::from(random.chance(u64::from(faults.doubled)));
+        let copies = 1 + usize::from(random.chance(u64::from(faults.duplicated_per_mille)));
         (0..copies)
             .map(|_| {
-                let mut micros = MESSAGE_DELAY_US_MIN + random.below(u64::from(faults.delay_us_max) + 1);
-                if random.chance(u64::from(faults.late)) {
+                let mut micros =
+                    MESSAGE_DELAY_US_MIN + random.below(u64::from(faults.delay_us_max) + 1);
+                if random.chance(u64::from(faults.late_per_mille)) {
                     micros += random.below(LATE_DELAY_US_MAX);
                 }
                 Duration::from_micros(micros)
@@ -167,7 +173,7 @@ impl Sim {
             if world.links.is_cut(from, to) {
                 Vec::new()
             } else {
-                world.links.fates(&mut world.random)
+                world.links.delivery_delays(&mut world.random)
             }
         });
         for delay in delays {
@@ -179,7 +185,7 @@ impl Sim {
                 }
             };
             self.0
-                .with(|world| world.after(delay, Event::Call(Box::new(call))));
+                .with(|world| world.schedule_after(delay, ScheduledEvent::Call(Box::new(call))));
         }
     }
 }

@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 use corelog_rt::backend::{Boxed, FileBackend, RuntimeBackend};
-use corelog_rt::{AlignedBuf, DirEntry, OpenMode, Runtime, Space};
+use corelog_rt::{AlignedBuf, DirEntry, FileSystemSpace, OpenMode, Runtime};
 
+use crate::disk_request::{DiskReply, DiskRequest};
 use crate::executor::Sim;
 use crate::file::SimFile;
 use crate::host::Host;
 use crate::listener::{self, SimListener};
-use crate::request::{Reply, Request};
 use crate::stream::{SimStream, host_address};
 use crate::time::{Sleep, Yield};
-use crate::world::Task;
+use crate::world::TaskFuture;
 
 /// The Unix time at which every simulation begins.
-const EPOCH_MS/*>WALL_CLOCK_START_MS*/: i64 = 1_700_000_000_000;
+const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 
 /// The runtime backend for one core of one process on a simulated host.
 #[derive(Clone)]
@@ -30,9 +30,9 @@ pub(crate) struct SimRuntime {
     pub(crate) host: usize,
     pub(crate) core: CoreId,
     /// The generation of the process. The process is dead once the host's generation differs.
-    pub(crate) life/*>generation*/: u64,
+    pub(crate) generation: u64,
     /// The index of this core among the cores of all hosts.
-    pub(crate) index/*>core_index*/: usize,
+    pub(crate) core_index: usize,
 }
 
 /// Gives access to the simulation and the host behind a simulated [`Runtime`]. Both methods panic
@@ -44,16 +44,16 @@ pub trait Simulated {
 
 impl Simulated for Runtime {
     fn sim(&self) -> &Sim {
-        &simulated(self).sim
+        &sim_backend(self).sim
     }
 
     fn host(&self) -> Host {
-        simulated(self).host()
+        sim_backend(self).host()
     }
 }
 
 /// Downcasts a runtime to its simulated backend. Panics if it has another backend.
-fn simulated/*>sim_backend*/(rt: &Runtime) -> &SimRuntime {
+fn sim_backend(rt: &Runtime) -> &SimRuntime {
     rt.backend().expect("this core is simulated")
 }
 
@@ -65,14 +65,15 @@ impl SimRuntime {
     /// Returns whether the process still runs, and this core has not been stopped.
     pub(crate) fn is_alive(&self) -> bool {
         self.sim.0.with(|world| {
-            world.host(self.host).life == self.life && !world.cores[self.index].stopped
+            world.host(self.host).generation == self.generation
+                && !world.cores[self.core_index].stopped
         })
     }
 
     /// Spawns a task on this core, or drops it at once if the core is no longer alive.
-    pub(crate) fn spawn_task(&self, task: Task) {
+    pub(crate) fn spawn_task(&self, task: TaskFuture) {
         if self.is_alive() {
-            self.sim.0.with(|world| world.spawn(self.index, task));
+            self.sim.0.with(|world| world.spawn(self.core_index, task));
         }
     }
 
@@ -88,11 +89,11 @@ impl SimRuntime {
 
     /// Submits a disk request whose reply carries no data.
     #[track_caller]
-    fn done/*>submit_unit*/(self, request: Request) -> impl Future<Output = io::Result<()>> + 'static {
-        let submitted = self.ask(request);
+    fn submit_unit(self, request: DiskRequest) -> impl Future<Output = io::Result<()>> + 'static {
+        let submitted = self.submit(request);
         async move {
             submitted.await.map(|reply| {
-                assert!(matches!(reply, Reply::Done));
+                assert!(matches!(reply, DiskReply::Done));
             })
         }
     }
@@ -104,30 +105,32 @@ impl SimRuntime {
         path: PathBuf,
         mode: OpenMode,
     ) -> impl Future<Output = io::Result<SimFile>> + 'static {
-        let submitted = self.ask(Request::Open { path, mode });
+        let submitted = self.submit(DiskRequest::Open { path, mode });
         async move {
-            let inode = submitted.await?.opened();
+            let inode = submitted.await?.into_inode();
             let lock = match mode {
                 OpenMode::Read => None,
-                _ => Some(self.host().disk(|disk| disk.lock(inode, self.life))?),
+                _ => Some(self.host().disk(|disk| disk.lock(inode, self.generation))?),
             };
             Ok(SimFile::new(self, inode, lock))
         }
     }
 
     /// Reads a whole file into memory.
-    async fn read_whole/*>read_file*/(self, path: PathBuf) -> io::Result<Vec<u8>> {
+    async fn read_file(self, path: PathBuf) -> io::Result<Vec<u8>> {
         let file = self.clone().open_file(path, OpenMode::Read).await?;
         let bytes = file.bytes().await?.max(1);
         let capacity = bytes.next_multiple_of(u64::from(file.alignment()));
-        let (result, buf) = file.read(AlignedBuf::with_capacity(capacity as usize), 0).await;
+        let (result, buf) = file
+            .read(AlignedBuf::with_capacity(capacity as usize), 0)
+            .await;
         result?;
         Ok(buf.to_vec())
     }
 
     /// Replaces a file atomically: writes a temporary file, flushes it, renames it, and flushes the
     /// directory. The real runtimes take the same steps, so a crash leaves the same states.
-    async fn replace/*>replace_file*/(self, path: PathBuf, bytes: Vec<u8>) -> io::Result<()> {
+    async fn replace_file(self, path: PathBuf, bytes: Vec<u8>) -> io::Result<()> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
         let mut temporary = path.clone().into_os_string();
         temporary.push(".tmp");
@@ -147,7 +150,7 @@ impl SimRuntime {
             other => other?,
         };
         if !bytes.is_empty() {
-            self.ask(file.small(&bytes)).await?;
+            self.submit(file.whole_file_write(&bytes)).await?;
         }
         file.sync_all().await?;
         self.rename(&temporary, &path).await?;
@@ -171,7 +174,7 @@ impl RuntimeBackend for SimRuntime {
     fn wall(&self) -> TimestampMs {
         self.sim.0.with(|world| {
             let skew = world.host(self.host).wall_skew_ms;
-            TimestampMs(EPOCH_MS + skew + (world.now.0 / 1_000_000) as i64)
+            TimestampMs(WALL_CLOCK_START_MS + skew + (world.now.0 / 1_000_000) as i64)
         })
     }
 
@@ -204,37 +207,41 @@ impl RuntimeBackend for SimRuntime {
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let from = from.to_owned();
         let to = to.to_owned();
-        self.clone().done(Request::Rename { from, to })
+        self.clone().submit_unit(DiskRequest::Rename { from, to })
     }
 
     #[track_caller]
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.clone().done(Request::RemoveFile(path.to_owned()))
+        self.clone()
+            .submit_unit(DiskRequest::RemoveFile(path.to_owned()))
     }
 
     #[track_caller]
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.clone().done(Request::CreateDirAll(path.to_owned()))
+        self.clone()
+            .submit_unit(DiskRequest::CreateDirAll(path.to_owned()))
     }
 
     #[track_caller]
     fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.clone().done(Request::RemoveDirAll(path.to_owned()))
+        self.clone()
+            .submit_unit(DiskRequest::RemoveDirAll(path.to_owned()))
     }
 
     #[track_caller]
     fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
-        let submitted = self.ask(Request::ReadDir(path.to_owned()));
-        async move { submitted.await.map(Reply::entries) }
+        let submitted = self.submit(DiskRequest::ReadDir(path.to_owned()));
+        async move { submitted.await.map(DiskReply::into_entries) }
     }
 
     #[track_caller]
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.clone().done(Request::SyncDir(path.to_owned()))
+        self.clone()
+            .submit_unit(DiskRequest::SyncDir(path.to_owned()))
     }
 
     fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
-        self.clone().read_whole(path.to_owned())
+        self.clone().read_file(path.to_owned())
     }
 
     fn write_small(
@@ -242,13 +249,13 @@ impl RuntimeBackend for SimRuntime {
         path: &Path,
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static {
-        self.clone().replace(path.to_owned(), bytes)
+        self.clone().replace_file(path.to_owned(), bytes)
     }
 
     #[track_caller]
-    fn space(&self, _path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
-        let submitted = self.ask(Request::Space);
-        async move { submitted.await.map(Reply::space) }
+    fn space(&self, _path: &Path) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static {
+        let submitted = self.submit(DiskRequest::Space);
+        async move { submitted.await.map(DiskReply::into_space) }
     }
 
     fn secret_random(&self, bytes: &mut [u8]) {
@@ -275,7 +282,7 @@ impl RuntimeBackend for SimRuntime {
     }
 
     fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
-        Box::pin(crate::names::resolve(self.clone(), host.to_owned()))
+        Box::pin(crate::name_server::resolve(self.clone(), host.to_owned()))
     }
 
     fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {

@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// Sets the seed that this thread's panics print. The first call installs the panic hook.
-pub(crate) fn remember/*>print_on_panic*/(seed: u64) {
+pub(crate) fn print_on_panic(seed: u64) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let previous_hook = panic::take_hook();
@@ -32,7 +32,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
     use std::process::Command;
 
-    use crate::{Options, Sim};
+    use crate::{Sim, SimOptions};
 
     /// The environment variable that marks the child process of the test.
     const CHILD: &str = "SEED_REPORT_CHILD";
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn a_panic_that_aborts_names_its_seed() {
         if std::env::var_os(CHILD).is_some() {
-            let sim = Sim::new(4711, Options::default());
+            let sim = Sim::new(4711, SimOptions::default());
             sim.block_on(&sim.add_host(), async { abort_by_a_panic() });
         }
         let child = Command::new(std::env::current_exe().unwrap())

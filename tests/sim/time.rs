@@ -9,7 +9,7 @@ use corelog_base::Monotonic;
 
 use crate::executor::Sim;
 use crate::runtime::SimRuntime;
-use crate::world::{Event, EventKey};
+use crate::world::{EventKey, ScheduledEvent};
 
 /// The upper bound on the random delay with which a timer fires.
 const TIMER_JITTER_NS_MAX: u64 = 20_000;
@@ -17,7 +17,7 @@ const TIMER_JITTER_NS_MAX: u64 = 20_000;
 /// A future that completes at a simulated deadline. Dropping it cancels its timer.
 pub(crate) struct Sleep {
     sim: Sim,
-    until/*>deadline*/: Monotonic,
+    deadline: Monotonic,
     /// The scheduled wake-up, if any.
     event: Option<EventKey>,
 }
@@ -26,7 +26,7 @@ impl Sleep {
     pub(crate) fn new(sim: &Sim, duration: Duration) -> Self {
         Self {
             sim: sim.clone(),
-            until: sim.now() + duration,
+            deadline: sim.now() + duration,
             event: None,
         }
     }
@@ -45,7 +45,7 @@ impl Future for Sleep {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         // Each poll replaces the timer, so that the latest waker is used.
         self.cancel();
-        let deadline = self.until;
+        let deadline = self.deadline;
         let waker = cx.waker().clone();
         let event = self.sim.0.with(|world| {
             if world.now >= deadline {
@@ -53,7 +53,7 @@ impl Future for Sleep {
             }
             // A timer may fire late, but never early.
             let jitter = Duration::from_nanos(world.random.below(TIMER_JITTER_NS_MAX));
-            Some(world.at(deadline + jitter, Event::Wake(waker)))
+            Some(world.schedule_at(deadline + jitter, ScheduledEvent::Wake(waker)))
         });
         self.event = event;
         match event {
@@ -90,7 +90,7 @@ impl Future for Yield {
         }
         self.yielded = true;
         let waker = cx.waker().clone();
-        let core = self.rt.index;
+        let core = self.rt.core_index;
         self.rt
             .sim
             .0

@@ -7,27 +7,27 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use corelog_base::Monotonic;
 
-use crate::disk::{Site, StoredFile};
+use crate::disk::{DiskCallSite, FileSnapshot};
 use crate::executor::Sim;
 
 /// An attempt of a process to unlink, replace or truncate a file. The operation may have failed or
 /// been interrupted.
-pub struct Removal/*>FileRemoval*/ {
+pub struct FileRemoval {
     /// The file as it was before the operation.
-    pub file: StoredFile,
+    pub file: FileSnapshot,
     /// The source line that issued the operation.
-    pub site: Site,
+    pub site: DiskCallSite,
 }
 
 /// A callback for each file that may have been unlinked, replaced or truncated.
-pub(crate) type Watcher/*>RemovalWatcher*/ = Rc<dyn Fn(&Removal)>;
+pub(crate) type RemovalWatcher = Rc<dyn Fn(&FileRemoval)>;
 
 /// Tracks the simulated time and the host of the most recent task poll, for log lines. Clones share
 /// the state.
 #[derive(Clone, Default)]
-pub struct Whereabouts/*>PollTracker*/(Arc<[AtomicU64; 2]>);
+pub struct PollTracker(Arc<[AtomicU64; 2]>);
 
-impl Whereabouts {
+impl PollTracker {
     /// Returns the time and the host index of the most recent poll.
     pub fn get(&self) -> (Monotonic, u64) {
         let [now, host] = self.0.each_ref().map(|word| word.load(Ordering::Relaxed));
@@ -44,9 +44,12 @@ impl Whereabouts {
 impl Sim {
     /// Passes each removal to the host's watcher. The caller must not hold a borrow of the world,
     /// because the watcher accesses it.
-    pub(crate) fn tell_removals/*>report_removals*/(&self, host: usize, removals: &[Removal]) {
+    pub(crate) fn report_removals(&self, host: usize, removals: &[FileRemoval]) {
         for removal in removals {
-            if let Some(watcher) = self.0.with(|world| world.host(host).watcher.clone()) {
+            if let Some(watcher) = self
+                .0
+                .with(|world| world.host(host).removal_watcher.clone())
+            {
                 watcher(removal);
             }
         }
@@ -60,11 +63,11 @@ mod tests {
     use corelog_base::CoreId;
     use corelog_rt::{OpenMode, Shared};
 
-    use crate::{Options, Sim};
+    use crate::{Sim, SimOptions};
 
     #[test]
-    fn a_watcher_sees_the_bytes_that_go_and_a_snapshot_brings_them_back/*>a_watcher_sees_removed_files_and_a_snapshot_restores_them*/() {
-        let sim = Sim::new(1, Options::default());
+    fn a_watcher_sees_removed_files_and_a_snapshot_restores_them() {
+        let sim = Sim::new(1, SimOptions::default());
         let host = sim.add_host();
         let removed = Shared::new(Vec::new());
         let recorder = removed.clone();

@@ -12,12 +12,12 @@ use std::time::Duration;
 use corelog_base::{CoreId, Monotonic, Random};
 
 use crate::disk::Disk;
+use crate::disk_request::InFlightRequest;
 use crate::executor::Sim;
 use crate::links::Links;
 use crate::listener::Backlog;
-use crate::names::NameServer;
-use crate::request::Underway;
-use crate::watch::{Watcher, Whereabouts};
+use crate::name_server::NameServer;
+use crate::watch::{PollTracker, RemovalWatcher};
 use corelog_rt::Shared;
 
 /// The probability that a latency is an outlier.
@@ -29,7 +29,7 @@ const EPHEMERAL_PORT_BASE: u16 = 40_000;
 
 /// The limits and the scheduling noise of a simulation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Options/*>SimOptions*/ {
+pub struct SimOptions {
     /// The simulated time after which a simulation counts as hung, and panics.
     pub time_max: Duration,
     /// The number of task polls and events after which a simulation counts as hung, and panics.
@@ -38,7 +38,7 @@ pub struct Options/*>SimOptions*/ {
     pub stalls_ppm: u32,
 }
 
-impl Default for Options {
+impl Default for SimOptions {
     fn default() -> Self {
         Self {
             time_max: Duration::from_secs(24 * 3600),
@@ -49,21 +49,18 @@ impl Default for Options {
 }
 
 /// The boxed future of a spawned task.
-pub(crate) type Task/*>TaskFuture*/ = Pin<Box<dyn Future<Output = ()>>>;
+pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 /// The position of an event in the queue: its due time, and a sequence number that breaks ties.
 pub(crate) type EventKey = (Monotonic, u64);
 
 /// An action that is scheduled for a point in simulated time.
-pub(crate) enum Event/*>ScheduledEvent*/ {
+pub(crate) enum ScheduledEvent {
     /// Wakes a sleeping task.
     Wake(Waker),
     /// Runs a callback, while the world is not borrowed.
     Call(Box<dyn FnOnce(&Sim)>),
     /// Completes a disk operation of a host.
-    Disk {
-        host: usize,
-        operation: u64,
-    },
+    Disk { host: usize, operation: u64 },
     /// Marks the end of a core's stall. Its only effect is that the clock advances to that time.
     Resume,
 }
@@ -73,25 +70,25 @@ pub(crate) struct TaskCell {
     /// The index of the task's core in [`World::cores`].
     pub(crate) core: usize,
     /// The task's future, or `None` while it is being polled.
-    pub(crate) future: Option<Task>,
+    pub(crate) future: Option<TaskFuture>,
     pub(crate) waker: Arc<TaskWaker>,
 }
 
 /// The ids of the woken tasks, in order. It has its own lock because wakers may be called from
 /// anywhere, including from inside `flume`.
-pub(crate) type Woken/*>WakeQueue*/ = Arc<Mutex<Vec<u64>>>;
+pub(crate) type WakeQueue = Arc<Mutex<Vec<u64>>>;
 
 /// A waker that appends the id of its task to the wake queue.
 pub(crate) struct TaskWaker {
-    task/*>task_id*/: u64,
+    task_id: u64,
     /// Whether the task has been woken since its last poll, so that it is queued only once.
     queued: AtomicBool,
-    woken: Woken,
+    woken: WakeQueue,
 }
 
 impl TaskWaker {
     /// Allows the task to be queued again. Called just before each poll.
-    pub(crate) fn will_run/*>clear_queued*/(&self) {
+    pub(crate) fn clear_queued(&self) {
         self.queued.store(false, Ordering::Relaxed);
     }
 }
@@ -104,7 +101,7 @@ impl Wake for TaskWaker {
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
             let mut woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
-            woken.push(self.task);
+            woken.push(self.task_id);
         }
     }
 }
@@ -114,17 +111,17 @@ impl Wake for TaskWaker {
 /// A core polls its ready tasks in rounds: each once in random order, and then those that were
 /// woken meanwhile. A task that yields skips a round, so that all other ready tasks run first.
 #[derive(Default)]
-pub(crate) struct Core/*>SimCore*/ {
+pub(crate) struct SimCore {
     pub(crate) host: usize,
     pub(crate) id: CoreId,
     /// The generation of the process that this core belongs to.
-    pub(crate) life/*>generation*/: u64,
+    pub(crate) generation: u64,
     /// Whether the core was shut down, and accepts no more tasks.
     pub(crate) stopped: bool,
     /// The ids of the tasks that remain to be polled in this round.
-    round/*>current_round*/: Vec<u64>,
+    current_round: Vec<u64>,
     /// The ids of the tasks that were woken during this round.
-    next/*>next_round*/: Vec<u64>,
+    next_round: Vec<u64>,
     /// The tasks that have yielded in this round.
     pub(crate) yields: Vec<Waker>,
     /// The tasks that yielded in the previous round. They are woken when the next round begins.
@@ -132,10 +129,10 @@ pub(crate) struct Core/*>SimCore*/ {
     stalled_until: Monotonic,
 }
 
-impl Core {
+impl SimCore {
     /// Returns whether the core has tasks to run, and is not stalled.
     fn is_ready(&self, now: Monotonic) -> bool {
-        let tasks = self.round.len() + self.next.len();
+        let tasks = self.current_round.len() + self.next_round.len();
         let yields = self.yields.len() + self.yields_due.len();
         let has_work = tasks + yields > 0;
         has_work && self.stalled_until <= now
@@ -145,67 +142,67 @@ impl Core {
 /// The state of one simulated machine.
 pub(crate) struct HostState {
     /// The generation of the current process. Each kill or power loss increments it.
-    pub(crate) life/*>generation*/: u64,
+    pub(crate) generation: u64,
     /// The number of power losses so far.
-    pub(crate) boot/*>power_losses*/: u64,
+    pub(crate) power_losses: u64,
     pub(crate) disk: Disk,
     /// The disk operations in flight, by id.
-    pub(crate) underway/*>in_flight*/: BTreeMap<u64, Underway>,
+    pub(crate) in_flight: BTreeMap<u64, InFlightRequest>,
     pub(crate) wall_skew_ms: i64,
     /// Whether connect, listen and accept fail with EMFILE.
-    pub(crate) descriptors_gone/*>descriptors_exhausted*/: bool,
+    pub(crate) descriptors_exhausted: bool,
     /// Whether the previous process ended in a power loss.
-    pub(crate) dark/*>lost_power*/: bool,
+    pub(crate) lost_power: bool,
     /// The backlogs of the listening sockets, by port.
     pub(crate) listeners: BTreeMap<u16, Vec<Shared<Backlog>>>,
     /// The port most recently assigned to a listener that bound to port 0.
-    pub(crate) next_port/*>last_ephemeral_port*/: u16,
-    pub(crate) watcher/*>removal_watcher*/: Option<Watcher>,
-    pub(crate) on_panic/*>panic_watcher*/: Option<PanicWatcher>,
+    pub(crate) last_ephemeral_port: u16,
+    pub(crate) removal_watcher: Option<RemovalWatcher>,
+    pub(crate) panic_watcher: Option<PanicWatcher>,
 }
 
 /// The entire mutable state of one simulation: clock, events, tasks, hosts and network.
 pub(crate) struct World {
-    pub(crate) options: Options,
+    pub(crate) options: SimOptions,
     pub(crate) random: Random,
     pub(crate) now: Monotonic,
     /// The number of scheduler steps so far.
     pub(crate) steps: u64,
     /// The running hash that [`Sim::trace_hash`] returns.
     pub(crate) hash: u64,
-    events: BTreeMap<EventKey, Event>,
-    next_event/*>last_event_id*/: u64,
+    events: BTreeMap<EventKey, ScheduledEvent>,
+    last_event_id: u64,
     pub(crate) tasks: BTreeMap<u64, TaskCell>,
-    next_task/*>next_task_id*/: u64,
+    next_task_id: u64,
     /// The cores of all hosts, including those of dead processes.
-    pub(crate) cores: Vec<Core>,
+    pub(crate) cores: Vec<SimCore>,
     /// The indexes of the cores whose process is alive.
-    running/*>running_cores*/: Vec<usize>,
+    running_cores: Vec<usize>,
     pub(crate) hosts: Vec<HostState>,
     pub(crate) links: Links,
-    pub(crate) names/*>name_server*/: NameServer,
+    pub(crate) name_server: NameServer,
     /// The id most recently assigned to a disk operation or a listening socket.
-    pub(crate) next_operation/*>last_io_id*/: u64,
-    pub(crate) whereabouts/*>poll_tracker*/: Whereabouts,
-    woken: Woken,
+    pub(crate) last_io_id: u64,
+    pub(crate) poll_tracker: PollTracker,
+    woken: WakeQueue,
 }
 
 /// The step that the scheduler has chosen to run next.
-pub(crate) enum Next/*>NextStep*/ {
+pub(crate) enum NextStep {
     /// Poll this task.
     Poll {
         task: u64,
-        future: Task,
+        future: TaskFuture,
         waker: Arc<TaskWaker>,
     },
     /// Execute this event, which is due.
-    Fire(Event),
+    Fire(ScheduledEvent),
     /// No task is ready and no event is scheduled. Only the test itself can cause further progress.
-    Nothing/*>Idle*/,
+    Idle,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, options: Options) -> Self {
+    pub(crate) fn new(seed: u64, options: SimOptions) -> Self {
         Self {
             options,
             random: Random::new(seed),
@@ -213,17 +210,17 @@ impl World {
             steps: 0,
             hash: seed,
             events: BTreeMap::new(),
-            next_event: 0,
+            last_event_id: 0,
             tasks: BTreeMap::new(),
-            next_task: 0,
+            next_task_id: 0,
             cores: Vec::new(),
-            running: Vec::new(),
+            running_cores: Vec::new(),
             hosts: Vec::new(),
             links: Links::default(),
-            names: NameServer::default(),
-            next_operation: 0,
-            whereabouts: Whereabouts::default(),
-            woken: Woken::default(),
+            name_server: NameServer::default(),
+            last_io_id: 0,
+            poll_tracker: PollTracker::default(),
+            woken: WakeQueue::default(),
         }
     }
 
@@ -237,17 +234,17 @@ impl World {
     /// Adds a host with an empty disk, and returns its index.
     pub(crate) fn add_host(&mut self) -> usize {
         self.hosts.push(HostState {
-            life: 0,
-            boot: 0,
+            generation: 0,
+            power_losses: 0,
             disk: Disk::default(),
-            underway: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             wall_skew_ms: 0,
-            descriptors_gone: false,
-            dark: false,
+            descriptors_exhausted: false,
+            lost_power: false,
             listeners: BTreeMap::new(),
-            next_port: EPHEMERAL_PORT_BASE,
-            watcher: None,
-            on_panic: None,
+            last_ephemeral_port: EPHEMERAL_PORT_BASE,
+            removal_watcher: None,
+            panic_watcher: None,
         });
         self.hosts.len() - 1
     }
@@ -257,21 +254,21 @@ impl World {
     }
 
     /// Schedules `event` to fire after `delay`. Returns the key with which it can be cancelled.
-    pub(crate) fn after/*>schedule_after*/(&mut self, delay: Duration, event: Event) -> EventKey {
-        self.next_event += 1;
-        let key = (self.now + delay, self.next_event);
+    pub(crate) fn schedule_after(&mut self, delay: Duration, event: ScheduledEvent) -> EventKey {
+        self.last_event_id += 1;
+        let key = (self.now + delay, self.last_event_id);
         self.events.insert(key, event);
         key
     }
 
     /// Schedules `event` to fire at `when`. Returns the key with which it can be cancelled.
-    pub(crate) fn at/*>schedule_at*/(&mut self, when: Monotonic, event: Event) -> EventKey {
-        self.after(when.since(self.now), event)
+    pub(crate) fn schedule_at(&mut self, when: Monotonic, event: ScheduledEvent) -> EventKey {
+        self.schedule_after(when.since(self.now), event)
     }
 
     /// Removes and returns an event, unless it has fired. The caller drops it after releasing the
     /// world.
-    pub(crate) fn cancel(&mut self, key: EventKey) -> Option<Event> {
+    pub(crate) fn cancel(&mut self, key: EventKey) -> Option<ScheduledEvent> {
         self.events.remove(&key)
     }
 
@@ -287,31 +284,31 @@ impl World {
     }
 
     /// Returns the index of a core of the host's current process. The core is created on first use.
-    pub(crate) fn core/*>core_index*/(&mut self, host: usize, id: CoreId) -> usize {
-        let generation = self.hosts[host].life;
-        let mut running = self.running.iter().copied();
+    pub(crate) fn core_index(&mut self, host: usize, id: CoreId) -> usize {
+        let generation = self.hosts[host].generation;
+        let mut running = self.running_cores.iter().copied();
         let existing = running.find(|core| {
             let core = &self.cores[*core];
-            core.host == host && core.id == id && core.life == generation
+            core.host == host && core.id == id && core.generation == generation
         });
         existing.unwrap_or_else(|| {
-            self.cores.push(Core {
+            self.cores.push(SimCore {
                 host,
                 id,
-                life: generation,
-                ..Core::default()
+                generation,
+                ..SimCore::default()
             });
-            self.running.push(self.cores.len() - 1);
+            self.running_cores.push(self.cores.len() - 1);
             self.cores.len() - 1
         })
     }
 
     /// Adds a task to the core with this index, and queues its first poll.
-    pub(crate) fn spawn(&mut self, core: usize, future: Task) {
-        let task = self.next_task;
-        self.next_task += 1;
+    pub(crate) fn spawn(&mut self, core: usize, future: TaskFuture) {
+        let task = self.next_task_id;
+        self.next_task_id += 1;
         let waker = Arc::new(TaskWaker {
-            task,
+            task_id: task,
             queued: AtomicBool::new(false),
             woken: Arc::clone(&self.woken),
         });
@@ -336,23 +333,28 @@ impl World {
     /// Stops scheduling the cores of a host, and removes and returns their tasks.
     pub(crate) fn take_host_tasks(&mut self, host: usize) -> Vec<TaskCell> {
         let is_on_host = |core: &usize| self.cores[*core].host == host;
-        let host_cores: Vec<usize> = self.running.iter().copied().filter(is_on_host).collect();
-        self.running.retain(|core| !host_cores.contains(core));
+        let host_cores: Vec<usize> = self
+            .running_cores
+            .iter()
+            .copied()
+            .filter(is_on_host)
+            .collect();
+        self.running_cores.retain(|core| !host_cores.contains(core));
         let cells = host_cores.iter().flat_map(|core| self.take_tasks(*core));
         cells.collect()
     }
 
     /// Removes and returns all events, disks, disk operations and watchers. The caller drops them
     /// after releasing the world.
-    pub(crate) fn take_rest/*>take_events_and_disks*/(&mut self) -> impl Sized + use<> {
+    pub(crate) fn take_events_and_disks(&mut self) -> impl Sized + use<> {
         let events = std::mem::take(&mut self.events);
         let disks = self.hosts.iter_mut().map(|host| {
-            let in_flight = std::mem::take(&mut host.underway);
+            let in_flight = std::mem::take(&mut host.in_flight);
             (
                 std::mem::take(&mut host.disk),
                 in_flight,
-                host.watcher.take(),
-                host.on_panic.take(),
+                host.removal_watcher.take(),
+                host.panic_watcher.take(),
             )
         });
         (events, disks.collect::<Vec<_>>())
@@ -364,7 +366,7 @@ impl World {
         for core in self.cores.iter_mut().filter(|core| core.host == host) {
             core.stalled_until = core.stalled_until.max(until);
         }
-        self.at(until, Event::Resume);
+        self.schedule_at(until, ScheduledEvent::Resume);
     }
 
     /// Returns whether a core of the host remains stalled for more than 1 ms, which excludes the
@@ -377,20 +379,20 @@ impl World {
     }
 
     /// Moves each woken task from the wake queue into the next round of its core.
-    fn sort_woken/*>enqueue_woken*/(&mut self) {
+    fn enqueue_woken(&mut self) {
         let mut woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
         for task in woken.drain(..) {
             if let Some(cell) = self.tasks.get(&task) {
-                self.cores[cell.core].next.push(task);
+                self.cores[cell.core].next_round.push(task);
             }
         }
     }
 
     /// Chooses the next step: a due event, or else a task of a random ready core. If there is
     /// neither, advances the clock to the next event.
-    pub(crate) fn next/*>next_step*/(&mut self) -> Next {
+    pub(crate) fn next_step(&mut self) -> NextStep {
         loop {
-            self.sort_woken();
+            self.enqueue_woken();
             self.steps += 1;
             if self
                 .events
@@ -399,20 +401,20 @@ impl World {
                 && let Some((key, event)) = self.events.pop_first()
             {
                 self.trace(key.1 ^ self.now.0);
-                return Next::Fire(event);
+                return NextStep::Fire(event);
             }
             let ready = |core: &&usize| self.cores[**core].is_ready(self.now);
-            let ready_count = self.running.iter().filter(ready).count();
+            let ready_count = self.running_cores.iter().filter(ready).count();
             if ready_count == 0 {
                 let Some((key, _)) = self.events.first_key_value() else {
-                    return Next::Nothing;
+                    return NextStep::Idle;
                 };
                 self.now = key.0;
                 continue;
             }
             let pick = self.random.below(ready_count as u64) as usize;
-            let chosen = self.running.iter().filter(ready).nth(pick).copied();
-            if let Some(next) = chosen.and_then(|core| self.run(core)) {
+            let chosen = self.running_cores.iter().filter(ready).nth(pick).copied();
+            if let Some(next) = chosen.and_then(|core| self.take_next_task(core)) {
                 return next;
             }
         }
@@ -420,35 +422,35 @@ impl World {
 
     /// Takes the next task to poll on a core, and starts a new round if necessary. Returns `None`
     /// if the core stalls instead, or no live task is next in this round.
-    fn run/*>take_next_task*/(&mut self, core_index: usize) -> Option<Next> {
+    fn take_next_task(&mut self, core_index: usize) -> Option<NextStep> {
         // Each poll takes between 100 ns and 1 µs of simulated time.
         self.now = Monotonic(self.now.0 + 100 + self.random.below(900));
         if self.random.below(1_000_000) < u64::from(self.options.stalls_ppm) {
             let until = self.now + Duration::from_micros(self.random.below(1000));
             self.cores[core_index].stalled_until = until;
-            self.at(until, Event::Resume);
+            self.schedule_at(until, ScheduledEvent::Resume);
             return None;
         }
         let core = &mut self.cores[core_index];
-        if core.round.is_empty() {
+        if core.current_round.is_empty() {
             for waker in core.yields_due.drain(..) {
                 waker.wake();
             }
             core.yields_due = std::mem::take(&mut core.yields);
-            core.round = std::mem::take(&mut core.next);
+            core.current_round = std::mem::take(&mut core.next_round);
             // Fisher-Yates shuffle.
-            for index in (1..core.round.len()).rev() {
+            for index in (1..core.current_round.len()).rev() {
                 let other = self.random.below(index as u64 + 1) as usize;
-                core.round.swap(index, other);
+                core.current_round.swap(index, other);
             }
         }
-        let task = core.round.pop()?;
+        let task = core.current_round.pop()?;
         let cell = self.tasks.get_mut(&task)?;
         let future = cell.future.take()?;
         let waker = Arc::clone(&cell.waker);
-        self.whereabouts.set(self.now, self.cores[core_index].host);
+        self.poll_tracker.set(self.now, self.cores[core_index].host);
         self.trace(task ^ self.now.0.rotate_left(20));
-        Some(Next::Poll {
+        Some(NextStep::Poll {
             task,
             future,
             waker,
@@ -456,9 +458,12 @@ impl World {
     }
 
     /// Panics if the simulation has exceeded its limit of time or steps.
-    pub(crate) fn assert_alive/*>assert_within_limits*/(&self) {
+    pub(crate) fn assert_within_limits(&self) {
         let elapsed = Duration::from_nanos(self.now.0);
-        assert!(elapsed < self.options.time_max, "still running after {elapsed:?}");
+        assert!(
+            elapsed < self.options.time_max,
+            "still running after {elapsed:?}"
+        );
         let steps = self.steps;
         assert!(
             steps < self.options.steps_max,

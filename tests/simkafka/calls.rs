@@ -10,39 +10,39 @@ use bytes::Bytes;
 use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerId};
 use corelog_wire::kafka::{self as wire, Array, ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
 
-use crate::messages::{Acks, Fetch, FetchPart, Fetched, Leader, Metadata};
-use crate::{Call, Connection, Partition, Produce, Refusal};
+use crate::messages::{Acks, FetchParams, FetchPart, FetchedPartitionData, Leader, LeaderMetadata};
+use crate::{Connection, Partition, PartitionRefusal, ProduceParams, ResponseFuture};
 
 /// The last version of Produce for clients that add partitions to their transactions explicitly.
-const PRODUCE_CLASSIC/*>PRODUCE_CLASSIC_VERSION*/: i16 = 11;
-const PRODUCE/*>PRODUCE_VERSION*/: i16 = 13;
-const FETCH/*>FETCH_VERSION*/: i16 = 17;
-const METADATA/*>METADATA_VERSION*/: i16 = 13;
-const LIST_OFFSETS/*>LIST_OFFSETS_VERSION*/: i16 = 9;
-const DELETE_RECORDS/*>DELETE_RECORDS_VERSION*/: i16 = 2;
-const INIT_PRODUCER_ID/*>INIT_PRODUCER_ID_VERSION*/: i16 = 5;
-const FIND_COORDINATOR/*>FIND_COORDINATOR_VERSION*/: i16 = 4;
-const OFFSET_COMMIT/*>OFFSET_COMMIT_VERSION*/: i16 = 9;
-const OFFSET_FETCH/*>OFFSET_FETCH_VERSION*/: i16 = 9;
+const PRODUCE_CLASSIC_VERSION: i16 = 11;
+const PRODUCE_VERSION: i16 = 13;
+const FETCH_VERSION: i16 = 17;
+const METADATA_VERSION: i16 = 13;
+const LIST_OFFSETS_VERSION: i16 = 9;
+const DELETE_RECORDS_VERSION: i16 = 2;
+const INIT_PRODUCER_ID_VERSION: i16 = 5;
+const FIND_COORDINATOR_VERSION: i16 = 4;
+const OFFSET_COMMIT_VERSION: i16 = 9;
+const OFFSET_FETCH_VERSION: i16 = 9;
 
 /// The ListOffsets timestamp that requests the log start offset.
-const EARLIEST/*>EARLIEST_TIMESTAMP*/: i64 = -2;
+const EARLIEST_TIMESTAMP: i64 = -2;
 /// The ListOffsets timestamp that requests the high watermark.
-const LATEST/*>LATEST_TIMESTAMP*/: i64 = -1;
+const LATEST_TIMESTAMP: i64 = -1;
 
 /// The FindCoordinator key type of a group id.
-const GROUP_KEY/*>GROUP_KEY_TYPE*/: i8 = 0;
+const GROUP_KEY_TYPE: i8 = 0;
 /// The FindCoordinator key type of a transactional id.
-const TRANSACTION_KEY/*>TRANSACTION_KEY_TYPE*/: i8 = 1;
+const TRANSACTION_KEY_TYPE: i8 = 1;
 
 /// The `expect` message for decoding a response.
 const WELL_FORMED: &str = "the broker's response is well-formed";
 /// The `expect` message for looking up a requested item in a response.
-const ANSWERED/*>HAS_ALL_ITEMS*/: &str = "the response covers every requested item";
+const HAS_ALL_ITEMS: &str = "the response covers every requested item";
 
 impl Connection {
     /// Requests the addresses of all brokers, and the leader of `partition`.
-    pub fn metadata(&self, partition: Partition) -> Call<Metadata> {
+    pub fn metadata(&self, partition: Partition) -> ResponseFuture<LeaderMetadata> {
         let topic = wire::MetadataRequestTopic {
             name: Some(partition.name),
             ..Default::default()
@@ -52,27 +52,37 @@ impl Connection {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        self.call(METADATA, &request, move |body| {
-            let response = wire::MetadataResponse::decode(METADATA, body).expect(WELL_FORMED);
+        self.call(METADATA_VERSION, &request, move |body| {
+            let response =
+                wire::MetadataResponse::decode(METADATA_VERSION, body).expect(WELL_FORMED);
             let brokers = response.brokers.iter();
-            let brokers = brokers.map(|broker| (NodeId(broker.node_id), address(broker.host, broker.port)));
+            let brokers = brokers.map(|broker| {
+                (
+                    NodeId(broker.node_id),
+                    parse_address(broker.host, broker.port),
+                )
+            });
             let entry = response.topics.first().and_then(|topic| {
                 let mut partitions = topic.partitions.iter();
                 partitions.find(|entry| entry.partition_index == partition.index)
             });
-            Metadata {
+            LeaderMetadata {
                 code: response.error_code,
                 brokers: brokers.collect(),
-                leader: entry.and_then(|entry| leader(entry.leader_id, entry.leader_epoch)),
+                leader: entry
+                    .and_then(|entry| leader_from_wire(entry.leader_id, entry.leader_epoch)),
             }
         })
     }
 
     /// Sends a Produce request. Returns the base offset of each batch, in the order of the request.
-    pub fn produce(&self, produce: &Produce) -> Call<Vec<Result<Offset, Refusal>>> {
-        let version = match &produce.within {
-            Some(config) if !config.has_epochs => PRODUCE_CLASSIC,
-            _ => PRODUCE,
+    pub fn produce(
+        &self,
+        produce: &ProduceParams,
+    ) -> ResponseFuture<Vec<Result<Offset, PartitionRefusal>>> {
+        let version = match &produce.transaction {
+            Some(config) if !config.has_epoch_per_transaction => PRODUCE_CLASSIC_VERSION,
+            _ => PRODUCE_VERSION,
         };
         let topic = |(partition, batch): &(Partition, Bytes)| {
             let data = wire::PartitionProduceData {
@@ -86,7 +96,10 @@ impl Connection {
             }
         };
         let request = wire::ProduceRequest {
-            transactional_id: produce.within.as_ref().map(|config| config.id.as_str()),
+            transactional_id: produce
+                .transaction
+                .as_ref()
+                .map(|config| config.id.as_str()),
             acks: match produce.acks {
                 Acks::Leader => 1,
                 Acks::All => -1,
@@ -97,12 +110,13 @@ impl Connection {
         let count = produce.batches.len();
         self.call(version, &request, move |body| {
             let response = wire::ProduceResponse::decode(version, body).expect(WELL_FORMED);
-            assert_eq!(response.responses.len(), count, "{ANSWERED}");
+            assert_eq!(response.responses.len(), count, "{HAS_ALL_ITEMS}");
             let outcomes = response.responses.iter().map(|topic| {
-                let result = topic.partition_responses.first().expect(ANSWERED);
-                let outcome = checked(result.error_code, Offset(result.base_offset));
-                outcome
-                    .map_err(|code| refusal(code, &result.current_leader, &response.node_endpoints))
+                let result = topic.partition_responses.first().expect(HAS_ALL_ITEMS);
+                let outcome = ok_or_code(result.error_code, Offset(result.base_offset));
+                outcome.map_err(|code| {
+                    partition_error(code, &result.current_leader, &response.node_endpoints)
+                })
             });
             outcomes.collect()
         })
@@ -110,7 +124,10 @@ impl Connection {
 
     /// Sends a Fetch request without a fetch session. Returns one result per partition, in the
     /// order of the request.
-    pub fn fetch(&self, fetch: &Fetch) -> Call<Vec<Result<Fetched, Refusal>>> {
+    pub fn fetch(
+        &self,
+        fetch: &FetchParams,
+    ) -> ResponseFuture<Vec<Result<FetchedPartitionData, PartitionRefusal>>> {
         let topic = |part: &FetchPart| {
             let partition = wire::FetchPartition {
                 partition: part.partition.index,
@@ -133,25 +150,32 @@ impl Connection {
             ..Default::default()
         };
         let parts = fetch.parts.clone();
-        self.call(FETCH, &request, move |body| {
-            let response = wire::FetchResponse::decode(FETCH, body).expect(WELL_FORMED);
-            let outcome = |part: &FetchPart| fetched(&response, body, part.partition);
+        self.call(FETCH_VERSION, &request, move |body| {
+            let response = wire::FetchResponse::decode(FETCH_VERSION, body).expect(WELL_FORMED);
+            let outcome = |part: &FetchPart| extract_partition(&response, body, part.partition);
             parts.iter().map(outcome).collect()
         })
     }
 
     /// Requests the log start offset of a partition with ListOffsets.
-    pub fn log_start(&self, partition: Partition) -> Call<Result<Offset, ErrorCode>> {
-        self.list_offset(partition, EARLIEST)
+    pub fn log_start(&self, partition: Partition) -> ResponseFuture<Result<Offset, ErrorCode>> {
+        self.list_offset(partition, EARLIEST_TIMESTAMP)
     }
 
     /// Requests the high watermark of a partition with ListOffsets.
-    pub fn high_watermark(&self, partition: Partition) -> Call<Result<Offset, ErrorCode>> {
-        self.list_offset(partition, LATEST)
+    pub fn high_watermark(
+        &self,
+        partition: Partition,
+    ) -> ResponseFuture<Result<Offset, ErrorCode>> {
+        self.list_offset(partition, LATEST_TIMESTAMP)
     }
 
     /// Sends a ListOffsets request for one partition and timestamp.
-    fn list_offset(&self, partition: Partition, timestamp: i64) -> Call<Result<Offset, ErrorCode>> {
+    fn list_offset(
+        &self,
+        partition: Partition,
+        timestamp: i64,
+    ) -> ResponseFuture<Result<Offset, ErrorCode>> {
         let request_partition = wire::ListOffsetsPartition {
             partition_index: partition.index,
             timestamp,
@@ -165,11 +189,13 @@ impl Connection {
             topics: vec![topic].into(),
             ..Default::default()
         };
-        self.call(LIST_OFFSETS, &request, |body| {
-            let response = wire::ListOffsetsResponse::decode(LIST_OFFSETS, body);
+        self.call(LIST_OFFSETS_VERSION, &request, |body| {
+            let response = wire::ListOffsetsResponse::decode(LIST_OFFSETS_VERSION, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(result.error_code, Offset(result.offset))
+            let result = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(result.error_code, Offset(result.offset))
         })
     }
 
@@ -179,7 +205,7 @@ impl Connection {
         partition: Partition,
         before: Offset,
         timeout: Duration,
-    ) -> Call<Result<(), ErrorCode>> {
+    ) -> ResponseFuture<Result<(), ErrorCode>> {
         let request_partition = wire::DeleteRecordsPartition {
             partition_index: partition.index,
             offset: before.0,
@@ -192,46 +218,56 @@ impl Connection {
             topics: vec![topic].into(),
             timeout_ms: milliseconds(timeout),
         };
-        self.call(DELETE_RECORDS, &request, |body| {
-            let response = wire::DeleteRecordsResponse::decode(DELETE_RECORDS, body);
+        self.call(DELETE_RECORDS_VERSION, &request, |body| {
+            let response = wire::DeleteRecordsResponse::decode(DELETE_RECORDS_VERSION, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(result.error_code, ())
+            let result = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(result.error_code, ())
         })
     }
 
     /// Requests an id for an idempotent producer without transactions. Its epoch is 0.
-    pub fn init_producer_id(&self) -> Call<Result<ProducerId, ErrorCode>> {
+    pub fn init_producer_id(&self) -> ResponseFuture<Result<ProducerId, ErrorCode>> {
         let request = wire::InitProducerIdRequest::default();
-        self.call(INIT_PRODUCER_ID, &request, |body| {
-            let response = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
+        self.call(INIT_PRODUCER_ID_VERSION, &request, |body| {
+            let response = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID_VERSION, body);
             let response = response.expect(WELL_FORMED);
-            checked(response.error_code, ProducerId(response.producer_id))
+            ok_or_code(response.error_code, ProducerId(response.producer_id))
         })
     }
 
     /// Requests the address of a group's coordinator.
-    pub fn find_coordinator(&self, group: &str) -> Call<Result<SocketAddr, ErrorCode>> {
-        self.find(GROUP_KEY, group)
+    pub fn find_coordinator(&self, group: &str) -> ResponseFuture<Result<SocketAddr, ErrorCode>> {
+        self.find_coordinator_by_key(GROUP_KEY_TYPE, group)
     }
 
     /// Requests the address of the coordinator of a transactional id.
-    pub fn find_transaction_coordinator(&self, id: &str) -> Call<Result<SocketAddr, ErrorCode>> {
-        self.find(TRANSACTION_KEY, id)
+    pub fn find_transaction_coordinator(
+        &self,
+        id: &str,
+    ) -> ResponseFuture<Result<SocketAddr, ErrorCode>> {
+        self.find_coordinator_by_key(TRANSACTION_KEY_TYPE, id)
     }
 
     /// Sends a FindCoordinator request for one key.
-    fn find/*>find_coordinator_by_key*/(&self, key_type: i8, key: &str) -> Call<Result<SocketAddr, ErrorCode>> {
+    fn find_coordinator_by_key(
+        &self,
+        key_type: i8,
+        key: &str,
+    ) -> ResponseFuture<Result<SocketAddr, ErrorCode>> {
         let request = wire::FindCoordinatorRequest {
             key_type,
             coordinator_keys: vec![key].into(),
             ..Default::default()
         };
-        self.call(FIND_COORDINATOR, &request, |body| {
-            let response = wire::FindCoordinatorResponse::decode(FIND_COORDINATOR, body);
+        self.call(FIND_COORDINATOR_VERSION, &request, |body| {
+            let response = wire::FindCoordinatorResponse::decode(FIND_COORDINATOR_VERSION, body);
             let coordinator = response.expect(WELL_FORMED).coordinators.first();
-            let coordinator = coordinator.expect(ANSWERED);
-            checked(coordinator.error_code, ()).map(|()| address(coordinator.host, coordinator.port))
+            let coordinator = coordinator.expect(HAS_ALL_ITEMS);
+            ok_or_code(coordinator.error_code, ())
+                .map(|()| parse_address(coordinator.host, coordinator.port))
         })
     }
 
@@ -241,7 +277,7 @@ impl Connection {
         group: &str,
         partition: Partition,
         offset: Offset,
-    ) -> Call<Result<(), ErrorCode>> {
+    ) -> ResponseFuture<Result<(), ErrorCode>> {
         let request_partition = wire::OffsetCommitRequestPartition {
             partition_index: partition.index,
             committed_offset: offset.0,
@@ -257,11 +293,13 @@ impl Connection {
             topics: vec![topic].into(),
             ..Default::default()
         };
-        self.call(OFFSET_COMMIT, &request, |body| {
-            let response = wire::OffsetCommitResponse::decode(OFFSET_COMMIT, body);
+        self.call(OFFSET_COMMIT_VERSION, &request, |body| {
+            let response = wire::OffsetCommitResponse::decode(OFFSET_COMMIT_VERSION, body);
             let topic = response.expect(WELL_FORMED).topics.first();
-            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(result.error_code, ())
+            let result = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(result.error_code, ())
         })
     }
 
@@ -270,7 +308,7 @@ impl Connection {
         &self,
         group: &str,
         partition: Partition,
-    ) -> Call<Result<Offset, ErrorCode>> {
+    ) -> ResponseFuture<Result<Offset, ErrorCode>> {
         let topic = wire::OffsetFetchRequestTopics {
             name: partition.name,
             topic_id: partition.topic,
@@ -286,35 +324,52 @@ impl Connection {
             require_stable: true,
             ..Default::default()
         };
-        self.call(OFFSET_FETCH, &request, |body| {
-            let response = wire::OffsetFetchResponse::decode(OFFSET_FETCH, body);
-            let group = response.expect(WELL_FORMED).groups.first().expect(ANSWERED);
-            checked(group.error_code, ())?;
+        self.call(OFFSET_FETCH_VERSION, &request, |body| {
+            let response = wire::OffsetFetchResponse::decode(OFFSET_FETCH_VERSION, body);
+            let group = response
+                .expect(WELL_FORMED)
+                .groups
+                .first()
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(group.error_code, ())?;
             let topic = group.topics.first();
-            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(result.error_code, Offset(result.committed_offset))
+            let result = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(result.error_code, Offset(result.committed_offset))
         })
     }
 }
 
 /// Extracts the result for one partition from a Fetch response. `body` is the buffer from which
 /// `response` was decoded.
-fn fetched/*>extract_partition*/(
+fn extract_partition(
     response: &wire::FetchResponse<'_>,
     body: &Bytes,
     partition: Partition,
-) -> Result<Fetched, Refusal> {
-    let mut topics = response.responses.iter().filter(|t| t.topic_id == partition.topic);
+) -> Result<FetchedPartitionData, PartitionRefusal> {
+    let mut topics = response
+        .responses
+        .iter()
+        .filter(|t| t.topic_id == partition.topic);
     let data = topics.find_map(|topic| {
         let mut partitions = topic.partitions.iter();
         partitions.find(|data| data.partition_index == partition.index)
     });
-    let data = data.expect(ANSWERED);
-    let to_error = |code| refusal(code, &data.current_leader, &response.node_endpoints);
-    checked(data.error_code, ()).map_err(to_error)?;
-    let aborted = data.aborted_transactions.iter().flat_map(|list| list.iter());
-    let aborted = aborted.map(|transaction| (ProducerId(transaction.producer_id), Offset(transaction.first_offset)));
-    Ok(Fetched {
+    let data = data.expect(HAS_ALL_ITEMS);
+    let to_error = |code| partition_error(code, &data.current_leader, &response.node_endpoints);
+    ok_or_code(data.error_code, ()).map_err(to_error)?;
+    let aborted = data
+        .aborted_transactions
+        .iter()
+        .flat_map(|list| list.iter());
+    let aborted = aborted.map(|transaction| {
+        (
+            ProducerId(transaction.producer_id),
+            Offset(transaction.first_offset),
+        )
+    });
+    Ok(FetchedPartitionData {
         high_watermark: Offset(data.high_watermark),
         batches: body.slice(data.records.range().unwrap_or_default()),
         aborted: aborted.collect(),
@@ -322,27 +377,29 @@ fn fetched/*>extract_partition*/(
 }
 
 /// Returns `value` if `code` is `NONE`, and the code as an error otherwise.
-fn checked/*>ok_or_code*/<T>(code: ErrorCode, value: T) -> Result<T, ErrorCode> {
+fn ok_or_code<T>(code: ErrorCode, value: T) -> Result<T, ErrorCode> {
     code.is_none().then_some(value).ok_or(code)
 }
 
 /// Combines an error code with the current leader and its address, if the response names them.
-fn refusal/*>partition_error*/<'a>(
+fn partition_error<'a>(
     code: ErrorCode,
     current_leader: &LeaderIdAndEpoch,
     endpoints: &Array<'a, NodeEndpoint<'a>>,
-) -> Refusal {
-    let endpoint = endpoints.iter().find(|e| e.node_id == current_leader.leader_id);
-    let endpoint = endpoint.map(|endpoint| address(endpoint.host, endpoint.port));
-    let current_leader = leader(current_leader.leader_id, current_leader.leader_epoch);
-    Refusal {
+) -> PartitionRefusal {
+    let endpoint = endpoints
+        .iter()
+        .find(|e| e.node_id == current_leader.leader_id);
+    let endpoint = endpoint.map(|endpoint| parse_address(endpoint.host, endpoint.port));
+    let current_leader = leader_from_wire(current_leader.leader_id, current_leader.leader_epoch);
+    PartitionRefusal {
         code,
         leader: current_leader.map(|leader| (leader, endpoint)),
     }
 }
 
 /// Converts the leader fields of a response. A negative node id means that there is no leader.
-fn leader/*>leader_from_wire*/(node: i32, epoch: i32) -> Option<Leader> {
+fn leader_from_wire(node: i32, epoch: i32) -> Option<Leader> {
     (node >= 0).then_some(Leader {
         node: NodeId(node),
         epoch: LeaderEpoch(epoch),
@@ -350,7 +407,7 @@ fn leader/*>leader_from_wire*/(node: i32, epoch: i32) -> Option<Leader> {
 }
 
 /// Parses the advertised IP address and port of a broker.
-fn address/*>parse_address*/(host: &str, port: i32) -> SocketAddr {
+fn parse_address(host: &str, port: i32) -> SocketAddr {
     let host = host.parse().expect("simulated nodes advertise addresses");
     SocketAddr::new(host, port as u16)
 }

@@ -15,21 +15,21 @@ use corelog_rt::Runtime;
 use futures_lite::future::or;
 use tokio::sync::Notify;
 
-use crate::sockets::{Dialer, Sockets};
+use crate::sockets::{Dialer, SocketBridge};
 
 /// The longest simulated time between two turns of tokio. Tokio does not expose its next deadline,
 /// so its timers are late by up to this time.
-const TICK/*>TICK_INTERVAL*/: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A simulated process that runs the tokio-based client of the command line. Dropping it acts like
 /// SIGKILL.
 pub(crate) struct ClientProcess {
     /// The process's sockets. Declared before `tokio`, so that they are dropped first.
-    sockets: Sockets,
+    sockets: SocketBridge,
     tokio: tokio::runtime::Runtime,
     rt: Runtime,
     /// The simulated time to which tokio's clock has been advanced.
-    clock/*>advanced_to*/: Monotonic,
+    advanced_to: Monotonic,
     /// Notified when tokio has no more runnable tasks.
     idle: Arc<Notify>,
 }
@@ -46,13 +46,13 @@ impl ClientProcess {
             .start_paused(true)
             .build()
             .expect("a runtime without I/O needs no system resources");
-        let (sockets, dialer) = Sockets::new(rt);
+        let (sockets, dialer) = SocketBridge::new(rt);
         (
             Self {
                 sockets,
                 tokio,
                 rt: rt.clone(),
-                clock: rt.now(),
+                advanced_to: rt.now(),
                 idle,
             },
             dialer,
@@ -62,8 +62,8 @@ impl ClientProcess {
     /// Runs `main` to completion. The process is suspended between calls.
     pub(crate) async fn run<T>(&mut self, mut main: Pin<&mut (dyn Future<Output = T> + '_)>) -> T {
         loop {
-            let elapsed = self.rt.now().since(self.clock);
-            self.clock = self.rt.now();
+            let elapsed = self.rt.now().since(self.advanced_to);
+            self.advanced_to = self.rt.now();
             let turn = async {
                 tokio::time::advance(elapsed).await;
                 let idle = async {
@@ -75,7 +75,11 @@ impl ClientProcess {
             if let Some(output) = self.tokio.block_on(turn) {
                 return output;
             }
-            or(self.sockets.progress(), self.rt.sleep(TICK)).await;
+            or(
+                self.sockets.wait_for_progress(),
+                self.rt.sleep(TICK_INTERVAL),
+            )
+            .await;
         }
     }
 }

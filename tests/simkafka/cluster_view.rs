@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 
 use corelog_base::Offset;
 use corelog_client::{
-    Client, Commit, ConfigResource, Error, Isolation, OffsetAt, TopicFilter, TopicPartition,
+    Client, ConfigResource, Error, Isolation, OffsetAndMetadata, OffsetSpec, TopicFilter,
+    TopicPartition,
 };
-use corelog_record::{Aborted, OwnedRecord, batches, owned_section, read_owned};
+use corelog_record::{
+    AbortedFilter, OwnedRecord, iter_batches, owned_records, owned_records_section,
+};
 
 const FETCH_BYTES_MAX: u32 = 1 << 20;
 
 /// Committed offsets and their metadata, by group and partition.
-pub type GroupOffsets = BTreeMap<(&'static str, TopicPartition), Commit>;
+pub type GroupOffsets = BTreeMap<(&'static str, TopicPartition), OffsetAndMetadata>;
 
 /// The client-visible state of a cluster: its non-internal topics, and the committed offsets of
 /// groups.
@@ -47,7 +50,7 @@ impl ClusterView {
     pub(crate) async fn read(client: &Client, groups: &[&'static str]) -> Result<Self, Error> {
         let mut view = Self::default();
         for group in groups {
-            for (partition, commit) in client.commits(group).await? {
+            for (partition, commit) in client.committed_offsets_with_metadata(group).await? {
                 view.offsets.insert((group, partition), commit);
             }
         }
@@ -88,8 +91,8 @@ impl PartitionView {
                 .1
                 .map(|listed| listed.offset.unwrap_or_default())
         };
-        let end = list_offset(OffsetAt::Latest).await?;
-        let start = list_offset(OffsetAt::Earliest).await?;
+        let end = list_offset(OffsetSpec::Latest).await?;
+        let start = list_offset(OffsetSpec::Earliest).await?;
         let mut view = Self {
             start,
             last_stable: end,
@@ -102,16 +105,18 @@ impl PartitionView {
                 .fetch_raw(partition, position, Isolation::Committed, FETCH_BYTES_MAX)
                 .await?;
             view.last_stable = fetched.last_stable;
-            let mut aborted = Aborted::new(fetched.aborted);
-            for batch in batches(&fetched.batches) {
+            let mut aborted = AbortedFilter::new(fetched.aborted);
+            for batch in iter_batches(&fetched.batches) {
                 let (header, bytes) = batch?;
-                let section =
-                    owned_section(&fetched.batches.slice_ref(bytes), FETCH_BYTES_MAX as usize)?;
+                let section = owned_records_section(
+                    &fetched.batches.slice_ref(bytes),
+                    FETCH_BYTES_MAX as usize,
+                )?;
                 let records: Vec<_> =
-                    read_owned(&header, &section, position).collect::<Result<_, _>>()?;
+                    owned_records(&header, &section, position).collect::<Result<_, _>>()?;
                 let is_control = header.attributes.is_control();
                 let marker = records.first().filter(|_| is_control);
-                if !aborted.hides(&header, marker.and_then(|marker| marker.key.as_deref()))
+                if !aborted.should_skip(&header, marker.and_then(|marker| marker.key.as_deref()))
                     && !is_control
                 {
                     view.records.extend(records);

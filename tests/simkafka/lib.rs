@@ -18,19 +18,20 @@ mod node;
 mod sockets;
 mod terminal;
 
-pub use admin::{Admin, AdminRequest};
+pub use admin::{AdminChange, SimAdminClient};
 pub use cluster_view::{ClusterView, GroupOffsets, PartitionView, TopicView};
-pub use commands::command;
-pub use connection::{Answer, Call, Connection, Task};
-pub use corelog_client::{Finding, NewTopic, NodeWish, Prospect};
+pub use commands::run_with_client;
+pub use connection::{Connection, ResponseFuture, Task, TimedResponse};
+pub use corelog_client::{DesiredNodeState, Finding, NewTopic, RecoveryProspect};
 #[cfg(debug_assertions)]
 pub use corelog_node::planted;
-pub use corelog_node::{End, Remains};
+pub use corelog_node::{ExitReason, RecoveryReport};
 pub use corelog_wire::kafka::ErrorCode;
 pub use messages::{
-    Acknowledgement, Acks, Fetch, FetchPart, Fetched, Leader, Metadata, Partition, Produce,
-    Producer, Refusal, ShareFetch, ShareMember, Transactional,
+    Acknowledgement, Acks, FetchParams, FetchPart, FetchedPartitionData, Leader, LeaderMetadata,
+    Partition, PartitionRefusal, ProduceParams, ProducerSession, ShareFetchParams, ShareMember,
+    TransactionConfig,
 };
-pub use mirror::{MirrorCommands, Switch, SwitchOutput};
-pub use node::{DIR, SimNode, Stage, on};
-pub use terminal::{Command, Terminal};
+pub use mirror::{MirrorCommands, SwitchOutput, SwitchSubcommand};
+pub use node::{DATA_DIR, ProcessStage, SimNode, run_on_core};
+pub use terminal::{OperatorCommand, Terminal};

@@ -27,7 +27,7 @@ pub struct Leader {
 
 /// The error that a Produce or Fetch response reports for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Refusal/*>PartitionRefusal*/ {
+pub struct PartitionRefusal {
     pub code: ErrorCode,
     /// The current leader to retry at, with its address if the response includes it (KIP-951).
     pub leader: Option<(Leader, Option<SocketAddr>)>,
@@ -35,7 +35,7 @@ pub struct Refusal/*>PartitionRefusal*/ {
 
 /// The parts of a Metadata response that a client needs to reach the leader of one partition.
 #[derive(Clone, Debug)]
-pub struct Metadata/*>LeaderMetadata*/ {
+pub struct LeaderMetadata {
     /// The top-level error code of the response.
     pub code: ErrorCode,
     pub brokers: BTreeMap<NodeId, SocketAddr>,
@@ -54,33 +54,33 @@ pub enum Acks {
 
 /// The transactional id of a producer, and the transaction protocol that it uses.
 #[derive(Clone, Debug)]
-pub struct Transactional/*>TransactionConfig*/ {
+pub struct TransactionConfig {
     pub id: String,
     /// Whether the producer follows KIP-890: each transaction has its own epoch, and a write adds
     /// its partition implicitly.
-    pub has_epochs/*>has_epoch_per_transaction*/: bool,
+    pub has_epoch_per_transaction: bool,
 }
 
 /// The producer id and epoch that currently own a transactional id.
 #[derive(Clone, Debug)]
-pub struct Producer/*>ProducerSession*/ {
-    pub within/*>config*/: Transactional,
+pub struct ProducerSession {
+    pub config: TransactionConfig,
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
 /// The content of a Produce request.
-pub struct Produce/*>ProduceParams*/ {
+pub struct ProduceParams {
     pub acks: Acks,
     pub timeout: Duration,
     /// The transactional id under which the batches are written, if any.
-    pub within/*>transaction*/: Option<Transactional>,
+    pub transaction: Option<TransactionConfig>,
     /// The encoded record batches, each with its partition.
     pub batches: Vec<(Partition, Bytes)>,
 }
 
 /// The content of a Fetch request.
-pub struct Fetch/*>FetchParams*/ {
+pub struct FetchParams {
     pub is_read_committed: bool,
     /// How long the broker may wait for `bytes_min` bytes.
     pub wait_max: Duration,
@@ -99,7 +99,7 @@ pub struct FetchPart {
 }
 
 /// The data that a Fetch response contains for one partition.
-pub struct Fetched/*>FetchedPartitionData*/ {
+pub struct FetchedPartitionData {
     pub high_watermark: Offset,
     /// Complete record batches, concatenated.
     pub batches: Bytes,
@@ -114,7 +114,7 @@ pub struct ShareMember {
 }
 
 /// The content of a ShareFetch request for one partition.
-pub struct ShareFetch/*>ShareFetchParams*/ {
+pub struct ShareFetchParams {
     pub partition: Partition,
     pub bytes_max: u64,
     pub records_max: u64,

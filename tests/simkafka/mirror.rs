@@ -4,9 +4,11 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corelog_client::{Client, Options};
-use corelog_mirror::switch::{Failback, Failover, Plan, Promotion};
-use corelog_mirror::{Difference, DifferenceKind, RunOptions, Selection, Sides, Status};
+use corelog_client::{Client, ClientOptions};
+use corelog_mirror::switch::{Failback, Failover, Promotion, SwitchPlan};
+use corelog_mirror::{
+    ClusterPair, Difference, DifferenceKind, MirrorStatus, RunOptions, TopicSelection,
+};
 use corelog_rt::{Runtime, Shared};
 
 use crate::Task;
@@ -17,7 +19,7 @@ use crate::sockets::Dialer;
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The result of a mirror subcommand, with an error of any type.
-type Fallible/*>CommandResult*/<T> = Result<T, Box<dyn Error>>;
+type CommandResult<T> = Result<T, Box<dyn Error>>;
 
 /// Runs subcommands of `corelog mirror` with these common arguments. Each call is a simulated
 /// process, which is killed when its future is dropped.
@@ -35,7 +37,7 @@ pub struct MirrorCommands {
 
 /// A subcommand that changes which cluster accepts writes, or enables reverse mirroring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Switch/*>SwitchSubcommand*/ {
+pub enum SwitchSubcommand {
     /// `mirror promote`.
     Promote,
     /// `mirror promote --reverse`.
@@ -58,22 +60,22 @@ pub struct SwitchOutput {
 impl MirrorCommands {
     /// Runs `mirror run`, which copies the selected topics continuously.
     pub fn run(&self, rt: &Runtime) -> Task<Result<(), String>> {
-        self.process(rt, async |commands, dialer| {
+        self.run_process(rt, async |commands, dialer| {
             let options = RunOptions {
-                topics: Selection::parse(&commands.patterns)?,
+                topics: TopicSelection::parse(&commands.patterns)?,
                 acls: false,
                 follow_deletes: commands.follow_deletes,
                 rate: None,
                 replicas: None,
             };
-            Ok(corelog_mirror::run(commands.sides(&dialer).await?, options).await?)
+            Ok(corelog_mirror::run(commands.connect_both(&dialer).await?, options).await?)
         })
     }
 
     /// Runs `mirror status` against the destination.
-    pub fn status(&self, rt: &Runtime) -> Task<Result<Status, String>> {
-        self.process(rt, async |commands, dialer| {
-            Ok(corelog_mirror::status(&commands.destination(&dialer).await?, None).await?)
+    pub fn status(&self, rt: &Runtime) -> Task<Result<MirrorStatus, String>> {
+        self.run_process(rt, async |commands, dialer| {
+            Ok(corelog_mirror::status(&commands.connect_destination(&dialer).await?, None).await?)
         })
     }
 
@@ -82,12 +84,12 @@ impl MirrorCommands {
     pub fn switch(
         &self,
         rt: &Runtime,
-        switch: Switch,
+        switch: SwitchSubcommand,
         accept: Vec<DifferenceKind>,
         output: Shared<SwitchOutput>,
     ) -> Task<Result<(), String>> {
-        self.process(rt, async move |commands, dialer| {
-            let print = |plan: Plan| {
+        self.run_process(rt, async move |commands, dialer| {
+            let print = |plan: SwitchPlan| {
                 output.with(|output| {
                     output.differences.extend(plan.differences.clone());
                     output
@@ -98,10 +100,10 @@ impl MirrorCommands {
             };
             let patterns = &commands.patterns;
             let lines = match switch {
-                Switch::Promote | Switch::PromoteReverse => {
+                SwitchSubcommand::Promote | SwitchSubcommand::PromoteReverse => {
                     let command = Promotion {
-                        sides: commands.sides(&dialer).await?,
-                        reverse: switch == Switch::PromoteReverse,
+                        sides: commands.connect_both(&dialer).await?,
+                        reverse: switch == SwitchSubcommand::PromoteReverse,
                         no_fence: false,
                         principal: None,
                         timeout: SWITCH_TIMEOUT,
@@ -109,18 +111,18 @@ impl MirrorCommands {
                     };
                     command.run(print(command.plan(patterns).await?)).await?
                 }
-                Switch::Failback => {
+                SwitchSubcommand::Failback => {
                     let command = Failback {
-                        sides: commands.sides(&dialer).await?,
+                        sides: commands.connect_both(&dialer).await?,
                         new_offsets: false,
                         timeout: SWITCH_TIMEOUT,
                         accept,
                     };
                     command.run(print(command.plan(patterns).await?)).await?
                 }
-                Switch::Failover => {
+                SwitchSubcommand::Failover => {
                     let command = Failover {
-                        destination: commands.destination(&dialer).await?,
+                        destination: commands.connect_destination(&dialer).await?,
                     };
                     command.run(print(command.plan(patterns).await?)).await?
                 }
@@ -131,10 +133,10 @@ impl MirrorCommands {
     }
 
     /// Runs `main` in a new simulated client process, and converts its error to a message.
-    fn process/*>run_process*/<T: 'static>(
+    fn run_process<T: 'static>(
         &self,
         rt: &Runtime,
-        main: impl AsyncFnOnce(Self, Dialer) -> Fallible<T> + 'static,
+        main: impl AsyncFnOnce(Self, Dialer) -> CommandResult<T> + 'static,
     ) -> Task<Result<T, String>> {
         let (process, dialer) = ClientProcess::new(rt);
         let mut main = Box::pin(main(self.clone(), dialer));
@@ -149,14 +151,18 @@ impl MirrorCommands {
         })
     }
 
-    async fn destination/*>connect_destination*/(&self, dialer: &Dialer) -> Fallible<Client> {
-        Ok(dialer.client(&self.destination, Options::default()).await?)
+    async fn connect_destination(&self, dialer: &Dialer) -> CommandResult<Client> {
+        Ok(dialer
+            .connect_client(&self.destination, ClientOptions::default())
+            .await?)
     }
 
     /// Connects to the destination and to the source cluster.
-    async fn sides/*>connect_both*/(&self, dialer: &Dialer) -> Fallible<Sides> {
-        let destination = self.destination(dialer).await?;
-        let source = dialer.client(&self.source, Options::default()).await?;
-        Ok(Sides::of(source, destination).await?)
+    async fn connect_both(&self, dialer: &Dialer) -> CommandResult<ClusterPair> {
+        let destination = self.connect_destination(dialer).await?;
+        let source = dialer
+            .connect_client(&self.source, ClientOptions::default())
+            .await?;
+        Ok(ClusterPair::identify(source, destination).await?)
     }
 }

@@ -8,14 +8,15 @@ use std::path::Path;
 use std::rc::Rc;
 
 use clap::Parser;
-use corelog_admin::http::Board;
+use corelog_admin::http::HttpState;
 use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
-use corelog_front::Door;
-use corelog_front::audit::{Audit, Reader};
-use corelog_log::{JournalId, Scan};
+use corelog_front::ClientListener;
+use corelog_front::audit::{AuditLog, AuditReceiver};
+use corelog_log::{JournalId, RecoveryScan};
 use corelog_node::{
-    CoreChoice, CoreMain, End, Flags, Machine, Remains, Resources, Server, Settings,
+    CoreChoice, CoreMain, ExitReason, Machine, MachineResources, NodeSettings, RecoveryReport,
+    Server, SettingFlags,
 };
 use corelog_rt::{BoxFuture, HOUSEKEEPING, Notify, Runtime, Shared, oneshot};
 use corelog_sim::Host;
@@ -24,11 +25,11 @@ use serde_json::Value;
 use crate::Task;
 
 /// The data directory of every simulated node.
-pub const DIR/*>DATA_DIR*/: &str = "/data";
+pub const DATA_DIR: &str = "/data";
 
 /// The stage of a simulated node's process in its life cycle.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Stage/*>ProcessStage*/ {
+pub enum ProcessStage {
     /// The process was killed, or never started.
     #[default]
     Down,
@@ -38,7 +39,7 @@ pub enum Stage/*>ProcessStage*/ {
     /// The process received SIGTERM while it was serving.
     Stopping,
     /// The process has exited by itself, with this result.
-    Exited(Result<(), End>),
+    Exited(Result<(), ExitReason>),
 }
 
 /// A simulated host on which corelog can be started, stopped and inspected. Clones refer to the
@@ -46,47 +47,47 @@ pub enum Stage/*>ProcessStage*/ {
 #[derive(Clone)]
 pub struct SimNode {
     pub host: Host,
-    state: Shared<State>,
+    state: Shared<SimNodeState>,
 }
 
 /// The state of a simulated node that outlives its processes.
 #[derive(Default)]
-struct State/*>SimNodeState*/ {
-    stage: Stage,
+struct SimNodeState {
+    stage: ProcessStage,
     /// The number of processes started so far.
-    life/*>generation*/: u64,
+    generation: u64,
     /// The time at which the process of each generation ended.
-    ends/*>end_times*/: BTreeMap<u64, Monotonic>,
-    running: Option<Running>,
+    end_times: BTreeMap<u64, Monotonic>,
+    running: Option<ProcessHandles>,
     /// Whether a start panics if its journal scan is incomplete.
-    keeps_journals/*>expects_intact_journals*/: bool,
+    expects_intact_journals: bool,
     /// Whether processes expose their listeners through [`SimNode::listeners`].
     keeps_listeners: bool,
-    watcher/*>exit_watcher*/: Option<Watcher>,
+    exit_watcher: Option<ExitWatcher>,
     /// The in-memory audit log that processes write to.
-    audit: Option<Audit>,
+    audit: Option<AuditLog>,
     /// The JSON Web Key Set that processes use to verify OAuth tokens.
     key_set: Option<String>,
 }
 
 /// A callback that receives the final stage and the brokers of a process that has ended.
-type Watcher/*>ExitWatcher*/ = Rc<dyn Fn(&Stage, &[Broker])>;
+type ExitWatcher = Rc<dyn Fn(&ProcessStage, &[Broker])>;
 
 /// The handles through which tests reach into a running process.
-struct Running/*>ProcessHandles*/ {
+struct ProcessHandles {
     /// The broker of each core, or `None` until that core has started.
     brokers: Vec<Option<Broker>>,
-    listeners: BTreeMap<CoreId, Vec<Door>>,
+    listeners: BTreeMap<CoreId, Vec<ClientListener>>,
     /// The status that the HTTP endpoints would serve, such as `/ready`.
-    board/*>http_state*/: Rc<Board>,
+    http_state: Rc<HttpState>,
     sigterm: Notify,
 }
 
 // The parser of the `serve` command line. A doc comment would become clap's help text.
 #[derive(Parser)]
-struct Serve/*>ServeCommand*/ {
+struct ServeCommand {
     #[command(flatten)]
-    flags: Flags,
+    flags: SettingFlags,
 }
 
 impl SimNode {
@@ -95,10 +96,10 @@ impl SimNode {
         let name = format!("node{}", host.index());
         let addresses = vec![host.address()];
         host.sim()
-            .names(|names| names.addresses.insert(name, addresses));
+            .name_server(|names| names.addresses.insert(name, addresses));
         Self {
             host,
-            state: Shared::new(State::default()),
+            state: Shared::new(SimNodeState::default()),
         }
     }
 
@@ -117,13 +118,13 @@ impl SimNode {
     ///
     /// # Panics
     /// If a process is already running, or a flag is invalid.
-    pub fn serve(&self, flags: &str, log: corelog_log::Options) {
+    pub fn serve(&self, flags: &str, log: corelog_log::LogOptions) {
         let kafka = self.address();
         let line = format!(
-            "serve --data {DIR} --listen-kafka {kafka} --advertise-kafka {kafka} --listen-native off --insecure \
+            "serve --data {DATA_DIR} --listen-kafka {kafka} --advertise-kafka {kafka} --listen-native off --insecure \
              --security-dir off -s audit.file=off {flags}"
         );
-        let mut settings = Self::settings(line.split_whitespace());
+        let mut settings = Self::parse_settings(line.split_whitespace());
         settings.log = log;
         self.spawn(settings);
     }
@@ -132,45 +133,50 @@ impl SimNode {
     ///
     /// # Panics
     /// If a flag is invalid.
-    pub fn settings/*>parse_settings*/<'a>(args: impl IntoIterator<Item = &'a str>) -> Settings {
-        let parsed = Serve::try_parse_from(args).unwrap_or_else(|error| panic!("{error}"));
-        let sources = parsed.flags.sources(None, &[]);
-        sources.unchecked().expect("the flags are valid")
+    pub fn parse_settings<'a>(args: impl IntoIterator<Item = &'a str>) -> NodeSettings {
+        let parsed = ServeCommand::try_parse_from(args).unwrap_or_else(|error| panic!("{error}"));
+        let sources = parsed.flags.load_sources(None, &[]);
+        sources.finish_unchecked().expect("the flags are valid")
     }
 
     /// Starts a process like [`SimNode::serve`], but with settings that the caller has chosen.
-    pub fn spawn(&self, settings: Settings) {
-        let http_state = Rc::new(Board::new());
+    pub fn spawn(&self, settings: NodeSettings) {
+        let http_state = Rc::new(HttpState::new());
         let sigterm = Notify::new();
-        let process = Process {
+        let process = SimProcess {
             node: self.clone(),
             settings,
             sigterm: sigterm.clone(),
         };
-        let running = Running {
+        let running = ProcessHandles {
             brokers: vec![None; process.resources().cores.into()],
             listeners: BTreeMap::new(),
-            board: Rc::clone(&http_state),
+            http_state: Rc::clone(&http_state),
             sigterm,
         };
         self.state.with(|state| {
-            assert!(state.running.replace(running).is_none(), "a process is already running");
-            state.stage = Stage::Starting;
-            state.life += 1;
+            assert!(
+                state.running.replace(running).is_none(),
+                "a process is already running"
+            );
+            state.stage = ProcessStage::Starting;
+            state.generation += 1;
         });
         let rt = self.host.runtime(HOUSEKEEPING);
         rt.clone().spawn(async move {
             let serving = async {
-                mount(&rt)
-                    .await
-                    .map_err(|error| End::Failed(format!("make {DIR}: {error}").into()))?;
+                mount_data_dir(&rt).await.map_err(|error| {
+                    ExitReason::Failed(format!("make {DATA_DIR}: {error}").into())
+                })?;
                 Server::new(&rt, &process, &http_state)
                     .run(process.settings.clone())
                     .await
             };
             let result = serving.await;
             tracing::info!("the process exits: {result:?}");
-            process.node.end(Stage::Exited(result), Host::kill);
+            process
+                .node
+                .end_process(ProcessStage::Exited(result), Host::kill);
         });
     }
 
@@ -181,31 +187,31 @@ impl SimNode {
                 .running
                 .iter()
                 .for_each(|running| running.sigterm.notify());
-            if state.stage == Stage::Serving {
-                state.stage = Stage::Stopping;
+            if state.stage == ProcessStage::Serving {
+                state.stage = ProcessStage::Stopping;
             }
         });
     }
 
     /// Kills the process at once, like SIGKILL.
     pub fn kill(&self) {
-        self.end(Stage::Down, Host::kill);
+        self.end_process(ProcessStage::Down, Host::kill);
     }
 
     /// Cuts the host's power, which kills the process and may lose unflushed writes.
     pub fn lose_power(&self) {
-        self.end(Stage::Down, Host::power_loss);
+        self.end_process(ProcessStage::Down, Host::power_loss);
     }
 
     /// Records `stage` as the final stage, ends the process by calling `crash`, and notifies the
     /// exit watcher.
-    fn end/*>end_process*/(&self, stage: Stage, crash: fn(&Host)) {
+    fn end_process(&self, stage: ProcessStage, crash: fn(&Host)) {
         let brokers = self.brokers();
         let now = self.host.sim().now();
         let (running, watcher) = self.state.with(|state| {
             state.stage = stage.clone();
-            state.ends.entry(state.life).or_insert(now);
-            (state.running.take(), state.watcher.clone())
+            state.end_times.entry(state.generation).or_insert(now);
+            (state.running.take(), state.exit_watcher.clone())
         });
         crash(&self.host);
         if let Some(watcher) = running.and(watcher) {
@@ -214,15 +220,16 @@ impl SimNode {
     }
 
     /// Registers `watcher` to be called when a process ends, with its final stage and its brokers.
-    pub fn watch_ends/*>watch_exits*/(&self, watcher: impl Fn(&Stage, &[Broker]) + 'static) {
+    pub fn watch_exits(&self, watcher: impl Fn(&ProcessStage, &[Broker]) + 'static) {
         self.state
-            .with(|state| state.watcher = Some(Rc::new(watcher)));
+            .with(|state| state.exit_watcher = Some(Rc::new(watcher)));
     }
 
     /// Makes later starts panic if a flushed journal frame is missing. Use it when no fault of the
     /// run can destroy such a frame.
-    pub fn expect_whole_journals/*>expect_intact_journals*/(&self) {
-        self.state.with(|state| state.keeps_journals = true);
+    pub fn expect_intact_journals(&self) {
+        self.state
+            .with(|state| state.expects_intact_journals = true);
     }
 
     /// Makes later processes expose their [`SimNode::listeners`]. This changes the order in which a
@@ -233,7 +240,7 @@ impl SimNode {
 
     /// Returns the listeners of a serving core, with the native listener last. The list is empty
     /// without [`SimNode::keep_listeners`].
-    pub fn listeners(&self, core: CoreId) -> Vec<Door> {
+    pub fn listeners(&self, core: CoreId) -> Vec<ClientListener> {
         let listeners = self
             .state
             .with(|state| state.running.as_ref()?.listeners.get(&core).cloned());
@@ -241,8 +248,8 @@ impl SimNode {
     }
 
     /// Makes later processes write their audit log to memory, and returns its reader.
-    pub fn record_audit(&self) -> Reader {
-        let (audit, reader) = Audit::queue();
+    pub fn record_audit(&self) -> AuditReceiver {
+        let (audit, reader) = AuditLog::in_memory();
         self.state.with(|state| state.audit = Some(audit));
         reader
     }
@@ -252,7 +259,7 @@ impl SimNode {
         self.state.with(|state| state.key_set = Some(json));
     }
 
-    pub fn stage(&self) -> Stage {
+    pub fn stage(&self) -> ProcessStage {
         self.state.with(|state| state.stage.clone())
     }
 
@@ -261,21 +268,23 @@ impl SimNode {
     }
 
     /// Returns the number of processes started so far, which identifies the latest one.
-    pub fn life/*>generation*/(&self) -> u64 {
-        self.state.with(|state| state.life)
+    pub fn generation(&self) -> u64 {
+        self.state.with(|state| state.generation)
     }
 
     /// Returns the last instant at which the process of this generation was alive, or `None` if it
     /// is still running.
-    pub fn last_moment_of/*>last_alive_at*/(&self, generation: u64) -> Option<Monotonic> {
-        let end = self.state.with(|state| state.ends.get(&generation).copied())?;
+    pub fn last_alive_at(&self, generation: u64) -> Option<Monotonic> {
+        let end = self
+            .state
+            .with(|state| state.end_times.get(&generation).copied())?;
         Some(Monotonic(end.0 - 1))
     }
 
     /// Returns the reason why `/ready` fails, or `None` if the node is ready.
-    pub fn unready/*>unready_reason*/(&self) -> Option<String> {
+    pub fn unready_reason(&self) -> Option<String> {
         self.state.with(|state| match &state.running {
-            Some(running) => running.board.unready(),
+            Some(running) => running.http_state.unready_reason(),
             None => Some("no process runs".into()),
         })
     }
@@ -291,45 +300,47 @@ impl SimNode {
     }
 
     /// Parses a JSON file of the data directory. Returns `None` if it is missing or invalid.
-    pub fn stored/*>read_json*/(&self, name: &str) -> Option<Value> {
+    pub fn read_json(&self, name: &str) -> Option<Value> {
         let bytes = self
             .host
-            .disk(|disk| disk.peek(&Path::new(DIR).join(name)))?;
+            .disk(|disk| disk.peek(&Path::new(DATA_DIR).join(name)))?;
         serde_json::from_slice(&bytes).ok()
     }
 
     /// Returns the journals that the `placement` file lists, which the next start would read.
     pub fn journals(&self) -> Vec<JournalId> {
-        let placement = self.stored("placement").unwrap_or_default();
+        let placement = self.read_json("placement").unwrap_or_default();
         let ids = placement["journals"].as_array().into_iter().flatten();
-        ids
-            .filter_map(|id| u64::from_str_radix(id.as_str()?, 16).ok().map(JournalId))
+        ids.filter_map(|id| u64::from_str_radix(id.as_str()?, 16).ok().map(JournalId))
             .collect()
     }
 
     /// Runs `corelog log recover` on the stopped node. `lost` holds the ids of the nodes that are
     /// declared lost.
-    pub fn recover(&self, lost: Option<Vec<i32>>) -> Task<Result<Remains, String>> {
-        self.offline(async move |rt| {
-            corelog_node::recover(rt, DIR.as_ref(), lost.as_deref(), &Default::default()).await
+    pub fn recover(&self, lost: Option<Vec<i32>>) -> Task<Result<RecoveryReport, String>> {
+        self.run_offline(async move |rt| {
+            corelog_node::recover(rt, DATA_DIR.as_ref(), lost.as_deref(), &Default::default()).await
         })
     }
 
     /// Runs `corelog log reclaim` on the stopped node, so that its directory can rejoin the
     /// cluster.
     pub fn reclaim(&self) -> Task<Result<(), String>> {
-        self.offline(async |rt| corelog_node::reclaim(rt, DIR.as_ref()).await.map(drop))
+        self.run_offline(async |rt| corelog_node::reclaim(rt, DATA_DIR.as_ref()).await.map(drop))
     }
 
     /// Runs an offline command as a process of its own. Panics if the node is running.
-    fn offline/*>run_offline*/<T: 'static>(
+    fn run_offline<T: 'static>(
         &self,
         command: impl AsyncFnOnce(&Runtime) -> Result<T, corelog_node::Error> + 'static,
     ) -> Task<Result<T, String>> {
-        assert!(!self.is_running(), "an offline command requires a stopped node");
+        assert!(
+            !self.is_running(),
+            "an offline command requires a stopped node"
+        );
         let host = self.host.clone();
         let rt = self.host.runtime(CoreId(0));
-        let running = on(&rt.clone(), async move { command(&rt).await });
+        let running = run_on_core(&rt.clone(), async move { command(&rt).await });
         Box::pin(async move {
             let result = running.await.ok_or("the command was killed")?;
             // End the command's process, with any tasks and file locks that it has left.
@@ -340,36 +351,36 @@ impl SimNode {
 }
 
 /// Durably creates the data directory before the node starts, as if it were a mount point.
-async fn mount/*>mount_data_dir*/(rt: &Runtime) -> io::Result<()> {
-    rt.create_dir_all(DIR.as_ref()).await?;
+async fn mount_data_dir(rt: &Runtime) -> io::Result<()> {
+    rt.create_dir_all(DATA_DIR.as_ref()).await?;
     // Retry on ENOSPC, because a real mount point needs no space on the mounted disk.
     loop {
         match rt.sync_dir("/".as_ref()).await {
-            Err(error) if corelog_log::is_full(&error) => {}
+            Err(error) if corelog_log::is_out_of_space(&error) => {}
             flushed => return flushed,
         }
     }
 }
 
 /// One run of `corelog serve`. It provides the server with a simulated [`Machine`].
-struct Process/*>SimProcess*/ {
+struct SimProcess {
     node: SimNode,
-    settings: Settings,
+    settings: NodeSettings,
     sigterm: Notify,
 }
 
-impl Machine for Process {
-    fn resources(&self) -> Resources {
+impl Machine for SimProcess {
+    fn resources(&self) -> MachineResources {
         let CoreChoice::Count(cores) = self.settings.cores else {
             panic!("a simulated node requires a number for --cores")
         };
-        Resources {
+        MachineResources {
             cores,
             memory_bytes: 64 << 30,
             descriptors: 1 << 20,
             segment_files_max: self.settings.log.segment_files_max,
             // The smallest capacity, so that mesh channels are often full.
-            lane_parcels_max: 1,
+            mesh_channel_capacity: 1,
         }
     }
 
@@ -380,9 +391,12 @@ impl Machine for Process {
     fn start_cores(&self, main: CoreMain) -> io::Result<()> {
         self.node.host.start(self.resources().cores, |rt| {
             let state = self.node.state.clone();
-            let register = move |broker: &Broker, listeners: &[Door]| {
+            let register = move |broker: &Broker, listeners: &[ClientListener]| {
                 state.with(|state| {
-                    let running = state.running.as_mut().expect("the core's process is running");
+                    let running = state
+                        .running
+                        .as_mut()
+                        .expect("the core's process is running");
                     running.brokers[usize::from(broker.core().0)] = Some(broker.clone());
                     if state.keeps_listeners {
                         running.listeners.insert(broker.core(), listeners.to_vec());
@@ -400,7 +414,7 @@ impl Machine for Process {
         Ok(())
     }
 
-    fn audit_log(&self) -> Option<Audit> {
+    fn audit_log(&self) -> Option<AuditLog> {
         self.node.state.with(|state| state.audit.clone())
     }
 
@@ -408,8 +422,9 @@ impl Machine for Process {
         self.node.state.with(|state| state.key_set.clone())
     }
 
-    fn on_scanned(&self, scan: &Scan) {
-        let is_unexpected_loss = scan.is_incomplete() && self.node.state.with(|state| state.keeps_journals);
+    fn on_scanned(&self, scan: &RecoveryScan) {
+        let is_unexpected_loss =
+            scan.is_incomplete() && self.node.state.with(|state| state.expects_intact_journals);
         assert!(
             !is_unexpected_loss,
             "{} has lost a frame's directory",
@@ -418,7 +433,9 @@ impl Machine for Process {
     }
 
     fn on_serving(&self) {
-        self.node.state.with(|state| state.stage = Stage::Serving);
+        self.node
+            .state
+            .with(|state| state.stage = ProcessStage::Serving);
     }
 
     fn stop_signal(&self) -> BoxFuture<'_, ()> {
@@ -440,7 +457,7 @@ impl Machine for Process {
 
 /// Spawns `future` on the core of `rt`, and returns its output. Resolves to `None` if the core's
 /// process ends first.
-pub fn on/*>run_on_core*/<T: 'static, F: Future<Output = T> + 'static>(
+pub fn run_on_core<T: 'static, F: Future<Output = T> + 'static>(
     rt: &Runtime,
     future: F,
 ) -> impl Future<Output = Option<T>> + use<T, F> {

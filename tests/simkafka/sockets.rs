@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
-use corelog_client::{Client, Connecting, Error, Network, Options, Socket};
+use corelog_client::{Client, ClientOptions, ConnectFuture, Error, Network, Socket};
 use corelog_rt::{Notify, Runtime, Stream, Task, TcpStream};
 use futures_lite::future::zip;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -14,66 +14,66 @@ use tokio::sync::{mpsc, oneshot};
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// A request to connect: the address, and the channel on which the client awaits its stream.
-type Dial/*>DialRequest*/ = (String, oneshot::Sender<io::Result<DuplexStream>>);
+type DialRequest = (String, oneshot::Sender<io::Result<DuplexStream>>);
 
 /// The simulated sockets of one tokio client process.
 ///
 /// Drop this before the tokio runtime. Tokio drops its tasks in an order that depends on task ids,
 /// which all threads share, so that order does not replay.
-pub(crate) struct Sockets/*>SocketBridge*/ {
+pub(crate) struct SocketBridge {
     rt: Runtime,
-    dialed/*>dial_requests*/: mpsc::UnboundedReceiver<Dial>,
+    dial_requests: mpsc::UnboundedReceiver<DialRequest>,
     /// One task per connection, which forwards its bytes.
-    carriers/*>forwarders*/: Vec<Task<()>>,
+    forwarders: Vec<Task<()>>,
     /// Notified when a socket has connected, transferred bytes or closed.
-    news/*>progress*/: Notify,
+    progress: Notify,
 }
 
 /// The [`Network`] through which the tokio clients of one process open simulated connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    dials/*>dial_requests*/: mpsc::UnboundedSender<Dial>,
+    dial_requests: mpsc::UnboundedSender<DialRequest>,
     /// The seed of the clients' random backoff. It comes from the simulated time, so that runs
     /// replay.
     backoff_seed: u64,
 }
 
-impl Sockets {
+impl SocketBridge {
     /// Creates the bridge on the host of `rt`, and the dialer that sends connection requests to it.
     pub(crate) fn new(rt: &Runtime) -> (Self, Dialer) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let sockets = Self {
             rt: rt.clone(),
-            dialed: receiver,
-            carriers: Vec::new(),
-            news: Notify::new(),
+            dial_requests: receiver,
+            forwarders: Vec::new(),
+            progress: Notify::new(),
         };
         (
             sockets,
             Dialer {
-                dials: sender,
+                dial_requests: sender,
                 backoff_seed: rt.now().0,
             },
         )
     }
 
     /// Opens the sockets that clients have requested, and waits for progress on any socket.
-    pub(crate) async fn progress/*>wait_for_progress*/(&mut self) {
-        while let Ok(dial) = self.dialed.try_recv() {
-            let forwarding = connect(self.rt.clone(), dial, self.news.clone());
-            self.carriers
+    pub(crate) async fn wait_for_progress(&mut self) {
+        while let Ok(dial) = self.dial_requests.try_recv() {
+            let forwarding = connect_and_forward(self.rt.clone(), dial, self.progress.clone());
+            self.forwarders
                 .push(Task::spawn(&self.rt, async |_| forwarding.await));
         }
-        self.news.notified().await;
+        self.progress.notified().await;
     }
 }
 
 impl Dialer {
     /// Connects the command line's client to a simulated cluster.
-    pub(crate) async fn client/*>connect_client*/(
+    pub(crate) async fn connect_client(
         &self,
         bootstrap: &[SocketAddr],
-        options: Options,
+        options: ClientOptions,
     ) -> Result<Client, Error> {
         let bootstrap = Vec::from_iter(bootstrap.iter().map(SocketAddr::to_string));
         Client::connect_on(Box::new(self.clone()), &bootstrap, options).await
@@ -81,11 +81,11 @@ impl Dialer {
 }
 
 impl Network for Dialer {
-    fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a> {
+    fn connect<'a>(&'a self, address: &'a str) -> ConnectFuture<'a> {
         Box::pin(async move {
             let address = address.to_owned();
             let (sender, opened) = oneshot::channel();
-            self.dials
+            self.dial_requests
                 .send((address, sender))
                 .map_err(io::Error::other)?;
             let (read, write) = tokio::io::split(opened.await.map_err(io::Error::other)??);
@@ -102,10 +102,10 @@ impl Network for Dialer {
 }
 
 /// Opens a simulated socket, and forwards its bytes until both directions have ended.
-async fn connect/*>connect_and_forward*/(rt: Runtime, request: Dial, progress: Notify) {
+async fn connect_and_forward(rt: Runtime, request: DialRequest, progress: Notify) {
     let (address, opened) = request;
     let (client_end, bridge_end) = tokio::io::duplex(BUFFER_BYTES);
-    let (stream, outcome) = match open(&rt, &address).await {
+    let (stream, outcome) = match resolve_and_connect(&rt, &address).await {
         Ok(stream) => (Some(stream), Ok(client_end)),
         Err(error) => (None, Err(error)),
     };
@@ -114,12 +114,12 @@ async fn connect/*>connect_and_forward*/(rt: Runtime, request: Dial, progress: N
     let _ = opened.send(outcome);
     progress.notify();
     if let Some(stream) = stream {
-        carry(&stream, bridge_end, &progress).await;
+        forward(&stream, bridge_end, &progress).await;
     }
 }
 
 /// Connects to `host:port`, with a DNS lookup unless the host is an IP address.
-async fn open/*>resolve_and_connect*/(rt: &Runtime, address: &str) -> io::Result<TcpStream> {
+async fn resolve_and_connect(rt: &Runtime, address: &str) -> io::Result<TcpStream> {
     if let Ok(address) = address.parse() {
         return rt.connect(address).await;
     }
@@ -137,7 +137,7 @@ async fn open/*>resolve_and_connect*/(rt: &Runtime, address: &str) -> io::Result
 
 /// Copies bytes in both directions between a simulated socket and a client's stream, until both
 /// have ended.
-async fn carry/*>forward*/(stream: &TcpStream, client: DuplexStream, progress: &Notify) {
+async fn forward(stream: &TcpStream, client: DuplexStream, progress: &Notify) {
     let (mut requests, mut responses) = tokio::io::split(client);
     let outbound = async {
         let mut bytes = BytesMut::with_capacity(BUFFER_BYTES);

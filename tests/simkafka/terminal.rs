@@ -4,24 +4,24 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corelog_base::{MirrorTarget, NodeId, Offset, PartitionIndex, Role, TopicId};
+use corelog_base::{MirrorRole, MirrorTarget, NodeId, Offset, PartitionIndex, TopicId};
 use corelog_client::{
-    Client, ClusterHealth, ConfigChange, ConfigResource, Election, Error, LostMajority, NewTopic,
-    NodeWish, Prospect, TopicFilter, TopicPartition,
+    Client, ClusterHealth, ConfigChange, ConfigResource, DesiredNodeState, Error, NewTopic,
+    OfflinePartitionReport, RecoveryProspect, TopicFilter, TopicPartition, UncleanElectionStatus,
 };
 use corelog_rt::{Runtime, timeout};
 use corelog_wire::kafka as wire;
 
 use crate::Task;
-use crate::commands::{REQUEST_TIMEOUT, command};
+use crate::commands::{REQUEST_TIMEOUT, run_with_client};
 
 /// A command-line operation that changes the cluster.
 #[derive(Clone, Debug)]
-pub enum Command/*>OperatorCommand*/ {
+pub enum OperatorCommand {
     /// `topic delete`.
-    Delete/*>DeleteTopic*/(&'static str),
+    DeleteTopic(&'static str),
     /// `topic alter --set`: sets these configs of a topic.
-    Alter/*>AlterTopic*/(&'static str, Vec<(&'static str, String)>),
+    AlterTopic(&'static str, Vec<(&'static str, String)>),
     /// `topic alter --replicas`: sets the replication factor of these topics.
     SetReplicas(Vec<String>, u16),
     /// `topic trim`: deletes the records of partition 0 below the offset.
@@ -30,12 +30,12 @@ pub enum Command/*>OperatorCommand*/ {
     /// reassignment.
     Reassign(&'static str, i32, Option<Vec<NodeId>>),
     /// `cluster drain`, `undrain` or `remove`: sets the target state of a node.
-    SetNode(NodeId, NodeWish),
+    SetNode(NodeId, DesiredNodeState),
     /// `cluster upgrade finalize`: raises the cluster to this feature level.
     Finalize(u16),
     /// Sets the role of all mirrored topics, as the last step of `mirror promote`, `failover` and
     /// `failback` does.
-    SetRole(Role),
+    SetRole(MirrorRole),
 }
 
 /// Runs an operator's commands against one bootstrap server. A command fails with its error
@@ -46,7 +46,7 @@ pub struct Terminal {
 }
 
 /// A running command, which resolves to its output or its error message.
-type Outcome/*>CommandFuture*/<T> = Task<Result<T, String>>;
+type CommandFuture<T> = Task<Result<T, String>>;
 
 impl Terminal {
     pub fn new(rt: &Runtime, bootstrap: SocketAddr) -> Self {
@@ -57,28 +57,30 @@ impl Terminal {
     }
 
     /// Runs a command that changes the cluster.
-    pub fn run(&self, command: Command) -> Outcome<()> {
-        let running = self.enter(async |client| change(&client, command).await);
+    pub fn run(&self, command: OperatorCommand) -> CommandFuture<()> {
+        let running = self.execute(async |client| apply_command(&client, command).await);
         Box::pin(async { running.await?.map_or(Ok(()), Err) })
     }
 
     /// Runs `topic create`, and returns the id of the new topic.
-    pub fn create/*>create_topic*/(&self, topic: NewTopic) -> Outcome<TopicId> {
-        self.enter(async |client| Ok(client.create_topics(&[topic], false).await?.remove(0).1?.id))
+    pub fn create_topic(&self, topic: NewTopic) -> CommandFuture<TopicId> {
+        self.execute(async |client| {
+            Ok(client.create_topics(&[topic], false).await?.remove(0).1?.id)
+        })
     }
 
     /// Creates a mirror of the topic `source`, as `mirror run` does, and returns its id. It must be
     /// the only mirrored topic.
-    pub fn create_mirror(&self, topic: NewTopic, source: TopicId) -> Outcome<TopicId> {
+    pub fn create_mirror(&self, topic: NewTopic, source: TopicId) -> CommandFuture<TopicId> {
         let target = MirrorTarget {
             revision: 0,
-            role: Role::Mirror,
+            role: MirrorRole::Mirror,
             generation: 0,
             source,
             reverse: false,
             note: bytes::Bytes::new(),
         };
-        self.enter(async move |client| {
+        self.execute(async move |client| {
             client.create_mirrors(&[(topic, target)]).await?.remove(0)?;
             Ok(client.mirrored_topics().await?.remove(0).id)
         })
@@ -86,10 +88,10 @@ impl Terminal {
 
     /// Returns the topics with a partition that has more than `replicas` replicas, or is being
     /// reassigned to more. Uses `topic list` and `cluster moves`.
-    pub fn topics_above/*>topics_with_more_replicas*/(&self, replicas: usize) -> Outcome<Vec<String>> {
-        self.enter(async move |client| {
+    pub fn topics_with_more_replicas(&self, replicas: usize) -> CommandFuture<Vec<String>> {
+        self.execute(async move |client| {
             let mut topics = client.metadata(TopicFilter::All).await?.topics;
-            let moves = client.moves().await?;
+            let moves = client.list_moves().await?;
             topics.retain(|name, topic| {
                 topic.partitions.iter().any(|(index, metadata)| {
                     let partition = TopicPartition::new(name, *index);
@@ -105,44 +107,49 @@ impl Terminal {
     }
 
     /// Runs `cluster health`.
-    pub fn health(&self) -> Outcome<ClusterHealth> {
-        self.enter(async |client| client.health().await)
+    pub fn health(&self) -> CommandFuture<ClusterHealth> {
+        self.execute(async |client| client.health().await)
     }
 
     /// Returns whether `cluster may-stop` allows stopping `node`, or `None` if the broker can't
     /// determine that.
-    pub fn may_stop(&self, node: NodeId) -> Outcome<Option<bool>> {
-        self.enter(async move |client| {
-            Ok(client.stop_obstacles(node).await?.map(|obstacles| obstacles.is_empty()))
+    pub fn may_stop(&self, node: NodeId) -> CommandFuture<Option<bool>> {
+        self.execute(async move |client| {
+            Ok(client
+                .stop_obstacles(node)
+                .await?
+                .map(|obstacles| obstacles.is_empty()))
         })
     }
 
     /// Lists the partitions that have lost their quorum, as `cluster recover` does without
     /// `--lost`.
-    pub fn offline_partitions(&self) -> Outcome<Vec<LostMajority>> {
-        self.enter(async |client| client.lost_majorities().await)
+    pub fn offline_partitions(&self) -> CommandFuture<Vec<OfflinePartitionReport>> {
+        self.execute(async |client| client.offline_partitions().await)
     }
 
     /// Forces a leader for one offline partition, as `cluster recover --lost` does. Returns false
     /// if the command would have to list the partitions again and retry.
-    pub fn elect/*>force_election*/(&self, offline: LostMajority) -> Outcome<bool> {
-        self.enter(async move |client| {
+    pub fn force_election(&self, offline: OfflinePartitionReport) -> CommandFuture<bool> {
+        self.execute(async move |client| {
             let election = match offline.prospect {
-                Prospect::NoReplica => client.start_empty(&offline.partition).await?,
+                RecoveryProspect::NoReplica => {
+                    client.restart_partition_empty(&offline.partition).await?
+                }
                 _ => client.elect_unclean(&offline.partition).await?,
             };
-            Ok(election == Election::Done)
+            Ok(election == UncleanElectionStatus::Done)
         })
     }
 
     /// Runs `body` with a new client, and interrupts it after twice the request timeout.
-    fn enter/*>execute*/<T: 'static>(
+    fn execute<T: 'static>(
         &self,
         body: impl AsyncFnOnce(Client) -> Result<T, Error> + 'static,
-    ) -> Outcome<T> {
+    ) -> CommandFuture<T> {
         let body = |client| async { body(client).await.map_err(|error| error.to_string()) };
         let rt = self.rt.clone();
-        let running = command(self.rt.clone(), self.bootstrap, body);
+        let running = run_with_client(self.rt.clone(), self.bootstrap, body);
         Box::pin(async move {
             let result = timeout(&rt, 2 * REQUEST_TIMEOUT, running).await;
             result.map_err(|_| "interrupted")?
@@ -152,33 +159,33 @@ impl Terminal {
 
 /// Sends the requests of a command. Returns the error code as text if the broker rejects a
 /// reassignment, which the client does not treat as an error.
-async fn change/*>apply_command*/(client: &Client, command: Command) -> Result<Option<String>, Error> {
+async fn apply_command(client: &Client, command: OperatorCommand) -> Result<Option<String>, Error> {
     let controller = async || {
         let metadata = client.metadata(TopicFilter::All).await?;
         Ok::<_, Error>(metadata.controller.unwrap_or(NodeId(-1)))
     };
     match command {
-        Command::Delete(topic) => client.delete_topics(&[topic]).await?.remove(0).1?,
-        Command::Alter(topic, values) => {
+        OperatorCommand::DeleteTopic(topic) => client.delete_topics(&[topic]).await?.remove(0).1?,
+        OperatorCommand::AlterTopic(topic, values) => {
             let set = |(name, value): (&str, String)| ConfigChange::Set(name.into(), value);
             let changes = Vec::from_iter(values.into_iter().map(set));
             client
                 .alter_configs(&ConfigResource::Topic(topic.into()), &changes, false)
                 .await?;
         }
-        Command::SetReplicas(topics, count) => {
+        OperatorCommand::SetReplicas(topics, count) => {
             // Try every topic, and report the first error.
             let mut result = Ok(());
             for topic in topics {
-                result = result.and(client.set_replicas(&topic, count).await);
+                result = result.and(client.set_replication_factor(&topic, count).await);
             }
             result?;
         }
-        Command::Trim(topic, before) => {
+        OperatorCommand::Trim(topic, before) => {
             let partitions = vec![(TopicPartition::new(topic, PartitionIndex(0)), Some(before))];
             client.delete_records(partitions).await.remove(0).1?;
         }
-        Command::Reassign(name, partition_index, nodes) => {
+        OperatorCommand::Reassign(name, partition_index, nodes) => {
             let partition = wire::ReassignablePartition {
                 partition_index,
                 replicas: nodes.map(|nodes| nodes.iter().map(|node| node.0).collect()),
@@ -196,7 +203,7 @@ async fn change/*>apply_command*/(client: &Client, command: Command) -> Result<O
             let reply = client
                 .call_node(controller().await?, 0..=1, &request, Duration::ZERO)
                 .await?;
-            let response: wire::AlterPartitionReassignmentsResponse<'_> = reply.read()?;
+            let response: wire::AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
             let partition = response
                 .responses
                 .first()
@@ -204,9 +211,9 @@ async fn change/*>apply_command*/(client: &Client, command: Command) -> Result<O
             let code = partition.map_or(response.error_code, |entry| entry.error_code);
             return Ok((!code.is_none()).then(|| format!("{code:?}")));
         }
-        Command::SetNode(node, target) => client.set_node(node, target).await?,
-        Command::SetRole(role) => set_role(client, role).await?,
-        Command::Finalize(level) => {
+        OperatorCommand::SetNode(node, target) => client.set_node_state(node, target).await?,
+        OperatorCommand::SetRole(role) => set_role(client, role).await?,
+        OperatorCommand::Finalize(level) => {
             let level = level as i16;
             client
                 .finalize_feature(controller().await?, "corelog.version", level, false)
@@ -217,7 +224,7 @@ async fn change/*>apply_command*/(client: &Client, command: Command) -> Result<O
 }
 
 /// Sets the role of every mirrored topic.
-async fn set_role(client: &Client, role: Role) -> Result<(), Error> {
+async fn set_role(client: &Client, role: MirrorRole) -> Result<(), Error> {
     for mut topic in client.mirrored_topics().await? {
         topic.target.role = role;
         client.alter_mirror(topic.id, &topic.target).await?;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use crate::source::{self, Source};
-use crate::{Finding, check};
+use crate::source::{self, SourceFile};
+use crate::{Finding, assert_no_findings};
 
 /// Words that no identifier contains, each group with the words to use instead.
 const RETIRED_WORDS: &[(&str, &str)] = &[
@@ -33,18 +33,18 @@ const RETIRED_NAMES: &[&str] = &[
 
 #[test]
 fn no_retired_identifiers() {
-    let mut sources = source::rust();
+    let mut sources = source::rust_files();
     sources.retain(|source| !(source.path.starts_with("tests/") && source.is_test()));
     let findings = sources.iter().flat_map(retired_identifiers).collect();
-    check("identifiers use the field's words", findings);
+    assert_no_findings("identifiers use the field's words", findings);
 }
 
 /// Returns a finding for each use of a retired identifier in `source`, except in the names of
 /// tests.
-fn retired_identifiers(source: &Source) -> Vec<Finding> {
+fn retired_identifiers(source: &SourceFile) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut is_test_name = false;
-    for (number, line) in source.lines() {
+    for (number, line) in source.code_lines() {
         // The name of a test is a sentence.
         if !is_test_name {
             for identifier in line.split(|c: char| !c.is_alphanumeric() && c != '_') {

@@ -2,19 +2,19 @@
 //! violation. `exempt.rs` has the exemptions and their reasons.
 
 mod exempt;
+mod forbidden;
 mod identifiers;
 mod manifest;
 mod modules;
 mod rustdoc;
-mod shape/*>structure*/;
 mod source;
+mod structure;
 mod vocabulary;
-mod words/*>forbidden*/;
 
-use source::Source;
+use source::SourceFile;
 
 /// Fails the test with a list of all `findings` whose file is not exempt from `rule`.
-fn check/*>assert_no_findings*/(rule: &str, findings: Vec<Finding>) {
+fn assert_no_findings(rule: &str, findings: Vec<Finding>) {
     let violations: Vec<String> = findings
         .into_iter()
         .filter(|finding| !exempt::is_exempt(rule, &finding.path))
@@ -29,7 +29,7 @@ struct Finding {
     path: String,
     /// The line number, counted from 1. 0 stands for the whole file.
     line: usize,
-    what/*>message*/: String,
+    message: String,
 }
 
 impl Finding {
@@ -37,20 +37,20 @@ impl Finding {
         Self {
             path: path.to_owned(),
             line,
-            what: message.into(),
+            message: message.into(),
         }
     }
 }
 
 impl std::fmt::Display for Finding {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "  {}:{} {}", self.path, self.line, self.what)
+        write!(f, "  {}:{} {}", self.path, self.line, self.message)
     }
 }
 
 /// Returns a finding, explained by `reason`, for each of `words` on each line of code. Ignores
 /// tests, comments and literals.
-fn code_with/*>find_in_product_code*/(sources: &[Source], words: &[&str], reason: &str) -> Vec<Finding> {
+fn find_in_product_code(sources: &[SourceFile], words: &[&str], reason: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in sources {
         for (number, line) in source.product_lines() {

@@ -1,10 +1,10 @@
 //! Rules for the `Cargo.toml` files: the layers of the crates, their dependencies, and features.
 
-use crate::source::{self, Source, has_word};
-use crate::{Finding, check};
+use crate::source::{self, SourceFile, has_word};
+use crate::{Finding, assert_no_findings};
 
 /// The layering: each crate, with the only workspace crates that it may depend on.
-const FLOORS/*>ALLOWED_DEPENDENCIES*/: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("features", &[]),
     ("tidy", &[]),
@@ -175,9 +175,9 @@ struct Dependency {
     line: usize,
     name: String,
     /// Whether it is declared under `[dev-dependencies]`.
-    dev/*>is_dev*/: bool,
+    is_dev: bool,
     /// Whether its line has a comment, which gives the reason for the dependency.
-    reason/*>has_reason*/: bool,
+    has_reason: bool,
 }
 
 /// A crate's `Cargo.toml`, reduced to its dependencies.
@@ -185,23 +185,27 @@ struct Manifest {
     /// The manifest's path, relative to the repository's root.
     path: String,
     /// The name of the crate's directory, or empty for the binary.
-    room/*>crate_name*/: String,
+    crate_name: String,
     dependencies: Vec<Dependency>,
 }
 
 /// Reads every `Cargo.toml` in the repository.
-fn manifests/*>read_manifests*/() -> Vec<Manifest> {
-    let files = source::files(&["Cargo.toml"]).into_iter();
+fn read_manifests() -> Vec<Manifest> {
+    let files = source::read_files(&["Cargo.toml"]).into_iter();
     let parsed = files.map(|(path, text)| {
         let crate_name = path.strip_suffix("/Cargo.toml").unwrap_or_default();
-        let crate_name = crate_name.rsplit('/').next().unwrap_or(crate_name).to_owned();
-        let dependencies = section(
+        let crate_name = crate_name
+            .rsplit('/')
+            .next()
+            .unwrap_or(crate_name)
+            .to_owned();
+        let dependencies = parse_dependencies(
             &text,
             &["dependencies", "dev-dependencies", "build-dependencies"],
         );
         Manifest {
             path,
-            room: crate_name,
+            crate_name,
             dependencies,
         }
     });
@@ -209,7 +213,7 @@ fn manifests/*>read_manifests*/() -> Vec<Manifest> {
 }
 
 /// Returns the dependencies that the manifest `text` declares in any of `sections`.
-fn section/*>parse_dependencies*/(text: &str, sections: &[&str]) -> Vec<Dependency> {
+fn parse_dependencies(text: &str, sections: &[&str]) -> Vec<Dependency> {
     let mut dependencies = Vec::new();
     let mut current_section = String::new();
     for (line, text) in (1..).zip(text.lines()) {
@@ -222,8 +226,8 @@ fn section/*>parse_dependencies*/(text: &str, sections: &[&str]) -> Vec<Dependen
             dependencies.push(Dependency {
                 line,
                 name: name.trim().to_owned(),
-                dev: current_section == "dev-dependencies",
-                reason: rest.contains("# "),
+                is_dev: current_section == "dev-dependencies",
+                has_reason: rest.contains("# "),
             });
         }
     }
@@ -231,12 +235,18 @@ fn section/*>parse_dependencies*/(text: &str, sections: &[&str]) -> Vec<Dependen
 }
 
 #[test]
-fn rooms_use_only_the_floors_below/*>crates_use_only_lower_layers*/() {
+fn crates_use_only_lower_layers() {
     let mut findings = Vec::new();
-    for manifest in manifests() {
-        let entry = FLOORS.iter().find(|(crate_name, _)| *crate_name == manifest.room);
+    for manifest in read_manifests() {
+        let entry = ALLOWED_DEPENDENCIES
+            .iter()
+            .find(|(crate_name, _)| *crate_name == manifest.crate_name);
         let Some((_, allowed)) = entry else {
-            findings.push(Finding::new(&manifest.path, 0, "the crate has no layer: add it to tests/tidy/manifest.rs"));
+            findings.push(Finding::new(
+                &manifest.path,
+                0,
+                "the crate has no layer: add it to tests/tidy/manifest.rs",
+            ));
             continue;
         };
         for dependency in &manifest.dependencies {
@@ -245,35 +255,36 @@ fn rooms_use_only_the_floors_below/*>crates_use_only_lower_layers*/() {
             };
             // A crate's tests may use any crate except `node` and `client`, such as the simulator
             // or a higher layer. The binary's tests may use those two as well.
-            let is_open_to_tests = !["node", "client"].contains(&crate_name) || manifest.room.is_empty();
-            let is_allowed_for_tests = dependency.dev && is_open_to_tests;
+            let is_open_to_tests =
+                !["node", "client"].contains(&crate_name) || manifest.crate_name.is_empty();
+            let is_allowed_for_tests = dependency.is_dev && is_open_to_tests;
             if !allowed.contains(&crate_name) && !is_allowed_for_tests {
                 let message = format!("uses {crate_name}, which is not below it");
                 findings.push(Finding::new(&manifest.path, dependency.line, message));
             }
         }
     }
-    check("crates use only lower layers", findings);
+    assert_no_findings("crates use only lower layers", findings);
 }
 
 #[test]
-fn versions_and_reasons_stand_in_one_place/*>versions_and_reasons_are_in_the_root_manifest*/() {
+fn versions_and_reasons_are_in_the_root_manifest() {
     let mut findings = Vec::new();
-    let manifests = manifests();
-    let manifest_files = source::files(&["Cargo.toml"]);
+    let manifests = read_manifests();
+    let manifest_files = source::read_files(&["Cargo.toml"]);
     let (path, text) = manifest_files
         .iter()
         .find(|(path, _)| path == "Cargo.toml")
         .expect("the root manifest exists");
-    for dependency in section(text, &["workspace.dependencies"]) {
+    for dependency in parse_dependencies(text, &["workspace.dependencies"]) {
         if dependency.name.starts_with("corelog-") {
             continue;
         }
-        if !dependency.reason {
+        if !dependency.has_reason {
             let message = format!("{} has no reason beside it", dependency.name);
             findings.push(Finding::new(path, dependency.line, message));
         }
-        let users = manifests.iter().filter(|m| m.room != "features");
+        let users = manifests.iter().filter(|m| m.crate_name != "features");
         let mut declared = users.flat_map(|m| &m.dependencies);
         if !declared.any(|used| used.name == dependency.name) {
             let message = format!("{} is used by no crate", dependency.name);
@@ -283,35 +294,42 @@ fn versions_and_reasons_stand_in_one_place/*>versions_and_reasons_are_in_the_roo
     for (path, text) in &manifest_files {
         for (line, text) in (1..).zip(text.lines()) {
             if path != "Cargo.toml" && text.contains("version = \"") {
-                findings.push(Finding::new(path, line, "move the version to the root manifest"));
+                findings.push(Finding::new(
+                    path,
+                    line,
+                    "move the version to the root manifest",
+                ));
             }
         }
     }
-    check("versions and reasons are in the root manifest", findings);
+    assert_no_findings("versions and reasons are in the root manifest", findings);
 }
 
 #[test]
 fn every_dependency_is_used() {
-    let sources = source::rust();
+    let sources = source::rust_files();
     let mut findings = Vec::new();
     // The crate `features` exists only for its manifest, so no code uses its dependencies.
-    for manifest in manifests().iter().filter(|m| m.room != "features") {
+    for manifest in read_manifests()
+        .iter()
+        .filter(|m| m.crate_name != "features")
+    {
         for dependency in manifest
             .dependencies
             .iter()
             .filter(|d| d.name != "corelog-features")
         {
             let name = dependency.name.replace('-', "_");
-            let uses_dependency = |source: &Source| {
-                let is_in_crate = match manifest.room.as_str() {
-                    "" => is_binary(&source.path),
+            let uses_dependency = |source: &SourceFile| {
+                let is_in_crate = match manifest.crate_name.as_str() {
+                    "" => is_in_root_package(&source.path),
                     // The simulator's crate includes the conformance suite.
                     "sim" if source.path.starts_with("src/rt/conformance/") => true,
                     _ => source
                         .path
                         .starts_with(manifest.path.trim_end_matches("Cargo.toml")),
                 };
-                is_in_crate && source.lines().any(|(_, line)| has_word(line, &name))
+                is_in_crate && source.code_lines().any(|(_, line)| has_word(line, &name))
             };
             if !sources.iter().any(uses_dependency) {
                 let message = format!("{} is not used by the crate's code", dependency.name);
@@ -319,7 +337,7 @@ fn every_dependency_is_used() {
             }
         }
     }
-    check("every dependency is used", findings);
+    assert_no_findings("every dependency is used", findings);
 }
 
 /// With different features, `cargo test -p` would compile again what `cargo test --workspace` has
@@ -327,11 +345,14 @@ fn every_dependency_is_used() {
 #[test]
 fn all_test_builds_have_the_same_features() {
     let mut findings = Vec::new();
-    let manifests = manifests();
-    let features = manifests.iter().find(|m| m.room == "features").unwrap();
+    let manifests = read_manifests();
+    let features = manifests
+        .iter()
+        .find(|m| m.crate_name == "features")
+        .unwrap();
     let depends_on =
         |manifest: &Manifest, name: &str| manifest.dependencies.iter().any(|d| d.name == name);
-    for manifest in manifests.iter().filter(|m| m.room != "features") {
+    for manifest in manifests.iter().filter(|m| m.crate_name != "features") {
         let is_covered = ["corelog-features", "corelog-faults"]
             .iter()
             .any(|name| depends_on(manifest, name));
@@ -349,7 +370,7 @@ fn all_test_builds_have_the_same_features() {
             }
         }
     }
-    let files = source::files(&["Cargo.toml"]);
+    let files = source::read_files(&["Cargo.toml"]);
     let (_, unified) = files
         .iter()
         .find(|(path, _)| *path == features.path)
@@ -365,31 +386,38 @@ fn all_test_builds_have_the_same_features() {
             }
         }
     }
-    check("all test builds have the same features", findings);
+    assert_no_findings("all test builds have the same features", findings);
 }
 
 /// Planted bugs are compiled only with debug assertions, and the shipped profile has none.
 #[test]
 fn planted_bugs_are_never_shipped() {
     let mut findings = Vec::new();
-    for source in source::rust().iter().filter(|source| !source.is_test()) {
+    for source in source::rust_files()
+        .iter()
+        .filter(|source| !source.is_test())
+    {
         let lines: Vec<&str> = source.code.lines().collect();
         for (index, line) in lines.iter().enumerate() {
             if line.contains("mod planted") && lines[index - 1] != "#[cfg(debug_assertions)]" {
-                findings.push(Finding::new(&source.path, index + 1, "the module needs `#[cfg(debug_assertions)]`"));
+                findings.push(Finding::new(
+                    &source.path,
+                    index + 1,
+                    "the module needs `#[cfg(debug_assertions)]`",
+                ));
             }
         }
     }
-    for (path, text) in source::files(&[".toml"]) {
+    for (path, text) in source::read_files(&[".toml"]) {
         if text.contains("debug-assertions") {
             findings.push(Finding::new(&path, 0, "sets debug-assertions"));
         }
     }
-    check("planted bugs are never shipped", findings);
+    assert_no_findings("planted bugs are never shipped", findings);
 }
 
 /// Returns whether `path` belongs to the root manifest: to the binary or its integration tests.
-fn is_binary/*>is_in_root_package*/(path: &str) -> bool {
+fn is_in_root_package(path: &str) -> bool {
     let dirs = [
         "src/corelog/",
         "tests/cli/",

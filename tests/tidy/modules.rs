@@ -6,43 +6,49 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::source::{self, Source};
-use crate::{Finding, check};
+use crate::source::{self, SourceFile};
+use crate::{Finding, assert_no_findings};
 
 /// The most re-exports that are followed. A chain is no longer than the directories are deep.
 const REEXPORT_DEPTH_MAX: usize = 8;
 
 /// The segments of a path to a module or item, starting at the root of its crate.
-type Path/*>ModulePath*/ = Vec<String>;
+type ModulePath = Vec<String>;
 
 /// The imports among the children of one directory. Maps each child to the siblings that it uses,
 /// each with one file that contains such a use.
-type Graph/*>ImportGraph*/ = BTreeMap<String, BTreeMap<String, String>>;
+type ImportGraph = BTreeMap<String, BTreeMap<String, String>>;
 
 /// No import cycle passes through a top-level directory of a crate. Further down, a subdirectory
 /// may form a cycle with the files beside it, but not with another subdirectory.
 #[test]
-fn no_folder_circles/*>no_import_cycles_between_directories*/() {
-    let sources = source::product(source::rust());
+fn no_import_cycles_between_directories() {
+    let sources = source::product_files(source::rust_files());
     let roots = sources
         .iter()
         .filter_map(|source| source.path.strip_suffix("lib.rs"));
-    let findings = roots.flat_map(|root| circles(&sources, root)).collect();
-    check("no import cycles between directories", findings);
+    let findings = roots.flat_map(|root| find_cycles(&sources, root)).collect();
+    assert_no_findings("no import cycles between directories", findings);
 }
 
 /// Returns a finding, with the shortest cycle, for each directory that is part of a forbidden
 /// import cycle in the crate at `root`.
-fn circles/*>find_cycles*/(sources: &[Source], root: &str) -> Vec<Finding> {
-    let krate = Crate::new(sources, root);
+fn find_cycles(sources: &[SourceFile], root: &str) -> Vec<Finding> {
+    let krate = CrateImports::new(sources, root);
     let mut findings = Vec::new();
-    for (parent, graph) in krate.graphs() {
-        let is_dir = |child: &str| krate.is_folder(&parent, child);
+    for (parent, graph) in krate.import_graphs() {
+        let is_dir = |child: &str| krate.is_dir(&parent, child);
         for child in graph.keys().filter(|child| is_dir(child)) {
             let others = graph.keys().filter(|other| *other != child);
             let others = others.filter(|other| parent.is_empty() || is_dir(other));
             let cycles = others.filter_map(|other| {
-                Some([route(&graph, child, other)?, route(&graph, other, child)?].concat())
+                Some(
+                    [
+                        shortest_import_chain(&graph, child, other)?,
+                        shortest_import_chain(&graph, other, child)?,
+                    ]
+                    .concat(),
+                )
             });
             if let Some(steps) = cycles.min_by_key(Vec::len) {
                 let dir = [&parent[..], std::slice::from_ref(child)]
@@ -57,7 +63,7 @@ fn circles/*>find_cycles*/(sources: &[Source], root: &str) -> Vec<Finding> {
 }
 
 /// Returns the shortest chain of imports from one child to another, with one sentence per step.
-fn route/*>shortest_import_chain*/(graph: &Graph, from: &str, to: &str) -> Option<Vec<String>> {
+fn shortest_import_chain(graph: &ImportGraph, from: &str, to: &str) -> Option<Vec<String>> {
     let mut seen = BTreeSet::from([from]);
     let mut queue = VecDeque::from([(from, Vec::new())]);
     while let Some((child, steps)) = queue.pop_front() {
@@ -75,26 +81,26 @@ fn route/*>shortest_import_chain*/(graph: &Graph, from: &str, to: &str) -> Optio
 }
 
 /// The internal imports and re-exports of one crate.
-struct Crate/*>CrateImports*/ {
-    files: Vec<File>,
+struct CrateImports {
+    files: Vec<FileImports>,
     /// Maps each path that a `use` in `lib.rs` or a `mod.rs` introduces to the path that it refers
     /// to.
-    exports: BTreeMap<Path, Path>,
+    exports: BTreeMap<ModulePath, ModulePath>,
 }
 
 /// A source file, with the paths that it uses within its crate.
-struct File/*>FileImports*/ {
+struct FileImports {
     /// The file's path, relative to the root of the crate.
     name: String,
     /// The module that the file defines.
-    module: Path,
+    module: ModulePath,
     /// Every path into the crate that the file names, made absolute.
-    uses: Vec<Path>,
+    uses: Vec<ModulePath>,
 }
 
-impl Crate {
+impl CrateImports {
     /// Collects the imports and re-exports of all `sources` below the directory `root`.
-    fn new(sources: &[Source], root: &str) -> Self {
+    fn new(sources: &[SourceFile], root: &str) -> Self {
         let mut files = Vec::new();
         let mut exports = BTreeMap::new();
         for source in sources {
@@ -102,11 +108,11 @@ impl Crate {
                 continue;
             };
             let parts = name.trim_end_matches(".rs").split('/');
-            let mut module: Path = parts.map(str::to_owned).collect();
+            let mut module: ModulePath = parts.map(str::to_owned).collect();
             let index_file = module.pop_if(|last| last == "lib" || last == "mod");
             let lines: Vec<&str> = source.product_lines().map(|(_, line)| line).collect();
             let code = lines.join("\n");
-            let tokens = tokens(&code);
+            let tokens = tokenize(&code);
             let mut uses = Vec::new();
             for (index, token) in tokens.iter().enumerate() {
                 let before = index.checked_sub(1).map_or("", |before| tokens[before]);
@@ -115,8 +121,8 @@ impl Crate {
                 if !is_export && (before == "::" || !["crate", "super"].contains(token)) {
                     continue;
                 }
-                for (path, alias) in expand(&mut &tokens[index..], &[]) {
-                    let path = absolute(&module, &path);
+                for (path, alias) in expand_use_tree(&mut &tokens[index..], &[]) {
+                    let path = to_absolute(&module, &path);
                     if is_export {
                         exports.insert([&module[..], &[alias]].concat(), path.clone());
                     }
@@ -124,22 +130,23 @@ impl Crate {
                 }
             }
             let name = name.to_owned();
-            files.push(File { name, module, uses });
+            files.push(FileImports { name, module, uses });
         }
         Self { files, exports }
     }
 
     /// Returns whether `child` of the module `parent` is a directory, as opposed to a single file.
-    fn is_folder/*>is_dir*/(&self, parent: &[String], child: &str) -> bool {
+    fn is_dir(&self, parent: &[String], child: &str) -> bool {
         let dir = [parent, &[child.to_owned()]].concat().join("/") + "/";
         self.files.iter().any(|file| file.name.starts_with(&dir))
     }
 
     /// Follows re-exports to the module that defines what `path` names.
-    fn origin/*>resolve_reexports*/(&self, mut path: Path) -> Path {
+    fn resolve_reexports(&self, mut path: ModulePath) -> ModulePath {
         for _ in 0..REEXPORT_DEPTH_MAX {
             let is_module = |length| self.files.iter().any(|file| file.module == path[..length]);
-            let mut prefixes = (1..=path.len()).filter(|length| *length == path.len() || !is_module(*length));
+            let mut prefixes =
+                (1..=path.len()).filter(|length| *length == path.len() || !is_module(*length));
             match prefixes.find_map(|length| self.exports.get(&path[..length])) {
                 Some(origin) => path = origin.clone(),
                 None => break,
@@ -149,16 +156,22 @@ impl Crate {
     }
 
     /// Returns the import graph of each directory, keyed by its module path.
-    fn graphs/*>import_graphs*/(&self) -> BTreeMap<Path, Graph> {
-        let mut graphs: BTreeMap<Path, Graph> = BTreeMap::new();
+    fn import_graphs(&self) -> BTreeMap<ModulePath, ImportGraph> {
+        let mut graphs: BTreeMap<ModulePath, ImportGraph> = BTreeMap::new();
         for file in &self.files {
-            for used in file.uses.iter().map(|path| self.origin(path.clone())) {
+            for used in file
+                .uses
+                .iter()
+                .map(|path| self.resolve_reexports(path.clone()))
+            {
                 // The first segments in which the two paths differ name the two siblings.
                 let mut pairs = file.module.iter().zip(&used);
                 if let Some(depth) = pairs.position(|(importer, imported)| importer != imported) {
                     let graph = graphs.entry(used[..depth].to_vec()).or_default();
                     let edges = graph.entry(file.module[depth].clone()).or_default();
-                    edges.entry(used[depth].clone()).or_insert(file.name.clone());
+                    edges
+                        .entry(used[depth].clone())
+                        .or_insert(file.name.clone());
                 }
             }
         }
@@ -167,7 +180,7 @@ impl Crate {
 }
 
 /// Splits `code` into identifiers, `::` and single punctuation characters.
-fn tokens/*>tokenize*/(code: &str) -> Vec<&str> {
+fn tokenize(code: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     let mut rest = code.trim_start();
     while let Some(first) = rest.chars().next() {
@@ -185,7 +198,7 @@ fn tokens/*>tokenize*/(code: &str) -> Vec<&str> {
 
 /// Consumes one path, with its nested `{…}` lists, from `tokens`. Returns each full path, after
 /// `prefix`, with the name under which it is imported.
-fn expand/*>expand_use_tree*/(tokens: &mut &[&str], prefix: &[String]) -> Vec<(Path, String)> {
+fn expand_use_tree(tokens: &mut &[&str], prefix: &[String]) -> Vec<(ModulePath, String)> {
     let mut path = prefix.to_vec();
     while let [first, rest @ ..] = *tokens {
         *tokens = rest;
@@ -194,7 +207,7 @@ fn expand/*>expand_use_tree*/(tokens: &mut &[&str], prefix: &[String]) -> Vec<(P
             while let [next, rest @ ..] = *tokens {
                 match *next {
                     "}" | "," => *tokens = rest,
-                    _ => paths.extend(expand(tokens, &path)),
+                    _ => paths.extend(expand_use_tree(tokens, &path)),
                 }
                 if *next == "}" {
                     break;
@@ -217,7 +230,7 @@ fn expand/*>expand_use_tree*/(tokens: &mut &[&str], prefix: &[String]) -> Vec<(P
 }
 
 /// Converts `path`, as written in `module`, to a path from the crate's root.
-fn absolute/*>to_absolute*/(module: &[String], path: &[String]) -> Path {
+fn to_absolute(module: &[String], path: &[String]) -> ModulePath {
     let mut absolute = module.to_vec();
     for segment in path {
         match segment.as_str() {
@@ -231,11 +244,12 @@ fn absolute/*>to_absolute*/(module: &[String], path: &[String]) -> Path {
 }
 
 #[test]
-fn circles_are_found_through_every_kind_of_path/*>cycles_are_found_through_every_kind_of_path*/() {
+fn cycles_are_found_through_every_kind_of_path() {
     let dirs_in_cycles = |files: &[(&str, &str)]| -> Vec<String> {
-        let file = |(path, text): &(&str, &str)| Source::new(format!("a/{path}"), (*text).into());
-        let sources: Vec<Source> = files.iter().map(file).collect();
-        let findings = circles(&source::product(sources), "a/").into_iter();
+        let file =
+            |(path, text): &(&str, &str)| SourceFile::new(format!("a/{path}"), (*text).into());
+        let sources: Vec<SourceFile> = files.iter().map(file).collect();
+        let findings = find_cycles(&source::product_files(sources), "a/").into_iter();
         findings.map(|finding| finding.path).collect()
     };
     let lib = ("lib.rs", "pub use high::{Error, deep::Kind as Sort};");
@@ -256,9 +270,15 @@ fn circles_are_found_through_every_kind_of_path/*>cycles_are_found_through_every
         dirs_in_cycles(&[lib, high, ("other.rs", "crate::Sort")]),
         ["a/high/"]
     );
-    assert_eq!(dirs_in_cycles(&[("x.rs", "crate::y"), ("y.rs", "crate::x")]), none);
+    assert_eq!(
+        dirs_in_cycles(&[("x.rs", "crate::y"), ("y.rs", "crate::x")]),
+        none
+    );
     let for_tests = ("lib.rs", "#[cfg(test)]\nmod low;");
-    assert_eq!(dirs_in_cycles(&[for_tests, high, ("low/x.rs", "crate::high")]), none);
+    assert_eq!(
+        dirs_in_cycles(&[for_tests, high, ("low/x.rs", "crate::high")]),
+        none
+    );
     let nested = [("k/x/a.rs", "crate::k::y::b"), ("k/y/b.rs", "crate::k::x")];
     assert_eq!(dirs_in_cycles(&nested), ["a/k/x/", "a/k/y/"]);
 }

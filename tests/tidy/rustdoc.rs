@@ -1,24 +1,24 @@
 //! Rules for the documentation of the native client.
 
-use crate::source::{self, Source};
-use crate::{Finding, check};
+use crate::source::{self, SourceFile};
+use crate::{Finding, assert_no_findings};
 
 /// Applications use these calls in `select!` and with timeouts, which may cancel them.
 #[test]
 fn async_calls_state_their_cancel_safety() {
-    let sources = source::product(source::rust());
+    let sources = source::product_files(source::rust_files());
     let mut findings = Vec::new();
-    for source in sources.iter().filter(|s| s.room() == Some("native")) {
-        for line in unstated(source) {
+    for source in sources.iter().filter(|s| s.crate_name() == Some("native")) {
+        for line in lines_without_cancel_safety(source) {
             findings.push(Finding::new(&source.path, line, "add `# Cancel safety`"));
         }
     }
-    check("async calls state their cancel safety", findings);
+    assert_no_findings("async calls state their cancel safety", findings);
 }
 
 /// Returns the line numbers of the public async functions whose doc comment lacks the word
 /// "cancel".
-fn unstated/*>lines_without_cancel_safety*/(source: &Source) -> Vec<usize> {
+fn lines_without_cancel_safety(source: &SourceFile) -> Vec<usize> {
     let mut line_numbers = Vec::new();
     let mut is_stated = false;
     for ((number, code), text) in source.product_lines().zip(source.text.lines()) {
@@ -38,5 +38,8 @@ fn unstated/*>lines_without_cancel_safety*/(source: &Source) -> Vec<usize> {
 fn only_a_function_s_own_comment_counts() {
     let text = "/// # Cancel safety\n/// Safe.\n#[inline]\npub async fn a() {}\n\
                 /// Waits.\npub async fn cancel() {}\npub(crate) async fn c() {}\n";
-    assert_eq!(unstated(&Source::new("src/a.rs".into(), text.into())), [6]);
+    assert_eq!(
+        lines_without_cancel_safety(&SourceFile::new("src/a.rs".into(), text.into())),
+        [6]
+    );
 }

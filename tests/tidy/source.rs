@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 /// A Rust file of the repository, both as written and reduced to its code.
 #[derive(Clone)]
-pub(crate) struct Source/*>SourceFile*/ {
+pub(crate) struct SourceFile {
     /// The file's path, relative to the repository's root.
     pub(crate) path: String,
     /// The file's content, as written.
@@ -15,9 +15,9 @@ pub(crate) struct Source/*>SourceFile*/ {
     pub(crate) code: String,
 }
 
-impl Source {
+impl SourceFile {
     pub(crate) fn new(path: String, text: String) -> Self {
-        let code = blank(&text);
+        let code = blank_non_code(&text);
         Self { path, text, code }
     }
 
@@ -39,7 +39,7 @@ impl Source {
     }
 
     /// Returns the lines without comments and literals, numbered from 1.
-    pub(crate) fn lines/*>code_lines*/(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub(crate) fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..).zip(self.code.lines())
     }
 
@@ -57,12 +57,12 @@ impl Source {
             });
             tests_start.unwrap_or(lines.len())
         };
-        self.lines().take(end)
+        self.code_lines().take(end)
     }
 
     /// Returns the name of the crate's directory for a file under `src/` or `bench/`, otherwise
     /// `None`.
-    pub(crate) fn room/*>crate_name*/(&self) -> Option<&str> {
+    pub(crate) fn crate_name(&self) -> Option<&str> {
         let relative = match self.path.strip_prefix("src/") {
             Some(relative) => relative,
             None => self.path.strip_prefix("bench/").and(Some(&*self.path))?,
@@ -71,19 +71,22 @@ impl Source {
     }
 }
 
-pub(crate) fn root/*>repository_root*/() -> PathBuf {
+pub(crate) fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Returns the relative path and the text of every file in the repository that ends with one of
 /// `suffixes`, sorted by path. Panics if there is none.
-pub(crate) fn files/*>read_files*/(suffixes: &[&str]) -> Vec<(String, String)> {
+pub(crate) fn read_files(suffixes: &[&str]) -> Vec<(String, String)> {
     let mut matching = Vec::new();
-    walk(&root(), &mut |path| {
-        let relative = path.strip_prefix(root()).expect("walked from the root");
+    visit_files(&repository_root(), &mut |path| {
+        let relative = path
+            .strip_prefix(repository_root())
+            .expect("walked from the root");
         let relative = relative.to_string_lossy().into_owned();
         if suffixes.iter().any(|suffix| relative.ends_with(suffix)) {
-            let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{relative}: {error}"));
+            let text =
+                fs::read_to_string(path).unwrap_or_else(|error| panic!("{relative}: {error}"));
             matching.push((relative, text));
         }
     });
@@ -93,16 +96,18 @@ pub(crate) fn files/*>read_files*/(suffixes: &[&str]) -> Vec<(String, String)> {
 }
 
 /// Returns all Rust files of the repository. They are read only once per process.
-pub(crate) fn rust/*>rust_files*/() -> Vec<Source> {
-    static ALL/*>SOURCES*/: LazyLock<Vec<Source>> = LazyLock::new(|| {
-        let files = files(&[".rs"]).into_iter();
-        files.map(|(path, text)| Source::new(path, text)).collect()
+pub(crate) fn rust_files() -> Vec<SourceFile> {
+    static SOURCES: LazyLock<Vec<SourceFile>> = LazyLock::new(|| {
+        let files = read_files(&[".rs"]).into_iter();
+        files
+            .map(|(path, text)| SourceFile::new(path, text))
+            .collect()
     });
-    ALL.clone()
+    SOURCES.clone()
 }
 
 /// Removes test files from `sources`, and the modules that are declared under `#[cfg(test)]`.
-pub(crate) fn product/*>product_files*/(mut sources: Vec<Source>) -> Vec<Source> {
+pub(crate) fn product_files(mut sources: Vec<SourceFile>) -> Vec<SourceFile> {
     let mut test_paths = Vec::new();
     for source in &sources {
         let file = source.path.trim_end_matches(".rs");
@@ -121,7 +126,7 @@ pub(crate) fn product/*>product_files*/(mut sources: Vec<Source>) -> Vec<Source>
 
 /// Calls `visit` for every file below `dir`, except for build output, git's data and a broker's
 /// data.
-fn walk/*>visit_files*/(dir: &Path, visit: &mut impl FnMut(&Path)) {
+fn visit_files(dir: &Path, visit: &mut impl FnMut(&Path)) {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     for entry in entries {
         let path = entry.expect("read a directory").path();
@@ -130,7 +135,7 @@ fn walk/*>visit_files*/(dir: &Path, visit: &mut impl FnMut(&Path)) {
             continue;
         }
         if path.is_dir() {
-            walk(&path, visit)
+            visit_files(&path, visit)
         } else {
             visit(&path)
         }
@@ -139,11 +144,11 @@ fn walk/*>visit_files*/(dir: &Path, visit: &mut impl FnMut(&Path)) {
 
 /// Replaces comments, string literals and character literals with spaces. Lines and columns are
 /// preserved.
-pub(crate) fn blank/*>blank_non_code*/(text: &str) -> String {
+pub(crate) fn blank_non_code(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let (length, is_code) = token(rest, out.chars().last());
+        let (length, is_code) = scan_token(rest, out.chars().last());
         let length = length.max(first.len_utf8());
         let (token, after) = rest.split_at(length);
         if is_code {
@@ -157,13 +162,13 @@ pub(crate) fn blank/*>blank_non_code*/(text: &str) -> String {
 }
 
 /// Returns every string literal, including its quotes, with the line on which it starts.
-pub(crate) fn strings/*>string_literals*/(text: &str) -> Vec<(usize, &str)> {
+pub(crate) fn string_literals(text: &str) -> Vec<(usize, &str)> {
     let mut literals = Vec::new();
     let mut rest = text;
     let mut line = 1;
     let mut before = None;
     while let Some(first) = rest.chars().next() {
-        let (length, is_code) = token(rest, before);
+        let (length, is_code) = scan_token(rest, before);
         let (token, after) = rest.split_at(length.max(first.len_utf8()));
         // A token that is neither code, a comment nor a character literal is a string.
         if !is_code && !['/', '\''].contains(&first) {
@@ -178,29 +183,32 @@ pub(crate) fn strings/*>string_literals*/(text: &str) -> Vec<(usize, &str)> {
 
 /// Returns the length in bytes of the comment or literal that starts `rest`, and `false`. Returns
 /// `(0, true)` if `rest` starts with other code. `before` is the preceding character.
-fn token/*>scan_token*/(rest: &str, before: Option<char>) -> (usize, bool) {
+fn scan_token(rest: &str, before: Option<char>) -> (usize, bool) {
     if rest.starts_with("//") {
         return (rest.find('\n').unwrap_or(rest.len()), false);
     }
     if rest.starts_with("/*") {
-        return (rest.find("*/").map_or(rest.len(), |position| position + 2), false);
+        return (
+            rest.find("*/").map_or(rest.len(), |position| position + 2),
+            false,
+        );
     }
     // An `r` at the end of an identifier doesn't start a raw string.
     let in_word = before.is_some_and(|c| c.is_alphanumeric() || c == '_');
-    if !in_word && let Some(length) = raw_string(rest) {
+    if !in_word && let Some(length) = raw_string_bytes(rest) {
         return (length, false);
     }
     if rest.starts_with('"') {
-        return (string(rest), false);
+        return (string_literal_bytes(rest), false);
     }
-    match character(rest) {
+    match char_literal_bytes(rest) {
         Some(length) => (length, false),
         None => (0, true),
     }
 }
 
 /// Returns the length, including quotes, of the string literal that starts `rest`.
-fn string/*>string_literal_bytes*/(rest: &str) -> usize {
+fn string_literal_bytes(rest: &str) -> usize {
     let mut escaped = false;
     for (position, c) in rest.char_indices().skip(1) {
         match c {
@@ -214,19 +222,21 @@ fn string/*>string_literal_bytes*/(rest: &str) -> usize {
 }
 
 /// Returns the length of the raw string literal that starts `rest`, if there is one.
-fn raw_string/*>raw_string_bytes*/(rest: &str) -> Option<usize> {
+fn raw_string_bytes(rest: &str) -> Option<usize> {
     let after = rest.strip_prefix("br").or_else(|| rest.strip_prefix('r'))?;
     let hashes = after.len() - after.trim_start_matches('#').len();
     let body = after[hashes..].strip_prefix('"')?;
     let close = format!("\"{}", "#".repeat(hashes));
     let start = rest.len() - body.len();
-    let end = body.find(&close).map(|position| start + position + close.len());
+    let end = body
+        .find(&close)
+        .map(|position| start + position + close.len());
     Some(end.unwrap_or(rest.len()))
 }
 
 /// Returns the length of the character literal that starts `rest`. Returns `None` for a lifetime or
 /// anything else.
-fn character/*>char_literal_bytes*/(rest: &str) -> Option<usize> {
+fn char_literal_bytes(rest: &str) -> Option<usize> {
     let body = rest.strip_prefix('\'')?;
     if body.starts_with('\\') {
         // The 4 bytes are both quotes, the backslash and the character after it.
@@ -254,7 +264,7 @@ pub(crate) fn has_word(line: &str, word: &str) -> bool {
 fn literals_and_comments_are_blanked() {
     let text =
         "let a = \"unsafe \\\" {\"; // todo!()\nlet b: &'a str = r#\"x\"y\"#; '\\''; 'c'; done";
-    let code = blank(text);
+    let code = blank_non_code(text);
     assert_eq!(code.lines().count(), 2);
     assert_eq!(code.len(), text.len());
     for gone in ["unsafe", "todo", "x", "c'", "\""] {

@@ -5,16 +5,16 @@
 //! skipped: a literal of one word (a JSON key or value), a word in capitals (a table column), and
 //! anything in backticks.
 
-use crate::source::{self, Source};
-use crate::{Finding, check};
+use crate::source::{self, SourceFile};
+use crate::{Finding, assert_no_findings};
 
 /// The directories of crates that only developers run. Their text is not checked.
-const NOT_FOR_USERS/*>DEVELOPER_CRATES*/: [&str; 3] = ["tests/sim/", "tests/workload/", "tests/fuzz/"];
+const DEVELOPER_CRATES: [&str; 3] = ["tests/sim/", "tests/workload/", "tests/fuzz/"];
 
 /// The patterns of refused phrases, each with the wording to use instead. In a pattern, `|`
 /// separates the choices for one word, `.` is the end of a clause, and `#` is a number or a
 /// placeholder.
-const RETIRED/*>RETIRED_PHRASES*/: &[(&str, &str)] = &[
+const RETIRED_PHRASES: &[(&str, &str)] = &[
     (
         "a|the|this|that|its|their|no|each|every|one|only|last|another|other|own|new|whose copy",
         "replica",
@@ -47,7 +47,7 @@ const RETIRED/*>RETIRED_PHRASES*/: &[(&str, &str)] = &[
 ];
 
 /// The patterns of legitimate uses. A retired phrase passes if it overlaps one of these.
-const HONEST/*>ALLOWED_PHRASES*/: &[&str] = &[
+const ALLOWED_PHRASES: &[&str] = &[
     // "Copies" as a verb.
     "copies a|an|the|it|them|its|their|each|every|all|what|no|nothing|bytes|records|files|data",
     // A copy of something other than a partition.
@@ -63,32 +63,40 @@ const HONEST/*>ALLOWED_PHRASES*/: &[&str] = &[
 #[test]
 fn no_retired_words_in_users_text() {
     let mut findings = Vec::new();
-    for source in source::product(source::rust()) {
-        if !NOT_FOR_USERS.iter().any(|dir| source.path.starts_with(dir)) {
-            let texts = literals(&source).into_iter().chain(help(&source));
-            findings.extend(texts.flat_map(|(line, text)| refused(&source.path, line, &text)));
+    for source in source::product_files(source::rust_files()) {
+        if !DEVELOPER_CRATES
+            .iter()
+            .any(|dir| source.path.starts_with(dir))
+        {
+            let texts = message_literals(&source)
+                .into_iter()
+                .chain(clap_help_texts(&source));
+            findings.extend(
+                texts.flat_map(|(line, text)| find_retired_phrases(&source.path, line, &text)),
+            );
         }
     }
-    for (path, text) in source::files(&[".md"]) {
+    for (path, text) in source::read_files(&[".md"]) {
         if path == "README.md" || path.starts_with("docs/") {
-            findings.extend(refused(&path, 1, &text));
+            findings.extend(find_retired_phrases(&path, 1, &text));
         }
     }
-    check("users read the field's words", findings);
+    assert_no_findings("users read the field's words", findings);
 }
 
 /// Returns the string literals of product code that have several words, each with its first line.
-fn literals/*>message_literals*/(source: &Source) -> Vec<(usize, String)> {
+fn message_literals(source: &SourceFile) -> Vec<(usize, String)> {
     let product_line_count = source.product_lines().count();
-    let strings = source::strings(&source.text).into_iter();
-    strings.filter(|(line, text)| *line <= product_line_count && text.contains(' '))
+    let strings = source::string_literals(&source.text).into_iter();
+    strings
+        .filter(|(line, text)| *line <= product_line_count && text.contains(' '))
         .map(|(line, text)| (line, text.replace("\\\n", "\n").replace("\\n", ";")))
         .collect()
 }
 
 /// Returns the doc comments in and above the types that derive a clap trait, each with its first
 /// line.
-fn help/*>clap_help_texts*/(source: &Source) -> Vec<(usize, String)> {
+fn clap_help_texts(source: &SourceFile) -> Vec<(usize, String)> {
     let mut texts = Vec::new();
     let mut comment: Option<(usize, String)> = None;
     let mut in_clap = false;
@@ -109,19 +117,29 @@ fn help/*>clap_help_texts*/(source: &Source) -> Vec<(usize, String)> {
 
 /// Returns a finding for each retired phrase in `text`, which begins at `first_line` of the file
 /// `path`.
-fn refused/*>find_retired_phrases*/(path: &str, first_line: usize, text: &str) -> Vec<Finding> {
-    let words = words(text);
-    let allowed: Vec<_> = HONEST.iter().flat_map(|p| places(&words, p)).collect();
+fn find_retired_phrases(path: &str, first_line: usize, text: &str) -> Vec<Finding> {
+    let words = split_words(text);
+    let allowed: Vec<_> = ALLOWED_PHRASES
+        .iter()
+        .flat_map(|p| match_pattern(&words, p))
+        .collect();
     let mut findings = Vec::new();
-    for (pattern, replacement) in RETIRED {
-        for range in places(&words, pattern) {
+    for (pattern, replacement) in RETIRED_PHRASES {
+        for range in match_pattern(&words, pattern) {
             if !allowed
                 .iter()
                 .any(|exception| exception.start < range.end && range.start < exception.end)
             {
-                let phrase: Vec<&str> = words[range.clone()].iter().map(|(_, word)| &**word).collect();
+                let phrase: Vec<&str> = words[range.clone()]
+                    .iter()
+                    .map(|(_, word)| &**word)
+                    .collect();
                 let message = format!("\"{}\": use {replacement}", phrase.join(" "));
-                findings.push(Finding::new(path, first_line + words[range.start].0, message));
+                findings.push(Finding::new(
+                    path,
+                    first_line + words[range.start].0,
+                    message,
+                ));
             }
         }
     }
@@ -130,18 +148,26 @@ fn refused/*>find_retired_phrases*/(path: &str, first_line: usize, text: &str) -
 }
 
 /// Returns the index range of each match of `pattern` in `words`.
-fn places/*>match_pattern*/(words: &[(usize, String)], pattern: &str) -> Vec<std::ops::Range<usize>> {
-    let pattern: Vec<Vec<&str>> = pattern.split(' ').map(|word| word.split('|').collect()).collect();
+fn match_pattern(words: &[(usize, String)], pattern: &str) -> Vec<std::ops::Range<usize>> {
+    let pattern: Vec<Vec<&str>> = pattern
+        .split(' ')
+        .map(|word| word.split('|').collect())
+        .collect();
     let windows = words.windows(pattern.len()).enumerate();
     windows
-        .filter(|(_, window)| window.iter().zip(&pattern).all(|(word, choices)| choices.contains(&&*word.1)))
+        .filter(|(_, window)| {
+            window
+                .iter()
+                .zip(&pattern)
+                .all(|(word, choices)| choices.contains(&&*word.1))
+        })
         .map(|(start, _)| start..start + pattern.len())
         .collect()
 }
 
 /// Splits `text` into lower-case words, each with its line, counted from 0. A number or a
 /// placeholder becomes `#`, the end of a clause `.`, and a name that programs read `_`.
-fn words/*>split_words*/(text: &str) -> Vec<(usize, String)> {
+fn split_words(text: &str) -> Vec<(usize, String)> {
     let in_word = |c: char| c.is_alphanumeric() || "_-'/=".contains(c);
     let mut words = Vec::new();
     let mut line = 0;
@@ -153,15 +179,25 @@ fn words/*>split_words*/(text: &str) -> Vec<(usize, String)> {
             (end > 1 && rest[end..].starts_with(closer)).then_some(end + 1)
         };
         let (length, word) = match first {
-            '`' => (delimited_bytes('`', &|c| c != '\n').unwrap_or(1), "_".to_owned()),
-            '{' => (delimited_bytes('}', &|c| c != ' ').unwrap_or(1), "#".to_owned()),
+            '`' => (
+                delimited_bytes('`', &|c| c != '\n').unwrap_or(1),
+                "_".to_owned(),
+            ),
+            '{' => (
+                delimited_bytes('}', &|c| c != ' ').unwrap_or(1),
+                "#".to_owned(),
+            ),
             // Skip a single quoted word, such as a JSON key. A quote at the very start opens the
             // literal itself.
-            '"' if rest.len() < text.len() => (delimited_bytes('"', &in_word).unwrap_or(1), ".".to_owned()),
+            '"' if rest.len() < text.len() => {
+                (delimited_bytes('"', &in_word).unwrap_or(1), ".".to_owned())
+            }
             '.' | ',' | ';' | ':' | '(' | ')' | '|' => (1, ".".to_owned()),
             _ if word_bytes == 0 => (first.len_utf8(), String::new()),
             _ if first.is_ascii_digit() => (word_bytes, "#".to_owned()),
-            _ if word_bytes > 1 && !rest[..word_bytes].contains(char::is_lowercase) => (word_bytes, "_".to_owned()),
+            _ if word_bytes > 1 && !rest[..word_bytes].contains(char::is_lowercase) => {
+                (word_bytes, "_".to_owned())
+            }
             _ => (word_bytes, rest[..word_bytes].to_lowercase()),
         };
         if !word.is_empty() {
@@ -175,7 +211,7 @@ fn words/*>split_words*/(text: &str) -> Vec<(usize, String)> {
 }
 
 #[test]
-fn old_words_are_refused_and_honest_uses_pass/*>retired_words_are_refused_and_legitimate_uses_pass*/() {
+fn retired_words_are_refused_and_legitimate_uses_pass() {
     for text in [
         "this copy begins here",
         "{count} copies are missing",
@@ -184,7 +220,7 @@ fn old_words_are_refused_and_honest_uses_pass/*>retired_words_are_refused_and_le
         "it has\n    forgotten",
         "needs level {level}",
     ] {
-        assert_eq!(refused("a", 1, text).len(), 1, "{text}");
+        assert_eq!(find_retired_phrases("a", 1, text).len(), 1, "{text}");
     }
     for text in [
         "copy a file",
@@ -197,7 +233,7 @@ fn old_words_are_refused_and_honest_uses_pass/*>retired_words_are_refused_and_le
         "needs feature level 5",
         "no room on the disk",
     ] {
-        assert_eq!(refused("a", 1, text).len(), 0, "{text}");
+        assert_eq!(find_retired_phrases("a", 1, text).len(), 0, "{text}");
     }
 }
 
@@ -205,8 +241,8 @@ fn old_words_are_refused_and_honest_uses_pass/*>retired_words_are_refused_and_le
 fn users_text_is_found_in_code() {
     let text = "/// Help.\n#[derive(Args)]\nstruct A {\n    /// More.\n    a: u8,\n}\n/// Not help.\n\
                 fn f() { g(\"key\", \"two words\") }\n#[cfg(test)]\nmod tests {\n\"a test\" }\n";
-    let source = Source::new("src/a.rs".into(), text.into());
+    let source = SourceFile::new("src/a.rs".into(), text.into());
     let expected = [(1, " Help.\n".to_owned()), (4, " More.\n".to_owned())];
-    assert_eq!(help(&source), expected);
-    assert_eq!(literals(&source), [(8, "\"two words\"".to_owned())]);
+    assert_eq!(clap_help_texts(&source), expected);
+    assert_eq!(message_literals(&source), [(8, "\"two words\"".to_owned())]);
 }

@@ -3,11 +3,11 @@
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, Random, Term, TimestampMs};
 use corelog_history::Value;
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 
 /// The distribution of record sizes in a random batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Size/*>RecordSizes*/ {
+pub(crate) enum RecordSizes {
     /// Mostly a few hundred bytes, with an occasional large record.
     Mixed,
     /// Uniformly distributed up to 60 kB.
@@ -18,7 +18,7 @@ pub(crate) enum Size/*>RecordSizes*/ {
 /// Returns the batch and its record count.
 pub(crate) fn random_batch(
     random: &mut Random,
-    sizes: Size,
+    sizes: RecordSizes,
     base_offset: Offset,
     term: Term,
     now: TimestampMs,
@@ -28,7 +28,7 @@ pub(crate) fn random_batch(
     let count = 1 + random.below(3);
     for _ in 0..count {
         let extra_bytes = match random.below(100) {
-            _ if sizes == Size::Large => random.below(60_000),
+            _ if sizes == RecordSizes::Large => random.below(60_000),
             0 => random.below(60_000),
             1..=10 => random.below(9_000),
             _ => random.below(400),
@@ -46,8 +46,8 @@ pub(crate) fn random_batch(
 }
 
 /// The producer fields and the record format of a batch that [`value_batch`] builds.
-pub(crate) struct Kind/*>BatchOptions*/ {
-    pub producer: ProducerState,
+pub(crate) struct BatchOptions {
+    pub producer: BatchProducer,
     pub is_transactional: bool,
     /// Whether the records have keys, as a compacted topic requires.
     pub has_keys: bool,
@@ -57,7 +57,7 @@ pub(crate) struct Kind/*>BatchOptions*/ {
 /// `padding_bytes` zeros.
 pub(crate) fn value_batch(
     values: &[Value],
-    options: &Kind,
+    options: &BatchOptions,
     now: TimestampMs,
     padding_bytes: usize,
 ) -> BytesMut {

@@ -17,7 +17,7 @@ pub struct BulkCounts {
 }
 
 impl BulkCounts {
-    pub(crate) fn of/*>from_stats*/(stats: &CoreStats) -> Self {
+    pub(crate) fn from_stats(stats: &CoreStats) -> Self {
         Self {
             bytes: stats.bulk_bytes_written,
             catch_ups: stats.bulk_catch_ups,

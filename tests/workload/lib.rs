@@ -13,4 +13,4 @@ mod placement;
 mod seeds;
 
 pub use bulk_counts::BulkCounts;
-pub use seeds::{Failure, seeds};
+pub use seeds::{SeedFailure, run_seeds};

@@ -8,18 +8,18 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, Random};
 use corelog_cluster::core_of;
 use corelog_log::{
-    BulkOptions, Durability, Error, JournalId, JournalOptions, Options, Scan, ScrubOptions, Share,
-    retire, scan,
+    BulkOptions, Durability, Error, JournalId, JournalOptions, LogOptions, RecoveryScan, ScanShare,
+    ScrubOptions, remove_retired_journals, scan,
 };
 use corelog_rt::Runtime;
 
-pub(crate) use corelog_simkafka::DIR;
+pub(crate) use corelog_simkafka::DATA_DIR;
 
 /// Returns log options so small that a short run fills the journals, caches and budgets, and causes
 /// bulk writes.
-pub(crate) fn small_options/*>small_log_options*/() -> Options {
-    Options {
-        dir: DIR.into(),
+pub(crate) fn small_log_options() -> LogOptions {
+    LogOptions {
+        dir: DATA_DIR.into(),
         journal: JournalOptions {
             file_bytes: 1 << 20,
             files_max: 4,
@@ -39,7 +39,7 @@ pub(crate) fn small_options/*>small_log_options*/() -> Options {
         compaction_bytes_max: 4 << 10,
         segment_files_max: 16,
         scrub: ScrubOptions {
-            every: Duration::from_secs(2),
+            pass_interval: Duration::from_secs(2),
             ..ScrubOptions::default()
         },
     }
@@ -56,16 +56,16 @@ pub(crate) fn random_durability(random: &mut Random) -> Durability {
 
 /// The assignment of journals to cores, which is stored in the data directory.
 #[derive(Clone, Default)]
-pub(crate) struct Placement/*>JournalPlacement*/ {
+pub(crate) struct JournalPlacement {
     /// A counter that grows whenever the number of cores changes.
     epoch: u32,
     /// The journal of each core.
     journals: Vec<JournalId>,
     /// Whether this placement differs from the stored one.
-    moved/*>is_new*/: bool,
+    is_new: bool,
 }
 
-impl Placement {
+impl JournalPlacement {
     /// Encodes the epoch and then the journal ids, each as a little-endian `u64`.
     fn encode(&self) -> Vec<u8> {
         let mut bytes = u64::from(self.epoch).to_le_bytes().to_vec();
@@ -86,13 +86,13 @@ impl Placement {
         Self {
             epoch: words.next().unwrap_or(0) as u32,
             journals: words.map(JournalId).collect(),
-            moved: false,
+            is_new: false,
         }
     }
 
     /// Reads the stored placement. Returns an empty one if there is no file.
     async fn read(rt: &Runtime) -> io::Result<Self> {
-        match rt.read_small(&Path::new(DIR).join("placement")).await {
+        match rt.read_small(&Path::new(DATA_DIR).join("placement")).await {
             Ok(bytes) => Ok(Self::decode(&bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error),
@@ -108,72 +108,75 @@ impl Placement {
         Self {
             epoch: self.epoch + 1,
             journals: (0..core_count).map(|_| JournalId(rt.random())).collect(),
-            moved: true,
+            is_new: true,
         }
     }
 
     /// Splits the scanned groups into one share per core.
-    pub(crate) fn share_out/*>distribute*/(&self, scan: Scan) -> Vec<Share> {
+    pub(crate) fn distribute(&self, scan: RecoveryScan) -> Vec<ScanShare> {
         let core_count = self.journals.len() as u16;
-        scan.share_out(&self.journals, self.epoch, |group| {
-            owner(group.group, core_count)
+        scan.split_by_core(&self.journals, self.epoch, |group| {
+            owning_core(group.group, core_count)
         })
     }
 
     /// Stores a new placement, and retires the journals of the old one. Call it after every core's
     /// log is open.
-    pub(crate) async fn commit(&self, rt: &Runtime) -> Result<(), Failed> {
-        if self.moved {
-            let path = Path::new(DIR).join("placement");
+    pub(crate) async fn commit(&self, rt: &Runtime) -> Result<(), BootError> {
+        if self.is_new {
+            let path = Path::new(DATA_DIR).join("placement");
             rt.write_small(&path, self.encode()).await?;
-            retire(rt, Path::new(DIR), &self.journals).await?;
+            remove_retired_journals(rt, Path::new(DATA_DIR), &self.journals).await?;
         }
         Ok(())
     }
 }
 
-pub(crate) fn owner/*>owning_core*/(group: GroupId, core_count: u16) -> CoreId {
+pub(crate) fn owning_core(group: GroupId, core_count: u16) -> CoreId {
     core_of(group, core_count)
 }
 
 /// The reason why a node's logs did not open. Only a faulty disk may cause one.
 #[derive(Debug)]
-pub(crate) enum Failed/*>BootError*/ {
+pub(crate) enum BootError {
     Log(Error),
     Io(io::Error),
 }
 
-impl std::fmt::Display for Failed {
+impl std::fmt::Display for BootError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Failed::Log(error) => error.fmt(f),
-            Failed::Io(error) => error.fmt(f),
+            BootError::Log(error) => error.fmt(f),
+            BootError::Io(error) => error.fmt(f),
         }
     }
 }
 
-impl From<Error> for Failed {
+impl From<Error> for BootError {
     fn from(error: Error) -> Self {
-        Failed::Log(error)
+        BootError::Log(error)
     }
 }
 
-impl From<io::Error> for Failed {
+impl From<io::Error> for BootError {
     fn from(error: io::Error) -> Self {
-        Failed::Io(error)
+        BootError::Io(error)
     }
 }
 
 /// Creates the data directory, and scans the journals of the stored placement. Returns the
 /// placement for `core_count` cores, and the scan.
-pub(crate) async fn find/*>scan_data_dir*/(rt: &Runtime, core_count: u16) -> Result<(Placement, Scan), Failed> {
-    let dir = Path::new(DIR);
+pub(crate) async fn scan_data_dir(
+    rt: &Runtime,
+    core_count: u16,
+) -> Result<(JournalPlacement, RecoveryScan), BootError> {
+    let dir = Path::new(DATA_DIR);
     rt.create_dir_all(dir).await?;
     rt.sync_dir(Path::new("/")).await?;
-    let stored = Placement::read(rt).await?;
+    let stored = JournalPlacement::read(rt).await?;
     // A kill may have come between the rename of the placement file and the flush of its directory.
     rt.sync_dir(dir).await?;
-    retire(rt, dir, &stored.journals).await?;
+    remove_retired_journals(rt, dir, &stored.journals).await?;
     let scanned = scan(rt, dir, &stored.journals).await?;
     Ok((stored.for_cores(rt, core_count), scanned))
 }

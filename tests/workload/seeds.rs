@@ -7,13 +7,13 @@ use std::thread;
 
 /// A seed whose run has panicked, with the panic's message.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Failure/*>SeedFailure*/ {
+pub struct SeedFailure {
     pub seed: u64,
     pub message: String,
 }
 
 /// Returns the message in a panic's payload.
-pub(crate) fn text/*>panic_message*/(panic: Box<dyn Any + Send>) -> String {
+pub(crate) fn panic_message(panic: Box<dyn Any + Send>) -> String {
     let panic = match panic.downcast::<String>() {
         Ok(text) => return *text,
         Err(other) => other,
@@ -28,15 +28,15 @@ pub(crate) fn text/*>panic_message*/(panic: Box<dyn Any + Send>) -> String {
 /// reports and the failures, each sorted by seed.
 ///
 /// A panic fails its seed, and prints the command that replays it.
-pub fn seeds/*>run_seeds*/<T: Send>(
+pub fn run_seeds<T: Send>(
     workload: &str,
     seeds: impl Iterator<Item = u64> + Send,
     failures_max: usize,
     run: impl Fn(u64) -> T + Sync,
-) -> (Vec<(u64, T)>, Vec<Failure>) {
+) -> (Vec<(u64, T)>, Vec<SeedFailure>) {
     let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().ok()?.next();
-    let results = Mutex::new((Vec::new(), Vec::<Failure>::new()));
+    let results = Mutex::new((Vec::new(), Vec::<SeedFailure>::new()));
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let worker = || {
         while let Some(seed) = next_seed() {
@@ -51,12 +51,14 @@ pub fn seeds/*>run_seeds*/<T: Send>(
                      just sim --workload {workload} --seeds 1 --seed {seed}"
                 );
             }
-            let Ok(mut results) = results.lock() else { return };
+            let Ok(mut results) = results.lock() else {
+                return;
+            };
             match outcome {
                 Ok(report) => results.0.push((seed, report)),
-                Err(panic) => results.1.push(Failure {
+                Err(panic) => results.1.push(SeedFailure {
                     seed,
-                    message: text(panic),
+                    message: panic_message(panic),
                 }),
             }
         }

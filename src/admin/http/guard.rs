@@ -16,52 +16,53 @@ use tokio::time::{Instant, Sleep, sleep};
 /// The maximum number of open connections per HTTP listener. Probes and scrapers need few.
 pub(super) const CONNECTIONS_MAX: usize = 128;
 /// The pause after a failed accept, for example when no file descriptor is left.
-const ACCEPT_PAUSE/*>ACCEPT_BACKOFF*/: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A TCP listener that gives each connection an idle timeout, and closes the oldest connection when
 /// there are too many.
-pub(super) struct Guard/*>GuardedListener*/ {
+pub(super) struct GuardedListener {
     listener: TcpListener,
     /// How long a connection may stay open without the server writing to it.
-    wait/*>idle_timeout*/: Duration,
+    idle_timeout: Duration,
     /// One sender per open connection, oldest first. Dropping a sender closes its connection.
-    open/*>open_connections*/: VecDeque<oneshot::Sender<()>>,
+    open_connections: VecDeque<oneshot::Sender<()>>,
 }
 
-impl Guard {
+impl GuardedListener {
     pub(super) fn new(listener: TcpListener, idle_timeout: Duration) -> Self {
         Self {
             listener,
-            wait: idle_timeout,
-            open: VecDeque::new(),
+            idle_timeout,
+            open_connections: VecDeque::new(),
         }
     }
 
     /// Registers a new connection and starts its idle timer. Evicts the oldest connection if
     /// [`CONNECTIONS_MAX`] are open.
-    fn admit(&mut self, stream: TcpStream) -> Guarded<TcpStream> {
-        self.open.retain(|connection| !connection.is_closed());
-        while self.open.len() >= CONNECTIONS_MAX {
-            self.open.pop_front();
+    fn admit(&mut self, stream: TcpStream) -> GuardedStream<TcpStream> {
+        self.open_connections
+            .retain(|connection| !connection.is_closed());
+        while self.open_connections.len() >= CONNECTIONS_MAX {
+            self.open_connections.pop_front();
         }
         let (keep_open, evicted) = oneshot::channel();
-        self.open.push_back(keep_open);
-        let expiry = Limits {
-            wait: self.wait,
-            due: Box::pin(sleep(self.wait)),
-            ended: evicted,
+        self.open_connections.push_back(keep_open);
+        let expiry = ConnectionExpiry {
+            idle_timeout: self.idle_timeout,
+            idle_deadline: Box::pin(sleep(self.idle_timeout)),
+            evicted,
         };
-        Guarded { stream, limits: expiry }
+        GuardedStream { stream, expiry }
     }
 
     /// Waits for the next connection. A failed accept is logged and retried.
-    pub(super) async fn accept(&mut self) -> Guarded<TcpStream> {
+    pub(super) async fn accept(&mut self) -> GuardedStream<TcpStream> {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => return self.admit(stream),
                 Err(error) => {
                     tracing::warn!(%error, "accept failed at the HTTP port");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -73,28 +74,28 @@ impl Guard {
 ///
 /// Received bytes don't reset the timer, because a client could send a request byte by byte
 /// forever.
-pub(super) struct Guarded/*>GuardedStream*/<S> {
+pub(super) struct GuardedStream<S> {
     stream: S,
-    limits/*>expiry*/: Limits,
+    expiry: ConnectionExpiry,
 }
 
 /// The two events that end an HTTP connection: its idle deadline and its eviction.
-struct Limits/*>ConnectionExpiry*/ {
+struct ConnectionExpiry {
     /// How far into the future each write moves the deadline.
-    wait/*>idle_timeout*/: Duration,
-    due/*>idle_deadline*/: Pin<Box<Sleep>>,
+    idle_timeout: Duration,
+    idle_deadline: Pin<Box<Sleep>>,
     /// Completes when the listener evicts this connection in favour of a newer one.
-    ended/*>evicted*/: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
 }
 
-impl Guarded<TcpStream> {
+impl GuardedStream<TcpStream> {
     /// Wraps the socket in the stream that `handshake` returns, such as TLS, and passes its second
     /// result through. The idle deadline and eviction also apply during the handshake.
-    pub(super) async fn open/*>upgrade*/<S, T, F: Future<Output = io::Result<(S, T)>>>(
+    pub(super) async fn upgrade<S, T, F: Future<Output = io::Result<(S, T)>>>(
         self,
         handshake: impl FnOnce(TcpStream) -> F,
-    ) -> io::Result<(Guarded<S>, T)> {
-        let Self { stream, limits: mut expiry } = self;
+    ) -> io::Result<(GuardedStream<S>, T)> {
+        let Self { stream, mut expiry } = self;
         let expired = poll_fn(|cx| {
             expiry
                 .check(cx)
@@ -102,62 +103,62 @@ impl Guarded<TcpStream> {
                 .map_or(Poll::Pending, |error| Poll::Ready(Err(error)))
         });
         let (stream, extra) = or(expired, handshake(stream)).await?;
-        Ok((Guarded { stream, limits: expiry }, extra))
+        Ok((GuardedStream { stream, expiry }, extra))
     }
 }
 
-impl Limits {
+impl ConnectionExpiry {
     /// Fails if the connection was evicted or has timed out. Otherwise registers the task to be
     /// woken by either event, so every poll of the stream must call this.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if Pin::new(&mut self.ended).poll(cx).is_ready() {
+        if Pin::new(&mut self.evicted).poll(cx).is_ready() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        match self.due.as_mut().poll(cx) {
+        match self.idle_deadline.as_mut().poll(cx) {
             Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
             Poll::Pending => Ok(()),
         }
     }
 
     /// Restarts the idle timer if a write has accepted at least one byte.
-    fn goes_on/*>extend_after_write*/(&mut self, written: &Poll<io::Result<usize>>) {
+    fn extend_after_write(&mut self, written: &Poll<io::Result<usize>>) {
         if matches!(written, Poll::Ready(Ok(1..))) {
-            let deadline = Instant::now() + self.wait;
-            self.due.as_mut().reset(deadline);
+            let deadline = Instant::now() + self.idle_timeout;
+            self.idle_deadline.as_mut().reset(deadline);
         }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for GuardedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.limits.check(cx)?;
+        self.expiry.check(cx)?;
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for GuardedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.limits.check(cx)?;
+        self.expiry.check(cx)?;
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.limits.goes_on(&written);
+        self.expiry.extend_after_write(&written);
         written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.limits.check(cx)?;
+        self.expiry.check(cx)?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.limits.check(cx)?;
+        self.expiry.check(cx)?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
@@ -169,17 +170,17 @@ mod tests {
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    use super::super::{Board, listen, serve};
+    use super::super::{HttpState, listen, serve};
     use super::*;
 
-    async fn serving/*>start_server*/(idle_timeout: Duration) -> SocketAddr {
+    async fn start_server(idle_timeout: Duration) -> SocketAddr {
         let listener = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, Arc::new(Board::new()), idle_timeout));
+        tokio::spawn(serve(listener, Arc::new(HttpState::new()), idle_timeout));
         address
     }
 
-    async fn is_answered/*>responds_to_probe*/(stream: &mut TcpStream) -> bool {
+    async fn responds_to_probe(stream: &mut TcpStream) -> bool {
         let request = b"GET /live HTTP/1.1\r\nHost: x\r\n\r\n";
         let mut response = Vec::new();
         if stream.write_all(request).await.is_err() {
@@ -195,7 +196,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_never_ends_is_closed() {
-        let address = serving(Duration::from_millis(300)).await;
+        let address = start_server(Duration::from_millis(300)).await;
         let mut stream = TcpStream::connect(address).await.unwrap();
         let mut received = Vec::new();
         stream.write_all(b"GET /live HT").await.unwrap();
@@ -205,17 +206,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_gives_way/*>the_oldest_connection_is_evicted*/() {
-        let address = serving(Duration::from_secs(3600)).await;
+    async fn the_oldest_connection_is_evicted() {
+        let address = start_server(Duration::from_secs(3600)).await;
         let mut oldest = TcpStream::connect(address).await.unwrap();
-        assert!(is_answered(&mut oldest).await);
+        assert!(responds_to_probe(&mut oldest).await);
         let mut newer_streams = Vec::new();
         for _ in 0..CONNECTIONS_MAX {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            assert!(is_answered(&mut stream).await);
+            assert!(responds_to_probe(&mut stream).await);
             newer_streams.push(stream);
         }
-        assert!(!is_answered(&mut oldest).await);
-        assert!(is_answered(&mut newer_streams[0]).await);
+        assert!(!responds_to_probe(&mut oldest).await);
+        assert!(responds_to_probe(&mut newer_streams[0]).await);
     }
 }

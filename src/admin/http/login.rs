@@ -1,13 +1,13 @@
 //! Authenticates HTTP requests on a node that requires logins.
 
 use bytes::Bytes;
-use corelog_front::login::{HttpLogins, HttpRefusal};
+use corelog_front::login::{HttpAuthError, HttpAuthenticator};
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode};
 
-use super::origin::Origin;
-use super::port::Peer;
+use super::origin::HttpOrigin;
+use super::port::HttpPeer;
 
 /// The `Retry-After` header of a login that can't be checked now.
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -18,21 +18,29 @@ const RETRY_AFTER_SECONDS: &str = "1";
 ///
 /// # Errors
 /// If the credentials are missing or wrong, or can't be checked now.
-pub(super) async fn log_in/*>authenticate_request*/<B>(
-    authenticator: &HttpLogins,
-    peer: &Peer,
+pub(super) async fn authenticate_request<B>(
+    authenticator: &HttpAuthenticator,
+    peer: &HttpPeer,
     request: &mut Request<B>,
-) -> Result<(), HttpRefusal> {
+) -> Result<(), HttpAuthError> {
     let authorization = request
         .headers()
         .get(AUTHORIZATION)
         .map(HeaderValue::as_bytes);
-    if is_open(request.uri().path(), authorization, peer.origin(request.headers())) {
+    if is_exempt_from_login(
+        request.uri().path(),
+        authorization,
+        peer.origin(request.headers()),
+    ) {
         return Ok(());
     }
     let principal = match (&peer.principal, authorization) {
         (Some(certificate_principal), None) => certificate_principal.clone(),
-        _ => authenticator.authenticate(peer.address, authorization).await?,
+        _ => {
+            authenticator
+                .authenticate(peer.address, authorization)
+                .await?
+        }
     };
     request.extensions_mut().insert(principal);
     Ok(())
@@ -43,30 +51,30 @@ pub(super) async fn log_in/*>authenticate_request*/<B>(
 ///
 /// A proxy on this machine may forward a user's credentials. Such a scrape is authenticated as if
 /// the user had connected directly.
-fn is_open/*>is_exempt_from_login*/(path: &str, authorization: Option<&[u8]>, origin: Origin) -> bool {
+fn is_exempt_from_login(path: &str, authorization: Option<&[u8]>, origin: HttpOrigin) -> bool {
     matches!(path, "/live" | "/ready")
-        || path == "/metrics" && origin == Origin::Loopback && authorization.is_none()
+        || path == "/metrics" && origin == HttpOrigin::Loopback && authorization.is_none()
 }
 
 /// Builds the 401, 429 or 503 response to a failed authentication.
-pub(super) fn refused/*>auth_error_response*/(error: HttpRefusal) -> Response<Full<Bytes>> {
+pub(super) fn auth_error_response(error: HttpAuthError) -> Response<Full<Bytes>> {
     let (status, text, header_name, header_value) = match error {
-        HttpRefusal::Unauthorized => {
+        HttpAuthError::Unauthorized => {
             let text = "log in with a user's name and password, or with a bearer token\n";
             (
                 StatusCode::UNAUTHORIZED,
                 text,
                 WWW_AUTHENTICATE,
-                HttpLogins::CHALLENGE,
+                HttpAuthenticator::CHALLENGE,
             )
         }
-        HttpRefusal::Busy => (
+        HttpAuthError::TooManyAttempts => (
             StatusCode::TOO_MANY_REQUESTS,
             "too many failed logins\n",
             RETRY_AFTER,
             RETRY_AFTER_SECONDS,
         ),
-        HttpRefusal::Unavailable => (
+        HttpAuthError::Unavailable => (
             StatusCode::SERVICE_UNAVAILABLE,
             "logins can't be checked yet: see /ready\n",
             RETRY_AFTER,

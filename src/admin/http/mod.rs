@@ -3,20 +3,20 @@
 //! Anyone may connect, so each connection has an idle timeout, and the oldest is closed when there
 //! are too many. A liveness probe therefore gets a response even during a flood of connections.
 //!
-//! Probes and metrics are served from the [`Board`], which the node updates, and not by a core. So
-//! they still respond while a core is stuck, and report that it is.
+//! Probes and metrics are served from the [`HttpState`], which the node updates, and not by a core.
+//! So they still respond while a core is stuck, and report that it is.
 
-mod board/*>state*/;
 mod guard;
 mod login;
+mod metrics_server;
 mod origin;
 mod page;
-mod pipe/*>stream_adapter*/;
 mod port;
-mod scrape/*>metrics_server*/;
 mod server;
+mod state;
+mod stream_adapter;
 
-pub use board::Board;
-pub use port::{Peer, Port};
-pub use scrape::serve_metrics;
+pub use metrics_server::serve_metrics;
+pub use port::{HttpPeer, HttpPort};
 pub use server::{listen, serve};
+pub use state::HttpState;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::Principal;
-use corelog_front::Housekeeping;
-use corelog_front::audit::Audit;
-use corelog_front::{Accepted, ListenerTls, note_unexpected_tls};
+use corelog_front::TokioTlsHost;
+use corelog_front::audit::AuditLog;
+use corelog_front::{AcceptedStream, ListenerTls, warn_unexpected_tls};
 use corelog_rt::Stream;
 use corelog_rt::TokioSocket;
 use corelog_tls_stream::sniff;
@@ -20,59 +20,59 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Response, StatusCode};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::origin::{Ends, Origin};
-use super::pipe::Pipe;
+use super::origin::{ConnectionAddresses, HttpOrigin};
+use super::stream_adapter::StreamAdapter;
 
 /// A listening socket for HTTP, with its TLS and login options.
-pub struct Port/*>HttpPort*/ {
+pub struct HttpPort {
     pub listener: TcpListener,
     pub tls: Option<ListenerTls>,
     /// Whether a client may omit the login while `User:ANONYMOUS` has an ACL on the cluster.
-    pub takes_anonymous/*>allows_anonymous*/: bool,
+    pub allows_anonymous: bool,
 }
 
 /// The client of an HTTP connection.
 #[derive(Clone, Debug)]
-pub struct Peer/*>HttpPeer*/ {
+pub struct HttpPeer {
     pub address: SocketAddr,
     /// The address of this node to which the client has connected.
-    pub local/*>local_address*/: SocketAddr,
+    pub local_address: SocketAddr,
     pub is_tls: bool,
     /// The principal of the client's certificate, if it has presented one.
     pub principal: Option<Principal>,
     /// Why the client may request only `/live` and `/ready`: it lacks TLS or a certificate. `None`
     /// if it is not restricted.
-    restriction/*>probes_only_reason*/: Option<&'static str>,
+    probes_only_reason: Option<&'static str>,
 }
 
-impl From<TcpListener> for Port {
+impl From<TcpListener> for HttpPort {
     fn from(listener: TcpListener) -> Self {
         Self {
             listener,
             tls: None,
-            takes_anonymous: false,
+            allows_anonymous: false,
         }
     }
 }
 
-impl Peer {
+impl HttpPeer {
     /// Returns the origin of a request with these headers on this connection.
-    pub(super) fn origin(&self, headers: &HeaderMap) -> Origin {
+    pub(super) fn origin(&self, headers: &HeaderMap) -> HttpOrigin {
         let peer = self.address.ip();
-        let local = self.local.ip();
-        Origin::of(Ends { peer, local }, headers)
+        let local = self.local_address.ip();
+        HttpOrigin::classify(ConnectionAddresses { peer, local }, headers)
     }
 
     /// Returns why `path` is forbidden on this connection regardless of credentials, or `None` if
     /// it is not.
-    pub(super) fn refusal/*>forbidden_reason*/(&self, path: &str) -> Option<&'static str> {
-        self.restriction
+    pub(super) fn forbidden_reason(&self, path: &str) -> Option<&'static str> {
+        self.probes_only_reason
             .filter(|_| !matches!(path, "/live" | "/ready"))
     }
 }
 
 /// Builds a 403 response with `reason` as its plain-text body.
-pub(super) fn forbidden/*>forbidden_response*/(reason: &'static str) -> Response<Full<Bytes>> {
+pub(super) fn forbidden_response(reason: &'static str) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::from(reason));
     *response.status_mut() = StatusCode::FORBIDDEN;
     let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -82,11 +82,11 @@ pub(super) fn forbidden/*>forbidden_response*/(reason: &'static str) -> Response
 
 /// Waits for the client's first byte, and performs a TLS handshake if the client starts one.
 /// Returns the stream and the client's identity.
-pub(super) async fn open/*>establish_connection*/(
+pub(super) async fn establish_connection(
     stream: TcpStream,
     tls: Option<ListenerTls>,
     handshake_timeout: Duration,
-) -> io::Result<(Pipe, Peer)> {
+) -> io::Result<(StreamAdapter, HttpPeer)> {
     let address = stream.peer_addr()?;
     let local = stream.local_addr()?;
     let sniffed = sniff(TokioSocket::new(stream, address)).await?;
@@ -94,33 +94,38 @@ pub(super) async fn open/*>establish_connection*/(
         // A browser opens many connections, so their handshakes are not audited as logins. Their
         // requests are audited.
         (Some(tls), true) => {
-            tls.accept_sniffed(&Housekeeping, sniffed, handshake_timeout, &Audit::default())
-                .await
+            tls.accept_sniffed(
+                &TokioTlsHost,
+                sniffed,
+                handshake_timeout,
+                &AuditLog::default(),
+            )
+            .await
         }
         (None, true) => {
-            note_unexpected_tls(address, corelog_tls::now());
+            warn_unexpected_tls(address, corelog_tls::now());
             None
         }
-        (_, false) => Some(Accepted {
-            stream: sniffed.plain(),
+        (_, false) => Some(AcceptedStream {
+            stream: sniffed.into_plaintext(),
             principal: None,
         }),
     };
-    let Accepted { stream, principal } = accepted.ok_or(io::ErrorKind::ConnectionAborted)?;
+    let AcceptedStream { stream, principal } = accepted.ok_or(io::ErrorKind::ConnectionAborted)?;
     let probes_only_reason = match tls {
-        Some(tls) if tls.takes_plaintext() && !stream.is_tls() => None,
+        Some(tls) if tls.accepts_plaintext() && !stream.is_tls() => None,
         Some(_) if !stream.is_tls() => Some("this port has TLS: use https://\n"),
         Some(tls) if tls.requires_certificate() && principal.is_none() => {
             Some("a client certificate is required\n")
         }
         _ => None,
     };
-    let peer = Peer {
+    let peer = HttpPeer {
         address: stream.peer_addr(),
-        local,
+        local_address: local,
         is_tls: stream.is_tls(),
         principal,
-        restriction: probes_only_reason,
+        probes_only_reason,
     };
-    Ok((Pipe::new(stream), peer))
+    Ok((StreamAdapter::new(stream), peer))
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::Principal;
-use corelog_front::Viewer;
-use corelog_front::login::HttpRefusal;
+use corelog_front::ClientIdentity;
+use corelog_front::login::HttpAuthError;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -19,13 +19,13 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
-use super::board::Board;
-use super::guard::Guard;
-use super::login::{log_in, refused};
-use super::origin::Origin;
-use super::page::{self, Visit};
-use super::port::{Peer, Port, forbidden, open};
-use crate::status::Refusal;
+use super::guard::GuardedListener;
+use super::login::{auth_error_response, authenticate_request};
+use super::origin::HttpOrigin;
+use super::page::{self, PageRequest};
+use super::port::{HttpPeer, HttpPort, establish_connection, forbidden_response};
+use super::state::HttpState;
+use crate::status::StatusError;
 
 /// Binds the socket on which [`serve`] accepts connections.
 ///
@@ -41,41 +41,45 @@ pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// - `/ready` is 200 while the broker serves clients, and otherwise 503 with the reason.
 /// - `/metrics` has the metrics for Prometheus.
 /// - `/` is the status page.
-pub async fn serve(port: impl Into<Port>, state: Arc<Board>, idle_timeout: Duration) -> ! {
-    let Port {
+pub async fn serve(port: impl Into<HttpPort>, state: Arc<HttpState>, idle_timeout: Duration) -> ! {
+    let HttpPort {
         listener,
         tls,
-        takes_anonymous: allows_anonymous,
+        allows_anonymous,
     } = port.into();
-    let mut acceptor = Guard::new(listener, idle_timeout);
+    let mut acceptor = GuardedListener::new(listener, idle_timeout);
     loop {
         let guarded = acceptor.accept().await;
         let state = Arc::clone(&state);
         let tls = tls.clone();
         tokio::spawn(async move {
-            let Ok((stream, peer)) = guarded.open(|stream| open(stream, tls, idle_timeout)).await else {
+            let Ok((stream, peer)) = guarded
+                .upgrade(|stream| establish_connection(stream, tls, idle_timeout))
+                .await
+            else {
                 return;
             };
             let state = &state;
             let peer = &peer;
             let service = service_fn(|mut request: Request<Incoming>| async move {
-                if let Some(reason) = peer.refusal(request.uri().path()) {
-                    return Ok(forbidden(reason));
+                if let Some(reason) = peer.forbidden_reason(request.uri().path()) {
+                    return Ok(forbidden_response(reason));
                 }
-                if let Some(authenticator) = state.logins()
-                    && let Err(error) = log_in(&authenticator, peer, &mut request).await
+                if let Some(authenticator) = state.authenticator()
+                    && let Err(error) =
+                        authenticate_request(&authenticator, peer, &mut request).await
                 {
                     // Wrong credentials never fall back to anonymous access.
                     return if allows_anonymous && !request.headers().contains_key(AUTHORIZATION) {
                         route_anonymous(state, request, peer).await
                     } else {
-                        Ok(refused(error))
+                        Ok(auth_error_response(error))
                     };
                 }
-                if let Err(error) = check_scrape(state, &request, peer).await {
-                    return Ok(refused_scrape(&error));
+                if let Err(error) = authorize_scrape(state, &request, peer).await {
+                    return Ok(scrape_error_response(&error));
                 }
-                route(state, request, peer).await
+                route_request(state, request, peer).await
             });
             let served = http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
@@ -92,105 +96,116 @@ pub async fn serve(port: impl Into<Port>, state: Arc<Board>, idle_timeout: Durat
 ///
 /// A denial becomes 401 instead of 403. Otherwise a browser would never prompt for a password.
 async fn route_anonymous(
-    state: &Board,
+    state: &HttpState,
     mut request: Request<Incoming>,
-    peer: &Peer,
+    peer: &HttpPeer,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    match state.desk().expects_anonymous().await {
+    match state.status_service().has_anonymous_acl().await {
         Ok(true) => {}
-        Ok(false) => return Ok(refused(HttpRefusal::Unauthorized)),
-        Err(_) => return Ok(refused(HttpRefusal::Unavailable)),
+        Ok(false) => return Ok(auth_error_response(HttpAuthError::Unauthorized)),
+        Err(_) => return Ok(auth_error_response(HttpAuthError::Unavailable)),
     }
     // Only a scrape gets the principal. The status page must still apply its origin checks, which
     // it skips for requests that have one.
     if request.uri().path() == "/metrics" {
         request.extensions_mut().insert(Principal::anonymous());
     }
-    let response = match check_scrape(state, &request, peer).await {
-        Ok(()) => route(state, request, peer).await?,
-        Err(error) => refused_scrape(&error),
+    let response = match authorize_scrape(state, &request, peer).await {
+        Ok(()) => route_request(state, request, peer).await?,
+        Err(error) => scrape_error_response(&error),
     };
     Ok(match response.status() {
-        StatusCode::FORBIDDEN => refused(HttpRefusal::Unauthorized),
+        StatusCode::FORBIDDEN => auth_error_response(HttpAuthError::Unauthorized),
         _ => response,
     })
 }
 
 /// Checks the ACLs of a client that requests `/metrics` with a login, or with a certificate from
 /// beyond loopback. All other requests pass.
-async fn check_scrape/*>authorize_scrape*/(
-    state: &Board,
+async fn authorize_scrape(
+    state: &HttpState,
     request: &Request<Incoming>,
-    peer: &Peer,
-) -> Result<(), Refusal> {
+    peer: &HttpPeer,
+) -> Result<(), StatusError> {
     let certificate_principal = peer
         .principal
         .as_ref()
-        .filter(|_| peer.origin(request.headers()) != Origin::Loopback);
-    let principal = request.extensions().get::<Principal>().or(certificate_principal);
+        .filter(|_| peer.origin(request.headers()) != HttpOrigin::Loopback);
+    let principal = request
+        .extensions()
+        .get::<Principal>()
+        .or(certificate_principal);
     let Some(principal) = principal.filter(|_| request.uri().path() == "/metrics") else {
         return Ok(());
     };
-    let viewer = Viewer {
+    let viewer = ClientIdentity {
         principal: principal.clone(),
         address: peer.address,
         is_node: false,
     };
-    state.desk().check_scrape(&viewer).await
+    state.status_service().authorize_scrape(&viewer).await
 }
 
 /// Builds the response to a rejected scrape: 503 if the ACLs could not be checked, and otherwise
 /// 403.
-fn refused_scrape/*>scrape_error_response*/(error: &Refusal) -> Response<Full<Bytes>> {
-    let mut response = forbidden("");
-    *response.body_mut() = Full::from(format!("{}\n", error.why()));
-    if matches!(error, Refusal::Unavailable(_)) {
+fn scrape_error_response(error: &StatusError) -> Response<Full<Bytes>> {
+    let mut response = forbidden_response("");
+    *response.body_mut() = Full::from(format!("{}\n", error.message()));
+    if matches!(error, StatusError::Unavailable(_)) {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     response
 }
 
 /// Passes an authenticated request to the status page, or else to the probes and metrics.
-async fn route/*>route_request*/(
-    state: &Board,
+async fn route_request(
+    state: &HttpState,
     request: Request<Incoming>,
-    peer: &Peer,
+    peer: &HttpPeer,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let method = request.method();
     let uri = request.uri();
-    let page_request = Visit {
+    let page_request = PageRequest {
         uri,
         origin: peer.origin(request.headers()),
         peer: peer.address,
         principal: request.extensions().get().or(peer.principal.as_ref()),
     };
     let page_response = match *method {
-        Method::GET | Method::HEAD => page::answer(state, &page_request).await,
+        Method::GET | Method::HEAD => page::handle_request(state, &page_request).await,
         _ => None,
     };
-    Ok(page_response.unwrap_or_else(|| answer(state, method, uri.path())))
+    Ok(page_response.unwrap_or_else(|| handle_probe_or_metrics(state, method, uri.path())))
 }
 
 /// Serves `/live`, `/ready` and `/metrics`. Any other path gets 404, and any method but GET and
 /// HEAD gets 405.
-fn answer/*>handle_probe_or_metrics*/(state: &Board, method: &Method, path: &str) -> Response<Full<Bytes>> {
-    const TEXT/*>PLAIN_TEXT*/: &str = "text/plain; charset=utf-8";
-    const METRICS/*>PROMETHEUS_TEXT*/: &str = "text/plain; version=0.0.4; charset=utf-8";
+fn handle_probe_or_metrics(
+    state: &HttpState,
+    method: &Method,
+    path: &str,
+) -> Response<Full<Bytes>> {
+    const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+    const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
     let (status, content_type, text) = match path {
         _ if !matches!(*method, Method::GET | Method::HEAD) => (
             StatusCode::METHOD_NOT_ALLOWED,
-            TEXT,
+            PLAIN_TEXT,
             "use GET or HEAD\n".into(),
         ),
-        "/live" => (StatusCode::OK, TEXT, "live\n".into()),
-        "/ready" => match state.unready() {
-            None => (StatusCode::OK, TEXT, "ready\n".into()),
-            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n")),
+        "/live" => (StatusCode::OK, PLAIN_TEXT, "live\n".into()),
+        "/ready" => match state.unready_reason() {
+            None => (StatusCode::OK, PLAIN_TEXT, "ready\n".into()),
+            Some(reason) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                PLAIN_TEXT,
+                format!("{reason}\n"),
+            ),
         },
-        "/metrics" => (StatusCode::OK, METRICS, state.metrics()),
+        "/metrics" => (StatusCode::OK, PROMETHEUS_TEXT, state.render_metrics()),
         _ => {
             let message = "this port serves / (the status page), /live, /ready and /metrics\n";
-            (StatusCode::NOT_FOUND, TEXT, message.into())
+            (StatusCode::NOT_FOUND, PLAIN_TEXT, message.into())
         }
     };
     let mut response = Response::new(Full::from(text));
@@ -209,7 +224,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 
-    async fn ask/*>get*/(address: SocketAddr, path: &str) -> String {
+    async fn get(address: SocketAddr, path: &str) -> String {
         send(address, "GET", path).await
     }
 
@@ -223,27 +238,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tells_what_is_on_the_board/*>serves_the_published_state*/() {
+    async fn serves_the_published_state() {
         let listener = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let state = Arc::new(Board::new());
+        let state = Arc::new(HttpState::new());
         tokio::spawn(serve(listener, Arc::clone(&state), Duration::from_secs(60)));
-        assert!(ask(address, "/live").await.starts_with("HTTP/1.1 200"));
-        let unready = ask(address, "/ready").await;
+        assert!(get(address, "/live").await.starts_with("HTTP/1.1 200"));
+        let unready = get(address, "/ready").await;
         assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("starting\n"));
-        state.set_unready(None);
-        assert!(ask(address, "/ready").await.starts_with("HTTP/1.1 200"));
-        state.set_metrics("corelog_x 1\n".into());
-        assert!(ask(address, "/metrics").await.ends_with("corelog_x 1\n"));
+        state.set_unready_reason(None);
+        assert!(get(address, "/ready").await.starts_with("HTTP/1.1 200"));
+        state.set_core_metrics("corelog_x 1\n".into());
+        assert!(get(address, "/metrics").await.ends_with("corelog_x 1\n"));
         // HEAD reports the length of the body, and sends no body.
         let head = send(address, "HEAD", "/metrics").await;
-        let length = format!("content-length: {}\r\n", state.metrics().len());
+        let length = format!("content-length: {}\r\n", state.render_metrics().len());
         assert!(head.starts_with("HTTP/1.1 200") && head.contains(&length));
         assert!(head.ends_with("\r\n\r\n"));
-        assert!(ask(address, "/else").await.starts_with("HTTP/1.1 404"));
+        assert!(get(address, "/else").await.starts_with("HTTP/1.1 404"));
         let posted = send(address, "POST", "/ready").await;
         assert!(posted.starts_with("HTTP/1.1 405") && posted.contains("allow: GET, HEAD\r\n"));
         // Some probes add a query string.
-        assert!(ask(address, "/live?x=1").await.starts_with("HTTP/1.1 200"));
+        assert!(get(address, "/live?x=1").await.starts_with("HTTP/1.1 200"));
     }
 }

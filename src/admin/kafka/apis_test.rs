@@ -5,7 +5,7 @@ use corelog_front::{ApiId, api_name};
 use super::KAFKA_APIS;
 
 /// The key, minimum version and maximum version of each API that ApiVersions must list.
-const PROMISED/*>ADVERTISED_VERSIONS*/: [(i16, i16, i16); 69] = [
+const ADVERTISED_VERSIONS: [(i16, i16, i16); 69] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -85,12 +85,15 @@ fn the_table_is_sorted_known_and_what_was_promised() {
         let metric_label = api_name(ApiId::kafka(api.key.number()));
         assert_eq!(metric_label, format!("{:?}", api.key));
         let codec_versions = api.key.versions();
-        assert!(codec_versions.contains(api.versions.start()) && codec_versions.contains(api.versions.end()));
+        assert!(
+            codec_versions.contains(api.versions.start())
+                && codec_versions.contains(api.versions.end())
+        );
     }
     let served: Vec<(i16, i16, i16)> = KAFKA_APIS
-        .advertised()
+        .advertised_versions()
         .iter()
         .map(|api| (api.api_key, api.min_version, api.max_version))
         .collect();
-    assert_eq!(served, PROMISED);
+    assert_eq!(served, ADVERTISED_VERSIONS);
 }

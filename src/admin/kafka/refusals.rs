@@ -2,19 +2,19 @@
 //! the cluster. Each API reports the denial in different fields, the same ones as in Kafka.
 
 use corelog_front::Reply;
-use corelog_front::kafka::{Call, Malformed};
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{self as wire, ErrorCode};
 
 /// The error code of a request that lacks an ACL on the cluster.
 const DENIED_CODE: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 /// The number of items of a denied request that get an error message beside the code. It is bounded
 /// because no memory budget covers the messages.
-const REASONS_MAX/*>ERROR_MESSAGES_MAX*/: usize = 100;
+const ERROR_MESSAGES_MAX: usize = 100;
 
-/// Yields the error message for each item of a request: `reason` for the first [`REASONS_MAX`], and
-/// then `None` forever.
-fn reasons/*>error_messages*/(reason: &str) -> impl Iterator<Item = Option<&str>> {
-    (0..).map(move |index| (index < REASONS_MAX).then_some(reason))
+/// Yields the error message for each item of a request: `reason` for the first
+/// [`ERROR_MESSAGES_MAX`], and then `None` forever.
+fn error_messages(reason: &str) -> impl Iterator<Item = Option<&str>> {
+    (0..).map(move |index| (index < ERROR_MESSAGES_MAX).then_some(reason))
 }
 
 /// Defines the denials of APIs whose response has a top-level error code. A row ends with the name
@@ -22,7 +22,7 @@ fn reasons/*>error_messages*/(reason: &str) -> impl Iterator<Item = Option<&str>
 macro_rules! top_level_denials {
     ($($name:ident: $request:ident => $response:ident $($message:ident)?;)*) => {$(
         /// Denies the request with a top-level authorization error.
-        pub(super) fn $name(call: &Call, _reason: &str) -> Result<Reply, Malformed> {
+        pub(super) fn $name(call: &KafkaCall, _reason: &str) -> Result<Reply, MalformedRequest> {
             wire::$request::decode(call.version, call.body())?;
             Ok(call.reply(&wire::$response {
                 error_code: DENIED_CODE,
@@ -49,9 +49,9 @@ top_level_denials! {
 }
 
 /// Denies a CreateAcls request, with an authorization error for each ACL.
-pub(super) fn create_acls(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn create_acls(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::CreateAclsRequest::decode(call.version, call.body())?;
-    let results = reasons(reason).take(request.creations.len());
+    let results = error_messages(reason).take(request.creations.len());
     let results = results.map(|error_message| wire::AclCreationResult {
         error_code: DENIED_CODE,
         error_message,
@@ -63,9 +63,9 @@ pub(super) fn create_acls(call: &Call, reason: &str) -> Result<Reply, Malformed>
 }
 
 /// Denies a DeleteAcls request, with an authorization error for each filter.
-pub(super) fn delete_acls(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn delete_acls(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::DeleteAclsRequest::decode(call.version, call.body())?;
-    let results = reasons(reason).take(request.filters.len());
+    let results = error_messages(reason).take(request.filters.len());
     let results = results.map(|error_message| wire::DeleteAclsFilterResult {
         error_code: DENIED_CODE,
         error_message,
@@ -79,10 +79,10 @@ pub(super) fn delete_acls(call: &Call, reason: &str) -> Result<Reply, Malformed>
 
 /// Denies a DescribeUserScramCredentials request, with an authorization error at the top level and
 /// for each user.
-pub(super) fn describe_users(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn describe_users(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
     let users = request.users.unwrap_or_default();
-    let results = users.iter().zip(reasons(reason));
+    let results = users.iter().zip(error_messages(reason));
     let results = results.map(
         |(user, error_message)| wire::DescribeUserScramCredentialsResult {
             user: user.name,
@@ -100,12 +100,12 @@ pub(super) fn describe_users(call: &Call, reason: &str) -> Result<Reply, Malform
 }
 
 /// Denies an AlterUserScramCredentials request, with an authorization error for each distinct user.
-pub(super) fn alter_users(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_users(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
     let deleted = request.deletions.iter().map(|deletion| deletion.name);
     let upserted = request.upsertions.iter().map(|upsertion| upsertion.name);
     let users: std::collections::BTreeSet<&str> = deleted.chain(upserted).collect();
-    let results = users.into_iter().zip(reasons(reason));
+    let results = users.into_iter().zip(error_messages(reason));
     let results = results.map(
         |(user, error_message)| wire::AlterUserScramCredentialsResult {
             user,
@@ -120,9 +120,9 @@ pub(super) fn alter_users(call: &Call, reason: &str) -> Result<Reply, Malformed>
 }
 
 /// Denies an AlterClientQuotas request, with an authorization error for each entity.
-pub(super) fn alter_quotas(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_quotas(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterClientQuotasRequest::decode(call.version, call.body())?;
-    let entries = request.entries.iter().zip(reasons(reason));
+    let entries = request.entries.iter().zip(error_messages(reason));
     let entries = entries.map(|(entry, error_message)| wire::AlterClientQuotasResult {
         error_code: DENIED_CODE,
         error_message,
@@ -136,9 +136,12 @@ pub(super) fn alter_quotas(call: &Call, reason: &str) -> Result<Reply, Malformed
 
 /// Denies an AlterPartitionReassignments request, with an authorization error at the top level and
 /// for each partition.
-pub(super) fn alter_reassignments(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_reassignments(
+    call: &KafkaCall,
+    reason: &str,
+) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
-    let mut reasons = reasons(reason);
+    let mut reasons = error_messages(reason);
     let responses = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
         let partitions =
@@ -164,10 +167,10 @@ pub(super) fn alter_reassignments(call: &Call, reason: &str) -> Result<Reply, Ma
 
 /// Denies an ElectLeaders request, with an authorization error at the top level and for each
 /// partition.
-pub(super) fn elect_leaders(call: &Call, reason: &str) -> Result<Reply, Malformed> {
+pub(super) fn elect_leaders(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::ElectLeadersRequest::decode(call.version, call.body())?;
     let topics = request.topic_partitions.unwrap_or_default();
-    let mut reasons = reasons(reason);
+    let mut reasons = error_messages(reason);
     let results = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
         let partitions =
@@ -192,7 +195,7 @@ pub(super) fn elect_leaders(call: &Call, reason: &str) -> Result<Reply, Malforme
 }
 
 /// Denies an AlterReplicaLogDirs request, with an authorization error for each partition.
-pub(super) fn alter_log_dirs(call: &Call, _: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_log_dirs(call: &KafkaCall, _: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
     let partition = |partition_index| wire::AlterReplicaLogDirPartitionResult {
         partition_index,
@@ -216,7 +219,7 @@ pub(super) fn alter_log_dirs(call: &Call, _: &str) -> Result<Reply, Malformed> {
 }
 
 /// Denies a WriteTxnMarkers request, with an authorization error for each partition.
-pub(super) fn write_markers(call: &Call, _: &str) -> Result<Reply, Malformed> {
+pub(super) fn write_markers(call: &KafkaCall, _: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::WriteTxnMarkersRequest::decode(call.version, call.body())?;
     let partition = |partition_index| wire::WritableTxnMarkerPartitionResult {
         partition_index,

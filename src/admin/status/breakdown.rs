@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use corelog_base::{Offset, TopicId};
 use corelog_broker::PartitionKey;
-use corelog_metrics::Traffic;
+use corelog_metrics::ClientTraffic;
 use serde::{Deserialize, Serialize};
 
 /// The number of sampling intervals over which a partition's rates are averaged, as for topics.
@@ -19,12 +19,12 @@ const WINDOW_SECONDS_MIN: f64 = 0.001;
 /// The traffic, sizes and consumer lags per partition that this node measured in one sampling
 /// interval.
 #[derive(Default)]
-pub struct Breakdown/*>PartitionBreakdown*/ {
+pub struct PartitionBreakdown {
     /// The length of the interval.
     pub seconds: f64,
     /// The traffic during the interval. A partition may have several entries, and an idle one has
     /// none.
-    pub traffic: Vec<(PartitionKey, Traffic)>,
+    pub traffic: Vec<(PartitionKey, ClientTraffic)>,
     /// The size in bytes of each partition that this node leads.
     pub sizes: Vec<(PartitionKey, u64)>,
     /// The consumer lags, as one slice per core. They add up to the lags in the node's report.
@@ -40,19 +40,19 @@ pub struct PartitionLag {
     /// The partition's high watermark. `None` if no node reports a current one, in which case the
     /// lag is unknown too.
     pub end: Option<Offset>,
-    pub lag: Backlog,
+    pub lag: ConsumerLag,
 }
 
 /// How far a group is behind, in records and in seconds. `None`, the default, means unknown.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Backlog/*>ConsumerLag*/ {
+pub struct ConsumerLag {
     pub lag_records: Option<u64>,
     pub lag_seconds: Option<u64>,
 }
 
 /// The throughput and size of one partition on one node.
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Load/*>PartitionLoad*/ {
+pub(super) struct PartitionLoad {
     /// Produced bytes per second.
     pub(super) in_bytes: f64,
     /// Produced records per second.
@@ -66,9 +66,9 @@ pub(super) struct Load/*>PartitionLoad*/ {
 /// The per-partition stats of the most recent intervals, newest first. Only the newest keeps its
 /// sizes and lags.
 #[derive(Default)]
-pub(super) struct Breakdowns/*>BreakdownHistory*/(VecDeque<Breakdown>);
+pub(super) struct BreakdownHistory(VecDeque<PartitionBreakdown>);
 
-impl Backlog {
+impl ConsumerLag {
     /// The lag of a group that is known to have caught up.
     pub(super) const ZERO: Self = Self {
         lag_records: Some(0),
@@ -77,7 +77,7 @@ impl Backlog {
 
     /// Combines two lags into the sum of their records and the maximum of their seconds. A value is
     /// unknown if it is unknown in either.
-    pub(super) fn plus/*>combine*/(self, other: Self) -> Self {
+    pub(super) fn combine(self, other: Self) -> Self {
         let records = self.lag_records.zip(other.lag_records);
         let seconds = self.lag_seconds.zip(other.lag_seconds);
         Self {
@@ -87,12 +87,12 @@ impl Backlog {
     }
 }
 
-impl Breakdowns {
+impl BreakdownHistory {
     /// Adds the newest interval, and drops the oldest beyond [`INTERVALS_MAX`].
-    pub(super) fn add(&mut self, latest: Breakdown) {
+    pub(super) fn add(&mut self, latest: PartitionBreakdown) {
         if let Some(previous) = self.0.front_mut() {
-                        previous.sizes = Vec::new();
-                        previous.lags = Vec::new();
+            previous.sizes = Vec::new();
+            previous.lags = Vec::new();
         }
         self.0.push_front(latest);
         self.0.truncate(INTERVALS_MAX);
@@ -106,11 +106,20 @@ impl Breakdowns {
 
     /// Returns the mean rates and the latest size of a range of a topic's partitions, by partition
     /// index.
-    pub(super) fn loads(&self, topic: TopicId, partitions: &Range<i32>) -> BTreeMap<i32, Load> {
+    pub(super) fn loads(
+        &self,
+        topic: TopicId,
+        partitions: &Range<i32>,
+    ) -> BTreeMap<i32, PartitionLoad> {
         let is_requested =
             |key: &PartitionKey| key.topic == topic && partitions.contains(&key.partition.0);
-        let seconds = self.0.iter().map(|interval| interval.seconds).sum::<f64>().max(WINDOW_SECONDS_MIN);
-        let mut loads = BTreeMap::<i32, Load>::new();
+        let seconds = self
+            .0
+            .iter()
+            .map(|interval| interval.seconds)
+            .sum::<f64>()
+            .max(WINDOW_SECONDS_MIN);
+        let mut loads = BTreeMap::<i32, PartitionLoad>::new();
         for interval in &self.0 {
             for (key, traffic) in interval.traffic.iter().filter(|(key, _)| is_requested(key)) {
                 let load = loads.entry(key.partition.0).or_default();
@@ -135,30 +144,33 @@ mod tests {
     #[test]
     fn a_partition_has_the_mean_of_ten_intervals_and_its_latest_size() {
         let topic = TopicId([1; 16]);
-        let mut history = Breakdowns::default();
+        let mut history = BreakdownHistory::default();
         let key = |index| PartitionKey {
             topic,
             partition: PartitionIndex(index),
         };
         for second in 0..20 {
-            let traffic = Traffic {
+            let traffic = ClientTraffic {
                 in_bytes: second * 10,
                 in_records: 20,
-                ..Traffic::default()
+                ..ClientTraffic::default()
             };
-            history.add(Breakdown {
+            history.add(PartitionBreakdown {
                 seconds: 1.0,
                 traffic: vec![(key(0), traffic), (key(1), traffic)],
                 sizes: vec![(key(1), second)],
                 lags: Vec::new(),
             });
         }
-        let expected = Load {
+        let expected = PartitionLoad {
             in_bytes: 145.0,
             in_records: 20.0,
             out_bytes: 0.0,
             size_bytes: Some(19),
         };
-        assert_eq!(history.loads(topic, &(1..9)), BTreeMap::from([(1, expected)]));
+        assert_eq!(
+            history.loads(topic, &(1..9)),
+            BTreeMap::from([(1, expected)])
+        );
     }
 }

@@ -4,41 +4,45 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_front::Viewer;
-use corelog_metrics::{Group, Resource};
+use corelog_front::ClientIdentity;
+use corelog_metrics::{ConsumerGroupMetrics, StatusResource};
 use serde_json::{Value, json};
 
-use super::breakdown::Backlog;
-use super::description::{Coordination, Description, GroupType, Member};
-use super::desk::Desk;
-use super::listing::{Listing, UNPAGED_MAX};
-use super::lookup::{Gathered, Lookup, Offsets};
-use super::refusal::Refusal;
-use super::survey::gaps;
+use super::breakdown::ConsumerLag;
+use super::collector::missing_stats_notes;
+use super::error::StatusError;
+use super::group_snapshot::{GroupLookupOutcome, GroupSnapshot, GroupType, MemberSnapshot};
+use super::listing::{ListQuery, UNPAGED_ROWS_MAX};
+use super::lookup::{GroupPartitionOffsets, LookupRequest, LookupResponses};
+use super::service::StatusService;
 
 /// A partition in which a group has an offset or a member.
 #[derive(Default)]
-struct Row/*>ConsumedPartitionRow*/<'a> {
+struct ConsumedPartitionRow<'a> {
     topic: &'a str,
     partition: i32,
-    offsets: Offsets,
+    offsets: GroupPartitionOffsets,
     /// The members to which the partition is assigned, as indexes into the group's members.
-    readers/*>member_indexes*/: BTreeSet<usize>,
+    member_indexes: BTreeSet<usize>,
 }
 
-impl Desk {
+impl StatusService {
     /// Serves `/api/groups`: one page of the groups that the viewer may describe, with their lags.
-    pub(crate) async fn groups/*>list_groups*/(&self, viewer: &Viewer, query: Listing) -> Result<Value, Refusal> {
-        let snapshot = self.surveyed().await?;
+    pub(crate) async fn list_groups(
+        &self,
+        viewer: &ClientIdentity,
+        query: ListQuery,
+    ) -> Result<Value, StatusError> {
+        let snapshot = self.status_snapshot().await?;
         let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
-        permissions.describe_cluster("/api/groups")?;
+        permissions.require_describe_cluster("/api/groups")?;
         let visible = status
             .groups
             .iter()
-            .filter(|group| permissions.may_describe(Resource::Group(&group.id)));
-        let mut page = query.page(
-            visible.collect::<Vec<&Group>>(),
+            .filter(|group| permissions.may_describe(StatusResource::Group(&group.id)));
+        let mut page = query.select_page(
+            visible.collect::<Vec<&ConsumerGroupMetrics>>(),
             |group| &group.id,
             &[
                 ("lag_records", |group| Some(group.lag_records.into())),
@@ -52,11 +56,11 @@ impl Desk {
                 let mut redacted = group.clone();
                 redacted
                     .topic
-                    .take_if(|name| !permissions.may_describe(Resource::Topic(name)));
+                    .take_if(|name| !permissions.may_describe(StatusResource::Topic(name)));
                 json!(redacted)
             },
         )?;
-        page["gaps"] = gaps(status, image.level()).into();
+        page["gaps"] = missing_stats_notes(status, image.feature_level()).into();
         Ok(page)
     }
 
@@ -64,38 +68,49 @@ impl Desk {
     ///
     /// `member` and `query` filter only that page. The lag totals cover all partitions that the
     /// viewer may describe.
-    pub(crate) async fn group/*>describe_group*/(
+    pub(crate) async fn describe_group(
         &self,
-        viewer: &Viewer,
+        viewer: &ClientIdentity,
         id: &str,
         member: Option<String>,
-        query: Listing,
-    ) -> Result<Value, Refusal> {
-        let image = self.image().await?;
+        query: ListQuery,
+    ) -> Result<Value, StatusError> {
+        let image = self.fetch_image().await?;
         let permissions = self.permissions(&image, viewer)?;
-        permissions.describe_group(id)?;
-        let responses = self.look_up(&image, Lookup::Group(id.to_owned())).await?;
-        let (coordinator, group) = described(&responses)?;
+        permissions.require_describe_group(id)?;
+        let responses = self
+            .look_up(&image, LookupRequest::Group(id.to_owned()))
+            .await?;
+        let (coordinator, group) = find_description(&responses)?;
         if group.kind != GroupType::Classic {
-            let mut assigned = group.members.iter().flat_map(|member| &member.assigned).flatten();
-            assigned.try_for_each(|(topic, _)| permissions.describe_assigned(topic))?;
+            let mut assigned = group
+                .members
+                .iter()
+                .flat_map(|member| &member.assigned)
+                .flatten();
+            assigned
+                .try_for_each(|(topic, _)| permissions.require_describe_assigned_topic(topic))?;
         }
-        let mut rows = rows(&responses, coordinator, group);
+        let mut rows = partition_rows(&responses, coordinator, group);
         rows.retain(|row| {
             let topic = image.topic_named(row.topic);
             topic.is_some_and(|topic| topic.partition(PartitionIndex(row.partition)).is_some())
-                && permissions.may_describe(Resource::Topic(row.topic))
+                && permissions.may_describe(StatusResource::Topic(row.topic))
         });
         let lag = rows
             .iter()
             .map(|row| row.offsets.lag)
-            .reduce(Backlog::plus)
+            .reduce(ConsumerLag::combine)
             .unwrap_or_default();
-        let members = members(&group.members, &rows);
+        let members = members_json(&group.members, &rows);
         if let Some(member_id) = member {
-            rows.retain(|row| row.readers.iter().any(|index| group.members[*index].id == member_id));
+            rows.retain(|row| {
+                row.member_indexes
+                    .iter()
+                    .any(|index| group.members[*index].id == member_id)
+            });
         }
-        let partitions = query.page(
+        let partitions = query.select_page(
             rows,
             |row| row.topic,
             &[
@@ -107,10 +122,13 @@ impl Desk {
                 }),
                 ("partition", |row| Some(row.partition.into())),
             ],
-            |row| row.shown(&group.members),
+            |row| row.to_json(&group.members),
         )?;
         // Nodes that didn't respond are mentioned only if the lag is unknown.
-        let gaps = responses.gaps.iter().filter(|_| lag.lag_records.is_none());
+        let gaps = responses
+            .failures
+            .iter()
+            .filter(|_| lag.lag_records.is_none());
         Ok(json!({
             "type": group.kind,
             "state": group.state,
@@ -129,17 +147,17 @@ impl Desk {
 /// Returns the group's coordinator and its description, from the responses to a lookup.
 ///
 /// The group counts as not found only if a node reports so. Missing responses make it unavailable.
-fn described/*>find_description*/(responses: &Gathered) -> Result<(NodeId, &Description), Refusal> {
+fn find_description(responses: &LookupResponses) -> Result<(NodeId, &GroupSnapshot), StatusError> {
     let mut reasons = vec!["the group's coordinator is not available"];
-    reasons.extend(responses.gaps.iter().map(String::as_str));
-    let mut error = Refusal::Unavailable(reasons.join("; "));
-    for (node, response) in &responses.found {
+    reasons.extend(responses.failures.iter().map(String::as_str));
+    let mut error = StatusError::Unavailable(reasons.join("; "));
+    for (node, response) in &responses.by_node {
         match &response.group {
-            Coordination::Here(group) => return Ok((*node, group)),
-            Coordination::NoSuchGroup => {
-                error = Refusal::NotFound("there is no such group".to_owned())
+            GroupLookupOutcome::Here(group) => return Ok((*node, group)),
+            GroupLookupOutcome::NoSuchGroup => {
+                error = StatusError::NotFound("there is no such group".to_owned())
             }
-            Coordination::Elsewhere => {}
+            GroupLookupOutcome::Elsewhere => {}
         }
     }
     Err(error)
@@ -147,12 +165,16 @@ fn described/*>find_description*/(responses: &Gathered) -> Result<(NodeId, &Desc
 
 /// Joins a group's offsets and its members' assignments into one row per partition, sorted by topic
 /// and index.
-fn rows/*>partition_rows*/<'a>(responses: &'a Gathered, coordinator: NodeId, group: &'a Description) -> Vec<Row<'a>> {
-    let mut rows = BTreeMap::<(&str, i32), Row<'a>>::new();
+fn partition_rows<'a>(
+    responses: &'a LookupResponses,
+    coordinator: NodeId,
+    group: &'a GroupSnapshot,
+) -> Vec<ConsumedPartitionRow<'a>> {
+    let mut rows = BTreeMap::<(&str, i32), ConsumedPartitionRow<'a>>::new();
     // Use only the coordinator's offsets, because a former coordinator still has its last sample. A
     // share group is the exception: its offsets are spread over the nodes.
     let nodes = responses
-        .found
+        .by_node
         .iter()
         .filter(|(node, _)| **node == coordinator || group.kind == GroupType::Share);
     for (topic, partitions) in nodes.flat_map(|(_, response)| &response.offsets) {
@@ -163,19 +185,20 @@ fn rows/*>partition_rows*/<'a>(responses: &'a Gathered, coordinator: NodeId, gro
         }
     }
     let members = group.members.iter().enumerate();
-    let assigned = members.filter_map(|(index, member)| Some((Some(index), member.assigned.as_ref()?)));
+    let assigned =
+        members.filter_map(|(index, member)| Some((Some(index), member.assigned.as_ref()?)));
     for (member_index, topics) in assigned.chain([(None, &group.begun)]) {
         for (topic, partitions) in topics {
             for partition in partitions {
                 rows.entry((topic.as_str(), *partition))
                     .or_default()
-                    .readers
+                    .member_indexes
                     .extend(member_index);
             }
         }
     }
     let rows = rows.into_iter();
-    rows.map(|((topic, partition), row)| Row {
+    rows.map(|((topic, partition), row)| ConsumedPartitionRow {
         topic,
         partition,
         ..row
@@ -183,46 +206,49 @@ fn rows/*>partition_rows*/<'a>(responses: &'a Gathered, coordinator: NodeId, gro
     .collect()
 }
 
-/// Returns up to [`UNPAGED_MAX`] members as JSON, each with its partition count and total lag,
+/// Returns up to [`UNPAGED_ROWS_MAX`] members as JSON, each with its partition count and total lag,
 /// largest lag first.
-fn members/*>members_json*/(members: &[Member], rows: &[Row<'_>]) -> Vec<Value> {
+fn members_json(members: &[MemberSnapshot], rows: &[ConsumedPartitionRow<'_>]) -> Vec<Value> {
     let totals = members.iter().map(|member| match member.assigned {
-        Some(_) => (member, Some(0_usize), Backlog::ZERO),
-        None => (member, None, Backlog::default()),
+        Some(_) => (member, Some(0_usize), ConsumerLag::ZERO),
+        None => (member, None, ConsumerLag::default()),
     });
     let mut totals = Vec::from_iter(totals);
     for row in rows {
-        for member_index in &row.readers {
+        for member_index in &row.member_indexes {
             let (_, count, lag) = &mut totals[*member_index];
-                        *count = count.map(|count| count + 1);
-                        *lag = lag.plus(row.offsets.lag);
+            *count = count.map(|count| count + 1);
+            *lag = lag.combine(row.offsets.lag);
         }
     }
     totals.sort_by_key(|(.., lag)| Reverse(lag.lag_records));
-    let listed = totals.iter().take(UNPAGED_MAX).map(|(member, count, lag)| {
-        json!({
-            "id": member.id,
-            "instance_id": member.instance_id,
-            "client_id": member.client_id,
-            "host": member.host,
-            "partitions": count,
-            "lag_records": lag.lag_records,
-            "lag_seconds": lag.lag_seconds,
-        })
-    });
+    let listed = totals
+        .iter()
+        .take(UNPAGED_ROWS_MAX)
+        .map(|(member, count, lag)| {
+            json!({
+                "id": member.id,
+                "instance_id": member.instance_id,
+                "client_id": member.client_id,
+                "host": member.host,
+                "partitions": count,
+                "lag_records": lag.lag_records,
+                "lag_seconds": lag.lag_seconds,
+            })
+        });
     listed.collect()
 }
 
-impl Row<'_> {
+impl ConsumedPartitionRow<'_> {
     /// Returns the row as JSON. Offsets are strings, because JavaScript's numbers can't represent
     /// every 64-bit value.
-    fn shown/*>to_json*/(&self, members: &[Member]) -> Value {
-        let member = self.readers.first().map(|index| &members[*index]);
+    fn to_json(&self, members: &[MemberSnapshot]) -> Value {
+        let member = self.member_indexes.first().map(|index| &members[*index]);
         json!({
             "topic": self.topic,
             "partition": self.partition,
             "member": member.map(|member| json!({ "id": member.id, "client_id": member.client_id })),
-            "member_count": self.readers.len(),
+            "member_count": self.member_indexes.len(),
             "committed": self.offsets.committed.map(|offset| offset.to_string()),
             "end": self.offsets.end.map(|offset| offset.to_string()),
             "lag_records": self.offsets.lag.lag_records,
@@ -239,21 +265,25 @@ mod tests {
     fn a_share_member_has_the_lags_from_all_nodes_or_an_unknown_one() {
         let member = |id: &str, partitions: [i32; 2]| json!({ "id": id, "client_id": "c", "host": "h", "assigned": [["t", partitions]] });
         let group_members = [member("a", [1, 2]), member("b", [0, 1])];
-        let group = json!({ "kind": "share", "state": "Stable", "members": group_members, "begun": [] });
+        let group =
+            json!({ "kind": "share", "state": "Stable", "members": group_members, "begun": [] });
         let offsets = json!({ "lag": { "lag_records": 5, "lag_seconds": 1 } });
         let bodies = [
             json!({ "offsets": { "t": { "0": offsets } } }),
             json!({ "offsets": { "t": { "1": offsets } }, "group": { "Here": group } }),
         ];
-        let mut responses = Gathered::default();
+        let mut responses = LookupResponses::default();
         for (node, body) in (1..).zip(bodies) {
-            assert!(matches!(described(&responses), Err(Refusal::Unavailable(_))));
+            assert!(matches!(
+                find_description(&responses),
+                Err(StatusError::Unavailable(_))
+            ));
             responses
-                .found
+                .by_node
                 .insert(NodeId(node), serde_json::from_value(body).unwrap());
         }
-        let (node, group) = described(&responses).unwrap();
-        let listed = members(&group.members, &rows(&responses, node, group));
+        let (node, group) = find_description(&responses).unwrap();
+        let listed = members_json(&group.members, &partition_rows(&responses, node, group));
         let lags = listed.iter().map(|row| [&row["id"], &row["lag_records"]]);
         assert_eq!(json!(Vec::from_iter(lags)), json!([["b", 10], ["a", null]]));
     }

@@ -2,17 +2,17 @@
 
 use serde_json::{Value, json};
 
-use super::refusal::Refusal;
+use super::error::StatusError;
 
-const ROWS_MAX/*>PAGE_ROWS_MAX*/: usize = 50;
+const PAGE_ROWS_MAX: usize = 50;
 /// The number of rows at which a list without pages is truncated.
-pub(super) const UNPAGED_MAX/*>UNPAGED_ROWS_MAX*/: usize = 1_000;
+pub(super) const UNPAGED_ROWS_MAX: usize = 1_000;
 /// The sort key that orders rows by name.
 const NAME: &str = "name";
 
 /// The filter, sort order and page that a viewer requests of a list.
 #[derive(Default)]
-pub(crate) struct Listing/*>ListQuery*/ {
+pub(crate) struct ListQuery {
     /// Words that a row's name must all contain, ignoring case.
     pub(crate) search: String,
     /// The sort key: `name`, or the key of a numeric column. `None` selects the first numeric
@@ -21,14 +21,14 @@ pub(crate) struct Listing/*>ListQuery*/ {
     /// `ascending` or `descending`. By default, names ascend and numbers descend.
     pub(crate) order: Option<String>,
     /// The index of the page's first row among the matching rows.
-    pub(crate) first/*>first_row*/: usize,
+    pub(crate) first_row: usize,
 }
 
 /// A column by which a list can be sorted: its key, and a function that returns its value in a row,
 /// if known.
-pub(super) type Figure/*>NumericColumn*/<T> = (&'static str, fn(&T) -> Option<i128>);
+pub(super) type NumericColumn<T> = (&'static str, fn(&T) -> Option<i128>);
 
-impl Listing {
+impl ListQuery {
     /// Filters and sorts `rows`, and returns the requested page as JSON.
     ///
     /// Unknown values come last in both orders. Ties are sorted by name, so that rows keep their
@@ -36,17 +36,17 @@ impl Listing {
     ///
     /// # Errors
     /// If the sort key or the order is unknown.
-    pub(super) fn page/*>select_page*/<T>(
+    pub(super) fn select_page<T>(
         &self,
         mut rows: Vec<T>,
         name: fn(&T) -> &str,
-        columns: &[Figure<T>],
+        columns: &[NumericColumn<T>],
         to_json: impl Fn(&T) -> Value,
-    ) -> Result<Value, Refusal> {
+    ) -> Result<Value, StatusError> {
         let keys: Vec<&str> = columns.iter().map(|(key, _)| *key).chain([NAME]).collect();
         let sort = self.sort.as_deref().unwrap_or(keys[0]);
         if !keys.contains(&sort) {
-            return Err(Refusal::Invalid(format!(
+            return Err(StatusError::Invalid(format!(
                 "sort must be one of {}",
                 keys.join(", ")
             )));
@@ -55,7 +55,7 @@ impl Listing {
             (Some("ascending"), _) | (None, NAME) => ("ascending", 1),
             (Some("descending") | None, _) => ("descending", -1),
             _ => {
-                return Err(Refusal::Invalid(
+                return Err(StatusError::Invalid(
                     "order must be ascending or descending".to_owned(),
                 ));
             }
@@ -76,15 +76,15 @@ impl Listing {
         }
         let page: Vec<Value> = rows
             .iter()
-            .skip(self.first)
-            .take(ROWS_MAX)
+            .skip(self.first_row)
+            .take(PAGE_ROWS_MAX)
             .map(to_json)
             .collect();
         Ok(json!({
             "total": total,
             "matching": rows.len(),
-            "first": self.first,
-            "per_page": ROWS_MAX,
+            "first": self.first_row,
+            "per_page": PAGE_ROWS_MAX,
             "sort": sort,
             "order": order,
             "rows": page,
@@ -97,16 +97,21 @@ mod tests {
     use super::*;
 
     /// Returns a page of 10,000 topics, of which the first has an unknown size.
-    fn page(search: &str, sort: &str, order: Option<&str>, first: usize) -> Result<Value, Refusal> {
+    fn page(
+        search: &str,
+        sort: &str,
+        order: Option<&str>,
+        first: usize,
+    ) -> Result<Value, StatusError> {
         let rows = (0..10_000).map(|n| (format!("Topic-{n:04}"), (n > 0).then_some(n / 2)));
         let rows: Vec<(String, Option<i128>)> = rows.collect();
-        let query = Listing {
+        let query = ListQuery {
             search: search.into(),
             sort: Some(sort.into()),
             order: order.map(str::to_owned),
-            first,
+            first_row: first,
         };
-        query.page(
+        query.select_page(
             rows,
             |row| &row.0,
             &[("size", |row| row.1)],
@@ -133,12 +138,12 @@ mod tests {
             let page = page(search, sort, order, first).unwrap();
             assert_eq!(page["matching"], matching);
             assert_eq!(page["rows"][0], top);
-            assert!(page["rows"][ROWS_MAX].is_null());
+            assert!(page["rows"][PAGE_ROWS_MAX].is_null());
         }
         assert!(
             page("", "age", None, 0)
                 .unwrap_err()
-                .why()
+                .message()
                 .ends_with("size, name")
         );
         assert!(page("", "size", Some("up"), 0).is_err());

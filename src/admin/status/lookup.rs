@@ -8,23 +8,23 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{NodeId, TopicId};
-use corelog_cluster::{Image, LEVEL_OF_LOOKUPS};
+use corelog_cluster::{LEVEL_OF_LOOKUPS, MetadataImage};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::breakdown::{Backlog, Load};
-use super::description::Coordination;
-use super::desk::Desk;
-use super::errand::Errand;
-use super::refusal::Refusal;
-use super::survey::CORE_MAX;
+use super::breakdown::{ConsumerLag, PartitionLoad};
+use super::collector::CORE_REQUEST_TIMEOUT;
+use super::core_requests::StatusCoreRequest;
+use super::error::StatusError;
+use super::group_snapshot::GroupLookupOutcome;
+use super::service::StatusService;
 
 /// The maximum size of a response to a lookup, which shares a connection with votes and heartbeats.
-const ANSWER_BYTES_MAX/*>RESPONSE_BYTES_MAX*/: usize = 2 << 20;
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
 
 /// A query to all nodes for details of one topic or group that their reports don't contain.
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) enum Lookup/*>LookupRequest*/ {
+pub(super) enum LookupRequest {
     /// Requests the rates and sizes of a range of partitions of the topic with this id.
     Loads([u8; 16], Range<i32>),
     /// Requests the lag of each group that consumes the topic with this id.
@@ -36,79 +36,87 @@ pub(super) enum Lookup/*>LookupRequest*/ {
 /// One node's response to a lookup. Only the requested fields are filled in.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Found/*>LookupResponse*/ {
+pub(super) struct LookupResponse {
     /// The rates and sizes of the topic's partitions, by partition index.
-    pub(super) loads: BTreeMap<i32, Load>,
+    pub(super) loads: BTreeMap<i32, PartitionLoad>,
     /// The lag of each group in the topic, by group id.
-    pub(super) readers: BTreeMap<String, Backlog>,
+    pub(super) readers: BTreeMap<String, ConsumerLag>,
     /// The group's description, if the responding node coordinates it.
-    pub(super) group: Coordination,
+    pub(super) group: GroupLookupOutcome,
     /// The group's offsets, by topic name and partition index. Those of a share group are spread
     /// over the nodes.
-    pub(super) offsets: BTreeMap<String, BTreeMap<i32, Offsets>>,
+    pub(super) offsets: BTreeMap<String, BTreeMap<i32, GroupPartitionOffsets>>,
 }
 
 /// A group's committed offset and lag in one partition.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Offsets/*>GroupPartitionOffsets*/ {
+pub(super) struct GroupPartitionOffsets {
     pub(super) committed: Option<i64>,
     /// The partition's high watermark, if known.
     pub(super) end: Option<i64>,
-    pub(super) lag: Backlog,
+    pub(super) lag: ConsumerLag,
 }
 
 /// The responses of all nodes to one lookup.
 #[derive(Default)]
-pub(super) struct Gathered/*>LookupResponses*/ {
-    pub(super) found/*>by_node*/: BTreeMap<NodeId, Found>,
+pub(super) struct LookupResponses {
+    pub(super) by_node: BTreeMap<NodeId, LookupResponse>,
     /// A message for each node that has failed or not responded.
-    pub(super) gaps/*>failures*/: Vec<String>,
+    pub(super) failures: Vec<String>,
 }
 
 /// One node's response to a lookup, or its error message, as sent between nodes.
-type Answer/*>LookupResult*/ = Result<Found, String>;
+type LookupResult = Result<LookupResponse, String>;
 
-impl Desk {
+impl StatusService {
     /// Runs a lookup on all nodes, including this one, and gathers their responses. A node that
     /// fails is noted in the result, and does not fail the lookup.
-    pub(super) async fn look_up(&self, image: &Image, lookup: Lookup) -> Result<Gathered, Refusal> {
-        let permit = timeout(CORE_MAX, self.0.lookups.acquire()).await;
-        let _permit =
-            permit.map_err(|_| Refusal::unavailable("too many viewers are querying this node: try again"))?;
-        let request = encode(&lookup);
-        let remote = self.ask(|reply_to| Errand::Lookup(request, reply_to));
-        let (local, remote) = tokio::join!(self.find(lookup), remote);
-        let mut results = BTreeMap::from([(self.attached()?.node, local)]);
+    pub(super) async fn look_up(
+        &self,
+        image: &MetadataImage,
+        lookup: LookupRequest,
+    ) -> Result<LookupResponses, StatusError> {
+        let permit = timeout(CORE_REQUEST_TIMEOUT, self.0.lookup_permits.acquire()).await;
+        let _permit = permit.map_err(|_| {
+            StatusError::unavailable("too many viewers are querying this node: try again")
+        })?;
+        let request = encode_json(&lookup);
+        let remote = self.call_core(|reply_to| StatusCoreRequest::Lookup(request, reply_to));
+        let (local, remote) = tokio::join!(self.look_up_locally(lookup), remote);
+        let mut results = BTreeMap::from([(self.broker_context()?.local_node, local)]);
         for (node, json) in remote? {
             // A response that can't be decoded counts as missing.
-            results.extend(serde_json::from_slice::<Answer>(&json).map(|result| (node, result)));
+            results
+                .extend(serde_json::from_slice::<LookupResult>(&json).map(|result| (node, result)));
         }
-        let no_response_reason = if image.level() < LEVEL_OF_LOOKUPS {
+        let no_response_reason = if image.feature_level() < LEVEL_OF_LOOKUPS {
             "can't be queried until the upgrade is finalized"
         } else {
             "has not responded"
         };
-        let mut responses = Gathered::default();
+        let mut responses = LookupResponses::default();
         for node in image.nodes().map(|node| node.id) {
             match results.remove(&node) {
-                Some(Ok(response)) => drop(responses.found.insert(node, response)),
-                Some(Err(message)) => responses.gaps.push(format!("node {node}: {message}")),
-                None => responses.gaps.push(format!("node {node} {no_response_reason}")),
+                Some(Ok(response)) => drop(responses.by_node.insert(node, response)),
+                Some(Err(message)) => responses.failures.push(format!("node {node}: {message}")),
+                None => responses
+                    .failures
+                    .push(format!("node {node} {no_response_reason}")),
             }
         }
         Ok(responses)
     }
 
     /// Runs another node's lookup on this node. The request and the result are JSON.
-    pub(super) async fn answer_lookup/*>handle_peer_lookup*/(self, request: Bytes) -> Bytes {
-        let response = encode(&match serde_json::from_slice(&request) {
-            Ok(lookup) => self.find(lookup).await,
+    pub(super) async fn handle_peer_lookup(self, request: Bytes) -> Bytes {
+        let response = encode_json(&match serde_json::from_slice(&request) {
+            Ok(lookup) => self.look_up_locally(lookup).await,
             Err(_) => Err("its version does not support this request".to_owned()),
         });
-        if response.len() <= ANSWER_BYTES_MAX {
+        if response.len() <= RESPONSE_BYTES_MAX {
             response
         } else {
-            encode(&Answer::Err(
+            encode_json(&LookupResult::Err(
                 "the response is too large to send, so open that node's page".to_owned(),
             ))
         }
@@ -116,13 +124,13 @@ impl Desk {
 
     /// Builds this node's response to a lookup, from its per-partition stats and its group
     /// coordinators.
-    async fn find/*>look_up_locally*/(&self, lookup: Lookup) -> Answer {
-        let mut response = Found::default();
+    async fn look_up_locally(&self, lookup: LookupRequest) -> LookupResult {
+        let mut response = LookupResponse::default();
         match lookup {
-            Lookup::Loads(topic, partitions) => {
+            LookupRequest::Loads(topic, partitions) => {
                 response.loads = self.breakdowns().loads(TopicId(topic), &partitions);
             }
-            Lookup::Readers(topic) => {
+            LookupRequest::Readers(topic) => {
                 for row in self
                     .breakdowns()
                     .lags()
@@ -131,22 +139,28 @@ impl Desk {
                     let total_lag = response
                         .readers
                         .entry(row.group.to_string())
-                        .or_insert(Backlog::ZERO);
-                    *total_lag = total_lag.plus(row.lag);
+                        .or_insert(ConsumerLag::ZERO);
+                    *total_lag = total_lag.combine(row.lag);
                 }
             }
-            Lookup::Group(id) => {
-                let core_requests = &self.0.errands;
+            LookupRequest::Group(id) => {
+                let core_requests = &self.0.core_requests;
                 let described = core_requests
-                    .ask(CORE_MAX, |reply_to| Errand::Group(id.clone(), reply_to))
-                    .await.map_err(|error| error.to_string())?;
+                    .call(CORE_REQUEST_TIMEOUT, |reply_to| {
+                        StatusCoreRequest::DescribeGroup(id.clone(), reply_to)
+                    })
+                    .await
+                    .map_err(|error| error.to_string())?;
                 response.group = described.map_err(|error| error.to_string())?;
-                let image = core_requests.ask(CORE_MAX, Errand::Image).await.map_err(|error| error.to_string())?;
+                let image = core_requests
+                    .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 for row in self.breakdowns().lags().filter(|row| *row.group == *id) {
                     let Some(topic) = image.topic(row.key.topic) else {
                         continue;
                     };
-                    let offsets = Offsets {
+                    let offsets = GroupPartitionOffsets {
                         committed: row.committed.map(|offset| offset.0),
                         end: row.end.map(|offset| offset.0),
                         lag: row.lag,
@@ -160,7 +174,7 @@ impl Desk {
     }
 }
 
-fn encode/*>encode_json*/(message: &impl Serialize) -> Bytes {
+fn encode_json(message: &impl Serialize) -> Bytes {
     serde_json::to_vec(message)
         .expect("all keys are strings or numbers")
         .into()

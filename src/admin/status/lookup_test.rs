@@ -2,51 +2,58 @@
 
 use std::collections::BTreeMap;
 
-use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::super::breakdown::{Backlog, Load};
-use super::super::description::{Coordination, Description, GroupType, Member};
-use super::{Answer, Found, Lookup, Offsets, encode};
+use super::super::breakdown::{ConsumerLag, PartitionLoad};
+use super::super::group_snapshot::{GroupLookupOutcome, GroupSnapshot, GroupType, MemberSnapshot};
+use super::{GroupPartitionOffsets, LookupRequest, LookupResponse, LookupResult, encode_json};
 
-fn sample<T: PartialEq + Serialize + DeserializeOwned + 'static>(name: &str, value: T) -> Sample {
+fn sample<T: PartialEq + Serialize + DeserializeOwned + 'static>(
+    name: &str,
+    value: T,
+) -> FrameSample {
     let decode = |bytes: &[u8]| serde_json::from_slice(bytes).ok();
-    Sample::new(name, value, |value| encode(value).to_vec(), decode)
+    FrameSample::new(name, value, |value| encode_json(value).to_vec(), decode)
 }
 
-fn questions/*>request_samples*/() -> Vec<Sample> {
+fn request_samples() -> Vec<FrameSample> {
     let requests = [
-        ("loads", Lookup::Loads([1; 16], 2..3)),
-        ("readers", Lookup::Readers([4; 16])),
-        ("group", Lookup::Group("group".into())),
+        ("loads", LookupRequest::Loads([1; 16], 2..3)),
+        ("readers", LookupRequest::Readers([4; 16])),
+        ("group", LookupRequest::Group("group".into())),
     ];
     assert_each_variant!(
         requests.iter().map(|(_, request)| request),
-        [Lookup::Loads(..), Lookup::Readers(_), Lookup::Group(_)]
+        [
+            LookupRequest::Loads(..),
+            LookupRequest::Readers(_),
+            LookupRequest::Group(_)
+        ]
     );
     let samples = requests.map(|(name, request)| sample(&format!("question/{name}"), request));
     samples.into()
 }
 
 /// Returns a response in which every field is set.
-fn found/*>full_response*/(group: Coordination) -> Answer {
-    let load = Load {
+fn full_response(group: GroupLookupOutcome) -> LookupResult {
+    let load = PartitionLoad {
         in_bytes: 1.5,
         in_records: 2.5,
         out_bytes: 3.5,
         size_bytes: Some(4),
     };
-    let backlog = |records| Backlog {
+    let backlog = |records| ConsumerLag {
         lag_records: Some(records),
         lag_seconds: Some(records + 1),
     };
-    let offsets = Offsets {
+    let offsets = GroupPartitionOffsets {
         committed: Some(5),
         end: Some(6),
         lag: backlog(7),
     };
-    Ok(Found {
+    Ok(LookupResponse {
         loads: BTreeMap::from([(9, load)]),
         readers: BTreeMap::from([("reader".into(), backlog(10))]),
         group,
@@ -54,12 +61,12 @@ fn found/*>full_response*/(group: Coordination) -> Answer {
     })
 }
 
-fn described/*>coordinated_group*/(kind: GroupType) -> Coordination {
-    Coordination::Here(Description {
+fn coordinated_group(kind: GroupType) -> GroupLookupOutcome {
+    GroupLookupOutcome::Here(GroupSnapshot {
         kind,
         state: "state".into(),
         assignor: Some("assignor".into()),
-        members: vec![Member {
+        members: vec![MemberSnapshot {
             id: "member".into(),
             instance_id: Some("instance".into()),
             client_id: "client".into(),
@@ -70,32 +77,33 @@ fn described/*>coordinated_group*/(kind: GroupType) -> Coordination {
     })
 }
 
-fn answers/*>response_samples*/() -> Vec<Sample> {
+fn response_samples() -> Vec<FrameSample> {
     let groups = [
-        ("elsewhere", Coordination::Elsewhere),
-        ("no-such-group", Coordination::NoSuchGroup),
-        ("classic", described(GroupType::Classic)),
-        ("consumer", described(GroupType::Consumer)),
-        ("share", described(GroupType::Share)),
-        ("streams", described(GroupType::Streams)),
+        ("elsewhere", GroupLookupOutcome::Elsewhere),
+        ("no-such-group", GroupLookupOutcome::NoSuchGroup),
+        ("classic", coordinated_group(GroupType::Classic)),
+        ("consumer", coordinated_group(GroupType::Consumer)),
+        ("share", coordinated_group(GroupType::Share)),
+        ("streams", coordinated_group(GroupType::Streams)),
     ];
     assert_each_variant!(
         groups.iter().map(|(_, group)| group),
         [
-            Coordination::Elsewhere,
-            Coordination::NoSuchGroup,
-            Coordination::Here(_)
+            GroupLookupOutcome::Elsewhere,
+            GroupLookupOutcome::NoSuchGroup,
+            GroupLookupOutcome::Here(_)
         ]
     );
-    let responses = groups.map(|(name, group)| sample(&format!("answer/{name}"), found(group)));
+    let responses =
+        groups.map(|(name, group)| sample(&format!("answer/{name}"), full_response(group)));
     let mut samples = Vec::from(responses);
-    samples.push(sample("answer/error", Answer::Err("why".into())));
+    samples.push(sample("answer/error", LookupResult::Err("why".into())));
     samples
 }
 
 #[test]
 fn lookups_are_as_recorded() {
-    let mut samples = questions();
-    samples.extend(answers());
+    let mut samples = request_samples();
+    samples.extend(response_samples());
     check_recorded("lookups.txt", &samples);
 }

@@ -4,28 +4,29 @@
 //! and merging reports, and decompressing records. Core 0 only executes the requests that need the
 //! broker, such as queries to other nodes.
 //!
-//! A *viewer* is a client of the status page or of `corelog top`. Start reading at [`Desk`].
+//! A *viewer* is a client of the status page or of `corelog top`. Start reading at
+//! [`StatusService`].
 
-mod allowance/*>quotas*/;
+mod audited_reads;
 mod breakdown;
 mod browse;
-mod description/*>group_snapshot*/;
-mod desk/*>service*/;
-mod errand/*>core_requests*/;
+mod collector;
+mod core_requests;
+mod error;
+mod group_snapshot;
 mod groups;
-mod layout/*>topology*/;
 mod listing;
 mod lookup;
 mod permission;
-mod readers/*>audited_reads*/;
+mod quotas;
 mod records;
-mod refusal/*>error*/;
-mod survey/*>collector*/;
+mod service;
 mod topics;
+mod topology;
 
-pub use breakdown::{Backlog, Breakdown, PartitionLag};
-pub(crate) use browse::{Position, Search};
-pub use desk::Desk;
-pub(crate) use listing::Listing;
-pub(crate) use records::Filter;
-pub(crate) use refusal::Refusal;
+pub use breakdown::{ConsumerLag, PartitionBreakdown, PartitionLag};
+pub(crate) use browse::{RecordSearch, SearchStart};
+pub(crate) use error::StatusError;
+pub(crate) use listing::ListQuery;
+pub(crate) use records::RecordSearchFilter;
+pub use service::StatusService;

@@ -1,11 +1,11 @@
 //! Selects records from batches, and truncates each to what the status page can show.
 
 use corelog_base::Offset;
-use corelog_record::{BatchHeader, Record, RecordIter, batches, section};
+use corelog_record::{BatchHeader, Record, RecordIter, iter_batches, records_section};
 use serde_json::{Value, json};
 
 /// The maximum number of records in one response.
-pub(super) const RECORDS_MAX/*>PAGE_RECORDS_MAX*/: usize = 20;
+pub(super) const PAGE_RECORDS_MAX: usize = 20;
 /// The length at which a key or a value is truncated in a list of records.
 const FIELD_BYTES_MAX: usize = 4 << 10;
 /// The length at which the key or the value of a record header is truncated.
@@ -13,7 +13,7 @@ const HEADER_BYTES_MAX: usize = 256;
 /// The maximum number of headers shown per record.
 const HEADERS_MAX: usize = 16;
 /// The length at which a key or a value is truncated when one record is requested by its offset.
-const SINGLE_FIELD_BYTES_MAX/*>SINGLE_RECORD_FIELD_BYTES_MAX*/: usize = 256 << 10;
+const SINGLE_RECORD_FIELD_BYTES_MAX: usize = 256 << 10;
 /// The maximum decompressed size of one batch. A scan skips larger batches.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// The budget of decompressed bytes per scan. A scan ends after the batch that exhausts it.
@@ -21,7 +21,7 @@ const SCANNED_BYTES_MAX: usize = 8 << 20;
 
 /// The conditions of a search for records. A record must meet all that are set.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Filter/*>RecordSearchFilter*/ {
+pub(crate) struct RecordSearchFilter {
     /// The exact key that the record must have.
     pub(crate) key: Option<Vec<u8>>,
     /// A text that the key or the value must contain, ignoring case.
@@ -30,15 +30,18 @@ pub(crate) struct Filter/*>RecordSearchFilter*/ {
     pub(crate) offset: Option<Offset>,
 }
 
-impl Filter {
+impl RecordSearchFilter {
     /// Returns whether the record meets all conditions.
-    fn picks/*>matches*/(&self, record: &Record<'_>) -> bool {
+    fn matches(&self, record: &Record<'_>) -> bool {
         // Binary formats such as Avro have text between their other bytes.
         let has_text = |text: &str| {
             let fields = [record.key, record.value].into_iter().flatten();
             let mut runs = fields.flat_map(<[u8]>::utf8_chunks);
             let contains = |run: &str| run.to_uppercase().contains(text);
-            runs.any(|run| contains(run.valid()) || unescaped(run.valid()).is_some_and(|run| contains(&run)))
+            runs.any(|run| {
+                contains(run.valid())
+                    || unescape_json(run.valid()).is_some_and(|run| contains(&run))
+            })
         };
         self.offset.is_none_or(|offset| offset == record.offset)
             && (self.key.is_none() || self.key.as_deref() == record.key)
@@ -49,7 +52,7 @@ impl Filter {
     /// record.
     fn field_bytes_max(&self) -> usize {
         match self.offset {
-            Some(_) => SINGLE_FIELD_BYTES_MAX,
+            Some(_) => SINGLE_RECORD_FIELD_BYTES_MAX,
             None => FIELD_BYTES_MAX,
         }
     }
@@ -57,19 +60,19 @@ impl Filter {
 
 /// Re-encodes a JSON text without its Unicode escapes, which some writers use for every letter
 /// beyond ASCII. Returns `None` if the text has no such escape, is too long, or is not JSON.
-fn unescaped/*>unescape_json*/(text: &str) -> Option<String> {
-    let is_escaped = text.len() <= SINGLE_FIELD_BYTES_MAX && text.contains("\\u");
+fn unescape_json(text: &str) -> Option<String> {
+    let is_escaped = text.len() <= SINGLE_RECORD_FIELD_BYTES_MAX && text.contains("\\u");
     let value: Value = serde_json::from_str(is_escaped.then_some(text)?).ok()?;
     Some(value.to_string())
 }
 
 /// The progress and the results of a search through one partition's records.
-pub(super) struct Scan/*>RecordScan*/ {
-    filter: Filter,
+pub(super) struct RecordScan {
+    filter: RecordSearchFilter,
     /// The first offset that has not been examined.
-    pub(super) next/*>next_offset*/: Offset,
+    pub(super) next_offset: Offset,
     /// The matching records, as JSON.
-    pub(super) found/*>matches*/: Vec<Value>,
+    pub(super) matches: Vec<Value>,
     /// A message for each batch that could not be read.
     pub(super) skipped: Vec<String>,
     /// The number of records that were compared with the filter.
@@ -78,12 +81,12 @@ pub(super) struct Scan/*>RecordScan*/ {
     scanned_bytes: usize,
 }
 
-impl Scan {
-    pub(super) fn new(from: Offset, filter: Filter) -> Self {
+impl RecordScan {
+    pub(super) fn new(from: Offset, filter: RecordSearchFilter) -> Self {
         Self {
             filter,
-            next: from,
-            found: Vec::new(),
+            next_offset: from,
+            matches: Vec::new(),
             skipped: Vec::new(),
             scanned_records: 0,
             scanned_bytes: 0,
@@ -93,19 +96,22 @@ impl Scan {
     /// Returns whether the scan must stop: it has a full page, has spent its byte budget, or has
     /// passed the one requested offset.
     pub(super) fn is_full(&self) -> bool {
-        self.found.len() >= RECORDS_MAX
+        self.matches.len() >= PAGE_RECORDS_MAX
             || self.scanned_bytes >= SCANNED_BYTES_MAX
-            || self.filter.offset.is_some_and(|offset| self.next > offset)
+            || self
+                .filter
+                .offset
+                .is_some_and(|offset| self.next_offset > offset)
     }
 
     /// Searches complete batches until the scan is full. The first batch must contain the scan's
     /// next offset.
-    pub(super) fn take/*>scan_batches*/(&mut self, bytes: &[u8]) {
-        for (header, batch) in batches(bytes).map_while(Result::ok) {
+    pub(super) fn scan_batches(&mut self, bytes: &[u8]) {
+        for (header, batch) in iter_batches(bytes).map_while(Result::ok) {
             if self.is_full() {
                 return;
             }
-            if let Err(error) = self.take_batch(&header, batch) {
+            if let Err(error) = self.scan_batch(&header, batch) {
                 let first = header.base_offset;
                 let last = header.last_offset();
                 self.skipped
@@ -114,15 +120,15 @@ impl Scan {
                 self.scanned_bytes += DECOMPRESSED_BYTES_MAX;
             }
             // A full page may end inside the batch, and the next request must resume there.
-            if self.found.len() < RECORDS_MAX {
-                self.next = self.next.max(header.next_offset());
+            if self.matches.len() < PAGE_RECORDS_MAX {
+                self.next_offset = self.next_offset.max(header.next_offset());
             }
         }
     }
 
     /// Decompresses one batch, and collects its matching records until the page is full. Skips
     /// control batches.
-    fn take_batch/*>scan_batch*/(
+    fn scan_batch(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
@@ -131,19 +137,19 @@ impl Scan {
         if header.attributes.is_control() {
             return Ok(());
         }
-        let records = section(batch, DECOMPRESSED_BYTES_MAX)?;
+        let records = records_section(batch, DECOMPRESSED_BYTES_MAX)?;
         self.scanned_bytes += records.len();
         for record in RecordIter::new(header, &records) {
             let record = record?;
-            if record.offset < self.next {
+            if record.offset < self.next_offset {
                 continue;
             }
             self.scanned_records += 1;
-            if self.filter.picks(&record) {
-                self.found
-                    .push(shown(&record, self.filter.field_bytes_max()));
-                self.next = record.offset.plus(1);
-                if self.found.len() == RECORDS_MAX {
+            if self.filter.matches(&record) {
+                self.matches
+                    .push(record_json(&record, self.filter.field_bytes_max()));
+                self.next_offset = record.offset.plus(1);
+                if self.matches.len() == PAGE_RECORDS_MAX {
                     break;
                 }
             }
@@ -153,18 +159,18 @@ impl Scan {
 }
 
 /// Returns a record as JSON, with its key and value truncated to `field_bytes_max`.
-fn shown/*>record_json*/(record: &Record<'_>, field_bytes_max: usize) -> Value {
+fn record_json(record: &Record<'_>, field_bytes_max: usize) -> Value {
     let headers = record.headers().take(HEADERS_MAX).map(|header| {
         let key = Some(header.key);
         let value = header.value;
-        json!({ "key": field(key, HEADER_BYTES_MAX), "value": field(value, HEADER_BYTES_MAX) })
+        json!({ "key": field_json(key, HEADER_BYTES_MAX), "value": field_json(value, HEADER_BYTES_MAX) })
     });
     json!({
         // A string, because JavaScript's numbers lose the last digits of large offsets.
         "offset": record.offset.to_string(),
         "timestamp_ms": record.timestamp.0,
-        "key": field(record.key, field_bytes_max),
-        "value": field(record.value, field_bytes_max),
+        "key": field_json(record.key, field_bytes_max),
+        "value": field_json(record.value, field_bytes_max),
         "headers": headers.collect::<Vec<_>>(),
         "header_count": record.headers().count(),
     })
@@ -172,7 +178,7 @@ fn shown/*>record_json*/(record: &Record<'_>, field_bytes_max: usize) -> Value {
 
 /// Returns the first `bytes_max` bytes of a key or a value as JSON. They are `text` if they are
 /// UTF-8 without control characters other than white space and colour codes, and otherwise `hex`.
-fn field/*>field_json*/(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+fn field_json(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     let Some(bytes) = bytes else {
         return Value::Null;
     };
@@ -189,7 +195,8 @@ fn field/*>field_json*/(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     let is_text = |text: &&str| {
         // Check escapes in the full bytes, because the last code may extend beyond the prefix.
         let mut escapes = text.match_indices('\x1b');
-        text.chars().all(is_plain) && escapes.all(|(position, _)| is_colour_code(&bytes[position..]))
+        text.chars().all(is_plain)
+            && escapes.all(|(position, _)| is_colour_code(&bytes[position..]))
     };
     match text.filter(is_text) {
         Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_truncated }),
@@ -229,36 +236,39 @@ mod tests {
     #[test]
     fn a_scan_goes_on_after_the_last_record_that_it_shows() {
         let check = |from, key: Option<&str>, first: &str, count: usize, next: i64| {
-            let filter = Filter {
+            let filter = RecordSearchFilter {
                 key: key.map(Into::into),
-                ..Filter::default()
+                ..RecordSearchFilter::default()
             };
-            let mut scan = Scan::new(Offset(from), filter);
-            scan.take(&batch(50, b"v"));
-            assert_eq!(scan.found[0]["offset"], first);
-            assert_eq!((scan.found.len(), scan.next), (count, Offset(next)));
+            let mut scan = RecordScan::new(Offset(from), filter);
+            scan.scan_batches(&batch(50, b"v"));
+            assert_eq!(scan.matches[0]["offset"], first);
+            assert_eq!(
+                (scan.matches.len(), scan.next_offset),
+                (count, Offset(next))
+            );
         };
-        check(5, None, "5", RECORDS_MAX, 25);
+        check(5, None, "5", PAGE_RECORDS_MAX, 25);
         check(45, None, "45", 5, 50);
         check(5, Some("k0"), "6", 15, 50);
     }
 
     #[test]
     fn a_batch_that_expands_too_far_is_skipped_and_ends_the_scan() {
-        let mut scan = Scan::new(Offset(0), Filter::default());
-        scan.take(&batch(17, &vec![0; 1 << 20]));
-        assert!(scan.is_full() && scan.found.is_empty());
-        assert_eq!(scan.next, Offset(17));
+        let mut scan = RecordScan::new(Offset(0), RecordSearchFilter::default());
+        scan.scan_batches(&batch(17, &vec![0; 1 << 20]));
+        assert!(scan.is_full() && scan.matches.is_empty());
+        assert_eq!(scan.next_offset, Offset(17));
         assert!(scan.skipped[0].starts_with("offsets 0 to 16 are not shown"));
     }
 
-    fn search(text: &str, batches: &[u8]) -> Scan {
-        let filter = Filter {
+    fn search(text: &str, batches: &[u8]) -> RecordScan {
+        let filter = RecordSearchFilter {
             uppercase_text: Some(text.to_uppercase()),
-            ..Filter::default()
+            ..RecordSearchFilter::default()
         };
-        let mut scan = Scan::new(Offset(0), filter);
-        scan.take(batches);
+        let mut scan = RecordScan::new(Offset(0), filter);
+        scan.scan_batches(batches);
         scan
     }
 
@@ -267,52 +277,55 @@ mod tests {
         let value = [&[0xff; FIELD_BYTES_MAX][..], "Zürich".as_bytes()].concat();
         for (text, count) in [("zÜr", 6), ("K1", 2), ("bern", 0)] {
             let scan = search(text, &batch(6, &value));
-            assert_eq!((scan.found.len(), scan.scanned_records), (count, 6));
+            assert_eq!((scan.matches.len(), scan.scanned_records), (count, 6));
         }
     }
 
     #[test]
     fn a_text_is_found_behind_the_escapes_of_json() {
         let escaped = batch(1, br#"{"city": "Z\u00fcrich"}"#);
-        assert_eq!(search("ZÜRICH", &escaped).found.len(), 1);
+        assert_eq!(search("ZÜRICH", &escaped).matches.len(), 1);
     }
 
     #[test]
     fn a_search_that_finds_nothing_ends_at_its_bound() {
         let large = batch(1, &vec![b'x'; SCANNED_BYTES_MAX]);
         let scan = search("y", &[large, batch(2, b"y")].concat());
-        assert!(scan.is_full() && scan.found.is_empty());
-        assert_eq!(scan.next, Offset(1));
+        assert!(scan.is_full() && scan.matches.is_empty());
+        assert_eq!(scan.next_offset, Offset(1));
     }
 
     #[test]
     fn a_single_record_is_longer_and_no_other_takes_its_place() {
         let scan_from = |start| {
-            let filter = Filter {
+            let filter = RecordSearchFilter {
                 offset: Some(Offset(1)),
-                ..Filter::default()
+                ..RecordSearchFilter::default()
             };
-            let mut scan = Scan::new(Offset(start), filter);
-            scan.take(&batch(3, &vec![b'x'; SINGLE_FIELD_BYTES_MAX + 1]));
+            let mut scan = RecordScan::new(Offset(start), filter);
+            scan.scan_batches(&batch(3, &vec![b'x'; SINGLE_RECORD_FIELD_BYTES_MAX + 1]));
             assert!(scan.is_full());
-            scan.found
+            scan.matches
         };
         let records = scan_from(1);
         let text = records[0]["value"]["text"].as_str().unwrap();
-        assert_eq!((records.len(), text.len()), (1, SINGLE_FIELD_BYTES_MAX));
+        assert_eq!(
+            (records.len(), text.len()),
+            (1, SINGLE_RECORD_FIELD_BYTES_MAX)
+        );
         assert!(scan_from(2).is_empty());
     }
 
     #[test]
     fn only_text_is_shown_as_text() {
         let red = "\x1b[1;31mno\x1b[m";
-        assert_eq!(field(Some(red.as_bytes()), 99)["text"], red);
-        assert_eq!(field(Some(red.as_bytes()), 3)["text"], "\x1b[1");
-        assert_eq!(field(Some(b"<b>\n"), 9)["text"], "<b>\n");
-        assert_eq!(field(Some(b"\x1b["), 9)["hex"], "1b 5b");
-        assert_eq!(field(Some(b"a\xc3"), 9)["hex"], "61 c3");
+        assert_eq!(field_json(Some(red.as_bytes()), 99)["text"], red);
+        assert_eq!(field_json(Some(red.as_bytes()), 3)["text"], "\x1b[1");
+        assert_eq!(field_json(Some(b"<b>\n"), 9)["text"], "<b>\n");
+        assert_eq!(field_json(Some(b"\x1b["), 9)["hex"], "1b 5b");
+        assert_eq!(field_json(Some(b"a\xc3"), 9)["hex"], "61 c3");
         let cut = json!({ "text": "a", "bytes": 3, "is_cut": true });
-        assert_eq!(field(Some("aü".as_bytes()), 2), cut);
-        assert_eq!(field(None, 9), Value::Null);
+        assert_eq!(field_json(Some("aü".as_bytes()), 2), cut);
+        assert_eq!(field_json(None, 9), Value::Null);
     }
 }

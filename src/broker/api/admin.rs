@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
 use corelog_cluster::{
-    Admission, Caller, ClusterId, ConfigChange, ConfigResource, FileReport, MetadataReplica,
-    MirrorRequest, NewPartitions, Node, NodeState, PolicyRequest, Reassignment, Survivor,
-    TopicSpec,
+    AdmissionRequest, CallerIdentity, ClusterId, ConfigChange, ConfigFileReport, ConfigResource,
+    MetadataReplica, MirrorRequest, NewPartitions, NodeRegistration, NodeState, PolicyRequest,
+    Reassignment, SurvivingReplica, TopicSpec,
 };
 
 use crate::Result;
@@ -38,20 +38,20 @@ pub enum AdminRequest {
     /// id.
     RegisterNode {
         cluster: ClusterId,
-        node: Node,
+        node: NodeRegistration,
     },
     /// Reports the settings in the configuration file of a node that has registered.
-    ReportFile/*>ReportConfigFile*/(FileReport),
+    ReportConfigFile(ConfigFileReport),
     /// Reserves a block of producer ids for the exclusive use of the requester.
     ReserveProducerIds,
     /// Starts or cancels the reassignment of partitions to other nodes.
     Reassign {
         partitions: Vec<Reassignment>,
         /// Whether to refuse a reassignment that would change the number of replicas.
-        keeps_count/*>keeps_replication_factor*/: bool,
+        keeps_replication_factor: bool,
     },
     /// Sets the number of replicas per partition of each named topic.
-    SetCopies/*>SetReplicationFactor*/(Vec<(String, u16)>),
+    SetReplicationFactor(Vec<(String, u16)>),
     /// Drains a node, returns it to service, or removes it from the cluster.
     SetNodeState {
         node: NodeId,
@@ -59,21 +59,21 @@ pub enum AdminRequest {
     },
     /// Reports that a partition's Raft group now has exactly these members. The partition's leader
     /// sends it. Late and repeated reports have no effect.
-    Moved/*>CompleteReassignment*/ {
+    CompleteReassignment {
         topic: TopicId,
         partition: PartitionIndex,
-        replicas: Vec<Member>,
+        replicas: Vec<RaftMember>,
         /// The epoch of the reassignment that this report completes.
         epoch: u32,
     },
     /// Makes a partition continue with one replica, and abandons all its other replicas.
-    Force/*>ForceReconfigure*/(Survivor),
+    ForceReconfigure(SurvivingReplica),
     /// Admits a node that belongs to no cluster yet. A repeated request gets the same reply. A
     /// refusal is returned in [`AdminReply::Done`].
-    Admit/*>AdmitNode*/(Admission),
+    AdmitNode(AdmissionRequest),
     /// Raises the cluster's feature level. Afterwards, no node can be downgraded to a version that
     /// doesn't support this level.
-    Finalize/*>FinalizeFeatureLevel*/ {
+    FinalizeFeatureLevel {
         level: u16,
         validate_only: bool,
     },
@@ -83,14 +83,14 @@ pub enum AdminRequest {
     Mirror(Vec<MirrorRequest>),
     /// Wraps a request together with the client that made it, so that the controller can authorize
     /// each part (as in KIP-590).
-    Envelope(Box<Caller>, Box<AdminRequest>),
+    Envelope(Box<CallerIdentity>, Box<AdminRequest>),
 }
 
 impl AdminRequest {
     /// Wraps the request in an envelope for `caller`. Returns it unchanged if there is no caller,
     /// as on a node that enforces no ACLs.
     #[must_use]
-    pub fn on_behalf_of(self, caller: Option<Caller>) -> Self {
+    pub fn on_behalf_of(self, caller: Option<CallerIdentity>) -> Self {
         match caller {
             Some(caller) => Self::Envelope(Box::new(caller), Box::new(self)),
             None => self,
@@ -98,7 +98,7 @@ impl AdminRequest {
     }
 
     /// Returns the request inside the envelope, or `self` if it is not an envelope.
-    pub(crate) fn content/*>without_envelope*/(&self) -> &Self {
+    pub(crate) fn without_envelope(&self) -> &Self {
         match self {
             Self::Envelope(_, request) => request,
             request => request,
@@ -127,7 +127,7 @@ pub enum AdminReply {
     /// The requesting node may join the cluster.
     Admitted {
         /// The new node's id and its replica of the metadata group, which starts as a learner.
-        replica: Member,
+        replica: RaftMember,
         cluster: ClusterId,
         /// All nodes with a replica of the metadata, including the new node.
         members: Vec<MetadataReplica>,
@@ -139,8 +139,8 @@ pub enum AdminReply {
 pub struct CreatedTopic {
     /// The topic's id, or zero if the request only validates.
     pub id: TopicId,
-    pub partitions/*>partition_count*/: PartitionIndex,
-    pub replication/*>replication_factor*/: i16,
+    pub partition_count: PartitionIndex,
+    pub replication_factor: i16,
     /// The configuration overrides of the topic, without inherited defaults.
     pub configs: BTreeMap<String, String>,
 }

@@ -7,27 +7,27 @@ use bytes::BytesMut;
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId};
 use corelog_record::BatchHeader;
 
-use crate::api::{EndMarker, Isolation, MarkerEpoch, OffsetQuery, Verified};
+use crate::api::{EndMarker, Isolation, MarkerEpochRule, OffsetQuery, TransactionVerification};
 
 /// A vector that stores one item without allocating, for lists that rarely have more.
-pub(crate) type Few/*>SmallList*/<T> = smallvec::SmallVec<[T; 1]>;
+pub(crate) type SmallList<T> = smallvec::SmallVec<[T; 1]>;
 
 /// The timestamps of a request that its listener has sampled for latency metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Timed/*>RequestTiming*/ {
+pub struct RequestTiming {
     /// The number of requests that this sample represents.
     pub weight: u64,
     /// When the request was read from its connection.
-    pub read/*>received_at*/: Monotonic,
+    pub received_at: Monotonic,
     /// When the request's handler started.
-    pub began/*>handler_started_at*/: Monotonic,
+    pub handler_started_at: Monotonic,
 }
 
 /// One batch to append to a partition of the receiving shard.
 pub(crate) struct ProduceItem {
     pub(crate) group: GroupId,
     /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
-    pub(crate) verified: Verified,
+    pub(crate) verified: TransactionVerification,
     pub(crate) header: BatchHeader,
     pub(crate) batch: BytesMut,
 }
@@ -40,12 +40,12 @@ pub(crate) struct MarkerItem {
     pub(crate) epoch: ProducerEpoch,
     pub(crate) marker: EndMarker,
     /// Whether the marker's producer epoch must be higher than that of the transaction.
-    pub(crate) rule/*>epoch_rule*/: MarkerEpoch,
+    pub(crate) epoch_rule: MarkerEpochRule,
 }
 
 /// A query for the status of a producer's transaction in a partition of the receiving shard.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StandingItem/*>TransactionStatusItem*/ {
+pub(crate) struct TransactionStatusItem {
     pub(crate) group: GroupId,
     pub(crate) producer: ProducerId,
     pub(crate) epoch: ProducerEpoch,
@@ -63,7 +63,7 @@ pub(crate) struct FetchItem {
 
 /// An offset lookup (ListOffsets) in a partition of the receiving shard.
 #[derive(Clone, Copy)]
-pub(crate) struct OffsetItem/*>ListOffsetItem*/ {
+pub(crate) struct ListOffsetItem {
     pub(crate) group: GroupId,
     pub(crate) isolation: Isolation,
     /// The leader epoch that the client expects. `None` skips the check.
@@ -73,12 +73,12 @@ pub(crate) struct OffsetItem/*>ListOffsetItem*/ {
 
 /// A lookup of a leader epoch's end offset in a partition of the receiving shard.
 #[derive(Clone, Copy)]
-pub(crate) struct EpochItem/*>EpochLookupItem*/ {
+pub(crate) struct EpochLookupItem {
     pub(crate) group: GroupId,
     /// The leader epoch that the client expects. `None` skips the check.
-    pub(crate) current/*>current_epoch*/: Option<LeaderEpoch>,
+    pub(crate) current_epoch: Option<LeaderEpoch>,
     /// The epoch whose end offset is requested.
-    pub(crate) asked/*>requested_epoch*/: LeaderEpoch,
+    pub(crate) requested_epoch: LeaderEpoch,
 }
 
 /// A request to advance the log start (DeleteRecords) of a partition of the receiving shard.

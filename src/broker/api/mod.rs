@@ -7,10 +7,12 @@ pub(crate) mod items;
 mod types;
 
 pub use types::{
-    Aborted, Acks, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest, Fetched,
-    Isolation, Leadership, MarkerEpoch, MarkerPart, MirrorEnds, MirrorHolder, MirrorPart,
-    OffsetFound, OffsetPart, OffsetQuery, Outcomes, PartitionKey, PartitionSize, ProducePart,
-    ProduceRequest, Produced, ProducerInfo, Quorum, RemainingReplica, ReplicaTraffic, Route,
-    Source, Standing, StandingPart, TrimPart, Verified,
+    AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchPart,
+    FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
+    MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
+    OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
+    ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
+    RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
+    TransactionVerification, TrimPart,
 };
-pub(crate) use types::{Inspected, Inspection, Told};
+pub(crate) use types::{ClockReport, InspectionResult, ReplicaInspection};

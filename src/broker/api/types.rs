@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{
-    LeaderEpoch, LogIndex, Member, MirrorProgress, MirrorReport, NodeId, Offset, PartitionIndex,
-    ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
+    LeaderEpoch, LogIndex, MirrorProgress, MirrorReport, NodeId, Offset, PartitionIndex,
+    ProducerEpoch, ProducerId, RaftMember, Term, TimestampMs, TopicId,
 };
 use corelog_consensus::Configuration;
 use corelog_record::BatchHeader;
@@ -41,21 +41,21 @@ pub struct ProduceRequest {
 }
 
 /// One batch of a [`ProduceRequest`], with its partition. It must be exactly one v2 batch that has
-/// passed `corelog_record::validate` under the topic's settings.
+/// passed `corelog_record::validate_produced_batch` under the topic's settings.
 #[derive(Debug)]
 pub struct ProducePart {
     pub key: PartitionKey,
     /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
-    pub verified: Verified,
+    pub verified: TransactionVerification,
     pub header: BatchHeader,
     pub batch: BytesMut,
 }
 
 /// The result of successfully appending one batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Produced/*>ProducedBatch*/ {
+pub struct ProducedBatch {
     /// The offset of the batch's first record.
-    pub base/*>base_offset*/: Offset,
+    pub base_offset: Offset,
     pub log_start: Offset,
     /// The timestamp that the broker assigned if the topic uses `LogAppendTime`, and otherwise -1.
     pub append_time: TimestampMs,
@@ -99,7 +99,7 @@ impl MirrorPart {
 
 /// The range of a partition's committed offsets after a [`MirrorPart`] was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MirrorEnds/*>MirrorLogRange*/ {
+pub struct MirrorLogRange {
     pub log_start: Offset,
     /// The offset after the last committed record.
     pub end: Offset,
@@ -116,20 +116,20 @@ pub enum Isolation {
 
 /// Selects which replicas may serve a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Source/*>FetchSource*/ {
+pub enum FetchSource {
     /// Only the leader serves the fetch.
     Leader,
     /// A follower may serve the fetch too, although its high watermark lags slightly (KIP-392).
-    AnyCopy/*>AnyReplica*/,
+    AnyReplica,
     /// The leader serves the fetch, including deleted records that it retains for reverse
     /// mirroring.
-    WayBack/*>ReverseMirror*/,
+    ReverseMirror,
 }
 
 /// A request to read batches from one or more partitions.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
-    pub source: Source,
+    pub source: FetchSource,
     pub isolation: Isolation,
     /// How long to wait for `bytes_min` to become available. With zero, the fetch returns
     /// immediately.
@@ -153,7 +153,7 @@ pub struct FetchPart {
 
 /// The batches and offsets that a fetch returns for one partition.
 #[derive(Clone, Debug, Default)]
-pub struct Fetched/*>FetchedPartition*/ {
+pub struct FetchedPartition {
     pub high_watermark: Offset,
     /// The last stable offset: the exclusive limit for `read_committed` consumers.
     pub last_stable: Offset,
@@ -162,24 +162,31 @@ pub struct Fetched/*>FetchedPartition*/ {
     pub batches: Vec<Bytes>,
     /// The aborted transactions with records between the requested offset and the end of the
     /// batches, ordered by first offset. Only filled under [`Isolation::Committed`].
-    pub aborted: Vec<Aborted>,
+    pub aborted: Vec<AbortedTransaction>,
     /// Whether more records are readable right now. Either they didn't fit into this response, or a
     /// disk read ended before them.
-    pub is_cut/*>has_more*/: bool,
+    pub has_more: bool,
     /// The leader's epoch, if that leader has not established its high watermark yet. A fetch waits
     /// for the high watermark as it does for records, and fails with `NotLeader` if the wait
     /// expires.
-    pub(crate) unready/*>unready_epoch*/: Option<LeaderEpoch>,
+    pub(crate) unready_epoch: Option<LeaderEpoch>,
 }
 
-impl Fetched {
+impl FetchedPartition {
     /// Sets the batches that a read returned, and records whether more exist below `read_end`.
     ///
     /// `at_least_one_batch` means that the read would have returned a first batch of any size. An
     /// empty result then proves that there are no records.
-    pub(crate) fn filled/*>with_batches*/(self, batches: Vec<Bytes>, read_end: Offset, at_least_one_batch: bool) -> Self {
+    pub(crate) fn with_batches(
+        self,
+        batches: Vec<Bytes>,
+        read_end: Offset,
+        at_least_one_batch: bool,
+    ) -> Self {
         let mut fetched = Self { batches, ..self };
-        fetched.is_cut = fetched.end().map_or(!at_least_one_batch, |end| end < read_end);
+        fetched.has_more = fetched
+            .next_offset()
+            .map_or(!at_least_one_batch, |end| end < read_end);
         fetched
     }
 
@@ -187,8 +194,8 @@ impl Fetched {
     ///
     /// Every read ends with this check. Such a leader returns no records, and callers must not
     /// conclude that there are none.
-    pub(crate) fn known/*>require_high_watermark*/(self) -> Result<Self> {
-        match self.unready {
+    pub(crate) fn require_high_watermark(self) -> Result<Self> {
+        match self.unready_epoch {
             Some(epoch) => Err(Error::NotLeader {
                 leader: None,
                 epoch,
@@ -198,9 +205,9 @@ impl Fetched {
     }
 
     /// Returns the offset after the last batch, or `None` if there are no batches.
-    pub fn end/*>next_offset*/(&self) -> Option<Offset> {
+    pub fn next_offset(&self) -> Option<Offset> {
         let last = self.batches.last()?;
-        let batches = corelog_record::batches(last).filter_map(|batch| batch.ok());
+        let batches = corelog_record::iter_batches(last).filter_map(|batch| batch.ok());
         batches.last().map(|(header, _)| header.next_offset())
     }
 
@@ -229,7 +236,7 @@ pub enum OffsetQuery {
 
 /// The offset lookup for one partition of a ListOffsets request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OffsetPart/*>ListOffsetPart*/ {
+pub struct ListOffsetPart {
     pub key: PartitionKey,
     pub isolation: Isolation,
     /// The leader epoch that the client expects. `None` skips the check.
@@ -239,15 +246,15 @@ pub struct OffsetPart/*>ListOffsetPart*/ {
 
 /// The result of an [`OffsetQuery`]. All fields are -1 if no record matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OffsetFound/*>OffsetLookupResult*/ {
+pub struct OffsetLookupResult {
     pub offset: Offset,
     pub timestamp: TimestampMs,
     pub epoch: LeaderEpoch,
 }
 
-impl OffsetFound {
+impl OffsetLookupResult {
     /// The result of a lookup that matches no record.
-    pub const NONE: OffsetFound = OffsetFound {
+    pub const NONE: OffsetLookupResult = OffsetLookupResult {
         offset: Offset(-1),
         timestamp: TimestampMs::NONE,
         epoch: LeaderEpoch::UNKNOWN,
@@ -256,18 +263,18 @@ impl OffsetFound {
 
 /// The lookup for one partition of an OffsetForLeaderEpoch request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EpochPart/*>EpochLookupPart*/ {
+pub struct EpochLookupPart {
     pub key: PartitionKey,
     /// The leader epoch that the client expects. `None` skips the check.
-    pub current/*>current_epoch*/: Option<LeaderEpoch>,
+    pub current_epoch: Option<LeaderEpoch>,
     /// The epoch whose end offset is requested.
-    pub asked/*>requested_epoch*/: LeaderEpoch,
+    pub requested_epoch: LeaderEpoch,
 }
 
 /// The largest leader epoch at or below the requested one, and its end offset. Both are -1 if there
 /// is no such epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EpochFound/*>EpochLookupResult*/ {
+pub struct EpochLookupResult {
     pub epoch: LeaderEpoch,
     pub end: Offset,
 }
@@ -290,7 +297,7 @@ pub struct PartitionSize {
 /// The state of the controller quorum, as reported by its leader. Its offsets count Raft entries,
 /// not records.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Quorum/*>QuorumStatus*/ {
+pub struct QuorumStatus {
     pub leader: NodeId,
     pub epoch: LeaderEpoch,
     /// The offset after the last entry that is committed and applied.
@@ -303,41 +310,42 @@ pub struct Quorum/*>QuorumStatus*/ {
 /// Describes a node's replica of an offline partition, as a candidate for recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RemainingReplica {
-    pub replica: Member,
+    pub replica: RaftMember,
     /// The term and index of the last entry in the replica's log.
-    pub(crate) last/*>last_entry*/: (Term, LogIndex),
+    pub(crate) last_entry: (Term, LogIndex),
     /// The replica's log start and log end.
     pub offsets: Range<Offset>,
     /// Whether the replica still has every entry that it has acknowledged.
-    pub(crate) is_whole/*>is_complete*/: bool,
+    pub(crate) is_complete: bool,
     /// The partition's Raft membership according to this replica.
     pub(crate) configuration: Configuration,
 }
 
 /// A check that a replica is requested to run on itself before records are discarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Inspection/*>ReplicaInspection*/ {
+pub(crate) enum ReplicaInspection {
     /// Reports whether the replica has its state, and whether it is known to be corrupt.
     State,
-    /// Like `State`, and also verifies all segments unless that was done recently.
-    Read/*>Scrub*/,
-    /// Like `State`, and also checks that the replica has all records of a log with this end.
-    Holds/*>HoldsLog*/(corelog_log::LogEnd),
+    /// Like `RouteChangesState`, and also verifies all segments unless that was done recently.
+    Scrub,
+    /// Like `RouteChangesState`, and also checks that the replica has all records of a log with
+    /// this end.
+    HoldsLog(corelog_log::LogEnd),
 }
 
-/// A replica's response to an [`Inspection`].
+/// A replica's response to an [`ReplicaInspection`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Inspected/*>InspectionResult*/ {
+pub(crate) struct InspectionResult {
     /// Whether the replica's votes count, and no leader contradicts it. A failed replica counts as
     /// having its state, because only the next start can determine that.
     pub(crate) has_state: bool,
     /// Whether corruption has been detected in the replica.
     pub(crate) is_corrupt: bool,
     /// Whether the replica has finished verifying all its segments.
-    pub(crate) is_read/*>is_scrubbed*/: bool,
+    pub(crate) is_scrubbed: bool,
     /// Whether the replica is complete, has no known corruption, and has committed the log end
     /// given in the request.
-    pub(crate) holds/*>holds_log*/: bool,
+    pub(crate) holds_log: bool,
 }
 
 /// A transaction marker to write to one partition.
@@ -348,12 +356,12 @@ pub struct MarkerPart {
     pub epoch: ProducerEpoch,
     pub marker: EndMarker,
     /// Whether the marker's producer epoch must be higher than that of the transaction.
-    pub rule/*>epoch_rule*/: MarkerEpoch,
+    pub epoch_rule: MarkerEpochRule,
 }
 
 /// A query for the status of a producer's transaction in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StandingPart/*>TransactionStatusPart*/ {
+pub struct TransactionStatusPart {
     pub key: PartitionKey,
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
@@ -361,7 +369,9 @@ pub struct StandingPart/*>TransactionStatusPart*/ {
 
 /// A producer's state in a partition, as DescribeProducers reports it.
 pub use corelog_partition::ProducerInfo;
-pub use corelog_partition::{Aborted, MarkerEpoch, Standing, Verified};
+pub use corelog_partition::{
+    AbortedTransaction, MarkerEpochRule, ProducerTransactionStatus, TransactionVerification,
+};
 pub use corelog_record::EndMarker;
 
 /// A partition's leader and leader epoch, as last seen by this core.
@@ -374,7 +384,7 @@ pub struct Leadership {
 
 /// A partition's leader and ISR, as reported to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Route/*>PartitionRoute*/ {
+pub struct PartitionRoute {
     pub leadership: Leadership,
     /// The nodes to exclude from the ISR. The list may have duplicates, and nodes without a
     /// replica.
@@ -392,7 +402,7 @@ impl Leadership {
 
     /// Returns the `NotLeader` error with which `node` redirects a client. The error never names
     /// `node` itself as the leader.
-    pub(crate) fn not_leader/*>not_leader_error*/(self, node: NodeId) -> Error {
+    pub(crate) fn not_leader_error(self, node: NodeId) -> Error {
         Error::NotLeader {
             leader: self.leader.filter(|leader| *leader != node),
             epoch: self.epoch,
@@ -402,7 +412,7 @@ impl Leadership {
 
 /// The cumulative counts of one shard since its start, for metrics.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Counters/*>ShardCounters*/ {
+pub struct ShardCounters {
     pub produced_batches: u64,
     pub produced_bytes: u64,
     pub fetched_bytes: u64,
@@ -431,7 +441,7 @@ pub type Outcomes<T> = Vec<Result<T>>;
 
 /// The clock readings that a node reports to other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Told/*>ClockReport*/ {
+pub(crate) struct ClockReport {
     /// The node's steady clock, which doesn't follow forward jumps of the wall clock.
     pub(crate) steady: TimestampMs,
     pub(crate) wall: TimestampMs,

@@ -2,21 +2,23 @@
 
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
 use corelog_cluster::{
-    AclOperation, GroupSettings as GroupConfig, Image, LEVEL_OF_MIRROR_FACTS, Requester, ResourceType,
+    AclOperation, GroupSettings as GroupConfig, LEVEL_OF_MIRROR_FACTS, MetadataImage, Requester,
+    ResourceType,
 };
-use corelog_coordinator::groups::{TopicRole, Viewer};
+use corelog_coordinator::groups::{TopicRole, TopicViewer};
 use corelog_coordinator::{
-    At, GroupSettings, Settings, ShareSettings, StreamsSettings, Topics, TransactionSettings,
+    CoordinatorEnv, CoordinatorSettings, GroupSettings, ShareSettings, StreamsSettings,
+    TopicCatalog, TransactionSettings,
 };
 
-use crate::replica::Append;
-use crate::status::leaders::Leaders;
+use crate::replica::BatchAppend;
+use crate::status::leaders::LeaderCache;
 use crate::step::effects::Effects;
 
 /// The inputs of one step of a hosted coordinator, and the appends and effects that it produces.
-pub(crate) struct Cx/*>CoordinatorContext*/<'a> {
+pub(crate) struct CoordinatorContext<'a> {
     /// The clocks, topics and settings that the state machine reads during the step.
-    pub(crate) at/*>step*/: At<'a>,
+    pub(crate) step: CoordinatorEnv<'a>,
     /// The Raft group of the partition that stores the coordinator's state.
     pub(crate) group: GroupId,
     /// The leader epoch of the coordinator's partition.
@@ -26,32 +28,33 @@ pub(crate) struct Cx/*>CoordinatorContext*/<'a> {
     pub(crate) lease_end: Option<Monotonic>,
     /// The batches to append to the coordinator's partition, in order. If an append fails, the
     /// coordinator is dropped.
-    pub(crate) appends: Vec<Append>,
-    pub(crate) fx/*>effects*/: &'a mut Effects,
+    pub(crate) appends: Vec<BatchAppend>,
+    pub(crate) effects: &'a mut Effects,
 }
 
-/// Implements the coordinators' [`Topics`] interface over the metadata image and the leader cache.
-pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image, pub(crate) &'a Leaders);
+/// Implements the coordinators' [`TopicCatalog`] interface over the metadata image and the leader
+/// cache.
+pub(crate) struct ImageTopics<'a>(pub(crate) &'a MetadataImage, pub(crate) &'a LeaderCache);
 
-impl Topics for ImageTopics<'_> {
-    fn named(&self, name: &str) -> Option<(TopicId, u32)> {
+impl TopicCatalog for ImageTopics<'_> {
+    fn by_name(&self, name: &str) -> Option<(TopicId, u32)> {
         let topic = self.0.topic_named(name)?;
         Some((topic.id, topic.partition_count()))
     }
 
-    fn with_id(&self, id: TopicId) -> Option<(&str, u32)> {
+    fn by_id(&self, id: TopicId) -> Option<(&str, u32)> {
         let topic = self.0.topic(id)?;
         Some((&topic.name, topic.partition_count()))
     }
 
-    fn each(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
+    fn for_each_topic(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
         for topic in self.0.topics() {
             visit(&topic.name, topic.id, topic.partition_count());
         }
     }
 
     fn leader_epoch(&self, topic: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
-        let leadership = self.1.of(self.0.topic(topic)?.partition(partition)?.group);
+        let leadership = self.1.get(self.0.topic(topic)?.partition(partition)?.group);
         leadership.leader.map(|_| leadership.epoch)
     }
 
@@ -61,10 +64,10 @@ impl Topics for ImageTopics<'_> {
             generation: target.generation,
             revision: target.revision,
         });
-        (self.0.level() >= LEVEL_OF_MIRROR_FACTS).then(|| role.unwrap_or_default())
+        (self.0.feature_level() >= LEVEL_OF_MIRROR_FACTS).then(|| role.unwrap_or_default())
     }
 
-    fn is_visible(&self, viewer: &Viewer, name: &str) -> bool {
+    fn is_visible(&self, viewer: &TopicViewer, name: &str) -> bool {
         let requester = Requester {
             principal: &viewer.principal,
             address: viewer.address,
@@ -75,53 +78,58 @@ impl Topics for ImageTopics<'_> {
         viewer.is_super_user || decision.is_allowed()
     }
 
-    fn settings_of(&self, group: &str, defaults: &Settings) -> Settings {
-        let overrides = self.0.own_group_settings(group);
-        let mut settings = overrides.map_or(*defaults, |overrides| with_group(*defaults, &overrides));
+    fn group_settings(&self, group: &str, defaults: &CoordinatorSettings) -> CoordinatorSettings {
+        let overrides = self.0.custom_group_settings(group);
+        let mut settings = overrides.map_or(*defaults, |overrides| {
+            with_group_config(*defaults, &overrides)
+        });
         settings.shares.has_dead_letter_topic = self.0.dead_letter_topic(group).is_some();
         settings
     }
 }
 
 /// Returns the coordinators' limits and defaults from the broker's configuration.
-pub(crate) fn settings/*>coordinator_settings*/(image: &Image) -> Settings {
+pub(crate) fn coordinator_settings(image: &MetadataImage) -> CoordinatorSettings {
     let limits = image.broker_settings().groups;
     let transactions = image.broker_settings().transactions;
-    let broker_wide = Settings {
+    let broker_wide = CoordinatorSettings {
         transactions: TransactionSettings {
             timeout_max: transactions.timeout_max,
             id_expiration: transactions.id_expiration,
         },
         groups: GroupSettings {
-            session_min: limits.session_min,
-            session_max: limits.session_max,
+            session_timeout_min: limits.session_min,
+            session_timeout_max: limits.session_max,
             initial_delay: limits.initial_delay,
             members_max: limits.members_max,
             offset_metadata_bytes_max: limits.offset_metadata_bytes_max,
             offsets_retention: limits.offsets_retention,
             ..GroupSettings::default()
         },
-        ..Settings::default()
+        ..CoordinatorSettings::default()
     };
-    with_group(broker_wide, &image.broker_settings().each_group)
+    with_group_config(broker_wide, &image.broker_settings().group_defaults)
 }
 
 /// Returns `settings` with the group-level values from `config`, which holds either one group's
 /// configuration or the defaults for all groups.
-fn with_group/*>with_group_config*/(mut settings: Settings, config: &GroupConfig) -> Settings {
-    settings.groups.consumer_session = config.consumer_session;
-    settings.groups.consumer_heartbeat = config.consumer_heartbeat;
+fn with_group_config(
+    mut settings: CoordinatorSettings,
+    config: &GroupConfig,
+) -> CoordinatorSettings {
+    settings.groups.consumer_session_timeout = config.consumer_session_timeout;
+    settings.groups.consumer_heartbeat_interval = config.consumer_heartbeat_interval;
     settings.shares = ShareSettings {
-        lock: config.share.lock,
+        lock_duration: config.share.record_lock_duration,
         deliveries_max: config.share.deliveries_max,
-        records_max: config.share.records_max,
-        session: config.share.session,
+        in_flight_records_max: config.share.in_flight_records_max,
+        session_timeout: config.share.session_timeout,
         ..settings.shares
     };
     settings.streams = StreamsSettings {
-        session: config.streams.session,
+        session_timeout: config.streams.session_timeout,
         initial_delay: config.streams.initial_delay,
-        standbys: config.streams.standbys,
+        standby_replicas: config.streams.standby_replicas,
     };
     settings
 }

@@ -12,10 +12,11 @@
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
-use corelog_cluster::{Compression, Topic};
-use corelog_coordinator::shares::{Cause, DeadLetter, Key};
+use corelog_cluster::{Compression, TopicImage};
+use corelog_coordinator::shares::{DeadLetter, DeadLetterCause, SharePartitionKey};
 use corelog_record::{
-    BatchBuilder, BatchHeader, Codec, Header, Record, batches, record_bytes_max, records,
+    BatchBuilder, BatchHeader, Codec, Record, RecordHeader, iter_batches, read_records,
+    record_bytes_max,
 };
 
 use crate::api::PartitionKey;
@@ -28,10 +29,10 @@ pub(crate) const ORIGINAL_BYTES_MAX: usize = 32 << 20;
 
 /// The dead-letter partition for one share partition, with the settings needed to build its
 /// batches.
-pub(crate) struct Destination/*>DeadLetterDestination*/ {
+pub(crate) struct DeadLetterDestination {
     pub(crate) partition: PartitionKey,
     /// The share group and partition that the dead letters come from.
-    source: Key,
+    source: SharePartitionKey,
     source_topic: String,
     /// The size of the largest batch that the dead-letter topic accepts.
     bytes_max: usize,
@@ -41,7 +42,7 @@ pub(crate) struct Destination/*>DeadLetterDestination*/ {
 }
 
 /// Batches read from the source partition, whose keys and values are copied into dead letters.
-pub(crate) struct Originals/*>OriginalBatches*/ {
+pub(crate) struct OriginalBatches {
     pub(crate) batches: Bytes,
     /// The offset at which the read ended. A record below it that is not in the batches can't be
     /// copied.
@@ -49,7 +50,7 @@ pub(crate) struct Originals/*>OriginalBatches*/ {
 }
 
 /// The result of packing a prefix of a list of dead letters into one batch.
-pub(crate) struct Packed/*>PackedDeadLetters*/ {
+pub(crate) struct PackedDeadLetters {
     /// The batch, or `None` if the topic accepts none of the dead letters.
     pub(crate) batch: Option<BytesMut>,
     /// The number of dead letters consumed, including refused ones. It is at least 1.
@@ -58,7 +59,7 @@ pub(crate) struct Packed/*>PackedDeadLetters*/ {
     pub(crate) refused: Option<(usize, &'static str)>,
 }
 
-impl Originals {
+impl OriginalBatches {
     /// Returns an empty read result, so that dead letters below `end` get no key and value.
     pub(crate) fn none_before(end: Offset) -> Self {
         let batches = Bytes::new();
@@ -66,9 +67,9 @@ impl Originals {
     }
 }
 
-impl Destination {
+impl DeadLetterDestination {
     /// Selects the partition of the dead-letter `topic` that receives the records of `source`.
-    pub(crate) fn new(topic: &Topic, source: &Key, source_topic: &str) -> Self {
+    pub(crate) fn new(topic: &TopicImage, source: &SharePartitionKey, source_topic: &str) -> Self {
         let settings = topic.settings();
         let partition_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
         Self {
@@ -95,32 +96,37 @@ impl Destination {
     pub(crate) fn pack(
         &self,
         letters: &[DeadLetter],
-        originals: &Originals,
+        originals: &OriginalBatches,
         now: TimestampMs,
-    ) -> Packed {
-        let mut packer = Packer {
-            to: self,
+    ) -> PackedDeadLetters {
+        let mut packer = DeadLetterPacker {
+            destination: self,
             now,
             builder: BatchBuilder::new(self.codec),
             count: 0,
             refused: None,
         };
-        let letters = letters.iter().take_while(|letter| letter.offset < originals.end);
+        let letters = letters
+            .iter()
+            .take_while(|letter| letter.offset < originals.end);
         let mut letters = letters.peekable();
-        for (header, batch) in batches(&originals.batches).flatten() {
+        for (header, batch) in iter_batches(&originals.batches).flatten() {
             if letters
                 .peek()
                 .is_none_or(|letter| letter.offset > header.last_offset())
             {
                 continue;
             }
-            let Ok(records) = records(batch, ORIGINAL_BYTES_MAX) else {
+            let Ok(records) = read_records(batch, ORIGINAL_BYTES_MAX) else {
                 continue;
             };
             for record in records.iter().map_while(Result::ok) {
                 // Compaction may have removed a letter's original.
                 while let Some(letter) = letters.next_if(|letter| letter.offset <= record.offset) {
-                    if !packer.push(letter, Some(&record).filter(|record| record.offset == letter.offset)) {
+                    if !packer.push(
+                        letter,
+                        Some(&record).filter(|record| record.offset == letter.offset),
+                    ) {
                         return packer.finish();
                     }
                 }
@@ -139,23 +145,26 @@ impl Destination {
     fn headers(&self, letter: &DeadLetter) -> [(&'static str, String); 6] {
         // Programs compare these sentences, so they are Kafka's.
         let message = match letter.cause {
-            Cause::Rejected => "Offset rejected by client.",
-            Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+            DeadLetterCause::Rejected => "Offset rejected by client.",
+            DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
         };
         [
             ("__dlq.errors.topic", self.source_topic.clone()),
             ("__dlq.errors.partition", self.source.partition.to_string()),
             ("__dlq.errors.offset", letter.offset.0.to_string()),
             ("__dlq.errors.group", self.source.group.clone()),
-            ("__dlq.errors.delivery.count", letter.deliveries.to_string()),
+            (
+                "__dlq.errors.delivery.count",
+                letter.delivery_count.to_string(),
+            ),
             ("__dlq.errors.message", message.to_owned()),
         ]
     }
 }
 
 /// Builds one batch of dead letters within the destination's size limit.
-struct Packer/*>DeadLetterPacker*/<'a> {
-    to/*>destination*/: &'a Destination,
+struct DeadLetterPacker<'a> {
+    destination: &'a DeadLetterDestination,
     now: TimestampMs,
     builder: BatchBuilder,
     /// The number of dead letters consumed so far, including refused ones.
@@ -164,30 +173,35 @@ struct Packer/*>DeadLetterPacker*/<'a> {
     refused: Option<(usize, &'static str)>,
 }
 
-impl Packer<'_> {
+impl DeadLetterPacker<'_> {
     /// Adds a dead letter to the batch, or counts it as refused. Returns false if the batch is
     /// full, so that the letter must go into the next one.
     fn push(&mut self, letter: &DeadLetter, original: Option<&Record<'_>>) -> bool {
-        let header_texts = self.to.headers(letter);
-        let headers = header_texts.each_ref().map(|(key, value)| Header {
+        let header_texts = self.destination.headers(letter);
+        let headers = header_texts.each_ref().map(|(key, value)| RecordHeader {
             key: key.as_bytes(),
             value: Some(value.as_bytes()),
         });
         let record_bytes = |(key, value)| record_bytes_max(key, value, &headers);
-        let fits = |content: &_| BatchHeader::BYTES + record_bytes(*content) <= self.to.bytes_max;
+        let fits =
+            |content: &_| BatchHeader::BYTES + record_bytes(*content) <= self.destination.bytes_max;
         let copy = original.map(|record| (record.key, record.value));
         // If the original is too large, the dead letter has only its headers.
         let content = copy.filter(fits).unwrap_or((None, None));
         let refusal = match content {
             _ if !fits(&content) => Some("their headers alone exceed its max.message.bytes"),
-            (None, _) if self.to.needs_keys => Some("it is compacted, and they have no key"),
+            (None, _) if self.destination.needs_keys => {
+                Some("it is compacted, and they have no key")
+            }
             _ => None,
         };
         if let Some(reason) = refusal {
             self.refused.get_or_insert((0, reason)).0 += 1;
         } else {
             let batch_bytes = self.builder.uncompressed_bytes() + record_bytes(content);
-            if !self.builder.is_empty() && batch_bytes > self.to.bytes_max.min(BATCH_BYTES_MAX) {
+            if !self.builder.is_empty()
+                && batch_bytes > self.destination.bytes_max.min(BATCH_BYTES_MAX)
+            {
                 return false;
             }
             let pushed = self.builder.push(self.now, content.0, content.1, &headers);
@@ -198,9 +212,12 @@ impl Packer<'_> {
     }
 
     /// Returns the batch and its counts. Panics if no dead letter was pushed.
-    fn finish(self) -> Packed {
-        assert!(self.count > 0, "the first letter always fits into the batch");
-        Packed {
+    fn finish(self) -> PackedDeadLetters {
+        assert!(
+            self.count > 0,
+            "the first letter always fits into the batch"
+        );
+        PackedDeadLetters {
             batch: (!self.builder.is_empty()).then(|| self.builder.finish()),
             count: self.count,
             refused: self.refused,

@@ -16,54 +16,54 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
 use corelog_base::{Monotonic, TopicId};
-use corelog_cluster::Change;
+use corelog_cluster::MetadataChange;
 use corelog_coordinator::{
-        Bookmark, Coordinator, Effect, Error as Refusal, Event, ProgressPage, Replayed,
-        Token, Request, Topics, shares::DeadLetters,
-    transactions::Mark,
+    Coordinator, CoordinatorEffect, CoordinatorEvent, CoordinatorRequest, CoordinatorToken,
+    Error as Refusal, ProgressCursor, ProgressPage, ReplayedRecord, TopicCatalog,
+    shares::DeadLetters, transactions::PendingMarkers,
 };
-use corelog_partition::Origin;
-use corelog_record::{BatchHeader, records};
+use corelog_partition::AppendOrigin;
+use corelog_record::{BatchHeader, read_records};
 
-use super::cx::Cx;
-use super::records::{RECORDS_BYTES_MAX, batches, marker, producer_of};
+use super::cx::CoordinatorContext;
+use super::records::{RECORDS_BYTES_MAX, build_batches, parse_marker, producer_of};
 use crate::Error;
-use crate::replica::{Append, Appender};
-use crate::step::job::{DeadLettersJob, Job, MarkJob};
-use crate::step::message::{Reply, ReplyTo};
+use crate::replica::{Appender, BatchAppend};
+use crate::step::job::{DeadLettersJob, Job, WriteMarkersJob};
+use crate::step::message::{ReplyTo, ShardReply};
 
 /// The maximum number of pending requests per coordinator. Further requests get a retriable error.
-const REQUESTS_MAX/*>PENDING_REQUESTS_MAX*/: usize = 100_000;
+const PENDING_REQUESTS_MAX: usize = 100_000;
 
 /// A coordinator's state machine, with the replies and jobs that wait for its records to commit.
-pub(crate) struct Hosted/*>HostedCoordinator*/ {
+pub(crate) struct HostedCoordinator {
     /// The number that distinguishes this instance from all others on this core.
     instance: u64,
     /// The partition's name as `topic-index`, for log lines.
-    partition/*>partition_label*/: String,
-    machine/*>state_machine*/: Box<dyn Coordinator>,
+    partition_label: String,
+    state_machine: Box<dyn Coordinator>,
     /// Whether the partition's log is still being replayed.
     is_loading: bool,
-    news/*>metadata_changes*/: News,
+    metadata_changes: PendingTopicChanges,
     /// Whether the coordinator waits until records can be stored again, and has logged a warning
     /// about it.
-    is_starved/*>is_write_blocked*/: bool,
+    is_write_blocked: bool,
     /// The number of batches that this instance has submitted for appending.
-    appended/*>appended_batches*/: u64,
+    appended_batches: u64,
     /// The number of submitted batches that have committed.
-    committed/*>committed_batches*/: u64,
+    committed_batches: u64,
     /// The effects that wait for a commit or for the lease, in step order.
-    waiting/*>deferred*/: VecDeque<(Decided, Waiting)>,
+    deferred: VecDeque<(ReleaseCondition, DeferredEffect)>,
     /// The number of requests accepted so far, which provides their tokens. Reply slots can't serve
     /// as tokens, because requesters on two nodes may use the same slot.
-    requests/*>request_count*/: u64,
+    request_count: u64,
     /// The reply address of each request that has no reply yet.
-    asked/*>pending_requests*/: BTreeMap<Token, ReplyTo>,
+    pending_requests: BTreeMap<CoordinatorToken, ReplyTo>,
 }
 
 /// The metadata changes that have not been delivered to a coordinator yet.
 #[derive(Default)]
-struct News/*>PendingTopicChanges*/ {
+struct PendingTopicChanges {
     /// Whether topics were created, extended or deleted, or the ACLs have changed.
     topics_changed: bool,
     topics_deleted: Vec<TopicId>,
@@ -71,26 +71,29 @@ struct News/*>PendingTopicChanges*/ {
 
 /// The time and the append counts of a step, which determine when its deferred effect may run.
 #[derive(Clone, Copy)]
-struct Decided/*>ReleaseCondition*/ {
-    at/*>step_time*/: Monotonic,
+struct ReleaseCondition {
+    step_time: Monotonic,
     /// The number of batches appended before the step. The commit of any later batch proves that
     /// this node was still the leader.
     appended_before: u64,
     /// The number of batches appended before this effect, all of which must commit first.
-    appended/*>commits_required*/: u64,
+    commits_required: u64,
 }
 
 /// An effect of a coordinator that runs only after all its earlier appends have committed.
-enum Waiting/*>DeferredEffect*/ {
+enum DeferredEffect {
     /// Replies to the request with this token.
-    Answer/*>Reply*/(Token, corelog_coordinator::Result<corelog_coordinator::Reply>),
+    Reply(
+        CoordinatorToken,
+        corelog_coordinator::Result<corelog_coordinator::CoordinatorReply>,
+    ),
     /// Writes the markers that end a transaction.
-    Mark/*>WriteMarkers*/(Mark),
+    WriteMarkers(PendingMarkers),
     /// Writes records to a share group's dead-letter topic.
-    DeadLetters/*>WriteDeadLetters*/(DeadLetters),
+    WriteDeadLetters(DeadLetters),
 }
 
-impl Hosted {
+impl HostedCoordinator {
     /// Creates an instance in the loading state. `deleted_topics` are the topics that were deleted
     /// while no instance was hosted here, or while one was that has since been dropped.
     pub(super) fn new(
@@ -99,22 +102,22 @@ impl Hosted {
         machine: Box<dyn Coordinator>,
         deleted_topics: Vec<TopicId>,
     ) -> Self {
-        let metadata_changes = News {
+        let metadata_changes = PendingTopicChanges {
             topics_changed: !deleted_topics.is_empty(),
             topics_deleted: deleted_topics,
         };
         Self {
             instance,
-            partition,
-            machine,
+            partition_label: partition,
+            state_machine: machine,
             is_loading: true,
-            news: metadata_changes,
-            is_starved: false,
-            appended: 0,
-            committed: 0,
-            waiting: VecDeque::new(),
-            requests: 0,
-            asked: BTreeMap::new(),
+            metadata_changes,
+            is_write_blocked: false,
+            appended_batches: 0,
+            committed_batches: 0,
+            deferred: VecDeque::new(),
+            request_count: 0,
+            pending_requests: BTreeMap::new(),
         }
     }
 
@@ -128,118 +131,133 @@ impl Hosted {
     }
 
     /// Returns one page of the read progress of this coordinator's groups, starting at `from`.
-    pub(crate) fn progress(&self, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
-        self.machine.progress(from, topics)
+    pub(crate) fn progress(
+        &self,
+        from: &ProgressCursor,
+        topics: &dyn TopicCatalog,
+    ) -> ProgressPage {
+        self.state_machine.progress(from, topics)
     }
 
     /// Returns whether every batch that the coordinator has appended is committed.
-    pub(crate) fn is_stored/*>is_fully_committed*/(&self) -> bool {
-        self.appended == self.committed
+    pub(crate) fn is_fully_committed(&self) -> bool {
+        self.appended_batches == self.committed_batches
     }
 
     /// Drops the coordinator, and returns the reply addresses of its pending requests.
-    pub(super) fn into_asked/*>into_pending_requests*/(self) -> impl Iterator<Item = ReplyTo> {
-        self.asked.into_values()
+    pub(super) fn into_pending_requests(self) -> impl Iterator<Item = ReplyTo> {
+        self.pending_requests.into_values()
     }
 
     /// Records a metadata change, to be delivered to the coordinator at the next tick.
-    pub(super) fn note/*>note_metadata_change*/(&mut self, change: &Change) {
+    pub(super) fn note_metadata_change(&mut self, change: &MetadataChange) {
         // Assignments depend on topic names and partition counts, not on replica placement.
-        self.news.topics_changed |= matches!(
+        self.metadata_changes.topics_changed |= matches!(
             change,
-            Change::Everything
-                | Change::TopicCreated { .. }
-                | Change::PartitionsAdded { .. }
-                | Change::TopicDeleted { .. }
+            MetadataChange::Everything
+                | MetadataChange::TopicCreated { .. }
+                | MetadataChange::PartitionsAdded { .. }
+                | MetadataChange::TopicDeleted { .. }
         );
-        if let Change::TopicDeleted { topic, .. } = change {
-            self.news.topics_deleted.push(*topic);
+        if let MetadataChange::TopicDeleted { topic, .. } = change {
+            self.metadata_changes.topics_deleted.push(*topic);
         }
     }
 
     /// Records an ACL change as a change of topics, because ACLs determine which topics a
     /// subscription pattern matches.
-    pub(super) fn note_acls/*>note_acl_change*/(&mut self) {
-        self.news.topics_changed = true;
+    pub(super) fn note_acl_change(&mut self) {
+        self.metadata_changes.topics_changed = true;
     }
 
     /// Returns whether a tick has work to do: a due timer, a metadata change, an effect that waits
     /// only for the lease, or requests to refuse because the log `is_stalled`.
-    pub(super) fn is_busy/*>needs_tick*/(&self, now: Monotonic, is_stalled: bool) -> bool {
-        let is_timer_due = self.machine.deadline().is_some_and(|deadline| deadline <= now);
-        let is_due = !self.is_loading && (is_timer_due || self.news.topics_changed);
-        let first = self.waiting.front();
-        let waits_for_lease = first.is_some_and(|(condition, _)| condition.appended <= self.committed);
-        is_due || waits_for_lease || is_stalled && !self.asked.is_empty()
+    pub(super) fn needs_tick(&self, now: Monotonic, is_stalled: bool) -> bool {
+        let is_timer_due = self
+            .state_machine
+            .deadline()
+            .is_some_and(|deadline| deadline <= now);
+        let is_due = !self.is_loading && (is_timer_due || self.metadata_changes.topics_changed);
+        let first = self.deferred.front();
+        let waits_for_lease = first
+            .is_some_and(|(condition, _)| condition.commits_required <= self.committed_batches);
+        is_due || waits_for_lease || is_stalled && !self.pending_requests.is_empty()
     }
 
     /// Passes a request to the state machine. Refuses it if the coordinator is loading or
     /// overloaded, or if `write_capacity` reports that records can't be stored now.
-    pub(crate) fn ask/*>handle_request*/(
+    pub(crate) fn handle_request(
         &mut self,
-        request: Request,
+        request: CoordinatorRequest,
         reply_to: ReplyTo,
         write_capacity: Result<(), Error>,
-        cx: &mut Cx<'_>,
+        cx: &mut CoordinatorContext<'_>,
     ) {
         let refusal = match write_capacity {
             _ if self.is_loading => Refusal::Loading,
             Err(error) => {
-                self.tell_starved(&error);
+                self.warn_write_blocked(&error);
                 Refusal::Unavailable
             }
-            Ok(()) if self.asked.len() >= REQUESTS_MAX => Refusal::Unavailable,
+            Ok(()) if self.pending_requests.len() >= PENDING_REQUESTS_MAX => Refusal::Unavailable,
             Ok(()) => {
-                self.requests += 1;
-                let token = Token(self.requests);
-                self.asked.insert(token, reply_to);
-                return self.step(Event::Request { token, request }, cx);
+                self.request_count += 1;
+                let token = CoordinatorToken(self.request_count);
+                self.pending_requests.insert(token, reply_to);
+                return self.step(CoordinatorEvent::Request { token, request }, cx);
             }
         };
-        cx.fx.reply(reply_to, Reply::Coordinated(Err(refusal)));
+        cx.effects
+            .reply(reply_to, ShardReply::CoordinatorResult(Err(refusal)));
     }
 
     /// Applies an event to the state machine. The event is ignored during loading, because the
     /// state is incomplete.
-    pub(crate) fn step(&mut self, event: Event, cx: &mut Cx<'_>) {
+    pub(crate) fn step(&mut self, event: CoordinatorEvent, cx: &mut CoordinatorContext<'_>) {
         if !self.is_loading {
             let mut effects = Vec::new();
-            self.machine.step(&cx.at, event, &mut effects);
-            self.take(effects, cx);
+            self.state_machine.step(&cx.step, event, &mut effects);
+            self.queue_effects(effects, cx);
         }
     }
 
     /// Submits the appends among a step's effects, and defers all other effects.
-    fn take/*>queue_effects*/(&mut self, effects: Vec<Effect>, cx: &mut Cx<'_>) {
-        let appended_before = self.appended;
+    fn queue_effects(&mut self, effects: Vec<CoordinatorEffect>, cx: &mut CoordinatorContext<'_>) {
+        let appended_before = self.appended_batches;
         for effect in effects {
             let deferred = match effect {
-                Effect::Append { records, producer } => {
-                    for batch in batches(&records, producer, cx.at.wall) {
+                CoordinatorEffect::Append { records, producer } => {
+                    for batch in build_batches(&records, producer, cx.step.wall) {
                         self.append(batch, cx);
                     }
                     continue;
                 }
-                Effect::Reply { token, reply } => Waiting::Answer(token, reply),
-                Effect::Mark(mark) => Waiting::Mark(mark),
-                Effect::DeadLetters(letters) => Waiting::DeadLetters(letters),
+                CoordinatorEffect::Reply { token, reply } => DeferredEffect::Reply(token, reply),
+                CoordinatorEffect::WriteMarkers(mark) => DeferredEffect::WriteMarkers(mark),
+                CoordinatorEffect::WriteDeadLetters(letters) => {
+                    DeferredEffect::WriteDeadLetters(letters)
+                }
             };
-            let condition = Decided {
-                at: cx.at.now,
+            let condition = ReleaseCondition {
+                step_time: cx.step.now,
                 appended_before,
-                appended: self.appended,
+                commits_required: self.appended_batches,
             };
-            self.waiting.push_back((condition, deferred));
+            self.deferred.push_back((condition, deferred));
         }
     }
 
     /// Returns the coordinator's entire state as batches, to replace a log that has lost records.
-    pub(crate) fn retell/*>snapshot_batches*/(&mut self, cx: &Cx<'_>) -> Vec<BytesMut> {
+    pub(crate) fn snapshot_batches(&mut self, cx: &CoordinatorContext<'_>) -> Vec<BytesMut> {
         let mut effects = Vec::new();
-        self.machine.retell(&cx.at, &mut effects);
+        self.state_machine.snapshot(&cx.step, &mut effects);
         let snapshot = effects.into_iter().flat_map(|effect| match effect {
-            Effect::Append { records, producer } => batches(&records, producer, cx.at.wall),
-            Effect::Reply { .. } | Effect::Mark(_) | Effect::DeadLetters(_) => {
+            CoordinatorEffect::Append { records, producer } => {
+                build_batches(&records, producer, cx.step.wall)
+            }
+            CoordinatorEffect::Reply { .. }
+            | CoordinatorEffect::WriteMarkers(_)
+            | CoordinatorEffect::WriteDeadLetters(_) => {
                 unreachable!("a snapshot of a coordinator consists of appends only")
             }
         });
@@ -247,50 +265,54 @@ impl Hosted {
     }
 
     /// Queues a batch for appending to the coordinator's partition.
-    pub(crate) fn append(&mut self, batch: BytesMut, cx: &mut Cx<'_>) {
-        self.appended += 1;
-        cx.appends.push(Append {
+    pub(crate) fn append(&mut self, batch: BytesMut, cx: &mut CoordinatorContext<'_>) {
+        self.appended_batches += 1;
+        cx.appends.push(BatchAppend {
             appender: Appender::Coordinator(self.instance),
-            origin: Origin::Coordinator,
+            origin: AppendOrigin::Coordinator,
             header: BatchHeader::parse(&batch).expect("a locally built batch is valid"),
             batch,
-            in_sync: false,
+            needs_min_isr: false,
         });
     }
 
     /// Records that one more of the coordinator's batches has committed.
-    pub(crate) fn committed/*>note_batch_committed*/(&mut self) {
-        self.committed += 1;
+    pub(crate) fn note_batch_committed(&mut self) {
+        self.committed_batches += 1;
     }
 
     /// Sends the deferred replies and starts the deferred jobs that are now safe, in order.
-    pub(crate) fn answer/*>release_deferred*/(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn release_deferred(&mut self, cx: &mut CoordinatorContext<'_>) {
         // An effect is safe once its records have committed, and either a later commit or the lease
         // proves that this node was the leader during the step.
-        while let Some((condition, _)) = self.waiting.front()
-            && condition.appended <= self.committed
-            && (condition.appended_before < self.committed || Some(condition.at) <= cx.lease_end)
-            && let Some((_, deferred)) = self.waiting.pop_front()
+        while let Some((condition, _)) = self.deferred.front()
+            && condition.commits_required <= self.committed_batches
+            && (condition.appended_before < self.committed_batches
+                || Some(condition.step_time) <= cx.lease_end)
+            && let Some((_, deferred)) = self.deferred.pop_front()
         {
             match deferred {
-                Waiting::Answer(token, reply) => {
-                    if let Some(reply_to) = self.asked.remove(&token) {
-                        cx.fx.reply(reply_to, Reply::Coordinated(reply));
+                DeferredEffect::Reply(token, reply) => {
+                    if let Some(reply_to) = self.pending_requests.remove(&token) {
+                        cx.effects
+                            .reply(reply_to, ShardReply::CoordinatorResult(reply));
                     }
                 }
-                Waiting::DeadLetters(letters) => {
-                    cx.fx.jobs.push(Job::DeadLetters(DeadLettersJob {
+                DeferredEffect::WriteDeadLetters(letters) => {
+                    cx.effects.jobs.push(Job::DeadLetters(DeadLettersJob {
                         group: cx.group,
                         instance: self.instance,
                         letters,
                     }))
                 }
-                Waiting::Mark(mark) => cx.fx.jobs.push(Job::Mark(MarkJob {
-                    group: cx.group,
-                    instance: self.instance,
-                    epoch: cx.epoch.0,
-                    mark,
-                })),
+                DeferredEffect::WriteMarkers(mark) => {
+                    cx.effects.jobs.push(Job::WriteMarkers(WriteMarkersJob {
+                        group: cx.group,
+                        instance: self.instance,
+                        coordinator_epoch: cx.epoch.0,
+                        mark,
+                    }))
+                }
             }
         }
     }
@@ -299,41 +321,51 @@ impl Hosted {
     ///
     /// While `write_capacity` is an error, both are postponed and pending requests are refused. A
     /// step whose append fails would drop the instance, together with the step's result.
-    pub(crate) fn tick(&mut self, write_capacity: Result<(), Error>, cx: &mut Cx<'_>) {
+    pub(crate) fn tick(
+        &mut self,
+        write_capacity: Result<(), Error>,
+        cx: &mut CoordinatorContext<'_>,
+    ) {
         if let Err(error) = write_capacity {
-            return self.starve(&error, cx);
+            return self.refuse_pending_requests(&error, cx);
         }
-        if std::mem::take(&mut self.is_starved) {
-            tracing::info!(partition = self.partition, "this coordinator has resumed");
+        if std::mem::take(&mut self.is_write_blocked) {
+            tracing::info!(
+                partition = self.partition_label,
+                "this coordinator has resumed"
+            );
         }
-        let is_due = self.machine.deadline().is_some_and(|deadline| deadline <= cx.at.now);
-        let changes = std::mem::take(&mut self.news);
+        let is_due = self
+            .state_machine
+            .deadline()
+            .is_some_and(|deadline| deadline <= cx.step.now);
+        let changes = std::mem::take(&mut self.metadata_changes);
         if !changes.topics_deleted.is_empty() {
-            self.step(Event::TopicsDeleted(changes.topics_deleted), cx);
+            self.step(CoordinatorEvent::TopicsDeleted(changes.topics_deleted), cx);
         }
         if changes.topics_changed {
-            self.step(Event::TopicsChanged, cx);
+            self.step(CoordinatorEvent::TopicsChanged, cx);
         }
         if is_due {
-            self.step(Event::Tick, cx);
+            self.step(CoordinatorEvent::Tick, cx);
         }
     }
 
     /// Fails all pending requests with a retriable error, because records can't be stored. Their
     /// clients would otherwise wait for a timeout.
-    fn starve/*>refuse_pending_requests*/(&mut self, cause: &Error, cx: &mut Cx<'_>) {
-        self.tell_starved(cause);
-        for reply_to in std::mem::take(&mut self.asked).into_values() {
-            let refusal = Reply::Coordinated(Err(Refusal::Unavailable));
-            cx.fx.reply(reply_to, refusal);
+    fn refuse_pending_requests(&mut self, cause: &Error, cx: &mut CoordinatorContext<'_>) {
+        self.warn_write_blocked(cause);
+        for reply_to in std::mem::take(&mut self.pending_requests).into_values() {
+            let refusal = ShardReply::CoordinatorResult(Err(Refusal::Unavailable));
+            cx.effects.reply(reply_to, refusal);
         }
     }
 
     /// Logs why the coordinator can't store records, once per outage.
-    pub(crate) fn tell_starved/*>warn_write_blocked*/(&mut self, cause: &Error) {
-        if !std::mem::replace(&mut self.is_starved, true) {
+    pub(crate) fn warn_write_blocked(&mut self, cause: &Error) {
+        if !std::mem::replace(&mut self.is_write_blocked, true) {
             tracing::warn!(
-                partition = self.partition,
+                partition = self.partition_label,
                 "this coordinator waits, and its clients get a retriable error: {cause}"
             );
         }
@@ -341,17 +373,22 @@ impl Hosted {
 
     /// Applies a committed batch of the partition during loading. Unreadable records are logged and
     /// skipped.
-    pub(crate) fn replay(&mut self, header: &BatchHeader, batch: &[u8], cx: &Cx<'_>) {
+    pub(crate) fn replay(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        cx: &CoordinatorContext<'_>,
+    ) {
         if !header.attributes.is_control() {
             if let Err(error) = self.replay_records(header, batch, cx) {
                 tracing::error!(
-                    partition = self.partition,
+                    partition = self.partition_label,
                     offset = header.base_offset.0,
                     "a coordinator's record cannot be read, and is skipped: {error}"
                 );
             }
-        } else if let Some(marker) = marker(header, batch) {
-            self.machine.replay_marker(&marker);
+        } else if let Some(marker) = parse_marker(header, batch) {
+            self.state_machine.replay_marker(&marker);
         }
     }
 
@@ -361,24 +398,24 @@ impl Hosted {
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
-        cx: &Cx<'_>,
+        cx: &CoordinatorContext<'_>,
     ) -> Result<(), String> {
         let transactional = header.attributes.is_transactional();
         let producer = transactional.then(|| producer_of(header));
-        let records = records(batch, RECORDS_BYTES_MAX).map_err(|e| e.to_string())?;
+        let records = read_records(batch, RECORDS_BYTES_MAX).map_err(|e| e.to_string())?;
         let mut result = Ok(());
         for record in records.iter() {
             let record = record.map_err(|e| e.to_string())?;
             let Some(key) = record.key else {
                 continue;
             };
-            let replayed = Replayed {
+            let replayed = ReplayedRecord {
                 key,
                 value: record.value,
                 timestamp: record.timestamp,
                 producer,
             };
-            if let Err(error) = self.machine.replay(&cx.at, &replayed) {
+            if let Err(error) = self.state_machine.replay(&cx.step, &replayed) {
                 result = Err(error.to_string());
             }
         }
@@ -386,11 +423,11 @@ impl Hosted {
     }
 
     /// Ends the replay of the log, so that the coordinator starts to serve requests.
-    pub(crate) fn loaded/*>finish_loading*/(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn finish_loading(&mut self, cx: &mut CoordinatorContext<'_>) {
         self.is_loading = false;
         let mut effects = Vec::new();
-        self.machine.loaded(&cx.at, &mut effects);
-        self.take(effects, cx);
+        self.state_machine.loaded(&cx.step, &mut effects);
+        self.queue_effects(effects, cx);
     }
 }
 

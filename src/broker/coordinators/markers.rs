@@ -1,16 +1,16 @@
 //! Determines which partitions get a marker at the end of a transaction.
 
 use corelog_base::PartitionIndex;
-use corelog_cluster::Image;
-use corelog_coordinator::transactions::Protocol;
+use corelog_cluster::MetadataImage;
+use corelog_coordinator::transactions::TxnProtocol;
 use corelog_record::EndMarker;
 
-use crate::api::{MarkerEpoch, MarkerPart, PartitionKey};
-use crate::step::job::MarkJob;
+use crate::api::{MarkerEpochRule, MarkerPart, PartitionKey};
+use crate::step::job::WriteMarkersJob;
 
 /// Returns one marker per partition of the transaction, skipping partitions that are not in
 /// `image`.
-pub(crate) fn marker_parts(image: &Image, job: &MarkJob) -> Vec<MarkerPart> {
+pub(crate) fn marker_parts(image: &MetadataImage, job: &WriteMarkersJob) -> Vec<MarkerPart> {
     let mark = &job.mark;
     let mut parts = Vec::new();
     for (name, indexes) in &mark.partitions {
@@ -28,11 +28,11 @@ pub(crate) fn marker_parts(image: &Image, job: &MarkJob) -> Vec<MarkerPart> {
             epoch: mark.producer.epoch,
             marker: EndMarker {
                 committed: mark.committed,
-                coordinator_epoch: job.epoch,
+                coordinator_epoch: job.coordinator_epoch,
             },
-            rule: match mark.protocol {
-                Protocol::Classic => MarkerEpoch::AtLeast,
-                Protocol::Epochs => MarkerEpoch::Above,
+            epoch_rule: match mark.protocol {
+                TxnProtocol::Classic => MarkerEpochRule::AtLeast,
+                TxnProtocol::EpochPerTransaction => MarkerEpochRule::Above,
             },
         }));
     }

@@ -11,9 +11,9 @@ mod markers;
 mod records;
 mod rescue;
 
-pub(crate) use cx::{Cx, ImageTopics, settings};
-pub(crate) use dead_letters::{Destination, ORIGINAL_BYTES_MAX, Originals};
-pub(crate) use hosted::Hosted;
-pub(crate) use hosting::{Coordinators, label};
+pub(crate) use cx::{CoordinatorContext, ImageTopics, coordinator_settings};
+pub(crate) use dead_letters::{DeadLetterDestination, ORIGINAL_BYTES_MAX, OriginalBatches};
+pub(crate) use hosted::HostedCoordinator;
+pub(crate) use hosting::{Coordinators, partition_label};
 pub(crate) use markers::marker_parts;
-pub(crate) use rescue::{Saved, Sound};
+pub(crate) use rescue::{RescueFile, RescuedRecords};

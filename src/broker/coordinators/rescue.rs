@@ -13,10 +13,10 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Offset, ProducerId, Term, TimestampMs};
-use corelog_coordinator::{Producer, Stored};
-use corelog_record::{BatchHeader, records};
+use corelog_coordinator::{CoordinatorRecord, ProducerIdAndEpoch};
+use corelog_record::{BatchHeader, read_records};
 
-use super::records::{RECORDS_BYTES_MAX, batches, marker, producer_of};
+use super::records::{RECORDS_BYTES_MAX, build_batches, parse_marker, producer_of};
 
 /// The first bytes of a rescue file.
 const MAGIC: [u8; 8] = *b"CLRESCUE";
@@ -34,67 +34,68 @@ const TERM_FIELD: Range<usize> = 16..HEADER_BYTES;
 /// Collects the intact records of a corrupt coordinator partition: the latest of each key, and
 /// those of open transactions.
 #[derive(Default)]
-pub(crate) struct Sound/*>RescuedRecords*/ {
+pub(crate) struct RescuedRecords {
     /// The sequence number and value of each key's latest record.
-    last/*>latest_by_key*/: BTreeMap<Bytes, (u64, Option<Bytes>)>,
+    latest_by_key: BTreeMap<Bytes, (u64, Option<Bytes>)>,
     /// The records of transactions that have no marker yet, with their sequence numbers.
-    pending/*>open_transactions*/: BTreeMap<ProducerId, (Producer, Vec<(u64, Stored)>)>,
+    open_transactions: BTreeMap<ProducerId, (ProducerIdAndEpoch, Vec<(u64, CoordinatorRecord)>)>,
     /// The number of records added so far, which provides their sequence numbers.
-    count/*>record_count*/: u64,
+    record_count: u64,
     /// The offset ranges that could not be read.
-    pub(crate) lost/*>lost_ranges*/: Vec<Range<Offset>>,
+    pub(crate) lost_ranges: Vec<Range<Offset>>,
 }
 
-impl Sound {
+impl RescuedRecords {
     /// Adds the next batch of the log. A marker applies or discards the records of its transaction.
     ///
     /// # Errors
     /// If the batch's records can't be decoded.
-    pub(crate) fn add/*>add_batch*/(
+    pub(crate) fn add_batch(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<(), corelog_record::Error> {
         if header.attributes.is_control() {
-            if let Some(marker) = marker(header, batch)
-                && let Some((_, records)) = self.pending.remove(&marker.producer.id)
+            if let Some(marker) = parse_marker(header, batch)
+                && let Some((_, records)) = self.open_transactions.remove(&marker.producer.id)
                 && marker.committed
             {
                 for (sequence, record) in records {
-                    self.keep(sequence, record);
+                    self.keep_if_latest(sequence, record);
                 }
             }
             return Ok(());
         }
         let transactional = header.attributes.is_transactional();
-        for record in records(batch, RECORDS_BYTES_MAX)?.iter() {
+        for record in read_records(batch, RECORDS_BYTES_MAX)?.iter() {
             let record = record?;
             let Some(key) = record.key else {
                 continue;
             };
-            let stored = Stored {
+            let stored = CoordinatorRecord {
                 key: Bytes::copy_from_slice(key),
                 value: record.value.map(Bytes::copy_from_slice),
             };
-            self.count += 1;
+            self.record_count += 1;
             if !transactional {
-                self.keep(self.count, stored);
+                self.keep_if_latest(self.record_count, stored);
                 continue;
             }
             let producer = producer_of(header);
-            let pending = self.pending.entry(producer.id);
+            let pending = self.open_transactions.entry(producer.id);
             let (_, records) = pending.or_insert_with(|| (producer, Vec::new()));
-            records.push((self.count, stored));
+            records.push((self.record_count, stored));
         }
         Ok(())
     }
 
     /// Stores a record unless its key has a later one. A transactional record ranks by when it was
     /// written, not by when its transaction commits.
-    fn keep/*>keep_if_latest*/(&mut self, sequence: u64, record: Stored) {
-        let existing = self.last.get(&record.key);
+    fn keep_if_latest(&mut self, sequence: u64, record: CoordinatorRecord) {
+        let existing = self.latest_by_key.get(&record.key);
         if existing.is_none_or(|(newest, _)| *newest < sequence) {
-            self.last.insert(record.key, (sequence, record.value));
+            self.latest_by_key
+                .insert(record.key, (sequence, record.value));
         }
     }
 
@@ -102,18 +103,18 @@ impl Sound {
     ///
     /// Records of open transactions keep their order too. So a record that was written after them
     /// remains the newer one when they commit.
-    pub(crate) fn batches/*>into_batches*/(self, now: TimestampMs) -> Vec<BytesMut> {
-        let last = self.last.into_iter();
-        let mut ordered: Vec<(u64, Option<Producer>, Stored)> = last
-            .map(|(key, (sequence, value))| (sequence, None, Stored { key, value }))
+    pub(crate) fn into_batches(self, now: TimestampMs) -> Vec<BytesMut> {
+        let last = self.latest_by_key.into_iter();
+        let mut ordered: Vec<(u64, Option<ProducerIdAndEpoch>, CoordinatorRecord)> = last
+            .map(|(key, (sequence, value))| (sequence, None, CoordinatorRecord { key, value }))
             .collect();
-        for (producer, records) in self.pending.into_values() {
+        for (producer, records) in self.open_transactions.into_values() {
             let records = records.into_iter();
             ordered.extend(records.map(|(sequence, record)| (sequence, Some(producer), record)));
         }
         ordered.sort_unstable_by_key(|(sequence, ..)| *sequence);
         // A batch has only one producer, so group consecutive records by their producer.
-        let mut runs: Vec<(Option<Producer>, Vec<Stored>)> = Vec::new();
+        let mut runs: Vec<(Option<ProducerIdAndEpoch>, Vec<CoordinatorRecord>)> = Vec::new();
         for (_, producer, record) in ordered {
             match runs.last_mut() {
                 Some((last, records)) if *last == producer => records.push(record),
@@ -121,13 +122,13 @@ impl Sound {
             }
         }
         let runs = runs.iter();
-        runs.flat_map(|(producer, records)| batches(records, *producer, now))
+        runs.flat_map(|(producer, records)| build_batches(records, *producer, now))
             .collect()
     }
 }
 
 /// The content of the file that holds rescued records while their log is replaced.
-pub(crate) struct Saved/*>RescueFile*/ {
+pub(crate) struct RescueFile {
     /// The term that the old log had reached. It must be preserved, because partitions refuse
     /// markers from an older coordinator epoch.
     pub(crate) term: Term,
@@ -135,7 +136,7 @@ pub(crate) struct Saved/*>RescueFile*/ {
     pub(crate) batches: Vec<u8>,
 }
 
-impl Saved {
+impl RescueFile {
     /// Returns the bytes of the rescue file: a header with a checksum, then the batches.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut checksummed = self.term.0.to_le_bytes().to_vec();
@@ -148,13 +149,14 @@ impl Saved {
     }
 
     /// Parses a rescue file. Returns `None` if it is truncated, corrupt or of an unknown version.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Saved> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<RescueFile> {
         let (header, batches) = bytes.split_at_checked(HEADER_BYTES)?;
         let version = u32::from_le_bytes(header.get(VERSION_FIELD)?.try_into().ok()?);
         let crc = u32::from_le_bytes(header.get(CRC_FIELD)?.try_into().ok()?);
         let term = u64::from_le_bytes(header.get(TERM_FIELD)?.try_into().ok()?);
-        let is_intact = header.starts_with(&MAGIC) && crc == corelog_base::crc32c(bytes.get(CRC_FIELD.end..)?);
-        (is_intact && version == VERSION).then(|| Saved {
+        let is_intact =
+            header.starts_with(&MAGIC) && crc == corelog_base::crc32c(bytes.get(CRC_FIELD.end..)?);
+        (is_intact && version == VERSION).then(|| RescueFile {
             term: Term(term),
             batches: batches.to_vec(),
         })
@@ -169,48 +171,52 @@ mod tests {
 
     const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-    const PRODUCER: Producer = Producer {
+    const PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
         id: ProducerId(5),
         epoch: ProducerEpoch(0),
     };
 
     /// A loading coordinator treats the record that it reads last as the newest.
     #[test]
-    fn what_is_pending_keeps_its_place/*>records_of_open_transactions_keep_their_order*/() {
-        let mut rescued = Sound::default();
+    fn records_of_open_transactions_keep_their_order() {
+        let mut rescued = RescuedRecords::default();
         add(&mut rescued, "in the transaction", Some(PRODUCER));
         add(&mut rescued, "outside of it", None);
-        let batches = rescued.batches(NOW);
+        let batches = rescued.into_batches(NOW);
         let headers = batches.iter().map(|batch| BatchHeader::parse(batch));
         let are_pending = headers.map(|header| header.unwrap().attributes.is_transactional());
         assert_eq!(are_pending.collect::<Vec<_>>(), [true, false]);
     }
 
-    fn add(rescued: &mut Sound, value: &'static str, producer: Option<Producer>) {
-        let record = Stored {
+    fn add(
+        rescued: &mut RescuedRecords,
+        value: &'static str,
+        producer: Option<ProducerIdAndEpoch>,
+    ) {
+        let record = CoordinatorRecord {
             key: Bytes::from_static(b"key"),
             value: Some(Bytes::from_static(value.as_bytes())),
         };
-        let batch = batches(&[record], producer, NOW).remove(0);
+        let batch = build_batches(&[record], producer, NOW).remove(0);
         let header = BatchHeader::parse(&batch).unwrap();
-        rescued.add(&header, &batch).unwrap();
+        rescued.add_batch(&header, &batch).unwrap();
     }
 
     #[test]
     fn what_was_written_after_a_transactions_record_outlives_it() {
         let producer = PRODUCER;
-        let mut rescued = Sound::default();
+        let mut rescued = RescuedRecords::default();
         add(&mut rescued, "in the transaction", Some(producer));
         add(&mut rescued, "outside of it", None);
         let marker = EndMarker {
             committed: true,
             coordinator_epoch: 1,
         };
-        let marker = marker.batch(producer.id, producer.epoch, NOW);
+        let marker = marker.to_batch(producer.id, producer.epoch, NOW);
         rescued
-            .add(&BatchHeader::parse(&marker).unwrap(), &marker)
+            .add_batch(&BatchHeader::parse(&marker).unwrap(), &marker)
             .unwrap();
-        let (_, value) = &rescued.last[&b"key"[..]];
+        let (_, value) = &rescued.latest_by_key[&b"key"[..]];
         assert_eq!(value.as_deref(), Some(&b"outside of it"[..]));
     }
 }

@@ -6,13 +6,13 @@ use super::inbox;
 use super::testing::check;
 use crate::api::Leadership;
 use crate::remote::Frame;
-use crate::status::leaders::LeaderNews;
+use crate::status::leaders::LeaderAnnouncement;
 
 #[test]
 fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let core = &bench.here;
+        let core = &bench.core;
         let group = spec.group;
         let node = NodeId(2);
         let leader = || core.view(|view| view.leadership(group).leader);
@@ -20,12 +20,12 @@ fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {
             leader: Some(node),
             epoch: LeaderEpoch(4),
         };
-        let frame = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-        let announce = || inbox::peer_frame(core, node, frame.encode().concat().into());
+        let frame = Frame::Leaders(vec![LeaderAnnouncement { group, leadership }]);
+        let announce = || inbox::handle_peer_frame(core, node, frame.encode().concat().into());
         announce();
         assert_eq!(leader(), Some(node));
-        inbox::peer_changed(core, node, false);
-        inbox::peer_changed(core, node, true);
+        inbox::handle_reachability_change(core, node, false);
+        inbox::handle_reachability_change(core, node, true);
         assert_eq!(leader(), None, "the node may be back without its state");
         announce();
         assert_eq!(leader(), Some(node));

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | 8 | `CLGCLK`, and the version as a u16: 1 |
 //! | 4 | CRC32C of all that follows |
-//! | 32 | the fields of [`StoredTime`], each an i64 |
+//! | 32 | the fields of [`ClockCheckpoint`], each an i64 |
 
 use std::io;
 use std::path::Path;
@@ -17,30 +17,32 @@ use corelog_base::{TimestampMs, crc32c};
 use corelog_rt::Runtime;
 
 use super::core::Core;
-use crate::replica::{SteadyClock, StoredTime};
+use crate::replica::{ClockCheckpoint, SteadyClock};
 use crate::step::message::METADATA_CORE;
 
-const NAME/*>FILE_NAME*/: &str = "clock";
+const FILE_NAME: &str = "clock";
 const MAGIC: &[u8; 8] = b"CLGCLK\x01\x00";
-/// The size of the encoded [`StoredTime`].
+/// The size of the encoded [`ClockCheckpoint`].
 const BODY_BYTES: usize = 32;
 /// The first interval between writes of the clock file. It is short, so that the time of a
 /// short-lived process is stored too, and doubles after each write.
-const PAUSE_MIN/*>WRITE_INTERVAL_MIN*/: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The longest interval between two writes of the clock file.
-const PAUSE_MAX/*>WRITE_INTERVAL_MAX*/: Duration = Duration::from_secs(60);
+const WRITE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Restores the steady clock from the clock file in `dir`. Starts from the host's clock if the file
 /// is missing or unreadable.
 pub(super) async fn load(rt: &Runtime, dir: &Path) -> SteadyClock {
-    let path = dir.join(NAME);
+    let path = dir.join(FILE_NAME);
     match read(rt, &path).await {
         Ok(stored) => SteadyClock::resume(stored, rt.now(), rt.wall()),
         Err(error) => {
             // Every core reads the file, but one warning is enough.
             if error.kind() != io::ErrorKind::NotFound && rt.core() == METADATA_CORE {
                 let path = path.display();
-                tracing::warn!("starting from the host's clock instead of the stored time: read {path}: {error}");
+                tracing::warn!(
+                    "starting from the host's clock instead of the stored time: read {path}: {error}"
+                );
             }
             SteadyClock::new(rt.now(), rt.wall())
         }
@@ -48,39 +50,41 @@ pub(super) async fn load(rt: &Runtime, dir: &Path) -> SteadyClock {
 }
 
 /// Stores the steady clock in the clock file at growing intervals, until the node stops.
-pub(super) async fn keep/*>write_periodically*/(core: Rc<Core>) {
-    let path = core.shard.with(|shard| shard.site().dir.join(NAME));
-    let mut interval = PAUSE_MIN;
+pub(super) async fn write_periodically(core: Rc<Core>) {
+    let path = core.shard.with(|shard| shard.site().dir.join(FILE_NAME));
+    let mut interval = WRITE_INTERVAL_MIN;
     let mut was_failing = false;
     // Keep this write out of the start's disk traffic, unless no time is stored yet.
     if read(&core.rt, &path).await.is_ok() {
         core.rt.sleep(interval).await;
     }
-    while !core.stopping() {
+    while !core.is_shutting_down() {
         let stored = core
             .shard
-            .with(|shard| shard.site().clock.stored(core.rt.now()));
+            .with(|shard| shard.site().clock.checkpoint(core.rt.now()));
         let written = core.rt.write_small(&path, encode(stored)).await;
-        if let Err(error) = &written && !was_failing {
+        if let Err(error) = &written
+            && !was_failing
+        {
             let path = path.display();
             tracing::warn!("the next start may misjudge the host's clock: write {path}: {error}");
         }
         was_failing = written.is_err();
-        interval = PAUSE_MAX.min(2 * interval);
+        interval = WRITE_INTERVAL_MAX.min(2 * interval);
         core.rt.sleep(interval).await;
     }
 }
 
 /// Reads and decodes the clock file.
-async fn read(rt: &Runtime, path: &Path) -> io::Result<StoredTime> {
+async fn read(rt: &Runtime, path: &Path) -> io::Result<ClockCheckpoint> {
     decode(&rt.read_small(path).await?).ok_or_else(|| io::Error::other("it is corrupt"))
 }
 
 /// Returns the contents of the clock file for `stored`.
-fn encode(stored: StoredTime) -> Vec<u8> {
+fn encode(stored: ClockCheckpoint) -> Vec<u8> {
     let fields = [
-        stored.believed.0,
-        stored.waited_ms,
+        stored.steady_time.0,
+        stored.window_elapsed_ms,
         stored.ahead_ms_min,
         stored.ahead_ms_max,
     ];
@@ -89,12 +93,12 @@ fn encode(stored: StoredTime) -> Vec<u8> {
 }
 
 /// Parses a clock file. Returns `None` if its magic, length or checksum is wrong.
-fn decode(bytes: &[u8]) -> Option<StoredTime> {
+fn decode(bytes: &[u8]) -> Option<ClockCheckpoint> {
     let (checksum, mut body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
     let is_valid = body.len() == BODY_BYTES && crc32c(body) == u32::from_le_bytes(*checksum);
-    is_valid.then(|| StoredTime {
-        believed: TimestampMs(body.get_i64_le()),
-        waited_ms: body.get_i64_le(),
+    is_valid.then(|| ClockCheckpoint {
+        steady_time: TimestampMs(body.get_i64_le()),
+        window_elapsed_ms: body.get_i64_le(),
         ahead_ms_min: body.get_i64_le(),
         ahead_ms_max: body.get_i64_le(),
     })
@@ -106,9 +110,9 @@ mod tests {
 
     #[test]
     fn only_a_valid_file_is_read() {
-        let stored = StoredTime {
-            believed: TimestampMs(1),
-            waited_ms: 2,
+        let stored = ClockCheckpoint {
+            steady_time: TimestampMs(1),
+            window_elapsed_ms: 2,
             ahead_ms_min: -3,
             ahead_ms_max: 4,
         };

@@ -5,31 +5,31 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, NodeId};
-use corelog_cluster::{Kind, LEVEL_OF_ENFORCEMENT};
+use corelog_cluster::{ErrorKind, LEVEL_OF_ENFORCEMENT};
 
-use super::peers::Unanswered;
+use super::peers::PeerCallError;
 use super::{Core, peers};
-use crate::api::Quorum;
+use crate::api::QuorumStatus;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::metadata::retry;
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::shard::lifecycle::caught_up;
-use crate::step::message::{METADATA_CORE, Reply, Request};
+use crate::shard::lifecycle::handle_caught_up;
+use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
 use crate::{Error, Result};
 
 /// The pause between two attempts to reach a controller.
-const LOOK_EVERY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for the state of the quorum, which the metadata core has in memory. Also bounds
 /// the wait for this node to catch up.
-const ANSWER_MAX/*>METADATA_WAIT_MAX*/: Duration = Duration::from_secs(1);
+const METADATA_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long an admin request is retried after its first timeout. A later retry could overwrite what
 /// other clients have changed since. An election takes about a second.
-const AGAIN_MAX/*>RETRY_WINDOW*/: Duration = Duration::from_secs(5);
+const RETRY_WINDOW: Duration = Duration::from_secs(5);
 
 /// Returns whether a request may be repeated at any time, because no later request can have undone
 /// it.
-fn is_harmless/*>is_always_retriable*/(request: &AdminRequest) -> bool {
+fn is_always_retriable(request: &AdminRequest) -> bool {
     matches!(
         request,
         AdminRequest::ReserveProducerIds | AdminRequest::DeleteTopics(_)
@@ -42,25 +42,25 @@ fn is_harmless/*>is_always_retriable*/(request: &AdminRequest) -> bool {
 /// # Errors
 /// The controller's refusal, `NotController`, `Stopping` or `TimedOut`. After `TimedOut` the change
 /// may still take effect.
-pub(crate) async fn admin/*>send_admin_request*/(
+pub(crate) async fn send_admin_request(
     core: &Rc<Core>,
     request: AdminRequest,
     wait_max: Duration,
 ) -> Result<AdminReply> {
     let mut deadline = core.rt.now() + wait_max;
-    let content = request.content();
+    let content = request.without_envelope();
     // Note which parts are not in effect yet. If a retry finds one of them done, such as a topic
     // that exists, that counts as the success of the first attempt.
-    let open_parts = core.view(|view| retry::open_parts(content, view.image));
+    let open_parts = core.view(|view| retry::parts_to_do(content, view.image));
     let mut may_have_applied = false;
     loop {
         let time_left = deadline.since(core.rt.now());
-        let reply = match controller_elsewhere(core) {
-            Some(node) => admin_at(core, node, request.clone(), time_left).await,
+        let reply = match remote_controller(core) {
+            Some(node) => forward_admin_request(core, node, request.clone(), time_left).await,
             None => {
-                let local_request = Request::Admin(request.clone());
-                match core.ask_within(METADATA_CORE, local_request, time_left).await? {
-                    Reply::Admin(reply) => reply,
+                let local_request = ShardRequest::Admin(request.clone());
+                match core.call(METADATA_CORE, local_request, time_left).await? {
+                    ShardReply::Admin(reply) => reply,
                     _ => unreachable!("an admin request is answered by its reply"),
                 }
             }
@@ -70,8 +70,8 @@ pub(crate) async fn admin/*>send_admin_request*/(
         let is_retriable = match reply {
             Err(Error::NotController { .. }) => true,
             Err(Error::TimedOut) => {
-                if !may_have_applied && !is_harmless(content) {
-                    deadline = deadline.min(core.rt.now() + AGAIN_MAX);
+                if !may_have_applied && !is_always_retriable(content) {
+                    deadline = deadline.min(core.rt.now() + RETRY_WINDOW);
                 }
                 may_have_applied = true;
                 true
@@ -79,8 +79,10 @@ pub(crate) async fn admin/*>send_admin_request*/(
             _ => false,
         };
         let has_peers = core.view(|view| view.has_peers());
-        if !is_retriable || !has_peers || core.stopping() || core.rt.now() >= deadline {
-            let reinterpret = |reply| core.view(|view| retry::judge(reply, content, &open_parts, view.image));
+        if !is_retriable || !has_peers || core.is_shutting_down() || core.rt.now() >= deadline {
+            let reinterpret = |reply| {
+                core.view(|view| retry::interpret_reply(reply, content, &open_parts, view.image))
+            };
             return match reply {
                 // The outcome of the first attempt is unknown, so a definite refusal could be
                 // wrong.
@@ -90,30 +92,30 @@ pub(crate) async fn admin/*>send_admin_request*/(
                 reply => reply,
             };
         }
-        core.rt.sleep(LOOK_EVERY).await;
+        core.rt.sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Returns the node of the last known controller. Returns `None` if there is none, or it is this
 /// node.
-fn controller_elsewhere/*>remote_controller*/(core: &Core) -> Option<NodeId> {
+fn remote_controller(core: &Core) -> Option<NodeId> {
     let leadership = core.view(|view| view.leadership(GroupId::METADATA));
     leadership.leader.filter(|leader| *leader != core.node)
 }
 
 /// Sends an admin request once to the controller on `node`, and waits until this node has applied
 /// the result.
-async fn admin_at/*>forward_admin_request*/(
+async fn forward_admin_request(
     core: &Rc<Core>,
     node: NodeId,
     request: AdminRequest,
     wait_max: Duration,
 ) -> Result<AdminReply> {
     let deadline = core.rt.now() + wait_max;
-    let request = PeerRequest::Admin(authorize_below_level(core, request).await?);
+    let request = PeerRequest::Admin(authorize_for_old_controller(core, request).await?);
     if !peers::supports_call(core, node, request.call()) {
         return Err(Error::Cluster(corelog_cluster::Error {
-            kind: Kind::InvalidRequest,
+            kind: ErrorKind::InvalidRequest,
             message: format!(
                 "node {node} is the controller and may run an older version of corelog, which doesn't \
                  support this request: start the newer version there"
@@ -125,10 +127,10 @@ async fn admin_at/*>forward_admin_request*/(
         Ok(PeerResponse::Admin { applied, reply }) => {
             // The reply is valid even if this node does not catch up in time.
             let time_left = deadline.since(core.rt.now());
-            follow(core, applied, time_left).await;
+            wait_until_applied(core, applied, time_left).await;
             reply
         }
-        Err(Unanswered::Unsent) => Err(Error::NotController { leader: None }),
+        Err(PeerCallError::NotSent) => Err(Error::NotController { leader: None }),
         _ => Err(Error::TimedOut),
     }
 }
@@ -138,8 +140,11 @@ async fn admin_at/*>forward_admin_request*/(
 ///
 /// Below that level no envelope is sent. So this node catches up with the controller's metadata
 /// before each attempt, and allows or refuses the request as a whole.
-async fn authorize_below_level/*>authorize_for_old_controller*/(core: &Rc<Core>, request: AdminRequest) -> Result<AdminRequest> {
-    let is_below_level = core.view(|view| view.image.level() < LEVEL_OF_ENFORCEMENT);
+async fn authorize_for_old_controller(
+    core: &Rc<Core>,
+    request: AdminRequest,
+) -> Result<AdminRequest> {
+    let is_below_level = core.view(|view| view.image.feature_level() < LEVEL_OF_ENFORCEMENT);
     if !is_below_level || !matches!(request, AdminRequest::Envelope(..)) {
         return Ok(request);
     }
@@ -148,19 +153,25 @@ async fn authorize_below_level/*>authorize_for_old_controller*/(core: &Rc<Core>,
     }
     let verdicts = core.view(|view| request.authorize(view.image));
     verdicts.into_iter().collect::<Result<()>>()?;
-    Ok(request.content().clone())
+    Ok(request.without_envelope().clone())
 }
 
 /// Requests the state of the controller quorum from the controller.
-pub(crate) async fn quorum/*>describe_quorum*/(core: &Rc<Core>) -> Result<Quorum> {
-    let Some(node) = controller_elsewhere(core) else {
-        let call = core.ask_within(METADATA_CORE, Request::Quorum, ANSWER_MAX);
+pub(crate) async fn describe_quorum(core: &Rc<Core>) -> Result<QuorumStatus> {
+    let Some(node) = remote_controller(core) else {
+        let call = core.call(METADATA_CORE, ShardRequest::Quorum, METADATA_WAIT_MAX);
         return match call.await? {
-            Reply::Quorum(state) => state,
+            ShardReply::Quorum(state) => state,
             _ => unreachable!("a quorum request gets a quorum reply"),
         };
     };
-    let call = peers::call_node(core, node, METADATA_CORE, PeerRequest::Quorum, ANSWER_MAX);
+    let call = peers::call_node(
+        core,
+        node,
+        METADATA_CORE,
+        PeerRequest::Quorum,
+        METADATA_WAIT_MAX,
+    );
     match call.await {
         Ok(PeerResponse::Quorum(state, _)) => state,
         _ => Err(Error::NotController { leader: None }),
@@ -169,42 +180,42 @@ pub(crate) async fn quorum/*>describe_quorum*/(core: &Rc<Core>) -> Result<Quorum
 
 /// Waits until every core of this node has applied the metadata through `index`. Returns `false` if
 /// that takes longer than `wait_max`.
-async fn follow/*>wait_until_applied*/(core: &Rc<Core>, index: LogIndex, wait_max: Duration) -> bool {
-    let request = Request::Follow(index, core.rt.now() + wait_max);
-    let reply = core.ask_within(METADATA_CORE, request, wait_max);
-    matches!(reply.await, Ok(Reply::Followed(true)))
+async fn wait_until_applied(core: &Rc<Core>, index: LogIndex, wait_max: Duration) -> bool {
+    let request = ShardRequest::AwaitMetadata(index, core.rt.now() + wait_max);
+    let reply = core.call(METADATA_CORE, request, wait_max);
+    matches!(reply.await, Ok(ShardReply::MetadataAwaited(true)))
 }
 
 /// Catches up with the controller's metadata, unless this is the only node. After `true`, an
 /// earlier topic that is missing from the image has been deleted.
-pub(crate) async fn knows_all_topics/*>ensure_current_metadata*/(core: &Rc<Core>) -> bool {
+pub(crate) async fn ensure_current_metadata(core: &Rc<Core>) -> bool {
     !core.view(|view| view.has_peers()) || catch_up_metadata(core).await
 }
 
 /// Waits until this node has applied all metadata that was committed before the call. Returns
 /// `false` if no controller responds, or this node does not catch up in time.
 pub(crate) async fn catch_up_metadata(core: &Rc<Core>) -> bool {
-    let Ok(quorum) = quorum(core).await else {
+    let Ok(quorum) = describe_quorum(core).await else {
         return false;
     };
-    follow_quorum(core, &quorum).await
+    catch_up_to_quorum(core, &quorum).await
 }
 
 /// Waits until this node has applied the metadata up to the high watermark of `quorum`. Returns
 /// `false` on a timeout.
-pub(super) async fn follow_quorum/*>catch_up_to_quorum*/(core: &Rc<Core>, quorum: &Quorum) -> bool {
+pub(super) async fn catch_up_to_quorum(core: &Rc<Core>, quorum: &QuorumStatus) -> bool {
     let last_committed = u64::try_from(quorum.high_watermark - 1).unwrap_or(0);
-    follow(core, LogIndex(last_committed), ANSWER_MAX).await
+    wait_until_applied(core, LogIndex(last_committed), METADATA_WAIT_MAX).await
 }
 
 /// Catches up with a remote controller after a start, and then marks this node's metadata as
 /// complete. If this node becomes the controller, its first committed entry does that instead.
-pub(super) async fn catch_up/*>catch_up_at_start*/(core: &Rc<Core>) {
-    while !core.view(|view| view.boot.is_complete()) && !core.stopping() {
-        if controller_elsewhere(core).is_some() && catch_up_metadata(core).await {
-            core.run(caught_up);
+pub(super) async fn catch_up_at_start(core: &Rc<Core>) {
+    while !core.view(|view| view.boot.is_complete()) && !core.is_shutting_down() {
+        if remote_controller(core).is_some() && catch_up_metadata(core).await {
+            core.run(handle_caught_up);
         } else {
-            core.rt.sleep(LOOK_EVERY).await;
+            core.rt.sleep(RETRY_INTERVAL).await;
         }
     }
 }

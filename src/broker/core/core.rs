@@ -8,28 +8,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId};
-use corelog_cluster::Local;
+use corelog_cluster::StaticBrokerConfig;
 use corelog_log::Log;
 use corelog_rt::local::Receiver;
 use corelog_rt::mesh::Mesh;
 use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 
-use super::answer::{answer, response_traffic};
-use super::bulletin::Published;
-use super::pending::Pending;
-use super::transport::Peers;
-use crate::metadata::ProducerIds;
+use super::peer_response::{response_traffic, to_peer_response};
+use super::pending::PendingRequests;
+use super::status_exchange::PublishedStatus;
+use super::transport::BrokerTransport;
+use crate::metadata::ProducerIdBlock;
 use crate::remote::{Frame, PeerResponse};
 use crate::shard::Shard;
-use crate::shard::requests::handle;
+use crate::shard::requests::handle_request;
 use crate::step::effects::Effects;
-use crate::step::message::{Message, Reply, ReplyTo, Request};
-use crate::util::turns::Turns;
+use crate::step::message::{MeshMessage, ReplyTo, ShardReply, ShardRequest};
+use crate::util::fair_semaphore::FairSemaphore;
 use crate::view::View;
 use crate::{Error, Result};
 
 /// The maximum number of requests in transit from one core to another.
-pub(crate) const LANE_CREDITS/*>CHANNEL_CREDITS*/: u64 = 1024;
+pub(crate) const CHANNEL_CREDITS: u64 = 1024;
 
 /// The broker's state on one CPU core: its shard, its log, and its connections to other cores and
 /// nodes.
@@ -38,52 +38,52 @@ pub(crate) struct Core {
     /// The id of the local node.
     pub(crate) node: NodeId,
     /// This node's own configuration, which is one layer of every topic's settings.
-    pub(crate) local/*>local_config*/: Arc<Local>,
+    pub(crate) local_config: Arc<StaticBrokerConfig>,
     /// The number of cores of this node.
-    pub(crate) cores/*>core_count*/: u16,
+    pub(crate) core_count: u16,
     pub(crate) log: Log,
     /// The replicas, coordinators and metadata of this core. Never borrowed across an await.
     pub(crate) shard: Shared<Shard>,
     /// The channels to the other cores. `None` until the core has started.
-    pub(super) mesh: Shared<Option<Mesh<Message>>>,
+    pub(super) mesh: Shared<Option<Mesh<MeshMessage>>>,
     /// The requests that this core has sent and that still wait for a reply.
-    pub(crate) pending: Shared<Pending>,
+    pub(crate) pending: Shared<PendingRequests>,
     /// The credits that bound the requests in transit to each other core, indexed by that core.
-    pub(super) lane_credits/*>channel_credits*/: Vec<Credits>,
+    pub(super) channel_credits: Vec<Credits>,
     /// The transport to other nodes.
-    pub(super) peers: Box<dyn Peers>,
+    pub(super) peers: Box<dyn BrokerTransport>,
     /// The nodes that have been sent all of this core's leader announcements.
-    pub(super) told/*>informed_nodes*/: Shared<BTreeSet<NodeId>>,
+    pub(super) informed_nodes: Shared<BTreeSet<NodeId>>,
     /// The metrics and the lookup handler that this node offers to other nodes' status pages.
-    pub(crate) bulletin/*>published_status*/: Shared<Published>,
+    pub(crate) published_status: Shared<PublishedStatus>,
     /// The producer ids that this core has reserved and not assigned yet.
-    pub(crate) producer_ids: Shared<ProducerIds>,
+    pub(crate) producer_ids: Shared<ProducerIdBlock>,
     /// Wakes the task that flushes consensus, when Raft groups have new proposals.
-    pub(super) proposals/*>proposals_ready*/: Notify,
+    pub(super) proposals_ready: Notify,
     /// Limits the concurrent disk reads for clients, in total and per partition.
-    pub(super) disk_turns: Turns<GroupId>,
+    pub(super) disk_turns: FairSemaphore<GroupId>,
     /// Limits the concurrent disk reads for other replicas, in total and per node.
-    pub(super) replication_turns: Turns<NodeId>,
+    pub(super) replication_turns: FairSemaphore<NodeId>,
     /// Tracks the work in flight that a shutdown waits for. Closed once the node is stopping.
     pub(crate) gate: Gate,
     /// Executes the effects of a step. This is a pointer to avoid a cycle between modules: effects
     /// start jobs, and jobs run steps.
-    pub(super) carry_out/*>execute_effects*/: fn(&Rc<Self>, &mut Effects),
+    pub(super) execute_effects: fn(&Rc<Self>, &mut Effects),
     /// An empty list of effects that each step reuses, to save allocations. `None` during a step.
-    pub(super) effects/*>spare_effects*/: Cell<Option<Box<Effects>>>,
+    pub(super) spare_effects: Cell<Option<Box<Effects>>>,
 }
 
 /// The permission to send one request to a core: the destination, and a credit of its mesh channel.
 /// Holds `None` for the local core, which needs no credit.
-pub(crate) struct Admitted/*>SendPermit*/(Option<(CoreId, Credit)>);
+pub(crate) struct SendPermit(Option<(CoreId, Credit)>);
 
 /// Closes the slot of a pending request when dropped, so that a late reply is discarded.
-pub(crate) struct Closing/*>SlotGuard*/<'a> {
+pub(crate) struct SlotGuard<'a> {
     core: &'a Core,
     slot: u64,
 }
 
-impl Drop for Closing<'_> {
+impl Drop for SlotGuard<'_> {
     fn drop(&mut self) {
         self.core.close_slot(self.slot);
     }
@@ -92,25 +92,28 @@ impl Drop for Closing<'_> {
 impl Core {
     /// Returns the core that owns `group` on this node.
     pub(crate) fn owner(&self, group: GroupId) -> CoreId {
-        corelog_cluster::core_of(group, self.cores)
+        corelog_cluster::core_of(group, self.core_count)
     }
 
     /// Returns whether this core has begun to shut down, and refuses new work.
-    pub(crate) fn stopping/*>is_shutting_down*/(&self) -> bool {
+    pub(crate) fn is_shutting_down(&self) -> bool {
         self.gate.is_closed()
     }
 
     /// Queues a message for another core. Never waits.
-    pub(crate) fn post(&self, to: CoreId, message: Message) {
+    pub(crate) fn post(&self, to: CoreId, message: MeshMessage) {
         let mesh = self.mesh.with(|mesh| mesh.clone());
         mesh.expect("the mesh is attached at start")
             .post(to, message);
     }
 
     /// Queues one message for each other core of this node.
-    pub(crate) fn post_to_others/*>post_to_other_cores*/(&self, make_message: impl Fn() -> Message) {
+    pub(crate) fn post_to_other_cores(&self, make_message: impl Fn() -> MeshMessage) {
         let local_core = self.rt.core();
-        for core_id in (0..self.cores).map(CoreId).filter(|core_id| *core_id != local_core) {
+        for core_id in (0..self.core_count)
+            .map(CoreId)
+            .filter(|core_id| *core_id != local_core)
+        {
             self.post(core_id, make_message());
         }
     }
@@ -120,71 +123,75 @@ impl Core {
     ///
     /// Waits in FIFO order for a credit of the mesh channel. On return, the request is queued
     /// behind all earlier requests to that core.
-    pub(crate) async fn ask/*>send_request*/(self: &Rc<Self>, to: CoreId, request: Request) -> Receiver<Reply> {
-        let permit = match self.admit(to) {
+    pub(crate) async fn send_request(
+        self: &Rc<Self>,
+        to: CoreId,
+        request: ShardRequest,
+    ) -> Receiver<ShardReply> {
+        let permit = match self.try_reserve(to) {
             Some(permit) => permit,
-            None => Admitted(Some((
+            None => SendPermit(Some((
                 to,
-                self.lane_credits[usize::from(to.0)].take(1).await,
+                self.channel_credits[usize::from(to.0)].take(1).await,
             ))),
         };
-        self.send(permit, request)
+        self.send_reserved(permit, request)
     }
 
     /// Reserves capacity for one request to the core `to`. Returns `None` if its mesh channel has
     /// no free credit.
-    pub(crate) fn admit/*>try_reserve*/(&self, to: CoreId) -> Option<Admitted> {
-        Some(Admitted(if to == self.rt.core() {
+    pub(crate) fn try_reserve(&self, to: CoreId) -> Option<SendPermit> {
+        Some(SendPermit(if to == self.rt.core() {
             None
         } else {
-            Some((to, self.lane_credits[usize::from(to.0)].try_take(1)?))
+            Some((to, self.channel_credits[usize::from(to.0)].try_take(1)?))
         }))
     }
 
-    /// Sends a request for which [`Core::admit`] has reserved capacity, and returns the receiver of
-    /// the reply. A request to the local core runs at once.
-    pub(crate) fn send/*>send_reserved*/(
+    /// Sends a request for which [`Core::try_reserve`] has reserved capacity, and returns the
+    /// receiver of the reply. A request to the local core runs at once.
+    pub(crate) fn send_reserved(
         self: &Rc<Self>,
-        Admitted(credit): Admitted,
-        request: Request,
-    ) -> Receiver<Reply> {
+        SendPermit(credit): SendPermit,
+        request: ShardRequest,
+    ) -> Receiver<ShardReply> {
         let to = credit.as_ref().map(|(to, _)| *to);
         let (slot, receiver) = self.pending.with(|pending| pending.open(credit));
         let Some(to) = to else {
-            let reply_to = ReplyTo::here(self.rt.core(), slot);
-            self.run(|shard, effects| handle(shard, reply_to, request, effects));
+            let reply_to = ReplyTo::local(self.rt.core(), slot);
+            self.run(|shard, effects| handle_request(shard, reply_to, request, effects));
             return receiver;
         };
-        self.post(to, Message::Request { slot, request });
+        self.post(to, MeshMessage::Request { slot, request });
         // Replies return the credits, but a reply may wait long for a commit. A probe frees the
         // credits of all requests that the other core has received.
-        if self.lane_credits[usize::from(to.0)].free() == 0 {
-            self.post(to, Message::Probe { slot });
+        if self.channel_credits[usize::from(to.0)].free() == 0 {
+            self.post(to, MeshMessage::CreditProbe { slot });
         }
         receiver
     }
 
     /// Sends a request to the core `to`, and waits at most `wait_max` for the reply.
-    pub(crate) async fn ask_within/*>call*/(
+    pub(crate) async fn call(
         self: &Rc<Self>,
         to: CoreId,
-        request: Request,
+        request: ShardRequest,
         wait_max: Duration,
-    ) -> Result<Reply> {
+    ) -> Result<ShardReply> {
         // The first await sends the request, and the second receives the reply.
-        let reply = async { self.ask(to, request).await.await };
-        self.answer(reply, wait_max).await
+        let reply = async { self.send_request(to, request).await.await };
+        self.wait_for_reply(reply, wait_max).await
     }
 
     /// Waits at most `wait_max` for a reply.
     ///
     /// # Errors
     /// `TimedOut`, or `Stopping` if the slot was closed without a reply.
-    pub(crate) async fn answer/*>wait_for_reply*/(
+    pub(crate) async fn wait_for_reply(
         &self,
-        receiver: impl Future<Output = Option<Reply>>,
+        receiver: impl Future<Output = Option<ShardReply>>,
         wait_max: Duration,
-    ) -> Result<Reply> {
+    ) -> Result<ShardReply> {
         match corelog_rt::timeout(&self.rt, wait_max, receiver).await {
             Ok(Some(reply)) => Ok(reply),
             Ok(None) => Err(Error::Stopping),
@@ -194,10 +201,10 @@ impl Core {
 
     /// Opens a slot for a reply that may come later, and returns its address and its receiver. Call
     /// [`Core::close_slot`] once the reply is no longer needed.
-    pub(crate) fn open_slot(&self) -> (ReplyTo, Receiver<Reply>) {
+    pub(crate) fn open_slot(&self) -> (ReplyTo, Receiver<ShardReply>) {
         let core_id = self.rt.core();
         let (slot, receiver) = self.pending.with(|pending| pending.open(None));
-        (ReplyTo::here(core_id, slot), receiver)
+        (ReplyTo::local(core_id, slot), receiver)
     }
 
     /// Removes a pending request. A later reply to `slot` is discarded.
@@ -206,17 +213,17 @@ impl Core {
     }
 
     /// Returns a guard that closes `slot` when dropped.
-    pub(crate) fn closing/*>guard_slot*/(&self, slot: u64) -> Closing<'_> {
-        Closing { core: self, slot }
+    pub(crate) fn guard_slot(&self, slot: u64) -> SlotGuard<'_> {
+        SlotGuard { core: self, slot }
     }
 
     /// Runs one step on the shard, and then executes the step's effects.
     pub(crate) fn run<O>(self: &Rc<Self>, step: impl FnOnce(&mut Shard, &mut Effects) -> O) -> O {
         // An effect may run a nested step, which finds the cell empty and allocates its own list.
-        let mut effects = self.effects.take().unwrap_or_default();
+        let mut effects = self.spare_effects.take().unwrap_or_default();
         let output = self.shard.with(|shard| shard.run(&mut effects, step));
-        (self.carry_out)(self, &mut effects);
-        self.effects.set(Some(effects));
+        (self.execute_effects)(self, &mut effects);
+        self.spare_effects.set(Some(effects));
         output
     }
 
@@ -235,16 +242,16 @@ impl Core {
     }
 
     /// Delivers a reply to its requester, which may be on this core, another core or another node.
-    pub(crate) fn deliver/*>deliver_reply*/(&self, to: ReplyTo, reply: Reply) {
+    pub(crate) fn deliver_reply(&self, to: ReplyTo, reply: ShardReply) {
         if to.node.is_some() {
-            if let Some(response) = self.shard.with(|shard| answer(shard, reply)) {
+            if let Some(response) = self.shard.with(|shard| to_peer_response(shard, reply)) {
                 self.respond_to_peer(to, response);
             }
             return;
         }
         if to.core != self.rt.core() {
             let slot = to.slot;
-            self.post(to.core, Message::Reply { slot, reply });
+            self.post(to.core, MeshMessage::Reply { slot, reply });
             return;
         }
         if let Some(sender) = self.pending.with(|pending| pending.take(to.slot)) {
@@ -273,7 +280,7 @@ impl Core {
     }
 
     /// Cancels the wait for new records that a fetch has registered on this core.
-    pub(crate) fn disarm/*>cancel_fetch_wait*/(&self, wait_id: u64) {
-        self.shard.with(|shard| shard.disarm(wait_id));
+    pub(crate) fn cancel_fetch_wait(&self, wait_id: u64) {
+        self.shard.with(|shard| shard.disarm_fetch(wait_id));
     }
 }

@@ -6,33 +6,37 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{
-    CoreId, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, Member, NodeId, Offset,
-    ProducerEpoch, ProducerId, Term, TimestampMs,
+    CoreId, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, NodeId, Offset, ProducerEpoch,
+    ProducerId, RaftMember, Term, TimestampMs,
 };
-use corelog_cluster::{Image, LEVELS, Node, Record};
-use corelog_consensus::{Consensus, In, LogSnapshot, Restored, Spec, StateLoss};
-use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
-use corelog_coordinator::{Error as CoordinatorError, Kind, Request as CoordinatorRequest, groups, shares};
-use corelog_partition::{Producers, Verified};
+use corelog_cluster::{MetadataImage, MetadataRecord, NodeRegistration, SUPPORTED_FEATURE_LEVELS};
+use corelog_consensus::{
+    Consensus, ConsensusInput, GroupSpec, LogSnapshot, RestoredRaftState, StateLoss,
+};
+use corelog_coordinator::transactions::{PendingMarkers, TxnPartitionSet, TxnProtocol};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorRequest, Error as CoordinatorError, groups, shares,
+};
+use corelog_partition::{ProducerStates, TransactionVerification};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
 
-use super::core::LANE_CREDITS;
+use super::core::CHANNEL_CREDITS;
 use super::jobs::{markers, rescue};
-use super::testing::{Bench, check, grows, moved};
+use super::testing::{CoreFixture, check, grow_to_three_replicas, moved_to};
 use super::{Core, inbox, write_markers};
 use crate::api::{
-    Acks, EndMarker, FetchPart, FetchRequest, Isolation, Leadership, MarkerEpoch, MarkerPart,
-    PartitionKey, ProducePart, ProduceRequest, Source,
+    Acks, EndMarker, FetchPart, FetchRequest, FetchSource, Isolation, Leadership, MarkerEpochRule,
+    MarkerPart, PartitionKey, ProducePart, ProduceRequest,
 };
-use crate::metadata::Fresh;
+use crate::metadata::UpdateContent;
 use crate::remote::Frame;
-use crate::repair::{Driver, snapshot};
-use crate::replica::condition::{Condition, Event};
+use crate::repair::{RepairDriver, snapshot};
+use crate::replica::condition::{ConditionEvent, ReplicaCondition};
 use crate::shard::Shard;
-use crate::status::leaders::LeaderNews;
+use crate::status::leaders::LeaderAnnouncement;
 use crate::step::effects::Effects;
-use crate::step::job::{FlushJob, Flushed, InstallSnapshotJob, Job, MarkJob};
-use crate::step::message::{Reply, Request};
+use crate::step::job::{DurableReply, FlushAndReplyJob, InstallSnapshotJob, Job, WriteMarkersJob};
+use crate::step::message::{ShardReply, ShardRequest};
 use crate::{Broker, Error};
 
 const SHORT: Duration = Duration::from_millis(1);
@@ -40,9 +44,9 @@ const SHORT: Duration = Duration::from_millis(1);
 #[test]
 fn a_request_to_a_silent_core_times_out() {
     check(1, |bench| async move {
-        let core = &bench.here;
-        for _ in 0..=LANE_CREDITS {
-            let call = core.ask_within(CoreId(1), Request::Sizes, SHORT);
+        let core = &bench.core;
+        for _ in 0..=CHANNEL_CREDITS {
+            let call = core.call(CoreId(1), ShardRequest::PartitionSizes, SHORT);
             assert!(matches!(call.await, Err(Error::TimedOut)));
         }
     });
@@ -54,15 +58,17 @@ fn a_node_that_starts_does_not_report_that_it_has_nothing() {
     check(3, |bench| async move {
         let has_replica = async |group| {
             let call = bench
-                .here
-                .ask_within(CoreId(0), Request::Remains(group), SHORT);
+                .core
+                .call(CoreId(0), ShardRequest::RemainingReplica(group), SHORT);
             match call.await {
-                Ok(Reply::Remains(outcome)) => outcome.map(|replica| replica.is_some()),
+                Ok(ShardReply::RemainingReplica(outcome)) => {
+                    outcome.map(|replica| replica.is_some())
+                }
                 _ => panic!("the core must reply"),
             }
         };
         assert_eq!(has_replica(GroupId(100)).await, Err(Error::TimedOut));
-        let (_, Spec { group, .. }) = bench.create_replicated("t");
+        let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
         assert_eq!(has_replica(group).await, Ok(true));
         assert_eq!(has_replica(GroupId(102)).await, Ok(false));
         // This group belongs to another core, now that the node has more cores than before.
@@ -74,16 +80,20 @@ fn a_node_that_starts_does_not_report_that_it_has_nothing() {
 #[test]
 fn a_node_that_was_alone_and_has_peers_now_ends_without_its_metadata() {
     check(1, |bench| async move {
-        bench.here.shard.with(|shard| {
-            let member = |node| Member {
+        bench.core.shard.with(|shard| {
+            let member = |node| RaftMember {
                 node: NodeId(node),
                 id: node as u64,
             };
-            let _ = shard.image_mut().apply(&Record::Voters(vec![member(1)]));
-            let _ = shard.image_mut().apply(&Record::Learners(vec![member(2)]));
+            let _ = shard
+                .image_mut()
+                .apply(&MetadataRecord::Voters(vec![member(1)]));
+            let _ = shard
+                .image_mut()
+                .apply(&MetadataRecord::Learners(vec![member(2)]));
             let mut effects = Effects::default();
-            shard.fail(GroupId::METADATA, "a disk", &mut effects);
-            assert!(effects.fatal.is_some());
+            shard.fail_replica(GroupId::METADATA, "a disk", &mut effects);
+            assert!(effects.fatal_error.is_some());
         });
     });
 }
@@ -91,21 +101,24 @@ fn a_node_that_was_alone_and_has_peers_now_ends_without_its_metadata() {
 #[test]
 fn markers_are_sent_to_all_nodes_at_once_and_for_seconds_only() {
     check(3, |bench| async move {
-        let parts = bench.learn(&[2, 3]).into_iter().map(|key| MarkerPart {
-            key,
-            producer: ProducerId(5),
-            epoch: ProducerEpoch(0),
-            marker: EndMarker {
-                committed: true,
-                coordinator_epoch: 1,
-            },
-            rule: MarkerEpoch::AtLeast,
-        });
-        let started = bench.here.rt.now();
-        let outcomes = write_markers(&bench.here, parts.collect()).await;
+        let parts = bench
+            .add_topic_led_by(&[2, 3])
+            .into_iter()
+            .map(|key| MarkerPart {
+                key,
+                producer: ProducerId(5),
+                epoch: ProducerEpoch(0),
+                marker: EndMarker {
+                    committed: true,
+                    coordinator_epoch: 1,
+                },
+                epoch_rule: MarkerEpochRule::AtLeast,
+            });
+        let started = bench.core.rt.now();
+        let outcomes = write_markers(&bench.core, parts.collect()).await;
         assert_eq!(outcomes, [Err(Error::TimedOut), Err(Error::TimedOut)]);
-        assert_eq!(bench.asked(), [NodeId(2), NodeId(3)]);
-        let elapsed = bench.here.rt.now().since(started);
+        assert_eq!(bench.called_nodes(), [NodeId(2), NodeId(3)]);
+        let elapsed = bench.core.rt.now().since(started);
         assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
     });
 }
@@ -114,41 +127,50 @@ fn markers_are_sent_to_all_nodes_at_once_and_for_seconds_only() {
 #[test]
 fn a_node_that_stops_takes_no_partition_for_deleted() {
     check(3, |bench| async move {
-        let mark = Mark {
-            id: "id".into(),
-            producer: corelog_coordinator::Producer {
+        let mark = PendingMarkers {
+            transactional_id: "id".into(),
+            producer: corelog_coordinator::ProducerIdAndEpoch {
                 id: ProducerId(5),
                 epoch: ProducerEpoch(0),
             },
-            protocol: Protocol::Classic,
+            protocol: TxnProtocol::Classic,
             committed: true,
-            partitions: Partitions::from([("unheard-of".into(), BTreeSet::from([0]))]),
+            partitions: TxnPartitionSet::from([("unheard-of".into(), BTreeSet::from([0]))]),
         };
-        let job = MarkJob {
+        let job = WriteMarkersJob {
             group: Default::default(),
             instance: 1,
-            epoch: 1,
+            coordinator_epoch: 1,
             mark,
         };
-        let core = bench.here.clone();
-        bench.here.rt.spawn(async move {
+        let core = bench.core.clone();
+        bench.core.rt.spawn(async move {
             core.rt.sleep(Duration::from_secs(1)).await;
             core.gate.close().await;
         });
-        assert!(markers::known_parts(&bench.here, &job).await.is_none());
+        assert!(
+            markers::resolve_partitions(&bench.core, &job)
+                .await
+                .is_none()
+        );
     });
 }
 
 #[test]
 fn a_request_that_waits_for_a_flush_fails_when_the_node_stops() {
     check(1, |bench| async move {
-        let core = &bench.here;
+        let core = &bench.core;
         core.gate.close().await;
         let (to, receiver) = core.open_slot();
-        let flushed = Flushed::Starts(vec![Ok(Offset(3))]);
-        core.run(|_, effects| effects.jobs.push(Job::Flush(FlushJob { to, flushed })));
-        let reply = core.answer(receiver, SHORT).await;
-        assert!(matches!(reply, Ok(Reply::Trim(starts)) if starts == [Err(Error::Stopping)]));
+        let flushed = DurableReply::LogStarts(vec![Ok(Offset(3))]);
+        core.run(|_, effects| {
+            effects.jobs.push(Job::FlushAndReply(FlushAndReplyJob {
+                reply_to: to,
+                reply: flushed,
+            }))
+        });
+        let reply = core.wait_for_reply(receiver, SHORT).await;
+        assert!(matches!(reply, Ok(ShardReply::Trim(starts)) if starts == [Err(Error::Stopping)]));
     });
 }
 
@@ -156,29 +178,33 @@ fn a_request_that_waits_for_a_flush_fails_when_the_node_stops() {
 #[test]
 fn a_coordinator_that_nobody_follows_serves_nothing_from_memory() {
     check(3, |bench| async move {
-        let (key, spec) = bench.create_replicated(Kind::Groups.topic());
+        let (key, spec) = bench.create_replicated(CoordinatorKind::Groups.topic());
         let mut peer = Consensus::new(2, NodeId(2));
-        let restored = Restored::default();
-        let now = bench.here.rt.now();
-        peer.step(now, In::Create { spec, restored }, &mut Vec::new());
-        let broker = Broker(bench.here.clone());
+        let restored = RestoredRaftState::default();
+        let now = bench.core.rt.now();
+        peer.step(
+            now,
+            ConsensusInput::Create { spec, restored },
+            &mut Vec::new(),
+        );
+        let broker = Broker(bench.core.clone());
         let list = async || {
-            let request = CoordinatorRequest::Group(groups::Request::List(Default::default()));
-            broker.coordinate_at(key, request, SHORT).await
+            let request = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
+            broker.call_coordinator_at(key, request, SHORT).await
         };
         let mut is_served = false;
         for _ in 0..1_000 {
-            bench.answer_as(&mut peer);
-            bench.here.rt.sleep(SHORT).await;
+            bench.step_peer(&mut peer);
+            bench.core.rt.sleep(SHORT).await;
             is_served |= list().await.is_ok();
         }
         assert!(is_served && list().await.is_ok());
-        bench.here.rt.sleep(Duration::from_millis(450)).await;
+        bench.core.rt.sleep(Duration::from_millis(450)).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
         assert_eq!(list().await, Err(CoordinatorError::TimedOut));
         // The reply is held back until this leader steps down.
-        let request = CoordinatorRequest::Group(groups::Request::List(Default::default()));
-        let outcome = broker.coordinate_at(key, request, Duration::from_secs(2));
+        let request = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
+        let outcome = broker.call_coordinator_at(key, request, Duration::from_secs(2));
         assert_eq!(outcome.await, Err(CoordinatorError::NotCoordinator));
     });
 }
@@ -201,13 +227,17 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
     check(3, move |bench| async move {
         let (key, spec) = bench.create_replicated("t");
         let mut peer = Consensus::new(2, NodeId(2));
-        let restored = Restored::default();
-        let now = bench.here.rt.now();
-        peer.step(now, In::Create { spec, restored }, &mut Vec::new());
-        let broker = Broker(bench.here.clone());
+        let restored = RestoredRaftState::default();
+        let now = bench.core.rt.now();
+        peer.step(
+            now,
+            ConsensusInput::Create { spec, restored },
+            &mut Vec::new(),
+        );
+        let broker = Broker(bench.core.clone());
         let read = async || {
             let request = FetchRequest {
-                source: Source::Leader,
+                source: FetchSource::Leader,
                 wait_max: Duration::ZERO,
                 bytes_min: 0,
                 bytes_max: 1,
@@ -222,18 +252,20 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
             broker.fetch(request).await.remove(0).map(drop)
         };
         for _ in 0..1_000 {
-            bench.answer_as(&mut peer);
-            bench.here.rt.sleep(SHORT).await;
+            bench.step_peer(&mut peer);
+            bench.core.rt.sleep(SHORT).await;
         }
         let outcome = read().await;
         assert!(
             matches!(outcome, Err(Error::OffsetOutOfRange { .. })),
             "{outcome:?}"
         );
-        let group = bench.here.view(|view| view.group_of(key)).unwrap();
-        let transfer = successor.map(|to| In::Transfer { group, to });
-        bench.here.run(|_, effects| effects.inputs.extend(transfer));
-        bench.here.rt.sleep(silence).await;
+        let group = bench.core.view(|view| view.group_of(key)).unwrap();
+        let transfer = successor.map(|to| ConsensusInput::TransferLeadership { group, to });
+        bench
+            .core
+            .run(|_, effects| effects.consensus_inputs.extend(transfer));
+        bench.core.rt.sleep(silence).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
         let outcome = read().await;
         assert!(
@@ -248,29 +280,33 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
 #[test]
 fn a_lost_read_of_a_share_groups_position_fails_early() {
     check(3, |bench| async move {
-        let partition = bench.learn(&[2])[0];
-        let node = Node {
+        let partition = bench.add_topic_led_by(&[2])[0];
+        let node = NodeRegistration {
             id: NodeId(2),
             cores: 1,
-            versions: LEVELS,
-            ..Node::default()
+            supported_levels: SUPPORTED_FEATURE_LEVELS,
+            ..NodeRegistration::default()
         };
-        bench.hear([Fresh::Records(vec![Record::Node(node)])]);
-        let request = CoordinatorRequest::Share(shares::Request::Next(shares::Next {
-            key: shares::Key {
-                group: "g".into(),
-                topic: partition.topic,
-                partition: 0,
+        bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
+        let request = CoordinatorRequest::Share(shares::ShareStateRequest::NextOffset(
+            shares::NextOffsetParams {
+                key: shares::SharePartitionKey {
+                    group: "g".into(),
+                    topic: partition.topic,
+                    partition: 0,
+                },
+                log_start: Offset(0),
             },
-            log_start: Offset(0),
-        }));
-        let started = bench.here.rt.now();
+        ));
+        let started = bench.core.rt.now();
         let wait_max = Duration::from_secs(30);
-        let broker = Broker(bench.here.clone());
-        let outcome = broker.coordinate_at(partition, request, wait_max).await;
+        let broker = Broker(bench.core.clone());
+        let outcome = broker
+            .call_coordinator_at(partition, request, wait_max)
+            .await;
         assert_eq!(outcome, Err(CoordinatorError::NotCoordinator));
-        assert_eq!(bench.asked(), [NodeId(2)]);
-        assert!(bench.here.rt.now().since(started) < Duration::from_secs(5));
+        assert_eq!(bench.called_nodes(), [NodeId(2)]);
+        assert!(bench.core.rt.now().since(started) < Duration::from_secs(5));
     });
 }
 
@@ -279,37 +315,44 @@ fn a_lost_read_of_a_share_groups_position_fails_early() {
 fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
     check(3, |bench| async move {
         let (_, spec) = bench.create_replicated("t");
-        let core = &bench.here;
+        let core = &bench.core;
         let group = spec.group;
-        let node = Node {
+        let node = NodeRegistration {
             id: NodeId(3),
             cores: 1,
-            ..Node::default()
+            ..NodeRegistration::default()
         };
-        bench.hear([Fresh::Records(vec![Record::Node(node)])]);
+        bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
         let peer = |node: i32| {
             let mut peer = Consensus::new(2, NodeId(node));
-            let restored = Restored::default();
+            let restored = RestoredRaftState::default();
             let replica_id = node.unsigned_abs().into();
-            let spec = Spec { me: replica_id, ..spec.clone() };
+            let spec = GroupSpec {
+                replica_id,
+                ..spec.clone()
+            };
             peer.step(
                 core.rt.now(),
-                In::Create { spec, restored },
+                ConsensusInput::Create { spec, restored },
                 &mut Vec::new(),
             );
             peer
         };
         let mut second = peer(2);
         let mut third = peer(3);
-        let behind = || core.view(|view| view.status.behind(group).to_vec());
+        let behind = || core.view(|view| view.status.out_of_sync(group).to_vec());
         for _ in 0..3_000 {
-            bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
+            bench.step_peers([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             core.rt.sleep(SHORT).await;
         }
         for is_corrupt in [false, true] {
-            core.run(|_, effects| effects.inputs.push(In::Corrupt { group, is_corrupt }));
+            core.run(|_, effects| {
+                effects
+                    .consensus_inputs
+                    .push(ConsensusInput::Corrupt { group, is_corrupt })
+            });
             for _ in 0..3_000 {
-                bench.answer_as(&mut second);
+                bench.step_peer(&mut second);
                 core.rt.sleep(SHORT).await;
             }
             let is_behind = behind().iter().any(|behind| behind.node == NodeId(3));
@@ -322,13 +365,19 @@ fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
 #[test]
 fn replicas_that_are_being_added_hold_up_no_coordinator() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.create_lone(Kind::Groups.topic());
-        bench.hear([Fresh::Records(vec![grows()])]);
-        bench.here.rt.sleep(Duration::from_secs(2)).await;
-        assert_eq!(copies(&bench, group), 3);
-        let request = CoordinatorRequest::Group(groups::Request::List(Default::default()));
-        let broker = Broker(bench.here.clone());
-        assert!(broker.coordinate_at(key, request, SHORT).await.is_ok());
+        let (key, GroupSpec { group, .. }) =
+            bench.create_single_replica(CoordinatorKind::Groups.topic());
+        bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
+        bench.core.rt.sleep(Duration::from_secs(2)).await;
+        assert_eq!(member_count(&bench, group), 3);
+        let request = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
+        let broker = Broker(bench.core.clone());
+        assert!(
+            broker
+                .call_coordinator_at(key, request, SHORT)
+                .await
+                .is_ok()
+        );
     });
 }
 
@@ -336,24 +385,24 @@ fn replicas_that_are_being_added_hold_up_no_coordinator() {
 #[test]
 fn replicas_that_are_being_added_hold_up_no_producer() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.create_lone("t");
-        bench.here.rt.sleep(Duration::from_secs(1)).await;
-        write_in_sync(&bench, key).await;
-        bench.hear([Fresh::Records(vec![grows()])]);
-        bench.here.rt.sleep(Duration::from_secs(2)).await;
-        assert_eq!(copies(&bench, group), 3);
-        write_in_sync(&bench, key).await;
+        let (key, GroupSpec { group, .. }) = bench.create_single_replica("t");
+        bench.core.rt.sleep(Duration::from_secs(1)).await;
+        produce_with_acks_all(&bench, key).await;
+        bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
+        bench.core.rt.sleep(Duration::from_secs(2)).await;
+        assert_eq!(member_count(&bench, group), 3);
+        produce_with_acks_all(&bench, key).await;
     });
 }
 
 /// Produces one batch that needs `min.insync.replicas` replicas, and asserts that it succeeds.
-async fn write_in_sync/*>produce_with_acks_all*/(bench: &Bench, key: PartitionKey) {
+async fn produce_with_acks_all(bench: &CoreFixture, key: PartitionKey) {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(TimestampMs(1), None, None, &[]).unwrap();
     let batch = builder.finish();
     let part = ProducePart {
         key,
-        verified: Verified::No,
+        verified: TransactionVerification::Unverified,
         header: BatchHeader::parse(&batch).unwrap(),
         batch,
     };
@@ -362,34 +411,37 @@ async fn write_in_sync/*>produce_with_acks_all*/(bench: &Bench, key: PartitionKe
         timeout: Duration::from_secs(1),
         parts: vec![part],
     };
-    let submitted = Broker(bench.here.clone()).submit_produce(request).await;
+    let submitted = Broker(bench.core.clone()).submit_produce(request).await;
     let outcomes = submitted.outcomes().await;
     assert!(outcomes[0].is_ok(), "{outcomes:?}");
 }
 
 /// Returns the number of members in the Raft configuration of `group`.
-fn copies/*>member_count*/(bench: &Bench, group: GroupId) -> usize {
+fn member_count(bench: &CoreFixture, group: GroupId) -> usize {
     let configuration = |shard: &mut Shard| shard.view().consensus.configuration(group).cloned();
-    let configuration = bench.here.shard.with(configuration);
+    let configuration = bench.core.shard.with(configuration);
     configuration.map_or(0, |configuration| configuration.members().len())
 }
 
 #[test]
 fn a_replica_that_comes_back_takes_entries_though_the_one_before_had_failed() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let core = &bench.here;
+        let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
+        let core = &bench.core;
         core.shard
-            .with(|shard| shard.conditions_mut().note(group, Event::Failed));
-        bench.hear([Fresh::Records(vec![moved([4, 2, 3])])]);
+            .with(|shard| shard.conditions_mut().apply(group, ConditionEvent::Failed));
+        bench.publish_metadata([UpdateContent::Records(vec![moved_to([4, 2, 3])])]);
         core.rt.sleep(Duration::from_secs(1)).await;
         assert!(!core.view(|view| view.replicas.contains_key(&group)));
-        bench.hear([Fresh::Records(vec![moved([11, 2, 3])])]);
+        bench.publish_metadata([UpdateContent::Records(vec![moved_to([11, 2, 3])])]);
         core.rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(core.view(|view| view.replicas[&group].assigned.me), 11);
         assert_eq!(
-            core.view(|view| view.conditions.of(group)),
-            Condition::Serving
+            core.view(|view| view.replicas[&group].assignment.replica_id),
+            11
+        );
+        assert_eq!(
+            core.view(|view| view.conditions.get(group)),
+            ReplicaCondition::Serving
         );
     });
 }
@@ -398,41 +450,47 @@ fn a_replica_that_comes_back_takes_entries_though_the_one_before_had_failed() {
 #[test]
 fn a_replica_that_comes_back_is_left_alone_by_the_one_that_was_to_install_snapshot() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let core = &bench.here;
+        let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
+        let core = &bench.core;
         install_snapshot(core, group, 0, StateLoss::Nothing);
         core.rt.sleep(Duration::from_millis(500)).await;
         for members in [[4, 2, 3], [11, 2, 3]] {
-            bench.hear([Fresh::Records(vec![moved(members)])]);
+            bench.publish_metadata([UpdateContent::Records(vec![moved_to(members)])]);
             core.rt.sleep(Duration::from_secs(1)).await;
         }
         core.rt.sleep(Duration::from_secs(10)).await;
-        assert_eq!(core.view(|view| view.replicas[&group].assigned.me), 11);
-        assert_eq!(bench.asked(), [NodeId(2)]);
+        assert_eq!(
+            core.view(|view| view.replicas[&group].assignment.replica_id),
+            11
+        );
+        assert_eq!(bench.called_nodes(), [NodeId(2)]);
     });
 }
 
 #[test]
 fn a_move_is_learned_from_a_snapshot_of_the_metadata_too() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_lone("t");
-        let mut later = Image::default();
-        let _ = later.apply(&bench.here.view(|view| view.image.snapshot()));
-        let _ = later.apply(&grows());
-        bench.hear([Fresh::Records(vec![later.snapshot()])]);
-        bench.here.rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(copies(&bench, group), 3);
+        let (_, GroupSpec { group, .. }) = bench.create_single_replica("t");
+        let mut later = MetadataImage::default();
+        let _ = later.apply(&bench.core.view(|view| view.image.snapshot()));
+        let _ = later.apply(&grow_to_three_replicas());
+        bench.publish_metadata([UpdateContent::Records(vec![later.snapshot()])]);
+        bench.core.rt.sleep(Duration::from_secs(1)).await;
+        assert_eq!(member_count(&bench, group), 3);
     });
 }
 
 #[test]
 fn a_partition_that_is_rebuilt_still_gets_its_replicas() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_lone(Kind::Groups.topic());
-        bench.hear([Fresh::Records(vec![grows()])]);
-        rescue::renew(&bench.here, group, Term(9)).await.unwrap();
-        bench.here.rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(copies(&bench, group), 3);
+        let (_, GroupSpec { group, .. }) =
+            bench.create_single_replica(CoordinatorKind::Groups.topic());
+        bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
+        rescue::reset_log(&bench.core, group, Term(9))
+            .await
+            .unwrap();
+        bench.core.rt.sleep(Duration::from_secs(1)).await;
+        assert_eq!(member_count(&bench, group), 3);
     });
 }
 
@@ -444,25 +502,29 @@ fn install_snapshot(core: &Rc<Core>, group: GroupId, offset: i64, state_loss: St
     let commit = LogIndex(8);
     let job = InstallSnapshotJob {
         group,
-        number: 1,
+        snapshot_number: 1,
         leader: NodeId(2),
         hard_state: HardState { term, vote, commit },
-        forgot: state_loss,
-        beginning: LogSnapshot {
+        state_loss,
+        snapshot: LogSnapshot {
             start: LogStart {
                 index: LogIndex(9),
                 term_before: Term(2),
                 offset: Offset(offset),
             },
             next_offset: Offset(50),
-            state: Producers::default().checkpoint(),
-            members: None,
+            state: ProducerStates::default().checkpoint(),
+            configuration_entry: None,
         },
         is_detached: true,
-        began: Default::default(),
-        copied: Vec::new(),
+        started_at: Default::default(),
+        copied_segments: Vec::new(),
     };
-    core.run(|_, effects| effects.inputs.push(In::Remove { group }));
+    core.run(|_, effects| {
+        effects
+            .consensus_inputs
+            .push(ConsensusInput::Remove { group })
+    });
     core.repair(|cx| snapshot::receive(cx, job));
 }
 
@@ -470,11 +532,11 @@ fn install_snapshot(core: &Rc<Core>, group: GroupId, offset: i64, state_loss: St
 #[test]
 fn a_replica_that_lost_records_is_still_recovering_after_a_snapshot() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let core = &bench.here;
+        let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
+        let core = &bench.core;
         install_snapshot(core, group, 50, StateLoss::Records);
         core.rt.sleep(Duration::from_secs(1)).await;
-        assert!(core.view(|view| view.conditions.of(group).is_recovering()));
+        assert!(core.view(|view| view.conditions.get(group).is_recovering()));
     });
 }
 
@@ -482,27 +544,27 @@ fn a_replica_that_lost_records_is_still_recovering_after_a_snapshot() {
 #[test]
 fn a_snapshot_is_abandoned_if_its_leader_has_changed_meanwhile() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.create_replicated("t");
-        let core = &bench.here;
+        let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
+        let core = &bench.core;
         install_snapshot(core, group, 0, StateLoss::Nothing);
         core.rt.sleep(Duration::from_millis(500)).await;
-        assert_eq!(bench.asked(), [NodeId(2)]);
+        assert_eq!(bench.called_nodes(), [NodeId(2)]);
         assert_eq!(
-            core.view(|view| view.conditions.of(group)),
-            Condition::Serving
+            core.view(|view| view.conditions.get(group)),
+            ReplicaCondition::Serving
         );
         let leadership = Leadership {
             leader: Some(NodeId(3)),
             epoch: LeaderEpoch::of(Term(4)),
         };
-        let frame = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-        inbox::peer_frame(core, NodeId(3), frame.encode().concat().into());
+        let frame = Frame::Leaders(vec![LeaderAnnouncement { group, leadership }]);
+        inbox::handle_peer_frame(core, NodeId(3), frame.encode().concat().into());
         core.rt.sleep(Duration::from_secs(10)).await;
-        assert_eq!(bench.asked(), [NodeId(2)]);
+        assert_eq!(bench.called_nodes(), [NodeId(2)]);
         // The replica accepts no entries until it receives another snapshot.
         assert_eq!(
-            core.view(|view| view.conditions.of(group)),
-            Condition::Corrupt
+            core.view(|view| view.conditions.get(group)),
+            ReplicaCondition::Corrupt
         );
     });
 }

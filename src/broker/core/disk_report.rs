@@ -9,19 +9,19 @@ use corelog_base::{ColdSort, CoreId, GroupId, Monotonic, NodeId};
 use corelog_cluster::ReplicaSize;
 
 use super::core::Core;
-use super::transport::Traffic;
+use super::transport::FramePriority;
 use crate::api::PartitionSize;
 use crate::remote::{Call, Frame};
 use crate::status::report::DiskReport;
-use crate::step::message::{METADATA_CORE, Reply, Request};
+use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
 use crate::view::View;
 
 /// The interval between two disk reports to the same controller. The next report replaces a lost
 /// one.
-const REPORT_EVERY/*>REPORT_INTERVAL*/: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check for a new controller, so that it receives its first disk report before it
 /// plans.
-const LOOK_EVERY/*>CONTROLLER_POLL_INTERVAL*/: Duration = Duration::from_millis(250);
+const CONTROLLER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum number of replicas in a disk report, which bounds it to half a megabyte. The largest
 /// are listed, and the others count as foreign files.
 const REPLICAS_MAX: usize = 20_000;
@@ -30,48 +30,59 @@ const REPLICAS_MAX: usize = 20_000;
 pub(super) async fn run(core: Rc<Core>) {
     let mut last_report: Option<(NodeId, Monotonic)> = None;
     loop {
-        core.rt.sleep(LOOK_EVERY).await;
-        let Some(controller) = core.view(receiver).filter(|_| !core.stopping()) else {
+        core.rt.sleep(CONTROLLER_POLL_INTERVAL).await;
+        let Some(controller) = core
+            .view(report_recipient)
+            .filter(|_| !core.is_shutting_down())
+        else {
             last_report = None;
             continue;
         };
         let now = core.rt.now();
-        if last_report.is_some_and(|(recipient, sent_at)| recipient == controller && now.since(sent_at) < REPORT_EVERY) {
+        if last_report.is_some_and(|(recipient, sent_at)| {
+            recipient == controller && now.since(sent_at) < REPORT_INTERVAL
+        }) {
             continue;
         }
         last_report = Some((controller, now));
-        let Some(report) = measure(&core).await else {
+        let Some(report) = build_report(&core).await else {
             continue;
         };
         if controller == core.node {
-            core.shard.with(|shard| shard.hear_disk(core.node, &report));
+            core.shard
+                .with(|shard| shard.update_disk_usage(core.node, &report));
         } else {
             let frame = Frame::Disk(report).encode();
             core.peers
-                .send(controller, METADATA_CORE, Traffic::Urgent, frame);
+                .send(controller, METADATA_CORE, FramePriority::Urgent, frame);
         }
     }
 }
 
 /// Returns the controller's node, if the controller supports disk reports and needs one from this
 /// node.
-fn receiver/*>report_recipient*/(view: &View<'_>) -> Option<NodeId> {
-    let is_needed = view.image.level() >= Call::ReportDisk.feature_level()
+fn report_recipient(view: &View<'_>) -> Option<NodeId> {
+    let is_needed = view.image.feature_level() >= Call::ReportDisk.feature_level()
         && view.boot.is_complete()
         && view.image.node(view.node).is_some()
         && view.has_peers();
-    view.leadership(GroupId::METADATA).leader.filter(|_| is_needed)
+    view.leadership(GroupId::METADATA)
+        .leader
+        .filter(|_| is_needed)
 }
 
 /// Measures the free disk space and the replica sizes of all cores.
 ///
 /// Returns `None` if the disk or a core does not respond. The planner then uses the previous
 /// report, or places nothing on this node.
-async fn measure/*>build_report*/(core: &Rc<Core>) -> Option<DiskReport> {
+async fn build_report(core: &Rc<Core>) -> Option<DiskReport> {
     let mut sizes: Vec<PartitionSize> = Vec::new();
-    for core_id in (0..core.cores).map(CoreId) {
-        match core.ask_within(core_id, Request::Sizes, REPORT_EVERY).await {
-            Ok(Reply::Sizes(core_sizes)) => sizes.extend(core_sizes),
+    for core_id in (0..core.core_count).map(CoreId) {
+        match core
+            .call(core_id, ShardRequest::PartitionSizes, REPORT_INTERVAL)
+            .await
+        {
+            Ok(ShardReply::PartitionSizes(core_sizes)) => sizes.extend(core_sizes),
             _ => return None,
         }
     }
@@ -88,7 +99,12 @@ async fn measure/*>build_report*/(core: &Rc<Core>) -> Option<DiskReport> {
     sizes.retain(|size| size.bytes > 0);
     sizes.cold_sort_by_key(|size| Reverse(size.bytes));
     sizes.truncate(REPLICAS_MAX);
-    let replicas = core.view(|view| sizes.iter().filter_map(|size| replica(view, size)).collect());
+    let replicas = core.view(|view| {
+        sizes
+            .iter()
+            .filter_map(|size| replica_size(view, size))
+            .collect()
+    });
     Some(DiskReport {
         free_bytes,
         replicas,
@@ -96,12 +112,12 @@ async fn measure/*>build_report*/(core: &Rc<Core>) -> Option<DiskReport> {
 }
 
 /// Returns a replica's entry in the disk report, or `None` if its partition is not in the image.
-fn replica/*>replica_size*/(view: &View<'_>, size: &PartitionSize) -> Option<ReplicaSize> {
+fn replica_size(view: &View<'_>, size: &PartitionSize) -> Option<ReplicaSize> {
     let partition = view
         .image
         .topic(size.key.topic)?
         .partition(size.key.partition)?;
-    let mut out_of_sync = view.status.behind(partition.group).iter();
+    let mut out_of_sync = view.status.out_of_sync(partition.group).iter();
     Some(ReplicaSize {
         group: partition.group,
         bytes: size.bytes,

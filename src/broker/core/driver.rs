@@ -10,14 +10,14 @@ use corelog_rt::{Gate, Runtime};
 
 use super::core::Core;
 use super::{inspect, peers};
-use crate::api::{Inspected, Inspection};
-use crate::remote::{PeerRequest, PeerResponse, SegmentPart};
+use crate::api::{InspectionResult, ReplicaInspection};
+use crate::remote::{PeerRequest, PeerResponse, SegmentRequest};
 use crate::replica::{self, Replica};
 use crate::step::job::InstallSnapshotJob;
-use crate::util::turns::Turns;
+use crate::util::fair_semaphore::FairSemaphore;
 use crate::{repair, replication, shard};
 
-impl replication::Driver for Rc<Core> {
+impl replication::ReplicationDriver for Rc<Core> {
     fn rt(&self) -> &Runtime {
         &self.rt
     }
@@ -27,61 +27,69 @@ impl replication::Driver for Rc<Core> {
     }
 
     fn is_stopping(&self) -> bool {
-        self.stopping()
+        self.is_shutting_down()
     }
 
-    fn replication_turns(&self) -> &Turns<NodeId> {
+    fn replication_turns(&self) -> &FairSemaphore<NodeId> {
         &self.replication_turns
     }
 
-    fn replicate<O>(&self, step: impl FnOnce(&mut replication::Cx<'_>) -> O) -> O {
+    fn step_replication<O>(
+        &self,
+        step: impl FnOnce(&mut replication::ReplicationContext<'_>) -> O,
+    ) -> O {
         self.run(|shard, effects| shard.replicate(effects, step))
     }
 
-    fn step_replicas(&self, groups: &[GroupId], step: impl Fn(&mut Replica, &mut replica::Cx<'_>)) {
+    fn step_replicas(
+        &self,
+        groups: &[GroupId],
+        step: impl Fn(&mut Replica, &mut replica::ReplicaContext<'_>),
+    ) {
         self.run(|shard, effects| {
             for group in groups {
-                shard.with(*group, effects, &step);
+                shard.with_replica(*group, effects, &step);
             }
         });
     }
 }
 
-impl repair::Driver for Rc<Core> {
-    fn repair<O>(&self, step: impl FnOnce(&mut repair::Cx<'_>) -> O) -> O {
-        self.run(|shard, effects| shard::repair(shard, effects, step))
+impl repair::RepairDriver for Rc<Core> {
+    fn repair<O>(&self, step: impl FnOnce(&mut repair::RepairContext<'_>) -> O) -> O {
+        self.run(|shard, effects| shard::run_repair_step(shard, effects, step))
     }
 
     fn gate(&self) -> &Gate {
         &self.gate
     }
 
-    fn is_deleted(&self, topic: TopicId) -> bool {
+    fn is_topic_deleted(&self, topic: TopicId) -> bool {
         self.shard
-            .with(|shard| shard.deleted().topics().any(|(id, _)| *id == topic))
+            .with(|shard| shard.deleted_topics().topics().any(|(id, _)| *id == topic))
     }
 
-    async fn inspect(
+    async fn inspect_replica(
         &self,
         node: NodeId,
         group: GroupId,
-        inspection: Inspection,
-    ) -> Option<Inspected> {
-        inspect::ask(self, node, group, inspection).await
+        inspection: ReplicaInspection,
+    ) -> Option<InspectionResult> {
+        inspect::inspect_replica(self, node, group, inspection).await
     }
 
-    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)> {
-        self.shard.with(|shard| shard::detach(shard, job))
+    fn detach_for_snapshot(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)> {
+        self.shard
+            .with(|shard| shard::detach_for_snapshot(shard, job))
     }
 
     async fn fetch_part(
         &self,
         node: NodeId,
         group: GroupId,
-        part: SegmentPart,
+        part: SegmentRequest,
         wait_max: Duration,
     ) -> Option<PeerResponse> {
-        let remote_core = peers::core_there(self, node, group);
+        let remote_core = peers::remote_owner(self, node, group);
         let request = PeerRequest::Segment(group, part);
         peers::call_node(self, node, remote_core, request, wait_max)
             .await

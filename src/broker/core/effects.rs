@@ -5,61 +5,65 @@ use std::rc::Rc;
 
 use super::core::Core;
 use super::{announce, jobs, peers};
-use crate::shard::lifecycle::applied;
+use crate::shard::lifecycle::handle_update_applied;
 use crate::step::effects::Effects;
-use crate::step::message::Message;
+use crate::step::message::MeshMessage;
 
 /// The number of elements for which a list of effects keeps its memory between steps.
-const KEPT_MAX/*>RETAINED_CAPACITY_MAX*/: usize = 1024;
+const RETAINED_CAPACITY_MAX: usize = 1024;
 
 /// Executes all effects of a step, and leaves `effects` empty: sends messages and replies, and
 /// spawns jobs.
 ///
 /// # Panics
 /// If the step has reported a fatal error, unless the node is already stopping.
-pub(super) fn carry_out/*>execute*/(core: &Rc<Core>, effects: &mut Effects) {
-    if let Some(reason) = effects.fatal.take()
-        && !core.stopping()
+pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
+    if let Some(reason) = effects.fatal_error.take()
+        && !core.is_shutting_down()
     {
         panic!("{reason}");
     }
-    drain(&mut effects.peers, |(to, message)| {
+    drain(&mut effects.raft_messages, |(to, message)| {
         peers::send_raft(core, to, message)
     });
-    drain(&mut effects.nodes, |node| core.peers.know(&node));
-    if !effects.removed.is_empty() || !effects.deleted.is_empty() {
-        let nodes = take(&mut effects.removed);
-        let groups = take(&mut effects.deleted);
+    drain(&mut effects.updated_nodes, |node| {
+        core.peers.update_node(&node)
+    });
+    if !effects.removed_nodes.is_empty() || !effects.deleted_groups.is_empty() {
+        let nodes = take(&mut effects.removed_nodes);
+        let groups = take(&mut effects.deleted_groups);
         core.shard.with(|shard| {
             shard.status_mut().forget(&nodes, &groups);
-            shard.findings_mut().forget(&groups);
+            shard.findings_mut().remove_groups(&groups);
         });
     }
-    drain(&mut effects.metadata, |update| {
-        core.post_to_others(|| Message::Metadata(update.clone()))
+    drain(&mut effects.metadata_updates, |update| {
+        core.post_to_other_cores(|| MeshMessage::Metadata(update.clone()))
     });
-    if !effects.leaders.is_empty() {
-        let leaders = take(&mut effects.leaders);
-        let resigned = &effects.resigned;
-        core.post_to_others(|| Message::Leaders(leaders.clone()));
-        announce::tell_nodes(core, &leaders);
+    if !effects.leader_changes.is_empty() {
+        let leaders = take(&mut effects.leader_changes);
+        let resigned = &effects.resigned_groups;
+        core.post_to_other_cores(|| MeshMessage::Leaders(leaders.clone()));
+        announce::announce_new_leaders(core, &leaders);
         if !resigned.is_empty() {
-            core.post_to_others(|| Message::Resigned(core.node, resigned.clone()));
-            announce::tell_resigned(core, resigned, &core.other_nodes());
+            core.post_to_other_cores(|| MeshMessage::Resigned(core.node, resigned.clone()));
+            announce::announce_resignations(core, resigned, &core.other_nodes());
         }
     }
-    effects.resigned.clear();
-    drain(&mut effects.applied, |(to, version)| {
+    effects.resigned_groups.clear();
+    drain(&mut effects.applied_updates, |(to, version)| {
         if to == core.rt.core() {
-            core.run(|shard, effects| applied(shard, to, version, effects))
+            core.run(|shard, effects| handle_update_applied(shard, to, version, effects))
         } else {
-            core.post(to, Message::MetadataApplied { version })
+            core.post(to, MeshMessage::MetadataApplied { version })
         }
     });
-    drain(&mut effects.replies, |(to, reply)| core.deliver(to, reply));
+    drain(&mut effects.replies, |(to, reply)| {
+        core.deliver_reply(to, reply)
+    });
     drain(&mut effects.jobs, |job| jobs::spawn(core, job));
-    if take(&mut effects.flush) {
-        core.proposals.notify();
+    if take(&mut effects.needs_flush) {
+        core.proposals_ready.notify();
     }
 }
 
@@ -67,6 +71,6 @@ pub(super) fn carry_out/*>execute*/(core: &Rc<Core>, effects: &mut Effects) {
 fn drain<T>(list: &mut Vec<T>, handle: impl FnMut(T)) {
     if !list.is_empty() {
         list.drain(..).for_each(handle);
-        list.shrink_to(KEPT_MAX);
+        list.shrink_to(RETAINED_CAPACITY_MAX);
     }
 }

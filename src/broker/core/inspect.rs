@@ -8,35 +8,35 @@ use corelog_base::{GroupId, NodeId};
 use corelog_cluster::core_of;
 
 use super::{Core, peers};
-use crate::api::{Inspected, Inspection};
+use crate::api::{InspectionResult, ReplicaInspection};
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::step::message::{Reply, Request};
+use crate::step::message::{ShardReply, ShardRequest};
 
 /// How long to wait for the result of an inspection. Each node responds from memory.
-const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(2);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Inspects the replica of `group` on `node`, which may be this node. Returns `None` if the node
 /// does not respond, is still starting, or runs a version without inspections.
-pub(crate) async fn ask/*>inspect_replica*/(
+pub(crate) async fn inspect_replica(
     core: &Rc<Core>,
     node: NodeId,
     group: GroupId,
-    inspection: Inspection,
-) -> Option<Inspected> {
+    inspection: ReplicaInspection,
+) -> Option<InspectionResult> {
     if node == core.node {
-        let owner = core_of(group, core.cores);
-        let request = Request::Inspect(group, inspection);
-        return match core.ask_within(owner, request, ANSWER_MAX).await {
-            Ok(Reply::Inspected(state)) => state,
+        let owner = core_of(group, core.core_count);
+        let request = ShardRequest::Inspect(group, inspection);
+        return match core.call(owner, request, RESPONSE_WAIT_MAX).await {
+            Ok(ShardReply::Inspected(state)) => state,
             _ => None,
         };
     }
     if !core.can_reach(node) {
         return None;
     }
-    let owner = peers::core_there(core, node, group);
+    let owner = peers::remote_owner(core, node, group);
     let peer_request = PeerRequest::Inspect(group, inspection);
-    match peers::call_node(core, node, owner, peer_request, ANSWER_MAX).await {
+    match peers::call_node(core, node, owner, peer_request, RESPONSE_WAIT_MAX).await {
         Ok(PeerResponse::Inspected(state)) => state,
         _ => None,
     }

@@ -8,17 +8,17 @@ use corelog_rt::timeout;
 
 use super::core::Core;
 use super::{announce, clock_file, controller, disk_report, permit, witness};
-use crate::health::cluster::level_warning;
-use crate::health::outages::Outages;
-use crate::repair::kept;
-use crate::replication::{Driver, REPORT_EVERY, transfer};
+use crate::health::cluster::feature_level_warning;
+use crate::health::outages::OutageLogger;
+use crate::repair::kept_logs;
+use crate::replication::{REPORT_RETRY_INTERVAL, ReplicationDriver, transfer};
 use crate::shard::{self, timers};
 use crate::step::message::METADATA_CORE;
 
 /// The interval of the clock ticks for Raft groups with more than one voter.
-const TICK/*>TICK_INTERVAL*/: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval of periodic maintenance, such as retention and expiry.
-const UPKEEP/*>UPKEEP_INTERVAL*/: Duration = Duration::from_secs(1);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spawns the background loops of a core. The metadata core also runs those that a node needs only
 /// once.
@@ -28,84 +28,87 @@ pub(super) fn spawn(core: &Rc<Core>) {
     if rt.core() == METADATA_CORE {
         if core.view(|view| view.boot.has_peers()) {
             let task_core = clone_core();
-            rt.spawn(async move { controller::catch_up(&task_core).await });
+            rt.spawn(async move { controller::catch_up_at_start(&task_core).await });
         }
-        rt.spawn(warn_of_level(clone_core()));
-        rt.spawn(clock_file::keep(clone_core()));
+        rt.spawn(warn_if_not_finalized(clone_core()));
+        rt.spawn(clock_file::write_periodically(clone_core()));
         rt.spawn(witness::run(clone_core()));
         rt.spawn(disk_report::run(clone_core()));
     }
-    rt.spawn(log_events(clone_core()));
-    rt.spawn(flushes(clone_core()));
-    rt.spawn(ticks(clone_core()));
+    rt.spawn(log_event_loop(clone_core()));
+    rt.spawn(consensus_flush_loop(clone_core()));
+    rt.spawn(tick_loop(clone_core()));
     rt.spawn(scrub_and_sweep(clone_core()));
-    rt.spawn(upkeep(clone_core()));
+    rt.spawn(upkeep_loop(clone_core()));
 }
 
 /// Passes the log's events, such as completed flushes, to the shard.
-async fn log_events/*>log_event_loop*/(core: Rc<Core>) {
+async fn log_event_loop(core: Rc<Core>) {
     loop {
         let events = core.log.events().await;
-        core.run(|shard, effects| shard::log_events(shard, events, effects));
+        core.run(|shard, effects| shard::handle_log_events(shard, events, effects));
     }
 }
 
 /// Collects the outputs of consensus after every other ready task has run, so that the proposals of
 /// one turn share their appends and messages. This does not flush the disk.
-async fn flushes/*>consensus_flush_loop*/(core: Rc<Core>) {
+async fn consensus_flush_loop(core: Rc<Core>) {
     loop {
-        let notified = core.proposals.notified();
+        let notified = core.proposals_ready.notified();
         match core.shard.with(|shard| shard.flush_due()) {
             // A notification and a timeout both mean that there is work.
             Some(due) => drop(timeout(&core.rt, due.since(core.rt.now()), notified).await),
             None => notified.await,
         }
-        core.run(shard::flush);
-        core.replicate(|cx| cx.state.free_windows(&cx.view));
+        core.run(shard::flush_consensus);
+        core.step_replication(|cx| cx.state.free_windows(&cx.view));
     }
 }
 
 /// Advances the timers of the shard and of replication on each tick. Also repeats missed
 /// announcements, and reports reassignments to the controller.
-async fn ticks/*>tick_loop*/(core: Rc<Core>) {
+async fn tick_loop(core: Rc<Core>) {
     loop {
-        core.rt.sleep(TICK).await;
+        core.rt.sleep(TICK_INTERVAL).await;
         core.run(timers::tick);
-        core.replicate(|cx| cx.state.tick(&cx.view, &core.log));
-        announce::tell_missed(&core);
-        for report in core.replicate(|cx| cx.state.reassignment_reports(&cx.view)) {
+        core.step_replication(|cx| cx.state.tick(&cx.view, &core.log));
+        announce::announce_to_stale_nodes(&core);
+        for report in core.step_replication(|cx| cx.state.reassignment_reports(&cx.view)) {
             let task_core = Rc::clone(&core);
             // Ignore the result, because a later tick repeats a failed report.
-            core.rt
-                .spawn(async move { drop(controller::admin(&task_core, report, REPORT_EVERY).await) });
+            core.rt.spawn(async move {
+                drop(
+                    controller::send_admin_request(&task_core, report, REPORT_RETRY_INTERVAL).await,
+                )
+            });
         }
     }
 }
 
 /// Runs the periodic maintenance: retention, expiry, ISR announcements and preferred leader
 /// election.
-async fn upkeep/*>upkeep_loop*/(core: Rc<Core>) {
-    let mut outages = Outages::default();
+async fn upkeep_loop(core: Rc<Core>) {
+    let mut outages = OutageLogger::default();
     loop {
-        core.rt.sleep(UPKEEP).await;
+        core.rt.sleep(UPKEEP_INTERVAL).await;
         if core.rt.core() == METADATA_CORE {
             core.view(|view| outages.log_changes(view));
         }
         let due_deletions = core.run(timers::upkeep);
-        permit::renew(&core, due_deletions);
-        core.run(timers::look_after_cluster);
-        announce::tell_isr(&core);
-        elect_preferred(&core);
+        permit::renew_in_background(&core, due_deletions);
+        core.run(timers::observe_cluster);
+        announce::announce_isr_changes(&core);
+        transfer_to_preferred_leaders(&core);
     }
 }
 
 /// Starts a task that transfers leaderships from this core to their preferred replicas, if any are
 /// due.
-fn elect_preferred/*>transfer_to_preferred_leaders*/(core: &Rc<Core>) {
+fn transfer_to_preferred_leaders(core: &Rc<Core>) {
     let Some(gate_guard) = core.gate.enter() else {
         return;
     };
-    let transfers = core.replicate(|cx| cx.state.preferred_transfers(&cx.view));
+    let transfers = core.step_replication(|cx| cx.state.preferred_transfers(&cx.view));
     if !transfers.is_empty() {
         let task_core = Rc::clone(core);
         core.rt.spawn(async move {
@@ -120,18 +123,18 @@ fn elect_preferred/*>transfer_to_preferred_leaders*/(core: &Rc<Core>) {
 async fn scrub_and_sweep(core: Rc<Core>) {
     // A group can't be repaired before its replica has started.
     while !core.view(|view| view.boot.is_complete()) {
-        core.rt.sleep(UPKEEP).await;
+        core.rt.sleep(UPKEEP_INTERVAL).await;
     }
     core.log.start_scrubber();
-    kept::sweep(&core).await;
+    kept_logs::sweep(&core).await;
 }
 
 /// Logs once that the feature level is not finalized.
-async fn warn_of_level/*>warn_if_not_finalized*/(core: Rc<Core>) {
-    while core.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
-        if let Some(warning) = core.view(level_warning) {
+async fn warn_if_not_finalized(core: Rc<Core>) {
+    while core.view(|view| view.image.feature_level()) < LEVEL_OF_SAFETY_RULES {
+        if let Some(warning) = core.view(feature_level_warning) {
             return tracing::warn!("{warning}");
         }
-        core.rt.sleep(UPKEEP).await;
+        core.rt.sleep(UPKEEP_INTERVAL).await;
     }
 }

@@ -8,10 +8,10 @@
 mod announce;
 #[cfg(test)]
 mod announce_test;
-mod answer/*>peer_response*/;
-pub(crate) mod bulletin/*>status_exchange*/;
 mod clock_file;
 pub(crate) mod controller;
+mod peer_response;
+pub(crate) mod status_exchange;
 // "Core" means a CPU core, as everywhere else.
 #[allow(clippy::module_inception)]
 mod core;
@@ -27,20 +27,20 @@ pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod inspect;
 mod jobs;
-#[cfg(test)]
-mod lanes_test/*>mesh_test*/;
 mod loops;
+#[cfg(test)]
+mod mesh_test;
 pub(crate) mod peers;
 mod pending;
 mod permit;
 #[cfg(test)]
 mod reads_test;
-#[cfg(test)]
-mod replaced_test/*>stale_coordinator_test*/;
 pub(crate) mod sampling;
 #[cfg(test)]
 mod sampling_test;
 mod scatter;
+#[cfg(test)]
+mod stale_coordinator_test;
 mod start;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -48,8 +48,10 @@ mod transport;
 pub(crate) mod witness;
 
 pub(crate) use core::Core;
-pub(crate) use forward::ask_leader;
-pub(crate) use permit::{compare_clocks, hold_lease, wait_for_permit};
-pub(crate) use scatter::{ANSWER_MAX, led_elsewhere, route, scatter, spread, write_markers};
-pub use start::{Lanes, Opened, Setup, lanes};
-pub use transport::{NoPeers, Peers, Traffic};
+pub(crate) use forward::call_leader;
+pub(crate) use permit::{compare_clocks, ensure_name_lease, wait_for_permit};
+pub(crate) use scatter::{
+    SCATTER_WAIT_MAX, remote_leader, route, scatter, store_outcomes, write_markers,
+};
+pub use start::{BrokerSetup, MeshEndpoint, OpenedBroker, build_mesh};
+pub use transport::{BrokerTransport, FramePriority, NoPeers};

@@ -6,32 +6,32 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId};
-use corelog_cluster::{LEVELS, core_of};
+use corelog_cluster::{SUPPORTED_FEATURE_LEVELS, core_of};
 use corelog_consensus::PeerMessage;
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
-use super::core::{Closing, Core};
-use super::transport::Traffic;
+use super::core::{Core, SlotGuard};
+use super::transport::FramePriority;
 use crate::remote::{Call, Frame, PeerRequest, PeerResponse};
-use crate::step::message::Reply;
+use crate::step::message::ShardReply;
 
 /// The reason why a request to another node got no response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unanswered/*>PeerCallError*/ {
+pub(crate) enum PeerCallError {
     /// The request was never sent, so it had no effect.
-    Unsent/*>NotSent*/,
+    NotSent,
     /// No response arrived. The other node may still have executed the request.
-    Lost/*>NoResponse*/,
+    NoResponse,
 }
 
 /// Sends a Raft message to the core that owns its group on the node `to`.
 pub(crate) fn send_raft(core: &Core, to: NodeId, message: PeerMessage) {
-    let remote_core = core_there(core, to, message.group());
-    let traffic = if message.is_of_log() {
-        Traffic::Bulk
+    let remote_core = remote_owner(core, to, message.group());
+    let traffic = if message.is_append_or_snapshot() {
+        FramePriority::Bulk
     } else {
-        Traffic::Urgent
+        FramePriority::Urgent
     };
     // Ignore a failed send, because Raft repeats lost messages.
     core.peers
@@ -40,7 +40,7 @@ pub(crate) fn send_raft(core: &Core, to: NodeId, message: PeerMessage) {
 
 /// Returns the core that owns `group` on another node. Assumes the metadata core for a node that
 /// has not registered. A wrong result only costs one more hop on that node.
-pub(crate) fn core_there/*>remote_owner*/(core: &Core, node: NodeId, group: GroupId) -> CoreId {
+pub(crate) fn remote_owner(core: &Core, node: NodeId, group: GroupId) -> CoreId {
     let core_count = core.view(|view| view.image.node(node).map(|registered| registered.cores));
     core_of(group, core_count.unwrap_or(1))
 }
@@ -51,14 +51,15 @@ pub(crate) fn supports_call(core: &Core, node: NodeId, call: Call) -> bool {
     let level = call.feature_level();
     let level_max = core.view(|view| {
         let node = view.image.node(node);
-        node.map(|node| *node.versions.end())
+        node.map(|node| *node.supported_levels.end())
     });
-    level <= *LEVELS.start() || level_max.is_some_and(|level_max| level_max >= level)
+    level <= *SUPPORTED_FEATURE_LEVELS.start()
+        || level_max.is_some_and(|level_max| level_max >= level)
 }
 
 /// Returns whether the cluster has finalized the feature level that `call` needs.
 pub(super) fn cluster_supports_call(core: &Core, call: Call) -> bool {
-    core.view(|view| view.image.level()) >= call.feature_level()
+    core.view(|view| view.image.feature_level()) >= call.feature_level()
 }
 
 /// Sends a request to a core of another broker, and waits at most `wait_max` for the response.
@@ -68,12 +69,12 @@ pub(crate) async fn call_node(
     remote_core: CoreId,
     request: PeerRequest,
     wait_max: Duration,
-) -> Result<PeerResponse, Unanswered> {
+) -> Result<PeerResponse, PeerCallError> {
     let pending = send_request(core, node, remote_core, request);
-    let (_guard, receiver) = pending.ok_or(Unanswered::Unsent)?;
+    let (_guard, receiver) = pending.ok_or(PeerCallError::NotSent)?;
     match timeout(&core.rt, wait_max, receiver).await {
-        Ok(Some(Reply::Remote(response))) => Ok(response),
-        _ => Err(Unanswered::Lost),
+        Ok(Some(ShardReply::Remote(response))) => Ok(response),
+        _ => Err(PeerCallError::NoResponse),
     }
 }
 
@@ -86,7 +87,7 @@ pub(super) fn send_request(
     node: NodeId,
     remote_core: CoreId,
     request: PeerRequest,
-) -> Option<(Closing<'_>, Receiver<Reply>)> {
+) -> Option<(SlotGuard<'_>, Receiver<ShardReply>)> {
     if !supports_call(core, node, request.call()) {
         return None;
     }
@@ -99,14 +100,16 @@ pub(super) fn send_supported_request(
     node: NodeId,
     remote_core: CoreId,
     request: PeerRequest,
-) -> Option<(Closing<'_>, Receiver<Reply>)> {
+) -> Option<(SlotGuard<'_>, Receiver<ShardReply>)> {
     let call = request.call();
-    let (slot, receiver) = core.pending.with(|pending| pending.open_to(node, call));
-    let guard = core.closing(slot);
+    let (slot, receiver) = core
+        .pending
+        .with(|pending| pending.open_for_peer(node, call));
+    let guard = core.guard_slot(slot);
     // A forwarded append carries records, which must not delay votes and heartbeats.
     let traffic = match call {
-        Call::ForwardAppend => Traffic::Bulk,
-        _ => Traffic::Urgent,
+        Call::ForwardAppend => FramePriority::Bulk,
+        _ => FramePriority::Urgent,
     };
     let frame = Frame::Request {
         reply_core: core.rt.core(),

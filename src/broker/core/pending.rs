@@ -6,13 +6,13 @@ use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Credit, oneshot};
 
 use crate::remote::Call;
-use crate::step::message::Reply;
-use crate::util::numbered::Numbered;
+use crate::step::message::ShardReply;
+use crate::util::id_table::IdTable;
 
 /// A request that was sent and has no reply yet.
-struct Waiting/*>PendingRequest*/ {
+struct PendingRequest {
     /// Passes the reply to the requesting task.
-    sender: Sender<Reply>,
+    sender: Sender<ShardReply>,
     /// The destination core, and the credit of its mesh channel. `None` if the request does not
     /// cross the mesh. Held until that core confirms receipt, even if the requester stops waiting.
     credit: Option<(CoreId, Credit)>,
@@ -22,37 +22,41 @@ struct Waiting/*>PendingRequest*/ {
 
 /// The requests of one core that wait for a reply, by slot. Bounded by the requests that the
 /// listeners have in flight.
-pub(crate) struct Pending/*>PendingRequests*/ {
-    waiting/*>by_slot*/: Numbered<Waiting>,
+pub(crate) struct PendingRequests {
+    by_slot: IdTable<PendingRequest>,
 }
 
 /// The upper bound of the random first slot number. It keeps all slots below 2^48 for the life of a
 /// process.
-const FIRST_MAX/*>FIRST_SLOT_MAX*/: u64 = 1 << 47;
+const FIRST_SLOT_MAX: u64 = 1 << 47;
 
-impl Pending {
+impl PendingRequests {
     /// Creates an empty table whose first slot number is derived from `random`. So a late response
     /// to a request from before a restart matches no new request.
     pub(crate) fn new(random: u64) -> Self {
         Self {
-            waiting: Numbered::above(random % FIRST_MAX),
+            by_slot: IdTable::with_ids_above(random % FIRST_SLOT_MAX),
         }
     }
 
     /// Returns the call that waits in `slot` for a response from `node`, if there is one.
     pub(crate) fn awaited_call(&self, node: NodeId, slot: u64) -> Option<Call> {
-        let (peer, call) = self.waiting.get(slot)?.peer_call?;
+        let (peer, call) = self.by_slot.get(slot)?.peer_call?;
         (peer == node).then_some(call)
     }
 
     /// Opens a slot for a reply from this node, and returns its number and its receiver.
-    pub(crate) fn open(&mut self, credit: Option<(CoreId, Credit)>) -> (u64, Receiver<Reply>) {
+    pub(crate) fn open(&mut self, credit: Option<(CoreId, Credit)>) -> (u64, Receiver<ShardReply>) {
         self.insert(credit, None)
     }
 
     /// Opens a slot for the response of another broker. The response may be lost, so the requester
     /// must close the slot.
-    pub(crate) fn open_to/*>open_for_peer*/(&mut self, node: NodeId, call: Call) -> (u64, Receiver<Reply>) {
+    pub(crate) fn open_for_peer(
+        &mut self,
+        node: NodeId,
+        call: Call,
+    ) -> (u64, Receiver<ShardReply>) {
         self.insert(None, Some((node, call)))
     }
 
@@ -61,20 +65,20 @@ impl Pending {
         &mut self,
         credit: Option<(CoreId, Credit)>,
         peer_call: Option<(NodeId, Call)>,
-    ) -> (u64, Receiver<Reply>) {
+    ) -> (u64, Receiver<ShardReply>) {
         let (sender, receiver) = oneshot();
-        let request = Waiting {
+        let request = PendingRequest {
             sender,
             credit,
             peer_call,
         };
-        (self.waiting.insert(request), receiver)
+        (self.by_slot.insert(request), receiver)
     }
 
     /// Removes all requests to `node`, whose connection is lost, and returns their senders. The
     /// caller drops the senders outside of any borrow.
-    pub(crate) fn lose/*>close_for_node*/(&mut self, node: NodeId) -> Vec<Sender<Reply>> {
-        let slots = self.waiting.iter();
+    pub(crate) fn close_for_node(&mut self, node: NodeId) -> Vec<Sender<ShardReply>> {
+        let slots = self.by_slot.iter();
         let slots =
             slots.filter(|(_, request)| request.peer_call.is_some_and(|(peer, _)| peer == node));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
@@ -83,34 +87,34 @@ impl Pending {
 
     /// Removes and returns the credits of all requests to `core` through `last_slot`, which that
     /// core has received. The caller drops the credits outside of any borrow.
-    pub(crate) fn taken/*>release_credits*/(&mut self, core: CoreId, last_slot: u64) -> Vec<Credit> {
+    pub(crate) fn release_credits(&mut self, core: CoreId, last_slot: u64) -> Vec<Credit> {
         let holds_credit =
-            |request: &Waiting| request.credit.as_ref().is_some_and(|(to, _)| *to == core);
+            |request: &PendingRequest| request.credit.as_ref().is_some_and(|(to, _)| *to == core);
         let slots = self
-            .waiting
+            .by_slot
             .iter()
             .filter(|(slot, request)| *slot <= last_slot && holds_credit(request));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
         let credits = slots
             .into_iter()
-            .filter_map(|slot| self.waiting.get_mut(slot)?.credit.take());
+            .filter_map(|slot| self.by_slot.get_mut(slot)?.credit.take());
         credits.map(|(_, credit)| credit).collect()
     }
 
     /// Closes `slot` and returns its sender, or `None` if it was already closed. The caller sends
     /// outside of any borrow.
-    pub(crate) fn take(&mut self, slot: u64) -> Option<Sender<Reply>> {
-        self.waiting.remove(slot).map(|request| request.sender)
+    pub(crate) fn take(&mut self, slot: u64) -> Option<Sender<ShardReply>> {
+        self.by_slot.remove(slot).map(|request| request.sender)
     }
 
     /// Returns whether the requester of `slot` has stopped waiting, or already has its reply.
     pub(crate) fn is_abandoned(&self, slot: u64) -> bool {
-        let request = self.waiting.get(slot);
-        request.is_none_or(|request| request.sender.is_abandoned())
+        let request = self.by_slot.get(slot);
+        request.is_none_or(|request| request.sender.is_closed())
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
+        self.by_slot.len()
     }
 }
 
@@ -120,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_slot_is_abandoned_when_nobody_waits_for_it() {
-        let mut pending = Pending::new(7);
+        let mut pending = PendingRequests::new(7);
         let (slot, receiver) = pending.open(None);
         assert!(!pending.is_abandoned(slot));
         drop(receiver);
@@ -132,15 +136,15 @@ mod tests {
 
     #[test]
     fn a_response_must_come_from_the_called_node_and_match_this_start() {
-        let mut pending = Pending::new(u64::MAX);
-        let (slot, _receiver) = pending.open_to(NodeId(2), Call::Health);
+        let mut pending = PendingRequests::new(u64::MAX);
+        let (slot, _receiver) = pending.open_for_peer(NodeId(2), Call::Health);
         let (local_slot, _receiver) = pending.open(None);
         assert!(slot < 1 << 48);
         assert_eq!(pending.awaited_call(NodeId(2), slot), Some(Call::Health));
         assert_eq!(pending.awaited_call(NodeId(3), slot), None);
         assert_eq!(pending.awaited_call(NodeId(2), local_slot), None);
-        let mut restarted = Pending::new(12);
-        let (other, _receiver) = restarted.open_to(NodeId(2), Call::Health);
+        let mut restarted = PendingRequests::new(12);
+        let (other, _receiver) = restarted.open_for_peer(NodeId(2), Call::Health);
         assert!(other != slot && restarted.awaited_call(NodeId(2), slot).is_none());
     }
 }

@@ -20,44 +20,50 @@ use std::task::Poll;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic};
-use corelog_cluster::Image;
+use corelog_cluster::MetadataImage;
 use corelog_rt::timeout;
 
 use super::core::Core;
 use super::{controller, peers};
-use crate::api::Quorum;
+use crate::api::QuorumStatus;
 use crate::metadata::quorum_read::{
-    Witness, has_one_controller, has_one_time, is_confirmed, members,
+    QuorumReadResponse, is_controller_confirmed, majority_agrees_on_controller,
+    majority_agrees_on_time, member_nodes,
 };
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::replica::{Deletion, Permit};
+use crate::replica::{DeletionPermit, DeletionPlan};
 use crate::shard::clocks;
 use crate::shard::timers::{end_quorum_read, start_quorum_read};
-use crate::step::message::{METADATA_CORE, Reply, Request};
+use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
 use crate::{Error, Result};
 
 /// How long a quorum read waits for the responses of all nodes together. They respond from memory.
-const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(1);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a request waits for a controller quorum. An election takes about a second.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long failed quorum reads for the lease on topic names are retried.
 const LEASE_WAIT_MAX: Duration = Duration::from_secs(4);
 /// The pause after a failed quorum read.
-const RETRY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A predicate that returns `true` once a quorum read need not wait for the remaining nodes.
-type Enough/*>HasEnoughResponses*/ = fn(&Image, &[Witness]) -> bool;
+type HasEnoughResponses = fn(&MetadataImage, &[QuorumReadResponse]) -> bool;
 
 /// Starts a quorum read in the background, if one is due, and lets `due_deletions` proceed if it
 /// succeeds. Called by the upkeep loop. A replica that gets no permit tries again in its next
 /// round.
-pub(super) fn renew/*>renew_in_background*/(core: &Rc<Core>, due_deletions: Vec<(GroupId, Deletion)>) {
-    if !core.shard.with(|shard| start_quorum_read(shard, due_deletions.len())) {
+pub(super) fn renew_in_background(core: &Rc<Core>, due_deletions: Vec<(GroupId, DeletionPlan)>) {
+    if !core
+        .shard
+        .with(|shard| start_quorum_read(shard, due_deletions.len()))
+    {
         return;
     }
     let task_core = Rc::clone(core);
     core.rt.spawn(async move {
-        let permit = read(&task_core).await.filter(|_| !task_core.stopping());
+        let permit = quorum_read(&task_core)
+            .await
+            .filter(|_| !task_core.is_shutting_down());
         task_core.run(|shard, effects| end_quorum_read(shard, permit, due_deletions, effects));
     });
 }
@@ -69,14 +75,14 @@ pub(super) fn renew/*>renew_in_background*/(core: &Rc<Core>, due_deletions: Vec<
 /// `TimedOut` if there is no controller quorum, or this node is cut off from it.
 pub(crate) async fn wait_for_permit(core: &Rc<Core>) -> Result<()> {
     let deadline = core.rt.now() + QUORUM_WAIT_MAX;
-    while core.view(|view| view.has_peers()) && read(core).await.is_none() {
-        if core.stopping() {
+    while core.view(|view| view.has_peers()) && quorum_read(core).await.is_none() {
+        if core.is_shutting_down() {
             return Err(Error::Stopping);
         }
         if core.rt.now() >= deadline {
             return Err(Error::TimedOut);
         }
-        core.rt.sleep(RETRY).await;
+        core.rt.sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }
@@ -86,26 +92,33 @@ pub(crate) async fn wait_for_permit(core: &Rc<Core>) -> Result<()> {
 ///
 /// After `true`, each name in this core's image maps to the topic that had it at the call, or to a
 /// later topic, or the name is unused in the cluster.
-pub(crate) async fn hold_lease/*>ensure_name_lease*/(core: &Rc<Core>) -> bool {
+pub(crate) async fn ensure_name_lease(core: &Rc<Core>) -> bool {
     let called_at = core.rt.now();
-    let is_held = || core.shard.with(|shard| shard.lease_mut().covers(called_at));
+    let is_held = || {
+        core.shard
+            .with(|shard| shard.name_lease_mut().covers(called_at))
+    };
     if !core.view(|view| view.has_peers()) || is_held() {
         return true;
     }
-    let turn = core.shard.with(|shard| shard.lease_mut().turn());
+    let turn = core
+        .shard
+        .with(|shard| shard.name_lease_mut().renewal_lock());
     let renewing = async {
         // One request renews the lease for all that wait.
         let _turn = turn.take(1).await;
-        while !is_held() && !core.stopping() && !renew_lease(core).await {
+        while !is_held() && !core.is_shutting_down() && !renew_lease(core).await {
             // Once the outage is longer than an election, refuse requests at once. Heartbeats wait
             // behind them on their connections.
-            let failing_for = core
-                .shard
-                .with(|shard| shard.lease_mut().miss(called_at, core.rt.now()));
+            let failing_for = core.shard.with(|shard| {
+                shard
+                    .name_lease_mut()
+                    .record_failure(called_at, core.rt.now())
+            });
             if failing_for >= LEASE_WAIT_MAX {
                 break;
             }
-            core.rt.sleep(RETRY).await;
+            core.rt.sleep(RETRY_INTERVAL).await;
         }
     };
     // Boxed, so that the future of a request with a lease stays small.
@@ -117,69 +130,77 @@ pub(crate) async fn hold_lease/*>ensure_name_lease*/(core: &Rc<Core>) -> bool {
 /// its clock may be behind, and its stored time old or missing.
 pub(crate) async fn compare_clocks(core: &Rc<Core>) {
     if core.view(|view| view.has_peers()) {
-        ask_clocks(core, has_one_time).await;
+        poll_members_and_clocks(core, majority_agrees_on_time).await;
     }
 }
 
 /// Performs one quorum read of the metadata, and returns the permit to delete. Returns `None` if no
 /// majority confirms the controller, this node does not catch up, or the members have changed.
-async fn read/*>quorum_read*/(core: &Rc<Core>) -> Option<Permit> {
+async fn quorum_read(core: &Rc<Core>) -> Option<DeletionPermit> {
     let started = core.rt.now();
-    let witnesses = ask_clocks(core, |_, _| false).await;
-    let polled_members = core.view(|view| members(view.image));
-    let quorum = controller::quorum(core).await.ok()?;
-    if !is_confirmed(&quorum, &witnesses) || !catch_up(core, &quorum, started).await {
+    let witnesses = poll_members_and_clocks(core, |_, _| false).await;
+    let polled_members = core.view(|view| member_nodes(view.image));
+    let quorum = controller::describe_quorum(core).await.ok()?;
+    if !is_controller_confirmed(&quorum, &witnesses)
+        || !finish_quorum_read(core, &quorum, started).await
+    {
         return None;
     }
     let now = core.rt.now();
     let wall = core.rt.wall();
     let time = core
         .shard
-        .with(|shard| shard.site().clock.read_agreed(now, wall));
+        .with(|shard| shard.site().clock.agreed_time(now, wall));
     // Catching up may have changed the members. A majority of the old members need not be one of
     // the new.
-    core.view(|view| members(view.image) == polled_members)
-        .then_some(Permit { time })
+    core.view(|view| member_nodes(view.image) == polled_members)
+        .then_some(DeletionPermit { time })
 }
 
 /// Renews the lease on topic names by a quorum read that waits only for a majority. Returns whether
 /// it has succeeded.
 async fn renew_lease(core: &Rc<Core>) -> bool {
     let started = core.rt.now();
-    let witnesses = ask_all(core, has_one_controller).await;
-    match controller::quorum(core).await {
-        Ok(quorum) if is_confirmed(&quorum, &witnesses) => catch_up(core, &quorum, started).await,
+    let witnesses = poll_members(core, majority_agrees_on_controller).await;
+    match controller::describe_quorum(core).await {
+        Ok(quorum) if is_controller_confirmed(&quorum, &witnesses) => {
+            finish_quorum_read(core, &quorum, started).await
+        }
         // The real voters may differ from those in the image, so wait for all nodes.
-        Ok(_) => read(core).await.is_some(),
+        Ok(_) => quorum_read(core).await.is_some(),
         Err(_) => false,
     }
 }
 
 /// Catches up to the high watermark of `quorum`, and renews the lease from the time `started`.
 /// Returns `false` on a timeout.
-async fn catch_up/*>finish_quorum_read*/(core: &Rc<Core>, quorum: &Quorum, started: Monotonic) -> bool {
-    let is_caught_up = controller::follow_quorum(core, quorum).await;
+async fn finish_quorum_read(core: &Rc<Core>, quorum: &QuorumStatus, started: Monotonic) -> bool {
+    let is_caught_up = controller::catch_up_to_quorum(core, quorum).await;
     if is_caught_up {
-        core.shard.with(|shard| shard.lease_mut().renew(started));
+        core.shard
+            .with(|shard| shard.name_lease_mut().renew(started));
     }
     is_caught_up
 }
 
-/// Polls the members as [`ask_all`] does, and passes their times to this core's clock.
-async fn ask_clocks/*>poll_members_and_clocks*/(core: &Rc<Core>, is_enough: Enough) -> Vec<Witness> {
+/// Polls the members as [`poll_members`] does, and passes their times to this core's clock.
+async fn poll_members_and_clocks(
+    core: &Rc<Core>,
+    is_enough: HasEnoughResponses,
+) -> Vec<QuorumReadResponse> {
     let before = core.rt.wall();
-    let witnesses = ask_all(core, is_enough).await;
+    let witnesses = poll_members(core, is_enough).await;
     let local_time_range = before..core.rt.wall();
     core.shard
-        .with(|shard| clocks::hear(shard, &witnesses, local_time_range));
+        .with(|shard| clocks::update_cluster_time(shard, &witnesses, local_time_range));
     witnesses
 }
 
 /// Requests from each reachable member, including this node, its view of the controller and its
 /// time. Returns the responses once all have arrived, `is_enough` holds, or the time is up.
-async fn ask_all/*>poll_members*/(core: &Rc<Core>, is_enough: Enough) -> Vec<Witness> {
-    let deadline = core.rt.now() + ANSWER_MAX;
-    let mut others = core.view(|view| members(view.image));
+async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<QuorumReadResponse> {
+    let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
+    let mut others = core.view(|view| member_nodes(view.image));
     others.retain(|node| *node != core.node && core.can_reach(*node));
     let send = |node| {
         Some((
@@ -189,16 +210,18 @@ async fn ask_all/*>poll_members*/(core: &Rc<Core>, is_enough: Enough) -> Vec<Wit
     };
     let mut pending: Vec<_> = others.into_iter().filter_map(send).collect();
     let mut witnesses = Vec::new();
-    let local_reply = core.ask_within(METADATA_CORE, Request::Quorum, ANSWER_MAX);
-    if let Ok(Reply::Quorum(quorum)) = local_reply.await {
-        let clock = core.shard.with(|shard| shard.told_time());
-        witnesses.push(Witness::new(core.node, &quorum, Some(clock)));
+    let local_reply = core.call(METADATA_CORE, ShardRequest::Quorum, RESPONSE_WAIT_MAX);
+    if let Ok(ShardReply::Quorum(quorum)) = local_reply.await {
+        let clock = core.shard.with(|shard| shard.time_to_report());
+        witnesses.push(QuorumReadResponse::new(core.node, &quorum, Some(clock)));
     }
     let collect_responses = poll_fn(|cx| {
         pending.retain_mut(|(node, (_guard, receiver))| {
             let polled = Pin::new(receiver).poll(cx);
-            if let Poll::Ready(Some(Reply::Remote(PeerResponse::Quorum(quorum, clock)))) = &polled {
-                witnesses.push(Witness::new(*node, quorum, *clock));
+            if let Poll::Ready(Some(ShardReply::Remote(PeerResponse::Quorum(quorum, clock)))) =
+                &polled
+            {
+                witnesses.push(QuorumReadResponse::new(*node, quorum, *clock));
             }
             polled.is_pending()
         });

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, NodeId, Offset};
-use corelog_consensus::{Consensus, In, Restored};
+use corelog_consensus::{Consensus, ConsensusInput, RestoredRaftState};
 use corelog_rt::Shared;
 
 use super::testing::{NODE, check};
 use crate::api::{
-    FetchPart, FetchRequest, Isolation, OffsetPart, OffsetQuery, PartitionKey, Source,
+    FetchPart, FetchRequest, FetchSource, Isolation, ListOffsetPart, OffsetQuery, PartitionKey,
 };
 use crate::{Broker, Error, Result};
 
@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_millis(1);
 /// Fetches from offset 0 of a partition, and returns the high watermark of the response.
 async fn high_watermark(broker: &Broker, key: PartitionKey, wait_max: Duration) -> Result<Offset> {
     let request = FetchRequest {
-        source: Source::Leader,
+        source: FetchSource::Leader,
         wait_max,
         bytes_min: 1,
         bytes_max: 1,
@@ -36,9 +36,9 @@ async fn high_watermark(broker: &Broker, key: PartitionKey, wait_max: Duration) 
 #[test]
 fn a_node_without_a_replica_names_the_leader() {
     check(3, |bench| async move {
-        let broker = Broker(bench.here.clone());
-        let key = bench.learn(&[2])[0];
-        let part = OffsetPart {
+        let broker = Broker(bench.core.clone());
+        let key = bench.add_topic_led_by(&[2])[0];
+        let part = ListOffsetPart {
             key,
             isolation: Isolation::Uncommitted,
             leader_epoch: None,
@@ -47,7 +47,7 @@ fn a_node_without_a_replica_names_the_leader() {
         let errors = [
             high_watermark(&broker, key, STEP).await.err(),
             broker.list_offsets(vec![part]).await.remove(0).err(),
-            broker.producers(vec![key]).await.remove(0).err(),
+            broker.describe_producers(vec![key]).await.remove(0).err(),
         ];
         let not_leader = Error::NotLeader {
             leader: Some(NodeId(2)),
@@ -61,13 +61,17 @@ fn a_node_without_a_replica_names_the_leader() {
 fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated("t");
-        let broker = Broker(bench.here.clone());
-        let rt = bench.here.rt.clone();
+        let broker = Broker(bench.core.clone());
+        let rt = bench.core.rt.clone();
         let mut peer = Consensus::new(2, NodeId(2));
-        let restored = Restored::default();
-        peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
+        let restored = RestoredRaftState::default();
+        peer.step(
+            rt.now(),
+            ConsensusInput::Create { spec, restored },
+            &mut Vec::new(),
+        );
         while broker.leadership(key).leader != Some(NODE) {
-            bench.answer_as(&mut peer);
+            bench.step_peer(&mut peer);
             rt.sleep(STEP).await;
         }
         // The new leader's opening entry has not committed yet.
@@ -85,7 +89,7 @@ fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
         });
         for _ in 0..300 {
             rt.sleep(STEP).await;
-            bench.answer_as(&mut peer);
+            bench.step_peer(&mut peer);
         }
         assert_eq!(waited.with(Option::take), Some(Ok(Offset(0))));
     });

@@ -6,47 +6,49 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, Offset};
-use corelog_coordinator::{Bookmark, PAGE_STEPS};
+use corelog_coordinator::{PROGRESS_PAGE_STEPS, ProgressCursor};
 
 use super::core::Core;
 use super::peers::send_request;
-use super::scatter::led_elsewhere;
+use super::scatter::remote_leader;
 use crate::api::{OffsetQuery, PartitionKey};
-use crate::remote::{Forwarded, PeerRequest, PeerResponse};
-use crate::sample::{ClusterSample, CoreSample, GroupsSample, Slices, survey};
-use crate::step::message::{METADATA_CORE, Reply};
+use crate::remote::{ForwardedRequest, PeerRequest, PeerResponse};
+use crate::sample::{ClusterSample, CoreSample, GroupsSample, YieldCounter, survey};
+use crate::step::message::{METADATA_CORE, ShardReply};
 
 /// The maximum number of offset requests to remote leaders that a sample has in flight.
-const QUESTIONS_MAX/*>CONCURRENT_REQUESTS_MAX*/: usize = 32;
+const CONCURRENT_REQUESTS_MAX: usize = 32;
 /// How long a sample waits for a remote leader's offsets. A slower node is skipped for the rest of
 /// the sample.
-const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(1);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Takes the sample of a core's replicas and log, and resets its counts. The metadata core adds the
 /// state of the cluster.
-pub(crate) async fn core/*>sample_core*/(core: &Core) -> CoreSample {
+pub(crate) async fn sample_core(core: &Core) -> CoreSample {
     let (mut sample, groups) = core.shard.with(|shard| shard.begin_sample());
     sample.flushes = core.log.take_flush_times();
     sample.background = core.log.take_work_samples();
     sample.replicas.reserve(groups.len());
-    let mut slices = Slices::default();
+    let mut slices = YieldCounter::default();
     for group in groups {
-        let steps = core.shard.with(|shard| shard.sample(group, &mut sample));
+        let steps = core
+            .shard
+            .with(|shard| shard.sample_replica(group, &mut sample));
         slices.step(&core.rt, steps).await;
     }
     if core.rt.core() == METADATA_CORE {
-        sample.cluster = Some(cluster(core, &mut slices).await);
+        sample.cluster = Some(sample_cluster(core, &mut slices).await);
     }
     sample
 }
 
 /// Samples the state of all nodes and partitions, as this node sees them.
-async fn cluster/*>sample_cluster*/(core: &Core, slices: &mut Slices) -> ClusterSample {
+async fn sample_cluster(core: &Core, slices: &mut YieldCounter) -> ClusterSample {
     let image = core.shard.with(|shard| Arc::clone(shard.image()));
-    let mut sample = core.view(|view| survey::nodes(view, Arc::clone(&image)));
+    let mut sample = core.view(|view| survey::start_cluster_sample(view, Arc::clone(&image)));
     for topic in image.topics() {
         for partition in topic.partitions() {
-            core.view(|view| survey::partition(view, topic, partition, &mut sample));
+            core.view(|view| survey::count_partition(view, topic, partition, &mut sample));
             slices.step(&core.rt, 1).await;
         }
     }
@@ -55,64 +57,86 @@ async fn cluster/*>sample_cluster*/(core: &Core, slices: &mut Slices) -> Cluster
 
 /// Samples the offsets of the consumer and share groups that this core coordinates. For partitions
 /// without a local in-sync replica, it requests the log start and end from their leaders.
-pub(crate) async fn groups/*>sample_groups*/(core: &Core) -> GroupsSample {
+pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
     let mut sample = GroupsSample::default();
-    let mut slices = Slices::default();
+    let mut slices = YieldCounter::default();
     let mut remote_partitions = BTreeSet::new();
-    let hosts: Vec<GroupId> = core.shard.with(|shard| shard.coordinators_mut().hosts());
+    let hosts: Vec<GroupId> = core
+        .shard
+        .with(|shard| shard.coordinators_mut().hosting_groups());
     for host in hosts {
-        let mut next = Some(Bookmark::default());
+        let mut next = Some(ProgressCursor::default());
         while let Some(bookmark) = next {
-            let page = core.shard.with(|shard| shard.progress(host, &bookmark));
+            let page = core
+                .shard
+                .with(|shard| shard.coordinator_progress(host, &bookmark));
             let keys = page.rows.iter().map(|row| PartitionKey {
                 topic: row.topic,
                 partition: row.partition,
             });
-            core.view(|view| remote_partitions.extend(keys.filter(|key| survey::ends_elsewhere(view, *key))));
+            core.view(|view| {
+                remote_partitions
+                    .extend(keys.filter(|key| survey::needs_remote_offsets(view, *key)))
+            });
             next = page.next;
             sample.pages.push(page.rows);
-            slices.step(&core.rt, PAGE_STEPS).await;
+            slices.step(&core.rt, PROGRESS_PAGE_STEPS).await;
         }
     }
     let mut silent_nodes = BTreeSet::new();
     while !remote_partitions.is_empty() {
-        let keys = std::iter::from_fn(|| remote_partitions.pop_first()).take(QUESTIONS_MAX);
+        let keys =
+            std::iter::from_fn(|| remote_partitions.pop_first()).take(CONCURRENT_REQUESTS_MAX);
         let keys: Vec<PartitionKey> = keys.collect();
-        let log_start_request = |group| PeerRequest::Forwarded(Forwarded::Offset(group, OffsetQuery::Earliest));
-        ask_offsets(
+        let log_start_request =
+            |group| PeerRequest::Forwarded(ForwardedRequest::Offset(group, OffsetQuery::Earliest));
+        fetch_remote_offsets(
             core,
             &keys,
             PeerRequest::EndOffset,
             &mut silent_nodes,
-            &mut sample.ends,
+            &mut sample.remote_high_watermarks,
         )
         .await;
-        ask_offsets(core, &keys, log_start_request, &mut silent_nodes, &mut sample.starts).await;
-        slices.step(&core.rt, QUESTIONS_MAX).await;
+        fetch_remote_offsets(
+            core,
+            &keys,
+            log_start_request,
+            &mut silent_nodes,
+            &mut sample.remote_log_starts,
+        )
+        .await;
+        slices.step(&core.rt, CONCURRENT_REQUESTS_MAX).await;
     }
     sample
 }
 
 /// Requests one offset per partition from its remote leader, and adds the results to `offsets`.
 /// Skips `silent_nodes`, and adds to them each node that does not respond.
-async fn ask_offsets/*>fetch_remote_offsets*/(
+async fn fetch_remote_offsets(
     core: &Core,
     keys: &[PartitionKey],
     make_request: fn(GroupId) -> PeerRequest,
     silent_nodes: &mut BTreeSet<NodeId>,
     offsets: &mut BTreeMap<PartitionKey, Offset>,
 ) {
-    let deadline = core.rt.now() + ANSWER_MAX;
+    let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
     let requests = keys.iter().filter_map(|&key| {
-        let leader = led_elsewhere(core, key);
-        let leader = leader.filter(|leader| core.can_reach(leader.node) && !silent_nodes.contains(&leader.node))?;
+        let leader = remote_leader(core, key);
+        let leader = leader
+            .filter(|leader| core.can_reach(leader.node) && !silent_nodes.contains(&leader.node))?;
         let pending = send_request(core, leader.node, leader.core, make_request(leader.group))?;
         Some((key, leader.node, pending))
     });
     // Collecting sends all requests before the first response is awaited.
     for (key, node, (_guard, receiver)) in requests.collect::<Vec<_>>() {
-        match core.answer(receiver, deadline.since(core.rt.now())).await {
-            Ok(Reply::Remote(PeerResponse::Offset(offset))) => offsets.extend(offset.map(|offset| (key, offset))),
+        match core
+            .wait_for_reply(receiver, deadline.since(core.rt.now()))
+            .await
+        {
+            Ok(ShardReply::Remote(PeerResponse::Offset(offset))) => {
+                offsets.extend(offset.map(|offset| (key, offset)))
+            }
             _ => drop(silent_nodes.insert(node)),
         }
     }

@@ -5,42 +5,45 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, PartitionIndex, TimestampMs};
-use corelog_cluster::{Node, Partition, Record, TopicCreated};
-use corelog_consensus::{Consensus, ElectionReason, In, Restored};
+use corelog_cluster::{MetadataRecord, NodeRegistration, PartitionRegistration, TopicCreated};
+use corelog_consensus::{Consensus, ConsensusInput, ElectionReason, RestoredRaftState};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
 
-use super::testing::{Bench, NODE, TOPIC, check, member};
+use super::testing::{CoreFixture, NODE, TOPIC, check, member};
 use crate::Broker;
-use crate::api::{Acks, PartitionKey, ProducePart, ProduceRequest, Verified};
-use crate::metadata::Fresh;
-use crate::sample::{Degraded, SLICE_STEPS, Timed};
+use crate::api::{Acks, PartitionKey, ProducePart, ProduceRequest, TransactionVerification};
+use crate::metadata::UpdateContent;
+use crate::sample::{DegradedPartitions, RequestTiming, SLICE_STEPS};
 
 const STEP: Duration = Duration::from_millis(1);
 
 /// Registers nodes 1, 2 and 3 as the controller quorum.
-fn register_three/*>register_three_voters*/(bench: &Bench) {
+fn register_three_voters(bench: &CoreFixture) {
     let nodes = (1..=3).map(|id| {
-        Record::Node(Node {
+        MetadataRecord::Node(NodeRegistration {
             id: NodeId(id),
             cores: 1,
-            ..Node::default()
+            ..NodeRegistration::default()
         })
     });
-    for record in nodes.chain([Record::Voters((1..=3).map(member).collect())]) {
-        let _ = bench.here.shard.with(|shard| shard.image_mut().apply(&record));
+    for record in nodes.chain([MetadataRecord::Voters((1..=3).map(member).collect())]) {
+        let _ = bench
+            .core
+            .shard
+            .with(|shard| shard.image_mut().apply(&record));
     }
 }
 
 /// Lets node 2 respond to Raft messages for `millis` milliseconds.
-async fn run/*>run_follower*/(bench: &Bench, peer: &mut Consensus, millis: u32) {
+async fn run_follower(bench: &CoreFixture, peer: &mut Consensus, millis: u32) {
     for _ in 0..millis {
-        bench.here.rt.sleep(STEP).await;
-        bench.answer_as(peer);
+        bench.core.rt.sleep(STEP).await;
+        bench.step_peer(peer);
     }
 }
 
 /// Submits a timed batch of two records, and returns its size in bytes.
-async fn submit/*>submit_timed_batch*/(bench: &Bench, key: PartitionKey) -> u64 {
+async fn submit_timed_batch(bench: &CoreFixture, key: PartitionKey) -> u64 {
     let mut builder = BatchBuilder::new(Codec::None);
     for _ in 0..2 {
         let value = Some(&[7; 500][..]);
@@ -53,19 +56,19 @@ async fn submit/*>submit_timed_batch*/(bench: &Bench, key: PartitionKey) -> u64 
         timeout: Duration::from_secs(1),
         parts: vec![ProducePart {
             key,
-            verified: Verified::No,
+            verified: TransactionVerification::Unverified,
             header: BatchHeader::parse(&batch).unwrap(),
             batch,
         }],
     };
-    let began = bench.here.rt.now();
-    let timed = Box::new(Timed {
+    let began = bench.core.rt.now();
+    let timed = Box::new(RequestTiming {
         weight: 1,
-        read: began,
-        began,
+        received_at: began,
+        handler_started_at: began,
     });
     drop(
-        Broker(bench.here.clone())
+        Broker(bench.core.clone())
             .submit_timed(request, Some(timed))
             .await,
     );
@@ -76,25 +79,29 @@ async fn submit/*>submit_timed_batch*/(bench: &Bench, key: PartitionKey) -> u64 
 fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() {
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated("t");
-        let broker = Broker(bench.here.clone());
-        let rt = bench.here.rt.clone();
-        register_three(&bench);
+        let broker = Broker(bench.core.clone());
+        let rt = bench.core.rt.clone();
+        register_three_voters(&bench);
         let mut peer = Consensus::new(2, NodeId(2));
-        let restored = Restored::default();
-        peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
+        let restored = RestoredRaftState::default();
+        peer.step(
+            rt.now(),
+            ConsensusInput::Create { spec, restored },
+            &mut Vec::new(),
+        );
         while broker.leadership(key).leader != Some(NODE) {
-            run(&bench, &mut peer, 1).await;
+            run_follower(&bench, &mut peer, 1).await;
         }
-        run(&bench, &mut peer, 50).await;
+        run_follower(&bench, &mut peer, 50).await;
         let elections = broker.sample().await.elections;
         assert_eq!(elections, [(ElectionReason::Start, 1)].into());
 
         let mut bytes = 0;
         for _ in 0..100 {
-            bytes += submit(&bench, key).await;
+            bytes += submit_timed_batch(&bench, key).await;
             // The follower responds well after the leader's flush.
             rt.sleep(20 * STEP).await;
-            run(&bench, &mut peer, 3).await;
+            run_follower(&bench, &mut peer, 3).await;
         }
         let sample = broker.sample().await;
         let traffic = sample.replicas[0].traffic;
@@ -106,34 +113,40 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() 
             assert!(!commit.flush.is_zero() && commit.replication > commit.flush);
             assert!((20 * STEP..25 * STEP).contains(&total), "{commit:?}");
         }
-        assert!(sample.flushes.ended.len() >= 100);
-        assert_eq!(sample.lags.keys().collect::<Vec<_>>(), [&NodeId(3)]);
-        let lag = sample.lags[&NodeId(3)];
+        assert!(sample.flushes.durations.len() >= 100);
+        assert_eq!(
+            sample.follower_lags.keys().collect::<Vec<_>>(),
+            [&NodeId(3)]
+        );
+        let lag = sample.follower_lags[&NodeId(3)];
         assert!(
             (bytes * 9 / 10..bytes * 12 / 10).contains(&lag.bytes),
             "{lag:?}"
         );
         assert!((2300 * STEP..2500 * STEP).contains(&lag.time), "{lag:?}");
 
-        broker.peer_changed(NodeId(3), false);
+        broker.set_peer_reachable(NodeId(3), false);
         let sample = broker.sample().await;
         assert_eq!(sample.replicas[0].traffic.in_bytes, 0);
         let cluster = sample.cluster.unwrap();
         // The topic's `min.insync.replicas` requires all replicas.
-        let mut degraded = Degraded {
+        let mut degraded = DegradedPartitions {
             offline: 0,
             under_replicated: 1,
             below_min_isr: 1,
         };
-        assert_eq!((cluster.has_quorum, cluster.led), (true, 1));
+        assert_eq!((cluster.has_quorum, cluster.leader_count), (true, 1));
         assert_eq!(cluster.degraded[&TOPIC], degraded);
 
-        broker.peer_changed(NodeId(2), false);
+        broker.set_peer_reachable(NodeId(2), false);
         rt.sleep(100 * STEP).await;
         let cluster = broker.sample().await.cluster.unwrap();
         degraded.offline = 1;
         assert_eq!((cluster.has_quorum, cluster.controller), (false, None));
-        assert_eq!((cluster.degraded[&TOPIC], cluster.led), (degraded, 0));
+        assert_eq!(
+            (cluster.degraded[&TOPIC], cluster.leader_count),
+            (degraded, 0)
+        );
         assert_eq!(cluster.unreachable[&NodeId(2)].as_millis(), 100);
         assert_eq!(cluster.out_of_sync, [(NodeId(2), 1), (NodeId(3), 1)].into());
     });
@@ -144,29 +157,32 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() 
 fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
     const PARTITIONS: i32 = 10_000;
     check(1, |bench| async move {
-        let partitions = (0..PARTITIONS).map(|index| Partition {
+        let partitions = (0..PARTITIONS).map(|index| PartitionRegistration {
             index: PartitionIndex(index),
             // All on this core.
             group: GroupId(100 + 2 * u64::from(index.unsigned_abs())),
             replicas: vec![member(1)],
             moving: None,
         });
-        let created = Record::TopicCreated(TopicCreated {
+        let created = MetadataRecord::TopicCreated(TopicCreated {
             id: TOPIC,
             name: "t".into(),
             partitions: partitions.collect(),
             configs: Default::default(),
         });
-        bench.hear([Fresh::Complete, Fresh::Records(vec![created])]);
-        let broker = Broker(bench.here.clone());
+        bench.publish_metadata([
+            UpdateContent::Complete,
+            UpdateContent::Records(vec![created]),
+        ]);
+        let broker = Broker(bench.core.clone());
         let mut sampling = pin!(broker.sample());
         let mut total_lookups = 0;
         let sample = loop {
-            let before = corelog_base::lookups();
+            let before = corelog_base::id_map_lookups();
             let polled = sampling
                 .as_mut()
                 .poll(&mut Context::from_waker(Waker::noop()));
-            let lookups = corelog_base::lookups() - before;
+            let lookups = corelog_base::id_map_lookups() - before;
             assert!(lookups <= 3 * SLICE_STEPS as u64, "{lookups} in one slice");
             total_lookups += lookups;
             if let Poll::Ready(sample) = polled {

@@ -9,23 +9,23 @@ use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
-use super::core::Closing;
+use super::core::SlotGuard;
 use super::{Core, peers};
 use crate::api::items::MarkerItem;
 use crate::api::{MarkerPart, PartitionKey};
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::step::message::{Reply, Request};
+use crate::step::message::{ShardReply, ShardRequest};
 use crate::{Error, Outcomes, Result};
 
 /// How long a partition's core may take to reply to a small request, such as an offset lookup.
 /// These requests read at most a few blocks.
-pub(crate) const ANSWER_MAX/*>SCATTER_WAIT_MAX*/: Duration = Duration::from_secs(30);
+pub(crate) const SCATTER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a partition's leader may take to write a marker. The next leader gets the marker again.
-const MARKERS_MAX/*>MARKER_WAIT_MAX*/: Duration = Duration::from_secs(5);
+const MARKER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The destination of a request: a core of this node or of another one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place/*>CoreAddress*/ {
+struct CoreAddress {
     /// The remote node, or `None` for this node.
     node: Option<NodeId>,
     core: CoreId,
@@ -36,7 +36,7 @@ struct Place/*>CoreAddress*/ {
 /// # Errors
 /// If the node is stopping, or the partition does not exist.
 pub(crate) fn route(core: &Core, key: PartitionKey) -> Result<(GroupId, CoreId)> {
-    if core.stopping() {
+    if core.is_shutting_down() {
         return Err(Error::Stopping);
     }
     let group = core.view(|view| view.group_of(key))?;
@@ -52,28 +52,43 @@ pub(crate) async fn write_markers(core: &Rc<Core>, parts: Vec<MarkerPart>) -> Ou
             producer: part.producer,
             epoch: part.epoch,
             marker: part.marker,
-            rule: part.rule,
+            epoch_rule: part.epoch_rule,
         })
     });
-    let locate = |key| match led_elsewhere(core, key) {
-        Some(Elsewhere { group, node, core: owner }) => {
+    let locate = |key| match remote_leader(core, key) {
+        Some(RemoteLeader {
+            group,
+            node,
+            core: owner,
+        }) => {
             let node = Some(node);
-            Ok((group, Place { node, core: owner }))
+            Ok((group, CoreAddress { node, core: owner }))
         }
-        None => near(core, key),
+        None => locate_on_this_node(core, key),
     };
     let unpack_reply = |reply| match reply {
-        Reply::Produce(written) | Reply::Remote(PeerResponse::Produced(written)) => {
-            written.into_iter().map(|outcome| outcome.map(|_| ())).collect()
+        ShardReply::Produce(written) | ShardReply::Remote(PeerResponse::Produced(written)) => {
+            written
+                .into_iter()
+                .map(|outcome| outcome.map(|_| ()))
+                .collect()
         }
         // Another node may send any response. Without outcomes, all its parts count as timed out.
         _ => Vec::new(),
     };
-    ask_all(core, keyed.collect(), locate, MARKERS_MAX, Request::Markers, unpack_reply).await
+    scatter_gather(
+        core,
+        keyed.collect(),
+        locate,
+        MARKER_WAIT_MAX,
+        ShardRequest::WriteMarkers,
+        unpack_reply,
+    )
+    .await
 }
 
 /// The location of a partition's leader on another node.
-pub(crate) struct Elsewhere/*>RemoteLeader*/ {
+pub(crate) struct RemoteLeader {
     pub(crate) group: GroupId,
     pub(crate) node: NodeId,
     /// The core that owns the partition on the leader's node.
@@ -82,14 +97,18 @@ pub(crate) struct Elsewhere/*>RemoteLeader*/ {
 
 /// Returns the location of a partition's leader on another node. Returns `None` if this node leads,
 /// or the leader is unknown.
-pub(crate) fn led_elsewhere/*>remote_leader*/(core: &Core, key: PartitionKey) -> Option<Elsewhere> {
+pub(crate) fn remote_leader(core: &Core, key: PartitionKey) -> Option<RemoteLeader> {
     let (group, leadership) = core.view(|view| {
         let group = view.group_of(key).ok()?;
         Some((group, view.leadership(group)))
     })?;
     let node = leadership.leader.filter(|leader| *leader != core.node)?;
-    let owner = peers::core_there(core, node, group);
-    Some(Elsewhere { group, node, core: owner })
+    let owner = peers::remote_owner(core, node, group);
+    Some(RemoteLeader {
+        group,
+        node,
+        core: owner,
+    })
 }
 
 /// Sends one request to each local core that owns some of `parts`, and returns the outcomes in the
@@ -97,31 +116,45 @@ pub(crate) fn led_elsewhere/*>remote_leader*/(core: &Core, key: PartitionKey) ->
 pub(crate) async fn scatter<I, T>(
     core: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
-    make_request: impl Fn(Vec<I>) -> Request,
-    unpack_reply: impl Fn(Reply) -> Outcomes<T>,
+    make_request: impl Fn(Vec<I>) -> ShardRequest,
+    unpack_reply: impl Fn(ShardReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    let locate = |key| near(core, key);
-    ask_all(core, parts, locate, ANSWER_MAX, make_request, unpack_reply).await
+    let locate = |key| locate_on_this_node(core, key);
+    scatter_gather(
+        core,
+        parts,
+        locate,
+        SCATTER_WAIT_MAX,
+        make_request,
+        unpack_reply,
+    )
+    .await
 }
 
 /// Returns a partition's Raft group, and the address of the local core that owns it.
-fn near/*>locate_on_this_node*/(core: &Core, key: PartitionKey) -> Result<(GroupId, Place)> {
+fn locate_on_this_node(core: &Core, key: PartitionKey) -> Result<(GroupId, CoreAddress)> {
     let (group, owner) = route(core, key)?;
-    Ok((group, Place { node: None, core: owner }))
+    Ok((
+        group,
+        CoreAddress {
+            node: None,
+            core: owner,
+        },
+    ))
 }
 
 /// Groups `parts` by the core that `locate` returns, sends one request to each core, and returns
 /// the outcomes in the order of `parts`. All requests are sent before the first reply is awaited.
-async fn ask_all/*>scatter_gather*/<I, T>(
+async fn scatter_gather<I, T>(
     core: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
-    locate: impl Fn(PartitionKey) -> Result<(GroupId, Place)>,
+    locate: impl Fn(PartitionKey) -> Result<(GroupId, CoreAddress)>,
     wait_max: Duration,
-    make_request: impl Fn(Vec<I>) -> Request,
-    unpack_reply: impl Fn(Reply) -> Outcomes<T>,
+    make_request: impl Fn(Vec<I>) -> ShardRequest,
+    unpack_reply: impl Fn(ShardReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
     let mut outcomes: Vec<Option<Result<T>>> = Vec::new();
-    let mut by_address: BTreeMap<Place, (Vec<usize>, Vec<I>)> = BTreeMap::new();
+    let mut by_address: BTreeMap<CoreAddress, (Vec<usize>, Vec<I>)> = BTreeMap::new();
     for (index, (key, make_item)) in parts.into_iter().enumerate() {
         let located = locate(key);
         outcomes.push(located.as_ref().err().cloned().map(Err));
@@ -135,12 +168,20 @@ async fn ask_all/*>scatter_gather*/<I, T>(
     let time_left = || deadline.since(core.rt.now());
     let mut pending = Vec::new();
     for (address, (indexes, items)) in by_address {
-        let sent = timeout(&core.rt, time_left(), ask(core, address, make_request(items))).await;
+        let sent = timeout(
+            &core.rt,
+            time_left(),
+            send_to_core(core, address, make_request(items)),
+        )
+        .await;
         pending.push((address, indexes, sent));
     }
     for (address, indexes, sent) in pending {
         let reply = match sent {
-            Ok(Some((_guard, receiver))) => core.answer(receiver, time_left()).await.map(&unpack_reply),
+            Ok(Some((_guard, receiver))) => core
+                .wait_for_reply(receiver, time_left())
+                .await
+                .map(&unpack_reply),
             _ => Err(Error::TimedOut),
         };
         // After a missing or malformed response, the other node may still have executed the parts.
@@ -151,7 +192,7 @@ async fn ask_all/*>scatter_gather*/<I, T>(
         } else {
             reply
         };
-        spread(&mut outcomes, &indexes, reply);
+        store_outcomes(&mut outcomes, &indexes, reply);
     }
     outcomes
         .into_iter()
@@ -162,15 +203,15 @@ async fn ask_all/*>scatter_gather*/<I, T>(
 /// Sends a request to a local or remote core, and returns the receiver of the reply. A remote
 /// response may be lost, so it comes with a guard that closes its slot. Returns `None` if the
 /// request was certainly not sent.
-async fn ask/*>send_to_core*/(
+async fn send_to_core(
     core: &Rc<Core>,
-    address: Place,
-    request: Request,
-) -> Option<(Option<Closing<'_>>, Receiver<Reply>)> {
+    address: CoreAddress,
+    request: ShardRequest,
+) -> Option<(Option<SlotGuard<'_>>, Receiver<ShardReply>)> {
     let Some(node) = address.node else {
-        return Some((None, core.ask(address.core, request).await));
+        return Some((None, core.send_request(address.core, request).await));
     };
-    let Request::Markers(items) = request else {
+    let ShardRequest::WriteMarkers(items) = request else {
         unreachable!("only markers are sent to other nodes")
     };
     let (guard, receiver) =
@@ -180,7 +221,7 @@ async fn ask/*>send_to_core*/(
 
 /// Stores the outcomes of one core's reply at `indexes`. If the whole reply is an error, stores
 /// that error at each index.
-pub(crate) fn spread/*>store_outcomes*/<T>(
+pub(crate) fn store_outcomes<T>(
     outcomes: &mut [Option<Result<T>>],
     indexes: &[usize],
     reply: Result<Outcomes<T>>,

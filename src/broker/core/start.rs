@@ -6,25 +6,28 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use corelog_base::{GroupId, LogIndex, NodeId, Offset, PartitionIndex, TopicId};
-use corelog_cluster::{Image, Local};
+use corelog_cluster::{MetadataImage, StaticBrokerConfig};
 use corelog_consensus::Configuration;
-use corelog_log::{CorruptRange, Entries, EntriesPlan, Log, Options, RestoredGroup, Share};
+use corelog_log::{
+    CorruptRange, EntryRead, EntryReadPlan, Log, LogOptions, RestoredGroup, ScanShare,
+};
 use corelog_rt::mesh::MeshEnd;
 use corelog_rt::{Credits, Gate, Notify, Runtime, Shared};
 
-use super::core::{Core, LANE_CREDITS};
+use super::core::{CHANNEL_CREDITS, Core};
 use super::jobs::{DISK_TURNS, REPLICATION_TURNS};
-use super::pending::Pending;
-use super::transport::Peers;
+use super::pending::PendingRequests;
+use super::transport::BrokerTransport;
 use super::{clock_file, effects, inbox, loops};
 use crate::metadata::{
-    Boot, Deleted, Lost, ProducerIds, Replay, apply_entry, configuration_in_log,
+    BootState, DeletedTopics, DirectoryLoss, ProducerIdBlock, ReplayedMetadata, apply_entry,
+    configuration_in_log,
 };
-use crate::replica::site::Site;
+use crate::replica::core_env::CoreEnv;
 use crate::shard::lifecycle::start_controller;
 use crate::shard::{CheckpointSource, Shard};
-use crate::step::message::{METADATA_CORE, Message};
-use crate::util::turns::Turns;
+use crate::step::message::{METADATA_CORE, MeshMessage};
+use crate::util::fair_semaphore::FairSemaphore;
 
 /// The error message for a single node that has served before and finds no metadata.
 const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the journals or in \
@@ -35,39 +38,39 @@ const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the 
 const REPLAY_BYTES_MAX: u32 = 4 << 20;
 
 /// One core's ends of the mesh channels to all other cores, before the core has started.
-pub struct Lanes/*>MeshEndpoint*/(MeshEnd<Message>);
+pub struct MeshEndpoint(MeshEnd<MeshMessage>);
 
 /// Creates the mesh channels between all cores, and returns one endpoint per core. Each channel
 /// holds at most `parcels_max` batches of messages.
 ///
 /// # Panics
 /// If either argument is 0.
-pub fn lanes/*>build_mesh*/(core_count: u16, parcels_max: usize) -> Vec<Lanes> {
+pub fn build_mesh(core_count: u16, parcels_max: usize) -> Vec<MeshEndpoint> {
     let ends = corelog_rt::mesh::build(core_count, parcels_max);
-    ends.into_iter().map(Lanes).collect()
+    ends.into_iter().map(MeshEndpoint).collect()
 }
 
 /// The configuration and the resources that are needed to open the broker on one core.
-pub struct Setup/*>BrokerSetup*/ {
+pub struct BrokerSetup {
     /// The id of the local node.
     pub node: NodeId,
     /// The number of cores of this node.
     pub cores: u16,
     /// The seed of the replicas' random numbers.
     pub seed: u64,
-    pub log: Options,
+    pub log: LogOptions,
     /// This core's share of the logs that the scan of the data directory has found.
-    pub share: Share,
-    pub mesh: Lanes,
+    pub share: ScanShare,
+    pub mesh: MeshEndpoint,
     /// The transport to other nodes.
-    pub peers: Box<dyn Peers>,
+    pub peers: Box<dyn BrokerTransport>,
     /// This node's own configuration: a layer of every topic's settings.
-    pub local: Arc<Local>,
+    pub local: Arc<StaticBrokerConfig>,
     /// The voters of the metadata group in a new cluster.
-    pub metadata_voters: Vec<corelog_base::Member>,
+    pub metadata_voters: Vec<corelog_base::RaftMember>,
     /// The non-voting replicas of the metadata group. This node is among either these or the
     /// voters.
-    pub metadata_learners: Vec<corelog_base::Member>,
+    pub metadata_learners: Vec<corelog_base::RaftMember>,
     /// Whether the scan of the data directory was incomplete, so that groups may be missing from
     /// the shares.
     pub scan_incomplete: bool,
@@ -83,18 +86,18 @@ pub struct Setup/*>BrokerSetup*/ {
 }
 
 /// The broker of one core after its log is opened, and before it serves.
-pub struct Opened/*>OpenedBroker*/ {
-    here/*>core*/: Rc<Core>,
-    mesh: MeshEnd<Message>,
+pub struct OpenedBroker {
+    core: Rc<Core>,
+    mesh: MeshEnd<MeshMessage>,
     /// The metadata log as the scan has found it, if it is in this core's share.
     metadata: Option<Box<RestoredGroup>>,
     /// Whether this node has served before, and so must have metadata.
     metadata_expected: bool,
 }
 
-impl Opened {
+impl OpenedBroker {
     /// Opens the core's log, and builds its shard. See [`crate::Broker::open`].
-    pub(crate) async fn open(rt: Runtime, setup: Setup) -> Result<Self, corelog_log::Error> {
+    pub(crate) async fn open(rt: Runtime, setup: BrokerSetup) -> Result<Self, corelog_log::Error> {
         let restored = setup.share.groups().to_vec();
         let metadata = setup.share.group(GroupId::METADATA);
         let metadata = metadata.map(|group| Box::new(group.clone()));
@@ -104,8 +107,9 @@ impl Opened {
         let checkpoint_source = CheckpointSource::default();
         let checkpoints = Box::new(checkpoint_source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
-        // Nothing may be awaited from here to `attach`, because the log starts to settle at the first await.
-        let site = Site {
+        // Nothing may be awaited from here to `attach`, because the log starts to settle at the
+        // first await.
+        let site = CoreEnv {
             clock,
             rt: rt.clone(),
             log: log.clone(),
@@ -114,46 +118,46 @@ impl Opened {
             dir,
             disk_reserve_bytes,
         };
-        let image = Image::new(Arc::clone(&setup.local));
-        let lost = Lost {
-            names: setup.scan_incomplete,
-            all_before: setup.is_replaced,
+        let image = MetadataImage::new(Arc::clone(&setup.local));
+        let lost = DirectoryLoss {
+            group_names: setup.scan_incomplete,
+            all_state: setup.is_replaced,
             is_restored: false,
-            power: setup.lost_power,
+            unflushed_records: setup.lost_power,
         };
-        
-        let mut boot = Boot::new(setup.metadata_voters, setup.metadata_learners, lost);
+
+        let mut boot = BootState::new(setup.metadata_voters, setup.metadata_learners, lost);
         // The log settles from now on, and needs the producer state of these groups for that.
         boot.stash(restored);
         let shard = Shard::new(site, setup.seed, image, boot, setup.peers.redial_interval());
         let shard = Shared::new(shard);
         checkpoint_source.attach(&shard);
-        let pending = Pending::new(rt.random());
+        let pending = PendingRequests::new(rt.random());
         let core = Rc::new(Core {
             rt,
             node: setup.node,
-            local: setup.local,
-            cores: setup.cores,
+            local_config: setup.local,
+            core_count: setup.cores,
             log,
             shard,
             mesh: Shared::new(None),
             pending: Shared::new(pending),
-            lane_credits: (0..setup.cores)
-                .map(|_| Credits::new(LANE_CREDITS))
+            channel_credits: (0..setup.cores)
+                .map(|_| Credits::new(CHANNEL_CREDITS))
                 .collect(),
             peers: setup.peers,
-            told: Shared::new(BTreeSet::new()),
-            bulletin: Shared::new(Default::default()),
-            producer_ids: Shared::new(ProducerIds::default()),
-            proposals: Notify::new(),
-            disk_turns: Turns::new(DISK_TURNS),
-            replication_turns: Turns::new(REPLICATION_TURNS),
+            informed_nodes: Shared::new(BTreeSet::new()),
+            published_status: Shared::new(Default::default()),
+            producer_ids: Shared::new(ProducerIdBlock::default()),
+            proposals_ready: Notify::new(),
+            disk_turns: FairSemaphore::new(DISK_TURNS),
+            replication_turns: FairSemaphore::new(REPLICATION_TURNS),
             gate: Gate::new(),
-            carry_out: effects::carry_out,
-            effects: Default::default(),
+            execute_effects: effects::execute,
+            spare_effects: Default::default(),
         });
-        Ok(Opened {
-            here: core,
+        Ok(OpenedBroker {
+            core,
             mesh: setup.mesh.0,
             metadata,
             metadata_expected: setup.metadata_expected,
@@ -163,8 +167,10 @@ impl Opened {
     /// Makes all replicas start as having lost their state, because the data directory is a
     /// restored backup. The mark is durable once [`crate::Broker::ready`] and then
     /// [`crate::Broker::flush`] have returned.
-    pub fn lose_state/*>mark_state_lost*/(&self) {
-        self.here.shard.with(|shard| shard.boot_mut().lose_state());
+    pub fn mark_state_lost(&self) {
+        self.core
+            .shard
+            .with(|shard| shard.boot_mut().mark_restored_backup());
     }
 
     /// Returns the latest Raft configuration in the metadata log, which only core 0 has. Returns
@@ -179,22 +185,26 @@ impl Opened {
 
     /// Returns whether this node is the only voter of the controller quorum, according to its data
     /// directory. Call it on core 0.
-    pub fn is_own_quorum/*>is_only_metadata_voter*/(&self) -> bool {
-        let is_bootstrapped_alone = self.here.view(|view| {
+    pub fn is_only_metadata_voter(&self) -> bool {
+        let is_bootstrapped_alone = self.core.view(|view| {
             view.boot
                 .metadata_voters
                 .iter()
                 .all(|voter| voter.node == view.node)
         });
-        self.metadata
-            .as_deref()
-            .is_some_and(|metadata| self.is_only_voter(metadata).unwrap_or(is_bootstrapped_alone))
+        self.metadata.as_deref().is_some_and(|metadata| {
+            self.is_only_voter(metadata)
+                .unwrap_or(is_bootstrapped_alone)
+        })
     }
 
     /// Returns whether this node is the only voter in a log's committed configuration. Returns
     /// `None` if the log has no configuration.
     fn is_only_voter(&self, restored: &RestoredGroup) -> Option<bool> {
-        Some(configuration_in_log(restored, restored.hard_state.commit)?.is_only_voter(self.here.node))
+        Some(
+            configuration_in_log(restored, restored.hard_state.commit)?
+                .is_only_voter(self.core.node),
+        )
     }
 
     /// Marks as forked each log of which this node is the only voter. The data directory is a
@@ -205,22 +215,26 @@ impl Opened {
     ///
     /// # Errors
     /// If a mark could not be written. The call can be repeated.
-    pub async fn mark_forks/*>mark_forked_logs*/(&self, is_only_metadata_voter: bool) -> Result<(), corelog_log::Error> {
-        for (_, topic, partition) in
-            self.logs_that(|_, restored| self.is_only_voter(restored).unwrap_or(is_only_metadata_voter))
-        {
-            self.here.log.mark_forked(topic, partition).await?;
+    pub async fn mark_forked_logs(
+        &self,
+        is_only_metadata_voter: bool,
+    ) -> Result<(), corelog_log::Error> {
+        for (_, topic, partition) in self.restored_logs_where(|_, restored| {
+            self.is_only_voter(restored)
+                .unwrap_or(is_only_metadata_voter)
+        }) {
+            self.core.log.mark_forked(topic, partition).await?;
         }
         Ok(())
     }
 
     /// Records in the boot state which logs are marked as forked, and whether the metadata log
     /// names other nodes.
-    async fn read_history/*>load_forks_and_peers*/(&self) -> Result<(), corelog_log::Error> {
+    async fn load_forks_and_peers(&self) -> Result<(), corelog_log::Error> {
         let mut forked = BTreeSet::new();
-        for (group, topic, partition) in self.logs_that(Boot::has_lost_state) {
+        for (group, topic, partition) in self.restored_logs_where(BootState::has_lost_state) {
             forked.extend(
-                self.here
+                self.core
                     .log
                     .is_forked(topic, partition)
                     .await?
@@ -230,7 +244,7 @@ impl Opened {
         let has_other_members = self
             .members_in_log()
             .is_some_and(|configuration| configuration.members().len() > 1);
-        self.here.shard.with(|shard| {
+        self.core.shard.with(|shard| {
             let boot = shard.boot_mut();
             boot.has_peers_by_log = has_other_members || forked.contains(&GroupId::METADATA);
             boot.forked = forked;
@@ -240,12 +254,12 @@ impl Opened {
 
     /// Returns the ids of this core's restored logs that satisfy `matches`, including the metadata
     /// log.
-    fn logs_that/*>restored_logs_where*/(
+    fn restored_logs_where(
         &self,
-        matches: impl Fn(&Boot, &RestoredGroup) -> bool,
+        matches: impl Fn(&BootState, &RestoredGroup) -> bool,
     ) -> Vec<(GroupId, TopicId, PartitionIndex)> {
-        self.here.view(|view| {
-            let logs = view.boot.stashed().chain(self.metadata.as_deref());
+        self.core.view(|view| {
+            let logs = view.boot.stashed_logs().chain(self.metadata.as_deref());
             logs.filter(|restored| matches(view.boot, restored))
                 .map(|restored| (restored.group, restored.topic, restored.partition))
                 .collect()
@@ -253,11 +267,13 @@ impl Opened {
     }
 
     /// Replays the metadata on core 0, attaches the mesh, and spawns the core's loops. See
-    /// [`Opened::start`].
+    /// [`OpenedBroker::start`].
     pub(crate) async fn serve(self) -> Result<Rc<Core>, String> {
-        self.read_history().await.map_err(|error| error.to_string())?;
-        let Opened {
-            here: core,
+        self.load_forks_and_peers()
+            .await
+            .map_err(|error| error.to_string())?;
+        let OpenedBroker {
+            core,
             mesh,
             metadata,
             metadata_expected,
@@ -272,17 +288,23 @@ impl Opened {
             Some(match restored {
                 // Corrupt or forked metadata is rebuilt from the other nodes.
                 Some(restored) if has_peers && !restored.corruption.is_empty() => {
-                    Replay::nothing_of(restored)
+                    ReplayedMetadata::from_corrupt_log(restored)
                 }
                 Some(restored) if core.view(|view| view.boot.forked.contains(&restored.group)) => {
-                    Replay::nothing_of(&all_corrupt(restored))
+                    ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
                 }
-                _ => match (replay(&core, restored).await, restored) {
-                    (Err(Unread::Corrupt(reason)), Some(restored)) if has_peers => {
+                _ => match (replay_metadata(&core, restored).await, restored) {
+                    (Err(MetadataReplayError::Corrupt(reason)), Some(restored)) if has_peers => {
                         tracing::error!("the metadata is rebuilt from the other nodes: {reason}");
-                        Replay::nothing_of(&all_corrupt(restored))
+                        ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
                     }
-                    (Err(Unread::Corrupt(reason) | Unread::Refused(reason)), _) => return Err(reason),
+                    (
+                        Err(
+                            MetadataReplayError::Corrupt(reason)
+                            | MetadataReplayError::Fatal(reason),
+                        ),
+                        _,
+                    ) => return Err(reason),
                     (Ok(replay), _) => replay,
                 },
             })
@@ -291,7 +313,7 @@ impl Opened {
         };
         let receiver = Rc::clone(&core);
         let mesh = mesh.attach(&core.rt, move |from, messages| {
-            inbox::receive(&receiver, from, messages)
+            inbox::handle_mesh_messages(&receiver, from, messages)
         });
         core.mesh.with(|slot| *slot = Some(mesh));
         loops::spawn(&core);
@@ -303,17 +325,17 @@ impl Opened {
 }
 
 /// The reason why the metadata log could not be replayed at the start.
-enum Unread/*>MetadataReplayError*/ {
+enum MetadataReplayError {
     /// A part of the log cannot be read from the disk. Other nodes can replace it.
     Corrupt(String),
     /// The start must fail: this version cannot apply an entry, or the only replica is known to be
     /// corrupt.
-    Refused/*>Fatal*/(String),
+    Fatal(String),
 }
 
 /// Returns a copy of `restored` in which the whole log is marked as corrupt. The scan does not
 /// verify segments, so their corruption shows only when they are read.
-fn all_corrupt/*>as_fully_corrupt*/(restored: &RestoredGroup) -> RestoredGroup {
+fn as_fully_corrupt(restored: &RestoredGroup) -> RestoredGroup {
     let whole_log = CorruptRange {
         first: restored.start.index,
         last: LogIndex(u64::MAX),
@@ -328,19 +350,22 @@ fn all_corrupt/*>as_fully_corrupt*/(restored: &RestoredGroup) -> RestoredGroup {
 
 /// Builds the image from the settled part of the metadata log. Consensus delivers the later entries
 /// again as committed entries.
-async fn replay/*>replay_metadata*/(core: &Rc<Core>, restored: Option<&RestoredGroup>) -> Result<Replay, Unread> {
-    let mut image = Image::new(core.local.clone());
-    let mut deleted = Deleted::default();
+async fn replay_metadata(
+    core: &Rc<Core>,
+    restored: Option<&RestoredGroup>,
+) -> Result<ReplayedMetadata, MetadataReplayError> {
+    let mut image = MetadataImage::new(core.local_config.clone());
+    let mut deleted = DeletedTopics::default();
     let Some(group) = restored else {
-        return Ok(Replay {
+        return Ok(ReplayedMetadata {
             image,
             deleted,
-            applied: LogIndex(0),
+            applied_index: LogIndex(0),
             restored: None,
         });
     };
     if let Some(corruption) = group.corruption.first() {
-        return Err(Unread::Refused(format!(
+        return Err(MetadataReplayError::Fatal(format!(
             "the metadata is corrupt from index {} on: restore the data directory from a backup",
             corruption.first
         )));
@@ -350,32 +375,35 @@ async fn replay/*>replay_metadata*/(core: &Rc<Core>, restored: Option<&RestoredG
     while next < end {
         let read = core
             .log
-            .entries(GroupId::METADATA, next, end, REPLAY_BYTES_MAX);
-        let entries = match read.map_err(|error| Unread::Corrupt(error.to_string()))? {
-            Entries::Ready(entries) => entries,
-            Entries::Disk(plan) => run(plan, &core.log).await?,
+            .read_entries(GroupId::METADATA, next, end, REPLAY_BYTES_MAX);
+        let entries = match read.map_err(|error| MetadataReplayError::Corrupt(error.to_string()))? {
+            EntryRead::Ready(entries) => entries,
+            EntryRead::Disk(plan) => read_entries(plan, &core.log).await?,
         };
         let Some(last) = entries.last() else {
             let reason = format!("the metadata's log ends before index {end}");
-            return Err(Unread::Corrupt(reason));
+            return Err(MetadataReplayError::Corrupt(reason));
         };
         next = last.index.next();
         for entry in &entries {
-            apply_entry(&mut image, &mut deleted, entry).map_err(Unread::Refused)?;
+            apply_entry(&mut image, &mut deleted, entry).map_err(MetadataReplayError::Fatal)?;
         }
     }
-    Ok(Replay {
+    Ok(ReplayedMetadata {
         image,
         deleted,
-        applied: group.settled.index,
+        applied_index: group.settled.index,
         restored: Some(group.clone()),
     })
 }
 
 /// Reads metadata entries from the disk, and reports any failure as corruption.
-async fn run/*>read_entries*/(plan: EntriesPlan, log: &Log) -> Result<Vec<corelog_base::Entry>, Unread> {
+async fn read_entries(
+    plan: EntryReadPlan,
+    log: &Log,
+) -> Result<Vec<corelog_base::LogEntry>, MetadataReplayError> {
     let read = plan.run(log).await;
-    read.map_err(|error| Unread::Corrupt(error.to_string()))
+    read.map_err(|error| MetadataReplayError::Corrupt(error.to_string()))
 }
 
 #[cfg(test)]

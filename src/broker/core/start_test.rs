@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use corelog_base::{
-    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, Offset, PartitionIndex,
+    CoreId, EntryKind, GroupId, HardState, LeaderEpoch, LogEntry, LogIndex, Offset, PartitionIndex,
     ProducerEpoch, ProducerId, Term, TimestampMs,
 };
-use corelog_cluster::Local;
-use corelog_log::{GroupConfig, JournalId, Log, NoCheckpoints, Options, Share, scan};
-use corelog_partition::Producers;
-use corelog_record::{BatchBuilder, Codec, ProducerState};
-use corelog_sim::{Options as SimOptions, Sim};
+use corelog_cluster::StaticBrokerConfig;
+use corelog_log::{GroupConfig, JournalId, Log, LogOptions, NoProducerState, ScanShare, scan};
+use corelog_partition::ProducerStates;
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
+use corelog_sim::{Sim, SimOptions};
 
 use crate::core::testing::{NODE, TOPIC, member};
-use crate::core::{NoPeers, Opened, Setup, lanes};
+use crate::core::{BrokerSetup, NoPeers, OpenedBroker, build_mesh};
 
 const GROUP: GroupId = GroupId(100);
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -22,13 +22,13 @@ const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 async fn write_open_transaction(log: Log) {
     let mut batch = BatchBuilder::new(Codec::None);
     batch.stamp(Offset(0), LeaderEpoch(1));
-    batch.transactional().producer(ProducerState {
+    batch.transactional().producer(BatchProducer {
         id: ProducerId(7),
         epoch: ProducerEpoch(0),
         base_sequence: 0,
     });
     batch.push(NOW, None, None, &[]).unwrap();
-    let entry = Entry {
+    let entry = LogEntry {
         index: LogIndex(1),
         term: Term(1),
         kind: EntryKind::Batch,
@@ -55,16 +55,16 @@ async fn write_open_transaction(log: Log) {
     log.close().await.unwrap();
 }
 
-fn setup(options: Options, share: Share) -> Setup {
-    Setup {
+fn setup(options: LogOptions, share: ScanShare) -> BrokerSetup {
+    BrokerSetup {
         node: NODE,
         cores: 1,
         seed: 5,
         log: options,
         share,
-        mesh: lanes(1, 1).remove(0),
+        mesh: build_mesh(1, 1).remove(0),
         peers: Box::new(NoPeers),
-        local: Arc::new(Local::new(NODE)),
+        local: Arc::new(StaticBrokerConfig::new(NODE)),
         metadata_voters: vec![member(1)],
         metadata_learners: Vec::new(),
         is_replaced: false,
@@ -80,32 +80,39 @@ fn a_transaction_that_is_settled_during_a_start_stays_open() {
     let host = sim.add_host();
     let rt = host.runtime(CoreId(0));
     sim.block_on(&host, async move {
-        let options = Options {
+        let options = LogOptions {
             disk_reserve_bytes: 0,
-            ..Options::default()
+            ..LogOptions::default()
         };
         rt.create_dir_all(&options.dir).await.unwrap();
         let journals = [JournalId(1)];
         let share = async |before: &[JournalId], epoch: u32| {
             let scanned = scan(&rt, &options.dir, before).await.unwrap();
-            scanned.share_out(&journals, epoch, |_| CoreId(0)).remove(0)
+            scanned
+                .split_by_core(&journals, epoch, |_| CoreId(0))
+                .remove(0)
         };
         let empty = share(&[], 1).await;
-        let log = Log::open(rt.clone(), options.clone(), empty, Box::new(NoCheckpoints));
+        let log = Log::open(
+            rt.clone(),
+            options.clone(),
+            empty,
+            Box::new(NoProducerState),
+        );
         write_open_transaction(log.await.unwrap()).await;
 
         let before = share(&journals, 2).await;
         assert_eq!(before.group(GROUP).unwrap().settled.index, LogIndex(0));
-        let opened = Opened::open(rt.clone(), setup(options.clone(), before));
+        let opened = OpenedBroker::open(rt.clone(), setup(options.clone(), before));
         let opened = opened.await.unwrap();
-        opened.here.log.settle_all(GROUP).await.unwrap();
-        opened.here.log.close().await.unwrap();
+        opened.core.log.settle_all(GROUP).await.unwrap();
+        opened.core.log.close().await.unwrap();
 
         let after = share(&journals, 3).await;
         let restored = after.group(GROUP).unwrap();
         assert_eq!(restored.settled.index, LogIndex(1));
         let checkpoint = restored.checkpoint.as_ref().unwrap();
-        let producers = Producers::restore(&checkpoint.data, NOW).unwrap();
+        let producers = ProducerStates::restore(&checkpoint.data, NOW).unwrap();
         assert_eq!(producers.first_unstable(), Some(Offset(0)));
     });
     sim.shut_down();

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use corelog_base::{CoreId, Gathered, NodeId};
-use corelog_cluster::Node;
+use corelog_base::{CoreId, GatheredBytes, NodeId};
+use corelog_cluster::NodeRegistration;
 
 /// The traffic class of a frame to another node, which decides whether it may queue behind records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Traffic/*>FramePriority*/ {
+pub enum FramePriority {
     /// Small frames that must not wait: votes, heartbeats, and most requests and responses.
     Urgent,
     /// Large frames: appends, and pieces of segments.
@@ -15,12 +15,12 @@ pub enum Traffic/*>FramePriority*/ {
 }
 
 /// The transport over which a core sends frames to other brokers. No method blocks.
-pub trait Peers/*>BrokerTransport*/: 'static {
+pub trait BrokerTransport: 'static {
     /// Sends a frame to a core of another broker. Returns `false` if it was certainly not sent.
-    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool;
+    fn send(&self, to: NodeId, core: CoreId, traffic: FramePriority, frame: GatheredBytes) -> bool;
 
     /// Passes a node's new or changed address from the metadata to the transport.
-    fn know/*>update_node*/(&self, node: &Node);
+    fn update_node(&self, node: &NodeRegistration);
 
     /// Returns the time within which any node that considers this node its peer connects to it.
     /// Zero if no node can connect.
@@ -32,10 +32,16 @@ pub trait Peers/*>BrokerTransport*/: 'static {
 /// The transport of a single-node cluster. It panics on any attempt to send.
 pub struct NoPeers;
 
-impl Peers for NoPeers {
-    fn send(&self, to: NodeId, _core: CoreId, _traffic: Traffic, _frame: Gathered) -> bool {
+impl BrokerTransport for NoPeers {
+    fn send(
+        &self,
+        to: NodeId,
+        _core: CoreId,
+        _traffic: FramePriority,
+        _frame: GatheredBytes,
+    ) -> bool {
         panic!("a cluster of one sends nothing, but a message was made for node {to}");
     }
 
-    fn know(&self, _node: &Node) {}
+    fn update_node(&self, _node: &NodeRegistration) {}
 }

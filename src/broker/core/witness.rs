@@ -6,48 +6,49 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId};
-use corelog_consensus::In;
+use corelog_consensus::ConsensusInput;
 
 use super::core::Core;
 use super::peers;
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::replication::controller_move::ControllerMove;
-use crate::status::witness::{Testimony, Witnessed};
-use crate::step::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
-use crate::view::routing::testify;
+use crate::status::witness::{MergedWitnessReports, WitnessReport};
+use crate::step::message::{METADATA_CORE, MeshMessage, ReplyTo, ShardReply, ShardRequest};
+use crate::view::routing::build_witness_report;
 
 /// The pause between two rounds of witness requests. A node must also be unreachable for this long
 /// before a round includes it: if it has died, the witnesses need a moment to notice.
-const ROUND_EVERY/*>ROUND_INTERVAL*/: Duration = Duration::from_millis(500);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for the witnesses' reports. A witness responds from memory.
-const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(1);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Periodically queries the witnesses about unreachable nodes, and publishes the result to all
 /// cores. Runs on the metadata core, and sends nothing while all nodes are reachable.
 pub(super) async fn run(core: Rc<Core>) {
     let mut controller_move = ControllerMove::default();
     loop {
-        core.rt.sleep(ROUND_EVERY).await;
+        core.rt.sleep(ROUND_INTERVAL).await;
         let unreachable_nodes: Vec<NodeId> = core.view(|view| {
-            let unreachable_nodes = view.status.lost();
-            let unreachable_nodes = unreachable_nodes.filter(|(_, lost_at)| view.now().since(*lost_at) >= ROUND_EVERY);
+            let unreachable_nodes = view.status.unreachable_nodes();
+            let unreachable_nodes = unreachable_nodes
+                .filter(|(_, lost_at)| view.now().since(*lost_at) >= ROUND_INTERVAL);
             unreachable_nodes.map(|(node, _)| node).collect()
         });
         let reports = if unreachable_nodes.is_empty() {
             Vec::new()
         } else {
-            ask_all(&core, &unreachable_nodes).await
+            query_witnesses(&core, &unreachable_nodes).await
         };
-        move_controller(&core, &mut controller_move, &reports);
-        let mut witnessed = Witnessed::default();
+        move_controller_if_needed(&core, &mut controller_move, &reports);
+        let mut witnessed = MergedWitnessReports::default();
         for (_, report) in reports {
             witnessed.add(report);
         }
         if core.view(|view| *view.leaders.witnessed() != witnessed) {
             let witnessed = Arc::new(witnessed);
-            core.post_to_others(|| Message::Witnessed(Arc::clone(&witnessed)));
+            core.post_to_other_cores(|| MeshMessage::WitnessReports(Arc::clone(&witnessed)));
             core.shard
-                .with(|shard| shard.leaders_mut().hear_witnesses(witnessed));
+                .with(|shard| shard.leaders_mut().set_witness_reports(witnessed));
         }
     }
 }
@@ -57,10 +58,10 @@ pub(super) async fn run(core: Rc<Core>) {
 ///
 /// Consensus transfers only to a voter that is nearly caught up. So a wrong report costs at most an
 /// election.
-fn move_controller/*>move_controller_if_needed*/(
+fn move_controller_if_needed(
     core: &Rc<Core>,
     controller_move: &mut ControllerMove,
-    reports: &[(NodeId, Testimony)],
+    reports: &[(NodeId, WitnessReport)],
 ) {
     let successor = core.view(|view| {
         let voters = if view.leads_metadata() {
@@ -68,7 +69,7 @@ fn move_controller/*>move_controller_if_needed*/(
         } else {
             &[]
         };
-        controller_move.look(view.now(), voters, reports)
+        controller_move.choose_successor(view.now(), voters, reports)
     });
     if let Some(successor) = successor {
         let group = GroupId::METADATA;
@@ -77,26 +78,31 @@ fn move_controller/*>move_controller_if_needed*/(
             "asking node {node} to become the controller: it reaches nodes that this one can't"
         );
         core.run(|_, effects| {
-            effects.inputs.push(In::Transfer {
-                group,
-                to: successor.id,
-            })
+            effects
+                .consensus_inputs
+                .push(ConsensusInput::TransferLeadership {
+                    group,
+                    to: successor.id,
+                })
         });
     }
 }
 
 /// Returns whether the cluster's feature level supports witness requests.
-pub(crate) fn can_ask/*>is_supported*/(core: &Core) -> bool {
+pub(crate) fn is_supported(core: &Core) -> bool {
     peers::cluster_supports_call(core, Call::Witness)
 }
 
 /// Requests a report on `unreachable_nodes` from every reachable node, and returns those that
 /// arrive in time. Returns none below feature level 5.
-pub(crate) async fn ask_all/*>query_witnesses*/(core: &Core, unreachable_nodes: &[NodeId]) -> Vec<(NodeId, Testimony)> {
-    if !can_ask(core) {
+pub(crate) async fn query_witnesses(
+    core: &Core,
+    unreachable_nodes: &[NodeId],
+) -> Vec<(NodeId, WitnessReport)> {
+    if !is_supported(core) {
         return Vec::new();
     }
-    let deadline = core.rt.now() + ANSWER_MAX;
+    let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
     let witnesses = core.other_nodes().into_iter();
     let witnesses = witnesses.filter(|node| core.can_reach(*node));
     let requests = witnesses.filter_map(|node| {
@@ -107,8 +113,10 @@ pub(crate) async fn ask_all/*>query_witnesses*/(core: &Core, unreachable_nodes: 
     let mut reports = Vec::new();
     // Collecting sends all requests before the first response is awaited.
     for (node, (_guard, receiver)) in requests.collect::<Vec<_>>() {
-        let reply = core.answer(receiver, deadline.since(core.rt.now())).await;
-        if let Ok(Reply::Remote(PeerResponse::Witness(report))) = reply {
+        let reply = core
+            .wait_for_reply(receiver, deadline.since(core.rt.now()))
+            .await;
+        if let Ok(ShardReply::Remote(PeerResponse::Witness(report))) = reply {
             reports.push((node, report));
         }
     }
@@ -117,16 +125,16 @@ pub(crate) async fn ask_all/*>query_witnesses*/(core: &Core, unreachable_nodes: 
 
 /// Responds to another node with this node's view of the nodes that the other can't reach.
 pub(super) fn handle_witness_request(core: &Core, reply_to: ReplyTo, unreachable_nodes: &[NodeId]) {
-    let report = core.view(|view| testify(view, unreachable_nodes));
+    let report = core.view(|view| build_witness_report(view, unreachable_nodes));
     core.respond_to_peer(reply_to, PeerResponse::Witness(report));
 }
 
 /// Requests this node's own witness report from the metadata core. Returns `None` if no reply
 /// arrives.
-pub(crate) async fn ask_self/*>local_report*/(core: &Rc<Core>) -> Option<Testimony> {
-    let request = Request::Witness(Vec::new());
-    match core.ask_within(METADATA_CORE, request, ANSWER_MAX).await {
-        Ok(Reply::Testimony(report)) => Some(report),
+pub(crate) async fn local_report(core: &Rc<Core>) -> Option<WitnessReport> {
+    let request = ShardRequest::Witness(Vec::new());
+    match core.call(METADATA_CORE, request, RESPONSE_WAIT_MAX).await {
+        Ok(ShardReply::Witness(report)) => Some(report),
         _ => None,
     }
 }

@@ -1,53 +1,61 @@
 //! Tests how the reports of witnesses affect routing while a link is cut.
 
 use corelog_base::{CoreId, GroupId, LeaderEpoch};
-use corelog_cluster::{LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, Node, Record};
+use corelog_cluster::{LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, MetadataRecord, NodeRegistration};
 
 use super::super::inbox;
-use super::super::testing::{Bench, NODE, check, member};
+use super::super::testing::{CoreFixture, NODE, check, member};
 use super::*;
 use crate::Broker;
 use crate::api::{Leadership, PartitionKey};
 use crate::remote::Frame;
-use crate::status::witness::LedThere;
+use crate::status::witness::WitnessedGroup;
 
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
 /// Registers nodes 1, 2 and 3 as the controller quorum, at feature level `level`. Node 2 leads the
 /// returned partition, and node 1 has no replica of it.
-fn cluster/*>set_up_cluster*/(bench: &Bench, level: u16) -> (Broker, PartitionKey) {
-    let node = |id| Node {
+fn set_up_cluster(bench: &CoreFixture, level: u16) -> (Broker, PartitionKey) {
+    let node = |id| NodeRegistration {
         id: NodeId(id),
         cores: 1,
-        versions: 2..=LEVEL_OF_SAFETY_RULES,
-        ..Node::default()
+        supported_levels: 2..=LEVEL_OF_SAFETY_RULES,
+        ..NodeRegistration::default()
     };
     let name = LEVEL_FEATURE.to_owned();
-    let mut records: Vec<Record> = (1..=3).map(|id| Record::Node(node(id))).collect();
-    records.push(Record::Voters((1..=3).map(member).collect()));
-    records.push(Record::Feature { name, level });
+    let mut records: Vec<MetadataRecord> =
+        (1..=3).map(|id| MetadataRecord::Node(node(id))).collect();
+    records.push(MetadataRecord::Voters((1..=3).map(member).collect()));
+    records.push(MetadataRecord::Feature { name, level });
     for record in records {
-        let _ = bench.here.shard.with(|shard| shard.image_mut().apply(&record));
+        let _ = bench
+            .core
+            .shard
+            .with(|shard| shard.image_mut().apply(&record));
     }
-    (Broker(bench.here.clone()), bench.learn(&[2])[0])
+    (Broker(bench.core.clone()), bench.add_topic_led_by(&[2])[0])
 }
 
 /// Lets node 3 report for three seconds that node 2 leads the groups `led`. With `None`, it reports
 /// that it cannot reach node 2 either.
-async fn listen/*>act_as_witness*/(bench: &Bench, led: Option<&[GroupId]>) {
-    let remote_leadership = |group: &GroupId| LedThere {
+async fn act_as_witness(bench: &CoreFixture, led: Option<&[GroupId]>) {
+    let remote_leadership = |group: &GroupId| WitnessedGroup {
         group: *group,
         leadership: led_by_two(),
         out_of_sync: Vec::new(),
     };
-    let report = Testimony {
-        reached: led.map(|_| TWO).into_iter().collect(),
-        led: led.unwrap_or_default().iter().map(remote_leadership).collect(),
+    let report = WitnessReport {
+        reachable_nodes: led.map(|_| TWO).into_iter().collect(),
+        led_groups: led
+            .unwrap_or_default()
+            .iter()
+            .map(remote_leadership)
+            .collect(),
         metadata_end: 0,
     };
     for _ in 0..30 {
-        bench.here.rt.sleep(Duration::from_millis(100)).await;
+        bench.core.rt.sleep(Duration::from_millis(100)).await;
         for (node, frame) in bench.take_sent() {
             if let (THREE, Frame::Request { slot, request, .. }) = (node, frame)
                 && let PeerRequest::Witness(lost) = request
@@ -55,7 +63,7 @@ async fn listen/*>act_as_witness*/(bench: &Bench, led: Option<&[GroupId]>) {
                 assert!(lost.contains(&TWO));
                 let response = PeerResponse::Witness(report.clone());
                 let frame = Frame::Response { slot, response }.encode();
-                inbox::peer_frame(&bench.here, THREE, frame.concat().into());
+                inbox::handle_peer_frame(&bench.core, THREE, frame.concat().into());
             }
         }
     }
@@ -71,36 +79,36 @@ fn led_by_two() -> Leadership {
 #[test]
 fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
     check(3, |bench| async move {
-        let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
-        let group = bench.here.view(|view| view.group_of(key)).unwrap();
-        broker.peer_changed(TWO, false);
-        listen(&bench, Some(&[group])).await;
+        let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let group = bench.core.view(|view| view.group_of(key)).unwrap();
+        broker.set_peer_reachable(TWO, false);
+        act_as_witness(&bench, Some(&[group])).await;
         let route = broker.route(key);
         assert_eq!(route.leadership, led_by_two());
         assert!(route.offline.is_empty() && !route.out_of_sync.contains(&TWO));
-        assert!(broker.is_up(TWO) && !broker.can_reach(TWO) && !broker.is_cut_off());
+        assert!(broker.is_node_up(TWO) && !broker.can_reach(TWO) && !broker.is_cut_off());
         // Node 2 has resigned.
-        listen(&bench, Some(&[])).await;
+        act_as_witness(&bench, Some(&[])).await;
         assert_eq!(broker.route(key).leadership.leader, None);
         // Node 2 has died.
-        listen(&bench, None).await;
+        act_as_witness(&bench, None).await;
         let route = broker.route(key);
         assert_eq!((route.leadership.leader, route.offline), (None, vec![TWO]));
-        assert!(!broker.is_up(TWO) && !broker.is_cut_off());
+        assert!(!broker.is_node_up(TWO) && !broker.is_cut_off());
     });
 }
 
 #[test]
 fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
     check(3, |bench| async move {
-        let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
-        let group = bench.here.view(|view| view.group_of(key)).unwrap();
+        let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let group = bench.core.view(|view| view.group_of(key)).unwrap();
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, false));
-        broker.peer_changed(TWO, false);
-        listen(&bench, Some(&[group, GroupId::METADATA])).await;
+        broker.set_peer_reachable(TWO, false);
+        act_as_witness(&bench, Some(&[group, GroupId::METADATA])).await;
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (TWO, true));
-        broker.peer_changed(THREE, false);
-        listen(&bench, Some(&[group])).await;
+        broker.set_peer_reachable(THREE, false);
+        act_as_witness(&bench, Some(&[group])).await;
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, true));
         assert_eq!(broker.route(key).leadership.leader, None);
     });
@@ -109,10 +117,10 @@ fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
 #[test]
 fn no_witness_is_queried_before_the_upgrade_is_finalized() {
     check(3, |bench| async move {
-        let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES - 1);
-        let group = bench.here.view(|view| view.group_of(key)).unwrap();
-        broker.peer_changed(TWO, false);
-        listen(&bench, Some(&[group])).await;
+        let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES - 1);
+        let group = bench.core.view(|view| view.group_of(key)).unwrap();
+        broker.set_peer_reachable(TWO, false);
+        act_as_witness(&bench, Some(&[group])).await;
         assert_eq!(broker.route(key).leadership.leader, None);
     });
 }
@@ -120,14 +128,14 @@ fn no_witness_is_queried_before_the_upgrade_is_finalized() {
 #[test]
 fn a_witness_reports_only_on_nodes_that_it_reaches() {
     check(3, |bench| async move {
-        let (broker, _) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let (broker, _) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
         let query = || {
             let frame = Frame::Request {
                 reply_core: CoreId(0),
                 slot: 7,
                 request: PeerRequest::Witness(vec![TWO]),
             };
-            inbox::peer_frame(&bench.here, THREE, frame.encode().concat().into());
+            inbox::handle_peer_frame(&bench.core, THREE, frame.encode().concat().into());
             match bench.take_sent().pop() {
                 Some((
                     THREE,
@@ -140,10 +148,13 @@ fn a_witness_reports_only_on_nodes_that_it_reaches() {
             }
         };
         let report = query();
-        let led: Vec<_> = report.led.iter().map(|led| led.leadership).collect();
-        assert_eq!((report.reached, led), (vec![TWO], vec![led_by_two()]));
-        broker.peer_changed(TWO, false);
+        let led: Vec<_> = report.led_groups.iter().map(|led| led.leadership).collect();
+        assert_eq!(
+            (report.reachable_nodes, led),
+            (vec![TWO], vec![led_by_two()])
+        );
+        broker.set_peer_reachable(TWO, false);
         let report = query();
-        assert!(report.reached.is_empty() && report.led.is_empty());
+        assert!(report.reachable_nodes.is_empty() && report.led_groups.is_empty());
     });
 }

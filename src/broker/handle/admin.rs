@@ -7,14 +7,14 @@ use corelog_cluster::{
     MirrorRequest, PolicyRequest, check_mirror_level, check_pair_level, check_policy_level,
 };
 
-use super::file;
-use crate::api::Quorum;
+use super::config_file;
+use crate::api::QuorumStatus;
 use crate::api::admin::{AdminReply, AdminRequest};
-use crate::core::{controller, hold_lease, wait_for_permit};
+use crate::core::{controller, ensure_name_lease, wait_for_permit};
 use crate::{Broker, Error, Outcomes, Result};
 
 /// How long a block of producer ids may take to commit.
-const IDS_WAIT_MAX/*>PRODUCER_IDS_WAIT_MAX*/: Duration = Duration::from_secs(10);
+const PRODUCER_IDS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Broker {
     /// Sends a metadata change to the controller, on whichever node it runs. Waits at most
@@ -30,10 +30,10 @@ impl Broker {
             }
             _ => None,
         };
-        self.check_level(request.content()).await?;
-        let reply = controller::admin(&self.0, request, wait_max).await?;
+        self.check_feature_level(request.without_envelope()).await?;
+        let reply = controller::send_admin_request(&self.0, request, wait_max).await?;
         if let Some(incarnation) = local_incarnation {
-            file::report(&self.0, incarnation).await;
+            config_file::report_settings(&self.0, incarnation).await;
         }
         Ok(reply)
     }
@@ -51,10 +51,10 @@ impl Broker {
 
     /// Refuses a request that needs a higher feature level than the cluster has. This node checks
     /// that, because an older controller could not decode the request.
-    async fn check_level/*>check_feature_level*/(&self, request: &AdminRequest) -> Result<()> {
+    async fn check_feature_level(&self, request: &AdminRequest) -> Result<()> {
         let check = match request {
             AdminRequest::Policy(_) => check_policy_level,
-            AdminRequest::Mirror(parts) if parts.iter().any(MirrorRequest::is_about_pair) => {
+            AdminRequest::Mirror(parts) if parts.iter().any(MirrorRequest::is_pair_change) => {
                 check_pair_level
             }
             AdminRequest::Mirror(_) => check_mirror_level,
@@ -68,14 +68,14 @@ impl Broker {
     }
 
     /// Requests the state of the controller quorum from the controller.
-    pub async fn quorum/*>describe_quorum*/(&self) -> Result<Quorum> {
-        controller::quorum(&self.0).await
+    pub async fn describe_quorum(&self) -> Result<QuorumStatus> {
+        controller::describe_quorum(&self.0).await
     }
 
     /// Waits at most two seconds until this node has applied the metadata that its controller has
     /// committed. Returns `false` if there is no controller, or on a timeout.
     pub async fn catch_up_metadata(&self) -> bool {
-        controller::knows_all_topics(&self.0).await
+        controller::ensure_current_metadata(&self.0).await
     }
 
     /// Catches up with the metadata, and confirms by a quorum read that no newer controller has
@@ -91,13 +91,13 @@ impl Broker {
     /// the lease on names.
     ///
     /// Use it before storing or comparing the id of a topic that a client has named.
-    pub async fn confirm_names/*>confirm_topic_names*/(&self) -> bool {
-        hold_lease(&self.0).await
+    pub async fn confirm_topic_names(&self) -> bool {
+        ensure_name_lease(&self.0).await
     }
 
     /// Returns a new id for an idempotent producer, with epoch 0. No id is ever assigned twice. Ids
     /// come from blocks that this core reserves, so most calls do not wait.
-    pub async fn producer_id/*>allocate_producer_id*/(&self) -> Result<(ProducerId, ProducerEpoch)> {
+    pub async fn allocate_producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
         // This node refuses writes, and the client may take its id to the other cluster. That
         // cluster would drop the batches of a known id as duplicates. So return a random id from
         // 2^62 up, which no block reaches. An error here could not carry the reason, but the
@@ -110,11 +110,11 @@ impl Broker {
             if let Some(id) = self.0.producer_ids.with(|ids| ids.next()) {
                 return Ok((id, ProducerEpoch(0)));
             }
-            let block = self.admin(AdminRequest::ReserveProducerIds, IDS_WAIT_MAX);
+            let block = self.admin(AdminRequest::ReserveProducerIds, PRODUCER_IDS_WAIT_MAX);
             let AdminReply::ProducerIds(block) = block.await? else {
                 unreachable!("a reservation is answered by a block")
             };
-            self.0.producer_ids.with(|ids| ids.add(block));
+            self.0.producer_ids.with(|ids| ids.replace(block));
         }
     }
 }

@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{CoreId, Monotonic, NodeId, TimestampMs};
-use corelog_cluster::Image;
-use corelog_log::{Fill, Kind};
+use corelog_cluster::MetadataImage;
+use corelog_log::{DiskFill, ErrorKind};
 use corelog_rt::{BoxFuture, Runtime, timeout};
 
 use crate::api::{Leadership, PartitionKey};
-use crate::core::{Core, Opened, Setup, compare_clocks, inbox};
+use crate::core::{BrokerSetup, Core, OpenedBroker, compare_clocks, inbox};
 use crate::replication::transfer::hand_over;
-use crate::status::cluster::{Behind, ClusterHealth};
+use crate::status::cluster::{ClusterHealth, OutOfSyncReplica};
 
 /// How often a task that waits for readiness checks it.
-const READY_LOOK/*>READY_POLL_INTERVAL*/: Duration = Duration::from_millis(20);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a waiting task checks whether a partition still has its leader.
-const LEADER_LOOK/*>LEADER_POLL_INTERVAL*/: Duration = Duration::from_millis(50);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a shutdown waits for work in flight while the disk is completely full.
-const SPACE_WAIT_MAX/*>FULL_DISK_WAIT_MAX*/: Duration = Duration::from_secs(5);
+const FULL_DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The handle to the broker on one core. It splits each operation among the cores that own the
 /// partitions, and gathers their replies. Clones share the same core.
@@ -34,7 +34,7 @@ impl Clone for Broker {
     }
 }
 
-impl Opened {
+impl OpenedBroker {
     /// Starts the core's tasks and Raft groups. Core 0 first replays the metadata, and publishes it
     /// to the other cores. [`Broker::ready`] waits for the end of the start.
     ///
@@ -47,15 +47,15 @@ impl Opened {
 
 impl Broker {
     /// Opens the core's log. The core casts no vote and acknowledges nothing before
-    /// [`Opened::start`].
+    /// [`OpenedBroker::start`].
     ///
     /// # Errors
     /// If the log cannot be opened.
     pub fn open(
         rt: Runtime,
-        setup: Setup,
-    ) -> BoxFuture<'static, Result<Opened, corelog_log::Error>> {
-        Box::pin(async move { Opened::open(rt, setup).await })
+        setup: BrokerSetup,
+    ) -> BoxFuture<'static, Result<OpenedBroker, corelog_log::Error>> {
+        Box::pin(async move { OpenedBroker::open(rt, setup).await })
     }
 
     /// Returns the id of the core that this handle belongs to.
@@ -64,8 +64,8 @@ impl Broker {
     }
 
     /// Returns the number of cores of this node.
-    pub fn cores/*>core_count*/(&self) -> u16 {
-        self.0.cores
+    pub fn core_count(&self) -> u16 {
+        self.0.core_count
     }
 
     /// Returns the id of the local node.
@@ -79,7 +79,7 @@ impl Broker {
 
     /// Returns the time by which ages are measured: the wall clock without its forward jumps.
     pub fn steady_time(&self) -> TimestampMs {
-        self.0.shard.with(|shard| shard.clock())
+        self.0.shard.with(|shard| shard.steady_time())
     }
 
     /// Returns the bounds of the current time: from [`Broker::steady_time`] to the time that this
@@ -89,12 +89,12 @@ impl Broker {
         let wall = self.0.rt.wall();
         self.0.shard.with(|shard| {
             let clock = &shard.site().clock;
-            clock.read(now, wall)..=clock.stamp(now, wall)
+            clock.local_time(now, wall)..=clock.timestamp(now, wall)
         })
     }
 
     /// Calls `read` with this core's image of the metadata.
-    pub fn image<O>(&self, read: impl FnOnce(&Image) -> O) -> O {
+    pub fn image<O>(&self, read: impl FnOnce(&MetadataImage) -> O) -> O {
         self.0.view(|view| read(view.image))
     }
 
@@ -108,8 +108,8 @@ impl Broker {
 
     /// Returns a partition's leader, if the leader and a majority of the replicas are reachable. A
     /// leader that has lost its majority does not notice at once.
-    pub fn led_by/*>available_leader*/(&self, key: PartitionKey) -> Option<NodeId> {
-        self.0.view(|view| view.led_by(key))
+    pub fn available_leader(&self, key: PartitionKey) -> Option<NodeId> {
+        self.0.view(|view| view.effective_leader(key))
     }
 
     /// Waits until `deadline`, and returns `true` if the partition has a reachable leader all that
@@ -117,26 +117,26 @@ impl Broker {
     ///
     /// A leader that has lost its majority notices after a second or two, and then announces that
     /// to all nodes.
-    pub async fn stays_led/*>keeps_leader_until*/(&self, key: PartitionKey, deadline: Monotonic) -> bool {
+    pub async fn keeps_leader_until(&self, key: PartitionKey, deadline: Monotonic) -> bool {
         let is_reachable = |leader: NodeId| self.can_reach(leader);
         while self.leadership(key).leader.is_some_and(is_reachable) {
             if self.runtime().now() >= deadline {
                 return true;
             }
-            self.runtime().sleep(LEADER_LOOK).await;
+            self.runtime().sleep(LEADER_POLL_INTERVAL).await;
         }
         false
     }
 
     /// Returns the cluster's health from this core's latest information, without sending any
     /// request.
-    pub fn health/*>cached_health*/(&self) -> ClusterHealth {
+    pub fn cached_health(&self) -> ClusterHealth {
         self.0.view(|view| view.cluster_health())
     }
 
     /// Returns the replicas of a partition that lag or are unreachable.
-    pub fn missing/*>out_of_sync_replicas*/(&self, key: PartitionKey) -> Vec<Behind> {
-        self.0.view(|view| view.missing(key))
+    pub fn out_of_sync_replicas(&self, key: PartitionKey) -> Vec<OutOfSyncReplica> {
+        self.0.view(|view| view.missing_replicas(key))
     }
 
     /// Returns whether `node` is reachable, by this core's latest information.
@@ -144,23 +144,23 @@ impl Broker {
         self.0.can_reach(node)
     }
 
-    /// Handles a frame that another broker has sent with [`crate::Peers::send`].
-    pub fn peer_frame/*>handle_peer_frame*/(&self, from: NodeId, frame: Bytes) {
-        inbox::peer_frame(&self.0, from, frame);
+    /// Handles a frame that another broker has sent with [`crate::BrokerTransport::send`].
+    pub fn handle_peer_frame(&self, from: NodeId, frame: Bytes) {
+        inbox::handle_peer_frame(&self.0, from, frame);
     }
 
     /// Notifies this core that a connection to `node` has opened, or that the last one has closed.
-    pub fn peer_changed/*>set_peer_reachable*/(&self, node: NodeId, is_reachable: bool) {
-        inbox::peer_changed(&self.0, node, is_reachable);
+    pub fn set_peer_reachable(&self, node: NodeId, is_reachable: bool) {
+        inbox::handle_reachability_change(&self.0, node, is_reachable);
     }
 
     /// Notifies this core that frames sent to `node` may not have arrived.
-    pub fn peer_lost/*>handle_lost_frames*/(&self, node: NodeId) {
-        inbox::peer_lost(&self.0, node);
+    pub fn handle_lost_frames(&self, node: NodeId) {
+        inbox::handle_lost_frames(&self.0, node);
     }
 
     /// Returns the number of this core's requests that wait for a reply, for metrics.
-    pub fn pending/*>pending_request_count*/(&self) -> usize {
+    pub fn pending_request_count(&self) -> usize {
         self.0.pending.with(|pending| pending.len())
     }
 
@@ -178,7 +178,9 @@ impl Broker {
             match notify {
                 None => return,
                 // A notification wakes only one of several waiting tasks, so poll as well.
-                Some(notify) => drop(timeout(&self.0.rt, READY_LOOK, notify.notified()).await),
+                Some(notify) => {
+                    drop(timeout(&self.0.rt, READY_POLL_INTERVAL, notify.notified()).await)
+                }
             }
         }
     }
@@ -191,20 +193,21 @@ impl Broker {
 
     /// Transfers this core's leaderships to other nodes, before a planned stop. The core still
     /// accepts requests, and its responses name the new leaders.
-    pub async fn hand_over/*>transfer_leaderships*/(&self) {
+    pub async fn transfer_leaderships(&self) {
         hand_over(&self.0).await;
     }
 
-    /// Refuses new requests, and waits for those in flight. Call it after [`Broker::hand_over`],
-    /// and keep the connections to other nodes open: some requests need them.
+    /// Refuses new requests, and waits for those in flight. Call it after
+    /// [`Broker::transfer_leaderships`], and keep the connections to other nodes open: some
+    /// requests need them.
     pub async fn drain(&self) {
         // Stop waiting on an exhausted disk. Work that waits for space only ends when the log
         // closes.
         let mut closed = pin!(self.0.gate.close());
-        while timeout(&self.0.rt, SPACE_WAIT_MAX, &mut closed)
+        while timeout(&self.0.rt, FULL_DISK_WAIT_MAX, &mut closed)
             .await
             .is_err()
-            && self.0.log.fill() != Fill::Exhausted
+            && self.0.log.disk_fill() != DiskFill::Exhausted
         {}
     }
 
@@ -214,10 +217,12 @@ impl Broker {
         self.0.log.flush().await
     }
 
-    /// Flushes this core's log, and removes the mark that an incomplete scan has left in its journal.
+    /// Flushes this core's log, and removes the mark that an incomplete scan has left in its
+    /// journal.
     ///
-    /// Call it after [`Broker::ready`]. By then each replica has recorded what it has lost, so later
-    /// starts may take a replica without a log for a new one. A failure leaves the mark, and is logged.
+    /// Call it after [`Broker::ready`]. By then each replica has recorded what it has lost, so
+    /// later starts may take a replica without a log for a new one. A failure leaves the mark, and
+    /// is logged.
     pub async fn end_incomplete_start(&self) {
         if let Err(error) = self.0.log.unmark_incomplete().await {
             tracing::warn!("the journal stays marked as incomplete until the next start: {error}");
@@ -234,7 +239,7 @@ impl Broker {
     /// If the log cannot be closed. A full disk is only logged.
     pub async fn close(&self) -> Result<(), corelog_log::Error> {
         match self.0.log.close().await {
-            Err(error) if error.kind == Kind::DiskFull => {
+            Err(error) if error.kind == ErrorKind::DiskFull => {
                 tracing::warn!("{error}: entries that this node has not acknowledged are dropped");
                 Ok(())
             }
@@ -243,27 +248,27 @@ impl Broker {
     }
 
     /// Returns the current counters of this core's log and shard.
-    pub fn stats(&self) -> Stats {
+    pub fn stats(&self) -> BrokerStats {
         let log = self.0.log.core_stats();
         let shard = self.0.shard.with(|shard| *shard.counters_mut());
-        self.0.view(|view| Stats {
+        self.0.view(|view| BrokerStats {
             log,
             shard,
-            groups: view.replicas.len() as u64,
-            forgetful: view.conditions.recovering().count() as u64,
+            replica_count: view.replicas.len() as u64,
+            recovering_replicas: view.conditions.recovering().count() as u64,
         })
     }
 }
 
 /// The counters of the broker on one core, for metrics.
 #[derive(Clone, Copy, Debug)]
-pub struct Stats/*>BrokerStats*/ {
+pub struct BrokerStats {
     pub log: corelog_log::CoreStats,
     /// The shard's totals since the start, such as produced and fetched bytes.
-    pub shard: crate::Counters,
+    pub shard: crate::ShardCounters,
     /// The number of replicas on this core.
-    pub groups/*>replica_count*/: u64,
+    pub replica_count: u64,
     /// The number of replicas that have lost state. They may lack acknowledged records until their
     /// leaders have sent them again.
-    pub forgetful/*>recovering_replicas*/: u64,
+    pub recovering_replicas: u64,
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use corelog_base::{GroupId, PartitionIndex};
 use corelog_cluster::TopicSpec;
 use corelog_coordinator::groups::{self, TransactionalCommit};
-use corelog_coordinator::{Error, Kind, Reply as CoordinatorReply, Request as CoordinatorRequest, Result};
+use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, Result};
 use corelog_rt::Credit;
 
 use crate::api::admin::{AdminReply, AdminRequest};
-use crate::api::{Leadership, PartitionKey, Verified};
-use crate::core::{led_elsewhere, peers, route};
+use crate::api::{Leadership, PartitionKey, TransactionVerification};
+use crate::core::{peers, remote_leader, route};
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::step::message::{CoordinateVisit, Reply, Request};
+use crate::step::message::{ShardCoordinatorRequest, ShardReply, ShardRequest};
 use crate::{Broker, Error as BrokerError};
 
 /// How long to wait for the creation of an internal topic. Clients retry after a timeout.
@@ -32,67 +32,80 @@ impl Broker {
     ///
     /// # Errors
     /// The coordinator's error, or `Loading`, `NotCoordinator`, `Unavailable` or `TimedOut`.
-    pub async fn coordinate/*>call_coordinator*/(
+    pub async fn call_coordinator(
         &self,
-        kind: Kind,
+        kind: CoordinatorKind,
         key: &str,
         request: CoordinatorRequest,
         wait_max: Duration,
     ) -> Result<CoordinatorReply> {
-        self.coordinate_with(kind, key, request, wait_max, Vec::new())
+        self.call_coordinator_with_credits(kind, key, request, wait_max, Vec::new())
             .await
     }
 
-    /// Calls a coordinator like [`Broker::coordinate`], for a reply that may take long. Releases
-    /// `credits` as soon as the coordinator has accepted the request, so a request that waits for
-    /// one of them is ordered after this one.
+    /// Calls a coordinator like [`Broker::call_coordinator`], for a reply that may take long.
+    /// Releases `credits` as soon as the coordinator has accepted the request, so a request that
+    /// waits for one of them is ordered after this one.
     ///
     /// # Errors
-    /// As [`Broker::coordinate`].
-    pub async fn coordinate_with/*>call_coordinator_with_credits*/(
+    /// As [`Broker::call_coordinator`].
+    pub async fn call_coordinator_with_credits(
         &self,
-        kind: Kind,
+        kind: CoordinatorKind,
         key: &str,
         request: CoordinatorRequest,
         wait_max: Duration,
         credits: Vec<Credit>,
     ) -> Result<CoordinatorReply> {
         let partition = self.coordinator_partition(kind, key).await?;
-        self.visit(partition, request, Verified::ByEpoch, wait_max, credits)
-            .await
+        self.send_to_coordinator(
+            partition,
+            request,
+            TransactionVerification::ByEpoch,
+            wait_max,
+            credits,
+        )
+        .await
     }
 
     /// Sends a request to the coordinator of this partition of an internal topic, and waits for the
     /// reply. Transactional offsets are checked only by their producer's epoch: see
-    /// [`Broker::commit_offsets`].
+    /// [`Broker::commit_transactional_offsets`].
     ///
     /// # Errors
-    /// As [`Broker::coordinate`].
-    pub async fn coordinate_at/*>call_coordinator_at*/(
+    /// As [`Broker::call_coordinator`].
+    pub async fn call_coordinator_at(
         &self,
         partition: PartitionKey,
         request: CoordinatorRequest,
         wait_max: Duration,
     ) -> Result<CoordinatorReply> {
-        self.visit(partition, request, Verified::ByEpoch, wait_max, Vec::new())
-            .await
+        self.send_to_coordinator(
+            partition,
+            request,
+            TransactionVerification::ByEpoch,
+            wait_max,
+            Vec::new(),
+        )
+        .await
     }
 
     /// Sends a group's transactional offset commit to the coordinator of `partition`. `verified` is
     /// the transaction coordinator's verification, as for a produced batch.
     ///
     /// # Errors
-    /// `NotInTransaction` if the transaction has ended in the partition since; those of [`Broker::coordinate`].
-    pub async fn commit_offsets/*>commit_transactional_offsets*/(
+    /// `NotInTransaction` if the transaction has ended in the partition since; those of
+    /// [`Broker::call_coordinator`].
+    pub async fn commit_transactional_offsets(
         &self,
         partition: PartitionKey,
         commit: TransactionalCommit,
-        verified: Verified,
+        verified: TransactionVerification,
         wait_max: Duration,
-    ) -> Result<groups::Reply> {
-        let request = CoordinatorRequest::Group(groups::Request::TransactionalCommit(commit));
+    ) -> Result<groups::GroupReply> {
+        let request = CoordinatorRequest::Group(groups::GroupRequest::TransactionalCommit(commit));
         match self
-            .visit(partition, request, verified, wait_max, Vec::new())
+            .send_to_coordinator(partition, request, verified, wait_max, Vec::new())
             .await?
         {
             CoordinatorReply::Group(reply) => Ok(reply),
@@ -102,11 +115,11 @@ impl Broker {
 
     /// Routes a request to the coordinator of `partition`, and waits for the reply. Releases
     /// `credits` once a local coordinator has accepted the request.
-    async fn visit/*>send_to_coordinator*/(
+    async fn send_to_coordinator(
         &self,
         partition: PartitionKey,
         request: CoordinatorRequest,
-        verified: Verified,
+        verified: TransactionVerification,
         wait_max: Duration,
         credits: Vec<Credit>,
     ) -> Result<CoordinatorReply> {
@@ -116,19 +129,20 @@ impl Broker {
         let is_write = match &request {
             CoordinatorRequest::Group(group_request) => matches!(
                 group_request,
-                groups::Request::Commit(_) | groups::Request::TransactionalCommit(_)
+                groups::GroupRequest::Commit(_) | groups::GroupRequest::TransactionalCommit(_)
             ),
-            CoordinatorRequest::Transaction(_) => !request.only_reads(),
+            CoordinatorRequest::Transaction(_) => !request.is_read_only(),
             CoordinatorRequest::Share(_) => false,
         };
         if is_write && super::produce::write_refusal(core).is_some() {
             return Err(Error::Unavailable);
         }
-        let (group, owner) = route(core, partition).map_err(|error| refusal(&error))?;
-        if let Some(peer_request) = from_leader(group, &request)
-            && let Some(leader) = led_elsewhere(core, partition)
+        let (group, owner) =
+            route(core, partition).map_err(|error| to_coordinator_error(&error))?;
+        if let Some(peer_request) = to_peer_request(group, &request)
+            && let Some(leader) = remote_leader(core, partition)
         {
-            let wait_max = if request.only_reads() {
+            let wait_max = if request.is_read_only() {
                 wait_max.min(READ_WAIT_MAX)
             } else {
                 wait_max
@@ -143,16 +157,18 @@ impl Broker {
         // A reply may take minutes, as in a rebalance. It gets its own slot, so that the
         // coordinator can confirm the request at once and free the mesh credit.
         let (reply_to, receiver) = core.open_slot();
-        let guard = core.closing(reply_to.slot);
-        let visit = CoordinateVisit {
+        let guard = core.guard_slot(reply_to.slot);
+        let visit = ShardCoordinatorRequest {
             group,
-            answer: reply_to,
+            result_to: reply_to,
             request,
             verified,
         };
-        let accepted = core.ask(owner, Request::Coordinate(visit)).await;
+        let accepted = core
+            .send_request(owner, ShardRequest::Coordinate(visit))
+            .await;
         match accepted.await {
-            Some(Reply::Coordinating) => {}
+            Some(ShardReply::CoordinatorAccepted) => {}
             Some(_) => unreachable!("a coordinator accepts a request before it replies"),
             None => return Err(Error::NotCoordinator),
         }
@@ -160,7 +176,7 @@ impl Broker {
         let outcome = corelog_rt::timeout(&core.rt, wait_max, receiver).await;
         drop(guard);
         match outcome {
-            Ok(Some(Reply::Coordinated(reply))) => reply,
+            Ok(Some(ShardReply::CoordinatorResult(reply))) => reply,
             Ok(Some(_)) => unreachable!("only the coordinator replies to this slot"),
             Ok(None) => Err(Error::NotCoordinator),
             Err(_) => Err(Error::TimedOut),
@@ -169,7 +185,7 @@ impl Broker {
 
     /// Returns the partitions of the internal topic for `kind`. The list is empty if the topic does
     /// not exist yet.
-    pub fn coordinator_partitions(&self, kind: Kind) -> Vec<PartitionKey> {
+    pub fn coordinator_partitions(&self, kind: CoordinatorKind) -> Vec<PartitionKey> {
         self.image(|image| {
             let topic = image.topic_named(kind.topic());
             topic.map_or_else(Vec::new, |topic| {
@@ -189,7 +205,7 @@ impl Broker {
     ///
     /// # Errors
     /// `Unavailable` if the topic cannot be created.
-    pub async fn coordinator/*>find_coordinator*/(&self, kind: Kind, key: &str) -> Result<Leadership> {
+    pub async fn find_coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Leadership> {
         let partition = self.coordinator_partition(kind, key).await?;
         Ok(self.leadership(partition))
     }
@@ -199,21 +215,29 @@ impl Broker {
     ///
     /// # Errors
     /// `Unavailable` if the topic cannot be created.
-    pub async fn coordinator_partition(&self, kind: Kind, key: &str) -> Result<PartitionKey> {
+    pub async fn coordinator_partition(
+        &self,
+        kind: CoordinatorKind,
+        key: &str,
+    ) -> Result<PartitionKey> {
         if let Some(partition) = self.find_coordinator_partition(kind, key) {
             return Ok(partition);
         }
-        self.make_internal_topic(kind).await?;
+        self.create_internal_topic(kind).await?;
         self.find_coordinator_partition(kind, key)
             .ok_or(Error::Unavailable)
     }
 
     /// Returns the partition of the internal topic that coordinates `key`, or `None` if the topic
     /// does not exist.
-    pub fn find_coordinator_partition(&self, kind: Kind, key: &str) -> Option<PartitionKey> {
+    pub fn find_coordinator_partition(
+        &self,
+        kind: CoordinatorKind,
+        key: &str,
+    ) -> Option<PartitionKey> {
         self.image(|image| {
             let topic = image.topic_named(kind.topic())?;
-            let index = kind.partition_of(key, topic.partition_count())?;
+            let index = kind.partition_for(key, topic.partition_count())?;
             let index = i32::try_from(index).ok()?;
             Some(PartitionKey {
                 topic: topic.id,
@@ -223,8 +247,8 @@ impl Broker {
     }
 
     /// Requests the creation of the internal topic for `kind`, with default settings.
-    async fn make_internal_topic/*>create_internal_topic*/(&self, kind: Kind) -> Result<()> {
-        let topic = self.image(|image| TopicSpec::by_default(image, kind.topic()));
+    async fn create_internal_topic(&self, kind: CoordinatorKind) -> Result<()> {
+        let topic = self.image(|image| TopicSpec::with_defaults(image, kind.topic()));
         let request = AdminRequest::CreateTopics {
             topics: vec![topic],
             validate_only: false,
@@ -233,7 +257,9 @@ impl Broker {
             // Ignore the topic's outcome. If another connection was faster, the topic exists or
             // soon will.
             Ok(AdminReply::Created(_)) => Ok(()),
-            Ok(_) => unreachable!("a request to create topics gets the created topics as its reply"),
+            Ok(_) => {
+                unreachable!("a request to create topics gets the created topics as its reply")
+            }
             Err(_) => Err(Error::Unavailable),
         }
     }
@@ -242,9 +268,9 @@ impl Broker {
 /// Converts a request for forwarding to a coordinator on another node. Only the requests that a
 /// partition's leader makes for a client are forwarded. Returns `None` for all others, because
 /// clients find their coordinator themselves.
-fn from_leader/*>to_peer_request*/(group: GroupId, request: &CoordinatorRequest) -> Option<PeerRequest> {
+fn to_peer_request(group: GroupId, request: &CoordinatorRequest) -> Option<PeerRequest> {
     match request {
-        CoordinatorRequest::Transaction(request) if request.comes_from_leaders() => {
+        CoordinatorRequest::Transaction(request) if request.is_sent_by_leaders() => {
             Some(PeerRequest::Transaction(group, request.clone()))
         }
         CoordinatorRequest::Share(request) => Some(PeerRequest::Share(group, request.clone())),
@@ -253,7 +279,7 @@ fn from_leader/*>to_peer_request*/(group: GroupId, request: &CoordinatorRequest)
 }
 
 /// Converts a routing error to the error that a coordinator's client expects.
-fn refusal/*>to_coordinator_error*/(error: &BrokerError) -> Error {
+fn to_coordinator_error(error: &BrokerError) -> Error {
     match error {
         BrokerError::Stopping | BrokerError::NotLeader { .. } => Error::NotCoordinator,
         _ => Error::Unavailable,

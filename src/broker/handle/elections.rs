@@ -15,14 +15,14 @@ use crate::view::routing;
 /// the loss of a node that led a thousand partitions end within this time.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How often a roll call checks whether a node that did not respond has been marked as unreachable.
-const LOST_LOOK/*>REACHABILITY_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
+const REACHABILITY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Broker {
     /// Returns whether a partition without a ready leader is likely to have one in a moment. That
     /// requires several replicas, of which a quorum is reachable. It holds for [`LEADER_WAIT_MAX`]
     /// from the first call after each change of leader.
     pub fn expects_leader(&self, key: PartitionKey) -> bool {
-        let Some(group) = self.0.view(|view| routing::electable(view, key)) else {
+        let Some(group) = self.0.view(|view| routing::electable_group(view, key)) else {
             return false;
         };
         let now = self.0.rt.now();
@@ -32,9 +32,9 @@ impl Broker {
     }
 
     /// Returns the nodes that have become unreachable within the last `window`.
-    pub fn lost_within/*>recently_lost_nodes*/(&self, window: Duration) -> Vec<NodeId> {
+    pub fn recently_lost_nodes(&self, window: Duration) -> Vec<NodeId> {
         self.0.view(|view| {
-            let lost = view.status.lost();
+            let lost = view.status.unreachable_nodes();
             let recent = lost.filter(|(_, lost_at)| view.now().since(*lost_at) < window);
             recent.map(|(node, _)| node).collect()
         })
@@ -43,20 +43,20 @@ impl Broker {
     /// Pings all other nodes, and waits until each has responded or is marked as unreachable.
     /// Returns `false` if that takes longer than `wait_max`. Below feature level 5, returns `true`
     /// at once.
-    pub async fn call_roll/*>roll_call*/(&self, wait_max: Duration) -> bool {
+    pub async fn roll_call(&self, wait_max: Duration) -> bool {
         let core = &self.0;
-        if !witness::can_ask(core) {
+        if !witness::is_supported(core) {
             return true;
         }
         let all_accounted_for = async {
             let mut silent_nodes = core.other_nodes();
             silent_nodes.retain(|node| core.can_reach(*node));
-            let reports = witness::ask_all(core, &[]).await;
+            let reports = witness::query_witnesses(core, &[]).await;
             silent_nodes.retain(|node| reports.iter().all(|(responder, _)| responder != node));
             // This core's connections may close before those of the metadata core, which decides
             // which nodes are unreachable.
             while silent_nodes.iter().any(|node| core.can_reach(*node)) {
-                core.rt.sleep(LOST_LOOK).await;
+                core.rt.sleep(REACHABILITY_POLL_INTERVAL).await;
             }
         };
         timeout(&core.rt, wait_max, all_accounted_for).await.is_ok()

@@ -5,30 +5,37 @@ use corelog_base::NodeId;
 use crate::Broker;
 use crate::core::health;
 use crate::health::{HealthVerdict, StopVerdict};
-use crate::status::findings::{Finding, FindingKind, Reported, Subject, Summary};
+use crate::status::findings::{
+    Finding, FindingKind, FindingSubject, FindingSummary, ReportedFinding,
+};
 
 impl Broker {
     /// Sets this core's finding of `kind` about `subject`, or clears it if `finding` is `None`.
-    pub fn put_finding(&self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
+    pub fn put_finding(
+        &self,
+        kind: FindingKind,
+        subject: FindingSubject,
+        finding: Option<Finding>,
+    ) {
         self.0
             .shard
-            .with(|shard| shard.findings_mut().put(kind, subject, finding));
+            .with(|shard| shard.findings_mut().set_or_clear(kind, subject, finding));
     }
 
     /// Returns the current problems and warnings of this core.
-    pub fn findings(&self) -> Vec<Reported> {
-        self.0.shard.with(|shard| shard.report())
+    pub fn findings(&self) -> Vec<ReportedFinding> {
+        self.0.shard.with(|shard| shard.collect_findings())
     }
 
     /// Collects the findings of all cores of all reachable nodes, problems first. A core or node
     /// that does not respond within a few seconds counts as a problem.
-    pub async fn cluster_findings(&self) -> Vec<Summary> {
+    pub async fn cluster_findings(&self) -> Vec<FindingSummary> {
         self.cluster_health().await.findings
     }
 
     /// Checks the cluster's health with fresh reports from all nodes. Takes at most a few seconds.
     pub async fn cluster_health(&self) -> HealthVerdict {
-        health::of_cluster(&self.0).await
+        health::check_cluster(&self.0).await
     }
 
     /// Checks with fresh reports from all nodes whether all partitions and the controller quorum

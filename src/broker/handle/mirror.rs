@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{CoreId, MirrorStanding, Offset};
+use corelog_base::{CoreId, MirrorPartitionStatus, Offset};
 
-use super::produce::{Places, SubmittedProduce, write_refusal};
-use crate::api::{MirrorEnds, MirrorHolder, MirrorPart, PartitionKey, TrimPart};
+use super::produce::{PartIndexes, SubmittedProduce, write_refusal};
+use crate::api::{MirrorHolder, MirrorLogRange, MirrorPart, PartitionKey, TrimPart};
 use crate::core::{route, scatter};
-use crate::step::message::{MirrorVisit, Reply, Request};
+use crate::step::message::{ShardMirrorRequest, ShardReply, ShardRequest};
 use crate::{Broker, Error, Outcomes};
 
 /// The data that is needed to finish one partition of a MirrorAppend, after its batches are sent.
-struct Sent/*>SubmittedMirrorPart*/ {
+struct SubmittedMirrorPart {
     key: PartitionKey,
     /// The number of outcomes that belong to this partition: one per batch, and at least one.
     outcome_count: usize,
@@ -28,7 +28,7 @@ struct Sent/*>SubmittedMirrorPart*/ {
 pub struct SubmittedMirror {
     /// The pending outcomes of all batches, in the order of the request.
     batches: SubmittedProduce,
-    parts: Vec<Sent>,
+    parts: Vec<SubmittedMirrorPart>,
 }
 
 impl Broker {
@@ -44,13 +44,13 @@ impl Broker {
         let outcome_count = parts.iter().map(MirrorPart::outcome_count).sum();
         let mut batches = SubmittedProduce::new(&self.0, now + timeout, outcome_count);
         let refusal = write_refusal(&self.0);
-        let mut by_core: BTreeMap<CoreId, (Places, Vec<_>)> = BTreeMap::new();
+        let mut by_core: BTreeMap<CoreId, (PartIndexes, Vec<_>)> = BTreeMap::new();
         let mut sent = Vec::new();
         let mut next_index = 0_usize;
         for part in parts {
             let part_indexes = next_index..next_index + part.outcome_count();
             next_index = part_indexes.end;
-            sent.push(Sent {
+            sent.push(SubmittedMirrorPart {
                 key: part.key,
                 outcome_count: part_indexes.len(),
                 end: part.batches.last().map(|(last, _)| last.next_offset()),
@@ -66,17 +66,22 @@ impl Broker {
                     indexes.extend(part_indexes);
                     items.push((group, part));
                 }
-                Err(error) => batches.refused.extend(part_indexes.map(|index| (index, error.clone()))),
+                Err(error) => batches
+                    .refused
+                    .extend(part_indexes.map(|index| (index, error.clone()))),
             }
         }
         for (owner, (indexes, items)) in by_core {
-            let request = MirrorVisit {
+            let request = ShardMirrorRequest {
                 holder: holder.clone(),
                 wait: now..now + timeout,
                 items,
             };
-            let receiver = self.0.ask(owner, Request::Mirror(request)).await;
-            batches.visits.push((indexes, receiver));
+            let receiver = self
+                .0
+                .send_request(owner, ShardRequest::Mirror(request))
+                .await;
+            batches.pending_replies.push((indexes, receiver));
         }
         SubmittedMirror {
             batches,
@@ -87,7 +92,7 @@ impl Broker {
     /// Waits until the batches of a MirrorAppend are committed, advances the log start offsets, and
     /// returns each partition's offsets. A partition that fails may have appended its first
     /// batches.
-    pub async fn finish_mirror(&self, submitted: SubmittedMirror) -> Outcomes<MirrorEnds> {
+    pub async fn finish_mirror(&self, submitted: SubmittedMirror) -> Outcomes<MirrorLogRange> {
         let batch_outcomes = submitted.batches.outcomes().await;
         let mut batch_outcomes = batch_outcomes.into_iter();
         let mut outcomes = Vec::new();
@@ -95,12 +100,15 @@ impl Broker {
         let mut trims = Vec::new();
         for (index, part) in submitted.parts.into_iter().enumerate() {
             // Take the last outcome, or else the first error, which is the cause of the later ones.
-            let last = batch_outcomes.by_ref().take(part.outcome_count).reduce(Result::and);
+            let last = batch_outcomes
+                .by_ref()
+                .take(part.outcome_count)
+                .reduce(Result::and);
             let ends = last
                 .expect("each part has an outcome")
-                .map(|last| MirrorEnds {
+                .map(|last| MirrorLogRange {
                     log_start: last.log_start,
-                    end: part.end.unwrap_or(last.base),
+                    end: part.end.unwrap_or(last.base_offset),
                 });
             if let (Ok(ends), Some(start)) = (&ends, part.log_start)
                 && start.min(ends.end) > ends.log_start
@@ -113,8 +121,11 @@ impl Broker {
             outcomes.push(ends);
         }
         if !trims.is_empty() {
-            for ((index, end), start) in trimmed_parts.into_iter().zip(self.trim(trims).await) {
-                outcomes[index] = start.map(|log_start| MirrorEnds { log_start, end });
+            for ((index, end), start) in trimmed_parts
+                .into_iter()
+                .zip(self.delete_records(trims).await)
+            {
+                outcomes[index] = start.map(|log_start| MirrorLogRange { log_start, end });
             }
         }
         outcomes
@@ -122,12 +133,21 @@ impl Broker {
 
     /// Returns the mirror role, end offsets and last report of each partition. This node must lead
     /// the partitions.
-    pub async fn mirror_standings/*>mirror_statuses*/(&self, keys: Vec<PartitionKey>) -> Outcomes<MirrorStanding> {
+    pub async fn mirror_statuses(
+        &self,
+        keys: Vec<PartitionKey>,
+    ) -> Outcomes<MirrorPartitionStatus> {
         let keyed = keys.into_iter().map(|key| (key, |group| group));
         let unpack_reply = |reply| match reply {
-            Reply::Roles(outcomes) => outcomes,
+            ShardReply::MirrorStatuses(outcomes) => outcomes,
             _ => unreachable!("a roles request is answered by roles"),
         };
-        scatter(&self.0, keyed.collect(), Request::Roles, unpack_reply).await
+        scatter(
+            &self.0,
+            keyed.collect(),
+            ShardRequest::MirrorStatuses,
+            unpack_reply,
+        )
+        .await
     }
 }

@@ -3,22 +3,22 @@
 
 mod admin;
 mod broker;
+mod config_file;
 mod coordinate;
 mod elections;
 mod fetch;
-mod file/*>config_file*/;
 mod health;
 mod leaderless;
 mod mirror;
+mod partitions;
 mod produce;
 mod repair;
 mod routing;
 mod sample;
-mod scatter/*>partitions*/;
 mod status;
 mod transactions;
 
-pub use broker::{Broker, Stats};
+pub use broker::{Broker, BrokerStats};
 pub use elections::LEADER_WAIT_MAX;
 pub use mirror::SubmittedMirror;
 pub use produce::SubmittedProduce;

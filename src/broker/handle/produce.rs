@@ -9,11 +9,11 @@ use corelog_rt::timeout_at;
 use smallvec::{SmallVec, smallvec};
 
 use crate::api::items::ProduceItem;
-use crate::api::{ProducePart, ProduceRequest, Produced};
-use crate::core::{Core, route, spread};
-use crate::sample::Timed;
-use crate::status::findings::{Finding, FindingKind, Subject};
-use crate::step::message::{ProduceVisit, Reply, Request};
+use crate::api::{ProducePart, ProduceRequest, ProducedBatch};
+use crate::core::{Core, route, store_outcomes};
+use crate::sample::RequestTiming;
+use crate::status::findings::{Finding, FindingKind, FindingSubject};
+use crate::step::message::{ShardProduceRequest, ShardReply, ShardRequest};
 use crate::{Broker, Error, Outcomes};
 
 /// The finding that makes a core refuse all writes for as long as it is set.
@@ -22,7 +22,7 @@ const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 /// A produce request whose batches have been sent to their cores, in the order of submission.
 /// [`SubmittedProduce::outcomes`] waits for the results.
 pub struct SubmittedProduce {
-    here/*>core*/: Rc<Core>,
+    core: Rc<Core>,
     deadline: Monotonic,
     /// The number of batches in the request.
     part_count: usize,
@@ -30,17 +30,17 @@ pub struct SubmittedProduce {
     pub(super) refused: Vec<(usize, Error)>,
     /// One entry per owning core: the indexes of the batches sent to it, and the receiver of its
     /// reply.
-    pub(super) visits/*>pending_replies*/: SmallVec<[(Places, Receiver<Reply>); 1]>,
+    pub(super) pending_replies: SmallVec<[(PartIndexes, Receiver<ShardReply>); 1]>,
 }
 
 /// The indexes, within a request, of the batches that go to one core.
-pub(super) type Places/*>PartIndexes*/ = SmallVec<[usize; 2]>;
+pub(super) type PartIndexes = SmallVec<[usize; 2]>;
 
 impl Broker {
     /// Makes this core refuse batches, offset commits and transactions, or accept them again if
     /// `reason` is `None`. The reason appears in the errors of batches and in the cluster's health.
     pub fn refuse_writes(&self, reason: Option<Finding>) {
-        self.put_finding(TAKES_NO_WRITES, Subject::Node, reason);
+        self.put_finding(TAKES_NO_WRITES, FindingSubject::Node, reason);
     }
 
     /// Sends each batch to the core that owns its partition, without waiting for the commits.
@@ -58,20 +58,23 @@ impl Broker {
     pub async fn submit_timed(
         &self,
         request: ProduceRequest,
-        timing: Option<Box<Timed>>,
+        timing: Option<Box<RequestTiming>>,
     ) -> SubmittedProduce {
         let now = self.0.rt.now();
         let mut submitted =
             SubmittedProduce::new(&self.0, now + request.timeout, request.parts.len());
         // Send at once where the mesh has a credit, and wait for the other cores afterwards.
         let mut blocked = Vec::new();
-        submitted.plan(
+        submitted.split_by_core(
             request,
-            now, timing,
-            |submitted, owner, indexes, core_request| match self.0.admit(owner) {
-                Some(permit) => submitted
-                    .visits
-                    .push((indexes, self.0.send(permit, Request::Produce(core_request)))),
+            now,
+            timing,
+            |submitted, owner, indexes, core_request| match self.0.try_reserve(owner) {
+                Some(permit) => submitted.pending_replies.push((
+                    indexes,
+                    self.0
+                        .send_reserved(permit, ShardRequest::Produce(core_request)),
+                )),
                 None => blocked.push((owner, indexes, core_request)),
             },
         );
@@ -79,9 +82,12 @@ impl Broker {
             // Boxed, so that the future of each request stays small.
             Box::pin(async {
                 for (owner, indexes, core_request) in blocked {
-                    submitted
-                        .visits
-                        .push((indexes, self.0.ask(owner, Request::Produce(core_request)).await));
+                    submitted.pending_replies.push((
+                        indexes,
+                        self.0
+                            .send_request(owner, ShardRequest::Produce(core_request))
+                            .await,
+                    ));
                 }
             })
             .await;
@@ -90,7 +96,7 @@ impl Broker {
     }
 
     /// Submits a produce request, and waits until each batch is committed, refused or timed out.
-    pub async fn produce(&self, request: ProduceRequest) -> Outcomes<Produced> {
+    pub async fn produce(&self, request: ProduceRequest) -> Outcomes<ProducedBatch> {
         self.submit_produce(request).await.outcomes().await
     }
 }
@@ -100,7 +106,7 @@ pub(super) fn write_refusal(core: &Core) -> Option<String> {
     core.shard.with(|shard| {
         shard
             .findings_mut()
-            .why(TAKES_NO_WRITES, Subject::Node)
+            .message(TAKES_NO_WRITES, FindingSubject::Node)
             .map(str::to_owned)
     })
 }
@@ -108,38 +114,43 @@ pub(super) fn write_refusal(core: &Core) -> Option<String> {
 impl SubmittedProduce {
     pub(super) fn new(core: &Rc<Core>, deadline: Monotonic, part_count: usize) -> Self {
         Self {
-            here: Rc::clone(core),
+            core: Rc::clone(core),
             deadline,
             part_count,
             refused: Vec::new(),
-            visits: SmallVec::new(),
+            pending_replies: SmallVec::new(),
         }
     }
 
     /// Splits `request` into one request per owning core, and passes each to `send`. Batches that
     /// cannot be routed are recorded as refused.
-    fn plan/*>split_by_core*/(
+    fn split_by_core(
         &mut self,
         request: ProduceRequest,
         now: Monotonic,
-        timing: Option<Box<Timed>>,
-        mut send: impl FnMut(&mut Self, CoreId, Places, ProduceVisit),
+        timing: Option<Box<RequestTiming>>,
+        mut send: impl FnMut(&mut Self, CoreId, PartIndexes, ShardProduceRequest),
     ) {
-        let refusal = write_refusal(&self.here);
+        let refusal = write_refusal(&self.core);
         let acks = request.acks;
         let deadline = self.deadline;
-        let new_request = |item| ProduceVisit {
-            timed: timing.clone(),
+        let new_request = |item| ShardProduceRequest {
+            timing: timing.clone(),
             acks,
             wait: now..deadline,
             items: SmallVec::from_buf([item]),
         };
-        let mut by_core: Vec<(CoreId, Places, ProduceVisit)> = Vec::new();
+        let mut by_core: Vec<(CoreId, PartIndexes, ShardProduceRequest)> = Vec::new();
         for (index, part) in request.parts.into_iter().enumerate() {
-            let ProducePart { key, verified, header, batch } = part;
+            let ProducePart {
+                key,
+                verified,
+                header,
+                batch,
+            } = part;
             let routed = match &refusal {
                 Some(reason) => Err(Error::ReadOnly(reason.clone())),
-                None => route(&self.here, key),
+                None => route(&self.core, key),
             };
             let (group, owner) = match routed {
                 Ok(destination) => destination,
@@ -156,7 +167,9 @@ impl SubmittedProduce {
             };
             match by_core.iter_mut().find(|(to, ..)| *to == owner) {
                 // A single batch is sent directly, which saves the allocation of `by_core`.
-                None if self.part_count == 1 => send(self, owner, smallvec![index], new_request(item)),
+                None if self.part_count == 1 => {
+                    send(self, owner, smallvec![index], new_request(item))
+                }
                 None => by_core.push((owner, smallvec![index], new_request(item))),
                 Some((_, indexes, core_request)) => {
                     indexes.push(index);
@@ -171,19 +184,21 @@ impl SubmittedProduce {
 
     /// Waits until every batch is committed or refused, at most for the request's timeout. Dropping
     /// the future discards the outcomes, but the batches may still be committed.
-    pub async fn outcomes(mut self) -> Outcomes<Produced> {
+    pub async fn outcomes(mut self) -> Outcomes<ProducedBatch> {
         let mut outcomes = Vec::new();
-        for (indexes, receiver) in &mut self.visits {
-            let reply = match timeout_at(&self.here.rt, self.deadline, receiver).await {
+        for (indexes, receiver) in &mut self.pending_replies {
+            let reply = match timeout_at(&self.core.rt, self.deadline, receiver).await {
                 // One core had all batches, so its reply is already in the order of the request.
-                Ok(Some(Reply::Produce(complete))) if indexes.len() == self.part_count => return complete,
-                Ok(Some(Reply::Produce(partial))) => Ok(partial),
+                Ok(Some(ShardReply::Produce(complete))) if indexes.len() == self.part_count => {
+                    return complete;
+                }
+                Ok(Some(ShardReply::Produce(partial))) => Ok(partial),
                 Ok(Some(_)) => unreachable!("a produce request gets a produce reply"),
                 Ok(None) => Err(Error::Stopping),
                 Err(_) => Err(Error::TimedOut),
             };
             outcomes.resize(self.part_count, None);
-            spread(&mut outcomes, indexes, reply);
+            store_outcomes(&mut outcomes, indexes, reply);
         }
         outcomes.resize(self.part_count, None);
         for (index, error) in self.refused {

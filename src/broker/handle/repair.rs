@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{GroupId, Member, NodeId};
+use corelog_base::{GroupId, NodeId, RaftMember};
 use corelog_consensus::{Configuration, StateLoss};
 
 use crate::Broker;
-use crate::api::Inspection;
+use crate::api::ReplicaInspection;
 use crate::core::{inspect, peers};
 use crate::remote::{Call, PeerRequest, PeerResponse};
-use crate::repair::leaderless::lost_by;
-use crate::replica::condition::Condition;
+use crate::repair::leaderless::state_loss_of;
+use crate::replica::condition::ReplicaCondition;
 
 /// How long to wait for a node to describe its replica. Each node responds from memory.
-const ANSWER_MAX/*>RESPONSE_WAIT_MAX*/: Duration = Duration::from_secs(2);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Broker {
     /// Returns whether a replica on this core has lost its state and can expect a repair from
@@ -24,13 +24,13 @@ impl Broker {
     /// A partition that needs an operator does not count. Only the responses of the other nodes can
     /// show that, because a silent node may just be restarting.
     pub async fn awaits_repair(&self) -> bool {
-        let Some(leaderless) = self.leaderless_without_state() else {
+        let Some(leaderless) = self.leaderless_recovering_groups() else {
             return true;
         };
         for (group, voters) in leaderless {
             let mut state_losses = BTreeMap::new();
             for voter in &voters {
-                state_losses.insert(voter.id, self.lost_at(voter.node, group).await);
+                state_losses.insert(voter.id, self.query_state_loss(voter.node, group).await);
             }
             let configuration = Configuration {
                 voters,
@@ -45,7 +45,7 @@ impl Broker {
 
     /// Returns the groups whose local replicas have lost their state, each with its voters. Returns
     /// `None` if one of them has a leader on another node, or is the metadata group.
-    fn leaderless_without_state/*>leaderless_recovering_groups*/(&self) -> Option<Vec<(GroupId, Vec<Member>)>> {
+    fn leaderless_recovering_groups(&self) -> Option<Vec<(GroupId, Vec<RaftMember>)>> {
         self.0.view(|view| {
             let mut leaderless = Vec::new();
             for group in view.conditions.recovering() {
@@ -54,7 +54,7 @@ impl Broker {
                     return None;
                 }
                 let partition = view.replicas.get(&group).and_then(|replica| {
-                    let key = replica.assigned.key;
+                    let key = replica.assignment.key;
                     view.image.topic(key.topic)?.partition(key.partition)
                 });
                 let voters = partition.map(|p| p.replicas.clone());
@@ -67,35 +67,38 @@ impl Broker {
     /// Returns how much state the replica of `group` on `node` has lost. A silent node counts as
     /// having lost nothing. So does a failed replica, such as after a failed flush, because a
     /// restart brings it back.
-    async fn lost_at/*>query_state_loss*/(&self, node: NodeId, group: GroupId) -> StateLoss {
+    async fn query_state_loss(&self, node: NodeId, group: GroupId) -> StateLoss {
         if node == self.node() {
-            return match self.0.view(|view| view.conditions.of(group)) {
-                Condition::Recovering(lost) => lost,
+            return match self.0.view(|view| view.conditions.get(group)) {
+                ReplicaCondition::Recovering(lost) => lost,
                 _ => StateLoss::Everything,
             };
         }
-        let owner = peers::core_there(&self.0, node, group);
+        let owner = peers::remote_owner(&self.0, node, group);
         let call = peers::call_node(
             &self.0,
             node,
             owner,
             PeerRequest::RemainingReplica(group),
-            ANSWER_MAX,
+            RESPONSE_WAIT_MAX,
         );
         let Ok(PeerResponse::RemainingReplica(Ok(remaining))) = call.await else {
             return StateLoss::Nothing;
         };
-        if remaining.as_ref().is_some_and(|replica| replica.is_whole) {
+        if remaining
+            .as_ref()
+            .is_some_and(|replica| replica.is_complete)
+        {
             return StateLoss::Nothing;
         }
         // A node reports no remaining replica both for a failed and for a lost one. An inspection
         // distinguishes them, but version 0.1.0 doesn't support it.
         let has_state = peers::supports_call(&self.0, node, Call::InspectReplica)
-            && inspect::ask(&self.0, node, group, Inspection::State)
+            && inspect::inspect_replica(&self.0, node, group, ReplicaInspection::State)
                 .await
                 .is_none_or(|state| state.has_state);
         match remaining {
-            Some(replica) => lost_by(&replica, has_state),
+            Some(replica) => state_loss_of(&replica, has_state),
             None if has_state => StateLoss::Nothing,
             None => StateLoss::Everything,
         }
@@ -105,34 +108,38 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use corelog_base::{LogIndex, Offset, Term};
-    use corelog_cluster::{LEVELS, Node, Record};
+    use corelog_cluster::{MetadataRecord, NodeRegistration, SUPPORTED_FEATURE_LEVELS};
     use corelog_rt::Shared;
 
     use super::*;
-    use crate::api::{Inspected, RemainingReplica};
+    use crate::api::{InspectionResult, RemainingReplica};
     use crate::core::testing::{check, member};
-    use crate::metadata::Fresh;
-    use crate::replica::condition::Event;
+    use crate::metadata::UpdateContent;
+    use crate::replica::condition::ConditionEvent;
 
     /// Returns the response of a node whose replica has this loss, to either of the two requests.
     /// With `None`, the node is silent.
-    fn answer/*>peer_response*/(node: NodeId, lost: Option<StateLoss>, is_inspection: bool) -> Option<PeerResponse> {
+    fn peer_response(
+        node: NodeId,
+        lost: Option<StateLoss>,
+        is_inspection: bool,
+    ) -> Option<PeerResponse> {
         let remaining = RemainingReplica {
             replica: member(node.0),
-            last: (Term(1), LogIndex(1)),
+            last_entry: (Term(1), LogIndex(1)),
             offsets: Offset(0)..Offset(0),
-            is_whole: lost? == StateLoss::Nothing,
+            is_complete: lost? == StateLoss::Nothing,
             configuration: Configuration {
                 voters: (1..=3).map(member).collect(),
                 ..Configuration::default()
             },
         };
         Some(if is_inspection {
-            PeerResponse::Inspected(Some(Inspected {
-                has_state: !lost?.is_state(),
+            PeerResponse::Inspected(Some(InspectionResult {
+                has_state: !lost?.includes_votes(),
                 is_corrupt: false,
-                is_read: false,
-                holds: false,
+                is_scrubbed: false,
+                holds_log: false,
             }))
         } else {
             PeerResponse::RemainingReplica(Ok(Some(remaining)))
@@ -144,20 +151,20 @@ mod tests {
     fn check_awaits(others: [Option<StateLoss>; 2], expected: bool) {
         check(3, move |bench| async move {
             let group = bench.create_replicated("t").1.group;
-            let core = &bench.here;
-            let node = |id| Node {
+            let core = &bench.core;
+            let node = |id| NodeRegistration {
                 id: NodeId(id),
                 cores: 1,
-                versions: LEVELS,
-                ..Node::default()
+                supported_levels: SUPPORTED_FEATURE_LEVELS,
+                ..NodeRegistration::default()
             };
-            bench.hear([Fresh::Records(
-                [2, 3].map(|id| Record::Node(node(id))).into(),
+            bench.publish_metadata([UpdateContent::Records(
+                [2, 3].map(|id| MetadataRecord::Node(node(id))).into(),
             )]);
             core.shard.with(|shard| {
                 shard
                     .conditions_mut()
-                    .note(group, Event::Lost(StateLoss::Votes))
+                    .apply(group, ConditionEvent::LossDetected(StateLoss::Votes))
             });
             let broker = Broker(core.clone());
             let awaits = Shared::new(None);
@@ -168,11 +175,11 @@ mod tests {
             });
             while awaits.with(|awaits| awaits.is_none()) {
                 core.rt.sleep(Duration::from_millis(10)).await;
-                bench.answer_each(|node, request| {
+                bench.respond_by_request(|node, request| {
                     let lost = others[node.0 as usize - 2];
                     match request {
-                        PeerRequest::RemainingReplica(_) => answer(node, lost, false),
-                        PeerRequest::Inspect(..) => answer(node, lost, true),
+                        PeerRequest::RemainingReplica(_) => peer_response(node, lost, false),
+                        PeerRequest::Inspect(..) => peer_response(node, lost, true),
                         _ => None,
                     }
                 });

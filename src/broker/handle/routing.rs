@@ -3,7 +3,7 @@
 
 use corelog_base::{NodeId, TopicId};
 
-use crate::api::{Leadership, PartitionKey, Route};
+use crate::api::{Leadership, PartitionKey, PartitionRoute};
 use crate::core::witness;
 use crate::view::routing;
 use crate::{Broker, RouteChanges};
@@ -11,36 +11,36 @@ use crate::{Broker, RouteChanges};
 impl Broker {
     /// Returns a partition's leader and ISR, for clients. A partition that does not exist has no
     /// leader.
-    pub fn route(&self, key: PartitionKey) -> Route {
-        self.0.view(|view| routing::route(view, key))
+    pub fn route(&self, key: PartitionKey) -> PartitionRoute {
+        self.0.view(|view| routing::partition_route(view, key))
     }
 
     /// Returns the leader of each partition of a topic, in partition order, as [`Broker::route`]
     /// would. The list is empty if the topic does not exist.
-    pub fn leaders_of/*>topic_leaders*/(&self, topic: TopicId) -> Vec<Leadership> {
+    pub fn topic_leaders(&self, topic: TopicId) -> Vec<Leadership> {
         self.0.view(|view| {
             let partitions = view.image.topic(topic).map(|topic| topic.partitions());
             let partitions = partitions.unwrap_or_default().iter();
             partitions
-                .map(|partition| routing::leadership(view, partition.group))
+                .map(|partition| routing::advertised_leadership(view, partition.group))
                 .collect()
         })
     }
 
     /// Returns a handle that signals when leaders, reachable nodes or the image may have changed.
     pub fn route_changes(&self) -> RouteChanges {
-        self.0.view(|view| view.leaders.changes().clone())
+        self.0.view(|view| view.leaders.route_changes().clone())
     }
 
     /// Returns whether `node` is running: this node or a witness can reach it.
-    pub fn is_up/*>is_node_up*/(&self, node: NodeId) -> bool {
+    pub fn is_node_up(&self, node: NodeId) -> bool {
         self.0.view(|view| routing::is_up(view, node))
     }
 
     /// Returns the node to which admin clients should send changes. That is this node, unless it
     /// cannot reach the controller.
     pub fn admin_node(&self) -> NodeId {
-        self.0.view(routing::controller)
+        self.0.view(routing::advertised_controller)
     }
 
     /// Returns whether this node cannot reach the controller or its quorum, so that other nodes may
@@ -51,10 +51,10 @@ impl Broker {
 
     /// Returns the end offset (exclusive) of the metadata log on each node that responds within a
     /// second.
-    pub async fn metadata_ends/*>metadata_log_ends*/(&self) -> Vec<(NodeId, i64)> {
-        let remote = witness::ask_all(&self.0, &[]).await.into_iter();
+    pub async fn metadata_log_ends(&self) -> Vec<(NodeId, i64)> {
+        let remote = witness::query_witnesses(&self.0, &[]).await.into_iter();
         let remote = remote.map(|(node, report)| (node, report.metadata_end));
-        let local = witness::ask_self(&self.0).await;
+        let local = witness::local_report(&self.0).await;
         let local = local.map(|report| (self.node(), report.metadata_end));
         remote.chain(local).collect()
     }

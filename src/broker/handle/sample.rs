@@ -11,13 +11,13 @@ impl Broker {
     /// Returns this core's state, and its counts since the last call. Sends no request, and yields
     /// to other tasks between slices.
     pub async fn sample(&self) -> CoreSample {
-        sampling::core(&self.0).await
+        sampling::sample_core(&self.0).await
     }
 
     /// Returns the offsets of the consumer and share groups that this core coordinates, for lag
     /// metrics. May wait a few seconds for other nodes.
     pub async fn sample_groups(&self) -> GroupsSample {
-        sampling::groups(&self.0).await
+        sampling::sample_groups(&self.0).await
     }
 
     /// Counts `batches` as delivered to a client. The listener must report this, because it may
@@ -26,7 +26,7 @@ impl Broker {
         if !batches.is_empty() {
             let bytes = batches.iter().map(|batch| batch.len() as u64).sum();
             let shard = &self.0.shard;
-            shard.with(|shard| shard.meter_mut().delivered(key, bytes));
+            shard.with(|shard| shard.meter_mut().record_delivery(key, bytes));
         }
     }
 }

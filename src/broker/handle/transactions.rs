@@ -1,9 +1,9 @@
 //! Writes transaction markers, and reads the status of transactions in their partitions.
 
-use crate::api::items::StandingItem;
-use crate::api::{MarkerPart, Standing, StandingPart};
+use crate::api::items::TransactionStatusItem;
+use crate::api::{MarkerPart, ProducerTransactionStatus, TransactionStatusPart};
 use crate::core::{scatter, write_markers};
-use crate::step::message::{Reply, Request};
+use crate::step::message::{ShardReply, ShardRequest};
 use crate::{Broker, Outcomes};
 
 impl Broker {
@@ -16,18 +16,27 @@ impl Broker {
     }
 
     /// Returns the status of each producer's transaction in a partition that this node leads.
-    pub async fn standings/*>transaction_statuses*/(&self, parts: Vec<StandingPart>) -> Outcomes<Standing> {
+    pub async fn transaction_statuses(
+        &self,
+        parts: Vec<TransactionStatusPart>,
+    ) -> Outcomes<ProducerTransactionStatus> {
         let keyed = parts.into_iter().map(|part| {
-            (part.key, move |group| StandingItem {
+            (part.key, move |group| TransactionStatusItem {
                 group,
                 producer: part.producer,
                 epoch: part.epoch,
             })
         });
         let unpack_reply = |reply| match reply {
-            Reply::Standings(outcomes) => outcomes,
+            ShardReply::TransactionStatuses(outcomes) => outcomes,
             _ => unreachable!("a request for transaction statuses gets them as its reply"),
         };
-        scatter(&self.0, keyed.collect(), Request::Standings, unpack_reply).await
+        scatter(
+            &self.0,
+            keyed.collect(),
+            ShardRequest::TransactionStatuses,
+            unpack_reply,
+        )
+        .await
     }
 }

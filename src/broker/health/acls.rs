@@ -1,29 +1,37 @@
 //! Warns about nodes on which the cluster's users and ACLs may not be in effect.
 
 use corelog_base::{GroupId, NodeId};
-use corelog_cluster::{AclScope, AclStance, Image};
+use corelog_cluster::{AclScope, MetadataImage, NodeAclMode};
 
-use super::Answers;
-use super::cluster::listed;
-use crate::status::findings::{Finding, FindingKind, Findings, Subject};
+use super::NodeReports;
+use super::cluster::format_node_list;
+use crate::status::findings::{Finding, FindingKind, FindingSubject, Findings};
 use crate::view::View;
 
 /// The warning that ACL enforcement is not configured uniformly for the cluster.
-const ENFORCEMENT/*>ACL_ENFORCEMENT*/: FindingKind = FindingKind::warning("acl_enforcement");
+const ACL_ENFORCEMENT: FindingKind = FindingKind::warning("acl_enforcement");
 /// The warning that some nodes may still accept revoked users and ACLs.
-const REVOCATIONS/*>REVOCATIONS_DELAYED*/: FindingKind = FindingKind::warning("revocations_delayed");
+const REVOCATIONS_DELAYED: FindingKind = FindingKind::warning("revocations_delayed");
 
 /// Adds the warnings about ACL enforcement and delayed revocations.
-pub(super) fn find/*>add_findings*/(view: &View<'_>, reports: &Answers<'_>, findings: &mut Findings) {
-    findings.put(ENFORCEMENT, Subject::Cluster, enforcement(view.image));
-    findings.put(REVOCATIONS, Subject::Cluster, revocations(view, reports));
+pub(super) fn add_findings(view: &View<'_>, reports: &NodeReports<'_>, findings: &mut Findings) {
+    findings.set_or_clear(
+        ACL_ENFORCEMENT,
+        FindingSubject::Cluster,
+        check_enforcement(view.image),
+    );
+    findings.set_or_clear(
+        REVOCATIONS_DELAYED,
+        FindingSubject::Cluster,
+        check_revocations(view, reports),
+    );
 }
 
 /// Returns a finding if ACL enforcement is left to each node, or if the nodes' settings disagree
 /// with each other or with the cluster.
-fn enforcement/*>check_enforcement*/(image: &Image) -> Option<Finding> {
-        let open = listed(&image.nodes_with(AclStance::Open));
-        let enforcing = listed(&image.nodes_with(AclStance::Enforcing));
+fn check_enforcement(image: &MetadataImage) -> Option<Finding> {
+    let open = format_node_list(&image.nodes_with_acl_mode(NodeAclMode::Open));
+    let enforcing = format_node_list(&image.nodes_with_acl_mode(NodeAclMode::Enforcing));
     match image.acl_scope() {
         Some(AclScope::PerNode) => Some(
             Finding::new("a node that starts without ACLs would open the whole cluster")
@@ -43,15 +51,19 @@ fn enforcement/*>check_enforcement*/(image: &Image) -> Option<Finding> {
 }
 
 /// Returns a finding if ACLs are in use and some nodes may lack the latest metadata.
-fn revocations/*>check_revocations*/(view: &View<'_>, reports: &Answers<'_>) -> Option<Finding> {
+fn check_revocations(view: &View<'_>, reports: &NodeReports<'_>) -> Option<Finding> {
     let image = view.image;
-    if image.acl_scope().is_none() && image.nodes_with(AclStance::Enforcing).is_empty() {
+    if image.acl_scope().is_none() && image.nodes_with_acl_mode(NodeAclMode::Enforcing).is_empty() {
         return None;
     }
-    let stale_nodes: Vec<NodeId> = match reports.led(GroupId::METADATA) {
+    let stale_nodes: Vec<NodeId> = match reports.leader_report(GroupId::METADATA) {
         Some(controller) => {
             let is_stale = |node: &NodeId| {
-                !view.can_reach(*node) || controller.out_of_sync.iter().any(|replica| replica.node == *node)
+                !view.can_reach(*node)
+                    || controller
+                        .out_of_sync
+                        .iter()
+                        .any(|replica| replica.node == *node)
             };
             image.nodes().map(|node| node.id).filter(is_stale).collect()
         }
@@ -62,7 +74,7 @@ fn revocations/*>check_revocations*/(view: &View<'_>, reports: &Answers<'_>) -> 
         Finding::new(format!(
             "these nodes may lack the latest users and ACLs: {}. If they run, revoked clients can still use them: stop \
              them if that matters",
-            listed(&stale_nodes)
+            format_node_list(&stale_nodes)
         ))
     })
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
-use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES};
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, MetadataImage};
 
 use super::reassignments::METADATA_BEHIND;
-use super::{Answers, controller};
-use crate::status::findings::{Finding, FindingKind, Findings, Subject, Summary};
+use super::{NodeReports, controller};
+use crate::status::findings::{Finding, FindingKind, FindingSubject, FindingSummary, Findings};
 use crate::view::View;
 
 /// The problem that several nodes advertise the same address to clients.
@@ -16,7 +16,7 @@ const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
 /// The warning that several nodes advertise the same loopback address on one of their listeners.
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 /// The warning that the feature level with the safety rules is not finalized.
-const NOT_FINALIZED/*>LEVEL_NOT_FINALIZED*/: FindingKind = FindingKind::warning("level_not_finalized");
+const LEVEL_NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 /// The warning that a partition has two replicas, and so tolerates no failure.
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
 /// The warning that replicas of a partition share a rack although another rack is available.
@@ -25,32 +25,41 @@ const SHARED_RACK: FindingKind = FindingKind::warning("shared_rack");
 /// The warning that a partition has no leader although all its nodes respond.
 const NO_ELECTION: FindingKind = FindingKind::warning("no_election");
 
-const FINALIZE/*>FINALIZE_COMMAND*/: &str = "corelog cluster upgrade finalize";
+const FINALIZE_COMMAND: &str = "corelog cluster upgrade finalize";
 
 /// Returns the findings that concern the cluster rather than one node. `unresponsive` lists the
 /// reachable nodes that did not respond to the health request.
-pub(crate) fn find/*>cluster_findings*/(view: &View<'_>, reports: &Answers<'_>, unresponsive: &[NodeId]) -> Vec<Summary> {
+pub(crate) fn cluster_findings(
+    view: &View<'_>,
+    reports: &NodeReports<'_>,
+    unresponsive: &[NodeId],
+) -> Vec<FindingSummary> {
     let mut findings = Findings::default();
-    if let Some((kind, message)) = controller::trouble(view, reports, unresponsive) {
-        findings.set(kind, Subject::Cluster, Finding::new(message));
+    if let Some((kind, message)) = controller::check_quorum(view, reports, unresponsive) {
+        findings.set(kind, FindingSubject::Cluster, Finding::new(message));
     }
     let image = view.image;
     for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
-        findings.put(kind, Subject::Cluster, shared_addresses(image, kind));
+        findings.set_or_clear(
+            kind,
+            FindingSubject::Cluster,
+            check_shared_addresses(image, kind),
+        );
     }
-    let level = not_finalized(image).map(|message| Finding::new(message).with_command(FINALIZE));
-    findings.put(NOT_FINALIZED, Subject::Cluster, level);
-    findings.put(
+    let level = check_feature_level(image)
+        .map(|message| Finding::new(message).with_command(FINALIZE_COMMAND));
+    findings.set_or_clear(LEVEL_NOT_FINALIZED, FindingSubject::Cluster, level);
+    findings.set_or_clear(
         METADATA_BEHIND,
-        Subject::Cluster,
-        controller::unheard(view, reports).map(Finding::new),
+        FindingSubject::Cluster,
+        controller::check_metadata_term(view, reports).map(Finding::new),
     );
-    no_election(reports, &mut findings);
-    two_replicas(image, &mut findings);
-    super::acls::find(view, reports, &mut findings);
-    shared_racks(image, &mut findings);
+    add_stalled_elections(reports, &mut findings);
+    add_two_replica_warnings(image, &mut findings);
+    super::acls::add_findings(view, reports, &mut findings);
+    add_shared_rack_warnings(image, &mut findings);
     let reported = findings.report(view.node, image);
-    let summaries = reported.into_iter().map(|reported| Summary {
+    let summaries = reported.into_iter().map(|reported| FindingSummary {
         node: None,
         ..reported.into()
     });
@@ -59,18 +68,18 @@ pub(crate) fn find/*>cluster_findings*/(view: &View<'_>, reports: &Answers<'_>, 
 
 /// Returns the warning to log if the feature level is not finalized. Returns `None` while this node
 /// is still catching up with the metadata at startup.
-pub(crate) fn level_warning/*>feature_level_warning*/(view: &View<'_>) -> Option<String> {
-    let message = not_finalized(view.image).filter(|_| view.boot.is_complete())?;
-    Some(format!("{message}; run '{FINALIZE}'"))
+pub(crate) fn feature_level_warning(view: &View<'_>) -> Option<String> {
+    let message = check_feature_level(view.image).filter(|_| view.boot.is_complete())?;
+    Some(format!("{message}; run '{FINALIZE_COMMAND}'"))
 }
 
 /// Returns a description of the consequences if a formed cluster is still below the feature level
 /// of the safety rules.
-fn not_finalized/*>check_feature_level*/(image: &Image) -> Option<String> {
+fn check_feature_level(image: &MetadataImage) -> Option<String> {
     let outdated = image.nodes();
-    let outdated = outdated.filter(|node| *node.versions.end() < LEVEL_OF_SAFETY_RULES);
+    let outdated = outdated.filter(|node| *node.supported_levels.end() < LEVEL_OF_SAFETY_RULES);
     let outdated: Vec<NodeId> = outdated.map(|node| node.id).collect();
-    if image.level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
+    if image.feature_level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
         return None;
     }
     // A single node needs none of the rules: its configuration file and clock are the cluster's.
@@ -84,7 +93,7 @@ fn not_finalized/*>check_feature_level*/(image: &Image) -> Option<String> {
     } else {
         format!(
             ". First upgrade these nodes, which also don't notice a data directory that was restored from a backup: {}",
-            listed(&outdated)
+            format_node_list(&outdated)
         )
     };
     Some(format!(
@@ -96,7 +105,7 @@ fn not_finalized/*>check_feature_level*/(image: &Image) -> Option<String> {
 
 /// Returns the kind of finding for a `host` that several nodes advertise. A loopback address among
 /// several listeners is only a warning, because it may be meant for local tools.
-fn kind_if_shared/*>shared_address_kind*/(host: &str, listener_count: usize) -> FindingKind {
+fn shared_address_kind(host: &str, listener_count: usize) -> FindingKind {
     let is_loopback = matches!(host, "localhost" | "::1") || host.starts_with("127.");
     if is_loopback && listener_count > 1 {
         SHARED_LOOPBACK
@@ -107,12 +116,15 @@ fn kind_if_shared/*>shared_address_kind*/(host: &str, listener_count: usize) -> 
 
 /// Returns a finding for the first address of this `kind` that several nodes advertise. Clients
 /// that are directed to one of those nodes may reach another.
-fn shared_addresses/*>check_shared_addresses*/(image: &Image, kind: FindingKind) -> Option<Finding> {
+fn check_shared_addresses(image: &MetadataImage, kind: FindingKind) -> Option<Finding> {
     let mut nodes_by_address: BTreeMap<(&str, u16), Vec<NodeId>> = BTreeMap::new();
     for node in image.nodes() {
-        let listener_addresses = node.listeners.iter().map(|listener| (listener.host.as_str(), listener.port));
+        let listener_addresses = node
+            .listeners
+            .iter()
+            .map(|listener| (listener.host.as_str(), listener.port));
         for address in listener_addresses.chain([(node.host.as_str(), node.port)]) {
-            if kind_if_shared(address.0, node.listeners.len()) != kind {
+            if shared_address_kind(address.0, node.listeners.len()) != kind {
                 continue;
             }
             let nodes = nodes_by_address.entry(address).or_default();
@@ -125,25 +137,25 @@ fn shared_addresses/*>check_shared_addresses*/(image: &Image, kind: FindingKind)
     Some(Finding::new(format!(
         "nodes {} advertise the same address, {host}:{port}, so clients reach only one of them there: restart each \
          with an advertised address of its own",
-        listed(nodes)
+        format_node_list(nodes)
     )))
 }
 
 /// Adds a warning for each partition that has no leader although all its nodes respond.
-fn no_election/*>add_stalled_elections*/(reports: &Answers<'_>, findings: &mut Findings) {
+fn add_stalled_elections(reports: &NodeReports<'_>, findings: &mut Findings) {
     let message = "the partition is offline although all its nodes respond. If this lasts and no other finding explains it, \
                its replicas can't elect a leader";
     let partitions = reports.image.topics().flat_map(|topic| topic.partitions());
-    for partition in partitions.filter(|partition| reports.is_unled(partition)) {
+    for partition in partitions.filter(|partition| reports.is_election_stalled(partition)) {
         // The command is safe whatever the cause: it lists what each replica has, and changes
         // nothing while an election is possible.
         let finding = Finding::new(message).with_command("corelog cluster recover");
-        findings.set(NO_ELECTION, Subject::Group(partition.group), finding);
+        findings.set(NO_ELECTION, FindingSubject::Group(partition.group), finding);
     }
 }
 
 /// Adds a warning for each partition whose target assignment has exactly two replicas.
-fn two_replicas/*>add_two_replica_warnings*/(image: &Image, findings: &mut Findings) {
+fn add_two_replica_warnings(image: &MetadataImage, findings: &mut Findings) {
     let message = "a partition with two replicas needs both for a quorum, so it is offline while either node is stopped";
     let finding = match image.nodes().count() {
         ..3 => Finding::new(format!("{message}: add a third node")),
@@ -151,7 +163,7 @@ fn two_replicas/*>add_two_replica_warnings*/(image: &Image, findings: &mut Findi
     };
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         if partition.target().len() == 2 {
-            let subject = Subject::Group(partition.group);
+            let subject = FindingSubject::Group(partition.group);
             findings.set(TWO_REPLICAS, subject, finding.clone());
         }
     }
@@ -159,10 +171,10 @@ fn two_replicas/*>add_two_replica_warnings*/(image: &Image, findings: &mut Findi
 
 /// Adds a warning for each partition whose replicas share a rack needlessly. The planner resolves
 /// this automatically, unless the topic is pinned or the other racks lack space.
-fn shared_racks/*>add_shared_rack_warnings*/(image: &Image, findings: &mut Findings) {
+fn add_shared_rack_warnings(image: &MetadataImage, findings: &mut Findings) {
     let message = "several replicas are in one rack although another rack could have one";
     for topic in image.topics() {
-        let finding = if topic.is_balanced() {
+        let finding = if topic.allows_balancing() {
             Finding::new(format!(
                 "{message}: one moves there once a node in that rack has room"
             ))
@@ -176,7 +188,7 @@ fn shared_racks/*>add_shared_rack_warnings*/(image: &Image, findings: &mut Findi
             if image.shares_rack_needlessly(&partition.target_nodes()) {
                 findings.set(
                     SHARED_RACK,
-                    Subject::Group(partition.group),
+                    FindingSubject::Group(partition.group),
                     finding.clone(),
                 );
             }
@@ -185,7 +197,7 @@ fn shared_racks/*>add_shared_rack_warnings*/(image: &Image, findings: &mut Findi
 }
 
 /// Formats node ids as a comma-separated list.
-pub(super) fn listed/*>format_node_list*/(nodes: &[NodeId]) -> String {
+pub(super) fn format_node_list(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     nodes.join(", ")
 }
@@ -196,9 +208,9 @@ mod tests {
 
     #[test]
     fn a_shared_loopback_listener_beside_others_is_only_a_warning() {
-        assert_eq!(kind_if_shared("localhost", 2), SHARED_LOOPBACK);
-        assert_eq!(kind_if_shared("127.0.0.1", 2), SHARED_LOOPBACK);
-        assert_eq!(kind_if_shared("127.0.0.1", 0), SHARED_ADDRESS);
-        assert_eq!(kind_if_shared("broker", 2), SHARED_ADDRESS);
+        assert_eq!(shared_address_kind("localhost", 2), SHARED_LOOPBACK);
+        assert_eq!(shared_address_kind("127.0.0.1", 2), SHARED_LOOPBACK);
+        assert_eq!(shared_address_kind("127.0.0.1", 0), SHARED_ADDRESS);
+        assert_eq!(shared_address_kind("broker", 2), SHARED_ADDRESS);
     }
 }

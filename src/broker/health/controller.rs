@@ -3,8 +3,8 @@
 
 use corelog_base::{GroupId, NodeId};
 
-use super::Answers;
-use super::cluster::listed;
+use super::NodeReports;
+use super::cluster::format_node_list;
 use crate::status::findings::FindingKind;
 use crate::view::View;
 
@@ -15,13 +15,14 @@ const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");
 const NO_CONTROLLER: FindingKind = FindingKind::problem("no_controller");
 
 /// The advice of last resort when the controller quorum can't be restored.
-const RECOVER/*>RECOVER_HINT*/: &str = "stop all nodes and run 'corelog log recover' on the one that has the most data";
+const RECOVER_HINT: &str =
+    "stop all nodes and run 'corelog log recover' on the one that has the most data";
 
 /// Returns the kind and message of the problem if the controller quorum has no working leader.
 /// `unresponsive` lists the reachable nodes that sent no report.
-pub(super) fn trouble/*>check_quorum*/(
+pub(super) fn check_quorum(
     view: &View<'_>,
-    reports: &Answers<'_>,
+    reports: &NodeReports<'_>,
     unresponsive: &[NodeId],
 ) -> Option<(FindingKind, String)> {
     let group = GroupId::METADATA;
@@ -34,15 +35,15 @@ pub(super) fn trouble/*>check_quorum*/(
             unreachable.push(node);
         } else if unresponsive.contains(&node) {
             unresponsive_voters.push(node);
-        } else if reports.is_called_unfit(group, node) {
+        } else if reports.is_reported_unusable(group, node) {
             lost_state.push(node);
         }
     }
     // A leader may exist without having reported: its link to this node may be down, or its version
     // may have no health reports.
     let cached = view.leadership(group);
-    let has_leader =
-        reports.led(group).is_some() || cached.leader.is_some() && !reports.is_denied(group, cached);
+    let has_leader = reports.leader_report(group).is_some()
+        || cached.leader.is_some() && !reports.is_leader_refuted(group, cached);
     let absent_count = unreachable.len() + unresponsive_voters.len();
     if voters.is_empty() || has_leader && 2 * unreachable.len() < voters.len() {
         return None;
@@ -52,8 +53,8 @@ pub(super) fn trouble/*>check_quorum*/(
     if 2 * healthy_count > voters.len() || absent_count == 0 && 2 * healthy_count == voters.len() {
         let message = format!(
             "the controller quorum has no leader, so no topic or setting can change. Enough of its nodes {} respond for an \
-             election: check again in a few seconds. If this lasts although all nodes run and reach each other, {RECOVER}",
-            listed(&voters)
+             election: check again in a few seconds. If this lasts although all nodes run and reach each other, {RECOVER_HINT}",
+            format_node_list(&voters)
         );
         return Some((NO_CONTROLLER, message));
     }
@@ -63,11 +64,13 @@ pub(super) fn trouble/*>check_quorum*/(
         ("the metadata has lost its state on".to_owned(), lost_state),
     ];
     let reasons = reasons.iter().filter(|(_, nodes)| !nodes.is_empty());
-    let reasons = Vec::from_iter(reasons.map(|(message, nodes)| format!("{message} {}", listed(nodes))));
+    let reasons = Vec::from_iter(
+        reasons.map(|(message, nodes)| format!("{message} {}", format_node_list(nodes))),
+    );
     let message = format!(
         "the controller quorum is lost: of its nodes {}, {}. No topic or setting can change until a majority is back with \
-         its latest data directories. If those are gone for good, {RECOVER}",
-        listed(&voters),
+         its latest data directories. If those are gone for good, {RECOVER_HINT}",
+        format_node_list(&voters),
         reasons.join(", and ")
     );
     Some((QUORUM_LOST, message))
@@ -77,10 +80,10 @@ pub(super) fn trouble/*>check_quorum*/(
 /// it.
 ///
 /// A controller writes an entry at the start of its term, so the local log should end in that term.
-pub(super) fn unheard/*>check_metadata_term*/(view: &View<'_>, reports: &Answers<'_>) -> Option<String> {
-    let controller = reports.led(GroupId::METADATA)?;
-    let (term, _) = view.consensus.last(GroupId::METADATA)?;
+pub(super) fn check_metadata_term(view: &View<'_>, reports: &NodeReports<'_>) -> Option<String> {
+    let controller = reports.leader_report(GroupId::METADATA)?;
+    let (term, _) = view.consensus.last_entry(GroupId::METADATA)?;
     (u64::try_from(controller.epoch.0) != Ok(term.0)).then(|| format!(
 "node {} has no metadata from the current controller. If this lasts although all nodes reach each other, the \
-             controller quorum was restored from backups that don't know it: keep all data directories, {RECOVER}", view.node))
+             controller quorum was restored from backups that don't know it: keep all data directories, {RECOVER_HINT}", view.node))
 }

@@ -5,70 +5,83 @@ use std::ops::Range;
 use corelog_base::{GroupId, Offset};
 use corelog_log::CoreStats;
 
-use crate::repair::Repairs;
+use crate::repair::RepairState;
 use crate::replica::Replica;
-use crate::replica::condition::Condition;
-use crate::status::findings::{Finding, FindingKind, Findings, Subject};
+use crate::replica::condition::ReplicaCondition;
+use crate::status::findings::{Finding, FindingKind, FindingSubject, Findings};
 use crate::view::View;
 
 /// The problem that a node accepts no records because its disk is full.
 const DISK_FULL: FindingKind = FindingKind::problem("disk_full");
 /// The problem that a replica has failed, and accepts no records until its node restarts.
-const FAILED/*>REPLICA_FAILED*/: FindingKind = FindingKind::problem("replica_failed");
+const REPLICA_FAILED: FindingKind = FindingKind::problem("replica_failed");
 /// The problem that a replica has corrupt records, which other replicas may have intact.
-const CORRUPT/*>CORRUPT_REPLICA*/: FindingKind = FindingKind::problem("corrupt_replica");
+const CORRUPT_REPLICA: FindingKind = FindingKind::problem("corrupt_replica");
 /// The problem that a partition's only replica has corrupt records.
-const CORRUPT_ONLY/*>CORRUPT_ONLY_REPLICA*/: FindingKind = FindingKind::problem("corrupt_only_replica");
+const CORRUPT_ONLY_REPLICA: FindingKind = FindingKind::problem("corrupt_only_replica");
 
 /// Adds the problems of this core's storage: a full disk, and failed or corrupt replicas.
-pub(super) fn find/*>add_findings*/(view: &View<'_>, log_stats: &CoreStats, repairs: &Repairs, findings: &mut Findings) {
+pub(super) fn add_findings(
+    view: &View<'_>,
+    log_stats: &CoreStats,
+    repairs: &RepairState,
+    findings: &mut Findings,
+) {
     if log_stats.lacks_headroom {
         let message = "its disk is full and the journal's headroom is used up, so it can't delete records either: free space \
                    by other means";
-        findings.set(DISK_FULL, Subject::Node, Finding::new(message));
+        findings.set(DISK_FULL, FindingSubject::Node, Finding::new(message));
     } else if log_stats.disk_full {
         let message = "its disk is full up to its reserve or a quota, so it takes no records: free space, delete records or \
                    shorten retention";
-        findings.set(DISK_FULL, Subject::Node, Finding::new(message));
+        findings.set(DISK_FULL, FindingSubject::Node, Finding::new(message));
     }
-    for (group, range) in repairs.under_way() {
-        findings.set(CORRUPT, Subject::Group(group), repair(view, group, range));
+    for (group, range) in repairs.block_repairs() {
+        findings.set(
+            CORRUPT_REPLICA,
+            FindingSubject::Group(group),
+            repair_finding(view, group, range),
+        );
     }
     for (group, replica) in view.replicas {
-        if let Some(finding) = corrupt_segment(view, *group, replica) {
-            findings.set(CORRUPT_ONLY, Subject::Group(*group), finding);
+        if let Some(finding) = check_only_replica(view, *group, replica) {
+            findings.set(CORRUPT_ONLY_REPLICA, FindingSubject::Group(*group), finding);
         }
     }
-    for (group, condition) in view.conditions.all() {
+    for (group, condition) in view.conditions.not_serving() {
         let replica = view.replicas.get(&group);
         let failure = replica.and_then(|replica| replica.check_health().err());
         let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
         let (kind, message) = match condition {
-            Condition::ReadOnly => (
-                CORRUPT_ONLY,
+            ReplicaCondition::ReadOnly => (
+                CORRUPT_ONLY_REPLICA,
                 format!(
                     "the only replica is corrupt, so the partition is read only{failure}: copy the intact records, then \
                      delete the topic"
                 ),
             ),
-            Condition::Corrupt => (
-                CORRUPT,
+            ReplicaCondition::Corrupt => (
+                CORRUPT_REPLICA,
                 "this replica's log is corrupt, and waits to be rebuilt from the leader".to_owned(),
             ),
-            Condition::Failed { .. } => (
-                FAILED,
+            ReplicaCondition::Failed { .. } => (
+                REPLICA_FAILED,
                 format!(
                     "this replica has failed and takes no records{failure}: check the disk, then restart the node"
                 ),
             ),
             _ => continue,
         };
-        findings.set(kind, Subject::Group(group), Finding::new(message));
+        findings.set(kind, FindingSubject::Group(group), Finding::new(message));
     }
 }
 
 /// Returns the finding for a corrupt offset range that is being fetched from other replicas.
-fn repair/*>repair_finding*/(view: &View<'_>, group: GroupId, Range { start, end }: &Range<Offset>) -> Finding {
+fn repair_finding(
+    view: &View<'_>,
+    group: GroupId,
+    Range { start, end }: &Range<Offset>,
+) -> Finding {
     let message = format!(
         "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
     );
@@ -78,7 +91,8 @@ fn repair/*>repair_finding*/(view: &View<'_>, group: GroupId, Range { start, end
     if configuration.is_none_or(|members| members.has_quorum(|voter| voter.node != view.node)) {
         return Finding::new(message);
     }
-    let message = format!("{message}. If this lasts, it must be rebuilt, which needs a third replica");
+    let message =
+        format!("{message}. If this lasts, it must be rebuilt, which needs a third replica");
     match view.image.nodes().count() {
         ..3 => Finding::new(format!("{message}: add a third node")),
         _ => Finding::new(message).with_command("corelog topic alter {topic} --replicas 3"),
@@ -87,9 +101,9 @@ fn repair/*>repair_finding*/(view: &View<'_>, group: GroupId, Range { start, end
 
 /// Returns a finding if the partition's only voter has corrupt records above the log start. The
 /// rest of the partition remains available.
-fn corrupt_segment/*>check_only_replica*/(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
+fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
     let log_start = replica.partition().log_start();
-    let Range { start, end } = replica.upkeep.corrupt_above(log_start)?;
+    let Range { start, end } = replica.maintenance.corrupt_above(log_start)?;
     let configuration = view.consensus.configuration(group);
     if configuration.is_some_and(|configuration| configuration.voters.len() > 1) {
         return None;
@@ -99,7 +113,7 @@ fn corrupt_segment/*>check_only_replica*/(view: &View<'_>, group: GroupId, repli
         "the only replica has corrupt records from offset {start} to {end}, which can't be read"
     );
     // A topic that is only compacted can't be trimmed.
-    Some(if replica.assigned.settings.cleanup.delete {
+    Some(if replica.assignment.settings.cleanup.delete {
         Finding::new(format!(
             "{message}. Copy the intact records, then give up all records below {end}"
         ))

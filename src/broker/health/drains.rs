@@ -1,15 +1,19 @@
 //! Warns about drains that wait for disk space. The controller reports them, because only it tracks
 //! all nodes' disks.
 
-use corelog_cluster::{Image, Observed, drains_without_space};
+use corelog_cluster::{MetadataImage, ObservedState, drains_without_space};
 
-use crate::status::findings::{Finding, FindingKind, Findings, Subject};
+use crate::status::findings::{Finding, FindingKind, FindingSubject, Findings};
 
 /// The warning that no other disk has space for the replicas of a draining node.
-const DRAIN_WAITS/*>DRAIN_WITHOUT_SPACE*/: FindingKind = FindingKind::warning("drain_without_space");
+const DRAIN_WITHOUT_SPACE: FindingKind = FindingKind::warning("drain_without_space");
 
 /// Adds a warning if replicas of draining nodes can't move for lack of disk space.
-pub(crate) fn find/*>add_findings*/(image: &Image, observed: &Observed, findings: &mut Findings) {
+pub(crate) fn add_findings(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    findings: &mut Findings,
+) {
     let waiting = drains_without_space(image, observed).into_iter();
     let waiting = waiting.map(|(node, count)| format!("{count} on node {node}"));
     let waiting: Vec<String> = waiting.collect();
@@ -19,6 +23,10 @@ pub(crate) fn find/*>add_findings*/(image: &Image, observed: &Observed, findings
              a node",
             waiting.join(", ")
         );
-        findings.set(DRAIN_WAITS, Subject::Cluster, Finding::new(message));
+        findings.set(
+            DRAIN_WITHOUT_SPACE,
+            FindingSubject::Cluster,
+            Finding::new(message),
+        );
     }
 }

@@ -9,65 +9,72 @@ use crate::view::View;
 
 /// How long a node must be unreachable before an outage is logged. This ignores quick reconnects,
 /// and nodes that start or stop one after another.
-const LOST_AFTER/*>OUTAGE_DURATION_MIN*/: Duration = Duration::from_secs(3);
+const OUTAGE_DURATION_MIN: Duration = Duration::from_secs(3);
 
 /// Logs the start and the end of each outage of a node or of the controller quorum, once each.
 #[derive(Default)]
-pub(crate) struct Outages/*>OutageLogger*/ {
+pub(crate) struct OutageLogger {
     /// The nodes whose outage has been logged and has not ended.
-    lost/*>unreachable_nodes*/: BTreeSet<NodeId>,
+    unreachable_nodes: BTreeSet<NodeId>,
     is_quorum_lost: bool,
 }
 
 /// The start or end of an outage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Change/*>OutageEvent*/ {
+enum OutageEvent {
     /// The node has become unreachable.
-    Lost/*>NodeLost*/(NodeId),
+    NodeLost(NodeId),
     /// The node is reachable again, or has left the cluster.
-    Ended/*>NodeOutageEnded*/(NodeId),
+    NodeOutageEnded(NodeId),
     /// At least half of the controller quorum's voters have become unreachable.
     QuorumLost,
     /// A majority of the controller quorum is reachable again.
-    QuorumBack/*>QuorumRestored*/,
+    QuorumRestored,
 }
 
-impl Outages {
+impl OutageLogger {
     /// Logs the outages that have started or ended since the previous call.
     pub(crate) fn log_changes(&mut self, view: &View<'_>) {
-        let lost = view.status.lost().filter(|(node, since)| {
-            view.image.node(*node).is_some() && view.now().since(*since) >= LOST_AFTER
+        let lost = view.status.unreachable_nodes().filter(|(node, since)| {
+            view.image.node(*node).is_some() && view.now().since(*since) >= OUTAGE_DURATION_MIN
         });
         let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
-        for change in self.changes(lost.map(|(node, _)| node).collect_tree(), &voters) {
-            self.log(change, &voters, view);
+        for change in self.update(lost.map(|(node, _)| node).collect_tree(), &voters) {
+            self.log_event(change, &voters, view);
         }
     }
 
     /// Stores the set of unreachable nodes, and returns the events that lead to it from the
     /// previous set.
-    fn changes/*>update*/(&mut self, lost: BTreeSet<NodeId>, voters: &[NodeId]) -> Vec<Change> {
-        let started = lost.difference(&self.lost).copied().map(Change::Lost);
-        let ended = self.lost.difference(&lost).copied().map(Change::Ended);
-        let mut changes: Vec<Change> = ended.chain(started).collect();
+    fn update(&mut self, lost: BTreeSet<NodeId>, voters: &[NodeId]) -> Vec<OutageEvent> {
+        let started = lost
+            .difference(&self.unreachable_nodes)
+            .copied()
+            .map(OutageEvent::NodeLost);
+        let ended = self
+            .unreachable_nodes
+            .difference(&lost)
+            .copied()
+            .map(OutageEvent::NodeOutageEnded);
+        let mut changes: Vec<OutageEvent> = ended.chain(started).collect();
         let missing = voters.iter().filter(|node| lost.contains(node)).count();
         let is_quorum_lost = missing > 0 && 2 * missing >= voters.len();
         match (self.is_quorum_lost, is_quorum_lost) {
-            (false, true) => changes.push(Change::QuorumLost),
-            (true, false) => changes.push(Change::QuorumBack),
+            (false, true) => changes.push(OutageEvent::QuorumLost),
+            (true, false) => changes.push(OutageEvent::QuorumRestored),
             _ => {}
         }
         *self = Self {
-            lost,
+            unreachable_nodes: lost,
             is_quorum_lost,
         };
         changes
     }
 
     /// Writes the log line for an event. Nothing is logged for a node that has left the cluster.
-    fn log/*>log_event*/(&self, change: Change, voters: &[NodeId], view: &View<'_>) {
+    fn log_event(&self, change: OutageEvent, voters: &[NodeId], view: &View<'_>) {
         match change {
-            Change::Lost(node) => {
+            OutageEvent::NodeLost(node) => {
                 let endpoint = view.image.node(node).and_then(|node| node.peers.as_ref());
                 let address = endpoint.map(ToString::to_string).unwrap_or_default();
                 let health = view.cluster_health();
@@ -77,12 +84,14 @@ impl Outages {
                     "node {node} at {address} is unreachable: start it, or check the network between the two"
                 );
             }
-            Change::Ended(node) if view.image.node(node).is_some() => {
+            OutageEvent::NodeOutageEnded(node) if view.image.node(node).is_some() => {
                 tracing::info!("node {node} is reached again");
             }
-            Change::Ended(_) => {}
-            Change::QuorumLost => {
-                let missing = voters.iter().filter(|node| self.lost.contains(node));
+            OutageEvent::NodeOutageEnded(_) => {}
+            OutageEvent::QuorumLost => {
+                let missing = voters
+                    .iter()
+                    .filter(|node| self.unreachable_nodes.contains(node));
                 let missing: Vec<String> = missing.map(|node| format!("node {node}")).collect();
                 tracing::error!(
                     offline = view.cluster_health().leaderless,
@@ -92,29 +101,29 @@ impl Outages {
                     missing.join(", ")
                 );
             }
-            Change::QuorumBack => tracing::info!("the controller quorum is reached again"),
+            OutageEvent::QuorumRestored => tracing::info!("the controller quorum is reached again"),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Change::{Ended, Lost, QuorumBack, QuorumLost};
+    use super::OutageEvent::{NodeLost, NodeOutageEnded, QuorumLost, QuorumRestored};
     use super::*;
 
     #[test]
-    fn each_loss_and_each_return_is_told_once/*>each_loss_and_each_return_is_logged_once*/() {
-        let mut outages = Outages::default();
-        let mut check = |lost: &[i32], expected: &[Change]| {
+    fn each_loss_and_each_return_is_logged_once() {
+        let mut outages = OutageLogger::default();
+        let mut check = |lost: &[i32], expected: &[OutageEvent]| {
             let lost = lost.iter().copied().map(NodeId).collect();
-            assert_eq!(outages.changes(lost, &[1, 2, 3].map(NodeId)), expected);
+            assert_eq!(outages.update(lost, &[1, 2, 3].map(NodeId)), expected);
         };
         check(&[], &[]);
         // Node 4 has no vote.
-        check(&[2, 4], &[Lost(NodeId(2)), Lost(NodeId(4))]);
+        check(&[2, 4], &[NodeLost(NodeId(2)), NodeLost(NodeId(4))]);
         check(&[2, 4], &[]);
-        check(&[2, 3, 4], &[Lost(NodeId(3)), QuorumLost]);
-        check(&[2, 3], &[Ended(NodeId(4))]);
-        check(&[3], &[Ended(NodeId(2)), QuorumBack]);
+        check(&[2, 3, 4], &[NodeLost(NodeId(3)), QuorumLost]);
+        check(&[2, 3], &[NodeOutageEnded(NodeId(4))]);
+        check(&[3], &[NodeOutageEnded(NodeId(2)), QuorumRestored]);
     }
 }

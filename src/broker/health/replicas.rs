@@ -2,7 +2,7 @@
 
 use corelog_base::GroupId;
 
-use crate::status::findings::{Finding, FindingKind, Findings, Subject};
+use crate::status::findings::{Finding, FindingKind, FindingSubject, Findings};
 use crate::view::View;
 
 /// The problem that a replica has lost its state, and has no leader to repair it.
@@ -12,17 +12,17 @@ const CONTRADICTED: FindingKind = FindingKind::problem("contradicted");
 
 /// Adds a problem for each local replica that has lost its state and has no leader, or that a
 /// leader contradicts.
-pub(super) fn find/*>add_findings*/(view: &View<'_>, findings: &mut Findings) {
-    for (group, condition) in view.conditions.all() {
+pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
+    for (group, condition) in view.conditions.not_serving() {
         let is_offline = view.leadership(group).leader.is_none();
         if condition.has_lost_state() && is_offline && group != GroupId::METADATA {
             let message = "the replica here has lost its state, and no leader repairs it: the partition waits for a \
                        quorum of replicas that have their state, or for a forced recovery";
             let finding = Finding::new(message).with_command("corelog cluster recover");
-            findings.set(LOST_STATE, Subject::Group(group), finding);
+            findings.set(LOST_STATE, FindingSubject::Group(group), finding);
         }
     }
-    for (group, refused) in view.consensus.contradicted() {
+    for (group, refused) in view.consensus.contradicted_groups() {
         // If another node leads now, a quorum shares the local replica's history. Then the refused
         // node is the one that has diverged.
         let leader = view.leadership(group).leader;
@@ -49,9 +49,9 @@ pub(super) fn find/*>add_findings*/(view: &View<'_>, findings: &mut Findings) {
         };
         // The metadata gets its own line in the output, because it must be repaired first.
         let subject = if group == GroupId::METADATA {
-            Subject::Node
+            FindingSubject::Node
         } else {
-            Subject::Group(group)
+            FindingSubject::Group(group)
         };
         findings.set(CONTRADICTED, subject, finding);
     }

@@ -2,21 +2,21 @@
 
 use corelog_log::CoreStats;
 
-use crate::repair::Repairs;
-use crate::status::findings::{Findings, Reported};
+use crate::repair::RepairState;
+use crate::status::findings::{Findings, ReportedFinding};
 use crate::view::View;
 
 /// Returns the `stored` findings of a core together with those derived from its current state.
-pub(crate) fn report/*>core_findings*/(
+pub(crate) fn core_findings(
     view: &View<'_>,
     log_stats: &CoreStats,
-    repairs: &Repairs,
+    repairs: &RepairState,
     stored: &Findings,
-) -> Vec<Reported> {
+) -> Vec<ReportedFinding> {
     let mut findings = stored.clone();
-    super::disk::find(view, log_stats, repairs, &mut findings);
-    super::replicas::find(view, &mut findings);
-    super::reassignments::find(view, &mut findings);
-    super::settings::find(view, &mut findings);
+    super::disk::add_findings(view, log_stats, repairs, &mut findings);
+    super::replicas::add_findings(view, &mut findings);
+    super::reassignments::add_findings(view, &mut findings);
+    super::settings::add_findings(view, &mut findings);
     findings.report(view.node, view.image)
 }

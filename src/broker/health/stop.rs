@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{ColdSort, GroupId, NodeId};
-use corelog_cluster::{Topic, is_internal};
+use corelog_cluster::{TopicImage, is_internal};
 
-use super::verdict::Answers;
+use super::verdict::NodeReports;
 
 /// The maximum number of partitions listed by name per obstacle. The rest are only counted.
-const NAMED_MAX/*>LISTED_PARTITIONS_MAX*/: usize = 3;
+const LISTED_PARTITIONS_MAX: usize = 3;
 
 /// The result of `corelog cluster may-stop`: the reasons, if any, against stopping a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,7 +23,7 @@ pub struct StopVerdict {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StopObstacle {
     /// The explanation for the operator.
-    pub why/*>message*/: String,
+    pub message: String,
     /// Whether the obstacle exists even though all other replicas are in sync, so that waiting
     /// doesn't help. This applies with one or two replicas, or if `min.insync.replicas` requires
     /// all.
@@ -39,33 +39,30 @@ impl StopVerdict {
 
 /// The way in which stopping a node would endanger the availability of a Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Harm/*>StopImpact*/ {
+enum StopImpact {
     /// The node has the group's only replica.
     OnlyReplica,
     /// The group has no leader to report its ISR, and may need this replica to elect one.
     Offline,
     /// The remaining in-sync replicas would not be a majority.
-    NoQuorum {
-        left/*>remaining*/: usize,
-        replicas: usize,
-    },
+    NoQuorum { remaining: usize, replicas: usize },
     /// The remaining in-sync replicas would be fewer than `min.insync.replicas`.
-    BelowMinimum/*>BelowMinIsr*/ {
-        left/*>remaining*/: usize,
+    BelowMinIsr {
+        remaining: usize,
         replicas: usize,
-        minimum/*>min_isr*/: usize,
+        min_isr: usize,
     },
     /// The group's voters are changing, so any count of them would soon be outdated.
-    Changing/*>Reconfiguring*/,
+    Reconfiguring,
 }
 
 /// Returns the obstacles to stopping `node`, with the partitions grouped by how they are affected.
-pub(crate) fn judge_stop/*>check_may_stop*/(reports: &Answers<'_>, node: NodeId) -> StopVerdict {
+pub(crate) fn check_may_stop(reports: &NodeReports<'_>, node: NodeId) -> StopVerdict {
     let mut obstacles: Vec<StopObstacle> = controller_obstacle(reports, node).into_iter().collect();
-    let mut topics: Vec<&Topic> = reports.image.topics().collect();
+    let mut topics: Vec<&TopicImage> = reports.image.topics().collect();
     // Only the first partitions are listed by name, so put the users' topics first.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
-    let mut affected: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
+    let mut affected: BTreeMap<StopImpact, Vec<String>> = BTreeMap::new();
     for topic in topics {
         let min_isr = topic.settings().min_insync_replicas as usize;
         for partition in topic.partitions() {
@@ -73,8 +70,8 @@ pub(crate) fn judge_stop/*>check_may_stop*/(reports: &Answers<'_>, node: NodeId)
             let replicas = partition.replica_nodes();
             let impact = match partition.moving {
                 _ if !has_replica => None,
-                Some(_) => Some(Harm::Changing),
-                None => harm(reports, partition.group, &replicas, min_isr, node),
+                Some(_) => Some(StopImpact::Reconfiguring),
+                None => stop_impact(reports, partition.group, &replicas, min_isr, node),
             };
             if let Some(impact) = impact {
                 let name = format!("{}-{}", topic.name, partition.index.0);
@@ -83,59 +80,85 @@ pub(crate) fn judge_stop/*>check_may_stop*/(reports: &Answers<'_>, node: NodeId)
         }
     }
     obstacles.extend(affected.iter().map(|(impact, partitions)| StopObstacle {
-        why: impact.of_partitions(&first_named(partitions)),
+        message: impact.describe(&abbreviate_list(partitions)),
         is_by_design: impact.is_by_design(),
     }));
     StopVerdict { obstacles }
 }
 
 /// Returns an obstacle if stopping `node` would endanger the controller quorum.
-fn controller_obstacle(reports: &Answers<'_>, node: NodeId) -> Option<StopObstacle> {
+fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopObstacle> {
     let group = GroupId::METADATA;
-    let voters: Vec<NodeId> = reports.image.voters().iter().map(|voter| voter.node).collect();
-        // During a reconfiguration, a node that the metadata no longer lists may still be a voter.
-        let impact = if reports.led(group).is_some_and(|report| report.is_changing) {
-            Harm::Changing
-        } else if voters.contains(&node) {
-            // The metadata has no `min.insync.replicas`: a majority is enough.
-            harm(reports, group, &voters, 1, node)?
-        } else {
-            return None;
-        };
+    let voters: Vec<NodeId> = reports
+        .image
+        .voters()
+        .iter()
+        .map(|voter| voter.node)
+        .collect();
+    // During a reconfiguration, a node that the metadata no longer lists may still be a voter.
+    let impact = if reports
+        .leader_report(group)
+        .is_some_and(|report| report.is_reconfiguring)
+    {
+        StopImpact::Reconfiguring
+    } else if voters.contains(&node) {
+        // The metadata has no `min.insync.replicas`: a majority is enough.
+        stop_impact(reports, group, &voters, 1, node)?
+    } else {
+        return None;
+    };
     let message = match impact {
-        Harm::OnlyReplica => "the node is the only member of the controller quorum".to_owned(),
-        Harm::Offline => {
+        StopImpact::OnlyReplica => {
+            "the node is the only member of the controller quorum".to_owned()
+        }
+        StopImpact::Offline => {
             "the controller quorum has no leader: see 'corelog cluster health'".to_owned()
         }
-        Harm::NoQuorum { left: remaining, replicas } | Harm::BelowMinimum { left: remaining, replicas, .. } => format!(
+        StopImpact::NoQuorum {
+            remaining,
+            replicas,
+        }
+        | StopImpact::BelowMinIsr {
+            remaining,
+            replicas,
+            ..
+        } => format!(
             "the controller quorum would be lost: {remaining} of {replicas} voters would be in sync and reach each other"
         ),
-        Harm::Changing => {
+        StopImpact::Reconfiguring => {
             "the controller quorum is changing its members: try again soon".to_owned()
         }
     };
     let is_by_design = impact.is_by_design();
-    Some(StopObstacle { why: message, is_by_design })
+    Some(StopObstacle {
+        message,
+        is_by_design,
+    })
 }
 
 /// Returns how stopping the node `stopped` would affect a group with replicas on `nodes`, or `None`
 /// if the group would stay available.
-fn harm/*>stop_impact*/(
-    reports: &Answers<'_>,
-    group: GroupId, nodes: &[NodeId],
+fn stop_impact(
+    reports: &NodeReports<'_>,
+    group: GroupId,
+    nodes: &[NodeId],
     min_isr: usize,
     stopped: NodeId,
-) -> Option<Harm> {
+) -> Option<StopImpact> {
     let replicas = nodes.len();
     if replicas == 1 {
-        return Some(Harm::OnlyReplica);
+        return Some(StopImpact::OnlyReplica);
     }
-    let Some(leader_report) = reports.led(group) else {
-        return Some(Harm::Offline);
+    let Some(leader_report) = reports.leader_report(group) else {
+        return Some(StopImpact::Offline);
     };
     let stays_in_sync = |node: &NodeId| {
-        let lags = leader_report.lagging.contains(node) || leader_report.out_of_sync.iter().any(|replica| replica.node == *node);
-        *node != stopped && !lags && reports.is_fit(group, *node)
+        let lags = leader_report.lagging.contains(node)
+            || leader_report
+                .out_of_sync
+                .iter()
+                .any(|replica| replica.node == *node);
+        *node != stopped && !lags && reports.is_replica_usable(group, *node)
     };
     let in_sync: Vec<NodeId> = nodes.iter().copied().filter(stays_in_sync).collect();
     // Any of them may become the leader, so assume the one that reaches the fewest others.
@@ -143,51 +166,71 @@ fn harm/*>stop_impact*/(
         let is_linked = |node: &&NodeId| reports.are_linked(group, *leader, **node);
         in_sync.iter().filter(is_linked).count()
     });
-        let remaining = reachable_counts.min().unwrap_or(0);
-        // A partition never requires more acknowledgements than it has replicas.
-        let min_isr = min_isr.min(replicas);
-        if remaining <= replicas / 2 {
-            Some(Harm::NoQuorum { left: remaining, replicas })
-        } else if remaining < min_isr {
-            Some(Harm::BelowMinimum { left: remaining, replicas, minimum: min_isr })
-        } else {
-            leader_report.is_changing.then_some(Harm::Changing)
-        }
+    let remaining = reachable_counts.min().unwrap_or(0);
+    // A partition never requires more acknowledgements than it has replicas.
+    let min_isr = min_isr.min(replicas);
+    if remaining <= replicas / 2 {
+        Some(StopImpact::NoQuorum {
+            remaining,
+            replicas,
+        })
+    } else if remaining < min_isr {
+        Some(StopImpact::BelowMinIsr {
+            remaining,
+            replicas,
+            min_isr,
+        })
+    } else {
+        leader_report
+            .is_reconfiguring
+            .then_some(StopImpact::Reconfiguring)
+    }
 }
 
-impl Harm {
+impl StopImpact {
     /// Returns whether the impact exists even though all other replicas are in sync.
     fn is_by_design(self) -> bool {
         match self {
             Self::OnlyReplica => true,
-            Self::NoQuorum { left: remaining, replicas } | Self::BelowMinimum { left: remaining, replicas, .. } => {
-                remaining + 1 == replicas
+            Self::NoQuorum {
+                remaining,
+                replicas,
             }
-            Self::Offline | Self::Changing => false,
+            | Self::BelowMinIsr {
+                remaining,
+                replicas,
+                ..
+            } => remaining + 1 == replicas,
+            Self::Offline | Self::Reconfiguring => false,
         }
     }
 
     /// Returns the message for the operator about the partitions listed in `names`.
-    fn of_partitions/*>describe*/(self, names: &str) -> String {
+    fn describe(self, names: &str) -> String {
         match self {
             Self::OnlyReplica => format!("the node has the only replica of {names}"),
             Self::Offline => format!(
                 "offline: {names}. Try again once there is a leader, or see 'corelog cluster recover'"
             ),
-            Self::NoQuorum { left: remaining, replicas } => format!(
+            Self::NoQuorum {
+                remaining,
+                replicas,
+            } => format!(
                 "{names} would lose the quorum: {remaining} of {replicas} replicas would be in sync and reach each other"
             ),
-            Self::BelowMinimum { left: remaining, minimum: min_isr, .. } => format!(
+            Self::BelowMinIsr {
+                remaining, min_isr, ..
+            } => format!(
                 "{names} would refuse acks=all: {remaining} replicas would be in sync, and min.insync.replicas is {min_isr}"
             ),
-            Self::Changing => format!("still moving between nodes: {names}"),
+            Self::Reconfiguring => format!("still moving between nodes: {names}"),
         }
     }
 }
 
 /// Joins the first few names with commas, and appends the count of the rest.
-fn first_named/*>abbreviate_list*/(names: &[String]) -> String {
-    let (first, others) = names.split_at(names.len().min(NAMED_MAX));
+fn abbreviate_list(names: &[String]) -> String {
+    let (first, others) = names.split_at(names.len().min(LISTED_PARTITIONS_MAX));
     match others.len() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

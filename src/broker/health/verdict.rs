@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CoreId, GroupId, NodeId};
-use corelog_cluster::{Endpoint, Image, Partition, core_of};
+use corelog_cluster::{MetadataImage, NodeEndpoint, PartitionRegistration, core_of};
 
 use crate::api::Leadership;
 use crate::status::cluster::{ClusterHealth, ClusterStatus};
-use crate::status::findings::{Finding, FindingKind, Findings, Severity, Subject, Summary};
-use crate::status::report::{Led, Link, Report};
+use crate::status::findings::{
+    Finding, FindingKind, FindingSubject, FindingSummary, Findings, Severity,
+};
+use crate::status::report::{CoreLink, HealthReport, LeaderReport};
 
 /// The problem that one node can't reach a core of another node.
 const LINK_DOWN: FindingKind = FindingKind::problem("link_down");
@@ -19,7 +21,7 @@ pub struct HealthVerdict {
     /// The reachability of the nodes, and the offline and under-replicated partitions.
     pub partitions: ClusterHealth,
     /// The findings of all nodes, with problems before warnings.
-    pub findings: Vec<Summary>,
+    pub findings: Vec<FindingSummary>,
 }
 
 impl HealthVerdict {
@@ -32,7 +34,8 @@ impl HealthVerdict {
             under_replicated,
             ..
         } = &self.partitions;
-        *leaderless == 0 && *under_replicated == 0
+        *leaderless == 0
+            && *under_replicated == 0
             && nodes.iter().all(|node| node.is_reachable)
             && self
                 .findings
@@ -43,101 +46,105 @@ impl HealthVerdict {
 
 /// An index over the health reports of all nodes that responded, combined with the local node's
 /// metadata and status.
-pub(crate) struct Answers/*>NodeReports*/<'a> {
-    pub(super) image: &'a Image,
+pub(crate) struct NodeReports<'a> {
+    pub(super) image: &'a MetadataImage,
     status: &'a ClusterStatus,
-    reports: &'a BTreeMap<NodeId, Report>,
+    reports: &'a BTreeMap<NodeId, HealthReport>,
     /// The leader of each group, with its report. If several nodes claim a group, the latest epoch
     /// wins.
-    leaders: BTreeMap<GroupId, (NodeId, &'a Led)>,
+    leaders: BTreeMap<GroupId, (NodeId, &'a LeaderReport)>,
     /// The replicas that their nodes reported as unable to vote or accept records.
-    unfit/*>unusable_replicas*/: BTreeSet<(NodeId, GroupId)>,
+    unusable_replicas: BTreeSet<(NodeId, GroupId)>,
     /// The broken links, each with the node that reported it.
-    broken/*>broken_links*/: BTreeSet<(NodeId, Link)>,
+    broken_links: BTreeSet<(NodeId, CoreLink)>,
 }
 
-impl<'a> Answers<'a> {
+impl<'a> NodeReports<'a> {
     pub(crate) fn new(
-        image: &'a Image,
+        image: &'a MetadataImage,
         status: &'a ClusterStatus,
-        reports: &'a BTreeMap<NodeId, Report>,
+        reports: &'a BTreeMap<NodeId, HealthReport>,
     ) -> Self {
         let mut index = Self {
             image,
             status,
             reports,
             leaders: BTreeMap::new(),
-            unfit: BTreeSet::new(),
-            broken: BTreeSet::new(),
+            unusable_replicas: BTreeSet::new(),
+            broken_links: BTreeSet::new(),
         };
         for (&node, report) in reports {
-            for claim in &report.led {
+            for claim in &report.led_groups {
                 let latest = index.leaders.entry(claim.group).or_insert((node, claim));
                 if latest.1.epoch < claim.epoch {
                     *latest = (node, claim);
                 }
             }
             index
-                .unfit
-                .extend(report.unfit.iter().map(|group| (node, *group)));
+                .unusable_replicas
+                .extend(report.unusable_replicas.iter().map(|group| (node, *group)));
             index
-                .broken
-                .extend(report.broken.iter().map(|link| (node, *link)));
+                .broken_links
+                .extend(report.broken_links.iter().map(|link| (node, *link)));
         }
         index
     }
 
     /// Returns the report of a group's leader, or `None` if no responding node claims to lead it.
-    pub(super) fn led/*>leader_report*/(&self, group: GroupId) -> Option<&'a Led> {
+    pub(super) fn leader_report(&self, group: GroupId) -> Option<&'a LeaderReport> {
         self.leaders.get(&group).map(|(_, report)| *report)
     }
 
     /// Returns whether a partition has no leader, although each node with a replica has responded
     /// for all its cores and is usable.
-    pub(super) fn is_unled/*>is_election_stalled*/(&self, partition: &Partition) -> bool {
-        self.led(partition.group).is_none()
+    pub(super) fn is_election_stalled(&self, partition: &PartitionRegistration) -> bool {
+        self.leader_report(partition.group).is_none()
             && partition.members().all(|member| {
                 self.reports
                     .get(&member.node)
-                    .is_some_and(|report| !report.is_unfit)
+                    .is_some_and(|report| !report.is_node_unusable)
             })
     }
 
     /// Returns whether the cached leader of a group has responded, and yet no node claims the
     /// group. Leadership may have moved between two reports.
-    pub(crate) fn is_denied/*>is_leader_refuted*/(&self, group: GroupId, cached_leadership: Leadership) -> bool {
+    pub(crate) fn is_leader_refuted(&self, group: GroupId, cached_leadership: Leadership) -> bool {
         let has_responded = |node| self.reports.contains_key(&node);
-        self.led(group).is_none() && cached_leadership.leader.is_some_and(has_responded)
+        self.leader_report(group).is_none() && cached_leadership.leader.is_some_and(has_responded)
     }
 
     /// Computes the health of all nodes and partitions from the reports. `cached_leadership` is the
     /// local node's view, and is used only for leaders that did not respond.
-    pub(crate) fn partitions/*>cluster_health*/(&self, cached_leadership: impl Fn(GroupId) -> Leadership) -> ClusterHealth {
+    pub(crate) fn cluster_health(
+        &self,
+        cached_leadership: impl Fn(GroupId) -> Leadership,
+    ) -> ClusterHealth {
         let mut status = self.status.clone();
         for (group, (_, report)) in &self.leaders {
-            status.hear(*group, &report.out_of_sync);
+            status.set_out_of_sync(*group, &report.out_of_sync);
         }
-        status.report(self.image, |group| match self.leaders.get(&group) {
+        status.cluster_health(self.image, |group| match self.leaders.get(&group) {
             Some((node, report)) => Leadership {
                 leader: Some(*node),
                 epoch: report.epoch,
             },
-            None if self.is_denied(group, cached_leadership(group)) => Leadership::UNKNOWN,
+            None if self.is_leader_refuted(group, cached_leadership(group)) => Leadership::UNKNOWN,
             None => cached_leadership(group),
         })
     }
 
     /// Returns whether `node` has responded, and its replica of `group` can vote and accept
     /// records.
-    pub(super) fn is_fit/*>is_replica_usable*/(&self, group: GroupId, node: NodeId) -> bool {
+    pub(super) fn is_replica_usable(&self, group: GroupId, node: NodeId) -> bool {
         let report = self.reports.get(&node);
-        report.is_some_and(|report| !report.is_unfit) && !self.is_called_unfit(group, node)
+        report.is_some_and(|report| !report.is_node_unusable)
+            && !self.is_reported_unusable(group, node)
     }
 
     /// Returns whether `node` has reported that its replica of `group` has lost its state or
     /// failed.
-    pub(super) fn is_called_unfit/*>is_reported_unusable*/(&self, group: GroupId, node: NodeId) -> bool {
-        self.unfit.contains(&(node, group))
+    pub(super) fn is_reported_unusable(&self, group: GroupId, node: NodeId) -> bool {
+        self.unusable_replicas.contains(&(node, group))
     }
 
     /// Returns whether the replicas of `group` on two nodes reach each other in both directions.
@@ -146,42 +153,52 @@ impl<'a> Answers<'a> {
         let is_broken = |reporter: NodeId, node: NodeId| {
             let from = core(reporter);
             let core = core(node);
-            self.broken.contains(&(reporter, Link { from, node, core }))
+            self.broken_links.contains(&(
+                reporter,
+                CoreLink {
+                    local_core: from,
+                    peer_node: node,
+                    peer_core: core,
+                },
+            ))
         };
         !is_broken(first, second) && !is_broken(second, first)
     }
 
     /// Returns one problem per pair of nodes with a broken link. Links to a node that the local
     /// node can't reach are skipped, because that node is reported as unreachable anyway.
-    pub(crate) fn link_findings(&self) -> Vec<Summary> {
+    pub(crate) fn link_findings(&self) -> Vec<FindingSummary> {
         let mut cores: BTreeMap<(NodeId, NodeId), BTreeSet<CoreId>> = BTreeMap::new();
-        for (reporter, link) in &self.broken {
-            if self.status.lost_since(link.node).is_none() {
-                cores.entry((*reporter, link.node)).or_default().insert(link.core);
+        for (reporter, link) in &self.broken_links {
+            if self.status.unreachable_since(link.peer_node).is_none() {
+                cores
+                    .entry((*reporter, link.peer_node))
+                    .or_default()
+                    .insert(link.peer_core);
             }
         }
         let findings = cores.into_iter().flat_map(|((reporter, node), cores)| {
             let peers = self.image.node(node).and_then(|node| node.peers.as_ref());
-            let addresses = cores.iter().filter_map(|core| address(peers?, *core));
+            let addresses = cores.iter().filter_map(|core| core_peer_address(peers?, *core));
             let addresses: Vec<String> = addresses.collect();
             let message = format!(
                 "it cannot reach node {node} at {}: check the network and the firewalls between the two",
                 addresses.join(", ")
             );
             let mut link_findings = Findings::default();
-            link_findings.set(LINK_DOWN, Subject::Node, Finding::new(message));
+            link_findings.set(LINK_DOWN, FindingSubject::Node, Finding::new(message));
             link_findings.report(reporter, self.image)
         });
-        findings.map(Summary::from).collect()
+        findings.map(FindingSummary::from).collect()
     }
 }
 
 /// Returns the address at which a core listens for other nodes: the node's peer port plus the
 /// core's number.
-fn address/*>core_peer_address*/(peers: &Endpoint, core: CoreId) -> Option<String> {
+fn core_peer_address(peers: &NodeEndpoint, core: CoreId) -> Option<String> {
     let host = peers.host.clone();
     let port = peers.port.checked_add(core.0)?;
-    Some(Endpoint { host, port }.to_string())
+    Some(NodeEndpoint { host, port }.to_string())
 }
 
 #[cfg(test)]

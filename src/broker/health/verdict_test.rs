@@ -1,47 +1,47 @@
 //! Tests the verdicts of `health` and `may-stop` on the reports of three nodes with two cores each.
 
-use corelog_base::{LeaderEpoch, Member, PartitionIndex, TimestampMs, TopicId};
-use corelog_cluster::{Node, Partition, Record, TopicCreated};
+use corelog_base::{LeaderEpoch, PartitionIndex, RaftMember, TimestampMs, TopicId};
+use corelog_cluster::{MetadataRecord, NodeRegistration, PartitionRegistration, TopicCreated};
 
 use super::*;
-use crate::health::{StopObstacle, judge_stop};
-use crate::status::cluster::Behind;
+use crate::health::{StopObstacle, check_may_stop};
+use crate::status::cluster::OutOfSyncReplica;
 
 /// The Raft group of the only partition, which core 1 owns.
 const ORDERS: GroupId = GroupId(1);
 
 /// The metadata and the health reports of three nodes.
-struct Cluster/*>TestCluster*/ {
-    image: Image,
-    reports: BTreeMap<NodeId, Report>,
+struct TestCluster {
+    image: MetadataImage,
+    reports: BTreeMap<NodeId, HealthReport>,
 }
 
-fn led/*>healthy_leader_report*/(group: GroupId, epoch: i32) -> Led {
-    Led {
+fn healthy_leader_report(group: GroupId, epoch: i32) -> LeaderReport {
+    LeaderReport {
         group,
         epoch: LeaderEpoch(epoch),
         out_of_sync: Vec::new(),
         lagging: Vec::new(),
-        is_changing: false,
+        is_reconfiguring: false,
     }
 }
 
 /// Returns a cluster with one partition. Node 1 leads both that partition and the metadata.
-fn cluster(replicas: i32, min_isr: &str) -> Cluster {
-    let member = |n: i32| Member {
+fn cluster(replicas: i32, min_isr: &str) -> TestCluster {
+    let member = |n: i32| RaftMember {
         node: NodeId(n),
         id: u64::from(n.unsigned_abs()),
     };
-    let node = |n: i32| Node {
+    let node = |n: i32| NodeRegistration {
         id: NodeId(n),
         cores: 2,
         peers: format!("n{n}:9292").parse().ok(),
-        ..Node::default()
+        ..NodeRegistration::default()
     };
     let topic = TopicCreated {
         id: TopicId([1; 16]),
         name: "orders".into(),
-        partitions: vec![Partition {
+        partitions: vec![PartitionRegistration {
             index: PartitionIndex(0),
             group: ORDERS,
             replicas: (1..=replicas).map(member).collect(),
@@ -49,41 +49,46 @@ fn cluster(replicas: i32, min_isr: &str) -> Cluster {
         }],
         configs: [("min.insync.replicas".into(), min_isr.into())].into(),
     };
-    let mut image = Image::default();
-    let voters = Record::Voters((1..=3).map(member).collect());
-    let nodes = (1..=3).map(|n| Record::Node(node(n)));
-    for record in nodes.chain([voters, Record::TopicCreated(topic)]) {
+    let mut image = MetadataImage::default();
+    let voters = MetadataRecord::Voters((1..=3).map(member).collect());
+    let nodes = (1..=3).map(|n| MetadataRecord::Node(node(n)));
+    for record in nodes.chain([voters, MetadataRecord::TopicCreated(topic)]) {
         let _ = image.apply(&record);
     }
-    let reports = (1..=3).map(|n| (NodeId(n), Report::default())).collect();
-    let mut cluster = Cluster { image, reports };
-    cluster.report(1).led = vec![led(ORDERS, 1), led(GroupId::METADATA, 1)];
+    let reports = (1..=3)
+        .map(|n| (NodeId(n), HealthReport::default()))
+        .collect();
+    let mut cluster = TestCluster { image, reports };
+    cluster.report(1).led_groups = vec![
+        healthy_leader_report(ORDERS, 1),
+        healthy_leader_report(GroupId::METADATA, 1),
+    ];
     cluster
 }
 
-impl Cluster {
-    fn report(&mut self, node: i32) -> &mut Report {
+impl TestCluster {
+    fn report(&mut self, node: i32) -> &mut HealthReport {
         self.reports.get_mut(&NodeId(node)).unwrap()
     }
 
     /// Returns the verdict of a node whose cached status shows no outage, and node 1 as the leader.
     fn health(&self) -> HealthVerdict {
         let status = ClusterStatus::default();
-        let reports = Answers::new(&self.image, &status, &self.reports);
+        let reports = NodeReports::new(&self.image, &status, &self.reports);
         let cached_leadership = Leadership {
             leader: Some(NodeId(1)),
             epoch: LeaderEpoch(1),
         };
         HealthVerdict {
-            partitions: reports.partitions(|_| cached_leadership),
+            partitions: reports.cluster_health(|_| cached_leadership),
             findings: reports.link_findings(),
         }
     }
 
     fn obstacles(&self, node: i32) -> Vec<StopObstacle> {
         let status = ClusterStatus::default();
-        let reports = Answers::new(&self.image, &status, &self.reports);
-        judge_stop(&reports, NodeId(node)).obstacles
+        let reports = NodeReports::new(&self.image, &status, &self.reports);
+        check_may_stop(&reports, NodeId(node)).obstacles
     }
 
     /// Returns for each of the three nodes whether it may stop.
@@ -100,17 +105,17 @@ fn any_one_node_of_a_healthy_cluster_may_stop() {
 }
 
 #[test]
-fn a_partition_is_unled_only_if_all_its_nodes_have_answered/*>an_election_is_stalled_only_if_all_nodes_of_the_partition_have_responded*/() {
-    let is_stalled = |cluster: &Cluster| {
+fn an_election_is_stalled_only_if_all_nodes_of_the_partition_have_responded() {
+    let is_stalled = |cluster: &TestCluster| {
         let partition = &cluster.image.topics().next().unwrap().partitions()[0];
-        Answers::new(&cluster.image, &ClusterStatus::default(), &cluster.reports)
-            .is_unled(partition)
+        NodeReports::new(&cluster.image, &ClusterStatus::default(), &cluster.reports)
+            .is_election_stalled(partition)
     };
     let mut cluster = cluster(3, "1");
     assert!(!is_stalled(&cluster));
-    cluster.report(1).led.clear();
+    cluster.report(1).led_groups.clear();
     assert!(is_stalled(&cluster));
-    cluster.report(2).is_unfit = true;
+    cluster.report(2).is_node_unusable = true;
     assert!(!is_stalled(&cluster));
     cluster.reports.remove(&NodeId(2));
     assert!(!is_stalled(&cluster));
@@ -120,28 +125,28 @@ fn a_partition_is_unled_only_if_all_its_nodes_have_answered/*>an_election_is_sta
 fn a_broken_link_between_two_other_nodes_counts_on_any_core() {
     for (core, address, affected) in [(0, "n3:9292", "controller"), (1, "n3:9293", "orders-0")] {
         let mut cluster = cluster(3, "1");
-        cluster.report(2).broken = vec![Link {
-            from: CoreId(core),
-            node: NodeId(3),
-            core: CoreId(core),
+        cluster.report(2).broken_links = vec![CoreLink {
+            local_core: CoreId(core),
+            peer_node: NodeId(3),
+            peer_core: CoreId(core),
         }];
         let health = cluster.health();
         assert!(!health.is_healthy());
-        assert!(health.findings[0].why.contains(address), "{health:?}");
+        assert!(health.findings[0].message.contains(address), "{health:?}");
         assert_eq!(cluster.may_stop(), [false, true, true]);
         let [obstacle] = &cluster.obstacles(1)[..] else {
             panic!("one group uses this link");
         };
-        assert!(obstacle.why.contains(affected) && !obstacle.is_by_design);
+        assert!(obstacle.message.contains(affected) && !obstacle.is_by_design);
     }
 }
 
 #[test]
 fn only_replicas_count_that_are_fit_and_keep_up_now() {
-    let changes: [fn(&mut Cluster); 4] = [
-        |cluster| cluster.report(1).led[0].lagging = vec![NodeId(3)],
-        |cluster| cluster.report(3).unfit = vec![ORDERS],
-        |cluster| cluster.report(3).is_unfit = true,
+    let changes: [fn(&mut TestCluster); 4] = [
+        |cluster| cluster.report(1).led_groups[0].lagging = vec![NodeId(3)],
+        |cluster| cluster.report(3).unusable_replicas = vec![ORDERS],
+        |cluster| cluster.report(3).is_node_unusable = true,
         |cluster| drop(cluster.reports.remove(&NodeId(3))),
     ];
     for change in changes {
@@ -154,13 +159,13 @@ fn only_replicas_count_that_are_fit_and_keep_up_now() {
 #[test]
 fn the_leader_of_the_latest_epoch_is_believed() {
     let mut cluster = cluster(3, "1");
-    let mut newer = led(ORDERS, 2);
-    newer.out_of_sync = vec![Behind {
+    let mut newer = healthy_leader_report(ORDERS, 2);
+    newer.out_of_sync = vec![OutOfSyncReplica {
         node: NodeId(1),
         since: TimestampMs(5),
-        has_forgotten: false,
+        has_lost_state: false,
     }];
-    cluster.report(2).led = vec![newer];
+    cluster.report(2).led_groups = vec![newer];
     assert_eq!(cluster.health().partitions.under_replicated, 1);
     assert_eq!(cluster.may_stop(), [true, false, false]);
 }
@@ -168,7 +173,7 @@ fn the_leader_of_the_latest_epoch_is_believed() {
 #[test]
 fn a_partition_that_its_leader_does_not_claim_is_offline() {
     let mut cluster = cluster(3, "1");
-    cluster.report(1).led.remove(0);
+    cluster.report(1).led_groups.remove(0);
     assert_eq!(cluster.health().partitions.leaderless, 1);
     assert_eq!(cluster.may_stop(), [false; 3]);
     // A node of an older version gets no health request, so its announcement still counts.
@@ -185,9 +190,9 @@ fn a_pause_is_by_design_only_while_all_other_replicas_are_in_sync() {
     ] {
         let mut cluster = cluster(replicas, min_isr);
         let obstacles = cluster.obstacles(1);
-        assert!(obstacles[0].why.contains(expected), "{obstacles:?}");
+        assert!(obstacles[0].message.contains(expected), "{obstacles:?}");
         assert!(obstacles.iter().all(|obstacle| obstacle.is_by_design));
-        cluster.report(2).unfit = vec![ORDERS];
+        cluster.report(2).unusable_replicas = vec![ORDERS];
         assert_eq!(cluster.obstacles(1)[0].is_by_design, replicas == 1);
     }
 }

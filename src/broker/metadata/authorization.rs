@@ -4,8 +4,8 @@
 use corelog_base::PairChange;
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Delete, Write};
 use corelog_cluster::{
-    AclOperation, Action, CLUSTER_RESOURCE, ConfigChange, ConfigResource, Image, MirrorRequest,
-    PolicyRequest, ResourceType,
+    AclOperation, CLUSTER_RESOURCE, ConfigChange, ConfigResource, MetadataImage, MirrorRequest,
+    PolicyRequest, ResourceAction, ResourceType,
 };
 
 use crate::api::admin::AdminRequest;
@@ -14,97 +14,120 @@ use crate::{Error, Outcomes};
 impl AdminRequest {
     /// Returns the actions that the ACLs must allow, with one list per part of the request. The
     /// first action of a list is on the resource that the part changes.
-    pub fn actions/*>required_actions*/(&self, image: &Image) -> Vec<Vec<Action>> {
-        let on_cluster = |operation, part_count| vec![vec![cluster(operation)]; part_count];
+    pub fn required_actions(&self, image: &MetadataImage) -> Vec<Vec<ResourceAction>> {
+        let on_cluster = |operation, part_count| vec![vec![cluster_action(operation)]; part_count];
         match self {
-            Self::Envelope(_, request) => request.actions(image),
+            Self::Envelope(_, request) => request.required_actions(image),
             Self::CreateTopics { topics, .. } => topics
                 .iter()
-                .map(|spec| vec![topic(Create, &spec.name)])
+                .map(|spec| vec![topic_action(Create, &spec.name)])
                 .collect(),
             Self::DeleteTopics(ids) => {
                 // An unknown id requires no permission, because the planner rejects it.
-                let action = |id| image.topic(id).map(|existing| topic(Delete, &existing.name));
+                let action = |id| {
+                    image
+                        .topic(id)
+                        .map(|existing| topic_action(Delete, &existing.name))
+                };
                 ids.iter().map(|id| Vec::from_iter(action(*id))).collect()
             }
             Self::AddPartitions { topics, .. } => topics
                 .iter()
-                .map(|spec| vec![topic(Alter, &spec.topic)])
+                .map(|spec| vec![topic_action(Alter, &spec.topic)])
                 .collect(),
             Self::AlterConfigs { resources, .. } => resources
                 .iter()
-                .map(|(resource, changes)| of_configs(image, resource, changes))
+                .map(|(resource, changes)| config_change_actions(image, resource, changes))
                 .collect(),
             Self::Policy(PolicyRequest::AlterQuotas { changes, .. }) => {
                 on_cluster(AlterConfigs, changes.len())
             }
             Self::Policy(request) => on_cluster(Alter, request.part_count()),
-            Self::Mirror(requests) => requests.iter().map(of_mirror).collect(),
+            Self::Mirror(requests) => requests.iter().map(mirror_actions).collect(),
             Self::Reassign { partitions, .. } => on_cluster(Alter, partitions.len()),
-            Self::SetCopies(topics) => on_cluster(Alter, topics.len()),
-            Self::SetNodeState { .. } | Self::Force(_) | Self::Finalize { .. } => {
-                on_cluster(Alter, 1)
-            }
+            Self::SetReplicationFactor(topics) => on_cluster(Alter, topics.len()),
+            Self::SetNodeState { .. }
+            | Self::ForceReconfigure(_)
+            | Self::FinalizeFeatureLevel { .. } => on_cluster(Alter, 1),
             // Only nodes send these requests.
             Self::RegisterNode { .. }
-            | Self::ReportFile(_)
+            | Self::ReportConfigFile(_)
             | Self::ReserveProducerIds
-            | Self::Moved { .. }
-            | Self::Admit(_) => Vec::new(),
+            | Self::CompleteReassignment { .. }
+            | Self::AdmitNode(_) => Vec::new(),
         }
     }
 
     /// Checks a client's request against the ACLs in `image`, and returns one result per part.
     /// Returns an empty list for a request that a node makes on its own behalf.
-    pub(crate) fn authorize(&self, image: &Image) -> Outcomes<()> {
+    pub(crate) fn authorize(&self, image: &MetadataImage) -> Outcomes<()> {
         let Self::Envelope(caller, request) = self else {
             return Vec::new();
         };
-        let check_action = |action: &Action| caller.authorize(image.users(), image.acls(), action);
-        let check_part = |part: Vec<Action>| part.iter().try_for_each(check_action).map_err(Error::Cluster);
-        request.actions(image).into_iter().map(check_part).collect()
+        let check_action =
+            |action: &ResourceAction| caller.authorize(image.users(), image.acls(), action);
+        let check_part = |part: Vec<ResourceAction>| {
+            part.iter()
+                .try_for_each(check_action)
+                .map_err(Error::Cluster)
+        };
+        request
+            .required_actions(image)
+            .into_iter()
+            .map(check_part)
+            .collect()
     }
 }
 
 /// Returns the actions required to change a resource's configuration. Naming a dead-letter topic
 /// also requires permission to write to that topic, and to create it if it doesn't exist.
-fn of_configs/*>config_change_actions*/(image: &Image, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<Action> {
+fn config_change_actions(
+    image: &MetadataImage,
+    resource: &ConfigResource,
+    changes: &[ConfigChange],
+) -> Vec<ResourceAction> {
     let mut actions = vec![match resource {
-        ConfigResource::Topic(name) => topic(AlterConfigs, name),
+        ConfigResource::Topic(name) => topic_action(AlterConfigs, name),
         ConfigResource::Group(name) => action(AlterConfigs, ResourceType::Group, name),
-        ConfigResource::Brokers | ConfigResource::Broker(_) => cluster(AlterConfigs),
+        ConfigResource::Brokers | ConfigResource::Broker(_) => cluster_action(AlterConfigs),
     }];
     for name in changes.iter().filter_map(ConfigChange::dead_letter_topic) {
-        actions.push(topic(Write, name));
+        actions.push(topic_action(Write, name));
         if image.topic_named(name).is_none() {
-            actions.push(topic(Create, name));
+            actions.push(topic_action(Create, name));
         }
     }
     actions
 }
 
 /// Returns the actions that the ACLs must allow for one mirroring request.
-fn of_mirror/*>mirror_actions*/(request: &MirrorRequest) -> Vec<Action> {
+fn mirror_actions(request: &MirrorRequest) -> Vec<ResourceAction> {
     match request {
-        MirrorRequest::Create(spec, _) => vec![topic(Create, &spec.name), cluster(ClusterAction)],
+        MirrorRequest::Create(spec, _) => vec![
+            topic_action(Create, &spec.name),
+            cluster_action(ClusterAction),
+        ],
         MirrorRequest::Pair(PairChange::FollowSettings(update)) => {
-            vec![topic(AlterConfigs, &update.topic), cluster(ClusterAction)]
+            vec![
+                topic_action(AlterConfigs, &update.topic),
+                cluster_action(ClusterAction),
+            ]
         }
-        MirrorRequest::Pair(PairChange::SetPattern(..)) => vec![cluster(ClusterAction)],
-        MirrorRequest::Set(..) | MirrorRequest::Pair(_) => vec![cluster(Alter)],
+        MirrorRequest::Pair(PairChange::SetPattern(..)) => vec![cluster_action(ClusterAction)],
+        MirrorRequest::Set(..) | MirrorRequest::Pair(_) => vec![cluster_action(Alter)],
     }
 }
 
-fn topic/*>topic_action*/(operation: AclOperation, name: &str) -> Action {
+fn topic_action(operation: AclOperation, name: &str) -> ResourceAction {
     action(operation, ResourceType::Topic, name)
 }
 
-fn cluster/*>cluster_action*/(operation: AclOperation) -> Action {
+fn cluster_action(operation: AclOperation) -> ResourceAction {
     action(operation, ResourceType::Cluster, CLUSTER_RESOURCE)
 }
 
-fn action(operation: AclOperation, resource_type: ResourceType, name: &str) -> Action {
-    Action {
+fn action(operation: AclOperation, resource_type: ResourceType, name: &str) -> ResourceAction {
+    ResourceAction {
         operation,
         resource_type,
         name: name.to_owned(),

@@ -4,92 +4,95 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{EntryKind, GroupId, LogIndex, Member, Monotonic, NodeId, TimestampMs, TopicId};
-use corelog_cluster::{Durability, Image};
+use corelog_base::{
+    EntryKind, GroupId, LogIndex, Monotonic, NodeId, RaftMember, TimestampMs, TopicId,
+};
+use corelog_cluster::{Durability, MetadataImage};
 use corelog_consensus::Configuration;
 use corelog_log::{Checkpoint, RestoredGroup};
 use corelog_rt::Notify;
 
-use super::start_case::{Case, Directory, Facts, Found};
+use super::start_case::{DirectoryState, ScannedLog, StartCase, StartFacts};
 use crate::api::PartitionKey;
-use crate::replica::{Kept, Restored};
-use crate::step::job::RemoveJob;
+use crate::replica::{AckedDurability, RestoredPartition};
+use crate::step::job::RemoveReplicaJob;
 
 /// A log that the startup scan has found, and that no replica has taken yet.
-struct Stashed/*>StashedLog*/ {
-    found/*>restored*/: RestoredGroup,
+struct StashedLog {
+    restored: RestoredGroup,
     /// The log's producer state, computed when it is first requested.
     checkpoint: Option<Checkpoint>,
 }
 
 /// The groups that must start before a metadata update counts as applied on this core.
-struct Starting/*>PendingStarts*/ {
+struct PendingStarts {
     groups: BTreeSet<GroupId>,
     /// The time at which the update stops waiting. `None` waits indefinitely.
-    until/*>deadline*/: Option<Monotonic>,
+    deadline: Option<Monotonic>,
 }
 
 /// The kinds of data that the data directory may have lost before this start.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Lost/*>DirectoryLoss*/ {
+pub(crate) struct DirectoryLoss {
     /// The scan lost journal frames that may have named groups. So a group that it did not find
     /// can't be treated as new.
-    pub(crate) names/*>group_names*/: bool,
+    pub(crate) group_names: bool,
     /// The directory replaces a lost one (see `Setup`) or is a restored backup, so all its replicas
     /// have lost their state.
-    pub(crate) all_before/*>all_state*/: bool,
+    pub(crate) all_state: bool,
     /// The directory is a restored backup, so any core may have forked logs.
     pub(crate) is_restored: bool,
     /// The power has failed, so unflushed records may be lost. See `Setup`.
-    pub(crate) power/*>unflushed_records*/: bool,
+    pub(crate) unflushed_records: bool,
 }
 
 /// Tracks the startup of a core. It holds the logs found on disk until the metadata is current,
 /// decides how each replica starts, and records which groups each metadata update still waits for.
-pub(crate) struct Boot/*>BootState*/ {
+pub(crate) struct BootState {
     /// The voters of the metadata group, as known when this node started.
-    pub(crate) metadata_voters: Vec<Member>,
+    pub(crate) metadata_voters: Vec<RaftMember>,
     /// The non-voting replicas of the metadata group, as known when this node started.
-    pub(crate) metadata_learners: Vec<Member>,
-    lost/*>directory_loss*/: Lost,
+    pub(crate) metadata_learners: Vec<RaftMember>,
+    directory_loss: DirectoryLoss,
     /// The logs that the startup scan has found for this core, until the metadata assigns them to
     /// replicas.
-    stashed: BTreeMap<GroupId, Stashed>,
-    /// The logs that have lost their state and are marked as forked, until they are started or set aside.
+    stashed: BTreeMap<GroupId, StashedLog>,
+    /// The logs that have lost their state and are marked as forked, until they are started or set
+    /// aside.
     pub(crate) forked: BTreeSet<GroupId>,
     /// Whether the metadata log shows that the cluster has other nodes.
     pub(crate) has_peers_by_log: bool,
     /// The topics that acknowledged before flushing in any version of the metadata that this start
     /// has read. Only filled after a power loss.
-    unflushed/*>unflushed_topics*/: BTreeSet<TopicId>,
+    unflushed_topics: BTreeSet<TopicId>,
     /// The first replica id that was unassigned when startup completed. Replicas from this id on
     /// are not affected by what the directory has lost.
     ///
     /// `None` until the metadata is known up to an entry of its current leader, and the replicas
     /// are started.
-    complete_at/*>first_new_replica_id*/: Option<u64>,
+    first_new_replica_id: Option<u64>,
     /// The groups that each metadata update still waits for, by the update's version.
-    starting/*>pending_starts*/: BTreeMap<u64, Starting>,
+    pending_starts: BTreeMap<u64, PendingStarts>,
     /// Notified when startup is complete and no metadata update waits for a group.
     pub(crate) became_ready: Notify,
 }
 
-impl Boot {
+impl BootState {
     pub(crate) fn new(
-        metadata_voters: Vec<Member>,
-        metadata_learners: Vec<Member>,
-        directory_loss: Lost,
+        metadata_voters: Vec<RaftMember>,
+        metadata_learners: Vec<RaftMember>,
+        directory_loss: DirectoryLoss,
     ) -> Self {
         Self {
             metadata_voters,
             metadata_learners,
-            lost: directory_loss,
+            directory_loss,
             stashed: BTreeMap::new(),
             forked: BTreeSet::new(),
             has_peers_by_log: false,
-            unflushed: BTreeSet::new(),
-            complete_at: None,
-            starting: BTreeMap::new(),
+            unflushed_topics: BTreeSet::new(),
+            first_new_replica_id: None,
+            pending_starts: BTreeMap::new(),
             became_ready: Notify::new(),
         }
     }
@@ -99,52 +102,65 @@ impl Boot {
     pub(crate) fn stash(&mut self, logs: Vec<RestoredGroup>) {
         let stashed = |log: RestoredGroup| {
             let checkpoint = None;
-            (log.group, Stashed { found: log, checkpoint })
+            (
+                log.group,
+                StashedLog {
+                    restored: log,
+                    checkpoint,
+                },
+            )
         };
         self.stashed.extend(logs.into_iter().map(stashed));
         self.stashed.remove(&GroupId::METADATA);
     }
 
     /// Returns the logs found at startup that no replica has taken yet.
-    pub(crate) fn stashed/*>stashed_logs*/(&self) -> impl Iterator<Item = &RestoredGroup> {
-        self.stashed.values().map(|stashed| &stashed.found)
+    pub(crate) fn stashed_logs(&self) -> impl Iterator<Item = &RestoredGroup> {
+        self.stashed.values().map(|stashed| &stashed.restored)
     }
 
     /// Whether a log has lost its state, at this start or at an earlier one.
     pub(crate) fn has_lost_state(&self, restored: &RestoredGroup) -> bool {
-        self.lost.all_before || restored.has_lost_state
+        self.directory_loss.all_state || restored.has_lost_state
     }
 
     /// Removes and returns the log that the startup scan has found for a group.
     pub(crate) fn take_stashed(&mut self, group: GroupId) -> Option<RestoredGroup> {
-        self.stashed.remove(&group).map(|stashed| stashed.found)
+        self.stashed.remove(&group).map(|stashed| stashed.restored)
     }
 
     /// Returns the producer state of a group whose replica has not started yet. The log needs it
     /// because it may already settle the group's committed entries, and the next start doesn't read
     /// settled entries.
-    pub(crate) fn checkpoint/*>stashed_checkpoint*/(&mut self, group: GroupId, now: TimestampMs) -> Option<Checkpoint> {
-        let Stashed { found: restored, checkpoint } = self.stashed.get_mut(&group)?;
+    pub(crate) fn stashed_checkpoint(
+        &mut self,
+        group: GroupId,
+        now: TimestampMs,
+    ) -> Option<Checkpoint> {
+        let StashedLog {
+            restored,
+            checkpoint,
+        } = self.stashed.get_mut(&group)?;
         // If unflushed records were lost, the next start detects that by itself.
         let kept = match replica_count_in_log(restored) {
-            Some(2..) => Kept::ByOthers,
-            _ => Kept::Here,
+            Some(2..) => AckedDurability::OnOtherReplicas,
+            _ => AckedDurability::Local,
         };
-        let compute = || Restored::of(restored, kept, now).checkpoint();
+        let compute = || RestoredPartition::from_log(restored, kept, now).checkpoint();
         Some(checkpoint.get_or_insert_with(compute).clone())
     }
 
     /// Records that the data directory is a restored backup, which may lack this node's latest
     /// votes and acknowledgements.
-    pub(crate) fn lose_state/*>mark_restored_backup*/(&mut self) {
-        self.lost.all_before = true;
-        self.lost.is_restored = true;
+    pub(crate) fn mark_restored_backup(&mut self) {
+        self.directory_loss.all_state = true;
+        self.directory_loss.is_restored = true;
     }
 
     /// Whether forked logs may still occupy the partition directories that other replicas need.
     /// This is possible only while a restored backup starts.
     pub(crate) fn may_have_stray_forks(&self) -> bool {
-        self.lost.is_restored && !self.is_complete()
+        self.directory_loss.is_restored && !self.is_complete()
     }
 
     /// Returns the groups whose forked logs no replica has taken.
@@ -162,68 +178,82 @@ impl Boot {
 
     /// Whether this core has caught up with the metadata and started its replicas.
     pub(crate) fn is_complete(&self) -> bool {
-        self.complete_at.is_some()
+        self.first_new_replica_id.is_some()
     }
 
     /// Records which of `topics` acknowledge before flushing, according to `image`. Called while
     /// the metadata is replayed. Does nothing unless the power has failed.
-    pub(crate) fn note_settings/*>record_unflushed_topics*/(&mut self, image: &Image, topics: impl Iterator<Item = TopicId>) {
-        if self.lost.power {
-            let is_unflushed = |id: &TopicId| image.settings(*id).durability != Durability::Disk;
-            self.unflushed.extend(topics.filter(is_unflushed));
+    pub(crate) fn record_unflushed_topics(
+        &mut self,
+        image: &MetadataImage,
+        topics: impl Iterator<Item = TopicId>,
+    ) {
+        if self.directory_loss.unflushed_records {
+            let is_unflushed =
+                |id: &TopicId| image.topic_settings(*id).durability != Durability::Disk;
+            self.unflushed_topics.extend(topics.filter(is_unflushed));
         }
     }
 
-    /// Returns a log to the stash because it belongs to another replica. [`Boot::complete`] then
-    /// has its files removed.
-    pub(crate) fn put_back/*>restash*/(&mut self, restored: RestoredGroup) {
+    /// Returns a log to the stash because it belongs to another replica. [`BootState::complete`]
+    /// then has its files removed.
+    pub(crate) fn restash(&mut self, restored: RestoredGroup) {
         self.stash(vec![restored]);
     }
 
     /// Returns what the data directory may have lost while it held this replica of `topic`.
-    pub(crate) fn directory/*>directory_state*/(&self, replica_id: u64, topic: TopicId) -> Directory {
-        let is_unflushed = self.unflushed.contains(&topic);
-        match self.lost {
-            _ if self.complete_at.is_some_and(|first_new| replica_id >= first_new) => Directory::Intact,
-            Lost {
-                all_before: true, ..
-            } => Directory::LostState,
-            Lost { names: true, .. } if is_unflushed => Directory::UnflushedAndLostNames,
-            Lost { names: true, .. } => Directory::LostNames,
-            _ if is_unflushed => Directory::Unflushed,
-            _ => Directory::Intact,
+    pub(crate) fn directory_state(&self, replica_id: u64, topic: TopicId) -> DirectoryState {
+        let is_unflushed = self.unflushed_topics.contains(&topic);
+        match self.directory_loss {
+            _ if self
+                .first_new_replica_id
+                .is_some_and(|first_new| replica_id >= first_new) =>
+            {
+                DirectoryState::Intact
+            }
+            DirectoryLoss {
+                all_state: true, ..
+            } => DirectoryState::LostState,
+            DirectoryLoss {
+                group_names: true, ..
+            } if is_unflushed => DirectoryState::UnflushedAndLostNames,
+            DirectoryLoss {
+                group_names: true, ..
+            } => DirectoryState::LostNames,
+            _ if is_unflushed => DirectoryState::Unflushed,
+            _ => DirectoryState::Intact,
         }
     }
 
     /// Decides how a replica starts, from its log and the state of the data directory.
     /// `replica_count` counts all replicas of the partition.
-    pub(crate) fn case/*>start_case*/(
+    pub(crate) fn start_case(
         &self,
         replica_id: u64,
         topic: TopicId,
         restored: Option<&RestoredGroup>,
         replica_count: usize,
-    ) -> Case {
-        let facts = Facts {
-            found: match restored {
-                None => Found::Nothing,
-                Some(restored) if !restored.corruption.is_empty() => Found::Corrupt,
-                Some(restored) if restored.has_lost_state => Found::Recovering,
-                Some(_) => Found::Sound,
+    ) -> StartCase {
+        let facts = StartFacts {
+            log: match restored {
+                None => ScannedLog::Missing,
+                Some(restored) if !restored.corruption.is_empty() => ScannedLog::Corrupt,
+                Some(restored) if restored.has_lost_state => ScannedLog::Recovering,
+                Some(_) => ScannedLog::Valid,
             },
-            directory: self.directory(replica_id, topic),
-            is_only: replica_count == 1,
+            directory: self.directory_state(replica_id, topic),
+            is_only_replica: replica_count == 1,
         };
-        facts.case()
+        facts.start_case()
     }
 
     /// Whether startup is complete, and no metadata update waits for a group to start.
     pub(crate) fn is_ready(&self) -> bool {
-        self.is_complete() && self.starting.is_empty()
+        self.is_complete() && self.pending_starts.is_empty()
     }
 
     /// Notifies `became_ready` if the core is ready.
-    pub(crate) fn check_ready/*>notify_if_ready*/(&self) {
+    pub(crate) fn notify_if_ready(&self) {
         if self.is_ready() {
             self.became_ready.notify();
         }
@@ -235,17 +265,18 @@ impl Boot {
     /// Group ids are never reused. So a stashed group whose id has been assigned was deleted or has
     /// left this node, and its files are removed. A log whose id the metadata has never assigned is
     /// kept and reported.
-    pub(crate) fn complete(&mut self, image: &Image) -> Vec<RemoveJob> {
-        self.complete_at.get_or_insert(image.next_replica());
+    pub(crate) fn complete(&mut self, image: &MetadataImage) -> Vec<RemoveReplicaJob> {
+        self.first_new_replica_id
+            .get_or_insert(image.next_replica());
         // Forked logs are removed too, because the cluster will assign their ids again.
-        let is_obsolete = |(group, _): &(GroupId, Stashed)| {
+        let is_obsolete = |(group, _): &(GroupId, StashedLog)| {
             *group < image.next_group() || self.forked.contains(group)
         };
         let (obsolete, unknown): (BTreeMap<_, _>, _) = std::mem::take(&mut self.stashed)
             .into_iter()
             .partition(is_obsolete);
         self.stashed = unknown;
-        for Stashed { found: restored, .. } in self.stashed.values() {
+        for StashedLog { restored, .. } in self.stashed.values() {
             tracing::warn!(
                 topic_id = %restored.topic,
                 partition = %restored.partition,
@@ -254,7 +285,7 @@ impl Boot {
         }
         let jobs = obsolete
             .into_iter()
-            .map(|(group, Stashed { found: restored, .. })| RemoveJob {
+            .map(|(group, StashedLog { restored, .. })| RemoveReplicaJob {
                 group,
                 key: PartitionKey {
                     topic: restored.topic,
@@ -266,30 +297,36 @@ impl Boot {
 
     /// Makes the metadata update `version` wait until `groups` have started, or until `deadline`.
     /// During startup the deadline is ignored, because those groups don't depend on other nodes.
-    pub(crate) fn wait_for/*>wait_for_groups*/(&mut self, version: u64, groups: BTreeSet<GroupId>, deadline: Monotonic) {
+    pub(crate) fn wait_for_groups(
+        &mut self,
+        version: u64,
+        groups: BTreeSet<GroupId>,
+        deadline: Monotonic,
+    ) {
         let deadline = self.is_complete().then_some(deadline);
-        self.starting.insert(version, Starting { groups, until: deadline });
+        self.pending_starts
+            .insert(version, PendingStarts { groups, deadline });
     }
 
     /// Removes the metadata updates whose deadline has passed before all their groups started, and
     /// returns their versions.
-    pub(crate) fn overdue/*>take_overdue_updates*/(&mut self, now: Monotonic) -> Vec<u64> {
+    pub(crate) fn take_overdue_updates(&mut self, now: Monotonic) -> Vec<u64> {
         let overdue: Vec<u64> = self
-            .starting
+            .pending_starts
             .iter()
-            .filter(|(_, pending)| pending.until.is_some_and(|deadline| deadline <= now))
+            .filter(|(_, pending)| pending.deadline.is_some_and(|deadline| deadline <= now))
             .map(|(version, _)| *version)
             .collect();
-        self.starting
+        self.pending_starts
             .retain(|version, _| !overdue.contains(version));
         overdue
     }
 
     /// Records that a group has started. Returns the versions of the metadata updates that now wait
     /// for no group.
-    pub(crate) fn started/*>mark_group_started*/(&mut self, group: GroupId) -> Vec<u64> {
+    pub(crate) fn mark_group_started(&mut self, group: GroupId) -> Vec<u64> {
         let mut finished_versions = Vec::new();
-        self.starting.retain(|version, pending| {
+        self.pending_starts.retain(|version, pending| {
             pending.groups.remove(&group);
             if pending.groups.is_empty() {
                 finished_versions.push(*version);
@@ -302,7 +339,10 @@ impl Boot {
 
 /// Returns the latest Raft configuration of a log, ignoring entries after the index `through`.
 /// Returns `None` if the members have never changed.
-pub(crate) fn configuration_in_log(restored: &RestoredGroup, through: LogIndex) -> Option<Configuration> {
+pub(crate) fn configuration_in_log(
+    restored: &RestoredGroup,
+    through: LogIndex,
+) -> Option<Configuration> {
     let changes = restored
         .entries
         .iter()
@@ -312,34 +352,43 @@ pub(crate) fn configuration_in_log(restored: &RestoredGroup, through: LogIndex) 
         .map(|entry| (entry.index, &entry.data))
         .chain(stored)
         .max_by_key(|(index, _)| *index)?;
-    Configuration::read(last)
+    Configuration::from_entry_data(last)
 }
 
 /// Returns the number of a group's members according to its log, or `None` if the log has no
 /// configuration. Any uncommitted change may take effect, so the largest count is returned.
 pub(crate) fn replica_count_in_log(restored: &RestoredGroup) -> Option<usize> {
-    most_said(restored, |configuration| configuration.members().len())
+    max_over_configurations(restored, |configuration| configuration.members().len())
 }
 
 /// Returns how many replicas on nodes other than `node` may be voters according to a log, or 0 if
 /// the log has no configuration.
-pub(crate) fn voters_elsewhere/*>remote_voter_count*/(restored: &RestoredGroup, node: NodeId) -> usize {
-    let is_remote = |member: &&Member| member.node != node;
+pub(crate) fn remote_voter_count(restored: &RestoredGroup, node: NodeId) -> usize {
+    let is_remote = |member: &&RaftMember| member.node != node;
     let count_voters = |configuration: &Configuration| {
-        configuration.voters
+        configuration
+            .voters
             .iter()
-            .chain(&configuration.before)
+            .chain(&configuration.outgoing_voters)
             .filter(is_remote)
             .count()
     };
-    most_said(restored, count_voters).unwrap_or(0)
+    max_over_configurations(restored, count_voters).unwrap_or(0)
 }
 
 /// Returns the maximum of `count` over a log's last committed configuration and all uncommitted
 /// ones.
-fn most_said/*>max_over_configurations*/(restored: &RestoredGroup, count: impl Fn(&Configuration) -> usize) -> Option<usize> {
-    let count_in = |members: &Bytes| Configuration::read(members).map(|configuration| count(&configuration));
-    let mut count_max = restored.members.as_ref().and_then(|(_, encoded)| count_in(encoded));
+fn max_over_configurations(
+    restored: &RestoredGroup,
+    count: impl Fn(&Configuration) -> usize,
+) -> Option<usize> {
+    let count_in = |members: &Bytes| {
+        Configuration::from_entry_data(members).map(|configuration| count(&configuration))
+    };
+    let mut count_max = restored
+        .members
+        .as_ref()
+        .and_then(|(_, encoded)| count_in(encoded));
     let changes = restored.entries.iter();
     for change in changes.filter(|entry| entry.kind == EntryKind::Members) {
         count_max = if change.index <= restored.hard_state.commit {
@@ -353,7 +402,7 @@ fn most_said/*>max_over_configurations*/(restored: &RestoredGroup, count: impl F
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{Entry, LogIndex, Offset, PartitionIndex, Term};
+    use corelog_base::{LogEntry, LogIndex, Offset, PartitionIndex, Term};
 
     use super::*;
     use crate::metadata::empty_log;
@@ -361,29 +410,29 @@ mod tests {
     /// A core must not serve without a log, even if reading that log takes minutes.
     #[test]
     fn a_start_waits_for_its_groups_and_a_change_only_for_a_while() {
-        let mut boot = Boot::new(Vec::new(), Vec::new(), Lost::default());
+        let mut boot = BootState::new(Vec::new(), Vec::new(), DirectoryLoss::default());
         let soon = Monotonic(10);
         let late = Monotonic(u64::MAX);
-        let wait = |boot: &mut Boot, version, group| {
-            boot.wait_for(version, BTreeSet::from([GroupId(group)]), soon);
+        let wait = |boot: &mut BootState, version, group| {
+            boot.wait_for_groups(version, BTreeSet::from([GroupId(group)]), soon);
         };
         wait(&mut boot, 1, 7);
-        boot.complete(&Image::default());
+        boot.complete(&MetadataImage::default());
         wait(&mut boot, 2, 8);
-        assert_eq!(boot.overdue(late), [2]);
+        assert_eq!(boot.take_overdue_updates(late), [2]);
         assert!(!boot.is_ready());
-        assert_eq!(boot.started(GroupId(7)), [1]);
+        assert_eq!(boot.mark_group_started(GroupId(7)), [1]);
         assert!(boot.is_ready());
     }
 
     /// A partition with one replica may have gained others just before this node was killed.
     #[test]
-    fn a_log_says_how_many_copies_there_may_be/*>a_log_shows_how_many_replicas_there_may_be*/() {
-        let member = |id| Member {
+    fn a_log_shows_how_many_replicas_there_may_be() {
+        let member = |id| RaftMember {
             node: NodeId(1),
             id,
         };
-        let change = |index, count| Entry {
+        let change = |index, count| LogEntry {
             index: LogIndex(index),
             kind: EntryKind::Members,
             data: Configuration {
@@ -395,7 +444,7 @@ mod tests {
             base_offset: Offset(0),
             next_offset: Offset(0),
         };
-        let check = |commit, settled: Option<u64>, changes: &[Entry], expected| {
+        let check = |commit, settled: Option<u64>, changes: &[LogEntry], expected| {
             let key = PartitionKey {
                 topic: TopicId([7; 16]),
                 partition: PartitionIndex(0),

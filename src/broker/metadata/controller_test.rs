@@ -1,131 +1,141 @@
 use std::time::Duration;
 
 use corelog_base::LeaderEpoch;
-use corelog_cluster::{Admission, ClusterId, Node};
+use corelog_cluster::{AdmissionRequest, ClusterId, NodeRegistration};
 
 use super::*;
-use crate::metadata::Deleted;
+use crate::metadata::DeletedTopics;
 
 const NODE: NodeId = NodeId(1);
 const NOW: Monotonic = Monotonic(1);
 
 /// Returns an active controller that is one of `voter_count` voters.
 fn leader(voter_count: i32) -> Controller {
-    let voters = (1..=voter_count).map(|node| Member {
+    let voters = (1..=voter_count).map(|node| RaftMember {
         node: NodeId(node),
         id: node as u64,
     });
-    let replay = Replay {
-        image: Image::default(),
-        deleted: Deleted::default(),
-        applied: LogIndex(0),
+    let replay = ReplayedMetadata {
+        image: MetadataImage::default(),
+        deleted: DeletedTopics::default(),
+        applied_index: LogIndex(0),
         restored: None,
     };
     let (mut controller, _) = Controller::new(NODE, 1, voters.collect(), &replay);
-    take_role(&mut controller, NODE, 1);
-    controller.opened(&replay.image);
+    change_leader(&mut controller, NODE, 1);
+    controller.handle_leader_ready(&replay.image);
     controller
 }
 
-fn take_role/*>change_leader*/(controller: &mut Controller, leader: NodeId, epoch: i32) -> Vec<(u64, Told)> {
+fn change_leader(
+    controller: &mut Controller,
+    leader: NodeId,
+    epoch: i32,
+) -> Vec<(u64, ReplyError)> {
     let leadership = Leadership {
         leader: Some(leader),
         epoch: LeaderEpoch(epoch),
     };
     let role = if leader == NODE {
-        Role::Leader
+        RaftRole::Leader
     } else {
-        Role::Follower
+        RaftRole::Follower
     };
-    told(|effects| controller.take_role(leadership, role, Offset(1), effects))
+    replies_of(|effects| controller.handle_role_change(leadership, role, Offset(1), effects))
 }
 
 /// The error in a reply, or `None` for success.
-type Told/*>ReplyError*/ = Option<Error>;
+type ReplyError = Option<Error>;
 
 /// Runs a step and returns its replies, each with the slot of its requester.
-fn told/*>replies_of*/(step: impl FnOnce(&mut Effects)) -> Vec<(u64, Told)> {
+fn replies_of(step: impl FnOnce(&mut Effects)) -> Vec<(u64, ReplyError)> {
     let mut effects = Effects::default();
     step(&mut effects);
-    let replies = effects.replies.into_iter().map(|(reply_to, reply)| match reply {
-        Reply::Admin(reply) => (reply_to.slot, reply.err()),
-        _ => panic!("expected an admin reply"),
-    });
+    let replies = effects
+        .replies
+        .into_iter()
+        .map(|(reply_to, reply)| match reply {
+            ShardReply::Admin(reply) => (reply_to.slot, reply.err()),
+            _ => panic!("expected an admin reply"),
+        });
     replies.collect()
 }
 
 /// Requests an arbitrary change, and returns the immediate replies.
-fn ask/*>request_change*/(controller: &mut Controller, slot: u64) -> Vec<(u64, Told)> {
-    let reply_to = ReplyTo::here(CoreId(0), slot);
+fn request_change(controller: &mut Controller, slot: u64) -> Vec<(u64, ReplyError)> {
+    let reply_to = ReplyTo::local(CoreId(0), slot);
     let request = AdminRequest::ReserveProducerIds;
-    told(|effects| controller.admin(reply_to, request, &|| 0, effects))
+    replies_of(|effects| controller.handle_admin_request(reply_to, request, &|| 0, effects))
 }
 
 /// A caller retries after `NotController`. If its first request committed nevertheless, the retry
 /// would fail because the change exists already.
 #[test]
-fn only_changes_that_surely_come_to_nothing_are_asked_for_again/*>only_changes_that_can_never_commit_are_retried*/() {
+fn only_changes_that_can_never_commit_are_retried() {
     let mut controller = leader(3);
     for slot in [1, 2, 3] {
-        assert!(ask(&mut controller, slot).is_empty());
+        assert!(request_change(&mut controller, slot).is_empty());
     }
     // The log ended at offset 1, so these are the offsets 1, 2 and 3.
-    let refused = told(|effects| controller.refused(Offset(2), effects));
+    let refused = replies_of(|effects| controller.handle_refused_proposal(Offset(2), effects));
     let retriable = || Some(Error::NotController { leader: None });
     assert_eq!(refused, [(2, retriable()), (3, retriable())]);
-    assert_eq!(ask(&mut controller, 4), [(4, retriable())]);
-    let replaced = take_role(&mut controller, NodeId(2), 2);
+    assert_eq!(request_change(&mut controller, 4), [(4, retriable())]);
+    let replaced = change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(replaced, [(1, Some(Error::TimedOut))]);
 }
 
 #[test]
 fn a_leader_that_gets_others_knows_what_it_has_proposed() {
     let mut controller = leader(1);
-    ask(&mut controller, 1);
-    let planned = controller.planned.clone();
-    take_role(&mut controller, NODE, 2);
-    controller.opened(&Image::default());
-    assert_eq!(controller.planned, planned);
+    request_change(&mut controller, 1);
+    let planned = controller.planned_image.clone();
+    change_leader(&mut controller, NODE, 2);
+    controller.handle_leader_ready(&MetadataImage::default());
+    assert_eq!(controller.planned_image, planned);
     // Another node may have led meanwhile.
-    take_role(&mut controller, NodeId(2), 3);
-    take_role(&mut controller, NODE, 4);
-    controller.opened(&Image::default());
-    assert_ne!(controller.planned, planned);
+    change_leader(&mut controller, NodeId(2), 3);
+    change_leader(&mut controller, NODE, 4);
+    controller.handle_leader_ready(&MetadataImage::default());
+    assert_ne!(controller.planned_image, planned);
 }
 
 #[test]
 fn a_node_that_can_follow_the_metadata_no_more_ends() {
     let mut effects = Effects::default();
     leader(3).fail("a disk", true, &mut effects);
-    let reason = effects.fatal.expect("it would serve an old image");
+    let reason = effects.fatal_error.expect("it would serve an old image");
     assert!(reason.ends_with("metadata failed: a disk"), "{reason}");
 }
 
 #[test]
 fn the_only_metadata_replica_refuses_changes_when_it_has_failed() {
     let mut controller = leader(1);
-    ask(&mut controller, 1);
+    request_change(&mut controller, 1);
     let storage = || Some(Error::Storage("a disk".into()));
-    let failed = told(|effects| {
+    let failed = replies_of(|effects| {
         controller.fail("a disk", false, effects);
-        assert_eq!(effects.fatal, None);
+        assert_eq!(effects.fatal_error, None);
     });
     assert_eq!(failed, [(1, storage())]);
-    assert_eq!(ask(&mut controller, 2), [(2, storage())]);
+    assert_eq!(request_change(&mut controller, 2), [(2, storage())]);
 }
 
 #[test]
-fn whoever_waits_for_entries_that_do_not_come_is_told_in_time/*>a_wait_for_entries_that_do_not_commit_ends_at_its_deadline*/() {
+fn a_wait_for_entries_that_do_not_commit_ends_at_its_deadline() {
     let mut controller = leader(3);
     let mut effects = Effects::default();
     let deadline = NOW + Duration::from_secs(1);
-    let reply_to = ReplyTo::here(CoreId(1), 5);
-    controller.caught_up();
-    controller.follow(reply_to, LogIndex(9), deadline, &mut effects);
-    controller.end_follows(NOW, &mut effects);
+    let reply_to = ReplyTo::local(CoreId(1), 5);
+    controller.publish_caught_up();
+    controller.wait_for_index(reply_to, LogIndex(9), deadline, &mut effects);
+    controller.expire_index_waiters(NOW, &mut effects);
     assert!(effects.replies.is_empty());
-    controller.end_follows(deadline, &mut effects);
-    assert!(matches!(effects.replies[..], [(_, Reply::Followed(false))]));
+    controller.expire_index_waiters(deadline, &mut effects);
+    assert!(matches!(
+        effects.replies[..],
+        [(_, ShardReply::MetadataAwaited(false))]
+    ));
 }
 
 /// The first request's proposal may still get lost.
@@ -135,22 +145,24 @@ fn a_change_that_somebody_has_proposed_already_is_not_there_yet() {
     let register = |slot| {
         let request = AdminRequest::RegisterNode {
             cluster: ClusterId([5; 16]),
-            node: Node {
+            node: NodeRegistration {
                 id: NODE,
                 host: "a".into(),
                 port: 9092,
                 cores: 2,
-                ..Node::default()
+                ..NodeRegistration::default()
             },
         };
-        (ReplyTo::here(CoreId(0), slot), request)
+        (ReplyTo::local(CoreId(0), slot), request)
     };
     for slot in [1, 2] {
         let (reply_to, request) = register(slot);
-        let replies = told(|effects| controller.admin(reply_to, request, &|| 0, effects));
+        let replies = replies_of(|effects| {
+            controller.handle_admin_request(reply_to, request, &|| 0, effects)
+        });
         assert!(replies.is_empty(), "{replies:?}");
     }
-    let lost = take_role(&mut controller, NodeId(2), 2);
+    let lost = change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(lost, [1, 2].map(|slot| (slot, Some(Error::TimedOut))));
 }
 
@@ -159,15 +171,15 @@ fn a_change_that_somebody_has_proposed_already_is_not_there_yet() {
 fn a_leader_of_several_refuses_nothing_before_it_knows_that_it_still_leads() {
     let delete = |controller: &mut Controller| {
         let request = AdminRequest::DeleteTopics(vec![corelog_base::TopicId([9; 16])]);
-        let reply_to = ReplyTo::here(CoreId(0), 1);
-        told(|effects| controller.admin(reply_to, request, &|| 0, effects))
+        let reply_to = ReplyTo::local(CoreId(0), 1);
+        replies_of(|effects| controller.handle_admin_request(reply_to, request, &|| 0, effects))
     };
     let mut controller = leader(3);
     // One entry is enough for all requests that arrive meanwhile.
     let next = controller.next_offset.plus(1);
     assert!(delete(&mut controller).is_empty() && delete(&mut controller).is_empty());
     assert_eq!(controller.next_offset, next);
-    let replaced = take_role(&mut controller, NodeId(2), 2);
+    let replaced = change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(replaced, [1, 1].map(|slot| (slot, Some(Error::TimedOut))));
     assert_eq!(delete(&mut leader(1)), [(1, None)]);
 }
@@ -176,20 +188,23 @@ fn a_leader_of_several_refuses_nothing_before_it_knows_that_it_still_leads() {
 #[test]
 fn a_controller_does_by_itself_what_the_cluster_needs() {
     let mut controller = leader(1);
-    let node = |id: i32| Node {
+    let node = |id: i32| NodeRegistration {
         id: NodeId(id),
         host: format!("n{id}"),
         port: 9092,
         cores: 1,
         incarnation: id as u64,
-        ..Node::default()
+        ..NodeRegistration::default()
     };
-    let mut admin =
-        |request| told(|effects| controller.admin(ReplyTo::here(CoreId(0), 1), request, &|| 0, effects));
+    let mut admin = |request| {
+        replies_of(|effects| {
+            controller.handle_admin_request(ReplyTo::local(CoreId(0), 1), request, &|| 0, effects)
+        })
+    };
     let cluster = ClusterId([5; 16]);
     for id in 1..=3 {
         if id > 1 {
-            let _ = admin(AdminRequest::Admit(Admission {
+            let _ = admin(AdminRequest::AdmitNode(AdmissionRequest {
                 name: format!("n{id}:1"),
                 incarnation: id as u64,
                 node: Some(NodeId(id)),
@@ -200,22 +215,25 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
     }
     let plan = |controller: &mut Controller| {
         let mut effects = Effects::default();
-        controller.look_after(Monotonic(0), Observed::default(), &mut effects);
-        let proposed = effects.inputs.iter().filter_map(|input| match input {
-            In::Propose { data, .. } => corelog_cluster::decode(data).ok(),
-            _ => None,
-        });
+        controller.observe_and_plan(Monotonic(0), ObservedState::default(), &mut effects);
+        let proposed = effects
+            .consensus_inputs
+            .iter()
+            .filter_map(|input| match input {
+                ConsensusInput::Propose { data, .. } => corelog_cluster::decode(data).ok(),
+                _ => None,
+            });
         proposed.flatten().collect::<Vec<_>>()
     };
     let records = plan(&mut controller);
     assert!(
-        matches!(&records[..], [Record::Voters(voters), Record::Learners(rest)]
+        matches!(&records[..], [MetadataRecord::Voters(voters), MetadataRecord::Learners(rest)]
             if voters.len() == 3 && rest.is_empty()),
         "{records:?}"
     );
     // The changes are proposed already.
     assert_eq!(plan(&mut controller), []);
-    take_role(&mut controller, NodeId(2), 2);
+    change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(plan(&mut controller), []);
 }
 
@@ -224,18 +242,19 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
 fn a_node_that_has_just_come_back_is_a_target_at_once() {
     let mut controller = leader(1);
     let cluster = ClusterId([5; 16]);
-    let node = Node {
+    let node = NodeRegistration {
         id: NODE,
         host: "n".into(),
         port: 9092,
         cores: 1,
-        ..Node::default()
+        ..NodeRegistration::default()
     };
-    let reply_to = ReplyTo::here(CoreId(0), 1);
+    let reply_to = ReplyTo::local(CoreId(0), 1);
     let register = AdminRequest::RegisterNode { cluster, node };
-    let _ = told(|effects| controller.admin(reply_to, register, &|| 0, effects));
+    let _ =
+        replies_of(|effects| controller.handle_admin_request(reply_to, register, &|| 0, effects));
     for is_reachable in [false, true] {
-        controller.observer_mut().hear_reach(NODE, is_reachable);
+        controller.observer_mut().set_reachable(NODE, is_reachable);
         let topics = vec![corelog_cluster::TopicSpec {
             name: "t".into(),
             partitions: -1,
@@ -248,30 +267,37 @@ fn a_node_that_has_just_come_back_is_a_target_at_once() {
             topics,
             validate_only,
         };
-        let _ = told(|effects| controller.admin(reply_to, create, &|| 7, effects));
-        assert_eq!(controller.planned.topic_named("t").is_some(), is_reachable);
+        let _ =
+            replies_of(|effects| controller.handle_admin_request(reply_to, create, &|| 7, effects));
+        assert_eq!(
+            controller.planned_image.topic_named("t").is_some(),
+            is_reachable
+        );
     }
 }
 
 /// Otherwise a single node would refuse its next start.
 #[test]
-fn a_damaged_log_begins_anew_with_what_is_in_memory/*>a_corrupt_log_is_replaced_by_a_snapshot_of_the_image*/() {
+fn a_corrupt_log_is_replaced_by_a_snapshot_of_the_image() {
     let mut controller = leader(1);
     let mut effects = Effects::default();
-    controller.shorten_log(&mut effects);
+    controller.snapshot_if_due(&mut effects);
     assert!(!controller.snapshot_proposed);
     controller.report_corruption(&(Offset(0)..Offset(1)));
-    controller.shorten_log(&mut effects);
-    assert!(controller.snapshot_proposed && !effects.inputs.is_empty());
+    controller.snapshot_if_due(&mut effects);
+    assert!(controller.snapshot_proposed && !effects.consensus_inputs.is_empty());
 }
 
 #[test]
 fn changes_do_not_pile_up_while_nothing_commits() {
     let mut controller = leader(3);
-    for slot in 0..PROPOSED_MAX as u64 {
-        assert!(ask(&mut controller, slot).is_empty());
+    for slot in 0..UNCOMMITTED_CHANGES_MAX as u64 {
+        assert!(request_change(&mut controller, slot).is_empty());
     }
-    let planned = controller.planned.clone();
-    assert_eq!(ask(&mut controller, 0), [(0, Some(Error::TimedOut))]);
-    assert_eq!(controller.planned, planned);
+    let planned = controller.planned_image.clone();
+    assert_eq!(
+        request_change(&mut controller, 0),
+        [(0, Some(Error::TimedOut))]
+    );
+    assert_eq!(controller.planned_image, planned);
 }

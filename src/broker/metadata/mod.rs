@@ -4,10 +4,10 @@
 
 mod authorization;
 mod boot;
+mod change_logging;
 mod controller;
 mod deleted;
 mod lease;
-mod news/*>updates*/;
 mod observer;
 mod placement;
 mod plan;
@@ -16,19 +16,21 @@ pub(crate) mod quorum_read;
 mod replay;
 pub(crate) mod retry;
 mod start_case;
-mod step_log/*>change_logging*/;
+mod updates;
 
-pub(crate) use boot::{Boot, Lost, configuration_in_log, replica_count_in_log, voters_elsewhere};
-pub(crate) use controller::{Controller, not_controller};
-pub(crate) use deleted::Deleted;
-pub(crate) use lease::Lease;
-#[cfg(test)]
-pub(crate) use news::Fresh;
-pub(crate) use news::Published;
-pub(crate) use placement::{
-    Placed, config, create_metadata_log, empty_log, join, open_replica, placed, read_only_term,
-    term_of_recovery,
+pub(crate) use boot::{
+    BootState, DirectoryLoss, configuration_in_log, remote_voter_count, replica_count_in_log,
 };
-pub(crate) use producer_ids::ProducerIds;
-pub(crate) use replay::{Replay, apply_entry};
-pub(crate) use start_case::{Case, Directory};
+pub(crate) use controller::{Controller, not_controller_error};
+pub(crate) use deleted::DeletedTopics;
+pub(crate) use lease::TopicNameLease;
+pub(crate) use placement::{
+    ReplicaPlacement, create_metadata_log, create_raft_group, empty_log, local_placements,
+    log_config, open_replica, read_only_term, recovery_term,
+};
+pub(crate) use producer_ids::ProducerIdBlock;
+pub(crate) use replay::{ReplayedMetadata, apply_entry};
+pub(crate) use start_case::{DirectoryState, StartCase};
+pub(crate) use updates::PublishedUpdate;
+#[cfg(test)]
+pub(crate) use updates::UpdateContent;

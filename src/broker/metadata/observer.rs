@@ -5,32 +5,42 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{CollectTree, Monotonic, NodeId};
-use corelog_cluster::{DiskUsage, Image, Observed};
+use corelog_cluster::{DiskUsage, MetadataImage, ObservedState};
 
 /// The time after which a move counts as slow, and no longer keeps other moves waiting.
-const MOVES_WITHIN/*>SLOW_MOVE_THRESHOLD*/: Duration = Duration::from_secs(600);
+const SLOW_MOVE_THRESHOLD: Duration = Duration::from_secs(600);
 
 /// Tracks reachability, the ISR, disk usage and slow moves for the controller's planner.
 #[derive(Default)]
-pub(crate) struct Observer/*>ClusterObserver*/ {
-    observed: Observed,
+pub(crate) struct ClusterObserver {
+    observed: ObservedState,
     /// The time at which this controller first saw each ongoing move, by the move's epoch.
-    moves/*>moves_first_seen*/: BTreeMap<u32, Monotonic>,
+    moves_first_seen: BTreeMap<u32, Monotonic>,
 }
 
-impl Observer {
-    pub(super) fn observed(&self) -> &Observed {
+impl ClusterObserver {
+    pub(super) fn observed(&self) -> &ObservedState {
         &self.observed
     }
 
     /// Replaces the observations with `latest`, and works out which moves are slow. The disk usage
     /// that nodes have reported is kept. Called once per second.
-    pub(super) fn update(&mut self, now: Monotonic, planned: &Image, latest: Observed) {
+    pub(super) fn update(
+        &mut self,
+        now: Monotonic,
+        planned: &MetadataImage,
+        latest: ObservedState,
+    ) {
         let epochs = planned.moves().map(|(_, _, moving)| moving.epoch);
-        let first_seen = |epoch| self.moves.get(&epoch).copied().unwrap_or(now);
-        self.moves = epochs.map(|epoch| (epoch, first_seen(epoch))).collect_tree();
-        let slow = self.moves.iter().filter(|(_, seen_at)| now.since(**seen_at) >= MOVES_WITHIN);
-        self.observed = Observed {
+        let first_seen = |epoch| self.moves_first_seen.get(&epoch).copied().unwrap_or(now);
+        self.moves_first_seen = epochs
+            .map(|epoch| (epoch, first_seen(epoch)))
+            .collect_tree();
+        let slow = self
+            .moves_first_seen
+            .iter()
+            .filter(|(_, seen_at)| now.since(**seen_at) >= SLOW_MOVE_THRESHOLD);
+        self.observed = ObservedState {
             slow_moves: slow.map(|(epoch, _)| *epoch).collect_tree(),
             disks: std::mem::take(&mut self.observed.disks),
             ..latest
@@ -39,7 +49,7 @@ impl Observer {
 
     /// Records a node's reachability without waiting for the next periodic update, so that a node
     /// that has just become ready can get replicas at once.
-    pub(crate) fn hear_reach/*>set_reachable*/(&mut self, node: NodeId, is_reachable: bool) {
+    pub(crate) fn set_reachable(&mut self, node: NodeId, is_reachable: bool) {
         if is_reachable {
             self.observed.unreachable.remove(&node);
             self.observed.lost.remove(&node);
@@ -48,7 +58,7 @@ impl Observer {
         }
     }
 
-    pub(crate) fn hear_disk/*>set_disk_usage*/(&mut self, node: NodeId, usage: DiskUsage) {
+    pub(crate) fn set_disk_usage(&mut self, node: NodeId, usage: DiskUsage) {
         self.observed.disks.insert(node, usage);
     }
 

@@ -2,44 +2,53 @@
 //! same path.
 
 use corelog_base::{
-    GroupId, HardState, Key, LogIndex, LogStart, Member, Offset, ProducerId, Term, TimestampMs,
-    TopicId,
+    GroupId, GroupTableKey, HardState, LogIndex, LogStart, Offset, ProducerId, RaftMember, Term,
+    TimestampMs, TopicId,
 };
-use corelog_cluster::{Cleanup, Durability, Image, Partition, TopicSettings};
+use corelog_cluster::{
+    CleanupPolicy, Durability, MetadataImage, PartitionRegistration, TopicSettings,
+};
 use corelog_consensus::{
-    Configuration, In, Restored as RestoredMember, Spec, StateLoss, TargetConfiguration,
+    Configuration, ConsensusInput, GroupSpec, RestoredRaftState as RestoredMember, StateLoss,
+    TargetConfiguration,
 };
-use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGroup};
+use corelog_log::{CompactionConfig, GroupConfig, JournalId, LogPosition, RestoredGroup};
 
-use super::Boot;
-use super::{Deleted, replica_count_in_log, voters_elsewhere};
+use super::BootState;
+use super::{DeletedTopics, remote_voter_count, replica_count_in_log};
 use crate::api::PartitionKey;
-use crate::replica::site::Site;
-use crate::replica::{Assignment, Kept, Replica, Restored, bound_producers};
+use crate::replica::core_env::CoreEnv;
+use crate::replica::{
+    AckedDurability, Replica, ReplicaAssignment, RestoredPartition, limit_forgotten_producers,
+};
 use crate::step::effects::Effects;
 
 /// The metadata's description of a partition replica that is assigned to this core.
-pub(crate) struct Placed/*>ReplicaPlacement*/ {
+pub(crate) struct ReplicaPlacement {
     pub(crate) group: GroupId,
     pub(crate) key: PartitionKey,
     /// The member of the Raft group that is on this node.
-    pub(crate) me/*>local_member*/: Member,
+    pub(crate) local_member: RaftMember,
     /// The partition's replicas, with the preferred leader first. During a move, the local replica
     /// may not be among them.
-    pub(crate) replicas: Vec<Member>,
+    pub(crate) replicas: Vec<RaftMember>,
     /// The target configuration, while the partition is being reassigned.
-    pub(crate) wish/*>target*/: Option<TargetConfiguration>,
+    pub(crate) target: Option<TargetConfiguration>,
     /// All replicas on other nodes that may be members now.
-    pub(crate) others/*>remote_members*/: Vec<Member>,
+    pub(crate) remote_members: Vec<RaftMember>,
     /// The id that this replica had before a forced reconfiguration made it the only voter: see
-    /// [`Partition::heir`].
-    survives/*>id_before_recovery*/: Option<u64>,
+    /// [`PartitionRegistration::forced_successor`].
+    id_before_recovery: Option<u64>,
 }
 
-impl Placed {
+impl ReplicaPlacement {
     /// Returns the placement of a partition's local replica, or `None` if the partition has no
     /// replica on this core.
-    pub(crate) fn new(topic: TopicId, partition: &Partition, site: &Site) -> Option<Self> {
+    pub(crate) fn new(
+        topic: TopicId,
+        partition: &PartitionRegistration,
+        site: &CoreEnv,
+    ) -> Option<Self> {
         let local_member = partition
             .members()
             .find(|member| member.node == site.node)?;
@@ -54,12 +63,19 @@ impl Placed {
                 topic,
                 partition: partition.index,
             },
-            me: *local_member,
+            local_member: *local_member,
             replicas: partition.replicas.clone(),
-            wish: target,
-            others: partition.members().filter(|member| *member != local_member).copied().collect(),
-            survives: partition.heir(site.node).and_then(|_| {
-                let previous = partition.replicas.iter().find(|member| member.node == site.node);
+            target,
+            remote_members: partition
+                .members()
+                .filter(|member| *member != local_member)
+                .copied()
+                .collect(),
+            id_before_recovery: partition.forced_successor(site.node).and_then(|_| {
+                let previous = partition
+                    .replicas
+                    .iter()
+                    .find(|member| member.node == site.node);
                 previous.map(|member| member.id)
             }),
         })
@@ -67,17 +83,19 @@ impl Placed {
 
     /// Whether a log found on disk belongs to another replica. Either the partition has left this
     /// node and come back, or a fork has used its group id.
-    pub(crate) fn is_other/*>is_foreign_log*/(&self, restored: &RestoredGroup) -> bool {
+    pub(crate) fn is_foreign_log(&self, restored: &RestoredGroup) -> bool {
         let has_id = |id: u64| restored.replica == id;
         // Replica id 0 means that the log has no id, and matches any replica.
         (restored.topic, restored.partition) != (self.key.topic, self.key.partition)
-            || restored.replica != 0 && !has_id(self.me.id) && !self.survives.is_some_and(has_id)
+            || restored.replica != 0
+                && !has_id(self.local_member.id)
+                && !self.id_before_recovery.is_some_and(has_id)
     }
 
     /// Whether a forced reconfiguration has chosen this replica to continue as the only voter,
     /// under a new id.
-    pub(crate) fn survives/*>is_survivor*/(&self) -> bool {
-        self.survives.is_some()
+    pub(crate) fn is_survivor(&self) -> bool {
+        self.id_before_recovery.is_some()
     }
 
     /// Returns the reassignment target, if `replica_id` is the local replica according to the
@@ -85,15 +103,17 @@ impl Placed {
     ///
     /// Any other replica has been given up by its group. With a target, it would send its log to
     /// the members that have continued without it.
-    pub(crate) fn wish_for/*>target_for*/(&self, replica_id: u64) -> Option<TargetConfiguration> {
-        self.wish.clone().filter(|_| replica_id == self.me.id)
+    pub(crate) fn target_for(&self, replica_id: u64) -> Option<TargetConfiguration> {
+        self.target
+            .clone()
+            .filter(|_| replica_id == self.local_member.id)
     }
 
     /// Returns the members with which consensus creates the partition's Raft group.
-    pub(crate) fn spec/*>group_spec*/(&self) -> Spec {
-        Spec {
+    pub(crate) fn group_spec(&self) -> GroupSpec {
+        GroupSpec {
             group: self.group,
-            me: self.me.id,
+            replica_id: self.local_member.id,
             voters: self.replicas.clone(),
             learners: Vec::new(),
         }
@@ -103,16 +123,16 @@ impl Placed {
     /// Returns 1 for a corrupt replica that is the only voter, because no leader would ever send it
     /// the lost records.
     pub(crate) fn replica_count(&self, restored: Option<&RestoredGroup>) -> usize {
-        if restored.is_some_and(|restored| self.is_corrupt_voter(restored)) {
+        if restored.is_some_and(|restored| self.is_corrupt_sole_voter(restored)) {
             return 1;
         }
         let count_in_log = restored.and_then(replica_count_in_log);
-        count_in_log.unwrap_or(0).max(1 + self.others.len())
+        count_in_log.unwrap_or(0).max(1 + self.remote_members.len())
     }
 
     /// Whether this replica's log is corrupt, and no other replica is a voter.
-    fn is_corrupt_voter/*>is_corrupt_sole_voter*/(&self, restored: &RestoredGroup) -> bool {
-        if restored.corruption.is_empty() || !self.is_first_alone() {
+    fn is_corrupt_sole_voter(&self, restored: &RestoredGroup) -> bool {
+        if restored.corruption.is_empty() || !self.is_sole_replica() {
             return false;
         }
         // A lost entry after the settled end may have made others voters. In that case they have
@@ -122,55 +142,66 @@ impl Placed {
             .iter()
             .all(|lost| lost.last <= restored.settled.index);
         // The log may end before a membership change that has finished by now.
-        self.others.is_empty() || is_settled && voters_elsewhere(restored, self.me.node) == 0
+        self.remote_members.is_empty()
+            || is_settled && remote_voter_count(restored, self.local_member.node) == 0
     }
 
     /// Whether the metadata lists only the local replica, not counting replicas that are being
     /// added.
-    pub(crate) fn is_first_alone/*>is_sole_replica*/(&self) -> bool {
-        matches!(self.replicas[..], [only] if only.node == self.me.node)
+    pub(crate) fn is_sole_replica(&self) -> bool {
+        matches!(self.replicas[..], [only] if only.node == self.local_member.node)
     }
 }
 
 /// Returns the placements of a topic's replicas on this core.
-pub(crate) fn placed/*>local_placements*/(image: &Image, topic: TopicId, site: &Site) -> Vec<Placed> {
+pub(crate) fn local_placements(
+    image: &MetadataImage,
+    topic: TopicId,
+    site: &CoreEnv,
+) -> Vec<ReplicaPlacement> {
     image
         .topic(topic)
         .into_iter()
         .flat_map(|topic| topic.partitions())
-        .filter_map(|partition| Placed::new(topic, partition, site))
+        .filter_map(|partition| ReplicaPlacement::new(topic, partition, site))
         .collect()
 }
 
 /// Builds a replica from its restored log, or creates an empty log for it. The replica may have
 /// failed already: see [`Replica::check_health`].
 pub(crate) fn open_replica(
-    placement: &Placed,
+    placement: &ReplicaPlacement,
     restored: Option<&RestoredGroup>,
     state_loss: StateLoss,
-    image: &Image,
-    deleted: &Deleted,
-    site: &Site,
+    image: &MetadataImage,
+    deleted: &DeletedTopics,
+    site: &CoreEnv,
 ) -> Replica {
-    let Placed { group, key, me: local_member, .. } = placement;
-    let assignment = Assignment {
+    let ReplicaPlacement {
+        group,
+        key,
+        local_member,
+        ..
+    } = placement;
+    let assignment = ReplicaAssignment {
         group: *group,
         key: *key,
-        me: local_member.id,
-        replica_count: u32::try_from(placement.replica_count(restored)).expect("a group has few members"),
-        settings: image.settings(key.topic),
+        replica_id: local_member.id,
+        replica_count: u32::try_from(placement.replica_count(restored))
+            .expect("a group has few members"),
+        settings: image.topic_settings(key.topic),
     };
-    let config = config(&assignment);
+    let config = log_config(&assignment);
     let log = &site.log;
     let state = match restored {
         Some(restored) => {
             log.configure(*group, config);
             let kept = match assignment.settings.durability {
-                _ if !assignment.is_lone() => Kept::ByOthers,
-                Durability::Disk => Kept::Here,
-                Durability::Written | Durability::Memory => Kept::Unsure,
+                _ if !assignment.is_sole_replica() => AckedDurability::OnOtherReplicas,
+                Durability::Disk => AckedDurability::Local,
+                Durability::Written | Durability::Memory => AckedDurability::MaybeLost,
             };
-            Restored::of(restored, kept, site.log.stamp())
+            RestoredPartition::from_log(restored, kept, site.log.timestamp_now())
         }
         None => {
             let is_lost = state_loss == StateLoss::Everything;
@@ -183,7 +214,7 @@ pub(crate) fn open_replica(
                 is_lost.then(|| "its journal is corrupt and no longer names it".to_owned());
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
             let failure = created.err().map(|error| error.to_string());
-            Restored::begun(deleted.partition(name), failure.or(corruption))
+            RestoredPartition::without_files(deleted.new_partition(name), failure.or(corruption))
         }
     };
     if let Some(topic) = image.topic(key.topic) {
@@ -192,15 +223,17 @@ pub(crate) fn open_replica(
     // A log without an id matches any replica, even a later one to which a recovery has given
     // another history. So record the id. The log of a survivor gets its new id with the forced
     // configuration instead.
-    if restored.is_none() || !placement.survives() {
+    if restored.is_none() || !placement.is_survivor() {
         log.set_replica(*group, local_member.id);
     }
     if state_loss == StateLoss::Votes {
         log.set_lost_state(*group, true);
     }
-    let log_key = log.slot(*group).map_or(Key::Id(*group), Key::Slot);
+    let log_key = log
+        .slot(*group)
+        .map_or(GroupTableKey::Id(*group), GroupTableKey::Slot);
     let mut replica = Replica::new(assignment, state, log_key);
-    bound_producers(&mut replica, ProducerId(image.next_producer()));
+    limit_forgotten_producers(&mut replica, ProducerId(image.next_producer()));
     replica
 }
 
@@ -210,7 +243,7 @@ pub(crate) fn open_replica(
 /// This works because a group uses less than one term per second. It may not hold soon after the
 /// group's last recovery, because restarts skip terms. Seconds count from 2024, so that they fit a
 /// leader epoch. Version 0.1.0 counted the minutes since 1970, which are fewer by now.
-fn term_by_clock/*>term_from_clock*/(now: TimestampMs) -> Term {
+fn term_from_clock(now: TimestampMs) -> Term {
     /// The Unix time of 2024-01-01T00:00:00Z.
     const SECONDS_UNTIL_2024: i64 = 1_704_067_200;
     /// The highest term that a clock can yield. It leaves terms for later elections, even if the
@@ -224,8 +257,8 @@ fn term_by_clock/*>term_from_clock*/(now: TimestampMs) -> Term {
 
 /// Returns the term in which a group continues without its lost replicas. It allows for the terms
 /// that those replicas may have skipped since `last_known`.
-pub(crate) fn term_of_recovery/*>recovery_term*/(now: TimestampMs, last_known: Term) -> Term {
-    term_by_clock(now).max(Term(last_known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
+pub(crate) fn recovery_term(now: TimestampMs, last_known: Term) -> Term {
+    term_from_clock(now).max(Term(last_known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
 }
 
 /// Returns the term in which a partition's only replica leads while it is read only.
@@ -245,7 +278,7 @@ pub(crate) fn read_only_term(
         corruption.any(|range| range.last == LogIndex(u64::MAX))
     });
     if has_lost_end {
-        term_of_recovery(now, stored)
+        recovery_term(now, stored)
     } else {
         stored
     }
@@ -263,7 +296,7 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
             ..HardState::default()
         },
         start: LogStart::default(),
-        settled: Position::default(),
+        settled: LogPosition::default(),
         entries: Vec::new(),
         terms: Vec::new(),
         checkpoint: None,
@@ -271,8 +304,8 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
         has_lost_state: false,
         replica: 0,
         members: None,
-        start_said: Offset(0),
-        bound_said: Offset(0),
+        settled_log_start: Offset(0),
+        settled_compaction_bound: Offset(0),
     }
 }
 
@@ -280,45 +313,56 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
 ///
 /// An only member campaigns at once, and so does the preferred leader of a new group. A restored
 /// replica waits, because its group may have a leader already.
-pub(crate) fn join/*>create_raft_group*/(
-    spec: Spec,
+pub(crate) fn create_raft_group(
+    spec: GroupSpec,
     target: Option<TargetConfiguration>,
     restored_log: Option<&RestoredGroup>,
     state_loss: StateLoss,
-    boot: &mut Boot,
+    boot: &mut BootState,
     effects: &mut Effects,
 ) {
     let group = spec.group;
-    let replica_id = spec.me;
+    let replica_id = spec.replica_id;
     let restored = restored_log.map(|restored_log| match state_loss {
         // The log's entries are unusable. Keep only the hard state and the members.
         StateLoss::Everything => RestoredMember {
             hard_state: restored_log.hard_state,
-            members: restored_log.members.clone(),
+            configuration_entry: restored_log.members.clone(),
             ..RestoredMember::default()
         },
-        _ => member(restored_log),
+        _ => raft_state_of(restored_log),
     });
     let restored = RestoredMember {
-        forgot: state_loss,
+        state_loss,
         is_forked: boot.forked.remove(&group),
         may_be_outdated: restored.is_some(),
         ..restored.unwrap_or_default()
     };
-    let is_preferred = spec.voters.first().is_some_and(|first| first.id == replica_id);
-    let stored = restored.members.as_ref().and_then(|(_, encoded)| Configuration::read(encoded));
+    let is_preferred = spec
+        .voters
+        .first()
+        .is_some_and(|first| first.id == replica_id);
+    let stored = restored
+        .configuration_entry
+        .as_ref()
+        .and_then(|(_, encoded)| Configuration::from_entry_data(encoded));
     let members = stored.map_or_else(|| spec.voters.clone(), |stored| stored.members());
     let is_lone = members.len() == 1 && members[0].id == replica_id;
-    effects.inputs.push(In::Create { spec, restored });
+    effects
+        .consensus_inputs
+        .push(ConsensusInput::Create { spec, restored });
     if is_lone || is_preferred && restored_log.is_none() && state_loss == StateLoss::Nothing {
-        effects.inputs.push(In::Campaign { group });
+        effects
+            .consensus_inputs
+            .push(ConsensusInput::Campaign { group });
     }
-    effects.inputs
-        .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
+    effects
+        .consensus_inputs
+        .extend(target.map(|target| ConsensusInput::TargetConfiguration { group, target }));
 }
 
 /// Converts a restored log into the state from which consensus starts.
-fn member/*>raft_state_of*/(restored: &RestoredGroup) -> RestoredMember {
+fn raft_state_of(restored: &RestoredGroup) -> RestoredMember {
     RestoredMember {
         hard_state: restored.hard_state,
         start: restored.start,
@@ -326,8 +370,12 @@ fn member/*>raft_state_of*/(restored: &RestoredGroup) -> RestoredMember {
         settled_term: restored.settled.term,
         settled_offset: restored.settled.next_offset,
         entries: restored.entries.clone(),
-        terms: restored.terms.iter().map(|start| (start.index, start.term)).collect(),
-        members: restored.members.clone(),
+        term_starts: restored
+            .terms
+            .iter()
+            .map(|start| (start.index, start.term))
+            .collect(),
+        configuration_entry: restored.members.clone(),
         ..RestoredMember::default()
     }
 }
@@ -336,7 +384,7 @@ fn member/*>raft_state_of*/(restored: &RestoredGroup) -> RestoredMember {
 ///
 /// # Panics
 /// If the log can't be created.
-pub(crate) fn create_metadata_log(site: &Site) {
+pub(crate) fn create_metadata_log(site: &CoreEnv) {
     let config = GroupConfig {
         retention_age: None,
         ..GroupConfig::default()
@@ -355,9 +403,9 @@ pub(crate) fn create_metadata_log(site: &Site) {
 ///
 /// If the partition has other replicas, the durability `memory` is raised to `written`. They rely
 /// on this replica to keep what it has acknowledged when its process is killed.
-pub(crate) fn config/*>log_config*/(assignment: &Assignment) -> GroupConfig {
+pub(crate) fn log_config(assignment: &ReplicaAssignment) -> GroupConfig {
     let mut config = group_config(&assignment.settings);
-    if !assignment.is_lone() && config.durability == corelog_log::Durability::Memory {
+    if !assignment.is_sole_replica() && config.durability == corelog_log::Durability::Memory {
         config.durability = corelog_log::Durability::Written;
     }
     config
@@ -366,7 +414,7 @@ pub(crate) fn config/*>log_config*/(assignment: &Assignment) -> GroupConfig {
 /// Converts a topic's settings into the configuration of its logs.
 fn group_config(settings: &TopicSettings) -> GroupConfig {
     // Without the `delete` policy, records are kept whatever their age and size.
-    let Cleanup { delete, compact } = settings.cleanup;
+    let CleanupPolicy { delete, compact } = settings.cleanup;
     let compaction = settings.compaction;
     let lag_max = compaction.lag_max.filter(|_| compact);
     GroupConfig {
@@ -395,12 +443,12 @@ mod tests {
 
     use super::*;
     use corelog_base::{NodeId, PartitionIndex};
-    use corelog_cluster::Image;
+    use corelog_cluster::MetadataImage;
     use corelog_log::CorruptRange;
 
     #[test]
-    fn a_replica_that_was_given_up_takes_no_wish/*>a_replica_that_was_given_up_gets_no_target*/() {
-        let member = |id| Member {
+    fn a_replica_that_was_given_up_gets_no_target() {
+        let member = |id| RaftMember {
             node: NodeId(1),
             id,
         };
@@ -408,27 +456,27 @@ mod tests {
             voters: vec![member(101)],
             ..TargetConfiguration::default()
         };
-        let placement = Placed {
+        let placement = ReplicaPlacement {
             group: GroupId(7),
             key: PartitionKey {
                 topic: TopicId([1; 16]),
                 partition: PartitionIndex(0),
             },
-            me: member(101),
+            local_member: member(101),
             replicas: Vec::new(),
-            wish: Some(target.clone()),
-            others: Vec::new(),
-            survives: None,
+            target: Some(target.clone()),
+            remote_members: Vec::new(),
+            id_before_recovery: None,
         };
-        assert_eq!(placement.wish_for(1), None);
-        assert_eq!(placement.wish_for(101), Some(target));
+        assert_eq!(placement.target_for(1), None);
+        assert_eq!(placement.target_for(101), Some(target));
     }
 
     /// The replicas that are being added wait for records that no replica has. The intact records
     /// must stay readable.
     #[test]
-    fn a_damaged_replica_is_alone_until_others_have_a_vote/*>a_corrupt_replica_is_alone_until_others_have_a_vote*/() {
-        let member = |id: i32| Member {
+    fn a_corrupt_replica_is_alone_until_others_have_a_vote() {
+        let member = |id: i32| RaftMember {
             node: NodeId(id),
             id: u64::from(id.unsigned_abs()),
         };
@@ -436,14 +484,14 @@ mod tests {
             topic: TopicId([1; 16]),
             partition: PartitionIndex(0),
         };
-        let mut placement = Placed {
+        let mut placement = ReplicaPlacement {
             group: GroupId(7),
             key,
-            me: member(1),
+            local_member: member(1),
             replicas: vec![member(1)],
-            wish: None,
-            others: vec![member(2), member(3)],
-            survives: None,
+            target: None,
+            remote_members: vec![member(2), member(3)],
+            id_before_recovery: None,
         };
         let mut restored = empty_log(GroupId(7), key, Term(1));
         restored.settled.index = LogIndex(2);
@@ -451,7 +499,7 @@ mod tests {
             let members = |nodes: &[i32]| nodes.iter().copied().map(member).collect();
             let configuration = Configuration {
                 voters: members(voters),
-                before: members(before),
+                outgoing_voters: members(before),
                 learners: vec![member(3)],
                 ..Configuration::default()
             };
@@ -484,20 +532,20 @@ mod tests {
         set_members(&mut restored, &[1], &[]);
         restored.corruption[0].last = LogIndex(u64::MAX);
         assert_eq!(placement.replica_count(Some(&restored)), 3);
-        let others = std::mem::take(&mut placement.others);
+        let others = std::mem::take(&mut placement.remote_members);
         assert_eq!(placement.replica_count(Some(&restored)), 1);
         placement.replicas = (1..=3).map(member).collect();
-        placement.others = others;
+        placement.remote_members = others;
         restored.corruption[0].last = LogIndex(2);
         assert_eq!(placement.replica_count(Some(&restored)), 3);
     }
 
     #[test]
     fn what_is_only_compacted_is_not_deleted_by_age_or_size() {
-        let mut settings = Image::default().settings(TopicId::ZERO);
+        let mut settings = MetadataImage::default().topic_settings(TopicId::ZERO);
         settings.retention_bytes = Some(1);
         let kept = |delete, compact| {
-            let cleanup = Cleanup { delete, compact };
+            let cleanup = CleanupPolicy { delete, compact };
             let config = group_config(&TopicSettings {
                 cleanup,
                 ..settings.clone()
@@ -510,7 +558,7 @@ mod tests {
 
     #[test]
     fn only_a_compacted_topic_is_compacted_and_rolls_by_its_lag() {
-        let mut settings = Image::default().settings(TopicId::ZERO);
+        let mut settings = MetadataImage::default().topic_settings(TopicId::ZERO);
         let lag = Duration::from_secs(5);
         settings.compaction.lag_max = Some(lag);
         let config = group_config(&settings);

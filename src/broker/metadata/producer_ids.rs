@@ -6,9 +6,9 @@ use corelog_base::ProducerId;
 
 /// The producer ids that this core has reserved and not assigned yet.
 #[derive(Default)]
-pub(crate) struct ProducerIds/*>ProducerIdBlock*/(Range<i64>);
+pub(crate) struct ProducerIdBlock(Range<i64>);
 
-impl ProducerIds {
+impl ProducerIdBlock {
     /// Takes the next id, or returns `None` if the block is used up.
     pub(crate) fn next(&mut self) -> Option<ProducerId> {
         self.0.next().map(ProducerId)
@@ -16,7 +16,7 @@ impl ProducerIds {
 
     /// Switches to a newly reserved block. The rest of the previous block is discarded: ids are
     /// plentiful, and gaps are harmless.
-    pub(crate) fn add/*>replace*/(&mut self, block: Range<i64>) {
+    pub(crate) fn replace(&mut self, block: Range<i64>) {
         self.0 = block;
     }
 }

@@ -4,28 +4,32 @@
 use std::collections::BTreeSet;
 
 use corelog_base::{CollectTree, NodeId, TimestampMs};
-use corelog_cluster::Image;
+use corelog_cluster::MetadataImage;
 
-use crate::api::{Quorum, Told};
-use crate::replica::Compared;
+use crate::api::{ClockReport, QuorumStatus};
+use crate::replica::ClusterTime;
 use crate::{Error, Result};
 
 /// The largest difference between a node's clock and the cluster's time that causes no warning.
-pub(crate) const SKEW_MS_MAX/*>CLOCK_SKEW_MS_MAX*/: i64 = 60_000;
+pub(crate) const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 /// One node's response to a quorum read: the controller that it follows, and its time.
-pub(crate) struct Witness/*>QuorumReadResponse*/ {
+pub(crate) struct QuorumReadResponse {
     node: NodeId,
     /// The controller according to the responding node, if it has one.
     controller: Option<NodeId>,
     /// The responding node's time. `None` if its version doesn't report one.
-    clock: Option<Told>,
+    clock: Option<ClockReport>,
 }
 
-impl Witness {
+impl QuorumReadResponse {
     /// Extracts the controller from a node's response. The controller describes the quorum, and any
     /// other node names the controller in its error.
-    pub(crate) fn new(node: NodeId, result: &Result<Quorum>, clock: Option<Told>) -> Self {
+    pub(crate) fn new(
+        node: NodeId,
+        result: &Result<QuorumStatus>,
+        clock: Option<ClockReport>,
+    ) -> Self {
         let controller = match result {
             Ok(quorum) => Some(quorum.leader),
             Err(Error::NotController { leader }) => *leader,
@@ -40,38 +44,49 @@ impl Witness {
 }
 
 /// Whether a majority of the quorum's voters has named the quorum's leader as the controller.
-pub(crate) fn is_confirmed/*>is_controller_confirmed*/(quorum: &Quorum, responses: &[Witness]) -> bool {
-    let agrees = |response: &&Witness| {
+pub(crate) fn is_controller_confirmed(
+    quorum: &QuorumStatus,
+    responses: &[QuorumReadResponse],
+) -> bool {
+    let agrees = |response: &&QuorumReadResponse| {
         quorum.voters.contains(&response.node) && response.controller == Some(quorum.leader)
     };
     2 * responses.iter().filter(agrees).count() > quorum.voters.len()
 }
 
 /// Whether a majority of the image's voters names the same controller.
-pub(crate) fn has_one_controller/*>majority_agrees_on_controller*/(image: &Image, responses: &[Witness]) -> bool {
+pub(crate) fn majority_agrees_on_controller(
+    image: &MetadataImage,
+    responses: &[QuorumReadResponse],
+) -> bool {
     let voters = image.voters();
-    let is_voter = |response: &&Witness| voters.iter().any(|voter| voter.node == response.node);
+    let is_voter =
+        |response: &&QuorumReadResponse| voters.iter().any(|voter| voter.node == response.node);
     let named = || {
         responses
             .iter()
             .filter(is_voter)
             .filter_map(|response| response.controller)
     };
-    named().any(|controller| 2 * named().filter(|other| *other == controller).count() > voters.len())
+    named()
+        .any(|controller| 2 * named().filter(|other| *other == controller).count() > voters.len())
 }
 
-/// Whether a majority of the members' clocks agrees within [`SKEW_MS_MAX`], so that the other
+/// Whether a majority of the members' clocks agrees within [`CLOCK_SKEW_MS_MAX`], so that the other
 /// clocks don't matter.
-pub(crate) fn has_one_time/*>majority_agrees_on_time*/(image: &Image, responses: &[Witness]) -> bool {
-    compare(&members(image), responses).is_some_and(|comparison| {
-        comparison
-            .reached
-            .is_some_and(|reached| comparison.latest_wall.0.saturating_sub(reached.0) <= SKEW_MS_MAX)
+pub(crate) fn majority_agrees_on_time(
+    image: &MetadataImage,
+    responses: &[QuorumReadResponse],
+) -> bool {
+    majority_times(&member_nodes(image), responses).is_some_and(|comparison| {
+        comparison.lower_bound.is_some_and(|reached| {
+            comparison.wall_upper_bound.0.saturating_sub(reached.0) <= CLOCK_SKEW_MS_MAX
+        })
     })
 }
 
 /// Returns all registered nodes, and the metadata voters that have not registered yet.
-pub(crate) fn members/*>member_nodes*/(image: &Image) -> BTreeSet<NodeId> {
+pub(crate) fn member_nodes(image: &MetadataImage) -> BTreeSet<NodeId> {
     let voters = image.voters().iter().map(|voter| voter.node);
     image
         .nodes()
@@ -85,14 +100,18 @@ pub(crate) fn members/*>member_nodes*/(image: &Image) -> BTreeSet<NodeId> {
 ///
 /// A member that did not respond may have any time. A member whose version reports no time is not
 /// counted.
-pub(crate) fn compare/*>majority_times*/(members: &BTreeSet<NodeId>, responses: &[Witness]) -> Option<Compared> {
+pub(crate) fn majority_times(
+    members: &BTreeSet<NodeId>,
+    responses: &[QuorumReadResponse],
+) -> Option<ClusterTime> {
     let from_members = || {
         responses
             .iter()
             .filter(|response| members.contains(&response.node))
     };
-    let sorted = |time: fn(Told) -> TimestampMs| {
-        let mut times = Vec::from_iter(from_members().filter_map(|response| response.clock.map(time)));
+    let sorted = |time: fn(ClockReport) -> TimestampMs| {
+        let mut times =
+            Vec::from_iter(from_members().filter_map(|response| response.clock.map(time)));
         times.sort_unstable();
         times
     };
@@ -101,10 +120,10 @@ pub(crate) fn compare/*>majority_times*/(members: &BTreeSet<NodeId>, responses: 
     let silent_count = members.len() - from_members().count();
     // The element at index `half` completes a majority, counted from either end.
     let half = usize::midpoint(steady_times.len(), silent_count);
-    Some(Compared {
-        reached: steady_times.iter().rev().nth(half).copied(),
-        latest: *steady_times.get(half).or(steady_times.last())?,
-        latest_wall: *wall_times.get(half).or(wall_times.last())?,
+    Some(ClusterTime {
+        lower_bound: steady_times.iter().rev().nth(half).copied(),
+        upper_bound: *steady_times.get(half).or(steady_times.last())?,
+        wall_upper_bound: *wall_times.get(half).or(wall_times.last())?,
     })
 }
 
@@ -117,25 +136,25 @@ mod tests {
     #[test]
     fn only_a_majority_of_all_clocks_makes_it_later() {
         let check = |count: i32, clocks: &[i64], reached: Option<i64>, latest: i64| {
-            let response = |(node, clock): (i32, &i64)| Witness {
+            let response = |(node, clock): (i32, &i64)| QuorumReadResponse {
                 node: NodeId(node),
                 controller: None,
-                clock: (*clock >= 0).then_some(Told {
+                clock: (*clock >= 0).then_some(ClockReport {
                     steady: TimestampMs(*clock),
                     wall: TimestampMs(*clock + 1),
                 }),
             };
-            let responses: Vec<Witness> = (0..).zip(clocks).map(response).collect();
+            let responses: Vec<QuorumReadResponse> = (0..).zip(clocks).map(response).collect();
             let reached = reached.map(TimestampMs);
             let latest = TimestampMs(latest);
-            let comparison = compare(&(0..count).map(NodeId).collect(), &responses);
+            let comparison = majority_times(&(0..count).map(NodeId).collect(), &responses);
             let latest_wall = TimestampMs(latest.0 + 1);
             assert_eq!(
                 comparison,
-                Some(Compared {
-                    reached,
-                    latest,
-                    latest_wall
+                Some(ClusterTime {
+                    lower_bound: reached,
+                    upper_bound: latest,
+                    wall_upper_bound: latest_wall
                 }),
                 "{clocks:?}"
             );
@@ -151,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_controller_needs_a_majority_of_its_voters() {
-        let quorum = Quorum {
+        let quorum = QuorumStatus {
             leader: NodeId(1),
             epoch: LeaderEpoch(3),
             high_watermark: 9,
@@ -159,13 +178,17 @@ mod tests {
             voters: [1, 2, 3].map(NodeId).into(),
         };
         let check = |named: &[(i32, Option<i32>)], expected| {
-            let response = |(node, controller): &(i32, Option<i32>)| Witness {
+            let response = |(node, controller): &(i32, Option<i32>)| QuorumReadResponse {
                 node: NodeId(*node),
                 controller: controller.map(NodeId),
                 clock: None,
             };
-            let responses: Vec<Witness> = named.iter().map(response).collect();
-            assert_eq!(is_confirmed(&quorum, &responses), expected, "{named:?}");
+            let responses: Vec<QuorumReadResponse> = named.iter().map(response).collect();
+            assert_eq!(
+                is_controller_confirmed(&quorum, &responses),
+                expected,
+                "{named:?}"
+            );
         };
         check(&[(1, Some(1)), (3, Some(1))], true);
         check(&[(1, Some(1)), (2, Some(3)), (3, None)], false);

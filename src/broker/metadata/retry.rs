@@ -2,14 +2,16 @@
 //! the retry finds the change done, the first attempt has probably done it.
 
 use corelog_base::PartitionIndex;
-use corelog_cluster::{Image, Kind, NodeState, PolicyRequest, Survivor, TopicSpec, UserChange};
+use corelog_cluster::{
+    ErrorKind, MetadataImage, NodeState, PolicyRequest, SurvivingReplica, TopicSpec, UserChange,
+};
 
 use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
 use crate::{Error, Result};
 
 /// Returns, for each part of a request, whether `image` still lacks its change. Called before the
 /// first attempt. Empty for requests whose retries need no interpretation.
-pub(crate) fn open_parts/*>parts_to_do*/(request: &AdminRequest, image: &Image) -> Vec<bool> {
+pub(crate) fn parts_to_do(request: &AdminRequest, image: &MetadataImage) -> Vec<bool> {
     match request {
         AdminRequest::CreateTopics { topics, .. } => {
             let is_new = |spec: &TopicSpec| image.topic_named(&spec.name).is_none();
@@ -21,16 +23,17 @@ pub(crate) fn open_parts/*>parts_to_do*/(request: &AdminRequest, image: &Image) 
         AdminRequest::AddPartitions { topics, .. } => {
             let grows = topics
                 .iter()
-                .map(|spec| count(image, &spec.topic) < spec.total);
+                .map(|spec| partition_count(image, &spec.topic) < spec.total);
             grows.collect()
         }
         AdminRequest::Reassign { partitions, .. } => vec![true; partitions.len()],
         AdminRequest::SetNodeState { node, .. } => vec![image.node(*node).is_some()],
-        AdminRequest::Force(survivor) => vec![!goes_on(image, survivor)],
+        AdminRequest::ForceReconfigure(survivor) => vec![!is_forced_to(image, survivor)],
         AdminRequest::Policy(PolicyRequest::AlterUsers(changes)) => {
             let credentials_exist = |change: &UserChange| {
                 let mut deleted = change.delete.iter();
-                deleted.all(|mechanism| image.users().credential(&change.name, *mechanism).is_some())
+                deleted
+                    .all(|mechanism| image.users().credential(&change.name, *mechanism).is_some())
             };
             changes.iter().map(credentials_exist).collect()
         }
@@ -41,22 +44,22 @@ pub(crate) fn open_parts/*>parts_to_do*/(request: &AdminRequest, image: &Image) 
 /// Corrects the reply to a retry: an error that means "done already" becomes a success, if the part
 /// was still to do before the first attempt.
 ///
-/// `to_do` comes from [`open_parts`], and `image` includes what the retry has found. An
+/// `to_do` comes from [`parts_to_do`], and `image` includes what the retry has found. An
 /// authorization error becomes `TimedOut`: the first attempt may have been allowed, so its outcome
 /// is unknown.
-pub(crate) fn judge/*>interpret_reply*/(
+pub(crate) fn interpret_reply(
     reply: AdminReply,
     request: &AdminRequest,
     to_do: &[bool],
-    image: &Image,
+    image: &MetadataImage,
 ) -> AdminReply {
     let was_to_do = |index: usize| to_do.get(index).is_some_and(|to_do| *to_do);
     match (reply, request) {
         (AdminReply::Created(outcomes), AdminRequest::CreateTopics { topics, .. }) => {
             let parts = outcomes.into_iter().zip(topics).enumerate();
             let parts = parts.map(|(index, (outcome, spec))| match outcome {
-                Err(error) if was_to_do(index) && is(&error, Kind::TopicExists) => {
-                    created(image, spec).ok_or(error)
+                Err(error) if was_to_do(index) && has_kind(&error, ErrorKind::TopicExists) => {
+                    matching_topic(image, spec).ok_or(error)
                 }
                 Err(error) if error.is_forbidden() => Err(Error::TimedOut),
                 outcome => outcome,
@@ -65,17 +68,19 @@ pub(crate) fn judge/*>interpret_reply*/(
         }
         (AdminReply::Done(outcomes), request) => {
             let is_done = |index: usize, error: &Error| match request {
-                AdminRequest::DeleteTopics(_) => is(error, Kind::UnknownTopicId),
+                AdminRequest::DeleteTopics(_) => has_kind(error, ErrorKind::UnknownTopicId),
                 AdminRequest::AddPartitions { topics, .. } => topics
                     .get(index)
-                    .is_some_and(|spec| count(image, &spec.topic) == spec.total),
-                AdminRequest::Reassign { .. } => is(error, Kind::NothingMoves),
+                    .is_some_and(|spec| partition_count(image, &spec.topic) == spec.total),
+                AdminRequest::Reassign { .. } => {
+                    has_kind(error, ErrorKind::NoReassignmentInProgress)
+                }
                 AdminRequest::SetNodeState {
                     node,
                     state: NodeState::Leaving,
                 } => image.node(*node).is_none(),
-                AdminRequest::Force(survivor) => goes_on(image, survivor),
-                AdminRequest::Policy(_) => is(error, Kind::UnknownCredential),
+                AdminRequest::ForceReconfigure(survivor) => is_forced_to(image, survivor),
+                AdminRequest::Policy(_) => has_kind(error, ErrorKind::UnknownCredential),
                 _ => false,
             };
             let parts = outcomes.into_iter().enumerate();
@@ -91,12 +96,12 @@ pub(crate) fn judge/*>interpret_reply*/(
 }
 
 /// Whether `error` is a refusal by the planner of this kind.
-fn is/*>has_kind*/(error: &Error, kind: Kind) -> bool {
+fn has_kind(error: &Error, kind: ErrorKind) -> bool {
     matches!(error, Error::Cluster(refusal) if refusal.kind == kind)
 }
 
 /// Returns the number of a topic's partitions, or 0 if the topic doesn't exist.
-fn count/*>partition_count*/(image: &Image, topic: &str) -> i32 {
+fn partition_count(image: &MetadataImage, topic: &str) -> i32 {
     let topic = image.topic_named(topic);
     topic.map_or(0, |topic| {
         i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)
@@ -104,21 +109,24 @@ fn count/*>partition_count*/(image: &Image, topic: &str) -> i32 {
 }
 
 /// Whether a forced reconfiguration has made `survivor` the only replica of its partition.
-fn goes_on/*>is_forced_to*/(image: &Image, survivor: &Survivor) -> bool {
+fn is_forced_to(image: &MetadataImage, survivor: &SurvivingReplica) -> bool {
     let topic = image.topic(survivor.topic);
     let partition = topic.and_then(|topic| topic.partition(survivor.partition));
-    partition.is_some_and(|partition| partition.replicas == [survivor.replica] && partition.heir(survivor.replica.node).is_some())
+    partition.is_some_and(|partition| {
+        partition.replicas == [survivor.replica]
+            && partition.forced_successor(survivor.replica.node).is_some()
+    })
 }
 
 /// Describes the existing topic for a CreateTopics reply, if it matches `spec`.
-fn created/*>matching_topic*/(image: &Image, spec: &TopicSpec) -> Option<CreatedTopic> {
+fn matching_topic(image: &MetadataImage, spec: &TopicSpec) -> Option<CreatedTopic> {
     let topic = image.topic_named(&spec.name)?;
-    let partitions = count(image, &spec.name);
+    let partitions = partition_count(image, &spec.name);
     let requested = match spec.assignments.len() {
         0 => spec.partitions,
         given => i32::try_from(given).unwrap_or(i32::MAX),
     };
-    let replication = i16::try_from(topic.replication()).unwrap_or(i16::MAX);
+    let replication = i16::try_from(topic.replication_factor()).unwrap_or(i16::MAX);
     let is_set = |(name, _): &(String, Option<String>)| topic.configs().contains_key(name);
     let is_assigned = !spec.assignments.is_empty();
     // A negative count requests the default, and matches any value.
@@ -129,8 +137,8 @@ fn created/*>matching_topic*/(image: &Image, spec: &TopicSpec) -> Option<Created
         && (is_assigned || topic.configs().len() == spec.configs.len());
     is_same.then(|| CreatedTopic {
         id: topic.id,
-        partitions: PartitionIndex(partitions),
-        replication,
+        partition_count: PartitionIndex(partitions),
+        replication_factor: replication,
         configs: topic.configs().clone(),
     })
 }
@@ -138,38 +146,42 @@ fn created/*>matching_topic*/(image: &Image, spec: &TopicSpec) -> Option<Created
 #[cfg(test)]
 mod tests {
     use corelog_base::{NodeId, TopicId};
-    use corelog_cluster::{ClusterId, NewPartitions, Node, Observed};
+    use corelog_cluster::{ClusterId, NewPartitions, NodeRegistration, ObservedState};
 
     use super::*;
-    use crate::metadata::plan::Planner;
+    use crate::metadata::plan::RequestPlanner;
 
-    fn ask/*>plan*/(image: &mut Image, request: &AdminRequest) -> AdminReply {
-        let observed = Observed::default();
+    fn plan(image: &mut MetadataImage, request: &AdminRequest) -> AdminReply {
+        let observed = ObservedState::default();
         let drawn = std::cell::Cell::new(image.topics().count() as u64);
         let random = || drawn.replace(drawn.get() + 1);
-        Planner::plan(image, request.clone(), &[], &observed, &random).answer
+        RequestPlanner::plan(image, request.clone(), &[], &observed, &random).reply
     }
 
     /// Plans a request and then its retry, and returns both replies. `before` is the node's image
     /// before the first attempt.
-    fn check_again/*>plan_twice*/(image: &mut Image, request: &AdminRequest, before: &Image) -> [AdminReply; 2] {
-        let to_do = open_parts(request, before);
-        let first = ask(image, request);
-        let second = ask(image, request);
-        [first, judge(second, request, &to_do, image)]
+    fn plan_twice(
+        image: &mut MetadataImage,
+        request: &AdminRequest,
+        before: &MetadataImage,
+    ) -> [AdminReply; 2] {
+        let to_do = parts_to_do(request, before);
+        let first = plan(image, request);
+        let second = plan(image, request);
+        [first, interpret_reply(second, request, &to_do, image)]
     }
 
-    fn one_node() -> Image {
-        let mut image = Image::default();
-        let node = Node {
+    fn one_node() -> MetadataImage {
+        let mut image = MetadataImage::default();
+        let node = NodeRegistration {
             id: NodeId(1),
             host: "n1".to_owned(),
             port: 9092,
             cores: 1,
-            ..Node::default()
+            ..NodeRegistration::default()
         };
         let cluster = ClusterId([5; 16]);
-        ask(&mut image, &AdminRequest::RegisterNode { cluster, node });
+        plan(&mut image, &AdminRequest::RegisterNode { cluster, node });
         image
     }
 
@@ -187,7 +199,7 @@ mod tests {
             validate_only: false,
         };
         let blank = image.clone();
-        let [first, second] = check_again(&mut image, &create, &blank);
+        let [first, second] = plan_twice(&mut image, &create, &blank);
         assert!(
             matches!(&first, AdminReply::Created(outcomes) if outcomes[0].is_ok()),
             "{first:?}"
@@ -208,11 +220,14 @@ mod tests {
             ..spec
         });
         for (request, before) in [(&create, &known), (&larger, &blank), (&compacted, &blank)] {
-            let [_, reply] = check_again(&mut image, request, before);
+            let [_, reply] = plan_twice(&mut image, request, before);
             let AdminReply::Created(outcomes) = reply else {
                 panic!("topics are created");
             };
-            assert!(is(outcomes[0].as_ref().unwrap_err(), Kind::TopicExists));
+            assert!(has_kind(
+                outcomes[0].as_ref().unwrap_err(),
+                ErrorKind::TopicExists
+            ));
         }
     }
 
@@ -228,7 +243,7 @@ mod tests {
             }],
             validate_only: false,
         };
-        ask(&mut image, &create);
+        plan(&mut image, &create);
         let known = image.clone();
         let id = image.topic_named("t").unwrap().id;
         let grow = AdminRequest::AddPartitions {
@@ -243,12 +258,12 @@ mod tests {
         for request in [grow, delete] {
             let done = AdminReply::Done(vec![Ok(())]);
             assert_eq!(
-                check_again(&mut image, &request, &known),
+                plan_twice(&mut image, &request, &known),
                 [done.clone(), done]
             );
         }
         let unknown = AdminRequest::DeleteTopics(vec![TopicId([9; 16])]);
-        let [first, second] = check_again(&mut image, &unknown, &known);
+        let [first, second] = plan_twice(&mut image, &unknown, &known);
         assert!(matches!(&first, AdminReply::Done(outcomes) if outcomes[0].is_err()));
         assert_eq!(second, first);
     }

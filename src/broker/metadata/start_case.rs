@@ -4,9 +4,9 @@ use corelog_consensus::StateLoss;
 
 /// The state in which the startup scan has found a replica's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Found/*>ScannedLog*/ {
-    Nothing/*>Missing*/,
-    Sound/*>Valid*/,
+pub(crate) enum ScannedLog {
+    Missing,
+    Valid,
     /// The log is valid, but records that an earlier start has found the replica's state lost.
     Recovering,
     Corrupt,
@@ -14,7 +14,7 @@ pub(crate) enum Found/*>ScannedLog*/ {
 
 /// The worst loss that the data directory has suffered while it held a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Directory/*>DirectoryState*/ {
+pub(crate) enum DirectoryState {
     Intact,
     /// The power has failed, and this replica acknowledges before it flushes.
     Unflushed,
@@ -29,16 +29,16 @@ pub(crate) enum Directory/*>DirectoryState*/ {
 
 /// The inputs of the table that decides how a replica starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Facts/*>StartFacts*/ {
-    pub(crate) found/*>log*/: Found,
-    pub(crate) directory: Directory,
+pub(crate) struct StartFacts {
+    pub(crate) log: ScannedLog,
+    pub(crate) directory: DirectoryState,
     /// Whether the partition has no other replica.
-    pub(crate) is_only/*>is_only_replica*/: bool,
+    pub(crate) is_only_replica: bool,
 }
 
 /// How a replica starts, depending on what it may have lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Case/*>StartCase*/ {
+pub(crate) enum StartCase {
     /// The replica has never voted or acknowledged anything.
     New,
     /// The replica has all that it has acknowledged, or at least all that any replica has.
@@ -54,21 +54,21 @@ pub(crate) enum Case/*>StartCase*/ {
     Corrupt,
 }
 
-/// A start case, and the values of each field of [`Facts`] to which it applies.
-type Row/*>DecisionRow*/ = (
-    Case,
-    &'static [Found],
-    &'static [Directory],
+/// A start case, and the values of each field of [`StartFacts`] to which it applies.
+type DecisionRow = (
+    StartCase,
+    &'static [ScannedLog],
+    &'static [DirectoryState],
     &'static [bool],
 );
 
 /// Matches every state of the directory in the decision table.
-const ANY: &[Directory] = &[
-    Directory::Intact,
-    Directory::Unflushed,
-    Directory::LostNames,
-    Directory::UnflushedAndLostNames,
-    Directory::LostState,
+const ANY: &[DirectoryState] = &[
+    DirectoryState::Intact,
+    DirectoryState::Unflushed,
+    DirectoryState::LostNames,
+    DirectoryState::UnflushedAndLostNames,
+    DirectoryState::LostState,
 ];
 /// Matches a replica in the decision table, whether or not it is the only one.
 const EITHER: &[bool] = &[false, true];
@@ -76,52 +76,55 @@ const EITHER: &[bool] = &[false, true];
 /// Maps the facts of a replica's start to exactly one case. The columns are the case, the log, the
 /// directory, and whether the replica is the only one.
 #[rustfmt::skip]
-const TABLE/*>DECISION_TABLE*/: [Row; 9] = {
-    use Directory::{Intact, LostNames, LostState, Unflushed, UnflushedAndLostNames as Both};
-    use Found::{Corrupt, Nothing, Recovering, Sound};
+const DECISION_TABLE: [DecisionRow; 9] = {
+    use DirectoryState::{Intact, LostNames, LostState, Unflushed, UnflushedAndLostNames as Both};
+    use ScannedLog::{Corrupt, Missing, Recovering, Valid};
     [
         // A group's record is flushed before its first vote, with any durability.
-        (Case::New,       &[Nothing],        &[Intact, Unflushed], EITHER),
+        (StartCase::New,       &[Missing],        &[Intact, Unflushed], EITHER),
         // The scan calls a log corrupt if lost frames may have held a part of it.
-        (Case::Intact,    &[Sound],          &[Intact, LostNames], EITHER),
-        (Case::Intact,    &[Sound],          &[Unflushed, Both],   &[true]),
-        (Case::Unflushed, &[Sound],          &[Unflushed, Both],   &[false]),
+        (StartCase::Intact,    &[Valid],          &[Intact, LostNames], EITHER),
+        (StartCase::Intact,    &[Valid],          &[Unflushed, Both],   &[true]),
+        (StartCase::Unflushed, &[Valid],          &[Unflushed, Both],   &[false]),
         // This holds for an only replica too: an empty or old log must not assign offsets again.
-        (Case::LostState, &[Nothing, Sound], &[LostState],         EITHER),
-        (Case::LostState, &[Recovering],     ANY,                  EITHER),
-        (Case::LostState, &[Nothing],        &[LostNames, Both],   &[false]),
-        (Case::Corrupt,   &[Nothing],        &[LostNames, Both],   &[true]),
-        (Case::Corrupt,   &[Corrupt],        ANY,                  EITHER),
+        (StartCase::LostState, &[Missing, Valid], &[LostState],         EITHER),
+        (StartCase::LostState, &[Recovering],     ANY,                  EITHER),
+        (StartCase::LostState, &[Missing],        &[LostNames, Both],   &[false]),
+        (StartCase::Corrupt,   &[Missing],        &[LostNames, Both],   &[true]),
+        (StartCase::Corrupt,   &[Corrupt],        ANY,                  EITHER),
     ]
 };
 
-impl Directory {
+impl DirectoryState {
     /// Whether replicas may have voted or acknowledged without leaving a trace in this directory.
-    pub(crate) fn has_lost_promises/*>may_have_lost_votes*/(self) -> bool {
+    pub(crate) fn may_have_lost_votes(self) -> bool {
         !matches!(self, Self::Intact | Self::Unflushed)
     }
 }
 
-impl Facts {
+impl StartFacts {
     /// Looks up how the replica starts in the decision table.
-    pub(crate) fn case/*>start_case*/(self) -> Case {
-        self.cases().next().expect("the table is complete")
+    pub(crate) fn start_case(self) -> StartCase {
+        self.matching_cases().next().expect("the table is complete")
     }
 
     /// Returns the cases of all table rows that match. A test shows that there is exactly one.
-    fn cases/*>matching_cases*/(self) -> impl Iterator<Item = Case> {
-        let is_match = move |(_, logs, directories, is_only): &Row| {
-            logs.contains(&self.found)
+    fn matching_cases(self) -> impl Iterator<Item = StartCase> {
+        let is_match = move |(_, logs, directories, is_only): &DecisionRow| {
+            logs.contains(&self.log)
                 && directories.contains(&self.directory)
-                && is_only.contains(&self.is_only)
+                && is_only.contains(&self.is_only_replica)
         };
-        TABLE.into_iter().filter(is_match).map(|(case, ..)| case)
+        DECISION_TABLE
+            .into_iter()
+            .filter(is_match)
+            .map(|(case, ..)| case)
     }
 }
 
-impl Case {
+impl StartCase {
     /// Returns what consensus must assume that the replica has lost.
-    pub(crate) fn forgot/*>state_loss*/(self) -> StateLoss {
+    pub(crate) fn state_loss(self) -> StateLoss {
         match self {
             Self::New | Self::Intact => StateLoss::Nothing,
             Self::Unflushed => StateLoss::Records,
@@ -135,37 +138,40 @@ impl Case {
 mod tests {
     use super::*;
 
-    fn all/*>all_facts*/() -> impl Iterator<Item = Facts> {
+    fn all_facts() -> impl Iterator<Item = StartFacts> {
         let logs = [
-            Found::Nothing,
-            Found::Sound,
-            Found::Recovering,
-            Found::Corrupt,
+            ScannedLog::Missing,
+            ScannedLog::Valid,
+            ScannedLog::Recovering,
+            ScannedLog::Corrupt,
         ];
         let pairs = logs
             .into_iter()
             .flat_map(|log| ANY.iter().map(move |directory| (log, *directory)));
         pairs.flat_map(|(log, directory)| {
-            [false, true].map(|is_only| Facts {
-                found: log,
+            [false, true].map(|is_only| StartFacts {
+                log,
                 directory,
-                is_only,
+                is_only_replica: is_only,
             })
         })
     }
 
     #[test]
     fn all_facts_meet_exactly_one_case() {
-        assert_eq!(all().count(), 40);
-        for facts in all() {
-            assert_eq!(facts.cases().count(), 1, "{facts:?}");
+        assert_eq!(all_facts().count(), 40);
+        for facts in all_facts() {
+            assert_eq!(facts.matching_cases().count(), 1, "{facts:?}");
         }
     }
 
     #[test]
     fn no_replica_of_a_lost_directory_counts_as_having_its_state() {
-        for facts in all().filter(|facts| facts.directory == Directory::LostState) {
-            assert!(facts.case().forgot().is_state(), "{facts:?}");
+        for facts in all_facts().filter(|facts| facts.directory == DirectoryState::LostState) {
+            assert!(
+                facts.start_case().state_loss().includes_votes(),
+                "{facts:?}"
+            );
         }
     }
 }

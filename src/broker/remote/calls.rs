@@ -20,7 +20,7 @@ use super::codecs::{
     WitnessCodec,
 };
 use super::define_calls::define_calls;
-use super::frame::{Forwarded, Frame, PeerRequest, PeerResponse};
+use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
 use crate::api::admin::{AdminReply, AdminRequest};
 
 define_calls! {
@@ -94,16 +94,16 @@ define_calls! {
             kind: 6, level: 3, codec: Rkyv<RequestV2>,
             request: PeerRequest::Admin(
                 AdminRequest::Reassign { .. }
-                | AdminRequest::SetCopies(_)
+                | AdminRequest::SetReplicationFactor(_)
                 | AdminRequest::SetNodeState { .. }
-                | AdminRequest::Moved { .. }
+                | AdminRequest::CompleteReassignment { .. }
             ),
             response: PeerResponse::Admin { .. },
         }
         /// Admits a new node to the cluster.
         AdmitNode {
             kind: 6, level: 3, codec: Rkyv<RequestV2>,
-            request: PeerRequest::Admin(AdminRequest::Admit(_)),
+            request: PeerRequest::Admin(AdminRequest::AdmitNode(_)),
             response: PeerResponse::Admin { reply: Ok(AdminReply::Admitted { .. }), .. }
                 => { kind: 7, codec: Rkyv<AdmittedV2> },
             response: PeerResponse::Admin { reply: Ok(AdminReply::Done(_)) | Err(_), .. },
@@ -111,13 +111,13 @@ define_calls! {
         /// Raises the cluster's feature level.
         FinalizeLevel {
             kind: 8, level: 4, codec: Rkyv<RequestV3>,
-            request: PeerRequest::Admin(AdminRequest::Finalize { .. }),
+            request: PeerRequest::Admin(AdminRequest::FinalizeFeatureLevel { .. }),
             response: PeerResponse::Admin { .. },
         }
         /// Makes a partition continue with one replica.
         ForceReconfigure {
             kind: 8, level: 4, codec: Rkyv<RequestV3>,
-            request: PeerRequest::Admin(AdminRequest::Force(_)),
+            request: PeerRequest::Admin(AdminRequest::ForceReconfigure(_)),
             response: PeerResponse::Admin { .. },
         }
         /// Reads or changes a share group's state in a partition.
@@ -148,7 +148,7 @@ define_calls! {
         /// Reports the settings in a node's configuration file to the controller.
         ReportFile {
             kind: 20, level: 5, codec: Rkyv<FileReportV1>,
-            request: PeerRequest::Admin(AdminRequest::ReportFile(_)),
+            request: PeerRequest::Admin(AdminRequest::ReportConfigFile(_)),
             response: PeerResponse::Admin { .. },
         }
         /// Changes users, ACLs or quotas.
@@ -167,7 +167,7 @@ define_calls! {
         AlterMirrorPair {
             kind: 23, level: 7, codec: MirrorCodec,
             request: PeerRequest::Admin(AdminRequest::Mirror(parts))
-                if parts.iter().any(MirrorRequest::is_about_pair),
+                if parts.iter().any(MirrorRequest::is_pair_change),
             response: PeerResponse::Admin { .. },
         }
         /// Creates mirrored topics, or changes their roles.
@@ -191,19 +191,19 @@ define_calls! {
         /// Reads batches from a partition's leader.
         ForwardRead {
             kind: 50, level: 5, codec: Rkyv<ForwardedV1>,
-            request: PeerRequest::Forwarded(Forwarded::Read(..)),
+            request: PeerRequest::Forwarded(ForwardedRequest::Read(..)),
             response: PeerResponse::Records(_) => { kind: 51, codec: Rkyv<RecordsV1> },
         }
         /// Appends a batch at a partition's leader.
         ForwardAppend {
             kind: 50, level: 5, codec: Rkyv<ForwardedV1>,
-            request: PeerRequest::Forwarded(Forwarded::Append(..)),
+            request: PeerRequest::Forwarded(ForwardedRequest::Append(..)),
             response: PeerResponse::Produced(_),
         }
         /// Looks up an offset at a partition's leader.
         ForwardListOffset {
             kind: 50, level: 5, codec: Rkyv<ForwardedV1>,
-            request: PeerRequest::Forwarded(Forwarded::Offset(..)),
+            request: PeerRequest::Forwarded(ForwardedRequest::Offset(..)),
             response: PeerResponse::Offset(_),
         }
         /// Reads a node's metrics for the status page.

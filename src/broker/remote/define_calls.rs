@@ -30,7 +30,7 @@ macro_rules! define_calls {
         )*}
     ) => {
         use bytes::Bytes;
-        use corelog_base::Gathered;
+        use corelog_base::GatheredBytes;
 
         use super::codecs::{NotificationCodec, RequestCodec, ResponseCodec};
         use super::frame::FrameError;
@@ -85,7 +85,7 @@ macro_rules! define_calls {
 
         impl Frame {
             /// Encodes the frame with its header. The records in a Raft message are not copied.
-            pub(crate) fn encode(&self) -> Gathered {
+            pub(crate) fn encode(&self) -> GatheredBytes {
                 match self {
                     $($frame => {
                         let header = RawHeader::notification(Call::$notification.kind());

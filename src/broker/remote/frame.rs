@@ -8,14 +8,17 @@ use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};
 use corelog_record::BatchHeader;
 
-use super::{SegmentPart, SegmentPiece};
+use super::{SegmentRequest, SegmentResponse};
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::items::MarkerItem;
-use crate::api::{Inspected, Inspection, OffsetQuery, Produced, Quorum, RemainingReplica, Told};
-use crate::status::cluster::IsrNews;
-use crate::status::leaders::LeaderNews;
-use crate::status::report::{DiskReport, Report};
-use crate::status::witness::Testimony;
+use crate::api::{
+    ClockReport, InspectionResult, OffsetQuery, ProducedBatch, QuorumStatus, RemainingReplica,
+    ReplicaInspection,
+};
+use crate::status::cluster::IsrUpdates;
+use crate::status::leaders::LeaderAnnouncement;
+use crate::status::report::{DiskReport, HealthReport};
+use crate::status::witness::WitnessReport;
 use crate::{Outcomes, Result};
 
 /// One message between two brokers: a request, a response, or a notification that gets no response.
@@ -36,9 +39,9 @@ pub(crate) enum Frame {
         response: PeerResponse,
     },
     /// The Raft groups that the sender leads, or no longer leads.
-    Leaders(Vec<LeaderNews>),
+    Leaders(Vec<LeaderAnnouncement>),
     /// The out-of-sync replicas of Raft groups that the sender leads.
-    Isr(IsrNews),
+    Isr(IsrUpdates),
     /// The sender's free disk space and replica sizes, for the controller.
     Disk(DiskReport),
 }
@@ -54,20 +57,20 @@ pub(crate) enum PeerRequest {
     Markers(Vec<MarkerItem>),
     /// Adds partitions to a transaction, or verifies that they are in it. The id is that of the
     /// Raft group that hosts the coordinator.
-    Transaction(GroupId, transactions::Request),
+    Transaction(GroupId, transactions::TxnRequest),
     /// Reads or changes a share group's state in a partition that the sender leads. The id is that
     /// of the Raft group that hosts the coordinator.
-    Share(GroupId, shares::Request),
+    Share(GroupId, shares::ShareStateRequest),
     /// Requests the end offset of a partition that the receiver leads.
     EndOffset(GroupId),
     /// Requests a description of the receiver's replica of an offline partition.
     RemainingReplica(GroupId),
     /// Checks what the receiver's replica holds, before records are given up.
-    Inspect(GroupId, Inspection),
+    Inspect(GroupId, ReplicaInspection),
     /// Reads from or appends to a partition that the receiver leads.
-    Forwarded(Forwarded),
+    Forwarded(ForwardedRequest),
     /// Requests a part of a partition's files, to rebuild or repair a replica.
-    Segment(GroupId, SegmentPart),
+    Segment(GroupId, SegmentRequest),
     /// Requests a health report that covers all cores of the receiver.
     Health,
     /// Requests the receiver's view of these nodes, which the sender can't reach.
@@ -80,7 +83,7 @@ pub(crate) enum PeerRequest {
 
 /// An operation that a node forwards to a partition's leader, for dead letters or the status page.
 #[derive(PartialEq, Debug)]
-pub(crate) enum Forwarded/*>ForwardedRequest*/ {
+pub(crate) enum ForwardedRequest {
     /// Reads batches, starting at an offset.
     Read(GroupId, Offset),
     /// Appends one batch, like a producer with `acks=all`.
@@ -100,28 +103,28 @@ pub(crate) enum PeerResponse {
         reply: Result<AdminReply>,
     },
     /// The state of the controller quorum, and the sender's clocks.
-    Quorum(Result<Quorum>, Option<Told>),
+    Quorum(Result<QuorumStatus>, Option<ClockReport>),
     /// The result of each transaction marker, or of a forwarded append.
-    Produced(Outcomes<Produced>),
+    Produced(Outcomes<ProducedBatch>),
     /// A transaction coordinator's result, or a share coordinator's error.
-    Transaction(corelog_coordinator::Result<transactions::Reply>),
+    Transaction(corelog_coordinator::Result<transactions::TxnReply>),
     /// A share coordinator's successful result.
-    Share(shares::Reply),
+    Share(shares::ShareStateReply),
     /// A partition's end offset, or the result of a forwarded offset lookup.
     Offset(Result<Offset>),
     /// The sender's replica of an offline partition. `None` if it has no usable replica, and an
     /// error if it can't determine that yet.
     RemainingReplica(Result<Option<RemainingReplica>>),
     /// The result of inspecting a replica, or `None` if it is not available yet.
-    Inspected(Option<Inspected>),
+    Inspected(Option<InspectionResult>),
     /// The result of a forwarded read: complete batches, back to back.
     Records(Result<Bytes>),
     /// The requested part of a partition's files.
-    Segment(Result<SegmentPiece>),
+    Segment(Result<SegmentResponse>),
     /// The merged health reports of the sender's cores.
-    Health(Box<Report>),
+    Health(Box<HealthReport>),
     /// The sender's view of the nodes that the requester can't reach.
-    Witness(Testimony),
+    Witness(WitnessReport),
     /// Metrics or a lookup's result for the status page. The bytes are opaque to the broker.
     Status(Bytes),
 }

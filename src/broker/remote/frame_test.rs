@@ -1,19 +1,19 @@
 //! Compares frames with those that releases wrote, and checks that each variant has a sample.
 
-use corelog_base::{Random, Role};
+use corelog_base::{MirrorRole, Random};
 use corelog_cluster::{
-    AclOperation, ConfigOperation, ConfigResource, Kind, MirrorRequest, NodeState, PatternType,
-    Permission, PolicyRequest, QuotaKind, ResourceType, ScramMechanism,
+    AclOperation, ConfigOperation, ConfigResource, ErrorKind, MirrorRequest, NodeState,
+    PatternType, Permission, PolicyRequest, QuotaKind, ResourceType, ScramMechanism,
 };
-use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
 
 use super::*;
 use crate::Error;
-use crate::api::MarkerEpoch;
+use crate::api::MarkerEpochRule;
 use crate::remote::calls::KINDS;
 use crate::remote::header::HEADER_BYTES;
-use crate::remote::samples::parts::Named;
-use crate::remote::samples::{errors, level_4, level_4_answers, level_5, level_6, level_7};
+use crate::remote::samples::parts::NamedSamples;
+use crate::remote::samples::{errors, level_4, level_4_responses, level_5, level_6, level_7};
 use crate::status::findings::Severity;
 
 /// Collects a part of each value that matches a pattern.
@@ -29,10 +29,10 @@ macro_rules! pick {
     }};
 }
 
-fn named_frames() -> Named<Frame> {
+fn named_frames() -> NamedSamples<Frame> {
     let levels = [
         level_4::frames(),
-        level_4_answers::frames(),
+        level_4_responses::frames(),
         errors::frames(),
         level_5::frames(),
         level_6::frames(),
@@ -45,15 +45,15 @@ fn frames() -> Vec<Frame> {
     named_frames().into_iter().map(|(_, frame)| frame).collect()
 }
 
-fn questions/*>peer_requests*/() -> Vec<PeerRequest> {
+fn peer_requests() -> Vec<PeerRequest> {
     pick!(frames(), Frame::Request { request, .. } => request)
 }
 
 fn admin_requests() -> Vec<AdminRequest> {
-    pick!(questions(), PeerRequest::Admin(request) => request)
+    pick!(peer_requests(), PeerRequest::Admin(request) => request)
 }
 
-fn answers/*>peer_responses*/() -> Vec<PeerResponse> {
+fn peer_responses() -> Vec<PeerResponse> {
     pick!(frames(), Frame::Response { response, .. } => response)
 }
 
@@ -68,9 +68,9 @@ fn decode(bytes: &[u8]) -> Option<Frame> {
 #[test]
 fn frames_are_as_recorded() {
     let sample = |(name, frame)| {
-        let sample = Sample::new(name, frame, encode, decode);
+        let sample = FrameSample::new(name, frame, encode, decode);
         if name == "answer/quorum/clock" {
-            sample.extended(adds_wall_clock)
+            sample.allow_extension(adds_wall_clock)
         } else {
             sample
         }
@@ -104,15 +104,16 @@ fn each_frame_has_a_sample() {
             Frame::Disk(_),
         ]
     );
-    let findings = pick!(answers(), PeerResponse::Health(report) => report.findings).concat();
+    let findings =
+        pick!(peer_responses(), PeerResponse::Health(report) => report.findings).concat();
     let severities = findings.iter().map(|finding| finding.severity);
     assert_each_variant!(severities, [Severity::Problem, Severity::Warning]);
 }
 
 #[test]
-fn each_question_has_a_sample/*>each_request_has_a_sample*/() {
+fn each_request_has_a_sample() {
     assert_each_variant!(
-        questions(),
+        peer_requests(),
         [
             PeerRequest::Admin(_),
             PeerRequest::Quorum,
@@ -121,24 +122,25 @@ fn each_question_has_a_sample/*>each_request_has_a_sample*/() {
             PeerRequest::Share(..),
             PeerRequest::EndOffset(_),
             PeerRequest::RemainingReplica(_),
-            PeerRequest::Inspect(_, Inspection::State),
-            PeerRequest::Inspect(_, Inspection::Read),
-            PeerRequest::Inspect(_, Inspection::Holds(_)),
-            PeerRequest::Forwarded(Forwarded::Read(..)),
-            PeerRequest::Forwarded(Forwarded::Append(..)),
-            PeerRequest::Forwarded(Forwarded::Offset(..)),
-            PeerRequest::Segment(_, SegmentPart::List),
-            PeerRequest::Segment(_, SegmentPart::Map(_)),
-            PeerRequest::Segment(_, SegmentPart::Bytes(..)),
-            PeerRequest::Segment(_, SegmentPart::Aside(_)),
-            PeerRequest::Segment(_, SegmentPart::Records { .. }),
+            PeerRequest::Inspect(_, ReplicaInspection::State),
+            PeerRequest::Inspect(_, ReplicaInspection::Scrub),
+            PeerRequest::Inspect(_, ReplicaInspection::HoldsLog(_)),
+            PeerRequest::Forwarded(ForwardedRequest::Read(..)),
+            PeerRequest::Forwarded(ForwardedRequest::Append(..)),
+            PeerRequest::Forwarded(ForwardedRequest::Offset(..)),
+            PeerRequest::Segment(_, SegmentRequest::List),
+            PeerRequest::Segment(_, SegmentRequest::Map(_)),
+            PeerRequest::Segment(_, SegmentRequest::Bytes(..)),
+            PeerRequest::Segment(_, SegmentRequest::SpillFile(_)),
+            PeerRequest::Segment(_, SegmentRequest::Records { .. }),
             PeerRequest::Health,
             PeerRequest::Witness(_),
             PeerRequest::Status,
             PeerRequest::StatusLookup(_),
         ]
     );
-    let queries = pick!(questions(), PeerRequest::Forwarded(Forwarded::Offset(_, query)) => query);
+    let queries =
+        pick!(peer_requests(), PeerRequest::Forwarded(ForwardedRequest::Offset(_, query)) => query);
     assert_each_variant!(
         queries,
         [
@@ -150,37 +152,43 @@ fn each_question_has_a_sample/*>each_request_has_a_sample*/() {
             OffsetQuery::LatestTiered,
         ]
     );
-    let markers = pick!(questions(), PeerRequest::Markers(markers) => markers).concat();
-    let rules = markers.iter().map(|marker| marker.rule);
-    assert_each_variant!(rules, [MarkerEpoch::AtLeast, MarkerEpoch::Above]);
+    let markers = pick!(peer_requests(), PeerRequest::Markers(markers) => markers).concat();
+    let rules = markers.iter().map(|marker| marker.epoch_rule);
+    assert_each_variant!(rules, [MarkerEpochRule::AtLeast, MarkerEpochRule::Above]);
 }
 
 #[test]
-fn each_question_for_a_coordinator_has_a_sample/*>each_coordinator_request_has_a_sample*/() {
-    use shares::Mode;
-    use transactions::Protocol;
-    use transactions::Request::{Add, Describe, End, Init, List, Verify};
-    let requests = pick!(questions(), PeerRequest::Transaction(_, request) => request);
-    assert_each_variant!(&requests, [Add(_), Verify(_)], never_sent: Init(_) | End(_) | List(_) | Describe(_));
-    let protocols = pick!(requests, Add(add) => add.protocol);
-    assert_each_variant!(protocols, [Protocol::Classic, Protocol::Epochs]);
-    let requests = pick!(questions(), PeerRequest::Share(_, request) => request);
+fn each_coordinator_request_has_a_sample() {
+    use shares::AcquireLimitMode;
+    use transactions::TxnProtocol;
+    use transactions::TxnRequest::{AddPartitions, Describe, End, InitProducer, List, Verify};
+    let requests = pick!(peer_requests(), PeerRequest::Transaction(_, request) => request);
+    assert_each_variant!(&requests, [AddPartitions(_), Verify(_)], never_sent: InitProducer(_) | End(_) | List(_) | Describe(_));
+    let protocols = pick!(requests, AddPartitions(add) => add.protocol);
+    assert_each_variant!(
+        protocols,
+        [TxnProtocol::Classic, TxnProtocol::EpochPerTransaction]
+    );
+    let requests = pick!(peer_requests(), PeerRequest::Share(_, request) => request);
     assert_each_variant!(
         &requests,
         [
-            shares::Request::Begin { .. },
-            shares::Request::Next(_),
-            shares::Request::Cut { .. },
-            shares::Request::Acquire(_),
-            shares::Request::Acknowledge(_),
-            shares::Request::Release { .. },
-            shares::Request::Read(_),
-            shares::Request::Set { .. },
-            shares::Request::Delete(_),
+            shares::ShareStateRequest::Initialize { .. },
+            shares::ShareStateRequest::NextOffset(_),
+            shares::ShareStateRequest::Truncate { .. },
+            shares::ShareStateRequest::Acquire(_),
+            shares::ShareStateRequest::Acknowledge(_),
+            shares::ShareStateRequest::Release { .. },
+            shares::ShareStateRequest::Read(_),
+            shares::ShareStateRequest::Reset { .. },
+            shares::ShareStateRequest::Delete(_),
         ]
     );
-    let modes = pick!(requests, shares::Request::Acquire(acquire) => acquire.mode);
-    assert_each_variant!(modes, [Mode::Batches, Mode::Records]);
+    let modes = pick!(requests, shares::ShareStateRequest::Acquire(acquire) => acquire.mode);
+    assert_each_variant!(
+        modes,
+        [AcquireLimitMode::Batches, AcquireLimitMode::Records]
+    );
 }
 
 #[test]
@@ -194,15 +202,15 @@ fn each_admin_request_has_a_sample() {
             AddPartitions { .. },
             AlterConfigs { .. },
             RegisterNode { .. },
-            ReportFile(_),
+            ReportConfigFile(_),
             ReserveProducerIds,
             Reassign { .. },
-            SetCopies(_),
+            SetReplicationFactor(_),
             SetNodeState { .. },
-            Moved { .. },
-            Force(_),
-            Admit(_),
-            Finalize { .. },
+            CompleteReassignment { .. },
+            ForceReconfigure(_),
+            AdmitNode(_),
+            FinalizeFeatureLevel { .. },
             Policy(_),
             Mirror(_),
             Envelope(..),
@@ -248,13 +256,24 @@ fn each_admin_request_has_a_sample() {
     });
     assert_each_variant!(
         roles,
-        [Role::Writable, Role::Fenced, Role::Mirror, Role::Promoting]
+        [
+            MirrorRole::Writable,
+            MirrorRole::Fenced,
+            MirrorRole::Mirror,
+            MirrorRole::Promoting
+        ]
     );
 }
 
-fn assert_contains_all<T: PartialEq + std::fmt::Debug>(sampled: impl Iterator<Item = T>, expected: &[T]) {
+fn assert_contains_all<T: PartialEq + std::fmt::Debug>(
+    sampled: impl Iterator<Item = T>,
+    expected: &[T],
+) {
     let sampled: Vec<T> = sampled.collect();
-    let missing: Vec<_> = expected.iter().filter(|value| !sampled.contains(value)).collect();
+    let missing: Vec<_> = expected
+        .iter()
+        .filter(|value| !sampled.contains(value))
+        .collect();
     assert!(missing.is_empty(), "no sample of {missing:?}");
 }
 
@@ -285,16 +304,16 @@ fn each_policy_request_has_a_sample() {
     let set = users.iter().flat_map(|user| &user.set);
     let deleted = users.iter().flat_map(|user| user.delete.iter().copied());
     let mechanisms = set
-        .map(corelog_cluster::Credential::mechanism)
+        .map(corelog_cluster::UserCredential::mechanism)
         .chain(deleted);
     assert_each_variant!(mechanisms, [ScramMechanism::Sha256, ScramMechanism::Sha512]);
 }
 
 #[test]
-fn each_answer_has_a_sample/*>each_response_has_a_sample*/() {
-    use transactions::Reply::{Described, Done, Listed, Partitions, Producer};
+fn each_response_has_a_sample() {
+    use transactions::TxnReply::{Described, Done, Listed, Partitions, Producer};
     assert_each_variant!(
-        answers(),
+        peer_responses(),
         [
             PeerResponse::Admin { reply: Ok(_), .. },
             PeerResponse::Admin { reply: Err(_), .. },
@@ -303,11 +322,11 @@ fn each_answer_has_a_sample/*>each_response_has_a_sample*/() {
             PeerResponse::Produced(_),
             PeerResponse::Transaction(Ok(_)),
             PeerResponse::Transaction(Err(_)),
-            PeerResponse::Share(shares::Reply::Done),
-            PeerResponse::Share(shares::Reply::Unknown),
-            PeerResponse::Share(shares::Reply::Next(_)),
-            PeerResponse::Share(shares::Reply::Acquired(_)),
-            PeerResponse::Share(shares::Reply::Position(_)),
+            PeerResponse::Share(shares::ShareStateReply::Done),
+            PeerResponse::Share(shares::ShareStateReply::Unknown),
+            PeerResponse::Share(shares::ShareStateReply::NextOffset(_)),
+            PeerResponse::Share(shares::ShareStateReply::Acquired(_)),
+            PeerResponse::Share(shares::ShareStateReply::Position(_)),
             PeerResponse::Offset(Ok(_)),
             PeerResponse::Offset(Err(_)),
             PeerResponse::RemainingReplica(Ok(_)),
@@ -315,15 +334,15 @@ fn each_answer_has_a_sample/*>each_response_has_a_sample*/() {
             PeerResponse::Inspected(_),
             PeerResponse::Records(Ok(_)),
             PeerResponse::Records(Err(_)),
-            PeerResponse::Segment(Ok(SegmentPiece::List { .. })),
-            PeerResponse::Segment(Ok(SegmentPiece::Data(_))),
+            PeerResponse::Segment(Ok(SegmentResponse::List { .. })),
+            PeerResponse::Segment(Ok(SegmentResponse::Data(_))),
             PeerResponse::Segment(Err(_)),
             PeerResponse::Health(_),
             PeerResponse::Witness(_),
             PeerResponse::Status(_),
         ]
     );
-    let replies = pick!(answers(), PeerResponse::Admin { reply: Ok(reply), .. } => reply);
+    let replies = pick!(peer_responses(), PeerResponse::Admin { reply: Ok(reply), .. } => reply);
     assert_each_variant!(
         replies,
         [
@@ -333,12 +352,12 @@ fn each_answer_has_a_sample/*>each_response_has_a_sample*/() {
             AdminReply::Admitted { .. },
         ]
     );
-    let replies = pick!(answers(), PeerResponse::Transaction(Ok(reply)) => reply);
+    let replies = pick!(peer_responses(), PeerResponse::Transaction(Ok(reply)) => reply);
     assert_each_variant!(replies, [Done, Partitions(_)], never_sent: Producer(_) | Listed(_) | Described(_));
 }
 
 fn broker_errors() -> Vec<Error> {
-    pick!(answers(), PeerResponse::Admin { reply: Err(error), .. } => error)
+    pick!(peer_responses(), PeerResponse::Admin { reply: Err(error), .. } => error)
 }
 
 #[test]
@@ -376,7 +395,7 @@ fn each_error_has_a_sample() {
         // These errors only go to the node's own clients.
         never_sent: Error::TopicForbidden | Error::Mirror(_)
     );
-    let errors = pick!(answers(), PeerResponse::Transaction(Err(error)) => error);
+    let errors = pick!(peer_responses(), PeerResponse::Transaction(Err(error)) => error);
     assert_contains_all(errors.into_iter(), corelog_coordinator::Error::ALL);
 }
 
@@ -386,28 +405,28 @@ fn each_refusal_of_the_controller_has_a_sample() {
     assert_each_variant!(
         pick!(broker_errors(), Error::Cluster(refusal) => refusal.kind),
         [
-            Kind::InvalidTopic,
-            Kind::TopicExists,
-            Kind::UnknownTopic,
-            Kind::UnknownTopicId,
-            Kind::InvalidPartitions,
-            Kind::InvalidReplicationFactor,
-            Kind::InvalidReplicaAssignment,
-            Kind::InvalidConfig,
-            Kind::InvalidRequest,
-            Kind::PolicyViolation,
-            Kind::DeletionDisabled,
-            Kind::Malformed,
-            Kind::NothingMoves,
-            Kind::LevelTooLow,
-            Kind::UnacceptableCredential,
-            Kind::UnknownCredential,
-            Kind::Conflict,
-            Kind::Forbidden(Topic),
-            Kind::Forbidden(Group),
-            Kind::Forbidden(Cluster),
+            ErrorKind::InvalidTopic,
+            ErrorKind::TopicExists,
+            ErrorKind::UnknownTopic,
+            ErrorKind::UnknownTopicId,
+            ErrorKind::InvalidPartitions,
+            ErrorKind::InvalidReplicationFactor,
+            ErrorKind::InvalidReplicaAssignment,
+            ErrorKind::InvalidConfig,
+            ErrorKind::InvalidRequest,
+            ErrorKind::PolicyViolation,
+            ErrorKind::DeletionDisabled,
+            ErrorKind::Malformed,
+            ErrorKind::NoReassignmentInProgress,
+            ErrorKind::FeatureLevelTooLow,
+            ErrorKind::UnacceptableCredential,
+            ErrorKind::UnknownCredential,
+            ErrorKind::Conflict,
+            ErrorKind::Forbidden(Topic),
+            ErrorKind::Forbidden(Group),
+            ErrorKind::Forbidden(Cluster),
         ],
-        never_sent: Kind::Forbidden(TransactionalId | DelegationToken | User)
+        never_sent: ErrorKind::Forbidden(TransactionalId | DelegationToken | User)
     );
 }
 

@@ -10,7 +10,7 @@
 //! The body fills the rest of the frame.
 
 use bytes::{Buf, BufMut, Bytes};
-use corelog_base::{CoreId, Gathered, TimestampMs};
+use corelog_base::{CoreId, GatheredBytes, TimestampMs};
 
 use super::frame::{Frame, FrameError, PeerRequest, PeerResponse};
 
@@ -63,7 +63,7 @@ impl RequestHeader {
     }
 
     /// Encodes a frame of this header and the parts of `body`.
-    pub(super) fn encode_with(self, body: impl IntoIterator<Item = Bytes>) -> Gathered {
+    pub(super) fn encode_with(self, body: impl IntoIterator<Item = Bytes>) -> GatheredBytes {
         let [low, high] = self.reply_core.0.to_le_bytes();
         let header = RawHeader {
             kind: self.kind,
@@ -101,7 +101,7 @@ impl ResponseHeader {
     }
 
     /// Encodes a frame of this header and the parts of `body`.
-    pub(super) fn encode_with(self, body: impl IntoIterator<Item = Bytes>) -> Gathered {
+    pub(super) fn encode_with(self, body: impl IntoIterator<Item = Bytes>) -> GatheredBytes {
         // Zero means that there is no clock, so the earliest time is 1.
         let clock_ms = self
             .steady_clock
@@ -180,8 +180,8 @@ impl RawHeader {
     }
 
     /// Encodes a frame of this header and the parts of `body`.
-    pub(super) fn encode_with(self, body: impl IntoIterator<Item = Bytes>) -> Gathered {
-        let mut frame = Gathered::default();
+    pub(super) fn encode_with(self, body: impl IntoIterator<Item = Bytes>) -> GatheredBytes {
+        let mut frame = GatheredBytes::default();
         frame.push(Bytes::copy_from_slice(&self.to_bytes()));
         for part in body {
             frame.push(part);

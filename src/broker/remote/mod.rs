@@ -3,9 +3,9 @@
 //! Start with `calls.rs`, the table of all calls. `frame.rs` has the decoded messages, and
 //! `header.rs` and `codecs` have their encodings.
 //!
-//! The transport is an implementation of [`Peers`](crate::Peers), and may lose any frame. Raft
-//! repeats its messages, a request fails at its deadline or with its connection, and leaders are
-//! announced again when a node becomes reachable.
+//! The transport is an implementation of [`BrokerTransport`](crate::BrokerTransport), and may lose
+//! any frame. Raft repeats its messages, a request fails at its deadline or with its connection,
+//! and leaders are announced again when a node becomes reachable.
 //!
 //! `tests/released/frames/broker.txt` has each frame as releases wrote it; `samples` has its value.
 
@@ -19,5 +19,5 @@ mod samples;
 mod segments;
 
 pub(crate) use calls::Call;
-pub(crate) use frame::{Forwarded, Frame, PeerRequest, PeerResponse};
-pub(crate) use segments::{SegmentPart, SegmentPiece};
+pub(crate) use frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
+pub(crate) use segments::{SegmentRequest, SegmentResponse};

@@ -11,67 +11,71 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{ColdSort, GroupId, Member, NodeId, Offset};
-use corelog_consensus::In;
-use corelog_log::{Hole, Kind};
+use corelog_base::{ColdSort, GroupId, NodeId, Offset, RaftMember};
+use corelog_consensus::ConsensusInput;
+use corelog_log::{ErrorKind, SegmentHole};
 
-use super::cx::{Cx, Driver};
-use crate::remote::{PeerResponse, SegmentPart, SegmentPiece};
+use super::cx::{RepairContext, RepairDriver};
+use crate::remote::{PeerResponse, SegmentRequest, SegmentResponse};
 use crate::step::job::Job;
 use crate::view::View;
 
 /// The maximum number of corrupt ranges that are remembered per partition, with one per segment.
 /// Later reads find the others again.
-const PLACES_MAX/*>CORRUPT_RANGES_MAX*/: usize = 1_024;
+const CORRUPT_RANGES_MAX: usize = 1_024;
 /// How long another node may take to return a piece of a segment.
-pub(crate) const ANSWER_MAX/*>FETCH_TIMEOUT*/: Duration = Duration::from_secs(5);
+pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed repair attempt.
-pub(crate) const RETRY/*>RETRY_DELAY*/: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The number of failed repair attempts after which the replica transfers its leadership, or is
 /// rebuilt.
-pub(crate) const TRIES_MAX/*>REPAIR_ATTEMPTS_MAX*/: u32 = 3;
+pub(crate) const REPAIR_ATTEMPTS_MAX: u32 = 3;
 
 /// The number of attempts after which the schedule for combining pieces from several replicas
 /// repeats. Within a period, only attempts 1, 2, 4, 8 and so on combine.
 const COMBINE_PERIOD_ATTEMPTS: u32 = 128;
 
 /// The reason why an attempt has left a range of records corrupt.
-struct Unrepaired/*>BlockRepairError*/ {
-    why/*>reason*/: String,
+struct BlockRepairError {
+    reason: String,
     /// Whether no other replica's bytes can repair the range, now or later.
-    is_final/*>is_permanent*/: bool,
+    is_permanent: bool,
 }
 
-impl From<corelog_log::Error> for Unrepaired {
+impl From<corelog_log::Error> for BlockRepairError {
     fn from(error: corelog_log::Error) -> Self {
         Self {
-            why: error.to_string(),
+            reason: error.to_string(),
             // The segment, its map, its file or a list of aborted transactions is lost.
-            is_final: error.kind == Kind::Corrupt || error.is_missing(),
+            is_permanent: error.kind == ErrorKind::Corrupt || error.is_missing(),
         }
     }
 }
 
-/// Whether another node has a voter of this partition. Learners don't count, because they may not have the records yet.
-pub(crate) fn has_others/*>has_remote_voters*/(view: &View<'_>, group: GroupId) -> bool {
+/// Whether another node has a voter of this partition. Learners don't count, because they may not
+/// have the records yet.
+pub(crate) fn has_remote_voters(view: &View<'_>, group: GroupId) -> bool {
     let replica = view.replicas.get(&group);
-    let is_replicated = replica.is_some_and(|replica| !replica.assigned.is_lone());
-    let is_remote = |voter: &Member| voter.node != view.node;
+    let is_replicated = replica.is_some_and(|replica| !replica.assignment.is_sole_replica());
+    let is_remote = |voter: &RaftMember| voter.node != view.node;
     is_replicated
         && view
             .consensus
             .configuration(group)
             .is_none_or(|configuration| {
-                let mut voters = configuration.voters.iter().chain(&configuration.before);
+                let mut voters = configuration
+                    .voters
+                    .iter()
+                    .chain(&configuration.outgoing_voters);
                 voters.any(is_remote)
             })
 }
 
 /// Queues a corrupt range of a replicated partition for repair, and starts the group's repair task
 /// unless it is running.
-pub(crate) fn start/*>start_repair*/(cx: &mut Cx<'_>, group: GroupId, range: Range<Offset>) {
-    let is_new = !cx.state.corrupt.contains_key(&group);
-    let ranges = cx.state.corrupt.entry(group).or_default();
+pub(crate) fn start_repair(cx: &mut RepairContext<'_>, group: GroupId, range: Range<Offset>) {
+    let is_new = !cx.state.corrupt_ranges.contains_key(&group);
+    let ranges = cx.state.corrupt_ranges.entry(group).or_default();
     let log = cx.log;
     let segment_end = log.segment_end(group, range.start);
     // The repair of a range covers the rest of its segment.
@@ -79,21 +83,21 @@ pub(crate) fn start/*>start_repair*/(cx: &mut Cx<'_>, group: GroupId, range: Ran
         queued.contains(&range.start)
             || queued.start < range.start && log.segment_end(group, queued.start) == segment_end
     });
-    if !is_covered && ranges.len() < PLACES_MAX {
+    if !is_covered && ranges.len() < CORRUPT_RANGES_MAX {
         ranges.push(range);
     }
     if is_new {
-        cx.fx.jobs.push(Job::RepairBlocks(group));
+        cx.effects.jobs.push(Job::RepairBlocks(group));
     }
 }
 
 /// Repairs a group's corrupt ranges until none is left. After repeated failures it transfers the
 /// leadership, and may have the replica rebuilt.
-pub(crate) async fn run/*>run_repair*/(core: &impl Driver, group: GroupId) {
+pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
     let mut logged_offset = None;
     let mut failures = 0_u32;
     let mut permanent_failures = 0;
-    while let Some(range) = core.repair(|cx| next(cx, group)) {
+    while let Some(range) = core.repair(|cx| next_corrupt_range(cx, group)) {
         let partition = core.repair(|cx| cx.view.label(group));
         let from = range.start;
         let end = range.end;
@@ -106,32 +110,39 @@ pub(crate) async fn run/*>run_repair*/(core: &impl Driver, group: GroupId) {
         }
         // Combining takes many reads, so only a few attempts do it.
         let may_combine = (failures % COMBINE_PERIOD_ATTEMPTS).is_power_of_two();
-        match repair(core, group, &range, may_combine).await {
+        match repair_range(core, group, &range, may_combine).await {
             Ok(()) => {
                 failures = 0;
                 permanent_failures = 0;
                 // The rest of the segment is intact now, too.
                 let repaired = from..core.log().segment_end(group, from);
-                core.repair(|cx| forget(cx, group, &repaired));
+                core.repair(|cx| remove_repaired_ranges(cx, group, &repaired));
                 tracing::info!(partition, "offsets {from} to {end} are repaired");
             }
             Err(_) if core.is_stopping() => return,
-            Err(Unrepaired { why: reason, is_final: is_permanent }) => {
+            Err(BlockRepairError {
+                reason,
+                is_permanent,
+            }) => {
                 failures += 1;
                 permanent_failures += u32::from(is_permanent);
                 if failures == 1 {
                     tracing::warn!(partition, "offsets {from} to {end} stay corrupt: {reason}");
                 }
-                if failures >= TRIES_MAX {
+                if failures >= REPAIR_ATTEMPTS_MAX {
                     core.repair(|cx| {
                         let in_sync = in_sync_voters(&cx.view, group);
-                        cx.fx.inputs.extend(transfer(&cx.view, &in_sync, group));
-                        if permanent_failures >= TRIES_MAX {
-                            cx.fx.inputs.extend(rebuild(&cx.view, &in_sync, group));
+                        cx.effects
+                            .consensus_inputs
+                            .extend(transfer_input(&cx.view, &in_sync, group));
+                        if permanent_failures >= REPAIR_ATTEMPTS_MAX {
+                            cx.effects
+                                .consensus_inputs
+                                .extend(rebuild_input(&cx.view, &in_sync, group));
                         }
                     });
                 }
-                core.rt().sleep(RETRY).await;
+                core.rt().sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -139,42 +150,44 @@ pub(crate) async fn run/*>run_repair*/(core: &impl Driver, group: GroupId) {
 
 /// Returns the range to repair next, and reports to consensus whether the replica is corrupt.
 /// `None` ends the task: no range is left, or no other node has a voter.
-fn next/*>next_corrupt_range*/(cx: &mut Cx<'_>, group: GroupId) -> Option<Range<Offset>> {
-    let can_repair = has_others(&cx.view, group);
-    let ranges = cx.state.corrupt.get_mut(&group);
+fn next_corrupt_range(cx: &mut RepairContext<'_>, group: GroupId) -> Option<Range<Offset>> {
+    let can_repair = has_remote_voters(&cx.view, group);
+    let ranges = cx.state.corrupt_ranges.get_mut(&group);
     let range = ranges.and_then(|ranges| {
         ranges.retain(|_| can_repair);
         ranges.first().cloned()
     });
     if range.is_none() {
-        cx.state.corrupt.remove(&group);
+        cx.state.corrupt_ranges.remove(&group);
     }
     // Report this every time, because the group's engine may have been replaced.
     let is_corrupt = range.is_some();
-    cx.fx.inputs.push(In::Corrupt { group, is_corrupt });
+    cx.effects
+        .consensus_inputs
+        .push(ConsensusInput::Corrupt { group, is_corrupt });
     range
 }
 
 /// Removes the queued corrupt ranges that start within `repaired`.
-fn forget/*>remove_repaired_ranges*/(cx: &mut Cx<'_>, group: GroupId, repaired: &Range<Offset>) {
-    if let Some(ranges) = cx.state.corrupt.get_mut(&group) {
+fn remove_repaired_ranges(cx: &mut RepairContext<'_>, group: GroupId, repaired: &Range<Offset>) {
+    if let Some(ranges) = cx.state.corrupt_ranges.get_mut(&group) {
         ranges.retain(|queued| !repaired.contains(&queued.start));
     }
 }
 
 /// Repairs `range` and then the rest of its segment, which is likely to be corrupt too. With
 /// `may_combine`, a hole may be assembled from several replicas.
-async fn repair/*>repair_range*/(
-    core: &impl Driver,
+async fn repair_range(
+    core: &impl RepairDriver,
     group: GroupId,
     range: &Range<Offset>,
     may_combine: bool,
-) -> Result<(), Unrepaired> {
+) -> Result<(), BlockRepairError> {
     for offsets in [range.clone(), range.start..Offset(i64::MAX)] {
-        let holes = core.log().holes(group, offsets).await;
+        let holes = core.log().find_holes(group, offsets).await;
         for hole in holes? {
             let is_needed = hole.is_needed;
-            match fill(core, group, hole, may_combine && is_needed).await {
+            match fill_hole(core, group, hole, may_combine && is_needed).await {
                 // The other replicas may have removed these records. The next compaction finds the
                 // hole again.
                 Err(_) if !is_needed && !core.is_stopping() => {}
@@ -185,46 +198,46 @@ async fn repair/*>repair_range*/(
     // The files of aborted transactions can only be checked, not fetched: each replica divides them
     // in its own way.
     let rest = range.start..core.log().segment_end(group, range.start);
-    Ok(core.log().check_aside(group, rest).await?)
+    Ok(core.log().verify_aside_files(group, rest).await?)
 }
 
 /// Repairs one hole with the bytes of the first replica that has them. With `may_combine`, falls
 /// back on assembling them from several replicas.
-async fn fill/*>fill_hole*/(
-    core: &impl Driver,
+async fn fill_hole(
+    core: &impl RepairDriver,
     group: GroupId,
-    hole: Hole,
+    hole: SegmentHole,
     may_combine: bool,
-) -> Result<(), Unrepaired> {
-    let mut failure = Unrepaired {
-        why: "no other replica can be reached".to_owned(),
-        is_final: false,
+) -> Result<(), BlockRepairError> {
+    let mut failure = BlockRepairError {
+        reason: "no other replica can be reached".to_owned(),
+        is_permanent: false,
     };
-    let part = SegmentPart::Records {
+    let part = SegmentRequest::Records {
         from: hole.offsets.start,
-        skip: hole.skip,
+        skip: hole.skip_bytes,
         bytes: hole.bytes,
     };
-    let nodes = core.repair(|cx| others(&cx.view, group));
+    let nodes = core.repair(|cx| source_nodes(&cx.view, group));
     let mut differing_count = 0;
     let mut refusing_nodes = Vec::new();
     for node in nodes.iter().copied() {
         if core.is_stopping() {
             return Err(failure);
         }
-        let bytes = match ask(core, node, group, part).await {
+        let bytes = match fetch_bytes(core, node, group, part).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
             Err(refusal) => {
-                failure.why = format!("node {node}: {refusal}");
+                failure.reason = format!("node {node}: {refusal}");
                 refusing_nodes.push(node);
                 continue;
             }
         };
         match core.log().repair_hole(hole.clone(), bytes).await {
             Ok(()) => return Ok(()),
-            Err(error) if error.kind == Kind::Corrupt => {
-                failure.why = format!("node {node} has different bytes at these offsets");
+            Err(error) if error.kind == ErrorKind::Corrupt => {
+                failure.reason = format!("node {node} has different bytes at these offsets");
                 differing_count += 1;
             }
             Err(error) => return Err(error.into()),
@@ -232,14 +245,14 @@ async fn fill/*>fill_hole*/(
     }
     if may_combine
         && !refusing_nodes.is_empty()
-        && let Some(bytes) = combine(core, group, &hole, &refusing_nodes).await
+        && let Some(bytes) = combine_from_replicas(core, group, &hole, &refusing_nodes).await
     {
         match core.log().repair_hole(hole, bytes).await {
-            Err(error) if error.kind == Kind::Corrupt => {}
+            Err(error) if error.kind == ErrorKind::Corrupt => {}
             repaired => return Ok(repaired?),
         }
     }
-    failure.is_final = differing_count > 0 && differing_count == nodes.len();
+    failure.is_permanent = differing_count > 0 && differing_count == nodes.len();
     Err(failure)
 }
 
@@ -248,26 +261,26 @@ async fn fill/*>fill_hole*/(
 ///
 /// A hole consists of whole chunks, in which each replica may have a different corrupt batch. So
 /// the range is halved until this node or one of `nodes` can supply each piece.
-async fn combine/*>combine_from_replicas*/(
-    core: &impl Driver,
+async fn combine_from_replicas(
+    core: &impl RepairDriver,
     group: GroupId,
-    hole: &Hole,
+    hole: &SegmentHole,
     nodes: &[NodeId],
 ) -> Option<Bytes> {
     let from = hole.offsets.start;
     let mut assembled = Vec::new();
-    let mut pending = vec![(hole.skip, hole.bytes)];
+    let mut pending = vec![(hole.skip_bytes, hole.bytes)];
     while let Some((skip, bytes)) = pending.pop() {
         let is_complete = |piece: &Bytes| piece.len() == bytes as usize;
         let local = core.log().read_for_repair(group, from, skip, bytes).await;
         let mut piece = local.ok().filter(is_complete);
         for node in nodes {
             if piece.is_none()
-                && let Ok(response) = ask(
+                && let Ok(response) = fetch_bytes(
                     core,
                     *node,
                     group,
-                    SegmentPart::Records { from, skip, bytes },
+                    SegmentRequest::Records { from, skip, bytes },
                 )
                 .await
             {
@@ -287,7 +300,7 @@ async fn combine/*>combine_from_replicas*/(
 
 /// Returns the other nodes that have a replica of the group. The leader comes first, because it has
 /// all records.
-fn others/*>source_nodes*/(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
+fn source_nodes(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
     let members = view
         .consensus
         .configuration(group)
@@ -321,14 +334,14 @@ impl fmt::Display for FetchRefusal {
 ///
 /// # Errors
 /// If the node responds with anything but bytes.
-pub(super) async fn ask/*>fetch_bytes*/(
-    core: &impl Driver,
+pub(super) async fn fetch_bytes(
+    core: &impl RepairDriver,
     node: NodeId,
     group: GroupId,
-    part: SegmentPart,
+    part: SegmentRequest,
 ) -> Result<Option<Bytes>, FetchRefusal> {
-    match core.fetch_part(node, group, part, ANSWER_MAX).await {
-        Some(PeerResponse::Segment(Ok(SegmentPiece::Data(bytes)))) => Ok(Some(bytes)),
+    match core.fetch_part(node, group, part, FETCH_TIMEOUT).await {
+        Some(PeerResponse::Segment(Ok(SegmentResponse::Data(bytes)))) => Ok(Some(bytes)),
         Some(PeerResponse::Segment(Err(error))) => Err(FetchRefusal::Remote(error)),
         Some(_) => Err(FetchRefusal::UnexpectedResponse),
         None => Ok(None),
@@ -336,15 +349,15 @@ pub(super) async fn ask/*>fetch_bytes*/(
 }
 
 /// Returns the voters on other nodes that are reachable and in sync.
-fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
+fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<RaftMember> {
     let voters = view
         .consensus
         .configuration(group)
         .map(|configuration| &configuration.voters);
     let voters = voters.into_iter().flatten().copied();
-    let mut voters: Vec<Member> = voters.collect();
+    let mut voters: Vec<RaftMember> = voters.collect();
     let nodes: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
-    let missing = view.status.missing(group, &nodes);
+    let missing = view.status.missing_replicas(group, &nodes);
     voters.retain(|voter| {
         voter.node != view.node && missing.iter().all(|lagging| lagging.node != voter.node)
     });
@@ -353,24 +366,35 @@ fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
 
 /// Returns the input that transfers the leadership to the first in-sync voter, if this replica
 /// leads. Consumers and followers may be waiting for records that it can't read.
-fn transfer/*>transfer_input*/(view: &View<'_>, in_sync: &[Member], group: GroupId) -> Option<In> {
+fn transfer_input(
+    view: &View<'_>,
+    in_sync: &[RaftMember],
+    group: GroupId,
+) -> Option<ConsensusInput> {
     let successor = in_sync.first().filter(|_| view.leads(group))?;
-    Some(In::Transfer { group, to: successor.id })
+    Some(ConsensusInput::TransferLeadership {
+        group,
+        to: successor.id,
+    })
 }
 
 /// Returns the input that discards this follower's log, so that it is rebuilt from the leader.
 /// Returns `None` unless the in-sync voters form a quorum without it.
 ///
 /// This is the last resort when no other replica has the same bytes.
-fn rebuild/*>rebuild_input*/(view: &View<'_>, in_sync: &[Member], group: GroupId) -> Option<In> {
+fn rebuild_input(
+    view: &View<'_>,
+    in_sync: &[RaftMember],
+    group: GroupId,
+) -> Option<ConsensusInput> {
     let configuration = view.consensus.configuration(group)?;
     let leader = view.leadership(group).leader?;
     let is_safe = leader != view.node
         && configuration.has_quorum(|voter| in_sync.contains(voter))
         && !configuration.is_joint()
-        && !view.conditions.of(group).is_recovering();
+        && !view.conditions.get(group).is_recovering();
     let reason = "its log is corrupt, and is rebuilt from the leader".to_owned();
-    is_safe.then_some(In::DiscardLog { group, why: reason })
+    is_safe.then_some(ConsensusInput::DiscardLog { group, reason })
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 use std::path::PathBuf;
 
 use corelog_base::{
-    Entry, EntryKind, LeaderEpoch, LogIndex, ProducerEpoch, ProducerId, Term, TimestampMs,
+    EntryKind, LeaderEpoch, LogEntry, LogIndex, ProducerEpoch, ProducerId, Term, TimestampMs,
 };
 use corelog_log::{AsideFile, GroupConfig};
-use corelog_partition::Aside;
-use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState, stamp};
+use corelog_partition::AbortedSpillFile;
+use corelog_record::{BatchBuilder, BatchProducer, Codec, EndMarker, stamp};
 use corelog_rt::Runtime;
 use corelog_sim::Simulated;
 
@@ -13,13 +13,13 @@ use super::*;
 use crate::Error;
 use crate::api::Leadership;
 use crate::core::inbox;
-use crate::core::testing::{Bench, check};
+use crate::core::testing::{CoreFixture, check};
 use crate::remote::{Frame, PeerRequest};
-use crate::status::leaders::LeaderNews;
+use crate::status::leaders::LeaderAnnouncement;
 
 const ENTRIES: u64 = 300;
 
-fn entry(index: u64) -> Entry {
+fn entry(index: u64) -> LogEntry {
     let base_offset = Offset(index as i64 - 1);
     let mut builder = BatchBuilder::new(Codec::None);
     builder.stamp(base_offset, LeaderEpoch(1));
@@ -27,7 +27,7 @@ fn entry(index: u64) -> Entry {
     builder
         .push(TimestampMs(1), None, Some(&value), &[])
         .unwrap();
-    Entry {
+    LogEntry {
         index: LogIndex(index),
         term: Term(1),
         kind: EntryKind::Batch,
@@ -39,9 +39,9 @@ fn entry(index: u64) -> Entry {
 
 /// Creates a replica whose first segment has a corrupt chunk. Returns its group and the chunk's
 /// original bytes.
-async fn damaged/*>corrupt_replica*/(bench: &Bench) -> (GroupId, Bytes) {
+async fn corrupt_replica(bench: &CoreFixture) -> (GroupId, Bytes) {
     let group = bench.create_replicated("t").1.group;
-    let core = &bench.here;
+    let core = &bench.core;
     let config = GroupConfig {
         segment_bytes_max: 1 << 20,
         ..GroupConfig::default()
@@ -57,91 +57,91 @@ async fn damaged/*>corrupt_replica*/(bench: &Bench) -> (GroupId, Bytes) {
         let mut files = disk.files().into_iter().map(|(path, _)| path);
         let path = files.find(is_first).expect("the first segment is settled");
         let original = disk.peek(&path).unwrap();
-        disk.flip(&path, 70_000, 1);
+        disk.flip_bits(&path, 70_000, 1);
         original
     });
     (group, Bytes::from(original).slice(1 << 16..2 << 16))
 }
 
-fn follow_node_2(bench: &Bench, group: GroupId) {
+fn follow_node_2(bench: &CoreFixture, group: GroupId) {
     let leadership = Leadership {
         leader: Some(NodeId(2)),
         epoch: LeaderEpoch(4),
     };
-    let frame = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-    inbox::peer_frame(&bench.here, NodeId(2), frame.encode().concat().into());
+    let frame = Frame::Leaders(vec![LeaderAnnouncement { group, leadership }]);
+    inbox::handle_peer_frame(&bench.core, NodeId(2), frame.encode().concat().into());
 }
 
 /// Checks whether a corrupt replica gives up its log when the other nodes respond with `respond`.
-fn check_answers/*>check_responses*/(respond: fn(NodeId) -> Option<PeerResponse>, is_given_up: bool) {
+fn check_responses(respond: fn(NodeId) -> Option<PeerResponse>, is_given_up: bool) {
     check(3, move |bench| async move {
-        let (group, _) = damaged(&bench).await;
-        let core = &bench.here;
+        let (group, _) = corrupt_replica(&bench).await;
+        let core = &bench.core;
         follow_node_2(&bench, group);
-        core.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
+        core.repair(|cx| start_repair(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
             core.rt.sleep(Duration::from_millis(100)).await;
-            bench.answer(respond);
+            bench.respond_by_node(respond);
         }
-        let is_recovering = core.view(|view| view.conditions.of(group).is_recovering());
+        let is_recovering = core.view(|view| view.conditions.get(group).is_recovering());
         assert_eq!(is_recovering, is_given_up);
     });
 }
 
 fn other_bytes() -> Option<PeerResponse> {
     let bytes = Bytes::from_static(&[7; 1 << 16]);
-    Some(PeerResponse::Segment(Ok(SegmentPiece::Data(bytes))))
+    Some(PeerResponse::Segment(Ok(SegmentResponse::Data(bytes))))
 }
 
 #[test]
 fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
     check(3, |bench| async move {
-        let (group, _) = damaged(&bench).await;
-        let core = &bench.here;
+        let (group, _) = corrupt_replica(&bench).await;
+        let core = &bench.core;
         // The batch at offset 2 is corrupt on this node, and the next batch on the other nodes.
         let respond = |_, request: &PeerRequest| {
-            let PeerRequest::Segment(_, SegmentPart::Records { from, skip, bytes }) = *request
+            let PeerRequest::Segment(_, SegmentRequest::Records { from, skip, bytes }) = *request
             else {
                 return None;
             };
             let original =
                 Vec::from_iter((from.0..3).flat_map(|offset| entry(offset as u64 + 1).data));
             let piece = original.get(skip as usize..skip as usize + bytes as usize);
-            let piece = piece.map(|piece| SegmentPiece::Data(Bytes::copy_from_slice(piece)));
+            let piece = piece.map(|piece| SegmentResponse::Data(Bytes::copy_from_slice(piece)));
             Some(PeerResponse::Segment(piece.ok_or(Error::TimedOut)))
         };
         follow_node_2(&bench, group);
         let holes = async || {
             core.log
-                .holes(group, Offset(0)..Offset(9))
+                .find_holes(group, Offset(0)..Offset(9))
                 .await
                 .unwrap()
                 .len()
         };
         assert_eq!(holes().await, 1);
-        core.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
+        core.repair(|cx| start_repair(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
             core.rt.sleep(Duration::from_millis(10)).await;
-            bench.answer_each(respond);
+            bench.respond_by_request(respond);
         }
         assert_eq!(holes().await, 0);
     });
 }
 
 #[test]
-fn a_copy_is_given_up_only_if_all_others_have_other_bytes/*>a_replica_is_given_up_only_if_all_others_have_other_bytes*/() {
-    check_answers(|_| None, false);
-    check_answers(|_| Some(PeerResponse::Segment(Err(Error::Stopping))), false);
-    check_answers(|node| other_bytes().filter(|_| node == NodeId(2)), false);
-    check_answers(|_| other_bytes(), true);
+fn a_replica_is_given_up_only_if_all_others_have_other_bytes() {
+    check_responses(|_| None, false);
+    check_responses(|_| Some(PeerResponse::Segment(Err(Error::Stopping))), false);
+    check_responses(|node| other_bytes().filter(|_| node == NodeId(2)), false);
+    check_responses(|_| other_bytes(), true);
 }
 
 /// Gives a replica an aborted transaction at offsets 0 and 1, which is listed in a missing file.
-fn lose_list/*>lose_aborted_list*/(bench: &Bench, group: GroupId) {
+fn lose_aborted_list(bench: &CoreFixture, group: GroupId) {
     let id = ProducerId(5);
     let epoch = ProducerEpoch(0);
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.transactional().producer(ProducerState {
+    builder.transactional().producer(BatchProducer {
         id,
         epoch,
         base_sequence: 0,
@@ -151,20 +151,23 @@ fn lose_list/*>lose_aborted_list*/(bench: &Bench, group: GroupId) {
         committed: false,
         coordinator_epoch: 0,
     };
-    let batches = [builder.finish(), marker.batch(id, epoch, TimestampMs(1))];
+    let batches = [builder.finish(), marker.to_batch(id, epoch, TimestampMs(1))];
     let entries = (1..).zip(batches).map(|(index, mut batch)| {
         let plain = entry(index);
         stamp(&mut batch, plain.base_offset, LeaderEpoch(1));
         let data = batch.freeze();
-        Entry { data, ..plain }
+        LogEntry { data, ..plain }
     });
-    let entries: Vec<Entry> = entries.collect();
+    let entries: Vec<LogEntry> = entries.collect();
     let first = Offset(0);
     let last = Offset(1);
-    bench.here.run(|shard, effects| {
-        shard.with(group, effects, |replica, cx| {
-            replica.committed(&entries, false, cx);
-            replica.put_aside(Some(Aside { first, last }));
+    bench.core.run(|shard, effects| {
+        shard.with_replica(group, effects, |replica, cx| {
+            replica.apply_committed(&entries, false, cx);
+            replica.finish_spill(Some(AbortedSpillFile {
+                first_offset: first,
+                last_marker: last,
+            }));
             let checkpoint = replica.partition().producers().checkpoint();
             assert_eq!(crate::aside_files(&checkpoint), [AsideFile { first, last }]);
         })
@@ -176,29 +179,32 @@ fn lose_list/*>lose_aborted_list*/(bench: &Bench, group: GroupId) {
 fn a_replica_that_has_lost_a_list_of_aborted_transactions_is_rebuilt() {
     check(3, |bench| async move {
         let group = bench.create_replicated("t").1.group;
-        let core = &bench.here;
-        lose_list(&bench, group);
+        let core = &bench.core;
+        lose_aborted_list(&bench, group);
         follow_node_2(&bench, group);
-        core.repair(|cx| start(cx, group, Offset(0)..Offset(2)));
-        core.rt.sleep(2 * TRIES_MAX * RETRY).await;
-        let condition = core.view(|view| view.conditions.of(group));
+        core.repair(|cx| start_repair(cx, group, Offset(0)..Offset(2)));
+        core.rt.sleep(2 * REPAIR_ATTEMPTS_MAX * RETRY_DELAY).await;
+        let condition = core.view(|view| view.conditions.get(group));
         assert!(condition.is_recovering(), "{condition:?}");
     });
 }
 
 /// The drive accepts the write, and reports only at the flush that it can't store the bytes.
 #[test]
-fn a_place_that_keeps_nothing_does_not_stop_the_core/*>a_failed_flush_of_repaired_bytes_does_not_stop_the_core*/() {
+fn a_failed_flush_of_repaired_bytes_does_not_stop_the_core() {
     check(3, |bench| async move {
-        let (group, original) = damaged(&bench).await;
-        let log = &bench.here.log;
-        let set_flush_errors = |rt: &Runtime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
-        let holes = log.holes(group, Offset(0)..Offset(ENTRIES as i64)).await;
-        let [hole] = <[Hole; 1]>::try_from(holes.unwrap()).unwrap();
-        set_flush_errors(&bench.here.rt, 1_000_000);
+        let (group, original) = corrupt_replica(&bench).await;
+        let log = &bench.core.log;
+        let set_flush_errors =
+            |rt: &Runtime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
+        let holes = log
+            .find_holes(group, Offset(0)..Offset(ENTRIES as i64))
+            .await;
+        let [hole] = <[SegmentHole; 1]>::try_from(holes.unwrap()).unwrap();
+        set_flush_errors(&bench.core.rt, 1_000_000);
         let repaired = log.repair_hole(hole.clone(), original.clone()).await;
-        set_flush_errors(&bench.here.rt, 0);
-        assert_eq!(repaired.unwrap_err().kind, Kind::Io);
+        set_flush_errors(&bench.core.rt, 0);
+        assert_eq!(repaired.unwrap_err().kind, ErrorKind::Io);
         log.repair_hole(hole, original).await.unwrap();
         log.append(group, vec![entry(ENTRIES + 1)], None).unwrap();
     });

@@ -1,14 +1,14 @@
 //! Forced reconfiguration: a partition has permanently lost its quorum, and an operator lets it
 //! continue with one replica.
 
-use corelog_base::{GroupId, LeaderEpoch, Member, Term};
-use corelog_consensus::{Configuration, In};
+use corelog_base::{GroupId, LeaderEpoch, RaftMember, Term};
+use corelog_consensus::{Configuration, ConsensusInput};
 use corelog_log::Log;
 
 use crate::api::RemainingReplica;
-use crate::metadata::{Placed, term_of_recovery};
+use crate::metadata::{ReplicaPlacement, recovery_term};
 use crate::replica::Replica;
-use crate::replica::site::Site;
+use crate::replica::core_env::CoreEnv;
 use crate::view::View;
 use crate::{Error, Result};
 
@@ -19,21 +19,25 @@ use crate::{Error, Result};
 /// `last_epoch` is the latest leader epoch known on this core.
 pub(crate) fn reconfigure(
     replica: &mut Replica,
-    placement: &Placed,
+    placement: &ReplicaPlacement,
     last_epoch: LeaderEpoch,
-    site: &Site,
-) -> Option<In> {
-    if !placement.survives() {
+    site: &CoreEnv,
+) -> Option<ConsensusInput> {
+    if !placement.is_survivor() {
         return None;
     }
     let group = placement.group;
-    let survivor = placement.me;
-    replica.assigned.me = survivor.id;
+    let survivor = placement.local_member;
+    replica.assignment.replica_id = survivor.id;
     // Ids are assigned in ascending order, so a configuration with only lower ids is older than
     // this recovery.
     site.log.backdate_members(group, |encoded| {
-        Configuration::read(encoded)
-            .is_some_and(|stored| stored.members().iter().all(|member| member.id < survivor.id))
+        Configuration::from_entry_data(encoded).is_some_and(|stored| {
+            stored
+                .members()
+                .iter()
+                .all(|member| member.id < survivor.id)
+        })
     });
     site.log.set_replica(group, survivor.id);
 
@@ -43,8 +47,12 @@ pub(crate) fn reconfigure(
     site.rt
         .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
     let last_term = Term(u64::try_from(last_epoch.0).unwrap_or(0));
-    let term = term_of_recovery(site.rt.wall(), last_term);
-    Some(In::Force { group, me: survivor, term })
+    let term = recovery_term(site.rt.wall(), last_term);
+    Some(ConsensusInput::ForceConfiguration {
+        group,
+        survivor,
+        term,
+    })
 }
 
 /// Describes the log of this core's replica of a partition, so that a survivor can be chosen.
@@ -55,13 +63,17 @@ pub(crate) fn reconfigure(
 /// - This node is still starting, so the replica may not be running yet.
 /// - Another core owns the group. The requester may have an outdated core count for this node.
 /// - The replica is corrupt and the only voter.
-pub(crate) fn remains/*>remaining_replica*/(view: &View<'_>, log: &Log, group: GroupId) -> Result<Option<RemainingReplica>> {
+pub(crate) fn remaining_replica(
+    view: &View<'_>,
+    log: &Log,
+    group: GroupId,
+) -> Result<Option<RemainingReplica>> {
     let is_read_only = view.replicas.get(&group).is_some_and(|replica| {
-        let is_leader = replica.partition().leading().is_some();
-        is_leader && replica.assigned.is_lone() && replica.check_health().is_err()
+        let is_leader = replica.partition().leading_epoch().is_some();
+        is_leader && replica.assignment.is_sole_replica() && replica.check_health().is_err()
     });
     if view.boot.is_complete() && view.owns(group) && !is_read_only {
-        Ok(replica_left(view, log, group))
+        Ok(describe_replica(view, log, group))
     } else {
         Err(Error::TimedOut)
     }
@@ -69,18 +81,19 @@ pub(crate) fn remains/*>remaining_replica*/(view: &View<'_>, log: &Log, group: G
 
 /// Returns the log range and the configuration of a local replica, or `None` if it is missing or
 /// has failed.
-fn replica_left/*>describe_replica*/(view: &View<'_>, log: &Log, group: GroupId) -> Option<RemainingReplica> {
+fn describe_replica(view: &View<'_>, log: &Log, group: GroupId) -> Option<RemainingReplica> {
     let replica = view.replicas.get(&group)?;
     replica.check_health().ok()?;
-    let stats = log.stats(group)?;
+    let stats = log.group_stats(group)?;
     Some(RemainingReplica {
-        replica: Member {
+        replica: RaftMember {
             node: view.node,
-            id: replica.assigned.me,
+            id: replica.assignment.replica_id,
         },
-        last: view.consensus.last(group)?,
+        last_entry: view.consensus.last_entry(group)?,
         offsets: stats.start..stats.end,
-        is_whole: !view.conditions.of(group).is_recovering() && view.consensus.refused(group).is_none(),
+        is_complete: !view.conditions.get(group).is_recovering()
+            && view.consensus.refused_leader(group).is_none(),
         configuration: view.consensus.configuration(group)?.clone(),
     })
 }

@@ -3,38 +3,38 @@
 
 use std::cmp::Reverse;
 
-use corelog_base::{ColdSort, Member, NodeId};
+use corelog_base::{ColdSort, NodeId, RaftMember};
 use corelog_consensus::StateLoss;
 
-use crate::api::{Inspected, RemainingReplica};
+use crate::api::{InspectionResult, RemainingReplica};
 
 /// The remaining replicas of a partition without a leader, ranked for an unclean leader election.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Leaderless/*>LeaderlessPartition*/ {
+pub struct LeaderlessPartition {
     /// The replicas of the nodes that responded, best first: intact before corrupt, and then by the
     /// most recent log. Empty replicas come last.
-    pub copies/*>replicas*/: Vec<RemainingReplica>,
+    pub replicas: Vec<RemainingReplica>,
     /// The nodes whose records are given up if the partition continues with the first replica. They
     /// are unreachable, or their replicas are corrupt or have lost their state.
-    pub lost/*>lost_nodes*/: Vec<NodeId>,
+    pub lost_nodes: Vec<NodeId>,
     /// The reachable nodes that did not report their replica. One of them may have the most
     /// records.
-    pub silent/*>silent_nodes*/: Vec<NodeId>,
+    pub silent_nodes: Vec<NodeId>,
     /// The ids of the replicas that have not lost their state.
-    with_state/*>ids_with_state*/: Vec<u64>,
+    ids_with_state: Vec<u64>,
 }
 
-impl Leaderless {
+impl LeaderlessPartition {
     /// Returns the best replica to continue with if the majority is permanently lost. Returns
     /// `None` if a reachable node has not reported, or a normal election is possible.
     pub fn survivor(&self) -> Option<&RemainingReplica> {
-        let is_lost = self.silent.is_empty() && !self.can_elect();
-        self.copies.first().filter(|_| is_lost)
+        let is_lost = self.silent_nodes.is_empty() && !self.can_elect();
+        self.replicas.first().filter(|_| is_lost)
     }
 
     /// Whether no replica is left with which the partition could continue.
     pub fn is_empty(&self) -> bool {
-        self.copies.is_empty() && self.silent.is_empty()
+        self.replicas.is_empty() && self.silent_nodes.is_empty()
     }
 
     /// Whether the remaining replicas can elect a leader without a forced reconfiguration.
@@ -42,50 +42,61 @@ impl Leaderless {
     /// This uses the configuration of the voter with the most recent log. A learner may have a
     /// later configuration, but it never campaigns, and it doesn't vote for a shorter log.
     pub fn can_elect(&self) -> bool {
-        let has_state = |remaining: &RemainingReplica| self.with_state.contains(&remaining.replica.id);
+        let has_state =
+            |remaining: &RemainingReplica| self.ids_with_state.contains(&remaining.replica.id);
         // Gives `None` for a voter that is missing, or would refuse the candidate its vote.
-        let voter_loss = |voter: &Member, candidate: &RemainingReplica| {
-            let remaining = self.copies.iter().find(|remaining| remaining.replica == *voter)?;
-            let refuses = has_state(remaining) && remaining.last > candidate.last;
-            (!refuses).then(|| lost_by(remaining, has_state(remaining)))
+        let voter_loss = |voter: &RaftMember, candidate: &RemainingReplica| {
+            let remaining = self
+                .replicas
+                .iter()
+                .find(|remaining| remaining.replica == *voter)?;
+            let refuses = has_state(remaining) && remaining.last_entry > candidate.last_entry;
+            (!refuses).then(|| state_loss_of(remaining, has_state(remaining)))
         };
         let is_voter = |remaining: &RemainingReplica| {
             let configuration = &remaining.configuration;
-            configuration.voters.contains(&remaining.replica) || configuration.before.contains(&remaining.replica)
+            configuration.voters.contains(&remaining.replica)
+                || configuration.outgoing_voters.contains(&remaining.replica)
         };
         let candidates = self
-            .copies
+            .replicas
             .iter()
             .filter(|remaining| has_state(remaining) && is_voter(remaining));
         candidates
-            .max_by_key(|remaining| remaining.last)
-            .is_some_and(|best| best.configuration.can_elect(|voter| voter_loss(voter, best)))
+            .max_by_key(|remaining| remaining.last_entry)
+            .is_some_and(|best| {
+                best.configuration
+                    .can_elect(|voter| voter_loss(voter, best))
+            })
     }
 
     /// Adds the replicas that have responded, best first, and notes the nodes whose records would
     /// be given up.
-    pub(crate) fn weigh/*>rank_replicas*/(&mut self, mut responses: Vec<(RemainingReplica, Inspected)>) {
+    pub(crate) fn rank_replicas(
+        &mut self,
+        mut responses: Vec<(RemainingReplica, InspectionResult)>,
+    ) {
         responses.cold_sort_by_key(|(remaining, report)| {
             // An empty replica comes last: a new disk is intact only because it has nothing.
-            let is_empty = remaining.last.1.0 == 0;
-            let most_recent = Reverse((remaining.last, report.has_state));
+            let is_empty = remaining.last_entry.1.0 == 0;
+            let most_recent = Reverse((remaining.last_entry, report.has_state));
             (is_empty, report.is_corrupt, most_recent)
         });
         for (rank, (remaining, report)) in responses.into_iter().enumerate() {
             if !report.has_state || report.is_corrupt && rank > 0 {
-                self.lost.push(remaining.replica.node);
+                self.lost_nodes.push(remaining.replica.node);
             }
-            self.with_state
+            self.ids_with_state
                 .extend(report.has_state.then_some(remaining.replica.id));
-            self.copies.push(remaining);
+            self.replicas.push(remaining);
         }
-        self.lost.sort_unstable();
+        self.lost_nodes.sort_unstable();
     }
 }
 
 /// Returns what a replica has lost, in the form that the election rule takes.
-pub(crate) fn lost_by/*>state_loss_of*/(remaining: &RemainingReplica, has_state: bool) -> StateLoss {
-    match (remaining.is_whole, has_state) {
+pub(crate) fn state_loss_of(remaining: &RemainingReplica, has_state: bool) -> StateLoss {
+    match (remaining.is_complete, has_state) {
         (true, _) => StateLoss::Nothing,
         (false, true) => StateLoss::Records,
         (false, false) => StateLoss::Votes,
@@ -94,12 +105,12 @@ pub(crate) fn lost_by/*>state_loss_of*/(remaining: &RemainingReplica, has_state:
 
 /// Derives the inspection result for a replica on version 0.1.0 (feature level 4), which reports
 /// nothing more and can't scrub on request.
-pub(crate) fn as_told_by_level_4/*>inspection_at_level_4*/(remaining: &RemainingReplica) -> Inspected {
-    Inspected {
-        has_state: remaining.is_whole,
+pub(crate) fn inspection_at_level_4(remaining: &RemainingReplica) -> InspectionResult {
+    InspectionResult {
+        has_state: remaining.is_complete,
         is_corrupt: false,
-        is_read: true,
-        holds: false,
+        is_scrubbed: true,
+        holds_log: false,
     }
 }
 
@@ -110,20 +121,20 @@ mod tests {
 
     use super::*;
 
-    fn member(id: u64) -> Member {
-        Member {
+    fn member(id: u64) -> RaftMember {
+        RaftMember {
             node: NodeId(id as i32),
             id,
         }
     }
 
     /// Returns an intact replica of a partition with three voters.
-    fn copy/*>replica*/(id: u64) -> RemainingReplica {
+    fn replica(id: u64) -> RemainingReplica {
         RemainingReplica {
             replica: member(id),
-            last: (Term(1), LogIndex(9)),
+            last_entry: (Term(1), LogIndex(9)),
             offsets: Offset(0)..Offset(9),
-            is_whole: true,
+            is_complete: true,
             configuration: Configuration {
                 voters: (1..=3).map(member).collect(),
                 ..Configuration::default()
@@ -132,13 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_goes_on_with_a_copy_only_if_no_node_is_there_that_may_have_more/*>a_survivor_is_chosen_only_if_no_reachable_node_may_have_more*/() {
+    fn a_survivor_is_chosen_only_if_no_reachable_node_may_have_more() {
         let check = |replicas: &[u64], silent: &[i32], expected: Option<u64>| {
-            let partition = Leaderless {
-                copies: replicas.iter().copied().map(copy).collect(),
-                lost: vec![NodeId(3)],
-                silent: silent.iter().copied().map(NodeId).collect(),
-                with_state: replicas.to_vec(),
+            let partition = LeaderlessPartition {
+                replicas: replicas.iter().copied().map(replica).collect(),
+                lost_nodes: vec![NodeId(3)],
+                silent_nodes: silent.iter().copied().map(NodeId).collect(),
+                ids_with_state: replicas.to_vec(),
             };
             let survivor = partition.survivor().map(|chosen| chosen.replica.id);
             assert_eq!(survivor, expected, "{replicas:?}, {silent:?}");
@@ -151,33 +162,39 @@ mod tests {
 
     #[test]
     fn what_only_a_learner_knows_elects_nobody() {
-        let mut replicas = vec![copy(3), copy(2), copy(1)];
+        let mut replicas = vec![replica(3), replica(2), replica(1)];
         for remaining in &mut replicas {
             remaining.configuration.learners = remaining.configuration.voters.split_off(2);
         }
-        replicas[0].last.1 = LogIndex(11);
-        replicas[1].configuration.before = vec![member(1)];
-        replicas[2].is_whole = false;
-        let partition = Leaderless {
-            copies: replicas,
-            with_state: vec![2, 3],
-            ..Leaderless::default()
+        replicas[0].last_entry.1 = LogIndex(11);
+        replicas[1].configuration.outgoing_voters = vec![member(1)];
+        replicas[2].is_complete = false;
+        let partition = LeaderlessPartition {
+            replicas,
+            ids_with_state: vec![2, 3],
+            ..LeaderlessPartition::default()
         };
-        assert_eq!(partition.survivor().map(|remaining| remaining.replica.id), Some(3));
+        assert_eq!(
+            partition.survivor().map(|remaining| remaining.replica.id),
+            Some(3)
+        );
     }
 
     #[test]
     fn a_removed_voter_with_a_longer_log_elects_nobody() {
-        let mut replicas = vec![copy(2), copy(3), copy(1)];
-        replicas[0].last.1 = LogIndex(11);
+        let mut replicas = vec![replica(2), replica(3), replica(1)];
+        replicas[0].last_entry.1 = LogIndex(11);
         replicas[0].configuration.voters = vec![member(1)];
-        replicas[2].is_whole = false;
-        let partition = Leaderless {
-            copies: replicas,
-            with_state: vec![2, 3],
-            ..Leaderless::default()
+        replicas[2].is_complete = false;
+        let partition = LeaderlessPartition {
+            replicas,
+            ids_with_state: vec![2, 3],
+            ..LeaderlessPartition::default()
         };
-        assert_eq!(partition.survivor().map(|chosen| chosen.replica.id), Some(2));
+        assert_eq!(
+            partition.survivor().map(|chosen| chosen.replica.id),
+            Some(2)
+        );
     }
 
     /// Checks which replica is `chosen`, and which nodes are `lost`. Each replica is its id, its
@@ -186,28 +203,31 @@ mod tests {
     fn check_choice(replicas: &[(u64, u64, char)], chosen: Option<u64>, lost: &[i32]) {
         let response = |&(id, last, state): &(u64, u64, char)| {
             let remaining = RemainingReplica {
-                last: (Term(1), LogIndex(last)),
-                is_whole: "wc".contains(state),
-                ..copy(id)
+                last_entry: (Term(1), LogIndex(last)),
+                is_complete: "wc".contains(state),
+                ..replica(id)
             };
-            let report = Inspected {
+            let report = InspectionResult {
                 has_state: state != 'l',
                 is_corrupt: state == 'c',
-                ..as_told_by_level_4(&remaining)
+                ..inspection_at_level_4(&remaining)
             };
             (remaining, report)
         };
-        let mut partition = Leaderless::default();
-        partition.weigh(replicas.iter().map(response).collect());
-        assert_eq!(partition.survivor().map(|remaining| remaining.replica.id), chosen);
+        let mut partition = LeaderlessPartition::default();
+        partition.rank_replicas(replicas.iter().map(response).collect());
         assert_eq!(
-            partition.lost,
+            partition.survivor().map(|remaining| remaining.replica.id),
+            chosen
+        );
+        assert_eq!(
+            partition.lost_nodes,
             lost.iter().copied().map(NodeId).collect::<Vec<_>>()
         );
     }
 
     #[test]
-    fn the_sound_replica_with_most_is_chosen_and_those_that_are_given_up_are_named/*>the_longest_intact_replica_is_chosen_and_those_that_are_given_up_are_named*/() {
+    fn the_longest_intact_replica_is_chosen_and_those_that_are_given_up_are_named() {
         check_choice(&[(1, 0, 'l'), (2, 0, 'l'), (3, 5, 'w')], Some(3), &[1, 2]);
         check_choice(&[(1, 9, 'l'), (2, 5, 'w')], Some(1), &[1]);
         check_choice(&[(1, 9, 'c'), (2, 5, 'u')], Some(2), &[1]);

@@ -13,15 +13,15 @@
 //! | `kept_logs` | deletes the logs of former replicas, once a quorum confirms their records |
 //! | `recovery` | force-reconfigures a stopped node's groups when the controller quorum is lost |
 //!
-//! A step reads the shard through a [`View`](crate::view::View). It changes only [`Repairs`],
-//! findings and the log, and leaves effects and events ([`News`]). An asynchronous task reaches its
-//! core through a [`Driver`]. This module never starts or stops a replica.
+//! A step reads the shard through a [`View`](crate::view::View). It changes only [`RepairState`],
+//! findings and the log, and leaves effects and events ([`RepairEvent`]). An asynchronous task
+//! reaches its core through a [`RepairDriver`]. This module never starts or stops a replica.
 
 pub(crate) mod batches;
 pub(crate) mod blocks;
 mod cx;
 pub(crate) mod force;
-pub(crate) mod kept/*>kept_logs*/;
+pub(crate) mod kept_logs;
 pub(crate) mod leaderless;
 pub(crate) mod recovery;
 pub(crate) mod scrub;
@@ -29,5 +29,5 @@ pub(crate) mod segments;
 pub(crate) mod snapshot;
 mod state;
 
-pub(crate) use cx::{Cx, Driver, News};
-pub(crate) use state::Repairs;
+pub(crate) use cx::{RepairContext, RepairDriver, RepairEvent};
+pub(crate) use state::RepairState;

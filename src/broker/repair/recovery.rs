@@ -11,26 +11,26 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use corelog_base::{
-    CollectTree, Entry, EntryKind, GroupId, HardState, LogIndex, Member, NodeId, Offset,
-    PartitionIndex, ProducerId, Term, TimestampMs, TopicId,
+    CollectTree, EntryKind, GroupId, HardState, LogEntry, LogIndex, NodeId, Offset, PartitionIndex,
+    ProducerId, RaftMember, Term, TimestampMs, TopicId,
 };
-use corelog_cluster::{ClusterId, Image, Partition, Record, core_of};
+use corelog_cluster::{ClusterId, MetadataImage, MetadataRecord, PartitionRegistration, core_of};
 use corelog_consensus::Configuration;
 use corelog_log::{
-    AbortedRange, Checkpoint, Checkpoints, Entries, GroupConfig, JournalId, LastOf, Log, Options,
-    Position, RestoredGroup, Share,
+    AbortedRange, Checkpoint, EntryRead, GroupConfig, JournalId, LastProducerWrite, Log,
+    LogOptions, LogPosition, ProducerStateSource, RestoredGroup, ScanShare,
 };
 use corelog_rt::{BoxFuture, Runtime};
 
-use crate::metadata::{Deleted, apply_entry, term_of_recovery};
-use crate::replica::{Kept, Restored};
+use crate::metadata::{DeletedTopics, apply_entry, recovery_term};
+use crate::replica::{AckedDurability, RestoredPartition};
 
 /// The maximum size of one read from the metadata log.
-const READ_BYTES/*>METADATA_READ_BYTES_MAX*/: u32 = 4 << 20;
+const METADATA_READ_BYTES_MAX: u32 = 4 << 20;
 
 /// The records of one partition that a stopped node would keep in an offline recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Left/*>RecoverablePartition*/ {
+pub struct RecoverablePartition {
     pub topic: String,
     pub partition: PartitionIndex,
     /// The offsets in the node's replica. `None` if it has no replica, so that the partition would
@@ -41,15 +41,15 @@ pub struct Left/*>RecoverablePartition*/ {
     /// journal.
     pub is_corrupt: bool,
     /// The other nodes that have a replica of the partition.
-    pub others/*>other_nodes*/: Vec<NodeId>,
+    pub other_nodes: Vec<NodeId>,
 }
 
 /// The metadata and the logs of a stopped node, from which it can be recovered as a single-node
 /// cluster.
 #[derive(Clone, Debug)]
-pub struct Remains/*>RecoverableNode*/ {
+pub struct RecoverableNode {
     node: NodeId,
-    image: Image,
+    image: MetadataImage,
     /// The node's logs. Each keeps only its last entry here, without the entry's data.
     groups: BTreeMap<GroupId, RestoredGroup>,
     /// Whether there may have been more groups, whose names were lost to corruption.
@@ -61,23 +61,25 @@ pub struct Remains/*>RecoverableNode*/ {
     pub is_forked: bool,
 }
 
-impl Remains {
+impl RecoverableNode {
     /// Reads a stopped node's journals and segments, without changing them. Entries that are not
     /// known to be committed count too, because other nodes may have acknowledged them.
     ///
     /// # Errors
     /// A message for the operator, if the metadata is lost or the files can't be read.
-    pub fn look/*>read*/<'a>(
+    pub fn read<'a>(
         rt: &'a Runtime,
         node: NodeId,
-        options: Options,
+        options: LogOptions,
         journals: &'a [JournalId],
     ) -> BoxFuture<'a, Result<Self, String>> {
         Box::pin(async move {
-            let peeked = Log::peek(rt.clone(), options, journals).await;
+            let peeked = Log::open_read_only(rt.clone(), options, journals).await;
             let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
-            let metadata = groups.iter().find(|restored| restored.group == GroupId::METADATA);
-            let image = image(&log, metadata).await?;
+            let metadata = groups
+                .iter()
+                .find(|restored| restored.group == GroupId::METADATA);
+            let image = replay_metadata(&log, metadata).await?;
             let is_forked = log
                 .is_forked(TopicId::METADATA, PartitionIndex(0))
                 .await
@@ -87,7 +89,10 @@ impl Remains {
             let without_data = |mut restored: RestoredGroup| {
                 let last_position = restored.entries.len().saturating_sub(1);
                 restored.entries = restored.entries.split_off(last_position);
-                restored.entries.iter_mut().for_each(|last| last.data.clear());
+                restored
+                    .entries
+                    .iter_mut()
+                    .for_each(|last| last.data.clear());
                 (restored.group, restored)
             };
             Ok(Self {
@@ -107,19 +112,26 @@ impl Remains {
     }
 
     /// Returns what the node has of each partition, ordered by topic and partition.
-    pub fn list/*>partitions*/(&self) -> Vec<Left> {
+    pub fn partitions(&self) -> Vec<RecoverablePartition> {
         let topics = self.image.topics();
-        let partitions = topics.flat_map(|topic| topic.partitions().iter().map(move |partition| (topic, partition)));
+        let partitions = topics.flat_map(|topic| {
+            topic
+                .partitions()
+                .iter()
+                .map(move |partition| (topic, partition))
+        });
         let recoverable = partitions.map(|(topic, partition)| {
             let local_log = self.groups.get(&partition.group);
             let nodes = || partition.members().map(|member| member.node);
             let may_be_lost = || self.is_incomplete && nodes().any(|node| node == self.node);
-            Left {
+            RecoverablePartition {
                 topic: topic.name.clone(),
                 partition: partition.index,
-                offsets: local_log.map(|restored| restored.start.offset..restored.last().next_offset),
-                is_corrupt: local_log.map_or_else(may_be_lost, |restored| !restored.corruption.is_empty()),
-                others: nodes().filter(|node| *node != self.node).collect(),
+                offsets: local_log
+                    .map(|restored| restored.start.offset..restored.last().next_offset),
+                is_corrupt: local_log
+                    .map_or_else(may_be_lost, |restored| !restored.corruption.is_empty()),
+                other_nodes: nodes().filter(|node| *node != self.node).collect(),
             }
         });
         recoverable.collect()
@@ -134,29 +146,32 @@ impl Remains {
     ///
     /// # Errors
     /// A message for the operator, if a log can't be opened, written or closed.
-    pub fn go_on_alone/*>recover_as_single_node*/<'a>(
+    pub fn recover_as_single_node<'a>(
         &'a self,
         rt: &'a Runtime,
         cluster: ClusterId,
-        local_member: Member,
-        options: Options,
-        shares: Vec<Share>,
+        local_member: RaftMember,
+        options: LogOptions,
+        shares: Vec<ScanShare>,
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let mut logs = Vec::new();
             for share in shares {
-                let checkpoints = Known {
+                let checkpoints = RecoveryCheckpoints {
                     groups: share
                         .groups()
                         .iter()
-                        .map(|restored| (restored.group, whole(restored)))
+                        .map(|restored| (restored.group, with_all_committed(restored)))
                         .collect_tree(),
                     now: rt.wall(),
                 };
-                let log = Log::open(rt.clone(), options.clone(), share, Box::new(checkpoints)).await;
+                let log =
+                    Log::open(rt.clone(), options.clone(), share, Box::new(checkpoints)).await;
                 logs.push(log.map_err(|error| error.to_string())?);
             }
-            let written = self.write(&logs, cluster, local_member, rt.wall()).await;
+            let written = self
+                .write_recovery_entries(&logs, cluster, local_member, rt.wall())
+                .await;
             // Close the logs even if the write has failed.
             for log in &logs {
                 log.close().await.map_err(|error| error.to_string())?;
@@ -167,26 +182,36 @@ impl Remains {
 
     /// Makes the local replica the only member of each partition's group, and then of the metadata
     /// group. Creates empty logs for the partitions that had no replica on this node.
-    async fn write/*>write_recovery_entries*/(
+    async fn write_recovery_entries(
         &self,
         logs: &[Log],
         cluster: ClusterId,
-        local_member: Member,
+        local_member: RaftMember,
         now: TimestampMs,
     ) -> Result<(), corelog_log::Error> {
-        let configurations = self.groups.values().filter_map(|restored| restored.members.as_ref());
-        let epochs = configurations.filter_map(|(_, members)| Some(Configuration::read(members)?.epoch));
+        let configurations = self
+            .groups
+            .values()
+            .filter_map(|restored| restored.members.as_ref());
+        let epochs = configurations
+            .filter_map(|(_, members)| Some(Configuration::from_entry_data(members)?.epoch));
         let replica_of = |group| Some(self.groups.get(&group)?.replica).filter(|id| *id != 0);
-        let metadata = self
-            .image
-            .alone(cluster, local_member, epochs.max().unwrap_or(0), replica_of);
-        let mut image = Image::default();
+        let metadata = self.image.single_node_snapshot(
+            cluster,
+            local_member,
+            epochs.max().unwrap_or(0),
+            replica_of,
+        );
+        let mut image = MetadataImage::default();
         let _ = image.apply(&metadata);
-        let terms = self.groups.values().map(|restored| restored.hard_state.term.0);
-        let writer = Alone {
+        let terms = self
+            .groups
+            .values()
+            .map(|restored| restored.hard_state.term.0);
+        let writer = RecoveryWriter {
             logs,
             groups: &self.groups,
-            term: Term(term_of_recovery(now, Term(terms.max().unwrap_or(0))).0 + 1),
+            term: Term(recovery_term(now, Term(terms.max().unwrap_or(0))).0 + 1),
             epoch: image.members_epoch(),
         };
         writer.set_unknown_aside(&image).await?;
@@ -202,18 +227,18 @@ impl Remains {
                     .log(partition.group)
                     .unmark_forked(topic.id, partition.index)
                     .await?;
-                if writer.take(partition)? {
+                if writer.recover_partition(partition)? {
                     intact_groups.push(partition.group);
                 }
             }
         }
-        writer.settle(&intact_groups).await?;
+        writer.flush_and_settle(&intact_groups).await?;
         // Write the metadata last, so that a repeated recovery starts from the same image as this
         // one.
         let log = writer.log(GroupId::METADATA);
         log.set_lost_state(GroupId::METADATA, false);
-        writer.append(GroupId::METADATA, local_member, Some(&metadata))?;
-        writer.settle(&[GroupId::METADATA]).await?;
+        writer.append_configuration(GroupId::METADATA, local_member, Some(&metadata))?;
+        writer.flush_and_settle(&[GroupId::METADATA]).await?;
         log.unmark_forked(TopicId::METADATA, PartitionIndex(0))
             .await
     }
@@ -223,7 +248,10 @@ impl Remains {
 ///
 /// # Errors
 /// If that log is missing, corrupt or unreadable.
-async fn image/*>replay_metadata*/(log: &Log, restored: Option<&RestoredGroup>) -> Result<Image, String> {
+async fn replay_metadata(
+    log: &Log,
+    restored: Option<&RestoredGroup>,
+) -> Result<MetadataImage, String> {
     let lost_message = || {
         "this node's replica of the metadata is lost or corrupt: recover another remaining node, or extract the records with \
          `corelog log salvage`"
@@ -231,15 +259,15 @@ async fn image/*>replay_metadata*/(log: &Log, restored: Option<&RestoredGroup>) 
     };
     let restored = restored.filter(|restored| restored.corruption.is_empty());
     let restored = restored.ok_or_else(lost_message)?;
-    let mut image = Image::default();
-    let mut deleted = Deleted::default();
+    let mut image = MetadataImage::default();
+    let mut deleted = DeletedTopics::default();
     let end = restored.last().index.next();
     let mut next = restored.start.index;
     while next < end {
-        let entries = log.entries(GroupId::METADATA, next, end, READ_BYTES);
+        let entries = log.read_entries(GroupId::METADATA, next, end, METADATA_READ_BYTES_MAX);
         let entries = match entries.map_err(|error| error.to_string())? {
-            Entries::Ready(entries) => entries,
-            Entries::Disk(plan) => plan.run(log).await.map_err(|error| error.to_string())?,
+            EntryRead::Ready(entries) => entries,
+            EntryRead::Disk(plan) => plan.run(log).await.map_err(|error| error.to_string())?,
         };
         next = entries.last().ok_or_else(lost_message)?.index.next();
         for entry in &entries {
@@ -253,7 +281,7 @@ async fn image/*>replay_metadata*/(log: &Log, restored: Option<&RestoredGroup>) 
 }
 
 /// Writes the entries that make the local replica the only member of each of a node's groups.
-struct Alone/*>RecoveryWriter*/<'a> {
+struct RecoveryWriter<'a> {
     /// The open logs, indexed by core.
     logs: &'a [Log],
     groups: &'a BTreeMap<GroupId, RestoredGroup>,
@@ -263,7 +291,7 @@ struct Alone/*>RecoveryWriter*/<'a> {
     epoch: u32,
 }
 
-impl Alone<'_> {
+impl RecoveryWriter<'_> {
     /// Returns the log of the core that owns `group`.
     fn log(&self, group: GroupId) -> &Log {
         let cores = u16::try_from(self.logs.len()).expect("the number of cores fits a u16");
@@ -275,7 +303,7 @@ impl Alone<'_> {
     /// The local metadata may end before a partition was created, because it was being rebuilt or
     /// its end was not flushed. That group's id will be assigned again. A new topic would then get
     /// the old log, or a start would delete it.
-    async fn set_unknown_aside(&self, image: &Image) -> Result<(), corelog_log::Error> {
+    async fn set_unknown_aside(&self, image: &MetadataImage) -> Result<(), corelog_log::Error> {
         for (group, restored) in self.groups.range(image.next_group()..) {
             let log = self.log(*group);
             log.set_group_aside(*group, restored.topic, restored.partition, None)
@@ -286,7 +314,10 @@ impl Alone<'_> {
 
     /// Makes the local replica the only member of a partition. Returns `false` if its log is
     /// corrupt, which leaves the partition read only.
-    fn take/*>recover_partition*/(&self, partition: &Partition) -> Result<bool, corelog_log::Error> {
+    fn recover_partition(
+        &self,
+        partition: &PartitionRegistration,
+    ) -> Result<bool, corelog_log::Error> {
         let group = partition.group;
         let local_member = partition.replicas[0];
         let log = self.log(group);
@@ -294,15 +325,20 @@ impl Alone<'_> {
         log.set_lost_state(group, false);
         let restored = self.groups.get(&group);
         if let Some(restored) = restored.filter(|restored| !restored.corruption.is_empty()) {
-            let members = self.configuration(local_member).encode();
-            log.amend(group, self.term, (behind_members(restored), members));
+            let members = self.sole_voter_configuration(local_member).encode();
+            log.force_term_and_members(
+                group,
+                self.term,
+                (next_configuration_index(restored), members),
+            );
             return Ok(false);
         }
-        self.append(group, local_member, None).map(|()| true)
+        self.append_configuration(group, local_member, None)
+            .map(|()| true)
     }
 
     /// Returns the Raft configuration in which `local_member` is the only voter.
-    fn configuration/*>sole_voter_configuration*/(&self, local_member: Member) -> Configuration {
+    fn sole_voter_configuration(&self, local_member: RaftMember) -> Configuration {
         Configuration {
             voters: vec![local_member],
             epoch: self.epoch,
@@ -313,30 +349,30 @@ impl Alone<'_> {
 
     /// Appends and commits an entry that makes `local_member` the group's only member, followed by
     /// the `metadata` record if there is one.
-    fn append/*>append_configuration*/(
+    fn append_configuration(
         &self,
         group: GroupId,
-        local_member: Member,
-        metadata: Option<&Record>,
+        local_member: RaftMember,
+        metadata: Option<&MetadataRecord>,
     ) -> Result<(), corelog_log::Error> {
         let restored = self.groups.get(&group);
-        let last = restored.map_or(Position::default(), RestoredGroup::last);
-        let members_entry = Entry {
+        let last = restored.map_or(LogPosition::default(), RestoredGroup::last);
+        let members_entry = LogEntry {
             index: last.index.next(),
             term: self.term,
             kind: EntryKind::Members,
             base_offset: last.next_offset,
             next_offset: last.next_offset,
-            data: self.configuration(local_member).encode(),
+            data: self.sole_voter_configuration(local_member).encode(),
         };
-        let metadata_entry = metadata.map(|record| Entry {
+        let metadata_entry = metadata.map(|record| LogEntry {
             index: members_entry.index.next(),
             kind: EntryKind::Metadata,
             next_offset: last.next_offset.plus(1),
             data: corelog_cluster::encode(std::slice::from_ref(record)),
             ..members_entry.clone()
         });
-        let entries: Vec<Entry> = [members_entry].into_iter().chain(metadata_entry).collect();
+        let entries: Vec<LogEntry> = [members_entry].into_iter().chain(metadata_entry).collect();
         let last_index = last.index.0 + entries.len() as u64;
         let hard_state = HardState {
             term: self.term,
@@ -352,10 +388,13 @@ impl Alone<'_> {
     }
 
     /// Flushes all journals, and writes all entries of `groups` to their segments.
-    async fn settle/*>flush_and_settle*/(&self, groups: &[GroupId]) -> Result<(), corelog_log::Error> {
+    async fn flush_and_settle(&self, groups: &[GroupId]) -> Result<(), corelog_log::Error> {
         for log in self.logs {
             if !log.flush().await {
-                return Err(corelog_log::Error::new(corelog_log::Kind::Fenced, "flush"));
+                return Err(corelog_log::Error::new(
+                    corelog_log::ErrorKind::Fenced,
+                    "flush",
+                ));
             }
         }
         for group in groups {
@@ -367,14 +406,18 @@ impl Alone<'_> {
 
 /// Returns the index at which a new configuration overrides all that a corrupt log has. It lies
 /// after the last entry and after the stored configuration, whose entry may be lost.
-fn behind_members/*>next_configuration_index*/(restored: &RestoredGroup) -> LogIndex {
+fn next_configuration_index(restored: &RestoredGroup) -> LogIndex {
     let stored_index = restored.members.as_ref().map(|(index, _)| *index);
-    restored.last().index.max(stored_index.unwrap_or_default()).next()
+    restored
+        .last()
+        .index
+        .max(stored_index.unwrap_or_default())
+        .next()
 }
 
 /// Returns a copy of a restored log in which every entry counts as committed. No other member is
 /// left that could contradict it.
-fn whole/*>with_all_committed*/(restored: &RestoredGroup) -> RestoredGroup {
+fn with_all_committed(restored: &RestoredGroup) -> RestoredGroup {
     let mut committed = restored.clone();
     committed.hard_state.commit = restored.last().index;
     committed
@@ -382,26 +425,34 @@ fn whole/*>with_all_committed*/(restored: &RestoredGroup) -> RestoredGroup {
 
 /// Supplies the producer state that the log stores when it settles entries during an offline
 /// recovery.
-struct Known/*>RecoveryCheckpoints*/ {
+struct RecoveryCheckpoints {
     groups: BTreeMap<GroupId, RestoredGroup>,
     now: TimestampMs,
 }
 
-impl Checkpoints for Known {
+impl ProducerStateSource for RecoveryCheckpoints {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
         let restored = self.groups.get(&group);
         let restored = restored.filter(|_| group != GroupId::METADATA)?;
         // Producers may have written more records, which only the lost nodes had.
-        Some(Restored::of(restored, Kept::Unsure, self.now).checkpoint())
+        Some(
+            RestoredPartition::from_log(restored, AckedDurability::MaybeLost, self.now)
+                .checkpoint(),
+        )
     }
 
     /// Returns nothing. Only compaction calls this, and no group is configured for it during a
     /// recovery.
-    fn aborted(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AbortedRange> {
+    fn aborted_transactions(
+        &self,
+        _group: GroupId,
+        _from: Offset,
+        _end: Offset,
+    ) -> Vec<AbortedRange> {
         Vec::new()
     }
 
-    fn last_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastOf> {
+    fn last_write_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastProducerWrite> {
         None
     }
 }

@@ -6,94 +6,107 @@ use std::time::Duration;
 use corelog_base::{GroupId, Offset};
 
 use super::blocks;
-use super::cx::{Cx, Driver};
-use super::state::Scrub;
-use crate::api::{Inspected, Inspection};
-use crate::replica::condition::Condition;
-use crate::step::job::{ConfirmJob, Job};
-use crate::step::message::{Reply, ReplyTo};
+use super::cx::{RepairContext, RepairDriver};
+use super::state::ScrubStatus;
+use crate::api::{InspectionResult, ReplicaInspection};
+use crate::replica::condition::ReplicaCondition;
+use crate::step::job::{ConfirmLogJob, Job};
+use crate::step::message::{ReplyTo, ShardReply};
 
 /// How long a scrub waits for the repair of the corruption that it has found.
-const REPAIR_MAX/*>REPAIR_WAIT_MAX*/: Duration = Duration::from_secs(5);
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often a scrub checks whether the repair has ended.
-const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replies to a request to inspect a replica, from memory if possible. Before it confirms that the
 /// replica holds a log's records, a job checks the disk, because the requester will delete that
 /// log.
-pub(crate) fn answer/*>handle_inspection*/(cx: &mut Cx<'_>, reply_to: ReplyTo, group: GroupId, inspection: Inspection) {
+pub(crate) fn handle_inspection(
+    cx: &mut RepairContext<'_>,
+    reply_to: ReplyTo,
+    group: GroupId,
+    inspection: ReplicaInspection,
+) {
     match (inspection, inspect(cx, group, inspection)) {
-        (Inspection::Holds(end), Some(report)) if report.holds => {
-            let job = ConfirmJob {
+        (ReplicaInspection::HoldsLog(end), Some(report)) if report.holds_log => {
+            let job = ConfirmLogJob {
                 reply_to,
                 group,
                 end,
             };
-            cx.fx.jobs.push(Job::Confirm(job));
+            cx.effects.jobs.push(Job::ConfirmLog(job));
         }
-        (_, report) => cx.fx.reply(reply_to, Reply::Inspected(report)),
+        (_, report) => cx.effects.reply(reply_to, ShardReply::Inspected(report)),
     }
 }
 
 /// Replies whether the replica holds a log's records, after checking that all its files exist. A
 /// file may have disappeared since it was last read.
-pub(crate) async fn confirm/*>confirm_on_disk*/(core: &impl Driver, job: ConfirmJob) {
+pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob) {
     let has_files = core.log().has_all_files(job.group).await;
     // Inspect again, because the replica may have changed during the check.
     core.repair(|cx| {
-        let report = inspect(cx, job.group, Inspection::Holds(job.end)).map(|report| Inspected {
-            holds: report.holds && has_files,
-            ..report
+        let report = inspect(cx, job.group, ReplicaInspection::HoldsLog(job.end)).map(|report| {
+            InspectionResult {
+                holds_log: report.holds_log && has_files,
+                ..report
+            }
         });
-        cx.fx.reply(job.reply_to, Reply::Inspected(report));
+        cx.effects
+            .reply(job.reply_to, ShardReply::Inspected(report));
     });
 }
 
 /// Returns the state of a local replica, and starts a scrub if `inspection` requests one. Returns
 /// `None` during startup, and if another core owns the group.
-fn inspect(cx: &mut Cx<'_>, group: GroupId, inspection: Inspection) -> Option<Inspected> {
+fn inspect(
+    cx: &mut RepairContext<'_>,
+    group: GroupId,
+    inspection: ReplicaInspection,
+) -> Option<InspectionResult> {
     let view = cx.view;
     if !view.boot.is_complete() || !view.owns(group) {
         return None;
     }
     let is_in_consensus = view.consensus.configuration(group).is_some();
-    let scrub = cx.state.scrub(group, view.now());
-    if inspection == Inspection::Read && is_in_consensus && scrub.is_none() {
-        cx.state.scrubs.insert(group, Scrub::UnderWay);
-        cx.fx.jobs.push(Job::Scrub(group));
+    let scrub = cx.state.scrub_status(group, view.now());
+    if inspection == ReplicaInspection::Scrub && is_in_consensus && scrub.is_none() {
+        cx.state.scrubs.insert(group, ScrubStatus::Running);
+        cx.effects.jobs.push(Job::Scrub(group));
     }
-    let condition = view.conditions.of(group);
+    let condition = view.conditions.get(group);
     // Consensus may have dropped a failed replica. Its log is still on disk for the next start.
     let has_log = is_in_consensus || condition.has_failed();
-    let has_state = has_log && !condition.has_lost_state() && view.consensus.refused(group).is_none();
-    let has_scrub_failed = matches!(scrub, Some(Scrub::Done { is_sound: is_intact, .. }) if !is_intact);
+    let has_state =
+        has_log && !condition.has_lost_state() && view.consensus.refused_leader(group).is_none();
+    let has_scrub_failed = matches!(scrub, Some(ScrubStatus::Done { is_intact, .. }) if !is_intact);
     let stays_corrupt = view.replicas.get(&group).is_some_and(|replica| {
         let start = replica.partition().log_start();
-        replica.upkeep.corrupt_above(start).is_some()
+        replica.maintenance.corrupt_above(start).is_some()
     });
     let is_corrupt = has_scrub_failed || stays_corrupt || cx.state.is_repairing(group);
-    let is_intact = has_state && !is_corrupt && condition == Condition::Serving;
-    Some(Inspected {
+    let is_intact = has_state && !is_corrupt && condition == ReplicaCondition::Serving;
+    Some(InspectionResult {
         has_state,
         is_corrupt,
-        is_read: matches!(scrub, Some(Scrub::Done { .. })),
-        holds: matches!(inspection, Inspection::Holds(end) if is_intact && cx.log.has_committed(group, end)),
+        is_scrubbed: matches!(scrub, Some(ScrubStatus::Done { .. })),
+        holds_log: matches!(inspection, ReplicaInspection::HoldsLog(end) if is_intact && cx.log.has_committed(group, end)),
     })
 }
 
 /// Scrubs a replica: reads and verifies all its segments, and records the outcome. Corrupt blocks
 /// are repaired from other replicas, if there are any.
-pub(crate) async fn run(core: &impl Driver, group: GroupId) {
+pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
     let rt = core.rt();
     let log = core.log();
-    let stats = log.stats(group);
+    let stats = log.group_stats(group);
     let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |stats| (stats.start, stats.end));
     // These batches are still in memory, so the log repairs them by itself.
     drop(log.scrub_placed(group).await);
     let mut is_intact = true;
     while from < end && !core.is_stopping() {
         let segment_end = log.segment_end(group, from).min(end);
-        let corrupt = match log.holes(group, from..Offset(i64::MAX)).await {
+        let corrupt = match log.find_holes(group, from..Offset(i64::MAX)).await {
             Ok(holes) => {
                 let hole = holes.into_iter().find(|hole| hole.is_needed);
                 hole.map(|hole| hole.offsets)
@@ -102,8 +115,8 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
         };
         if let Some(range) = corrupt {
             core.repair(|cx| {
-                if blocks::has_others(&cx.view, group) {
-                    blocks::start(cx, group, range)
+                if blocks::has_remote_voters(&cx.view, group) {
+                    blocks::start_repair(cx, group, range)
                 } else {
                     is_intact = false;
                 }
@@ -111,15 +124,18 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
         }
         from = segment_end;
     }
-    let deadline = rt.now() + REPAIR_MAX;
+    let deadline = rt.now() + REPAIR_WAIT_MAX;
     let is_repairing = || core.repair(|cx| cx.state.is_repairing(group));
     while is_repairing() && rt.now() < deadline && !core.is_stopping() {
-        rt.sleep(LOOK_EVERY).await;
+        rt.sleep(POLL_INTERVAL).await;
     }
     let finished_at = rt.now();
     core.repair(|cx| {
         if let Some(scrub) = cx.state.scrubs.get_mut(&group) {
-            *scrub = Scrub::Done { at: finished_at, is_sound: is_intact };
+            *scrub = ScrubStatus::Done {
+                finished_at,
+                is_intact,
+            };
         }
     });
 }

@@ -12,36 +12,36 @@ const SCRUB_VALID_FOR: Duration = Duration::from_secs(600);
 
 /// The block repairs, batch repairs and scrubs of one core.
 #[derive(Default)]
-pub(crate) struct Repairs/*>RepairState*/ {
+pub(crate) struct RepairState {
     /// The corrupt offsets that are being fetched from other replicas. A group has an entry for as
     /// long as its repair task runs.
-    pub(super) corrupt/*>corrupt_ranges*/: BTreeMap<GroupId, Vec<Range<Offset>>>,
+    pub(super) corrupt_ranges: BTreeMap<GroupId, Vec<Range<Offset>>>,
     /// Groups whose snapshots wait, because their corrupt batches are being fetched.
     pub(super) fetching_batches: BTreeSet<GroupId>,
     /// The running and the finished scrubs that were requested by inspections.
-    pub(super) scrubs: BTreeMap<GroupId, Scrub>,
+    pub(super) scrubs: BTreeMap<GroupId, ScrubStatus>,
 }
 
 /// The progress of a scrub, which verifies all segments of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Scrub/*>ScrubStatus*/ {
-    UnderWay/*>Running*/,
+pub(super) enum ScrubStatus {
+    Running,
     Done {
-        at/*>finished_at*/: Monotonic,
+        finished_at: Monotonic,
         /// False if the scrub has found corruption that no other replica can repair.
-        is_sound/*>is_intact*/: bool,
+        is_intact: bool,
     },
 }
 
-impl Repairs {
+impl RepairState {
     /// Whether a block repair is running for `group`.
     pub(crate) fn is_repairing(&self, group: GroupId) -> bool {
-        self.corrupt.contains_key(&group)
+        self.corrupt_ranges.contains_key(&group)
     }
 
     /// Returns the groups whose blocks are being repaired, each with its next corrupt range.
-    pub(crate) fn under_way/*>block_repairs*/(&self) -> impl Iterator<Item = (GroupId, &Range<Offset>)> {
-        self.corrupt
+    pub(crate) fn block_repairs(&self) -> impl Iterator<Item = (GroupId, &Range<Offset>)> {
+        self.corrupt_ranges
             .iter()
             .filter_map(|(group, ranges)| Some((*group, ranges.first()?)))
     }
@@ -52,9 +52,10 @@ impl Repairs {
     }
 
     /// Returns the status of a group's running or recent scrub. An expired outcome is discarded.
-    pub(super) fn scrub/*>scrub_status*/(&mut self, group: GroupId, now: Monotonic) -> Option<Scrub> {
+    pub(super) fn scrub_status(&mut self, group: GroupId, now: Monotonic) -> Option<ScrubStatus> {
         let scrub = *self.scrubs.get(&group)?;
-        if matches!(scrub, Scrub::Done { at: finished_at, .. } if now.since(finished_at) > SCRUB_VALID_FOR) {
+        if matches!(scrub, ScrubStatus::Done { finished_at, .. } if now.since(finished_at) > SCRUB_VALID_FOR)
+        {
             self.forget_scrub(group);
             return None;
         }

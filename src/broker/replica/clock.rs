@@ -7,41 +7,41 @@ use corelog_base::{Monotonic, TimestampMs};
 
 /// How long a jump of the wall clock must last before the steady time follows it. The jump must
 /// span one whole window, so it takes effect after one to two windows.
-const WINDOW_MS/*>OBSERVATION_WINDOW_MS*/: i64 = 1_800_000;
+const OBSERVATION_WINDOW_MS: i64 = 1_800_000;
 /// The difference between the wall clock and the steady time above which the wall clock has jumped.
 /// At startup, a wall clock that is at most this far ahead of the stored time is accepted, which is
 /// enough for a reboot.
 const JUMP_MS_MIN: i64 = 300_000;
 /// How far the wall clock may be behind and still be used for timestamps. No two clocks agree
 /// exactly.
-const SLACK_MS/*>TIMESTAMP_SLACK_MS*/: i64 = 1_000;
+const TIMESTAMP_SLACK_MS: i64 = 1_000;
 
 /// One core's estimate of the real time, which ignores short-lived jumps of the wall clock.
 ///
 /// Each time is stored as its offset from the monotonic clock, so it advances without updates.
 pub(crate) struct SteadyClock {
     /// The steady time minus the monotonic clock.
-    believed/*>steady_offset_ms*/: i64,
+    steady_offset_ms: i64,
     /// The monotonic time at which the process started.
-    started/*>started_at_ms*/: i64,
+    started_at_ms: i64,
     /// The monotonic time at which the current observation window began.
-    since/*>window_start_ms*/: i64,
+    window_start_ms: i64,
     /// The wall clock's lowest offset from the monotonic clock in the current window.
-    least/*>wall_offset_ms_min*/: i64,
+    wall_offset_ms_min: i64,
     /// The wall clock's highest offset from the monotonic clock in the current window.
-    most/*>wall_offset_ms_max*/: i64,
+    wall_offset_ms_max: i64,
     /// The time that a majority of the nodes has reached, minus the monotonic clock.
-    reached/*>cluster_lower_offset_ms*/: Option<i64>,
+    cluster_lower_offset_ms: Option<i64>,
     /// The time that a majority of the nodes has not passed, minus the monotonic clock.
-    latest/*>cluster_upper_offset_ms*/: Option<i64>,
+    cluster_upper_offset_ms: Option<i64>,
 }
 
 /// The state of a [`SteadyClock`] that is stored on disk for the next start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StoredTime/*>ClockCheckpoint*/ {
-    pub(crate) believed/*>steady_time*/: TimestampMs,
+pub(crate) struct ClockCheckpoint {
+    pub(crate) steady_time: TimestampMs,
     /// The elapsed part of the current observation window.
-    pub(crate) waited_ms/*>window_elapsed_ms*/: i64,
+    pub(crate) window_elapsed_ms: i64,
     /// The wall clock's smallest lead over the steady time in the current window.
     pub(crate) ahead_ms_min: i64,
     /// The wall clock's largest lead over the steady time in the current window.
@@ -50,123 +50,145 @@ pub(crate) struct StoredTime/*>ClockCheckpoint*/ {
 
 /// Bounds on the current time, derived from the clocks that a cluster's nodes have reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Compared/*>ClusterTime*/ {
+pub(crate) struct ClusterTime {
     /// The time that a majority of all nodes has reached. `None` if no majority has responded.
-    pub(crate) reached/*>lower_bound*/: Option<TimestampMs>,
+    pub(crate) lower_bound: Option<TimestampMs>,
     /// The time that a majority of all nodes has not passed, or the latest reported time if no
     /// majority has responded.
-    pub(crate) latest/*>upper_bound*/: TimestampMs,
+    pub(crate) upper_bound: TimestampMs,
     /// The time that a majority of the nodes' raw wall clocks has not passed, or the latest of them
     /// if no majority has responded.
-    pub(crate) latest_wall/*>wall_upper_bound*/: TimestampMs,
+    pub(crate) wall_upper_bound: TimestampMs,
 }
 
 impl SteadyClock {
     /// Creates a clock that starts at `wall`, for a data directory without a stored time.
     pub(crate) fn new(now: Monotonic, wall: TimestampMs) -> Self {
-        let offset_ms = difference(now, wall);
+        let offset_ms = offset_from_monotonic(now, wall);
         Self {
-            believed: offset_ms,
-            started: millis(now),
-            since: millis(now),
-            least: offset_ms,
-            most: offset_ms,
-            reached: None,
-            latest: None,
+            steady_offset_ms: offset_ms,
+            started_at_ms: monotonic_ms(now),
+            window_start_ms: monotonic_ms(now),
+            wall_offset_ms_min: offset_ms,
+            wall_offset_ms_max: offset_ms,
+            cluster_lower_offset_ms: None,
+            cluster_upper_offset_ms: None,
         }
     }
 
     /// Restores the clock after a restart. A long downtime can't be distinguished from a wall clock
     /// that is ahead, so both count as a jump.
-    pub(crate) fn resume(stored: StoredTime, now: Monotonic, wall: TimestampMs) -> Self {
+    pub(crate) fn resume(stored: ClockCheckpoint, now: Monotonic, wall: TimestampMs) -> Self {
         let fresh = Self::new(now, wall);
-        if (0..=JUMP_MS_MIN).contains(&wall.0.saturating_sub(stored.believed.0)) {
+        if (0..=JUMP_MS_MIN).contains(&wall.0.saturating_sub(stored.steady_time.0)) {
             return fresh;
         }
-        let steady_offset_ms = difference(now, stored.believed);
+        let steady_offset_ms = offset_from_monotonic(now, stored.steady_time);
         Self {
-            believed: steady_offset_ms,
-            since: fresh.since - stored.waited_ms.clamp(0, WINDOW_MS),
-            least: fresh
-                .least
+            steady_offset_ms,
+            window_start_ms: fresh.window_start_ms
+                - stored.window_elapsed_ms.clamp(0, OBSERVATION_WINDOW_MS),
+            wall_offset_ms_min: fresh
+                .wall_offset_ms_min
                 .min(steady_offset_ms.saturating_add(stored.ahead_ms_min)),
-            most: fresh.most.max(steady_offset_ms.saturating_add(stored.ahead_ms_max)),
+            wall_offset_ms_max: fresh
+                .wall_offset_ms_max
+                .max(steady_offset_ms.saturating_add(stored.ahead_ms_max)),
             ..fresh
         }
     }
 
     /// Returns the state to store for the next start.
-    pub(crate) fn stored/*>checkpoint*/(&self, now: Monotonic) -> StoredTime {
-        StoredTime {
-            believed: time(now, self.believed),
-            waited_ms: millis(now) - self.since,
-            ahead_ms_min: self.least.saturating_sub(self.believed),
-            ahead_ms_max: self.most.saturating_sub(self.believed),
+    pub(crate) fn checkpoint(&self, now: Monotonic) -> ClockCheckpoint {
+        ClockCheckpoint {
+            steady_time: time_from_offset(now, self.steady_offset_ms),
+            window_elapsed_ms: monotonic_ms(now) - self.window_start_ms,
+            ahead_ms_min: self
+                .wall_offset_ms_min
+                .saturating_sub(self.steady_offset_ms),
+            ahead_ms_max: self
+                .wall_offset_ms_max
+                .saturating_sub(self.steady_offset_ms),
         }
     }
 
     /// Samples the wall clock, and adjusts the steady time at the end of each window. Must be
     /// called every few seconds.
-    pub(crate) fn look/*>observe_wall_clock*/(&mut self, now: Monotonic, wall: TimestampMs) {
-        let offset_ms = difference(now, wall);
-        self.least = self.least.min(offset_ms);
-        self.most = self.most.max(offset_ms);
-        if millis(now) - self.since >= WINDOW_MS {
+    pub(crate) fn observe_wall_clock(&mut self, now: Monotonic, wall: TimestampMs) {
+        let offset_ms = offset_from_monotonic(now, wall);
+        self.wall_offset_ms_min = self.wall_offset_ms_min.min(offset_ms);
+        self.wall_offset_ms_max = self.wall_offset_ms_max.max(offset_ms);
+        if monotonic_ms(now) - self.window_start_ms >= OBSERVATION_WINDOW_MS {
             // Follow only the part of a jump that has lasted for the whole window.
-            self.believed = self.believed.clamp(self.least, self.most);
-            self.since = millis(now);
-            self.least = offset_ms;
-            self.most = offset_ms;
+            self.steady_offset_ms = self
+                .steady_offset_ms
+                .clamp(self.wall_offset_ms_min, self.wall_offset_ms_max);
+            self.window_start_ms = monotonic_ms(now);
+            self.wall_offset_ms_min = offset_ms;
+            self.wall_offset_ms_max = offset_ms;
         }
     }
 
     /// Applies the times that other nodes have reported. The steady time advances to the wall clock
     /// at once, as far as a majority confirms it. A minority can only make timestamps later.
-    pub(crate) fn hear/*>apply_cluster_time*/(&mut self, cluster_time: Compared, now: Monotonic, wall: TimestampMs) {
+    pub(crate) fn apply_cluster_time(
+        &mut self,
+        cluster_time: ClusterTime,
+        now: Monotonic,
+        wall: TimestampMs,
+    ) {
         // After a long stop of the whole cluster, the steady time of every node lags. Then only the
         // peers' wall clocks show that the local one is behind.
-        let has_just_started = millis(now) - self.started < 2 * WINDOW_MS;
+        let has_just_started = monotonic_ms(now) - self.started_at_ms < 2 * OBSERVATION_WINDOW_MS;
         let upper_bound = if has_just_started {
-            cluster_time.latest_wall
+            cluster_time.wall_upper_bound
         } else {
-            cluster_time.latest
+            cluster_time.upper_bound
         };
-        let upper_bound = Some(difference(now, upper_bound));
-        let Some(lower_bound) = cluster_time.reached else {
-            self.latest = self.latest.max(upper_bound);
+        let upper_bound = Some(offset_from_monotonic(now, upper_bound));
+        let Some(lower_bound) = cluster_time.lower_bound else {
+            self.cluster_upper_offset_ms = self.cluster_upper_offset_ms.max(upper_bound);
             return;
         };
-        self.reached = Some(difference(now, lower_bound));
-        self.latest = upper_bound;
-        self.believed = self.believed.max(difference(now, lower_bound.min(wall)));
+        self.cluster_lower_offset_ms = Some(offset_from_monotonic(now, lower_bound));
+        self.cluster_upper_offset_ms = upper_bound;
+        self.steady_offset_ms = self
+            .steady_offset_ms
+            .max(offset_from_monotonic(now, lower_bound.min(wall)));
     }
 
     /// Discards the times reported by former peers, once the node has no peers.
     pub(crate) fn forget_peers(&mut self) {
-        self.reached = None;
-        self.latest = None;
+        self.cluster_lower_offset_ms = None;
+        self.cluster_upper_offset_ms = None;
     }
 
     /// Returns the earlier of the steady time and the wall clock. The node measures ages by this
     /// time, and reports it to other nodes.
-    pub(crate) fn read/*>local_time*/(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
-        time(now, self.believed).min(wall)
+    pub(crate) fn local_time(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
+        time_from_offset(now, self.steady_offset_ms).min(wall)
     }
 
-    /// Returns [`Self::read`], capped at the time that a majority of the nodes has reached. Returns
-    /// 0 until a majority has responded.
-    pub(crate) fn read_agreed/*>agreed_time*/(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
+    /// Returns [`Self::local_time`], capped at the time that a majority of the nodes has reached.
+    /// Returns 0 until a majority has responded.
+    pub(crate) fn agreed_time(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
         let lower_bound = self
-            .reached
-            .map_or(TimestampMs(0), |lower_bound| time(now, lower_bound));
-        lower_bound.min(self.read(now, wall))
+            .cluster_lower_offset_ms
+            .map_or(TimestampMs(0), |lower_bound| {
+                time_from_offset(now, lower_bound)
+            });
+        lower_bound.min(self.local_time(now, wall))
     }
 
     /// Returns the time for new timestamps: the wall clock, unless it is clearly behind the steady
     /// time or the cluster's time.
-    pub(crate) fn stamp/*>timestamp*/(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
-        let later = time(now, self.believed.max(self.latest.unwrap_or(i64::MIN)));
-        if later.0.saturating_sub(wall.0) > SLACK_MS {
+    pub(crate) fn timestamp(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
+        let later = time_from_offset(
+            now,
+            self.steady_offset_ms
+                .max(self.cluster_upper_offset_ms.unwrap_or(i64::MIN)),
+        );
+        if later.0.saturating_sub(wall.0) > TIMESTAMP_SLACK_MS {
             later
         } else {
             wall
@@ -176,22 +198,22 @@ impl SteadyClock {
     /// Returns how far the wall clock is ahead of the steady time (negative if behind). `None` if
     /// the difference is too small for a jump.
     pub(crate) fn jump_ms(&self, now: Monotonic, wall: TimestampMs) -> Option<i64> {
-        let ahead_ms = difference(now, wall).saturating_sub(self.believed);
+        let ahead_ms = offset_from_monotonic(now, wall).saturating_sub(self.steady_offset_ms);
         (ahead_ms.saturating_abs() > JUMP_MS_MIN).then_some(ahead_ms)
     }
 }
 
 /// Converts an offset from the monotonic clock into the current timestamp.
-fn time/*>time_from_offset*/(now: Monotonic, offset_ms: i64) -> TimestampMs {
-    TimestampMs(millis(now).saturating_add(offset_ms))
+fn time_from_offset(now: Monotonic, offset_ms: i64) -> TimestampMs {
+    TimestampMs(monotonic_ms(now).saturating_add(offset_ms))
 }
 
 /// Returns `wall` minus the monotonic time `now`, in milliseconds.
-fn difference/*>offset_from_monotonic*/(now: Monotonic, wall: TimestampMs) -> i64 {
-    wall.0.saturating_sub(millis(now))
+fn offset_from_monotonic(now: Monotonic, wall: TimestampMs) -> i64 {
+    wall.0.saturating_sub(monotonic_ms(now))
 }
 
-fn millis/*>monotonic_ms*/(now: Monotonic) -> i64 {
+fn monotonic_ms(now: Monotonic) -> i64 {
     let since_boot = now.since(Monotonic::default());
     i64::try_from(since_boot.as_millis()).unwrap_or(i64::MAX)
 }
@@ -208,23 +230,23 @@ mod tests {
 
     /// Samples a wall clock every ten seconds. `skew` maps the elapsed milliseconds to the wall
     /// clock's error. `check` gets the elapsed milliseconds and the steady clock's error.
-    fn run/*>simulate*/(hours: i64, mut skew: impl FnMut(i64) -> i64, mut check: impl FnMut(i64, i64)) {
+    fn simulate(hours: i64, mut skew: impl FnMut(i64) -> i64, mut check: impl FnMut(i64, i64)) {
         let monotonic = |ms: i64| Monotonic::default() + Duration::from_millis(ms as u64);
         let wall = |ms: i64, skew: i64| TimestampMs(START + ms + skew);
         let mut clock = SteadyClock::new(monotonic(0), wall(0, skew(0)));
         for ms in (0..hours * HOUR).step_by(10_000) {
             let wall = wall(ms, skew(ms));
-            clock.look(monotonic(ms), wall);
-            let local_time = clock.read(monotonic(ms), wall);
+            clock.observe_wall_clock(monotonic(ms), wall);
+            let local_time = clock.local_time(monotonic(ms), wall);
             assert!(local_time <= wall, "never ahead of the wall clock");
             check(ms, local_time.0 - START - ms);
         }
     }
 
     #[test]
-    fn a_clock_that_began_in_the_past_is_believed_after_an_hour/*>a_clock_that_began_in_the_past_is_accepted_after_an_hour*/() {
+    fn a_clock_that_began_in_the_past_is_accepted_after_an_hour() {
         let skew = |ms| if ms < 60_000 { -START } else { 0 };
-        run(3, skew, |ms, error_ms| match ms {
+        simulate(3, skew, |ms, error_ms| match ms {
             ..HOUR => assert!(error_ms <= 0),
             _ => assert_eq!(error_ms, 0, "at {ms}"),
         });
@@ -236,17 +258,17 @@ mod tests {
         let boot = Monotonic::default();
         let end = boot + Duration::from_millis(uptime_ms as u64);
         for skew in [200 * HOUR, -200 * HOUR] {
-            let mut stored = SteadyClock::new(boot, TimestampMs(START)).stored(boot);
+            let mut stored = SteadyClock::new(boot, TimestampMs(START)).checkpoint(boot);
             for restart in 0..14 {
                 let real_time = START + restart * uptime_ms;
                 let wall = TimestampMs(real_time + skew);
                 let mut clock = SteadyClock::resume(stored, boot, wall);
                 let steady_time = if restart < 12 { real_time } else { wall.0 };
-                assert_eq!(clock.read(boot, wall).0, steady_time.min(wall.0));
-                assert_eq!(clock.stamp(boot, wall).0, steady_time.max(wall.0));
+                assert_eq!(clock.local_time(boot, wall).0, steady_time.min(wall.0));
+                assert_eq!(clock.timestamp(boot, wall).0, steady_time.max(wall.0));
                 assert_eq!(clock.jump_ms(boot, wall), (restart < 12).then_some(skew));
-                clock.look(end, TimestampMs(wall.0 + uptime_ms));
-                stored = clock.stored(end);
+                clock.observe_wall_clock(end, TimestampMs(wall.0 + uptime_ms));
+                stored = clock.checkpoint(end);
             }
         }
     }
@@ -255,19 +277,19 @@ mod tests {
     fn a_majority_ends_the_wait_after_a_long_stop() {
         let now = Monotonic::default();
         let wall = TimestampMs(START + 200 * HOUR);
-        let stored = SteadyClock::new(now, TimestampMs(START)).stored(now);
+        let stored = SteadyClock::new(now, TimestampMs(START)).checkpoint(now);
         let mut clock = SteadyClock::resume(stored, now, wall);
         for (reached, expected) in [(None, TimestampMs(0)), (Some(wall), wall), (None, wall)] {
-            clock.hear(
-                Compared {
-                    reached,
-                    latest: wall,
-                    latest_wall: wall,
+            clock.apply_cluster_time(
+                ClusterTime {
+                    lower_bound: reached,
+                    upper_bound: wall,
+                    wall_upper_bound: wall,
                 },
                 now,
                 wall,
             );
-            assert_eq!(clock.read_agreed(now, wall), expected);
+            assert_eq!(clock.agreed_time(now, wall), expected);
         }
     }
 
@@ -286,7 +308,9 @@ mod tests {
                 }
                 if ms == 0 { 0 } else { skew_ms }
             };
-            run(24, skew, |_, error_ms| assert!(error_ms <= 0, "seed {seed}"));
+            simulate(24, skew, |_, error_ms| {
+                assert!(error_ms <= 0, "seed {seed}")
+            });
         }
     }
 }

@@ -3,46 +3,51 @@
 
 use std::time::Duration;
 
-use corelog_base::{Entry, EntryKind, LeaderEpoch, LogIndex, Offset, Role, TimestampMs};
-use corelog_consensus::In;
-use corelog_coordinator::{Marker, Producer};
+use corelog_base::{EntryKind, LeaderEpoch, LogEntry, LogIndex, MirrorRole, Offset, TimestampMs};
+use corelog_consensus::ConsensusInput;
+use corelog_coordinator::{CoordinatorMarker, ProducerIdAndEpoch};
 use corelog_partition::ControlSections;
 use corelog_record::{BatchHeader, EndMarker};
 
-use super::append::{CommitWait, has_in_sync, settle_doubt};
-use super::cx::{Cx, News};
-use super::deletion::compaction_bound;
-use super::mirror_hold::must_hide;
-use super::replica::{Replica, TrimWait, check_leads};
-use super::restore::{END_LOST, says_end_lost};
-use super::{role, uncommitted};
+use super::append::{PendingAck, handle_barrier_commit, has_min_isr};
+use super::cx::{ReplicaContext, ReplicaEvent};
+use super::deletion::decode_compaction_bound;
+use super::mirror_hold::must_hide_records;
+use super::replica::{PendingTrim, Replica, check_is_leader};
+use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry};
+use super::{mirror_role, uncommitted};
 use crate::api::Isolation;
-use crate::step::visits::ItemId;
+use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
 
 /// How long a committed batch waits for an unresponsive replica that `min.insync.replicas` needs.
 /// Meanwhile its request occupies a slot in the channel between two cores.
-pub(super) const SPREADING_MAX/*>MIN_ISR_WAIT_MAX*/: Duration = Duration::from_secs(1);
+pub(super) const MIN_ISR_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long the files below a committed log start are kept for other replicas. An in-sync replica
 /// needs only milliseconds.
-const START_WAIT_MAX/*>LOG_START_WAIT_MAX*/: Duration = Duration::from_secs(1);
+const LOG_START_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The most DeleteRecords requests that may wait for one partition. They stay queued beyond their
 /// timeouts while the partition commits nothing.
-pub(super) const TRIMS_MAX/*>PENDING_TRIMS_MAX*/: usize = 1024;
+pub(super) const PENDING_TRIMS_MAX: usize = 1024;
 
 impl Replica {
     /// Applies committed entries, acknowledges their producers, and wakes waiting fetches. A
     /// malformed entry fails the replica.
     ///
-    /// `is_durable` is whether the local log has persisted the entries. If not, [`settle`] must
-    /// follow once it has.
-    pub(crate) fn committed/*>apply_committed*/(&mut self, entries: &[Entry], is_durable: bool, cx: &mut Cx<'_>) {
+    /// `is_durable` is whether the local log has persisted the entries. If not, [`allow_settling`]
+    /// must follow once it has.
+    pub(crate) fn apply_committed(
+        &mut self,
+        entries: &[LogEntry],
+        is_durable: bool,
+        cx: &mut ReplicaContext<'_>,
+    ) {
         let Some(last) = entries.last() else {
             return;
         };
-        let (old_high_watermark, old_last_stable) = ends(self);
-        let now = cx.outside.wall();
+        let (old_high_watermark, old_last_stable) = readable_ends(self);
+        let now = cx.env.wall();
         let mut bytes = 0;
         let mut has_role_entry = false;
         for entry in entries {
@@ -50,85 +55,104 @@ impl Replica {
             has_role_entry |= entry.kind == EntryKind::Control
                 && ControlSections::parse(&entry.data)
                     .is_ok_and(|sections| sections.role.is_some());
-            if let Err(reason) = commit(self, entry, now, cx) {
+            if let Err(reason) = apply_entry(self, entry, now, cx) {
                 return self.fail(reason, cx);
             }
         }
         if is_durable {
-            cx.outside.commit(self.log, last.index);
+            cx.env.commit(self.log_key, last.index);
         }
-        acknowledge(self, cx);
-        uncommitted::committed(self, bytes, cx);
-        if has_role_entry || self.partition.role().role == Role::Promoting {
-            role::committed(self, cx);
+        acknowledge_committed(self, cx);
+        uncommitted::record_commit(self, bytes, cx);
+        if has_role_entry || self.partition.role().role == MirrorRole::Promoting {
+            mirror_role::handle_role_commit(self, cx);
         }
-        tell_readers(self, Isolation::Uncommitted, bytes, cx);
-        let (high_watermark, last_stable) = ends(self);
+        wake_fetches(self, Isolation::Uncommitted, bytes, cx);
+        let (high_watermark, last_stable) = readable_ends(self);
         if old_last_stable != last_stable {
             // The end of a transaction also makes earlier batches stable, and their size is unknown
             // here.
-            let has_no_open_transaction = old_high_watermark == old_last_stable && high_watermark == last_stable;
-            let stable_bytes = if has_no_open_transaction { bytes } else { u64::MAX };
-            tell_readers(self, Isolation::Committed, stable_bytes, cx);
+            let has_no_open_transaction =
+                old_high_watermark == old_last_stable && high_watermark == last_stable;
+            let stable_bytes = if has_no_open_transaction {
+                bytes
+            } else {
+                u64::MAX
+            };
+            wake_fetches(self, Isolation::Committed, stable_bytes, cx);
         }
     }
 
     /// Handles DeleteRecords: proposes `before` as the log start offset, or the high watermark if
-    /// it is `None`. [`News::Trimmed`] reports the outcome once the entry is committed.
-    pub(crate) fn trim/*>delete_records*/(&mut self, item: ItemId, before: Option<Offset>, cx: &mut Cx<'_>) {
+    /// it is `None`. [`ReplicaEvent::Trimmed`] reports the outcome once the entry is committed.
+    pub(crate) fn delete_records(
+        &mut self,
+        item: RequestItemId,
+        before: Option<Offset>,
+        cx: &mut ReplicaContext<'_>,
+    ) {
         match trim_target(self, before, cx) {
             Ok(start) if start > self.partition.visible_start() => {
-                if self.trims.len() >= TRIMS_MAX {
-                    return cx.tell(News::Trimmed(item, Err(Error::NotEnoughReplicas)));
+                if self.pending_trims.len() >= PENDING_TRIMS_MAX {
+                    return cx.emit(ReplicaEvent::Trimmed(item, Err(Error::NotEnoughReplicas)));
                 }
-                self.trims.push(TrimWait { start, trim: item });
-                if must_hide(self, start, cx) {
+                self.pending_trims.push(PendingTrim { start, item });
+                if must_hide_records(self, start, cx) {
                     let sections = ControlSections {
                         hidden_below: Some(start),
                         ..ControlSections::default()
                     };
                     propose_control(self, &sections, cx);
                 } else {
-                    propose_start(self, start, cx);
+                    propose_log_start(self, start, cx);
                 }
             }
-            outcome => cx.tell(News::Trimmed(item, outcome)),
+            outcome => cx.emit(ReplicaEvent::Trimmed(item, outcome)),
         }
     }
 }
 
 /// Lets the log move the entries up to and including `through` into segments. Called when entries
 /// that a quorum committed first become durable locally.
-pub(crate) fn settle/*>allow_settling*/(replica: &Replica, through: LogIndex, cx: &mut Cx<'_>) {
+pub(crate) fn allow_settling(replica: &Replica, through: LogIndex, cx: &mut ReplicaContext<'_>) {
     if replica.check_health().is_ok() {
-        cx.outside.commit(replica.log, through);
+        cx.env.commit(replica.log_key, through);
     }
 }
 
 /// Proposes the current log start offset again, because a rebuilt replica may have an earlier one.
-pub(crate) fn say_start/*>repropose_log_start*/(replica: &Replica, cx: &mut Cx<'_>) {
-    if replica.takes_appends() {
-        propose_start(replica, replica.partition.log_start(), cx);
+pub(crate) fn repropose_log_start(replica: &Replica, cx: &mut ReplicaContext<'_>) {
+    if replica.accepts_appends() {
+        propose_log_start(replica, replica.partition.log_start(), cx);
     }
 }
 
 /// Applies a log start offset that the leader has committed, on a follower whose disk is too full
 /// to receive that entry.
-pub(crate) fn follow_start/*>adopt_leader_log_start*/(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
+pub(crate) fn adopt_leader_log_start(
+    replica: &mut Replica,
+    start: Offset,
+    cx: &mut ReplicaContext<'_>,
+) {
     if replica.check_health().is_ok() {
-        start_moved(replica, start.min(replica.partition.high_watermark()), cx);
+        advance_log_start(replica, start.min(replica.partition.high_watermark()), cx);
     }
 }
 
 /// Notifies the waiting fetches of one isolation level that `bytes` more can be read.
-pub(super) fn tell_readers/*>wake_fetches*/(replica: &Replica, isolation: Isolation, bytes: u64, cx: &mut Cx<'_>) {
-    if !replica.readers.is_empty() {
-        cx.tell(News::Readable(isolation, bytes));
+pub(super) fn wake_fetches(
+    replica: &Replica,
+    isolation: Isolation,
+    bytes: u64,
+    cx: &mut ReplicaContext<'_>,
+) {
+    if !replica.fetch_waiters.is_empty() {
+        cx.emit(ReplicaEvent::Readable(isolation, bytes));
     }
 }
 
 /// Returns the high watermark and the last stable offset.
-fn ends/*>readable_ends*/(replica: &Replica) -> (Offset, Offset) {
+fn readable_ends(replica: &Replica) -> (Offset, Offset) {
     let partition = &replica.partition;
     (partition.high_watermark(), partition.last_stable())
 }
@@ -137,26 +161,27 @@ fn ends/*>readable_ends*/(replica: &Replica) -> (Offset, Offset) {
 ///
 /// # Errors
 /// A description of the problem, if the entry is malformed or doesn't belong in a partition.
-fn commit/*>apply_entry*/(
+fn apply_entry(
     replica: &mut Replica,
-    entry: &Entry,
+    entry: &LogEntry,
     now: TimestampMs,
-    cx: &mut Cx<'_>,
+    cx: &mut ReplicaContext<'_>,
 ) -> std::result::Result<(), String> {
     // A restart replays all unsettled entries, and some of them may be applied already.
-    if entry.index <= replica.applied {
+    if entry.index <= replica.applied_index {
         return Ok(());
     }
-    replica.applied = entry.index;
+    replica.applied_index = entry.index;
     match entry.kind {
         EntryKind::Batch => {
             let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
-            let marker = EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
+            let marker =
+                EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
             if let Some(EndMarker { committed, .. }) = marker
-                && replica.coordinator.is_some()
+                && replica.coordinator_instance.is_some()
             {
-                cx.tell(News::Marker(Marker {
-                    producer: Producer {
+                cx.emit(ReplicaEvent::MarkerCommitted(CoordinatorMarker {
+                    producer: ProducerIdAndEpoch {
                         id: header.producer_id,
                         epoch: header.producer_epoch,
                     },
@@ -169,8 +194,8 @@ fn commit/*>apply_entry*/(
                 replica.records_end = Some(entry.next_offset);
             }
             // The restored producer state already includes the batches up to its checkpoint.
-            if entry.index <= replica.checkpointed {
-                replica.partition.recommit(&header)
+            if entry.index <= replica.checkpoint_index {
+                replica.partition.commit_checkpointed(&header)
             } else {
                 replica.partition.commit(&header, marker, now)
             }
@@ -178,29 +203,29 @@ fn commit/*>apply_entry*/(
         EntryKind::Opening => {
             // Only the later empty entries of the current term are barriers. The first one commits
             // before the partition is ready.
-            let leader_epoch = replica.partition.leading();
+            let leader_epoch = replica.partition.leading_epoch();
             let is_current_term = leader_epoch == Some(LeaderEpoch::of(entry.term));
             if is_current_term && replica.partition.is_ready() {
-                settle_doubt(replica, cx);
+                handle_barrier_commit(replica, cx);
             }
         }
         EntryKind::Members => {}
-        EntryKind::Control => commit_control(replica, entry, cx)?,
+        EntryKind::Control => apply_control_entry(replica, entry, cx)?,
         EntryKind::LogStart => {
             let bytes: [u8; 8] = entry
                 .data
                 .as_ref()
                 .try_into()
                 .map_err(|_| format!("the log start at index {} is malformed", entry.index))?;
-            if says_end_lost(entry) && entry.index > replica.checkpointed {
+            if is_tail_lost_entry(entry) && entry.index > replica.checkpoint_index {
                 // Maintenance limits this to the allocated producer ids later, because the local
                 // metadata may still be incomplete.
-                replica.partition.lose_end(entry.base_offset);
+                replica.partition.record_lost_tail(entry.base_offset);
             }
             let offset = Offset(i64::from_le_bytes(bytes));
-            match compaction_bound(offset) {
-                Some(bound) => replica.upkeep.compaction_bound = bound,
-                None => start_moved(replica, offset, cx),
+            match decode_compaction_bound(offset) {
+                Some(bound) => replica.maintenance.compaction_bound = bound,
+                None => advance_log_start(replica, offset, cx),
             }
         }
         EntryKind::Metadata => {
@@ -212,108 +237,127 @@ fn commit/*>apply_entry*/(
 
 /// Applies a committed control entry, which may carry a mirror role, mirror facts, or the offset
 /// below which records are hidden.
-fn commit_control/*>apply_control_entry*/(
+fn apply_control_entry(
     replica: &mut Replica,
-    entry: &Entry,
-    cx: &mut Cx<'_>,
+    entry: &LogEntry,
+    cx: &mut ReplicaContext<'_>,
 ) -> std::result::Result<(), String> {
     let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
     let sections = ControlSections::parse(&entry.data).map_err(malformed)?;
-    if entry.index > replica.checkpointed {
+    if entry.index > replica.checkpoint_index {
         replica.partition.commit_control(&sections);
     }
-    if let Some(session) = &mut replica.feed {
-        session.note_commit(&sections);
+    if let Some(session) = &mut replica.mirror_session {
+        session.handle_control_commit(&sections);
     }
-    answer_trims(replica, cx);
+    complete_trims(replica, cx);
     Ok(())
 }
 
 /// Acknowledges the proposed batches that the high watermark has passed.
-fn acknowledge/*>acknowledge_committed*/(replica: &mut Replica, cx: &mut Cx<'_>) {
+fn acknowledge_committed(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
     let high_watermark = replica.partition.high_watermark();
-    let reached: Vec<_> = replica.batches.proposed.reached(high_watermark).collect();
+    let reached: Vec<_> = replica
+        .batches
+        .proposed
+        .take_committed(high_watermark)
+        .collect();
     for ack in reached {
-        answer(replica, ack, cx);
+        acknowledge_batch(replica, ack, cx);
     }
 }
 
 /// Acknowledges a committed batch, or queues it until `min.insync.replicas` replicas store it.
-pub(super) fn answer/*>acknowledge_batch*/(replica: &mut Replica, ack: CommitWait, cx: &mut Cx<'_>) {
+pub(super) fn acknowledge_batch(
+    replica: &mut Replica,
+    ack: PendingAck,
+    cx: &mut ReplicaContext<'_>,
+) {
     // A commit needs a majority of the voters, which is at least two if there are two.
-    if !ack.in_sync || replica.assigned.settings.min_insync_replicas <= 2 {
-        return cx.appended(ack.appender, Ok(ack.produced));
+    if !ack.needs_min_isr || replica.assignment.settings.min_insync_replicas <= 2 {
+        return cx.complete_append(ack.appender, Ok(ack.produced));
     }
-    let is_first = replica.batches.spreading.is_empty();
-    let pending = (replica.applied, ack);
-    replica.batches.spreading.push_back(pending);
+    let is_first = replica.batches.awaiting_min_isr.is_empty();
+    let pending = (replica.applied_index, ack);
+    replica.batches.awaiting_min_isr.push_back(pending);
     if is_first {
-        confirm(replica, cx);
+        acknowledge_replicated(replica, cx);
     }
 }
 
 /// Acknowledges the committed batches that `min.insync.replicas` replicas now store. If too few
 /// replicas are in sync, the other batches fail with `NotEnoughReplicasAfterAppend`.
-pub(crate) fn confirm/*>acknowledge_replicated*/(replica: &mut Replica, cx: &mut Cx<'_>) {
-    let min_isr = replica.assigned.settings.min_insync_replicas as usize;
-    let replicated_index = cx.consensus.held_by(replica.assigned.group, min_isr);
+pub(crate) fn acknowledge_replicated(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
+    let min_isr = replica.assignment.settings.min_insync_replicas as usize;
+    let replicated_index = cx
+        .consensus
+        .replicated_to(replica.assignment.group, min_isr);
     while let Some((_, ack)) = replica
         .batches
-        .spreading
+        .awaiting_min_isr
         .pop_front_if(|(index, _)| *index <= replicated_index)
     {
-        cx.appended(ack.appender, Ok(ack.produced));
+        cx.complete_append(ack.appender, Ok(ack.produced));
     }
-    if replica.batches.spreading.is_empty() {
+    if replica.batches.awaiting_min_isr.is_empty() {
         return;
     }
-    if has_in_sync(replica, SPREADING_MAX, cx) {
-        return cx.tell(News::Spreading);
+    if has_min_isr(replica, MIN_ISR_WAIT_MAX, cx) {
+        return cx.emit(ReplicaEvent::AwaitingMinIsr);
     }
-    for (_, ack) in std::mem::take(&mut replica.batches.spreading) {
-        cx.refuse(ack.appender, Error::NotEnoughReplicasAfterAppend);
+    for (_, ack) in std::mem::take(&mut replica.batches.awaiting_min_isr) {
+        cx.fail_append(ack.appender, Error::NotEnoughReplicasAfterAppend);
     }
 }
 
 /// Applies a committed log start offset. The log may then delete whole segments below it, and
 /// consensus drops the entries that the log no longer has.
-fn start_moved/*>advance_log_start*/(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
-    if replica.partition.trim(start) {
-        shorten_log(replica, cx);
+fn advance_log_start(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
+    if replica.partition.advance_log_start(start) {
+        truncate_log_prefix(replica, cx);
     }
-    answer_trims(replica, cx);
+    complete_trims(replica, cx);
 }
 
 /// Completes the DeleteRecords requests whose records clients can no longer read.
-fn answer_trims/*>complete_trims*/(replica: &mut Replica, cx: &mut Cx<'_>) {
+fn complete_trims(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
     let start = replica.partition.visible_start();
-    for pending in replica.trims.extract_if(.., |pending| pending.start <= start) {
-        cx.tell(News::Trimmed(pending.trim, Ok(start)));
+    for pending in replica
+        .pending_trims
+        .extract_if(.., |pending| pending.start <= start)
+    {
+        cx.emit(ReplicaEvent::Trimmed(pending.item, Ok(start)));
     }
 }
 
 /// Lets the log and consensus discard the entries below the log start offset. Entries that another
 /// replica still needs are left to a later round of maintenance.
-pub(super) fn shorten_log/*>truncate_log_prefix*/(replica: &mut Replica, cx: &mut Cx<'_>) {
-    let group = replica.assigned.group;
+pub(super) fn truncate_log_prefix(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
+    let group = replica.assignment.group;
     let start_offset = replica.partition.log_start();
-    let start_at = |index_max| cx.outside.start_at(group, start_offset, index_max);
+    let start_at = |index_max| cx.env.start_at(group, start_offset, index_max);
     let Some(desired) = start_at(LogIndex(u64::MAX)) else {
         return;
     };
-    let bounds = cx.starts(group, desired.index);
-    let delay = &mut replica.upkeep.start_waits;
-    if let Some(start) = start_at(delay.allow(bounds, cx.outside.now(), START_WAIT_MAX)) {
-        replica.upkeep.start_held = start.index < desired.index;
-        cx.outside.set_start(group, start);
-        cx.fx.inputs.push(In::Compact { group, start });
+    let bounds = cx.log_start_bounds(group, desired.index);
+    let delay = &mut replica.maintenance.log_start_delay;
+    if let Some(start) = start_at(delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX)) {
+        replica.maintenance.is_log_start_pending = start.index < desired.index;
+        cx.env.set_start(group, start);
+        cx.effects
+            .consensus_inputs
+            .push(ConsensusInput::Compact { group, start });
     }
 }
 
 /// Validates a DeleteRecords request, and returns the resulting log start offset. The result is
 /// never below the current start.
-fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result<Offset> {
-    check_leads(replica, cx.node)?;
+fn trim_target(
+    replica: &Replica,
+    before: Option<Offset>,
+    cx: &ReplicaContext<'_>,
+) -> Result<Offset> {
+    check_is_leader(replica, cx.node)?;
     if !replica.partition.is_ready() {
         return Err(Error::OffsetNotAvailable);
     }
@@ -330,23 +374,28 @@ fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result
 
 /// Proposes an entry which records that all replicas lost the log's tail. A later leader would
 /// otherwise refuse producers that continue after the lost batches.
-pub(super) fn say_end_lost/*>propose_tail_lost*/(replica: &Replica, cx: &mut Cx<'_>) {
-    propose_start(replica, END_LOST, cx);
+pub(super) fn propose_tail_lost(replica: &Replica, cx: &mut ReplicaContext<'_>) {
+    propose_log_start(replica, TAIL_LOST_SENTINEL, cx);
 }
 
 /// Proposes a `LogStart` entry. A positive `start` is the new log start offset, and must be
-/// committed. Zero is [`END_LOST`], and a negative value is a [`compaction_bound`].
-pub(super) fn propose_start/*>propose_log_start*/(replica: &Replica, start: Offset, cx: &mut Cx<'_>) {
+/// committed. Zero is [`TAIL_LOST_SENTINEL`], and a negative value is a
+/// [`decode_compaction_bound`].
+pub(super) fn propose_log_start(replica: &Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
     let offset = replica.partition.next_offset();
     let data = bytes::Bytes::copy_from_slice(&start.0.to_le_bytes());
-    cx.propose(replica.assigned.group, EntryKind::LogStart, offset, data);
+    cx.propose(replica.assignment.group, EntryKind::LogStart, offset, data);
 }
 
 /// Proposes a control entry, which takes no offset.
-pub(super) fn propose_control(replica: &Replica, sections: &ControlSections, cx: &mut Cx<'_>) {
+pub(super) fn propose_control(
+    replica: &Replica,
+    sections: &ControlSections,
+    cx: &mut ReplicaContext<'_>,
+) {
     let offset = replica.partition.next_offset();
     cx.propose(
-        replica.assigned.group,
+        replica.assignment.group,
         EntryKind::Control,
         offset,
         sections.encode(),

@@ -8,7 +8,7 @@ use corelog_consensus::StateLoss;
 
 /// The state of a local replica with regard to data loss, corruption, failure and removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Condition/*>ReplicaCondition*/ {
+pub(crate) enum ReplicaCondition {
     /// The replica has all entries that it has acknowledged. This is also the condition of a group
     /// that is not on this core.
     Serving,
@@ -27,16 +27,16 @@ pub(crate) enum Condition/*>ReplicaCondition*/ {
     Removing,
 }
 
-/// An event that may change a replica's [`Condition`].
+/// An event that may change a replica's [`ReplicaCondition`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Event/*>ConditionEvent*/ {
+pub(crate) enum ConditionEvent {
     /// The replica has started with the given loss: at node startup, as a new replica, or from a
     /// snapshot.
     Started(StateLoss),
     /// The partition's only replica has started with a corrupt log.
     StartedReadOnly,
     /// Consensus has detected that the replica lost entries or votes.
-    Lost/*>LossDetected*/(StateLoss),
+    LossDetected(StateLoss),
     /// The replica again has all entries that it acknowledged, or an operator has accepted the
     /// loss.
     Repaired,
@@ -48,24 +48,28 @@ pub(crate) enum Event/*>ConditionEvent*/ {
     Removed,
 }
 
-impl Condition {
+impl ReplicaCondition {
     /// Returns the condition after `event`. An event without a legal transition is stale, and
     /// changes nothing.
     #[must_use]
-    fn after(self, event: Event) -> Self {
+    fn after(self, event: ConditionEvent) -> Self {
         match (self, event) {
-            (_, Event::Left) => Self::Removing,
-            (Self::Removing, Event::Removed) => Self::Serving,
+            (_, ConditionEvent::Left) => Self::Removing,
+            (Self::Removing, ConditionEvent::Removed) => Self::Serving,
             (Self::Removing, _) => self,
-            (_, Event::Started(StateLoss::Nothing)) => Self::Serving,
-            (_, Event::Started(StateLoss::Everything)) => Self::Corrupt,
-            (_, Event::Started(loss)) => Self::Recovering(loss),
-            (_, Event::StartedReadOnly) => Self::ReadOnly,
-            (Self::Serving | Self::Recovering(_), Event::Lost(loss)) => Self::Recovering(loss),
-            (Self::Recovering(_), Event::Repaired) => Self::Serving,
-            (Self::Serving | Self::Recovering(_) | Self::Corrupt, Event::Failed) => Self::Failed {
-                was_recovering: self.is_recovering(),
-            },
+            (_, ConditionEvent::Started(StateLoss::Nothing)) => Self::Serving,
+            (_, ConditionEvent::Started(StateLoss::Everything)) => Self::Corrupt,
+            (_, ConditionEvent::Started(loss)) => Self::Recovering(loss),
+            (_, ConditionEvent::StartedReadOnly) => Self::ReadOnly,
+            (Self::Serving | Self::Recovering(_), ConditionEvent::LossDetected(loss)) => {
+                Self::Recovering(loss)
+            }
+            (Self::Recovering(_), ConditionEvent::Repaired) => Self::Serving,
+            (Self::Serving | Self::Recovering(_) | Self::Corrupt, ConditionEvent::Failed) => {
+                Self::Failed {
+                    was_recovering: self.is_recovering(),
+                }
+            }
             _ => self,
         }
     }
@@ -84,7 +88,7 @@ impl Condition {
     /// its vote doesn't count.
     pub(crate) fn has_lost_state(self) -> bool {
         match self {
-            Self::Recovering(loss) => loss.is_state(),
+            Self::Recovering(loss) => loss.includes_votes(),
             _ => self == Self::Corrupt,
         }
     }
@@ -96,31 +100,34 @@ impl Condition {
 
 /// The conditions of all replicas on one core. Serving replicas have no entry.
 #[derive(Default)]
-pub(crate) struct Conditions/*>ReplicaConditions*/(BTreeMap<GroupId, Condition>);
+pub(crate) struct ReplicaConditions(BTreeMap<GroupId, ReplicaCondition>);
 
-impl Conditions {
+impl ReplicaConditions {
     /// Returns the condition of a group's local replica, or `Serving` if the group is unknown.
-    pub(crate) fn of/*>get*/(&self, group: GroupId) -> Condition {
-        self.0.get(&group).copied().unwrap_or(Condition::Serving)
+    pub(crate) fn get(&self, group: GroupId) -> ReplicaCondition {
+        self.0
+            .get(&group)
+            .copied()
+            .unwrap_or(ReplicaCondition::Serving)
     }
 
     /// Updates the condition of a group's local replica for `event`.
-    pub(crate) fn note/*>apply*/(&mut self, group: GroupId, event: Event) {
-        match self.of(group).after(event) {
-            Condition::Serving => self.0.remove(&group),
+    pub(crate) fn apply(&mut self, group: GroupId, event: ConditionEvent) {
+        match self.get(group).after(event) {
+            ReplicaCondition::Serving => self.0.remove(&group),
             next => self.0.insert(group, next),
         };
     }
 
     /// Returns the groups in any condition other than `Serving`.
-    pub(crate) fn all/*>not_serving*/(&self) -> impl Iterator<Item = (GroupId, Condition)> {
+    pub(crate) fn not_serving(&self) -> impl Iterator<Item = (GroupId, ReplicaCondition)> {
         self.0.iter().map(|(group, condition)| (*group, *condition))
     }
 
     /// Returns the groups whose local replica may lack acknowledged entries.
     pub(crate) fn recovering(&self) -> impl Iterator<Item = GroupId> {
         let recovering = self
-            .all()
+            .not_serving()
             .filter(|(_, condition)| condition.is_recovering());
         recovering.map(|(group, _)| group)
     }
@@ -128,39 +135,57 @@ impl Conditions {
 
 #[cfg(test)]
 mod tests {
-    use super::Event::*;
+    use super::ConditionEvent::*;
     use super::*;
 
     #[track_caller]
-    fn check(events: &[Event], expected: Condition) {
-        let mut conditions = Conditions::default();
+    fn check(events: &[ConditionEvent], expected: ReplicaCondition) {
+        let mut conditions = ReplicaConditions::default();
         for event in events {
-            conditions.note(GroupId(7), *event);
+            conditions.apply(GroupId(7), *event);
         }
-        assert_eq!(conditions.of(GroupId(7)), expected);
-        let entry_count = usize::from(expected != Condition::Serving);
-        assert_eq!(conditions.all().count(), entry_count);
+        assert_eq!(conditions.get(GroupId(7)), expected);
+        let entry_count = usize::from(expected != ReplicaCondition::Serving);
+        assert_eq!(conditions.not_serving().count(), entry_count);
     }
 
     #[test]
     fn only_a_new_log_ends_corruption_and_failure() {
         let corrupt = Started(StateLoss::Everything);
         let lost = StateLoss::Votes;
-        check(&[corrupt, Lost(lost), Repaired], Condition::Corrupt);
-        check(&[corrupt, Started(lost)], Condition::Recovering(lost));
-        check(&[corrupt, Started(lost), Repaired], Condition::Serving);
+        check(
+            &[corrupt, LossDetected(lost), Repaired],
+            ReplicaCondition::Corrupt,
+        );
+        check(
+            &[corrupt, Started(lost)],
+            ReplicaCondition::Recovering(lost),
+        );
+        check(
+            &[corrupt, Started(lost), Repaired],
+            ReplicaCondition::Serving,
+        );
         let was_recovering = true;
-        let failed = Condition::Failed { was_recovering };
-        check(&[Lost(lost), Failed, Repaired, Failed], failed);
-        check(&[Failed, Started(StateLoss::Nothing)], Condition::Serving);
-        check(&[StartedReadOnly, Failed, Repaired], Condition::ReadOnly);
+        let failed = ReplicaCondition::Failed { was_recovering };
+        check(&[LossDetected(lost), Failed, Repaired, Failed], failed);
+        check(
+            &[Failed, Started(StateLoss::Nothing)],
+            ReplicaCondition::Serving,
+        );
+        check(
+            &[StartedReadOnly, Failed, Repaired],
+            ReplicaCondition::ReadOnly,
+        );
     }
 
     #[test]
     fn a_replica_that_has_left_leaves_nothing_to_the_next_one() {
         for before in [Failed, StartedReadOnly, Started(StateLoss::Everything)] {
-            check(&[before, Left, Lost(StateLoss::Votes)], Condition::Removing);
-            check(&[before, Left, Failed, Removed], Condition::Serving);
+            check(
+                &[before, Left, LossDetected(StateLoss::Votes)],
+                ReplicaCondition::Removing,
+            );
+            check(&[before, Left, Failed, Removed], ReplicaCondition::Serving);
         }
     }
 }

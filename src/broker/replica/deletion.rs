@@ -3,8 +3,8 @@
 //! A node's metadata may be stale, because the node has just started or is partitioned from the
 //! controller. So a deletion takes three steps:
 //!
-//! 1. The replica plans what it would delete now: a [`Deletion`].
-//! 2. Its core catches up with the metadata by a quorum read, which yields a [`Permit`].
+//! 1. The replica plans what it would delete now: a [`DeletionPlan`].
+//! 2. Its core catches up with the metadata by a quorum read, which yields a [`DeletionPermit`].
 //! 3. The replica decides again, by the current settings and the permit's time. It deletes no more
 //!    than it planned in step 1.
 //!
@@ -19,21 +19,21 @@ use std::time::Duration;
 
 use corelog_base::{LogIndex, Offset, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
-use corelog_consensus::In;
-use corelog_log::Ages;
+use corelog_consensus::ConsensusInput;
+use corelog_log::RetentionTimes;
 
-use super::commit::propose_start;
-use super::cx::Cx;
+use super::commit::propose_log_start;
+use super::cx::ReplicaContext;
 use super::mirror_hold::{
-    limit_retention, limit_to_way_back, note_removal, purge_start, review_hold,
+    limit_retention, limit_to_reverse_end, purge_start, record_forced_release, update_hold,
 };
 use super::replica::Replica;
-use super::write_times::Look;
+use super::write_times::RetentionCheckTime;
 
 /// The permission to delete data. It proves that the node has applied all metadata that was
 /// committed when it requested the permit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Permit/*>DeletionPermit*/ {
+pub(crate) struct DeletionPermit {
     /// The time against which the age of records, offsets, producers and transactional ids is
     /// measured.
     pub(crate) time: TimestampMs,
@@ -42,117 +42,151 @@ pub(crate) struct Permit/*>DeletionPermit*/ {
 /// The most that a replica may delete once it has a permit. The plan rests on the local clock, and
 /// on metadata that may be stale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Deletion/*>DeletionPlan*/ {
+pub(crate) struct DeletionPlan {
     /// The log start offset that retention calls for, and the ages from which it was computed.
-    retention: Option<(Offset, Ages)>,
+    retention: Option<(Offset, RetentionTimes)>,
     /// The end of the records that DeleteRecords has hidden and that reverse mirroring no longer
     /// needs.
-    purge/*>purge_end*/: Option<Offset>,
+    purge_end: Option<Offset>,
     /// The offset below which records may be compacted.
-    compaction/*>compaction_end*/: Option<Offset>,
+    compaction_end: Option<Offset>,
 }
 
 /// Applies retention and compaction by the current settings, but no further than `plan` (step 3).
 /// The permit must have been requested after the plan was made.
-pub(crate) fn delete/*>execute_deletion*/(replica: &mut Replica, plan: Deletion, permit: Permit, cx: &mut Cx<'_>) {
+pub(crate) fn execute_deletion(
+    replica: &mut Replica,
+    plan: DeletionPlan,
+    permit: DeletionPermit,
+    cx: &mut ReplicaContext<'_>,
+) {
     if may_propose(replica) {
         let now = permit.time;
         let retention = plan.retention.and_then(|(bound, ages)| {
-            let wanted = retention_start(replica, &Ages { now, ..ages }, cx)?;
+            let wanted = retention_start(replica, &RetentionTimes { now, ..ages }, cx)?;
             Some(limit_retention(replica, wanted, now, cx).min(bound))
         });
         // `None` is the smallest value, so nothing is purged unless both decisions agree.
-        let purge = plan.purge.min(purge_start(replica, now, cx));
+        let purge = plan.purge_end.min(purge_start(replica, now, cx));
         if let Some(start) = retention.max(purge)
             && start > replica.partition.log_start()
         {
-            note_removal(replica, start, cx);
-            propose_start(replica, start, cx);
+            record_forced_release(replica, start, cx);
+            propose_log_start(replica, start, cx);
         }
     }
-    if let Some(bound) = plan.compaction.filter(|_| may_compact(replica)) {
-        compact(replica, bound, permit, cx);
+    if let Some(bound) = plan.compaction_end.filter(|_| may_compact(replica)) {
+        request_compaction(replica, bound, permit, cx);
     }
 }
 
 /// Returns what retention and compaction would delete now (step 1), or `None` if nothing is due. On
 /// a leader, this also updates the mirror hold.
-pub(super) fn note/*>plan_deletion*/(replica: &mut Replica, time: Look, cx: &mut Cx<'_>) -> Option<Deletion> {
+pub(super) fn plan_deletion(
+    replica: &mut Replica,
+    time: RetentionCheckTime,
+    cx: &mut ReplicaContext<'_>,
+) -> Option<DeletionPlan> {
     let mut retention = None;
     let mut purge = None;
-    if replica.takes_appends() {
+    if replica.accepts_appends() {
         let end = replica.partition.high_watermark();
-        let ages = replica.upkeep.written.look(end, time, cx.outside.wall());
+        let ages = replica
+            .maintenance
+            .write_times
+            .observe(end, time, cx.env.wall());
         let wanted = retention_start(replica, &ages, cx);
-        review_hold(replica, wanted, time.wall, cx);
+        update_hold(replica, wanted, time.wall, cx);
         retention = wanted
             .map(|wanted| (limit_retention(replica, wanted, time.wall, cx), ages))
             .filter(|(start, _)| *start > replica.partition.log_start());
         purge = purge_start(replica, time.wall, cx);
     }
     let backoff = cx.image.broker_settings().compaction_backoff;
-    let is_compaction_due = may_compact(replica) && time.now.since(replica.upkeep.compaction_asked) >= backoff;
+    let is_compaction_due = may_compact(replica)
+        && time.now.since(replica.maintenance.compaction_requested_at) >= backoff;
     let compaction = is_compaction_due.then(|| replica.partition.last_stable());
-    (retention.is_some() || purge.is_some() || is_compaction_due).then_some(Deletion {
+    (retention.is_some() || purge.is_some() || is_compaction_due).then_some(DeletionPlan {
         retention,
-        purge,
-        compaction,
+        purge_end: purge,
+        compaction_end: compaction,
     })
 }
 
 /// Returns the leader's compaction bound, if the value of a `LogStart` entry encodes one. A bound
 /// is stored negated, to distinguish it from a log start offset.
-pub(super) fn compaction_bound/*>decode_compaction_bound*/(value: Offset) -> Option<Offset> {
+pub(super) fn decode_compaction_bound(value: Offset) -> Option<Offset> {
     value.0.checked_neg().filter(|bound| *bound > 0).map(Offset)
 }
 
 /// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits until
 /// no proposal is in flight.
 fn may_propose(replica: &Replica) -> bool {
-    replica.takes_appends() && !replica.is_transferring
+    replica.accepts_appends() && !replica.is_transferring
 }
 
 /// Returns whether the topic is compacted, and the replica is a ready leader or a healthy follower.
 fn may_compact(replica: &Replica) -> bool {
-    let is_healthy_follower = replica.partition.leading().is_none() && replica.check_health().is_ok();
-    replica.assigned.settings.cleanup.compact && (is_healthy_follower || replica.takes_appends())
+    let is_healthy_follower =
+        replica.partition.leading_epoch().is_none() && replica.check_health().is_ok();
+    replica.assignment.settings.cleanup.compact
+        && (is_healthy_follower || replica.accepts_appends())
 }
 
 /// Returns the log start offset that retention calls for, or `None` if the start doesn't move.
-fn retention_start(replica: &Replica, ages: &Ages, cx: &Cx<'_>) -> Option<Offset> {
+fn retention_start(
+    replica: &Replica,
+    ages: &RetentionTimes,
+    cx: &ReplicaContext<'_>,
+) -> Option<Offset> {
     let partition = &replica.partition;
-    let start = cx.outside.retention(replica.assigned.group, ages)?.offset;
+    let start = cx
+        .env
+        .retention_start(replica.assignment.group, ages)?
+        .offset;
     (start > partition.log_start() && start <= partition.high_watermark()).then_some(start)
 }
 
 /// Requests the compaction of the records below `planned_end`. If the pass needs it, this first
 /// moves the start of the Raft log.
-fn compact/*>request_compaction*/(replica: &mut Replica, planned_end: Offset, permit: Permit, cx: &mut Cx<'_>) {
-    let group = replica.assigned.group;
+fn request_compaction(
+    replica: &mut Replica,
+    planned_end: Offset,
+    permit: DeletionPermit,
+    cx: &mut ReplicaContext<'_>,
+) {
+    let group = replica.assignment.group;
     // Compaction has removed the records of the aborted transactions below this offset.
-    let compacted_end = cx.outside.compacted_upto(group);
+    let compacted_end = cx.env.compacted_end(group);
     replica.partition.producers_mut().trim(compacted_end);
     // The log may have been replaced since the plan was made.
     let mut permitted = planned_end.min(replica.partition.last_stable());
     // A follower stays below its leader's bound, which already respects the mirror hold.
-    if replica.partition.leading().is_some() || replica.assigned.is_lone() {
-        permitted = limit_to_way_back(replica, permitted, permit.time, cx);
+    if replica.partition.leading_epoch().is_some() || replica.assignment.is_sole_replica() {
+        permitted = limit_to_reverse_end(replica, permitted, permit.time, cx);
     }
-    let end = agree_on_bound(replica, permitted, cx);
-    if !cx.consensus.rebuilds_follower(group) {
-        cx.outside.shorten_loan(group);
+    let end = sync_compaction_bound(replica, permitted, cx);
+    if !cx.consensus.is_rebuilding_follower(group) {
+        cx.env.shorten_segment_pin(group);
     }
-    let start = cx.outside.compact(group, permit.time, end);
-    let index_max = start_limit(replica, cx);
-    let start = start.and_then(|start| replica.upkeep.compaction_waits.choose(start, index_max));
+    let start = cx.env.compact(group, permit.time, end);
+    let index_max = compaction_start_limit(replica, cx);
+    let start = start.and_then(|start| {
+        replica
+            .maintenance
+            .compaction_delay
+            .choose_start(start, index_max)
+    });
     let Some(start) = start else {
-        replica.upkeep.compaction_asked = cx.outside.now();
+        replica.maintenance.compaction_requested_at = cx.env.now();
         return;
     };
     // The backoff is not restarted, so the request is repeated and succeeds once the start is
     // flushed.
-    cx.outside.set_start(group, start);
-    cx.fx.inputs.push(In::Compact { group, start });
+    cx.env.set_start(group, start);
+    cx.effects
+        .consensus_inputs
+        .push(ConsensusInput::Compact { group, start });
 }
 
 /// Returns the highest index to which compaction may move the start of the Raft log.
@@ -160,34 +194,38 @@ fn compact/*>request_compaction*/(replica: &mut Replica, planned_end: Offset, pe
 /// Compacted entries can't be sent to a lagging replica, which then needs all segments instead. So
 /// compaction waits for replicas as long as for consumers (`delete.retention.ms`), unless disk
 /// space is low.
-fn start_limit/*>compaction_start_limit*/(replica: &mut Replica, cx: &Cx<'_>) -> LogIndex {
-    let wait_max = if cx.outside.is_short() {
+fn compaction_start_limit(replica: &mut Replica, cx: &ReplicaContext<'_>) -> LogIndex {
+    let wait_max = if cx.env.is_disk_space_low() {
         Duration::ZERO
     } else {
-        replica.assigned.settings.compaction.delete_retention
+        replica.assignment.settings.compaction.delete_retention
     };
-    let bounds = cx.starts(replica.assigned.group, LogIndex(u64::MAX));
-    let delay = &mut replica.upkeep.compaction_waits;
-    delay.limit(bounds, cx.outside.now(), wait_max)
+    let bounds = cx.log_start_bounds(replica.assignment.group, LogIndex(u64::MAX));
+    let delay = &mut replica.maintenance.compaction_delay;
+    delay.start_limit(bounds, cx.env.now(), wait_max)
 }
 
 /// Returns the offset below which this replica compacts, given that its own permit reaches
 /// `permitted`. A leader proposes its bound to the followers, and a follower stays below that
 /// bound.
-fn agree_on_bound/*>sync_compaction_bound*/(replica: &Replica, permitted: Offset, cx: &mut Cx<'_>) -> Offset {
+fn sync_compaction_bound(
+    replica: &Replica,
+    permitted: Offset,
+    cx: &mut ReplicaContext<'_>,
+) -> Offset {
     // Below this feature level, the leader may run a version that writes no bound.
-    if replica.assigned.is_lone() || cx.image.level() < LEVEL_OF_SAFETY_RULES {
+    if replica.assignment.is_sole_replica() || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES {
         return permitted;
     }
-    let committed_bound = replica.upkeep.compaction_bound;
-    if replica.partition.leading().is_none() {
+    let committed_bound = replica.maintenance.compaction_bound;
+    if replica.partition.leading_epoch().is_none() {
         return permitted.min(committed_bound);
     }
     // One entry per pass is enough. The followers' segments end at other offsets, so the entry
     // carries the whole permitted range.
-    let compacted_end = cx.outside.compacted_upto(replica.assigned.group);
+    let compacted_end = cx.env.compacted_end(replica.assignment.group);
     if compacted_end.min(permitted) > committed_bound && may_propose(replica) {
-        propose_start(replica, Offset(-permitted.0), cx);
+        propose_log_start(replica, Offset(-permitted.0), cx);
     }
     permitted
 }

@@ -3,41 +3,41 @@
 use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId};
-use corelog_cluster::{LEVEL_FEATURE, Record};
+use corelog_cluster::{LEVEL_FEATURE, MetadataRecord};
 
 use super::*;
-use crate::replica::testing::{Bench, NOW, batch};
+use crate::replica::testing::{NOW, ReplicaHarness, batch};
 
-const PERMIT: Permit = Permit { time: NOW };
+const PERMIT: DeletionPermit = DeletionPermit { time: NOW };
 
 /// Returns the leader of three replicas, with `records` committed records.
-fn leader(records: i32) -> Bench {
-    let mut harness = Bench::new(3);
+fn leader(records: i32) -> ReplicaHarness {
+    let mut harness = ReplicaHarness::new(3);
     harness.lead();
     write(&mut harness, 0..records);
     harness
 }
 
-fn write(harness: &mut Bench, sequences: std::ops::Range<i32>) {
+fn write(harness: &mut ReplicaHarness, sequences: std::ops::Range<i32>) {
     for sequence in sequences {
         harness.append(batch(0, 5, sequence));
     }
     harness.commit();
 }
 
-fn noted/*>make_plan*/(harness: &mut Bench) -> Deletion {
-    let time = Look {
+fn make_plan(harness: &mut ReplicaHarness) -> DeletionPlan {
+    let time = RetentionCheckTime {
         now: Monotonic::default() + Duration::from_secs(3_600),
         wall: NOW,
         interval: Duration::ZERO,
     };
     let mut plan = None;
-    harness.step(|replica, cx| plan = note(replica, time, cx));
+    harness.step(|replica, cx| plan = plan_deletion(replica, time, cx));
     plan.expect("a deletion is due")
 }
 
-fn delete(harness: &mut Bench, plan: Deletion) {
-    harness.step(|replica, cx| super::delete(replica, plan, PERMIT, cx));
+fn delete(harness: &mut ReplicaHarness, plan: DeletionPlan) {
+    harness.step(|replica, cx| super::execute_deletion(replica, plan, PERMIT, cx));
     harness.commit();
 }
 
@@ -45,11 +45,11 @@ fn delete(harness: &mut Bench, plan: Deletion) {
 fn retention_goes_no_further_than_before_the_quorum_read_or_after_it() {
     for (before, after, start) in [(2, Some(5), 2), (3, Some(1), 1), (2, None, 0)] {
         let mut harness = leader(3);
-        harness.core.retention.set(Some(Offset(before)));
-        let plan = noted(&mut harness);
+        harness.env.retention.set(Some(Offset(before)));
+        let plan = make_plan(&mut harness);
         assert_eq!(harness.proposed(), []);
         write(&mut harness, 3..6);
-        harness.core.retention.set(after.map(Offset));
+        harness.env.retention.set(after.map(Offset));
         delete(&mut harness, plan);
         assert_eq!(harness.replica.partition().log_start(), Offset(start));
     }
@@ -58,14 +58,14 @@ fn retention_goes_no_further_than_before_the_quorum_read_or_after_it() {
 #[test]
 fn compaction_stays_below_what_was_committed_before_the_quorum_read() {
     let mut harness = leader(3);
-    harness.replica.assigned.settings.cleanup.compact = true;
-    let plan = noted(&mut harness);
+    harness.replica.assignment.settings.cleanup.compact = true;
+    let plan = make_plan(&mut harness);
     write(&mut harness, 3..6);
     delete(&mut harness, plan);
-    assert_eq!(harness.core.compacted.take(), Some(Offset(3)));
-    harness.replica.assigned.settings.cleanup.compact = false;
+    assert_eq!(harness.env.compacted.take(), Some(Offset(3)));
+    harness.replica.assignment.settings.cleanup.compact = false;
     delete(&mut harness, plan);
-    assert_eq!(harness.core.compacted.take(), None);
+    assert_eq!(harness.env.compacted.take(), None);
 }
 
 #[test]
@@ -73,17 +73,19 @@ fn a_follower_compacts_up_to_the_bound_in_its_log_once_all_leaders_name_one() {
     for (level, bound) in [(LEVEL_OF_SAFETY_RULES - 1, 6), (LEVEL_OF_SAFETY_RULES, 3)] {
         let mut harness = leader(3);
         let name = LEVEL_FEATURE.to_owned();
-        let _ = harness.image.apply(&Record::Feature { name, level });
-        harness.replica.assigned.settings.cleanup.compact = true;
-        let as_leader = noted(&mut harness);
+        let _ = harness
+            .image
+            .apply(&MetadataRecord::Feature { name, level });
+        harness.replica.assignment.settings.cleanup.compact = true;
+        let as_leader = make_plan(&mut harness);
         // The second round finds that the first one has compacted something.
         delete(&mut harness, as_leader);
         delete(&mut harness, as_leader);
         write(&mut harness, 3..6);
         harness.elect(NodeId(2));
-        let as_follower = noted(&mut harness);
+        let as_follower = make_plan(&mut harness);
         delete(&mut harness, as_follower);
-        assert_eq!(harness.core.compacted.take(), Some(Offset(bound)));
+        assert_eq!(harness.env.compacted.take(), Some(Offset(bound)));
         assert_eq!(harness.replica.partition().log_start(), Offset(0));
     }
 }

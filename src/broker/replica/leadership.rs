@@ -2,125 +2,125 @@
 //! affect.
 
 use corelog_base::Offset;
-use corelog_consensus::Role;
+use corelog_consensus::RaftRole;
 
-use super::commit::{say_end_lost, tell_readers};
-use super::cx::{Cx, News};
-use super::replica::{Health, Replica};
-use super::role::follow_target;
-use super::transfer::{awaits_leader, end_transfer, is_quiet, let_go};
-use super::upkeep::end_again;
+use super::commit::{propose_tail_lost, wake_fetches};
+use super::cx::{ReplicaContext, ReplicaEvent};
+use super::maintenance::rewrite_lost_aborts;
+use super::mirror_role::advance_mirror_role;
+use super::replica::{Replica, ReplicaHealth};
+use super::transfer::{awaits_new_leader, detach_coordinator, end_transfer, is_drained};
 use crate::Error;
 use crate::api::{Isolation, Leadership};
 
 impl Replica {
     /// Applies the Raft role and the leader that consensus has reported. `log_end` is the offset
     /// after the last entry.
-    pub(crate) fn take_role/*>handle_role_change*/(
+    pub(crate) fn handle_role_change(
         &mut self,
         leadership: Leadership,
-        role: Role,
+        role: RaftRole,
         log_end: Offset,
-        cx: &mut Cx<'_>,
+        cx: &mut ReplicaContext<'_>,
     ) {
         self.leadership = leadership;
         if leadership.leader.is_some() {
-            self.followed = leadership;
+            self.last_known_leadership = leadership;
         }
-        let previous_epoch = self.partition.leading();
-        if role == Role::Leader {
+        let previous_epoch = self.partition.leading_epoch();
+        if role == RaftRole::Leader {
             cx.counters.elections += 1;
             if previous_epoch != Some(leadership.epoch) {
-                self.partition.lead(leadership.epoch, log_end);
+                self.partition.become_leader(leadership.epoch, log_end);
             }
         } else {
-            self.partition.follow();
+            self.partition.become_follower();
             // Another leader either detects the lost tail itself, or has lost nothing.
-            self.upkeep.end_lost &= leadership.leader.is_none();
+            self.maintenance.has_unrecorded_tail_loss &= leadership.leader.is_none();
         }
         // A leader that lost its quorum steps down within its term. Another leader may then reuse
         // the offsets that it assigned, so no request may keep waiting for their commit.
-        if previous_epoch.is_some() && self.partition.leading() != previous_epoch {
-            if awaits_leader(self) && is_quiet(self) {
+        if previous_epoch.is_some() && self.partition.leading_epoch() != previous_epoch {
+            if awaits_new_leader(self) && is_drained(self) {
                 // In a leader transfer, held requests wait until they can be redirected to the new
                 // leader.
-                let_go(self, cx)
+                detach_coordinator(self, cx)
             } else {
-                self.turn_away(&leadership.not_leader(cx.node), cx)
+                self.fail_pending_requests(&leadership.not_leader_error(cx.node), cx)
             }
         }
-        if role != Role::Leader && leadership.leader.is_some() {
+        if role != RaftRole::Leader && leadership.leader.is_some() {
             end_transfer(self, cx);
-            cx.tell(News::Started);
+            cx.emit(ReplicaEvent::Started);
         }
     }
 
     /// Starts serving as leader once the first entry of its term has committed, which makes the
     /// high watermark current.
-    pub(crate) fn opened/*>handle_leader_ready*/(&mut self, cx: &mut Cx<'_>) {
-        self.partition.opened();
-        self.feed = None;
-        if std::mem::take(&mut self.upkeep.end_lost) {
-            say_end_lost(self, cx);
+    pub(crate) fn handle_leader_ready(&mut self, cx: &mut ReplicaContext<'_>) {
+        self.partition.mark_ready();
+        self.mirror_session = None;
+        if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
+            propose_tail_lost(self, cx);
         }
         // Abort markers that a crash lost come first. The held batches may include the producer's
         // next transaction, which would otherwise join the aborted one.
         let held = self.batches.take_held();
-        end_again(self, cx);
-        follow_target(self, cx);
+        rewrite_lost_aborts(self, cx);
+        advance_mirror_role(self, cx);
         for append in held {
             self.append(append, cx);
         }
-        tell_all_readers(self, cx);
-        cx.tell(News::Opened);
-        cx.tell(News::Started);
+        wake_all_fetches(self, cx);
+        cx.emit(ReplicaEvent::LeaderReady);
+        cx.emit(ReplicaEvent::Started);
     }
 
     /// Ends the leadership, and fails all waiting requests with `NotLeader`. The outcome of
     /// proposed batches is unknown.
-    pub(crate) fn step_down(&mut self, cx: &mut Cx<'_>) {
-        self.partition.follow();
-        self.turn_away(&self.leadership.not_leader(cx.node), cx);
+    pub(crate) fn step_down(&mut self, cx: &mut ReplicaContext<'_>) {
+        self.partition.become_follower();
+        self.fail_pending_requests(&self.leadership.not_leader_error(cx.node), cx);
     }
 
     /// Logs that the replica's log or Raft engine has failed, and fails all waiting and future
     /// appends.
-    pub(crate) fn fail(&mut self, reason: String, cx: &mut Cx<'_>) {
-        let partition = super::uncommitted::label(self, cx);
+    pub(crate) fn fail(&mut self, reason: String, cx: &mut ReplicaContext<'_>) {
+        let partition = super::uncommitted::partition_label(self, cx);
         tracing::error!(partition, "partition failed: {reason}");
-        suspend(self, reason, cx);
+        suspend_appends(self, reason, cx);
     }
 
     /// Fails all pending appends and DeleteRecords requests with `error`, detaches the coordinator,
     /// and wakes all waiting fetches.
-    pub(crate) fn turn_away/*>fail_pending_requests*/(&mut self, error: &Error, cx: &mut Cx<'_>) {
+    pub(crate) fn fail_pending_requests(&mut self, error: &Error, cx: &mut ReplicaContext<'_>) {
         let appenders = self.batches.drain();
-        if self.coordinator.take().is_some() {
+        if self.coordinator_instance.take().is_some() {
             // Unload the coordinator first, so that it doesn't handle the failure of each append.
-            cx.tell(News::Unhosted);
+            cx.emit(ReplicaEvent::CoordinatorDetached);
         }
         for appender in appenders {
-            cx.refuse(appender, error.clone());
+            cx.fail_append(appender, error.clone());
         }
-        for pending in self.trims.drain(..) {
-            cx.tell(News::Trimmed(pending.trim, Err(error.clone())));
+        for pending in self.pending_trims.drain(..) {
+            cx.emit(ReplicaEvent::Trimmed(pending.item, Err(error.clone())));
         }
-        tell_all_readers(self, cx);
+        wake_all_fetches(self, cx);
     }
 }
 
 /// Marks the replica as failed, and fails all waiting and future appends with `reason`.
-pub(crate) fn suspend/*>suspend_appends*/(replica: &mut Replica, reason: String, cx: &mut Cx<'_>) {
+pub(crate) fn suspend_appends(replica: &mut Replica, reason: String, cx: &mut ReplicaContext<'_>) {
     let error = Error::Storage(reason.clone());
-    replica.health = Health::Failed(reason);
-    replica.turn_away(&error, cx);
+    replica.health = ReplicaHealth::Failed(reason);
+    replica.fail_pending_requests(&error, cx);
     // Startup must not wait for a replica that can no longer come up.
-    cx.tell(News::Started);
+    cx.emit(ReplicaEvent::Started);
 }
 
 /// Makes every fetch that waits for this partition read again, such as after a leader change, a
 /// deletion or a failure.
-pub(super) fn tell_all_readers/*>wake_all_fetches*/(replica: &Replica, cx: &mut Cx<'_>) {
-    tell_readers(replica, Isolation::Uncommitted, u64::MAX, cx);
-    tell_readers(replica, Isolation::Committed, u64::MAX, cx);
+pub(super) fn wake_all_fetches(replica: &Replica, cx: &mut ReplicaContext<'_>) {
+    wake_fetches(replica, Isolation::Uncommitted, u64::MAX, cx);
+    wake_fetches(replica, Isolation::Committed, u64::MAX, cx);
 }

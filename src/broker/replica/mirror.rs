@@ -1,19 +1,21 @@
 //! A leader's in-memory state about the mirror process, and the admission of MirrorAppend requests.
 
 use bytes::Bytes;
-use corelog_base::{MirrorHold, MirrorReport, MirrorStanding, Monotonic, Role};
+use corelog_base::{MirrorHold, MirrorPartitionStatus, MirrorReport, MirrorRole, Monotonic};
 use corelog_partition::ControlSections;
 
-use super::cx::{Cx, Outside};
-use super::mirror_facts::{FactsTracker, checked_age, last_level, latest_facts, note_report};
-use super::replica::{Replica, check_leads};
-use super::role::target;
-use crate::api::{MirrorEnds, MirrorHolder, MirrorPart};
+use super::cx::{ReplicaContext, ReplicaEnv};
+use super::mirror_facts::{
+    MirrorFactsTracker, apply_mirror_report, checked_age, last_caught_up, latest_facts,
+};
+use super::mirror_role::mirror_target;
+use super::replica::{Replica, check_is_leader};
+use crate::api::{MirrorHolder, MirrorLogRange, MirrorPart};
 use crate::{Error, MirrorRefusal, Result};
 
 /// A partition leader's in-memory state about the process that mirrors the partition.
 #[derive(Default)]
-pub(super) struct Feed/*>MirrorSession*/ {
+pub(super) struct MirrorSession {
     /// The mirror process that has claimed the partition, and the time of its last request.
     holder: Option<(MirrorHolder, Monotonic)>,
     /// The last status report of the mirror process, and when it arrived.
@@ -21,27 +23,27 @@ pub(super) struct Feed/*>MirrorSession*/ {
     /// The opaque status details that the mirror process last sent, and when they arrived.
     detail: Option<(Bytes, Monotonic)>,
     /// The mirror facts of the current role, which may be newer than those in the log.
-    pub(super) facts: Option<FactsTracker>,
+    pub(super) facts: Option<MirrorFactsTracker>,
     /// The records that are kept for the other cluster, as of the last round of maintenance.
     pub(super) hold: Option<MirrorHold>,
 }
 
-impl Feed {
+impl MirrorSession {
     /// Discards the last report, which is valid for only one mirror role.
-    pub(super) fn forget_report/*>clear_report*/(&mut self) {
+    pub(super) fn clear_report(&mut self) {
         self.report = None;
     }
 
     /// Updates the session for a committed control entry. A new role starts from the facts in its
     /// entry.
-    pub(super) fn note_commit/*>handle_control_commit*/(&mut self, sections: &ControlSections) {
+    pub(super) fn handle_control_commit(&mut self, sections: &ControlSections) {
         if sections.role.is_some() {
             self.facts = None;
             self.hold = None;
         } else if let Some(tracker) = &mut self.facts
             && sections.facts.is_some()
         {
-            tracker.note_commit();
+            tracker.record_commit();
         }
     }
 
@@ -55,7 +57,7 @@ impl Feed {
             && current.connection.strong_count() > 0
             && now.since(*last_contact) < MirrorReport::SILENCE_MAX
         {
-            return Err(Error::Mirror(MirrorRefusal::Holder));
+            return Err(Error::Mirror(MirrorRefusal::OtherHolder));
         }
         self.holder = Some((holder.clone(), now));
         Ok(())
@@ -74,29 +76,31 @@ impl Replica {
         &mut self,
         holder: &MirrorHolder,
         part: &mut MirrorPart,
-        cx: &mut Cx<'_>,
-    ) -> Result<MirrorEnds> {
-        check_leads(self, cx.node)?;
+        cx: &mut ReplicaContext<'_>,
+    ) -> Result<MirrorLogRange> {
+        check_is_leader(self, cx.node)?;
         self.check_health()?;
         if !self.partition.is_ready() {
             let leader = None;
             let epoch = self.leadership.epoch;
             return Err(Error::NotLeader { leader, epoch });
         }
-        let target = target(self, cx.image).ok_or(Error::Mirror(MirrorRefusal::Role))?;
+        let target =
+            mirror_target(self, cx.image).ok_or(Error::Mirror(MirrorRefusal::RoleMismatch))?;
         let matches_metadata = target.generation == part.generation;
         let is_write = !part.batches.is_empty() || part.log_start.is_some();
         let role_state = self.partition.role();
         let matches_log = role_state.generation == part.generation;
-        let is_mirror = (role_state.role, role_state.generation) == (Role::Mirror, part.generation);
+        let is_mirror =
+            (role_state.role, role_state.generation) == (MirrorRole::Mirror, part.generation);
         if is_write && !(matches_metadata && is_mirror) {
-            return Err(Error::Mirror(MirrorRefusal::Role));
+            return Err(Error::Mirror(MirrorRefusal::RoleMismatch));
         }
         if target.source != part.source {
-            return Err(Error::Mirror(MirrorRefusal::Source));
+            return Err(Error::Mirror(MirrorRefusal::SourceMismatch));
         }
-        let session = self.feed.get_or_insert_default();
-        let now = cx.outside.now();
+        let session = self.mirror_session.get_or_insert_default();
+        let now = cx.env.now();
         // The id 0 claims no partition.
         if holder.id != 0 {
             session.claim(holder, now)?;
@@ -105,20 +109,20 @@ impl Replica {
             session.detail = Some((detail, now));
         }
         if holder.id != 0 && matches_metadata && matches_log {
-            note_report(self, part.report.as_ref(), part.progress, cx);
+            apply_mirror_report(self, part.report.as_ref(), part.progress, cx);
         }
         if let Some(report) = part.report.take().filter(|_| matches_metadata) {
-            self.feed.get_or_insert_default().report = Some((report, now));
+            self.mirror_session.get_or_insert_default().report = Some((report, now));
         }
         // Each batch is checked again when it is appended. But if the first one is at the wrong
         // offset, a later one must not fit by chance.
-        let end = self.batches.mirrored_end();
+        let end = self.batches.held_mirrored_end();
         let end = end.unwrap_or(self.partition.next_offset());
         match part.batches.first() {
             Some((first, _)) if first.base_offset != end => {
-                Err(Error::Mirror(MirrorRefusal::Offset { end }))
+                Err(Error::Mirror(MirrorRefusal::OffsetMismatch { end }))
             }
-            _ => Ok(MirrorEnds {
+            _ => Ok(MirrorLogRange {
                 log_start: self.partition.log_start(),
                 end: self.partition.high_watermark(),
             }),
@@ -127,14 +131,14 @@ impl Replica {
 
     /// Returns the partition's mirror role, offsets and last report. The result is current only on
     /// a ready leader.
-    pub(crate) fn mirror_standing/*>mirror_status*/(&self, env: &dyn Outside) -> MirrorStanding {
+    pub(crate) fn mirror_status(&self, env: &dyn ReplicaEnv) -> MirrorPartitionStatus {
         let now = env.now();
         let wall = env.wall();
         let role_state = self.partition.role();
-        let session = self.feed.as_deref();
+        let session = self.mirror_session.as_deref();
         let report = session.and_then(|session| session.report.clone());
         let detail = session.and_then(|session| session.detail.clone());
-        MirrorStanding {
+        MirrorPartitionStatus {
             role: role_state.role,
             generation: role_state.generation,
             role_offset: role_state.offset,
@@ -144,7 +148,7 @@ impl Replica {
             end: self.partition.high_watermark(),
             report: report.map(|(report, received_at)| (report, now.since(received_at))),
             detail: detail.map(|(detail, received_at)| (detail, now.since(received_at))),
-            last_level: last_level(self, wall),
+            last_caught_up: last_caught_up(self, wall),
             promotion_age: latest_facts(self)
                 .promoted_at
                 .and_then(|time| checked_age(time, wall)),

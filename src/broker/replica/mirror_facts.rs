@@ -9,53 +9,54 @@
 use std::time::Duration;
 
 use corelog_base::{
-    CopyState, LastLevel, MirrorProgress, MirrorReport, Monotonic, Offset, Role, TimestampMs,
+    LastCaughtUp, MirrorProgress, MirrorReport, MirrorRole, MirroringState, Monotonic, Offset,
+    TimestampMs,
 };
 use corelog_cluster::LEVEL_OF_MIRROR_FACTS;
-use corelog_log::Fill;
-use corelog_partition::{ControlSections, LevelTime, MirrorFacts, Partition};
+use corelog_log::DiskFill;
+use corelog_partition::{CaughtUpTime, ControlSections, MirrorFacts, Partition};
 
 use super::commit::propose_control;
-use super::cx::Cx;
+use super::cx::ReplicaContext;
+use super::mirror_role::mirror_target;
 use super::replica::Replica;
-use super::role::target;
 
 /// The interval at which offsets that have only risen are stored. An idle log stores its caught-up
 /// time no more often.
-pub(super) const STORE_EVERY/*>FACTS_STORE_INTERVAL*/: Duration = Duration::from_secs(600);
+pub(super) const FACTS_STORE_INTERVAL: Duration = Duration::from_secs(600);
 /// How many times the caught-up time is stored within the source's `delete.retention.ms`.
-const LEVELS_PER_RETENTION/*>CAUGHT_UP_STORES_PER_RETENTION*/: u32 = 8;
+const CAUGHT_UP_STORES_PER_RETENTION: u32 = 8;
 /// The least that the caught-up time must advance before it is stored again.
-const LEVEL_STEP_MIN/*>CAUGHT_UP_STORE_INTERVAL_MIN*/: Duration = Duration::from_secs(5);
+const CAUGHT_UP_STORE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// The interval at which the caught-up time is stored if the source doesn't compact. The source may
 /// enable compaction later.
-const LEVEL_STEP_DEFAULT/*>CAUGHT_UP_STORE_INTERVAL_DEFAULT*/: Duration = Duration::from_secs(6 * 3600);
+const CAUGHT_UP_STORE_INTERVAL_DEFAULT: Duration = Duration::from_secs(6 * 3600);
 /// The time after which facts whose entry has not committed are proposed again.
-const COMMIT_WAIT/*>FACTS_COMMIT_TIMEOUT*/: Duration = Duration::from_secs(10);
+const FACTS_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The tolerated difference between the clocks of two leaders.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
 
 /// Tracks a partition's mirror facts during one leader epoch and one mirror role, and decides when
 /// to store them in the log.
-pub(super) struct FactsTracker/*>MirrorFactsTracker*/ {
+pub(super) struct MirrorFactsTracker {
     /// The current facts, which may be newer than those in the log.
     pub(super) latest: MirrorFacts,
     /// The time at which the other cluster last made progress, or at which the tracking began.
     progress_at: Monotonic,
     /// Whether the end offset of reverse mirroring in `latest` comes from a report, and not from
     /// the log.
-    is_way_back_reported/*>is_reverse_end_reported*/: bool,
+    is_reverse_end_reported: bool,
     /// How far the caught-up time must advance before it is stored again.
-    level_step/*>caught_up_store_interval*/: Duration,
+    caught_up_store_interval: Duration,
     /// The time at which facts were last proposed, or at which the tracking began.
     proposed_at: Monotonic,
     /// Whether the last proposed facts are still uncommitted.
     awaits_commit: bool,
 }
 
-impl FactsTracker {
+impl MirrorFactsTracker {
     /// Records that the other cluster has made progress, which ends a stall.
-    pub(super) fn note_progress/*>record_progress*/(&mut self, now: Monotonic) {
+    pub(super) fn record_progress(&mut self, now: Monotonic) {
         self.progress_at = now;
         self.latest.stalled_since = None;
     }
@@ -66,82 +67,84 @@ impl FactsTracker {
 
     /// Returns the first offset that reverse mirroring has not copied, if it was reported to this
     /// leader.
-    pub(super) fn reported_way_back_end/*>reported_reverse_end*/(&self) -> Option<Offset> {
+    pub(super) fn reported_reverse_end(&self) -> Option<Offset> {
         self.latest
-            .way_back_end
-            .filter(|_| self.is_way_back_reported)
+            .reverse_end
+            .filter(|_| self.is_reverse_end_reported)
     }
 
     /// Records that the proposed facts have committed.
-    pub(super) fn note_commit/*>record_commit*/(&mut self) {
+    pub(super) fn record_commit(&mut self) {
         self.awaits_commit = false;
     }
 
     /// Records the source's log start offset, and derives from its `delete.retention.ms` how often
     /// to store the caught-up time.
-    fn note_source/*>record_source_progress*/(&mut self, progress: MirrorProgress, now: Monotonic) {
+    fn record_source_progress(&mut self, progress: MirrorProgress, now: Monotonic) {
         if progress.source_start.is_some() {
-            self.note_progress(now);
+            self.record_progress(now);
         }
         // The first batches may arrive before the source's start is reported.
         let source_start = progress.source_start.or(self.latest.source_start);
         self.latest.source_start = Some(source_start.unwrap_or_default());
-        self.level_step = progress
+        self.caught_up_store_interval = progress
             .delete_retention
-            .map_or(LEVEL_STEP_DEFAULT, |retention| retention / LEVELS_PER_RETENTION);
+            .map_or(CAUGHT_UP_STORE_INTERVAL_DEFAULT, |retention| {
+                retention / CAUGHT_UP_STORES_PER_RETENTION
+            });
     }
 
     /// Records that reverse mirroring has copied all records below `end`.
-    fn note_way_back/*>record_reverse_end*/(&mut self, end: Offset, now: Monotonic) {
-        if self.latest.way_back_end < Some(end) {
-            self.note_progress(now);
+    fn record_reverse_end(&mut self, end: Offset, now: Monotonic) {
+        if self.latest.reverse_end < Some(end) {
+            self.record_progress(now);
         }
-        self.latest.way_back_end = Some(end);
-        self.is_way_back_reported = true;
+        self.latest.reverse_end = Some(end);
+        self.is_reverse_end_reported = true;
     }
 
     /// Returns whether the latest facts differ enough from `stored` to justify a control entry.
     fn is_store_due(&self, stored: &MirrorFacts, now: Monotonic) -> bool {
         let latest = &self.latest;
         let waited = now.since(self.proposed_at);
-        if self.awaits_commit && waited < COMMIT_WAIT {
+        if self.awaits_commit && waited < FACTS_COMMIT_TIMEOUT {
             return false;
         }
         let interval_min = if latest.end == stored.end {
-            STORE_EVERY
+            FACTS_STORE_INTERVAL
         } else {
-            LEVEL_STEP_MIN
+            CAUGHT_UP_STORE_INTERVAL_MIN
         };
-        let is_caught_up_time_due = match (stored.level, latest.level) {
-            (LevelTime::At(old), LevelTime::At(new)) => {
-                age(old, new) >= self.level_step.max(interval_min) || new < old
+        let is_caught_up_time_due = match (stored.caught_up, latest.caught_up) {
+            (CaughtUpTime::At(old), CaughtUpTime::At(new)) => {
+                age(old, new) >= self.caught_up_store_interval.max(interval_min) || new < old
             }
             (old, new) => old != new,
         };
         // Only an offset that has risen may lag in the log. Any other change is stored at once.
         let is_offset_due = |old: Option<Offset>, new: Option<Offset>| {
-            old != new && (old.is_none() || new < old || waited >= STORE_EVERY)
+            old != new && (old.is_none() || new < old || waited >= FACTS_STORE_INTERVAL)
         };
         is_caught_up_time_due
             || stored.promoted_at != latest.promoted_at
             || stored.stalled_since != latest.stalled_since
             || is_offset_due(stored.source_start, latest.source_start)
-            || is_offset_due(stored.way_back_end, latest.way_back_end)
-            || is_offset_due(stored.released_upto, latest.released_upto)
+            || is_offset_due(stored.reverse_end, latest.reverse_end)
+            || is_offset_due(stored.released_below, latest.released_below)
     }
 }
 
 /// Returns whether all nodes can decode mirror facts. Facts in the log prove that too, because the
 /// local metadata may be older than the log.
-pub(super) fn stores_facts/*>can_store_facts*/(replica: &Replica, cx: &Cx<'_>) -> bool {
-    cx.image.level() >= LEVEL_OF_MIRROR_FACTS
+pub(super) fn can_store_facts(replica: &Replica, cx: &ReplicaContext<'_>) -> bool {
+    cx.image.feature_level() >= LEVEL_OF_MIRROR_FACTS
         || *replica.partition.mirror_facts() != MirrorFacts::default()
 }
 
 /// Returns the tracker of mirror facts, if the replica is a ready leader and has created one.
-pub(super) fn tracker/*>facts_tracker*/(replica: &Replica) -> Option<&FactsTracker> {
+pub(super) fn facts_tracker(replica: &Replica) -> Option<&MirrorFactsTracker> {
     replica
-        .feed
+        .mirror_session
         .as_ref()?
         .facts
         .as_ref()
@@ -150,16 +153,16 @@ pub(super) fn tracker/*>facts_tracker*/(replica: &Replica) -> Option<&FactsTrack
 
 /// Returns a ready leader's tracker of mirror facts, and creates it from the stored facts if
 /// needed.
-pub(super) fn tracker_mut/*>facts_tracker_mut*/(replica: &mut Replica, now: Monotonic) -> &mut FactsTracker {
+pub(super) fn facts_tracker_mut(replica: &mut Replica, now: Monotonic) -> &mut MirrorFactsTracker {
     replica
-        .feed
+        .mirror_session
         .get_or_insert_default()
         .facts
-        .get_or_insert_with(|| FactsTracker {
+        .get_or_insert_with(|| MirrorFactsTracker {
             latest: *replica.partition.mirror_facts(),
             progress_at: now,
-            is_way_back_reported: false,
-            level_step: LEVEL_STEP_DEFAULT,
+            is_reverse_end_reported: false,
+            caught_up_store_interval: CAUGHT_UP_STORE_INTERVAL_DEFAULT,
             proposed_at: now,
             awaits_commit: false,
         })
@@ -167,70 +170,72 @@ pub(super) fn tracker_mut/*>facts_tracker_mut*/(replica: &mut Replica, now: Mono
 
 /// Returns the mirror facts in the leader's memory, or else those stored in the log.
 pub(super) fn latest_facts(replica: &Replica) -> &MirrorFacts {
-    tracker(replica).map_or(replica.partition.mirror_facts(), |tracker| &tracker.latest)
+    facts_tracker(replica).map_or(replica.partition.mirror_facts(), |tracker| &tracker.latest)
 }
 
 /// Returns how long ago this mirror last had all records of its source.
-pub(super) fn last_level/*>last_caught_up*/(replica: &Replica, now: TimestampMs) -> LastLevel {
-    match latest_facts(replica).level {
-        LevelTime::Unknown => LastLevel::Unknown,
-        LevelTime::Never => LastLevel::Never,
-        LevelTime::At(time) => checked_age(time, now).map_or(LastLevel::Never, LastLevel::Ago),
+pub(super) fn last_caught_up(replica: &Replica, now: TimestampMs) -> LastCaughtUp {
+    match latest_facts(replica).caught_up {
+        CaughtUpTime::Unknown => LastCaughtUp::Unknown,
+        CaughtUpTime::Never => LastCaughtUp::Never,
+        CaughtUpTime::At(time) => {
+            checked_age(time, now).map_or(LastCaughtUp::Never, LastCaughtUp::Ago)
+        }
     }
 }
 
 /// Updates the mirror facts from the holder's report or append, which must be for the log's current
 /// role. Stores the facts if that is due.
-pub(super) fn note_report/*>apply_mirror_report*/(
+pub(super) fn apply_mirror_report(
     replica: &mut Replica,
     report: Option<&MirrorReport>,
     progress: Option<MirrorProgress>,
-    cx: &mut Cx<'_>,
+    cx: &mut ReplicaContext<'_>,
 ) {
-    if !stores_facts(replica, cx) {
+    if !can_store_facts(replica, cx) {
         return;
     }
-    let now = cx.outside.now();
-    if replica.partition.role().role == Role::Mirror {
-        let caught_up_ago = level_age(&replica.partition, report, progress);
-        let has_no_valid_time = last_level(replica, cx.outside.wall()) == LastLevel::Never;
-        let tracker = tracker_mut(replica, now);
+    let now = cx.env.now();
+    if replica.partition.role().role == MirrorRole::Mirror {
+        let caught_up_ago = reported_caught_up_age(&replica.partition, report, progress);
+        let has_no_valid_time = last_caught_up(replica, cx.env.wall()) == LastCaughtUp::Never;
+        let tracker = facts_tracker_mut(replica, now);
         // Discard a time in the future, which would otherwise win against every correct one below.
         if has_no_valid_time {
-            tracker.latest.level = LevelTime::Never;
+            tracker.latest.caught_up = CaughtUpTime::Never;
         }
         if let Some(age) = caught_up_ago {
-            let caught_up_at = LevelTime::At(time_before(cx.outside.wall(), age));
-            tracker.latest.level = tracker.latest.level.max(caught_up_at);
+            let caught_up_at = CaughtUpTime::At(time_before(cx.env.wall(), age));
+            tracker.latest.caught_up = tracker.latest.caught_up.max(caught_up_at);
         }
         if let Some(progress) = progress {
-            tracker.note_source(progress, now);
+            tracker.record_source_progress(progress, now);
         }
     } else if let Some(report) = report && let Some(end) = report.source_end
-        && target(replica, cx.image).is_some_and(|target| target.reverse)
+        && mirror_target(replica, cx.image).is_some_and(|target| target.reverse)
         // If mirroring has stopped, the other log may have different records below its end.
-        && report.state < CopyState::Stopped
+        && report.state < MirroringState::Stopped
         && end <= replica.partition.high_watermark()
     {
-        tracker_mut(replica, now).note_way_back(end, now);
+        facts_tracker_mut(replica, now).record_reverse_end(end, now);
     }
-    store_if_due(replica, cx);
+    store_facts_if_due(replica, cx);
 }
 
 /// Proposes a control entry with the latest mirror facts, if they have changed enough. Does nothing
 /// during a role change or a leader transfer, or on a full disk.
-pub(super) fn store_if_due/*>store_facts_if_due*/(replica: &mut Replica, cx: &mut Cx<'_>) {
+pub(super) fn store_facts_if_due(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
     // Facts of the old role must not follow the entry of a new one.
     if replica.partition.is_changing_role()
         || replica.is_transferring
-        || cx.outside.fill() > Fill::Free
+        || cx.env.disk_fill() > DiskFill::Free
     {
         return;
     }
-    let now = cx.outside.now();
+    let now = cx.env.now();
     let stored = *replica.partition.mirror_facts();
     let end = replica.partition.next_offset();
-    let tracker = tracker_mut(replica, now);
+    let tracker = facts_tracker_mut(replica, now);
     tracker.latest.end = end;
     if tracker.is_store_due(&stored, now) {
         tracker.proposed_at = now;
@@ -262,7 +267,7 @@ pub(super) fn time_before(now: TimestampMs, age: Duration) -> TimestampMs {
 
 /// Returns how long ago this log had all records of its source, according to the mirror process.
 /// `None` if the report doesn't prove that: it may describe a log that a backup has since replaced.
-fn level_age/*>reported_caught_up_age*/(
+fn reported_caught_up_age(
     partition: &Partition,
     report: Option<&MirrorReport>,
     progress: Option<MirrorProgress>,
@@ -270,11 +275,12 @@ fn level_age/*>reported_caught_up_age*/(
     let (end, age) = match progress {
         // A log without records can miss no tombstone. So a first copy counts from its beginning.
         Some(_) if partition.log_start() == partition.next_offset() => return Some(Duration::ZERO),
-        Some(progress) => progress.level?,
+        Some(progress) => progress.caught_up_to?,
         // Version 0.3.0 reports only its lag.
         None => {
-            let report = report
-                .filter(|report| report.state == CopyState::Running && report.lag_records == 0)?;
+            let report = report.filter(|report| {
+                report.state == MirroringState::Running && report.lag_records == 0
+            })?;
             (report.source_end?, report.lag)
         }
     };

@@ -9,25 +9,26 @@
 
 use std::time::Duration;
 
-use corelog_base::{HoldState, MirrorHold, Offset, Role, TimestampMs};
-use corelog_partition::LevelTime;
+use corelog_base::{HoldState, MirrorHold, MirrorRole, Offset, TimestampMs};
+use corelog_partition::CaughtUpTime;
 
-use super::cx::Cx;
+use super::cx::ReplicaContext;
 use super::mirror_facts::{
-    age, checked_age, latest_facts, store_if_due, stores_facts, time_before, tracker, tracker_mut,
+    age, can_store_facts, checked_age, facts_tracker, facts_tracker_mut, latest_facts,
+    store_facts_if_due, time_before,
 };
+use super::mirror_role::mirror_target;
 use super::replica::Replica;
-use super::role::target;
 
 /// The free disk space below which records are no longer kept for mirroring.
-const FREE_PERCENT_MIN/*>HOLD_FREE_DISK_PERCENT_MIN*/: u64 = 20;
+const HOLD_FREE_DISK_PERCENT_MIN: u64 = 20;
 /// The free disk space below which a mirror hold is reported as ending soon.
-const FREE_PERCENT_WARNING/*>HOLD_FREE_DISK_PERCENT_WARNING*/: u64 = 25;
+const HOLD_FREE_DISK_PERCENT_WARNING: u64 = 25;
 /// The shortest stall of mirroring that is stored in the log. A restart of the mirror process is
 /// shorter, so it costs no entries.
-const STALL_MIN/*>STORED_STALL_MIN*/: Duration = Duration::from_secs(60);
+const STORED_STALL_MIN: Duration = Duration::from_secs(60);
 /// The time within which the next mirror report corrects the stale end offset of a delayed one.
-const REPORT_SETTLES/*>REPORT_CORRECTION_TIME*/: Duration = Duration::from_secs(5);
+const REPORT_CORRECTION_TIME: Duration = Duration::from_secs(5);
 
 /// Lowers the log start offset that retention calls for, so that the records held for mirroring
 /// stay.
@@ -35,36 +36,43 @@ pub(super) fn limit_retention(
     replica: &Replica,
     wanted: Offset,
     now: TimestampMs,
-    cx: &Cx<'_>,
+    cx: &ReplicaContext<'_>,
 ) -> Offset {
-    let held_start = held_from(replica, cx).filter(|_| !has_ended(replica, now, cx));
+    let held_start = hold_start(replica, cx).filter(|_| !has_hold_ended(replica, now, cx));
     let inherited = inherited_start(replica, wanted, now, cx);
-    held_start.into_iter().chain(inherited).fold(wanted, Offset::min)
+    held_start
+        .into_iter()
+        .chain(inherited)
+        .fold(wanted, Offset::min)
 }
 
 /// Caps `wanted`, the end of the records to remove, at what reverse mirroring has copied. This
 /// applies to all compaction too, because a gap in the offsets can't be written to Kafka.
-pub(super) fn limit_to_way_back/*>limit_to_reverse_end*/(
+pub(super) fn limit_to_reverse_end(
     replica: &Replica,
     wanted: Offset,
     now: TimestampMs,
-    cx: &Cx<'_>,
+    cx: &ReplicaContext<'_>,
 ) -> Offset {
-    let held_start = way_back_end(replica, cx).filter(|_| !has_ended(replica, now, cx));
+    let held_start = reverse_mirror_end(replica, cx).filter(|_| !has_hold_ended(replica, now, cx));
     held_start.map_or(wanted, |start| start.min(wanted))
 }
 
 /// Returns whether DeleteRecords must only hide the records below `start` from clients, because
 /// reverse mirroring still needs some.
-pub(super) fn must_hide/*>must_hide_records*/(replica: &Replica, start: Offset, cx: &Cx<'_>) -> bool {
+pub(super) fn must_hide_records(replica: &Replica, start: Offset, cx: &ReplicaContext<'_>) -> bool {
     // DeleteRecords has no permit, so the local metadata may not show the reverse mirroring yet.
-    let end = way_back_end(replica, cx).or(latest_facts(replica).way_back_end);
+    let end = reverse_mirror_end(replica, cx).or(latest_facts(replica).reverse_end);
     end.is_some_and(|end| end < start)
 }
 
 /// Returns the log start offset that frees the hidden records which reverse mirroring no longer
 /// needs. `None` if there are none.
-pub(super) fn purge_start(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> Option<Offset> {
+pub(super) fn purge_start(
+    replica: &Replica,
+    now: TimestampMs,
+    cx: &ReplicaContext<'_>,
+) -> Option<Offset> {
     let start = replica.partition.log_start();
     let hidden_below = replica.partition.visible_start();
     if hidden_below == start {
@@ -72,87 +80,83 @@ pub(super) fn purge_start(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> O
     }
     // A standby that ends below the log start, such as a new one, resumes at the start that clients
     // see.
-    let is_overtaken = tracker(replica).is_some_and(|tracker| {
+    let is_overtaken = facts_tracker(replica).is_some_and(|tracker| {
         tracker
-            .reported_way_back_end()
+            .reported_reverse_end()
             .is_some_and(|end| end < start)
-            && tracker.time_without_progress(cx.outside.now()) >= REPORT_SETTLES
+            && tracker.time_without_progress(cx.env.now()) >= REPORT_CORRECTION_TIME
     });
     // Reverse mirroring can't pass corrupt records, and DeleteRecords is how an operator gives them
     // up.
-    let corrupt = replica.upkeep.corrupt_above(start);
+    let corrupt = replica.maintenance.corrupt_above(start);
     if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
         return Some(hidden_below);
     }
-    Some(limit_to_way_back(replica, hidden_below, now, cx)).filter(|limit| *limit > start)
+    Some(limit_to_reverse_end(replica, hidden_below, now, cx)).filter(|limit| *limit > start)
 }
 
 /// Records for health reports if a ready leader removes held records below `end` because disk space
 /// is low.
-pub(super) fn note_removal/*>record_forced_release*/(replica: &mut Replica, end: Offset, cx: &Cx<'_>) {
-    if held_from(replica, cx).is_some_and(|start| start < end) && is_disk_short(cx) {
-        let facts = &mut tracker_mut(replica, cx.outside.now()).latest;
-        facts.released_upto = facts.released_upto.max(Some(end));
+pub(super) fn record_forced_release(replica: &mut Replica, end: Offset, cx: &ReplicaContext<'_>) {
+    if hold_start(replica, cx).is_some_and(|start| start < end) && is_disk_too_full_to_hold(cx) {
+        let facts = &mut facts_tracker_mut(replica, cx.env.now()).latest;
+        facts.released_below = facts.released_below.max(Some(end));
     }
 }
 
 /// Updates a ready leader's mirror hold and facts, once per round of maintenance. `retention_start`
 /// is the log start offset that retention calls for.
-pub(super) fn review_hold/*>update_hold*/(
+pub(super) fn update_hold(
     replica: &mut Replica,
     retention_start: Option<Offset>,
     now: TimestampMs,
-    cx: &mut Cx<'_>,
+    cx: &mut ReplicaContext<'_>,
 ) {
     let generation = replica.partition.role().generation;
     // Generation 0 means that the partition has never had a mirror role.
-    if generation == 0 || !stores_facts(replica, cx) {
+    if generation == 0 || !can_store_facts(replica, cx) {
         return;
     }
-    if target(replica, cx.image).is_none_or(|target| target.generation != generation) {
+    if mirror_target(replica, cx.image).is_none_or(|target| target.generation != generation) {
         return;
     }
-    if way_back_end(replica, cx).is_some() {
-        note_removal(
-            replica,
-            cx.outside.compacted_upto(replica.assigned.group),
-            cx,
-        );
+    if reverse_mirror_end(replica, cx).is_some() {
+        record_forced_release(replica, cx.env.compacted_end(replica.assignment.group), cx);
     }
     update_facts(replica, cx);
-    let hold = held_from(replica, cx).map(|from| MirrorHold {
+    let hold = hold_start(replica, cx).map(|from| MirrorHold {
         from,
         state: hold_state(replica, from, retention_start, now, cx),
     });
-    replica.feed.get_or_insert_default().hold = hold;
-    store_if_due(replica, cx);
+    replica.mirror_session.get_or_insert_default().hold = hold;
+    store_facts_if_due(replica, cx);
 }
 
 /// Records whether mirroring has stalled, and drops the facts that no longer apply.
-fn update_facts(replica: &mut Replica, cx: &Cx<'_>) {
-    let held_start = held_from(replica, cx);
-    let reverse_end = way_back_end(replica, cx);
+fn update_facts(replica: &mut Replica, cx: &ReplicaContext<'_>) {
+    let held_start = hold_start(replica, cx);
+    let reverse_end = reverse_mirror_end(replica, cx);
     let is_waiting = held_start.is_some() && reverse_end < Some(replica.partition.last_stable());
-    let is_reversed = target(replica, cx.image).is_some_and(|target| target.reverse);
-    let now = cx.outside.now();
-    let tracker = tracker_mut(replica, now);
+    let is_reversed = mirror_target(replica, cx.image).is_some_and(|target| target.reverse);
+    let now = cx.env.now();
+    let tracker = facts_tracker_mut(replica, now);
     let stall = tracker.time_without_progress(now);
     if !is_waiting {
-        tracker.note_progress(now);
-    } else if stall >= STALL_MIN.min(hold_time(cx) / 2) {
+        tracker.record_progress(now);
+    } else if stall >= STORED_STALL_MIN.min(hold_time(cx) / 2) {
         tracker
             .latest
             .stalled_since
-            .get_or_insert(time_before(cx.outside.wall(), stall));
+            .get_or_insert(time_before(cx.env.wall(), stall));
     }
     let facts = &mut tracker.latest;
     // Drop times in the future, which came from a clock that was ahead.
     for time in [&mut facts.promoted_at, &mut facts.stalled_since] {
-        time.take_if(|time| checked_age(*time, cx.outside.wall()).is_none());
+        time.take_if(|time| checked_age(*time, cx.env.wall()).is_none());
     }
-    facts.way_back_end.take_if(|_| !is_reversed);
+    facts.reverse_end.take_if(|_| !is_reversed);
     facts
-        .released_upto
+        .released_below
         .take_if(|released_end| held_start.is_none_or(|held_start| held_start >= *released_end));
 }
 
@@ -163,18 +167,18 @@ fn hold_state(
     held_start: Offset,
     retention_start: Option<Offset>,
     now: TimestampMs,
-    cx: &Cx<'_>,
+    cx: &ReplicaContext<'_>,
 ) -> HoldState {
     let facts = latest_facts(replica);
     let stall = stall_time(replica, now);
     let is_needed = retention_start.max(Some(replica.partition.visible_start()))
         > Some(held_start.max(replica.partition.log_start()))
         || facts.stalled_since.is_some();
-    if facts.released_upto.is_some() {
+    if facts.released_below.is_some() {
         HoldState::EndedByDisk
     } else if stall >= hold_time(cx) {
         HoldState::EndedByTime
-    } else if is_needed && cx.outside.free_disk_percent() < FREE_PERCENT_WARNING {
+    } else if is_needed && cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_WARNING {
         HoldState::EndsSoonByDisk
     } else if stall >= hold_time(cx) / 2 {
         HoldState::EndsSoonByTime
@@ -184,28 +188,28 @@ fn hold_state(
 }
 
 /// Returns the first offset of the partition's mirror hold, even if the hold has ended.
-fn held_from/*>hold_start*/(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
-    if replica.partition.role().role != Role::Mirror {
-        return way_back_end(replica, cx);
+fn hold_start(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
+    if replica.partition.role().role != MirrorRole::Mirror {
+        return reverse_mirror_end(replica, cx);
     }
-    let topic = cx.image.topic(replica.assigned.key.topic)?;
-    let applies = !topic.has_own_retention() && !hold_time(cx).is_zero();
+    let topic = cx.image.topic(replica.assignment.key.topic)?;
+    let applies = !topic.has_shortened_retention() && !hold_time(cx).is_zero();
     // A former primary keeps everything until the first report: the new primary may have raised
     // its retention since the switch.
     let facts = latest_facts(replica);
-    let until_reported = (facts.level == LevelTime::Never).then_some(Offset(0));
+    let until_reported = (facts.caught_up == CaughtUpTime::Never).then_some(Offset(0));
     facts.source_start.or(until_reported).filter(|_| applies)
 }
 
 /// Returns the first offset that reverse mirroring has not copied. `None` unless records are held
 /// for reverse mirroring.
-fn way_back_end/*>reverse_mirror_end*/(replica: &Replica, cx: &Cx<'_>) -> Option<Offset> {
+fn reverse_mirror_end(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
     let role = replica.partition.role();
-    let applies = target(replica, cx.image)?.reverse
-        && role.role != Role::Mirror
-        && stores_facts(replica, cx)
+    let applies = mirror_target(replica, cx.image)?.reverse
+        && role.role != MirrorRole::Mirror
+        && can_store_facts(replica, cx)
         && !hold_time(cx).is_zero();
-    let end = latest_facts(replica).way_back_end.or(role.promotion_offset);
+    let end = latest_facts(replica).reverse_end.or(role.promotion_offset);
     applies.then(|| end.unwrap_or_default())
 }
 
@@ -218,23 +222,23 @@ fn inherited_start(
     replica: &Replica,
     wanted: Offset,
     now: TimestampMs,
-    cx: &Cx<'_>,
+    cx: &ReplicaContext<'_>,
 ) -> Option<Offset> {
     let facts = latest_facts(replica);
     let start = facts.source_start?;
     let applies = age(facts.promoted_at?, now) < hold_time(cx)
         && replica.partition.log_start() <= start
         && Some(wanted) < replica.partition.role().promotion_offset
-        && cx.outside.bytes_below(replica.assigned.group, wanted)
-            <= replica.assigned.settings.segment_bytes
-        && !is_disk_short(cx);
+        && cx.env.bytes_below(replica.assignment.group, wanted)
+            <= replica.assignment.settings.segment_bytes
+        && !is_disk_too_full_to_hold(cx);
     applies.then_some(start)
 }
 
 /// Returns whether the mirror hold has ended, because mirroring has stalled for too long or disk
 /// space is low.
-fn has_ended/*>has_hold_ended*/(replica: &Replica, now: TimestampMs, cx: &Cx<'_>) -> bool {
-    stall_time(replica, now) >= hold_time(cx) || is_disk_short(cx)
+fn has_hold_ended(replica: &Replica, now: TimestampMs, cx: &ReplicaContext<'_>) -> bool {
+    stall_time(replica, now) >= hold_time(cx) || is_disk_too_full_to_hold(cx)
 }
 
 /// Returns how long mirroring has been stalled, or zero if no stall is recorded.
@@ -245,12 +249,12 @@ fn stall_time(replica: &Replica, now: TimestampMs) -> Duration {
 }
 
 /// Returns `mirror.hold.ms`: how long records are kept while mirroring is stalled.
-fn hold_time(cx: &Cx<'_>) -> Duration {
+fn hold_time(cx: &ReplicaContext<'_>) -> Duration {
     cx.image.broker_settings().mirror_hold
 }
 
-fn is_disk_short/*>is_disk_too_full_to_hold*/(cx: &Cx<'_>) -> bool {
-    cx.outside.free_disk_percent() < FREE_PERCENT_MIN
+fn is_disk_too_full_to_hold(cx: &ReplicaContext<'_>) -> bool {
+    cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_MIN
 }
 
 #[cfg(test)]

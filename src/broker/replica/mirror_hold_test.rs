@@ -1,45 +1,49 @@
 //! Tests the mirror facts and holds of one replica, across elections and restarts.
 
 use corelog_base::{
-    CopyState, LastLevel, MirrorProgress, MirrorReport, MirrorStanding, MirrorTarget, NodeId,
-    TopicId,
+    LastCaughtUp, MirrorPartitionStatus, MirrorProgress, MirrorReport, MirrorTarget,
+    MirroringState, NodeId, TopicId,
 };
-use corelog_cluster::{LEVEL_FEATURE, Record, TopicCreated};
-use corelog_partition::{Origin, Partition, Producers};
+use corelog_cluster::{LEVEL_FEATURE, MetadataRecord, TopicCreated};
+use corelog_partition::{AppendOrigin, Partition, ProducerStates};
 
-use super::super::deletion::{Permit, delete, note};
-use super::super::mirror_facts::STORE_EVERY;
-use super::super::testing::{Bench, NODE, NOW, batch};
-use super::super::write_times::Look;
-use super::super::{News, Outside, Reader, Share, follow_target};
+use super::super::deletion::{DeletionPermit, execute_deletion, plan_deletion};
+use super::super::mirror_facts::FACTS_STORE_INTERVAL;
+use super::super::testing::{NODE, NOW, ReplicaHarness, batch};
+use super::super::write_times::RetentionCheckTime;
+use super::super::{
+    PartitionReadOptions, ReplicaEnv, ReplicaEvent, ReplicaReader, advance_mirror_role,
+};
 use super::*;
 use crate::api::items::FetchItem;
-use crate::api::{Isolation, MirrorHolder, MirrorPart, Source};
-use crate::step::job::Part;
-use crate::step::visits::ItemId;
+use crate::api::{FetchSource, Isolation, MirrorHolder, MirrorPart};
+use crate::step::job::PartitionRead;
+use crate::step::open_requests::RequestItemId;
 
 const SOURCE: TopicId = TopicId([9; 16]);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Returns the leader of a mirror with ten records.
-fn mirror(feature_level: u16) -> Bench {
-    let mut harness = Bench::new(3);
-    let _ = harness.image.apply(&Record::Feature {
+fn mirror(feature_level: u16) -> ReplicaHarness {
+    let mut harness = ReplicaHarness::new(3);
+    let _ = harness.image.apply(&MetadataRecord::Feature {
         name: LEVEL_FEATURE.into(),
         level: feature_level,
     });
-    let _ = harness.image.apply(&Record::TopicCreated(TopicCreated {
-        id: harness.replica.assigned.key.topic,
-        name: "t".into(),
-        partitions: Vec::new(),
-        configs: Default::default(),
-    }));
+    let _ = harness
+        .image
+        .apply(&MetadataRecord::TopicCreated(TopicCreated {
+            id: harness.replica.assignment.key.topic,
+            name: "t".into(),
+            partitions: Vec::new(),
+            configs: Default::default(),
+        }));
     harness.lead();
-    set_target(&mut harness, Role::Mirror, 1, false);
+    set_target(&mut harness, MirrorRole::Mirror, 1, false);
     report_source(&mut harness, MirrorProgress::default());
     for offset in 0..10 {
         let mut append = batch(0, 5, offset);
-        append.origin = Origin::Mirror { generation: 1 };
+        append.origin = AppendOrigin::Mirror { generation: 1 };
         append.header.base_offset = Offset(offset.into());
         harness.append(append);
     }
@@ -48,9 +52,9 @@ fn mirror(feature_level: u16) -> Bench {
 }
 
 /// Returns a mirror of ten records that was promoted with reverse mirroring, and then got ten more.
-fn promoted(feature_level: u16) -> Bench {
+fn promoted(feature_level: u16) -> ReplicaHarness {
     let mut harness = mirror(feature_level);
-    set_target(&mut harness, Role::Writable, 2, true);
+    set_target(&mut harness, MirrorRole::Writable, 2, true);
     for sequence in 0..10 {
         harness.append(batch(0, 6, sequence));
     }
@@ -58,7 +62,7 @@ fn promoted(feature_level: u16) -> Bench {
     harness
 }
 
-fn set_target(harness: &mut Bench, role: Role, generation: u32, reverse: bool) {
+fn set_target(harness: &mut ReplicaHarness, role: MirrorRole, generation: u32, reverse: bool) {
     let target = MirrorTarget {
         revision: generation,
         role,
@@ -67,22 +71,27 @@ fn set_target(harness: &mut Bench, role: Role, generation: u32, reverse: bool) {
         reverse,
         note: Default::default(),
     };
-    let _ = harness
-        .image
-        .apply(&Record::Mirror(harness.replica.assigned.key.topic, target));
-    harness.step(follow_target);
-    while !harness.fx.inputs.is_empty() {
+    let _ = harness.image.apply(&MetadataRecord::Mirror(
+        harness.replica.assignment.key.topic,
+        target,
+    ));
+    harness.step(advance_mirror_role);
+    while !harness.effects.consensus_inputs.is_empty() {
         harness.commit();
     }
 }
 
-fn send/*>send_report*/(harness: &mut Bench, report: MirrorReport, progress: Option<MirrorProgress>) {
+fn send_report(
+    harness: &mut ReplicaHarness,
+    report: MirrorReport,
+    progress: Option<MirrorProgress>,
+) {
     let holder = MirrorHolder {
         id: 1,
         connection: Default::default(),
     };
     let mut part = MirrorPart {
-        key: harness.replica.assigned.key,
+        key: harness.replica.assignment.key,
         generation: harness.replica.partition.role().generation,
         source: SOURCE,
         batches: Vec::new(),
@@ -95,95 +104,106 @@ fn send/*>send_report*/(harness: &mut Bench, report: MirrorReport, progress: Opt
     harness.commit();
 }
 
-fn report_source(harness: &mut Bench, progress: MirrorProgress) {
-    send(harness, MirrorReport::default(), Some(progress));
+fn report_source(harness: &mut ReplicaHarness, progress: MirrorProgress) {
+    send_report(harness, MirrorReport::default(), Some(progress));
 }
 
 /// Returns the progress report for a source whose log has these offsets now.
 fn source_log(start: i64, end: i64) -> MirrorProgress {
     MirrorProgress {
-        level: Some((Offset(end), Duration::ZERO)),
+        caught_up_to: Some((Offset(end), Duration::ZERO)),
         source_start: Some(Offset(start)),
         delete_retention: Some(24 * HOUR),
     }
 }
 
-fn report_way_back/*>report_reverse_end*/(harness: &mut Bench, state: CopyState, end: i64) {
+fn report_reverse_end(harness: &mut ReplicaHarness, state: MirroringState, end: i64) {
     let report = MirrorReport {
         state,
         source_end: Some(Offset(end)),
         ..MirrorReport::default()
     };
-    send(harness, report, None);
+    send_report(harness, report, None);
 }
 
 /// Runs a round of deletion after `time`, and returns the first offset that is still stored.
-fn start_after/*>log_start_after*/(harness: &mut Bench, time: Duration) -> i64 {
-    harness.core.elapsed.set(harness.core.elapsed.get() + time);
-    let round_time = Look {
-        now: harness.core.now(),
-        wall: harness.core.wall(),
+fn log_start_after(harness: &mut ReplicaHarness, time: Duration) -> i64 {
+    harness.env.elapsed.set(harness.env.elapsed.get() + time);
+    let round_time = RetentionCheckTime {
+        now: harness.env.now(),
+        wall: harness.env.wall(),
         interval: Duration::ZERO,
     };
     harness.step(|replica, cx| {
-        if let Some(plan) = note(replica, round_time, cx) {
-            delete(replica, plan, Permit { time: round_time.wall }, cx);
+        if let Some(plan) = plan_deletion(replica, round_time, cx) {
+            execute_deletion(
+                replica,
+                plan,
+                DeletionPermit {
+                    time: round_time.wall,
+                },
+                cx,
+            );
         }
     });
     harness.commit();
     harness.replica.partition.log_start().0
 }
 
-fn start/*>log_start_now*/(harness: &mut Bench) -> i64 {
-    start_after(harness, Duration::ZERO)
+fn log_start_now(harness: &mut ReplicaHarness) -> i64 {
+    log_start_after(harness, Duration::ZERO)
 }
 
 /// Restarts the leader from nothing but a snapshot of the log up to `end`.
-fn restart(harness: &mut Bench, end: i64) {
+fn restart(harness: &mut ReplicaHarness, end: i64) {
     harness.elect(NodeId(2));
     let partition = &mut harness.replica.partition;
     let start = partition.log_start();
     let state = partition.producers().checkpoint_at(start, Offset(end));
-    let producers = Producers::restore(&state, NOW).unwrap();
+    let producers = ProducerStates::restore(&state, NOW).unwrap();
     *partition = Partition::restore(start, Offset(end), Default::default(), producers);
     harness.lead();
 }
 
-fn standing/*>status*/(harness: &Bench) -> MirrorStanding {
-    harness.replica.mirror_standing(&harness.core)
+fn status(harness: &ReplicaHarness) -> MirrorPartitionStatus {
+    harness.replica.mirror_status(&harness.env)
 }
 
-fn state/*>current_hold_state*/(harness: &mut Bench) -> HoldState {
-    start(harness);
-    standing(harness).hold.unwrap().state
+fn current_hold_state(harness: &mut ReplicaHarness) -> HoldState {
+    log_start_now(harness);
+    status(harness).hold.unwrap().state
 }
 
-fn delete_records(harness: &mut Bench, before: i64) {
-    harness.step(|replica, cx| replica.trim(ItemId::new(1, 0), Some(Offset(before)), cx));
-    assert!(matches!(harness.commit()[..], [News::Trimmed(_, Ok(start))] if start.0 == before));
+fn delete_records(harness: &mut ReplicaHarness, before: i64) {
+    harness.step(|replica, cx| {
+        replica.delete_records(RequestItemId::new(1, 0), Some(Offset(before)), cx)
+    });
+    assert!(
+        matches!(harness.commit()[..], [ReplicaEvent::Trimmed(_, Ok(start))] if start.0 == before)
+    );
 }
 
 /// Returns the log start offset in the response to a fetch, or `None` if the fetch is refused.
-fn fetched_start(harness: &Bench, source: Source, offset: i64) -> Option<i64> {
-    let reader = Reader {
+fn fetched_start(harness: &ReplicaHarness, source: FetchSource, offset: i64) -> Option<i64> {
+    let reader = ReplicaReader {
         replica: &harness.replica,
         node: NODE,
-        outside: &harness.core,
+        env: &harness.env,
     };
     let item = FetchItem {
-        group: harness.replica.assigned.group,
+        group: harness.replica.assignment.group,
         offset: Offset(offset),
         leader_epoch: None,
         bytes_max: 1,
     };
-    let options = Share {
+    let options = PartitionReadOptions {
         source,
         isolation: Isolation::Committed,
         bytes_max: 1,
-        is_first: true,
+        min_one_batch: true,
     };
     match reader.fetch(&item, options) {
-        Ok(Part::Done(Ok(fetched))) => Some(fetched.log_start.0),
+        Ok(PartitionRead::Done(Ok(fetched))) => Some(fetched.log_start.0),
         _ => None,
     }
 }
@@ -191,15 +211,15 @@ fn fetched_start(harness: &Bench, source: Source, offset: i64) -> Option<i64> {
 #[test]
 fn a_mirror_keeps_what_its_source_has_and_still_compacts() {
     let mut harness = mirror(7);
-    harness.replica.assigned.settings.cleanup.compact = true;
-    harness.core.retention.set(Some(Offset(8)));
-    assert_eq!(start_after(&mut harness, HOUR), 0);
-    assert_eq!(harness.core.compacted.get(), Some(Offset(10)));
+    harness.replica.assignment.settings.cleanup.compact = true;
+    harness.env.retention.set(Some(Offset(8)));
+    assert_eq!(log_start_after(&mut harness, HOUR), 0);
+    assert_eq!(harness.env.compacted.get(), Some(Offset(10)));
     report_source(&mut harness, source_log(3, 10));
     restart(&mut harness, 10);
-    assert_eq!(start(&mut harness), 3);
+    assert_eq!(log_start_now(&mut harness), 3);
     report_source(&mut harness, source_log(9, 10));
-    assert_eq!(start(&mut harness), 8);
+    assert_eq!(log_start_now(&mut harness), 8);
 }
 
 #[test]
@@ -211,66 +231,67 @@ fn a_promoted_log_keeps_its_mirrored_records_like_one_segment() {
         (8, 99, 24 * HOUR, 8),
     ] {
         let mut harness = mirror(7);
-        set_target(&mut harness, Role::Writable, 2, false);
-        harness.replica.assigned.settings.segment_bytes = segment_bytes;
-        harness.core.retention.set(Some(Offset(wanted)));
-        assert_eq!(start_after(&mut harness, time), expected);
-        assert_eq!(standing(&harness).promotion_age, Some(time));
+        set_target(&mut harness, MirrorRole::Writable, 2, false);
+        harness.replica.assignment.settings.segment_bytes = segment_bytes;
+        harness.env.retention.set(Some(Offset(wanted)));
+        assert_eq!(log_start_after(&mut harness, time), expected);
+        assert_eq!(status(&harness).promotion_age, Some(time));
     }
 }
 
 #[test]
-fn retention_and_compaction_wait_for_the_way_back_until_it_is_ended/*>retention_and_compaction_wait_for_reverse_mirroring_until_it_is_ended*/() {
+fn retention_and_compaction_wait_for_reverse_mirroring_until_it_is_ended() {
     let mut harness = promoted(7);
-    harness.replica.assigned.settings.cleanup.compact = true;
-    harness.core.retention.set(Some(Offset(18)));
-    assert_eq!(start(&mut harness), 10);
-    report_way_back(&mut harness, CopyState::Running, 12);
-    report_way_back(&mut harness, CopyState::Stopped, 17);
+    harness.replica.assignment.settings.cleanup.compact = true;
+    harness.env.retention.set(Some(Offset(18)));
+    assert_eq!(log_start_now(&mut harness), 10);
+    report_reverse_end(&mut harness, MirroringState::Running, 12);
+    report_reverse_end(&mut harness, MirroringState::Stopped, 17);
     restart(&mut harness, 20);
-    assert_eq!(start_after(&mut harness, HOUR), 12);
-    assert_eq!(harness.core.compacted.get(), Some(Offset(12)));
-    start_after(&mut harness, HOUR);
+    assert_eq!(log_start_after(&mut harness, HOUR), 12);
+    assert_eq!(harness.env.compacted.get(), Some(Offset(12)));
+    log_start_after(&mut harness, HOUR);
     harness.elect(NodeId(2));
-    start_after(&mut harness, HOUR);
-    assert_eq!(harness.core.compacted.get(), Some(Offset(12)));
+    log_start_after(&mut harness, HOUR);
+    assert_eq!(harness.env.compacted.get(), Some(Offset(12)));
     harness.lead();
-    set_target(&mut harness, Role::Writable, 2, false);
-    assert_eq!(start(&mut harness), 18);
-    assert_eq!(standing(&harness).hold, None);
+    set_target(&mut harness, MirrorRole::Writable, 2, false);
+    assert_eq!(log_start_now(&mut harness), 18);
+    assert_eq!(status(&harness).hold, None);
 }
 
 #[test]
-fn deleted_records_stay_for_the_way_back_alone/*>deleted_records_stay_only_for_reverse_mirroring*/() {
+fn deleted_records_stay_only_for_reverse_mirroring() {
     let mut harness = promoted(7);
     delete_records(&mut harness, 15);
     restart(&mut harness, 20);
-    assert_eq!(start(&mut harness), 10);
-    assert_eq!(standing(&harness).log_start, Offset(15));
-    assert_eq!(fetched_start(&harness, Source::Leader, 14), None);
-    assert_eq!(fetched_start(&harness, Source::Leader, 15), Some(15));
-    let starts = [9, 10, 12, 20].map(|offset| fetched_start(&harness, Source::WayBack, offset));
+    assert_eq!(log_start_now(&mut harness), 10);
+    assert_eq!(status(&harness).log_start, Offset(15));
+    assert_eq!(fetched_start(&harness, FetchSource::Leader, 14), None);
+    assert_eq!(fetched_start(&harness, FetchSource::Leader, 15), Some(15));
+    let starts =
+        [9, 10, 12, 20].map(|offset| fetched_start(&harness, FetchSource::ReverseMirror, offset));
     assert_eq!(starts, [None, Some(10), Some(12), Some(15)]);
-    report_way_back(&mut harness, CopyState::Running, 17);
-    assert_eq!(start(&mut harness), 15);
+    report_reverse_end(&mut harness, MirroringState::Running, 17);
+    assert_eq!(log_start_now(&mut harness), 15);
 
     // A new, empty standby.
     delete_records(&mut harness, 19);
-    report_way_back(&mut harness, CopyState::Retrying, 0);
-    assert_eq!(start(&mut harness), 15);
-    assert_eq!(start_after(&mut harness, REPORT_SETTLES), 19);
+    report_reverse_end(&mut harness, MirroringState::Retrying, 0);
+    assert_eq!(log_start_now(&mut harness), 15);
+    assert_eq!(log_start_after(&mut harness, REPORT_CORRECTION_TIME), 19);
 }
 
 #[test]
 fn a_hold_ends_after_a_day_without_progress_under_any_leader() {
     for (mut harness, held, end) in [(mirror(7), 0, 10), (promoted(7), 10, 20)] {
-        harness.core.retention.set(Some(Offset(end)));
-        assert_eq!(state(&mut harness), HoldState::Holding);
-        assert_eq!(start_after(&mut harness, 13 * HOUR), held);
+        harness.env.retention.set(Some(Offset(end)));
+        assert_eq!(current_hold_state(&mut harness), HoldState::Holding);
+        assert_eq!(log_start_after(&mut harness, 13 * HOUR), held);
         restart(&mut harness, end);
-        assert_eq!(state(&mut harness), HoldState::EndsSoonByTime);
-        assert_eq!(start_after(&mut harness, 11 * HOUR), end);
-        assert_eq!(state(&mut harness), HoldState::EndedByTime);
+        assert_eq!(current_hold_state(&mut harness), HoldState::EndsSoonByTime);
+        assert_eq!(log_start_after(&mut harness, 11 * HOUR), end);
+        assert_eq!(current_hold_state(&mut harness), HoldState::EndedByTime);
     }
 }
 
@@ -278,79 +299,82 @@ fn a_hold_ends_after_a_day_without_progress_under_any_leader() {
 fn a_hold_ends_when_the_disk_is_short_and_that_stays_known() {
     let mut harness = promoted(7);
     delete_records(&mut harness, 15);
-    harness.core.used_disk_percent.set(78);
-    assert_eq!(state(&mut harness), HoldState::EndsSoonByDisk);
-    assert_eq!(start(&mut harness), 10);
-    harness.core.used_disk_percent.set(81);
-    assert_eq!(start(&mut harness), 15);
-    harness.core.used_disk_percent.set(50);
-    start(&mut harness);
+    harness.env.used_disk_percent.set(78);
+    assert_eq!(current_hold_state(&mut harness), HoldState::EndsSoonByDisk);
+    assert_eq!(log_start_now(&mut harness), 10);
+    harness.env.used_disk_percent.set(81);
+    assert_eq!(log_start_now(&mut harness), 15);
+    harness.env.used_disk_percent.set(50);
+    log_start_now(&mut harness);
     restart(&mut harness, 20);
-    assert_eq!(state(&mut harness), HoldState::EndedByDisk);
-    report_way_back(&mut harness, CopyState::Running, 20);
-    assert_eq!(state(&mut harness), HoldState::Holding);
+    assert_eq!(current_hold_state(&mut harness), HoldState::EndedByDisk);
+    report_reverse_end(&mut harness, MirroringState::Running, 20);
+    assert_eq!(current_hold_state(&mut harness), HoldState::Holding);
 }
 
 #[test]
-fn the_last_level_belongs_to_the_log/*>the_caught_up_time_belongs_to_the_log*/() {
+fn the_caught_up_time_belongs_to_the_log() {
     let mut harness = mirror(7);
-    start_after(&mut harness, 4 * HOUR);
+    log_start_after(&mut harness, 4 * HOUR);
     report_source(&mut harness, source_log(0, 11));
-    assert_eq!(standing(&harness).last_level, LastLevel::Ago(4 * HOUR));
+    assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Ago(4 * HOUR));
     report_source(&mut harness, source_log(0, 10));
     restart(&mut harness, 10);
-    start_after(&mut harness, HOUR);
-    assert_eq!(standing(&harness).last_level, LastLevel::Ago(HOUR));
+    log_start_after(&mut harness, HOUR);
+    assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Ago(HOUR));
     restart(&mut harness, 9);
-    assert_eq!(standing(&harness).last_level, LastLevel::Never);
+    assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Never);
 
     let mut harness = promoted(7);
-    set_target(&mut harness, Role::Mirror, 4, false);
-    assert_eq!(standing(&harness).last_level, LastLevel::Never);
+    set_target(&mut harness, MirrorRole::Mirror, 4, false);
+    assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Never);
 }
 
 #[test]
-fn an_idle_day_costs_eight_entries_at_a_mirror_and_none_on_the_way_back/*>an_idle_day_costs_eight_entries_at_a_mirror_and_none_in_reverse*/() {
+fn an_idle_day_costs_eight_entries_at_a_mirror_and_none_in_reverse() {
     let mut forward = mirror(7);
     let mut reverse = promoted(7);
-    report_way_back(&mut reverse, CopyState::Running, 20);
-    let before = [forward.replica.applied.0, reverse.replica.applied.0];
+    report_reverse_end(&mut reverse, MirroringState::Running, 20);
+    let before = [
+        forward.replica.applied_index.0,
+        reverse.replica.applied_index.0,
+    ];
     // One day, in steps of 30 s.
     for _ in 0..2880 {
-        start_after(&mut forward, STORE_EVERY / 20);
+        log_start_after(&mut forward, FACTS_STORE_INTERVAL / 20);
         report_source(&mut forward, source_log(0, 10));
-        start_after(&mut reverse, STORE_EVERY / 20);
-        report_way_back(&mut reverse, CopyState::Running, 20);
+        log_start_after(&mut reverse, FACTS_STORE_INTERVAL / 20);
+        report_reverse_end(&mut reverse, MirroringState::Running, 20);
     }
-    assert_eq!(forward.replica.applied.0, before[0] + 8);
-    assert_eq!(reverse.replica.applied.0, before[1]);
-    assert!(standing(&forward).report.is_some());
-    assert_eq!(state(&mut reverse), HoldState::Holding);
+    assert_eq!(forward.replica.applied_index.0, before[0] + 8);
+    assert_eq!(reverse.replica.applied_index.0, before[1]);
+    assert!(status(&forward).report.is_some());
+    assert_eq!(current_hold_state(&mut reverse), HoldState::Holding);
 }
 
 #[test]
 fn below_level_7_nothing_is_stored_or_held() {
     let mut harness = promoted(6);
-    report_way_back(&mut harness, CopyState::Running, 12);
+    report_reverse_end(&mut harness, MirroringState::Running, 12);
     delete_records(&mut harness, 15);
-    assert_eq!(start_after(&mut harness, HOUR), 15);
+    assert_eq!(log_start_after(&mut harness, HOUR), 15);
     let checkpoint = harness.replica.partition.producers().checkpoint();
     // The role's section of 34 bytes is the last.
     assert!(checkpoint[checkpoint.len() - 34..].starts_with(&[1, 29, 0, 0, 0]));
 }
 
 #[test]
-fn a_level_from_a_clock_that_was_ahead_proves_nothing_and_is_replaced/*>a_caught_up_time_from_a_clock_that_was_ahead_is_ignored_and_replaced*/() {
+fn a_caught_up_time_from_a_clock_that_was_ahead_is_ignored_and_replaced() {
     let mut harness = mirror(7);
-    harness.core.elapsed.set(720 * HOUR);
+    harness.env.elapsed.set(720 * HOUR);
     report_source(&mut harness, source_log(0, 10));
-    harness.core.elapsed.set(HOUR);
+    harness.env.elapsed.set(HOUR);
     restart(&mut harness, 10);
-    assert_eq!(standing(&harness).last_level, LastLevel::Never);
+    assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Never);
     report_source(&mut harness, source_log(0, 10));
     restart(&mut harness, 10);
-    start_after(&mut harness, HOUR);
-    assert_eq!(standing(&harness).last_level, LastLevel::Ago(HOUR));
+    log_start_after(&mut harness, HOUR);
+    assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Ago(HOUR));
 }
 
 #[test]
@@ -358,21 +382,21 @@ fn a_trim_gives_up_corrupt_records_that_have_not_gone_back() {
     let mut harness = promoted(7);
     harness
         .replica
-        .upkeep
+        .maintenance
         .report_corruption("t-0", &(Offset(12)..Offset(14)));
     delete_records(&mut harness, 12);
-    assert_eq!(start(&mut harness), 10);
+    assert_eq!(log_start_now(&mut harness), 10);
     delete_records(&mut harness, 14);
-    assert_eq!(start(&mut harness), 14);
+    assert_eq!(log_start_now(&mut harness), 14);
 }
 
 #[test]
 fn a_former_primary_deletes_nothing_before_its_source_is_reported() {
     let mut fixture = promoted(7);
-    set_target(&mut fixture, Role::Fenced, 3, true);
-    set_target(&mut fixture, Role::Mirror, 4, false);
-    fixture.core.retention.set(Some(Offset(15)));
-    assert_eq!(start_after(&mut fixture, HOUR), 0);
+    set_target(&mut fixture, MirrorRole::Fenced, 3, true);
+    set_target(&mut fixture, MirrorRole::Mirror, 4, false);
+    fixture.env.retention.set(Some(Offset(15)));
+    assert_eq!(log_start_after(&mut fixture, HOUR), 0);
     report_source(&mut fixture, source_log(12, 20));
-    assert_eq!(start_after(&mut fixture, HOUR), 12);
+    assert_eq!(log_start_after(&mut fixture, HOUR), 12);
 }

@@ -1,91 +1,101 @@
 //! The read-only requests of a replica: fetches, offset lookups, and queries of producer state.
 
-use corelog_base::{LeaderEpoch, MirrorStanding, NodeId, Offset, Role, TimestampMs};
-use corelog_log::{Checkpoint, Read, ReadPlan};
-use corelog_partition::Aborted;
+use corelog_base::{LeaderEpoch, MirrorPartitionStatus, MirrorRole, NodeId, Offset, TimestampMs};
+use corelog_log::{BatchRead, Checkpoint, ReadPlan};
+use corelog_partition::AbortedTransaction;
 
-use super::cx::{Outside, ReadRange};
-use super::replica::{Replica, check_leads, follows};
-use super::role::read_only;
-use super::transfer::awaits_leader;
-use crate::api::items::{EpochItem, FetchItem, OffsetItem, StandingItem};
+use super::cx::{ReadRange, ReplicaEnv};
+use super::mirror_role::read_only_error;
+use super::replica::{Replica, check_is_leader, is_follower};
+use super::transfer::awaits_new_leader;
+use crate::api::items::{EpochLookupItem, FetchItem, ListOffsetItem, TransactionStatusItem};
 use crate::api::{
-    EpochFound, Fetched, Isolation, OffsetFound, OffsetQuery, ProducerInfo, Source, Standing,
+    EpochLookupResult, FetchSource, FetchedPartition, Isolation, OffsetLookupResult, OffsetQuery,
+    ProducerInfo, ProducerTransactionStatus,
 };
-use crate::step::job::{Part, Sought};
+use crate::step::job::{OffsetLookup, PartitionRead};
 use crate::{Error, Result};
 
 /// Aborted transactions that were read from spill files, keyed by the offset that names each file.
-pub(crate) type ReadAside/*>LoadedSpillFiles*/ = std::collections::BTreeMap<Offset, Vec<Aborted>>;
+pub(crate) type LoadedSpillFiles = std::collections::BTreeMap<Offset, Vec<AbortedTransaction>>;
 
 /// The result of looking up the aborted transactions that overlap fetched batches.
-pub(crate) enum Named/*>FetchWithAborted*/ {
+pub(crate) enum FetchWithAborted {
     /// The fetch result lists all aborted transactions that the consumer needs.
-    All/*>Complete*/(Fetched),
+    Complete(FetchedPartition),
     /// The spill files named by these offsets must be read first, because they list more aborted
     /// transactions.
-    Missing/*>NeedsSpillFiles*/(Fetched, Vec<Offset>),
+    NeedsSpillFiles(FetchedPartition, Vec<Offset>),
 }
 
 /// Read-only access to one replica, which serves fetches and other queries.
-pub(crate) struct Reader/*>ReplicaReader*/<'a> {
+pub(crate) struct ReplicaReader<'a> {
     pub(crate) replica: &'a Replica,
     /// The id of the local node.
     pub(crate) node: NodeId,
     /// The core's clocks and log.
-    pub(crate) outside/*>env*/: &'a dyn Outside,
+    pub(crate) env: &'a dyn ReplicaEnv,
 }
 
 /// The options of a fetch request as they apply to one of its partitions.
 #[derive(Clone, Copy)]
-pub(crate) struct Share/*>PartitionReadOptions*/ {
+pub(crate) struct PartitionReadOptions {
     /// Whether a follower may serve the fetch, and whether it may read hidden records.
-    pub(crate) source: Source,
+    pub(crate) source: FetchSource,
     pub(crate) isolation: Isolation,
     /// The part of the request's size limit that this partition may use.
     pub(crate) bytes_max: u64,
     /// Whether the first batch is returned even if it exceeds the size limit.
-    pub(crate) is_first/*>min_one_batch*/: bool,
+    pub(crate) min_one_batch: bool,
 }
 
-impl Reader<'_> {
+impl ReplicaReader<'_> {
     /// Fetches batches from this partition. Returns them if they are in memory, or else a plan for
     /// the disk.
     ///
     /// # Errors
     /// If this replica may not serve the fetch, the leader epoch doesn't match, the offset is out
     /// of range, or the log has failed.
-    pub(crate) fn fetch(&self, item: &FetchItem, options: Share) -> Result<Part> {
-        let is_follower_read = options.source == Source::AnyCopy && follows(self.replica);
-        self.may_read(item.leader_epoch, is_follower_read)?;
+    pub(crate) fn fetch(
+        &self,
+        item: &FetchItem,
+        options: PartitionReadOptions,
+    ) -> Result<PartitionRead> {
+        let is_follower_read =
+            options.source == FetchSource::AnyReplica && is_follower(self.replica);
+        self.check_readable(item.leader_epoch, is_follower_read)?;
         let partition = &self.replica.partition;
         let start = match options.source {
             // A standby that follows deletions trims its log as soon as it has passed the records.
-            Source::WayBack => item
+            FetchSource::ReverseMirror => item
                 .offset
                 .clamp(partition.log_start(), partition.visible_start()),
-            Source::Leader | Source::AnyCopy => partition.visible_start(),
+            FetchSource::Leader | FetchSource::AnyReplica => partition.visible_start(),
         };
         let end = partition.high_watermark();
-        let fetched = Fetched {
+        let fetched = FetchedPartition {
             high_watermark: end,
             last_stable: partition.last_stable().max(start),
             log_start: start,
-            ..Fetched::default()
+            ..FetchedPartition::default()
         };
         // A new leader's high watermark is not current until an entry of its term commits. The same
         // holds just after a leader transfer. Both take milliseconds, and an error would make the
         // client back off for longer.
         if !partition.is_ready() && !is_follower_read {
             let unready = Some(self.replica.leadership.epoch);
-            return Ok(Part::Done(Ok(Fetched { unready, ..fetched })));
+            return Ok(PartitionRead::Done(Ok(FetchedPartition {
+                unready_epoch: unready,
+                ..fetched
+            })));
         }
         if is_follower_read && item.offset > end {
             // The follower may lag. Only the leader can decide that the offset is out of range.
             return Err(Error::OffsetNotAvailable);
         }
         // A consumer that comes from the source may be ahead of its mirror, and waits.
-        let is_beyond_end = item.offset > partition.next_offset() && !partition.role().is_foreign();
+        let is_beyond_end =
+            item.offset > partition.next_offset() && !partition.role().uses_source_ids();
         if item.offset < start || is_beyond_end {
             return Err(Error::OffsetOutOfRange { start, end });
         }
@@ -99,51 +109,52 @@ impl Reader<'_> {
                 // instead of letting the consumer wait.
                 self.replica.check_health()?;
             }
-            return Ok(Part::Done(Ok(fetched)));
+            return Ok(PartitionRead::Done(Ok(fetched)));
         }
         let bytes_max = item.bytes_max.min(options.bytes_max);
-        if bytes_max == 0 && !options.is_first {
-            let fetched = fetched.filled(Vec::new(), read_end, false);
-            return Ok(Part::Done(Ok(fetched)));
+        if bytes_max == 0 && !options.min_one_batch {
+            let fetched = fetched.with_batches(Vec::new(), read_end, false);
+            return Ok(PartitionRead::Done(Ok(fetched)));
         }
         let range = ReadRange {
             from: item.offset,
-            upto: read_end,
+            end: read_end,
             // The log counts in 32 bits; more than that is left for the next fetch.
             bytes_max: u32::try_from(bytes_max).unwrap_or(u32::MAX),
-            first_whole: options.is_first,
+            min_one_batch: options.min_one_batch,
         };
-        self.read(item, options.isolation, range, fetched)
+        self.read_batches(item, options.isolation, range, fetched)
     }
 
     /// Reads `range` into `fetched`. Returns a plan instead if the batches or their aborted
     /// transactions are on disk.
-    fn read/*>read_batches*/(
+    fn read_batches(
         &self,
         item: &FetchItem,
         isolation: Isolation,
         range: ReadRange,
-        fetched: Fetched,
-    ) -> Result<Part> {
-        let group = self.replica.assigned.group;
-        let read_end = range.upto;
-        let read = self.outside.read(group, range);
-        match read.map_err(|error| self.failed(Some(item.offset), &error))? {
-            Read::Disk(plan) => Ok(Part::Disk { fetched, plan }),
-            Read::Ready(batches) => {
-                let fetched = fetched.filled(batches, read_end, range.first_whole);
-                let lookup = self.name_aborted(item, isolation, fetched, &ReadAside::new())?;
+        fetched: FetchedPartition,
+    ) -> Result<PartitionRead> {
+        let group = self.replica.assignment.group;
+        let read_end = range.end;
+        let read = self.env.read(group, range);
+        match read.map_err(|error| self.map_read_error(Some(item.offset), &error))? {
+            BatchRead::Disk(plan) => Ok(PartitionRead::NeedsDisk { fetched, plan }),
+            BatchRead::Ready(batches) => {
+                let fetched = fetched.with_batches(batches, read_end, range.min_one_batch);
+                let lookup =
+                    self.attach_aborted(item, isolation, fetched, &LoadedSpillFiles::new())?;
                 Ok(match lookup {
-                    Named::All(fetched) => Part::Done(Ok(fetched)),
-                    Named::Missing(fetched, _) => Part::Unnamed {
+                    FetchWithAborted::Complete(fetched) => PartitionRead::Done(Ok(fetched)),
+                    FetchWithAborted::NeedsSpillFiles(fetched, _) => PartitionRead::NeedsAborted {
                         fetched,
-                        compacted: self.outside.compacted_upto(group),
+                        compacted_end: self.env.compacted_end(group),
                         plan: ReadPlan {
                             group,
                             from: range.from,
-                            upto: read_end,
+                            end: read_end,
                             bytes_max: range.bytes_max,
-                            first_whole: range.first_whole,
+                            at_least_one: range.min_one_batch,
                         },
                     },
                 })
@@ -153,17 +164,17 @@ impl Reader<'_> {
 
     /// Checks that this replica may serve a fetch with the client's leader epoch, as leader or as
     /// follower.
-    fn may_read/*>check_readable*/(&self, epoch: Option<LeaderEpoch>, is_follower_read: bool) -> Result<()> {
+    fn check_readable(&self, epoch: Option<LeaderEpoch>, is_follower_read: bool) -> Result<()> {
         if is_follower_read {
             // A failed follower receives no new records.
             self.replica.check_health()?;
         }
         // During a leader transfer, the fetch waits until it can be redirected to the new leader.
-        if awaits_leader(self.replica) {
+        if awaits_new_leader(self.replica) {
             return Ok(());
         }
         if !is_follower_read {
-            check_leads(self.replica, self.node)?;
+            check_is_leader(self.replica, self.node)?;
         }
         self.check_epoch(epoch)
     }
@@ -171,7 +182,7 @@ impl Reader<'_> {
     /// Compares the client's leader epoch with the current one. An older epoch fails with
     /// `EpochFenced`, and a newer one with the retriable `EpochUnknown`.
     fn check_epoch(&self, client_epoch: Option<LeaderEpoch>) -> Result<()> {
-        let leading = self.replica.partition.leading();
+        let leading = self.replica.partition.leading_epoch();
         let current = leading.unwrap_or(self.replica.leadership.epoch);
         match client_epoch {
             Some(client_epoch) if client_epoch < current => Err(Error::EpochFenced),
@@ -182,7 +193,7 @@ impl Reader<'_> {
 
     /// Converts a log's read error into the client's error: `OffsetOutOfRange` if the log start has
     /// passed `from` meanwhile, or else `Storage`.
-    pub(crate) fn failed/*>map_read_error*/(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
+    pub(crate) fn map_read_error(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
         let partition = &self.replica.partition;
         let start = partition.visible_start();
         let end = partition.high_watermark();
@@ -201,21 +212,27 @@ impl Reader<'_> {
     /// # Errors
     /// If the log start passed the offset or the replica was rebuilt while the disk was read. The
     /// list of aborted transactions may be incomplete then.
-    pub(crate) fn name_aborted/*>attach_aborted*/(
+    pub(crate) fn attach_aborted(
         &self,
         item: &FetchItem,
         isolation: Isolation,
-        mut fetched: Fetched,
-        loaded_files: &ReadAside,
-    ) -> Result<Named> {
-        let Some(end) = fetched.end().filter(|_| isolation == Isolation::Committed) else {
-            return Ok(Named::All(fetched));
+        mut fetched: FetchedPartition,
+        loaded_files: &LoadedSpillFiles,
+    ) -> Result<FetchWithAborted> {
+        let Some(end) = fetched
+            .next_offset()
+            .filter(|_| isolation == Isolation::Committed)
+        else {
+            return Ok(FetchWithAborted::Complete(fetched));
         };
         let partition = &self.replica.partition;
         let start = partition.log_start();
         let high_watermark = partition.high_watermark();
         if item.offset < start {
-            return Err(Error::OffsetOutOfRange { start, end: high_watermark });
+            return Err(Error::OffsetOutOfRange {
+                start,
+                end: high_watermark,
+            });
         }
         if end > partition.last_stable() {
             // The replica was rebuilt while the disk was read, and has not applied these
@@ -223,27 +240,34 @@ impl Reader<'_> {
             return Err(Error::OffsetNotAvailable);
         }
         let aborted_index = partition.producers().aborted();
-        let files: Vec<Offset> = aborted_index.aside_within(item.offset, end).collect();
+        let files: Vec<Offset> = aborted_index
+            .overlapping_file_names(item.offset, end)
+            .collect();
         if files.iter().any(|name| !loaded_files.contains_key(name)) {
-            return Ok(Named::Missing(fetched, files));
+            return Ok(FetchWithAborted::NeedsSpillFiles(fetched, files));
         }
-        fetched.aborted = partition.aborted(item.offset, end);
-        let spilled = files.iter().filter_map(|name| loaded_files.get(name)).flatten();
+        fetched.aborted = partition.aborted_transactions(item.offset, end);
+        let spilled = files
+            .iter()
+            .filter_map(|name| loaded_files.get(name))
+            .flatten();
         fetched.aborted.extend(spilled);
         fetched
             .aborted
-            .sort_unstable_by_key(|aborted| aborted.first);
+            .sort_unstable_by_key(|aborted| aborted.first_offset);
         // Omit compacted transactions, whose records and markers are gone. Without the marker, a
         // consumer would treat the producer's later records as aborted too.
-        let compacted = self.outside.compacted_upto(self.replica.assigned.group);
-        fetched.aborted.retain(|aborted| aborted.last >= compacted);
-        Ok(Named::All(fetched))
+        let compacted = self.env.compacted_end(self.replica.assignment.group);
+        fetched
+            .aborted
+            .retain(|aborted| aborted.marker_offset >= compacted);
+        Ok(FetchWithAborted::Complete(fetched))
     }
 
     /// Handles ListOffsets for this partition. A query by timestamp returns a search to run on
     /// disk.
-    pub(crate) fn offset/*>list_offset*/(&self, item: &OffsetItem) -> Result<Sought> {
-        self.check_knows(item.leader_epoch)?;
+    pub(crate) fn list_offset(&self, item: &ListOffsetItem) -> Result<OffsetLookup> {
+        self.check_ready_leader(item.leader_epoch)?;
         let group = item.group;
         let partition = &self.replica.partition;
         let start = partition.visible_start();
@@ -252,25 +276,28 @@ impl Reader<'_> {
             Isolation::Committed => partition.last_stable().max(start),
         };
         let resolved = |offset: Offset, epoch: Option<LeaderEpoch>| {
-            Sought::Known(Ok(OffsetFound {
+            OffsetLookup::Done(Ok(OffsetLookupResult {
                 offset,
                 timestamp: TimestampMs::NONE,
                 epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN),
             }))
         };
         Ok(match item.query {
-            OffsetQuery::Latest => resolved(end, partition.leading()),
+            OffsetQuery::Latest => resolved(end, partition.leading_epoch()),
             OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
-                let epoch = partition.epochs().at(start).or(partition.leading());
+                let epoch = partition
+                    .epochs()
+                    .epoch_at(start)
+                    .or(partition.leading_epoch());
                 resolved(start, epoch)
             }
-            OffsetQuery::LatestTiered => Sought::Known(Ok(OffsetFound::NONE)),
-            OffsetQuery::AtTime(time) => Sought::AtTime {
+            OffsetQuery::LatestTiered => OffsetLookup::Done(Ok(OffsetLookupResult::NONE)),
+            OffsetQuery::AtTime(time) => OffsetLookup::AtTime {
                 group,
                 time,
                 offsets: start..end,
             },
-            OffsetQuery::MaxTimestamp => Sought::MaxTimestamp {
+            OffsetQuery::MaxTimestamp => OffsetLookup::MaxTimestamp {
                 group,
                 offsets: start..end,
             },
@@ -279,8 +306,8 @@ impl Reader<'_> {
 
     /// Checks that this replica leads in the client's leader epoch, and that its high watermark is
     /// current.
-    fn check_knows/*>check_ready_leader*/(&self, leader_epoch: Option<LeaderEpoch>) -> Result<()> {
-        check_leads(self.replica, self.node)?;
+    fn check_ready_leader(&self, leader_epoch: Option<LeaderEpoch>) -> Result<()> {
+        check_is_leader(self.replica, self.node)?;
         self.check_epoch(leader_epoch)?;
         if self.replica.partition.is_ready() {
             Ok(())
@@ -290,31 +317,34 @@ impl Reader<'_> {
     }
 
     /// Handles OffsetForLeaderEpoch: returns the end offset of the requested leader epoch.
-    pub(crate) fn epoch_end(&self, item: &EpochItem) -> Result<EpochFound> {
-        self.check_knows(item.current)?;
+    pub(crate) fn epoch_end(&self, item: &EpochLookupItem) -> Result<EpochLookupResult> {
+        self.check_ready_leader(item.current_epoch)?;
         let partition = &self.replica.partition;
-        let current = partition.leading().unwrap_or(LeaderEpoch::UNKNOWN);
+        let current = partition.leading_epoch().unwrap_or(LeaderEpoch::UNKNOWN);
         let end = partition.high_watermark();
-        let epoch_end = partition.epochs().end_of(item.asked, current, end);
-        // The epoch may be the source's. Its consumer must not conclude that mirrored records were truncated.
+        let epoch_end = partition
+            .epochs()
+            .end_offset_for(item.requested_epoch, current, end);
+        // The epoch may be the source's. Its consumer must not conclude that mirrored records were
+        // truncated.
         let end_min = match partition.role().role {
-            Role::Mirror => Some(Offset(i64::MAX)),
+            MirrorRole::Mirror => Some(Offset(i64::MAX)),
             _ => partition.role().promotion_offset,
         };
-        let fallback = EpochFound {
-            epoch: end_min.map_or(LeaderEpoch::UNKNOWN, |_| item.asked.min(current)),
+        let fallback = EpochLookupResult {
+            epoch: end_min.map_or(LeaderEpoch::UNKNOWN, |_| item.requested_epoch.min(current)),
             end: end_min.unwrap_or(Offset(-1)),
         };
-        Ok(epoch_end.map_or(fallback, |epoch_end| EpochFound {
+        Ok(epoch_end.map_or(fallback, |epoch_end| EpochLookupResult {
             epoch: epoch_end.epoch,
             end: epoch_end.end.max(fallback.end),
         }))
     }
 
     /// Returns the partition's mirror status. Fails unless the replica is a ready leader.
-    pub(crate) fn mirror_standing/*>mirror_status*/(&self) -> Result<MirrorStanding> {
-        self.check_knows(None)?;
-        Ok(self.replica.mirror_standing(self.outside))
+    pub(crate) fn mirror_status(&self) -> Result<MirrorPartitionStatus> {
+        self.check_ready_leader(None)?;
+        Ok(self.replica.mirror_status(self.env))
     }
 
     /// Returns the partition's idempotent producers. As in Kafka, a follower reports the state that
@@ -329,14 +359,20 @@ impl Reader<'_> {
         Checkpoint {
             // Right after a restart, the restored state is ahead of the entries that were applied
             // again.
-            index: self.replica.applied.max(self.replica.checkpointed),
+            index: self
+                .replica
+                .applied_index
+                .max(self.replica.checkpoint_index),
             data: self.replica.partition.producers().checkpoint(),
         }
     }
 
     /// Returns whether a producer has an open transaction in this partition, or is fenced.
-    pub(crate) fn standing/*>transaction_status*/(&self, item: &StandingItem) -> Result<Standing> {
-        check_leads(self.replica, self.node)?;
+    pub(crate) fn transaction_status(
+        &self,
+        item: &TransactionStatusItem,
+    ) -> Result<ProducerTransactionStatus> {
+        check_is_leader(self.replica, self.node)?;
         if !self.replica.partition.is_ready() {
             // The entries of earlier leaders may not be applied yet. They soon will be, so the
             // error is retriable.
@@ -346,12 +382,16 @@ impl Reader<'_> {
             });
         }
         let partition = &self.replica.partition;
-        let status = partition.standing(item.producer, item.epoch);
+        let status = partition.transaction_status(item.producer, item.epoch);
         match (partition.role().role, status) {
-            (Role::Writable, _) | (Role::Fenced, Standing::Open | Standing::Fenced) => Ok(status),
+            (MirrorRole::Writable, _)
+            | (
+                MirrorRole::Fenced,
+                ProducerTransactionStatus::Open | ProducerTransactionStatus::Fenced,
+            ) => Ok(status),
             // No transaction may start in a fenced partition. In a mirror, a producer of the source
             // may have the same id.
-            _ => Err(read_only(self.replica)),
+            _ => Err(read_only_error(self.replica)),
         }
     }
 }

@@ -2,11 +2,13 @@
 //! checkpoint and the journal.
 
 use corelog_base::{
-    Entry, EntryKind, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
+    EntryKind, LeaderEpoch, LogEntry, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
     TimestampMs,
 };
-use corelog_log::{Checkpoint, Position, RestoredGroup};
-use corelog_partition::{Aborted, ControlSections, Epochs, Partition, Producers};
+use corelog_log::{Checkpoint, LogPosition, RestoredGroup};
+use corelog_partition::{
+    AbortedTransaction, ControlSections, LeaderEpochCache, Partition, ProducerStates,
+};
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::replica::Replica;
@@ -26,18 +28,18 @@ pub(crate) fn lead_read_only(
     let epoch = LeaderEpoch::of(term);
     let restored = std::mem::take(&mut replica.partition);
     let mut partition = match log {
-        Some(log) => read_only(log, restored, replica.checkpointed, now),
+        Some(log) => read_only_partition(log, restored, replica.checkpoint_index, now),
         // No log was recovered. Claim one record, so that a read from offset 0 fails instead of
         // finding an empty partition.
         None => Partition::restore(
             Offset(0),
             Offset(1),
-            Epochs::default(),
-            Producers::default(),
+            LeaderEpochCache::default(),
+            ProducerStates::default(),
         ),
     };
-    partition.lead(epoch, partition.high_watermark());
-    partition.opened();
+    partition.become_leader(epoch, partition.high_watermark());
+    partition.mark_ready();
     replica.partition = partition;
     replica.leadership = Leadership {
         leader: Some(local_node),
@@ -49,59 +51,62 @@ pub(crate) fn lead_read_only(
 /// Records that the producer ids from `next_id` on were never allocated, so such a producer must
 /// start a new sequence. Must be called once the metadata is complete, and before new ids are
 /// allocated.
-pub(crate) fn bound_producers/*>limit_forgotten_producers*/(replica: &mut Replica, next_id: ProducerId) {
-    replica.partition.producers_mut().bound_forgotten(next_id);
+pub(crate) fn limit_forgotten_producers(replica: &mut Replica, next_id: ProducerId) {
+    replica
+        .partition
+        .producers_mut()
+        .limit_forgotten_ids(next_id);
 }
 
 /// Records that all replicas have lost the log's tail, so producers with ids below `next_id` may
 /// continue after a sequence gap. The other replicas learn of the loss once this one leads.
-pub(crate) fn lose_end/*>mark_tail_lost*/(replica: &mut Replica, next_id: ProducerId) {
+pub(crate) fn mark_tail_lost(replica: &mut Replica, next_id: ProducerId) {
     replica.partition.producers_mut().assume_torn();
-    replica.upkeep.end_lost = true;
-    bound_producers(replica, next_id);
+    replica.maintenance.has_unrecorded_tail_loss = true;
+    limit_forgotten_producers(replica, next_id);
 }
 
 /// The value of a `LogStart` entry which records that all replicas lost the log's tail. No deletion
 /// moves the start to 0, and older versions ignore it.
-pub(super) const END_LOST/*>TAIL_LOST_SENTINEL*/: Offset = Offset(0);
+pub(super) const TAIL_LOST_SENTINEL: Offset = Offset(0);
 
 /// Returns whether `entry` records that all replicas may have lost batches just before it.
-pub(super) fn says_end_lost/*>is_tail_lost_entry*/(entry: &Entry) -> bool {
-    entry.kind == EntryKind::LogStart && entry.data[..] == END_LOST.0.to_le_bytes()
+pub(super) fn is_tail_lost_entry(entry: &LogEntry) -> bool {
+    entry.kind == EntryKind::LogStart && entry.data[..] == TAIL_LOST_SENTINEL.0.to_le_bytes()
 }
 
 /// The guarantee about where a partition's acknowledged records are after a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kept/*>AckedDurability*/ {
+pub(crate) enum AckedDurability {
     /// The local log has all of them, because it flushed before it acknowledged.
-    Here/*>Local*/,
+    Local,
     /// Other replicas have any records that the local log lacks, and the leader sends them again.
-    ByOthers/*>OnOtherReplicas*/,
+    OnOtherReplicas,
     /// The last acknowledged records may be lost.
-    Unsure/*>MaybeLost*/,
+    MaybeLost,
 }
 
 /// The state of a partition as recovered from disk, from which its [`Replica`] is created.
 #[derive(Default)]
-pub(crate) struct Restored/*>RestoredPartition*/ {
+pub(crate) struct RestoredPartition {
     pub(super) partition: Partition,
     /// The index of the last entry that was applied to `partition`.
-    pub(super) applied/*>applied_index*/: LogIndex,
+    pub(super) applied_index: LogIndex,
     /// The index of the last entry that the producer state includes.
-    pub(super) checkpointed/*>checkpoint_index*/: LogIndex,
+    pub(super) checkpoint_index: LogIndex,
     /// The aborted transactions whose markers a crash has lost.
-    pub(super) unended/*>lost_aborts*/: Vec<Aborted>,
+    pub(super) lost_aborts: Vec<AbortedTransaction>,
     /// Whether the committed log start offset has yet to be applied to the log's files.
-    pub(super) start_held/*>is_log_start_pending*/: bool,
+    pub(super) is_log_start_pending: bool,
     /// The offset below which a leader has permitted compaction.
     pub(super) compaction_bound: Offset,
     /// The reason why the replica can't accept appends, if any.
     pub(super) failure: Option<String>,
 }
 
-impl Restored {
+impl RestoredPartition {
     /// Creates the state of a partition that has no files yet.
-    pub(crate) fn begun/*>without_files*/(partition: Partition, failure: Option<String>) -> Self {
+    pub(crate) fn without_files(partition: Partition, failure: Option<String>) -> Self {
         Self {
             partition,
             failure,
@@ -111,19 +116,23 @@ impl Restored {
 
     /// Rebuilds a partition's state from the checkpoint and the journal entries of its recovered
     /// log.
-    pub(crate) fn of/*>from_log*/(log: &RestoredGroup, durability: Kept, now: TimestampMs) -> Self {
+    pub(crate) fn from_log(
+        log: &RestoredGroup,
+        durability: AckedDurability,
+        now: TimestampMs,
+    ) -> Self {
         let mut restored = Self {
-            applied: log.settled.index,
-            compaction_bound: log.bound_said,
+            applied_index: log.settled.index,
+            compaction_bound: log.settled_compaction_bound,
             ..Self::default()
         };
-        let mut producers = Producers::default();
+        let mut producers = ProducerStates::default();
         let mut is_complete = log.settled.index == LogIndex(0);
         if let Some(checkpoint) = &log.checkpoint {
-            match Producers::restore(&checkpoint.data, now) {
+            match ProducerStates::restore(&checkpoint.data, now) {
                 Ok(decoded) => {
                     producers = decoded;
-                    restored.checkpointed = checkpoint.index;
+                    restored.checkpoint_index = checkpoint.index;
                     is_complete = checkpoint.index >= log.settled.index;
                 }
                 Err(_) => restored.failure = Some("the producers' checkpoint is malformed".into()),
@@ -132,40 +141,41 @@ impl Restored {
         // A crash loses unflushed entries, and the checkpoint may have been written ahead of them.
         // If flushed entries are corrupt instead, the checkpoint remains valid for the entries
         // before them.
-        let consistent = last_known(log);
+        let consistent = last_consistent_position(log);
         let is_tail_lost = match durability {
-            Kept::Here => restored.checkpointed > log.last().index,
-            Kept::ByOthers => false,
-            Kept::Unsure => true,
+            AckedDurability::Local => restored.checkpoint_index > log.last().index,
+            AckedDurability::OnOtherReplicas => false,
+            AckedDurability::MaybeLost => true,
         };
-        if restored.checkpointed > consistent.index && log.corruption.is_empty() {
-            restored.unended = producers.cut(consistent.next_offset);
+        if restored.checkpoint_index > consistent.index && log.corruption.is_empty() {
+            restored.lost_aborts = producers.truncate(consistent.next_offset);
             // The journal's entries may open such a transaction again, without its marker.
             let end = end_of_settled_term(log);
-            restored.unended.retain(|lost| lost.first < end);
-            restored.checkpointed = consistent.index;
+            restored.lost_aborts.retain(|lost| lost.first_offset < end);
+            restored.checkpoint_index = consistent.index;
         }
         // Allow sequence gaps only if batches may be missing for good. Otherwise the entries after
         // the cut are in the journal or will be sent again, and they complete the producer state.
         if !is_complete || is_tail_lost {
             producers.assume_torn();
         }
-        let start = start(log);
-        restored.start_held = start > log.start.offset;
+        let start = committed_log_start(log);
+        restored.is_log_start_pending = start > log.start.offset;
         let end = log.settled.next_offset.max(start);
-        restored.partition = Partition::restore(start, end, epochs(log), producers);
+        restored.partition = Partition::restore(start, end, settled_epochs(log), producers);
         // Add committed entries to the producer state now. The log may settle them before consensus
         // delivers them again, and the next checkpoint must include them. Entries before the log
         // start are never delivered again, but a producer may retry their batches.
         let committed = log.hard_state.commit.min(log.last().index);
-        let checkpoint_index = restored.checkpointed;
-        let is_new = |index| index > checkpoint_index && (index <= committed || index < log.start.index);
+        let checkpoint_index = restored.checkpoint_index;
+        let is_new =
+            |index| index > checkpoint_index && (index <= committed || index < log.start.index);
         let mut new_entries = log.entries.iter().rev().filter(|entry| is_new(entry.index));
-        if let Some(entry) = new_entries.find(|entry| says_end_lost(entry)) {
-            restored.partition.lose_end(entry.base_offset);
+        if let Some(entry) = new_entries.find(|entry| is_tail_lost_entry(entry)) {
+            restored.partition.record_lost_tail(entry.base_offset);
         }
-        remember(&mut restored.partition, log, is_new, now);
-        restored.checkpointed = checkpoint_index.max(committed);
+        replay_producer_state(&mut restored.partition, log, is_new, now);
+        restored.checkpoint_index = checkpoint_index.max(committed);
         if let Some(corruption) = log.corruption.first() {
             let base_offset = corruption.base_offset;
             let end_offset = corruption.next_offset;
@@ -177,7 +187,7 @@ impl Restored {
     /// Returns a checkpoint of the producer state, which the log stores beside the segments.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
-            index: self.checkpointed,
+            index: self.checkpoint_index,
             data: self.partition.producers().checkpoint(),
         }
     }
@@ -190,9 +200,9 @@ impl Restored {
 /// Returns `None` if the stored checkpoint is malformed, or if a lost batch may be the marker of an
 /// open transaction. The producer's next marker would end that transaction too, and might commit
 /// aborted records.
-pub(crate) fn checkpoint_without/*>checkpoint_after_lost_batches*/(
+pub(crate) fn checkpoint_after_lost_batches(
     log: &RestoredGroup,
-    lost: &[(Position, u64)],
+    lost: &[(LogPosition, u64)],
     now: TimestampMs,
 ) -> Option<Checkpoint> {
     let marker = EndMarker {
@@ -200,56 +210,56 @@ pub(crate) fn checkpoint_without/*>checkpoint_after_lost_batches*/(
         coordinator_epoch: 0,
     };
     // All markers have the same size, which is the only way to recognize a lost one.
-    let marker_bytes = marker.batch(ProducerId(0), ProducerEpoch(0), now).len() as u64;
+    let marker_bytes = marker.to_batch(ProducerId(0), ProducerEpoch(0), now).len() as u64;
     if let Some(checkpoint) = &log.checkpoint {
-        Producers::restore(&checkpoint.data, now).ok()?;
+        ProducerStates::restore(&checkpoint.data, now).ok()?;
     }
     let settled = RestoredGroup {
         entries: Vec::new(),
         ..log.clone()
     };
-    let mut restored = Restored::of(&settled, Kept::ByOthers, now);
+    let mut restored = RestoredPartition::from_log(&settled, AckedDurability::OnOtherReplicas, now);
     for (end, bytes) in lost {
-        let checkpoint_index = restored.checkpointed;
+        let checkpoint_index = restored.checkpoint_index;
         if end.index <= checkpoint_index {
             continue;
         }
         let is_before = |index| checkpoint_index < index && index < end.index;
-        remember(&mut restored.partition, log, is_before, now);
+        replay_producer_state(&mut restored.partition, log, is_before, now);
         if *bytes == marker_bytes && restored.partition.producers().first_unstable().is_some() {
             return None;
         }
-        restored.partition.lose_end(end.next_offset);
-        restored.checkpointed = end.index;
+        restored.partition.record_lost_tail(end.next_offset);
+        restored.checkpoint_index = end.index;
     }
     Some(restored.checkpoint())
 }
 
 /// Builds the state of a read-only partition, in which all flushed entries count as committed.
-/// `restored` and `checkpoint_index` come from [`Restored::of`].
-pub(super) fn read_only/*>read_only_partition*/(
+/// `restored` and `checkpoint_index` come from [`RestoredPartition::from_log`].
+pub(super) fn read_only_partition(
     log: &RestoredGroup,
     mut restored: Partition,
     checkpoint_index: LogIndex,
     now: TimestampMs,
 ) -> Partition {
-    let mut epochs = Epochs::default();
+    let mut epochs = LeaderEpochCache::default();
     for start in &log.terms {
-        epochs.note(LeaderEpoch::of(start.term), start.offset);
+        epochs.record_batch(LeaderEpoch::of(start.term), start.offset);
     }
-    let start = start(log);
+    let start = committed_log_start(log);
     let end = readable_end(log).max(start);
     let producers = std::mem::take(restored.producers_mut());
     let mut partition = Partition::restore(start, end, epochs, producers);
     let is_new = |index| index >= log.start.index && index > checkpoint_index;
-    remember(&mut partition, log, is_new, now);
+    replay_producer_state(&mut partition, log, is_new, now);
     partition
 }
 
 /// Returns the log start offset, including a committed one that was not yet applied to the files
 /// when the process ended.
-fn start/*>committed_log_start*/(log: &RestoredGroup) -> Offset {
-    log.start.offset.max(log.start_said)
+fn committed_log_start(log: &RestoredGroup) -> Offset {
+    log.start.offset.max(log.settled_log_start)
 }
 
 /// Returns the last entry up to which the checkpoint and the log certainly have the same history.
@@ -265,7 +275,7 @@ fn start/*>committed_log_start*/(log: &RestoredGroup) -> Offset {
 ///
 /// The checkpoint names no terms, so then only the settled entries are certain. The order of writes
 /// doesn't matter here, with one exception: a replica flushes a term before it applies its entries.
-fn last_known/*>last_consistent_position*/(log: &RestoredGroup) -> Position {
+fn last_consistent_position(log: &RestoredGroup) -> LogPosition {
     let last = log.last();
     if log.hard_state.term.max(last.term) > log.settled.term {
         log.settled
@@ -284,7 +294,7 @@ fn end_of_settled_term(log: &RestoredGroup) -> Offset {
 
 /// Applies the selected batches and control entries of the journal to the producer state, in log
 /// order.
-fn remember/*>replay_producer_state*/(
+fn replay_producer_state(
     partition: &mut Partition,
     log: &RestoredGroup,
     is_selected: impl Fn(LogIndex) -> bool,
@@ -295,7 +305,7 @@ fn remember/*>replay_producer_state*/(
             && let Ok(header) = BatchHeader::parse(&entry.data)
             && let Ok(marker) = EndMarker::parse(&header, &entry.data)
         {
-            partition.remember(&header, marker, now);
+            partition.apply_to_producer(&header, marker, now);
         } else if entry.kind == EntryKind::Control
             && let Ok(sections) = ControlSections::parse(&entry.data)
         {
@@ -321,11 +331,11 @@ fn readable_end(log: &RestoredGroup) -> Offset {
 
 /// Returns the leader epochs of the settled entries. Later epochs are added as their entries
 /// commit.
-fn epochs/*>settled_epochs*/(log: &RestoredGroup) -> Epochs {
-    let mut epochs = Epochs::default();
+fn settled_epochs(log: &RestoredGroup) -> LeaderEpochCache {
+    let mut epochs = LeaderEpochCache::default();
     let terms = log.terms.iter();
     for start in terms.filter(|start| start.index <= log.settled.index) {
-        epochs.note(LeaderEpoch::of(start.term), start.offset);
+        epochs.record_batch(LeaderEpoch::of(start.term), start.offset);
     }
     epochs
 }

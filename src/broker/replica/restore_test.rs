@@ -1,35 +1,38 @@
 //! Tests the restore of producer state after a crash and after corruption.
 
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, Offset, PartitionIndex,
-    ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
+    EntryKind, GroupId, HardState, LeaderEpoch, LogEntry, LogIndex, LogStart, Offset,
+    PartitionIndex, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };
-use corelog_log::{Checkpoint, CorruptRange, JournalId, Position, RestoredGroup};
+use corelog_log::{Checkpoint, CorruptRange, JournalId, LogPosition, RestoredGroup};
 use corelog_partition::{
-    Admission, ControlSections, Origin, Partition, Refusal, RoleState, Verified,
+    AppendOrigin, BatchAdmission, BatchRefusal, ControlSections, Partition, RoleState,
+    TransactionVerification,
 };
-use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec, EndMarker};
 
-use super::restore::{Kept, Restored, checkpoint_without, read_only};
-use crate::metadata::{Boot, Deleted, Lost};
+use super::restore::{
+    AckedDurability, RestoredPartition, checkpoint_after_lost_batches, read_only_partition,
+};
+use crate::metadata::{BootState, DeletedTopics, DirectoryLoss};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
 /// The batch in one entry: its producer id and, for a record, its sequence.
 #[derive(Clone, Copy)]
-enum Step/*>TestBatch*/ {
+enum TestBatch {
     Plain(i64, i32),
     InTransaction(i64, i32),
     Abort(i64),
     Commit(i64),
 }
 
-use Step::{Abort, Commit, InTransaction, Plain};
+use TestBatch::{Abort, Commit, InTransaction, Plain};
 
 /// Builds one entry per batch, with one record each. Index 1 is at offset 0.
-fn entries(batches: &[Step]) -> Vec<Entry> {
-    let entry = |(offset, batch): (i64, &Step)| {
-        let producer = |id, base_sequence| ProducerState {
+fn entries(batches: &[TestBatch]) -> Vec<LogEntry> {
+    let entry = |(offset, batch): (i64, &TestBatch)| {
+        let producer = |id, base_sequence| BatchProducer {
             id: ProducerId(id),
             epoch: ProducerEpoch(0),
             base_sequence,
@@ -40,7 +43,7 @@ fn entries(batches: &[Step]) -> Vec<Entry> {
                 committed: matches!(batch, Commit(_)),
                 coordinator_epoch: 3,
             }
-            .batch(ProducerId(id), ProducerEpoch(0), NOW),
+            .to_batch(ProducerId(id), ProducerEpoch(0), NOW),
             Plain(id, sequence) | InTransaction(id, sequence) => {
                 builder.producer(producer(id, sequence));
                 if matches!(batch, InTransaction(..)) {
@@ -51,7 +54,7 @@ fn entries(batches: &[Step]) -> Vec<Entry> {
             }
         };
         corelog_record::stamp(&mut data, Offset(offset), LeaderEpoch(1));
-        Entry {
+        LogEntry {
             index: LogIndex(offset as u64 + 1),
             term: Term(1),
             kind: EntryKind::Batch,
@@ -63,7 +66,7 @@ fn entries(batches: &[Step]) -> Vec<Entry> {
     (0..).zip(batches).map(entry).collect()
 }
 
-fn commit(partition: &mut Partition, entries: &[Entry]) {
+fn commit(partition: &mut Partition, entries: &[LogEntry]) {
     for entry in entries {
         let header = BatchHeader::parse(&entry.data).unwrap();
         let marker = EndMarker::parse(&header, &entry.data).unwrap();
@@ -72,12 +75,12 @@ fn commit(partition: &mut Partition, entries: &[Entry]) {
 }
 
 /// Returns the partition after consensus has delivered `entries` as committed.
-fn replay(restored: Restored, entries: &[Entry]) -> Partition {
+fn replay(restored: RestoredPartition, entries: &[LogEntry]) -> Partition {
     let (checkpointed, new) =
-        entries.split_at(entries.partition_point(|entry| entry.index <= restored.checkpointed));
+        entries.split_at(entries.partition_point(|entry| entry.index <= restored.checkpoint_index));
     let mut partition = restored.partition;
     for entry in checkpointed {
-        partition.recommit(&BatchHeader::parse(&entry.data).unwrap());
+        partition.commit_checkpointed(&BatchHeader::parse(&entry.data).unwrap());
     }
     commit(&mut partition, new);
     partition
@@ -85,7 +88,12 @@ fn replay(restored: Restored, entries: &[Entry]) -> Partition {
 
 /// Builds a log that has the first `surviving` entries of `history`, with `settled` of them in
 /// segments. Its checkpoint covers `checkpointed` entries.
-fn found/*>recovered_log*/(history: &[Entry], settled: usize, surviving: usize, checkpointed: usize) -> RestoredGroup {
+fn recovered_log(
+    history: &[LogEntry],
+    settled: usize,
+    surviving: usize,
+    checkpointed: usize,
+) -> RestoredGroup {
     let mut partition = Partition::default();
     commit(&mut partition, &history[..checkpointed]);
     let checkpoint_index = LogIndex(checkpointed as u64);
@@ -96,7 +104,7 @@ fn found/*>recovered_log*/(history: &[Entry], settled: usize, surviving: usize, 
         journal: JournalId(1),
         hard_state: HardState::default(),
         start: LogStart::default(),
-        settled: Position {
+        settled: LogPosition {
             index: LogIndex(settled as u64),
             term: Term(1),
             next_offset: Offset(settled as i64),
@@ -111,15 +119,18 @@ fn found/*>recovered_log*/(history: &[Entry], settled: usize, surviving: usize, 
         has_lost_state: false,
         replica: 0,
         members: None,
-        start_said: Offset(0),
-        bound_said: Offset(0),
+        settled_log_start: Offset(0),
+        settled_compaction_bound: Offset(0),
     }
 }
 
 /// Returns the producer id and the first offset of each aborted transaction.
 fn aborted(partition: &Partition) -> Vec<(i64, i64)> {
-    let aborted = partition.aborted(Offset(0), partition.high_watermark());
-    aborted.iter().map(|a| (a.producer.0, a.first.0)).collect()
+    let aborted = partition.aborted_transactions(Offset(0), partition.high_watermark());
+    aborted
+        .iter()
+        .map(|a| (a.producer.0, a.first_offset.0))
+        .collect()
 }
 
 #[test]
@@ -136,27 +147,30 @@ fn a_state_that_was_written_ahead_of_the_log_is_cut() {
         Commit(3),
         InTransaction(5, 0),
     ]);
-    let log = found(&history, 3, 5, 9);
-    let restored = Restored::of(&log, Kept::Unsure, NOW);
-    assert_eq!(restored.checkpointed, LogIndex(5));
-    let unended: Vec<_> = restored.unended.iter().map(|a| a.producer.0).collect();
+    let log = recovered_log(&history, 3, 5, 9);
+    let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
+    assert_eq!(restored.checkpoint_index, LogIndex(5));
+    let unended: Vec<_> = restored.lost_aborts.iter().map(|a| a.producer.0).collect();
     assert_eq!(unended, [2], "its marker is written again");
     let mut partition = restored.partition;
     for entry in &log.entries {
-        partition.recommit(&BatchHeader::parse(&entry.data).unwrap());
+        partition.commit_checkpointed(&BatchHeader::parse(&entry.data).unwrap());
     }
     assert_eq!(partition.last_stable(), Offset(1));
     assert_eq!(aborted(&partition), [(4, 3)]);
     // A lost batch is no duplicate, and its producer may either retry it or continue after it.
-    partition.lead(LeaderEpoch(2), Offset(5));
-    partition.opened();
+    partition.become_leader(LeaderEpoch(2), Offset(5));
+    partition.mark_ready();
     let next = BatchHeader::parse(&history[5].data).unwrap();
     let mut later = next;
     later.base_sequence = 8;
     for header in [next, later] {
-        let admitted = partition.admit(&header, Origin::Client(Verified::No));
+        let admitted = partition.admit(
+            &header,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        );
         let base = Offset(5);
-        assert_eq!(admitted, Ok(Admission::Append { base }));
+        assert_eq!(admitted, Ok(BatchAdmission::Append { base }));
     }
     // New entries take the places of those that were lost.
     let end = history[6].clone();
@@ -171,21 +185,27 @@ fn a_state_that_was_written_ahead_of_the_log_is_cut() {
 /// The replica lost its tail in a power loss, and the leader sends it again. So the producer state
 /// is complete, and a batch whose predecessor was refused is refused too.
 #[test]
-fn a_copy_that_gets_its_end_back_knows_its_producers/*>a_replica_that_gets_its_tail_back_has_complete_producer_state*/() {
+fn a_replica_that_gets_its_tail_back_has_complete_producer_state() {
     let history = entries(&[Plain(1, 0), Plain(1, 1), Plain(2, 0), Plain(2, 1)]);
-    let log = found(&history, 2, 2, 4);
+    let log = recovered_log(&history, 2, 2, 4);
     let admitted = |durability| {
-        let mut partition = Restored::of(&log, durability, NOW).partition;
+        let mut partition = RestoredPartition::from_log(&log, durability, NOW).partition;
         commit(&mut partition, &history[2..]);
-        partition.lead(LeaderEpoch(2), Offset(4));
-        partition.opened();
+        partition.become_leader(LeaderEpoch(2), Offset(4));
+        partition.mark_ready();
         let mut later = BatchHeader::parse(&history[1].data).unwrap();
         later.base_sequence = 3;
-        partition.admit(&later, Origin::Client(Verified::No))
+        partition.admit(
+            &later,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        )
     };
-    assert_eq!(admitted(Kept::ByOthers), Err(Refusal::Gap));
+    assert_eq!(
+        admitted(AckedDurability::OnOtherReplicas),
+        Err(BatchRefusal::SequenceGap)
+    );
     // A sole replica may have accepted the missing batch, and lost it.
-    assert!(admitted(Kept::Unsure).is_ok());
+    assert!(admitted(AckedDurability::MaybeLost).is_ok());
 }
 
 /// The process was killed twice before anything settled again. The checkpoint covers entries that a
@@ -193,7 +213,7 @@ fn a_copy_that_gets_its_end_back_knows_its_producers/*>a_replica_that_gets_its_t
 #[test]
 fn a_state_of_entries_that_were_replaced_is_cut() {
     let lost = entries(&[Plain(1, 0), Plain(1, 1), Plain(1, 2), Plain(1, 3)]);
-    let mut log = found(&lost, 1, 2, 4);
+    let mut log = recovered_log(&lost, 1, 2, 4);
     let mut newer = entries(&[
         Plain(1, 0),
         Plain(1, 1),
@@ -205,13 +225,13 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
         entry.term = Term(2);
     }
     log.entries.extend_from_slice(&newer[2..]);
-    let restored = Restored::of(&log, Kept::Unsure, NOW);
-    assert_eq!(restored.checkpointed, LogIndex(1));
+    let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
+    assert_eq!(restored.checkpoint_index, LogIndex(1));
     let partition = replay(restored, &log.entries);
     let last = |id| {
         partition
             .producers()
-            .last_of(ProducerId(id))
+            .last_write(ProducerId(id))
             .and_then(|last| last.1)
     };
     assert_eq!((last(1), last(2)), (Some(Offset(1)), Some(Offset(4))));
@@ -227,15 +247,15 @@ fn a_lost_abort_is_written_again_after_an_election() {
         InTransaction(3, 0),
         Abort(3),
     ]);
-    let mut log = found(&history, 1, 2, 5);
+    let mut log = recovered_log(&history, 1, 2, 5);
     log.hard_state.term = Term(2);
     log.hard_state.commit = LogIndex(2);
-    let restored = Restored::of(&log, Kept::Unsure, NOW);
-    let unended: Vec<_> = restored.unended.iter().map(|a| a.producer.0).collect();
+    let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
+    let unended: Vec<_> = restored.lost_aborts.iter().map(|a| a.producer.0).collect();
     assert_eq!(unended, [2]);
     let partition = replay(restored, &log.entries);
     let producer = partition.producers().get(ProducerId(2)).unwrap();
-    assert_eq!(producer.transaction, Some(Offset(1)));
+    assert_eq!(producer.transaction_start, Some(Offset(1)));
 }
 
 /// The journal still has a deposed leader's tail, and the checkpoint covers the entries that
@@ -243,13 +263,16 @@ fn a_lost_abort_is_written_again_after_an_election() {
 #[test]
 fn a_state_ahead_of_a_stale_tail_keeps_its_open_transactions() {
     let history = entries(&[Plain(1, 0), Plain(1, 1), InTransaction(2, 0), Plain(1, 2)]);
-    let mut log = found(&history, 1, 3, 4);
+    let mut log = recovered_log(&history, 1, 3, 4);
     log.hard_state.term = Term(2);
     log.entries[0].kind = EntryKind::LogStart;
     log.entries[0].next_offset = Offset(1);
     log.entries[1].base_offset = Offset(1);
     log.entries[1].next_offset = Offset(2);
-    let partition = replay(Restored::of(&log, Kept::ByOthers, NOW), &history[1..]);
+    let partition = replay(
+        RestoredPartition::from_log(&log, AckedDurability::OnOtherReplicas, NOW),
+        &history[1..],
+    );
     assert_eq!(partition.last_stable(), Offset(2));
 }
 
@@ -259,19 +282,22 @@ fn a_state_ahead_of_a_stale_tail_keeps_its_open_transactions() {
 fn a_state_of_a_lost_term_gives_way_to_the_tail_of_an_earlier_one() {
     let lost = entries(&[Plain(1, 0), Plain(1, 1), Plain(1, 2)]);
     let won = entries(&[Plain(1, 0), InTransaction(2, 0), Abort(2)]);
-    let mut log = found(&lost, 1, 1, 3);
+    let mut log = recovered_log(&lost, 1, 1, 3);
     log.hard_state.term = Term(3);
     log.entries = won[1..].to_vec();
-    let partition = replay(Restored::of(&log, Kept::ByOthers, NOW), &won[1..]);
+    let partition = replay(
+        RestoredPartition::from_log(&log, AckedDurability::OnOtherReplicas, NOW),
+        &won[1..],
+    );
     assert_eq!(aborted(&partition), [(2, 1)]);
-    let last = partition.producers().last_of(ProducerId(1));
+    let last = partition.producers().last_write(ProducerId(1));
     assert_eq!(last, Some((ProducerEpoch(0), Some(Offset(0)))));
 }
 
 /// The checkpoint covers entries that committed while earlier ones were being settled, with an
 /// election between the two. Nothing is lost.
 #[test]
-fn a_state_ahead_of_a_new_term_is_whole_where_all_was_flushed/*>a_state_ahead_of_a_new_term_is_complete_if_all_was_flushed*/() {
+fn a_state_ahead_of_a_new_term_is_complete_if_all_was_flushed() {
     let mut history = entries(&[
         Plain(1, 0),
         InTransaction(2, 0),
@@ -282,31 +308,37 @@ fn a_state_ahead_of_a_new_term_is_whole_where_all_was_flushed/*>a_state_ahead_of
     for entry in &mut history[2..] {
         entry.term = Term(2);
     }
-    let log = found(&history, 2, 5, 4);
-    let mut partition = Restored::of(&log, Kept::Here, NOW).partition;
+    let log = recovered_log(&history, 2, 5, 4);
+    let mut partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
     commit(&mut partition, &log.entries);
     assert_eq!(aborted(&partition), [(2, 1)]);
-    partition.lead(LeaderEpoch(3), Offset(5));
-    partition.opened();
+    partition.become_leader(LeaderEpoch(3), Offset(5));
+    partition.mark_ready();
     let admit = |id, sequence| {
         let batch = &entries(&[Plain(id, sequence)])[0];
         let header = BatchHeader::parse(&batch.data).unwrap();
-        partition.admit(&header, Origin::Client(Verified::No))
+        partition.admit(
+            &header,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        )
     };
-    let duplicate = |offset| Admission::Duplicate {
+    let duplicate = |offset| BatchAdmission::Duplicate {
         base: Offset(offset),
         last: Offset(offset),
     };
-    assert_eq!((admit(1, 0), admit(1, 1)), (Ok(duplicate(0)), Ok(duplicate(2))));
+    assert_eq!(
+        (admit(1, 0), admit(1, 1)),
+        (Ok(duplicate(0)), Ok(duplicate(2)))
+    );
     // The predecessors of these batches were refused before the restart, and must come first.
-    assert_eq!(admit(1, 4), Err(Refusal::Gap));
-    assert_eq!(admit(9, 1), Err(Refusal::Gap));
+    assert_eq!(admit(1, 4), Err(BatchRefusal::SequenceGap));
+    assert_eq!(admit(9, 1), Err(BatchRefusal::SequenceGap));
 }
 
 /// The log settles these entries before consensus delivers them again, and the next start does not
 /// read them.
 #[test]
-fn what_is_settled_early_is_told_of_producers/*>the_checkpoint_includes_entries_that_settle_early*/() {
+fn the_checkpoint_includes_entries_that_settle_early() {
     let history = entries(&[
         Plain(1, 0),
         Plain(1, 1),
@@ -314,37 +346,46 @@ fn what_is_settled_early_is_told_of_producers/*>the_checkpoint_includes_entries_
         Abort(2),
         Plain(1, 2),
     ]);
-    let mut first = found(&history, 1, 5, 1);
+    let mut first = recovered_log(&history, 1, 5, 1);
     first.hard_state.commit = LogIndex(4);
-    let mut boot = Boot::new(Vec::new(), Vec::new(), Lost::default());
+    let mut boot = BootState::new(Vec::new(), Vec::new(), DirectoryLoss::default());
     boot.stash(vec![first.clone()]);
-    let stashed = boot.checkpoint(first.group, NOW).unwrap();
-    let restored = Restored::of(&first, Kept::Here, NOW).checkpoint();
+    let stashed = boot.stashed_checkpoint(first.group, NOW).unwrap();
+    let restored = RestoredPartition::from_log(&first, AckedDurability::Local, NOW).checkpoint();
     assert_eq!((&stashed, stashed.index), (&restored, LogIndex(4)));
 
-    let mut next = found(&history, 4, 5, 0);
+    let mut next = recovered_log(&history, 4, 5, 0);
     next.checkpoint = Some(stashed);
-    let mut partition = Restored::of(&next, Kept::Here, NOW).partition;
+    let mut partition = RestoredPartition::from_log(&next, AckedDurability::Local, NOW).partition;
     commit(&mut partition, &next.entries);
     assert_eq!(aborted(&partition), [(2, 2)]);
-    partition.lead(LeaderEpoch(2), Offset(5));
-    partition.opened();
-    let admit = |batch: &Entry| {
+    partition.become_leader(LeaderEpoch(2), Offset(5));
+    partition.mark_ready();
+    let admit = |batch: &LogEntry| {
         let header = BatchHeader::parse(&batch.data).unwrap();
-        partition.admit(&header, Origin::Client(Verified::No))
+        partition.admit(
+            &header,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        )
     };
     let base = Offset(1);
     let last = Offset(1);
-    assert_eq!(admit(&history[1]), Ok(Admission::Duplicate { base, last }));
-    assert_eq!(admit(&entries(&[Plain(9, 1)])[0]), Err(Refusal::Gap));
+    assert_eq!(
+        admit(&history[1]),
+        Ok(BatchAdmission::Duplicate { base, last })
+    );
+    assert_eq!(
+        admit(&entries(&[Plain(9, 1)])[0]),
+        Err(BatchRefusal::SequenceGap)
+    );
 }
 
 /// A producer may have written more batches before the entry that records the loss.
 #[test]
-fn what_all_copies_have_lost_is_known_after_a_restart/*>a_tail_that_all_replicas_lost_is_known_after_a_restart*/() {
+fn a_tail_that_all_replicas_lost_is_known_after_a_restart() {
     let mut history = entries(&[Plain(1, 0), Plain(1, 1)]);
     let end = Offset(1);
-    history[1] = Entry {
+    history[1] = LogEntry {
         kind: EntryKind::LogStart,
         next_offset: end,
         data: bytes::Bytes::copy_from_slice(&[0; 8]),
@@ -352,33 +393,40 @@ fn what_all_copies_have_lost_is_known_after_a_restart/*>a_tail_that_all_replicas
     };
     for is_recorded in [true, false] {
         let surviving = if is_recorded { 2 } else { 1 };
-        let mut log = found(&history, 0, surviving, 0);
+        let mut log = recovered_log(&history, 0, surviving, 0);
         log.hard_state.commit = LogIndex(2);
-        let mut partition = Restored::of(&log, Kept::ByOthers, NOW).partition;
-        partition.recommit(&BatchHeader::parse(&history[0].data).unwrap());
-        partition.lead(LeaderEpoch(2), end);
-        partition.opened();
+        let mut partition =
+            RestoredPartition::from_log(&log, AckedDurability::OnOtherReplicas, NOW).partition;
+        partition.commit_checkpointed(&BatchHeader::parse(&history[0].data).unwrap());
+        partition.become_leader(LeaderEpoch(2), end);
+        partition.mark_ready();
         let later = BatchHeader::parse(&entries(&[Plain(1, 7)])[0].data).unwrap();
-        let admitted = partition.admit(&later, Origin::Client(Verified::No));
+        let admitted = partition.admit(
+            &later,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        );
         assert_eq!(admitted.is_ok(), is_recorded);
     }
 }
 
 /// The process ended after the new log start committed, and before the log applied it.
 #[test]
-fn what_was_deleted_stays_so_if_the_log_was_not_told/*>records_stay_deleted_if_the_log_start_was_not_applied*/() {
+fn records_stay_deleted_if_the_log_start_was_not_applied() {
     let history = entries(&[Plain(1, 0), Plain(1, 1), Plain(1, 2)]);
     let log = RestoredGroup {
-        start_said: Offset(2),
-        ..found(&history, 3, 3, 3)
+        settled_log_start: Offset(2),
+        ..recovered_log(&history, 3, 3, 3)
     };
-    let restored = Restored::of(&log, Kept::Here, NOW);
+    let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
     assert_eq!(restored.partition.log_start(), Offset(2));
-    assert!(restored.start_held, "the log start is applied again");
+    assert!(
+        restored.is_log_start_pending,
+        "the log start is applied again"
+    );
 }
 
 #[test]
-fn a_damaged_partition_keeps_its_producers/*>a_corrupt_partition_keeps_its_producers*/() {
+fn a_corrupt_partition_keeps_its_producers() {
     let history = entries(&[
         InTransaction(2, 0),
         Abort(2),
@@ -387,15 +435,15 @@ fn a_damaged_partition_keeps_its_producers/*>a_corrupt_partition_keeps_its_produ
         Plain(1, 0),
         InTransaction(4, 0),
     ]);
-    let mut log = found(&history, 2, 6, 2);
+    let mut log = recovered_log(&history, 2, 6, 2);
     log.corruption.push(CorruptRange {
         first: LogIndex(7),
         last: LogIndex(8),
         base_offset: Offset(6),
         next_offset: Offset(8),
     });
-    let restored = Restored::of(&log, Kept::Here, NOW);
-    let partition = read_only(&log, restored.partition, restored.checkpointed, NOW);
+    let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
+    let partition = read_only_partition(&log, restored.partition, restored.checkpoint_index, NOW);
     assert_eq!(partition.high_watermark(), Offset(8));
     assert_eq!(aborted(&partition), [(2, 0), (3, 2)]);
     assert_eq!(partition.last_stable(), Offset(5));
@@ -403,36 +451,39 @@ fn a_damaged_partition_keeps_its_producers/*>a_corrupt_partition_keeps_its_produ
 
 #[test]
 fn a_topic_that_was_deleted_and_made_again_takes_its_producers_back() {
-    let mut deleted = Deleted::default();
-    deleted.note(TopicId([1; 16]), "again");
+    let mut deleted = DeletedTopics::default();
+    deleted.record_topic(TopicId([1; 16]), "again");
     let later = BatchHeader::parse(&entries(&[Plain(1, 500)])[0].data).unwrap();
     let admit = |name| {
-        let mut partition = deleted.partition(name);
-        partition.lead(LeaderEpoch(1), Offset(0));
-        partition.opened();
-        partition.admit(&later, Origin::Client(Verified::No))
+        let mut partition = deleted.new_partition(name);
+        partition.become_leader(LeaderEpoch(1), Offset(0));
+        partition.mark_ready();
+        partition.admit(
+            &later,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        )
     };
     assert!(admit("again").is_ok());
-    assert_eq!(admit("new"), Err(Refusal::Gap));
+    assert_eq!(admit("new"), Err(BatchRefusal::SequenceGap));
 }
 
 /// Restores the partition without the corrupt batch at `position`.
-fn without/*>restore_without*/(history: &[Entry], position: usize) -> Option<Partition> {
-    let mut log = found(history, 0, history.len(), 0);
+fn restore_without(history: &[LogEntry], position: usize) -> Option<Partition> {
+    let mut log = recovered_log(history, 0, history.len(), 0);
     let lost = log.entries.remove(position);
-    let end = Position {
+    let end = LogPosition {
         index: lost.index,
         term: lost.term,
         next_offset: lost.next_offset,
     };
-    log.checkpoint = Some(checkpoint_without(
+    log.checkpoint = Some(checkpoint_after_lost_batches(
         &log,
         &[(end, lost.data.len() as u64)],
         NOW,
     )?);
     log.settled = end;
     log.entries.drain(..position);
-    let mut partition = Restored::of(&log, Kept::Here, NOW).partition;
+    let mut partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
     commit(&mut partition, &log.entries);
     Some(partition)
 }
@@ -448,16 +499,19 @@ fn producers_go_on_behind_a_batch_that_is_given_up_unless_it_may_be_a_marker() {
         Plain(4, 0),
         Plain(1, 2),
     ]);
-    assert!(without(&history, 2).is_none());
-    let mut partition = without(&history[..6], 4).unwrap();
+    assert!(restore_without(&history, 2).is_none());
+    let mut partition = restore_without(&history[..6], 4).unwrap();
     assert_eq!(aborted(&partition), [(2, 1)]);
     assert_eq!(partition.last_stable(), Offset(3));
     let base = Offset(6);
-    partition.lead(LeaderEpoch(2), base);
-    partition.opened();
+    partition.become_leader(LeaderEpoch(2), base);
+    partition.mark_ready();
     let is_new = |position: usize| {
         let header = BatchHeader::parse(&history[position].data).unwrap();
-        partition.admit(&header, Origin::Client(Verified::No)) == Ok(Admission::Append { base })
+        partition.admit(
+            &header,
+            AppendOrigin::Client(TransactionVerification::Unverified),
+        ) == Ok(BatchAdmission::Append { base })
     };
     assert_eq!([0, 4, 5, 6].map(is_new), [false, true, false, true]);
 }
@@ -472,7 +526,7 @@ fn a_start_does_not_revive_the_producers_before_a_promotion() {
         ..RoleState::default()
     };
     let mut history = entries(&[Plain(1, 0)]);
-    history.push(Entry {
+    history.push(LogEntry {
         index: LogIndex(2),
         kind: EntryKind::Control,
         base_offset: end,
@@ -484,9 +538,9 @@ fn a_start_does_not_revive_the_producers_before_a_promotion() {
         ..history[0].clone()
     });
     for checkpointed in [0, 1] {
-        let mut log = found(&history, 0, 2, checkpointed);
+        let mut log = recovered_log(&history, 0, 2, checkpointed);
         log.hard_state.commit = LogIndex(2);
-        let partition = Restored::of(&log, Kept::Here, NOW).partition;
+        let partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
         assert_eq!(*partition.role(), role);
         assert!(partition.producers().is_empty());
     }

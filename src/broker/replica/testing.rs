@@ -5,28 +5,31 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{
-    Entry, EntryKind, GroupId, Key, LeaderEpoch, LogIndex, LogStart, Monotonic, NodeId, Offset,
-    PartitionIndex, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
+    EntryKind, GroupId, GroupTableKey, LeaderEpoch, LogEntry, LogIndex, LogStart, Monotonic,
+    NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };
-use corelog_cluster::{Image, Record};
-use corelog_consensus::{Consensus, In, Role};
-use corelog_log::{Ages, Error as LogError, Fill, Kind, Read};
-use corelog_partition::{Origin, Verified};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
+use corelog_cluster::{MetadataImage, MetadataRecord};
+use corelog_consensus::{Consensus, ConsensusInput, RaftRole};
+use corelog_log::{BatchRead, DiskFill, Error as LogError, ErrorKind, RetentionTimes};
+use corelog_partition::{AppendOrigin, TransactionVerification};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 
-use super::{Append, Appender, Assignment, Cx, News, Outside, ReadRange, Replica, Restored};
-use crate::api::{Counters, Leadership, PartitionKey};
+use super::{
+    Appender, BatchAppend, ReadRange, Replica, ReplicaAssignment, ReplicaContext, ReplicaEnv,
+    ReplicaEvent, RestoredPartition,
+};
+use crate::api::{Leadership, PartitionKey, ShardCounters};
 use crate::step::effects::Effects;
-use crate::step::visits::ItemId;
+use crate::step::open_requests::RequestItemId;
 
 pub(super) const NODE: NodeId = NodeId(1);
 pub(super) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
 /// A mock of a core's clocks and log. The log accepts every append until a test sets an error.
 #[derive(Default)]
-pub(super) struct Core/*>MockEnv*/ {
+pub(super) struct MockEnv {
     /// The error with which the log refuses appends.
-    pub(super) refuses/*>append_error*/: Cell<Option<Kind>>,
+    pub(super) append_error: Cell<Option<ErrorKind>>,
     /// The free part of the budget for unsettled entries. `None` is unlimited.
     pub(super) free_bytes: Cell<Option<u64>>,
     pub(super) used_disk_percent: Cell<u64>,
@@ -42,7 +45,7 @@ pub(super) struct Core/*>MockEnv*/ {
     pub(super) compacted: Cell<Option<Offset>>,
 }
 
-impl Outside for Core {
+impl ReplicaEnv for MockEnv {
     fn now(&self) -> Monotonic {
         Monotonic::default() + self.elapsed.get()
     }
@@ -51,21 +54,23 @@ impl Outside for Core {
         TimestampMs(NOW.0 + i64::try_from(self.elapsed.get().as_millis()).unwrap())
     }
 
-    fn admit(&self, _log: Key, _bytes: u64) -> Result<(), LogError> {
+    fn admit(&self, _log: GroupTableKey, _bytes: u64) -> Result<(), LogError> {
         let refused = |kind| LogError::new(kind, "append");
-        self.refuses.get().map_or(Ok(()), |kind| Err(refused(kind)))
+        self.append_error
+            .get()
+            .map_or(Ok(()), |kind| Err(refused(kind)))
     }
 
     fn unsettled_bytes_free(&self) -> u64 {
         self.free_bytes.get().unwrap_or(u64::MAX)
     }
 
-    fn read(&self, _group: GroupId, range: ReadRange) -> Result<Read, LogError> {
+    fn read(&self, _group: GroupId, range: ReadRange) -> Result<BatchRead, LogError> {
         self.reads.borrow_mut().push(range.from);
-        Ok(Read::Ready(Vec::new()))
+        Ok(BatchRead::Ready(Vec::new()))
     }
 
-    fn commit(&self, _log: Key, index: LogIndex) {
+    fn commit(&self, _log: GroupTableKey, index: LogIndex) {
         self.committed.set(index);
     }
 
@@ -82,7 +87,7 @@ impl Outside for Core {
         self.flushed_start.get()
     }
 
-    fn retention(&self, _group: GroupId, _ages: &Ages) -> Option<LogStart> {
+    fn retention_start(&self, _group: GroupId, _ages: &RetentionTimes) -> Option<LogStart> {
         self.retention.get().map(|offset| LogStart {
             offset,
             ..LogStart::default()
@@ -94,16 +99,16 @@ impl Outside for Core {
         None
     }
 
-    fn shorten_loan(&self, _group: GroupId) {}
+    fn shorten_segment_pin(&self, _group: GroupId) {}
 
-    fn compacted_upto(&self, _group: GroupId) -> Offset {
+    fn compacted_end(&self, _group: GroupId) -> Offset {
         self.compacted.get().unwrap_or(Offset(0))
     }
 
-    fn fill(&self) -> Fill {
-        match self.refuses.get() {
-            Some(Kind::DiskFull) => Fill::Reserve,
-            _ => Fill::Free,
+    fn disk_fill(&self) -> DiskFill {
+        match self.append_error.get() {
+            Some(ErrorKind::DiskFull) => DiskFill::Reserve,
+            _ => DiskFill::Free,
         }
     }
 
@@ -116,120 +121,127 @@ impl Outside for Core {
         100 - self.used_disk_percent.get()
     }
 
-    fn is_short(&self) -> bool {
+    fn is_disk_space_low(&self) -> bool {
         false
     }
 
-    fn settled_upto(&self, _group: GroupId) -> Offset {
+    fn settled_end(&self, _group: GroupId) -> Offset {
         Offset(0)
     }
 }
 
 /// A replica under test, with everything that its steps read and write.
-pub(super) struct Bench/*>ReplicaHarness*/ {
-    pub(super) core/*>env*/: Core,
+pub(super) struct ReplicaHarness {
+    pub(super) env: MockEnv,
     pub(super) replica: Replica,
-    pub(super) image: Image,
-    pub(super) fx/*>effects*/: Effects,
+    pub(super) image: MetadataImage,
+    pub(super) effects: Effects,
     consensus: Consensus,
-    counters: Counters,
-    news/*>events*/: Vec<News>,
+    counters: ShardCounters,
+    events: Vec<ReplicaEvent>,
     /// The term of the current leader.
     term: Term,
     /// The index of the last committed entry.
-    last/*>last_index*/: LogIndex,
+    last_index: LogIndex,
 }
 
-impl Bench {
+impl ReplicaHarness {
     /// Creates one replica of a new partition that has `replica_count` replicas.
     pub(super) fn new(replica_count: u32) -> Self {
-        Self::restored(replica_count, Restored::default())
+        Self::restored(replica_count, RestoredPartition::default())
     }
 
     /// Creates a replica from restored state, as at startup.
-    pub(super) fn restored(replica_count: u32, restored: Restored) -> Self {
-        let mut image = Image::default();
-        let _ = image.apply(&Record::ProducerIds { next: 1000 });
+    pub(super) fn restored(replica_count: u32, restored: RestoredPartition) -> Self {
+        let mut image = MetadataImage::default();
+        let _ = image.apply(&MetadataRecord::ProducerIds { next: 1000 });
         let key = PartitionKey {
             topic: TopicId([1; 16]),
             partition: PartitionIndex(0),
         };
-        let assignment = Assignment {
-            me: 1,
+        let assignment = ReplicaAssignment {
+            replica_id: 1,
             group: GroupId(7),
             key,
             replica_count,
-            settings: image.settings(key.topic),
+            settings: image.topic_settings(key.topic),
         };
         Self {
-            core: Core::default(),
-            replica: Replica::new(assignment, restored, Key::Id(GroupId(7))),
+            env: MockEnv::default(),
+            replica: Replica::new(assignment, restored, GroupTableKey::Id(GroupId(7))),
             image,
-            fx: Effects::default(),
+            effects: Effects::default(),
             consensus: Consensus::new(1, NODE),
-            counters: Counters::default(),
-            news: Vec::new(),
+            counters: ShardCounters::default(),
+            events: Vec::new(),
             term: Term(0),
-            last: LogIndex(0),
+            last_index: LogIndex(0),
         }
     }
 
     /// Runs one step, and returns the events that it emitted.
-    pub(super) fn step(&mut self, step: impl FnOnce(&mut Replica, &mut Cx<'_>)) -> Vec<News> {
-        let mut cx = Cx {
+    pub(super) fn step(
+        &mut self,
+        step: impl FnOnce(&mut Replica, &mut ReplicaContext<'_>),
+    ) -> Vec<ReplicaEvent> {
+        let mut cx = ReplicaContext {
             node: NODE,
-            outside: &self.core,
+            env: &self.env,
             image: &self.image,
             consensus: &self.consensus,
             counters: &mut self.counters,
-            news: &mut self.news,
-            fx: &mut self.fx,
+            events: &mut self.events,
+            effects: &mut self.effects,
         };
         step(&mut self.replica, &mut cx);
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.events)
     }
 
     /// Elects `node` as the leader of the next term.
-    pub(super) fn elect(&mut self, node: NodeId) -> Vec<News> {
+    pub(super) fn elect(&mut self, node: NodeId) -> Vec<ReplicaEvent> {
         self.term = Term(self.term.0 + 1);
         let role = if node == NODE {
-            Role::Leader
+            RaftRole::Leader
         } else {
-            Role::Follower
+            RaftRole::Follower
         };
         let leadership = Leadership {
             leader: Some(node),
             epoch: LeaderEpoch::of(self.term),
         };
         let end = self.replica.partition().high_watermark();
-        self.step(|replica, cx| replica.take_role(leadership, role, end, cx))
+        self.step(|replica, cx| replica.handle_role_change(leadership, role, end, cx))
     }
 
     /// Makes the replica a ready leader.
-    pub(super) fn lead(&mut self) -> Vec<News> {
+    pub(super) fn lead(&mut self) -> Vec<ReplicaEvent> {
         let mut events = self.elect(NODE);
-        events.extend(self.step(|replica, cx| replica.opened(cx)));
+        events.extend(self.step(|replica, cx| replica.handle_leader_ready(cx)));
         events
     }
 
-    pub(super) fn append(&mut self, append: Append) -> Vec<News> {
+    pub(super) fn append(&mut self, append: BatchAppend) -> Vec<ReplicaEvent> {
         self.step(|replica, cx| replica.append(append, cx))
     }
 
     /// Returns the kinds of the entries that the replica has proposed since the last commit.
     pub(super) fn proposed(&self) -> Vec<EntryKind> {
-        let kinds = self.fx.inputs.iter().map(|input| match input {
-            In::Propose { kind, .. } => *kind,
-            other => panic!("not a proposal: {other:?}"),
-        });
+        let kinds = self
+            .effects
+            .consensus_inputs
+            .iter()
+            .map(|input| match input {
+                ConsensusInput::Propose { kind, .. } => *kind,
+                other => panic!("not a proposal: {other:?}"),
+            });
         kinds.collect()
     }
 
     /// Commits all proposed entries in the current term.
-    pub(super) fn commit(&mut self) -> Vec<News> {
+    pub(super) fn commit(&mut self) -> Vec<ReplicaEvent> {
         let mut entries = Vec::new();
-        for input in std::mem::take(&mut self.fx.inputs) {
-            let In::Propose {
+        for input in std::mem::take(&mut self.effects.consensus_inputs) {
+            let ConsensusInput::Propose {
                 kind,
                 base_offset,
                 data,
@@ -238,12 +250,12 @@ impl Bench {
             else {
                 continue;
             };
-            self.last = self.last.next();
+            self.last_index = self.last_index.next();
             let header = BatchHeader::parse(&data)
                 .ok()
                 .filter(|_| kind == EntryKind::Batch);
-            entries.push(Entry {
-                index: self.last,
+            entries.push(LogEntry {
+                index: self.last_index,
                 term: self.term,
                 kind,
                 base_offset,
@@ -251,37 +263,47 @@ impl Bench {
                 data,
             });
         }
-        self.step(|replica, cx| replica.committed(&entries, true, cx))
+        self.step(|replica, cx| replica.apply_committed(&entries, true, cx))
     }
 }
 
 /// Builds a batch with one record of `producer`, as item number `item` of a produce request.
-pub(super) fn batch(item: u32, producer: i64, sequence: i32) -> Append {
-    build(item, producer, sequence, Verified::No)
+pub(super) fn batch(item: u32, producer: i64, sequence: i32) -> BatchAppend {
+    build_batch(
+        item,
+        producer,
+        sequence,
+        TransactionVerification::Unverified,
+    )
 }
 
 /// Builds a [`batch`] in a transaction that the coordinator has verified.
-pub(super) fn transactional(item: u32, producer: i64, sequence: i32) -> Append {
-    build(item, producer, sequence, Verified::ByEpoch)
+pub(super) fn transactional(item: u32, producer: i64, sequence: i32) -> BatchAppend {
+    build_batch(item, producer, sequence, TransactionVerification::ByEpoch)
 }
 
-fn build/*>build_batch*/(item: u32, producer: i64, sequence: i32, verified: Verified) -> Append {
+fn build_batch(
+    item: u32,
+    producer: i64,
+    sequence: i32,
+    verified: TransactionVerification,
+) -> BatchAppend {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.producer(ProducerState {
+    builder.producer(BatchProducer {
         id: ProducerId(producer),
         epoch: ProducerEpoch(0),
         base_sequence: sequence,
     });
-    if verified == Verified::ByEpoch {
+    if verified == TransactionVerification::ByEpoch {
         builder.transactional();
     }
     builder.push(NOW, None, Some(b"value"), &[]).unwrap();
     let batch: BytesMut = builder.finish();
-    Append {
-        appender: Appender::Item(ItemId::new(1, item)),
-        origin: Origin::Client(verified),
+    BatchAppend {
+        appender: Appender::Produce(RequestItemId::new(1, item)),
+        origin: AppendOrigin::Client(verified),
         header: BatchHeader::parse(&batch).unwrap(),
         batch,
-        in_sync: false,
+        needs_min_isr: false,
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use super::append::Room;
-use super::cx::Cx;
+use super::append::AppendCapacity;
+use super::cx::ReplicaContext;
 use super::replica::Replica;
 use crate::{Error, Result};
 
@@ -23,24 +23,24 @@ pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Limits a partition's uncommitted bytes to the log's free memory budget divided by this number.
 /// So one partition uses at most a third of the budget, and `n` partitions leave `2 / (n + 2)` of
 /// it, less one batch each.
-const FREE_PARTS/*>FREE_BUDGET_DIVISOR*/: u64 = 2;
+const FREE_BUDGET_DIVISOR: u64 = 2;
 
 /// The size and age of the batches that a leader has proposed and not yet committed.
 #[derive(Default)]
-pub(super) struct Uncommitted/*>UncommittedBacklog*/ {
+pub(super) struct UncommittedBacklog {
     bytes: u64,
     /// The time of the last commit, or of the next proposal if that commit left no backlog. `None`
     /// while everything is committed.
-    since/*>waiting_since*/: Option<Monotonic>,
+    waiting_since: Option<Monotonic>,
     /// Whether batches are held until the next commit.
-    is_awaited/*>has_held_batches*/: bool,
+    has_held_batches: bool,
     /// Whether the warning about an overdue commit has been logged.
-    is_told/*>has_warned*/: bool,
+    has_warned: bool,
 }
 
 /// Returns whether this leader's proposals have waited [`COMMIT_WAIT_MAX`] without any commit.
 fn is_commit_overdue(replica: &Replica, now: Monotonic) -> bool {
-    let since = replica.batches.uncommitted.since;
+    let since = replica.batches.uncommitted.waiting_since;
     let is_overdue = since.is_some_and(|since| now.since(since) >= COMMIT_WAIT_MAX);
     is_overdue && replica.partition.is_ready()
 }
@@ -50,79 +50,86 @@ fn is_commit_overdue(replica: &Replica, now: Monotonic) -> bool {
 ///
 /// # Errors
 /// `NotEnoughReplicas` if nothing has committed for [`COMMIT_WAIT_MAX`].
-pub(super) fn room/*>check_backlog*/(replica: &Replica, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+pub(super) fn check_backlog(
+    replica: &Replica,
+    bytes: u64,
+    cx: &ReplicaContext<'_>,
+) -> Result<AppendCapacity> {
     let backlog_bytes = replica.batches.uncommitted.bytes;
     if backlog_bytes == 0 {
-        return Ok(Room::Some);
+        return Ok(AppendCapacity::Available);
     }
-    if is_commit_overdue(replica, cx.outside.now()) {
+    if is_commit_overdue(replica, cx.env.now()) {
         return Err(Error::NotEnoughReplicas);
     }
-    if FREE_PARTS * backlog_bytes + bytes <= cx.outside.unsettled_bytes_free() {
-        Ok(Room::Some)
+    if FREE_BUDGET_DIVISOR * backlog_bytes + bytes <= cx.env.unsettled_bytes_free() {
+        Ok(AppendCapacity::Available)
     } else {
-        Ok(Room::AfterCommit)
+        Ok(AppendCapacity::AfterCommit)
     }
 }
 
 /// Adds `bytes` to the uncommitted backlog, unless the partition has only one replica.
-pub(super) fn proposed/*>record_proposal*/(replica: &mut Replica, bytes: u64, cx: &Cx<'_>) {
-    if !replica.assigned.is_lone() {
+pub(super) fn record_proposal(replica: &mut Replica, bytes: u64, cx: &ReplicaContext<'_>) {
+    if !replica.assignment.is_sole_replica() {
         let uncommitted = &mut replica.batches.uncommitted;
         uncommitted.bytes += bytes;
-        uncommitted.since.get_or_insert_with(|| cx.outside.now());
+        uncommitted
+            .waiting_since
+            .get_or_insert_with(|| cx.env.now());
     }
 }
 
-/// Records that a batch is held for [`Room::AfterCommit`], so that the next commit retries it.
+/// Records that a batch is held for [`AppendCapacity::AfterCommit`], so that the next commit
+/// retries it.
 pub(super) fn await_commit(replica: &mut Replica) {
-    replica.batches.uncommitted.is_awaited = true;
+    replica.batches.uncommitted.has_held_batches = true;
 }
 
 /// Subtracts `bytes` from the uncommitted backlog, and retries the batches that waited for a
 /// commit.
-pub(super) fn committed/*>record_commit*/(replica: &mut Replica, bytes: u64, cx: &mut Cx<'_>) {
-    if replica.batches.uncommitted.since.is_none() {
+pub(super) fn record_commit(replica: &mut Replica, bytes: u64, cx: &mut ReplicaContext<'_>) {
+    if replica.batches.uncommitted.waiting_since.is_none() {
         return;
     }
     let backlog = std::mem::take(&mut replica.batches.uncommitted);
     let remaining_bytes = backlog.bytes.saturating_sub(bytes);
     if remaining_bytes > 0 && replica.partition.high_watermark() < replica.partition.next_offset() {
-        proposed(replica, remaining_bytes, cx);
+        record_proposal(replica, remaining_bytes, cx);
     }
-    if backlog.is_told {
-        let partition = label(replica, cx);
+    if backlog.has_warned {
+        let partition = partition_label(replica, cx);
         tracing::info!(partition, "records commit again, and new ones are accepted");
     }
-    if backlog.is_awaited {
-        replica.release(cx);
+    if backlog.has_held_batches {
+        replica.retry_held_batches(cx);
     }
 }
 
 /// Refuses the batches that are held for an overdue commit, and logs a warning once.
-pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut Cx<'_>) {
-    if !is_commit_overdue(replica, cx.outside.now()) {
+pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
+    if !is_commit_overdue(replica, cx.env.now()) {
         return;
     }
     let uncommitted = &mut replica.batches.uncommitted;
     let bytes = uncommitted.bytes;
-    let has_held_batches = std::mem::take(&mut uncommitted.is_awaited);
-    if !std::mem::replace(&mut uncommitted.is_told, true) {
+    let has_held_batches = std::mem::take(&mut uncommitted.has_held_batches);
+    if !std::mem::replace(&mut uncommitted.has_warned, true) {
         tracing::warn!(
-            partition = label(replica, cx),
+            partition = partition_label(replica, cx),
             "no quorum has stored this partition's last {bytes} bytes for {COMMIT_WAIT_MAX:?}: producers are \
              refused until they commit. A replica's disk may be full; `corelog cluster health` names it"
         );
     }
     if has_held_batches {
         // The retry refuses each batch, because the commit is overdue.
-        replica.release(cx);
+        replica.retry_held_batches(cx);
     }
 }
 
 /// Returns `topic-partition` for log lines, with the topic's id if its name is unknown.
-pub(super) fn label/*>partition_label*/(replica: &Replica, cx: &Cx<'_>) -> String {
-    let key = replica.assigned.key;
+pub(super) fn partition_label(replica: &Replica, cx: &ReplicaContext<'_>) -> String {
+    let key = replica.assignment.key;
     match cx.image.topic(key.topic) {
         Some(topic) => format!("{}-{}", topic.name, key.partition),
         None => format!("{}-{}", key.topic, key.partition),

@@ -4,27 +4,27 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Offset, TimestampMs};
-use corelog_log::Ages;
+use corelog_log::RetentionTimes;
 
 /// How often the log's end is sampled per retention check interval. A record counts as recent for
 /// at most a quarter interval too long.
-const MARKS/*>SAMPLES_PER_INTERVAL*/: u32 = 4;
+const SAMPLES_PER_INTERVAL: u32 = 4;
 
 /// Samples of a partition's end offset over time, which protect recently written records from
 /// time-based retention. After a restart, all records count as recent.
 #[derive(Default)]
-pub(crate) struct Written/*>WriteTimes*/ {
-    /// The end offset at recent times, oldest first; at most [`MARKS`] plus one.
-    marks/*>samples*/: VecDeque<(Offset, Monotonic)>,
+pub(crate) struct WriteTimes {
+    /// The end offset at recent times, oldest first; at most [`SAMPLES_PER_INTERVAL`] plus one.
+    samples: VecDeque<(Offset, Monotonic)>,
     /// The first offset that may have been written within the last interval.
-    old/*>recent_from*/: Offset,
+    recent_from: Offset,
     /// The latest end offset, and when it was first observed.
-    last/*>last_end*/: Option<(Offset, TimestampMs)>,
+    last_end: Option<(Offset, TimestampMs)>,
 }
 
 /// The clock readings and the interval of one retention check.
 #[derive(Clone, Copy)]
-pub(crate) struct Look/*>RetentionCheckTime*/ {
+pub(crate) struct RetentionCheckTime {
     pub(crate) now: Monotonic,
     /// The time against which the age of records is measured.
     pub(crate) wall: TimestampMs,
@@ -32,34 +32,41 @@ pub(crate) struct Look/*>RetentionCheckTime*/ {
     pub(crate) interval: Duration,
 }
 
-impl Written {
+impl WriteTimes {
     /// Samples the high watermark `end`, and returns the ages for a retention check. `timestamp` is
     /// the current time, which stands in for records without a timestamp.
-    pub(crate) fn look/*>observe*/(&mut self, end: Offset, time: Look, timestamp: TimestampMs) -> Ages {
-        let Look {
+    pub(crate) fn observe(
+        &mut self,
+        end: Offset,
+        time: RetentionCheckTime,
+        timestamp: TimestampMs,
+    ) -> RetentionTimes {
+        let RetentionCheckTime {
             now,
             wall,
             interval,
         } = time;
-        let last_sampled_at = self.marks.back().map(|(_, since)| *since);
-        if last_sampled_at.is_none_or(|last_sampled_at| now.since(last_sampled_at) >= interval / MARKS) {
-            self.marks.push_back((end, now));
+        let last_sampled_at = self.samples.back().map(|(_, since)| *since);
+        if last_sampled_at.is_none_or(|last_sampled_at| {
+            now.since(last_sampled_at) >= interval / SAMPLES_PER_INTERVAL
+        }) {
+            self.samples.push_back((end, now));
         }
-        while let Some((sampled_end, since)) = self.marks.front()
+        while let Some((sampled_end, since)) = self.samples.front()
             && now.since(*since) >= interval
         {
-            self.old = *sampled_end;
-            self.marks.pop_front();
+            self.recent_from = *sampled_end;
+            self.samples.pop_front();
         }
-        let last_write_time = match self.last {
+        let last_write_time = match self.last_end {
             Some((last_end, since)) if last_end == end => since,
             _ => timestamp,
         };
-        self.last = Some((end, last_write_time));
-        Ages {
+        self.last_end = Some((end, last_write_time));
+        RetentionTimes {
             now: wall,
-            fresh: self.old,
-            quiet: last_write_time,
+            recent_from: self.recent_from,
+            idle_since: last_write_time,
         }
     }
 }
@@ -74,24 +81,26 @@ mod tests {
         for seed in 0..100 {
             let mut random = Random::new(seed);
             let interval = Duration::from_millis(1000 + random.below(300_000));
-            let mut write_times = Written::default();
+            let mut write_times = WriteTimes::default();
             let mut times: Vec<Monotonic> = Vec::new();
             let mut now = Monotonic::default();
             for _ in 0..2000 {
                 let step = Duration::from_millis(1000 + random.below(200));
                 now = now + step;
                 times.extend((0..random.below(3)).map(|_| now));
-                let check_time = Look {
+                let check_time = RetentionCheckTime {
                     now,
                     wall: TimestampMs(0),
                     interval,
                 };
-                let ages = write_times.look(Offset(times.len() as i64), check_time, check_time.wall);
-                assert!(write_times.marks.len() <= MARKS as usize + 1);
-                let old_count = usize::try_from(ages.fresh.0).unwrap();
+                let ages =
+                    write_times.observe(Offset(times.len() as i64), check_time, check_time.wall);
+                assert!(write_times.samples.len() <= SAMPLES_PER_INTERVAL as usize + 1);
+                let old_count = usize::try_from(ages.recent_from.0).unwrap();
                 let age = |time: &Monotonic| now.since(*time);
                 assert!(times[..old_count].iter().all(|time| age(time) >= interval));
-                let age_max = interval + interval / MARKS + 3 * Duration::from_millis(1200);
+                let age_max =
+                    interval + interval / SAMPLES_PER_INTERVAL + 3 * Duration::from_millis(1200);
                 assert!(times[old_count..].iter().all(|time| age(time) <= age_max));
             }
         }

@@ -7,62 +7,62 @@ use corelog_base::{GroupId, Monotonic, NodeId};
 
 /// The rate divided by this number is the allowed burst: a tenth of a second's bytes may be sent
 /// early.
-const AHEAD/*>BURST_DIVISOR*/: u64 = 10;
+const BURST_DIVISOR: u64 = 10;
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// A rate limiter that serves senders in order. Each sender reserves the most bytes that it may
 /// send, and waits until the elapsed time has paid for all earlier reservations.
 #[derive(Default)]
-pub(super) struct Bucket/*>TokenBucket*/ {
+pub(super) struct TokenBucket {
     /// The total of all reservations so far.
-    taken_bytes/*>reserved_bytes*/: u64,
+    reserved_bytes: u64,
     /// The total of reserved bytes that elapsed time or refunds have covered.
     paid_bytes: u64,
     /// The bytes that were sent beyond their reservations. They are paid first, so they also delay
     /// senders that already wait.
     debt_bytes: u64,
     /// The time up to which tokens have been credited.
-    paid/*>refilled_at*/: Monotonic,
+    refilled_at: Monotonic,
 }
 
 /// The bytes that one sender has reserved in each of its token buckets, and the bytes that it has
 /// sent.
 #[derive(Clone, Copy)]
-pub(super) struct Usage/*>ThrottleUsage*/ {
-    pub(super) taken_bytes/*>reserved_bytes*/: u64,
+pub(super) struct ThrottleUsage {
+    pub(super) reserved_bytes: u64,
     pub(super) sent_bytes: u64,
 }
 
-impl Usage {
-    pub(super) fn of/*>new*/(reserved_bytes: u64) -> Self {
+impl ThrottleUsage {
+    pub(super) fn new(reserved_bytes: u64) -> Self {
         Self {
-            taken_bytes: reserved_bytes,
+            reserved_bytes,
             sent_bytes: 0,
         }
     }
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Reserves `bytes`, and returns the sender's position in the queue: the total of all earlier
     /// reservations.
-    pub(super) fn take/*>reserve*/(&mut self, now: Monotonic, bytes: u64) -> u64 {
-        if self.paid_bytes == self.taken_bytes && self.debt_bytes == 0 {
+    pub(super) fn reserve(&mut self, now: Monotonic, bytes: u64) -> u64 {
+        if self.paid_bytes == self.reserved_bytes && self.debt_bytes == 0 {
             // An idle bucket accumulates no tokens.
-            self.paid = now;
+            self.refilled_at = now;
         }
-        let position = self.taken_bytes;
-        self.taken_bytes = position.saturating_add(bytes);
+        let position = self.reserved_bytes;
+        self.reserved_bytes = position.saturating_add(bytes);
         position
     }
 
     /// Corrects a reservation by the bytes that were sent. Unused bytes are refunded to later
     /// senders. A batch is never split, so a sender may also exceed its reservation, and the excess
     /// becomes debt.
-    pub(super) fn settle/*>reconcile*/(&mut self, usage: Usage) {
-        match usage.sent_bytes.checked_sub(usage.taken_bytes) {
+    pub(super) fn reconcile(&mut self, usage: ThrottleUsage) {
+        match usage.sent_bytes.checked_sub(usage.reserved_bytes) {
             Some(excess) => self.debt_bytes = self.debt_bytes.saturating_add(excess),
-            None => self.pay(usage.taken_bytes - usage.sent_bytes),
+            None => self.pay(usage.reserved_bytes - usage.sent_bytes),
         }
     }
 
@@ -71,24 +71,24 @@ impl Bucket {
         let repaid = bytes.min(self.debt_bytes);
         self.debt_bytes -= repaid;
         self.paid_bytes = self
-            .taken_bytes
+            .reserved_bytes
             .min(self.paid_bytes.saturating_add(bytes - repaid));
     }
 
     /// Credits the elapsed time at `rate` bytes per second, and returns how long the sender at
     /// `position` must still wait.
-    pub(super) fn wait/*>wait_time*/(&mut self, now: Monotonic, rate: u64, position: u64) -> Duration {
-        let nanos = now.since(self.paid).as_nanos();
+    pub(super) fn wait_time(&mut self, now: Monotonic, rate: u64, position: u64) -> Duration {
+        let nanos = now.since(self.refilled_at).as_nanos();
         let earned = u64::try_from(u128::from(rate) * nanos / NANOS_PER_SECOND).unwrap_or(u64::MAX);
         // Keep the old time until a whole byte is earned, so that frequent calls lose no credit.
         if earned > 0 {
-            self.paid = now;
+            self.refilled_at = now;
             self.pay(earned);
         }
         let owed = position
             .saturating_add(self.debt_bytes)
             .saturating_sub(self.paid_bytes);
-        let owed = owed.saturating_sub(rate / AHEAD);
+        let owed = owed.saturating_sub(rate / BURST_DIVISOR);
         Duration::from_secs_f64(owed as f64 / rate as f64)
     }
 }
@@ -96,17 +96,17 @@ impl Bucket {
 /// The token buckets that throttle one core's catch-up traffic, and the number of cores that share
 /// each follower's rate.
 #[derive(Default)]
-pub(super) struct Throttles/*>ReplicationThrottles*/ {
-    pub(super) all/*>buckets*/: BTreeMap<Limited, Bucket>,
+pub(super) struct ReplicationThrottles {
+    pub(super) buckets: BTreeMap<ThrottleScope, TokenBucket>,
     /// The queue positions of senders that will retry; at most one sender per partition.
-    pub(super) kept/*>saved_positions*/: BTreeMap<GroupId, Places>,
+    pub(super) saved_positions: BTreeMap<GroupId, QueuePositions>,
     /// A cache of how many cores send catch-up traffic to each node, with the time of the count.
-    pub(super) senders/*>sender_counts*/: (Option<Monotonic>, BTreeMap<NodeId, u64>),
+    pub(super) sender_counts: (Option<Monotonic>, BTreeMap<NodeId, u64>),
 }
 
 /// The traffic to which a replication rate limit applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Limited/*>ThrottleScope*/ {
+pub(super) enum ThrottleScope {
     /// All catch-up traffic that this core sends (`leader.replication.throttled.rate`).
     Leader,
     /// The catch-up traffic from this core to one node (`follower.replication.throttled.rate`).
@@ -114,4 +114,4 @@ pub(super) enum Limited/*>ThrottleScope*/ {
 }
 
 /// A sender's position in the queue of each token bucket.
-pub(super) type Places/*>QueuePositions*/ = BTreeMap<Limited, u64>;
+pub(super) type QueuePositions = BTreeMap<ThrottleScope, u64>;

@@ -1,28 +1,28 @@
 //! Moves the controller to another voter when a partial network partition cuts it off from a node.
 //!
-//! A node that can't reach the controller gets no metadata and no permit to delete. So retention and compaction stop on
-//! that node, and on all replicas of the partitions that it leads. If another voter reaches that node, the controller
-//! hands the metadata over to that voter.
+//! A node that can't reach the controller gets no metadata and no permit to delete. So retention
+//! and compaction stop on that node, and on all replicas of the partitions that it leads. If
+//! another voter reaches that node, the controller hands the metadata over to that voter.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_base::{CollectTree, Member, Monotonic, NodeId};
+use corelog_base::{CollectTree, Monotonic, NodeId, RaftMember};
 
-use crate::status::witness::Testimony;
+use crate::status::witness::WitnessReport;
 
 /// How long a link must be down before the controller moves. A node that has just started may reach
 /// one peer a moment before another.
-const CUT_FOR/*>LINK_DOWN_TIME_MIN*/: Duration = Duration::from_secs(2);
+const LINK_DOWN_TIME_MIN: Duration = Duration::from_secs(2);
 /// The time between two attempts of one node to move the controller. If several links are down,
 /// possibly no voter reaches all nodes, and the voters take turns.
-const PAUSE/*>MOVE_RETRY_INTERVAL*/: Duration = Duration::from_secs(10);
+const MOVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Decides when the controller hands over to a voter that reaches nodes which the controller can't.
 #[derive(Default)]
 pub(crate) struct ControllerMove {
     /// The time at which the controller moves, if a better-connected voter still exists then.
-    due/*>due_at*/: Option<Monotonic>,
+    due_at: Option<Monotonic>,
 }
 
 impl ControllerMove {
@@ -31,17 +31,21 @@ impl ControllerMove {
     ///
     /// Called after each round of witness reports. `voters` is empty unless this node is the
     /// controller.
-    pub(crate) fn look/*>choose_successor*/(
+    pub(crate) fn choose_successor(
         &mut self,
         now: Monotonic,
-        voters: &[Member],
-        reports: &[(NodeId, Testimony)],
-    ) -> Option<Member> {
+        voters: &[RaftMember],
+        reports: &[(NodeId, WitnessReport)],
+    ) -> Option<RaftMember> {
         let live_nodes: BTreeSet<&NodeId> = reports
             .iter()
-            .flat_map(|(_, report)| &report.reached)
+            .flat_map(|(_, report)| &report.reachable_nodes)
             .collect_tree();
-        let reaches_all = |report: &Testimony| live_nodes.iter().all(|node| report.reached.contains(node));
+        let reaches_all = |report: &WitnessReport| {
+            live_nodes
+                .iter()
+                .all(|node| report.reachable_nodes.contains(node))
+        };
         let mut candidates = reports
             .iter()
             .filter(|(_, report)| !live_nodes.is_empty() && reaches_all(report));
@@ -49,12 +53,12 @@ impl ControllerMove {
             candidates.find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node))
         else {
             // Cancel a pending move, but keep the longer pause that follows an attempt.
-            self.due.take_if(|due| *due <= now + CUT_FOR);
+            self.due_at.take_if(|due| *due <= now + LINK_DOWN_TIME_MIN);
             return None;
         };
-        let is_due = *self.due.get_or_insert(now + CUT_FOR) <= now;
+        let is_due = *self.due_at.get_or_insert(now + LINK_DOWN_TIME_MIN) <= now;
         if is_due {
-            self.due = Some(now + PAUSE);
+            self.due_at = Some(now + MOVE_RETRY_INTERVAL);
         }
         is_due.then_some(*successor)
     }

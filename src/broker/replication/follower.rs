@@ -4,10 +4,10 @@
 //! its entries to the log, and consensus acknowledges them once the log reports them as persisted.
 
 use corelog_base::GroupId;
-use corelog_consensus::{In, PeerMessage};
+use corelog_consensus::{ConsensusInput, PeerMessage};
 use corelog_log::Log;
 
-use super::cx::Cx;
+use super::cx::ReplicationContext;
 
 /// Converts a peer's Raft message into an input for consensus. Returns `None` for an append to a
 /// failed log.
@@ -15,26 +15,30 @@ use super::cx::Cx;
 /// Entries that exceed the memory budget are dropped, and the leader sends them again. The rest of
 /// the message still gets a response. The leader needs that response to find the end of this log
 /// and to send the commit index, and only committed entries free their memory.
-pub(crate) fn admit(mut message: PeerMessage, cx: &mut Cx<'_>, log: &Log) -> Option<In> {
+pub(crate) fn admit(
+    mut message: PeerMessage,
+    cx: &mut ReplicationContext<'_>,
+    log: &Log,
+) -> Option<ConsensusInput> {
     let group = message.group();
     let yielding = &mut cx.state.yielding;
-    if let Some((node, load)) = message.strain() {
-        yielding.hear(node, load);
+    if let Some((node, load)) = message.sender_load() {
+        yielding.record_peer_load(node, load);
     }
     if let Some(previous_index) = message.appends_after() {
         // A failed log accepts nothing, so entries would pile up in consensus.
-        if cx.view.conditions.of(group).has_failed() {
+        if cx.view.conditions.get(group).has_failed() {
             return None;
         }
         if group != GroupId::METADATA {
             // No producer waits for entries that were committed before they were sent.
             if message.is_committed() {
-                yielding.note_repair_in();
+                yielding.record_repair_received();
             } else {
-                yielding.note_followed();
+                yielding.record_follower_append();
             }
         }
-        if group != GroupId::METADATA && !log.may_follow(group, previous_index) {
+        if group != GroupId::METADATA && !log.admits_follower_append(group, previous_index) {
             message.drop_entries();
         }
         // A follower with a full disk is sent only what a quorum needs. A long catch-up must still
@@ -43,5 +47,5 @@ pub(crate) fn admit(mut message: PeerMessage, cx: &mut Cx<'_>, log: &Log) -> Opt
             message.limit_batches(log.bytes_until_low());
         }
     }
-    Some(In::Peer(message))
+    Some(ConsensusInput::Peer(message))
 }

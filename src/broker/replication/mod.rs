@@ -12,9 +12,9 @@
 //! | `transfer`, `preferred` | move leadership before a stop, and back to the preferred leader |
 //! | `reassign` | finds the reassignments that are complete |
 //!
-//! A step reads the shard through a [`View`](crate::view::View), changes only [`Replication`], and
-//! produces effects. An asynchronous task reaches its core through a [`Driver`]. Nothing here
-//! depends on the types of the shard or the core, or sends a frame.
+//! A step reads the shard through a [`View`](crate::view::View), changes only [`ReplicationState`],
+//! and produces effects. An asynchronous task reaches its core through a [`ReplicationDriver`].
+//! Nothing here depends on the types of the shard or the core, or sends a frame.
 
 mod bucket;
 pub(crate) mod catch_up;
@@ -22,17 +22,17 @@ pub(crate) mod controller_move;
 mod cx;
 pub(crate) mod follower;
 pub(crate) mod isr;
+mod load_gauge;
 mod preferred;
 mod reassign;
-pub(crate) mod room/*>window_reservation*/;
 mod state;
-mod strain/*>load_gauge*/;
 pub(crate) mod throttle;
 pub(crate) mod transfer;
 mod window;
+pub(crate) mod window_reservation;
 mod yielding;
 
-pub(crate) use cx::{Cx, Driver};
-pub(crate) use reassign::REPORT_EVERY;
-pub(crate) use state::Replication;
-pub(crate) use window::Cargo;
+pub(crate) use cx::{ReplicationContext, ReplicationDriver};
+pub(crate) use reassign::REPORT_RETRY_INTERVAL;
+pub(crate) use state::ReplicationState;
+pub(crate) use window::RepairPayload;

@@ -7,124 +7,142 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{GroupId, Member, Monotonic, NodeId};
+use corelog_base::{GroupId, Monotonic, NodeId, RaftMember};
 use corelog_cluster::NodeState;
 
-use super::isr::LAG_MAX;
+use super::isr::SUCCESSOR_LAG_MAX;
 use crate::replica::Replica;
 use crate::view::View;
 
 /// How long a node's replicas must be in sync before it gets leaderships back. A node that handed
 /// over in order to stop has exited by then.
-const SETTLED/*>IN_SYNC_TIME_MIN*/: Duration = Duration::from_secs(3);
+const IN_SYNC_TIME_MIN: Duration = Duration::from_secs(3);
 /// The most leaderships that this core transfers to one node at a time.
-const COUNT_MAX/*>TRANSFERS_PER_ROUND_MAX*/: usize = 64;
+const TRANSFERS_PER_ROUND_MAX: usize = 64;
 /// The factor by which the number of leader transfers to a node grows in each round.
-const GROWTH/*>TRANSFERS_GROWTH_FACTOR*/: usize = 8;
+const TRANSFERS_GROWTH_FACTOR: usize = 8;
 /// The pause after the first failed leader transfer to a node. It doubles with each failure.
-const PAUSE_MIN/*>BACKOFF_MIN*/: Duration = Duration::from_secs(10);
+const BACKOFF_MIN: Duration = Duration::from_secs(10);
 /// The longest pause after failed leader transfers to a node.
-const PAUSE_MAX/*>BACKOFF_MAX*/: Duration = Duration::from_secs(600);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// How long a node's transfer history is kept after its last transfer, or after the end of its
 /// backoff if that is later.
-const MEMORY/*>HISTORY_RETENTION*/: Duration = Duration::from_secs(600);
+const HISTORY_RETENTION: Duration = Duration::from_secs(600);
 
 /// Paces the transfers of leadership from this core back to the preferred leaders, per node.
 #[derive(Default)]
-pub(super) struct PreferredLeaders/*>PreferredLeaderBalancer*/(BTreeMap<NodeId, Taker>);
+pub(super) struct PreferredLeaderBalancer(BTreeMap<NodeId, TransferHistory>);
 
 /// The recent leader transfers to one preferred node, with their ramp-up and backoff.
 #[derive(Default)]
-struct Taker/*>TransferHistory*/ {
+struct TransferHistory {
     /// The time since which the node could take over some partition that this core leads.
-    able_since/*>eligible_since*/: Option<Monotonic>,
+    eligible_since: Option<Monotonic>,
     /// The partitions that were transferred to the node since its last failure.
-    given/*>transferred*/: BTreeSet<GroupId>,
+    transferred: BTreeSet<GroupId>,
     /// The time of the last round of transfers.
-    given_at/*>transferred_at*/: Monotonic,
+    transferred_at: Monotonic,
     /// The most transfers that the last round allowed.
-    count/*>round_size*/: usize,
+    round_size: usize,
     /// The length of the last pause after a failed transfer.
-    pause/*>backoff*/: Duration,
-    paused_until/*>backoff_until*/: Monotonic,
+    backoff: Duration,
+    backoff_until: Monotonic,
 }
 
-impl PreferredLeaders {
+impl PreferredLeaderBalancer {
     /// Returns those `candidates` that should take over now. A candidate is the in-sync preferred
     /// replica of a partition that this core leads. Must be called once per second.
-    pub(super) fn look/*>due_transfers*/(
+    pub(super) fn due_transfers(
         &mut self,
         now: Monotonic,
-        candidates: Vec<(GroupId, Member)>,
-    ) -> Vec<(GroupId, Member)> {
-        let mut by_node: BTreeMap<NodeId, Vec<(GroupId, Member)>> = BTreeMap::new();
+        candidates: Vec<(GroupId, RaftMember)>,
+    ) -> Vec<(GroupId, RaftMember)> {
+        let mut by_node: BTreeMap<NodeId, Vec<(GroupId, RaftMember)>> = BTreeMap::new();
         for (group, member) in candidates {
-            by_node.entry(member.node).or_default().push((group, member));
+            by_node
+                .entry(member.node)
+                .or_default()
+                .push((group, member));
         }
         self.0.retain(|node, history| {
             let is_eligible = by_node.contains_key(node);
-            history.able_since.take_if(|_| !is_eligible);
+            history.eligible_since.take_if(|_| !is_eligible);
             // Replicas on a full disk lag now and then. That must neither end a backoff nor shorten
             // the next one.
-            is_eligible || now < history.given_at.max(history.paused_until) + MEMORY
+            is_eligible
+                || now < history.transferred_at.max(history.backoff_until) + HISTORY_RETENTION
         });
         let transfers = by_node.into_iter().flat_map(|(node, candidates)| {
             let history = self.0.entry(node).or_default();
-            history.give(now, candidates)
+            history.next_transfers(now, candidates)
         });
         transfers.collect()
     }
 }
 
-impl Taker {
+impl TransferHistory {
     /// Selects the partitions to transfer to this node now, and records them. Returns none during a
     /// backoff, or if the node has only just caught up.
-    fn give/*>next_transfers*/(&mut self, now: Monotonic, candidates: Vec<(GroupId, Member)>) -> Vec<(GroupId, Member)> {
+    fn next_transfers(
+        &mut self,
+        now: Monotonic,
+        candidates: Vec<(GroupId, RaftMember)>,
+    ) -> Vec<(GroupId, RaftMember)> {
         // A transferred partition is led by this core again, so the node failed to take or to keep
         // it.
-        if candidates.iter().any(|(group, _)| self.given.contains(group)) {
-            self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-            self.paused_until = now + self.pause;
-            self.count = 0;
-            self.given.clear();
+        if candidates
+            .iter()
+            .any(|(group, _)| self.transferred.contains(group))
+        {
+            self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            self.backoff_until = now + self.backoff;
+            self.round_size = 0;
+            self.transferred.clear();
         }
-        let since = *self.able_since.get_or_insert(now);
-        if now < self.paused_until || now.since(since) < SETTLED {
+        let since = *self.eligible_since.get_or_insert(now);
+        if now < self.backoff_until || now.since(since) < IN_SYNC_TIME_MIN {
             return Vec::new();
         }
-        self.count = (self.count * GROWTH).clamp(1, COUNT_MAX);
-        self.given_at = now;
-        let transfers: Vec<_> = candidates.into_iter().take(self.count).collect();
-        self.given.extend(transfers.iter().map(|(group, _)| group));
+        self.round_size =
+            (self.round_size * TRANSFERS_GROWTH_FACTOR).clamp(1, TRANSFERS_PER_ROUND_MAX);
+        self.transferred_at = now;
+        let transfers: Vec<_> = candidates.into_iter().take(self.round_size).collect();
+        self.transferred
+            .extend(transfers.iter().map(|(group, _)| group));
         transfers
     }
 }
 
 /// Returns the preferred leaders that could take over a partition from this core now.
-pub(super) fn in_sync/*>transfer_candidates*/(view: &View<'_>) -> Vec<(GroupId, Member)> {
-    let replicated = view.replicas.values().filter(|replica| !replica.assigned.is_lone());
-    let candidates = replicated.filter_map(|replica| able_to_lead(view, replica));
+pub(super) fn transfer_candidates(view: &View<'_>) -> Vec<(GroupId, RaftMember)> {
+    let replicated = view
+        .replicas
+        .values()
+        .filter(|replica| !replica.assignment.is_sole_replica());
+    let candidates = replicated.filter_map(|replica| eligible_preferred_leader(view, replica));
     candidates.collect()
 }
 
 /// Returns the preferred replica of a partition that `replica` leads in its stead, if it is in sync
 /// and its node is active.
-fn able_to_lead/*>eligible_preferred_leader*/(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)> {
-    replica.partition().leading()?;
-    let group = replica.assigned.group;
-    let key = replica.assigned.key;
+fn eligible_preferred_leader(view: &View<'_>, replica: &Replica) -> Option<(GroupId, RaftMember)> {
+    replica.partition().leading_epoch()?;
+    let group = replica.assignment.group;
+    let key = replica.assignment.key;
     let partition = view.image.topic(key.topic)?.partition(key.partition)?;
     let preferred = *partition.replicas.first()?;
     let node = view.image.node(preferred.node)?;
     if preferred.node == view.node || node.state != NodeState::Active {
         return None;
     }
-    let statuses = view.consensus.standings(group, view.now(), LAG_MAX);
+    let statuses = view
+        .consensus
+        .voter_statuses(group, view.now(), SUCCESSOR_LAG_MAX);
     let status = statuses.iter().find(|status| status.member == preferred)?;
-    let is_in_sync = status.behind_since.is_none()
-        && !status.has_forgotten
+    let is_in_sync = status.out_of_sync_since.is_none()
+        && !status.is_recovering
         && !status.is_corrupt
-        && !status.is_stuck;
+        && !status.is_disk_stuck;
     is_in_sync.then_some((group, preferred))
 }
 
@@ -133,8 +151,8 @@ mod tests {
     use super::*;
 
     /// Returns `groups` as partitions that `node` could take over.
-    fn in_sync/*>candidates_on*/(node: i32, groups: std::ops::Range<u64>) -> Vec<(GroupId, Member)> {
-        let member = Member {
+    fn candidates_on(node: i32, groups: std::ops::Range<u64>) -> Vec<(GroupId, RaftMember)> {
+        let member = RaftMember {
             node: NodeId(node),
             id: 1,
         };
@@ -143,8 +161,8 @@ mod tests {
 
     /// Returns the number of transfers in each second. `remaining` maps the number of transfers so
     /// far to the partitions that are still led locally.
-    fn counts/*>transfer_counts*/(
-        preferred: &mut PreferredLeaders,
+    fn transfer_counts(
+        preferred: &mut PreferredLeaderBalancer,
         first_second: u64,
         seconds: u64,
         remaining: impl Fn(u64) -> std::ops::Range<u64>,
@@ -152,7 +170,9 @@ mod tests {
         let mut transferred = 0;
         let rounds = (first_second..first_second + seconds).map(|second| {
             let now = Monotonic(0) + Duration::from_secs(second);
-            let count = preferred.look(now, in_sync(2, remaining(transferred))).len();
+            let count = preferred
+                .due_transfers(now, candidates_on(2, remaining(transferred)))
+                .len();
             transferred += count as u64;
             count
         });
@@ -161,13 +181,18 @@ mod tests {
 
     #[test]
     fn a_node_gets_one_partition_first_and_then_more_at_a_time() {
-        let counts = counts(&mut PreferredLeaders::default(), 1, 8, |transferred| transferred..100);
+        let counts = transfer_counts(
+            &mut PreferredLeaderBalancer::default(),
+            1,
+            8,
+            |transferred| transferred..100,
+        );
         assert_eq!(counts, [0, 0, 0, 1, 8, 64, 27, 0]);
     }
 
     #[test]
-    fn a_node_that_does_not_take_over_is_asked_less_and_less_often/*>a_node_that_does_not_take_over_is_tried_less_and_less_often*/() {
-        let counts = counts(&mut PreferredLeaders::default(), 1, 60, |_| 0..100);
+    fn a_node_that_does_not_take_over_is_tried_less_and_less_often() {
+        let counts = transfer_counts(&mut PreferredLeaderBalancer::default(), 1, 60, |_| 0..100);
         let tried = counts.iter().enumerate().filter(|(_, count)| **count > 0);
         let tried: Vec<(usize, usize)> = tried.map(|(second, count)| (second, *count)).collect();
         assert_eq!(tried, [(3, 1), (14, 1), (35, 1)]);
@@ -175,29 +200,31 @@ mod tests {
 
     #[test]
     fn a_node_that_loses_what_it_got_is_left_alone() {
-        let mut preferred = PreferredLeaders::default();
-        counts(&mut preferred, 1, 8, |transferred| transferred..10);
-        let again = counts(&mut preferred, 20, 12, |transferred| transferred..10);
+        let mut preferred = PreferredLeaderBalancer::default();
+        transfer_counts(&mut preferred, 1, 8, |transferred| transferred..10);
+        let again = transfer_counts(&mut preferred, 20, 12, |transferred| transferred..10);
         assert_eq!(again, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 8]);
         // After a long time without a failure, the node's history is dropped.
-        preferred.look(Monotonic(0) + Duration::from_secs(1_000), Vec::new());
-        let later = counts(&mut preferred, 2_000, 5, |transferred| transferred..10);
+        preferred.due_transfers(Monotonic(0) + Duration::from_secs(1_000), Vec::new());
+        let later = transfer_counts(&mut preferred, 2_000, 5, |transferred| transferred..10);
         assert_eq!(later, [0, 0, 0, 1, 8]);
     }
 
     /// A node of an older version doesn't report that its disk is full.
     #[test]
-    fn a_node_whose_copies_lag_now_and_then_keeps_its_longest_pause/*>a_node_whose_replicas_lag_now_and_then_keeps_its_longest_backoff*/() {
-        let mut preferred = PreferredLeaders::default();
+    fn a_node_whose_replicas_lag_now_and_then_keeps_its_longest_backoff() {
+        let mut preferred = PreferredLeaderBalancer::default();
         let tried = (1..4 * 3600).filter(|second| {
             let now = Monotonic(0) + Duration::from_secs(*second);
             let lags = second % 30 >= 20;
             let groups = if lags { 0..0 } else { 0..100 };
-            !preferred.look(now, in_sync(2, groups)).is_empty()
+            !preferred
+                .due_transfers(now, candidates_on(2, groups))
+                .is_empty()
         });
         let tried: Vec<u64> = tried.filter(|second| *second > 3600).collect();
         assert!(tried.len() > 10, "it is still tried: {tried:?}");
-        let is_long = |pair: &[u64]| pair[1] - pair[0] >= PAUSE_MAX.as_secs();
+        let is_long = |pair: &[u64]| pair[1] - pair[0] >= BACKOFF_MAX.as_secs();
         assert!(tried.windows(2).all(is_long), "{tried:?}");
     }
 }

@@ -9,76 +9,81 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{CollectTree, CoreId, GroupId, Member, NodeId};
+use corelog_base::{CollectTree, CoreId, GroupId, NodeId, RaftMember};
 use corelog_cluster::core_of;
-use corelog_consensus::{Configuration, Standing};
+use corelog_consensus::{Configuration, RaftStatus};
 
-use super::bucket::{Limited, Places, Throttles, Usage};
-use super::cx::Driver;
+use super::bucket::{QueuePositions, ReplicationThrottles, ThrottleScope, ThrottleUsage};
+use super::cx::ReplicationDriver;
 use crate::api::PartitionKey;
 use crate::view::View;
 
 /// The longest that a throttled sender sleeps before it checks whether the rate has changed.
-const LOOK_MAX/*>RATE_RECHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+const RATE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the number of cores that send to each node is cached.
-const COUNT_EVERY/*>SENDER_COUNT_INTERVAL*/: Duration = Duration::from_millis(250);
+const SENDER_COUNT_INTERVAL: Duration = Duration::from_millis(250);
 /// The rate at which each core may always send. As in Kafka, replicas catch up even if the throttle
 /// is 0.
-const RATE_MIN/*>CORE_BYTES_PER_SECOND_MIN*/: u64 = 1_000;
+const CORE_BYTES_PER_SECOND_MIN: u64 = 1_000;
 
 /// A reservation of bytes in the replication throttle, for one send to a partition's replicas.
 /// Dropping it corrects the token buckets by the bytes that were [sent](Turn::used).
-pub(crate) struct Turn/*>ThrottleTicket*/<'a, D: Driver> {
+pub(crate) struct ThrottleTicket<'a, D: ReplicationDriver> {
     core: &'a D,
     group: GroupId,
-    places/*>positions*/: Places,
-    usage: Usage,
+    positions: QueuePositions,
+    usage: ThrottleUsage,
 }
 
-impl<D: Driver> Turn<'_, D> {
+impl<D: ReplicationDriver> ThrottleTicket<'_, D> {
     /// Waits until the throttle allows the send, or the core stops. A change of the rate takes
     /// effect within a second.
     pub(crate) async fn wait(&mut self) {
         let core = self.core;
         while !core.is_stopping() {
-            let wait = core.replicate(|cx| {
+            let wait = core.step_replication(|cx| {
                 let now = cx.view.now();
                 let throttles = &mut cx.state.throttles;
-                let rates = rates(&cx.view, throttles, self.group);
+                let rates = applicable_rates(&cx.view, throttles, self.group);
                 let waits = rates.into_iter().map(|(scope, rate)| {
-                    let bucket = throttles.all.entry(scope).or_default();
-                    let position = self.places.entry(scope);
-                    let position = *position.or_insert_with(|| bucket.take(now, self.usage.taken_bytes));
-                    bucket.wait(now, rate, position)
+                    let bucket = throttles.buckets.entry(scope).or_default();
+                    let position = self.positions.entry(scope);
+                    let position =
+                        *position.or_insert_with(|| bucket.reserve(now, self.usage.reserved_bytes));
+                    bucket.wait_time(now, rate, position)
                 });
                 waits.max().unwrap_or_default()
             });
             if wait.is_zero() {
                 break;
             }
-            core.rt().sleep(wait.min(LOOK_MAX)).await;
+            core.rt().sleep(wait.min(RATE_RECHECK_INTERVAL)).await;
         }
     }
 
     /// Records that `bytes` were sent under this reservation.
-    pub(crate) fn used/*>record_sent*/(&mut self, bytes: u64) {
+    pub(crate) fn record_sent(&mut self, bytes: u64) {
         self.usage.sent_bytes += bytes;
     }
 
     /// Saves this ticket's position in the queue for the partition's next ticket.
-    pub(crate) fn keep/*>save_position*/(&mut self) {
-        let positions = std::mem::take(&mut self.places);
-        self.core
-            .replicate(|cx| cx.state.throttles.kept.insert(self.group, positions));
+    pub(crate) fn save_position(&mut self) {
+        let positions = std::mem::take(&mut self.positions);
+        self.core.step_replication(|cx| {
+            cx.state
+                .throttles
+                .saved_positions
+                .insert(self.group, positions)
+        });
     }
 }
 
-impl<D: Driver> Drop for Turn<'_, D> {
+impl<D: ReplicationDriver> Drop for ThrottleTicket<'_, D> {
     fn drop(&mut self) {
-        self.core.replicate(|cx| {
-            for scope in self.places.keys() {
-                if let Some(bucket) = cx.state.throttles.all.get_mut(scope) {
-                    bucket.settle(self.usage);
+        self.core.step_replication(|cx| {
+            for scope in self.positions.keys() {
+                if let Some(bucket) = cx.state.throttles.buckets.get_mut(scope) {
+                    bucket.reconcile(self.usage);
                 }
             }
         });
@@ -87,25 +92,33 @@ impl<D: Driver> Drop for Turn<'_, D> {
 
 /// Returns a throttle ticket for `bytes` that has not waited yet. It takes over the queue position
 /// that the partition's last ticket [saved](Turn::keep), if any.
-pub(crate) fn queue/*>resume_ticket*/<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_, D> {
-    let saved = core.replicate(|cx| cx.state.throttles.kept.remove(&group));
+pub(crate) fn resume_ticket<D: ReplicationDriver>(
+    core: &D,
+    group: GroupId,
+    bytes: u64,
+) -> ThrottleTicket<'_, D> {
+    let saved = core.step_replication(|cx| cx.state.throttles.saved_positions.remove(&group));
     let positions = saved.unwrap_or_default();
-    Turn {
+    ThrottleTicket {
         core,
         group,
-        places: positions,
-        usage: Usage::of(bytes),
+        positions,
+        usage: ThrottleUsage::new(bytes),
     }
 }
 
 /// Waits until the throttle lets this core send `bytes` to the lagging replicas of `group`.
-pub(super) async fn turn/*>acquire_ticket*/<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_, D> {
-    let positions = Places::new();
-    let mut ticket = Turn {
+pub(super) async fn acquire_ticket<D: ReplicationDriver>(
+    core: &D,
+    group: GroupId,
+    bytes: u64,
+) -> ThrottleTicket<'_, D> {
+    let positions = QueuePositions::new();
+    let mut ticket = ThrottleTicket {
         core,
         group,
-        places: positions,
-        usage: Usage::of(bytes),
+        positions,
+        usage: ThrottleUsage::new(bytes),
     };
     ticket.wait().await;
     ticket
@@ -113,75 +126,89 @@ pub(super) async fn turn/*>acquire_ticket*/<D: Driver>(core: &D, group: GroupId,
 
 /// Returns this core's share of each rate limit that applies to the followers of `group`, in bytes
 /// per second. Empty if no limit is set, or while producers wait for one of these followers.
-fn rates/*>applicable_rates*/(view: &View<'_>, throttles: &mut Throttles, group: GroupId) -> Vec<(Limited, u64)> {
+fn applicable_rates(
+    view: &View<'_>,
+    throttles: &mut ReplicationThrottles,
+    group: GroupId,
+) -> Vec<(ThrottleScope, u64)> {
     // The metadata is never throttled, because a node isn't ready without it.
     if group == GroupId::METADATA {
         return Vec::new();
     }
-    let Some((key, lagging)) = catching_up(view, group) else {
+    let Some((key, lagging)) = throttleable_nodes(view, group) else {
         return Vec::new();
     };
-    let settings = view.image.settings(key.topic);
+    let settings = view.image.topic_settings(key.topic);
     let mut rates = Vec::new();
-    if let Some(rate) = view.image.broker_settings().repair_bytes
-        && settings.throttled_leaders.has(key.partition, view.node)
+    if let Some(rate) = view.image.broker_settings().leader_throttle_rate
+        && settings
+            .throttled_leaders
+            .applies_to(key.partition, view.node)
     {
-        rates.push((Limited::Leader, part(rate, view.cores.into())));
+        rates.push((
+            ThrottleScope::Leader,
+            rate_per_core(rate, view.cores.into()),
+        ));
     }
     for node in lagging {
-        if let Some(rate) = view.image.follower_rate(node)
-            && settings.throttled_followers.has(key.partition, node)
+        if let Some(rate) = view.image.follower_throttle_rate(node)
+            && settings.throttled_followers.applies_to(key.partition, node)
         {
             let cores = sender_count(view, throttles, node);
-            rates.push((Limited::Follower(node), part(rate, cores)));
+            rates.push((ThrottleScope::Follower(node), rate_per_core(rate, cores)));
         }
     }
     rates
 }
 
 /// Returns whether the replica of `group` on `node` is catching up, and the quorum doesn't need it.
-pub(super) fn may_wait/*>may_throttle*/(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
-    catching_up(view, group).is_some_and(|(_, lagging)| lagging.contains(&node))
+pub(super) fn may_throttle(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
+    throttleable_nodes(view, group).is_some_and(|(_, lagging)| lagging.contains(&node))
 }
 
 /// Returns whether the catch-up of the replica on `node` may be slowed down in favour of producers:
 /// neither the quorum nor `min.insync.replicas` needs the replica.
 pub(super) fn may_yield(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
-    let Some((key, lagging)) = catching_up(view, group) else {
+    let Some((key, lagging)) = throttleable_nodes(view, group) else {
         return false;
     };
-    let voters = view.consensus.configuration(group).map(|configuration| &configuration.voters);
+    let voters = view
+        .consensus
+        .configuration(group)
+        .map(|configuration| &configuration.voters);
     let voters = voters.map_or(&[][..], Vec::as_slice);
-    let keeps_up = |voter: &&Member| !lagging.contains(&voter.node) && view.can_reach(voter.node);
-    let min_isr = view.image.settings(key.topic).min_insync_replicas as usize;
+    let keeps_up =
+        |voter: &&RaftMember| !lagging.contains(&voter.node) && view.can_reach(voter.node);
+    let min_isr = view.image.topic_settings(key.topic).min_insync_replicas as usize;
     let has_min_isr = voters.iter().filter(keeps_up).count() >= min_isr.min(voters.len());
     lagging.contains(&node) && (has_min_isr || voters.iter().all(|voter| voter.node != node))
 }
 
-/// Divides `rate` among `cores`, but returns at least [`RATE_MIN`].
-fn part/*>rate_per_core*/(rate: u64, cores: u64) -> u64 {
-    (rate / cores).max(RATE_MIN)
+/// Divides `rate` among `cores`, but returns at least [`CORE_BYTES_PER_SECOND_MIN`].
+fn rate_per_core(rate: u64, cores: u64) -> u64 {
+    (rate / cores).max(CORE_BYTES_PER_SECOND_MIN)
 }
 
 /// Returns the partition's key and the nodes whose replicas are catching up. `None` if there are
 /// none, or if the quorum needs them.
-fn catching_up/*>throttleable_nodes*/(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<NodeId>)> {
-    let key = view.replicas.get(&group)?.assigned.key;
+fn throttleable_nodes(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<NodeId>)> {
+    let key = view.replicas.get(&group)?.assignment.key;
     let lag_max = view.image.broker_settings().replica_lag_time_max;
-    let statuses = view.consensus.standings(group, view.now(), lag_max);
-    let is_behind =
-        |status: &&Standing| status.behind_since.is_some() || status.back_since.is_some();
+    let statuses = view.consensus.voter_statuses(group, view.now(), lag_max);
+    let is_behind = |status: &&RaftStatus| {
+        status.out_of_sync_since.is_some() || status.rejoining_since.is_some()
+    };
     let mut lagging: Vec<NodeId> = statuses
         .iter()
         .filter(is_behind)
         .map(|status| status.member.node)
         .collect();
     let configuration = view.consensus.configuration(group)?;
-    let absent = statuses.iter().filter(|status| status.is_away);
+    let absent = statuses.iter().filter(|status| status.is_unreachable);
     let unavailable = absent
         .map(|status| status.member.node)
         .chain(lagging.iter().copied());
-    if are_needed(configuration, &unavailable.collect::<Vec<_>>()) {
+    if are_needed_for_quorum(configuration, &unavailable.collect::<Vec<_>>()) {
         return None;
     }
     lagging.extend(configuration.learners.iter().map(|learner| learner.node));
@@ -189,15 +216,19 @@ fn catching_up/*>throttleable_nodes*/(view: &View<'_>, group: GroupId) -> Option
 }
 
 /// Returns whether the group has no quorum without `nodes`.
-fn are_needed/*>are_needed_for_quorum*/(configuration: &Configuration, nodes: &[NodeId]) -> bool {
+fn are_needed_for_quorum(configuration: &Configuration, nodes: &[NodeId]) -> bool {
     !configuration.has_quorum(|voter| !nodes.contains(&voter.node))
 }
 
 /// Returns how many cores in the cluster send catch-up traffic to `node`, and so share its rate.
-pub(super) fn sender_count(view: &View<'_>, throttles: &mut Throttles, node: NodeId) -> u64 {
+pub(super) fn sender_count(
+    view: &View<'_>,
+    throttles: &mut ReplicationThrottles,
+    node: NodeId,
+) -> u64 {
     let now = view.now();
-    let (counted_at, counts) = &mut throttles.senders;
-    if counted_at.is_none_or(|time| now.since(time) >= COUNT_EVERY) {
+    let (counted_at, counts) = &mut throttles.sender_counts;
+    if counted_at.is_none_or(|time| now.since(time) >= SENDER_COUNT_INTERVAL) {
         *counted_at = Some(now);
         *counts = count_senders(view);
     }
@@ -218,8 +249,10 @@ fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
             senders.entry(node).or_default().insert(sender);
         }
     };
-    for (group, lagging) in view.status.all_behind() {
-        lagging.iter().for_each(|replica| add_sender(group, replica.node));
+    for (group, lagging) in view.status.all_out_of_sync() {
+        lagging
+            .iter()
+            .for_each(|replica| add_sender(group, replica.node));
     }
     for (_, partition, moving) in view.image.moves() {
         let added = moving.target.iter();
@@ -228,7 +261,9 @@ fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
     }
     let count = |sending_cores: BTreeSet<_>| u64::try_from(sending_cores.len()).unwrap_or(u64::MAX);
     let senders = senders.into_iter();
-    senders.map(|(node, sending_cores)| (node, count(sending_cores))).collect_tree()
+    senders
+        .map(|(node, sending_cores)| (node, count(sending_cores)))
+        .collect_tree()
 }
 
 #[cfg(test)]

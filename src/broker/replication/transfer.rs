@@ -3,38 +3,38 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, Member, Monotonic};
-use corelog_consensus::In;
+use corelog_base::{GroupId, Monotonic, RaftMember};
+use corelog_consensus::ConsensusInput;
 
-use super::cx::{Cx, Driver};
-use crate::replica::{begin_transfer, end_transfer, is_quiet};
+use super::cx::{ReplicationContext, ReplicationDriver};
+use crate::replica::{begin_transfer, end_transfer, is_drained};
 use crate::view::View;
 
 /// How long a planned stop spends on transferring leaderships slice by slice.
-const HAND_OVER_MAX/*>HAND_OVER_TIMEOUT*/: Duration = Duration::from_secs(20);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The fewest partitions whose leadership is transferred together. A partition pauses only while
 /// its own slice is transferred.
-const SLICE_MIN/*>SLICE_PARTITIONS_MIN*/: usize = 16;
+const SLICE_PARTITIONS_MIN: usize = 16;
 /// The most slices into which a planned stop divides its leader transfers. With very many
 /// partitions, the slices grow instead.
 const SLICES_MAX: usize = 100;
 /// How long a leader transfer waits for batches in flight to commit, before it proceeds anyway.
-const QUIET_WAIT/*>DRAIN_TIMEOUT*/: Duration = Duration::from_millis(100);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a planned stop waits for new leaders of the partitions that no node took over in their
 /// slice.
-const LEFT_MAX/*>REMAINDER_TIMEOUT*/: Duration = Duration::from_secs(2);
+const REMAINDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a leader transfer waits for another node to take over.
-const TRANSFER_MAX/*>TRANSFER_TIMEOUT*/: Duration = Duration::from_millis(500);
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between two checks for a new leader.
-const LOOK/*>LEADER_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Transfers all leaderships of this core to other nodes before a planned stop, so that clients
 /// notice no election.
-pub(crate) async fn hand_over(core: &impl Driver) {
+pub(crate) async fn hand_over(core: &impl ReplicationDriver) {
     let rt = core.rt();
-    let deadline = rt.now() + HAND_OVER_MAX;
-    let led_groups = core.replicate(|cx| transferable(&cx.view));
-    let slice_size = SLICE_MIN.max(led_groups.len().div_ceil(SLICES_MAX));
+    let deadline = rt.now() + HAND_OVER_TIMEOUT;
+    let led_groups = core.step_replication(|cx| transferable_groups(&cx.view));
+    let slice_size = SLICE_PARTITIONS_MIN.max(led_groups.len().div_ceil(SLICES_MAX));
     let mut has_any_moved = false;
     for groups in led_groups.chunks(slice_size) {
         let transfers = groups.iter().map(|group| (*group, None)).collect();
@@ -46,37 +46,45 @@ pub(crate) async fn hand_over(core: &impl Driver) {
         }
     }
     // Give up the remaining leaderships all at once, because the listeners may close soon.
-    core.replicate(|cx| cx.fx.inputs.push(In::GiveUpAll));
-    let deadline = rt.now() + LEFT_MAX;
-    while has_any_moved && rt.now() < deadline && count_moved(core, &led_groups) < led_groups.len() {
-        rt.sleep(LOOK).await;
+    core.step_replication(|cx| cx.effects.consensus_inputs.push(ConsensusInput::ResignAll));
+    let deadline = rt.now() + REMAINDER_TIMEOUT;
+    while has_any_moved && rt.now() < deadline && count_moved(core, &led_groups) < led_groups.len()
+    {
+        rt.sleep(LEADER_POLL_INTERVAL).await;
     }
 }
 
 /// Transfers the leadership of each group to the replica with the given id, or to any replica for
 /// `None`. Requests wait meanwhile. Returns whether any group has another leader now.
-pub(crate) async fn run(core: &impl Driver, transfers: Vec<(GroupId, Option<u64>)>) -> bool {
+pub(crate) async fn run(
+    core: &impl ReplicationDriver,
+    transfers: Vec<(GroupId, Option<u64>)>,
+) -> bool {
     let groups: Vec<GroupId> = transfers.iter().map(|(group, _)| *group).collect();
     let rt = core.rt();
     let started_at = core.rt().now();
     core.step_replicas(&groups, |replica, _| begin_transfer(replica));
-    while rt.now().since(started_at) < TRANSFER_MAX && count_moved(core, &groups) < groups.len() {
-        core.replicate(|cx| offer(cx, &transfers, started_at));
-        rt.sleep(LOOK).await;
+    while rt.now().since(started_at) < TRANSFER_TIMEOUT && count_moved(core, &groups) < groups.len()
+    {
+        core.step_replication(|cx| request_transfers(cx, &transfers, started_at));
+        rt.sleep(LEADER_POLL_INTERVAL).await;
     }
     core.step_replicas(&groups, end_transfer);
     count_moved(core, &groups) > 0
 }
 
 /// Returns the partitions that this core leads and that have a voter on another node.
-fn transferable/*>transferable_groups*/(view: &View<'_>) -> Vec<GroupId> {
-    let replicated = view.replicas.values().filter(|replica| !replica.assigned.is_lone());
+fn transferable_groups(view: &View<'_>) -> Vec<GroupId> {
+    let replicated = view
+        .replicas
+        .values()
+        .filter(|replica| !replica.assignment.is_sole_replica());
     let has_remote_voter = |group: &GroupId| {
-        let is_remote = |voter: &Member| voter.node != view.node;
+        let is_remote = |voter: &RaftMember| voter.node != view.node;
         let configuration = view.consensus.configuration(*group);
         configuration.is_some_and(|configuration| configuration.voters.iter().any(is_remote))
     };
-    let groups = replicated.map(|replica| replica.assigned.group);
+    let groups = replicated.map(|replica| replica.assignment.group);
     groups
         .filter(has_remote_voter)
         .filter(|group| view.leads(*group))
@@ -84,8 +92,8 @@ fn transferable/*>transferable_groups*/(view: &View<'_>) -> Vec<GroupId> {
 }
 
 /// Returns how many of `groups` another node leads.
-fn count_moved(core: &impl Driver, groups: &[GroupId]) -> usize {
-    core.replicate(|cx| {
+fn count_moved(core: &impl ReplicationDriver, groups: &[GroupId]) -> usize {
+    core.step_replication(|cx| {
         let leaders = groups
             .iter()
             .filter_map(|group| cx.view.leadership(*group).leader);
@@ -96,16 +104,22 @@ fn count_moved(core: &impl Driver, groups: &[GroupId]) -> usize {
 /// Requests from consensus the transfer of each group that this core still leads and that has no
 /// batch in flight. A follower takes over only if it has nearly caught up, so the caller repeats
 /// this.
-fn offer/*>request_transfers*/(cx: &mut Cx<'_>, transfers: &[(GroupId, Option<u64>)], started_at: Monotonic) {
+fn request_transfers(
+    cx: &mut ReplicationContext<'_>,
+    transfers: &[(GroupId, Option<u64>)],
+    started_at: Monotonic,
+) {
     let view = cx.view;
-    let has_drain_timed_out = view.now().since(started_at) > QUIET_WAIT;
+    let has_drain_timed_out = view.now().since(started_at) > DRAIN_TIMEOUT;
     let ready = transfers.iter().filter(|(group, _)| {
         let replica = view.replicas.get(group);
-        let may_transfer = has_drain_timed_out || replica.is_none_or(|replica| is_quiet(replica));
+        let may_transfer = has_drain_timed_out || replica.is_none_or(|replica| is_drained(replica));
         may_transfer && view.leads(*group)
     });
-    cx.fx.inputs.extend(ready.map(|(group, to)| match *to {
-        Some(to) => In::Transfer { group: *group, to },
-        None => In::GiveUp { group: *group },
-    }));
+    cx.effects
+        .consensus_inputs
+        .extend(ready.map(|(group, to)| match *to {
+            Some(to) => ConsensusInput::TransferLeadership { group: *group, to },
+            None => ConsensusInput::Resign { group: *group },
+        }));
 }

@@ -8,35 +8,36 @@ use super::*;
 const PIECE_BYTES: u64 = 256 << 10;
 const NOW: Monotonic = Monotonic(7_000_000_000);
 
-fn way/*>background_key*/(node: i32) -> Way {
-    Way {
+fn background_key(node: i32) -> WindowKey {
+    WindowKey {
         node: NodeId(node),
-        may_wait: true,
+        is_background: true,
     }
 }
 
 /// Reads that wait for space in one window.
-struct Reads/*>WaitingReads*/(Way, VecDeque<Receiver<()>>);
+struct WaitingReads(WindowKey, VecDeque<Receiver<()>>);
 
-impl Reads {
-    fn new(windows: &mut Windows, key: Way, count: usize) -> Self {
-        let receivers = (0..count).map(|_| windows.enter(key, GroupId(0), PIECE_BYTES));
+impl WaitingReads {
+    fn new(windows: &mut SendWindows, key: WindowKey, count: usize) -> Self {
+        let receivers = (0..count).map(|_| windows.reserve(key, GroupId(0), PIECE_BYTES));
         Self(key, receivers.collect())
     }
 
     /// Lets each admitted read send `bytes`, and returns how many did.
-    fn send(&mut self, windows: &mut Windows, bytes: u64) -> u64 {
+    fn send(&mut self, windows: &mut SendWindows, bytes: u64) -> u64 {
         let mut context = Context::from_waker(Waker::noop());
-        let mut is_admitted = |read: &mut Receiver<()>| Pin::new(read).poll(&mut context).is_ready();
+        let mut is_admitted =
+            |read: &mut Receiver<()>| Pin::new(read).poll(&mut context).is_ready();
         let mut count = 0;
         while self.1.pop_front_if(&mut is_admitted).is_some() {
-            let sent = Flight {
+            let sent = InFlightPiece {
                 group: GroupId(count),
-                cargo: Cargo::Entries(LogIndex(1)..LogIndex(2)),
+                payload: RepairPayload::Entries(LogIndex(1)..LogIndex(2)),
                 bytes,
-                sent: NOW,
+                sent_at: NOW,
             };
-            windows.leave(self.0, PIECE_BYTES, Some(sent));
+            windows.release(self.0, PIECE_BYTES, Some(sent));
             count += 1;
         }
         count
@@ -45,40 +46,47 @@ impl Reads {
 
 #[test]
 fn a_node_gets_more_once_it_has_answered() {
-    let windows = &mut Windows::default();
-    let mut reads = Reads::new(windows, way(2), 12);
+    let windows = &mut SendWindows::default();
+    let mut reads = WaitingReads::new(windows, background_key(2), 12);
     assert_eq!(reads.send(windows, PIECE_BYTES), 4);
-    windows.land(NOW, |_| true);
+    windows.remove_finished(NOW, |_| true);
     assert_eq!(reads.send(windows, PIECE_BYTES), 0);
-    let later = NOW + SILENCE_MAX;
-    windows.land(later, |piece| piece.group != GroupId(1));
+    let later = NOW + ACK_SILENCE_MAX;
+    windows.remove_finished(later, |piece| piece.group != GroupId(1));
     assert_eq!(reads.send(windows, PIECE_BYTES), 1, "the others are slow");
-    windows.land(later + SILENCE_MAX, |_| true);
+    windows.remove_finished(later + ACK_SILENCE_MAX, |_| true);
     assert_eq!(reads.send(windows, PIECE_BYTES), 4, "acks may be lost");
-    windows.land(NOW, |_| false);
+    windows.remove_finished(NOW, |_| false);
     assert_eq!(reads.send(windows, PIECE_BYTES), 3);
-    windows.land(NOW, |_| false);
-    assert!(windows.all.is_empty());
+    windows.remove_finished(NOW, |_| false);
+    assert!(windows.by_key.is_empty());
 }
 
 #[test]
-fn a_slow_node_holds_up_neither_other_nodes_nor_copies_that_are_waited_for/*>a_slow_node_holds_up_neither_other_nodes_nor_replicas_that_are_waited_for*/() {
-    let windows = &mut Windows::default();
-    let mut sent = |key| Reads::new(windows, key, 100).send(windows, PIECE_BYTES);
-    let foreground = Way {
-        may_wait: false,
-        ..way(2)
+fn a_slow_node_holds_up_neither_other_nodes_nor_replicas_that_are_waited_for() {
+    let windows = &mut SendWindows::default();
+    let mut sent = |key| WaitingReads::new(windows, key, 100).send(windows, PIECE_BYTES);
+    let foreground = WindowKey {
+        is_background: false,
+        ..background_key(2)
     };
-    assert_eq!([sent(way(2)), sent(way(3)), sent(foreground)], [4, 4, 24]);
+    assert_eq!(
+        [
+            sent(background_key(2)),
+            sent(background_key(3)),
+            sent(foreground)
+        ],
+        [4, 4, 24]
+    );
 }
 
 #[test]
-fn small_flights_are_many_and_a_large_one_is_alone/*>a_window_holds_many_small_pieces_and_few_large_ones*/() {
+fn a_window_holds_many_small_pieces_and_few_large_ones() {
     let sent = |bytes| {
-        let windows = &mut Windows::default();
-        let mut reads = Reads::new(windows, way(2), 1_000);
+        let windows = &mut SendWindows::default();
+        let mut reads = WaitingReads::new(windows, background_key(2), 1_000);
         reads.send(windows, bytes);
-        windows.land(NOW, |_| false);
+        windows.remove_finished(NOW, |_| false);
         reads.send(windows, bytes)
     };
     assert_eq!(sent(100), 97);
@@ -92,26 +100,26 @@ fn small_flights_are_many_and_a_large_one_is_alone/*>a_window_holds_many_small_p
 /// Consensus requests 256 KiB, and each batch has 1 MiB.
 #[test]
 fn large_batches_do_not_overrun_the_window_by_much() {
-    let windows = &mut Windows::default();
-    let foreground = Way {
-        may_wait: false,
-        ..way(2)
+    let windows = &mut SendWindows::default();
+    let foreground = WindowKey {
+        is_background: false,
+        ..background_key(2)
     };
     assert_eq!(
-        Reads::new(windows, foreground, 100).send(windows, 1 << 20),
+        WaitingReads::new(windows, foreground, 100).send(windows, 1 << 20),
         6 + 3
     );
 }
 
 #[test]
-fn the_window_grows_with_what_producers_write_while_an_answer_is_awaited/*>the_window_grows_with_what_producers_write_during_a_round_trip*/() {
+fn the_window_grows_with_what_producers_write_during_a_round_trip() {
     let sent = |mib_per_second: u64, round_trip_ms| {
-        let windows = &mut Windows::default();
-        windows.tick(Monotonic(NOW.0 - 1_024_000_000), 0);
-        windows.tick(NOW, (mib_per_second << 20) * 1_024 / 1_000);
-        let mut reads = Reads::new(windows, way(2), 100);
+        let windows = &mut SendWindows::default();
+        windows.update_produce_rate(Monotonic(NOW.0 - 1_024_000_000), 0);
+        windows.update_produce_rate(NOW, (mib_per_second << 20) * 1_024 / 1_000);
+        let mut reads = WaitingReads::new(windows, background_key(2), 100);
         reads.send(windows, PIECE_BYTES);
-        windows.land(NOW + Duration::from_millis(round_trip_ms), |_| false);
+        windows.remove_finished(NOW + Duration::from_millis(round_trip_ms), |_| false);
         reads.send(windows, PIECE_BYTES)
     };
     assert_eq!(
@@ -121,27 +129,33 @@ fn the_window_grows_with_what_producers_write_while_an_answer_is_awaited/*>the_w
 }
 
 #[test]
-fn a_window_that_yields_is_spread_over_the_time_of_an_answer/*>a_window_that_yields_is_spread_over_a_round_trip*/() {
+fn a_window_that_yields_is_spread_over_a_round_trip() {
     let pause_ms = |window_bytes, round_trip_ms| {
-        let windows = &mut Windows::default();
-        windows.limit(way(2), Some(window_bytes));
-        Reads::new(windows, way(2), 1).send(windows, PIECE_BYTES);
+        let windows = &mut SendWindows::default();
+        windows.set_yielding_limit(background_key(2), Some(window_bytes));
+        WaitingReads::new(windows, background_key(2), 1).send(windows, PIECE_BYTES);
         let now = NOW + Duration::from_millis(round_trip_ms);
-        windows.land(now, |_| false);
-        assert_eq!(windows.pace(way(2), PIECE_BYTES, now), Duration::ZERO);
-        windows.pace(way(2), PIECE_BYTES, now).as_millis()
+        windows.remove_finished(now, |_| false);
+        assert_eq!(
+            windows.schedule_send(background_key(2), PIECE_BYTES, now),
+            Duration::ZERO
+        );
+        windows
+            .schedule_send(background_key(2), PIECE_BYTES, now)
+            .as_millis()
     };
     assert_eq!(pause_ms(2 * PIECE_BYTES, 8), 4);
     assert_eq!(pause_ms(PIECE_BYTES / 4, 8), 32);
-    assert_eq!(pause_ms(PIECE_BYTES / 4, 900), PAUSE_MAX.as_millis());
+    assert_eq!(pause_ms(PIECE_BYTES / 4, 900), PIECE_PAUSE_MAX.as_millis());
 }
 
 #[test]
 fn a_read_that_producers_come_to_wait_for_leaves_the_queue_of_those_that_yield() {
-    let windows = &mut Windows::default();
-    windows.limit(way(2), Some(1));
-    let mut reads = [1, 2, 3].map(|group| windows.enter(way(2), GroupId(group), PIECE_BYTES));
-    windows.keep_waiting(|_, group| group != GroupId(3));
+    let windows = &mut SendWindows::default();
+    windows.set_yielding_limit(background_key(2), Some(1));
+    let mut reads =
+        [1, 2, 3].map(|group| windows.reserve(background_key(2), GroupId(group), PIECE_BYTES));
+    windows.retain_waiting(|_, group| group != GroupId(3));
     let mut context = Context::from_waker(Waker::noop());
     let results = reads
         .each_mut()

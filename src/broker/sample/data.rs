@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{IdMap, NodeId, Offset, TopicId};
-use corelog_cluster::Image;
+use corelog_cluster::MetadataImage;
 use corelog_consensus::ElectionReason;
-use corelog_coordinator::Progress;
+use corelog_coordinator::GroupPartitionProgress;
 use corelog_log::{FlushTimes, WorkKind, WorkSample};
 
 use crate::api::{PartitionKey, ReplicaTraffic};
@@ -19,12 +19,12 @@ pub struct CoreSample {
     pub replicas: Vec<ReplicaSample>,
     /// The bytes of records sent to this core's connections, by partition, whichever core has read
     /// them.
-    pub delivered/*>delivered_bytes*/: IdMap<PartitionKey, u64>,
+    pub delivered_bytes: IdMap<PartitionKey, u64>,
     /// The replication lag of each node, over the partitions that this core leads. Nodes without
     /// lag are absent.
-    pub lags/*>follower_lags*/: BTreeMap<NodeId, PeerLag>,
+    pub follower_lags: BTreeMap<NodeId, PeerLag>,
     /// The latencies of the timed produce requests that have committed.
-    pub commits: Vec<CommitTime>,
+    pub commits: Vec<CommitLatency>,
     /// The durations of the log's flushes.
     pub flushes: FlushTimes,
     /// The disk's background work, in the order of [`WorkKind::ALL`].
@@ -39,7 +39,7 @@ pub struct CoreSample {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaSample {
     pub key: PartitionKey,
-    pub leads/*>is_leader*/: bool,
+    pub is_leader: bool,
     /// Whether the replica is in the ISR, so that its high watermark is close to the leader's.
     pub is_in_sync: bool,
     pub log_start: Offset,
@@ -65,7 +65,7 @@ pub struct PeerLag {
 
 /// The latency of a produce request's first batch from the socket to its commit, split into stages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CommitTime/*>CommitLatency*/ {
+pub struct CommitLatency {
     /// The number of requests that this measurement represents.
     pub weight: u64,
     /// The time spent behind earlier requests of the same connection.
@@ -82,7 +82,7 @@ pub struct CommitTime/*>CommitLatency*/ {
 /// The state of the cluster as this node sees it, without querying other nodes.
 #[derive(Debug, Default)]
 pub struct ClusterSample {
-    pub image: Arc<Image>,
+    pub image: Arc<MetadataImage>,
     /// The controller's node, if it and a quorum are reachable.
     pub controller: Option<NodeId>,
     /// Whether a majority of the controller quorum is reachable.
@@ -94,14 +94,14 @@ pub struct ClusterSample {
     /// The number of each node's replicas that are not in their ISR.
     pub out_of_sync: BTreeMap<NodeId, u32>,
     /// The number of partitions that this node leads.
-    pub led/*>leader_count*/: u32,
+    pub leader_count: u32,
     /// The counts of unhealthy partitions, for each topic that has any.
-    pub degraded: BTreeMap<TopicId, Degraded>,
+    pub degraded: BTreeMap<TopicId, DegradedPartitions>,
 }
 
 /// The numbers of a topic's partitions in each unhealthy state. A partition may count in several.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Degraded/*>DegradedPartitions*/ {
+pub struct DegradedPartitions {
     /// The number of partitions without a reachable leader and majority.
     pub offline: u32,
     /// The number of partitions with a replica that is out of sync or missing.
@@ -114,10 +114,10 @@ pub struct Degraded/*>DegradedPartitions*/ {
 #[derive(Debug, Default)]
 pub struct GroupsSample {
     /// The progress of each group in each partition, in the pages in which it was collected.
-    pub pages: Vec<Vec<Progress>>,
+    pub pages: Vec<Vec<GroupPartitionProgress>>,
     /// The high watermarks of the consumed partitions that have no in-sync replica on this node, if
     /// their leaders have responded.
-    pub ends/*>remote_high_watermarks*/: BTreeMap<PartitionKey, Offset>,
+    pub remote_high_watermarks: BTreeMap<PartitionKey, Offset>,
     /// The log start offsets of the consumed partitions that have no in-sync replica on this node.
-    pub starts/*>remote_log_starts*/: BTreeMap<PartitionKey, Offset>,
+    pub remote_log_starts: BTreeMap<PartitionKey, Offset>,
 }

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use corelog_base::{Entry, GroupId, IdMap, LogIndex, Monotonic};
+use corelog_base::{GroupId, IdMap, LogEntry, LogIndex, Monotonic};
 use corelog_consensus::ElectionReason;
 
-use super::data::{CommitTime, CoreSample};
+use super::data::{CommitLatency, CoreSample};
 use crate::api::PartitionKey;
-use crate::api::items::Timed;
+use crate::api::items::RequestTiming;
 
 /// The maximum number of batches that are timed at once. It is small, because each append, flush
 /// and commit scans them.
@@ -22,55 +22,55 @@ const COMMITS_MAX: usize = 16_384;
 
 /// Accumulates a shard's produce latencies, elections and delivered bytes between two samples.
 #[derive(Default)]
-pub(crate) struct Meter/*>ShardMeter*/ {
+pub(crate) struct ShardMeter {
     /// The batches that are being timed, oldest first.
-    probes: VecDeque<Probe>,
+    probes: VecDeque<LatencyProbe>,
     /// The latencies of the timed batches that have committed.
-    commits: Vec<CommitTime>,
+    commits: Vec<CommitLatency>,
     /// The number of elections won, by reason.
     elections: BTreeMap<ElectionReason, u64>,
     /// The bytes of records sent to clients, by partition.
-    delivered/*>delivered_bytes*/: IdMap<PartitionKey, u64>,
+    delivered_bytes: IdMap<PartitionKey, u64>,
 }
 
 /// The timestamps of one produced batch on its way to the commit.
-struct Probe/*>LatencyProbe*/ {
+struct LatencyProbe {
     group: GroupId,
     /// The listener's timestamps for the request, and its sampling weight.
-    timed/*>timing*/: Timed,
+    timing: RequestTiming,
     /// The last index of the append that contained the batch, and the time of that append. `None`
     /// while the batch is only proposed.
     appended: Option<(LogIndex, Monotonic)>,
     /// The time at which the batch became durable on this node.
-    flushed/*>flushed_at*/: Option<Monotonic>,
+    flushed_at: Option<Monotonic>,
 }
 
-impl Meter {
+impl ShardMeter {
     /// Starts to time a produce request whose first batch is for `group`. If no probe is free, adds
     /// the request's weight to an existing one.
-    pub(crate) fn produced/*>start_probe*/(&mut self, group: GroupId, timing: Timed) {
+    pub(crate) fn start_probe(&mut self, group: GroupId, timing: RequestTiming) {
         let group_probes = self.probes.iter().filter(|probe| probe.group == group);
         if self.probes.len() < PROBES_MAX && group_probes.count() < PROBES_PER_GROUP_MAX {
-            return self.probes.push_back(Probe {
+            return self.probes.push_back(LatencyProbe {
                 group,
-                timed: timing,
+                timing,
                 appended: None,
-                flushed: None,
+                flushed_at: None,
             });
         }
         // The batch is delayed by the same cause as the newest probe, so that probe represents it.
         // A later probe would count it as fast.
         let last = self.probes.iter().rposition(|probe| probe.group == group);
         let last = last.unwrap_or(self.probes.len() - 1);
-        self.probes[last].timed.weight += timing.weight;
+        self.probes[last].timing.weight += timing.weight;
     }
 
     /// Records the time of this append in the probes of `group` that were only proposed. Calls
     /// `now` only if there is such a probe.
-    pub(crate) fn appended/*>record_append*/(
+    pub(crate) fn record_append(
         &mut self,
         group: GroupId,
-        entries: &[Entry],
+        entries: &[LogEntry],
         now: impl Fn() -> Monotonic,
     ) {
         for probe in &mut self.probes {
@@ -88,42 +88,46 @@ impl Meter {
 
     /// Records the flush time in the probes of `group` whose entries are now durable, up to the
     /// index `through` (inclusive).
-    pub(crate) fn persisted/*>record_flush*/(
+    pub(crate) fn record_flush(
         &mut self,
         group: GroupId,
         through: LogIndex,
         now: impl Fn() -> Monotonic,
     ) {
         for probe in &mut self.probes {
-            if probe.flushed.is_none() && probe.began_within(group, through).is_some() {
-                probe.flushed = Some(now());
+            if probe.flushed_at.is_none() && probe.append_time_if_covered(group, through).is_some()
+            {
+                probe.flushed_at = Some(now());
             }
         }
     }
 
     /// Completes the probes of `group` that these committed entries cover, and stores their
     /// latencies.
-    pub(crate) fn committed/*>record_commit*/(
+    pub(crate) fn record_commit(
         &mut self,
         group: GroupId,
-        entries: &[Entry],
+        entries: &[LogEntry],
         now: impl Fn() -> Monotonic,
     ) {
         let Some(last) = entries.last() else {
             return;
         };
         self.probes.retain(|probe| {
-            let Some(appended_at) = probe.began_within(group, last.index) else {
+            let Some(appended_at) = probe.append_time_if_covered(group, last.index) else {
                 return true;
             };
             if self.commits.len() < COMMITS_MAX {
                 let now = now();
                 // The followers may commit a batch before the leader has flushed it.
-                let flushed_at = probe.flushed.unwrap_or(now);
-                self.commits.push(CommitTime {
-                    weight: probe.timed.weight,
-                    queue: probe.timed.began.since(probe.timed.read),
-                    hop: appended_at.since(probe.timed.began),
+                let flushed_at = probe.flushed_at.unwrap_or(now);
+                self.commits.push(CommitLatency {
+                    weight: probe.timing.weight,
+                    queue: probe
+                        .timing
+                        .handler_started_at
+                        .since(probe.timing.received_at),
+                    hop: appended_at.since(probe.timing.handler_started_at),
                     flush: flushed_at.since(appended_at),
                     replication: now.since(flushed_at),
                 });
@@ -133,39 +137,39 @@ impl Meter {
     }
 
     /// Drops the probes of the groups that this core no longer leads.
-    pub(crate) fn keep_probes/*>retain_probes*/(&mut self, is_leader: impl Fn(GroupId) -> bool) {
+    pub(crate) fn retain_probes(&mut self, is_leader: impl Fn(GroupId) -> bool) {
         self.probes.retain(|probe| is_leader(probe.group));
     }
 
     /// Counts an election that a replica of this core has won.
-    pub(crate) fn elected/*>record_election*/(&mut self, reason: ElectionReason) {
+    pub(crate) fn record_election(&mut self, reason: ElectionReason) {
         *self.elections.entry(reason).or_default() += 1;
     }
 
     /// Counts bytes of a partition's records that were sent to a client.
-    pub(crate) fn delivered/*>record_delivery*/(&mut self, key: PartitionKey, bytes: u64) {
-        *self.delivered.entry(key).or_default() += bytes;
+    pub(crate) fn record_delivery(&mut self, key: PartitionKey, bytes: u64) {
+        *self.delivered_bytes.entry(key).or_default() += bytes;
     }
 
     /// Returns the counts as a new sample and resets them. Reserves the same capacity for the next
     /// interval.
-    pub(crate) fn take/*>take_sample*/(&mut self) -> CoreSample {
+    pub(crate) fn take_sample(&mut self) -> CoreSample {
         let commits = Vec::with_capacity(self.commits.len());
         let mut delivered = IdMap::default();
-        delivered.reserve(self.delivered.len());
+        delivered.reserve(self.delivered_bytes.len());
         CoreSample {
             commits: std::mem::replace(&mut self.commits, commits),
-            delivered: std::mem::replace(&mut self.delivered, delivered),
+            delivered_bytes: std::mem::replace(&mut self.delivered_bytes, delivered),
             elections: std::mem::take(&mut self.elections),
             ..CoreSample::default()
         }
     }
 }
 
-impl Probe {
+impl LatencyProbe {
     /// Returns the time at which the batch was appended, if it belongs to `group` and its index is
     /// at most `through`.
-    fn began_within/*>append_time_if_covered*/(&self, group: GroupId, through: LogIndex) -> Option<Monotonic> {
+    fn append_time_if_covered(&self, group: GroupId, through: LogIndex) -> Option<Monotonic> {
         let (index, appended_at) = self.appended?;
         (self.group == group && index <= through).then_some(appended_at)
     }
@@ -181,9 +185,9 @@ mod tests {
 
     #[test]
     fn all_batches_of_a_stall_count_as_slow_and_other_partitions_are_still_timed() {
-        let mut meter = Meter::default();
+        let mut meter = ShardMeter::default();
         let clock_at = |millis: u64| move || Monotonic(millis * 1_000_000);
-        let entry = |index| Entry {
+        let entry = |index| LogEntry {
             index: LogIndex(index),
             term: Term(1),
             kind: EntryKind::Batch,
@@ -194,20 +198,20 @@ mod tests {
         let stalled = GroupId(1);
         let other = GroupId(2);
         for (group, index) in (1..=100).map(|index| (stalled, index)).chain([(other, 1)]) {
-            meter.produced(
+            meter.start_probe(
                 group,
-                Timed {
+                RequestTiming {
                     weight: 1,
-                    ..Timed::default()
+                    ..RequestTiming::default()
                 },
             );
-            meter.appended(group, &[entry(index)], clock_at(0));
+            meter.record_append(group, &[entry(index)], clock_at(0));
             meter.end_turn();
         }
-        meter.committed(other, &[entry(1)], clock_at(1));
-        meter.persisted(stalled, LogIndex(100), clock_at(2));
-        meter.committed(stalled, &[entry(100)], clock_at(900));
-        let commits = meter.take().commits;
+        meter.record_commit(other, &[entry(1)], clock_at(1));
+        meter.record_flush(stalled, LogIndex(100), clock_at(2));
+        meter.record_commit(stalled, &[entry(100)], clock_at(900));
+        let commits = meter.take_sample().commits;
         let weight = |flush, replication| {
             let times = [flush, replication].map(Duration::from_millis);
             let matching = commits.iter().filter(|c| [c.flush, c.replication] == times);

@@ -8,11 +8,12 @@ mod meter;
 mod slices;
 pub(crate) mod survey;
 
-pub use crate::api::items::Timed;
+pub use crate::api::items::RequestTiming;
 pub use corelog_consensus::ElectionReason;
-pub use corelog_coordinator::Progress;
+pub use corelog_coordinator::GroupPartitionProgress;
 pub use data::{
-    ClusterSample, CommitTime, CoreSample, Degraded, GroupsSample, PeerLag, ReplicaSample,
+    ClusterSample, CommitLatency, CoreSample, DegradedPartitions, GroupsSample, PeerLag,
+    ReplicaSample,
 };
-pub(crate) use meter::Meter;
-pub use slices::{SLICE_STEPS, Slices};
+pub(crate) use meter::ShardMeter;
+pub use slices::{SLICE_STEPS, YieldCounter};

@@ -9,9 +9,9 @@ pub const SLICE_STEPS: usize = 128;
 
 /// Counts the steps of a long loop since it last yielded to other tasks.
 #[derive(Default)]
-pub struct Slices/*>YieldCounter*/(usize);
+pub struct YieldCounter(usize);
 
-impl Slices {
+impl YieldCounter {
     /// Adds finished steps, and yields to other tasks once [`SLICE_STEPS`] are reached.
     pub async fn step(&mut self, rt: &Runtime, steps: usize) {
         self.0 += steps;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use corelog_base::{CollectTree, GroupId, Monotonic, NodeId};
-use corelog_cluster::{Image, Partition, Topic};
+use corelog_cluster::{MetadataImage, PartitionRegistration, TopicImage};
 use corelog_consensus::Consensus;
 
 use super::data::{ClusterSample, PeerLag};
@@ -14,7 +14,7 @@ use crate::view::View;
 
 /// Returns a cluster sample with the state of the nodes and the controller quorum. No partition is
 /// counted yet.
-pub(crate) fn nodes/*>start_cluster_sample*/(view: &View<'_>, image: Arc<Image>) -> ClusterSample {
+pub(crate) fn start_cluster_sample(view: &View<'_>, image: Arc<MetadataImage>) -> ClusterSample {
     let voters: Vec<NodeId> = image.voters().iter().map(|voter| voter.node).collect();
     // The metadata of a single node names no voters.
     let voters = if voters.is_empty() {
@@ -25,33 +25,44 @@ pub(crate) fn nodes/*>start_cluster_sample*/(view: &View<'_>, image: Arc<Image>)
     let reachable = voters.iter().filter(|voter| view.can_reach(**voter));
     let leadership = view.leadership(GroupId::METADATA);
     let now = view.now();
-    let out_of_sync = view.status.behind(GroupId::METADATA);
-    let lost = view.status.lost();
+    let out_of_sync = view.status.out_of_sync(GroupId::METADATA);
+    let lost = view.status.unreachable_nodes();
     ClusterSample {
-        controller: view.status.led_by(leadership, &voters),
+        controller: view.status.effective_leader(leadership, &voters),
         has_quorum: 2 * reachable.count() > voters.len(),
-        is_metadata_under_replicated: out_of_sync.iter().any(|replica| voters.contains(&replica.node)),
-        unreachable: lost.map(|(node, lost_at)| (node, now.since(lost_at))).collect_tree(),
+        is_metadata_under_replicated: out_of_sync
+            .iter()
+            .any(|replica| voters.contains(&replica.node)),
+        unreachable: lost
+            .map(|(node, lost_at)| (node, now.since(lost_at)))
+            .collect_tree(),
         image,
         ..ClusterSample::default()
     }
 }
 
 /// Adds a partition's leader and ISR to the counts of `sample`, by the rules of `cluster health`.
-pub(crate) fn partition/*>count_partition*/(
+pub(crate) fn count_partition(
     view: &View<'_>,
-    topic: &Topic,
-    partition: &Partition,
+    topic: &TopicImage,
+    partition: &PartitionRegistration,
     sample: &mut ClusterSample,
 ) {
-    let nodes: Vec<NodeId> = partition.replicas.iter().map(|member| member.node).collect();
-    let leader = view.status.led_by(view.leadership(partition.group), &nodes);
-    let out_of_sync = view.status.missing(partition.group, &nodes);
-    sample.led += u32::from(leader == Some(view.node));
+    let nodes: Vec<NodeId> = partition
+        .replicas
+        .iter()
+        .map(|member| member.node)
+        .collect();
+    let leader = view
+        .status
+        .effective_leader(view.leadership(partition.group), &nodes);
+    let out_of_sync = view.status.missing_replicas(partition.group, &nodes);
+    sample.leader_count += u32::from(leader == Some(view.node));
     for replica in &out_of_sync {
         *sample.out_of_sync.entry(replica.node).or_default() += 1;
     }
-    let is_under_replicated = !out_of_sync.is_empty() || view.status.has_few_votes(topic, partition);
+    let is_under_replicated =
+        !out_of_sync.is_empty() || view.status.has_too_few_voters(topic, partition);
     if is_under_replicated || leader.is_none() {
         // A full ISR is always enough, even if `min.insync.replicas` is higher.
         let min_isr = nodes
@@ -60,34 +71,36 @@ pub(crate) fn partition/*>count_partition*/(
         let degraded = sample.degraded.entry(topic.id).or_default();
         degraded.offline += u32::from(leader.is_none());
         degraded.under_replicated += u32::from(is_under_replicated);
-        degraded.below_min_isr += u32::from(nodes.len().saturating_sub(out_of_sync.len()) < min_isr);
+        degraded.below_min_isr +=
+            u32::from(nodes.len().saturating_sub(out_of_sync.len()) < min_isr);
     }
 }
 
 /// Adds the lag of each follower of `group` to its node's total in `lags`. `size_bytes` is the size
 /// of the group's log.
-pub(crate) fn followers/*>add_follower_lags*/(
+pub(crate) fn add_follower_lags(
     consensus: &Consensus,
     now: Monotonic,
     group: GroupId,
     size_bytes: u64,
     lags: &mut BTreeMap<NodeId, PeerLag>,
 ) {
-    for lag in consensus.lags(group, now) {
+    for lag in consensus.follower_lags(group, now) {
         let total = lags.entry(lag.node).or_default();
         // Consensus counts the lag in entries, so estimate the bytes from the mean entry size.
-        total.bytes += size_bytes / lag.of_entries.max(1) * lag.entries;
+        total.bytes += size_bytes / lag.total_entries.max(1) * lag.missing_entries;
         total.time = total.time.max(lag.time);
     }
 }
 
 /// Returns whether a partition has no in-sync replica on this node, so that its offsets must be
 /// requested from the leader.
-pub(crate) fn ends_elsewhere/*>needs_remote_offsets*/(view: &View<'_>, key: PartitionKey) -> bool {
+pub(crate) fn needs_remote_offsets(view: &View<'_>, key: PartitionKey) -> bool {
     let topic = view.image.topic(key.topic);
     let partition = topic.and_then(|topic| topic.partition(key.partition));
     partition.is_some_and(|partition| {
-        let out_of_sync = view.status.behind(partition.group);
-        !partition.has_replica_on(view.node) || out_of_sync.iter().any(|replica| replica.node == view.node)
+        let out_of_sync = view.status.out_of_sync(partition.group);
+        !partition.has_replica_on(view.node)
+            || out_of_sync.iter().any(|replica| replica.node == view.node)
     })
 }

@@ -4,41 +4,42 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, TimestampMs};
-use corelog_cluster::{DiskUsage, Image};
+use corelog_cluster::{DiskUsage, MetadataImage};
 
 use super::shard::Shard;
 use crate::api::Leadership;
-use crate::api::{Counters, Told};
+use crate::api::{ClockReport, ShardCounters};
 use crate::coordinators::Coordinators;
 use crate::health;
-use crate::metadata::{Boot, Controller, Deleted, Lease};
+use crate::metadata::{BootState, Controller, DeletedTopics, TopicNameLease};
 #[cfg(test)]
-use crate::replica::condition::Conditions;
-use crate::replica::elected;
-use crate::replica::site::Site;
-use crate::status::cluster::{ClusterStatus, IsrNews, Reached};
-use crate::status::findings::{Findings, Reported, Summary, merge};
-use crate::status::leaders::LeaderNews;
-use crate::status::leaders::Leaders;
-use crate::status::report::{DiskReport, Report};
+use crate::replica::condition::ReplicaConditions;
+use crate::replica::core_env::CoreEnv;
+use crate::replica::raft_leadership;
+use crate::status::cluster::{ClusterStatus, IsrUpdates, NodeReachability};
+use crate::status::findings::{FindingSummary, Findings, ReportedFinding, merge_summaries};
+use crate::status::leaders::LeaderAnnouncement;
+use crate::status::leaders::LeaderCache;
+use crate::status::report::{DiskReport, HealthReport};
 
 impl Shard {
-    pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {
+    pub(crate) fn leaders_mut(&mut self) -> &mut LeaderCache {
         &mut self.leaders
     }
 
     /// Records which partitions another node announces that it leads. Returns the changes to pass
-    /// on to the other cores. See [`Leaders::hear_node`].
-    pub(crate) fn hear_leaders_of_node/*>update_leaders_from_node*/(
+    /// on to the other cores. See [`LeaderCache::apply_node_announcements`].
+    pub(crate) fn update_leaders_from_node(
         &mut self,
-        updates: &[LeaderNews],
+        updates: &[LeaderAnnouncement],
     ) -> Vec<(GroupId, Leadership)> {
-        self.leaders.hear_node(&self.image, updates)
+        self.leaders.apply_node_announcements(&self.image, updates)
     }
 
-    /// Records the leaders that another core of this node reports. See [`Leaders::hear_core`].
-    pub(crate) fn hear_leaders_of_core/*>update_leaders_from_core*/(&mut self, updates: Vec<(GroupId, Leadership)>) {
-        self.leaders.hear_core(&self.image, updates);
+    /// Records the leaders that another core of this node reports. See
+    /// [`LeaderCache::apply_core_updates`].
+    pub(crate) fn update_leaders_from_core(&mut self, updates: Vec<(GroupId, Leadership)>) {
+        self.leaders.apply_core_updates(&self.image, updates);
     }
 
     /// Records the ISR updates that the node `from` has announced, and returns those that changed
@@ -46,47 +47,49 @@ impl Shard {
     ///
     /// An update is ignored if another node is known to lead. It may come late from a leader that
     /// was cut off, and the new leader doesn't repeat its own announcement.
-    pub(crate) fn hear_isr/*>update_isr*/(&mut self, from: NodeId, mut updates: IsrNews) -> IsrNews {
+    pub(crate) fn update_isr(&mut self, from: NodeId, mut updates: IsrUpdates) -> IsrUpdates {
         updates.retain(|(group, out_of_sync)| {
-            let leader = self.leaders.of(*group).leader;
-            leader.is_none_or(|leader| leader == from) && self.status.hear(*group, out_of_sync)
+            let leader = self.leaders.get(*group).leader;
+            leader.is_none_or(|leader| leader == from)
+                && self.status.set_out_of_sync(*group, out_of_sync)
         });
         updates
     }
 
     /// Records whether a node is reachable. The metadata core reports this: it notices first,
     /// because it is always in contact with the voters.
-    pub(crate) fn hear_reach/*>update_reachability*/(&mut self, node: NodeId, reachability: Reached) {
+    pub(crate) fn update_reachability(&mut self, node: NodeId, reachability: NodeReachability) {
         let is_joining = self.image.admitted().any(|admitted| admitted.node == node);
         // A removed node is expected to stop, so don't track it as unreachable.
         if self.boot.is_complete() && self.image.node(node).is_none() && !is_joining {
             self.status.forget(&[node], &[])
         } else {
-            self.status.reach(node, reachability)
+            self.status.set_reachability(node, reachability)
         }
-        self.leaders.changes().note();
+        self.leaders.route_changes().notify();
         if let Some(controller) = &mut self.controller {
             controller
                 .observer_mut()
-                .hear_reach(node, self.status.lost_since(node).is_none());
+                .set_reachable(node, self.status.unreachable_since(node).is_none());
         }
         if !reachability.is_reachable {
             // Forget the node's leaderships, except those whose end consensus on this core will
             // report.
-            self.leaders.lose_node(node, |group, leadership| {
-                let replica = self.replicas.get(&group);
-                replica.is_some_and(|replica| elected(replica) == leadership)
-                    || group == GroupId::METADATA && self.controller.is_some()
-            });
+            self.leaders
+                .clear_unreachable_leader(node, |group, leadership| {
+                    let replica = self.replicas.get(&group);
+                    replica.is_some_and(|replica| raft_leadership(replica) == leadership)
+                        || group == GroupId::METADATA && self.controller.is_some()
+                });
         }
     }
 
     /// Passes a node's disk report to the controller, if this core has it.
-    pub(crate) fn hear_disk/*>update_disk_usage*/(&mut self, node: NodeId, report: &DiskReport) {
+    pub(crate) fn update_disk_usage(&mut self, node: NodeId, report: &DiskReport) {
         if let Some(controller) = &mut self.controller {
             controller
                 .observer_mut()
-                .hear_disk(node, DiskUsage::new(report.free_bytes, &report.replicas));
+                .set_disk_usage(node, DiskUsage::new(report.free_bytes, &report.replicas));
         }
     }
 
@@ -108,20 +111,20 @@ impl Shard {
         &mut self.coordinators
     }
 
-    pub(crate) fn counters_mut(&mut self) -> &mut Counters {
+    pub(crate) fn counters_mut(&mut self) -> &mut ShardCounters {
         &mut self.counters
     }
 
-    pub(crate) fn boot_mut(&mut self) -> &mut Boot {
+    pub(crate) fn boot_mut(&mut self) -> &mut BootState {
         &mut self.boot
     }
 
-    pub(crate) fn image(&self) -> &Arc<Image> {
+    pub(crate) fn image(&self) -> &Arc<MetadataImage> {
         &self.image
     }
 
-    pub(crate) fn deleted/*>deleted_topics*/(&self) -> &Deleted {
-        &self.deleted
+    pub(crate) fn deleted_topics(&self) -> &DeletedTopics {
+        &self.deleted_topics
     }
 
     /// Returns the time at which the flush loop must next poll consensus, unless an input arrives
@@ -131,71 +134,79 @@ impl Shard {
     }
 
     /// Returns the wall-clock time without its forward jumps.
-    pub(crate) fn clock/*>steady_time*/(&self) -> TimestampMs {
-        self.site.steady()
+    pub(crate) fn steady_time(&self) -> TimestampMs {
+        self.site.steady_time()
     }
 
     /// Returns the steady time and the wall-clock time, which this node reports in a quorum read.
-    pub(crate) fn told_time/*>time_to_report*/(&self) -> Told {
-        Told {
-            steady: self.clock(),
+    pub(crate) fn time_to_report(&self) -> ClockReport {
+        ClockReport {
+            steady: self.steady_time(),
             wall: self.site.rt.wall(),
         }
     }
 
     /// Returns this core's runtime, log, clock and node settings.
-    pub(crate) fn site(&self) -> &Site {
+    pub(crate) fn site(&self) -> &CoreEnv {
         &self.site
     }
 
-    pub(crate) fn lease_mut/*>name_lease_mut*/(&mut self) -> &mut Lease {
-        &mut self.lease
+    pub(crate) fn name_lease_mut(&mut self) -> &mut TopicNameLease {
+        &mut self.name_lease
     }
 
     /// Returns the index of the last metadata entry that the controller on this core has applied,
     /// or 0 on other cores.
-    pub(crate) fn metadata_applied/*>metadata_applied_index*/(&self) -> LogIndex {
+    pub(crate) fn metadata_applied_index(&self) -> LogIndex {
         self.controller
             .as_ref()
-            .map_or(LogIndex(0), Controller::applied)
+            .map_or(LogIndex(0), Controller::applied_index)
     }
 
     /// Returns all health findings of this core: the recorded ones, and those derived from its
     /// current state.
-    pub(crate) fn report/*>collect_findings*/(&self) -> Vec<Reported> {
+    pub(crate) fn collect_findings(&self) -> Vec<ReportedFinding> {
         let log_stats = self.site.log.core_stats();
         let view = self.view();
         let mut findings = self.findings.clone();
         if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
-            health::drains::find(view.image, controller.observed(), &mut findings);
+            health::drains::add_findings(view.image, controller.observed(), &mut findings);
         }
-        health::report(&view, &log_stats, &self.repairs, &findings)
+        health::core_findings(&view, &log_stats, &self.repairs, &findings)
     }
 
     /// Returns this core's health report. The list of broken links is left empty.
-    pub(crate) fn own_report/*>health_report*/(&self) -> Report {
+    pub(crate) fn health_report(&self) -> HealthReport {
         let is_full = self.site.log.core_stats().disk_full;
-        Report {
-            findings: merge(self.report().into_iter().map(Summary::from)),
-            led: health::own::led(&self.view()),
-            unfit: self.conditions.all().map(|(group, _)| group).collect(),
-            is_unfit: is_full || self.site.log.is_stuck() || !self.boot.is_complete(),
-            broken: Vec::new(),
+        HealthReport {
+            findings: merge_summaries(
+                self.collect_findings()
+                    .into_iter()
+                    .map(FindingSummary::from),
+            ),
+            led_groups: health::local_groups::leader_reports(&self.view()),
+            unusable_replicas: self
+                .conditions
+                .not_serving()
+                .map(|(group, _)| group)
+                .collect(),
+            is_node_unusable: is_full || self.site.log.is_stuck() || !self.boot.is_complete(),
+            broken_links: Vec::new(),
         }
     }
 
     /// Cancels a fetch's wait for more bytes on this core.
-    pub(crate) fn disarm/*>disarm_fetch*/(&mut self, wait_id: u64) {
+    pub(crate) fn disarm_fetch(&mut self, wait_id: u64) {
         self.waiting.fetches.disarm(wait_id, &mut self.replicas);
     }
 
     #[cfg(test)]
-    pub(crate) fn image_mut(&mut self) -> &mut Image {
+    pub(crate) fn image_mut(&mut self) -> &mut MetadataImage {
         Arc::make_mut(&mut self.image)
     }
 
     #[cfg(test)]
-    pub(crate) fn conditions_mut(&mut self) -> &mut Conditions {
+    pub(crate) fn conditions_mut(&mut self) -> &mut ReplicaConditions {
         &mut self.conditions
     }
 }

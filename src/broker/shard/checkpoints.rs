@@ -2,8 +2,8 @@
 //! compacts.
 
 use corelog_base::{GroupId, Offset, ProducerId, TimestampMs};
-use corelog_log::{AbortedRange, AsideFile, Checkpoint, Checkpoints, LastOf};
-use corelog_partition::{Aborted, Aside, Partition, Producers};
+use corelog_log::{AbortedRange, AsideFile, Checkpoint, LastProducerWrite, ProducerStateSource};
+use corelog_partition::{AbortedSpillFile, AbortedTransaction, Partition, ProducerStates};
 use corelog_rt::{Shared, WeakShared};
 
 use super::shard::Shard;
@@ -29,7 +29,7 @@ impl CheckpointSource {
 
     /// Calls `read` with a group's partition state. Returns `None` if the shard or the replica
     /// doesn't exist.
-    fn look/*>with_partition*/<O>(&self, group: GroupId, read: impl FnOnce(&Partition) -> O) -> Option<O> {
+    fn with_partition<O>(&self, group: GroupId, read: impl FnOnce(&Partition) -> O) -> Option<O> {
         let shard = self.0.with(|shard| shard.clone())?.upgrade()?;
         shard.with(|shard| Some(read(shard.replicas.get(&group)?.partition())))
     }
@@ -41,7 +41,7 @@ impl Clone for CheckpointSource {
     }
 }
 
-impl Checkpoints for CheckpointSource {
+impl ProducerStateSource for CheckpointSource {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
         // Panic rather than return `None`, with which the log would settle new entries under its
         // old checkpoint. The next start would miss their transactions, and serve their records as
@@ -52,54 +52,66 @@ impl Checkpoints for CheckpointSource {
         shard.with(|shard| match shard.reader(group) {
             Ok(replica) => Some(replica.checkpoint()),
             // The replica may not have started yet.
-            Err(_) => shard.boot.checkpoint(group, shard.site.log.stamp()),
+            Err(_) => shard
+                .boot
+                .stashed_checkpoint(group, shard.site.log.timestamp_now()),
         })
     }
 
-    fn aborted(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange> {
-        let aborted = self.look(group, |partition| partition.aborted(from, end));
+    fn aborted_transactions(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange> {
+        let aborted =
+            self.with_partition(group, |partition| partition.aborted_transactions(from, end));
         let aborted = aborted.unwrap_or_default().into_iter();
-        aborted.map(aborted_range).collect()
+        aborted.map(to_aborted_range).collect()
     }
 
-    fn aborted_aside(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AsideFile> {
-        let files = self.look(group, |partition| files(partition.producers(), from, end));
+    fn aside_files(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AsideFile> {
+        let files = self.with_partition(group, |partition| {
+            aborted_files_within(partition.producers(), from, end)
+        });
         files.unwrap_or_default()
     }
 
-    fn read_aborted(&self, aside: &[u8], from: Offset, end: Offset) -> Vec<AbortedRange> {
-        let aborted = Aborted::read(aside, from, end).into_iter();
-        aborted.map(aborted_range).collect()
+    fn decode_aborted(&self, aside: &[u8], from: Offset, end: Offset) -> Vec<AbortedRange> {
+        let aborted = AbortedTransaction::decode_overlapping(aside, from, end).into_iter();
+        aborted.map(to_aborted_range).collect()
     }
 
-    fn last_of(&self, group: GroupId, producer: ProducerId) -> Option<LastOf> {
-        let last = self.look(group, |partition| partition.producers().last_of(producer));
+    fn last_write_of(&self, group: GroupId, producer: ProducerId) -> Option<LastProducerWrite> {
+        let last = self.with_partition(group, |partition| {
+            partition.producers().last_write(producer)
+        });
         let (epoch, offset) = last.flatten()?;
-        Some(LastOf { epoch, offset })
+        Some(LastProducerWrite { epoch, offset })
     }
 }
 
 /// Returns the files of aborted transactions that a partition's checkpoint names. Returns none for
 /// a malformed checkpoint, which startup reports.
 pub fn aside_files(checkpoint: &[u8]) -> Vec<AsideFile> {
-    let producers = Producers::restore(checkpoint, TimestampMs(0));
+    let producers = ProducerStates::restore(checkpoint, TimestampMs(0));
     producers.map_or(Vec::new(), |producers| {
-        files(&producers, Offset(0), Offset(i64::MAX))
+        aborted_files_within(&producers, Offset(0), Offset(i64::MAX))
     })
 }
 
 /// Returns the files that list aborted transactions within the offsets `from..end`.
-fn files/*>aborted_files_within*/(producers: &Producers, from: Offset, end: Offset) -> Vec<AsideFile> {
-    let files = producers.aborted().files_within(from, end);
+fn aborted_files_within(producers: &ProducerStates, from: Offset, end: Offset) -> Vec<AsideFile> {
+    let files = producers.aborted().overlapping_files(from, end);
     files
-        .map(|Aside { first, last }| AsideFile { first, last })
+        .map(
+            |AbortedSpillFile {
+                 first_offset: first,
+                 last_marker: last,
+             }| AsideFile { first, last },
+        )
         .collect()
 }
 
-fn aborted_range/*>to_aborted_range*/(aborted: Aborted) -> AbortedRange {
+fn to_aborted_range(aborted: AbortedTransaction) -> AbortedRange {
     AbortedRange {
         producer: aborted.producer,
-        first: aborted.first,
-        last: aborted.last,
+        first: aborted.first_offset,
+        last: aborted.marker_offset,
     }
 }

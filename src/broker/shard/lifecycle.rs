@@ -6,52 +6,56 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, PartitionIndex, TopicId};
-use corelog_cluster::{Change, Image};
-use corelog_consensus::{In, Spec, StateLoss, TargetConfiguration};
-use corelog_coordinator::Kind;
+use corelog_cluster::{MetadataChange, MetadataImage};
+use corelog_consensus::{ConsensusInput, GroupSpec, StateLoss, TargetConfiguration};
+use corelog_coordinator::CoordinatorKind;
 use corelog_log::RestoredGroup;
 
-use super::removal::{stop_moved, stop_replica};
-use super::repairs::repair;
+use super::removal::{stop_moved_replicas, stop_replica};
+use super::repairs::run_repair_step;
 use super::rescue;
 use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
-use crate::coordinators::label;
+use crate::coordinators::partition_label;
 use crate::metadata::{
-    Case, Controller, Directory, Placed, Published, Replay, config, create_metadata_log,
-    open_replica, placed, read_only_term,
+    Controller, DirectoryState, PublishedUpdate, ReplayedMetadata, ReplicaPlacement, StartCase,
+    create_metadata_log, local_placements, log_config, open_replica, read_only_term,
 };
 use crate::repair::{batches, force};
-use crate::replica::condition::{Condition, Event};
-use crate::replica::{follow_target, lead_read_only};
+use crate::replica::condition::{ConditionEvent, ReplicaCondition};
+use crate::replica::{advance_mirror_role, lead_read_only};
 use crate::step::effects::Effects;
-use crate::step::job::{Job, RemoveJob};
-use crate::step::message::{METADATA_CORE, MetadataUpdate, Step};
+use crate::step::job::{Job, RemoveReplicaJob};
+use crate::step::message::{METADATA_CORE, MetadataEvent, MetadataUpdate};
 
 /// How long a metadata change waits for the partitions that it creates to elect leaders. Their
 /// voters may be down. After this time, the creating client discovers the leaders like any other
 /// client.
-const START_WAIT_MAX/*>ELECTION_WAIT_MAX*/: Duration = Duration::from_secs(3);
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Creates the controller from the replayed metadata, and starts the metadata's Raft group. Runs on
 /// core 0 at startup. The other cores receive the image as their first update.
-pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, effects: &mut Effects) {
+pub(crate) fn start_controller(
+    shard: &mut Shard,
+    replay: &ReplayedMetadata,
+    effects: &mut Effects,
+) {
     let node = shard.site.node;
     let cores = shard.site.cores;
     let voters = shard.boot.metadata_voters.clone();
     let (controller, initial_updates) = Controller::new(node, cores, voters, replay);
     shard.controller = Some(controller);
-    publish(shard, initial_updates, effects);
+    publish_updates(shard, initial_updates, effects);
     let restored = replay.restored.as_ref();
-    let (spec, target) = metadata_spec(shard);
+    let (spec, target) = metadata_group_spec(shard);
     let state_loss = if shard.boot.has_peers() {
         // The start case depends only on whether there is more than one replica.
         let replica_count = 2;
         shard
             .boot
-            .case(spec.me, TopicId::METADATA, restored, replica_count)
-            .forgot()
+            .start_case(spec.replica_id, TopicId::METADATA, restored, replica_count)
+            .state_loss()
     } else {
         // A single node has no leader to wait for. After a loss it has either refused to start, or
         // an operator has recovered it.
@@ -62,14 +66,14 @@ pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, effects: &mut
     }
     if state_loss != StateLoss::Everything {
         let log = &shard.site.log;
-        log.set_lost_state(GroupId::METADATA, state_loss.is_state());
+        log.set_lost_state(GroupId::METADATA, state_loss.includes_votes());
     }
     shard.start_engine(spec, target, restored, state_loss, effects);
 }
 
 /// Returns the members of the metadata group as known at startup, and the target configuration from
 /// the image.
-pub(super) fn metadata_spec/*>metadata_group_spec*/(shard: &Shard) -> (Spec, Option<TargetConfiguration>) {
+pub(super) fn metadata_group_spec(shard: &Shard) -> (GroupSpec, Option<TargetConfiguration>) {
     let voters = shard.boot.metadata_voters.clone();
     let learners = shard.boot.metadata_learners.clone();
     let replica_id = voters
@@ -79,18 +83,18 @@ pub(super) fn metadata_spec/*>metadata_group_spec*/(shard: &Shard) -> (Spec, Opt
         .expect("each node has a replica of the metadata")
         .id;
     let group = GroupId::METADATA;
-    let spec = Spec {
+    let spec = GroupSpec {
         group,
-        me: replica_id,
+        replica_id,
         voters,
         learners,
     };
-    (spec, metadata_wish(&shard.image))
+    (spec, metadata_target(&shard.image))
 }
 
 /// Returns the target configuration of the metadata group, or `None` if its members have never
 /// changed.
-fn metadata_wish/*>metadata_target*/(image: &Image) -> Option<TargetConfiguration> {
+fn metadata_target(image: &MetadataImage) -> Option<TargetConfiguration> {
     let epoch = image.members_epoch();
     (epoch > 0).then(|| TargetConfiguration {
         voters: image.voters().to_vec(),
@@ -101,19 +105,26 @@ fn metadata_wish/*>metadata_target*/(image: &Image) -> Option<TargetConfiguratio
 
 /// Notifies all cores that the metadata is current. Called once this follower has applied all that
 /// was committed when it queried the leader.
-pub(crate) fn caught_up/*>handle_caught_up*/(shard: &mut Shard, effects: &mut Effects) {
+pub(crate) fn handle_caught_up(shard: &mut Shard, effects: &mut Effects) {
     if let Some(controller) = &mut shard.controller {
-        let updates = controller.caught_up();
-        publish(shard, updates, effects);
+        let updates = controller.publish_caught_up();
+        publish_updates(shard, updates, effects);
     }
 }
 
 /// Applies the controller's updates on this core, and queues them for all other cores.
-pub(crate) fn publish/*>publish_updates*/(shard: &mut Shard, updates: Vec<Published>, effects: &mut Effects) {
-    for Published { version, fresh: content } in updates {
-        let step = content.step(&shard.image);
-        let update = Arc::new(MetadataUpdate { version, step });
-        effects.metadata.push(Arc::clone(&update));
+pub(crate) fn publish_updates(
+    shard: &mut Shard,
+    updates: Vec<PublishedUpdate>,
+    effects: &mut Effects,
+) {
+    for PublishedUpdate { version, content } in updates {
+        let step = content.into_step(&shard.image);
+        let update = Arc::new(MetadataUpdate {
+            version,
+            event: step,
+        });
+        effects.metadata_updates.push(Arc::clone(&update));
         apply_metadata(shard, METADATA_CORE, &update, effects);
     }
 }
@@ -127,90 +138,109 @@ pub(crate) fn apply_metadata(
     effects: &mut Effects,
 ) {
     let mut starting = BTreeSet::new();
-    match &update.step {
-        Step::Image(image, delta) => {
+    match &update.event {
+        MetadataEvent::Image(image, delta) => {
             let members_epoch = shard.image.members_epoch();
             if shard.image.acls().revision() != image.acls().revision() {
-                shard.coordinators.note_acls();
+                shard.coordinators.note_acl_change();
             }
             shard.image = Arc::clone(image);
-            shard.leaders.changes().note();
-            for (topic, name) in &delta.deleted {
-                shard.deleted.note(*topic, name);
+            shard.leaders.route_changes().notify();
+            for (topic, name) in &delta.deleted_topics {
+                shard.deleted_topics.record_topic(*topic, name);
             }
-            effects.nodes.extend(delta.nodes.iter().cloned());
-            effects.removed.extend(delta.removed.iter().copied());
+            effects
+                .updated_nodes
+                .extend(delta.updated_nodes.iter().cloned());
+            effects
+                .removed_nodes
+                .extend(delta.removed_nodes.iter().copied());
             for change in &delta.changes {
                 if shard.boot.is_complete() {
-                    take_change(shard, change, &mut starting, effects)
+                    apply_change(shard, change, &mut starting, effects)
                 } else {
                     replay_change(shard, change, effects)
                 }
-                shard.coordinators.note(change);
+                shard.coordinators.note_metadata_change(change);
             }
             if shard.image.members_epoch() != members_epoch && shard.site.core() == METADATA_CORE {
                 let group = GroupId::METADATA;
-                let target = metadata_wish(&shard.image);
-                effects.inputs
-                    .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
+                let target = metadata_target(&shard.image);
+                effects.consensus_inputs.extend(
+                    target.map(|target| ConsensusInput::TargetConfiguration { group, target }),
+                );
             }
         }
-        Step::Deleted(topics) => {
+        MetadataEvent::DeletedBeforeStart(topics) => {
             for (topic, name) in topics {
-                shard.deleted.note(*topic, name);
+                shard.deleted_topics.record_topic(*topic, name);
             }
         }
-        Step::Complete if !shard.boot.is_complete() => start_replicas(shard, &mut starting, effects),
-        Step::Complete => {}
+        MetadataEvent::ReplayComplete if !shard.boot.is_complete() => {
+            start_all_replicas(shard, &mut starting, effects)
+        }
+        MetadataEvent::ReplayComplete => {}
     }
     if starting.is_empty() {
-        effects.applied.push((from, update.version));
+        effects.applied_updates.push((from, update.version));
     } else {
-        let deadline = shard.site.rt.now() + START_WAIT_MAX;
-        shard.boot.wait_for(update.version, starting, deadline);
+        let deadline = shard.site.rt.now() + ELECTION_WAIT_MAX;
+        shard
+            .boot
+            .wait_for_groups(update.version, starting, deadline);
     }
-    if matches!(update.step, Step::Complete) {
+    if matches!(update.event, MetadataEvent::ReplayComplete) {
         for removal in shard.boot.complete(&shard.image) {
             // The partition may be assigned to this node again, as a new replica.
-            shard.conditions.note(removal.group, Event::Left);
-            effects.jobs.push(Job::Remove(removal));
+            shard.conditions.apply(removal.group, ConditionEvent::Left);
+            effects.jobs.push(Job::RemoveReplica(removal));
         }
     }
-    shard.boot.check_ready();
+    shard.boot.notify_if_ready();
 }
 
 /// Handles a metadata change during startup, by recording only durabilities and deletions. The
 /// metadata may still be stale, so no replica is started, stopped or configured.
-fn replay_change(shard: &mut Shard, change: &Change, effects: &mut Effects) {
+fn replay_change(shard: &mut Shard, change: &MetadataChange, effects: &mut Effects) {
     let image = &shard.image;
     match change {
-        Change::Everything | Change::BrokersConfigured => {
+        MetadataChange::Everything | MetadataChange::BrokersConfigured => {
             let topics = image.topics().map(|topic| topic.id);
-            shard.boot.note_settings(image, topics);
+            shard.boot.record_unflushed_topics(image, topics);
         }
-        Change::TopicCreated { topic } | Change::TopicConfigured { topic } => {
-            shard.boot.note_settings(image, [*topic].into_iter());
+        MetadataChange::TopicCreated { topic } | MetadataChange::TopicConfigured { topic } => {
+            shard
+                .boot
+                .record_unflushed_topics(image, [*topic].into_iter());
         }
-        Change::TopicDeleted { groups, .. } => forget_groups(shard, groups, effects),
+        MetadataChange::TopicDeleted { groups, .. } => {
+            forget_deleted_groups(shard, groups, effects)
+        }
         _ => {}
     }
 }
 
 /// Drops the leaders of a deleted topic's groups, and records the groups as deleted.
-fn forget_groups/*>forget_deleted_groups*/(shard: &mut Shard, groups: &[(PartitionIndex, GroupId)], effects: &mut Effects) {
+fn forget_deleted_groups(
+    shard: &mut Shard,
+    groups: &[(PartitionIndex, GroupId)],
+    effects: &mut Effects,
+) {
     for (_, group) in groups {
         shard.leaders.remove(*group);
-        shard.deleted.note_group(*group);
-        effects.deleted.push(*group);
+        shard.deleted_topics.record_group(*group);
+        effects.deleted_groups.push(*group);
     }
 }
 
 /// Starts all replicas of this core, when the metadata is current for the first time. Adds the
 /// groups that startup must wait for to `starting`.
-fn start_replicas/*>start_all_replicas*/(shard: &mut Shard, starting: &mut BTreeSet<GroupId>, effects: &mut Effects) {
+fn start_all_replicas(shard: &mut Shard, starting: &mut BTreeSet<GroupId>, effects: &mut Effects) {
     if shard.site.core() == METADATA_CORE {
-        for invalid_setting in shard.image.doubts() {
-            tracing::warn!("{invalid_setting}: an earlier version accepted this setting, and it still applies");
+        for invalid_setting in shard.image.config_warnings() {
+            tracing::warn!(
+                "{invalid_setting}: an earlier version accepted this setting, and it still applies"
+            );
         }
     }
     let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
@@ -224,42 +254,44 @@ fn start_replicas/*>start_all_replicas*/(shard: &mut Shard, starting: &mut BTree
 
 /// Starts, stops and reconfigures this core's replicas for one metadata change. Adds the groups
 /// that the update must wait for to `starting`.
-fn take_change/*>apply_change*/(
+fn apply_change(
     shard: &mut Shard,
-    change: &Change,
+    change: &MetadataChange,
     starting: &mut BTreeSet<GroupId>,
     effects: &mut Effects,
 ) {
     match change {
-        Change::Everything => {
+        MetadataChange::Everything => {
             let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
             let local_groups = shard.replicas.keys().copied().collect();
-            stop_moved(shard, local_groups, effects);
+            stop_moved_replicas(shard, local_groups, effects);
             for topic in topics {
                 start_topic(shard, topic, starting, effects);
-                change_roles(shard, topic, effects);
+                apply_mirror_target(shard, topic, effects);
             }
             let moves = shard.image.moves();
-            let moves: Vec<_> = moves.map(|(topic, partition, _)| (topic.id, partition.index)).collect();
+            let moves: Vec<_> = moves
+                .map(|(topic, partition, _)| (topic.id, partition.index))
+                .collect();
             for (topic, partition) in moves {
-                reassign(shard, topic, partition, effects);
+                apply_reassignment(shard, topic, partition, effects);
             }
-            configure_all(shard);
+            apply_all_settings(shard);
         }
-        Change::TopicCreated { topic } | Change::PartitionsAdded { topic } => {
+        MetadataChange::TopicCreated { topic } | MetadataChange::PartitionsAdded { topic } => {
             start_topic(shard, *topic, starting, effects);
         }
-        Change::PartitionMoved { topic, partition } => {
+        MetadataChange::PartitionMoved { topic, partition } => {
             let key = PartitionKey {
                 topic: *topic,
                 partition: *partition,
             };
             let group = shard.view().group_of(key).into_iter().collect();
-            stop_moved(shard, group, effects);
+            stop_moved_replicas(shard, group, effects);
             start_partition(shard, key, starting, effects);
-            reassign(shard, *topic, *partition, effects);
+            apply_reassignment(shard, *topic, *partition, effects);
         }
-        Change::TopicDeleted { topic, groups } => {
+        MetadataChange::TopicDeleted { topic, groups } => {
             for (partition, group) in groups {
                 let key = PartitionKey {
                     topic: *topic,
@@ -267,14 +299,14 @@ fn take_change/*>apply_change*/(
                 };
                 stop_replica(shard, *group, key, &Error::UnknownPartition, effects);
             }
-            forget_groups(shard, groups, effects);
+            forget_deleted_groups(shard, groups, effects);
         }
-        Change::TopicConfigured { topic } => {
-            configure(shard, *topic);
-            change_roles(shard, *topic, effects);
+        MetadataChange::TopicConfigured { topic } => {
+            apply_topic_settings(shard, *topic);
+            apply_mirror_target(shard, *topic, effects);
         }
-        Change::BrokersConfigured => configure_all(shard),
-        Change::Nothing => {}
+        MetadataChange::BrokersConfigured => apply_all_settings(shard),
+        MetadataChange::Nothing => {}
     }
 }
 
@@ -285,8 +317,8 @@ fn start_topic(
     starting: &mut BTreeSet<GroupId>,
     effects: &mut Effects,
 ) {
-    for placement in placed(&shard.image, topic, &shard.site) {
-        start_placed(shard, &placement, starting, effects);
+    for placement in local_placements(&shard.image, topic, &shard.site) {
+        start_assigned_replica(shard, &placement, starting, effects);
     }
 }
 
@@ -297,8 +329,8 @@ fn start_partition(
     starting: &mut BTreeSet<GroupId>,
     effects: &mut Effects,
 ) {
-    if let Some(placement) = shard.placed_at(key) {
-        start_placed(shard, &placement, starting, effects);
+    if let Some(placement) = shard.placement_of(key) {
+        start_assigned_replica(shard, &placement, starting, effects);
     }
 }
 
@@ -306,27 +338,32 @@ fn start_partition(
 /// Adds its group to `starting` if the metadata update must wait for it.
 ///
 /// The start is deferred while the files of another replica are in the way.
-fn start_placed/*>start_assigned_replica*/(
+fn start_assigned_replica(
     shard: &mut Shard,
-    placement: &Placed,
+    placement: &ReplicaPlacement,
     starting: &mut BTreeSet<GroupId>,
     effects: &mut Effects,
 ) {
     let group = placement.group;
     let topic = placement.key.topic;
-    if shard.replicas.contains_key(&group) || shard.conditions.of(group) == Condition::Removing {
+    if shard.replicas.contains_key(&group)
+        || shard.conditions.get(group) == ReplicaCondition::Removing
+    {
         return;
     }
     let name = shard.image.topic(topic).map(|topic| topic.name.as_str());
-    let hosts_coordinator = name.is_some_and(|name| Kind::of_topic(name).is_some());
+    let hosts_coordinator = name.is_some_and(|name| CoordinatorKind::from_topic(name).is_some());
     if hosts_coordinator && !shard.boot.is_complete() {
         shard.coordinators.rescues.expect_file(group);
     }
     let restored = shard.boot.take_stashed(group);
-    let directory = shard.boot.directory(placement.me.id, topic);
-    let is_lost = directory.has_lost_promises();
-    if let Some(restored) = restored.as_ref().filter(|restored| placement.is_other(restored)) {
-        shard.boot.put_back(restored.clone());
+    let directory = shard.boot.directory_state(placement.local_member.id, topic);
+    let is_lost = directory.may_have_lost_votes();
+    if let Some(restored) = restored
+        .as_ref()
+        .filter(|restored| placement.is_foreign_log(restored))
+    {
+        shard.boot.restash(restored.clone());
         // The next start could not detect what this directory has lost. So this start lasts until
         // the new log has recorded the loss.
         starting.extend(is_lost.then_some(group));
@@ -334,57 +371,79 @@ fn start_placed/*>start_assigned_replica*/(
     }
     if restored.is_none() && shard.boot.may_have_stray_forks() {
         starting.insert(group);
-        return await_folder(shard, group, placement.key, effects);
+        return defer_until_dir_is_free(shard, group, placement.key, effects);
     }
     let replica_count = placement.replica_count(restored.as_ref());
-    let case = shard
-        .boot
-        .case(placement.me.id, topic, restored.as_ref(), replica_count);
+    let case = shard.boot.start_case(
+        placement.local_member.id,
+        topic,
+        restored.as_ref(),
+        replica_count,
+    );
     tracing::debug!(group = group.0, ?case, "starting a replica");
-    if is_lost && placement.survives() {
-        shard.site.log.set_replica(group, placement.me.id);
+    if is_lost && placement.is_survivor() {
+        shard.site.log.set_replica(group, placement.local_member.id);
     }
-    if let Some(restored) = restored.as_ref().filter(|_| case == Case::Corrupt) {
-        let is_intact = directory == Directory::Intact
-            || directory == Directory::Unflushed && placement.others.is_empty();
+    if let Some(restored) = restored.as_ref().filter(|_| case == StartCase::Corrupt) {
+        let is_intact = directory == DirectoryState::Intact
+            || directory == DirectoryState::Unflushed && placement.remote_members.is_empty();
         // The only replica of a coordinator's partition gets a new log instead of a repair.
         let may_repair = is_intact && !(hosts_coordinator && replica_count == 1);
-        repair(shard, effects, |cx| batches::start(cx, placement, restored, may_repair));
+        run_repair_step(shard, effects, |cx| {
+            batches::start_repair(cx, placement, restored, may_repair)
+        });
     }
-    if !start_replica(shard, placement, restored.as_ref(), case.forgot(), effects) {
+    if !start_replica(
+        shard,
+        placement,
+        restored.as_ref(),
+        case.state_loss(),
+        effects,
+    ) {
         return;
     }
     // The operator chose the log that was inspected, and not what a later loss has left of it.
-    let was_chosen = !is_lost && restored.is_none_or(|restored| restored.replica != placement.me.id);
-    if case != Case::LostState || was_chosen {
+    let was_chosen =
+        !is_lost && restored.is_none_or(|restored| restored.replica != placement.local_member.id);
+    if case != StartCase::LostState || was_chosen {
         force_reconfigure(shard, placement, effects);
     }
     // Startup waits only for partitions that need no other node to elect a leader. A later change
     // waits for all its partitions, up to a deadline.
-    if replica_count == 1 && case != Case::LostState || shard.boot.is_complete() {
+    if replica_count == 1 && case != StartCase::LostState || shard.boot.is_complete() {
         starting.insert(group);
     }
 }
 
 /// Passes the target of a partition's reassignment to consensus. Forces the reconfiguration first,
 /// if the local replica is a survivor with a new id.
-fn reassign/*>apply_reassignment*/(shard: &mut Shard, topic: TopicId, partition: PartitionIndex, effects: &mut Effects) {
-    let placement = shard.placed_at(PartitionKey { topic, partition });
+fn apply_reassignment(
+    shard: &mut Shard,
+    topic: TopicId,
+    partition: PartitionIndex,
+    effects: &mut Effects,
+) {
+    let placement = shard.placement_of(PartitionKey { topic, partition });
     if let Some(placement) = placement
         && shard.replicas.contains_key(&placement.group)
     {
         let group = placement.group;
-        if shard.replicas[&group].assigned.me != placement.me.id {
+        if shard.replicas[&group].assignment.replica_id != placement.local_member.id {
             force_reconfigure(shard, &placement, effects);
         }
-        let target = rescue::wish_for(shard, &placement, shard.replicas[&group].assigned.me);
-        effects.inputs
-            .extend(target.map(|target| In::TargetConfiguration { group, wish: target }));
+        let target = rescue::allowed_target(
+            shard,
+            &placement,
+            shard.replicas[&group].assignment.replica_id,
+        );
+        effects
+            .consensus_inputs
+            .extend(target.map(|target| ConsensusInput::TargetConfiguration { group, target }));
         // Announce the leader again: nodes that have lost their replica no longer learn it from
         // consensus.
         let leadership = shard.leadership(group);
         if leadership.leader == Some(shard.site.node) {
-            effects.leaders.push((group, leadership));
+            effects.leader_changes.push((group, leadership));
         }
     }
 }
@@ -393,7 +452,7 @@ fn reassign/*>apply_reassignment*/(shard: &mut Shard, topic: TopicId, partition:
 /// only voter: it then leads read only, without consensus.
 pub(super) fn start_replica(
     shard: &mut Shard,
-    placement: &Placed,
+    placement: &ReplicaPlacement,
     restored: Option<&RestoredGroup>,
     state_loss: StateLoss,
     effects: &mut Effects,
@@ -405,104 +464,139 @@ pub(super) fn start_replica(
         restored,
         state_loss,
         &shard.image,
-        &shard.deleted,
+        &shard.deleted_topics,
         &shard.site,
     );
     if let Err(reason) = replica.check_health()
-        && replica.assigned.is_lone()
+        && replica.assignment.is_sole_replica()
     {
         // Raft can't continue across a gap in the log, and no other replica has the lost entries.
-        let partition = label(&shard.image, placement.key);
+        let partition = partition_label(&shard.image, placement.key);
         tracing::error!(partition, "partition is read only: {reason}");
-        let wall = shard.site.log.stamp();
+        let wall = shard.site.log.timestamp_now();
         let term = read_only_term(shard.site.rt.wall(), restored, state_loss);
         let leadership = lead_read_only(&mut replica, restored, node, term, wall);
         shard.replicas.insert(group, Box::new(replica));
-        shard.conditions.note(group, Event::StartedReadOnly);
+        shard
+            .conditions
+            .apply(group, ConditionEvent::StartedReadOnly);
         shard.leaders.set(group, leadership);
-        effects.leaders.push((group, leadership));
-        rescue::begin(shard, group, restored, None, effects);
+        effects.leader_changes.push((group, leadership));
+        rescue::begin_rescue(shard, group, restored, None, effects);
         return false;
     }
     shard.replicas.insert(group, Box::new(replica));
-    let target = rescue::wish_for(shard, placement, placement.me.id);
-    shard.start_engine(placement.spec(), target, restored, state_loss, effects);
+    let target = rescue::allowed_target(shard, placement, placement.local_member.id);
+    shard.start_engine(
+        placement.group_spec(),
+        target,
+        restored,
+        state_loss,
+        effects,
+    );
     true
 }
 
 /// Finishes the removal of a replica whose files are gone. Starts a new replica if the partition
 /// has returned to this core meanwhile.
-pub(super) fn removed/*>handle_files_removed*/(shard: &mut Shard, group: GroupId, key: PartitionKey, effects: &mut Effects) {
-    shard.conditions.note(group, Event::Removed);
+pub(super) fn handle_files_removed(
+    shard: &mut Shard,
+    group: GroupId,
+    key: PartitionKey,
+    effects: &mut Effects,
+) {
+    shard.conditions.apply(group, ConditionEvent::Removed);
     // A fork may have used this group id for another partition.
     if shard.boot.forked.remove(&group)
         && let Some(key) = shard.view().key_in_image(group)
     {
-        return await_folder(shard, group, key, effects);
+        return defer_until_dir_is_free(shard, group, key, effects);
     }
     start_partition(shard, key, &mut BTreeSet::new(), effects);
-    shard.started(group, effects);
+    shard.mark_group_started(group, effects);
 }
 
 /// Defers a replica's start until no forked log occupies its partition's directory.
-fn await_folder/*>defer_until_dir_is_free*/(shard: &mut Shard, group: GroupId, key: PartitionKey, effects: &mut Effects) {
-    shard.conditions.note(group, Event::Left);
-    effects.jobs.push(Job::AwaitFolder(RemoveJob { group, key }));
+fn defer_until_dir_is_free(
+    shard: &mut Shard,
+    group: GroupId,
+    key: PartitionKey,
+    effects: &mut Effects,
+) {
+    shard.conditions.apply(group, ConditionEvent::Left);
+    effects
+        .jobs
+        .push(Job::AwaitDirectory(RemoveReplicaJob { group, key }));
 }
 
 /// Applies a topic's current settings to its replicas on this core, and to their logs.
-fn configure/*>apply_topic_settings*/(shard: &mut Shard, topic: TopicId) {
-    let settings = shard.image.settings(topic);
+fn apply_topic_settings(shard: &mut Shard, topic: TopicId) {
+    let settings = shard.image.topic_settings(topic);
     for (group, replica) in &mut shard.replicas {
-        if replica.assigned.key.topic == topic {
-            replica.assigned.settings = settings.clone();
-            shard.site.log.configure(*group, config(&replica.assigned));
+        if replica.assignment.key.topic == topic {
+            replica.assignment.settings = settings.clone();
+            shard
+                .site
+                .log
+                .configure(*group, log_config(&replica.assignment));
         }
     }
 }
 
 /// Applies the current topic settings to every replica on this core whose settings have changed.
-fn configure_all/*>apply_all_settings*/(shard: &mut Shard) {
+fn apply_all_settings(shard: &mut Shard) {
     for (group, replica) in &mut shard.replicas {
-        let settings = shard.image.settings(replica.assigned.key.topic);
-        if settings != replica.assigned.settings {
-            replica.assigned.settings = settings;
-            shard.site.log.configure(*group, config(&replica.assigned));
+        let settings = shard.image.topic_settings(replica.assignment.key.topic);
+        if settings != replica.assignment.settings {
+            replica.assignment.settings = settings;
+            shard
+                .site
+                .log
+                .configure(*group, log_config(&replica.assignment));
         }
     }
 }
 
 /// Makes this core's leaders of a mirrored topic follow the topic's mirroring target.
-fn change_roles/*>apply_mirror_target*/(shard: &mut Shard, topic: TopicId, effects: &mut Effects) {
+fn apply_mirror_target(shard: &mut Shard, topic: TopicId, effects: &mut Effects) {
     let image = Arc::clone(&shard.image);
     if let Some(topic) = image.topic(topic).filter(|topic| topic.mirror().is_some()) {
         for partition in topic.partitions() {
-            shard.with(partition.group, effects, follow_target);
+            shard.with_replica(partition.group, effects, advance_mirror_role);
         }
     }
 }
 
 /// Acknowledges the metadata updates that have waited too long for their partitions to elect
 /// leaders.
-pub(super) fn end_overdue_starts/*>acknowledge_overdue_updates*/(shard: &mut Shard, effects: &mut Effects) {
+pub(super) fn acknowledge_overdue_updates(shard: &mut Shard, effects: &mut Effects) {
     if !shard.boot.is_ready() {
-        let overdue = shard.boot.overdue(shard.site.rt.now());
-        shard.updates_applied(overdue, effects);
+        let overdue = shard.boot.take_overdue_updates(shard.site.rt.now());
+        shard.acknowledge_updates(overdue, effects);
     }
 }
 
 /// Notifies the controller that `core` has applied a metadata update and started its replicas.
-pub(crate) fn applied/*>handle_update_applied*/(shard: &mut Shard, core: CoreId, version: u64, effects: &mut Effects) {
+pub(crate) fn handle_update_applied(
+    shard: &mut Shard,
+    core: CoreId,
+    version: u64,
+    effects: &mut Effects,
+) {
     if let Some(controller) = &mut shard.controller {
-        controller.core_applied(core, version, effects);
+        controller.handle_core_applied(core, version, effects);
     }
 }
 
 /// Makes the local replica the only voter of its group, if the metadata names it as the survivor.
-fn force_reconfigure(shard: &mut Shard, placement: &Placed, effects: &mut Effects) {
+fn force_reconfigure(shard: &mut Shard, placement: &ReplicaPlacement, effects: &mut Effects) {
     let last_epoch = shard.leadership(placement.group).epoch;
     if let Some(replica) = shard.replicas.get_mut(&placement.group) {
-        effects.inputs
-            .extend(force::reconfigure(replica, placement, last_epoch, &shard.site));
+        effects.consensus_inputs.extend(force::reconfigure(
+            replica,
+            placement,
+            last_epoch,
+            &shard.site,
+        ));
     }
 }

@@ -1,8 +1,9 @@
-//! A core's shard: the replicas that the core owns, and the steps that join them to consensus, the log and the metadata.
+//! A core's shard: the replicas that the core owns, and the steps that join them to consensus, the
+//! log and the metadata.
 //!
-//! It lives on its core inside `Shared`, and tasks reach it one step at a time. A step is not async: it takes an event,
-//! changes state, and leaves what must be done outside in `Effects`. The log is the exception, because appending only
-//! fills the pending journal frame and never waits.
+//! It lives on its core inside `Shared`, and tasks reach it one step at a time. A step is not
+//! async: it takes an event, changes state, and leaves what must be done outside in `Effects`. The
+//! log is the exception, because appending only fills the pending journal frame and never waits.
 //!
 //! | the event comes from | file |
 //! |---|---|
@@ -38,7 +39,7 @@ mod waiting;
 
 pub(crate) use checkpoints::CheckpointSource;
 pub use checkpoints::aside_files;
-pub(crate) use log_events::log_events;
-pub(crate) use outputs::flush;
-pub(crate) use repairs::{detach, repair};
+pub(crate) use log_events::handle_log_events;
+pub(crate) use outputs::flush_consensus;
+pub(crate) use repairs::{detach_for_snapshot, run_repair_step};
 pub(crate) use shard::Shard;

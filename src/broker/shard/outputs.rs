@@ -1,70 +1,78 @@
 //! Carries out the outputs of consensus: appends, messages, commits, and changes of leader or
 //! members.
 
-use corelog_base::{Entry, GroupId, HardState, LeaderEpoch, Offset, ProducerId};
-use corelog_consensus::{Configuration, In, Out, PeerMessage, Role, StateLoss};
-use corelog_log::{Error, Kind};
+use corelog_base::{GroupId, HardState, LeaderEpoch, LogEntry, Offset, ProducerId};
+use corelog_consensus::{
+    Configuration, ConsensusInput, ConsensusOutput, PeerMessage, RaftRole, StateLoss,
+};
+use corelog_log::{Error, ErrorKind};
 
 use super::full_disk;
-use super::lifecycle::publish;
-use super::repairs::repair;
+use super::lifecycle::publish_updates;
+use super::repairs::run_repair_step;
 use super::shard::Shard;
 use crate::api::Leadership;
-use crate::metadata::config;
+use crate::metadata::log_config;
 use crate::repair::snapshot;
-use crate::replica::condition::{self, Condition};
-use crate::replica::{confirm, lose_end, overhear, settle};
+use crate::replica::condition::{self, ReplicaCondition};
+use crate::replica::{
+    acknowledge_replicated, allow_settling, mark_tail_lost, record_announced_leader,
+};
 use crate::step::effects::Effects;
 use crate::step::job::{CatchUpJob, InstallSnapshotJob, Job, SendSnapshotJob};
 
 /// Gives consensus its queued inputs and carries out its outputs, until there are no more. This
 /// doesn't flush the disk.
-pub(crate) fn flush/*>flush_consensus*/(shard: &mut Shard, effects: &mut Effects) {
+pub(crate) fn flush_consensus(shard: &mut Shard, effects: &mut Effects) {
     loop {
         shard.raft.step(|| shard.site.rt.now(), effects);
         let Some(mut outputs) = shard.raft.take_outputs(shard.site.rt.now()) else {
             break;
         };
         for output in outputs.drain(..) {
-            take_out(shard, output, effects);
+            handle_output(shard, output, effects);
         }
         shard.raft.recycle(outputs);
     }
     // A follower's acknowledgement may have satisfied `min.insync.replicas` for waiting batches.
-    for group in std::mem::take(&mut shard.waiting.spreading) {
-        shard.with(group, effects, confirm);
+    for group in std::mem::take(&mut shard.waiting.awaiting_min_isr) {
+        shard.with_replica(group, effects, acknowledge_replicated);
     }
     shard.meter.end_turn();
     shard.raft.end_turn(effects);
 }
 
 /// Carries out one output of consensus.
-fn take_out/*>handle_output*/(shard: &mut Shard, output: Out, effects: &mut Effects) {
+fn handle_output(shard: &mut Shard, output: ConsensusOutput, effects: &mut Effects) {
     match output {
-        Out::Append {
+        ConsensusOutput::Append {
             group,
             entries,
             hard_state,
-        } => append(shard, group, entries, hard_state, effects),
-        Out::Send { to, message } => effects.peers.push((to, annotate(shard, message))),
-        Out::Committed { group, entries, .. } if group == GroupId::METADATA => {
-            metadata_committed(shard, &entries, effects);
+        } => append_to_log(shard, group, entries, hard_state, effects),
+        ConsensusOutput::Send { to, message } => {
+            effects.raft_messages.push((to, annotate(shard, message)))
         }
-        Out::Committed {
+        ConsensusOutput::Committed { group, entries, .. } if group == GroupId::METADATA => {
+            handle_metadata_commit(shard, &entries, effects);
+        }
+        ConsensusOutput::Committed {
             group,
             entries,
             is_durable,
         } => {
             let now = || shard.site.rt.now();
-            shard.meter.committed(group, &entries, now);
-            shard.with(group, effects, |replica, cx| {
-                replica.committed(&entries, is_durable, cx);
+            shard.meter.record_commit(group, &entries, now);
+            shard.with_replica(group, effects, |replica, cx| {
+                replica.apply_committed(&entries, is_durable, cx);
             });
         }
-        Out::Durable { group, upto: through } => {
-            shard.with(group, effects, |replica, cx| settle(replica, through, cx));
+        ConsensusOutput::Durable { group, through } => {
+            shard.with_replica(group, effects, |replica, cx| {
+                allow_settling(replica, through, cx)
+            });
         }
-        Out::Leadership {
+        ConsensusOutput::Leadership {
             group,
             term,
             leader,
@@ -75,10 +83,12 @@ fn take_out/*>handle_output*/(shard: &mut Shard, output: Out, effects: &mut Effe
                 leader: leader.map(|replica| replica.node),
                 epoch: LeaderEpoch::of(term),
             };
-            take_role(shard, group, leadership, role, log_end, effects);
+            handle_role_change(shard, group, leadership, role, log_end, effects);
         }
-        Out::Refused { group, base_offset } => handle_refusal(shard, group, base_offset, effects),
-        Out::Read {
+        ConsensusOutput::ProposalRefused { group, base_offset } => {
+            handle_refusal(shard, group, base_offset, effects)
+        }
+        ConsensusOutput::ReadEntries {
             group,
             from,
             bytes_max,
@@ -87,22 +97,26 @@ fn take_out/*>handle_output*/(shard: &mut Shard, output: Out, effects: &mut Effe
             from,
             bytes_max,
         })),
-        Out::Members {
+        ConsensusOutput::ConfigurationChanged {
             group,
             configuration,
-        } => take_members(shard, group, &configuration),
-        Out::Quarantined { group, reason } => shard.fail(group, &reason, effects),
-        Out::Ready { group } => handle_leader_ready(shard, group, effects),
-        other => take_repair_news(shard, other, effects),
+        } => handle_members_change(shard, group, &configuration),
+        ConsensusOutput::Quarantined { group, reason } => {
+            shard.fail_replica(group, &reason, effects)
+        }
+        ConsensusOutput::LeaderReady { group } => handle_leader_ready(shard, group, effects),
+        other => handle_repair_output(shard, other, effects),
     }
 }
 
 /// Handles a proposal that consensus has refused: the controller or the replica stops leading.
 fn handle_refusal(shard: &mut Shard, group: GroupId, base_offset: Offset, effects: &mut Effects) {
     match &mut shard.controller {
-        Some(controller) if group == GroupId::METADATA => controller.refused(base_offset, effects),
+        Some(controller) if group == GroupId::METADATA => {
+            controller.handle_refused_proposal(base_offset, effects)
+        }
         _ => {
-            shard.with(group, effects, |replica, cx| replica.step_down(cx));
+            shard.with_replica(group, effects, |replica, cx| replica.step_down(cx));
         }
     }
 }
@@ -111,11 +125,13 @@ fn handle_refusal(shard: &mut Shard, group: GroupId, base_offset: Offset, effect
 fn handle_leader_ready(shard: &mut Shard, group: GroupId, effects: &mut Effects) {
     match &mut shard.controller {
         Some(controller) if group == GroupId::METADATA => {
-            let updates = controller.opened(&shard.image);
-            publish(shard, updates, effects);
+            let updates = controller.handle_leader_ready(&shard.image);
+            publish_updates(shard, updates, effects);
         }
         _ => {
-            shard.with(group, effects, |replica, cx| replica.opened(cx));
+            shard.with_replica(group, effects, |replica, cx| {
+                replica.handle_leader_ready(cx)
+            });
         }
     }
 }
@@ -123,32 +139,35 @@ fn handle_leader_ready(shard: &mut Shard, group: GroupId, effects: &mut Effects)
 /// Adds the state that consensus doesn't track to an outgoing message: a full disk, the log start,
 /// and the load from producers.
 fn annotate(shard: &Shard, mut message: PeerMessage) -> PeerMessage {
-    full_disk::tell(shard, &mut message);
-    shard.replication.with_strain(message)
+    full_disk::annotate_message(shard, &mut message);
+    shard.replication.with_producer_load(message)
 }
 
 /// Appends entries and the hard state to a group's log, if the replica's condition allows writes.
-fn append/*>append_to_log*/(
+fn append_to_log(
     shard: &mut Shard,
     group: GroupId,
-    entries: Vec<Entry>,
+    entries: Vec<LogEntry>,
     hard_state: Option<HardState>,
     effects: &mut Effects,
 ) {
     let now = || shard.site.rt.now();
-    shard.meter.appended(group, &entries, now);
-    match shard.conditions.of(group) {
+    shard.meter.record_append(group, &entries, now);
+    match shard.conditions.get(group) {
         // A corrupt replica's vote doesn't count, so it is reported as persisted without being
         // stored.
-        Condition::Corrupt => {
-            let stored = hard_state.map(|hard_state| In::HardStatePersisted { group, hard_state });
-            effects.inputs.extend(stored);
+        ReplicaCondition::Corrupt => {
+            let stored = hard_state
+                .map(|hard_state| ConsensusInput::HardStatePersisted { group, hard_state });
+            effects.consensus_inputs.extend(stored);
         }
         // The log has refused an entry, so later entries can't be appended either.
-        Condition::Failed { .. } | Condition::ReadOnly | Condition::Removing => {}
-        Condition::Serving | Condition::Recovering(_) => {
+        ReplicaCondition::Failed { .. }
+        | ReplicaCondition::ReadOnly
+        | ReplicaCondition::Removing => {}
+        ReplicaCondition::Serving | ReplicaCondition::Recovering(_) => {
             if let Err(error) = shard.site.log.append(group, entries, hard_state) {
-                append_failed(shard, group, &error, effects);
+                handle_append_error(shard, group, &error, effects);
             }
         }
     }
@@ -156,54 +175,62 @@ fn append/*>append_to_log*/(
 
 /// Carries out an output of consensus about a local or remote replica that has lost records or its
 /// state.
-fn take_repair_news/*>handle_repair_output*/(shard: &mut Shard, output: Out, effects: &mut Effects) {
+fn handle_repair_output(shard: &mut Shard, output: ConsensusOutput, effects: &mut Effects) {
     match output {
-        Out::SnapshotNeeded { group, member } => effects.jobs.push(Job::SendSnapshot(SendSnapshotJob {
+        ConsensusOutput::SnapshotNeeded { group, member } => {
+            effects.jobs.push(Job::SendSnapshot(SendSnapshotJob {
+                group,
+                follower_id: member.id,
+            }))
+        }
+        ConsensusOutput::InstallSnapshot {
             group,
-            to: member.id,
-        })),
-        Out::InstallSnapshot {
-            group,
-            number,
+            install_id: number,
             leader,
             hard_state,
-            forgot: state_loss,
-            beginning,
+            state_loss,
+            snapshot: beginning,
         } => {
             // The new log needs space before the old one is deleted.
-            if !state_loss.is_state() {
-                full_disk::trim(shard, group, beginning.start.offset, effects);
+            if !state_loss.includes_votes() {
+                full_disk::trim_if_full(shard, group, beginning.start.offset, effects);
             }
             let job = InstallSnapshotJob {
                 group,
-                number,
+                snapshot_number: number,
                 leader,
                 hard_state,
-                forgot: state_loss,
-                beginning,
+                state_loss,
+                snapshot: beginning,
                 is_detached: false,
-                began: shard.site.rt.now(),
-                copied: Vec::new(),
+                started_at: shard.site.rt.now(),
+                copied_segments: Vec::new(),
             };
-            repair(shard, effects, |cx| snapshot::receive(cx, job));
+            run_repair_step(shard, effects, |cx| snapshot::receive(cx, job));
         }
-        Out::StateLost { group, forgot: state_loss, why: reason } => handle_state_loss(shard, group, state_loss, &reason),
-        Out::Contradicted { group, why: reason } => {
+        ConsensusOutput::StateLost {
+            group,
+            state_loss,
+            reason,
+        } => handle_state_loss(shard, group, state_loss, &reason),
+        ConsensusOutput::Contradicted { group, reason } => {
             let partition = shard.view().label(group);
             tracing::error!(
                 partition,
                 "this replica keeps its log, and refuses its leader: {reason}"
             );
         }
-        Out::Shortened { group } => {
+        ConsensusOutput::TailMayBeLost { group } => {
             let next_producer = ProducerId(shard.image.next_producer());
             if let Some(replica) = shard.replicas.get_mut(&group) {
-                lose_end(replica, next_producer);
+                mark_tail_lost(replica, next_producer);
             }
         }
-        Out::Recovered { group } => {
+        ConsensusOutput::Recovered { group } => {
             shard.site.log.set_lost_state(group, false);
-            shard.conditions.note(group, condition::Event::Repaired);
+            shard
+                .conditions
+                .apply(group, condition::ConditionEvent::Repaired);
             let partition = shard.view().label(group);
             tracing::info!(partition, "this replica is repaired and in sync again");
         }
@@ -215,10 +242,12 @@ fn take_repair_news/*>handle_repair_output*/(shard: &mut Shard, output: Out, eff
 fn handle_state_loss(shard: &mut Shard, group: GroupId, state_loss: StateLoss, reason: &str) {
     // A replica that gets its corrupt batches back has lost nothing. If it gets a snapshot instead,
     // the install records the loss.
-    if state_loss.is_state() && shard.site.log.corrupt_batches(group).is_empty() {
+    if state_loss.includes_votes() && shard.site.log.corrupt_batches(group).is_empty() {
         shard.site.log.set_lost_state(group, true);
     }
-    shard.conditions.note(group, condition::Event::Lost(state_loss));
+    shard
+        .conditions
+        .apply(group, condition::ConditionEvent::LossDetected(state_loss));
     let partition = shard.view().label(group);
     tracing::warn!(
         partition,
@@ -227,30 +256,35 @@ fn handle_state_loss(shard: &mut Shard, group: GroupId, state_loss: StateLoss, r
 }
 
 /// Updates a replica's member count, and the log configuration that depends on it.
-fn take_members/*>handle_members_change*/(shard: &mut Shard, group: GroupId, configuration: &Configuration) {
+fn handle_members_change(shard: &mut Shard, group: GroupId, configuration: &Configuration) {
     if let Some(replica) = shard.replicas.get_mut(&group) {
         let count = configuration.members().len();
-        replica.assigned.replica_count = u32::try_from(count).expect("a group has few members");
-        shard.site.log.configure(group, config(&replica.assigned));
+        replica.assignment.replica_count = u32::try_from(count).expect("a group has few members");
+        shard
+            .site
+            .log
+            .configure(group, log_config(&replica.assignment));
     }
 }
 
 /// Fails a replica whose append the log has refused. A closed log is not reported as an error,
 /// because other nodes may still send entries to a node that is stopping.
-fn append_failed/*>handle_append_error*/(shard: &mut Shard, group: GroupId, error: &Error, effects: &mut Effects) {
+fn handle_append_error(shard: &mut Shard, group: GroupId, error: &Error, effects: &mut Effects) {
     match error.kind {
-        Kind::Closed => shard.conditions.note(group, condition::Event::Failed),
-        _ => shard.fail(group, &format!("append: {error}"), effects),
+        ErrorKind::Closed => shard
+            .conditions
+            .apply(group, condition::ConditionEvent::Failed),
+        _ => shard.fail_replica(group, &format!("append: {error}"), effects),
     }
 }
 
 /// Announces a group's new leadership to all cores, and passes the new role to the controller or
 /// the replica.
-fn take_role/*>handle_role_change*/(
+fn handle_role_change(
     shard: &mut Shard,
     group: GroupId,
     leadership: Leadership,
-    role: Role,
+    role: RaftRole,
     log_end: Offset,
     effects: &mut Effects,
 ) {
@@ -259,29 +293,29 @@ fn take_role/*>handle_role_change*/(
     let announced = shard.leadership(group);
     let is_local = match shard.replicas.get_mut(&group) {
         Some(replica) => {
-            overhear(replica, announced);
+            record_announced_leader(replica, announced);
             true
         }
         None => group == GroupId::METADATA,
     };
     if is_local && leadership.epoch >= announced.epoch {
         if announced.leader == Some(shard.site.node) && leadership.leader.is_none() {
-            effects.resigned.push(group);
+            effects.resigned_groups.push(group);
         }
-        if role == Role::Leader && announced != leadership {
+        if role == RaftRole::Leader && announced != leadership {
             let reason = shard.raft.consensus.election_reason(group);
-            shard.meter.elected(reason);
+            shard.meter.record_election(reason);
         }
         shard.leaders.set(group, leadership);
-        effects.leaders.push((group, leadership));
+        effects.leader_changes.push((group, leadership));
     }
     match &mut shard.controller {
         Some(controller) if group == GroupId::METADATA => {
-            controller.take_role(leadership, role, log_end, effects);
+            controller.handle_role_change(leadership, role, log_end, effects);
         }
         _ => {
-            shard.with(group, effects, |replica, cx| {
-                replica.take_role(leadership, role, log_end, cx);
+            shard.with_replica(group, effects, |replica, cx| {
+                replica.handle_role_change(leadership, role, log_end, cx);
             });
         }
     }
@@ -289,27 +323,29 @@ fn take_role/*>handle_role_change*/(
 
 /// Passes committed metadata entries to the controller, publishes the resulting updates, and marks
 /// the entries as committed in the log.
-fn metadata_committed/*>handle_metadata_commit*/(shard: &mut Shard, entries: &[Entry], effects: &mut Effects) {
+fn handle_metadata_commit(shard: &mut Shard, entries: &[LogEntry], effects: &mut Effects) {
     let (Some(controller), Some(last)) = (&mut shard.controller, entries.last()) else {
         return;
     };
     let group = GroupId::METADATA;
     let log = shard.site.log.clone();
-    let updates = controller.committed(entries, &|index| log.term_at(group, index), effects);
-    publish(shard, updates, effects);
+    let updates = controller.handle_committed(entries, &|index| log.term_at(group, index), effects);
+    publish_updates(shard, updates, effects);
     log.commit(group, last.index);
-    shorten_metadata(shard, effects);
+    advance_metadata_log_start(shard, effects);
 }
 
 /// Moves the start of the metadata log to its latest snapshot, once the wait for lagging members is
 /// over.
-pub(super) fn shorten_metadata/*>advance_metadata_log_start*/(shard: &mut Shard, effects: &mut Effects) {
+pub(super) fn advance_metadata_log_start(shard: &mut Shard, effects: &mut Effects) {
     let group = GroupId::METADATA;
     let Some(controller) = &mut shard.controller else {
         return;
     };
-    if let Some(start) = controller.take_start(&shard.raft.consensus, shard.site.rt.now()) {
-        shard.site.log.set_start(group, start);
-        effects.inputs.push(In::Compact { group, start });
+    if let Some(start) = controller.take_log_start(&shard.raft.consensus, shard.site.rt.now()) {
+        shard.site.log.advance_log_start(group, start);
+        effects
+            .consensus_inputs
+            .push(ConsensusInput::Compact { group, start });
     }
 }

@@ -1,52 +1,52 @@
 //! The Raft engines of a core, with the buffer for their outputs.
 
 use corelog_base::Monotonic;
-use corelog_consensus::{Consensus, Out};
+use corelog_consensus::{Consensus, ConsensusOutput};
 
 use crate::step::effects::Effects;
 
 /// All Raft groups of a core, with their buffered outputs and the time of their next poll.
-pub(super) struct Raft/*>RaftGroups*/ {
+pub(super) struct RaftGroups {
     pub(super) consensus: Consensus,
     /// The time at which consensus must be polled again, unless an input arrives earlier.
     due: Option<Monotonic>,
     /// The outputs that consensus has produced since the last turn of the flush loop.
-    outs/*>outputs*/: Vec<Out>,
+    outputs: Vec<ConsensusOutput>,
 }
 
-impl Raft {
+impl RaftGroups {
     pub(super) fn new(consensus: Consensus) -> Self {
         Self {
             consensus,
             due: None,
-            outs: Vec::new(),
+            outputs: Vec::new(),
         }
     }
 
     /// Passes the queued inputs to consensus, and wakes the flush loop. That loop takes the
     /// outputs, so that all inputs of a turn share one append per group.
     pub(super) fn step(&mut self, now: impl FnOnce() -> Monotonic, effects: &mut Effects) {
-        if effects.inputs.is_empty() {
+        if effects.consensus_inputs.is_empty() {
             return;
         }
         let now = now();
-        for input in effects.inputs.drain(..) {
-            self.consensus.step(now, input, &mut self.outs);
+        for input in effects.consensus_inputs.drain(..) {
+            self.consensus.step(now, input, &mut self.outputs);
         }
-        effects.flush = true;
+        effects.needs_flush = true;
     }
 
     /// Returns all pending outputs of consensus, or `None` if there are none. Pass the emptied
-    /// buffer to [`Raft::recycle`].
-    pub(super) fn take_outputs(&mut self, now: Monotonic) -> Option<Vec<Out>> {
-        self.consensus.flush(now, &mut self.outs);
-        (!self.outs.is_empty()).then(|| std::mem::take(&mut self.outs))
+    /// buffer to [`RaftGroups::recycle`].
+    pub(super) fn take_outputs(&mut self, now: Monotonic) -> Option<Vec<ConsensusOutput>> {
+        self.consensus.flush(now, &mut self.outputs);
+        (!self.outputs.is_empty()).then(|| std::mem::take(&mut self.outputs))
     }
 
     /// Takes back the emptied output buffer, to reuse its allocation.
-    pub(super) fn recycle(&mut self, buffer: Vec<Out>) {
-        if self.outs.is_empty() {
-            self.outs = buffer;
+    pub(super) fn recycle(&mut self, buffer: Vec<ConsensusOutput>) {
+        if self.outputs.is_empty() {
+            self.outputs = buffer;
         }
     }
 
@@ -58,8 +58,8 @@ impl Raft {
     /// Records when consensus must be polled next. The flush loop sleeps until that time, so it is
     /// woken if the time has become earlier.
     pub(super) fn end_turn(&mut self, effects: &mut Effects) {
-        let due = self.consensus.due();
-        effects.flush = due.is_some_and(|due| self.due.is_none_or(|previous| due < previous));
+        let due = self.consensus.next_deadline();
+        effects.needs_flush = due.is_some_and(|due| self.due.is_none_or(|previous| due < previous));
         self.due = due;
     }
 }

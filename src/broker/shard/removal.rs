@@ -1,44 +1,53 @@
 //! Stops the replicas that the metadata no longer assigns to this core.
 
-use corelog_base::{GroupId, Member};
-use corelog_consensus::In;
+use corelog_base::{GroupId, RaftMember};
+use corelog_consensus::ConsensusInput;
 
 use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
-use crate::replica::condition::Event;
-use crate::replica::{Assignment, Replica, followed};
+use crate::replica::condition::ConditionEvent;
+use crate::replica::{Replica, ReplicaAssignment, last_known_leadership};
 use crate::step::effects::Effects;
-use crate::step::job::{Job, RemoveJob};
+use crate::step::job::{Job, RemoveReplicaJob};
 
 /// Whether the metadata still assigns this replica, with the same id, to this node. A later move
 /// may have brought the partition back as a new replica.
-fn stays/*>is_still_assigned*/(shard: &Shard, replica: &Replica) -> bool {
-    let Assignment { key, me: replica_id, .. } = replica.assigned;
+fn is_still_assigned(shard: &Shard, replica: &Replica) -> bool {
+    let ReplicaAssignment {
+        key, replica_id, ..
+    } = replica.assignment;
     let topic = shard.image.topic(key.topic);
     let partition = topic.and_then(|topic| topic.partition(key.partition));
-    let is_this_replica = |member: &Member| member.node == shard.site.node && member.id == replica_id;
+    let is_this_replica =
+        |member: &RaftMember| member.node == shard.site.node && member.id == replica_id;
     // Check `replicas` too: the survivor of a forced reconfiguration may still have its old id.
-    partition.is_some_and(|partition| partition.replicas.iter().chain(partition.members()).any(is_this_replica))
+    partition.is_some_and(|partition| {
+        partition
+            .replicas
+            .iter()
+            .chain(partition.members())
+            .any(is_this_replica)
+    })
 }
 
 /// Stops the replicas of `groups` that the metadata no longer assigns to this node.
-pub(super) fn stop_moved/*>stop_moved_replicas*/(shard: &mut Shard, groups: Vec<GroupId>, effects: &mut Effects) {
+pub(super) fn stop_moved_replicas(shard: &mut Shard, groups: Vec<GroupId>, effects: &mut Effects) {
     for group in groups {
         let replica = shard.replicas.get(&group);
-        let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
+        let Some(replica) = replica.filter(|replica| !is_still_assigned(shard, replica)) else {
             continue;
         };
-        let key = replica.assigned.key;
-        let last_followed = followed(replica);
+        let key = replica.assignment.key;
+        let last_followed = last_known_leadership(replica);
         let current = shard.leadership(group);
         // Keep directing clients to the leader that this replica followed, unless a later epoch is
         // known.
         if last_followed.epoch == current.epoch && last_followed.leader != Some(shard.site.node) {
             shard.leaders.set(group, last_followed);
-            effects.leaders.push((group, last_followed));
+            effects.leader_changes.push((group, last_followed));
         }
-        let not_leader = shard.leadership(group).not_leader(shard.site.node);
+        let not_leader = shard.leadership(group).not_leader_error(shard.site.node);
         stop_replica(shard, group, key, &not_leader, effects);
     }
 }
@@ -52,15 +61,21 @@ pub(super) fn stop_replica(
     error: &Error,
     effects: &mut Effects,
 ) {
-    let stopped = shard.with(group, effects, |replica, cx| replica.turn_away(error, cx));
+    let stopped = shard.with_replica(group, effects, |replica, cx| {
+        replica.fail_pending_requests(error, cx)
+    });
     if stopped.is_none() && shard.boot.take_stashed(group).is_none() {
         return;
     }
     shard.replicas.remove(&group);
-    shard.conditions.note(group, Event::Left);
+    shard.conditions.apply(group, ConditionEvent::Left);
     shard.repairs.forget_scrub(group);
-    effects.inputs.push(In::Remove { group });
-    effects.jobs.push(Job::Remove(RemoveJob { group, key }));
+    effects
+        .consensus_inputs
+        .push(ConsensusInput::Remove { group });
+    effects
+        .jobs
+        .push(Job::RemoveReplica(RemoveReplicaJob { group, key }));
     // A metadata update may still be waiting for this group to start.
-    shard.started(group, effects);
+    shard.mark_group_started(group, effects);
 }

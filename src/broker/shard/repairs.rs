@@ -4,88 +4,115 @@ use corelog_base::{GroupId, HardState};
 use corelog_consensus::StateLoss;
 use corelog_log::RestoredGroup;
 
-use super::lifecycle::{metadata_spec, removed, start_replica};
+use super::lifecycle::{handle_files_removed, metadata_group_spec, start_replica};
 use super::rescue;
 use super::shard::{Shard, view};
 use crate::api::PartitionKey;
-use crate::metadata::Placed;
-use crate::repair::{Cx, News};
-use crate::replica::condition::Event;
-use crate::replica::{say_start, suspend};
+use crate::metadata::ReplicaPlacement;
+use crate::repair::{RepairContext, RepairEvent};
+use crate::replica::condition::ConditionEvent;
+use crate::replica::{repropose_log_start, suspend_appends};
 use crate::step::effects::Effects;
 use crate::step::job::InstallSnapshotJob;
 
 /// Runs a repair step, and then handles the events that it has left.
-pub(crate) fn repair/*>run_repair_step*/<O>(
+pub(crate) fn run_repair_step<O>(
     shard: &mut Shard,
     effects: &mut Effects,
-    step: impl FnOnce(&mut Cx<'_>) -> O,
+    step: impl FnOnce(&mut RepairContext<'_>) -> O,
 ) -> O {
     let mut events = Vec::new();
-    let result = step(&mut Cx {
+    let result = step(&mut RepairContext {
         view: view!(shard),
         log: &shard.site.log,
         state: &mut shard.repairs,
         findings: &mut shard.findings,
-        news: &mut events,
-        fx: effects,
+        events: &mut events,
+        effects,
     });
     for event in events {
-        take_news(shard, event, effects);
+        handle_repair_event(shard, event, effects);
     }
     result
 }
 
 /// Takes a group out of consensus, so that a snapshot can replace its log. See
-/// [`crate::repair::Driver::detach`].
-pub(crate) fn detach/*>detach_for_snapshot*/(
+/// [`crate::run_repair_step::Driver::detach_for_snapshot`].
+pub(crate) fn detach_for_snapshot(
     shard: &mut Shard,
     job: &InstallSnapshotJob,
 ) -> Option<(HardState, StateLoss)> {
-    let settled = job.settled();
+    let settled = job.last_included();
     let leader_term = job.hard_state.term;
-    shard.raft.consensus.end(job.group, leader_term, settled.index, settled.term)
+    shard
+        .raft
+        .consensus
+        .stop_for_snapshot(job.group, leader_term, settled.index, settled.term)
 }
 
 /// Suspends, restarts or updates the replica that a repair event concerns.
-fn take_news/*>handle_repair_event*/(shard: &mut Shard, event: News, effects: &mut Effects) {
+fn handle_repair_event(shard: &mut Shard, event: RepairEvent, effects: &mut Effects) {
     match event {
-        News::StartInsideBatch(group) => {
-            shard.with(group, effects, |replica, cx| say_start(replica, cx));
+        RepairEvent::StartInsideBatch(group) => {
+            shard.with_replica(group, effects, |replica, cx| {
+                repropose_log_start(replica, cx)
+            });
         }
-        News::Suspended(group, state_loss) => {
-            shard.conditions.note(group, Event::Started(state_loss));
+        RepairEvent::Suspended(group, state_loss) => {
+            shard
+                .conditions
+                .apply(group, ConditionEvent::Started(state_loss));
             let reason = "it is being rebuilt from the leader".to_owned();
-            shard.with(group, effects, |replica, cx| suspend(replica, reason, cx));
+            shard.with_replica(group, effects, |replica, cx| {
+                suspend_appends(replica, reason, cx)
+            });
         }
-        News::Removed(group, key) => removed(shard, group, key, effects),
-        News::Postponed(group, number) => shard.raft.consensus.retry_snapshot(group, number),
-        News::Abandoned(restored) => {
-            if let Some(placement) = place(shard, &restored) {
-                let spec = placement.spec();
-                let target = placement.wish.clone();
-                shard.start_engine(spec, target, Some(&restored), StateLoss::Everything, effects);
+        RepairEvent::FilesRemoved(group, key) => handle_files_removed(shard, group, key, effects),
+        RepairEvent::SnapshotPostponed(group, number) => {
+            shard.raft.consensus.retry_snapshot(group, number)
+        }
+        RepairEvent::SnapshotAbandoned(restored) => {
+            if let Some(placement) = placement_of_log(shard, &restored) {
+                let spec = placement.group_spec();
+                let target = placement.target.clone();
+                shard.start_engine(
+                    spec,
+                    target,
+                    Some(&restored),
+                    StateLoss::Everything,
+                    effects,
+                );
             }
         }
-        News::Repaired(restored) => {
-            if let Some(placement) = place(shard, &restored) {
-                rescue::abandon(shard, restored.group, effects);
-                start_replica(shard, &placement, Some(&restored), StateLoss::Nothing, effects);
+        RepairEvent::BatchesRepaired(restored) => {
+            if let Some(placement) = placement_of_log(shard, &restored) {
+                rescue::leave_consensus(shard, restored.group, effects);
+                start_replica(
+                    shard,
+                    &placement,
+                    Some(&restored),
+                    StateLoss::Nothing,
+                    effects,
+                );
             }
         }
-        News::Installed(restored, state_loss) if restored.group == GroupId::METADATA => {
+        RepairEvent::SnapshotInstalled(restored, state_loss)
+            if restored.group == GroupId::METADATA =>
+        {
             let controller = shard.controller.as_ref();
             // The controller skips entries up to its applied index, so only a restart can replace
             // its image.
-            if controller.is_some_and(|controller| controller.applied() >= restored.start.index) {
+            if controller
+                .is_some_and(|controller| controller.applied_index() >= restored.start.index)
+            {
                 let reason = "this node had metadata that the others do not have: its next start reads the metadata again";
-                effects.fatal = Some(reason.to_owned());
+                effects.fatal_error = Some(reason.to_owned());
             }
-            let (spec, target) = metadata_spec(shard);
+            let (spec, target) = metadata_group_spec(shard);
             shard.start_engine(spec, target, Some(&restored), state_loss, effects);
         }
-        News::Installed(restored, state_loss) => {
-            if let Some(placement) = place(shard, &restored) {
+        RepairEvent::SnapshotInstalled(restored, state_loss) => {
+            if let Some(placement) = placement_of_log(shard, &restored) {
                 start_replica(shard, &placement, Some(&restored), state_loss, effects);
             }
         }
@@ -93,8 +120,8 @@ fn take_news/*>handle_repair_event*/(shard: &mut Shard, event: News, effects: &m
 }
 
 /// Returns the placement of a log's partition, if the partition has a replica on this core.
-fn place/*>placement_of_log*/(shard: &Shard, restored: &RestoredGroup) -> Option<Placed> {
-    shard.placed_at(PartitionKey {
+fn placement_of_log(shard: &Shard, restored: &RestoredGroup) -> Option<ReplicaPlacement> {
+    shard.placement_of(PartitionKey {
         topic: restored.topic,
         partition: restored.partition,
     })

@@ -5,70 +5,76 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic};
-use corelog_cluster::Image;
-use corelog_consensus::{Consensus, In, Spec, StateLoss, TargetConfiguration};
-use corelog_coordinator::{At, Event, Kind};
+use corelog_cluster::MetadataImage;
+use corelog_consensus::{Consensus, ConsensusInput, GroupSpec, StateLoss, TargetConfiguration};
+use corelog_coordinator::{CoordinatorEnv, CoordinatorEvent, CoordinatorKind};
 use corelog_log::RestoredGroup;
 
-use super::raft::Raft;
-use super::waiting::Waiting;
+use super::raft::RaftGroups;
+use super::waiting::WaitingRequests;
 use crate::api::admin::AdminRequest;
-use crate::api::{Counters, Leadership, PartitionKey, Produced, Quorum};
-use crate::coordinators::{self, Coordinators, Hosted, ImageTopics, label};
-use crate::metadata::{Boot, Controller, Deleted, Lease, Placed, join, not_controller};
-use crate::repair::Repairs;
-use crate::replica::condition::{self, Conditions};
-use crate::replica::site::Site;
-use crate::replica::{Append, Appender, Cx, News, Outside, Reader, Replica, Replicas, Rounds};
-use crate::replication::{self, Replication};
-use crate::sample::Meter;
+use crate::api::{Leadership, PartitionKey, ProducedBatch, QuorumStatus, ShardCounters};
+use crate::coordinators::{self, Coordinators, HostedCoordinator, ImageTopics, partition_label};
+use crate::metadata::{
+    BootState, Controller, DeletedTopics, ReplicaPlacement, TopicNameLease, create_raft_group,
+    not_controller_error,
+};
+use crate::repair::RepairState;
+use crate::replica::condition::{self, ReplicaConditions};
+use crate::replica::core_env::CoreEnv;
+use crate::replica::{
+    Appender, BatchAppend, MaintenanceSchedule, Replica, ReplicaContext, ReplicaEnv, ReplicaEvent,
+    ReplicaReader, Replicas,
+};
+use crate::replication::{self, ReplicationState};
+use crate::sample::ShardMeter;
 use crate::status::cluster::ClusterStatus;
 use crate::status::findings::Findings;
-use crate::status::leaders::Leaders;
+use crate::status::leaders::LeaderCache;
 use crate::step::effects::Effects;
-use crate::step::job::{Job, LoadJob};
-use crate::step::message::{METADATA_CORE, Reply, ReplyTo};
+use crate::step::job::{Job, LoadCoordinatorJob};
+use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply};
 use crate::view::View;
 use crate::{Error, Result};
 
 /// How long a leader may assume that it still leads, from when it sent a heartbeat that a quorum
 /// has acknowledged. This is shorter than a follower waits before it campaigns.
-const LEASE/*>LEADER_LEASE*/: Duration = Duration::from_millis(400);
+const LEADER_LEASE: Duration = Duration::from_millis(400);
 
 /// All state that one core owns: its replicas, Raft groups, coordinators and waiting requests. Each
 /// field is a type that guards its own state.
 pub(crate) struct Shard {
     /// This core's runtime, log, clock and node settings.
-    pub(super) site: Site,
+    pub(super) site: CoreEnv,
     /// The committed metadata, which all cores of this node share.
-    pub(super) image: Arc<Image>,
+    pub(super) image: Arc<MetadataImage>,
     /// The controller, which exists only on the metadata core.
     pub(super) controller: Option<Controller>,
-    pub(super) boot: Boot,
-    pub(super) deleted/*>deleted_topics*/: Deleted,
-    pub(super) lease/*>name_lease*/: Lease,
+    pub(super) boot: BootState,
+    pub(super) deleted_topics: DeletedTopics,
+    pub(super) name_lease: TopicNameLease,
     pub(super) replicas: Replicas,
     /// The condition of each replica, such as recovering, corrupt or failed.
-    pub(super) conditions: Conditions,
+    pub(super) conditions: ReplicaConditions,
     pub(super) coordinators: Coordinators,
-    pub(super) raft: Raft,
-    pub(super) waiting: Waiting,
+    pub(super) raft: RaftGroups,
+    pub(super) waiting: WaitingRequests,
     /// The last known leader of each group in the cluster.
-    pub(super) leaders: Leaders,
+    pub(super) leaders: LeaderCache,
     /// The unreachable nodes and the out-of-sync replicas of the cluster.
     pub(super) status: ClusterStatus,
-    pub(super) replication: Replication,
-    pub(super) repairs: Repairs,
+    pub(super) replication: ReplicationState,
+    pub(super) repairs: RepairState,
     /// The schedule of periodic upkeep, and the permit to delete.
-    pub(super) rounds: Rounds,
+    pub(super) rounds: MaintenanceSchedule,
     /// The health problems and warnings that this core has recorded.
     pub(super) findings: Findings,
-    pub(super) counters: Counters,
+    pub(super) counters: ShardCounters,
     /// The measurements for the next metrics sample.
-    pub(super) meter: Meter,
+    pub(super) meter: ShardMeter,
     /// The buffer for the events of a replica step. It is empty between steps, and kept to reuse
     /// its allocation.
-    news/*>event_buffer*/: Vec<News>,
+    event_buffer: Vec<ReplicaEvent>,
 }
 
 /// Builds a read-only [`View`] of a shard. It is a macro, so that the fields outside the view can
@@ -97,34 +103,34 @@ impl Shard {
     /// Creates a shard without replicas. `seed` seeds the randomness of consensus.
     /// `redial_interval` is how often peers retry a connection.
     pub(crate) fn new(
-        mut site: Site,
+        mut site: CoreEnv,
         seed: u64,
-        image: Image,
-        boot: Boot,
+        image: MetadataImage,
+        boot: BootState,
         redial_interval: Duration,
     ) -> Self {
-        site.look_at_clock();
+        site.update_clock();
         Self {
-            raft: Raft::new(Consensus::new(seed, site.node)),
-            rounds: Rounds::new(site.rt.now(), redial_interval),
+            raft: RaftGroups::new(Consensus::new(seed, site.node)),
+            rounds: MaintenanceSchedule::new(site.rt.now(), redial_interval),
             site,
             image: Arc::new(image),
             controller: None,
             boot,
-            deleted: Deleted::default(),
-            lease: Lease::new(),
+            deleted_topics: DeletedTopics::default(),
+            name_lease: TopicNameLease::new(),
             replicas: Replicas::default(),
-            conditions: Conditions::default(),
+            conditions: ReplicaConditions::default(),
             coordinators: Coordinators::default(),
-            waiting: Waiting::default(),
-            leaders: Leaders::default(),
+            waiting: WaitingRequests::default(),
+            leaders: LeaderCache::default(),
             status: ClusterStatus::default(),
-            replication: Replication::default(),
-            repairs: Repairs::default(),
+            replication: ReplicationState::default(),
+            repairs: RepairState::default(),
             findings: Findings::default(),
-            counters: Counters::default(),
-            meter: Meter::default(),
-            news: Vec::new(),
+            counters: ShardCounters::default(),
+            meter: ShardMeter::default(),
+            event_buffer: Vec::new(),
         }
     }
 
@@ -148,37 +154,41 @@ impl Shard {
     pub(crate) fn replicate<O>(
         &mut self,
         effects: &mut Effects,
-        step: impl FnOnce(&mut replication::Cx<'_>) -> O,
+        step: impl FnOnce(&mut replication::ReplicationContext<'_>) -> O,
     ) -> O {
         let view = view!(self);
         let state = &mut self.replication;
-        step(&mut replication::Cx { view, state, fx: effects })
+        step(&mut replication::ReplicationContext {
+            view,
+            state,
+            effects,
+        })
     }
 
     /// Runs a step on one replica, and then handles the events that it has left. Returns `None` if
     /// the replica is not on this core.
-    pub(crate) fn with/*>with_replica*/<O>(
+    pub(crate) fn with_replica<O>(
         &mut self,
         group: GroupId,
         effects: &mut Effects,
-        step: impl FnOnce(&mut Replica, &mut Cx<'_>) -> O,
+        step: impl FnOnce(&mut Replica, &mut ReplicaContext<'_>) -> O,
     ) -> Option<O> {
         let replica = self.replicas.get_mut(&group)?;
-        let mut events = std::mem::take(&mut self.news);
-        let mut cx = Cx {
+        let mut events = std::mem::take(&mut self.event_buffer);
+        let mut cx = ReplicaContext {
             node: self.site.node,
-            outside: &self.site,
+            env: &self.site,
             image: &self.image,
             consensus: &self.raft.consensus,
             counters: &mut self.counters,
-            news: &mut events,
-            fx: effects,
+            events: &mut events,
+            effects,
         };
         let result = step(replica, &mut cx);
         for event in events.drain(..) {
-            self.take_news(group, event, effects);
+            self.handle_replica_event(group, event, effects);
         }
-        self.news = events;
+        self.event_buffer = events;
         Some(result)
     }
 
@@ -186,35 +196,37 @@ impl Shard {
     ///
     /// # Errors
     /// If it could not, or the replica is not on this core.
-    pub(crate) fn check_room/*>check_capacity*/(&mut self, group: GroupId, effects: &mut Effects) -> Result<()> {
-        let result = self.with(group, effects, |replica, cx| replica.room(false, 0, cx).map(drop));
-        result.unwrap_or_else(|| Err(self.no_replica(group)))
+    pub(crate) fn check_capacity(&mut self, group: GroupId, effects: &mut Effects) -> Result<()> {
+        let result = self.with_replica(group, effects, |replica, cx| {
+            replica.check_capacity(false, 0, cx).map(drop)
+        });
+        result.unwrap_or_else(|| Err(self.no_replica_error(group)))
     }
 
     /// Returns the time until which no other node can lead this partition. Returns `None` if this
     /// replica doesn't lead, or no quorum has acknowledged it yet.
-    fn lease_end/*>leader_lease_end*/(&mut self, group: GroupId) -> Option<Monotonic> {
+    fn leader_lease_end(&mut self, group: GroupId) -> Option<Monotonic> {
         let now = self.site.rt.now();
-        if self.replicas.get(&group)?.assigned.is_lone() {
-            Some(now + LEASE)
+        if self.replicas.get(&group)?.assignment.is_sole_replica() {
+            Some(now + LEADER_LEASE)
         } else {
-            Some(self.raft.consensus.followed_at(group, now)? + LEASE)
+            Some(self.raft.consensus.lease_start(group, now)? + LEADER_LEASE)
         }
     }
 
     /// Whether this replica's leader lease is valid, so that no other node can have newer records.
-    pub(super) fn is_confirmed/*>has_leader_lease*/(&mut self, group: GroupId) -> bool {
+    pub(super) fn has_leader_lease(&mut self, group: GroupId) -> bool {
         let now = self.site.rt.now();
-        self.lease_end(group).is_some_and(|end| now <= end)
+        self.leader_lease_end(group).is_some_and(|end| now <= end)
     }
 
     /// Returns the error for a partition that has no replica on this core: `UnknownPartition` if it
     /// was deleted while the request waited, and otherwise `NotLeader`.
-    pub(super) fn no_replica/*>no_replica_error*/(&self, group: GroupId) -> Error {
-        if self.deleted.has_group(group) {
+    pub(super) fn no_replica_error(&self, group: GroupId) -> Error {
+        if self.deleted_topics.has_group(group) {
             Error::UnknownPartition
         } else {
-            self.leadership(group).not_leader(self.site.node)
+            self.leadership(group).not_leader_error(self.site.node)
         }
     }
 
@@ -222,24 +234,31 @@ impl Shard {
     ///
     /// # Errors
     /// If the replica is not on this core.
-    pub(crate) fn reader(&self, group: GroupId) -> Result<Reader<'_>> {
-        let replica = self.replicas.get(&group).ok_or_else(|| self.no_replica(group))?;
-        Ok(Reader {
+    pub(crate) fn reader(&self, group: GroupId) -> Result<ReplicaReader<'_>> {
+        let replica = self
+            .replicas
+            .get(&group)
+            .ok_or_else(|| self.no_replica_error(group))?;
+        Ok(ReplicaReader {
             replica,
             node: self.site.node,
-            outside: &self.site,
+            env: &self.site,
         })
     }
 
     /// Passes a batch to its replica. If the replica is not on this core, the appender gets an
     /// error.
-    pub(super) fn append(&mut self, group: GroupId, append: Append, effects: &mut Effects) {
+    pub(super) fn append(&mut self, group: GroupId, append: BatchAppend, effects: &mut Effects) {
         let appender = append.appender;
         let bytes = append.batch.len() as u64;
-        self.replication.yielding.note_produced(group, bytes);
-        let appended = self.with(group, effects, |replica, cx| replica.append(append, cx));
+        self.replication.yielding.record_produce(group, bytes);
+        let appended = self.with_replica(group, effects, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
-            self.take_news(group, News::Appended(appender, Err(self.no_replica(group))), effects);
+            self.handle_replica_event(
+                group,
+                ReplicaEvent::Appended(appender, Err(self.no_replica_error(group))),
+                effects,
+            );
         }
     }
 
@@ -249,24 +268,24 @@ impl Shard {
         &mut self,
         group: GroupId,
         effects: &mut Effects,
-        step: impl FnOnce(&mut Hosted, &mut coordinators::Cx<'_>) -> O,
+        step: impl FnOnce(&mut HostedCoordinator, &mut coordinators::CoordinatorContext<'_>) -> O,
     ) -> Option<O> {
         // Prefer the epoch in which this replica leads. A newer leader may have been announced
         // before this replica steps down.
         let replica = self.replicas.get(&group);
-        let leading_epoch = replica.and_then(|replica| replica.partition().leading());
+        let leading_epoch = replica.and_then(|replica| replica.partition().leading_epoch());
         let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
         self.coordinators.get_mut(group)?;
         let now = self.site.rt.now();
-        let lease_end = self.lease_end(group);
+        let lease_end = self.leader_lease_end(group);
         let hosted = self.coordinators.get_mut(group)?;
-        let settings = coordinators::settings(&self.image);
-        let mut cx = coordinators::Cx {
-            at: At {
+        let settings = coordinators::coordinator_settings(&self.image);
+        let mut cx = coordinators::CoordinatorContext {
+            step: CoordinatorEnv {
                 now,
                 wall: self.site.wall(),
-                steady: self.site.steady(),
-                permitted: self.rounds.permitted(),
+                steady: self.site.steady_time(),
+                deletion_time: self.rounds.permit_time(),
                 topics: &ImageTopics(&self.image, &self.leaders),
                 settings: &settings,
             },
@@ -274,11 +293,11 @@ impl Shard {
             epoch,
             lease_end,
             appends: Vec::new(),
-            fx: effects,
+            effects,
         };
         let result = step(hosted, &mut cx);
         let appends = std::mem::take(&mut cx.appends);
-        hosted.answer(&mut cx);
+        hosted.release_deferred(&mut cx);
         for append in appends {
             self.append(group, append, effects);
         }
@@ -289,62 +308,68 @@ impl Shard {
     /// the replica leads and has committed an entry of its term.
     ///
     /// `is_retry` means that the previous coordinator failed to append while it loaded.
-    fn host/*>start_coordinator*/(&mut self, group: GroupId, is_retry: bool, effects: &mut Effects) {
+    fn start_coordinator(&mut self, group: GroupId, is_retry: bool, effects: &mut Effects) {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return;
         };
-        let topic = self.image.topic(replica.assigned.key.topic);
-        let kind = topic.and_then(|topic| Kind::of_topic(&topic.name));
-        let Some(kind) = kind.filter(|_| replica.takes_appends()) else {
+        let topic = self.image.topic(replica.assignment.key.topic);
+        let kind = topic.and_then(|topic| CoordinatorKind::from_topic(&topic.name));
+        let Some(kind) = kind.filter(|_| replica.accepts_appends()) else {
             return;
         };
         self.coordinators.unhost(group, effects);
         // A coordinator replies from memory, so its leader lease must not lapse by quiescing.
         self.raft.consensus.keep_awake(group);
-        let machine = kind.coordinator(self.site.rt.random());
-        let partition = label(&self.image, replica.assigned.key);
-        let deleted_topics = self.deleted.topics().map(|(topic, _)| *topic).collect();
-        let instance = self.coordinators.host(group, partition, machine, deleted_topics);
-        replica.host(Some(instance));
+        let machine = kind.new_coordinator(self.site.rt.random());
+        let partition = partition_label(&self.image, replica.assignment.key);
+        let deleted_topics = self
+            .deleted_topics
+            .topics()
+            .map(|(topic, _)| *topic)
+            .collect();
+        let instance = self
+            .coordinators
+            .host(group, partition, machine, deleted_topics);
+        replica.set_coordinator(Some(instance));
         let partition = replica.partition();
         let from = partition.log_start();
         let until = partition.next_offset();
         if from == until && !self.coordinators.rescues.may_have_file(group) {
             // The log is empty. Finish loading now, so that the first clients need not retry.
-            self.with_coordinator(group, effects, |hosted, cx| hosted.loaded(cx));
+            self.with_coordinator(group, effects, |hosted, cx| hosted.finish_loading(cx));
             return;
         }
-        effects.jobs.push(Job::Load(LoadJob {
+        effects.jobs.push(Job::LoadCoordinator(LoadCoordinatorJob {
             group,
             instance,
             from,
             until,
-            is_again: is_retry,
+            is_retry,
         }));
     }
 
     /// Reports the outcome of an append to the coordinator `instance`, if it is still current.
     /// After a failure, replaces the coordinator with one that reloads the log.
-    fn coordinator_appended/*>handle_coordinator_append*/(
+    fn handle_coordinator_append(
         &mut self,
         group: GroupId,
         instance: u64,
-        outcome: Result<Produced>,
+        outcome: Result<ProducedBatch>,
         effects: &mut Effects,
     ) {
-        let Some(hosted) = self.coordinators.current(group, instance) else {
+        let Some(hosted) = self.coordinators.get_instance_mut(group, instance) else {
             return;
         };
         let is_loading = hosted.is_loading();
         match outcome {
             Ok(_) => {
-                self.with_coordinator(group, effects, |hosted, _| hosted.committed());
+                self.with_coordinator(group, effects, |hosted, _| hosted.note_batch_committed());
             }
             Err(error) => {
                 let partition = self.view().label(group);
                 tracing::warn!(partition, "a coordinator's append failed: {error}");
                 self.coordinators.unhost(group, effects);
-                self.host(group, is_loading, effects);
+                self.start_coordinator(group, is_loading, effects);
             }
         }
     }
@@ -353,88 +378,107 @@ impl Shard {
     /// loading.
     pub(super) fn lacks_coordinator(&self, group: GroupId) -> bool {
         let replica = self.replicas.get(&group);
-        let topic = replica.and_then(|replica| self.image.topic(replica.assigned.key.topic));
-        let is_coordinated = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
-        is_coordinated && !self.coordinators.serves(group)
+        let topic = replica.and_then(|replica| self.image.topic(replica.assignment.key.topic));
+        let is_coordinated =
+            topic.is_some_and(|topic| CoordinatorKind::from_topic(&topic.name).is_some());
+        is_coordinated && !self.coordinators.is_loaded(group)
     }
 
     /// Passes a replica's event to the waiting requests, the coordinator or the metadata update
     /// that it concerns.
-    pub(super) fn take_news/*>handle_replica_event*/(&mut self, group: GroupId, replica_event: News, effects: &mut Effects) {
+    pub(super) fn handle_replica_event(
+        &mut self,
+        group: GroupId,
+        replica_event: ReplicaEvent,
+        effects: &mut Effects,
+    ) {
         match replica_event {
-            News::Appended(appender, outcome) => match appender {
-                Appender::Item(item) => self.waiting.produced(item, outcome, effects),
-                Appender::Flushed(item) => self.waiting.marked(item, outcome, effects),
+            ReplicaEvent::Appended(appender, outcome) => match appender {
+                Appender::Produce(item) => self.waiting.complete_batch(item, outcome, effects),
+                Appender::Marker(item) => self.waiting.complete_marker(item, outcome, effects),
                 Appender::Coordinator(instance) => {
-                    self.coordinator_appended(group, instance, outcome, effects);
+                    self.handle_coordinator_append(group, instance, outcome, effects);
                 }
                 // Nothing waits for this append. The replica checks again whether it has something
                 // to write.
-                Appender::Nobody => {}
+                Appender::Internal => {}
             },
-            News::Trimmed(item, outcome) => self.waiting.trimmed(item, outcome, effects),
-            News::Marker(marker) => {
-                let event = Event::Marker(marker);
+            ReplicaEvent::Trimmed(item, outcome) => {
+                self.waiting.complete_trim(item, outcome, effects)
+            }
+            ReplicaEvent::MarkerCommitted(marker) => {
+                let event = CoordinatorEvent::Marker(marker);
                 self.with_coordinator(group, effects, |hosted, cx| hosted.step(event, cx));
             }
-            News::Unhosted => self.coordinators.unhost(group, effects),
-            News::Readable(isolation, bytes) => {
+            ReplicaEvent::CoordinatorDetached => self.coordinators.unhost(group, effects),
+            ReplicaEvent::Readable(isolation, bytes) => {
                 let replicas = &mut self.replicas;
                 self.waiting
                     .fetches
-                    .fire(group, isolation, bytes, replicas, effects);
+                    .notify_readable(group, isolation, bytes, replicas, effects);
             }
-            News::Spreading => _ = self.waiting.spreading.insert(group),
-            News::Blocked => self.waiting.blocked.push_back(group),
-            News::Opened => self.host(group, false, effects),
-            News::Started => self.started(group, effects),
+            ReplicaEvent::AwaitingMinIsr => _ = self.waiting.awaiting_min_isr.insert(group),
+            ReplicaEvent::AwaitingLogCapacity => self.waiting.blocked.push_back(group),
+            ReplicaEvent::LeaderReady => self.start_coordinator(group, false, effects),
+            ReplicaEvent::Started => self.mark_group_started(group, effects),
         }
     }
 
     /// Returns the placement of a partition's replica, if the metadata assigns one to this core.
-    pub(super) fn placed_at/*>placement_of*/(&self, key: PartitionKey) -> Option<Placed> {
+    pub(super) fn placement_of(&self, key: PartitionKey) -> Option<ReplicaPlacement> {
         let partition = self.image.topic(key.topic)?.partition(key.partition)?;
-        Placed::new(key.topic, partition, &self.site)
+        ReplicaPlacement::new(key.topic, partition, &self.site)
     }
 
     /// Starts a group's Raft engine, and sets the replica's condition from `state_loss`. A corrupt
     /// log stores nothing, not even a vote, until a snapshot replaces it.
     pub(super) fn start_engine(
         &mut self,
-        spec: Spec,
+        spec: GroupSpec,
         target: Option<TargetConfiguration>,
         restored: Option<&RestoredGroup>,
         state_loss: StateLoss,
         effects: &mut Effects,
     ) {
         self.conditions
-            .note(spec.group, condition::Event::Started(state_loss));
+            .apply(spec.group, condition::ConditionEvent::Started(state_loss));
         self.repairs.forget_scrub(spec.group);
-        join(spec, target, restored, state_loss, &mut self.boot, effects);
+        create_raft_group(spec, target, restored, state_loss, &mut self.boot, effects);
     }
 
     /// Passes a metadata change to the controller. Postpones it if it reuses the name of a topic
     /// that was just deleted.
-    pub(super) fn admin/*>handle_admin_request*/(&mut self, reply_to: ReplyTo, request: AdminRequest, effects: &mut Effects) {
-        if self.takes_leased_name(request.content()) {
-            return self.waiting.postpone(reply_to, request, effects);
+    pub(super) fn handle_admin_request(
+        &mut self,
+        reply_to: ReplyTo,
+        request: AdminRequest,
+        effects: &mut Effects,
+    ) {
+        if self.reuses_leased_name(request.without_envelope()) {
+            return self.waiting.postpone_creation(reply_to, request, effects);
         }
         let rt = &self.site.rt;
         match &mut self.controller {
-            Some(controller) => controller.admin(reply_to, request, &|| rt.random(), effects),
-            None => effects.reply(reply_to, Reply::Admin(Err(self.not_controller()))),
+            Some(controller) => {
+                controller.handle_admin_request(reply_to, request, &|| rt.random(), effects)
+            }
+            None => effects.reply(
+                reply_to,
+                ShardReply::Admin(Err(self.not_controller_error())),
+            ),
         }
     }
 
     /// Whether the request creates a topic under a name that some node may still resolve to a
-    /// deleted topic: see [`Lease`].
-    fn takes_leased_name/*>reuses_leased_name*/(&self, request: &AdminRequest) -> bool {
+    /// deleted topic: see [`TopicNameLease`].
+    fn reuses_leased_name(&self, request: &AdminRequest) -> bool {
         let topics = request.new_topics();
-        let Some(planned) = self.controller.as_ref().and_then(Controller::planned) else {
+        let Some(planned) = self.controller.as_ref().and_then(Controller::planned_image) else {
             return false;
         };
         let is_leased = |name: &str| {
-            let was_taken = self.image.topic_named(name).is_some() || self.deleted.is_recent(name);
+            let was_taken = self.image.topic_named(name).is_some()
+                || self.deleted_topics.is_recently_deleted(name);
             was_taken && planned.topic_named(name).is_none()
         };
         self.view().has_peers() && topics.iter().any(|topic| is_leased(&topic.name))
@@ -444,60 +488,68 @@ impl Shard {
     ///
     /// # Errors
     /// `NotController` unless this core has the active controller.
-    pub(super) fn quorum/*>describe_quorum*/(&self) -> Result<Quorum> {
-        let last = self.site.log.last(GroupId::METADATA);
+    pub(super) fn describe_quorum(&self) -> Result<QuorumStatus> {
+        let last = self.site.log.last_position(GroupId::METADATA);
         // Prefer the voters in consensus. The image may name a target that is not reached yet.
         let configuration = self.raft.consensus.configuration(GroupId::METADATA);
         let voters =
             configuration.map_or(self.image.voters(), |configuration| &configuration.voters);
         match &self.controller {
-            Some(controller) => controller.quorum(last.map(|last| last.index), voters),
-            None => Err(self.not_controller()),
+            Some(controller) => controller.describe_quorum(last.map(|last| last.index), voters),
+            None => Err(self.not_controller_error()),
         }
     }
 
-    fn not_controller/*>not_controller_error*/(&self) -> Error {
-        not_controller(self.leadership(GroupId::METADATA), self.site.node)
+    fn not_controller_error(&self) -> Error {
+        not_controller_error(self.leadership(GroupId::METADATA), self.site.node)
     }
 
     /// Returns the last known leader and epoch of a group.
     pub(super) fn leadership(&self, group: GroupId) -> Leadership {
-        self.leaders.of(group)
+        self.leaders.get(group)
     }
 
     /// Records that a group has a leader or has left this core. Acknowledges the metadata updates
     /// that waited only for this group.
-    pub(super) fn started/*>mark_group_started*/(&mut self, group: GroupId, effects: &mut Effects) {
-        let versions = self.boot.started(group);
-        self.updates_applied(versions, effects);
+    pub(super) fn mark_group_started(&mut self, group: GroupId, effects: &mut Effects) {
+        let versions = self.boot.mark_group_started(group);
+        self.acknowledge_updates(versions, effects);
     }
 
     /// Reports to the controller that this core has applied the metadata updates with these
     /// versions.
-    pub(super) fn updates_applied/*>acknowledge_updates*/(&mut self, versions: Vec<u64>, effects: &mut Effects) {
+    pub(super) fn acknowledge_updates(&mut self, versions: Vec<u64>, effects: &mut Effects) {
         let versions = versions.into_iter();
-        effects.applied
+        effects
+            .applied_updates
             .extend(versions.map(|version| (METADATA_CORE, version)));
-        self.boot.check_ready();
+        self.boot.notify_if_ready();
     }
 
     /// Fails a replica after an error in its log or Raft engine, and gives up its leadership so
     /// that other replicas can continue. The group need not be on this core.
-    pub(crate) fn fail/*>fail_replica*/(&mut self, group: GroupId, reason: &str, effects: &mut Effects) {
+    pub(crate) fn fail_replica(&mut self, group: GroupId, reason: &str, effects: &mut Effects) {
         let has_peers = self.view().has_peers();
         if group == GroupId::METADATA || self.replicas.contains_key(&group) {
-            self.conditions.note(group, condition::Event::Failed);
+            self.conditions
+                .apply(group, condition::ConditionEvent::Failed);
         }
         match &mut self.controller {
-            Some(controller) if group == GroupId::METADATA => controller.fail(reason, has_peers, effects),
+            Some(controller) if group == GroupId::METADATA => {
+                controller.fail(reason, has_peers, effects)
+            }
             _ => {
-                effects.inputs.push(In::GiveUp { group });
+                effects
+                    .consensus_inputs
+                    .push(ConsensusInput::Resign { group });
                 // Report the replica as corrupt, so that its leader directs no consumers to it.
-                effects.inputs.push(In::Corrupt {
+                effects.consensus_inputs.push(ConsensusInput::Corrupt {
                     group,
                     is_corrupt: true,
                 });
-                self.with(group, effects, |replica, cx| replica.fail(reason.to_owned(), cx));
+                self.with_replica(group, effects, |replica, cx| {
+                    replica.fail(reason.to_owned(), cx)
+                });
             }
         }
     }

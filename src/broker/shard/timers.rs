@@ -3,94 +3,104 @@
 use std::time::Duration;
 
 use corelog_base::{CollectTree, GroupId, ProducerId};
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Observed};
-use corelog_consensus::In;
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ObservedState};
+use corelog_consensus::ConsensusInput;
 
 use super::clocks;
-use super::lifecycle::end_overdue_starts;
+use super::lifecycle::acknowledge_overdue_updates;
 use super::log_events::release_blocked;
-use super::outputs::{flush, shorten_metadata};
+use super::outputs::{advance_metadata_log_start, flush_consensus};
 use super::shard::Shard;
-use crate::replica::{self, COMMIT_WAIT_MAX, Deletion, Permit, delete};
-use crate::status::findings::{Finding, FindingKind, Subject};
+use crate::replica::{self, COMMIT_WAIT_MAX, DeletionPermit, DeletionPlan, execute_deletion};
+use crate::status::findings::{Finding, FindingKind, FindingSubject};
 use crate::step::effects::Effects;
 use crate::step::message::METADATA_CORE;
-use crate::step::visits::ItemId;
+use crate::step::open_requests::RequestItemId;
 
 /// The health warning for a node that has long had no permit to delete. It is only a warning,
 /// because all partitions may accept writes meanwhile, and a rolling restart may be the remedy.
 const NO_PERMIT: FindingKind = FindingKind::warning("no_permit_to_delete");
 /// How long a core may lack a permit to delete before it warns. A core requests a permit every few
 /// seconds. An election or a restart takes far less than this.
-const NO_PERMIT_AFTER/*>NO_PERMIT_WARNING_DELAY*/: Duration = Duration::from_secs(120);
+const NO_PERMIT_WARNING_DELAY: Duration = Duration::from_secs(120);
 
 /// How long a node must be unreachable before the planner replaces it, where other nodes can do its
 /// work.
-const LOST_AFTER/*>NODE_LOST_AFTER*/: Duration = Duration::from_secs(600);
+const NODE_LOST_AFTER: Duration = Duration::from_secs(600);
 
 /// How long all coordinators may run per tick. The remaining ones run at the next tick, because the
 /// core also has producers to serve.
-const COORDINATORS_MAX/*>COORDINATOR_TICK_BUDGET*/: Duration = Duration::from_millis(5);
+const COORDINATOR_TICK_BUDGET: Duration = Duration::from_millis(5);
 
 /// Advances the timers of consensus, the controller and the coordinators, and retries postponed
 /// topic creations.
 pub(crate) fn tick(shard: &mut Shard, effects: &mut Effects) {
-    end_overdue_starts(shard, effects);
-    effects.inputs.push(In::Tick);
+    acknowledge_overdue_updates(shard, effects);
+    effects.consensus_inputs.push(ConsensusInput::Tick);
     let now = shard.site.rt.now();
-    let is_stalled = shard.site.log.is_stalled();
+    let is_stalled = shard.site.log.is_waiting_for_space();
     // A single node can't hand its leaderships to another one.
     let is_stuck = shard.view().has_peers() && shard.site.log.is_stuck();
-    if shard.raft.consensus.is_stuck() != is_stuck {
-        effects.inputs.push(In::Stuck(is_stuck));
+    if shard.raft.consensus.is_disk_stuck() != is_stuck {
+        effects
+            .consensus_inputs
+            .push(ConsensusInput::DiskStuck(is_stuck));
     }
-    shard.deleted.tick(now);
+    shard.deleted_topics.tick(now);
     if let Some(controller) = &mut shard.controller {
-        controller.end_follows(now, effects);
-        controller.go_on(effects);
-        for (reply_to, request) in std::mem::take(&mut shard.waiting.creations) {
-            shard.admin(reply_to, request, effects);
+        controller.expire_index_waiters(now, effects);
+        controller.plan_automatic_changes(effects);
+        for (reply_to, request) in std::mem::take(&mut shard.waiting.postponed_creations) {
+            shard.handle_admin_request(reply_to, request, effects);
         }
     }
-    for group in shard.coordinators.busy(now, is_stalled) {
-        let capacity = shard.check_room(group, effects);
+    for group in shard.coordinators.due_for_tick(now, is_stalled) {
+        let capacity = shard.check_capacity(group, effects);
         shard.with_coordinator(group, effects, |hosted, cx| hosted.tick(capacity, cx));
-        shard.coordinators.served(group);
-        if shard.site.rt.now().since(now) >= COORDINATORS_MAX {
+        shard.coordinators.mark_ticked(group);
+        if shard.site.rt.now().since(now) >= COORDINATOR_TICK_BUDGET {
             break;
         }
     }
-    flush(shard, effects);
+    flush_consensus(shard, effects);
 }
 
 /// Runs the periodic maintenance: timeouts, clocks, metadata snapshots, and retention and expiry
 /// for a part of the replicas. Returns the deletions that wait for a permit.
-pub(crate) fn upkeep(shard: &mut Shard, effects: &mut Effects) -> Vec<(GroupId, Deletion)> {
-    end_waits(shard, effects);
+pub(crate) fn upkeep(shard: &mut Shard, effects: &mut Effects) -> Vec<(GroupId, DeletionPlan)> {
+    expire_produce_requests(shard, effects);
     release_blocked(shard, effects);
-    shard.raft.consensus.set_short(shard.site.log.is_short());
-    if shard.site.log.is_stalled() {
+    shard
+        .raft
+        .consensus
+        .set_low_on_space(shard.site.log.is_short_of_space());
+    if shard.site.log.is_waiting_for_space() {
         for group in shard.replicas.keys().copied().collect::<Vec<_>>() {
-            shard.with(group, effects, |replica, cx| replica.answer_stalled(cx));
+            shard.with_replica(group, effects, |replica, cx| {
+                replica.fail_stalled_appends(cx)
+            });
         }
     }
     let next_producer = ProducerId(shard.image.next_producer());
     let next_producer = shard.boot.is_complete().then_some(next_producer);
-    clocks::look(shard);
+    clocks::check_host_clock(shard);
     if shard.view().has_peers() {
-        shard.site.log.journal_commits();
+        shard.site.log.persist_commit_indexes();
     }
-    let permit = permit_alone(shard);
-    check_permit(shard);
+    let permit = single_node_permit(shard);
+    warn_if_no_permit(shard);
     let settings = shard.image.broker_settings();
     let mut pending_deletions = Vec::new();
-    let round = shard
-        .rounds
-        .next(shard.site.rt.now(), shard.clock(), settings, next_producer);
-    for group in shard.rounds.due(shard.replicas.keys().copied()) {
-        shard.with(group, effects, |replica, cx| {
-            match (replica.look_after(&round, cx), permit) {
-                (Some(deletion), Some(permit)) => delete(replica, deletion, permit, cx),
+    let round = shard.rounds.next_round(
+        shard.site.rt.now(),
+        shard.steady_time(),
+        settings,
+        next_producer,
+    );
+    for group in shard.rounds.take_due(shard.replicas.keys().copied()) {
+        shard.with_replica(group, effects, |replica, cx| {
+            match (replica.run_maintenance(&round, cx), permit) {
+                (Some(deletion), Some(permit)) => execute_deletion(replica, deletion, permit, cx),
                 (Some(deletion), None) => pending_deletions.push((group, deletion)),
                 (None, _) => {}
             }
@@ -102,53 +112,62 @@ pub(crate) fn upkeep(shard: &mut Shard, effects: &mut Effects) -> Vec<(GroupId, 
         let voters = shard
             .raft
             .consensus
-            .standings(GroupId::METADATA, now, Duration::ZERO);
+            .voter_statuses(GroupId::METADATA, now, Duration::ZERO);
         let mut peers = voters.iter().filter(|voter| voter.member.node != node);
-        controller.share_corruption(peers.any(|voter| voter.is_corrupt && !voter.is_away), effects);
-        controller.shorten_log(effects);
-        shorten_metadata(shard, effects);
+        controller.share_corruption(
+            peers.any(|voter| voter.is_corrupt && !voter.is_unreachable),
+            effects,
+        );
+        controller.snapshot_if_due(effects);
+        advance_metadata_log_start(shard, effects);
     }
     pending_deletions
 }
 
 /// Replies to the produce requests that have timed out, so that their batches release their memory.
-fn end_waits/*>expire_produce_requests*/(shard: &mut Shard, effects: &mut Effects) {
+fn expire_produce_requests(shard: &mut Shard, effects: &mut Effects) {
     let now = shard.site.rt.now();
     let timed_out = shard.waiting.produces.timed_out(now);
-    let oldest = shard.waiting.produces.oldest();
+    let oldest = shard.waiting.produces.oldest_start();
     // A core may have many thousands of replicas, so scan them only if a request is overdue.
     if timed_out.is_empty() && oldest.is_none_or(|since| now.since(since) < COMMIT_WAIT_MAX) {
         return;
     }
-    let waiting = shard.replicas.iter().filter(|(_, replica)| replica::has_waits(replica));
-    let has_timed_out = |item: ItemId| timed_out.contains(&item.visit());
+    let waiting = shard
+        .replicas
+        .iter()
+        .filter(|(_, replica)| replica::has_pending_appends(replica));
+    let has_timed_out = |item: RequestItemId| timed_out.contains(&item.request_id());
     for group in waiting.map(|(group, _)| *group).collect::<Vec<_>>() {
-        shard.with(group, effects, |replica, cx| replica::end_waits(replica, &has_timed_out, cx));
+        shard.with_replica(group, effects, |replica, cx| {
+            replica::expire_appends(replica, &has_timed_out, cx)
+        });
     }
 }
 
 /// Returns the permit to delete that a single node grants itself. Returns `None` if the node has
 /// peers, its metadata is not current, or unknown peers have not had time to connect.
-fn permit_alone/*>single_node_permit*/(shard: &mut Shard) -> Option<Permit> {
-    let is_own_quorum = !shard.view().has_peers() && is_current(shard);
+fn single_node_permit(shard: &mut Shard) -> Option<DeletionPermit> {
+    let is_own_quorum = !shard.view().has_peers() && has_current_settings(shard);
     let now = shard.site.rt.now();
-    let time = shard.clock();
-    (is_own_quorum && shard.rounds.has_listened(now)).then(|| shard.rounds.permit_alone(now, time))
+    let time = shard.steady_time();
+    (is_own_quorum && shard.rounds.is_startup_grace_over(now))
+        .then(|| shard.rounds.grant_local_permit(now, time))
 }
 
 /// Whether startup has replayed all metadata, and recorded the edits to this node's configuration
 /// file. Nothing may be deleted before that.
-fn is_current/*>has_current_settings*/(shard: &Shard) -> bool {
-    shard.boot.is_complete() && shard.image.has_settings_to_delete_by()
+fn has_current_settings(shard: &Shard) -> bool {
+    shard.boot.is_complete() && shard.image.are_settings_safe_for_deletion()
 }
 
 /// Sets or clears the warning that this core has long had no permit to delete. Without a permit the
 /// disk fills.
-fn check_permit/*>warn_if_no_permit*/(shard: &mut Shard) {
-    if shard.rounds.without_permit(shard.site.rt.now()) < NO_PERMIT_AFTER {
-        return shard.findings.clear(NO_PERMIT, Subject::Node);
+fn warn_if_no_permit(shard: &mut Shard) {
+    if shard.rounds.time_since_permit(shard.site.rt.now()) < NO_PERMIT_WARNING_DELAY {
+        return shard.findings.clear(NO_PERMIT, FindingSubject::Node);
     }
-    let cause = if shard.boot.is_complete() && !is_current(shard) {
+    let cause = if shard.boot.is_complete() && !has_current_settings(shard) {
         "the cluster has not recorded which settings to delete by. Give all nodes the same retention settings \
                  in their configuration files"
     } else {
@@ -158,50 +177,58 @@ fn check_permit/*>warn_if_no_permit*/(shard: &mut Shard) {
     let message = format!(
         "it has had no permit to delete for over {} minutes, so retention, compaction and expiry are paused and its \
          disk may fill: {cause}",
-        NO_PERMIT_AFTER.as_secs() / 60
+        NO_PERMIT_WARNING_DELAY.as_secs() / 60
     );
-    let is_new = shard.findings.why(NO_PERMIT, Subject::Node).is_none();
+    let is_new = shard
+        .findings
+        .message(NO_PERMIT, FindingSubject::Node)
+        .is_none();
     if is_new && shard.site.core() == METADATA_CORE {
         tracing::warn!(node = shard.site.node.0, "{message}");
     }
     shard
         .findings
-        .set(NO_PERMIT, Subject::Node, Finding::new(message));
+        .set(NO_PERMIT, FindingSubject::Node, Finding::new(message));
 }
 
 /// Returns whether the caller should start a quorum read for a permit to delete now, and if so
 /// records it as started. `waiting_count` replicas wait for the permit.
 pub(crate) fn start_quorum_read(shard: &mut Shard, waiting_count: usize) -> bool {
-    let may_read = shard.view().has_peers() && is_current(shard);
-    may_read && shard.rounds.start_read(shard.site.rt.now(), waiting_count)
+    let may_read = shard.view().has_peers() && has_current_settings(shard);
+    may_read
+        && shard
+            .rounds
+            .try_start_quorum_read(shard.site.rt.now(), waiting_count)
 }
 
 /// Ends a quorum read, and carries out the `due` deletions if it has yielded a permit. Otherwise
 /// the replicas request one again in their next round.
 pub(crate) fn end_quorum_read(
     shard: &mut Shard,
-    permit: Option<Permit>,
-    due: Vec<(GroupId, Deletion)>,
+    permit: Option<DeletionPermit>,
+    due: Vec<(GroupId, DeletionPlan)>,
     effects: &mut Effects,
 ) {
-    shard.rounds.end_read(permit);
+    shard.rounds.finish_quorum_read(permit);
     let Some(permit) = permit else {
         return;
     };
     for (group, deletion) in due {
-        shard.with(group, effects, |replica, cx| delete(replica, deletion, permit, cx));
+        shard.with_replica(group, effects, |replica, cx| {
+            execute_deletion(replica, deletion, permit, cx)
+        });
     }
 }
 
 /// Reports unreachable nodes, leaderless partitions and out-of-sync replicas to the controller,
 /// which then plans the cluster's automatic changes.
-pub(crate) fn look_after_cluster/*>observe_cluster*/(shard: &mut Shard, effects: &mut Effects) {
+pub(crate) fn observe_cluster(shard: &mut Shard, effects: &mut Effects) {
     let view = shard.view();
     let now = view.now();
-    let mut observed = Observed::default();
-    for (node, lost_at) in view.status.lost() {
+    let mut observed = ObservedState::default();
+    for (node, lost_at) in view.status.unreachable_nodes() {
         observed.unreachable.insert(node);
-        if now.since(lost_at) >= LOST_AFTER {
+        if now.since(lost_at) >= NODE_LOST_AFTER {
             observed.lost.insert(node);
         }
     }
@@ -225,13 +252,13 @@ pub(crate) fn look_after_cluster/*>observe_cluster*/(shard: &mut Shard, effects:
         observed.leaderless = groups.filter(|group| !has_leader(*group)).collect_tree();
     }
     if view.has_controller {
-        for (group, replicas) in view.status.all_behind() {
+        for (group, replicas) in view.status.all_out_of_sync() {
             let replicas = replicas.iter().map(|replica| (group, replica.node));
             observed.out_of_sync.extend(replicas);
         }
     }
-    observed.awaits_disks = view.image.level() >= LEVEL_OF_SAFETY_RULES;
+    observed.expects_disk_reports = view.image.feature_level() >= LEVEL_OF_SAFETY_RULES;
     if let Some(controller) = &mut shard.controller {
-        controller.look_after(now, observed, effects);
+        controller.observe_and_plan(now, observed, effects);
     }
 }

@@ -1,30 +1,30 @@
 use corelog_base::{LeaderEpoch, TopicId};
 use corelog_cluster::{
-    ClusterId, MoveReason, Moving, Observed, Record, TopicSpec, plan_bootstrap, plan_create_topic,
-    plan_register_node,
+    ClusterId, MetadataRecord, MoveReason, ObservedState, PartitionMove, TopicSpec, plan_bootstrap,
+    plan_create_topic, plan_register_node,
 };
 
 use super::*;
 
-const THEN/*>OUTAGE_START*/: TimestampMs = TimestampMs(1_000);
+const OUTAGE_START: TimestampMs = TimestampMs(1_000);
 
 /// Returns an image with three nodes, and one topic of three partitions with a replica on each
 /// node.
-fn cluster() -> Image {
-    let mut image = Image::default();
-    let apply = |records: Vec<Record>, image: &mut Image| {
+fn cluster() -> MetadataImage {
+    let mut image = MetadataImage::default();
+    let apply = |records: Vec<MetadataRecord>, image: &mut MetadataImage| {
         for record in records {
             let _ = image.apply(&record);
         }
     };
     apply(plan_bootstrap(&image, ClusterId([5; 16]), &[]), &mut image);
     for id in 1..=3 {
-        let node = Node {
+        let node = NodeRegistration {
             id: NodeId(id),
             host: format!("n{id}"),
             port: 9092,
             cores: 1,
-            ..Node::default()
+            ..NodeRegistration::default()
         };
         apply(plan_register_node(&image, &node).unwrap(), &mut image);
     }
@@ -34,7 +34,8 @@ fn cluster() -> Image {
         replication: 3,
         ..TopicSpec::default()
     };
-    let created = plan_create_topic(&image, &Observed::default(), &spec, TopicId([1; 16])).unwrap();
+    let created =
+        plan_create_topic(&image, &ObservedState::default(), &spec, TopicId([1; 16])).unwrap();
     apply(created, &mut image);
     image
 }
@@ -46,85 +47,102 @@ fn led_by(node: i32) -> Leadership {
     }
 }
 
-fn behind/*>out_of_sync_replica*/(node: i32) -> Behind {
-    Behind {
+fn out_of_sync_replica(node: i32) -> OutOfSyncReplica {
+    OutOfSyncReplica {
         node: NodeId(node),
-        since: THEN,
-        has_forgotten: false,
+        since: OUTAGE_START,
+        has_lost_state: false,
     }
 }
 
 #[test]
 fn a_healthy_cluster_lacks_nothing() {
-    let health = ClusterStatus::default().report(&cluster(), |_| led_by(2));
-    assert_eq!((health.partitions, health.leaderless), (3, 0));
-    assert_eq!((health.under_replicated, health.lacking.len()), (0, 0));
+    let health = ClusterStatus::default().cluster_health(&cluster(), |_| led_by(2));
+    assert_eq!((health.partition_count, health.leaderless), (3, 0));
+    assert_eq!(
+        (health.under_replicated, health.unhealthy_partitions.len()),
+        (0, 0)
+    );
     let counts = health
         .nodes
         .iter()
-        .map(|n| (n.leads, n.holds, n.is_reachable));
+        .map(|n| (n.leader_count, n.replica_count, n.is_reachable));
     let expected = [(0, 3, true), (3, 3, true), (0, 3, true)];
     assert_eq!(counts.collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn a_lost_node_lacks_copies_and_leads_nothing/*>an_unreachable_node_is_out_of_sync_and_leads_nothing*/() {
+fn an_unreachable_node_is_out_of_sync_and_leads_nothing() {
     let mut status = ClusterStatus::default();
-    let reachability = |is_reachable, since| Reached {
-        at: Monotonic(0),
+    let reachability = |is_reachable, since| NodeReachability {
+        since_monotonic: Monotonic(0),
         is_reachable,
         since,
     };
-    status.reach(NodeId(3), reachability(false, THEN));
+    status.set_reachability(NodeId(3), reachability(false, OUTAGE_START));
     // A repeated report keeps the time of the first.
-    status.reach(NodeId(3), reachability(false, TimestampMs(9_000)));
-    let health = status.report(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
+    status.set_reachability(NodeId(3), reachability(false, TimestampMs(9_000)));
+    let health = status.cluster_health(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
     assert_eq!((health.leaderless, health.under_replicated), (1, 3));
-    let offline = health.lacking.iter().filter(|partition| partition.leader.is_none());
+    let offline = health
+        .unhealthy_partitions
+        .iter()
+        .filter(|partition| partition.leader.is_none());
     assert_eq!(offline.count(), 1);
     assert!(
         health
-            .lacking
+            .unhealthy_partitions
             .iter()
-            .all(|partition| partition.behind == [behind(3)])
+            .all(|partition| partition.out_of_sync == [out_of_sync_replica(3)])
     );
-    assert_eq!(health.nodes[2].since, Some(THEN));
-    status.reach(NodeId(3), reachability(true, TimestampMs(9_500)));
-    let health = status.report(&cluster(), |_| led_by(3));
+    assert_eq!(health.nodes[2].since, Some(OUTAGE_START));
+    status.set_reachability(NodeId(3), reachability(true, TimestampMs(9_500)));
+    let health = status.cluster_health(&cluster(), |_| led_by(3));
     assert_eq!((health.leaderless, health.under_replicated), (0, 0));
 }
 
 #[test]
-fn a_copy_is_behind_until_its_leader_says_otherwise/*>a_replica_is_out_of_sync_until_its_leader_reports_otherwise*/() {
+fn a_replica_is_out_of_sync_until_its_leader_reports_otherwise() {
     let mut status = ClusterStatus::default();
     let image = cluster();
     let topic = image.topic_named("orders").unwrap();
     let group = topic.partitions()[0].group;
-    assert!(status.hear(group, &[behind(2)]));
-    assert!(!status.hear(group, &[behind(2)]), "nothing changed");
-    let health = status.report(&image, |_| led_by(1));
+    assert!(status.set_out_of_sync(group, &[out_of_sync_replica(2)]));
+    assert!(
+        !status.set_out_of_sync(group, &[out_of_sync_replica(2)]),
+        "nothing changed"
+    );
+    let health = status.cluster_health(&image, |_| led_by(1));
     assert_eq!((health.under_replicated, health.leaderless), (1, 0));
-    assert_eq!(health.lacking[0].partition, PartitionIndex(0));
-    assert!(status.hear(group, &[]) && status.behind.is_empty());
+    assert_eq!(health.unhealthy_partitions[0].partition, PartitionIndex(0));
+    assert!(status.set_out_of_sync(group, &[]) && status.out_of_sync.is_empty());
     // A node that no longer has a replica is ignored.
-    status.hear(group, &[behind(9)]);
-    assert_eq!(status.report(&image, |_| led_by(1)).under_replicated, 0);
+    status.set_out_of_sync(group, &[out_of_sync_replica(9)]);
+    assert_eq!(
+        status
+            .cluster_health(&image, |_| led_by(1))
+            .under_replicated,
+        0
+    );
 }
 
 /// A leader that has lost its majority notices that a while later.
 #[test]
 fn nobody_leads_without_a_majority() {
     let mut status = ClusterStatus::default();
-    let lost = Reached {
-        at: Monotonic(0),
+    let lost = NodeReachability {
+        since_monotonic: Monotonic(0),
         is_reachable: false,
-        since: THEN,
+        since: OUTAGE_START,
     };
-    status.reach(NodeId(3), lost);
-    assert_eq!(status.report(&cluster(), |_| led_by(1)).leaderless, 0);
-    status.reach(NodeId(2), lost);
-    let health = status.report(&cluster(), |_| led_by(1));
-    assert_eq!((health.leaderless, health.nodes[0].leads), (3, 0));
+    status.set_reachability(NodeId(3), lost);
+    assert_eq!(
+        status.cluster_health(&cluster(), |_| led_by(1)).leaderless,
+        0
+    );
+    status.set_reachability(NodeId(2), lost);
+    let health = status.cluster_health(&cluster(), |_| led_by(1));
+    assert_eq!((health.leaderless, health.nodes[0].leader_count), (3, 0));
 }
 
 /// A partition continues with one replica, and two new replicas are added.
@@ -133,22 +151,22 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     let mut status = ClusterStatus::default();
     let mut image = cluster();
     let topic = image.topic_named("orders").unwrap();
-        let partition = topic.partitions()[0].clone();
-        let topic = topic.id;
+    let partition = topic.partitions()[0].clone();
+    let topic = topic.id;
     let group = partition.group;
     let replicas = partition.replicas;
-    let alone = Record::Moved {
+    let alone = MetadataRecord::MoveCompleted {
         topic,
         partition: partition.index,
         replicas: vec![replicas[0]],
     };
-    let moving = Moving {
+    let moving = PartitionMove {
         target: replicas.clone(),
-        others: Vec::new(),
-        reason: MoveReason::Replicas,
+        leftover_members: Vec::new(),
+        reason: MoveReason::MissingReplicas,
         epoch: 0,
     };
-    let grows = Record::Moving {
+    let grows = MetadataRecord::MoveStarted {
         topic,
         partition: partition.index,
         moving,
@@ -157,13 +175,20 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
         let _ = image.apply(&record);
     }
     let [survivor, second, third] = [0, 1, 2].map(|index: usize| replicas[index].node.0);
-    let mut under_replicated = |without_vote: &[Behind]| {
-        status.hear(group, without_vote);
-        let health = status.report(&image, |_| led_by(survivor));
+    let mut under_replicated = |without_vote: &[OutOfSyncReplica]| {
+        status.set_out_of_sync(group, without_vote);
+        let health = status.cluster_health(&image, |_| led_by(survivor));
         assert_eq!(health.leaderless, 0);
         health.under_replicated
     };
-    assert_eq!(under_replicated(&[behind(second), behind(third)]), 1);
-    assert_eq!(under_replicated(&[behind(third)]), 1, "a quorum is not all");
+    assert_eq!(
+        under_replicated(&[out_of_sync_replica(second), out_of_sync_replica(third)]),
+        1
+    );
+    assert_eq!(
+        under_replicated(&[out_of_sync_replica(third)]),
+        1,
+        "a quorum is not all"
+    );
     assert_eq!(under_replicated(&[]), 0);
 }

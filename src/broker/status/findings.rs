@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{ColdSort, CollectTree, GroupId, NodeId, PartitionIndex};
-use corelog_cluster::{Image, is_internal};
+use corelog_cluster::{MetadataImage, is_internal};
 
 /// The topic name under which reports show the metadata log, as in Apache Kafka.
-pub(crate) const METADATA_NAME/*>METADATA_TOPIC_NAME*/: &str = "__cluster_metadata";
+pub(crate) const METADATA_TOPIC_NAME: &str = "__cluster_metadata";
 /// The maximum number of partitions listed in one summary. The rest are only counted.
-const NAMED_MAX/*>LISTED_PARTITIONS_MAX*/: usize = 100;
+const LISTED_PARTITIONS_MAX: usize = 100;
 /// The maximum number of summaries in a health report. Warnings are dropped first.
 const SUMMARIES_MAX: usize = 200;
 
@@ -35,7 +35,7 @@ pub struct FindingKind {
 
 /// The part of the cluster that a health finding concerns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Subject/*>FindingSubject*/ {
+pub enum FindingSubject {
     /// The entire cluster. Equal findings from several nodes are shown once.
     Cluster,
     /// The reporting node. Equal findings from several cores are shown once.
@@ -50,17 +50,17 @@ pub enum Subject/*>FindingSubject*/ {
 /// `{partition}`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    why/*>message*/: String,
+    message: String,
     command: Option<String>,
 }
 
 /// The findings of one core: at most one per kind and subject.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Findings(BTreeMap<(Subject, FindingKind), Finding>);
+pub(crate) struct Findings(BTreeMap<(FindingSubject, FindingKind), Finding>);
 
-/// A [`Subject`] for display, with a Raft group resolved to its topic name and partition.
+/// A [`FindingSubject`] for display, with a Raft group resolved to its topic name and partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Scope/*>FindingScope*/ {
+pub enum FindingScope {
     Cluster,
     Node,
     Partition {
@@ -71,13 +71,13 @@ pub enum Scope/*>FindingScope*/ {
 
 /// A health finding of one node, with its subject resolved and its placeholders filled in.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Reported/*>ReportedFinding*/ {
+pub struct ReportedFinding {
     pub node: NodeId,
     /// The name of the finding's [`FindingKind`].
     pub kind: String,
     pub severity: Severity,
-    pub scope: Scope,
-    pub why/*>message*/: String,
+    pub scope: FindingScope,
+    pub message: String,
     /// The command that resolves the finding.
     pub command: Option<String>,
 }
@@ -85,7 +85,7 @@ pub struct Reported/*>ReportedFinding*/ {
 /// One line of the health output: a single finding, or all of one node's findings of one kind about
 /// partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Summary/*>FindingSummary*/ {
+pub struct FindingSummary {
     /// The reporting node, or `None` if the finding concerns the entire cluster.
     pub node: Option<NodeId>,
     /// The name of the findings' [`FindingKind`].
@@ -96,7 +96,7 @@ pub struct Summary/*>FindingSummary*/ {
     pub partitions: Vec<(String, PartitionIndex)>,
     /// The number of affected partitions, including those that are not listed.
     pub partition_count: u32,
-    pub why/*>message*/: String,
+    pub message: String,
     /// The command that resolves the finding.
     pub command: Option<String>,
 }
@@ -125,7 +125,7 @@ impl Finding {
     pub fn new(message: impl Into<String>) -> Self {
         let message = message.into();
         let command = None;
-        Self { why: message, command }
+        Self { message, command }
     }
 
     /// Adds the command that resolves the finding.
@@ -136,21 +136,21 @@ impl Finding {
     }
 
     /// Returns the finding with its placeholders filled in from `node` and `scope`.
-    fn reported/*>to_reported*/(&self, kind: FindingKind, node: NodeId, scope: Scope) -> Reported {
+    fn to_reported(&self, kind: FindingKind, node: NodeId, scope: FindingScope) -> ReportedFinding {
         let fill = |text: &String| {
             let text = text.replace("{node}", &node.to_string());
             match &scope {
-                Scope::Partition { topic, partition } => text
+                FindingScope::Partition { topic, partition } => text
                     .replace("{topic}", topic)
                     .replace("{partition}", &partition.0.to_string()),
-                Scope::Cluster | Scope::Node => text,
+                FindingScope::Cluster | FindingScope::Node => text,
             }
         };
-        Reported {
+        ReportedFinding {
             node,
             kind: kind.name.to_owned(),
             severity: kind.severity,
-            why: fill(&self.why),
+            message: fill(&self.message),
             command: self.command.as_ref().map(fill),
             scope,
         }
@@ -159,17 +159,22 @@ impl Finding {
 
 impl Findings {
     /// Stores a finding, replacing any with the same kind and subject.
-    pub(crate) fn set(&mut self, kind: FindingKind, subject: Subject, finding: Finding) {
+    pub(crate) fn set(&mut self, kind: FindingKind, subject: FindingSubject, finding: Finding) {
         self.0.insert((subject, kind), finding);
     }
 
     /// Removes the finding with this kind and subject, if there is one.
-    pub(crate) fn clear(&mut self, kind: FindingKind, subject: Subject) {
+    pub(crate) fn clear(&mut self, kind: FindingKind, subject: FindingSubject) {
         self.0.remove(&(subject, kind));
     }
 
     /// Sets the finding, or clears it if there is none.
-    pub(crate) fn put/*>set_or_clear*/(&mut self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
+    pub(crate) fn set_or_clear(
+        &mut self,
+        kind: FindingKind,
+        subject: FindingSubject,
+        finding: Option<Finding>,
+    ) {
         match finding {
             Some(finding) => self.set(kind, subject, finding),
             None => self.clear(kind, subject),
@@ -177,20 +182,27 @@ impl Findings {
     }
 
     /// Returns the message of the stored finding with this kind and subject.
-    pub(crate) fn why/*>message*/(&self, kind: FindingKind, subject: Subject) -> Option<&str> {
-        self.0.get(&(subject, kind)).map(|finding| &*finding.why)
+    pub(crate) fn message(&self, kind: FindingKind, subject: FindingSubject) -> Option<&str> {
+        self.0
+            .get(&(subject, kind))
+            .map(|finding| &*finding.message)
     }
 
     /// Removes all findings about these deleted groups.
-    pub(crate) fn forget/*>remove_groups*/(&mut self, groups: &[GroupId]) {
-        let deleted: BTreeSet<Subject> = groups.iter().copied().map(Subject::Group).collect_tree();
+    pub(crate) fn remove_groups(&mut self, groups: &[GroupId]) {
+        let deleted: BTreeSet<FindingSubject> = groups
+            .iter()
+            .copied()
+            .map(FindingSubject::Group)
+            .collect_tree();
         self.0.retain(|(subject, _), _| !deleted.contains(subject));
     }
 
     /// Returns all findings with their placeholders filled in, except those about groups that are
     /// not in `image`.
-    pub(crate) fn report(&self, node: NodeId, image: &Image) -> Vec<Reported> {
-        let subjects: BTreeSet<Subject> = self.0.keys().map(|(subject, _)| *subject).collect_tree();
+    pub(crate) fn report(&self, node: NodeId, image: &MetadataImage) -> Vec<ReportedFinding> {
+        let subjects: BTreeSet<FindingSubject> =
+            self.0.keys().map(|(subject, _)| *subject).collect_tree();
         if subjects.is_empty() {
             return Vec::new();
         }
@@ -198,31 +210,34 @@ impl Findings {
             let partitions = topic.partitions().iter();
             partitions.map(|partition| (partition.group, topic.name.as_str(), partition.index))
         });
-        let scopes: BTreeMap<Subject, Scope> = partitions
-            .chain([(GroupId::METADATA, METADATA_NAME, PartitionIndex(0))])
-            .filter(|(group, ..)| subjects.contains(&Subject::Group(*group)))
+        let scopes: BTreeMap<FindingSubject, FindingScope> = partitions
+            .chain([(GroupId::METADATA, METADATA_TOPIC_NAME, PartitionIndex(0))])
+            .filter(|(group, ..)| subjects.contains(&FindingSubject::Group(*group)))
             .map(|(group, topic, partition)| {
                 let topic = topic.to_owned();
-                (Subject::Group(group), Scope::Partition { topic, partition })
+                (
+                    FindingSubject::Group(group),
+                    FindingScope::Partition { topic, partition },
+                )
             })
             .chain([
-                (Subject::Cluster, Scope::Cluster),
-                (Subject::Node, Scope::Node),
+                (FindingSubject::Cluster, FindingScope::Cluster),
+                (FindingSubject::Node, FindingScope::Node),
             ])
             .collect_tree();
         let reported = self.0.iter().filter_map(|((subject, kind), finding)| {
-            Some(finding.reported(*kind, node, scopes.get(subject)?.clone()))
+            Some(finding.to_reported(*kind, node, scopes.get(subject)?.clone()))
         });
         reported.collect()
     }
 }
 
-impl From<Reported> for Summary {
-    fn from(reported: Reported) -> Self {
+impl From<ReportedFinding> for FindingSummary {
+    fn from(reported: ReportedFinding) -> Self {
         let (node, partition) = match reported.scope {
-            Scope::Cluster => (None, None),
-            Scope::Node => (Some(reported.node), None),
-            Scope::Partition { topic, partition } => {
+            FindingScope::Cluster => (None, None),
+            FindingScope::Node => (Some(reported.node), None),
+            FindingScope::Partition { topic, partition } => {
                 (Some(reported.node), Some((topic, partition)))
             }
         };
@@ -232,32 +247,41 @@ impl From<Reported> for Summary {
             severity: reported.severity,
             partition_count: u32::from(partition.is_some()),
             partitions: partition.into_iter().collect(),
-            why: reported.why,
+            message: reported.message,
             command: reported.command,
         }
     }
 }
 
 /// Returns a key that sorts partitions by name and index, with users' topics before internal ones.
-pub(crate) fn rank/*>partition_sort_key*/(topic: &str, partition: PartitionIndex) -> (bool, &str, PartitionIndex) {
-    let is_internal_topic = is_internal(topic) || topic == METADATA_NAME;
+pub(crate) fn partition_sort_key(
+    topic: &str,
+    partition: PartitionIndex,
+) -> (bool, &str, PartitionIndex) {
+    let is_internal_topic = is_internal(topic) || topic == METADATA_TOPIC_NAME;
     (is_internal_topic, topic, partition)
 }
 
 /// Combines the summaries that belong on one line, and sorts problems before warnings. The result
 /// can be merged again.
-pub(crate) fn merge/*>merge_summaries*/(summaries: impl IntoIterator<Item = Summary>) -> Vec<Summary> {
-    fn first/*>first_partition_key*/(summary: &Summary) -> Option<(bool, &str, PartitionIndex)> {
+pub(crate) fn merge_summaries(
+    summaries: impl IntoIterator<Item = FindingSummary>,
+) -> Vec<FindingSummary> {
+    fn first_partition_key(summary: &FindingSummary) -> Option<(bool, &str, PartitionIndex)> {
         let first = summary.partitions.first();
-        first.map(|(topic, partition)| rank(topic, *partition))
+        first.map(|(topic, partition)| partition_sort_key(topic, *partition))
     }
-    let mut summaries: Vec<Summary> = summaries.into_iter().collect();
+    let mut summaries: Vec<FindingSummary> = summaries.into_iter().collect();
     // A line keeps the message of its first summary, which must be that of its first partition.
-    summaries.cold_sort_by(|left, right| first(left).cmp(&first(right)));
-    let mut lines: BTreeMap<_, Summary> = BTreeMap::new();
+    summaries
+        .cold_sort_by(|left, right| first_partition_key(left).cmp(&first_partition_key(right)));
+    let mut lines: BTreeMap<_, FindingSummary> = BTreeMap::new();
     for summary in summaries {
         // Findings that are not about partitions share a line only if their messages are equal.
-        let distinct_message = summary.partitions.is_empty().then(|| summary.why.clone());
+        let distinct_message = summary
+            .partitions
+            .is_empty()
+            .then(|| summary.message.clone());
         let key = (summary.node, summary.kind.clone(), distinct_message);
         if let Some(line) = lines.get_mut(&key) {
             line.partition_count = line.partition_count.saturating_add(summary.partition_count);
@@ -266,13 +290,20 @@ pub(crate) fn merge/*>merge_summaries*/(summaries: impl IntoIterator<Item = Summ
             lines.insert(key, summary);
         }
     }
-    let mut lines: Vec<Summary> = lines.into_values().collect();
+    let mut lines: Vec<FindingSummary> = lines.into_values().collect();
     for line in &mut lines {
         let partitions = &mut line.partitions;
-        partitions.cold_sort_by(|left, right| rank(&left.0, left.1).cmp(&rank(&right.0, right.1)));
-        partitions.truncate(NAMED_MAX);
+        partitions.cold_sort_by(|left, right| {
+            partition_sort_key(&left.0, left.1).cmp(&partition_sort_key(&right.0, right.1))
+        });
+        partitions.truncate(LISTED_PARTITIONS_MAX);
     }
-    lines.cold_sort_by_key(|line| (line.severity, first(line).map(|(is_internal_topic, ..)| is_internal_topic)));
+    lines.cold_sort_by_key(|line| {
+        (
+            line.severity,
+            first_partition_key(line).map(|(is_internal_topic, ..)| is_internal_topic),
+        )
+    });
     lines.truncate(SUMMARIES_MAX);
     lines
 }
@@ -284,39 +315,40 @@ mod tests {
     const FULL: FindingKind = FindingKind::problem("full");
     const CLOCK: FindingKind = FindingKind::warning("clock");
 
-    fn summary(kind: FindingKind, node: i32, scope: Scope) -> Summary {
+    fn summary(kind: FindingKind, node: i32, scope: FindingScope) -> FindingSummary {
         let finding = Finding::new("why").with_command("end {topic} {partition} at {node}");
-        finding.reported(kind, NodeId(node), scope).into()
+        finding.to_reported(kind, NodeId(node), scope).into()
     }
 
-    fn partition(topic: &str, index: i32) -> Scope {
+    fn partition(topic: &str, index: i32) -> FindingScope {
         let topic = topic.to_owned();
         let partition = PartitionIndex(index);
-        Scope::Partition { topic, partition }
+        FindingScope::Partition { topic, partition }
     }
 
     #[test]
     fn partitions_of_all_cores_share_a_line_and_users_topics_come_first() {
-        let internal = (0..150).map(|index| summary(FULL, 2, partition("__consumer_offsets", index)));
+        let internal =
+            (0..150).map(|index| summary(FULL, 2, partition("__consumer_offsets", index)));
         let users = [7, 3].map(|index| summary(FULL, 2, partition("orders", index)));
-        let lines = merge([merge(internal), merge(users)].concat());
+        let lines = merge_summaries([merge_summaries(internal), merge_summaries(users)].concat());
         let [line] = &lines[..] else {
             panic!("{lines:?}")
         };
         assert_eq!(line.command.as_deref(), Some("end orders 3 at 2"));
         assert_eq!(line.partitions[1], ("orders".into(), PartitionIndex(7)));
         let counts = (line.partitions.len(), line.partition_count);
-        assert_eq!(counts, (NAMED_MAX, 152));
+        assert_eq!(counts, (LISTED_PARTITIONS_MAX, 152));
     }
 
     #[test]
     fn equal_findings_are_shown_once_and_problems_first() {
-        let lines = merge([
-            summary(CLOCK, 1, Scope::Cluster),
-            summary(CLOCK, 2, Scope::Cluster),
-            summary(FULL, 2, Scope::Node),
-            summary(FULL, 2, Scope::Node),
-            summary(FULL, 3, Scope::Node),
+        let lines = merge_summaries([
+            summary(CLOCK, 1, FindingScope::Cluster),
+            summary(CLOCK, 2, FindingScope::Cluster),
+            summary(FULL, 2, FindingScope::Node),
+            summary(FULL, 2, FindingScope::Node),
+            summary(FULL, 3, FindingScope::Node),
         ]);
         let nodes: Vec<_> = lines.iter().map(|line| line.node).collect();
         assert_eq!(nodes, [Some(NodeId(2)), Some(NodeId(3)), None]);

@@ -7,87 +7,90 @@
 use std::sync::Arc;
 
 use corelog_base::{GroupId, IdMap, Monotonic, NodeId};
-use corelog_cluster::Image;
+use corelog_cluster::MetadataImage;
 
 use crate::api::Leadership;
 use crate::status::route_changes::RouteChanges;
-use crate::status::witness::Witnessed;
+use crate::status::witness::MergedWitnessReports;
 
 /// A node's announcement that it leads a Raft group, or that it knows no leader of the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LeaderNews/*>LeaderAnnouncement*/ {
+pub(crate) struct LeaderAnnouncement {
     pub(crate) group: GroupId,
     pub(crate) leadership: Leadership,
 }
 
 /// One core's cache of the leader and epoch of each Raft group in the cluster.
 #[derive(Default)]
-pub(crate) struct Leaders/*>LeaderCache*/ {
-    known/*>by_group*/: IdMap<GroupId, Leadership>,
+pub(crate) struct LeaderCache {
+    by_group: IdMap<GroupId, Leadership>,
     /// For each group whose leader clients wait for: the leader when the wait started, and that
     /// time. The epoch is omitted, so that a series of failed elections counts as one change.
-    awaited/*>client_waits*/: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
+    client_waits: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
     /// The reports of other nodes about unreachable leaders. They are used only to route clients:
     /// see `view/routing.rs`.
-    witnessed: Arc<Witnessed>,
-    changes/*>route_changes*/: RouteChanges,
+    witnessed: Arc<MergedWitnessReports>,
+    route_changes: RouteChanges,
 }
 
-impl Leaders {
+impl LeaderCache {
     /// Returns a group's cached leadership, or [`Leadership::UNKNOWN`].
-    pub(crate) fn of/*>get*/(&self, group: GroupId) -> Leadership {
-        self.known
+    pub(crate) fn get(&self, group: GroupId) -> Leadership {
+        self.by_group
             .get(&group)
             .copied()
             .unwrap_or(Leadership::UNKNOWN)
     }
 
     /// Returns the groups whose leader is one of `nodes`.
-    pub(crate) fn led_by/*>groups_led_by*/(&self, nodes: &[NodeId]) -> impl Iterator<Item = (GroupId, Leadership)> {
+    pub(crate) fn groups_led_by(
+        &self,
+        nodes: &[NodeId],
+    ) -> impl Iterator<Item = (GroupId, Leadership)> {
         // A witness request without nodes is only a roll call, and must not scan all groups.
-        let groups = (!nodes.is_empty()).then_some(&self.known).into_iter();
+        let groups = (!nodes.is_empty()).then_some(&self.by_group).into_iter();
         let groups = groups.flatten().map(|(group, cached)| (*group, *cached));
         groups.filter(|(_, cached)| cached.leader.is_some_and(|leader| nodes.contains(&leader)))
     }
 
     /// Returns the notifier of events that may change the routes for clients.
-    pub(crate) fn changes/*>route_changes*/(&self) -> &RouteChanges {
-        &self.changes
+    pub(crate) fn route_changes(&self) -> &RouteChanges {
+        &self.route_changes
     }
 
     /// Returns the latest reports of other nodes about the nodes that this one can't reach.
-    pub(crate) fn witnessed(&self) -> &Witnessed {
+    pub(crate) fn witnessed(&self) -> &MergedWitnessReports {
         &self.witnessed
     }
 
     /// Replaces the witnesses' reports with those of a new round, and signals a route change.
-    pub(crate) fn hear_witnesses/*>set_witness_reports*/(&mut self, witnessed: Arc<Witnessed>) {
+    pub(crate) fn set_witness_reports(&mut self, witnessed: Arc<MergedWitnessReports>) {
         self.witnessed = witnessed;
-        self.changes.note();
+        self.route_changes.notify();
     }
 
     /// Stores a group's leadership without comparing epochs, as is right for a replica on this
     /// core. Signals a route change if it differs.
     pub(crate) fn set(&mut self, group: GroupId, leadership: Leadership) {
-        if leadership.leader.is_some() && leadership != self.of(group) {
-            self.awaited.remove(&group);
+        if leadership.leader.is_some() && leadership != self.get(group) {
+            self.client_waits.remove(&group);
         }
-        if self.known.insert(group, leadership) != Some(leadership) {
-            self.changes.note();
+        if self.by_group.insert(group, leadership) != Some(leadership) {
+            self.route_changes.notify();
         }
     }
 
     pub(crate) fn remove(&mut self, group: GroupId) {
-        self.awaited.remove(&group);
-        self.known.remove(&group);
-        self.changes.note();
+        self.client_waits.remove(&group);
+        self.by_group.remove(&group);
+        self.route_changes.notify();
     }
 
     /// Returns when a client first waited for this group since its leader last changed. The first
     /// such call records `now`.
     pub(crate) fn awaited_since(&mut self, group: GroupId, now: Monotonic) -> Monotonic {
-        let leader = self.of(group).leader;
-        let awaited = self.awaited.entry(group).or_insert((leader, now));
+        let leader = self.get(group).leader;
+        let awaited = self.client_waits.entry(group).or_insert((leader, now));
         if awaited.0 != leader {
             *awaited = (leader, now);
         }
@@ -96,15 +99,20 @@ impl Leaders {
 
     /// Stores the leaders that another node has announced, unless their epochs are stale. Returns
     /// the accepted ones, to be forwarded to the other cores.
-    pub(crate) fn hear_node/*>apply_node_announcements*/(
+    pub(crate) fn apply_node_announcements(
         &mut self,
-        image: &Image,
-        announcements: &[LeaderNews],
+        image: &MetadataImage,
+        announcements: &[LeaderAnnouncement],
     ) -> Vec<(GroupId, Leadership)> {
-        self.forget_lost_epochs(image, announcements.iter().map(|entry| (entry.group, entry.leadership)));
+        self.forget_lost_epochs(
+            image,
+            announcements
+                .iter()
+                .map(|entry| (entry.group, entry.leadership)),
+        );
         let mut accepted = Vec::new();
-        for LeaderNews { group, leadership } in announcements {
-            if leadership.leader.is_some() && leadership.epoch >= self.of(*group).epoch {
+        for LeaderAnnouncement { group, leadership } in announcements {
+            if leadership.leader.is_some() && leadership.epoch >= self.get(*group).epoch {
                 self.set(*group, *leadership);
                 accepted.push((*group, *leadership));
             }
@@ -116,10 +124,14 @@ impl Leaders {
     ///
     /// Within one epoch, "no leader" never replaces a leader, because it may come from a follower
     /// that is cut off.
-    pub(crate) fn hear_core/*>apply_core_updates*/(&mut self, image: &Image, updates: Vec<(GroupId, Leadership)>) {
+    pub(crate) fn apply_core_updates(
+        &mut self,
+        image: &MetadataImage,
+        updates: Vec<(GroupId, Leadership)>,
+    ) {
         self.forget_lost_epochs(image, updates.iter().copied());
         for (group, leadership) in updates {
-            let cached = self.of(group);
+            let cached = self.get(group);
             let names_leader = leadership.epoch == cached.epoch && leadership.leader.is_some();
             if leadership.epoch > cached.epoch || names_leader {
                 self.set(group, leadership);
@@ -133,12 +145,12 @@ impl Leaders {
     /// other node can lead, so the partition would otherwise never have a leader here again.
     fn forget_lost_epochs(
         &mut self,
-        image: &Image,
+        image: &MetadataImage,
         announcements: impl Iterator<Item = (GroupId, Leadership)>,
     ) {
         let mut lowered: IdMap<GroupId, NodeId> = IdMap::default();
         for (group, announced) in announcements {
-            let cached = self.of(group);
+            let cached = self.get(group);
             if cached.leader.is_none() && announced.epoch < cached.epoch {
                 lowered.extend(announced.leader.map(|leader| (group, leader)));
             }
@@ -157,12 +169,12 @@ impl Leaders {
 
     /// Clears the leader of those `groups` that the node `from` led. Only the leader itself is
     /// trusted with this, because other nodes may merely be cut off.
-    pub(crate) fn hear_resigned/*>apply_resignations*/(&mut self, from: NodeId, groups: &[GroupId]) {
+    pub(crate) fn apply_resignations(&mut self, from: NodeId, groups: &[GroupId]) {
         for group in groups {
-            let cached = self.known.get_mut(group);
+            let cached = self.by_group.get_mut(group);
             if let Some(cached) = cached.filter(|cached| cached.leader == Some(from)) {
                 cached.leader = None;
-                self.changes.note();
+                self.route_changes.notify();
             }
         }
     }
@@ -174,15 +186,15 @@ impl Leaders {
     /// Having a replica on this core is not enough to skip a group. The leader may be cached from
     /// an announcement only. If that leader then restarts and no other is elected, consensus has no
     /// change to report.
-    pub(crate) fn lose_node/*>clear_unreachable_leader*/(
+    pub(crate) fn clear_unreachable_leader(
         &mut self,
         node: NodeId,
         is_followed: impl Fn(GroupId, Leadership) -> bool,
     ) {
-        for (group, cached) in &mut self.known {
+        for (group, cached) in &mut self.by_group {
             if cached.leader == Some(node) && !is_followed(*group, *cached) {
                 cached.leader = None;
-                self.changes.note();
+                self.route_changes.notify();
             }
         }
     }

@@ -3,43 +3,44 @@
 use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId};
 use corelog_cluster::ReplicaSize;
 
-use crate::status::cluster::Behind;
-use crate::status::findings::Summary;
+use crate::status::cluster::OutOfSyncReplica;
+use crate::status::findings::FindingSummary;
 
 /// The health of one core, or of all cores of a node, at the time of the request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Report/*>HealthReport*/ {
-    pub(crate) findings: Vec<Summary>,
+pub(crate) struct HealthReport {
+    pub(crate) findings: Vec<FindingSummary>,
     /// The status of each Raft group that the reporter leads.
-    pub(crate) led/*>led_groups*/: Vec<Led>,
+    pub(crate) led_groups: Vec<LeaderReport>,
     /// The groups whose local replica can't vote or accept records.
-    pub(crate) unfit/*>unusable_replicas*/: Vec<GroupId>,
+    pub(crate) unusable_replicas: Vec<GroupId>,
     /// Whether no local replica can be relied on, because the node is starting, its disk is full,
     /// or a core did not respond.
-    pub(crate) is_unfit/*>is_node_unusable*/: bool,
+    pub(crate) is_node_unusable: bool,
     /// The links to other nodes on which a probe has failed.
-    pub(crate) broken/*>broken_links*/: Vec<Link>,
+    pub(crate) broken_links: Vec<CoreLink>,
 }
 
 /// The replication status of a Raft group, as reported by its leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Led/*>LeaderReport*/ {
+pub(crate) struct LeaderReport {
     pub(crate) group: GroupId,
     pub(crate) epoch: LeaderEpoch,
     /// The replicas that are out of sync according to `replica.lag.time.max.ms`.
-    pub(crate) out_of_sync: Vec<Behind>,
-    /// The voters that haven't kept up in the last seconds. Producers would wait for them if a quorum needed them.
+    pub(crate) out_of_sync: Vec<OutOfSyncReplica>,
+    /// The voters that haven't kept up in the last seconds. Producers would wait for them if a
+    /// quorum needed them.
     pub(crate) lagging: Vec<NodeId>,
     /// Whether the group is in joint consensus, or its voters differ from those in the metadata.
-    pub(crate) is_changing/*>is_reconfiguring*/: bool,
+    pub(crate) is_reconfiguring: bool,
 }
 
 /// The connection from a core of the reporting node to a core of another node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Link/*>CoreLink*/ {
-    pub(crate) from/*>local_core*/: CoreId,
-    pub(crate) node/*>peer_node*/: NodeId,
-    pub(crate) core/*>peer_core*/: CoreId,
+pub(crate) struct CoreLink {
+    pub(crate) local_core: CoreId,
+    pub(crate) peer_node: NodeId,
+    pub(crate) peer_core: CoreId,
 }
 
 /// A node's free disk space and replica sizes, as reported to the controller.
@@ -50,13 +51,13 @@ pub(crate) struct DiskReport {
     pub(crate) replicas: Vec<ReplicaSize>,
 }
 
-impl Report {
+impl HealthReport {
     /// Adds the report of another core of the same node.
-    pub(crate) fn absorb/*>merge*/(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.findings.extend(other.findings);
-        self.led.extend(other.led);
-        self.unfit.extend(other.unfit);
-        self.is_unfit |= other.is_unfit;
-        self.broken.extend(other.broken);
+        self.led_groups.extend(other.led_groups);
+        self.unusable_replicas.extend(other.unusable_replicas);
+        self.is_node_unusable |= other.is_node_unusable;
+        self.broken_links.extend(other.broken_links);
     }
 }

@@ -10,13 +10,15 @@ use corelog_base::{
 };
 use corelog_consensus::{LogSnapshot, StateLoss};
 use corelog_coordinator::shares::DeadLetters;
-use corelog_coordinator::transactions::Mark;
-use corelog_log::{CorruptBatch, LogEnd, Position, ReadPlan, RestoredGroup, SegmentFile};
-use corelog_partition::Aside;
+use corelog_coordinator::transactions::PendingMarkers;
+use corelog_log::{CorruptBatch, LogEnd, LogPosition, ReadPlan, RestoredGroup, SegmentFile};
+use corelog_partition::AbortedSpillFile;
 
 use crate::api::items::FetchItem;
-use crate::api::{Fetched, Isolation, OffsetFound, PartitionKey, Produced, Source};
-use crate::remote::SegmentPart;
+use crate::api::{
+    FetchSource, FetchedPartition, Isolation, OffsetLookupResult, PartitionKey, ProducedBatch,
+};
+use crate::remote::SegmentRequest;
 use crate::step::message::ReplyTo;
 use crate::{Outcomes, Result};
 
@@ -25,30 +27,30 @@ pub(crate) enum Job {
     /// Completes a fetch that needs disk reads.
     Fetch(FetchJob),
     /// Completes offset lookups that need to search the log.
-    Offsets/*>ListOffsets*/(OffsetsJob),
+    ListOffsets(ListOffsetsJob),
     /// Disposes of the files of a removed replica.
-    Remove/*>RemoveReplica*/(RemoveJob),
+    RemoveReplica(RemoveReplicaJob),
     /// Waits until a forked log has been moved out of the directory of a new replica.
-    AwaitFolder/*>AwaitDirectory*/(RemoveJob),
+    AwaitDirectory(RemoveReplicaJob),
     /// Reads entries from the log for a lagging follower.
     CatchUp(CatchUpJob),
     /// Replays a partition's log into its coordinator.
-    Load/*>LoadCoordinator*/(LoadJob),
+    LoadCoordinator(LoadCoordinatorJob),
     /// Writes the markers that end a transaction.
-    Mark/*>WriteMarkers*/(MarkJob),
+    WriteMarkers(WriteMarkersJob),
     /// Writes records to a share group's dead-letter topic.
     DeadLetters(DeadLettersJob),
     /// Writes or removes spill files of aborted transactions.
-    Aside/*>SpillAborted*/(AsideJob),
+    SpillAborted(SpillAbortedJob),
     /// Flushes the log, and then sends a reply.
-    Flush/*>FlushAndReply*/(FlushJob),
+    FlushAndReply(FlushAndReplyJob),
     /// Copies the intact records of a corrupt coordinator partition into a new log.
     Rescue(RescueJob),
     SendSnapshot(SendSnapshotJob),
     InstallSnapshot(InstallSnapshotJob),
     ServeSegment(ServeSegmentJob),
     /// Catches up with the allocated producer ids, for a batch with an unknown id.
-    Ids/*>SyncProducerIds*/(IdsJob),
+    SyncProducerIds(SyncProducerIdsJob),
     /// Replaces corrupt blocks of a replica's segments with data from other replicas.
     RepairBlocks(GroupId),
     /// Replaces large batches that were found corrupt at startup.
@@ -56,62 +58,62 @@ pub(crate) enum Job {
     /// Reads and verifies all segments of a replica.
     Scrub(GroupId),
     /// Confirms to another node that this replica has a log's records on disk.
-    Confirm/*>ConfirmLog*/(ConfirmJob),
+    ConfirmLog(ConfirmLogJob),
     /// Probes the core's links to other nodes, and replies with its health report.
-    Report/*>ReportHealth*/(ReplyTo),
+    ReportHealth(ReplyTo),
 }
 
 /// Checks that this replica has on disk all records of a log that ends at `end`. The requester
 /// deletes that log once a quorum has confirmed it.
-pub(crate) struct ConfirmJob/*>ConfirmLogJob*/ {
+pub(crate) struct ConfirmLogJob {
     pub(crate) reply_to: ReplyTo,
     pub(crate) group: GroupId,
     pub(crate) end: LogEnd,
 }
 
 /// Brings this node up to date with all allocated producer ids, and then resumes a waiting batch.
-pub(crate) struct IdsJob/*>SyncProducerIdsJob*/ {
+pub(crate) struct SyncProducerIdsJob {
     pub(crate) group: GroupId,
     /// The leader epoch in which the batch started to wait.
     pub(crate) epoch: LeaderEpoch,
     /// The number that identifies the waiting batch within its replica.
-    pub(crate) number/*>wait_id*/: u64,
+    pub(crate) wait_id: u64,
 }
 
 /// Sends a snapshot to a follower whose log can't be continued.
 pub(crate) struct SendSnapshotJob {
     pub(crate) group: GroupId,
     /// The follower's replica id.
-    pub(crate) to/*>follower_id*/: u64,
+    pub(crate) follower_id: u64,
 }
 
 /// Rebuilds the local replica from its leader's snapshot.
 pub(crate) struct InstallSnapshotJob {
     pub(crate) group: GroupId,
     /// The number by which consensus identifies this snapshot.
-    pub(crate) number/*>snapshot_number*/: u64,
+    pub(crate) snapshot_number: u64,
     /// The leader that sent the snapshot.
     pub(crate) leader: NodeId,
     pub(crate) hard_state: HardState,
     /// The kind of state that the replica has lost, if any.
-    pub(crate) forgot/*>state_loss*/: StateLoss,
-    pub(crate) beginning/*>snapshot*/: LogSnapshot,
+    pub(crate) state_loss: StateLoss,
+    pub(crate) snapshot: LogSnapshot,
     /// Whether the group has been removed from consensus, so that the new log can replace the old
     /// one.
     pub(crate) is_detached: bool,
-    pub(crate) began/*>started_at*/: Monotonic,
+    pub(crate) started_at: Monotonic,
     /// The leader's segments that have already been copied to this node.
-    pub(crate) copied/*>copied_segments*/: Vec<SegmentFile>,
+    pub(crate) copied_segments: Vec<SegmentFile>,
 }
 
 impl InstallSnapshotJob {
     /// Returns the position of the last entry that the snapshot covers. The new log continues after
     /// it.
-    pub(crate) fn settled/*>last_included*/(&self) -> Position {
+    pub(crate) fn last_included(&self) -> LogPosition {
         let LogSnapshot {
             start, next_offset, ..
-        } = &self.beginning;
-        Position {
+        } = &self.snapshot;
+        LogPosition {
             index: LogIndex(start.index.0 - 1),
             term: start.term_before,
             next_offset: *next_offset,
@@ -124,51 +126,51 @@ impl InstallSnapshotJob {
 pub(crate) struct ServeSegmentJob {
     pub(crate) reply_to: ReplyTo,
     pub(crate) group: GroupId,
-    pub(crate) part/*>request*/: SegmentPart,
+    pub(crate) request: SegmentRequest,
 }
 
 /// Completes a fetch for which some partitions need disk reads.
 pub(crate) struct FetchJob {
-    pub(crate) source: Source,
+    pub(crate) source: FetchSource,
     pub(crate) reply_to: ReplyTo,
     pub(crate) isolation: Isolation,
     pub(crate) bytes_max: u64,
     /// The request for each partition, in the same order as `parts`.
     pub(crate) items: Vec<FetchItem>,
     /// The state of each partition's read.
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<PartitionRead>,
     /// Whether the shard has registered a watch for more data, which the reply reports.
-    pub(crate) armed/*>has_watch*/: bool,
+    pub(crate) has_watch: bool,
 }
 
 /// The state of the read from one partition during a fetch.
-pub(crate) enum Part/*>PartitionRead*/ {
+pub(crate) enum PartitionRead {
     /// The read is complete or has failed.
-    Done(Result<Fetched>),
+    Done(Result<FetchedPartition>),
     /// The batches must still be read from disk, following `plan`.
-    Disk/*>NeedsDisk*/ {
-        fetched: Fetched,
+    NeedsDisk {
+        fetched: FetchedPartition,
         plan: ReadPlan,
     },
     /// The batches are read, but some of their aborted transactions must be loaded from spill
     /// files.
-    Unnamed/*>NeedsAborted*/ {
-        fetched: Fetched,
+    NeedsAborted {
+        fetched: FetchedPartition,
         /// The offset up to which the log was compacted when the batches were read.
-        compacted/*>compacted_end*/: Offset,
+        compacted_end: Offset,
         /// The plan for reading the batches again, in case compaction advances before their aborted
         /// transactions are loaded.
         plan: ReadPlan,
     },
 }
 
-impl Part {
+impl PartitionRead {
     /// Returns the size of the batches that are already in memory.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
-            Part::Done(Ok(fetched)) => fetched.bytes(),
-            Part::Unnamed { fetched, .. } => fetched.bytes(),
-            Part::Done(Err(_)) | Part::Disk { .. } => 0,
+            PartitionRead::Done(Ok(fetched)) => fetched.bytes(),
+            PartitionRead::NeedsAborted { fetched, .. } => fetched.bytes(),
+            PartitionRead::Done(Err(_)) | PartitionRead::NeedsDisk { .. } => 0,
         }
     }
 
@@ -176,36 +178,38 @@ impl Part {
     /// the actual size is not known yet.
     pub(crate) fn bytes_max(&self) -> u64 {
         match self {
-            Part::Done(_) | Part::Unnamed { .. } => self.bytes(),
-            Part::Disk { plan, .. } => u64::from(plan.bytes_max.max(1)),
+            PartitionRead::Done(_) | PartitionRead::NeedsAborted { .. } => self.bytes(),
+            PartitionRead::NeedsDisk { plan, .. } => u64::from(plan.bytes_max.max(1)),
         }
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(self, Part::Done(Err(_)))
+        matches!(self, PartitionRead::Done(Err(_)))
     }
 
     /// Returns whether the read has left out available records that did not fit.
-    pub(crate) fn is_cut/*>has_more*/(&self) -> bool {
-        matches!(self, Part::Done(Ok(fetched)) | Part::Unnamed { fetched, .. } if fetched.is_cut)
+    pub(crate) fn has_more(&self) -> bool {
+        matches!(self, PartitionRead::Done(Ok(fetched)) | PartitionRead::NeedsAborted { fetched, .. } if fetched.has_more)
     }
 
     /// Returns the result of a completed read.
     ///
     /// # Panics
     /// If the read still needs the disk.
-    pub(crate) fn done/*>into_result*/(self) -> Result<Fetched> {
+    pub(crate) fn into_result(self) -> Result<FetchedPartition> {
         match self {
-            Part::Done(outcome) => outcome,
-            Part::Disk { .. } | Part::Unnamed { .. } => unreachable!("a job completes reads from disk"),
+            PartitionRead::Done(outcome) => outcome,
+            PartitionRead::NeedsDisk { .. } | PartitionRead::NeedsAborted { .. } => {
+                unreachable!("a job completes reads from disk")
+            }
         }
     }
 }
 
 /// Completes a ListOffsets request for which some lookups must search the log.
-pub(crate) struct OffsetsJob/*>ListOffsetsJob*/ {
+pub(crate) struct ListOffsetsJob {
     pub(crate) reply_to: ReplyTo,
-    pub(crate) sought/*>lookups*/: Vec<Sought>,
+    pub(crate) lookups: Vec<OffsetLookup>,
 }
 
 /// Reads entries from the log that a follower needs and that are no longer in memory.
@@ -216,9 +220,9 @@ pub(crate) struct CatchUpJob {
 }
 
 /// The state of one partition's lookup in a ListOffsets request.
-pub(crate) enum Sought/*>OffsetLookup*/ {
+pub(crate) enum OffsetLookup {
     /// The result is available without searching the log.
-    Known/*>Done*/(Result<OffsetFound>),
+    Done(Result<OffsetLookupResult>),
     /// The range `offsets` must be searched for the first record at or after `time`.
     AtTime {
         group: GroupId,
@@ -232,55 +236,55 @@ pub(crate) enum Sought/*>OffsetLookup*/ {
     },
 }
 
-impl Sought {
+impl OffsetLookup {
     /// Returns the result of a completed lookup.
     ///
     /// # Panics
     /// If the log must still be searched.
-    pub(crate) fn known/*>into_result*/(self) -> Result<OffsetFound> {
+    pub(crate) fn into_result(self) -> Result<OffsetLookupResult> {
         match self {
-            Sought::Known(outcome) => outcome,
+            OffsetLookup::Done(outcome) => outcome,
             _ => unreachable!("a job completes lookups that search the log"),
         }
     }
 }
 
 /// Identifies a removed replica whose files must leave the partition's directory.
-pub(crate) struct RemoveJob/*>RemoveReplicaJob*/ {
+pub(crate) struct RemoveReplicaJob {
     pub(crate) group: GroupId,
     pub(crate) key: PartitionKey,
 }
 
 /// Writes or removes the spill files that hold one partition's aborted transactions.
-pub(crate) struct AsideJob/*>SpillAbortedJob*/ {
+pub(crate) struct SpillAbortedJob {
     pub(crate) group: GroupId,
     /// The spill file to write, with its content.
-    pub(crate) put/*>to_write*/: Option<(Aside, Vec<u8>)>,
+    pub(crate) to_write: Option<(AbortedSpillFile, Vec<u8>)>,
     /// The offset that names the last of the spill files to remove.
-    pub(crate) dropped/*>remove_through*/: Option<Offset>,
+    pub(crate) remove_through: Option<Offset>,
 }
 
 /// Flushes the log before sending a reply whose effect must survive a crash, regardless of the
 /// topic's durability.
-pub(crate) struct FlushJob/*>FlushAndReplyJob*/ {
-    pub(crate) to/*>reply_to*/: ReplyTo,
-    pub(crate) flushed/*>reply*/: Flushed,
+pub(crate) struct FlushAndReplyJob {
+    pub(crate) reply_to: ReplyTo,
+    pub(crate) reply: DurableReply,
 }
 
 /// A reply that may be sent only after the log has been flushed.
-pub(crate) enum Flushed/*>DurableReply*/ {
+pub(crate) enum DurableReply {
     /// The results of committed transaction markers. The coordinator forgets a transaction after
     /// this reply. If a crash then lost a marker, the transaction would stay open forever and block
     /// all `read_committed` consumers.
-    Markers(Outcomes<Produced>),
+    Markers(Outcomes<ProducedBatch>),
     /// The new log starts after DeleteRecords. Records must not reappear once their deletion is
     /// acknowledged.
-    Starts/*>LogStarts*/(Outcomes<Offset>),
+    LogStarts(Outcomes<Offset>),
 }
 
 /// Replays a partition's log into one instance of its coordinator.
 #[derive(Clone, Copy)]
-pub(crate) struct LoadJob/*>LoadCoordinatorJob*/ {
+pub(crate) struct LoadCoordinatorJob {
     pub(crate) group: GroupId,
     /// The number of the coordinator instance to load.
     pub(crate) instance: u64,
@@ -290,36 +294,36 @@ pub(crate) struct LoadJob/*>LoadCoordinatorJob*/ {
     /// that have yet to commit.
     pub(crate) until: Offset,
     /// Whether to pause first, because the previous instance failed to append while it was loading.
-    pub(crate) is_again/*>is_retry*/: bool,
+    pub(crate) is_retry: bool,
 }
 
 /// Writes the markers of one transaction on behalf of a coordinator instance.
-pub(crate) struct MarkJob/*>WriteMarkersJob*/ {
+pub(crate) struct WriteMarkersJob {
     /// The Raft group of the coordinator's partition.
     pub(crate) group: GroupId,
     /// The number of the coordinator instance that requested the markers.
     pub(crate) instance: u64,
     /// The leader epoch of the coordinator's partition. Partitions refuse markers from an older
     /// epoch.
-    pub(crate) epoch/*>coordinator_epoch*/: i32,
+    pub(crate) coordinator_epoch: i32,
     /// The transaction's producer, outcome and partitions.
-    pub(crate) mark: Mark,
+    pub(crate) mark: PendingMarkers,
 }
 
 /// Copies the intact records of a corrupt coordinator partition into a new log.
 pub(crate) struct RescueJob {
     pub(crate) group: GroupId,
     /// The offset ranges that the scan found corrupt. Reading the log may reveal more.
-    pub(crate) corruption/*>corrupt_ranges*/: Vec<Range<Offset>>,
+    pub(crate) corrupt_ranges: Vec<Range<Offset>>,
     /// The coordinator's in-memory state, or `None` if no coordinator had loaded.
-    pub(crate) known/*>snapshot*/: Option<Known>,
+    pub(crate) snapshot: Option<CoordinatorSnapshot>,
 }
 
 /// A coordinator's in-memory state as batches, taken when corruption was found in its partition.
-pub(crate) struct Known/*>CoordinatorSnapshot*/ {
+pub(crate) struct CoordinatorSnapshot {
     pub(crate) batches: Vec<BytesMut>,
     /// The offset below which all committed records are reflected in the snapshot.
-    pub(crate) upto/*>high_watermark*/: Offset,
+    pub(crate) high_watermark: Offset,
 }
 
 /// Writes records to a dead-letter topic on behalf of a share coordinator.
@@ -334,10 +338,10 @@ pub(crate) struct DeadLettersJob {
 /// Repairs large batches that were found corrupt at startup, in a log that is otherwise complete.
 pub(crate) struct RepairBatchesJob {
     /// The group's log as recovered at startup.
-    pub(crate) found/*>restored*/: RestoredGroup,
+    pub(crate) restored: RestoredGroup,
     /// The corrupt batches in log order. There is at least one.
     pub(crate) corrupt: Vec<CorruptBatch>,
     /// The nodes with the partition's other replicas.
-    pub(crate) others/*>peer_nodes*/: Vec<NodeId>,
+    pub(crate) peer_nodes: Vec<NodeId>,
     pub(crate) is_only_voter: bool,
 }

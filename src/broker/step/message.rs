@@ -11,24 +11,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, LogIndex, MirrorStanding, Monotonic, NodeId, Offset, TopicId};
-use corelog_cluster::{Change, Image, Node};
+use corelog_base::{
+    CoreId, GroupId, LogIndex, MirrorPartitionStatus, Monotonic, NodeId, Offset, TopicId,
+};
+use corelog_cluster::{MetadataChange, MetadataImage, NodeRegistration};
 use corelog_consensus::PeerMessage;
 
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::items::{
-    EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, Timed, TrimItem,
+    EpochLookupItem, FetchItem, ListOffsetItem, MarkerItem, ProduceItem, RequestTiming, SmallList,
+    TransactionStatusItem, TrimItem,
 };
 use crate::api::{
-    Acks, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, MirrorHolder,
-    MirrorPart, OffsetFound, PartitionSize, Produced, ProducerInfo, Quorum, RemainingReplica,
-    Source, Standing, Verified,
+    Acks, EpochLookupResult, FetchSource, FetchedPartition, InspectionResult, Isolation,
+    Leadership, MirrorHolder, MirrorPart, OffsetLookupResult, PartitionSize, ProducedBatch,
+    ProducerInfo, ProducerTransactionStatus, QuorumStatus, RemainingReplica, ReplicaInspection,
+    TransactionVerification,
 };
-use crate::remote::{Forwarded, PeerResponse, SegmentPart, SegmentPiece};
-use crate::status::cluster::IsrNews;
-use crate::status::cluster::Reached;
-use crate::status::report::Report;
-use crate::status::witness::{Testimony, Witnessed};
+use crate::remote::{ForwardedRequest, PeerResponse, SegmentRequest, SegmentResponse};
+use crate::status::cluster::IsrUpdates;
+use crate::status::cluster::NodeReachability;
+use crate::status::report::HealthReport;
+use crate::status::witness::{MergedWitnessReports, WitnessReport};
 use crate::{Outcomes, Result};
 
 /// The core that owns the metadata group.
@@ -53,7 +57,7 @@ pub(crate) struct ReplyTo {
 
 impl ReplyTo {
     /// Returns the address of a slot on a core of the local node.
-    pub(crate) fn here/*>local*/(core: CoreId, slot: u64) -> Self {
+    pub(crate) fn local(core: CoreId, slot: u64) -> Self {
         let node = None;
         Self { node, core, slot }
     }
@@ -67,20 +71,20 @@ impl ReplyTo {
 }
 
 /// A message from one core to another core of the same node.
-pub(crate) enum Message/*>MeshMessage*/ {
+pub(crate) enum MeshMessage {
     /// A request to the receiver's shard. If dropped, the requester waits until its deadline.
-    Request { slot: u64, request: Request },
+    Request { slot: u64, request: ShardRequest },
     /// The reply to the request in `slot`. If dropped, the requester waits until its deadline.
-    Reply { slot: u64, reply: Reply },
-    /// Requests a [`Message::Taken`], because the channel has no credits left. If dropped, only
-    /// replies return credits.
-    Probe/*>CreditProbe*/ { slot: u64 },
+    Reply { slot: u64, reply: ShardReply },
+    /// Requests a [`MeshMessage::CreditReturn`], because the channel has no credits left. If
+    /// dropped, only replies return credits.
+    CreditProbe { slot: u64 },
     /// Confirms the receipt of all requests up to `slot`, which frees their credits. If dropped,
     /// only replies return credits.
-    Taken/*>CreditReturn*/ { slot: u64 },
+    CreditReturn { slot: u64 },
     /// Cancels the watch of a fetch that no longer waits. If dropped, the watch fires once without
     /// effect.
-    Disarm/*>CancelFetchWatch*/ { wait: u64 },
+    CancelFetchWatch { wait: u64 },
     /// Delivers committed metadata changes, in order. If dropped, the receiver serves a stale
     /// image.
     Metadata(Arc<MetadataUpdate>),
@@ -92,18 +96,18 @@ pub(crate) enum Message/*>MeshMessage*/ {
     Leaders(Vec<(GroupId, Leadership)>),
     /// Forwards the out-of-sync replicas that a leader's node has announced. If dropped, the
     /// receiver reports stale status until the next change.
-    Isr(NodeId, IsrNews),
+    Isr(NodeId, IsrUpdates),
     /// Reports that a node no longer leads these groups. If dropped, the receiver's status is
     /// stale.
     Resigned(NodeId, Vec<GroupId>),
     /// Reports whether a node is reachable. If dropped, the receiver's status is stale.
-    Reach/*>Reachability*/(NodeId, Reached),
+    Reachability(NodeId, NodeReachability),
     /// Delivers other nodes' reports about unreachable nodes. If dropped, the receiver's status is
     /// stale.
-    Witnessed/*>WitnessReports*/(Arc<Witnessed>),
+    WitnessReports(Arc<MergedWitnessReports>),
     /// Forwards another node's Raft message to the core that owns its group. If dropped, Raft
     /// resends it.
-    Peer/*>Raft*/(PeerMessage),
+    Raft(PeerMessage),
 }
 
 /// A numbered metadata event that the metadata core broadcasts and every core applies.
@@ -111,83 +115,83 @@ pub(crate) enum Message/*>MeshMessage*/ {
 pub(crate) struct MetadataUpdate {
     /// The update's sequence number, which starts at 1 in each process.
     pub(crate) version: u64,
-    pub(crate) step/*>event*/: Step,
+    pub(crate) event: MetadataEvent,
 }
 
 /// The content of a [`MetadataUpdate`]: a new image, or a stage of the replay at startup.
 #[derive(Debug)]
-pub(crate) enum Step/*>MetadataEvent*/ {
+pub(crate) enum MetadataEvent {
     /// The current metadata image, and its differences from the previous one.
-    Image(Arc<Image>, News),
+    Image(Arc<MetadataImage>, MetadataDelta),
     /// The ids and names of the topics that were deleted before this process started.
-    Deleted/*>DeletedBeforeStart*/(Vec<(TopicId, String)>),
+    DeletedBeforeStart(Vec<(TopicId, String)>),
     /// All metadata that was committed before this process started has been applied.
-    Complete/*>ReplayComplete*/,
+    ReplayComplete,
 }
 
 /// The differences between a metadata image and the previous one.
 #[derive(Default, Debug)]
-pub(crate) struct News/*>MetadataDelta*/ {
-    pub(crate) changes: Vec<Change>,
+pub(crate) struct MetadataDelta {
+    pub(crate) changes: Vec<MetadataChange>,
     /// The ids and names of the deleted topics.
-    pub(crate) deleted/*>deleted_topics*/: Vec<(TopicId, String)>,
+    pub(crate) deleted_topics: Vec<(TopicId, String)>,
     /// The nodes that are new or have new addresses.
-    pub(crate) nodes/*>updated_nodes*/: Vec<Node>,
+    pub(crate) updated_nodes: Vec<NodeRegistration>,
     /// The nodes that have left the cluster.
-    pub(crate) removed/*>removed_nodes*/: Vec<NodeId>,
+    pub(crate) removed_nodes: Vec<NodeId>,
 }
 
 /// A request to the shard of one core.
-pub(crate) enum Request/*>ShardRequest*/ {
-    Produce(ProduceVisit),
-    Fetch(FetchVisit),
-    Offsets/*>ListOffsets*/(Vec<OffsetItem>),
+pub(crate) enum ShardRequest {
+    Produce(ShardProduceRequest),
+    Fetch(ShardFetchRequest),
+    ListOffsets(Vec<ListOffsetItem>),
     /// Looks up the end offsets of leader epochs.
-    Epochs/*>EpochEnds*/(Vec<EpochItem>),
+    EpochEnds(Vec<EpochLookupItem>),
     /// Advances the log start of partitions.
     Trim(Vec<TrimItem>),
     /// Lists the producers of each partition.
-    Producers/*>DescribeProducers*/(Vec<GroupId>),
-    /// Writes transaction markers. The reply is [`Reply::Produce`].
-    Markers/*>WriteMarkers*/(Vec<MarkerItem>),
+    DescribeProducers(Vec<GroupId>),
+    /// Writes transaction markers. The reply is [`ShardReply::Produce`].
+    WriteMarkers(Vec<MarkerItem>),
     /// Queries the status of producers' transactions in partitions.
-    Standings/*>TransactionStatuses*/(Vec<StandingItem>),
-    /// Appends batches from a mirror process. The reply is [`Reply::Produce`].
-    Mirror(MirrorVisit),
+    TransactionStatuses(Vec<TransactionStatusItem>),
+    /// Appends batches from a mirror process. The reply is [`ShardReply::Produce`].
+    Mirror(ShardMirrorRequest),
     /// Queries the mirror status of each partition.
-    Roles/*>MirrorStatuses*/(Vec<GroupId>),
+    MirrorStatuses(Vec<GroupId>),
     /// Queries the disk usage of the shard's partitions.
-    Sizes/*>PartitionSizes*/,
+    PartitionSizes,
     /// Requests the core's health report.
-    Report/*>Health*/,
+    Health,
     /// Queries the state of the controller quorum. Only the metadata core handles it.
     Quorum,
     /// Requests a change of the metadata from the controller.
     Admin(AdminRequest),
     /// Waits until every core of this node has applied the metadata through this index, or until
     /// the deadline.
-    Follow/*>AwaitMetadata*/(LogIndex, Monotonic),
+    AwaitMetadata(LogIndex, Monotonic),
     /// Passes a request to a coordinator that the shard hosts.
-    Coordinate(CoordinateVisit),
+    Coordinate(ShardCoordinatorRequest),
     /// Requests a description of the local replica of an offline partition.
-    Remains/*>RemainingReplica*/(GroupId),
+    RemainingReplica(GroupId),
     /// Checks what the local replica holds, before records are discarded.
-    Inspect(GroupId, Inspection),
+    Inspect(GroupId, ReplicaInspection),
     /// Requests this node's view of nodes that the requester can't reach. Only the metadata core
     /// handles it.
     Witness(Vec<NodeId>),
     /// Reads a part of a replica's files. Only other brokers send this request.
-    Segment(GroupId, SegmentPart),
+    Segment(GroupId, SegmentRequest),
 }
 
-impl Request {
+impl ShardRequest {
     /// Converts an operation that was forwarded to a partition's leader into a request to its
     /// shard.
-    pub(crate) fn forwarded/*>from_forwarded*/(forwarded: Forwarded, now: Monotonic) -> Self {
+    pub(crate) fn from_forwarded(forwarded: ForwardedRequest, now: Monotonic) -> Self {
         let bytes_max = FORWARDED_BYTES_MAX;
         match forwarded {
-            Forwarded::Read(group, offset) => Request::Fetch(FetchVisit {
-                source: Source::Leader,
+            ForwardedRequest::Read(group, offset) => ShardRequest::Fetch(ShardFetchRequest {
+                source: FetchSource::Leader,
                 isolation: Isolation::Uncommitted,
                 bytes_min: 0,
                 bytes_max,
@@ -197,92 +201,96 @@ impl Request {
                     leader_epoch: None,
                     bytes_max,
                 }],
-                arm: None,
+                watch: None,
             }),
-            Forwarded::Offset(group, query) => Request::Offsets(vec![OffsetItem {
-                group,
-                isolation: Isolation::Uncommitted,
-                leader_epoch: None,
-                query,
-            }]),
-            Forwarded::Append(group, header, batch) => Request::Produce(ProduceVisit {
-                timed: None,
-                acks: Acks::InSync,
-                wait: now..now + FORWARDED_WAIT_MAX,
-                items: smallvec::smallvec![ProduceItem {
+            ForwardedRequest::Offset(group, query) => {
+                ShardRequest::ListOffsets(vec![ListOffsetItem {
                     group,
-                    verified: Verified::No,
-                    header,
-                    batch,
-                }],
-            }),
+                    isolation: Isolation::Uncommitted,
+                    leader_epoch: None,
+                    query,
+                }])
+            }
+            ForwardedRequest::Append(group, header, batch) => {
+                ShardRequest::Produce(ShardProduceRequest {
+                    timing: None,
+                    acks: Acks::InSync,
+                    wait: now..now + FORWARDED_WAIT_MAX,
+                    items: smallvec::smallvec![ProduceItem {
+                        group,
+                        verified: TransactionVerification::Unverified,
+                        header,
+                        batch,
+                    }],
+                })
+            }
         }
     }
 }
 
-/// The reply to a [`Request`], or to a request that was sent to another broker.
-pub(crate) enum Reply/*>ShardReply*/ {
-    Produce(Outcomes<Produced>),
-    Fetch(FetchReply),
+/// The reply to a [`ShardRequest`], or to a request that was sent to another broker.
+pub(crate) enum ShardReply {
+    Produce(Outcomes<ProducedBatch>),
+    Fetch(ShardFetchReply),
     /// A fetch's watch has fired, so there is something to read.
-    Fired/*>FetchReady*/,
-    Offsets/*>ListOffsets*/(Outcomes<OffsetFound>),
-    Epochs/*>EpochEnds*/(Outcomes<EpochFound>),
+    FetchReady,
+    ListOffsets(Outcomes<OffsetLookupResult>),
+    EpochEnds(Outcomes<EpochLookupResult>),
     /// The new log start of each partition.
     Trim(Outcomes<Offset>),
-    Producers/*>DescribeProducers*/(Outcomes<Vec<ProducerInfo>>),
-    Standings/*>TransactionStatuses*/(Outcomes<Standing>),
-    Roles/*>MirrorStatuses*/(Outcomes<MirrorStanding>),
-    Sizes/*>PartitionSizes*/(Vec<PartitionSize>),
+    DescribeProducers(Outcomes<Vec<ProducerInfo>>),
+    TransactionStatuses(Outcomes<ProducerTransactionStatus>),
+    MirrorStatuses(Outcomes<MirrorPartitionStatus>),
+    PartitionSizes(Vec<PartitionSize>),
     /// The health report of one core.
-    Report/*>Health*/(Box<Report>),
-    Quorum(Result<Quorum>),
+    Health(Box<HealthReport>),
+    Quorum(Result<QuorumStatus>),
     Admin(Result<AdminReply>),
     /// Whether this node applied the requested metadata entry before the deadline.
-    Followed/*>MetadataAwaited*/(bool),
+    MetadataAwaited(bool),
     /// A response from another broker.
     Remote(PeerResponse),
     /// The coordinator has received the request. Its result goes to the separate slot that the
     /// request named.
-    Coordinating/*>CoordinatorAccepted*/,
+    CoordinatorAccepted,
     /// A coordinator's result for a request.
-    Coordinated/*>CoordinatorResult*/(corelog_coordinator::Result<corelog_coordinator::Reply>),
+    CoordinatorResult(corelog_coordinator::Result<corelog_coordinator::CoordinatorReply>),
     /// The local replica of an offline partition, or `None` if there is no usable one.
-    Remains/*>RemainingReplica*/(Result<Option<RemainingReplica>>),
+    RemainingReplica(Result<Option<RemainingReplica>>),
     /// The result of inspecting a replica, or `None` if it is not available yet.
-    Inspected(Option<Inspected>),
+    Inspected(Option<InspectionResult>),
     /// This node's view of the nodes that the requester can't reach.
-    Testimony/*>Witness*/(Testimony),
+    Witness(WitnessReport),
     /// The part of a replica's files that another broker requested.
-    Segment(Result<SegmentPiece>),
+    Segment(Result<SegmentResponse>),
 }
 
 /// A request to the coordinator that a partition hosts.
 ///
 /// Group members may wait for each other for minutes. So the channel's credit is returned
 /// immediately, and the result goes to a separate slot.
-pub(crate) struct CoordinateVisit/*>ShardCoordinatorRequest*/ {
+pub(crate) struct ShardCoordinatorRequest {
     /// The Raft group of the coordinator's partition.
     pub(crate) group: GroupId,
     /// The slot that receives the coordinator's result.
-    pub(crate) answer/*>result_to*/: ReplyTo,
-    pub(crate) request: corelog_coordinator::Request,
+    pub(crate) result_to: ReplyTo,
+    pub(crate) request: corelog_coordinator::CoordinatorRequest,
     /// The verification of the transaction, if the request commits offsets in one.
-    pub(crate) verified: Verified,
+    pub(crate) verified: TransactionVerification,
 }
 
 /// The batches of a produce request that go to the partitions of one shard.
-pub(crate) struct ProduceVisit/*>ShardProduceRequest*/ {
+pub(crate) struct ShardProduceRequest {
     /// The request's timestamps, if it is sampled for latency metrics.
-    pub(crate) timed/*>timing*/: Option<Box<Timed>>,
+    pub(crate) timing: Option<Box<RequestTiming>>,
     pub(crate) acks: Acks,
     /// The start and the deadline of the producer's wait for the reply.
     pub(crate) wait: std::ops::Range<Monotonic>,
-    pub(crate) items: Few<ProduceItem>,
+    pub(crate) items: SmallList<ProduceItem>,
 }
 
 /// The parts of a mirror process's append that go to the partitions of one shard.
-pub(crate) struct MirrorVisit/*>ShardMirrorRequest*/ {
+pub(crate) struct ShardMirrorRequest {
     pub(crate) holder: MirrorHolder,
     /// The start and the deadline of the mirror process's wait for the reply.
     pub(crate) wait: std::ops::Range<Monotonic>,
@@ -290,31 +298,31 @@ pub(crate) struct MirrorVisit/*>ShardMirrorRequest*/ {
 }
 
 /// The reads of a fetch request that go to the partitions of one shard.
-pub(crate) struct FetchVisit/*>ShardFetchRequest*/ {
-    pub(crate) source: Source,
+pub(crate) struct ShardFetchRequest {
+    pub(crate) source: FetchSource,
     pub(crate) isolation: Isolation,
     pub(crate) bytes_min: u64,
     pub(crate) bytes_max: u64,
-    pub(crate) items: Few<FetchItem>,
+    pub(crate) items: SmallList<FetchItem>,
     /// The watch to register if the read returns all available data, and that is less than
     /// `bytes_min`.
-    pub(crate) arm/*>watch*/: Option<Arm>,
+    pub(crate) watch: Option<FetchWatch>,
 }
 
 /// A request to notify a waiting fetch once more data is readable.
 #[derive(Clone, Copy)]
-pub(crate) struct Arm/*>FetchWatch*/ {
-    /// The slot that receives [`Reply::Fired`].
-    pub(crate) fire/*>notify_to*/: ReplyTo,
+pub(crate) struct FetchWatch {
+    /// The slot that receives [`ShardReply::FetchReady`].
+    pub(crate) notify_to: ReplyTo,
     /// The number of additional bytes that triggers the notification.
     pub(crate) bytes: u64,
 }
 
 /// One shard's results for its partitions of a fetch.
 #[derive(Default)]
-pub(crate) struct FetchReply/*>ShardFetchReply*/ {
-    pub(crate) outcomes: Outcomes<Fetched>,
-    /// Whether the shard has registered the watch. Its slot then receives [`Reply::Fired`] at most
-    /// once.
-    pub(crate) armed/*>has_watch*/: bool,
+pub(crate) struct ShardFetchReply {
+    pub(crate) outcomes: Outcomes<FetchedPartition>,
+    /// Whether the shard has registered the watch. Its slot then receives
+    /// [`ShardReply::FetchReady`] at most once.
+    pub(crate) has_watch: bool,
 }

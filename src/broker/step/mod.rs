@@ -7,4 +7,4 @@
 pub(crate) mod effects;
 pub(crate) mod job;
 pub(crate) mod message;
-pub(crate) mod visits/*>open_requests*/;
+pub(crate) mod open_requests;

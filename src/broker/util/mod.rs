@@ -1,4 +1,4 @@
 //! Generic data structures that depend on no other part of the broker.
 
-pub(crate) mod numbered/*>id_table*/;
-pub(crate) mod turns/*>fair_semaphore*/;
+pub(crate) mod fair_semaphore;
+pub(crate) mod id_table;

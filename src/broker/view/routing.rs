@@ -7,27 +7,30 @@
 
 use corelog_base::{GroupId, NodeId};
 
-use crate::api::{Leadership, PartitionKey, Route};
-use crate::status::witness::{LedThere, Testimony};
+use crate::api::{Leadership, PartitionKey, PartitionRoute};
+use crate::status::witness::{WitnessReport, WitnessedGroup};
 use crate::view::View;
 
 /// Returns this node's view of `nodes`, which the requester can't reach. It excludes other
 /// witnesses' reports, so that stale information can't circulate.
-pub(crate) fn testify/*>build_witness_report*/(view: &View<'_>, nodes: &[NodeId]) -> Testimony {
+pub(crate) fn build_witness_report(view: &View<'_>, nodes: &[NodeId]) -> WitnessReport {
     let reachable = nodes.iter().copied().filter(|node| view.can_reach(*node));
     let reachable: Vec<NodeId> = reachable.collect();
-    let led_groups = view.leaders.led_by(&reachable).map(|(group, leadership)| {
-        let out_of_sync = view.status.behind(group).iter();
-        LedThere {
-            group,
-            leadership,
-            out_of_sync: out_of_sync.map(|replica| replica.node).collect(),
-        }
-    });
-    let last = view.consensus.last(GroupId::METADATA);
-    Testimony {
-        led: led_groups.collect(),
-        reached: reachable,
+    let led_groups = view
+        .leaders
+        .groups_led_by(&reachable)
+        .map(|(group, leadership)| {
+            let out_of_sync = view.status.out_of_sync(group).iter();
+            WitnessedGroup {
+                group,
+                leadership,
+                out_of_sync: out_of_sync.map(|replica| replica.node).collect(),
+            }
+        });
+    let last = view.consensus.last_entry(GroupId::METADATA);
+    WitnessReport {
+        led_groups: led_groups.collect(),
+        reachable_nodes: reachable,
         metadata_end: last.map_or(-1, |(_, index)| i64::try_from(index.0 + 1).unwrap_or(-1)),
     }
 }
@@ -39,8 +42,8 @@ pub(crate) fn is_up(view: &View<'_>, node: NodeId) -> bool {
 
 /// Returns the witnesses' report about a group if it has a newer epoch, or has the same epoch while
 /// this node has no reachable leader.
-fn witnessed/*>newer_witness_report*/<'v>(view: &View<'v>, group: GroupId) -> Option<&'v LedThere> {
-    let report = view.leaders.witnessed().led(group)?;
+fn newer_witness_report<'v>(view: &View<'v>, group: GroupId) -> Option<&'v WitnessedGroup> {
+    let report = view.leaders.witnessed().group(group)?;
     let local = view.leadership(group);
     let has_reachable_leader = local.leader.is_some_and(|node| view.can_reach(node));
     let epoch = report.leadership.epoch;
@@ -48,8 +51,8 @@ fn witnessed/*>newer_witness_report*/<'v>(view: &View<'v>, group: GroupId) -> Op
 }
 
 /// Returns the leader to which clients are directed, taking the witnesses' reports into account.
-pub(crate) fn leadership/*>advertised_leadership*/(view: &View<'_>, group: GroupId) -> Leadership {
-    if let Some(report) = witnessed(view, group) {
+pub(crate) fn advertised_leadership(view: &View<'_>, group: GroupId) -> Leadership {
+    if let Some(report) = newer_witness_report(view, group) {
         return report.leadership;
     }
     let local = view.leadership(group);
@@ -59,8 +62,8 @@ pub(crate) fn leadership/*>advertised_leadership*/(view: &View<'_>, group: Group
 
 /// Returns the leader, out-of-sync replicas and offline replicas of a partition, as reported to
 /// clients.
-pub(crate) fn route/*>partition_route*/(view: &View<'_>, key: PartitionKey) -> Route {
-    let mut route = Route {
+pub(crate) fn partition_route(view: &View<'_>, key: PartitionKey) -> PartitionRoute {
+    let mut route = PartitionRoute {
         leadership: Leadership::UNKNOWN,
         out_of_sync: Vec::new(),
         offline: Vec::new(),
@@ -68,10 +71,13 @@ pub(crate) fn route/*>partition_route*/(view: &View<'_>, key: PartitionKey) -> R
     let Ok(group) = view.group_of(key) else {
         return route;
     };
-    let missing = view.missing(key).into_iter().map(|replica| replica.node);
+    let missing = view
+        .missing_replicas(key)
+        .into_iter()
+        .map(|replica| replica.node);
     (route.offline, route.out_of_sync) = missing.partition(|node| !is_up(view, *node));
-    route.leadership = leadership(view, group);
-    match witnessed(view, group) {
+    route.leadership = advertised_leadership(view, group);
+    match newer_witness_report(view, group) {
         Some(report) => {
             route.out_of_sync.clone_from(&report.out_of_sync);
             // This node can't reach that leader, so a local replica receives no records.
@@ -81,8 +87,9 @@ pub(crate) fn route/*>partition_route*/(view: &View<'_>, key: PartitionKey) -> R
             if route.leadership.leader != Some(view.node) {
                 // A replica that this node can't reach may still follow its leader. So only the
                 // leader's announcement counts.
-                let announced = view.status.behind(group);
-                let is_announced = |node: &NodeId| announced.iter().any(|replica| replica.node == *node);
+                let announced = view.status.out_of_sync(group);
+                let is_announced =
+                    |node: &NodeId| announced.iter().any(|replica| replica.node == *node);
                 route.out_of_sync.retain(is_announced);
             }
         }
@@ -93,18 +100,21 @@ pub(crate) fn route/*>partition_route*/(view: &View<'_>, key: PartitionKey) -> R
 
 /// Returns a partition's Raft group if it has several replicas, and this node can reach a majority
 /// of them.
-pub(crate) fn electable/*>electable_group*/(view: &View<'_>, key: PartitionKey) -> Option<GroupId> {
+pub(crate) fn electable_group(view: &View<'_>, key: PartitionKey) -> Option<GroupId> {
     let partition = view.image.topic(key.topic)?.partition(key.partition)?;
     let replicas = &partition.replicas;
-    let reachable = replicas.iter().filter(|replica| view.can_reach(replica.node));
+    let reachable = replicas
+        .iter()
+        .filter(|replica| view.can_reach(replica.node));
     (replicas.len() > 1 && 2 * reachable.count() > replicas.len()).then_some(partition.group)
 }
 
 /// Returns the node to which admin clients should send changes. This is the local node, which
 /// forwards them, unless only the witnesses can reach the controller.
-pub(crate) fn controller/*>advertised_controller*/(view: &View<'_>) -> NodeId {
-    let report = witnessed(view, GroupId::METADATA);
-    report.and_then(|report| report.leadership.leader)
+pub(crate) fn advertised_controller(view: &View<'_>) -> NodeId {
+    let report = newer_witness_report(view, GroupId::METADATA);
+    report
+        .and_then(|report| report.leadership.leader)
         .unwrap_or(view.node)
 }
 
@@ -114,5 +124,5 @@ pub(crate) fn is_cut_off(view: &View<'_>) -> bool {
     let voters = view.image.voters();
     let unreachable = voters.iter().filter(|voter| !view.can_reach(voter.node));
     let unreachable = unreachable.count();
-    unreachable > 0 && 2 * unreachable >= voters.len() || controller(view) != view.node
+    unreachable > 0 && 2 * unreachable >= voters.len() || advertised_controller(view) != view.node
 }

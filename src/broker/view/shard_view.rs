@@ -1,16 +1,16 @@
 //! A read-only view of one core's shard, for components that read its state but must not change it.
 
 use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
-use corelog_cluster::{Image, core_of};
+use corelog_cluster::{MetadataImage, core_of};
 use corelog_consensus::Consensus;
 
 use crate::api::{Leadership, PartitionKey};
-use crate::coordinators::label;
-use crate::metadata::Boot;
-use crate::replica::condition::Conditions;
-use crate::replica::{Outside, Replicas};
-use crate::status::cluster::{Behind, ClusterHealth, ClusterStatus};
-use crate::status::leaders::Leaders;
+use crate::coordinators::partition_label;
+use crate::metadata::BootState;
+use crate::replica::condition::ReplicaConditions;
+use crate::replica::{ReplicaEnv, Replicas};
+use crate::status::cluster::{ClusterHealth, ClusterStatus, OutOfSyncReplica};
+use crate::status::leaders::LeaderCache;
 use crate::{Error, Result};
 
 /// A read-only view of a shard's state, valid for one step. It doesn't depend on a runtime.
@@ -23,15 +23,15 @@ pub(crate) struct View<'a> {
     /// The number of cores of the local node.
     pub(crate) cores: u16,
     /// The shard's environment, such as its clock.
-    pub(crate) outside: &'a dyn Outside,
-    pub(crate) image: &'a Image,
+    pub(crate) outside: &'a dyn ReplicaEnv,
+    pub(crate) image: &'a MetadataImage,
     /// The progress of the shard's startup.
-    pub(crate) boot: &'a Boot,
+    pub(crate) boot: &'a BootState,
     pub(crate) consensus: &'a Consensus,
     pub(crate) replicas: &'a Replicas,
     /// The condition of the local replicas, such as corrupt or failed.
-    pub(crate) conditions: &'a Conditions,
-    pub(crate) leaders: &'a Leaders,
+    pub(crate) conditions: &'a ReplicaConditions,
+    pub(crate) leaders: &'a LeaderCache,
     /// The cluster's out-of-sync replicas and unreachable nodes.
     pub(crate) status: &'a ClusterStatus,
     /// Whether this core has the node's replica of the metadata.
@@ -50,7 +50,7 @@ impl View<'_> {
 
     /// Returns a group's leader and epoch from this core's cache.
     pub(crate) fn leadership(&self, group: GroupId) -> Leadership {
-        self.leaders.of(group)
+        self.leaders.get(group)
     }
 
     /// Returns whether this node is the leader of `group`.
@@ -78,7 +78,7 @@ impl View<'_> {
 
     /// Returns whether `node` is reachable. A node without a status yet counts as reachable.
     pub(crate) fn can_reach(&self, node: NodeId) -> bool {
-        self.status.lost_since(node).is_none()
+        self.status.unreachable_since(node).is_none()
     }
 
     /// Returns a partition's Raft group. Fails if the topic or the partition is not in the
@@ -86,7 +86,9 @@ impl View<'_> {
     pub(crate) fn group_of(&self, key: PartitionKey) -> Result<GroupId> {
         let topic = self.image.topic(key.topic).ok_or(Error::UnknownTopicId)?;
         let partition = topic.partition(key.partition);
-        partition.map(|partition| partition.group).ok_or(Error::UnknownPartition)
+        partition
+            .map(|partition| partition.group)
+            .ok_or(Error::UnknownPartition)
     }
 
     /// Returns the name of a group's partition as `topic-index`, for log lines.
@@ -94,13 +96,14 @@ impl View<'_> {
         let key = self
             .replicas
             .get(&group)
-            .map(|replica| replica.assigned.key);
+            .map(|replica| replica.assignment.key);
         match key {
-            Some(key) => label(self.image, key),
+            Some(key) => partition_label(self.image, key),
             None if group == GroupId::METADATA => "metadata".to_owned(),
-            None => self
-                .key_in_image(group)
-                .map_or_else(|| "deleted".to_owned(), |key| label(self.image, key)),
+            None => self.key_in_image(group).map_or_else(
+                || "deleted".to_owned(),
+                |key| partition_label(self.image, key),
+            ),
         }
     }
 
@@ -119,23 +122,23 @@ impl View<'_> {
     /// Computes the health of all nodes and partitions from this core's cached status.
     pub(crate) fn cluster_health(&self) -> ClusterHealth {
         self.status
-            .report(self.image, |group| self.leadership(group))
+            .cluster_health(self.image, |group| self.leadership(group))
     }
 
     /// Returns a partition's leader if both it and a majority of the replicas are reachable.
-    pub(crate) fn led_by/*>effective_leader*/(&self, key: PartitionKey) -> Option<NodeId> {
+    pub(crate) fn effective_leader(&self, key: PartitionKey) -> Option<NodeId> {
         let (group, nodes) = self.replica_nodes(key)?;
-        self.status.led_by(self.leadership(group), &nodes)
+        self.status.effective_leader(self.leadership(group), &nodes)
     }
 
     /// Returns the replicas of a partition that are out of sync or unreachable.
-    pub(crate) fn missing/*>missing_replicas*/(&self, key: PartitionKey) -> Vec<Behind> {
-        if self.status.misses_nothing() {
+    pub(crate) fn missing_replicas(&self, key: PartitionKey) -> Vec<OutOfSyncReplica> {
+        if self.status.is_all_in_sync() {
             return Vec::new();
         }
         let placement = self.replica_nodes(key);
         placement.map_or_else(Vec::new, |(group, nodes)| {
-            self.status.missing(group, &nodes)
+            self.status.missing_replicas(group, &nodes)
         })
     }
 

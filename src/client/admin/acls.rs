@@ -10,12 +10,12 @@ use corelog_wire::kafka::{
     DescribeClusterResponse, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 
+use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
-use crate::error::check;
-use crate::{Client, Error, Kind, Reply};
+use crate::{Client, Error, ErrorKind, Reply};
 
 /// Kafka's code that matches every value, in each numeric field of an ACL filter.
-const ANY/*>FILTER_ANY*/: i8 = 1;
+const FILTER_ANY: i8 = 1;
 
 /// Defines an enum whose variants have Kafka's codes, and names for corelog's command line.
 macro_rules! acl_enum {
@@ -107,7 +107,7 @@ pub struct Acl {
 
 impl Acl {
     /// The name of the only resource of the type cluster.
-    pub const CLUSTER/*>CLUSTER_RESOURCE_NAME*/: &str = "kafka-cluster";
+    pub const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";
 
     /// Returns whether this ACL applies to the resource with this type and name.
     pub fn covers(&self, resource: AclResource, name: &str) -> bool {
@@ -126,8 +126,8 @@ impl Client {
     /// If the cluster cannot be reached, or refuses the request. `Broker(SECURITY_DISABLED)` if it
     /// has no authorizer.
     pub async fn acls(&self) -> Result<Vec<Acl>, Error> {
-        let request = describe_all();
-        described(&self.answered(|| self.call_any(&request)).await?)
+        let request = describe_all_acls_request();
+        decode_acls(&self.with_retries(|| self.call_any_broker(&request)).await?)
     }
 
     /// Lists the ACLs that one broker enforces, sorted. A change reaches the brokers one by one.
@@ -135,9 +135,9 @@ impl Client {
     /// # Errors
     /// As [`Client::acls`], but without retries.
     pub async fn acls_of_broker(&self, node: NodeId) -> Result<Vec<Acl>, Error> {
-        let request = describe_all();
+        let request = describe_all_acls_request();
         let reply = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
-        described(&reply.await?)
+        decode_acls(&reply.await?)
     }
 
     /// Returns the operations that this client may do on the cluster and on `topics` (KIP-430), by
@@ -163,10 +163,10 @@ impl Client {
             include_topic_authorized_operations: true,
         };
         let mut authorized = BTreeMap::new();
-        let reply = self.answered(|| self.call_any(&request)).await?;
-        for topic in reply.read::<MetadataResponse<'_>>()?.topics.iter() {
+        let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+        for topic in reply.decode::<MetadataResponse<'_>>()?.topics.iter() {
             let operations = match topic.error_code {
-                ErrorCode::NONE => operations_of(topic.topic_authorized_operations),
+                ErrorCode::NONE => decode_operations(topic.topic_authorized_operations),
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED => Some(Vec::new()),
                 _ => None,
             };
@@ -177,13 +177,16 @@ impl Client {
             include_cluster_authorized_operations: true,
             ..Default::default()
         };
-        let reply = match self.answered(|| self.call_any(&request)).await {
-            Err(error) if error.kind == Kind::Unsupported => return Ok(authorized),
+        let reply = match self.with_retries(|| self.call_any_broker(&request)).await {
+            Err(error) if error.kind == ErrorKind::Unsupported => return Ok(authorized),
             reply => reply?,
         };
-        let response: DescribeClusterResponse<'_> = reply.read()?;
-        if let Some(operations) = operations_of(response.cluster_authorized_operations) {
-            authorized.insert((AclResource::Cluster, Acl::CLUSTER.to_owned()), operations);
+        let response: DescribeClusterResponse<'_> = reply.decode()?;
+        if let Some(operations) = decode_operations(response.cluster_authorized_operations) {
+            authorized.insert(
+                (AclResource::Cluster, Acl::CLUSTER_RESOURCE_NAME.to_owned()),
+                operations,
+            );
         }
         Ok(authorized)
     }
@@ -206,16 +209,16 @@ impl Client {
         let request = CreateAclsRequest {
             creations: creations.collect(),
         };
-        self.answered(|| async {
+        self.with_retries(|| async {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
-            let response: CreateAclsResponse<'_> = reply.read()?;
+            let response: CreateAclsResponse<'_> = reply.decode()?;
             let results = response.results.iter();
             let outcomes = results.map(|result| {
-                check(result.error_code, result.error_message, || {
+                check_code(result.error_code, result.error_message, || {
                     "create".to_owned()
                 })
             });
-            settled(outcomes.collect(), acls.len())
+            require_final_outcomes(outcomes.collect(), acls.len())
         })
         .await
     }
@@ -238,16 +241,16 @@ impl Client {
         let request = DeleteAclsRequest {
             filters: filters.collect(),
         };
-        self.answered(|| async {
+        self.with_retries(|| async {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
-            let response: DeleteAclsResponse<'_> = reply.read()?;
+            let response: DeleteAclsResponse<'_> = reply.decode()?;
             let outcomes = response.filter_results.iter().map(|result| {
                 let context = || "delete".to_owned();
-                check(result.error_code, result.error_message, context)?;
+                check_code(result.error_code, result.error_message, context)?;
                 let mut matching = result.matching_acls.iter();
-                matching.try_for_each(|acl| check(acl.error_code, acl.error_message, context))
+                matching.try_for_each(|acl| check_code(acl.error_code, acl.error_message, context))
             });
-            settled(outcomes.collect(), acls.len())
+            require_final_outcomes(outcomes.collect(), acls.len())
         })
         .await
     }
@@ -256,36 +259,37 @@ impl Client {
 /// Creates the error for a code in an ACL's `field` that this client cannot decode.
 fn unknown_code_error(field: &str, code: i8) -> Error {
     let message = format!("an ACL has the unknown {field} {code}");
-    Error::new(Kind::Protocol, message)
+    Error::new(ErrorKind::Protocol, message)
 }
 
 /// Decodes a bit set, in which bit n stands for the operation numbered n. A broker that doesn't
 /// report operations sends a negative number.
-fn operations_of/*>decode_operations*/(bits: i32) -> Option<Vec<AclOperation>> {
+fn decode_operations(bits: i32) -> Option<Vec<AclOperation>> {
     let operations = AclOperation::ALL.iter().copied();
     (bits >= 0).then(|| {
-        operations.filter(|operation| bits & (1 << *operation as i32) != 0)
+        operations
+            .filter(|operation| bits & (1 << *operation as i32) != 0)
             .collect()
     })
 }
 
 /// Builds a DescribeAcls request whose filter matches every ACL.
-fn describe_all/*>describe_all_acls_request*/() -> DescribeAclsRequest<'static> {
+fn describe_all_acls_request() -> DescribeAclsRequest<'static> {
     DescribeAclsRequest {
-        resource_type_filter: ANY,
+        resource_type_filter: FILTER_ANY,
         resource_name_filter: None,
-        pattern_type_filter: ANY,
+        pattern_type_filter: FILTER_ANY,
         principal_filter: None,
         host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
+        operation: FILTER_ANY,
+        permission_type: FILTER_ANY,
     }
 }
 
 /// Returns the ACLs in a DescribeAcls response, sorted.
-fn described/*>decode_acls*/(reply: &Reply) -> Result<Vec<Acl>, Error> {
-    let response: DescribeAclsResponse<'_> = reply.read()?;
-    check(response.error_code, response.error_message, || {
+fn decode_acls(reply: &Reply) -> Result<Vec<Acl>, Error> {
+    let response: DescribeAclsResponse<'_> = reply.decode()?;
+    check_code(response.error_code, response.error_message, || {
         "list the ACLs".to_owned()
     })?;
     let mut acls = Vec::new();
@@ -310,13 +314,13 @@ fn described/*>decode_acls*/(reply: &Reply) -> Result<Vec<Acl>, Error> {
 ///
 /// Creating and deleting ACLs are idempotent. So one retriable error fails the whole request, which
 /// the caller then retries.
-fn settled/*>require_final_outcomes*/(
+fn require_final_outcomes(
     outcomes: Vec<Result<(), Error>>,
     acl_count: usize,
 ) -> Result<Vec<Result<(), Error>>, Error> {
     if outcomes.len() != acl_count {
         let context = format!("the response covers {} of {acl_count} ACLs", outcomes.len());
-        return Err(Error::new(Kind::Protocol, context));
+        return Err(Error::new(ErrorKind::Protocol, context));
     }
     let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     match errors.find(|error| error.is_retriable()) {

@@ -6,14 +6,14 @@ use corelog_wire::kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic, ErrorCode,
 };
 
+use crate::error::check_code;
 use crate::routing::backoff::Backoff;
-use crate::error::check;
-use crate::{Broker, Client, ClusterHealth, Error, Kind, Reply, TopicFilter};
+use crate::{Broker, Client, ClusterHealth, Error, ErrorKind, Reply, TopicFilter};
 
 /// Kafka's topic name for the metadata log.
-const METADATA/*>METADATA_TOPIC*/: &str = "__cluster_metadata";
+const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The kind of the health finding that reports a lost controller quorum.
-const QUORUM_LOST/*>QUORUM_LOST_FINDING*/: &str = "controller_quorum_lost";
+const QUORUM_LOST_FINDING: &str = "controller_quorum_lost";
 
 /// A cluster's id, controller and brokers, as DescribeCluster reports them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,9 +46,9 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached.
     pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
-        match self.ask_cluster(false).await? {
+        match self.describe_cluster_with_retries(false).await? {
             Some((info, _)) => Ok(info),
-            None => self.cluster_of_metadata().await,
+            None => self.cluster_info_from_metadata().await,
         }
     }
 
@@ -58,13 +58,13 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached.
     pub async fn describe_health(&self) -> Result<(ClusterInfo, ClusterHealth), Error> {
-        let (info, health) = match self.ask_cluster(true).await? {
+        let (info, health) = match self.describe_cluster_with_retries(true).await? {
             Some(description) => description,
-            None => (self.cluster_of_metadata().await?, None),
+            None => (self.cluster_info_from_metadata().await?, None),
         };
         match health {
             Some(health) => Ok((info, health)),
-            None => Ok((info, self.health_of_metadata().await?)),
+            None => Ok((info, self.health_from_metadata().await?)),
         }
     }
 
@@ -84,7 +84,7 @@ impl Client {
     /// If the cluster cannot be reached, or has no active controller.
     pub async fn controller_quorum(&self) -> Result<Option<ControllerQuorum>, Error> {
         let topic = DescribeQuorumTopic {
-            topic_name: METADATA,
+            topic_name: METADATA_TOPIC,
             partitions: vec![DescribeQuorumPartition::default()].into(),
         };
         let request = DescribeQuorumRequest {
@@ -92,10 +92,10 @@ impl Client {
         };
         let mut backoff = Backoff::new(self);
         loop {
-            let result = self.call_any(&request).await;
-            match result.and_then(|reply| quorum(&reply)) {
-                Err(error) if error.kind == Kind::Unsupported => return Ok(None),
-                Err(error) => self.recover(&mut backoff, error).await?,
+            let result = self.call_any_broker(&request).await;
+            match result.and_then(|reply| decode_quorum(&reply)) {
+                Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
+                Err(error) => self.prepare_retry(&mut backoff, error).await?,
                 quorum => return quorum,
             }
         }
@@ -103,41 +103,45 @@ impl Client {
 
     /// Adds the cause and the remedy to `NOT_CONTROLLER` or `REQUEST_TIMED_OUT`, if the cluster
     /// reports that its controller quorum is lost. Returns any other error unchanged.
-    pub(crate) async fn explained/*>explain_lost_quorum*/(&self, error: Error) -> Error {
+    pub(crate) async fn explain_lost_quorum(&self, error: Error) -> Error {
         let Some(code @ (ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT)) = error.code()
         else {
             return error;
         };
-        let health = self.cluster_once(true).await.ok().and_then(|(_, health)| health);
+        let health = self
+            .describe_cluster_once(true)
+            .await
+            .ok()
+            .and_then(|(_, health)| health);
         let mut problems = health.into_iter().flat_map(|health| health.problems);
-        match problems.find(|problem| problem.kind == QUORUM_LOST) {
+        match problems.find(|problem| problem.kind == QUORUM_LOST_FINDING) {
             Some(lost) if code == ErrorCode::NOT_CONTROLLER => {
                 Error::broker(code, None, &lost.message)
             }
             // Keep the timeout's own message, because the change may still take effect.
-            Some(lost) => error.of(lost.message),
+            Some(lost) => error.with_context(lost.message),
             None => error,
         }
     }
 
     /// Sends DescribeCluster, with retries. Returns `None` if the brokers lack that API. Only
     /// corelog reports the health.
-    async fn ask_cluster/*>describe_cluster_with_retries*/(
+    async fn describe_cluster_with_retries(
         &self,
         include_health: bool,
     ) -> Result<Option<(ClusterInfo, Option<ClusterHealth>)>, Error> {
         let mut backoff = Backoff::new(self);
         loop {
-            match self.cluster_once(include_health).await {
+            match self.describe_cluster_once(include_health).await {
                 Ok(description) => return Ok(Some(description)),
-                Err(error) if error.kind == Kind::Unsupported => return Ok(None),
-                Err(error) => self.recover(&mut backoff, error).await?,
+                Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
+                Err(error) => self.prepare_retry(&mut backoff, error).await?,
             }
         }
     }
 
     /// Sends one DescribeCluster request to any broker.
-    async fn cluster_once/*>describe_cluster_once*/(
+    async fn describe_cluster_once(
         &self,
         include_health: bool,
     ) -> Result<(ClusterInfo, Option<ClusterHealth>), Error> {
@@ -147,9 +151,9 @@ impl Client {
             corelog_findings: include_health,
             ..Default::default()
         };
-        let reply = self.call_any(&request).await?;
-        let response: DescribeClusterResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
+        let reply = self.call_any_broker(&request).await?;
+        let response: DescribeClusterResponse<'_> = reply.decode()?;
+        check_code(response.error_code, response.error_message, || {
             "describe the cluster".to_string()
         })?;
         let nodes = response.brokers.iter().map(|broker| ClusterNode {
@@ -168,12 +172,12 @@ impl Client {
         };
         // Apache Kafka ignores corelog's tagged fields, which leaves this list empty.
         let has_health = !response.corelog_health.nodes.is_empty();
-        let health = has_health.then(|| ClusterHealth::of(&response));
+        let health = has_health.then(|| ClusterHealth::from_response(&response));
         Ok((info, health))
     }
 
     /// Describes the cluster by a Metadata request, which omits fenced brokers.
-    async fn cluster_of_metadata/*>cluster_info_from_metadata*/(&self) -> Result<ClusterInfo, Error> {
+    async fn cluster_info_from_metadata(&self) -> Result<ClusterInfo, Error> {
         let metadata = self.metadata(TopicFilter::None).await?;
         let nodes = metadata.brokers.into_values().map(|broker| ClusterNode {
             broker,
@@ -188,15 +192,15 @@ impl Client {
 }
 
 /// Decodes a DescribeQuorum response. Returns `None` if it has no partition.
-fn quorum/*>decode_quorum*/(reply: &Reply) -> Result<Option<ControllerQuorum>, Error> {
-    let response: DescribeQuorumResponse<'_> = reply.read()?;
+fn decode_quorum(reply: &Reply) -> Result<Option<ControllerQuorum>, Error> {
+    let response: DescribeQuorumResponse<'_> = reply.decode()?;
     let context = || "describe the controller quorum".to_owned();
-    check(response.error_code, response.error_message, context)?;
+    check_code(response.error_code, response.error_message, context)?;
     let topic = response.topics.first();
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         return Ok(None);
     };
-    check(partition.error_code, partition.error_message, context)?;
+    check_code(partition.error_code, partition.error_message, context)?;
     let voters = partition.current_voters.iter();
     Ok(Some(ControllerQuorum {
         leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),

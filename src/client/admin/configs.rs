@@ -11,10 +11,10 @@ use corelog_wire::kafka::{
     IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
 };
 
-use crate::routing::backoff::Backoff;
+use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
-use crate::error::check;
-use crate::{Client, Error, Kind, Reply};
+use crate::routing::backoff::Backoff;
+use crate::{Client, Error, ErrorKind, Reply};
 
 // Kafka's codes for the type of a resource that has a configuration.
 const RESOURCE_TYPE_TOPIC: i8 = 2;
@@ -37,7 +37,7 @@ const DESCRIBE_GROUPS_MAX: usize = 500;
 const ALTER_TOPICS_MAX: usize = 250;
 
 /// Configuration values by key.
-type Values/*>ConfigValues*/ = BTreeMap<String, String>;
+type ConfigValues = BTreeMap<String, String>;
 
 /// A resource whose configuration can be read and changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,7 +51,7 @@ pub enum ConfigResource {
 
 impl ConfigResource {
     /// Returns the resource type and resource name that Kafka's requests use.
-    fn parts/*>type_and_name*/(&self) -> (i8, String) {
+    fn type_and_name(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (RESOURCE_TYPE_TOPIC, name.clone()),
             Self::Group(name) => (RESOURCE_TYPE_GROUP, name.clone()),
@@ -73,7 +73,7 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    fn of/*>from_wire*/(config: &DescribeConfigsResourceResult<'_>) -> Self {
+    fn from_wire(config: &DescribeConfigsResourceResult<'_>) -> Self {
         Self {
             name: config.name.to_string(),
             value: config.value.map(str::to_string),
@@ -98,7 +98,7 @@ pub enum ConfigChange {
 
 impl ConfigChange {
     /// Converts the change to an entry of IncrementalAlterConfigs.
-    fn wire/*>to_wire*/(&self) -> IncrementalAlterableConfig<'_> {
+    fn to_wire(&self) -> IncrementalAlterableConfig<'_> {
         let (name, config_operation, value) = match self {
             Self::Set(name, value) => (name, CONFIG_OPERATION_SET, Some(value)),
             Self::Delete(name) => (name, CONFIG_OPERATION_DELETE, None),
@@ -122,7 +122,7 @@ impl Client {
         &self,
         resource: &ConfigResource,
     ) -> Result<Vec<ConfigEntry>, Error> {
-        let (resource_type, name) = resource.parts();
+        let (resource_type, name) = resource.type_and_name();
         let requested = DescribeConfigsResource {
             resource_type,
             resource_name: &name,
@@ -132,8 +132,8 @@ impl Client {
             resources: vec![requested].into(),
             ..Default::default()
         };
-        let reply = self.answered(|| self.configs_of(resource, &request));
-        described(&reply.await?, &name)
+        let reply = self.with_retries(|| self.send_describe_configs(resource, &request));
+        decode_config_entries(&reply.await?, &name)
     }
 
     /// Returns the effective value of `key` for each topic. Omits a topic that has no such value or
@@ -160,10 +160,10 @@ impl Client {
         &self,
         topics: &[&str],
         keys: &[&str],
-    ) -> Result<BTreeMap<String, Result<Values, Error>>, Error> {
+    ) -> Result<BTreeMap<String, Result<ConfigValues, Error>>, Error> {
         let chunks = topics.chunks(DESCRIBE_TOPICS_MAX);
         self.describe_configs_in_chunks(RESOURCE_TYPE_TOPIC, chunks, Some(keys), |result| {
-            check(result.error_code, result.error_message, || {
+            check_code(result.error_code, result.error_message, || {
                 format!("read the configuration of '{}'", result.resource_name)
             })?;
             let values = result
@@ -186,10 +186,13 @@ impl Client {
     ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, Error>>, Error> {
         let chunks = groups.chunks(DESCRIBE_GROUPS_MAX);
         self.describe_configs_in_chunks(RESOURCE_TYPE_GROUP, chunks, None, |result| {
-            check(result.error_code, None, || {
+            check_code(result.error_code, None, || {
                 format!("group '{}'", result.resource_name)
             })?;
-            let entries = result.configs.iter().map(|config| ConfigEntry::of(&config));
+            let entries = result
+                .configs
+                .iter()
+                .map(|config| ConfigEntry::from_wire(&config));
             Ok(entries.collect())
         })
         .await
@@ -218,8 +221,8 @@ impl Client {
                 resources: resources.into(),
                 ..Default::default()
             };
-            let reply = self.answered(|| self.call_any(&request)).await?;
-            let response: DescribeConfigsResponse<'_> = reply.read()?;
+            let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+            let response: DescribeConfigsResponse<'_> = reply.decode()?;
             for result in response.results.iter() {
                 outcomes.insert(result.resource_name.to_owned(), decode(&result));
             }
@@ -234,7 +237,7 @@ impl Client {
     /// If the cluster cannot be reached.
     pub async fn set_topics_settings(
         &self,
-        topics: &[(&str, &Values)],
+        topics: &[(&str, &ConfigValues)],
         validate_only: bool,
     ) -> Result<BTreeMap<String, Result<(), Error>>, Error> {
         let mut outcomes = BTreeMap::new();
@@ -259,12 +262,12 @@ impl Client {
                 validate_only,
             };
             let reply = self
-                .answered(|| self.call_controller(&request, Duration::ZERO))
+                .with_retries(|| self.call_controller(&request, Duration::ZERO))
                 .await?;
-            let response: IncrementalAlterConfigsResponse<'_> = reply.read()?;
+            let response: IncrementalAlterConfigsResponse<'_> = reply.decode()?;
             for result in response.responses.iter() {
                 let name = result.resource_name;
-                let outcome = check(result.error_code, result.error_message, || {
+                let outcome = check_code(result.error_code, result.error_message, || {
                     format!("change the configuration of '{name}'")
                 });
                 outcomes.insert(name.to_owned(), outcome);
@@ -275,13 +278,15 @@ impl Client {
 
     /// Sends `request` to a broker that can describe `resource`. Only a broker itself has its own
     /// settings.
-    async fn configs_of/*>send_describe_configs*/(
+    async fn send_describe_configs(
         &self,
         resource: &ConfigResource,
         request: &DescribeConfigsRequest<'_>,
     ) -> Result<Reply, Error> {
         match resource {
-            ConfigResource::Topic(_) | ConfigResource::Group(_) => self.call_any(request).await,
+            ConfigResource::Topic(_) | ConfigResource::Group(_) => {
+                self.call_any_broker(request).await
+            }
             ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                 self.call_node(*node, ANY_VERSION, request, Duration::ZERO)
                     .await
@@ -299,11 +304,11 @@ impl Client {
         changes: &[ConfigChange],
         validate_only: bool,
     ) -> Result<(), Error> {
-        let (resource_type, name) = resource.parts();
+        let (resource_type, name) = resource.type_and_name();
         let altered = IncrementalAlterConfigsResource {
             resource_type,
             resource_name: &name,
-            configs: changes.iter().map(ConfigChange::wire).collect(),
+            configs: changes.iter().map(ConfigChange::to_wire).collect(),
         };
         let request = IncrementalAlterConfigsRequest {
             resources: vec![altered].into(),
@@ -320,24 +325,24 @@ impl Client {
                         .await
                 }
             };
-            match result.and_then(|reply| altered_by(&reply, &name)) {
+            match result.and_then(|reply| check_alter_response(&reply, &name)) {
                 Ok(()) => return Ok(()),
                 // Kafka counts this code as retriable, and other calls wait for the topic to
                 // appear. A change is meant for a topic that exists, so it fails at once.
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                     return Err(error);
                 }
-                Err(error) => self.recover(&mut backoff, error).await?,
+                Err(error) => self.prepare_retry(&mut backoff, error).await?,
             }
         }
     }
 }
 
 /// Returns the first error in an IncrementalAlterConfigs response for the resource `name`.
-fn altered_by/*>check_alter_response*/(reply: &Reply, name: &str) -> Result<(), Error> {
-    let response: IncrementalAlterConfigsResponse<'_> = reply.read()?;
+fn check_alter_response(reply: &Reply, name: &str) -> Result<(), Error> {
+    let response: IncrementalAlterConfigsResponse<'_> = reply.decode()?;
     for result in response.responses.iter() {
-        check(result.error_code, result.error_message, || {
+        check_code(result.error_code, result.error_message, || {
             format!("change the configuration of '{name}'")
         })?;
     }
@@ -345,15 +350,17 @@ fn altered_by/*>check_alter_response*/(reply: &Reply, name: &str) -> Result<(), 
 }
 
 /// Returns the settings in a DescribeConfigs response for the single resource `name`.
-fn described/*>decode_config_entries*/(reply: &Reply, name: &str) -> Result<Vec<ConfigEntry>, Error> {
-    let response: DescribeConfigsResponse<'_> = reply.read()?;
+fn decode_config_entries(reply: &Reply, name: &str) -> Result<Vec<ConfigEntry>, Error> {
+    let response: DescribeConfigsResponse<'_> = reply.decode()?;
     let Some(result) = response.results.first() else {
         let context = format!("the broker's response omits the configuration of '{name}'");
-        return Err(Error::new(Kind::Protocol, context));
+        return Err(Error::new(ErrorKind::Protocol, context));
     };
-    check(result.error_code, result.error_message, || {
+    check_code(result.error_code, result.error_message, || {
         format!("read the configuration of '{name}'")
     })?;
     let configs = result.configs.iter();
-    Ok(configs.map(|config| ConfigEntry::of(&config)).collect())
+    Ok(configs
+        .map(|config| ConfigEntry::from_wire(&config))
+        .collect())
 }

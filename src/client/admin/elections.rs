@@ -3,58 +3,60 @@
 use corelog_base::PartitionIndex;
 use corelog_wire::kafka::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse,
-    ElectLeadersTopicPartitions, ErrorCode, Prospect,
+    ElectLeadersTopicPartitions, ErrorCode, RecoveryProspect,
 };
 
-use crate::error::check;
-use crate::protocol::milliseconds;
+use crate::error::check_code;
+use crate::protocol::to_wire_ms;
 use crate::{Client, Error, TopicPartition};
 
 /// Kafka's election type for an unclean leader election.
-const UNCLEAN/*>ELECTION_TYPE_UNCLEAN*/: i8 = 1;
+const ELECTION_TYPE_UNCLEAN: i8 = 1;
 /// corelog's election type that only describes offline partitions. Other brokers refuse it.
-const LOOKS/*>ELECTION_TYPE_INSPECT*/: i8 = 100;
+const ELECTION_TYPE_INSPECT: i8 = 100;
 /// corelog's election type that restarts a partition without records. Other brokers refuse it.
-const EMPTY/*>ELECTION_TYPE_START_EMPTY*/: i8 = 101;
+const ELECTION_TYPE_START_EMPTY: i8 = 101;
 
 /// An offline partition, with its remaining replicas and the way to recover it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LostMajority/*>OfflinePartitionReport*/ {
+pub struct OfflinePartitionReport {
     pub partition: TopicPartition,
     /// The broker's description of the remaining replicas, for people to read.
-    pub left/*>description*/: String,
+    pub description: String,
     /// The broker's assessment of how the partition can get a leader again.
-    pub prospect: Prospect,
+    pub prospect: RecoveryProspect,
     /// The ids of the nodes whose records an unclean election would give up.
-    pub lost/*>lost_nodes*/: Vec<i32>,
+    pub lost_nodes: Vec<i32>,
 }
 
 /// The status of an unclean election after one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
-pub enum Election/*>UncleanElectionStatus*/ {
+pub enum UncleanElectionStatus {
     /// The partition has a leader.
     Done,
     /// The chosen replica is still reading its log, which may outlast one request. Repeat the
     /// request.
-    Reading/*>ReadingLog*/,
+    ReadingLog,
 }
 
-impl LostMajority {
+impl OfflinePartitionReport {
     /// Converts one partition of an ElectLeaders response.
-    fn of/*>from_wire*/(topic: &str, result: &ElectLeadersPartitionResult<'_>) -> Self {
+    fn from_wire(topic: &str, result: &ElectLeadersPartitionResult<'_>) -> Self {
         let description = result.error_message.unwrap_or_default();
-        let (prospect, lost) = match Prospect::of(result.corelog_prospect) {
+        let (prospect, lost) = match RecoveryProspect::from_number(result.corelog_prospect) {
             // In these states, no node's records would be given up yet.
-            Some(prospect @ (Prospect::Elects | Prospect::AwaitsAnswer)) => (prospect, Vec::new()),
+            Some(prospect @ (RecoveryProspect::CanElect | RecoveryProspect::AwaitsReport)) => {
+                (prospect, Vec::new())
+            }
             Some(prospect) => (prospect, result.corelog_lost.iter().collect()),
-            None => of_released_words(description),
+            None => parse_legacy_description(description),
         };
         Self {
             partition: TopicPartition::new(topic, PartitionIndex(result.partition_id)),
-            left: description.to_owned(),
+            description: description.to_owned(),
             prospect,
-            lost,
+            lost_nodes: lost,
         }
     }
 }
@@ -64,21 +66,23 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or doesn't run corelog.
-    pub async fn lost_majorities/*>offline_partitions*/(&self) -> Result<Vec<LostMajority>, Error> {
+    pub async fn offline_partitions(&self) -> Result<Vec<OfflinePartitionReport>, Error> {
         let request = ElectLeadersRequest {
-            election_type: LOOKS,
-            timeout_ms: milliseconds(self.options().request_timeout),
+            election_type: ELECTION_TYPE_INSPECT,
+            timeout_ms: to_wire_ms(self.options().request_timeout),
             ..Default::default()
         };
-        let reply = self.answered(|| self.call_any(&request)).await?;
-        let response: ElectLeadersResponse<'_> = reply.read()?;
-        check(response.error_code, None, || {
+        let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+        let response: ElectLeadersResponse<'_> = reply.decode()?;
+        check_code(response.error_code, None, || {
             "list the offline partitions".to_owned()
         })?;
         let mut reports = Vec::new();
         for topic in response.replica_election_results.iter() {
             let results = topic.partition_result.iter();
-            reports.extend(results.map(|result| LostMajority::of(topic.topic, &result)));
+            reports.extend(
+                results.map(|result| OfflinePartitionReport::from_wire(topic.topic, &result)),
+            );
         }
         Ok(reports)
     }
@@ -88,8 +92,11 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses because enough replicas remain, or none.
-    pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Election, Error> {
-        self.elect(partition, UNCLEAN).await
+    pub async fn elect_unclean(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<UncleanElectionStatus, Error> {
+        self.elect_leader(partition, ELECTION_TYPE_UNCLEAN).await
     }
 
     /// Restarts a partition that has lost all replicas, with an empty log. Does nothing if the
@@ -97,16 +104,20 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, doesn't run corelog, or refuses because a replica remains.
-    pub async fn start_empty/*>restart_partition_empty*/(&self, partition: &TopicPartition) -> Result<Election, Error> {
-        self.elect(partition, EMPTY).await
+    pub async fn restart_partition_empty(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<UncleanElectionStatus, Error> {
+        self.elect_leader(partition, ELECTION_TYPE_START_EMPTY)
+            .await
     }
 
     /// Sends one ElectLeaders request for `partition`. `ELECTION_NOT_NEEDED` counts as success.
-    async fn elect/*>elect_leader*/(
+    async fn elect_leader(
         &self,
         partition: &TopicPartition,
         election_type: i8,
-    ) -> Result<Election, Error> {
+    ) -> Result<UncleanElectionStatus, Error> {
         let requested = ElectLeadersTopicPartitions {
             topic: &partition.topic,
             partitions: vec![partition.partition.0].into(),
@@ -114,37 +125,43 @@ impl Client {
         let request = ElectLeadersRequest {
             election_type,
             topic_partitions: Some(vec![requested].into()),
-            timeout_ms: milliseconds(self.options().request_timeout),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
         };
-        let reply = self.call_any(&request).await?;
-        let response: ElectLeadersResponse<'_> = reply.read()?;
+        let reply = self.call_any_broker(&request).await?;
+        let response: ElectLeadersResponse<'_> = reply.decode()?;
         let context = || format!("force a leader election in {partition}");
-        check(response.error_code, None, context)?;
+        check_code(response.error_code, None, context)?;
         let topic = response.replica_election_results.first();
         let result = topic.and_then(|topic| topic.partition_result.first());
         match result {
-            Some(result) if Prospect::of(result.corelog_prospect) == Some(Prospect::Reading) => {
-                Ok(Election::Reading)
+            Some(result)
+                if RecoveryProspect::from_number(result.corelog_prospect)
+                    == Some(RecoveryProspect::LoadingLog) =>
+            {
+                Ok(UncleanElectionStatus::ReadingLog)
             }
             Some(result) if result.error_code != ErrorCode::ELECTION_NOT_NEEDED => {
-                check(result.error_code, result.error_message, context).map(|()| Election::Done)
+                check_code(result.error_code, result.error_message, context)
+                    .map(|()| UncleanElectionStatus::Done)
             }
-            _ => Ok(Election::Done),
+            _ => Ok(UncleanElectionStatus::Done),
         }
     }
 }
 
 /// Extracts the prospect and the lost nodes from the message of corelog before 0.2.0, which has no
 /// fields for them. These messages are released, so they don't change.
-fn of_released_words/*>parse_legacy_description*/(description: &str) -> (Prospect, Vec<i32>) {
+fn parse_legacy_description(description: &str) -> (RecoveryProspect, Vec<i32>) {
     match description.split_once("; lost: ") {
-        _ if description.contains(" is left: nodes ") => (Prospect::NoReplica, Vec::new()),
-        _ if description.contains("doesn't say what it has") => (Prospect::AwaitsAnswer, Vec::new()),
+        _ if description.contains(" is left: nodes ") => (RecoveryProspect::NoReplica, Vec::new()),
+        _ if description.contains("doesn't say what it has") => {
+            (RecoveryProspect::AwaitsReport, Vec::new())
+        }
         Some((_, nodes)) => {
             let nodes = nodes.split(", ").filter_map(|node| node.parse().ok());
-            (Prospect::NeedsNodes, nodes.collect())
+            (RecoveryProspect::NeedsNodes, nodes.collect())
         }
-        None => (Prospect::Elects, Vec::new()),
+        None => (RecoveryProspect::CanElect, Vec::new()),
     }
 }
 
@@ -161,29 +178,34 @@ mod tests {
                 corelog_lost: vec![7].into(),
                 ..Default::default()
             };
-            let report = LostMajority::of("t", &result);
+            let report = OfflinePartitionReport::from_wire("t", &result);
             assert_eq!(
-                (report.prospect, &report.lost[..]),
+                (report.prospect, &report.lost_nodes[..]),
                 (prospect, lost),
                 "{message}"
             );
         };
         let two_lost = "node 1 has offsets 0 to 9; lost: 2, 3";
-        check(4, two_lost, Prospect::NoReplica, &[7]);
-        check(1, two_lost, Prospect::Elects, &[]);
-        check(0, two_lost, Prospect::NeedsNodes, &[2, 3]);
+        check(4, two_lost, RecoveryProspect::NoReplica, &[7]);
+        check(1, two_lost, RecoveryProspect::CanElect, &[]);
+        check(0, two_lost, RecoveryProspect::NeedsNodes, &[2, 3]);
         check(
             0,
             "no copy is left: nodes 2 can't be reached",
-            Prospect::NoReplica,
+            RecoveryProspect::NoReplica,
             &[],
         );
         check(
             0,
             "node 2 is there, but doesn't say what it has",
-            Prospect::AwaitsAnswer,
+            RecoveryProspect::AwaitsReport,
             &[],
         );
-        check(0, "enough copies are there", Prospect::Elects, &[]);
+        check(
+            0,
+            "enough copies are there",
+            RecoveryProspect::CanElect,
+            &[],
+        );
     }
 }

@@ -9,16 +9,16 @@ use corelog_wire::kafka::{
     UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use crate::connection::SOFTWARE;
-use crate::error::check;
-use crate::protocol::{ANY_VERSION, milliseconds};
+use crate::connection::API_VERSIONS_REQUEST;
+use crate::error::check_code;
+use crate::protocol::{ANY_VERSION, to_wire_ms};
 use crate::{Client, Error};
 
 /// The supported and finalized levels of one feature, as one broker reports them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Feature/*>BrokerFeature*/ {
+pub struct BrokerFeature {
     /// The feature levels that this broker supports.
-    pub known/*>supported*/: RangeInclusive<i16>,
+    pub supported: RangeInclusive<i16>,
     /// The feature level in effect in the cluster, or `None` if none is finalized.
     pub finalized: Option<i16>,
 }
@@ -29,16 +29,20 @@ impl Client {
     ///
     /// # Errors
     /// If this broker cannot be reached.
-    pub async fn feature/*>describe_feature*/(&self, node: NodeId, name: &str) -> Result<Option<Feature>, Error> {
-        let reply = self.call_node(node, ANY_VERSION, &SOFTWARE, Duration::ZERO);
+    pub async fn describe_feature(
+        &self,
+        node: NodeId,
+        name: &str,
+    ) -> Result<Option<BrokerFeature>, Error> {
+        let reply = self.call_node(node, ANY_VERSION, &API_VERSIONS_REQUEST, Duration::ZERO);
         let reply = reply.await?;
-        let response: ApiVersionsResponse<'_> = reply.read()?;
+        let response: ApiVersionsResponse<'_> = reply.decode()?;
         let mut supported = response.supported_features.iter();
         let mut finalized = response.finalized_features.iter();
         Ok(supported
             .find(|feature| feature.name == name)
-            .map(|feature| Feature {
-                known: feature.min_version..=feature.max_version,
+            .map(|feature| BrokerFeature {
+                supported: feature.min_version..=feature.max_version,
                 finalized: finalized
                     .find(|feature| feature.name == name)
                     .map(|feature| feature.max_version_level),
@@ -49,14 +53,14 @@ impl Client {
     ///
     /// # Errors
     /// If this broker cannot be reached.
-    pub async fn program_version/*>corelog_version*/(&self, node: NodeId) -> Result<Option<String>, Error> {
+    pub async fn corelog_version(&self, node: NodeId) -> Result<Option<String>, Error> {
         let request = DescribeClusterRequest {
             corelog_health: true,
             ..Default::default()
         };
         let reply = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
         let reply = reply.await?;
-        let response: DescribeClusterResponse<'_> = reply.read()?;
+        let response: DescribeClusterResponse<'_> = reply.decode()?;
         Ok(Some(response.corelog_version.to_owned()).filter(|version| !version.is_empty()))
     }
 
@@ -72,14 +76,14 @@ impl Client {
             ..Default::default()
         };
         let request = UpdateFeaturesRequest {
-            timeout_ms: milliseconds(self.options().request_timeout),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
             feature_updates: vec![update].into(),
             validate_only: false,
         };
-        self.answered(|| async {
-            let reply = self.call_any(&request).await?;
-            let response: UpdateFeaturesResponse<'_> = reply.read()?;
-            check(response.error_code, response.error_message, || {
+        self.with_retries(|| async {
+            let reply = self.call_any_broker(&request).await?;
+            let response: UpdateFeaturesResponse<'_> = reply.decode()?;
+            check_code(response.error_code, response.error_message, || {
                 "set the enforcement of ACLs".to_owned()
             })
         })
@@ -105,16 +109,16 @@ impl Client {
             ..Default::default()
         };
         let request = UpdateFeaturesRequest {
-            timeout_ms: milliseconds(wait),
+            timeout_ms: to_wire_ms(wait),
             feature_updates: vec![update].into(),
             validate_only,
         };
         let reply = self.call_node(node, ANY_VERSION, &request, wait).await?;
-        let response: UpdateFeaturesResponse<'_> = reply.read()?;
+        let response: UpdateFeaturesResponse<'_> = reply.decode()?;
         let context = || format!("finalize feature level {level} of {name}");
-        check(response.error_code, response.error_message, context)?;
+        check_code(response.error_code, response.error_message, context)?;
         for result in response.results.iter() {
-            check(result.error_code, result.error_message, context)?;
+            check_code(result.error_code, result.error_message, context)?;
         }
         Ok(())
     }

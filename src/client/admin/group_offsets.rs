@@ -18,9 +18,9 @@ use corelog_wire::kafka::{
     OffsetFetchRequestTopics, OffsetFetchResponse,
 };
 
+use super::groups::KEY_TYPE_GROUP;
+use crate::error::check_code;
 use crate::routing::backoff::Backoff;
-use crate::error::check;
-use super::groups::GROUPS;
 use crate::{Client, Error, GroupMember, Isolation, Reply, TopicPartition};
 
 /// The versions of OffsetFetch and OffsetCommit in use. Version 10 identifies topics by id only.
@@ -30,7 +30,7 @@ const OFFSET_API_VERSIONS: RangeInclusive<i16> = 2..=9;
 pub type PartitionOutcomes = Vec<(TopicPartition, Result<(), Error>)>;
 
 /// A committed offset, and the metadata string that the consumer stored with it.
-pub type Commit/*>OffsetAndMetadata*/ = (Offset, String);
+pub type OffsetAndMetadata = (Offset, String);
 
 /// The offsets of one group, as its coordinator reports them.
 #[derive(Clone, Default, Debug)]
@@ -38,7 +38,7 @@ pub struct GroupOffsets {
     /// The broker that responded.
     pub coordinator: Option<NodeId>,
     /// The committed offsets. A share group has its start offsets here, with empty metadata.
-    pub commits: BTreeMap<TopicPartition, Commit>,
+    pub commits: BTreeMap<TopicPartition, OffsetAndMetadata>,
     /// The partitions whose offset an open transaction may change. `commits` lacks them.
     pub unstable: BTreeSet<TopicPartition>,
     /// The number of offsets per partition that a share group has yet to acknowledge, if the broker
@@ -50,13 +50,16 @@ pub struct GroupOffsets {
 fn indexes_by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (&str, Vec<i32>)> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
-        topics.entry(&partition.topic).or_default().push(partition.partition.0);
+        topics
+            .entry(&partition.topic)
+            .or_default()
+            .push(partition.partition.0);
     }
     topics.into_iter()
 }
 
 /// Groups per-partition values by topic, each with its partition index.
-fn by_topic/*>values_by_topic*/<T>(
+fn values_by_topic<T>(
     partitions: impl IntoIterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<String, Vec<(i32, T)>> {
     let mut topics: BTreeMap<String, Vec<(i32, T)>> = BTreeMap::new();
@@ -72,16 +75,27 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses one of the offsets.
-    pub async fn committed/*>committed_offsets*/(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
-        let commits = self.commits(group).await?.into_iter();
-        Ok(commits.map(|(partition, (offset, _))| (partition, offset)).collect())
+    pub async fn committed_offsets(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        let commits = self
+            .committed_offsets_with_metadata(group)
+            .await?
+            .into_iter();
+        Ok(commits
+            .map(|(partition, (offset, _))| (partition, offset))
+            .collect())
     }
 
     /// Returns all offsets that a group has committed, with their metadata strings.
     ///
     /// # Errors
-    /// As [`Client::committed`].
-    pub async fn commits/*>committed_offsets_with_metadata*/(&self, group: &str) -> Result<BTreeMap<TopicPartition, Commit>, Error> {
+    /// As [`Client::committed_offsets`].
+    pub async fn committed_offsets_with_metadata(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, Error> {
         Ok(self
             .group_offsets(group, None, Isolation::Uncommitted)
             .await?
@@ -130,17 +144,17 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let attempt = async {
-                let node = self.coordinator_once(group, GROUPS).await?;
+                let node = self.find_coordinator_once(group, KEY_TYPE_GROUP).await?;
                 let reply = self
                     .call_node(node, OFFSET_API_VERSIONS, &request, Duration::ZERO)
                     .await?;
-                offsets(group, node, &reply)
+                decode_group_offsets(group, node, &reply)
             };
             let error = match attempt.await {
                 Ok(offsets) => return Ok(offsets),
                 Err(error) => error,
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         }
     }
 
@@ -148,19 +162,21 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached; `Unsupported` from brokers without share groups.
-    pub async fn share_starts/*>share_start_offsets*/(
+    pub async fn share_start_offsets(
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
         let starts = self.share_offsets(group, None).await?.commits.into_iter();
-        Ok(starts.map(|(partition, (start, _))| (partition, start)).collect())
+        Ok(starts
+            .map(|(partition, (start, _))| (partition, start))
+            .collect())
     }
 
     /// Returns a share group's start offsets and lags in `partitions`, or else in all partitions
     /// that the client may describe.
     ///
     /// # Errors
-    /// As [`Client::share_starts`].
+    /// As [`Client::share_start_offsets`].
     pub async fn share_offsets(
         &self,
         group: &str,
@@ -183,12 +199,14 @@ impl Client {
             groups: vec![request_group].into(),
         };
         let error_code = |reply: &Reply| {
-            let response: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
+            let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode()?;
             let first = response.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (node, reply) = self.ask_group(group, &request, error_code).await?;
-        let response: DescribeShareGroupOffsetsResponse<'_> = reply.read()?;
+        let (node, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode()?;
         let mut starts = GroupOffsets {
             coordinator: Some(node),
             ..Default::default()
@@ -196,15 +214,21 @@ impl Client {
         let group = response.groups.first().unwrap_or_default();
         for topic in group.topics.iter() {
             for partition in topic.partitions.iter() {
-                let topic_partition = TopicPartition::from_wire(topic.topic_name, partition.partition_index);
-                check(partition.error_code, None, || format!("start in {topic_partition}"))?;
+                let topic_partition =
+                    TopicPartition::from_wire(topic.topic_name, partition.partition_index);
+                check_code(partition.error_code, None, || {
+                    format!("start in {topic_partition}")
+                })?;
                 if partition.start_offset >= 0 {
                     if partition.lag >= 0 {
-                        starts.share_lags.insert(topic_partition.clone(), partition.lag);
+                        starts
+                            .share_lags
+                            .insert(topic_partition.clone(), partition.lag);
                     }
-                    starts
-                        .commits
-                        .insert(topic_partition, (Offset(partition.start_offset), String::new()));
+                    starts.commits.insert(
+                        topic_partition,
+                        (Offset(partition.start_offset), String::new()),
+                    );
                 }
             }
         }
@@ -216,12 +240,12 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or the group has members.
-    pub async fn set_share_starts/*>set_share_start_offsets*/(
+    pub async fn set_share_start_offsets(
         &self,
         group: &str,
         starts: Vec<(TopicPartition, Offset)>,
     ) -> Result<PartitionOutcomes, Error> {
-        let topics = by_topic(starts);
+        let topics = values_by_topic(starts);
         let mut rows = Vec::new();
         for (topic_name, starts) in &topics {
             let partitions =
@@ -242,17 +266,20 @@ impl Client {
         };
         let error_code = |reply: &Reply| {
             Ok(reply
-                .read::<AlterShareGroupOffsetsResponse<'_>>()?
+                .decode::<AlterShareGroupOffsetsResponse<'_>>()?
                 .error_code)
         };
-        let (_, reply) = self.ask_group(group, &request, error_code).await?;
-        let response: AlterShareGroupOffsetsResponse<'_> = reply.read()?;
+        let (_, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let response: AlterShareGroupOffsetsResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::new();
         for topic in response.responses.iter() {
             for partition in topic.partitions.iter() {
-                let topic_partition = TopicPartition::from_wire(topic.topic_name, partition.partition_index);
+                let topic_partition =
+                    TopicPartition::from_wire(topic.topic_name, partition.partition_index);
                 let context = || format!("set the start of group '{group}' in {topic_partition}");
-                let outcome = check(partition.error_code, partition.error_message, context);
+                let outcome = check_code(partition.error_code, partition.error_message, context);
                 outcomes.push((topic_partition, outcome));
             }
         }
@@ -263,20 +290,22 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, refuses the request, or the group has members.
-    pub async fn delete_share_starts/*>delete_share_offsets*/(&self, group: &str, topic: &str) -> Result<(), Error> {
+    pub async fn delete_share_offsets(&self, group: &str, topic: &str) -> Result<(), Error> {
         let request = DeleteShareGroupOffsetsRequest {
             group_id: group,
             topics: vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic }].into(),
         };
         let error_code = |reply: &Reply| {
             Ok(reply
-                .read::<DeleteShareGroupOffsetsResponse<'_>>()?
+                .decode::<DeleteShareGroupOffsetsResponse<'_>>()?
                 .error_code)
         };
-        let (_, reply) = self.ask_group(group, &request, error_code).await?;
-        let response: DeleteShareGroupOffsetsResponse<'_> = reply.read()?;
+        let (_, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let response: DeleteShareGroupOffsetsResponse<'_> = reply.decode()?;
         let result = response.responses.first().unwrap_or_default();
-        check(result.error_code, result.error_message, || {
+        check_code(result.error_code, result.error_message, || {
             format!("delete the offsets of group '{group}' in '{topic}'")
         })
     }
@@ -295,7 +324,8 @@ impl Client {
             .into_iter()
             .map(|(partition, offset)| (partition, (offset, String::new())))
             .collect();
-        self.commit(group, member, commits).await
+        self.commit_offsets_with_metadata(group, member, commits)
+            .await
     }
 
     /// Commits like [`Client::commit_offsets`], with metadata strings. The leader epoch is always
@@ -303,13 +333,13 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::commit_offsets`].
-    pub async fn commit/*>commit_offsets_with_metadata*/(
+    pub async fn commit_offsets_with_metadata(
         &self,
         group: &str,
         member: Option<&GroupMember>,
-        commits: Vec<(TopicPartition, Commit)>,
+        commits: Vec<(TopicPartition, OffsetAndMetadata)>,
     ) -> Result<PartitionOutcomes, Error> {
-        let topics = by_topic(commits);
+        let topics = values_by_topic(commits);
         let topics = topics
             .iter()
             .map(|(name, partitions)| OffsetCommitRequestTopic {
@@ -335,17 +365,17 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let attempt = async {
-                let node = self.coordinator_once(group, GROUPS).await?;
+                let node = self.find_coordinator_once(group, KEY_TYPE_GROUP).await?;
                 let reply = self
                     .call_node(node, OFFSET_API_VERSIONS, &request, Duration::ZERO)
                     .await?;
-                committed(group, &reply)
+                decode_commit_outcomes(group, &reply)
             };
             let error = match attempt.await {
                 Ok(outcomes) => return Ok(outcomes),
                 Err(error) => error,
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         }
     }
 
@@ -358,7 +388,7 @@ impl Client {
         group: &str,
         partitions: Vec<TopicPartition>,
     ) -> Result<PartitionOutcomes, Error> {
-        let topics = by_topic(partitions.into_iter().map(|partition| (partition, ())));
+        let topics = values_by_topic(partitions.into_iter().map(|partition| (partition, ())));
         let topics = topics
             .iter()
             .map(|(name, partitions)| OffsetDeleteRequestTopic {
@@ -374,14 +404,19 @@ impl Client {
             group_id: group,
             topics: topics.collect(),
         };
-        let error_code = |reply: &Reply| Ok(reply.read::<OffsetDeleteResponse<'_>>()?.error_code);
-        let (_, reply) = self.ask_group(group, &request, error_code).await?;
-        let response: OffsetDeleteResponse<'_> = reply.read()?;
+        let error_code = |reply: &Reply| Ok(reply.decode::<OffsetDeleteResponse<'_>>()?.error_code);
+        let (_, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let response: OffsetDeleteResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::new();
         for topic in response.topics.iter() {
             for partition in topic.partitions.iter() {
-                let topic_partition = TopicPartition::from_wire(topic.name, partition.partition_index);
-                let outcome = check(partition.error_code, None, || format!("offset of {topic_partition}"));
+                let topic_partition =
+                    TopicPartition::from_wire(topic.name, partition.partition_index);
+                let outcome = check_code(partition.error_code, None, || {
+                    format!("offset of {topic_partition}")
+                });
                 outcomes.push((topic_partition, outcome));
             }
         }
@@ -390,8 +425,12 @@ impl Client {
 }
 
 /// Decodes an OffsetFetch response of any version. Omits partitions without a committed offset.
-fn offsets/*>decode_group_offsets*/(group: &str, coordinator: NodeId, reply: &Reply) -> Result<GroupOffsets, Error> {
-    let response: OffsetFetchResponse<'_> = reply.read()?;
+fn decode_group_offsets(
+    group: &str,
+    coordinator: NodeId,
+    reply: &Reply,
+) -> Result<GroupOffsets, Error> {
+    let response: OffsetFetchResponse<'_> = reply.decode()?;
     let mut decoded = GroupOffsets {
         coordinator: Some(coordinator),
         ..Default::default()
@@ -403,7 +442,9 @@ fn offsets/*>decode_group_offsets*/(group: &str, coordinator: NodeId, reply: &Re
                 decoded.unstable.insert(topic_partition);
                 return Ok(());
             }
-            check(code, None, || format!("offset of group '{group}' in {topic_partition}"))?;
+            check_code(code, None, || {
+                format!("offset of group '{group}' in {topic_partition}")
+            })?;
             if offset >= 0 {
                 decoded.commits.insert(
                     topic_partition,
@@ -412,7 +453,7 @@ fn offsets/*>decode_group_offsets*/(group: &str, coordinator: NodeId, reply: &Re
             }
             Ok::<(), Error>(())
         };
-    check(response.error_code, None, || {
+    check_code(response.error_code, None, || {
         format!("offsets of group '{group}'")
     })?;
     // Versions before 8 fill `topics`, and later ones fill `groups`.
@@ -428,7 +469,7 @@ fn offsets/*>decode_group_offsets*/(group: &str, coordinator: NodeId, reply: &Re
         }
     }
     for response_group in response.groups.iter() {
-        check(response_group.error_code, None, || {
+        check_code(response_group.error_code, None, || {
             format!("offsets of group '{group}'")
         })?;
         for topic in response_group.topics.iter() {
@@ -448,14 +489,16 @@ fn offsets/*>decode_group_offsets*/(group: &str, coordinator: NodeId, reply: &Re
 
 /// Decodes an OffsetCommit response. A partition's retriable error fails the whole request, so that
 /// the caller retries it. An unknown topic or partition only fails that partition.
-fn committed/*>decode_commit_outcomes*/(group: &str, reply: &Reply) -> Result<PartitionOutcomes, Error> {
-    let response: OffsetCommitResponse<'_> = reply.read()?;
+fn decode_commit_outcomes(group: &str, reply: &Reply) -> Result<PartitionOutcomes, Error> {
+    let response: OffsetCommitResponse<'_> = reply.decode()?;
     let mut outcomes = Vec::new();
     for topic in response.topics.iter() {
         for partition in topic.partitions.iter() {
             let topic_partition = TopicPartition::from_wire(topic.name, partition.partition_index);
             let code = partition.error_code;
-            let outcome = check(code, None, || format!("commit {topic_partition} in group '{group}'"));
+            let outcome = check_code(code, None, || {
+                format!("commit {topic_partition} in group '{group}'")
+            });
             match outcome {
                 Err(error)
                     if code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && error.is_retriable() =>

@@ -12,14 +12,14 @@ use corelog_wire::kafka::{
     internal::ConsumerProtocolAssignment,
 };
 
-use crate::routing::backoff::Backoff;
-use crate::routing::all_brokers::whole;
-use crate::error::check;
+use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
-use crate::{AnyRequest, Broker, Client, Error, Kind, Reply, TopicFilter, TopicPartition};
+use crate::routing::all_brokers::require_complete;
+use crate::routing::backoff::Backoff;
+use crate::{AnyRequest, Broker, Client, Error, ErrorKind, Reply, TopicFilter, TopicPartition};
 
 /// The key type with which FindCoordinator looks up a group.
-pub(crate) const GROUPS/*>KEY_TYPE_GROUP*/: i8 = 0;
+pub(crate) const KEY_TYPE_GROUP: i8 = 0;
 
 /// How long the coordinator waits for this member to give up its partitions in a rebalance.
 const REBALANCE_TIMEOUT_MS: i32 = 60_000;
@@ -57,8 +57,8 @@ pub struct DescribedGroup {
 pub struct DescribedMember {
     pub id: String,
     /// The `group.instance.id` of a static member.
-    pub instance/*>instance_id*/: Option<String>,
-    pub client/*>client_id*/: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
     pub host: String,
     pub assigned: Vec<TopicPartition>,
 }
@@ -73,7 +73,7 @@ pub struct GroupMember {
 
 /// The coordinator's response to a member's heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GroupBeat/*>GroupHeartbeatReply*/ {
+pub struct GroupHeartbeatReply {
     /// The member epoch to use from now on.
     pub epoch: i32,
     /// The time until the next heartbeat is due.
@@ -84,16 +84,16 @@ pub struct GroupBeat/*>GroupHeartbeatReply*/ {
 
 /// The message for an older broker that lists ConsumerGroupHeartbeat, but responds with
 /// `UNSUPPORTED_VERSION`.
-const NO_SUCH_GROUPS/*>CONSUMER_PROTOCOL_UNSUPPORTED*/: &str =
+const CONSUMER_PROTOCOL_UNSUPPORTED: &str =
     "the broker has no groups of the `consumer` protocol; Apache Kafka has them from 4.0 on";
 
 /// The state that Kafka reports for a group that doesn't exist.
-const DEAD/*>GROUP_STATE_DEAD*/: &str = "Dead";
+const GROUP_STATE_DEAD: &str = "Dead";
 
 /// Returns whether a describe request failed because the broker has no such group of the requested
 /// type, or doesn't support the type.
-fn is_of_another_type/*>may_be_other_group_type*/(error: &Error) -> bool {
-    error.kind == Kind::Unsupported
+fn may_be_other_group_type(error: &Error) -> bool {
+    error.kind == ErrorKind::Unsupported
         || matches!(
             error.code(),
             Some(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION)
@@ -106,31 +106,36 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached, or no coordinator is available.
     pub async fn group_coordinator(&self, group: &str) -> Result<NodeId, Error> {
-        self.answered(|| self.coordinator_once(group, GROUPS)).await
+        self.with_retries(|| self.find_coordinator_once(group, KEY_TYPE_GROUP))
+            .await
     }
 
     /// Sends one FindCoordinator request. `key_type` specifies whether `key` is a group id or a
     /// transactional id.
-    pub(crate) async fn coordinator_once/*>find_coordinator_once*/(&self, key: &str, key_type: i8) -> Result<NodeId, Error> {
+    pub(crate) async fn find_coordinator_once(
+        &self,
+        key: &str,
+        key_type: i8,
+    ) -> Result<NodeId, Error> {
         let request = FindCoordinatorRequest {
             key,
             key_type,
             coordinator_keys: vec![key].into(),
         };
-        let reply = self.call_any(&request).await?;
-        let response: FindCoordinatorResponse<'_> = reply.read()?;
+        let reply = self.call_any_broker(&request).await?;
+        let response: FindCoordinatorResponse<'_> = reply.decode()?;
         // From version 4 on, the result is in a list.
         let (code, node) = match response.coordinators.first() {
             Some(first) => (first.error_code, first.node_id),
             None => (response.error_code, response.node_id),
         };
-        check(code, None, || format!("find the coordinator of '{key}'"))?;
+        check_code(code, None, || format!("find the coordinator of '{key}'"))?;
         Ok(NodeId(node))
     }
 
     /// Sends a request to a group's coordinator, with retries, and returns the coordinator and its
     /// reply. `error_code` extracts the code that applies to the whole response.
-    pub(crate) async fn ask_group/*>call_group_coordinator*/(
+    pub(crate) async fn call_group_coordinator(
         &self,
         group: &str,
         request: &dyn AnyRequest,
@@ -139,18 +144,18 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let attempt = async {
-                let node = self.coordinator_once(group, GROUPS).await?;
+                let node = self.find_coordinator_once(group, KEY_TYPE_GROUP).await?;
                 let versions = ANY_VERSION;
                 let wait = Duration::ZERO;
                 let reply = self.call_node(node, versions, request, wait).await?;
-                check(error_code(&reply)?, None, || format!("group '{group}'"))?;
+                check_code(error_code(&reply)?, None, || format!("group '{group}'"))?;
                 Ok((node, reply))
             };
             let error = match attempt.await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         }
     }
 
@@ -159,7 +164,7 @@ impl Client {
     /// # Errors
     /// If a broker cannot be reached.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, Error> {
-        whole(self.list_known_groups().await?)
+        require_complete(self.list_reachable_groups().await?)
     }
 
     /// Lists the groups of the brokers that respond, sorted by id. Also returns each broker that
@@ -167,23 +172,25 @@ impl Client {
     ///
     /// # Errors
     /// If the list of brokers cannot be fetched.
-    pub async fn list_known_groups/*>list_reachable_groups*/(
+    pub async fn list_reachable_groups(
         &self,
     ) -> Result<(Vec<ListedGroup>, Vec<(Broker, Error)>), Error> {
-        let (mut groups, failed) = self.ask_each(|node| self.list_groups_of(node)).await?;
+        let (mut groups, failed) = self
+            .list_from_all_brokers(|node| self.list_groups_of_broker(node))
+            .await?;
         groups.sort_by(|a, b| a.id.cmp(&b.id));
         Ok((groups, failed))
     }
 
     /// Lists the groups that broker `node` coordinates, without retries.
-    async fn list_groups_of/*>list_groups_of_broker*/(&self, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
+    async fn list_groups_of_broker(&self, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
         let request = ListGroupsRequest::default();
         let versions = ANY_VERSION;
         let reply = self
             .call_node(node, versions, &request, Duration::ZERO)
             .await?;
-        let response: ListGroupsResponse<'_> = reply.read()?;
-        check(response.error_code, None, || "list groups".to_owned())?;
+        let response: ListGroupsResponse<'_> = reply.decode()?;
+        check_code(response.error_code, None, || "list groups".to_owned())?;
         let groups = response.groups.iter().map(|group| ListedGroup {
             id: group.group_id.to_owned(),
             protocol_type: group.protocol_type.to_owned(),
@@ -205,31 +212,38 @@ impl Client {
             ..Default::default()
         };
         let error_code = |reply: &Reply| {
-            let described: ConsumerGroupDescribeResponse<'_> = reply.read()?;
+            let described: ConsumerGroupDescribeResponse<'_> = reply.decode()?;
             Ok(described
                 .groups
                 .first()
                 .map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (coordinator, reply) = match self.ask_group(group, &request, error_code).await {
+        let (coordinator, reply) = match self
+            .call_group_coordinator(group, &request, error_code)
+            .await
+        {
             Ok(response) => response,
-            Err(error) if is_of_another_type(&error) => return self.describe_other(group).await,
+            Err(error) if may_be_other_group_type(&error) => {
+                return self.describe_other_group_types(group).await;
+            }
             Err(error) => return Err(error),
         };
-        let described: ConsumerGroupDescribeResponse<'_> = reply.read()?;
+        let described: ConsumerGroupDescribeResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
         let members = described.members.iter().map(|member| {
             let topics = member.assignment.topic_partitions.iter();
             DescribedMember {
                 id: member.member_id.to_owned(),
-                instance: member.instance_id.map(str::to_owned),
-                client: member.client_id.to_owned(),
+                instance_id: member.instance_id.map(str::to_owned),
+                client_id: member.client_id.to_owned(),
                 host: member.client_host.to_owned(),
                 assigned: topics
                     .flat_map(|topic| {
                         let name = topic.topic_name;
                         let partitions = topic.partitions.iter().collect::<Vec<_>>();
-                        partitions.into_iter().map(move |index| TopicPartition::from_wire(name, index))
+                        partitions
+                            .into_iter()
+                            .map(move |index| TopicPartition::from_wire(name, index))
                     })
                     .collect(),
             }
@@ -245,58 +259,71 @@ impl Client {
 
     /// Describes a group that doesn't use the consumer protocol of KIP-848. A group that doesn't
     /// exist is returned as a classic group in the state `Dead`.
-    async fn describe_other/*>describe_other_group_types*/(&self, group: &str) -> Result<DescribedGroup, Error> {
-        let classic = self.describe_classic(group).await?;
-        if classic.state != DEAD {
+    async fn describe_other_group_types(&self, group: &str) -> Result<DescribedGroup, Error> {
+        let classic = self.describe_classic_group(group).await?;
+        if classic.state != GROUP_STATE_DEAD {
             return Ok(classic);
         }
-        match self.describe_share(group).await {
-            Err(error) if is_of_another_type(&error) => {}
+        match self.describe_share_group(group).await {
+            Err(error) if may_be_other_group_type(&error) => {}
             described => return described,
         }
-        match self.describe_streams(group).await {
-            Err(error) if is_of_another_type(&error) => Ok(classic),
+        match self.describe_streams_group(group).await {
+            Err(error) if may_be_other_group_type(&error) => Ok(classic),
             described => described,
         }
     }
 
     /// Describes a Kafka Streams group. A member's assignment is the input partitions of its active
     /// tasks.
-    async fn describe_streams/*>describe_streams_group*/(&self, group: &str) -> Result<DescribedGroup, Error> {
+    async fn describe_streams_group(&self, group: &str) -> Result<DescribedGroup, Error> {
         let request = StreamsGroupDescribeRequest {
             group_ids: vec![group].into(),
             ..Default::default()
         };
         let error_code = |reply: &Reply| {
-            let described: StreamsGroupDescribeResponse<'_> = reply.read()?;
+            let described: StreamsGroupDescribeResponse<'_> = reply.decode()?;
             let first = described.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (coordinator, reply) = self.ask_group(group, &request, error_code).await?;
-        let described: StreamsGroupDescribeResponse<'_> = reply.read()?;
+        let (coordinator, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let described: StreamsGroupDescribeResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
         let topology = described.topology.as_ref();
         let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref());
         let input_topics = |id: &str| {
-            let subtopology = subtopologies.into_iter().flat_map(|subtopologies| subtopologies.iter());
-            let subtopology = subtopology.filter(|subtopology| subtopology.subtopology_id == id).last();
+            let subtopology = subtopologies
+                .into_iter()
+                .flat_map(|subtopologies| subtopologies.iter());
+            let subtopology = subtopology
+                .filter(|subtopology| subtopology.subtopology_id == id)
+                .last();
             subtopology.map_or_else(Vec::new, |subtopology| {
                 let repartition_topics = subtopology.repartition_source_topics.iter();
                 let sources = subtopology.source_topics.iter();
-                sources.chain(repartition_topics.map(|topic| topic.name)).collect()
+                sources
+                    .chain(repartition_topics.map(|topic| topic.name))
+                    .collect()
             })
         };
         let members = described.members.iter().map(|member| {
             let mut assigned = Vec::new();
             for tasks in member.assignment.active_tasks.iter() {
                 for topic in input_topics(tasks.subtopology_id) {
-                    assigned.extend(tasks.partitions.iter().map(|index| TopicPartition::from_wire(topic, index)));
+                    assigned.extend(
+                        tasks
+                            .partitions
+                            .iter()
+                            .map(|index| TopicPartition::from_wire(topic, index)),
+                    );
                 }
             }
             DescribedMember {
                 id: member.member_id.to_owned(),
-                instance: member.instance_id.map(str::to_owned),
-                client: member.client_id.to_owned(),
+                instance_id: member.instance_id.map(str::to_owned),
+                client_id: member.client_id.to_owned(),
                 host: member.client_host.to_owned(),
                 assigned,
             }
@@ -311,30 +338,33 @@ impl Client {
     }
 
     /// Describes a group with ShareGroupDescribe.
-    async fn describe_share/*>describe_share_group*/(&self, group: &str) -> Result<DescribedGroup, Error> {
+    async fn describe_share_group(&self, group: &str) -> Result<DescribedGroup, Error> {
         let request = ShareGroupDescribeRequest {
             group_ids: vec![group].into(),
             ..Default::default()
         };
         let error_code = |reply: &Reply| {
-            let described: ShareGroupDescribeResponse<'_> = reply.read()?;
+            let described: ShareGroupDescribeResponse<'_> = reply.decode()?;
             let first = described.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
-        let (coordinator, reply) = self.ask_group(group, &request, error_code).await?;
-        let described: ShareGroupDescribeResponse<'_> = reply.read()?;
+        let (coordinator, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let described: ShareGroupDescribeResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
         let members = described.members.iter().map(|member| {
             let topics = member.assignment.topic_partitions.iter();
             let assigned = topics.flat_map(|topic| {
                 let indexes = topic.partitions.iter();
-                indexes.map(|index| TopicPartition::from_wire(topic.topic_name, index))
+                indexes
+                    .map(|index| TopicPartition::from_wire(topic.topic_name, index))
                     .collect::<Vec<_>>()
             });
             DescribedMember {
                 id: member.member_id.to_owned(),
-                instance: None,
-                client: member.client_id.to_owned(),
+                instance_id: None,
+                client_id: member.client_id.to_owned(),
                 host: member.client_host.to_owned(),
                 assigned: assigned.collect(),
             }
@@ -349,13 +379,13 @@ impl Client {
     }
 
     /// Describes a group with DescribeGroups. Assignments are decoded only for consumers.
-    async fn describe_classic/*>describe_classic_group*/(&self, group: &str) -> Result<DescribedGroup, Error> {
+    async fn describe_classic_group(&self, group: &str) -> Result<DescribedGroup, Error> {
         let request = DescribeGroupsRequest {
             groups: vec![group].into(),
             ..Default::default()
         };
         let error_code = |reply: &Reply| {
-            let described: DescribeGroupsResponse<'_> = reply.read()?;
+            let described: DescribeGroupsResponse<'_> = reply.decode()?;
             let code = described
                 .groups
                 .first()
@@ -366,17 +396,19 @@ impl Client {
                 code => code,
             })
         };
-        let (coordinator, reply) = self.ask_group(group, &request, error_code).await?;
-        let described: DescribeGroupsResponse<'_> = reply.read()?;
+        let (coordinator, reply) = self
+            .call_group_coordinator(group, &request, error_code)
+            .await?;
+        let described: DescribeGroupsResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
         let is_consumer_group = described.protocol_type == "consumer";
         let members = described.members.iter().map(|member| DescribedMember {
             id: member.member_id.to_owned(),
-            instance: member.group_instance_id.map(str::to_owned),
-            client: member.client_id.to_owned(),
+            instance_id: member.group_instance_id.map(str::to_owned),
+            client_id: member.client_id.to_owned(),
             host: member.client_host.to_owned(),
             assigned: if is_consumer_group {
-                assigned(member.member_assignment)
+                decode_classic_assignment(member.member_assignment)
             } else {
                 Vec::new()
             },
@@ -399,13 +431,15 @@ impl Client {
             groups_names: vec![group].into(),
         };
         let error_code = |reply: &Reply| {
-            let response: DeleteGroupsResponse<'_> = reply.read()?;
+            let response: DeleteGroupsResponse<'_> = reply.decode()?;
             Ok(response
                 .results
                 .first()
                 .map_or(ErrorCode::NONE, |result| result.error_code))
         };
-        self.ask_group(group, &request, error_code).await.map(drop)
+        self.call_group_coordinator(group, &request, error_code)
+            .await
+            .map(drop)
     }
 
     /// Sends one ConsumerGroupHeartbeat (KIP-848), without retries. Epoch 0 joins the group, and -1
@@ -419,7 +453,7 @@ impl Client {
         member: &GroupMember,
         topics: &[String],
         owned: &[(corelog_base::TopicId, Vec<i32>)],
-    ) -> Result<GroupBeat, Error> {
+    ) -> Result<GroupHeartbeatReply, Error> {
         let rows = owned.iter().map(|(topic_id, partitions)| {
             corelog_wire::kafka::ConsumerGroupHeartbeatTopicPartitions {
                 topic_id: *topic_id,
@@ -435,27 +469,27 @@ impl Client {
             topic_partitions: Some(rows.collect()),
             ..Default::default()
         };
-        let node = self.coordinator_once(group, GROUPS).await?;
+        let node = self.find_coordinator_once(group, KEY_TYPE_GROUP).await?;
         let versions = ANY_VERSION;
         let reply = self
             .call_node(node, versions, &request, Duration::ZERO)
             .await?;
-        let response: ConsumerGroupHeartbeatResponse<'_> = reply.read()?;
+        let response: ConsumerGroupHeartbeatResponse<'_> = reply.decode()?;
         let message = match response.error_code {
-            ErrorCode::UNSUPPORTED_VERSION => Some(NO_SUCH_GROUPS),
+            ErrorCode::UNSUPPORTED_VERSION => Some(CONSUMER_PROTOCOL_UNSUPPORTED),
             _ => response.error_message,
         };
-        check(response.error_code, message, || format!("group '{group}'"))?;
+        check_code(response.error_code, message, || format!("group '{group}'"))?;
         let interval_ms = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         let assigned = match response.assignment {
             Some(assignment) => {
                 let rows = assignment.topic_partitions.iter();
                 let rows = rows.map(|row| (row.topic_id, row.partitions.iter().collect()));
-                Some(self.named(topics, rows.collect()).await?)
+                Some(self.resolve_topic_ids(topics, rows.collect()).await?)
             }
             None => None,
         };
-        Ok(GroupBeat {
+        Ok(GroupHeartbeatReply {
             epoch: response.member_epoch,
             interval: Duration::from_millis(interval_ms.max(HEARTBEAT_INTERVAL_MS_MIN)),
             assigned,
@@ -466,18 +500,18 @@ impl Client {
     ///
     /// An unknown id causes a metadata refresh for `topics`. Such a topic was just created, perhaps
     /// in place of one with the same name.
-    async fn named/*>resolve_topic_ids*/(
+    async fn resolve_topic_ids(
         &self,
         topics: &[String],
         assignment: Vec<(corelog_base::TopicId, Vec<i32>)>,
     ) -> Result<Vec<TopicPartition>, Error> {
-        let cached = self.known();
+        let cached = self.cached_metadata();
         let is_cached = |id| cached.topics.values().any(|topic| topic.id == id);
         if !assignment.iter().all(|(id, _)| is_cached(*id)) {
             let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-            self.refresh_once(TopicFilter::Named(&names)).await?;
+            self.refresh_metadata(TopicFilter::Named(&names)).await?;
         }
-        let cached = self.known();
+        let cached = self.cached_metadata();
         let mut resolved = Vec::new();
         for (id, partitions) in assignment {
             // A topic that is still unknown has been deleted since. The coordinator will revoke it.
@@ -485,14 +519,18 @@ impl Client {
             let Some((name, _)) = topics.find(|(_, topic)| topic.id == id) else {
                 continue;
             };
-            resolved.extend(partitions.into_iter().map(|index| TopicPartition::from_wire(name, index)));
+            resolved.extend(
+                partitions
+                    .into_iter()
+                    .map(|index| TopicPartition::from_wire(name, index)),
+            );
         }
         Ok(resolved)
     }
 }
 
 /// Decodes the assignment of a consumer in a classic group. Malformed bytes give no partitions.
-fn assigned/*>decode_classic_assignment*/(bytes: &[u8]) -> Vec<TopicPartition> {
+fn decode_classic_assignment(bytes: &[u8]) -> Vec<TopicPartition> {
     let Ok(assignment) = ConsumerProtocolAssignment::decode(bytes) else {
         return Vec::new();
     };

@@ -3,16 +3,16 @@
 use corelog_base::{NodeId, TimestampMs};
 use corelog_wire::kafka::{ClusterFinding, DescribeClusterRequest, DescribeClusterResponse};
 
+use crate::error::check_code;
 use crate::routing::backoff::Backoff;
-use crate::error::check;
-use crate::{Client, Error, Kind, TopicFilter};
+use crate::{Client, Error, ErrorKind, TopicFilter};
 
 /// The health of the cluster's nodes and partitions, as one broker reports it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterHealth {
     pub nodes: Vec<NodeHealth>,
     /// The nodes that accept partitions because they are not drained. Empty if not reported.
-    pub active/*>active_nodes*/: Vec<NodeId>,
+    pub active_nodes: Vec<NodeId>,
     /// The number of partitions in the cluster.
     pub partitions: u32,
     /// The number of partitions without a leader.
@@ -21,7 +21,7 @@ pub struct ClusterHealth {
     /// built.
     pub under_replicated: u32,
     /// The offline and under-replicated partitions. The broker may list only the first ones.
-    pub lacking/*>unhealthy_partitions*/: Vec<LackingPartition>,
+    pub unhealthy_partitions: Vec<UnhealthyPartitionInfo>,
     /// The broker's current time, for comparison with the `since` fields. `None` if not reported.
     pub now: Option<TimestampMs>,
     /// The findings that make the cluster unhealthy. corelog before 0.2.0 reports none.
@@ -67,32 +67,32 @@ pub struct NodeHealth {
     /// The time at which `is_reachable` last changed. `None` if it never has, or if not reported.
     pub since: Option<TimestampMs>,
     /// The number of partitions that the node leads.
-    pub leads/*>leader_count*/: u32,
+    pub leader_count: u32,
     /// The number of replicas on the node.
-    pub holds/*>replica_count*/: u32,
+    pub replica_count: u32,
     /// The node's number of cores, or `None` if not reported.
     pub cores: Option<u32>,
 }
 
 /// A partition that is offline or under-replicated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LackingPartition/*>UnhealthyPartitionInfo*/ {
+pub struct UnhealthyPartitionInfo {
     pub topic: String,
     pub partition: i32,
     pub leader: Option<NodeId>,
     /// The number of assigned replicas, whether in sync or not.
-    pub copies/*>replica_count*/: u32,
-    pub behind/*>out_of_sync*/: Vec<LackingCopy>,
+    pub replica_count: u32,
+    pub out_of_sync: Vec<OutOfSyncReplicaInfo>,
 }
 
 /// A replica that is not in its partition's ISR.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LackingCopy/*>OutOfSyncReplicaInfo*/ {
+pub struct OutOfSyncReplicaInfo {
     pub node: NodeId,
     /// The time since which the replica is out of sync, if reported.
     pub since: Option<TimestampMs>,
     /// Whether the replica has lost records that it had acknowledged.
-    pub has_forgotten/*>has_lost_state*/: bool,
+    pub has_lost_state: bool,
 }
 
 impl ClusterHealth {
@@ -106,7 +106,7 @@ impl ClusterHealth {
     }
 
     /// Extracts the health from corelog's fields of a DescribeCluster response.
-    pub(crate) fn of/*>from_response*/(response: &DescribeClusterResponse<'_>) -> Self {
+    pub(crate) fn from_response(response: &DescribeClusterResponse<'_>) -> Self {
         let health = &response.corelog_health;
         let now_ms = response.corelog_now_ms;
         let findings = || response.corelog_findings.iter();
@@ -115,63 +115,66 @@ impl ClusterHealth {
             node: NodeId(node.node_id),
             is_reachable: node.is_reachable,
             since: time(node.since_ms),
-            leads: count(node.leads),
-            holds: count(node.holds),
-            cores: Some(count(node.cores)),
+            leader_count: count_from_wire(node.leader_count),
+            replica_count: count_from_wire(node.replica_count),
+            cores: Some(count_from_wire(node.cores)),
         });
-        let unhealthy = health.lacking.iter().map(|partition| LackingPartition {
-            topic: partition.topic.to_owned(),
-            partition: partition.partition_index,
-            leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),
-            copies: count(partition.copies),
-            behind: partition
-                .behind
-                .iter()
-                .map(|replica| LackingCopy {
-                    node: NodeId(replica.node_id),
-                    since: time(replica.since_ms),
-                    has_forgotten: replica.has_forgotten,
-                })
-                .collect(),
-        });
+        let unhealthy = health
+            .unhealthy
+            .iter()
+            .map(|partition| UnhealthyPartitionInfo {
+                topic: partition.topic.to_owned(),
+                partition: partition.partition_index,
+                leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),
+                replica_count: count_from_wire(partition.replica_count),
+                out_of_sync: partition
+                    .out_of_sync
+                    .iter()
+                    .map(|replica| OutOfSyncReplicaInfo {
+                        node: NodeId(replica.node_id),
+                        since: time(replica.since_ms),
+                        has_lost_state: replica.has_lost_state,
+                    })
+                    .collect(),
+            });
         let active = health.nodes.iter().filter(|node| node.is_active);
         Self {
             verdict: response.verdict(),
             nodes: nodes.collect(),
-            active: active.map(|node| NodeId(node.node_id)).collect(),
-            partitions: count(health.partitions),
-            leaderless: count(health.leaderless),
-            under_replicated: count(health.under_replicated),
-            lacking: unhealthy.collect(),
+            active_nodes: active.map(|node| NodeId(node.node_id)).collect(),
+            partitions: count_from_wire(health.partitions),
+            leaderless: count_from_wire(health.leaderless),
+            under_replicated: count_from_wire(health.under_replicated),
+            unhealthy_partitions: unhealthy.collect(),
             now: Some(TimestampMs(now_ms)).filter(|now| now.0 > 0),
             problems: findings()
                 .filter(|f| f.is_problem)
-                .map(|f| finding(&f))
+                .map(|f| finding_from_wire(&f))
                 .collect(),
             warnings: findings()
                 .filter(|f| !f.is_problem)
-                .map(|f| finding(&f))
+                .map(|f| finding_from_wire(&f))
                 .collect(),
         }
     }
 }
 
 /// Converts a finding of a DescribeCluster response to its owned form.
-fn finding/*>finding_from_wire*/(reported: &ClusterFinding<'_>) -> Finding {
+fn finding_from_wire(reported: &ClusterFinding<'_>) -> Finding {
     let partitions = reported.partitions.iter();
     let partitions = partitions.map(|p| (p.topic.to_owned(), p.partition_index));
     Finding {
         kind: reported.kind.to_owned(),
         node: Some(NodeId(reported.node_id)).filter(|node| node.0 >= 0),
         partitions: partitions.collect(),
-        partition_count: count(reported.partition_count),
+        partition_count: count_from_wire(reported.partition_count),
         message: reported.message.to_owned(),
         command: (!reported.command.is_empty()).then(|| reported.command.to_owned()),
     }
 }
 
 /// Converts a count to `u32`. A negative one becomes 0.
-fn count/*>count_from_wire*/(number: i32) -> u32 {
+fn count_from_wire(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
 }
 
@@ -198,8 +201,8 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             match self.stop_obstacles_once(node).await {
-                Err(error) if error.kind == Kind::Unsupported => return Ok(None),
-                Err(error) => self.recover(&mut backoff, error).await?,
+                Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
+                Err(error) => self.prepare_retry(&mut backoff, error).await?,
                 obstacles => return obstacles,
             }
         }
@@ -211,28 +214,31 @@ impl Client {
             corelog_may_stop: node.0,
             ..Default::default()
         };
-        let reply = self.call_any(&request).await?;
-        let response: DescribeClusterResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
+        let reply = self.call_any_broker(&request).await?;
+        let response: DescribeClusterResponse<'_> = reply.decode()?;
+        check_code(response.error_code, response.error_message, || {
             format!("check whether node {node} may stop")
         })?;
-        let obstacles = response.corelog_obstacles.iter().map(|obstacle| StopObstacle {
-            message: obstacle.message.to_owned(),
-            is_by_design: obstacle.is_by_design,
-        });
+        let obstacles = response
+            .corelog_obstacles
+            .iter()
+            .map(|obstacle| StopObstacle {
+                message: obstacle.message.to_owned(),
+                is_by_design: obstacle.is_by_design,
+            });
         Ok(response.verdict().map(|_| obstacles.collect()))
     }
 
     /// Derives the health from the metadata of all topics, for brokers that don't report it.
-    pub(crate) async fn health_of_metadata/*>health_from_metadata*/(&self) -> Result<ClusterHealth, Error> {
+    pub(crate) async fn health_from_metadata(&self) -> Result<ClusterHealth, Error> {
         let metadata = self.metadata(TopicFilter::All).await?;
         let mut health = ClusterHealth::default();
         let nodes = metadata.brokers.keys().map(|node| NodeHealth {
             node: *node,
             is_reachable: true,
             since: None,
-            leads: 0,
-            holds: 0,
+            leader_count: 0,
+            replica_count: 0,
             cores: None,
         });
         health.nodes = nodes.collect();
@@ -240,26 +246,26 @@ impl Client {
             for (index, partition) in &topic.partitions {
                 health.partitions += 1;
                 for node in &mut health.nodes {
-                    node.leads += u32::from(partition.leader == Some(node.node));
-                    node.holds += u32::from(partition.replicas.contains(&node.node));
+                    node.leader_count += u32::from(partition.leader == Some(node.node));
+                    node.replica_count += u32::from(partition.replicas.contains(&node.node));
                 }
                 let out_of_sync = partition.replicas.iter();
                 let out_of_sync = out_of_sync.filter(|node| !partition.in_sync.contains(node));
-                let out_of_sync = out_of_sync.map(|node| LackingCopy {
+                let out_of_sync = out_of_sync.map(|node| OutOfSyncReplicaInfo {
                     node: *node,
                     since: None,
-                    has_forgotten: false,
+                    has_lost_state: false,
                 });
-                let out_of_sync: Vec<LackingCopy> = out_of_sync.collect();
+                let out_of_sync: Vec<OutOfSyncReplicaInfo> = out_of_sync.collect();
                 health.leaderless += u32::from(partition.leader.is_none());
                 health.under_replicated += u32::from(!out_of_sync.is_empty());
                 if partition.leader.is_none() || !out_of_sync.is_empty() {
-                    health.lacking.push(LackingPartition {
+                    health.unhealthy_partitions.push(UnhealthyPartitionInfo {
                         topic: name.clone(),
                         partition: index.0,
                         leader: partition.leader,
-                        copies: u32::try_from(partition.replicas.len()).unwrap_or(u32::MAX),
-                        behind: out_of_sync,
+                        replica_count: u32::try_from(partition.replicas.len()).unwrap_or(u32::MAX),
+                        out_of_sync,
                     });
                 }
             }

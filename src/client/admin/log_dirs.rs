@@ -7,8 +7,8 @@ use corelog_wire::kafka::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, ErrorCode,
 };
 
+use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
-use crate::error::check;
 use crate::{Client, Error, TopicPartition};
 
 /// One data directory of a broker.
@@ -38,18 +38,18 @@ impl Client {
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDir>, Error> {
         let request = DescribeLogDirsRequest { topics: None };
         let attempt = || self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
-        let reply = self.answered(attempt).await?;
-        let response: DescribeLogDirsResponse<'_> = reply.read()?;
-        check(response.error_code, None, || {
+        let reply = self.with_retries(attempt).await?;
+        let response: DescribeLogDirsResponse<'_> = reply.decode()?;
+        check_code(response.error_code, None, || {
             format!("describe the data directories of broker {node}")
         })?;
         let dirs = response.results.iter();
-        Ok(dirs.map(|dir| dir_of(&dir)).collect())
+        Ok(dirs.map(|dir| log_dir_from_wire(&dir)).collect())
     }
 }
 
 /// Converts one directory of a DescribeLogDirs response to its owned form.
-fn dir_of/*>log_dir_from_wire*/(dir: &DescribeLogDirsResult<'_>) -> LogDir {
+fn log_dir_from_wire(dir: &DescribeLogDirsResult<'_>) -> LogDir {
     let mut replicas = Vec::new();
     for topic in dir.topics.iter() {
         for partition in topic.partitions.iter() {

@@ -24,15 +24,17 @@ mod users;
 pub use acls::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 pub use cluster::{ClusterInfo, ClusterNode, ControllerQuorum};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource};
-pub use elections::{Election, LostMajority};
-pub use features::Feature;
-pub use group_offsets::{Commit, GroupOffsets, PartitionOutcomes};
-pub use groups::{DescribedGroup, DescribedMember, GroupBeat, GroupMember, ListedGroup};
-pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHealth, StopObstacle};
+pub use elections::{OfflinePartitionReport, UncleanElectionStatus};
+pub use features::BrokerFeature;
+pub use group_offsets::{GroupOffsets, OffsetAndMetadata, PartitionOutcomes};
+pub use groups::{DescribedGroup, DescribedMember, GroupHeartbeatReply, GroupMember, ListedGroup};
+pub use health::{
+    ClusterHealth, Finding, NodeHealth, OutOfSyncReplicaInfo, StopObstacle, UnhealthyPartitionInfo,
+};
 pub use log_dirs::{LogDir, ReplicaSize};
-pub use moves::{NodeWish, PartitionMove};
-pub use offsets::{DeletedRecords, FoundOffset, Isolation, OffsetAt};
+pub use moves::{DesiredNodeState, PartitionMove};
+pub use offsets::{DeletedRecords, Isolation, ListedOffset, OffsetSpec};
 pub use quotas::{QuotaEntity, QuotaValues};
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{DescribedTransaction, ListedTransaction, PartitionProducer};
-pub use users::User;
+pub use users::ScramUserInfo;

@@ -9,10 +9,10 @@ use corelog_wire::kafka::{
     ReassignablePartition, ReassignableTopic,
 };
 
+use crate::error::check_code;
+use crate::protocol::to_wire_ms;
 use crate::routing::backoff::Backoff;
-use crate::error::check;
-use crate::protocol::milliseconds;
-use crate::{Client, Error, Kind, Reply, TopicPartition};
+use crate::{Client, Error, ErrorKind, Reply, TopicPartition};
 
 /// A reassignment of one partition that is in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ pub struct PartitionMove {
 
 /// The state that an operator requests for a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NodeWish/*>DesiredNodeState*/ {
+pub enum DesiredNodeState {
     /// The node accepts replicas.
     Active,
     /// The node's replicas move to other nodes.
@@ -37,7 +37,7 @@ pub enum NodeWish/*>DesiredNodeState*/ {
     Removed,
 }
 
-impl NodeWish {
+impl DesiredNodeState {
     /// Returns the state's code in corelog's extension of AlterPartitionReassignments.
     fn to_wire(self) -> i8 {
         match self {
@@ -53,12 +53,12 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached.
-    pub async fn moves/*>list_moves*/(&self) -> Result<Vec<PartitionMove>, Error> {
+    pub async fn list_moves(&self) -> Result<Vec<PartitionMove>, Error> {
         let request = ListPartitionReassignmentsRequest::default();
         let attempt = || self.call_controller(&request, Duration::ZERO);
-        let reply = self.answered(attempt).await?;
-        let response: ListPartitionReassignmentsResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
+        let reply = self.with_retries(attempt).await?;
+        let response: ListPartitionReassignmentsResponse<'_> = reply.decode()?;
+        check_code(response.error_code, response.error_message, || {
             "list the partition reassignments".to_owned()
         })?;
         let nodes = |ids: Array<'_, i32>| ids.iter().map(NodeId).collect();
@@ -71,7 +71,8 @@ impl Client {
                 ),
                 adding: nodes(partition.adding_replicas),
                 removing: nodes(partition.removing_replicas),
-                reason: Some(partition.corelog_reason.to_owned()).filter(|reason| !reason.is_empty()),
+                reason:
+                    Some(partition.corelog_reason.to_owned()).filter(|reason| !reason.is_empty()),
             }));
         }
         Ok(moves)
@@ -91,36 +92,36 @@ impl Client {
             partitions: vec![cancellation].into(),
             ..Default::default()
         };
-        self.reassign(topic).await
+        self.reassign_topic(topic).await
     }
 
     /// Changes a topic's replication factor. Returns before the new replicas have caught up.
     ///
     /// # Errors
     /// If the cluster cannot be reached, refuses, or doesn't run corelog.
-    pub async fn set_replicas/*>set_replication_factor*/(&self, topic: &str, replicas: u16) -> Result<(), Error> {
+    pub async fn set_replication_factor(&self, topic: &str, replicas: u16) -> Result<(), Error> {
         let topic = ReassignableTopic {
             name: topic,
             corelog_copies: i16::try_from(replicas).unwrap_or(i16::MAX),
             ..Default::default()
         };
-        self.reassign(topic).await
+        self.reassign_topic(topic).await
     }
 
     /// Requests the reassignment of one topic, and returns the first outcome in the response.
-    async fn reassign/*>reassign_topic*/(&self, topic: ReassignableTopic<'_>) -> Result<(), Error> {
+    async fn reassign_topic(&self, topic: ReassignableTopic<'_>) -> Result<(), Error> {
         let name = topic.name;
         let request = AlterPartitionReassignmentsRequest {
-            timeout_ms: milliseconds(self.options().request_timeout),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
             topics: vec![topic].into(),
             ..Default::default()
         };
-        let reply = self.alter_moves(&request).await?;
-        let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
+        let reply = self.alter_reassignments(&request).await?;
+        let response: AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
         let topics = response.responses.iter();
         let mut outcomes = topics.flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
-        let outcome = outcomes.next().ok_or_else(unknown)?;
-        check(outcome.error_code, outcome.error_message, || {
+        let outcome = outcomes.next().ok_or_else(unsupported_error)?;
+        check_code(outcome.error_code, outcome.error_message, || {
             format!("change the replicas of topic '{name}'")
         })
     }
@@ -129,29 +130,33 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, refuses, or doesn't run corelog.
-    pub async fn set_node/*>set_node_state*/(&self, node: NodeId, state: NodeWish) -> Result<(), Error> {
+    pub async fn set_node_state(&self, node: NodeId, state: DesiredNodeState) -> Result<(), Error> {
         let change = ReassignableNode {
             node_id: node.0,
             state: state.to_wire(),
         };
         let request = AlterPartitionReassignmentsRequest {
-            timeout_ms: milliseconds(self.options().request_timeout),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
             corelog_nodes: vec![change].into(),
             ..Default::default()
         };
-        let reply = self.alter_moves(&request).await?;
-        let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
-        let outcome = response.corelog_nodes.iter().next().ok_or_else(unknown)?;
-        check(outcome.error_code, outcome.error_message, || match state {
-            NodeWish::Active => format!("undrain node {node}"),
-            NodeWish::Drained => format!("drain node {node}"),
-            NodeWish::Removed => format!("remove node {node}"),
+        let reply = self.alter_reassignments(&request).await?;
+        let response: AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
+        let outcome = response
+            .corelog_nodes
+            .iter()
+            .next()
+            .ok_or_else(unsupported_error)?;
+        check_code(outcome.error_code, outcome.error_message, || match state {
+            DesiredNodeState::Active => format!("undrain node {node}"),
+            DesiredNodeState::Drained => format!("drain node {node}"),
+            DesiredNodeState::Removed => format!("remove node {node}"),
         })
     }
 
     /// Sends AlterPartitionReassignments to the controller. Retries after connection errors and
     /// `NOT_CONTROLLER`.
-    async fn alter_moves/*>alter_reassignments*/(
+    async fn alter_reassignments(
         &self,
         request: &AlterPartitionReassignmentsRequest<'_>,
     ) -> Result<Reply, Error> {
@@ -161,8 +166,8 @@ impl Client {
             let error = match self.call_controller(request, wait).await {
                 Err(error) => error,
                 Ok(reply) => {
-                    let response: AlterPartitionReassignmentsResponse<'_> = reply.read()?;
-                    let checked = check(response.error_code, response.error_message, || {
+                    let response: AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
+                    let checked = check_code(response.error_code, response.error_message, || {
                         "move partitions".to_owned()
                     });
                     match checked {
@@ -172,15 +177,15 @@ impl Client {
                     }
                 }
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         }
     }
 }
 
 /// Creates the error for brokers that have ignored corelog's fields in a request.
-fn unknown/*>unsupported_error*/() -> Error {
+fn unsupported_error() -> Error {
     Error::new(
-        Kind::Unsupported,
+        ErrorKind::Unsupported,
         "the brokers of this cluster don't support this operation",
     )
 }

@@ -8,15 +8,15 @@ use corelog_wire::kafka::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-use crate::error::{check, unanswered};
-use crate::routing::leader_calls::{LeaderCall, Outcome, ask_leaders, by_topic};
-use crate::protocol::{ANY_VERSION, milliseconds};
+use crate::error::{check_code, missing_partition_error};
+use crate::protocol::{ANY_VERSION, to_wire_ms};
+use crate::routing::leader_calls::{LeaderCall, PartitionResult, call_leaders, group_by_topic};
 use crate::{Client, Connection, Error, TopicPartition};
 
 /// The replica id that marks a request as a consumer's.
-const CONSUMER/*>CONSUMER_REPLICA_ID*/: i32 = -1;
+const CONSUMER_REPLICA_ID: i32 = -1;
 /// The replica id to which Kafka shows a log beyond its high watermark.
-const DEBUGGER/*>DEBUGGING_REPLICA_ID*/: i32 = -2;
+const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// The first version of ListOffsets that can find the record with the largest timestamp.
 const MAX_TIMESTAMP_VERSION_MIN: i16 = 7;
@@ -25,7 +25,7 @@ const LIST_OFFSETS_TIMEOUT_MS: i32 = 5_000;
 
 /// The offset that a ListOffsets request looks up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OffsetAt/*>OffsetSpec*/ {
+pub enum OffsetSpec {
     /// The log start offset.
     Earliest,
     /// The end of the readable log: the high watermark, or the last stable offset under
@@ -37,9 +37,9 @@ pub enum OffsetAt/*>OffsetSpec*/ {
     Time(TimestampMs),
 }
 
-impl OffsetAt {
+impl OffsetSpec {
     /// Returns the `timestamp` field of ListOffsets, whose negative values have special meanings.
-    fn number/*>to_wire*/(self) -> i64 {
+    fn to_wire(self) -> i64 {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,
@@ -59,7 +59,7 @@ pub enum Isolation {
 
 impl Isolation {
     /// Returns the `isolation_level` field of Fetch and ListOffsets.
-    pub(crate) fn number/*>to_wire*/(self) -> i8 {
+    pub(crate) fn to_wire(self) -> i8 {
         match self {
             Self::Uncommitted => 0,
             Self::Committed => 1,
@@ -69,7 +69,7 @@ impl Isolation {
 
 /// One partition's result of a ListOffsets request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FoundOffset/*>ListedOffset*/ {
+pub struct ListedOffset {
     /// The offset, or `None` if all records are older than the requested time.
     pub offset: Option<Offset>,
     /// The timestamp of the record that was found. `None` for the earliest or latest offset.
@@ -81,44 +81,53 @@ pub struct FoundOffset/*>ListedOffset*/ {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeletedRecords {
     /// The log start offset after the deletion.
-    pub start/*>log_start*/: Offset,
+    pub log_start: Offset,
 }
 
 /// The ListOffsets request, with the parameters that apply to all partitions.
-struct ListOffsets/*>ListOffsetsCall*/ {
+struct ListOffsetsCall {
     isolation: Isolation,
     replica_id: i32,
 }
 
-impl LeaderCall for ListOffsets {
-    type Item = OffsetAt;
-    type Out = FoundOffset;
+impl LeaderCall for ListOffsetsCall {
+    type Input = OffsetSpec;
+    type Output = ListedOffset;
 
-    async fn ask(
+    async fn send(
         &self,
         connection: &Connection,
-        items: &[(TopicPartition, OffsetAt)],
-    ) -> Result<Vec<Outcome<FoundOffset>>, Error> {
-        let needs_max_timestamp = items.iter().any(|(_, spec)| *spec == OffsetAt::MaxTimestamp);
-        let versions = if needs_max_timestamp { MAX_TIMESTAMP_VERSION_MIN..=i16::MAX } else { ANY_VERSION };
-        let topics = by_topic(items);
+        items: &[(TopicPartition, OffsetSpec)],
+    ) -> Result<Vec<PartitionResult<ListedOffset>>, Error> {
+        let needs_max_timestamp = items
+            .iter()
+            .any(|(_, spec)| *spec == OffsetSpec::MaxTimestamp);
+        let versions = if needs_max_timestamp {
+            MAX_TIMESTAMP_VERSION_MIN..=i16::MAX
+        } else {
+            ANY_VERSION
+        };
+        let topics = group_by_topic(items);
         let request = ListOffsetsRequest {
             replica_id: self.replica_id,
-            isolation_level: self.isolation.number(),
+            isolation_level: self.isolation.to_wire(),
             timeout_ms: LIST_OFFSETS_TIMEOUT_MS,
-            topics: topics.iter().map(|(name, specs)| list_topic(name, specs)).collect(),
+            topics: topics
+                .iter()
+                .map(|(name, specs)| list_offsets_topic(name, specs))
+                .collect(),
         };
         let reply = connection.call(versions, &request, Duration::ZERO).await?;
-        let response: ListOffsetsResponse<'_> = reply.read()?;
+        let response: ListOffsetsResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::with_capacity(items.len());
         for topic in response.topics.iter() {
             for result in topic.partitions.iter() {
                 let index = PartitionIndex(result.partition_index);
                 let partition = TopicPartition::new(topic.name, index);
-                let checked = check(result.error_code, None, || {
+                let checked = check_code(result.error_code, None, || {
                     format!("find an offset of {partition}")
                 });
-                let offset = FoundOffset {
+                let offset = ListedOffset {
                     offset: Some(Offset(result.offset)).filter(|offset| offset.0 >= 0),
                     timestamp: Some(TimestampMs(result.timestamp)).filter(|time| time.0 >= 0),
                     leader_epoch: LeaderEpoch(result.leader_epoch),
@@ -131,13 +140,13 @@ impl LeaderCall for ListOffsets {
 }
 
 /// Builds one topic's entry of a ListOffsets request.
-fn list_topic/*>list_offsets_topic*/<'a>(
+fn list_offsets_topic<'a>(
     name: &'a str,
-    partitions: &[(PartitionIndex, &OffsetAt)],
+    partitions: &[(PartitionIndex, &OffsetSpec)],
 ) -> ListOffsetsTopic<'a> {
-    let partition = |(index, spec): &(PartitionIndex, &OffsetAt)| ListOffsetsPartition {
+    let partition = |(index, spec): &(PartitionIndex, &OffsetSpec)| ListOffsetsPartition {
         partition_index: index.0,
-        timestamp: spec.number(),
+        timestamp: spec.to_wire(),
         ..Default::default()
     };
     ListOffsetsTopic {
@@ -147,34 +156,37 @@ fn list_topic/*>list_offsets_topic*/<'a>(
 }
 
 /// The DeleteRecords request, with the time for which the broker may wait for its replicas.
-struct DeleteRecords/*>DeleteRecordsCall*/ {
+struct DeleteRecordsCall {
     timeout: Duration,
 }
 
-impl LeaderCall for DeleteRecords {
-    type Item = Option<Offset>;
-    type Out = DeletedRecords;
+impl LeaderCall for DeleteRecordsCall {
+    type Input = Option<Offset>;
+    type Output = DeletedRecords;
 
-    async fn ask(
+    async fn send(
         &self,
         connection: &Connection,
         items: &[(TopicPartition, Option<Offset>)],
-    ) -> Result<Vec<Outcome<DeletedRecords>>, Error> {
-        let topics = by_topic(items);
+    ) -> Result<Vec<PartitionResult<DeletedRecords>>, Error> {
+        let topics = group_by_topic(items);
         let request = DeleteRecordsRequest {
-            topics: topics.iter().map(|(name, offsets)| delete_topic(name, offsets)).collect(),
-            timeout_ms: milliseconds(self.timeout),
+            topics: topics
+                .iter()
+                .map(|(name, offsets)| delete_records_topic(name, offsets))
+                .collect(),
+            timeout_ms: to_wire_ms(self.timeout),
         };
         let reply = connection.call(ANY_VERSION, &request, self.timeout).await?;
-        let response: DeleteRecordsResponse<'_> = reply.read()?;
+        let response: DeleteRecordsResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::with_capacity(items.len());
         for topic in response.topics.iter() {
             for result in topic.partitions.iter() {
                 let index = PartitionIndex(result.partition_index);
                 let partition = TopicPartition::new(topic.name, index);
-                let checked = check(result.error_code, None, || format!("trim {partition}"));
+                let checked = check_code(result.error_code, None, || format!("trim {partition}"));
                 let log_start = Offset(result.low_watermark);
-                outcomes.push((partition, checked.map(|()| DeletedRecords { start: log_start })));
+                outcomes.push((partition, checked.map(|()| DeletedRecords { log_start })));
             }
         }
         Ok(outcomes)
@@ -182,7 +194,7 @@ impl LeaderCall for DeleteRecords {
 }
 
 /// Builds one topic's entry of a DeleteRecords request, where -1 stands for the high watermark.
-fn delete_topic/*>delete_records_topic*/<'a>(
+fn delete_records_topic<'a>(
     name: &'a str,
     partitions: &[(PartitionIndex, &Option<Offset>)],
 ) -> DeleteRecordsTopic<'a> {
@@ -200,28 +212,30 @@ impl Client {
     /// Looks up one offset per partition at its leader. Each partition has its own outcome.
     pub async fn list_offsets(
         &self,
-        queries: Vec<(TopicPartition, OffsetAt)>,
+        queries: Vec<(TopicPartition, OffsetSpec)>,
         isolation: Isolation,
-    ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
-        let call = ListOffsets {
+    ) -> Vec<(TopicPartition, Result<ListedOffset, Error>)> {
+        let call = ListOffsetsCall {
             isolation,
-            replica_id: CONSUMER,
+            replica_id: CONSUMER_REPLICA_ID,
         };
-        ask_leaders(self, &call, queries).await
+        call_leaders(self, &call, queries).await
     }
 
     /// Returns the log end offset of each partition's leader. With Kafka this includes the records
     /// above the high watermark, which `acks=1` has acknowledged.
-    pub async fn log_ends/*>log_end_offsets*/(
+    pub async fn log_end_offsets(
         &self,
         partitions: &[TopicPartition],
-    ) -> Vec<(TopicPartition, Result<FoundOffset, Error>)> {
-        let call = ListOffsets {
+    ) -> Vec<(TopicPartition, Result<ListedOffset, Error>)> {
+        let call = ListOffsetsCall {
             isolation: Isolation::Uncommitted,
-            replica_id: DEBUGGER,
+            replica_id: DEBUGGING_REPLICA_ID,
         };
-        let items = partitions.iter().map(|partition| (partition.clone(), OffsetAt::Latest));
-        ask_leaders(self, &call, items.collect()).await
+        let items = partitions
+            .iter()
+            .map(|partition| (partition.clone(), OffsetSpec::Latest));
+        call_leaders(self, &call, items.collect()).await
     }
 
     /// Deletes the records before an offset, or before the high watermark where none is given.
@@ -229,8 +243,10 @@ impl Client {
         &self,
         items: Vec<(TopicPartition, Option<Offset>)>,
     ) -> Vec<(TopicPartition, Result<DeletedRecords, Error>)> {
-        let call = DeleteRecords { timeout: self.options().request_timeout };
-        ask_leaders(self, &call, items).await
+        let call = DeleteRecordsCall {
+            timeout: self.options().request_timeout,
+        };
+        call_leaders(self, &call, items).await
     }
 }
 
@@ -244,22 +260,26 @@ impl Connection {
         &self,
         partition: &TopicPartition,
     ) -> Result<std::ops::Range<Offset>, Error> {
-        let high_watermark = self.latest(partition, CONSUMER).await?;
-        let log_end = self.latest(partition, DEBUGGER).await?;
+        let high_watermark = self.latest_offset(partition, CONSUMER_REPLICA_ID).await?;
+        let log_end = self.latest_offset(partition, DEBUGGING_REPLICA_ID).await?;
         Ok(high_watermark..log_end)
     }
 
     /// Requests the latest offset that the broker shows to `replica_id`.
-    async fn latest/*>latest_offset*/(&self, partition: &TopicPartition, replica_id: i32) -> Result<Offset, Error> {
-        let call = ListOffsets {
+    async fn latest_offset(
+        &self,
+        partition: &TopicPartition,
+        replica_id: i32,
+    ) -> Result<Offset, Error> {
+        let call = ListOffsetsCall {
             isolation: Isolation::Uncommitted,
             replica_id,
         };
-        let items = [(partition.clone(), OffsetAt::Latest)];
-        let listed = call.ask(self, &items).await?.pop();
+        let items = [(partition.clone(), OffsetSpec::Latest)];
+        let listed = call.send(self, &items).await?.pop();
         let listed = listed.map(|(_, listed)| listed).transpose()?;
         listed
             .and_then(|listed| listed.offset)
-            .ok_or_else(|| unanswered(partition))
+            .ok_or_else(|| missing_partition_error(partition))
     }
 }

@@ -8,7 +8,7 @@ use corelog_wire::kafka::{
     ClientQuotaOp, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 
-use crate::error::check;
+use crate::error::check_code;
 use crate::{Client, Error};
 
 /// The clients that a quota limits: a name for `user`, `client-id` or both, or for `ip`. `None`
@@ -25,9 +25,9 @@ impl Client {
     /// If the cluster cannot be reached, or refuses the request.
     pub async fn quotas(&self) -> Result<BTreeMap<QuotaEntity, QuotaValues>, Error> {
         let request = DescribeClientQuotasRequest::default();
-        let reply = self.answered(|| self.call_any(&request)).await?;
-        let response: DescribeClientQuotasResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
+        let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+        let response: DescribeClientQuotasResponse<'_> = reply.decode()?;
+        check_code(response.error_code, response.error_message, || {
             "list the quotas".to_owned()
         })?;
         let entries = response.entries.iter().flat_map(|entries| entries.iter());
@@ -74,12 +74,12 @@ impl Client {
             entries: vec![entry].into(),
             validate_only: false,
         };
-        self.answered(|| async {
+        self.with_retries(|| async {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
-            let response: AlterClientQuotasResponse<'_> = reply.read()?;
+            let response: AlterClientQuotasResponse<'_> = reply.decode()?;
             let mut results = response.entries.iter();
             results.try_for_each(|result| {
-                check(result.error_code, result.error_message, || {
+                check_code(result.error_code, result.error_message, || {
                     "change the quota".to_owned()
                 })
             })

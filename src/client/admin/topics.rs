@@ -9,10 +9,10 @@ use corelog_wire::kafka::{
     DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
 };
 
-use crate::routing::backoff::Backoff;
-use crate::error::check;
-use crate::protocol::milliseconds;
 use super::retry::is_over_quota;
+use crate::error::check_code;
+use crate::protocol::to_wire_ms;
+use crate::routing::backoff::Backoff;
 use crate::{Client, Error};
 
 /// A topic to create.
@@ -51,21 +51,22 @@ impl Client {
         let names = topics.iter().map(|topic| topic.name.clone()).collect();
         let attempt = |names: BTreeSet<String>| async move {
             let requested = topics.iter().filter(|topic| names.contains(&topic.name));
-            self.create_once(requested.collect(), validate_only).await
+            self.send_create_topics(requested.collect(), validate_only)
+                .await
         };
-        self.within_quota(names, attempt).await
+        self.with_quota_retries(names, attempt).await
     }
 
     /// Sends CreateTopics to the controller. Retries after connection errors and `NOT_CONTROLLER`,
     /// but not after a quota error.
-    async fn create_once/*>send_create_topics*/(
+    async fn send_create_topics(
         &self,
         topics: Vec<&NewTopic>,
         validate_only: bool,
     ) -> Result<Vec<(String, Result<CreatedTopic, Error>)>, Error> {
         let request = CreateTopicsRequest {
-            topics: topics.into_iter().map(creatable).collect(),
-            timeout_ms: milliseconds(self.options().request_timeout),
+            topics: topics.into_iter().map(new_topic_to_wire).collect(),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
             validate_only,
         };
         let mut backoff = Backoff::new(self);
@@ -74,18 +75,19 @@ impl Client {
             let error = match self.call_controller(&request, wait).await {
                 Err(error) => error,
                 Ok(reply) => {
-                    let response: CreateTopicsResponse<'_> = reply.read()?;
-                    match moved(response.topics.iter().map(|topic| topic.error_code)) {
+                    let response: CreateTopicsResponse<'_> = reply.decode()?;
+                    match not_controller_error(response.topics.iter().map(|topic| topic.error_code))
+                    {
                         None => break reply,
                         Some(error) => error,
                     }
                 }
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         };
-        let response: CreateTopicsResponse<'_> = reply.read()?;
+        let response: CreateTopicsResponse<'_> = reply.decode()?;
         let outcome = |topic: corelog_wire::kafka::CreatableTopicResult<'_>| {
-            let checked = check(topic.error_code, topic.error_message, || {
+            let checked = check_code(topic.error_code, topic.error_message, || {
                 format!("create topic '{}'", topic.name)
             });
             let created = CreatedTopic {
@@ -96,7 +98,7 @@ impl Client {
             (topic.name.to_string(), checked.map(|()| created))
         };
         let outcomes = response.topics.iter().map(outcome).collect();
-        Ok(self.each_explained(outcomes).await)
+        Ok(self.explain_lost_quorum_in_outcomes(outcomes).await)
     }
 
     /// Deletes topics by name. Each topic has its own outcome.
@@ -108,22 +110,28 @@ impl Client {
         names: &[&str],
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let attempt = |remaining: BTreeSet<String>| async move {
-            let requested = names.iter().copied().filter(|name| remaining.contains(*name));
+            let requested = names
+                .iter()
+                .copied()
+                .filter(|name| remaining.contains(*name));
             let requested: Vec<&str> = requested.collect();
-            self.delete_once(&requested).await
+            self.send_delete_topics(&requested).await
         };
         let all_names = names.iter().map(|name| (*name).to_owned()).collect();
-        self.within_quota(all_names, attempt).await
+        self.with_quota_retries(all_names, attempt).await
     }
 
     /// Sends DeleteTopics to the controller. Retries after connection errors and `NOT_CONTROLLER`,
     /// but not after a quota error.
-    async fn delete_once/*>send_delete_topics*/(&self, names: &[&str]) -> Result<Vec<(String, Result<(), Error>)>, Error> {
+    async fn send_delete_topics(
+        &self,
+        names: &[&str],
+    ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         // Version 6 replaced `topic_names` with `topics`, so fill in both.
         let request = DeleteTopicsRequest {
-            topics: names.iter().map(|name| by_name(name)).collect(),
+            topics: names.iter().map(|name| topic_to_delete(name)).collect(),
             topic_names: names.iter().copied().collect(),
-            timeout_ms: milliseconds(self.options().request_timeout),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
         };
         let mut backoff = Backoff::new(self);
         let reply = loop {
@@ -131,38 +139,40 @@ impl Client {
             let error = match self.call_controller(&request, wait).await {
                 Err(error) => error,
                 Ok(reply) => {
-                    let response: DeleteTopicsResponse<'_> = reply.read()?;
-                    match moved(response.responses.iter().map(|topic| topic.error_code)) {
+                    let response: DeleteTopicsResponse<'_> = reply.decode()?;
+                    match not_controller_error(
+                        response.responses.iter().map(|topic| topic.error_code),
+                    ) {
                         None => break reply,
                         Some(error) => error,
                     }
                 }
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         };
-        let response: DeleteTopicsResponse<'_> = reply.read()?;
+        let response: DeleteTopicsResponse<'_> = reply.decode()?;
         let results = response.responses.iter();
         let outcomes = results
             .map(|topic| {
                 let name = topic.name.unwrap_or_default();
-                let checked = check(topic.error_code, topic.error_message, || {
+                let checked = check_code(topic.error_code, topic.error_message, || {
                     format!("delete topic '{name}'")
                 });
                 (name.to_string(), checked)
             })
             .collect();
-        Ok(self.each_explained(outcomes).await)
+        Ok(self.explain_lost_quorum_in_outcomes(outcomes).await)
     }
 
     /// Adds the cause and the remedy to each topic's error that is due to a lost controller quorum.
-    async fn each_explained/*>explain_lost_quorum_in_outcomes*/<T>(
+    async fn explain_lost_quorum_in_outcomes<T>(
         &self,
         outcomes: Vec<(String, Result<T, Error>)>,
     ) -> Vec<(String, Result<T, Error>)> {
         let mut explained = Vec::new();
         for (name, outcome) in outcomes {
             explained.push(match outcome {
-                Err(error) => (name, Err(self.explained(error).await)),
+                Err(error) => (name, Err(self.explain_lost_quorum(error).await)),
                 success => (name, success),
             });
         }
@@ -186,7 +196,7 @@ impl Client {
         };
         let request = CreatePartitionsRequest {
             topics: vec![grown].into(),
-            timeout_ms: milliseconds(self.options().request_timeout),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
             validate_only,
         };
         let mut backoff = Backoff::new(self);
@@ -195,26 +205,31 @@ impl Client {
             let error = match self.call_controller(&request, wait).await {
                 Err(error) => error,
                 Ok(reply) => {
-                    let response: CreatePartitionsResponse<'_> = reply.read()?;
-                    match moved(response.results.iter().map(|topic| topic.error_code)) {
-                        None => match partitions_created(&response, topic) {
+                    let response: CreatePartitionsResponse<'_> = reply.decode()?;
+                    match not_controller_error(
+                        response.results.iter().map(|topic| topic.error_code),
+                    ) {
+                        None => match check_partitions_created(&response, topic) {
                             Ok(()) => return Ok(()),
                             Err(error) if is_over_quota(&error) => error,
-                            Err(error) => return Err(self.explained(error).await),
+                            Err(error) => return Err(self.explain_lost_quorum(error).await),
                         },
                         Some(error) => error,
                     }
                 }
             };
-            self.recover(&mut backoff, error).await?;
+            self.prepare_retry(&mut backoff, error).await?;
         }
     }
 }
 
 /// Returns the first error in a CreatePartitions response for `topic`.
-fn partitions_created/*>check_partitions_created*/(response: &CreatePartitionsResponse<'_>, topic: &str) -> Result<(), Error> {
+fn check_partitions_created(
+    response: &CreatePartitionsResponse<'_>,
+    topic: &str,
+) -> Result<(), Error> {
     for result in response.results.iter() {
-        check(result.error_code, result.error_message, || {
+        check_code(result.error_code, result.error_message, || {
             format!("add partitions to topic '{topic}'")
         })?;
     }
@@ -222,12 +237,12 @@ fn partitions_created/*>check_partitions_created*/(response: &CreatePartitionsRe
 }
 
 /// Returns an error if any code is `NOT_CONTROLLER`. The whole request must then be sent again.
-fn moved/*>not_controller_error*/(mut codes: impl Iterator<Item = ErrorCode>) -> Option<Error> {
+fn not_controller_error(mut codes: impl Iterator<Item = ErrorCode>) -> Option<Error> {
     let moved = codes.any(|code| code == ErrorCode::NOT_CONTROLLER);
     moved.then(|| Error::broker(ErrorCode::NOT_CONTROLLER, None, "the controller has moved"))
 }
 
-fn by_name/*>topic_to_delete*/(name: &str) -> DeleteTopicState<'_> {
+fn topic_to_delete(name: &str) -> DeleteTopicState<'_> {
     DeleteTopicState {
         name: Some(name),
         topic_id: TopicId::ZERO,
@@ -235,7 +250,7 @@ fn by_name/*>topic_to_delete*/(name: &str) -> DeleteTopicState<'_> {
 }
 
 /// Converts a topic to its entry in CreateTopics, where -1 selects the broker's default.
-pub(crate) fn creatable/*>new_topic_to_wire*/(topic: &NewTopic) -> CreatableTopic<'_> {
+pub(crate) fn new_topic_to_wire(topic: &NewTopic) -> CreatableTopic<'_> {
     let configs = topic.configs.iter();
     CreatableTopic {
         name: &topic.name,

@@ -10,14 +10,14 @@ use corelog_wire::kafka::{
     WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use crate::routing::all_brokers::whole;
-use crate::error::check;
-use crate::protocol::{ANY_VERSION, milliseconds};
-use crate::routing::leader_calls::{LeaderCall, Outcome, ask_leaders, by_topic};
-use crate::{Client, Connection, Error, Kind, TopicPartition};
+use crate::error::check_code;
+use crate::protocol::{ANY_VERSION, to_wire_ms};
+use crate::routing::all_brokers::require_complete;
+use crate::routing::leader_calls::{LeaderCall, PartitionResult, call_leaders, group_by_topic};
+use crate::{Client, Connection, Error, ErrorKind, TopicPartition};
 
 /// The key type with which FindCoordinator looks up a transactional id.
-pub(crate) const TRANSACTIONS/*>KEY_TYPE_TRANSACTION*/: i8 = 1;
+pub(crate) const KEY_TYPE_TRANSACTION: i8 = 1;
 /// The transaction timeout of a producer that only fences its predecessor, and writes nothing.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -54,7 +54,7 @@ pub struct PartitionProducer {
     pub coordinator_epoch: i32,
     pub last_timestamp: TimestampMs,
     /// The first offset of the producer's open transaction, or `None` if none is open.
-    pub open_from/*>transaction_start*/: Option<Offset>,
+    pub transaction_start: Option<Offset>,
 }
 
 impl Client {
@@ -67,14 +67,15 @@ impl Client {
         &self,
         states: &[String],
     ) -> Result<Vec<ListedTransaction>, Error> {
-        let listing = self.ask_each(|node| self.list_transactions_of(node, states));
-        let mut transactions = whole(listing.await?)?;
+        let listing =
+            self.list_from_all_brokers(|node| self.list_transactions_of_broker(node, states));
+        let mut transactions = require_complete(listing.await?)?;
         transactions.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(transactions)
     }
 
     /// Lists the transactional ids that broker `node` coordinates, without retries.
-    async fn list_transactions_of/*>list_transactions_of_broker*/(
+    async fn list_transactions_of_broker(
         &self,
         node: NodeId,
         states: &[String],
@@ -85,12 +86,12 @@ impl Client {
         };
         let call = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
-        let response: ListTransactionsResponse<'_> = reply.read()?;
-        check(response.error_code, None, || "list transactions".to_owned())?;
+        let response: ListTransactionsResponse<'_> = reply.decode()?;
+        check_code(response.error_code, None, || "list transactions".to_owned())?;
         let unknown: Vec<&str> = response.unknown_state_filters.iter().collect();
         if !unknown.is_empty() {
             let message = format!("no transaction has the state {}", unknown.join(", "));
-            return Err(Error::new(Kind::Invalid, message));
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
         let transactions = response.transaction_states.iter();
         let transactions = transactions.map(|transaction| ListedTransaction {
@@ -107,20 +108,21 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached, or the id doesn't exist.
     pub async fn describe_transaction(&self, id: &str) -> Result<DescribedTransaction, Error> {
-        self.answered(|| self.describe_transaction_once(id)).await
+        self.with_retries(|| self.describe_transaction_once(id))
+            .await
     }
 
     /// Makes one attempt of [`Client::describe_transaction`].
     async fn describe_transaction_once(&self, id: &str) -> Result<DescribedTransaction, Error> {
-        let coordinator = self.coordinator_once(id, TRANSACTIONS).await?;
+        let coordinator = self.find_coordinator_once(id, KEY_TYPE_TRANSACTION).await?;
         let request = DescribeTransactionsRequest {
             transactional_ids: vec![id].into(),
         };
         let call = self.call_node(coordinator, ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
-        let response: DescribeTransactionsResponse<'_> = reply.read()?;
+        let response: DescribeTransactionsResponse<'_> = reply.decode()?;
         let state = response.transaction_states.first().unwrap_or_default();
-        check(state.error_code, None, || {
+        check_code(state.error_code, None, || {
             format!("transactional id '{id}'")
         })?;
         let mut partitions = Vec::new();
@@ -145,24 +147,25 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
     pub async fn fence_transactional_id(&self, id: &str) -> Result<(), Error> {
-        self.answered(|| self.fence_once(id)).await
+        self.with_retries(|| self.fence_transactional_id_once(id))
+            .await
     }
 
     /// Sends one InitProducerId request for `id` to its coordinator, which raises the producer
     /// epoch.
-    async fn fence_once/*>fence_transactional_id_once*/(&self, id: &str) -> Result<(), Error> {
-        let coordinator = self.coordinator_once(id, TRANSACTIONS).await?;
+    async fn fence_transactional_id_once(&self, id: &str) -> Result<(), Error> {
+        let coordinator = self.find_coordinator_once(id, KEY_TYPE_TRANSACTION).await?;
         let request = InitProducerIdRequest {
             transactional_id: Some(id),
-            transaction_timeout_ms: milliseconds(TAKEOVER_TIMEOUT),
+            transaction_timeout_ms: to_wire_ms(TAKEOVER_TIMEOUT),
             producer_epoch: -1,
             ..Default::default()
         };
         let wait = self.options().request_timeout;
         let call = self.call_node(coordinator, ANY_VERSION, &request, wait);
         let reply = call.await?;
-        let response: InitProducerIdResponse = reply.read()?;
-        check(response.error_code, None, || {
+        let response: InitProducerIdResponse = reply.decode()?;
+        check_code(response.error_code, None, || {
             format!("take over the transactional id '{id}'")
         })
     }
@@ -173,7 +176,7 @@ impl Client {
         partitions: Vec<TopicPartition>,
     ) -> Vec<(TopicPartition, Result<Vec<PartitionProducer>, Error>)> {
         let items = partitions.into_iter().map(|partition| (partition, ()));
-        ask_leaders(self, &DescribeProducers, items.collect()).await
+        call_leaders(self, &DescribeProducersCall, items.collect()).await
     }
 
     /// Writes an abort marker for a producer's open transaction in one partition, bypassing the
@@ -181,30 +184,30 @@ impl Client {
     ///
     /// # Errors
     /// If the leader cannot be reached, or refuses the request.
-    pub async fn abort_in_partition/*>abort_hanging_transaction*/(
+    pub async fn abort_hanging_transaction(
         &self,
         partition: &TopicPartition,
         producer: PartitionProducer,
     ) -> Result<(), Error> {
         let items = vec![(partition.clone(), producer)];
-        let outcomes = ask_leaders(self, &AbortMarker, items).await;
+        let outcomes = call_leaders(self, &AbortMarkersCall, items).await;
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
     }
 }
 
 /// The request for the active producers of partitions.
-struct DescribeProducers/*>DescribeProducersCall*/;
+struct DescribeProducersCall;
 
-impl LeaderCall for DescribeProducers {
-    type Item = ();
-    type Out = Vec<PartitionProducer>;
+impl LeaderCall for DescribeProducersCall {
+    type Input = ();
+    type Output = Vec<PartitionProducer>;
 
-    async fn ask(
+    async fn send(
         &self,
         connection: &Connection,
         items: &[(TopicPartition, ())],
-    ) -> Result<Vec<Outcome<Vec<PartitionProducer>>>, Error> {
-        let topics = by_topic(items);
+    ) -> Result<Vec<PartitionResult<Vec<PartitionProducer>>>, Error> {
+        let topics = group_by_topic(items);
         let topics = topics.iter().map(|(name, partitions)| {
             let indexes = partitions.iter().map(|(index, ())| index.0);
             DescribeProducersTopic {
@@ -217,12 +220,12 @@ impl LeaderCall for DescribeProducers {
         };
         let call = connection.call(ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
-        let response: DescribeProducersResponse<'_> = reply.read()?;
+        let response: DescribeProducersResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::new();
         for topic in response.topics.iter() {
             for result in topic.partitions.iter() {
                 let partition = TopicPartition::from_wire(topic.name, result.partition_index);
-                let checked = check(result.error_code, result.error_message, || {
+                let checked = check_code(result.error_code, result.error_message, || {
                     format!("the producers of {partition}")
                 });
                 let producers = result.active_producers.iter();
@@ -231,7 +234,7 @@ impl LeaderCall for DescribeProducers {
                     epoch: i16::try_from(producer.producer_epoch).unwrap_or(-1),
                     coordinator_epoch: producer.coordinator_epoch,
                     last_timestamp: TimestampMs(producer.last_timestamp),
-                    open_from: Some(Offset(producer.current_txn_start_offset))
+                    transaction_start: Some(Offset(producer.current_txn_start_offset))
                         .filter(|offset| offset.0 >= 0),
                 });
                 outcomes.push((partition, checked.map(|()| producers.collect())));
@@ -242,17 +245,17 @@ impl LeaderCall for DescribeProducers {
 }
 
 /// The WriteTxnMarkers request that writes one abort marker per item.
-pub(crate) struct AbortMarker/*>AbortMarkersCall*/;
+pub(crate) struct AbortMarkersCall;
 
-impl LeaderCall for AbortMarker {
-    type Item = PartitionProducer;
-    type Out = ();
+impl LeaderCall for AbortMarkersCall {
+    type Input = PartitionProducer;
+    type Output = ();
 
-    async fn ask(
+    async fn send(
         &self,
         connection: &Connection,
         items: &[(TopicPartition, PartitionProducer)],
-    ) -> Result<Vec<Outcome<()>>, Error> {
+    ) -> Result<Vec<PartitionResult<()>>, Error> {
         let markers = items.iter().map(|(partition, producer)| {
             let PartitionIndex(index) = partition.partition;
             WritableTxnMarker {
@@ -273,13 +276,13 @@ impl LeaderCall for AbortMarker {
         };
         let call = connection.call(ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
-        let response: WriteTxnMarkersResponse<'_> = reply.read()?;
+        let response: WriteTxnMarkersResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::new();
         for marker in response.markers.iter() {
             for topic in marker.topics.iter() {
                 for written in topic.partitions.iter() {
                     let partition = TopicPartition::from_wire(topic.name, written.partition_index);
-                    let checked = check(written.error_code, None, || {
+                    let checked = check_code(written.error_code, None, || {
                         format!("abort a transaction in {partition}")
                     });
                     outcomes.push((partition, checked));

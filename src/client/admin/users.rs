@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_auth::{
-    ExposeSecret, Hash, ITERATIONS_MIN, SecretString, random_salt, salted_password,
+    ExposeSecret, ITERATIONS_MIN, ScramHash, SecretString, random_salt, salted_password,
 };
 use corelog_wire::kafka::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -11,16 +11,16 @@ use corelog_wire::kafka::{
     ScramCredentialDeletion, ScramCredentialUpsertion, ScramUser,
 };
 
-use crate::error::check;
+use crate::error::check_code;
 use crate::{Client, Error};
 
 /// A user with SCRAM credentials.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub struct User/*>ScramUserInfo*/ {
+pub struct ScramUserInfo {
     pub name: String,
     /// The hash function and iteration count of each of the user's SCRAM mechanisms.
-    pub credentials: Vec<(Hash, i32)>,
+    pub credentials: Vec<(ScramHash, i32)>,
 }
 
 impl Client {
@@ -28,7 +28,7 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
-    pub async fn users(&self) -> Result<Vec<User>, Error> {
+    pub async fn users(&self) -> Result<Vec<ScramUserInfo>, Error> {
         self.describe_users(None).await
     }
 
@@ -36,34 +36,38 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
-    pub async fn user(&self, name: &str) -> Result<Option<User>, Error> {
+    pub async fn user(&self, name: &str) -> Result<Option<ScramUserInfo>, Error> {
         Ok(self.describe_users(Some(name)).await?.pop())
     }
 
     /// Describes the user `name`, or all users, sorted by name. Omits unknown mechanisms.
-    async fn describe_users(&self, name: Option<&str>) -> Result<Vec<User>, Error> {
+    async fn describe_users(&self, name: Option<&str>) -> Result<Vec<ScramUserInfo>, Error> {
         // Kafka 4.4 never responds to an unauthorized request that has null here. An empty list
         // also means all users.
         let users = Some(name.map(|name| ScramUser { name }).into_iter().collect());
         let request = DescribeUserScramCredentialsRequest { users };
-        let reply = self.answered(|| self.call_any(&request)).await?;
-        let response: DescribeUserScramCredentialsResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
+        let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+        let response: DescribeUserScramCredentialsResponse<'_> = reply.decode()?;
+        check_code(response.error_code, response.error_message, || {
             "list the users".to_owned()
         })?;
         let mut users = Vec::new();
         let results = response.results.iter();
         for result in results.filter(|result| result.error_code != ErrorCode::RESOURCE_NOT_FOUND) {
-            check(result.error_code, result.error_message, || {
+            check_code(result.error_code, result.error_message, || {
                 format!("describe user '{}'", result.user)
             })?;
             let infos = result.credential_infos.iter();
-            let supported = infos
-                .filter_map(|info| Some((Hash::from_number(info.mechanism)?, info.iterations)));
+            let supported = infos.filter_map(|info| {
+                Some((
+                    ScramHash::from_mechanism_code(info.mechanism)?,
+                    info.iterations,
+                ))
+            });
             let mut credentials: Vec<_> = supported.collect();
-            credentials.sort_by_key(|(hash, _)| hash.number());
+            credentials.sort_by_key(|(hash, _)| hash.mechanism_code());
             let name = result.user.to_owned();
-            users.push(User { name, credentials });
+            users.push(ScramUserInfo { name, credentials });
         }
         users.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(users)
@@ -79,15 +83,15 @@ impl Client {
         &self,
         name: &str,
         password: &SecretString,
-        hashes: &[Hash],
+        hashes: &[ScramHash],
     ) -> Result<(), Error> {
         let context = format!("set the password of user '{name}'");
         // By the common salt, corelog recognises that the credentials belong to one password, and
         // end together.
         let salt = random_salt();
-        let derive = |hash: &Hash| {
+        let derive = |hash: &ScramHash| {
             (
-                hash.number(),
+                hash.mechanism_code(),
                 salted_password(*hash, password, &salt, ITERATIONS_MIN),
             )
         };
@@ -121,12 +125,12 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
-    pub async fn delete_user(&self, user: &User) -> Result<(), Error> {
+    pub async fn delete_user(&self, user: &ScramUserInfo) -> Result<(), Error> {
         let context = format!("delete user '{}'", user.name);
         for (hash, _) in &user.credentials {
             let deletion = ScramCredentialDeletion {
                 name: &user.name,
-                mechanism: hash.number(),
+                mechanism: hash.mechanism_code(),
             };
             let request = AlterUserScramCredentialsRequest {
                 deletions: vec![deletion].into(),
@@ -144,12 +148,14 @@ impl Client {
         request: &AlterUserScramCredentialsRequest<'_>,
         context: &str,
     ) -> Result<(), Error> {
-        self.answered(|| async {
+        self.with_retries(|| async {
             let reply = self.call_controller(request, Duration::ZERO).await?;
-            let response: AlterUserScramCredentialsResponse<'_> = reply.read()?;
+            let response: AlterUserScramCredentialsResponse<'_> = reply.decode()?;
             let mut results = response.results.iter();
             results.try_for_each(|result| {
-                check(result.error_code, result.error_message, || context.to_owned())
+                check_code(result.error_code, result.error_message, || {
+                    context.to_owned()
+                })
             })
         })
         .await

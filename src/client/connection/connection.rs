@@ -19,11 +19,13 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::socket_tasks::{self, Answer, Frame, Then, Waiting, ended_by};
-use super::network::{Socket, Tcp};
-use super::session::{Dialer, Session, Turn};
-use super::throttle::Throttle;
-use crate::{Error, Kind, Options, Reply, Versions};
+use super::network::{Socket, TcpNetwork};
+use super::session::{Dialer, SaslSession, SendPermit};
+use super::socket_tasks::{
+    self, PendingCall, PendingCalls, QueuedRequest, RequestCompletion, connection_ended_error,
+};
+use super::throttle::ThrottleDeadline;
+use crate::{BrokerApiVersions, ClientOptions, Error, ErrorKind, Reply};
 
 /// A type-erased request of any API, so that the code that sends requests is compiled only once.
 pub trait AnyRequest: Sync {
@@ -45,32 +47,32 @@ impl<'a, R: Request<'a> + Sync> AnyRequest for R {
 /// A connection to one broker, with its negotiated API versions. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    shared: Arc<Shared>,
-    versions: Arc<Versions>,
+    shared: Arc<ConnectionInner>,
+    versions: Arc<BrokerApiVersions>,
     /// The SASL session to renew. `None` without a login, or if the login never expires.
-    session: Option<Arc<Session>>,
+    session: Option<Arc<SaslSession>>,
 }
 
 /// The state that all clones of a [`Connection`] share.
 #[derive(Debug)]
-struct Shared/*>ConnectionInner*/ {
+struct ConnectionInner {
     address: String,
     client_id: String,
     request_timeout: Duration,
-    correlation/*>next_correlation_id*/: AtomicI32,
+    next_correlation_id: AtomicI32,
     /// The encoded requests on their way to the writer task.
-    frames/*>write_queue*/: mpsc::Sender<Frame>,
-    /// Limits the requests that await a response to [`Options::in_flight_max`].
-    in_flight/*>in_flight_permits*/: Arc<Semaphore>,
-    waiting/*>pending_calls*/: Arc<Waiting>,
-    throttle: Throttle,
+    write_queue: mpsc::Sender<QueuedRequest>,
+    /// Limits the requests that await a response to [`ClientOptions::in_flight_max`].
+    in_flight_permits: Arc<Semaphore>,
+    pending_calls: Arc<PendingCalls>,
+    throttle: ThrottleDeadline,
     /// Whether the broker has ever named a preferred read replica on this connection.
     redirects_fetches: AtomicBool,
     /// The writer task and the reader task, in this order.
     tasks: [AbortHandle; 2],
 }
 
-impl Drop for Shared {
+impl Drop for ConnectionInner {
     /// Stops only the reader. The writer sends the queued requests, and ends with its queue.
     fn drop(&mut self) {
         let [_, reader] = &self.tasks;
@@ -79,7 +81,7 @@ impl Drop for Shared {
 }
 
 /// The ApiVersions request, with this client's software name and version.
-pub(crate) const SOFTWARE/*>API_VERSIONS_REQUEST*/: ApiVersionsRequest<'static> = ApiVersionsRequest {
+pub(crate) const API_VERSIONS_REQUEST: ApiVersionsRequest<'static> = ApiVersionsRequest {
     client_software_name: "corelog",
     client_software_version: env!("CARGO_PKG_VERSION"),
     cluster_id: None,
@@ -91,7 +93,7 @@ impl Connection {
     ///
     /// # Errors
     /// `Connect`, or the error of the ApiVersions request.
-    pub async fn open(address: &str, options: &Options) -> Result<Self, Error> {
+    pub async fn open(address: &str, options: &ClientOptions) -> Result<Self, Error> {
         Self::open_secure(address, options, &Security::plaintext()).await
     }
 
@@ -102,11 +104,11 @@ impl Connection {
     /// As [`Connection::open`]. See also [`Error::mismatch`].
     pub async fn open_secure(
         address: &str,
-        options: &Options,
+        options: &ClientOptions,
         security: &Security,
     ) -> Result<Self, Error> {
         let dialer = Dialer {
-            network: &Tcp,
+            network: &TcpNetwork,
             options,
             security,
         };
@@ -114,32 +116,32 @@ impl Connection {
     }
 
     /// Starts a connection on an open socket, and negotiates API versions.
-    pub(crate) async fn over/*>from_socket*/(
+    pub(crate) async fn from_socket(
         address: &str,
         socket: Socket,
-        options: &Options,
+        options: &ClientOptions,
     ) -> Result<Self, Error> {
         let mut connection = Self {
-            shared: Arc::new(Shared::start(address, socket, options)),
+            shared: Arc::new(ConnectionInner::start(address, socket, options)),
             versions: Arc::default(),
             session: None,
         };
-        connection.versions = Arc::new(connection.negotiate().await?);
+        connection.versions = Arc::new(connection.negotiate_versions().await?);
         Ok(connection)
     }
 
-    pub(crate) fn with_session(self, session: Option<Session>) -> Self {
+    pub(crate) fn with_session(self, session: Option<SaslSession>) -> Self {
         let session = session.map(Arc::new);
         Self { session, ..self }
     }
 
     /// Requests the broker's API versions. Starts with the newest version of ApiVersions, and falls
     /// back to an older one if the broker refuses it.
-    async fn negotiate/*>negotiate_versions*/(&self) -> Result<Versions, Error> {
+    async fn negotiate_versions(&self) -> Result<BrokerApiVersions, Error> {
         let mut version = *ApiKey::ApiVersions.versions().end();
         loop {
             let mut reply = self
-                .call_at(version, &SOFTWARE, Duration::ZERO, None)
+                .call_with_version(version, &API_VERSIONS_REQUEST, Duration::ZERO, None)
                 .await?;
             // A refusal is always encoded as version 0. So read the error code, which is the first
             // two bytes in every version, before decoding the rest.
@@ -148,10 +150,10 @@ impl Connection {
             if refused {
                 reply.version = 0;
             }
-            let response: ApiVersionsResponse<'_> = reply.read()?;
-            let versions = Versions::of(&response);
+            let response: ApiVersionsResponse<'_> = reply.decode()?;
+            let versions = BrokerApiVersions::from_response(&response);
             if !refused {
-                crate::error::check(response.error_code, None, || {
+                crate::error::check_code(response.error_code, None, || {
                     format!("negotiate versions with {}", self.shared.address)
                 })?;
                 return Ok(versions);
@@ -161,7 +163,7 @@ impl Connection {
                     "{} refuses every version of ApiVersions",
                     self.shared.address
                 );
-                return Err(Error::new(Kind::Unsupported, context));
+                return Err(Error::new(ErrorKind::Unsupported, context));
             }
             // Brokers before Kafka 2.4 refuse without reporting their range. Version 0 always
             // works.
@@ -174,7 +176,7 @@ impl Connection {
         &self.shared.address
     }
 
-    pub fn versions(&self) -> &Versions {
+    pub fn versions(&self) -> &BrokerApiVersions {
         &self.versions
     }
 
@@ -188,17 +190,17 @@ impl Connection {
     }
 
     /// Records that the broker has responded to a fetch with a preferred read replica.
-    pub(crate) fn note_redirected_fetch/*>record_redirected_fetch*/(&self) {
+    pub(crate) fn record_redirected_fetch(&self) {
         self.shared.redirects_fetches.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_ended/*>is_closed*/(&self) -> bool {
-        self.shared.waiting.ended().is_some()
+    pub fn is_closed(&self) -> bool {
+        self.shared.pending_calls.close_reason().is_some()
     }
 
     /// Fails every waiting call with `error`, and closes the socket.
-    pub(crate) fn end/*>close*/(&self, error: Error) {
-        self.shared.waiting.end(error);
+    pub(crate) fn close(&self, error: Error) {
+        self.shared.pending_calls.close(error);
         self.shared.tasks.iter().for_each(AbortHandle::abort);
     }
 
@@ -213,12 +215,12 @@ impl Connection {
 
     /// Waits while the broker throttles the connection, or a login is under way. Returns a permit
     /// if the connection has a session that expires.
-    async fn turn/*>wait_to_send*/(&self) -> Result<Option<Turn>, Error> {
+    async fn wait_to_send(&self) -> Result<Option<SendPermit>, Error> {
         while let Some(end) = self.throttled_until() {
             sleep_until(end).await;
         }
         match &self.session {
-            Some(session) => session.turn(self).await.map(Some),
+            Some(session) => session.acquire_send_permit(self).await.map(Some),
             None => Ok(None),
         }
     }
@@ -241,71 +243,81 @@ impl Connection {
         wait: Duration,
     ) -> Result<Reply, Error> {
         let version = self.versions.pick(request.api(), versions)?;
-        let send_permit = self.turn().await?;
-        self.call_at(version, request, wait, send_permit).await
+        let send_permit = self.wait_to_send().await?;
+        self.call_with_version(version, request, wait, send_permit)
+            .await
     }
 
     /// Sends a request at exactly `version`, and waits for the response. Unlike
     /// [`Connection::call`], it doesn't first wait for throttling or a login.
-    pub(crate) async fn call_at/*>call_with_version*/(
+    pub(crate) async fn call_with_version(
         &self,
         version: i16,
         request: &dyn AnyRequest,
         wait: Duration,
-        send_permit: Option<Turn>,
+        send_permit: Option<SendPermit>,
     ) -> Result<Reply, Error> {
         let api = request.api();
-        let (correlation_id, parts) = self.encode(version, request)?;
+        let (correlation_id, parts) = self.encode_request(version, request)?;
         let limit = wait.saturating_add(self.shared.request_timeout);
-        let mut exchange = pin!(self.exchange(api, version, correlation_id, parts, send_permit));
+        let mut exchange =
+            pin!(self.send_and_receive(api, version, correlation_id, parts, send_permit));
         let mut remaining = limit;
         while !remaining.is_zero() {
             if let Ok(body) = timeout(remaining, exchange.as_mut()).await {
                 let body = body?;
                 let reply = Reply { version, body };
-                self.shared.throttle.hear(api, &reply);
+                self.shared.throttle.update_from(api, &reply);
                 return Ok(reply);
             }
             // An earlier response may have throttled the connection after this request was sent.
             // The time limit then starts again at the end of the throttling.
             remaining = self.shared.throttle.end().map_or(Duration::ZERO, |end| {
                 let throttle_left = end.saturating_duration_since(Instant::now());
-                limit.saturating_add(throttle_left).saturating_sub(end.elapsed())
+                limit
+                    .saturating_add(throttle_left)
+                    .saturating_sub(end.elapsed())
             });
         }
         let context = format!("{} did not answer {api:?} in time", self.address());
-        let error = Error::new(Kind::TimedOut, context);
-        self.end(error.clone());
+        let error = Error::new(ErrorKind::TimedOut, context);
+        self.close(error.clone());
         Err(error)
     }
 
     /// Queues an encoded request, and waits for the body of its response without a time limit.
-    async fn exchange/*>send_and_receive*/(
+    async fn send_and_receive(
         &self,
         api: ApiKey,
         version: i16,
         correlation_id: i32,
         parts: Vec<Bytes>,
-        send_permit: Option<Turn>,
+        send_permit: Option<SendPermit>,
     ) -> Result<Bytes, Error> {
-        let in_flight_permit = Arc::clone(&self.shared.in_flight)
+        let in_flight_permit = Arc::clone(&self.shared.in_flight_permits)
             .acquire_owned()
             .await
-            .map_err(|_| self.disconnected())?;
+            .map_err(|_| self.disconnect_error())?;
         let (sender, receiver) = oneshot::channel();
-        let pending_call = Answer {
+        let pending_call = PendingCall {
             api,
             version,
-            correlation: correlation_id,
-            to: sender,
+            correlation_id,
+            response_sender: sender,
             _permit: in_flight_permit,
         };
-        let completion = Then::Answer(pending_call);
-        let sent = self.shared.frames.send(Frame { parts, then: completion }).await;
+        let completion = RequestCompletion::Response(pending_call);
+        let sent = self
+            .shared
+            .write_queue
+            .send(QueuedRequest { parts, completion })
+            .await;
         // The request is queued, so it can no longer land in the middle of a login.
         drop(send_permit);
-        sent.map_err(|_| self.disconnected())?;
-        receiver.await.unwrap_or_else(|_| Err(self.disconnected()))
+        sent.map_err(|_| self.disconnect_error())?;
+        receiver
+            .await
+            .unwrap_or_else(|_| Err(self.disconnect_error()))
     }
 
     /// Sends a request that has no response: Produce with `acks=0`. Returns once it is written to
@@ -313,57 +325,68 @@ impl Connection {
     ///
     /// # Errors
     /// `Unsupported`, `Disconnected`.
-    pub async fn send/*>send_without_response*/(
+    pub async fn send_without_response(
         &self,
         versions: RangeInclusive<i16>,
         request: &dyn AnyRequest,
     ) -> Result<(), Error> {
         let version = self.versions.pick(request.api(), versions)?;
-        let send_permit = self.turn().await?;
-        let (_, parts) = self.encode(version, request)?;
+        let send_permit = self.wait_to_send().await?;
+        let (_, parts) = self.encode_request(version, request)?;
         let (sender, written) = oneshot::channel();
-        let completion = Then::Written(sender);
-        let sent = self.shared.frames.send(Frame { parts, then: completion }).await;
+        let completion = RequestCompletion::Written(sender);
+        let sent = self
+            .shared
+            .write_queue
+            .send(QueuedRequest { parts, completion })
+            .await;
         drop(send_permit);
-        sent.map_err(|_| self.disconnected())?;
-        written.await.map_err(|_| self.disconnected())
+        sent.map_err(|_| self.disconnect_error())?;
+        written.await.map_err(|_| self.disconnect_error())
     }
 
     /// Encodes a request with the next correlation id. Returns that id and the parts of the frame.
-    fn encode/*>encode_request*/(&self, version: i16, request: &dyn AnyRequest) -> Result<(i32, Vec<Bytes>), Error> {
-        let correlation_id = self.shared.correlation.fetch_add(1, Ordering::Relaxed);
+    fn encode_request(
+        &self,
+        version: i16,
+        request: &dyn AnyRequest,
+    ) -> Result<(i32, Vec<Bytes>), Error> {
+        let correlation_id = self
+            .shared
+            .next_correlation_id
+            .fetch_add(1, Ordering::Relaxed);
         let client_id = Some(self.shared.client_id.as_str());
         let mut encoder = Encoder::request(request.api(), version, correlation_id, client_id);
         request.encode(version, &mut encoder);
         let parts = encoder.finish().map_err(|error| {
             let context = format!("encode the {:?} request", request.api());
-            Error::with(Kind::Invalid, context, error)
+            Error::with_source(ErrorKind::Invalid, context, error)
         })?;
         Ok((correlation_id, parts))
     }
 
     /// Returns the error that closed the connection, or a general one if none is recorded yet.
-    fn disconnected/*>disconnect_error*/(&self) -> Error {
-        let reason = self.shared.waiting.ended();
-        reason.unwrap_or_else(|| ended_by(&self.shared.address, None))
+    fn disconnect_error(&self) -> Error {
+        let reason = self.shared.pending_calls.close_reason();
+        reason.unwrap_or_else(|| connection_ended_error(&self.shared.address, None))
     }
 }
 
-impl Shared {
+impl ConnectionInner {
     /// Spawns the writer and reader tasks of `socket`.
-    fn start(address: &str, socket: Socket, options: &Options) -> Self {
+    fn start(address: &str, socket: Socket, options: &ClientOptions) -> Self {
         let (write_queue, receiver) = mpsc::channel(options.in_flight_max.max(1));
-        let pending_calls = Arc::new(Waiting::default());
+        let pending_calls = Arc::new(PendingCalls::default());
         Self {
             address: address.to_string(),
             client_id: options.client_id.clone(),
             request_timeout: options.request_timeout,
-            correlation: AtomicI32::new(0),
-            frames: write_queue,
-            in_flight: Arc::new(Semaphore::new(options.in_flight_max.max(1))),
-            tasks: socket_tasks::start(address, socket, receiver, &pending_calls, options),
-            waiting: pending_calls,
-            throttle: Throttle::default(),
+            next_correlation_id: AtomicI32::new(0),
+            write_queue,
+            in_flight_permits: Arc::new(Semaphore::new(options.in_flight_max.max(1))),
+            tasks: socket_tasks::spawn_tasks(address, socket, receiver, &pending_calls, options),
+            pending_calls,
+            throttle: ThrottleDeadline::default(),
             redirects_fetches: AtomicBool::new(false),
         }
     }

@@ -8,14 +8,14 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::testing::{next, tell_versions};
+use crate::testing::{read_request, send_api_versions};
 
 /// Responds to ApiVersions, waits for `start_reading`, and then reads to the end of the stream.
 /// Returns the number of bytes that it read after waiting.
 async fn serve(listener: TcpListener, start_reading: oneshot::Receiver<()>) -> usize {
     let (mut socket, _) = listener.accept().await.unwrap();
-    let frame = next(&mut socket).await.unwrap();
-    tell_versions(&mut socket, &frame).await;
+    let frame = read_request(&mut socket).await.unwrap();
+    send_api_versions(&mut socket, &frame).await;
     start_reading.await.unwrap();
     let mut rest = Vec::new();
     socket.read_to_end(&mut rest).await.unwrap();
@@ -29,7 +29,7 @@ async fn a_request_without_a_response_is_written_before_the_connection_closes() 
     let address = listener.local_addr().unwrap().to_string();
     let (start_reading, start_signal) = oneshot::channel();
     let server = tokio::spawn(serve(listener, start_signal));
-    let connection = Connection::open(&address, &Options::default())
+    let connection = Connection::open(&address, &ClientOptions::default())
         .await
         .unwrap();
     let name = "x".repeat(30_000);
@@ -43,11 +43,15 @@ async fn a_request_without_a_response_is_written_before_the_connection_closes() 
         ..Default::default()
     };
     {
-        let mut sending = std::pin::pin!(connection.send(0..=11, &request));
+        let mut sending = std::pin::pin!(connection.send_without_response(0..=11, &request));
         let early = timeout(Duration::from_millis(50), sending.as_mut()).await;
         assert!(early.is_err(), "it is not written as long as nobody reads");
         // Queue a second request, and cancel the wait for it.
-        let _ = timeout(Duration::ZERO, connection.send(0..=11, &request)).await;
+        let _ = timeout(
+            Duration::ZERO,
+            connection.send_without_response(0..=11, &request),
+        )
+        .await;
         start_reading.send(()).unwrap();
         sending.await.unwrap();
     }

@@ -13,8 +13,8 @@ mod socket_tasks;
 mod throttle;
 mod versions;
 
-pub(crate) use connection::SOFTWARE;
+pub(crate) use connection::API_VERSIONS_REQUEST;
 pub use connection::{AnyRequest, Connection};
-pub use network::{Connecting, Network, Socket};
+pub use network::{ConnectFuture, Network, Socket};
 pub use reply::Reply;
-pub use versions::Versions;
+pub use versions::BrokerApiVersions;

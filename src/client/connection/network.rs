@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 /// Opens byte streams to brokers. The simulator brings its own network.
 pub trait Network: Debug + Send + Sync {
     /// Opens a stream to `address` (`HOST:PORT`). The caller applies the timeout.
-    fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a>;
+    fn connect<'a>(&'a self, address: &'a str) -> ConnectFuture<'a>;
 
     /// Returns a seed for the random pauses between retries. The simulator repeats its seeds in a
     /// replay.
@@ -20,7 +20,7 @@ pub trait Network: Debug + Send + Sync {
 }
 
 /// The future that [`Network::connect`] returns.
-pub type Connecting/*>ConnectFuture*/<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
+pub type ConnectFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
 
 /// The read half and the write half of an open stream.
 pub struct Socket {
@@ -30,10 +30,10 @@ pub struct Socket {
 
 /// The real network: tokio's TCP streams with `TCP_NODELAY`.
 #[derive(Debug)]
-pub(crate) struct Tcp/*>TcpNetwork*/;
+pub(crate) struct TcpNetwork;
 
-impl Network for Tcp {
-    fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a> {
+impl Network for TcpNetwork {
+    fn connect<'a>(&'a self, address: &'a str) -> ConnectFuture<'a> {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;

@@ -16,8 +16,8 @@ impl Reply {
     /// Decodes the body as the response message `M`.
     ///
     /// # Errors
-    /// `Kind::Protocol` if the bytes are not that message.
-    pub fn read/*>decode*/<'r, M: Message<'r>>(&'r self) -> Result<M, Error> {
+    /// `ErrorKind::Protocol` if the bytes are not that message.
+    pub fn decode<'r, M: Message<'r>>(&'r self) -> Result<M, Error> {
         Ok(M::decode(self.version, &self.body)?)
     }
 }

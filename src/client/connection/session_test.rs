@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use corelog_tls::testing::TestAuthority;
-use corelog_tls::{Acceptor, ClientAuth, ServerOptions};
+use corelog_tls::{Acceptor, ClientAuth, TlsServerOptions};
 use corelog_wire::kafka::{
     ApiKey, ApiVersion, ApiVersionsResponse, ErrorCode, MetadataRequest, MetadataResponse,
     RequestHeader, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -16,27 +16,27 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use crate::testing::encode;
-use crate::{Client, Connection, Mismatch, Options, Properties, Security};
+use crate::testing::encode_response;
+use crate::{Client, ClientOptions, Connection, Mismatch, Properties, Security};
 
 /// The alert with which a TLS listener responds to bytes that are not TLS.
-const ALERT/*>TLS_ALERT*/: [u8; 7] = [0x15, 0x03, 0x03, 0, 2, 2, 10];
+const TLS_ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0, 2, 2, 10];
 
 /// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// A broker's listener with optional TLS and SASL/PLAIN.
 #[derive(Clone, Default)]
-struct Listener/*>MockListener*/ {
+struct MockListener {
     tls: Option<Acceptor>,
     has_sasl: bool,
     lifetime_ms: i64,
     throttle_ms: i32,
     /// The requests of all connections.
-    seen/*>received*/: Arc<Mutex<Vec<ApiKey>>>,
+    received: Arc<Mutex<Vec<ApiKey>>>,
 }
 
-impl Listener {
+impl MockListener {
     async fn start(&self) -> String {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
@@ -56,7 +56,7 @@ impl Listener {
             (None, false) => self.serve(stream).await,
             (None, true) => None,
             (Some(_), false) => {
-                stream.write_all(&ALERT).await.ok()?;
+                stream.write_all(&TLS_ALERT).await.ok()?;
                 stream.read_to_end(&mut Vec::new()).await.ok().map(drop)
             }
             (Some(tls), true) => {
@@ -81,9 +81,9 @@ impl Listener {
             stream.read_exact(&mut frame).await.ok()?;
             let (header, body) = RequestHeader::decode(&frame).unwrap();
             let api = header.api()?;
-            self.seen.lock().unwrap().push(api);
+            self.received.lock().unwrap().push(api);
             let encoded = match api {
-                ApiKey::ApiVersions => versions(&header),
+                ApiKey::ApiVersions => api_versions_response(&header),
                 ApiKey::SaslHandshake => {
                     is_authenticated = false;
                     let request = SaslHandshakeRequest::decode(header.version, body).unwrap();
@@ -93,7 +93,7 @@ impl Listener {
                         (true, _) => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
                     };
                     let mechanisms = vec!["PLAIN"].into();
-                    encode(
+                    encode_response(
                         api,
                         &header,
                         &SaslHandshakeResponse {
@@ -110,7 +110,7 @@ impl Listener {
                         session_lifetime_ms: self.lifetime_ms,
                         ..Default::default()
                     };
-                    encode(api, &header, &response)
+                    encode_response(api, &header, &response)
                 }
                 _ if !is_authenticated => return None,
                 _ => {
@@ -118,7 +118,7 @@ impl Listener {
                         throttle_time_ms: self.throttle_ms,
                         ..Default::default()
                     };
-                    encode(api, &header, &response)
+                    encode_response(api, &header, &response)
                 }
             };
             stream.write_all(&encoded).await.ok()?;
@@ -127,7 +127,7 @@ impl Listener {
     }
 
     fn count(&self, api: ApiKey) -> usize {
-        self.seen
+        self.received
             .lock()
             .unwrap()
             .iter()
@@ -136,7 +136,7 @@ impl Listener {
     }
 }
 
-fn versions/*>api_versions_response*/(header: &RequestHeader<'_>) -> Vec<u8> {
+fn api_versions_response(header: &RequestHeader<'_>) -> Vec<u8> {
     let supported = [
         (ApiKey::Metadata, 9),
         (ApiKey::SaslHandshake, 1),
@@ -151,7 +151,7 @@ fn versions/*>api_versions_response*/(header: &RequestHeader<'_>) -> Vec<u8> {
         api_keys: supported[..].into(),
         ..Default::default()
     };
-    encode(ApiKey::ApiVersions, header, &response)
+    encode_response(ApiKey::ApiVersions, header, &response)
 }
 
 /// Returns the settings of the user `ann` with the right password, changed by `overrides`.
@@ -165,7 +165,7 @@ fn security(protocol: &str, overrides: &[(&str, &str)]) -> Security {
     Security::from_properties(&properties).unwrap()
 }
 
-async fn ask/*>request_metadata*/(connection: &Connection) {
+async fn request_metadata(connection: &Connection) {
     let request = MetadataRequest::default();
     connection
         .call(9..=9, &request, Duration::ZERO)
@@ -175,26 +175,31 @@ async fn ask/*>request_metadata*/(connection: &Connection) {
 
 /// Starts a listener, and returns its address. With `host`, it has a TLS certificate for that host.
 async fn listen(authority: &TestAuthority, host: Option<&str>, client_auth: ClientAuth) -> String {
-    let tls = host.map(|host| ServerOptions {
+    let tls = host.map(|host| TlsServerOptions {
         client_auth,
         trust: Some(authority.trust()),
-        ..ServerOptions::new(authority.issue("broker", &[host]).identity())
+        ..TlsServerOptions::new(authority.issue("broker", &[host]).identity())
     });
     let tls = tls.map(|options| Acceptor::new(&options).unwrap());
     let has_sasl = tls.is_some() && client_auth == ClientAuth::None;
-    Listener {
+    MockListener {
         tls,
         has_sasl,
-        ..Listener::default()
+        ..MockListener::default()
     }
     .start()
     .await
 }
 
 /// Connects, and checks that the error is the `expected` mismatch and is not retriable.
-async fn check(address: &str, protocol: &str, overrides: &[(&str, &str)], expected: Option<Mismatch>) {
+async fn check(
+    address: &str,
+    protocol: &str,
+    overrides: &[(&str, &str)],
+    expected: Option<Mismatch>,
+) {
     let security = security(protocol, overrides);
-    let error = Client::connect_secure(&[address], Options::default(), security)
+    let error = Client::connect_secure(&[address], ClientOptions::default(), security)
         .await
         .err();
     let actual = error
@@ -271,9 +276,9 @@ async fn certificates_that_are_not_trusted() {
 #[tokio::test]
 async fn a_wrong_password_does_not_wait_for_a_broker_that_hangs() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let listener = Listener {
+    let listener = MockListener {
         has_sasl: true,
-        ..Listener::default()
+        ..MockListener::default()
     };
     let addresses = [
         listener.start().await,
@@ -290,14 +295,14 @@ async fn a_wrong_password_does_not_wait_for_a_broker_that_hangs() {
 
 #[tokio::test]
 async fn a_busy_connection_logs_in_again_between_requests() {
-    let listener = Listener {
+    let listener = MockListener {
         has_sasl: true,
         lifetime_ms: 1000,
-        ..Listener::default()
+        ..MockListener::default()
     };
     let address = listener.start().await;
     let security = security("SASL_PLAINTEXT", &[]);
-    let connection = Connection::open_secure(&address, &Options::default(), &security)
+    let connection = Connection::open_secure(&address, &ClientOptions::default(), &security)
         .await
         .unwrap();
     let mut callers = JoinSet::new();
@@ -306,9 +311,9 @@ async fn a_busy_connection_logs_in_again_between_requests() {
         let listener = listener.clone();
         callers.spawn(async move {
             while listener.count(ApiKey::SaslAuthenticate) < 2 {
-                ask(&connection).await;
+                request_metadata(&connection).await;
             }
-            ask(&connection).await;
+            request_metadata(&connection).await;
         });
     }
     timeout(Duration::from_secs(60), callers.join_all())
@@ -319,15 +324,15 @@ async fn a_busy_connection_logs_in_again_between_requests() {
 
 #[tokio::test]
 async fn a_throttled_connection_waits_before_its_next_request() {
-    let listener = Listener {
+    let listener = MockListener {
         throttle_ms: 500,
-        ..Listener::default()
+        ..MockListener::default()
     };
-    let connection = Connection::open(&listener.start().await, &Options::default())
+    let connection = Connection::open(&listener.start().await, &ClientOptions::default())
         .await
         .unwrap();
     let began = Instant::now();
-    ask(&connection).await;
-    ask(&connection).await;
+    request_metadata(&connection).await;
+    request_metadata(&connection).await;
     assert!(began.elapsed() >= Duration::from_millis(500));
 }

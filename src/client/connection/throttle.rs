@@ -16,11 +16,11 @@ const FETCH_THROTTLE_VERSION_MIN: i16 = 8;
 
 /// The time until which the broker reads no request from a connection, because of a quota.
 #[derive(Debug, Default)]
-pub(crate) struct Throttle/*>ThrottleDeadline*/(Mutex<Option<Instant>>);
+pub(crate) struct ThrottleDeadline(Mutex<Option<Instant>>);
 
-impl Throttle {
+impl ThrottleDeadline {
     /// Extends the deadline if `reply` has a throttle time that ends later.
-    pub(crate) fn hear/*>update_from*/(&self, api: ApiKey, reply: &Reply) {
+    pub(crate) fn update_from(&self, api: ApiKey, reply: &Reply) {
         let ms = throttle_ms(api, reply).and_then(|ms| u64::try_from(ms).ok());
         if let Some(ms @ 1..) = ms {
             let mut until = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,7 +39,7 @@ impl Throttle {
 fn throttle_ms(api: ApiKey, reply: &Reply) -> Option<i32> {
     let is_first_field = match api {
         ApiKey::Produce if reply.version >= PRODUCE_THROTTLE_VERSION_MIN => {
-            let response: ProduceResponse<'_> = reply.read().ok()?;
+            let response: ProduceResponse<'_> = reply.decode().ok()?;
             return Some(response.throttle_time_ms);
         }
         ApiKey::Fetch => reply.version >= FETCH_THROTTLE_VERSION_MIN,

@@ -5,14 +5,14 @@ use std::ops::RangeInclusive;
 
 use corelog_wire::kafka::{ApiKey, ApiVersionsResponse};
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The lowest and highest version that one broker supports, by API key.
 #[derive(Clone, Debug, Default)]
-pub struct Versions/*>BrokerApiVersions*/(BTreeMap<i16, (i16, i16)>);
+pub struct BrokerApiVersions(BTreeMap<i16, (i16, i16)>);
 
-impl Versions {
-    pub(crate) fn of/*>from_response*/(response: &ApiVersionsResponse<'_>) -> Self {
+impl BrokerApiVersions {
+    pub(crate) fn from_response(response: &ApiVersionsResponse<'_>) -> Self {
         let entries = response.api_keys.iter();
         Self(
             entries
@@ -22,12 +22,12 @@ impl Versions {
     }
 
     /// Returns whether both sides support the API in some version of `range`.
-    pub fn has/*>supports*/(&self, api: ApiKey, range: RangeInclusive<i16>) -> bool {
-        self.best(api, range).is_some()
+    pub fn supports(&self, api: ApiKey, range: RangeInclusive<i16>) -> bool {
+        self.highest_common(api, range).is_some()
     }
 
     /// Returns the highest version in `range` that both sides support, if there is one.
-    fn best/*>highest_common*/(&self, api: ApiKey, range: RangeInclusive<i16>) -> Option<i16> {
+    fn highest_common(&self, api: ApiKey, range: RangeInclusive<i16>) -> Option<i16> {
         let (min, max) = *self.0.get(&api.number())?;
         let client_range = api.versions();
         let low = min.max(*client_range.start()).max(*range.start());
@@ -38,15 +38,15 @@ impl Versions {
     /// Returns the highest version in `range` that both sides support.
     ///
     /// # Errors
-    /// `Kind::Unsupported` if there is none.
+    /// `ErrorKind::Unsupported` if there is none.
     pub fn pick(&self, api: ApiKey, range: RangeInclusive<i16>) -> Result<i16, Error> {
-        self.best(api, range).ok_or_else(|| {
+        self.highest_common(api, range).ok_or_else(|| {
             let reason = match self.0.get(&api.number()) {
                 Some((min, max)) => format!("it supports only versions {min} to {max}"),
                 None => "it does not support this API".to_string(),
             };
             let context = format!("cannot send {api:?} to the broker: {reason}");
-            Error::new(Kind::Unsupported, context)
+            Error::new(ErrorKind::Unsupported, context)
         })
     }
 }
@@ -57,14 +57,14 @@ mod tests {
 
     #[test]
     fn the_highest_common_version_is_picked() {
-        let versions = Versions([(0, (0, 9)), (1, (17, 30))].into());
+        let versions = BrokerApiVersions([(0, (0, 9)), (1, (17, 30))].into());
         assert_eq!(versions.pick(ApiKey::Produce, 0..=i16::MAX).ok(), Some(9));
         assert_eq!(versions.pick(ApiKey::Produce, 0..=7).ok(), Some(7));
         assert_eq!(versions.pick(ApiKey::Fetch, 0..=i16::MAX).ok(), Some(18));
         let refused = versions
             .pick(ApiKey::Fetch, 0..=12)
             .map_err(|error| error.kind);
-        assert_eq!(refused, Err(Kind::Unsupported));
-        assert!(!versions.has(ApiKey::Metadata, 0..=i16::MAX));
+        assert_eq!(refused, Err(ErrorKind::Unsupported));
+        assert!(!versions.supports(ApiKey::Metadata, 0..=i16::MAX));
     }
 }

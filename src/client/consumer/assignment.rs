@@ -22,7 +22,7 @@ pub struct ConsumerOptions {
     pub buffered_bytes_max: usize,
     /// The size limit of one batch after decompression.
     pub decompressed_bytes_max: usize,
-    pub out_of_range: OutOfRange,
+    pub out_of_range: OffsetResetPolicy,
 }
 
 impl Default for ConsumerOptions {
@@ -35,14 +35,14 @@ impl Default for ConsumerOptions {
             partition_bytes_max: 1 << 20,
             buffered_bytes_max: 64 << 20,
             decompressed_bytes_max: 128 << 20,
-            out_of_range: OutOfRange::Fail,
+            out_of_range: OffsetResetPolicy::Fail,
         }
     }
 }
 
 /// A consumer's reaction to a position outside the log, like Kafka's `auto.offset.reset`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OutOfRange/*>OffsetResetPolicy*/ {
+pub enum OffsetResetPolicy {
     /// Return `OFFSET_OUT_OF_RANGE` to the caller.
     Fail,
     /// Continue at the log start offset.
@@ -53,7 +53,7 @@ pub enum OutOfRange/*>OffsetResetPolicy*/ {
 
 /// The position at which a consumer starts to read a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Start/*>ConsumerStart*/ {
+pub enum ConsumerStart {
     Offset(Offset),
     Earliest,
     Latest,
@@ -65,5 +65,5 @@ pub enum Start/*>ConsumerStart*/ {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
     pub partition: TopicPartition,
-    pub start: Start,
+    pub start: ConsumerStart,
 }

@@ -4,21 +4,21 @@ use corelog_base::{LeaderEpoch, TimestampMs, TopicId};
 
 use super::*;
 use crate::testing::{TOPIC, busy_broker};
-use crate::{Metadata, Options, PartitionMetadata, TopicMetadata};
+use crate::{ClientOptions, Metadata, PartitionMetadata, TopicMetadata};
 
-const ZERO/*>PARTITION*/: PartitionIndex = PartitionIndex(0);
+const PARTITION: PartitionIndex = PartitionIndex(0);
 
 /// The broker has no record at that time during the first request, and has one just after it.
 #[tokio::test]
 async fn a_start_by_time_leaves_out_nothing_that_comes_meanwhile() {
     let broker = busy_broker().await;
-    let client = Client::connect(&[broker], Options::default())
+    let client = Client::connect(&[broker], ClientOptions::default())
         .await
         .unwrap();
-    let partition = TopicPartition::new(TOPIC, ZERO);
+    let partition = TopicPartition::new(TOPIC, PARTITION);
     let assignment = Assignment {
         partition: partition.clone(),
-        start: Start::Time(TimestampMs(900)),
+        start: ConsumerStart::Time(TimestampMs(900)),
     };
     let consumer = Consumer::assign(&client, ConsumerOptions::default(), vec![assignment]);
     let consumer = consumer.await.unwrap();
@@ -40,21 +40,24 @@ fn a_recreated_topic_is_read_from_its_beginning() {
             id: TopicId([id; 16]),
             error: ErrorCode::NONE,
             internal: false,
-            partitions: BTreeMap::from([(ZERO, partition)]),
+            partitions: BTreeMap::from([(PARTITION, partition)]),
         };
         Metadata {
             topics: BTreeMap::from([(TOPIC.to_owned(), topic)]),
             ..Metadata::default()
         }
     };
-    let partition = TopicPartition::new(TOPIC, ZERO);
-    let mut cursor = Cursor::new(Arc::new(partition), Offset(70));
+    let partition = TopicPartition::new(TOPIC, PARTITION);
+    let mut cursor = PartitionCursor::new(Arc::new(partition), Offset(70));
     // Brokers before Kafka 2.8 report no topic ids, which appears as id 0.
     for (id, position) in [(0, 70), (1, 70), (1, 70), (0, 70)] {
-        cursor.lead(&metadata_with_id(id), NodeId(1));
-        assert_eq!(cursor.fetch_from, Offset(position));
+        cursor.set_leader(&metadata_with_id(id), NodeId(1));
+        assert_eq!(cursor.fetch_offset, Offset(position));
     }
-    cursor.lead(&metadata_with_id(1), NodeId(1));
-    cursor.lead(&metadata_with_id(2), NodeId(1));
-    assert_eq!((cursor.position, cursor.fetch_from), (Offset(0), Offset(0)));
+    cursor.set_leader(&metadata_with_id(1), NodeId(1));
+    cursor.set_leader(&metadata_with_id(2), NodeId(1));
+    assert_eq!(
+        (cursor.position, cursor.fetch_offset),
+        (Offset(0), Offset(0))
+    );
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use corelog_record::{
-    Aborted, Attributes, BatchHeader, RecordIter, batches, owned_section, read_owned, verify,
+    AbortedFilter, BatchAttributes, BatchHeader, RecordIter, iter_batches, owned_records,
+    owned_records_section, verify_batch,
 };
 
 use crate::{Error, Isolation, TopicPartition};
@@ -22,34 +23,34 @@ pub struct ConsumedRecord {
     /// The leader epoch in the header of the record's batch.
     pub leader_epoch: LeaderEpoch,
     /// The attributes of the record's batch, such as its codec.
-    pub attributes: Attributes,
+    pub attributes: BatchAttributes,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
 }
 
 /// One partition's unread batches from a fetch response. Only one batch at a time is decompressed.
 #[derive(Debug)]
-pub(crate) struct Fetched/*>FetchedBatches*/ {
+pub(crate) struct FetchedBatches {
     pub(crate) partition: Arc<TopicPartition>,
     /// Complete batches, possibly followed by a partial one.
     bytes: Bytes,
     /// The aborted transactions that the response lists for these batches.
-    aborted: Aborted,
+    aborted: AbortedFilter,
     isolation: Isolation,
 }
 
 /// The records of one batch that are visible to the consumer.
-pub(crate) struct Batch/*>DecodedBatch*/ {
+pub(crate) struct DecodedBatch {
     pub(crate) records: Vec<ConsumedRecord>,
     /// The consumer's position after this batch.
-    pub(crate) next/*>next_offset*/: Offset,
+    pub(crate) next_offset: Offset,
 }
 
-impl Fetched {
+impl FetchedBatches {
     pub(crate) fn new(
         partition: Arc<TopicPartition>,
         bytes: Bytes,
-        aborted: Aborted,
+        aborted: AbortedFilter,
         isolation: Isolation,
     ) -> Self {
         Self {
@@ -64,16 +65,16 @@ impl Fetched {
     ///
     /// # Errors
     /// If the bytes are not valid batches.
-    pub(crate) fn end/*>end_offset*/(&self) -> Result<Option<Offset>, Error> {
+    pub(crate) fn end_offset(&self) -> Result<Option<Offset>, Error> {
         let mut end = None;
-        for batch in batches(&self.bytes) {
+        for batch in iter_batches(&self.bytes) {
             end = Some(batch?.0.next_offset());
         }
         Ok(end)
     }
 
     /// Returns the size of the batches that have not been decoded yet.
-    pub(crate) fn bytes/*>remaining_bytes*/(&self) -> usize {
+    pub(crate) fn remaining_bytes(&self) -> usize {
         self.bytes.len()
     }
 
@@ -82,12 +83,12 @@ impl Fetched {
     ///
     /// # Errors
     /// If the batch is corrupt, or decompresses to more than `decompressed_bytes_max`.
-    pub(crate) fn next/*>next_batch*/(
+    pub(crate) fn next_batch(
         &mut self,
         position: Offset,
         decompressed_bytes_max: usize,
-    ) -> Result<Option<Batch>, Error> {
-        let Some(first) = batches(&self.bytes).next() else {
+    ) -> Result<Option<DecodedBatch>, Error> {
+        let Some(first) = iter_batches(&self.bytes).next() else {
             return Ok(None);
         };
         let (header, batch) = first?;
@@ -95,39 +96,43 @@ impl Fetched {
         let _ = self.bytes.split_to(batch.len());
         let mut records = Vec::new();
         if header.last_offset() >= position {
-            verify(&batch)?;
-            let section = owned_section(&batch, decompressed_bytes_max)?;
-            if !self.hides(&header, &section)? {
-                self.collect(&header, &section, position, &mut records)?;
+            verify_batch(&batch)?;
+            let section = owned_records_section(&batch, decompressed_bytes_max)?;
+            if !self.is_hidden(&header, &section)? {
+                self.decode_records(&header, &section, position, &mut records)?;
             }
         }
         let next = header.next_offset().max(position);
-        Ok(Some(Batch { records, next }))
+        Ok(Some(DecodedBatch {
+            records,
+            next_offset: next,
+        }))
     }
 
     /// Returns whether the consumer skips a batch: a control batch, or an aborted one under
     /// [`Isolation::Committed`]. `section` holds the batch's decompressed records.
-    fn hides/*>is_hidden*/(&mut self, header: &BatchHeader, section: &Bytes) -> Result<bool, Error> {
+    fn is_hidden(&mut self, header: &BatchHeader, section: &Bytes) -> Result<bool, Error> {
         let is_control = header.attributes.is_control();
         let marker_key = match RecordIter::new(header, section).next() {
             Some(record) if is_control => record?.key,
             _ => None,
         };
         // Control batches are passed on too, because an abort marker ends the aborted range.
-        let is_aborted = self.isolation == Isolation::Committed && self.aborted.hides(header, marker_key);
+        let is_aborted =
+            self.isolation == Isolation::Committed && self.aborted.should_skip(header, marker_key);
         Ok(is_control || is_aborted)
     }
 
     /// Appends a batch's records from `position` on to `records`. `section` holds them
     /// decompressed.
-    fn collect/*>decode_records*/(
+    fn decode_records(
         &self,
         header: &BatchHeader,
         section: &Bytes,
         position: Offset,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), Error> {
-        for record in read_owned(header, section, position) {
+        for record in owned_records(header, section, position) {
             let record = record?;
             records.push(ConsumedRecord {
                 partition: Arc::clone(&self.partition),
@@ -137,7 +142,7 @@ impl Fetched {
                 value: record.value,
                 headers: record.headers,
                 leader_epoch: LeaderEpoch(header.leader_epoch.0),
-                attributes: Attributes(header.attributes.0),
+                attributes: BatchAttributes(header.attributes.0),
                 producer_id: header.producer_id,
                 producer_epoch: header.producer_epoch,
             });

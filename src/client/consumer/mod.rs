@@ -11,8 +11,8 @@ mod fetch_request;
 mod fetched_batches;
 mod raw_fetch;
 
-pub use assignment::{Assignment, ConsumerOptions, OutOfRange, Start};
+pub use assignment::{Assignment, ConsumerOptions, ConsumerStart, OffsetResetPolicy};
 pub use consumer::Consumer;
-pub use fetch_request::{FetchLimits, Wanted};
+pub use fetch_request::{FetchLimits, PartitionToFetch};
 pub use fetched_batches::ConsumedRecord;
-pub use raw_fetch::RawFetched;
+pub use raw_fetch::RawPartitionData;

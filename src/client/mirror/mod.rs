@@ -5,5 +5,5 @@ mod pair;
 mod topics;
 
 pub use offsets::{AuthoredOffsets, MirroredOffsetChange, OffsetNoteChange};
-pub use pair::{PairPatterns, PairTopic};
-pub use topics::{MirrorAppend, MirrorEnds, MirroredTopic};
+pub use pair::{PairPatterns, TopicMirrorConfig};
+pub use topics::{MirrorAppend, MirrorLogBounds, MirroredTopic};

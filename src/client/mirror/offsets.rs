@@ -8,13 +8,13 @@ use corelog_wire::kafka::{
     MirrorOffsetsResponse, OffsetAuthor,
 };
 
-use crate::{Client, Commit, Error, Kind, Reply, TopicPartition};
+use crate::{Client, Error, ErrorKind, OffsetAndMetadata, Reply, TopicPartition};
 
 /// A group's offsets with the author of each, and the notes that the mirror process has stored.
 #[derive(Clone, Default, Debug)]
 pub struct AuthoredOffsets {
     /// Each committed offset, and whether a client or the mirror process wrote it.
-    pub offsets: BTreeMap<TopicPartition, (Commit, OffsetAuthor)>,
+    pub offsets: BTreeMap<TopicPartition, (OffsetAndMetadata, OffsetAuthor)>,
     /// The opaque bytes that the mirror process has stored per partition of the group.
     pub notes: BTreeMap<TopicPartition, Vec<u8>>,
 }
@@ -30,7 +30,7 @@ pub struct MirroredOffsetChange {
     /// The offset that the group must currently have, or `None` if it must have none.
     pub expected: Option<Offset>,
     /// The offset to commit. `None` deletes the group's offset.
-    pub commit: Option<Commit>,
+    pub commit: Option<OffsetAndMetadata>,
 }
 
 /// A compare-and-set of the mirror's note on one partition of a group. Empty means no note.
@@ -55,27 +55,32 @@ impl Client {
             group_id: group,
             ..Default::default()
         };
-        let reply = match self.ask_group(group, &request, error_code).await {
+        let reply = match self
+            .call_group_coordinator(group, &request, decode_error_code)
+            .await
+        {
             Ok((_, reply)) => reply,
             Err(Error {
-                kind: Kind::Unsupported | Kind::Broker(ErrorCode::UNSUPPORTED_VERSION),
+                kind: ErrorKind::Unsupported | ErrorKind::Broker(ErrorCode::UNSUPPORTED_VERSION),
                 ..
             }) => return Ok(None),
             Err(error) => return Err(error),
         };
-        let response: MirrorOffsetsResponse<'_> = reply.read()?;
+        let response: MirrorOffsetsResponse<'_> = reply.decode()?;
         let mut authored = AuthoredOffsets::default();
         for row in response.offsets.iter() {
             let commit = (Offset(row.offset), row.metadata.to_owned());
-            let author = OffsetAuthor::of_number(row.author).unwrap_or(OffsetAuthor::Unknown);
-            authored
-                .offsets
-                .insert(TopicPartition::from_wire(row.topic, row.partition), (commit, author));
+            let author = OffsetAuthor::from_number(row.author).unwrap_or(OffsetAuthor::Unknown);
+            authored.offsets.insert(
+                TopicPartition::from_wire(row.topic, row.partition),
+                (commit, author),
+            );
         }
         for row in response.notes.iter() {
-            authored
-                .notes
-                .insert(TopicPartition::from_wire(row.topic, row.partition), row.note.to_vec());
+            authored.notes.insert(
+                TopicPartition::from_wire(row.topic, row.partition),
+                row.note.to_vec(),
+            );
         }
         Ok(Some(authored))
     }
@@ -94,10 +99,11 @@ impl Client {
         for chunk in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
             let request = MirrorOffsetsRequest {
                 group_id: group,
-                commits: chunk.iter().map(commit_part).collect(),
+                commits: chunk.iter().map(offset_change_to_wire).collect(),
                 ..Default::default()
             };
-            self.ask_group(group, &request, error_code).await?;
+            self.call_group_coordinator(group, &request, decode_error_code)
+                .await?;
         }
         Ok(())
     }
@@ -117,23 +123,25 @@ impl Client {
         for chunk in changes.chunks(MirrorOffsetsRequest::PARTS_MAX) {
             let request = MirrorOffsetsRequest {
                 group_id: group,
-                notes: chunk.iter().map(note_part).collect(),
+                notes: chunk.iter().map(note_change_to_wire).collect(),
                 ..Default::default()
             };
-            let (_, reply) = self.ask_group(group, &request, error_code).await?;
-            are_all_applied &= reply.read::<MirrorOffsetsResponse<'_>>()?.skipped_count == 0;
+            let (_, reply) = self
+                .call_group_coordinator(group, &request, decode_error_code)
+                .await?;
+            are_all_applied &= reply.decode::<MirrorOffsetsResponse<'_>>()?.skipped_count == 0;
         }
         Ok(are_all_applied)
     }
 }
 
 /// Returns the top-level error code of a MirrorOffsets response.
-fn error_code/*>decode_error_code*/(reply: &Reply) -> Result<ErrorCode, Error> {
-    Ok(reply.read::<MirrorOffsetsResponse<'_>>()?.error_code)
+fn decode_error_code(reply: &Reply) -> Result<ErrorCode, Error> {
+    Ok(reply.decode::<MirrorOffsetsResponse<'_>>()?.error_code)
 }
 
 /// Converts an offset change to its entry in the request, where -1 stands for no offset.
-fn commit_part/*>offset_change_to_wire*/(change: &MirroredOffsetChange) -> MirrorOffsetsCommit<'_> {
+fn offset_change_to_wire(change: &MirroredOffsetChange) -> MirrorOffsetsCommit<'_> {
     let commit = change.commit.as_ref();
     MirrorOffsetsCommit {
         topic_id: change.topic,
@@ -146,7 +154,7 @@ fn commit_part/*>offset_change_to_wire*/(change: &MirroredOffsetChange) -> Mirro
 }
 
 /// Converts a note change to its entry in the request.
-fn note_part/*>note_change_to_wire*/(change: &OffsetNoteChange) -> MirrorOffsetsNoteChange<'_> {
+fn note_change_to_wire(change: &OffsetNoteChange) -> MirrorOffsetsNoteChange<'_> {
     MirrorOffsetsNoteChange {
         topic_id: change.topic,
         partition: change.partition.0,

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{Exclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
+use corelog_base::{MirrorExclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
 use corelog_wire::kafka::{
     ErrorCode, MirrorPairRequest, MirrorPairResponse, PairChangeData, SourceSettingData,
 };
 
-use crate::error::check;
-use crate::protocol::milliseconds;
-use crate::{AnyRequest, Client, Error, Kind, Reply};
+use crate::error::check_code;
+use crate::protocol::to_wire_ms;
+use crate::{AnyRequest, Client, Error, ErrorKind, Reply};
 
 /// The stored patterns that select topics to mirror, each with the matching topics for which the
 /// mirror process found no mirror.
@@ -17,9 +17,9 @@ pub type PairPatterns = BTreeMap<PairPattern, Vec<UnmirroredTopic>>;
 
 /// The mirroring configuration that a cluster stores under a topic's name, beside its target.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct PairTopic/*>TopicMirrorConfig*/ {
+pub struct TopicMirrorConfig {
     /// The topic's exclusion from mirroring, if it has one.
-    pub exclusion: Option<Exclusion>,
+    pub exclusion: Option<MirrorExclusion>,
     /// The stored settings of the source topic.
     pub source_settings: SourceSettings,
 }
@@ -35,10 +35,10 @@ impl Client {
             list_patterns: true,
             ..Default::default()
         };
-        let Some(reply) = self.read_pair(request).await? else {
+        let Some(reply) = self.read_mirror_pair(request).await? else {
             return Ok(None);
         };
-        let response: MirrorPairResponse<'_> = reply.read()?;
+        let response: MirrorPairResponse<'_> = reply.decode()?;
         let patterns = response.patterns.iter().map(|pattern| pattern.to_pattern());
         Ok(Some(patterns.collect()))
     }
@@ -48,26 +48,30 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
-    pub async fn pair_topics/*>topic_mirror_configs*/(
+    pub async fn topic_mirror_configs(
         &self,
         names: &[&str],
-    ) -> Result<BTreeMap<String, Result<PairTopic, Error>>, Error> {
+    ) -> Result<BTreeMap<String, Result<TopicMirrorConfig, Error>>, Error> {
         let mut configs = BTreeMap::new();
         for names in names.chunks(MirrorPairRequest::PARTS_MAX) {
             let request = MirrorPairRequest {
                 topics: names.to_vec().into(),
                 ..Default::default()
             };
-            let Some(reply) = self.read_pair(request).await? else {
+            let Some(reply) = self.read_mirror_pair(request).await? else {
                 return Ok(BTreeMap::new());
             };
-            let response: MirrorPairResponse<'_> = reply.read()?;
+            let response: MirrorPairResponse<'_> = reply.decode()?;
             for (name, result) in names.iter().zip(response.topics.iter()) {
                 let context = || format!("describe the mirroring of topic '{name}'");
-                let topic = check(result.error_code, None, context).map(|()| PairTopic {
-                    exclusion: Exclusion::from_parts(result.exclusion, result.excluded_source),
-                    source_settings: SourceSettingData::to_settings(&result.source_settings),
-                });
+                let topic =
+                    check_code(result.error_code, None, context).map(|()| TopicMirrorConfig {
+                        exclusion: MirrorExclusion::from_parts(
+                            result.exclusion,
+                            result.excluded_source,
+                        ),
+                        source_settings: SourceSettingData::to_settings(&result.source_settings),
+                    });
                 configs.insert((*name).to_owned(), topic);
             }
         }
@@ -80,21 +84,21 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request. Some changes may have been made
     /// then.
-    pub async fn change_pair/*>alter_mirror_pair*/(
+    pub async fn alter_mirror_pair(
         &self,
         changes: &[PairChange],
     ) -> Result<Vec<Result<(), Error>>, Error> {
         let mut outcomes = Vec::new();
         for changes in changes.chunks(MirrorPairRequest::PARTS_MAX) {
             let request = MirrorPairRequest {
-                changes: changes.iter().map(PairChangeData::of).collect(),
+                changes: changes.iter().map(PairChangeData::from_change).collect(),
                 ..Default::default()
             };
-            let reply = self.ask_pair(request).await?;
-            let response: MirrorPairResponse<'_> = reply.read()?;
+            let reply = self.call_mirror_pair(request).await?;
+            let response: MirrorPairResponse<'_> = reply.decode()?;
             for result in response.changes.iter() {
                 let context = || "change the mirror's configuration".to_owned();
-                outcomes.push(check(result.error_code, result.error_message, context));
+                outcomes.push(check_code(result.error_code, result.error_message, context));
             }
         }
         Ok(outcomes)
@@ -102,26 +106,29 @@ impl Client {
 
     /// Sends a MirrorPair request that only reads. Returns `None` if the cluster cannot store the
     /// mirror's configuration.
-    async fn read_pair/*>read_mirror_pair*/(&self, request: MirrorPairRequest<'_>) -> Result<Option<Reply>, Error> {
-        let reply = match self.ask_pair(request).await {
-            Err(error) if error.kind == Kind::Unsupported => return Ok(None),
+    async fn read_mirror_pair(
+        &self,
+        request: MirrorPairRequest<'_>,
+    ) -> Result<Option<Reply>, Error> {
+        let reply = match self.call_mirror_pair(request).await {
+            Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
             reply => reply?,
         };
         let stores_facts = {
-            let response: MirrorPairResponse<'_> = reply.read()?;
+            let response: MirrorPairResponse<'_> = reply.decode()?;
             response.stores_facts
         };
         Ok(stores_facts.then_some(reply))
     }
 
     /// Sends MirrorPair to the controller, and retries until each part has a final outcome.
-    async fn ask_pair/*>call_mirror_pair*/(&self, mut request: MirrorPairRequest<'_>) -> Result<Reply, Error> {
+    async fn call_mirror_pair(&self, mut request: MirrorPairRequest<'_>) -> Result<Reply, Error> {
         let wait = self.options().request_timeout;
-        request.timeout_ms = milliseconds(wait);
+        request.timeout_ms = to_wire_ms(wait);
         let change_count = request.changes.len();
         let topic_count = request.topics.len();
         let request: &dyn AnyRequest = &request;
-        self.answered(move || async move {
+        self.with_retries(move || async move {
             let reply = self.call_controller(request, wait).await?;
             check_complete(&reply, change_count, topic_count)?;
             Ok(reply)
@@ -133,14 +140,14 @@ impl Client {
 /// Checks that a MirrorPair response has a decision for each change, and a result for each topic.
 fn check_complete(reply: &Reply, change_count: usize, topic_count: usize) -> Result<(), Error> {
     let context = || "request the mirror's configuration".to_owned();
-    let response: MirrorPairResponse<'_> = reply.read()?;
-    check(response.error_code, response.error_message, context)?;
+    let response: MirrorPairResponse<'_> = reply.decode()?;
+    check_code(response.error_code, response.error_message, context)?;
     if response.changes.len() != change_count || response.topics.len() != topic_count {
         let message = "the response about the mirror's configuration doesn't match the request";
-        return Err(Error::new(Kind::Protocol, message));
+        return Err(Error::new(ErrorKind::Protocol, message));
     }
     let undecided = [ErrorCode::NOT_CONTROLLER, ErrorCode::REQUEST_TIMED_OUT];
     let mut codes = response.changes.iter().map(|result| result.error_code);
     let code = codes.find(|code| undecided.contains(code));
-    check(code.unwrap_or(ErrorCode::NONE), None, context)
+    check_code(code.unwrap_or(ErrorCode::NONE), None, context)
 }

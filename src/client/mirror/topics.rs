@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{
-    MirrorProgress, MirrorReport, MirrorStanding, MirrorTarget, Offset, PartitionIndex, TopicId,
+    MirrorPartitionStatus, MirrorProgress, MirrorReport, MirrorTarget, Offset, PartitionIndex,
+    TopicId,
 };
 use corelog_wire::kafka::{
     AlterMirrorRequest, AlterMirrorResponse, ErrorCode, MirrorAppendPart, MirrorAppendRequest,
@@ -13,18 +14,18 @@ use corelog_wire::kafka::{
     MirrorReportData, MirrorTargetData,
 };
 
-use crate::error::check;
-use crate::protocol::{ANY_VERSION, milliseconds};
-use crate::routing::leader_calls::{LeaderCall, Outcome, ask_leaders};
-use crate::admin::topics::creatable;
-use crate::{AnyRequest, Client, Connection, Error, Kind, NewTopic, Reply, TopicPartition};
+use crate::admin::topics::new_topic_to_wire;
+use crate::error::check_code;
+use crate::protocol::{ANY_VERSION, to_wire_ms};
+use crate::routing::leader_calls::{LeaderCall, PartitionResult, call_leaders};
+use crate::{AnyRequest, Client, Connection, Error, ErrorKind, NewTopic, Reply, TopicPartition};
 
 /// A topic that takes part in mirroring, in any role.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MirroredTopic {
     pub name: String,
     pub id: TopicId,
-    pub partitions/*>partition_count*/: u32,
+    pub partition_count: u32,
     /// The topic's mirroring record in the metadata, with the role that its partitions follow.
     pub target: MirrorTarget,
 }
@@ -48,14 +49,14 @@ pub struct MirrorAppend {
     pub report: Option<MirrorReport>,
     /// The progress of mirroring. It accompanies each report to a partition that is a mirror.
     pub progress: Option<MirrorProgress>,
-    /// The mirror process's opaque report on the topic's groups ([`MirrorStanding::detail`]).
-    /// `None` leaves it unchanged.
+    /// The mirror process's opaque report on the topic's groups
+    /// ([`MirrorPartitionStatus::detail`]). `None` leaves it unchanged.
     pub detail: Option<Bytes>,
 }
 
 /// The start and end offsets of a mirrored partition after an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MirrorEnds/*>MirrorLogBounds*/ {
+pub struct MirrorLogBounds {
     pub log_start: Offset,
     /// The offset after the last committed record.
     pub end: Offset,
@@ -76,19 +77,24 @@ impl Client {
                 list_from: Some(&page_start),
                 ..Default::default()
             };
-            let reply = self.ask_mirror(request, "list the mirrored topics").await?;
-            let response: AlterMirrorResponse<'_> = reply.read()?;
+            let reply = self
+                .call_alter_mirror(request, "list the mirrored topics")
+                .await?;
+            let response: AlterMirrorResponse<'_> = reply.decode()?;
             for topic in response.topics.iter() {
                 topics.push(MirroredTopic {
                     name: topic.name.to_owned(),
                     id: topic.topic_id,
-                    partitions: topic.partitions,
-                    target: topic.target.to_target().ok_or_else(unknown_number)?,
+                    partition_count: topic.partitions,
+                    target: topic.target.to_target().ok_or_else(unknown_role_error)?,
                 });
             }
             // A page that doesn't advance would make this loop endless.
-            if response.list_next.is_some_and(|next_page| next_page <= page_start.as_str()) {
-                return Err(mismatch());
+            if response
+                .list_next
+                .is_some_and(|next_page| next_page <= page_start.as_str())
+            {
+                return Err(response_mismatch_error());
             }
             next_page = response.list_next.map(str::to_owned);
         }
@@ -108,9 +114,14 @@ impl Client {
         for chunk in topics.chunks(AlterMirrorRequest::PARTS_MAX) {
             let names = chunk.iter().map(|(topic, _)| topic.name.clone()).collect();
             let attempt = |names| self.create_mirrors_once(chunk, names);
-            let by_name = BTreeMap::from_iter(self.within_quota(names, attempt).await?);
+            let by_name = BTreeMap::from_iter(self.with_quota_retries(names, attempt).await?);
             for (topic, _) in chunk {
-                outcomes.push(by_name.get(&topic.name).cloned().ok_or_else(mismatch)?);
+                outcomes.push(
+                    by_name
+                        .get(&topic.name)
+                        .cloned()
+                        .ok_or_else(response_mismatch_error)?,
+                );
             }
         }
         Ok(outcomes)
@@ -126,23 +137,26 @@ impl Client {
             .iter()
             .filter(|(topic, _)| names.contains(&topic.name))
             .map(|(topic, target)| MirrorCreation {
-                topic: creatable(topic),
-                target: MirrorTargetData::of(target),
+                topic: new_topic_to_wire(topic),
+                target: MirrorTargetData::from_target(target),
             })
             .collect();
         let request = AlterMirrorRequest {
             creations: creations.clone().into(),
             ..Default::default()
         };
-        let reply = self.ask_mirror(request, "create mirrored topics").await?;
-        let response: AlterMirrorResponse<'_> = reply.read()?;
-        let outcomes = paired(&creations, response.creations.iter())?.map(|(creation, result)| {
-            let name = creation.topic.name;
-            let checked = check(result.error_code, result.error_message, || {
-                format!("create topic '{name}'")
+        let reply = self
+            .call_alter_mirror(request, "create mirrored topics")
+            .await?;
+        let response: AlterMirrorResponse<'_> = reply.decode()?;
+        let outcomes =
+            zip_with_results(&creations, response.creations.iter())?.map(|(creation, result)| {
+                let name = creation.topic.name;
+                let checked = check_code(result.error_code, result.error_message, || {
+                    format!("create topic '{name}'")
+                });
+                (name.to_owned(), checked)
             });
-            (name.to_owned(), checked)
-        });
         Ok(outcomes.collect())
     }
 
@@ -159,7 +173,7 @@ impl Client {
         target: &MirrorTarget,
     ) -> Result<MirrorTarget, Error> {
         let mut outcomes = self.alter_mirrors(&[(topic, target.clone())]).await?;
-        outcomes.pop().ok_or_else(mismatch)?
+        outcomes.pop().ok_or_else(response_mismatch_error)?
     }
 
     /// Replaces the mirror targets of many topics, like [`Client::alter_mirror`]. The outcomes are
@@ -175,13 +189,19 @@ impl Client {
         let mut outcomes = Vec::new();
         for chunk in targets.chunks(AlterMirrorRequest::PARTS_MAX) {
             let request = AlterMirrorRequest {
-                changes: chunk.iter().map(|(topic_id, target)| target_change(*topic_id, target)).collect(),
+                changes: chunk
+                    .iter()
+                    .map(|(topic_id, target)| target_change_to_wire(*topic_id, target))
+                    .collect(),
                 ..Default::default()
             };
-            let reply = self.ask_mirror(request, &action(&chunk[0].1)).await?;
-            let response: AlterMirrorResponse<'_> = reply.read()?;
-            for ((_, target), result) in paired(chunk, response.changes.iter())? {
-                let checked = check(result.error_code, result.error_message, || action(target));
+            let reply = self
+                .call_alter_mirror(request, &action(&chunk[0].1))
+                .await?;
+            let response: AlterMirrorResponse<'_> = reply.decode()?;
+            for ((_, target), result) in zip_with_results(chunk, response.changes.iter())? {
+                let checked =
+                    check_code(result.error_code, result.error_message, || action(target));
                 outcomes.push(checked.map(|()| MirrorTarget {
                     revision: result.revision,
                     generation: result.generation,
@@ -193,27 +213,27 @@ impl Client {
     }
 
     /// Requests each partition's mirroring status from its leader. Each has its own outcome.
-    pub async fn mirror_standings/*>mirror_statuses*/(
+    pub async fn mirror_statuses(
         &self,
         partitions: &[TopicPartition],
-    ) -> BTreeMap<TopicPartition, Result<MirrorStanding, Error>> {
+    ) -> BTreeMap<TopicPartition, Result<MirrorPartitionStatus, Error>> {
         let items = partitions.iter().map(|p| (p.clone(), ())).collect();
-        BTreeMap::from_iter(ask_leaders(self, &Standings, items).await)
+        BTreeMap::from_iter(call_leaders(self, &MirrorStatusCall, items).await)
     }
 
     /// Sends AlterMirror to the controller, and retries until each part has a final outcome. All
     /// changes of this API are idempotent. `context` names the operation in errors.
-    async fn ask_mirror/*>call_alter_mirror*/(
+    async fn call_alter_mirror(
         &self,
         mut request: AlterMirrorRequest<'_>,
         context: &str,
     ) -> Result<Reply, Error> {
         let wait = self.options().request_timeout;
-        request.timeout_ms = milliseconds(wait);
+        request.timeout_ms = to_wire_ms(wait);
         let request: &dyn AnyRequest = &request;
-        self.answered(move || async move {
+        self.with_retries(move || async move {
             let reply = self.call_controller(request, wait).await?;
-            decided(&reply, context)?;
+            decode_final_response(&reply, context)?;
             Ok(reply)
         })
         .await
@@ -231,23 +251,23 @@ impl Connection {
         &self,
         holder: u64,
         parts: &[MirrorAppend],
-    ) -> Result<Vec<Result<MirrorEnds, Error>>, Error> {
+    ) -> Result<Vec<Result<MirrorLogBounds, Error>>, Error> {
         let wait = self.request_timeout();
         let request = MirrorAppendRequest {
             holder,
-            timeout_ms: milliseconds(wait),
-            parts: parts.iter().map(append_part).collect(),
+            timeout_ms: to_wire_ms(wait),
+            parts: parts.iter().map(append_to_wire).collect(),
         };
         let reply = self.call(ANY_VERSION, &request, wait).await?;
-        let response: MirrorAppendResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || {
+        let response: MirrorAppendResponse<'_> = reply.decode()?;
+        check_code(response.error_code, response.error_message, || {
             format!("append to mirrored topics at {}", self.address())
         })?;
-        let outcomes = paired(parts, response.parts.iter())?.map(|(part, result)| {
-            let checked = check(result.error_code, result.error_message, || {
+        let outcomes = zip_with_results(parts, response.parts.iter())?.map(|(part, result)| {
+            let checked = check_code(result.error_code, result.error_message, || {
                 format!("append to partition {}", part.partition)
             });
-            checked.map(|()| MirrorEnds {
+            checked.map(|()| MirrorLogBounds {
                 log_start: Offset(result.log_start),
                 end: Offset(result.end),
             })
@@ -256,25 +276,25 @@ impl Connection {
     }
 }
 
-fn target_change/*>target_change_to_wire*/(topic_id: TopicId, target: &MirrorTarget) -> MirrorChange<'_> {
+fn target_change_to_wire(topic_id: TopicId, target: &MirrorTarget) -> MirrorChange<'_> {
     MirrorChange {
         topic_id,
-        target: MirrorTargetData::of(target),
+        target: MirrorTargetData::from_target(target),
     }
 }
 
 /// Converts one partition's append to its entry in the request.
-fn append_part/*>append_to_wire*/(part: &MirrorAppend) -> MirrorAppendPart<'_> {
+fn append_to_wire(part: &MirrorAppend) -> MirrorAppendPart<'_> {
     MirrorAppendPart {
         topic_id: part.topic,
         partition: part.partition.0,
         generation: part.generation,
         source: part.source,
         log_start: part.log_start.map_or(-1, |start| start.0),
-        report: part.report.as_ref().map(MirrorReportData::of),
+        report: part.report.as_ref().map(MirrorReportData::from_report),
         progress: part
             .progress
-            .map(MirrorProgressData::of)
+            .map(MirrorProgressData::from_progress)
             .unwrap_or_default(),
         detail: part.detail.as_deref(),
         records: part.batches.clone().into(),
@@ -282,33 +302,36 @@ fn append_part/*>append_to_wire*/(part: &MirrorAppend) -> MirrorAppendPart<'_> {
 }
 
 /// The request for the mirroring status of partitions.
-struct Standings/*>MirrorStatusCall*/;
+struct MirrorStatusCall;
 
-impl LeaderCall for Standings {
-    type Item = ();
-    type Out = MirrorStanding;
+impl LeaderCall for MirrorStatusCall {
+    type Input = ();
+    type Output = MirrorPartitionStatus;
 
-    async fn ask(
+    async fn send(
         &self,
         connection: &Connection,
         items: &[(TopicPartition, ())],
-    ) -> Result<Vec<Outcome<MirrorStanding>>, Error> {
+    ) -> Result<Vec<PartitionResult<MirrorPartitionStatus>>, Error> {
         let mut outcomes = Vec::new();
         for chunk in items.chunks(AlterMirrorRequest::PARTS_MAX) {
             let request = AlterMirrorRequest {
-                partitions: chunk.iter().map(|(partition, ())| named(partition)).collect(),
+                partitions: chunk
+                    .iter()
+                    .map(|(partition, ())| partition_to_wire(partition))
+                    .collect(),
                 ..Default::default()
             };
             let reply = connection
                 .call(ANY_VERSION, &request, Duration::ZERO)
                 .await?;
-            let response = decided(&reply, "describe mirrored partitions")?;
-            for ((partition, ()), result) in paired(chunk, response.partitions.iter())? {
-                let checked = check(result.error_code, result.error_message, || {
+            let response = decode_final_response(&reply, "describe mirrored partitions")?;
+            for ((partition, ()), result) in zip_with_results(chunk, response.partitions.iter())? {
+                let checked = check_code(result.error_code, result.error_message, || {
                     format!("describe {partition}")
                 });
                 let status =
-                    checked.and_then(|()| result.to_standing().ok_or_else(unknown_number));
+                    checked.and_then(|()| result.to_status().ok_or_else(unknown_role_error));
                 outcomes.push((partition.clone(), status));
             }
         }
@@ -316,7 +339,7 @@ impl LeaderCall for Standings {
     }
 }
 
-fn named/*>partition_to_wire*/(partition: &TopicPartition) -> MirrorPartition<'_> {
+fn partition_to_wire(partition: &TopicPartition) -> MirrorPartition<'_> {
     MirrorPartition {
         topic: &partition.topic,
         partition: partition.partition.0,
@@ -325,37 +348,42 @@ fn named/*>partition_to_wire*/(partition: &TopicPartition) -> MirrorPartition<'_
 
 /// Decodes an AlterMirror response. Fails if the whole request was refused, or if no controller has
 /// decided on one of its changes.
-fn decided/*>decode_final_response*/<'r>(reply: &'r Reply, context: &str) -> Result<AlterMirrorResponse<'r>, Error> {
-    let response: AlterMirrorResponse<'_> = reply.read()?;
-    check(response.error_code, response.error_message, || context.into())?;
+fn decode_final_response<'r>(
+    reply: &'r Reply,
+    context: &str,
+) -> Result<AlterMirrorResponse<'r>, Error> {
+    let response: AlterMirrorResponse<'_> = reply.decode()?;
+    check_code(response.error_code, response.error_message, || {
+        context.into()
+    })?;
     let created = response.creations.iter().map(|result| result.error_code);
     let changed = response.changes.iter().map(|result| result.error_code);
     let undecided = [ErrorCode::NOT_CONTROLLER, ErrorCode::REQUEST_TIMED_OUT];
     let code = created.chain(changed).find(|code| undecided.contains(code));
-    check(code.unwrap_or(ErrorCode::NONE), None, || context.into())?;
+    check_code(code.unwrap_or(ErrorCode::NONE), None, || context.into())?;
     Ok(response)
 }
 
 /// Pairs each part of a request with its result. Fails if their numbers differ.
-fn paired/*>zip_with_results*/<P, R: ExactSizeIterator>(
+fn zip_with_results<P, R: ExactSizeIterator>(
     parts: &[P],
     results: R,
 ) -> Result<impl Iterator<Item = (&P, R::Item)>, Error> {
     if parts.len() == results.len() {
         Ok(parts.iter().zip(results))
     } else {
-        Err(mismatch())
+        Err(response_mismatch_error())
     }
 }
 
 /// Creates the error for a response that doesn't match its request.
-fn mismatch/*>response_mismatch_error*/() -> Error {
+fn response_mismatch_error() -> Error {
     let message = "the broker's response about mirrored topics doesn't match the request";
-    Error::new(Kind::Protocol, message)
+    Error::new(ErrorKind::Protocol, message)
 }
 
 /// Creates the error for a role or state that only a newer version of corelog can decode.
-fn unknown_number/*>unknown_role_error*/() -> Error {
+fn unknown_role_error() -> Error {
     let message = "the broker names a role or state that this version of corelog doesn't know: use a newer one";
-    Error::new(Kind::Protocol, message)
+    Error::new(ErrorKind::Protocol, message)
 }

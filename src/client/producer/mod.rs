@@ -8,4 +8,4 @@ mod partition_sender;
 mod producer;
 mod raw_write;
 
-pub use producer::{Acks, Delivered, Delivery, NewRecord, Producer, ProducerOptions};
+pub use producer::{Acks, DeliveredRecord, DeliveryFuture, NewRecord, Producer, ProducerOptions};

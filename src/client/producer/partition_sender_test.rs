@@ -6,15 +6,15 @@ use std::time::Duration;
 use corelog_base::PartitionIndex;
 
 use super::*;
-use crate::testing::{TOPIC, moved_broker};
-use crate::{Client, NewRecord, Options, Producer, ProducerOptions};
+use crate::testing::{TOPIC, redirecting_broker};
+use crate::{Client, ClientOptions, NewRecord, Producer, ProducerOptions};
 
 /// The former leader may have written the batch, so a retry without idempotence could duplicate it.
 #[tokio::test]
 async fn a_leader_hint_causes_no_extra_attempt_without_idempotence() {
-    let broker = moved_broker().await;
+    let broker = redirecting_broker().await;
     let addresses = [broker.address];
-    let client = Client::connect(&addresses, Options::default());
+    let client = Client::connect(&addresses, ClientOptions::default());
     let options = ProducerOptions {
         idempotent: false,
         delivery_timeout: Duration::ZERO,
@@ -28,5 +28,5 @@ async fn a_leader_hint_causes_no_extra_attempt_without_idempotence() {
     };
     let error = producer.send(record).await.unwrap().await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-    assert_eq!(broker.asked.load(Ordering::Relaxed), 1);
+    assert_eq!(broker.request_count.load(Ordering::Relaxed), 1);
 }

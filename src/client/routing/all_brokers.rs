@@ -6,7 +6,7 @@ use super::backoff::Backoff;
 use crate::{Broker, Client, Error, TopicFilter};
 
 /// The rows from all brokers that responded, and each broker that failed with its error.
-pub(crate) type Answers/*>PartialListing*/<T> = (Vec<T>, Vec<(Broker, Error)>);
+pub(crate) type PartialListing<T> = (Vec<T>, Vec<(Broker, Error)>);
 
 impl Client {
     /// Calls `list` for every broker in turn, and collects the rows and the failures.
@@ -16,10 +16,10 @@ impl Client {
     ///
     /// # Errors
     /// If the list of brokers cannot be fetched.
-    pub(crate) async fn ask_each/*>list_from_all_brokers*/<T, F>(
+    pub(crate) async fn list_from_all_brokers<T, F>(
         &self,
         list: impl Fn(NodeId) -> F,
-    ) -> Result<Answers<T>, Error>
+    ) -> Result<PartialListing<T>, Error>
     where
         F: Future<Output = Result<Vec<T>, Error>>,
     {
@@ -38,7 +38,7 @@ impl Client {
             let Some((_, worst)) = failed.iter().find(is_permanent).or(failed.first()) else {
                 return Ok((all_rows, failed));
             };
-            if backoff.again(worst.clone()).await.is_err() {
+            if backoff.wait_to_retry(worst.clone()).await.is_err() {
                 return Ok((all_rows, failed));
             }
         }
@@ -49,10 +49,10 @@ impl Client {
 ///
 /// # Errors
 /// The error of the first broker that failed.
-pub(crate) fn whole/*>require_complete*/<T>(listing: Answers<T>) -> Result<Vec<T>, Error> {
+pub(crate) fn require_complete<T>(listing: PartialListing<T>) -> Result<Vec<T>, Error> {
     let (rows, failed) = listing;
     match failed.into_iter().next() {
-        Some((broker, error)) => Err(error.of(format_args!("broker {}", broker.node))),
+        Some((broker, error)) => Err(error.with_context(format_args!("broker {}", broker.node))),
         None => Ok(rows),
     }
 }

@@ -10,16 +10,16 @@ use std::time::Duration;
 use corelog_base::{LeaderEpoch, NodeId, PartitionIndex};
 use tokio::time::{Instant, timeout_at};
 
-use super::metadata_request::{ask, first_of};
-use super::pool::Pool;
+use super::metadata_request::{next_completed, request_metadata};
+use super::pool::BrokerConnections;
 use crate::{Broker, Client, Connection, Metadata, PartitionMetadata, TopicFilter};
 
 /// How long the other brokers may take to respond, beyond twice the time that the first one took.
-const ANSWER_WAIT/*>CROSS_CHECK_WAIT*/: Duration = Duration::from_secs(2);
+const CROSS_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 /// The brokers whose metadata is compared with that of the client's usual broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum OtherBrokers/*>CrossCheckScope*/ {
+pub(crate) enum CrossCheckScope {
     None,
     /// One broker, and another one each time.
     Next,
@@ -27,38 +27,38 @@ pub(crate) enum OtherBrokers/*>CrossCheckScope*/ {
 }
 
 /// One broker's metadata, with the connection that delivered it.
-pub(crate) struct MetadataAnswer/*>BrokerMetadataView*/ {
+pub(crate) struct BrokerMetadataView {
     pub(crate) connection: Connection,
     pub(crate) metadata: Metadata,
 }
 
 /// A client's state for comparing the metadata of several brokers, to detect stale leaders.
 #[derive(Debug, Default)]
-pub(crate) struct CrossCheck/*>MetadataCrossCheck*/ {
-    pool: Pool,
-    /// A counter that selects the broker for [`OtherBrokers::Next`], round robin.
-    turn/*>rotation*/: AtomicUsize,
+pub(crate) struct MetadataCrossCheck {
+    pool: BrokerConnections,
+    /// A counter that selects the broker for [`CrossCheckScope::Next`], round robin.
+    rotation: AtomicUsize,
     /// Whether a caller has ever requested a comparison. Other clients, such as producers, never
     /// wait for one.
     is_enabled: AtomicBool,
 }
 
-impl CrossCheck {
+impl MetadataCrossCheck {
     /// Chooses the brokers whose metadata is compared with `first`. Once comparisons are enabled,
     /// these are all other brokers if `first` names an older leader than `cached`.
-    pub(crate) fn brokers_to_ask/*>select_brokers*/(
+    pub(crate) fn select_brokers(
         &self,
-        mut scope: OtherBrokers,
+        mut scope: CrossCheckScope,
         cached: &Metadata,
-        first: &MetadataAnswer,
+        first: &BrokerMetadataView,
     ) -> Vec<Broker> {
         let was_enabled = self
             .is_enabled
-            .fetch_or(scope != OtherBrokers::None, Ordering::Relaxed);
+            .fetch_or(scope != CrossCheckScope::None, Ordering::Relaxed);
         if was_enabled && newer_partitions(&first.metadata, cached).any(|newer| newer.had_leader) {
-            scope = OtherBrokers::All;
+            scope = CrossCheckScope::All;
         }
-        if scope == OtherBrokers::None {
+        if scope == CrossCheckScope::None {
             return Vec::new();
         }
         let mut brokers = cached.brokers.clone();
@@ -66,8 +66,8 @@ impl CrossCheck {
         let is_alone = brokers.len() == 1;
         let mut brokers = Vec::from_iter(brokers.into_values());
         brokers.retain(|broker| !is_alone && broker.address() != first.connection.address());
-        if scope == OtherBrokers::Next && !brokers.is_empty() {
-            let index = self.turn.fetch_add(1, Ordering::Relaxed) % brokers.len();
+        if scope == CrossCheckScope::Next && !brokers.is_empty() {
+            let index = self.rotation.fetch_add(1, Ordering::Relaxed) % brokers.len();
             return vec![brokers.swap_remove(index)];
         }
         brokers
@@ -75,29 +75,29 @@ impl CrossCheck {
 
     /// Requests metadata from `brokers`. Returns the most current response, with the highest leader
     /// epoch that any response has for each partition.
-    pub(crate) async fn newest/*>fetch_newest*/(
+    pub(crate) async fn fetch_newest(
         &self,
         client: &Client,
         filter: TopicFilter<'_>,
-        first: MetadataAnswer,
+        first: BrokerMetadataView,
         first_latency: Duration,
         brokers: Vec<Broker>,
-    ) -> MetadataAnswer {
+    ) -> BrokerMetadataView {
         let mut silent = brokers.clone();
         let request = |broker: Broker| async move {
             let connection = self.pool.get(client.dialer(), &broker).await.ok()?;
-            let metadata = ask(&connection, filter).await.ok()?;
-            let view = MetadataAnswer {
+            let metadata = request_metadata(&connection, filter).await.ok()?;
+            let view = BrokerMetadataView {
                 connection,
                 metadata,
             };
             Some((broker.node, view))
         };
         let mut requests = Vec::from_iter(brokers.into_iter().map(request).map(Box::pin));
-        let deadline = Instant::now() + ANSWER_WAIT + first_latency * 2;
+        let deadline = Instant::now() + CROSS_CHECK_WAIT + first_latency * 2;
         let mut views = vec![first];
         while !requests.is_empty() {
-            let Ok(outcome) = timeout_at(deadline, first_of(&mut requests)).await else {
+            let Ok(outcome) = timeout_at(deadline, next_completed(&mut requests)).await else {
                 break;
             };
             // A broker that is starting may list no brokers yet.
@@ -109,12 +109,12 @@ impl CrossCheck {
                 views.push(view);
             }
         }
-        let mut newest = merge(views);
+        let mut newest = merge_views(views);
         // Epochs go down when a cluster is restored from a backup. So a cached epoch wins only
         // while its leader is a broker of the cluster that doesn't respond.
         silent.retain(|broker| newest.metadata.brokers.contains_key(&broker.node));
         let is_silent = |node: NodeId| silent.iter().any(|broker| broker.node == node);
-        adopt_newer(&mut newest.metadata, &client.known(), &|newer| {
+        adopt_newer_partitions(&mut newest.metadata, &client.cached_metadata(), &|newer| {
             newer.had_leader && newer.partition.leader.is_some_and(is_silent)
         });
         newest
@@ -134,15 +134,15 @@ struct NewerPartition<'a> {
 ///
 /// The lists of topics and brokers have no version, so they come from the most current view. Among
 /// equals, that is the first.
-fn merge/*>merge_views*/(mut views: Vec<MetadataAnswer>) -> MetadataAnswer {
+fn merge_views(mut views: Vec<BrokerMetadataView>) -> BrokerMetadataView {
     let mut highest = views[0].metadata.clone();
     for other in &views[1..] {
-        adopt_newer(&mut highest, &other.metadata, &|_| true);
+        adopt_newer_partitions(&mut highest, &other.metadata, &|_| true);
     }
     let staleness = |index: &usize| {
         let view = &views[*index];
         // Current brokers no longer list a broker that the controller has fenced.
-        let omits_sender = |other: &&MetadataAnswer| {
+        let omits_sender = |other: &&BrokerMetadataView| {
             let mut brokers = other.metadata.brokers.values();
             !brokers.any(|broker| broker.address() == view.connection.address())
         };
@@ -155,14 +155,14 @@ fn merge/*>merge_views*/(mut views: Vec<MetadataAnswer>) -> MetadataAnswer {
     let index = (0..views.len()).min_by_key(staleness).unwrap_or(0);
     let mut newest = views.swap_remove(index);
     for other in &views {
-        adopt_newer(&mut newest.metadata, &other.metadata, &|_| true);
+        adopt_newer_partitions(&mut newest.metadata, &other.metadata, &|_| true);
     }
     newest
 }
 
 /// Copies into `base` the partitions that are more recent in `other` and pass `should_adopt`. Adds
 /// their leaders to its brokers.
-fn adopt_newer/*>adopt_newer_partitions*/(
+fn adopt_newer_partitions(
     base: &mut Metadata,
     other: &Metadata,
     should_adopt: &dyn Fn(&NewerPartition<'_>) -> bool,
@@ -174,11 +174,7 @@ fn adopt_newer/*>adopt_newer_partitions*/(
                 .partitions
                 .insert(newer.index, newer.partition.clone());
         }
-        if let Some(leader) = newer
-            .partition
-            .leader
-            .and_then(|id| other.brokers.get(&id))
-        {
+        if let Some(leader) = newer.partition.leader.and_then(|id| other.brokers.get(&id)) {
             base.brokers
                 .entry(leader.node)
                 .or_insert_with(|| leader.clone());
@@ -203,18 +199,20 @@ fn newer_partitions<'a>(
             .iter()
             .filter_map(move |(index, partition)| {
                 let older = base_topic.partitions.get(index);
-                (older.map(recency) < Some(recency(partition))).then(|| NewerPartition {
-                    topic,
-                    index: *index,
-                    partition,
-                    had_leader: older.is_some_and(|older| older.leader.is_some()),
+                (older.map(leadership_recency) < Some(leadership_recency(partition))).then(|| {
+                    NewerPartition {
+                        topic,
+                        index: *index,
+                        partition,
+                        had_leader: older.is_some_and(|older| older.leader.is_some()),
+                    }
                 })
             })
     })
 }
 
 /// Returns a key that orders views of a partition: by leader epoch, then by having a leader.
-fn recency/*>leadership_recency*/(partition: &PartitionMetadata) -> (LeaderEpoch, bool) {
+fn leadership_recency(partition: &PartitionMetadata) -> (LeaderEpoch, bool) {
     (partition.leader_epoch, partition.leader.is_some())
 }
 

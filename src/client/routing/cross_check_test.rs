@@ -9,9 +9,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::testing::{
-    TOPIC, TOPIC_ID, encode, listed, metadata, never_times_out, next, tell_versions,
+    TOPIC, TOPIC_ID, encode_response, list_offsets_response, metadata_response, never_times_out,
+    read_request, send_api_versions,
 };
-use crate::{Isolation, OffsetAt, TopicPartition};
+use crate::{Isolation, OffsetSpec, TopicPartition};
 
 /// A broker that names itself as the leader, and reports its node id as the log end offset.
 #[derive(Clone, Copy)]
@@ -23,11 +24,11 @@ struct MockBroker {
     connection_count: usize,
 }
 
-type Brokers/*>MockBrokers*/ = Arc<Mutex<Vec<MockBroker>>>;
+type MockBrokers = Arc<Mutex<Vec<MockBroker>>>;
 
 /// Starts broker 0 at epoch 3 and broker 1 at epoch 4, and connects to broker 0.
-async fn start() -> (Client, Brokers) {
-    let brokers = Brokers::default();
+async fn start() -> (Client, MockBrokers) {
+    let brokers = MockBrokers::default();
     for (index, epoch) in [3, 4].into_iter().enumerate() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         brokers.lock().unwrap().push(MockBroker {
@@ -54,18 +55,24 @@ async fn start() -> (Client, Brokers) {
     )
 }
 
-async fn serve(mut socket: TcpStream, index: usize, brokers: Brokers) {
-    while let Some(frame) = next(&mut socket).await {
+async fn serve(mut socket: TcpStream, index: usize, brokers: MockBrokers) {
+    while let Some(frame) = read_request(&mut socket).await {
         let brokers = brokers.lock().unwrap().clone();
         let (header, _) = RequestHeader::decode(&frame).unwrap();
         let response = match header.api().unwrap() {
             _ if brokers[index].is_down => return,
             ApiKey::ApiVersions => {
-                tell_versions(&mut socket, &frame).await;
+                send_api_versions(&mut socket, &frame).await;
                 continue;
             }
-            ApiKey::Metadata => encode(ApiKey::Metadata, &header, &metadata_of(&brokers, index)),
-            api => encode(api, &header, &listed(index.try_into().unwrap())),
+            ApiKey::Metadata => {
+                encode_response(ApiKey::Metadata, &header, &metadata_of(&brokers, index))
+            }
+            api => encode_response(
+                api,
+                &header,
+                &list_offsets_response(index.try_into().unwrap()),
+            ),
         };
         socket.write_all(&response).await.unwrap();
     }
@@ -73,7 +80,7 @@ async fn serve(mut socket: TcpStream, index: usize, brokers: Brokers) {
 
 /// Builds the Metadata response of the broker at `index`.
 fn metadata_of(brokers: &[MockBroker], index: usize) -> MetadataResponse<'static> {
-    let mut response = metadata(0, index.try_into().unwrap());
+    let mut response = metadata_response(0, index.try_into().unwrap());
     let mut topic = response.topics.first().unwrap();
     let mut partition = topic.partitions.first().unwrap();
     partition.leader_epoch = brokers[index].epoch;
@@ -81,7 +88,7 @@ fn metadata_of(brokers: &[MockBroker], index: usize) -> MetadataResponse<'static
     topic.topic_id = brokers[index].topic_id;
     response.topics = vec![topic].into();
     let listed = brokers.iter().zip(0..).map(|(mock, node_id)| {
-        let mut broker = metadata(mock.port, 0).brokers.first().unwrap();
+        let mut broker = metadata_response(mock.port, 0).brokers.first().unwrap();
         broker.node_id = node_id;
         broker
     });
@@ -100,7 +107,7 @@ fn leader(metadata: Result<Metadata, crate::Error>) -> i32 {
 async fn log_end(client: &Client) -> Offset {
     let items = vec![(
         TopicPartition::new(TOPIC, PartitionIndex(0)),
-        OffsetAt::Latest,
+        OffsetSpec::Latest,
     )];
     let (_, result) = client
         .list_offsets(items, Isolation::Uncommitted)
@@ -113,14 +120,20 @@ async fn log_end(client: &Client) -> Offset {
 async fn the_highest_epoch_wins_and_routes_later_requests() {
     let (client, _brokers) = start().await;
     assert_eq!(log_end(&client).await, Offset(0));
-    assert_eq!(leader(client.metadata_in_turn(TopicFilter::All).await), 1);
+    assert_eq!(
+        leader(client.metadata_from_two_brokers(TopicFilter::All).await),
+        1
+    );
     assert_eq!(log_end(&client).await, Offset(1));
 }
 
 #[tokio::test]
 async fn an_epoch_goes_down_only_if_its_leader_agrees() {
     let (client, brokers) = start().await;
-    assert_eq!(leader(client.metadata_from_all(TopicFilter::All).await), 1);
+    assert_eq!(
+        leader(client.metadata_from_all_brokers(TopicFilter::All).await),
+        1
+    );
     brokers.lock().unwrap()[1].is_down = true;
     assert_eq!(leader(client.metadata(TopicFilter::All).await), 1);
     brokers.lock().unwrap()[1].epoch = 2;
@@ -132,7 +145,10 @@ async fn an_epoch_goes_down_only_if_its_leader_agrees() {
 async fn the_epoch_of_another_topic_id_does_not_count() {
     let (client, brokers) = start().await;
     brokers.lock().unwrap()[1].topic_id = TopicId([9; 16]);
-    assert_eq!(leader(client.metadata_from_all(TopicFilter::All).await), 0);
+    assert_eq!(
+        leader(client.metadata_from_all_brokers(TopicFilter::All).await),
+        0
+    );
 }
 
 #[tokio::test]

@@ -9,16 +9,16 @@ use crate::Error;
 /// The last error after which a call was retried, so that a program can report why it is waiting.
 /// Clones share it.
 #[derive(Clone, Default, Debug)]
-pub struct Trouble/*>LastRetryError*/(Arc<Mutex<Option<(Instant, Error)>>>);
+pub struct LastRetryError(Arc<Mutex<Option<(Instant, Error)>>>);
 
-impl Trouble {
+impl LastRetryError {
     /// Records `error` as having occurred now.
-    pub(crate) fn note/*>record*/(&self, error: &Error) {
-        self.note_until(Instant::now(), error);
+    pub(crate) fn record(&self, error: &Error) {
+        self.record_until(Instant::now(), error);
     }
 
     /// Records an error that lasts until `end`, such as throttling.
-    pub(crate) fn note_until/*>record_until*/(&self, end: Instant, error: &Error) {
+    pub(crate) fn record_until(&self, end: Instant, error: &Error) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *last = Some((end, error.clone()));
     }

@@ -6,49 +6,53 @@ use corelog_base::{NodeId, PartitionIndex};
 use corelog_wire::kafka::ErrorCode;
 
 use super::backoff::Backoff;
-use super::pool::Pool;
-use crate::{Client, Connection, Error, Metadata, Options, TopicFilter, TopicPartition};
+use super::pool::BrokerConnections;
+use crate::{Client, ClientOptions, Connection, Error, Metadata, TopicFilter, TopicPartition};
 
 /// A partition with its result of a request.
-pub(crate) type Outcome/*>PartitionResult*/<T> = (TopicPartition, Result<T, Error>);
+pub(crate) type PartitionResult<T> = (TopicPartition, Result<T, Error>);
 
 /// A request that carries many partitions of one leader.
 pub(crate) trait LeaderCall: Sync {
     /// The request's argument for one partition.
-    type Item/*>Input*/: Clone + Send + Sync;
+    type Input: Clone + Send + Sync;
     /// The result for one partition.
-    type Out/*>Output*/: Send;
+    type Output: Send;
 
     /// Sends the request to one leader, without retries. An `Err` applies to all of `items`.
-    fn ask/*>send*/(
+    fn send(
         &self,
         connection: &Connection,
-        items: &[(TopicPartition, Self::Item)],
-    ) -> impl Future<Output = Result<Vec<Outcome<Self::Out>>, Error>> + Send;
+        items: &[(TopicPartition, Self::Input)],
+    ) -> impl Future<Output = Result<Vec<PartitionResult<Self::Output>>, Error>> + Send;
 }
 
 /// Sends `call` to the leader of each partition, and retries the partitions with retriable errors,
 /// such as a leader change. When the retries are used up, each keeps its last error.
 ///
 /// The steps that don't depend on `C` are separate functions, so that they are compiled once.
-pub(crate) async fn ask_leaders/*>call_leaders*/<C: LeaderCall>(
+pub(crate) async fn call_leaders<C: LeaderCall>(
     client: &Client,
     call: &C,
-    items: Vec<(TopicPartition, C::Item)>,
-) -> Vec<Outcome<C::Out>> {
-    let mut retries = Tries::new(client);
+    items: Vec<(TopicPartition, C::Input)>,
+) -> Vec<PartitionResult<C::Output>> {
+    let mut retries = LeaderCallRetries::new(client);
     let mut outcomes = Vec::with_capacity(items.len());
     let mut remaining = items;
     while !remaining.is_empty() {
         let mut failed = Vec::new();
-        for outcome in ask_once(client, &retries.pool, call, &remaining).await {
+        for outcome in call_leaders_once(client, &retries.pool, call, &remaining).await {
             match outcome {
                 (partition, Err(error)) if error.is_retriable() => failed.push((partition, error)),
                 finished => outcomes.push(finished),
             }
         }
-        let Some(to_retry) = retries.again(&failed).await else {
-            outcomes.extend(failed.into_iter().map(|(partition, error)| (partition, Err(error))));
+        let Some(to_retry) = retries.wait_to_retry(&failed).await else {
+            outcomes.extend(
+                failed
+                    .into_iter()
+                    .map(|(partition, error)| (partition, Err(error))),
+            );
             break;
         };
         remaining.retain(|(partition, _)| to_retry.contains(partition));
@@ -57,59 +61,64 @@ pub(crate) async fn ask_leaders/*>call_leaders*/<C: LeaderCall>(
     outcomes
 }
 
-/// The state that [`ask_leaders`] keeps from one attempt to the next.
-struct Tries/*>LeaderCallRetries*/<'c> {
-    options: &'c Options,
-    pool: Pool,
+/// The state that [`call_leaders`] keeps from one attempt to the next.
+struct LeaderCallRetries<'c> {
+    options: &'c ClientOptions,
+    pool: BrokerConnections,
     backoff: Backoff,
     /// The number of attempts that have failed with `UNKNOWN_TOPIC_OR_PARTITION`.
-    unknown/*>unknown_topic_count*/: u32,
+    unknown_topic_count: u32,
 }
 
-impl<'c> Tries<'c> {
+impl<'c> LeaderCallRetries<'c> {
     fn new(client: &'c Client) -> Self {
         Self {
             options: client.options(),
             pool: client.idle_pools().take(),
             backoff: Backoff::new(client),
-            unknown: 0,
+            unknown_topic_count: 0,
         }
     }
 
     /// Sleeps until the next attempt, and returns the partitions to retry. Returns `None` if the
     /// retries are used up.
-    async fn again/*>wait_to_retry*/(
+    async fn wait_to_retry(
         &mut self,
         failed: &[(TopicPartition, Error)],
     ) -> Option<BTreeSet<TopicPartition>> {
         if let Some((_, error)) = failed.first() {
-            self.unknown += u32::from(is_unknown(error));
-            if self.unknown >= self.options.unknown_topic_tries {
+            self.unknown_topic_count += u32::from(is_unknown_topic(error));
+            if self.unknown_topic_count >= self.options.unknown_topic_tries {
                 return None;
             }
-            self.backoff.again(error.clone()).await.ok()?;
+            self.backoff.wait_to_retry(error.clone()).await.ok()?;
         }
-        Some(failed.iter().map(|(partition, _)| partition.clone()).collect())
+        Some(
+            failed
+                .iter()
+                .map(|(partition, _)| partition.clone())
+                .collect(),
+        )
     }
 }
 
-fn is_unknown/*>is_unknown_topic*/(error: &Error) -> bool {
+fn is_unknown_topic(error: &Error) -> bool {
     error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 /// Sends `call` once to each leader in turn, with the items of the partitions that it leads.
-async fn ask_once/*>call_leaders_once*/<C: LeaderCall>(
+async fn call_leaders_once<C: LeaderCall>(
     client: &Client,
-    pool: &Pool,
+    pool: &BrokerConnections,
     call: &C,
-    items: &[(TopicPartition, C::Item)],
-) -> Vec<Outcome<C::Out>> {
+    items: &[(TopicPartition, C::Input)],
+) -> Vec<PartitionResult<C::Output>> {
     let partitions = items.iter().map(|(partition, _)| partition).collect();
     let mut outcomes = Vec::new();
-    for (route, indexes) in routes(client, pool, partitions).await {
+    for (route, indexes) in route_to_leaders(client, pool, partitions).await {
         let group: Vec<_> = indexes.iter().map(|index| items[*index].clone()).collect();
         let result = match route {
-            Ok(connection) => call.ask(&connection, &group).await,
+            Ok(connection) => call.send(&connection, &group).await,
             Err(error) => Err(error),
         };
         match result {
@@ -125,27 +134,27 @@ async fn ask_once/*>call_leaders_once*/<C: LeaderCall>(
 
 /// Refreshes metadata, and groups `partitions` by leader. Each group has the connection to its
 /// leader or an error, and its indexes in `partitions`.
-async fn routes/*>route_to_leaders*/(
+async fn route_to_leaders(
     client: &Client,
-    pool: &Pool,
+    pool: &BrokerConnections,
     partitions: Vec<&TopicPartition>,
 ) -> Vec<(Result<Connection, Error>, Vec<usize>)> {
     let names: BTreeSet<&str> = partitions.iter().map(|p| p.topic.as_str()).collect();
     let names: Vec<&str> = names.into_iter().collect();
-    let metadata = match client.refresh_once(TopicFilter::Named(&names)).await {
+    let metadata = match client.refresh_metadata(TopicFilter::Named(&names)).await {
         Ok(metadata) => metadata,
         Err(error) => return vec![(Err(error), (0..partitions.len()).collect())],
     };
     let mut routes = Vec::new();
     let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for (index, partition) in partitions.into_iter().enumerate() {
-        match leader(&metadata, partition) {
+        match find_leader(&metadata, partition) {
             Ok(node) => by_leader.entry(node).or_default().push(index),
             Err(error) => routes.push((Err(error), vec![index])),
         }
     }
     for (node, indexes) in by_leader {
-        routes.push((client.connection(node, pool).await, indexes));
+        routes.push((client.pooled_connection(node, pool).await, indexes));
     }
     routes
 }
@@ -154,7 +163,10 @@ async fn routes/*>route_to_leaders*/(
 ///
 /// # Errors
 /// The topic's error, `UNKNOWN_TOPIC_OR_PARTITION`, or `LEADER_NOT_AVAILABLE`.
-pub(crate) fn leader/*>find_leader*/(metadata: &Metadata, partition: &TopicPartition) -> Result<NodeId, Error> {
+pub(crate) fn find_leader(
+    metadata: &Metadata,
+    partition: &TopicPartition,
+) -> Result<NodeId, Error> {
     let refused = |code| Err(Error::broker(code, None, &partition.to_string()));
     let Some(topic) = metadata.topics.get(&partition.topic) else {
         return refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -172,7 +184,9 @@ pub(crate) fn leader/*>find_leader*/(metadata: &Metadata, partition: &TopicParti
 }
 
 /// Groups the items of a request by topic, sorted by topic name.
-pub(crate) fn by_topic/*>group_by_topic*/<T>(items: &[(TopicPartition, T)]) -> Vec<(&str, Vec<(PartitionIndex, &T)>)> {
+pub(crate) fn group_by_topic<T>(
+    items: &[(TopicPartition, T)],
+) -> Vec<(&str, Vec<(PartitionIndex, &T)>)> {
     let mut topics: BTreeMap<&str, Vec<(PartitionIndex, &T)>> = BTreeMap::new();
     for (partition, item) in items {
         topics

@@ -14,7 +14,7 @@ pub enum TopicFilter<'a> {
     /// The topics with these names.
     Named(&'a [&'a str]),
     /// The topics with these names. The broker creates missing ones if it allows auto-creation.
-    OrCreate/*>NamedOrCreate*/(&'a [&'a str]),
+    NamedOrCreate(&'a [&'a str]),
 }
 
 /// A cluster's brokers and topics: the owned form of a Metadata response.
@@ -75,19 +75,19 @@ pub struct PartitionMetadata {
 
 impl TopicMetadata {
     /// Returns whether every partition has a leader.
-    pub(crate) fn is_led/*>has_all_leaders*/(&self) -> bool {
+    pub(crate) fn has_all_leaders(&self) -> bool {
         self.partitions.values().all(|p| p.leader.is_some())
     }
 }
 
 impl Metadata {
     /// Returns whether every partition of every topic has a leader.
-    pub(crate) fn is_led/*>has_all_leaders*/(&self) -> bool {
-        self.topics.values().all(TopicMetadata::is_led)
+    pub(crate) fn has_all_leaders(&self) -> bool {
+        self.topics.values().all(TopicMetadata::has_all_leaders)
     }
 
     /// Copies a Metadata response, and omits topics without a name.
-    pub(crate) fn of/*>from_response*/(response: &MetadataResponse<'_>) -> Self {
+    pub(crate) fn from_response(response: &MetadataResponse<'_>) -> Self {
         let brokers = response.brokers.iter().map(|broker| Broker {
             node: NodeId(broker.node_id),
             host: broker.host.to_string(),
@@ -96,7 +96,7 @@ impl Metadata {
         });
         let topics = response.topics.iter().filter_map(|topic| {
             let name = topic.name.filter(|name| !name.is_empty())?;
-            Some((name.to_string(), topic_of(&topic)))
+            Some((name.to_string(), topic_from_wire(&topic)))
         });
         Self {
             cluster_id: response.cluster_id.map(str::to_string),
@@ -108,7 +108,7 @@ impl Metadata {
 
     /// Replaces the brokers, the controller, and each topic that `newer` lists. Removes the topics
     /// that `newer` reports as unknown.
-    pub(crate) fn absorb/*>update_from*/(&mut self, newer: &Metadata) {
+    pub(crate) fn update_from(&mut self, newer: &Metadata) {
         self.cluster_id.clone_from(&newer.cluster_id);
         self.controller = newer.controller;
         self.brokers.clone_from(&newer.brokers);
@@ -123,7 +123,7 @@ impl Metadata {
 }
 
 /// Converts one topic of a Metadata response to its owned form.
-fn topic_of/*>topic_from_wire*/(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
+fn topic_from_wire(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
     let nodes = |ids: &corelog_wire::kafka::Array<'_, i32>| ids.iter().map(NodeId).collect();
     let partitions = topic.partitions.iter().map(|partition| {
         let metadata = PartitionMetadata {

@@ -14,5 +14,5 @@ pub(crate) mod metadata_request;
 pub(crate) mod pool;
 
 pub use client::Client;
-pub use last_retry_error::Trouble;
+pub use last_retry_error::LastRetryError;
 pub use metadata::{Broker, Metadata, PartitionMetadata, TopicFilter, TopicMetadata};

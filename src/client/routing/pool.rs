@@ -17,9 +17,11 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 /// A pool with one connection per broker. A caller that long-polls has its own pool, so that no
 /// other request waits behind it.
 #[derive(Debug, Default)]
-pub(crate) struct Pool/*>BrokerConnections*/(corelog_connect::Pool<NodeId, Connection, Error>);
+pub(crate) struct BrokerConnections(
+    corelog_connect::SharedConnectionPool<NodeId, Connection, Error>,
+);
 
-impl Pool {
+impl BrokerConnections {
     /// Returns the connection to `broker`. Opens a new one if there is none, if it is closed, or if
     /// the broker's address has changed.
     pub(crate) async fn get(
@@ -29,26 +31,27 @@ impl Pool {
     ) -> Result<Connection, Error> {
         let slot = self.0.slot(broker.node);
         let address = broker.address();
-        let is_usable = |connection: &Connection| !connection.is_ended() && connection.address() == address;
-        slot.get(is_usable, || dialer.open(&address)).await
+        let is_usable =
+            |connection: &Connection| !connection.is_closed() && connection.address() == address;
+        slot.get_or_open(is_usable, || dialer.open(&address)).await
     }
 }
 
 /// The connection pools of finished calls, kept for reuse. A call has its pool to itself, so it
 /// never waits behind another.
 #[derive(Debug, Default)]
-pub(crate) struct IdlePools/*>IdleConnectionPools*/(Mutex<Vec<(Pool, Instant)>>);
+pub(crate) struct IdleConnectionPools(Mutex<Vec<(BrokerConnections, Instant)>>);
 
-impl IdlePools {
+impl IdleConnectionPools {
     /// Takes the pool that was used last, or makes an empty one.
-    pub(crate) fn take(&self) -> Pool {
+    pub(crate) fn take(&self) -> BrokerConnections {
         let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
         idle.pop().map(|(pool, _)| pool).unwrap_or_default()
     }
 
     /// Keeps a pool for reuse, unless enough are idle. It must have no request in flight.
-    pub(crate) fn put_back(&self, pool: Pool) {
+    pub(crate) fn put_back(&self, pool: BrokerConnections) {
         let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if idle.len() < IDLE_POOLS_MAX {
             idle.push((pool, Instant::now()));
@@ -65,8 +68,8 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
-    use crate::connection::network::Tcp;
-    use crate::{Options, Security};
+    use crate::connection::network::TcpNetwork;
+    use crate::{ClientOptions, Security};
 
     #[tokio::test]
     async fn callers_of_a_broker_that_hangs_share_one_try() {
@@ -78,11 +81,11 @@ mod tests {
             port: silent.local_addr().unwrap().port().into(),
             rack: None,
         };
-        let options = Options {
+        let options = ClientOptions {
             request_timeout: Duration::from_millis(500),
-            ..Options::default()
+            ..ClientOptions::default()
         };
-        let pool = Arc::new(Pool::default());
+        let pool = Arc::new(BrokerConnections::default());
         let mut callers = JoinSet::new();
         for _ in 0..100 {
             let pool = Arc::clone(&pool);
@@ -90,7 +93,7 @@ mod tests {
             let options = options.clone();
             callers.spawn(async move {
                 let dialer = Dialer {
-                    network: &Tcp,
+                    network: &TcpNetwork,
                     options: &options,
                     security: &Security::plaintext(),
                 };

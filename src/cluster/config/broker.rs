@@ -4,13 +4,15 @@
 //! be set, because nothing would read them. Static rows are read at startup, and dynamic rows at
 //! any time.
 
-use super::topic::{CODECS, DURABILITIES, POLICIES, TIMESTAMPS, topic_definitions};
-use super::types::find;
-use super::{Access, Check, ConfigType, ConnectionLimits, Definition};
-use Access::{Dynamic, File, Told};
+use super::topic::{
+    CLEANUP_POLICIES, COMPRESSION_TYPES, DURABILITIES, TIMESTAMP_TYPES, topic_definitions,
+};
+use super::types::find_definition;
+use super::{ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator, ConnectionLimits};
+use ConfigAccess::{Dynamic, Informational, Static};
 use ConfigType::{Boolean, Double, Int, List, Long, Short, String};
 
-const MAX/*>LONG_MAX*/: i64 = i64::MAX;
+const LONG_MAX: i64 = i64::MAX;
 const INT_MAX: i64 = i32::MAX as i64;
 
 /// Defines a broker config.
@@ -18,15 +20,15 @@ const fn row(
     name: &'static str,
     kind: ConfigType,
     default: Option<&'static str>,
-    check: Check,
-    access: Access,
+    check: ConfigValidator,
+    access: ConfigAccess,
     documentation: &'static str,
-) -> Definition {
-    Definition {
+) -> ConfigDefinition {
+    ConfigDefinition {
         name,
         kind,
         default,
-        check,
+        validator: check,
         access,
         synonyms: &[],
         documentation,
@@ -34,37 +36,45 @@ const fn row(
 }
 
 /// Defines a read-only broker config that only reports the broker's behaviour.
-const fn told/*>informational*/(
+const fn informational(
     name: &'static str,
     kind: ConfigType,
     default: Option<&'static str>,
     documentation: &'static str,
-) -> Definition {
-    row(name, kind, default, Check::Any, Told, documentation)
+) -> ConfigDefinition {
+    row(
+        name,
+        kind,
+        default,
+        ConfigValidator::Any,
+        Informational,
+        documentation,
+    )
 }
 
 /// The placeholder documentation of a config that is the default of a topic config.
-/// [`Definition::meaning`] replaces it with that config's text.
-const DEFAULT_OF_TOPICS/*>DOC_TOPIC_DEFAULT*/: &str = "The default of the topic configuration of the same meaning.";
-/// The documentation of a config that is accepted but ignored. [`Definition::is_obeyed`] recognizes
-/// such configs by this text.
-const NOT_READ/*>DOC_NO_EFFECT*/: &str = "The default of a topic configuration that has no effect here.";
+/// [`ConfigDefinition::description`] replaces it with that config's text.
+const DOC_TOPIC_DEFAULT: &str = "The default of the topic configuration of the same meaning.";
+/// The documentation of a config that is accepted but ignored.
+/// [`ConfigDefinition::is_applied_from_file`] recognizes such configs by this text.
+const DOC_NO_EFFECT: &str = "The default of a topic configuration that has no effect here.";
 
 /// The value of `replica.selector.class` that lets consumers fetch from a replica in their rack.
-pub(crate) const NEAREST/*>RACK_AWARE_SELECTOR*/: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+pub(crate) const RACK_AWARE_SELECTOR: &str =
+    "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 /// The config that stops a broker from getting new replicas. It can only be set dynamically, for
 /// one broker, because the controller doesn't read the files of other nodes.
-pub(crate) const CORDONED/*>CORDONED_LOG_DIRS*/: &str = "cordoned.log.dirs";
+pub(crate) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The accepted values of `replica.selector.class`.
-const SELECTORS/*>REPLICA_SELECTORS*/: &[&str] = &[
+const REPLICA_SELECTORS: &[&str] = &[
     "",
     "org.apache.kafka.common.replica.LeaderSelector",
-    NEAREST,
+    RACK_AWARE_SELECTOR,
 ];
 
 /// All broker configs, sorted by name.
-static DEFINITIONS: &[Definition] = &[
-    told(
+static DEFINITIONS: &[ConfigDefinition] = &[
+    informational(
         "advertised.listeners",
         List,
         Some(""),
@@ -74,80 +84,80 @@ static DEFINITIONS: &[Definition] = &[
         "auto.create.topics.enable",
         Boolean,
         Some("true"),
-        Check::Any,
-        File,
+        ConfigValidator::Any,
+        Static,
         "Whether requesting a topic's metadata creates it. Off by default when the broker listens beyond loopback.",
     ),
-    told(
+    informational(
         "auto.leader.rebalance.enable",
         Boolean,
         Some("true"),
         "Leadership moves back to preferred replicas by itself.",
     ),
-    told(
+    informational(
         "background.threads",
         Int,
         Some("1"),
         "Each core has its own threads for file operations that block.",
     ),
-    told(
+    informational(
         "broker.id",
         Int,
         Some("0"),
         "This node's id, kept in its data directory.",
     ),
-    told("broker.rack", String, None, "The rack of this node."),
+    informational("broker.rack", String, None, "The rack of this node."),
     row(
         "compression.gzip.level",
         Int,
         Some("-1"),
-        Check::Range(-1, 9),
+        ConfigValidator::Range(-1, 9),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "compression.lz4.level",
         Int,
         Some("9"),
-        Check::Range(1, 17),
+        ConfigValidator::Range(1, 17),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "compression.type",
         String,
         Some("producer"),
-        Check::OneOf(CODECS),
+        ConfigValidator::OneOf(COMPRESSION_TYPES),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "compression.zstd.level",
         Int,
         Some("3"),
-        Check::Range(-131_072, 22),
+        ConfigValidator::Range(-131_072, 22),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "connections.max.idle.ms",
         Long,
         Some("600000"),
-        Check::Range(-1, MAX),
-        File,
+        ConfigValidator::Range(-1, LONG_MAX),
+        Static,
         "A connection without a request for this long is closed; -1 keeps it.",
     ),
-    told(
+    informational(
         "controller.quorum.voters",
         List,
         Some(""),
         "The metadata group is one more group of the brokers; there are no separate controllers.",
     ),
     row(
-        CORDONED,
+        CORDONED_LOG_DIRS,
         List,
         Some(""),
-        Check::Any,
+        ConfigValidator::Any,
         Dynamic,
         "With * or its data directory, this broker keeps its replicas and gets no new ones. It is set for one broker while it runs.",
     ),
@@ -155,7 +165,7 @@ static DEFINITIONS: &[Definition] = &[
         "corelog.compressed.check.enable",
         Boolean,
         Some("true"),
-        Check::Any,
+        ConfigValidator::Any,
         Dynamic,
         "Whether compressed batches are validated before they are stored. A batch is refused if consumers could not read it, or if its records don't match its header. Without the check, the header's largest timestamp is trusted.",
     ),
@@ -163,7 +173,7 @@ static DEFINITIONS: &[Definition] = &[
         "corelog.durability",
         String,
         Some("disk"),
-        Check::OneOf(DURABILITIES),
+        ConfigValidator::OneOf(DURABILITIES),
         Dynamic,
         "The durability of topics that have none of their own: disk, written or memory.",
     ),
@@ -171,7 +181,7 @@ static DEFINITIONS: &[Definition] = &[
         ConnectionLimits::PER_USER,
         Int,
         Some("2147483647"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "How many connections one principal may have to a node that enforces ACLs. Super users have no limit.",
     ),
@@ -179,23 +189,23 @@ static DEFINITIONS: &[Definition] = &[
         "default.replication.factor",
         Int,
         Some("1"),
-        Check::Range(1, 32_767),
-        File,
+        ConfigValidator::Range(1, 32_767),
+        Static,
         "The replication factor of a topic that is created without one. The default is 3 as soon as the cluster has ever had three members.",
     ),
     row(
         "delete.topic.enable",
         Boolean,
         Some("true"),
-        Check::Any,
-        File,
+        ConfigValidator::Any,
+        Static,
         "Whether topics may be deleted.",
     ),
     row(
         "errors.deadletterqueue.auto.create.topics.enable",
         Boolean,
         Some("false"),
-        Check::Any,
+        ConfigValidator::Any,
         Dynamic,
         "Whether a share group's dead-letter topic is created when its first record comes.",
     ),
@@ -203,11 +213,11 @@ static DEFINITIONS: &[Definition] = &[
         "errors.deadletterqueue.topic.name.prefix",
         String,
         Some("dlq."),
-        Check::Any,
+        ConfigValidator::Any,
         Dynamic,
         "The required prefix of dead-letter topic names. If empty, any name is allowed.",
     ),
-    told(
+    informational(
         "fetch.max.bytes",
         Int,
         Some("8388608"),
@@ -217,7 +227,7 @@ static DEFINITIONS: &[Definition] = &[
         "follower.replication.throttled.rate",
         Long,
         Some("9223372036854775807"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
         "The bytes per second that this broker may receive for replicas that are catching up. It applies to all partitions, or to those listed in their topic's follower.replication.throttled.replicas.",
     ),
@@ -225,7 +235,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.consumer.heartbeat.interval.ms",
         Int,
         Some("5000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The heartbeat interval for members of consumer groups.",
     ),
@@ -233,7 +243,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.consumer.max.heartbeat.interval.ms",
         Int,
         Some("15000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The upper limit for a group's consumer.heartbeat.interval.ms.",
     ),
@@ -241,7 +251,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.consumer.max.session.timeout.ms",
         Int,
         Some("60000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The upper limit for a group's consumer.session.timeout.ms.",
     ),
@@ -249,7 +259,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.consumer.min.heartbeat.interval.ms",
         Int,
         Some("5000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The lower limit for a group's consumer.heartbeat.interval.ms.",
     ),
@@ -257,7 +267,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.consumer.min.session.timeout.ms",
         Int,
         Some("45000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The lower limit for a group's consumer.session.timeout.ms.",
     ),
@@ -265,7 +275,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.consumer.session.timeout.ms",
         Int,
         Some("45000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The session timeout for members of consumer groups.",
     ),
@@ -273,7 +283,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.initial.rebalance.delay.ms",
         Int,
         Some("0"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
         "How long a new group waits for more members.",
     ),
@@ -281,7 +291,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.max.session.timeout.ms",
         Int,
         Some("1800000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The longest session timeout that a member may request.",
     ),
@@ -289,7 +299,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.max.size",
         Int,
         Some("2147483647"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "How many members a group may have.",
     ),
@@ -297,7 +307,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.min.session.timeout.ms",
         Int,
         Some("6000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The shortest session timeout that a member may request.",
     ),
@@ -305,7 +315,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.delivery.count.limit",
         Int,
         Some("5"),
-        Check::Range(2, 25),
+        ConfigValidator::Range(2, 25),
         Dynamic,
         "The maximum number of delivery attempts for a record in a share group.",
     ),
@@ -313,7 +323,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.heartbeat.interval.ms",
         Int,
         Some("5000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The heartbeat interval for members of share groups.",
     ),
@@ -321,7 +331,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.max.delivery.count.limit",
         Int,
         Some("10"),
-        Check::Range(2, 25),
+        ConfigValidator::Range(2, 25),
         Dynamic,
         "The upper limit for a group's share.delivery.count.limit.",
     ),
@@ -329,7 +339,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.max.heartbeat.interval.ms",
         Int,
         Some("15000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The upper limit for a group's share.heartbeat.interval.ms.",
     ),
@@ -337,7 +347,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.max.partition.max.record.locks",
         Int,
         Some("4000"),
-        Check::Range(100, 10_000),
+        ConfigValidator::Range(100, 10_000),
         Dynamic,
         "The upper limit for a group's share.partition.max.record.locks.",
     ),
@@ -345,7 +355,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.max.record.lock.duration.ms",
         Int,
         Some("60000"),
-        Check::Range(1000, 3_600_000),
+        ConfigValidator::Range(1000, 3_600_000),
         Dynamic,
         "The upper limit for a group's share.record.lock.duration.ms.",
     ),
@@ -353,7 +363,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.max.session.timeout.ms",
         Int,
         Some("60000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The upper limit for a group's share.session.timeout.ms.",
     ),
@@ -361,7 +371,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.min.delivery.count.limit",
         Int,
         Some("2"),
-        Check::Range(2, 25),
+        ConfigValidator::Range(2, 25),
         Dynamic,
         "The lower limit for a group's share.delivery.count.limit.",
     ),
@@ -369,7 +379,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.min.heartbeat.interval.ms",
         Int,
         Some("5000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The lower limit for a group's share.heartbeat.interval.ms.",
     ),
@@ -377,7 +387,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.min.partition.max.record.locks",
         Int,
         Some("100"),
-        Check::Range(100, 10_000),
+        ConfigValidator::Range(100, 10_000),
         Dynamic,
         "The lower limit for a group's share.partition.max.record.locks.",
     ),
@@ -385,7 +395,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.min.record.lock.duration.ms",
         Int,
         Some("15000"),
-        Check::Range(1000, 3_600_000),
+        ConfigValidator::Range(1000, 3_600_000),
         Dynamic,
         "The lower limit for a group's share.record.lock.duration.ms.",
     ),
@@ -393,7 +403,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.min.session.timeout.ms",
         Int,
         Some("45000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The lower limit for a group's share.session.timeout.ms.",
     ),
@@ -401,7 +411,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.partition.max.record.locks",
         Int,
         Some("2000"),
-        Check::Range(100, 10_000),
+        ConfigValidator::Range(100, 10_000),
         Dynamic,
         "How many records of a partition may be in flight in a share group.",
     ),
@@ -409,7 +419,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.record.lock.duration.ms",
         Int,
         Some("30000"),
-        Check::Range(1000, 3_600_000),
+        ConfigValidator::Range(1000, 3_600_000),
         Dynamic,
         "How long a member of a share group may hold a record.",
     ),
@@ -417,7 +427,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.share.session.timeout.ms",
         Int,
         Some("45000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The session timeout for members of share groups.",
     ),
@@ -425,7 +435,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.heartbeat.interval.ms",
         Int,
         Some("5000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The heartbeat interval for members of streams groups.",
     ),
@@ -433,7 +443,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.initial.rebalance.delay.ms",
         Int,
         Some("3000"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
         "How long a new streams group waits for more members.",
     ),
@@ -441,7 +451,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.max.heartbeat.interval.ms",
         Int,
         Some("15000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The upper limit for a group's streams.heartbeat.interval.ms.",
     ),
@@ -449,7 +459,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.max.session.timeout.ms",
         Int,
         Some("60000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The upper limit for a group's streams.session.timeout.ms.",
     ),
@@ -457,7 +467,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.max.standby.replicas",
         Int,
         Some("2"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
         "The upper limit for a group's streams.num.standby.replicas.",
     ),
@@ -465,7 +475,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.min.heartbeat.interval.ms",
         Int,
         Some("5000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The lower limit for a group's streams.heartbeat.interval.ms.",
     ),
@@ -473,7 +483,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.min.session.timeout.ms",
         Int,
         Some("45000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The lower limit for a group's streams.session.timeout.ms.",
     ),
@@ -481,7 +491,7 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.num.standby.replicas",
         Int,
         Some("0"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
         "The number of standby replicas for each task of a Kafka Streams application.",
     ),
@@ -489,11 +499,11 @@ static DEFINITIONS: &[Definition] = &[
         "group.streams.session.timeout.ms",
         Int,
         Some("45000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The session timeout for members of streams groups.",
     ),
-    told(
+    informational(
         "inter.broker.listener.name",
         String,
         Some("PLAINTEXT"),
@@ -503,17 +513,17 @@ static DEFINITIONS: &[Definition] = &[
         "leader.replication.throttled.rate",
         Long,
         Some("9223372036854775807"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
         "The bytes per second that this broker may send to replicas that are catching up. It applies to all partitions, or to those listed in their topic's leader.replication.throttled.replicas.",
     ),
-    told(
+    informational(
         "listener.security.protocol.map",
         List,
         Some("PLAINTEXT:PLAINTEXT"),
         "The security of each listener.",
     ),
-    told(
+    informational(
         "listeners",
         List,
         Some("PLAINTEXT://127.0.0.1:9092"),
@@ -523,7 +533,7 @@ static DEFINITIONS: &[Definition] = &[
         "log.cleaner.backoff.ms",
         Long,
         Some("15000"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
         "How often a compacted partition is checked for compaction; at most once a second.",
     ),
@@ -531,11 +541,11 @@ static DEFINITIONS: &[Definition] = &[
         "log.cleaner.delete.retention.ms",
         Long,
         Some("86400000"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
-    told(
+    informational(
         "log.cleaner.enable",
         Boolean,
         Some("true"),
@@ -545,27 +555,27 @@ static DEFINITIONS: &[Definition] = &[
         "log.cleaner.max.compaction.lag.ms",
         Long,
         Some("9223372036854775807"),
-        Check::Range(1, MAX),
+        ConfigValidator::Range(1, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.cleaner.min.cleanable.ratio",
         Double,
         Some("0.5"),
-        Check::Fraction,
+        ConfigValidator::Fraction,
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.cleaner.min.compaction.lag.ms",
         Long,
         Some("0"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
-    told(
+    informational(
         "log.cleaner.threads",
         Int,
         Some("1"),
@@ -575,186 +585,186 @@ static DEFINITIONS: &[Definition] = &[
         "log.cleanup.policy",
         List,
         Some("delete"),
-        Check::Each(POLICIES),
+        ConfigValidator::ListOf(CLEANUP_POLICIES),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
-    told(
+    informational(
         "log.dir",
         String,
         Some("corelog-data"),
         "The data directory: --data.",
     ),
-    told("log.dirs", String, None, "The data directory: --data."),
+    informational("log.dirs", String, None, "The data directory: --data."),
     row(
         "log.flush.interval.messages",
         Long,
         Some("9223372036854775807"),
-        Check::Range(1, MAX),
+        ConfigValidator::Range(1, LONG_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.flush.interval.ms",
         Long,
         Some("9223372036854775807"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.index.interval.bytes",
         Int,
         Some("4096"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.index.size.max.bytes",
         Int,
         Some("10485760"),
-        Check::Range(4, INT_MAX),
+        ConfigValidator::Range(4, INT_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.local.retention.bytes",
         Long,
         Some("-2"),
-        Check::Range(-2, MAX),
+        ConfigValidator::Range(-2, LONG_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.local.retention.ms",
         Long,
         Some("-2"),
-        Check::Range(-2, MAX),
+        ConfigValidator::Range(-2, LONG_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.message.timestamp.after.max.ms",
         Long,
         Some("3600000"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.message.timestamp.before.max.ms",
         Long,
         Some("9223372036854775807"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.message.timestamp.type",
         String,
         Some("CreateTime"),
-        Check::OneOf(TIMESTAMPS),
+        ConfigValidator::OneOf(TIMESTAMP_TYPES),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.preallocate",
         Boolean,
         Some("false"),
-        Check::Any,
+        ConfigValidator::Any,
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.retention.bytes",
         Long,
         Some("-1"),
-        Check::Range(-1, MAX),
+        ConfigValidator::Range(-1, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.retention.check.interval.ms",
         Long,
         Some("300000"),
-        Check::Range(1, MAX),
-        File,
+        ConfigValidator::Range(1, LONG_MAX),
+        Static,
         "A record that was written within this time is not deleted by time-based retention, whatever its timestamp.",
     ),
     row(
         "log.retention.hours",
         Int,
         Some("168"),
-        Check::Bound(INT_MAX),
-        File,
+        ConfigValidator::Limit(INT_MAX),
+        Static,
         "The default of retention.ms, in hours; log.retention.minutes and log.retention.ms take precedence.",
     ),
     row(
         "log.retention.minutes",
         Int,
         None,
-        Check::Bound(INT_MAX),
-        File,
+        ConfigValidator::Limit(INT_MAX),
+        Static,
         "The default of retention.ms, in minutes; log.retention.ms takes precedence.",
     ),
     row(
         "log.retention.ms",
         Long,
         None,
-        Check::Bound(MAX),
+        ConfigValidator::Limit(LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.roll.hours",
         Int,
         Some("168"),
-        Check::Range(1, INT_MAX),
-        File,
+        ConfigValidator::Range(1, INT_MAX),
+        Static,
         "The default of segment.ms, in hours; log.roll.ms takes precedence.",
     ),
     row(
         "log.roll.jitter.hours",
         Int,
         Some("0"),
-        Check::Range(0, INT_MAX),
-        File,
-        NOT_READ,
+        ConfigValidator::Range(0, INT_MAX),
+        Static,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.roll.jitter.ms",
         Long,
         None,
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
     row(
         "log.roll.ms",
         Long,
         None,
-        Check::Range(1, MAX),
+        ConfigValidator::Range(1, LONG_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.segment.bytes",
         Int,
         Some("1073741824"),
-        Check::Range(1 << 20, INT_MAX),
+        ConfigValidator::Range(1 << 20, INT_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.segment.delete.delay.ms",
         Long,
         Some("60000"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
-        NOT_READ,
+        DOC_NO_EFFECT,
     ),
-    told(
+    informational(
         "max.connections",
         Int,
         Some("2147483647"),
@@ -764,7 +774,7 @@ static DEFINITIONS: &[Definition] = &[
         ConnectionLimits::PER_ADDRESS,
         Int,
         Some("2147483647"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
         "How many connections one address may have to a node. With 0, only addresses with an override can connect.",
     ),
@@ -772,7 +782,7 @@ static DEFINITIONS: &[Definition] = &[
         ConnectionLimits::OVERRIDES,
         String,
         Some(""),
-        Check::AddressCounts,
+        ConfigValidator::AddressCounts,
         Dynamic,
         "Addresses that have another limit than max.connections.per.ip.",
     ),
@@ -780,11 +790,11 @@ static DEFINITIONS: &[Definition] = &[
         "max.decompressed.message.bytes",
         Int,
         Some("2147483639"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
-    told(
+    informational(
         "max.incremental.fetch.session.cache.slots",
         Int,
         Some("1000"),
@@ -794,11 +804,11 @@ static DEFINITIONS: &[Definition] = &[
         "message.max.bytes",
         Int,
         Some("1048588"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
-    told(
+    informational(
         "metadata.log.dir",
         String,
         None,
@@ -808,31 +818,31 @@ static DEFINITIONS: &[Definition] = &[
         "min.insync.replicas",
         Int,
         Some("1"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
-        DEFAULT_OF_TOPICS,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "mirror.hold.ms",
         Long,
         Some("86400000"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
         "How long records are kept for a mirror's other cluster while it makes no progress; 0 keeps none.",
     ),
-    told(
+    informational(
         "node.id",
         Int,
         Some("0"),
         "This node's id, kept in its data directory.",
     ),
-    told(
+    informational(
         "num.io.threads",
         Int,
         Some("1"),
         "Each core is one thread that does its own network and disk work: --cores.",
     ),
-    told(
+    informational(
         "num.network.threads",
         Int,
         Some("1"),
@@ -842,17 +852,17 @@ static DEFINITIONS: &[Definition] = &[
         "num.partitions",
         Int,
         Some("1"),
-        Check::Range(1, INT_MAX),
-        File,
+        ConfigValidator::Range(1, INT_MAX),
+        Static,
         "The partition count of a topic that is created without one.",
     ),
-    told(
+    informational(
         "num.recovery.threads.per.data.dir",
         Int,
         Some("2"),
         "Each core recovers its own partitions.",
     ),
-    told(
+    informational(
         "num.replica.fetchers",
         Int,
         Some("1"),
@@ -862,11 +872,11 @@ static DEFINITIONS: &[Definition] = &[
         "offset.metadata.max.bytes",
         Int,
         Some("4096"),
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         Dynamic,
         "The longest metadata that a committed offset may carry.",
     ),
-    told(
+    informational(
         "offsets.commit.timeout.ms",
         Int,
         Some("30000"),
@@ -876,7 +886,7 @@ static DEFINITIONS: &[Definition] = &[
         "offsets.retention.minutes",
         Int,
         Some("10080"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "How long the offsets of an empty group are kept.",
     ),
@@ -884,7 +894,7 @@ static DEFINITIONS: &[Definition] = &[
         "offsets.topic.num.partitions",
         Int,
         Some("50"),
-        Check::Range(1, 10_000),
+        ConfigValidator::Range(1, 10_000),
         Dynamic,
         "Partitions of __consumer_offsets.",
     ),
@@ -892,17 +902,17 @@ static DEFINITIONS: &[Definition] = &[
         "offsets.topic.replication.factor",
         Short,
         Some("1"),
-        Check::Range(1, 32_767),
-        File,
+        ConfigValidator::Range(1, 32_767),
+        Static,
         "Replicas of __consumer_offsets and __share_group_state, when they are created. The default is 3 as soon as the cluster has ever had three members.",
     ),
-    told(
+    informational(
         "offsets.topic.segment.bytes",
         Int,
         Some("104857600"),
         "The segment size of __consumer_offsets.",
     ),
-    told(
+    informational(
         "process.roles",
         List,
         Some("broker,controller"),
@@ -912,11 +922,11 @@ static DEFINITIONS: &[Definition] = &[
         "producer.id.expiration.ms",
         Int,
         Some("86400000"),
-        Check::Range(1, INT_MAX),
-        File,
+        ConfigValidator::Range(1, INT_MAX),
+        Static,
         "The state of an idempotent producer expires after this long without a write.",
     ),
-    told(
+    informational(
         "queued.max.requests",
         Int,
         Some("500"),
@@ -926,7 +936,7 @@ static DEFINITIONS: &[Definition] = &[
         "replica.alter.log.dirs.io.max.bytes.per.second",
         Long,
         Some("9223372036854775807"),
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
         "Accepted without effect: a broker has one data directory.",
     ),
@@ -934,37 +944,37 @@ static DEFINITIONS: &[Definition] = &[
         "replica.lag.time.max.ms",
         Long,
         Some("30000"),
-        Check::Range(1, MAX),
-        File,
+        ConfigValidator::Range(1, LONG_MAX),
+        Static,
         "A replica that has not caught up for this long is not in sync.",
     ),
     row(
         "replica.selector.class",
         String,
         None,
-        Check::OneOf(SELECTORS),
-        File,
+        ConfigValidator::OneOf(REPLICA_SELECTORS),
+        Static,
         "With Kafka's RackAwareReplicaSelector, consumers that set client.rack read from a replica in their rack.",
     ),
-    told(
+    informational(
         "request.timeout.ms",
         Int,
         Some("30000"),
         "How long a broker waits for another.",
     ),
-    told(
+    informational(
         "sasl.enabled.mechanisms",
         List,
         Some(""),
         "Not reported here: a listener names its mechanisms in the SASL handshake.",
     ),
-    told(
+    informational(
         "security.inter.broker.protocol",
         String,
         Some("PLAINTEXT"),
         "How brokers reach each other.",
     ),
-    told(
+    informational(
         "socket.receive.buffer.bytes",
         Int,
         Some("-1"),
@@ -974,11 +984,11 @@ static DEFINITIONS: &[Definition] = &[
         "socket.request.max.bytes",
         Int,
         Some("104857600"),
-        Check::Range(1024, INT_MAX),
-        File,
+        ConfigValidator::Range(1024, INT_MAX),
+        Static,
         "The largest request, in bytes; the connection of a larger one is closed.",
     ),
-    told(
+    informational(
         "socket.send.buffer.bytes",
         Int,
         Some("-1"),
@@ -988,11 +998,11 @@ static DEFINITIONS: &[Definition] = &[
         "transaction.max.timeout.ms",
         Int,
         Some("900000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "The longest transaction timeout that a producer may request.",
     ),
-    told(
+    informational(
         "transaction.state.log.min.isr",
         Int,
         Some("1"),
@@ -1002,7 +1012,7 @@ static DEFINITIONS: &[Definition] = &[
         "transaction.state.log.num.partitions",
         Int,
         Some("50"),
-        Check::Range(1, 10_000),
+        ConfigValidator::Range(1, 10_000),
         Dynamic,
         "Partitions of __transaction_state.",
     ),
@@ -1010,15 +1020,15 @@ static DEFINITIONS: &[Definition] = &[
         "transaction.state.log.replication.factor",
         Short,
         Some("1"),
-        Check::Range(1, 32_767),
-        File,
+        ConfigValidator::Range(1, 32_767),
+        Static,
         "Replicas of __transaction_state, when it is created. The default is 3 as soon as the cluster has ever had three members.",
     ),
     row(
         "transactional.id.expiration.ms",
         Int,
         Some("604800000"),
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         Dynamic,
         "How long an unused transactional id is kept.",
     ),
@@ -1026,20 +1036,20 @@ static DEFINITIONS: &[Definition] = &[
         "unclean.leader.election.enable",
         Boolean,
         Some("false"),
-        Check::Only(
+        ConfigValidator::Only(
             "false",
             "a replica that lacks acknowledged records never leads by itself",
         ),
-        Told,
+        Informational,
         "Whether a replica that lacks acknowledged records may lead by itself: never.",
     ),
 ];
 
-impl Definition {
+impl ConfigDefinition {
     /// Returns the documentation for users. A broker config that is the default of a topic config
     /// has the text of that topic config.
-    pub fn meaning/*>description*/(&self) -> &'static str {
-        if self.documentation != DEFAULT_OF_TOPICS {
+    pub fn description(&self) -> &'static str {
+        if self.documentation != DOC_TOPIC_DEFAULT {
             return self.documentation;
         }
         let inherits = |topic: &&Self| topic.synonyms.iter().any(|(name, _)| *name == self.name);
@@ -1048,19 +1058,21 @@ impl Definition {
     }
 
     /// Returns whether this broker config takes effect when it is set in a configuration file.
-    pub fn is_obeyed/*>is_applied_from_file*/(&self) -> bool {
-        self.access != Told && self.documentation != NOT_READ && self.name != CORDONED
+    pub fn is_applied_from_file(&self) -> bool {
+        self.access != Informational
+            && self.documentation != DOC_NO_EFFECT
+            && self.name != CORDONED_LOG_DIRS
     }
 }
 
 /// Returns the definitions of all broker configs, sorted by name.
-pub fn broker_definitions() -> &'static [Definition] {
+pub fn broker_definitions() -> &'static [ConfigDefinition] {
     DEFINITIONS
 }
 
 /// Looks up a broker config by name.
-pub(crate) fn broker_definition(name: &str) -> Option<&'static Definition> {
-    find(DEFINITIONS, name)
+pub(crate) fn broker_definition(name: &str) -> Option<&'static ConfigDefinition> {
+    find_definition(DEFINITIONS, name)
 }
 
 #[cfg(test)]
@@ -1068,11 +1080,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sorted_and_sound/*>the_table_is_sorted_and_its_defaults_are_valid*/() {
+    fn the_table_is_sorted_and_its_defaults_are_valid() {
         assert!(DEFINITIONS.is_sorted_by(|a, b| a.name < b.name));
         for definition in DEFINITIONS {
             let name = definition.name;
-            assert_ne!(definition.meaning(), DEFAULT_OF_TOPICS, "{name}");
+            assert_ne!(definition.description(), DOC_TOPIC_DEFAULT, "{name}");
             if let Some(default) = definition.default {
                 let parsed = definition.parse(default);
                 assert_eq!(parsed.as_deref(), Ok(default), "{}", definition.name);
@@ -1086,7 +1098,7 @@ mod tests {
             for (synonym, _) in definition.synonyms {
                 let access = broker_definition(synonym).expect("listed").access;
                 let fixed = *synonym == "unclean.leader.election.enable";
-                assert_eq!(access == Told, fixed, "{synonym}");
+                assert_eq!(access == Informational, fixed, "{synonym}");
             }
         }
     }

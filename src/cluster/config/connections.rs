@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 
-use super::types::elements;
+use super::types::list_elements;
 
 /// The limits on connections per IP address and per user. They apply per node, across all client
 /// listeners.
@@ -22,7 +22,7 @@ impl ConnectionLimits {
     pub const PER_USER: &str = "corelog.max.connections.per.user";
 
     /// Returns the maximum number of connections from `address`.
-    pub fn of_address/*>limit_for_address*/(&self, address: IpAddr) -> u32 {
+    pub fn limit_for_address(&self, address: IpAddr) -> u32 {
         let overridden = self.overrides.get(&address.to_canonical());
         overridden.copied().unwrap_or(self.per_address)
     }
@@ -30,7 +30,7 @@ impl ConnectionLimits {
     /// Parses the `effective` overrides, and adds the loopback entries of the node's `local`
     /// configuration. These take precedence, so that an administrator can undo a limit that locks
     /// everybody out.
-    pub(crate) fn overrides/*>merge_overrides*/(effective: &str, local: Option<&str>) -> BTreeMap<IpAddr, u32> {
+    pub(crate) fn merge_overrides(effective: &str, local: Option<&str>) -> BTreeMap<IpAddr, u32> {
         let mut merged = Self::parse_overrides(effective).unwrap_or_default();
         let local = local.and_then(Self::parse_overrides).into_iter().flatten();
         merged.extend(local.filter(|(address, _)| address.is_loopback()));
@@ -45,7 +45,7 @@ impl ConnectionLimits {
             let address: IpAddr = address.trim().trim_matches(['[', ']']).parse().ok()?;
             Some((address.to_canonical(), count.trim().parse().ok()?))
         };
-        elements(list).map(parse_element).collect()
+        list_elements(list).map(parse_element).collect()
     }
 }
 
@@ -54,8 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_own_list_wins_only_for_loopback/*>the_local_list_wins_only_for_loopback*/() {
-        let merged = ConnectionLimits::overrides(
+    fn the_local_list_wins_only_for_loopback() {
+        let merged = ConnectionLimits::merge_overrides(
             "127.0.0.1:0,10.0.0.1:0",
             Some("127.0.0.1:9,10.0.0.1:9,10.0.0.2:9"),
         );

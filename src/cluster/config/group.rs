@@ -1,16 +1,16 @@
 //! The table of group configs, which has all those of Kafka 4.4.
 
-use super::types::find;
-use super::{Access, Check, ConfigType, Definition};
+use super::types::find_definition;
+use super::{ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator};
 use ConfigType::{Boolean, Int, List, Long, String};
 
 /// The group config that names the dead-letter topic of a share group.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 const INT_MAX: i64 = i32::MAX as i64;
-const AT_ONCE/*>DOC_IMMEDIATE_ASSIGNMENT*/: &str = "Accepted without effect: partitions are assigned at once.";
-const TASKS_AT_ONCE/*>DOC_IMMEDIATE_TASK_ASSIGNMENT*/: &str = "Accepted without effect: tasks are assigned at once.";
-const NO_WARMUPS/*>DOC_NO_WARMUPS*/: &str =
+const DOC_IMMEDIATE_ASSIGNMENT: &str = "Accepted without effect: partitions are assigned at once.";
+const DOC_IMMEDIATE_TASK_ASSIGNMENT: &str = "Accepted without effect: tasks are assigned at once.";
+const DOC_NO_WARMUPS: &str =
     "Accepted without effect: as with Kafka 4.4, tasks move without a warm-up.";
 
 /// Defines a group config.
@@ -18,40 +18,57 @@ const fn row(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
-    check: Check,
+    check: ConfigValidator,
     synonyms: &'static [(&'static str, i64)],
     documentation: &'static str,
-) -> Definition {
-    Definition {
+) -> ConfigDefinition {
+    ConfigDefinition {
         name,
         kind,
         default: Some(default),
-        check,
-        access: Access::Group,
+        validator: check,
+        access: ConfigAccess::Group,
         synonyms,
         documentation,
     }
 }
 
 /// Defines a group config that is accepted but doesn't change the broker's behaviour.
-const fn idle/*>ignored*/(
+const fn ignored(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
     documentation: &'static str,
-) -> Definition {
-    row(name, kind, default, Check::Any, &[], documentation)
+) -> ConfigDefinition {
+    row(
+        name,
+        kind,
+        default,
+        ConfigValidator::Any,
+        &[],
+        documentation,
+    )
 }
 
 /// All group configs, sorted by name.
-static DEFINITIONS: &[Definition] = &[
-    idle("consumer.assignment.interval.ms", Int, "1000", AT_ONCE),
-    idle("consumer.assignor.offload.enable", Boolean, "true", AT_ONCE),
+static DEFINITIONS: &[ConfigDefinition] = &[
+    ignored(
+        "consumer.assignment.interval.ms",
+        Int,
+        "1000",
+        DOC_IMMEDIATE_ASSIGNMENT,
+    ),
+    ignored(
+        "consumer.assignor.offload.enable",
+        Boolean,
+        "true",
+        DOC_IMMEDIATE_ASSIGNMENT,
+    ),
     row(
         "consumer.heartbeat.interval.ms",
         Int,
         "5000",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("group.consumer.heartbeat.interval.ms", 1)],
         "How often members of a consumer group of the new protocol send heartbeats.",
     ),
@@ -59,7 +76,7 @@ static DEFINITIONS: &[Definition] = &[
         "consumer.session.timeout.ms",
         Int,
         "45000",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("group.consumer.session.timeout.ms", 1)],
         "After this long without a heartbeat, a member of a consumer group of the new protocol is removed.",
     ),
@@ -67,7 +84,7 @@ static DEFINITIONS: &[Definition] = &[
         "errors.deadletterqueue.copy.record.enable",
         Boolean,
         "false",
-        Check::Any,
+        ConfigValidator::Any,
         &[],
         "Whether a dead letter has the key and value of its record. Otherwise it has only the headers that locate the record.",
     ),
@@ -75,17 +92,27 @@ static DEFINITIONS: &[Definition] = &[
         DEAD_LETTER_TOPIC,
         String,
         "",
-        Check::Any,
+        ConfigValidator::Any,
         &[],
         "The dead-letter topic of a share group: it gets a record for each one that is rejected or delivered too often. Empty: there is none.",
     ),
-    idle("share.assignment.interval.ms", Int, "1000", AT_ONCE),
-    idle("share.assignor.offload.enable", Boolean, "true", AT_ONCE),
+    ignored(
+        "share.assignment.interval.ms",
+        Int,
+        "1000",
+        DOC_IMMEDIATE_ASSIGNMENT,
+    ),
+    ignored(
+        "share.assignor.offload.enable",
+        Boolean,
+        "true",
+        DOC_IMMEDIATE_ASSIGNMENT,
+    ),
     row(
         "share.auto.offset.reset",
         String,
         "latest",
-        Check::Start,
+        ConfigValidator::ShareOffsetReset,
         &[],
         "Where a share group begins in a partition: latest, earliest, or by_duration: and how far back, such as PT1H.",
     ),
@@ -93,7 +120,7 @@ static DEFINITIONS: &[Definition] = &[
         "share.delivery.count.limit",
         Int,
         "5",
-        Check::Range(2, 25),
+        ConfigValidator::Range(2, 25),
         &[("group.share.delivery.count.limit", 1)],
         "The maximum number of delivery attempts for a record.",
     ),
@@ -101,7 +128,7 @@ static DEFINITIONS: &[Definition] = &[
         "share.heartbeat.interval.ms",
         Int,
         "5000",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("group.share.heartbeat.interval.ms", 1)],
         "How often members of a share group send heartbeats.",
     ),
@@ -109,7 +136,7 @@ static DEFINITIONS: &[Definition] = &[
         "share.isolation.level",
         String,
         "read_uncommitted",
-        Check::OneOf(&["read_committed", "read_uncommitted"]),
+        ConfigValidator::OneOf(&["read_committed", "read_uncommitted"]),
         &[],
         "Whether a share group gets records of transactions before they are committed.",
     ),
@@ -117,7 +144,7 @@ static DEFINITIONS: &[Definition] = &[
         "share.partition.max.record.locks",
         Int,
         "2000",
-        Check::Range(100, 10_000),
+        ConfigValidator::Range(100, 10_000),
         &[("group.share.partition.max.record.locks", 1)],
         "How many records of a partition may be in flight in a share group.",
     ),
@@ -125,7 +152,7 @@ static DEFINITIONS: &[Definition] = &[
         "share.record.lock.duration.ms",
         Int,
         "30000",
-        Check::Range(1000, 3_600_000),
+        ConfigValidator::Range(1000, 3_600_000),
         &[("group.share.record.lock.duration.ms", 1)],
         "How long a member of a share group may hold a record.",
     ),
@@ -133,7 +160,7 @@ static DEFINITIONS: &[Definition] = &[
         "share.renew.acknowledge.enable",
         Boolean,
         "true",
-        Check::Only("true", "members may always hold a record for longer"),
+        ConfigValidator::Only("true", "members may always hold a record for longer"),
         &[],
         "Whether a member may hold a record for longer: always.",
     ),
@@ -141,31 +168,41 @@ static DEFINITIONS: &[Definition] = &[
         "share.session.timeout.ms",
         Int,
         "45000",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("group.share.session.timeout.ms", 1)],
         "After this long without a heartbeat, a member of a share group is removed.",
     ),
-    idle("streams.acceptable.recovery.lag", Long, "10000", NO_WARMUPS),
-    idle("streams.assignment.interval.ms", Int, "1000", TASKS_AT_ONCE),
+    ignored(
+        "streams.acceptable.recovery.lag",
+        Long,
+        "10000",
+        DOC_NO_WARMUPS,
+    ),
+    ignored(
+        "streams.assignment.interval.ms",
+        Int,
+        "1000",
+        DOC_IMMEDIATE_TASK_ASSIGNMENT,
+    ),
     row(
         "streams.assignor.name",
         String,
         "",
-        Check::OneOf(&["", "sticky"]),
+        ConfigValidator::OneOf(&["", "sticky"]),
         &[],
         "The task assignor of a streams group. Only sticky is available.",
     ),
-    idle(
+    ignored(
         "streams.assignor.offload.enable",
         Boolean,
         "true",
-        TASKS_AT_ONCE,
+        DOC_IMMEDIATE_TASK_ASSIGNMENT,
     ),
     row(
         "streams.heartbeat.interval.ms",
         Int,
         "5000",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("group.streams.heartbeat.interval.ms", 1)],
         "How often members of a streams group send heartbeats.",
     ),
@@ -173,7 +210,7 @@ static DEFINITIONS: &[Definition] = &[
         "streams.initial.rebalance.delay.ms",
         Int,
         "3000",
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         &[("group.streams.initial.rebalance.delay.ms", 1)],
         "How long a streams group without members waits for more of them once the first one joins.",
     ),
@@ -181,12 +218,12 @@ static DEFINITIONS: &[Definition] = &[
         "streams.num.standby.replicas",
         Int,
         "0",
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         &[("group.streams.num.standby.replicas", 1)],
         "The number of standby replicas for each task, on other instances of the application.",
     ),
-    idle("streams.num.warmup.replicas", Int, "2", NO_WARMUPS),
-    idle(
+    ignored("streams.num.warmup.replicas", Int, "2", DOC_NO_WARMUPS),
+    ignored(
         "streams.rack.aware.assignment.tags",
         List,
         "",
@@ -196,27 +233,32 @@ static DEFINITIONS: &[Definition] = &[
         "streams.session.timeout.ms",
         Int,
         "45000",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("group.streams.session.timeout.ms", 1)],
         "After this long without a heartbeat, a member of a streams group is removed.",
     ),
-    idle("streams.task.offset.interval.ms", Int, "60000", NO_WARMUPS),
+    ignored(
+        "streams.task.offset.interval.ms",
+        Int,
+        "60000",
+        DOC_NO_WARMUPS,
+    ),
 ];
 
 /// Returns the definitions of all group configs, sorted by name.
-pub fn group_definitions() -> &'static [Definition] {
+pub fn group_definitions() -> &'static [ConfigDefinition] {
     DEFINITIONS
 }
 
-pub(crate) fn find_group_definition(name: &str) -> Option<&'static Definition> {
-    find(DEFINITIONS, name)
+pub(crate) fn find_group_definition(name: &str) -> Option<&'static ConfigDefinition> {
+    find_definition(DEFINITIONS, name)
 }
 
 /// Returns the definition of a group config that is known to exist.
 ///
 /// # Panics
 /// If the table doesn't have the name.
-pub(crate) fn group_definition(name: &str) -> &'static Definition {
+pub(crate) fn group_definition(name: &str) -> &'static ConfigDefinition {
     find_group_definition(name).expect("the config is in the table")
 }
 
@@ -235,7 +277,7 @@ mod tests {
             for (name, _) in definition.synonyms {
                 let synonym = broker_definition(name).expect("a broker's configuration");
                 assert_eq!(synonym.default, definition.default, "{}", definition.name);
-                assert!(synonym.is_obeyed(), "{name}");
+                assert!(synonym.is_applied_from_file(), "{name}");
             }
         }
     }

@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 
 use corelog_base::{CollectTree, NodeId};
 
-use super::{Access, CORDONED, Layers, broker_definition, broker_definitions, is_shared, nearest};
-use crate::{Error, Kind};
+use super::{
+    CORDONED_LOG_DIRS, ConfigAccess, ConfigLayers, broker_definition, broker_definitions,
+    is_cluster_wide, nearest_name,
+};
+use crate::{Error, ErrorKind};
 
 /// The local node's id and its static broker configs, by their Kafka names. They are not part of
 /// the cluster metadata, which records only the values of cluster-wide settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Local/*>StaticBrokerConfig*/ {
+pub struct StaticBrokerConfig {
     node: NodeId,
     configs: BTreeMap<&'static str, String>,
 }
 
-impl Local {
+impl StaticBrokerConfig {
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
@@ -25,7 +28,7 @@ impl Local {
 
     /// Returns the same configs with a different node id.
     #[must_use]
-    pub fn of/*>with_node*/(self, node: NodeId) -> Self {
+    pub fn with_node(self, node: NodeId) -> Self {
         Self { node, ..self }
     }
 
@@ -38,8 +41,11 @@ impl Local {
     }
 
     /// Returns the values that this node's file gives to cluster-wide settings.
-    pub fn shared/*>cluster_wide_values*/(&self) -> BTreeMap<String, String> {
-        let shared = self.configs.iter().filter(|(name, _)| is_shared(name));
+    pub fn cluster_wide_values(&self) -> BTreeMap<String, String> {
+        let shared = self
+            .configs
+            .iter()
+            .filter(|(name, _)| is_cluster_wide(name));
         let owned = shared.map(|(name, value)| ((*name).to_owned(), value.clone()));
         owned.collect_tree()
     }
@@ -50,18 +56,20 @@ impl Local {
     /// `InvalidConfig` if the config is unknown or can't be set in a file, or the value is invalid.
     /// For an unknown name, the message suggests a similar one.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let refuse = |message: String| Err(Error::new(Kind::InvalidConfig, message));
+        let refuse = |message: String| Err(Error::new(ErrorKind::InvalidConfig, message));
         let Some(definition) = broker_definition(name) else {
             let settable = broker_definitions()
                 .iter()
-                .filter(|d| d.access != Access::Told);
-            let hint = match nearest(name, settable.map(|d| d.name)) {
+                .filter(|d| d.access != ConfigAccess::Informational);
+            let hint = match nearest_name(name, settable.map(|d| d.name)) {
                 Some(similar) => format!(": did you mean {similar}?"),
                 None => String::new(),
             };
             return refuse(format!("there is no broker configuration {name}{hint}"));
         };
-        if definition.access == Access::Told || name == CORDONED && !value.trim().is_empty() {
+        if definition.access == ConfigAccess::Informational
+            || name == CORDONED_LOG_DIRS && !value.trim().is_empty()
+        {
             return refuse(format!(
                 "{name} cannot be set here: {}",
                 definition.documentation
@@ -79,12 +87,12 @@ impl Local {
     /// # Errors
     /// `InvalidConfig`, naming two configs that contradict each other.
     pub fn check(&self) -> Result<(), Error> {
-        let layers = Layers {
+        let layers = ConfigLayers {
             local: Some(self),
-            ..Layers::default()
+            ..ConfigLayers::default()
         };
         match layers.broker_contradictions().pop() {
-            Some((_, message)) => Err(Error::new(Kind::InvalidConfig, message)),
+            Some((_, message)) => Err(Error::new(ErrorKind::InvalidConfig, message)),
             None => Ok(()),
         }
     }
@@ -94,7 +102,7 @@ impl Local {
     ///
     /// # Panics
     /// If the name is unknown or the value is invalid.
-    pub fn tell/*>set_informational*/(&mut self, name: &str, value: &str) {
+    pub fn set_informational(&mut self, name: &str, value: &str) {
         let definition = broker_definition(name).expect("the config is in the table");
         let value = definition.parse(value).expect("a legal value");
         self.configs.insert(definition.name, value);
@@ -107,7 +115,7 @@ mod tests {
 
     #[test]
     fn settings_of_a_file() {
-        let mut local = Local::new(NodeId(1));
+        let mut local = StaticBrokerConfig::new(NodeId(1));
         local.set("num.partitions", " 3 ").unwrap();
         assert_eq!(local.get("num.partitions"), Some("3"));
         let error = local.set("num.partition", "3").unwrap_err();
@@ -119,13 +127,13 @@ mod tests {
         assert!(error.message.contains("at least 1"), "{error}");
         let error = local.set("log.dirs", "/tmp").unwrap_err();
         assert!(error.message.contains("cannot be set"), "{error}");
-        local.tell("log.dirs", "/tmp");
+        local.set_informational("log.dirs", "/tmp");
         assert_eq!(local.get("log.dirs"), Some("/tmp"));
     }
 
     #[test]
     fn a_file_that_contradicts_itself() {
-        let mut local = Local::new(NodeId(1));
+        let mut local = StaticBrokerConfig::new(NodeId(1));
         let heartbeat = "group.consumer.heartbeat.interval.ms";
         let session = "group.consumer.session.timeout.ms";
         local.set(heartbeat, "60000").unwrap();
@@ -139,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_retention_of_nothing_is_refused() {
-        let mut local = Local::new(NodeId(1));
+        let mut local = StaticBrokerConfig::new(NodeId(1));
         for name in [
             "log.retention.ms",
             "log.retention.minutes",

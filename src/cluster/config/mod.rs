@@ -2,28 +2,30 @@
 //! through which their values are resolved.
 
 mod broker;
+mod cluster_wide;
 mod connections;
+mod constraints;
 mod group;
 mod layers;
 mod local;
-mod pairs/*>constraints*/;
 mod share_start;
-mod shared/*>cluster_wide*/;
 mod topic;
 mod types;
 
 pub use broker::broker_definitions;
-pub(crate) use broker::{CORDONED, NEAREST, broker_definition};
+pub(crate) use broker::{CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, broker_definition};
+pub(crate) use cluster_wide::{CLUSTER_WIDE_SETTINGS, ClusterWideSetting, is_cluster_wide};
 pub use connections::ConnectionLimits;
+pub(crate) use constraints::Contradiction;
 pub use group::DEAD_LETTER_TOPIC;
 pub use group::group_definitions;
 pub(crate) use group::{find_group_definition, group_definition};
 pub use layers::ConfigSource;
-pub(crate) use layers::{Configs, Layers};
-pub use local::Local;
-pub(crate) use pairs::Contradiction;
-pub use share_start::ShareStart;
-pub(crate) use shared::{SHARED, Shared, is_shared};
+pub(crate) use layers::{ConfigLayers, Configs};
+pub use local::StaticBrokerConfig;
+pub use share_start::ShareOffsetReset;
 pub use topic::topic_definitions;
-pub(crate) use topic::{BALANCE, TAKES_DEAD_LETTERS, find_topic_definition, topic_definition};
-pub use types::{Access, Check, ConfigType, Definition, nearest};
+pub(crate) use topic::{
+    BALANCE_ENABLE, DEAD_LETTER_ENABLE, find_topic_definition, topic_definition,
+};
+pub use types::{ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator, nearest_name};

@@ -4,28 +4,28 @@ use std::time::Duration;
 
 /// The position at which a share group starts in a partition that it has not read before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ShareStart/*>ShareOffsetReset*/ {
+pub enum ShareOffsetReset {
     #[default]
     Latest,
     Earliest,
     /// The group starts at the first record that is no older than this.
-    Back/*>ByDuration*/(Duration),
+    ByDuration(Duration),
 }
 
-impl ShareStart {
+impl ShareOffsetReset {
     /// Parses `latest`, `earliest`, or `by_duration:` followed by an ISO 8601 duration.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
             "latest" => Some(Self::Latest),
             "earliest" => Some(Self::Earliest),
-            other => duration(other.strip_prefix("by_duration:")?).map(Self::Back),
+            other => parse_iso_duration(other.strip_prefix("by_duration:")?).map(Self::ByDuration),
         }
     }
 }
 
 /// Parses a duration of the form `PnDTnHnMn.nS`. Each part is optional, but at least one is
 /// required.
-fn duration/*>parse_iso_duration*/(text: &str) -> Option<Duration> {
+fn parse_iso_duration(text: &str) -> Option<Duration> {
     let text = text.strip_prefix('P')?;
     let (days, time) = match text.split_once('T') {
         Some((days, time)) if !time.is_empty() => (days, time),

@@ -1,54 +1,56 @@
 //! The table of topic configs: all those of Kafka 4, and corelog's additions.
 
-use super::types::find;
-use super::{Access, Check, ConfigType, Definition};
+use super::types::find_definition;
+use super::{ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator};
 use ConfigType::{Boolean, Double, Int, List, Long, String};
 
-const MAX/*>LONG_MAX*/: i64 = i64::MAX;
+const LONG_MAX: i64 = i64::MAX;
 const INT_MAX: i64 = i32::MAX as i64;
-const MINUTE/*>MINUTE_MS*/: i64 = 60_000;
-const HOUR/*>HOUR_MS*/: i64 = 3_600_000;
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 3_600_000;
 
 /// Defines a topic config.
 const fn row(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
-    check: Check,
+    check: ConfigValidator,
     synonyms: &'static [(&'static str, i64)],
     documentation: &'static str,
-) -> Definition {
-    Definition {
+) -> ConfigDefinition {
+    ConfigDefinition {
         name,
         kind,
         default: Some(default),
-        check,
-        access: Access::Topic,
+        validator: check,
+        access: ConfigAccess::Topic,
         synonyms,
         documentation,
     }
 }
 
-pub(super) const CODECS/*>COMPRESSION_TYPES*/: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-pub(super) const POLICIES/*>CLEANUP_POLICIES*/: &[&str] = &["delete", "compact"];
-pub(super) const TIMESTAMPS/*>TIMESTAMP_TYPES*/: &[&str] = &["CreateTime", "LogAppendTime"];
+pub(super) const COMPRESSION_TYPES: &[&str] =
+    &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
+pub(super) const CLEANUP_POLICIES: &[&str] = &["delete", "compact"];
+pub(super) const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
 /// The accepted values of `durability`.
 pub(super) const DURABILITIES: &[&str] = &["disk", "written", "memory"];
 /// The topic config that lets the planner move replicas automatically. Below feature level 5, the
 /// cluster sets it to pin a topic.
-pub(crate) const BALANCE/*>BALANCE_ENABLE*/: &str = "corelog.balance.enable";
+pub(crate) const BALANCE_ENABLE: &str = "corelog.balance.enable";
 /// The topic config that allows share groups to use the topic for dead letters.
-pub(crate) const TAKES_DEAD_LETTERS/*>DEAD_LETTER_ENABLE*/: &str = "errors.deadletterqueue.group.enable";
+pub(crate) const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The validator that refuses to enable tiered storage.
-const NOT_TIERED: Check = Check::Only("false", "this broker has no tiered storage");
+const NOT_TIERED: ConfigValidator =
+    ConfigValidator::Only("false", "this broker has no tiered storage");
 
 /// All topic configs, sorted by name.
-static DEFINITIONS: &[Definition] = &[
+static DEFINITIONS: &[ConfigDefinition] = &[
     row(
         "cleanup.policy",
         List,
         "delete",
-        Check::Each(POLICIES),
+        ConfigValidator::ListOf(CLEANUP_POLICIES),
         &[("log.cleanup.policy", 1)],
         "How old records are removed: delete whole segments by time and size, or compact, which keeps the last value of each key; or both. Empty: records stay for ever.",
     ),
@@ -56,7 +58,7 @@ static DEFINITIONS: &[Definition] = &[
         "compression.gzip.level",
         Int,
         "-1",
-        Check::Range(-1, 9),
+        ConfigValidator::Range(-1, 9),
         &[("compression.gzip.level", 1)],
         "The level of gzip where the broker compresses. Accepted; the broker uses its own level.",
     ),
@@ -64,7 +66,7 @@ static DEFINITIONS: &[Definition] = &[
         "compression.lz4.level",
         Int,
         "9",
-        Check::Range(1, 17),
+        ConfigValidator::Range(1, 17),
         &[("compression.lz4.level", 1)],
         "The level of lz4 where the broker compresses. Accepted; the broker uses its own level.",
     ),
@@ -72,7 +74,7 @@ static DEFINITIONS: &[Definition] = &[
         "compression.type",
         String,
         "producer",
-        Check::OneOf(CODECS),
+        ConfigValidator::OneOf(COMPRESSION_TYPES),
         &[("compression.type", 1)],
         "The codec in which batches are stored; 'producer' keeps them as they were sent.",
     ),
@@ -80,15 +82,15 @@ static DEFINITIONS: &[Definition] = &[
         "compression.zstd.level",
         Int,
         "3",
-        Check::Range(-131_072, 22),
+        ConfigValidator::Range(-131_072, 22),
         &[("compression.zstd.level", 1)],
         "The level of zstd where the broker compresses. Accepted; the broker uses its own level.",
     ),
     row(
-        BALANCE,
+        BALANCE_ENABLE,
         Boolean,
         "true",
-        Check::OneOf(&["true", "false"]),
+        ConfigValidator::OneOf(&["true", "false"]),
         &[],
         "Whether the cluster moves replicas by itself, to spread them over racks, disks and nodes. Naming nodes for a partition also stops these moves, until this is set to true.",
     ),
@@ -96,7 +98,7 @@ static DEFINITIONS: &[Definition] = &[
         "delete.retention.ms",
         Long,
         "86400000",
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         &[("log.cleaner.delete.retention.ms", 1)],
         "How long a compacted topic keeps tombstones, and the markers of transactions without remaining records, after compaction.",
     ),
@@ -104,15 +106,15 @@ static DEFINITIONS: &[Definition] = &[
         "durability",
         String,
         "disk",
-        Check::OneOf(DURABILITIES),
+        ConfigValidator::OneOf(DURABILITIES),
         &[("corelog.durability", 1)],
         "When a record is acknowledged: 'disk' once it is flushed and survives power loss, 'written' once it is written and survives the process, 'memory' at once. A partition with several replicas treats 'memory' as 'written'.",
     ),
     row(
-        TAKES_DEAD_LETTERS,
+        DEAD_LETTER_ENABLE,
         Boolean,
         "false",
-        Check::Any,
+        ConfigValidator::Any,
         &[],
         "Whether share groups may use this topic as their dead-letter topic.",
     ),
@@ -120,7 +122,7 @@ static DEFINITIONS: &[Definition] = &[
         "file.delete.delay.ms",
         Long,
         "60000",
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         &[("log.segment.delete.delay.ms", 1)],
         "Accepted without effect: files are removed as soon as nobody reads them.",
     ),
@@ -128,7 +130,7 @@ static DEFINITIONS: &[Definition] = &[
         "flush.messages",
         Long,
         "9223372036854775807",
-        Check::Range(1, MAX),
+        ConfigValidator::Range(1, LONG_MAX),
         &[("log.flush.interval.messages", 1)],
         "Accepted without effect: 'durability' decides when records are flushed.",
     ),
@@ -136,7 +138,7 @@ static DEFINITIONS: &[Definition] = &[
         "flush.ms",
         Long,
         "9223372036854775807",
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         &[("log.flush.interval.ms", 1)],
         "Accepted without effect: 'durability' decides when records are flushed.",
     ),
@@ -144,7 +146,7 @@ static DEFINITIONS: &[Definition] = &[
         "follower.replication.throttled.replicas",
         List,
         "",
-        Check::Throttled,
+        ConfigValidator::ThrottledReplicas,
         &[],
         "The replicas to which follower.replication.throttled.rate applies, as partition:broker. If none is listed, it applies to all.",
     ),
@@ -152,7 +154,7 @@ static DEFINITIONS: &[Definition] = &[
         "index.interval.bytes",
         Int,
         "4096",
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         &[("log.index.interval.bytes", 1)],
         "Accepted without effect: indexes have an interval of their own.",
     ),
@@ -160,7 +162,7 @@ static DEFINITIONS: &[Definition] = &[
         "leader.replication.throttled.replicas",
         List,
         "",
-        Check::Throttled,
+        ConfigValidator::ThrottledReplicas,
         &[],
         "The leaders to which leader.replication.throttled.rate applies, as partition:broker. If none is listed, it applies to all.",
     ),
@@ -168,7 +170,7 @@ static DEFINITIONS: &[Definition] = &[
         "local.retention.bytes",
         Long,
         "-2",
-        Check::Range(-2, MAX),
+        ConfigValidator::Range(-2, LONG_MAX),
         &[("log.local.retention.bytes", 1)],
         "Accepted without effect: nothing is tiered, so all of the log is local.",
     ),
@@ -176,7 +178,7 @@ static DEFINITIONS: &[Definition] = &[
         "local.retention.ms",
         Long,
         "-2",
-        Check::Range(-2, MAX),
+        ConfigValidator::Range(-2, LONG_MAX),
         &[("log.local.retention.ms", 1)],
         "Accepted without effect: nothing is tiered, so all of the log is local.",
     ),
@@ -184,7 +186,7 @@ static DEFINITIONS: &[Definition] = &[
         "max.compaction.lag.ms",
         Long,
         "9223372036854775807",
-        Check::Range(1, MAX),
+        ConfigValidator::Range(1, LONG_MAX),
         &[("log.cleaner.max.compaction.lag.ms", 1)],
         "How old a record of a compacted topic gets before its segment is closed and compacted, regardless of min.cleanable.dirty.ratio.",
     ),
@@ -192,7 +194,7 @@ static DEFINITIONS: &[Definition] = &[
         "max.decompressed.message.bytes",
         Int,
         "2147483639",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("max.decompressed.message.bytes", 1)],
         "The maximum size of a batch after the broker has decompressed it, in bytes; socket.request.max.bytes at most.",
     ),
@@ -200,7 +202,7 @@ static DEFINITIONS: &[Definition] = &[
         "max.message.bytes",
         Int,
         "1048588",
-        Check::Range(0, INT_MAX),
+        ConfigValidator::Range(0, INT_MAX),
         &[("message.max.bytes", 1)],
         "The largest record batch that is accepted, in bytes.",
     ),
@@ -208,7 +210,7 @@ static DEFINITIONS: &[Definition] = &[
         "message.timestamp.after.max.ms",
         Long,
         "3600000",
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         &[("log.message.timestamp.after.max.ms", 1)],
         "How far a record's timestamp may be ahead of the broker's clock.",
     ),
@@ -216,7 +218,7 @@ static DEFINITIONS: &[Definition] = &[
         "message.timestamp.before.max.ms",
         Long,
         "9223372036854775807",
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         &[("log.message.timestamp.before.max.ms", 1)],
         "How far a record's timestamp may be behind the broker's clock.",
     ),
@@ -224,7 +226,7 @@ static DEFINITIONS: &[Definition] = &[
         "message.timestamp.type",
         String,
         "CreateTime",
-        Check::OneOf(TIMESTAMPS),
+        ConfigValidator::OneOf(TIMESTAMP_TYPES),
         &[("log.message.timestamp.type", 1)],
         "Whether a record keeps the producer's timestamp or gets the time of the append.",
     ),
@@ -232,7 +234,7 @@ static DEFINITIONS: &[Definition] = &[
         "min.cleanable.dirty.ratio",
         Double,
         "0.5",
-        Check::Fraction,
+        ConfigValidator::Fraction,
         &[("log.cleaner.min.cleanable.ratio", 1)],
         "How much of a compacted partition's closed segments must be uncompacted before it is compacted again.",
     ),
@@ -240,7 +242,7 @@ static DEFINITIONS: &[Definition] = &[
         "min.compaction.lag.ms",
         Long,
         "0",
-        Check::Range(0, MAX),
+        ConfigValidator::Range(0, LONG_MAX),
         &[("log.cleaner.min.compaction.lag.ms", 1)],
         "The minimum time that a record of a compacted topic stays uncompacted.",
     ),
@@ -248,7 +250,7 @@ static DEFINITIONS: &[Definition] = &[
         "min.insync.replicas",
         Int,
         "1",
-        Check::Range(1, INT_MAX),
+        ConfigValidator::Range(1, INT_MAX),
         &[("min.insync.replicas", 1)],
         "With acks=all, how many replicas must have a record before it is acknowledged.",
     ),
@@ -256,7 +258,7 @@ static DEFINITIONS: &[Definition] = &[
         "preallocate",
         Boolean,
         "false",
-        Check::Any,
+        ConfigValidator::Any,
         &[("log.preallocate", 1)],
         "Accepted without effect: the journal is always written ahead.",
     ),
@@ -264,7 +266,7 @@ static DEFINITIONS: &[Definition] = &[
         "remote.copy.lag.bytes",
         Long,
         "-1",
-        Check::Range(-1, MAX),
+        ConfigValidator::Range(-1, LONG_MAX),
         &[],
         "Accepted without effect: this broker has no tiered storage.",
     ),
@@ -272,7 +274,7 @@ static DEFINITIONS: &[Definition] = &[
         "remote.copy.lag.ms",
         Long,
         "0",
-        Check::Range(-1, MAX),
+        ConfigValidator::Range(-1, LONG_MAX),
         &[],
         "Accepted without effect: this broker has no tiered storage.",
     ),
@@ -280,7 +282,7 @@ static DEFINITIONS: &[Definition] = &[
         "remote.log.copy.disable",
         Boolean,
         "false",
-        Check::Any,
+        ConfigValidator::Any,
         &[],
         "Accepted without effect: this broker has no tiered storage.",
     ),
@@ -288,7 +290,7 @@ static DEFINITIONS: &[Definition] = &[
         "remote.log.delete.on.disable",
         Boolean,
         "false",
-        Check::Any,
+        ConfigValidator::Any,
         &[],
         "Accepted without effect: this broker has no tiered storage.",
     ),
@@ -304,7 +306,7 @@ static DEFINITIONS: &[Definition] = &[
         "retention.bytes",
         Long,
         "-1",
-        Check::Range(-1, MAX),
+        ConfigValidator::Range(-1, LONG_MAX),
         &[("log.retention.bytes", 1)],
         "How much a partition keeps, in bytes, before its oldest segments are deleted; -1 is no limit.",
     ),
@@ -312,11 +314,11 @@ static DEFINITIONS: &[Definition] = &[
         "retention.ms",
         Long,
         "604800000",
-        Check::Range(-1, MAX),
+        ConfigValidator::Range(-1, LONG_MAX),
         &[
             ("log.retention.ms", 1),
-            ("log.retention.minutes", MINUTE),
-            ("log.retention.hours", HOUR),
+            ("log.retention.minutes", MINUTE_MS),
+            ("log.retention.hours", HOUR_MS),
         ],
         "How long a partition keeps records before their segment is deleted; -1 is for ever.",
     ),
@@ -324,7 +326,7 @@ static DEFINITIONS: &[Definition] = &[
         "segment.bytes",
         Int,
         "1073741824",
-        Check::Range(1 << 20, INT_MAX),
+        ConfigValidator::Range(1 << 20, INT_MAX),
         &[("log.segment.bytes", 1)],
         "The size of a segment, in bytes. Retention deletes whole segments.",
     ),
@@ -332,7 +334,7 @@ static DEFINITIONS: &[Definition] = &[
         "segment.index.bytes",
         Int,
         "10485760",
-        Check::Range(4, INT_MAX),
+        ConfigValidator::Range(4, INT_MAX),
         &[("log.index.size.max.bytes", 1)],
         "Accepted without effect: indexes grow as needed.",
     ),
@@ -340,23 +342,26 @@ static DEFINITIONS: &[Definition] = &[
         "segment.jitter.ms",
         Long,
         "0",
-        Check::Range(0, MAX),
-        &[("log.roll.jitter.ms", 1), ("log.roll.jitter.hours", HOUR)],
+        ConfigValidator::Range(0, LONG_MAX),
+        &[
+            ("log.roll.jitter.ms", 1),
+            ("log.roll.jitter.hours", HOUR_MS),
+        ],
         "Accepted without effect: cores roll their segments one after another anyway.",
     ),
     row(
         "segment.ms",
         Long,
         "604800000",
-        Check::Range(1, MAX),
-        &[("log.roll.ms", 1), ("log.roll.hours", HOUR)],
+        ConfigValidator::Range(1, LONG_MAX),
+        &[("log.roll.ms", 1), ("log.roll.hours", HOUR_MS)],
         "The age at which a segment is rolled even if it is not full, so that retention can delete it.",
     ),
     row(
         "unclean.leader.election.enable",
         Boolean,
         "false",
-        Check::Only(
+        ConfigValidator::Only(
             "false",
             "a replica that lacks acknowledged records never leads by itself",
         ),
@@ -366,30 +371,30 @@ static DEFINITIONS: &[Definition] = &[
 ];
 
 /// Returns the definitions of all topic configs, sorted by name.
-pub fn topic_definitions() -> &'static [Definition] {
+pub fn topic_definitions() -> &'static [ConfigDefinition] {
     DEFINITIONS
 }
 
-pub(crate) fn find_topic_definition(name: &str) -> Option<&'static Definition> {
-    find(DEFINITIONS, name)
+pub(crate) fn find_topic_definition(name: &str) -> Option<&'static ConfigDefinition> {
+    find_definition(DEFINITIONS, name)
 }
 
 /// Returns the definition of a topic config that is known to exist.
 ///
 /// # Panics
 /// If the table doesn't have the name.
-pub(crate) fn topic_definition(name: &str) -> &'static Definition {
+pub(crate) fn topic_definition(name: &str) -> &'static ConfigDefinition {
     find_topic_definition(name).expect("the config is in the table")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Layers, broker_definition};
+    use crate::config::{ConfigLayers, broker_definition};
     use std::collections::BTreeMap;
 
     #[test]
-    fn sorted_sound_and_with_the_default_of_their_synonyms/*>sorted_valid_and_with_the_default_of_their_synonyms*/() {
+    fn sorted_valid_and_with_the_default_of_their_synonyms() {
         assert!(DEFINITIONS.is_sorted_by(|a, b| a.name < b.name));
         for definition in DEFINITIONS {
             let default = definition.default.expect("a default");
@@ -399,13 +404,17 @@ mod tests {
                 "{}",
                 definition.name
             );
-            let resolved = Layers::default().topic_value(&BTreeMap::new(), definition);
+            let resolved = ConfigLayers::default().resource_value(&BTreeMap::new(), definition);
             assert_eq!(resolved, default, "{}", definition.name);
             for (name, factor) in definition.synonyms {
                 let synonym = broker_definition(name).expect("a broker's configuration");
                 // Kafka accepts a retention of 0 for a topic, but not as the broker's default.
                 if *factor == 1 && *name != "log.retention.ms" {
-                    assert_eq!(synonym.check, definition.check, "{}", definition.name);
+                    assert_eq!(
+                        synonym.validator, definition.validator,
+                        "{}",
+                        definition.name
+                    );
                 }
             }
         }

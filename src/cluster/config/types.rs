@@ -1,9 +1,9 @@
 //! The definition of a config, and the validation of its values.
 
-use corelog_base::Unit;
-pub use corelog_base::nearest;
+use corelog_base::SettingUnit;
+pub use corelog_base::nearest_name;
 
-use crate::ShareStart;
+use crate::ShareOffsetReset;
 
 /// The data type of a config value. The names are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,34 +21,34 @@ pub enum ConfigType {
 
 /// A restriction on the values of a config, in addition to its type.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Check/*>ConfigValidator*/ {
+pub enum ConfigValidator {
     Any,
     /// An integer between these bounds, inclusive.
     Range(i64, i64),
     /// An integer from 1 to this maximum, or -1 for no limit.
-    Bound/*>Limit*/(i64),
+    Limit(i64),
     /// A fraction from 0 to 1.
     Fraction,
     OneOf(&'static [&'static str]),
     /// A list whose elements are all among these.
-    Each/*>ListOf*/(&'static [&'static str]),
+    ListOf(&'static [&'static str]),
     /// `*`, or a list of `partition:broker`.
-    Throttled/*>ThrottledReplicas*/,
+    ThrottledReplicas,
     /// A list of `address:count`.
     AddressCounts,
-    /// A value of `share.auto.offset.reset`: see [`ShareStart`](crate::ShareStart).
-    Start/*>ShareOffsetReset*/,
+    /// A value of `share.auto.offset.reset`: see [`ShareOffsetReset`](crate::ShareOffsetReset).
+    ShareOffsetReset,
     /// The single value that the broker supports, and the reason for that restriction.
     Only(&'static str, &'static str),
 }
 
 /// Where and when a config can be set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access/*>ConfigAccess*/ {
+pub enum ConfigAccess {
     /// A broker config that can't be set, and only reports the broker's behaviour.
-    Told/*>Informational*/,
+    Informational,
     /// A broker config that is read from the configuration file at startup.
-    File/*>Static*/,
+    Static,
     /// A broker config that can be set in the file, and at runtime for one broker or for all.
     Dynamic,
     /// A topic config, which can be set at creation or later.
@@ -59,13 +59,13 @@ pub enum Access/*>ConfigAccess*/ {
 
 /// The definition of a broker, topic or group config.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Definition/*>ConfigDefinition*/ {
+pub struct ConfigDefinition {
     pub name: &'static str,
     pub kind: ConfigType,
     /// The default value. If `None`, the config is unset by default, and other configs decide.
     pub default: Option<&'static str>,
-    pub check/*>validator*/: Check,
-    pub access: Access,
+    pub validator: ConfigValidator,
+    pub access: ConfigAccess,
     /// The broker configs from which a topic or a group inherits this config, in order of
     /// precedence. Each has the factor that converts its value.
     pub synonyms: &'static [(&'static str, i64)],
@@ -73,12 +73,15 @@ pub struct Definition/*>ConfigDefinition*/ {
 }
 
 /// Looks up a config in a table that is sorted by name.
-pub(crate) fn find/*>find_definition*/(table: &'static [Definition], name: &str) -> Option<&'static Definition> {
+pub(crate) fn find_definition(
+    table: &'static [ConfigDefinition],
+    name: &str,
+) -> Option<&'static ConfigDefinition> {
     let index = table.binary_search_by(|d| d.name.cmp(name)).ok()?;
     table.get(index)
 }
 
-impl Definition {
+impl ConfigDefinition {
     /// Validates a value and returns its normal form: trimmed, booleans in lower case, and lists
     /// without spaces.
     ///
@@ -90,113 +93,129 @@ impl Definition {
             ConfigType::Boolean => {
                 let lower = text.to_ascii_lowercase();
                 if lower != "true" && lower != "false" {
-                    return Err(self.refuse(value, "true or false is expected"));
+                    return Err(self.invalid_value_message(value, "true or false is expected"));
                 }
                 lower
             }
-            ConfigType::Int => self.integer(value, i64::from(i32::MIN), i64::from(i32::MAX))?,
-            ConfigType::Short => self.integer(value, i64::from(i16::MIN), i64::from(i16::MAX))?,
-            ConfigType::Long => self.integer(value, i64::MIN, i64::MAX)?,
+            ConfigType::Int => {
+                self.parse_integer(value, i64::from(i32::MIN), i64::from(i32::MAX))?
+            }
+            ConfigType::Short => {
+                self.parse_integer(value, i64::from(i16::MIN), i64::from(i16::MAX))?
+            }
+            ConfigType::Long => self.parse_integer(value, i64::MIN, i64::MAX)?,
             ConfigType::Double => {
                 let number: f64 = text
                     .parse()
-                    .map_err(|_| self.refuse(value, "a number is expected"))?;
+                    .map_err(|_| self.invalid_value_message(value, "a number is expected"))?;
                 number.to_string()
             }
-            ConfigType::List => elements(text).collect::<Vec<_>>().join(","),
+            ConfigType::List => list_elements(text).collect::<Vec<_>>().join(","),
             ConfigType::String | ConfigType::Password => text.to_string(),
         };
-        self.check(&normalized)
-            .map_err(|reason| self.refuse(value, &reason))?;
+        self.validate(&normalized)
+            .map_err(|reason| self.invalid_value_message(value, &reason))?;
         Ok(normalized)
     }
 
     /// Parses a value that is already stored. It accepts what earlier versions accepted, even if
     /// [`Self::parse`] rejects that now. Returns `None` if the value was never valid.
-    pub(crate) fn stored/*>parse_stored*/(&self, value: &str) -> Option<String> {
-        let check = match self.check {
+    pub(crate) fn parse_stored(&self, value: &str) -> Option<String> {
+        let check = match self.validator {
             // Earlier versions also accepted 0.
-            Check::Bound(max) => Check::Range(-1, max),
+            ConfigValidator::Limit(max) => ConfigValidator::Range(-1, max),
             check => check,
         };
-        Definition { check, ..*self }.parse(value).ok()
+        ConfigDefinition {
+            validator: check,
+            ..*self
+        }
+        .parse(value)
+        .ok()
     }
 
     /// Parses an integer from `min` to `max`, and returns it as decimal text. A time or a size may
     /// have a unit, such as `7d`.
-    fn integer/*>parse_integer*/(&self, value: &str, min: i64, max: i64) -> Result<String, String> {
-        let unit = Unit::of_setting(self.name);
+    fn parse_integer(&self, value: &str, min: i64, max: i64) -> Result<String, String> {
+        let unit = SettingUnit::from_setting_name(self.name);
         let number: Option<i64> = value.trim().parse().ok();
-        let number = number.or_else(|| unit?.convert(value)).ok_or_else(|| {
+        let number = number.or_else(|| unit?.parse_value(value)).ok_or_else(|| {
             let unit_hint = unit.map_or(String::new(), |unit| format!(", or {}", unit.example()));
-            self.refuse(value, &format!("a whole number is expected{unit_hint}"))
+            self.invalid_value_message(value, &format!("a whole number is expected{unit_hint}"))
         })?;
         if number < min || number > max {
-            return Err(self.refuse(value, &format!("it must be from {min} to {max}")));
+            return Err(
+                self.invalid_value_message(value, &format!("it must be from {min} to {max}"))
+            );
         }
         Ok(number.to_string())
     }
 
-    fn refuse/*>invalid_value_message*/(&self, value: &str, reason: &str) -> String {
+    fn invalid_value_message(&self, value: &str, reason: &str) -> String {
         format!("invalid value {value:?} for {}: {reason}", self.name)
     }
 
     /// Applies the config's validator to a normalized value. The error states what is expected.
-    fn check/*>validate*/(&self, value: &str) -> Result<(), String> {
+    fn validate(&self, value: &str) -> Result<(), String> {
         let one_of = |names: &[&str]| format!("it must be one of {}", names.join(", "));
-        match self.check {
-            Check::Any => Ok(()),
-            Check::Range(min, max) => match value.parse::<i64>() {
+        match self.validator {
+            ConfigValidator::Any => Ok(()),
+            ConfigValidator::Range(min, max) => match value.parse::<i64>() {
                 Ok(number) if number >= min && number <= max => Ok(()),
                 _ if max == i64::MAX || max == i64::from(i32::MAX) => {
                     Err(format!("it must be at least {min}"))
                 }
                 _ => Err(format!("it must be from {min} to {max}")),
             },
-            Check::Bound(max) => match value.parse::<i64>() {
+            ConfigValidator::Limit(max) => match value.parse::<i64>() {
                 Ok(number) if number == -1 || (1..=max).contains(&number) => Ok(()),
                 _ => Err("it must be at least 1, or -1 for no bound".into()),
             },
-            Check::Fraction => match value.parse::<f64>() {
+            ConfigValidator::Fraction => match value.parse::<f64>() {
                 Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
                 _ => Err("it must be from 0 to 1".into()),
             },
-            Check::OneOf(names) if names.contains(&value) => Ok(()),
-            Check::OneOf(names) => Err(one_of(names)),
-            Check::Each(names) => {
-                if elements(value).all(|element| names.contains(&element)) {
+            ConfigValidator::OneOf(names) if names.contains(&value) => Ok(()),
+            ConfigValidator::OneOf(names) => Err(one_of(names)),
+            ConfigValidator::ListOf(names) => {
+                if list_elements(value).all(|element| names.contains(&element)) {
                     return Ok(());
                 }
                 Err(format!("each part of the list: {}", one_of(names)))
             }
-            Check::Throttled => {
+            ConfigValidator::ThrottledReplicas => {
                 let is_replica = |element: &str| {
                     let parts = element.split_once(':');
-                    parts.is_some_and(|(partition, broker)| partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok())
+                    parts.is_some_and(|(partition, broker)| {
+                        partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
+                    })
                 };
-                if value.is_empty() || value == "*" || elements(value).all(is_replica) {
+                if value.is_empty() || value == "*" || list_elements(value).all(is_replica) {
                     return Ok(());
                 }
                 Err("'*', or a list of partition:broker, is expected".into())
             }
-            Check::AddressCounts => match super::ConnectionLimits::parse_overrides(value) {
+            ConfigValidator::AddressCounts => match super::ConnectionLimits::parse_overrides(value)
+            {
                 Some(_) => Ok(()),
                 None => Err("IP addresses with counts are expected, such as 10.0.0.7:200".into()),
             },
-            Check::Start => match ShareStart::parse(value) {
+            ConfigValidator::ShareOffsetReset => match ShareOffsetReset::parse(value) {
                 Some(_) => Ok(()),
                 None => Err(
                     "latest, earliest, or by_duration: with a time such as PT1H is expected".into(),
                 ),
             },
-            Check::Only(only, _) if value == only => Ok(()),
-            Check::Only(only, reason) => Err(format!("only {only:?} is possible: {reason}")),
+            ConfigValidator::Only(only, _) if value == only => Ok(()),
+            ConfigValidator::Only(only, reason) => {
+                Err(format!("only {only:?} is possible: {reason}"))
+            }
         }
     }
 }
 
 /// Splits a comma-separated list into its trimmed, non-empty elements.
-pub(crate) fn elements/*>list_elements*/(list: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn list_elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty())

@@ -1,19 +1,19 @@
 use super::*;
 
-const fn definition(kind: ConfigType, check: Check) -> Definition {
-    Definition {
+const fn definition(kind: ConfigType, check: ConfigValidator) -> ConfigDefinition {
+    ConfigDefinition {
         name: "some.name",
         kind,
         default: None,
-        check,
-        access: Access::Topic,
+        validator: check,
+        access: ConfigAccess::Topic,
         synonyms: &[],
         documentation: "Some words.",
     }
 }
 
 #[track_caller]
-fn check(kind: ConfigType, rule: Check, cases: &[(&str, Option<&str>)]) {
+fn check(kind: ConfigType, rule: ConfigValidator, cases: &[(&str, Option<&str>)]) {
     let definition = definition(kind, rule);
     for (value, expected) in cases {
         let parsed = definition.parse(value);
@@ -28,7 +28,7 @@ fn check(kind: ConfigType, rule: Check, cases: &[(&str, Option<&str>)]) {
 fn values_get_their_normal_form() {
     check(
         ConfigType::Boolean,
-        Check::Any,
+        ConfigValidator::Any,
         &[
             (" True ", Some("true")),
             ("FALSE", Some("false")),
@@ -38,12 +38,12 @@ fn values_get_their_normal_form() {
     );
     check(
         ConfigType::List,
-        Check::Any,
+        ConfigValidator::Any,
         &[(" a , b,,c ", Some("a,b,c")), ("", Some(""))],
     );
     check(
         ConfigType::String,
-        Check::Any,
+        ConfigValidator::Any,
         &[(" a b ", Some("a b")), ("", Some(""))],
     );
 }
@@ -52,7 +52,7 @@ fn values_get_their_normal_form() {
 fn numbers_fit_their_type() {
     check(
         ConfigType::Int,
-        Check::Any,
+        ConfigValidator::Any,
         &[
             (" 7 ", Some("7")),
             ("007", Some("7")),
@@ -65,12 +65,12 @@ fn numbers_fit_their_type() {
     );
     check(
         ConfigType::Short,
-        Check::Any,
+        ConfigValidator::Any,
         &[("-32768", Some("-32768")), ("32768", None)],
     );
     check(
         ConfigType::Long,
-        Check::Any,
+        ConfigValidator::Any,
         &[
             ("9223372036854775807", Some("9223372036854775807")),
             ("9223372036854775808", None),
@@ -78,7 +78,7 @@ fn numbers_fit_their_type() {
     );
     check(
         ConfigType::Double,
-        Check::Fraction,
+        ConfigValidator::Fraction,
         &[
             ("0.50", Some("0.5")),
             ("1", Some("1")),
@@ -92,9 +92,9 @@ fn numbers_fit_their_type() {
 
 #[test]
 fn times_and_sizes_may_have_a_unit() {
-    let named = |name| Definition {
+    let named = |name| ConfigDefinition {
         name,
-        ..definition(ConfigType::Long, Check::Range(0, i64::MAX))
+        ..definition(ConfigType::Long, ConfigValidator::Range(0, i64::MAX))
     };
     let check = |name, value: &str, expected: Option<&str>| {
         let parsed = named(name).parse(value);
@@ -108,13 +108,13 @@ fn times_and_sizes_may_have_a_unit() {
 }
 
 #[test]
-fn ranges_say_their_bounds/*>a_range_error_states_the_bounds*/() {
-    let bounded = definition(ConfigType::Int, Check::Range(1, 9));
+fn a_range_error_states_the_bounds() {
+    let bounded = definition(ConfigType::Int, ConfigValidator::Range(1, 9));
     for (value, good) in [("1", true), ("9", true), ("0", false), ("10", false)] {
         assert_eq!(bounded.parse(value).is_ok(), good, "{value}");
     }
     assert!(bounded.parse("0").unwrap_err().contains("from 1 to 9"));
-    let least = definition(ConfigType::Long, Check::Range(5, i64::MAX));
+    let least = definition(ConfigType::Long, ConfigValidator::Range(5, i64::MAX));
     assert!(least.parse("4").unwrap_err().contains("at least 5"));
 }
 
@@ -122,12 +122,12 @@ fn ranges_say_their_bounds/*>a_range_error_states_the_bounds*/() {
 fn words_are_those_of_the_table() {
     check(
         ConfigType::String,
-        Check::OneOf(&["gzip", "zstd"]),
+        ConfigValidator::OneOf(&["gzip", "zstd"]),
         &[("gzip", Some("gzip")), ("GZIP", None), ("", None)],
     );
     check(
         ConfigType::List,
-        Check::Each(&["delete", "compact"]),
+        ConfigValidator::ListOf(&["delete", "compact"]),
         &[
             ("compact, delete", Some("compact,delete")),
             ("delete,remove", None),
@@ -137,7 +137,7 @@ fn words_are_those_of_the_table() {
     );
     check(
         ConfigType::List,
-        Check::Throttled,
+        ConfigValidator::ThrottledReplicas,
         &[
             ("*", Some("*")),
             ("", Some("")),
@@ -148,12 +148,12 @@ fn words_are_those_of_the_table() {
     );
     check(
         ConfigType::Boolean,
-        Check::Only("false", "nothing is tiered"),
+        ConfigValidator::Only("false", "nothing is tiered"),
         &[("False", Some("false")), ("true", None)],
     );
     let only = definition(
         ConfigType::Boolean,
-        Check::Only("false", "nothing is tiered"),
+        ConfigValidator::Only("false", "nothing is tiered"),
     );
     assert!(
         only.parse("true")

@@ -6,7 +6,7 @@ use corelog_base::{GroupId, PartitionIndex, TopicId};
 /// connections.
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change/*>MetadataChange*/ {
+pub enum MetadataChange {
     /// A snapshot has replaced the image, so anything may have changed.
     Everything,
     TopicCreated {

@@ -4,27 +4,27 @@ use std::sync::Arc;
 
 use corelog_base::{MirrorTarget, NodeId, TopicId};
 
-use super::{Change, Configs, Image, Topic};
-use crate::config::{Layers, broker_definition};
-use crate::names::is_internal;
+use super::{Configs, MetadataChange, MetadataImage, TopicImage};
+use crate::config::{ConfigLayers, broker_definition};
 use crate::record::{ConfigScope, ConfigsChanged};
+use crate::topic_names::is_internal;
 use crate::{BrokerSettings, Durability, TopicSettings, throttle};
 
-impl Image {
+impl MetadataImage {
     /// Returns a node's `follower.replication.throttled.rate`: the bytes per second that it may
     /// receive for replicas that are catching up. `None` means no limit.
-    pub fn follower_rate/*>follower_throttle_rate*/(&self, node: NodeId) -> Option<u64> {
+    pub fn follower_throttle_rate(&self, node: NodeId) -> Option<u64> {
         let name = "follower.replication.throttled.rate";
-        let layers = Layers {
-            broker: self.broker_configs(node),
+        let layers = ConfigLayers {
+            per_broker: self.broker_configs(node),
             ..self.layers()
         };
         let value = layers.broker_value(broker_definition(name)?)?;
-        throttle::bytes(value.parse().ok()?)
+        throttle::rate_limit(value.parse().ok()?)
     }
 
     /// Sets or removes configs in one scope, and recomputes the settings that depend on them.
-    pub(super) fn configure/*>apply_config_changes*/(&mut self, changed: &ConfigsChanged) -> Change {
+    pub(super) fn apply_config_changes(&mut self, changed: &ConfigsChanged) -> MetadataChange {
         let apply_to = |configs: &mut Configs| {
             for (name, value) in &changed.changes {
                 match value {
@@ -36,44 +36,44 @@ impl Image {
         match &changed.scope {
             ConfigScope::Topic(id) => {
                 let topic = self.topics.get_mut(id).expect("the topic exists");
-                let mut topic = Topic::clone(topic);
+                let mut topic = TopicImage::clone(topic);
                 apply_to(&mut topic.configs);
-                keep_durable(&topic.name, &mut topic.configs);
+                protect_internal_topic(&topic.name, &mut topic.configs);
                 topic.settings = TopicSettings::resolve(&topic.configs, &self.layers());
                 self.topics.insert(*id, Arc::new(topic));
-                return Change::TopicConfigured { topic: *id };
+                return MetadataChange::TopicConfigured { topic: *id };
             }
             ConfigScope::Group(group) => {
-                let configs = self.groups.entry(group.clone()).or_default();
+                let configs = self.group_configs.entry(group.clone()).or_default();
                 apply_to(configs);
                 if configs.is_empty() {
-                    self.groups.remove(group);
+                    self.group_configs.remove(group);
                 }
-                return Change::Nothing;
+                return MetadataChange::Nothing;
             }
-            ConfigScope::Brokers => apply_to(&mut self.brokers),
+            ConfigScope::AllBrokers => apply_to(&mut self.broker_defaults),
             ConfigScope::Broker(node) => {
-                let configs = self.broker.entry(*node).or_default();
+                let configs = self.broker_configs.entry(*node).or_default();
                 apply_to(configs);
                 if configs.is_empty() {
-                    self.broker.remove(node);
+                    self.broker_configs.remove(node);
                 }
             }
         }
-        self.resolve_all();
-        Change::BrokersConfigured
+        self.recompute_settings();
+        MetadataChange::BrokersConfigured
     }
 
     /// Sets a topic's target role in mirroring.
-    pub(super) fn set_mirror(&mut self, id: TopicId, target: &MirrorTarget) -> Change {
+    pub(super) fn set_mirror(&mut self, id: TopicId, target: &MirrorTarget) -> MetadataChange {
         let topic = self.topics.get_mut(&id).expect("the topic exists");
         Arc::make_mut(topic).mirror = Some(target.clone());
-        Change::TopicConfigured { topic: id }
+        MetadataChange::TopicConfigured { topic: id }
     }
 
     /// Recomputes the effective settings of the broker and of all topics, after a change to the
     /// broker configs.
-    pub(super) fn resolve_all/*>recompute_settings*/(&mut self) {
+    pub(super) fn recompute_settings(&mut self) {
         self.settings = BrokerSettings::resolve(&self.layers());
         let mut topics = std::mem::take(&mut self.topics);
         for topic in topics.values_mut() {
@@ -93,7 +93,7 @@ impl Image {
 /// A coordinator's responses determine the outcome of flushed records, so its state must be flushed
 /// too. Older versions created internal topics without a cleanup policy. With the brokers' default
 /// policy, retention would delete the coordinators' state.
-pub(super) fn keep_durable/*>protect_internal_topic*/(name: &str, configs: &mut Configs) {
+pub(super) fn protect_internal_topic(name: &str, configs: &mut Configs) {
     if is_internal(name) {
         let disk = Durability::Disk.name();
         configs.insert("durability".to_owned(), disk.to_owned());

@@ -1,16 +1,16 @@
 //! The configuration of dead-letter topics for share groups (KIP-1191).
 
-use super::Image;
+use super::MetadataImage;
 use crate::config::{
-    DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS, broker_definition, group_definition, topic_definition,
+    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, broker_definition, group_definition, topic_definition,
 };
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
-const COPIES/*>COPY_RECORD_ENABLE*/: &str = "errors.deadletterqueue.copy.record.enable";
-const CREATES/*>AUTO_CREATE_ENABLE*/: &str = "errors.deadletterqueue.auto.create.topics.enable";
-const PREFIX/*>TOPIC_NAME_PREFIX*/: &str = "errors.deadletterqueue.topic.name.prefix";
+const COPY_RECORD_ENABLE: &str = "errors.deadletterqueue.copy.record.enable";
+const AUTO_CREATE_ENABLE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+const TOPIC_NAME_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
-impl Image {
+impl MetadataImage {
     /// Returns the name of a group's dead-letter topic, if one is configured. The topic need not
     /// exist.
     pub fn dead_letter_topic(&self, group: &str) -> Option<&str> {
@@ -21,7 +21,11 @@ impl Image {
     /// Returns whether a group's dead letters include the key and value of the original record.
     pub fn copies_dead_letters(&self, group: &str) -> bool {
         let configs = self.group_configs(group);
-        configs.is_some_and(|configs| self.layers().topic_value(configs, group_definition(COPIES)) == "true")
+        configs.is_some_and(|configs| {
+            self.layers()
+                .resource_value(configs, group_definition(COPY_RECORD_ENABLE))
+                == "true"
+        })
     }
 
     /// Checks that this node may write dead letters to the topic `name`, or may create it if it
@@ -35,22 +39,24 @@ impl Image {
             let definition = broker_definition(name).expect("the config is in the table");
             layers.broker_value(definition).unwrap_or_default()
         };
-        let prefix = broker_value(PREFIX);
-        let enable = topic_definition(TAKES_DEAD_LETTERS);
+        let prefix = broker_value(TOPIC_NAME_PREFIX);
+        let enable = topic_definition(DEAD_LETTER_ENABLE);
         let message = match self.topic_named(name) {
             _ if !name.starts_with(&prefix) => {
-                format!("the name of topic {name} doesn't start with {prefix:?} ({PREFIX})")
-            }
-            Some(topic) if layers.topic_value(topic.configs(), enable) != "true" => {
-                format!("topic {name} takes no dead letters: set {TAKES_DEAD_LETTERS}=true on it")
-            }
-            None if broker_value(CREATES) != "true" => {
                 format!(
-                    "topic {name} doesn't exist: create it with {TAKES_DEAD_LETTERS}=true, or set {CREATES}=true"
+                    "the name of topic {name} doesn't start with {prefix:?} ({TOPIC_NAME_PREFIX})"
+                )
+            }
+            Some(topic) if layers.resource_value(topic.configs(), enable) != "true" => {
+                format!("topic {name} takes no dead letters: set {DEAD_LETTER_ENABLE}=true on it")
+            }
+            None if broker_value(AUTO_CREATE_ENABLE) != "true" => {
+                format!(
+                    "topic {name} doesn't exist: create it with {DEAD_LETTER_ENABLE}=true, or set {AUTO_CREATE_ENABLE}=true"
                 )
             }
             _ => return Ok(()),
         };
-        Err(Error::new(Kind::InvalidConfig, message))
+        Err(Error::new(ErrorKind::InvalidConfig, message))
     }
 }

@@ -2,10 +2,10 @@
 
 use corelog_base::NodeId;
 
-use super::{Image, Topic};
+use super::{MetadataImage, TopicImage};
 use crate::config::{
-    Access, ConfigSource, ConfigType, Configs, Definition, Layers, broker_definitions,
-    group_definitions, topic_definitions,
+    ConfigAccess, ConfigDefinition, ConfigLayers, ConfigSource, ConfigType, Configs,
+    broker_definitions, group_definitions, topic_definitions,
 };
 
 /// The value of a config in one layer, as DescribeConfigs lists it among the synonyms.
@@ -32,21 +32,21 @@ pub struct DescribedConfig {
     pub documentation: &'static str,
 }
 
-impl Image {
+impl MetadataImage {
     /// Describes all configs of a topic.
-    pub fn describe_topic(&self, topic: &Topic) -> Vec<DescribedConfig> {
-        self.describe_topic_of(topic.configs())
+    pub fn describe_topic(&self, topic: &TopicImage) -> Vec<DescribedConfig> {
+        self.describe_topic_with_configs(topic.configs())
     }
 
     /// Describes all configs of a topic on which `configs` are set. The topic need not exist.
-    pub fn describe_topic_of/*>describe_topic_with_configs*/(&self, configs: &Configs) -> Vec<DescribedConfig> {
-        self.with_limits(self.describe_with(configs, topic_definitions()))
+    pub fn describe_topic_with_configs(&self, configs: &Configs) -> Vec<DescribedConfig> {
+        self.with_decompression_limit(self.describe_resource(configs, topic_definitions()))
     }
 
     /// Reports `socket.request.max.bytes` as the default of `max.decompressed.message.bytes`,
     /// because no batch is decompressed beyond that size. An explicit value is reported unchanged.
     /// Otherwise, tools that reconcile configs would keep setting it.
-    fn with_limits/*>with_decompression_limit*/(&self, mut configs: Vec<DescribedConfig>) -> Vec<DescribedConfig> {
+    fn with_decompression_limit(&self, mut configs: Vec<DescribedConfig>) -> Vec<DescribedConfig> {
         let is_default_limit = |config: &&mut DescribedConfig| {
             config.name == "max.decompressed.message.bytes"
                 && config.source == ConfigSource::Default
@@ -64,29 +64,29 @@ impl Image {
     pub fn describe_group(&self, group: &str) -> Vec<DescribedConfig> {
         let empty = Configs::new();
         let configs = self.group_configs(group).unwrap_or(&empty);
-        self.describe_with(configs, group_definitions())
+        self.describe_resource(configs, group_definitions())
     }
 
     /// Describes each of `definitions` for a topic or a group on which `configs` are set.
-    fn describe_with/*>describe_resource*/(
+    fn describe_resource(
         &self,
         configs: &Configs,
-        definitions: &'static [Definition],
+        definitions: &'static [ConfigDefinition],
     ) -> Vec<DescribedConfig> {
         let layers = self.layers();
-        let describe = |definition: &'static Definition| {
+        let describe = |definition: &'static ConfigDefinition| {
             let (values, synonyms) = layers
-                .topic_values(configs, definition)
+                .resource_values(configs, definition)
                 .map(|layer| {
                     let synonym = ConfigSynonym {
                         name: layer.name,
-                        value: Some(layer.written),
+                        value: Some(layer.raw_value),
                         source: layer.source,
                     };
                     (layer.value, synonym)
                 })
                 .unzip();
-            described(definition, values, synonyms)
+            describe_config(definition, values, synonyms)
         };
         definitions.iter().map(describe).collect()
     }
@@ -94,13 +94,13 @@ impl Image {
     /// Describes all configs of a broker. For another node the static layer is omitted, because its
     /// file is not available here.
     pub fn describe_broker(&self, node: NodeId) -> Vec<DescribedConfig> {
-        let layers = Layers {
-            broker: self.broker_configs(node),
-            brokers: Some(self.brokers_configs()),
+        let layers = ConfigLayers {
+            per_broker: self.broker_configs(node),
+            broker_defaults: Some(self.broker_defaults()),
             local: (node == self.local().node()).then(|| self.local()),
             ..self.layers()
         };
-        let describe = |definition: &'static Definition| {
+        let describe = |definition: &'static ConfigDefinition| {
             let (values, synonyms) = layers
                 .broker_values(definition)
                 .map(|(source, value)| {
@@ -112,22 +112,26 @@ impl Image {
                     (value, synonym)
                 })
                 .unzip();
-            described(definition, values, synonyms)
+            describe_config(definition, values, synonyms)
         };
-        self.with_limits(broker_definitions().iter().map(describe).collect())
+        self.with_decompression_limit(broker_definitions().iter().map(describe).collect())
     }
 
     /// Describes only the configs that are set dynamically for all brokers. In Kafka, this is the
     /// BROKER resource with an empty name.
-    pub fn describe_brokers/*>describe_broker_defaults*/(&self) -> Vec<DescribedConfig> {
+    pub fn describe_broker_defaults(&self) -> Vec<DescribedConfig> {
         let set = broker_definitions().iter().filter_map(|definition| {
-            let value = self.brokers_configs().get(definition.name)?;
+            let value = self.broker_defaults().get(definition.name)?;
             let synonym = ConfigSynonym {
                 name: definition.name,
                 value: Some(value.clone()),
                 source: ConfigSource::DynamicDefaultBroker,
             };
-            Some(described(definition, vec![value.clone()], vec![synonym]))
+            Some(describe_config(
+                definition,
+                vec![value.clone()],
+                vec![synonym],
+            ))
         });
         set.collect()
     }
@@ -135,8 +139,8 @@ impl Image {
 
 /// Builds the description of one config from its values in order of precedence. Passwords are
 /// hidden.
-fn described/*>describe_config*/(
-    definition: &'static Definition,
+fn describe_config(
+    definition: &'static ConfigDefinition,
     values: Vec<String>,
     mut synonyms: Vec<ConfigSynonym>,
 ) -> DescribedConfig {
@@ -149,9 +153,12 @@ fn described/*>describe_config*/(
         value: values.into_iter().next().filter(|_| !sensitive),
         source: synonyms.first().map_or(ConfigSource::Default, |s| s.source),
         kind: definition.kind,
-        read_only: matches!(definition.access, Access::Told | Access::File),
+        read_only: matches!(
+            definition.access,
+            ConfigAccess::Informational | ConfigAccess::Static
+        ),
         sensitive,
         synonyms,
-        documentation: definition.meaning(),
+        documentation: definition.description(),
     }
 }

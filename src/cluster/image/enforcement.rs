@@ -7,15 +7,18 @@
 
 use corelog_base::NodeId;
 
-use super::Image;
+use super::MetadataImage;
 use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
-use crate::record::{LEVEL_OF_ENFORCEMENT, LEVEL_OF_POLICY, LEVELS, Node, Record};
+use crate::record::{
+    LEVEL_OF_ENFORCEMENT, LEVEL_OF_POLICY, MetadataRecord, NodeRegistration,
+    SUPPORTED_FEATURE_LEVELS,
+};
 
 /// The feature name that sets the [`AclScope`] in UpdateFeatures: level 1 is [`AclScope::Cluster`],
 /// and level 0 is [`AclScope::PerNode`]. It is also the key of the security entry.
 pub const ACL_SCOPE_FEATURE: &str = "corelog.acl.enforcement";
-/// The prefix of the security entry with a node's [`AclStance`]. The node's id follows it.
-const STANCE_PREFIX/*>ACL_MODE_KEY_PREFIX*/: &str = "acl.node/";
+/// The prefix of the security entry with a node's [`NodeAclMode`]. The node's id follows it.
+const ACL_MODE_KEY_PREFIX: &str = "acl.node/";
 
 /// Whether ACL enforcement is cluster-wide or left to each node. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,12 +31,12 @@ pub enum AclScope {
 
 /// Whether a node's own settings enforce ACLs. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AclStance/*>NodeAclMode*/ {
+pub enum NodeAclMode {
     Open = 0,
     Enforcing = 1,
 }
 
-impl Image {
+impl MetadataImage {
     /// Returns the recorded scope of ACL enforcement. If there is none, each node follows its own
     /// settings.
     pub fn acl_scope(&self) -> Option<AclScope> {
@@ -45,61 +48,61 @@ impl Image {
 
     /// Returns the ACL mode that a node has reported. Returns `None` if it has not reported, or has
     /// been downgraded to a version that doesn't report.
-    pub fn acl_stance/*>node_acl_mode*/(&self, node: NodeId) -> Option<AclStance> {
-        self.node(node).filter(|node| reports(node))?;
-        match self.security_entries().get(&stance_key(node))? {
-            [0] => Some(AclStance::Open),
-            _ => Some(AclStance::Enforcing),
+    pub fn node_acl_mode(&self, node: NodeId) -> Option<NodeAclMode> {
+        self.node(node).filter(|node| reports_acl_mode(node))?;
+        match self.security_entries().get(&acl_mode_key(node))? {
+            [0] => Some(NodeAclMode::Open),
+            _ => Some(NodeAclMode::Enforcing),
         }
     }
 
     /// Returns the nodes that have reported this ACL mode.
-    pub fn nodes_with/*>nodes_with_acl_mode*/(&self, mode: AclStance) -> Vec<NodeId> {
+    pub fn nodes_with_acl_mode(&self, mode: NodeAclMode) -> Vec<NodeId> {
         let nodes = self.nodes().map(|node| node.id);
         nodes
-            .filter(|node| self.acl_stance(*node) == Some(mode))
+            .filter(|node| self.node_acl_mode(*node) == Some(mode))
             .collect()
     }
 
     /// Returns the request with which a node reports its ACL mode to the controller, or `None` if
     /// no report is due. A cluster in which no node has ever enforced ACLs stores no modes.
-    pub fn stance_report/*>acl_mode_report*/(&self, node: NodeId, mode: AclStance) -> Option<PolicyRequest> {
-        let is_due = self.level() >= LEVEL_OF_POLICY
-            && (mode == AclStance::Enforcing || self.has_stances())
-            && self.node(node).is_some_and(reports)
-            && self.acl_stance(node) != Some(mode);
-        is_due.then(|| self.set_entry(&stance_key(node), mode as u8))
+    pub fn acl_mode_report(&self, node: NodeId, mode: NodeAclMode) -> Option<PolicyRequest> {
+        let is_due = self.feature_level() >= LEVEL_OF_POLICY
+            && (mode == NodeAclMode::Enforcing || self.has_acl_modes())
+            && self.node(node).is_some_and(reports_acl_mode)
+            && self.node_acl_mode(node) != Some(mode);
+        is_due.then(|| self.set_entry_request(&acl_mode_key(node), mode as u8))
     }
 
     /// Returns the request that sets the scope of ACL enforcement.
-    pub fn scope_request/*>acl_scope_request*/(&self, scope: AclScope) -> PolicyRequest {
-        self.set_entry(ACL_SCOPE_FEATURE, scope as u8)
+    pub fn acl_scope_request(&self, scope: AclScope) -> PolicyRequest {
+        self.set_entry_request(ACL_SCOPE_FEATURE, scope as u8)
     }
 
     /// Plans the records that update the [`AclScope`] from the nodes' reported modes, and that
     /// delete the modes of removed nodes.
-    pub fn plan_acl_scope(&self) -> Vec<Record> {
-        if self.level() < LEVEL_OF_ENFORCEMENT || !self.has_stances() {
+    pub fn plan_acl_scope(&self) -> Vec<MetadataRecord> {
+        if self.feature_level() < LEVEL_OF_ENFORCEMENT || !self.has_acl_modes() {
             return Vec::new();
         }
         let record = |key: &str, value| {
-            Record::Policy(PolicyChange::Entry(SecurityEntry {
+            MetadataRecord::Policy(PolicyChange::Entry(SecurityEntry {
                 key: key.to_owned(),
                 value,
             }))
         };
-        let member_keys: Vec<String> = self.nodes().map(|node| stance_key(node.id)).collect();
-        let modes = self.security_entries().with_prefix(STANCE_PREFIX);
+        let member_keys: Vec<String> = self.nodes().map(|node| acl_mode_key(node.id)).collect();
+        let modes = self.security_entries().with_prefix(ACL_MODE_KEY_PREFIX);
         let removed = modes.filter(|(key, _)| member_keys.iter().all(|member| member != key));
-        let mut records: Vec<Record> = removed.map(|(key, _)| record(key, None)).collect();
+        let mut records: Vec<MetadataRecord> = removed.map(|(key, _)| record(key, None)).collect();
         match self.acl_scope() {
-            None if self.nodes_with(AclStance::Enforcing).len() == member_keys.len() => {
+            None if self.nodes_with_acl_mode(NodeAclMode::Enforcing).len() == member_keys.len() => {
                 records.push(record(
                     ACL_SCOPE_FEATURE,
                     Some(vec![AclScope::Cluster as u8]),
                 ));
             }
-            Some(AclScope::PerNode) if !self.nodes_with(AclStance::Open).is_empty() => {
+            Some(AclScope::PerNode) if !self.nodes_with_acl_mode(NodeAclMode::Open).is_empty() => {
                 records.push(record(ACL_SCOPE_FEATURE, None));
             }
             _ => {}
@@ -110,17 +113,19 @@ impl Image {
     /// Returns whether the cluster is new and still at its initial feature level. The level is
     /// raised once all nodes have registered.
     pub fn is_forming(&self) -> bool {
-        self.level() <= *LEVELS.start()
+        self.feature_level() <= *SUPPORTED_FEATURE_LEVELS.start()
             && self
                 .nodes()
-                .all(|node| *node.versions.end() >= LEVEL_OF_POLICY)
+                .all(|node| *node.supported_levels.end() >= LEVEL_OF_POLICY)
     }
 
     /// Returns whether the set of users can be relied on. It can't while some node may still create
     /// the first administrator. Such a node reports its ACL mode only afterwards.
     pub fn are_users_known(&self) -> bool {
-        let is_awaited = |node: &Node| {
-            self.level() >= LEVEL_OF_POLICY && reports(node) && self.acl_stance(node.id).is_none()
+        let is_awaited = |node: &NodeRegistration| {
+            self.feature_level() >= LEVEL_OF_POLICY
+                && reports_acl_mode(node)
+                && self.node_acl_mode(node.id).is_none()
         };
         self.users().has_ever_had_user()
             || self.acl_scope().is_some()
@@ -128,26 +133,26 @@ impl Image {
     }
 
     /// Returns whether the ACL mode of any node is stored.
-    fn has_stances/*>has_acl_modes*/(&self) -> bool {
+    fn has_acl_modes(&self) -> bool {
         self.security_entries()
-            .with_prefix(STANCE_PREFIX)
+            .with_prefix(ACL_MODE_KEY_PREFIX)
             .next()
             .is_some()
     }
 
     /// Builds a compare-and-set request that replaces the current value of a security entry.
-    fn set_entry/*>set_entry_request*/(&self, key: &str, value: u8) -> PolicyRequest {
+    fn set_entry_request(&self, key: &str, value: u8) -> PolicyRequest {
         let expected = self.security_entries().get(key).map(<[u8]>::to_vec);
         PolicyRequest::set_entry(key, expected, Some(vec![value]))
     }
 }
 
 /// Returns whether the node runs a version that reports its ACL mode.
-fn reports/*>reports_acl_mode*/(node: &Node) -> bool {
-    *node.versions.end() >= LEVEL_OF_ENFORCEMENT
+fn reports_acl_mode(node: &NodeRegistration) -> bool {
+    *node.supported_levels.end() >= LEVEL_OF_ENFORCEMENT
 }
 
 /// Returns the key of the security entry with a node's ACL mode.
-fn stance_key/*>acl_mode_key*/(node: NodeId) -> String {
-    format!("{STANCE_PREFIX}{node}")
+fn acl_mode_key(node: NodeId) -> String {
+    format!("{ACL_MODE_KEY_PREFIX}{node}")
 }

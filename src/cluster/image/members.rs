@@ -3,73 +3,77 @@
 
 use std::sync::Arc;
 
-use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
 
-use super::{Change, Image};
+use super::{MetadataChange, MetadataImage};
 use crate::BrokerSettings;
-use crate::record::{Admitted, LEVEL_OF_MOVES, Moving, Node, NodeState, Partition};
+use crate::record::{
+    AdmittedNode, LEVEL_OF_MOVES, NodeRegistration, NodeState, PartitionMove, PartitionRegistration,
+};
 
-impl Image {
+impl MetadataImage {
     /// Returns the nodes on which new partitions may have replicas: all that are not leaving.
     /// Initial members count before they have registered, because they register one by one and a
     /// topic may be created in between.
-    pub(crate) fn hosts/*>placement_candidates*/(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn placement_candidates(&self) -> impl Iterator<Item = NodeId> {
         let staying = self.nodes().filter(|n| n.state != NodeState::Leaving);
-        staying.map(|node| node.id).chain(self.unregistered())
+        staying
+            .map(|node| node.id)
+            .chain(self.unregistered_voters())
     }
 
     /// Returns the voters of the controller quorum that have not registered as nodes yet.
-    pub(crate) fn unregistered/*>unregistered_voters*/(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn unregistered_voters(&self) -> impl Iterator<Item = NodeId> {
         let voters = self.voters.iter().map(|voter| voter.node);
         voters.filter(|node| self.node(*node).is_none())
     }
 
     /// Replaces the target voters of the controller quorum.
-    pub(super) fn choose_voters/*>set_voters*/(&mut self, voters: &[Member]) -> Change {
+    pub(super) fn set_voters(&mut self, voters: &[RaftMember]) -> MetadataChange {
         self.voters = voters.to_vec();
-        self.know(voters);
-        self.count_members(voters.len());
-        self.change_metadata();
-        Change::Nothing
+        self.reserve_member_ids(voters);
+        self.update_peak_node_count(voters.len());
+        self.advance_members_epoch();
+        MetadataChange::Nothing
     }
 
     /// Replaces the target learners of the metadata group.
-    pub(super) fn choose_learners/*>set_learners*/(&mut self, learners: &[Member]) -> Change {
+    pub(super) fn set_learners(&mut self, learners: &[RaftMember]) -> MetadataChange {
         self.learners = learners.to_vec();
-        self.know(learners);
-        self.change_metadata();
-        Change::Nothing
+        self.reserve_member_ids(learners);
+        self.advance_members_epoch();
+        MetadataChange::Nothing
     }
 
     /// Records that a node may join, and reserves its id.
-    pub(super) fn admit(&mut self, admitted: &Admitted) -> Change {
+    pub(super) fn admit(&mut self, admitted: &AdmittedNode) -> MetadataChange {
         self.next_node = self.next_node.max(admitted.node.0.saturating_add(1));
         self.admitted.insert(admitted.node, admitted.clone());
-        Change::Nothing
+        MetadataChange::Nothing
     }
 
     /// Removes a node with its configs and its load.
-    pub(super) fn forget/*>remove_node*/(&mut self, node: NodeId) -> Change {
+    pub(super) fn remove_node(&mut self, node: NodeId) -> MetadataChange {
         self.nodes.remove(&node);
         self.admitted.remove(&node);
-        self.broker.remove(&node);
-        self.files.remove(&node);
-        self.load.forget(node);
-        Change::Nothing
+        self.broker_configs.remove(&node);
+        self.config_files.remove(&node);
+        self.load.remove_node(node);
+        MetadataChange::Nothing
     }
 
     /// Starts a new epoch of the metadata group's membership. Does nothing below
     /// [`LEVEL_OF_MOVES`], where there are only the initial voters, which have epoch 0.
-    fn change_metadata/*>advance_members_epoch*/(&mut self) {
-        if self.level() >= LEVEL_OF_MOVES {
-            self.changes += 1;
-            self.members_epoch = self.changes;
+    fn advance_members_epoch(&mut self) {
+        if self.feature_level() >= LEVEL_OF_MOVES {
+            self.reconfiguration_count += 1;
+            self.members_epoch = self.reconfiguration_count;
         }
     }
 
     /// Advances the counters for replica ids and node ids past `members`, so that no id is assigned
     /// twice.
-    pub(super) fn know/*>reserve_member_ids*/(&mut self, members: &[Member]) {
+    pub(super) fn reserve_member_ids(&mut self, members: &[RaftMember]) {
         for member in members {
             self.next_replica = self.next_replica.max(member.id + 1);
             self.next_node = self.next_node.max(member.node.0.saturating_add(1));
@@ -77,32 +81,32 @@ impl Image {
     }
 
     /// Adds or updates a node. Its load is recounted if it is new or its core count has changed.
-    pub(super) fn register/*>register_node*/(&mut self, node: &Node) {
+    pub(super) fn register_node(&mut self, node: &NodeRegistration) {
         self.next_node = self.next_node.max(node.id.0.saturating_add(1));
         self.admitted.remove(&node.id);
         let previous = self.nodes.insert(node.id, node.clone());
         if previous.is_none_or(|previous| previous.cores != node.cores) {
             let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
-            self.load.set(node.id, node.cores, partitions);
+            self.load.recount_node(node.id, node.cores, partitions);
         }
-        self.count_members(self.nodes.len());
+        self.update_peak_node_count(self.nodes.len());
     }
 
     /// Raises the peak node count if `node_count` exceeds it, and recomputes the broker defaults
     /// that depend on it.
-    fn count_members/*>update_peak_node_count*/(&mut self, node_count: usize) {
+    fn update_peak_node_count(&mut self, node_count: usize) {
         let node_count = u32::try_from(node_count).unwrap_or(u32::MAX);
-        if node_count > self.members_most {
-            self.members_most = node_count;
+        if node_count > self.peak_node_count {
+            self.peak_node_count = node_count;
             self.settings = BrokerSettings::resolve(&self.layers());
         }
     }
 
     /// Excludes a topic from balancing, or includes it again.
-    pub(super) fn pin/*>set_pinned*/(&mut self, topic: TopicId, is_pinned: bool) -> Change {
+    pub(super) fn set_pinned(&mut self, topic: TopicId, is_pinned: bool) -> MetadataChange {
         let topic = self.topics.get_mut(&topic).expect("the topic exists");
         Arc::make_mut(topic).is_pinned = is_pinned;
-        Change::Nothing
+        MetadataChange::Nothing
     }
 
     /// Starts a partition's move or replaces its target, and assigns the move a new epoch.
@@ -110,13 +114,13 @@ impl Image {
         &mut self,
         topic: TopicId,
         partition: PartitionIndex,
-        moving: &Moving,
-    ) -> Change {
-        self.changes += 1;
-        let epoch = self.changes;
-        self.change_members(topic, partition, |partition| {
+        moving: &PartitionMove,
+    ) -> MetadataChange {
+        self.reconfiguration_count += 1;
+        let epoch = self.reconfiguration_count;
+        self.update_partition(topic, partition, |partition| {
             let moving = moving.clone();
-            partition.moving = Some(Box::new(Moving { epoch, ..moving }));
+            partition.moving = Some(Box::new(PartitionMove { epoch, ..moving }));
         })
     }
 
@@ -125,9 +129,9 @@ impl Image {
         &mut self,
         topic: TopicId,
         partition: PartitionIndex,
-        replicas: &[Member],
-    ) -> Change {
-        self.change_members(topic, partition, |partition| {
+        replicas: &[RaftMember],
+    ) -> MetadataChange {
+        self.update_partition(topic, partition, |partition| {
             partition.replicas = replicas.to_vec();
             partition.moving = None;
         })
@@ -135,15 +139,16 @@ impl Image {
 
     /// Applies `change` to a partition, and keeps the load, the replica id counter and the set of
     /// moves consistent.
-    fn change_members/*>update_partition*/(
+    fn update_partition(
         &mut self,
         id: TopicId,
         index: PartitionIndex,
-        change: impl FnOnce(&mut Partition),
-    ) -> Change {
+        change: impl FnOnce(&mut PartitionRegistration),
+    ) -> MetadataChange {
         let topic = self.topics.get_mut(&id).expect("the topic exists");
         let position = usize::try_from(index.0).ok();
-        let partition = position.and_then(|position| Arc::make_mut(topic).partitions.get_mut(position));
+        let partition =
+            position.and_then(|position| Arc::make_mut(topic).partitions.get_mut(position));
         let partition = partition.expect("the partition exists");
         self.load.remove(partition);
         change(partition);
@@ -155,7 +160,7 @@ impl Image {
             Some(_) => self.moving.insert((id, index)),
             None => self.moving.remove(&(id, index)),
         };
-        Change::PartitionMoved {
+        MetadataChange::PartitionMoved {
             topic: id,
             partition: index,
         }

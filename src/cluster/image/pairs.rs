@@ -5,23 +5,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use corelog_base::{
-    Exclusion, PairChange, PairPattern, Role, SettingsUpdate, SourceSettings, UnmirroredTopic,
+    MirrorExclusion, MirrorRole, MirrorSettingsUpdate, PairChange, PairPattern, SourceSettings,
+    UnmirroredTopic,
 };
 
-use super::{Change, Image, Topic};
+use super::{MetadataChange, MetadataImage, TopicImage};
 
 /// The mirroring metadata that is not stored with a topic, because it may precede or outlive the
 /// topic.
 #[derive(Clone, Default, PartialEq, Debug)]
-pub(super) struct Pairs/*>MirrorPairs*/ {
+pub(super) struct MirrorPairs {
     /// The topic patterns of the mirror processes, each with the matching topics that have no
     /// mirror.
     patterns: BTreeMap<PairPattern, Vec<UnmirroredTopic>>,
     /// The topics that are excluded from mirroring, by name.
-    exclusions: BTreeMap<String, Exclusion>,
+    exclusions: BTreeMap<String, MirrorExclusion>,
 }
 
-impl Pairs {
+impl MirrorPairs {
     /// Removes `topic` from the unmirrored topics of all patterns. The mirror process that reported
     /// it can't be relied on to do so, because it may no longer run.
     fn withdraw_findings(&mut self, topic: &str) {
@@ -31,7 +32,7 @@ impl Pairs {
     }
 }
 
-impl Topic {
+impl TopicImage {
     /// Returns the settings of the source topic, as the mirror process last stored them. On a
     /// writable topic, a value that a client sets replaces the stored one.
     pub fn source_settings(&self) -> &SourceSettings {
@@ -40,14 +41,14 @@ impl Topic {
 
     /// Returns whether this is a mirror on which an operator has set a shorter retention than its
     /// source has.
-    pub fn has_own_retention/*>has_shortened_retention*/(&self) -> bool {
+    pub fn has_shortened_retention(&self) -> bool {
         self.is_mirror() && self.shortened_retention().next().is_some()
     }
 
     /// Returns whether the topic's target role is to mirror a topic of another cluster.
     pub(crate) fn is_mirror(&self) -> bool {
         self.mirror()
-            .is_some_and(|target| target.role == Role::Mirror)
+            .is_some_and(|target| target.role == MirrorRole::Mirror)
     }
 
     /// Returns the configs that an operator has set lower than on the source, each with the
@@ -64,7 +65,7 @@ impl Topic {
     }
 }
 
-impl Image {
+impl MetadataImage {
     /// Returns the topic patterns of all mirror processes, each with the matching topics that have
     /// no mirror.
     pub fn pair_patterns(&self) -> &BTreeMap<PairPattern, Vec<UnmirroredTopic>> {
@@ -72,7 +73,7 @@ impl Image {
     }
 
     /// Returns the topics that are excluded from mirroring, by name.
-    pub fn mirror_exclusions(&self) -> &BTreeMap<String, Exclusion> {
+    pub fn mirror_exclusions(&self) -> &BTreeMap<String, MirrorExclusion> {
         &self.pairs.exclusions
     }
 
@@ -82,7 +83,7 @@ impl Image {
     }
 
     /// Applies a change to the mirror patterns, the exclusions, or a topic's source settings.
-    pub(super) fn change_pair/*>apply_pair_change*/(&mut self, change: &PairChange) -> Change {
+    pub(super) fn apply_pair_change(&mut self, change: &PairChange) -> MetadataChange {
         let pairs = Arc::make_mut(&mut self.pairs);
         match change {
             PairChange::SetPattern(pattern, unmirrored) => {
@@ -100,13 +101,13 @@ impl Image {
                 pairs.withdraw_findings(topic);
             }
             PairChange::FollowSettings(update) => {
-                let id = self.names[update.topic.as_str()];
+                let id = self.topic_ids_by_name[update.topic.as_str()];
                 let topic = self.topics.get_mut(&id).expect("the topic exists");
                 Arc::make_mut(topic).source_settings = update.source_settings.clone();
-                return Change::TopicConfigured { topic: id };
+                return MetadataChange::TopicConfigured { topic: id };
             }
         }
-        Change::Nothing
+        MetadataChange::Nothing
     }
 
     /// Returns the changes that rebuild the current mirroring metadata, for a snapshot. Exclusions
@@ -123,10 +124,10 @@ impl Image {
             .topics()
             .filter(|topic| !topic.source_settings.is_empty())
         {
-            changes.push(PairChange::FollowSettings(SettingsUpdate {
+            changes.push(PairChange::FollowSettings(MirrorSettingsUpdate {
                 topic: topic.name.clone(),
                 source_settings: topic.source_settings.clone(),
-                ..SettingsUpdate::default()
+                ..MirrorSettingsUpdate::default()
             }));
         }
         changes

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::Image;
-use crate::policy::{Acls, Policy, Quotas, SecurityEntries, Users};
+use super::MetadataImage;
+use crate::policy::{Acls, Quotas, SecurityEntries, SecurityPolicy, Users};
 
-impl Image {
+impl MetadataImage {
     pub fn users(&self) -> &Users {
         &self.policy.users
     }
@@ -26,7 +26,7 @@ impl Image {
     }
 
     /// Returns the users, ACLs, quotas and security entries together.
-    pub(crate) fn policy(&self) -> &Policy {
+    pub(crate) fn policy(&self) -> &SecurityPolicy {
         &self.policy
     }
 }

@@ -1,63 +1,73 @@
 //! Rewrites the metadata for a single surviving node, after all other nodes are lost.
 
-use corelog_base::{GroupId, Member};
+use corelog_base::{GroupId, RaftMember};
 
-use super::Image;
+use super::MetadataImage;
 use crate::ClusterId;
-use crate::config::is_shared;
-use crate::record::{LEVEL, LEVEL_FEATURE, NodeState, Record};
+use crate::config::is_cluster_wide;
+use crate::record::{FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, NodeState};
 
 /// The number of producer ids that a recovery skips, because the lost nodes may have allocated ids
 /// that the survivor has no record of. To exceed it, they would have needed a thousand blocks.
-const PRODUCER_IDS_UNHEARD/*>PRODUCER_IDS_SKIPPED*/: i64 = 1_000_000;
+const PRODUCER_IDS_SKIPPED: i64 = 1_000_000;
 
-impl Image {
+impl MetadataImage {
     /// Returns a snapshot with the same topics and configs, for a new cluster whose only member is
     /// `survivor`.
     ///
     /// Each partition gets one replica, on the survivor. `replica_of` returns the id of an existing
     /// local replica. Without one, a new id is assigned. `epoch` must be at least the highest epoch
     /// of a target that a member of any group has followed.
-    pub fn alone/*>single_node_snapshot*/(
+    pub fn single_node_snapshot(
         &self,
         cluster: ClusterId,
-        survivor: Member,
+        survivor: RaftMember,
         epoch: u32,
         replica_of: impl Fn(GroupId) -> Option<u64>,
-    ) -> Record {
-        let mut snapshot = self.all();
-        snapshot.cluster = Some(cluster);
+    ) -> MetadataRecord {
+        let mut snapshot = self.to_snapshot();
+        snapshot.cluster_id = Some(cluster);
         snapshot.nodes.retain(|node| node.id == survivor.node);
         // Cancel any drain, because no other node is left to take the partitions.
-        snapshot.nodes
+        snapshot
+            .nodes
             .iter_mut()
             .for_each(|node| node.state = NodeState::Active);
-        snapshot.broker.retain(|node, _| *node == survivor.node);
-        snapshot.files.retain(|file| file.node == survivor.node);
-        if snapshot.cluster_settings.is_some() && !self.is_single() {
+        snapshot
+            .broker_configs
+            .retain(|node, _| *node == survivor.node);
+        snapshot
+            .config_files
+            .retain(|file| file.node == survivor.node);
+        if snapshot.cluster_settings.is_some() && !self.has_always_been_single_node() {
             // Per-broker values of cluster-wide settings were ignored so far. Drop them, or they
             // would take effect on a single node.
-            for configs in snapshot.broker.values_mut() {
-                configs.retain(|name, _| !is_shared(name));
+            for configs in snapshot.broker_configs.values_mut() {
+                configs.retain(|name, _| !is_cluster_wide(name));
             }
         }
         snapshot.admitted.clear();
         snapshot.voters = vec![survivor];
         snapshot.learners = Vec::new();
         // This resets the default replication factor to 1.
-        snapshot.members_most = 1;
-        snapshot.features.insert(LEVEL_FEATURE.into(), LEVEL);
-        snapshot.changes = snapshot.changes.max(epoch) + 1;
-        snapshot.members_epoch = snapshot.changes;
-        snapshot.next_producer += PRODUCER_IDS_UNHEARD;
+        snapshot.peak_node_count = 1;
+        snapshot
+            .features
+            .insert(LEVEL_FEATURE.into(), FEATURE_LEVEL_MAX);
+        snapshot.reconfiguration_count = snapshot.reconfiguration_count.max(epoch) + 1;
+        snapshot.members_epoch = snapshot.reconfiguration_count;
+        snapshot.next_producer += PRODUCER_IDS_SKIPPED;
         snapshot.next_replica = snapshot.next_replica.max(survivor.id + 1);
         for partition in snapshot.topics.iter_mut().flat_map(|t| &mut t.partitions) {
             let id = replica_of(partition.group).unwrap_or(snapshot.next_replica);
             snapshot.next_replica = snapshot.next_replica.max(id + 1);
-            partition.replicas = vec![Member { node: survivor.node, id }];
+            partition.replicas = vec![RaftMember {
+                node: survivor.node,
+                id,
+            }];
             partition.moving = None;
         }
-        Record::Snapshot(Box::new(snapshot))
+        MetadataRecord::Snapshot(Box::new(snapshot))
     }
 }
 
@@ -65,7 +75,7 @@ impl Image {
 mod tests {
     use super::*;
     use crate::testing::{apply, cluster, create, id, node, spec, voter};
-    use crate::{MoveReason, Moving, Node, TopicSpec};
+    use crate::{MoveReason, NodeRegistration, PartitionMove, TopicSpec};
     use corelog_base::NodeId;
 
     #[test]
@@ -83,35 +93,45 @@ mod tests {
         let group = partition.group;
         let index = partition.index;
         let target = partition.replicas[..1].to_vec();
-        let moving = Record::Moving {
+        let moving = MetadataRecord::MoveStarted {
             topic: id(1),
             partition: index,
-            moving: Moving {
+            moving: PartitionMove {
                 target,
-                others: Vec::new(),
-                reason: MoveReason::Asked,
+                leftover_members: Vec::new(),
+                reason: MoveReason::Requested,
                 epoch: 0,
             },
         };
         let _ = apply(&mut image, &[moving]);
         let survivor = voter(1);
         let other = ClusterId([6; 16]);
-        let leaving = Node {
+        let leaving = NodeRegistration {
             state: NodeState::Leaving,
             ..node(1)
         };
-        let _ = apply(&mut image, &[Record::Node(leaving)]);
+        let _ = apply(&mut image, &[MetadataRecord::Node(leaving)]);
         // The survivor's log has an older replica id than the metadata lists for this partition.
-        let record = image.alone(other, survivor, 70, |queried| (queried == group).then_some(90));
+        let record = image.single_node_snapshot(other, survivor, 70, |queried| {
+            (queried == group).then_some(90)
+        });
         let mut alone = image.clone();
         let _ = alone.apply(&record);
         assert_eq!(alone.cluster_id(), Some(other));
-        assert_eq!((alone.voters(), alone.learners()), (&[survivor][..], &[][..]));
+        assert_eq!(
+            (alone.voters(), alone.learners()),
+            (&[survivor][..], &[][..])
+        );
         let nodes: Vec<_> = alone.nodes().map(|node| (node.id, node.state)).collect();
         assert_eq!(nodes, [(survivor.node, NodeState::Active)]);
         let topic = alone.topic_named("orders").unwrap();
         let replicas = topic.partitions().iter().map(|p| p.replicas.clone());
-        let member = |id| vec![Member { node: survivor.node, id }];
+        let member = |id| {
+            vec![RaftMember {
+                node: survivor.node,
+                id,
+            }]
+        };
         assert_eq!(replicas.collect::<Vec<_>>(), [member(90), member(91)]);
         assert_eq!((alone.moves().count(), alone.members_epoch()), (0, 71));
         // Ids that the lost nodes may have assigned are not reused.

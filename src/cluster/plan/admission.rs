@@ -1,10 +1,10 @@
 //! Plans the admission of a blank node to the cluster.
 
-use corelog_base::{Member, NodeId};
+use corelog_base::{NodeId, RaftMember};
 
-use super::cluster::check_level;
-use crate::record::{Admitted, NodeState, Record};
-use crate::{Error, Image, Kind, LEVEL_OF_SAFETY_RULES};
+use super::cluster::check_moves_supported;
+use crate::record::{AdmittedNode, MetadataRecord, NodeState};
+use crate::{Error, ErrorKind, LEVEL_OF_SAFETY_RULES, MetadataImage};
 
 /// The most nodes that a cluster may have. Every node is a member of the metadata's Raft group,
 /// whose configuration can't list many more.
@@ -12,7 +12,7 @@ const MEMBERS_MAX: usize = 100;
 
 /// The request of a blank node to join the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Admission/*>AdmissionRequest*/ {
+pub struct AdmissionRequest {
     /// The `HOST:PORT` under which other nodes reach the node.
     pub name: String,
     /// The random number that identifies the node's data directory.
@@ -25,7 +25,7 @@ pub struct Admission/*>AdmissionRequest*/ {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetadataReplica {
     /// The node's id, and the id of its replica in the metadata's Raft group.
-    pub replica: Member,
+    pub replica: RaftMember,
     /// The `HOST:PORT` under which other nodes reach the node. Empty for an initial member that has
     /// not registered yet.
     pub name: String,
@@ -37,14 +37,20 @@ pub struct MetadataReplica {
 /// Returns the records that admit a node as a learner of the metadata's group, or none if its data
 /// directory is already a member.
 ///
-/// Once they are applied, [`Image::metadata_replicas`] lists the node.
+/// Once they are applied, [`MetadataImage::metadata_replicas`] lists the node.
 ///
 /// # Errors
 /// `InvalidRequest`: an upgrade is not finalized, or the id or the name belongs to another node.
-pub fn plan_admit(image: &Image, request: &Admission) -> Result<Vec<Record>, Error> {
-    check_level(image)?;
-    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
-    if request.incarnation == 0 || request.name.is_empty() || request.node.is_some_and(|id| id.0 < 0) {
+pub fn plan_admit(
+    image: &MetadataImage,
+    request: &AdmissionRequest,
+) -> Result<Vec<MetadataRecord>, Error> {
+    check_moves_supported(image)?;
+    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+    if request.incarnation == 0
+        || request.name.is_empty()
+        || request.node.is_some_and(|id| id.0 < 0)
+    {
         return refuse(format!("{request:?} is not a valid request to join"));
     }
     let members = image.metadata_replicas();
@@ -79,11 +85,11 @@ pub fn plan_admit(image: &Image, request: &Admission) -> Result<Vec<Record>, Err
     // machine's file may have any values. A replacement is still admitted, because the upgrade
     // can't be finalized while a member is down.
     let is_replacement = members.iter().any(|member| member.name == request.name);
-    if image.level() < LEVEL_OF_SAFETY_RULES && !is_replacement {
+    if image.feature_level() < LEVEL_OF_SAFETY_RULES && !is_replacement {
         return refuse(format!(
             "the cluster has feature level {}, at which a new node would delete records by its own settings. Upgrade all \
              members, then run `corelog cluster upgrade finalize`",
-            image.level()
+            image.feature_level()
         ));
     }
     if others.clone().count() >= MEMBERS_MAX {
@@ -93,15 +99,18 @@ pub fn plan_admit(image: &Image, request: &Admission) -> Result<Vec<Record>, Err
     if image.node(node).is_some() || others.any(|member| member.replica.node == node) {
         return refuse(format!("this cluster has a node {node} already"));
     }
-    let mut records: Vec<Record> = superseded.map(Record::NodeRemoved).into_iter().collect();
+    let mut records: Vec<MetadataRecord> = superseded
+        .map(MetadataRecord::NodeRemoved)
+        .into_iter()
+        .collect();
     let learners = image.learners().iter().copied();
-    let mut learners: Vec<Member> = learners.filter(|l| !is_superseded(l.node)).collect();
-    learners.push(Member {
+    let mut learners: Vec<RaftMember> = learners.filter(|l| !is_superseded(l.node)).collect();
+    learners.push(RaftMember {
         node,
         id: image.next_replica(),
     });
-    records.push(Record::Learners(learners));
-    records.push(Record::Admitted(Admitted {
+    records.push(MetadataRecord::Learners(learners));
+    records.push(MetadataRecord::NodeAdmitted(AdmittedNode {
         node,
         name: request.name.clone(),
         incarnation: request.incarnation,
@@ -109,10 +118,10 @@ pub fn plan_admit(image: &Image, request: &Admission) -> Result<Vec<Record>, Err
     Ok(records)
 }
 
-impl Image {
+impl MetadataImage {
     /// Returns all nodes with a replica of the metadata, the voters first.
     pub fn metadata_replicas(&self) -> Vec<MetadataReplica> {
-        let member = |replica: &Member| {
+        let member = |replica: &RaftMember| {
             let node = self.node(replica.node);
             let registered = node.map(|node| {
                 let name = node.peers.as_ref().map(ToString::to_string);

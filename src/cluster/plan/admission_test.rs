@@ -1,9 +1,11 @@
 use super::*;
 use crate::testing::{apply, cluster, node, voter};
-use crate::{Node, Observed, plan_level, plan_node_state, plan_register_node};
+use crate::{
+    NodeRegistration, ObservedState, plan_automatic_upgrade, plan_node_state, plan_register_node,
+};
 
-fn asks/*>join_request*/(name: &str, incarnation: u64) -> Admission {
-    Admission {
+fn join_request(name: &str, incarnation: u64) -> AdmissionRequest {
+    AdmissionRequest {
         name: name.into(),
         incarnation,
         node: None,
@@ -11,7 +13,7 @@ fn asks/*>join_request*/(name: &str, incarnation: u64) -> Admission {
 }
 
 /// Admits the node, and returns its node id and replica id.
-fn admit(image: &mut Image, request: &Admission) -> (i32, u64) {
+fn admit(image: &mut MetadataImage, request: &AdmissionRequest) -> (i32, u64) {
     let records = plan_admit(image, request).unwrap();
     let _ = apply(image, &records);
     let members = image.metadata_replicas();
@@ -24,21 +26,24 @@ fn admit(image: &mut Image, request: &Admission) -> (i32, u64) {
 }
 
 #[track_caller]
-fn refused/*>assert_refused*/(image: &Image, request: &Admission, fragment: &str) {
+fn assert_refused(image: &MetadataImage, request: &AdmissionRequest, fragment: &str) {
     let message = plan_admit(image, request).unwrap_err().message;
     assert!(message.contains(fragment), "{message}");
 }
 
 #[test]
-fn a_node_that_asks_again_gets_the_same_answer/*>a_repeated_request_gets_the_same_ids*/() {
+fn a_repeated_request_gets_the_same_ids() {
     let mut image = cluster(3);
     let replica = image.next_replica();
-    let first = admit(&mut image, &asks("d:9292", 77));
+    let first = admit(&mut image, &join_request("d:9292", 77));
     assert_eq!(first, (3, replica));
-    assert_eq!(plan_admit(&image, &asks("d:9292", 77)), Ok(Vec::new()));
+    assert_eq!(
+        plan_admit(&image, &join_request("d:9292", 77)),
+        Ok(Vec::new())
+    );
     // The ids also stay after the node has registered.
-    let registered = Node {
-        peers: Some(crate::Endpoint {
+    let registered = NodeRegistration {
+        peers: Some(crate::NodeEndpoint {
             host: "d".into(),
             port: 9292,
         }),
@@ -48,21 +53,28 @@ fn a_node_that_asks_again_gets_the_same_answer/*>a_repeated_request_gets_the_sam
     let records = plan_register_node(&image, &registered).unwrap();
     let _ = apply(&mut image, &records);
     assert_eq!(image.admitted().count(), 0);
-    assert_eq!(admit(&mut image, &asks("d:9292", 77)), first);
-    refused(&image, &asks("d:9292", 78), "another data directory");
+    assert_eq!(admit(&mut image, &join_request("d:9292", 77)), first);
+    assert_refused(
+        &image,
+        &join_request("d:9292", 78),
+        "another data directory",
+    );
     // Another node is admitted although its random incarnation looks like a successor of the first.
-    let other = asks("e:9292", corelog_base::successor(77, 1));
+    let other = join_request("e:9292", corelog_base::next_incarnation(77, 1));
     assert_eq!(admit(&mut image, &other), (4, replica + 1));
 }
 
 #[test]
 fn a_directory_that_was_emptied_before_it_registered_is_forgotten() {
     let mut image = cluster(3);
-    let (_, replica) = admit(&mut image, &asks("d:9292", 77));
-    assert_eq!(admit(&mut image, &asks("d:9292", 78)), (4, replica + 1));
+    let (_, replica) = admit(&mut image, &join_request("d:9292", 77));
+    assert_eq!(
+        admit(&mut image, &join_request("d:9292", 78)),
+        (4, replica + 1)
+    );
     assert_eq!(image.learners().len(), 1);
     // The same holds if the node requests its earlier id.
-    let mut again = asks("d:9292", 79);
+    let mut again = join_request("d:9292", 79);
     again.node = Some(NodeId(4));
     assert_eq!(admit(&mut image, &again), (4, replica + 2));
     assert_eq!((image.learners().len(), image.admitted().count()), (1, 1));
@@ -72,38 +84,38 @@ fn a_directory_that_was_emptied_before_it_registered_is_forgotten() {
 #[test]
 fn a_node_that_leaves_gives_its_name_to_a_new_one() {
     let mut image = cluster(3);
-    let peers = Some(crate::Endpoint {
+    let peers = Some(crate::NodeEndpoint {
         host: "c".into(),
         port: 9292,
     });
-    let lost = Node {
+    let lost = NodeRegistration {
         peers,
         incarnation: 77,
         ..node(0)
     };
-    let _ = apply(&mut image, &[Record::Node(lost.clone())]);
-    refused(&image, &asks("c:9292", 78), "cluster remove 0");
-    let leaving = Node {
+    let _ = apply(&mut image, &[MetadataRecord::Node(lost.clone())]);
+    assert_refused(&image, &join_request("c:9292", 78), "cluster remove 0");
+    let leaving = NodeRegistration {
         state: NodeState::Leaving,
         ..lost
     };
-    let _ = apply(&mut image, &[Record::Node(leaving)]);
-    assert_eq!(admit(&mut image, &asks("c:9292", 78)).0, 3);
+    let _ = apply(&mut image, &[MetadataRecord::Node(leaving)]);
+    assert_eq!(admit(&mut image, &join_request("c:9292", 78)).0, 3);
 }
 
 #[test]
 fn an_id_belongs_to_one_node() {
     let mut image = cluster(3);
-    let with_id = |node| Admission {
+    let with_id = |node| AdmissionRequest {
         node: Some(NodeId(node)),
-        ..asks("d:9292", 77)
+        ..join_request("d:9292", 77)
     };
-    refused(&image, &with_id(2), "has a node 2 already");
-    refused(&image, &with_id(-1), "not a valid request to join");
+    assert_refused(&image, &with_id(2), "has a node 2 already");
+    assert_refused(&image, &with_id(-1), "not a valid request to join");
     assert_eq!(admit(&mut image, &with_id(9)).0, 9);
-    assert_eq!(admit(&mut image, &asks("e:9292", 78)).0, 10);
-    let _ = image.apply(&Record::NodeRemoved(NodeId(9)));
-    assert_eq!(admit(&mut image, &asks("f:9292", 79)).0, 11);
+    assert_eq!(admit(&mut image, &join_request("e:9292", 78)).0, 10);
+    let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(9)));
+    assert_eq!(admit(&mut image, &join_request("f:9292", 79)).0, 11);
 }
 
 /// The metadata's group would refuse the configuration on every node.
@@ -111,46 +123,64 @@ fn an_id_belongs_to_one_node() {
 fn there_are_never_more_nodes_than_a_group_may_have() {
     let mut image = cluster(1);
     for n in 1..100 {
-        admit(&mut image, &asks(&format!("n{n}:9292"), n));
+        admit(&mut image, &join_request(&format!("n{n}:9292"), n));
     }
-    refused(&image, &asks("d:9292", 777), "at most 100 nodes");
+    assert_refused(&image, &join_request("d:9292", 777), "at most 100 nodes");
     // A node that has emptied its directory replaces its own admission.
-    admit(&mut image, &asks("n7:9292", 777));
+    admit(&mut image, &join_request("n7:9292", 777));
 }
 
 #[test]
 fn every_node_must_know_that_members_change() {
-    let mut image = Image::default();
+    let mut image = MetadataImage::default();
     let voters = [voter(0), voter(1)];
     let first = crate::plan_bootstrap(&image, crate::ClusterId([5; 16]), &voters);
     let _ = apply(&mut image, &first);
-    let _ = apply(&mut image, &[Record::Node(node(0))]);
-    assert_eq!(plan_level(&image), []);
-    refused(&image, &asks("d:9292", 77), "node 1 has not started yet");
-    let old = Node {
-        versions: 2..=2,
+    let _ = apply(&mut image, &[MetadataRecord::Node(node(0))]);
+    assert_eq!(plan_automatic_upgrade(&image), []);
+    assert_refused(
+        &image,
+        &join_request("d:9292", 77),
+        "node 1 has not started yet",
+    );
+    let old = NodeRegistration {
+        supported_levels: 2..=2,
         ..node(1)
     };
-    let _ = apply(&mut image, &[Record::Node(old.clone())]);
-    assert_eq!((plan_level(&image), image.level()), (Vec::new(), 2));
-    refused(&image, &asks("d:9292", 77), "node 1 runs an older version");
-    let new = Node {
-        versions: 2..=3,
+    let _ = apply(&mut image, &[MetadataRecord::Node(old.clone())]);
+    assert_eq!(
+        (plan_automatic_upgrade(&image), image.feature_level()),
+        (Vec::new(), 2)
+    );
+    assert_refused(
+        &image,
+        &join_request("d:9292", 77),
+        "node 1 runs an older version",
+    );
+    let new = NodeRegistration {
+        supported_levels: 2..=3,
         ..node(1)
     };
-    let _ = apply(&mut image, &[Record::Node(new)]);
-    let raised = plan_level(&image);
+    let _ = apply(&mut image, &[MetadataRecord::Node(new)]);
+    let raised = plan_automatic_upgrade(&image);
     let _ = apply(&mut image, &raised);
-    assert_eq!((plan_level(&image), image.level()), (Vec::new(), 3));
-    refused(&image, &asks("d:9292", 77), "cluster upgrade finalize");
+    assert_eq!(
+        (plan_automatic_upgrade(&image), image.feature_level()),
+        (Vec::new(), 3)
+    );
+    assert_refused(
+        &image,
+        &join_request("d:9292", 77),
+        "cluster upgrade finalize",
+    );
     // A node with a lost disk can still be replaced.
-    let lost = Node {
+    let lost = NodeRegistration {
         peers: "d:9292".parse().ok(),
         state: NodeState::Leaving,
         ..node(0)
     };
-    let _ = apply(&mut image, &[Record::Node(lost)]);
-    admit(&mut image, &asks("d:9292", 77));
+    let _ = apply(&mut image, &[MetadataRecord::Node(lost)]);
+    admit(&mut image, &join_request("d:9292", 77));
     let message = plan_register_node(&image, &old).unwrap_err().message;
     assert!(message.contains("start a newer one"), "{message}");
 }
@@ -159,9 +189,10 @@ fn every_node_must_know_that_members_change() {
 #[test]
 fn a_node_that_never_came_can_be_removed() {
     let mut image = cluster(3);
-    let (node, _) = admit(&mut image, &asks("d:9292", 77));
+    let (node, _) = admit(&mut image, &join_request("d:9292", 77));
     let leaving = NodeState::Leaving;
-    let records = plan_node_state(&image, &Observed::default(), NodeId(node), leaving).unwrap();
+    let records =
+        plan_node_state(&image, &ObservedState::default(), NodeId(node), leaving).unwrap();
     let _ = apply(&mut image, &records);
     assert_eq!(image.admitted().count(), 0);
     assert!(
@@ -170,6 +201,6 @@ fn a_node_that_never_came_can_be_removed() {
             .iter()
             .all(|member| member.replica.node != NodeId(node))
     );
-    let (next, _) = admit(&mut image, &asks("d:9292", 78));
+    let (next, _) = admit(&mut image, &join_request("d:9292", 78));
     assert_eq!(next, node + 1, "no id is used twice");
 }

@@ -3,37 +3,44 @@
 
 use std::ops::Range;
 
-use corelog_base::{Member, succeeds};
+use corelog_base::{RaftMember, is_later_incarnation};
 
-use super::files::plan_growth;
-use crate::Observed;
-use crate::record::{LEVEL, LEVEL_FEATURE, LEVEL_OF_MOVES, LEVELS, Node, Record};
-use crate::{ClusterId, Error, Image, Kind};
+use super::files::plan_configs_for_second_node;
+use crate::ObservedState;
+use crate::record::{
+    FEATURE_LEVEL_MAX, LEVEL_FEATURE, LEVEL_OF_MOVES, MetadataRecord, NodeRegistration,
+    SUPPORTED_FEATURE_LEVELS,
+};
+use crate::{ClusterId, Error, ErrorKind, MetadataImage};
 
 /// The number of producer ids that one metadata record allocates.
-pub const PRODUCER_IDS_A_BLOCK/*>PRODUCER_IDS_PER_BLOCK*/: i64 = 1000;
+pub const PRODUCER_IDS_PER_BLOCK: i64 = 1000;
 
 /// Returns the initial records that the metadata still lacks: the cluster id, the lowest feature
 /// level, and the controller quorum `voters`.
 ///
 /// This also completes the metadata that an earlier release has created.
-pub fn plan_bootstrap(image: &Image, id: ClusterId, voters: &[Member]) -> Vec<Record> {
+pub fn plan_bootstrap(
+    image: &MetadataImage,
+    id: ClusterId,
+    voters: &[RaftMember],
+) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     if image.cluster_id().is_none() {
-        records.push(Record::Cluster(id));
+        records.push(MetadataRecord::Cluster(id));
     }
     // Below this level a cluster has only one node, so no other node can be too old for it.
-    if image.level() < *LEVELS.start() {
-        records.push(level(*LEVELS.start()));
+    if image.feature_level() < *SUPPORTED_FEATURE_LEVELS.start() {
+        records.push(feature_level_record(*SUPPORTED_FEATURE_LEVELS.start()));
     }
     if image.voters().is_empty() {
-        records.push(Record::Voters(voters.to_vec()));
+        records.push(MetadataRecord::Voters(voters.to_vec()));
     }
     records
 }
 
-fn level/*>feature_level_record*/(level: u16) -> Record {
-    Record::Feature {
+fn feature_level_record(level: u16) -> MetadataRecord {
+    MetadataRecord::Feature {
         name: LEVEL_FEATURE.into(),
         level,
     }
@@ -43,21 +50,21 @@ fn level/*>feature_level_record*/(level: u16) -> Record {
 ///
 /// A new cluster gets the highest level that all nodes support. An existing one stops before the
 /// levels that an operator must finalize, so its nodes can still be downgraded.
-pub fn plan_level/*>plan_automatic_upgrade*/(image: &Image) -> Vec<Record> {
+pub fn plan_automatic_upgrade(image: &MetadataImage) -> Vec<MetadataRecord> {
     // A voter that has not registered may support only the lowest level.
     let mut voters = image.voters().iter();
     if voters.any(|voter| image.node(voter.node).is_none()) {
         return Vec::new();
     }
-    let automatic_max = if image.level() <= *LEVELS.start() {
-        LEVEL
+    let automatic_max = if image.feature_level() <= *SUPPORTED_FEATURE_LEVELS.start() {
+        FEATURE_LEVEL_MAX
     } else {
         LEVEL_OF_MOVES
     };
-    let supported = image.nodes().map(|node| *node.versions.end()).min();
+    let supported = image.nodes().map(|node| *node.supported_levels.end()).min();
     let target = supported.map_or(0, |supported| supported.min(automatic_max));
-    if target > image.level() {
-        vec![level(target)]
+    if target > image.feature_level() {
+        vec![feature_level_record(target)]
     } else {
         Vec::new()
     }
@@ -71,24 +78,26 @@ pub fn plan_level/*>plan_automatic_upgrade*/(image: &Image) -> Vec<Record> {
 /// # Errors
 /// `InvalidRequest` if the level is too low or unknown, or a node is too old, unregistered or
 /// unreachable.
-pub fn plan_finalize/*>plan_finalize_upgrade*/(
-    image: &Image,
-    observed: &Observed,
+pub fn plan_finalize_upgrade(
+    image: &MetadataImage,
+    observed: &ObservedState,
     target: u16,
-) -> Result<Vec<Record>, Error> {
-    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
-    let current = image.level();
+) -> Result<Vec<MetadataRecord>, Error> {
+    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+    let current = image.feature_level();
     if target < current {
         return refuse(format!(
             "the cluster has reached feature level {current}, which cannot be lowered"
         ));
     }
-    if target > LEVEL {
+    if target > FEATURE_LEVEL_MAX {
         return refuse(format!(
-            "this version of corelog doesn't support feature level {target}: the highest is {LEVEL}"
+            "this version of corelog doesn't support feature level {target}: the highest is {FEATURE_LEVEL_MAX}"
         ));
     }
-    let outdated = image.nodes().filter(|node| *node.versions.end() < target);
+    let outdated = image
+        .nodes()
+        .filter(|node| *node.supported_levels.end() < target);
     let outdated: Vec<String> = outdated.map(|node| node.id.to_string()).collect();
     if !outdated.is_empty() {
         return refuse(format!(
@@ -119,18 +128,18 @@ pub fn plan_finalize/*>plan_finalize_upgrade*/(
             ));
         }
     }
-    Ok(vec![level(target)])
+    Ok(vec![feature_level_record(target)])
 }
 
 /// Checks that the feature level allows nodes to join and leave, and partitions to move.
 ///
 /// # Errors
 /// `InvalidRequest`, naming the node with the older release.
-pub(super) fn check_level/*>check_moves_supported*/(image: &Image) -> Result<(), Error> {
-    if image.level() >= LEVEL_OF_MOVES {
+pub(super) fn check_moves_supported(image: &MetadataImage) -> Result<(), Error> {
+    if image.feature_level() >= LEVEL_OF_MOVES {
         return Ok(());
     }
-    let is_old = |node: &&Node| *node.versions.end() < LEVEL_OF_MOVES;
+    let is_old = |node: &&NodeRegistration| *node.supported_levels.end() < LEVEL_OF_MOVES;
     let outdated = image.nodes().find(is_old).map(|node| node.id);
     let mut voters = image.voters().iter().map(|voter| voter.node);
     let unregistered = voters.find(|node| image.node(*node).is_none());
@@ -144,7 +153,7 @@ pub(super) fn check_level/*>check_moves_supported*/(image: &Image) -> Result<(),
         }
         (None, None) => "the last node has only just been upgraded: try again".into(),
     };
-    Err(Error::new(Kind::InvalidRequest, message))
+    Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
 /// Returns the records that register a starting node, or none if its registration is unchanged.
@@ -154,26 +163,29 @@ pub(super) fn check_level/*>check_moves_supported*/(image: &Image) -> Result<(),
 /// - the id is negative, or the node has no core, host or port;
 /// - the node's release is too old, or the node was not admitted;
 /// - the data directory is neither the registered one nor a successor of it.
-pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Error> {
-    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
+pub fn plan_register_node(
+    image: &MetadataImage,
+    node: &NodeRegistration,
+) -> Result<Vec<MetadataRecord>, Error> {
+    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
     if node.id.0 < 0 || node.cores == 0 || node.host.is_empty() || node.port == 0 {
         return refuse(format!("{node:?} is not a node that clients can reach"));
     }
     let registered = image.node(node.id);
     // Keep the registered state, because a starting node is unaware that it is being drained.
     let state = registered.map_or(node.state, |registered| registered.state);
-    let node = Node {
+    let node = NodeRegistration {
         state,
         ..node.clone()
     };
     if registered == Some(&node) {
         return Ok(Vec::new());
     }
-    if *node.versions.end() < image.level() {
+    if *node.supported_levels.end() < image.feature_level() {
         return refuse(format!(
             "the cluster has reached feature level {}, and this node's version of corelog doesn't know it: start a \
              newer one",
-            image.level()
+            image.feature_level()
         ));
     }
     // From the level of moves on, only admitted nodes may register.
@@ -181,16 +193,16 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
         .metadata_replicas()
         .iter()
         .any(|member| member.replica.node == node.id);
-    if registered.is_none() && !is_member && image.level() >= LEVEL_OF_MOVES {
+    if registered.is_none() && !is_member && image.feature_level() >= LEVEL_OF_MOVES {
         return refuse(format!(
             "node {} is not a member of this cluster, or has left it: start it with an empty data directory",
             node.id
         ));
     }
-    let has_other_dir = |registered: &Node| {
+    let has_other_dir = |registered: &NodeRegistration| {
         let old = registered.incarnation;
         let new = node.incarnation;
-        old != 0 && old != new && !succeeds(new, old)
+        old != 0 && old != new && !is_later_incarnation(new, old)
     };
     if registered.is_some_and(has_other_dir) {
         return refuse(format!(
@@ -198,8 +210,8 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
             node.id
         ));
     }
-    let mut records = plan_growth(image, node.id);
-    records.push(Record::Node(node));
+    let mut records = plan_configs_for_second_node(image, node.id);
+    records.push(MetadataRecord::Node(node));
     Ok(records)
 }
 
@@ -207,30 +219,35 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
 ///
 /// # Panics
 /// If all 2^63 ids are gone.
-pub fn plan_producer_ids(image: &Image) -> (Range<i64>, Vec<Record>) {
+pub fn plan_producer_ids(image: &MetadataImage) -> (Range<i64>, Vec<MetadataRecord>) {
     let first = image.next_producer();
     let next = first
-        .checked_add(PRODUCER_IDS_A_BLOCK)
+        .checked_add(PRODUCER_IDS_PER_BLOCK)
         .expect("2^63 producer ids are enough");
-    (first..next, vec![Record::ProducerIds { next }])
+    (first..next, vec![MetadataRecord::ProducerIds { next }])
 }
 
-/// Fails with `LevelTooLow` if the cluster is below this feature level. `feature` is a plural noun
-/// phrase for the message.
-pub(super) fn require_level/*>require_feature_level*/(image: &Image, level: u16, feature: &str) -> Result<(), Error> {
-    if image.level() >= level {
+/// Fails with `FeatureLevelTooLow` if the cluster is below this feature level. `feature` is a
+/// plural noun phrase for the message.
+pub(super) fn require_feature_level(
+    image: &MetadataImage,
+    level: u16,
+    feature: &str,
+) -> Result<(), Error> {
+    if image.feature_level() >= level {
         return Ok(());
     }
     if image.is_forming() {
-        let message = format!("the cluster is new, and has {feature} once all its nodes have started");
-        return Err(Error::new(Kind::LevelTooLow, message));
+        let message =
+            format!("the cluster is new, and has {feature} once all its nodes have started");
+        return Err(Error::new(ErrorKind::FeatureLevelTooLow, message));
     }
     let message = format!(
         "{feature} need feature level {level}, and the cluster has feature level {}: start \
          this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",
-        image.level()
+        image.feature_level()
     );
-    Err(Error::new(Kind::LevelTooLow, message))
+    Err(Error::new(ErrorKind::FeatureLevelTooLow, message))
 }
 
 #[cfg(test)]

@@ -3,18 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{CollectTree, NodeId, Unit};
+use corelog_base::{CollectTree, NodeId, SettingUnit};
 
-use super::pairs::{check_mirror_compaction, note_chosen_settings};
-use super::pins::unpin;
+use super::pairs::{check_mirror_compaction, record_chosen_settings};
+use super::pins::plan_unpin;
 use crate::config::{
-    Access, BALANCE, CORDONED, ConfigType, Contradiction, DEAD_LETTER_TOPIC, Definition, Layers,
-    broker_definition, find_group_definition, find_topic_definition, group_definitions, nearest,
+    BALANCE_ENABLE, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition, ConfigLayers, ConfigType,
+    Contradiction, DEAD_LETTER_TOPIC, broker_definition, find_group_definition,
+    find_topic_definition, group_definitions, nearest_name,
 };
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, Record,
+    ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, MetadataRecord,
 };
-use crate::{Durability, Error, Image, Kind, broker_definitions, topic_definitions};
+use crate::{Durability, Error, ErrorKind, MetadataImage, broker_definitions, topic_definitions};
 
 /// The topic, broker or group that a configuration belongs to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -59,45 +60,52 @@ impl ConfigChange {
 }
 
 /// Validates one topic configuration, and returns its definition and its normalized value.
-pub(super) fn topic_config/*>parse_topic_config*/(
+pub(super) fn parse_topic_config(
     name: &str,
     value: Option<&str>,
-) -> Result<(&'static Definition, String), Error> {
+) -> Result<(&'static ConfigDefinition, String), Error> {
     let Some(definition) = find_topic_definition(name) else {
         let known = topic_definitions().iter().map(|d| d.name);
-        return Err(unknown("topic", name, known));
+        return Err(unknown_config_error("topic", name, known));
     };
-    Ok((definition, parse(definition, value)?))
+    Ok((definition, parse_config_value(definition, value)?))
 }
 
 /// Returns the error for an unknown key, which suggests the most similar `known` key.
-fn unknown/*>unknown_config_error*/(resource_kind: &str, name: &str, known: impl Iterator<Item = &'static str>) -> Error {
-    let hint = match nearest(name, known) {
+fn unknown_config_error(
+    resource_kind: &str,
+    name: &str,
+    known: impl Iterator<Item = &'static str>,
+) -> Error {
+    let hint = match nearest_name(name, known) {
         Some(similar) => format!(": did you mean {similar}?"),
         None => String::new(),
     };
     let message = format!("there is no {resource_kind} configuration {name}{hint}");
-    Error::new(Kind::InvalidConfig, message)
+    Error::new(ErrorKind::InvalidConfig, message)
 }
 
 /// Validates a requested value, and returns it in normalized form.
-fn parse/*>parse_config_value*/(definition: &Definition, value: Option<&str>) -> Result<String, Error> {
+fn parse_config_value(definition: &ConfigDefinition, value: Option<&str>) -> Result<String, Error> {
     let Some(value) = value else {
         let message = format!("configuration {} has no value", definition.name);
-        return Err(Error::new(Kind::InvalidConfig, message));
+        return Err(Error::new(ErrorKind::InvalidConfig, message));
     };
     // An ambiguous unit is refused only in requests. Files and stored values keep their meaning.
-    let unit = Unit::of_setting(definition.name);
+    let unit = SettingUnit::from_setting_name(definition.name);
     if let Some(ambiguity) = unit.and_then(|unit| unit.ambiguity(value)) {
-        let message = format!("invalid value {value:?} for {}: it {ambiguity}", definition.name);
-        return Err(Error::new(Kind::InvalidConfig, message));
+        let message = format!(
+            "invalid value {value:?} for {}: it {ambiguity}",
+            definition.name
+        );
+        return Err(Error::new(ErrorKind::InvalidConfig, message));
     }
     let parsed = definition.parse(value);
-    parsed.map_err(|message| Error::new(Kind::InvalidConfig, message))
+    parsed.map_err(|message| Error::new(ErrorKind::InvalidConfig, message))
 }
 
 /// The resource that a request alters, with its current configuration.
-struct Target/*>ConfigTarget*/<'a> {
+struct ConfigTarget<'a> {
     scope: ConfigScope,
     /// The values that are set on the resource itself, without inherited ones.
     current: &'a BTreeMap<String, String>,
@@ -112,11 +120,11 @@ struct Target/*>ConfigTarget*/<'a> {
 /// # Errors
 /// `UnknownTopic`, `InvalidConfig`, `InvalidRequest`.
 pub fn plan_configs(
-    image: &Image,
+    image: &MetadataImage,
     resource: &ConfigResource,
     changes: &[ConfigChange],
     replace: bool,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     let records = plan_config_records(image, resource, changes, replace)?;
     check_mirror_compaction(image, &records)?;
     Ok(records)
@@ -124,30 +132,30 @@ pub fn plan_configs(
 
 /// Plans changes of settings, including those that only the mirror process may make.
 pub(super) fn plan_config_records(
-    image: &Image,
+    image: &MetadataImage,
     resource: &ConfigResource,
     changes: &[ConfigChange],
     replace: bool,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     let empty = BTreeMap::new();
-    let target = target(image, resource, &empty)?;
+    let target = resolve_target(image, resource, &empty)?;
     let mut desired = target.current.clone();
     if replace {
         // Kafka's tools don't send this key. Dropping it would let partitions leave the nodes to
         // which they were assigned.
-        desired.retain(|name, _| name == BALANCE);
+        desired.retain(|name, _| name == BALANCE_ENABLE);
     }
     let mut seen = BTreeSet::new();
     for change in changes {
         if !seen.insert(change.name.as_str()) {
             let message = format!("configuration {} is changed twice", change.name);
-            return Err(Error::new(Kind::InvalidRequest, message));
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        if is_gone_already(&target, change) {
+        if deletes_unknown_key(&target, change) {
             continue;
         }
-        let definition = definition(&target, change)?;
-        match operate(image, &target, definition, change)? {
+        let definition = alterable_definition(&target, change)?;
+        match apply_operation(image, &target, definition, change)? {
             Some(value) => desired.insert(definition.name.to_string(), value),
             None => desired.remove(definition.name),
         };
@@ -157,27 +165,27 @@ pub(super) fn plan_config_records(
             .topic_named(name)
             .is_some_and(|topic| topic.mirror().is_some())
     {
-        keep_on_disk(name, &mut desired)?;
+        require_disk_durability(name, &mut desired)?;
     }
-    let contradictions = contradictions(image, &target, &desired);
+    let contradictions = find_contradictions(image, &target, &desired);
     let mut side_records = Vec::new();
     if let ConfigScope::Topic(id) = target.scope
         && let Some(topic) = image.topic(id)
     {
-        side_records.extend(unpin(topic, changes, replace));
+        side_records.extend(plan_unpin(topic, changes, replace));
         // A request that replaces all settings also repeats values that the user has not chosen.
         let explicit = if replace { &[] } else { changes };
-        side_records.extend(note_chosen_settings(topic, &desired, explicit));
+        side_records.extend(record_chosen_settings(topic, &desired, explicit));
     }
-    let changes = difference(target.current, desired);
+    let changes = diff_configs(target.current, desired);
     if changes.is_empty() {
         return Ok(side_records);
     }
-    refuse(contradictions, &changes)?;
+    check_contradictions(contradictions, &changes)?;
     for (name, value) in &changes {
-        check_use(image, &target.scope, name, value.as_deref().unwrap_or(""))?;
+        check_value_in_context(image, &target.scope, name, value.as_deref().unwrap_or(""))?;
     }
-    let changed = Record::ConfigsChanged(ConfigsChanged {
+    let changed = MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: target.scope,
         changes,
     });
@@ -189,7 +197,7 @@ pub(super) fn plan_config_records(
 ///
 /// A partition's mirror role is stored in its log, so that log must lose nothing. The topic never
 /// inherits its durability.
-pub(super) fn keep_on_disk/*>require_disk_durability*/(
+pub(super) fn require_disk_durability(
     topic: &str,
     configs: &mut BTreeMap<String, String>,
 ) -> Result<(), Error> {
@@ -202,33 +210,38 @@ pub(super) fn keep_on_disk/*>require_disk_durability*/(
     let message = format!(
         "a topic that takes part in mirroring needs durability={disk}, so topic {topic} can't have {durability}"
     );
-    Err(Error::new(Kind::InvalidConfig, message))
+    Err(Error::new(ErrorKind::InvalidConfig, message))
 }
 
 /// Checks the rules for a value that depend on its scope or on the cluster's feature level.
-fn check_use/*>check_value_in_context*/(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Result<(), Error> {
+fn check_value_in_context(
+    image: &MetadataImage,
+    scope: &ConfigScope,
+    name: &str,
+    value: &str,
+) -> Result<(), Error> {
     let (kind, message) = match name {
         _ if value.is_empty() => return Ok(()),
         // A node with an older release would ignore these values.
-        DEAD_LETTER_TOPIC | CORDONED if image.level() < LEVEL_OF_SAFETY_RULES => {
+        DEAD_LETTER_TOPIC | CORDONED_LOG_DIRS if image.feature_level() < LEVEL_OF_SAFETY_RULES => {
             let message =
                 format!("needs feature level {LEVEL_OF_SAFETY_RULES}: finalize the upgrade first");
-            (Kind::InvalidConfig, message)
+            (ErrorKind::InvalidConfig, message)
         }
-        "mirror.hold.ms" if image.level() < LEVEL_OF_MIRROR_FACTS => {
+        "mirror.hold.ms" if image.feature_level() < LEVEL_OF_MIRROR_FACTS => {
             let message =
                 format!("needs feature level {LEVEL_OF_MIRROR_FACTS}: finalize the upgrade first");
-            (Kind::InvalidConfig, message)
+            (ErrorKind::InvalidConfig, message)
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {
-            (Kind::InvalidConfig, "must not start with __".into())
+            (ErrorKind::InvalidConfig, "must not start with __".into())
         }
-        CORDONED if *scope == ConfigScope::Brokers => (
-            Kind::InvalidRequest,
+        CORDONED_LOG_DIRS if *scope == ConfigScope::AllBrokers => (
+            ErrorKind::InvalidRequest,
             "is set for one broker: name it".into(),
         ),
-        CORDONED if split(value).count() > 1 => (
-            Kind::InvalidRequest,
+        CORDONED_LOG_DIRS if split_list(value).count() > 1 => (
+            ErrorKind::InvalidRequest,
             "is * or the broker's one data directory".into(),
         ),
         _ => return Ok(()),
@@ -237,23 +250,23 @@ fn check_use/*>check_value_in_context*/(image: &Image, scope: &ConfigScope, name
 }
 
 /// Returns the pairs of settings that would conflict if `target` had the `desired` values.
-fn contradictions/*>find_contradictions*/(
-    image: &Image,
-    target: &Target<'_>,
+fn find_contradictions(
+    image: &MetadataImage,
+    target: &ConfigTarget<'_>,
     desired: &BTreeMap<String, String>,
 ) -> Vec<Contradiction> {
     let layers = image.layers();
     match target.scope {
         ConfigScope::Topic(_) => layers.topic_contradictions(desired),
         ConfigScope::Group(_) => layers.group_contradictions(desired),
-        ConfigScope::Brokers => Layers {
-            broker: None,
-            brokers: Some(desired),
+        ConfigScope::AllBrokers => ConfigLayers {
+            per_broker: None,
+            broker_defaults: Some(desired),
             ..layers
         }
         .broker_contradictions(),
-        ConfigScope::Broker(_) => Layers {
-            broker: Some(desired),
+        ConfigScope::Broker(_) => ConfigLayers {
+            per_broker: Some(desired),
             ..layers
         }
         .broker_contradictions(),
@@ -262,32 +275,34 @@ fn contradictions/*>find_contradictions*/(
 
 /// Fails if a contradiction involves one of the changed keys. An existing contradiction must not
 /// block unrelated changes.
-pub(super) fn refuse/*>check_contradictions*/<T>(
+pub(super) fn check_contradictions<T>(
     contradictions: Vec<Contradiction>,
     changes: &BTreeMap<String, T>,
 ) -> Result<(), Error> {
     let affected = contradictions
         .into_iter()
-        .find(|(pair, _)| changes.keys().any(|name| pair.has(name)));
-    affected.map_or(Ok(()), |(_, message)| Err(Error::new(Kind::InvalidConfig, message)))
+        .find(|(pair, _)| changes.keys().any(|name| pair.involves(name)));
+    affected.map_or(Ok(()), |(_, message)| {
+        Err(Error::new(ErrorKind::InvalidConfig, message))
+    })
 }
 
 /// Returns whether `change` deletes a key that corelog doesn't have, which is then ignored.
 ///
 /// Tools delete keys whether or not they are set, such as reassignment throttles or the settings of
 /// another cluster.
-fn is_gone_already/*>deletes_unknown_key*/(target: &Target<'_>, change: &ConfigChange) -> bool {
+fn deletes_unknown_key(target: &ConfigTarget<'_>, change: &ConfigChange) -> bool {
     let name = change.name.as_str();
     let is_known = match target.scope {
         ConfigScope::Topic(_) => find_topic_definition(name).is_some(),
         ConfigScope::Group(_) => find_group_definition(name).is_some(),
-        ConfigScope::Brokers | ConfigScope::Broker(_) => broker_definition(name).is_some(),
+        ConfigScope::AllBrokers | ConfigScope::Broker(_) => broker_definition(name).is_some(),
     };
     change.operation == ConfigOperation::Delete && !is_known
 }
 
 /// Returns the changes that turn `current` into `desired`. A removed key has the value `None`.
-fn difference/*>diff_configs*/(
+fn diff_configs(
     current: &BTreeMap<String, String>,
     desired: BTreeMap<String, String>,
 ) -> BTreeMap<String, Option<String>> {
@@ -303,41 +318,41 @@ fn difference/*>diff_configs*/(
 
 /// Looks up `resource` in the image. `empty` stands in for a group or broker without any
 /// configuration.
-fn target/*>resolve_target*/<'a>(
-    image: &'a Image,
+fn resolve_target<'a>(
+    image: &'a MetadataImage,
     resource: &ConfigResource,
     empty: &'a BTreeMap<String, String>,
-) -> Result<Target<'a>, Error> {
+) -> Result<ConfigTarget<'a>, Error> {
     Ok(match resource {
         ConfigResource::Topic(name) => {
             let Some(topic) = image.topic_named(name) else {
                 return Err(Error::new(
-                    Kind::UnknownTopic,
+                    ErrorKind::UnknownTopic,
                     format!("there is no topic {name}"),
                 ));
             };
-            Target {
+            ConfigTarget {
                 scope: ConfigScope::Topic(topic.id),
                 current: topic.configs(),
             }
         }
         ConfigResource::Group(group) if group.is_empty() => {
             let message = "the group id is empty: name the group to configure";
-            return Err(Error::new(Kind::InvalidRequest, message));
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        ConfigResource::Group(group) => Target {
+        ConfigResource::Group(group) => ConfigTarget {
             scope: ConfigScope::Group(group.clone()),
             current: image.group_configs(group).unwrap_or(empty),
         },
-        ConfigResource::Brokers => Target {
-            scope: ConfigScope::Brokers,
-            current: image.brokers_configs(),
+        ConfigResource::Brokers => ConfigTarget {
+            scope: ConfigScope::AllBrokers,
+            current: image.broker_defaults(),
         },
         ConfigResource::Broker(node) if image.node(*node).is_none() => {
             let message = format!("broker {node} is not registered");
-            return Err(Error::new(Kind::InvalidRequest, message));
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        ConfigResource::Broker(node) => Target {
+        ConfigResource::Broker(node) => ConfigTarget {
             scope: ConfigScope::Broker(*node),
             current: image.broker_configs(*node).unwrap_or(empty),
         },
@@ -346,41 +361,52 @@ fn target/*>resolve_target*/<'a>(
 
 /// Returns the definition of the changed key, or an error if the key is unknown or can't change
 /// while the broker runs.
-fn definition/*>alterable_definition*/(target: &Target<'_>, change: &ConfigChange) -> Result<&'static Definition, Error> {
+fn alterable_definition(
+    target: &ConfigTarget<'_>,
+    change: &ConfigChange,
+) -> Result<&'static ConfigDefinition, Error> {
     let name = change.name.as_str();
     match target.scope {
         ConfigScope::Topic(_) => {
             let known = topic_definitions().iter().map(|d| d.name);
-            return find_topic_definition(name).ok_or_else(|| unknown("topic", name, known));
+            return find_topic_definition(name)
+                .ok_or_else(|| unknown_config_error("topic", name, known));
         }
         ConfigScope::Group(_) => {
             let known = group_definitions().iter().map(|d| d.name);
-            return find_group_definition(name).ok_or_else(|| unknown("group", name, known));
+            return find_group_definition(name)
+                .ok_or_else(|| unknown_config_error("group", name, known));
         }
-        ConfigScope::Brokers | ConfigScope::Broker(_) => {}
+        ConfigScope::AllBrokers | ConfigScope::Broker(_) => {}
     }
     let dynamic = broker_definitions()
         .iter()
-        .filter(|d| d.access == Access::Dynamic);
+        .filter(|d| d.access == ConfigAccess::Dynamic);
     match broker_definition(name) {
-        Some(definition) if definition.access == Access::Dynamic => Ok(definition),
+        Some(definition) if definition.access == ConfigAccess::Dynamic => Ok(definition),
         Some(definition) => {
             let advice = match definition.access {
-                Access::File => "set it in the configuration file, under [broker], and restart",
+                ConfigAccess::Static => {
+                    "set it in the configuration file, under [broker], and restart"
+                }
                 _ => definition.documentation,
             };
             let message = format!("{name} cannot be changed while the broker runs: {advice}");
-            Err(Error::new(Kind::InvalidRequest, message))
+            Err(Error::new(ErrorKind::InvalidRequest, message))
         }
-        None => Err(unknown("broker", name, dynamic.map(|d| d.name))),
+        None => Err(unknown_config_error(
+            "broker",
+            name,
+            dynamic.map(|d| d.name),
+        )),
     }
 }
 
 /// Returns the key's value after `change`, or `None` if the key is removed.
-fn operate/*>apply_operation*/(
-    image: &Image,
-    target: &Target<'_>,
-    definition: &'static Definition,
+fn apply_operation(
+    image: &MetadataImage,
+    target: &ConfigTarget<'_>,
+    definition: &'static ConfigDefinition,
     change: &ConfigChange,
 ) -> Result<Option<String>, Error> {
     let value = change.value.as_deref();
@@ -392,7 +418,7 @@ fn operate/*>apply_operation*/(
         ConfigOperation::Set if existing.is_some_and(|existing| value == Some(existing)) => {
             return Ok(existing.cloned());
         }
-        ConfigOperation::Set => return parse(definition, value).map(Some),
+        ConfigOperation::Set => return parse_config_value(definition, value).map(Some),
         ConfigOperation::Append => true,
         ConfigOperation::Subtract => false,
     };
@@ -401,36 +427,40 @@ fn operate/*>apply_operation*/(
             "{} is not a list: it can be set and deleted, not appended to or subtracted from",
             definition.name
         );
-        return Err(Error::new(Kind::InvalidConfig, message));
+        return Err(Error::new(ErrorKind::InvalidConfig, message));
     }
     let Some(value) = value else {
         let message = format!("configuration {} has no value", definition.name);
-        return Err(Error::new(Kind::InvalidConfig, message));
+        return Err(Error::new(ErrorKind::InvalidConfig, message));
     };
-    let current = current(image, target, definition);
-    let mut elements: Vec<&str> = split(&current).collect();
-    for element in split(value) {
+    let current = effective_value(image, target, definition);
+    let mut elements: Vec<&str> = split_list(&current).collect();
+    for element in split_list(value) {
         match (is_append, elements.contains(&element)) {
             (true, false) => elements.push(element),
             (false, true) => elements.retain(|existing| *existing != element),
             _ => {}
         }
     }
-    parse(definition, Some(&elements.join(","))).map(Some)
+    parse_config_value(definition, Some(&elements.join(","))).map(Some)
 }
 
 /// Returns the key's current value, set or inherited, which `Append` and `Subtract` start from.
-fn current/*>effective_value*/(image: &Image, target: &Target<'_>, definition: &'static Definition) -> String {
+fn effective_value(
+    image: &MetadataImage,
+    target: &ConfigTarget<'_>,
+    definition: &'static ConfigDefinition,
+) -> String {
     if let Some(value) = target.current.get(definition.name) {
         return value.clone();
     }
     match target.scope {
         ConfigScope::Topic(_) | ConfigScope::Group(_) => {
-            image.layers().topic_value(target.current, definition)
+            image.layers().resource_value(target.current, definition)
         }
-        ConfigScope::Brokers | ConfigScope::Broker(_) => {
-            let layers = Layers {
-                broker: None,
+        ConfigScope::AllBrokers | ConfigScope::Broker(_) => {
+            let layers = ConfigLayers {
+                per_broker: None,
                 ..image.layers()
             };
             layers.broker_value(definition).unwrap_or_default()
@@ -439,7 +469,7 @@ fn current/*>effective_value*/(image: &Image, target: &Target<'_>, definition: &
 }
 
 /// Returns the trimmed, non-empty elements of a comma-separated list.
-fn split/*>split_list*/(list: &str) -> impl Iterator<Item = &str> {
+fn split_list(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty())

@@ -6,23 +6,23 @@ use std::collections::BTreeSet;
 
 use corelog_base::{ColdSort, CollectTree, NodeId};
 
-use super::layout::{Layout, replaced, without};
-use crate::Topic;
-use crate::record::{MoveReason, Partition};
-use crate::space::Fill;
+use super::layout::{PlannedLayout, with_node_at, without_position};
+use crate::TopicImage;
+use crate::disk_space::DiskFill;
+use crate::record::{MoveReason, PartitionRegistration};
 
 /// A replica moves to balance bytes only if it has at least its node's mean replica size divided by
 /// this.
 ///
 /// Otherwise a node with one huge replica would give all small ones away, and gain nothing.
-const SMALL_PARTS/*>SMALL_REPLICA_DIVISOR*/: u64 = 10;
+const SMALL_REPLICA_DIVISOR: u64 = 10;
 
 /// A replica on an overfull disk that could move to another node.
-struct Surplus/*>MoveCandidate*/<'a> {
-    topic: &'a Topic,
-    partition: &'a Partition,
+struct MoveCandidate<'a> {
+    topic: &'a TopicImage,
+    partition: &'a PartitionRegistration,
     /// The replica's position in the partition's target nodes.
-    at/*>position*/: usize,
+    position: usize,
     /// The node that has the replica.
     from: NodeId,
     /// The size of the replica.
@@ -30,22 +30,23 @@ struct Surplus/*>MoveCandidate*/<'a> {
 }
 
 /// Plans moves off the disks that are short of space. No move makes another disk short.
-pub(super) fn relieve_short_disks(layout: &mut Layout<'_>) {
-    shed(layout, Fill::Short, |_, _, _| true);
+pub(super) fn relieve_short_disks(layout: &mut PlannedLayout<'_>) {
+    shed_replicas(layout, DiskFill::LowOnSpace, |_, _, _| true);
 }
 
 /// Plans moves off the disks that are much fuller than the mean.
 ///
 /// Each move leaves its destination within the band around the mean, or no fuller than its source.
 /// So the sum of the squares of the usage above that band decreases.
-pub(super) fn even_out_bytes/*>balance_disk_usage*/(layout: &mut Layout<'_>) {
-    shed(layout, Fill::Heavy, |layout, candidate, to| {
+pub(super) fn balance_disk_usage(layout: &mut PlannedLayout<'_>) {
+    shed_replicas(layout, DiskFill::AboveMean, |layout, candidate, to| {
         let space = layout.space();
-        let Surplus { from, bytes, .. } = candidate;
-        let replicas = u64::from(layout.tasks(*from).replicas.max(1));
-        let is_large_enough = *bytes >= space.target_bytes(*from) / replicas / SMALL_PARTS;
+        let MoveCandidate { from, bytes, .. } = candidate;
+        let replicas = u64::from(layout.load_of(*from).replicas.max(1));
+        let is_large_enough =
+            *bytes >= space.target_bytes(*from) / replicas / SMALL_REPLICA_DIVISOR;
         let more_bytes = space.replica_bytes(candidate.partition.group, to);
-        let improves_balance = space.fill(to, more_bytes) == Fill::Even
+        let improves_balance = space.fill(to, more_bytes) == DiskFill::Balanced
             || space.usage(to, more_bytes) <= space.usage_without(*from, *bytes);
         is_large_enough && improves_balance && layout.is_in_sync(candidate.partition)
     });
@@ -53,15 +54,19 @@ pub(super) fn even_out_bytes/*>balance_disk_usage*/(layout: &mut Layout<'_>) {
 
 /// Moves the largest replicas of the nodes with at least this `fill` to the emptiest nodes that
 /// `accepts` allows.
-fn shed/*>shed_replicas*/(
-    layout: &mut Layout<'_>,
-    fill: Fill,
-    accepts: fn(&Layout<'_>, &Surplus<'_>, NodeId) -> bool,
+fn shed_replicas(
+    layout: &mut PlannedLayout<'_>,
+    fill: DiskFill,
+    accepts: fn(&PlannedLayout<'_>, &MoveCandidate<'_>, NodeId) -> bool,
 ) {
     let image = layout.image();
-    for candidate in surplus(layout, fill) {
-        let Surplus { partition, at: position, .. } = candidate;
-        if !layout.has_slot() {
+    for candidate in move_candidates(layout, fill) {
+        let MoveCandidate {
+            partition,
+            position,
+            ..
+        } = candidate;
+        if !layout.has_free_slot() {
             return;
         }
         let space = layout.space();
@@ -70,16 +75,19 @@ fn shed/*>shed_replicas*/(
             continue;
         }
         let nodes = partition.target_nodes();
-        let rest = without(&nodes, position);
-        let recipients = layout.takers().map(|node| node.id);
-        let recipients = recipients.filter(|to| !nodes.contains(to)).filter_map(|to| {
-            let more_bytes = space.replica_bytes(partition.group, to);
-            let keeps_racks = image.rack_mates(to, &rest) <= image.rack_mates(candidate.from, &rest);
-            let fits = keeps_racks && space.has_spare(to, more_bytes);
-            (fits && accepts(layout, &candidate, to)).then(|| (space.usage(to, more_bytes), to))
-        });
+        let rest = without_position(&nodes, position);
+        let recipients = layout.eligible_nodes().map(|node| node.id);
+        let recipients = recipients
+            .filter(|to| !nodes.contains(to))
+            .filter_map(|to| {
+                let more_bytes = space.replica_bytes(partition.group, to);
+                let keeps_racks =
+                    image.rack_mates(to, &rest) <= image.rack_mates(candidate.from, &rest);
+                let fits = keeps_racks && space.has_spare_capacity(to, more_bytes);
+                (fits && accepts(layout, &candidate, to)).then(|| (space.usage(to, more_bytes), to))
+            });
         if let Some((_, to)) = recipients.min_by(|a, b| a.0.total_cmp(&b.0)) {
-            let nodes = replaced(&nodes, position, to);
+            let nodes = with_node_at(&nodes, position, to);
             layout.try_move(candidate.topic.id, partition, &nodes, MoveReason::Balance);
         }
     }
@@ -87,23 +95,23 @@ fn shed/*>shed_replicas*/(
 
 /// Returns the non-empty replicas of balanced topics on nodes with at least this `fill`, the
 /// largest first.
-fn surplus/*>move_candidates*/<'a>(layout: &Layout<'a>, fill: Fill) -> Vec<Surplus<'a>> {
+fn move_candidates<'a>(layout: &PlannedLayout<'a>, fill: DiskFill) -> Vec<MoveCandidate<'a>> {
     let space = layout.space();
-    let donors = layout.takers().map(|node| node.id);
+    let donors = layout.eligible_nodes().map(|node| node.id);
     let donors = donors.filter(|node| space.fill_after_moves(*node) >= fill);
     let donors: BTreeSet<NodeId> = donors.collect_tree();
     let mut candidates = Vec::new();
     if donors.is_empty() {
         return candidates;
     }
-    for topic in layout.image().topics().filter(|t| t.is_balanced()) {
+    for topic in layout.image().topics().filter(|t| t.allows_balancing()) {
         for partition in topic.partitions() {
             let nodes = partition.target().iter().map(|member| member.node);
             for (position, from) in nodes.enumerate().filter(|(_, n)| donors.contains(n)) {
-                candidates.push(Surplus {
+                candidates.push(MoveCandidate {
                     topic,
                     partition,
-                    at: position,
+                    position,
                     from,
                     bytes: space.replica_bytes(partition.group, from),
                 });

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{ColdSort, CollectTree, NodeId};
 
-use super::layout::{Blocked, Layout, Origin, Role};
-use crate::record::{MoveReason, Record};
-use crate::{Image, Observed};
+use super::layout::{MoveBlocked, PlanOrigin, PlannedLayout, ReplicaRole};
+use crate::record::{MetadataRecord, MoveReason};
+use crate::{MetadataImage, ObservedState};
 
 /// Plans moves of all replicas off the drained nodes.
 ///
 /// A replica for which no other node has space stays, but stops being the preferred leader.
-pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
+pub(super) fn empty_drained_nodes(layout: &mut PlannedLayout<'_>) {
     let image = layout.image();
     let observed = layout.observed();
     let drained = image.nodes().map(|node| node.id);
-    let drained = drained.filter(|id| image.is_drained(*id) && layout.tasks(*id).replicas > 0);
+    let drained = drained.filter(|id| image.is_drained(*id) && layout.load_of(*id).replicas > 0);
     let drained: BTreeSet<NodeId> = drained.collect_tree();
     if drained.is_empty() {
         return;
@@ -25,7 +25,7 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
         for partition in topic.partitions() {
             let mut nodes = partition.target_nodes();
             // A partition that is already moving needs no additional slot.
-            let has_slot = layout.has_slot() || partition.moving.is_some();
+            let has_slot = layout.has_free_slot() || partition.moving.is_some();
             if !has_slot || !nodes.iter().any(|node| drained.contains(node)) {
                 continue;
             }
@@ -38,7 +38,8 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
             for position in 0..nodes.len() {
                 let staying: Vec<NodeId> = nodes.iter().copied().filter(|n| !leaves(n)).collect();
                 if leaves(&nodes[position])
-                    && let Ok(node) = layout.best(partition, &staying, Role::at(position))
+                    && let Ok(node) =
+                        layout.best_node(partition, &staying, ReplicaRole::from_position(position))
                 {
                     nodes[position] = node;
                 }
@@ -52,16 +53,21 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
 
 /// Returns, per drained node, the number of replicas that can't move only because the eligible
 /// nodes lack disk space.
-pub fn drains_without_space(image: &Image, observed: &Observed) -> BTreeMap<NodeId, usize> {
+pub fn drains_without_space(
+    image: &MetadataImage,
+    observed: &ObservedState,
+) -> BTreeMap<NodeId, usize> {
     let mut blocked = BTreeMap::new();
     if !image.nodes().any(|node| image.is_drained(node.id)) {
         return blocked;
     }
-    let layout = Layout::new(image, observed, Origin::Request);
+    let layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         let nodes = partition.target_nodes();
         for node in nodes.iter().filter(|node| image.is_drained(**node)) {
-            if layout.best(partition, &nodes, Role::Follower) == Err(Blocked::DisksFull) {
+            if layout.best_node(partition, &nodes, ReplicaRole::Follower)
+                == Err(MoveBlocked::DisksFull)
+            {
                 *blocked.entry(*node).or_default() += 1;
             }
         }
@@ -73,11 +79,15 @@ pub fn drains_without_space(image: &Image, observed: &Observed) -> BTreeMap<Node
 ///
 /// If the node is unreachable, the moves continue, because the partitions would be under-replicated
 /// without them.
-pub(super) fn cancel_drain(image: &Image, observed: &Observed, node: NodeId) -> Vec<Record> {
+pub(super) fn cancel_drain(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    node: NodeId,
+) -> Vec<MetadataRecord> {
     if !observed.is_reachable(node) {
         return Vec::new();
     }
-    let mut layout = Layout::new(image, observed, Origin::Request);
+    let mut layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     for (topic, partition, moving) in image.moves() {
         let current = partition.replica_nodes();
         let mut nodes = partition.target_nodes();

@@ -3,16 +3,19 @@ use std::time::Duration;
 
 use super::*;
 use crate::testing::{apply, cluster, id, node, set};
-use crate::{Admitted, ConfigResource, Durability, Local, Node, plan_configs, plan_register_node};
+use crate::{
+    AdmittedNode, ConfigResource, Durability, NodeRegistration, StaticBrokerConfig, plan_configs,
+    plan_register_node,
+};
 
 const MS: &str = "log.retention.ms";
 const HOURS: &str = "log.retention.hours";
 const WEEK: Option<u64> = Some(7 * 86_400_000);
 
-type File/*>ConfigFile*/<'a> = &'a [(&'a str, &'a str)];
+type ConfigFile<'a> = &'a [(&'a str, &'a str)];
 
-fn local(node: i32, file: File<'_>) -> Local {
-    let mut local = Local::new(NodeId(node));
+fn local(node: i32, file: ConfigFile<'_>) -> StaticBrokerConfig {
+    let mut local = StaticBrokerConfig::new(NodeId(node));
     for (name, value) in file {
         local.set(name, value).unwrap();
     }
@@ -20,18 +23,22 @@ fn local(node: i32, file: File<'_>) -> Local {
 }
 
 /// Applies the report of a node that starts with this file.
-fn start(image: &mut Image, node: i32, file: File<'_>) {
-    let report = FileReport {
+fn start(image: &mut MetadataImage, node: i32, file: ConfigFile<'_>) {
+    let report = ConfigFileReport {
         node: NodeId(node),
         incarnation: image.node(NodeId(node)).unwrap().incarnation,
-        values: local(node, file).shared(),
+        values: local(node, file).cluster_wide_values(),
     };
-    let records = plan_file(image, &report);
+    let records = plan_config_file_report(image, &report);
     let _ = apply(image, &records);
-    assert_eq!(plan_file(image, &report), [], "a report may be repeated");
+    assert_eq!(
+        plan_config_file_report(image, &report),
+        [],
+        "a report may be repeated"
+    );
 }
 
-fn formed(files: &[File<'_>]) -> Image {
+fn formed(files: &[ConfigFile<'_>]) -> MetadataImage {
     let mut image = cluster(i32::try_from(files.len()).unwrap());
     for (node, file) in (0..).zip(files) {
         assert_eq!(image.cluster_settings(), None);
@@ -40,8 +47,8 @@ fn formed(files: &[File<'_>]) -> Image {
     image
 }
 
-fn join(image: &mut Image, id: i32, file: File<'_>) {
-    let admitted = Admitted {
+fn join(image: &mut MetadataImage, id: i32, file: ConfigFile<'_>) {
+    let admitted = AdmittedNode {
         node: NodeId(id),
         name: format!("b{id}:9292"),
         incarnation: 0,
@@ -49,7 +56,10 @@ fn join(image: &mut Image, id: i32, file: File<'_>) {
     let learners = vec![crate::testing::voter(id)];
     let _ = apply(
         image,
-        &[Record::Admitted(admitted), Record::Learners(learners)],
+        &[
+            MetadataRecord::NodeAdmitted(admitted),
+            MetadataRecord::Learners(learners),
+        ],
     );
     let records = plan_register_node(image, &node(id)).unwrap();
     let _ = apply(image, &records);
@@ -57,24 +67,24 @@ fn join(image: &mut Image, id: i32, file: File<'_>) {
 }
 
 /// Returns the image as a node with this file has it.
-fn seen_by(image: &Image, node: i32, file: File<'_>) -> Image {
-    let mut seen = Image::new(Arc::new(local(node, file)));
+fn seen_by(image: &MetadataImage, node: i32, file: ConfigFile<'_>) -> MetadataImage {
+    let mut seen = MetadataImage::new(Arc::new(local(node, file)));
     let bytes = crate::encode(&[image.snapshot()]);
     let _ = apply(&mut seen, &crate::decode(&bytes).unwrap());
     seen
 }
 
 /// Returns the retention in ms, and checks that a node's own file doesn't affect it.
-fn retention(image: &Image) -> Option<u64> {
-    let age = image.settings(id(1)).retention_age;
-    let elsewhere = seen_by(image, 0, &[(MS, "5")]).settings(id(1));
+fn retention(image: &MetadataImage) -> Option<u64> {
+    let age = image.topic_settings(id(1)).retention_age;
+    let elsewhere = seen_by(image, 0, &[(MS, "5")]).topic_settings(id(1));
     assert_eq!(elsewhere.retention_age, age);
     age.as_ref()
         .map(Duration::as_millis)
         .map(|ms| u64::try_from(ms).unwrap())
 }
 
-fn set_for_broker(image: &mut Image, node: i32, value: &str) {
+fn set_for_broker(image: &mut MetadataImage, node: i32, value: &str) {
     let broker = ConfigResource::Broker(NodeId(node));
     let records = plan_configs(image, &broker, &[set(MS, value)], false).unwrap();
     let _ = apply(image, &records);
@@ -101,7 +111,7 @@ fn where_the_first_files_differ_the_value_that_keeps_more_is_recorded() {
             ("min.insync.replicas", "2"),
         ],
     ]);
-    let settings = image.settings(id(1));
+    let settings = image.topic_settings(id(1));
     assert_eq!(
         (settings.durability, settings.min_insync_replicas),
         (Durability::Written, 2)
@@ -115,19 +125,22 @@ fn a_node_that_joins_or_is_replaced_or_removed_changes_nothing() {
     join(&mut image, 1, &[]);
     join(&mut image, 2, &[(MS, "9")]);
     assert_eq!(retention(&image), None);
-    assert_eq!(seen_by(&image, 0, &[(MS, "-1")]).overruled(), [""; 0]);
-    let warnings = seen_by(&image, 1, &[]).overruled();
+    assert_eq!(
+        seen_by(&image, 0, &[(MS, "-1")]).overridden_setting_warnings(),
+        [""; 0]
+    );
+    let warnings = seen_by(&image, 1, &[]).overridden_setting_warnings();
     assert!(
         warnings[0].contains("log.retention.ms=604800000"),
         "{warnings:?}"
     );
-    let replaced = Node {
+    let replaced = NodeRegistration {
         incarnation: 77,
         ..node(0)
     };
-    let _ = image.apply(&Record::Node(replaced));
+    let _ = image.apply(&MetadataRecord::Node(replaced));
     start(&mut image, 0, &[(MS, "9")]);
-    let _ = image.apply(&Record::NodeRemoved(NodeId(0)));
+    let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(0)));
     start(&mut image, 2, &[(MS, "9")]);
     assert_eq!(retention(&image), None);
     // Removing the overruled value from the file changes nothing either.
@@ -137,11 +150,11 @@ fn a_node_that_joins_or_is_replaced_or_removed_changes_nothing() {
 
 #[test]
 fn an_edit_holds_once_no_file_names_another_value() {
-    let old: File<'_> = &[(HOURS, "1")];
+    let old: ConfigFile<'_> = &[(HOURS, "1")];
     let mut image = formed(&[old, old, old]);
-    assert!(!seen_by(&image, 0, &[(MS, "60000")]).knows_own_file());
+    assert!(!seen_by(&image, 0, &[(MS, "60000")]).is_local_file_recorded());
     start(&mut image, 0, &[(MS, "60000")]);
-    assert!(seen_by(&image, 0, &[(MS, "60000")]).knows_own_file());
+    assert!(seen_by(&image, 0, &[(MS, "60000")]).is_local_file_recorded());
     start(&mut image, 1, &[("log.retention.minutes", "1")]);
     assert_eq!(retention(&image), Some(3_600_000));
     start(&mut image, 2, &[]);
@@ -155,10 +168,10 @@ fn an_edit_holds_once_no_file_names_another_value() {
 
 #[test]
 fn an_edit_that_a_removed_node_stood_against_holds_at_the_next_start() {
-    let old: File<'_> = &[(MS, "-1")];
+    let old: ConfigFile<'_> = &[(MS, "-1")];
     let mut image = formed(&[old, old]);
     start(&mut image, 0, &[(MS, "9")]);
-    let _ = image.apply(&Record::NodeRemoved(NodeId(1)));
+    let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(1)));
     assert_eq!(retention(&image), None);
     start(&mut image, 0, &[(MS, "9")]);
     assert_eq!(retention(&image), Some(9));
@@ -172,10 +185,13 @@ fn a_single_node_obeys_its_edits_and_its_own_values_also_after_it_has_grown() {
     set_for_broker(&mut image, 0, "-1");
     assert_eq!(retention(&image), None);
     join(&mut image, 1, &[]);
-    assert_eq!(seen_by(&image, 1, &[]).settings(id(1)).retention_age, None);
+    assert_eq!(
+        seen_by(&image, 1, &[]).topic_settings(id(1)).retention_age,
+        None
+    );
     set_for_broker(&mut image, 0, "9");
     assert_eq!(retention(&image), None);
-    assert!(image.overruled()[0].contains("for this broker alone"));
+    assert!(image.overridden_setting_warnings()[0].contains("for this broker alone"));
 }
 
 #[test]
@@ -191,32 +207,35 @@ fn an_upgrade_keeps_what_a_value_for_one_broker_has_kept() {
 fn while_a_member_has_not_reported_only_equal_files_permit_deleting() {
     let mut image = cluster(3);
     start(&mut image, 0, &[(MS, "9")]);
-    assert!(seen_by(&image, 0, &[(MS, "9")]).has_settings_to_delete_by());
+    assert!(seen_by(&image, 0, &[(MS, "9")]).are_settings_safe_for_deletion());
     start(&mut image, 1, &[(MS, "-1")]);
     let seen = seen_by(&image, 0, &[(MS, "9")]);
-    assert!(!seen.has_settings_to_delete_by());
-    assert!(seen.overruled()[0].ends_with("removed: 2"));
-    let _ = image.apply(&Record::NodeRemoved(NodeId(2)));
+    assert!(!seen.are_settings_safe_for_deletion());
+    assert!(seen.overridden_setting_warnings()[0].ends_with("removed: 2"));
+    let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(2)));
     start(&mut image, 0, &[(MS, "9")]);
-    assert!(seen_by(&image, 0, &[(MS, "9")]).has_settings_to_delete_by());
+    assert!(seen_by(&image, 0, &[(MS, "9")]).are_settings_safe_for_deletion());
     assert_eq!(retention(&image), None);
 }
 
 #[test]
-fn nothing_is_recorded_while_there_is_a_way_back/*>nothing_is_recorded_while_a_downgrade_is_possible*/() {
+fn nothing_is_recorded_while_a_downgrade_is_possible() {
     let mut image = cluster(1);
     let name = crate::LEVEL_FEATURE.into();
     let level = LEVEL_OF_SAFETY_RULES - 1;
-    let _ = image.apply(&Record::Feature { name, level });
+    let _ = image.apply(&MetadataRecord::Feature { name, level });
     start(&mut image, 0, &[(MS, "9")]);
-    assert_eq!((image.cluster_settings(), image.files().count()), (None, 0));
-    assert!(image.knows_own_file());
+    assert_eq!(
+        (image.cluster_settings(), image.config_files().count()),
+        (None, 0)
+    );
+    assert!(image.is_local_file_recorded());
 }
 
 #[test]
 fn while_a_member_has_not_reported_only_an_edit_that_keeps_more_holds() {
     let mut image = formed(&[&[(MS, "50")]]);
-    let _ = image.apply(&Record::Learners(vec![crate::testing::voter(1)]));
+    let _ = image.apply(&MetadataRecord::Learners(vec![crate::testing::voter(1)]));
     start(&mut image, 0, &[(MS, "90")]);
     assert_eq!(retention(&image), Some(90));
     start(&mut image, 0, &[(MS, "9")]);

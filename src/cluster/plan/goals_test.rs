@@ -2,42 +2,42 @@
 
 use corelog_base::{NodeId, PartitionIndex};
 
-use super::world::{LARGE, World};
+use super::world::{LARGE_DISK_BYTES, ModelCluster};
 use crate::testing::{set, spec};
 use crate::{
-    ConfigResource, LEVEL_FEATURE, NewPartitions, NodeState, Reassignment, Record,
-    plan_add_partitions, plan_configs, plan_reassign, plan_steps,
+    ConfigResource, LEVEL_FEATURE, MetadataRecord, NewPartitions, NodeState, Reassignment,
+    plan_add_partitions, plan_configs, plan_maintenance, plan_reassign,
 };
 
 const MB: u64 = 1_000_000;
 const BALANCE: &str = "corelog.balance.enable";
 
-fn configure(world: &mut World, resource: &ConfigResource, name: &str, value: &str) {
+fn configure(world: &mut ModelCluster, resource: &ConfigResource, name: &str, value: &str) {
     let records = plan_configs(&world.image, resource, &[set(name, value)], false).unwrap();
     world.apply(&records);
 }
 
-fn set_for_brokers(world: &mut World, settings: &[(&str, &str)]) {
+fn set_for_brokers(world: &mut ModelCluster, settings: &[(&str, &str)]) {
     let settings = settings.iter().map(|(n, v)| ((*n).into(), (*v).into()));
-    world.apply(&[Record::ClusterSettings(settings.collect())]);
+    world.apply(&[MetadataRecord::ClusterSettings(settings.collect())]);
 }
 
-fn factors(world: &World, topic: &str) -> Vec<usize> {
+fn factors(world: &ModelCluster, topic: &str) -> Vec<usize> {
     let partitions = world.image.topic_named(topic).unwrap().partitions();
     let mut factors: Vec<usize> = partitions.iter().map(|p| p.replicas.len()).collect();
     factors.dedup();
     factors
 }
 
-fn crowded/*>partitions_sharing_a_rack*/(world: &World) -> usize {
+fn partitions_sharing_a_rack(world: &ModelCluster) -> usize {
     let partitions = world.partitions();
     let crowded = partitions.filter(|p| world.rack_pairs(&p.target_nodes()) > 0);
     crowded.count()
 }
 
 #[test]
-fn internal_topics_get_the_factor_that_their_settings_ask_for_once_there_are_nodes/*>internal_topics_get_their_configured_factor_once_there_are_nodes*/() {
-    let mut world = World::new(&[""]);
+fn internal_topics_get_their_configured_factor_once_there_are_nodes() {
+    let mut world = ModelCluster::new(&[""]);
     let settings = [
         ("default.replication.factor", "1"),
         ("offsets.topic.replication.factor", "3"),
@@ -45,11 +45,11 @@ fn internal_topics_get_the_factor_that_their_settings_ask_for_once_there_are_nod
     ];
     set_for_brokers(&mut world, &settings);
     for topic in ["__consumer_offsets", "__transaction_state", "orders"] {
-        world.topic(topic, 30, 1, 0);
+        world.add_topic(topic, 30, 1, 0);
     }
     for (offsets, transactions) in [(1, 1), (3, 3), (3, 4), (3, 5), (3, 5)] {
-        world.add_node("", LARGE);
-        world.settle();
+        world.add_node("", LARGE_DISK_BYTES);
+        world.run_until_idle();
         assert_eq!(factors(&world, "__consumer_offsets"), [offsets]);
         assert_eq!(factors(&world, "__transaction_state"), [transactions]);
         assert_eq!(factors(&world, "orders"), [1]);
@@ -57,33 +57,35 @@ fn internal_topics_get_the_factor_that_their_settings_ask_for_once_there_are_nod
 }
 
 #[test]
-fn internal_topics_get_three_replicas_where_two_are_asked_for/*>internal_topics_get_three_replicas_where_two_are_configured*/() {
-    let mut world = World::new(&[""]);
+fn internal_topics_get_three_replicas_where_two_are_configured() {
+    let mut world = ModelCluster::new(&[""]);
     let two = [
         ("default.replication.factor", "2"),
         ("offsets.topic.replication.factor", "2"),
     ];
     set_for_brokers(&mut world, &two);
-    world.topic("__consumer_offsets", 5, 1, 0);
+    world.add_topic("__consumer_offsets", 5, 1, 0);
     for factor in [2, 3, 3] {
-        world.add_node("", LARGE);
-        world.settle();
+        world.add_node("", LARGE_DISK_BYTES);
+        world.run_until_idle();
         assert_eq!(factors(&world, "__consumer_offsets"), [factor]);
-        let new = world.image.internal_replication("__share_group_state");
+        let new = world
+            .image
+            .internal_topic_replication("__share_group_state");
         assert_eq!(new, factor);
     }
 }
 
 #[test]
-fn a_small_disk_gets_what_it_has_room_for/*>a_small_disk_gets_only_what_fits*/() {
-    let mut world = World::new(&[""]);
-    world.topic("orders", 20, 1, 5 * MB);
+fn a_small_disk_gets_only_what_fits() {
+    let mut world = ModelCluster::new(&[""]);
+    world.add_topic("orders", 20, 1, 5 * MB);
     let small = world.add_node("", 30 * MB);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.target_bytes(small), 0);
-    world.topic("new", 40, 1, 0);
-    world.settle();
-    let replicas = world.image.load().of(small).replicas;
+    world.add_topic("new", 40, 1, 0);
+    world.run_until_idle();
+    let replicas = world.image.load().node_counts(small).replicas;
     assert!(replicas < 15, "{replicas} of 60, which grow");
     let error = world.set_factor("orders", 2).unwrap_err();
     assert!(error.message.contains("disk space"), "{error}");
@@ -91,12 +93,12 @@ fn a_small_disk_gets_what_it_has_room_for/*>a_small_disk_gets_only_what_fits*/()
 
 #[test]
 fn disks_of_different_sizes_end_equally_full() {
-    let mut world = World::new(&[""]);
+    let mut world = ModelCluster::new(&[""]);
     world.capacities.insert(NodeId(0), 1_000 * MB);
-    world.topic("orders", 90, 1, 10 * MB);
+    world.add_topic("orders", 90, 1, 10 * MB);
     world.add_node("", 250 * MB);
     world.add_node("", 750 * MB);
-    world.settle();
+    world.run_until_idle();
     for (node, capacity) in &world.capacities {
         let percent = world.target_bytes(*node) * 100 / capacity;
         assert!((35..=50).contains(&percent), "node {node}: {percent}%");
@@ -104,81 +106,85 @@ fn disks_of_different_sizes_end_equally_full() {
 }
 
 #[test]
-fn a_drain_waits_for_room_and_for_the_report_of_a_new_disk/*>a_drain_waits_for_space_and_for_the_report_of_a_new_disk*/() {
-    let mut world = World::new(&[""]);
-    world.topic("orders", 20, 1, 5 * MB);
+fn a_drain_waits_for_space_and_for_the_report_of_a_new_disk() {
+    let mut world = ModelCluster::new(&[""]);
+    world.add_topic("orders", 20, 1, 5 * MB);
     let small = world.add_node("", 30 * MB);
     world.set_state(NodeId(0), NodeState::Draining).unwrap();
     world.observed.disks.remove(&small);
-    assert_eq!(plan_steps(&world.image, &world.observed), []);
-    world.measure();
-    world.settle();
+    assert_eq!(plan_maintenance(&world.image, &world.observed), []);
+    world.report_disks();
+    world.run_until_idle();
     assert_eq!(world.target_bytes(small), 25 * MB);
     let waiting = crate::drains_without_space(&world.image, &world.observed);
     assert_eq!(waiting, [(NodeId(0), 15)].into());
-    world.add_node("", LARGE);
-    world.settle();
+    world.add_node("", LARGE_DISK_BYTES);
+    world.run_until_idle();
     assert_eq!(world.target_bytes(NodeId(0)), 0);
 }
 
 #[test]
 fn a_move_whose_partitions_outgrow_the_target_is_given_up() {
-    let mut world = World::new(&[""]);
-    world.topic("orders", 4, 1, MB);
+    let mut world = ModelCluster::new(&[""]);
+    world.add_topic("orders", 4, 1, MB);
     let small = world.add_node("", 30 * MB);
     world.set_state(NodeId(0), NodeState::Draining).unwrap();
-    world.apply(&plan_steps(&world.image, &world.observed));
+    world.apply(&plan_maintenance(&world.image, &world.observed));
     assert_eq!(world.target_bytes(small), 4 * MB);
     world.bytes.values_mut().for_each(|bytes| *bytes = 10 * MB);
-    world.measure();
-    world.apply(&plan_steps(&world.image, &world.observed));
+    world.report_disks();
+    world.apply(&plan_maintenance(&world.image, &world.observed));
     assert_eq!(world.target_bytes(small), 20 * MB);
 }
 
 #[test]
 fn racks_are_restored_after_a_drain_and_after_a_restart() {
-    let mut world = World::new(&["a", "b", "c", "a"]);
-    world.topic("orders", 60, 3, MB);
+    let mut world = ModelCluster::new(&["a", "b", "c", "a"]);
+    world.add_topic("orders", 60, 3, MB);
     world.set_state(NodeId(1), NodeState::Draining).unwrap();
-    world.settle();
-    assert_eq!(crowded(&world), 60);
+    world.run_until_idle();
+    assert_eq!(partitions_sharing_a_rack(&world), 60);
     world.set_state(NodeId(1), NodeState::Active).unwrap();
     world.observed.unreachable.insert(NodeId(2));
-    world.topic("new", 6, 3, 0);
+    world.add_topic("new", 6, 3, 0);
     world.observed.unreachable.clear();
-    assert_eq!(crowded(&world), 66);
-    let is_needless = |p: &crate::Partition| world.image.shares_rack_needlessly(&p.target_nodes());
+    assert_eq!(partitions_sharing_a_rack(&world), 66);
+    let is_needless =
+        |p: &crate::PartitionRegistration| world.image.shares_rack_needlessly(&p.target_nodes());
     assert!(world.partitions().all(is_needless));
-    world.settle();
-    assert_eq!(crowded(&world), 0);
+    world.run_until_idle();
+    assert_eq!(partitions_sharing_a_rack(&world), 0);
 }
 
 #[test]
 fn no_rack_gets_the_majority_of_the_controller_quorum() {
-    let mut world = World::new(&["a", "b", "c", "a", "a"]);
+    let mut world = ModelCluster::new(&["a", "b", "c", "a", "a"]);
     assert_eq!(world.voters(), [0, 1, 2].map(NodeId));
-    world.add_node("b", LARGE);
-    world.settle();
+    world.add_node("b", LARGE_DISK_BYTES);
+    world.run_until_idle();
     assert_eq!(world.voters(), [0, 1, 2, 3, 5].map(NodeId));
     // No choice survives the loss of the larger rack, so five tolerate more.
-    assert_eq!(World::new(&["a", "a", "a", "b", "b"]).voters().len(), 5);
+    assert_eq!(
+        ModelCluster::new(&["a", "a", "a", "b", "b"]).voters().len(),
+        5
+    );
 }
 
 #[test]
 fn a_smaller_controller_quorum_keeps_the_living() {
-    let mut world = World::new(&[""; 5]);
+    let mut world = ModelCluster::new(&[""; 5]);
     world.observed.unreachable.insert(NodeId(0));
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.voters().len(), 5, "it may be a restart");
     world.set_state(NodeId(4), NodeState::Leaving).unwrap();
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.voters(), [1, 2, 3].map(NodeId));
 }
 
 #[test]
 fn a_lower_factor_keeps_the_replicas_in_sync() {
-    let mut world = World::new(&[""; 3]);
-    world.topic("orders", 6, 3, MB);
+    let mut world = ModelCluster::new(&[""; 3]);
+    world.add_topic("orders", 6, 3, MB);
     let groups: Vec<_> = world.partitions().map(|p| p.group).collect();
     let lags = |node| groups.iter().map(move |group| (*group, NodeId(node)));
     world.observed.out_of_sync = lags(0).chain(lags(1)).collect();
@@ -191,14 +197,14 @@ fn a_lower_factor_keeps_the_replicas_in_sync() {
 
 #[test]
 fn a_pin_is_no_setting_and_ends_with_the_setting() {
-    let mut world = World::new(&[""; 2]);
+    let mut world = ModelCluster::new(&[""; 2]);
     let mut named = spec("named", -1);
     named.assignments = (0..8)
         .map(|p| (PartitionIndex(p), vec![NodeId(0)]))
         .collect();
     world.create(&named).unwrap();
-    world.topic("moved", 1, 1, 0);
-    world.topic("grown", 1, 1, 0);
+    world.add_topic("moved", 1, 1, 0);
+    world.add_topic("grown", 1, 1, 0);
     let moved = Reassignment {
         topic: "moved".into(),
         partition: PartitionIndex(0),
@@ -212,30 +218,30 @@ fn a_pin_is_no_setting_and_ends_with_the_setting() {
     };
     world.apply(&plan_add_partitions(&world.image, &world.observed, &grown).unwrap());
     world.apply(&[world.image.snapshot()]);
-    world.settle();
+    world.run_until_idle();
     for topic in world.image.topics() {
         assert!(topic.is_pinned() && topic.configs().is_empty(), "{topic:?}");
     }
-    assert_eq!(world.image.load().of(NodeId(1)).replicas, 1);
+    assert_eq!(world.image.load().node_counts(NodeId(1)).replicas, 1);
     let named = ConfigResource::Topic("named".into());
     configure(&mut world, &named, "retention.ms", "5");
     assert!(world.image.topic_named("named").unwrap().is_pinned());
     configure(&mut world, &named, BALANCE, "true");
-    world.settle();
-    assert!(world.image.load().of(NodeId(1)).replicas > 1);
+    world.run_until_idle();
+    assert!(world.image.load().node_counts(NodeId(1)).replicas > 1);
 }
 
 /// Nodes of the previous release can't read the record of a pin.
 #[test]
 fn below_level_5_a_pin_is_still_a_setting() {
-    let mut world = World::new(&[""; 2]);
+    let mut world = ModelCluster::new(&[""; 2]);
     let name = LEVEL_FEATURE.into();
     let level = 4;
-    world.apply(&[Record::Feature { name, level }]);
+    world.apply(&[MetadataRecord::Feature { name, level }]);
     let mut named = spec("named", -1);
     named.assignments = vec![(PartitionIndex(0), vec![NodeId(0)])];
     world.create(&named).unwrap();
-    world.topic("moved", 1, 1, 0);
+    world.add_topic("moved", 1, 1, 0);
     let moved = Reassignment {
         topic: "moved".into(),
         partition: PartitionIndex(0),
@@ -243,16 +249,16 @@ fn below_level_5_a_pin_is_still_a_setting() {
     };
     world.apply(&plan_reassign(&world.image, &world.observed, &moved, true).unwrap());
     for topic in world.image.topics() {
-        assert!(!topic.is_pinned() && !topic.is_balanced());
+        assert!(!topic.is_pinned() && !topic.allows_balancing());
         assert_eq!(topic.configs()[BALANCE], "false");
     }
 }
 
 /// Returns a cluster with nodes 0 and 1 in one rack, 2 and 3 in another, and a topic with one
 /// replica per rack.
-fn two_racks() -> World {
-    let mut world = World::new(&["a", "a", "b", "b"]);
-    world.topic("t", 12, 2, 0);
+fn two_racks() -> ModelCluster {
+    let mut world = ModelCluster::new(&["a", "a", "b", "b"]);
+    world.add_topic("t", 12, 2, 0);
     world
 }
 
@@ -262,10 +268,12 @@ fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
         let mut world = two_racks();
         world.set_state(NodeId(0), NodeState::Draining).unwrap();
         world.set_state(NodeId(2), NodeState::Draining).unwrap();
-        world.apply(&plan_steps(&world.image, &world.observed));
+        world.apply(&plan_maintenance(&world.image, &world.observed));
         assert!(world.image.moves().count() > 0);
-        world.set_state(NodeId(undrained), NodeState::Active).unwrap();
-        assert_eq!(crowded(&world), 0);
+        world
+            .set_state(NodeId(undrained), NodeState::Active)
+            .unwrap();
+        assert_eq!(partitions_sharing_a_rack(&world), 0);
     }
 }
 
@@ -273,6 +281,6 @@ fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
 fn a_drain_keeps_the_racks() {
     let mut world = two_racks();
     world.set_state(NodeId(0), NodeState::Draining).unwrap();
-    world.settle();
+    world.run_until_idle();
     assert!(world.partitions().all(|p| p.has_replica_on(NodeId(1))));
 }

@@ -4,45 +4,46 @@ use std::collections::BTreeMap;
 
 use corelog_base::{ColdSort, CollectTree, NodeId};
 
-use super::layout::Layout;
-use crate::record::{MoveReason, Node};
-use crate::{Topic, is_internal};
+use super::layout::PlannedLayout;
+use crate::record::{MoveReason, NodeRegistration};
+use crate::{TopicImage, is_internal};
 
 /// The numbers of partitions of which one node is the preferred leader.
 #[derive(Clone, Copy, Default)]
-struct Leads/*>LeaderCounts*/ {
+struct LeaderCounts {
     /// The node's number of cores, which determines its share.
     cores: u64,
     /// The partitions that the node leads, over all topics.
-    all/*>total*/: u64,
+    total: u64,
     /// The partitions that the node leads in the topic that is being balanced.
-    own/*>in_topic*/: u64,
+    in_topic: u64,
 }
 
 /// The weight of an imbalance within one topic, relative to an imbalance over all topics.
-const OWN_WEIGHT/*>TOPIC_WEIGHT*/: u64 = 4;
+const TOPIC_WEIGHT: u64 = 4;
 /// A node is busy if it leads more than this many tenths of its share. Less is not worth a change.
 const BUSY_SHARE_TENTHS: u64 = 11;
 
-impl Leads {
+impl LeaderCounts {
     /// Returns by how much the weighted sum of the squared counts grows if the node leads one more
     /// partition of the topic.
-    fn with_one_more/*>cost_of_one_more*/(self) -> u64 {
-        2 * (self.all + OWN_WEIGHT * self.own) + OWN_WEIGHT + 1
+    fn cost_of_one_more(self) -> u64 {
+        2 * (self.total + TOPIC_WEIGHT * self.in_topic) + TOPIC_WEIGHT + 1
     }
 
     /// Returns by how much the weighted sum of the squared counts shrinks if the node leads one
     /// partition of the topic less.
-    fn with_one_less/*>gain_of_one_less*/(self) -> u64 {
-        2 * (self.all + OWN_WEIGHT * self.own) - OWN_WEIGHT - 1
+    fn gain_of_one_less(self) -> u64 {
+        2 * (self.total + TOPIC_WEIGHT * self.in_topic) - TOPIC_WEIGHT - 1
     }
 
     /// Returns whether the balance improves enough if this node hands one leadership to `to`.
     /// The totals are over all eligible nodes.
     fn should_transfer_to(self, to: Self, total_cores: u64, total_leaders: u64) -> bool {
-        let lowers_cost = to.with_one_more() * self.cores < self.with_one_less() * to.cores;
-        let balances_topic = (to.own + 1) * self.cores < (self.own - 1) * to.cores;
-        let is_busy = self.all * total_cores * 10 > total_leaders * self.cores * BUSY_SHARE_TENTHS;
+        let lowers_cost = to.cost_of_one_more() * self.cores < self.gain_of_one_less() * to.cores;
+        let balances_topic = (to.in_topic + 1) * self.cores < (self.in_topic - 1) * to.cores;
+        let is_busy =
+            self.total * total_cores * 10 > total_leaders * self.cores * BUSY_SHARE_TENTHS;
         lowers_cost && (balances_topic || is_busy)
     }
 }
@@ -52,33 +53,34 @@ impl Leads {
 ///
 /// The balancing terminates: each step lowers the weighted sum of the squared leader counts per
 /// core, within each topic and over all topics.
-pub(super) fn even_out_leaders/*>balance_leaders*/(layout: &mut Layout<'_>) {
+pub(super) fn balance_leaders(layout: &mut PlannedLayout<'_>) {
     let image = layout.image();
     let observed = layout.observed();
     // Wait for a node that may only be restarting, because it gets its leaderships back.
-    let is_away =
-        |node: &Node| !observed.is_reachable(node.id) && !observed.lost.contains(&node.id);
+    let is_away = |node: &NodeRegistration| {
+        !observed.is_reachable(node.id) && !observed.lost.contains(&node.id)
+    };
     if image.nodes().any(is_away) {
         return;
     }
-    let mut eligible = leads_of_takers(layout);
+    let mut eligible = count_leaders(layout);
     let total_cores: u64 = eligible.values().map(|counts| counts.cores).sum();
-    let total_leaders: u64 = eligible.values().map(|counts| counts.all).sum();
-    let topics = image.topics().filter(|topic| topic.is_balanced());
-    let mut topics: Vec<&Topic> = topics.collect();
+    let total_leaders: u64 = eligible.values().map(|counts| counts.total).sum();
+    let topics = image.topics().filter(|topic| topic.allows_balancing());
+    let mut topics: Vec<&TopicImage> = topics.collect();
     // Internal topics come last, because a coordinator must reload its state when it moves.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
     for topic in topics {
-        eligible.values_mut().for_each(|counts| counts.own = 0);
+        eligible.values_mut().for_each(|counts| counts.in_topic = 0);
         for partition in topic.partitions() {
             if let Some(first) = partition.target().first()
                 && let Some(counts) = eligible.get_mut(&first.node)
             {
-                counts.own += 1;
+                counts.in_topic += 1;
             }
         }
         for partition in topic.partitions() {
-            if !layout.has_slot() {
+            if !layout.has_free_slot() {
                 return;
             }
             let [first, others @ ..] = partition.target() else {
@@ -94,7 +96,7 @@ pub(super) fn even_out_leaders/*>balance_leaders*/(layout: &mut Layout<'_>) {
                 .filter(|member| observed.is_in_sync(partition.group, member.node))
                 .filter_map(|member| Some((member.node, *eligible.get(&member.node)?)));
             // Compare the cost per core, in thousandths.
-            let cheapest = candidates.min_by_key(|(_, to)| to.with_one_more() * 1000 / to.cores);
+            let cheapest = candidates.min_by_key(|(_, to)| to.cost_of_one_more() * 1000 / to.cores);
             let Some((node, _)) = cheapest.filter(|(_, to)| {
                 from.should_transfer_to(*to, total_cores, total_leaders)
                     && layout.is_movable(partition)
@@ -109,20 +111,20 @@ pub(super) fn even_out_leaders/*>balance_leaders*/(layout: &mut Layout<'_>) {
             }
             for (node, delta) in [(first.node, -1), (node, 1)] {
                 let counts = eligible.get_mut(&node).expect("both nodes are eligible");
-                counts.all = counts.all.saturating_add_signed(delta);
-                counts.own = counts.own.saturating_add_signed(delta);
+                counts.total = counts.total.saturating_add_signed(delta);
+                counts.in_topic = counts.in_topic.saturating_add_signed(delta);
             }
         }
     }
 }
 
 /// Returns the total leader count of each eligible node. The counts per topic start at 0.
-fn leads_of_takers/*>count_leaders*/(layout: &Layout<'_>) -> BTreeMap<NodeId, Leads> {
-    let eligible = layout.takers().map(|node| {
-        let counts = Leads {
+fn count_leaders(layout: &PlannedLayout<'_>) -> BTreeMap<NodeId, LeaderCounts> {
+    let eligible = layout.eligible_nodes().map(|node| {
+        let counts = LeaderCounts {
             cores: u64::from(node.cores),
-            all: u64::from(layout.tasks(node.id).leads),
-            own: 0,
+            total: u64::from(layout.load_of(node.id).leaders),
+            in_topic: 0,
         };
         (node.id, counts)
     });

@@ -1,21 +1,24 @@
 //! Plans the draining and removal of nodes, and keeps the members of the metadata's Raft group up
 //! to date.
 
-use corelog_base::{ColdSort, Member, NodeId};
+use corelog_base::{ColdSort, NodeId, RaftMember};
 
-use super::cluster::check_level;
+use super::cluster::check_moves_supported;
 use super::drain::cancel_drain;
-use super::quorum::{choose_voters, is_same};
-use crate::record::{Node, NodeState, Record};
-use crate::{Error, Image, Kind, Observed};
+use super::quorum::{choose_voters, has_same_members};
+use crate::record::{MetadataRecord, NodeRegistration, NodeState};
+use crate::{Error, ErrorKind, MetadataImage, ObservedState};
 
 /// The most topics that the error of a refused removal lists.
-const NAMED_MAX/*>LISTED_TOPICS_MAX*/: usize = 20;
+const LISTED_TOPICS_MAX: usize = 20;
 
 /// Returns the records that update the metadata's voters and learners, and remove the leaving nodes
 /// that hold nothing any more.
-pub(super) fn plan_members/*>plan_metadata_members*/(image: &Image, observed: &Observed) -> Vec<Record> {
-    let mut members: Vec<Member> = image
+pub(super) fn plan_metadata_members(
+    image: &MetadataImage,
+    observed: &ObservedState,
+) -> Vec<MetadataRecord> {
+    let mut members: Vec<RaftMember> = image
         .voters()
         .iter()
         .chain(image.learners())
@@ -26,28 +29,30 @@ pub(super) fn plan_members/*>plan_metadata_members*/(image: &Image, observed: &O
     let chosen = choose_voters(image, observed, &members);
     let removed: Vec<NodeId> = image
         .nodes()
-        .filter(|node| !observed.needed_voters.contains(&node.id) && may_go(image, node, &chosen))
+        .filter(|node| {
+            !observed.needed_voters.contains(&node.id) && is_removable(image, node, &chosen)
+        })
         .map(|n| n.id)
         .collect();
     let learners = members
         .iter()
         .filter(|m| !chosen.contains(m) && !removed.contains(&m.node));
-    let learners: Vec<Member> = learners.copied().collect();
+    let learners: Vec<RaftMember> = learners.copied().collect();
     let mut records = Vec::new();
-    if !is_same(&chosen, image.voters()) {
-        records.push(Record::Voters(chosen));
+    if !has_same_members(&chosen, image.voters()) {
+        records.push(MetadataRecord::Voters(chosen));
     }
-    if !is_same(&learners, image.learners()) {
-        records.push(Record::Learners(learners));
+    if !has_same_members(&learners, image.learners()) {
+        records.push(MetadataRecord::Learners(learners));
     }
-    records.extend(removed.into_iter().map(Record::NodeRemoved));
+    records.extend(removed.into_iter().map(MetadataRecord::NodeRemoved));
     records
 }
 
 /// Returns whether `node` is leaving and has no replica, no part in a move, and no vote now or
 /// among the new `voters`.
-fn may_go/*>is_removable*/(image: &Image, node: &Node, voters: &[Member]) -> bool {
-    let is_among = |members: &[Member]| members.iter().any(|member| member.node == node.id);
+fn is_removable(image: &MetadataImage, node: &NodeRegistration, voters: &[RaftMember]) -> bool {
+    let is_among = |members: &[RaftMember]| members.iter().any(|member| member.node == node.id);
     let moving_replicas = || {
         image
             .moves()
@@ -56,7 +61,7 @@ fn may_go/*>is_removable*/(image: &Image, node: &Node, voters: &[Member]) -> boo
     node.state == NodeState::Leaving
         && !is_among(voters)
         && !is_among(image.voters())
-        && image.load().of(node.id).replicas == 0
+        && image.load().node_counts(node.id).replicas == 0
         && moving_replicas().all(|member| member.node != node.id)
 }
 
@@ -65,15 +70,15 @@ fn may_go/*>is_removable*/(image: &Image, node: &Node, voters: &[Member]) -> boo
 /// # Errors
 /// `InvalidRequest` if the node is unknown, or the partitions or the controller quorum need it.
 pub fn plan_node_state(
-    image: &Image,
-    observed: &Observed,
+    image: &MetadataImage,
+    observed: &ObservedState,
     id: NodeId,
     state: NodeState,
-) -> Result<Vec<Record>, Error> {
-    check_level(image)?;
-    let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
+) -> Result<Vec<MetadataRecord>, Error> {
+    check_moves_supported(image)?;
+    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
     if state == NodeState::Leaving && image.admitted().any(|admitted| admitted.node == id) {
-        return Ok(give_up(image, id));
+        return Ok(revoke_admission(image, id));
     }
     let Some(node) = image.node(id) else {
         return refuse(format!("this cluster has no node {id}"));
@@ -81,7 +86,7 @@ pub fn plan_node_state(
     if node.state == state {
         return Ok(Vec::new());
     }
-    let others: Vec<&Node> = image.nodes().filter(|other| other.id != id).collect();
+    let others: Vec<&NodeRegistration> = image.nodes().filter(|other| other.id != id).collect();
     let active = others.iter().filter(|o| o.state == NodeState::Active);
     let active_count = active.count();
     let mut drained = others.iter().filter(|o| o.state == NodeState::Draining);
@@ -95,15 +100,23 @@ pub fn plan_node_state(
         ));
     }
     if state == NodeState::Leaving {
-        let factor = |topic: &&crate::Topic| {
+        let factor = |topic: &&crate::TopicImage| {
             let partitions = topic.partitions().iter();
             partitions.map(|p| p.target().len()).max().unwrap_or(0)
         };
         let too_wide = image.topics().filter(|topic| factor(topic) > active_count);
-        let too_wide: Vec<&crate::Topic> = too_wide.collect();
+        let too_wide: Vec<&crate::TopicImage> = too_wide.collect();
         if let Some(topic) = too_wide.first() {
-            let names: Vec<&str> = too_wide.iter().take(NAMED_MAX).map(|t| &*t.name).collect();
-            let ellipsis = if too_wide.len() > NAMED_MAX { " …" } else { "" };
+            let names: Vec<&str> = too_wide
+                .iter()
+                .take(LISTED_TOPICS_MAX)
+                .map(|t| &*t.name)
+                .collect();
+            let ellipsis = if too_wide.len() > LISTED_TOPICS_MAX {
+                " …"
+            } else {
+                ""
+            };
             return refuse(format!(
                 "topic {} has {} replicas on as many nodes, and without node {id} only {active_count} would take them: {undrain_hint}add a \
                  node first. Or run `corelog cluster drain {id}`, then `corelog topic alter --replicas {active_count} {}{ellipsis}`, and \
@@ -115,11 +128,15 @@ pub fn plan_node_state(
         }
         check_quorum_without(image, observed, id)?;
     }
-    Ok(set_state(image, observed, node, state))
+    Ok(state_change_records(image, observed, node, state))
 }
 
 /// Checks that a majority of the voters other than the node `id` is reachable.
-fn check_quorum_without(image: &Image, observed: &Observed, id: NodeId) -> Result<(), Error> {
+fn check_quorum_without(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    id: NodeId,
+) -> Result<(), Error> {
     let voters = image.voters().iter().map(|voter| voter.node);
     let (unreachable, reachable): (Vec<NodeId>, Vec<NodeId>) = voters
         .filter(|voter| *voter != id)
@@ -132,13 +149,18 @@ fn check_quorum_without(image: &Image, observed: &Observed, id: NodeId) -> Resul
         "the controller quorum needs node {id} while node {} can't be reached",
         unreachable.join(" and ")
     );
-    Err(Error::new(Kind::InvalidRequest, message))
+    Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
 /// Returns the records that set the node's state. For `Active`, they also revert its unfinished
 /// drain moves.
-fn set_state/*>state_change_records*/(image: &Image, observed: &Observed, node: &Node, state: NodeState) -> Vec<Record> {
-    let mut records = vec![Record::Node(Node {
+fn state_change_records(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    node: &NodeRegistration,
+    state: NodeState,
+) -> Vec<MetadataRecord> {
+    let mut records = vec![MetadataRecord::Node(NodeRegistration {
         state,
         ..node.clone()
     })];
@@ -150,10 +172,13 @@ fn set_state/*>state_change_records*/(image: &Image, observed: &Observed, node: 
 
 /// Returns the records that remove a node that was admitted but has never registered, and so holds
 /// no partitions.
-fn give_up/*>revoke_admission*/(image: &Image, id: NodeId) -> Vec<Record> {
+fn revoke_admission(image: &MetadataImage, id: NodeId) -> Vec<MetadataRecord> {
     let learners = image.learners().iter().copied();
     let others = learners.filter(|learner| learner.node != id);
-    vec![Record::Learners(others.collect()), Record::NodeRemoved(id)]
+    vec![
+        MetadataRecord::Learners(others.collect()),
+        MetadataRecord::NodeRemoved(id),
+    ]
 }
 
 #[cfg(test)]

@@ -4,45 +4,49 @@ use super::*;
 use crate::testing::{apply, cluster, create, id, node, spec, voter};
 
 /// Returns a cluster with one node per element of `racks`, of which the first `voters` vote.
-fn image_of(racks: &[&str], voters: usize) -> Image {
+fn image_of(racks: &[&str], voters: usize) -> MetadataImage {
     let mut image = cluster(1);
-    let members: Vec<Member> = (0..).zip(racks).map(|(n, _)| voter(n)).collect();
+    let members: Vec<RaftMember> = (0..).zip(racks).map(|(n, _)| voter(n)).collect();
     let (voters, learners) = members.split_at(voters);
-    let _ = image.apply(&Record::Voters(voters.to_vec()));
-    let _ = image.apply(&Record::Learners(learners.to_vec()));
+    let _ = image.apply(&MetadataRecord::Voters(voters.to_vec()));
+    let _ = image.apply(&MetadataRecord::Learners(learners.to_vec()));
     for (n, rack) in (0..).zip(racks) {
         let rack = Some((*rack).to_owned()).filter(|rack| !rack.is_empty());
-        let _ = image.apply(&Record::Node(Node { rack, ..node(n) }));
+        let _ = image.apply(&MetadataRecord::Node(NodeRegistration { rack, ..node(n) }));
     }
     image
 }
 
-fn set_state(image: &mut Image, n: i32, state: NodeState) {
+fn set_state(image: &mut MetadataImage, n: i32, state: NodeState) {
     let node = image.node(NodeId(n)).unwrap().clone();
-    let _ = image.apply(&Record::Node(Node { state, ..node }));
+    let _ = image.apply(&MetadataRecord::Node(NodeRegistration { state, ..node }));
 }
 
 #[track_caller]
-fn check(image: &mut Image, observed: &Observed, voters: &[i32]) {
-    let records = plan_members(image, observed);
+fn check(image: &mut MetadataImage, observed: &ObservedState, voters: &[i32]) {
+    let records = plan_metadata_members(image, observed);
     let _ = apply(image, &records);
     let actual: Vec<i32> = image.voters().iter().map(|voter| voter.node.0).collect();
     assert_eq!(actual, voters);
-    assert_eq!(plan_members(image, observed), [], "the choice is stable");
+    assert_eq!(
+        plan_metadata_members(image, observed),
+        [],
+        "the choice is stable"
+    );
 }
 
-fn silent/*>outage*/(unreachable: &[i32], lost: &[i32]) -> Observed {
+fn outage(unreachable: &[i32], lost: &[i32]) -> ObservedState {
     let set = |nodes: &[i32]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-    Observed {
+    ObservedState {
         unreachable: set(unreachable),
         lost: set(lost),
-        ..Observed::default()
+        ..ObservedState::default()
     }
 }
 
 #[test]
-fn an_odd_number_of_nodes_decides_up_to_five/*>the_number_of_voters_is_odd_and_at_most_five*/() {
-    let healthy = silent(&[], &[]);
+fn the_number_of_voters_is_odd_and_at_most_five() {
+    let healthy = outage(&[], &[]);
     for (nodes, before, after) in [
         (1, 1, 1),
         (2, 1, 1),
@@ -61,26 +65,34 @@ fn an_odd_number_of_nodes_decides_up_to_five/*>the_number_of_voters_is_odd_and_a
 
 #[test]
 fn voters_are_in_different_racks() {
-    let healthy = silent(&[], &[]);
-    check(&mut image_of(&["a", "a", "a", "b"], 3), &healthy, &[0, 1, 3]);
-    check(&mut image_of(&["a", "a", "b", "c"], 3), &healthy, &[0, 2, 3]);
+    let healthy = outage(&[], &[]);
+    check(
+        &mut image_of(&["a", "a", "a", "b"], 3),
+        &healthy,
+        &[0, 1, 3],
+    );
+    check(
+        &mut image_of(&["a", "a", "b", "c"], 3),
+        &healthy,
+        &[0, 2, 3],
+    );
 }
 
 #[test]
 fn a_voter_that_is_lost_gives_its_vote_to_a_node_that_is_there() {
     let mut image = image_of(&[""; 4], 3);
-    check(&mut image, &silent(&[1], &[]), &[0, 1, 2]);
-    check(&mut image, &silent(&[1, 3], &[1]), &[0, 1, 2]);
-    check(&mut image, &silent(&[1], &[1]), &[0, 2, 3]);
+    check(&mut image, &outage(&[1], &[]), &[0, 1, 2]);
+    check(&mut image, &outage(&[1, 3], &[1]), &[0, 1, 2]);
+    check(&mut image, &outage(&[1], &[1]), &[0, 2, 3]);
     // Node 1 returns, and stays a learner.
-    check(&mut image, &silent(&[], &[]), &[0, 2, 3]);
+    check(&mut image, &outage(&[], &[]), &[0, 2, 3]);
     // A lost voter stays if no node can replace it.
-    check(&mut image_of(&[""; 3], 3), &silent(&[1], &[1]), &[0, 1, 2]);
+    check(&mut image_of(&[""; 3], 3), &outage(&[1], &[1]), &[0, 1, 2]);
 }
 
 #[test]
 fn a_node_leaves_once_it_has_nothing_any_more() {
-    let healthy = silent(&[], &[]);
+    let healthy = outage(&[], &[]);
     let mut image = image_of(&[""; 4], 3);
     let _ = create(&mut image, id(1), &spec("t", 8));
     let records = plan_node_state(&image, &healthy, NodeId(1), NodeState::Leaving).unwrap();
@@ -88,14 +100,14 @@ fn a_node_leaves_once_it_has_nothing_any_more() {
     check(&mut image, &healthy, &[0, 2, 3]);
     assert!(image.node(NodeId(1)).is_some(), "it has partitions");
     while image.node(NodeId(1)).is_some() {
-        let records = super::super::plan_steps(&image, &healthy);
+        let records = super::super::plan_maintenance(&image, &healthy);
         assert!(!records.is_empty());
         let _ = apply(&mut image, &records);
         let moves = image
             .moves()
             .map(|(t, p, m)| (t.id, p.index, m.target.clone()));
         for (topic, partition, replicas) in moves.collect::<Vec<_>>() {
-            let _ = image.apply(&Record::Moved {
+            let _ = image.apply(&MetadataRecord::MoveCompleted {
                 topic,
                 partition,
                 replicas,
@@ -112,7 +124,7 @@ fn a_node_leaves_once_it_has_nothing_any_more() {
 fn the_only_voter_of_two_nodes_may_leave() {
     let mut image = image_of(&[""; 2], 1);
     set_state(&mut image, 0, NodeState::Leaving);
-    let mut observed = silent(&[], &[]);
+    let mut observed = outage(&[], &[]);
     observed.needed_voters.insert(NodeId(0));
     // Its vote is being taken away, but the group still needs it.
     check(&mut image, &observed, &[1]);
@@ -123,23 +135,29 @@ fn the_only_voter_of_two_nodes_may_leave() {
     // The vote stays if the other node is unreachable, because there would be no quorum.
     let mut image = image_of(&[""; 2], 1);
     set_state(&mut image, 0, NodeState::Leaving);
-    check(&mut image, &silent(&[1], &[]), &[0]);
+    check(&mut image, &outage(&[1], &[]), &[0]);
 }
 
 #[track_caller]
-fn refused/*>assert_refused*/(image: &Image, observed: &Observed, n: i32, state: NodeState, fragment: &str) {
+fn assert_refused(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    n: i32,
+    state: NodeState,
+    fragment: &str,
+) {
     let error = plan_node_state(image, observed, NodeId(n), state).unwrap_err();
     assert!(error.message.contains(fragment), "{error}");
 }
 
 #[test]
 fn a_node_that_is_needed_stays() {
-    let healthy = silent(&[], &[]);
+    let healthy = outage(&[], &[]);
     let mut image = image_of(&[""; 3], 3);
     let mut new_topic = spec("t", 1);
     new_topic.replication = 3;
     let _ = create(&mut image, id(1), &new_topic);
-    refused(
+    assert_refused(
         &image,
         &healthy,
         1,
@@ -149,12 +167,12 @@ fn a_node_that_is_needed_stays() {
     new_topic.name = "u".into();
     let _ = create(&mut image, id(2), &new_topic);
     let advice = "`corelog topic alter --replicas 2 t u`";
-    refused(&image, &healthy, 1, NodeState::Leaving, advice);
-    refused(&image, &healthy, 7, NodeState::Draining, "has no node 7");
-    let _ = image.apply(&Record::TopicDeleted(id(1)));
-    let _ = image.apply(&Record::TopicDeleted(id(2)));
-    let one_lost = silent(&[2], &[]);
-    refused(
+    assert_refused(&image, &healthy, 1, NodeState::Leaving, advice);
+    assert_refused(&image, &healthy, 7, NodeState::Draining, "has no node 7");
+    let _ = image.apply(&MetadataRecord::TopicDeleted(id(1)));
+    let _ = image.apply(&MetadataRecord::TopicDeleted(id(2)));
+    let one_lost = outage(&[2], &[]);
+    assert_refused(
         &image,
         &one_lost,
         1,
@@ -166,7 +184,7 @@ fn a_node_that_is_needed_stays() {
     new_topic.name = "u".into();
     new_topic.replication = 2;
     let _ = create(&mut image, id(2), &new_topic);
-    refused(
+    assert_refused(
         &image,
         &healthy,
         1,
@@ -178,7 +196,7 @@ fn a_node_that_is_needed_stays() {
     assert!(plan_node_state(&image, &one_lost, NodeId(2), NodeState::Leaving).is_ok());
     set_state(&mut image, 0, NodeState::Draining);
     set_state(&mut image, 1, NodeState::Draining);
-    refused(&image, &healthy, 2, NodeState::Draining, "the only one");
+    assert_refused(&image, &healthy, 2, NodeState::Draining, "the only one");
     assert_eq!(
         plan_node_state(&image, &healthy, NodeId(1), NodeState::Draining),
         Ok(Vec::new())

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{CollectTree, MirrorTarget, PairChange, Role, TopicId};
+use corelog_base::{CollectTree, MirrorRole, MirrorTarget, PairChange, TopicId};
 
-use super::cluster::require_level;
-use super::configs::keep_on_disk;
-use super::pairs::{end_exclusion, plan_pair, restore_retention};
-use super::topics::{TopicSpec, plan_create_topic, topic_of};
-use crate::names::is_internal;
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRRORS, Record};
-use crate::{Error, Image, Kind, Observed, Topic};
+use super::cluster::require_feature_level;
+use super::configs::require_disk_durability;
+use super::pairs::{end_exclusion, plan_pair_change, restore_retention};
+use super::topics::{TopicSpec, plan_create_topic, require_topic_by_id};
+use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRRORS, MetadataRecord};
+use crate::topic_names::is_internal;
+use crate::{Error, ErrorKind, MetadataImage, ObservedState, TopicImage};
 
 /// A request to the controller that changes the mirroring of a topic or of a pair of clusters.
 ///
@@ -37,7 +37,7 @@ impl MirrorRequest {
     }
 
     /// Returns whether this is a [`MirrorRequest::Pair`].
-    pub fn is_about_pair/*>is_pair_change*/(&self) -> bool {
+    pub fn is_pair_change(&self) -> bool {
         matches!(self, Self::Pair(_))
     }
 }
@@ -46,18 +46,23 @@ impl MirrorRequest {
 /// gets `new_topic_id`.
 ///
 /// # Errors
-/// `LevelTooLow`, `UnknownTopicId`, `Conflict`, `InvalidRequest`, and those of [`plan_create_topic`].
+/// `LevelTooLow`, `UnknownTopicId`, `Conflict`, `InvalidRequest`, and those of
+/// [`plan_create_topic`].
 pub fn plan_mirror(
-    image: &Image,
-    observed: &Observed,
+    image: &MetadataImage,
+    observed: &ObservedState,
     request: &MirrorRequest,
     new_topic_id: TopicId,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     check_mirror_level(image)?;
     match request {
-        MirrorRequest::Create(spec, requested) => create(image, observed, spec, requested, new_topic_id),
-        MirrorRequest::Set(id, requested) => set(image, topic_of(image, *id)?, requested),
-        MirrorRequest::Pair(change) => plan_pair(image, change),
+        MirrorRequest::Create(spec, requested) => {
+            plan_create_mirror(image, observed, spec, requested, new_topic_id)
+        }
+        MirrorRequest::Set(id, requested) => {
+            plan_set_target(image, require_topic_by_id(image, *id)?, requested)
+        }
+        MirrorRequest::Pair(change) => plan_pair_change(image, change),
     }
 }
 
@@ -65,48 +70,56 @@ pub fn plan_mirror(
 ///
 /// # Errors
 /// `LevelTooLow` while a node may run a release without mirror roles.
-pub fn check_mirror_level(image: &Image) -> Result<(), Error> {
-    require_level(image, LEVEL_OF_MIRRORS, "mirrored topics")
+pub fn check_mirror_level(image: &MetadataImage) -> Result<(), Error> {
+    require_feature_level(image, LEVEL_OF_MIRRORS, "mirrored topics")
 }
 
 /// Returns the records that create a mirror topic, or none if it already mirrors the same source.
-fn create/*>plan_create_mirror*/(
-    image: &Image,
-    observed: &Observed,
+fn plan_create_mirror(
+    image: &MetadataImage,
+    observed: &ObservedState,
     spec: &TopicSpec,
     requested: &MirrorTarget,
     id: TopicId,
-) -> Result<Vec<Record>, Error> {
-    check(&spec.name, requested)?;
-    if requested.role != Role::Mirror {
-        return Err(invalid("a new topic can only have the role mirror".into()));
+) -> Result<Vec<MetadataRecord>, Error> {
+    check_mirror_target(&spec.name, requested)?;
+    if requested.role != MirrorRole::Mirror {
+        return Err(invalid_request(
+            "a new topic can only have the role mirror".into(),
+        ));
     }
-    let current = image.topic_named(&spec.name).and_then(Topic::mirror);
-    if current.is_some_and(|target| (target.role, target.source) == (requested.role, requested.source)) {
+    let current = image.topic_named(&spec.name).and_then(TopicImage::mirror);
+    if current
+        .is_some_and(|target| (target.role, target.source) == (requested.role, requested.source))
+    {
         return Ok(Vec::new());
     }
     let mut records = plan_create_topic(image, observed, spec, id)?;
-    let Some(Record::TopicCreated(created)) = records.first_mut() else {
+    let Some(MetadataRecord::TopicCreated(created)) = records.first_mut() else {
         unreachable!("a topic's first record creates it")
     };
-    keep_on_disk(&spec.name, &mut created.configs)?;
+    require_disk_durability(&spec.name, &mut created.configs)?;
     let initial = MirrorTarget {
         revision: 1,
         generation: 1,
         ..requested.clone()
     };
-    records.push(Record::Mirror(id, initial));
+    records.push(MetadataRecord::Mirror(id, initial));
     records.extend(end_exclusion(image, &spec.name));
     Ok(records)
 }
 
 /// Returns the records that replace the topic's mirror target, by compare-and-set on its revision.
 /// The generation increases when the role changes.
-fn set/*>plan_set_target*/(image: &Image, topic: &Topic, requested: &MirrorTarget) -> Result<Vec<Record>, Error> {
+fn plan_set_target(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    requested: &MirrorTarget,
+) -> Result<Vec<MetadataRecord>, Error> {
     let name = &topic.name;
     let current = topic.mirror();
-    check(name, requested)?;
-    let (revision, role, generation) = current.map_or((0, Role::Writable, 0), |target| {
+    check_mirror_target(name, requested)?;
+    let (revision, role, generation) = current.map_or((0, MirrorRole::Writable, 0), |target| {
         (target.revision, target.role, target.generation)
     });
     let next = MirrorTarget {
@@ -119,18 +132,21 @@ fn set/*>plan_set_target*/(image: &Image, topic: &Topic, requested: &MirrorTarge
         return Ok(Vec::new());
     }
     if revision != requested.revision {
-        let message = format!("another command has changed the mirroring of topic {name}: try again");
-        return Err(Error::new(Kind::Conflict, message));
+        let message =
+            format!("another command has changed the mirroring of topic {name}: try again");
+        return Err(Error::new(ErrorKind::Conflict, message));
     }
-    if !may_follow(role, next.role) {
+    if !is_valid_role_change(role, next.role) {
         let from = role.name();
         let to = next.role.name();
-        return Err(invalid(format!(
+        return Err(invalid_request(format!(
             "topic {name} can't go from the role {from} to {to}"
         )));
     }
-    if current.is_some_and(|target| target.role == Role::Mirror && target.source != next.source) {
-        return Err(invalid(format!(
+    if current
+        .is_some_and(|target| target.role == MirrorRole::Mirror && target.source != next.source)
+    {
+        return Err(invalid_request(format!(
             "topic {name} mirrors another topic: promote it, or delete it"
         )));
     }
@@ -138,17 +154,20 @@ fn set/*>plan_set_target*/(image: &Image, topic: &Topic, requested: &MirrorTarge
     if current.is_none() {
         // Set the durability on the topic itself, so that no broker default can change it.
         let mut configs = BTreeMap::new();
-        keep_on_disk(name, &mut configs)?;
-        records.push(Record::ConfigsChanged(ConfigsChanged {
+        require_disk_durability(name, &mut configs)?;
+        records.push(MetadataRecord::ConfigsChanged(ConfigsChanged {
             scope: ConfigScope::Topic(topic.id),
-            changes: configs.into_iter().map(|(k, v)| (k, Some(v))).collect_tree(),
+            changes: configs
+                .into_iter()
+                .map(|(k, v)| (k, Some(v)))
+                .collect_tree(),
         }));
         records.extend(end_exclusion(image, name));
     }
-    if (role, next.role) == (Role::Mirror, Role::Writable) {
+    if (role, next.role) == (MirrorRole::Mirror, MirrorRole::Writable) {
         records.extend(restore_retention(topic));
     }
-    records.push(Record::Mirror(topic.id, next));
+    records.push(MetadataRecord::Mirror(topic.id, next));
     Ok(records)
 }
 
@@ -156,33 +175,33 @@ fn set/*>plan_set_target*/(image: &Image, topic: &Topic, requested: &MirrorTarge
 ///
 /// A writable topic must be fenced before it becomes a mirror, so that its open transactions can
 /// end.
-fn may_follow/*>is_valid_role_change*/(from: Role, to: Role) -> bool {
+fn is_valid_role_change(from: MirrorRole, to: MirrorRole) -> bool {
     match to {
-        Role::Writable => true,
-        Role::Fenced => from != Role::Mirror,
-        Role::Mirror => from != Role::Writable,
-        Role::Promoting => false,
+        MirrorRole::Writable => true,
+        MirrorRole::Fenced => from != MirrorRole::Mirror,
+        MirrorRole::Mirror => from != MirrorRole::Writable,
+        MirrorRole::Promoting => false,
     }
 }
 
 /// Checks that the topic is not internal, and that the target's note is not too long.
-fn check/*>check_mirror_target*/(name: &str, requested: &MirrorTarget) -> Result<(), Error> {
+fn check_mirror_target(name: &str, requested: &MirrorTarget) -> Result<(), Error> {
     if is_internal(name) {
         let message = format!("topic {name} is internal, and can't be mirrored");
-        return Err(Error::new(Kind::InvalidTopic, message));
+        return Err(Error::new(ErrorKind::InvalidTopic, message));
     }
     let bytes = requested.note.len();
     let bytes_max = MirrorTarget::NOTE_BYTES_MAX;
     if bytes > bytes_max {
-        return Err(invalid(format!(
+        return Err(invalid_request(format!(
             "the note of a mirrored topic has at most {bytes_max} bytes, not {bytes}"
         )));
     }
     Ok(())
 }
 
-fn invalid/*>invalid_request*/(message: String) -> Error {
-    Error::new(Kind::InvalidRequest, message)
+fn invalid_request(message: String) -> Error {
+    Error::new(ErrorKind::InvalidRequest, message)
 }
 
 #[cfg(test)]

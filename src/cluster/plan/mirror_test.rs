@@ -1,12 +1,14 @@
-use corelog_base::Role::{Fenced, Mirror, Promoting, Writable};
-use corelog_base::{MirrorTarget, Role};
+use corelog_base::MirrorRole::{Fenced, Mirror, Promoting, Writable};
+use corelog_base::{MirrorRole, MirrorTarget};
 
 use super::MirrorRequest::{self, Create, Set};
 use super::plan_mirror;
 use crate::testing::{apply, cluster, create, id, set, spec};
-use crate::{ConfigResource, Image, Kind, Observed, decode, encode, plan_configs};
+use crate::{
+    ConfigResource, ErrorKind, MetadataImage, ObservedState, decode, encode, plan_configs,
+};
 
-fn target(revision: u32, role: Role) -> MirrorTarget {
+fn target(revision: u32, role: MirrorRole) -> MirrorTarget {
     MirrorTarget {
         revision,
         role,
@@ -18,11 +20,12 @@ fn target(revision: u32, role: Role) -> MirrorTarget {
 }
 
 /// Plans and applies the request, and returns the topic's revision and generation.
-fn ask/*>submit*/(image: &mut Image, request: MirrorRequest) -> Result<(u32, u32), Kind> {
+fn submit(image: &mut MetadataImage, request: MirrorRequest) -> Result<(u32, u32), ErrorKind> {
     let new_id = id(1 + u8::from(image.topic(id(1)).is_some()));
-    let records = plan_mirror(image, &Observed::default(), &request, new_id).map_err(|e| e.kind)?;
+    let records =
+        plan_mirror(image, &ObservedState::default(), &request, new_id).map_err(|e| e.kind)?;
     let _ = apply(image, &records);
-    let mut restored = Image::default();
+    let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
         &decode(&encode(&[image.snapshot()])).unwrap(),
@@ -37,20 +40,20 @@ fn roles_follow_each_other_by_compare_and_set() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
     for (revision, role, expected) in [
-        (0, Mirror, Err(Kind::InvalidRequest)),
-        (1, Fenced, Err(Kind::Conflict)),
+        (0, Mirror, Err(ErrorKind::InvalidRequest)),
+        (1, Fenced, Err(ErrorKind::Conflict)),
         (0, Fenced, Ok((1, 1))),
         (0, Fenced, Ok((1, 1))),
-        (0, Writable, Err(Kind::Conflict)),
+        (0, Writable, Err(ErrorKind::Conflict)),
         (1, Fenced, Ok((2, 1))),
-        (0, Fenced, Err(Kind::Conflict)),
+        (0, Fenced, Err(ErrorKind::Conflict)),
         (2, Mirror, Ok((3, 2))),
-        (3, Fenced, Err(Kind::InvalidRequest)),
-        (3, Promoting, Err(Kind::InvalidRequest)),
+        (3, Fenced, Err(ErrorKind::InvalidRequest)),
+        (3, Promoting, Err(ErrorKind::InvalidRequest)),
         (3, Writable, Ok((4, 3))),
-        (u32::MAX, Writable, Err(Kind::Conflict)),
+        (u32::MAX, Writable, Err(ErrorKind::Conflict)),
     ] {
-        let outcome = ask(&mut image, Set(id(1), target(revision, role)));
+        let outcome = submit(&mut image, Set(id(1), target(revision, role)));
         assert_eq!(outcome, expected, "{revision} {role:?}");
     }
 }
@@ -64,18 +67,27 @@ fn a_mirror_is_created_once_and_keeps_its_source() {
     other.source = id(8);
     long.note = vec![0; MirrorTarget::NOTE_BYTES_MAX + 1].into();
     for (request, expected) in [
-        (new("t", Fenced), Err(Kind::InvalidRequest)),
-        (new("__consumer_offsets", Mirror), Err(Kind::InvalidTopic)),
-        (Set(id(1), target(0, Fenced)), Err(Kind::UnknownTopicId)),
+        (new("t", Fenced), Err(ErrorKind::InvalidRequest)),
+        (
+            new("__consumer_offsets", Mirror),
+            Err(ErrorKind::InvalidTopic),
+        ),
+        (
+            Set(id(1), target(0, Fenced)),
+            Err(ErrorKind::UnknownTopicId),
+        ),
         (new("t", Mirror), Ok((1, 1))),
         (new("t", Mirror), Ok((1, 1))),
-        (Create(spec("t", 2), other.clone()), Err(Kind::TopicExists)),
-        (Set(id(1), other), Err(Kind::InvalidRequest)),
-        (Set(id(1), long), Err(Kind::InvalidRequest)),
+        (
+            Create(spec("t", 2), other.clone()),
+            Err(ErrorKind::TopicExists),
+        ),
+        (Set(id(1), other), Err(ErrorKind::InvalidRequest)),
+        (Set(id(1), long), Err(ErrorKind::InvalidRequest)),
         (Set(id(1), target(1, Writable)), Ok((2, 2))),
-        (new("t", Mirror), Err(Kind::TopicExists)),
+        (new("t", Mirror), Err(ErrorKind::TopicExists)),
     ] {
-        assert_eq!(ask(&mut image, request.clone()), expected, "{request:?}");
+        assert_eq!(submit(&mut image, request.clone()), expected, "{request:?}");
     }
 }
 
@@ -84,16 +96,19 @@ fn a_topic_with_a_role_stays_on_disk() {
     let mut image = cluster(1);
     let mut weak = spec("t", 1);
     weak.configs = vec![("durability".into(), Some("written".into()))];
-    let refused = Err(Kind::InvalidConfig);
+    let refused = Err(ErrorKind::InvalidConfig);
     assert_eq!(
-        ask(&mut image, Create(weak.clone(), target(0, Mirror))),
+        submit(&mut image, Create(weak.clone(), target(0, Mirror))),
         refused
     );
     let _ = create(&mut image, id(1), &weak);
     let topic = ConfigResource::Topic("t".into());
-    assert_eq!(ask(&mut image, Set(id(1), target(0, Fenced))), Ok((1, 1)));
+    assert_eq!(
+        submit(&mut image, Set(id(1), target(0, Fenced))),
+        Ok((1, 1))
+    );
     assert_eq!(image.topic(id(1)).unwrap().configs()["durability"], "disk");
     assert_eq!(plan_configs(&image, &topic, &[], true), Ok(Vec::new()));
     let weaker = plan_configs(&image, &topic, &[set("durability", "memory")], false);
-    assert_eq!(weaker.unwrap_err().kind, Kind::InvalidConfig);
+    assert_eq!(weaker.unwrap_err().kind, ErrorKind::InvalidConfig);
 }

@@ -9,7 +9,6 @@
 mod admission;
 mod cluster;
 mod configs;
-mod counts/*>replica_counts*/;
 mod disks;
 mod drain;
 mod files;
@@ -27,29 +26,30 @@ mod quorum;
 mod racks;
 mod recovery;
 mod redirect;
+mod replica_counts;
 mod replication;
 mod topics;
 
-pub use admission::{Admission, MetadataReplica, plan_admit};
+pub use admission::{AdmissionRequest, MetadataReplica, plan_admit};
 pub use cluster::{
-    PRODUCER_IDS_A_BLOCK, plan_bootstrap, plan_finalize, plan_level, plan_producer_ids,
-    plan_register_node,
+    PRODUCER_IDS_PER_BLOCK, plan_automatic_upgrade, plan_bootstrap, plan_finalize_upgrade,
+    plan_producer_ids, plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
 pub use drain::drains_without_space;
-pub use files::{FileReport, plan_file};
+pub use files::{ConfigFileReport, plan_config_file_report};
 pub use membership::plan_node_state;
 pub use mirror::{MirrorRequest, check_mirror_level, plan_mirror};
-pub use moves::{Reassignment, plan_moved, plan_reassign};
+pub use moves::{Reassignment, plan_move_completion, plan_reassign};
 pub use pairs::{PAIR_PATTERNS_BYTES_MAX, check_pair_level};
 pub use partitions::{NewPartitions, plan_add_partitions};
-pub use planner::plan_steps;
+pub use planner::plan_maintenance;
 pub use policy::{check_policy_level, plan_policy};
-pub use recovery::{Survivor, plan_force_reconfigure};
+pub use recovery::{SurvivingReplica, plan_force_reconfigure};
 pub use replication::plan_replication_factor;
 pub use topics::{
-    PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TopicSpec, plan_create_topic, plan_delete_topic,
-    repeated,
+    PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TopicSpec, find_duplicates, plan_create_topic,
+    plan_delete_topic,
 };
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Plans the start, cancellation and completion of partition reassignments (*moves*).
 
-use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
 
-use super::cluster::check_level;
-use super::pins::pin;
+use super::cluster::check_moves_supported;
+use super::pins::plan_pin;
 use super::topics::check_assignments;
-use crate::record::{MoveReason, Moving, Partition, Record};
-use crate::{Error, Image, Kind, Observed, Topic, is_internal};
+use crate::record::{MetadataRecord, MoveReason, PartitionMove, PartitionRegistration};
+use crate::{Error, ErrorKind, MetadataImage, ObservedState, TopicImage, is_internal};
 
 /// A client's request to move the replicas of one partition, or to cancel its move.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,13 +19,18 @@ pub struct Reassignment {
 
 /// Returns an error message if cancelling this move is pointless, because the planner would start
 /// it again at once.
-fn comes_again/*>cancellation_refusal*/(image: &Image, topic: &Topic, moving: &Moving, current: &[NodeId]) -> Option<String> {
+fn cancellation_refusal(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    moving: &PartitionMove,
+    current: &[NodeId],
+) -> Option<String> {
     if let Some(node) = current.iter().find(|node| image.is_drained(**node)) {
         return Some(format!(
             "broker {node} is being drained: `corelog cluster undrain {node}` lets its replicas stay"
         ));
     }
-    let is_due = moving.reason == MoveReason::Replicas && is_internal(&topic.name);
+    let is_due = moving.reason == MoveReason::MissingReplicas && is_internal(&topic.name);
     is_due.then(|| {
         "the cluster gives internal topics the replicas that their replication factor requires, so it would start this move again"
             .to_owned()
@@ -38,31 +43,32 @@ fn comes_again/*>cancellation_refusal*/(image: &Image, topic: &Topic, moving: &M
 /// of the replication factor is refused.
 ///
 /// # Errors
-/// `UnknownTopic`, also where the topic has no such partition; `NothingMoves`,
-/// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an older version.
+/// `UnknownTopic`, also where the topic has no such partition; `NoReassignmentInProgress`,
+/// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an
+/// older version.
 pub fn plan_reassign(
-    image: &Image,
-    observed: &Observed,
+    image: &MetadataImage,
+    observed: &ObservedState,
     request: &Reassignment,
     keep_factor: bool,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     let name = &request.topic;
-    let topic = named(image, name)?;
+    let topic = require_topic(image, name)?;
     let Some(partition) = topic.partition(request.partition) else {
         let message = format!("topic {name} has no partition {}", request.partition.0);
-        return Err(Error::new(Kind::UnknownTopic, message));
+        return Err(Error::new(ErrorKind::UnknownTopic, message));
     };
     let current: Vec<NodeId> = partition.replica_nodes();
     // A cancellation is a move back to the current replicas.
     let nodes = match (&request.nodes, &partition.moving) {
         (Some(nodes), _) => nodes,
-        (None, Some(moving)) => match comes_again(image, topic, moving, &current) {
+        (None, Some(moving)) => match cancellation_refusal(image, topic, moving, &current) {
             None => &current,
-            Some(message) => return Err(Error::new(Kind::InvalidReplicaAssignment, message)),
+            Some(message) => return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message)),
         },
         (None, None) => {
             let message = "no reassignment of this partition is under way";
-            return Err(Error::new(Kind::NothingMoves, message));
+            return Err(Error::new(ErrorKind::NoReassignmentInProgress, message));
         }
     };
     if request.nodes.is_some() {
@@ -77,8 +83,10 @@ pub fn plan_reassign(
     if keep_factor && nodes.len() != current.len() {
         let current_count = current.len();
         let requested_count = nodes.len();
-        let message = format!("the partition has {current_count} replicas, and {requested_count} are requested");
-        return Err(Error::new(Kind::InvalidReplicationFactor, message));
+        let message = format!(
+            "the partition has {current_count} replicas, and {requested_count} are requested"
+        );
+        return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     }
     let unreachable = nodes
         .iter()
@@ -88,40 +96,52 @@ pub fn plan_reassign(
     {
         let message =
             format!("broker {node} can't be reached, and the others would be no quorum without it");
-        return Err(Error::new(Kind::InvalidReplicaAssignment, message));
+        return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
     }
     let mut next_id = image.next_replica();
-    let moving = toward(partition, nodes, MoveReason::Asked, &mut next_id);
-    let record = moving.map(|moving| record(topic.id, partition, moving));
+    let moving = build_move(partition, nodes, MoveReason::Requested, &mut next_id);
+    let record = moving.map(|moving| move_record(topic.id, partition, moving));
     if record.is_some() {
-        check_level(image)?;
+        check_moves_supported(image)?;
     }
     // Without a pin, the planner could undo the assignment, or repeat the cancelled move.
-    let is_balancing = |moving: &Moving| moving.reason == MoveReason::Balance;
-    let should_pin = request.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balancing);
-    let pinned = pin(image, topic).filter(|_| should_pin);
+    let is_balancing = |moving: &PartitionMove| moving.reason == MoveReason::Balance;
+    let should_pin =
+        request.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balancing);
+    let pinned = plan_pin(image, topic).filter(|_| should_pin);
     Ok(record.into_iter().chain(pinned).collect())
 }
 
 /// Checks that no node of `target` is being drained, unless it is among the `current` replicas.
-fn check_not_drained(image: &Image, target: &[NodeId], current: &[NodeId]) -> Result<(), Error> {
+fn check_not_drained(
+    image: &MetadataImage,
+    target: &[NodeId],
+    current: &[NodeId],
+) -> Result<(), Error> {
     let is_refused = |node: &&NodeId| image.is_drained(**node) && !current.contains(node);
     if let Some(node) = target.iter().find(is_refused) {
         let message = format!("broker {node} is being drained, so it takes no new replicas");
-        return Err(Error::new(Kind::InvalidReplicaAssignment, message));
+        return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
     }
     Ok(())
 }
 
 /// Returns the topic with this name, or an `UnknownTopic` error.
-pub(super) fn named/*>require_topic*/<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, Error> {
+pub(super) fn require_topic<'a>(
+    image: &'a MetadataImage,
+    name: &str,
+) -> Result<&'a TopicImage, Error> {
     let topic = image.topic_named(name);
-    topic.ok_or_else(|| Error::new(Kind::UnknownTopic, format!("there is no topic {name}")))
+    topic.ok_or_else(|| Error::new(ErrorKind::UnknownTopic, format!("there is no topic {name}")))
 }
 
 /// Returns the metadata record that starts or redirects the partition's move.
-pub(super) fn record/*>move_record*/(topic: TopicId, partition: &Partition, moving: Moving) -> Record {
-    Record::Moving {
+pub(super) fn move_record(
+    topic: TopicId,
+    partition: &PartitionRegistration,
+    moving: PartitionMove,
+) -> MetadataRecord {
+    MetadataRecord::MoveStarted {
         topic,
         partition: partition.index,
         moving,
@@ -132,12 +152,12 @@ pub(super) fn record/*>move_record*/(topic: TopicId, partition: &Partition, movi
 ///
 /// A node that may already have a replica keeps its replica id, because a node can't have two
 /// replicas of one group. New replicas take their ids from `next_id`.
-pub(super) fn toward/*>build_move*/(
-    partition: &Partition,
+pub(super) fn build_move(
+    partition: &PartitionRegistration,
     nodes: &[NodeId],
     reason: MoveReason,
     next_id: &mut u64,
-) -> Option<Moving> {
+) -> Option<PartitionMove> {
     if partition.target_nodes() == nodes {
         return None;
     }
@@ -146,15 +166,15 @@ pub(super) fn toward/*>build_move*/(
         existing.copied().unwrap_or_else(|| {
             let id = *next_id;
             *next_id += 1;
-            Member { node: *node, id }
+            RaftMember { node: *node, id }
         })
     };
-    let target: Vec<Member> = nodes.iter().map(&mut member).collect();
+    let target: Vec<RaftMember> = nodes.iter().map(&mut member).collect();
     // Remember the replicas of earlier targets, which may have become members already.
     let others = partition.members();
     let others = others.filter(|m| !target.contains(m) && !partition.replicas.contains(m));
-    Some(Moving {
-        others: others.copied().collect(),
+    Some(PartitionMove {
+        leftover_members: others.copied().collect(),
         target,
         reason,
         epoch: 0,
@@ -166,25 +186,25 @@ pub(super) fn toward/*>build_move*/(
 ///
 /// `epoch` is that of the move which the group has followed. A late or repeated report, which
 /// doesn't match the current move, yields no record.
-pub fn plan_moved/*>plan_move_completion*/(
-    image: &Image,
+pub fn plan_move_completion(
+    image: &MetadataImage,
     topic: TopicId,
     partition: PartitionIndex,
-    replicas: &[Member],
+    replicas: &[RaftMember],
     epoch: u32,
-) -> Vec<Record> {
+) -> Vec<MetadataRecord> {
     let stored = image.topic(topic).and_then(|t| t.partition(partition));
     let Some(moving) = stored.and_then(|partition| partition.moving.as_ref()) else {
         return Vec::new();
     };
-    let is_reported = |member: &Member| replicas.contains(member);
+    let is_reported = |member: &RaftMember| replicas.contains(member);
     if moving.epoch != epoch
         || moving.target.len() != replicas.len()
         || !moving.target.iter().all(is_reported)
     {
         return Vec::new();
     }
-    vec![Record::Moved {
+    vec![MetadataRecord::MoveCompleted {
         topic,
         partition,
         replicas: moving.target.clone(),

@@ -4,23 +4,23 @@
 //! This state changes on request, and as a side effect of changes to topics.
 
 use corelog_base::{
-    CollectTree, Exclusion, PairChange, PairPattern, Role, SettingsUpdate, SourceSetting,
-    SourceSettings, UnmirroredTopic,
+    CollectTree, MirrorExclusion, MirrorRole, MirrorSettingsUpdate, PairChange, PairPattern,
+    SourceSetting, SourceSettings, UnmirroredTopic,
 };
 
-use super::cluster::require_level;
+use super::cluster::require_feature_level;
 use super::configs::{
-    ConfigChange, ConfigOperation, ConfigResource, plan_config_records, topic_config,
+    ConfigChange, ConfigOperation, ConfigResource, parse_topic_config, plan_config_records,
 };
 use crate::config::Configs;
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, Record};
-use crate::{Error, Image, Kind, Topic, check_topic_name};
+use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, MetadataRecord};
+use crate::{Error, ErrorKind, MetadataImage, TopicImage, check_topic_name};
 
 /// The most bytes that all mirror patterns and their unmirrored topics may take, so that one
 /// response can list them.
 pub const PAIR_PATTERNS_BYTES_MAX: usize = 2 << 20;
 /// The bytes that each pattern or unmirrored topic counts in addition to its strings.
-const ENTRY_BYTES/*>ENTRY_OVERHEAD_BYTES*/: usize = 100;
+const ENTRY_OVERHEAD_BYTES: usize = 100;
 /// The most topics that can be excluded from mirroring.
 const EXCLUSIONS_MAX: usize = 50_000;
 
@@ -28,8 +28,8 @@ const EXCLUSIONS_MAX: usize = 50_000;
 ///
 /// # Errors
 /// `LevelTooLow` while a node may run a release that doesn't store them.
-pub fn check_pair_level(image: &Image) -> Result<(), Error> {
-    require_level(
+pub fn check_pair_level(image: &MetadataImage) -> Result<(), Error> {
+    require_feature_level(
         image,
         LEVEL_OF_MIRROR_FACTS,
         "the patterns and exclusions of mirrors",
@@ -38,7 +38,10 @@ pub fn check_pair_level(image: &Image) -> Result<(), Error> {
 
 /// Returns the records for a change of mirror patterns, exclusions or source settings, or none if
 /// it is already in effect.
-pub(super) fn plan_pair/*>plan_pair_change*/(image: &Image, change: &PairChange) -> Result<Vec<Record>, Error> {
+pub(super) fn plan_pair_change(
+    image: &MetadataImage,
+    change: &PairChange,
+) -> Result<Vec<MetadataRecord>, Error> {
     check_pair_level(image)?;
     let is_new = match change {
         PairChange::SetPattern(pattern, unmirrored) => {
@@ -51,32 +54,39 @@ pub(super) fn plan_pair/*>plan_pair_change*/(image: &Image, change: &PairChange)
             image.mirror_exclusions().get(topic) != Some(exclusion)
         }
         PairChange::Include(topic) => image.mirror_exclusions().contains_key(topic),
-        PairChange::FollowSettings(update) => return follow_settings(image, update),
+        PairChange::FollowSettings(update) => return plan_follow_settings(image, update),
     };
-    Ok(Vec::from_iter(is_new.then(|| Record::Pair(change.clone()))))
+    Ok(Vec::from_iter(
+        is_new.then(|| MetadataRecord::Pair(change.clone())),
+    ))
 }
 
 /// Returns the record that keeps a deleted topic from being mirrored again.
 ///
 /// A deletion frees disk space, so it proceeds without this record if the list of exclusions is
 /// full.
-pub(super) fn exclude_deleted/*>exclude_deleted_topic*/(image: &Image, topic: &Topic) -> Option<Record> {
+pub(super) fn exclude_deleted_topic(
+    image: &MetadataImage,
+    topic: &TopicImage,
+) -> Option<MetadataRecord> {
     let target = topic.mirror()?;
     let exclusion = match target.role {
-        Role::Writable => Exclusion::PromotedDeleted(target.source),
-        _ => Exclusion::MirrorDeleted(target.source),
+        MirrorRole::Writable => MirrorExclusion::PromotedDeleted(target.source),
+        _ => MirrorExclusion::MirrorDeleted(target.source),
     };
     let fits = image.mirror_exclusions().len() < EXCLUSIONS_MAX;
-    (fits && image.level() >= LEVEL_OF_MIRROR_FACTS)
-        .then(|| Record::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
+    (fits && image.feature_level() >= LEVEL_OF_MIRROR_FACTS)
+        .then(|| MetadataRecord::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
 }
 
 /// Returns the record that clears a topic's exclusion and its reports as unmirrored, when the topic
 /// gets a mirror target.
-pub(super) fn end_exclusion(image: &Image, name: &str) -> Option<Record> {
+pub(super) fn end_exclusion(image: &MetadataImage, name: &str) -> Option<MetadataRecord> {
     let is_excluded = image.mirror_exclusions().contains_key(name);
-    let is_reported = image.unmirrored_topics().any(|unmirrored| unmirrored.topic == name);
-    (is_excluded || is_reported).then(|| Record::Pair(PairChange::Include(name.to_owned())))
+    let is_reported = image
+        .unmirrored_topics()
+        .any(|unmirrored| unmirrored.topic == name);
+    (is_excluded || is_reported).then(|| MetadataRecord::Pair(PairChange::Include(name.to_owned())))
 }
 
 /// Returns the record that tracks which of a topic's mirrored settings a client has chosen itself.
@@ -86,13 +96,14 @@ pub(super) fn end_exclusion(image: &Image, name: &str) -> Option<Record> {
 ///
 /// On a mirror, a chosen retention overrides the source's. On any other topic, a chosen value is no
 /// longer a safeguard from its time as a mirror, so reverse mirroring follows it.
-pub(super) fn note_chosen_settings/*>record_chosen_settings*/(
-    topic: &Topic,
+pub(super) fn record_chosen_settings(
+    topic: &TopicImage,
     desired: &Configs,
     explicit: &[ConfigChange],
-) -> Option<Record> {
+) -> Option<MetadataRecord> {
     let is_chosen = |key: &str| {
-        topic.configs().get(key) != desired.get(key) || explicit.iter().any(|change| change.name == key)
+        topic.configs().get(key) != desired.get(key)
+            || explicit.iter().any(|change| change.name == key)
     };
     let mut settings = topic.source_settings().clone();
     if topic.is_mirror() {
@@ -107,15 +118,18 @@ pub(super) fn note_chosen_settings/*>record_chosen_settings*/(
             *source = followed_setting(&desired[key]);
         }
     }
-    store_source_settings(topic, settings)
+    source_settings_record(topic, settings)
 }
 
 /// Refuses to turn compaction on for a mirror whose source has none. It would remove records that
 /// the source keeps, and no comparison of log ends would notice.
-pub(super) fn check_mirror_compaction(image: &Image, records: &[Record]) -> Result<(), Error> {
+pub(super) fn check_mirror_compaction(
+    image: &MetadataImage,
+    records: &[MetadataRecord],
+) -> Result<(), Error> {
     const POLICY: &str = "cleanup.policy";
     for record in records {
-        if let Record::ConfigsChanged(changed) = record
+        if let MetadataRecord::ConfigsChanged(changed) = record
             && let ConfigScope::Topic(id) = changed.scope
             && let Some(Some(policy)) = changed.changes.get(POLICY)
             && policy.contains("compact")
@@ -133,7 +147,7 @@ pub(super) fn check_mirror_compaction(image: &Image, records: &[Record]) -> Resu
                  set {POLICY} at the source, or promote the topic first",
                 topic.name
             );
-            return Err(Error::new(Kind::InvalidConfig, message));
+            return Err(Error::new(ErrorKind::InvalidConfig, message));
         }
     }
     Ok(())
@@ -143,15 +157,15 @@ pub(super) fn check_mirror_compaction(image: &Image, records: &[Record]) -> Resu
 ///
 /// They accompany each promotion and failover, after which the topic has the only replicas of its
 /// new records.
-pub(super) fn restore_retention(topic: &Topic) -> Vec<Record> {
+pub(super) fn restore_retention(topic: &TopicImage) -> Vec<MetadataRecord> {
     let mut settings = topic.source_settings().clone();
     for (key, value) in topic.shortened_retention() {
         settings.insert(key.clone(), followed_setting(value));
     }
-    let Some(stored) = store_source_settings(topic, settings) else {
+    let Some(stored) = source_settings_record(topic, settings) else {
         return Vec::new();
     };
-    let restored = Record::ConfigsChanged(ConfigsChanged {
+    let restored = MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(topic.id),
         changes: (topic.shortened_retention())
             .map(|(key, value)| (key.clone(), Some(value.clone())))
@@ -164,8 +178,11 @@ pub(super) fn restore_retention(topic: &Topic) -> Vec<Record> {
 /// client has overridden.
 ///
 /// Fails with `Conflict` if the topic's mirror target has changed since the update was made.
-fn follow_settings/*>plan_follow_settings*/(image: &Image, update: &SettingsUpdate) -> Result<Vec<Record>, Error> {
-    let expected = Some((Role::Mirror, update.source, update.revision));
+fn plan_follow_settings(
+    image: &MetadataImage,
+    update: &MirrorSettingsUpdate,
+) -> Result<Vec<MetadataRecord>, Error> {
+    let expected = Some((MirrorRole::Mirror, update.source, update.revision));
     let topic = image.topic_named(&update.topic).filter(|topic| {
         topic
             .mirror()
@@ -177,7 +194,7 @@ fn follow_settings/*>plan_follow_settings*/(image: &Image, update: &SettingsUpda
             "a command has changed the mirroring of topic {}",
             update.topic
         );
-        return Err(Error::new(Kind::Conflict, message));
+        return Err(Error::new(ErrorKind::Conflict, message));
     };
     let stays_overridden = |key: &str| {
         let stored = topic.source_settings().get(key);
@@ -185,10 +202,10 @@ fn follow_settings/*>plan_follow_settings*/(image: &Image, update: &SettingsUpda
     };
     let mut settings = SourceSettings::new();
     for (key, source) in &update.source_settings {
-        let value = topic_config(key, Some(&source.value))?.1;
+        let value = parse_topic_config(key, Some(&source.value))?.1;
         let setting = SourceSetting {
             is_overridden: stays_overridden(key) && topic.configs().get(key) != Some(&value),
-            last_followed: topic_config(key, Some(&source.last_followed))?.1,
+            last_followed: parse_topic_config(key, Some(&source.last_followed))?.1,
             value,
         };
         settings.insert(key.clone(), setting);
@@ -205,8 +222,8 @@ fn follow_settings/*>plan_follow_settings*/(image: &Image, update: &SettingsUpda
     let resource = ConfigResource::Topic(update.topic.clone());
     let mut records = plan_config_records(image, &resource, &changes, false)?;
     // Drop the record that would mark these values as chosen by a client.
-    records.retain(|record| !matches!(record, Record::Pair(_)));
-    records.extend(store_source_settings(topic, settings));
+    records.retain(|record| !matches!(record, MetadataRecord::Pair(_)));
+    records.extend(source_settings_record(topic, settings));
     Ok(records)
 }
 
@@ -221,19 +238,22 @@ fn followed_setting(value: &str) -> SourceSetting {
 
 /// Returns the record that stores the source's settings for the topic, or `None` if they are
 /// unchanged.
-fn store_source_settings/*>source_settings_record*/(topic: &Topic, source_settings: SourceSettings) -> Option<Record> {
+fn source_settings_record(
+    topic: &TopicImage,
+    source_settings: SourceSettings,
+) -> Option<MetadataRecord> {
     (source_settings != *topic.source_settings()).then(|| {
-        Record::Pair(PairChange::FollowSettings(SettingsUpdate {
+        MetadataRecord::Pair(PairChange::FollowSettings(MirrorSettingsUpdate {
             topic: topic.name.clone(),
             source_settings,
-            ..SettingsUpdate::default()
+            ..MirrorSettingsUpdate::default()
         }))
     })
 }
 
 /// Checks that all patterns stay within [`PAIR_PATTERNS_BYTES_MAX`] if this one is stored.
 fn check_pattern_fits(
-    image: &Image,
+    image: &MetadataImage,
     pattern: &PairPattern,
     unmirrored: &[UnmirroredTopic],
 ) -> Result<(), Error> {
@@ -251,25 +271,29 @@ fn check_pattern_fits(
         "the patterns of all mirrors may take {PAIR_PATTERNS_BYTES_MAX} bytes: remove unused ones \
          with `corelog mirror exclude`"
     );
-    Err(Error::new(Kind::InvalidRequest, message))
+    Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
 /// Returns the bytes that a pattern and its unmirrored topics count against the limit.
 fn pattern_bytes(pattern: &PairPattern, unmirrored: &[UnmirroredTopic]) -> usize {
-    let findings = (unmirrored.iter())
-        .map(|entry| ENTRY_BYTES + entry.topic.len() + entry.message.len() + entry.remedy.len());
-    ENTRY_BYTES + pattern.source_cluster.len() + pattern.pattern.len() + findings.sum::<usize>()
+    let findings = (unmirrored.iter()).map(|entry| {
+        ENTRY_OVERHEAD_BYTES + entry.topic.len() + entry.message.len() + entry.remedy.len()
+    });
+    ENTRY_OVERHEAD_BYTES
+        + pattern.source_cluster.len()
+        + pattern.pattern.len()
+        + findings.sum::<usize>()
 }
 
 /// Checks that `name` is a valid topic name, and that the list of exclusions has space for it.
-fn check_exclusion(image: &Image, name: &str) -> Result<(), Error> {
+fn check_exclusion(image: &MetadataImage, name: &str) -> Result<(), Error> {
     check_topic_name(name)?;
     let exclusions = image.mirror_exclusions();
     if exclusions.len() < EXCLUSIONS_MAX || exclusions.contains_key(name) {
         return Ok(());
     }
     let message = format!("at most {EXCLUSIONS_MAX} topics can be excluded from mirroring");
-    Err(Error::new(Kind::InvalidRequest, message))
+    Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@ use corelog_base::MirrorTarget;
 use super::*;
 use crate::testing::{apply, cluster, id, set, spec};
 use crate::{
-    LEVEL_FEATURE, MirrorRequest, Observed, decode, encode, plan_configs, plan_delete_topic,
+    LEVEL_FEATURE, MirrorRequest, ObservedState, decode, encode, plan_configs, plan_delete_topic,
     plan_mirror,
 };
 
 const KEY: &str = "retention.ms";
 
-fn target(revision: u32, role: Role) -> MirrorTarget {
+fn target(revision: u32, role: MirrorRole) -> MirrorTarget {
     MirrorTarget {
         revision,
         role,
@@ -21,10 +21,13 @@ fn target(revision: u32, role: Role) -> MirrorTarget {
 }
 
 /// Applies the records as they are read from disk, and checks that a snapshot keeps the result.
-fn commit(image: &mut Image, records: Result<Vec<Record>, Error>) -> Result<(), Kind> {
+fn commit(
+    image: &mut MetadataImage,
+    records: Result<Vec<MetadataRecord>, Error>,
+) -> Result<(), ErrorKind> {
     let records = records.map_err(|error| error.kind)?;
     let _ = apply(image, &decode(&encode(&records)).unwrap());
-    let mut restored = Image::default();
+    let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
         &decode(&encode(&[image.snapshot()])).unwrap(),
@@ -35,25 +38,25 @@ fn commit(image: &mut Image, records: Result<Vec<Record>, Error>) -> Result<(), 
     Ok(())
 }
 
-fn ask/*>submit*/(image: &mut Image, request: MirrorRequest) -> Result<(), Kind> {
-    let records = plan_mirror(image, &Observed::default(), &request, id(1));
+fn submit(image: &mut MetadataImage, request: MirrorRequest) -> Result<(), ErrorKind> {
+    let records = plan_mirror(image, &ObservedState::default(), &request, id(1));
     commit(image, records)
 }
 
-fn create_mirror(image: &mut Image) {
-    ask(
+fn create_mirror(image: &mut MetadataImage) {
+    submit(
         image,
-        MirrorRequest::Create(spec("t", 1), target(0, Role::Mirror)),
+        MirrorRequest::Create(spec("t", 1), target(0, MirrorRole::Mirror)),
     )
     .unwrap();
 }
 
-fn follow(image: &mut Image, value: &str) -> Result<(), Kind> {
+fn follow(image: &mut MetadataImage, value: &str) -> Result<(), ErrorKind> {
     follow_key(image, KEY, value)
 }
 
-fn follow_key(image: &mut Image, key: &str, value: &str) -> Result<(), Kind> {
-    let update = SettingsUpdate {
+fn follow_key(image: &mut MetadataImage, key: &str, value: &str) -> Result<(), ErrorKind> {
+    let update = MirrorSettingsUpdate {
         topic: "t".into(),
         source: id(9),
         revision: 1,
@@ -61,20 +64,20 @@ fn follow_key(image: &mut Image, key: &str, value: &str) -> Result<(), Kind> {
         source_settings: [(key.into(), followed_setting(value))].into(),
         replaces_overrides: false,
     };
-    ask(
+    submit(
         image,
         MirrorRequest::Pair(PairChange::FollowSettings(update)),
     )
 }
 
-fn alter(image: &mut Image, change: ConfigChange) {
+fn alter(image: &mut MetadataImage, change: ConfigChange) {
     let records = plan_configs(image, &ConfigResource::Topic("t".into()), &[change], false);
     commit(image, records).unwrap();
 }
 
-fn retention(image: &Image) -> (&str, bool) {
+fn retention(image: &MetadataImage) -> (&str, bool) {
     let topic = image.topic(id(1)).unwrap();
-    (&topic.configs()[KEY], topic.has_own_retention())
+    (&topic.configs()[KEY], topic.has_shortened_retention())
 }
 
 #[test]
@@ -99,27 +102,27 @@ fn an_own_retention_lasts_until_it_is_deleted_or_the_mirror_is_promoted() {
     assert_eq!(retention(&image), ("70", false));
 
     alter(&mut image, set(KEY, "10"));
-    ask(
+    submit(
         &mut image,
-        MirrorRequest::Set(id(1), target(1, Role::Writable)),
+        MirrorRequest::Set(id(1), target(1, MirrorRole::Writable)),
     )
     .unwrap();
-    assert_eq!(follow(&mut image, "1"), Err(Kind::Conflict));
+    assert_eq!(follow(&mut image, "1"), Err(ErrorKind::Conflict));
     assert_eq!(retention(&image), ("70", false));
 }
 
 #[test]
 fn a_deletion_is_recorded_from_level_7_on() {
-    for (level, expected) in [(6, None), (7, Some(Exclusion::MirrorDeleted(id(9))))] {
+    for (level, expected) in [(6, None), (7, Some(MirrorExclusion::MirrorDeleted(id(9))))] {
         let mut image = cluster(1);
-        let _ = image.apply(&Record::Feature {
+        let _ = image.apply(&MetadataRecord::Feature {
             name: LEVEL_FEATURE.into(),
             level,
         });
         create_mirror(&mut image);
         assert_eq!(
             follow(&mut image, "1").err(),
-            (level == 6).then_some(Kind::LevelTooLow)
+            (level == 6).then_some(ErrorKind::FeatureLevelTooLow)
         );
         let records = plan_delete_topic(&image, id(1));
         commit(&mut image, records).unwrap();
@@ -145,10 +148,10 @@ fn findings_are_bounded_and_end_with_a_mirror() {
     };
     let mut image = cluster(1);
     assert_eq!(
-        ask(&mut image, report(PAIR_PATTERNS_BYTES_MAX)),
-        Err(Kind::InvalidRequest)
+        submit(&mut image, report(PAIR_PATTERNS_BYTES_MAX)),
+        Err(ErrorKind::InvalidRequest)
     );
-    ask(&mut image, report(1)).unwrap();
+    submit(&mut image, report(1)).unwrap();
     assert_eq!(image.unmirrored_topics().count(), 1);
     create_mirror(&mut image);
     assert_eq!(image.unmirrored_topics().count(), 0);
@@ -162,6 +165,6 @@ fn only_the_source_turns_on_the_compaction_of_a_mirror() {
     follow(&mut image, "50").unwrap();
     let topic = ConfigResource::Topic("t".into());
     let planned = plan_configs(&image, &topic, &[set("cleanup.policy", "compact")], false);
-    assert_eq!(commit(&mut image, planned), Err(Kind::InvalidConfig));
+    assert_eq!(commit(&mut image, planned), Err(ErrorKind::InvalidConfig));
     assert_eq!(follow_key(&mut image, "cleanup.policy", "compact"), Ok(()));
 }

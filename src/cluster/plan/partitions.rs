@@ -2,12 +2,15 @@
 
 use corelog_base::NodeId;
 
-use super::pins::pin;
-use super::topics::{begin, check_assignments, check_count, check_reachable, why_there};
-use crate::Observed;
-use crate::placement::Placer;
-use crate::record::Record;
-use crate::{Error, Image, Kind, is_internal};
+use super::pins::plan_pin;
+use super::topics::{
+    build_partitions, check_assignments, check_partition_limits, check_reachable,
+    initial_move_reason,
+};
+use crate::ObservedState;
+use crate::placement::PartitionPlacer;
+use crate::record::MetadataRecord;
+use crate::{Error, ErrorKind, MetadataImage, is_internal};
 
 /// A request to add partitions to a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,20 +29,22 @@ pub struct NewPartitions {
 /// `UnknownTopic`, `InvalidTopic` for an internal topic, `InvalidPartitions`,
 /// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `PolicyViolation`.
 pub fn plan_add_partitions(
-    image: &Image,
-    observed: &Observed,
+    image: &MetadataImage,
+    observed: &ObservedState,
     request: &NewPartitions,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     let name = &request.topic;
     let Some(topic) = image.topic_named(name) else {
         return Err(Error::new(
-            Kind::UnknownTopic,
+            ErrorKind::UnknownTopic,
             format!("there is no topic {name}"),
         ));
     };
     if is_internal(name) {
-        let message = format!("internal topic {name} can't grow: its keys are located by its number of partitions");
-        return Err(Error::new(Kind::InvalidTopic, message));
+        let message = format!(
+            "internal topic {name} can't grow: its keys are located by its number of partitions"
+        );
+        return Err(Error::new(ErrorKind::InvalidTopic, message));
     }
     let current = topic.partition_count();
     let total = u32::try_from(request.total).unwrap_or(0);
@@ -48,36 +53,37 @@ pub fn plan_add_partitions(
             "topic {name} has {current} partitions: {} is no increase",
             request.total
         );
-        return Err(Error::new(Kind::InvalidPartitions, message));
+        return Err(Error::new(ErrorKind::InvalidPartitions, message));
     }
-    check_count(image, name, current, total - current)?;
-    let mut placer = Placer::new(image, observed, topic.partitions());
+    check_partition_limits(image, name, current, total - current)?;
+    let mut placer = PartitionPlacer::new(image, observed, topic.partitions());
     let placed = if request.assignments.is_empty() {
-        placer.spread(total, total - current, topic.replication())?
+        placer.place_partitions(total, total - current, topic.replication_factor())?
     } else {
         let given = request.assignments.len();
         if u32::try_from(given).ok() != Some(total - current) {
             let new = total - current;
             let message = format!("{new} new partitions need as many assignments, not {given}");
-            return Err(Error::new(Kind::InvalidReplicaAssignment, message));
+            return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
         }
-        check_assignments(image, &request.assignments, topic.replication())?;
+        check_assignments(image, &request.assignments, topic.replication_factor())?;
         image.check_cordons(request.assignments.iter().flatten())?;
         check_reachable(observed, &request.assignments)?;
         let nodes = request.assignments.iter();
         nodes.map(|nodes| placer.assign(nodes)).collect()
     };
-    let (partitions, moves) = begin(
+    let (partitions, moves) = build_partitions(
         image,
         observed,
-        topic.id, current,
+        topic.id,
+        current,
         placed,
-        why_there(&request.assignments),
+        initial_move_reason(&request.assignments),
     );
-    let added = Record::PartitionsAdded {
+    let added = MetadataRecord::PartitionsAdded {
         topic: topic.id,
         partitions,
     };
-    let pinned = pin(image, topic).filter(|_| !request.assignments.is_empty());
+    let pinned = plan_pin(image, topic).filter(|_| !request.assignments.is_empty());
     Ok([added].into_iter().chain(moves).chain(pinned).collect())
 }

@@ -5,27 +5,27 @@
 //! other clusters. Below feature level 5 it must be one, because older nodes support nothing else.
 
 use super::configs::{ConfigChange, ConfigOperation};
-use crate::config::BALANCE;
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, Record};
-use crate::{Image, Topic};
+use crate::config::BALANCE_ENABLE;
+use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, MetadataRecord};
+use crate::{MetadataImage, TopicImage};
 
 /// Returns whether the feature level allows a pin to be stored as a record of its own.
-pub(super) fn has_pins/*>supports_pin_records*/(image: &Image) -> bool {
-    image.level() >= LEVEL_OF_SAFETY_RULES
+pub(super) fn supports_pin_records(image: &MetadataImage) -> bool {
+    image.feature_level() >= LEVEL_OF_SAFETY_RULES
 }
 
 /// Returns the record that exempts a topic from balancing, or `None` if it is already exempt.
-pub(super) fn pin/*>plan_pin*/(image: &Image, topic: &Topic) -> Option<Record> {
-    topic.is_balanced().then(|| {
-        if has_pins(image) {
-            Record::TopicPinned {
+pub(super) fn plan_pin(image: &MetadataImage, topic: &TopicImage) -> Option<MetadataRecord> {
+    topic.allows_balancing().then(|| {
+        if supports_pin_records(image) {
+            MetadataRecord::TopicPinned {
                 topic: topic.id,
                 is_pinned: true,
             }
         } else {
-            Record::ConfigsChanged(ConfigsChanged {
+            MetadataRecord::ConfigsChanged(ConfigsChanged {
                 scope: ConfigScope::Topic(topic.id),
-                changes: [(BALANCE.to_owned(), Some("false".to_owned()))].into(),
+                changes: [(BALANCE_ENABLE.to_owned(), Some("false".to_owned()))].into(),
             })
         }
     })
@@ -35,11 +35,17 @@ pub(super) fn pin/*>plan_pin*/(image: &Image, topic: &Topic) -> Option<Record> {
 /// setting decides from then on.
 ///
 /// A request that `replaces` all settings and only repeats the stored value keeps the pin.
-pub(super) fn unpin/*>plan_unpin*/(topic: &Topic, changes: &[ConfigChange], replaces: bool) -> Option<Record> {
-    let change = changes.iter().find(|change| change.name == BALANCE)?;
-    let stored = topic.configs().get(BALANCE);
+pub(super) fn plan_unpin(
+    topic: &TopicImage,
+    changes: &[ConfigChange],
+    replaces: bool,
+) -> Option<MetadataRecord> {
+    let change = changes
+        .iter()
+        .find(|change| change.name == BALANCE_ENABLE)?;
+    let stored = topic.configs().get(BALANCE_ENABLE);
     let repeats = change.operation == ConfigOperation::Set && change.value.as_ref() == stored;
-    (topic.is_pinned() && !(replaces && repeats)).then_some(Record::TopicPinned {
+    (topic.is_pinned() && !(replaces && repeats)).then_some(MetadataRecord::TopicPinned {
         topic: topic.id,
         is_pinned: false,
     })

@@ -6,22 +6,29 @@ use corelog_base::{NodeId, PartitionIndex, TopicId};
 
 use super::*;
 use crate::testing::{apply, cluster, create, id, node, set, spec, voter};
-use crate::{ClusterId, ConfigScope, Image, Kind, Local, Record, ShareStart};
+use crate::{
+    ClusterId, ConfigScope, ErrorKind, MetadataImage, MetadataRecord, ShareOffsetReset,
+    StaticBrokerConfig,
+};
 
 /// Plans a topic while all nodes are reachable.
-fn plan_create_topic(image: &Image, spec: &TopicSpec, id: TopicId) -> Plan {
-    super::plan_create_topic(image, &crate::Observed::default(), spec, id)
+fn plan_create_topic(image: &MetadataImage, spec: &TopicSpec, id: TopicId) -> PlanResult {
+    super::plan_create_topic(image, &crate::ObservedState::default(), spec, id)
 }
 
-fn plan_add_partitions(image: &Image, request: &NewPartitions) -> Plan {
-    super::plan_add_partitions(image, &crate::Observed::default(), request)
+fn plan_add_partitions(image: &MetadataImage, request: &NewPartitions) -> PlanResult {
+    super::plan_add_partitions(image, &crate::ObservedState::default(), request)
 }
 
-type Plan/*>PlanResult*/ = Result<Vec<Record>, crate::Error>;
+type PlanResult = Result<Vec<MetadataRecord>, crate::Error>;
 
 /// Asserts that the plan has failed with this kind, and a message that contains `fragment`.
 #[track_caller]
-fn refused/*>assert_refused*/<T: std::fmt::Debug>(plan: Result<T, crate::Error>, kind: Kind, fragment: &str) {
+fn assert_refused<T: std::fmt::Debug>(
+    plan: Result<T, crate::Error>,
+    kind: ErrorKind,
+    fragment: &str,
+) {
     let error = plan.unwrap_err();
     assert_eq!(error.kind, kind, "{error}");
     assert!(error.message.contains(fragment), "{error}");
@@ -32,24 +39,26 @@ fn nodes(ids: &[i32]) -> Vec<NodeId> {
 }
 
 /// Returns the index and the nodes of each partition that the records create.
-fn placed(records: &[Record]) -> Vec<(i32, Vec<i32>)> {
+fn placed(records: &[MetadataRecord]) -> Vec<(i32, Vec<i32>)> {
     let partitions = match records {
-        [Record::TopicCreated(created), ..] => &created.partitions,
-        [Record::PartitionsAdded { partitions, .. }, ..] => partitions,
+        [MetadataRecord::TopicCreated(created), ..] => &created.partitions,
+        [MetadataRecord::PartitionsAdded { partitions, .. }, ..] => partitions,
         other => panic!("{other:?}"),
     };
-    let describe = |p: &crate::Partition| (p.index.0, p.replicas.iter().map(|r| r.node.0).collect());
+    let describe = |p: &crate::PartitionRegistration| {
+        (p.index.0, p.replicas.iter().map(|r| r.node.0).collect())
+    };
     partitions.iter().map(describe).collect()
 }
 
 /// Returns the image of a node with these values in its configuration file.
-fn with_file(pairs: &[(&str, &str)]) -> Image {
-    let mut local = Local::new(NodeId(0));
+fn with_file(pairs: &[(&str, &str)]) -> MetadataImage {
+    let mut local = StaticBrokerConfig::new(NodeId(0));
     for (name, value) in pairs {
         local.set(name, value).unwrap();
     }
-    let mut image = Image::new(Arc::new(local));
-    let _ = apply(&mut image, &[Record::Node(node(0))]);
+    let mut image = MetadataImage::new(Arc::new(local));
+    let _ = apply(&mut image, &[MetadataRecord::Node(node(0))]);
     image
 }
 
@@ -66,16 +75,20 @@ fn names_that_are_illegal_taken_or_collide_are_refused() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("a.b", 1));
     for (name, kind, fragment) in [
-        ("", Kind::InvalidTopic, "empty"),
-        ("a b", Kind::InvalidTopic, "' '"),
-        ("a.b", Kind::TopicExists, "a.b"),
+        ("", ErrorKind::InvalidTopic, "empty"),
+        ("a b", ErrorKind::InvalidTopic, "' '"),
+        ("a.b", ErrorKind::TopicExists, "a.b"),
         (
             "a_b",
-            Kind::InvalidTopic,
+            ErrorKind::InvalidTopic,
             "collides with the existing topic a.b",
         ),
     ] {
-        refused(plan_create_topic(&image, &spec(name, 1), id(2)), kind, fragment);
+        assert_refused(
+            plan_create_topic(&image, &spec(name, 1), id(2)),
+            kind,
+            fragment,
+        );
     }
 }
 
@@ -84,7 +97,7 @@ fn counts_are_positive_and_bounded() {
     let image = cluster(2);
     for count in [0, -2, i32::MIN, 50_001, i32::MAX] {
         let plan = plan_create_topic(&image, &spec("t", count), id(1));
-        refused(plan, Kind::InvalidPartitions, "partitions");
+        assert_refused(plan, ErrorKind::InvalidPartitions, "partitions");
     }
     let most = plan_create_topic(&image, &spec("t", 50_000), id(1)).unwrap();
     assert_eq!(placed(&most).len(), 50_000);
@@ -92,7 +105,7 @@ fn counts_are_positive_and_bounded() {
         let mut new_topic = spec("t", 1);
         new_topic.replication = replication;
         let plan = plan_create_topic(&image, &new_topic, id(1));
-        refused(plan, Kind::InvalidReplicationFactor, fragment);
+        assert_refused(plan, ErrorKind::InvalidReplicationFactor, fragment);
     }
 }
 
@@ -104,16 +117,16 @@ fn the_cluster_has_a_bound_too() {
     }
     assert_eq!(image.partition_count(), PARTITIONS_MAX);
     let plan = plan_create_topic(&image, &spec("one", 1), id(99));
-    refused(plan, Kind::PolicyViolation, "500000");
-    let _ = image.apply(&Record::TopicDeleted(id(0)));
+    assert_refused(plan, ErrorKind::PolicyViolation, "500000");
+    let _ = image.apply(&MetadataRecord::TopicDeleted(id(0)));
     let request = NewPartitions {
         topic: "t1".into(),
         total: 50_001,
         assignments: Vec::new(),
     };
-    refused(
+    assert_refused(
         plan_add_partitions(&image, &request),
-        Kind::InvalidPartitions,
+        ErrorKind::InvalidPartitions,
         "50000",
     );
     let _ = create(&mut image, id(99), &spec("one", 50_000));
@@ -137,8 +150,8 @@ fn assignments_are_taken_as_they_are_or_refused() {
     };
     let records = plan(-1, -1, &[(1, &[2, 0]), (0, &[1, 2])]).unwrap();
     assert_eq!(placed(&records), [(0, vec![1, 2]), (1, vec![2, 0])]);
-    refused(plan(1, -1, &[(0, &[0])]), Kind::InvalidRequest, "-1");
-    refused(plan(-1, 1, &[(0, &[0])]), Kind::InvalidRequest, "-1");
+    assert_refused(plan(1, -1, &[(0, &[0])]), ErrorKind::InvalidRequest, "-1");
+    assert_refused(plan(-1, 1, &[(0, &[0])]), ErrorKind::InvalidRequest, "-1");
     type Assigned<'a> = &'a [(i32, &'a [i32])];
     let bad: [(Assigned<'_>, &str); 6] = [
         (&[(1, &[0])], "without a gap"),
@@ -149,9 +162,9 @@ fn assignments_are_taken_as_they_are_or_refused() {
         (&[(0, &[1, 1])], "twice"),
     ];
     for (assignments, fragment) in bad {
-        refused(
+        assert_refused(
             plan(-1, -1, assignments),
-            Kind::InvalidReplicaAssignment,
+            ErrorKind::InvalidReplicaAssignment,
             fragment,
         );
     }
@@ -168,33 +181,33 @@ fn configurations_of_a_new_topic_are_checked() {
         plan_create_topic(&image, &new_topic, id(1))
     };
     let good = plan(&[("cleanup.policy", Some(" compact , delete "))]).unwrap();
-    let [Record::TopicCreated(created)] = &good[..] else {
+    let [MetadataRecord::TopicCreated(created)] = &good[..] else {
         panic!("{good:?}");
     };
     assert_eq!(created.configs["cleanup.policy"], "compact,delete");
     for (configs, kind, fragment) in [
         (
             &[("retention.mss", Some("1"))][..],
-            Kind::InvalidConfig,
+            ErrorKind::InvalidConfig,
             "did you mean retention.ms?",
         ),
         (
             &[("retention.ms", None)],
-            Kind::InvalidConfig,
+            ErrorKind::InvalidConfig,
             "has no value",
         ),
         (
             &[("retention.ms", Some("soon"))],
-            Kind::InvalidConfig,
+            ErrorKind::InvalidConfig,
             "whole number",
         ),
         (
             &[("retention.ms", Some("1")), ("retention.ms", Some("2"))],
-            Kind::InvalidRequest,
+            ErrorKind::InvalidRequest,
             "twice",
         ),
     ] {
-        refused(plan(configs), kind, fragment);
+        assert_refused(plan(configs), kind, fragment);
     }
 }
 
@@ -224,7 +237,7 @@ fn partitions_are_added_where_the_topic_ends() {
             given[..],
             [
                 _,
-                Record::TopicPinned {
+                MetadataRecord::TopicPinned {
                     is_pinned: true,
                     ..
                 }
@@ -232,22 +245,22 @@ fn partitions_are_added_where_the_topic_ends() {
         ),
         "{given:?}"
     );
-    refused(plan("none", 5, &[]), Kind::UnknownTopic, "none");
+    assert_refused(plan("none", 5, &[]), ErrorKind::UnknownTopic, "none");
     for total in [2, 1, 0, -1] {
-        refused(
+        assert_refused(
             plan("t", total, &[]),
-            Kind::InvalidPartitions,
+            ErrorKind::InvalidPartitions,
             "no increase",
         );
     }
-    refused(
+    assert_refused(
         plan("t", 4, &[&[0, 1]]),
-        Kind::InvalidReplicaAssignment,
+        ErrorKind::InvalidReplicaAssignment,
         "2 new partitions",
     );
-    refused(
+    assert_refused(
         plan("t", 3, &[&[0]]),
-        Kind::InvalidReplicaAssignment,
+        ErrorKind::InvalidReplicaAssignment,
         "2 replicas",
     );
 }
@@ -267,7 +280,11 @@ fn the_brokers_own_topics_keep_their_partitions() {
             total: 51,
             assignments: Vec::new(),
         };
-        refused(plan_add_partitions(&image, &request), Kind::InvalidTopic, name);
+        assert_refused(
+            plan_add_partitions(&image, &request),
+            ErrorKind::InvalidTopic,
+            name,
+        );
     }
 }
 
@@ -275,20 +292,20 @@ fn the_brokers_own_topics_keep_their_partitions() {
 fn deletion_needs_the_topic_and_the_permission() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    refused(
+    assert_refused(
         plan_delete_topic(&image, id(2)),
-        Kind::UnknownTopicId,
+        ErrorKind::UnknownTopicId,
         "no topic",
     );
     assert_eq!(
         plan_delete_topic(&image, id(1)),
-        Ok(vec![Record::TopicDeleted(id(1))])
+        Ok(vec![MetadataRecord::TopicDeleted(id(1))])
     );
     let mut image = with_file(&[("delete.topic.enable", "false")]);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    refused(
+    assert_refused(
         plan_delete_topic(&image, id(1)),
-        Kind::DeletionDisabled,
+        ErrorKind::DeletionDisabled,
         "delete.topic.enable",
     );
 }
@@ -302,22 +319,24 @@ fn change(name: &str, operation: ConfigOperation, value: Option<&str>) -> Config
 }
 
 /// Returns the changed values of the only record, or nothing if there is no record.
-fn changed(records: &[Record]) -> Vec<(String, Option<String>)> {
+fn changed(records: &[MetadataRecord]) -> Vec<(String, Option<String>)> {
     match records {
         [] => Vec::new(),
-        [Record::ConfigsChanged(changed)] => changed.changes.clone().into_iter().collect(),
+        [MetadataRecord::ConfigsChanged(changed)] => changed.changes.clone().into_iter().collect(),
         other => panic!("{other:?}"),
     }
 }
 
 /// Many clients resend all keys that they know when they change one.
 #[test]
-fn partitions_stay_where_they_were_placed_though_nobody_names_that/*>replacing_all_configs_keeps_the_balance_setting*/() {
+fn replacing_all_configs_keeps_the_balance_setting() {
     use ConfigOperation::Set;
     let mut image = cluster(1);
     let mut new_topic = spec("t", 1);
     let balance = "corelog.balance.enable";
-    new_topic.configs.push((balance.into(), Some("false".into())));
+    new_topic
+        .configs
+        .push((balance.into(), Some("false".into())));
     let _ = create(&mut image, id(1), &new_topic);
     let topic = ConfigResource::Topic("t".into());
     let plan = |name: &str, value: &str| {
@@ -371,43 +390,44 @@ fn configurations_change_and_only_what_differs_is_written() {
         [none("retention.ms"), some("segment.ms", "9")]
     );
     let refuse = |changes: &[ConfigChange], kind, fragment| {
-        refused(plan_configs(&image, &topic, changes, false), kind, fragment);
+        assert_refused(plan_configs(&image, &topic, changes, false), kind, fragment);
     };
     let wrong = [set("cleanup.policy", "remove")];
-    refuse(&wrong, Kind::InvalidConfig, "cleanup.policy");
+    refuse(&wrong, ErrorKind::InvalidConfig, "cleanup.policy");
     let no_list = [change("retention.ms", Append, Some("5"))];
-    refuse(&no_list, Kind::InvalidConfig, "not a list");
+    refuse(&no_list, ErrorKind::InvalidConfig, "not a list");
     let twice = [set("retention.ms", "1"), set("retention.ms", "2")];
-    refuse(&twice, Kind::InvalidRequest, "twice");
+    refuse(&twice, ErrorKind::InvalidRequest, "twice");
     let no_value = [change("retention.ms", Set, None)];
-    refuse(&no_value, Kind::InvalidConfig, "no value");
+    refuse(&no_value, ErrorKind::InvalidConfig, "no value");
 }
 
 #[test]
 fn configurations_of_groups_stay_within_what_brokers_permit() {
     let mut image = cluster(1);
     let group = ConfigResource::Group("billing".into());
-    let plan =
-        |image: &Image, changes: &[ConfigChange]| plan_configs(image, &group, changes, false);
+    let plan = |image: &MetadataImage, changes: &[ConfigChange]| {
+        plan_configs(image, &group, changes, false)
+    };
     let start = plan(&image, &[set("share.auto.offset.reset", "earliest")]).unwrap();
     let _ = image.apply(&start[0]);
     assert_eq!(
-        image.group_settings("billing").share.start,
-        ShareStart::Earliest
+        image.group_settings("billing").share.offset_reset,
+        ShareOffsetReset::Earliest
     );
     assert_eq!(
-        image.group_settings("other").share.start,
-        ShareStart::Latest
+        image.group_settings("other").share.offset_reset,
+        ShareOffsetReset::Latest
     );
     assert_eq!(image.configured_groups().collect::<Vec<_>>(), ["billing"]);
     let short = plan(&image, &[set("consumer.session.timeout.ms", "10000")]);
-    refused(
+    assert_refused(
         short,
-        Kind::InvalidConfig,
+        ErrorKind::InvalidConfig,
         "group.consumer.min.session.timeout.ms",
     );
     let unknown = plan(&image, &[set("retention.ms", "1")]);
-    refused(unknown, Kind::InvalidConfig, "no group configuration");
+    assert_refused(unknown, ErrorKind::InvalidConfig, "no group configuration");
     let gone = plan(
         &image,
         &[change(
@@ -422,41 +442,41 @@ fn configurations_of_groups_stay_within_what_brokers_permit() {
 }
 
 #[test]
-fn configurations_of_brokers_say_what_can_be_changed_how/*>a_refused_broker_config_explains_how_to_change_it*/() {
+fn a_refused_broker_config_explains_how_to_change_it() {
     let image = cluster(1);
     let broker = ConfigResource::Broker(NodeId(0));
     let plan = |resource: &ConfigResource, name: &str, value: &str| {
         plan_configs(&image, resource, &[set(name, value)], false)
     };
     let records = plan(&broker, "log.retention.ms", "5").unwrap();
-    let [Record::ConfigsChanged(changed)] = &records[..] else {
+    let [MetadataRecord::ConfigsChanged(changed)] = &records[..] else {
         panic!("{records:?}");
     };
     assert_eq!(changed.scope, ConfigScope::Broker(NodeId(0)));
     // The section is that of the configuration file.
-    refused(
+    assert_refused(
         plan(&broker, "socket.request.max.bytes", "5000000"),
-        Kind::InvalidRequest,
+        ErrorKind::InvalidRequest,
         "under [broker]",
     );
-    refused(
+    assert_refused(
         plan(&broker, "log.dirs", "/x"),
-        Kind::InvalidRequest,
+        ErrorKind::InvalidRequest,
         "--data",
     );
-    refused(
+    assert_refused(
         plan(&broker, "log.retention.mss", "5"),
-        Kind::InvalidConfig,
+        ErrorKind::InvalidConfig,
         "did you mean log.retention.ms?",
     );
-    refused(
+    assert_refused(
         plan(&ConfigResource::Broker(NodeId(9)), "log.retention.ms", "5"),
-        Kind::InvalidRequest,
+        ErrorKind::InvalidRequest,
         "broker 9",
     );
-    refused(
+    assert_refused(
         plan(&ConfigResource::Topic("t".into()), "retention.ms", "5"),
-        Kind::UnknownTopic,
+        ErrorKind::UnknownTopic,
         "t",
     );
 }
@@ -468,20 +488,20 @@ fn configurations_that_contradict_each_other_are_refused() {
     let session = "group.consumer.session.timeout.ms";
     for resource in [ConfigResource::Brokers, ConfigResource::Broker(NodeId(0))] {
         let plan = |changes: &[ConfigChange]| plan_configs(&image, &resource, changes, false);
-        refused(
+        assert_refused(
             plan(&[set(heartbeat, "45000")]),
-            Kind::InvalidConfig,
+            ErrorKind::InvalidConfig,
             session,
         );
-        refused(
+        assert_refused(
             plan(&[set(session, "5000")]),
-            Kind::InvalidConfig,
+            ErrorKind::InvalidConfig,
             heartbeat,
         );
         assert!(plan(&[set(heartbeat, "50000"), set(session, "50001")]).is_ok());
-        refused(
+        assert_refused(
             plan(&[set("log.retention.ms", "0")]),
-            Kind::InvalidConfig,
+            ErrorKind::InvalidConfig,
             "at least 1, or -1",
         );
     }
@@ -492,20 +512,20 @@ fn configurations_that_contradict_each_other_are_refused() {
         .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
         .to_vec();
     let plan = plan_create_topic(&image, &new_topic, id(1));
-    refused(plan, Kind::InvalidConfig, most);
+    assert_refused(plan, ErrorKind::InvalidConfig, most);
     new_topic.configs[1].1 = Some("10".into());
     let _ = create(&mut image, id(1), &new_topic);
     let topic = ConfigResource::Topic("t".into());
     let plan = plan_configs(&image, &topic, &[set(most, "9")], false);
-    refused(plan, Kind::InvalidConfig, least);
+    assert_refused(plan, ErrorKind::InvalidConfig, least);
 }
 
 #[test]
 fn a_cluster_begins_once_and_nodes_are_written_when_they_differ() {
-    let mut image = Image::default();
+    let mut image = MetadataImage::default();
     let voters = [voter(1), voter(2)];
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &voters);
-    assert_eq!(records[0], Record::Cluster(ClusterId([5; 16])));
+    assert_eq!(records[0], MetadataRecord::Cluster(ClusterId([5; 16])));
     let _ = apply(&mut image, &records);
     assert_eq!(image.voters(), voters);
     assert_eq!(plan_bootstrap(&image, ClusterId([6; 16]), &[voter(3)]), []);
@@ -516,94 +536,94 @@ fn a_cluster_begins_once_and_nodes_are_written_when_they_differ() {
     moved.port = 1;
     assert_eq!(
         plan_register_node(&image, &moved),
-        Ok(vec![Record::Node(moved.clone())])
+        Ok(vec![MetadataRecord::Node(moved.clone())])
     );
     let bad = [
         (
             "id",
-            crate::Node {
+            crate::NodeRegistration {
                 id: NodeId(-1),
                 ..node(1)
             },
         ),
         (
             "cores",
-            crate::Node {
+            crate::NodeRegistration {
                 cores: 0,
                 ..node(1)
             },
         ),
         (
             "host",
-            crate::Node {
+            crate::NodeRegistration {
                 host: String::new(),
                 ..node(1)
             },
         ),
-        ("port", crate::Node { port: 0, ..node(1) }),
+        ("port", crate::NodeRegistration { port: 0, ..node(1) }),
     ];
     for (field, node) in bad {
         let plan = plan_register_node(&image, &node);
-        refused(plan, Kind::InvalidRequest, field);
+        assert_refused(plan, ErrorKind::InvalidRequest, field);
     }
 }
 
 #[test]
 fn a_cluster_of_the_first_release_gets_what_it_lacks() {
-    let mut image = Image::default();
-    let old = crate::Node {
-        versions: 1..=1,
+    let mut image = MetadataImage::default();
+    let old = crate::NodeRegistration {
+        supported_levels: 1..=1,
         ..node(1)
     };
-    let level = |level| Record::Feature {
+    let level = |level| MetadataRecord::Feature {
         name: crate::LEVEL_FEATURE.into(),
         level,
     };
     let first = [
-        Record::Cluster(ClusterId([5; 16])),
+        MetadataRecord::Cluster(ClusterId([5; 16])),
         level(1),
-        Record::Node(old),
+        MetadataRecord::Node(old),
     ];
     let _ = apply(&mut image, &first);
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(1)]);
-    assert_eq!(records, [level(2), Record::Voters(vec![voter(1)])]);
-    let new = crate::Node {
+    assert_eq!(records, [level(2), MetadataRecord::Voters(vec![voter(1)])]);
+    let new = crate::NodeRegistration {
         incarnation: 7,
         ..node(1)
     };
     let records = plan_register_node(&image, &new).unwrap();
-    assert_eq!(records, [Record::Node(new.clone())]);
+    assert_eq!(records, [MetadataRecord::Node(new.clone())]);
     let _ = apply(&mut image, &records);
-    let emptied = crate::Node {
+    let emptied = crate::NodeRegistration {
         incarnation: 8,
         ..new
     };
     let plan = plan_register_node(&image, &emptied);
-    refused(plan, Kind::InvalidRequest, "another data directory");
+    assert_refused(plan, ErrorKind::InvalidRequest, "another data directory");
 }
 
 #[test]
 fn a_data_directory_takes_the_place_of_a_lost_one_and_not_the_other_way_round() {
-    let lost = crate::Node {
+    let lost = crate::NodeRegistration {
         incarnation: 7,
         ..node(1)
     };
-    let new = crate::Node {
-        incarnation: corelog_base::successor(7, 1),
+    let new = crate::NodeRegistration {
+        incarnation: corelog_base::next_incarnation(7, 1),
         ..node(1)
     };
-    let mut image = Image::default();
-    let _ = apply(&mut image, &[Record::Node(lost.clone())]);
+    let mut image = MetadataImage::default();
+    let _ = apply(&mut image, &[MetadataRecord::Node(lost.clone())]);
     let records = plan_register_node(&image, &new).unwrap();
-    assert_eq!(records, [Record::Node(new)]);
+    assert_eq!(records, [MetadataRecord::Node(new)]);
     let _ = apply(&mut image, &records);
     let plan = plan_register_node(&image, &lost);
-    refused(plan, Kind::InvalidRequest, "another data directory");
+    assert_refused(plan, ErrorKind::InvalidRequest, "another data directory");
 }
 
 #[test]
 fn topics_have_three_replicas_once_there_were_three_members() {
-    let factors = |image: &Image| {
+    let factors = |image: &MetadataImage| {
         let broker = image.broker_settings();
         let internal = (
             broker.groups.offsets_replication,
@@ -621,18 +641,18 @@ fn topics_have_three_replicas_once_there_were_three_members() {
     let mut named = described.filter(|c| c.name == "default.replication.factor");
     assert_eq!(named.next().unwrap().value.as_deref(), Some("3"));
     // The default stays after the cluster has shrunk, because a snapshot keeps it.
-    let Record::Snapshot(mut snapshot) = image.snapshot() else {
+    let MetadataRecord::Snapshot(mut snapshot) = image.snapshot() else {
         panic!("a snapshot");
     };
     snapshot.nodes.truncate(1);
-    let _ = image.apply(&Record::Snapshot(snapshot));
+    let _ = image.apply(&MetadataRecord::Snapshot(snapshot));
     assert_eq!(factors(&image), (3, 3, 3));
     // New topics get as many as there are nodes.
     let records = plan_create_topic(&image, &spec("u", 2), id(2)).unwrap();
     assert!(placed(&records).iter().all(|(_, nodes)| nodes.len() == 1));
     // Initial members count although they have not registered yet.
-    let mut image = Image::default();
-    let _ = image.apply(&Record::Voters(vec![voter(1), voter(2), voter(3)]));
+    let mut image = MetadataImage::default();
+    let _ = image.apply(&MetadataRecord::Voters(vec![voter(1), voter(2), voter(3)]));
     assert_eq!(factors(&image), (3, 3, 3));
     assert_eq!((image.replicas_max(), cluster(2).replicas_max()), (3, 2));
     // A configured value wins.
@@ -641,17 +661,17 @@ fn topics_have_three_replicas_once_there_were_three_members() {
         ("offsets.topic.replication.factor", "1"),
         ("transaction.state.log.replication.factor", "4"),
     ]);
-    let _ = apply(&mut image, &[1, 2].map(|n| Record::Node(node(n))));
+    let _ = apply(&mut image, &[1, 2].map(|n| MetadataRecord::Node(node(n))));
     assert_eq!(factors(&image), (2, 1, 4));
 }
 
 /// Only a configured replication factor can make the creation fail.
 #[test]
 fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_replicas() {
-    let check = |mut image: Image, expected: Option<usize>| {
-        let _ = image.apply(&Record::Voters(vec![voter(0)]));
+    let check = |mut image: MetadataImage, expected: Option<usize>| {
+        let _ = image.apply(&MetadataRecord::Voters(vec![voter(0)]));
         for node in [1, 2].map(NodeId) {
-            let _ = image.apply(&Record::NodeRemoved(node));
+            let _ = image.apply(&MetadataRecord::NodeRemoved(node));
         }
         let planned = plan_create_topic(&image, &spec("t", 1), id(1));
         let factors = planned.map(|records| placed(&records)[0].1.len());
@@ -659,7 +679,10 @@ fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_replicas() {
     };
     check(cluster(3), Some(1));
     let mut image = with_file(&[("default.replication.factor", "3")]);
-    let _ = apply(&mut image, &[0, 1, 2].map(|n| Record::Node(node(n))));
+    let _ = apply(
+        &mut image,
+        &[0, 1, 2].map(|n| MetadataRecord::Node(node(n))),
+    );
     check(image, None);
 }
 
@@ -669,14 +692,14 @@ fn producer_ids_come_in_blocks_that_do_not_overlap() {
     let mut end = 0;
     for _ in 0..3 {
         let (ids, records) = plan_producer_ids(&image);
-        assert_eq!(ids, end..end + PRODUCER_IDS_A_BLOCK);
+        assert_eq!(ids, end..end + PRODUCER_IDS_PER_BLOCK);
         let _ = apply(&mut image, &records);
         end = ids.end;
     }
 }
 
 #[test]
-fn names_that_come_twice/*>duplicate_names_are_found*/() {
-    let duplicates = repeated(["a", "b", "a", "c", "c"].into_iter());
+fn duplicate_names_are_found() {
+    let duplicates = find_duplicates(["a", "b", "a", "c", "c"].into_iter());
     assert_eq!(duplicates.into_iter().collect::<Vec<_>>(), ["a", "c"]);
 }

@@ -19,50 +19,52 @@
 //!
 //! Each round starts from the image, so the next controller continues where this one has stopped.
 
-use super::cluster::plan_level;
-use super::layout::{Layout, Origin};
-use super::{counts, disks, drain, leaders, membership, racks, redirect, replication};
-use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record};
-use crate::{Image, Observed};
+use super::cluster::plan_automatic_upgrade;
+use super::layout::{PlanOrigin, PlannedLayout};
+use super::{disks, drain, leaders, membership, racks, redirect, replica_counts, replication};
+use crate::record::{
+    LEVEL_OF_MOVES, MetadataRecord, MoveReason, PartitionMove, PartitionRegistration,
+};
+use crate::{MetadataImage, ObservedState};
 
 /// The most moves that the planner keeps in progress at once. Moves that a client has requested
 /// don't count.
-const MOVES_MAX/*>CONCURRENT_MOVES_MAX*/: usize = 20;
+const CONCURRENT_MOVES_MAX: usize = 20;
 
 /// The functions that plan moves for each goal, the highest goal first.
-const STEPS/*>GOAL_STEPS*/: [fn(&mut Layout<'_>); 8] = [
-    redirect::redirect_hopeless_moves,
+const GOAL_STEPS: [fn(&mut PlannedLayout<'_>); 8] = [
+    redirect::redirect_stuck_moves,
     drain::empty_drained_nodes,
     replication::grow_internal_topics,
     racks::spread_over_racks,
     disks::relieve_short_disks,
-    disks::even_out_bytes,
-    counts::even_out_replicas,
-    leaders::even_out_leaders,
+    disks::balance_disk_usage,
+    replica_counts::balance_replica_counts,
+    leaders::balance_leaders,
 ];
 
 /// Runs one round of the background planner, and returns its records: a higher feature level, or
 /// changes of the metadata's members, replica moves and ACL enforcement.
 ///
 /// Returns none if there is nothing to do until the cluster changes.
-pub fn plan_steps/*>plan_maintenance*/(image: &Image, observed: &Observed) -> Vec<Record> {
-    let upgrade = plan_level(image);
-    if !upgrade.is_empty() || image.level() < LEVEL_OF_MOVES {
+pub fn plan_maintenance(image: &MetadataImage, observed: &ObservedState) -> Vec<MetadataRecord> {
+    let upgrade = plan_automatic_upgrade(image);
+    if !upgrade.is_empty() || image.feature_level() < LEVEL_OF_MOVES {
         return upgrade;
     }
-    let mut records = membership::plan_members(image, observed);
+    let mut records = membership::plan_metadata_members(image, observed);
     records.extend(plan_moves(image, observed));
     records.extend(image.plan_acl_scope());
     records
 }
 
 /// Returns the moves for the highest goal that any move can improve.
-fn plan_moves(image: &Image, observed: &Observed) -> Vec<Record> {
+fn plan_moves(image: &MetadataImage, observed: &ObservedState) -> Vec<MetadataRecord> {
     let moves_max = free_slots(image, observed);
-    let mut layout = Layout::new(image, observed, Origin::Planner { moves_max });
-    for step in STEPS {
+    let mut layout = PlannedLayout::new(image, observed, PlanOrigin::Planner { moves_max });
+    for step in GOAL_STEPS {
         step(&mut layout);
-        if layout.has_planned() {
+        if layout.has_planned_moves() {
             break;
         }
     }
@@ -71,19 +73,19 @@ fn plan_moves(image: &Image, observed: &Observed) -> Vec<Record> {
 
 /// Returns how many more moves the planner may start. A move that waits for an unreachable node
 /// takes no slot.
-fn free_slots(image: &Image, observed: &Observed) -> usize {
-    let can_progress = |partition: &Partition, moving: &Moving| {
+fn free_slots(image: &MetadataImage, observed: &ObservedState) -> usize {
+    let can_progress = |partition: &PartitionRegistration, moving: &PartitionMove| {
         let mut target = moving.target.iter().map(|member| member.node);
         observed.reaches_majority(&partition.replica_nodes())
             && target.all(|node| partition.has_replica_on(node) || observed.is_reachable(node))
     };
-    let in_progress = image
-        .moves()
-        .filter(|(_, partition, m)| m.reason != MoveReason::Asked && can_progress(partition, m));
+    let in_progress = image.moves().filter(|(_, partition, m)| {
+        m.reason != MoveReason::Requested && can_progress(partition, m)
+    });
     let epochs: Vec<u32> = in_progress.map(|(_, _, moving)| moving.epoch).collect();
     let are_all_slow = epochs.iter().all(|e| observed.slow_moves.contains(e));
     // If all moves are slow, allow one more, so that moves which never end don't block the rest.
-    MOVES_MAX
+    CONCURRENT_MOVES_MAX
         .saturating_sub(epochs.len())
         .max(usize::from(are_all_slow))
 }

@@ -1,13 +1,14 @@
-//! The planner on random clusters with random histories: racks, disks of different sizes, dead and lagging nodes.
+//! The planner on random clusters with random histories: racks, disks of different sizes, dead and
+//! lagging nodes.
 //!
 //! The properties: the planner terminates, no round makes a higher goal worse, and in the end no
 //! single move could improve a goal. The goals are measured here, without the planner's code.
 
 use corelog_base::{NodeId, Random};
 
-use super::plan_steps;
-use crate::plan::world::World;
-use crate::record::{MoveReason, NodeState, Partition, Record};
+use super::plan_maintenance;
+use crate::plan::world::ModelCluster;
+use crate::record::{MetadataRecord, MoveReason, NodeState, PartitionRegistration};
 use crate::testing::spec;
 
 const SEEDS: u64 = 100;
@@ -18,28 +19,28 @@ const ROUNDS_MAX: usize = 400;
 const EPSILON: f64 = 1e-10;
 
 /// One seed's cluster, and the source of its random events.
-struct Case/*>RandomHistory*/ {
+struct RandomHistory {
     seed: u64,
     random: Random,
-    world: World,
+    world: ModelCluster,
     racks: &'static [&'static str],
     /// The number of moves that were planned for balance.
-    balanced/*>balancing_moves*/: usize,
+    balancing_moves: usize,
 }
 
 #[test]
 fn the_planner_ends_keeps_higher_goals_and_reaches_what_it_can() {
     let mut balanced = 0;
     for seed in 0..SEEDS {
-        let mut case = Case::new(seed);
+        let mut case = RandomHistory::new(seed);
         for _ in 0..EVENTS {
-            case.event();
-            case.round();
+            case.random_event();
+            case.run_round();
             let random = &mut case.random;
-            case.world.arrive(|| random.chance(600));
+            case.world.complete_moves(|| random.chance(600));
             // Otherwise the planner works with reports from before these moves ended.
             if case.random.chance(700) {
-                case.world.measure();
+                case.world.report_disks();
             }
         }
         case.finish();
@@ -47,12 +48,12 @@ fn the_planner_ends_keeps_higher_goals_and_reaches_what_it_can() {
         for partition in case.world.partitions() {
             case.check_partition(partition);
         }
-        balanced += case.balanced;
+        balanced += case.balancing_moves;
     }
     assert!(balanced > 5 * SEEDS as usize, "{balanced} moves");
 }
 
-impl Case {
+impl RandomHistory {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let racks: [&[&str]; 4] = [
@@ -65,9 +66,9 @@ impl Case {
         let mut case = Self {
             seed,
             random,
-            world: World::new(&racks[..1]),
+            world: ModelCluster::new(&racks[..1]),
             racks,
-            balanced: 0,
+            balancing_moves: 0,
         };
         case.world.capacities.insert(NodeId(0), 20_000);
         for _ in 0..1 + case.random.below(4) {
@@ -83,7 +84,7 @@ impl Case {
     }
 
     /// Applies one random event. A refused request of an operator is ignored.
-    fn event/*>random_event*/(&mut self) {
+    fn random_event(&mut self) {
         let nodes = self.world.capacities.len();
         let node = NodeId(self.random.below(nodes as u64) as i32);
         let topic = format!("t{}", self.random.below(4));
@@ -109,32 +110,32 @@ impl Case {
                 self.world.observed.out_of_sync = hosted.map(|p| (p.group, node)).collect();
             }
             7 => {
-                let before: Vec<Partition> = self.world.partitions().cloned().collect();
+                let before: Vec<PartitionRegistration> = self.world.partitions().cloned().collect();
                 if self.world.set_factor(&topic, factor).is_ok() {
                     self.check_quorums(&before);
                 }
             }
-            8 | 9 => self.grow(),
+            8 | 9 => self.grow_partitions(),
             _ => {
                 let mut spec = spec(&topic, 1 + self.random.below(8) as i32);
                 spec.replication = factor as i16;
                 if self.world.create(&spec).is_ok() {
-                    self.grow();
+                    self.grow_partitions();
                 }
             }
         }
     }
 
     /// Adds bytes to each partition whose disks have space.
-    fn grow/*>grow_partitions*/(&mut self) {
+    fn grow_partitions(&mut self) {
         for partition in self.world.partitions().cloned().collect::<Vec<_>>() {
             let extra_bytes = self.random.below(30).pow(2);
             let mut nodes = partition.members().map(|member| member.node);
-            if nodes.all(|node| self.peak(node, extra_bytes) <= 0.94) {
+            if nodes.all(|node| self.peak_usage(node, extra_bytes) <= 0.94) {
                 *self.world.bytes.entry(partition.group).or_default() += extra_bytes;
             }
         }
-        self.world.measure();
+        self.world.report_disks();
     }
 
     /// Returns the node's disk usage after all moves, with `extra_bytes` added.
@@ -144,7 +145,7 @@ impl Case {
     }
 
     /// Returns the node's disk usage with both its arriving and its leaving replicas.
-    fn peak/*>peak_usage*/(&self, node: NodeId, extra_bytes: u64) -> f64 {
+    fn peak_usage(&self, node: NodeId, extra_bytes: u64) -> f64 {
         let hosted = self.world.partitions();
         let hosted = hosted.filter(|p| p.members().any(|member| member.node == node));
         let bytes: u64 = hosted.map(|partition| self.world.bytes_of(partition)).sum();
@@ -152,7 +153,7 @@ impl Case {
     }
 
     /// Returns the nodes that are active and not lost.
-    fn staying/*>live_nodes*/(&self) -> Vec<NodeId> {
+    fn live_nodes(&self) -> Vec<NodeId> {
         let nodes = self.world.image.nodes();
         let active = nodes.filter(|node| node.state == NodeState::Active);
         let active = active.map(|node| node.id);
@@ -160,8 +161,8 @@ impl Case {
         active.filter(|node| !lost.contains(node)).collect()
     }
 
-    fn mean/*>mean_usage*/(&self) -> f64 {
-        let nodes = self.staying();
+    fn mean_usage(&self) -> f64 {
+        let nodes = self.live_nodes();
         let bytes: u64 = nodes.iter().map(|n| self.world.target_bytes(*n)).sum();
         let capacity: u64 = nodes.iter().map(|n| self.world.capacities[n]).sum();
         (bytes + 1) as f64 / (capacity + 1) as f64
@@ -169,35 +170,39 @@ impl Case {
 
     /// Returns how far racks, free space, bytes and replica counts are from their goals after all
     /// moves.
-    fn distance/*>goal_distances*/(&self) -> [f64; 4] {
+    fn goal_distances(&self) -> [f64; 4] {
         let world = &self.world;
-        let mean = self.mean();
+        let mean = self.mean_usage();
         let pairs = world
             .partitions()
             .map(|p| world.rack_pairs(&p.target_nodes()));
         let mut distance = [pairs.sum::<usize>() as f64, 0.0, 0.0, 0.0];
-        for node in self.staying() {
+        for node in self.live_nodes() {
             let usage = self.usage(node, 0);
             let capacity = world.capacities[&node] as f64;
             distance[1] += (usage - 0.8).max(0.0) * capacity;
             distance[2] += (usage - mean - 0.05).max(0.0).powi(2) * capacity;
-            distance[3] += f64::from(world.image.load().of(node).replicas).powi(2);
+            distance[3] += f64::from(world.image.load().node_counts(node).replicas).powi(2);
         }
         distance
     }
 
     /// Runs and checks one round of the planner. Returns whether it has planned anything.
-    fn round/*>run_round*/(&mut self) -> bool {
+    fn run_round(&mut self) -> bool {
         let seed = self.seed;
-        let before: Vec<Partition> = self.world.partitions().cloned().collect();
-        let peaks = self.world.capacities.keys().map(|n| (*n, self.peak(*n, 0)));
+        let before: Vec<PartitionRegistration> = self.world.partitions().cloned().collect();
+        let peaks = self
+            .world
+            .capacities
+            .keys()
+            .map(|n| (*n, self.peak_usage(*n, 0)));
         let peaks: Vec<(NodeId, f64)> = peaks.collect();
-        let distance = self.distance();
+        let distance = self.goal_distances();
         let voters = self.world.voters();
-        let records = plan_steps(&self.world.image, &self.world.observed);
+        let records = plan_maintenance(&self.world.image, &self.world.observed);
         // Other moves serve the quorum or an operator, which come before racks.
         let balances = records.iter().filter(|record| match record {
-            Record::Moving {
+            MetadataRecord::MoveStarted {
                 topic,
                 partition,
                 moving,
@@ -209,11 +214,11 @@ impl Case {
             _ => false,
         });
         let balances = balances.count();
-        self.balanced += balances;
+        self.balancing_moves += balances;
         self.world.apply(&records);
         self.check_quorums(&before);
         for (node, before) in peaks {
-            let peak = self.peak(node, 0);
+            let peak = self.peak_usage(node, 0);
             assert!(
                 peak <= before.max(0.9),
                 "seed {seed}: node {node} at {peak}"
@@ -227,7 +232,7 @@ impl Case {
             );
         }
         if balances > 0 {
-            let after = self.distance();
+            let after = self.goal_distances();
             let mut goals = distance.iter().zip(after);
             let first = goals.find(|(before, after)| (*before - after).abs() > EPSILON);
             let is_better = first.is_none_or(|(before, after)| after < *before);
@@ -237,7 +242,7 @@ impl Case {
     }
 
     /// Checks that each partition with a new target has a quorum there.
-    fn check_quorums(&self, before: &[Partition]) {
+    fn check_quorums(&self, before: &[PartitionRegistration]) {
         for (before, after) in before.iter().zip(self.world.partitions()) {
             let nodes = after.target_nodes();
             // Replicas that are only added vote once they have caught up.
@@ -252,11 +257,11 @@ impl Case {
     fn finish(&mut self) {
         self.world.observed.lost = self.world.observed.unreachable.clone();
         for _ in 0..ROUNDS_MAX {
-            let has_arrived = self.world.arrive(|| true);
-            self.world.measure();
+            let has_arrived = self.world.complete_moves(|| true);
+            self.world.report_disks();
             let stuck = self.world.image.moves().map(|(.., moving)| moving.epoch);
             self.world.observed.slow_moves = stuck.collect();
-            if !self.round() && !has_arrived {
+            if !self.run_round() && !has_arrived {
                 return;
             }
         }
@@ -265,7 +270,7 @@ impl Case {
 
     /// Checks that the voters survive the loss of a rack if any three or five live nodes would.
     fn check_voters(&self) {
-        let living = self.staying();
+        let living = self.live_nodes();
         let survives = |voters: &[NodeId]| {
             living.iter().all(|dead| {
                 let is_left = |voter: &&NodeId| {
@@ -286,16 +291,16 @@ impl Case {
     }
 
     /// Checks that no move of this partition would improve a goal without harming a higher one.
-    fn check_partition(&self, partition: &Partition) {
+    fn check_partition(&self, partition: &PartitionRegistration) {
         let world = &self.world;
         let nodes = partition.target_nodes();
         if partition.moving.is_some() || !world.has_quorum(partition, &nodes) {
             return;
         }
-        let live = self.staying();
+        let live = self.live_nodes();
         let bytes = world.bytes_of(partition);
         let mut recipients = live.clone();
-        recipients.retain(|node| !nodes.contains(node) && self.peak(*node, bytes) <= 0.9);
+        recipients.retain(|node| !nodes.contains(node) && self.peak_usage(*node, bytes) <= 0.9);
         let check = |is_reached: bool, goal: &str| {
             assert!(is_reached, "seed {}: {goal}: {partition:?}", self.seed);
         };
@@ -315,13 +320,14 @@ impl Case {
                     continue;
                 }
                 check(bytes == 0 || self.usage(*from, 0) <= 0.8, "free space");
-                let replicas = |node: NodeId| u64::from(world.image.load().of(node).replicas);
+                let replicas =
+                    |node: NodeId| u64::from(world.image.load().node_counts(node).replicas);
                 let is_large = bytes > 0 && bytes * replicas(*from) >= world.target_bytes(*from);
-                let band = self.mean() + 0.05;
+                let band = self.mean_usage() + 0.05;
                 let evens = self.usage(*from, 0) > band && self.usage(*to, bytes) <= band;
                 check(!(is_in_sync && is_large && evens), "bytes");
                 let is_idle = replicas(*to) == 0 && replicas(*from) >= 2 * live.len() as u64;
-                let has_space = self.usage(*to, bytes) <= self.mean()
+                let has_space = self.usage(*to, bytes) <= self.mean_usage()
                     && world.capacities[to] >= world.capacities.values().sum::<u64>() / 4;
                 check(!(is_in_sync && is_idle && has_space), "replicas");
             }
@@ -331,10 +337,10 @@ impl Case {
 
     /// Returns whether the leader exceeds its share by a tenth while an in-sync replica leads
     /// clearly less, also within this topic.
-    fn has_better_leader(&self, partition: &Partition) -> bool {
+    fn has_better_leader(&self, partition: &PartitionRegistration) -> bool {
         let image = &self.world.image;
-        let live = self.staying();
-        let leads = |node: NodeId| image.load().of(node).leads as usize;
+        let live = self.live_nodes();
+        let leads = |node: NodeId| image.load().node_counts(node).leaders as usize;
         let mut topics = image.topics();
         let topic = topics.find(|t| t.partitions().contains(partition)).unwrap();
         let led = topic.partitions().iter().map(|p| p.target()[0].node);
@@ -344,7 +350,10 @@ impl Case {
         let from = nodes[0];
         let is_better = |to: &NodeId| {
             let is_fit = self.world.observed.is_in_sync(partition.group, *to);
-            is_fit && live.contains(to) && leads(*to) + 2 <= leads(from) && in_topic(*to) < in_topic(from)
+            is_fit
+                && live.contains(to)
+                && leads(*to) + 2 <= leads(from)
+                && in_topic(*to) < in_topic(from)
         };
         let is_busy = live.contains(&from) && leads(from) * live.len() * 10 > total * 11;
         is_busy && nodes.iter().any(is_better)

@@ -1,8 +1,8 @@
 //! Plans changes of users, ACLs and quotas.
 
-use super::cluster::require_level;
-use crate::record::{LEVEL_OF_POLICY, Record};
-use crate::{Error, Image, PolicyRequest};
+use super::cluster::require_feature_level;
+use crate::record::{LEVEL_OF_POLICY, MetadataRecord};
+use crate::{Error, MetadataImage, PolicyRequest};
 
 /// Returns the records for the element with the index `part` of a request about users, ACLs or
 /// quotas.
@@ -14,24 +14,24 @@ use crate::{Error, Image, PolicyRequest};
 /// # Panics
 /// If `part` is out of range.
 pub fn plan_policy(
-    image: &Image,
+    image: &MetadataImage,
     request: &PolicyRequest,
     part: usize,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     check_policy_level(image)?;
     if let PolicyRequest::AlterQuotas { changes, .. } = request {
-        changes[part].check_level(image.level())?;
+        changes[part].check_level(image.feature_level())?;
     }
     let changes = request.plan(image.policy(), part)?;
-    Ok(changes.into_iter().map(Record::Policy).collect())
+    Ok(changes.into_iter().map(MetadataRecord::Policy).collect())
 }
 
 /// Checks that the cluster's feature level supports users, ACLs and quotas.
 ///
 /// # Errors
 /// `LevelTooLow` while a node may run a release without them.
-pub fn check_policy_level(image: &Image) -> Result<(), Error> {
-    require_level(image, LEVEL_OF_POLICY, "users, ACLs and quotas")
+pub fn check_policy_level(image: &MetadataImage) -> Result<(), Error> {
+    require_feature_level(image, LEVEL_OF_POLICY, "users, ACLs and quotas")
 }
 
 #[cfg(test)]

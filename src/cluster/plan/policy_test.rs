@@ -3,14 +3,14 @@
 use super::*;
 use crate::testing::{apply, cluster, voter};
 use crate::{
-    Acl, AclOperation, ClusterId, Credential, Kind, LEVEL_FEATURE, PatternType, Permission,
-    QuotaChange, QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange,
+    Acl, AclOperation, ClusterId, ErrorKind, LEVEL_FEATURE, PatternType, Permission, QuotaChange,
+    QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange, UserCredential,
     decode, decode_policy_request, encode, encode_policy_request,
 };
 
 /// Plans and applies a request, and returns the number of records. Checks that the request and its
 /// records survive encoding.
-fn ask/*>submit*/(image: &mut Image, request: PolicyRequest) -> Result<usize, Kind> {
+fn submit(image: &mut MetadataImage, request: PolicyRequest) -> Result<usize, ErrorKind> {
     let decoded = decode_policy_request(&encode_policy_request(&request)).unwrap();
     assert_eq!(format!("{decoded:?}"), format!("{request:?}"));
     let records = plan_policy(image, &decoded, 0).map_err(|error| error.kind)?;
@@ -20,12 +20,12 @@ fn ask/*>submit*/(image: &mut Image, request: PolicyRequest) -> Result<usize, Ki
     Ok(records.len())
 }
 
-fn credential(mechanism: ScramMechanism, iterations: u32) -> Credential {
+fn credential(mechanism: ScramMechanism, iterations: u32) -> UserCredential {
     let [stored, server] = [171, 205].map(|byte| vec![byte; mechanism.key_bytes()]);
-    Credential::new(mechanism, iterations, &[239], &stored, &server)
+    UserCredential::new(mechanism, iterations, &[239], &stored, &server)
 }
 
-fn user(name: &str, set: &[Credential], delete: &[ScramMechanism]) -> PolicyRequest {
+fn user(name: &str, set: &[UserCredential], delete: &[ScramMechanism]) -> PolicyRequest {
     PolicyRequest::AlterUsers(vec![UserChange {
         name: name.into(),
         set: set.to_vec(),
@@ -78,9 +78,9 @@ fn a_lower_level_is_refused_with_what_to_do() {
     let mut image = cluster(1);
     let name = LEVEL_FEATURE.into();
     let level = 4;
-    let _ = image.apply(&Record::Feature { name, level });
+    let _ = image.apply(&MetadataRecord::Feature { name, level });
     let error = plan_policy(&image, &first_user(), 0).unwrap_err();
-    assert_eq!(error.kind, Kind::LevelTooLow);
+    assert_eq!(error.kind, ErrorKind::FeatureLevelTooLow);
     assert!(error.message.contains("cluster upgrade finalize"));
 }
 
@@ -97,29 +97,32 @@ fn a_user_exists_while_it_has_a_credential() {
         user("ann", &[credential(Sha256, 16385)], &[]),
         user(
             "ann",
-            &[Credential::new(Sha256, 4096, b"s", b"k", b"k")],
+            &[UserCredential::new(Sha256, 4096, b"s", b"k", b"k")],
             &[],
         ),
     ] {
-        assert_eq!(ask(image, refused), Err(Kind::UnacceptableCredential));
+        assert_eq!(
+            submit(image, refused),
+            Err(ErrorKind::UnacceptableCredential)
+        );
     }
     assert!(!image.users().has_ever_had_user());
-    assert_eq!(ask(image, user("ann", &long, &[])), Ok(1));
-    assert_eq!(ask(image, user("ann", &long, &[])), Ok(0));
-    let missing = ask(image, user("ann", &short, &[Sha256]));
-    assert_eq!(missing, Err(Kind::UnknownCredential));
-    assert_eq!(ask(image, user("ann", &short, &[])), Ok(1));
-    assert_eq!(ask(image, user("ann", &[], &[Sha512])), Ok(1));
-    assert_eq!(image.users().of("ann"), short);
-    assert_eq!(ask(image, user("ann", &[], &[Sha256])), Ok(1));
+    assert_eq!(submit(image, user("ann", &long, &[])), Ok(1));
+    assert_eq!(submit(image, user("ann", &long, &[])), Ok(0));
+    let missing = submit(image, user("ann", &short, &[Sha256]));
+    assert_eq!(missing, Err(ErrorKind::UnknownCredential));
+    assert_eq!(submit(image, user("ann", &short, &[])), Ok(1));
+    assert_eq!(submit(image, user("ann", &[], &[Sha512])), Ok(1));
+    assert_eq!(image.users().credentials_of("ann"), short);
+    assert_eq!(submit(image, user("ann", &[], &[Sha256])), Ok(1));
     assert_eq!(image.users().iter().len(), 0);
     // Neither the deletion nor a snapshot brings the first administrator back.
-    let mut restored = Image::default();
+    let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
         &decode(&encode(&[image.snapshot()])).unwrap(),
     );
-    assert_eq!(ask(&mut restored, first_user()), Ok(0));
+    assert_eq!(submit(&mut restored, first_user()), Ok(0));
 }
 
 #[test]
@@ -133,7 +136,10 @@ fn acls_are_created_and_deleted_once() {
     };
     let hosts = ["", "192.0.2.0/33", "a/8", "::ffff:192.0.2.0/120"].map(from);
     for refused in [acl(""), acl(&"n".repeat(2049))].into_iter().chain(hosts) {
-        assert_eq!(ask(image, create(refused)), Err(Kind::InvalidRequest));
+        assert_eq!(
+            submit(image, create(refused)),
+            Err(ErrorKind::InvalidRequest)
+        );
     }
     for (request, records, revision) in [
         (create(acl("a")), 1, 1),
@@ -141,7 +147,7 @@ fn acls_are_created_and_deleted_once() {
         (delete(acl("b")), 0, 1),
         (delete(acl("a")), 1, 2),
     ] {
-        assert_eq!(ask(image, request), Ok(records));
+        assert_eq!(submit(image, request), Ok(records));
         assert_eq!(image.acls().revision(), revision);
     }
     assert!(image.acls().is_empty());
@@ -154,10 +160,10 @@ fn the_most_specific_quota_of_each_kind_applies() {
     let entities = || entities.as_flattened()[..8].iter().zip(1..);
     for (names, limit) in entities() {
         let set = quota(*names, QuotaKind::Fetch, Some(f64::from(limit)));
-        assert_eq!(ask(image, set), Ok(1));
+        assert_eq!(submit(image, set), Ok(1));
     }
     let other_kind = quota(["-", "*"], QuotaKind::Request, Some(0.5));
-    assert_eq!(ask(image, other_kind), Ok(1));
+    assert_eq!(submit(image, other_kind), Ok(1));
     for (names, limit) in entities() {
         let [None, Some(fetch), Some(request), None, None] = image.quotas().resolve("ann", "app")
         else {
@@ -166,12 +172,12 @@ fn the_most_specific_quota_of_each_kind_applies() {
         assert_eq!((fetch.limit, request.limit), (f64::from(limit), 0.5));
         let shared = [fetch.is_per_user, fetch.is_per_client_id];
         assert_eq!(shared, names.map(|name| name != "-"));
-        assert_eq!(ask(image, quota(*names, QuotaKind::Fetch, None)), Ok(1));
+        assert_eq!(submit(image, quota(*names, QuotaKind::Fetch, None)), Ok(1));
     }
     assert_eq!(image.quotas().iter().count(), 1);
     for wrong in [0.0, -1.0, 1.5, 1e19, f64::NAN, f64::INFINITY] {
         let set = quota(["ann", "-"], QuotaKind::Produce, Some(wrong));
-        assert_eq!(ask(image, set), Err(Kind::InvalidRequest));
+        assert_eq!(submit(image, set), Err(ErrorKind::InvalidRequest));
     }
 }
 
@@ -181,12 +187,12 @@ fn an_entry_is_compared_and_set() {
     let set = |expected: Option<u8>, value: Option<u8>| {
         PolicyRequest::set_entry("k", expected.map(|b| vec![b]), value.map(|b| vec![b]))
     };
-    assert_eq!(ask(image, set(None, Some(1))), Ok(1));
-    assert_eq!(ask(image, set(None, Some(1))), Ok(0));
-    assert_eq!(ask(image, set(None, Some(2))), Err(Kind::Conflict));
-    assert_eq!(ask(image, set(Some(1), None)), Ok(1));
+    assert_eq!(submit(image, set(None, Some(1))), Ok(1));
+    assert_eq!(submit(image, set(None, Some(1))), Ok(0));
+    assert_eq!(submit(image, set(None, Some(2))), Err(ErrorKind::Conflict));
+    assert_eq!(submit(image, set(Some(1), None)), Ok(1));
     let large = PolicyRequest::set_entry("k", None, Some(vec![0; 64 << 10]));
-    assert_eq!(ask(image, large), Err(Kind::PolicyViolation));
+    assert_eq!(submit(image, large), Err(ErrorKind::PolicyViolation));
 }
 
 #[test]
@@ -200,8 +206,11 @@ fn users_and_quotas_are_bounded() {
             let records = plan_policy(&image, &request(&n.to_string()), 0);
             let _ = apply(&mut image, &records.unwrap());
         }
-        assert_eq!(ask(&mut image, request("more")), Err(Kind::PolicyViolation));
-        assert_eq!(ask(&mut image, request("7")), Ok(0));
+        assert_eq!(
+            submit(&mut image, request("more")),
+            Err(ErrorKind::PolicyViolation)
+        );
+        assert_eq!(submit(&mut image, request("7")), Ok(0));
     }
 }
 
@@ -217,11 +226,11 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
     ] {
         let text = format!("{request:?}");
         assert!(!text.contains("171"), "{text}");
-        assert!(ask(&mut image, request).unwrap() > 0);
+        assert!(submit(&mut image, request).unwrap() > 0);
     }
-    let recovered = image.alone(ClusterId([6; 16]), voter(0), 0, |_| None);
+    let recovered = image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, |_| None);
     for record in [image.snapshot(), recovered] {
-        let mut restored = Image::default();
+        let mut restored = MetadataImage::default();
         let _ = apply(&mut restored, &decode(&encode(&[record])).unwrap());
         assert_eq!(restored.policy(), image.policy());
         assert_eq!(restored.acls().revision(), 3);
@@ -236,17 +245,20 @@ fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
     let address = |text: &str| text.parse().unwrap();
     for (ip, rate) in [(Some(address("192.0.2.1")), 7.0), (None, 2.0)] {
         let change = QuotaChange {
-            entity: QuotaEntity::of_address(ip),
+            entity: QuotaEntity::from_address(ip),
             values: vec![(QuotaKind::Connection, Some(rate))],
         };
-        assert_eq!(change.check_level(5).unwrap_err().kind, Kind::LevelTooLow);
+        assert_eq!(
+            change.check_level(5).unwrap_err().kind,
+            ErrorKind::FeatureLevelTooLow
+        );
         let request = PolicyRequest::AlterQuotas {
             changes: vec![change],
             validate_only: false,
         };
-        assert_eq!(ask(image, request), Ok(1));
+        assert_eq!(submit(image, request), Ok(1));
     }
-    let mut restored = Image::default();
+    let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
         &decode(&encode(&[image.snapshot()])).unwrap(),
@@ -255,5 +267,5 @@ fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
         .map(|text| restored.quotas().connection_rate(address(text)));
     assert_eq!(rates, [Some(7.0), Some(2.0)]);
     let for_user = quota(["ann", "-"], QuotaKind::Connection, Some(1.0));
-    assert_eq!(ask(image, for_user), Err(Kind::InvalidRequest));
+    assert_eq!(submit(image, for_user), Err(ErrorKind::InvalidRequest));
 }

@@ -3,33 +3,37 @@
 
 use std::cmp::Reverse;
 
-use corelog_base::{ColdSort, GroupId, Member, NodeId};
+use corelog_base::{ColdSort, GroupId, NodeId, RaftMember};
 
 use crate::record::NodeState;
-use crate::{Image, Observed};
+use crate::{MetadataImage, ObservedState};
 
 /// The possible sizes of the controller quorum. An even number tolerates no more failures than one
 /// voter less, and more than five only slow down each change.
-const SIZES/*>QUORUM_SIZES*/: [usize; 2] = [3, 5];
+const QUORUM_SIZES: [usize; 2] = [3, 5];
 
 /// Chooses the voters among the `members` of the metadata's group, sorted by node id.
 ///
 /// A voter keeps its vote during a restart, so an unreachable node counts as dead only once it is
 /// lost. But if the voters change anyway, only the nodes that are in sync now count as alive.
-pub(super) fn choose_voters(image: &Image, observed: &Observed, members: &[Member]) -> Vec<Member> {
+pub(super) fn choose_voters(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    members: &[RaftMember],
+) -> Vec<RaftMember> {
     let current = image.voters();
-    let may_vote = |member: &Member| {
+    let may_vote = |member: &RaftMember| {
         let node = image.node(member.node);
         node.is_some_and(|node| node.state != NodeState::Leaving)
             && (current.contains(member) || observed.is_reachable(member.node))
     };
-    let candidates: Vec<Member> = members.iter().copied().filter(may_vote).collect();
-    let lenient_choice = best(image, &candidates, &|node| !observed.lost.contains(&node));
-    if is_same(&lenient_choice, current) {
+    let candidates: Vec<RaftMember> = members.iter().copied().filter(may_vote).collect();
+    let lenient_choice = best_quorum(image, &candidates, &|node| !observed.lost.contains(&node));
+    if has_same_members(&lenient_choice, current) {
         return lenient_choice;
     }
     let is_in_sync = |node| observed.is_in_sync(GroupId::METADATA, node);
-    let chosen = best(image, &candidates, &is_in_sync);
+    let chosen = best_quorum(image, &candidates, &is_in_sync);
     if observed.reaches_majority(&nodes_of(&chosen)) {
         chosen
     } else {
@@ -38,28 +42,34 @@ pub(super) fn choose_voters(image: &Image, observed: &Observed, members: &[Membe
 }
 
 /// Returns whether both lists have the same members, in any order.
-pub(super) fn is_same/*>has_same_members*/(left: &[Member], right: &[Member]) -> bool {
+pub(super) fn has_same_members(left: &[RaftMember], right: &[RaftMember]) -> bool {
     left.len() == right.len() && left.iter().all(|member| right.contains(member))
 }
 
-fn nodes_of(members: &[Member]) -> Vec<NodeId> {
+fn nodes_of(members: &[RaftMember]) -> Vec<NodeId> {
     members.iter().map(|member| member.node).collect()
 }
 
 /// Returns the quorum of three or five candidates that tolerates the most failures. With fewer
 /// candidates, the current voters stay.
-fn best/*>best_quorum*/(image: &Image, candidates: &[Member], is_alive: &dyn Fn(NodeId) -> bool) -> Vec<Member> {
-    let sizes = SIZES.into_iter().filter(|size| *size <= candidates.len());
-    let quorums = sizes.map(|size| pick(image, candidates, size, is_alive));
+fn best_quorum(
+    image: &MetadataImage,
+    candidates: &[RaftMember],
+    is_alive: &dyn Fn(NodeId) -> bool,
+) -> Vec<RaftMember> {
+    let sizes = QUORUM_SIZES
+        .into_iter()
+        .filter(|size| *size <= candidates.len());
+    let quorums = sizes.map(|size| pick_voters(image, candidates, size, is_alive));
     // On a tie the last quorum wins, which is the larger one.
-    let best = quorums.max_by_key(|voters| tolerance(image, voters, is_alive));
+    let best = quorums.max_by_key(|voters| fault_tolerance(image, voters, is_alive));
     best.unwrap_or_else(|| {
         // A quorum of two needs both voters. So a cluster of two keeps its voters, unless its only
         // voter leaves.
         let voters = candidates.iter().filter(|m| image.voters().contains(m));
-        let mut voters: Vec<Member> = voters.copied().collect();
+        let mut voters: Vec<RaftMember> = voters.copied().collect();
         if voters.is_empty() {
-            voters = pick(image, candidates, candidates.len().min(1), is_alive);
+            voters = pick_voters(image, candidates, candidates.len().min(1), is_alive);
         }
         voters
     })
@@ -69,7 +79,11 @@ fn best/*>best_quorum*/(image: &Image, candidates: &[Member], is_alive: &dyn Fn(
 /// lose.
 ///
 /// In this order, three voters in three racks rank above five of which three share a rack.
-fn tolerance/*>fault_tolerance*/(image: &Image, voters: &[Member], is_alive: &dyn Fn(NodeId) -> bool) -> (bool, i64) {
+fn fault_tolerance(
+    image: &MetadataImage,
+    voters: &[RaftMember],
+    is_alive: &dyn Fn(NodeId) -> bool,
+) -> (bool, i64) {
     let mut living = nodes_of(voters);
     living.retain(|node| is_alive(*node));
     let majority = voters.len() / 2 + 1;
@@ -80,13 +94,13 @@ fn tolerance/*>fault_tolerance*/(image: &Image, voters: &[Member], is_alive: &dy
 
 /// Picks `size` voters, preferring nodes that are alive, not drained, and in different racks. A
 /// current voter wins a tie.
-fn pick/*>pick_voters*/(
-    image: &Image,
-    candidates: &[Member],
+fn pick_voters(
+    image: &MetadataImage,
+    candidates: &[RaftMember],
     size: usize,
     is_alive: &dyn Fn(NodeId) -> bool,
-) -> Vec<Member> {
-    let mut chosen: Vec<Member> = Vec::new();
+) -> Vec<RaftMember> {
+    let mut chosen: Vec<RaftMember> = Vec::new();
     while chosen.len() < size {
         let chosen_nodes = nodes_of(&chosen);
         let rest = candidates.iter().filter(|member| !chosen.contains(member));

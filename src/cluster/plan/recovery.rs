@@ -1,46 +1,51 @@
 //! Plans a forced reconfiguration: a partition that has lost its quorum for good continues with one
 //! of its replicas.
 
-use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
 
-use super::cluster::check_level;
-use super::layout::{Layout, Origin, Role};
-use super::moves::record;
-use crate::Observed;
-use crate::record::{LEVEL_OF_SURVIVORS, MoveReason, Moving, Node, NodeState, Partition, Record};
-use crate::{Error, Image, Kind};
+use super::cluster::check_moves_supported;
+use super::layout::{PlanOrigin, PlannedLayout, ReplicaRole};
+use super::moves::move_record;
+use crate::ObservedState;
+use crate::record::{
+    LEVEL_OF_FORCED_RECONFIGURATION, MetadataRecord, MoveReason, NodeRegistration, NodeState,
+    PartitionMove, PartitionRegistration,
+};
+use crate::{Error, ErrorKind, MetadataImage};
 
 /// The replica with which a partition continues after it has lost its quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Survivor/*>SurvivingReplica*/ {
+pub struct SurvivingReplica {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     /// The replica's node and its id before the recovery.
-    pub replica: Member,
+    pub replica: RaftMember,
 }
 
-impl Survivor {
+impl SurvivingReplica {
     /// A placeholder for the replica id, which means that no replica is left and the partition
     /// restarts empty on that node.
-    pub const EMPTY/*>EMPTY_REPLICA_ID*/: u64 = 0;
+    pub const EMPTY_REPLICA_ID: u64 = 0;
 }
 
 /// Returns the records that drop all replicas of a partition except the survivor, and then restore
 /// the replication factor.
 ///
-/// The survivor gets a new replica id: see [`Partition::heir`](crate::Partition::heir). New
+/// The survivor gets a new replica id: see
+/// [`PartitionRegistration::forced_successor`](crate::PartitionRegistration::forced_successor). New
 /// replicas go to other nodes. If there are too few, they wait for the lost nodes to return.
 ///
 /// # Errors
 /// `UnknownTopic`, also if there is no such partition or replica. `InvalidRequest` if the partition
 /// has a leader and all its nodes, or a node runs an older release.
 pub fn plan_force_reconfigure(
-    image: &Image,
-    observed: &Observed,
-    survivor: &Survivor,
-) -> Result<Vec<Record>, Error> {
-    check_level(image)?;
-    let is_old = |node: &&Node| *node.versions.end() < LEVEL_OF_SURVIVORS;
+    image: &MetadataImage,
+    observed: &ObservedState,
+    survivor: &SurvivingReplica,
+) -> Result<Vec<MetadataRecord>, Error> {
+    check_moves_supported(image)?;
+    let is_old =
+        |node: &&NodeRegistration| *node.supported_levels.end() < LEVEL_OF_FORCED_RECONFIGURATION;
     let mut reachable = image
         .nodes()
         .filter(|node| !observed.unreachable.contains(&node.id));
@@ -50,32 +55,32 @@ pub fn plan_force_reconfigure(
              there first",
             node.id
         );
-        return Err(Error::new(Kind::InvalidRequest, message));
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let Survivor {
+    let SurvivingReplica {
         topic,
         partition,
         replica,
     } = *survivor;
     let stored = image.topic(topic).and_then(|t| t.partition(partition));
-    let is_empty = replica.id == Survivor::EMPTY;
+    let is_empty = replica.id == SurvivingReplica::EMPTY_REPLICA_ID;
     let stored = stored.filter(|p| is_empty || p.members().any(|member| *member == replica));
     let Some(partition) = stored else {
         let message = "the partition has changed: list its remaining replicas again";
-        return Err(Error::new(Kind::UnknownTopic, message));
+        return Err(Error::new(ErrorKind::UnknownTopic, message));
     };
     let is_lost = |node: &NodeId| observed.unreachable.contains(node);
     let is_offline = observed.leaderless.contains(&partition.group);
     let lacks_node = !is_empty && partition.members().any(|member| is_lost(&member.node));
     if !is_offline && !lacks_node || is_lost(&replica.node) {
         let message = "the replicas of this partition are there: it gets a leader by itself";
-        return Err(Error::new(Kind::InvalidRequest, message));
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let nodes = nodes_after(image, observed, partition, replica.node);
+    let nodes = nodes_after_recovery(image, observed, partition, replica.node);
     // An empty replica takes the same steps, so that its term exceeds those of the lost replicas.
     let mut ids = image.next_replica()..;
     let replica = if is_empty {
-        Member {
+        RaftMember {
             id: ids.next().expect("2^64 ids are enough"),
             ..replica
         }
@@ -83,33 +88,33 @@ pub fn plan_force_reconfigure(
         replica
     };
     let members = nodes.into_iter().zip(ids);
-    let moving = Moving {
-        target: members.map(|(node, id)| Member { node, id }).collect(),
-        others: Vec::new(),
-        reason: MoveReason::Replicas,
+    let moving = PartitionMove {
+        target: members.map(|(node, id)| RaftMember { node, id }).collect(),
+        leftover_members: Vec::new(),
+        reason: MoveReason::MissingReplicas,
         epoch: 0,
     };
-    let shrink = Record::Moved {
+    let shrink = MetadataRecord::MoveCompleted {
         topic,
         partition: partition.index,
         replicas: vec![replica],
     };
-    Ok(vec![shrink, record(topic, partition, moving)])
+    Ok(vec![shrink, move_record(topic, partition, moving)])
 }
 
 /// Returns the partition's target nodes after a recovery, starting with the survivor's.
-fn nodes_after/*>nodes_after_recovery*/(
-    image: &Image,
-    observed: &Observed,
-    partition: &Partition,
+fn nodes_after_recovery(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    partition: &PartitionRegistration,
     survivor: NodeId,
 ) -> Vec<NodeId> {
-    let layout = Layout::new(image, observed, Origin::Request);
+    let layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     let previous = partition.target().iter().map(|member| member.node);
     let factor = previous.len();
     let mut nodes = vec![survivor];
     while nodes.len() < factor
-        && let Ok(node) = layout.best(partition, &nodes, Role::Follower)
+        && let Ok(node) = layout.best_node(partition, &nodes, ReplicaRole::Follower)
     {
         nodes.push(node);
     }
@@ -128,24 +133,24 @@ fn nodes_after/*>nodes_after_recovery*/(
 mod tests {
     use super::*;
     use crate::testing::{apply, cluster, create, id, spec};
-    use crate::{plan_moved, plan_steps};
+    use crate::{plan_maintenance, plan_move_completion};
 
-    fn lost(nodes: &[i32]) -> Observed {
-        Observed {
+    fn lost(nodes: &[i32]) -> ObservedState {
+        ObservedState {
             unreachable: nodes.iter().copied().map(NodeId).collect(),
-            ..Observed::default()
+            ..ObservedState::default()
         }
     }
 
     /// Returns a cluster with one partition of three replicas, and its first replica as the
     /// survivor.
-    fn three/*>three_replicas*/(nodes: i32) -> (Image, Survivor) {
+    fn three_replicas(nodes: i32) -> (MetadataImage, SurvivingReplica) {
         let mut image = cluster(nodes);
         let mut new_topic = spec("t", 1);
         new_topic.replication = 3;
         let _ = create(&mut image, id(1), &new_topic);
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
-        let survivor = Survivor {
+        let survivor = SurvivingReplica {
             topic: id(1),
             partition: partition.index,
             replica: partition.replicas[0],
@@ -155,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_replica_that_is_left_becomes_another_member_and_gets_others() {
-        let (mut image, survivor) = three(5);
+        let (mut image, survivor) = three_replicas(5);
         let nodes: Vec<NodeId> = {
             let partition = &image.topic(id(1)).unwrap().partitions()[0];
             partition
@@ -169,7 +174,7 @@ mod tests {
         let _ = apply(&mut image, &records);
         let partition = image.topic(id(1)).unwrap().partitions()[0].clone();
         assert_eq!(partition.replicas, [survivor.replica]);
-        let heir = *partition.heir(nodes[0]).unwrap();
+        let heir = *partition.forced_successor(nodes[0]).unwrap();
         assert!(heir.node == nodes[0] && heir.id > survivor.replica.id);
         // There is one replica per node, and none on the lost nodes.
         let members: Vec<NodeId> = partition.members().map(|member| member.node).collect();
@@ -183,29 +188,29 @@ mod tests {
         let moving = partition.moving.unwrap();
         let topic = survivor.topic;
         let index = survivor.partition;
-        let records = plan_moved(&image, topic, index, &moving.target, moving.epoch);
+        let records = plan_move_completion(&image, topic, index, &moving.target, moving.epoch);
         let _ = apply(&mut image, &records);
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
         assert_eq!(
-            (&partition.replicas, partition.heir(nodes[0])),
+            (&partition.replicas, partition.forced_successor(nodes[0])),
             (&moving.target, None)
         );
     }
 
     #[test]
     fn replicas_wait_for_lost_nodes_only_where_there_are_no_others() {
-        let (mut image, survivor) = three(3);
+        let (mut image, survivor) = three_replicas(3);
         let others = (0..3).filter(|node| *node != survivor.replica.node.0);
         let mut observed = lost(&others.collect::<Vec<_>>());
         let records = plan_force_reconfigure(&image, &observed, &survivor).unwrap();
         let _ = apply(&mut image, &records);
         observed.lost = observed.unreachable.clone();
-        assert_eq!(plan_steps(&image, &observed), []);
+        assert_eq!(plan_maintenance(&image, &observed), []);
         for node in [3, 4] {
-            let _ = image.apply(&Record::Node(crate::testing::node(node)));
+            let _ = image.apply(&MetadataRecord::Node(crate::testing::node(node)));
         }
         for _ in 0..2 {
-            let records = plan_steps(&image, &observed);
+            let records = plan_maintenance(&image, &observed);
             let _ = apply(&mut image, &records);
         }
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
@@ -214,21 +219,21 @@ mod tests {
         target.sort_unstable();
         assert_eq!(target, [survivor.replica.node.0, 3, 4]);
         // The survivor is still part of the target.
-        let heir = partition.heir(survivor.replica.node).unwrap();
+        let heir = partition.forced_successor(survivor.replica.node).unwrap();
         assert!(partition.target().contains(heir));
     }
 
     #[test]
     fn a_node_with_an_older_version_would_delete_what_is_left() {
-        let (mut image, survivor) = three(3);
+        let (mut image, survivor) = three_replicas(3);
         let others: Vec<i32> = (0..3)
             .filter(|node| *node != survivor.replica.node.0)
             .collect();
-        let old = crate::Node {
-            versions: 2..=3,
+        let old = crate::NodeRegistration {
+            supported_levels: 2..=3,
             ..crate::testing::node(others[0])
         };
-        let _ = image.apply(&Record::Node(old));
+        let _ = image.apply(&MetadataRecord::Node(old));
         let error = plan_force_reconfigure(&image, &lost(&others[1..]), &survivor).unwrap_err();
         assert!(error.message.contains("older version"), "{error}");
         // An older release on a lost node does no harm.
@@ -237,33 +242,41 @@ mod tests {
 
     #[test]
     fn a_partition_without_a_leader_goes_on_although_its_nodes_are_there() {
-        for id in [None, Some(Survivor::EMPTY)] {
-            let (mut image, mut survivor) = three(3);
+        for id in [None, Some(SurvivingReplica::EMPTY_REPLICA_ID)] {
+            let (mut image, mut survivor) = three_replicas(3);
             let before = image.next_replica();
             survivor.replica.id = id.unwrap_or(survivor.replica.id);
-            let partition =
-                |image: &Image| image.topic(survivor.topic).unwrap().partitions()[0].clone();
+            let partition = |image: &MetadataImage| {
+                image.topic(survivor.topic).unwrap().partitions()[0].clone()
+            };
             assert!(plan_force_reconfigure(&image, &lost(&[]), &survivor).is_err());
-            let observed = Observed {
+            let observed = ObservedState {
                 leaderless: [partition(&image).group].into(),
-                ..Observed::default()
+                ..ObservedState::default()
             };
             let records = plan_force_reconfigure(&image, &observed, &survivor).unwrap();
             let _ = apply(&mut image, &records);
             let partition = partition(&image);
             assert_eq!(partition.replicas[0].id >= before, id.is_some());
-            assert!(partition.heir(survivor.replica.node).unwrap().id > partition.replicas[0].id);
+            assert!(
+                partition
+                    .forced_successor(survivor.replica.node)
+                    .unwrap()
+                    .id
+                    > partition.replicas[0].id
+            );
             assert_eq!(partition.members().count(), 3);
         }
     }
 
     #[test]
     fn nothing_is_given_up_while_all_replicas_are_there() {
-        let (image, survivor) = three(3);
-        let error = plan_force_reconfigure(&image, &Observed::default(), &survivor).unwrap_err();
-        assert!(error.message.contains("by itself"), "{error}");
+        let (image, survivor) = three_replicas(3);
         let error =
-            plan_force_reconfigure(&image, &lost(&[survivor.replica.node.0]), &survivor).unwrap_err();
+            plan_force_reconfigure(&image, &ObservedState::default(), &survivor).unwrap_err();
+        assert!(error.message.contains("by itself"), "{error}");
+        let error = plan_force_reconfigure(&image, &lost(&[survivor.replica.node.0]), &survivor)
+            .unwrap_err();
         assert!(error.message.contains("by itself"), "{error}");
     }
 }

@@ -1,14 +1,14 @@
 //! Redirects moves that can't finish, because their destination is lost or its disk is about to
 //! overflow.
 
-use super::layout::{Layout, Role, replaced, without};
+use super::layout::{PlannedLayout, ReplicaRole, with_node_at, without_position};
 use crate::record::MoveReason;
 
 /// Redirects or reverts each move to a lost or overflowing node. A node that a client has assigned
 /// stays the destination.
-pub(super) fn redirect_hopeless_moves/*>redirect_stuck_moves*/(layout: &mut Layout<'_>) {
+pub(super) fn redirect_stuck_moves(layout: &mut PlannedLayout<'_>) {
     for (topic, partition, moving) in layout.image().moves() {
-        if moving.reason == MoveReason::Asked && !topic.is_balanced() {
+        if moving.reason == MoveReason::Requested && !topic.allows_balancing() {
             continue;
         }
         let nodes = partition.target_nodes();
@@ -20,11 +20,15 @@ pub(super) fn redirect_hopeless_moves/*>redirect_stuck_moves*/(layout: &mut Layo
             continue;
         };
         let adds_replicas =
-            moving.reason == MoveReason::Replicas || nodes.len() > partition.replicas.len();
-        let nodes = match layout.best(partition, &without(&nodes, position), Role::at(position)) {
+            moving.reason == MoveReason::MissingReplicas || nodes.len() > partition.replicas.len();
+        let nodes = match layout.best_node(
+            partition,
+            &without_position(&nodes, position),
+            ReplicaRole::from_position(position),
+        ) {
             // Revert a balancing move: only the goal that has started it can judge another node.
             _ if moving.reason == MoveReason::Balance => partition.replica_nodes(),
-            Ok(node) => replaced(&nodes, position, node),
+            Ok(node) => with_node_at(&nodes, position, node),
             // A missing replica keeps waiting for its node if there is no other.
             Err(_) if adds_replicas => continue,
             // The partition stays where it is until there is a node for it.

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{ColdSort, CollectTree, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{ColdSort, CollectTree, NodeId, PartitionIndex, RaftMember, TopicId};
 
-use super::configs::{refuse, topic_config};
-use super::moves::record;
-use super::pairs::exclude_deleted;
-use super::pins::has_pins;
-use crate::Observed;
-use crate::config::{BALANCE, ConfigSource, TAKES_DEAD_LETTERS, broker_definition};
-use crate::names::{TRANSACTION_STATE, check_topic_name, is_internal};
-use crate::placement::{Placed, Placer};
-use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record, TopicCreated};
-use crate::{Error, Image, Kind, Topic};
+use super::configs::{check_contradictions, parse_topic_config};
+use super::moves::move_record;
+use super::pairs::exclude_deleted_topic;
+use super::pins::supports_pin_records;
+use crate::ObservedState;
+use crate::config::{BALANCE_ENABLE, ConfigSource, DEAD_LETTER_ENABLE, broker_definition};
+use crate::placement::{PartitionPlacement, PartitionPlacer};
+use crate::record::{
+    LEVEL_OF_MOVES, MetadataRecord, MoveReason, PartitionMove, PartitionRegistration, TopicCreated,
+};
+use crate::topic_names::{TRANSACTION_STATE, check_topic_name, is_internal};
+use crate::{Error, ErrorKind, MetadataImage, TopicImage};
 
 /// The most partitions that one topic may have.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 50_000;
@@ -39,19 +41,19 @@ impl TopicSpec {
     ///
     /// Those of an internal topic are filled in here, because the controller may run a release that
     /// treats it as an ordinary topic.
-    pub fn by_default/*>with_defaults*/(image: &Image, name: &str) -> Self {
+    pub fn with_defaults(image: &MetadataImage, name: &str) -> Self {
         let spec = Self {
             name: name.to_owned(),
             partitions: -1,
             replication: -1,
             ..Self::default()
         };
-        spec.completed(image)
+        spec.with_internal_defaults(image)
     }
 
     /// Makes an internal topic compacted, and fills in its own defaults. Returns other topics
     /// unchanged.
-    fn completed/*>with_internal_defaults*/(mut self, image: &Image) -> Self {
+    fn with_internal_defaults(mut self, image: &MetadataImage) -> Self {
         if !is_internal(&self.name) {
             return self;
         }
@@ -64,7 +66,8 @@ impl TopicSpec {
             self.partitions = i32::try_from(count).unwrap_or(1);
         }
         if self.assignments.is_empty() && self.replication == -1 {
-            self.replication = i16::try_from(image.internal_replication(&self.name)).unwrap_or(1);
+            self.replication =
+                i16::try_from(image.internal_topic_replication(&self.name)).unwrap_or(1);
         }
         self.configs.retain(|(name, _)| name != "cleanup.policy");
         for (name, value) in [
@@ -83,7 +86,7 @@ impl TopicSpec {
     /// Returns the parameters with which Kafka automatically creates a dead-letter topic.
     pub fn for_dead_letters(name: &str) -> Self {
         let configs = [
-            (TAKES_DEAD_LETTERS, "true"),
+            (DEAD_LETTER_ENABLE, "true"),
             ("message.timestamp.type", "CreateTime"),
         ];
         Self {
@@ -100,7 +103,7 @@ impl TopicSpec {
 
 /// Returns the items that occur more than once. Kafka refuses every occurrence of such an item in a
 /// request.
-pub fn repeated/*>find_duplicates*/<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
+pub fn find_duplicates<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(*item)).collect_tree()
 }
@@ -111,60 +114,61 @@ pub fn repeated/*>find_duplicates*/<T: Ord + Copy>(items: impl Iterator<Item = T
 /// `InvalidTopic`, `TopicExists`, `InvalidPartitions`, `InvalidReplicationFactor`,
 /// `InvalidReplicaAssignment`, `InvalidConfig`, `InvalidRequest`, `PolicyViolation`.
 pub fn plan_create_topic(
-    image: &Image,
-    observed: &Observed,
+    image: &MetadataImage,
+    observed: &ObservedState,
     spec: &TopicSpec,
     id: TopicId,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<MetadataRecord>, Error> {
     assert!(image.topic(id).is_none(), "the topic id is already in use");
     check_topic_name(&spec.name)?;
-    let spec = &spec.clone().completed(image);
+    let spec = &spec.clone().with_internal_defaults(image);
     let name = &spec.name;
     if image.topic_named(name).is_some() {
         let message = format!("topic {name} exists already");
-        return Err(Error::new(Kind::TopicExists, message));
+        return Err(Error::new(ErrorKind::TopicExists, message));
     }
-    if let Some(other) = image.colliding(name) {
+    if let Some(other) = image.colliding_topic(name) {
         let message = format!(
             "topic {name} collides with the existing topic {}",
             other.name
         );
-        return Err(Error::new(Kind::InvalidTopic, message));
+        return Err(Error::new(ErrorKind::InvalidTopic, message));
     }
     let replicas = if spec.assignments.is_empty() {
-        placed(image, observed, spec)?
+        place_automatically(image, observed, spec)?
     } else {
-        assigned(image, observed, spec)?
+        place_as_assigned(image, observed, spec)?
     };
     let count = u32::try_from(replicas.len()).unwrap_or(u32::MAX);
-    check_count(image, name, 0, count)?;
+    check_partition_limits(image, name, 0, count)?;
     let mut configs = std::collections::BTreeMap::new();
     for (name, value) in &spec.configs {
-        let (definition, value) = topic_config(name, value.as_deref())?;
+        let (definition, value) = parse_topic_config(name, value.as_deref())?;
         if configs.insert(definition.name.to_string(), value).is_some() {
             let message = format!("configuration {name} is given twice");
-            return Err(Error::new(Kind::InvalidRequest, message));
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     }
-    refuse(image.layers().topic_contradictions(&configs), &configs)?;
+    check_contradictions(image.layers().topic_contradictions(&configs), &configs)?;
     // Explicit assignments pin the topic, unless the request sets the balancing itself.
-    let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE);
-    if is_pinned && !has_pins(image) {
-        configs.insert(BALANCE.to_owned(), "false".to_owned());
+    let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE_ENABLE);
+    if is_pinned && !supports_pin_records(image) {
+        configs.insert(BALANCE_ENABLE.to_owned(), "false".to_owned());
     }
-    let pin = Record::TopicPinned {
+    let pin = MetadataRecord::TopicPinned {
         topic: id,
         is_pinned,
     };
-    let pin = (is_pinned && has_pins(image)).then_some(pin);
-    let (partitions, moves) = begin(
+    let pin = (is_pinned && supports_pin_records(image)).then_some(pin);
+    let (partitions, moves) = build_partitions(
         image,
         observed,
-        id, 0,
+        id,
+        0,
         replicas,
-        why_there(&spec.assignments),
+        initial_move_reason(&spec.assignments),
     );
-    let created = Record::TopicCreated(TopicCreated {
+    let created = MetadataRecord::TopicCreated(TopicCreated {
         id,
         name: name.clone(),
         partitions,
@@ -175,14 +179,19 @@ pub fn plan_create_topic(
 
 /// Checks that a topic with `current` partitions can get `added` more within the limits of a topic
 /// and of the cluster.
-pub(super) fn check_count/*>check_partition_limits*/(image: &Image, name: &str, current: u32, added: u32) -> Result<(), Error> {
+pub(super) fn check_partition_limits(
+    image: &MetadataImage,
+    name: &str,
+    current: u32,
+    added: u32,
+) -> Result<(), Error> {
     if current.saturating_add(added) > PARTITIONS_PER_TOPIC_MAX {
         let message = format!("topic {name} would exceed {PARTITIONS_PER_TOPIC_MAX} partitions");
-        return Err(Error::new(Kind::InvalidPartitions, message));
+        return Err(Error::new(ErrorKind::InvalidPartitions, message));
     }
     if image.partition_count() + u64::from(added) > PARTITIONS_MAX {
         let message = format!("the cluster would exceed {PARTITIONS_MAX} partitions");
-        return Err(Error::new(Kind::PolicyViolation, message));
+        return Err(Error::new(ErrorKind::PolicyViolation, message));
     }
     Ok(())
 }
@@ -192,36 +201,36 @@ pub(super) fn check_count/*>check_partition_limits*/(image: &Image, name: &str, 
 ///
 /// A Raft group needs a majority to start. So a partition without a reachable majority starts with
 /// only its reachable nodes.
-pub(super) fn begin/*>build_partitions*/(
-    image: &Image,
-    observed: &Observed,
+pub(super) fn build_partitions(
+    image: &MetadataImage,
+    observed: &ObservedState,
     topic: TopicId,
     first_index: u32,
-    placed: Vec<Placed>,
+    placed: Vec<PartitionPlacement>,
     reason: MoveReason,
-) -> (Vec<Partition>, Vec<Record>) {
+) -> (Vec<PartitionRegistration>, Vec<MetadataRecord>) {
     let mut ids = image.next_replica()..;
-    let mut member = |node: NodeId| Member {
+    let mut member = |node: NodeId| RaftMember {
         node,
         id: ids.next().expect("2^64 ids are enough"),
     };
     let mut moves = Vec::new();
     let placed = placed.into_iter().zip(first_index..);
     let partitions = placed.map(|(placed, index)| {
-        let mut partition = Partition {
+        let mut partition = PartitionRegistration {
             index: PartitionIndex(i32::try_from(index).expect("counts are bounded")),
             group: placed.group,
             replicas: placed.nodes.iter().copied().map(&mut member).collect(),
             moving: None,
         };
-        if !observed.reaches_majority(&placed.nodes) && image.level() >= LEVEL_OF_MOVES {
-            let moving = Moving {
+        if !observed.reaches_majority(&placed.nodes) && image.feature_level() >= LEVEL_OF_MOVES {
+            let moving = PartitionMove {
                 target: partition.replicas.clone(),
-                others: Vec::new(),
+                leftover_members: Vec::new(),
                 reason,
                 epoch: 0,
             };
-            moves.push(record(topic, &partition, moving));
+            moves.push(move_record(topic, &partition, moving));
             partition
                 .replicas
                 .retain(|m| !observed.unreachable.contains(&m.node));
@@ -233,11 +242,11 @@ pub(super) fn begin/*>build_partitions*/(
 
 /// Returns the reason for the moves that complete new partitions. With explicit assignments, such a
 /// move waits for its nodes however long they are down.
-pub(super) fn why_there/*>initial_move_reason*/<T>(assignments: &[T]) -> MoveReason {
+pub(super) fn initial_move_reason<T>(assignments: &[T]) -> MoveReason {
     if assignments.is_empty() {
-        MoveReason::Replicas
+        MoveReason::MissingReplicas
     } else {
-        MoveReason::Asked
+        MoveReason::Requested
     }
 }
 
@@ -245,7 +254,7 @@ pub(super) fn why_there/*>initial_move_reason*/<T>(assignments: &[T]) -> MoveRea
 ///
 /// The built-in default is capped at the number of nodes, because the cluster may have shrunk. A
 /// configured value applies as it is.
-fn default_replication(image: &Image) -> usize {
+fn default_replication(image: &MetadataImage) -> usize {
     let definition = broker_definition("default.replication.factor").expect("the key is defined");
     let mut values = image.layers().broker_values(definition);
     let is_built_in = values
@@ -260,39 +269,48 @@ fn default_replication(image: &Image) -> usize {
 }
 
 /// Chooses nodes and cores for the partitions of a new topic without assignments.
-fn placed/*>place_automatically*/(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
+fn place_automatically(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    spec: &TopicSpec,
+) -> Result<Vec<PartitionPlacement>, Error> {
     let count = match spec.partitions {
         -1 => image.broker_settings().partitions_default,
         count => u32::try_from(count).unwrap_or(0),
     };
     if count == 0 {
         let message = "the number of partitions must be positive, or -1 for the default";
-        return Err(Error::new(Kind::InvalidPartitions, message));
+        return Err(Error::new(ErrorKind::InvalidPartitions, message));
     }
-    check_count(image, &spec.name, 0, count)?;
+    check_partition_limits(image, &spec.name, 0, count)?;
     let replication = match spec.replication {
         -1 => default_replication(image),
         count => usize::try_from(count).unwrap_or(0),
     };
     if replication == 0 {
         let message = "the replication factor must be positive, or -1 for the default";
-        return Err(Error::new(Kind::InvalidReplicationFactor, message));
+        return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     }
-    Placer::new(image, observed, &[]).spread(count, count, replication)
+    PartitionPlacer::new(image, observed, &[]).place_partitions(count, count, replication)
 }
 
 /// Validates a new topic's explicit assignments, and chooses a core for each partition.
-fn assigned/*>place_as_assigned*/(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
+fn place_as_assigned(
+    image: &MetadataImage,
+    observed: &ObservedState,
+    spec: &TopicSpec,
+) -> Result<Vec<PartitionPlacement>, Error> {
     if spec.partitions != -1 || spec.replication != -1 {
-        let message = "with assignments, the number of partitions and the replication factor must be -1";
-        return Err(Error::new(Kind::InvalidRequest, message));
+        let message =
+            "with assignments, the number of partitions and the replication factor must be -1";
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let mut assignments = spec.assignments.clone();
     assignments.cold_sort_by_key(|(index, _)| *index);
     for ((index, _), expected) in assignments.iter().zip(0..) {
         if index.0 != expected {
             let message = "assignments must name each partition once, from 0 on without a gap";
-            return Err(Error::new(Kind::InvalidReplicaAssignment, message));
+            return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
         }
     }
     let replicas: Vec<Vec<NodeId>> = assignments.into_iter().map(|(_, nodes)| nodes).collect();
@@ -300,17 +318,17 @@ fn assigned/*>place_as_assigned*/(image: &Image, observed: &Observed, spec: &Top
     check_assignments(image, &replicas, replication)?;
     image.check_cordons(replicas.iter().flatten())?;
     check_reachable(observed, &replicas)?;
-    let mut placer = Placer::new(image, observed, &[]);
+    let mut placer = PartitionPlacer::new(image, observed, &[]);
     Ok(replicas.iter().map(|nodes| placer.assign(nodes)).collect())
 }
 
 /// Checks that each partition has `replication` replicas on distinct, registered nodes.
 pub(super) fn check_assignments(
-    image: &Image,
+    image: &MetadataImage,
     replicas: &[Vec<NodeId>],
     replication: usize,
 ) -> Result<(), Error> {
-    let refuse = |message: String| Err(Error::new(Kind::InvalidReplicaAssignment, message));
+    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
     for nodes in replicas {
         if nodes.is_empty() {
             return refuse("an assignment has no replicas".into());
@@ -333,7 +351,10 @@ pub(super) fn check_assignments(
 }
 
 /// Checks that each new partition has at least one reachable node to start on.
-pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> Result<(), Error> {
+pub(super) fn check_reachable(
+    observed: &ObservedState,
+    replicas: &[Vec<NodeId>],
+) -> Result<(), Error> {
     let is_lost =
         |nodes: &&Vec<NodeId>| nodes.iter().all(|node| observed.unreachable.contains(node));
     match replicas.iter().find(is_lost) {
@@ -341,7 +362,7 @@ pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> 
         Some(nodes) => {
             let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
             let message = format!("broker {} can't be reached", nodes.join(" and "));
-            Err(Error::new(Kind::InvalidReplicaAssignment, message))
+            Err(Error::new(ErrorKind::InvalidReplicaAssignment, message))
         }
     }
 }
@@ -350,18 +371,29 @@ pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> 
 ///
 /// # Errors
 /// `UnknownTopicId`, `DeletionDisabled`.
-pub fn plan_delete_topic(image: &Image, id: TopicId) -> Result<Vec<Record>, Error> {
+pub fn plan_delete_topic(image: &MetadataImage, id: TopicId) -> Result<Vec<MetadataRecord>, Error> {
     if !image.broker_settings().delete_topics {
         let message = "deleting topics is switched off (delete.topic.enable)";
-        return Err(Error::new(Kind::DeletionDisabled, message));
+        return Err(Error::new(ErrorKind::DeletionDisabled, message));
     }
-    let mut records = vec![Record::TopicDeleted(id)];
-    records.extend(exclude_deleted(image, topic_of(image, id)?));
+    let mut records = vec![MetadataRecord::TopicDeleted(id)];
+    records.extend(exclude_deleted_topic(
+        image,
+        require_topic_by_id(image, id)?,
+    ));
     Ok(records)
 }
 
 /// Returns the topic with this id, or an `UnknownTopicId` error.
-pub(super) fn topic_of/*>require_topic_by_id*/(image: &Image, id: TopicId) -> Result<&Topic, Error> {
-    let unknown = || Error::new(Kind::UnknownTopicId, format!("no topic has the id {id}"));
+pub(super) fn require_topic_by_id(
+    image: &MetadataImage,
+    id: TopicId,
+) -> Result<&TopicImage, Error> {
+    let unknown = || {
+        Error::new(
+            ErrorKind::UnknownTopicId,
+            format!("no topic has the id {id}"),
+        )
+    };
     image.topic(id).ok_or_else(unknown)
 }

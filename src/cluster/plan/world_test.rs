@@ -3,51 +3,51 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{GroupId, Member, NodeId, TopicId};
+use corelog_base::{GroupId, NodeId, RaftMember, TopicId};
 
-use crate::record::Partition;
+use crate::record::PartitionRegistration;
 use crate::testing::{apply, cluster, id, node, spec, voter};
 use crate::{
-    DiskUsage, Error, Image, Node, NodeState, Observed, Record, ReplicaSize, TopicSpec,
-    plan_create_topic, plan_level, plan_moved, plan_node_state, plan_replication_factor,
-    plan_steps,
+    DiskUsage, Error, MetadataImage, MetadataRecord, NodeRegistration, NodeState, ObservedState,
+    ReplicaSize, TopicSpec, plan_automatic_upgrade, plan_create_topic, plan_maintenance,
+    plan_move_completion, plan_node_state, plan_replication_factor,
 };
 
 /// A disk capacity that no test fills.
-pub(super) const LARGE/*>LARGE_DISK_BYTES*/: u64 = 1 << 40;
+pub(super) const LARGE_DISK_BYTES: u64 = 1 << 40;
 
 /// A metadata image, with the disks and partition sizes from which the nodes' reports are computed.
-pub(super) struct World/*>ModelCluster*/ {
-    pub(super) image: Image,
-    pub(super) observed: Observed,
+pub(super) struct ModelCluster {
+    pub(super) image: MetadataImage,
+    pub(super) observed: ObservedState,
     /// The disk capacity of each node, in bytes.
     pub(super) capacities: BTreeMap<NodeId, u64>,
     /// The size of one replica of each partition.
     pub(super) bytes: BTreeMap<GroupId, u64>,
-    topics/*>topic_count*/: u8,
+    topic_count: u8,
 }
 
-impl World {
+impl ModelCluster {
     /// Creates one node with a large disk per element of `racks`, with ids from 0. An empty name
     /// means no rack.
     pub(super) fn new(racks: &[&str]) -> Self {
         let mut world = Self {
             image: cluster(0),
-            observed: Observed::default(),
+            observed: ObservedState::default(),
             capacities: BTreeMap::new(),
             bytes: BTreeMap::new(),
-            topics: 0,
+            topic_count: 0,
         };
-        world.observed.awaits_disks = true;
+        world.observed.expects_disk_reports = true;
         for rack in racks {
-            world.add_node(rack, LARGE);
+            world.add_node(rack, LARGE_DISK_BYTES);
         }
-        world.apply(&plan_level(&world.image));
-        world.settle();
+        world.apply(&plan_automatic_upgrade(&world.image));
+        world.run_until_idle();
         world
     }
 
-    pub(super) fn apply(&mut self, records: &[Record]) {
+    pub(super) fn apply(&mut self, records: &[MetadataRecord]) {
         let _ = apply(&mut self.image, records);
     }
 
@@ -56,18 +56,18 @@ impl World {
         if n > 0 {
             let learners = self.image.learners().iter().copied();
             let id = self.image.next_replica();
-            let learners = learners.chain([Member { id, ..voter(n) }]);
-            self.apply(&[Record::Learners(learners.collect())]);
+            let learners = learners.chain([RaftMember { id, ..voter(n) }]);
+            self.apply(&[MetadataRecord::Learners(learners.collect())]);
         }
         let rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
-        self.apply(&[Record::Node(Node { rack, ..node(n) })]);
+        self.apply(&[MetadataRecord::Node(NodeRegistration { rack, ..node(n) })]);
         self.capacities.insert(NodeId(n), capacity_bytes);
-        self.measure();
+        self.report_disks();
         NodeId(n)
     }
 
     /// Updates each node's disk report.
-    pub(super) fn measure/*>report_disks*/(&mut self) {
+    pub(super) fn report_disks(&mut self) {
         for (node, capacity_bytes) in self.capacities.clone() {
             let hosted = self.partitions().filter(|p| p.has_replica_on(node));
             let sizes = hosted.map(|partition| ReplicaSize {
@@ -82,11 +82,11 @@ impl World {
         }
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = &Partition> {
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &PartitionRegistration> {
         self.image.topics().flat_map(|topic| topic.partitions())
     }
 
-    pub(super) fn bytes_of(&self, partition: &Partition) -> u64 {
+    pub(super) fn bytes_of(&self, partition: &PartitionRegistration) -> u64 {
         self.bytes.get(&partition.group).copied().unwrap_or(0)
     }
 
@@ -98,14 +98,14 @@ impl World {
     }
 
     pub(super) fn create(&mut self, spec: &TopicSpec) -> Result<TopicId, Error> {
-        self.topics += 1;
-        let records = plan_create_topic(&self.image, &self.observed, spec, id(self.topics))?;
+        self.topic_count += 1;
+        let records = plan_create_topic(&self.image, &self.observed, spec, id(self.topic_count))?;
         self.apply(&records);
-        Ok(id(self.topics))
+        Ok(id(self.topic_count))
     }
 
     /// Creates a topic with `bytes` in each partition.
-    pub(super) fn topic/*>add_topic*/(
+    pub(super) fn add_topic(
         &mut self,
         name: &str,
         partitions: i32,
@@ -120,7 +120,7 @@ impl World {
         for partition in self.image.topic(id).unwrap().partitions() {
             self.bytes.insert(partition.group, bytes);
         }
-        self.measure();
+        self.report_disks();
         id
     }
 
@@ -138,7 +138,7 @@ impl World {
 
     /// Returns whether a majority of `nodes` can acknowledge the partition's records, once new
     /// replicas have caught up.
-    pub(super) fn has_quorum(&self, partition: &Partition, nodes: &[NodeId]) -> bool {
+    pub(super) fn has_quorum(&self, partition: &PartitionRegistration, nodes: &[NodeId]) -> bool {
         let can_acknowledge = |node: &&NodeId| {
             let lags = self
                 .observed
@@ -151,7 +151,7 @@ impl World {
 
     /// Completes the moves that can finish and that `is_due` selects. Returns whether there were
     /// any.
-    pub(super) fn arrive/*>complete_moves*/(&mut self, mut is_due: impl FnMut() -> bool) -> bool {
+    pub(super) fn complete_moves(&mut self, mut is_due: impl FnMut() -> bool) -> bool {
         let mut records = Vec::new();
         for (topic, partition, moving) in self.image.moves() {
             let nodes = partition.target_nodes();
@@ -164,7 +164,7 @@ impl World {
             if can_end && is_due() {
                 let index = partition.index;
                 let target = &moving.target;
-                records.extend(plan_moved(
+                records.extend(plan_move_completion(
                     &self.image,
                     topic.id,
                     index,
@@ -179,12 +179,12 @@ impl World {
 
     /// Runs the planner and completes its moves until it has nothing to do.
     #[track_caller]
-    pub(super) fn settle/*>run_until_idle*/(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         for _ in 0..1_000 {
-            let records = plan_steps(&self.image, &self.observed);
+            let records = plan_maintenance(&self.image, &self.observed);
             self.apply(&records);
-            let has_arrived = self.arrive(|| true);
-            self.measure();
+            let has_arrived = self.complete_moves(|| true);
+            self.report_disks();
             if records.is_empty() && !has_arrived {
                 return;
             }

@@ -6,7 +6,7 @@ use std::fmt;
 use ipnet::IpNet;
 
 use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The name of the only resource of the type [`ResourceType::Cluster`].
 pub const CLUSTER_RESOURCE: &str = "kafka-cluster";
@@ -16,7 +16,7 @@ pub(super) const WILDCARD: &str = "*";
 
 /// The longest name, principal or host of an ACL. The subject of a certificate can have several
 /// hundred bytes.
-const TEXT_BYTES_MAX/*>FIELD_BYTES_MAX*/: usize = 2048;
+const FIELD_BYTES_MAX: usize = 2048;
 
 /// A rule that allows or denies a principal one operation on the matching resources. ACLs sort by
 /// resource first.
@@ -62,7 +62,7 @@ pub enum PatternFilter {
 
 /// The parsed host of an ACL: the client addresses that it matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Hosts/*>HostMatcher*/ {
+pub(super) enum HostMatcher {
     /// The wildcard, which matches every address.
     All,
     /// A CIDR range, or a single address.
@@ -77,13 +77,13 @@ impl Acl {
     /// # Errors
     /// `InvalidRequest` if a field is empty, too long or malformed.
     pub fn check(&self) -> Result<(), Error> {
-        let refuse = |message: String| Err(Error::new(Kind::InvalidRequest, message));
+        let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         let name = &self.name;
         let principal = &self.principal;
         let host = &self.host;
-        if name.len().max(principal.len()).max(host.len()) > TEXT_BYTES_MAX {
+        if name.len().max(principal.len()).max(host.len()) > FIELD_BYTES_MAX {
             return refuse(format!(
-                "the name, principal and host of an ACL have at most {TEXT_BYTES_MAX} bytes each"
+                "the name, principal and host of an ACL have at most {FIELD_BYTES_MAX} bytes each"
             ));
         }
         if name.is_empty() {
@@ -102,7 +102,7 @@ impl Acl {
         if host.is_empty() {
             return refuse("the host is empty: use * for all hosts".into());
         }
-        if host.contains('/') && Hosts::of(host) == Hosts::None {
+        if host.contains('/') && HostMatcher::parse(host) == HostMatcher::None {
             return refuse(format!(
                 "the host {host:?} is not an address range: write it like 192.0.2.0/24 or 2001:db8::/32"
             ));
@@ -112,7 +112,7 @@ impl Acl {
 
     /// Returns whether the ACL's pattern matches the resource `name`. The resource type is not
     /// compared.
-    pub(super) fn covers/*>matches_resource_name*/(&self, name: &str) -> bool {
+    pub(super) fn matches_resource_name(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),
@@ -154,7 +154,7 @@ impl AclFilter<'_> {
         let has_name = || self.name.is_none_or(|name| name == acl.name);
         let has_pattern = match self.pattern {
             PatternFilter::Any => has_name(),
-            PatternFilter::Match => self.name.is_none_or(|name| acl.covers(name)),
+            PatternFilter::Match => self.name.is_none_or(|name| acl.matches_resource_name(name)),
             PatternFilter::Only(only) => only == acl.pattern_type && has_name(),
         };
         has_pattern
@@ -166,9 +166,9 @@ impl AclFilter<'_> {
     }
 }
 
-impl Hosts {
+impl HostMatcher {
     /// Parses the `host` field of an ACL.
-    pub(super) fn of/*>parse*/(host: &str) -> Self {
+    pub(super) fn parse(host: &str) -> Self {
         if host == WILDCARD {
             return Self::All;
         }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use corelog_base::Principal;
 
-use super::acl::{Acl, AclFilter, Hosts, WILDCARD};
+use super::acl::{Acl, AclFilter, HostMatcher, WILDCARD};
 use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The most ACLs that a cluster may have. They are bounded because a snapshot of the metadata is
 /// one log entry.
@@ -21,14 +21,14 @@ const TEXT_BYTES_MAX: usize = 4 << 20;
 /// The estimated bytes that an ACL takes in a message, in addition to its strings.
 const ACL_OVERHEAD_BYTES: usize = 16;
 
-const EVERYBODY/*>WILDCARD_PRINCIPAL*/: &str = "User:*";
+const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// All ACLs of the cluster, indexed for authorization. Clones share each principal's ACLs until
 /// those change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Acls {
     /// Each principal's ACLs, sorted by resource type, pattern type and name.
-    by_principal: BTreeMap<Arc<str>, Arc<Vec<Arc<Rule>>>>,
+    by_principal: BTreeMap<Arc<str>, Arc<Vec<Arc<ParsedAcl>>>>,
     /// The number of ACLs over all principals.
     count: usize,
     /// The total length of the names, principals and hosts of all ACLs.
@@ -47,7 +47,7 @@ pub struct Requester<'a> {
 /// The outcome of an authorization, with the ACL that has determined it.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Decision/*>AclDecision*/<'a> {
+pub enum AclDecision<'a> {
     Allowed(&'a Acl),
     Denied(&'a Acl),
     /// No ACL applies, so the request is refused.
@@ -56,12 +56,12 @@ pub enum Decision/*>AclDecision*/<'a> {
 
 /// An ACL with its host parsed in advance.
 #[derive(PartialEq, Eq, Debug)]
-struct Rule/*>ParsedAcl*/ {
+struct ParsedAcl {
     acl: Acl,
-    hosts: Hosts,
+    hosts: HostMatcher,
 }
 
-impl<'a> Decision<'a> {
+impl<'a> AclDecision<'a> {
     pub fn is_allowed(self) -> bool {
         matches!(self, Self::Allowed(_))
     }
@@ -85,12 +85,14 @@ impl Acls {
         operation: AclOperation,
         resource_type: ResourceType,
         name: &str,
-    ) -> Decision<'_> {
+    ) -> AclDecision<'_> {
         let rules = self
             .rules_for(requester, resource_type)
             .flat_map(|[literal, prefixed]| {
-                let literal = named(literal, name).iter().chain(named(literal, WILDCARD));
-                literal.chain(prefixes(prefixed, name))
+                let literal = rules_with_name(literal, name)
+                    .iter()
+                    .chain(rules_with_name(literal, WILDCARD));
+                literal.chain(rules_with_prefix_of(prefixed, name))
             });
         decide(rules, requester, operation)
     }
@@ -102,27 +104,30 @@ impl Acls {
         requester: Requester<'_>,
         operation: AclOperation,
         resource_type: ResourceType,
-    ) -> Decision<'_> {
+    ) -> AclDecision<'_> {
         let allowing = self.rules_for(requester, resource_type).flatten().flatten();
         let allowing = allowing.filter(|rule| rule.acl.permission == Permission::Allow);
-        let mut decision = Decision::NoAcl;
+        let mut decision = AclDecision::NoAcl;
         for rule in allowing.filter(|rule| rule.applies(requester, operation)) {
             let name = rule.acl.name.as_str();
-            // Only a prefix or the wildcard can deny all the names that a prefix or the wildcard allows.
+            // Only a prefix or the wildcard can deny all the names that a prefix or the wildcard
+            // allows.
             let (exact, prefix) = match rule.acl.pattern_type {
                 PatternType::Literal if name == WILDCARD => ("", ""),
                 PatternType::Literal => (name, name),
                 PatternType::Prefixed => ("", name),
             };
-            let covering = self
-                .rules_for(requester, resource_type)
-                .flat_map(|[literal, prefixed]| {
-                    let literal = named(literal, exact).iter().chain(named(literal, WILDCARD));
-                    literal.chain(prefixes(prefixed, prefix))
-                });
+            let covering =
+                self.rules_for(requester, resource_type)
+                    .flat_map(|[literal, prefixed]| {
+                        let literal = rules_with_name(literal, exact)
+                            .iter()
+                            .chain(rules_with_name(literal, WILDCARD));
+                        literal.chain(rules_with_prefix_of(prefixed, prefix))
+                    });
             match decide(covering, requester, operation) {
-                denied @ Decision::Denied(_) => decision = denied,
-                _ => return Decision::Allowed(&rule.acl),
+                denied @ AclDecision::Denied(_) => decision = denied,
+                _ => return AclDecision::Allowed(&rule.acl),
             }
         }
         decision
@@ -145,7 +150,7 @@ impl Acls {
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
-        place(self.rules_of(&acl.principal), acl).is_ok()
+        search_rules(self.rules_of(&acl.principal), acl).is_ok()
     }
 
     pub fn len(&self) -> usize {
@@ -157,7 +162,7 @@ impl Acls {
     }
 
     /// Returns the approximate size of all ACLs in a message.
-    pub fn bytes/*>estimated_bytes*/(&self) -> usize {
+    pub fn estimated_bytes(&self) -> usize {
         self.text_bytes + self.count * ACL_OVERHEAD_BYTES
     }
 
@@ -167,7 +172,7 @@ impl Acls {
     }
 
     /// Checks that adding `acl` stays within the cluster's limits.
-    pub(super) fn check_space/*>check_capacity*/(&self, acl: &Acl) -> Result<(), Error> {
+    pub(super) fn check_capacity(&self, acl: &Acl) -> Result<(), Error> {
         if self.count < ACLS_MAX && self.text_bytes + acl.text_bytes() <= TEXT_BYTES_MAX {
             return Ok(());
         }
@@ -176,19 +181,19 @@ impl Acls {
              with a prefix",
             TEXT_BYTES_MAX >> 20
         );
-        Err(Error::new(Kind::PolicyViolation, message))
+        Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
     /// Adds an ACL, unless it exists. The caller updates the revision.
     pub(super) fn insert(&mut self, acl: &Acl) {
         let rules = self.by_principal.entry(acl.principal.as_str().into());
         let rules = Arc::make_mut(rules.or_default());
-        if let Err(index) = place(rules, acl) {
+        if let Err(index) = search_rules(rules, acl) {
             let acl = acl.clone();
-            let hosts = Hosts::of(&acl.host);
+            let hosts = HostMatcher::parse(&acl.host);
             self.count += 1;
             self.text_bytes += acl.text_bytes();
-            rules.insert(index, Arc::new(Rule { acl, hosts }));
+            rules.insert(index, Arc::new(ParsedAcl { acl, hosts }));
         }
     }
 
@@ -197,7 +202,7 @@ impl Acls {
         let Some(rules) = self.by_principal.get_mut(acl.principal.as_str()) else {
             return;
         };
-        if let Ok(index) = place(rules, acl) {
+        if let Ok(index) = search_rules(rules, acl) {
             Arc::make_mut(rules).remove(index);
             self.count -= 1;
             self.text_bytes -= acl.text_bytes();
@@ -208,7 +213,7 @@ impl Acls {
     }
 
     /// Returns the sorted ACLs of exactly this principal.
-    fn rules_of(&self, principal: &str) -> &[Arc<Rule>] {
+    fn rules_of(&self, principal: &str) -> &[Arc<ParsedAcl>] {
         self.by_principal.get(principal).map_or(&[], |rules| rules)
     }
 
@@ -218,7 +223,7 @@ impl Acls {
         &self,
         requester: Requester<'_>,
         resource_type: ResourceType,
-    ) -> std::array::IntoIter<[&[Arc<Rule>]; 2], 2> {
+    ) -> std::array::IntoIter<[&[Arc<ParsedAcl>]; 2], 2> {
         let split = |principal| {
             let rules = self.rules_of(principal);
             let rules = &rules[rules.partition_point(|r| r.acl.resource_type < resource_type)..];
@@ -226,11 +231,15 @@ impl Acls {
             let literals = rules.partition_point(|r| r.acl.pattern_type == PatternType::Literal);
             [&rules[..literals], &rules[literals..]]
         };
-        [split(requester.principal.as_str()), split(EVERYBODY)].into_iter()
+        [
+            split(requester.principal.as_str()),
+            split(WILDCARD_PRINCIPAL),
+        ]
+        .into_iter()
     }
 }
 
-impl Rule {
+impl ParsedAcl {
     /// Returns whether the ACL matches the operation and the requester's address. Only an allow
     /// implies other operations.
     fn applies(&self, requester: Requester<'_>, operation: AclOperation) -> bool {
@@ -244,27 +253,27 @@ impl Rule {
 /// Returns the first of `rules` that denies the operation, or else the first that allows it. The
 /// rules must match the principal and the resource.
 fn decide<'a>(
-    rules: impl Iterator<Item = &'a Arc<Rule>>,
+    rules: impl Iterator<Item = &'a Arc<ParsedAcl>>,
     requester: Requester<'_>,
     operation: AclOperation,
-) -> Decision<'a> {
+) -> AclDecision<'a> {
     let mut allowing = None;
     for rule in rules.filter(|rule| rule.applies(requester, operation)) {
         match rule.acl.permission {
-            Permission::Deny => return Decision::Denied(&rule.acl),
+            Permission::Deny => return AclDecision::Denied(&rule.acl),
             Permission::Allow => allowing = allowing.or(Some(&rule.acl)),
         }
     }
-    allowing.map_or(Decision::NoAcl, Decision::Allowed)
+    allowing.map_or(AclDecision::NoAcl, AclDecision::Allowed)
 }
 
 /// Returns the index of `acl` in the sorted `rules`, or as `Err` the index at which to insert it.
-fn place/*>search_rules*/(rules: &[Arc<Rule>], acl: &Acl) -> Result<usize, usize> {
+fn search_rules(rules: &[Arc<ParsedAcl>], acl: &Acl) -> Result<usize, usize> {
     rules.binary_search_by(|rule| rule.acl.cmp(acl))
 }
 
 /// Returns the rules with exactly this resource name. `rules` must be sorted by name.
-fn named/*>rules_with_name*/<'a>(rules: &'a [Arc<Rule>], name: &str) -> &'a [Arc<Rule>] {
+fn rules_with_name<'a>(rules: &'a [Arc<ParsedAcl>], name: &str) -> &'a [Arc<ParsedAcl>] {
     let rules = &rules[rules.partition_point(|rule| rule.acl.name.as_str() < name)..];
     &rules[..rules.partition_point(|rule| rule.acl.name == name)]
 }
@@ -272,9 +281,13 @@ fn named/*>rules_with_name*/<'a>(rules: &'a [Arc<Rule>], name: &str) -> &'a [Arc
 /// Returns the rules whose resource names are prefixes of `name`, the longest first. `rules` must
 /// be sorted by name.
 ///
-/// Every prefix of `orders-eu` sorts at or before it. If the last rule there is `orders-ch`, no prefix longer than the
-/// common `orders-` is left, so the search goes on from there. Each step shortens the name or yields a rule.
-fn prefixes/*>rules_with_prefix_of*/<'a>(mut rules: &'a [Arc<Rule>], name: &str) -> impl Iterator<Item = &'a Arc<Rule>> {
+/// Every prefix of `orders-eu` sorts at or before it. If the last rule there is `orders-ch`, no
+/// prefix longer than the common `orders-` is left, so the search goes on from there. Each step
+/// shortens the name or yields a rule.
+fn rules_with_prefix_of<'a>(
+    mut rules: &'a [Arc<ParsedAcl>],
+    name: &str,
+) -> impl Iterator<Item = &'a Arc<ParsedAcl>> {
     let mut name = name.as_bytes();
     std::iter::from_fn(move || {
         loop {
@@ -282,7 +295,11 @@ fn prefixes/*>rules_with_prefix_of*/<'a>(mut rules: &'a [Arc<Rule>], name: &str)
             let (last, before) = rules[..end].split_last()?;
             rules = before;
             let rule_name = last.acl.name.as_bytes();
-            let common = rule_name.iter().zip(name).take_while(|(a, b)| a == b).count();
+            let common = rule_name
+                .iter()
+                .zip(name)
+                .take_while(|(a, b)| a == b)
+                .count();
             name = &name[..common];
             if common == rule_name.len() {
                 return Some(last);

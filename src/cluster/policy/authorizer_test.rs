@@ -37,14 +37,19 @@ fn acls(texts: &[&str]) -> Acls {
     index
 }
 
-fn from/*>client_at*/<'a>(principal: &'a Principal, address: &str) -> Requester<'a> {
+fn client_at<'a>(principal: &'a Principal, address: &str) -> Requester<'a> {
     let address = address.parse().unwrap();
     Requester { principal, address }
 }
 
-fn may/*>is_allowed*/(acls: &Acls, operation: AclOperation, topic: &str) -> bool {
+fn is_allowed(acls: &Acls, operation: AclOperation, topic: &str) -> bool {
     let ann = Principal::user("ann");
-    let decision = acls.authorize(from(&ann, "::1"), operation, ResourceType::Topic, topic);
+    let decision = acls.authorize(
+        client_at(&ann, "::1"),
+        operation,
+        ResourceType::Topic,
+        topic,
+    );
     decision.is_allowed()
 }
 
@@ -58,11 +63,21 @@ fn a_deny_wins_and_the_decision_names_its_acl() {
     ];
     let index = acls(&texts);
     let ann = Principal::user("ann");
-    let authorize = |op, name| index.authorize(from(&ann, "::1"), op, ResourceType::Topic, name);
-    assert_eq!(authorize(Write, "orders-us"), Decision::Allowed(&acl(texts[0])));
-    assert_eq!(authorize(Write, "orders-eu"), Decision::Denied(&acl(texts[1])));
-    assert_eq!(authorize(Read, "orders-eu"), Decision::Allowed(&acl(texts[0])));
-    assert_eq!(authorize(Read, "orders"), Decision::NoAcl);
+    let authorize =
+        |op, name| index.authorize(client_at(&ann, "::1"), op, ResourceType::Topic, name);
+    assert_eq!(
+        authorize(Write, "orders-us"),
+        AclDecision::Allowed(&acl(texts[0]))
+    );
+    assert_eq!(
+        authorize(Write, "orders-eu"),
+        AclDecision::Denied(&acl(texts[1]))
+    );
+    assert_eq!(
+        authorize(Read, "orders-eu"),
+        AclDecision::Allowed(&acl(texts[0]))
+    );
+    assert_eq!(authorize(Read, "orders"), AclDecision::NoAcl);
 }
 
 #[test]
@@ -74,10 +89,11 @@ fn only_an_allow_implies_other_operations() {
         let denied = acls(&[&deny, "allow User:ann from * to All Topic *"]);
         for requested in AclOperation::ALL.iter().copied() {
             let is_named = listed == requested || listed == All;
-            let is_implied = requested == Describe && [Read, Write, Delete, Alter].contains(&listed)
+            let is_implied = requested == Describe
+                && [Read, Write, Delete, Alter].contains(&listed)
                 || (listed, requested) == (AlterConfigs, DescribeConfigs);
-            assert_eq!(may(&allowed, requested, "t"), is_named || is_implied);
-            assert_eq!(may(&denied, requested, "t"), !is_named);
+            assert_eq!(is_allowed(&allowed, requested, "t"), is_named || is_implied);
+            assert_eq!(is_allowed(&denied, requested, "t"), !is_named);
         }
     }
 }
@@ -98,7 +114,7 @@ fn hosts_are_addresses_or_ranges() {
         ("localhost", "127.0.0.1", false),
     ] {
         let index = acls(&[&format!("allow User:ann from {host} to Read Topic t")]);
-        let decision = index.authorize(from(&ann, address), Read, ResourceType::Topic, "t");
+        let decision = index.authorize(client_at(&ann, address), Read, ResourceType::Topic, "t");
         assert_eq!(decision.is_allowed(), expected, "{host} {address}");
     }
 }
@@ -123,7 +139,7 @@ fn any_topic_needs_a_name_that_no_deny_covers() {
             "allow User:ann from * to Read Topic *",
             "allow User:ann from * to Write Group *",
         ]);
-        let decision = index.authorize_any(from(&ann, "::1"), Write, ResourceType::Topic);
+        let decision = index.authorize_any(client_at(&ann, "::1"), Write, ResourceType::Topic);
         assert_eq!(decision.is_allowed(), expected, "{allowed} {denied}");
         assert!(decision.acl().is_some());
     }
@@ -132,7 +148,8 @@ fn any_topic_needs_a_name_that_no_deny_covers() {
 #[test]
 fn the_index_decides_as_a_search_through_all_acls() {
     let mut random = Random::new(1);
-    let mut pick = |choices: &[&'static str]| choices[(random.next_u64() % choices.len() as u64) as usize];
+    let mut pick =
+        |choices: &[&'static str]| choices[(random.next_u64() % choices.len() as u64) as usize];
     let names = [
         "a", "aa", "aab", "ab", "aba", "abb", "b", "ba", "ä", "äb", "ö",
     ];
@@ -160,11 +177,11 @@ fn the_index_decides_as_a_search_through_all_acls() {
                     (acl.permission, acl.operation) == (permission, Read)
                         && acl.resource_type == ResourceType::Topic
                         && acl.principal != "User:bob"
-                        && acl.covers(name)
+                        && acl.matches_resource_name(name)
                 })
             };
             let expected = has(Permission::Allow) && !has(Permission::Deny);
-            assert_eq!(may(&index, Read, name), expected, "{name}");
+            assert_eq!(is_allowed(&index, Read, name), expected, "{name}");
             allowed += u32::from(expected);
         }
     }
@@ -175,15 +192,16 @@ fn the_index_decides_as_a_search_through_all_acls() {
 fn a_decision_among_the_most_acls_allocates_nothing() {
     let mut index = Acls::default();
     let mut rule = acl("allow User:ann from * to Read Topic t*");
-    while index.check_space(&rule).is_ok() {
+    while index.check_capacity(&rule).is_ok() {
         rule.name = format!("t{:05}-", index.len());
         index.insert(&rule);
     }
     assert_eq!(index.len(), ACLS_MAX);
     let ann = Principal::user("ann");
-    let requester = from(&ann, "::1");
+    let requester = client_at(&ann, "::1");
     let authorize = |name| index.authorize(requester, Read, ResourceType::Topic, name);
-    let (decisions, usage) = corelog_fuzz::measure(|| [authorize("t31234-eu"), authorize("t31234")]);
-    assert_eq!(decisions.map(Decision::is_allowed), [true, false]);
+    let (decisions, usage) =
+        corelog_fuzz::measure(|| [authorize("t31234-eu"), authorize("t31234")]);
+    assert_eq!(decisions.map(AclDecision::is_allowed), [true, false]);
     assert_eq!(usage.allocations, 0);
 }

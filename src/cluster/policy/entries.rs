@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The most security entries that the metadata may hold.
 const ENTRIES_MAX: usize = 1024;
 /// The most bytes of one security entry, key and value together.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// The most bytes of all security entries together.
-const BYTES_MAX/*>TOTAL_BYTES_MAX*/: usize = 1 << 20;
+const TOTAL_BYTES_MAX: usize = 1 << 20;
 
 /// A small key-value store in the metadata for the nodes' own security state. `Debug` omits the
 /// values.
@@ -49,7 +49,7 @@ impl SecurityEntries {
     }
 
     /// Checks that storing `entry` stays within the limits. A deletion always does.
-    pub(super) fn check_space/*>check_capacity*/(&self, entry: &SecurityEntry) -> Result<(), Error> {
+    pub(super) fn check_capacity(&self, entry: &SecurityEntry) -> Result<(), Error> {
         let Some(value) = &entry.value else {
             return Ok(());
         };
@@ -57,14 +57,17 @@ impl SecurityEntries {
         let others = others.map(|(key, value)| key.len() + value.len());
         let entry_bytes = entry.key.len() + value.len();
         let has_slot = others.clone().count() < ENTRIES_MAX;
-        if has_slot && entry_bytes <= ENTRY_BYTES_MAX && others.sum::<usize>() + entry_bytes <= BYTES_MAX {
+        if has_slot
+            && entry_bytes <= ENTRY_BYTES_MAX
+            && others.sum::<usize>() + entry_bytes <= TOTAL_BYTES_MAX
+        {
             return Ok(());
         }
         let message = format!(
             "the metadata holds at most {ENTRIES_MAX} security entries of {ENTRY_BYTES_MAX} bytes each, and \
-             {BYTES_MAX} bytes in all"
+             {TOTAL_BYTES_MAX} bytes in all"
         );
-        Err(Error::new(Kind::PolicyViolation, message))
+        Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
     /// Stores the entry, or deletes its key if it has no value.

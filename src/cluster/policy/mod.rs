@@ -16,10 +16,14 @@ mod users;
 
 pub use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
 pub use acl::{Acl, AclFilter, CLUSTER_RESOURCE, PatternFilter};
-pub use authorizer::{Acls, Decision, Requester};
-pub use caller::{Action, Caller, StoredLogin};
+pub use authorizer::{AclDecision, Acls, Requester};
+pub use caller::{CallerIdentity, ResourceAction, StoredLogin};
 pub use entries::{SecurityEntries, SecurityEntry};
-pub use quotas::{Quota, QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName, Quotas};
+pub use quotas::{
+    QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName, Quotas, ResolvedQuota,
+};
 pub use request::{POLICY_PARTS_MAX, PolicyRequest};
-pub use state::{Policy, PolicyChange};
-pub use users::{Credential, SCRAM_ITERATIONS, ScramMechanism, TWIN_SALT_BYTES, UserChange, Users};
+pub use state::{PolicyChange, SecurityPolicy};
+pub use users::{
+    SCRAM_ITERATIONS, ScramMechanism, TWIN_SALT_BYTES, UserChange, UserCredential, Users,
+};

@@ -1,22 +1,23 @@
-//! The quotas that are set for users, client ids and addresses, and which of them applies to a client (KIP-546).
+//! The quotas that are set for users, client ids and addresses, and which of them applies to a
+//! client (KIP-546).
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The most entities that may have quotas. They are bounded because a snapshot of the metadata is
 /// one log entry.
 const ENTITIES_MAX: usize = 10_000;
 /// The most bytes that the names of all quota entities may take together.
-const NAMES_BYTES_MAX/*>TOTAL_NAME_BYTES_MAX*/: usize = 2 << 20;
+const TOTAL_NAME_BYTES_MAX: usize = 2 << 20;
 /// The longest user name or client id in a quota entity.
 const NAME_BYTES_MAX: usize = 2048;
 /// The estimated bytes that an entity's quotas take in a message, in addition to its names.
 const ENTITY_OVERHEAD_BYTES: usize = 160;
 /// The feature level that introduces quotas for IP addresses.
-const LEVEL_OF_ADDRESSES/*>LEVEL_OF_IP_QUOTAS*/: u16 = 6;
+const LEVEL_OF_IP_QUOTAS: u16 = 6;
 
 /// The rate that a quota limits, per node. The discriminants are stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -63,7 +64,7 @@ pub struct QuotaChange {
 
 /// The quota that applies to a client, and which other clients share it.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Quota/*>ResolvedQuota*/ {
+pub struct ResolvedQuota {
     /// The rate, in the unit of its [`QuotaKind`].
     pub limit: f64,
     /// Whether each user gets the limit separately.
@@ -110,12 +111,12 @@ impl QuotaKind {
     }
 
     /// Parses Kafka's name for a quota.
-    pub fn of_key/*>from_key*/(key: &str) -> Option<Self> {
+    pub fn from_key(key: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.key() == key)
     }
 
     /// Checks that `value` is a valid limit for this kind. An error is the message for the client.
-    fn check/*>check_limit*/(self, value: f64) -> Result<(), String> {
+    fn check_limit(self, value: f64) -> Result<(), String> {
         let key = self.key();
         let is_bytes = matches!(self, Self::Produce | Self::Fetch);
         if !value.is_finite() || value <= 0.0 {
@@ -157,7 +158,7 @@ impl QuotaEntity {
 
     /// Returns the entity for an IP address in its canonical spelling, or with `None` the default
     /// for all addresses.
-    pub fn of_address/*>from_address*/(address: Option<IpAddr>) -> Self {
+    pub fn from_address(address: Option<IpAddr>) -> Self {
         let name = address.map(|address| address.to_canonical().to_string());
         Self {
             ip: Some(name.as_deref().into()),
@@ -172,7 +173,8 @@ impl QuotaEntity {
             (Self::CLIENT_ID, &self.client_id),
             (Self::IP, &self.ip),
         ];
-        components.into_iter()
+        components
+            .into_iter()
             .filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
     }
 
@@ -191,7 +193,11 @@ impl fmt::Display for QuotaEntity {
     /// Formats the entity as in `user=billing, client-id=<default>`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for ((kind, name), separator) in self.parts().zip(["", ", "]) {
-            write!(f, "{separator}{kind}={}", name.as_str().unwrap_or("<default>"))?;
+            write!(
+                f,
+                "{separator}{kind}={}",
+                name.as_str().unwrap_or("<default>")
+            )?;
         }
         Ok(())
     }
@@ -201,21 +207,22 @@ impl QuotaChange {
     /// Checks that the cluster's feature level supports this change.
     ///
     /// # Errors
-    /// `LevelTooLow` for a quota on IP addresses, while a node may run a release without them.
+    /// `FeatureLevelTooLow` for a quota on IP addresses, while a node may run a release without
+    /// them.
     pub fn check_level(&self, level: u16) -> Result<(), Error> {
         let is_ip_quota = self.entity.ip.is_some()
             || self
                 .values
                 .iter()
                 .any(|(kind, _)| *kind == QuotaKind::Connection);
-        if !is_ip_quota || level >= LEVEL_OF_ADDRESSES {
+        if !is_ip_quota || level >= LEVEL_OF_IP_QUOTAS {
             return Ok(());
         }
         let message = format!(
-            "quotas for addresses need feature level {LEVEL_OF_ADDRESSES}: start this version of corelog on all \
+            "quotas for addresses need feature level {LEVEL_OF_IP_QUOTAS}: start this version of corelog on all \
              nodes, then run `corelog cluster upgrade finalize`"
         );
-        Err(Error::new(Kind::LevelTooLow, message))
+        Err(Error::new(ErrorKind::FeatureLevelTooLow, message))
     }
 
     /// Validates the entity and the values of the change.
@@ -223,7 +230,7 @@ impl QuotaChange {
     /// # Errors
     /// `InvalidRequest` if the entity or a value can't be stored.
     pub fn check(&self) -> Result<(), Error> {
-        let refuse = |message: String| Error::new(Kind::InvalidRequest, message);
+        let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
         if self.entity.parts().next().is_none() {
             return Err(refuse(
                 "name a user, a client id, both, or an address".into(),
@@ -233,7 +240,7 @@ impl QuotaChange {
             // One comparison refuses an invalid address, a non-canonical one, and any other
             // component.
             let address = name.as_str().and_then(|name| name.parse().ok());
-            if self.entity != QuotaEntity::of_address(address) {
+            if self.entity != QuotaEntity::from_address(address) {
                 return Err(refuse(
                     "the entity type ip takes an IP address, and no other type beside it".into(),
                 ));
@@ -255,7 +262,9 @@ impl QuotaChange {
                         .into(),
                 ));
             }
-            value.map_or(Ok(()), |v| kind.check(v)).map_err(refuse)?;
+            value
+                .map_or(Ok(()), |v| kind.check_limit(v))
+                .map_err(refuse)?;
         }
         Ok(())
     }
@@ -266,7 +275,11 @@ impl Quotas {
     ///
     /// For each kind, the first entity that has it wins. The order is the user, the default user,
     /// no user; and within each of these the client id, the default client id, no client id.
-    pub fn resolve(&self, user: &str, client_id: &str) -> [Option<Quota>; QuotaKind::ALL.len()] {
+    pub fn resolve(
+        &self,
+        user: &str,
+        client_id: &str,
+    ) -> [Option<ResolvedQuota>; QuotaKind::ALL.len()] {
         let order = |name: &str| [Some(Some(name).into()), Some(QuotaName::Default), None];
         let mut resolved = [None; QuotaKind::ALL.len()];
         let mut entity = QuotaEntity::default();
@@ -274,8 +287,8 @@ impl Quotas {
             entity.user = user;
             for client_id in order(client_id) {
                 entity.client_id = client_id;
-                for (kind, limit) in self.of(&entity).into_iter().flatten() {
-                    resolved[usize::from(kind.number())].get_or_insert(Quota {
+                for (kind, limit) in self.get(&entity).into_iter().flatten() {
+                    resolved[usize::from(kind.number())].get_or_insert(ResolvedQuota {
                         limit: *limit,
                         is_per_user: entity.user.is_some(),
                         is_per_client_id: entity.client_id.is_some(),
@@ -290,14 +303,14 @@ impl Quotas {
     /// default.
     pub fn connection_rate(&self, address: IpAddr) -> Option<f64> {
         let rate = |address| {
-            self.of(&QuotaEntity::of_address(address))?
+            self.get(&QuotaEntity::from_address(address))?
                 .get(&QuotaKind::Connection)
         };
         rate(Some(address)).or_else(|| rate(None)).copied()
     }
 
     /// Returns the limits that are set for exactly this entity.
-    pub fn of/*>get*/(&self, entity: &QuotaEntity) -> Option<&QuotaLimits> {
+    pub fn get(&self, entity: &QuotaEntity) -> Option<&QuotaLimits> {
         self.by_entity.get(entity)
     }
 
@@ -310,7 +323,7 @@ impl Quotas {
     }
 
     /// Returns the approximate size of all quotas in a message.
-    pub fn bytes/*>estimated_bytes*/(&self) -> usize {
+    pub fn estimated_bytes(&self) -> usize {
         self.names_bytes + self.by_entity.len() * ENTITY_OVERHEAD_BYTES
     }
 
@@ -321,9 +334,9 @@ impl Quotas {
     }
 
     /// Validates `change`, and returns the limits that its entity would have afterwards.
-    pub(super) fn changed/*>limits_after*/(&self, change: &QuotaChange) -> Result<QuotaLimits, Error> {
+    pub(super) fn limits_after(&self, change: &QuotaChange) -> Result<QuotaLimits, Error> {
         change.check()?;
-        let before = self.of(&change.entity);
+        let before = self.get(&change.entity);
         let mut limits = before.cloned().unwrap_or_default();
         for (kind, value) in &change.values {
             match value {
@@ -332,14 +345,14 @@ impl Quotas {
             };
         }
         let is_full = self.by_entity.len() >= ENTITIES_MAX
-            || self.names_bytes + change.entity.names_bytes() > NAMES_BYTES_MAX;
+            || self.names_bytes + change.entity.names_bytes() > TOTAL_NAME_BYTES_MAX;
         if is_full && before.is_none() && !limits.is_empty() {
             let message = format!(
                 "a cluster has quotas for at most {ENTITIES_MAX} users and client ids, with {} MiB of names: delete \
                  some, or set a default",
-                NAMES_BYTES_MAX >> 20
+                TOTAL_NAME_BYTES_MAX >> 20
             );
-            return Err(Error::new(Kind::PolicyViolation, message));
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         Ok(limits)
     }

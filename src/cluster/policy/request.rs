@@ -3,9 +3,9 @@
 use super::acl::Acl;
 use super::entries::SecurityEntry;
 use super::quotas::QuotaChange;
-use super::state::{Policy, PolicyChange};
-use super::users::{Credential, UserChange};
-use crate::{Error, Kind};
+use super::state::{PolicyChange, SecurityPolicy};
+use super::users::{UserChange, UserCredential};
+use crate::{Error, ErrorKind};
 
 /// The most users, ACLs or quota entities that one request may change, as in Kafka.
 pub const POLICY_PARTS_MAX: usize = 10_000;
@@ -22,7 +22,7 @@ pub enum PolicyRequest {
     /// been a user.
     FirstUser {
         name: String,
-        credentials: Vec<Credential>,
+        credentials: Vec<UserCredential>,
         acls: Vec<Acl>,
     },
     /// Creates ACLs. An existing ACL is not an error.
@@ -65,39 +65,46 @@ impl PolicyRequest {
 
     /// Validates the part with this index, and returns its changes. There are none if the policy is
     /// already as requested.
-    pub(crate) fn plan(&self, policy: &Policy, part: usize) -> Result<Vec<PolicyChange>, Error> {
+    pub(crate) fn plan(
+        &self,
+        policy: &SecurityPolicy,
+        part: usize,
+    ) -> Result<Vec<PolicyChange>, Error> {
         let change = match self {
-            Self::AlterUsers(changes) => alter_user(policy, &changes[part])?,
+            Self::AlterUsers(changes) => plan_alter_user(policy, &changes[part])?,
             Self::FirstUser { .. } if policy.users.has_ever_had_user() => None,
             Self::FirstUser {
                 name,
                 credentials,
                 acls,
-            } => return first_user(policy, name, credentials, acls),
-            Self::CreateAcls(acls) => create_acl(policy, &acls[part])?,
+            } => return plan_first_user(policy, name, credentials, acls),
+            Self::CreateAcls(acls) => plan_create_acl(policy, &acls[part])?,
             Self::DeleteAcls(acls) => {
                 let existing = Some(&acls[part]).filter(|acl| policy.acls.contains(acl));
                 existing.cloned().map(PolicyChange::AclDeleted)
             }
-            Self::AlterQuotas { changes, .. } => alter_quotas(policy, &changes[part])?,
-            Self::SetEntry { expected, new } => set_entry(policy, expected, new)?,
+            Self::AlterQuotas { changes, .. } => plan_alter_quotas(policy, &changes[part])?,
+            Self::SetEntry { expected, new } => plan_set_entry(policy, expected, new)?,
         };
         Ok(change.into_iter().collect())
     }
 }
 
 /// Returns the change that sets a user's credentials, or `None` if they stay the same.
-fn alter_user/*>plan_alter_user*/(policy: &Policy, change: &UserChange) -> Result<Option<PolicyChange>, Error> {
-    let after = policy.users.changed(change)?;
-    let differs = after != policy.users.of(&change.name);
+fn plan_alter_user(
+    policy: &SecurityPolicy,
+    change: &UserChange,
+) -> Result<Option<PolicyChange>, Error> {
+    let after = policy.users.credentials_after(change)?;
+    let differs = after != policy.users.credentials_of(&change.name);
     Ok(differs.then(|| PolicyChange::User(change.name.clone(), after)))
 }
 
 /// Returns the changes that create a user and its ACLs.
-fn first_user/*>plan_first_user*/(
-    policy: &Policy,
+fn plan_first_user(
+    policy: &SecurityPolicy,
     name: &str,
-    credentials: &[Credential],
+    credentials: &[UserCredential],
     acls: &[Acl],
 ) -> Result<Vec<PolicyChange>, Error> {
     let user = UserChange {
@@ -105,27 +112,30 @@ fn first_user/*>plan_first_user*/(
         set: credentials.to_vec(),
         delete: Vec::new(),
     };
-    let mut changes = Vec::from_iter(alter_user(policy, &user)?);
+    let mut changes = Vec::from_iter(plan_alter_user(policy, &user)?);
     for acl in acls {
-        changes.extend(create_acl(policy, acl)?);
+        changes.extend(plan_create_acl(policy, acl)?);
     }
     Ok(changes)
 }
 
 /// Validates `acl`, and returns the change that adds it, or `None` if it exists.
-fn create_acl/*>plan_create_acl*/(policy: &Policy, acl: &Acl) -> Result<Option<PolicyChange>, Error> {
+fn plan_create_acl(policy: &SecurityPolicy, acl: &Acl) -> Result<Option<PolicyChange>, Error> {
     acl.check()?;
     if policy.acls.contains(acl) {
         return Ok(None);
     }
-    policy.acls.check_space(acl)?;
+    policy.acls.check_capacity(acl)?;
     Ok(Some(PolicyChange::AclCreated(acl.clone())))
 }
 
 /// Returns the change that sets an entity's quotas, or `None` if they stay the same.
-fn alter_quotas/*>plan_alter_quotas*/(policy: &Policy, change: &QuotaChange) -> Result<Option<PolicyChange>, Error> {
-    let after = policy.quotas.changed(change)?;
-    let differs = match policy.quotas.of(&change.entity) {
+fn plan_alter_quotas(
+    policy: &SecurityPolicy,
+    change: &QuotaChange,
+) -> Result<Option<PolicyChange>, Error> {
+    let after = policy.quotas.limits_after(change)?;
+    let differs = match policy.quotas.get(&change.entity) {
         Some(before) => *before != after,
         None => !after.is_empty(),
     };
@@ -134,19 +144,20 @@ fn alter_quotas/*>plan_alter_quotas*/(policy: &Policy, change: &QuotaChange) -> 
 
 /// Returns the change that stores `new`, or `None` if it is already stored. Fails with `Conflict`
 /// if the entry is not as `expected`.
-fn set_entry/*>plan_set_entry*/(
-    policy: &Policy,
+fn plan_set_entry(
+    policy: &SecurityPolicy,
     expected: &SecurityEntry,
     new: &SecurityEntry,
 ) -> Result<Option<PolicyChange>, Error> {
-    let is_stored = |entry: &SecurityEntry| policy.entries.get(&entry.key) == entry.value.as_deref();
+    let is_stored =
+        |entry: &SecurityEntry| policy.entries.get(&entry.key) == entry.value.as_deref();
     if is_stored(new) {
         return Ok(None);
     }
     if !is_stored(expected) {
         let message = format!("{} has changed meanwhile: try again", expected.key);
-        return Err(Error::new(Kind::Conflict, message));
+        return Err(Error::new(ErrorKind::Conflict, message));
     }
-    policy.entries.check_space(new)?;
+    policy.entries.check_capacity(new)?;
     Ok(Some(PolicyChange::Entry(new.clone())))
 }

@@ -6,11 +6,11 @@ use super::acl::Acl;
 use super::authorizer::Acls;
 use super::entries::{SecurityEntries, SecurityEntry};
 use super::quotas::{QuotaEntity, QuotaLimits, Quotas};
-use super::users::{Credential, Users};
+use super::users::{UserCredential, Users};
 
 /// The cluster's users, ACLs, quotas and security entries. Clones share each part until it changes.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Policy/*>SecurityPolicy*/ {
+pub struct SecurityPolicy {
     pub(crate) users: Arc<Users>,
     pub(crate) acls: Arc<Acls>,
     pub(crate) quotas: Arc<Quotas>,
@@ -21,7 +21,7 @@ pub struct Policy/*>SecurityPolicy*/ {
 #[derive(Clone, PartialEq, Debug)]
 pub enum PolicyChange {
     /// Replaces all credentials of a user. An empty list deletes the user.
-    User(String, Vec<Credential>),
+    User(String, Vec<UserCredential>),
     AclCreated(Acl),
     AclDeleted(Acl),
     /// Replaces all quotas of an entity.
@@ -30,7 +30,7 @@ pub enum PolicyChange {
     Entry(SecurityEntry),
 }
 
-impl Policy {
+impl SecurityPolicy {
     /// Applies a change, and increments the revision of the affected part.
     pub(crate) fn apply(&mut self, change: &PolicyChange) {
         match change {
@@ -63,12 +63,14 @@ impl Policy {
     }
 
     /// Returns the changes that rebuild this policy from an empty one, for a snapshot.
-    pub(crate) fn changes/*>to_changes*/(&self) -> impl Iterator<Item = PolicyChange> {
+    pub(crate) fn to_changes(&self) -> impl Iterator<Item = PolicyChange> {
         let users = self.users.iter();
-        let users = users.map(|(name, credentials)| PolicyChange::User(name.to_owned(), credentials.to_vec()));
+        let users = users
+            .map(|(name, credentials)| PolicyChange::User(name.to_owned(), credentials.to_vec()));
         let acls = self.acls.iter().cloned().map(PolicyChange::AclCreated);
         let quotas = self.quotas.iter();
-        let quotas = quotas.map(|(entity, limits)| PolicyChange::Quotas(entity.clone(), limits.clone()));
+        let quotas =
+            quotas.map(|(entity, limits)| PolicyChange::Quotas(entity.clone(), limits.clone()));
         let entries = self.entries.with_prefix("").map(|(key, value)| {
             let key = key.to_owned();
             let value = Some(value.to_vec());
@@ -84,7 +86,8 @@ impl Policy {
         [users, acls, self.quotas.revision, self.entries.revision]
     }
 
-    /// Rebuilds a policy from the results of [`Policy::changes`] and [`Policy::revisions`].
+    /// Rebuilds a policy from the results of [`SecurityPolicy::to_changes`] and
+    /// [`SecurityPolicy::revisions`].
     pub(crate) fn restore(changes: &[PolicyChange], revisions: [u64; 4]) -> Self {
         let mut policy = Self::default();
         changes.iter().for_each(|change| policy.apply(change));

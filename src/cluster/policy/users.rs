@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use secrecy::{ExposeSecret, SecretSlice};
 
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
 /// The iteration counts that a SCRAM credential may have.
 pub const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16384;
@@ -39,10 +39,10 @@ pub enum ScramMechanism {
 /// The SCRAM salt and keys that verify one user's password under one mechanism. Clones share the
 /// keys.
 #[derive(Clone)]
-pub struct Credential/*>UserCredential*/(Arc<Keys>);
+pub struct UserCredential(Arc<ScramKeys>);
 
-/// The shared contents of a [`Credential`], as defined in RFC 5802.
-struct Keys/*>ScramKeys*/ {
+/// The shared contents of a [`UserCredential`], as defined in RFC 5802.
+struct ScramKeys {
     mechanism: ScramMechanism,
     iterations: u32,
     salt: Vec<u8>,
@@ -55,7 +55,7 @@ struct Keys/*>ScramKeys*/ {
 pub struct Users {
     /// Each user's credentials, at least one, the newest first. Earlier releases sorted them by
     /// mechanism.
-    by_name: BTreeMap<String, Vec<Credential>>,
+    by_name: BTreeMap<String, Vec<UserCredential>>,
     /// The number of changes to the users so far.
     pub(super) revision: u64,
 }
@@ -65,7 +65,7 @@ pub struct Users {
 pub struct UserChange {
     pub name: String,
     /// The credentials to add, or to replace those of the same mechanism.
-    pub set: Vec<Credential>,
+    pub set: Vec<UserCredential>,
     /// The mechanisms whose credentials to delete.
     pub delete: Vec<ScramMechanism>,
 }
@@ -79,8 +79,10 @@ impl ScramMechanism {
     }
 
     /// Returns the mechanism with this Kafka number.
-    pub fn of_number/*>from_number*/(number: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.number() == number)
+    pub fn from_number(number: i8) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.number() == number)
     }
 
     /// Returns the SASL name, such as `SCRAM-SHA-256`.
@@ -100,7 +102,7 @@ impl ScramMechanism {
     }
 }
 
-impl Credential {
+impl UserCredential {
     pub fn new(
         mechanism: ScramMechanism,
         iterations: u32,
@@ -108,7 +110,7 @@ impl Credential {
         stored_key: &[u8],
         server_key: &[u8],
     ) -> Self {
-        Self(Arc::new(Keys {
+        Self(Arc::new(ScramKeys {
             mechanism,
             iterations,
             salt: salt.to_vec(),
@@ -148,7 +150,7 @@ impl Credential {
     }
 
     /// Returns the bytes of the stored key and the server key.
-    fn keys/*>exposed_keys*/(&self) -> [&[u8]; 2] {
+    fn exposed_keys(&self) -> [&[u8]; 2] {
         [self.stored_key(), self.server_key()].map(ExposeSecret::expose_secret)
     }
 
@@ -162,27 +164,27 @@ impl Credential {
         } else if !SALT_BYTES.contains(&self.salt().len()) {
             let (min, max) = SALT_BYTES.into_inner();
             format!("a salt has {min} to {max} bytes")
-        } else if self.keys().iter().any(|key| key.len() != key_bytes) {
+        } else if self.exposed_keys().iter().any(|key| key.len() != key_bytes) {
             format!("the keys of {name} have {key_bytes} bytes")
         } else {
             return Ok(());
         };
-        Err(Error::new(Kind::UnacceptableCredential, message))
+        Err(Error::new(ErrorKind::UnacceptableCredential, message))
     }
 }
 
 /// Detects whether a credential has changed. The comparison is not constant-time, so no login may
 /// use it.
-impl PartialEq for Credential {
+impl PartialEq for UserCredential {
     fn eq(&self, other: &Self) -> bool {
         (self.mechanism(), self.iterations()) == (other.mechanism(), other.iterations())
-            && (self.salt(), self.keys()) == (other.salt(), other.keys())
+            && (self.salt(), self.exposed_keys()) == (other.salt(), other.exposed_keys())
     }
 }
 
-impl Eq for Credential {}
+impl Eq for UserCredential {}
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for UserCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mechanism = self.mechanism().name();
         let iterations = self.iterations();
@@ -198,24 +200,26 @@ impl UserChange {
     pub fn check(&self) -> Result<(), Error> {
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) {
             let message = format!("a user's name has 1 to {NAME_BYTES_MAX} bytes");
-            return Err(Error::new(Kind::UnacceptableCredential, message));
+            return Err(Error::new(ErrorKind::UnacceptableCredential, message));
         }
-        self.set.iter().try_for_each(Credential::check)
+        self.set.iter().try_for_each(UserCredential::check)
     }
 }
 
 impl Users {
-    pub fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<&Credential> {
-        self.of(name).iter().find(|c| c.mechanism() == mechanism)
+    pub fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<&UserCredential> {
+        self.credentials_of(name)
+            .iter()
+            .find(|c| c.mechanism() == mechanism)
     }
 
     /// Returns the user's credentials, the newest first. Empty if there is no such user.
-    pub fn of/*>credentials_of*/(&self, name: &str) -> &[Credential] {
+    pub fn credentials_of(&self, name: &str) -> &[UserCredential] {
         self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
 
     /// Returns all users with their credentials, ordered by name.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &[Credential])> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &[UserCredential])> {
         let users = self.by_name.iter();
         users.map(|(name, credentials)| (name.as_str(), credentials.as_slice()))
     }
@@ -232,7 +236,10 @@ impl Users {
 
     /// Validates `change`, and returns the credentials that its user would have afterwards, the
     /// newest first.
-    pub(super) fn changed/*>credentials_after*/(&self, change: &UserChange) -> Result<Vec<Credential>, Error> {
+    pub(super) fn credentials_after(
+        &self,
+        change: &UserChange,
+    ) -> Result<Vec<UserCredential>, Error> {
         change.check()?;
         let name = &change.name;
         if let Some(missing) = change
@@ -241,17 +248,18 @@ impl Users {
             .find(|m| self.credential(name, **m).is_none())
         {
             let message = format!("user {name} has no credential for {}", missing.name());
-            return Err(Error::new(Kind::UnknownCredential, message));
+            return Err(Error::new(ErrorKind::UnknownCredential, message));
         }
-        if self.of(name).is_empty() && self.by_name.len() >= USERS_MAX {
+        if self.credentials_of(name).is_empty() && self.by_name.len() >= USERS_MAX {
             let message = format!("a cluster has at most {USERS_MAX} users: delete some");
-            return Err(Error::new(Kind::PolicyViolation, message));
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
-        let before = self.of(name);
+        let before = self.credentials_of(name);
         let new_for = |mechanism| change.set.iter().find(|new| new.mechanism() == mechanism);
         // Replacing a credential also removes its twin. A deletion affects only its own mechanism,
         // as in Kafka, because the twin may be the only administrator's last credential.
-        let is_replaced = |old: &Credential| new_for(old.mechanism()).is_some_and(|new| new != old);
+        let is_replaced =
+            |old: &UserCredential| new_for(old.mechanism()).is_some_and(|new| new != old);
         let kept = before.iter().filter(|old| match new_for(old.mechanism()) {
             Some(new) => new == *old,
             None if change.delete.contains(&old.mechanism()) => false,
@@ -268,7 +276,7 @@ impl Users {
     }
 
     /// Replaces all credentials of a user. An empty list deletes the user.
-    pub(super) fn set(&mut self, name: &str, credentials: &[Credential]) {
+    pub(super) fn set(&mut self, name: &str, credentials: &[UserCredential]) {
         match credentials {
             [] => self.by_name.remove(name),
             _ => self.by_name.insert(name.to_owned(), credentials.to_vec()),

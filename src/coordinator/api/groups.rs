@@ -7,26 +7,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, Principal, TopicId};
 
-use super::mirror::{MirrorView, MirrorWrite};
-use super::streams::{DescribedStreams, StreamsBeat, StreamsHeartbeat};
-use crate::{Producer, Result};
+use super::mirror::{MirrorGroupView, MirrorWrite};
+use super::streams::{StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult};
+use crate::{ProducerIdAndEpoch, Result};
 
 /// A request to a group coordinator.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request/*>GroupRequest*/ {
-    Join(Join),
-    Sync(Sync),
+pub enum GroupRequest {
+    Join(JoinGroupParams),
+    Sync(SyncGroupParams),
     /// A heartbeat of the classic protocol.
-    Heartbeat(Heartbeat),
-    Leave(Leave),
+    Heartbeat(ClassicHeartbeat),
+    Leave(LeaveGroupParams),
     /// Commits offsets.
-    Commit(Commit),
+    Commit(OffsetCommitParams),
     /// Commits offsets that take effect once the producer's transaction commits.
     TransactionalCommit(TransactionalCommit),
     /// Reads committed offsets.
-    Fetch(Fetch),
+    Fetch(OffsetFetchParams),
     /// Lists the groups of this coordinator.
-    List(List),
+    List(ListGroupsFilter),
     /// Describes the classic group with this id.
     Describe(String),
     /// Deletes the group with this id.
@@ -40,12 +40,12 @@ pub enum Request/*>GroupRequest*/ {
     DescribeShare(String),
     /// Records that a share group without members has state in these partitions. Creates the group
     /// if needed.
-    BeginShared/*>InitSharePartitions*/ {
+    InitSharePartitions {
         group: String,
-        places/*>partitions*/: Vec<(TopicId, i32)>,
+        partitions: Vec<(TopicId, i32)>,
     },
     /// Records that a share group without members no longer has state in a topic.
-    ForgetShared/*>RemoveShareTopic*/ {
+    RemoveShareTopic {
         group: String,
         topic: TopicId,
     },
@@ -57,91 +57,91 @@ pub enum Request/*>GroupRequest*/ {
     /// Conditionally changes a group's offsets and notes, for the mirror.
     MirrorWrite(MirrorWrite),
     /// An ordinary commit by the mirror of version 0.3.0.
-    MirrorCommit(Commit),
+    MirrorCommit(OffsetCommitParams),
 }
 
 /// The reply of a group coordinator to a successful request.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply/*>GroupReply*/ {
-    Joined(Joined),
+pub enum GroupReply {
+    Joined(JoinGroupResult),
     /// The client must join again with this member id (KIP-394).
-    JoinAs/*>MemberIdRequired*/(String),
-    Synced(Synced),
+    MemberIdRequired(String),
+    Synced(SyncGroupResult),
     /// The request has succeeded, and has no result.
     Done,
     /// The outcome for each leaving member, in the order of the request.
     Left(Vec<Result<()>>),
     /// The outcome for each partition, in the order of the request.
     Partitions(Vec<Result<()>>),
-    Fetched(Vec<FetchedTopic>),
-    Listed(Vec<Listed>),
-    Described(Described),
+    Fetched(Vec<FetchedTopicOffsets>),
+    Listed(Vec<GroupOverview>),
+    Described(ClassicGroupDescription),
     /// The reply to a heartbeat in a consumer group or a share group.
-    Beat/*>Heartbeat*/(Beat),
-    DescribedConsumer(DescribedConsumer),
-    DescribedShare(DescribedShare),
-    StreamsBeat/*>StreamsHeartbeat*/(Box<StreamsBeat>),
-    DescribedStreams(DescribedStreams),
-    MirrorView(MirrorView),
+    Heartbeat(MemberHeartbeatResult),
+    DescribedConsumer(ConsumerGroupDescription),
+    DescribedShare(ShareGroupDescription),
+    StreamsHeartbeat(Box<StreamsHeartbeatResult>),
+    DescribedStreams(StreamsGroupDescription),
+    MirrorView(MirrorGroupView),
     MirrorWritten {
         /// The number of changes that were skipped, because their conditions did not hold.
         skipped_count: usize,
     },
 }
 
-impl Request {
+impl GroupRequest {
     /// Returns whether the request never appends a record.
-    pub(crate) fn only_reads/*>is_read_only*/(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Request::Heartbeat(_)
-                | Request::Fetch(_)
-                | Request::List(_)
-                | Request::Describe(_)
-                | Request::DescribeConsumer(_)
-                | Request::DescribeShare(_)
-                | Request::DescribeStreams(_)
-                | Request::MirrorRead(_)
+            GroupRequest::Heartbeat(_)
+                | GroupRequest::Fetch(_)
+                | GroupRequest::List(_)
+                | GroupRequest::Describe(_)
+                | GroupRequest::DescribeConsumer(_)
+                | GroupRequest::DescribeShare(_)
+                | GroupRequest::DescribeStreams(_)
+                | GroupRequest::MirrorRead(_)
         )
     }
 }
 
 /// The client id and the host of a member, as the description of its group shows them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Client/*>MemberClient*/ {
+pub struct MemberClient {
     pub id: String,
     pub host: String,
 }
 
 /// A JoinGroup request of the classic protocol.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Join/*>JoinGroupParams*/ {
+pub struct JoinGroupParams {
     pub group: String,
-    pub client: Client,
+    pub client: MemberClient,
     /// The member id. It is empty in a first request.
     pub member: String,
     /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    pub session_ms/*>session_timeout_ms*/: i32,
-    pub rebalance_ms/*>rebalance_timeout_ms*/: i32,
+    pub session_timeout_ms: i32,
+    pub rebalance_timeout_ms: i32,
     pub protocol_type: String,
     /// The supported protocols in order of preference, each with its opaque metadata.
     pub protocols: Vec<(String, Bytes)>,
-    pub abilities/*>capabilities*/: Abilities,
+    pub capabilities: JoinCapabilities,
 }
 
 /// The features that a member's version of JoinGroup supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Abilities/*>JoinCapabilities*/ {
+pub struct JoinCapabilities {
     /// Whether the member can receive an id and join again with it (version 4).
-    pub takes_id/*>supports_member_id_required*/: bool,
+    pub supports_member_id_required: bool,
     /// Whether the member, as the leader, can be instructed to keep the assignment (version 9).
-    pub skips_assignment/*>supports_skip_assignment*/: bool,
+    pub supports_skip_assignment: bool,
 }
 
 /// The result of a successful JoinGroup.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Joined/*>JoinGroupResult*/ {
+pub struct JoinGroupResult {
     pub generation: i32,
     pub protocol_type: String,
     /// The name of the protocol that the group has selected.
@@ -166,17 +166,21 @@ pub struct JoinedMember {
 
 /// The member id, instance id and generation with which a request identifies its sender.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Membership/*>MemberIdentity*/ {
+pub struct MemberIdentity {
     /// The generation of a classic group, or the member epoch. -1 if the sender is not a member.
     pub generation: i32,
     pub member: String,
     pub instance: Option<String>,
 }
 
-impl Membership {
+impl MemberIdentity {
     /// Returns whether a commit without a generation is allowed: the group is empty, or the commit
     /// is transactional and names no member.
-    pub(crate) fn may_be_outside/*>may_commit_as_non_member*/(&self, is_group_empty: bool, transactional: bool) -> bool {
+    pub(crate) fn may_commit_as_non_member(
+        &self,
+        is_group_empty: bool,
+        transactional: bool,
+    ) -> bool {
         let is_anonymous = self.member.is_empty() && self.instance.is_none();
         self.generation < 0 && (is_group_empty || transactional && is_anonymous)
     }
@@ -184,9 +188,9 @@ impl Membership {
 
 /// A SyncGroup request of the classic protocol.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Sync/*>SyncGroupParams*/ {
+pub struct SyncGroupParams {
     pub group: String,
-    pub membership: Membership,
+    pub membership: MemberIdentity,
     /// The protocol type that the group must have. `None` skips the check.
     pub protocol_type: Option<String>,
     /// The protocol that the group must have selected. `None` skips the check.
@@ -197,7 +201,7 @@ pub struct Sync/*>SyncGroupParams*/ {
 
 /// The result of a successful SyncGroup, with the member's encoded assignment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Synced/*>SyncGroupResult*/ {
+pub struct SyncGroupResult {
     pub protocol_type: String,
     pub protocol: String,
     pub assignment: Bytes,
@@ -205,21 +209,21 @@ pub struct Synced/*>SyncGroupResult*/ {
 
 /// A Heartbeat request of the classic protocol.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Heartbeat/*>ClassicHeartbeat*/ {
+pub struct ClassicHeartbeat {
     pub group: String,
-    pub membership: Membership,
+    pub membership: MemberIdentity,
 }
 
 /// A LeaveGroup request, which removes one or more members.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Leave/*>LeaveGroupParams*/ {
+pub struct LeaveGroupParams {
     pub group: String,
-    pub members: Vec<Leaver>,
+    pub members: Vec<MemberToRemove>,
 }
 
 /// A member that a LeaveGroup request names.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Leaver/*>MemberToRemove*/ {
+pub struct MemberToRemove {
     /// The member id. It is empty if a static member is named by its instance id alone.
     pub member: String,
     pub instance: Option<String>,
@@ -227,9 +231,9 @@ pub struct Leaver/*>MemberToRemove*/ {
 
 /// A request to commit a group's offsets.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Commit/*>OffsetCommitParams*/ {
+pub struct OffsetCommitParams {
     pub group: String,
-    pub membership: Membership,
+    pub membership: MemberIdentity,
     /// The time for which the offsets are retained, whether or not the group has members. `None`
     /// uses the broker's rule.
     pub retention_ms: Option<i64>,
@@ -239,8 +243,8 @@ pub struct Commit/*>OffsetCommitParams*/ {
 /// An offset commit that is part of a producer's transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactionalCommit {
-    pub producer: Producer,
-    pub commit: Commit,
+    pub producer: ProducerIdAndEpoch,
+    pub commit: OffsetCommitParams,
 }
 
 /// The offsets to commit for one topic.
@@ -263,10 +267,10 @@ pub struct CommitPartition {
 
 /// A request to read a group's committed offsets.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Fetch/*>OffsetFetchParams*/ {
+pub struct OffsetFetchParams {
     pub group: String,
     /// The identity to validate, or `None` if the sender is not a member.
-    pub membership: Option<Membership>,
+    pub membership: Option<MemberIdentity>,
     /// The topics with their partitions. `None` requests all.
     pub topics: Option<Vec<(String, Vec<i32>)>>,
     /// Whether a partition fails while an open transaction has a pending offset for it.
@@ -275,15 +279,15 @@ pub struct Fetch/*>OffsetFetchParams*/ {
 
 /// The committed offsets of one topic, in the reply to an offset fetch.
 #[derive(Clone, PartialEq, Debug)]
-pub struct FetchedTopic/*>FetchedTopicOffsets*/ {
+pub struct FetchedTopicOffsets {
     pub name: String,
     /// The result for each partition. `Ok(None)` means that no offset is committed.
-    pub partitions: Vec<(i32, Result<Option<Committed>>)>,
+    pub partitions: Vec<(i32, Result<Option<FetchedOffset>>)>,
 }
 
 /// A committed offset, in the reply to an offset fetch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Committed/*>FetchedOffset*/ {
+pub struct FetchedOffset {
     pub offset: Offset,
     /// The leader epoch that was committed with the offset, or -1 if it is unknown.
     pub leader_epoch: LeaderEpoch,
@@ -293,7 +297,7 @@ pub struct Committed/*>FetchedOffset*/ {
 
 /// The filters of a ListGroups request. An empty filter matches every group.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct List/*>ListGroupsFilter*/ {
+pub struct ListGroupsFilter {
     /// The group states to list, compared without regard to case.
     pub states: Vec<String>,
     /// The group types to list, compared without regard to case.
@@ -302,7 +306,7 @@ pub struct List/*>ListGroupsFilter*/ {
 
 /// One group in the reply to ListGroups.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listed/*>GroupOverview*/ {
+pub struct GroupOverview {
     pub group: String,
     pub protocol_type: String,
     pub state: &'static str,
@@ -312,20 +316,20 @@ pub struct Listed/*>GroupOverview*/ {
 
 /// The state and the members of a classic group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Described/*>ClassicGroupDescription*/ {
+pub struct ClassicGroupDescription {
     pub state: &'static str,
     pub protocol_type: String,
     /// The selected protocol. It is empty if there is none.
     pub protocol: String,
-    pub members: Vec<DescribedMember>,
+    pub members: Vec<ClassicMemberDescription>,
 }
 
 /// A member of a classic group, with its encoded subscription and assignment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedMember/*>ClassicMemberDescription*/ {
+pub struct ClassicMemberDescription {
     pub id: String,
     pub instance: Option<String>,
-    pub client: Client,
+    pub client: MemberClient,
     pub metadata: Bytes,
     pub assignment: Bytes,
 }
@@ -341,7 +345,7 @@ pub struct DeleteOffsets {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConsumerHeartbeat {
     pub group: String,
-    pub client: Client,
+    pub client: MemberClient,
     /// The member id, which the client generates. It is empty in the first request of older
     /// clients.
     pub member: String,
@@ -350,7 +354,7 @@ pub struct ConsumerHeartbeat {
     /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
     pub rack: Option<String>,
-    pub rebalance_ms/*>rebalance_timeout_ms*/: Option<i32>,
+    pub rebalance_timeout_ms: Option<i32>,
     /// The names of the subscribed topics.
     pub topics: Option<Vec<String>>,
     /// The regular expression of the subscribed topics. An empty one removes it.
@@ -361,7 +365,7 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<Vec<(TopicId, Vec<i32>)>>,
     /// The identity whose ACLs limit the topics that a pattern matches. `None` if ACLs are not
     /// enforced.
-    pub viewer: Option<Viewer>,
+    pub viewer: Option<TopicViewer>,
     /// The longest time for which the reply may be held until the assignment changes. It is held
     /// for one heartbeat interval at most.
     pub hold_max: Duration,
@@ -369,17 +373,17 @@ pub struct ConsumerHeartbeat {
 
 /// The client identity whose ACLs decide which topics a subscription pattern matches.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Viewer/*>TopicViewer*/ {
+pub struct TopicViewer {
     pub principal: Principal,
     pub address: IpAddr,
     pub is_super_user: bool,
     /// The revision of the ACLs. Patterns are matched again when it changes.
-    pub revision/*>acl_revision*/: u64,
+    pub acl_revision: u64,
 }
 
 /// The reply to a heartbeat in a consumer group or a share group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Beat/*>MemberHeartbeatResult*/ {
+pub struct MemberHeartbeatResult {
     pub member: String,
     pub epoch: i32,
     /// The partitions that are assigned to the member, or `None` if they have not changed.
@@ -388,29 +392,29 @@ pub struct Beat/*>MemberHeartbeatResult*/ {
 
 /// The state and the members of a consumer group (KIP-848).
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedConsumer/*>ConsumerGroupDescription*/ {
+pub struct ConsumerGroupDescription {
     pub state: &'static str,
     pub epoch: i32,
     /// The group epoch for which the target assignment was computed.
     pub assignment_epoch: i32,
     pub assignor: &'static str,
-    pub members: Vec<DescribedConsumerMember>,
+    pub members: Vec<ConsumerMemberDescription>,
 }
 
 /// A member of a consumer group, with its subscription and its current and target assignments.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedConsumerMember/*>ConsumerMemberDescription*/ {
+pub struct ConsumerMemberDescription {
     pub id: String,
     pub instance: Option<String>,
     pub rack: Option<String>,
     pub epoch: i32,
-    pub client: Client,
+    pub client: MemberClient,
     pub topics: Vec<String>,
     pub pattern: Option<String>,
     pub assigned: Vec<TopicPartitions>,
     pub target: Vec<TopicPartitions>,
     /// Whether the member uses the classic protocol.
-    pub classic/*>is_classic*/: bool,
+    pub is_classic: bool,
 }
 
 /// A topic's id, its name and some of its partitions. The name is empty if the topic was deleted.
@@ -420,7 +424,7 @@ pub type TopicPartitions = (TopicId, String, Vec<i32>);
 #[derive(Clone, PartialEq, Debug)]
 pub struct ShareHeartbeat {
     pub group: String,
-    pub client: Client,
+    pub client: MemberClient,
     pub member: String,
     /// The member epoch. 0 joins, and -1 leaves.
     pub epoch: i32,
@@ -431,21 +435,21 @@ pub struct ShareHeartbeat {
 
 /// The state and the members of a share group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedShare/*>ShareGroupDescription*/ {
+pub struct ShareGroupDescription {
     pub state: &'static str,
     pub epoch: i32,
-    pub members: Vec<DescribedShareMember>,
+    pub members: Vec<ShareMemberDescription>,
     /// The partitions in which the group has delivery state.
-    pub begun/*>initialized_partitions*/: Vec<TopicPartitions>,
+    pub initialized_partitions: Vec<TopicPartitions>,
 }
 
 /// A member of a share group, with its subscription and its assignment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedShareMember/*>ShareMemberDescription*/ {
+pub struct ShareMemberDescription {
     pub id: String,
     pub rack: Option<String>,
     pub epoch: i32,
-    pub client: Client,
+    pub client: MemberClient,
     pub topics: Vec<String>,
     pub assigned: Vec<TopicPartitions>,
 }

@@ -1,13 +1,13 @@
 //! The mirror's requests to a group's coordinator, and their replies.
 
-use corelog_base::{Offset, Role, TopicId};
+use corelog_base::{MirrorRole, Offset, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
 
 /// A topic's role in mirroring, according to the metadata. The default is that of an ordinary
 /// topic.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct TopicRole {
-    pub role: Role,
+    pub role: MirrorRole,
     /// The generation of the topic's mirror target.
     pub generation: u32,
     /// The revision of the topic's mirror target.
@@ -48,7 +48,7 @@ pub struct NoteChange {
 
 /// The committed offsets and the mirror's notes of one group.
 #[derive(Clone, Default, PartialEq, Debug)]
-pub struct MirrorView/*>MirrorGroupView*/ {
+pub struct MirrorGroupView {
     pub offsets: Vec<AuthoredOffset>,
     /// The mirror's notes, each with its topic and partition.
     pub notes: Vec<(String, i32, Vec<u8>)>,

@@ -22,7 +22,7 @@ pub struct ConnectionId(pub u64);
 
 /// Identifies the delivery state of one share group in one partition.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Key/*>SharePartitionKey*/ {
+pub struct SharePartitionKey {
     pub group: String,
     pub topic: TopicId,
     pub partition: i32,
@@ -30,81 +30,81 @@ pub struct Key/*>SharePartitionKey*/ {
 
 /// A request to a share coordinator, about one share group in one partition.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request/*>ShareStateRequest*/ {
+pub enum ShareStateRequest {
     /// Sets the group's start offset, unless it has state in the partition already.
-    Begin/*>Initialize*/ {
-        key: Key,
+    Initialize {
+        key: SharePartitionKey,
         start: Offset,
     },
     /// Returns the offset of the next record that can be acquired.
-    Next/*>NextOffset*/(Next),
+    NextOffset(NextOffsetParams),
     /// Moves the group back to the log's end, after a read at its next offset was out of range.
-    Cut/*>Truncate*/ {
-        key: Key,
+    Truncate {
+        key: SharePartitionKey,
         /// The offset at which the read failed.
         read: Offset,
         /// The log's end offset.
         end: Offset,
     },
-    Acquire(Acquire),
-    Acknowledge(Acknowledge),
+    Acquire(AcquireParams),
+    Acknowledge(AcknowledgeParams),
     /// Releases the records of a member that has left, or only those that it acquired through one
     /// connection.
     Release {
-        key: Key,
+        key: SharePartitionKey,
         member: String,
         connection: Option<ConnectionId>,
     },
     /// Returns the group's position in the partition.
-    Read(Key),
+    Read(SharePartitionKey),
     /// Discards the delivery state, including all locks, and starts again at an offset.
-    Set/*>Reset*/ {
-        key: Key,
+    Reset {
+        key: SharePartitionKey,
         start: Offset,
     },
     /// Deletes the group's state in the partition.
-    Delete(Key),
+    Delete(SharePartitionKey),
 }
 
 /// The reply of a share coordinator.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply/*>ShareStateReply*/ {
+pub enum ShareStateReply {
     Done,
     /// The group has no state in this partition. Or an acknowledgement is refused, and the member
     /// may have lost its lock in a change of leader or coordinator.
     Unknown,
     /// The next offset to read. `None` if no record is available and the in-flight limit is
     /// reached.
-    Next/*>NextOffset*/(Option<Offset>),
-    Acquired(Vec<Acquired>),
-    Position(Position),
+    NextOffset(Option<Offset>),
+    Acquired(Vec<AcquiredRange>),
+    Position(SharePosition),
 }
 
 /// A request for the offset of the next record that a share group can acquire.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Next/*>NextOffsetParams*/ {
-    pub key: Key,
+pub struct NextOffsetParams {
+    pub key: SharePartitionKey,
     /// The partition's log start offset. The group skips the records before it.
     pub log_start: Offset,
 }
 
 /// A request to lock available records for a member, among the batches that were read for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Acquire/*>AcquireParams*/ {
-    pub key: Key,
+pub struct AcquireParams {
+    pub key: SharePartitionKey,
     pub member: String,
     pub connection: ConnectionId,
     /// The offset at which the read began, as the coordinator returned it.
     pub from: Offset,
     /// Every batch that was read from that offset on, ascending.
-    pub batches: Vec<Batch>,
+    pub batches: Vec<BatchOffsets>,
     pub records_max: u32,
-    pub mode: Mode,
+    pub mode: AcquireLimitMode,
 }
 
 /// Selects whether an acquisition's `records_max` is a strict limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode/*>AcquireLimitMode*/ {
+pub enum AcquireLimitMode {
     /// The limit may be exceeded to finish a batch.
     Batches,
     /// The limit is strict.
@@ -113,36 +113,36 @@ pub enum Mode/*>AcquireLimitMode*/ {
 
 /// The offset range of a record batch that was read for a share group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Batch/*>BatchOffsets*/ {
+pub struct BatchOffsets {
     pub first: Offset,
     /// The last offset, inclusive.
     pub last: Offset,
     /// Whether the batch is never delivered: it has markers, or records that consumers must not
     /// see.
-    pub control/*>is_skipped*/: bool,
+    pub is_skipped: bool,
 }
 
 /// A range of records that a member has acquired, all with the same delivery count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Acquired/*>AcquiredRange*/ {
+pub struct AcquiredRange {
     pub first: Offset,
     /// The last offset, inclusive.
     pub last: Offset,
     /// The number of deliveries, including this one.
-    pub count/*>delivery_count*/: i16,
+    pub delivery_count: i16,
 }
 
 /// A member's acknowledgements of records in one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Acknowledge/*>AcknowledgeParams*/ {
-    pub key: Key,
+pub struct AcknowledgeParams {
+    pub key: SharePartitionKey,
     pub member: String,
-    pub batches: Vec<Verdicts>,
+    pub batches: Vec<AcknowledgedRange>,
 }
 
 /// A range of offsets with the member's acknowledgement of each.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Verdicts/*>AcknowledgedRange*/ {
+pub struct AcknowledgedRange {
     pub first: Offset,
     /// The last offset, inclusive.
     pub last: Offset,
@@ -153,17 +153,17 @@ pub struct Verdicts/*>AcknowledgedRange*/ {
 
 /// The progress of a share group in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Position/*>SharePosition*/ {
+pub struct SharePosition {
     /// The offset before which the delivery of all records is complete.
     pub start: Offset,
     /// The number of records from the start on whose delivery is complete.
-    pub done/*>completed_count*/: i64,
+    pub completed_count: i64,
 }
 
 /// Records of one partition for the dead-letter topic of their group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeadLetters {
-    pub key: Key,
+    pub key: SharePartitionKey,
     /// The records to write, ascending by offset. There is at least one.
     pub letters: Vec<DeadLetter>,
     /// The number of consecutive attempts that have written nothing.
@@ -174,26 +174,26 @@ pub struct DeadLetters {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeadLetter {
     pub offset: Offset,
-    pub deliveries/*>delivery_count*/: i16,
-    pub cause: Cause,
+    pub delivery_count: i16,
+    pub cause: DeadLetterCause,
 }
 
 /// The reason why a record goes to the dead-letter topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cause/*>DeadLetterCause*/ {
+pub enum DeadLetterCause {
     /// A member has rejected the record.
     Rejected,
     /// The record has reached the limit on deliveries.
     DeliveryLimit,
 }
 
-impl Verdicts {
+impl AcknowledgedRange {
     /// Validates the range, and returns the number of offsets in it.
     ///
     /// # Errors
     /// `InvalidRequest` if the range is empty or overflows, or if its types are unknown or of the
     /// wrong number.
-    pub(crate) fn count/*>record_count*/(&self) -> Result<i64> {
+    pub(crate) fn record_count(&self) -> Result<i64> {
         let span = self.last.0.checked_sub(self.first.0);
         let count = span.and_then(|span| span.checked_add(1)).filter(|n| *n > 0);
         let count = count.ok_or(Error::InvalidRequest)?;
@@ -206,7 +206,7 @@ impl Verdicts {
     }
 }
 
-impl Key {
+impl SharePartitionKey {
     /// Returns the key by which Kafka finds the share coordinator: `group:topic id:partition`, with
     /// the id in URL-safe Base64.
     pub fn coordinator_key(&self) -> String {
@@ -231,28 +231,30 @@ fn base64(id: TopicId) -> String {
     (0..22).map(digit).collect()
 }
 
-impl Request {
+impl ShareStateRequest {
     /// Returns the group and the partition that the request concerns.
-    pub(crate) fn key(&self) -> &Key {
+    pub(crate) fn key(&self) -> &SharePartitionKey {
         match self {
-            Request::Begin { key, .. }
-            | Request::Next(Next { key, .. })
-            | Request::Cut { key, .. }
-            | Request::Acquire(Acquire { key, .. })
-            | Request::Acknowledge(Acknowledge { key, .. })
-            | Request::Release { key, .. }
-            | Request::Read(key)
-            | Request::Set { key, .. }
-            | Request::Delete(key) => key,
+            ShareStateRequest::Initialize { key, .. }
+            | ShareStateRequest::NextOffset(NextOffsetParams { key, .. })
+            | ShareStateRequest::Truncate { key, .. }
+            | ShareStateRequest::Acquire(AcquireParams { key, .. })
+            | ShareStateRequest::Acknowledge(AcknowledgeParams { key, .. })
+            | ShareStateRequest::Release { key, .. }
+            | ShareStateRequest::Read(key)
+            | ShareStateRequest::Reset { key, .. }
+            | ShareStateRequest::Delete(key) => key,
         }
     }
 
     /// Returns whether the request never appends a record. That includes acquiring, because locks
     /// are not stored.
-    pub(crate) fn only_reads/*>is_read_only*/(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Request::Next(_) | Request::Acquire(_) | Request::Read(_)
+            ShareStateRequest::NextOffset(_)
+                | ShareStateRequest::Acquire(_)
+                | ShareStateRequest::Read(_)
         )
     }
 }
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn keys_are_kafkas() {
-        let key = |topic| Key {
+        let key = |topic| SharePartitionKey {
             group: "g".to_owned(),
             topic,
             partition: 3,

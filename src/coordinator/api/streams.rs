@@ -4,31 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_wire::kafka::{Array, StreamsTaskIds};
 
-use super::groups::Client;
+use super::groups::MemberClient;
 use super::topology::{InternalTopic, Topology};
 
 /// A Kafka Streams task: the id of a subtopology, and one partition of its input.
-pub type Task/*>StreamsTask*/ = (String, i32);
+pub type StreamsTask = (String, i32);
 
 /// The Kafka Streams tasks of one member, by role.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Tasks/*>TaskAssignment*/ {
+pub struct TaskAssignment {
     /// The tasks whose input the member processes.
-    pub active: BTreeSet<Task>,
+    pub active: BTreeSet<StreamsTask>,
     /// The tasks whose state the member replicates.
-    pub standby: BTreeSet<Task>,
+    pub standby: BTreeSet<StreamsTask>,
     /// The tasks whose state the member restores, in order to become active for them.
-    pub warmup: BTreeSet<Task>,
+    pub warmup: BTreeSet<StreamsTask>,
 }
 
 /// The host and the port at which a Kafka Streams instance serves interactive queries.
-pub type Endpoint/*>QueryEndpoint*/ = (String, u16);
+pub type QueryEndpoint = (String, u16);
 
 /// A StreamsGroupHeartbeat request. An optional field is `None` if it has not changed.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct StreamsHeartbeat {
     pub group: String,
-    pub client: Client,
+    pub client: MemberClient,
     /// The member id, which the client generates.
     pub member: String,
     /// The member epoch. 0 joins, -1 leaves, and -2 leaves as a static member that will return.
@@ -38,66 +38,66 @@ pub struct StreamsHeartbeat {
     /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
     pub rack: Option<String>,
-    pub rebalance_ms/*>rebalance_timeout_ms*/: Option<i32>,
+    pub rebalance_timeout_ms: Option<i32>,
     /// The application's topology. Only a joining member sends it.
     pub topology: Option<Topology>,
     /// The tasks that the member currently owns.
-    pub owned: Option<Tasks>,
+    pub owned: Option<TaskAssignment>,
     /// The id of the process in which the member is a thread.
     pub process: Option<String>,
-    pub endpoint: Option<Endpoint>,
+    pub endpoint: Option<QueryEndpoint>,
     pub tags: Option<BTreeMap<String, String>>,
     /// The progress of each task's state, as the sum of its changelog offsets.
-    pub offsets: Option<BTreeMap<Task, i64>>,
+    pub offsets: Option<BTreeMap<StreamsTask, i64>>,
     /// The sum of the end offsets of each task's changelogs.
-    pub end_offsets: Option<BTreeMap<Task, i64>>,
+    pub end_offsets: Option<BTreeMap<StreamsTask, i64>>,
     /// Whether the member requests that the whole application shut down.
     pub shutdown: bool,
 }
 
 /// The reply to a heartbeat in a Kafka Streams group.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct StreamsBeat/*>StreamsHeartbeatResult*/ {
+pub struct StreamsHeartbeatResult {
     pub member: String,
     pub epoch: i32,
     /// The tasks that are assigned to the member, or `None` if they have not changed.
-    pub tasks: Option<Tasks>,
+    pub tasks: Option<TaskAssignment>,
     /// The conditions that affect the member, each with a readable message.
-    pub statuses: Vec<(Status, String)>,
+    pub statuses: Vec<(StreamsCondition, String)>,
     /// The epoch of the group's endpoint information.
     pub endpoints_epoch: i32,
     /// The partitions that each endpoint serves, or `None` if the member has the current epoch.
     pub endpoints: Option<Vec<EndpointPartitions>>,
     /// The internal topics that the caller must create, with the partition counts that they need.
-    pub missing/*>missing_topics*/: Vec<InternalTopic>,
+    pub missing_topics: Vec<InternalTopic>,
 }
 
 /// A condition that keeps a Kafka Streams group, or one of its members, from working.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Status/*>StreamsCondition*/ {
+pub enum StreamsCondition {
     /// The member has an older topology than the group.
     StaleTopology,
-    MissingSources/*>MissingSourceTopics*/,
+    MissingSourceTopics,
     /// The partition counts do not fit the topology, as when copartitioned topics differ.
-    WronglyPartitioned/*>IncorrectlyPartitioned*/,
-    MissingInternal/*>MissingInternalTopics*/,
+    IncorrectlyPartitioned,
+    MissingInternalTopics,
     /// A member has requested that the whole application shut down.
     Shutdown,
     /// A new group waits for more members.
-    Delayed/*>AssignmentDelayed*/,
+    AssignmentDelayed,
 }
 
 /// The input partitions, by topic, for which one member's endpoint can serve interactive queries.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EndpointPartitions {
-    pub endpoint: Endpoint,
+    pub endpoint: QueryEndpoint,
     pub active: BTreeMap<String, Vec<i32>>,
     pub standby: BTreeMap<String, Vec<i32>>,
 }
 
 /// The state, the topology and the members of a Kafka Streams group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedStreams/*>StreamsGroupDescription*/ {
+pub struct StreamsGroupDescription {
     pub state: &'static str,
     pub epoch: i32,
     /// The group epoch for which the target assignment was computed.
@@ -106,38 +106,38 @@ pub struct DescribedStreams/*>StreamsGroupDescription*/ {
     pub topology: Option<Topology>,
     /// Whether all topics of the topology exist with suitable partition counts.
     pub ready: bool,
-    pub members: Vec<DescribedStreamsMember>,
+    pub members: Vec<StreamsMemberDescription>,
 }
 
 /// A member of a Kafka Streams group, with its current and target tasks.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DescribedStreamsMember/*>StreamsMemberDescription*/ {
+pub struct StreamsMemberDescription {
     pub id: String,
     pub instance: Option<String>,
     pub rack: Option<String>,
     pub epoch: i32,
-    pub client: Client,
+    pub client: MemberClient,
     pub topology_epoch: i32,
     pub process: String,
-    pub endpoint: Option<Endpoint>,
+    pub endpoint: Option<QueryEndpoint>,
     pub tags: BTreeMap<String, String>,
     /// The sum of each task's changelog offsets, as last reported.
-    pub offsets: BTreeMap<Task, i64>,
+    pub offsets: BTreeMap<StreamsTask, i64>,
     /// The sum of the end offsets of each task's changelogs, as last reported.
-    pub end_offsets: BTreeMap<Task, i64>,
-    pub assigned: Tasks,
-    pub target: Tasks,
+    pub end_offsets: BTreeMap<StreamsTask, i64>,
+    pub assigned: TaskAssignment,
+    pub target: TaskAssignment,
 }
 
-impl Tasks {
+impl TaskAssignment {
     /// Returns every task, whatever its role.
-    pub(crate) fn each/*>iter*/(&self) -> impl Iterator<Item = &Task> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &StreamsTask> {
         let inactive = self.standby.iter().chain(&self.warmup);
         self.active.iter().chain(inactive)
     }
 
     /// Returns whether the task is assigned in any role.
-    pub(crate) fn holds/*>contains*/(&self, task: &Task) -> bool {
+    pub(crate) fn contains(&self, task: &StreamsTask) -> bool {
         [&self.active, &self.standby, &self.warmup]
             .iter()
             .any(|tasks| tasks.contains(task))
@@ -149,17 +149,20 @@ impl Tasks {
 }
 
 /// Groups the partitions of tasks by subtopology id.
-pub(crate) fn by_part/*>partitions_by_subtopology*/(tasks: &BTreeSet<Task>) -> BTreeMap<&str, Vec<i32>> {
+pub(crate) fn partitions_by_subtopology(tasks: &BTreeSet<StreamsTask>) -> BTreeMap<&str, Vec<i32>> {
     let mut subtopologies: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (subtopology, partition) in tasks {
-        subtopologies.entry(subtopology).or_default().push(*partition);
+        subtopologies
+            .entry(subtopology)
+            .or_default()
+            .push(*partition);
     }
     subtopologies
 }
 
 /// Converts tasks to their form in Kafka's protocol, grouped by subtopology.
-pub fn task_ids(tasks: &BTreeSet<Task>) -> Array<'_, StreamsTaskIds<'_>> {
-    let subtopologies = by_part(tasks).into_iter();
+pub fn task_ids(tasks: &BTreeSet<StreamsTask>) -> Array<'_, StreamsTaskIds<'_>> {
+    let subtopologies = partitions_by_subtopology(tasks).into_iter();
     subtopologies
         .map(|(subtopology_id, partitions)| StreamsTaskIds {
             subtopology_id,

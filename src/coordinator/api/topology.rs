@@ -7,7 +7,7 @@ use corelog_wire::kafka::{Array, KeyValue, StreamsSubtopology, StreamsTopicInfo,
 
 /// The limit on a topology's size, counted in subtopologies, topic names, and copartition groups
 /// with their indexes.
-const NAMES_MAX/*>TOPOLOGY_ELEMENTS_MAX*/: usize = 10_000;
+const TOPOLOGY_ELEMENTS_MAX: usize = 10_000;
 /// The longest subtopology id. Each task holds a copy of it, and Kafka's client uses numbers.
 const ID_BYTES_MAX: usize = 100;
 
@@ -15,7 +15,7 @@ const ID_BYTES_MAX: usize = 100;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     pub epoch: i32,
-    pub parts/*>subtopologies*/: Vec<Subtopology>,
+    pub subtopologies: Vec<Subtopology>,
 }
 
 /// A part of a Kafka Streams topology, which has one task per input partition.
@@ -27,19 +27,19 @@ pub struct Subtopology {
     /// The topics to which its state is written.
     pub changelogs: Vec<InternalTopic>,
     /// The repartition topics that it writes.
-    pub sinks/*>repartition_sinks*/: Vec<String>,
+    pub repartition_sinks: Vec<String>,
     /// The repartition topics that it reads.
-    pub repartitions/*>repartition_sources*/: Vec<InternalTopic>,
-    pub copartitioned/*>copartition_groups*/: Vec<Copartitioned>,
+    pub repartition_sources: Vec<InternalTopic>,
+    pub copartition_groups: Vec<CopartitionGroup>,
 }
 
 /// A set of a subtopology's input topics that must have the same number of partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Copartitioned/*>CopartitionGroup*/ {
+pub struct CopartitionGroup {
     /// Indexes into the subtopology's source topics.
     pub sources: Vec<i16>,
     /// Indexes into the repartition topics that the subtopology reads.
-    pub repartitions/*>repartition_sources*/: Vec<i16>,
+    pub repartition_sources: Vec<i16>,
 }
 
 /// A changelog or repartition topic, which the broker creates for a Kafka Streams application.
@@ -49,28 +49,40 @@ pub struct InternalTopic {
     /// The number of partitions, or 0 if it is derived from other topics.
     pub partitions: i32,
     /// The replication factor, or 0 for the broker's default.
-    pub replication/*>replication_factor*/: i16,
+    pub replication_factor: i16,
     pub configs: Vec<(String, String)>,
 }
 
 impl Topology {
     /// Returns why the topology is invalid, or `None` if it is valid.
-    pub(crate) fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
-        if self.parts.iter().map(Subtopology::names).sum::<usize>() > NAMES_MAX {
+    pub(crate) fn validation_error(&self) -> Option<&'static str> {
+        if self
+            .subtopologies
+            .iter()
+            .map(Subtopology::element_count)
+            .sum::<usize>()
+            > TOPOLOGY_ELEMENTS_MAX
+        {
             return Some("the topology names more than 10,000 topics");
         }
-        let mut ids: Vec<&String> = self.parts.iter().map(|subtopology| &subtopology.id).collect();
+        let mut ids: Vec<&String> = self
+            .subtopologies
+            .iter()
+            .map(|subtopology| &subtopology.id)
+            .collect();
         ids.cold_sort();
         ids.dedup();
-        if ids.len() < self.parts.len() {
+        if ids.len() < self.subtopologies.len() {
             return Some("two subtopologies have the same id");
         }
-        self.parts.iter().find_map(Subtopology::flaw)
+        self.subtopologies
+            .iter()
+            .find_map(Subtopology::validation_error)
     }
 
     /// Returns the names of all input and changelog topics.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
-        self.parts.iter().flat_map(|subtopology| {
+        self.subtopologies.iter().flat_map(|subtopology| {
             let changelogs = subtopology.changelogs.iter().map(|topic| &topic.name);
             subtopology.inputs().chain(changelogs)
         })
@@ -80,20 +92,20 @@ impl Topology {
 impl Subtopology {
     /// Returns the subtopology's size for the limit: one for itself, and one per topic, copartition
     /// group and index.
-    fn names/*>element_count*/(&self) -> usize {
-        let groups = self.copartitioned.iter();
-        let indexes = groups.map(|group| 1 + group.sources.len() + group.repartitions.len());
-        let internal = self.changelogs.len() + self.repartitions.len();
-        1 + self.sources.len() + self.sinks.len() + internal + indexes.sum::<usize>()
+    fn element_count(&self) -> usize {
+        let groups = self.copartition_groups.iter();
+        let indexes = groups.map(|group| 1 + group.sources.len() + group.repartition_sources.len());
+        let internal = self.changelogs.len() + self.repartition_sources.len();
+        1 + self.sources.len() + self.repartition_sinks.len() + internal + indexes.sum::<usize>()
     }
 
     /// Returns why the subtopology is invalid, or `None` if it is valid.
-    fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
-        let groups = self.copartitioned.iter();
+    fn validation_error(&self) -> Option<&'static str> {
+        let groups = self.copartition_groups.iter();
         let lists = groups.flat_map(|group| {
             [
                 (&group.sources, self.sources.len()),
-                (&group.repartitions, self.repartitions.len()),
+                (&group.repartition_sources, self.repartition_sources.len()),
             ]
         });
         let mut indexes = lists.flat_map(|(list, len)| list.iter().map(move |index| (*index, len)));
@@ -101,7 +113,11 @@ impl Subtopology {
             Some("the id of a subtopology is longer than 100 bytes")
         } else if self.changelogs.iter().any(|topic| topic.partitions != 0) {
             Some("a changelog topic must not specify its partitions: they follow from the input")
-        } else if self.repartitions.iter().any(|topic| topic.partitions < 0) {
+        } else if self
+            .repartition_sources
+            .iter()
+            .any(|topic| topic.partitions < 0)
+        {
             Some("a repartition topic has a negative number of partitions")
         } else if indexes
             .any(|(index, len)| usize::try_from(index).map_or(true, |index| index >= len))
@@ -114,17 +130,21 @@ impl Subtopology {
 
     /// Returns the names of the source and repartition topics that the subtopology reads.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &String> {
-        let repartitions = self.repartitions.iter().map(|topic| &topic.name);
+        let repartitions = self.repartition_sources.iter().map(|topic| &topic.name);
         self.sources.iter().chain(repartitions)
     }
 
     /// Resolves the indexes of a copartition group to topic names.
-    pub(crate) fn together/*>copartitioned_topics*/<'a>(&'a self, group: &'a Copartitioned) -> BTreeSet<&'a String> {
+    pub(crate) fn copartitioned_topics<'a>(
+        &'a self,
+        group: &'a CopartitionGroup,
+    ) -> BTreeSet<&'a String> {
         let to_usize = |index: &i16| usize::try_from(*index).ok();
         let sources = group.sources.iter();
         let sources = sources.filter_map(|index| self.sources.get(to_usize(index)?));
-        let repartitions = group.repartitions.iter();
-        let repartitions = repartitions.filter_map(|index| self.repartitions.get(to_usize(index)?));
+        let repartitions = group.repartition_sources.iter();
+        let repartitions =
+            repartitions.filter_map(|index| self.repartition_sources.get(to_usize(index)?));
         sources
             .chain(repartitions.map(|topic| &topic.name))
             .collect_tree()
@@ -136,7 +156,9 @@ impl From<&StreamsTopology<'_>> for Topology {
         let subtopologies = topology.subtopologies.iter();
         Self {
             epoch: topology.epoch,
-            parts: subtopologies.map(|subtopology| Subtopology::from(&subtopology)).collect(),
+            subtopologies: subtopologies
+                .map(|subtopology| Subtopology::from(&subtopology))
+                .collect(),
         }
     }
 }
@@ -152,18 +174,22 @@ impl From<&StreamsSubtopology<'_>> for Subtopology {
         let groups = subtopology.copartition_groups.iter();
         Self {
             id: subtopology.subtopology_id.to_owned(),
-            sources: subtopology.source_topics.iter().map(str::to_owned).collect(),
+            sources: subtopology
+                .source_topics
+                .iter()
+                .map(str::to_owned)
+                .collect(),
             changelogs: topics(&subtopology.state_changelog_topics),
-            sinks: subtopology
+            repartition_sinks: subtopology
                 .repartition_sink_topics
                 .iter()
                 .map(str::to_owned)
                 .collect(),
-            repartitions: topics(&subtopology.repartition_source_topics),
-            copartitioned: groups
-                .map(|group| Copartitioned {
+            repartition_sources: topics(&subtopology.repartition_source_topics),
+            copartition_groups: groups
+                .map(|group| CopartitionGroup {
                     sources: group.source_topics.iter().collect(),
-                    repartitions: group.repartition_source_topics.iter().collect(),
+                    repartition_sources: group.repartition_source_topics.iter().collect(),
                 })
                 .collect(),
         }
@@ -176,7 +202,7 @@ impl<'a> From<&'a InternalTopic> for StreamsTopicInfo<'a> {
         Self {
             name: &topic.name,
             partitions: topic.partitions,
-            replication_factor: topic.replication,
+            replication_factor: topic.replication_factor,
             topic_configs: configs
                 .map(|(key, value)| KeyValue { key, value })
                 .collect(),
@@ -190,7 +216,7 @@ impl From<&StreamsTopicInfo<'_>> for InternalTopic {
         Self {
             name: topic.name.to_owned(),
             partitions: topic.partitions,
-            replication: topic.replication_factor,
+            replication_factor: topic.replication_factor,
             configs: configs
                 .map(|config| (config.key.to_owned(), config.value.to_owned()))
                 .collect(),

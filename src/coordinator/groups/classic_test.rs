@@ -8,17 +8,17 @@ use crate::Error;
 
 #[test]
 fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
-    let mut harness = Bench::new();
-    let first = harness.ask(Request::Join(join("g", "", &["range", "sticky"])));
-    harness.pass_ms(2_000);
-    let second = harness.ask(Request::Join(join("g", "", &["sticky"])));
-    assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
+    let mut harness = GroupHarness::new();
+    let first = harness.send(GroupRequest::Join(join("g", "", &["range", "sticky"])));
+    harness.advance_ms(2_000);
+    let second = harness.send(GroupRequest::Join(join("g", "", &["sticky"])));
+    assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
     // The second member arrived within the initial delay, which extends it.
-    harness.pass_ms(2_000);
-    assert_eq!(harness.answer(first), None);
-    harness.pass_ms(2_000);
-    let first = harness.joined(first);
-    let second = harness.joined(second);
+    harness.advance_ms(2_000);
+    assert_eq!(harness.take_reply(first), None);
+    harness.advance_ms(2_000);
+    let first = harness.expect_joined(first);
+    let second = harness.expect_joined(second);
     assert_eq!((first.generation, second.generation), (1, 1));
     assert_eq!(first.protocol, "sticky");
     assert_eq!(first.leader, second.leader);
@@ -30,151 +30,177 @@ fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
     assert_eq!((leader.members.len(), other.members.len()), (2, 0));
 
     let waiting = harness.sync(other, &[]);
-    assert_eq!(harness.answer(waiting), None);
+    assert_eq!(harness.take_reply(waiting), None);
     let leader_sync = harness.sync(
         leader,
         &[(&other.member, b"theirs"), (&leader.member, b"mine")],
     );
     for (token, expected) in [(waiting, &b"theirs"[..]), (leader_sync, b"mine")] {
-        match harness.answer(token) {
-            Some(Ok(Reply::Synced(synced))) => assert_eq!(synced.assignment, expected),
+        match harness.take_reply(token) {
+            Some(Ok(GroupReply::Synced(synced))) => assert_eq!(synced.assignment, expected),
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(harness.state("g"), Ok("Stable"));
+    assert_eq!(harness.classic_state("g"), Ok("Stable"));
     assert!(is_done(&harness.heartbeat(leader)));
 }
 
 #[test]
-fn no_delay_is_no_delay/*>without_an_initial_delay_the_first_member_joins_at_once*/() {
-    let mut harness = Bench::new();
+fn without_an_initial_delay_the_first_member_joins_at_once() {
+    let mut harness = GroupHarness::new();
     harness.settings.groups.initial_delay = Duration::ZERO;
-    let first = harness.ask(Request::Join(join("g", "", &["range"])));
-    assert_eq!(harness.joined(first).generation, 1);
+    let first = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    assert_eq!(harness.expect_joined(first).generation, 1);
 }
 
 #[test]
 fn a_member_that_can_take_an_id_gets_one_first() {
-    let mut harness = Bench::new();
+    let mut harness = GroupHarness::new();
     let mut request = join("g", "", &["range"]);
-    request.abilities.takes_id = true;
-    let Ok(Reply::JoinAs(id)) = harness.tell(Request::Join(request.clone())) else {
+    request.capabilities.supports_member_id_required = true;
+    let Ok(GroupReply::MemberIdRequired(id)) = harness.call(GroupRequest::Join(request.clone()))
+    else {
         panic!("expected a member id");
     };
     assert!(id.starts_with("c-"), "{id}");
     request.member = id.clone();
-    let token = harness.ask(Request::Join(request.clone()));
-    harness.pass_ms(3_000);
-    assert_eq!(harness.joined(token).member, id);
+    let token = harness.send(GroupRequest::Join(request.clone()));
+    harness.advance_ms(3_000);
+    assert_eq!(harness.expect_joined(token).member, id);
     // An id that was never issued is refused, and so is an expired one.
     request.member = "other".to_owned();
-    assert_eq!(harness.tell(Request::Join(request.clone())), unknown());
+    assert_eq!(
+        harness.call(GroupRequest::Join(request.clone())),
+        unknown_member_error()
+    );
     request.member = String::new();
-    let Ok(Reply::JoinAs(late)) = harness.tell(Request::Join(request.clone())) else {
+    let Ok(GroupReply::MemberIdRequired(late)) = harness.call(GroupRequest::Join(request.clone()))
+    else {
         panic!("expected a member id");
     };
-    harness.pass_ms(10_001);
+    harness.advance_ms(10_001);
     request.member = late;
-    assert_eq!(harness.tell(Request::Join(request)), unknown());
+    assert_eq!(
+        harness.call(GroupRequest::Join(request)),
+        unknown_member_error()
+    );
 }
 
 #[test]
-fn a_rebalance_tells_the_others_and_waits_for_them/*>a_rebalance_notifies_the_other_members_and_waits_for_them*/() {
-    let mut harness = Bench::new();
-    let members = harness.stable(2);
-    let third = harness.ask(Request::Join(join("g", "", &["range"])));
-    assert_eq!(harness.heartbeat(&members[0]), Err(Error::RebalanceInProgress));
+fn a_rebalance_notifies_the_other_members_and_waits_for_them() {
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(2);
+    let third = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    assert_eq!(
+        harness.heartbeat(&members[0]),
+        Err(Error::RebalanceInProgress)
+    );
     let wrong = membership(members[0].generation + 1, &members[0].member);
-    let heartbeat = Heartbeat {
+    let heartbeat = ClassicHeartbeat {
         group: "g".to_owned(),
         membership: wrong,
     };
     assert_eq!(
-        harness.tell(Request::Heartbeat(heartbeat)),
+        harness.call(GroupRequest::Heartbeat(heartbeat)),
         Err(Error::IllegalGeneration)
     );
     let rejoined: Vec<_> = members
         .iter()
-        .map(|member| harness.ask(Request::Join(join("g", &member.member, &["range"]))))
+        .map(|member| harness.send(GroupRequest::Join(join("g", &member.member, &["range"]))))
         .collect();
-    let generations: Vec<i32> = rejoined.iter().map(|t| harness.joined(*t).generation).collect();
+    let generations: Vec<i32> = rejoined
+        .iter()
+        .map(|t| harness.expect_joined(*t).generation)
+        .collect();
     assert_eq!(generations, [2, 2]);
-    let third = harness.joined(third);
+    let third = harness.expect_joined(third);
     assert_eq!(third.generation, 2);
     // Commits are refused until the leader has assigned the partitions.
     let early = commit("g", membership(2, &third.member), "t", 1);
     assert_eq!(
-        harness.tell(Request::Commit(early)),
+        harness.call(GroupRequest::Commit(early)),
         Err(Error::RebalanceInProgress)
     );
 }
 
 #[test]
-fn who_does_not_join_in_time_is_left_behind/*>a_member_that_does_not_rejoin_in_time_is_removed*/() {
-    let mut harness = Bench::new();
-    let members = harness.stable(2);
-    let rejoins = harness.ask(Request::Join(join("g", &members[0].member, &["range"])));
+fn a_member_that_does_not_rejoin_in_time_is_removed() {
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(2);
+    let rejoins = harness.send(GroupRequest::Join(join(
+        "g",
+        &members[0].member,
+        &["range"],
+    )));
     for _ in 0..7 {
         // The second member sends heartbeats, but does not rejoin.
         let _ = harness.heartbeat(&members[1]);
-        harness.pass_ms(9_000);
+        harness.advance_ms(9_000);
     }
-    assert_eq!(harness.joined(rejoins).members.len(), 1);
-    assert_eq!(harness.heartbeat(&members[1]), unknown());
+    assert_eq!(harness.expect_joined(rejoins).members.len(), 1);
+    assert_eq!(harness.heartbeat(&members[1]), unknown_member_error());
 }
 
 #[test]
 fn a_silent_member_is_lost_after_its_session() {
-    let mut harness = Bench::new();
-    let members = harness.stable(1);
-    harness.pass_ms(9_999);
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(1);
+    harness.advance_ms(9_999);
     assert!(is_done(&harness.heartbeat(&members[0])));
-    harness.pass_ms(9_999);
-    assert_eq!(harness.state("g"), Ok("Stable"));
-    harness.pass_ms(2);
-    assert_eq!(harness.state("g"), Ok("Empty"));
-    assert_eq!(harness.heartbeat(&members[0]), unknown());
+    harness.advance_ms(9_999);
+    assert_eq!(harness.classic_state("g"), Ok("Stable"));
+    harness.advance_ms(2);
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
+    assert_eq!(harness.heartbeat(&members[0]), unknown_member_error());
 }
 
 #[test]
-fn who_gets_no_assignment_in_time_is_left_behind/*>a_member_that_does_not_sync_in_time_is_removed*/() {
-    let mut harness = Bench::new();
-    let token = harness.ask(Request::Join(join("g", "", &["range"])));
-    harness.pass_ms(3_000);
-    let joined = harness.joined(token);
+fn a_member_that_does_not_sync_in_time_is_removed() {
+    let mut harness = GroupHarness::new();
+    let token = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    harness.advance_ms(3_000);
+    let joined = harness.expect_joined(token);
     for _ in 0..10 {
         let _ = harness.heartbeat(&joined);
-        harness.pass_ms(9_000);
+        harness.advance_ms(9_000);
     }
-    assert_eq!(harness.state("g"), Ok("Empty"));
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
 }
 
 #[test]
 fn a_follower_that_joins_again_unchanged_moves_nobody_and_a_leader_moves_all() {
-    let mut harness = Bench::new();
-    let members = harness.stable(2);
-    let again = harness.ask(Request::Join(join("g", &members[1].member, &["range"])));
-    let again = harness.joined(again);
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(2);
+    let again = harness.send(GroupRequest::Join(join(
+        "g",
+        &members[1].member,
+        &["range"],
+    )));
+    let again = harness.expect_joined(again);
     assert_eq!((again.generation, again.members.len()), (1, 0));
-    let leader_join = harness.ask(Request::Join(join("g", &members[0].member, &["range"])));
-    assert_eq!(harness.answer(leader_join), None);
-    assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
+    let leader_join = harness.send(GroupRequest::Join(join(
+        "g",
+        &members[0].member,
+        &["range"],
+    )));
+    assert_eq!(harness.take_reply(leader_join), None);
+    assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
 }
 
 #[test]
 fn a_member_without_a_common_protocol_is_refused() {
-    let mut harness = Bench::new();
-    harness.stable(1);
+    let mut harness = GroupHarness::new();
+    harness.form_stable_group(1);
     for other in [
         join("g", "", &["sticky"]),
-        Join {
+        JoinGroupParams {
             protocol_type: "connect".to_owned(),
             ..join("g", "", &["range"])
         },
         join("g", "", &[]),
     ] {
         assert_eq!(
-            harness.tell(Request::Join(other)),
+            harness.call(GroupRequest::Join(other)),
             Err(Error::InconsistentProtocol)
         );
     }
@@ -182,30 +208,30 @@ fn a_member_without_a_common_protocol_is_refused() {
 
 #[test]
 fn bounds_of_sessions_and_members() {
-    let mut harness = Bench::new();
+    let mut harness = GroupHarness::new();
     for session_ms in [-1, 5_999, 1_800_001] {
-        let request = Join {
-            session_ms,
+        let request = JoinGroupParams {
+            session_timeout_ms: session_ms,
             ..join("g", "", &["range"])
         };
-        let refused = harness.tell(Request::Join(request));
+        let refused = harness.call(GroupRequest::Join(request));
         assert_eq!(refused, Err(Error::InvalidSessionTimeout));
     }
     // A refused first member leaves no group behind.
-    assert_eq!(harness.state("g"), Err(Error::GroupNotFound));
+    assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
     harness.settings.groups.members_max = 1;
-    harness.stable(1);
-    let second = harness.tell(Request::Join(join("g", "", &["range"])));
+    harness.form_stable_group(1);
+    let second = harness.call(GroupRequest::Join(join("g", "", &["range"])));
     assert_eq!(second, Err(Error::GroupFull));
 }
 
 /// Returns the JoinGroup request of a static member without a member id.
-fn fixed/*>static_join*/(instance: &str, skips_assignment: bool) -> Join {
-    Join {
+fn static_join(instance: &str, skips_assignment: bool) -> JoinGroupParams {
+    JoinGroupParams {
         instance: Some(instance.to_owned()),
-        abilities: Abilities {
-            takes_id: true,
-            skips_assignment,
+        capabilities: JoinCapabilities {
+            supports_member_id_required: true,
+            supports_skip_assignment: skips_assignment,
         },
         ..join("g", "", &["range"])
     }
@@ -213,118 +239,132 @@ fn fixed/*>static_join*/(instance: &str, skips_assignment: bool) -> Join {
 
 #[test]
 fn a_static_member_comes_back_without_a_rebalance_and_fences_the_one_before() {
-    let mut harness = Bench::new();
-    let first = harness.ask(Request::Join(fixed("i", true)));
-    harness.pass_ms(3_000);
-    let first = harness.joined(first);
+    let mut harness = GroupHarness::new();
+    let first = harness.send(GroupRequest::Join(static_join("i", true)));
+    harness.advance_ms(3_000);
+    let first = harness.expect_joined(first);
     let synced = harness.sync(&first, &[(&first.member, b"all")]);
-    assert!(harness.answer(synced).is_some());
+    assert!(harness.take_reply(synced).is_some());
 
     for (skips, leader_is_new) in [(true, true), (false, false)] {
-        let before = harness.state("g");
-        let second = harness.ask(Request::Join(fixed("i", skips)));
-        let second = harness.joined(second);
+        let before = harness.classic_state("g");
+        let second = harness.send(GroupRequest::Join(static_join("i", skips)));
+        let second = harness.expect_joined(second);
         assert_eq!((second.generation, second.skip_assignment), (1, skips));
         assert_eq!(second.leader == second.member, leader_is_new);
-        assert_eq!(harness.state("g"), before);
+        assert_eq!(harness.classic_state("g"), before);
         let token = harness.sync(&second, &[]);
-        match harness.answer(token) {
-            Some(Ok(Reply::Synced(synced))) => assert_eq!(synced.assignment, &b"all"[..]),
+        match harness.take_reply(token) {
+            Some(Ok(GroupReply::Synced(synced))) => assert_eq!(synced.assignment, &b"all"[..]),
             other => panic!("{other:?}"),
         }
     }
-    let old = Membership {
+    let old = MemberIdentity {
         instance: Some("i".to_owned()),
         ..membership(1, &first.member)
     };
-    let heartbeat = Heartbeat {
+    let heartbeat = ClassicHeartbeat {
         group: "g".to_owned(),
         membership: old.clone(),
     };
     let fenced = Err(Error::FencedInstance);
-    assert_eq!(harness.tell(Request::Heartbeat(heartbeat)), fenced);
+    assert_eq!(harness.call(GroupRequest::Heartbeat(heartbeat)), fenced);
     assert_eq!(
-        harness.tell(Request::Commit(commit("g", old, "t", 1))),
+        harness.call(GroupRequest::Commit(commit("g", old, "t", 1))),
         fenced
     );
 }
 
 #[test]
 fn leaving_is_per_member() {
-    let mut harness = Bench::new();
-    let members = harness.stable(2);
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(2);
     assert_eq!(
         harness.leave("nobody"),
-        Ok(Reply::Left(vec![Err(Error::UnknownMember)]))
+        Ok(GroupReply::Left(vec![Err(Error::UnknownMember)]))
     );
-    assert_eq!(harness.state("g"), Ok("Stable"));
-    assert_eq!(harness.leave(&members[1].member), Ok(Reply::Left(vec![Ok(())])));
-    assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
-    assert_eq!(harness.leave(&members[0].member), Ok(Reply::Left(vec![Ok(())])));
-    assert_eq!(harness.state("g"), Ok("Empty"));
+    assert_eq!(harness.classic_state("g"), Ok("Stable"));
+    assert_eq!(
+        harness.leave(&members[1].member),
+        Ok(GroupReply::Left(vec![Ok(())]))
+    );
+    assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
+    assert_eq!(
+        harness.leave(&members[0].member),
+        Ok(GroupReply::Left(vec![Ok(())]))
+    );
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
 }
 
 #[test]
 fn a_group_outlives_its_coordinator() {
-    let mut harness = Bench::new();
-    let members = harness.stable(2);
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(2);
     harness.reload();
-    assert_eq!(harness.state("g"), Ok("Stable"));
+    assert_eq!(harness.classic_state("g"), Ok("Stable"));
     for member in &members {
         assert!(is_done(&harness.heartbeat(member)));
     }
-    harness.pass_ms(10_001);
-    assert_eq!(harness.state("g"), Ok("Empty"));
+    harness.advance_ms(10_001);
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
     harness.reload();
-    assert_eq!(harness.state("g"), Ok("Empty"));
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
     // Generations continue from the stored one.
-    let token = harness.ask(Request::Join(join("g", "", &["range"])));
-    harness.pass_ms(3_000);
-    assert!(harness.joined(token).generation > 2);
+    let token = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    harness.advance_ms(3_000);
+    assert!(harness.expect_joined(token).generation > 2);
 }
 
 #[test]
-fn who_repeats_its_first_request_to_join_still_waits/*>a_new_member_that_repeats_its_join_keeps_waiting*/() {
-    let mut harness = Bench::new();
-    let members = harness.stable(1);
+fn a_new_member_that_repeats_its_join_keeps_waiting() {
+    let mut harness = GroupHarness::new();
+    let members = harness.form_stable_group(1);
     let mut request = join("g", "", &["range"]);
-    request.abilities.takes_id = true;
-    let Ok(Reply::JoinAs(id)) = harness.tell(Request::Join(request.clone())) else {
+    request.capabilities.supports_member_id_required = true;
+    let Ok(GroupReply::MemberIdRequired(id)) = harness.call(GroupRequest::Join(request.clone()))
+    else {
         panic!("expected a member id");
     };
     request.member = id.clone();
-    let lost = harness.ask(Request::Join(request.clone()));
-    harness.pass_ms(1_000);
-    let waiting = harness.ask(Request::Join(request));
-    assert!(harness.answer(lost).is_some());
+    let lost = harness.send(GroupRequest::Join(request.clone()));
+    harness.advance_ms(1_000);
+    let waiting = harness.send(GroupRequest::Join(request));
+    assert!(harness.take_reply(lost).is_some());
     // The existing member takes longer than a session timeout to rejoin.
     for _ in 0..5 {
-        assert_eq!(harness.heartbeat(&members[0]), Err(Error::RebalanceInProgress));
-        harness.pass_ms(9_000);
+        assert_eq!(
+            harness.heartbeat(&members[0]),
+            Err(Error::RebalanceInProgress)
+        );
+        harness.advance_ms(9_000);
     }
-    assert_eq!(harness.answer(waiting), None);
-    let rejoined = harness.ask(Request::Join(join("g", &members[0].member, &["range"])));
-    assert!(harness.answer(rejoined).is_some());
-    assert_eq!(harness.joined(waiting).member, id);
+    assert_eq!(harness.take_reply(waiting), None);
+    let rejoined = harness.send(GroupRequest::Join(join(
+        "g",
+        &members[0].member,
+        &["range"],
+    )));
+    assert!(harness.take_reply(rejoined).is_some());
+    assert_eq!(harness.expect_joined(waiting).member, id);
 }
 
 #[test]
 fn offsets_of_a_transaction_are_taken_while_a_rebalance_completes() {
-    let mut harness = Bench::new();
-    let token = harness.ask(Request::Join(join("g", "", &["range"])));
-    harness.pass_ms(3_000);
-    let joined = harness.joined(token);
-    assert_eq!(harness.state("g"), Ok("CompletingRebalance"));
+    let mut harness = GroupHarness::new();
+    let token = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    harness.advance_ms(3_000);
+    let joined = harness.expect_joined(token);
+    assert_eq!(harness.classic_state("g"), Ok("CompletingRebalance"));
     for (generation, expected) in [
-        (1, Ok(Reply::Partitions(vec![Ok(())]))),
+        (1, Ok(GroupReply::Partitions(vec![Ok(())]))),
         (2, Err(Error::IllegalGeneration)),
     ] {
         let sender = membership(generation, &joined.member);
-        let request = Request::TransactionalCommit(TransactionalCommit {
+        let request = GroupRequest::TransactionalCommit(TransactionalCommit {
             producer: producer(9),
             commit: commit("g", sender, "t", 5),
         });
-        assert_eq!(harness.tell(request), expected);
+        assert_eq!(harness.call(request), expected);
     }
 }
 
@@ -333,17 +373,17 @@ fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
     // The second name reaches the length limit in the middle of a character.
     for name in ["x".repeat(32_767), "€".repeat(10_922)] {
         for instance in [None, Some(name.clone())] {
-            let mut harness = Bench::new();
+            let mut harness = GroupHarness::new();
             let mut request = join("g", "", &["range"]);
             request.client.id.clone_from(&name);
             request.instance = instance;
-            let token = harness.ask(Request::Join(request));
-            harness.pass_ms(3_000);
-            let joined = harness.joined(token);
+            let token = harness.send(GroupRequest::Join(request));
+            harness.advance_ms(3_000);
+            let joined = harness.expect_joined(token);
             assert!(joined.member.len() <= 32_767);
-            let sync = Sync {
+            let sync = SyncGroupParams {
                 group: "g".to_owned(),
-                membership: Membership {
+                membership: MemberIdentity {
                     instance: None,
                     ..membership(1, &joined.member)
                 },
@@ -351,10 +391,13 @@ fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
                 protocol: None,
                 assignments: Vec::new(),
             };
-            let token = harness.ask(Request::Sync(sync));
-            assert!(matches!(harness.answer(token), Some(Ok(Reply::Synced(_)))));
+            let token = harness.send(GroupRequest::Sync(sync));
+            assert!(matches!(
+                harness.take_reply(token),
+                Some(Ok(GroupReply::Synced(_)))
+            ));
             harness.reload();
-            assert_eq!(harness.state("g"), Ok("Stable"));
+            assert_eq!(harness.classic_state("g"), Ok("Stable"));
         }
     }
 }

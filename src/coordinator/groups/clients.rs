@@ -11,10 +11,10 @@ use corelog_wire::kafka::internal::{
 
 use super::testing::*;
 use super::*;
-use crate::{Event, Result};
+use crate::{CoordinatorEvent, Result};
 
 /// A KIP-848 consumer that adopts each assignment at once, and reports it in its next heartbeat.
-pub(super) struct Client848/*>TestConsumer*/ {
+pub(super) struct TestConsumer {
     pub(super) id: String,
     pub(super) epoch: i32,
     pub(super) instance: Option<String>,
@@ -24,7 +24,7 @@ pub(super) struct Client848/*>TestConsumer*/ {
     pub(super) owned: BTreeSet<(TopicId, i32)>,
 }
 
-impl Client848 {
+impl TestConsumer {
     pub(super) fn new(id: &str) -> Self {
         Self {
             id: id.to_owned(),
@@ -46,12 +46,12 @@ impl Client848 {
         }
         ConsumerHeartbeat {
             group: "g".to_owned(),
-            client: Client::default(),
+            client: MemberClient::default(),
             member: self.id.clone(),
             epoch: self.epoch,
             instance: self.instance.clone(),
             rack: None,
-            rebalance_ms: Some(60_000),
+            rebalance_timeout_ms: Some(60_000),
             topics: Some(self.topics.clone()),
             pattern: None,
             assignor: None,
@@ -62,17 +62,21 @@ impl Client848 {
     }
 
     /// Sends one heartbeat, and applies the response.
-    pub(super) fn beat/*>heartbeat*/(&mut self, harness: &mut Bench) -> Result<()> {
+    pub(super) fn heartbeat(&mut self, harness: &mut GroupHarness) -> Result<()> {
         self.send(harness, self.request())
     }
 
     /// Sends the given heartbeat, and applies the response.
-    pub(super) fn send(&mut self, harness: &mut Bench, request: ConsumerHeartbeat) -> Result<()> {
-        beat(harness, request).map(|response| self.take(response))
+    pub(super) fn send(
+        &mut self,
+        harness: &mut GroupHarness,
+        request: ConsumerHeartbeat,
+    ) -> Result<()> {
+        send_consumer_heartbeat(harness, request).map(|response| self.apply_response(response))
     }
 
     /// Adopts the epoch and any assignment of a heartbeat response.
-    pub(super) fn take/*>apply_response*/(&mut self, response: Beat) {
+    pub(super) fn apply_response(&mut self, response: MemberHeartbeatResult) {
         self.epoch = response.epoch;
         if let Some(assignment) = response.assignment {
             let topics = assignment.iter();
@@ -84,24 +88,27 @@ impl Client848 {
 }
 
 /// Sends a heartbeat, and returns the response without applying it to any client.
-pub(super) fn beat/*>send_consumer_heartbeat*/(harness: &mut Bench, request: ConsumerHeartbeat) -> Result<Beat> {
-    match harness.tell(Request::ConsumerHeartbeat(Box::new(request))) {
-        Ok(Reply::Beat(response)) => Ok(response),
+pub(super) fn send_consumer_heartbeat(
+    harness: &mut GroupHarness,
+    request: ConsumerHeartbeat,
+) -> Result<MemberHeartbeatResult> {
+    match harness.call(GroupRequest::ConsumerHeartbeat(Box::new(request))) {
+        Ok(GroupReply::Heartbeat(response)) => Ok(response),
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err(error),
     }
 }
 
 /// Returns the description of the consumer group `g`.
-pub(super) fn describe/*>describe_consumer_group*/(harness: &mut Bench) -> DescribedConsumer {
-    match harness.tell(Request::DescribeConsumer("g".to_owned())) {
-        Ok(Reply::DescribedConsumer(described)) => described,
+pub(super) fn describe_consumer_group(harness: &mut GroupHarness) -> ConsumerGroupDescription {
+    match harness.call(GroupRequest::DescribeConsumer("g".to_owned())) {
+        Ok(GroupReply::DescribedConsumer(described)) => described,
         other => panic!("{other:?}"),
     }
 }
 
 /// Encodes a classic consumer's subscription, with the partitions that it owns of one topic.
-pub(super) fn words/*>encode_subscription*/(topics: &[&str], owned: Option<(&str, &[i32])>) -> Bytes {
+pub(super) fn encode_subscription(topics: &[&str], owned: Option<(&str, &[i32])>) -> Bytes {
     let owned = owned.map(|(topic, partitions)| ConsumerProtocolPartitions {
         topic,
         partitions: partitions.into(),
@@ -115,7 +122,7 @@ pub(super) fn words/*>encode_subscription*/(topics: &[&str], owned: Option<(&str
 }
 
 /// Encodes a classic assignment of these partitions of the topic `t`.
-pub(super) fn all_of_t/*>encode_assignment*/(partitions: &[i32]) -> Bytes {
+pub(super) fn encode_assignment(partitions: &[i32]) -> Bytes {
     let topic = ConsumerProtocolPartitions {
         topic: "t",
         partitions: partitions.into(),
@@ -128,14 +135,17 @@ pub(super) fn all_of_t/*>encode_assignment*/(partitions: &[i32]) -> Bytes {
 }
 
 /// Returns the JoinGroup request of a consumer that subscribes to `t`, and owns these partitions.
-pub(super) fn classic_join(member: &str, owned: &[i32]) -> Join {
-    Join {
-        protocols: vec![("range".to_owned(), words(&["t"], Some(("t", owned))))],
+pub(super) fn classic_join(member: &str, owned: &[i32]) -> JoinGroupParams {
+    JoinGroupParams {
+        protocols: vec![(
+            "range".to_owned(),
+            encode_subscription(&["t"], Some(("t", owned))),
+        )],
         ..join("g", member, &[])
     }
 }
 
-pub(super) fn partitions_in/*>decode_assigned_partitions*/(bytes: &[u8]) -> Vec<i32> {
+pub(super) fn decode_assigned_partitions(bytes: &[u8]) -> Vec<i32> {
     let assignment = ConsumerProtocolAssignment::decode(bytes).unwrap();
     let topics = assignment.assigned_partitions.iter();
     topics
@@ -143,26 +153,30 @@ pub(super) fn partitions_in/*>decode_assigned_partitions*/(bytes: &[u8]) -> Vec<
         .collect()
 }
 
-impl Bench {
+impl GroupHarness {
     /// Forms a stable group of one classic consumer, which is assigned these partitions of `t`.
-    pub(super) fn classic_alone/*>stable_classic_consumer*/(&mut self, join: Join, partitions: &[i32]) -> Joined {
-        let token = self.ask(Request::Join(join));
-        self.pass_ms(3_000);
-        let joined = self.joined(token);
-        let sync = Sync {
+    pub(super) fn stable_classic_consumer(
+        &mut self,
+        join: JoinGroupParams,
+        partitions: &[i32],
+    ) -> JoinGroupResult {
+        let token = self.send(GroupRequest::Join(join));
+        self.advance_ms(3_000);
+        let joined = self.expect_joined(token);
+        let sync = SyncGroupParams {
             group: "g".to_owned(),
             membership: membership(joined.generation, &joined.member),
             protocol_type: None,
             protocol: None,
-            assignments: vec![(joined.member.clone(), all_of_t(partitions))],
+            assignments: vec![(joined.member.clone(), encode_assignment(partitions))],
         };
-        let token = self.ask(Request::Sync(sync));
-        assert!(self.answer(token).is_some());
+        let token = self.send(GroupRequest::Sync(sync));
+        assert!(self.take_reply(token).is_some());
         joined
     }
 }
 
-fn internal/*>internal_topic*/(name: &str) -> InternalTopic {
+fn internal_topic(name: &str) -> InternalTopic {
     InternalTopic {
         name: name.to_owned(),
         ..InternalTopic::default()
@@ -171,22 +185,22 @@ fn internal/*>internal_topic*/(name: &str) -> InternalTopic {
 
 /// Returns a topology that counts the records of `t`. The first subtopology repartitions them, and
 /// the second keeps the counts.
-pub(super) fn counting/*>counting_topology*/() -> Topology {
+pub(super) fn counting_topology() -> Topology {
     let first = Subtopology {
         id: "0".to_owned(),
         sources: vec!["t".to_owned()],
-        sinks: vec!["between".to_owned()],
+        repartition_sinks: vec!["between".to_owned()],
         ..Subtopology::default()
     };
     let second = Subtopology {
         id: "1".to_owned(),
-        repartitions: vec![internal("between")],
-        changelogs: vec![internal("counts")],
+        repartition_sources: vec![internal_topic("between")],
+        changelogs: vec![internal_topic("counts")],
         ..Subtopology::default()
     };
     Topology {
         epoch: 0,
-        parts: vec![first, second],
+        subtopologies: vec![first, second],
     }
 }
 
@@ -197,7 +211,7 @@ pub(super) struct StreamsClient {
     pub(super) process: String,
     pub(super) instance: Option<String>,
     pub(super) epoch: i32,
-    pub(super) tasks: Tasks,
+    pub(super) tasks: TaskAssignment,
 }
 
 impl StreamsClient {
@@ -207,7 +221,7 @@ impl StreamsClient {
             process: process.to_owned(),
             instance: None,
             epoch: 0,
-            tasks: Tasks::default(),
+            tasks: TaskAssignment::default(),
         }
     }
 
@@ -218,8 +232,8 @@ impl StreamsClient {
             member: self.id.clone(),
             epoch: self.epoch,
             instance: self.instance.clone(),
-            rebalance_ms: Some(60_000),
-            topology: (self.epoch == 0).then(counting),
+            rebalance_timeout_ms: Some(60_000),
+            topology: (self.epoch == 0).then(counting_topology),
             owned: Some(self.tasks.clone()),
             process: Some(self.process.clone()),
             endpoint: Some((self.id.clone(), 1)),
@@ -228,7 +242,7 @@ impl StreamsClient {
     }
 
     /// Adopts the epoch and any tasks of a heartbeat response.
-    pub(super) fn take/*>apply_response*/(&mut self, response: &StreamsBeat) {
+    pub(super) fn apply_response(&mut self, response: &StreamsHeartbeatResult) {
         self.epoch = response.epoch;
         if let Some(tasks) = &response.tasks {
             self.tasks.clone_from(tasks);
@@ -236,20 +250,26 @@ impl StreamsClient {
     }
 
     /// Sends one heartbeat, and applies the response.
-    pub(super) fn beat/*>heartbeat*/(&mut self, harness: &mut Bench) -> Result<StreamsBeat> {
-        let response = harness.streams(self.request())?;
-        self.take(&response);
+    pub(super) fn heartbeat(
+        &mut self,
+        harness: &mut GroupHarness,
+    ) -> Result<StreamsHeartbeatResult> {
+        let response = harness.streams_heartbeat(self.request())?;
+        self.apply_response(&response);
         Ok(response)
     }
 }
 
-impl Bench {
+impl GroupHarness {
     /// Sends a Streams heartbeat, and creates the internal topics that the response lists as
     /// missing.
-    pub(super) fn streams/*>streams_heartbeat*/(&mut self, request: StreamsHeartbeat) -> Result<StreamsBeat> {
-        match self.tell(Request::StreamsHeartbeat(Box::new(request))) {
-            Ok(Reply::StreamsBeat(response)) => {
-                self.make(&response.missing);
+    pub(super) fn streams_heartbeat(
+        &mut self,
+        request: StreamsHeartbeat,
+    ) -> Result<StreamsHeartbeatResult> {
+        match self.call(GroupRequest::StreamsHeartbeat(Box::new(request))) {
+            Ok(GroupReply::StreamsHeartbeat(response)) => {
+                self.create_internal_topics(&response.missing_topics);
                 Ok(*response)
             }
             Ok(other) => panic!("{other:?}"),
@@ -258,12 +278,12 @@ impl Bench {
     }
 
     /// Creates these topics, and notifies the coordinator.
-    pub(super) fn make/*>create_internal_topics*/(&mut self, missing: &[InternalTopic]) {
+    pub(super) fn create_internal_topics(&mut self, missing: &[InternalTopic]) {
         for topic in missing {
-            self.topic(&topic.name, u32::try_from(topic.partitions).unwrap());
+            self.create_topic(&topic.name, u32::try_from(topic.partitions).unwrap());
         }
         if !missing.is_empty() {
-            self.event(Event::TopicsChanged);
+            self.deliver(CoordinatorEvent::TopicsChanged);
         }
     }
 }

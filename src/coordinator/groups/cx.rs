@@ -4,88 +4,92 @@ use std::time::Duration;
 
 use corelog_base::{Monotonic, Random, TimestampMs};
 
-use super::Reply;
+use super::GroupReply;
 use crate::{
-    At, Effect, GroupSettings, Reply as AnyReply, Result, Settings, Stored, StreamsSettings, Token,
+    CoordinatorEffect, CoordinatorEnv, CoordinatorRecord, CoordinatorReply as AnyReply,
+    CoordinatorSettings, CoordinatorToken, GroupSettings, Result, StreamsSettings,
 };
 
 /// The longest prefix of a generated member id. Strings in the protocol and in records have at most
 /// 32,767 bytes, and the hyphen and UUID take 37.
-const NAME_BYTES_MAX/*>MEMBER_ID_PREFIX_BYTES_MAX*/: usize = 32_730;
+const MEMBER_ID_PREFIX_BYTES_MAX: usize = 32_730;
 
 /// The time and settings for one step of a group, and the records, replies and timer that the step
 /// produces.
 ///
 /// Records are emitted before replies, so everything that a reply reveals has been appended.
-pub(super) struct Cx/*>GroupContext*/<'a> {
-    pub(super) at/*>env*/: &'a At<'a>,
+pub(super) struct GroupContext<'a> {
+    pub(super) env: &'a CoordinatorEnv<'a>,
     pub(super) random: &'a mut Random,
     /// The settings with this group's overrides applied.
-    settings: Settings,
+    settings: CoordinatorSettings,
     /// The records to append to `__consumer_offsets`.
-    pub(super) records: Vec<Stored>,
-    replies: Vec<(Token, Result<Reply>)>,
+    pub(super) records: Vec<CoordinatorRecord>,
+    replies: Vec<(CoordinatorToken, Result<GroupReply>)>,
     /// The earliest time at which the group needs a tick.
-    pub(super) wake/*>next_tick*/: Option<Monotonic>,
+    pub(super) next_tick: Option<Monotonic>,
 }
 
-impl<'a> Cx<'a> {
-    pub(super) fn new(env: &'a At<'a>, random: &'a mut Random, group: &str) -> Self {
+impl<'a> GroupContext<'a> {
+    pub(super) fn new(env: &'a CoordinatorEnv<'a>, random: &'a mut Random, group: &str) -> Self {
         Self {
-            at: env,
+            env,
             random,
-            settings: env.topics.settings_of(group, env.settings),
+            settings: env.topics.group_settings(group, env.settings),
             records: Vec::new(),
             replies: Vec::new(),
-            wake: None,
+            next_tick: None,
         }
     }
 
     pub(super) fn now(&self) -> Monotonic {
-        self.at.now
+        self.env.now
     }
 
     /// Returns the wall-clock time with which records are stamped.
     pub(super) fn wall(&self) -> TimestampMs {
-        self.at.wall
+        self.env.wall
     }
 
     pub(super) fn settings(&self) -> GroupSettings {
         self.settings.groups
     }
 
-    pub(super) fn share_session/*>share_session_timeout*/(&self) -> Duration {
-        self.settings.shares.session
+    pub(super) fn share_session_timeout(&self) -> Duration {
+        self.settings.shares.session_timeout
     }
 
-    pub(super) fn streams/*>streams_settings*/(&self) -> StreamsSettings {
+    pub(super) fn streams_settings(&self) -> StreamsSettings {
         self.settings.streams
     }
 
     /// Queues the reply to the request `token`.
-    pub(super) fn reply(&mut self, token: Token, reply: Result<Reply>) {
+    pub(super) fn reply(&mut self, token: CoordinatorToken, reply: Result<GroupReply>) {
         self.replies.push((token, reply));
     }
 
     /// Queues a record to be appended before any reply of this step.
-    pub(super) fn store(&mut self, record: Stored) {
+    pub(super) fn store(&mut self, record: CoordinatorRecord) {
         self.records.push(record);
     }
 
     /// Schedules a tick for the group after `wait`, and returns that deadline.
     pub(super) fn wake_in(&mut self, wait: Duration) -> Monotonic {
-        let deadline = self.at.now + wait;
+        let deadline = self.env.now + wait;
         self.wake_at(deadline);
         deadline
     }
 
     /// Schedules a tick for the group at `deadline`, unless an earlier one is scheduled.
     pub(super) fn wake_at(&mut self, deadline: Monotonic) {
-        self.wake = Some(self.wake.map_or(deadline, |earlier| earlier.min(deadline)));
+        self.next_tick = Some(
+            self.next_tick
+                .map_or(deadline, |earlier| earlier.min(deadline)),
+        );
     }
 
     /// Returns a random version 4 UUID (RFC 9562), for member ids.
-    pub(super) fn uuid/*>random_uuid*/(&mut self) -> String {
+    pub(super) fn random_uuid(&mut self) -> String {
         let high = self.random.next_u64();
         let low = self.random.next_u64();
         format!(
@@ -99,24 +103,24 @@ impl<'a> Cx<'a> {
     }
 
     /// Returns a new member id: `name`, truncated if necessary, followed by a random UUID.
-    pub(super) fn member_id/*>generate_member_id*/(&mut self, name: &str) -> String {
-        let ends = (0..=NAME_BYTES_MAX.min(name.len())).rev();
+    pub(super) fn generate_member_id(&mut self, name: &str) -> String {
+        let ends = (0..=MEMBER_ID_PREFIX_BYTES_MAX.min(name.len())).rev();
         let end = ends.into_iter().find(|end| name.is_char_boundary(*end));
         let name = name.get(..end.unwrap_or(0)).unwrap_or_default();
-        format!("{name}-{}", self.uuid())
+        format!("{name}-{}", self.random_uuid())
     }
 
     /// Emits the step's effects: one append of all its records, and then its replies.
-    pub(super) fn finish(self, effects: &mut Vec<Effect>) {
+    pub(super) fn finish(self, effects: &mut Vec<CoordinatorEffect>) {
         if !self.records.is_empty() {
-            effects.push(Effect::Append {
+            effects.push(CoordinatorEffect::Append {
                 records: self.records,
                 producer: None,
             });
         }
         for (token, reply) in self.replies {
             let reply = reply.map(AnyReply::Group);
-            effects.push(Effect::Reply { token, reply });
+            effects.push(CoordinatorEffect::Reply { token, reply });
         }
     }
 }

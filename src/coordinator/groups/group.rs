@@ -3,277 +3,314 @@
 use corelog_base::{Monotonic, TimestampMs, TopicId};
 use corelog_wire::kafka::internal::OffsetsKey;
 
-use super::classic::{Classic, State};
-use super::consumer::Consumer;
-use super::cx::Cx;
-use super::offsets::{Offset, Offsets, has_expired};
-use super::share::Share;
-use super::streams::Streams;
+use super::classic::{ClassicGroup, ClassicGroupState};
+use super::consumer::ConsumerGroup;
+use super::cx::GroupContext;
+use super::offsets::{GroupOffsets, StoredOffset, has_expired};
+use super::share::ShareGroup;
+use super::streams::StreamsGroup;
 use super::{
-    Beat, Commit, ConsumerHeartbeat, Heartbeat, Join, Leave, Listed, Membership, Reply,
-    ShareHeartbeat, StreamsBeat, StreamsHeartbeat, Sync, records,
+    ClassicHeartbeat, ConsumerHeartbeat, GroupOverview, GroupReply, JoinGroupParams,
+    LeaveGroupParams, MemberHeartbeatResult, MemberIdentity, OffsetCommitParams, ShareHeartbeat,
+    StreamsHeartbeat, StreamsHeartbeatResult, SyncGroupParams, records,
 };
-use crate::{Error, Replayed, Result, Token};
+use crate::{CoordinatorToken, Error, ReplayedRecord, Result};
 
 /// A group of any type, with its members and committed offsets.
-pub(super) struct Group/*>CoordinatedGroup*/ {
+pub(super) struct CoordinatedGroup {
     id: String,
-    pub(super) members: Members,
-    pub(super) offsets: Offsets,
+    pub(super) members: GroupMembers,
+    pub(super) offsets: GroupOffsets,
     /// The deadline under which the group is registered in the coordinator's timers.
-    pub(super) scheduled/*>next_tick*/: Option<Monotonic>,
+    pub(super) next_tick: Option<Monotonic>,
 }
 
 /// The members of a group, in the form of the protocol that the group uses.
-pub(super) enum Members/*>GroupMembers*/ {
+pub(super) enum GroupMembers {
     /// JoinGroup and SyncGroup. A group that only stores offsets is an empty classic group.
-    Classic(Classic),
+    Classic(ClassicGroup),
     /// The consumer protocol (KIP-848).
-    Consumer(Consumer),
+    Consumer(ConsumerGroup),
     /// A share group (KIP-932).
-    Share(Share),
+    Share(ShareGroup),
     /// The Kafka Streams protocol (KIP-1071).
-    Streams(Streams),
+    Streams(StreamsGroup),
 }
 
-impl Group {
+impl CoordinatedGroup {
     /// Creates an empty classic group. Its first member may change its type.
     pub(super) fn new(id: &str, wall: TimestampMs) -> Self {
         Self {
             id: id.to_owned(),
-            members: Members::Classic(Classic::new(id, wall)),
-            offsets: Offsets::default(),
-            scheduled: None,
+            members: GroupMembers::Classic(ClassicGroup::new(id, wall)),
+            offsets: GroupOffsets::default(),
+            next_tick: None,
         }
     }
 
     /// Returns Kafka's name of the group's state.
-    pub(super) fn state/*>state_name*/(&self) -> &'static str {
+    pub(super) fn state_name(&self) -> &'static str {
         match &self.members {
-            Members::Classic(classic) => classic.state().name(),
-            Members::Consumer(consumer) => consumer.state(),
-            Members::Share(share) => share.state(),
-            Members::Streams(streams) => streams.state(),
+            GroupMembers::Classic(classic) => classic.state().name(),
+            GroupMembers::Consumer(consumer) => consumer.state(),
+            GroupMembers::Share(share) => share.state_name(),
+            GroupMembers::Streams(streams) => streams.state(),
         }
     }
 
     /// Returns the group's entry for ListGroups.
-    pub(super) fn listed/*>to_listing*/(&self) -> Listed {
+    pub(super) fn to_listing(&self) -> GroupOverview {
         let (protocol_type, kind) = match &self.members {
-            Members::Classic(classic) => (classic.protocol_type.clone(), "classic"),
-            Members::Consumer(_) => ("consumer".to_owned(), "consumer"),
-            Members::Share(_) => ("share".to_owned(), "share"),
-            Members::Streams(_) => ("streams".to_owned(), "streams"),
+            GroupMembers::Classic(classic) => (classic.protocol_type.clone(), "classic"),
+            GroupMembers::Consumer(_) => ("consumer".to_owned(), "consumer"),
+            GroupMembers::Share(_) => ("share".to_owned(), "share"),
+            GroupMembers::Streams(_) => ("streams".to_owned(), "streams"),
         };
-        Listed {
+        GroupOverview {
             group: self.id.clone(),
             protocol_type,
-            state: self.state(),
+            state: self.state_name(),
             kind,
         }
     }
 
     /// Handles JoinGroup. An empty consumer or Streams group first becomes a classic group.
-    pub(super) fn join(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
+    pub(super) fn join(
+        &mut self,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         let other_protocol = match &self.members {
-            Members::Consumer(consumer) => Some((consumer.epoch(), consumer.empty_since())),
-            Members::Streams(streams) => Some((streams.epoch(), streams.empty_since())),
-            Members::Classic(_) | Members::Share(_) => None,
+            GroupMembers::Consumer(consumer) => Some((consumer.epoch(), consumer.empty_since())),
+            GroupMembers::Streams(streams) => Some((streams.epoch(), streams.empty_since())),
+            GroupMembers::Classic(_) | GroupMembers::Share(_) => None,
         };
         if let Some((epoch, Some(since))) = other_protocol {
             // No member of the other protocol is left. Validate before converting, so that a
             // refused request changes nothing.
-            let classic = Classic::of_nobody(&self.id, epoch, since);
+            let classic = ClassicGroup::new_empty_at_generation(&self.id, epoch, since);
             let validation = if join.member.is_empty() {
-                classic.judge(join, cx)
+                classic.validate_join(join, cx)
             } else {
                 Err(Error::UnknownMember)
             };
             if let Err(error) = validation {
                 return cx.reply(token, Err(error));
             }
-            self.bury_members(cx);
-            cx.store(classic.record());
-            self.members = Members::Classic(classic);
+            self.write_membership_tombstones(cx);
+            cx.store(classic.to_record());
+            self.members = GroupMembers::Classic(classic);
         }
         match &mut self.members {
-            Members::Classic(classic) => classic.join(join, token, cx),
-            Members::Consumer(consumer) => {
+            GroupMembers::Classic(classic) => classic.join(join, token, cx),
+            GroupMembers::Consumer(consumer) => {
                 let reply = consumer.classic_join(join, cx);
                 cx.reply(token, reply);
-                self.downgrade(cx);
+                self.downgrade_if_all_classic(cx);
             }
-            Members::Share(_) | Members::Streams(_) => {
+            GroupMembers::Share(_) | GroupMembers::Streams(_) => {
                 cx.reply(token, Err(Error::InconsistentProtocol));
             }
         }
     }
 
     /// Handles SyncGroup, in a classic group or from a classic member of a consumer group.
-    pub(super) fn sync(&mut self, sync: &Sync, token: Token, cx: &mut Cx<'_>) {
+    pub(super) fn sync(
+        &mut self,
+        sync: &SyncGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         match &mut self.members {
-            Members::Classic(classic) => classic.sync(sync, token, cx),
-            Members::Consumer(consumer) => {
+            GroupMembers::Classic(classic) => classic.sync(sync, token, cx),
+            GroupMembers::Consumer(consumer) => {
                 let reply = consumer.classic_sync(&sync.membership, cx);
                 cx.reply(token, reply);
             }
-            Members::Share(_) | Members::Streams(_) => cx.reply(token, Err(Error::UnknownMember)),
+            GroupMembers::Share(_) | GroupMembers::Streams(_) => {
+                cx.reply(token, Err(Error::UnknownMember))
+            }
         }
     }
 
     /// Handles Heartbeat, in a classic group or from a classic member of a consumer group.
-    pub(super) fn heartbeat/*>classic_heartbeat*/(&mut self, heartbeat: &Heartbeat, token: Token, cx: &mut Cx<'_>) {
+    pub(super) fn classic_heartbeat(
+        &mut self,
+        heartbeat: &ClassicHeartbeat,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         let reply = match &mut self.members {
-            Members::Classic(classic) => classic.heartbeat(&heartbeat.membership, cx),
-            Members::Consumer(consumer) => consumer.classic_heartbeat(&heartbeat.membership, cx),
-            Members::Share(_) | Members::Streams(_) => Err(Error::UnknownMember),
+            GroupMembers::Classic(classic) => classic.heartbeat(&heartbeat.membership, cx),
+            GroupMembers::Consumer(consumer) => {
+                consumer.classic_heartbeat(&heartbeat.membership, cx)
+            }
+            GroupMembers::Share(_) | GroupMembers::Streams(_) => Err(Error::UnknownMember),
         };
         cx.reply(token, reply);
     }
 
     /// Handles LeaveGroup in a classic or consumer group.
-    pub(super) fn leave(&mut self, leave: &Leave, token: Token, cx: &mut Cx<'_>) {
+    pub(super) fn leave(
+        &mut self,
+        leave: &LeaveGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         match &mut self.members {
-            Members::Classic(classic) => classic.leave(&leave.members, token, cx),
-            Members::Consumer(consumer) => {
+            GroupMembers::Classic(classic) => classic.leave(&leave.members, token, cx),
+            GroupMembers::Consumer(consumer) => {
                 let reply = consumer.classic_leave(&leave.members, cx);
                 cx.reply(token, Ok(reply));
-                self.downgrade(cx);
+                self.downgrade_if_all_classic(cx);
             }
-            Members::Share(_) | Members::Streams(_) => cx.reply(token, Err(Error::UnknownMember)),
+            GroupMembers::Share(_) | GroupMembers::Streams(_) => {
+                cx.reply(token, Err(Error::UnknownMember))
+            }
         }
     }
 
     /// Handles ConsumerGroupHeartbeat. A joining member upgrades a classic group to a consumer
     /// group. The caller sends any error.
-    pub(super) fn beat/*>consumer_heartbeat*/(
+    pub(super) fn consumer_heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
-        token: Token,
-        cx: &mut Cx<'_>,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
     ) -> Result<()> {
-        if let Members::Classic(classic) = &mut self.members {
+        if let GroupMembers::Classic(classic) = &mut self.members {
             if request.epoch != 0 {
                 return Err(Error::GroupNotFound);
             }
-            if classic.state() != State::Empty {
+            if classic.state() != ClassicGroupState::Empty {
                 classic.check_convertible(cx.settings().members_max)?;
             }
-            let consumer = Consumer::of_classic(classic, cx.at.topics);
+            let consumer = ConsumerGroup::from_classic(classic, cx.env.topics);
             let mut consumer = consumer.ok_or(Error::GroupNotFound)?;
             // Validate before converting, so that a refused request changes nothing.
-            consumer.judge(request, cx)?;
-            consumer.follow(classic, cx);
-            self.members = Members::Consumer(consumer);
+            consumer.check_admission(request, cx)?;
+            consumer.replace_classic(classic, cx);
+            self.members = GroupMembers::Consumer(consumer);
         }
-        let Members::Consumer(consumer) = &mut self.members else {
+        let GroupMembers::Consumer(consumer) = &mut self.members else {
             return Err(Error::GroupNotFound);
         };
         let result = consumer.heartbeat(request, token, cx);
-        self.downgrade(cx);
+        self.downgrade_if_all_classic(cx);
         result
     }
 
     /// Turns the group into a share group, if it has neither members nor offsets.
-    fn become_share/*>convert_to_share_if_vacant*/(&mut self, cx: &mut Cx<'_>) {
-        if self.is_vacant() && !matches!(self.members, Members::Share(_)) {
-            self.bury(cx);
-            self.members = Members::Share(Share::new(&self.id));
+    fn convert_to_share_if_vacant(&mut self, cx: &mut GroupContext<'_>) {
+        if self.is_vacant() && !matches!(self.members, GroupMembers::Share(_)) {
+            self.write_tombstones(cx);
+            self.members = GroupMembers::Share(ShareGroup::new(&self.id));
         }
     }
 
     /// Records that an empty share group has state in these partitions. A vacant group first
     /// becomes a share group.
-    pub(super) fn begin_shared/*>initialize_share_partitions*/(
+    pub(super) fn initialize_share_partitions(
         &mut self,
         partitions: &[(TopicId, i32)],
-        cx: &mut Cx<'_>,
+        cx: &mut GroupContext<'_>,
     ) -> Result<()> {
-        self.become_share(cx);
+        self.convert_to_share_if_vacant(cx);
         match &mut self.members {
-            Members::Share(share) if share.members.is_empty() => {
-                share.begin(partitions, cx);
+            GroupMembers::Share(share) if share.members.is_empty() => {
+                share.initialize_partitions(partitions, cx);
                 Ok(())
             }
-            Members::Share(_) => Err(Error::NonEmptyGroup),
+            GroupMembers::Share(_) => Err(Error::NonEmptyGroup),
             _ => Err(Error::GroupNotFound),
         }
     }
 
     /// Handles ShareGroupHeartbeat. A joining member turns a vacant group into a share group.
-    pub(super) fn share/*>share_heartbeat*/(&mut self, request: &ShareHeartbeat, cx: &mut Cx<'_>) -> Result<Beat> {
+    pub(super) fn share_heartbeat(
+        &mut self,
+        request: &ShareHeartbeat,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<MemberHeartbeatResult> {
         if request.epoch == 0 {
-            self.become_share(cx);
+            self.convert_to_share_if_vacant(cx);
         }
         match &mut self.members {
-            Members::Share(share) => share.heartbeat(request, cx),
+            GroupMembers::Share(share) => share.heartbeat(request, cx),
             _ => Err(Error::GroupNotFound),
         }
     }
 
     /// Handles StreamsGroupHeartbeat. A joining member turns an empty group of another type into a
     /// Streams group, which keeps the offsets.
-    pub(super) fn streams/*>streams_heartbeat*/(
+    pub(super) fn streams_heartbeat(
         &mut self,
         request: &StreamsHeartbeat,
-        cx: &mut Cx<'_>,
-    ) -> Result<StreamsBeat> {
+        cx: &mut GroupContext<'_>,
+    ) -> Result<StreamsHeartbeatResult> {
         let is_convertible = match &self.members {
-            Members::Classic(classic) => classic.is_vacant(),
-            Members::Consumer(consumer) => consumer.is_empty(),
-            Members::Share(_) => self.is_vacant(),
-            Members::Streams(_) => false,
+            GroupMembers::Classic(classic) => classic.is_vacant(),
+            GroupMembers::Consumer(consumer) => consumer.is_empty(),
+            GroupMembers::Share(_) => self.is_vacant(),
+            GroupMembers::Streams(_) => false,
         };
         if is_convertible && request.epoch == 0 {
-            let streams = Streams::new(&self.id);
-            streams.judge(request, cx)?;
-            self.bury_members(cx);
-            self.members = Members::Streams(streams);
+            let streams = StreamsGroup::new(&self.id);
+            streams.check_admission(request, cx)?;
+            self.write_membership_tombstones(cx);
+            self.members = GroupMembers::Streams(streams);
         }
         match &mut self.members {
-            Members::Streams(streams) => streams.heartbeat(request, cx),
+            GroupMembers::Streams(streams) => streams.heartbeat(request, cx),
             _ if request.epoch != 0 => Err(Error::UnknownMember),
             _ => Err(Error::GroupNotFound),
         }
     }
 
     /// Converts a consumer group back to a classic group, if only classic members remain.
-    fn downgrade/*>downgrade_if_all_classic*/(&mut self, cx: &mut Cx<'_>) {
-        let Members::Consumer(consumer) = &mut self.members else {
+    fn downgrade_if_all_classic(&mut self, cx: &mut GroupContext<'_>) {
+        let GroupMembers::Consumer(consumer) = &mut self.members else {
             return;
         };
-        if !consumer.is_classic() {
+        if !consumer.has_only_classic_members() {
             return;
         }
         let mut classic = consumer.to_classic(cx);
-        consumer.bury(cx);
-        cx.store(classic.record());
+        consumer.store_tombstones(cx);
+        cx.store(classic.to_record());
         classic.resume(cx);
-        self.members = Members::Classic(classic);
+        self.members = GroupMembers::Classic(classic);
     }
 
     /// Checks whether the sender may commit these offsets, by the rules of the group's protocol.
     pub(super) fn check_commit(
         &mut self,
-        commit: &Commit,
+        commit: &OffsetCommitParams,
         is_transactional: bool,
-        cx: &mut Cx<'_>,
+        cx: &mut GroupContext<'_>,
     ) -> Result<()> {
         let membership = &commit.membership;
         match &mut self.members {
-            Members::Classic(classic) => classic.check_commit(membership, is_transactional, cx),
-            Members::Consumer(consumer) => consumer.check_commit(commit, is_transactional),
-            Members::Share(_) => Err(Error::GroupNotFound),
-            Members::Streams(streams) => streams.check_commit(commit, is_transactional),
+            GroupMembers::Classic(classic) => {
+                classic.check_commit(membership, is_transactional, cx)
+            }
+            GroupMembers::Consumer(consumer) => consumer.check_commit(commit, is_transactional),
+            GroupMembers::Share(_) => Err(Error::GroupNotFound),
+            GroupMembers::Streams(streams) => streams.check_commit(commit, is_transactional),
         }
     }
 
     /// Checks the member and epoch of an OffsetFetch request, if it has any. Only consumer and
     /// Streams groups validate them.
-    pub(super) fn check_fetch(&self, membership: Option<&Membership>) -> Result<()> {
+    pub(super) fn check_fetch(&self, membership: Option<&MemberIdentity>) -> Result<()> {
         match (&self.members, membership) {
-            (Members::Consumer(consumer), Some(membership)) => consumer.check(membership),
-            (Members::Streams(streams), Some(membership)) => streams.check(membership),
+            (GroupMembers::Consumer(consumer), Some(membership)) => {
+                consumer.validate_member(membership)
+            }
+            (GroupMembers::Streams(streams), Some(membership)) => {
+                streams.validate_member(membership)
+            }
             _ => Ok(()),
         }
     }
@@ -281,10 +318,10 @@ impl Group {
     /// Returns whether the group has no members. It may still have offsets.
     pub(super) fn is_empty(&self) -> bool {
         match &self.members {
-            Members::Classic(classic) => classic.state() == State::Empty,
-            Members::Consumer(consumer) => consumer.is_empty(),
-            Members::Share(share) => share.members.is_empty(),
-            Members::Streams(streams) => streams.is_empty(),
+            GroupMembers::Classic(classic) => classic.state() == ClassicGroupState::Empty,
+            GroupMembers::Consumer(consumer) => consumer.is_empty(),
+            GroupMembers::Share(share) => share.members.is_empty(),
+            GroupMembers::Streams(streams) => streams.is_empty(),
         }
     }
 
@@ -292,112 +329,119 @@ impl Group {
     /// or change its type.
     pub(super) fn is_vacant(&self) -> bool {
         let vacant = match &self.members {
-            Members::Classic(classic) => classic.is_vacant(),
-            Members::Consumer(consumer) => consumer.is_empty(),
+            GroupMembers::Classic(classic) => classic.is_vacant(),
+            GroupMembers::Consumer(consumer) => consumer.is_empty(),
             // A share group keeps its state in partitions until it is explicitly deleted.
-            Members::Share(share) => share.members.is_empty() && share.begun.is_empty(),
-            Members::Streams(streams) => streams.is_empty(),
+            GroupMembers::Share(share) => {
+                share.members.is_empty() && share.initialized_partitions.is_empty()
+            }
+            GroupMembers::Streams(streams) => streams.is_empty(),
         };
         vacant && self.offsets.is_empty()
     }
 
     /// Returns whether the group is vacant and has no record in the log, so that it can be dropped
     /// without tombstones.
-    pub(super) fn is_forgotten/*>is_disposable*/(&self) -> bool {
+    pub(super) fn is_disposable(&self) -> bool {
         let was_stored = match &self.members {
-            Members::Classic(classic) => classic.was_stored(),
-            Members::Consumer(consumer) => consumer.was_stored(),
-            Members::Share(share) => share.epoch > 0,
-            Members::Streams(streams) => streams.was_stored(),
+            GroupMembers::Classic(classic) => classic.was_stored(),
+            GroupMembers::Consumer(consumer) => consumer.was_stored(),
+            GroupMembers::Share(share) => share.epoch > 0,
+            GroupMembers::Streams(streams) => streams.was_stored(),
         };
         self.is_vacant() && !was_stored
     }
 
     /// Returns whether a member subscribes to the topic. Always false for share groups, and for
     /// classic groups that are not consumers.
-    pub(super) fn subscribes/*>is_subscribed_to*/(&self, topic: &str) -> bool {
+    pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.members {
-            Members::Classic(classic) => classic.is_consumers() && classic.subscribes(topic),
-            Members::Consumer(consumer) => consumer.subscribes(topic),
-            Members::Share(_) => false,
-            Members::Streams(streams) => streams.subscribes(topic),
+            GroupMembers::Classic(classic) => {
+                classic.has_consumer_protocol_type() && classic.is_subscribed_to(topic)
+            }
+            GroupMembers::Consumer(consumer) => consumer.subscribes(topic),
+            GroupMembers::Share(_) => false,
+            GroupMembers::Streams(streams) => streams.subscribes(topic),
         }
     }
 
     /// Handles the group's expired deadlines, and schedules the next tick.
-    pub(super) fn tick(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
         match &mut self.members {
-            Members::Classic(classic) => classic.tick(cx),
-            Members::Consumer(consumer) => {
+            GroupMembers::Classic(classic) => classic.tick(cx),
+            GroupMembers::Consumer(consumer) => {
                 consumer.tick(cx);
-                self.downgrade(cx);
+                self.downgrade_if_all_classic(cx);
             }
-            Members::Share(share) => share.tick(cx),
-            Members::Streams(streams) => streams.tick(cx),
+            GroupMembers::Share(share) => share.tick(cx),
+            GroupMembers::Streams(streams) => streams.tick(cx),
         }
     }
 
     /// Restarts the group's sessions and deadlines, after a load or a stall.
-    pub(super) fn resume(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn resume(&mut self, cx: &mut GroupContext<'_>) {
         match &mut self.members {
-            Members::Classic(classic) => classic.resume(cx),
-            Members::Consumer(consumer) => {
-                consumer.resume(cx);
+            GroupMembers::Classic(classic) => classic.resume(cx),
+            GroupMembers::Consumer(consumer) => {
+                consumer.restart_timers(cx);
                 if !consumer.was_stored() && consumer.is_empty() {
                     // The log had only leftover records of members, and none of the group itself.
-                    self.members = Members::Classic(Classic::new(&self.id, cx.wall()));
+                    self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, cx.wall()));
                 }
             }
-            Members::Share(share) => share.resume(cx),
-            Members::Streams(streams) => {
-                streams.resume(cx);
+            GroupMembers::Share(share) => share.resume(cx),
+            GroupMembers::Streams(streams) => {
+                streams.restart_timers(cx);
                 if !streams.was_stored() && streams.is_empty() {
-                    self.members = Members::Classic(Classic::new(&self.id, cx.wall()));
+                    self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, cx.wall()));
                 }
             }
         }
     }
 
     /// Records that topics have changed, so that the target assignment is checked again.
-    pub(super) fn note_topics/*>mark_topics_changed*/(&mut self) {
+    pub(super) fn mark_topics_changed(&mut self) {
         match &mut self.members {
-            Members::Classic(_) => {}
-            Members::Consumer(consumer) => consumer.note_topics(),
-            Members::Share(share) => share.topics_changed = true,
-            Members::Streams(streams) => streams.note_topics(),
+            GroupMembers::Classic(_) => {}
+            GroupMembers::Consumer(consumer) => consumer.mark_topics_changed(),
+            GroupMembers::Share(share) => share.topics_changed = true,
+            GroupMembers::Streams(streams) => streams.mark_topics_changed(),
         }
     }
 
     /// Removes the offsets whose retention has passed (KIP-211).
-    pub(super) fn expire/*>expire_offsets*/(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn expire_offsets(&mut self, cx: &mut GroupContext<'_>) {
         self.offsets
-            .renew_mirrored(&self.id, cx.at, &mut cx.records);
+            .renew_mirrored(&self.id, cx.env, &mut cx.records);
         let retention = cx.settings().offsets_retention;
-        let expiry_clock = cx.at.permitted;
+        let expiry_clock = cx.env.deletion_time;
         let members = &self.members;
-        let is_expired = |topic: &str, offset: &Offset| {
+        let is_expired = |topic: &str, offset: &StoredOffset| {
             // Offsets of subscribed topics never expire. Others age from their commit, or from when
             // the group became empty if that is later.
             let since = match members {
-                Members::Classic(classic) => match classic.state() {
-                    _ if classic.protocol_type.is_empty() => offset.time,
-                    State::Empty => classic.since.max(offset.time),
-                    State::Stable if classic.is_consumers() && !classic.subscribes(topic) => {
-                        offset.time
+                GroupMembers::Classic(classic) => match classic.state() {
+                    _ if classic.protocol_type.is_empty() => offset.commit_time,
+                    ClassicGroupState::Empty => classic.state_since.max(offset.commit_time),
+                    ClassicGroupState::Stable
+                        if classic.has_consumer_protocol_type()
+                            && !classic.is_subscribed_to(topic) =>
+                    {
+                        offset.commit_time
                     }
                     _ => return false,
                 },
-                Members::Consumer(consumer) if consumer.subscribes(topic) => return false,
-                Members::Consumer(consumer) => match consumer.empty_since() {
-                    Some(since) => since.max(offset.time),
-                    None => offset.time,
+                GroupMembers::Consumer(consumer) if consumer.subscribes(topic) => return false,
+                GroupMembers::Consumer(consumer) => match consumer.empty_since() {
+                    Some(since) => since.max(offset.commit_time),
+                    None => offset.commit_time,
                 },
-                Members::Streams(streams) if streams.subscribes(topic) => return false,
-                Members::Streams(streams) => match streams.empty_since() {
-                    Some(since) => since.max(offset.time),
-                    None => offset.time,
+                GroupMembers::Streams(streams) if streams.subscribes(topic) => return false,
+                GroupMembers::Streams(streams) => match streams.empty_since() {
+                    Some(since) => since.max(offset.commit_time),
+                    None => offset.commit_time,
                 },
-                Members::Share(_) => offset.time,
+                GroupMembers::Share(_) => offset.commit_time,
             };
             has_expired(offset, since, retention, expiry_clock)
         };
@@ -405,21 +449,22 @@ impl Group {
     }
 
     /// Writes the tombstones that delete the group and all its offsets.
-    pub(super) fn bury/*>write_tombstones*/(&mut self, cx: &mut Cx<'_>) {
-        self.offsets.prune(&self.id, |_, _| true, &mut cx.records);
-        self.bury_members(cx);
+    pub(super) fn write_tombstones(&mut self, cx: &mut GroupContext<'_>) {
+        self.offsets
+            .remove_matching(&self.id, |_, _| true, &mut cx.records);
+        self.write_membership_tombstones(cx);
     }
 
     /// Writes the tombstones for the group's metadata and members, but keeps its offsets.
-    fn bury_members/*>write_membership_tombstones*/(&mut self, cx: &mut Cx<'_>) {
+    fn write_membership_tombstones(&mut self, cx: &mut GroupContext<'_>) {
         match &mut self.members {
-            Members::Classic(classic) if classic.was_stored() => {
-                cx.store(records::no_classic_group(&self.id));
+            GroupMembers::Classic(classic) if classic.was_stored() => {
+                cx.store(records::classic_group_tombstone(&self.id));
             }
-            Members::Classic(_) => {}
-            Members::Consumer(consumer) => consumer.bury(cx),
-            Members::Share(share) => share.bury(cx),
-            Members::Streams(streams) => streams.bury(cx),
+            GroupMembers::Classic(_) => {}
+            GroupMembers::Consumer(consumer) => consumer.store_tombstones(cx),
+            GroupMembers::Share(share) => share.write_tombstones(cx),
+            GroupMembers::Streams(streams) => streams.store_tombstones(cx),
         }
     }
 
@@ -428,32 +473,32 @@ impl Group {
     pub(super) fn replay_consumer(
         &mut self,
         key: &OffsetsKey<'_>,
-        record: &Replayed<'_>,
+        record: &ReplayedRecord<'_>,
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let value = record.value;
         let deletes_group = matches!(key, OffsetsKey::ConsumerGroupMetadata(_)) && value.is_none();
         match &mut self.members {
-            Members::Consumer(_) if deletes_group => {
-                self.members = Members::Classic(Classic::new(&self.id, wall));
+            GroupMembers::Consumer(_) if deletes_group => {
+                self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, wall));
                 Ok(())
             }
-            Members::Consumer(consumer) => consumer.replay(key, record),
+            GroupMembers::Consumer(consumer) => consumer.replay(key, record),
             // The tombstone belongs to an earlier group of this id.
             _ if value.is_none() => Ok(()),
             _ => {
-                let mut consumer = Consumer::new(&self.id);
+                let mut consumer = ConsumerGroup::new(&self.id);
                 let replayed = consumer.replay(key, record);
-                self.members = Members::Consumer(consumer);
+                self.members = GroupMembers::Consumer(consumer);
                 replayed
             }
         }
     }
 
     /// Returns the DescribeGroups reply, or `GroupNotFound` if this is not a classic group.
-    pub(super) fn reply_to_describe/*>describe_classic*/(&self) -> Result<Reply> {
+    pub(super) fn describe_classic(&self) -> Result<GroupReply> {
         match &self.members {
-            Members::Classic(classic) => Ok(Reply::Described(classic.describe())),
+            GroupMembers::Classic(classic) => Ok(GroupReply::Described(classic.describe())),
             _ => Err(Error::GroupNotFound),
         }
     }
@@ -467,16 +512,16 @@ impl Group {
     ) -> std::result::Result<(), corelog_wire::Error> {
         let deletes_group = matches!(key, OffsetsKey::ShareGroupMetadata(_)) && value.is_none();
         match &mut self.members {
-            Members::Share(_) if deletes_group => {
-                self.members = Members::Classic(Classic::new(&self.id, wall));
+            GroupMembers::Share(_) if deletes_group => {
+                self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, wall));
                 Ok(())
             }
-            Members::Share(share) => share.replay(key, value),
+            GroupMembers::Share(share) => share.replay(key, value),
             _ if value.is_none() => Ok(()),
             _ => {
-                let mut share = Share::new(&self.id);
+                let mut share = ShareGroup::new(&self.id);
                 let replayed = share.replay(key, value);
-                self.members = Members::Share(share);
+                self.members = GroupMembers::Share(share);
                 replayed
             }
         }
@@ -486,21 +531,23 @@ impl Group {
     pub(super) fn replay_streams(
         &mut self,
         key: &OffsetsKey<'_>,
-        record: &Replayed<'_>,
+        record: &ReplayedRecord<'_>,
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let is_tombstone = record.value.is_none();
         match &mut self.members {
-            Members::Streams(_) if is_tombstone && matches!(key, OffsetsKey::StreamsGroupMetadata(_)) => {
-                self.members = Members::Classic(Classic::new(&self.id, wall));
+            GroupMembers::Streams(_)
+                if is_tombstone && matches!(key, OffsetsKey::StreamsGroupMetadata(_)) =>
+            {
+                self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, wall));
                 Ok(())
             }
-            Members::Streams(streams) => streams.replay(key, record),
+            GroupMembers::Streams(streams) => streams.replay(key, record),
             _ if is_tombstone => Ok(()),
             _ => {
-                let mut streams = Streams::new(&self.id);
+                let mut streams = StreamsGroup::new(&self.id);
                 let replayed = streams.replay(key, record);
-                self.members = Members::Streams(streams);
+                self.members = GroupMembers::Streams(streams);
                 replayed
             }
         }

@@ -5,28 +5,31 @@ use bytes::Bytes;
 use super::clients::*;
 use super::testing::*;
 use super::*;
-use crate::{Error, Event};
+use crate::{CoordinatorEvent, Error};
 
 /// Sends JoinGroup and SyncGroup, and returns the member's generation and partitions.
-fn rejoin(harness: &mut Bench, member: &str, owned: &[i32]) -> (i32, Vec<i32>) {
-    let token = harness.ask(Request::Join(classic_join(member, owned)));
-    let joined = harness.joined(token);
+fn rejoin(harness: &mut GroupHarness, member: &str, owned: &[i32]) -> (i32, Vec<i32>) {
+    let token = harness.send(GroupRequest::Join(classic_join(member, owned)));
+    let joined = harness.expect_joined(token);
     let token = harness.sync(&joined, &[]);
-    match harness.answer(token) {
-        Some(Ok(Reply::Synced(synced))) => (joined.generation, partitions_in(&synced.assignment)),
+    match harness.take_reply(token) {
+        Some(Ok(GroupReply::Synced(synced))) => (
+            joined.generation,
+            decode_assigned_partitions(&synced.assignment),
+        ),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn a_classic_group_becomes_one_of_both_and_goes_back() {
-    let mut harness = Bench::new();
-    harness.topic("t", 4);
-    let classic = harness.classic_alone(classic_join("", &[]), &[0, 1, 2, 3]);
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 4);
+    let classic = harness.stable_classic_consumer(classic_join("", &[]), &[0, 1, 2, 3]);
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     assert_eq!(consumer.owned.len(), 0);
-    assert_eq!(describe(&mut harness).members.len(), 2);
+    assert_eq!(describe_consumer_group(&mut harness).members.len(), 2);
     harness.reload();
     // The classic member must rejoin, revoke half of its partitions, and join once more.
     assert_eq!(harness.heartbeat(&classic), Err(Error::RebalanceInProgress));
@@ -34,9 +37,9 @@ fn a_classic_group_becomes_one_of_both_and_goes_back() {
     assert_eq!((generation, kept.len()), (1, 2));
     let (generation, kept) = rejoin(&mut harness, &classic.member, &kept);
     assert_eq!((generation, kept.len()), (2, 2));
-    consumer.beat(&mut harness).unwrap();
+    consumer.heartbeat(&mut harness).unwrap();
     assert_eq!(consumer.owned.len(), 2);
-    let current = Joined {
+    let current = JoinGroupResult {
         generation: 2,
         ..classic.clone()
     };
@@ -46,49 +49,49 @@ fn a_classic_group_becomes_one_of_both_and_goes_back() {
         epoch: -1,
         ..consumer.request()
     };
-    beat(&mut harness, leave).unwrap();
+    send_consumer_heartbeat(&mut harness, leave).unwrap();
     // A reloaded coordinator also rebalances, since the departed member's partitions have no owner.
     for _ in 0..2 {
-        assert_eq!(harness.state("g"), Ok("PreparingRebalance"));
+        assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
         harness.reload();
     }
     // The classic member is not fenced, so it can revoke its partitions cleanly.
     assert_eq!(harness.heartbeat(&current), Err(Error::RebalanceInProgress));
-    let token = harness.ask(Request::Join(classic_join(&classic.member, &kept)));
-    assert_eq!(harness.joined(token).generation, 3);
+    let token = harness.send(GroupRequest::Join(classic_join(&classic.member, &kept)));
+    assert_eq!(harness.expect_joined(token).generation, 3);
 }
 
 #[test]
 fn a_group_that_is_empty_changes_its_protocol_and_keeps_its_offsets() {
-    let mut harness = Bench::new();
-    harness.topic("t", 1);
-    let member = harness.stable(1).remove(0);
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 1);
+    let member = harness.form_stable_group(1).remove(0);
     let sender = membership(1, &member.member);
     harness
-        .tell(Request::Commit(commit("g", sender, "t", 5)))
+        .call(GroupRequest::Commit(commit("g", sender, "t", 5)))
         .unwrap();
     harness.leave(&member.member).unwrap();
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     harness.reload();
-    assert_eq!(harness.committed("g", "t"), Some(5));
-    assert_eq!(harness.state("g"), Err(Error::GroupNotFound));
+    assert_eq!(harness.committed_offset("g", "t"), Some(5));
+    assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
     let leave = ConsumerHeartbeat {
         epoch: -1,
         ..consumer.request()
     };
-    beat(&mut harness, leave).unwrap();
-    let token = harness.ask(Request::Join(join("g", "", &["range"])));
-    harness.pass_ms(3_000);
-    harness.joined(token);
+    send_consumer_heartbeat(&mut harness, leave).unwrap();
+    let token = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    harness.advance_ms(3_000);
+    harness.expect_joined(token);
     harness.reload();
-    assert_eq!(harness.state("g"), Ok("Empty"));
-    assert_eq!(harness.committed("g", "t"), Some(5));
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
+    assert_eq!(harness.committed_offset("g", "t"), Some(5));
 }
 
 /// Returns the JoinGroup request of a static consumer without a member id.
-fn fixed_join/*>static_join*/(instance: &str) -> Join {
-    Join {
+fn static_join(instance: &str) -> JoinGroupParams {
+    JoinGroupParams {
         instance: Some(instance.to_owned()),
         ..classic_join("", &[])
     }
@@ -96,59 +99,62 @@ fn fixed_join/*>static_join*/(instance: &str) -> Join {
 
 #[test]
 fn a_static_member_is_upgraded_and_goes_back() {
-    let mut harness = Bench::new();
-    harness.topic("t", 4);
-    harness.classic_alone(fixed_join("i"), &[0, 1, 2, 3]);
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 4);
+    harness.stable_classic_consumer(static_join("i"), &[0, 1, 2, 3]);
     // The instance restarts with the consumer protocol, and replaces its classic predecessor.
-    let mut consumer = Client848::new("new");
+    let mut consumer = TestConsumer::new("new");
     consumer.instance = Some("i".to_owned());
-    consumer.beat(&mut harness).unwrap();
+    consumer.heartbeat(&mut harness).unwrap();
     assert_eq!(consumer.owned.len(), 4);
-    assert_eq!(describe(&mut harness).members.len(), 1);
+    assert_eq!(describe_consumer_group(&mut harness).members.len(), 1);
     harness.reload();
-    consumer.beat(&mut harness).unwrap();
+    consumer.heartbeat(&mut harness).unwrap();
     // It restarts with the classic protocol again, without leaving first.
-    let token = harness.ask(Request::Join(fixed_join("i")));
-    let rejoined = harness.joined(token);
+    let token = harness.send(GroupRequest::Join(static_join("i")));
+    let rejoined = harness.expect_joined(token);
     assert_ne!(rejoined.member, "new");
-    let again = Join {
+    let again = JoinGroupParams {
         instance: Some("i".to_owned()),
         ..classic_join(&rejoined.member, &[])
     };
-    let token = harness.ask(Request::Join(again));
-    assert_eq!(harness.joined(token).leader, rejoined.member);
-    assert_eq!(beat(&mut harness, consumer.request()), Err(Error::GroupNotFound));
+    let token = harness.send(GroupRequest::Join(again));
+    assert_eq!(harness.expect_joined(token).leader, rejoined.member);
+    assert_eq!(
+        send_consumer_heartbeat(&mut harness, consumer.request()),
+        Err(Error::GroupNotFound)
+    );
 }
 
 #[test]
 fn classic_members_of_older_epochs_give_up_in_order_too() {
-    let mut harness = Bench::new();
-    harness.topic("t", 4);
-    let first = harness.classic_alone(classic_join("", &[]), &[0, 1, 2, 3]);
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 4);
+    let first = harness.stable_classic_consumer(classic_join("", &[]), &[0, 1, 2, 3]);
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     // A second classic member joins and the last KIP-848 member leaves, before the first member
     // notices.
-    let token = harness.ask(Request::Join(classic_join("", &[])));
-    let second = harness.joined(token);
+    let token = harness.send(GroupRequest::Join(classic_join("", &[])));
+    let second = harness.expect_joined(token);
     assert!(second.generation > first.generation);
     let leave = ConsumerHeartbeat {
         epoch: -1,
         ..consumer.request()
     };
-    beat(&mut harness, leave).unwrap();
+    send_consumer_heartbeat(&mut harness, leave).unwrap();
     for member in [&first, &second] {
         assert_eq!(harness.heartbeat(member), Err(Error::RebalanceInProgress));
         let sender = membership(member.generation, &member.member);
-        let last = harness.tell(Request::Commit(commit("g", sender, "t", 7)));
-        assert_eq!(last, Ok(Reply::Partitions(vec![Ok(())])));
+        let last = harness.call(GroupRequest::Commit(commit("g", sender, "t", 7)));
+        assert_eq!(last, Ok(GroupReply::Partitions(vec![Ok(())])));
     }
     let rejoined = [&first, &second].map(|member| {
         let join = classic_join(&member.member, &[]);
-        harness.ask(Request::Join(join))
+        harness.send(GroupRequest::Join(join))
     });
-    let [first, _] = rejoined.map(|token| harness.joined(token));
-    let stale = Joined {
+    let [first, _] = rejoined.map(|token| harness.expect_joined(token));
+    let stale = JoinGroupResult {
         generation: 1,
         ..first
     };
@@ -156,106 +162,109 @@ fn classic_members_of_older_epochs_give_up_in_order_too() {
 }
 
 #[test]
-fn who_is_refused_changes_nothing/*>a_refused_heartbeat_does_not_upgrade_the_group*/() {
-    let mut harness = Bench::new();
-    harness.topic("t", 4);
-    let classic = harness.classic_alone(fixed_join("i"), &[0, 1, 2, 3]);
+fn a_refused_heartbeat_does_not_upgrade_the_group() {
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 4);
+    let classic = harness.stable_classic_consumer(static_join("i"), &[0, 1, 2, 3]);
     let before = harness.log.len();
-    let valid = Client848::new("new").request();
+    let valid = TestConsumer::new("new").request();
     let bad_pattern = ConsumerHeartbeat {
         pattern: Some("a(".to_owned()),
         ..valid.clone()
     };
-    let refused = beat(&mut harness, bad_pattern);
+    let refused = send_consumer_heartbeat(&mut harness, bad_pattern);
     assert_eq!(refused, Err(Error::InvalidRegularExpression));
     harness.settings.groups.members_max = 1;
-    assert_eq!(beat(&mut harness, valid), Err(Error::GroupFull));
-    assert_eq!(harness.state("g"), Ok("Stable"));
+    assert_eq!(
+        send_consumer_heartbeat(&mut harness, valid),
+        Err(Error::GroupFull)
+    );
+    assert_eq!(harness.classic_state("g"), Ok("Stable"));
     assert!(is_done(&harness.heartbeat(&classic)));
     assert_eq!(harness.log.len(), before);
 }
 
 #[test]
-fn who_is_refused_does_not_change_an_empty_group_either/*>a_refused_join_does_not_convert_an_empty_group*/() {
-    let mut harness = Bench::new();
-    harness.topic("t", 1);
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+fn a_refused_join_does_not_convert_an_empty_group() {
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 1);
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     let leave = ConsumerHeartbeat {
         epoch: -1,
         ..consumer.request()
     };
-    beat(&mut harness, leave).unwrap();
+    send_consumer_heartbeat(&mut harness, leave).unwrap();
     let before = harness.log.len();
-    let invalid = Join {
-        session_ms: 1,
+    let invalid = JoinGroupParams {
+        session_timeout_ms: 1,
         ..classic_join("", &[])
     };
-    let refused = harness.tell(Request::Join(invalid));
+    let refused = harness.call(GroupRequest::Join(invalid));
     assert_eq!(refused, Err(Error::InvalidSessionTimeout));
-    let reply = harness.tell(Request::Join(classic_join("old", &[])));
-    assert_eq!(reply, unknown());
-    assert_eq!(describe(&mut harness).state, "Empty");
+    let reply = harness.call(GroupRequest::Join(classic_join("old", &[])));
+    assert_eq!(reply, unknown_member_error());
+    assert_eq!(describe_consumer_group(&mut harness).state, "Empty");
     assert_eq!(harness.log.len(), before);
 }
 
 #[test]
-fn words_that_are_not_understood_refuse_the_upgrade_alone/*>an_undecodable_subscription_refuses_only_the_upgrade*/() {
-    let mut harness = Bench::new();
-    harness.topic("t", 1);
-    let undecodable = Join {
+fn an_undecodable_subscription_refuses_only_the_upgrade() {
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 1);
+    let undecodable = JoinGroupParams {
         protocols: vec![("range".to_owned(), Bytes::from_static(b"?"))],
         ..join("g", "", &[])
     };
-    let classic = harness.classic_alone(undecodable, &[0]);
-    let refused = beat(&mut harness, Client848::new("new").request());
+    let classic = harness.stable_classic_consumer(undecodable, &[0]);
+    let refused = send_consumer_heartbeat(&mut harness, TestConsumer::new("new").request());
     assert_eq!(refused, Err(Error::GroupNotFound));
     assert!(is_done(&harness.heartbeat(&classic)));
 }
 
 #[test]
 fn a_classic_member_that_does_not_join_again_gives_its_partitions_up() {
-    let mut harness = Bench::new();
-    harness.topic("t", 4);
-    let classic = harness.classic_alone(classic_join("", &[]), &[0, 1, 2, 3]);
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 4);
+    let classic = harness.stable_classic_consumer(classic_join("", &[]), &[0, 1, 2, 3]);
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     // The classic member keeps sending heartbeats, but never rejoins.
     for _ in 0..12 {
         assert_eq!(harness.heartbeat(&classic), Err(Error::RebalanceInProgress));
-        consumer.beat(&mut harness).unwrap();
+        consumer.heartbeat(&mut harness).unwrap();
         assert!(consumer.owned.is_empty());
-        harness.pass_ms(5_000);
+        harness.advance_ms(5_000);
     }
-    assert_eq!(harness.heartbeat(&classic), unknown());
-    consumer.beat(&mut harness).unwrap();
+    assert_eq!(harness.heartbeat(&classic), unknown_member_error());
+    consumer.heartbeat(&mut harness).unwrap();
     assert_eq!(consumer.owned.len(), 4);
 }
 
 #[test]
 fn a_classic_member_has_its_time_for_each_step() {
-    let mut harness = Bench::new();
-    harness.topic("t", 4);
-    let classic = harness.classic_alone(classic_join("", &[]), &[0, 1, 2, 3]);
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+    let mut harness = GroupHarness::new();
+    harness.create_topic("t", 4);
+    let classic = harness.stable_classic_consumer(classic_join("", &[]), &[0, 1, 2, 3]);
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     let mut owned = vec![0, 1, 2, 3];
     for _ in 0..2 {
         for _ in 0..10 {
-            harness.pass_ms(5_000);
-            consumer.beat(&mut harness).unwrap();
+            harness.advance_ms(5_000);
+            consumer.heartbeat(&mut harness).unwrap();
             assert!(harness.heartbeat(&classic).is_err());
         }
         owned = rejoin(&mut harness, &classic.member, &owned).1;
     }
     // Once the member has reconciled, it need not rejoin any more.
-    let current = Joined {
+    let current = JoinGroupResult {
         generation: 2,
         ..classic
     };
     for _ in 0..30 {
-        harness.pass_ms(5_000);
-        consumer.beat(&mut harness).unwrap();
+        harness.advance_ms(5_000);
+        consumer.heartbeat(&mut harness).unwrap();
         assert!(is_done(&harness.heartbeat(&current)));
     }
     assert_eq!((owned.len(), consumer.owned.len()), (2, 2));
@@ -263,13 +272,13 @@ fn a_classic_member_has_its_time_for_each_step() {
 
 #[test]
 fn a_classic_heartbeat_stores_nothing() {
-    let mut harness = Bench::new();
-    let id = harness.topic("t", 4);
-    let classic = harness.classic_alone(classic_join("", &[]), &[0, 1, 2, 3]);
-    let mut consumer = Client848::new("new");
-    consumer.beat(&mut harness).unwrap();
+    let mut harness = GroupHarness::new();
+    let id = harness.create_topic("t", 4);
+    let classic = harness.stable_classic_consumer(classic_join("", &[]), &[0, 1, 2, 3]);
+    let mut consumer = TestConsumer::new("new");
+    consumer.heartbeat(&mut harness).unwrap();
     harness.topics.0.insert("t".to_owned(), (id, 5));
-    harness.event(Event::TopicsChanged);
+    harness.deliver(CoordinatorEvent::TopicsChanged);
     // Classic heartbeats are also served while the disk is full, so they must not append.
     let before = harness.log.len();
     assert_eq!(harness.heartbeat(&classic), Err(Error::RebalanceInProgress));

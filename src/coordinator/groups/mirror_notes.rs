@@ -10,19 +10,19 @@ use corelog_base::{Monotonic, TopicId};
 use corelog_wire::kafka::internal::{MirrorNoteKey, MirrorNoteValue};
 
 use super::NoteChange;
-use super::records::made;
-use crate::{At, Stored};
+use super::records::expect_encoded;
+use crate::{CoordinatorEnv, CoordinatorRecord};
 
 /// The maximum number of groups with notes in one coordinator.
 const GROUPS_MAX: usize = 200_000;
-/// The number of groups that one call of [`MirrorNotes::expire_some`] examines.
-const EXPIRY_GROUPS/*>EXPIRY_GROUPS_PER_STEP*/: usize = 100;
+/// The number of groups that one call of [`MirrorNotes::expire_next_groups`] examines.
+const EXPIRY_GROUPS_PER_STEP: usize = 100;
 
 /// The opaque notes that the mirror stores about the offsets of one coordinator's groups.
 #[derive(Default)]
 pub(super) struct MirrorNotes {
     groups: BTreeMap<String, GroupNotes>,
-    /// The last group that [`MirrorNotes::expire_some`] has examined.
+    /// The last group that [`MirrorNotes::expire_next_groups`] has examined.
     expired_through: Option<String>,
 }
 
@@ -37,7 +37,10 @@ struct GroupNotes {
 
 impl MirrorNotes {
     /// Returns a group's notes with their partitions.
-    pub(super) fn of/*>for_group*/(&self, group: &str) -> impl Iterator<Item = (&(TopicId, i32), &Vec<u8>)> {
+    pub(super) fn for_group(
+        &self,
+        group: &str,
+    ) -> impl Iterator<Item = (&(TopicId, i32), &Vec<u8>)> {
         self.groups
             .get(group)
             .into_iter()
@@ -46,7 +49,11 @@ impl MirrorNotes {
 
     /// Applies a change, and returns its record. Returns None if the current note is not the
     /// expected one, or if too many groups have notes.
-    pub(super) fn change/*>compare_and_set*/(&mut self, group: &str, change: &NoteChange) -> Option<Stored> {
+    pub(super) fn compare_and_set(
+        &mut self,
+        group: &str,
+        change: &NoteChange,
+    ) -> Option<CoordinatorRecord> {
         let partition = (change.topic, change.partition);
         let group_notes = self.groups.get(group);
         let is_full = group_notes.is_none() && self.groups.len() >= GROUPS_MAX;
@@ -55,7 +62,12 @@ impl MirrorNotes {
             return None;
         }
         self.set(group, partition, &change.note);
-        Some(record(group, change.topic, change.partition, &change.note))
+        Some(note_record(
+            group,
+            change.topic,
+            change.partition,
+            &change.note,
+        ))
     }
 
     /// Applies a note's record or tombstone from the log.
@@ -74,36 +86,36 @@ impl MirrorNotes {
     }
 
     /// Returns one record per note.
-    pub(super) fn retell/*>to_records*/(&self) -> impl Iterator<Item = Stored> {
+    pub(super) fn to_records(&self) -> impl Iterator<Item = CoordinatorRecord> {
         self.groups.iter().flat_map(|(group, group_notes)| {
             group_notes
                 .notes
                 .iter()
-                .map(move |((topic, partition), note)| record(group, *topic, *partition, note))
+                .map(move |((topic, partition), note)| note_record(group, *topic, *partition, note))
         })
     }
 
     /// Removes the notes whose group or topic has been gone for the offset retention, and returns
     /// their tombstones. Each call continues with the next groups.
-    pub(super) fn expire_some/*>expire_next_groups*/(
+    pub(super) fn expire_next_groups(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         has_group: impl Fn(&str) -> bool,
-    ) -> Vec<Stored> {
+    ) -> Vec<CoordinatorRecord> {
         let from = self.expired_through.take().map_or(Unbounded, Excluded);
         let batch = self
             .groups
             .range_mut::<String, _>((from, Unbounded))
-            .take(EXPIRY_GROUPS);
+            .take(EXPIRY_GROUPS_PER_STEP);
         let mut expired = Vec::new();
         for (index, (group, group_notes)) in batch.enumerate() {
-            if index + 1 == EXPIRY_GROUPS {
+            if index + 1 == EXPIRY_GROUPS_PER_STEP {
                 self.expired_through = Some(group.clone());
             }
             let is_group_deleted = !has_group(group);
             let partitions = group_notes.notes.keys();
             let mut orphans = partitions
-                .filter(|(topic, _)| is_group_deleted || env.topics.with_id(*topic).is_none())
+                .filter(|(topic, _)| is_group_deleted || env.topics.by_id(*topic).is_none())
                 .peekable();
             let since = group_notes.orphaned_since.unwrap_or(env.now);
             group_notes.orphaned_since = orphans.peek().map(|_| since);
@@ -115,7 +127,7 @@ impl MirrorNotes {
         let mut tombstones = Vec::new();
         for (group, (topic, partition)) in expired {
             self.set(&group, (topic, partition), &[]);
-            tombstones.push(record(&group, topic, partition, &[]));
+            tombstones.push(note_record(&group, topic, partition, &[]));
         }
         tombstones
     }
@@ -135,14 +147,14 @@ impl MirrorNotes {
 }
 
 /// Returns the record of a note, or a tombstone if the note is empty.
-fn record/*>note_record*/(group: &str, topic_id: TopicId, partition: i32, note: &[u8]) -> Stored {
+fn note_record(group: &str, topic_id: TopicId, partition: i32, note: &[u8]) -> CoordinatorRecord {
     let key = MirrorNoteKey {
         group,
         topic_id,
         partition,
     };
-    Stored {
-        key: made(key.encode()),
-        value: (!note.is_empty()).then(|| made(MirrorNoteValue { note }.encode(0))),
+    CoordinatorRecord {
+        key: expect_encoded(key.encode()),
+        value: (!note.is_empty()).then(|| expect_encoded(MirrorNoteValue { note }.encode(0))),
     }
 }

@@ -1,26 +1,29 @@
 //! The mirror's reads and writes of offsets. The check of an offset's author and the write are one
 //! step, so no client's commit falls between them.
 
-use corelog_base::{LeaderEpoch, Role, TimestampMs, TopicId};
+use corelog_base::{LeaderEpoch, MirrorRole, TimestampMs, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
 
-use super::group::{Group, Members};
-use super::offsets::{Committer, Offset, Stamp};
-use super::state::answer;
+use super::group::{CoordinatedGroup, GroupMembers};
+use super::offsets::{Committer, OffsetOrigin, StoredOffset};
+use super::state::emit_reply;
 use super::{
-    AuthoredOffset, Committed, Groups, MirrorView, MirrorWrite, OffsetChange, Reply, records,
+    AuthoredOffset, FetchedOffset, GroupCoordinator, GroupReply, MirrorGroupView, MirrorWrite,
+    OffsetChange, records,
 };
-use crate::{At, Effect, Error, Result, Stored, Token};
+use crate::{
+    CoordinatorEffect, CoordinatorEnv, CoordinatorRecord, CoordinatorToken, Error, Result,
+};
 
-impl Groups {
+impl GroupCoordinator {
     /// Returns a group's committed offsets with their authors, and the mirror's notes. Deleted
     /// topics are omitted.
-    pub(super) fn read_for_mirror(&self, env: &At<'_>, group_id: &str) -> Reply {
+    pub(super) fn read_for_mirror(&self, env: &CoordinatorEnv<'_>, group_id: &str) -> GroupReply {
         let group = self.groups.get(group_id).into_iter();
-        let offsets = group.flat_map(|group| group.offsets.from("", 0));
+        let offsets = group.flat_map(|group| group.offsets.committed_from("", 0));
         let offsets = offsets.filter_map(|(topic, partition, offset)| {
-            let (topic_id, _) = env.topics.named(topic)?;
-            offset.is_of(topic_id).then(|| AuthoredOffset {
+            let (topic_id, _) = env.topics.by_name(topic)?;
+            offset.belongs_to(topic_id).then(|| AuthoredOffset {
                 topic: topic.to_owned(),
                 partition,
                 offset: offset.committed.offset,
@@ -28,14 +31,14 @@ impl Groups {
                 author: offset.author(env),
             })
         });
-        let notes = self
-            .mirror_notes
-            .of(group_id)
-            .filter_map(|((topic, partition), note)| {
-                let (name, _) = env.topics.with_id(*topic)?;
-                Some((name.to_owned(), *partition, note.clone()))
-            });
-        Reply::MirrorView(MirrorView {
+        let notes =
+            self.mirror_notes
+                .for_group(group_id)
+                .filter_map(|((topic, partition), note)| {
+                    let (name, _) = env.topics.by_id(*topic)?;
+                    Some((name.to_owned(), *partition, note.clone()))
+                });
+        GroupReply::MirrorView(MirrorGroupView {
             offsets: offsets.collect(),
             notes: notes.collect(),
         })
@@ -47,43 +50,45 @@ impl Groups {
     /// An invalid offset change fails the request, but the other changes are still applied.
     pub(super) fn write_for_mirror(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         write: &MirrorWrite,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
         let group_id = write.group.as_str();
-        self.ensure(group_id, env.wall)?;
-        self.commits += 1;
+        self.ensure_group(group_id, env.wall)?;
+        self.commit_sequence += 1;
         let group = self.groups.get_mut(group_id).ok_or(Error::GroupNotFound)?;
         let mut records = Vec::new();
         let mut outcome = Ok(());
         for change in &write.offsets {
-            match change_offset(group, group_id, change, self.commits, env) {
+            match apply_offset_change(group, group_id, change, self.commit_sequence, env) {
                 Ok(record) => records.extend(record),
                 Err(error) => outcome = Err(error),
             }
         }
-        self.forget(group_id);
+        self.drop_if_disposable(group_id);
         for change in &write.notes {
             let has_target = env
                 .topics
                 .role(change.topic)
                 .is_some_and(|role| role.revision > 0);
-            if has_target && topic_name(env, change.topic, change.partition).is_some() {
-                records.extend(self.mirror_notes.change(group_id, change));
+            if has_target
+                && topic_name_if_partition_exists(env, change.topic, change.partition).is_some()
+            {
+                records.extend(self.mirror_notes.compare_and_set(group_id, change));
             }
         }
         let skipped_count = write.offsets.len() + write.notes.len() - records.len();
         if !records.is_empty() {
-            effects.push(Effect::Append {
+            effects.push(CoordinatorEffect::Append {
                 records,
                 producer: None,
             });
         }
-        answer(
+        emit_reply(
             token,
-            outcome.map(|()| Reply::MirrorWritten { skipped_count }),
+            outcome.map(|()| GroupReply::MirrorWritten { skipped_count }),
             effects,
         )
     }
@@ -94,69 +99,73 @@ impl Groups {
 /// Returns None unless the topic is a mirror at the expected revision, and the offset has the
 /// expected value. Also returns None if a local client has committed the offset, or may be using
 /// it.
-fn change_offset/*>apply_offset_change*/(
-    group: &mut Group,
+fn apply_offset_change(
+    group: &mut CoordinatedGroup,
     group_id: &str,
     change: &OffsetChange,
     sequence: u64,
-    env: &At<'_>,
-) -> Result<Option<Stored>> {
-    if matches!(group.members, Members::Share(_)) {
+    env: &CoordinatorEnv<'_>,
+) -> Result<Option<CoordinatorRecord>> {
+    if matches!(group.members, GroupMembers::Share(_)) {
         return Err(Error::GroupNotFound);
     }
     if change.metadata.len() > env.settings.groups.offset_metadata_bytes_max as usize {
         return Err(Error::OffsetMetadataTooLarge);
     }
     let partition = change.partition;
-    let Some(topic) = topic_name(env, change.topic, partition) else {
+    let Some(topic) = topic_name_if_partition_exists(env, change.topic, partition) else {
         return Ok(None);
     };
     let role = env.topics.role(change.topic).unwrap_or_default();
     let current = group
         .offsets
-        .of(topic, partition)
-        .filter(|offset| offset.is_of(change.topic));
-    let may_write = (role.role, role.revision) == (Role::Mirror, change.revision)
+        .get(topic, partition)
+        .filter(|offset| offset.belongs_to(change.topic));
+    let may_write = (role.role, role.revision) == (MirrorRole::Mirror, change.revision)
         && current.map(|offset| offset.committed.offset) == change.expected
         && current.is_none_or(|offset| offset.author(env) != OffsetAuthor::Client)
         && !group.offsets.has_open_transaction(topic, partition, env)
-        && !may_read(group, topic);
+        && !may_be_consuming(group, topic);
     if !may_write {
         return Ok(None);
     }
     let Some(offset) = change.offset else {
         group.offsets.remove(topic, partition);
-        return Ok(Some(records::no_offset(group_id, topic, partition)));
+        return Ok(Some(records::offset_tombstone(group_id, topic, partition)));
     };
-    let offset = Offset {
+    let offset = StoredOffset {
         // The epochs of the other cluster mean nothing here.
-        committed: Committed {
+        committed: FetchedOffset {
             offset,
             leader_epoch: LeaderEpoch(-1),
             metadata: change.metadata.clone(),
         },
-        time: env.wall,
-        expires: TimestampMs(-1),
-        topic: change.topic,
-        place: sequence,
-        stamp: Some(Stamp {
+        commit_time: env.wall,
+        expire_time: TimestampMs(-1),
+        topic_id: change.topic,
+        sequence,
+        origin: Some(OffsetOrigin {
             committer: Committer::Mirror,
-            generation: role.generation,
+            role_generation: role.generation,
         }),
     };
-    let record = records::offset(group_id, topic, partition, &offset);
+    let record = records::offset_record(group_id, topic, partition, &offset);
     group.offsets.set(topic, partition, offset);
     Ok(Some(record))
 }
 
 /// Returns whether a member may be reading the topic. Members of an unknown protocol type may read
 /// any.
-fn may_read/*>may_be_consuming*/(group: &Group, topic: &str) -> bool {
-    let is_opaque = matches!(&group.members, Members::Classic(classic) if !classic.is_consumers());
-    !group.is_empty() && (is_opaque || group.subscribes(topic))
+fn may_be_consuming(group: &CoordinatedGroup, topic: &str) -> bool {
+    let is_opaque = matches!(&group.members, GroupMembers::Classic(classic) if !classic.has_consumer_protocol_type());
+    !group.is_empty() && (is_opaque || group.is_subscribed_to(topic))
 }
 
-fn topic_name/*>topic_name_if_partition_exists*/<'a>(env: &At<'a>, topic: TopicId, partition: i32) -> Option<&'a str> {
-    let (name, count) = env.topics.with_id(topic)?;
+fn topic_name_if_partition_exists<'a>(
+    env: &CoordinatorEnv<'a>,
+    topic: TopicId,
+    partition: i32,
+) -> Option<&'a str> {
+    let (name, count) = env.topics.by_id(topic)?;
     (u32::try_from(partition).ok()? < count).then_some(name)
 }

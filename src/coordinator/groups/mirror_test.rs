@@ -1,52 +1,52 @@
 //! Tests of the authors of offsets, and of the mirror's conditional writes.
 
-use corelog_base::{Offset, Role, TopicId};
+use corelog_base::{MirrorRole, Offset, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
 
 use super::testing::*;
 use super::*;
-use crate::{Event, Marker};
+use crate::{CoordinatorEvent, CoordinatorMarker};
 
 /// A coordinator with the group `g`, in a cluster where the topic `t` is a mirror.
-struct Standby/*>StandbyFixture*/ {
-    bench/*>harness*/: Bench,
+struct StandbyFixture {
+    harness: GroupHarness,
     topic: TopicId,
     /// The revision of the topic's role that the mirror's writes state.
     revision: u32,
 }
 
-impl Standby {
+impl StandbyFixture {
     fn new() -> Self {
-        let mut harness = Bench::new();
-        let topic = harness.topic("t", 1);
+        let mut harness = GroupHarness::new();
+        let topic = harness.create_topic("t", 1);
         let mut standby = Self {
-            bench: harness,
+            harness,
             topic,
             revision: 0,
         };
-        standby.enter(Role::Mirror);
+        standby.set_role(MirrorRole::Mirror);
         standby
     }
 
     /// Gives the topic a role, with a new generation and revision.
-    fn enter/*>set_role*/(&mut self, role: Role) {
+    fn set_role(&mut self, role: MirrorRole) {
         self.revision += 1;
-        self.bench.topics.1 = Some(TopicRole {
+        self.harness.topics.1 = Some(TopicRole {
             role,
             generation: self.revision,
             revision: self.revision,
         });
     }
 
-    fn commit_of/*>commit_request*/(&self, offset: i64) -> Commit {
-        let mut commit = commit("g", outside(), "t", offset);
+    fn commit_request(&self, offset: i64) -> OffsetCommitParams {
+        let mut commit = commit("g", non_member(), "t", offset);
         commit.topics[0].id = self.topic;
         commit
     }
 
-    fn commit/*>commit_as_client*/(&mut self, offset: i64) {
-        self.bench
-            .tell(Request::Commit(self.commit_of(offset)))
+    fn commit_as_client(&mut self, offset: i64) {
+        self.harness
+            .call(GroupRequest::Commit(self.commit_request(offset)))
             .unwrap();
     }
 
@@ -57,12 +57,12 @@ impl Standby {
             offsets,
             notes,
         };
-        self.bench.tell(Request::MirrorWrite(write)).unwrap()
-            == Reply::MirrorWritten { skipped_count: 0 }
+        self.harness.call(GroupRequest::MirrorWrite(write)).unwrap()
+            == GroupReply::MirrorWritten { skipped_count: 0 }
     }
 
     /// Changes the offset as the mirror if it equals `expected`, and returns whether it did.
-    fn mirror/*>mirror_offset*/(&mut self, expected: Option<i64>, offset: Option<i64>) -> bool {
+    fn mirror_offset(&mut self, expected: Option<i64>, offset: Option<i64>) -> bool {
         let change = OffsetChange {
             topic: self.topic,
             partition: 0,
@@ -75,7 +75,7 @@ impl Standby {
     }
 
     /// Changes the note if it equals `expected`, and returns whether it did.
-    fn note/*>write_note*/(&mut self, expected: &str, note: &str) -> bool {
+    fn write_note(&mut self, expected: &str, note: &str) -> bool {
         let change = NoteChange {
             topic: self.topic,
             partition: 0,
@@ -87,20 +87,22 @@ impl Standby {
 
     /// Returns the mirror's view of the group. Also asserts that the log and a snapshot of the
     /// state restore the same view.
-    fn view(&mut self) -> MirrorView {
-        let read = |harness: &mut Bench| match harness.tell(Request::MirrorRead("g".to_owned())) {
-            Ok(Reply::MirrorView(view)) => view,
+    fn view(&mut self) -> MirrorGroupView {
+        let read = |harness: &mut GroupHarness| match harness
+            .call(GroupRequest::MirrorRead("g".to_owned()))
+        {
+            Ok(GroupReply::MirrorView(view)) => view,
             other => panic!("{other:?}"),
         };
-        let view = read(&mut self.bench);
-        for log in [self.bench.log.clone(), self.bench.retold()] {
-            assert_eq!(read(&mut self.bench.twin(log)), view);
+        let view = read(&mut self.harness);
+        for log in [self.harness.log.clone(), self.harness.snapshot_log()] {
+            assert_eq!(read(&mut self.harness.fork_with_log(log)), view);
         }
         view
     }
 
     /// Returns the committed offset with its author.
-    fn held/*>stored_offset*/(&mut self) -> Option<(i64, OffsetAuthor)> {
+    fn stored_offset(&mut self) -> Option<(i64, OffsetAuthor)> {
         self.view()
             .offsets
             .pop()
@@ -110,96 +112,104 @@ impl Standby {
 
 #[test]
 fn the_mirror_lowers_and_deletes_its_offset_but_a_late_write_is_skipped() {
-    let mut standby = Standby::new();
-    assert!(standby.mirror(None, Some(1000)));
-    assert!(standby.mirror(Some(1000), Some(300)));
-    assert!(!standby.mirror(Some(1000), Some(900)));
+    let mut standby = StandbyFixture::new();
+    assert!(standby.mirror_offset(None, Some(1000)));
+    assert!(standby.mirror_offset(Some(1000), Some(300)));
+    assert!(!standby.mirror_offset(Some(1000), Some(900)));
     standby.revision -= 1;
-    assert!(!standby.mirror(Some(300), Some(900)));
+    assert!(!standby.mirror_offset(Some(300), Some(900)));
     standby.revision += 1;
-    assert_eq!(standby.held(), Some((300, OffsetAuthor::Mirror)));
-    assert!(standby.mirror(Some(300), None));
-    assert_eq!(standby.held(), None);
+    assert_eq!(standby.stored_offset(), Some((300, OffsetAuthor::Mirror)));
+    assert!(standby.mirror_offset(Some(300), None));
+    assert_eq!(standby.stored_offset(), None);
 }
 
 #[test]
 fn a_commit_of_a_client_stays_until_the_topic_becomes_a_mirror_again() {
-    let mut standby = Standby::new();
-    assert!(standby.mirror(None, Some(5)));
-    standby.commit(5);
-    assert!(!standby.mirror(Some(5), Some(9)) && !standby.mirror(Some(5), None));
-    assert_eq!(standby.held(), Some((5, OffsetAuthor::Client)));
-    standby.enter(Role::Writable);
-    assert!(!standby.mirror(Some(5), Some(2)));
-    standby.enter(Role::Mirror);
-    assert_eq!(standby.held(), Some((5, OffsetAuthor::EarlierRole)));
-    assert!(standby.mirror(Some(5), Some(2)));
+    let mut standby = StandbyFixture::new();
+    assert!(standby.mirror_offset(None, Some(5)));
+    standby.commit_as_client(5);
+    assert!(!standby.mirror_offset(Some(5), Some(9)) && !standby.mirror_offset(Some(5), None));
+    assert_eq!(standby.stored_offset(), Some((5, OffsetAuthor::Client)));
+    standby.set_role(MirrorRole::Writable);
+    assert!(!standby.mirror_offset(Some(5), Some(2)));
+    standby.set_role(MirrorRole::Mirror);
+    assert_eq!(
+        standby.stored_offset(),
+        Some((5, OffsetAuthor::EarlierRole))
+    );
+    assert!(standby.mirror_offset(Some(5), Some(2)));
 }
 
 #[test]
 fn an_open_transaction_or_a_member_keeps_the_mirror_out() {
-    let mut standby = Standby::new();
+    let mut standby = StandbyFixture::new();
     let producer = producer(1);
     let staged = TransactionalCommit {
         producer,
-        commit: standby.commit_of(7),
+        commit: standby.commit_request(7),
     };
     standby
-        .bench
-        .tell(Request::TransactionalCommit(staged))
+        .harness
+        .call(GroupRequest::TransactionalCommit(staged))
         .unwrap();
-    assert!(!standby.mirror(None, Some(9)));
-    standby.bench.event(Event::Marker(Marker {
-        producer,
-        committed: true,
-    }));
-    assert_eq!(standby.held(), Some((7, OffsetAuthor::Client)));
+    assert!(!standby.mirror_offset(None, Some(9)));
+    standby
+        .harness
+        .deliver(CoordinatorEvent::Marker(CoordinatorMarker {
+            producer,
+            committed: true,
+        }));
+    assert_eq!(standby.stored_offset(), Some((7, OffsetAuthor::Client)));
 
-    let mut standby = Standby::new();
-    assert!(standby.mirror(None, Some(9)));
-    standby.bench.stable(1);
-    assert!(!standby.mirror(Some(9), None));
+    let mut standby = StandbyFixture::new();
+    assert!(standby.mirror_offset(None, Some(9)));
+    standby.harness.form_stable_group(1);
+    assert!(!standby.mirror_offset(Some(9), None));
 }
 
 #[test]
 fn nothing_new_is_stored_before_the_upgrade_is_finalized() {
-    let mut standby = Standby::new();
-    standby.bench.topics.1 = None;
-    standby.commit(5);
-    assert!(!standby.mirror(Some(5), Some(5)) && !standby.note("", "a"));
-    standby.enter(Role::Mirror);
-    assert_eq!(standby.held(), Some((5, OffsetAuthor::Unknown)));
+    let mut standby = StandbyFixture::new();
+    standby.harness.topics.1 = None;
+    standby.commit_as_client(5);
+    assert!(!standby.mirror_offset(Some(5), Some(5)) && !standby.write_note("", "a"));
+    standby.set_role(MirrorRole::Mirror);
+    assert_eq!(standby.stored_offset(), Some((5, OffsetAuthor::Unknown)));
     standby
-        .bench
-        .tell(Request::MirrorCommit(standby.commit_of(6)))
+        .harness
+        .call(GroupRequest::MirrorCommit(standby.commit_request(6)))
         .unwrap();
-    assert_eq!(standby.held(), Some((6, OffsetAuthor::Mirror)));
+    assert_eq!(standby.stored_offset(), Some((6, OffsetAuthor::Mirror)));
 }
 
 #[test]
 fn a_mirrored_offset_expires_only_well_after_the_promotion() {
-    let mut standby = Standby::new();
-    let retention = standby.bench.settings.groups.offsets_retention;
-    assert!(standby.mirror(None, Some(5)));
-    standby.bench.pass(retention * 3);
-    standby.enter(Role::Writable);
-    standby.bench.reload();
-    standby.bench.pass(retention * 3 / 4);
-    assert!(standby.held().is_some());
-    standby.bench.pass(retention);
-    assert_eq!(standby.held(), None);
+    let mut standby = StandbyFixture::new();
+    let retention = standby.harness.settings.groups.offsets_retention;
+    assert!(standby.mirror_offset(None, Some(5)));
+    standby.harness.advance(retention * 3);
+    standby.set_role(MirrorRole::Writable);
+    standby.harness.reload();
+    standby.harness.advance(retention * 3 / 4);
+    assert!(standby.stored_offset().is_some());
+    standby.harness.advance(retention);
+    assert_eq!(standby.stored_offset(), None);
 }
 
 #[test]
 fn a_note_outlives_its_group_by_the_retention() {
-    let mut standby = Standby::new();
-    let retention = standby.bench.settings.groups.offsets_retention;
-    assert!(standby.mirror(None, Some(5)) && standby.note("", "a"));
-    assert!(!standby.note("", "b") && standby.note("a", "c"));
-    standby.bench.pass(retention * 2);
-    standby.bench.tell(Request::Delete("g".to_owned())).unwrap();
-    standby.bench.pass(retention / 2);
+    let mut standby = StandbyFixture::new();
+    let retention = standby.harness.settings.groups.offsets_retention;
+    assert!(standby.mirror_offset(None, Some(5)) && standby.write_note("", "a"));
+    assert!(!standby.write_note("", "b") && standby.write_note("a", "c"));
+    standby.harness.advance(retention * 2);
+    standby
+        .harness
+        .call(GroupRequest::Delete("g".to_owned()))
+        .unwrap();
+    standby.harness.advance(retention / 2);
     assert_eq!(standby.view().notes, [("t".to_owned(), 0, b"c".to_vec())]);
-    standby.bench.pass(retention);
-    assert_eq!(standby.view(), MirrorView::default());
+    standby.harness.advance(retention);
+    assert_eq!(standby.view(), MirrorGroupView::default());
 }

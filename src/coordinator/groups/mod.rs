@@ -1,9 +1,9 @@
 //! The group coordinator for one partition of `__consumer_offsets`: members, generations, and
 //! committed offsets.
 //!
-//! [`Groups`] holds every group of its partition. In a classic group, the members agree on an
-//! opaque protocol, and one of them assigns. In the other types the coordinator assigns: partitions
-//! in consumer groups (KIP-848) and share groups, and tasks in Streams groups.
+//! [`GroupCoordinator`] holds every group of its partition. In a classic group, the members agree
+//! on an opaque protocol, and one of them assigns. In the other types the coordinator assigns:
+//! partitions in consumer groups (KIP-848) and share groups, and tasks in Streams groups.
 //!
 //! Durable state is stored in Kafka's record formats, so that tools which read the topic work.
 
@@ -16,13 +16,13 @@ mod mirror_requests;
 mod offset_requests;
 mod offsets;
 mod progress;
+mod reconciliation;
 mod records;
 mod replay;
-mod retell/*>snapshot*/;
 mod share;
 mod share_records;
 mod share_requests;
-mod standing/*>reconciliation*/;
+mod snapshot;
 mod state;
 mod streams;
 
@@ -41,15 +41,15 @@ mod mirror_test;
 #[cfg(test)]
 mod offsets_test;
 #[cfg(test)]
-mod portrait/*>state_dump*/;
-#[cfg(test)]
 mod random_test;
 #[cfg(test)]
 mod replay_test;
 #[cfg(test)]
 mod share_test;
 #[cfg(test)]
-mod standstill_test/*>stall_test*/;
+mod stall_test;
+#[cfg(test)]
+mod state_dump;
 #[cfg(test)]
 mod streams_test;
 #[cfg(test)]
@@ -57,9 +57,9 @@ mod testing;
 
 pub use crate::api::groups::*;
 pub use crate::api::mirror::*;
-pub use state::Groups;
+pub use state::GroupCoordinator;
 pub use streams::{
-    Copartitioned, DescribedStreams, DescribedStreamsMember, Endpoint, EndpointPartitions,
-    InternalTopic, Status, StreamsBeat, StreamsHeartbeat, Subtopology, Task, Tasks, Topology,
-    task_ids,
+    CopartitionGroup, EndpointPartitions, InternalTopic, QueryEndpoint, StreamsCondition,
+    StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult, StreamsMemberDescription,
+    StreamsTask, Subtopology, TaskAssignment, Topology, task_ids,
 };

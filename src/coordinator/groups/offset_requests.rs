@@ -4,27 +4,34 @@ use std::collections::BTreeSet;
 
 use corelog_base::{CollectTree, TopicId};
 
-use super::group::Members;
-use super::offsets::{Committer, Offset, Offsets};
-use super::state::answer;
+use super::group::GroupMembers;
+use super::offsets::{Committer, GroupOffsets, StoredOffset};
+use super::state::emit_reply;
 use super::{
-    Commit, DeleteOffsets, Fetch, FetchedTopic, Groups, Reply, TransactionalCommit, records,
+    DeleteOffsets, FetchedTopicOffsets, GroupCoordinator, GroupReply, OffsetCommitParams,
+    OffsetFetchParams, TransactionalCommit, records,
 };
-use crate::{At, Effect, Error, Marker, Result, Token};
+use crate::{
+    CoordinatorEffect, CoordinatorEnv, CoordinatorMarker, CoordinatorToken, Error, Result,
+};
 
 /// The number of groups that one step scans for offsets of deleted topics.
-const PRUNED_GROUPS/*>PRUNE_GROUPS_PER_STEP*/: usize = 1_000;
+const PRUNE_GROUPS_PER_STEP: usize = 1_000;
 
 /// An incremental scan of all groups that removes the offsets of deleted topics.
-pub(super) struct Gone/*>DeletedTopicsSweep*/ {
+pub(super) struct DeletedTopicsSweep {
     topics: BTreeSet<TopicId>,
     /// The last group that was scanned, or None before the first step.
-    after/*>last_group*/: Option<String>,
+    last_group: Option<String>,
 }
 
-impl Groups {
+impl GroupCoordinator {
     /// Checks that a commit's group exists. A commit without a generation creates it.
-    fn ensure_commit/*>ensure_group_for_commit*/(&mut self, env: &At<'_>, commit: &Commit) -> Result<()> {
+    fn ensure_group_for_commit(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        commit: &OffsetCommitParams,
+    ) -> Result<()> {
         if commit.group.is_empty() {
             return Err(Error::InvalidGroupId);
         }
@@ -32,38 +39,38 @@ impl Groups {
             return Ok(());
         }
         if commit.membership.generation < 0 {
-            self.ensure(&commit.group, env.wall)
+            self.ensure_group(&commit.group, env.wall)
         } else {
             Err(Error::GroupNotFound)
         }
     }
 
     /// Handles OffsetCommit: stores the valid offsets, and replies with one result per partition.
-    pub(super) fn commit/*>commit_offsets*/(
+    pub(super) fn commit_offsets(
         &mut self,
-        env: &At<'_>,
-        commit: &Commit,
+        env: &CoordinatorEnv<'_>,
+        commit: &OffsetCommitParams,
         committer: Committer,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
-        self.ensure_commit(env, commit)?;
-        self.commits += 1;
-        let sequence = self.commits;
+        self.ensure_group_for_commit(env, commit)?;
+        self.commit_sequence += 1;
+        let sequence = self.commit_sequence;
         let group_id = commit.group.as_str();
-        let result = self.with(group_id, env, effects, |group, cx| {
+        let result = self.with_group(group_id, env, effects, |group, cx| {
             group.check_commit(commit, false, cx)?;
-            let outcomes = Offsets::judge(commit, env);
+            let outcomes = GroupOffsets::validate_commit(commit, env);
             for (topic, partition, offset) in
-                Offsets::of_commit(commit, &outcomes, committer, env, sequence)
+                GroupOffsets::accepted_offsets(commit, &outcomes, committer, env, sequence)
             {
-                cx.store(records::offset(group_id, topic, partition, &offset));
+                cx.store(records::offset_record(group_id, topic, partition, &offset));
                 group.offsets.set(topic, partition, offset);
             }
-            cx.reply(token, Ok(Reply::Partitions(outcomes)));
+            cx.reply(token, Ok(GroupReply::Partitions(outcomes)));
             Ok(())
         });
-        self.forget(group_id);
+        self.drop_if_disposable(group_id);
         result?
     }
 
@@ -72,93 +79,97 @@ impl Groups {
     ///
     /// Their records belong to the transaction, so they are appended separately, under its
     /// producer.
-    pub(super) fn commit_pending/*>commit_transactional_offsets*/(
+    pub(super) fn commit_transactional_offsets(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         request: &TransactionalCommit,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
         let TransactionalCommit { producer, commit } = request;
-        self.ensure_commit(env, commit)?;
-        self.commits += 1;
-        let sequence = self.commits;
+        self.ensure_group_for_commit(env, commit)?;
+        self.commit_sequence += 1;
+        let sequence = self.commit_sequence;
         let group_id = commit.group.as_str();
         let mut pending_records = Vec::new();
-        let result = self.with(group_id, env, effects, |group, cx| {
+        let result = self.with_group(group_id, env, effects, |group, cx| {
             group.check_commit(commit, true, cx)?;
-            let outcomes = Offsets::judge(commit, env);
+            let outcomes = GroupOffsets::validate_commit(commit, env);
             for (topic, partition, offset) in
-                Offsets::of_commit(commit, &outcomes, Committer::Client, env, sequence)
+                GroupOffsets::accepted_offsets(commit, &outcomes, Committer::Client, env, sequence)
             {
-                pending_records.push(records::offset(group_id, topic, partition, &offset));
+                pending_records.push(records::offset_record(group_id, topic, partition, &offset));
                 let offsets = &mut group.offsets;
                 offsets.set_pending(*producer, topic, partition, offset);
             }
             Ok(outcomes)
         });
-        self.forget(group_id);
+        self.drop_if_disposable(group_id);
         let outcomes = result??;
         if !pending_records.is_empty() {
-            let groups = self.producers.entry(producer.id).or_default();
+            let groups = self.groups_by_producer.entry(producer.id).or_default();
             groups.insert(group_id.to_owned());
-            effects.push(Effect::Append {
+            effects.push(CoordinatorEffect::Append {
                 records: pending_records,
                 producer: Some(*producer),
             });
         }
-        answer(token, Ok(Reply::Partitions(outcomes)), effects)
+        emit_reply(token, Ok(GroupReply::Partitions(outcomes)), effects)
     }
 
     /// Commits or discards a producer's pending offsets in all groups, as its marker specifies.
-    pub(super) fn decide/*>complete_transaction*/(&mut self, marker: &Marker) {
-        let groups = self.producers.remove(&marker.producer.id);
+    pub(super) fn complete_transaction(&mut self, marker: &CoordinatorMarker) {
+        let groups = self.groups_by_producer.remove(&marker.producer.id);
         for group_id in groups.unwrap_or_default() {
             if let Some(group) = self.groups.get_mut(&group_id) {
-                group.offsets.decide(marker);
+                group.offsets.complete_transaction(marker);
             }
-            self.forget(&group_id);
+            self.drop_if_disposable(&group_id);
         }
     }
 
     /// Handles OffsetFetch. An unknown group has no offsets, which is not an error.
-    pub(super) fn fetch/*>fetch_offsets*/(&mut self, env: &At<'_>, fetch: &Fetch) -> Result<Reply> {
+    pub(super) fn fetch_offsets(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        fetch: &OffsetFetchParams,
+    ) -> Result<GroupReply> {
         if let Some(group) = self.groups.get(&fetch.group) {
             group.check_fetch(fetch.membership.as_ref())?;
-            return Ok(Reply::Fetched(group.offsets.fetch(fetch, env)));
+            return Ok(GroupReply::Fetched(group.offsets.fetch(fetch, env)));
         }
-        let without_offsets = |(name, partitions): &(String, Vec<i32>)| FetchedTopic {
+        let without_offsets = |(name, partitions): &(String, Vec<i32>)| FetchedTopicOffsets {
             name: name.clone(),
             partitions: partitions.iter().map(|index| (*index, Ok(None))).collect(),
         };
         let topics = fetch.topics.iter().flatten().map(without_offsets);
-        Ok(Reply::Fetched(topics.collect()))
+        Ok(GroupReply::Fetched(topics.collect()))
     }
 
     /// Handles OffsetDelete. Offsets of topics that the group still subscribes to are refused.
     pub(super) fn delete_offsets(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         delete: &DeleteOffsets,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
         let group_id = delete.group.as_str();
         let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
-        if let Members::Classic(classic) = &group.members
+        if let GroupMembers::Classic(classic) = &group.members
             && !group.is_empty()
-            && !classic.is_consumers()
+            && !classic.has_consumer_protocol_type()
         {
             // The subscriptions of other protocol types are opaque, so any offset may be in use.
             return Err(Error::NonEmptyGroup);
         }
-        self.with(group_id, env, effects, |group, cx| {
+        self.with_group(group_id, env, effects, |group, cx| {
             let mut outcomes = Vec::new();
             for (topic, partitions) in &delete.topics {
-                let is_subscribed = !group.is_empty() && group.subscribes(topic);
+                let is_subscribed = !group.is_empty() && group.is_subscribed_to(topic);
                 for partition in partitions {
                     if !is_subscribed && group.offsets.remove(topic, *partition) {
-                        cx.store(records::no_offset(group_id, topic, *partition));
+                        cx.store(records::offset_tombstone(group_id, topic, *partition));
                     }
                     outcomes.push(if is_subscribed {
                         Err(Error::SubscribedTopic)
@@ -167,50 +178,70 @@ impl Groups {
                     });
                 }
             }
-            cx.reply(token, Ok(Reply::Partitions(outcomes)));
+            cx.reply(token, Ok(GroupReply::Partitions(outcomes)));
         })?;
-        self.forget(group_id);
+        self.drop_if_disposable(group_id);
         Ok(())
     }
 
     /// Starts to remove the offsets of deleted topics from all groups.
-    pub(super) fn delete_topics/*>handle_deleted_topics*/(&mut self, topics: Vec<TopicId>, effects: &mut Vec<Effect>) {
+    pub(super) fn handle_deleted_topics(
+        &mut self,
+        topics: Vec<TopicId>,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
         // Only a sweep that has not begun can take more topics, since it will still visit every
         // group.
-        match self.gone.back_mut().filter(|sweep| sweep.after.is_none()) {
+        match self
+            .deleted_topic_sweeps
+            .back_mut()
+            .filter(|sweep| sweep.last_group.is_none())
+        {
             Some(sweep) => sweep.topics.extend(topics),
-            None => self.gone.push_back(Gone {
+            None => self.deleted_topic_sweeps.push_back(DeletedTopicsSweep {
                 topics: topics.into_iter().collect_tree(),
-                after: None,
+                last_group: None,
             }),
         }
-        self.prune_some(effects);
+        self.sweep_deleted_topics(effects);
     }
 
     /// Removes the offsets of deleted topics from the next batch of groups. The next tick
     /// continues.
-    pub(super) fn prune_some/*>sweep_deleted_topics*/(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn sweep_deleted_topics(&mut self, effects: &mut Vec<CoordinatorEffect>) {
         use std::ops::Bound::{Excluded, Unbounded};
-        let Some(Gone { topics, after }) = self.gone.pop_front() else {
+        let Some(DeletedTopicsSweep {
+            topics,
+            last_group: after,
+        }) = self.deleted_topic_sweeps.pop_front()
+        else {
             return;
         };
         let from = after.map_or(Unbounded, Excluded);
         let ids = self.groups.range::<String, _>((from, Unbounded));
-        let ids: Vec<String> = ids.map(|(group_id, _)| group_id.clone()).take(PRUNED_GROUPS).collect();
+        let ids: Vec<String> = ids
+            .map(|(group_id, _)| group_id.clone())
+            .take(PRUNE_GROUPS_PER_STEP)
+            .collect();
         let mut records = Vec::new();
         for group_id in &ids {
             if let Some(group) = self.groups.get_mut(group_id) {
-                let is_deleted = |_: &str, offset: &Offset| topics.contains(&offset.topic);
-                group.offsets.prune(group_id, is_deleted, &mut records);
+                let is_deleted = |_: &str, offset: &StoredOffset| topics.contains(&offset.topic_id);
+                group
+                    .offsets
+                    .remove_matching(group_id, is_deleted, &mut records);
             }
-            self.forget(group_id);
+            self.drop_if_disposable(group_id);
         }
-        if ids.len() == PRUNED_GROUPS {
+        if ids.len() == PRUNE_GROUPS_PER_STEP {
             let after = ids.last().cloned();
-            self.gone.push_front(Gone { topics, after });
+            self.deleted_topic_sweeps.push_front(DeletedTopicsSweep {
+                topics,
+                last_group: after,
+            });
         }
         if !records.is_empty() {
-            effects.push(Effect::Append {
+            effects.push(CoordinatorEffect::Append {
                 records,
                 producer: None,
             });

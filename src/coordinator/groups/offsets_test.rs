@@ -7,64 +7,64 @@ use corelog_base::{ProducerEpoch, TopicId};
 use super::clients::*;
 use super::testing::*;
 use super::*;
-use crate::{Error, Event, Marker, Producer};
+use crate::{CoordinatorEvent, CoordinatorMarker, Error, ProducerIdAndEpoch};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[test]
 fn offsets_come_back_unchanged_and_outlive_the_coordinator() {
-    let mut harness = Bench::new();
-    let request = commit("g", outside(), "t", 7);
+    let mut harness = GroupHarness::new();
+    let request = commit("g", non_member(), "t", 7);
     assert_eq!(
-        harness.tell(Request::Commit(request)),
-        Ok(Reply::Partitions(vec![Ok(())]))
+        harness.call(GroupRequest::Commit(request)),
+        Ok(GroupReply::Partitions(vec![Ok(())]))
     );
     harness.reload();
-    let fetch = Fetch {
+    let fetch = OffsetFetchParams {
         group: "g".to_owned(),
         membership: None,
         topics: None,
         require_stable: true,
     };
-    let committed = Committed {
+    let committed = FetchedOffset {
         offset: corelog_base::Offset(7),
         leader_epoch: corelog_base::LeaderEpoch(-1),
         metadata: "note".to_owned(),
     };
     assert_eq!(
-        harness.tell(Request::Fetch(fetch)),
-        Ok(Reply::Fetched(vec![FetchedTopic {
+        harness.call(GroupRequest::Fetch(fetch)),
+        Ok(GroupReply::Fetched(vec![FetchedTopicOffsets {
             name: "t".to_owned(),
             partitions: vec![(0, Ok(Some(committed)))],
         }]))
     );
-    assert_eq!(harness.committed("other", "t"), None);
+    assert_eq!(harness.committed_offset("other", "t"), None);
 }
 
 #[test]
 fn metadata_has_a_bound() {
-    let mut harness = Bench::new();
+    let mut harness = GroupHarness::new();
     for (bytes, outcome) in [(4096, Ok(())), (4097, Err(Error::OffsetMetadataTooLarge))] {
-        let mut request = commit("g", outside(), "t", 7);
+        let mut request = commit("g", non_member(), "t", 7);
         request.topics[0].partitions[0].metadata = "x".repeat(bytes);
-        let reply = harness.tell(Request::Commit(request));
-        assert_eq!(reply, Ok(Reply::Partitions(vec![outcome])));
+        let reply = harness.call(GroupRequest::Commit(request));
+        assert_eq!(reply, Ok(GroupReply::Partitions(vec![outcome])));
     }
 }
 
 #[test]
 fn a_fetch_repeats_a_bounded_amount_of_metadata() {
-    let mut harness = Bench::new();
-    let mut request = commit("g", outside(), "t", 7);
+    let mut harness = GroupHarness::new();
+    let mut request = commit("g", non_member(), "t", 7);
     request.topics[0].partitions[0].metadata = "x".repeat(4096);
-    harness.tell(Request::Commit(request)).unwrap();
-    let fetch = Fetch {
+    harness.call(GroupRequest::Commit(request)).unwrap();
+    let fetch = OffsetFetchParams {
         group: "g".to_owned(),
         membership: None,
         topics: Some(vec![("t".to_owned(), vec![0; 1000])]),
         require_stable: true,
     };
-    let Ok(Reply::Fetched(topics)) = harness.tell(Request::Fetch(fetch)) else {
+    let Ok(GroupReply::Fetched(topics)) = harness.call(GroupRequest::Fetch(fetch)) else {
         panic!("no offsets")
     };
     let returned = topics[0]
@@ -77,102 +77,105 @@ fn a_fetch_repeats_a_bounded_amount_of_metadata() {
 
 #[test]
 fn only_members_of_the_generation_commit() {
-    let mut harness = Bench::new();
-    let member = harness.stable(1).remove(0);
+    let mut harness = GroupHarness::new();
+    let member = harness.form_stable_group(1).remove(0);
     let mut check = |membership, expected| {
         let request = commit("g", membership, "t", 1);
-        assert_eq!(harness.tell(Request::Commit(request)), expected);
+        assert_eq!(harness.call(GroupRequest::Commit(request)), expected);
     };
     check(
         membership(1, &member.member),
-        Ok(Reply::Partitions(vec![Ok(())])),
+        Ok(GroupReply::Partitions(vec![Ok(())])),
     );
     check(membership(0, &member.member), Err(Error::IllegalGeneration));
-    check(membership(1, "nobody"), unknown());
-    check(outside(), unknown());
+    check(membership(1, "nobody"), unknown_member_error());
+    check(non_member(), unknown_member_error());
     let elsewhere = commit("new", membership(1, "m"), "t", 1);
     assert_eq!(
-        harness.tell(Request::Commit(elsewhere)),
+        harness.call(GroupRequest::Commit(elsewhere)),
         Err(Error::GroupNotFound)
     );
 }
 
 #[test]
 fn offsets_expire_a_week_after_the_group_is_empty() {
-    let mut harness = Bench::new();
-    let member = harness.stable(1).remove(0);
+    let mut harness = GroupHarness::new();
+    let member = harness.form_stable_group(1).remove(0);
     let sender = membership(1, &member.member);
     harness
-        .tell(Request::Commit(commit("g", sender, "t", 1)))
+        .call(GroupRequest::Commit(commit("g", sender, "t", 1)))
         .unwrap();
     // As long as there are members, offsets stay.
     for _ in 0..(8 * 24 * 3600 / 5) {
-        harness.pass_ms(5_000);
+        harness.advance_ms(5_000);
         assert!(is_done(&harness.heartbeat(&member)));
     }
-    assert_eq!(harness.committed("g", "t"), Some(1));
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
     harness.leave(&member.member).unwrap();
-    harness.pass(DAY * 7 - Duration::from_secs(1));
-    assert_eq!(harness.committed("g", "t"), Some(1));
+    harness.advance(DAY * 7 - Duration::from_secs(1));
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
     // Expiry is checked every ten minutes.
-    harness.pass(Duration::from_secs(601));
-    assert_eq!(harness.committed("g", "t"), None);
-    assert_eq!(harness.state("g"), Err(Error::GroupNotFound));
+    harness.advance(Duration::from_secs(601));
+    assert_eq!(harness.committed_offset("g", "t"), None);
+    assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
     harness.reload();
-    assert_eq!(harness.state("g"), Err(Error::GroupNotFound));
+    assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
 }
 
 #[test]
 fn a_clock_that_was_behind_when_the_broker_started_ages_nothing() {
-    let mut harness = Bench::new();
+    let mut harness = GroupHarness::new();
     let week = i64::try_from((DAY * 7).as_millis()).unwrap();
-    harness.behind_ms = week;
-    let request = commit("g", outside(), "t", 1);
-    harness.tell(Request::Commit(request)).unwrap();
+    harness.steady_lag_ms = week;
+    let request = commit("g", non_member(), "t", 1);
+    harness.call(GroupRequest::Commit(request)).unwrap();
     // The clock is correct after the restart.
-    harness.behind_ms = 0;
+    harness.steady_lag_ms = 0;
     harness.reload();
-    harness.pass(DAY);
-    assert_eq!(harness.committed("g", "t"), Some(1));
-    harness.pass(DAY * 6);
-    assert_eq!(harness.committed("g", "t"), None);
+    harness.advance(DAY);
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
+    harness.advance(DAY * 6);
+    assert_eq!(harness.committed_offset("g", "t"), None);
 }
 
 #[test]
 fn an_offset_may_have_an_expiry_of_its_own() {
-    let mut harness = Bench::new();
-    let mut request = commit("g", outside(), "t", 1);
+    let mut harness = GroupHarness::new();
+    let mut request = commit("g", non_member(), "t", 1);
     request.retention_ms = Some(1_000);
-    harness.tell(Request::Commit(request)).unwrap();
+    harness.call(GroupRequest::Commit(request)).unwrap();
     harness.reload();
-    assert_eq!(harness.committed("g", "t"), Some(1));
-    harness.pass(Duration::from_secs(601));
-    assert_eq!(harness.committed("g", "t"), None);
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
+    harness.advance(Duration::from_secs(601));
+    assert_eq!(harness.committed_offset("g", "t"), None);
 }
 
 #[test]
 fn a_transaction_decides_about_its_offsets() {
     for (committed, expected) in [(true, Some(5)), (false, Some(1))] {
-        let mut harness = Bench::new();
-        let first = commit("g", outside(), "t", 1);
-        harness.tell(Request::Commit(first)).unwrap();
-        let request = Request::TransactionalCommit(TransactionalCommit {
+        let mut harness = GroupHarness::new();
+        let first = commit("g", non_member(), "t", 1);
+        harness.call(GroupRequest::Commit(first)).unwrap();
+        let request = GroupRequest::TransactionalCommit(TransactionalCommit {
             producer: producer(9),
-            commit: commit("g", outside(), "t", 5),
+            commit: commit("g", non_member(), "t", 5),
         });
-        let reply = harness.tell(request);
-        assert_eq!(reply, Ok(Reply::Partitions(vec![Ok(())])));
+        let reply = harness.call(request);
+        assert_eq!(reply, Ok(GroupReply::Partitions(vec![Ok(())])));
         for _ in 0..2 {
-            assert_eq!(harness.committed("g", "t"), Some(1));
-            assert_eq!(harness.fetch("g", "t", true), Err(Error::UnstableOffset));
+            assert_eq!(harness.committed_offset("g", "t"), Some(1));
+            assert_eq!(
+                harness.fetch_offset("g", "t", true),
+                Err(Error::UnstableOffset)
+            );
             harness.reload();
         }
-        harness.event(Event::Marker(Marker {
+        harness.deliver(CoordinatorEvent::Marker(CoordinatorMarker {
             producer: producer(9),
             committed,
         }));
         for _ in 0..2 {
-            assert_eq!(harness.fetch("g", "t", true), Ok(expected));
+            assert_eq!(harness.fetch_offset("g", "t", true), Ok(expected));
             harness.reload();
         }
     }
@@ -180,115 +183,118 @@ fn a_transaction_decides_about_its_offsets() {
 
 #[test]
 fn a_newer_commit_outside_of_the_transaction_stays() {
-    let mut harness = Bench::new();
-    let request = Request::TransactionalCommit(TransactionalCommit {
+    let mut harness = GroupHarness::new();
+    let request = GroupRequest::TransactionalCommit(TransactionalCommit {
         producer: producer(9),
-        commit: commit("g", outside(), "t", 5),
+        commit: commit("g", non_member(), "t", 5),
     });
-    harness.tell(request).unwrap();
+    harness.call(request).unwrap();
     harness
-        .tell(Request::Commit(commit("g", outside(), "t", 6)))
+        .call(GroupRequest::Commit(commit("g", non_member(), "t", 6)))
         .unwrap();
-    harness.event(Event::Marker(Marker {
+    harness.deliver(CoordinatorEvent::Marker(CoordinatorMarker {
         producer: producer(9),
         committed: true,
     }));
-    assert_eq!(harness.committed("g", "t"), Some(6));
+    assert_eq!(harness.committed_offset("g", "t"), Some(6));
     harness.reload();
-    assert_eq!(harness.committed("g", "t"), Some(6));
+    assert_eq!(harness.committed_offset("g", "t"), Some(6));
 }
 
 #[test]
 fn groups_and_offsets_are_deleted() {
-    let mut harness = Bench::new();
-    let member = harness.stable(1).remove(0);
+    let mut harness = GroupHarness::new();
+    let member = harness.form_stable_group(1).remove(0);
     let sender = membership(1, &member.member);
     harness
-        .tell(Request::Commit(commit("g", sender, "t", 1)))
+        .call(GroupRequest::Commit(commit("g", sender, "t", 1)))
         .unwrap();
-    let delete = || Request::Delete("g".to_owned());
-    assert_eq!(harness.tell(delete()), Err(Error::NonEmptyGroup));
+    let delete = || GroupRequest::Delete("g".to_owned());
+    assert_eq!(harness.call(delete()), Err(Error::NonEmptyGroup));
     harness.leave(&member.member).unwrap();
     let offsets = DeleteOffsets {
         group: "g".to_owned(),
         topics: vec![("t".to_owned(), vec![0, 1])],
     };
     assert_eq!(
-        harness.tell(Request::DeleteOffsets(offsets)),
-        Ok(Reply::Partitions(vec![Ok(()), Ok(())]))
+        harness.call(GroupRequest::DeleteOffsets(offsets)),
+        Ok(GroupReply::Partitions(vec![Ok(()), Ok(())]))
     );
-    assert_eq!(harness.committed("g", "t"), None);
-    assert!(is_done(&harness.tell(delete())));
-    assert_eq!(harness.tell(delete()), Err(Error::GroupNotFound));
+    assert_eq!(harness.committed_offset("g", "t"), None);
+    assert!(is_done(&harness.call(delete())));
+    assert_eq!(harness.call(delete()), Err(Error::GroupNotFound));
     harness.reload();
-    assert_eq!(harness.tell(delete()), Err(Error::GroupNotFound));
+    assert_eq!(harness.call(delete()), Err(Error::GroupNotFound));
 }
 
 #[test]
 fn a_deleted_topic_takes_its_offsets_along() {
-    let mut harness = Bench::new();
-    let id = harness.topic("t", 1);
-    let mut request = commit("g", outside(), "t", 1);
+    let mut harness = GroupHarness::new();
+    let id = harness.create_topic("t", 1);
+    let mut request = commit("g", non_member(), "t", 1);
     request.topics[0].id = id;
-    harness.tell(Request::Commit(request)).unwrap();
+    harness.call(GroupRequest::Commit(request)).unwrap();
     // A recreated topic of the same name has another id.
-    harness.topics.0.insert("t".to_owned(), (TopicId([9; 16]), 1));
-    assert_eq!(harness.committed("g", "t"), None);
+    harness
+        .topics
+        .0
+        .insert("t".to_owned(), (TopicId([9; 16]), 1));
+    assert_eq!(harness.committed_offset("g", "t"), None);
     harness.topics.0.insert("t".to_owned(), (id, 1));
-    assert_eq!(harness.committed("g", "t"), Some(1));
-    harness.event(Event::TopicsDeleted(vec![id]));
-    assert_eq!(harness.committed("g", "t"), None);
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
+    harness.deliver(CoordinatorEvent::TopicsDeleted(vec![id]));
+    assert_eq!(harness.committed_offset("g", "t"), None);
     harness.reload();
-    assert_eq!(harness.committed("g", "t"), None);
+    assert_eq!(harness.committed_offset("g", "t"), None);
 }
 
 #[test]
 fn offsets_of_a_quiet_group_survive_that_it_restarts() {
-    let mut harness = Bench::new();
-    harness.settings.groups.consumer_session = DAY;
-    harness.topic("t", 1);
-    let mut a = Client848::new("a");
-    a.beat(&mut harness).unwrap();
+    let mut harness = GroupHarness::new();
+    harness.settings.groups.consumer_session_timeout = DAY;
+    harness.create_topic("t", 1);
+    let mut a = TestConsumer::new("a");
+    a.heartbeat(&mut harness).unwrap();
     let sender = membership(a.epoch, "a");
     let request = commit("g", sender, "t", 1);
-    assert!(harness.tell(Request::Commit(request)).is_ok());
+    assert!(harness.call(GroupRequest::Commit(request)).is_ok());
     for _ in 0..16 {
-        harness.pass(DAY / 2);
-        a.beat(&mut harness).unwrap();
+        harness.advance(DAY / 2);
+        a.heartbeat(&mut harness).unwrap();
     }
     let leave = ConsumerHeartbeat {
         epoch: -1,
         ..a.request()
     };
-    beat(&mut harness, leave).unwrap();
-    harness.pass(Duration::from_secs(601));
-    assert_eq!(harness.committed("g", "t"), Some(1));
+    send_consumer_heartbeat(&mut harness, leave).unwrap();
+    harness.advance(Duration::from_secs(601));
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
     // The offset also survives a classic member that is about to join, and a restart of the broker.
     let mut request = join("g", "", &["range"]);
-    request.abilities.takes_id = true;
-    assert!(harness.tell(Request::Join(request)).is_ok());
+    request.capabilities.supports_member_id_required = true;
+    assert!(harness.call(GroupRequest::Join(request)).is_ok());
     for _ in 0..2 {
-        harness.pass(DAY * 3);
-        assert_eq!(harness.committed("g", "t"), Some(1));
+        harness.advance(DAY * 3);
+        assert_eq!(harness.committed_offset("g", "t"), Some(1));
         harness.reload();
     }
-    harness.pass(DAY + Duration::from_secs(601));
-    assert_eq!(harness.committed("g", "t"), None);
+    harness.advance(DAY + Duration::from_secs(601));
+    assert_eq!(harness.committed_offset("g", "t"), None);
 }
 
 /// Writes an offset in the open transaction of producer 9.
-fn stage/*>commit_in_transaction*/(harness: &mut Bench, topic: &str, offset: i64) {
-    let request = Request::TransactionalCommit(TransactionalCommit {
+fn commit_in_transaction(harness: &mut GroupHarness, topic: &str, offset: i64) {
+    let request = GroupRequest::TransactionalCommit(TransactionalCommit {
         producer: producer(9),
-        commit: commit("g", outside(), topic, offset),
+        commit: commit("g", non_member(), topic, offset),
     });
-    let done = Ok(Reply::Partitions(vec![Ok(())]));
-    assert_eq!(harness.tell(request), done);
+    let done = Ok(GroupReply::Partitions(vec![Ok(())]));
+    assert_eq!(harness.call(request), done);
 }
 
 /// Delivers the marker of producer 9.
-fn end/*>end_transaction*/(harness: &mut Bench, committed: bool) {
-    harness.event(Event::Marker(Marker {
+fn end_transaction(harness: &mut GroupHarness, committed: bool) {
+    harness.deliver(CoordinatorEvent::Marker(CoordinatorMarker {
         producer: producer(9),
         committed,
     }));
@@ -296,36 +302,39 @@ fn end/*>end_transaction*/(harness: &mut Bench, committed: bool) {
 
 #[test]
 fn an_offset_with_a_staged_successor_does_not_expire() {
-    let mut harness = Bench::new();
-    let first = commit("g", outside(), "t", 1);
-    harness.tell(Request::Commit(first)).unwrap();
-    harness.pass(DAY * 7 - Duration::from_secs(1));
-    stage(&mut harness, "t", 2);
-    harness.pass(Duration::from_secs(601));
-    assert_eq!(harness.committed("g", "t"), Some(1));
-    end(&mut harness, true);
-    assert_eq!(harness.committed("g", "t"), Some(2));
+    let mut harness = GroupHarness::new();
+    let first = commit("g", non_member(), "t", 1);
+    harness.call(GroupRequest::Commit(first)).unwrap();
+    harness.advance(DAY * 7 - Duration::from_secs(1));
+    commit_in_transaction(&mut harness, "t", 2);
+    harness.advance(Duration::from_secs(601));
+    assert_eq!(harness.committed_offset("g", "t"), Some(1));
+    end_transaction(&mut harness, true);
+    assert_eq!(harness.committed_offset("g", "t"), Some(2));
     let log = compacted(&harness.log, harness.log.len(), true);
-    assert_eq!(harness.twin(log).committed("g", "t"), Some(2));
+    assert_eq!(
+        harness.fork_with_log(log).committed_offset("g", "t"),
+        Some(2)
+    );
 }
 
 #[test]
 fn what_is_deleted_does_not_come_back_with_a_transaction() {
     for deletes_group in [true, false] {
-        let mut harness = Bench::new();
-        stage(&mut harness, "t", 2);
+        let mut harness = GroupHarness::new();
+        commit_in_transaction(&mut harness, "t", 2);
         let request = if deletes_group {
-            Request::Delete("g".to_owned())
+            GroupRequest::Delete("g".to_owned())
         } else {
-            Request::DeleteOffsets(DeleteOffsets {
+            GroupRequest::DeleteOffsets(DeleteOffsets {
                 group: "g".to_owned(),
                 topics: vec![("t".to_owned(), vec![0])],
             })
         };
-        assert!(harness.tell(request).is_ok());
-        end(&mut harness, true);
+        assert!(harness.call(request).is_ok());
+        end_transaction(&mut harness, true);
         for _ in 0..2 {
-            assert_eq!(harness.state("g"), Err(Error::GroupNotFound));
+            assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
             harness.reload();
         }
     }
@@ -333,44 +342,47 @@ fn what_is_deleted_does_not_come_back_with_a_transaction() {
 
 #[test]
 fn an_offset_with_an_expiry_of_its_own_is_of_its_topic_alone() {
-    let mut harness = Bench::new();
-    let id = harness.topic("t", 1);
-    let mut request = commit("g", outside(), "t", 1);
+    let mut harness = GroupHarness::new();
+    let id = harness.create_topic("t", 1);
+    let mut request = commit("g", non_member(), "t", 1);
     request.topics[0].id = id;
     request.topics[0].partitions[0].leader_epoch = corelog_base::LeaderEpoch(3);
     request.retention_ms = Some(1_000_000);
-    harness.tell(Request::Commit(request)).unwrap();
-    let fetch_all = |harness: &mut Bench| {
-        let fetch = Fetch {
+    harness.call(GroupRequest::Commit(request)).unwrap();
+    let fetch_all = |harness: &mut GroupHarness| {
+        let fetch = OffsetFetchParams {
             group: "g".to_owned(),
             membership: None,
             topics: None,
             require_stable: false,
         };
-        harness.tell(Request::Fetch(fetch))
+        harness.call(GroupRequest::Fetch(fetch))
     };
     let before = fetch_all(&mut harness);
     harness.reload();
     assert_eq!(fetch_all(&mut harness), before);
-    harness.topics.0.insert("t".to_owned(), (TopicId([9; 16]), 1));
-    assert_eq!(harness.committed("g", "t"), None);
-    harness.event(Event::TopicsDeleted(vec![id]));
+    harness
+        .topics
+        .0
+        .insert("t".to_owned(), (TopicId([9; 16]), 1));
+    assert_eq!(harness.committed_offset("g", "t"), None);
+    harness.deliver(CoordinatorEvent::TopicsDeleted(vec![id]));
     harness.reload();
     harness.topics.0.insert("t".to_owned(), (id, 1));
-    assert_eq!(harness.committed("g", "t"), None);
+    assert_eq!(harness.committed_offset("g", "t"), None);
 }
 
 /// Writes an offset in the transaction that producer 9 has open in `epoch`.
-fn stage_in/*>commit_in_epoch*/(harness: &mut Bench, epoch: i16, topic: &str, offset: i64) {
-    let request = Request::TransactionalCommit(TransactionalCommit {
-        producer: of_epoch(epoch),
-        commit: commit("g", outside(), topic, offset),
+fn commit_in_epoch(harness: &mut GroupHarness, epoch: i16, topic: &str, offset: i64) {
+    let request = GroupRequest::TransactionalCommit(TransactionalCommit {
+        producer: producer_with_epoch(epoch),
+        commit: commit("g", non_member(), topic, offset),
     });
-    assert!(harness.tell(request).is_ok());
+    assert!(harness.call(request).is_ok());
 }
 
-fn of_epoch/*>producer_with_epoch*/(epoch: i16) -> Producer {
-    Producer {
+fn producer_with_epoch(epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch {
         epoch: ProducerEpoch(epoch),
         ..producer(9)
     }
@@ -378,74 +390,77 @@ fn of_epoch/*>producer_with_epoch*/(epoch: i16) -> Producer {
 
 #[test]
 fn a_transaction_without_its_marker_holds_nobody_up_for_ever() {
-    let mut harness = Bench::new();
-    let first = commit("g", outside(), "t", 1);
-    harness.tell(Request::Commit(first)).unwrap();
-    stage(&mut harness, "t", 2);
-    harness.pass(Duration::from_secs(3_599));
-    assert_eq!(harness.fetch("g", "t", true), Err(Error::UnstableOffset));
-    harness.pass(Duration::from_secs(2));
+    let mut harness = GroupHarness::new();
+    let first = commit("g", non_member(), "t", 1);
+    harness.call(GroupRequest::Commit(first)).unwrap();
+    commit_in_transaction(&mut harness, "t", 2);
+    harness.advance(Duration::from_secs(3_599));
+    assert_eq!(
+        harness.fetch_offset("g", "t", true),
+        Err(Error::UnstableOffset)
+    );
+    harness.advance(Duration::from_secs(2));
     for _ in 0..2 {
-        assert_eq!(harness.fetch("g", "t", true), Ok(Some(1)));
+        assert_eq!(harness.fetch_offset("g", "t", true), Ok(Some(1)));
         harness.reload();
     }
     // A marker that arrives late still takes effect.
-    end(&mut harness, true);
-    assert_eq!(harness.fetch("g", "t", true), Ok(Some(2)));
+    end_transaction(&mut harness, true);
+    assert_eq!(harness.fetch_offset("g", "t", true), Ok(Some(2)));
 }
 
 #[test]
 fn a_transaction_decides_nothing_about_one_that_has_lost_its_marker() {
-    let mut harness = Bench::new();
+    let mut harness = GroupHarness::new();
     for topic in ["a", "b"] {
-        let first = commit("g", outside(), topic, 1);
-        harness.tell(Request::Commit(first)).unwrap();
+        let first = commit("g", non_member(), topic, 1);
+        harness.call(GroupRequest::Commit(first)).unwrap();
     }
     // Each transaction has its epoch, and the first one may have been aborted.
-    stage_in(&mut harness, 0, "a", 5);
-    stage_in(&mut harness, 1, "b", 7);
-    let marker = Marker {
-        producer: of_epoch(2),
+    commit_in_epoch(&mut harness, 0, "a", 5);
+    commit_in_epoch(&mut harness, 1, "b", 7);
+    let marker = CoordinatorMarker {
+        producer: producer_with_epoch(2),
         committed: true,
     };
-    harness.event(Event::Marker(marker));
+    harness.deliver(CoordinatorEvent::Marker(marker));
     for _ in 0..2 {
-        assert_eq!(harness.fetch("g", "a", true), Ok(Some(1)));
-        assert_eq!(harness.fetch("g", "b", true), Ok(Some(7)));
+        assert_eq!(harness.fetch_offset("g", "a", true), Ok(Some(1)));
+        assert_eq!(harness.fetch_offset("g", "b", true), Ok(Some(7)));
         harness.reload();
     }
-    stage_in(&mut harness, 2, "a", 5);
-    let marker = Marker {
-        producer: of_epoch(4),
+    commit_in_epoch(&mut harness, 2, "a", 5);
+    let marker = CoordinatorMarker {
+        producer: producer_with_epoch(4),
         committed: true,
     };
-    harness.event(Event::Marker(marker));
-    assert_eq!(harness.fetch("g", "a", true), Ok(Some(1)));
+    harness.deliver(CoordinatorEvent::Marker(marker));
+    assert_eq!(harness.fetch_offset("g", "a", true), Ok(Some(1)));
 }
 
 #[test]
 fn many_groups_lose_the_offsets_of_a_deleted_topic_in_steps() {
     const GROUPS: usize = 2_500;
-    let mut harness = Bench::new();
-    let ids = ["a", "b", "c"].map(|name| harness.topic(name, 1));
+    let mut harness = GroupHarness::new();
+    let ids = ["a", "b", "c"].map(|name| harness.create_topic(name, 1));
     for group in 0..GROUPS {
         for (name, id) in ["a", "b", "c"].into_iter().zip(ids) {
-            let mut request = commit(&format!("g{group}"), outside(), name, 1);
+            let mut request = commit(&format!("g{group}"), non_member(), name, 1);
             request.topics[0].id = id;
-            harness.tell(Request::Commit(request)).unwrap();
+            harness.call(GroupRequest::Commit(request)).unwrap();
         }
     }
     let before = harness.log.len();
     for id in &ids[..2] {
-        harness.event(Event::TopicsDeleted(vec![*id]));
+        harness.deliver(CoordinatorEvent::TopicsDeleted(vec![*id]));
     }
     let tombstones = harness.log.len() - before;
     assert!(tombstones <= 2_000, "{tombstones} records in two steps");
-    harness.pass_ms(1);
+    harness.advance_ms(1);
     assert_eq!(harness.log.len() - before, 2 * GROUPS);
     for group in 0..GROUPS {
         let group = format!("g{group}");
-        let offsets = ["a", "b", "c"].map(|name| harness.committed(&group, name));
+        let offsets = ["a", "b", "c"].map(|name| harness.committed_offset(&group, name));
         assert_eq!(offsets, [None, None, Some(1)]);
     }
 }

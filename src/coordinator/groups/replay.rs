@@ -5,21 +5,21 @@ use corelog_wire::kafka::internal::{
     GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, OffsetsKey,
 };
 
-use super::classic::Classic;
+use super::classic::ClassicGroup;
 use super::consumer;
-use super::group::{Group, Members};
-use super::offsets::{Committer, Offset, Stamp};
-use super::{Committed, Groups, share_records, streams};
-use crate::{At, Replayed};
+use super::group::{CoordinatedGroup, GroupMembers};
+use super::offsets::{Committer, OffsetOrigin, StoredOffset};
+use super::{FetchedOffset, GroupCoordinator, share_records, streams};
+use crate::{CoordinatorEnv, ReplayedRecord};
 
-impl Groups {
+impl GroupCoordinator {
     /// Replays an offset commit or its tombstone. A transactional offset stays pending until its
     /// marker.
     pub(super) fn replay_offset(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         key: &OffsetCommitKey<'_>,
-        record: &Replayed<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let Some(value) = record.value else {
             if let Some(group) = self.groups.get_mut(key.group) {
@@ -28,38 +28,38 @@ impl Groups {
             return Ok(());
         };
         let value = OffsetCommitValue::decode(value)?;
-        self.commits += 1;
+        self.commit_sequence += 1;
         let committer = if value.is_mirrored {
             Committer::Mirror
         } else {
             Committer::Client
         };
         let generation = u32::try_from(value.role_generation).ok();
-        let offset = Offset {
-            committed: Committed {
+        let offset = StoredOffset {
+            committed: FetchedOffset {
                 offset: corelog_base::Offset(value.offset),
                 leader_epoch: LeaderEpoch(value.leader_epoch),
                 metadata: value.metadata.to_owned(),
             },
-            time: TimestampMs(value.commit_timestamp),
+            commit_time: TimestampMs(value.commit_timestamp),
             // Version 1 stores the expiry in `expire_timestamp`, which later versions lack.
-            expires: TimestampMs(value.expire_timestamp.max(value.expires)),
-            topic: value.topic_id,
-            place: self.commits,
-            stamp: generation.map(|generation| Stamp {
+            expire_time: TimestampMs(value.expire_timestamp.max(value.expires)),
+            topic_id: value.topic_id,
+            sequence: self.commit_sequence,
+            origin: generation.map(|generation| OffsetOrigin {
                 committer,
-                generation,
+                role_generation: generation,
             }),
         };
         let group = self.groups.entry(key.group.to_owned());
-        let group = group.or_insert_with(|| Group::new(key.group, env.wall));
+        let group = group.or_insert_with(|| CoordinatedGroup::new(key.group, env.wall));
         let Some(producer) = record.producer else {
             group.offsets.set(key.topic, key.partition, offset);
             return Ok(());
         };
         let offsets = &mut group.offsets;
         offsets.set_pending(producer, key.topic, key.partition, offset);
-        let groups = self.producers.entry(producer.id).or_default();
+        let groups = self.groups_by_producer.entry(producer.id).or_default();
         groups.insert(key.group.to_owned());
         Ok(())
     }
@@ -67,41 +67,44 @@ impl Groups {
     /// Replays a classic group's `GroupMetadata` record or its tombstone. The offsets are kept.
     pub(super) fn replay_classic(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         group_id: &str,
         value: Option<&[u8]>,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let group = self.groups.entry(group_id.to_owned());
-        let group = group.or_insert_with(|| Group::new(group_id, env.wall));
+        let group = group.or_insert_with(|| CoordinatedGroup::new(group_id, env.wall));
         match (&group.members, value) {
             (_, Some(value)) => {
                 let value = GroupMetadataValue::decode(value)?;
-                group.members = Members::Classic(Classic::restore(group_id, &value));
+                group.members = GroupMembers::Classic(ClassicGroup::from_record(group_id, &value));
             }
-            (Members::Classic(_), None) => {
-                group.members = Members::Classic(Classic::new(group_id, env.wall));
+            (GroupMembers::Classic(_), None) => {
+                group.members = GroupMembers::Classic(ClassicGroup::new(group_id, env.wall));
             }
             // The group has since migrated to another type.
-            (Members::Consumer(_) | Members::Share(_) | Members::Streams(_), None) => {}
+            (
+                GroupMembers::Consumer(_) | GroupMembers::Share(_) | GroupMembers::Streams(_),
+                None,
+            ) => {}
         }
         Ok(())
     }
 
     /// Replays a record of a consumer, share or Streams group. Other keys are ignored.
-    pub(super) fn replay_other/*>replay_non_classic*/(
+    pub(super) fn replay_non_classic(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         key: &OffsetsKey<'_>,
-        record: &Replayed<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let consumer_group = consumer::group_of(key);
-        let share_group = share_records::group_of(key);
-        let streams_group = streams::group_of(key);
+        let consumer_group = consumer::consumer_group_id(key);
+        let share_group = share_records::group_id_of(key);
+        let streams_group = streams::streams_group_id(key);
         let Some(group_id) = consumer_group.or(share_group).or(streams_group) else {
             return Ok(());
         };
         let group = self.groups.entry(group_id.to_owned());
-        let group = group.or_insert_with(|| Group::new(group_id, env.wall));
+        let group = group.or_insert_with(|| CoordinatedGroup::new(group_id, env.wall));
         match (share_group, streams_group) {
             (Some(_), _) => group.replay_share(key, record.value, env.wall),
             (_, Some(_)) => group.replay_streams(key, record, env.wall),

@@ -15,21 +15,21 @@ use corelog_wire::kafka::internal::{
     ShareGroupTopicPartitions,
 };
 
-use super::Client;
+use super::MemberClient;
 use super::consumer::Assignment;
-use super::records::made;
-use super::share::{Member, Share};
-use crate::Stored;
+use super::records::expect_encoded;
+use super::share::{ShareGroup, ShareGroupMember};
+use crate::CoordinatorRecord;
 
-fn stored/*>new_record*/(key: Bytes, value: Option<Bytes>) -> Stored {
-    Stored { key, value }
+fn new_record(key: Bytes, value: Option<Bytes>) -> CoordinatorRecord {
+    CoordinatorRecord { key, value }
 }
 
 /// Defines a function that encodes the key of a group's record.
 macro_rules! group_key {
     ($name:ident, $key:ident) => {
         fn $name(group_id: &str) -> Bytes {
-            made($key { group_id }.encode())
+            expect_encoded($key { group_id }.encode())
         }
     };
 }
@@ -42,20 +42,23 @@ macro_rules! member_key {
                 group_id,
                 member_id,
             };
-            made(key.encode())
+            expect_encoded(key.encode())
         }
     };
 }
 
 group_key!(epoch_key, ShareGroupMetadataKey);
 group_key!(target_epoch_key, ShareGroupTargetAssignmentMetadataKey);
-group_key!(initialized_partitions_key, ShareGroupStatePartitionMetadataKey);
+group_key!(
+    initialized_partitions_key,
+    ShareGroupStatePartitionMetadataKey
+);
 member_key!(member_key, ShareGroupMemberMetadataKey);
 member_key!(target_key, ShareGroupTargetAssignmentMemberKey);
 member_key!(current_key, ShareGroupCurrentMemberAssignmentKey);
 
 /// Converts an assignment to the form in which records store it.
-fn partitions/*>assignment_to_wire*/(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'static>> {
+fn assignment_to_wire(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'static>> {
     let topics = assignment.topics();
     topics
         .map(|(topic_id, partitions)| MemberTopicPartitions {
@@ -66,7 +69,7 @@ fn partitions/*>assignment_to_wire*/(assignment: &Assignment) -> Array<'static, 
 }
 
 /// Converts the partitions of a record to an assignment.
-fn assignment/*>assignment_from_wire*/(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
+fn assignment_from_wire(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
     let mut assigned = Assignment::default();
     for topic in topics.iter() {
         for partition in topic.partitions.iter() {
@@ -76,72 +79,103 @@ fn assignment/*>assignment_from_wire*/(topics: &Array<'_, MemberTopicPartitions<
     assigned
 }
 
-pub(super) fn epoch/*>group_epoch_record*/(group: &str, epoch: i32) -> Stored {
+pub(super) fn group_epoch_record(group: &str, epoch: i32) -> CoordinatorRecord {
     let value = ShareGroupMetadataValue {
         epoch,
         metadata_hash: 0,
     };
-    stored(epoch_key(group), Some(made(value.encode(0))))
+    new_record(epoch_key(group), Some(expect_encoded(value.encode(0))))
 }
 
-pub(super) fn no_epoch/*>group_epoch_tombstone*/(group: &str) -> Stored {
-    stored(epoch_key(group), None)
+pub(super) fn group_epoch_tombstone(group: &str) -> CoordinatorRecord {
+    new_record(epoch_key(group), None)
 }
 
 /// Returns the record of the epoch for which the target assignment was computed.
-pub(super) fn target_epoch/*>target_epoch_record*/(group: &str, assignment_epoch: i32) -> Stored {
+pub(super) fn target_epoch_record(group: &str, assignment_epoch: i32) -> CoordinatorRecord {
     let value = ShareGroupTargetAssignmentMetadataValue { assignment_epoch };
-    stored(target_epoch_key(group), Some(made(value.encode(0))))
+    new_record(
+        target_epoch_key(group),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
-pub(super) fn no_target_epoch/*>target_epoch_tombstone*/(group: &str) -> Stored {
-    stored(target_epoch_key(group), None)
+pub(super) fn target_epoch_tombstone(group: &str) -> CoordinatorRecord {
+    new_record(target_epoch_key(group), None)
 }
 
 /// Returns the record of a member's client, rack and subscription.
-pub(super) fn member/*>member_record*/(group: &str, member_id: &str, member: &Member) -> Stored {
+pub(super) fn member_record(
+    group: &str,
+    member_id: &str,
+    member: &ShareGroupMember,
+) -> CoordinatorRecord {
     let value = ShareGroupMemberMetadataValue {
         rack_id: member.rack.as_deref(),
         client_id: &member.client.id,
         client_host: &member.client.host,
-        subscribed_topic_names: member.topics.iter().map(String::as_str).collect(),
+        subscribed_topic_names: member
+            .subscribed_topics
+            .iter()
+            .map(String::as_str)
+            .collect(),
     };
-    stored(member_key(group, member_id), Some(made(value.encode(0))))
+    new_record(
+        member_key(group, member_id),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
-pub(super) fn no_member/*>member_tombstone*/(group: &str, member_id: &str) -> Stored {
-    stored(member_key(group, member_id), None)
+pub(super) fn member_tombstone(group: &str, member_id: &str) -> CoordinatorRecord {
+    new_record(member_key(group, member_id), None)
 }
 
-pub(super) fn target/*>target_assignment_record*/(group: &str, member_id: &str, assignment: &Assignment) -> Stored {
+pub(super) fn target_assignment_record(
+    group: &str,
+    member_id: &str,
+    assignment: &Assignment,
+) -> CoordinatorRecord {
     let value = ShareGroupTargetAssignmentMemberValue {
-        topic_partitions: partitions(assignment),
+        topic_partitions: assignment_to_wire(assignment),
     };
-    stored(target_key(group, member_id), Some(made(value.encode(0))))
+    new_record(
+        target_key(group, member_id),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
-pub(super) fn no_target/*>target_assignment_tombstone*/(group: &str, member_id: &str) -> Stored {
-    stored(target_key(group, member_id), None)
+pub(super) fn target_assignment_tombstone(group: &str, member_id: &str) -> CoordinatorRecord {
+    new_record(target_key(group, member_id), None)
 }
 
 /// Returns the record of a member's epochs and current assignment.
-pub(super) fn current/*>current_assignment_record*/(group: &str, member_id: &str, member: &Member) -> Stored {
+pub(super) fn current_assignment_record(
+    group: &str,
+    member_id: &str,
+    member: &ShareGroupMember,
+) -> CoordinatorRecord {
     let value = ShareGroupCurrentMemberAssignmentValue {
         member_epoch: member.epoch,
-        previous_member_epoch: member.previous,
+        previous_member_epoch: member.previous_epoch,
         // 0 is Kafka's state `STABLE`. A member of a share group never waits for a revocation.
         state: 0,
-        assigned_partitions: partitions(&member.assigned),
+        assigned_partitions: assignment_to_wire(&member.assigned),
     };
-    stored(current_key(group, member_id), Some(made(value.encode(0))))
+    new_record(
+        current_key(group, member_id),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
-pub(super) fn no_current/*>current_assignment_tombstone*/(group: &str, member_id: &str) -> Stored {
-    stored(current_key(group, member_id), None)
+pub(super) fn current_assignment_tombstone(group: &str, member_id: &str) -> CoordinatorRecord {
+    new_record(current_key(group, member_id), None)
 }
 
 /// Returns the record of the partitions in which the group has state.
-pub(super) fn begun/*>initialized_partitions_record*/(group: &str, initialized: &BTreeMap<TopicId, (String, BTreeSet<i32>)>) -> Stored {
+pub(super) fn initialized_partitions_record(
+    group: &str,
+    initialized: &BTreeMap<TopicId, (String, BTreeSet<i32>)>,
+) -> CoordinatorRecord {
     let topics = initialized.iter();
     let value = ShareGroupStatePartitionMetadataValue {
         initialized_topics: topics
@@ -155,15 +189,18 @@ pub(super) fn begun/*>initialized_partitions_record*/(group: &str, initialized: 
             .collect(),
         ..Default::default()
     };
-    stored(initialized_partitions_key(group), Some(made(value.encode(0))))
+    new_record(
+        initialized_partitions_key(group),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
-pub(super) fn no_begun/*>initialized_partitions_tombstone*/(group: &str) -> Stored {
-    stored(initialized_partitions_key(group), None)
+pub(super) fn initialized_partitions_tombstone(group: &str) -> CoordinatorRecord {
+    new_record(initialized_partitions_key(group), None)
 }
 
 /// Returns the group id in a key, or None if the key is not that of a share group record.
-pub(super) fn group_of/*>group_id_of*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
+pub(super) fn group_id_of<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     match key {
         OffsetsKey::ShareGroupMemberMetadata(key) => Some(key.group_id),
         OffsetsKey::ShareGroupMetadata(key) => Some(key.group_id),
@@ -175,7 +212,7 @@ pub(super) fn group_of/*>group_id_of*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k s
     }
 }
 
-impl Share {
+impl ShareGroup {
     /// Applies one of this group's records or tombstones from the log.
     pub(super) fn replay(
         &mut self,
@@ -190,19 +227,19 @@ impl Share {
                 let value = ShareGroupMemberMetadataValue::decode(value)?;
                 let member = self.members.entry(key.member_id.to_owned()).or_default();
                 member.rack = value.rack_id.map(str::to_owned);
-                member.client = Client {
+                member.client = MemberClient {
                     id: value.client_id.to_owned(),
                     host: value.client_host.to_owned(),
                 };
                 let topics = value.subscribed_topic_names.iter();
-                member.topics = topics.map(str::to_owned).collect_tree();
+                member.subscribed_topics = topics.map(str::to_owned).collect_tree();
             }
             (OffsetsKey::ShareGroupMemberMetadata(key), None) => {
                 self.members.remove(key.member_id);
             }
             (OffsetsKey::ShareGroupTargetAssignmentMember(key), Some(value)) => {
                 let value = ShareGroupTargetAssignmentMemberValue::decode(value)?;
-                let target = assignment(&value.topic_partitions);
+                let target = assignment_from_wire(&value.topic_partitions);
                 self.target.insert(key.member_id.to_owned(), target);
             }
             (OffsetsKey::ShareGroupTargetAssignmentMember(key), None) => {
@@ -212,20 +249,22 @@ impl Share {
                 let value = ShareGroupCurrentMemberAssignmentValue::decode(value)?;
                 let member = self.members.entry(key.member_id.to_owned()).or_default();
                 member.epoch = value.member_epoch;
-                member.previous = value.previous_member_epoch;
-                member.assigned = assignment(&value.assigned_partitions);
+                member.previous_epoch = value.previous_member_epoch;
+                member.assigned = assignment_from_wire(&value.assigned_partitions);
             }
             (OffsetsKey::ShareGroupStatePartitionMetadata(_), Some(value)) => {
                 let value = ShareGroupStatePartitionMetadataValue::decode(value)?;
                 let topics = value.initialized_topics.iter();
-                self.begun = topics
+                self.initialized_partitions = topics
                     .map(|topic| {
                         let partitions = topic.partitions.iter().collect_tree();
                         (topic.topic_id, (topic.topic_name.to_owned(), partitions))
                     })
                     .collect_tree();
             }
-            (OffsetsKey::ShareGroupStatePartitionMetadata(_), None) => self.begun.clear(),
+            (OffsetsKey::ShareGroupStatePartitionMetadata(_), None) => {
+                self.initialized_partitions.clear()
+            }
             _ => {}
         }
         Ok(())

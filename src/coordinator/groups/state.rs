@@ -6,61 +6,65 @@ use std::time::Duration;
 use corelog_base::{Monotonic, ProducerId, Random, TimestampMs};
 use corelog_wire::kafka::internal::OffsetsKey;
 
-use super::cx::Cx;
-use super::group::{Group, Members};
+use super::cx::GroupContext;
+use super::group::{CoordinatedGroup, GroupMembers};
 use super::mirror_notes::MirrorNotes;
-use super::offset_requests::Gone;
+use super::offset_requests::DeletedTopicsSweep;
 use super::offsets::Committer;
-use super::{ConsumerHeartbeat, Join, List, Reply, Request, StreamsHeartbeat};
+use super::{
+    ConsumerHeartbeat, GroupReply, GroupRequest, JoinGroupParams, ListGroupsFilter,
+    StreamsHeartbeat,
+};
 use crate::{
-    At, Bookmark, Coordinator, Effect, Error, Event, Marker, ProgressPage, Replayed,
-    Request as AnyRequest, Result, Token, Topics,
+    Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
+    CoordinatorRequest as AnyRequest, CoordinatorToken, Error, ProgressCursor, ProgressPage,
+    ReplayedRecord, Result, TopicCatalog,
 };
 
 /// The maximum number of groups per partition. Further groups are refused.
 const GROUPS_MAX: usize = 200_000;
 /// The time between two scans of all groups for expired offsets.
-const EXPIRY/*>EXPIRY_INTERVAL*/: Duration = Duration::from_secs(10 * 60);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The number of groups that one step scans for expired offsets.
-const EXPIRY_GROUPS/*>EXPIRY_GROUPS_PER_STEP*/: usize = 100;
+const EXPIRY_GROUPS_PER_STEP: usize = 100;
 
 /// The state machine for all groups and offsets in one partition of `__consumer_offsets`.
-pub struct Groups/*>GroupCoordinator*/ {
+pub struct GroupCoordinator {
     random: Random,
-    pub(super) groups: BTreeMap<String, Group>,
+    pub(super) groups: BTreeMap<String, CoordinatedGroup>,
     /// The next deadline of each group that has one, with the group's id.
     timers: BTreeSet<(Monotonic, String)>,
     /// The groups in which each producer's open transaction has pending offsets.
-    pub(super) producers/*>groups_by_producer*/: BTreeMap<ProducerId, BTreeSet<String>>,
+    pub(super) groups_by_producer: BTreeMap<ProducerId, BTreeSet<String>>,
     /// The sequence number of the latest offset commit, including replayed ones.
-    pub(super) commits/*>commit_sequence*/: u64,
+    pub(super) commit_sequence: u64,
     /// The scans that remove offsets of deleted topics. At most one has begun, and one waits.
-    pub(super) gone/*>deleted_topic_sweeps*/: VecDeque<Gone>,
+    pub(super) deleted_topic_sweeps: VecDeque<DeletedTopicsSweep>,
     pub(super) mirror_notes: MirrorNotes,
-    expiry: Expiry,
+    expiry: ExpirySweep,
 }
 
 /// The progress of the periodic scan of all groups for expired offsets.
 #[derive(Default)]
-struct Expiry/*>ExpirySweep*/ {
+struct ExpirySweep {
     /// The time from which the next step is due. None until the coordinator has loaded.
-    at/*>due*/: Option<Monotonic>,
+    due: Option<Monotonic>,
     /// The last group that the current scan has examined.
-    after/*>last_group*/: Option<String>,
+    last_group: Option<String>,
 }
 
-impl Groups {
+impl GroupCoordinator {
     /// Creates a coordinator without groups. `seed` determines the generated member ids.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
-            producers: BTreeMap::new(),
-            commits: 0,
-            gone: VecDeque::new(),
+            groups_by_producer: BTreeMap::new(),
+            commit_sequence: 0,
+            deleted_topic_sweeps: VecDeque::new(),
             mirror_notes: MirrorNotes::default(),
-            expiry: Expiry::default(),
+            expiry: ExpirySweep::default(),
         }
     }
 
@@ -69,25 +73,25 @@ impl Groups {
     ///
     /// # Errors
     /// `GroupNotFound`.
-    pub(super) fn with/*>with_group*/<O>(
+    pub(super) fn with_group<O>(
         &mut self,
         group_id: &str,
-        env: &At<'_>,
-        effects: &mut Vec<Effect>,
-        step: impl FnOnce(&mut Group, &mut Cx<'_>) -> O,
+        env: &CoordinatorEnv<'_>,
+        effects: &mut Vec<CoordinatorEffect>,
+        step: impl FnOnce(&mut CoordinatedGroup, &mut GroupContext<'_>) -> O,
     ) -> Result<O> {
         let group = self.groups.get_mut(group_id).ok_or(Error::GroupNotFound)?;
-        let mut cx = Cx::new(env, &mut self.random, group_id);
+        let mut cx = GroupContext::new(env, &mut self.random, group_id);
         let output = step(group, &mut cx);
-        if let Members::Consumer(consumer) = &mut group.members {
+        if let GroupMembers::Consumer(consumer) = &mut group.members {
             consumer.finish_step(&mut cx);
         }
-        let wake = cx.wake;
+        let wake = cx.next_tick;
         // A timer only moves earlier. If it fires too early, the tick schedules the next one.
         if let Some(wake) = wake
-            && group.scheduled.is_none_or(|scheduled| wake < scheduled)
+            && group.next_tick.is_none_or(|scheduled| wake < scheduled)
         {
-            if let Some(scheduled) = group.scheduled.replace(wake) {
+            if let Some(scheduled) = group.next_tick.replace(wake) {
                 self.timers.remove(&(scheduled, group_id.to_owned()));
             }
             self.timers.insert((wake, group_id.to_owned()));
@@ -100,7 +104,7 @@ impl Groups {
     ///
     /// # Errors
     /// `InvalidGroupId` for an empty id; `Unavailable` if there are too many groups.
-    pub(super) fn ensure/*>ensure_group*/(&mut self, group_id: &str, wall: TimestampMs) -> Result<()> {
+    pub(super) fn ensure_group(&mut self, group_id: &str, wall: TimestampMs) -> Result<()> {
         if group_id.is_empty() {
             return Err(Error::InvalidGroupId);
         }
@@ -108,145 +112,187 @@ impl Groups {
             if self.groups.len() >= GROUPS_MAX {
                 return Err(Error::Unavailable);
             }
-            self.groups.insert(group_id.to_owned(), Group::new(group_id, wall));
+            self.groups
+                .insert(group_id.to_owned(), CoordinatedGroup::new(group_id, wall));
         }
         Ok(())
     }
 
     /// Drops a group that has no members, offsets or records, such as one that a refused request
     /// has created.
-    pub(super) fn forget/*>drop_if_disposable*/(&mut self, group_id: &str) {
-        if self.groups.get(group_id).is_some_and(Group::is_forgotten)
+    pub(super) fn drop_if_disposable(&mut self, group_id: &str) {
+        if self
+            .groups
+            .get(group_id)
+            .is_some_and(CoordinatedGroup::is_disposable)
             && let Some(group) = self.groups.remove(group_id)
-            && let Some(deadline) = group.scheduled
+            && let Some(deadline) = group.next_tick
         {
             self.timers.remove(&(deadline, group_id.to_owned()));
         }
     }
 
     /// Dispatches a request to its handler, and replies with the error if the handler returns one.
-    fn request/*>handle_request*/(&mut self, env: &At<'_>, token: Token, request: Request, effects: &mut Vec<Effect>) {
+    fn handle_request(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        token: CoordinatorToken,
+        request: GroupRequest,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
         let reply = match request {
-            Request::Join(join) => self.join(env, &join, token, effects),
-            Request::Sync(sync) => self.member(&sync.group, env, effects, |group, cx| {
-                group.sync(&sync, token, cx);
-            }),
-            Request::Leave(leave) => self.member(&leave.group, env, effects, |group, cx| {
-                group.leave(&leave, token, cx);
-            }),
-            Request::Heartbeat(heartbeat) => self.member(&heartbeat.group, env, effects, |group, cx| {
-                group.heartbeat(&heartbeat, token, cx);
-            }),
-            Request::ConsumerHeartbeat(request) => self.beat(env, &request, token, effects),
-            Request::DescribeConsumer(group) => {
-                answer(token, self.describe_consumer(env, &group), effects)
+            GroupRequest::Join(join) => self.join(env, &join, token, effects),
+            GroupRequest::Sync(sync) => {
+                self.with_group_of_member(&sync.group, env, effects, |group, cx| {
+                    group.sync(&sync, token, cx);
+                })
             }
-            Request::ShareHeartbeat(request) => self.share(env, &request, token, effects),
-            Request::StreamsHeartbeat(request) => self.streams(env, &request, token, effects),
-            Request::DescribeStreams(group) => {
-                answer(token, self.describe_streams(env, &group), effects)
+            GroupRequest::Leave(leave) => {
+                self.with_group_of_member(&leave.group, env, effects, |group, cx| {
+                    group.leave(&leave, token, cx);
+                })
             }
-            Request::DescribeShare(group) => answer(token, self.describe_share(env, &group), effects),
-            Request::BeginShared { group, places } => {
-                self.begin_shared(env, &group, &places, token, effects)
+            GroupRequest::Heartbeat(heartbeat) => {
+                self.with_group_of_member(&heartbeat.group, env, effects, |group, cx| {
+                    group.classic_heartbeat(&heartbeat, token, cx);
+                })
             }
-            Request::ForgetShared { group, topic } => {
-                self.forget_shared(env, &group, topic, token, effects)
+            GroupRequest::ConsumerHeartbeat(request) => {
+                self.consumer_heartbeat(env, &request, token, effects)
             }
-            Request::Commit(commit) => self.commit(env, &commit, Committer::Client, token, effects),
-            Request::MirrorCommit(commit) => {
-                self.commit(env, &commit, Committer::Mirror, token, effects)
+            GroupRequest::DescribeConsumer(group) => {
+                emit_reply(token, self.describe_consumer(env, &group), effects)
             }
-            Request::MirrorRead(group) => answer(token, Ok(self.read_for_mirror(env, &group)), effects),
-            Request::MirrorWrite(write) => self.write_for_mirror(env, &write, token, effects),
-            Request::TransactionalCommit(commit) => self.commit_pending(env, &commit, token, effects),
-            Request::Fetch(fetch) => answer(token, self.fetch(env, &fetch), effects),
-            Request::List(list) => answer(token, Ok(self.list(&list)), effects),
-            Request::Describe(group) => answer(token, self.describe(&group), effects),
-            Request::Delete(group) => self.delete(env, &group, token, effects),
-            Request::DeleteOffsets(delete) => self.delete_offsets(env, &delete, token, effects),
+            GroupRequest::ShareHeartbeat(request) => {
+                self.share_heartbeat(env, &request, token, effects)
+            }
+            GroupRequest::StreamsHeartbeat(request) => {
+                self.streams_heartbeat(env, &request, token, effects)
+            }
+            GroupRequest::DescribeStreams(group) => {
+                emit_reply(token, self.describe_streams(env, &group), effects)
+            }
+            GroupRequest::DescribeShare(group) => {
+                emit_reply(token, self.describe_share(env, &group), effects)
+            }
+            GroupRequest::InitSharePartitions {
+                group,
+                partitions: places,
+            } => self.initialize_share_partitions(env, &group, &places, token, effects),
+            GroupRequest::RemoveShareTopic { group, topic } => {
+                self.remove_share_topic(env, &group, topic, token, effects)
+            }
+            GroupRequest::Commit(commit) => {
+                self.commit_offsets(env, &commit, Committer::Client, token, effects)
+            }
+            GroupRequest::MirrorCommit(commit) => {
+                self.commit_offsets(env, &commit, Committer::Mirror, token, effects)
+            }
+            GroupRequest::MirrorRead(group) => {
+                emit_reply(token, Ok(self.read_for_mirror(env, &group)), effects)
+            }
+            GroupRequest::MirrorWrite(write) => self.write_for_mirror(env, &write, token, effects),
+            GroupRequest::TransactionalCommit(commit) => {
+                self.commit_transactional_offsets(env, &commit, token, effects)
+            }
+            GroupRequest::Fetch(fetch) => {
+                emit_reply(token, self.fetch_offsets(env, &fetch), effects)
+            }
+            GroupRequest::List(list) => emit_reply(token, Ok(self.list_groups(&list)), effects),
+            GroupRequest::Describe(group) => {
+                emit_reply(token, self.describe_classic(&group), effects)
+            }
+            GroupRequest::Delete(group) => self.delete_group(env, &group, token, effects),
+            GroupRequest::DeleteOffsets(delete) => {
+                self.delete_offsets(env, &delete, token, effects)
+            }
         };
         if let Err(error) = reply {
             let reply = Err(error);
-            effects.push(Effect::Reply { token, reply });
+            effects.push(CoordinatorEffect::Reply { token, reply });
         }
     }
 
     /// Runs `step` for a classic member's request. A missing group is reported as `UnknownMember`.
-    fn member/*>with_group_of_member*/(
+    fn with_group_of_member(
         &mut self,
         group_id: &str,
-        env: &At<'_>,
-        effects: &mut Vec<Effect>,
-        step: impl FnOnce(&mut Group, &mut Cx<'_>),
+        env: &CoordinatorEnv<'_>,
+        effects: &mut Vec<CoordinatorEffect>,
+        step: impl FnOnce(&mut CoordinatedGroup, &mut GroupContext<'_>),
     ) -> Result<()> {
         if group_id.is_empty() {
             return Err(Error::InvalidGroupId);
         }
-        let result = self.with(group_id, env, effects, step);
+        let result = self.with_group(group_id, env, effects, step);
         result.map_err(|_| Error::UnknownMember)
     }
 
     /// Handles ConsumerGroupHeartbeat. A joining member creates the group if necessary.
-    fn beat/*>consumer_heartbeat*/(
+    fn consumer_heartbeat(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         request: &ConsumerHeartbeat,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
-        request.check()?;
+        request.validate()?;
         if request.epoch == 0 {
-            self.ensure(&request.group, env.wall)?;
+            self.ensure_group(&request.group, env.wall)?;
         }
-        let result = self.with(&request.group, env, effects, |group, cx| {
-            if let Err(error) = group.beat(request, token, cx) {
+        let result = self.with_group(&request.group, env, effects, |group, cx| {
+            if let Err(error) = group.consumer_heartbeat(request, token, cx) {
                 cx.reply(token, Err(error));
             }
         });
-        self.forget(&request.group);
+        self.drop_if_disposable(&request.group);
         result
     }
 
     /// Handles StreamsGroupHeartbeat. A joining member creates the group if necessary.
-    fn streams/*>streams_heartbeat*/(
+    fn streams_heartbeat(
         &mut self,
-        env: &At<'_>,
+        env: &CoordinatorEnv<'_>,
         request: &StreamsHeartbeat,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
-        if request.flaw().is_some() {
+        if request.validation_error().is_some() {
             return Err(Error::InvalidRequest);
         }
         if request.epoch == 0 {
-            self.ensure(&request.group, env.wall)?;
+            self.ensure_group(&request.group, env.wall)?;
         }
-        let result = self.with(&request.group, env, effects, |group, cx| {
-            let response = group.streams(request, cx);
-            cx.reply(token, response.map(|response| Reply::StreamsBeat(Box::new(response))));
+        let result = self.with_group(&request.group, env, effects, |group, cx| {
+            let response = group.streams_heartbeat(request, cx);
+            cx.reply(
+                token,
+                response.map(|response| GroupReply::StreamsHeartbeat(Box::new(response))),
+            );
         });
-        self.forget(&request.group);
+        self.drop_if_disposable(&request.group);
         // Streams clients shut down on `GroupNotFound`, but rejoin on `UnknownMember`.
         result.map_err(|_| Error::UnknownMember)
     }
 
     /// Handles StreamsGroupDescribe. A group of another type is reported as not found.
-    fn describe_streams(&self, env: &At<'_>, group_id: &str) -> Result<Reply> {
+    fn describe_streams(&self, env: &CoordinatorEnv<'_>, group_id: &str) -> Result<GroupReply> {
         let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         match &group.members {
-            Members::Streams(streams) => Ok(Reply::DescribedStreams(streams.describe(env.topics))),
+            GroupMembers::Streams(streams) => {
+                Ok(GroupReply::DescribedStreams(streams.describe(env.topics)))
+            }
             _ => Err(Error::GroupNotFound),
         }
     }
 
     /// Handles ConsumerGroupDescribe. A group of another type is reported as not found.
-    fn describe_consumer(&self, env: &At<'_>, group_id: &str) -> Result<Reply> {
+    fn describe_consumer(&self, env: &CoordinatorEnv<'_>, group_id: &str) -> Result<GroupReply> {
         let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         match &group.members {
-            Members::Consumer(consumer) => {
+            GroupMembers::Consumer(consumer) => {
                 let description = consumer.describe(env.topics);
-                Ok(Reply::DescribedConsumer(description))
+                Ok(GroupReply::DescribedConsumer(description))
             }
             _ => Err(Error::GroupNotFound),
         }
@@ -255,55 +301,62 @@ impl Groups {
     /// Handles JoinGroup. A member without an id creates the group if necessary.
     fn join(
         &mut self,
-        env: &At<'_>,
-        join: &Join,
-        token: Token,
-        effects: &mut Vec<Effect>,
+        env: &CoordinatorEnv<'_>,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
         if join.member.is_empty() {
-            self.ensure(&join.group, env.wall)?;
+            self.ensure_group(&join.group, env.wall)?;
         }
-        let joined = self.member(&join.group, env, effects, |group, cx| {
+        let joined = self.with_group_of_member(&join.group, env, effects, |group, cx| {
             group.join(join, token, cx);
         });
-        self.forget(&join.group);
+        self.drop_if_disposable(&join.group);
         joined
     }
 
     /// Handles ListGroups. The filters ignore case, and an empty one matches every group.
-    fn list/*>list_groups*/(&self, list: &List) -> Reply {
+    fn list_groups(&self, list: &ListGroupsFilter) -> GroupReply {
         let passes = |filter: &[String], value: &str| {
             filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(value))
         };
-        let listings = self.groups.values().map(Group::listed);
-        let matching = listings.filter(|g| passes(&list.states, g.state) && passes(&list.types, g.kind));
-        Reply::Listed(matching.collect())
+        let listings = self.groups.values().map(CoordinatedGroup::to_listing);
+        let matching =
+            listings.filter(|g| passes(&list.states, g.state) && passes(&list.types, g.kind));
+        GroupReply::Listed(matching.collect())
     }
 
     /// Handles DescribeGroups. A group that is not classic is reported as not found.
-    fn describe/*>describe_classic*/(&self, group_id: &str) -> Result<Reply> {
+    fn describe_classic(&self, group_id: &str) -> Result<GroupReply> {
         let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
-        group.reply_to_describe()
+        group.describe_classic()
     }
 
     /// Handles DeleteGroups for one group, which must be empty. Its offsets are deleted too.
-    fn delete/*>delete_group*/(&mut self, env: &At<'_>, group_id: &str, token: Token, effects: &mut Vec<Effect>) -> Result<()> {
+    fn delete_group(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        group_id: &str,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) -> Result<()> {
         let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         if !group.is_empty() {
             return Err(Error::NonEmptyGroup);
         }
-        self.with(group_id, env, effects, |group, cx| {
-            group.bury(cx);
-            cx.reply(token, Ok(Reply::Done));
+        self.with_group(group_id, env, effects, |group, cx| {
+            group.write_tombstones(cx);
+            cx.reply(token, Ok(GroupReply::Done));
         })?;
-        self.remove(group_id);
+        self.remove_group(group_id);
         Ok(())
     }
 
     /// Removes a group and its timer from memory, without writing tombstones.
-    fn remove/*>remove_group*/(&mut self, group_id: &str) {
+    fn remove_group(&mut self, group_id: &str) {
         if let Some(group) = self.groups.remove(group_id)
-            && let Some(deadline) = group.scheduled
+            && let Some(deadline) = group.next_tick
         {
             self.timers.remove(&(deadline, group_id.to_owned()));
         }
@@ -311,31 +364,39 @@ impl Groups {
 
     /// Notifies all groups that topics have changed. A group with held heartbeats reacts at once,
     /// and any other at its next heartbeat.
-    fn note_topics/*>handle_topics_changed*/(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
+    fn handle_topics_changed(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
         let mut waiting = Vec::new();
         for (group_id, group) in &mut self.groups {
             match &group.members {
-                Members::Consumer(consumer) if consumer.has_holds() => waiting.push(group_id.clone()),
-                _ => group.note_topics(),
+                GroupMembers::Consumer(consumer) if consumer.has_held_heartbeats() => {
+                    waiting.push(group_id.clone())
+                }
+                _ => group.mark_topics_changed(),
             }
         }
         for group_id in waiting {
-            let outcome = self.with(&group_id, env, effects, |group, _| group.note_topics());
+            let outcome = self.with_group(&group_id, env, effects, |group, _| {
+                group.mark_topics_changed()
+            });
             outcome.expect("the group was just listed");
         }
     }
 
     /// Runs the due timers of groups, and one step of each due background scan.
-    fn tick(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
+    fn tick(&mut self, env: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
         while let Some((due, group_id)) = self.timers.first().cloned()
             && due <= env.now
         {
             self.timers.pop_first();
             if let Some(group) = self.groups.get_mut(&group_id) {
-                group.scheduled = None;
+                group.next_tick = None;
             }
             // The group may no longer exist.
-            let _ = self.with(&group_id, env, effects, |group, cx| {
+            let _ = self.with_group(&group_id, env, effects, |group, cx| {
                 // A late tick means that the broker has stalled. Members could not make contact
                 // meanwhile, so restart their sessions.
                 if env.is_late(due) {
@@ -344,116 +405,136 @@ impl Groups {
                     group.tick(cx)
                 }
             });
-            self.forget(&group_id);
+            self.drop_if_disposable(&group_id);
         }
-        self.prune_some(effects);
-        if self.expiry.at.is_some_and(|due| due <= env.now) {
-            self.expire_some(env, effects);
+        self.sweep_deleted_topics(effects);
+        if self.expiry.due.is_some_and(|due| due <= env.now) {
+            self.expire_next_groups(env, effects);
         }
     }
 
     /// Expires offsets and mirror notes in the next batch of groups, and deletes vacant groups. The
     /// next tick continues.
-    fn expire_some/*>expire_next_groups*/(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
+    fn expire_next_groups(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
         use std::ops::Bound::{Excluded, Unbounded};
-        let after = self.expiry.after.take();
+        let after = self.expiry.last_group.take();
         let from = after.map_or(Unbounded, Excluded);
         let ids = self.groups.range::<String, _>((from, Unbounded));
-        let ids: Vec<String> = ids.map(|(group_id, _)| group_id.clone()).take(EXPIRY_GROUPS).collect();
+        let ids: Vec<String> = ids
+            .map(|(group_id, _)| group_id.clone())
+            .take(EXPIRY_GROUPS_PER_STEP)
+            .collect();
         for group_id in &ids {
-            let vacant = self.with(group_id, env, effects, |group, cx| {
-                group.expire(cx);
+            let vacant = self.with_group(group_id, env, effects, |group, cx| {
+                group.expire_offsets(cx);
                 if group.is_vacant() {
-                    group.bury(cx);
+                    group.write_tombstones(cx);
                 }
                 group.is_vacant()
             });
             if vacant.expect("the group was just listed") {
-                self.remove(group_id);
+                self.remove_group(group_id);
             }
         }
         let records = self
             .mirror_notes
-            .expire_some(env, |group_id| self.groups.contains_key(group_id));
+            .expire_next_groups(env, |group_id| self.groups.contains_key(group_id));
         if !records.is_empty() {
-            effects.push(Effect::Append {
+            effects.push(CoordinatorEffect::Append {
                 records,
                 producer: None,
             });
         }
-        if ids.len() < EXPIRY_GROUPS {
-            self.expiry.at = Some(env.now + EXPIRY);
+        if ids.len() < EXPIRY_GROUPS_PER_STEP {
+            self.expiry.due = Some(env.now + EXPIRY_INTERVAL);
         } else {
-            self.expiry.after = ids.last().cloned();
+            self.expiry.last_group = ids.last().cloned();
         }
     }
 }
 
 /// Emits a successful reply directly, without a group's context. An error is returned for the
 /// caller to send.
-pub(super) fn answer/*>emit_reply*/(token: Token, reply: Result<Reply>, effects: &mut Vec<Effect>) -> Result<()> {
-    let reply = Ok(crate::Reply::Group(reply?));
-    effects.push(Effect::Reply { token, reply });
+pub(super) fn emit_reply(
+    token: CoordinatorToken,
+    reply: Result<GroupReply>,
+    effects: &mut Vec<CoordinatorEffect>,
+) -> Result<()> {
+    let reply = Ok(crate::CoordinatorReply::Group(reply?));
+    effects.push(CoordinatorEffect::Reply { token, reply });
     Ok(())
 }
 
-impl Coordinator for Groups {
+impl Coordinator for GroupCoordinator {
     fn replay(
         &mut self,
-        env: &At<'_>,
-        record: &Replayed<'_>,
+        env: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
         match OffsetsKey::decode(record.key)? {
             OffsetsKey::OffsetCommit(key) => self.replay_offset(env, &key, record),
             OffsetsKey::GroupMetadata(key) => self.replay_classic(env, key.group, record.value),
             OffsetsKey::MirrorNote(key) => self.mirror_notes.replay(&key, record.value),
-            key => self.replay_other(env, &key, record),
+            key => self.replay_non_classic(env, &key, record),
         }
     }
 
-    fn replay_marker(&mut self, marker: &Marker) {
-        self.decide(marker);
+    fn replay_marker(&mut self, marker: &CoordinatorMarker) {
+        self.complete_transaction(marker);
     }
 
-    fn loaded(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
-        self.expiry.at = Some(env.now + EXPIRY);
+    fn loaded(&mut self, env: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
+        self.expiry.due = Some(env.now + EXPIRY_INTERVAL);
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         for group_id in ids {
-            let resumed = self.with(&group_id, env, effects, |group, cx| group.resume(cx));
+            let resumed = self.with_group(&group_id, env, effects, |group, cx| group.resume(cx));
             resumed.expect("the group was just listed");
-            self.forget(&group_id);
+            self.drop_if_disposable(&group_id);
         }
     }
 
-    fn step(&mut self, env: &At<'_>, event: Event, effects: &mut Vec<Effect>) {
+    fn step(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        event: CoordinatorEvent,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
         match event {
-            Event::Request { token, request } => match request {
-                AnyRequest::Group(request) => self.request(env, token, request, effects),
+            CoordinatorEvent::Request { token, request } => match request {
+                AnyRequest::Group(request) => self.handle_request(env, token, request, effects),
                 AnyRequest::Share(_) | AnyRequest::Transaction(_) => {
                     let reply = Err(Error::InvalidRequest);
-                    effects.push(Effect::Reply { token, reply });
+                    effects.push(CoordinatorEffect::Reply { token, reply });
                 }
             },
-            Event::Tick => self.tick(env, effects),
-            Event::TopicsChanged => self.note_topics(env, effects),
-            Event::TopicsDeleted(topics) => self.delete_topics(topics, effects),
-            Event::Marker(marker) => self.decide(&marker),
-            Event::Marked(_) | Event::DeadLettersWritten { .. } => {}
+            CoordinatorEvent::Tick => self.tick(env, effects),
+            CoordinatorEvent::TopicsChanged => self.handle_topics_changed(env, effects),
+            CoordinatorEvent::TopicsDeleted(topics) => self.handle_deleted_topics(topics, effects),
+            CoordinatorEvent::Marker(marker) => self.complete_transaction(&marker),
+            CoordinatorEvent::MarkersWritten(_) | CoordinatorEvent::DeadLettersWritten { .. } => {}
         }
     }
 
-    fn retell(&mut self, env: &At<'_>, effects: &mut Vec<Effect>) {
-        self.retell_all(env, effects);
+    fn snapshot(&mut self, env: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
+        self.snapshot_groups(env, effects);
     }
 
-    fn progress(&self, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
-        super::progress::page(self, from, topics)
+    fn progress(&self, from: &ProgressCursor, topics: &dyn TopicCatalog) -> ProgressPage {
+        super::progress::progress_page(self, from, topics)
     }
 
     fn deadline(&self) -> Option<Monotonic> {
         let next_timer = self.timers.first().map(|(deadline, _)| *deadline);
         // An unfinished sweep needs a tick at once.
-        let sweep_due = (!self.gone.is_empty()).then_some(Monotonic(0));
-        next_timer.into_iter().chain(self.expiry.at).chain(sweep_due).min()
+        let sweep_due = (!self.deleted_topic_sweeps.is_empty()).then_some(Monotonic(0));
+        next_timer
+            .into_iter()
+            .chain(self.expiry.due)
+            .chain(sweep_due)
+            .min()
     }
 }

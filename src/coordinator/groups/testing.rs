@@ -11,16 +11,18 @@ use corelog_base::{
 
 use super::*;
 use crate::{
-    At, Coordinator, Effect, Error, Event, Marker, Producer, Replayed, Reply as AnyReply,
-    Request as AnyRequest, Result, Settings, Stored, Token, Topics,
+    Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
+    CoordinatorRecord, CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest,
+    CoordinatorSettings, CoordinatorToken, Error, ProducerIdAndEpoch, ReplayedRecord, Result,
+    TopicCatalog,
 };
 
 /// An entry of the simulated partition of `__consumer_offsets`.
 #[derive(Clone)]
-pub(super) enum Logged/*>TestLogEntry*/ {
+pub(super) enum TestLogEntry {
     /// A record, with its producer if it is transactional, and the time of its append.
-    Record(Stored, Option<Producer>, TimestampMs),
-    Marker(Marker),
+    Record(CoordinatorRecord, Option<ProducerIdAndEpoch>, TimestampMs),
+    Marker(CoordinatorMarker),
 }
 
 /// The topic metadata that a test presents to the coordinator.
@@ -32,12 +34,12 @@ pub(super) struct TestTopics(
     pub(super) Option<TopicRole>,
 );
 
-impl Topics for TestTopics {
-    fn named(&self, name: &str) -> Option<(TopicId, u32)> {
+impl TopicCatalog for TestTopics {
+    fn by_name(&self, name: &str) -> Option<(TopicId, u32)> {
         self.0.get(name).copied()
     }
 
-    fn with_id(&self, id: TopicId) -> Option<(&str, u32)> {
+    fn by_id(&self, id: TopicId) -> Option<(&str, u32)> {
         let mut topics = self.0.iter();
         let (name, (_, count)) = topics.find(|(_, (topic_id, _))| *topic_id == id)?;
         Some((name, *count))
@@ -47,7 +49,7 @@ impl Topics for TestTopics {
         self.1
     }
 
-    fn each(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
+    fn for_each_topic(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
         for (name, (id, count)) in &self.0 {
             visit(name, *id, *count);
         }
@@ -55,38 +57,38 @@ impl Topics for TestTopics {
 }
 
 /// Hosts a group coordinator in tests, with a simulated clock, topics and log.
-pub(super) struct Bench/*>GroupHarness*/ {
-    pub(super) groups: Groups,
+pub(super) struct GroupHarness {
+    pub(super) groups: GroupCoordinator,
     pub(super) topics: TestTopics,
-    pub(super) settings: Settings,
+    pub(super) settings: CoordinatorSettings,
     pub(super) now: Monotonic,
     /// The time by which the steady clock lags the wall clock.
-    pub(super) behind_ms/*>steady_lag_ms*/: i64,
-    pub(super) log: Vec<Logged>,
-    next/*>last_token*/: u64,
+    pub(super) steady_lag_ms: i64,
+    pub(super) log: Vec<TestLogEntry>,
+    last_token: u64,
     /// The uncollected replies, each with the log length that must be committed before it may be
     /// sent.
-    answers/*>replies*/: BTreeMap<Token, (usize, Result<Reply>)>,
+    replies: BTreeMap<CoordinatorToken, (usize, Result<GroupReply>)>,
 }
 
-impl Bench {
+impl GroupHarness {
     pub(super) fn new() -> Self {
         let mut harness = Self {
-            groups: Groups::new(1),
+            groups: GroupCoordinator::new(1),
             topics: TestTopics::default(),
-            settings: Settings::default(),
+            settings: CoordinatorSettings::default(),
             now: Monotonic(1),
-            behind_ms: 0,
+            steady_lag_ms: 0,
             log: Vec::new(),
-            next: 0,
-            answers: BTreeMap::new(),
+            last_token: 0,
+            replies: BTreeMap::new(),
         };
         harness.reload();
         harness
     }
 
     /// Adds a topic to the metadata without notifying the coordinator, and returns its id.
-    pub(super) fn topic/*>create_topic*/(&mut self, name: &str, partitions: u32) -> TopicId {
+    pub(super) fn create_topic(&mut self, name: &str, partitions: u32) -> TopicId {
         let mut id = [0; 16];
         id[0] = u8::try_from(self.topics.0.len() + 1).unwrap();
         self.topics
@@ -100,50 +102,55 @@ impl Bench {
     }
 
     /// Runs `step` on the coordinator, and collects its records and replies.
-    fn with/*>run_step*/(&mut self, step: impl FnOnce(&mut Groups, &At<'_>, &mut Vec<Effect>)) {
+    fn run_step(
+        &mut self,
+        step: impl FnOnce(&mut GroupCoordinator, &CoordinatorEnv<'_>, &mut Vec<CoordinatorEffect>),
+    ) {
         let mut effects = Vec::new();
-        let env = At {
+        let env = CoordinatorEnv {
             now: self.now,
             wall: self.wall(),
-            steady: TimestampMs(self.wall().0 - self.behind_ms),
-            permitted: TimestampMs(self.wall().0 - self.behind_ms),
+            steady: TimestampMs(self.wall().0 - self.steady_lag_ms),
+            deletion_time: TimestampMs(self.wall().0 - self.steady_lag_ms),
             topics: &self.topics,
             settings: &self.settings,
         };
         step(&mut self.groups, &env, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Append { records, producer } => {
+                CoordinatorEffect::Append { records, producer } => {
                     let logged = records.into_iter();
                     let wall = env.wall;
-                    let logged = logged.map(|record| Logged::Record(record, producer, wall));
+                    let logged = logged.map(|record| TestLogEntry::Record(record, producer, wall));
                     self.log.extend(logged);
                 }
-                Effect::Reply { token, reply } => {
+                CoordinatorEffect::Reply { token, reply } => {
                     let reply = reply.map(|reply| match reply {
                         AnyReply::Group(reply) => reply,
                         AnyReply::Share(_) | AnyReply::Transaction(_) => {
                             panic!("a reply of another kind of coordinator")
                         }
                     });
-                    let previous = self.answers.insert(token, (self.log.len(), reply));
+                    let previous = self.replies.insert(token, (self.log.len(), reply));
                     assert!(previous.is_none(), "a request is answered once");
                 }
-                Effect::Mark(_) | Effect::DeadLetters(_) => panic!("groups only store and reply"),
+                CoordinatorEffect::WriteMarkers(_) | CoordinatorEffect::WriteDeadLetters(_) => {
+                    panic!("groups only store and reply")
+                }
             }
         }
     }
 
     /// Replaces the coordinator with one that has replayed the log. Uncollected replies are lost.
     pub(super) fn reload(&mut self) {
-        self.groups = Groups::new(self.next + 2);
-        self.answers.clear();
+        self.groups = GroupCoordinator::new(self.last_token + 2);
+        self.replies.clear();
         let log = std::mem::take(&mut self.log);
-        self.with(|groups, env, effects| {
+        self.run_step(|groups, env, effects| {
             for logged in &log {
                 match logged {
-                    Logged::Record(stored, producer, timestamp) => {
-                        let replayed = Replayed {
+                    TestLogEntry::Record(stored, producer, timestamp) => {
+                        let replayed = ReplayedRecord {
                             key: &stored.key,
                             value: stored.value.as_deref(),
                             timestamp: *timestamp,
@@ -151,27 +158,30 @@ impl Bench {
                         };
                         groups.replay(env, &replayed).unwrap();
                     }
-                    Logged::Marker(marker) => groups.replay_marker(marker),
+                    TestLogEntry::Marker(marker) => groups.replay_marker(marker),
                 }
             }
             groups.loaded(env, effects);
         });
-        assert!(self.log.is_empty(), "loading must not append, since the disk may be full");
+        assert!(
+            self.log.is_empty(),
+            "loading must not append, since the disk may be full"
+        );
         self.log.splice(0..0, log);
     }
 
     /// Returns a second harness with the same clock, topics and settings, whose coordinator has
     /// loaded `log`.
-    pub(super) fn twin/*>fork_with_log*/(&self, log: Vec<Logged>) -> Bench {
-        let mut fork = Bench {
-            groups: Groups::new(1),
+    pub(super) fn fork_with_log(&self, log: Vec<TestLogEntry>) -> GroupHarness {
+        let mut fork = GroupHarness {
+            groups: GroupCoordinator::new(1),
             topics: self.topics.clone(),
             settings: self.settings,
             now: self.now,
-            behind_ms: self.behind_ms,
+            steady_lag_ms: self.steady_lag_ms,
             log,
-            next: self.next,
-            answers: BTreeMap::new(),
+            last_token: self.last_token,
+            replies: BTreeMap::new(),
         };
         fork.reload();
         fork
@@ -179,52 +189,52 @@ impl Bench {
 
     /// Returns the records in which the coordinator writes out its whole state. The log is
     /// unchanged.
-    pub(super) fn retold/*>snapshot_log*/(&mut self) -> Vec<Logged> {
+    pub(super) fn snapshot_log(&mut self) -> Vec<TestLogEntry> {
         let before = self.log.len();
-        self.with(|groups, env, effects| groups.retell(env, effects));
+        self.run_step(|groups, env, effects| groups.snapshot(env, effects));
         self.log.split_off(before)
     }
 
     /// Sends a request, and returns the token under which its reply can be collected.
-    pub(super) fn ask/*>send*/(&mut self, request: Request) -> Token {
-        self.next += 1;
-        let token = Token(self.next);
+    pub(super) fn send(&mut self, request: GroupRequest) -> CoordinatorToken {
+        self.last_token += 1;
+        let token = CoordinatorToken(self.last_token);
         let request = AnyRequest::Group(request);
-        let event = Event::Request { token, request };
-        self.with(|groups, env, effects| groups.step(env, event, effects));
+        let event = CoordinatorEvent::Request { token, request };
+        self.run_step(|groups, env, effects| groups.step(env, event, effects));
         token
     }
 
     /// Delivers an event to the coordinator. A transaction marker is also added to the log.
-    pub(super) fn event/*>deliver*/(&mut self, event: Event) {
-        if let Event::Marker(marker) = &event {
-            self.log.push(Logged::Marker(*marker));
+    pub(super) fn deliver(&mut self, event: CoordinatorEvent) {
+        if let CoordinatorEvent::Marker(marker) = &event {
+            self.log.push(TestLogEntry::Marker(*marker));
         }
-        self.with(|groups, env, effects| groups.step(env, event, effects));
+        self.run_step(|groups, env, effects| groups.step(env, event, effects));
     }
 
     /// Removes and returns the reply to a request, or None if there is none yet.
-    pub(super) fn answer/*>take_reply*/(&mut self, token: Token) -> Option<Result<Reply>> {
-        self.answers.remove(&token).map(|(_, reply)| reply)
+    pub(super) fn take_reply(&mut self, token: CoordinatorToken) -> Option<Result<GroupReply>> {
+        self.replies.remove(&token).map(|(_, reply)| reply)
     }
 
     /// Returns whether a request has failed with an error other than `RebalanceInProgress`. A
     /// request with that error may itself have caused the rebalance.
-    pub(super) fn was_refused(&self, token: Token) -> bool {
-        let result = self.answers.get(&token).map(|(_, reply)| reply);
+    pub(super) fn was_refused(&self, token: CoordinatorToken) -> bool {
+        let result = self.replies.get(&token).map(|(_, reply)| reply);
         matches!(result, Some(Err(error)) if *error != Error::RebalanceInProgress)
     }
 
     /// Removes and returns a reply, if all records before it lie within the first `committed_len`
     /// entries of the log.
-    pub(super) fn answer_within/*>take_committed_reply*/(
+    pub(super) fn take_committed_reply(
         &mut self,
-        token: Token,
+        token: CoordinatorToken,
         committed_len: usize,
-    ) -> Option<Result<Reply>> {
-        let (required_len, _) = self.answers.get(&token)?;
+    ) -> Option<Result<GroupReply>> {
+        let (required_len, _) = self.replies.get(&token)?;
         if *required_len <= committed_len {
-            self.answer(token)
+            self.take_reply(token)
         } else {
             None
         }
@@ -237,39 +247,44 @@ impl Bench {
     }
 
     /// Sends a request, and returns its reply. Panics unless the reply is immediate.
-    pub(super) fn tell/*>call*/(&mut self, request: Request) -> Result<Reply> {
-        let token = self.ask(request);
-        self.answer(token).expect("the request has an immediate reply")
+    pub(super) fn call(&mut self, request: GroupRequest) -> Result<GroupReply> {
+        let token = self.send(request);
+        self.take_reply(token)
+            .expect("the request has an immediate reply")
     }
 
     /// Advances the clock, and delivers every tick that falls due on the way.
-    pub(super) fn pass/*>advance*/(&mut self, duration: Duration) {
+    pub(super) fn advance(&mut self, duration: Duration) {
         let end = self.now + duration;
         while let Some(due) = self.groups.deadline()
             && due <= end
         {
             self.now = self.now.max(due);
-            self.event(Event::Tick);
+            self.deliver(CoordinatorEvent::Tick);
         }
         self.now = end;
     }
 
     /// Advances the clock by `ms` milliseconds, with all due ticks.
-    pub(super) fn pass_ms/*>advance_ms*/(&mut self, ms: u64) {
-        self.pass(Duration::from_millis(ms));
+    pub(super) fn advance_ms(&mut self, ms: u64) {
+        self.advance(Duration::from_millis(ms));
     }
 }
 
 /// Returns the log as compacted below `end`, where every transaction must have ended. The last
 /// record of each key remains in order, and aborted records are dropped.
-pub(super) fn compacted(log: &[Logged], end: usize, keeps_tombstones: bool) -> Vec<Logged> {
+pub(super) fn compacted(
+    log: &[TestLogEntry],
+    end: usize,
+    keeps_tombstones: bool,
+) -> Vec<TestLogEntry> {
     let mut aborted = BTreeSet::new();
     let mut last = BTreeMap::new();
     let mut retained = Vec::new();
     // Walk backwards, so that each marker is seen before the records that it decides.
     for (index, logged) in log.iter().enumerate().rev() {
         let is_kept = match logged {
-            Logged::Marker(marker) => {
+            TestLogEntry::Marker(marker) => {
                 if marker.committed {
                     aborted.remove(&marker.producer.id)
                 } else {
@@ -278,8 +293,8 @@ pub(super) fn compacted(log: &[Logged], end: usize, keeps_tombstones: bool) -> V
                 true
             }
             _ if index >= end => true,
-            Logged::Record(_, Some(producer), _) if aborted.contains(&producer.id) => false,
-            Logged::Record(stored, ..) => {
+            TestLogEntry::Record(_, Some(producer), _) if aborted.contains(&producer.id) => false,
+            TestLogEntry::Record(stored, ..) => {
                 let is_last = *last.entry(&stored.key).or_insert(index) == index;
                 is_last && (keeps_tombstones || stored.value.is_some())
             }
@@ -293,29 +308,29 @@ pub(super) fn compacted(log: &[Logged], end: usize, keeps_tombstones: bool) -> V
 }
 
 /// Returns a JoinGroup request with a session timeout of 10 s and a rebalance timeout of 60 s.
-pub(super) fn join(group: &str, member: &str, protocols: &[&str]) -> Join {
+pub(super) fn join(group: &str, member: &str, protocols: &[&str]) -> JoinGroupParams {
     let protocols = protocols.iter();
-    Join {
+    JoinGroupParams {
         group: group.to_owned(),
-        client: Client {
+        client: MemberClient {
             id: "c".to_owned(),
             host: "/127.0.0.1".to_owned(),
         },
         member: member.to_owned(),
         instance: None,
-        session_ms: 10_000,
-        rebalance_ms: 60_000,
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 60_000,
         protocol_type: "consumer".to_owned(),
         protocols: protocols
             .map(|name| ((*name).to_owned(), Bytes::from_static(b"m")))
             .collect(),
-        abilities: Abilities::default(),
+        capabilities: JoinCapabilities::default(),
     }
 }
 
 /// Returns the identity of a dynamic member in a generation.
-pub(super) fn membership(generation: i32, member: &str) -> Membership {
-    Membership {
+pub(super) fn membership(generation: i32, member: &str) -> MemberIdentity {
+    MemberIdentity {
         generation,
         member: member.to_owned(),
         instance: None,
@@ -323,8 +338,13 @@ pub(super) fn membership(generation: i32, member: &str) -> Membership {
 }
 
 /// Returns a request that commits `offset` for partition 0 of a topic.
-pub(super) fn commit(group: &str, membership: Membership, topic: &str, offset: i64) -> Commit {
-    Commit {
+pub(super) fn commit(
+    group: &str,
+    membership: MemberIdentity,
+    topic: &str,
+    offset: i64,
+) -> OffsetCommitParams {
+    OffsetCommitParams {
         group: group.to_owned(),
         membership,
         retention_ms: None,
@@ -342,38 +362,38 @@ pub(super) fn commit(group: &str, membership: Membership, topic: &str, offset: i
 }
 
 /// Returns the identity with which admin tools commit: no member id, and generation -1.
-pub(super) fn outside/*>non_member*/() -> Membership {
+pub(super) fn non_member() -> MemberIdentity {
     membership(-1, "")
 }
 
 /// Returns the producer `id` in epoch 0.
-pub(super) fn producer(id: i64) -> Producer {
-    Producer {
+pub(super) fn producer(id: i64) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch {
         id: ProducerId(id),
         epoch: ProducerEpoch(0),
     }
 }
 
-impl Bench {
+impl GroupHarness {
     /// Returns a group's committed offset for partition 0 of a topic.
-    pub(super) fn committed/*>committed_offset*/(&mut self, group: &str, topic: &str) -> Option<i64> {
-        self.fetch(group, topic, false).unwrap()
+    pub(super) fn committed_offset(&mut self, group: &str, topic: &str) -> Option<i64> {
+        self.fetch_offset(group, topic, false).unwrap()
     }
 
     /// Sends OffsetFetch for partition 0 of a topic, and returns that partition's result.
-    pub(super) fn fetch/*>fetch_offset*/(
+    pub(super) fn fetch_offset(
         &mut self,
         group: &str,
         topic: &str,
         require_stable: bool,
     ) -> Result<Option<i64>> {
-        let fetch = Fetch {
+        let fetch = OffsetFetchParams {
             group: group.to_owned(),
             membership: None,
             topics: Some(vec![(topic.to_owned(), vec![0])]),
             require_stable,
         };
-        let Ok(Reply::Fetched(topics)) = self.tell(Request::Fetch(fetch)) else {
+        let Ok(GroupReply::Fetched(topics)) = self.call(GroupRequest::Fetch(fetch)) else {
             panic!("the request as a whole succeeds");
         };
         let (_, result) = topics[0].partitions[0].clone();
@@ -381,17 +401,21 @@ impl Bench {
     }
 
     /// Returns the JoinGroup response for `token`. Panics unless it has arrived and is a success.
-    pub(super) fn joined/*>expect_joined*/(&mut self, token: Token) -> Joined {
-        match self.answer(token) {
-            Some(Ok(Reply::Joined(joined))) => joined,
+    pub(super) fn expect_joined(&mut self, token: CoordinatorToken) -> JoinGroupResult {
+        match self.take_reply(token) {
+            Some(Ok(GroupReply::Joined(joined))) => joined,
             other => panic!("not joined: {other:?}"),
         }
     }
 
     /// Sends SyncGroup for a member of the group `g`, and returns the request's token.
-    pub(super) fn sync(&mut self, joined: &Joined, assignments: &[(&str, &'static [u8])]) -> Token {
+    pub(super) fn sync(
+        &mut self,
+        joined: &JoinGroupResult,
+        assignments: &[(&str, &'static [u8])],
+    ) -> CoordinatorToken {
         let assignments = assignments.iter();
-        self.ask(Request::Sync(Sync {
+        self.send(GroupRequest::Sync(SyncGroupParams {
             group: "g".to_owned(),
             membership: membership(joined.generation, &joined.member),
             protocol_type: None,
@@ -403,18 +427,18 @@ impl Bench {
     }
 
     /// Sends a classic Heartbeat for a member of the group `g`.
-    pub(super) fn heartbeat(&mut self, joined: &Joined) -> Result<Reply> {
-        self.tell(Request::Heartbeat(Heartbeat {
+    pub(super) fn heartbeat(&mut self, joined: &JoinGroupResult) -> Result<GroupReply> {
+        self.call(GroupRequest::Heartbeat(ClassicHeartbeat {
             group: "g".to_owned(),
             membership: membership(joined.generation, &joined.member),
         }))
     }
 
     /// Sends LeaveGroup for a member of the group `g`.
-    pub(super) fn leave(&mut self, member: &str) -> Result<Reply> {
-        self.tell(Request::Leave(Leave {
+    pub(super) fn leave(&mut self, member: &str) -> Result<GroupReply> {
+        self.call(GroupRequest::Leave(LeaveGroupParams {
             group: "g".to_owned(),
-            members: vec![Leaver {
+            members: vec![MemberToRemove {
                 member: member.to_owned(),
                 instance: None,
             }],
@@ -422,9 +446,9 @@ impl Bench {
     }
 
     /// Returns the state that DescribeGroups reports for a classic group.
-    pub(super) fn state/*>classic_state*/(&mut self, group: &str) -> Result<&'static str> {
-        match self.tell(Request::Describe(group.to_owned())) {
-            Ok(Reply::Described(described)) => Ok(described.state),
+    pub(super) fn classic_state(&mut self, group: &str) -> Result<&'static str> {
+        match self.call(GroupRequest::Describe(group.to_owned())) {
+            Ok(GroupReply::Described(described)) => Ok(described.state),
             Ok(other) => panic!("{other:?}"),
             Err(error) => Err(error),
         }
@@ -432,15 +456,18 @@ impl Bench {
 
     /// Forms the stable classic group `g`, and returns its members' JoinGroup responses with the
     /// leader's first.
-    pub(super) fn stable/*>form_stable_group*/(&mut self, count: usize) -> Vec<Joined> {
-        let join_tokens: Vec<Token> = (0..count)
-            .map(|_| self.ask(Request::Join(join("g", "", &["range"]))))
+    pub(super) fn form_stable_group(&mut self, count: usize) -> Vec<JoinGroupResult> {
+        let join_tokens: Vec<CoordinatorToken> = (0..count)
+            .map(|_| self.send(GroupRequest::Join(join("g", "", &["range"]))))
             .collect();
-        self.pass_ms(10_000);
-        let joined: Vec<Joined> = join_tokens.into_iter().map(|token| self.joined(token)).collect();
+        self.advance_ms(10_000);
+        let joined: Vec<JoinGroupResult> = join_tokens
+            .into_iter()
+            .map(|token| self.expect_joined(token))
+            .collect();
         let leader = joined.iter().position(|j| j.leader == j.member).unwrap();
-        let tokens: Vec<Token> = joined.iter().map(|j| self.sync(j, &[])).collect();
-        assert!(tokens.iter().all(|token| self.answer(*token).is_some()));
+        let tokens: Vec<CoordinatorToken> = joined.iter().map(|j| self.sync(j, &[])).collect();
+        assert!(tokens.iter().all(|token| self.take_reply(*token).is_some()));
         let mut joined = joined;
         joined.swap(0, leader);
         joined
@@ -448,10 +475,10 @@ impl Bench {
 }
 
 /// Returns whether a reply is a success without data.
-pub(super) fn is_done(reply: &Result<Reply>) -> bool {
-    matches!(reply, Ok(Reply::Done))
+pub(super) fn is_done(reply: &Result<GroupReply>) -> bool {
+    matches!(reply, Ok(GroupReply::Done))
 }
 
-pub(super) fn unknown/*>unknown_member_error*/() -> Result<Reply> {
+pub(super) fn unknown_member_error() -> Result<GroupReply> {
     Err(Error::UnknownMember)
 }

@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 
 use corelog_base::Offset;
 
-use super::{Cause, DeadLetter, DeadLetters, Key};
+use super::{DeadLetter, DeadLetterCause, DeadLetters, SharePartitionKey};
 use crate::ShareSettings;
 
 /// The most dead letters that one attempt writes.
-const LETTERS_MAX/*>LETTERS_PER_ATTEMPT_MAX*/: usize = 500;
+const LETTERS_PER_ATTEMPT_MAX: usize = 500;
 
 /// The records of a share partition whose dead letters are not written yet.
 #[derive(Default)]
-pub(super) struct Archiving/*>ArchivingRecords*/ {
+pub(super) struct ArchivingRecords {
     /// The delivery count and the cause of each record, by offset. The cause is not stored, so it
     /// is unknown after a load.
-    records: BTreeMap<i64, (i16, Option<Cause>)>,
+    records: BTreeMap<i64, (i16, Option<DeadLetterCause>)>,
     /// The offsets of the attempt that is in progress.
-    sent/*>attempt_offsets*/: Vec<i64>,
+    attempt_offsets: Vec<i64>,
     /// The number of consecutive attempts that have written nothing.
     failures: u32,
 }
 
-impl Archiving {
-    pub(super) fn add(&mut self, offset: i64, deliveries: i16, cause: Option<Cause>) {
+impl ArchivingRecords {
+    pub(super) fn add(&mut self, offset: i64, deliveries: i16, cause: Option<DeadLetterCause>) {
         self.records.insert(offset, (deliveries, cause));
     }
 
@@ -43,27 +43,31 @@ impl Archiving {
 
     /// Drops the records from `end` on, which the log has lost. Other records will get these
     /// offsets.
-    pub(super) fn cut/*>truncate*/(&mut self, end: Offset) {
+    pub(super) fn truncate(&mut self, end: Offset) {
         self.records.split_off(&end.0);
-        self.sent.retain(|offset| *offset < end.0);
+        self.attempt_offsets.retain(|offset| *offset < end.0);
     }
 
     /// Starts an attempt to write the oldest records. Returns their dead letters, or `None` if
     /// there are none.
-    pub(super) fn send/*>begin_attempt*/(&mut self, key: &Key, settings: &ShareSettings) -> Option<DeadLetters> {
-        let oldest = self.records.iter().take(LETTERS_MAX);
+    pub(super) fn begin_attempt(
+        &mut self,
+        key: &SharePartitionKey,
+        settings: &ShareSettings,
+    ) -> Option<DeadLetters> {
+        let oldest = self.records.iter().take(LETTERS_PER_ATTEMPT_MAX);
         let letters = oldest.map(|(offset, (deliveries, cause))| DeadLetter {
             offset: Offset(*offset),
-            deliveries: *deliveries,
+            delivery_count: *deliveries,
             // After a load, infer the cause from the delivery count, as Kafka does.
             cause: cause.unwrap_or(if *deliveries >= settings.deliveries_max {
-                Cause::DeliveryLimit
+                DeadLetterCause::DeliveryLimit
             } else {
-                Cause::Rejected
+                DeadLetterCause::Rejected
             }),
         });
         let letters: Vec<DeadLetter> = letters.collect();
-        self.sent = letters.iter().map(|letter| letter.offset.0).collect();
+        self.attempt_offsets = letters.iter().map(|letter| letter.offset.0).collect();
         (!letters.is_empty()).then(|| DeadLetters {
             key: key.clone(),
             letters,
@@ -72,8 +76,8 @@ impl Archiving {
     }
 
     /// Ends the current attempt, and removes its first `count` records, which were written.
-    pub(super) fn written/*>finish_attempt*/(&mut self, count: usize) {
-        for offset in std::mem::take(&mut self.sent).iter().take(count) {
+    pub(super) fn finish_attempt(&mut self, count: usize) {
+        for offset in std::mem::take(&mut self.attempt_offsets).iter().take(count) {
             self.records.remove(offset);
         }
         self.failures = match count {

@@ -15,21 +15,21 @@
 //! | 3. It is stored as complete | has nothing to do |
 
 mod archiving;
+mod dead_letter_queue;
 #[cfg(test)]
 mod dead_letters_test;
 mod partition;
-mod portion/*>throttle*/;
 #[cfg(test)]
 mod random_test;
+mod records;
 #[cfg(test)]
 mod shares_test;
 mod snapshot;
 mod state;
-mod stored/*>records*/;
 mod tenure;
 #[cfg(test)]
 mod testing;
-mod writes/*>dead_letter_queue*/;
+mod throttle;
 
 pub use crate::api::shares::*;
-pub use state::Shares;
+pub use state::ShareCoordinator;

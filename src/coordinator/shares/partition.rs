@@ -5,97 +5,100 @@ use std::rc::Rc;
 
 use corelog_base::{Monotonic, Offset};
 
-use super::archiving::Archiving;
-use super::portion::{Portion, extend};
-use super::tenure::Tenure;
-use super::{Acquire, Acquired, Cause, ConnectionId, GAP, Mode, Position, REJECT, RELEASE, RENEW, Verdicts};
+use super::archiving::ArchivingRecords;
+use super::tenure::LeaderTenure;
+use super::throttle::{RedeliveryThrottle, push_acquired};
+use super::{
+    AcknowledgedRange, AcquireLimitMode, AcquireParams, AcquiredRange, ConnectionId,
+    DeadLetterCause, GAP, REJECT, RELEASE, RENEW, SharePosition,
+};
 use crate::{Error, Result, ShareSettings};
 
 /// A record that was delivered to a share group, and whose delivery is not complete.
-pub(super) struct Record/*>InFlightRecord*/ {
-    pub(super) count/*>delivery_count*/: i16,
+pub(super) struct InFlightRecord {
+    pub(super) delivery_count: i16,
     /// The lock of the member that has acquired the record. `None` if the record is available.
-    pub(super) holder/*>lock*/: Option<Holder>,
+    pub(super) lock: Option<AcquisitionLock>,
     /// Whether an earlier coordinator may have delivered the record, and this one has not yet.
-    pub(super) may_be_held/*>may_be_acquired*/: bool,
+    pub(super) may_be_acquired: bool,
     /// The lock from before a change of leader, if no member has acquired the record since.
-    pub(super) former/*>suspended_lock*/: Option<Holder>,
+    pub(super) suspended_lock: Option<AcquisitionLock>,
 }
 
 /// A member's time-limited lock on a record.
 #[derive(Clone)]
-pub(super) struct Holder/*>AcquisitionLock*/ {
+pub(super) struct AcquisitionLock {
     member: Rc<str>,
     /// The connection through which the member acquired the record.
     connection: ConnectionId,
-    until/*>expires_at*/: Monotonic,
+    expires_at: Monotonic,
 }
 
 /// The delivery state of one share group in one partition.
 ///
 /// Records between the start offset and the end offset that are not `open` are never delivered
 /// again.
-pub(super) struct Partition/*>SharePartitionState*/ {
+pub(super) struct SharePartitionState {
     /// The offset below which no record is delivered again.
-    pub(super) start/*>start_offset*/: i64,
+    pub(super) start_offset: i64,
     /// The first offset that was never delivered.
-    pub(super) next/*>end_offset*/: i64,
+    pub(super) end_offset: i64,
     /// The records that are acquired or available for another delivery, by offset.
-    pub(super) open: BTreeMap<i64, Record>,
+    pub(super) open: BTreeMap<i64, InFlightRecord>,
     /// The records that wait for their dead letters. All are below the end offset, and some may be
     /// below the start offset.
-    pub(super) archiving: Archiving,
+    pub(super) archiving: ArchivingRecords,
     /// The end offset at the time of loading, if the state was loaded. An earlier coordinator may
     /// have delivered records from there on, and may have completed those before.
-    pub(super) restored/*>restored_end*/: Option<i64>,
+    pub(super) restored_end: Option<i64>,
     /// The sequence number of the last snapshot record.
     pub(super) snapshot_epoch: i32,
     /// The time at which the locks are next checked for expiry.
     pub(super) timer: Option<Monotonic>,
-    pub(super) tenure: Tenure,
+    pub(super) tenure: LeaderTenure,
 }
 
-impl Partition {
+impl SharePartitionState {
     pub(super) fn new(start: Offset) -> Self {
         Self {
-            start: start.0,
-            next: start.0,
+            start_offset: start.0,
+            end_offset: start.0,
             open: BTreeMap::new(),
-            archiving: Archiving::default(),
-            restored: None,
+            archiving: ArchivingRecords::default(),
+            restored_end: None,
             snapshot_epoch: 0,
             timer: None,
-            tenure: Tenure::default(),
+            tenure: LeaderTenure::default(),
         }
     }
 
     /// Returns the number of records whose delivery has begun and is not complete.
-    pub(super) fn in_flight/*>in_flight_count*/(&self) -> usize {
+    pub(super) fn in_flight_count(&self) -> usize {
         self.open.len() + self.archiving.len()
     }
 
     /// Returns whether the in-flight limit allows another record.
-    fn has_room/*>has_capacity*/(&self, settings: &ShareSettings) -> bool {
-        u32::try_from(self.in_flight()).is_ok_and(|n| n < settings.records_max)
+    fn has_capacity(&self, settings: &ShareSettings) -> bool {
+        u32::try_from(self.in_flight_count()).is_ok_and(|n| n < settings.in_flight_records_max)
     }
 
     /// Returns the first offset that can be acquired, or `None` if no record is available and the
     /// in-flight limit is reached.
-    pub(super) fn next/*>next_fetch_offset*/(&self, settings: &ShareSettings) -> Option<Offset> {
-        let available = self.open.iter().find(|(_, record)| record.holder.is_none());
+    pub(super) fn next_fetch_offset(&self, settings: &ShareSettings) -> Option<Offset> {
+        let available = self.open.iter().find(|(_, record)| record.lock.is_none());
         let available = available.map(|(offset, _)| *offset);
-        let fresh = self.has_room(settings).then_some(self.next);
+        let fresh = self.has_capacity(settings).then_some(self.end_offset);
         available.or(fresh).map(Offset)
     }
 
     /// Drops the records before `log_start`. This is not stored, because the first fetch after a
     /// crash reports the log start again.
     pub(super) fn trim(&mut self, log_start: Offset) {
-        if log_start.0 > self.start {
+        if log_start.0 > self.start_offset {
             self.open = self.open.split_off(&log_start.0);
-            self.next = self.next.max(log_start.0);
-            self.start = log_start.0;
-            self.advance();
+            self.end_offset = self.end_offset.max(log_start.0);
+            self.start_offset = log_start.0;
+            self.advance_start();
         }
     }
 
@@ -104,44 +107,44 @@ impl Partition {
     /// offsets later count as undelivered.
     ///
     /// Returns whether anything has changed. Nothing has if another reader reported this first.
-    pub(super) fn cut/*>truncate*/(&mut self, read: Offset, end: Offset, settings: &ShareSettings) -> bool {
-        if read <= end || self.next(settings) != Some(read) {
+    pub(super) fn truncate(&mut self, read: Offset, end: Offset, settings: &ShareSettings) -> bool {
+        if read <= end || self.next_fetch_offset(settings) != Some(read) {
             return false;
         }
         self.open.retain(|offset, _| *offset < end.0);
-        self.archiving.cut(end);
-        self.next = end.0;
-        self.start = self.start.min(end.0);
+        self.archiving.truncate(end);
+        self.end_offset = end.0;
+        self.start_offset = self.start_offset.min(end.0);
         true
     }
 
     /// Moves the start offset forward to the first open record, or to the end offset.
-    pub(super) fn advance/*>advance_start*/(&mut self) {
+    pub(super) fn advance_start(&mut self) {
         let first = self.open.keys().next().copied();
-        self.start = first.unwrap_or(self.next).max(self.start);
+        self.start_offset = first.unwrap_or(self.end_offset).max(self.start_offset);
     }
 
     /// Locks available records among the batches that were read, and returns their ranges. Stops at
     /// the first batch that it does not finish, so that no record is skipped.
     pub(super) fn acquire(
         &mut self,
-        request: &Acquire,
+        request: &AcquireParams,
         settings: &ShareSettings,
         now: Monotonic,
-    ) -> Vec<Acquired> {
-        let mut acquired: Vec<Acquired> = Vec::new();
-        if request.from.0 > self.next {
+    ) -> Vec<AcquiredRange> {
+        let mut acquired: Vec<AcquiredRange> = Vec::new();
+        if request.from.0 > self.end_offset {
             // The group was reset after this read began, so the records before the read are
             // unknown.
             return acquired;
         }
-        let lock = Holder {
+        let lock = AcquisitionLock {
             member: request.member.as_str().into(),
             connection: request.connection,
-            until: now + settings.lock,
+            expires_at: now + settings.lock_duration,
         };
         let mut remaining = usize::try_from(request.records_max).unwrap_or(usize::MAX);
-        let mut throttle = Portion::new();
+        let mut throttle = RedeliveryThrottle::new();
         let mut next_offset = request.from.0;
         for batch in &request.batches {
             if remaining == 0 {
@@ -151,85 +154,88 @@ impl Partition {
             let last = batch.last.0;
             // Compaction has removed the offsets between two batches, and markers are never
             // delivered.
-            self.forget(next_offset, if batch.control { last } else { first - 1 });
+            self.skip_range(next_offset, if batch.is_skipped { last } else { first - 1 });
             next_offset = last.saturating_add(1);
-            if batch.control {
+            if batch.is_skipped {
                 continue;
             }
             let limit = match request.mode {
-                Mode::Batches => usize::MAX,
-                Mode::Records => remaining,
+                AcquireLimitMode::Batches => usize::MAX,
+                AcquireLimitMode::Records => remaining,
             };
-            let taken = self.take(first, last, limit, &mut throttle, settings);
+            let taken = self.select_available(first, last, limit, &mut throttle, settings);
             for offset in &taken {
                 if let Some(record) = self.open.get_mut(offset) {
                     // If a new leader or coordinator has interrupted the last allowed delivery,
                     // repeat it with the same count.
-                    let is_interrupted = record.former.take().is_some() || record.may_be_held;
-                    if !is_interrupted || record.count < settings.deliveries_max {
-                        record.count = record.count.saturating_add(1);
+                    let is_interrupted =
+                        record.suspended_lock.take().is_some() || record.may_be_acquired;
+                    if !is_interrupted || record.delivery_count < settings.deliveries_max {
+                        record.delivery_count = record.delivery_count.saturating_add(1);
                     }
-                    record.holder = Some(lock.clone());
-                    record.may_be_held = false;
-                    extend(&mut acquired, *offset, record.count);
+                    record.lock = Some(lock.clone());
+                    record.may_be_acquired = false;
+                    push_acquired(&mut acquired, *offset, record.delivery_count);
                 }
             }
             remaining = remaining.saturating_sub(taken.len());
-            if self.next <= last || throttle.is_over {
+            if self.end_offset <= last || throttle.is_closed {
                 break;
             }
         }
-        self.advance();
+        self.advance_start();
         acquired
     }
 
     /// Marks the offsets from `first` through `last` as complete, except for locked records. The
     /// range must begin at or before the end offset.
-    fn forget/*>skip_range*/(&mut self, first: i64, last: i64) {
+    fn skip_range(&mut self, first: i64, last: i64) {
         if first > last {
             return;
         }
         let in_range = self.open.range(first..=last);
-        let available = in_range.filter(|(_, record)| record.holder.is_none());
+        let available = in_range.filter(|(_, record)| record.lock.is_none());
         for offset in available.map(|(offset, _)| *offset).collect::<Vec<_>>() {
             self.open.remove(&offset);
         }
-        self.next = self.next.max(last.saturating_add(1));
+        self.end_offset = self.end_offset.max(last.saturating_add(1));
     }
 
     /// Returns up to `limit` available offsets of the batch from `first` through `last`. Records
     /// that were never delivered become in flight.
-    fn take/*>select_available*/(
+    fn select_available(
         &mut self,
         first: i64,
         last: i64,
         limit: usize,
-        throttle: &mut Portion,
+        throttle: &mut RedeliveryThrottle,
         settings: &ShareSettings,
     ) -> Vec<i64> {
         let span = usize::try_from(last.saturating_sub(first)).unwrap_or(usize::MAX);
         let span = span.saturating_add(1);
-        let from = first.max(self.start);
+        let from = first.max(self.start_offset);
         let in_range = self.open.range(from.min(last)..=last);
-        let available = in_range.filter(|(offset, record)| **offset >= from && record.holder.is_none());
+        let available =
+            in_range.filter(|(offset, record)| **offset >= from && record.lock.is_none());
         let available = available.take(limit);
-        let admitted = available.take_while(|(_, record)| throttle.takes(record.count, span, settings));
+        let admitted = available
+            .take_while(|(_, record)| throttle.try_admit(record.delivery_count, span, settings));
         let mut taken: Vec<i64> = admitted.map(|(offset, _)| *offset).collect();
-        while self.next <= last
+        while self.end_offset <= last
             && taken.len() < limit
-            && self.has_room(settings)
-            && !throttle.is_over
-            && throttle.takes(0, span, settings)
+            && self.has_capacity(settings)
+            && !throttle.is_closed
+            && throttle.try_admit(0, span, settings)
         {
-            let fresh = Record {
-                count: 0,
-                holder: None,
-                may_be_held: false,
-                former: None,
+            let fresh = InFlightRecord {
+                delivery_count: 0,
+                lock: None,
+                may_be_acquired: false,
+                suspended_lock: None,
             };
-            self.open.insert(self.next, fresh);
-            taken.push(self.next);
-            self.next += 1;
+            self.open.insert(self.end_offset, fresh);
+            taken.push(self.end_offset);
+            self.end_offset += 1;
         }
         taken
     }
@@ -246,64 +252,75 @@ impl Partition {
     pub(super) fn acknowledge(
         &mut self,
         member: &str,
-        batches: &[Verdicts],
+        batches: &[AcknowledgedRange],
         settings: &ShareSettings,
         now: Monotonic,
     ) -> Result<bool> {
         for batch in batches {
-            batch.count()?;
+            batch.record_count()?;
         }
-        let saved_ends = (self.next, self.restored);
+        let saved_ends = (self.end_offset, self.restored_end);
         for batch in batches {
-            self.relock(member, batch);
+            self.restore_locks(member, batch);
             // Only a lock that exists can be renewed.
             let trusts_member = !batch.types.contains(&RENEW);
             if trusts_member {
-                self.reopen(batch, settings);
+                self.reopen_unrecorded(batch, settings);
             }
-            if let Err(error) = self.check(member, batch, trusts_member) {
+            if let Err(error) = self.check_ownership(member, batch, trusts_member) {
                 // Roll back. Otherwise the reopened records would count a delivery that never
                 // happened.
                 self.open.split_off(&saved_ends.0);
-                (self.next, self.restored) = saved_ends;
+                (self.end_offset, self.restored_end) = saved_ends;
                 return Err(error);
             }
         }
         let mut must_store = false;
         for batch in batches {
-            let offsets: Vec<i64> = self.held(batch).map(|(offset, _)| *offset).collect();
+            let offsets: Vec<i64> = self
+                .open_records_in(batch)
+                .map(|(offset, _)| *offset)
+                .collect();
             for offset in offsets {
                 let index = usize::try_from(offset - batch.first.0).unwrap_or(0);
                 let ack_type = batch.types.get(index).or(batch.types.first());
-                must_store |= self.decide(offset, ack_type.copied().unwrap_or(GAP), settings, now);
+                must_store |= self.apply_acknowledgement(
+                    offset,
+                    ack_type.copied().unwrap_or(GAP),
+                    settings,
+                    now,
+                );
             }
         }
-        self.advance();
+        self.advance_start();
         Ok(must_store)
     }
 
     /// Adds in-flight records through the end of `batch`, which an earlier coordinator may have
     /// delivered. Does nothing once this coordinator has delivered new records.
-    fn reopen/*>reopen_unrecorded*/(&mut self, batch: &Verdicts, settings: &ShareSettings) {
-        while self.restored == Some(self.next)
-            && self.next <= batch.last.0
-            && self.has_room(settings)
+    fn reopen_unrecorded(&mut self, batch: &AcknowledgedRange, settings: &ShareSettings) {
+        while self.restored_end == Some(self.end_offset)
+            && self.end_offset <= batch.last.0
+            && self.has_capacity(settings)
         {
-            let record = Record {
-                count: 1,
-                holder: None,
-                may_be_held: true,
-                former: None,
+            let record = InFlightRecord {
+                delivery_count: 1,
+                lock: None,
+                may_be_acquired: true,
+                suspended_lock: None,
             };
-            self.open.insert(self.next, record);
-            self.next += 1;
-            self.restored = Some(self.next);
+            self.open.insert(self.end_offset, record);
+            self.end_offset += 1;
+            self.restored_end = Some(self.end_offset);
         }
     }
 
     /// Returns the open records within an acknowledged range.
-    fn held/*>open_records_in*/(&self, batch: &Verdicts) -> impl Iterator<Item = (&i64, &Record)> {
-        let from = batch.first.0.max(self.start);
+    fn open_records_in(
+        &self,
+        batch: &AcknowledgedRange,
+    ) -> impl Iterator<Item = (&i64, &InFlightRecord)> {
+        let from = batch.first.0.max(self.start_offset);
         self.open
             .range(from..=batch.last.0.max(from))
             .filter(|(o, _)| **o <= batch.last.0)
@@ -311,16 +328,24 @@ impl Partition {
 
     /// Checks that the member holds every record of a range. If `trusts_member`, records that an
     /// earlier coordinator may have delivered to it count as held.
-    fn check/*>check_ownership*/(&self, member: &str, batch: &Verdicts, trusts_member: bool) -> Result<()> {
-        let count = batch.count()?;
-        let restored = self.restored.filter(|_| trusts_member);
+    fn check_ownership(
+        &self,
+        member: &str,
+        batch: &AcknowledgedRange,
+        trusts_member: bool,
+    ) -> Result<()> {
+        let count = batch.record_count()?;
+        let restored = self.restored_end.filter(|_| trusts_member);
         // Offsets below the start offset are complete already, or were deleted from the log.
-        let below_start = self.start.saturating_sub(batch.first.0).clamp(0, count);
+        let below_start = self
+            .start_offset
+            .saturating_sub(batch.first.0)
+            .clamp(0, count);
         let mut owned = 0;
         let mut restored_open = 0;
-        for (offset, record) in self.held(batch) {
-            let lock = record.holder.as_ref();
-            let may_be_owner = trusts_member && record.may_be_held;
+        for (offset, record) in self.open_records_in(batch) {
+            let lock = record.lock.as_ref();
+            let may_be_owner = trusts_member && record.may_be_acquired;
             let is_owner = lock.map_or(may_be_owner, |lock| *lock.member == *member);
             if !is_owner {
                 return Err(Error::InvalidRecordState);
@@ -332,7 +357,9 @@ impl Partition {
         // acknowledgement may have been lost.
         let end = batch.last.0.saturating_add(1);
         let restored_total = restored.map_or(0, |next| {
-            let overlap = next.min(end).saturating_sub(batch.first.0.max(self.start));
+            let overlap = next
+                .min(end)
+                .saturating_sub(batch.first.0.max(self.start_offset));
             overlap.max(0)
         });
         if owned + restored_total - restored_open == count - below_start {
@@ -343,7 +370,7 @@ impl Partition {
     }
 
     /// Applies one acknowledgement type to a record. Returns whether the change must be stored.
-    fn decide/*>apply_acknowledgement*/(
+    fn apply_acknowledgement(
         &mut self,
         offset: i64,
         ack_type: i8,
@@ -351,11 +378,11 @@ impl Partition {
         now: Monotonic,
     ) -> bool {
         match ack_type {
-            RELEASE => self.free(offset, settings),
-            REJECT => self.give_up(offset, Cause::Rejected, settings),
+            RELEASE => self.release_record(offset, settings),
+            REJECT => self.archive(offset, DeadLetterCause::Rejected, settings),
             RENEW => {
-                if let Some(lock) = self.open.get_mut(&offset).and_then(|r| r.holder.as_mut()) {
-                    lock.until = now + settings.lock;
+                if let Some(lock) = self.open.get_mut(&offset).and_then(|r| r.lock.as_mut()) {
+                    lock.expires_at = now + settings.lock_duration;
                 }
                 return false;
             }
@@ -366,22 +393,23 @@ impl Partition {
     }
 
     /// Unlocks a record for another delivery, or archives it if it has reached the delivery limit.
-    fn free/*>release_record*/(&mut self, offset: i64, settings: &ShareSettings) {
+    fn release_record(&mut self, offset: i64, settings: &ShareSettings) {
         let Some(record) = self.open.get_mut(&offset) else {
             return;
         };
-        (record.holder, record.may_be_held) = (None, false);
-        if record.count >= settings.deliveries_max {
-            self.give_up(offset, Cause::DeliveryLimit, settings);
+        (record.lock, record.may_be_acquired) = (None, false);
+        if record.delivery_count >= settings.deliveries_max {
+            self.archive(offset, DeadLetterCause::DeliveryLimit, settings);
         }
     }
 
     /// Ends the delivery of a record, and queues its dead letter if the group has a topic for them.
-    fn give_up/*>archive*/(&mut self, offset: i64, cause: Cause, settings: &ShareSettings) {
+    fn archive(&mut self, offset: i64, cause: DeadLetterCause, settings: &ShareSettings) {
         if let Some(record) = self.open.remove(&offset)
             && settings.has_dead_letter_topic
         {
-            self.archiving.add(offset, record.count, Some(cause));
+            self.archiving
+                .add(offset, record.delivery_count, Some(cause));
         }
     }
 
@@ -389,95 +417,100 @@ impl Partition {
     /// whether there were any.
     ///
     /// The delivery counts, as in Kafka: one of these records may have crashed the member.
-    pub(super) fn release/*>release_member*/(
+    pub(super) fn release_member(
         &mut self,
         member: &str,
         connection: Option<ConnectionId>,
         settings: &ShareSettings,
     ) -> bool {
-        let is_affected = |lock: &Holder| {
+        let is_affected = |lock: &AcquisitionLock| {
             *lock.member == *member && connection.is_none_or(|only| lock.connection == only)
         };
-        self.free_all(is_affected, settings)
+        self.release_where(is_affected, settings)
     }
 
     /// Makes all locked records available, after a change of leader. A member may still acknowledge
     /// its records until another one acquires them.
-    pub(super) fn unlock/*>suspend_locks*/(&mut self) {
+    pub(super) fn suspend_locks(&mut self) {
         for record in self
             .open
             .values_mut()
-            .filter(|record| record.holder.is_some())
+            .filter(|record| record.lock.is_some())
         {
-            record.former = record.holder.take();
+            record.suspended_lock = record.lock.take();
         }
     }
 
     /// Restores a member's suspended locks within a range that it acknowledges.
-    fn relock/*>restore_locks*/(&mut self, member: &str, batch: &Verdicts) {
+    fn restore_locks(&mut self, member: &str, batch: &AcknowledgedRange) {
         for (_, record) in self.open.range_mut(batch.first.0..=batch.last.0) {
-            if let Some(lock) = record.former.take_if(|former| *former.member == *member) {
-                record.holder = Some(lock);
+            if let Some(lock) = record
+                .suspended_lock
+                .take_if(|former| *former.member == *member)
+            {
+                record.lock = Some(lock);
             }
         }
     }
 
     /// Restarts the duration of every lock, after a stall during which members could not
     /// acknowledge.
-    pub(super) fn renew/*>renew_all_locks*/(&mut self, now: Monotonic, settings: &ShareSettings) {
-        for lock in self.open.values_mut().filter_map(|r| r.holder.as_mut()) {
-            lock.until = now + settings.lock;
+    pub(super) fn renew_all_locks(&mut self, now: Monotonic, settings: &ShareSettings) {
+        for lock in self.open.values_mut().filter_map(|r| r.lock.as_mut()) {
+            lock.expires_at = now + settings.lock_duration;
         }
     }
 
     /// Releases the records whose locks have expired. Returns whether there were any.
-    pub(super) fn expire/*>expire_locks*/(&mut self, now: Monotonic, settings: &ShareSettings) -> bool {
-        self.free_all(|lock| lock.until <= now, settings)
+    pub(super) fn expire_locks(&mut self, now: Monotonic, settings: &ShareSettings) -> bool {
+        self.release_where(|lock| lock.expires_at <= now, settings)
     }
 
     /// Releases the records whose locks `should_release` selects. Returns whether there were any.
-    fn free_all/*>release_where*/(&mut self, should_release: impl Fn(&Holder) -> bool, settings: &ShareSettings) -> bool {
+    fn release_where(
+        &mut self,
+        should_release: impl Fn(&AcquisitionLock) -> bool,
+        settings: &ShareSettings,
+    ) -> bool {
         let records = self.open.iter();
-        let released = records.filter(|(_, record)| record.holder.as_ref().is_some_and(&should_release));
+        let released =
+            records.filter(|(_, record)| record.lock.as_ref().is_some_and(&should_release));
         let released: Vec<i64> = released.map(|(offset, _)| *offset).collect();
         for offset in &released {
-            self.free(*offset, settings);
+            self.release_record(*offset, settings);
         }
-        self.advance();
+        self.advance_start();
         !released.is_empty()
     }
 
     /// Returns when the earliest lock expires.
-    pub(super) fn deadline/*>next_lock_expiry*/(&self) -> Option<Monotonic> {
-        let locks = self
-            .open
-            .values()
-            .filter_map(|record| record.holder.as_ref());
-        locks.map(|lock| lock.until).min()
+    pub(super) fn next_lock_expiry(&self) -> Option<Monotonic> {
+        let locks = self.open.values().filter_map(|record| record.lock.as_ref());
+        locks.map(|lock| lock.expires_at).min()
     }
 
     /// Returns the group's progress. Records that wait for their dead letters count as incomplete.
-    pub(super) fn position(&self) -> Position {
+    pub(super) fn position(&self) -> SharePosition {
         let archiving = self.archiving.iter().next();
-        let start = archiving.map_or(self.start, |(first, _)| first.min(self.start));
-        let in_flight = i64::try_from(self.in_flight()).unwrap_or(i64::MAX);
-        Position {
+        let start = archiving.map_or(self.start_offset, |(first, _)| first.min(self.start_offset));
+        let in_flight = i64::try_from(self.in_flight_count()).unwrap_or(i64::MAX);
+        SharePosition {
             start: Offset(start),
-            done: self.next - start - in_flight,
+            completed_count: self.end_offset - start - in_flight,
         }
     }
 
     #[cfg(test)]
     pub(super) fn first_open(&self) -> i64 {
-        self.start
+        self.start_offset
     }
 
     /// Returns a record's delivery count, or `None` if its delivery is complete.
     #[cfg(test)]
     pub(super) fn deliveries(&self, offset: i64) -> Option<i16> {
         match self.open.get(&offset) {
-            Some(record) => Some(record.count),
-            None => (offset >= self.next).then_some(0),
+            Some(record) => Some(record.delivery_count),
+            None => (offset >= self.end_offset).then_some(0),
         }
     }
 }

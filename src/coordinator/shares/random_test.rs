@@ -9,14 +9,14 @@ use corelog_base::{Monotonic, Offset, Random};
 
 use super::testing::*;
 use super::*;
-use crate::{Error, Stored};
+use crate::{CoordinatorRecord, Error};
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const CONNECTIONS: u64 = 2;
 
 /// The expected state of a record.
 #[derive(Clone, Default, Debug)]
-struct Record/*>ModelRecord*/ {
+struct ModelRecord {
     is_done: bool,
     /// Whether the record was rejected or has reached the delivery limit.
     is_dead: bool,
@@ -26,22 +26,22 @@ struct Record/*>ModelRecord*/ {
 }
 
 /// Batches that a member has read and not yet acquired.
-struct Read/*>PendingRead*/ {
+struct PendingRead {
     member: &'static str,
     connection: ConnectionId,
     from: i64,
-    batches: Vec<Batch>,
+    batches: Vec<BatchOffsets>,
 }
 
 /// A coordinator, with a model of the log and of each record's delivery.
 struct World {
     random: Random,
-    bench/*>harness*/: Bench,
-    batches: Vec<Batch>,
+    harness: ShareHarness,
+    batches: Vec<BatchOffsets>,
     log_start: i64,
     log_end: i64,
-    records: BTreeMap<i64, Record>,
-    reads: Vec<Read>,
+    records: BTreeMap<i64, ModelRecord>,
+    reads: Vec<PendingRead>,
     /// The offsets whose dead letters were written.
     written: BTreeSet<i64>,
     /// Whether the coordinator was reloaded. It then accepts acknowledgements of records that an
@@ -51,13 +51,13 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut harness = Bench::new();
-        harness.settings.shares.records_max = 12;
+        let mut harness = ShareHarness::new();
+        harness.settings.shares.in_flight_records_max = 12;
         harness.settings.shares.deliveries_max = 3;
         harness.settings.shares.has_dead_letter_topic = seed.is_multiple_of(3);
         Self {
             random: Random::new(seed),
-            bench: harness,
+            harness,
             batches: Vec::new(),
             log_start: 0,
             log_end: 0,
@@ -81,22 +81,22 @@ impl World {
     }
 
     /// Ends an attempt to write dead letters, with at most `count` of them written.
-    fn write/*>write_dead_letters*/(&mut self, count: usize) {
-        let letters = self.bench.write(count).into_iter();
+    fn write_dead_letters(&mut self, count: usize) {
+        let letters = self.harness.write_dead_letters(count).into_iter();
         self.written.extend(letters.map(|letter| letter.offset.0));
     }
 
     fn step(&mut self) {
-        if !self.bench.writes.is_empty() && self.random.chance(300) {
+        if !self.harness.writes.is_empty() && self.random.chance(300) {
             let count = usize::try_from(self.below(4)).unwrap();
-            self.write(count);
+            self.write_dead_letters(count);
         }
         match self.below(100) {
             0..15 => self.produce(),
             15..45 => self.read(),
             45..60 => self.acquire(),
             60..80 => self.acknowledge(),
-            80..84 => self.pass(),
+            80..84 => self.advance_randomly(),
             84..88 => self.release(),
             88..90 => {
                 let limit = self.log_end - self.log_start + 1;
@@ -105,7 +105,7 @@ impl World {
                 self.batches.retain(|batch| batch.last.0 >= start);
             }
             90..97 => self.compact(),
-            97 => self.set(),
+            97 => self.reset_start(),
             _ => self.reload(),
         }
     }
@@ -116,12 +116,12 @@ impl World {
         let first = self.log_end;
         let last = self.log_end + count - 1;
         self.log_end += count;
-        self.batches.push(Batch {
-            control,
+        self.batches.push(BatchOffsets {
+            is_skipped: control,
             ..batch(first, last)
         });
         if !control {
-            let fresh = (first..=last).map(|offset| (offset, Record::default()));
+            let fresh = (first..=last).map(|offset| (offset, ModelRecord::default()));
             self.records.extend(fresh);
         }
     }
@@ -147,21 +147,21 @@ impl World {
         member: &'static str,
         connection: ConnectionId,
         limit: i64,
-    ) -> Option<Read> {
-        let mut next = self.bench.next()?;
+    ) -> Option<PendingRead> {
+        let mut next = self.harness.next_offset()?;
         if next < self.log_start {
-            let request = Request::Next(Next {
+            let request = ShareStateRequest::NextOffset(NextOffsetParams {
                 key: key(),
                 log_start: Offset(self.log_start),
             });
-            let Ok(Reply::Next(reported)) = self.bench.ask(request) else {
+            let Ok(ShareStateReply::NextOffset(reported)) = self.harness.request(request) else {
                 panic!("the group has begun");
             };
             next = reported?.0;
         }
         assert!((self.log_start..=self.log_end).contains(&next), "{next}");
         let batches = self.batches.iter().filter(|batch| batch.last.0 >= next);
-        Some(Read {
+        Some(PendingRead {
             member,
             connection,
             from: next,
@@ -180,21 +180,24 @@ impl World {
         let index = self.below(self.reads.len() as i64);
         let read = self.reads.swap_remove(usize::try_from(index).unwrap());
         let mode = if self.random.chance(500) {
-            Mode::Records
+            AcquireLimitMode::Records
         } else {
-            Mode::Batches
+            AcquireLimitMode::Batches
         };
         let limit = 1 + u32::try_from(self.below(9)).unwrap();
-        let acquired = self.acquire_of(read, limit, mode);
-        assert!(mode == Mode::Batches || acquired <= limit, "{acquired} of {limit}");
+        let acquired = self.acquire_read(read, limit, mode);
+        assert!(
+            mode == AcquireLimitMode::Batches || acquired <= limit,
+            "{acquired} of {limit}"
+        );
     }
 
-    fn acquire_of/*>acquire_read*/(&mut self, read: Read, limit: u32, mode: Mode) -> u32 {
-        self.bench.connection = read.connection;
-        let until = self.bench.now + self.bench.settings.shares.lock;
+    fn acquire_read(&mut self, read: PendingRead, limit: u32, mode: AcquireLimitMode) -> u32 {
+        self.harness.connection = read.connection;
+        let until = self.harness.now + self.harness.settings.shares.lock_duration;
         let acquired = self
-            .bench
-            .acquire_of(read.member, read.from, read.batches, limit, mode);
+            .harness
+            .acquire_from(read.member, read.from, read.batches, limit, mode);
         let mut total = 0;
         for (first, last, count) in acquired {
             for offset in first..=last {
@@ -227,20 +230,20 @@ impl World {
             last += 1;
         }
         let types: Vec<i8> = if self.random.chance(500) {
-            vec![self.verdict()]
+            vec![self.random_ack_type()]
         } else {
-            (first..=last).map(|_| self.verdict()).collect()
+            (first..=last).map(|_| self.random_ack_type()).collect()
         };
-        let start = self.bench.shares.partitions[&key()].first_open();
+        let start = self.harness.shares.partitions[&key()].first_open();
         let counts = (first..=last).filter(|offset| *offset >= start);
         let is_right = counts.clone().all(|offset| held.contains(&offset));
-        let reply = self.bench.acknowledge(member, first, last, &types);
+        let reply = self.harness.acknowledge(member, first, last, &types);
         if !is_right {
             assert_eq!(reply, Err(Error::InvalidRecordState));
             return;
         }
-        assert_eq!(reply, Ok(Reply::Done));
-        let until = self.bench.now + self.bench.settings.shares.lock;
+        assert_eq!(reply, Ok(ShareStateReply::Done));
+        let until = self.harness.now + self.harness.settings.shares.lock_duration;
         for offset in counts {
             let index = usize::try_from(offset - first).unwrap();
             let record = self.records.get_mut(&offset).unwrap();
@@ -256,21 +259,21 @@ impl World {
         }
     }
 
-    fn verdict/*>random_ack_type*/(&mut self) -> i8 {
+    fn random_ack_type(&mut self) -> i8 {
         i8::try_from(self.below(5)).unwrap()
     }
 
-    fn pass/*>advance_randomly*/(&mut self) {
+    fn advance_randomly(&mut self) {
         let by = self.random.below(25);
-        self.pass_by(Duration::from_secs(by));
+        self.advance(Duration::from_secs(by));
     }
 
-    fn pass_by/*>advance*/(&mut self, by: Duration) {
-        self.bench.pass(by);
+    fn advance(&mut self, by: Duration) {
+        self.harness.advance(by);
         for record in self.records.values_mut() {
             if record
                 .holder
-                .is_some_and(|(.., until)| until <= self.bench.now)
+                .is_some_and(|(.., until)| until <= self.harness.now)
             {
                 record.free();
             }
@@ -281,7 +284,7 @@ impl World {
         let member = self.member();
         let connection = self.connection();
         let only = self.random.chance(500).then_some(connection);
-        self.bench.release(member, only);
+        self.harness.release(member, only);
         for record in self.records.values_mut() {
             if record
                 .holder
@@ -293,17 +296,17 @@ impl World {
     }
 
     /// Resets the group's start to a random offset.
-    fn set/*>reset_start*/(&mut self) {
+    fn reset_start(&mut self) {
         let start = self.log_start + self.below(self.log_end - self.log_start + 1);
-        let set = Request::Set {
+        let set = ShareStateRequest::Reset {
             key: key(),
             start: Offset(start),
         };
-        assert_eq!(self.bench.ask(set), Ok(Reply::Done));
+        assert_eq!(self.harness.request(set), Ok(ShareStateReply::Done));
         for (offset, record) in &mut self.records {
-            *record = Record {
+            *record = ModelRecord {
                 is_done: *offset < start,
-                ..Record::default()
+                ..ModelRecord::default()
             };
         }
     }
@@ -312,19 +315,22 @@ impl World {
     fn reload(&mut self) {
         self.check();
         if self.random.chance(500) {
-            self.bench.log = compacted(&self.bench.log);
+            self.harness.log = compacted(&self.harness.log);
         }
-        self.bench.reload();
+        self.harness.reload();
         self.is_loaded = true;
-        let in_log = self.there();
-        let partition = &self.bench.shares.partitions[&key()];
+        let in_log = self.offsets_in_log();
+        let partition = &self.harness.shares.partitions[&key()];
         for (offset, record) in &mut self.records {
             let deliveries = partition.deliveries(*offset);
             if in_log.contains(offset) {
                 assert_eq!(deliveries.is_none(), record.is_done, "{offset}: {record:?}");
-                assert!(deliveries.unwrap_or(0) <= record.count, "{offset}: {record:?}");
+                assert!(
+                    deliveries.unwrap_or(0) <= record.count,
+                    "{offset}: {record:?}"
+                );
             }
-            *record = Record {
+            *record = ModelRecord {
                 is_done: deliveries.is_none(),
                 is_dead: record.is_dead && deliveries.is_none(),
                 count: deliveries.unwrap_or(0),
@@ -334,16 +340,16 @@ impl World {
     }
 
     /// Returns the offsets of the records that the log still has.
-    fn there/*>offsets_in_log*/(&self) -> BTreeSet<i64> {
-        let data = self.batches.iter().filter(|batch| !batch.control);
+    fn offsets_in_log(&self) -> BTreeSet<i64> {
+        let data = self.batches.iter().filter(|batch| !batch.is_skipped);
         let offsets = data.flat_map(|batch| batch.first.0..=batch.last.0);
         offsets.filter(|offset| *offset >= self.log_start).collect()
     }
 
     /// Asserts that no record is skipped, and that no complete record is delivered again.
     fn check(&self) {
-        let partition = &self.bench.shares.partitions[&key()];
-        for offset in self.there() {
+        let partition = &self.harness.shares.partitions[&key()];
+        for offset in self.offsets_in_log() {
             let record = &self.records[&offset];
             let left = (!record.is_done).then_some(record.count);
             assert_eq!(partition.deliveries(offset), left, "{offset}: {record:?}");
@@ -351,14 +357,16 @@ impl World {
     }
 
     /// Lets all locks expire, and asserts that the stored records then restore the whole state.
-    fn compare/*>check_replay*/(&mut self) {
-        self.pass_by(self.bench.settings.shares.lock);
+    fn check_replay(&mut self) {
+        self.advance(self.harness.settings.shares.lock_duration);
         self.check();
-        let mut from_log = self.bench.replay(&self.bench.log);
-        let from_snapshot = self.bench.replay(&self.bench.retold(&mut from_log));
-        let from_compacted = self.bench.replay(&compacted(&self.bench.log));
-        let live = &self.bench.shares.partitions[&key()];
-        for offset in self.there() {
+        let mut from_log = self.harness.replay(&self.harness.log);
+        let from_snapshot = self
+            .harness
+            .replay(&self.harness.snapshot_of(&mut from_log));
+        let from_compacted = self.harness.replay(&compacted(&self.harness.log));
+        let live = &self.harness.shares.partitions[&key()];
+        for offset in self.offsets_in_log() {
             for other in [&from_log, &from_compacted, &from_snapshot] {
                 let other = &other.partitions[&key()];
                 assert_eq!(
@@ -373,12 +381,12 @@ impl World {
     /// Asserts that each archived record eventually has its dead letter, if the group has a topic
     /// for them.
     fn check_dead_letters(&mut self) {
-        self.pass_by(Duration::from_secs(1));
-        while !self.bench.writes.is_empty() {
-            self.write(usize::MAX);
+        self.advance(Duration::from_secs(1));
+        while !self.harness.writes.is_empty() {
+            self.write_dead_letters(usize::MAX);
         }
-        let has_topic = self.bench.settings.shares.has_dead_letter_topic;
-        for offset in self.there() {
+        let has_topic = self.harness.settings.shares.has_dead_letter_topic;
+        for offset in self.offsets_in_log() {
             let is_missing = self.records[&offset].is_dead && !self.written.contains(&offset);
             assert!(!has_topic || !is_missing, "{offset}");
         }
@@ -393,22 +401,22 @@ impl World {
             if read.batches.is_empty() {
                 break;
             }
-            self.acquire_of(read, 100, Mode::Batches);
+            self.acquire_read(read, 100, AcquireLimitMode::Batches);
             for (offset, record) in &mut self.records {
                 if record.holder.take().is_some() {
                     record.is_done = true;
-                    let reply = self.bench.acknowledge("a", *offset, *offset, &[ACCEPT]);
-                    assert_eq!(reply, Ok(Reply::Done));
+                    let reply = self.harness.acknowledge("a", *offset, *offset, &[ACCEPT]);
+                    assert_eq!(reply, Ok(ShareStateReply::Done));
                 }
             }
         }
-        let in_log = self.there();
+        let in_log = self.offsets_in_log();
         let left = in_log.iter().filter(|offset| !self.records[offset].is_done);
         assert_eq!(left.collect::<Vec<_>>(), [] as [&i64; 0]);
     }
 }
 
-impl Record {
+impl ModelRecord {
     fn free(&mut self) {
         self.holder = None;
         self.is_done = self.count >= 3;
@@ -417,7 +425,7 @@ impl Record {
 }
 
 /// Returns the last record of each key.
-fn compacted(log: &[Stored]) -> Vec<Stored> {
+fn compacted(log: &[CoordinatorRecord]) -> Vec<CoordinatorRecord> {
     let last: BTreeMap<&[u8], usize> = log
         .iter()
         .enumerate()
@@ -435,12 +443,12 @@ fn check(seed: u64) {
             world.check();
         }
     }
-    world.compare();
+    world.check_replay();
     world.check_dead_letters();
     world.drain();
     world.produce();
     world.drain();
-    assert_eq!(world.bench.position(), (world.log_end, 0));
+    assert_eq!(world.harness.position(), (world.log_end, 0));
 }
 
 #[test]

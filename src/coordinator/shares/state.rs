@@ -6,113 +6,131 @@ use std::time::Duration;
 use corelog_base::{Monotonic, PartitionIndex};
 use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateKey};
 
-use super::partition::Partition;
-use super::stored::snapshot_key;
-use super::writes::Writes;
-use super::{Acknowledge, Key, Next, Reply, Request};
+use super::dead_letter_queue::DeadLetterQueue;
+use super::partition::SharePartitionState;
+use super::records::snapshot_key;
+use super::{
+    AcknowledgeParams, NextOffsetParams, SharePartitionKey, ShareStateReply, ShareStateRequest,
+};
 use crate::{
-    At, Bookmark, Coordinator, Effect, Error, Event, Marker, PAGE_STEPS, Progress, ProgressPage,
-    Replayed, Reply as AnyReply, Request as AnyRequest, Result, ShareSettings, Stored, Topics,
+    Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
+    CoordinatorRecord, CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest, Error,
+    GroupPartitionProgress, PROGRESS_PAGE_STEPS, ProgressCursor, ProgressPage, ReplayedRecord,
+    Result, ShareSettings, TopicCatalog,
 };
 
 /// The most pairs of group and partition per coordinator. Further ones are refused.
-const PARTITIONS_MAX/*>SHARE_PARTITIONS_MAX*/: usize = 100_000;
+const SHARE_PARTITIONS_MAX: usize = 100_000;
 /// The delay after an attempt that has written no dead letter.
-const RETRY/*>DEAD_LETTER_RETRY_DELAY*/: Duration = Duration::from_secs(1);
+const DEAD_LETTER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The coordinator of the share partitions that one partition of `__share_group_state` stores.
 #[derive(Default)]
-pub struct Shares/*>ShareCoordinator*/ {
-    pub(super) partitions: BTreeMap<Key, Partition>,
+pub struct ShareCoordinator {
+    pub(super) partitions: BTreeMap<SharePartitionKey, SharePartitionState>,
     /// The times at which share partitions are checked for expired locks.
-    timers: BTreeSet<(Monotonic, Key)>,
-    writes/*>dead_letter_queue*/: Writes,
+    timers: BTreeSet<(Monotonic, SharePartitionKey)>,
+    dead_letter_queue: DeadLetterQueue,
 }
 
 /// Returns the settings of the share group in `key`.
-fn settings/*>share_settings*/(cx: &At<'_>, key: &Key) -> ShareSettings {
-    cx.topics.settings_of(&key.group, cx.settings).shares
+fn share_settings(cx: &CoordinatorEnv<'_>, key: &SharePartitionKey) -> ShareSettings {
+    cx.topics.group_settings(&key.group, cx.settings).shares
 }
 
-impl Shares {
+impl ShareCoordinator {
     /// Handles a request, and adds the records to append to `records`.
-    fn request/*>handle_request*/(&mut self, cx: &At<'_>, request: Request, records: &mut Vec<Stored>) -> Result<Reply> {
-        self.follow_leader(cx, request.key());
+    fn handle_request(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        request: ShareStateRequest,
+        records: &mut Vec<CoordinatorRecord>,
+    ) -> Result<ShareStateReply> {
+        self.check_leader_change(cx, request.key());
         match request {
-            Request::Begin { key, start } => {
+            ShareStateRequest::Initialize { key, start } => {
                 if !self.partitions.contains_key(&key) {
-                    self.begin(cx, key, start, records)?;
+                    self.reset_partition(cx, key, start, records)?;
                 }
-                Ok(Reply::Done)
+                Ok(ShareStateReply::Done)
             }
-            Request::Set { key, start } => {
-                self.begin(cx, key, start, records)?;
-                Ok(Reply::Done)
+            ShareStateRequest::Reset { key, start } => {
+                self.reset_partition(cx, key, start, records)?;
+                Ok(ShareStateReply::Done)
             }
-            Request::Next(Next { key, log_start }) => self.with(&key, |partition| {
-                partition.trim(log_start);
-                Ok(Reply::Next(partition.next(&settings(cx, &key))))
-            }),
-            Request::Cut { key, read, end } => self.with(&key, |partition| {
-                if partition.cut(read, end, &settings(cx, &key)) {
-                    records.push(partition.record(&key, cx.wall));
-                }
-                Ok(Reply::Done)
-            }),
-            Request::Acquire(acquire) => {
-                let settings = &settings(cx, &acquire.key);
-                let reply = self.with(&acquire.key, |partition| {
-                    Ok(Reply::Acquired(partition.acquire(&acquire, settings, cx.now)))
+            ShareStateRequest::NextOffset(NextOffsetParams { key, log_start }) => self
+                .with_partition(&key, |partition| {
+                    partition.trim(log_start);
+                    Ok(ShareStateReply::NextOffset(
+                        partition.next_fetch_offset(&share_settings(cx, &key)),
+                    ))
+                }),
+            ShareStateRequest::Truncate { key, read, end } => {
+                self.with_partition(&key, |partition| {
+                    if partition.truncate(read, end, &share_settings(cx, &key)) {
+                        records.push(partition.next_snapshot(&key, cx.wall));
+                    }
+                    Ok(ShareStateReply::Done)
+                })
+            }
+            ShareStateRequest::Acquire(acquire) => {
+                let settings = &share_settings(cx, &acquire.key);
+                let reply = self.with_partition(&acquire.key, |partition| {
+                    Ok(ShareStateReply::Acquired(
+                        partition.acquire(&acquire, settings, cx.now),
+                    ))
                 });
-                self.wake(&acquire.key, cx.now);
+                self.schedule_work(&acquire.key, cx.now);
                 reply
             }
-            Request::Acknowledge(acquire) => self.acknowledge(cx, &acquire, records),
-            Request::Release {
+            ShareStateRequest::Acknowledge(acquire) => self.acknowledge(cx, &acquire, records),
+            ShareStateRequest::Release {
                 key,
                 member,
                 connection,
             } => {
-                let reply = self.with(&key, |partition| {
-                    if partition.release(&member, connection, &settings(cx, &key)) {
-                        records.push(partition.record(&key, cx.wall));
+                let reply = self.with_partition(&key, |partition| {
+                    if partition.release_member(&member, connection, &share_settings(cx, &key)) {
+                        records.push(partition.next_snapshot(&key, cx.wall));
                     }
-                    Ok(Reply::Done)
+                    Ok(ShareStateReply::Done)
                 });
-                self.wake(&key, cx.now);
+                self.schedule_work(&key, cx.now);
                 reply
             }
-            Request::Read(key) => {
-                self.with(&key, |partition| Ok(Reply::Position(partition.position())))
-            }
-            Request::Delete(key) => {
+            ShareStateRequest::Read(key) => self.with_partition(&key, |partition| {
+                Ok(ShareStateReply::Position(partition.position()))
+            }),
+            ShareStateRequest::Delete(key) => {
                 self.delete(&key, records);
-                Ok(Reply::Done)
+                Ok(ShareStateReply::Done)
             }
         }
     }
 
     /// Suspends the locks of a share partition if its partition has a new leader.
-    fn follow_leader/*>check_leader_change*/(&mut self, cx: &At<'_>, key: &Key) {
+    fn check_leader_change(&mut self, cx: &CoordinatorEnv<'_>, key: &SharePartitionKey) {
         let epoch = cx
             .topics
             .leader_epoch(key.topic, PartitionIndex(key.partition));
         if let Some(partition) = self.partitions.get_mut(key)
-            && partition.tenure.hear(epoch)
+            && partition.tenure.observe_leader_epoch(epoch)
         {
-            partition.tenure.begin(cx.now, settings(cx, key).lock);
-            partition.unlock();
+            partition
+                .tenure
+                .begin(cx.now, share_settings(cx, key).lock_duration);
+            partition.suspend_locks();
         }
     }
 
     /// Applies and stores a member's acknowledgements.
     fn acknowledge(
         &mut self,
-        cx: &At<'_>,
-        request: &Acknowledge,
-        records: &mut Vec<Stored>,
-    ) -> Result<Reply> {
-        let Acknowledge {
+        cx: &CoordinatorEnv<'_>,
+        request: &AcknowledgeParams,
+        records: &mut Vec<CoordinatorRecord>,
+    ) -> Result<ShareStateReply> {
+        let AcknowledgeParams {
             key,
             member,
             batches,
@@ -120,58 +138,58 @@ impl Shares {
         if !self.partitions.contains_key(key) {
             return Err(Error::InvalidRecordState);
         }
-        let reply = self.with(key, |partition| {
-            match partition.acknowledge(member, batches, &settings(cx, key), cx.now) {
-                Ok(true) => records.push(partition.record(key, cx.wall)),
+        let reply = self.with_partition(key, |partition| {
+            match partition.acknowledge(member, batches, &share_settings(cx, key), cx.now) {
+                Ok(true) => records.push(partition.next_snapshot(key, cx.wall)),
                 Ok(false) => {}
                 // The member may have lost its lock in a recent change of leader or coordinator.
-                Err(Error::InvalidRecordState) if partition.tenure.is_young(cx.now) => {
-                    return Ok(Reply::Unknown);
+                Err(Error::InvalidRecordState) if partition.tenure.is_in_grace_period(cx.now) => {
+                    return Ok(ShareStateReply::Unknown);
                 }
                 Err(error) => return Err(error),
             }
-            Ok(Reply::Done)
+            Ok(ShareStateReply::Done)
         });
-        self.wake(key, cx.now);
+        self.schedule_work(key, cx.now);
         reply
     }
 
     /// Runs `step` on a share partition, or replies `Unknown` if it does not exist.
-    fn with/*>with_partition*/(
+    fn with_partition(
         &mut self,
-        key: &Key,
-        step: impl FnOnce(&mut Partition) -> Result<Reply>,
-    ) -> Result<Reply> {
+        key: &SharePartitionKey,
+        step: impl FnOnce(&mut SharePartitionState) -> Result<ShareStateReply>,
+    ) -> Result<ShareStateReply> {
         match self.partitions.get_mut(key) {
             Some(partition) => step(partition),
-            None => Ok(Reply::Unknown),
+            None => Ok(ShareStateReply::Unknown),
         }
     }
 
     /// Creates or replaces a share partition so that it begins at `start`, and stores it.
-    fn begin/*>reset_partition*/(
+    fn reset_partition(
         &mut self,
-        cx: &At<'_>,
-        key: Key,
+        cx: &CoordinatorEnv<'_>,
+        key: SharePartitionKey,
         start: corelog_base::Offset,
-        records: &mut Vec<Stored>,
+        records: &mut Vec<CoordinatorRecord>,
     ) -> Result<()> {
         if key.group.is_empty() {
             return Err(Error::InvalidGroupId);
         }
-        if self.partitions.len() >= PARTITIONS_MAX && !self.partitions.contains_key(&key) {
+        if self.partitions.len() >= SHARE_PARTITIONS_MAX && !self.partitions.contains_key(&key) {
             return Err(Error::Unavailable);
         }
-        let mut partition = Partition::new(start);
-        records.push(partition.record(&key, cx.wall));
+        let mut partition = SharePartitionState::new(start);
+        records.push(partition.next_snapshot(&key, cx.wall));
         self.partitions.insert(key, partition);
         Ok(())
     }
 
     /// Removes a share partition and emits its tombstone, if it exists.
-    fn delete(&mut self, key: &Key, records: &mut Vec<Stored>) {
+    fn delete(&mut self, key: &SharePartitionKey, records: &mut Vec<CoordinatorRecord>) {
         if self.partitions.remove(key).is_some() {
-            records.push(Stored {
+            records.push(CoordinatorRecord {
                 key: snapshot_key(key),
                 value: None,
             });
@@ -180,14 +198,14 @@ impl Shares {
 
     /// Queues a share partition's dead letters, and sets its timer no later than its earliest lock
     /// expiry. An early timer is harmless, so one per partition is enough.
-    fn wake/*>schedule_work*/(&mut self, key: &Key, now: Monotonic) {
+    fn schedule_work(&mut self, key: &SharePartitionKey, now: Monotonic) {
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
         if !partition.archiving.is_empty() {
-            self.writes.queue(key, now);
+            self.dead_letter_queue.queue(key, now);
         }
-        if let Some(due) = partition.deadline()
+        if let Some(due) = partition.next_lock_expiry()
             && partition.timer.is_none_or(|timer| due < timer)
         {
             if let Some(later) = partition.timer.replace(due) {
@@ -198,67 +216,80 @@ impl Shares {
     }
 
     /// Starts the attempts to write dead letters that are due, up to the limit on concurrent ones.
-    fn start_writes/*>start_dead_letter_writes*/(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>) {
-        while let Some(key) = self.writes.start(cx.now) {
+    fn start_dead_letter_writes(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
+        while let Some(key) = self.dead_letter_queue.start(cx.now) {
             let partition = self.partitions.get_mut(&key);
-            match partition.and_then(|p| p.archiving.send(&key, &settings(cx, &key))) {
-                Some(letters) => effects.push(Effect::DeadLetters(letters)),
+            match partition.and_then(|p| p.archiving.begin_attempt(&key, &share_settings(cx, &key)))
+            {
+                Some(letters) => effects.push(CoordinatorEffect::WriteDeadLetters(letters)),
                 // The group was deleted or reset meanwhile.
-                None => self.writes.end(&key),
+                None => self.dead_letter_queue.finish(&key),
             }
         }
     }
 
     /// Stores that an attempt has written `count` dead letters, or schedules a retry if it has
     /// written none.
-    fn end_write/*>finish_dead_letter_write*/(&mut self, cx: &At<'_>, key: &Key, count: usize, records: &mut Vec<Stored>) {
-        self.writes.end(key);
+    fn finish_dead_letter_write(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        key: &SharePartitionKey,
+        count: usize,
+        records: &mut Vec<CoordinatorRecord>,
+    ) {
+        self.dead_letter_queue.finish(key);
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
-        partition.archiving.written(count);
+        partition.archiving.finish_attempt(count);
         match count {
-            0 => self.writes.queue(key, cx.now + RETRY),
-            _ => records.push(partition.record(key, cx.wall)),
+            0 => self
+                .dead_letter_queue
+                .queue(key, cx.now + DEAD_LETTER_RETRY_DELAY),
+            _ => records.push(partition.next_snapshot(key, cx.wall)),
         }
-        self.wake(key, cx.now);
+        self.schedule_work(key, cx.now);
     }
 
     /// Releases the records whose locks have expired. After a late tick, renews the locks instead.
-    fn tick(&mut self, cx: &At<'_>, records: &mut Vec<Stored>) {
+    fn tick(&mut self, cx: &CoordinatorEnv<'_>, records: &mut Vec<CoordinatorRecord>) {
         while let Some((due, key)) = self.timers.first().cloned()
             && due <= cx.now
         {
             self.timers.pop_first();
-            self.follow_leader(cx, &key);
+            self.check_leader_change(cx, &key);
             // The group may have been reset since, and then has another timer.
             if let Some(partition) = self.partitions.get_mut(&key)
                 && partition.timer == Some(due)
             {
                 partition.timer = None;
-                let settings = &settings(cx, &key);
+                let settings = &share_settings(cx, &key);
                 if cx.is_late(due) {
-                    partition.renew(cx.now, settings);
-                } else if partition.expire(cx.now, settings) {
-                    records.push(partition.record(&key, cx.wall));
+                    partition.renew_all_locks(cx.now, settings);
+                } else if partition.expire_locks(cx.now, settings) {
+                    records.push(partition.next_snapshot(&key, cx.wall));
                 }
-                self.wake(&key, cx.now);
+                self.schedule_work(&key, cx.now);
             }
         }
     }
 }
 
-impl Coordinator for Shares {
+impl Coordinator for ShareCoordinator {
     fn replay(
         &mut self,
-        _cx: &At<'_>,
-        record: &Replayed<'_>,
+        _cx: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let ShareStateKey::Snapshot(key) = ShareStateKey::decode(record.key)? else {
             // This coordinator writes only snapshots, never Kafka's incremental updates.
             return Ok(());
         };
-        let key = Key {
+        let key = SharePartitionKey {
             group: key.group_id.to_owned(),
             topic: key.topic_id,
             partition: key.partition,
@@ -266,46 +297,60 @@ impl Coordinator for Shares {
         match record.value {
             Some(value) => {
                 let value = ShareSnapshotValue::decode(value)?;
-                self.partitions.insert(key, Partition::restore(&value));
+                self.partitions
+                    .insert(key, SharePartitionState::from_snapshot(&value));
             }
             None => drop(self.partitions.remove(&key)),
         }
         Ok(())
     }
 
-    fn replay_marker(&mut self, _marker: &Marker) {}
+    fn replay_marker(&mut self, _marker: &CoordinatorMarker) {}
 
-    fn loaded(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>) {
+    fn loaded(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
         for (key, partition) in &mut self.partitions {
-            partition.tenure.begin(cx.now, settings(cx, key).lock);
+            partition
+                .tenure
+                .begin(cx.now, share_settings(cx, key).lock_duration);
             if !partition.archiving.is_empty() {
-                self.writes.queue(key, cx.now);
+                self.dead_letter_queue.queue(key, cx.now);
             }
         }
-        self.start_writes(cx, effects);
+        self.start_dead_letter_writes(cx, effects);
     }
 
-    fn step(&mut self, cx: &At<'_>, event: Event, effects: &mut Vec<Effect>) {
+    fn step(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        event: CoordinatorEvent,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
         let mut records = Vec::new();
         let mut reply = None;
         match event {
-            Event::Request {
+            CoordinatorEvent::Request {
                 token,
                 request: AnyRequest::Share(request),
             } => {
-                let result = self.request(cx, request, &mut records);
+                let result = self.handle_request(cx, request, &mut records);
                 let result = result.map(AnyReply::Share);
-                reply = Some(Effect::Reply { token, reply: result });
+                reply = Some(CoordinatorEffect::Reply {
+                    token,
+                    reply: result,
+                });
             }
-            Event::Request { token, .. } => {
+            CoordinatorEvent::Request { token, .. } => {
                 let result = Err(Error::InvalidRequest);
-                reply = Some(Effect::Reply { token, reply: result });
+                reply = Some(CoordinatorEffect::Reply {
+                    token,
+                    reply: result,
+                });
             }
-            Event::Tick => self.tick(cx, &mut records),
-            Event::DeadLettersWritten { key, count } => {
-                self.end_write(cx, &key, count, &mut records)
+            CoordinatorEvent::Tick => self.tick(cx, &mut records),
+            CoordinatorEvent::DeadLettersWritten { key, count } => {
+                self.finish_dead_letter_write(cx, &key, count, &mut records)
             }
-            Event::TopicsDeleted(topics) => {
+            CoordinatorEvent::TopicsDeleted(topics) => {
                 let keys = self.partitions.keys();
                 let deleted = keys.filter(|key| topics.contains(&key.topic)).cloned();
                 for key in deleted.collect::<Vec<_>>() {
@@ -315,54 +360,61 @@ impl Coordinator for Shares {
             _ => {}
         }
         if !records.is_empty() {
-            effects.push(Effect::Append {
+            effects.push(CoordinatorEffect::Append {
                 records,
                 producer: None,
             });
         }
         effects.extend(reply);
-        self.start_writes(cx, effects);
+        self.start_dead_letter_writes(cx, effects);
     }
 
-    fn retell(&mut self, cx: &At<'_>, effects: &mut Vec<Effect>) {
+    fn snapshot(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
         let partitions = self.partitions.iter_mut();
-        effects.push(Effect::Append {
-            records: partitions.map(|(key, partition)| partition.record(key, cx.wall)).collect(),
+        effects.push(CoordinatorEffect::Append {
+            records: partitions
+                .map(|(key, partition)| partition.next_snapshot(key, cx.wall))
+                .collect(),
             producer: None,
         });
     }
 
-    fn progress(&self, from: &Bookmark, _topics: &dyn Topics) -> ProgressPage {
-        let first = Key {
+    fn progress(&self, from: &ProgressCursor, _topics: &dyn TopicCatalog) -> ProgressPage {
+        let first = SharePartitionKey {
             group: from.group.clone(),
             topic: from.topic_id,
             partition: from.partition,
         };
         let mut rest = self.partitions.range(first..);
-        let rows = rest.by_ref().take(PAGE_STEPS).map(|(key, partition)| {
-            let position = partition.position();
-            Progress {
-                group: key.group.as_str().into(),
-                members: None,
-                topic: key.topic,
-                partition: PartitionIndex(key.partition),
-                offset: Some(position.start),
-                committed_at: None,
-                done: u64::try_from(position.done).unwrap_or(0),
-            }
-        });
+        let rows = rest
+            .by_ref()
+            .take(PROGRESS_PAGE_STEPS)
+            .map(|(key, partition)| {
+                let position = partition.position();
+                GroupPartitionProgress {
+                    group: key.group.as_str().into(),
+                    member_count: None,
+                    topic: key.topic,
+                    partition: PartitionIndex(key.partition),
+                    offset: Some(position.start),
+                    committed_at: None,
+                    completed_count: u64::try_from(position.completed_count).unwrap_or(0),
+                }
+            });
         let rows = rows.collect();
-        let next = rest.next().map(|(key, _)| Bookmark {
+        let next = rest.next().map(|(key, _)| ProgressCursor {
             group: key.group.clone(),
             topic_id: key.topic,
             partition: key.partition,
-            ..Bookmark::default()
+            ..ProgressCursor::default()
         });
         ProgressPage { rows, next }
     }
 
     fn deadline(&self) -> Option<Monotonic> {
         let lock = self.timers.first().map(|(due, _)| *due);
-        lock.into_iter().chain(self.writes.deadline()).min()
+        lock.into_iter()
+            .chain(self.dead_letter_queue.deadline())
+            .min()
     }
 }

@@ -9,14 +9,14 @@ use corelog_base::{LeaderEpoch, Monotonic};
 
 /// Tracks the changes of leader and coordinator that end a share partition's locks.
 #[derive(Default)]
-pub(super) struct Tenure/*>LeaderTenure*/ {
+pub(super) struct LeaderTenure {
     /// The highest leader epoch of the partition that this coordinator has observed.
     epoch: Option<LeaderEpoch>,
     /// The time until which a member may still rely on a lock from before the last change.
     earlier_locks_end: Option<Monotonic>,
 }
 
-impl Tenure {
+impl LeaderTenure {
     /// Starts a grace period of one lock duration, after a load or a change of leader.
     pub(super) fn begin(&mut self, now: Monotonic, lock_duration: Duration) {
         self.earlier_locks_end = Some(now + lock_duration);
@@ -25,7 +25,7 @@ impl Tenure {
     /// Records the partition's leader epoch. Returns whether it is higher than one that was
     /// observed before.
     #[must_use]
-    pub(super) fn hear/*>observe_leader_epoch*/(&mut self, epoch: Option<LeaderEpoch>) -> bool {
+    pub(super) fn observe_leader_epoch(&mut self, epoch: Option<LeaderEpoch>) -> bool {
         let is_new = self.epoch.is_some() && epoch > self.epoch;
         self.epoch = self.epoch.max(epoch);
         is_new
@@ -33,7 +33,7 @@ impl Tenure {
 
     /// Returns whether a member may have lost an unexpired lock in a change of leader or
     /// coordinator.
-    pub(super) fn is_young/*>is_in_grace_period*/(&self, now: Monotonic) -> bool {
+    pub(super) fn is_in_grace_period(&self, now: Monotonic) -> bool {
         Some(now) < self.earlier_locks_end
     }
 }

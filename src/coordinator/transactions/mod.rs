@@ -19,5 +19,5 @@ mod transaction;
 mod transactions_test;
 
 pub use crate::api::transactions::*;
-pub use state::Transactions;
-pub use transaction::STATES;
+pub use state::TransactionCoordinator;
+pub use transaction::TXN_STATE_NAMES;

@@ -12,19 +12,19 @@ use std::time::Duration;
 
 use corelog_base::Random;
 
-use super::testing::{Bench, add, end, producer};
-use super::transaction::{EPOCH_MAX, Transaction};
+use super::testing::{TxnHarness, add, end, producer};
+use super::transaction::{CLIENT_EPOCH_MAX, TxnMetadata};
 use super::*;
-use crate::{Error, Producer, Token};
+use crate::{CoordinatorToken, Error, ProducerIdAndEpoch};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// The number of steps per run.
 const STEPS: u64 = 400;
 
 /// A request for which a client has no reply yet.
-struct Asked/*>PendingRequest*/ {
-    token: Token,
-    request: Request,
+struct PendingRequest {
+    token: CoordinatorToken,
+    request: TxnRequest,
 }
 
 /// A client with a transactional id. It competes with the others that have the same id.
@@ -32,15 +32,15 @@ struct Client {
     id: String,
     /// A unique number, which changes with each restart of the client.
     incarnation: u64,
-    producer: Option<Producer>,
-    asked/*>pending*/: Option<Asked>,
+    producer: Option<ProducerIdAndEpoch>,
+    pending: Option<PendingRequest>,
     /// The number of the open transaction.
     open: Option<u64>,
 }
 
 /// The state of one producer in one partition.
 #[derive(Default)]
-struct Written/*>ModelProducerState*/ {
+struct ModelProducerState {
     epoch: i16,
     /// Transactions with records that no marker has ended.
     open: Vec<u64>,
@@ -48,15 +48,15 @@ struct Written/*>ModelProducerState*/ {
 
 /// A model of the partitions to which transactions write.
 #[derive(Default)]
-struct Partitioned/*>ModelPartitions*/ {
-    producers: BTreeMap<(i64, i32), Written>,
+struct ModelPartitions {
+    producers: BTreeMap<(i64, i32), ModelProducerState>,
     /// Whether each transaction has committed, once for each of its partitions.
-    ends/*>outcomes*/: BTreeMap<u64, Vec<bool>>,
+    outcomes: BTreeMap<u64, Vec<bool>>,
 }
 
-impl Partitioned {
+impl ModelPartitions {
     /// Appends a record of a transaction. Returns false if a marker has fenced the producer.
-    fn write(&mut self, producer: Producer, index: i32, transaction: u64) -> bool {
+    fn write(&mut self, producer: ProducerIdAndEpoch, index: i32, transaction: u64) -> bool {
         let state = self.producers.entry((producer.id.0, index)).or_default();
         if producer.epoch.0 < state.epoch {
             return false;
@@ -68,7 +68,7 @@ impl Partitioned {
         true
     }
 
-    fn end/*>apply_markers*/(&mut self, markers: &Mark) {
+    fn apply_markers(&mut self, markers: &PendingMarkers) {
         for index in markers.partitions.values().flatten() {
             let key = (markers.producer.id.0, *index);
             let state = self.producers.entry(key).or_default();
@@ -76,11 +76,11 @@ impl Partitioned {
             if epoch < state.epoch {
                 continue;
             }
-            let same = markers.protocol == Protocol::Epochs && epoch == state.epoch;
+            let same = markers.protocol == TxnProtocol::EpochPerTransaction && epoch == state.epoch;
             assert!(!same || state.open.is_empty(), "a marker that is refused");
             state.epoch = epoch;
             for transaction in std::mem::take(&mut state.open) {
-                let ends = self.ends.entry(transaction).or_default();
+                let ends = self.outcomes.entry(transaction).or_default();
                 ends.push(markers.committed);
             }
         }
@@ -88,29 +88,29 @@ impl Partitioned {
 }
 
 /// One seeded run: a coordinator, its clients and their partitions.
-struct Life/*>RandomRun*/ {
-    protocol: Protocol,
+struct RandomRun {
+    protocol: TxnProtocol,
     random: Random,
-    bench/*>harness*/: Bench,
+    harness: TxnHarness,
     clients: Vec<Client>,
-    partitioned/*>partitions*/: Partitioned,
+    partitions: ModelPartitions,
     /// The transactions whose end was confirmed to a client, and whether they committed.
-    told/*>confirmed*/: Vec<(u64, bool)>,
+    confirmed: Vec<(u64, bool)>,
     /// The incarnation that received each producer id and epoch.
-    given/*>owners*/: BTreeMap<Producer, u64>,
+    owners: BTreeMap<ProducerIdAndEpoch, u64>,
     /// The last number that an incarnation or a transaction has got.
-    count/*>last_number*/: u64,
+    last_number: u64,
 }
 
-impl Life {
-    fn new(seed: u64, protocol: Protocol) -> Self {
+impl RandomRun {
+    fn new(seed: u64, protocol: TxnProtocol) -> Self {
         let mut random = Random::new(seed);
-        let mut harness = Bench::new();
+        let mut harness = TxnHarness::new();
         for (id, owner) in [("id0", 1), ("id1", 2)] {
             if random.chance(500) {
                 let epochs = i16::try_from(random.below(12)).unwrap();
-                let used = Transaction::new(producer(owner, EPOCH_MAX - epochs));
-                harness.log.push(super::records::stored(id, &used));
+                let used = TxnMetadata::new(producer(owner, CLIENT_EPOCH_MAX - epochs));
+                harness.log.push(super::records::encode_state(id, &used));
             }
         }
         harness.reload();
@@ -118,74 +118,74 @@ impl Life {
             id: format!("id{}", client_index % 2),
             incarnation: client_index,
             producer: None,
-            asked: None,
+            pending: None,
             open: None,
         };
         Self {
             protocol,
             random,
-            bench: harness,
+            harness,
             clients: (0..4).map(client).collect(),
-            partitioned: Partitioned::default(),
-            told: Vec::new(),
-            given: BTreeMap::new(),
-            count: 4,
+            partitions: ModelPartitions::default(),
+            confirmed: Vec::new(),
+            owners: BTreeMap::new(),
+            last_number: 4,
         }
     }
 
     fn step(&mut self) {
         let client_index = usize::try_from(self.random.below(4)).unwrap();
         match self.random.below(1000) {
-            0..600 => self.act(client_index),
+            0..600 => self.send_request(client_index),
             600..850 => self.deliver(),
             850..960 => {
                 let wait = self.random.below(40_000);
-                self.bench.pass(Duration::from_millis(wait));
+                self.harness.advance(Duration::from_millis(wait));
             }
-            960..965 => self.bench.pass(HOUR * 24 * 8),
+            960..965 => self.harness.advance(HOUR * 24 * 8),
             _ => {
-                self.bench.reload();
+                self.harness.reload();
                 // A waiting client gets no reply, and retries or gives up.
                 for client in &mut self.clients {
-                    if client.asked.is_some() && self.random.chance(500) {
-                        client.forget();
+                    if client.pending.is_some() && self.random.chance(500) {
+                        client.reset();
                     }
                 }
             }
         }
         for client_index in 0..self.clients.len() {
-            self.hear(client_index);
+            self.receive_reply(client_index);
         }
     }
 
-    fn act/*>send_request*/(&mut self, client_index: usize) {
+    fn send_request(&mut self, client_index: usize) {
         let client = &self.clients[client_index];
-        let request = match &client.asked {
+        let request = match &client.pending {
             // The reply was lost, or takes too long.
             Some(pending) if self.random.chance(200) => pending.request.clone(),
             Some(_) => return,
-            None => self.wish(client_index),
+            None => self.choose_request(client_index),
         };
-        let token = self.bench.send(request.clone());
-        self.clients[client_index].asked = Some(Asked { token, request });
+        let token = self.harness.send(request.clone());
+        self.clients[client_index].pending = Some(PendingRequest { token, request });
     }
 
     /// Chooses a client's next request.
-    fn wish/*>choose_request*/(&mut self, client_index: usize) -> Request {
+    fn choose_request(&mut self, client_index: usize) -> TxnRequest {
         let client = &mut self.clients[client_index];
         let protocol = self.protocol;
         let choice = self.random.below(20);
         let Some(producer) = client.producer.filter(|_| choice > 0) else {
             // The client restarts as a new incarnation.
-            self.count += 1;
-            client.incarnation = self.count;
-            client.forget();
-            return self.bench.init_request(&client.id, None);
+            self.last_number += 1;
+            client.incarnation = self.last_number;
+            client.reset();
+            return self.harness.init_request(&client.id, None);
         };
         match choice {
-            1 => self.bench.init_request(&client.id, Some(producer)),
+            1 => self.harness.init_request(&client.id, Some(producer)),
             2..8 if client.open.is_some() => {
-                let fresh = Some(self.bench.fresh());
+                let fresh = Some(self.harness.next_producer_id());
                 end(&client.id, producer, protocol, choice < 7, fresh)
             }
             _ => {
@@ -198,139 +198,147 @@ impl Life {
     /// Delivers the markers of one transaction. The coordinator sometimes gets the report twice, or
     /// later.
     fn deliver(&mut self) {
-        if self.bench.marks.is_empty() {
+        if self.harness.markers.is_empty() {
             return;
         }
-        let index = self.random.below(self.bench.marks.len() as u64);
+        let index = self.random.below(self.harness.markers.len() as u64);
         let index = usize::try_from(index).unwrap();
-        let markers = self.bench.marks[index].clone();
-        self.partitioned.end(&markers);
+        let markers = self.harness.markers[index].clone();
+        self.partitions.apply_markers(&markers);
         if self.random.chance(200) {
             return;
         }
-        self.bench.marks.remove(index);
-        self.bench.delivered(&markers);
+        self.harness.markers.remove(index);
+        self.harness.report_written(&markers);
         if self.random.chance(200) {
-            self.bench.delivered(&markers);
+            self.harness.report_written(&markers);
         }
     }
 
-    fn hear/*>receive_reply*/(&mut self, client_index: usize) {
+    fn receive_reply(&mut self, client_index: usize) {
         let client = &mut self.clients[client_index];
-        let Some(token) = client.asked.as_ref().map(|pending| pending.token) else {
+        let Some(token) = client.pending.as_ref().map(|pending| pending.token) else {
             return;
         };
-        let Some(reply) = self.bench.answers.remove(&token) else {
+        let Some(reply) = self.harness.replies.remove(&token) else {
             return;
         };
-        let pending = client.asked.take().expect("the request is pending");
+        let pending = client.pending.take().expect("the request is pending");
         match (pending.request, reply) {
-            (Request::Init(_), Ok(Reply::Producer(producer))) => {
+            (TxnRequest::InitProducer(_), Ok(TxnReply::Producer(producer))) => {
                 client.open = None;
-                self.give(client_index, producer);
+                self.assign_producer(client_index, producer);
             }
-            (Request::Add(add), Ok(_)) => self.write(client_index, &add),
-            (Request::End(end), Ok(Reply::Producer(next))) => {
+            (TxnRequest::AddPartitions(add), Ok(_)) => self.write(client_index, &add),
+            (TxnRequest::End(end), Ok(TxnReply::Producer(next))) => {
                 let ended = client.open.take().expect("only what is open is ended");
-                self.told.push((ended, end.committed));
-                self.give(client_index, next);
+                self.confirmed.push((ended, end.committed));
+                self.assign_producer(client_index, next);
             }
             (_, Err(Error::ConcurrentTransactions)) => {}
             // Some clients keep their producer id and epoch, and most restart.
             (_, Err(_)) if self.random.chance(300) => client.open = None,
-            (_, Err(_)) => client.forget(),
+            (_, Err(_)) => client.reset(),
             (_, Ok(other)) => panic!("an answer to something else: {other:?}"),
         }
     }
 
-    fn give/*>assign_producer*/(&mut self, client_index: usize, producer: Producer) {
+    fn assign_producer(&mut self, client_index: usize, producer: ProducerIdAndEpoch) {
         let client = &mut self.clients[client_index];
         client.producer = Some(producer);
-        assert!((0..=EPOCH_MAX).contains(&producer.epoch.0), "{producer:?}");
-        let owner = *self.given.entry(producer).or_insert(client.incarnation);
+        assert!(
+            (0..=CLIENT_EPOCH_MAX).contains(&producer.epoch.0),
+            "{producer:?}"
+        );
+        let owner = *self.owners.entry(producer).or_insert(client.incarnation);
         assert_eq!(owner, client.incarnation, "{producer:?} has two owners");
     }
 
     /// Writes a first batch to a partition, which the broker verifies before the append.
-    fn write(&mut self, client_index: usize, add: &Add) {
+    fn write(&mut self, client_index: usize, add: &AddPartitionsParams) {
         let client = &mut self.clients[client_index];
-        let id = add.id.clone();
+        let id = add.transactional_id.clone();
         let producer = add.producer;
         for index in add.partitions.values().flatten() {
             let partitions = vec![("t".to_owned(), *index)];
             let id = id.clone();
-            let verify = Request::Verify(Verify {
-                id,
+            let verify = TxnRequest::Verify(VerifyPartitionsParams {
+                transactional_id: id,
                 producer,
                 partitions,
             });
-            let token = self.bench.send(verify);
-            let verified = self.bench.answers.remove(&token);
-            if verified != Some(Ok(Reply::Partitions(vec![Ok(())]))) {
+            let token = self.harness.send(verify);
+            let verified = self.harness.replies.remove(&token);
+            if verified != Some(Ok(TxnReply::Partitions(vec![Ok(())]))) {
                 continue;
             }
-            self.count += 1;
-            let transaction = *client.open.get_or_insert(self.count);
-            if !self.partitioned.write(producer, *index, transaction) {
-                client.forget();
+            self.last_number += 1;
+            let transaction = *client.open.get_or_insert(self.last_number);
+            if !self.partitions.write(producer, *index, transaction) {
+                client.reset();
                 return;
             }
         }
     }
 
     /// Ends every transaction, and asserts that a new producer can commit.
-    fn heal/*>finish_all*/(&mut self) {
+    fn finish_all(&mut self) {
         for id in ["id0", "id1"] {
             let mut producer = Err(Error::ConcurrentTransactions);
             while producer == Err(Error::ConcurrentTransactions) {
-                while !self.bench.marks.is_empty() {
+                while !self.harness.markers.is_empty() {
                     self.deliver();
                 }
-                self.bench.pass(Duration::from_secs(61));
-                let request = self.bench.init_request(id, None);
-                let token = self.bench.send(request);
-                while !self.bench.marks.is_empty() {
+                self.harness.advance(Duration::from_secs(61));
+                let request = self.harness.init_request(id, None);
+                let token = self.harness.send(request);
+                while !self.harness.markers.is_empty() {
                     self.deliver();
                 }
-                let reply = self.bench.answers.remove(&token).expect("it is answered");
+                let reply = self.harness.replies.remove(&token).expect("it is answered");
                 producer = reply.map(super::testing::producer_of);
             }
             let producer = producer.expect("alive");
-            self.bench.add(id, producer, self.protocol).expect("alive");
-            let ended = self.bench.end(id, producer, self.protocol, true);
+            self.harness
+                .add(id, producer, self.protocol)
+                .expect("alive");
+            let ended = self.harness.end(id, producer, self.protocol, true);
             ended.expect("alive");
-            assert_eq!(self.bench.state(id), "CompleteCommit");
+            assert_eq!(self.harness.state(id), "CompleteCommit");
         }
     }
 
     fn check(&self) {
-        for ((producer, index), state) in &self.partitioned.producers {
+        for ((producer, index), state) in &self.partitions.producers {
             let open = &state.open;
             assert!(open.is_empty(), "{open:?} of {producer} hangs in {index}");
         }
-        for (transaction, ends) in &self.partitioned.ends {
+        for (transaction, ends) in &self.partitions.outcomes {
             let same = ends.iter().all(|end| *end == ends[0]);
             assert!(same, "{transaction} is torn: {ends:?}");
         }
-        for (transaction, committed) in &self.told {
-            let ends = &self.partitioned.ends[transaction];
-            assert_eq!(ends[0], *committed, "{transaction} ended otherwise than confirmed");
+        for (transaction, committed) in &self.confirmed {
+            let ends = &self.partitions.outcomes[transaction];
+            assert_eq!(
+                ends[0], *committed,
+                "{transaction} ended otherwise than confirmed"
+            );
         }
     }
 }
 
 impl Client {
-    fn forget/*>reset*/(&mut self) {
+    fn reset(&mut self) {
         self.producer = None;
-        self.asked = None;
+        self.pending = None;
         self.open = None;
     }
 }
 
 /// Prints the seed if the test panics.
-struct Seed/*>SeedReporter*/(u64, Protocol);
+struct SeedReporter(u64, TxnProtocol);
 
-impl Drop for Seed {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}, {:?}", self.0, self.1);
@@ -339,20 +347,20 @@ impl Drop for Seed {
 }
 
 #[test]
-fn a_random_life_keeps_what_was_told/*>a_random_run_keeps_every_confirmed_outcome*/() {
+fn a_random_run_keeps_every_confirmed_outcome() {
     for seed in 0..120 {
-        for protocol in [Protocol::Epochs, Protocol::Classic] {
-            let _seed = Seed(seed, protocol);
-            let mut run = Life::new(seed, protocol);
+        for protocol in [TxnProtocol::EpochPerTransaction, TxnProtocol::Classic] {
+            let _seed = SeedReporter(seed, protocol);
+            let mut run = RandomRun::new(seed, protocol);
             for step in 0..STEPS {
                 run.step();
                 if step % 40 == 0 {
-                    run.bench.check_replay();
+                    run.harness.check_replay();
                 }
             }
-            run.heal();
+            run.finish_all();
             run.check();
-            run.bench.check_replay();
+            run.harness.check_replay();
         }
     }
 }

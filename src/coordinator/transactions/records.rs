@@ -7,18 +7,18 @@ use corelog_wire::kafka::internal::{
     TransactionLogKey, TransactionLogPartitions, TransactionLogValue,
 };
 
-use super::Protocol;
-use super::transaction::{EPOCH_MAX, Phase, Transaction};
-use crate::{Producer, Stored};
+use super::TxnProtocol;
+use super::transaction::{CLIENT_EPOCH_MAX, TxnMetadata, TxnPhase};
+use crate::{CoordinatorRecord, ProducerIdAndEpoch};
 
 /// The version of a record's value, which Kafka writes from transaction version 1 on.
 const VALUE_VERSION: i16 = 1;
 /// The transaction version from which each transaction has its own epoch.
-const VERSION_OF_EPOCHS/*>KIP_890_TRANSACTION_VERSION*/: i16 = 2;
-const NO_ID/*>NO_PRODUCER_ID*/: i64 = -1;
-const NO_EPOCH/*>NO_PRODUCER_EPOCH*/: i16 = -1;
+const KIP_890_TRANSACTION_VERSION: i16 = 2;
+const NO_PRODUCER_ID: i64 = -1;
+const NO_PRODUCER_EPOCH: i16 = -1;
 
-fn key/*>record_key*/(id: &str) -> bytes::Bytes {
+fn record_key(id: &str) -> bytes::Bytes {
     let key = TransactionLogKey {
         transactional_id: id,
     };
@@ -26,63 +26,65 @@ fn key/*>record_key*/(id: &str) -> bytes::Bytes {
 }
 
 /// Returns the record that deletes a transactional id.
-pub(super) fn gone/*>tombstone*/(id: &str) -> Stored {
-    Stored {
-        key: key(id),
+pub(super) fn tombstone(id: &str) -> CoordinatorRecord {
+    CoordinatorRecord {
+        key: record_key(id),
         value: None,
     }
 }
 
 /// Returns the record with the whole state of a transactional id.
-pub(super) fn stored/*>encode_state*/(id: &str, transaction: &Transaction) -> Stored {
+pub(super) fn encode_state(id: &str, transaction: &TxnMetadata) -> CoordinatorRecord {
     let topics = transaction.partitions.iter();
     let partitions = topics.map(|(topic, indexes)| TransactionLogPartitions {
         topic,
         partition_ids: indexes.iter().copied().collect(),
     });
-    let has_partitions = !matches!(transaction.phase, Phase::Empty);
-    let encode_id = |id: Option<ProducerId>| id.map_or(NO_ID, |id| id.0);
+    let has_partitions = !matches!(transaction.phase, TxnPhase::Empty);
+    let encode_id = |id: Option<ProducerId>| id.map_or(NO_PRODUCER_ID, |id| id.0);
     let value = TransactionLogValue {
         producer_id: transaction.producer.id.0,
         producer_epoch: transaction.producer.epoch.0,
         transaction_timeout_ms: transaction.timeout_ms,
-        transaction_status: status(transaction.phase),
+        transaction_status: encode_status(transaction.phase),
         transaction_partitions: has_partitions.then(|| partitions.collect()),
-        transaction_last_update_timestamp_ms: transaction.updated.0,
-        transaction_start_timestamp_ms: transaction.started.0,
-        previous_producer_id: encode_id(transaction.previous),
-        next_producer_id: encode_id(transaction.next),
+        transaction_last_update_timestamp_ms: transaction.updated_at.0,
+        transaction_start_timestamp_ms: transaction.started_at.0,
+        previous_producer_id: encode_id(transaction.previous_producer_id),
+        next_producer_id: encode_id(transaction.next_producer_id),
         client_transaction_version: match transaction.protocol {
-            Protocol::Classic => 0,
-            Protocol::Epochs => VERSION_OF_EPOCHS,
+            TxnProtocol::Classic => 0,
+            TxnProtocol::EpochPerTransaction => KIP_890_TRANSACTION_VERSION,
         },
-        next_producer_epoch: match transaction.next {
+        next_producer_epoch: match transaction.next_producer_id {
             Some(_) => 0,
-            None => NO_EPOCH,
+            None => NO_PRODUCER_EPOCH,
         },
-        last_producer_epoch: transaction.last_epoch.map_or(NO_EPOCH, |epoch| epoch.0),
+        last_producer_epoch: transaction
+            .last_epoch
+            .map_or(NO_PRODUCER_EPOCH, |epoch| epoch.0),
     };
     let value = value.encode(VALUE_VERSION);
-    Stored {
-        key: key(id),
+    CoordinatorRecord {
+        key: record_key(id),
         value: Some(value.expect("the fields of requests fit into a record")),
     }
 }
 
 /// Restores the state of a transactional id from its record. Returns `None` if the id has expired.
-pub(super) fn restored/*>decode_state*/(value: &TransactionLogValue<'_>) -> Option<Transaction> {
+pub(super) fn decode_state(value: &TransactionLogValue<'_>) -> Option<TxnMetadata> {
     let decode_id = |id: i64| (id >= 0).then_some(ProducerId(id));
-    let mut transaction = Transaction::new(Producer {
+    let mut transaction = TxnMetadata::new(ProducerIdAndEpoch {
         id: ProducerId(value.producer_id),
         epoch: ProducerEpoch(value.producer_epoch),
     });
-    transaction.phase = phase(value.transaction_status)?;
-    transaction.previous = decode_id(value.previous_producer_id);
-    transaction.next = decode_id(value.next_producer_id);
+    transaction.phase = decode_status(value.transaction_status)?;
+    transaction.previous_producer_id = decode_id(value.previous_producer_id);
+    transaction.next_producer_id = decode_id(value.next_producer_id);
     transaction.timeout_ms = value.transaction_timeout_ms;
     transaction.protocol = match value.client_transaction_version {
-        VERSION_OF_EPOCHS.. => Protocol::Epochs,
-        _ => Protocol::Classic,
+        KIP_890_TRANSACTION_VERSION.. => TxnProtocol::EpochPerTransaction,
+        _ => TxnProtocol::Classic,
     };
     for topic in value.transaction_partitions.iter().flat_map(|t| t.iter()) {
         let indexes: BTreeSet<i32> = topic.partition_ids.iter().collect_tree();
@@ -90,14 +92,14 @@ pub(super) fn restored/*>decode_state*/(value: &TransactionLogValue<'_>) -> Opti
             .partitions
             .insert(topic.topic.to_owned(), indexes);
     }
-    transaction.started = TimestampMs(value.transaction_start_timestamp_ms);
-    transaction.updated = TimestampMs(value.transaction_last_update_timestamp_ms);
-    transaction.last_epoch = last_epoch(value, &transaction);
+    transaction.started_at = TimestampMs(value.transaction_start_timestamp_ms);
+    transaction.updated_at = TimestampMs(value.transaction_last_update_timestamp_ms);
+    transaction.last_epoch = decode_last_epoch(value, &transaction);
     if value.producer_epoch < 0 {
         // A log may hold an epoch that has overflowed. Partitions then have the highest epoch, and
         // accept a marker with it under the classic protocol.
         transaction.producer.epoch = ProducerEpoch(i16::MAX);
-        transaction.protocol = Protocol::Classic;
+        transaction.protocol = TxnProtocol::Classic;
     }
     Some(transaction)
 }
@@ -106,29 +108,36 @@ pub(super) fn restored/*>decode_state*/(value: &TransactionLogValue<'_>) -> Opti
 ///
 /// Not every record has it. For a transaction that has ended under KIP-890 it is derived, because
 /// the producer may have missed the reply with its new epoch.
-fn last_epoch/*>decode_last_epoch*/(value: &TransactionLogValue<'_>, transaction: &Transaction) -> Option<ProducerEpoch> {
+fn decode_last_epoch(
+    value: &TransactionLogValue<'_>,
+    transaction: &TxnMetadata,
+) -> Option<ProducerEpoch> {
     let ended = matches!(
         transaction.phase,
-        Phase::Prepared { .. } | Phase::Complete { .. }
+        TxnPhase::Prepared { .. } | TxnPhase::Complete { .. }
     );
     let last = match (value.last_producer_epoch, value.producer_epoch) {
-        (NO_EPOCH, _) if !ended || transaction.protocol == Protocol::Classic => return None,
-        (NO_EPOCH, 0) => transaction.previous.map_or(NO_EPOCH, |_| EPOCH_MAX),
-        (NO_EPOCH, epoch) => epoch.saturating_sub(1),
+        (NO_PRODUCER_EPOCH, _) if !ended || transaction.protocol == TxnProtocol::Classic => {
+            return None;
+        }
+        (NO_PRODUCER_EPOCH, 0) => transaction
+            .previous_producer_id
+            .map_or(NO_PRODUCER_EPOCH, |_| CLIENT_EPOCH_MAX),
+        (NO_PRODUCER_EPOCH, epoch) => epoch.saturating_sub(1),
         (stored, _) => stored,
     };
     (last >= 0).then_some(ProducerEpoch(last))
 }
 
 /// Returns Kafka's number for the state of a transaction.
-fn status/*>encode_status*/(phase: Phase) -> i8 {
+fn encode_status(phase: TxnPhase) -> i8 {
     match phase {
-        Phase::Empty => 0,
-        Phase::Ongoing => 1,
-        Phase::Prepared { committed: true } => 2,
-        Phase::Prepared { committed: false } => 3,
-        Phase::Complete { committed: true } => 4,
-        Phase::Complete { committed: false } => 5,
+        TxnPhase::Empty => 0,
+        TxnPhase::Ongoing => 1,
+        TxnPhase::Prepared { committed: true } => 2,
+        TxnPhase::Prepared { committed: false } => 3,
+        TxnPhase::Complete { committed: true } => 4,
+        TxnPhase::Complete { committed: false } => 5,
     }
 }
 
@@ -136,14 +145,14 @@ fn status/*>encode_status*/(phase: Phase) -> i8 {
 /// for unknown numbers.
 ///
 /// 7 is Kafka's transient `PrepareEpochFence`. It is never written here, and is read as ongoing.
-fn phase/*>decode_status*/(status: i8) -> Option<Phase> {
+fn decode_status(status: i8) -> Option<TxnPhase> {
     Some(match status {
-        0 => Phase::Empty,
-        1 | 7 => Phase::Ongoing,
-        2 => Phase::Prepared { committed: true },
-        3 => Phase::Prepared { committed: false },
-        4 => Phase::Complete { committed: true },
-        5 => Phase::Complete { committed: false },
+        0 => TxnPhase::Empty,
+        1 | 7 => TxnPhase::Ongoing,
+        2 => TxnPhase::Prepared { committed: true },
+        3 => TxnPhase::Prepared { committed: false },
+        4 => TxnPhase::Complete { committed: true },
+        5 => TxnPhase::Complete { committed: false },
         _ => return None,
     })
 }

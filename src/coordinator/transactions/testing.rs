@@ -9,37 +9,38 @@ use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 use super::*;
 use crate::testing::NoTopics;
 use crate::{
-    At, Coordinator, Effect, Event, Producer, Replayed, Reply as AnyReply, Request as AnyRequest,
-    Result, Settings, Stored, Token,
+    Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorRecord,
+    CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest, CoordinatorSettings,
+    CoordinatorToken, ProducerIdAndEpoch, ReplayedRecord, Result,
 };
 
 /// A transaction coordinator with a simulated host.
-pub(super) struct Bench/*>TxnHarness*/ {
-    pub(super) transactions: Transactions,
-    pub(super) settings: Settings,
+pub(super) struct TxnHarness {
+    pub(super) transactions: TransactionCoordinator,
+    pub(super) settings: CoordinatorSettings,
     pub(super) now: Monotonic,
     /// The time by which the steady clock lags behind the wall clock.
     pub(super) behind_ms: i64,
-    pub(super) log: Vec<Stored>,
+    pub(super) log: Vec<CoordinatorRecord>,
     /// The markers that are not delivered yet.
-    pub(super) marks/*>markers*/: Vec<Mark>,
-    pub(super) answers/*>replies*/: BTreeMap<Token, Result<Reply>>,
-    next/*>last_token*/: u64,
-    fresh/*>last_producer_id*/: i64,
+    pub(super) markers: Vec<PendingMarkers>,
+    pub(super) replies: BTreeMap<CoordinatorToken, Result<TxnReply>>,
+    last_token: u64,
+    last_producer_id: i64,
 }
 
-impl Bench {
+impl TxnHarness {
     pub(super) fn new() -> Self {
         let mut harness = Self {
-            transactions: Transactions::default(),
-            settings: Settings::default(),
+            transactions: TransactionCoordinator::default(),
+            settings: CoordinatorSettings::default(),
             now: Monotonic(1_000_000_000),
             behind_ms: 0,
             log: Vec::new(),
-            marks: Vec::new(),
-            answers: BTreeMap::new(),
-            next: 0,
-            fresh: 1000,
+            markers: Vec::new(),
+            replies: BTreeMap::new(),
+            last_token: 0,
+            last_producer_id: 1000,
         };
         harness.reload();
         harness
@@ -49,28 +50,33 @@ impl Bench {
         TimestampMs(i64::try_from(self.now.0 / 1_000_000).unwrap())
     }
 
-    fn with/*>run_step*/(&mut self, step: impl FnOnce(&mut Transactions, &At<'_>, &mut Vec<Effect>)) {
+    fn run_step(
+        &mut self,
+        step: impl FnOnce(&mut TransactionCoordinator, &CoordinatorEnv<'_>, &mut Vec<CoordinatorEffect>),
+    ) {
         let mut effects = Vec::new();
-        let cx = At {
+        let cx = CoordinatorEnv {
             now: self.now,
             wall: self.wall(),
             steady: TimestampMs(self.wall().0 - self.behind_ms),
-            permitted: TimestampMs(self.wall().0 - self.behind_ms),
+            deletion_time: TimestampMs(self.wall().0 - self.behind_ms),
             topics: &NoTopics,
             settings: &self.settings,
         };
         step(&mut self.transactions, &cx, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Append { records, .. } => self.log.extend(records),
-                Effect::DeadLetters(_) => panic!("transactions have no dead letters"),
-                Effect::Mark(mark) => self.marks.push(mark),
-                Effect::Reply { token, reply } => {
+                CoordinatorEffect::Append { records, .. } => self.log.extend(records),
+                CoordinatorEffect::WriteDeadLetters(_) => {
+                    panic!("transactions have no dead letters")
+                }
+                CoordinatorEffect::WriteMarkers(mark) => self.markers.push(mark),
+                CoordinatorEffect::Reply { token, reply } => {
                     let reply = reply.map(|reply| match reply {
                         AnyReply::Transaction(reply) => reply,
                         _ => panic!("an answer of another coordinator"),
                     });
-                    let before = self.answers.insert(token, reply);
+                    let before = self.replies.insert(token, reply);
                     assert!(before.is_none(), "a request is answered once");
                 }
             }
@@ -80,12 +86,12 @@ impl Bench {
     /// Replaces the coordinator with one that is loaded from the stored records. Undelivered
     /// markers are lost.
     pub(super) fn reload(&mut self) {
-        self.marks.clear();
-        self.answers.clear();
-        let mut next = Transactions::default();
+        self.markers.clear();
+        self.replies.clear();
+        let mut next = TransactionCoordinator::default();
         self.replay(&self.log, &mut next);
         self.transactions = next;
-        self.with(|transactions, cx, effects| transactions.loaded(cx, effects));
+        self.run_step(|transactions, cx, effects| transactions.loaded(cx, effects));
     }
 
     /// Asserts that the stored records restore the same state, also after compaction and from a
@@ -99,40 +105,44 @@ impl Bench {
         indexes.sort_unstable();
         let compacted = indexes.into_iter().map(|index| &self.log[index]);
         for log in [self.log.iter().collect::<Vec<_>>(), compacted.collect()] {
-            let mut other = Transactions::default();
+            let mut other = TransactionCoordinator::default();
             self.replay(log, &mut other);
             assert_eq!(other.states(), self.transactions.states());
-            let mut third = Transactions::default();
-            self.replay(&self.retold(&mut other), &mut third);
+            let mut third = TransactionCoordinator::default();
+            self.replay(&self.snapshot_of(&mut other), &mut third);
             assert_eq!(third.states(), other.states());
         }
     }
 
-    fn retold/*>snapshot_of*/(&self, other: &mut Transactions) -> Vec<Stored> {
+    fn snapshot_of(&self, other: &mut TransactionCoordinator) -> Vec<CoordinatorRecord> {
         let mut effects = Vec::new();
-        other.retell(&self.at(), &mut effects);
+        other.snapshot(&self.step_env(), &mut effects);
         let appended = effects.into_iter().flat_map(|effect| match effect {
-            Effect::Append { records, .. } => records,
+            CoordinatorEffect::Append { records, .. } => records,
             _ => panic!("a snapshot only appends"),
         });
         appended.collect()
     }
 
-    fn at/*>step_env*/(&self) -> At<'_> {
-        At {
+    fn step_env(&self) -> CoordinatorEnv<'_> {
+        CoordinatorEnv {
             now: self.now,
             wall: self.wall(),
             steady: self.wall(),
-            permitted: self.wall(),
+            deletion_time: self.wall(),
             topics: &NoTopics,
             settings: &self.settings,
         }
     }
 
-    fn replay<'a>(&self, log: impl IntoIterator<Item = &'a Stored>, into: &mut Transactions) {
-        let cx = self.at();
+    fn replay<'a>(
+        &self,
+        log: impl IntoIterator<Item = &'a CoordinatorRecord>,
+        into: &mut TransactionCoordinator,
+    ) {
+        let cx = self.step_env();
         for stored in log {
-            let record = Replayed {
+            let record = ReplayedRecord {
                 key: &stored.key,
                 value: stored.value.as_deref(),
                 timestamp: cx.wall,
@@ -142,40 +152,40 @@ impl Bench {
         }
     }
 
-    pub(super) fn send(&mut self, request: Request) -> Token {
-        self.next += 1;
-        let token = Token(self.next);
+    pub(super) fn send(&mut self, request: TxnRequest) -> CoordinatorToken {
+        self.last_token += 1;
+        let token = CoordinatorToken(self.last_token);
         let request = AnyRequest::Transaction(request);
-        let event = Event::Request { token, request };
-        self.with(|transactions, cx, effects| transactions.step(cx, event, effects));
+        let event = CoordinatorEvent::Request { token, request };
+        self.run_step(|transactions, cx, effects| transactions.step(cx, event, effects));
         token
     }
 
     /// Sends a request, delivers all markers, and returns the reply.
-    pub(super) fn ask/*>request*/(&mut self, request: Request) -> Result<Reply> {
+    pub(super) fn request(&mut self, request: TxnRequest) -> Result<TxnReply> {
         let token = self.send(request);
-        self.deliver();
-        self.answers.remove(&token).expect("it is answered")
+        self.deliver_markers();
+        self.replies.remove(&token).expect("it is answered")
     }
 
-    pub(super) fn deliver/*>deliver_markers*/(&mut self) -> Vec<Mark> {
-        let marks = std::mem::take(&mut self.marks);
+    pub(super) fn deliver_markers(&mut self) -> Vec<PendingMarkers> {
+        let marks = std::mem::take(&mut self.markers);
         for mark in &marks {
-            self.delivered(mark);
+            self.report_written(mark);
         }
         marks
     }
 
-    pub(super) fn delivered/*>report_written*/(&mut self, mark: &Mark) {
-        let event = Event::Marked(Marked {
-            id: mark.id.clone(),
+    pub(super) fn report_written(&mut self, mark: &PendingMarkers) {
+        let event = CoordinatorEvent::MarkersWritten(WrittenMarkers {
+            transactional_id: mark.transactional_id.clone(),
             producer: mark.producer,
         });
-        self.with(|transactions, cx, effects| transactions.step(cx, event, effects));
+        self.run_step(|transactions, cx, effects| transactions.step(cx, event, effects));
     }
 
     /// Advances the clock, and runs every tick that becomes due.
-    pub(super) fn pass/*>advance*/(&mut self, time: Duration) {
+    pub(super) fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(due) = self.transactions.deadline()
             && due <= end
@@ -187,70 +197,92 @@ impl Bench {
     }
 
     pub(super) fn tick(&mut self) {
-        self.with(|transactions, cx, effects| transactions.step(cx, Event::Tick, effects));
+        self.run_step(|transactions, cx, effects| {
+            transactions.step(cx, CoordinatorEvent::Tick, effects)
+        });
     }
 
-    pub(super) fn fresh/*>next_producer_id*/(&mut self) -> ProducerId {
-        self.fresh += 1;
-        ProducerId(self.fresh)
+    pub(super) fn next_producer_id(&mut self) -> ProducerId {
+        self.last_producer_id += 1;
+        ProducerId(self.last_producer_id)
     }
 
-    pub(super) fn init_request(&mut self, id: &str, current: Option<Producer>) -> Request {
-        Request::Init(Init {
-            id: id.to_owned(),
+    pub(super) fn init_request(
+        &mut self,
+        id: &str,
+        current: Option<ProducerIdAndEpoch>,
+    ) -> TxnRequest {
+        TxnRequest::InitProducer(InitProducerParams {
+            transactional_id: id.to_owned(),
             timeout_ms: 60_000,
             current,
-            fresh: self.fresh(),
+            spare_id: self.next_producer_id(),
         })
     }
 
-    pub(super) fn init(&mut self, id: &str, current: Option<Producer>) -> Result<Producer> {
+    pub(super) fn init(
+        &mut self,
+        id: &str,
+        current: Option<ProducerIdAndEpoch>,
+    ) -> Result<ProducerIdAndEpoch> {
         let request = self.init_request(id, current);
-        self.ask(request).map(producer_of)
+        self.request(request).map(producer_of)
     }
 
-    pub(super) fn add(&mut self, id: &str, producer: Producer, protocol: Protocol) -> Result<Reply> {
-        self.ask(add(id, producer, protocol, &[0]))
+    pub(super) fn add(
+        &mut self,
+        id: &str,
+        producer: ProducerIdAndEpoch,
+        protocol: TxnProtocol,
+    ) -> Result<TxnReply> {
+        self.request(add(id, producer, protocol, &[0]))
     }
 
     pub(super) fn end(
         &mut self,
         id: &str,
-        producer: Producer,
-        protocol: Protocol,
+        producer: ProducerIdAndEpoch,
+        protocol: TxnProtocol,
         committed: bool,
-    ) -> Result<Producer> {
-        let fresh = Some(self.fresh());
-        self.ask(end(id, producer, protocol, committed, fresh))
+    ) -> Result<ProducerIdAndEpoch> {
+        let fresh = Some(self.next_producer_id());
+        self.request(end(id, producer, protocol, committed, fresh))
             .map(producer_of)
     }
 
     pub(super) fn state(&mut self, id: &str) -> &'static str {
         let id = id.to_owned();
-        match self.ask(Request::Describe(Describe { id })) {
-            Ok(Reply::Described(described)) => described.state,
+        match self.request(TxnRequest::Describe(DescribeTxnParams {
+            transactional_id: id,
+        })) {
+            Ok(TxnReply::Described(described)) => described.state,
             other => panic!("not described: {other:?}"),
         }
     }
 }
 
-pub(super) fn producer(id: i64, epoch: i16) -> Producer {
-    Producer {
+pub(super) fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch {
         id: ProducerId(id),
         epoch: ProducerEpoch(epoch),
     }
 }
 
-pub(super) fn producer_of(reply: Reply) -> Producer {
+pub(super) fn producer_of(reply: TxnReply) -> ProducerIdAndEpoch {
     match reply {
-        Reply::Producer(producer) => producer,
+        TxnReply::Producer(producer) => producer,
         other => panic!("no producer: {other:?}"),
     }
 }
 
-pub(super) fn add(id: &str, producer: Producer, protocol: Protocol, indexes: &[i32]) -> Request {
-    Request::Add(Add {
-        id: id.to_owned(),
+pub(super) fn add(
+    id: &str,
+    producer: ProducerIdAndEpoch,
+    protocol: TxnProtocol,
+    indexes: &[i32],
+) -> TxnRequest {
+    TxnRequest::AddPartitions(AddPartitionsParams {
+        transactional_id: id.to_owned(),
         producer,
         protocol,
         partitions: [("t".to_owned(), indexes.iter().copied().collect())].into(),
@@ -259,16 +291,16 @@ pub(super) fn add(id: &str, producer: Producer, protocol: Protocol, indexes: &[i
 
 pub(super) fn end(
     id: &str,
-    producer: Producer,
-    protocol: Protocol,
+    producer: ProducerIdAndEpoch,
+    protocol: TxnProtocol,
     committed: bool,
     fresh: Option<ProducerId>,
-) -> Request {
-    Request::End(End {
-        id: id.to_owned(),
+) -> TxnRequest {
+    TxnRequest::End(EndTxnParams {
+        transactional_id: id.to_owned(),
         producer,
         protocol,
         committed,
-        fresh,
+        spare_id: fresh,
     })
 }

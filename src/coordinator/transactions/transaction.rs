@@ -2,16 +2,16 @@
 
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::{End, Init, Mark, Partitions, Protocol};
-use crate::{At, Error, Producer, Result};
+use super::{EndTxnParams, InitProducerParams, PendingMarkers, TxnPartitionSet, TxnProtocol};
+use crate::{CoordinatorEnv, Error, ProducerIdAndEpoch, Result};
 
 /// The highest epoch that a client gets. The next one is reserved for the marker that ends its
 /// transaction, and a client that uses it is fenced.
-pub(super) const EPOCH_MAX/*>CLIENT_EPOCH_MAX*/: i16 = i16::MAX - 1;
+pub(super) const CLIENT_EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// The state of a transactional id's latest transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Phase/*>TxnPhase*/ {
+pub(super) enum TxnPhase {
     /// No transaction has begun since the producer was initialized.
     Empty,
     Ongoing,
@@ -25,22 +25,22 @@ pub(super) enum Phase/*>TxnPhase*/ {
     },
 }
 
-impl Phase {
+impl TxnPhase {
     /// Returns Kafka's name of the state.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Phase::Empty => "Empty",
-            Phase::Ongoing => "Ongoing",
-            Phase::Prepared { committed: true } => "PrepareCommit",
-            Phase::Prepared { committed: false } => "PrepareAbort",
-            Phase::Complete { committed: true } => "CompleteCommit",
-            Phase::Complete { committed: false } => "CompleteAbort",
+            TxnPhase::Empty => "Empty",
+            TxnPhase::Ongoing => "Ongoing",
+            TxnPhase::Prepared { committed: true } => "PrepareCommit",
+            TxnPhase::Prepared { committed: false } => "PrepareAbort",
+            TxnPhase::Complete { committed: true } => "CompleteCommit",
+            TxnPhase::Complete { committed: false } => "CompleteAbort",
         }
     }
 }
 
 /// Kafka's names of all transaction states. This coordinator never reports the last two.
-pub const STATES/*>TXN_STATE_NAMES*/: [&str; 8] = [
+pub const TXN_STATE_NAMES: [&str; 8] = [
     "Empty",
     "Ongoing",
     "PrepareCommit",
@@ -54,9 +54,9 @@ pub const STATES/*>TXN_STATE_NAMES*/: [&str; 8] = [
 /// The effect of a request on a transactional id, which determines what the coordinator does next.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step/*>TxnTransition*/ {
+pub(super) enum TxnTransition {
     /// Nothing has changed, so reply at once.
-    Known/*>Unchanged*/,
+    Unchanged,
     /// The state has changed: store it, then reply.
     Changed,
     /// The outcome is decided: store it, write the markers, and reply.
@@ -69,52 +69,52 @@ pub(super) enum Step/*>TxnTransition*/ {
 
 /// The state of one transactional id: its producer and its latest transaction.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Transaction/*>TxnMetadata*/ {
-    pub(super) producer: Producer,
+pub(super) struct TxnMetadata {
+    pub(super) producer: ProducerIdAndEpoch,
     /// The epoch before the last bump, if the producer may have missed the reply. It then retries
     /// with this epoch, and with the same or the previous producer id.
     pub(super) last_epoch: Option<ProducerEpoch>,
     /// The producer id that was replaced when its epochs were exhausted.
-    pub(super) previous/*>previous_producer_id*/: Option<ProducerId>,
+    pub(super) previous_producer_id: Option<ProducerId>,
     /// The producer id that takes over when this transaction completes, if the epochs are
     /// exhausted.
-    pub(super) next/*>next_producer_id*/: Option<ProducerId>,
+    pub(super) next_producer_id: Option<ProducerId>,
     pub(super) timeout_ms: i32,
-    pub(super) phase: Phase,
-    pub(super) protocol: Protocol,
-    pub(super) partitions: Partitions,
+    pub(super) phase: TxnPhase,
+    pub(super) protocol: TxnProtocol,
+    pub(super) partitions: TxnPartitionSet,
     /// The start time of the transaction, or -1 if none is open.
-    pub(super) started/*>started_at*/: TimestampMs,
+    pub(super) started_at: TimestampMs,
     /// The time at which the state was last stored. The id's expiry counts from it.
-    pub(super) updated/*>updated_at*/: TimestampMs,
+    pub(super) updated_at: TimestampMs,
     /// The time at which the open transaction times out.
-    pub(super) due/*>abort_at*/: Option<Monotonic>,
+    pub(super) abort_at: Option<Monotonic>,
 }
 
-impl Transaction {
-    pub(super) fn new(producer: Producer) -> Self {
+impl TxnMetadata {
+    pub(super) fn new(producer: ProducerIdAndEpoch) -> Self {
         Self {
             producer,
             last_epoch: None,
-            previous: None,
-            next: None,
+            previous_producer_id: None,
+            next_producer_id: None,
             timeout_ms: 0,
-            phase: Phase::Empty,
-            protocol: Protocol::Classic,
-            partitions: Partitions::new(),
-            started: TimestampMs::NONE,
-            updated: TimestampMs::NONE,
-            due: None,
+            phase: TxnPhase::Empty,
+            protocol: TxnProtocol::Classic,
+            partitions: TxnPartitionSet::new(),
+            started_at: TimestampMs::NONE,
+            updated_at: TimestampMs::NONE,
+            abort_at: None,
         }
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.phase == Phase::Ongoing
+        self.phase == TxnPhase::Ongoing
     }
 
     /// Returns when the open transaction times out. Called once, when it begins or is loaded.
-    pub(super) fn due/*>compute_abort_time*/(&self, cx: &At<'_>) -> Monotonic {
-        let end_ms = self.started.0.saturating_add(i64::from(self.timeout_ms));
+    pub(super) fn compute_abort_time(&self, cx: &CoordinatorEnv<'_>) -> Monotonic {
+        let end_ms = self.started_at.0.saturating_add(i64::from(self.timeout_ms));
         let remaining_ms = u64::try_from(end_ms.saturating_sub(cx.steady.0)).unwrap_or(0);
         // The wall clock may have gone back, so never wait longer than the timeout.
         let timeout_ms = u64::try_from(self.timeout_ms).unwrap_or(0);
@@ -122,22 +122,22 @@ impl Transaction {
     }
 
     pub(super) fn is_prepared(&self) -> bool {
-        matches!(self.phase, Phase::Prepared { .. })
+        matches!(self.phase, TxnPhase::Prepared { .. })
     }
 
     /// Returns whether the epoch is the highest one, which only markers may use.
-    fn is_spent/*>is_epoch_exhausted*/(&self) -> bool {
-        self.producer.epoch.0 > EPOCH_MAX
+    fn is_epoch_exhausted(&self) -> bool {
+        self.producer.epoch.0 > CLIENT_EPOCH_MAX
     }
 
     /// Checks that a request comes from the current owner of the transactional id. The owner may
     /// use its next producer id before the markers of its last transaction are written.
-    pub(super) fn check/*>check_producer*/(&self, producer: Producer) -> Result<()> {
-        let owner = self.after_end();
+    pub(super) fn check_producer(&self, producer: ProducerIdAndEpoch) -> Result<()> {
+        let owner = self.effective_producer();
         if producer.id != owner.id {
             return Err(Error::UnknownProducer);
         }
-        if producer.epoch != owner.epoch || producer.epoch.0 > EPOCH_MAX {
+        if producer.epoch != owner.epoch || producer.epoch.0 > CLIENT_EPOCH_MAX {
             return Err(Error::ProducerFenced);
         }
         Ok(())
@@ -145,42 +145,42 @@ impl Transaction {
 
     /// Handles InitProducerId for an existing transactional id: aborts an open transaction, or else
     /// bumps the epoch.
-    pub(super) fn init(&mut self, init: &Init) -> Result<Step> {
+    pub(super) fn init(&mut self, init: &InitProducerParams) -> Result<TxnTransition> {
         if let Some(current) = init.current {
             self.check_current(current)?;
         }
         match self.phase {
-            Phase::Prepared { .. } => return Ok(Step::Wait),
-            Phase::Ongoing => {
-                self.fence();
+            TxnPhase::Prepared { .. } => return Ok(TxnTransition::Wait),
+            TxnPhase::Ongoing => {
+                self.abort_and_fence();
                 // The request is retried with the epoch from before the abort.
                 if let Some(current) = init.current {
                     self.last_epoch = Some(current.epoch);
                 }
-                return Ok(Step::Aborted);
+                return Ok(TxnTransition::Aborted);
             }
-            Phase::Empty | Phase::Complete { .. } => {}
+            TxnPhase::Empty | TxnPhase::Complete { .. } => {}
         }
         self.timeout_ms = init.timeout_ms;
         let is_repeat = init.current.is_some_and(|c| c != self.producer);
         // The epoch was bumped already, by the first attempt or by its abort.
-        if is_repeat && !self.is_spent() {
-            return Ok(Step::Changed);
+        if is_repeat && !self.is_epoch_exhausted() {
+            return Ok(TxnTransition::Changed);
         }
         self.last_epoch = init.current.map(|current| current.epoch);
-        if self.producer.epoch.0 >= EPOCH_MAX {
-            self.rotate(init.fresh);
+        if self.producer.epoch.0 >= CLIENT_EPOCH_MAX {
+            self.rotate_producer_id(init.spare_id);
         } else {
             self.producer.epoch.0 += 1;
         }
-        self.end();
-        Ok(Step::Changed)
+        self.clear_transaction();
+        Ok(TxnTransition::Changed)
     }
 
     /// Checks that the id and epoch in an InitProducerId request are the current ones, or those
     /// before the last bump.
-    fn check_current(&self, current: Producer) -> Result<()> {
-        if current == self.after_end() || self.was(current) {
+    fn check_current(&self, current: ProducerIdAndEpoch) -> Result<()> {
+        if current == self.effective_producer() || self.matches_before_bump(current) {
             Ok(())
         } else {
             Err(Error::ProducerFenced)
@@ -189,70 +189,70 @@ impl Transaction {
 
     /// Returns whether the owner had this id and epoch before its last bump, whose reply it may
     /// have missed.
-    fn was/*>matches_before_bump*/(&self, producer: Producer) -> bool {
-        let rotated = Some(producer.id) == self.previous && self.producer.epoch.0 == 0;
+    fn matches_before_bump(&self, producer: ProducerIdAndEpoch) -> bool {
+        let rotated = Some(producer.id) == self.previous_producer_id && self.producer.epoch.0 == 0;
         Some(producer.epoch) == self.last_epoch && (producer.id == self.producer.id || rotated)
     }
 
     /// Switches to a new producer id with epoch 0, and remembers the previous id.
-    fn rotate/*>rotate_producer_id*/(&mut self, spare_id: ProducerId) {
-        self.previous = Some(self.producer.id);
-        self.producer = Producer {
+    fn rotate_producer_id(&mut self, spare_id: ProducerId) {
+        self.previous_producer_id = Some(self.producer.id);
+        self.producer = ProducerIdAndEpoch {
             id: spare_id,
             epoch: ProducerEpoch(0),
         };
     }
 
     /// Resets the state to empty, without partitions.
-    fn end/*>clear_transaction*/(&mut self) {
-        self.phase = Phase::Empty;
+    fn clear_transaction(&mut self) {
+        self.phase = TxnPhase::Empty;
         self.partitions.clear();
-        self.started = TimestampMs::NONE;
-        self.next = None;
+        self.started_at = TimestampMs::NONE;
+        self.next_producer_id = None;
     }
 
     /// Prepares the abort of the open transaction under a higher epoch, which fences its producer.
     ///
     /// Under KIP-890, the producer may still send its own abort and continue with the new epoch,
     /// unless another producer has taken the transactional id by then.
-    pub(super) fn fence/*>abort_and_fence*/(&mut self) {
+    pub(super) fn abort_and_fence(&mut self) {
         assert!(self.is_open(), "only an open transaction is aborted");
-        if self.is_spent() {
+        if self.is_epoch_exhausted() {
             // There is no higher epoch. Only the classic protocol accepts a marker with the same
             // epoch.
-            self.protocol = Protocol::Classic;
+            self.protocol = TxnProtocol::Classic;
         }
         self.last_epoch = match self.protocol {
-            Protocol::Classic => None,
-            Protocol::Epochs => Some(self.producer.epoch),
+            TxnProtocol::Classic => None,
+            TxnProtocol::EpochPerTransaction => Some(self.producer.epoch),
         };
         self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
-        self.phase = Phase::Prepared { committed: false };
+        self.phase = TxnPhase::Prepared { committed: false };
     }
 
     /// Adds partitions to the transaction, and opens it if needed.
-    pub(super) fn add/*>add_partitions*/(
+    pub(super) fn add_partitions(
         &mut self,
-        producer: Producer,
-        protocol: Protocol,
-        partitions: &Partitions,
+        producer: ProducerIdAndEpoch,
+        protocol: TxnProtocol,
+        partitions: &TxnPartitionSet,
         now: TimestampMs,
-    ) -> Result<Step> {
-        self.check(producer)?;
+    ) -> Result<TxnTransition> {
+        self.check_producer(producer)?;
         if self.is_prepared() {
-            return Ok(Step::Wait);
+            return Ok(TxnTransition::Wait);
         }
         let is_added = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
             let added = self.partitions.get(topic);
             added.is_some_and(|added| indexes.is_subset(added))
         };
         if self.is_open() && partitions.iter().all(is_added) {
-            return Ok(Step::Known);
+            return Ok(TxnTransition::Unchanged);
         }
         if !self.is_open() {
-            self.end();
-            self.phase = Phase::Ongoing;
-            self.started = now;
+            self.clear_transaction();
+            self.phase = TxnPhase::Ongoing;
+            self.started_at = now;
             self.protocol = protocol;
         }
         // Adding partitions never takes a transaction back to the classic protocol.
@@ -261,39 +261,43 @@ impl Transaction {
             let added = self.partitions.entry(topic.clone()).or_default();
             added.extend(indexes);
         }
-        Ok(Step::Changed)
+        Ok(TxnTransition::Changed)
     }
 
     /// Returns whether a transaction is open and includes this partition.
-    pub(super) fn has/*>has_partition*/(&self, topic: &str, partition: i32) -> bool {
+    pub(super) fn has_partition(&self, topic: &str, partition: i32) -> bool {
         let added = self.partitions.get(topic);
         self.is_open() && added.is_some_and(|added| added.contains(&partition))
     }
 
     /// Handles EndTxn under the protocol of the request.
-    pub(super) fn end_by_client/*>end_txn*/(&mut self, end: &End) -> Result<Step> {
+    pub(super) fn end_txn(&mut self, end: &EndTxnParams) -> Result<TxnTransition> {
         match end.protocol {
-            Protocol::Classic => self.end_classic(end),
-            Protocol::Epochs => self.end_with_epoch(end),
+            TxnProtocol::Classic => self.end_classic(end),
+            TxnProtocol::EpochPerTransaction => self.end_with_epoch_bump(end),
         }
     }
 
     /// Handles EndTxn under the classic protocol, which keeps the epoch. A retry with the same
     /// outcome succeeds.
-    fn end_classic(&mut self, end: &End) -> Result<Step> {
-        self.check(end.producer)?;
+    fn end_classic(&mut self, end: &EndTxnParams) -> Result<TxnTransition> {
+        self.check_producer(end.producer)?;
         match self.phase {
-            Phase::Ongoing => {
+            TxnPhase::Ongoing => {
                 // The epoch stays, whichever protocol has added the partitions. Under KIP-890 they
                 // would refuse a marker with this epoch.
-                self.protocol = Protocol::Classic;
-                self.phase = Phase::Prepared {
+                self.protocol = TxnProtocol::Classic;
+                self.phase = TxnPhase::Prepared {
                     committed: end.committed,
                 };
-                Ok(Step::Prepared)
+                Ok(TxnTransition::Prepared)
             }
-            Phase::Complete { committed } if committed == end.committed => Ok(Step::Known),
-            Phase::Prepared { committed } if committed == end.committed => Ok(Step::Wait),
+            TxnPhase::Complete { committed } if committed == end.committed => {
+                Ok(TxnTransition::Unchanged)
+            }
+            TxnPhase::Prepared { committed } if committed == end.committed => {
+                Ok(TxnTransition::Wait)
+            }
             _ => Err(Error::InvalidTransactionState),
         }
     }
@@ -302,33 +306,37 @@ impl Transaction {
     ///
     /// A retry carries the epoch before the bump. A request with the current epoch concerns the
     /// next transaction, which may be aborted before it has any partition.
-    fn end_with_epoch/*>end_with_epoch_bump*/(&mut self, end: &End) -> Result<Step> {
+    fn end_with_epoch_bump(&mut self, end: &EndTxnParams) -> Result<TxnTransition> {
         if !self.is_repeated_end(end.producer) {
-            self.check(end.producer)?;
+            self.check_producer(end.producer)?;
             return match (self.phase, end.committed) {
-                (Phase::Ongoing, committed) => self.prepare(committed, end.fresh),
-                (Phase::Empty | Phase::Complete { .. }, false) => self.prepare(false, end.fresh),
-                (Phase::Empty | Phase::Complete { .. }, true) => {
+                (TxnPhase::Ongoing, committed) => self.prepare(committed, end.spare_id),
+                (TxnPhase::Empty | TxnPhase::Complete { .. }, false) => {
+                    self.prepare(false, end.spare_id)
+                }
+                (TxnPhase::Empty | TxnPhase::Complete { .. }, true) => {
                     Err(Error::InvalidTransactionState)
                 }
                 // The Java client may end a transaction before its records arrive. Don't fence it:
                 // it retries, and the records have arrived by then.
-                (Phase::Prepared { .. }, _) => Err(Error::ConcurrentTransactions),
+                (TxnPhase::Prepared { .. }, _) => Err(Error::ConcurrentTransactions),
             };
         }
         match self.phase {
-            Phase::Prepared { committed } if committed == end.committed => Ok(Step::Wait),
-            Phase::Complete { committed } if committed == end.committed => {
-                if !self.is_spent() {
-                    return Ok(Step::Known);
+            TxnPhase::Prepared { committed } if committed == end.committed => {
+                Ok(TxnTransition::Wait)
+            }
+            TxnPhase::Complete { committed } if committed == end.committed => {
+                if !self.is_epoch_exhausted() {
+                    return Ok(TxnTransition::Unchanged);
                 }
                 // A timeout has aborted the transaction, and no spare producer id was available
                 // then.
-                self.rotate(end.fresh.ok_or(Error::Unavailable)?);
-                Ok(Step::Changed)
+                self.rotate_producer_id(end.spare_id.ok_or(Error::Unavailable)?);
+                Ok(TxnTransition::Changed)
             }
             // The coordinator has aborted the transaction. Clients can recover from this error.
-            Phase::Prepared { committed: false } | Phase::Complete { committed: false } => {
+            TxnPhase::Prepared { committed: false } | TxnPhase::Complete { committed: false } => {
                 Err(Error::ProducerFenced)
             }
             _ => Err(Error::InvalidTransactionState),
@@ -337,29 +345,32 @@ impl Transaction {
 
     /// Returns whether an EndTxn from this producer concerns the transaction that has already
     /// ended.
-    fn is_repeated_end(&self, producer: Producer) -> bool {
-        let ended = matches!(self.phase, Phase::Prepared { .. } | Phase::Complete { .. });
-        ended && self.was(producer)
+    fn is_repeated_end(&self, producer: ProducerIdAndEpoch) -> bool {
+        let ended = matches!(
+            self.phase,
+            TxnPhase::Prepared { .. } | TxnPhase::Complete { .. }
+        );
+        ended && self.matches_before_bump(producer)
     }
 
     /// Decides the outcome and bumps the epoch (KIP-890). If that exhausts the epochs, reserves
     /// `spare_id` for the next transaction.
-    fn prepare(&mut self, committed: bool, spare_id: Option<ProducerId>) -> Result<Step> {
-        if self.producer.epoch.0 >= EPOCH_MAX {
-            self.next = Some(spare_id.ok_or(Error::Unavailable)?);
+    fn prepare(&mut self, committed: bool, spare_id: Option<ProducerId>) -> Result<TxnTransition> {
+        if self.producer.epoch.0 >= CLIENT_EPOCH_MAX {
+            self.next_producer_id = Some(spare_id.ok_or(Error::Unavailable)?);
         }
-        self.protocol = Protocol::Epochs;
+        self.protocol = TxnProtocol::EpochPerTransaction;
         self.last_epoch = Some(self.producer.epoch);
         self.producer.epoch.0 += 1;
-        self.phase = Phase::Prepared { committed };
-        Ok(Step::Prepared)
+        self.phase = TxnPhase::Prepared { committed };
+        Ok(TxnTransition::Prepared)
     }
 
     /// Returns the id and the epoch with which the client writes from now on, including a new id
     /// that is not active yet.
-    pub(super) fn after_end/*>effective_producer*/(&self) -> Producer {
-        match self.next {
-            Some(id) => Producer {
+    pub(super) fn effective_producer(&self) -> ProducerIdAndEpoch {
+        match self.next_producer_id {
+            Some(id) => ProducerIdAndEpoch {
                 id,
                 epoch: ProducerEpoch(0),
             },
@@ -370,24 +381,24 @@ impl Transaction {
     /// Completes a prepared transaction whose markers are all written, and switches to the next
     /// producer id if one is reserved.
     pub(super) fn complete(&mut self) {
-        let Phase::Prepared { committed } = self.phase else {
+        let TxnPhase::Prepared { committed } = self.phase else {
             panic!("only a prepared transaction is completed");
         };
-        let next = self.next;
-        self.end();
-        self.phase = Phase::Complete { committed };
+        let next = self.next_producer_id;
+        self.clear_transaction();
+        self.phase = TxnPhase::Complete { committed };
         if let Some(next) = next {
-            self.rotate(next);
+            self.rotate_producer_id(next);
         }
     }
 
     /// Returns the markers to write, or `None` if the transaction is not prepared.
-    pub(super) fn mark/*>pending_markers*/(&self, id: &str) -> Option<Mark> {
-        let Phase::Prepared { committed } = self.phase else {
+    pub(super) fn pending_markers(&self, id: &str) -> Option<PendingMarkers> {
+        let TxnPhase::Prepared { committed } = self.phase else {
             return None;
         };
-        Some(Mark {
-            id: id.to_owned(),
+        Some(PendingMarkers {
+            transactional_id: id.to_owned(),
             producer: self.producer,
             protocol: self.protocol,
             committed,

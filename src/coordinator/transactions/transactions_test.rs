@@ -4,27 +4,27 @@ use std::time::Duration;
 
 use corelog_base::TimestampMs;
 
-use super::testing::{Bench, add, end, producer};
-use super::transaction::{EPOCH_MAX, Phase, Transaction};
+use super::testing::{TxnHarness, add, end, producer};
+use super::transaction::{CLIENT_EPOCH_MAX, TxnMetadata, TxnPhase};
 use super::*;
-use crate::{Error, Producer};
+use crate::{Error, ProducerIdAndEpoch};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
     assert_eq!(first, producer(1001, 0));
     for committed in [true, false] {
-        harness.add("a", first, Protocol::Classic).unwrap();
+        harness.add("a", first, TxnProtocol::Classic).unwrap();
         assert_eq!(harness.state("a"), "Ongoing");
-        let token = harness.send(end("a", first, Protocol::Classic, committed, None));
+        let token = harness.send(end("a", first, TxnProtocol::Classic, committed, None));
         assert_eq!(
-            harness.answers.remove(&token),
-            Some(Ok(Reply::Producer(first)))
+            harness.replies.remove(&token),
+            Some(Ok(TxnReply::Producer(first)))
         );
-        let markers = harness.deliver();
+        let markers = harness.deliver_markers();
         assert_eq!(markers.len(), 1);
         assert_eq!(markers[0].committed, committed);
         assert_eq!(markers[0].producer, first);
@@ -32,57 +32,65 @@ fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
     }
     assert_eq!(harness.state("a"), "CompleteAbort");
     // A retry with the same outcome succeeds, and one with the other outcome fails.
-    assert!(harness.end("a", first, Protocol::Classic, false).is_ok());
-    let other = harness.end("a", first, Protocol::Classic, true);
+    assert!(harness.end("a", first, TxnProtocol::Classic, false).is_ok());
+    let other = harness.end("a", first, TxnProtocol::Classic, true);
     assert_eq!(other, Err(Error::InvalidTransactionState));
 }
 
 /// A client may combine version 12 of Produce with version 4 of EndTxn.
 #[test]
-fn the_request_that_ends_a_transaction_says_how_its_markers_are_judged/*>the_request_that_ends_a_transaction_sets_the_protocol_of_its_markers*/() {
-    let mut harness = Bench::new();
+fn the_request_that_ends_a_transaction_sets_the_protocol_of_its_markers() {
+    let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
-    harness.add("a", first, Protocol::Epochs).unwrap();
-    harness.send(end("a", first, Protocol::Classic, false, None));
-    let markers = harness.deliver();
+    harness
+        .add("a", first, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    harness.send(end("a", first, TxnProtocol::Classic, false, None));
+    let markers = harness.deliver_markers();
     let mark = (markers[0].producer, markers[0].protocol);
-    assert_eq!(mark, (first, Protocol::Classic));
+    assert_eq!(mark, (first, TxnProtocol::Classic));
 }
 
 #[test]
 fn each_transaction_of_kip_890_has_its_epoch() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
-    harness.add("a", first, Protocol::Epochs).unwrap();
-    let second = harness.end("a", first, Protocol::Epochs, true).unwrap();
+    harness
+        .add("a", first, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    let second = harness
+        .end("a", first, TxnProtocol::EpochPerTransaction, true)
+        .unwrap();
     assert_eq!((second.id, second.epoch.0), (first.id, 1));
     // A producer that has missed the reply retries.
-    let again = harness.end("a", first, Protocol::Epochs, true);
+    let again = harness.end("a", first, TxnProtocol::EpochPerTransaction, true);
     assert_eq!(again, Ok(second));
-    let other = harness.end("a", first, Protocol::Epochs, false);
+    let other = harness.end("a", first, TxnProtocol::EpochPerTransaction, false);
     assert_eq!(other, Err(Error::InvalidTransactionState));
     // A late first batch of the transaction that has ended opens none.
-    let late = harness.add("a", first, Protocol::Epochs);
+    let late = harness.add("a", first, TxnProtocol::EpochPerTransaction);
     assert_eq!(late, Err(Error::ProducerFenced));
     // Nothing to commit, but an abort still gets an epoch of its own.
-    let empty = harness.end("a", second, Protocol::Epochs, true);
+    let empty = harness.end("a", second, TxnProtocol::EpochPerTransaction, true);
     assert_eq!(empty, Err(Error::InvalidTransactionState));
-    let third = harness.end("a", second, Protocol::Epochs, false).unwrap();
+    let third = harness
+        .end("a", second, TxnProtocol::EpochPerTransaction, false)
+        .unwrap();
     assert_eq!(third.epoch.0, 2);
 }
 
 #[test]
 fn an_epoch_that_is_used_up_gives_way_to_another_id() {
-    for protocol in [Protocol::Classic, Protocol::Epochs] {
-        let mut harness = Bench::new();
+    for protocol in [TxnProtocol::Classic, TxnProtocol::EpochPerTransaction] {
+        let mut harness = TxnHarness::new();
         let mut last = harness.init("a", None).unwrap();
-        while last.epoch.0 < EPOCH_MAX {
+        while last.epoch.0 < CLIENT_EPOCH_MAX {
             last = harness.init("a", None).unwrap();
         }
         assert_eq!(last.id.0, 1001);
         harness.add("a", last, protocol).unwrap();
         let next = harness.end("a", last, protocol, true).unwrap();
-        if protocol == Protocol::Epochs {
+        if protocol == TxnProtocol::EpochPerTransaction {
             assert!(next.id.0 > 1001 && next.epoch.0 == 0, "{next:?}");
             assert_eq!(harness.end("a", last, protocol, true), Ok(next));
             harness.reload();
@@ -99,9 +107,9 @@ fn an_epoch_that_is_used_up_gives_way_to_another_id() {
 }
 
 /// Returns a producer that has the highest client epoch and an open transaction.
-fn with_last_epoch(harness: &mut Bench, protocol: Protocol) -> Producer {
+fn with_last_epoch(harness: &mut TxnHarness, protocol: TxnProtocol) -> ProducerIdAndEpoch {
     let mut last = harness.init("a", None).unwrap();
-    while last.epoch.0 < EPOCH_MAX {
+    while last.epoch.0 < CLIENT_EPOCH_MAX {
         last = harness.init("a", None).unwrap();
     }
     harness.add("a", last, protocol).unwrap();
@@ -110,8 +118,8 @@ fn with_last_epoch(harness: &mut Bench, protocol: Protocol) -> Producer {
 
 #[test]
 fn whoever_goes_on_in_the_last_epoch_gets_another_id() {
-    for protocol in [Protocol::Classic, Protocol::Epochs] {
-        let mut harness = Bench::new();
+    for protocol in [TxnProtocol::Classic, TxnProtocol::EpochPerTransaction] {
+        let mut harness = TxnHarness::new();
         let last = with_last_epoch(&mut harness, protocol);
         // Its transaction is aborted under the epoch that no client gets.
         let next = harness.init("a", Some(last)).unwrap();
@@ -120,16 +128,16 @@ fn whoever_goes_on_in_the_last_epoch_gets_another_id() {
         harness.reload();
         assert_eq!(harness.init("a", Some(last)), Ok(next), "and again");
         harness.add("a", next, protocol).unwrap();
-        harness.pass(61 * SECOND);
-        harness.deliver();
+        harness.advance(61 * SECOND);
+        harness.deliver_markers();
         assert_eq!(harness.state("a"), "CompleteAbort");
     }
 }
 
 #[test]
 fn an_id_of_another_incarnation_is_not_given_to_the_old_one() {
-    let mut harness = Bench::new();
-    let last = with_last_epoch(&mut harness, Protocol::Classic);
+    let mut harness = TxnHarness::new();
+    let last = with_last_epoch(&mut harness, TxnProtocol::Classic);
     let next = harness.init("a", None).unwrap();
     assert!(next.id > last.id && next.epoch.0 == 0, "{next:?}");
     assert_eq!(harness.init("a", Some(last)), Err(Error::ProducerFenced));
@@ -137,43 +145,49 @@ fn an_id_of_another_incarnation_is_not_given_to_the_old_one() {
 
 #[test]
 fn the_next_id_may_come_before_the_markers_are_there() {
-    let mut harness = Bench::new();
-    let last = with_last_epoch(&mut harness, Protocol::Epochs);
-    let fresh = Some(harness.fresh());
-    let token = harness.send(end("a", last, Protocol::Epochs, true, fresh));
-    let next = match harness.answers.remove(&token) {
-        Some(Ok(Reply::Producer(next))) => next,
+    let mut harness = TxnHarness::new();
+    let last = with_last_epoch(&mut harness, TxnProtocol::EpochPerTransaction);
+    let fresh = Some(harness.next_producer_id());
+    let token = harness.send(end(
+        "a",
+        last,
+        TxnProtocol::EpochPerTransaction,
+        true,
+        fresh,
+    ));
+    let next = match harness.replies.remove(&token) {
+        Some(Ok(TxnReply::Producer(next))) => next,
         other => panic!("{other:?}"),
     };
     assert!(next.id > last.id && next.epoch.0 == 0, "{next:?}");
-    let early = harness.send(add("a", next, Protocol::Epochs, &[1]));
-    assert!(!harness.answers.contains_key(&early), "markers come first");
-    harness.deliver();
-    assert_eq!(harness.answers.remove(&early), Some(Ok(Reply::Done)));
+    let early = harness.send(add("a", next, TxnProtocol::EpochPerTransaction, &[1]));
+    assert!(!harness.replies.contains_key(&early), "markers come first");
+    harness.deliver_markers();
+    assert_eq!(harness.replies.remove(&early), Some(Ok(TxnReply::Done)));
 }
 
 #[test]
 fn a_log_in_which_a_client_has_the_very_last_epoch_loads() {
     for epoch in [i16::MAX, i16::MIN] {
-        for protocol in [Protocol::Classic, Protocol::Epochs] {
-            let mut harness = Bench::new();
-            let mut transaction = Transaction::new(producer(7, epoch));
-            transaction.phase = Phase::Ongoing;
+        for protocol in [TxnProtocol::Classic, TxnProtocol::EpochPerTransaction] {
+            let mut harness = TxnHarness::new();
+            let mut transaction = TxnMetadata::new(producer(7, epoch));
+            transaction.phase = TxnPhase::Ongoing;
             transaction.protocol = protocol;
             transaction.timeout_ms = 60_000;
-            transaction.started = TimestampMs(1_000);
+            transaction.started_at = TimestampMs(1_000);
             transaction.partitions = [("t".to_owned(), [0].into())].into();
-            harness.log.push(records::stored("a", &transaction));
+            harness.log.push(records::encode_state("a", &transaction));
             harness.reload();
             let old = producer(7, epoch);
             let more = harness.add("a", old, protocol);
             assert_eq!(more, Err(Error::ProducerFenced));
-            harness.pass(61 * SECOND);
-            let markers = harness.deliver();
+            harness.advance(61 * SECOND);
+            let markers = harness.deliver_markers();
             // There is no higher epoch, and only the classic protocol accepts a marker with the
             // same one.
             assert_eq!(markers[0].producer, producer(7, i16::MAX));
-            assert_eq!(markers[0].protocol, Protocol::Classic);
+            assert_eq!(markers[0].protocol, TxnProtocol::Classic);
             let next = harness.init("a", None).unwrap();
             assert!(next.id.0 > 7 && next.epoch.0 == 0, "{next:?}");
         }
@@ -182,47 +196,52 @@ fn a_log_in_which_a_client_has_the_very_last_epoch_loads() {
 
 #[test]
 fn who_takes_the_id_over_fences_and_aborts() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     let old = harness.init("a", None).unwrap();
-    harness.add("a", old, Protocol::Classic).unwrap();
+    harness.add("a", old, TxnProtocol::Classic).unwrap();
     let request = harness.init_request("a", None);
     let token = harness.send(request);
-    assert!(!harness.answers.contains_key(&token), "markers come first");
-    let markers = harness.deliver();
+    assert!(!harness.replies.contains_key(&token), "markers come first");
+    let markers = harness.deliver_markers();
     assert!(!markers[0].committed);
-    assert_eq!(markers[0].producer.epoch.0, 1, "above the one that it fences");
-    let new = match harness.answers.remove(&token) {
-        Some(Ok(Reply::Producer(new))) => new,
+    assert_eq!(
+        markers[0].producer.epoch.0, 1,
+        "above the one that it fences"
+    );
+    let new = match harness.replies.remove(&token) {
+        Some(Ok(TxnReply::Producer(new))) => new,
         other => panic!("{other:?}"),
     };
     assert_eq!(new, producer(1001, 2));
-    let fenced = harness.end("a", old, Protocol::Classic, true);
+    let fenced = harness.end("a", old, TxnProtocol::Classic, true);
     assert_eq!(fenced, Err(Error::ProducerFenced));
-    let fenced = harness.add("a", old, Protocol::Classic);
+    let fenced = harness.add("a", old, TxnProtocol::Classic);
     assert_eq!(fenced, Err(Error::ProducerFenced));
     assert_eq!(harness.init("a", Some(old)), Err(Error::ProducerFenced));
-    let stranger = harness.add("a", producer(7, 0), Protocol::Classic);
+    let stranger = harness.add("a", producer(7, 0), TxnProtocol::Classic);
     assert_eq!(stranger, Err(Error::UnknownProducer));
-    let stranger = harness.add("b", old, Protocol::Classic);
+    let stranger = harness.add("b", old, TxnProtocol::Classic);
     assert_eq!(stranger, Err(Error::UnknownProducer));
 }
 
 #[test]
 fn an_open_transaction_is_aborted_when_its_time_is_over() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     let old = harness.init("a", None).unwrap();
-    harness.add("a", old, Protocol::Epochs).unwrap();
-    harness.pass(59 * SECOND);
-    assert!(harness.marks.is_empty());
+    harness
+        .add("a", old, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    harness.advance(59 * SECOND);
+    assert!(harness.markers.is_empty());
     // The timeout continues under the next coordinator.
     harness.reload();
-    harness.pass(SECOND / 2);
-    assert!(harness.marks.is_empty());
-    harness.pass(SECOND);
-    let markers = harness.deliver();
+    harness.advance(SECOND / 2);
+    assert!(harness.markers.is_empty());
+    harness.advance(SECOND);
+    let markers = harness.deliver_markers();
     assert_eq!(markers.len(), 1);
     assert!(!markers[0].committed);
-    let late = harness.end("a", old, Protocol::Epochs, true);
+    let late = harness.end("a", old, TxnProtocol::EpochPerTransaction, true);
     assert_eq!(late, Err(Error::ProducerFenced), "clients recover from it");
     assert_eq!(harness.state("a"), "CompleteAbort");
 }
@@ -230,133 +249,197 @@ fn an_open_transaction_is_aborted_when_its_time_is_over() {
 #[test]
 fn what_ended_by_time_may_be_aborted_by_its_owner() {
     for last_epoch in [false, true] {
-        let mut harness = Bench::new();
+        let mut harness = TxnHarness::new();
         let old = if last_epoch {
-            with_last_epoch(&mut harness, Protocol::Epochs)
+            with_last_epoch(&mut harness, TxnProtocol::EpochPerTransaction)
         } else {
             harness.init("a", None).unwrap()
         };
-        harness.add("a", old, Protocol::Epochs).unwrap();
-        harness.pass(61 * SECOND);
+        harness
+            .add("a", old, TxnProtocol::EpochPerTransaction)
+            .unwrap();
+        harness.advance(61 * SECOND);
         // The markers are still being written.
-        let fresh = Some(harness.fresh());
-        let token = harness.send(end("a", old, Protocol::Epochs, false, fresh));
-        assert!(!harness.answers.contains_key(&token));
-        harness.deliver();
-        let next = match harness.answers.remove(&token) {
-            Some(Ok(Reply::Producer(next))) => next,
+        let fresh = Some(harness.next_producer_id());
+        let token = harness.send(end(
+            "a",
+            old,
+            TxnProtocol::EpochPerTransaction,
+            false,
+            fresh,
+        ));
+        assert!(!harness.replies.contains_key(&token));
+        harness.deliver_markers();
+        let next = match harness.replies.remove(&token) {
+            Some(Ok(TxnReply::Producer(next))) => next,
             other => panic!("{other:?}"),
         };
-        assert!(next > old && next.epoch.0 <= EPOCH_MAX, "{next:?}");
-        assert_eq!(harness.end("a", old, Protocol::Epochs, false), Ok(next));
+        assert!(next > old && next.epoch.0 <= CLIENT_EPOCH_MAX, "{next:?}");
+        assert_eq!(
+            harness.end("a", old, TxnProtocol::EpochPerTransaction, false),
+            Ok(next)
+        );
         harness.reload();
-        assert_eq!(harness.end("a", old, Protocol::Epochs, false), Ok(next));
-        harness.add("a", next, Protocol::Epochs).unwrap();
-        harness.end("a", next, Protocol::Epochs, true).unwrap();
+        assert_eq!(
+            harness.end("a", old, TxnProtocol::EpochPerTransaction, false),
+            Ok(next)
+        );
+        harness
+            .add("a", next, TxnProtocol::EpochPerTransaction)
+            .unwrap();
+        harness
+            .end("a", next, TxnProtocol::EpochPerTransaction, true)
+            .unwrap();
     }
 }
 
 #[test]
 fn a_producer_may_end_its_transaction_after_the_broker_has_stood_still() {
     for commits in [true, false] {
-        let mut harness = Bench::new();
+        let mut harness = TxnHarness::new();
         let old = harness.init("a", None).unwrap();
-        harness.add("a", old, Protocol::Epochs).unwrap();
+        harness
+            .add("a", old, TxnProtocol::EpochPerTransaction)
+            .unwrap();
         harness.now = harness.now + 3_600 * SECOND;
         harness.tick();
         if commits {
-            assert!(harness.end("a", old, Protocol::Epochs, true).is_ok());
+            assert!(
+                harness
+                    .end("a", old, TxnProtocol::EpochPerTransaction, true)
+                    .is_ok()
+            );
             continue;
         }
-        harness.pass(11 * SECOND);
+        harness.advance(11 * SECOND);
         assert_eq!(harness.state("a"), "PrepareAbort");
     }
 }
 
 #[test]
 fn partitions_that_join_late_do_not_prolong_a_transaction() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     // The broker has started with its clock a week behind.
     harness.behind_ms = 7 * 24 * 3_600_000;
     let old = harness.init("a", None).unwrap();
     for index in 0..4 {
         harness
-            .ask(add("a", old, Protocol::Epochs, &[index]))
+            .request(add("a", old, TxnProtocol::EpochPerTransaction, &[index]))
             .unwrap();
-        harness.pass(14 * SECOND);
+        harness.advance(14 * SECOND);
     }
     assert_eq!(harness.state("a"), "Ongoing");
-    harness.pass(5 * SECOND);
+    harness.advance(5 * SECOND);
     assert_eq!(harness.state("a"), "PrepareAbort");
 }
 
 #[test]
 fn what_is_decided_is_marked_by_the_next_coordinator() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
-    harness.add("a", first, Protocol::Epochs).unwrap();
-    harness.send(end("a", first, Protocol::Epochs, true, None));
-    assert_eq!(harness.marks.len(), 1);
+    harness
+        .add("a", first, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    harness.send(end(
+        "a",
+        first,
+        TxnProtocol::EpochPerTransaction,
+        true,
+        None,
+    ));
+    assert_eq!(harness.markers.len(), 1);
     harness.reload();
-    assert_eq!(harness.marks.len(), 1, "again");
-    assert!(harness.marks[0].committed);
+    assert_eq!(harness.markers.len(), 1, "again");
+    assert!(harness.markers[0].committed);
     let second = producer(first.id.0, 1);
-    let token = harness.send(add("a", second, Protocol::Epochs, &[1]));
-    assert!(harness.answers.is_empty());
-    harness.pass(SECOND);
-    let reply = harness.answers.remove(&token);
+    let token = harness.send(add("a", second, TxnProtocol::EpochPerTransaction, &[1]));
+    assert!(harness.replies.is_empty());
+    harness.advance(SECOND);
+    let reply = harness.replies.remove(&token);
     assert_eq!(reply, Some(Err(Error::ConcurrentTransactions)));
-    harness.deliver();
-    harness.add("a", second, Protocol::Epochs).unwrap();
+    harness.deliver_markers();
+    harness
+        .add("a", second, TxnProtocol::EpochPerTransaction)
+        .unwrap();
 }
 
 #[test]
-fn an_end_while_markers_are_on_their_way_is_asked_again/*>an_end_while_markers_are_pending_must_be_retried*/() {
-    let mut harness = Bench::new();
+fn an_end_while_markers_are_pending_must_be_retried() {
+    let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
-    harness.add("a", first, Protocol::Epochs).unwrap();
-    harness.send(end("a", first, Protocol::Epochs, true, None));
+    harness
+        .add("a", first, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    harness.send(end(
+        "a",
+        first,
+        TxnProtocol::EpochPerTransaction,
+        true,
+        None,
+    ));
     let second = producer(first.id.0, 1);
-    let early = harness.send(end("a", second, Protocol::Epochs, true, None));
-    let reply = harness.answers.remove(&early);
+    let early = harness.send(end(
+        "a",
+        second,
+        TxnProtocol::EpochPerTransaction,
+        true,
+        None,
+    ));
+    let reply = harness.replies.remove(&early);
     assert_eq!(reply, Some(Err(Error::ConcurrentTransactions)));
-    harness.deliver();
-    harness.add("a", second, Protocol::Epochs).unwrap();
-    let third = harness.end("a", second, Protocol::Epochs, true).unwrap();
+    harness.deliver_markers();
+    harness
+        .add("a", second, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    let third = harness
+        .end("a", second, TxnProtocol::EpochPerTransaction, true)
+        .unwrap();
     assert_eq!(third, producer(first.id.0, 2));
 }
 
 #[test]
-fn a_late_word_of_markers_ends_nothing_else/*>a_late_report_of_markers_completes_no_later_transaction*/() {
-    let mut harness = Bench::new();
+fn a_late_report_of_markers_completes_no_later_transaction() {
+    let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
-    harness.add("a", first, Protocol::Epochs).unwrap();
-    let second = harness.end("a", first, Protocol::Epochs, true).unwrap();
-    harness.add("a", second, Protocol::Epochs).unwrap();
-    harness.send(end("a", second, Protocol::Epochs, false, None));
-    harness.delivered(&Mark {
-        id: "a".to_owned(),
+    harness
+        .add("a", first, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    let second = harness
+        .end("a", first, TxnProtocol::EpochPerTransaction, true)
+        .unwrap();
+    harness
+        .add("a", second, TxnProtocol::EpochPerTransaction)
+        .unwrap();
+    harness.send(end(
+        "a",
+        second,
+        TxnProtocol::EpochPerTransaction,
+        false,
+        None,
+    ));
+    harness.report_written(&PendingMarkers {
+        transactional_id: "a".to_owned(),
         producer: second,
-        protocol: Protocol::Epochs,
+        protocol: TxnProtocol::EpochPerTransaction,
         committed: true,
-        partitions: Partitions::new(),
+        partitions: TxnPartitionSet::new(),
     });
-    assert_eq!(harness.marks.len(), 1, "its own are still on their way");
+    assert_eq!(harness.markers.len(), 1, "its own are still on their way");
     let third = producer(first.id.0, 2);
-    let token = harness.send(add("a", third, Protocol::Epochs, &[0]));
-    assert!(!harness.answers.contains_key(&token));
+    let token = harness.send(add("a", third, TxnProtocol::EpochPerTransaction, &[0]));
+    assert!(!harness.replies.contains_key(&token));
 }
 
 #[test]
 fn timeouts_have_bounds() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     for timeout_ms in [-1, 0, 900_001] {
-        let fresh = harness.fresh();
-        let refused = harness.ask(Request::Init(Init {
-            id: "a".to_owned(),
+        let fresh = harness.next_producer_id();
+        let refused = harness.request(TxnRequest::InitProducer(InitProducerParams {
+            transactional_id: "a".to_owned(),
             timeout_ms,
             current: None,
-            fresh,
+            spare_id: fresh,
         }));
         assert_eq!(refused, Err(Error::InvalidTransactionTimeout));
     }
@@ -365,27 +448,30 @@ fn timeouts_have_bounds() {
 
 #[test]
 fn lists_describes_and_verifies() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     let a = harness.init("a", None).unwrap();
     harness.init("bb", None).unwrap();
-    harness.add("a", a, Protocol::Classic).unwrap();
-    harness.pass(10 * SECOND);
-    let mut ids = |list: List| match harness.ask(Request::List(list)).unwrap() {
-        Reply::Listed(listed) => listed.into_iter().map(|l| l.id).collect::<String>(),
+    harness.add("a", a, TxnProtocol::Classic).unwrap();
+    harness.advance(10 * SECOND);
+    let mut ids = |list: ListTxnsFilter| match harness.request(TxnRequest::List(list)).unwrap() {
+        TxnReply::Listed(listed) => listed
+            .into_iter()
+            .map(|l| l.transactional_id)
+            .collect::<String>(),
         other => panic!("{other:?}"),
     };
-    let unfiltered = List::default();
-    let of_state = |state: &str| List {
+    let unfiltered = ListTxnsFilter::default();
+    let of_state = |state: &str| ListTxnsFilter {
         states: vec![state.to_owned()],
-        ..List::default()
+        ..ListTxnsFilter::default()
     };
-    let open_for = |ms| List {
+    let open_for = |ms| ListTxnsFilter {
         open_for_ms: Some(ms),
-        ..List::default()
+        ..ListTxnsFilter::default()
     };
-    let matching = |pattern: &str| List {
+    let matching = |pattern: &str| ListTxnsFilter {
         pattern: Some(pattern.to_owned()),
-        ..List::default()
+        ..ListTxnsFilter::default()
     };
     assert_eq!(ids(unfiltered), "abb");
     assert_eq!(ids(of_state("Ongoing")), "a");
@@ -394,27 +480,31 @@ fn lists_describes_and_verifies() {
     assert_eq!(ids(open_for(11_000)), "");
     assert_eq!(ids(matching("b")), "");
     assert_eq!(ids(matching("b+")), "bb");
-    let verified = harness.ask(Request::Verify(Verify {
-        id: "a".to_owned(),
+    let verified = harness.request(TxnRequest::Verify(VerifyPartitionsParams {
+        transactional_id: "a".to_owned(),
         producer: a,
         partitions: vec![("t".to_owned(), 0), ("t".to_owned(), 1)],
     }));
     let expected = vec![Ok(()), Err(Error::NotInTransaction)];
-    assert_eq!(verified, Ok(Reply::Partitions(expected)));
+    assert_eq!(verified, Ok(TxnReply::Partitions(expected)));
     let id = "none".to_owned();
-    let none = harness.ask(Request::Describe(Describe { id }));
+    let none = harness.request(TxnRequest::Describe(DescribeTxnParams {
+        transactional_id: id,
+    }));
     assert_eq!(none, Err(Error::TransactionalIdNotFound));
 }
 
 #[test]
 fn ids_that_nobody_uses_expire() {
-    let mut harness = Bench::new();
+    let mut harness = TxnHarness::new();
     harness.init("idle", None).unwrap();
-    harness.pass(7 * 24 * 3600 * SECOND);
+    harness.advance(7 * 24 * 3600 * SECOND);
     let open = harness.init("open", None).unwrap();
-    harness.pass(2 * 3600 * SECOND);
+    harness.advance(2 * 3600 * SECOND);
     let id = "idle".to_owned();
-    let expired = harness.ask(Request::Describe(Describe { id }));
+    let expired = harness.request(TxnRequest::Describe(DescribeTxnParams {
+        transactional_id: id,
+    }));
     assert_eq!(expired, Err(Error::TransactionalIdNotFound));
     assert!(
         harness
@@ -422,7 +512,7 @@ fn ids_that_nobody_uses_expire() {
             .last()
             .is_some_and(|record| record.value.is_none())
     );
-    harness.add("open", open, Protocol::Classic).unwrap();
+    harness.add("open", open, TxnProtocol::Classic).unwrap();
     harness.reload();
     assert_eq!(harness.state("open"), "Ongoing");
 }

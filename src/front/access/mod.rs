@@ -4,15 +4,15 @@
 //! The ACLs themselves are metadata. This module adds super users to them, and never touches a
 //! socket.
 
+mod access_control;
 mod audit_health;
-mod grants/*>grant_cache*/;
-mod needs/*>required_acls*/;
-mod password/*>login_credential*/;
-mod settings/*>access_control*/;
+mod grant_cache;
+mod login_credential;
+mod required_acls;
 
+pub(crate) use access_control::AccessDecision;
+pub use access_control::{AccessControl, ClientIdentity};
 pub use audit_health::report_audit_losses;
-pub(crate) use grants::Grants;
-pub use needs::{Needs, Want};
-pub(crate) use password::Password;
-pub(crate) use settings::Ground;
-pub use settings::{Access, Viewer};
+pub(crate) use grant_cache::GrantCache;
+pub(crate) use login_credential::LoginCredential;
+pub use required_acls::{AclAction, RequiredAcls};

@@ -5,29 +5,29 @@ use std::collections::BTreeMap;
 
 use corelog_base::TimestampMs;
 
-use super::line::{Event, Line, Verdict};
-use super::sums::Sums;
+use super::line::{AuditEvent, AuditLine, AuditVerdict};
+use super::summarizer::AuditSummarizer;
 
 /// The most principals whose dropped lines are reported by name. Further losses are reported
 /// without a name.
-const LOSERS_MAX/*>NAMED_LOSSES_MAX*/: usize = 256;
+const NAMED_LOSSES_MAX: usize = 256;
 
 /// A bounded buffer of the audit lines that have not been written to the file yet.
 #[derive(Default, Debug)]
-pub(super) struct Backlog/*>AuditBacklog*/ {
+pub(super) struct AuditBacklog {
     /// The pending lines as JSON, each with its newline.
     encoded: Vec<u8>,
-    /// The space that each class of lines uses, indexed by [`Queue`].
-    used/*>usage*/: [Used; 3],
+    /// The space that each class of lines uses, indexed by [`LineClass`].
+    usage: [ClassUsage; 3],
     /// Limits the refusals and logins that get a line of their own.
-    sums/*>summarizer*/: Sums,
+    summarizer: AuditSummarizer,
     /// The number of dropped lines that the log has not reported yet, by principal.
-    untold/*>unreported_losses*/: BTreeMap<Option<String>, u64>,
+    unreported_losses: BTreeMap<Option<String>, u64>,
 }
 
 /// The outcome of adding a line to the audit log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate/*>EnqueueOutcome*/ {
+pub(crate) enum EnqueueOutcome {
     /// The line will be written. This is also the outcome if no audit log is configured.
     Queued,
     /// The line is only counted, in a `summed` line at the end of the interval.
@@ -38,7 +38,7 @@ pub(crate) enum Fate/*>EnqueueOutcome*/ {
 
 /// A class of audit lines that has its own size limit in the backlog.
 #[derive(Clone, Copy)]
-enum Queue/*>LineClass*/ {
+enum LineClass {
     /// Refused operations and failed logins.
     Refusals,
     /// Allowed operations.
@@ -49,80 +49,88 @@ enum Queue/*>LineClass*/ {
 
 /// The space that one class of lines uses in the backlog.
 #[derive(Default, Debug)]
-struct Used/*>ClassUsage*/ {
+struct ClassUsage {
     /// The total size of the pending lines.
     bytes: usize,
     /// The size of each principal's pending lines. Only principals with a pending line have an
     /// entry.
-    by_principal/*>bytes_by_principal*/: BTreeMap<Option<String>, usize>,
+    bytes_by_principal: BTreeMap<Option<String>, usize>,
 }
 
-impl Backlog {
+impl AuditBacklog {
     /// Adds a line to the backlog, unless it is summed or there is no space for it.
-    pub(super) fn put/*>enqueue*/(&mut self, line: Line) -> Fate {
-        if self.sums.absorbs(&line) {
-            return Fate::Summed;
+    pub(super) fn enqueue(&mut self, line: AuditLine) -> EnqueueOutcome {
+        if self.summarizer.try_summarize(&line) {
+            return EnqueueOutcome::Summed;
         }
-        let class = Queue::of(&line);
-        let usage = &mut self.used[class as usize];
-        let principal_bytes = usage.by_principal.get(&line.principal).copied().unwrap_or(0);
+        let class = LineClass::from_line(&line);
+        let usage = &mut self.usage[class as usize];
+        let principal_bytes = usage
+            .bytes_by_principal
+            .get(&line.principal)
+            .copied()
+            .unwrap_or(0);
         if usage.bytes >= class.bytes_max() || principal_bytes >= class.bytes_max() / 2 {
             // The name in a failed login is not verified, so the loss is not attributed to it.
-            let is_failed_login = line.event == Event::Login && line.verdict == Some(Verdict::Refused);
-            self.note_loss(line.principal.filter(|_| !is_failed_login), 1);
-            return Fate::Dropped;
+            let is_failed_login =
+                line.event == AuditEvent::Login && line.verdict == Some(AuditVerdict::Refused);
+            self.record_loss(line.principal.filter(|_| !is_failed_login), 1);
+            return EnqueueOutcome::Dropped;
         }
         let length_before = self.encoded.len();
         line.encode(&mut self.encoded);
         let bytes = self.encoded.len() - length_before;
-        self.sums.note_written(&line, bytes);
+        self.summarizer.record_written(&line, bytes);
         usage.bytes += bytes;
-        usage.by_principal.insert(line.principal, principal_bytes + bytes);
-        Fate::Queued
+        usage
+            .bytes_by_principal
+            .insert(line.principal, principal_bytes + bytes);
+        EnqueueOutcome::Queued
     }
 
     /// Counts dropped lines, to be reported later in a `dropped` line.
-    pub(super) fn note_loss/*>record_loss*/(&mut self, principal: Option<String>, count: u64) {
-        let can_be_named = self.untold.len() < LOSERS_MAX || self.untold.contains_key(&principal);
+    pub(super) fn record_loss(&mut self, principal: Option<String>, count: u64) {
+        let can_be_named = self.unreported_losses.len() < NAMED_LOSSES_MAX
+            || self.unreported_losses.contains_key(&principal);
         *self
-            .untold
+            .unreported_losses
             .entry(principal.filter(|_| can_be_named))
             .or_default() += count;
     }
 
     /// Ends the summing interval, and adds its `summed` lines to the pending lines.
     pub(super) fn end_interval(&mut self) {
-        for line in std::mem::take(&mut self.sums).into_lines() {
+        for line in std::mem::take(&mut self.summarizer).into_lines() {
             line.encode(&mut self.encoded);
         }
     }
 
     /// Removes and returns all pending lines, each complete with its newline.
     pub(super) fn take_lines(&mut self) -> Vec<u8> {
-        self.used = Default::default();
+        self.usage = Default::default();
         std::mem::take(&mut self.encoded)
     }
 
     /// Returns one `dropped` line per principal with unreported losses, and resets the counts.
-    pub(super) fn take_losses(&mut self, now: TimestampMs) -> Vec<Line> {
-        let line = |(principal, count)| Line {
+    pub(super) fn take_losses(&mut self, now: TimestampMs) -> Vec<AuditLine> {
+        let line = |(principal, count)| AuditLine {
             principal,
             count: Some(count),
-            ..Line::new(now, Event::Dropped)
+            ..AuditLine::new(now, AuditEvent::Dropped)
         };
-        std::mem::take(&mut self.untold)
+        std::mem::take(&mut self.unreported_losses)
             .into_iter()
             .map(line)
             .collect()
     }
 }
 
-impl Queue {
+impl LineClass {
     /// Returns the class to which `line` belongs.
-    fn of/*>from_line*/(line: &Line) -> Self {
+    fn from_line(line: &AuditLine) -> Self {
         match (line.verdict, line.event) {
-            (Some(Verdict::Refused), _) => Self::Refusals,
-            (_, Event::Access) => Self::Allowed,
+            (Some(AuditVerdict::Refused), _) => Self::Refusals,
+            (_, AuditEvent::Access) => Self::Allowed,
             _ => Self::Changes,
         }
     }

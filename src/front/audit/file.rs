@@ -7,9 +7,9 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// The number of rotated files that are kept, as `NAME.1` (the newest), `NAME.2` and so on.
-pub(super) const OLDER_FILES/*>ROTATED_FILES_MAX*/: u32 = 4;
+pub(super) const ROTATED_FILES_MAX: u32 = 4;
 /// The file mode that lets only the owner read and write.
-const OWNER_ONLY/*>OWNER_ONLY_MODE*/: u32 = 0o600;
+const OWNER_ONLY_MODE: u32 = 0o600;
 /// The permission bits of a file's group and of other users.
 const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
@@ -29,7 +29,7 @@ impl AuditFile {
         Ok(Self {
             path: path.to_owned(),
             bytes_max,
-            file: open(path)?,
+            file: open_private(path)?,
             is_failing: false,
         })
     }
@@ -54,10 +54,11 @@ impl AuditFile {
     /// full.
     fn try_append(&mut self, lines: &[u8]) -> io::Result<()> {
         let opened = self.file.metadata()?;
-        let is_same_file = |at_path: fs::Metadata| (at_path.dev(), at_path.ino()) == (opened.dev(), opened.ino());
+        let is_same_file =
+            |at_path: fs::Metadata| (at_path.dev(), at_path.ino()) == (opened.dev(), opened.ino());
         // A tool such as logrotate may have moved the open file away.
         if !fs::metadata(&self.path).is_ok_and(is_same_file) {
-            self.file = open(&self.path)?;
+            self.file = open_private(&self.path)?;
         }
         // A symlink or a device, such as /dev/stdout, is never rotated.
         if !fs::symlink_metadata(&self.path)?.is_file() {
@@ -77,19 +78,19 @@ impl AuditFile {
     /// Renames the file to `NAME.1` and starts a new one. Older files move up by one number, and
     /// the oldest is overwritten.
     fn rotate(&mut self) -> io::Result<()> {
-        for number in (1..OLDER_FILES).rev() {
-            match fs::rename(self.older(number), self.older(number + 1)) {
+        for number in (1..ROTATED_FILES_MAX).rev() {
+            match fs::rename(self.rotated_path(number), self.rotated_path(number + 1)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
-        fs::rename(&self.path, self.older(1))?;
-        self.file = open(&self.path)?;
+        fs::rename(&self.path, self.rotated_path(1))?;
+        self.file = open_private(&self.path)?;
         Ok(())
     }
 
     /// Returns the path of a rotated file, `NAME.<number>`.
-    fn older/*>rotated_path*/(&self, number: u32) -> PathBuf {
+    fn rotated_path(&self, number: u32) -> PathBuf {
         let mut name = self.path.clone().into_os_string();
         name.push(format!(".{number}"));
         name.into()
@@ -102,16 +103,16 @@ impl AuditFile {
 }
 
 /// Opens or creates a file for appending, and restricts a regular file to its owner.
-fn open/*>open_private*/(path: &Path) -> io::Result<File> {
+fn open_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options
         .append(true)
         .create(true)
-        .mode(OWNER_ONLY)
+        .mode(OWNER_ONLY_MODE)
         .open(path)?;
     let metadata = fs::symlink_metadata(path)?;
     if metadata.is_file() && metadata.mode() & GROUP_AND_OTHER_BITS != 0 {
-        file.set_permissions(Permissions::from_mode(OWNER_ONLY))?;
+        file.set_permissions(Permissions::from_mode(OWNER_ONLY_MODE))?;
     }
     Ok(file)
 }

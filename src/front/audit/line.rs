@@ -14,7 +14,7 @@ const JSON_ESCAPE_BYTES: usize = 6;
 
 /// A successful or failed login, for the audit log. No field may contain a secret.
 #[derive(Clone, Copy, Debug)]
-pub struct Login/*>AuditedLogin*/<'a> {
+pub struct AuditedLogin<'a> {
     pub time: TimestampMs,
     /// The client's address.
     pub address: SocketAddr,
@@ -31,7 +31,7 @@ pub struct Login/*>AuditedLogin*/<'a> {
 /// The kind of event that an audit line records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Event/*>AuditEvent*/ {
+pub(crate) enum AuditEvent {
     /// A successful or failed login.
     Login,
     /// An authorization decision about one operation on one resource.
@@ -47,7 +47,7 @@ pub(crate) enum Event/*>AuditEvent*/ {
 /// Whether an audited login or operation was allowed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Verdict/*>AuditVerdict*/ {
+pub(crate) enum AuditVerdict {
     Allowed,
     Refused,
 }
@@ -55,7 +55,7 @@ pub(crate) enum Verdict/*>AuditVerdict*/ {
 /// The outcome of an audited metadata change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Outcome/*>AuditOutcome*/ {
+pub(crate) enum AuditOutcome {
     /// The change was applied.
     Done,
     /// The request timed out, or its client disconnected. The change may have been applied.
@@ -64,10 +64,10 @@ pub(crate) enum Outcome/*>AuditOutcome*/ {
 
 /// One line of the audit log, serialized as a JSON object. Keys without a value are omitted.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Line/*>AuditLine*/ {
-    #[serde(serialize_with = "rfc_3339")]
+pub(crate) struct AuditLine {
+    #[serde(serialize_with = "serialize_rfc_3339")]
     pub(crate) time: TimestampMs,
-    pub(crate) event: Event,
+    pub(crate) event: AuditEvent,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<String>,
     /// The client's address.
@@ -97,9 +97,9 @@ pub(crate) struct Line/*>AuditLine*/ {
     pub(crate) change: Option<String>,
     /// Whether the metadata change is known to have been applied.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) outcome: Option<Outcome>,
+    pub(crate) outcome: Option<AuditOutcome>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) verdict: Option<Verdict>,
+    pub(crate) verdict: Option<AuditVerdict>,
     /// The ACL or the exemption that decided the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rule: Option<String>,
@@ -111,9 +111,9 @@ pub(crate) struct Line/*>AuditLine*/ {
     pub(crate) count: Option<u64>,
 }
 
-impl Line {
+impl AuditLine {
     /// Creates a line without any of the optional fields.
-    pub(crate) fn new(time: TimestampMs, event: Event) -> Self {
+    pub(crate) fn new(time: TimestampMs, event: AuditEvent) -> Self {
         Self {
             time,
             event,
@@ -138,37 +138,40 @@ impl Line {
     /// Appends the line to `out` as JSON, followed by a newline. JSON escapes every line break in a
     /// client's text.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        serde_json::to_writer(&mut *out, self).expect("an audit line contains only strings and numbers");
+        serde_json::to_writer(&mut *out, self)
+            .expect("an audit line contains only strings and numbers");
         out.push(b'\n');
     }
 }
 
-impl From<Login<'_>> for Line {
-    fn from(login: Login<'_>) -> Self {
+impl From<AuditedLogin<'_>> for AuditLine {
+    fn from(login: AuditedLogin<'_>) -> Self {
         Self {
-            principal: login.principal.map(|principal| text(principal.as_str())),
+            principal: login
+                .principal
+                .map(|principal| audit_text(principal.as_str())),
             address: Some(login.address),
-            listener: Some(text(login.listener)),
-            mechanism: Some(text(login.mechanism)),
+            listener: Some(audit_text(login.listener)),
+            mechanism: Some(audit_text(login.mechanism)),
             verdict: Some(match login.refusal {
-                None => Verdict::Allowed,
-                Some(_) => Verdict::Refused,
+                None => AuditVerdict::Allowed,
+                Some(_) => AuditVerdict::Refused,
             }),
-            reason: login.refusal.map(text),
-            ..Self::new(login.time, Event::Login)
+            reason: login.refusal.map(audit_text),
+            ..Self::new(login.time, AuditEvent::Login)
         }
     }
 }
 
 /// Copies a text for an audit line, truncated to [`TEXT_BYTES_MAX`]. A truncated text ends with
 /// `…`.
-pub(crate) fn text/*>audit_text*/(value: &str) -> String {
-    cut(value, TEXT_BYTES_MAX)
+pub(crate) fn audit_text(value: &str) -> String {
+    truncate_text(value, TEXT_BYTES_MAX)
 }
 
 /// Copies at most `bytes_max` of a text, and appends `…` if it was truncated. A control character
 /// counts as the six bytes that it may take in JSON.
-pub(crate) fn cut/*>truncate_text*/(value: &str, bytes_max: usize) -> String {
+pub(crate) fn truncate_text(value: &str, bytes_max: usize) -> String {
     let mut bytes = 0;
     let overflow_position = value.bytes().position(|byte| {
         bytes += if byte < b' ' { JSON_ESCAPE_BYTES } else { 1 };
@@ -181,7 +184,7 @@ pub(crate) fn cut/*>truncate_text*/(value: &str, bytes_max: usize) -> String {
 }
 
 /// Serializes a timestamp in UTC with milliseconds, such as `2024-02-29T12:34:56.007Z`.
-fn rfc_3339/*>serialize_rfc_3339*/<S: Serializer>(time: &TimestampMs, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_rfc_3339<S: Serializer>(time: &TimestampMs, serializer: S) -> Result<S::Ok, S::Error> {
     let date_time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
     let date_time = date_time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (year, month, day) = date_time.to_calendar_date();

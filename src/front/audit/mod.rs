@@ -7,14 +7,16 @@
 mod backlog;
 mod file;
 mod line;
-mod nodes/*>peer_changes*/;
+mod peer_changes;
 mod queue;
-mod sums/*>summarizer*/;
+mod summarizer;
 
 #[cfg(test)]
 mod audit_test;
 
-pub(crate) use backlog::Fate;
-pub use line::Login;
-pub(crate) use line::{Event, Line, Outcome, Verdict, cut, text};
-pub use queue::{Audit, Reader};
+pub(crate) use backlog::EnqueueOutcome;
+pub use line::AuditedLogin;
+pub(crate) use line::{
+    AuditEvent, AuditLine, AuditOutcome, AuditVerdict, audit_text, truncate_text,
+};
+pub use queue::{AuditLog, AuditReceiver};

@@ -7,54 +7,54 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use corelog_base::TimestampMs;
-use corelog_metrics::tallies::AUDIT_LINES_DROPPED;
+use corelog_metrics::process_wide::AUDIT_LINES_DROPPED;
 
-use super::backlog::{Backlog, Fate};
+use super::backlog::{AuditBacklog, EnqueueOutcome};
 use super::file::AuditFile;
-use super::line::{Line, Login};
+use super::line::{AuditLine, AuditedLogin};
 
 /// The interval over which excess refusals and logins are summed into one line.
-const INTERVAL/*>SUMMARY_INTERVAL*/: Duration = Duration::from_secs(60);
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 /// The approximate size of one write, which ends with the line that reaches this size. The file is
 /// rotated only between writes.
-const WRITE_BYTES/*>WRITE_CHUNK_BYTES*/: usize = 64 << 10;
+const WRITE_CHUNK_BYTES: usize = 64 << 10;
 /// How long a stopping node waits for the audit log to be flushed, in case the disk hangs.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A handle for adding lines to the audit log. Clones share one queue. The default has no queue,
 /// and discards all lines.
 #[derive(Clone, Default, Debug)]
-pub struct Audit/*>AuditLog*/(Option<(SyncSender<()>, Arc<Mutex<State>>)>);
+pub struct AuditLog(Option<(SyncSender<()>, Arc<Mutex<AuditQueueState>>)>);
 
 /// The state that the handles of the audit log share with its writer. The lock is never held while
 /// the file is written.
 #[derive(Default, Debug)]
-struct State/*>AuditQueueState*/ {
-    backlog: Backlog,
+struct AuditQueueState {
+    backlog: AuditBacklog,
     /// The number of lines that were dropped since the node started.
-    dropped/*>dropped_lines*/: u64,
+    dropped_lines: u64,
     /// The error of the last write, or `None` if it succeeded.
-    failure/*>write_error*/: Option<String>,
+    write_error: Option<String>,
     /// The callers that wait for a flush. Each is notified once all earlier lines are on disk.
-    flushes/*>flush_waiters*/: Vec<Sender<()>>,
+    flush_waiters: Vec<Sender<()>>,
 }
 
 /// The receiving end of the audit log's queue.
-pub struct Reader/*>AuditReceiver*/ {
+pub struct AuditReceiver {
     /// Signals that there are new lines or flush requests.
-    wakes/*>wakeups*/: Receiver<()>,
-    state: Arc<Mutex<State>>,
+    wakeups: Receiver<()>,
+    state: Arc<Mutex<AuditQueueState>>,
 }
 
-impl State {
+impl AuditQueueState {
     /// Adds dropped lines to the total and to the metric.
     fn count_dropped(&mut self, count: u64) {
-        self.dropped += count;
+        self.dropped_lines += count;
         AUDIT_LINES_DROPPED.add("", count as f64);
     }
 }
 
-impl Audit {
+impl AuditLog {
     /// Starts a thread that appends the lines to a file, and rotates the file before it exceeds
     /// `bytes_max`. The thread ends when the last clone is dropped.
     ///
@@ -64,60 +64,62 @@ impl Audit {
         let file = AuditFile::open(path, bytes_max)?;
         // Export the metric from the start, before any line is dropped.
         AUDIT_LINES_DROPPED.add("", 0.0);
-        let (audit, receiver) = Self::queue();
+        let (audit, receiver) = Self::in_memory();
         let writer = std::thread::Builder::new().name("audit".into());
-        writer.spawn(move || receiver.write_to(file))?;
+        writer.spawn(move || receiver.run_writer(file))?;
         Ok(audit)
     }
 
     /// Creates an audit log without a file or a thread. The caller takes the lines from the
     /// receiver.
-    pub fn queue/*>in_memory*/() -> (Self, Reader) {
+    pub fn in_memory() -> (Self, AuditReceiver) {
         let (wake, wakeups) = sync_channel(1);
         let state = Arc::default();
         (
             Self(Some((wake, Arc::clone(&state)))),
-            Reader { wakes: wakeups, state },
+            AuditReceiver { wakeups, state },
         )
     }
 
     /// Records a successful or failed login.
-    pub fn login/*>record_login*/(&self, login: Login<'_>) {
-        self.put(|| login.into());
+    pub fn record_login(&self, login: AuditedLogin<'_>) {
+        self.record(|| login.into());
     }
 
     /// Queues a line without waiting for the disk. `build_line` is called only if an audit log is
     /// configured.
-    pub(crate) fn put/*>record*/(&self, build_line: impl FnOnce() -> Line) {
-        self.offer(build_line);
+    pub(crate) fn record(&self, build_line: impl FnOnce() -> AuditLine) {
+        self.try_record(build_line);
     }
 
-    /// Queues a line like [`Audit::put`], and returns the outcome, so that the caller can retry a
-    /// dropped line later.
-    pub(crate) fn offer/*>try_record*/(&self, build_line: impl FnOnce() -> Line) -> Fate {
+    /// Queues a line like [`AuditLog::record`], and returns the outcome, so that the caller can
+    /// retry a dropped line later.
+    pub(crate) fn try_record(&self, build_line: impl FnOnce() -> AuditLine) -> EnqueueOutcome {
         let Some((wake, state)) = &self.0 else {
-            return Fate::Queued;
+            return EnqueueOutcome::Queued;
         };
         let line = build_line();
-        let outcome = lock(state).backlog.put(line);
+        let outcome = lock(state).backlog.enqueue(line);
         match outcome {
             // If the channel is full, a wakeup is already pending.
-            Fate::Queued => _ = wake.try_send(()),
-            Fate::Summed => {}
-            Fate::Dropped => lock(state).count_dropped(1),
+            EnqueueOutcome::Queued => _ = wake.try_send(()),
+            EnqueueOutcome::Summed => {}
+            EnqueueOutcome::Dropped => lock(state).count_dropped(1),
         }
         outcome
     }
 
     /// Returns the number of lines that were lost, because the queue was full or the file could not
     /// be written.
-    pub fn dropped/*>dropped_lines*/(&self) -> u64 {
-        self.0.as_ref().map_or(0, |(_, state)| lock(state).dropped)
+    pub fn dropped_lines(&self) -> u64 {
+        self.0
+            .as_ref()
+            .map_or(0, |(_, state)| lock(state).dropped_lines)
     }
 
     /// Returns the error of the last write to the file, or `None` if it succeeded.
-    pub(crate) fn failure/*>write_error*/(&self) -> Option<String> {
-        lock(&self.0.as_ref()?.1).failure.clone()
+    pub(crate) fn write_error(&self) -> Option<String> {
+        lock(&self.0.as_ref()?.1).write_error.clone()
     }
 
     /// Blocks until all lines and summaries so far are on disk, for a few seconds at most. A core
@@ -125,35 +127,41 @@ impl Audit {
     pub fn flush(&self) {
         if let Some((wake, state)) = &self.0 {
             let (done, flushed) = channel();
-            lock(state).flushes.push(done);
+            lock(state).flush_waiters.push(done);
             let _ = wake.try_send(());
             let _ = flushed.recv_timeout(FLUSH_WAIT_MAX);
         }
     }
 }
 
-impl Reader {
+impl AuditReceiver {
     /// Ends the summing interval, and removes and returns the pending lines as parsed JSON.
-    pub fn lines/*>take_lines*/(&self) -> Vec<serde_json::Value> {
+    pub fn take_lines(&self) -> Vec<serde_json::Value> {
         let mut state = lock(&self.state);
-        state.flushes.clear();
+        state.flush_waiters.clear();
         state.backlog.end_interval();
         let bytes = state.backlog.take_lines();
         let lines = serde_json::Deserializer::from_slice(&bytes).into_iter();
-        lines.map(|line| line.expect("an audit line is valid JSON")).collect()
+        lines
+            .map(|line| line.expect("an audit line is valid JSON"))
+            .collect()
     }
 
-    /// Writes queued lines to `file` until the last [`Audit`] is dropped. This is the writer
+    /// Writes queued lines to `file` until the last [`AuditLog`] is dropped. This is the writer
     /// thread's loop.
-    pub(super) fn write_to/*>run_writer*/(self, mut file: AuditFile) {
+    pub(super) fn run_writer(self, mut file: AuditFile) {
         let mut interval_start = Instant::now();
         let mut is_disconnected = false;
         while !is_disconnected {
-            let remaining = INTERVAL.saturating_sub(interval_start.elapsed());
-            is_disconnected = self.wakes.recv_timeout(remaining) == Err(RecvTimeoutError::Disconnected);
+            let remaining = SUMMARY_INTERVAL.saturating_sub(interval_start.elapsed());
+            is_disconnected =
+                self.wakeups.recv_timeout(remaining) == Err(RecvTimeoutError::Disconnected);
             // Take the waiters before the lines, so that a flush covers all lines queued before it.
-            let flush_waiters = std::mem::take(&mut lock(&self.state).flushes);
-            if is_disconnected || !flush_waiters.is_empty() || interval_start.elapsed() >= INTERVAL {
+            let flush_waiters = std::mem::take(&mut lock(&self.state).flush_waiters);
+            if is_disconnected
+                || !flush_waiters.is_empty()
+                || interval_start.elapsed() >= SUMMARY_INTERVAL
+            {
                 lock(&self.state).backlog.end_interval();
                 interval_start = Instant::now();
             }
@@ -173,15 +181,16 @@ impl Reader {
         while !rest.is_empty() {
             let end = rest
                 .iter()
-                .skip(WRITE_BYTES)
+                .skip(WRITE_CHUNK_BYTES)
                 .position(|byte| *byte == b'\n');
-            let (lines, later) = rest.split_at(end.map_or(rest.len(), |end| WRITE_BYTES + end + 1));
+            let (lines, later) =
+                rest.split_at(end.map_or(rest.len(), |end| WRITE_CHUNK_BYTES + end + 1));
             rest = later;
             if self.append(file, lines).is_err() {
                 let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
                 let mut state = lock(&self.state);
                 state.count_dropped(count);
-                state.backlog.note_loss(None, count);
+                state.backlog.record_loss(None, count);
             }
         }
     }
@@ -197,7 +206,7 @@ impl Reader {
             for line in losses {
                 state
                     .backlog
-                    .note_loss(line.principal, line.count.unwrap_or(0));
+                    .record_loss(line.principal, line.count.unwrap_or(0));
             }
         }
     }
@@ -205,13 +214,13 @@ impl Reader {
     /// Appends lines to the file, and keeps the error, if any, for the health check.
     fn append(&self, file: &mut AuditFile, lines: &[u8]) -> io::Result<()> {
         let written = file.append(lines);
-        lock(&self.state).failure = written.as_ref().err().map(ToString::to_string);
+        lock(&self.state).write_error = written.as_ref().err().map(ToString::to_string);
         written
     }
 }
 
 /// Locks the state, even if the mutex is poisoned.
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<AuditQueueState>) -> MutexGuard<'_, AuditQueueState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

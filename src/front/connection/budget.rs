@@ -8,30 +8,30 @@ use corelog_base::Principal;
 use corelog_broker::Broker;
 use corelog_rt::{Credit, Credits, Shared};
 
-use super::limits::Limits;
-use super::meter::Meter;
-use super::options::Options;
-use super::places::Places;
+use super::limits::ConnectionLimiter;
+use super::meter::RequestMeter;
+use super::options::ListenerOptions;
+use super::slots::ConnectionSlots;
 
 /// The memory, connection slots and request metrics that all listeners of one core share. Clones
 /// share the same state.
 #[derive(Clone)]
-pub struct Budget/*>ListenerBudget*/ {
+pub struct ListenerBudget {
     /// The memory of the whole core.
-    pub(crate) pools: Rc<Pools>,
+    pub(crate) pools: Rc<MemoryPools>,
     /// The memory share of each principal that has a connection, or has had one since the last
     /// sweep.
-    pub(super) shares/*>principal_shares*/: Shared<BTreeMap<Principal, Weak<Pools>>>,
+    pub(super) principal_shares: Shared<BTreeMap<Principal, Weak<MemoryPools>>>,
     /// Limits the number of connections on this core.
-    pub(crate) connections/*>connection_slots*/: Places,
+    pub(crate) connection_slots: ConnectionSlots,
     /// Limits the connections per address and principal. `None` without a broker, because the
     /// limits are in its metadata.
-    pub(super) limits/*>limiter*/: Option<Limits>,
-    pub(crate) meter: Meter,
+    pub(super) limiter: Option<ConnectionLimiter>,
+    pub(crate) meter: RequestMeter,
 }
 
 /// The memory budgets of a core's listeners, or one principal's share of them, in bytes.
-pub struct Pools/*>MemoryPools*/ {
+pub struct MemoryPools {
     /// Memory for request frames, from their first byte until they are answered.
     pub(crate) frames: Credits,
     /// Memory for decoding, and for responses without records.
@@ -49,49 +49,53 @@ pub struct Pools/*>MemoryPools*/ {
     pub(crate) streams: Credits,
 }
 
-impl Budget {
+impl ListenerBudget {
     /// Creates the budget of one core, and divides `options.memory_bytes` among the pools.
-    pub fn new(options: &Options) -> Self {
+    pub fn new(options: &ListenerOptions) -> Self {
         let total = options.memory_bytes;
         // Frames get three quarters. Of the rest, records get 12/16, work 3/16 and streams 1/16.
         let frames = total / 4 * 3;
         let streams = (total - frames) / 16;
         let work = (total - frames) / 4 - streams;
         Self {
-            pools: Rc::new(Pools {
+            pools: Rc::new(MemoryPools {
                 frames: Credits::new(frames),
                 work: Credits::new(work),
                 records: Credits::new(total - frames - work - streams),
                 streams: Credits::new(streams),
             }),
-            shares: Shared::new(BTreeMap::new()),
-            limits: None,
-            connections: Places::new(options.connections_max),
-            meter: Meter::new(),
+            principal_shares: Shared::new(BTreeMap::new()),
+            limiter: None,
+            connection_slots: ConnectionSlots::new(options.connections_max),
+            meter: RequestMeter::new(),
         }
     }
 
     /// Adds the connection limits from the broker's metadata.
-    pub(crate) fn limited_by/*>with_connection_limits*/(self, broker: &Broker, options: &Options) -> Self {
+    pub(crate) fn with_connection_limits(self, broker: &Broker, options: &ListenerOptions) -> Self {
         Self {
-            limits: Some(Limits::new(broker, &options.census)),
+            limiter: Some(ConnectionLimiter::new(broker, &options.connection_registry)),
             ..self
         }
     }
 
     /// Returns the memory that all connections of a principal may hold together: half of each pool,
     /// or more for streams. The largest request always fits.
-    pub(super) fn share_of/*>principal_share*/(&self, principal: Principal, options: &Options) -> Rc<Pools> {
-        let Pools {
+    pub(super) fn principal_share(
+        &self,
+        principal: Principal,
+        options: &ListenerOptions,
+    ) -> Rc<MemoryPools> {
+        let MemoryPools {
             frames,
             work,
             records,
             streams,
         } = &*self.pools;
-        self.shares.with(|shares| {
+        self.principal_shares.with(|shares| {
             let entry = shares.entry(principal).or_default();
             entry.upgrade().unwrap_or_else(|| {
-                let share = Rc::new(Pools {
+                let share = Rc::new(MemoryPools {
                     frames: frames
                         .share((frames.total() / 2).max(options.request_bytes_max.into())),
                     work: work.share(work.total() / 2),
@@ -107,13 +111,13 @@ impl Budget {
     }
 
     /// Removes the memory shares of principals that have no connection left.
-    pub(super) fn forget_unused_shares/*>remove_unused_shares*/(&self) {
-        self.shares
+    pub(super) fn remove_unused_shares(&self) {
+        self.principal_shares
             .with(|shares| shares.retain(|_, share| share.strong_count() > 0));
     }
 }
 
-impl Pools {
+impl MemoryPools {
     /// Reserves memory for decoding and responding, and waits until it is free. `bytes` is capped
     /// at the pool's size. The caller must not hold work memory already.
     pub async fn take_work(&self, bytes: u64) -> Credit {
@@ -121,8 +125,8 @@ impl Pools {
     }
 
     /// Returns whether any request waits for memory from one of the pools.
-    pub(crate) fn is_awaited/*>has_waiters*/(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         let pools = [&self.frames, &self.work, &self.records];
-        pools.into_iter().any(Credits::is_awaited)
+        pools.into_iter().any(Credits::has_waiters)
     }
 }

@@ -9,7 +9,7 @@
 //! Consecutive Produce requests run concurrently. Any other request starts once the earlier ones
 //! have finished, except for out-of-band requests, such as those that control streams.
 //!
-//! Each poll of the task polls the loops in this order. [`Lane`] relies on that.
+//! Each poll of the task polls the loops in this order. [`RequestPipeline`] relies on that.
 
 use std::future::{poll_fn, ready};
 use std::task::Poll;
@@ -21,60 +21,67 @@ use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
 use smallvec::{SmallVec, smallvec};
 
-use super::door::Counters;
-use super::frames::{Ended, Frames};
-use super::lane::{End, Lane, Outgoing};
-use super::options::{CLOSE_WAIT_MAX, DRAIN_MAX, SEND_BYTES_MAX};
-use super::pause::Pause;
-use super::pushes::Pushes;
-use super::service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
-use super::stopwatch::Stopwatch;
-use super::ticket::Ticket;
-use crate::tls::note_unexpected_tls;
+use super::frame_reader::{FrameReadError, FrameReader};
+use super::listener::ListenerCounters;
+use super::options::{CLOSE_NOTIFY_TIMEOUT, DRAIN_TIMEOUT, SEND_BYTES_MAX};
+use super::permit::ConnectionPermit;
+use super::pipeline::{CloseReason, RequestPipeline, WriteItem};
+use super::push_sender::PushSender;
+use super::quota_wait::QuotaWait;
+use super::request_timer::RequestTimer;
+use super::service::{
+    OutOfBandReply, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started,
+    Task,
+};
+use crate::tls::warn_unexpected_tls;
 
 /// The capacity that is reserved when a send carries several responses. A pipelining client gets
 /// about this many per send.
-const PARTS_EXPECTED/*>SEND_PARTS_RESERVED*/: usize = 16;
+const SEND_PARTS_RESERVED: usize = 16;
 /// How long a large throttled request waits to see whether its client has disconnected. Such a
 /// frame is read only after its quota delay, and a close right behind it is read within this time.
-const CLOSE_SEEN_WITHIN/*>CLOSE_DETECTION_WAIT*/: Duration = Duration::from_millis(2);
+const CLOSE_DETECTION_WAIT: Duration = Duration::from_millis(2);
 
 /// One client connection: its socket, its requests in flight, and the service that handles them.
-pub(crate) struct Connection/*>ServerConnection*/ {
+pub(crate) struct ServerConnection {
     pub(crate) rt: Runtime,
     pub(crate) stream: MaybeTls<TcpStream>,
-    pub(crate) lane/*>pipeline*/: Lane,
+    pub(crate) pipeline: RequestPipeline,
     /// Handles the requests in the listener's protocol.
-    pub(crate) service: Box<dyn Service>,
+    pub(crate) service: Box<dyn RequestService>,
     /// The counters that all connections of the listener share.
-    pub(crate) counters: Shared<Counters>,
-    pub(super) stopwatch/*>timer*/: Stopwatch,
+    pub(crate) counters: Shared<ListenerCounters>,
+    pub(super) timer: RequestTimer,
     /// Counts the connection against the limits of its core, address and principal.
-    pub(super) ticket/*>permit*/: Ticket,
+    pub(super) permit: ConnectionPermit,
 }
 
-impl Connection {
+impl ServerConnection {
     /// Serves requests until the client disconnects or violates the protocol, or the node ends the
     /// connection. Then closes the socket.
-    pub(crate) async fn serve(self, frames: Frames<MaybeTls<TcpStream>>) {
+    pub(crate) async fn serve(self, frames: FrameReader<MaybeTls<TcpStream>>) {
         let responses = async {
-            zip(zip(self.lane.finish_running(), self.stream()), self.write()).await;
+            zip(
+                zip(self.pipeline.finish_loop(), self.stream_loop()),
+                self.write_loop(),
+            )
+            .await;
         };
         let mut responses = std::pin::pin!(responses);
         let requests = async {
-            zip(self.read(frames), self.work()).await;
+            zip(self.read_loop(frames), self.dispatch_loop()).await;
         };
         or(requests, responses.as_mut()).await;
         // After a drain, the started requests are still answered. If the client has disconnected,
         // this returns at once.
-        let flush = or(self.lane.all_sent(), responses);
-        if timeout(&self.rt, DRAIN_MAX, flush).await.is_err() {
+        let flush = or(self.pipeline.wait_until_flushed(), responses);
+        if timeout(&self.rt, DRAIN_TIMEOUT, flush).await.is_err() {
             tracing::warn!(peer = %self.stream.peer_addr(), "closed a connection whose responses were not sent within the drain timeout");
         }
-        self.lane.drop_begun();
-        self.announce_end().await;
+        self.pipeline.drop_new_streams();
+        self.send_close_notify().await;
         self.stream.close();
-        if timeout(&self.rt, DRAIN_MAX, self.service.end())
+        if timeout(&self.rt, DRAIN_TIMEOUT, self.service.on_close())
             .await
             .is_err()
         {
@@ -84,56 +91,57 @@ impl Connection {
 
     /// Reads requests until the socket closes, the service expels the client, or the connection is
     /// ended.
-    async fn read/*>read_loop*/(&self, mut frames: Frames<MaybeTls<TcpStream>>) {
+    async fn read_loop(&self, mut frames: FrameReader<MaybeTls<TcpStream>>) {
         let expelled = async {
             self.service.expelled().await;
-            self.lane.end(End::Drained);
+            self.pipeline.end(CloseReason::Drained);
         };
         let read = async {
             let reason = self.read_frames(&mut frames).await;
-            self.note(&reason);
-            self.lane.end(End::Gone);
+            self.log_read_error(&reason);
+            self.pipeline.end(CloseReason::Disconnected);
         };
         let ended = async {
-            self.lane.ended().await;
+            self.pipeline.ended().await;
         };
         or(or(expelled, read), ended).await;
     }
 
     /// Reads the frames of the login and then all further requests, and queues or dispatches each.
     /// Returns the reason why reading stopped.
-    async fn read_frames(&self, frames: &mut Frames<MaybeTls<TcpStream>>) -> Ended {
+    async fn read_frames(&self, frames: &mut FrameReader<MaybeTls<TcpStream>>) -> FrameReadError {
         while let Some(framing) = self.service.login_framing().await {
-            match frames.next_of_login(framing).await {
+            match frames.read_login_frame(framing).await {
                 Ok(frame) => {
-                    self.counters.with(|counters| counters.received(frame.bytes.len() as u64));
-                    self.lane.push(frame);
+                    self.counters
+                        .with(|counters| counters.count_request(frame.bytes.len() as u64));
+                    self.pipeline.enqueue(frame);
                 }
                 Err(reason) => return reason,
             }
             // The outcome of this request decides how the next frame is read.
-            self.lane.all_sent().await;
+            self.pipeline.wait_until_flushed().await;
         }
-        match self.ticket.admit_principal() {
-            Some(pools) => frames.confine_to(pools.frames.clone()),
-            None => return Ended::Closed,
+        match self.permit.admit_principal() {
+            Some(pools) => frames.set_pool(pools.frames.clone()),
+            None => return FrameReadError::Closed,
         }
         loop {
-            self.lane.may_read().await;
-            match frames.next(self.pause()).await {
+            self.pipeline.wait_for_read_capacity().await;
+            match frames.read_frame(self.quota_wait()).await {
                 Ok(mut frame) => {
-                    self.stopwatch.read(&mut frame);
+                    self.timer.on_request_read(&mut frame);
                     let bytes = frame.bytes.len() as u64;
-                    self.counters.with(|counters| counters.received(bytes));
-                    self.service.note_read(&frame.bytes);
-                    match self.service.order(&frame.bytes) {
-                        Order::Aside => {
+                    self.counters.with(|counters| counters.count_request(bytes));
+                    self.service.on_request_read(&frame.bytes);
+                    match self.service.ordering(&frame.bytes) {
+                        RequestOrdering::OutOfBand => {
                             if self.is_throttled(&frame) {
-                                self.pause().over(&frame.bytes).await;
+                                self.quota_wait().wait(&frame.bytes).await;
                             }
-                            self.aside(frame);
+                            self.handle_out_of_band(frame);
                         }
-                        _ => self.lane.push(frame),
+                        _ => self.pipeline.enqueue(frame),
                     }
                 }
                 Err(reason) => return reason,
@@ -143,38 +151,42 @@ impl Connection {
 
     /// Handles an out-of-band request as soon as it is read. It neither waits for other requests
     /// nor delays them.
-    fn aside/*>handle_out_of_band*/(&self, mut frame: Frame) {
-        self.service.charge(&frame.bytes);
-        let timed = self.stopwatch.begin(&mut frame);
-        match self.service.aside(frame, Pushes(self.lane.clone())) {
-            Aside::Nothing => {}
-            Aside::Stream(task) => self.lane.stream(task),
-            Aside::Reply(reply) => self.lane.finish_aside(reply),
-            Aside::Later(task) => {
+    fn handle_out_of_band(&self, mut frame: RequestFrame) {
+        self.service.charge_quotas(&frame.bytes);
+        let timed = self.timer.mark_started(&mut frame);
+        match self
+            .service
+            .handle_out_of_band(frame, PushSender(self.pipeline.clone()))
+        {
+            OutOfBandReply::NoResponse => {}
+            OutOfBandReply::Stream(task) => self.pipeline.add_stream(task),
+            OutOfBandReply::Done(reply) => self.pipeline.push_out_of_band(reply),
+            OutOfBandReply::Pending(task) => {
                 let task = match timed {
-                    Some((timed, api)) => self.stopwatch.clone().finish(timed, api, task),
+                    Some((timed, api)) => self.timer.clone().time_reply(timed, api, task),
                     None => task,
                 };
-                let pipeline = self.lane.clone();
-                self.lane
-                    .stream(Box::pin(async move { pipeline.finish_aside(task.await) }));
+                let pipeline = self.pipeline.clone();
+                self.pipeline.add_stream(Box::pin(
+                    async move { pipeline.push_out_of_band(task.await) },
+                ));
             }
         }
     }
 
     /// Returns the helper with which this connection's requests wait for their quotas.
-    fn pause/*>quota_wait*/(&self) -> Pause<'_> {
-        Pause {
+    fn quota_wait(&self) -> QuotaWait<'_> {
+        QuotaWait {
             rt: &self.rt,
-            lane: &self.lane,
+            pipeline: &self.pipeline,
             service: &*self.service,
         }
     }
 
     /// Returns whether a request must still wait for its quota. A pooled frame has waited before it
     /// was read.
-    fn is_throttled(&self, frame: &Frame) -> bool {
-        !frame.is_pooled && !self.pause().left(&frame.bytes).is_zero()
+    fn is_throttled(&self, frame: &RequestFrame) -> bool {
+        !frame.is_pooled && !self.quota_wait().remaining(&frame.bytes).is_zero()
     }
 
     /// Waits until the quota lets the request start, or returns the reason if the connection ends
@@ -183,44 +195,47 @@ impl Connection {
     /// Only a request without a response (`acks=0`) keeps waiting after its client has
     /// disconnected. The client retries any other request, and those retries would keep the quota
     /// in debt.
-    async fn outlast_pause/*>wait_for_quota*/(&self, frame: &Frame) -> Result<(), End> {
-        let expects_response = self.service.is_answered(&frame.bytes);
+    async fn wait_for_quota(&self, frame: &RequestFrame) -> Result<(), CloseReason> {
+        let expects_response = self.service.expects_response(&frame.bytes);
         let delay = async {
-            if !frame.has_paused {
-                self.pause().over(&frame.bytes).await;
+            if !frame.was_throttled {
+                self.quota_wait().wait(&frame.bytes).await;
             } else if expects_response {
-                self.rt.sleep(CLOSE_SEEN_WITHIN).await;
+                self.rt.sleep(CLOSE_DETECTION_WAIT).await;
             }
             Ok(())
         };
         let ended = async {
             if expects_response {
-                return Err(self.lane.ended().await);
+                return Err(self.pipeline.ended().await);
             }
-            self.lane.dismissed().await;
-            Err(End::Drained)
+            self.pipeline.closed_by_node().await;
+            Err(CloseReason::Drained)
         };
         or(delay, ended).await
     }
 
     /// Drops the request that is being started, and closes the connection after the earlier
     /// responses. No later response may be sent in place of the missing one.
-    fn give_up/*>abandon_current_request*/(&self) {
-        self.lane.drop_taken();
-        self.lane.run(Box::pin(ready(Reply::Close)));
+    fn abandon_current_request(&self) {
+        self.pipeline.drop_current();
+        self.pipeline
+            .run_concurrently(Box::pin(ready(Reply::Close)));
     }
 
     /// Logs why reading has stopped, unless the client closed the connection normally.
-    fn note/*>log_read_error*/(&self, error: &Ended) {
+    fn log_read_error(&self, error: &FrameReadError) {
         let peer = self.stream.peer_addr();
         match error {
-            Ended::Closed => {}
-            Ended::Truncated => tracing::debug!(%peer, "a client disconnected in the middle of a request"),
-                        Ended::Refused(reason) => {
-                            tracing::warn!(%peer, why = reason, "closing the connection after an invalid request frame");
-                        }
-            Ended::Tls => note_unexpected_tls(peer, self.rt.wall()),
-            Ended::Io(error) => tracing::debug!(%peer, %error, "a connection failed"),
+            FrameReadError::Closed => {}
+            FrameReadError::Truncated => {
+                tracing::debug!(%peer, "a client disconnected in the middle of a request")
+            }
+            FrameReadError::InvalidPrefix(reason) => {
+                tracing::warn!(%peer, why = reason, "closing the connection after an invalid request frame");
+            }
+            FrameReadError::UnexpectedTls => warn_unexpected_tls(peer, self.rt.wall()),
+            FrameReadError::Io(error) => tracing::debug!(%peer, %error, "a connection failed"),
         }
     }
 
@@ -228,52 +243,52 @@ impl Connection {
     ///
     /// After the client has disconnected, only concurrent requests are still started, because a
     /// client may close right after a Produce with `acks=0`.
-    async fn work/*>dispatch_loop*/(&self) {
-        while let Some(frame) = self.lane.next_request().await {
-            if self.service.order(&frame.bytes) == Order::Overlaps {
-                if frame.has_paused || self.is_throttled(&frame) {
-                    match self.outlast_pause(&frame).await {
+    async fn dispatch_loop(&self) {
+        while let Some(frame) = self.pipeline.next_request().await {
+            if self.service.ordering(&frame.bytes) == RequestOrdering::Concurrent {
+                if frame.was_throttled || self.is_throttled(&frame) {
+                    match self.wait_for_quota(&frame).await {
                         Ok(()) => {}
-                        Err(End::Gone) => {
-                            self.lane.drop_taken();
+                        Err(CloseReason::Disconnected) => {
+                            self.pipeline.drop_current();
                             continue;
                         }
-                        Err(End::Drained) => return self.give_up(),
+                        Err(CloseReason::Drained) => return self.abandon_current_request(),
                     }
                 }
-                self.service.charge(&frame.bytes);
-                match self.stopwatch.start(&*self.service, frame).await {
-                    Started::Later(task) => self.lane.run(task),
-                    Started::Done(reply) => self.lane.run(Box::pin(ready(reply))),
+                self.service.charge_quotas(&frame.bytes);
+                match self.timer.start_request(&*self.service, frame).await {
+                    Started::Pending(task) => self.pipeline.run_concurrently(task),
+                    Started::Done(reply) => self.pipeline.run_concurrently(Box::pin(ready(reply))),
                 }
                 continue;
             }
             let exclusive = async {
-                self.lane.earlier_finished().await;
+                self.pipeline.wait_for_earlier_requests().await;
                 if self.is_throttled(&frame) {
-                    self.pause().over(&frame.bytes).await;
+                    self.quota_wait().wait(&frame.bytes).await;
                 }
-                self.service.charge(&frame.bytes);
-                match self.stopwatch.start(&*self.service, frame).await {
+                self.service.charge_quotas(&frame.bytes);
+                match self.timer.start_request(&*self.service, frame).await {
                     Started::Done(reply) => reply,
-                    Started::Later(task) => task.await,
+                    Started::Pending(task) => task.await,
                 }
             };
-            let ended = async { Err(self.lane.ended().await) };
+            let ended = async { Err(self.pipeline.ended().await) };
             // Poll for the end first, so that no request of a disconnected client is started.
             match or(ended, async { Ok(exclusive.await) }).await {
-                Ok(reply) => self.lane.finish_taken(reply),
-                Err(End::Gone) => self.lane.drop_taken(),
-                Err(End::Drained) => return self.give_up(),
+                Ok(reply) => self.pipeline.finish_current(reply),
+                Err(CloseReason::Disconnected) => self.pipeline.drop_current(),
+                Err(CloseReason::Drained) => return self.abandon_current_request(),
             }
         }
     }
 
     /// Polls the connection's streams, each until it ends. Never returns.
-    async fn stream/*>stream_loop*/(&self) {
+    async fn stream_loop(&self) {
         let mut running: Vec<Task<()>> = Vec::new();
         poll_fn(|cx| {
-            self.lane.begun(cx, &mut running);
+            self.pipeline.take_new_streams(cx, &mut running);
             running.retain_mut(|stream| stream.as_mut().poll(cx).is_pending());
             Poll::Pending
         })
@@ -284,22 +299,22 @@ impl Connection {
     ///
     /// Never returns. A failed send closes the socket, which ends the read loop and so the
     /// connection.
-    async fn write/*>write_loop*/(&self) {
+    async fn write_loop(&self) {
         loop {
-            let mut batch = Gathered::default();
+            let mut batch = ResponseBatch::default();
             let mut stays_open = true;
-            let finished = self.lane.outgoing().await;
-            self.stopwatch.send_begins();
+            let finished = self.pipeline.take_finished().await;
+            self.timer.on_send_started();
             for outgoing in finished {
                 match outgoing {
-                    Outgoing::Response(response) => {
-                        if !batch.takes(&response) {
-                            stays_open = self.send(std::mem::take(&mut batch)).await;
+                    WriteItem::Response(response) => {
+                        if !batch.has_space_for(&response) {
+                            stays_open = self.send_batch(std::mem::take(&mut batch)).await;
                         }
                         batch.push(response);
                     }
-                    Outgoing::Close => {
-                        self.send(std::mem::take(&mut batch)).await;
+                    WriteItem::Close => {
+                        self.send_batch(std::mem::take(&mut batch)).await;
                         stays_open = false;
                     }
                 }
@@ -307,29 +322,34 @@ impl Connection {
                     break;
                 }
             }
-            if !stays_open || !self.send(batch).await {
-                self.announce_end().await;
-                self.lane.end(End::Gone);
+            if !stays_open || !self.send_batch(batch).await {
+                self.send_close_notify().await;
+                self.pipeline.end(CloseReason::Disconnected);
                 self.stream.close();
                 return std::future::pending().await;
             }
-            self.stopwatch.send_ends();
-            self.lane.sent();
+            self.timer.on_send_finished();
+            self.pipeline.mark_sent();
         }
     }
 
     /// Sends TLS's `close_notify`, so that the client doesn't take the close for a truncation
     /// attack. Does nothing without TLS.
-    async fn announce_end/*>send_close_notify*/(&self) {
+    async fn send_close_notify(&self) {
         if let MaybeTls::Tls(stream) = &self.stream {
-            let _ = Box::pin(timeout(&self.rt, CLOSE_WAIT_MAX, stream.notify_close())).await;
+            let _ = Box::pin(timeout(
+                &self.rt,
+                CLOSE_NOTIFY_TIMEOUT,
+                stream.send_close_notify(),
+            ))
+            .await;
         }
     }
 
     /// Writes a batch of responses to the socket, releases their memory, and applies their throttle
     /// time. Returns false if the socket has failed.
-    async fn send/*>send_batch*/(&self, batch: Gathered) -> bool {
-        let Gathered {
+    async fn send_batch(&self, batch: ResponseBatch) -> bool {
+        let ResponseBatch {
             parts,
             bytes,
             count,
@@ -340,26 +360,27 @@ impl Connection {
             return true;
         }
         // Each chunk has its own deadline, so a large response only has to make progress.
-        for chunk in pieces(parts) {
-            self.lane.send_begins();
+        for chunk in split_into_chunks(parts) {
+            self.pipeline.start_send_deadline();
             if self.stream.send(chunk).await.is_err() {
                 return false;
             }
-            self.lane.send_ends();
+            self.pipeline.clear_send_deadline();
         }
         drop(credits);
         if !throttle.is_zero() {
-            self.lane.mute(self.rt.now() + throttle);
+            self.pipeline.mute(self.rt.now() + throttle);
         }
-        self.counters.with(|counters| counters.sent(count, bytes));
-        self.stopwatch.count_sent(bytes);
+        self.counters
+            .with(|counters| counters.count_responses(count, bytes));
+        self.timer.count_sent(bytes);
         true
     }
 }
 
 /// Responses that are written to the socket together, and the memory that they hold until then.
 #[derive(Default)]
-struct Gathered/*>ResponseBatch*/ {
+struct ResponseBatch {
     /// The buffers of all responses, in order.
     parts: Vec<Bytes>,
     /// The total size of the responses.
@@ -372,17 +393,17 @@ struct Gathered/*>ResponseBatch*/ {
     throttle: Duration,
 }
 
-impl Gathered {
+impl ResponseBatch {
     /// Returns whether the response fits into this batch. The first one always fits.
-    fn takes/*>has_space_for*/(&self, response: &Response) -> bool {
+    fn has_space_for(&self, response: &ResponseFrame) -> bool {
         self.count == 0 || self.bytes + response.bytes() <= SEND_BYTES_MAX
     }
 
     /// Appends a response to the batch.
-    fn push(&mut self, response: Response) {
+    fn push(&mut self, response: ResponseFrame) {
         self.bytes += response.bytes();
         self.count += 1;
-        let Response {
+        let ResponseFrame {
             parts,
             credit,
             throttle,
@@ -391,7 +412,7 @@ impl Gathered {
         match self.count {
             1 => self.parts = parts,
             2 => {
-                self.parts.reserve(PARTS_EXPECTED);
+                self.parts.reserve(SEND_PARTS_RESERVED);
                 self.parts.extend(parts);
             }
             _ => self.parts.extend(parts),
@@ -402,7 +423,7 @@ impl Gathered {
 }
 
 /// Splits buffers into chunks of at most [`SEND_BYTES_MAX`], without copying their bytes.
-fn pieces/*>split_into_chunks*/(parts: Vec<Bytes>) -> SmallVec<[Vec<Bytes>; 1]> {
+fn split_into_chunks(parts: Vec<Bytes>) -> SmallVec<[Vec<Bytes>; 1]> {
     let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
     if total <= SEND_BYTES_MAX {
         return smallvec![parts];
@@ -430,7 +451,7 @@ mod tests {
     /// Asserts that buffers of these `sizes` are split into chunks of the `expected` sizes.
     fn check(sizes: &[usize], expected: &[usize]) {
         let parts: Vec<Bytes> = sizes.iter().map(|n| Bytes::from(vec![7; *n])).collect();
-        let chunks = pieces(parts);
+        let chunks = split_into_chunks(parts);
         let chunk_sizes: Vec<usize> = chunks
             .iter()
             .map(|chunk| chunk.iter().map(Bytes::len).sum())

@@ -9,33 +9,37 @@ use bytes::Bytes;
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Shared, oneshot};
 
-use super::budget::Budget;
-use super::door::Door;
-use super::options::{FINISHED_BYTES_MAX, OWN_FINISHED_BYTES_MAX, Options, REQUESTS_IN_FLIGHT_MAX};
-use super::service::{Frame, Order, Reply, Response, Service, Started, Task};
-use super::testing::{Client, TestRuntime};
+use super::budget::ListenerBudget;
+use super::listener::ClientListener;
+use super::options::{
+    ListenerOptions, REQUESTS_IN_FLIGHT_MAX, UNPOOLED_UNSENT_BYTES_MAX, UNSENT_BYTES_MAX,
+};
+use super::service::{
+    Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started, Task,
+};
+use super::testing::{MemoryClient, TestRuntime};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// The requests that the service has started, and those that wait for the test.
 #[derive(Default)]
-struct Book/*>RequestLog*/ {
+struct RequestLog {
     /// The names of all started requests, in order.
     started: Vec<String>,
     /// The senders that let waiting requests complete, by request name.
-    owed/*>pending*/: BTreeMap<String, Sender<()>>,
+    pending: BTreeMap<String, Sender<()>>,
 }
 
 /// A service that responds with the name of each request.
-struct Words/*>EchoService*/(Shared<Book>);
+struct EchoService(Shared<RequestLog>);
 
-impl Words {
+impl EchoService {
     /// Records a request as started. The receiver resolves when the test completes the request.
-    fn wait/*>start_pending*/(&self, name: &str) -> Receiver<()> {
+    fn start_pending(&self, name: &str) -> Receiver<()> {
         let (sender, receiver) = oneshot();
         self.0.with(|requests| {
             requests.started.push(name.to_owned());
-            requests.owed.insert(name.to_owned(), sender);
+            requests.pending.insert(name.to_owned(), sender);
         });
         receiver
     }
@@ -50,11 +54,11 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
         Duration::ZERO
     };
     let parts = if name.starts_with('B') {
-        vec![Bytes::from(vec![b'.'; FINISHED_BYTES_MAX as usize])]
+        vec![Bytes::from(vec![b'.'; UNSENT_BYTES_MAX as usize])]
     } else {
         vec![Bytes::from(format!("{name};"))]
     };
-    Reply::Send(Response {
+    Reply::Send(ResponseFrame {
         parts,
         credit,
         throttle,
@@ -69,34 +73,34 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 /// - `x` closes the connection.
 /// - `B` gets a large response.
 /// - Any other request is answered at once.
-impl Service for Words {
-    fn order(&self, frame: &[u8]) -> Order {
+impl RequestService for EchoService {
+    fn ordering(&self, frame: &[u8]) -> RequestOrdering {
         match frame.first() {
-            Some(b'p' | b'0') => Order::Overlaps,
-            _ => Order::Alone,
+            Some(b'p' | b'0') => RequestOrdering::Concurrent,
+            _ => RequestOrdering::Exclusive,
         }
     }
 
-    fn start(&self, frame: Frame) -> Task<Started> {
+    fn start(&self, frame: RequestFrame) -> Task<Started> {
         let name = String::from_utf8_lossy(&frame.bytes).trim_end().to_owned();
         let Some(kind @ (b'p' | b'w')) = name.bytes().next() else {
             self.0.with(|requests| requests.started.push(name.clone()));
             return Box::pin(async move {
                 Started::Done(match name.as_bytes() {
-                    [b'0', ..] => Reply::Silence,
+                    [b'0', ..] => Reply::NoResponse,
                     [b'x', ..] => Reply::Close,
                     _ => reply(&name, None),
                 })
             });
         };
-        let completed = self.wait(&name);
+        let completed = self.start_pending(&name);
         let task = async move {
             completed.await;
             reply(&name, Some(frame.credit))
         };
         Box::pin(async move {
             match kind {
-                b'p' => Started::Later(Box::pin(task)),
+                b'p' => Started::Pending(Box::pin(task)),
                 _ => Started::Done(task.await),
             }
         })
@@ -104,42 +108,47 @@ impl Service for Words {
 }
 
 /// A listener with the echo service, on the test runtime.
-pub(crate) struct Setup/*>EchoFixture*/ {
+pub(crate) struct EchoFixture {
     pub(crate) rt: TestRuntime,
-    pub(crate) door/*>listener*/: Door,
-    book/*>requests*/: Shared<Book>,
+    pub(crate) listener: ClientListener,
+    requests: Shared<RequestLog>,
 }
 
-impl Setup {
+impl EchoFixture {
     pub(crate) fn new() -> Self {
-        Self::with(Options::default())
+        Self::with_options(ListenerOptions::default())
     }
 
-    pub(crate) fn with/*>with_options*/(options: Options) -> Self {
+    pub(crate) fn with_options(options: ListenerOptions) -> Self {
         let rt = TestRuntime::new();
-        let requests = Shared::new(Book::default());
+        let requests = Shared::new(RequestLog::default());
         let services = {
             let requests = requests.clone();
-            Box::new(move |_| Box::new(Words(requests.clone())) as Box<dyn Service>)
+            Box::new(move |_| Box::new(EchoService(requests.clone())) as Box<dyn RequestService>)
         };
         let address = "127.0.0.1:0".parse().unwrap();
-        let budget = Budget::new(&options);
+        let budget = ListenerBudget::new(&options);
         let framing = crate::kafka::FRAMING;
-        let listener = Door::listen(rt.handle(), address, options, budget, framing, services);
+        let listener =
+            ClientListener::listen(rt.handle(), address, options, budget, framing, services);
         let listener = futures_lite::future::block_on(listener).unwrap();
-        Self { rt, door: listener, book: requests }
+        Self {
+            rt,
+            listener,
+            requests,
+        }
     }
 
     /// Lets a waiting request complete, and runs all tasks.
-    pub(crate) fn answer/*>complete*/(&self, name: &str) {
-        let sender = self.book.with(|requests| requests.owed.remove(name));
+    pub(crate) fn complete(&self, name: &str) {
+        let sender = self.requests.with(|requests| requests.pending.remove(name));
         sender.expect("this request has started").send(()).unwrap();
-        self.rt.settle();
+        self.rt.run_until_idle();
     }
 
     /// Returns the names of the requests that have started, in order.
     pub(crate) fn started(&self) -> Vec<String> {
-        self.book.with(|requests| requests.started.clone())
+        self.requests.with(|requests| requests.started.clone())
     }
 }
 
@@ -152,178 +161,178 @@ fn frame(name: &str) -> Vec<u8> {
 }
 
 /// Sends requests with these names in one write.
-pub(crate) fn send(client: &Client, names: &[&str]) {
+pub(crate) fn send(client: &MemoryClient, names: &[&str]) {
     let frames: Vec<Vec<u8>> = names.iter().map(|name| frame(name)).collect();
     client.send(&frames.concat());
 }
 
 #[track_caller]
-fn received/*>assert_received*/(client: &Client, expected: &str) {
+fn assert_received(client: &MemoryClient, expected: &str) {
     assert_eq!(String::from_utf8(client.received()).unwrap(), expected);
 }
 
 #[test]
 fn produces_overlap_and_answers_keep_their_order() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["p1", "p2", "p3"]);
     assert_eq!(setup.started(), ["p1", "p2", "p3"]);
-    setup.answer("p3");
-    setup.answer("p2");
-    received(&client, "");
-    setup.answer("p1");
-    received(&client, "p1;p2;p3;");
+    setup.complete("p3");
+    setup.complete("p2");
+    assert_received(&client, "");
+    setup.complete("p1");
+    assert_received(&client, "p1;p2;p3;");
 }
 
 #[test]
 fn what_is_finished_together_leaves_by_one_send() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["p1", "p2", "p3", "p4"]);
-    setup.answer("p3");
-    setup.answer("p2");
-    assert_eq!(client.sends(), 0);
-    setup.answer("p1");
-    assert_eq!(client.sends(), 1);
-    setup.answer("p4");
-    assert_eq!(client.sends(), 2);
-    received(&client, "p1;p2;p3;p4;");
+    setup.complete("p3");
+    setup.complete("p2");
+    assert_eq!(client.send_count(), 0);
+    setup.complete("p1");
+    assert_eq!(client.send_count(), 1);
+    setup.complete("p4");
+    assert_eq!(client.send_count(), 2);
+    assert_received(&client, "p1;p2;p3;p4;");
 }
 
 #[test]
 fn another_request_starts_once_the_earlier_have_finished() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["p1", "a", "p2", "w", "p3"]);
     assert_eq!(setup.started(), ["p1"]);
-    setup.answer("p1");
+    setup.complete("p1");
     assert_eq!(setup.started(), ["p1", "a", "p2"]);
-    setup.answer("p2");
+    setup.complete("p2");
     assert_eq!(setup.started(), ["p1", "a", "p2", "w"]);
-    setup.answer("w");
+    setup.complete("w");
     assert_eq!(setup.started(), ["p1", "a", "p2", "w", "p3"]);
-    received(&client, "p1;a;p2;w;");
+    assert_received(&client, "p1;a;p2;w;");
 }
 
 #[test]
 fn a_long_poll_holds_up_no_other_connection() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let first = setup.rt.dial();
     let second = setup.rt.dial();
     send(&first, &["w"]);
     send(&second, &["a"]);
-    received(&second, "a;");
-    received(&first, "");
+    assert_received(&second, "a;");
+    assert_received(&first, "");
 }
 
 /// Otherwise each request would be started and then dropped, and the work that it triggered would
 /// continue.
 #[test]
 fn what_a_gone_peer_left_behind_is_not_started() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["w1", "w2", "w3", "a"]);
     client.close();
     assert_eq!(setup.started(), ["w1"]);
-    assert_eq!(setup.door.counters().connections_open, 0);
+    assert_eq!(setup.listener.counters().connections_open, 0);
 }
 
 #[test]
 fn silence_keeps_its_place_and_sends_nothing() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["p1", "01", "a"]);
-    setup.answer("p1");
-    received(&client, "p1;a;");
+    setup.complete("p1");
+    assert_received(&client, "p1;a;");
 }
 
 #[test]
 fn a_close_follows_the_earlier_answers_and_drops_the_later() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["p1", "x", "a"]);
     assert!(!client.is_closed());
-    setup.answer("p1");
-    received(&client, "p1;");
+    setup.complete("p1");
+    assert_received(&client, "p1;");
     assert!(client.is_closed());
     assert_eq!(setup.started(), ["p1", "x"]);
-    assert_eq!(setup.door.counters().connections_open, 0);
+    assert_eq!(setup.listener.counters().connections_open, 0);
 }
 
 #[test]
 fn a_frame_arrives_a_byte_at_a_time_or_many_at_once() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     for byte in frame("a-longer-name") {
         client.send(&[byte]);
     }
-    received(&client, "a-longer-name;");
+    assert_received(&client, "a-longer-name;");
     let large = "l".repeat(100_000);
     send(&client, &["b", &large, "c"]);
-    received(&client, &format!("b;{large};c;"));
+    assert_received(&client, &format!("b;{large};c;"));
 }
 
 #[test]
 fn an_impossible_length_closes() {
     for length in [-1i32, 0, 7, 1001, i32::MAX, i32::MIN] {
-        let options = Options {
+        let options = ListenerOptions {
             request_bytes_max: 1000,
             memory_bytes: 4000,
-            ..Options::default()
+            ..ListenerOptions::default()
         };
-        let setup = Setup::with(options);
+        let setup = EchoFixture::with_options(options);
         let client = setup.rt.dial();
         client.send(&length.to_be_bytes());
         assert!(client.is_closed(), "{length}");
-        assert_eq!(setup.door.free_frame_bytes(), 3000);
+        assert_eq!(setup.listener.free_frame_bytes(), 3000);
     }
 }
 
 #[test]
 fn a_large_frame_waits_for_memory_and_gives_it_back() {
-    let options = Options {
+    let options = ListenerOptions {
         request_bytes_max: 60_000,
         memory_bytes: 133_336,
-        ..Options::default()
+        ..ListenerOptions::default()
     };
-    let setup = Setup::with(options);
+    let setup = EchoFixture::with_options(options);
     let first = setup.rt.dial();
     let second = setup.rt.dial();
     let name = format!("w{}", "1".repeat(59_999));
     send(&first, &[&name]);
-    assert_eq!(setup.door.free_frame_bytes(), 100_002 - 60_000);
+    assert_eq!(setup.listener.free_frame_bytes(), 100_002 - 60_000);
     let large = "a".repeat(50_000);
     send(&second, &[&large]);
     assert_eq!(setup.started(), std::slice::from_ref(&name));
     // A small frame needs nothing from the pool.
     let third = setup.rt.dial();
     send(&third, &["b"]);
-    received(&third, "b;");
-    setup.answer(&name);
-    received(&second, &format!("{large};"));
-    assert_eq!(setup.door.free_frame_bytes(), 100_002);
+    assert_received(&third, "b;");
+    setup.complete(&name);
+    assert_received(&second, &format!("{large};"));
+    assert_eq!(setup.listener.free_frame_bytes(), 100_002);
 }
 
 /// Otherwise a large request behind a long poll would hold shared memory for minutes.
 #[test]
 fn a_large_frame_takes_memory_when_nothing_stands_before_it() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     let large = format!("a{}", "1".repeat(99_999));
     send(&client, &["w", "b", &large]);
-    assert_eq!(setup.door.free_frame_bytes(), 192 << 20);
-    setup.answer("w");
-    received(&client, &format!("w;b;{large};"));
+    assert_eq!(setup.listener.free_frame_bytes(), 192 << 20);
+    setup.complete("w");
+    assert_received(&client, &format!("w;b;{large};"));
     // Concurrent requests don't delay the frame, because they have already started.
     let large = format!("p{}", "1".repeat(99_999));
     send(&client, &["p1", &large]);
-    assert_eq!(setup.door.free_frame_bytes(), (192 << 20) - 100_000);
+    assert_eq!(setup.listener.free_frame_bytes(), (192 << 20) - 100_000);
     assert_eq!(setup.started()[3..], ["p1".into(), large]);
 }
 
 #[test]
 fn at_the_cap_of_requests_reading_stops() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     let names: Vec<String> = (0..=REQUESTS_IN_FLIGHT_MAX)
         .map(|n| format!("p{n}"))
@@ -332,113 +341,116 @@ fn at_the_cap_of_requests_reading_stops() {
         send(&client, &[name]);
     }
     assert_eq!(setup.started().len(), REQUESTS_IN_FLIGHT_MAX);
-    assert_eq!(client.unread(), 12);
-    setup.answer("p0");
-    assert_eq!(client.unread(), 0);
+    assert_eq!(client.unread_bytes(), 12);
+    setup.complete("p0");
+    assert_eq!(client.unread_bytes(), 0);
     assert_eq!(setup.started().len(), REQUESTS_IN_FLIGHT_MAX + 1);
 }
 
 #[test]
 fn at_the_cap_of_finished_bytes_nothing_starts() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
-    client.limit(Some(0));
+    client.set_receive_window(Some(0));
     send(&client, &["B1", "a", "b"]);
     assert_eq!(setup.started(), ["B1"]);
-    client.limit(None);
+    client.set_receive_window(None);
     assert_eq!(setup.started(), ["B1", "a", "b"]);
-    assert_eq!(client.received().len(), FINISHED_BYTES_MAX as usize + 4);
+    assert_eq!(client.received().len(), UNSENT_BYTES_MAX as usize + 4);
 }
 
 /// Responses outside the pools are small, but a client may request many and read none.
 #[test]
 fn at_the_cap_of_own_bytes_nothing_starts() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
-    client.limit(Some(0));
-    let half = "a".repeat(OWN_FINISHED_BYTES_MAX as usize / 2);
+    client.set_receive_window(Some(0));
+    let half = "a".repeat(UNPOOLED_UNSENT_BYTES_MAX as usize / 2);
     send(&client, &[&half, &half, "b"]);
     assert_eq!(setup.started(), [half.clone(), half.clone()]);
-    client.limit(None);
+    client.set_receive_window(None);
     assert_eq!(setup.started(), [half.clone(), half, "b".into()]);
 }
 
 #[test]
 fn a_throttled_connection_is_answered_at_once_and_then_not_read() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["t1"]);
-    received(&client, "t1;");
+    assert_received(&client, "t1;");
     send(&client, &["a"]);
     setup.rt.advance(4 * SECOND);
-    received(&client, "");
+    assert_received(&client, "");
     setup.rt.advance(2 * SECOND);
-    received(&client, "a;");
+    assert_received(&client, "a;");
 }
 
 #[test]
 fn a_disconnect_cancels_what_waits_but_not_what_was_sent() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["w", "p1", "a"]);
     assert_eq!(setup.started(), ["w"]);
     client.close();
     assert_eq!(setup.started(), ["w", "p1"]);
-    assert_eq!(setup.door.counters().connections_open, 0);
-    let sender = setup.book.with(|requests| requests.owed.remove("w")).unwrap();
+    assert_eq!(setup.listener.counters().connections_open, 0);
+    let sender = setup
+        .requests
+        .with(|requests| requests.pending.remove("w"))
+        .unwrap();
     assert!(sender.send(()).is_err(), "nobody waits any more");
 }
 
 #[test]
 fn connections_above_the_cap_are_closed() {
-    let options = Options {
+    let options = ListenerOptions {
         connections_max: 1,
-        ..Options::default()
+        ..ListenerOptions::default()
     };
-    let setup = Setup::with(options);
+    let setup = EchoFixture::with_options(options);
     let first = setup.rt.dial();
     assert!(setup.rt.dial().is_closed());
     assert!(!first.is_closed());
     first.close();
     assert!(!setup.rt.dial().is_closed());
-    assert_eq!(setup.door.counters().connections_refused, 1);
+    assert_eq!(setup.listener.counters().connections_refused, 1);
 }
 
 #[test]
 fn accept_backs_off_and_goes_on() {
-    let setup = Setup::new();
-    setup.rt.settle();
-    setup.rt.offer(Err(io::Error::from_raw_os_error(24)));
+    let setup = EchoFixture::new();
+    setup.rt.run_until_idle();
+    setup.rt.queue_accept(Err(io::Error::from_raw_os_error(24)));
     let client = setup.rt.dial();
     send(&client, &["a"]);
-    received(&client, "");
+    assert_received(&client, "");
     setup.rt.advance(SECOND);
-    received(&client, "a;");
+    assert_received(&client, "a;");
 }
 
 #[test]
 fn a_drain_answers_what_was_started_and_closes() {
-    let setup = Setup::new();
+    let setup = EchoFixture::new();
     let busy = setup.rt.dial();
     let waiting = setup.rt.dial();
     let idle = setup.rt.dial();
     send(&busy, &["p1"]);
     send(&waiting, &["p2", "w", "p3"]);
-    setup.answer("p2");
+    setup.complete("p2");
     let drained = Shared::new(false);
-    let listener = setup.door.clone();
+    let listener = setup.listener.clone();
     let done = drained.clone();
     setup.rt.handle().spawn(async move {
         listener.drain().await;
         done.with(|done| *done = true);
     });
-    setup.rt.settle();
+    setup.rt.run_until_idle();
     assert!(idle.is_closed() && waiting.is_closed() && !busy.is_closed());
-    received(&waiting, "p2;");
+    assert_received(&waiting, "p2;");
     assert!(!drained.with(|done| *done));
     send(&busy, &["p4"]);
-    setup.answer("p1");
-    received(&busy, "p1;");
+    setup.complete("p1");
+    assert_received(&busy, "p1;");
     assert!(busy.is_closed() && drained.with(|done| *done));
     assert_eq!(setup.started(), ["p1", "p2", "w"]);
 }

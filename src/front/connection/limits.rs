@@ -9,37 +9,37 @@ use std::time::Duration;
 use corelog_base::Principal;
 use corelog_broker::Broker;
 use corelog_cluster::{ConnectionLimits, QuotaKind};
-use corelog_metrics::tallies::CONNECTIONS_LIMITED;
+use corelog_metrics::process_wide::CONNECTIONS_LIMITED;
 
-use crate::quota::ConnectionRates;
-use crate::tls::Complaints;
+use crate::quota::ConnectionRateLimiter;
+use crate::tls::LogRateLimiter;
 
 /// Counts a node's connections by address and principal, and tracks their creation rates. The
 /// listeners of all cores share one through clones.
 #[derive(Clone, Default, Debug)]
-pub struct Census/*>ConnectionRegistry*/(Arc<Inner>);
+pub struct ConnectionRegistry(Arc<ConnectionCounts>);
 
-/// The node-wide state behind a [`Census`].
+/// The node-wide state behind a [`ConnectionRegistry`].
 #[derive(Debug)]
-struct Inner/*>ConnectionCounts*/ {
+struct ConnectionCounts {
     /// The number of open connections per owner. An entry is removed at 0, so the open connections
     /// bound the map.
-    counts: Mutex<BTreeMap<Owner, u32>>,
-    rates: ConnectionRates,
-    /// Rate-limits the warnings about refused connections, indexed by [`Limit`].
-    complaints/*>log_limiters*/: [Complaints; Limit::ALL.len()],
+    counts: Mutex<BTreeMap<ConnectionOwner, u32>>,
+    rates: ConnectionRateLimiter,
+    /// Rate-limits the warnings about refused connections, indexed by [`ConnectionLimitKind`].
+    log_limiters: [LogRateLimiter; ConnectionLimitKind::ALL.len()],
 }
 
 /// An address or a principal whose connections are counted together.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Owner/*>ConnectionOwner*/ {
+enum ConnectionOwner {
     Address(IpAddr),
     Principal(Principal),
 }
 
 /// A limit because of which a connection can be refused.
 #[derive(Clone, Copy)]
-enum Limit/*>ConnectionLimitKind*/ {
+enum ConnectionLimitKind {
     /// The number of connections per core.
     Core,
     /// The number of connections per IP address.
@@ -53,48 +53,59 @@ enum Limit/*>ConnectionLimitKind*/ {
 /// Enforces the node's connection limits on one core. A changed limit applies to new connections,
 /// and closes no open one.
 #[derive(Clone)]
-pub(super) struct Limits/*>ConnectionLimiter*/ {
+pub(super) struct ConnectionLimiter {
     broker: Broker,
-    census/*>registry*/: Census,
+    registry: ConnectionRegistry,
 }
 
 /// Counts one connection against its address or principal until it is dropped.
-pub(super) struct Counted/*>ConnectionCountGuard*/(Census, Owner);
+pub(super) struct ConnectionCountGuard(ConnectionRegistry, ConnectionOwner);
 
-impl Limits {
+impl ConnectionLimiter {
     /// Creates a limiter that reads its limits from the broker's metadata.
-    pub(super) fn new(broker: &Broker, registry: &Census) -> Self {
+    pub(super) fn new(broker: &Broker, registry: &ConnectionRegistry) -> Self {
         // Export each series from the start, before any connection is refused.
-        for limit in Limit::ALL {
+        for limit in ConnectionLimitKind::ALL {
             CONNECTIONS_LIMITED.add(limit.name(), 0.0);
         }
         Self {
             broker: broker.clone(),
-            census: registry.clone(),
+            registry: registry.clone(),
         }
     }
 
     /// Counts a new connection against its address. Returns `None` if the address has reached its
     /// limit.
-    pub(super) fn count_address/*>admit_address*/(&self, address: IpAddr) -> Option<Counted> {
-        let count_max = self
-            .broker
-            .image(|image| image.broker_settings().connections.of_address(address));
-        self.count(Owner::Address(address), Limit::Address, count_max)
+    pub(super) fn admit_address(&self, address: IpAddr) -> Option<ConnectionCountGuard> {
+        let count_max = self.broker.image(|image| {
+            image
+                .broker_settings()
+                .connections
+                .limit_for_address(address)
+        });
+        self.admit(
+            ConnectionOwner::Address(address),
+            ConnectionLimitKind::Address,
+            count_max,
+        )
     }
 
     /// Counts a connection against its principal. Returns `None` if the principal has reached its
     /// limit.
-    pub(super) fn count_principal/*>admit_principal*/(&self, principal: Principal) -> Option<Counted> {
+    pub(super) fn admit_principal(&self, principal: Principal) -> Option<ConnectionCountGuard> {
         let count_max = self
             .broker
             .image(|image| image.broker_settings().connections.per_user);
-        self.count(Owner::Principal(principal), Limit::Principal, count_max)
+        self.admit(
+            ConnectionOwner::Principal(principal),
+            ConnectionLimitKind::Principal,
+            count_max,
+        )
     }
 
     /// Charges a new connection to its address's rate quota. Returns how long the connection must
     /// wait, or `None` if it is refused.
-    pub(super) fn pace/*>charge_connection_rate*/(&self, address: IpAddr) -> Option<Duration> {
+    pub(super) fn charge_connection_rate(&self, address: IpAddr) -> Option<Duration> {
         let Some(rate) = self
             .broker
             .image(|image| image.quotas().connection_rate(address))
@@ -102,48 +113,61 @@ impl Limits {
             return Some(Duration::ZERO);
         };
         let delay = self
-            .census
+            .registry
             .0
             .rates
             .admit(self.broker.runtime().now(), address, rate);
         if delay.is_none() {
-            self.tell(&Owner::Address(address), Limit::Rate, rate);
+            self.report_refusal(
+                &ConnectionOwner::Address(address),
+                ConnectionLimitKind::Rate,
+                rate,
+            );
         }
         delay
     }
 
     /// Reports that a connection from `address` was closed, because the core has no free slot.
-    pub(super) fn note_full_core/*>report_full_core*/(&self, address: IpAddr, count_max: u32) {
-        self.tell(&Owner::Address(address), Limit::Core, count_max.into());
+    pub(super) fn report_full_core(&self, address: IpAddr, count_max: u32) {
+        self.report_refusal(
+            &ConnectionOwner::Address(address),
+            ConnectionLimitKind::Core,
+            count_max.into(),
+        );
     }
 
     /// Counts a connection if its owner has fewer than `count_max`. Otherwise reports the refusal
     /// and returns `None`.
-    fn count/*>admit*/(&self, owner: Owner, limit: Limit, count_max: u32) -> Option<Counted> {
-        let mut counts = self.census.counts();
+    fn admit(
+        &self,
+        owner: ConnectionOwner,
+        limit: ConnectionLimitKind,
+        count_max: u32,
+    ) -> Option<ConnectionCountGuard> {
+        let mut counts = self.registry.lock_counts();
         let count = counts.get(&owner).copied().unwrap_or(0);
         if count < count_max {
             counts.insert(owner.clone(), count + 1);
-            return Some(Counted(self.census.clone(), owner));
+            return Some(ConnectionCountGuard(self.registry.clone(), owner));
         }
         drop(counts);
-        self.tell(&owner, limit, count_max.into());
+        self.report_refusal(&owner, limit, count_max.into());
         None
     }
 
     /// Counts a refused connection in the metrics, and logs a rate-limited warning. The log is the
     /// only place for the reason, which can't be sent to the client.
-    fn tell/*>report_refusal*/(&self, owner: &Owner, limit: Limit, value: f64) {
+    fn report_refusal(&self, owner: &ConnectionOwner, limit: ConnectionLimitKind, value: f64) {
         let name = limit.name();
         let now = self.broker.runtime().wall();
         CONNECTIONS_LIMITED.add(name, 1.0);
-        let Some(skipped) = self.census.0.complaints[limit as usize].admit(now) else {
+        let Some(skipped) = self.registry.0.log_limiters[limit as usize].admit(now) else {
             return;
         };
         let (subject, unit) = match limit {
-            Limit::Core => ("this core", "connections"),
-            Limit::Address | Limit::Principal => ("it", "connections"),
-            Limit::Rate => ("it", "new connections per second"),
+            ConnectionLimitKind::Core => ("this core", "connections"),
+            ConnectionLimitKind::Address | ConnectionLimitKind::Principal => ("it", "connections"),
+            ConnectionLimitKind::Rate => ("it", "new connections per second"),
         };
         tracing::warn!(
             skipped,
@@ -153,24 +177,24 @@ impl Limits {
     }
 }
 
-impl Census {
+impl ConnectionRegistry {
     /// Locks the connection counts, even if the mutex is poisoned.
-    fn counts/*>lock_counts*/(&self) -> MutexGuard<'_, BTreeMap<Owner, u32>> {
+    fn lock_counts(&self) -> MutexGuard<'_, BTreeMap<ConnectionOwner, u32>> {
         self.0.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Default for Inner {
+impl Default for ConnectionCounts {
     fn default() -> Self {
         Self {
             counts: Mutex::default(),
-            rates: ConnectionRates::default(),
-            complaints: Limit::ALL.map(|_| Complaints::new()),
+            rates: ConnectionRateLimiter::default(),
+            log_limiters: ConnectionLimitKind::ALL.map(|_| LogRateLimiter::new()),
         }
     }
 }
 
-impl Limit {
+impl ConnectionLimitKind {
     const ALL: [Self; 4] = [Self::Core, Self::Address, Self::Principal, Self::Rate];
 
     /// Returns the name of the setting or quota that configures this limit.
@@ -184,7 +208,7 @@ impl Limit {
     }
 }
 
-impl fmt::Display for Owner {
+impl fmt::Display for ConnectionOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(address) => write!(f, "{address}"),
@@ -193,9 +217,9 @@ impl fmt::Display for Owner {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
-        let mut counts = self.0.counts();
+        let mut counts = self.0.lock_counts();
         match counts.get_mut(&self.1) {
             Some(count) if *count > 1 => *count -= 1,
             _ => _ = counts.remove(&self.1),

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::Principal;
-use corelog_broker::sample::Slices;
+use corelog_broker::sample::YieldCounter;
 use corelog_rt::{Runtime, Shared};
 
-use super::sampler::Sampler;
+use super::sampler::TimingSampler;
 
 /// The most clients that a core tracks separately. Further ones are counted together.
 const CLIENTS_MAX: usize = 4096;
 /// The most request timings that are kept per interval. The samplers of the busy APIs choose fewer.
-const TIMES_MAX/*>TIMINGS_MAX*/: usize = 32_768;
+const TIMINGS_MAX: usize = 32_768;
 /// The most pairs of API and error code that are counted per interval. Far fewer occur in practice.
 const ERRORS_MAX: usize = 1024;
 /// The number of possible values of an [`ApiId`].
@@ -30,7 +30,7 @@ pub struct ApiId(u8);
 
 /// Collects the request metrics of one core's listeners. Clones share the counts.
 #[derive(Clone)]
-pub struct Meter/*>RequestMeter*/(Shared<Counts>);
+pub struct RequestMeter(Shared<RequestCounts>);
 
 /// The request metrics that a core's listeners have collected since the previous sample.
 #[derive(Debug, Default)]
@@ -87,85 +87,89 @@ pub struct ClientCost {
 }
 
 /// The usage counters of one client, which its connections update without a lookup.
-pub(super) type Account/*>SharedClientCost*/ = Rc<Cell<ClientCost>>;
+pub(super) type SharedClientCost = Rc<Cell<ClientCost>>;
 
 /// The request metrics of one core in the current interval.
-struct Counts/*>RequestCounts*/ {
+struct RequestCounts {
     /// Count the requests and choose those to time, indexed by [`ApiId`].
-    samplers: Box<[Sampler; API_ID_COUNT]>,
+    samplers: Box<[TimingSampler; API_ID_COUNT]>,
     /// The number of failed responses, by API and the code of their first error.
     errors: BTreeMap<(ApiId, i16), u64>,
     /// The latencies of the timed requests.
     times: Vec<RequestTime>,
     /// The usage of each client that is tracked separately.
-    clients: BTreeMap<Arc<ClientName>, Account>,
+    clients: BTreeMap<Arc<ClientName>, SharedClientCost>,
     /// The combined usage of unidentified clients, and of those beyond [`CLIENTS_MAX`].
-    rest/*>other_clients*/: Account,
+    other_clients: SharedClientCost,
 }
 
 impl ApiId {
     /// The first id for corelog's extensions of Kafka's protocol. Lower ids equal Kafka's API keys.
-    const OWN/*>FIRST_EXTENSION_ID*/: i16 = 176;
+    const FIRST_EXTENSION_ID: i16 = 176;
     /// The first API key of corelog's extensions of Kafka's protocol.
-    const OWN_KEY/*>FIRST_EXTENSION_KEY*/: i16 = 20_000;
+    const FIRST_EXTENSION_KEY: i16 = 20_000;
     /// The first id for the native protocol, to which its API numbers are added.
-    const NATIVE/*>FIRST_NATIVE_ID*/: u8 = 192;
+    const FIRST_NATIVE_ID: u8 = 192;
     /// The id of any API key or number that is out of range.
     const UNKNOWN: Self = Self(u8::MAX);
 
     /// Returns the id for an API key of Kafka's protocol.
     pub fn kafka(key: i16) -> Self {
         let key = match key {
-            ..Self::OWN => key,
-            Self::OWN_KEY.. => key - Self::OWN_KEY + Self::OWN,
+            ..Self::FIRST_EXTENSION_ID => key,
+            Self::FIRST_EXTENSION_KEY.. => {
+                key - Self::FIRST_EXTENSION_KEY + Self::FIRST_EXTENSION_ID
+            }
             _ => return Self::UNKNOWN,
         };
-        let key = u8::try_from(key).ok().filter(|key| *key < Self::NATIVE);
+        let key = u8::try_from(key)
+            .ok()
+            .filter(|key| *key < Self::FIRST_NATIVE_ID);
         key.map_or(Self::UNKNOWN, Self)
     }
 
     /// Returns the id for an API number of the native protocol.
     pub(crate) fn native(number: u16) -> Self {
         let number = u8::try_from(number).ok();
-        let id = number.and_then(|number| number.checked_add(Self::NATIVE));
+        let id = number.and_then(|number| number.checked_add(Self::FIRST_NATIVE_ID));
         id.map_or(Self::UNKNOWN, Self)
     }
 
     /// Returns the API key, or `None` if this is not an API of Kafka's protocol.
     pub(crate) fn kafka_key(self) -> Option<i16> {
         let key = match i16::from(self.0) {
-            id if id < Self::OWN => id,
-            id => id - Self::OWN + Self::OWN_KEY,
+            id if id < Self::FIRST_EXTENSION_ID => id,
+            id => id - Self::FIRST_EXTENSION_ID + Self::FIRST_EXTENSION_KEY,
         };
-        (self.0 < Self::NATIVE).then_some(key)
+        (self.0 < Self::FIRST_NATIVE_ID).then_some(key)
     }
 
     /// Returns the native API number, or `None` for an API of Kafka's protocol.
     pub(crate) fn native_number(self) -> Option<u16> {
-        self.0.checked_sub(Self::NATIVE).map(u16::from)
+        self.0.checked_sub(Self::FIRST_NATIVE_ID).map(u16::from)
     }
 }
 
-impl Meter {
+impl RequestMeter {
     pub(super) fn new() -> Self {
-        Self(Shared::new(Counts {
-            samplers: Box::new([Sampler::default(); API_ID_COUNT]),
+        Self(Shared::new(RequestCounts {
+            samplers: Box::new([TimingSampler::default(); API_ID_COUNT]),
             errors: BTreeMap::new(),
             times: Vec::new(),
             clients: BTreeMap::new(),
-            rest: Account::default(),
+            other_clients: SharedClientCost::default(),
         }))
     }
 
     /// Counts a request. If it is chosen for timing, returns the number of requests that it
     /// represents.
-    pub(super) fn request/*>count_request*/(&self, api: ApiId) -> Option<u64> {
+    pub(super) fn count_request(&self, api: ApiId) -> Option<u64> {
         self.0
             .with(|counts| counts.samplers[usize::from(api.0)].choose())
     }
 
     /// Counts the first error code of a response. Does nothing for code 0.
-    pub(crate) fn outcome/*>count_error*/(&self, api: ApiId, code: i16) {
+    pub(crate) fn count_error(&self, api: ApiId, code: i16) {
         if code != 0 {
             self.0.with(|counts| {
                 if counts.errors.len() < ERRORS_MAX {
@@ -176,9 +180,9 @@ impl Meter {
     }
 
     /// Records the latency of a timed request, unless the interval's limit is reached.
-    pub(super) fn time/*>record_time*/(&self, time: RequestTime) {
+    pub(super) fn record_time(&self, time: RequestTime) {
         self.0.with(|counts| {
-            if counts.times.len() < TIMES_MAX {
+            if counts.times.len() < TIMINGS_MAX {
                 counts.times.push(time);
             }
         });
@@ -186,17 +190,17 @@ impl Meter {
 
     /// Returns the shared usage counters for connections whose client is unidentified or not
     /// tracked separately.
-    pub(super) fn nameless/*>other_clients_cost*/(&self) -> Account {
-        self.0.with(|counts| Rc::clone(&counts.rest))
+    pub(super) fn other_clients_cost(&self) -> SharedClientCost {
+        self.0.with(|counts| Rc::clone(&counts.other_clients))
     }
 
     /// Returns a client's usage counters, and creates them if necessary. Returns `None` if too many
     /// clients are tracked.
-    pub(super) fn account/*>client_cost*/(&self, name: &ClientName) -> Option<Account> {
+    pub(super) fn client_cost(&self, name: &ClientName) -> Option<SharedClientCost> {
         self.0.with(|counts| {
             if counts.clients.len() < CLIENTS_MAX && !counts.clients.contains_key(name) {
                 let name = Arc::new(name.clone());
-                counts.clients.insert(name, Account::default());
+                counts.clients.insert(name, SharedClientCost::default());
             }
             counts.clients.get(name).cloned()
         })
@@ -205,10 +209,10 @@ impl Meter {
     /// Returns and resets the metrics collected since the last call. Yields to other tasks while it
     /// goes through the clients.
     pub async fn sample(&self, rt: &Runtime) -> RequestsSample {
-        let mut sample = self.0.with(Counts::take);
-        let mut slices = Slices::default();
+        let mut sample = self.0.with(RequestCounts::take_sample);
+        let mut slices = YieldCounter::default();
         let mut last = None;
-        while let Some((name, cost)) = self.0.with(|counts| counts.take_client(last.take())) {
+        while let Some((name, cost)) = self.0.with(|counts| counts.take_next_client(last.take())) {
             sample.clients.push((Some(Arc::clone(&name)), cost));
             last = Some(name);
             slices.step(rt, 1).await;
@@ -217,23 +221,23 @@ impl Meter {
     }
 }
 
-impl Counts {
+impl RequestCounts {
     /// Returns and resets all metrics except the usage of named clients.
-    fn take/*>take_sample*/(&mut self) -> RequestsSample {
+    fn take_sample(&mut self) -> RequestsSample {
         let apis = (0..=u8::MAX).map(ApiId);
-        let requests = apis.zip(self.samplers.iter_mut().map(Sampler::restart));
+        let requests = apis.zip(self.samplers.iter_mut().map(TimingSampler::restart));
         let times = Vec::with_capacity(self.times.len());
         RequestsSample {
             requests: requests.filter(|(_, count)| *count > 0).collect(),
             errors: std::mem::take(&mut self.errors),
             times: std::mem::replace(&mut self.times, times),
-            clients: vec![(None, self.rest.take())],
+            clients: vec![(None, self.other_clients.take())],
         }
     }
 
     /// Returns and resets the usage of the first client whose name follows `after`. A client
     /// without connections is removed.
-    fn take_client/*>take_next_client*/(
+    fn take_next_client(
         &mut self,
         after: Option<Arc<ClientName>>,
     ) -> Option<(Arc<ClientName>, ClientCost)> {

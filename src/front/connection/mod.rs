@@ -2,26 +2,26 @@
 //! deadlines, and sending responses.
 //!
 //! It runs on every core, once per listener. It owns the sockets and knows no protocol: a listener
-//! supplies a [`Framing`] that delimits the frames, and a [`Service`] that handles them.
+//! supplies a [`Framing`] that delimits the frames, and a [`RequestService`] that handles them.
 
 mod budget;
 #[expect(clippy::module_inception, reason = "the main type of this folder")]
 mod connection;
-mod door/*>listener*/;
-mod frames/*>frame_reader*/;
-mod hurry/*>urgent_requests*/;
-mod lane/*>pipeline*/;
+mod frame_reader;
 mod limits;
+mod listener;
 mod meter;
 mod options;
-mod pause/*>quota_wait*/;
-mod places/*>slots*/;
-mod pushes/*>push_sender*/;
+mod permit;
+mod pipeline;
+mod push_sender;
+mod quota_wait;
+mod request_timer;
 mod sampler;
 mod service;
 mod session;
-mod stopwatch/*>request_timer*/;
-mod ticket/*>permit*/;
+mod slots;
+mod urgent_requests;
 
 #[cfg(test)]
 mod connection_test;
@@ -34,16 +34,18 @@ mod testing;
 #[cfg(test)]
 mod tls_test;
 
-pub use budget::Budget;
-pub(crate) use door::Services;
-pub use door::{Counters, Door};
-pub(crate) use frames::{Framing, Prefix};
-pub use limits::Census;
-pub use meter::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
-pub use options::Options;
-pub(crate) use options::{HEAD_BYTES, LOGIN_FRAME_BYTES_MAX};
-pub(crate) use pushes::Pushes;
-pub(crate) use service::{Aside, Frame, Order, Response, Service};
+pub use budget::ListenerBudget;
+pub(crate) use frame_reader::{Framing, PrefixMode};
+pub use limits::ConnectionRegistry;
+pub(crate) use listener::ServiceFactory;
+pub use listener::{ClientListener, ListenerCounters};
+pub use meter::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, RequestsSample};
+pub use options::ListenerOptions;
+pub(crate) use options::{FRAME_HEAD_BYTES, LOGIN_FRAME_BYTES_MAX};
+pub(crate) use push_sender::PushSender;
+pub(crate) use request_timer::FrameLabels;
+pub(crate) use service::{
+    OutOfBandReply, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
+};
 pub use service::{Reply, Started, Task};
-pub(crate) use session::Session;
-pub(crate) use stopwatch::Labels;
+pub(crate) use session::ClientSession;

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use corelog_tls::Protocol;
 
-use super::limits::Census;
-use crate::access::Access;
-use crate::quota::Ledger;
-use crate::sasl::Sasl;
+use super::limits::ConnectionRegistry;
+use crate::access::AccessControl;
+use crate::quota::QuotaLedger;
+use crate::sasl::SaslOptions;
 use crate::tls::ListenerTls;
 
 /// The size of each connection's read buffer, into which small requests are received.
-pub(crate) const CHUNK_BYTES/*>READ_BUFFER_BYTES*/: usize = 32 << 10;
+pub(crate) const READ_BUFFER_BYTES: usize = 32 << 10;
 /// Each connection's private memory for small frames, so that these need nothing from the pool.
-pub(crate) const OWN_FRAME_BYTES/*>PRIVATE_FRAME_BYTES*/: u64 = 32 << 10;
+pub(crate) const PRIVATE_FRAME_BYTES: u64 = 32 << 10;
 
 /// The number of leading bytes of a frame that suffice to find the quotas that it uses.
-pub(crate) const HEAD_BYTES/*>FRAME_HEAD_BYTES*/: usize = 5 << 10;
-const _: () = assert!(HEAD_BYTES < CHUNK_BYTES);
+pub(crate) const FRAME_HEAD_BYTES: usize = 5 << 10;
+const _: () = assert!(FRAME_HEAD_BYTES < READ_BUFFER_BYTES);
 
 /// The size limit of a frame before the login. Such a frame uses the connection's private memory
 /// that a long poll may use later.
@@ -30,43 +30,43 @@ pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 128;
 
 /// The size of unsent responses at which a connection stops reading and starting requests. At most
 /// one more response follows, which was started below the limit.
-pub(crate) const FINISHED_BYTES_MAX/*>UNSENT_BYTES_MAX*/: u64 = 4 << 20;
+pub(crate) const UNSENT_BYTES_MAX: u64 = 4 << 20;
 
 /// The size of unsent responses outside the memory pools at which a connection stops starting
 /// requests. One more response that is small enough to need no pool may follow.
-pub(crate) const OWN_FINISHED_BYTES_MAX/*>UNPOOLED_UNSENT_BYTES_MAX*/: u64 = 64 << 10;
+pub(crate) const UNPOOLED_UNSENT_BYTES_MAX: u64 = 64 << 10;
 
 /// The size of unsent responses at which a connection's streams stop pushing. It is enough to keep
 /// a socket busy. One more frame per stream may follow.
 pub(crate) const PUSHED_BYTES_MAX: u64 = 1 << 20;
 
 /// How long a frame may arrive at any rate while other requests wait for frame memory.
-pub(crate) const PRESSED_FRAME_WAIT/*>PRESSURE_FRAME_GRACE*/: Duration = Duration::from_secs(2);
+pub(crate) const PRESSURE_FRAME_GRACE: Duration = Duration::from_secs(2);
 /// The minimum rate at which a frame must arrive under memory pressure, after its grace period.
 /// This closes a connection that announces a frame and doesn't send it.
-pub(crate) const PRESSED_FRAME_BYTES_PER_SECOND/*>PRESSURE_FRAME_BYTES_PER_SECOND_MIN*/: u64 = 64 << 10;
+pub(crate) const PRESSURE_FRAME_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// The time allowed for one write to the socket while other requests wait for memory, which unsent
 /// responses hold.
-pub(crate) const PRESSED_SEND_WAIT/*>PRESSURE_SEND_WAIT_MAX*/: Duration = Duration::from_secs(5);
+pub(crate) const PRESSURE_SEND_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The most bytes in one write to the socket, so that the progress of a large response is visible.
 pub(crate) const SEND_BYTES_MAX: u64 = 1 << 20;
 
 /// How often the deadlines of connections are checked. A missed one is noticed at most this much
 /// later.
-pub(crate) const SWEEP_EVERY/*>SWEEP_INTERVAL*/: Duration = Duration::from_secs(1);
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a connection may take to finish its started requests when the broker stops.
-pub(crate) const DRAIN_MAX/*>DRAIN_TIMEOUT*/: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a TLS connection waits for its socket to accept the `close_notify` alert.
-pub(crate) const CLOSE_WAIT_MAX/*>CLOSE_NOTIFY_TIMEOUT*/: Duration = Duration::from_secs(1);
+pub(crate) const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first delay after `accept` has failed, such as for lack of file descriptors.
-pub(crate) const ACCEPT_PAUSE_MIN/*>ACCEPT_BACKOFF_MIN*/: Duration = Duration::from_millis(10);
+pub(crate) const ACCEPT_BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// The longest delay between retries of a failing `accept`.
-pub(crate) const ACCEPT_PAUSE_MAX/*>ACCEPT_BACKOFF_MAX*/: Duration = Duration::from_secs(1);
+pub(crate) const ACCEPT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a listener on one core.
 ///
@@ -78,9 +78,9 @@ pub(crate) const ACCEPT_PAUSE_MAX/*>ACCEPT_BACKOFF_MAX*/: Duration = Duration::f
 /// TLS adds about 50 KiB to an idle connection, and 300 KiB to one that receives and sends large
 /// frames.
 #[derive(Clone, Debug)]
-pub struct Options/*>ListenerOptions*/ {
+pub struct ListenerOptions {
     /// The node's authorization settings and audit log.
-    pub access: Access,
+    pub access: AccessControl,
     /// The size of the largest request (`socket.request.max.bytes`). A larger frame closes the
     /// connection.
     pub request_bytes_max: u32,
@@ -101,17 +101,17 @@ pub struct Options/*>ListenerOptions*/ {
     /// The TLS configuration, or `None` for a listener without TLS.
     pub tls: Option<ListenerTls>,
     /// The quota usage of all clients. The listeners of all cores of a node share it.
-    pub ledger: Ledger,
+    pub ledger: QuotaLedger,
     /// The node's connection counts, by address and principal.
-    pub census/*>connection_registry*/: Census,
+    pub connection_registry: ConnectionRegistry,
     /// The SASL settings, or `None` for a listener without logins.
-    pub sasl: Option<Arc<Sasl>>,
+    pub sasl: Option<Arc<SaslOptions>>,
     /// The settings for logins with a node's key, on a listener that authenticates clients by
     /// certificate. They list no SASL mechanism.
-    pub node_logins: Option<Arc<Sasl>>,
+    pub node_logins: Option<Arc<SaslOptions>>,
 }
 
-impl Options {
+impl ListenerOptions {
     /// Returns the security protocol that follows from the TLS and SASL settings.
     pub(crate) fn protocol(&self) -> Protocol {
         match (&self.tls, &self.sasl) {
@@ -123,10 +123,10 @@ impl Options {
     }
 }
 
-impl Default for Options {
+impl Default for ListenerOptions {
     fn default() -> Self {
         Self {
-            access: Access::default(),
+            access: AccessControl::default(),
             request_bytes_max: 100 << 20,
             idle_max: Some(Duration::from_secs(600)),
             memory_bytes: 256 << 20,
@@ -134,8 +134,8 @@ impl Default for Options {
             frame_wait: Duration::from_secs(30),
             send_wait: Duration::from_secs(30),
             tls: None,
-            ledger: Ledger::default(),
-            census: Census::default(),
+            ledger: QuotaLedger::default(),
+            connection_registry: ConnectionRegistry::default(),
             sasl: None,
             node_logins: None,
         }

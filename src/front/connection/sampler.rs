@@ -6,27 +6,27 @@ const STRIDE_EVENTS: u64 = 1024;
 
 /// Counts events of one kind, and chooses a decreasing fraction of them for timing.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Sampler/*>TimingSampler*/ {
+pub(super) struct TimingSampler {
     /// The number of events in this interval.
-    seen/*>event_count*/: u64,
+    event_count: u64,
     /// The number of events since the last one that was chosen.
-    passed/*>since_last_chosen*/: u64,
+    since_last_chosen: u64,
 }
 
-impl Sampler {
+impl TimingSampler {
     /// Counts an event. If it is chosen for timing, returns the number of events that it
     /// represents.
     #[inline]
     pub(super) fn choose(&mut self) -> Option<u64> {
-        let stride = self.seen / STRIDE_EVENTS;
-        self.seen += 1;
-        self.passed += 1;
-        (self.passed > stride).then(|| std::mem::take(&mut self.passed))
+        let stride = self.event_count / STRIDE_EVENTS;
+        self.event_count += 1;
+        self.since_last_chosen += 1;
+        (self.since_last_chosen > stride).then(|| std::mem::take(&mut self.since_last_chosen))
     }
 
     /// Starts the next interval, and returns the number of events in the previous one.
     pub(super) fn restart(&mut self) -> u64 {
-        std::mem::take(&mut self.seen)
+        std::mem::take(&mut self.event_count)
     }
 }
 
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn rare_events_are_all_measured_and_few_stand_for_many() {
-        let mut sampler = Sampler::default();
+        let mut sampler = TimingSampler::default();
         let weights: Vec<u64> = (0..200_000).filter_map(|_| sampler.choose()).collect();
         assert!(weights[..1024].iter().all(|weight| *weight == 1));
         assert!(weights.len() < 6_100, "{}", weights.len());

@@ -5,17 +5,17 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_broker::sample::Timed;
+use corelog_broker::sample::RequestTiming;
 use corelog_rt::Credit;
 
-use super::frames::Framing;
-use super::pushes::Pushes;
+use super::frame_reader::Framing;
+use super::push_sender::PushSender;
 
 /// A boxed future that stays on its core.
 pub type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The bytes of one request, and the memory that was reserved for them.
-pub(crate) struct Frame/*>RequestFrame*/ {
+pub(crate) struct RequestFrame {
     /// The request. It includes the length prefix only if the protocol's [`Framing`] keeps that.
     pub(crate) bytes: BytesMut,
     /// The memory reservation for the frame.
@@ -25,21 +25,22 @@ pub(crate) struct Frame/*>RequestFrame*/ {
     pub(crate) is_pooled: bool,
     /// Whether the quota delayed reading the frame, so that the client may have disconnected
     /// unnoticed.
-    pub(crate) has_paused/*>was_throttled*/: bool,
+    pub(crate) was_throttled: bool,
     /// The timestamps of a request that was chosen for timing. Boxed, because few are chosen.
-    pub(crate) timed: Option<Box<Timed>>,
+    pub(crate) timed: Option<Box<RequestTiming>>,
 }
 
 /// The rule for when a request may start, relative to the earlier requests of its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order/*>RequestOrdering*/ {
+pub(crate) enum RequestOrdering {
     /// The request may start while earlier concurrent requests run. This is only for appends, whose
     /// order is fixed when they are submitted.
-    Overlaps/*>Concurrent*/,
+    Concurrent,
     /// The request starts once all earlier ones have finished, and later ones wait for it.
-    Alone/*>Exclusive*/,
-    /// The request bypasses the queue: [`Service::aside`] handles it as soon as it is read.
-    Aside/*>OutOfBand*/,
+    Exclusive,
+    /// The request bypasses the queue: [`RequestService::handle_out_of_band`] handles it as soon as
+    /// it is read.
+    OutOfBand,
 }
 
 /// The result of starting a request: its reply, or a future for it.
@@ -47,27 +48,27 @@ pub enum Started {
     /// The request has already finished with this reply.
     Done(Reply),
     /// The request was submitted, which fixes its order. The future produces its reply.
-    Later/*>Pending*/(Task<Reply>),
+    Pending(Task<Reply>),
 }
 
 /// The result of handling a request that bypasses the connection's queue.
-pub(crate) enum Aside/*>OutOfBandReply*/ {
+pub(crate) enum OutOfBandReply {
     /// The request has no response.
-    Nothing/*>NoResponse*/,
+    NoResponse,
     /// The request has started a task that pushes responses for as long as it runs.
     Stream(Task<()>),
     /// The request has already finished with this reply.
-    Reply/*>Done*/(Reply),
+    Done(Reply),
     /// The future produces the request's single reply. The service bounds how many of these run.
-    Later/*>Pending*/(Task<Reply>),
+    Pending(Task<Reply>),
 }
 
 /// The action that a connection takes for a finished request.
 pub enum Reply {
     /// Sends this response.
-    Send(Response),
+    Send(ResponseFrame),
     /// Sends nothing, as for a Produce with `acks=0`.
-    Silence/*>NoResponse*/,
+    NoResponse,
     /// Closes the connection after the earlier responses.
     Close,
 }
@@ -89,7 +90,7 @@ impl Reply {
 }
 
 /// An encoded response that is ready to be sent.
-pub struct Response/*>ResponseFrame*/ {
+pub struct ResponseFrame {
     /// The buffers that make up the whole frame, beginning with its length prefix.
     pub(crate) parts: Vec<Bytes>,
     /// The pool memory reserved for the buffers, which is released once they are sent.
@@ -98,7 +99,7 @@ pub struct Response/*>ResponseFrame*/ {
     pub(crate) throttle: Duration,
 }
 
-impl Response {
+impl ResponseFrame {
     /// Returns the size of the whole frame.
     pub(crate) fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.len() as u64).sum()
@@ -106,7 +107,7 @@ impl Response {
 
     /// Returns the bytes that no memory pool accounts for: 0 with a reservation, and otherwise the
     /// whole size.
-    pub(crate) fn own_bytes/*>unpooled_bytes*/(&self) -> u64 {
+    pub(crate) fn unpooled_bytes(&self) -> u64 {
         match self.credit {
             Some(_) => 0,
             None => self.bytes(),
@@ -115,41 +116,43 @@ impl Response {
 }
 
 /// Handles the requests of one connection in a particular protocol.
-pub(crate) trait Service/*>RequestService*/: 'static {
+pub(crate) trait RequestService: 'static {
     /// Returns when the request may start relative to earlier ones, judging by its first bytes.
-    fn order/*>ordering*/(&self, frame: &[u8]) -> Order;
+    fn ordering(&self, frame: &[u8]) -> RequestOrdering;
 
     /// Called when a request has been read. Earlier requests may still be running.
-    fn note_read/*>on_request_read*/(&self, _frame: &[u8]) {}
+    fn on_request_read(&self, _frame: &[u8]) {}
 
-    /// Returns whether any quota may apply. If not, [`Service::pause`] is zero for every request.
+    /// Returns whether any quota may apply. If not, [`RequestService::throttle_delay`] is zero for
+    /// every request.
     fn has_quotas(&self) -> bool {
         false
     }
 
     /// Returns how long the next request must wait before its quotas are checked again, or zero if
-    /// it may start. `head` is its frame, or at least the first [`HEAD_BYTES`](super::HEAD_BYTES).
-    fn pause/*>throttle_delay*/(&self, _head: &[u8]) -> Duration {
+    /// it may start. `head` is its frame, or at least the first
+    /// [`FRAME_HEAD_BYTES`](super::FRAME_HEAD_BYTES).
+    fn throttle_delay(&self, _head: &[u8]) -> Duration {
         Duration::ZERO
     }
 
     /// Returns whether the client waits for a response to this request. Called only for
-    /// [`Order::Overlaps`].
-    fn is_answered/*>expects_response*/(&self, _frame: &[u8]) -> bool {
+    /// [`RequestOrdering::Concurrent`].
+    fn expects_response(&self, _frame: &[u8]) -> bool {
         true
     }
 
     /// Charges a starting request to its client's quotas.
-    fn charge/*>charge_quotas*/(&self, _frame: &[u8]) {}
+    fn charge_quotas(&self, _frame: &[u8]) {}
 
     /// Starts a request. The future may be dropped when the client disconnects, except that a
-    /// request with [`Order::Overlaps`] continues regardless.
-    fn start(&self, frame: Frame) -> Task<Started>;
+    /// request with [`RequestOrdering::Concurrent`] continues regardless.
+    fn start(&self, frame: RequestFrame) -> Task<Started>;
 
-    /// Handles a request with [`Order::Aside`] immediately. A protocol without streams has no such
-    /// requests.
-    fn aside/*>handle_out_of_band*/(&self, _frame: Frame, _sender: Pushes) -> Aside {
-        Aside::Reply(Reply::Close)
+    /// Handles a request with [`RequestOrdering::OutOfBand`] immediately. A protocol without
+    /// streams has no such requests.
+    fn handle_out_of_band(&self, _frame: RequestFrame, _sender: PushSender) -> OutOfBandReply {
+        OutOfBandReply::Done(Reply::Close)
     }
 
     /// Returns the framing of the next frame while the client still has to log in. Such frames are
@@ -167,7 +170,7 @@ pub(crate) trait Service/*>RequestService*/: 'static {
 
     /// Releases the resources that a closed connection still holds elsewhere. The future may be
     /// dropped before it completes.
-    fn end/*>on_close*/(&self) -> Task<()> {
+    fn on_close(&self) -> Task<()> {
         Box::pin(ready(()))
     }
 }

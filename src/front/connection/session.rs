@@ -8,55 +8,55 @@ use std::sync::{Arc, Weak};
 use corelog_base::Principal;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
-use super::budget::Pools;
-use super::hurry::Hurry;
-use crate::access::{Grants, Password, Viewer};
-use crate::quota::Account;
+use super::budget::MemoryPools;
+use super::urgent_requests::UrgentRequests;
+use crate::access::{ClientIdentity, GrantCache, LoginCredential};
+use crate::quota::QuotaAccount;
 
 /// The client of one connection: its identity, quota account, cached grants and memory pools.
 /// Clones share the state.
 #[derive(Clone)]
-pub struct Session/*>ClientSession*/(Rc<Inner>);
+pub struct ClientSession(Rc<ClientSessionState>);
 
-/// The state that the clones of a [`Session`] share.
-struct Inner/*>ClientSessionState*/ {
+/// The state that the clones of a [`ClientSession`] share.
+struct ClientSessionState {
     /// The client's address.
     peer: SocketAddr,
     /// The memory pools of the whole core.
-    core_pools: Rc<Pools>,
+    core_pools: Rc<MemoryPools>,
     /// The principal's share of the core's pools. Set after the login if ACLs are enforced.
-    share/*>principal_pools*/: OnceCell<Rc<Pools>>,
+    principal_pools: OnceCell<Rc<MemoryPools>>,
     /// The client's certificate chain, which may be empty. Unset without TLS.
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
-    account: Account,
+    account: QuotaAccount,
     /// The authenticated principal, or `User:ANONYMOUS` until there is one.
     principal: RefCell<Principal>,
     /// Whether the client has authenticated with the key of a node of this cluster.
     is_node: Cell<bool>,
-    password/*>credential*/: Password,
-    grants: RefCell<Grants>,
-    hurry/*>urgent_requests*/: Hurry,
+    credential: LoginCredential,
+    grants: RefCell<GrantCache>,
+    urgent_requests: UrgentRequests,
     /// Whether the last fetch returned few records and left none unread.
-    is_at_end/*>is_caught_up*/: Cell<bool>,
+    is_caught_up: Cell<bool>,
     /// The target of the weak references by which other cores see that the session has ended.
     liveness: OnceCell<Arc<()>>,
 }
 
-impl Session {
+impl ClientSession {
     /// Creates the session of a new, still anonymous connection.
-    pub(crate) fn new(peer: SocketAddr, core_pools: Rc<Pools>) -> Self {
-        Self(Rc::new(Inner {
+    pub(crate) fn new(peer: SocketAddr, core_pools: Rc<MemoryPools>) -> Self {
+        Self(Rc::new(ClientSessionState {
             peer,
             core_pools,
-            share: OnceCell::new(),
+            principal_pools: OnceCell::new(),
             certificates: OnceCell::new(),
-            account: Account::default(),
+            account: QuotaAccount::default(),
             principal: RefCell::new(Principal::anonymous()),
             is_node: Cell::new(false),
-            password: Password::default(),
+            credential: LoginCredential::default(),
             grants: RefCell::default(),
-            hurry: Hurry::default(),
-            is_at_end: Cell::new(false),
+            urgent_requests: UrgentRequests::default(),
+            is_caught_up: Cell::new(false),
             liveness: OnceCell::new(),
         }))
     }
@@ -79,24 +79,24 @@ impl Session {
 
     /// Stores the client's certificate chain, and marks the connection as using TLS. Call it after
     /// each TLS handshake, even if the chain is empty.
-    pub(super) fn has_shown/*>set_certificates*/(&self, chain: &[CertificateDer<'static>]) {
+    pub(super) fn set_certificates(&self, chain: &[CertificateDer<'static>]) {
         self.0.certificates.get_or_init(|| chain.to_vec());
     }
 
     /// Returns the pools from which the connection takes all shared memory: its principal's share
     /// if it has one, or else the core's pools.
-    pub fn pools(&self) -> &Pools {
-        self.0.share.get().unwrap_or(&self.0.core_pools)
+    pub fn pools(&self) -> &MemoryPools {
+        self.0.principal_pools.get().unwrap_or(&self.0.core_pools)
     }
 
     /// Restricts the connection to its principal's share of the memory. Only the first call counts,
     /// because the principal doesn't change after the first login.
-    pub(super) fn confine_to/*>set_principal_pools*/(&self, share: Rc<Pools>) {
-        self.0.share.get_or_init(|| share);
+    pub(super) fn set_principal_pools(&self, share: Rc<MemoryPools>) {
+        self.0.principal_pools.get_or_init(|| share);
     }
 
     /// Returns the connection's quota account.
-    pub fn account(&self) -> &Account {
+    pub fn account(&self) -> &QuotaAccount {
         &self.0.account
     }
 
@@ -107,14 +107,14 @@ impl Session {
     }
 
     /// Returns the count of the queued requests that must not wait for a long poll.
-    pub(crate) fn hurry/*>urgent_requests*/(&self) -> &Hurry {
-        &self.0.hurry
+    pub(crate) fn urgent_requests(&self) -> &UrgentRequests {
+        &self.0.urgent_requests
     }
 
     /// Returns the flag that is set if the connection's last fetch returned few records and left
     /// none unread.
-    pub(crate) fn is_at_end/*>is_caught_up*/(&self) -> &Cell<bool> {
-        &self.0.is_at_end
+    pub(crate) fn is_caught_up(&self) -> &Cell<bool> {
+        &self.0.is_caught_up
     }
 
     /// Returns the authenticated principal, or `User:ANONYMOUS` if there is none.
@@ -124,7 +124,7 @@ impl Session {
 
     /// Sets the authenticated principal, and clears the cached grants if the identity has changed.
     /// The principal must come from a certificate or a login, never from a field of a request.
-    pub(crate) fn authenticated_as/*>set_principal*/(&self, principal: Principal) {
+    pub(crate) fn set_principal(&self, principal: Principal) {
         let was_node = self.0.is_node.replace(false);
         if self.0.principal.replace(principal.clone()) != principal || was_node {
             self.0.grants.take();
@@ -133,19 +133,19 @@ impl Session {
 
     /// Sets the principal of a client that has authenticated with the key of a node of this
     /// cluster, and so needs no ACL.
-    pub(crate) fn authenticated_as_node/*>set_node_principal*/(&self, principal: Principal) {
-        self.authenticated_as(principal);
+    pub(crate) fn set_node_principal(&self, principal: Principal) {
+        self.set_principal(principal);
         self.0.is_node.set(true);
     }
 
     /// Returns the stored credential with which the client has logged in.
-    pub(crate) fn password/*>credential*/(&self) -> &Password {
-        &self.0.password
+    pub(crate) fn credential(&self) -> &LoginCredential {
+        &self.0.credential
     }
 
     /// Returns the client's identity, for authorization.
-    pub fn viewer/*>identity*/(&self) -> Viewer {
-        Viewer {
+    pub fn identity(&self) -> ClientIdentity {
+        ClientIdentity {
             principal: self.principal(),
             address: self.0.peer,
             is_node: self.0.is_node.get(),
@@ -153,7 +153,7 @@ impl Session {
     }
 
     /// Calls `visit` with the connection's cache of allowed actions.
-    pub(crate) fn grants/*>with_grants*/<O>(&self, visit: impl FnOnce(&mut Grants) -> O) -> O {
+    pub(crate) fn with_grants<O>(&self, visit: impl FnOnce(&mut GrantCache) -> O) -> O {
         visit(&mut self.0.grants.borrow_mut())
     }
 }

@@ -1,14 +1,14 @@
 //! Tests that no client can take all of a core's memory or connection slots.
 
-use super::Options;
-use super::connection_test::{Setup, send};
+use super::ListenerOptions;
+use super::connection_test::{EchoFixture, send};
 
 #[test]
 fn a_producer_that_waits_leaves_most_of_the_pool_to_others() {
-    let setup = Setup::with(Options {
+    let setup = EchoFixture::with_options(ListenerOptions {
         request_bytes_max: 100_000,
         memory_bytes: 800_000,
-        ..Options::default()
+        ..ListenerOptions::default()
     });
     let slow = setup.rt.dial();
     let other = setup.rt.dial();
@@ -20,16 +20,16 @@ fn a_producer_that_waits_leaves_most_of_the_pool_to_others() {
     send(&other, &[&"a".repeat(100_000)]);
     assert_eq!(other.received().len(), 100_001);
     for name in &names {
-        setup.answer(name);
+        setup.complete(name);
     }
-    assert_eq!(setup.door.free_frame_bytes(), 600_000);
+    assert_eq!(setup.listener.free_frame_bytes(), 600_000);
 }
 
 #[test]
-fn an_address_that_holds_all_places_gives_up_to_half_of_them_to_others/*>an_address_that_holds_all_slots_gives_up_to_half_of_them_to_others*/() {
-    let setup = Setup::with(Options {
+fn an_address_that_holds_all_slots_gives_up_to_half_of_them_to_others() {
+    let setup = EchoFixture::with_options(ListenerOptions {
         connections_max: 4,
-        ..Options::default()
+        ..ListenerOptions::default()
     });
     let first = [0; 5].map(|host| setup.rt.dial_from(host));
     let others = [1, 2, 1].map(|host| setup.rt.dial_from(host));
@@ -44,7 +44,7 @@ fn an_address_that_holds_all_places_gives_up_to_half_of_them_to_others/*>an_addr
     assert!(setup.rt.dial_from(0).is_closed());
     send(&others[0], &["a"]);
     assert_eq!(others[0].received(), b"a;");
-    assert_eq!(setup.door.counters().connections_open, 4);
+    assert_eq!(setup.listener.counters().connections_open, 4);
     first[0].close();
     assert!(!setup.rt.dial_from(3).is_closed());
 }

@@ -16,11 +16,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 use corelog_rt::backend::{Boxed, FileBackend, ListenerBackend, RuntimeBackend};
-use corelog_rt::{AlignedBuf, DirEntry, Notify, OpenMode, Runtime, Shared, Space, Stream};
+use corelog_rt::{
+    AlignedBuf, DirEntry, FileSystemSpace, Notify, OpenMode, Runtime, Shared, Stream,
+};
 
 /// The tasks, timers and incoming connections of the test runtime.
 #[derive(Default)]
-struct World/*>TestRuntimeState*/ {
+struct TestRuntimeState {
     /// The tasks by index. An entry is `None` while its task is polled, and after it has finished.
     tasks: Vec<Option<Boxed<()>>>,
     /// The wakers of sleeping tasks, each with its due time.
@@ -32,7 +34,7 @@ struct World/*>TestRuntimeState*/ {
 /// A single-threaded runtime that the test drives. Clones share it.
 #[derive(Clone)]
 pub(crate) struct TestRuntime {
-    world/*>state*/: Shared<World>,
+    state: Shared<TestRuntimeState>,
     /// The indexes of the tasks that are ready to be polled.
     woken: Arc<Mutex<VecDeque<usize>>>,
     now: Rc<Cell<Monotonic>>,
@@ -58,7 +60,7 @@ impl Wake for TaskWaker {
 impl TestRuntime {
     pub(crate) fn new() -> Self {
         Self {
-            world: Shared::new(World::default()),
+            state: Shared::new(TestRuntimeState::default()),
             woken: Arc::default(),
             now: Rc::new(Cell::new(Monotonic(1))),
             accepted: Notify::new(),
@@ -71,12 +73,12 @@ impl TestRuntime {
     }
 
     /// Runs tasks until none can continue without time passing.
-    pub(crate) fn settle/*>run_until_idle*/(&self) {
+    pub(crate) fn run_until_idle(&self) {
         loop {
             let Some(task) = self.woken.lock().unwrap().pop_front() else {
                 return;
             };
-            let Some(mut future) = self.world.with(|state| state.tasks[task].take()) else {
+            let Some(mut future) = self.state.with(|state| state.tasks[task].take()) else {
                 continue;
             };
             let waker = Waker::from(Arc::new(TaskWaker {
@@ -89,7 +91,7 @@ impl TestRuntime {
                 .poll(&mut Context::from_waker(&waker))
                 .is_pending()
             {
-                self.world.with(|state| state.tasks[task] = Some(future));
+                self.state.with(|state| state.tasks[task] = Some(future));
             }
         }
     }
@@ -98,13 +100,13 @@ impl TestRuntime {
     pub(crate) fn advance(&self, duration: Duration) {
         let end = self.now.get() + duration;
         loop {
-            self.settle();
-            let first = self.world.with(|w| w.timers.iter().map(|t| t.0).min());
+            self.run_until_idle();
+            let first = self.state.with(|w| w.timers.iter().map(|t| t.0).min());
             let Some(due) = first.filter(|due| *due <= end) else {
                 break;
             };
             self.now.set(self.now.get().max(due));
-            let fired: Vec<Waker> = self.world.with(|state| {
+            let fired: Vec<Waker> = self.state.with(|state| {
                 let (fired, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut state.timers)
                     .into_iter()
                     .partition(|t| t.0 <= due);
@@ -117,34 +119,34 @@ impl TestRuntime {
     }
 
     /// Connects to the listener, and returns the client's end.
-    pub(crate) fn dial(&self) -> Client {
+    pub(crate) fn dial(&self) -> MemoryClient {
         self.dial_from(0)
     }
 
     /// Connects to the listener from the address `127.0.<host>.1`.
-    pub(crate) fn dial_from(&self, host: u8) -> Client {
-        let pipe = Shared::new(Pipe {
+    pub(crate) fn dial_from(&self, host: u8) -> MemoryClient {
+        let pipe = Shared::new(MemoryPipe {
             host,
-            ..Pipe::default()
+            ..MemoryPipe::default()
         });
-        self.offer(Ok(MemoryStream(pipe.clone())));
-        Client {
+        self.queue_accept(Ok(MemoryStream(pipe.clone())));
+        MemoryClient {
             pipe,
             rt: self.clone(),
         }
     }
 
     /// Queues the result of the listener's next `accept`, and runs all tasks.
-    pub(crate) fn offer/*>queue_accept*/(&self, accepted: io::Result<MemoryStream>) {
-        self.world.with(|state| state.accepts.push_back(accepted));
+    pub(crate) fn queue_accept(&self, accepted: io::Result<MemoryStream>) {
+        self.state.with(|state| state.accepts.push_back(accepted));
         self.accepted.notify();
-        self.settle();
+        self.run_until_idle();
     }
 }
 
 /// The state of an in-memory socket, which both ends share.
 #[derive(Default)]
-struct Pipe/*>MemoryPipe*/ {
+struct MemoryPipe {
     /// The third byte of the client's IP address.
     host: u8,
     to_server: BytesMut,
@@ -152,13 +154,13 @@ struct Pipe/*>MemoryPipe*/ {
     server_closed: bool,
     to_client: Vec<u8>,
     /// The number of writes by the server.
-    sends/*>send_count*/: usize,
+    send_count: usize,
     /// How many more bytes the client accepts, or `None` for no limit.
-    client_room/*>receive_window*/: Option<usize>,
+    receive_window: Option<usize>,
     wakers: Vec<Waker>,
 }
 
-impl Pipe {
+impl MemoryPipe {
     /// Wakes all tasks that wait on the socket.
     fn wake(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
@@ -166,18 +168,18 @@ impl Pipe {
 }
 
 /// The client's end of an in-memory socket. Each action also runs the server's tasks.
-pub(crate) struct Client/*>MemoryClient*/ {
-    pipe: Shared<Pipe>,
+pub(crate) struct MemoryClient {
+    pipe: Shared<MemoryPipe>,
     rt: TestRuntime,
 }
 
-impl Client {
+impl MemoryClient {
     pub(crate) fn send(&self, bytes: &[u8]) {
         self.pipe.with(|pipe| {
             pipe.to_server.extend_from_slice(bytes);
             pipe.wake();
         });
-        self.rt.settle();
+        self.rt.run_until_idle();
     }
 
     /// Returns the bytes that have arrived since the last call.
@@ -190,16 +192,16 @@ impl Client {
             pipe.client_closed = true;
             pipe.wake();
         });
-        self.rt.settle();
+        self.rt.run_until_idle();
     }
 
     /// Accepts at most `bytes` more from the server. `None` removes the limit.
-    pub(crate) fn limit/*>set_receive_window*/(&self, bytes: Option<usize>) {
+    pub(crate) fn set_receive_window(&self, bytes: Option<usize>) {
         self.pipe.with(|pipe| {
-            pipe.client_room = bytes;
+            pipe.receive_window = bytes;
             pipe.wake();
         });
-        self.rt.settle();
+        self.rt.run_until_idle();
     }
 
     /// Returns whether the server has closed the connection.
@@ -208,19 +210,19 @@ impl Client {
     }
 
     /// Returns the number of writes by the server, whatever their size.
-    pub(crate) fn sends/*>send_count*/(&self) -> usize {
-        self.pipe.with(|pipe| pipe.sends)
+    pub(crate) fn send_count(&self) -> usize {
+        self.pipe.with(|pipe| pipe.send_count)
     }
 
     /// Returns the number of sent bytes that the server has not read yet.
-    pub(crate) fn unread/*>unread_bytes*/(&self) -> usize {
+    pub(crate) fn unread_bytes(&self) -> usize {
         self.pipe.with(|pipe| pipe.to_server.len())
     }
 }
 
 /// The server's end of an in-memory socket.
 #[derive(Clone)]
-pub(crate) struct MemoryStream(Shared<Pipe>);
+pub(crate) struct MemoryStream(Shared<MemoryPipe>);
 
 impl Stream for MemoryStream {
     fn peer_addr(&self) -> SocketAddr {
@@ -254,16 +256,16 @@ impl Stream for MemoryStream {
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let pipe = self.0.clone();
-        pipe.with(|pipe| pipe.sends += 1);
+        pipe.with(|pipe| pipe.send_count += 1);
         let mut unsent: VecDeque<u8> = parts.concat().into();
         poll_fn(move |cx| {
             pipe.with(|pipe| {
                 if pipe.client_closed || pipe.server_closed {
                     return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
                 }
-                let writable = pipe.client_room.unwrap_or(usize::MAX).min(unsent.len());
+                let writable = pipe.receive_window.unwrap_or(usize::MAX).min(unsent.len());
                 pipe.to_client.extend(unsent.drain(..writable));
-                if let Some(window) = &mut pipe.client_room {
+                if let Some(window) = &mut pipe.receive_window {
                     *window -= writable;
                 }
                 if unsent.is_empty() {
@@ -297,7 +299,7 @@ impl ListenerBackend for MemoryListener {
         let rt = self.0.clone();
         async move {
             loop {
-                if let Some(offered) = rt.world.with(|state| state.accepts.pop_front()) {
+                if let Some(offered) = rt.state.with(|state| state.accepts.pop_front()) {
                     return offered;
                 }
                 rt.accepted.notified().await;
@@ -311,7 +313,7 @@ impl ListenerBackend for MemoryListener {
 pub(crate) enum NoFile {}
 
 /// Returns a future that fails with `Unsupported`.
-fn no_files/*>unsupported*/<T: 'static>() -> impl Future<Output = io::Result<T>> + 'static {
+fn unsupported<T: 'static>() -> impl Future<Output = io::Result<T>> + 'static {
     std::future::ready(Err(io::ErrorKind::Unsupported.into()))
 }
 
@@ -334,7 +336,7 @@ impl RuntimeBackend for TestRuntime {
     }
 
     fn spawn(&self, task: Boxed<()>) {
-        let index = self.world.with(|state| {
+        let index = self.state.with(|state| {
             state.tasks.push(Some(task));
             state.tasks.len() - 1
         });
@@ -349,7 +351,7 @@ impl RuntimeBackend for TestRuntime {
                 return Poll::Ready(());
             }
             let timer = (due, cx.waker().clone());
-            rt.world.with(|state| state.timers.push(timer));
+            rt.state.with(|state| state.timers.push(timer));
             Poll::Pending
         })
     }
@@ -359,34 +361,34 @@ impl RuntimeBackend for TestRuntime {
     }
 
     fn open(&self, _: &Path, _: OpenMode) -> impl Future<Output = io::Result<NoFile>> + 'static {
-        no_files()
+        unsupported()
     }
     fn rename(&self, _: &Path, _: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn remove_file(&self, _: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn create_dir_all(&self, _: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn remove_dir_all(&self, _: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn read_dir(&self, _: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
-        no_files()
+        unsupported()
     }
     fn sync_dir(&self, _: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn read_small(&self, _: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
-        no_files()
+        unsupported()
     }
     fn write_small(&self, _: &Path, _: Vec<u8>) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
-    fn space(&self, _: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
-        no_files()
+    fn space(&self, _: &Path) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static {
+        unsupported()
     }
     fn crypto<T: Send + 'static>(
         &self,
@@ -405,7 +407,7 @@ impl RuntimeBackend for TestRuntime {
         std::future::ready(Ok(MemoryListener(self.clone())))
     }
     fn connect(&self, _: SocketAddr) -> impl Future<Output = io::Result<MemoryStream>> + 'static {
-        no_files()
+        unsupported()
     }
 }
 
@@ -414,7 +416,7 @@ impl FileBackend for NoFile {
         match *self {}
     }
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        no_files()
+        unsupported()
     }
     fn read(
         &self,
@@ -438,12 +440,12 @@ impl FileBackend for NoFile {
         std::future::ready((Err(io::ErrorKind::Unsupported.into()), buf))
     }
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
     fn set_len(&self, _: u64) -> impl Future<Output = io::Result<()>> + 'static {
-        no_files()
+        unsupported()
     }
 }

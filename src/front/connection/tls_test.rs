@@ -6,29 +6,31 @@ use bytes::Bytes;
 use corelog_tls::rustls::ClientConnection;
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{
-    Acceptor, ClientAuth, ClientOptions, Connector, Identity, ServerOptions, is_alert, server_name,
+    Acceptor, ClientAuth, Connector, KeyWithChain, TlsClientOptions, TlsServerOptions, is_alert,
+    server_name,
 };
 
 use super::connection_test::SECOND;
-use super::testing::{Client, TestRuntime};
+use super::testing::{MemoryClient, TestRuntime};
 use super::{
-    Budget, Door, Frame, Options, Order, Reply, Response, Service, Session, Started, Task,
+    ClientListener, ClientSession, ListenerBudget, ListenerOptions, Reply, RequestFrame,
+    RequestOrdering, RequestService, ResponseFrame, Started, Task,
 };
-use crate::tls::{ClientNames, ListenerTls};
+use crate::tls::{CertificateAuth, ListenerTls};
 
 const REQUEST: &[u8] = b"\0\0\0\x0awho am i? ";
 
 /// A service that responds with the client's principal and its number of certificates.
-struct Names/*>WhoAmIService*/(Session);
+struct WhoAmIService(ClientSession);
 
-impl Service for Names {
-    fn order(&self, _: &[u8]) -> Order {
-        Order::Alone
+impl RequestService for WhoAmIService {
+    fn ordering(&self, _: &[u8]) -> RequestOrdering {
+        RequestOrdering::Exclusive
     }
 
-    fn start(&self, _: Frame) -> Task<Started> {
+    fn start(&self, _: RequestFrame) -> Task<Started> {
         let text = format!("{} {}", self.0.principal(), self.0.certificates().len());
-        let response = Response {
+        let response = ResponseFrame {
             parts: vec![Bytes::from(text)],
             credit: None,
             throttle: std::time::Duration::ZERO,
@@ -38,41 +40,42 @@ impl Service for Names {
 }
 
 /// A TLS listener on the test runtime, and the authority that it trusts.
-struct Setup/*>TlsFixture*/ {
+struct TlsFixture {
     rt: TestRuntime,
-    door/*>listener*/: Door,
+    listener: ClientListener,
     authority: TestAuthority,
 }
 
-impl Setup {
+impl TlsFixture {
     fn new(client_auth: ClientAuth) -> Self {
         let rt = TestRuntime::new();
         let authority = TestAuthority::new("root");
-        let server = ServerOptions {
+        let server = TlsServerOptions {
             client_auth,
             trust: Some(authority.trust()),
-            ..ServerOptions::new(authority.issue("broker", &["broker"]).identity())
+            ..TlsServerOptions::new(authority.issue("broker", &["broker"]).identity())
         };
         let names =
             matches!(client_auth, ClientAuth::Requested | ClientAuth::Required).then(|| {
-                ClientNames {
+                CertificateAuth {
                     rules: "RULE:CN=app-(.*)/$1/".parse().unwrap(),
                     is_required: client_auth == ClientAuth::Required,
-                    passes_nodes: false,
+                    accepts_node_keys: false,
                 }
             });
-        let options = Options {
+        let options = ListenerOptions {
             tls: Some(ListenerTls::new(
                 "SSL",
                 Acceptor::new(&server).unwrap(),
                 names,
             )),
-            ..Options::default()
+            ..ListenerOptions::default()
         };
         let address = "127.0.0.1:0".parse().unwrap();
-        let budget = Budget::new(&options);
-        let services = Box::new(|session| Box::new(Names(session)) as Box<dyn Service>);
-        let listener = Door::listen(
+        let budget = ListenerBudget::new(&options);
+        let services =
+            Box::new(|session| Box::new(WhoAmIService(session)) as Box<dyn RequestService>);
+        let listener = ClientListener::listen(
             rt.handle(),
             address,
             options,
@@ -83,18 +86,22 @@ impl Setup {
         let listener = futures_lite::future::block_on(listener).unwrap();
         Self {
             rt,
-            door: listener,
+            listener,
             authority,
         }
     }
 
     /// Connects from `host`, and returns the socket and a TLS client that has not sent anything
     /// yet.
-    fn connect(&self, host: u8, identity: Option<Identity>) -> (Client, ClientConnection) {
-        let options = ClientOptions {
+    fn connect(
+        &self,
+        host: u8,
+        identity: Option<KeyWithChain>,
+    ) -> (MemoryClient, ClientConnection) {
+        let options = TlsClientOptions {
             trust: Some(self.authority.trust()),
             identity,
-            ..ClientOptions::default()
+            ..TlsClientOptions::default()
         };
         let config = Connector::new(&options).unwrap().config();
         let tls = ClientConnection::new(config, server_name("broker").unwrap());
@@ -102,21 +109,23 @@ impl Setup {
     }
 
     /// Issues a client certificate with this common name.
-    fn issue(&self, name: &str) -> Option<Identity> {
+    fn issue(&self, name: &str) -> Option<KeyWithChain> {
         Some(self.authority.issue(name, &[]).identity())
     }
 
     /// Starts to drain the listener, and runs all tasks.
     fn drain(&self) {
-        let listener = self.door.clone();
-        self.rt.handle().spawn(async move { listener.drain().await });
-        self.rt.settle();
+        let listener = self.listener.clone();
+        self.rt
+            .handle()
+            .spawn(async move { listener.drain().await });
+        self.rt.run_until_idle();
     }
 }
 
 /// Passes TLS records both ways until there are none. Returns the received plaintext, and whether
 /// the server has sent `close_notify`.
-fn exchange(connection: &mut (Client, ClientConnection)) -> (String, bool) {
+fn exchange(connection: &mut (MemoryClient, ClientConnection)) -> (String, bool) {
     let (client, tls) = connection;
     loop {
         let mut records = Vec::new();
@@ -137,7 +146,7 @@ fn exchange(connection: &mut (Client, ClientConnection)) -> (String, bool) {
 }
 
 /// Sends a request and returns the response, or `None` if the server has closed the connection.
-fn ask/*>send_request*/(connection: &mut (Client, ClientConnection)) -> Option<String> {
+fn send_request(connection: &mut (MemoryClient, ClientConnection)) -> Option<String> {
     connection.1.writer().write_all(REQUEST).unwrap();
     let (text, _) = exchange(connection);
     assert_eq!(text.is_empty(), connection.0.is_closed(), "{text}");
@@ -172,14 +181,14 @@ fn only_a_verified_certificate_names_the_principal() {
             ],
         ),
     ] {
-        let setup = Setup::new(client_auth);
+        let setup = TlsFixture::new(client_auth);
         let identities = [
             setup.issue("app-billing"),
             setup.issue("no-rule"),
             foreign.clone(),
             None,
         ];
-        let responses = identities.map(|identity| ask(&mut setup.connect(0, identity)));
+        let responses = identities.map(|identity| send_request(&mut setup.connect(0, identity)));
         assert_eq!(
             responses.each_ref().map(Option::as_deref),
             expected,
@@ -190,19 +199,19 @@ fn only_a_verified_certificate_names_the_principal() {
 
 #[test]
 fn a_plain_request_is_answered_with_an_alert() {
-    let setup = Setup::new(ClientAuth::None);
+    let setup = TlsFixture::new(ClientAuth::None);
     let client = setup.rt.dial();
     client.send(REQUEST);
     assert!(is_alert(&client.received()) && client.is_closed());
-    assert_eq!(setup.door.counters().connections_open, 0);
+    assert_eq!(setup.listener.counters().connections_open, 0);
 }
 
 #[test]
 fn unfinished_handshakes_have_a_limit_per_address_and_a_deadline() {
-    let setup = Setup::new(ClientAuth::None);
+    let setup = TlsFixture::new(ClientAuth::None);
     let mut served = setup.connect(0, None);
-    assert!(ask(&mut served).is_some());
-    let unfinished: Vec<Client> = (0..513).map(|_| setup.rt.dial()).collect();
+    assert!(send_request(&mut served).is_some());
+    let unfinished: Vec<MemoryClient> = (0..513).map(|_| setup.rt.dial()).collect();
     unfinished[1].send(&[0x16, 3, 1]);
     let closed = || {
         unfinished
@@ -211,24 +220,26 @@ fn unfinished_handshakes_have_a_limit_per_address_and_a_deadline() {
             .count()
     };
     assert!(closed() == 1 && unfinished[512].is_closed());
-    assert!(ask(&mut setup.connect(1, None)).is_some());
+    assert!(send_request(&mut setup.connect(1, None)).is_some());
     setup.rt.advance(9 * SECOND);
     // A late first byte doesn't extend the deadline.
     unfinished[2].send(&[0x16]);
     assert_eq!(closed(), 1);
     setup.rt.advance(SECOND);
     assert_eq!(closed(), 513);
-    assert!(ask(&mut setup.connect(0, None)).is_some() && ask(&mut served).is_some());
+    assert!(
+        send_request(&mut setup.connect(0, None)).is_some() && send_request(&mut served).is_some()
+    );
 }
 
 #[test]
 fn a_drain_ends_handshakes_at_once_and_announces_the_end_to_others() {
-    let setup = Setup::new(ClientAuth::None);
+    let setup = TlsFixture::new(ClientAuth::None);
     let mut served = setup.connect(0, None);
-    assert!(ask(&mut served).is_some());
+    assert!(send_request(&mut served).is_some());
     let unfinished = setup.rt.dial();
     setup.drain();
     assert!(unfinished.is_closed() && served.0.is_closed());
     assert_eq!(exchange(&mut served), (String::new(), true));
-    assert_eq!(setup.door.counters().connections_open, 0);
+    assert_eq!(setup.listener.counters().connections_open, 0);
 }

@@ -8,23 +8,23 @@ use corelog_base::ColdSort;
 use corelog_cluster::AclOperation::{ClusterAction, Describe, IdempotentWrite, Read, Write};
 use corelog_wire::kafka::{ApiKey, ApiVersion};
 
-use super::call::{Call, Malformed};
+use super::call::{KafkaCall, MalformedRequest};
 use super::handlers;
-use crate::access::Needs;
+use crate::access::RequiredAcls;
 use crate::connection::{Reply, Started, Task};
 
 /// One row of the [`ApiTable`]: a Kafka API, and how it is served.
 #[derive(Debug)]
-pub struct Api/*>ApiSpec*/ {
+pub struct ApiSpec {
     pub key: ApiKey,
     /// The request versions that the handler supports.
     pub versions: RangeInclusive<i16>,
     /// The memory that the handler needs in addition to the request's frame.
-    pub estimate: Estimate,
+    pub estimate: MemoryEstimate,
     /// The operations that the ACLs must allow.
-    pub needs: Needs,
+    pub needs: RequiredAcls,
     /// The entry point of the handler. Returns the task that processes one request.
-    pub start: fn(Call) -> Task<Started>,
+    pub start: fn(KafkaCall) -> Task<Started>,
     /// Builds the error response for a client that lacks the required ACL on the cluster.
     ///
     /// Only APIs whose whole request needs that ACL have it. The ACL is then checked before the
@@ -33,11 +33,11 @@ pub struct Api/*>ApiSpec*/ {
 }
 
 /// Builds the response to a request that the ACLs deny as a whole. The string is the reason.
-pub type RefuseRequest = fn(&Call, &str) -> Result<Reply, Malformed>;
+pub type RefuseRequest = fn(&KafkaCall, &str) -> Result<Reply, MalformedRequest>;
 
 /// How much memory a handler reserves before it decodes its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Estimate/*>MemoryEstimate*/ {
+pub enum MemoryEstimate {
     /// This multiple of the length of the request's frame.
     Frames(u64),
     /// The frame's length, plus the estimated size of a response that lists all partitions.
@@ -48,21 +48,21 @@ pub enum Estimate/*>MemoryEstimate*/ {
 
 /// All APIs that a listener serves, sorted by key.
 #[derive(Debug)]
-pub struct ApiTable(Vec<&'static Api>);
+pub struct ApiTable(Vec<&'static ApiSpec>);
 
 impl ApiTable {
     /// Creates a table of the APIs of producers and consumers, and of `other_apis`.
     ///
     /// # Panics
     /// If an API has two rows.
-    pub fn with_client_apis(other_apis: &'static [Api]) -> Self {
-        let mut rows: Vec<&Api> = CLIENT_APIS.iter().chain(other_apis).collect();
+    pub fn with_client_apis(other_apis: &'static [ApiSpec]) -> Self {
+        let mut rows: Vec<&ApiSpec> = CLIENT_APIS.iter().chain(other_apis).collect();
         rows.cold_sort_by_key(|api| api.key.number());
         assert!(rows.is_sorted_by(|previous, next| previous.key != next.key));
         Self(rows)
     }
 
-    pub fn rows(&self) -> &[&'static Api] {
+    pub fn rows(&self) -> &[&'static ApiSpec] {
         &self.0
     }
 
@@ -71,8 +71,8 @@ impl ApiTable {
     /// These are exactly the served versions, except that Produce is listed from version 0. Older
     /// librdkafka infers the supported codecs from that. Produce requests of versions 0 to 2 are
     /// still refused.
-    pub fn advertised/*>advertised_versions*/(&self) -> Vec<ApiVersion> {
-        let version_range = |api: &&Api| ApiVersion {
+    pub fn advertised_versions(&self) -> Vec<ApiVersion> {
+        let version_range = |api: &&ApiSpec| ApiVersion {
             api_key: api.key.number(),
             min_version: match api.key {
                 ApiKey::Produce => 0,
@@ -84,21 +84,21 @@ impl ApiTable {
     }
 
     /// Returns the API with this key, if it is served at this version.
-    pub(super) fn find(&self, key: i16, version: i16) -> Option<&'static Api> {
+    pub(super) fn find(&self, key: i16, version: i16) -> Option<&'static ApiSpec> {
         // A linear search is enough: most requests are Produce or Fetch, which have the first two
         // rows.
         self.0.iter().copied().find(|api| api.serves(key, version))
     }
 }
 
-impl Api {
+impl ApiSpec {
     /// Whether this row handles requests with this API key and version.
     pub(super) fn serves(&self, key: i16, version: i16) -> bool {
         self.key.number() == key && self.versions.contains(&version)
     }
 }
 
-/// Builds an [`Api::start`] from an async function that returns the complete reply.
+/// Builds an [`ApiSpec::start`] from an async function that returns the complete reply.
 ///
 /// The optional `after` step runs first, before the handler's memory is reserved.
 #[macro_export]
@@ -117,17 +117,17 @@ macro_rules! handler {
     };
 }
 
-/// Builds a slice of [`Api`] rows, each written as `Key versions, estimate, start, needs;`.
+/// Builds a slice of [`ApiSpec`] rows, each written as `Key versions, estimate, start, needs;`.
 ///
-/// A row that ends with `=> refusal` has an [`Api::refusal`]. Otherwise the handler checks each
-/// resource with [`Call::rights`]. The cluster is then a resource of some requests only, such as a
-/// Fetch with a replica id. The `listeners` tests exercise every row.
+/// A row that ends with `=> refusal` has an [`ApiSpec::refusal`]. Otherwise the handler checks each
+/// resource with [`KafkaCall::authorizer`]. The cluster is then a resource of some requests only,
+/// such as a Fetch with a replica id. The `listeners` tests exercise every row.
 #[macro_export]
 macro_rules! api_rows {
     (@refusal) => { None };
     (@refusal $refusal:path) => { Some($refusal) };
     ($($key:ident $versions:expr, $estimate:expr, $start:expr, $needs:expr $(=> $refusal:path)?;)*) => {
-        &[$($crate::kafka::Api {
+        &[$($crate::kafka::ApiSpec {
             key: corelog_wire::kafka::ApiKey::$key,
             versions: $versions,
             estimate: $estimate,
@@ -139,66 +139,66 @@ macro_rules! api_rows {
 }
 
 /// The APIs that producers and consumers call.
-pub(super) static CLIENT_APIS: &[Api] = api_rows! {
-    Produce 3..=13, Estimate::Frames(0), handlers::produce::start,
-        Needs::on_transactional_id(Write).and_topic(Write);
-    Fetch 4..=18, Estimate::Frames(4), handlers::fetch::start,
-        Needs::on_topic(Read).and_cluster(ClusterAction);
-    ListOffsets 1..=11, Estimate::Frames(4), handler!(handlers::list_offsets::handle),
-        Needs::on_topic(Describe);
-    Metadata 0..=13, Estimate::Image, handler!(handlers::metadata::handle, after handlers::metadata::await_elections),
-        Needs::on_topic(Describe);
-    OffsetCommit 2..=10, Estimate::Frames(6), handler!(handlers::offset_commit::handle),
-        Needs::on_group(Read).and_topic(Read);
-    OffsetFetch 1..=10, Estimate::Frames(8), handler!(handlers::offset_fetch::handle),
-        Needs::on_group(Describe).and_topic(Describe);
-    FindCoordinator 0..=6, Estimate::Frames(8), handler!(handlers::find_coordinator::handle),
-        Needs::on_transactional_id(Describe).and_group(Describe).and_cluster(ClusterAction);
-    JoinGroup 0..=9, Estimate::Frames(0), handler!(handlers::join_group::handle),
-        Needs::on_group(Read);
-    Heartbeat 0..=4, Estimate::Frames(2), handler!(handlers::heartbeat::handle),
-        Needs::on_group(Read);
-    LeaveGroup 0..=5, Estimate::Frames(4), handler!(handlers::leave_group::handle),
-        Needs::on_group(Read);
-    SyncGroup 0..=5, Estimate::Frames(0), handler!(handlers::sync_group::handle),
-        Needs::on_group(Read);
-    SaslHandshake 0..=1, Estimate::Frames(1), handler!(handlers::sasl::handshake),
-        Needs::NOTHING;
-    ApiVersions 0..=5, Estimate::Frames(1), handler!(handlers::api_versions::handle),
-        Needs::NOTHING;
-    InitProducerId 0..=5, Estimate::Frames(1), handler!(handlers::init_producer_id::handle),
-        Needs::on_transactional_id(Write).and_cluster(IdempotentWrite);
-    OffsetForLeaderEpoch 2..=4, Estimate::Frames(4),
+pub(super) static CLIENT_APIS: &[ApiSpec] = api_rows! {
+    Produce 3..=13, MemoryEstimate::Frames(0), handlers::produce::start,
+        RequiredAcls::on_transactional_id(Write).and_topic(Write);
+    Fetch 4..=18, MemoryEstimate::Frames(4), handlers::fetch::start,
+        RequiredAcls::on_topic(Read).and_cluster(ClusterAction);
+    ListOffsets 1..=11, MemoryEstimate::Frames(4), handler!(handlers::list_offsets::handle),
+        RequiredAcls::on_topic(Describe);
+    Metadata 0..=13, MemoryEstimate::Image, handler!(handlers::metadata::handle, after handlers::metadata::await_elections),
+        RequiredAcls::on_topic(Describe);
+    OffsetCommit 2..=10, MemoryEstimate::Frames(6), handler!(handlers::offset_commit::handle),
+        RequiredAcls::on_group(Read).and_topic(Read);
+    OffsetFetch 1..=10, MemoryEstimate::Frames(8), handler!(handlers::offset_fetch::handle),
+        RequiredAcls::on_group(Describe).and_topic(Describe);
+    FindCoordinator 0..=6, MemoryEstimate::Frames(8), handler!(handlers::find_coordinator::handle),
+        RequiredAcls::on_transactional_id(Describe).and_group(Describe).and_cluster(ClusterAction);
+    JoinGroup 0..=9, MemoryEstimate::Frames(0), handler!(handlers::join_group::handle),
+        RequiredAcls::on_group(Read);
+    Heartbeat 0..=4, MemoryEstimate::Frames(2), handler!(handlers::heartbeat::handle),
+        RequiredAcls::on_group(Read);
+    LeaveGroup 0..=5, MemoryEstimate::Frames(4), handler!(handlers::leave_group::handle),
+        RequiredAcls::on_group(Read);
+    SyncGroup 0..=5, MemoryEstimate::Frames(0), handler!(handlers::sync_group::handle),
+        RequiredAcls::on_group(Read);
+    SaslHandshake 0..=1, MemoryEstimate::Frames(1), handler!(handlers::sasl::handshake),
+        RequiredAcls::NOTHING;
+    ApiVersions 0..=5, MemoryEstimate::Frames(1), handler!(handlers::api_versions::handle),
+        RequiredAcls::NOTHING;
+    InitProducerId 0..=5, MemoryEstimate::Frames(1), handler!(handlers::init_producer_id::handle),
+        RequiredAcls::on_transactional_id(Write).and_cluster(IdempotentWrite);
+    OffsetForLeaderEpoch 2..=4, MemoryEstimate::Frames(4),
         handler!(handlers::offset_for_leader_epoch::handle),
-        Needs::on_topic(Describe).or_cluster(ClusterAction);
-    AddPartitionsToTxn 0..=5, Estimate::Frames(4), handler!(handlers::add_partitions_to_txn::handle),
-        Needs::on_transactional_id(Write).and_topic(Write).and_cluster(ClusterAction);
-    AddOffsetsToTxn 0..=4, Estimate::Frames(2), handler!(handlers::transactions::add_offsets),
-        Needs::on_transactional_id(Write).and_group(Read);
-    EndTxn 0..=5, Estimate::Frames(2), handler!(handlers::transactions::end),
-        Needs::on_transactional_id(Write);
-    TxnOffsetCommit 0..=6, Estimate::Frames(6), handler!(handlers::txn_offset_commit::handle),
-        Needs::on_transactional_id(Write).and_group(Read).and_topic(Read);
-    SaslAuthenticate 0..=2, Estimate::Frames(1), handler!(handlers::sasl::authenticate),
-        Needs::NOTHING;
-    ConsumerGroupHeartbeat 0..=1, Estimate::Frames(4),
+        RequiredAcls::on_topic(Describe).or_cluster(ClusterAction);
+    AddPartitionsToTxn 0..=5, MemoryEstimate::Frames(4), handler!(handlers::add_partitions_to_txn::handle),
+        RequiredAcls::on_transactional_id(Write).and_topic(Write).and_cluster(ClusterAction);
+    AddOffsetsToTxn 0..=4, MemoryEstimate::Frames(2), handler!(handlers::transactions::add_offsets),
+        RequiredAcls::on_transactional_id(Write).and_group(Read);
+    EndTxn 0..=5, MemoryEstimate::Frames(2), handler!(handlers::transactions::end),
+        RequiredAcls::on_transactional_id(Write);
+    TxnOffsetCommit 0..=6, MemoryEstimate::Frames(6), handler!(handlers::txn_offset_commit::handle),
+        RequiredAcls::on_transactional_id(Write).and_group(Read).and_topic(Read);
+    SaslAuthenticate 0..=2, MemoryEstimate::Frames(1), handler!(handlers::sasl::authenticate),
+        RequiredAcls::NOTHING;
+    ConsumerGroupHeartbeat 0..=1, MemoryEstimate::Frames(4),
         handler!(handlers::consumer_group_heartbeat::handle),
-        Needs::on_group(Read).and_topic(Describe);
-    ShareGroupHeartbeat 1..=1, Estimate::Frames(4), handler!(handlers::share_group::heartbeat),
-        Needs::on_group(Read).and_topic(Describe);
-    ShareGroupDescribe 1..=1, Estimate::Frames(8), handler!(handlers::share_group::describe),
-        Needs::on_group(Describe).and_topic(Describe);
-    ShareFetch 1..=2, Estimate::Frames(0), handler!(handlers::share_fetch::handle),
-        Needs::on_group(Read).and_topic(Read);
-    ShareAcknowledge 1..=2, Estimate::Frames(4), handler!(handlers::share_acknowledge::handle),
-        Needs::on_group(Read).and_topic(Read);
-    StreamsGroupHeartbeat 0..=1, Estimate::Frames(16), handler!(handlers::streams_group::heartbeat),
-        Needs::on_group(Read).and_topic(Describe);
-    StreamsGroupDescribe 0..=1, Estimate::Frames(8), handler!(handlers::streams_group::describe),
-        Needs::on_group(Describe).and_topic(Describe);
-    StreamsGroupTopologyDescriptionUpdate 0..=0, Estimate::Frames(1),
+        RequiredAcls::on_group(Read).and_topic(Describe);
+    ShareGroupHeartbeat 1..=1, MemoryEstimate::Frames(4), handler!(handlers::share_group::heartbeat),
+        RequiredAcls::on_group(Read).and_topic(Describe);
+    ShareGroupDescribe 1..=1, MemoryEstimate::Frames(8), handler!(handlers::share_group::describe),
+        RequiredAcls::on_group(Describe).and_topic(Describe);
+    ShareFetch 1..=2, MemoryEstimate::Frames(0), handler!(handlers::share_fetch::handle),
+        RequiredAcls::on_group(Read).and_topic(Read);
+    ShareAcknowledge 1..=2, MemoryEstimate::Frames(4), handler!(handlers::share_acknowledge::handle),
+        RequiredAcls::on_group(Read).and_topic(Read);
+    StreamsGroupHeartbeat 0..=1, MemoryEstimate::Frames(16), handler!(handlers::streams_group::heartbeat),
+        RequiredAcls::on_group(Read).and_topic(Describe);
+    StreamsGroupDescribe 0..=1, MemoryEstimate::Frames(8), handler!(handlers::streams_group::describe),
+        RequiredAcls::on_group(Describe).and_topic(Describe);
+    StreamsGroupTopologyDescriptionUpdate 0..=0, MemoryEstimate::Frames(1),
         handler!(handlers::streams_group::update_description),
-        Needs::on_group(Read);
-    MirrorAppend 0..=0, Estimate::Frames(0), handlers::mirror_append::start,
-        Needs::on_cluster(ClusterAction).and_topic(Write) => handlers::mirror_append::refuse;
+        RequiredAcls::on_group(Read);
+    MirrorAppend 0..=0, MemoryEstimate::Frames(0), handlers::mirror_append::start,
+        RequiredAcls::on_cluster(ClusterAction).and_topic(Write) => handlers::mirror_append::refuse;
 };

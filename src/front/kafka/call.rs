@@ -5,60 +5,60 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use corelog_broker::sample::Timed;
+use corelog_broker::sample::RequestTiming;
 use corelog_rt::{Credit, Shared};
 use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
-use super::api::{Api, Estimate};
-use super::context::Context;
+use super::api::{ApiSpec, MemoryEstimate};
+use super::context::KafkaContext;
 use super::quotas;
 use super::refused_batches::RefusedBatches;
-use crate::connection::{ApiId, Frame, Reply, Response, Session};
-pub use crate::operation::Fault;
-use crate::operation::{Origin, Rights};
+use crate::connection::{ApiId, ClientSession, Reply, RequestFrame, ResponseFrame};
+pub use crate::operation::ApiError;
+use crate::operation::{Authorizer, RequestOrigin};
 
 /// The error for a request that can't be decoded. The connection is then closed, as in Kafka.
 #[derive(Debug)]
-pub struct Malformed/*>MalformedRequest*/(pub(super) corelog_wire::Error);
+pub struct MalformedRequest(pub(super) corelog_wire::Error);
 
-impl From<corelog_wire::Error> for Malformed {
+impl From<corelog_wire::Error> for MalformedRequest {
     fn from(error: corelog_wire::Error) -> Self {
-        Malformed(error)
+        MalformedRequest(error)
     }
 }
 
 /// One Kafka request with all that its handler needs: the undecoded frame, the client's session,
 /// and the listener's state.
-pub struct Call/*>KafkaCall*/ {
-    pub context: Rc<Context>,
-    pub api: &'static Api,
+pub struct KafkaCall {
+    pub context: Rc<KafkaContext>,
+    pub api: &'static ApiSpec,
     /// The API version of the request.
     pub version: i16,
     /// The client's address.
     pub(super) peer: SocketAddr,
     /// The state of the client's connection, such as its principal, quotas and memory pools.
-    pub session: Session,
+    pub session: ClientSession,
     /// The produce batches of this connection that recently failed with a retriable error.
     pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
     /// The timing of this request, if it is sampled for metrics.
-    pub(super) timed/*>timing*/: Option<Box<Timed>>,
+    pub(super) timing: Option<Box<RequestTiming>>,
     /// The request's header and body, without the length prefix.
     frame: BytesMut,
     /// The position in `frame` at which the body starts.
-    body_at/*>body_position*/: usize,
+    body_position: usize,
     /// The memory reservation for `frame`.
-    credit/*>frame_credit*/: Credit,
+    frame_credit: Credit,
 }
 
-impl Call {
+impl KafkaCall {
     pub(super) fn new(
-        context: Rc<Context>,
-        session: Session,
+        context: Rc<KafkaContext>,
+        session: ClientSession,
         refused_batches: Shared<RefusedBatches>,
-        api: &'static Api,
-        header: Head,
-        frame: Frame,
+        api: &'static ApiSpec,
+        header: ParsedHeader,
+        frame: RequestFrame,
     ) -> Self {
         Self {
             context,
@@ -68,16 +68,16 @@ impl Call {
             session,
             refused_batches,
             correlation_id: header.correlation_id,
-            timed: frame.timed,
+            timing: frame.timed,
             frame: frame.bytes,
-            body_at: header.body_at,
-            credit: frame.credit,
+            body_position: header.body_position,
+            frame_credit: frame.credit,
         }
     }
 
     /// Returns the encoded request without its header.
     pub fn body(&self) -> &[u8] {
-        self.frame.get(self.body_at..).unwrap_or_default()
+        self.frame.get(self.body_position..).unwrap_or_default()
     }
 
     /// Returns the client id in the request's header, or an empty string if there is none.
@@ -89,22 +89,22 @@ impl Call {
 
     /// Returns the authorizer that checks this client's ACLs for the operations that this API
     /// requires.
-    pub fn rights/*>authorizer*/(&self) -> Rights<'_> {
-        Rights {
+    pub fn authorizer(&self) -> Authorizer<'_> {
+        Authorizer {
             broker: &self.context.broker,
             access: &self.context.access,
             session: &self.session,
             origin: self,
-            needs: self.api.needs,
+            required: self.api.needs,
         }
     }
 
     /// Splits the call into the state for sending the response, the body, and the body's memory
     /// reservation. The owned body can be split into batches without a copy.
-    pub(super) fn take_body(self) -> (Caller, BytesMut, Credit) {
+    pub(super) fn take_body(self) -> (Responder, BytesMut, Credit) {
         let mut body = self.frame;
-        body.advance(self.body_at.min(body.len()));
-        let responder = Caller {
+        body.advance(self.body_position.min(body.len()));
+        let responder = Responder {
             context: self.context,
             api: self.api,
             version: self.version,
@@ -113,7 +113,7 @@ impl Call {
             refused_batches: self.refused_batches,
             correlation_id: self.correlation_id,
         };
-        (responder, body, self.credit)
+        (responder, body, self.frame_credit)
     }
 
     /// Reserves the memory that the handler needs in addition to the frame. Waits until that memory
@@ -121,15 +121,15 @@ impl Call {
     pub async fn admit(&self) -> Credit {
         let frame_bytes = self.frame.len() as u64;
         let bytes = match self.api.estimate {
-            Estimate::Frames(multiple) => frame_bytes * multiple,
-            Estimate::Image => frame_bytes + self.image_bytes(),
-            Estimate::Handler => 0,
+            MemoryEstimate::Frames(multiple) => frame_bytes * multiple,
+            MemoryEstimate::Image => frame_bytes + self.estimate_metadata_bytes(),
+            MemoryEstimate::Handler => 0,
         };
         self.session.pools().take_work(bytes).await
     }
 
     /// Estimates the size of a response that lists all partitions of the cluster.
-    fn image_bytes/*>estimate_metadata_bytes*/(&self) -> u64 {
+    fn estimate_metadata_bytes(&self) -> u64 {
         /// The estimated size of one partition in a response.
         const PARTITION_BYTES: u64 = 96;
         /// The estimated size of a response without any partitions.
@@ -140,11 +140,18 @@ impl Call {
 
     /// Encodes `message` as the response to this request.
     pub fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        encode(&self.context, &self.session, self.api, self.version, self.correlation_id, message)
+        encode_reply(
+            &self.context,
+            &self.session,
+            self.api,
+            self.version,
+            self.correlation_id,
+            message,
+        )
     }
 
     /// Logs a malformed request, and returns the reply that closes the connection.
-    pub fn refuse(&self, malformed: &Malformed) -> Reply {
+    pub fn refuse(&self, malformed: &MalformedRequest) -> Reply {
         let peer = self.peer;
         let version = self.version;
         let error = &malformed.0;
@@ -153,63 +160,70 @@ impl Call {
     }
 }
 
-impl Origin for Call {
-    fn listener(&self) -> &str {
-        &self.context.label
+impl RequestOrigin for KafkaCall {
+    fn listener_name(&self) -> &str {
+        &self.context.audit_label
     }
 
-    fn api(&self) -> String {
+    fn api_name(&self) -> String {
         format!("{:?}", self.api.key)
     }
 
-    fn client(&self, _: &Session) -> String {
+    fn client_name(&self, _: &ClientSession) -> String {
         self.client_id().to_owned()
     }
 }
 
-/// The part of a [`Call`] that is needed to send the response after the body has been taken.
-pub(super) struct Caller/*>Responder*/ {
-    pub(super) context: Rc<Context>,
-    pub(super) api: &'static Api,
+/// The part of a [`KafkaCall`] that is needed to send the response after the body has been taken.
+pub(super) struct Responder {
+    pub(super) context: Rc<KafkaContext>,
+    pub(super) api: &'static ApiSpec,
     /// The API version of the request.
     pub(super) version: i16,
     /// The client's address.
     pub(super) peer: SocketAddr,
-    pub(super) session: Session,
+    pub(super) session: ClientSession,
     /// The produce batches of this connection that recently failed with a retriable error.
     pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
 }
 
-impl Caller {
+impl Responder {
     /// Encodes `message` as the response to the request.
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        encode(&self.context, &self.session, self.api, self.version, self.correlation_id, message)
+        encode_reply(
+            &self.context,
+            &self.session,
+            self.api,
+            self.version,
+            self.correlation_id,
+            message,
+        )
     }
 }
 
 /// Encodes a response, counts its first error code in the metrics, and applies the client's quotas
 /// to it. Closes the connection if the encoding fails.
-fn encode/*>encode_reply*/<'m>(
-    context: &Context,
-    session: &Session,
-    api: &Api,
+fn encode_reply<'m>(
+    context: &KafkaContext,
+    session: &ClientSession,
+    api: &ApiSpec,
     version: i16,
     correlation_id: i32,
     message: &impl Message<'m>,
 ) -> Reply {
-    let mut encoder = Encoder::answer(api.key, version, correlation_id);
+    let mut encoder = Encoder::broker_response(api.key, version, correlation_id);
     message.encode(version, &mut encoder);
-    let code = encoder.first_code();
+    let code = encoder.first_error_code();
     context
         .meter
-        .outcome(ApiId::kafka(api.key.number()), code.0);
+        .count_error(ApiId::kafka(api.key.number()), code.0);
     if session.account().is_limited() {
         let now = context.broker.runtime().now();
-        quotas::settle(session.account(), now, api.key, &mut encoder);
+        quotas::charge_response(session.account(), now, api.key, &mut encoder);
     }
     match encoder.finish() {
-        Ok(parts) => Reply::Send(Response {
+        Ok(parts) => Reply::Send(ResponseFrame {
             parts,
             credit: None,
             throttle: Duration::ZERO,
@@ -224,28 +238,28 @@ fn encode/*>encode_reply*/<'m>(
 /// The fixed fields of a request's header, and the position of its body. Unlike [`RequestHeader`],
 /// it doesn't borrow the frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Head/*>ParsedHeader*/ {
-    pub(super) key/*>api_key*/: i16,
+pub(super) struct ParsedHeader {
+    pub(super) api_key: i16,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
     /// The position in the frame at which the body starts.
-    body_at/*>body_position*/: usize,
+    body_position: usize,
 }
 
-impl Head {
+impl ParsedHeader {
     /// Returns the position in the frame at which the body starts.
-    pub(super) fn body_at/*>body_position*/(self) -> usize {
-        self.body_at
+    pub(super) fn body_position(self) -> usize {
+        self.body_position
     }
 
     /// Decodes the request header at the start of `frame`.
-    pub(super) fn of/*>parse*/(frame: &[u8]) -> Result<Head, Malformed> {
+    pub(super) fn parse(frame: &[u8]) -> Result<ParsedHeader, MalformedRequest> {
         let (header, body) = RequestHeader::decode(frame)?;
-        Ok(Head {
-            key: header.key,
+        Ok(ParsedHeader {
+            api_key: header.key,
             version: header.version,
             correlation_id: header.correlation_id,
-            body_at: frame.len() - body.len(),
+            body_position: frame.len() - body.len(),
         })
     }
 }

@@ -4,54 +4,54 @@ use std::collections::BTreeSet;
 
 use corelog_base::{CollectTree, NodeId};
 use corelog_broker::Broker;
-use corelog_cluster::Node;
+use corelog_cluster::NodeRegistration;
 use corelog_rt::Shared;
 use corelog_wire::kafka::NodeEndpoint;
 
 use super::api::ApiTable;
-use super::door::Listener;
-use super::sessions::Sessions;
-use super::share_sessions::ShareSessions;
+use super::fetch_sessions::FetchSessionCache;
+use super::listener::KafkaListenerConfig;
+use super::share_sessions::ShareSessionCache;
 use super::status_source::StatusSource;
-use crate::access::Access;
-use crate::connection::Meter;
-use crate::operation::RollCalls;
-use crate::quota::Ledger;
+use crate::access::AccessControl;
+use crate::connection::RequestMeter;
+use crate::operation::LivenessProbe;
+use crate::quota::QuotaLedger;
 
 /// The state that all connections of one Kafka listener share on one core.
-pub struct Context/*>KafkaContext*/ {
+pub struct KafkaContext {
     /// The node's authorization settings and audit log.
-    pub access: Access,
+    pub access: AccessControl,
     pub broker: Broker,
     pub(super) apis: &'static ApiTable,
     /// The provider of the cluster's status. `None` if no housekeeping thread runs.
     pub status: Option<Box<dyn StatusSource>>,
-    pub(super) sessions/*>fetch_sessions*/: Shared<Sessions>,
-    pub(super) shares/*>share_sessions*/: Shared<ShareSessions>,
+    pub(super) fetch_sessions: Shared<FetchSessionCache>,
+    pub(super) share_sessions: Shared<ShareSessionCache>,
     /// The node's quota buckets, which all cores share.
-    pub(super) ledger/*>quota_ledger*/: Ledger,
+    pub(super) quota_ledger: QuotaLedger,
     /// Checks which other nodes are alive before a response names leaders.
-    pub(super) roll_calls/*>liveness_probe*/: RollCalls,
+    pub(super) liveness_probe: LivenessProbe,
     /// Counts this core's requests and errors for metrics.
-    pub(super) meter: Meter,
+    pub(super) meter: RequestMeter,
     /// The value of `socket.request.max.bytes`. It also limits the size of a decompressed batch.
     pub(super) request_bytes_max: u32,
     /// The name and addresses of the listener that these clients have connected to.
-    pub(super) listener: Listener,
+    pub(super) listener: KafkaListenerConfig,
     /// The listener's name in the audit log.
-    pub(super) label/*>audit_label*/: String,
+    pub(super) audit_label: String,
 }
 
 /// The address and rack of a broker, as they are advertised to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Endpoint/*>BrokerEndpoint*/ {
+pub struct BrokerEndpoint {
     pub node: NodeId,
     pub host: String,
     pub port: u16,
     pub rack: Option<String>,
 }
 
-impl Endpoint {
+impl BrokerEndpoint {
     /// Converts the endpoint to its form in Kafka's responses.
     pub(super) fn to_wire(&self) -> NodeEndpoint<'_> {
         NodeEndpoint {
@@ -63,31 +63,38 @@ impl Endpoint {
     }
 }
 
-impl Context {
+impl KafkaContext {
     /// Returns the endpoints of the brokers that are up, sorted by node id. Returns all registered
     /// brokers unless more than half of them are up.
-    pub fn endpoints/*>live_endpoints*/(&self) -> Vec<Endpoint> {
-        let registered = self.registered();
+    pub fn live_endpoints(&self) -> Vec<BrokerEndpoint> {
+        let registered = self.registered_endpoints();
         let live = registered
             .iter()
-            .filter(|endpoint| self.broker.is_up(endpoint.node));
-        let live: Vec<Endpoint> = live.cloned().collect();
+            .filter(|endpoint| self.broker.is_node_up(endpoint.node));
+        let live: Vec<BrokerEndpoint> = live.cloned().collect();
         // A broker that reaches no majority may itself be cut off. Its clients may still reach the
         // other brokers, but only if the response lists them.
-        if live.len() > registered.len() / 2 { live } else { registered }
+        if live.len() > registered.len() / 2 {
+            live
+        } else {
+            registered
+        }
     }
 
     /// Returns the endpoints of all registered brokers for clients of this listener, sorted by node
     /// id. As in Kafka, a broker without a listener of this name is left out.
-    pub fn registered/*>registered_endpoints*/(&self) -> Vec<Endpoint> {
+    pub fn registered_endpoints(&self) -> Vec<BrokerEndpoint> {
         let local_node = self.broker.node();
-        let endpoint = |node: &Node| {
+        let endpoint = |node: &NodeRegistration| {
             let (host, port) = if node.id == local_node {
-                (self.listener.host.as_str(), self.listener.port)
+                (
+                    self.listener.advertised_host.as_str(),
+                    self.listener.advertised_port,
+                )
             } else {
-                told(node, &self.listener.name)?
+                advertised_address(node, &self.listener.name)?
             };
-            Some(Endpoint {
+            Some(BrokerEndpoint {
                 node: node.id,
                 host: host.to_owned(),
                 port,
@@ -98,13 +105,14 @@ impl Context {
             .image(|image| image.nodes().filter_map(endpoint).collect())
     }
 
-    /// Returns the entries of [`Context::endpoints`] that belong to `nodes`, without duplicates.
-    pub(super) fn endpoints_of(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<Endpoint> {
+    /// Returns the entries of [`KafkaContext::live_endpoints`] that belong to `nodes`, without
+    /// duplicates.
+    pub(super) fn endpoints_of(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<BrokerEndpoint> {
         let node_ids: BTreeSet<NodeId> = nodes.collect_tree();
         if node_ids.is_empty() {
             return Vec::new();
         }
-        let mut endpoints = self.endpoints();
+        let mut endpoints = self.live_endpoints();
         endpoints.retain(|endpoint| node_ids.contains(&endpoint.node));
         endpoints
     }
@@ -112,10 +120,11 @@ impl Context {
 
 /// Returns the host and port that another node advertises for the listener with this name. Returns
 /// `None` if all of its listeners have other names.
-fn told/*>advertised_address*/<'n>(node: &'n Node, listener: &str) -> Option<(&'n str, u16)> {
+fn advertised_address<'n>(node: &'n NodeRegistration, listener: &str) -> Option<(&'n str, u16)> {
     let first_address = (node.host.as_str(), node.port);
     let named_addresses = node.listeners.iter();
-    let mut named_addresses = named_addresses.map(|listener| (&listener.name, (listener.host.as_str(), listener.port)));
+    let mut named_addresses =
+        named_addresses.map(|listener| (&listener.name, (listener.host.as_str(), listener.port)));
     if let Some((_, matching)) = named_addresses.clone().find(|(name, _)| *name == listener) {
         return Some(matching);
     }
@@ -131,20 +140,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_no_address_of_another_listener/*>clients_get_no_address_of_another_listener*/() {
+    fn clients_get_no_address_of_another_listener() {
         let check = |names: &[&str], listener: &str, expected: Option<&str>| {
             let address = |name: &&str| ListenerAddress {
                 name: (*name).to_owned(),
                 host: name.to_lowercase(),
                 port: 1,
             };
-            let node = Node {
+            let node = NodeRegistration {
                 host: "inside".into(),
                 port: 1,
                 listeners: names.iter().map(address).collect(),
-                ..Node::default()
+                ..NodeRegistration::default()
             };
-            let advertised_host = told(&node, listener).map(|(host, _)| host);
+            let advertised_host = advertised_address(&node, listener).map(|(host, _)| host);
             assert_eq!(advertised_host, expected, "{names:?} {listener}");
         };
         check(&["INSIDE", "OUTSIDE"], "INSIDE", Some("inside"));

@@ -3,16 +3,16 @@
 
 use corelog_wire::kafka::ErrorCode;
 
-pub(super) use crate::operation::{code, coordinator_code};
+pub(super) use crate::operation::{broker_error_code, coordinator_error_code};
 
-use super::sessions::SessionError;
+use super::fetch_sessions::FetchSessionError;
 
 /// Returns Kafka's error code for a fetch session error.
-pub(super) fn session_code/*>session_error_code*/(error: SessionError) -> ErrorCode {
+pub(super) fn session_error_code(error: FetchSessionError) -> ErrorCode {
     match error {
-        SessionError::NotFound => ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
-        SessionError::WrongEpoch => ErrorCode::INVALID_FETCH_SESSION_EPOCH,
-        SessionError::TopicIds => ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
+        FetchSessionError::NotFound => ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
+        FetchSessionError::WrongEpoch => ErrorCode::INVALID_FETCH_SESSION_EPOCH,
+        FetchSessionError::TopicIdMismatch => ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
     }
 }
 
@@ -21,8 +21,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_that_is_gone_is_made_anew/*>session_errors_have_the_codes_that_make_clients_open_a_new_session*/() {
-        assert_eq!(session_code(SessionError::NotFound).0, 70);
-        assert_eq!(session_code(SessionError::WrongEpoch).0, 71);
+    fn session_errors_have_the_codes_that_make_clients_open_a_new_session() {
+        assert_eq!(session_error_code(FetchSessionError::NotFound).0, 70);
+        assert_eq!(session_error_code(FetchSessionError::WrongEpoch).0, 71);
     }
 }

@@ -7,22 +7,22 @@
 mod api;
 mod call;
 mod context;
-mod door/*>listener*/;
 mod error;
+mod fetch_sessions;
 pub mod handlers;
+mod listener;
 mod login;
 mod quotas;
 pub mod recovering;
 mod refused_batches;
-mod requests/*>service*/;
-mod sessions/*>fetch_sessions*/;
+mod service;
 pub mod share_sessions;
 mod status_source;
 
-pub use api::{Api, ApiTable, Estimate, RefuseRequest};
-pub use call::{Call, Fault, Malformed};
+pub use api::{ApiSpec, ApiTable, MemoryEstimate, RefuseRequest};
+pub use call::{ApiError, KafkaCall, MalformedRequest};
 #[cfg(test)]
-pub(crate) use door::FRAMING;
-pub use door::{Listener, open};
-pub use quotas::excess;
+pub(crate) use listener::FRAMING;
+pub use listener::{KafkaListenerConfig, open};
+pub use quotas::over_quota_policy;
 pub use status_source::StatusSource;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_cluster::{ClusterId, Node};
+use corelog_cluster::{ClusterId, NodeRegistration};
 use corelog_rt::{Listener, Runtime};
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoder, ErrorCode, Message, MetadataRequest,
@@ -18,28 +18,28 @@ use corelog_wire::kafka::{
 };
 
 use super::api::ApiTable;
-use super::call::Head;
-use super::door::LENGTH_PREFIX_BYTES;
+use super::call::ParsedHeader;
 use super::handlers::api_versions;
-use super::requests::unsupported;
+use super::listener::LENGTH_PREFIX_BYTES;
+use super::service::unsupported_version_reply;
 use crate::connection::Reply;
-use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
+use crate::recovering::{FRAME_BYTES_MAX, RecoveryResponder, serve_during_recovery};
 use crate::tls::ListenerTls;
 
 /// A minimal Kafka server that replies with retriable errors while the node recovers.
 #[derive(Clone)]
-pub struct Recovering/*>KafkaRecoveryResponder*/ {
+pub struct KafkaRecoveryResponder {
     /// The APIs that the node will serve. Clients keep this list for the connection.
     pub apis: &'static ApiTable,
     pub cluster: ClusterId,
     /// The local node, which Metadata lists as the only broker.
-    pub node: Node,
+    pub node: NodeRegistration,
     /// How long a client may take to send its next frame, and to receive the response.
-    pub wait/*>client_timeout*/: Duration,
+    pub client_timeout: Duration,
     pub tls: Option<ListenerTls>,
 }
 
-impl Answers for Recovering {
+impl RecoveryResponder for KafkaRecoveryResponder {
     const PREFIX_BYTES: usize = LENGTH_PREFIX_BYTES;
 
     fn frame_bytes(&self, prefix: &[u8]) -> Option<usize> {
@@ -52,49 +52,54 @@ impl Answers for Recovering {
     }
 }
 
-impl Recovering {
+impl KafkaRecoveryResponder {
     /// Accepts and serves connections until the future is dropped, which closes all of them.
-    pub async fn answer/*>serve*/(self, rt: &Runtime, listener: Listener) {
+    pub async fn serve(self, rt: &Runtime, listener: Listener) {
         let tls = self.tls.clone();
-        let client_timeout = self.wait;
-        answer(rt, self, listener, tls, client_timeout).await;
+        let client_timeout = self.client_timeout;
+        serve_during_recovery(rt, self, listener, tls, client_timeout).await;
     }
 
     /// Returns the encoded response to a request, or `None` if the connection must be closed.
     fn reply_to(&self, frame: &[u8]) -> Option<Vec<Bytes>> {
-        let header = Head::of(frame).ok()?;
-        let Some(api) = self.apis.find(header.key, header.version) else {
-            return match unsupported(header) {
-                Reply::Send(response) if header.key == ApiKey::ApiVersions.number() => {
+        let header = ParsedHeader::parse(frame).ok()?;
+        let Some(api) = self.apis.find(header.api_key, header.version) else {
+            return match unsupported_version_reply(header) {
+                Reply::Send(response) if header.api_key == ApiKey::ApiVersions.number() => {
                     Some(response.parts)
                 }
                 _ => None,
             };
         };
-        let body = frame.get(header.body_at()..)?;
+        let body = frame.get(header.body_position()..)?;
         match api.key {
-            ApiKey::ApiVersions => self.versions(header, body),
-            ApiKey::Metadata => self.metadata(header, body),
-            ApiKey::Produce => produce(header, body),
+            ApiKey::ApiVersions => self.handle_api_versions(header, body),
+            ApiKey::Metadata => self.handle_metadata(header, body),
+            ApiKey::Produce => handle_produce(header, body),
             _ => None,
         }
     }
 
     /// Returns an encoded ApiVersions response with the APIs that the node will serve after
     /// recovery.
-    fn versions/*>handle_api_versions*/(&self, header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+    fn handle_api_versions(&self, header: ParsedHeader, body: &[u8]) -> Option<Vec<Bytes>> {
         let request = ApiVersionsRequest::decode(header.version, body).ok()?;
         let mut response = ApiVersionsResponse::default();
-        match api_versions::check(&request, header.version, Some(self.cluster), self.node.id) {
-            Ok(()) => response.api_keys = self.apis.advertised().into(),
+        match api_versions::validate_request(
+            &request,
+            header.version,
+            Some(self.cluster),
+            self.node.id,
+        ) {
+            Ok(()) => response.api_keys = self.apis.advertised_versions().into(),
             Err(code) => response.error_code = code,
         }
-        encode(ApiKey::ApiVersions, header, &response)
+        encode_response(ApiKey::ApiVersions, header, &response)
     }
 
     /// Returns an encoded Metadata response with LEADER_NOT_AVAILABLE for each requested topic.
     /// Returns `None` if the request names no topic.
-    fn metadata/*>handle_metadata*/(&self, header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+    fn handle_metadata(&self, header: ParsedHeader, body: &[u8]) -> Option<Vec<Bytes>> {
         let request = MetadataRequest::decode(header.version, body).ok()?;
         // The topics are not known yet, and a client would take an empty list as complete.
         let requested_topics = request.topics.filter(|topics| !topics.is_empty())?;
@@ -122,13 +127,13 @@ impl Recovering {
             topics: topics.into(),
             ..Default::default()
         };
-        encode(ApiKey::Metadata, header, &response)
+        encode_response(ApiKey::Metadata, header, &response)
     }
 }
 
 /// Returns an encoded Produce response with LEADER_NOT_AVAILABLE for each partition. Returns `None`
 /// if the connection must be closed.
-fn produce/*>handle_produce*/(header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+fn handle_produce(header: ParsedHeader, body: &[u8]) -> Option<Vec<Bytes>> {
     let request = ProduceRequest::decode(header.version, body).ok()?;
     // With acks=0 there is no response, so closing the connection is the only way to report an
     // error.
@@ -158,17 +163,17 @@ fn produce/*>handle_produce*/(header: Head, body: &[u8]) -> Option<Vec<Bytes>> {
         responses: responses.into(),
         ..Default::default()
     };
-    encode(ApiKey::Produce, header, &response)
+    encode_response(ApiKey::Produce, header, &response)
 }
 
 /// Encodes a response frame without counting it in metrics or quotas. Returns `None` if the
 /// encoding fails.
-pub(super) fn encode/*>encode_response*/<'m>(
+pub(super) fn encode_response<'m>(
     key: ApiKey,
-    header: Head,
+    header: ParsedHeader,
     message: &impl Message<'m>,
 ) -> Option<Vec<Bytes>> {
-    let mut encoder = Encoder::answer(key, header.version, header.correlation_id);
+    let mut encoder = Encoder::broker_response(key, header.version, header.correlation_id);
     message.encode(header.version, &mut encoder);
     encoder.finish().ok()
 }

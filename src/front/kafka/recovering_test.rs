@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use corelog_base::{NodeId, TopicId};
-use corelog_cluster::{ClusterId, Node};
+use corelog_cluster::{ClusterId, NodeRegistration};
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoder, ErrorCode, FetchRequest, Message,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, PartitionProduceData, ProduceRequest,
@@ -14,21 +14,24 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
-use super::Recovering;
+use super::KafkaRecoveryResponder;
 use crate::kafka::ApiTable;
-use crate::{Housekeeping, ListenerTls};
+use crate::{ListenerTls, TokioTlsHost};
 use corelog_rt::{Runtime, Stream as _};
 use corelog_tls::testing::TestAuthority;
-use corelog_tls::{Acceptor, ClientOptions, Connector, ServerOptions, is_alert, server_name};
+use corelog_tls::{Acceptor, Connector, TlsClientOptions, TlsServerOptions, is_alert, server_name};
 
-const WAIT/*>CLIENT_TIMEOUT*/: Duration = Duration::from_secs(1);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn with_door/*>with_plaintext_listener*/<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
-    with_tls(None, check);
+fn with_plaintext_listener<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
+    with_listener(None, check);
 }
 
 /// Runs `check` with the address of a recovering node's listener.
-fn with_tls/*>with_listener*/<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce(SocketAddr) -> F) {
+fn with_listener<F: Future<Output = ()>>(
+    tls: Option<ListenerTls>,
+    check: impl FnOnce(SocketAddr) -> F,
+) {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(Default::default());
@@ -37,26 +40,30 @@ fn with_tls/*>with_listener*/<F: Future<Output = ()>>(tls: Option<ListenerTls>, 
         let any_port = "127.0.0.1:0".parse().expect("an address");
         let listener = rt.listen(any_port).await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let recovering = Recovering {
+        let recovering = KafkaRecoveryResponder {
             apis: Box::leak(Box::new(ApiTable::with_client_apis(&[]))),
             cluster: ClusterId([7; 16]),
-            node: Node {
+            node: NodeRegistration {
                 id: NodeId(3),
                 host: "here".into(),
                 port: 9,
                 cores: 1,
-                ..Node::default()
+                ..NodeRegistration::default()
             },
             // A handshake may take long on a busy machine.
-            wait: if tls.is_some() { 10 * WAIT } else { WAIT },
+            client_timeout: if tls.is_some() {
+                10 * CLIENT_TIMEOUT
+            } else {
+                CLIENT_TIMEOUT
+            },
             tls,
         };
-        futures_lite::future::or(check(address), recovering.answer(&rt, listener)).await;
+        futures_lite::future::or(check(address), recovering.serve(&rt, listener)).await;
     });
 }
 
 /// Sends a request and returns the response's body, or `None` if the connection was closed.
-async fn ask/*>send_request*/<'m>(
+async fn send_request<'m>(
     stream: &mut TcpStream,
     key: ApiKey,
     version: i16,
@@ -64,7 +71,10 @@ async fn ask/*>send_request*/<'m>(
 ) -> Option<Vec<u8>> {
     let mut encoder = Encoder::request(key, version, 11, Some("test"));
     request.encode(version, &mut encoder);
-    let frame = encoder.finish().expect("the request fits in a frame").concat();
+    let frame = encoder
+        .finish()
+        .expect("the request fits in a frame")
+        .concat();
     stream.write_all(&frame).await.expect("sent");
     let mut prefix = [0; 4];
     stream.read_exact(&mut prefix).await.ok()?;
@@ -79,15 +89,15 @@ async fn ask/*>send_request*/<'m>(
 }
 
 #[test]
-fn it_says_that_it_is_not_ready/*>a_recovering_node_replies_with_leader_not_available*/() {
-    with_door(|address| async move {
+fn a_recovering_node_replies_with_leader_not_available() {
+    with_plaintext_listener(|address| async move {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         let hello = ApiVersionsRequest {
             client_software_name: "test",
             client_software_version: "1",
             ..Default::default()
         };
-        let body = ask(&mut stream, ApiKey::ApiVersions, 4, &hello).await;
+        let body = send_request(&mut stream, ApiKey::ApiVersions, 4, &hello).await;
         let body = body.expect("a response");
         let versions = ApiVersionsResponse::decode(4, &body).expect("a valid response");
         assert_eq!(versions.error_code, ErrorCode::NONE);
@@ -108,7 +118,7 @@ fn it_says_that_it_is_not_ready/*>a_recovering_node_replies_with_leader_not_avai
             ),
             ..Default::default()
         };
-        let body = ask(&mut stream, ApiKey::Metadata, 12, &named).await;
+        let body = send_request(&mut stream, ApiKey::Metadata, 12, &named).await;
         let body = body.expect("a response");
         let metadata = MetadataResponse::decode(12, &body).expect("a valid response");
         let topic = metadata.topics.iter().next().expect("the topic");
@@ -134,7 +144,7 @@ fn it_says_that_it_is_not_ready/*>a_recovering_node_replies_with_leader_not_avai
             .into(),
             ..Default::default()
         };
-        let body = ask(&mut stream, ApiKey::Produce, 9, &produce).await;
+        let body = send_request(&mut stream, ApiKey::Produce, 9, &produce).await;
         let body = body.expect("a response");
         let produced = ProduceResponse::decode(9, &body).expect("a valid response");
         let topic = produced.responses.iter().next().expect("the topic");
@@ -149,19 +159,19 @@ fn it_says_that_it_is_not_ready/*>a_recovering_node_replies_with_leader_not_avai
 }
 
 #[test]
-fn it_closes_on_what_it_cannot_answer/*>other_requests_close_the_connection*/() {
-    with_door(|address| async move {
+fn other_requests_close_the_connection() {
+    with_plaintext_listener(|address| async move {
         let all_topics = MetadataRequest::default();
         let fetch = FetchRequest::default();
         let mut stream = TcpStream::connect(address).await.expect("connected");
         assert!(
-            ask(&mut stream, ApiKey::Metadata, 12, &all_topics)
+            send_request(&mut stream, ApiKey::Metadata, 12, &all_topics)
                 .await
                 .is_none()
         );
         let mut stream = TcpStream::connect(address).await.expect("connected");
         assert!(
-            ask(&mut stream, ApiKey::Fetch, 12, &fetch)
+            send_request(&mut stream, ApiKey::Fetch, 12, &fetch)
                 .await
                 .is_none()
         );
@@ -177,14 +187,17 @@ fn it_closes_on_what_it_cannot_answer/*>other_requests_close_the_connection*/() 
 /// Few connections are served at a time, so a client that sends slowly or never reads must not keep
 /// its slot.
 #[test]
-fn who_takes_too_long_is_closed/*>a_slow_client_is_disconnected*/() {
-    with_door(|address| async move {
+fn a_slow_client_is_disconnected() {
+    with_plaintext_listener(|address| async move {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         stream.write_all(&[0, 0]).await.expect("sent");
         assert_eq!(stream.read(&mut [0]).await.expect("closed"), 0);
         let mut stream = TcpStream::connect(address).await.expect("connected");
         let encoder = Encoder::request(ApiKey::ApiVersions, 0, 11, Some("test"));
-        let frame = encoder.finish().expect("the request fits in a frame").concat();
+        let frame = encoder
+            .finish()
+            .expect("the request fits in a frame")
+            .concat();
         let frames = frame.repeat(1000);
         // The unread responses fill the socket buffers of both sides, and the node then stops
         // reading.
@@ -193,15 +206,15 @@ fn who_takes_too_long_is_closed/*>a_slow_client_is_disconnected*/() {
 }
 
 #[test]
-fn a_listener_with_tls_has_it_meanwhile/*>a_tls_listener_requires_tls_during_recovery*/() {
+fn a_tls_listener_requires_tls_during_recovery() {
     let authority = TestAuthority::new("root");
-    let server = ServerOptions::new(authority.issue("broker", &["here"]).identity());
-    let client = ClientOptions {
+    let server = TlsServerOptions::new(authority.issue("broker", &["here"]).identity());
+    let client = TlsClientOptions {
         trust: Some(authority.trust()),
-        ..ClientOptions::default()
+        ..TlsClientOptions::default()
     };
     let tls = ListenerTls::new("SSL", Acceptor::new(&server).unwrap(), None);
-    with_tls(Some(tls), |address| async move {
+    with_listener(Some(tls), |address| async move {
         let mut encoder = Encoder::request(ApiKey::ApiVersions, 0, 11, None);
         ApiVersionsRequest::default().encode(0, &mut encoder);
         let request = encoder.finish().unwrap();
@@ -212,8 +225,13 @@ fn a_listener_with_tls_has_it_meanwhile/*>a_tls_listener_requires_tls_during_rec
         let connector = Connector::new(&client).unwrap();
         let name = server_name("here").unwrap();
         let socket = Runtime::housekeeping().connect(address).await.unwrap();
-        let stream =
-            corelog_tls_stream::connect(&Housekeeping, &connector, name, socket, 60 * WAIT);
+        let stream = corelog_tls_stream::connect(
+            &TokioTlsHost,
+            &connector,
+            name,
+            socket,
+            60 * CLIENT_TIMEOUT,
+        );
         let stream = stream.await.unwrap();
         stream.send(request).await.unwrap();
         assert_eq!(stream.recv(buffer()).await.1[4..], 11_i32.to_be_bytes());

@@ -2,14 +2,14 @@
 //!
 //! An idempotent producer has up to five batches of a partition in flight. If the first is refused
 //! and the cause passes, the others meet a gap in the sequence. On OUT_OF_ORDER_SEQUENCE_NUMBER,
-//! librdkafka takes a new epoch for all its partitions, and then stores a batch twice whose response
-//! was lost (its issue 4953). So these batches get the error of the first one instead, and the
-//! client sends all of them again in the same epoch.
+//! librdkafka takes a new epoch for all its partitions, and then stores a batch twice whose
+//! response was lost (its issue 4953). So these batches get the error of the first one instead, and
+//! the client sends all of them again in the same epoch.
 
 use std::collections::BTreeMap;
 
 use corelog_base::{ProducerEpoch, ProducerId, TopicId, crc32c};
-use corelog_record::ProducerState;
+use corelog_record::BatchProducer;
 use corelog_wire::kafka::ErrorCode;
 
 /// The maximum number of batches in flight behind a refused one. A later gap has another cause.
@@ -17,7 +17,7 @@ const LATER_BATCHES_MAX: u8 = 4;
 
 /// The maximum number of refusals in one generation of [`RefusedBatches`]. Both generations take
 /// about 50 KiB when they are full. librdkafka has five requests of one partition each in flight.
-const GENERATION_MAX/*>GENERATION_ENTRIES_MAX*/: usize = 256;
+const GENERATION_ENTRIES_MAX: usize = 256;
 
 /// The latest retriable refusal of each producer and partition on one connection.
 ///
@@ -26,9 +26,9 @@ const GENERATION_MAX/*>GENERATION_ENTRIES_MAX*/: usize = 256;
 #[derive(Default)]
 pub(super) struct RefusedBatches {
     /// The current generation of refusals, which receives all inserts.
-    newer: BTreeMap<SequenceKey, Refused>,
+    newer: BTreeMap<SequenceKey, RetriableRefusal>,
     /// The previous generation of refusals, which is dropped when `newer` is full.
-    older: BTreeMap<SequenceKey, Refused>,
+    older: BTreeMap<SequenceKey, RetriableRefusal>,
 }
 
 /// Identifies one producer's sequence in one partition, with the topic as the request names it.
@@ -44,7 +44,7 @@ pub(super) struct SequenceKey {
 }
 
 /// The retriable error of a refused batch, which the producer's following batches get too.
-struct Refused/*>RetriableRefusal*/ {
+struct RetriableRefusal {
     code: ErrorCode,
     /// The base sequence of the earliest batch that was refused.
     base_sequence: i32,
@@ -53,7 +53,12 @@ struct Refused/*>RetriableRefusal*/ {
 }
 
 impl SequenceKey {
-    pub(super) fn new(topic_name: &str, topic_id: TopicId, partition: i32, producer: ProducerState) -> Self {
+    pub(super) fn new(
+        topic_name: &str,
+        topic_id: TopicId,
+        partition: i32,
+        producer: BatchProducer,
+    ) -> Self {
         Self {
             partition,
             producer: producer.id,
@@ -72,7 +77,7 @@ impl RefusedBatches {
     /// Records the outcome of a batch. Call it in the order of the connection's requests.
     ///
     /// Returns the error to send instead, if the outcome is a gap that an earlier refusal has made.
-    pub(super) fn note/*>record_outcome*/(
+    pub(super) fn record_outcome(
         &mut self,
         key: SequenceKey,
         base_sequence: i32,
@@ -80,14 +85,15 @@ impl RefusedBatches {
     ) -> Option<ErrorCode> {
         let earlier = self.newer.remove(&key).or_else(|| self.older.remove(&key));
         // The outcome of a batch that is sent again replaces its earlier one.
-        let earlier = earlier.filter(|earlier| follows(base_sequence, earlier.base_sequence));
+        let earlier =
+            earlier.filter(|earlier| is_later_sequence(base_sequence, earlier.base_sequence));
         if code.is_retriable() {
-            let refused = Refused {
+            let refused = RetriableRefusal {
                 code,
                 base_sequence: earlier.map_or(base_sequence, |earlier| earlier.base_sequence),
                 later_batches_left: LATER_BATCHES_MAX,
             };
-            self.keep(key, refused);
+            self.insert(key, refused);
             return None;
         }
         // A stored batch clears the refusal.
@@ -96,14 +102,14 @@ impl RefusedBatches {
         let replacement = is_gap.then_some(earlier.code);
         earlier.later_batches_left -= 1;
         if earlier.later_batches_left > 0 {
-            self.keep(key, earlier);
+            self.insert(key, earlier);
         }
         replacement
     }
 
     /// Stores a refusal, and first starts a new generation if the current one is full.
-    fn keep/*>insert*/(&mut self, key: SequenceKey, refused: Refused) {
-        if self.newer.len() >= GENERATION_MAX {
+    fn insert(&mut self, key: SequenceKey, refused: RetriableRefusal) {
+        if self.newer.len() >= GENERATION_ENTRIES_MAX {
             self.older = std::mem::take(&mut self.newer);
         }
         self.newer.insert(key, refused);
@@ -112,7 +118,7 @@ impl RefusedBatches {
 
 /// Whether `sequence` is later than `earlier`. Sequences wrap to 0 after `i32::MAX`, so "later"
 /// means ahead by less than half of their range.
-fn follows/*>is_later_sequence*/(sequence: i32, earlier: i32) -> bool {
+fn is_later_sequence(sequence: i32, earlier: i32) -> bool {
     let distance = sequence.wrapping_sub(earlier) & i32::MAX;
     (1..=i32::MAX / 2).contains(&distance)
 }
@@ -125,14 +131,14 @@ mod tests {
     const GAP: i16 = 45;
 
     fn key(partition: i32) -> SequenceKey {
-        SequenceKey::new("t", TopicId::ZERO, partition, ProducerState::NONE)
+        SequenceKey::new("t", TopicId::ZERO, partition, BatchProducer::NONE)
     }
 
     /// Each step has a base sequence, the batch's own error, and the error that the client gets.
     fn check(steps: &[(i32, i16, i16)]) {
         let mut refused = RefusedBatches::default();
         for (step, &(sequence, batch_code, expected)) in steps.iter().enumerate() {
-            let replacement = refused.note(key(0), sequence, ErrorCode(batch_code));
+            let replacement = refused.record_outcome(key(0), sequence, ErrorCode(batch_code));
             assert_eq!(
                 replacement.map_or(batch_code, |code| code.0),
                 expected,
@@ -169,13 +175,16 @@ mod tests {
     #[test]
     fn only_the_oldest_refusals_are_dropped() {
         let mut refused = RefusedBatches::default();
-        let count = 10 * GENERATION_MAX as i32 + 1;
+        let count = 10 * GENERATION_ENTRIES_MAX as i32 + 1;
         for partition in 0..count {
-            refused.note(key(partition), 0, ErrorCode(6));
+            refused.record_outcome(key(partition), 0, ErrorCode(6));
         }
-        assert!(refused.newer.len() + refused.older.len() <= 2 * GENERATION_MAX);
-        let recent = key(count - GENERATION_MAX as i32);
-        assert_eq!(refused.note(recent, 1, ErrorCode(GAP)), Some(ErrorCode(6)));
-        assert_eq!(refused.note(key(0), 1, ErrorCode(GAP)), None);
+        assert!(refused.newer.len() + refused.older.len() <= 2 * GENERATION_ENTRIES_MAX);
+        let recent = key(count - GENERATION_ENTRIES_MAX as i32);
+        assert_eq!(
+            refused.record_outcome(recent, 1, ErrorCode(GAP)),
+            Some(ErrorCode(6))
+        );
+        assert_eq!(refused.record_outcome(key(0), 1, ErrorCode(GAP)), None);
     }
 }

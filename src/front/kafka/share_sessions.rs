@@ -22,80 +22,81 @@ const CONNECTION_SESSIONS_MAX: usize = SESSIONS_MAX / 2;
 /// The maximum number of sessions per principal if ACLs are enforced. A quarter is left for other
 /// principals.
 const PRINCIPAL_SESSIONS_MAX: usize = SESSIONS_MAX / 4 * 3;
-const PARTITIONS_MAX/*>SESSION_PARTITIONS_MAX*/: usize = 10_000;
+const SESSION_PARTITIONS_MAX: usize = 10_000;
 
 /// The session epoch with which a request opens its share session.
-pub(super) const OPEN/*>INITIAL_EPOCH*/: i32 = 0;
+pub(super) const INITIAL_EPOCH: i32 = 0;
 /// The session epoch with which a request closes its share session.
-pub(super) const CLOSE/*>FINAL_EPOCH*/: i32 = -1;
+pub(super) const FINAL_EPOCH: i32 = -1;
 
 /// A topic id and a partition index.
-pub type Place/*>TopicIdPartition*/ = (TopicId, i32);
+pub type TopicIdPartition = (TopicId, i32);
 
 /// The group id and the member id of a share consumer.
-pub(super) type Member/*>ShareMemberKey*/ = (String, String);
+pub(super) type ShareMemberKey = (String, String);
 
 /// The state that is kept between the requests of one share consumer.
 #[derive(Default)]
-struct Session/*>ShareSession*/ {
+struct ShareSession {
     /// The principal that opened the session, or `None` if ACLs are not enforced.
     owner: Option<Principal>,
     /// The epoch that the next request must have.
-    epoch/*>next_epoch*/: i32,
-    places/*>partitions*/: BTreeSet<Place>,
+    next_epoch: i32,
+    partitions: BTreeSet<TopicIdPartition>,
     /// The counter that selects the partition to read first, so that no partition starves.
-    turn/*>rotation*/: usize,
+    rotation: usize,
     /// The connection on which the last request arrived.
     connection: Option<ConnectionId>,
 }
 
 /// A client connection that share consumers have used.
-struct Connection/*>ShareConnection*/ {
+struct ShareConnection {
     id: ConnectionId,
     /// The partitions in which each member may hold records that it acquired through this
     /// connection.
-    holds/*>acquired_partitions*/: BTreeMap<Member, BTreeSet<Place>>,
+    acquired_partitions: BTreeMap<ShareMemberKey, BTreeSet<TopicIdPartition>>,
 }
 
 /// The share sessions of one listener on one core, and the connections that they use.
 #[derive(Default)]
-pub(super) struct ShareSessions/*>ShareSessionCache*/ {
-    open/*>sessions*/: BTreeMap<Member, Session>,
+pub(super) struct ShareSessionCache {
+    sessions: BTreeMap<ShareMemberKey, ShareSession>,
     /// The connections by the client's address.
-    connections: BTreeMap<SocketAddr, Connection>,
+    connections: BTreeMap<SocketAddr, ShareConnection>,
 }
 
 /// The changes that a ShareFetch or ShareAcknowledge request makes to its session.
-pub(super) struct Entry/*>ShareSessionUpdate*/<'a> {
-    /// The request's session epoch: [`OPEN`], [`CLOSE`], or its number in the session.
+pub(super) struct ShareSessionUpdate<'a> {
+    /// The request's session epoch: [`INITIAL_EPOCH`], [`FINAL_EPOCH`], or its number in the
+    /// session.
     pub(super) epoch: i32,
     /// The partitions to add to the session.
-    pub(super) adds/*>added*/: &'a [Place],
+    pub(super) added: &'a [TopicIdPartition],
     /// The partitions to remove from the session.
-    pub(super) forgets/*>forgotten*/: &'a [Place],
+    pub(super) forgotten: &'a [TopicIdPartition],
 }
 
-impl ShareSessions {
-    /// Opens a session for `owner` like [`ShareSessions::enter`], but also applies the limit per
-    /// principal. It is used if ACLs are enforced.
+impl ShareSessionCache {
+    /// Opens a session for `owner` like [`ShareSessionCache::apply_update`], but also applies the
+    /// limit per principal. It is used if ACLs are enforced.
     pub(super) fn open_as(
         &mut self,
         owner: Principal,
-        member: &Member,
+        member: &ShareMemberKey,
         peer: SocketAddr,
         random: u64,
-        update: &Entry<'_>,
+        update: &ShareSessionUpdate<'_>,
     ) -> Result<ConnectionId, ErrorCode> {
         let owner = Some(owner);
         let other_owned = self
-            .open
+            .sessions
             .iter()
             .filter(|(other, session)| session.owner == owner && *other != member);
         if other_owned.count() >= PRINCIPAL_SESSIONS_MAX {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        let connection = self.enter(member, peer, random, update)?;
-        if let Some(session) = self.open.get_mut(member) {
+        let connection = self.apply_update(member, peer, random, update)?;
+        if let Some(session) = self.sessions.get_mut(member) {
             session.owner = owner;
         }
         Ok(connection)
@@ -106,62 +107,70 @@ impl ShareSessions {
     ///
     /// # Errors
     /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH` or `SHARE_SESSION_LIMIT_REACHED`.
-    pub(super) fn enter/*>apply_update*/(
+    pub(super) fn apply_update(
         &mut self,
-        member: &Member,
+        member: &ShareMemberKey,
         peer: SocketAddr,
         random: u64,
-        update: &Entry<'_>,
+        update: &ShareSessionUpdate<'_>,
     ) -> Result<ConnectionId, ErrorCode> {
         let epoch = update.epoch;
-        if epoch == OPEN {
+        if epoch == INITIAL_EPOCH {
             let members = self
                 .connections
                 .get(&peer)
-                .map(|connection| &connection.holds);
+                .map(|connection| &connection.acquired_partitions);
             let is_connection_full = members.is_some_and(|members| {
                 members.len() >= CONNECTION_SESSIONS_MAX && !members.contains_key(member)
             });
-            if is_connection_full || self.open.len() >= SESSIONS_MAX && !self.open.contains_key(member) {
+            if is_connection_full
+                || self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(member)
+            {
                 return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
-            self.open.insert(member.clone(), Session::default());
+            self.sessions
+                .insert(member.clone(), ShareSession::default());
         }
-        let session = self.open.get_mut(member);
+        let session = self.sessions.get_mut(member);
         let session = session.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
-        if epoch != CLOSE && epoch != session.epoch {
+        if epoch != FINAL_EPOCH && epoch != session.next_epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
         // The epoch wraps to 1, because 0 would open a new session.
-        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
-        session.places.extend(update.adds.iter().copied());
-        for partition in update.forgets {
-            session.places.remove(partition);
+        session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
+        session.partitions.extend(update.added.iter().copied());
+        for partition in update.forgotten {
+            session.partitions.remove(partition);
         }
-        if session.places.len() > PARTITIONS_MAX {
-            self.open.remove(member);
+        if session.partitions.len() > SESSION_PARTITIONS_MAX {
+            self.sessions.remove(member);
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        let connection = self.connections.entry(peer).or_insert_with(|| Connection {
-            id: ConnectionId(random),
-            holds: BTreeMap::new(),
-        });
+        let connection = self
+            .connections
+            .entry(peer)
+            .or_insert_with(|| ShareConnection {
+                id: ConnectionId(random),
+                acquired_partitions: BTreeMap::new(),
+            });
         session.connection = Some(connection.id);
-        if !connection.holds.contains_key(member) {
-            connection.holds.insert(member.clone(), BTreeSet::new());
+        if !connection.acquired_partitions.contains_key(member) {
+            connection
+                .acquired_partitions
+                .insert(member.clone(), BTreeSet::new());
         }
         Ok(connection.id)
     }
 
     /// Returns the partitions of a member's session. Each call starts one partition later.
-    pub(super) fn places/*>rotate_partitions*/(&mut self, member: &Member) -> Vec<Place> {
-        let Some(session) = self.open.get_mut(member) else {
+    pub(super) fn rotate_partitions(&mut self, member: &ShareMemberKey) -> Vec<TopicIdPartition> {
+        let Some(session) = self.sessions.get_mut(member) else {
             return Vec::new();
         };
-        let mut partitions: Vec<Place> = session.places.iter().copied().collect();
-        session.turn = session.turn.wrapping_add(1);
+        let mut partitions: Vec<TopicIdPartition> = session.partitions.iter().copied().collect();
+        session.rotation = session.rotation.wrapping_add(1);
         if !partitions.is_empty() {
-            let first = session.turn % partitions.len();
+            let first = session.rotation % partitions.len();
             partitions.rotate_left(first);
         }
         partitions
@@ -170,18 +179,25 @@ impl ShareSessions {
     /// Records that the member is about to acquire records of a partition, so that they can be
     /// released when the connection closes.
     ///
-    /// Nothing is recorded beyond [`PARTITIONS_MAX`]. Those acquisition locks just expire.
-    pub(super) fn hold/*>record_acquisition*/(&mut self, member: &Member, peer: SocketAddr, partition: Place) {
+    /// Nothing is recorded beyond [`SESSION_PARTITIONS_MAX`]. Those acquisition locks just expire.
+    pub(super) fn record_acquisition(
+        &mut self,
+        member: &ShareMemberKey,
+        peer: SocketAddr,
+        partition: TopicIdPartition,
+    ) {
         let connection = self.connections.get_mut(&peer);
-        let acquired = connection.and_then(|connection| connection.holds.get_mut(member));
-        if let Some(acquired) = acquired.filter(|acquired| acquired.len() < PARTITIONS_MAX) {
+        let acquired =
+            connection.and_then(|connection| connection.acquired_partitions.get_mut(member));
+        if let Some(acquired) = acquired.filter(|acquired| acquired.len() < SESSION_PARTITIONS_MAX)
+        {
             acquired.insert(partition);
         }
     }
 
     /// Whether a member's last request came through this connection.
-    pub(super) fn is_own/*>is_current_connection*/(&self, member: &Member, peer: SocketAddr) -> bool {
-        let session = self.open.get(member);
+    pub(super) fn is_current_connection(&self, member: &ShareMemberKey, peer: SocketAddr) -> bool {
+        let session = self.sessions.get(member);
         let connection = self.connections.get(&peer);
         let both = session.zip(connection);
         both.is_some_and(|(session, connection)| session.connection == Some(connection.id))
@@ -189,11 +205,20 @@ impl ShareSessions {
 
     /// Removes a member's session. Returns the partitions in which the caller must release the
     /// member's records.
-    pub(super) fn close(&mut self, member: &Member, peer: SocketAddr) -> Vec<Place> {
-        let session = self.open.remove(member);
-        let mut partitions = session.map_or_else(BTreeSet::new, |session| session.places);
+    pub(super) fn close(
+        &mut self,
+        member: &ShareMemberKey,
+        peer: SocketAddr,
+    ) -> Vec<TopicIdPartition> {
+        let session = self.sessions.remove(member);
+        let mut partitions = session.map_or_else(BTreeSet::new, |session| session.partitions);
         if let Some(connection) = self.connections.get_mut(&peer) {
-            partitions.extend(connection.holds.remove(member).unwrap_or_default());
+            partitions.extend(
+                connection
+                    .acquired_partitions
+                    .remove(member)
+                    .unwrap_or_default(),
+            );
         }
         partitions.into_iter().collect()
     }
@@ -203,18 +228,25 @@ impl ShareSessions {
     ///
     /// A member that has opened a session on another connection keeps the records that it acquired
     /// there.
-    pub(super) fn leave/*>remove_connection*/(
+    pub(super) fn remove_connection(
         &mut self,
         peer: SocketAddr,
-    ) -> Option<(ConnectionId, Vec<(Member, Place)>)> {
-        let Connection { id, holds: acquired } = self.connections.remove(&peer)?;
+    ) -> Option<(ConnectionId, Vec<(ShareMemberKey, TopicIdPartition)>)> {
+        let ShareConnection {
+            id,
+            acquired_partitions: acquired,
+        } = self.connections.remove(&peer)?;
         let mut to_release = Vec::new();
         for (member, partitions) in acquired {
-            let session = self.open.get(&member);
+            let session = self.sessions.get(&member);
             if session.is_some_and(|session| session.connection == Some(id)) {
-                self.open.remove(&member);
+                self.sessions.remove(&member);
             }
-            to_release.extend(partitions.into_iter().map(|partition| (member.clone(), partition)));
+            to_release.extend(
+                partitions
+                    .into_iter()
+                    .map(|partition| (member.clone(), partition)),
+            );
         }
         Some((id, to_release))
     }
@@ -228,56 +260,74 @@ mod tests {
         ([127, 0, 0, 1], port).into()
     }
 
-    fn place/*>topic_partition*/(partition: i32) -> Place {
+    fn topic_partition(partition: i32) -> TopicIdPartition {
         (TopicId([1; 16]), partition)
     }
 
-    fn enter/*>send_request*/(
-        sessions: &mut ShareSessions,
-        member: &Member,
+    fn send_request(
+        sessions: &mut ShareSessionCache,
+        member: &ShareMemberKey,
         port: u16,
         epoch: i32,
-        added: &[Place],
+        added: &[TopicIdPartition],
     ) -> Result<ConnectionId, ErrorCode> {
-        let update = Entry {
+        let update = ShareSessionUpdate {
             epoch,
-            adds: added,
-            forgets: &[],
+            added,
+            forgotten: &[],
         };
-        sessions.enter(member, peer(port), port.into(), &update)
+        sessions.apply_update(member, peer(port), port.into(), &update)
     }
 
     #[test]
     fn a_session_is_opened_counted_and_closed() {
-        let mut sessions = ShareSessions::default();
+        let mut sessions = ShareSessionCache::default();
         let member = ("g".to_owned(), "m".to_owned());
         let missing = Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         let accepted = Ok(ConnectionId(1));
-        assert_eq!(enter(&mut sessions, &member, 1, 1, &[]), missing);
-        let both = [place(0), place(1)];
-        assert_eq!(enter(&mut sessions, &member, 1, OPEN, &both), accepted);
+        assert_eq!(send_request(&mut sessions, &member, 1, 1, &[]), missing);
+        let both = [topic_partition(0), topic_partition(1)];
+        assert_eq!(
+            send_request(&mut sessions, &member, 1, INITIAL_EPOCH, &both),
+            accepted
+        );
         let wrong = Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
-        assert_eq!(enter(&mut sessions, &member, 1, 2, &[]), wrong);
-        let update = Entry {
+        assert_eq!(send_request(&mut sessions, &member, 1, 2, &[]), wrong);
+        let update = ShareSessionUpdate {
             epoch: 1,
-            adds: &[place(2)],
-            forgets: &[place(0)],
+            added: &[topic_partition(2)],
+            forgotten: &[topic_partition(0)],
         };
-        assert_eq!(sessions.enter(&member, peer(1), 9, &update), accepted);
-        assert_eq!(sessions.places(&member), [place(2), place(1)]);
-        assert_eq!(sessions.places(&member), [place(1), place(2)]);
-        assert_eq!(enter(&mut sessions, &member, 1, CLOSE, &[]), accepted);
-        assert_eq!(sessions.close(&member, peer(1)), [place(1), place(2)]);
-        assert_eq!(enter(&mut sessions, &member, 1, 2, &[]), missing);
+        assert_eq!(
+            sessions.apply_update(&member, peer(1), 9, &update),
+            accepted
+        );
+        assert_eq!(
+            sessions.rotate_partitions(&member),
+            [topic_partition(2), topic_partition(1)]
+        );
+        assert_eq!(
+            sessions.rotate_partitions(&member),
+            [topic_partition(1), topic_partition(2)]
+        );
+        assert_eq!(
+            send_request(&mut sessions, &member, 1, FINAL_EPOCH, &[]),
+            accepted
+        );
+        assert_eq!(
+            sessions.close(&member, peer(1)),
+            [topic_partition(1), topic_partition(2)]
+        );
+        assert_eq!(send_request(&mut sessions, &member, 1, 2, &[]), missing);
     }
 
     #[test]
     fn a_principal_leaves_sessions_to_others() {
-        let mut sessions = ShareSessions::default();
-        let update = Entry {
-            epoch: OPEN,
-            adds: &[],
-            forgets: &[],
+        let mut sessions = ShareSessionCache::default();
+        let update = ShareSessionUpdate {
+            epoch: INITIAL_EPOCH,
+            added: &[],
+            forgotten: &[],
         };
         let mut opens = |user, port: u16| {
             let member = ("g".to_owned(), port.to_string());
@@ -291,34 +341,60 @@ mod tests {
 
     #[test]
     fn sessions_end_with_their_connection() {
-        let mut sessions = ShareSessions::default();
+        let mut sessions = ShareSessionCache::default();
         let member = |n: usize| ("g".to_owned(), n.to_string());
         let full = Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         let last = member(SESSIONS_MAX);
         for n in 0..CONNECTION_SESSIONS_MAX {
-            enter(&mut sessions, &member(n), 1, OPEN, &[place(0), place(1)]).unwrap();
+            send_request(
+                &mut sessions,
+                &member(n),
+                1,
+                INITIAL_EPOCH,
+                &[topic_partition(0), topic_partition(1)],
+            )
+            .unwrap();
         }
-        assert_eq!(enter(&mut sessions, &last, 1, OPEN, &[]), full);
+        assert_eq!(
+            send_request(&mut sessions, &last, 1, INITIAL_EPOCH, &[]),
+            full
+        );
         for n in CONNECTION_SESSIONS_MAX..SESSIONS_MAX {
-            enter(&mut sessions, &member(n), 3, OPEN, &[]).unwrap();
+            send_request(&mut sessions, &member(n), 3, INITIAL_EPOCH, &[]).unwrap();
         }
-        assert_eq!(enter(&mut sessions, &last, 2, OPEN, &[]), full);
-        sessions.hold(&member(3), peer(1), place(1));
-        sessions.hold(&member(5), peer(1), place(0));
+        assert_eq!(
+            send_request(&mut sessions, &last, 2, INITIAL_EPOCH, &[]),
+            full
+        );
+        sessions.record_acquisition(&member(3), peer(1), topic_partition(1));
+        sessions.record_acquisition(&member(5), peer(1), topic_partition(0));
         // Member 5 has reconnected.
-        enter(&mut sessions, &member(5), 2, OPEN, &[place(0)]).unwrap();
-        let to_release = vec![(member(3), place(1)), (member(5), place(0))];
-        assert_eq!(sessions.leave(peer(1)), Some((ConnectionId(1), to_release)));
-        assert_eq!(sessions.leave(peer(1)), None);
+        send_request(
+            &mut sessions,
+            &member(5),
+            2,
+            INITIAL_EPOCH,
+            &[topic_partition(0)],
+        )
+        .unwrap();
+        let to_release = vec![
+            (member(3), topic_partition(1)),
+            (member(5), topic_partition(0)),
+        ];
         assert_eq!(
-            enter(&mut sessions, &member(5), 2, 1, &[]),
+            sessions.remove_connection(peer(1)),
+            Some((ConnectionId(1), to_release))
+        );
+        assert_eq!(sessions.remove_connection(peer(1)), None);
+        assert_eq!(
+            send_request(&mut sessions, &member(5), 2, 1, &[]),
             Ok(ConnectionId(2))
         );
         assert_eq!(
-            enter(&mut sessions, &last, 2, OPEN, &[]),
+            send_request(&mut sessions, &last, 2, INITIAL_EPOCH, &[]),
             Ok(ConnectionId(2))
         );
-        assert!(sessions.leave(peer(3)).is_some());
-        assert_eq!(sessions.open.len(), 2);
+        assert!(sessions.remove_connection(peer(3)).is_some());
+        assert_eq!(sessions.sessions.len(), 2);
     }
 }

@@ -1,10 +1,10 @@
 //! The interface through which a listener's clients get the status of the cluster.
 
-use corelog_metrics::Detail;
+use corelog_metrics::StatusDetail;
 use corelog_rt::{BoxFuture, Runtime};
 
-use crate::access::Viewer;
-use crate::operation::Fault;
+use crate::access::ClientIdentity;
+use crate::operation::ApiError;
 
 /// Provides the status of the cluster, which `corelog top` requests.
 pub trait StatusSource {
@@ -13,7 +13,7 @@ pub trait StatusSource {
     fn status_json<'a>(
         &'a self,
         rt: &'a Runtime,
-        viewer: Viewer,
-        detail: Detail,
-    ) -> BoxFuture<'a, Result<String, Fault>>;
+        viewer: ClientIdentity,
+        detail: StatusDetail,
+    ) -> BoxFuture<'a, Result<String, ApiError>>;
 }

@@ -1,97 +1,103 @@
-//! Authenticates HTTP requests by their `Authorization` header, on the housekeeping thread.
+//! Authenticates HTTP requests by their `AuthorizationHeader` header, on the housekeeping thread.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use corelog_auth::{Authorization, Check, Error, ErrorKind, Identity, Mechanism, Verifiers};
+use corelog_auth::{
+    AuthenticatedUser, AuthorizationHeader, CredentialCheck, CredentialVerifiers, Error, ErrorKind,
+    SaslMechanism,
+};
 use corelog_base::Principal;
-use corelog_cluster::Image;
-use corelog_metrics::tallies::LOGINS_FAILED;
+use corelog_cluster::MetadataImage;
+use corelog_metrics::process_wide::LOGINS_FAILED;
 use corelog_rt::on_crypto_thread;
 use tokio::time::Instant;
 
 use super::users::UsersSnapshot;
-use crate::audit::{self, Audit};
+use crate::audit::{self, AuditLog};
 
 /// How long a failed login counts against the limits on attempts. So an address gets 8 wrong
 /// guesses per second.
-const FAILURE_HOLDS/*>FAILED_ATTEMPT_WINDOW*/: Duration = Duration::from_secs(1);
+const FAILED_ATTEMPT_WINDOW: Duration = Duration::from_secs(1);
 /// The most pending or recently failed login attempts of one address.
-pub(super) const PLACES_PER_ADDRESS_MAX/*>ATTEMPTS_PER_ADDRESS_MAX*/: usize = 8;
+pub(super) const ATTEMPTS_PER_ADDRESS_MAX: usize = 8;
 /// The most pending or recently failed login attempts of all addresses together.
-const PLACES_MAX/*>ATTEMPTS_MAX*/: usize = 128;
+const ATTEMPTS_MAX: usize = 128;
 /// How long a verified header is cached, since a polling page sends the same one each time. It is
 /// then verified again, because a key may have left the key set.
-const REMEMBER/*>CACHE_TTL*/: Duration = Duration::from_secs(60);
+const CACHE_TTL: Duration = Duration::from_secs(60);
 /// The most verified headers in the cache.
-const REMEMBERED_MAX/*>CACHED_HEADERS_MAX*/: usize = 256;
+const CACHED_HEADERS_MAX: usize = 256;
 
-/// Resolves an `Authorization` header to a principal. Passwords and signatures are verified on the
-/// crypto thread.
-pub struct HttpLogins/*>HttpAuthenticator*/ {
-    verifiers: Verifiers,
+/// Resolves an `AuthorizationHeader` header to a principal. Passwords and signatures are verified
+/// on the crypto thread.
+pub struct HttpAuthenticator {
+    verifiers: CredentialVerifiers,
     /// Whether Basic authentication is accepted.
-    takes_passwords/*>accepts_passwords*/: bool,
-    audit: OnceLock<Audit>,
+    accepts_passwords: bool,
+    audit: OnceLock<AuditLog>,
     /// Allows one verification at a time, so that concurrent requests with the same header share
     /// its result.
-    turn/*>verify_lock*/: tokio::sync::Mutex<()>,
-    state: Mutex<State>,
+    verify_lock: tokio::sync::Mutex<()>,
+    state: Mutex<HttpAuthState>,
 }
 
 /// The reason why an HTTP request was not authenticated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HttpRefusal/*>HttpAuthError*/ {
-    /// The credentials are missing or wrong: status 401, with [`HttpLogins::CHALLENGE`].
+pub enum HttpAuthError {
+    /// The credentials are missing or wrong: status 401, with [`HttpAuthenticator::CHALLENGE`].
     Unauthorized,
     /// Too many login attempts are pending or have just failed: status 429.
-    Busy/*>TooManyAttempts*/,
+    TooManyAttempts,
     /// The users or the key set are not known yet: status 503.
     Unavailable,
 }
 
 /// The users, the cache of verified headers, and the recent login attempts.
 #[derive(Default)]
-struct State/*>HttpAuthState*/ {
+struct HttpAuthState {
     /// The latest users from the metadata, or `None` until a core has supplied them.
     users: Option<Arc<UsersSnapshot>>,
     /// The identity and verification time of each cached header, by the header's digest.
-    passed/*>verified*/: BTreeMap<Vec<u8>, (Identity, Instant)>,
+    verified: BTreeMap<Vec<u8>, (AuthenticatedUser, Instant)>,
     /// The address and start time of each pending or recently failed attempt. A successful one is
     /// removed.
-    places/*>attempts*/: Vec<(IpAddr, Instant)>,
+    attempts: Vec<(IpAddr, Instant)>,
 }
 
-impl HttpLogins {
+impl HttpAuthenticator {
     /// The value of the `WWW-Authenticate` header in a 401 response.
     pub const CHALLENGE: &str = "Basic realm=\"corelog\", charset=\"UTF-8\"";
 
     /// Creates an authenticator. It accepts passwords if any of the mechanisms uses them.
-    pub fn new(mechanisms: &[Mechanism], verifiers: Verifiers) -> Self {
+    pub fn new(mechanisms: &[SaslMechanism], verifiers: CredentialVerifiers) -> Self {
         Self {
             verifiers,
-            takes_passwords: mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer),
+            accepts_passwords: mechanisms
+                .iter()
+                .any(|mechanism| *mechanism != SaslMechanism::OAuthBearer),
             audit: OnceLock::new(),
-            turn: tokio::sync::Mutex::new(()),
+            verify_lock: tokio::sync::Mutex::new(()),
             state: Mutex::default(),
         }
     }
 
-    /// Sets the audit log for logins. Call this before [`HttpLogins::set_users`], which enables the
-    /// verification of logins.
-    pub fn set_audit(&self, audit: Audit) {
+    /// Sets the audit log for logins. Call this before [`HttpAuthenticator::set_users`], which
+    /// enables the verification of logins.
+    pub fn set_audit(&self, audit: AuditLog) {
         self.audit.get_or_init(|| audit);
     }
 
     /// Replaces the users with those in `image`. A core calls this whenever they have changed.
-    pub fn set_users(&self, image: &Image) {
-        let users = Arc::new(UsersSnapshot::of(image));
-        self.with(|state| state.users = Some(users));
+    pub fn set_users(&self, image: &MetadataImage) {
+        let users = Arc::new(UsersSnapshot::from_image(image));
+        self.with_state(|state| state.users = Some(users));
     }
 
-    /// Returns the principal for a request's `Authorization` header, from the cache if possible.
+    /// Returns the principal for a request's `AuthorizationHeader` header, from the cache if
+    /// possible.
     ///
     /// # Errors
     /// If the request can't be authenticated. The error determines the HTTP status.
@@ -99,60 +105,64 @@ impl HttpLogins {
         &self,
         peer: SocketAddr,
         header: Option<&[u8]>,
-    ) -> Result<Principal, HttpRefusal> {
-        let header = header.ok_or(HttpRefusal::Unauthorized)?;
-        let digest = Authorization::digest(header);
-        if let Some(principal) = self.with(|state| state.remembered(&digest)) {
+    ) -> Result<Principal, HttpAuthError> {
+        let header = header.ok_or(HttpAuthError::Unauthorized)?;
+        let digest = AuthorizationHeader::digest(header);
+        if let Some(principal) = self.with_state(|state| state.cached_principal(&digest)) {
             return Ok(principal);
         }
         let users = self
-            .with(|state| state.users.clone())
-            .ok_or(HttpRefusal::Unavailable)?;
+            .with_state(|state| state.users.clone())
+            .ok_or(HttpAuthError::Unavailable)?;
         let attempt = (peer.ip().to_canonical(), Instant::now());
-        self.with(|state| state.take(attempt))?;
-        let _guard = self.turn.lock().await;
+        self.with_state(|state| state.admit_attempt(attempt))?;
+        let _guard = self.verify_lock.lock().await;
         // Another request may have verified the same header while this one waited for the lock.
-        let principal = match self.with(|state| state.remembered(&digest)) {
+        let principal = match self.with_state(|state| state.cached_principal(&digest)) {
             Some(principal) => principal,
             None => {
                 let identity =
-                    self.check(peer, header, &users)
+                    self.verify(peer, header, &users)
                         .await
                         .map_err(|error| match error.kind {
-                            ErrorKind::Unavailable => HttpRefusal::Unavailable,
-                            _ => HttpRefusal::Unauthorized,
+                            ErrorKind::Unavailable => HttpAuthError::Unavailable,
+                            _ => HttpAuthError::Unauthorized,
                         })?;
-                self.with(|state| state.remember(digest, identity))
+                self.with_state(|state| state.cache_identity(digest, identity))
             }
         };
         // A failure has returned above, so that its attempt still counts.
-        self.with(|state| state.places.retain(|other| *other != attempt));
+        self.with_state(|state| state.attempts.retain(|other| *other != attempt));
         Ok(principal)
     }
 
     /// Verifies a header's password or token, and writes the result to the audit log.
-    async fn check/*>verify*/(
+    async fn verify(
         &self,
         peer: SocketAddr,
         header: &[u8],
         users: &UsersSnapshot,
-    ) -> Result<Identity, Error> {
-        let (mechanism, claimed, check) = match Authorization::parse(header) {
-            Ok(Authorization::Basic { user, password }) => {
-                let check = if self.takes_passwords {
-                    Check::password(&user, password, users, &self.verifiers)
+    ) -> Result<AuthenticatedUser, Error> {
+        let (mechanism, claimed, check) = match AuthorizationHeader::parse(header) {
+            Ok(AuthorizationHeader::Basic { user, password }) => {
+                let check = if self.accepts_passwords {
+                    CredentialCheck::for_password(&user, password, users, &self.verifiers)
                 } else {
                     Err(Error::new(
                         ErrorKind::Refused,
                         "this listener accepts no passwords",
                     ))
                 };
-                (Mechanism::Plain.name(), Some(Principal::user(&user)), check)
+                (
+                    SaslMechanism::Plain.name(),
+                    Some(Principal::user(&user)),
+                    check,
+                )
             }
-            Ok(Authorization::Bearer(token)) => (
-                Mechanism::OAuthBearer.name(),
+            Ok(AuthorizationHeader::Bearer(token)) => (
+                SaslMechanism::OAuthBearer.name(),
                 None,
-                Check::token(token, &self.verifiers),
+                CredentialCheck::for_token(token, &self.verifiers),
             ),
             Err(error) => ("none", None, Err(error)),
         };
@@ -168,64 +178,68 @@ impl HttpLogins {
         if refusal.is_some() {
             LOGINS_FAILED.add(mechanism, 1.0);
         }
-        self.audit.get_or_init(Audit::default).login(audit::Login {
-            time: now,
-            address: peer,
-            listener: "http",
-            mechanism,
-            principal: result
-                .as_ref()
-                .map(|identity| &identity.principal)
-                .ok()
-                .or(claimed.as_ref()),
-            refusal: refusal.as_deref(),
-        });
+        self.audit
+            .get_or_init(AuditLog::default)
+            .record_login(audit::AuditedLogin {
+                time: now,
+                address: peer,
+                listener: "http",
+                mechanism,
+                principal: result
+                    .as_ref()
+                    .map(|identity| &identity.principal)
+                    .ok()
+                    .or(claimed.as_ref()),
+                refusal: refusal.as_deref(),
+            });
         result
     }
 
     /// Calls `visit` with the locked state.
-    fn with/*>with_state*/<O>(&self, visit: impl FnOnce(&mut State) -> O) -> O {
+    fn with_state<O>(&self, visit: impl FnOnce(&mut HttpAuthState) -> O) -> O {
         visit(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl State {
+impl HttpAuthState {
     /// Returns the principal of a cached header, unless the entry or its token has expired, or the
     /// credential was revoked.
-    fn remembered/*>cached_principal*/(&self, digest: &[u8]) -> Option<Principal> {
-        let (identity, verified_at) = self.passed.get(digest)?;
-        let is_valid = verified_at.elapsed() < REMEMBER
-            && identity.expires.is_none_or(|expiry| corelog_tls::now() < expiry)
+    fn cached_principal(&self, digest: &[u8]) -> Option<Principal> {
+        let (identity, verified_at) = self.verified.get(digest)?;
+        let is_valid = verified_at.elapsed() < CACHE_TTL
+            && identity
+                .expires
+                .is_none_or(|expiry| corelog_tls::now() < expiry)
             && !identity.is_revoked(&**self.users.as_ref()?);
         is_valid.then(|| identity.principal.clone())
     }
 
     /// Caches the identity of a verified header, and returns its principal. Evicts an entry if the
     /// cache is full.
-    fn remember/*>cache_identity*/(&mut self, digest: Vec<u8>, identity: Identity) -> Principal {
-        self.passed
-            .retain(|_, (_, verified_at)| verified_at.elapsed() < REMEMBER);
-        if self.passed.len() >= REMEMBERED_MAX {
-            self.passed.pop_first();
+    fn cache_identity(&mut self, digest: Vec<u8>, identity: AuthenticatedUser) -> Principal {
+        self.verified
+            .retain(|_, (_, verified_at)| verified_at.elapsed() < CACHE_TTL);
+        if self.verified.len() >= CACHED_HEADERS_MAX {
+            self.verified.pop_first();
         }
         let principal = identity.principal.clone();
-        self.passed.insert(digest, (identity, Instant::now()));
+        self.verified.insert(digest, (identity, Instant::now()));
         principal
     }
 
     /// Counts a login attempt, or refuses it if its address or all addresses together have reached
     /// their limit.
-    fn take/*>admit_attempt*/(&mut self, attempt: (IpAddr, Instant)) -> Result<(), HttpRefusal> {
-        self.places
-            .retain(|(_, started_at)| started_at.elapsed() < FAILURE_HOLDS);
+    fn admit_attempt(&mut self, attempt: (IpAddr, Instant)) -> Result<(), HttpAuthError> {
+        self.attempts
+            .retain(|(_, started_at)| started_at.elapsed() < FAILED_ATTEMPT_WINDOW);
         let same_address = self
-            .places
+            .attempts
             .iter()
             .filter(|(address, _)| *address == attempt.0);
-        if same_address.count() >= PLACES_PER_ADDRESS_MAX || self.places.len() >= PLACES_MAX {
-            return Err(HttpRefusal::Busy);
+        if same_address.count() >= ATTEMPTS_PER_ADDRESS_MAX || self.attempts.len() >= ATTEMPTS_MAX {
+            return Err(HttpAuthError::TooManyAttempts);
         }
-        self.places.push(attempt);
+        self.attempts.push(attempt);
         Ok(())
     }
 }

@@ -9,64 +9,64 @@ use std::time::Duration;
 
 use corelog_base::{Monotonic, Principal};
 use corelog_broker::Broker;
-use corelog_metrics::tallies::LOGINS_FAILED;
+use corelog_metrics::process_wide::LOGINS_FAILED;
 use corelog_rt::{Credits, Shared};
 
-use crate::audit::{self, Audit};
-use crate::connection::{Options, Session};
-use crate::sasl::Sasl;
+use crate::audit::{self, AuditLog};
+use crate::connection::{ClientSession, ListenerOptions};
+use crate::sasl::SaslOptions;
 use crate::tls::ListenerTls;
 
 /// How often logins are checked for timeout, expiry and revocation.
-const SWEEP_EVERY/*>SWEEP_INTERVAL*/: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest time between two log lines about failed logins, which anybody can cause. The audit
 /// log counts all of them.
-const TELL_EVERY/*>FAILURE_LOG_INTERVAL*/: Duration = Duration::from_secs(1);
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the unauthenticated connections of one address to the core's connection limit divided by
 /// this.
-const WAITING_SHARES/*>UNAUTHENTICATED_SHARE_DIVISOR*/: u32 = 16;
+const UNAUTHENTICATED_SHARE_DIVISOR: u32 = 16;
 /// The number of unauthenticated connections that an address may have however low the core's limit
 /// is.
-const WAITING_MIN/*>UNAUTHENTICATED_LIMIT_MIN*/: u32 = 16;
+const UNAUTHENTICATED_LIMIT_MIN: u32 = 16;
 
 /// Manages the logins of one listener on one core: their settings, per-address limits, periodic
 /// checks and auditing.
-pub(crate) struct Logins/*>ListenerLogins*/ {
+pub(crate) struct ListenerLogins {
     pub(super) broker: Broker,
-    pub(super) sasl: Arc<Sasl>,
+    pub(super) sasl: Arc<SaslOptions>,
     /// The time allowed from the start of a connection to the end of its first login.
-    pub(super) login_wait/*>login_timeout*/: Duration,
-    name/*>listener_name*/: String,
+    pub(super) login_timeout: Duration,
+    listener_name: String,
     tls: Option<ListenerTls>,
-    audit: Audit,
+    audit: AuditLog,
     /// The most connections per address that have not logged in yet.
-    waiting_max/*>unauthenticated_max*/: u32,
+    unauthenticated_max: u32,
     /// The logins that the sweep checks. Bounded by the open connections, plus those that have
     /// ended since the last sweep.
-    open/*>registered*/: Shared<Vec<Weak<dyn Reviewed>>>,
+    registered: Shared<Vec<Weak<dyn Revalidate>>>,
     /// The login limits of each address that has a connection.
-    addresses: Shared<BTreeMap<IpAddr, Weak<Address>>>,
+    addresses: Shared<BTreeMap<IpAddr, Weak<AddressLoginLimits>>>,
     /// The time at which a failed login was last written to the node's log.
-    told/*>last_failure_logged_at*/: Cell<Option<Monotonic>>,
+    last_failure_logged_at: Cell<Option<Monotonic>>,
 }
 
 /// A connection's login, which the listener checks periodically.
-pub(super) trait Reviewed/*>Revalidate*/ {
+pub(super) trait Revalidate {
     /// Ends the connection if its login has timed out, has expired or was revoked.
-    fn review/*>revalidate*/(&self, now: Monotonic);
+    fn revalidate(&self, now: Monotonic);
 }
 
 /// The login limits that the connections of one IP address share.
-pub(super) struct Address/*>AddressLoginLimits*/ {
+pub(super) struct AddressLoginLimits {
     /// The permits for connections that have not logged in yet.
-    pub(super) waiting/*>unauthenticated*/: Credits,
+    pub(super) unauthenticated: Credits,
     /// Allows one credential check at a time, so that no address can fill the crypto thread's
     /// queue.
-    pub(super) checks/*>verifications*/: Credits,
+    pub(super) verifications: Credits,
 }
 
 /// A successful or failed login, to be audited and logged.
-pub(super) struct Event/*>LoginEvent*/<'a> {
+pub(super) struct LoginEvent<'a> {
     pub(super) peer: SocketAddr,
     /// The name of the SASL mechanism, `certificate` or `none`.
     pub(super) mechanism: &'static str,
@@ -76,11 +76,19 @@ pub(super) struct Event/*>LoginEvent*/<'a> {
     pub(super) refusal: Option<&'a str>,
 }
 
-impl Logins {
+impl ListenerLogins {
     /// Creates a listener's login state, and spawns its periodic sweep. Returns `None` if the
     /// listener has no SASL and doesn't accept a node's key.
-    pub(crate) fn start(broker: &Broker, name: &str, options: &Options) -> Option<Rc<Self>> {
-        let sasl = if options.tls.as_ref().is_some_and(ListenerTls::passes_nodes) {
+    pub(crate) fn start(
+        broker: &Broker,
+        name: &str,
+        options: &ListenerOptions,
+    ) -> Option<Rc<Self>> {
+        let sasl = if options
+            .tls
+            .as_ref()
+            .is_some_and(ListenerTls::accepts_node_keys)
+        {
             options
                 .node_logins
                 .clone()
@@ -92,42 +100,43 @@ impl Logins {
             sasl,
             tls: options.tls.clone(),
             broker: broker.clone(),
-            login_wait: options.frame_wait,
-            name: name.to_owned(),
+            login_timeout: options.frame_wait,
+            listener_name: name.to_owned(),
             audit: options.access.audit().clone(),
-            waiting_max: (options.connections_max / WAITING_SHARES).max(WAITING_MIN),
-            open: Shared::new(Vec::new()),
+            unauthenticated_max: (options.connections_max / UNAUTHENTICATED_SHARE_DIVISOR)
+                .max(UNAUTHENTICATED_LIMIT_MIN),
+            registered: Shared::new(Vec::new()),
             addresses: Shared::new(BTreeMap::new()),
-            told: Cell::new(None),
+            last_failure_logged_at: Cell::new(None),
         });
         let rt = broker.runtime().clone();
         // With a weak reference, the task ends once the listener and its connections are gone.
         let weak = Rc::downgrade(&logins);
         broker.runtime().spawn(async move {
             while weak.upgrade().map(|logins| logins.sweep()).is_some() {
-                rt.sleep(SWEEP_EVERY).await;
+                rt.sleep(SWEEP_INTERVAL).await;
             }
         });
         Some(logins)
     }
 
     /// Returns whether this connection must log in before it is served.
-    pub(super) fn guards/*>requires_login*/(&self, session: &Session) -> bool {
+    pub(super) fn requires_login(&self, session: &ClientSession) -> bool {
         match &self.tls {
-            Some(tls) if tls.passes_nodes() => tls.leaves_to_login(session.certificates()),
-            Some(tls) if tls.takes_plaintext() => session.is_tls(),
+            Some(tls) if tls.accepts_node_keys() => tls.defers_to_login(session.certificates()),
+            Some(tls) if tls.accepts_plaintext() => session.is_tls(),
             _ => true,
         }
     }
 
     /// Returns the login limits of an IP address, and creates them for its first connection.
-    pub(super) fn address/*>limits_for*/(&self, ip: IpAddr) -> Rc<Address> {
+    pub(super) fn limits_for(&self, ip: IpAddr) -> Rc<AddressLoginLimits> {
         self.addresses.with(|addresses| {
             let entry = addresses.entry(ip.to_canonical()).or_default();
             entry.upgrade().unwrap_or_else(|| {
-                let limits = Rc::new(Address {
-                    waiting: Credits::new(self.waiting_max.into()),
-                    checks: Credits::new(1),
+                let limits = Rc::new(AddressLoginLimits {
+                    unauthenticated: Credits::new(self.unauthenticated_max.into()),
+                    verifications: Credits::new(1),
                 });
                 *entry = Rc::downgrade(&limits);
                 limits
@@ -136,38 +145,38 @@ impl Logins {
     }
 
     /// Adds a connection's login to those that the sweep checks.
-    pub(super) fn watch/*>register*/(&self, login: Weak<dyn Reviewed>) {
-        self.open.with(|open| open.push(login));
+    pub(super) fn register(&self, login: Weak<dyn Revalidate>) {
+        self.registered.with(|open| open.push(login));
     }
 
     /// Revalidates all logins, and removes the entries of closed connections.
     fn sweep(&self) {
         self.addresses
             .with(|addresses| addresses.retain(|_, limits| limits.strong_count() > 0));
-        let open: Vec<_> = self.open.with(|open| {
+        let open: Vec<_> = self.registered.with(|open| {
             open.retain(|login| login.strong_count() > 0);
             open.iter().filter_map(Weak::upgrade).collect()
         });
         let now = self.broker.runtime().now();
         for login in open {
-            login.review(now);
+            login.revalidate(now);
         }
     }
 
     /// Writes a login to the audit log. A failure is also counted in the metrics and, at a limited
     /// rate, logged.
-    pub(super) fn record(&self, event: Event<'_>) {
-        let Event {
+    pub(super) fn record(&self, event: LoginEvent<'_>) {
+        let LoginEvent {
             peer,
             mechanism,
             principal,
             refusal,
         } = event;
         let rt = self.broker.runtime();
-        self.audit.login(audit::Login {
+        self.audit.record_login(audit::AuditedLogin {
             time: rt.wall(),
             address: peer,
-            listener: &self.name,
+            listener: &self.listener_name,
             mechanism,
             principal,
             refusal,
@@ -177,10 +186,14 @@ impl Logins {
         };
         LOGINS_FAILED.add(mechanism, 1.0);
         let now = rt.now();
-        if self.told.get().is_none_or(|logged_at| now.since(logged_at) >= TELL_EVERY) {
-            self.told.set(Some(now));
+        if self
+            .last_failure_logged_at
+            .get()
+            .is_none_or(|logged_at| now.since(logged_at) >= FAILURE_LOG_INTERVAL)
+        {
+            self.last_failure_logged_at.set(Some(now));
             let user = principal.map(Principal::name);
-            tracing::info!(%peer, listener = self.name, mechanism, user, "authentication failed: {reason}");
+            tracing::info!(%peer, listener = self.listener_name, mechanism, user, "authentication failed: {reason}");
         }
     }
 }

@@ -7,17 +7,17 @@
 //! The mechanisms are in `corelog-auth`, and each protocol carries their tokens in its own
 //! `login.rs`. This module does no authorization.
 
-mod guarded/*>service*/;
 mod http;
 mod listener;
+mod service;
 mod state;
 mod users;
 
 #[cfg(test)]
 mod http_test;
 
-pub(crate) use guarded::{Dialect, Guarded, Route};
-pub use http::{HttpLogins, HttpRefusal};
-pub(crate) use listener::Logins;
-pub(crate) use state::{Login, Refusal, Step};
-pub use users::stored_credentials;
+pub use http::{HttpAuthError, HttpAuthenticator};
+pub(crate) use listener::ListenerLogins;
+pub(crate) use service::{AuthenticatingService, LoginProtocol, LoginRoute};
+pub(crate) use state::{ConnectionLogin, LoginError, SaslStep};
+pub use users::derive_stored_credentials;

@@ -11,61 +11,62 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_auth::{
-    Check, Error, ErrorKind, Identity, Mechanism, NONCE_BYTES, ServerLogin, ServerStep,
+    AuthenticatedUser, CredentialCheck, Error, ErrorKind, NONCE_BYTES, SaslMechanism, ServerLogin,
+    ServerStep,
 };
 use corelog_base::{Monotonic, Principal};
-use corelog_cluster::Image;
+use corelog_cluster::MetadataImage;
 use corelog_rt::{Credit, Notify, Runtime};
-use corelog_tls::authority::{Holder, Membership};
+use corelog_tls::authority::{CertificateHolder, CertifiedMember};
 
-use super::listener::{Address, Event, Logins, Reviewed};
+use super::listener::{AddressLoginLimits, ListenerLogins, LoginEvent, Revalidate};
 use super::users::ImageUsers;
-use crate::connection::{LOGIN_FRAME_BYTES_MAX, Session};
+use crate::connection::{ClientSession, LOGIN_FRAME_BYTES_MAX};
 
 /// The shortest time between two re-authentications of a connection, as in Kafka.
-const RENEW_EVERY/*>REAUTH_INTERVAL_MIN*/: Duration = Duration::from_secs(1);
+const REAUTH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The mechanism name that is reported if the client has not chosen one.
-const NONE/*>NO_MECHANISM*/: &str = "none";
+const NO_MECHANISM: &str = "none";
 /// The mechanism name that is reported for a login with a node's certificate.
-const CERTIFICATE/*>CERTIFICATE_MECHANISM*/: &str = "certificate";
+const CERTIFICATE_MECHANISM: &str = "certificate";
 /// The longest session lifetime that is reported to a client, about 35 years. A token may claim any
 /// expiry, but Java's client converts the lifetime to nanoseconds in 63 bits.
 const LIFETIME_MS_MAX: u128 = 1 << 40;
 
 /// The authentication state of one connection: runs its SASL exchanges, and tracks expiry and
 /// revocation.
-pub(crate) struct Login/*>ConnectionLogin*/ {
+pub(crate) struct ConnectionLogin {
     /// The state shared with the other logins of the listener.
-    logins: Rc<Logins>,
-    session: Session,
-    address/*>address_limits*/: Rc<Address>,
+    logins: Rc<ListenerLogins>,
+    session: ClientSession,
+    address_limits: Rc<AddressLoginLimits>,
     /// Whether the connection is closed as soon as its session expires, because it may have
     /// streams. Otherwise its next request closes it.
     ends_at_expiry: bool,
-    status: RefCell<Status>,
+    status: RefCell<LoginStatus>,
     /// The SASL exchange in progress, which may be a re-authentication.
-    attempt/*>exchange*/: RefCell<Option<(Mechanism, ServerLogin)>>,
+    exchange: RefCell<Option<(SaslMechanism, ServerLogin)>>,
     /// Whether any login has succeeded on this connection, even if it is no longer valid.
     has_logged_in: Cell<bool>,
     /// Whether the client's certificate was already checked for being a node's.
-    has_looked/*>has_checked_certificate*/: Cell<bool>,
+    has_checked_certificate: Cell<bool>,
     /// Notified when the connection must be closed.
     expelled: Notify,
 }
 
 /// The stage that a connection's login has reached.
-enum Status/*>LoginStatus*/ {
+enum LoginStatus {
     /// The client has not logged in yet.
     Waiting {
         /// The time by which the login must be complete.
-        due/*>deadline*/: Monotonic,
+        deadline: Monotonic,
         /// Counts the connection among the unauthenticated ones of its address.
-        _place/*>_permit*/: Credit,
+        _permit: Credit,
     },
     /// The client has logged in with SASL. The session may have expired since.
-    LoggedIn(Proof),
+    LoggedIn(AuthenticatedSession),
     /// The client has authenticated with the key of a node of this cluster.
-    Node(Membership),
+    Node(CertifiedMember),
     /// No more requests are served, and the next sweep closes the connection. The delay lets a user
     /// who has changed their own password still get the response.
     Revoked,
@@ -74,19 +75,19 @@ enum Status/*>LoginStatus*/ {
 }
 
 /// The result of a successful SASL login, and how long it is valid.
-struct Proof/*>AuthenticatedSession*/ {
-    mechanism: Mechanism,
-    identity: Identity,
+struct AuthenticatedSession {
+    mechanism: SaslMechanism,
+    identity: AuthenticatedUser,
     /// The time at which the session expires, or `None` without a limit.
-    expires/*>expires_at*/: Option<Monotonic>,
+    expires_at: Option<Monotonic>,
     /// The time at which the last re-authentication began, if any.
-    renewed/*>last_reauth_at*/: Option<Monotonic>,
+    last_reauth_at: Option<Monotonic>,
     /// The revision of the users at which the identity was last checked for revocation.
-    revision/*>users_revision*/: u64,
+    users_revision: u64,
 }
 
 /// The server's response to one SASL token.
-pub(crate) struct Step/*>SaslStep*/ {
+pub(crate) struct SaslStep {
     /// The challenge or final message for the client. May be empty.
     pub(crate) token: Vec<u8>,
     /// The session's lifetime once the client is logged in. It is 0 for no limit, and during the
@@ -96,47 +97,54 @@ pub(crate) struct Step/*>SaslStep*/ {
 
 /// The reason why a login request was refused. Unless noted otherwise, the connection closes after
 /// the response.
-pub(crate) enum Refusal/*>LoginError*/ {
+pub(crate) enum LoginError {
     /// The client is logged in, and no login is expected now. The connection stays open.
-    Needless/*>AlreadyLoggedIn*/,
+    AlreadyLoggedIn,
     /// The mechanism is not enabled on the listener, or differs from that of the first login.
-    Mechanism/*>UnsupportedMechanism*/,
+    UnsupportedMechanism,
     /// The request is not the one that the exchange needs next.
-    OutOfTurn/*>UnexpectedRequest*/,
+    UnexpectedRequest,
     /// Authentication has failed, with this message for the client.
-    Credentials/*>InvalidCredentials*/(String),
+    InvalidCredentials(String),
     /// The credentials can't be checked now. No error is sent, because clients treat every
     /// authentication error as final.
     Unavailable,
 }
 
-impl Login {
+impl ConnectionLogin {
     /// Creates the login state of a new connection, and registers it for the sweep. Expels the
     /// client if its address has too many unauthenticated connections.
-    pub(super) fn new(logins: &Rc<Logins>, session: Session, ends_at_expiry: bool) -> Rc<Self> {
+    pub(super) fn new(
+        logins: &Rc<ListenerLogins>,
+        session: ClientSession,
+        ends_at_expiry: bool,
+    ) -> Rc<Self> {
         let login = Rc::new(Self {
             logins: Rc::clone(logins),
-            address: logins.address(session.peer().ip()),
+            address_limits: logins.limits_for(session.peer().ip()),
             session,
             ends_at_expiry,
-            status: RefCell::new(Status::Ended),
-            attempt: RefCell::new(None),
+            status: RefCell::new(LoginStatus::Ended),
+            exchange: RefCell::new(None),
             has_logged_in: Cell::new(false),
-            has_looked: Cell::new(false),
+            has_checked_certificate: Cell::new(false),
             expelled: Notify::new(),
         });
-        if let Some(permit) = login.address.waiting.try_take(1) {
-            let deadline = login.rt().now() + logins.login_wait;
-            login.status.replace(Status::Waiting { due: deadline, _place: permit });
+        if let Some(permit) = login.address_limits.unauthenticated.try_take(1) {
+            let deadline = login.rt().now() + logins.login_timeout;
+            login.status.replace(LoginStatus::Waiting {
+                deadline,
+                _permit: permit,
+            });
         } else {
             login.record(
-                NONE,
+                NO_MECHANISM,
                 None,
                 Some("too many connections of this address have not logged in"),
             );
             login.expelled.notify();
         }
-        logins.watch(Rc::<Self>::downgrade(&login));
+        logins.register(Rc::<Self>::downgrade(&login));
         login
     }
 
@@ -156,8 +164,8 @@ impl Login {
     }
 
     /// Returns the mechanism of the SASL exchange in progress, if there is one.
-    pub(crate) fn running/*>mechanism_in_progress*/(&self) -> Option<Mechanism> {
-        self.attempt
+    pub(crate) fn mechanism_in_progress(&self) -> Option<SaslMechanism> {
+        self.exchange
             .borrow()
             .as_ref()
             .map(|(mechanism, _)| *mechanism)
@@ -167,9 +175,11 @@ impl Login {
     /// may be handled.
     pub(crate) fn is_valid(&self) -> bool {
         match &*self.status.borrow() {
-            Status::LoggedIn(sasl_session) => sasl_session.expires.is_none_or(|expiry| self.rt().now() < expiry),
-            Status::Node(_) => true,
-            Status::Waiting { .. } | Status::Revoked | Status::Ended => false,
+            LoginStatus::LoggedIn(sasl_session) => sasl_session
+                .expires_at
+                .is_none_or(|expiry| self.rt().now() < expiry),
+            LoginStatus::Node(_) => true,
+            LoginStatus::Waiting { .. } | LoginStatus::Revoked | LoginStatus::Ended => false,
         }
     }
 
@@ -180,90 +190,99 @@ impl Login {
 
     /// Logs the client in if it has presented the certificate of one of the cluster's nodes. Only
     /// the first call checks.
-    pub(super) async fn look_at_certificate/*>try_node_certificate*/(&self) {
+    pub(super) async fn try_node_certificate(&self) {
         let chain = self.session.certificates();
         let anchor = self
             .logins
             .sasl
-            .anchor
+            .cluster_authority
             .as_ref()
             .filter(|_| !chain.is_empty());
-        let Some(anchor) = anchor.filter(|_| !self.has_looked.replace(true)) else {
+        let Some(anchor) = anchor.filter(|_| !self.has_checked_certificate.replace(true)) else {
             return;
         };
         let anchor = anchor.clone();
         let chain = chain.to_vec();
-        let _permit = self.address.checks.take(1).await;
-        let Ok(Holder::Member(member)) = self.rt().crypto(move || anchor.holder(&chain)).await
+        let _permit = self.address_limits.verifications.take(1).await;
+        let Ok(CertificateHolder::Member(member)) = self
+            .rt()
+            .crypto(move || anchor.verified_holder(&chain))
+            .await
         else {
             return;
         };
         // The login may have timed out while the certificate was verified.
-        let is_waiting = matches!(*self.status.borrow(), Status::Waiting { .. });
+        let is_waiting = matches!(*self.status.borrow(), LoginStatus::Waiting { .. });
         if is_waiting && self.logins.broker.image(|image| is_member(image, member)) {
             let principal = Principal::user(&format!("node-{}", member.node));
-            self.record(CERTIFICATE, Some(&principal), None);
-            self.session.authenticated_as_node(principal);
-            self.status.replace(Status::Node(member));
+            self.record(CERTIFICATE_MECHANISM, Some(&principal), None);
+            self.session.set_node_principal(principal);
+            self.status.replace(LoginStatus::Node(member));
             self.has_logged_in.set(true);
         }
     }
 
     /// Begins a SASL exchange with the named mechanism, for a first login or a re-authentication.
-    pub(crate) async fn begin/*>begin_exchange*/(&self, name: &str) -> Result<(), Refusal> {
-        if self.running().is_some() {
-            return Err(self.out_of_turn().await);
+    pub(crate) async fn begin_exchange(&self, name: &str) -> Result<(), LoginError> {
+        if self.mechanism_in_progress().is_some() {
+            return Err(self.fail_unexpected_request().await);
         }
         let now = self.rt().now();
         let first_mechanism = match &mut *self.status.borrow_mut() {
-            Status::Waiting { .. } => None,
-            Status::LoggedIn(sasl_session) if sasl_session.may_renew(now) => {
-                sasl_session.renewed = Some(now);
+            LoginStatus::Waiting { .. } => None,
+            LoginStatus::LoggedIn(sasl_session) if sasl_session.may_reauthenticate(now) => {
+                sasl_session.last_reauth_at = Some(now);
                 Some(sasl_session.mechanism)
             }
-            Status::LoggedIn(_) | Status::Node(_) => return Err(Refusal::Needless),
-            Status::Revoked | Status::Ended => return Err(Refusal::Unavailable),
+            LoginStatus::LoggedIn(_) | LoginStatus::Node(_) => {
+                return Err(LoginError::AlreadyLoggedIn);
+            }
+            LoginStatus::Revoked | LoginStatus::Ended => return Err(LoginError::Unavailable),
         };
         let enabled = &self.logins.sasl.mechanisms;
-        let Some(mechanism) = enabled.iter().copied().find(|candidate| candidate.name() == name) else {
+        let Some(mechanism) = enabled
+            .iter()
+            .copied()
+            .find(|candidate| candidate.name() == name)
+        else {
             self.fail("the mechanism is not enabled").await;
-            return Err(Refusal::Mechanism);
+            return Err(LoginError::UnsupportedMechanism);
         };
         if first_mechanism.is_some_and(|first_mechanism| first_mechanism != mechanism) {
             self.fail("the mechanism differs from that of the first login")
                 .await;
-            return Err(Refusal::Mechanism);
+            return Err(LoginError::UnsupportedMechanism);
         }
         let mut nonce = [0; NONCE_BYTES];
         self.rt().secret_random(&mut nonce);
-        self.attempt
+        self.exchange
             .replace(Some((mechanism, ServerLogin::new(mechanism, nonce))));
         Ok(())
     }
 
     /// Processes the client's next SASL token, and returns the server's response. Logs the client
     /// in if the token completes the exchange.
-    pub(crate) async fn step/*>handle_token*/(&self, token: &[u8]) -> Result<Step, Refusal> {
-        let Some(mechanism) = self.running() else {
-            return Err(Refusal::Needless);
+    pub(crate) async fn handle_token(&self, token: &[u8]) -> Result<SaslStep, LoginError> {
+        let Some(mechanism) = self.mechanism_in_progress() else {
+            return Err(LoginError::AlreadyLoggedIn);
         };
-        let outcome = match self.advance(token) {
+        let outcome = match self.advance_exchange(token) {
             Ok(ServerStep::Challenge(token)) => {
-                return Ok(Step {
+                return Ok(SaslStep {
                     token,
                     lifetime_ms: 0,
                 });
             }
             Ok(ServerStep::Check(check)) => self
-                .check(check)
+                .verify(check)
                 .await
                 .map(|identity| (identity, Vec::new())),
             Ok(ServerStep::Done(identity, token)) => Ok((identity, token)),
             Err(error) => Err(error),
         };
         let accepted = outcome.and_then(|(identity, token)| {
-            let lifetime_ms = self.accept(mechanism, identity)?;
-            Ok(Step { token, lifetime_ms })
+            let lifetime_ms = self.complete_login(mechanism, identity)?;
+            Ok(SaslStep { token, lifetime_ms })
         });
         let error = match accepted {
             Ok(step) => return Ok(step),
@@ -271,20 +290,20 @@ impl Login {
         };
         self.fail(&error.to_string()).await;
         Err(match error.kind {
-            ErrorKind::Unavailable => Refusal::Unavailable,
-            _ => Refusal::Credentials(format!("Authentication failed: {error}")),
+            ErrorKind::Unavailable => LoginError::Unavailable,
+            _ => LoginError::InvalidCredentials(format!("Authentication failed: {error}")),
         })
     }
 
     /// Fails the login, because the client has sent a request that the exchange doesn't expect.
-    pub(crate) async fn out_of_turn/*>fail_unexpected_request*/(&self) -> Refusal {
+    pub(crate) async fn fail_unexpected_request(&self) -> LoginError {
         self.fail("an unexpected request during the login").await;
-        Refusal::OutOfTurn
+        LoginError::UnexpectedRequest
     }
 
     /// Closes the connection, because it has sent a request before its login or after its session
     /// expired.
-    pub(crate) fn turn_away/*>reject_unauthenticated*/(&self) {
+    pub(crate) fn reject_unauthenticated(&self) {
         self.expel(if self.has_logged_in() {
             "the session has expired"
         } else {
@@ -297,21 +316,21 @@ impl Login {
     }
 
     /// Passes a token to the mechanism's state machine, unless the token is too large.
-    fn advance/*>advance_exchange*/(&self, token: &[u8]) -> Result<ServerStep, Error> {
-        let mut attempt = self.attempt.borrow_mut();
+    fn advance_exchange(&self, token: &[u8]) -> Result<ServerStep, Error> {
+        let mut attempt = self.exchange.borrow_mut();
         let (Some((_, exchange)), ..=LOGIN_FRAME_BYTES_MAX) = (&mut *attempt, token.len()) else {
             return Err(Error::new(
                 ErrorKind::Malformed,
                 "the SASL message is too large",
             ));
         };
-        let Logins { broker, sasl, .. } = &*self.logins;
+        let ListenerLogins { broker, sasl, .. } = &*self.logins;
         broker.image(|image| exchange.step(token, &ImageUsers(image), &sasl.verifiers))
     }
 
     /// Verifies a password or a token on the crypto thread, one at a time per address.
-    async fn check/*>verify*/(&self, check: Check) -> Result<Identity, Error> {
-        let _permit = self.address.checks.take(1).await;
+    async fn verify(&self, check: CredentialCheck) -> Result<AuthenticatedUser, Error> {
+        let _permit = self.address_limits.verifications.take(1).await;
         let now = self.rt().wall();
         let checked = self.rt().crypto(move || check.run(now)).await;
         checked.map_err(|_| Error::new(ErrorKind::Unavailable, "too many logins at a time"))?
@@ -319,14 +338,22 @@ impl Login {
 
     /// Starts or renews the session of a verified identity. Returns its lifetime in milliseconds,
     /// or 0 for no limit.
-    fn accept/*>complete_login*/(&self, mechanism: Mechanism, identity: Identity) -> Result<u64, Error> {
+    fn complete_login(
+        &self,
+        mechanism: SaslMechanism,
+        identity: AuthenticatedUser,
+    ) -> Result<u64, Error> {
         let refuse = |reason| Err(Error::new(ErrorKind::Refused, reason));
         let renewed = match &*self.status.borrow() {
-            Status::Waiting { .. } => None,
-            Status::LoggedIn(sasl_session) if sasl_session.identity.principal == identity.principal => {
-                sasl_session.renewed
+            LoginStatus::Waiting { .. } => None,
+            LoginStatus::LoggedIn(sasl_session)
+                if sasl_session.identity.principal == identity.principal =>
+            {
+                sasl_session.last_reauth_at
             }
-            Status::LoggedIn(_) => return refuse("the user differs from that of the first login"),
+            LoginStatus::LoggedIn(_) => {
+                return refuse("the user differs from that of the first login");
+            }
             // The login has ended while the password was verified.
             _ => {
                 return Err(Error::new(
@@ -344,22 +371,29 @@ impl Login {
             .expires
             .map(|expiry| expiry.0.saturating_sub(self.rt().wall().0));
         // At least 1 ms, because 0 would mean no limit.
-        let token_lifetime = token_lifetime.map(|ms| Duration::from_millis(ms.max(1).unsigned_abs()));
-        let lifetime = token_lifetime.into_iter().chain(self.logins.sasl.session_max).min();
+        let token_lifetime =
+            token_lifetime.map(|ms| Duration::from_millis(ms.max(1).unsigned_abs()));
+        let lifetime = token_lifetime
+            .into_iter()
+            .chain(self.logins.sasl.session_max)
+            .min();
         self.record(mechanism.name(), Some(&identity.principal), None);
-        self.session.authenticated_as(identity.principal.clone());
-        let stored = broker.image(|image| ImageUsers(image).login(&identity));
-        self.session.password().set_login(stored);
-        self.attempt.replace(None);
+        self.session.set_principal(identity.principal.clone());
+        let stored = broker.image(|image| ImageUsers(image).stored_login(&identity));
+        self.session.credential().set_login(stored);
+        self.exchange.replace(None);
         self.has_logged_in.set(true);
-        self.status.replace(Status::LoggedIn(Proof {
-            mechanism,
-            identity,
-            expires: lifetime.map(|lifetime| self.rt().now() + lifetime),
-            renewed,
-            revision: broker.image(|image| image.users().revision()),
-        }));
-                Ok(lifetime.map_or(0, |lifetime| lifetime.as_millis().min(LIFETIME_MS_MAX) as u64))
+        self.status
+            .replace(LoginStatus::LoggedIn(AuthenticatedSession {
+                mechanism,
+                identity,
+                expires_at: lifetime.map(|lifetime| self.rt().now() + lifetime),
+                last_reauth_at: renewed,
+                users_revision: broker.image(|image| image.users().revision()),
+            }));
+        Ok(lifetime.map_or(0, |lifetime| {
+            lifetime.as_millis().min(LIFETIME_MS_MAX) as u64
+        }))
     }
 
     /// Ends the login, waits for the failure delay, and then signals the connection to close. The
@@ -382,18 +416,20 @@ impl Login {
 
     /// Ends the login so that no more requests are served, and audits the reason. Returns the
     /// previous status.
-    fn end(&self, reason: &str) -> Status {
-        let previous = self.status.replace(Status::Ended);
-        let attempt = self.attempt.take();
+    fn end(&self, reason: &str) -> LoginStatus {
+        let previous = self.status.replace(LoginStatus::Ended);
+        let attempt = self.exchange.take();
         let (mechanism, principal) = match (&previous, &attempt) {
-            (Status::Revoked | Status::Ended, _) => return previous,
-            (Status::LoggedIn(sasl_session), _) => (
+            (LoginStatus::Revoked | LoginStatus::Ended, _) => return previous,
+            (LoginStatus::LoggedIn(sasl_session), _) => (
                 sasl_session.mechanism.name(),
                 Some(sasl_session.identity.principal.clone()),
             ),
-            (Status::Node(_), _) => (CERTIFICATE, Some(self.session.principal())),
-            (_, Some((mechanism, exchange))) => (mechanism.name(), exchange.claimed().cloned()),
-            (_, None) => (NONE, None),
+            (LoginStatus::Node(_), _) => (CERTIFICATE_MECHANISM, Some(self.session.principal())),
+            (_, Some((mechanism, exchange))) => {
+                (mechanism.name(), exchange.claimed_principal().cloned())
+            }
+            (_, None) => (NO_MECHANISM, None),
         };
         self.record(mechanism, principal.as_ref(), Some(reason));
         previous
@@ -407,7 +443,7 @@ impl Login {
         refusal: Option<&str>,
     ) {
         let peer = self.session.peer();
-        self.logins.record(Event {
+        self.logins.record(LoginEvent {
             peer,
             mechanism,
             principal,
@@ -416,55 +452,59 @@ impl Login {
     }
 }
 
-impl Reviewed for Login {
-    fn review(&self, now: Monotonic) {
+impl Revalidate for ConnectionLogin {
+    fn revalidate(&self, now: Monotonic) {
         let broker = &self.logins.broker;
         let reason = match &mut *self.status.borrow_mut() {
-            Status::Waiting { due: deadline, .. } if *deadline <= now => "no login in time",
-            Status::LoggedIn(sasl_session)
-                if self.ends_at_expiry && sasl_session.expires.is_some_and(|expiry| expiry <= now) =>
+            LoginStatus::Waiting { deadline, .. } if *deadline <= now => "no login in time",
+            LoginStatus::LoggedIn(sasl_session)
+                if self.ends_at_expiry
+                    && sasl_session.expires_at.is_some_and(|expiry| expiry <= now) =>
             {
                 "the session has expired"
             }
             // A client that has just changed its own password is spared for one sweep, because
             // tools send one request per mechanism.
-            Status::LoggedIn(_) if self.session.password().take_own_change() => return,
-            Status::LoggedIn(sasl_session) => {
+            LoginStatus::LoggedIn(_) if self.session.credential().take_own_change() => return,
+            LoginStatus::LoggedIn(sasl_session) => {
                 if !broker.image(|image| sasl_session.is_revoked(image)) {
                     return;
                 }
                 "the user was deleted, or has a new password"
             }
-            Status::Node(member) if !broker.image(|image| is_member(image, *member)) => {
+            LoginStatus::Node(member) if !broker.image(|image| is_member(image, *member)) => {
                 "the certificate's node has left the cluster"
             }
-            Status::Revoked => return self.expelled.notify(),
+            LoginStatus::Revoked => return self.expelled.notify(),
             _ => return,
         };
         self.end(reason);
-        self.status.replace(Status::Revoked);
+        self.status.replace(LoginStatus::Revoked);
     }
 }
 
-impl Proof {
+impl AuthenticatedSession {
     /// Returns whether the client may log in again now: the session must have an expiry, and the
     /// last re-authentication must not be too recent.
-    fn may_renew/*>may_reauthenticate*/(&self, now: Monotonic) -> bool {
-        self.expires.is_some() && self.renewed.is_none_or(|last| now.since(last) >= RENEW_EVERY)
+    fn may_reauthenticate(&self, now: Monotonic) -> bool {
+        self.expires_at.is_some()
+            && self
+                .last_reauth_at
+                .is_none_or(|last| now.since(last) >= REAUTH_INTERVAL_MIN)
     }
 
     /// Returns whether the user was deleted or has a new password. Checks only if the users have
     /// changed since the last call.
-    fn is_revoked(&mut self, image: &Image) -> bool {
+    fn is_revoked(&mut self, image: &MetadataImage) -> bool {
         let revision = image.users().revision();
-        std::mem::replace(&mut self.revision, revision) != revision
+        std::mem::replace(&mut self.users_revision, revision) != revision
             && self.identity.is_revoked(&ImageUsers(image))
     }
 }
 
 /// Returns whether a certificate's node is still in the cluster, with the same incarnation. The
 /// certificate of a removed or replaced node stays valid until it expires.
-fn is_member(image: &Image, member: Membership) -> bool {
+fn is_member(image: &MetadataImage, member: CertifiedMember) -> bool {
     image
         .node(member.node)
         .is_some_and(|node| node.incarnation == member.incarnation)

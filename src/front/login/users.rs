@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 
 use corelog_auth::{
-    Credential, ExposeSecret, Hash, ITERATIONS_MIN, Identity, SALT_BYTES, SecretString, Users,
+    AuthenticatedUser, ExposeSecret, ITERATIONS_MIN, SALT_BYTES, ScramHash, SecretString,
+    StoredCredential, UserStore,
 };
 use corelog_base::CollectTree;
-use corelog_cluster::{Credential as Stored, Image, ScramMechanism, StoredLogin, TWIN_SALT_BYTES};
+use corelog_cluster::{
+    MetadataImage, ScramMechanism, StoredLogin, TWIN_SALT_BYTES, UserCredential as Stored,
+};
 
 const _: () = assert!(SALT_BYTES == TWIN_SALT_BYTES);
 
 /// Looks up users directly in the metadata image, for logins on a core.
-pub(super) struct ImageUsers<'i>(pub(super) &'i Image);
+pub(super) struct ImageUsers<'i>(pub(super) &'i MetadataImage);
 
 /// A copy of the metadata's users, for logins on the housekeeping thread. The keys themselves are
 /// shared with the image.
@@ -26,26 +29,26 @@ pub(super) struct UsersSnapshot {
 
 /// Derives the credentials to store for a password, one per SCRAM mechanism. This takes
 /// milliseconds.
-pub fn stored_credentials/*>derive_stored_credentials*/(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
+pub fn derive_stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
     let stored = |hash| {
-        let keys = Credential::derive(hash, password, salt, ITERATIONS_MIN);
+        let keys = StoredCredential::derive(hash, password, salt, ITERATIONS_MIN);
         Stored::new(
-            mechanism(hash),
+            scram_mechanism(hash),
             keys.iterations,
             salt,
             &keys.stored_key,
             &keys.server_key,
         )
     };
-    Hash::ALL.map(stored).into()
+    ScramHash::ALL.map(stored).into()
 }
 
 impl ImageUsers<'_> {
     /// Returns the stored credential with which `identity` has logged in, or `None` if it is not a
     /// stored user. The identity must not be revoked.
-    pub(super) fn login/*>stored_login*/(&self, identity: &Identity) -> Option<StoredLogin> {
+    pub(super) fn stored_login(&self, identity: &AuthenticatedUser) -> Option<StoredLogin> {
         let name = identity.principal.name();
-        let mechanism = mechanism(identity.hash()?);
+        let mechanism = scram_mechanism(identity.credential_hash()?);
         Some(StoredLogin {
             credential: self.0.users().credential(name, mechanism)?.clone(),
             is_cleartext: identity.is_cleartext,
@@ -53,22 +56,22 @@ impl ImageUsers<'_> {
     }
 }
 
-impl Users for ImageUsers<'_> {
+impl UserStore for ImageUsers<'_> {
     fn are_known(&self) -> bool {
         self.0.are_users_known()
     }
 
-    fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
-        find(self.0.users().of(name), hash)
+    fn credential(&self, name: &str, hash: ScramHash) -> Option<StoredCredential> {
+        find_credential(self.0.users().credentials_of(name), hash)
     }
 
-    fn newest(&self, name: &str) -> Option<Hash> {
-        newest(self.0.users().of(name))
+    fn newest_hash(&self, name: &str) -> Option<ScramHash> {
+        newest_hash(self.0.users().credentials_of(name))
     }
 
-    fn example(&self, hash: Hash) -> Option<Credential> {
-        let mut users = self.0.users().iter().take(EXAMPLES_MAX);
-        users.find_map(|(_, stored)| find(stored, hash))
+    fn decoy_template(&self, hash: ScramHash) -> Option<StoredCredential> {
+        let mut users = self.0.users().iter().take(EXAMPLE_SEARCH_USERS_MAX);
+        users.find_map(|(_, stored)| find_credential(stored, hash))
     }
 
     /// Returns the cluster id, which no listener with SASL reveals before the login.
@@ -79,11 +82,11 @@ impl Users for ImageUsers<'_> {
 
 /// The most users that are searched for an example credential, which an unknown user's fake one
 /// imitates. The search runs at each login.
-const EXAMPLES_MAX/*>EXAMPLE_SEARCH_USERS_MAX*/: usize = 64;
+const EXAMPLE_SEARCH_USERS_MAX: usize = 64;
 
 impl UsersSnapshot {
     /// Copies the users and their credentials from the metadata.
-    pub(super) fn of/*>from_image*/(image: &Image) -> Self {
+    pub(super) fn from_image(image: &MetadataImage) -> Self {
         let users = image.users().iter();
         Self {
             by_name: users
@@ -95,24 +98,24 @@ impl UsersSnapshot {
     }
 }
 
-impl Users for UsersSnapshot {
+impl UserStore for UsersSnapshot {
     fn are_known(&self) -> bool {
         self.are_known
     }
 
-    fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
-        find(self.by_name.get(name)?, hash)
+    fn credential(&self, name: &str, hash: ScramHash) -> Option<StoredCredential> {
+        find_credential(self.by_name.get(name)?, hash)
     }
 
-    fn newest(&self, name: &str) -> Option<Hash> {
-        newest(self.by_name.get(name)?)
+    fn newest_hash(&self, name: &str) -> Option<ScramHash> {
+        newest_hash(self.by_name.get(name)?)
     }
 
-    fn example(&self, hash: Hash) -> Option<Credential> {
+    fn decoy_template(&self, hash: ScramHash) -> Option<StoredCredential> {
         self.by_name
             .values()
-            .take(EXAMPLES_MAX)
-            .find_map(|stored| find(stored, hash))
+            .take(EXAMPLE_SEARCH_USERS_MAX)
+            .find_map(|stored| find_credential(stored, hash))
     }
 
     fn decoy_key(&self) -> [u8; 16] {
@@ -121,24 +124,24 @@ impl Users for UsersSnapshot {
 }
 
 /// Returns the SCRAM mechanism that uses `hash`.
-fn mechanism/*>scram_mechanism*/(hash: Hash) -> ScramMechanism {
+fn scram_mechanism(hash: ScramHash) -> ScramMechanism {
     match hash {
-        Hash::Sha256 => ScramMechanism::Sha256,
-        Hash::Sha512 => ScramMechanism::Sha512,
+        ScramHash::Sha256 => ScramMechanism::Sha256,
+        ScramHash::Sha512 => ScramMechanism::Sha512,
     }
 }
 
 /// Returns the hash function of the credential that was set last.
-fn newest/*>newest_hash*/(stored: &[Stored]) -> Option<Hash> {
-    Hash::from_number(stored.first()?.mechanism().number())
+fn newest_hash(stored: &[Stored]) -> Option<ScramHash> {
+    ScramHash::from_mechanism_code(stored.first()?.mechanism().number())
 }
 
 /// Returns a copy of the user's credential for `hash`, if there is one.
-fn find/*>find_credential*/(stored: &[Stored], hash: Hash) -> Option<Credential> {
+fn find_credential(stored: &[Stored], hash: ScramHash) -> Option<StoredCredential> {
     let credential = stored
         .iter()
-        .find(|candidate| candidate.mechanism() == mechanism(hash))?;
-    Some(Credential {
+        .find(|candidate| candidate.mechanism() == scram_mechanism(hash))?;
+    Some(StoredCredential {
         iterations: credential.iterations(),
         salt: credential.salt().to_vec(),
         stored_key: credential.stored_key().expose_secret().to_vec(),

@@ -5,52 +5,52 @@ use std::rc::Rc;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::HelloResponse;
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
-use corelog_wire::native::{Api, Header, Message, View};
+use corelog_wire::native::{Api, FrameView, Message, NativeHeader};
 
-use super::call::reply;
-use super::door::limits;
-use super::handlers::hello::{login_response, no_login, ranges};
-use crate::connection::{Frame, Reply};
-use crate::login::{Dialect, Login, Refusal, Route, Step};
+use super::call::encode_reply;
+use super::handlers::hello::{login_response, supported_versions, unexpected_login_response};
+use super::listener::request_limits;
+use crate::connection::{Reply, RequestFrame};
+use crate::login::{ConnectionLogin, LoginError, LoginProtocol, LoginRoute, SaslStep};
 
 /// Recognizes and answers the login requests of the native protocol.
 #[derive(Default)]
 pub(super) struct NativeLogin;
 
-impl Dialect for NativeLogin {
+impl LoginProtocol for NativeLogin {
     const HAS_STREAMS: bool = true;
 
-    fn route(&self, login: &Rc<Login>, frame: Frame) -> Route {
+    fn route(&self, login: &Rc<ConnectionLogin>, frame: RequestFrame) -> LoginRoute {
         // The frame's length was already checked when it was read.
-        let Ok(header) = Header::parse(&frame.bytes, limits(u32::MAX)) else {
-            return Route::Handler(frame);
+        let Ok(header) = NativeHeader::parse(&frame.bytes, request_limits(u32::MAX)) else {
+            return LoginRoute::Handler(frame);
         };
         if (header.api, header.version, header.flags)
             == (Api::Hello.number(), LoginRequest::VERSION, 0)
         {
-            return Route::Answer(Box::pin(answer(Rc::clone(login), header, frame)));
+            return LoginRoute::Respond(Box::pin(handle_login(Rc::clone(login), header, frame)));
         }
         if login.has_logged_in() {
-            return Route::Handler(frame);
+            return LoginRoute::Handler(frame);
         }
         let login = Rc::clone(login);
-        Route::Answer(Box::pin(async move {
-            login.turn_away();
-            reply(header.correlation, &login_required(), Vec::new())
+        LoginRoute::Respond(Box::pin(async move {
+            login.reject_unauthenticated();
+            encode_reply(header.correlation, &login_required_response(), Vec::new())
         }))
     }
 }
 
 /// Builds the error response to a request before the login. It is a Hello of version 1, which every
 /// client can read, and reveals nothing about the node or its cluster.
-fn login_required/*>login_required_response*/() -> HelloResponse {
+fn login_required_response() -> HelloResponse {
     HelloResponse {
         error: ErrorCode::SASL_AUTHENTICATION_FAILED.0,
         message: "this listener requires a login: give the client credentials (corelog-native has them since 0.2.0)"
             .into(),
         node: -1,
         cluster: [0; 16],
-        ranges: ranges(),
+        ranges: supported_versions(),
         host: String::new(),
         ports: Vec::new(),
         core: 0,
@@ -60,45 +60,53 @@ fn login_required/*>login_required_response*/() -> HelloResponse {
 }
 
 /// Handles one login request, and returns the next SASL token or the error.
-async fn answer/*>handle_login*/(login: Rc<Login>, header: Header, frame: Frame) -> Reply {
-    let view = View::of(header, &frame.bytes).ok();
+async fn handle_login(
+    login: Rc<ConnectionLogin>,
+    header: NativeHeader,
+    frame: RequestFrame,
+) -> Reply {
+    let view = FrameView::from_frame(header, &frame.bytes).ok();
     let step = match view
         .as_ref()
         .and_then(|view| view.read::<LoginRequest>().ok())
     {
-        Some(request) => step(&login, &request.mechanism, &request.token).await,
-        None => Err(login.out_of_turn().await),
+        Some(request) => process_token(&login, &request.mechanism, &request.token).await,
+        None => Err(login.fail_unexpected_request().await),
     };
     let response = match step {
-        Ok(Step { token, lifetime_ms }) => LoginResponse {
+        Ok(SaslStep { token, lifetime_ms }) => LoginResponse {
             token,
             lifetime_ms,
             ..login_response(ErrorCode::NONE, "")
         },
-        Err(Refusal::Needless) => no_login(),
-        Err(Refusal::Mechanism) => LoginResponse {
+        Err(LoginError::AlreadyLoggedIn) => unexpected_login_response(),
+        Err(LoginError::UnsupportedMechanism) => LoginResponse {
             mechanisms: login.mechanisms().map(str::to_owned).collect(),
             ..login_response(
                 ErrorCode::UNSUPPORTED_SASL_MECHANISM,
                 "this mechanism can't be used here",
             )
         },
-        Err(Refusal::Credentials(message)) => {
+        Err(LoginError::InvalidCredentials(message)) => {
             login_response(ErrorCode::SASL_AUTHENTICATION_FAILED, &message)
         }
-        Err(Refusal::OutOfTurn | Refusal::Unavailable) => return Reply::Close,
+        Err(LoginError::UnexpectedRequest | LoginError::Unavailable) => return Reply::Close,
     };
-    reply(header.correlation, &response, Vec::new())
+    encode_reply(header.correlation, &response, Vec::new())
 }
 
 /// Passes a token to the SASL exchange. First begins an exchange, unless one with this mechanism is
 /// in progress.
-async fn step/*>process_token*/(login: &Login, mechanism: &str, token: &[u8]) -> Result<Step, Refusal> {
+async fn process_token(
+    login: &ConnectionLogin,
+    mechanism: &str,
+    token: &[u8],
+) -> Result<SaslStep, LoginError> {
     if login
-        .running()
+        .mechanism_in_progress()
         .is_none_or(|running| running.name() != mechanism)
     {
-        login.begin(mechanism).await?;
+        login.begin_exchange(mechanism).await?;
     }
-    login.step(token).await
+    login.handle_token(token).await
 }

@@ -8,18 +8,18 @@
 //! Archives are validated and read in place, and batches are split from their frame without a copy.
 //! It makes no decisions about records.
 
-mod board/*>route_cache*/;
 mod call;
 mod context;
-mod door/*>listener*/;
 mod handlers;
+mod listener;
 mod login;
-mod needs/*>required_acls*/;
 mod recovering;
-mod requests/*>service*/;
+mod required_acls;
+mod route_cache;
 mod routes;
+mod service;
 mod subscriptions;
 
-pub use context::Address;
-pub use door::open;
-pub use recovering::Recovering;
+pub use context::NativeAddress;
+pub use listener::open;
+pub use recovering::NativeRecoveryListener;

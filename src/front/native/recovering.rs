@@ -9,66 +9,76 @@ use corelog_cluster::ClusterId;
 use corelog_rt::{Listener, Runtime};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::HelloResponse;
-use corelog_wire::native::{Header, Outbound, PREFIX_BYTES, View};
+use corelog_wire::native::{FrameView, NativeHeader, Outbound, PREFIX_BYTES};
 
-use super::context::Address;
-use super::door::limits;
-use super::handlers::hello::ranges;
-use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
+use super::context::NativeAddress;
+use super::handlers::hello::supported_versions;
+use super::listener::request_limits;
+use crate::recovering::{FRAME_BYTES_MAX, RecoveryResponder, serve_during_recovery};
 use crate::tls::ListenerTls;
 
 /// Answers native clients with a retriable error while the node recovers its logs.
 #[derive(Clone)]
-pub struct Recovering/*>NativeRecoveryListener*/ {
+pub struct NativeRecoveryListener {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// The number of cores, each of which has a port.
     pub cores: u16,
     /// The address that is advertised to clients.
-    pub address: Address,
+    pub address: NativeAddress,
     /// How long a client may take to send its next frame, and to receive the response.
     pub wait: Duration,
     pub tls: Option<ListenerTls>,
 }
 
-impl Recovering {
+impl NativeRecoveryListener {
     /// Serves the port of one core until the future is dropped, which also closes all its
     /// connections.
-    pub async fn answer/*>serve*/(self, rt: &Runtime, core: u16, listener: Listener) {
+    pub async fn serve(self, rt: &Runtime, core: u16, listener: Listener) {
         let tls = self.tls.clone();
         let wait = self.wait;
-        answer(rt, AtCore { of: self, core }, listener, tls, wait).await;
+        serve_during_recovery(
+            rt,
+            CoreRecoveryResponder {
+                listener: self,
+                core,
+            },
+            listener,
+            tls,
+            wait,
+        )
+        .await;
     }
 }
 
 /// Builds the responses for one core's port while the node recovers.
 #[derive(Clone)]
-struct AtCore/*>CoreRecoveryResponder*/ {
-    of/*>listener*/: Recovering,
+struct CoreRecoveryResponder {
+    listener: NativeRecoveryListener,
     /// The number of the core whose port is served.
     core: u16,
 }
 
-impl Answers for AtCore {
+impl RecoveryResponder for CoreRecoveryResponder {
     const PREFIX_BYTES: usize = PREFIX_BYTES;
 
     fn frame_bytes(&self, prefix: &[u8]) -> Option<usize> {
-        let header = Header::parse(prefix, limits(FRAME_BYTES_MAX as u32)).ok()?;
+        let header = NativeHeader::parse(prefix, request_limits(FRAME_BYTES_MAX as u32)).ok()?;
         Some(header.frame_bytes()).filter(|bytes| *bytes <= FRAME_BYTES_MAX)
     }
 
     fn reply(&self, frame: &[u8]) -> Option<Vec<Bytes>> {
-        let header = Header::parse(frame, limits(FRAME_BYTES_MAX as u32)).ok()?;
-        if header.flags != 0 || View::of(header, frame).is_err() {
+        let header = NativeHeader::parse(frame, request_limits(FRAME_BYTES_MAX as u32)).ok()?;
+        if header.flags != 0 || FrameView::from_frame(header, frame).is_err() {
             return None;
         }
-        let listener = &self.of;
+        let listener = &self.listener;
         let response = HelloResponse {
             error: ErrorCode::LEADER_NOT_AVAILABLE.0,
             message: "this node is recovering".into(),
             node: listener.node.0,
             cluster: listener.cluster.0,
-            ranges: ranges(),
+            ranges: supported_versions(),
             host: listener.address.host.clone(),
             ports: listener.address.ports(listener.cores),
             core: self.core,
@@ -89,12 +99,12 @@ mod tests {
 
     use super::*;
 
-    fn recovering() -> Recovering {
-        Recovering {
+    fn recovering() -> NativeRecoveryListener {
+        NativeRecoveryListener {
             cluster: ClusterId::from_random([9; 16]),
             node: NodeId(4),
             cores: 2,
-            address: Address {
+            address: NativeAddress {
                 host: "broker.test".into(),
                 port: 9192,
             },
@@ -104,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn whatever_is_asked_clients_are_told_to_come_again/*>every_request_gets_a_retriable_error*/() {
+    async fn every_request_gets_a_retriable_error() {
         let rt = &Runtime::housekeeping();
         let listener = rt
             .listen(SocketAddr::from(([127, 0, 0, 1], 0)))
@@ -112,7 +122,7 @@ mod tests {
             .unwrap();
         let address = listener.local_addr().unwrap();
         let _server =
-            corelog_rt::Task::spawn(rt, async |rt| recovering().answer(rt, 1, listener).await);
+            corelog_rt::Task::spawn(rt, async |rt| recovering().serve(rt, 1, listener).await);
         let mut stream = TcpStream::connect(address).await.unwrap();
         for correlation in [5, 6] {
             let request = MetadataRequest {
@@ -123,16 +133,19 @@ mod tests {
             stream.write_all(&frame).await.unwrap();
             let mut head = vec![0; PREFIX_BYTES];
             stream.read_exact(&mut head).await.unwrap();
-            let header = Header::parse(&head, limits(0)).unwrap();
+            let header = NativeHeader::parse(&head, request_limits(0)).unwrap();
             assert_eq!(
                 (header.api, header.version, header.correlation),
                 (1, 1, correlation)
             );
             head.resize(header.frame_bytes(), 0);
             stream.read_exact(&mut head[PREFIX_BYTES..]).await.unwrap();
-            let view = View::of(header, &head).unwrap();
+            let view = FrameView::from_frame(header, &head).unwrap();
             let response = view.read::<HelloResponse>().unwrap();
-            assert_eq!((response.error.to_native(), response.core.to_native()), (5, 1));
+            assert_eq!(
+                (response.error.to_native(), response.core.to_native()),
+                (5, 1)
+            );
             assert_eq!(response.node, 4);
         }
         // An invalid frame closes the connection.

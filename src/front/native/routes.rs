@@ -3,21 +3,25 @@
 
 use corelog_base::{ColdSort, TopicId};
 use corelog_broker::{Broker, Leadership, PartitionKey};
-use corelog_cluster::{Image, core_of};
+use corelog_cluster::{MetadataImage, core_of};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::Partition;
 use corelog_wire::native::v2::{Node, Topic};
 
-use super::context::Address;
+use super::context::NativeAddress;
 
 /// Returns all nodes with their native addresses, sorted by id. This node gets `local_address`,
 /// which may not be in the metadata yet.
-pub(super) fn nodes(broker: &Broker, local_address: &Address) -> Vec<Node> {
+pub(super) fn nodes(broker: &Broker, local_address: &NativeAddress) -> Vec<Node> {
     let mut nodes: Vec<Node> = broker.image(|image| {
         let peers = image.nodes().filter(|node| node.id != broker.node());
         let peers = peers.map(|node| Node {
             id: node.id.0,
-            host: node.native.as_ref().map_or("", |address| &address.host).to_owned(),
+            host: node
+                .native
+                .as_ref()
+                .map_or("", |address| &address.host)
+                .to_owned(),
             port: node.native.as_ref().map_or(0, |address| address.port),
             cores: node.cores,
             is_up: true,
@@ -28,14 +32,14 @@ pub(super) fn nodes(broker: &Broker, local_address: &Address) -> Vec<Node> {
     // their connections to healthy nodes.
     if !broker.is_cut_off() {
         for node in &mut nodes {
-            node.is_up = broker.is_up(corelog_base::NodeId(node.id));
+            node.is_up = broker.is_node_up(corelog_base::NodeId(node.id));
         }
     }
     nodes.push(Node {
         id: broker.node().0,
         host: local_address.host.clone(),
         port: local_address.port,
-        cores: broker.cores(),
+        cores: broker.core_count(),
         is_up: true,
     });
     nodes.cold_sort_by_key(|node| node.id);
@@ -45,7 +49,7 @@ pub(super) fn nodes(broker: &Broker, local_address: &Address) -> Vec<Node> {
 /// Returns a topic with the leading node and core of each partition, or `None` if there is no such
 /// topic.
 pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
-    let leaders = broker.leaders_of(id);
+    let leaders = broker.topic_leaders(id);
     broker.image(|image| {
         let topic = image.topic(id)?;
         let partitions = topic.partitions().iter().zip(leaders);
@@ -53,7 +57,11 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
             index: partition.index.0,
             leader: leadership.leader.map_or(-1, |node| node.0),
             epoch: leadership.epoch.0,
-            core: core_of(partition.group, cores(broker, image, leadership)).0,
+            core: core_of(
+                partition.group,
+                leader_core_count(broker, image, leadership),
+            )
+            .0,
         });
         Some(Topic {
             name: topic.name.clone(),
@@ -69,7 +77,11 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
 }
 
 /// Returns the node and the core that lead a partition, or `None` if it has no leader that is up.
-pub(super) fn leader(broker: &Broker, local_address: &Address, key: PartitionKey) -> Option<(Node, u16)> {
+pub(super) fn leader(
+    broker: &Broker,
+    local_address: &NativeAddress,
+    key: PartitionKey,
+) -> Option<(Node, u16)> {
     let leader = broker.route(key).leadership.leader?;
     let mut nodes = nodes(broker, local_address).into_iter();
     let node = nodes.find(|node| node.id == leader.0 && node.is_up)?;
@@ -80,7 +92,7 @@ pub(super) fn leader(broker: &Broker, local_address: &Address, key: PartitionKey
 }
 
 /// Builds a topic's error entry, which reveals nothing but the requested name.
-pub(super) fn failed/*>topic_error*/(name: &str, code: ErrorCode) -> Topic {
+pub(super) fn topic_error(name: &str, code: ErrorCode) -> Topic {
     Topic {
         name: name.to_owned(),
         id: TopicId::ZERO.0,
@@ -92,9 +104,9 @@ pub(super) fn failed/*>topic_error*/(name: &str, code: ErrorCode) -> Topic {
 }
 
 /// Returns the number of cores of a partition's leader, or of this node if there is no leader.
-fn cores/*>leader_core_count*/(broker: &Broker, image: &Image, leadership: Leadership) -> u16 {
+fn leader_core_count(broker: &Broker, image: &MetadataImage, leadership: Leadership) -> u16 {
     match leadership.leader.filter(|node| *node != broker.node()) {
         Some(peer) => image.node(peer).map_or(1, |node| node.cores.max(1)),
-        None => broker.cores(),
+        None => broker.core_count(),
     }
 }

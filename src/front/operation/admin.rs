@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
-use corelog_cluster::{Error as PlanError, Kind, TopicSpec, check_topic_name};
+use corelog_cluster::{Error as PlanError, ErrorKind, TopicSpec, check_topic_name};
 use corelog_wire::kafka::ErrorCode;
 
-use super::changes::{self, Changes};
-use super::error::code;
-use super::mutations::admit_automatic_topic;
-use super::rights::Rights;
-use crate::access::Needs;
-use crate::quota::Admission;
+use super::authorizer::Authorizer;
+use super::change_log::{self, PendingChangeLog};
+use super::error::broker_error_code;
+use super::mutations::admit_auto_created_topic;
+use crate::access::RequiredAcls;
+use crate::quota::QuotaAdmission;
 
 /// How long a request waits for the automatic creation of a topic. The client retries afterwards.
-const CREATE_WAIT_MAX/*>AUTO_CREATE_TIMEOUT*/: Duration = Duration::from_secs(10);
+const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends a metadata change to the controller, and logs who has changed what. The caller must have
 /// checked the ACLs.
 ///
 /// Returns one outcome for each of the request's `part_count` parts. Sends nothing if there are no
 /// parts.
-pub async fn admin/*>change_metadata*/<T>(
-    authorizer: &Rights<'_>,
+pub async fn change_metadata<T>(
+    authorizer: &Authorizer<'_>,
     request: AdminRequest,
     timeout: Duration,
     part_count: usize,
@@ -33,15 +33,15 @@ pub async fn admin/*>change_metadata*/<T>(
         return Vec::new();
     }
     let broker = authorizer.broker;
-    let descriptions = broker.image(|image| changes::of_admin(image, &request));
-    let change_log = Changes::new(authorizer, descriptions);
-    let outcomes = match authorizer.ask_controller(request, timeout).await {
+    let descriptions = broker.image(|image| change_log::describe_request(image, &request));
+    let change_log = PendingChangeLog::new(authorizer, descriptions);
+    let outcomes = match authorizer.forward_to_controller(request, timeout).await {
         Ok(reply) => extract_outcomes(reply),
         Err(error) => std::iter::repeat_with(|| Err::<T, Error>(error.clone()))
             .take(part_count)
             .collect(),
     };
-    change_log.end(&outcomes);
+    change_log.log_outcomes(&outcomes);
     outcomes
 }
 
@@ -49,7 +49,7 @@ pub async fn admin/*>change_metadata*/<T>(
 ///
 /// # Panics
 /// If the reply is not [`AdminReply::Done`].
-pub fn done/*>expect_done*/(reply: AdminReply) -> Outcomes<()> {
+pub fn expect_done(reply: AdminReply) -> Outcomes<()> {
     match reply {
         AdminReply::Done(outcomes) => outcomes,
         _ => unreachable!("unexpected reply to a metadata change"),
@@ -61,19 +61,19 @@ pub fn done/*>expect_done*/(reply: AdminReply) -> Outcomes<()> {
 ///
 /// Returns for each topic the error to report if it still doesn't exist. The map is empty if
 /// automatic creation is disabled.
-pub(crate) async fn create_missing/*>auto_create_topics*/<'n>(
-    authorizer: &Rights<'_>,
+pub(crate) async fn auto_create_topics<'n>(
+    authorizer: &Authorizer<'_>,
     names: impl Iterator<Item = &'n str>,
 ) -> BTreeMap<&'n str, ErrorCode> {
     let broker = authorizer.broker;
-    let authorizer = authorizer.needing(Needs::CREATE);
+    let authorizer = authorizer.requiring(RequiredAcls::CREATE);
     let mut errors = BTreeMap::new();
     if !broker.image(|image| image.broker_settings().auto_create_topics) {
         return errors;
     }
     let mut missing: BTreeMap<&str, ErrorCode> = BTreeMap::new();
     for name in names {
-        if let Err(denied) = authorizer.topic(name) {
+        if let Err(denied) = authorizer.authorize_topic(name) {
             errors.insert(name, denied.code());
             continue;
         }
@@ -86,38 +86,41 @@ pub(crate) async fn create_missing/*>auto_create_topics*/<'n>(
     }
     // Topics beyond the quota keep the retriable error, so the client requests them again.
     let account = authorizer.session.account();
-    let is_beyond_quota = || admit_automatic_topic(broker, account) == Admission::Refused;
+    let is_beyond_quota = || admit_auto_created_topic(broker, account) == QuotaAdmission::Refused;
     errors.extend(missing.extract_if(.., |_, _| is_beyond_quota()));
     if missing.is_empty() {
         return errors;
     }
     let topics = missing
         .keys()
-        .map(|name| broker.image(|image| TopicSpec::by_default(image, name)));
+        .map(|name| broker.image(|image| TopicSpec::with_defaults(image, name)));
     let request = AdminRequest::CreateTopics {
         topics: topics.collect(),
         validate_only: false,
     };
-    let descriptions = broker.image(|image| changes::of_admin(image, &request));
-    let change_log = Changes::new(&authorizer, descriptions);
-    match authorizer.ask_controller(request, CREATE_WAIT_MAX).await {
+    let descriptions = broker.image(|image| change_log::describe_request(image, &request));
+    let change_log = PendingChangeLog::new(&authorizer, descriptions);
+    match authorizer
+        .forward_to_controller(request, AUTO_CREATE_TIMEOUT)
+        .await
+    {
         Ok(AdminReply::Created(outcomes)) => {
-            change_log.end(&outcomes);
+            change_log.log_outcomes(&outcomes);
             for (error_code, outcome) in missing.values_mut().zip(outcomes) {
                 match outcome {
                     // Keep the retriable error, also if another connection is still creating the
                     // topic.
                     Ok(_)
                     | Err(Error::Cluster(PlanError {
-                        kind: Kind::TopicExists,
+                        kind: ErrorKind::TopicExists,
                         ..
                     })) => {}
-                    Err(error) => *error_code = code(&error),
+                    Err(error) => *error_code = broker_error_code(&error),
                 }
             }
         }
         Ok(_) => unreachable!("unexpected reply to the creation of topics"),
-        Err(error) => change_log.end::<()>(&vec![Err(error); missing.len()]),
+        Err(error) => change_log.log_outcomes::<()>(&vec![Err(error); missing.len()]),
     }
     errors.extend(missing);
     errors

@@ -7,12 +7,15 @@ use bytes::BytesMut;
 use corelog_base::{PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::PartitionKey;
 use corelog_cluster::{Compression, TopicSettings, is_internal};
-use corelog_record::{BatchHeader, Codec, Kind, Policy, recompress, refused_records, validate};
+use corelog_record::{
+    BatchHeader, Codec, ErrorKind, ValidationPolicy, recompress, record_errors,
+    validate_produced_batch,
+};
 use corelog_wire::kafka::ErrorCode;
 
-use super::Fault;
-use super::error::batch_code;
-use super::rights::Rights;
+use super::ApiError;
+use super::authorizer::Authorizer;
+use super::error::batch_error_code;
 
 /// A topic as a request identifies it: by name or by id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,44 +26,47 @@ pub(crate) enum TopicRef<'a> {
 
 /// Whether a client may send zstd batches. A client that is too old to read them may not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Zstd/*>ZstdSupport*/ {
-    Taken/*>Allowed*/,
+pub(crate) enum ZstdSupport {
+    Allowed,
     Refused,
 }
 
 /// The maximum number of invalid records that are reported for one batch. Even a small batch may
 /// have a million of them, and the whole batch fails either way.
-const RECORDS_NAMED_MAX/*>RECORD_ERRORS_MAX*/: usize = 100;
+const RECORD_ERRORS_MAX: usize = 100;
 
 /// The reason why a produced batch is rejected, with the records that caused it.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusal/*>BatchRejection*/ {
-    pub(crate) fault/*>error*/: Fault,
+pub(crate) struct BatchRejection {
+    pub(crate) error: ApiError,
     /// The index in the batch and the reason for each of the first invalid records.
-    pub(crate) records/*>record_errors*/: Vec<(i32, &'static str)>,
+    pub(crate) record_errors: Vec<(i32, &'static str)>,
 }
 
-impl From<Fault> for Refusal {
-    fn from(api_error: Fault) -> Self {
+impl From<ApiError> for BatchRejection {
+    fn from(api_error: ApiError) -> Self {
         Self {
-            fault: api_error,
-            records: Vec::new(),
+            error: api_error,
+            record_errors: Vec::new(),
         }
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for BatchRejection {
     fn from(code: ErrorCode) -> Self {
-        Fault::from(code).into()
+        ApiError::from(code).into()
     }
 }
 
-impl From<corelog_record::Error> for Refusal {
+impl From<corelog_record::Error> for BatchRejection {
     fn from(error: corelog_record::Error) -> Self {
         let record = error.record.and_then(|record| i32::try_from(record).ok());
         Self {
-            fault: Fault::new(batch_code(error.kind), error.to_string()),
-            records: record.map(|index| (index, error.context)).into_iter().collect(),
+            error: ApiError::new(batch_error_code(error.kind), error.to_string()),
+            record_errors: record
+                .map(|index| (index, error.context))
+                .into_iter()
+                .collect(),
         }
     }
 }
@@ -68,7 +74,7 @@ impl From<corelog_record::Error> for Refusal {
 /// A batch that has passed validation. It may be submitted once the maximum timestamp in `header`
 /// has been written to its bytes.
 #[derive(Debug)]
-pub(crate) struct Checked/*>ValidatedBatch*/ {
+pub(crate) struct ValidatedBatch {
     pub(crate) key: PartitionKey,
     pub(crate) header: BatchHeader,
     /// The batch in the topic's codec, if the producer has used another one.
@@ -76,30 +82,32 @@ pub(crate) struct Checked/*>ValidatedBatch*/ {
 }
 
 /// Validates the batches that one request produces to one topic.
-pub(crate) struct Rules/*>BatchValidator*/ {
+pub(crate) struct BatchValidator {
     topic: TopicId,
-    zstd: Zstd,
+    zstd: ZstdSupport,
     /// The topic's `max.message.bytes`.
     batch_bytes_max: usize,
     /// The checks of the records in a batch: keys, timestamps and decompressed size.
-    policy: Policy,
+    policy: ValidationPolicy,
     /// The codec in which the topic stores batches. `None` keeps the producer's codec.
-    codec/*>topic_codec*/: Option<Codec>,
+    topic_codec: Option<Codec>,
 }
 
-impl Rules {
+impl BatchValidator {
     /// Creates the validator for a topic. A decompressed batch may take at most
     /// `decompressed_bytes_max`.
     ///
     /// # Errors
     /// If the ACLs deny the write, or the topic is unknown or internal.
-    pub(crate) fn of/*>for_topic*/(
-        authorizer: &Rights<'_>,
+    pub(crate) fn for_topic(
+        authorizer: &Authorizer<'_>,
         topic: TopicRef<'_>,
-        zstd: Zstd,
+        zstd: ZstdSupport,
         decompressed_bytes_max: u32,
-    ) -> Result<Rules, Refusal> {
-        authorizer.topic_ref(topic).map_err(Fault::from)?;
+    ) -> Result<BatchValidator, BatchRejection> {
+        authorizer
+            .authorize_topic_ref(topic)
+            .map_err(ApiError::from)?;
         let broker = authorizer.broker;
         let now = broker.time_range();
         let decompressed_limit = decompressed_bytes_max as usize;
@@ -112,11 +120,13 @@ impl Rules {
             };
             if is_internal(&topic.name) {
                 let message = "clients may not write to internal topics";
-                return Err(Fault::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message).into());
+                return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message).into());
             }
-            let mut validator = Rules::new(topic.id, topic.settings(), zstd, now, decompressed_limit);
-            validator.policy.walk =
-                image.broker_settings().checks_compressed || topic.settings().append_time;
+            let mut validator =
+                BatchValidator::new(topic.id, topic.settings(), zstd, now, decompressed_limit);
+            validator.policy.check_compressed_records =
+                image.broker_settings().validates_compressed
+                    || topic.settings().uses_log_append_time;
             Ok(validator)
         })
     }
@@ -126,21 +136,22 @@ impl Rules {
     fn new(
         topic: TopicId,
         settings: &TopicSettings,
-        zstd: Zstd,
+        zstd: ZstdSupport,
         now: RangeInclusive<TimestampMs>,
         decompressed_bytes_max: usize,
-    ) -> Rules {
+    ) -> BatchValidator {
         let millis = |bound: Duration| i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
         // A topic with LogAppendTime replaces the timestamps, so it accepts any.
-        let bound = |bound: Option<Duration>| bound.filter(|_| !settings.append_time).map(millis);
+        let bound =
+            |bound: Option<Duration>| bound.filter(|_| !settings.uses_log_append_time).map(millis);
         let before = bound(settings.timestamp_before_max);
         let after = bound(settings.timestamp_after_max);
-        Rules {
+        BatchValidator {
             topic,
             zstd,
             batch_bytes_max: settings.message_bytes_max as usize,
-            policy: Policy {
-                walk: true,
+            policy: ValidationPolicy {
+                check_compressed_records: true,
                 keys_required: settings.cleanup.compact,
                 timestamp_min: TimestampMs(
                     before.map_or(i64::MIN, |ms| now.start().0.saturating_sub(ms)),
@@ -151,7 +162,7 @@ impl Rules {
                 decompressed_bytes_max: decompressed_bytes_max
                     .min(settings.decompressed_bytes_max as usize),
             },
-            codec: match settings.compression {
+            topic_codec: match settings.compression {
                 Compression::Producer => None,
                 Compression::Uncompressed => Some(Codec::None),
                 Compression::Gzip => Some(Codec::Gzip),
@@ -164,16 +175,21 @@ impl Rules {
 
     /// Checks that `bytes` is exactly one valid batch of format 2, and recompresses the batch if
     /// the topic requires another codec.
-    pub(crate) fn check/*>validate*/(&self, partition: i32, bytes: &[u8]) -> Result<Checked, Refusal> {
-        check_shape(bytes)?;
+    pub(crate) fn validate(
+        &self,
+        partition: i32,
+        bytes: &[u8],
+    ) -> Result<ValidatedBatch, BatchRejection> {
+        check_single_batch(bytes)?;
         self.check_size(bytes)?;
-        let header = validate(bytes, &self.policy).map_err(|error| self.refusal(bytes, error))?;
+        let header = validate_produced_batch(bytes, &self.policy)
+            .map_err(|error| self.build_rejection(bytes, error))?;
         let codec = header.attributes.codec()?;
-        if codec == Codec::Zstd && self.zstd == Zstd::Refused {
+        if codec == Codec::Zstd && self.zstd == ZstdSupport::Refused {
             let message = "zstd needs Produce version 7 or later";
-            return Err(Fault::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
+            return Err(ApiError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
-        let mut validated = Checked {
+        let mut validated = ValidatedBatch {
             key: PartitionKey {
                 topic: self.topic,
                 partition: PartitionIndex(partition),
@@ -181,9 +197,9 @@ impl Rules {
             header,
             recompressed: None,
         };
-        if let Some(topic_codec) = self.codec.filter(|topic_codec| *topic_codec != codec) {
+        if let Some(topic_codec) = self.topic_codec.filter(|topic_codec| *topic_codec != codec) {
             let batch = recompress(bytes, topic_codec, self.policy.decompressed_bytes_max)
-                .map_err(|error| self.refusal(bytes, error))?;
+                .map_err(|error| self.build_rejection(bytes, error))?;
             // The stored batch must be within the limit too, because consumers size their buffers
             // by it.
             self.check_size(&batch)?;
@@ -198,37 +214,37 @@ impl Rules {
 
     /// Converts a validation error to a rejection that lists the invalid records, so that the
     /// client can resend the others (KIP-467).
-    fn refusal/*>build_rejection*/(&self, bytes: &[u8], error: corelog_record::Error) -> Refusal {
-        if error.kind == Kind::TooLarge {
+    fn build_rejection(&self, bytes: &[u8], error: corelog_record::Error) -> BatchRejection {
+        if error.kind == ErrorKind::TooLarge {
             let message = format!(
                 "{error}: the limit is {} bytes, the smaller of max.decompressed.message.bytes and \
                  socket.request.max.bytes",
                 self.policy.decompressed_bytes_max
             );
-            return Fault::new(batch_code(error.kind), message).into();
+            return ApiError::new(batch_error_code(error.kind), message).into();
         }
-        let mut rejection = Refusal::from(error);
+        let mut rejection = BatchRejection::from(error);
         if error.record.is_some()
-            && let Ok(invalid_records) = refused_records(bytes, &self.policy, RECORDS_NAMED_MAX)
+            && let Ok(invalid_records) = record_errors(bytes, &self.policy, RECORD_ERRORS_MAX)
         {
             let record_errors = invalid_records.iter().filter_map(|error| {
                 let record = i32::try_from(error.record?).ok()?;
                 Some((record, error.context))
             });
-            rejection.records = record_errors.collect();
+            rejection.record_errors = record_errors.collect();
         }
         rejection
     }
 
     /// Rejects a batch that is larger than the topic's `max.message.bytes`.
-    fn check_size(&self, batch: &[u8]) -> Result<(), Refusal> {
+    fn check_size(&self, batch: &[u8]) -> Result<(), BatchRejection> {
         let bytes = batch.len();
         let bytes_max = self.batch_bytes_max;
         if bytes <= bytes_max {
             return Ok(());
         }
         let message = format!("the batch has {bytes} bytes, and max.message.bytes is {bytes_max}");
-        Err(Fault::new(ErrorCode::MESSAGE_TOO_LARGE, message).into())
+        Err(ApiError::new(ErrorCode::MESSAGE_TOO_LARGE, message).into())
     }
 }
 
@@ -236,16 +252,19 @@ impl Rules {
 ///
 /// It runs before the checksum is verified, so that these cases are not reported as
 /// CORRUPT_MESSAGE.
-fn check_shape/*>check_single_batch*/(bytes: &[u8]) -> Result<(), Refusal> {
+fn check_single_batch(bytes: &[u8]) -> Result<(), BatchRejection> {
     /// The magic byte of the only supported message format.
     const SUPPORTED_MAGIC: u8 = 2;
     /// The position of the magic byte, which is the same in message formats 0, 1 and 2.
-    const MAGIC_AT/*>MAGIC_POSITION*/: usize = 16;
-    let refuse = |message: &str| Err(Fault::new(ErrorCode::INVALID_RECORD, message).into());
+    const MAGIC_POSITION: usize = 16;
+    let refuse = |message: &str| Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
     if bytes.is_empty() {
         return refuse("a partition needs exactly one batch, and there is none");
     }
-    if bytes.get(MAGIC_AT).is_some_and(|magic| *magic < SUPPORTED_MAGIC) {
+    if bytes
+        .get(MAGIC_POSITION)
+        .is_some_and(|magic| *magic < SUPPORTED_MAGIC)
+    {
         return refuse("message formats 0 and 1 are not supported: upgrade the client");
     }
     if let Ok(first) = BatchHeader::parse(bytes) {
@@ -254,9 +273,9 @@ fn check_shape/*>check_single_batch*/(bytes: &[u8]) -> Result<(), Refusal> {
             return refuse("a partition needs exactly one batch, and there are more");
         }
         if let Err(error) = first.attributes.codec() {
-            debug_assert_eq!(error.kind, Kind::Codec);
+            debug_assert_eq!(error.kind, ErrorKind::Codec);
             let message = error.to_string();
-            return Err(Fault::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
+            return Err(ApiError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
     }
     Ok(())

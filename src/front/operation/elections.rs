@@ -16,22 +16,22 @@ use corelog_base::Monotonic;
 use corelog_broker::{Broker, Error, LEADER_WAIT_MAX, Outcomes, PartitionKey};
 
 /// The shortest pause between two checks of whether a delayed response can be sent.
-const LOOK_MIN/*>POLL_INTERVAL_MIN*/: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The time waited so far is divided by this to get the next pause. That makes about 40 retries at
 /// most.
-const LOOK_DIVISOR/*>BACKOFF_DIVISOR*/: u32 = 8;
+const BACKOFF_DIVISOR: u32 = 8;
 /// The maximum number of a request's parts that are retried. A request may name one partition a
 /// million times.
-const PARTS_MAX/*>RETRIED_PARTS_MAX*/: usize = 10_000;
+const RETRIED_PARTS_MAX: usize = 10_000;
 /// How long a liveness probe waits for each other node to reply or to be detected as down.
-const ROLL_CALL_MAX/*>PROBE_TIMEOUT*/: Duration = Duration::from_millis(50);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long probes are skipped after one has timed out. A node that hangs is detected as down
 /// within this time.
-const ROLL_CALL_PAUSE/*>PROBE_BACKOFF*/: Duration = Duration::from_secs(2);
+const PROBE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Whether the error means that the replica knows no leader, or has just been elected and is not
 /// ready.
-pub(crate) fn lacks_leader/*>is_leader_unknown*/(error: &Error) -> bool {
+pub(crate) fn is_leader_unknown(error: &Error) -> bool {
     matches!(error, Error::NotLeader { leader: None, .. })
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn lacks_leader/*>is_leader_unknown*/(error: &Error) -> bool {
 ///
 /// `key_of` receives the index and the error of a part, and returns its partition if a new leader
 /// would resolve that error. `retry` receives the indexes to retry, and returns their new outcomes.
-pub(crate) async fn outlast/*>retry_during_elections*/<T>(
+pub(crate) async fn retry_during_elections<T>(
     broker: &Broker,
     outcomes: &mut [Result<T, Error>],
     timeout: Duration,
@@ -51,14 +51,17 @@ pub(crate) async fn outlast/*>retry_during_elections*/<T>(
     let started = rt.now();
     let timeout = timeout.min(LEADER_WAIT_MAX);
     let should_retry = |index: usize, outcome: &Result<T, Error>| {
-        let key = outcome.as_ref().err().and_then(|error| key_of(index, error));
+        let key = outcome
+            .as_ref()
+            .err()
+            .and_then(|error| key_of(index, error));
         key.is_some_and(|key| broker.expects_leader(key))
     };
     let indexes = (0..outcomes.len()).filter(|index| should_retry(*index, &outcomes[*index]));
-    let mut indexes: Vec<usize> = indexes.take(PARTS_MAX).collect();
+    let mut indexes: Vec<usize> = indexes.take(RETRIED_PARTS_MAX).collect();
     while !indexes.is_empty() && rt.now().since(started) < timeout {
         let waited = rt.now().since(started);
-        let pause = LOOK_MIN.max(waited / LOOK_DIVISOR);
+        let pause = POLL_INTERVAL_MIN.max(waited / BACKOFF_DIVISOR);
         rt.sleep(pause.min(timeout.saturating_sub(waited))).await;
         for (index, outcome) in indexes.iter().zip(retry(&indexes).await) {
             outcomes[*index] = outcome;
@@ -69,7 +72,7 @@ pub(crate) async fn outlast/*>retry_during_elections*/<T>(
 
 /// Runs an offset query on the partitions' leaders, and retries it during elections. A new leader
 /// can reply once it knows what is committed.
-pub(crate) async fn ask_leaders/*>query_leaders*/<P: Clone, T>(
+pub(crate) async fn query_leaders<P: Clone, T>(
     broker: &Broker,
     parts: Vec<P>,
     key_of: fn(&P) -> PartitionKey,
@@ -77,13 +80,13 @@ pub(crate) async fn ask_leaders/*>query_leaders*/<P: Clone, T>(
 ) -> Outcomes<T> {
     let mut outcomes = query(parts.clone()).await;
     let key_of = |index: usize, error: &Error| {
-        let is_transient = lacks_leader(error) || matches!(error, Error::OffsetNotAvailable);
+        let is_transient = is_leader_unknown(error) || matches!(error, Error::OffsetNotAvailable);
         is_transient.then(|| key_of(&parts[index]))
     };
     let retry = async |indexes: &[usize]| {
         query(indexes.iter().map(|index| parts[*index].clone()).collect()).await
     };
-    outlast(broker, &mut outcomes, LEADER_WAIT_MAX, key_of, retry).await;
+    retry_during_elections(broker, &mut outcomes, LEADER_WAIT_MAX, key_of, retry).await;
     outcomes
 }
 
@@ -99,8 +102,13 @@ pub(crate) async fn await_leaders(broker: &Broker, keys: &[PartitionKey]) {
     };
     let mut leaders: Vec<_> = keys.iter().map(current_leader).collect();
     let key_of = |index: usize, _: &Error| Some(keys[index]);
-    let retry = async |indexes: &[usize]| indexes.iter().map(|index| current_leader(&keys[*index])).collect();
-    outlast(broker, &mut leaders, LEADER_WAIT_MAX, key_of, retry).await;
+    let retry = async |indexes: &[usize]| {
+        indexes
+            .iter()
+            .map(|index| current_leader(&keys[*index]))
+            .collect()
+    };
+    retry_during_elections(broker, &mut leaders, LEADER_WAIT_MAX, key_of, retry).await;
 }
 
 /// Probes the other nodes (a roll call), so that a response names no leader whose process ended
@@ -110,40 +118,43 @@ pub(crate) async fn await_leaders(broker: &Broker, keys: &[PartitionKey]) {
 /// its own socket has closed, and this node may detect the failure milliseconds later. Concurrent
 /// requests share a probe, so at most one is in flight.
 #[derive(Default)]
-pub(crate) struct RollCalls/*>LivenessProbe*/ {
+pub(crate) struct LivenessProbe {
     /// The start time of the last completed probe.
-    began/*>last_probe_start*/: Cell<Option<Monotonic>>,
+    last_probe_start: Cell<Option<Monotonic>>,
     /// The deadline of the probe in flight. A flag would stay set if the request that runs the
     /// probe were dropped.
-    busy_until/*>in_flight_until*/: Cell<Monotonic>,
+    in_flight_until: Cell<Monotonic>,
     /// The time until which probes are skipped, because one has timed out.
     paused_until: Cell<Monotonic>,
 }
 
-impl RollCalls {
+impl LivenessProbe {
     /// Waits until each other node has replied since this call or is known to be down. Waits for at
-    /// most twice [`ROLL_CALL_MAX`], and not at all if a recent probe has timed out.
-    pub(crate) async fn take/*>probe*/(&self, broker: &Broker) {
+    /// most twice [`PROBE_TIMEOUT`], and not at all if a recent probe has timed out.
+    pub(crate) async fn probe(&self, broker: &Broker) {
         let rt = broker.runtime();
         let requested_at = rt.now();
         loop {
             let now = rt.now();
-            let is_late = now.since(requested_at) > ROLL_CALL_MAX;
-            if is_late || now < self.paused_until.get() || self.began.get() >= Some(requested_at) {
+            let is_late = now.since(requested_at) > PROBE_TIMEOUT;
+            if is_late
+                || now < self.paused_until.get()
+                || self.last_probe_start.get() >= Some(requested_at)
+            {
                 return;
             }
             // Another request's probe is in flight. It only counts for this request if it started
             // after this call.
-            if now < self.busy_until.get() {
-                rt.sleep(LOOK_MIN).await;
+            if now < self.in_flight_until.get() {
+                rt.sleep(POLL_INTERVAL_MIN).await;
                 continue;
             }
-            self.busy_until.set(now + ROLL_CALL_MAX);
-            if !broker.call_roll(ROLL_CALL_MAX).await {
-                self.paused_until.set(rt.now() + ROLL_CALL_PAUSE);
+            self.in_flight_until.set(now + PROBE_TIMEOUT);
+            if !broker.roll_call(PROBE_TIMEOUT).await {
+                self.paused_until.set(rt.now() + PROBE_BACKOFF);
             }
-            self.began.set(Some(now));
-            self.busy_until.set(now);
+            self.last_probe_start.set(Some(now));
+            self.in_flight_until.set(now);
         }
     }
 }

@@ -3,40 +3,42 @@
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Error, Result};
-use corelog_cluster::{Action, Caller, Credential, PolicyRequest};
+use corelog_cluster::{CallerIdentity, PolicyRequest, ResourceAction, UserCredential};
 
-use super::rights::Rights;
-use crate::access::{Ground, Want};
+use super::authorizer::Authorizer;
+use crate::access::{AccessDecision, AclAction};
 
-impl Rights<'_> {
+impl Authorizer<'_> {
     /// Returns the client's identity for the controller's ACL check, or `None` if ACLs are not
     /// enforced.
-    pub fn caller(&self) -> Option<Caller> {
-        let viewer = self.session.viewer();
-        self.access.is_enforced().then(|| Caller {
-            needs_no_acl: self.access.privilege(&viewer).is_some(),
+    pub fn caller(&self) -> Option<CallerIdentity> {
+        let viewer = self.session.identity();
+        self.access.is_enforced().then(|| CallerIdentity {
+            bypasses_acls: self.access.acl_exemption(&viewer).is_some(),
             address: viewer.address.ip(),
             principal: viewer.principal,
-            login: self.session.password().login(),
+            login: self.session.credential().login(),
         })
     }
 
     /// Sends a request to the controller on behalf of the client. Each part that the controller
     /// denies is written to the audit log.
-    pub(super) async fn ask_controller/*>forward_to_controller*/(
+    pub(super) async fn forward_to_controller(
         &self,
         request: AdminRequest,
         timeout: Duration,
     ) -> Result<AdminReply> {
-        let actions = self.broker.image(|image| request.actions(image));
-        let own_change = self.own_change(&request);
+        let actions = self.broker.image(|image| request.required_actions(image));
+        let own_change = self.find_own_credential_change(&request);
         let reply = self
             .broker
             .admin(request.on_behalf_of(self.caller()), timeout)
             .await;
-        self.tell_refusals(&actions, &reply);
-        if let Some((_, credential)) = own_change.filter(|(part_index, _)| error_of(&reply, *part_index).is_none()) {
-            self.session.password().note_own_change(credential);
+        self.audit_controller_denials(&actions, &reply);
+        if let Some((_, credential)) =
+            own_change.filter(|(part_index, _)| part_error(&reply, *part_index).is_none())
+        {
+            self.session.credential().record_own_change(credential);
         }
         reply
     }
@@ -46,7 +48,10 @@ impl Rights<'_> {
     ///
     /// The credential can't be taken from a later image, which may have a password that somebody
     /// else has set to lock this client out.
-    fn own_change/*>find_own_credential_change*/(&self, request: &AdminRequest) -> Option<(usize, Credential)> {
+    fn find_own_credential_change(
+        &self,
+        request: &AdminRequest,
+    ) -> Option<(usize, UserCredential)> {
         let AdminRequest::Policy(PolicyRequest::AlterUsers(changes)) = request else {
             return None;
         };
@@ -56,33 +61,37 @@ impl Rights<'_> {
             .enumerate()
             .find(|(_, change)| change.name == principal.name())?;
         self.broker.image(|image| {
-            let mut credentials = change.set.iter().chain(image.users().of(&change.name));
-            let remaining = credentials.find(|credential| !change.delete.contains(&credential.mechanism()))?;
+            let mut credentials = change
+                .set
+                .iter()
+                .chain(image.users().credentials_of(&change.name));
+            let remaining =
+                credentials.find(|credential| !change.delete.contains(&credential.mechanism()))?;
             Some((part_index, remaining.clone()))
         })
     }
 
     /// Writes an audit line for each part of a request that the controller has denied.
-    fn tell_refusals/*>audit_controller_denials*/(&self, parts: &[Vec<Action>], reply: &Result<AdminReply>) {
+    fn audit_controller_denials(&self, parts: &[Vec<ResourceAction>], reply: &Result<AdminReply>) {
         // Reset the suppression of repeated lines. Otherwise this node's own decision on the same
         // resource would hide the denial.
-        self.session.grants(|grants| grants.begin_request());
+        self.session.with_grants(|grants| grants.begin_request());
         for (part_index, actions) in parts.iter().enumerate() {
-            let is_forbidden = error_of(reply, part_index).is_some_and(Error::is_forbidden);
+            let is_forbidden = part_error(reply, part_index).is_some_and(Error::is_forbidden);
             if let Some(action) = actions.first().filter(|_| is_forbidden) {
-                let permission = Want {
+                let permission = AclAction {
                     operation: action.operation,
                     resource_type: action.resource_type,
                     name: &action.name,
                 };
-                drop(self.conclude(permission, Ground::Controller));
+                drop(self.audit_and_enforce(permission, AccessDecision::RefusedByController));
             }
         }
     }
 }
 
 /// Returns the error of one part of an admin request, or the error of the whole request.
-fn error_of/*>part_error*/(reply: &Result<AdminReply>, part_index: usize) -> Option<&Error> {
+fn part_error(reply: &Result<AdminReply>, part_index: usize) -> Option<&Error> {
     match reply {
         Ok(AdminReply::Created(outcomes)) => outcomes.get(part_index)?.as_ref().err(),
         Ok(AdminReply::Done(outcomes)) => outcomes.get(part_index)?.as_ref().err(),

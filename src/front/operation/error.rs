@@ -6,7 +6,7 @@ use corelog_cluster::ConfigSource;
 use corelog_wire::kafka::ErrorCode;
 
 /// Returns Kafka's error code for an error of the broker.
-pub fn code/*>broker_error_code*/(error: &Error) -> ErrorCode {
+pub fn broker_error_code(error: &Error) -> ErrorCode {
     match error {
         Error::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Error::UnknownTopicId => ErrorCode::UNKNOWN_TOPIC_ID,
@@ -34,16 +34,18 @@ pub fn code/*>broker_error_code*/(error: &Error) -> ErrorCode {
         Error::NotController { .. } => ErrorCode::NOT_CONTROLLER,
         // The code is retriable, and makes the client look for the leader elsewhere.
         Error::Stopping => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        Error::Mirror(MirrorRefusal::Holder) => ErrorCode::FENCED_INSTANCE_ID,
-        Error::Mirror(MirrorRefusal::Role) => ErrorCode::INVALID_UPDATE_VERSION,
-        Error::Mirror(MirrorRefusal::Source) => ErrorCode::INCONSISTENT_TOPIC_ID,
-        Error::Mirror(MirrorRefusal::Offset { .. }) => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-        Error::Cluster(error) => cluster_code(error.kind),
+        Error::Mirror(MirrorRefusal::OtherHolder) => ErrorCode::FENCED_INSTANCE_ID,
+        Error::Mirror(MirrorRefusal::RoleMismatch) => ErrorCode::INVALID_UPDATE_VERSION,
+        Error::Mirror(MirrorRefusal::SourceMismatch) => ErrorCode::INCONSISTENT_TOPIC_ID,
+        Error::Mirror(MirrorRefusal::OffsetMismatch { .. }) => {
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
+        }
+        Error::Cluster(error) => cluster_error_code(error.kind),
     }
 }
 
 /// Returns Kafka's number for the source of a config's value, as in DescribeConfigs.
-pub fn source_number/*>config_source_id*/(source: ConfigSource) -> i8 {
+pub fn config_source_id(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::DynamicTopic => 1,
         ConfigSource::DynamicBroker => 2,
@@ -56,34 +58,34 @@ pub fn source_number/*>config_source_id*/(source: ConfigSource) -> i8 {
 }
 
 /// Returns Kafka's error code for a refused metadata change.
-fn cluster_code/*>cluster_error_code*/(kind: corelog_cluster::Kind) -> ErrorCode {
-    use corelog_cluster::{Kind, ResourceType};
+fn cluster_error_code(kind: corelog_cluster::ErrorKind) -> ErrorCode {
+    use corelog_cluster::{ErrorKind, ResourceType};
     match kind {
-        Kind::InvalidTopic => ErrorCode::INVALID_TOPIC_EXCEPTION,
-        Kind::TopicExists => ErrorCode::TOPIC_ALREADY_EXISTS,
-        Kind::UnknownTopic => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        Kind::UnknownTopicId => ErrorCode::UNKNOWN_TOPIC_ID,
-        Kind::InvalidPartitions => ErrorCode::INVALID_PARTITIONS,
-        Kind::InvalidReplicationFactor => ErrorCode::INVALID_REPLICATION_FACTOR,
-        Kind::InvalidReplicaAssignment => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-        Kind::InvalidConfig => ErrorCode::INVALID_CONFIG,
-        Kind::InvalidRequest => ErrorCode::INVALID_REQUEST,
-        Kind::PolicyViolation => ErrorCode::POLICY_VIOLATION,
-        Kind::NothingMoves => ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
-        Kind::DeletionDisabled => ErrorCode::TOPIC_DELETION_DISABLED,
-        Kind::LevelTooLow => ErrorCode::UNSUPPORTED_VERSION,
-        Kind::UnacceptableCredential => ErrorCode::UNACCEPTABLE_CREDENTIAL,
-        Kind::UnknownCredential => ErrorCode::RESOURCE_NOT_FOUND,
-        Kind::Conflict => ErrorCode::INVALID_UPDATE_VERSION,
-        Kind::Forbidden(ResourceType::Topic) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-        Kind::Forbidden(ResourceType::Group) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
-        Kind::Forbidden(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-        Kind::Malformed => ErrorCode::UNKNOWN_SERVER_ERROR,
+        ErrorKind::InvalidTopic => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        ErrorKind::TopicExists => ErrorCode::TOPIC_ALREADY_EXISTS,
+        ErrorKind::UnknownTopic => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorKind::UnknownTopicId => ErrorCode::UNKNOWN_TOPIC_ID,
+        ErrorKind::InvalidPartitions => ErrorCode::INVALID_PARTITIONS,
+        ErrorKind::InvalidReplicationFactor => ErrorCode::INVALID_REPLICATION_FACTOR,
+        ErrorKind::InvalidReplicaAssignment => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+        ErrorKind::InvalidConfig => ErrorCode::INVALID_CONFIG,
+        ErrorKind::InvalidRequest => ErrorCode::INVALID_REQUEST,
+        ErrorKind::PolicyViolation => ErrorCode::POLICY_VIOLATION,
+        ErrorKind::NoReassignmentInProgress => ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
+        ErrorKind::DeletionDisabled => ErrorCode::TOPIC_DELETION_DISABLED,
+        ErrorKind::FeatureLevelTooLow => ErrorCode::UNSUPPORTED_VERSION,
+        ErrorKind::UnacceptableCredential => ErrorCode::UNACCEPTABLE_CREDENTIAL,
+        ErrorKind::UnknownCredential => ErrorCode::RESOURCE_NOT_FOUND,
+        ErrorKind::Conflict => ErrorCode::INVALID_UPDATE_VERSION,
+        ErrorKind::Forbidden(ResourceType::Topic) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ErrorKind::Forbidden(ResourceType::Group) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        ErrorKind::Forbidden(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        ErrorKind::Malformed => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }
 
 /// Returns Kafka's error code for an error of a coordinator.
-pub fn coordinator_code/*>coordinator_error_code*/(error: corelog_coordinator::Error) -> ErrorCode {
+pub fn coordinator_error_code(error: corelog_coordinator::Error) -> ErrorCode {
     use corelog_coordinator::Error;
     match error {
         Error::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -122,21 +124,21 @@ pub fn coordinator_code/*>coordinator_error_code*/(error: corelog_coordinator::E
 }
 
 /// Returns Kafka's error code for a batch that has failed validation.
-pub(crate) fn batch_code/*>batch_error_code*/(kind: corelog_record::Kind) -> ErrorCode {
-    use corelog_record::Kind;
+pub(crate) fn batch_error_code(kind: corelog_record::ErrorKind) -> ErrorCode {
+    use corelog_record::ErrorKind;
     match kind {
         // The bytes have changed in transit. Clients retry this code.
-        Kind::Checksum => ErrorCode::CORRUPT_MESSAGE,
+        ErrorKind::Checksum => ErrorCode::CORRUPT_MESSAGE,
         // The client has built the batch like this, so a retry would fail too.
-        Kind::Truncated
-        | Kind::Length
-        | Kind::Magic
-        | Kind::Count
-        | Kind::Codec
-        | Kind::NullKey
-        | Kind::Producer => ErrorCode::INVALID_RECORD,
-        Kind::TooLarge => ErrorCode::MESSAGE_TOO_LARGE,
-        Kind::Timestamp => ErrorCode::INVALID_TIMESTAMP,
+        ErrorKind::Truncated
+        | ErrorKind::Length
+        | ErrorKind::Magic
+        | ErrorKind::Count
+        | ErrorKind::Codec
+        | ErrorKind::NullKey
+        | ErrorKind::Producer => ErrorCode::INVALID_RECORD,
+        ErrorKind::TooLarge => ErrorCode::MESSAGE_TOO_LARGE,
+        ErrorKind::Timestamp => ErrorCode::INVALID_TIMESTAMP,
     }
 }
 
@@ -169,7 +171,7 @@ mod tests {
             (Error::OffsetNotAvailable, 78),
             (Error::UnknownTopicId, 100),
         ] {
-            assert_eq!(code(&error).0, expected, "{error}");
+            assert_eq!(broker_error_code(&error).0, expected, "{error}");
         }
     }
 }

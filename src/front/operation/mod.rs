@@ -4,39 +4,41 @@
 //! Nothing here depends on a protocol's messages. The error codes are Kafka's, which both protocols
 //! use.
 
-mod accept/*>accepted_batches*/;
+mod accepted_batches;
 mod admin;
+mod api_error;
+mod authorizer;
 mod batch;
-mod changes/*>change_log*/;
+mod change_log;
+mod cut_off;
 mod elections;
 mod envelope;
 mod error;
-mod fault/*>api_error*/;
 pub mod groups;
-mod labels/*>metric_labels*/;
+mod metric_labels;
 mod mutations;
 pub mod offsets;
 mod read;
-mod rights/*>authorizer*/;
-mod stranded/*>cut_off*/;
 mod throttle;
+mod time_slice;
 pub mod transactions;
-mod turn/*>time_slice*/;
 mod verification;
 
-pub(crate) use accept::{Batches, Place};
-pub(crate) use admin::create_missing;
-pub use admin::{admin, done};
-pub(crate) use batch::{Refusal, Rules, TopicRef, Zstd};
-pub use changes::Changes;
-pub(crate) use elections::{RollCalls, ask_leaders, await_leaders, lacks_leader, outlast};
-pub use error::{code, coordinator_code, source_number};
-pub use fault::Fault;
-pub use labels::{api_name, error_name};
-pub use mutations::{Excess, Mutation, Mutations};
-pub(crate) use read::{Memory, Patience, Read};
-pub use rights::Checked;
-pub(crate) use rights::{Denied, Origin, Rights};
-pub(crate) use stranded::Lookups;
-pub(crate) use throttle::{Pacer, Throttle};
-pub use turn::Turn;
+pub(crate) use accepted_batches::{AcceptedBatches, BatchLocation};
+pub(crate) use admin::auto_create_topics;
+pub use admin::{change_metadata, expect_done};
+pub use api_error::ApiError;
+pub use authorizer::AuthorizationResult;
+pub(crate) use authorizer::{AccessDenied, Authorizer, RequestOrigin};
+pub(crate) use batch::{BatchRejection, BatchValidator, TopicRef, ZstdSupport};
+pub use change_log::PendingChangeLog;
+pub(crate) use cut_off::CutOffLookups;
+pub(crate) use elections::{
+    LivenessProbe, await_leaders, is_leader_unknown, query_leaders, retry_during_elections,
+};
+pub use error::{broker_error_code, config_source_id, coordinator_error_code};
+pub use metric_labels::{api_name, error_name};
+pub use mutations::{MutationCharge, OverQuotaPolicy, PartitionMutation};
+pub(crate) use read::{FetchOperation, FetchWaitLimit, ReadResources};
+pub(crate) use throttle::{ConnectionThrottle, SubscriptionPacer};
+pub use time_slice::TimeSlice;

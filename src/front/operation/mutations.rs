@@ -2,63 +2,64 @@
 
 use corelog_base::TopicId;
 use corelog_broker::Broker;
-use corelog_cluster::{Image, MirrorRequest, NewPartitions, QuotaKind, TopicSpec};
+use corelog_cluster::{MetadataImage, MirrorRequest, NewPartitions, QuotaKind, TopicSpec};
 use corelog_wire::kafka::ErrorCode;
 
-use super::fault::Fault;
-use crate::quota::{Account, Admission};
+use super::api_error::ApiError;
+use crate::quota::{QuotaAccount, QuotaAdmission};
 
 /// The pending quota charge for the partitions that one request creates or deletes.
 ///
 /// The changes happen even if the client disconnects before the response, so dropping this value
 /// charges them too.
-pub struct Mutations/*>MutationCharge*/<'a> {
+pub struct MutationCharge<'a> {
     broker: &'a Broker,
     /// The client's quota account.
-    account: &'a Account,
+    account: &'a QuotaAccount,
     /// The number of partitions to charge for each part of the request. Empty if no quota applies.
-    partitions/*>partition_counts*/: Vec<u32>,
+    partition_counts: Vec<u32>,
 }
 
 /// How changes are treated while the client's mutation quota is used up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Excess/*>OverQuotaPolicy*/ {
+pub enum OverQuotaPolicy {
     /// The changes fail with THROTTLING_QUOTA_EXCEEDED, and the client retries after the throttle
     /// time.
-    Refused/*>Refuse*/,
+    Refuse,
     /// The changes are made, because the client is too old for the throttling error. It is
     /// throttled for longer instead.
-    Tolerated/*>Allow*/,
+    Allow,
     /// The quota doesn't apply, for example because the request only validates.
-    Free/*>Exempt*/,
+    Exempt,
 }
 
 /// A change that creates or deletes partitions.
-pub trait Mutation/*>PartitionMutation*/ {
+pub trait PartitionMutation {
     /// Returns how many partitions this change creates or deletes.
-    fn partitions/*>mutated_partition_count*/(&self, image: &Image) -> u32;
+    fn mutated_partition_count(&self, image: &MetadataImage) -> u32;
 }
 
-impl<'a> Mutations<'a> {
+impl<'a> MutationCharge<'a> {
     /// Checks each part of a request against the mutation quota, and replaces the refused parts
     /// with an error.
     ///
     /// A part is admitted while the quota is not used up, however many partitions it has.
-    pub fn admit<M: Mutation>(
+    pub fn admit<M: PartitionMutation>(
         broker: &'a Broker,
-        account: &'a Account,
-        parts: &mut [Result<M, Fault>],
-        policy: Excess,
+        account: &'a QuotaAccount,
+        parts: &mut [Result<M, ApiError>],
+        policy: OverQuotaPolicy,
     ) -> Self {
         let mut partition_counts = Vec::new();
-        if policy != Excess::Free && account.has(QuotaKind::Mutation) {
+        if policy != OverQuotaPolicy::Exempt && account.has_quota(QuotaKind::Mutation) {
             let mut balance = account.balance(broker.runtime().now(), QuotaKind::Mutation);
             for part in parts {
-                let count = |mutation: &M| broker.image(|image| mutation.partitions(image));
+                let count =
+                    |mutation: &M| broker.image(|image| mutation.mutated_partition_count(image));
                 let count = part.as_ref().map_or(0, count);
-                if count > 0 && balance < 0.0 && policy == Excess::Refused {
+                if count > 0 && balance < 0.0 && policy == OverQuotaPolicy::Refuse {
                     let message = "the quota controller_mutation_rate is used up: try again after the throttle time";
-                    *part = Err(Fault::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message));
+                    *part = Err(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message));
                 }
                 balance -= f64::from(count);
                 partition_counts.push(if part.is_ok() { count } else { 0 });
@@ -67,15 +68,15 @@ impl<'a> Mutations<'a> {
         Self {
             broker,
             account,
-            partitions: partition_counts,
+            partition_counts,
         }
     }
 
     /// Charges the parts that have succeeded or timed out, and throttles the connection if it is
     /// over its quota. There must be one outcome per part.
-    pub fn charge<T>(mut self, outcomes: &[Result<T, Fault>]) {
+    pub fn charge<T>(mut self, outcomes: &[Result<T, ApiError>]) {
         let now = self.broker.runtime().now();
-        for (count, outcome) in self.partitions.drain(..).zip(outcomes) {
+        for (count, outcome) in self.partition_counts.drain(..).zip(outcomes) {
             match outcome.as_ref().map_err(|api_error| api_error.code) {
                 // A change that has timed out may still happen.
                 Ok(_) | Err(ErrorCode::REQUEST_TIMED_OUT) => {
@@ -89,13 +90,16 @@ impl<'a> Mutations<'a> {
         }
     }
 
-    /// Charges the quota like [`Mutations::charge`], but doesn't throttle the connection.
+    /// Charges the quota like [`MutationCharge::charge`], but doesn't throttle the connection.
     /// `failures` has the index and code of each failed part.
-    pub(crate) fn charge_quietly/*>charge_without_throttling*/(mut self, failures: impl Iterator<Item = (usize, ErrorCode)>) {
+    pub(crate) fn charge_without_throttling(
+        mut self,
+        failures: impl Iterator<Item = (usize, ErrorCode)>,
+    ) {
         // Clear the failed parts. Dropping `self` charges the rest.
         for (index, code) in failures {
             if code != ErrorCode::REQUEST_TIMED_OUT
-                && let Some(count) = self.partitions.get_mut(index)
+                && let Some(count) = self.partition_counts.get_mut(index)
             {
                 *count = 0;
             }
@@ -103,24 +107,25 @@ impl<'a> Mutations<'a> {
     }
 }
 
-impl Drop for Mutations<'_> {
+impl Drop for MutationCharge<'_> {
     fn drop(&mut self) {
-        for count in self.partitions.drain(..).filter(|count| *count > 0) {
+        for count in self.partition_counts.drain(..).filter(|count| *count > 0) {
             let now = self.broker.runtime().now();
             self.account
-                .charge_quietly(now, QuotaKind::Mutation, count.into());
+                .charge_without_throttling(now, QuotaKind::Mutation, count.into());
         }
     }
 }
 
-impl Mutation for MirrorRequest {
-    fn partitions(&self, image: &Image) -> u32 {
-        self.new_topic().map_or(0, |new| new.partitions(image))
+impl PartitionMutation for MirrorRequest {
+    fn mutated_partition_count(&self, image: &MetadataImage) -> u32 {
+        self.new_topic()
+            .map_or(0, |new| new.mutated_partition_count(image))
     }
 }
 
-impl Mutation for TopicSpec {
-    fn partitions(&self, image: &Image) -> u32 {
+impl PartitionMutation for TopicSpec {
+    fn mutated_partition_count(&self, image: &MetadataImage) -> u32 {
         match (self.assignments.len(), self.partitions) {
             _ if image.topic_named(&self.name).is_some() => 0,
             // A count of -1 selects the broker's default.
@@ -131,8 +136,8 @@ impl Mutation for TopicSpec {
     }
 }
 
-impl Mutation for NewPartitions {
-    fn partitions(&self, image: &Image) -> u32 {
+impl PartitionMutation for NewPartitions {
+    fn mutated_partition_count(&self, image: &MetadataImage) -> u32 {
         let total = u32::try_from(self.total).unwrap_or(0);
         let topic = image.topic_named(&self.topic);
         topic.map_or(0, |topic| total.saturating_sub(topic.partition_count()))
@@ -140,20 +145,22 @@ impl Mutation for NewPartitions {
 }
 
 /// A topic id stands for the deletion of that topic.
-impl Mutation for TopicId {
-    fn partitions(&self, image: &Image) -> u32 {
-        image.topic(*self).map_or(0, |topic| topic.partition_count())
+impl PartitionMutation for TopicId {
+    fn mutated_partition_count(&self, image: &MetadataImage) -> u32 {
+        image
+            .topic(*self)
+            .map_or(0, |topic| topic.partition_count())
     }
 }
 
 /// Charges the partitions of an automatically created topic, or refuses if the quota is used up.
 /// The connection is not throttled, because it may carry records.
-pub(super) fn admit_automatic_topic/*>admit_auto_created_topic*/(broker: &Broker, account: &Account) -> Admission {
+pub(super) fn admit_auto_created_topic(broker: &Broker, account: &QuotaAccount) -> QuotaAdmission {
     let now = broker.runtime().now();
     if !account.debt(now, QuotaKind::Mutation).is_zero() {
-        return Admission::Refused;
+        return QuotaAdmission::Refused;
     }
     let count = broker.image(|image| image.broker_settings().partitions_default);
-    account.charge_quietly(now, QuotaKind::Mutation, count.into());
-    Admission::Admitted
+    account.charge_without_throttling(now, QuotaKind::Mutation, count.into());
+    QuotaAdmission::Admitted
 }

@@ -4,33 +4,33 @@ use corelog_base::TopicId;
 use corelog_broker::Broker;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{
-    CommitPartition, CommitTopic, Committed, Fetch, FetchedTopic, Membership, Reply as GroupReply,
-    Request,
+    CommitPartition, CommitTopic, FetchedOffset, FetchedTopicOffsets, GroupReply, GroupRequest,
+    MemberIdentity, OffsetFetchParams,
 };
 use corelog_wire::kafka::ErrorCode;
 
+use super::authorizer::Authorizer;
 use super::batch::TopicRef;
-use super::error::coordinator_code;
-use super::groups::{ask, codes};
-use super::rights::Rights;
+use super::error::coordinator_error_code;
+use super::groups::{authorize_and_send, part_error_codes};
 
 /// The maximum total size of the group and topic names in the records of one commit. Each record
 /// repeats both names, so the size of the request is no bound.
-const NAMES_BYTES_MAX/*>COMMIT_NAMES_BYTES_MAX*/: usize = 32 << 20;
+const COMMIT_NAMES_BYTES_MAX: usize = 32 << 20;
 
 /// Removes the partitions from an offset commit that must not reach the coordinator, and keeps
 /// their errors for the response.
 #[derive(Default)]
-pub(crate) struct Refusals/*>OffsetCommitFilter*/ {
+pub(crate) struct OffsetCommitFilter {
     /// The error of each partition, in the order of the request. `None` if the partition is passed
     /// to the coordinator.
-    places/*>errors*/: Vec<Option<ErrorCode>>,
-    /// The size of the names in the records accepted so far, up to [`NAMES_BYTES_MAX`].
+    errors: Vec<Option<ErrorCode>>,
+    /// The size of the names in the records accepted so far, up to [`COMMIT_NAMES_BYTES_MAX`].
     names_bytes: usize,
 }
 
 /// The partitions of one topic whose committed offsets a client requests.
-pub(crate) struct Wanted/*>TopicOffsetsRequest*/ {
+pub(crate) struct TopicOffsetsRequest {
     /// The topic's name, or `None` if the topic was requested by an unknown id.
     pub(crate) name: Option<String>,
     /// The topic's id, or zero if the topic was requested by name.
@@ -39,42 +39,43 @@ pub(crate) struct Wanted/*>TopicOffsetsRequest*/ {
 }
 
 /// A group's committed offsets in one topic, as they are returned to the client.
-pub(crate) struct Told/*>TopicOffsetsResult*/ {
+pub(crate) struct TopicOffsetsResult {
     pub(crate) name: String,
     /// The topic's id, or zero if the response identifies topics by name.
     pub(crate) id: TopicId,
     /// The index and the result of each partition. `Ok(None)` means that no offset is committed.
-    pub(crate) partitions: Vec<(i32, Result<Option<Committed>, ErrorCode>)>,
+    pub(crate) partitions: Vec<(i32, Result<Option<FetchedOffset>, ErrorCode>)>,
 }
 
-impl Refusals {
+impl OffsetCommitFilter {
     /// Checks the next topic of a commit, and returns it with only the partitions that exist.
     /// Returns `None` if the topic is denied or unknown, or would make the commit too large.
-    pub(crate) fn sift/*>filter_topic*/(
+    pub(crate) fn filter_topic(
         &mut self,
-        authorizer: &Rights<'_>,
+        authorizer: &Authorizer<'_>,
         group: &str,
         topic: TopicRef<'_>,
         partitions: impl Iterator<Item = CommitPartition>,
     ) -> Option<CommitTopic> {
-        let (id, name, partition_count) = match look_up(authorizer, group, topic) {
-            Ok(resolved) => resolved,
-            Err(code) => {
-                self.places.extend(partitions.map(|_| Some(code)));
-                return None;
-            }
-        };
-        let first = self.places.len();
+        let (id, name, partition_count) =
+            match authorize_and_resolve_topic(authorizer, group, topic) {
+                Ok(resolved) => resolved,
+                Err(code) => {
+                    self.errors.extend(partitions.map(|_| Some(code)));
+                    return None;
+                }
+            };
+        let first = self.errors.len();
         let mut existing = Vec::new();
         for commit in partitions {
             let exists = u32::try_from(commit.partition).is_ok_and(|index| index < partition_count);
-            self.places
+            self.errors
                 .push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             existing.extend(exists.then_some(commit));
         }
         let bytes = existing.len().saturating_mul(group.len() + name.len());
-        if bytes > NAMES_BYTES_MAX - self.names_bytes {
-            self.places[first..].fill(Some(ErrorCode::INVALID_COMMIT_OFFSET_SIZE));
+        if bytes > COMMIT_NAMES_BYTES_MAX - self.names_bytes {
+            self.errors[first..].fill(Some(ErrorCode::INVALID_COMMIT_OFFSET_SIZE));
             return None;
         }
         self.names_bytes += bytes;
@@ -87,23 +88,24 @@ impl Refusals {
 
     /// Returns one error code per requested partition: the filter's error, or else the
     /// coordinator's.
-    pub(crate) fn merge/*>merge_reply*/(self, reply: Result<GroupReply, ErrorCode>) -> Vec<ErrorCode> {
-        let mut codes = codes(reply, self.places.len()).into_iter();
-        let errors = self.places.into_iter();
-        errors.map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
+    pub(crate) fn merge_reply(self, reply: Result<GroupReply, ErrorCode>) -> Vec<ErrorCode> {
+        let mut codes = part_error_codes(reply, self.errors.len()).into_iter();
+        let errors = self.errors.into_iter();
+        errors
+            .map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
             .collect()
     }
 }
 
 /// Checks the ACLs of the group and the topic, and returns the topic's id, name and partition
 /// count.
-fn look_up/*>authorize_and_resolve_topic*/(
-    authorizer: &Rights<'_>,
+fn authorize_and_resolve_topic(
+    authorizer: &Authorizer<'_>,
     group: &str,
     topic: TopicRef<'_>,
 ) -> Result<(TopicId, String, u32), ErrorCode> {
-    authorizer.group(group)?;
-    authorizer.topic_ref(topic)?;
+    authorizer.authorize_group(group)?;
+    authorizer.authorize_topic_ref(topic)?;
     authorizer.broker.image(|image| {
         let resolved = match topic {
             TopicRef::Id(id) => image.topic(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
@@ -115,7 +117,7 @@ fn look_up/*>authorize_and_resolve_topic*/(
     })
 }
 
-impl Wanted {
+impl TopicOffsetsRequest {
     /// Creates the request for a topic that the client identifies by name.
     pub(crate) fn by_name(name: &str, partitions: Vec<i32>) -> Self {
         Self {
@@ -140,8 +142,8 @@ impl Wanted {
 ///
 /// # Errors
 /// `COORDINATOR_NOT_AVAILABLE`, which clients retry.
-pub async fn confirm_names/*>confirm_topic_names*/(broker: &Broker) -> Result<(), ErrorCode> {
-    let are_current = broker.confirm_names().await;
+pub async fn confirm_topic_names(broker: &Broker) -> Result<(), ErrorCode> {
+    let are_current = broker.confirm_topic_names().await;
     are_current
         .then_some(())
         .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
@@ -151,57 +153,58 @@ pub async fn confirm_names/*>confirm_topic_names*/(broker: &Broker) -> Result<()
 ///
 /// An offset is only valid for the topic that has its name now, and a consumer that receives no
 /// offset resets its position.
-pub(crate) async fn prepare_fetch/*>prepare_offset_fetch*/(broker: &Broker) -> Result<(), ErrorCode> {
+pub(crate) async fn prepare_offset_fetch(broker: &Broker) -> Result<(), ErrorCode> {
     broker.catch_up_metadata().await;
-    confirm_names(broker).await
+    confirm_topic_names(broker).await
 }
 
 /// Returns a group's committed offsets in the requested topics. If `requested` is `None`, returns
 /// those of all topics that the client may see, without topic ids.
 ///
-/// `names_confirmed` is the result of [`prepare_fetch`].
-pub(crate) async fn fetch/*>fetch_committed_offsets*/(
-    authorizer: &Rights<'_>,
+/// `names_confirmed` is the result of [`prepare_offset_fetch`].
+pub(crate) async fn fetch_committed_offsets(
+    authorizer: &Authorizer<'_>,
     group: &str,
-    member: Option<Membership>,
-    requested: &Option<Vec<Wanted>>,
+    member: Option<MemberIdentity>,
+    requested: &Option<Vec<TopicOffsetsRequest>>,
     require_stable: bool,
     names_confirmed: Result<(), ErrorCode>,
-) -> Result<Vec<Told>, ErrorCode> {
-    authorizer.group(group)?;
+) -> Result<Vec<TopicOffsetsResult>, ErrorCode> {
+    authorizer.authorize_group(group)?;
     names_confirmed?;
     let refusals = requested.iter().flatten().map(|topic| match &topic.name {
-        Some(name) => authorizer.topic(name).err().map(ErrorCode::from),
+        Some(name) => authorizer.authorize_topic(name).err().map(ErrorCode::from),
         None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
     });
     let refusals: Vec<Option<ErrorCode>> = refusals.collect();
     let topics = requested.as_ref().map(|requested| {
         let checked = requested.iter().zip(&refusals);
-        checked.filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
+        checked
+            .filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
             .filter_map(|topic| Some((topic.name.clone()?, topic.partitions.clone())))
             .collect()
     });
-    let fetch = Fetch {
+    let fetch = OffsetFetchParams {
         group: group.to_owned(),
         membership: member,
         topics,
         require_stable,
     };
-    let fetched = ask(authorizer, group, Request::Fetch(fetch)).await;
+    let fetched = authorize_and_send(authorizer, group, GroupRequest::Fetch(fetch)).await;
     let fetched = match fetched? {
         GroupReply::Fetched(fetched) => fetched,
         _ => unreachable!("unexpected reply to an offset fetch"),
     };
-    let mut fetched = fetched.into_iter().map(told);
+    let mut fetched = fetched.into_iter().map(to_topic_result);
     let Some(requested) = requested else {
-        let is_visible = |offsets: &Told| {
+        let is_visible = |offsets: &TopicOffsetsResult| {
             let broker = authorizer.broker;
-            broker.image(|image| authorizer.sees(image, ResourceType::Topic, &offsets.name))
+            broker.image(|image| authorizer.is_visible(image, ResourceType::Topic, &offsets.name))
         };
         return Ok(fetched.filter(is_visible).collect());
     };
     // The name or the id may be missing, because no version of the response has both.
-    let refused = |topic: &Wanted, code| Told {
+    let refused = |topic: &TopicOffsetsRequest, code| TopicOffsetsResult {
         name: topic.name.clone().unwrap_or_default(),
         id: topic.id,
         partitions: topic
@@ -214,7 +217,7 @@ pub(crate) async fn fetch/*>fetch_committed_offsets*/(
         .iter()
         .zip(refusals)
         .map(|(topic, refusal)| match refusal {
-            None => Told {
+            None => TopicOffsetsResult {
                 id: topic.id,
                 ..fetched
                     .next()
@@ -227,13 +230,13 @@ pub(crate) async fn fetch/*>fetch_committed_offsets*/(
 
 /// Converts the coordinator's offsets of one topic to a result with Kafka's error codes and no
 /// topic id.
-fn told/*>to_topic_result*/(topic: FetchedTopic) -> Told {
+fn to_topic_result(topic: FetchedTopicOffsets) -> TopicOffsetsResult {
     let partitions = topic.partitions.into_iter();
-    Told {
+    TopicOffsetsResult {
         name: topic.name,
         id: TopicId::ZERO,
         partitions: partitions
-            .map(|(index, result)| (index, result.map_err(coordinator_code)))
+            .map(|(index, result)| (index, result.map_err(coordinator_error_code)))
             .collect(),
     }
 }

@@ -7,35 +7,35 @@ use corelog_base::Monotonic;
 use corelog_broker::Broker;
 use corelog_cluster::QuotaKind;
 
-use crate::connection::{Aside, Session, Started, Task};
-use crate::quota::Ledger;
+use crate::connection::{ClientSession, OutOfBandReply, Started, Task};
+use crate::quota::QuotaLedger;
 
 /// The fixed time that each request is charged in addition to the measured time of its handler. It
 /// covers the socket, and the cores that own the partitions.
 const REQUEST_OVERHEAD: Duration = Duration::from_micros(10);
 /// How often the quota of a throttled client is checked, because it may have been raised.
-const LOOK_EVERY/*>QUOTA_RECHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+const QUOTA_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Charges the requests of one connection to its quotas, and computes their delays. Clones share
 /// the same account.
 #[derive(Clone)]
-pub(crate) struct Throttle/*>ConnectionThrottle*/ {
+pub(crate) struct ConnectionThrottle {
     broker: Broker,
     /// The node's quota buckets, which all cores share.
-    ledger: Ledger,
-    session: Session,
+    ledger: QuotaLedger,
+    session: ClientSession,
 }
 
 /// Paces the reads of one subscription by the fetch quota. Only the subscription waits, so the
 /// other requests of its connection continue.
-pub(crate) struct Pacer/*>SubscriptionPacer*/ {
-    throttle: Throttle,
+pub(crate) struct SubscriptionPacer {
+    throttle: ConnectionThrottle,
     /// The time at which the last read is paid for, and the next one may start.
-    next_read/*>next_read_at*/: Monotonic,
+    next_read_at: Monotonic,
 }
 
-impl Throttle {
-    pub(crate) fn new(broker: &Broker, ledger: &Ledger, session: &Session) -> Self {
+impl ConnectionThrottle {
+    pub(crate) fn new(broker: &Broker, ledger: &QuotaLedger, session: &ClientSession) -> Self {
         Self {
             broker: broker.clone(),
             ledger: ledger.clone(),
@@ -45,7 +45,7 @@ impl Throttle {
 
     /// Whether any quota may apply. In a cluster without quotas, this check is their only cost per
     /// request.
-    pub(crate) fn is_on/*>is_enabled*/(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.session.account().is_limited() || self.broker.image(|image| !image.quotas().is_empty())
     }
 
@@ -53,7 +53,7 @@ impl Throttle {
     /// byte or mutation quota that the request uses, if any.
     pub(crate) fn charge(&self, quota: Option<QuotaKind>, frame_bytes: usize) {
         let account = self.session.account();
-        let now = self.update();
+        let now = self.refresh_account();
         if quota == Some(QuotaKind::Produce) {
             account.charge(now, QuotaKind::Produce, frame_bytes as f64);
         }
@@ -62,44 +62,46 @@ impl Throttle {
 
     /// Returns how long the next request must wait before the quotas are checked again, or zero if
     /// it may start.
-    pub(crate) fn pause/*>next_delay*/(&self, quota: Option<QuotaKind>) -> Duration {
+    pub(crate) fn next_delay(&self, quota: Option<QuotaKind>) -> Duration {
         let account = self.session.account();
-        let now = self.update();
-        account.queue_up(now, QuotaKind::Request);
+        let now = self.refresh_account();
+        account.throttle_first_request(now, QuotaKind::Request);
         if let Some(kind) = quota {
-            account.queue_up(now, kind);
+            account.throttle_first_request(now, kind);
         }
-        account.delay(now).min(LOOK_EVERY)
+        account.remaining_throttle(now).min(QUOTA_RECHECK_INTERVAL)
     }
 
     /// Wraps a request's task, so that the time for which it occupies this core is charged to the
     /// request quota. Waiting for records or for a commit is free.
-    pub(crate) fn timed/*>charge_task_time*/(&self, request: Task<Started>) -> Task<Started> {
-        if !self.session.account().has(QuotaKind::Request) {
+    pub(crate) fn charge_task_time(&self, request: Task<Started>) -> Task<Started> {
+        if !self.session.account().has_quota(QuotaKind::Request) {
             return request;
         }
         let throttle = self.clone();
         Box::pin(async move {
-            match throttle.clone().time(request).await {
-                Started::Later(rest) => Started::Later(Box::pin(throttle.time(rest))),
+            match throttle.clone().run_and_charge(request).await {
+                Started::Pending(rest) => Started::Pending(Box::pin(throttle.run_and_charge(rest))),
                 done => done,
             }
         })
     }
 
-    /// Charges time like [`Throttle::timed`], for a request whose response may be sent out of
-    /// order.
-    pub(crate) fn timed_aside/*>charge_unordered_task_time*/(&self, request: Aside) -> Aside {
+    /// Charges time like [`ConnectionThrottle::charge_task_time`], for a request whose response may
+    /// be sent out of order.
+    pub(crate) fn charge_unordered_task_time(&self, request: OutOfBandReply) -> OutOfBandReply {
         match request {
-            Aside::Later(task) if self.session.account().has(QuotaKind::Request) => {
-                Aside::Later(Box::pin(self.clone().time(task)))
+            OutOfBandReply::Pending(task)
+                if self.session.account().has_quota(QuotaKind::Request) =>
+            {
+                OutOfBandReply::Pending(Box::pin(self.clone().run_and_charge(task)))
             }
             other => other,
         }
     }
 
     /// Runs a task, and charges the duration of each poll to the request quota.
-    async fn time/*>run_and_charge*/<T>(self, mut task: Task<T>) -> T {
+    async fn run_and_charge<T>(self, mut task: Task<T>) -> T {
         let rt = self.broker.runtime();
         let account = self.session.account();
         poll_fn(|cx| {
@@ -114,7 +116,7 @@ impl Throttle {
 
     /// Updates the connection's account with the current quotas and principal. Returns the current
     /// time.
-    fn update/*>refresh_account*/(&self) -> Monotonic {
+    fn refresh_account(&self) -> Monotonic {
         let account = self.session.account();
         let now = self.broker.runtime().now();
         let principal = self.session.principal();
@@ -124,15 +126,15 @@ impl Throttle {
     }
 }
 
-impl Pacer {
+impl SubscriptionPacer {
     /// Creates a pacer whose first read waits for the client's existing debt. Otherwise a client
     /// could end each wait by subscribing again.
-    pub(crate) fn new(throttle: Throttle) -> Self {
+    pub(crate) fn new(throttle: ConnectionThrottle) -> Self {
         let now = throttle.broker.runtime().now();
         let next_read = now + throttle.session.account().debt(now, QuotaKind::Fetch);
         Self {
             throttle,
-            next_read,
+            next_read_at: next_read,
         }
     }
 
@@ -141,16 +143,20 @@ impl Pacer {
     pub(crate) async fn ready(&self) -> u64 {
         let rt = self.throttle.broker.runtime();
         let account = self.throttle.session.account();
-        while self.throttle.is_on() {
-            let now = self.throttle.update();
+        while self.throttle.is_enabled() {
+            let now = self.throttle.refresh_account();
             // A change of the quota clears the debt, which ends the wait early.
             let debt = account.debt(now, QuotaKind::Fetch);
-            let wait = self.next_read.since(now).min(debt).min(LOOK_EVERY);
+            let wait = self
+                .next_read_at
+                .since(now)
+                .min(debt)
+                .min(QUOTA_RECHECK_INTERVAL);
             if wait.is_zero() {
                 break;
             }
             rt.sleep(wait).await;
-            account.note_wait(QuotaKind::Fetch, wait);
+            account.record_throttle_time(QuotaKind::Fetch, wait);
         }
         account.fetch_bytes_max()
     }
@@ -160,7 +166,8 @@ impl Pacer {
         let account = self.throttle.session.account();
         if account.is_limited() {
             let now = self.throttle.broker.runtime().now();
-            self.next_read = now + account.charge_quietly(now, QuotaKind::Fetch, bytes as f64);
+            self.next_read_at =
+                now + account.charge_without_throttling(now, QuotaKind::Fetch, bytes as f64);
         }
     }
 }

@@ -3,83 +3,100 @@
 use std::collections::BTreeSet;
 
 use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId};
-use corelog_broker::{Broker, PartitionKey, Standing, StandingPart, Verified};
-use corelog_coordinator::groups::{self, Commit, TransactionalCommit};
-use corelog_coordinator::transactions::{
-    Add, End, Init, Partitions, Protocol, Reply, Request, Verify,
+use corelog_broker::{
+    Broker, PartitionKey, ProducerTransactionStatus, TransactionStatusPart, TransactionVerification,
 };
-use corelog_coordinator::{Error, Kind, Producer, Reply as CoordinatorReply, Request as CoordinatorRequest};
+use corelog_coordinator::groups::{self, OffsetCommitParams, TransactionalCommit};
+use corelog_coordinator::transactions::{
+    AddPartitionsParams, EndTxnParams, InitProducerParams, TxnPartitionSet, TxnProtocol, TxnReply,
+    TxnRequest, VerifyPartitionsParams,
+};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, ProducerIdAndEpoch,
+};
 use corelog_wire::kafka::ErrorCode;
 
-use super::error::coordinator_code;
-use super::groups::ANSWER_MAX;
-use super::rights::Rights;
+use super::authorizer::Authorizer;
+use super::error::coordinator_error_code;
+use super::groups::COORDINATOR_TIMEOUT;
 
 /// The error code for any failure to allocate a producer id, as in Kafka. Producers retry this
 /// code, while older ones treat most others as fatal.
-pub(crate) const NO_ID/*>PRODUCER_ID_UNAVAILABLE*/: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+pub(crate) const PRODUCER_ID_UNAVAILABLE: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
 
 /// The highest epoch that a producer gets. A producer that ends a transaction in this epoch needs a
 /// new producer id.
-const EPOCH_MAX/*>PRODUCER_EPOCH_MAX*/: i16 = i16::MAX - 1;
+const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// Identifies a producer's current transaction, as a request names it.
 #[derive(Clone, Copy)]
-pub(crate) struct Transaction/*>TransactionRef*/<'a> {
-    pub(crate) id/*>transactional_id*/: &'a str,
-    pub(crate) producer: Producer,
+pub(crate) struct TransactionRef<'a> {
+    pub(crate) transactional_id: &'a str,
+    pub(crate) producer: ProducerIdAndEpoch,
     /// Whether the client uses classic transactions, or one epoch per transaction (KIP-890).
-    pub(crate) protocol: Protocol,
+    pub(crate) protocol: TxnProtocol,
 }
 
 /// Proof that the `__consumer_offsets` partition of a group is part of a producer's transaction.
-pub(crate) struct Joined/*>VerifiedOffsetsPartition*/ {
-    producer: Producer,
+pub(crate) struct VerifiedOffsetsPartition {
+    producer: ProducerIdAndEpoch,
     partition: PartitionKey,
     /// The result of the verification, with which the partition detects that the transaction has
     /// ended since.
-    verified: Verified,
+    verified: TransactionVerification,
 }
 
-impl Transaction<'_> {
+impl TransactionRef<'_> {
     /// Checks the ACLs, and commits or aborts the transaction. Returns the producer id and epoch
     /// for the next transaction.
     pub(crate) async fn end(
         self,
-        authorizer: &Rights<'_>,
+        authorizer: &Authorizer<'_>,
         committed: bool,
-    ) -> Result<Producer, ErrorCode> {
-        authorizer.transactional_id(self.id)?;
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
+        authorizer.authorize_transactional_id(self.transactional_id)?;
         // With KIP-890 each end raises the epoch. After the last epoch, the coordinator needs a new
         // id.
         let new_producer_id = match (self.protocol, self.producer.epoch.0) {
-            (Protocol::Epochs, EPOCH_MAX..) => Some(fresh_id(authorizer.broker).await?),
+            (TxnProtocol::EpochPerTransaction, PRODUCER_EPOCH_MAX..) => {
+                Some(allocate_producer_id(authorizer.broker).await?)
+            }
             _ => None,
         };
-        let end = Request::End(End {
-            id: self.id.to_owned(),
+        let end = TxnRequest::End(EndTxnParams {
+            transactional_id: self.transactional_id.to_owned(),
             producer: self.producer,
             protocol: self.protocol,
             committed,
-            fresh: new_producer_id,
+            spare_id: new_producer_id,
         });
-        match ask(authorizer.broker, self.id, end).await {
-            Ok(Reply::Producer(next)) => Ok(next),
+        match send_transaction_request(authorizer.broker, self.transactional_id, end).await {
+            Ok(TxnReply::Producer(next)) => Ok(next),
             Ok(_) => unreachable!("unexpected reply to the end of a transaction"),
-            Err(error) => Err(coordinator_code(error)),
+            Err(error) => Err(coordinator_error_code(error)),
         }
     }
 
     /// Ensures that the partition with a group's offsets is part of the transaction. The caller
     /// must have checked the ACLs.
-    pub(crate) async fn join/*>include_offsets_partition*/(self, broker: &Broker, group: &str) -> Result<Joined, Error> {
+    pub(crate) async fn include_offsets_partition(
+        self,
+        broker: &Broker,
+        group: &str,
+    ) -> Result<VerifiedOffsetsPartition, Error> {
         let partition = group_partition(broker, group).await?;
-        let verified = self.standing(broker, partition).await?;
-        let partitions = [(Kind::Groups.topic().to_owned(), partition.partition.0)];
-        for outcome in self.include(broker, partitions.into_iter()).await {
+        let verified = self.begin_verification(broker, partition).await?;
+        let partitions = [(
+            CoordinatorKind::Groups.topic().to_owned(),
+            partition.partition.0,
+        )];
+        for outcome in self
+            .verify_or_add_partitions(broker, partitions.into_iter())
+            .await
+        {
             outcome?;
         }
-        Ok(Joined {
+        Ok(VerifiedOffsetsPartition {
             producer: self.producer,
             partition,
             verified,
@@ -88,35 +105,35 @@ impl Transaction<'_> {
 
     /// Verifies with the coordinator that these partitions are in the transaction, or adds them
     /// under KIP-890. Returns one outcome per partition.
-    pub(super) async fn include/*>verify_or_add_partitions*/(
+    pub(super) async fn verify_or_add_partitions(
         self,
         broker: &Broker,
         topic_partitions: impl ExactSizeIterator<Item = (String, i32)>,
     ) -> Vec<Result<(), Error>> {
-        let id = self.id.to_owned();
+        let id = self.transactional_id.to_owned();
         let producer = self.producer;
         let count = topic_partitions.len();
         let request = match self.protocol {
-            Protocol::Epochs => {
-                let mut partitions = Partitions::new();
+            TxnProtocol::EpochPerTransaction => {
+                let mut partitions = TxnPartitionSet::new();
                 for (topic, index) in topic_partitions {
                     partitions.entry(topic).or_default().insert(index);
                 }
-                Request::Add(Add {
-                    id,
+                TxnRequest::AddPartitions(AddPartitionsParams {
+                    transactional_id: id,
                     producer,
-                    protocol: Protocol::Epochs,
+                    protocol: TxnProtocol::EpochPerTransaction,
                     partitions,
                 })
             }
-            Protocol::Classic => Request::Verify(Verify {
-                id,
+            TxnProtocol::Classic => TxnRequest::Verify(VerifyPartitionsParams {
+                transactional_id: id,
                 producer,
                 partitions: topic_partitions.collect(),
             }),
         };
-        match ask(broker, self.id, request).await {
-            Ok(Reply::Partitions(outcomes)) => outcomes,
+        match send_transaction_request(broker, self.transactional_id, request).await {
+            Ok(TxnReply::Partitions(outcomes)) => outcomes,
             Ok(_) => vec![Ok(()); count],
             Err(error) => vec![Err(error); count],
         }
@@ -127,74 +144,98 @@ impl Transaction<'_> {
     ///
     /// The partition is queried before the coordinator, so that it can detect a marker that arrives
     /// in between.
-    async fn standing/*>begin_verification*/(self, broker: &Broker, key: PartitionKey) -> Result<Verified, Error> {
-        if self.protocol == Protocol::Epochs {
-            return Ok(Verified::ByEpoch);
+    async fn begin_verification(
+        self,
+        broker: &Broker,
+        key: PartitionKey,
+    ) -> Result<TransactionVerification, Error> {
+        if self.protocol == TxnProtocol::EpochPerTransaction {
+            return Ok(TransactionVerification::ByEpoch);
         }
-        let part = StandingPart {
+        let part = TransactionStatusPart {
             key,
             producer: self.producer.id,
             epoch: self.producer.epoch,
         };
-        match broker.standings(vec![part]).await.pop() {
-            Some(Ok(Standing::Closed { ended })) => Ok(Verified::After(ended)),
-            Some(Ok(Standing::Open | Standing::Fenced)) => Ok(Verified::No),
+        match broker.transaction_statuses(vec![part]).await.pop() {
+            Some(Ok(ProducerTransactionStatus::Closed { last_marker: ended })) => {
+                Ok(TransactionVerification::AfterMarker(ended))
+            }
+            Some(Ok(ProducerTransactionStatus::Open | ProducerTransactionStatus::Fenced)) => {
+                Ok(TransactionVerification::Unverified)
+            }
             // The group's coordinator is the leader of this partition.
             Some(Err(_)) | None => Err(Error::NotCoordinator),
         }
     }
 }
 
-impl Joined {
+impl VerifiedOffsetsPartition {
     /// Writes a group's offsets as part of the transaction. They take effect once the transaction
     /// commits.
-    pub(crate) async fn commit/*>commit_offsets*/(
+    pub(crate) async fn commit_offsets(
         self,
         broker: &Broker,
-        commit: Commit,
-    ) -> Result<groups::Reply, ErrorCode> {
+        commit: OffsetCommitParams,
+    ) -> Result<groups::GroupReply, ErrorCode> {
         let producer = self.producer;
         let commit = TransactionalCommit { producer, commit };
-        let reply = broker.commit_offsets(self.partition, commit, self.verified, ANSWER_MAX);
-        reply.await.map_err(coordinator_code)
+        let reply = broker.commit_transactional_offsets(
+            self.partition,
+            commit,
+            self.verified,
+            COORDINATOR_TIMEOUT,
+        );
+        reply.await.map_err(coordinator_error_code)
     }
 }
 
 /// Checks the ACLs, and returns the producer id of a transactional id with an epoch above all
 /// earlier ones. `current` is the id and epoch of a producer that reinitializes (KIP-360).
-pub(crate) async fn init/*>init_transactional_producer*/(
-    authorizer: &Rights<'_>,
+pub(crate) async fn init_transactional_producer(
+    authorizer: &Authorizer<'_>,
     transactional_id: &str,
     timeout_ms: i32,
-    current: Option<Producer>,
-) -> Result<Producer, ErrorCode> {
-    authorizer.transactional_id(transactional_id)?;
-    if transactional_id.is_empty() || current.is_some_and(|producer| producer.id.0 < 0 || producer.epoch.0 < 0) {
+    current: Option<ProducerIdAndEpoch>,
+) -> Result<ProducerIdAndEpoch, ErrorCode> {
+    authorizer.authorize_transactional_id(transactional_id)?;
+    if transactional_id.is_empty()
+        || current.is_some_and(|producer| producer.id.0 < 0 || producer.epoch.0 < 0)
+    {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let new_producer_id = fresh_id(authorizer.broker).await?;
-    let init = Request::Init(Init {
-        id: transactional_id.to_owned(),
+    let new_producer_id = allocate_producer_id(authorizer.broker).await?;
+    let init = TxnRequest::InitProducer(InitProducerParams {
+        transactional_id: transactional_id.to_owned(),
         timeout_ms,
         current,
-        fresh: new_producer_id,
+        spare_id: new_producer_id,
     });
-    match ask(authorizer.broker, transactional_id, init).await {
-        Ok(Reply::Producer(producer)) => Ok(producer),
+    match send_transaction_request(authorizer.broker, transactional_id, init).await {
+        Ok(TxnReply::Producer(producer)) => Ok(producer),
         Ok(_) => unreachable!("unexpected reply to the initialization of a producer"),
         Err(Error::TimedOut) => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
-        Err(error) => Err(coordinator_code(error)),
+        Err(error) => Err(coordinator_error_code(error)),
     }
 }
 
 /// Sends a request to the coordinator of a transactional id, and returns the reply. It checks no
 /// ACLs.
-pub async fn ask/*>send_transaction_request*/(broker: &Broker, transactional_id: &str, request: Request) -> Result<Reply, Error> {
+pub async fn send_transaction_request(
+    broker: &Broker,
+    transactional_id: &str,
+    request: TxnRequest,
+) -> Result<TxnReply, Error> {
     if transactional_id.is_empty() {
         return Err(Error::InvalidRequest);
     }
     let request = CoordinatorRequest::Transaction(request);
-    let pending = broker.coordinate(Kind::Transactions, transactional_id, request, ANSWER_MAX);
+    let pending = broker.call_coordinator(
+        CoordinatorKind::Transactions,
+        transactional_id,
+        request,
+        COORDINATOR_TIMEOUT,
+    );
     match pending.await? {
         CoordinatorReply::Transaction(reply) => Ok(reply),
         _ => unreachable!("unexpected reply from a transaction coordinator"),
@@ -202,8 +243,8 @@ pub async fn ask/*>send_transaction_request*/(broker: &Broker, transactional_id:
 }
 
 /// Wraps the producer id and epoch of a request in their types.
-pub(crate) fn producer/*>producer_from_wire*/(id: i64, epoch: i16) -> Producer {
-    Producer {
+pub(crate) fn producer_from_wire(id: i64, epoch: i16) -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch {
         id: ProducerId(id),
         epoch: ProducerEpoch(epoch),
     }
@@ -211,9 +252,12 @@ pub(crate) fn producer/*>producer_from_wire*/(id: i64, epoch: i16) -> Producer {
 
 /// Returns the `__consumer_offsets` partition of a group, as a set that can be added to a
 /// transaction.
-pub(crate) async fn offsets_partition(broker: &Broker, group: &str) -> Result<Partitions, Error> {
+pub(crate) async fn offsets_partition(
+    broker: &Broker,
+    group: &str,
+) -> Result<TxnPartitionSet, Error> {
     let PartitionIndex(index) = group_partition(broker, group).await?.partition;
-    let topic = Kind::Groups.topic().to_owned();
+    let topic = CoordinatorKind::Groups.topic().to_owned();
     Ok([(topic, BTreeSet::from([index]))].into())
 }
 
@@ -222,11 +266,16 @@ async fn group_partition(broker: &Broker, group: &str) -> Result<PartitionKey, E
     if group.is_empty() {
         return Err(Error::InvalidGroupId);
     }
-    broker.coordinator_partition(Kind::Groups, group).await
+    broker
+        .coordinator_partition(CoordinatorKind::Groups, group)
+        .await
 }
 
-/// Allocates an unused producer id. Any failure is reported as [`NO_ID`].
-async fn fresh_id/*>allocate_producer_id*/(broker: &Broker) -> Result<ProducerId, ErrorCode> {
-    let (id, _) = broker.producer_id().await.map_err(|_| NO_ID)?;
+/// Allocates an unused producer id. Any failure is reported as [`PRODUCER_ID_UNAVAILABLE`].
+async fn allocate_producer_id(broker: &Broker) -> Result<ProducerId, ErrorCode> {
+    let (id, _) = broker
+        .allocate_producer_id()
+        .await
+        .map_err(|_| PRODUCER_ID_UNAVAILABLE)?;
     Ok(id)
 }

@@ -7,54 +7,60 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::Role;
-use corelog_broker::{Broker, Error, PartitionKey, Standing, StandingPart, Verified};
-use corelog_coordinator::Producer;
-use corelog_coordinator::transactions::Protocol;
+use corelog_base::MirrorRole;
+use corelog_broker::{
+    Broker, Error, PartitionKey, ProducerTransactionStatus, TransactionStatusPart,
+    TransactionVerification,
+};
+use corelog_coordinator::ProducerIdAndEpoch;
+use corelog_coordinator::transactions::TxnProtocol;
 
-use super::accept::{Accepted, Batches};
-use super::fault::Fault;
-use super::transactions::Transaction;
+use super::accepted_batches::{AcceptedBatch, AcceptedBatches};
+use super::api_error::ApiError;
+use super::transactions::TransactionRef;
 
 /// The data that is needed to verify one transactional batch.
-struct Batch/*>TransactionalBatch*/ {
+struct TransactionalBatch {
     /// The batch's index among the accepted batches of its request.
-    place/*>index*/: usize,
+    index: usize,
     key: PartitionKey,
-    topic/*>topic_name*/: String,
-    producer: Producer,
+    topic_name: String,
+    producer: ProducerIdAndEpoch,
     /// The topic's mirroring role and generation before the verification started.
-    target/*>mirror_role*/: Target,
+    mirror_role: VersionedMirrorRole,
 }
 
 /// A topic's role in mirroring, and its generation.
-type Target/*>VersionedMirrorRole*/ = (Role, u32);
+type VersionedMirrorRole = (MirrorRole, u32);
 
-impl Batches {
+impl AcceptedBatches {
     /// Verifies the transactional batches with their coordinator, and removes the refused ones.
     /// Returns for each previous index the batch's new index or its error.
     ///
     /// The connection's next request must not start before this ends, or its batches could overtake
     /// these.
-    pub(crate) async fn verify/*>verify_transactions*/(
+    pub(crate) async fn verify_transactions(
         &mut self,
         broker: &Broker,
         transactional_id: &str,
-        protocol: Protocol,
-    ) -> Vec<Result<usize, Fault>> {
+        protocol: TxnProtocol,
+    ) -> Vec<Result<usize, ApiError>> {
         let indexed = self.accepted.iter().enumerate();
-        let batches: Vec<Batch> = indexed
-            .filter_map(|(index, accepted)| Batch::of(broker, index, accepted))
+        let batches: Vec<TransactionalBatch> = indexed
+            .filter_map(|(index, accepted)| {
+                TransactionalBatch::from_accepted(broker, index, accepted)
+            })
             .collect();
-        let mut new_indexes: Vec<Result<usize, Fault>> = (0..self.accepted.len()).map(Ok).collect();
+        let mut new_indexes: Vec<Result<usize, ApiError>> =
+            (0..self.accepted.len()).map(Ok).collect();
         if batches.is_empty() {
             return new_indexes;
         }
-        let results = judge(broker, transactional_id, protocol, &batches).await;
+        let results = verify_batches(broker, transactional_id, protocol, &batches).await;
         for (batch, verification) in batches.iter().zip(results) {
             match verification {
-                Ok(verified) => self.accepted[batch.place].verified = verified,
-                Err(api_error) => new_indexes[batch.place] = Err(api_error),
+                Ok(verified) => self.accepted[batch.index].verified = verified,
+                Err(api_error) => new_indexes[batch.index] = Err(api_error),
             }
         }
         // Renumber the remaining batches.
@@ -67,31 +73,32 @@ impl Batches {
     }
 }
 
-impl Batch {
+impl TransactionalBatch {
     /// Describes an accepted batch. Returns `None` if it is not transactional, or its topic no
     /// longer exists.
-    fn of/*>from_accepted*/(broker: &Broker, index: usize, accepted: &Accepted) -> Option<Self> {
+    fn from_accepted(broker: &Broker, index: usize, accepted: &AcceptedBatch) -> Option<Self> {
         let key = accepted.key;
         let header = &accepted.header;
         if !header.attributes.is_transactional() {
             return None;
         }
         Some(Self {
-            place: index,
+            index,
             key,
-            topic: broker.image(|image| image.topic(key.topic).map(|topic| topic.name.clone()))?,
-            producer: Producer {
+            topic_name: broker
+                .image(|image| image.topic(key.topic).map(|topic| topic.name.clone()))?,
+            producer: ProducerIdAndEpoch {
                 id: header.producer_id,
                 epoch: header.producer_epoch,
             },
-            target: target(broker, key),
+            mirror_role: current_mirror_role(broker, key),
         })
     }
 }
 
 /// Returns the mirroring role and generation of a partition's topic. A topic without mirroring is
 /// writable in generation 0.
-fn target/*>current_mirror_role*/(broker: &Broker, key: PartitionKey) -> Target {
+fn current_mirror_role(broker: &Broker, key: PartitionKey) -> VersionedMirrorRole {
     let role = broker.image(|image| {
         let target = image.topic(key.topic)?.mirror()?;
         Some((target.role, target.generation))
@@ -103,53 +110,62 @@ fn target/*>current_mirror_role*/(broker: &Broker, key: PartitionKey) -> Target 
 ///
 /// The coordinator's confirmation is valid until the transaction's marker arrives, and only a
 /// writable partition stores every marker.
-fn stayed_writable/*>check_stayed_writable*/(before: Target, now: Target) -> Result<(), Fault> {
-    if before == now && now.0 == Role::Writable {
+fn check_stayed_writable(
+    before: VersionedMirrorRole,
+    now: VersionedMirrorRole,
+) -> Result<(), ApiError> {
+    if before == now && now.0 == MirrorRole::Writable {
         return Ok(());
     }
     let changing = Error::ReadOnly("its role in mirroring is changing".into());
-    Err(Fault::from(&changing))
+    Err(ApiError::from(&changing))
 }
 
 /// Queries the partitions, and then the coordinator for each batch that would open a transaction.
 /// Returns the verification state or the error of each batch.
-async fn judge/*>verify_batches*/(
+async fn verify_batches(
     broker: &Broker,
     transactional_id: &str,
-    protocol: Protocol,
-    batches: &[Batch],
-) -> Vec<Result<Verified, Fault>> {
-    let parts = batches.iter().map(|batch| StandingPart {
+    protocol: TxnProtocol,
+    batches: &[TransactionalBatch],
+) -> Vec<Result<TransactionVerification, ApiError>> {
+    let parts = batches.iter().map(|batch| TransactionStatusPart {
         key: batch.key,
         producer: batch.producer.id,
         epoch: batch.producer.epoch,
     });
-    let states = broker.standings(parts.collect()).await;
-    let results = states.iter().map(|state| known(protocol, state));
-    let mut results: Vec<Result<Verified, Fault>> = results.collect();
+    let states = broker.transaction_statuses(parts.collect()).await;
+    let results = states
+        .iter()
+        .map(|state| tentative_verification(protocol, state));
+    let mut results: Vec<Result<TransactionVerification, ApiError>> = results.collect();
     // Only the first batch of a transaction in a partition needs the coordinator.
-    let mut first_batches: BTreeMap<Producer, Vec<usize>> = BTreeMap::new();
+    let mut first_batches: BTreeMap<ProducerIdAndEpoch, Vec<usize>> = BTreeMap::new();
     for (index, (batch, result)) in batches.iter().zip(&results).enumerate() {
-        if !matches!(result, Ok(Verified::No) | Err(_)) {
+        if !matches!(result, Ok(TransactionVerification::Unverified) | Err(_)) {
             first_batches.entry(batch.producer).or_default().push(index);
         }
     }
     for (producer, indexes) in first_batches {
         let partitions = indexes.iter().map(|index| {
             let batch = &batches[*index];
-            (batch.topic.clone(), batch.key.partition.0)
+            (batch.topic_name.clone(), batch.key.partition.0)
         });
-        let transaction = Transaction {
-            id: transactional_id,
+        let transaction = TransactionRef {
+            transactional_id,
             producer,
             protocol,
         };
-        let outcomes = transaction.include(broker, partitions).await;
+        let outcomes = transaction
+            .verify_or_add_partitions(broker, partitions)
+            .await;
         for (index, outcome) in indexes.into_iter().zip(outcomes) {
             let batch = &batches[index];
             if let Err(error) = outcome {
                 results[index] = Err(error.into());
-            } else if let Err(api_error) = stayed_writable(batch.target, target(broker, batch.key)) {
+            } else if let Err(api_error) =
+                check_stayed_writable(batch.mirror_role, current_mirror_role(broker, batch.key))
+            {
                 results[index] = Err(api_error);
             }
         }
@@ -158,19 +174,30 @@ async fn judge/*>verify_batches*/(
 }
 
 /// Derives a batch's verification from the transaction's state in its partition. Any result but
-/// [`Verified::No`] is only valid once the coordinator confirms it.
-fn known/*>tentative_verification*/(protocol: Protocol, state: &Result<Standing, Error>) -> Result<Verified, Fault> {
+/// [`TransactionVerification::Unverified`] is only valid once the coordinator confirms it.
+fn tentative_verification(
+    protocol: TxnProtocol,
+    state: &Result<ProducerTransactionStatus, Error>,
+) -> Result<TransactionVerification, ApiError> {
     match state {
-        Ok(Standing::Closed { .. }) if protocol == Protocol::Epochs => Ok(Verified::ByEpoch),
-        Ok(Standing::Closed { ended }) => Ok(Verified::After(*ended)),
+        Ok(ProducerTransactionStatus::Closed { .. })
+            if protocol == TxnProtocol::EpochPerTransaction =>
+        {
+            Ok(TransactionVerification::ByEpoch)
+        }
+        Ok(ProducerTransactionStatus::Closed { last_marker: ended }) => {
+            Ok(TransactionVerification::AfterMarker(*ended))
+        }
         // A new leader is still learning what is committed. It would hold the batch until then, and
         // refuse it permanently as unverified. Return a retriable error instead.
-        Err(error @ Error::NotLeader { leader: None, .. }) => Err(Fault::from(error)),
+        Err(error @ Error::NotLeader { leader: None, .. }) => Err(ApiError::from(error)),
         // The same would happen on a mirror topic that is promoted before the batch arrives.
-        Err(error @ Error::ReadOnly(_)) => Err(Fault::from(error)),
+        Err(error @ Error::ReadOnly(_)) => Err(ApiError::from(error)),
         // An open transaction needs no verification. The partition itself refuses the batch if the
         // producer is fenced or another node leads.
-        Ok(Standing::Open | Standing::Fenced) | Err(_) => Ok(Verified::No),
+        Ok(ProducerTransactionStatus::Open | ProducerTransactionStatus::Fenced) | Err(_) => {
+            Ok(TransactionVerification::Unverified)
+        }
     }
 }
 
@@ -183,33 +210,46 @@ mod tests {
 
     #[test]
     fn a_verification_does_not_outlast_a_fence() {
-        let first = Target::default();
-        let fenced = (Role::Fenced, 1);
-        let lifted = (Role::Writable, 2);
-        assert!(stayed_writable(first, first).is_ok() && stayed_writable(lifted, lifted).is_ok());
+        let first = VersionedMirrorRole::default();
+        let fenced = (MirrorRole::Fenced, 1);
+        let lifted = (MirrorRole::Writable, 2);
+        assert!(
+            check_stayed_writable(first, first).is_ok()
+                && check_stayed_writable(lifted, lifted).is_ok()
+        );
         for (before, now) in [(first, lifted), (fenced, fenced), (fenced, lifted)] {
-            let api_error = stayed_writable(before, now).unwrap_err();
+            let api_error = check_stayed_writable(before, now).unwrap_err();
             assert_eq!(api_error.code, ErrorCode::KAFKA_STORAGE_ERROR);
         }
     }
 
     #[test]
-    fn what_a_new_leader_does_not_know_yet_is_asked_again/*>a_new_leader_that_is_not_ready_causes_a_retriable_error*/() {
+    fn a_new_leader_that_is_not_ready_causes_a_retriable_error() {
         let moved = |leader| Error::NotLeader {
             leader,
             epoch: LeaderEpoch(2),
         };
-        let api_error = known(Protocol::Classic, &Err(moved(None))).unwrap_err();
+        let api_error =
+            tentative_verification(TxnProtocol::Classic, &Err(moved(None))).unwrap_err();
         assert_eq!(api_error.code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         // The partition names the leader itself.
-        let elsewhere = known(Protocol::Classic, &Err(moved(Some(NodeId(2)))));
-        assert_eq!(elsewhere.unwrap(), Verified::No);
+        let elsewhere = tentative_verification(TxnProtocol::Classic, &Err(moved(Some(NodeId(2)))));
+        assert_eq!(elsewhere.unwrap(), TransactionVerification::Unverified);
         let ended = Some(Offset(7));
         for (protocol, expected) in [
-            (Protocol::Classic, Verified::After(ended)),
-            (Protocol::Epochs, Verified::ByEpoch),
+            (
+                TxnProtocol::Classic,
+                TransactionVerification::AfterMarker(ended),
+            ),
+            (
+                TxnProtocol::EpochPerTransaction,
+                TransactionVerification::ByEpoch,
+            ),
         ] {
-            let closed = known(protocol, &Ok(Standing::Closed { ended }));
+            let closed = tentative_verification(
+                protocol,
+                &Ok(ProducerTransactionStatus::Closed { last_marker: ended }),
+            );
             assert_eq!(closed.unwrap(), expected);
         }
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Principal};
-use corelog_cluster::{Quota, QuotaKind, Quotas};
-use corelog_metrics::tallies::THROTTLED_SECONDS;
+use corelog_cluster::{QuotaKind, Quotas, ResolvedQuota};
+use corelog_metrics::process_wide::THROTTLED_SECONDS;
 
-use super::bucket::{BURST, Usage};
-use super::ledger::{Holder, Ledger};
+use super::bucket::{BURST_WINDOW, QuotaUsage};
+use super::ledger::{QuotaClient, QuotaLedger};
 
 /// The length to which a client id is truncated for quotas. No quota can name a longer one.
 pub(crate) const CLIENT_ID_BYTES_MAX: usize = 4096;
@@ -18,43 +18,43 @@ pub(crate) const CLIENT_ID_BYTES_MAX: usize = 4096;
 const REQUEST_DEBT_MAX: Duration = Duration::from_secs(1);
 /// The throttle time that a connection accumulates before it updates the metric, which takes a
 /// lock.
-const REPORT_STEP/*>METRIC_FLUSH_THRESHOLD*/: Duration = Duration::from_millis(100);
+const METRIC_FLUSH_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// Charges one connection's usage to its quotas, and tracks how long the connection is throttled.
 #[derive(Default)]
-pub struct Account/*>QuotaAccount*/(RefCell<State>);
+pub struct QuotaAccount(RefCell<QuotaAccountState>);
 
 /// Whether a quota allows an operation.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Admission/*>QuotaAdmission*/ {
+pub(crate) enum QuotaAdmission {
     Admitted,
     Refused,
 }
 
 /// A connection's client id, and the quotas that were resolved for it.
 #[derive(Default)]
-struct State/*>QuotaAccountState*/ {
+struct QuotaAccountState {
     client_id: String,
     /// The quota revision and the principal for which the meters were resolved. `None` forces a new
     /// lookup.
-    found_for/*>resolved_for*/: Option<(u64, Principal)>,
+    resolved_for: Option<(u64, Principal)>,
     /// One meter for each kind of quota that applies.
-    meters: Vec<Meter>,
+    meters: Vec<QuotaMeter>,
 }
 
 /// One quota as it applies to one connection: the rate, the shared buckets, and the connection's
 /// throttle.
-struct Meter/*>QuotaMeter*/ {
+struct QuotaMeter {
     kind: QuotaKind,
     /// The allowed rate, in bytes, seconds of a core, or partitions.
     per_second: f64,
     /// The usage of this principal alone, which keeps the whole debt.
-    own/*>principal_usage*/: Arc<Usage>,
+    principal_usage: Arc<QuotaUsage>,
     /// The usage of all principals, for a quota on a client id. Anybody can use that id, so this
-    /// debt is capped at [`BURST`].
-    common/*>shared_usage*/: Option<Arc<Usage>>,
-    stage: Stage,
+    /// debt is capped at [`BURST_WINDOW`].
+    shared_usage: Option<Arc<QuotaUsage>>,
+    stage: FirstRequestStage,
     /// The time until which this quota delays the connection's requests.
     throttled_until: Monotonic,
     /// The throttle time that has not been added to the metric yet.
@@ -63,7 +63,7 @@ struct Meter/*>QuotaMeter*/ {
 
 /// The progress of a connection's first request under one quota.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage/*>FirstRequestStage*/ {
+enum FirstRequestStage {
     /// No request has used the quota yet.
     New,
     /// The first request has been given its delay, but has not been charged.
@@ -72,14 +72,14 @@ enum Stage/*>FirstRequestStage*/ {
     Charged,
 }
 
-impl Account {
+impl QuotaAccount {
     /// Sets the client id. If it has changed, the next update resolves the quotas again.
     pub(crate) fn set_client_id(&self, client_id: &str) {
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let mut state = self.0.borrow_mut();
         if state.client_id != client_id {
             client_id.clone_into(&mut state.client_id);
-            state.found_for = None;
+            state.resolved_for = None;
         }
     }
 
@@ -89,13 +89,19 @@ impl Account {
 
     /// Resolves the quotas that apply to the connection, if the quotas, the principal or the client
     /// id have changed.
-    pub fn update(&self, now: Monotonic, quotas: &Quotas, ledger: &Ledger, principal: Principal) {
+    pub fn update(
+        &self,
+        now: Monotonic,
+        quotas: &Quotas,
+        ledger: &QuotaLedger,
+        principal: Principal,
+    ) {
         let state = &mut *self.0.borrow_mut();
         let current = (quotas.revision(), principal);
-        if state.found_for.as_ref() == Some(&current) {
+        if state.resolved_for.as_ref() == Some(&current) {
             return;
         }
-        let entity = Holder {
+        let entity = QuotaClient {
             principal: &current.1,
             client_id: &state.client_id,
         };
@@ -103,7 +109,7 @@ impl Account {
         let mut old_meters = std::mem::take(&mut state.meters);
         for (kind, quota) in QuotaKind::ALL.into_iter().zip(resolved) {
             let Some(quota) = quota else { continue };
-            let per_user = Quota {
+            let per_user = ResolvedQuota {
                 is_per_user: true,
                 ..quota
             };
@@ -113,13 +119,16 @@ impl Account {
             // once.
             let shared = shared.filter(|shared| !Arc::ptr_eq(shared, &principal_usage));
             // Keep the meter of an unchanged quota, so that its throttle continues.
-            let is_same = |meter: &mut Meter| meter.kind == kind && Arc::ptr_eq(&meter.own, &principal_usage);
+            let is_same = |meter: &mut QuotaMeter| {
+                meter.kind == kind && Arc::ptr_eq(&meter.principal_usage, &principal_usage)
+            };
             let kept = old_meters.extract_if(.., is_same).next();
-            let mut meter = kept.unwrap_or_else(|| Meter::new(kind, quota.limit, principal_usage));
-            meter.common = shared;
+            let mut meter =
+                kept.unwrap_or_else(|| QuotaMeter::new(kind, quota.limit, principal_usage));
+            meter.shared_usage = shared;
             state.meters.push(meter);
         }
-        state.found_for = Some(current);
+        state.resolved_for = Some(current);
     }
 
     /// Returns whether any quota applied at the last update.
@@ -128,8 +137,8 @@ impl Account {
     }
 
     /// Returns whether a quota of this kind applied at the last update.
-    pub(crate) fn has/*>has_quota*/(&self, kind: QuotaKind) -> bool {
-        self.with(kind, |_| ()).is_some()
+    pub(crate) fn has_quota(&self, kind: QuotaKind) -> bool {
+        self.with_meter(kind, |_| ()).is_some()
     }
 
     /// Delays the connection's first request under this quota by the debt that other first requests
@@ -138,11 +147,11 @@ impl Account {
     /// A connection is throttled after each request, so a client that always reconnects would never
     /// wait. But if a new connection waited for the whole debt, busy connections could make its
     /// request time out again and again.
-    pub(crate) fn queue_up/*>throttle_first_request*/(&self, now: Monotonic, kind: QuotaKind) {
-        self.with(kind, |meter| {
-            if meter.stage == Stage::New {
-                meter.stage = Stage::Queued;
-                meter.throttle(now, meter.own.first_requests.debt(now));
+    pub(crate) fn throttle_first_request(&self, now: Monotonic, kind: QuotaKind) {
+        self.with_meter(kind, |meter| {
+            if meter.stage == FirstRequestStage::New {
+                meter.stage = FirstRequestStage::Queued;
+                meter.throttle(now, meter.principal_usage.first_requests.debt(now));
             }
         });
     }
@@ -150,7 +159,7 @@ impl Account {
     /// Charges bytes, seconds of a core, or partitions to a quota, and throttles the connection if
     /// they exceed it.
     pub(crate) fn charge(&self, now: Monotonic, kind: QuotaKind, amount: f64) {
-        self.with(kind, |meter| {
+        self.with_meter(kind, |meter| {
             let delay = meter.charge(now, amount);
             meter.throttle(now, delay);
         });
@@ -158,33 +167,38 @@ impl Account {
 
     /// Charges the quota without throttling the connection. Returns the time until the amount is
     /// paid for.
-    pub fn charge_quietly/*>charge_without_throttling*/(&self, now: Monotonic, kind: QuotaKind, amount: f64) -> Duration {
-        let delay = self.with(kind, |meter| meter.charge(now, amount));
+    pub fn charge_without_throttling(
+        &self,
+        now: Monotonic,
+        kind: QuotaKind,
+        amount: f64,
+    ) -> Duration {
+        let delay = self.with_meter(kind, |meter| meter.charge(now, amount));
         delay.unwrap_or_default()
     }
 
     /// Adds a wait to the throttle metric, for a delay that doesn't affect the whole connection.
-    pub fn note_wait/*>record_throttle_time*/(&self, kind: QuotaKind, wait: Duration) {
-        self.with(kind, |meter| meter.report(wait));
+    pub fn record_throttle_time(&self, kind: QuotaKind, wait: Duration) {
+        self.with_meter(kind, |meter| meter.record_throttle_time(wait));
     }
 
     /// Throttles the connection until the debt of all clients that share this quota is paid.
     pub(crate) fn throttle_for_debt(&self, now: Monotonic, kind: QuotaKind) {
-        self.with(kind, |meter| meter.throttle(now, meter.debt(now)));
+        self.with_meter(kind, |meter| meter.throttle(now, meter.debt(now)));
     }
 
     /// Returns the time until the clients that share this quota are within it again.
     pub fn debt(&self, now: Monotonic, kind: QuotaKind) -> Duration {
-        let debt = self.with(kind, |meter| meter.debt(now));
+        let debt = self.with_meter(kind, |meter| meter.debt(now));
         debt.unwrap_or_default()
     }
 
     /// Returns the amount that may be used without throttling. It is negative while there is a
     /// debt, and infinite without a quota.
     pub(crate) fn balance(&self, now: Monotonic, kind: QuotaKind) -> f64 {
-        let balance = self.with(kind, |meter| {
-            let seconds_until_full = meter.missing(now).as_secs_f64();
-            (BURST.as_secs_f64() - seconds_until_full) * meter.per_second
+        let balance = self.with_meter(kind, |meter| {
+            let seconds_until_full = meter.time_until_full(now).as_secs_f64();
+            (BURST_WINDOW.as_secs_f64() - seconds_until_full) * meter.per_second
         });
         balance.unwrap_or(f64::INFINITY)
     }
@@ -192,26 +206,34 @@ impl Account {
     /// Returns the size limit of one fetch response: one second's quota, which keeps the delays
     /// short. A larger first batch is still returned.
     pub(crate) fn fetch_bytes_max(&self) -> u64 {
-        let bytes = self.with(QuotaKind::Fetch, |meter| meter.per_second as u64);
+        let bytes = self.with_meter(QuotaKind::Fetch, |meter| meter.per_second as u64);
         bytes.unwrap_or(u64::MAX)
     }
 
     /// Returns how much longer the connection is throttled by any of its quotas.
-    pub(crate) fn delay/*>remaining_throttle*/(&self, now: Monotonic) -> Duration {
+    pub(crate) fn remaining_throttle(&self, now: Monotonic) -> Duration {
         let state = self.0.borrow();
         let until = state.meters.iter().map(|meter| meter.throttled_until).max();
         until.map_or(Duration::ZERO, |until| until.since(now))
     }
 
     /// Calls `visit` with the meter of this kind. Returns `None` if no such quota applies.
-    fn with/*>with_meter*/<O>(&self, kind: QuotaKind, visit: impl FnOnce(&mut Meter) -> O) -> Option<O> {
+    fn with_meter<O>(
+        &self,
+        kind: QuotaKind,
+        visit: impl FnOnce(&mut QuotaMeter) -> O,
+    ) -> Option<O> {
         let mut state = self.0.borrow_mut();
-        state.meters.iter_mut().find(|meter| meter.kind == kind).map(visit)
+        state
+            .meters
+            .iter_mut()
+            .find(|meter| meter.kind == kind)
+            .map(visit)
     }
 }
 
-impl Meter {
-    fn new(kind: QuotaKind, limit: f64, principal_usage: Arc<Usage>) -> Self {
+impl QuotaMeter {
+    fn new(kind: QuotaKind, limit: f64, principal_usage: Arc<QuotaUsage>) -> Self {
         Self {
             kind,
             per_second: match kind {
@@ -219,9 +241,9 @@ impl Meter {
                 QuotaKind::Request => limit / 100.0,
                 _ => limit,
             },
-            own: principal_usage,
-            common: None,
-            stage: Stage::New,
+            principal_usage,
+            shared_usage: None,
+            stage: FirstRequestStage::New,
             throttled_until: Monotonic::default(),
             unreported: Duration::ZERO,
         }
@@ -236,28 +258,39 @@ impl Meter {
             _ => Duration::MAX,
         };
         let cost = cost.unwrap_or(Duration::MAX);
-        if std::mem::replace(&mut self.stage, Stage::Charged) != Stage::Charged {
-            self.own.first_requests.charge(now, cost, debt_max);
+        if std::mem::replace(&mut self.stage, FirstRequestStage::Charged)
+            != FirstRequestStage::Charged
+        {
+            self.principal_usage
+                .first_requests
+                .charge(now, cost, debt_max);
         }
-        let shared = self
-            .common
-            .as_ref()
-            .map(|shared| shared.all.charge(now, cost, debt_max.min(BURST)));
-        self.own
-            .all
+        let shared = self.shared_usage.as_ref().map(|shared| {
+            shared
+                .all_requests
+                .charge(now, cost, debt_max.min(BURST_WINDOW))
+        });
+        self.principal_usage
+            .all_requests
             .charge(now, cost, debt_max)
             .max(shared.unwrap_or_default())
     }
 
     /// Returns the time until both the principal's and the shared bucket are full again.
-    fn missing/*>time_until_full*/(&self, now: Monotonic) -> Duration {
-        let shared = self.common.as_ref().map(|shared| shared.all.missing(now));
-        self.own.all.missing(now).max(shared.unwrap_or_default())
+    fn time_until_full(&self, now: Monotonic) -> Duration {
+        let shared = self
+            .shared_usage
+            .as_ref()
+            .map(|shared| shared.all_requests.time_until_full(now));
+        self.principal_usage
+            .all_requests
+            .time_until_full(now)
+            .max(shared.unwrap_or_default())
     }
 
     /// Returns the time until the usage is within the quota again.
     fn debt(&self, now: Monotonic) -> Duration {
-        self.missing(now).saturating_sub(BURST)
+        self.time_until_full(now).saturating_sub(BURST_WINDOW)
     }
 
     /// Throttles the connection for at least `delay` from now, and counts the added time for the
@@ -266,28 +299,28 @@ impl Meter {
         let previous_end = self.throttled_until.max(now);
         let until = previous_end.max(now + delay);
         self.throttled_until = until;
-        self.report(until.since(previous_end));
+        self.record_throttle_time(until.since(previous_end));
     }
 
     /// Accumulates throttle time, and adds it to the metric once there is enough.
-    fn report/*>record_throttle_time*/(&mut self, throttled: Duration) {
+    fn record_throttle_time(&mut self, throttled: Duration) {
         self.unreported = self.unreported.saturating_add(throttled);
-        if self.unreported >= REPORT_STEP {
-            self.flush();
+        if self.unreported >= METRIC_FLUSH_THRESHOLD {
+            self.flush_metric();
         }
     }
 
     /// Adds the accumulated throttle time to the metric.
-    fn flush/*>flush_metric*/(&mut self) {
+    fn flush_metric(&mut self) {
         let seconds = std::mem::take(&mut self.unreported).as_secs_f64();
         THROTTLED_SECONDS.add(self.kind.key(), seconds);
     }
 }
 
-impl Drop for Meter {
+impl Drop for QuotaMeter {
     fn drop(&mut self) {
         if !self.unreported.is_zero() {
-            self.flush();
+            self.flush_metric();
         }
     }
 }

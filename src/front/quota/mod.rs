@@ -2,15 +2,15 @@
 //! protocol and reads no clock.
 //!
 //! A quota applies per node. The clients that share a quota share a *bucket*, which is one atomic
-//! number. A connection's [`Account`] looks up its buckets in the node's [`Ledger`] once, and then
-//! charges them without a lock.
+//! number. A connection's [`QuotaAccount`] looks up its buckets in the node's [`QuotaLedger`] once,
+//! and then charges them without a lock.
 
 mod account;
 mod bucket;
-mod connections/*>connection_rate*/;
+mod connection_rate;
 mod ledger;
 
-pub use account::Account;
-pub(crate) use account::{Admission, CLIENT_ID_BYTES_MAX};
-pub(crate) use connections::ConnectionRates;
-pub use ledger::Ledger;
+pub use account::QuotaAccount;
+pub(crate) use account::{CLIENT_ID_BYTES_MAX, QuotaAdmission};
+pub(crate) use connection_rate::ConnectionRateLimiter;
+pub use ledger::QuotaLedger;

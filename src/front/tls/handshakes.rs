@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use corelog_base::TimestampMs;
 use corelog_rt::{Credits, Runtime, Shared, Stream, TcpStream};
-use corelog_tls_stream::Host;
+use corelog_tls_stream::HandshakeHost;
 
-use super::listener::{Accepted, ListenerTls};
-use crate::audit::Audit;
+use super::listener::{AcceptedStream, ListenerTls};
+use crate::audit::AuditLog;
 
 /// The most unfinished TLS handshakes per address. It is high because all clients may be behind one
 /// proxy, and connect at once after a restart.
@@ -19,32 +19,32 @@ const UNFINISHED_MAX: usize = 512;
 /// The most handshake steps of one address in the crypto thread's queue. Further ones wait on the
 /// core, so another address waits for no more than these. A client that is slow to send holds no
 /// permit meanwhile.
-const TURNS_MAX/*>QUEUED_STEPS_MAX*/: u64 = 2;
+const QUEUED_STEPS_MAX: u64 = 2;
 
 /// Runs the TLS handshakes of one listener on one core, and limits them per address.
-pub(crate) struct Handshakes/*>HandshakeLimiter*/ {
+pub(crate) struct HandshakeLimiter {
     tls: ListenerTls,
-    by_address: Shared<BTreeMap<IpAddr, Unfinished>>,
+    by_address: Shared<BTreeMap<IpAddr, PendingHandshakes>>,
 }
 
 /// The unfinished TLS handshakes of one address.
-struct Unfinished/*>PendingHandshakes*/ {
+struct PendingHandshakes {
     count: usize,
     /// Limits the address's steps in the crypto thread's queue.
-    turns/*>crypto_permits*/: Credits,
+    crypto_permits: Credits,
 }
 
 /// Counts one handshake against its address until it is dropped, and runs its steps on the crypto
 /// thread.
-struct Entry/*>HandshakeGuard*/<'a> {
-    home/*>limiter*/: &'a Handshakes,
+struct HandshakeGuard<'a> {
+    limiter: &'a HandshakeLimiter,
     rt: &'a Runtime,
     address: IpAddr,
     /// Limits the address's steps in the crypto thread's queue.
-    turns/*>crypto_permits*/: Credits,
+    crypto_permits: Credits,
 }
 
-impl Handshakes {
+impl HandshakeLimiter {
     pub(crate) fn new(tls: ListenerTls) -> Self {
         let by_address = Shared::new(BTreeMap::new());
         Self { tls, by_address }
@@ -57,11 +57,12 @@ impl Handshakes {
         rt: &Runtime,
         socket: TcpStream,
         wait: Duration,
-        audit: &Audit,
-    ) -> Option<Accepted<TcpStream>> {
+        audit: &AuditLog,
+    ) -> Option<AcceptedStream<TcpStream>> {
         let peer = socket.peer_addr();
-        let Some(guard) = self.enter(rt, peer.ip()) else {
-            self.tls.note_flood(peer, UNFINISHED_MAX, rt.wall());
+        let Some(guard) = self.admit(rt, peer.ip()) else {
+            self.tls
+                .report_too_many_handshakes(peer, UNFINISHED_MAX, rt.wall());
             socket.close();
             return None;
         };
@@ -69,32 +70,34 @@ impl Handshakes {
     }
 
     /// Counts a new handshake, or returns `None` if its address has reached the limit.
-    fn enter/*>admit*/<'a>(&'a self, rt: &'a Runtime, address: IpAddr) -> Option<Entry<'a>> {
+    fn admit<'a>(&'a self, rt: &'a Runtime, address: IpAddr) -> Option<HandshakeGuard<'a>> {
         let crypto_permits = self.by_address.with(|by_address| {
-            let unfinished = by_address.entry(address).or_insert_with(|| Unfinished {
-                count: 0,
-                turns: Credits::new(TURNS_MAX),
-            });
+            let unfinished = by_address
+                .entry(address)
+                .or_insert_with(|| PendingHandshakes {
+                    count: 0,
+                    crypto_permits: Credits::new(QUEUED_STEPS_MAX),
+                });
             (unfinished.count < UNFINISHED_MAX).then(|| {
                 unfinished.count += 1;
-                unfinished.turns.clone()
+                unfinished.crypto_permits.clone()
             })
         })?;
-        Some(Entry {
-            home: self,
+        Some(HandshakeGuard {
+            limiter: self,
             rt,
             address,
-            turns: crypto_permits,
+            crypto_permits,
         })
     }
 }
 
-impl Host for Entry<'_> {
+impl HandshakeHost for HandshakeGuard<'_> {
     async fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let _permit = self.turns.take(1).await;
+        let _permit = self.crypto_permits.take(1).await;
         self.rt.crypto(work).await
     }
 
@@ -107,10 +110,12 @@ impl Host for Entry<'_> {
     }
 }
 
-impl Drop for Entry<'_> {
+impl Drop for HandshakeGuard<'_> {
     fn drop(&mut self) {
-        self.home.by_address.with(|by_address| {
-            let unfinished = by_address.get_mut(&self.address).expect("an address has an entry while it has a handshake");
+        self.limiter.by_address.with(|by_address| {
+            let unfinished = by_address
+                .get_mut(&self.address)
+                .expect("an address has an entry while it has a handshake");
             unfinished.count -= 1;
             if unfinished.count == 0 {
                 by_address.remove(&self.address);

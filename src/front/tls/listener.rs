@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use corelog_base::{Principal, TimestampMs};
-use corelog_metrics::tallies::HANDSHAKES_FAILED;
+use corelog_metrics::process_wide::HANDSHAKES_FAILED;
 use corelog_rt::Stream;
-use corelog_tls::authority::Holder;
+use corelog_tls::authority::CertificateHolder;
 use corelog_tls::rustls::pki_types::CertificateDer;
 use corelog_tls::rustls::{self, InvalidMessage};
-use corelog_tls::{Acceptor, Certificate, PrincipalRules, explain, is_tls_error};
-use corelog_tls_stream::{Host, MaybeTls, Sniffed, sniff};
+use corelog_tls::{Acceptor, CertificateInfo, PrincipalRules, explain_error, is_tls_error};
+use corelog_tls_stream::{HandshakeHost, MaybeTls, SniffedStream, sniff};
 use futures_lite::future::or;
 
-use super::complaints::Complaints;
-use crate::audit::{Audit, Login};
+use super::log_limiter::LogRateLimiter;
+use crate::audit::{AuditLog, AuditedLogin};
 
 /// The time allowed from connecting to the end of the TLS handshake, unless the listener's request
 /// timeout is shorter.
@@ -26,11 +26,11 @@ const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Runs the TLS handshakes of one listener, and maps client certificates to principals. Clones
 /// share the state.
 #[derive(Clone, Debug)]
-pub struct ListenerTls(Arc<Inner>);
+pub struct ListenerTls(Arc<ListenerTlsState>);
 
 /// The settings for authenticating clients by their certificates.
 #[derive(Clone, Debug)]
-pub struct ClientNames/*>CertificateAuth*/ {
+pub struct CertificateAuth {
     /// Maps a certificate's subject to a principal.
     pub rules: PrincipalRules,
     /// Whether a client without a certificate is refused. HTTP still completes its handshake,
@@ -38,29 +38,29 @@ pub struct ClientNames/*>CertificateAuth*/ {
     pub is_required: bool,
     /// Whether a node's certificate bypasses the mapping rules. The login then verifies it, and
     /// serves nothing unless the node is a member of this cluster.
-    pub passes_nodes/*>accepts_node_keys*/: bool,
+    pub accepts_node_keys: bool,
 }
 
 /// The state that the clones of a [`ListenerTls`] share. Each kind of warning has its own rate
 /// limit, so that a client with a wrong port doesn't hide one with a wrong certificate.
 #[derive(Debug)]
-struct Inner/*>ListenerTlsState*/ {
-    name/*>listener_name*/: String,
+struct ListenerTlsState {
+    listener_name: String,
     acceptor: Acceptor,
     /// How certificates map to principals, or `None` if they don't authenticate clients.
-    names/*>certificate_auth*/: Option<ClientNames>,
+    certificate_auth: Option<CertificateAuth>,
     /// Whether clients without TLS are served too.
-    takes_plaintext/*>accepts_plaintext*/: bool,
+    accepts_plaintext: bool,
     /// Rate-limits the warnings about clients that connect without TLS.
-    plain_clients/*>plaintext_warnings*/: Complaints,
+    plaintext_warnings: LogRateLimiter,
     /// Rate-limits the warnings about refused certificates and other TLS errors.
-    refusals/*>refusal_warnings*/: Complaints,
+    refusal_warnings: LogRateLimiter,
     /// Rate-limits the warnings about handshakes that time out or exceed a limit.
-    floods/*>overload_warnings*/: Complaints,
+    overload_warnings: LogRateLimiter,
 }
 
 /// A connection that has completed its TLS handshake, or was accepted as plaintext.
-pub struct Accepted/*>AcceptedStream*/<S: Stream> {
+pub struct AcceptedStream<S: Stream> {
     pub stream: MaybeTls<S>,
     /// The principal from the client's certificate, if the certificate authenticates it.
     pub principal: Option<Principal>,
@@ -69,15 +69,15 @@ pub struct Accepted/*>AcceptedStream*/<S: Stream> {
 impl ListenerTls {
     /// Creates the TLS state of the listener `name`. `certificate_auth` is `None` if certificates
     /// don't determine the principal. Pass it only if `acceptor` verifies certificates.
-    pub fn new(name: &str, acceptor: Acceptor, certificate_auth: Option<ClientNames>) -> Self {
-        Self(Arc::new(Inner {
-            name: name.to_owned(),
+    pub fn new(name: &str, acceptor: Acceptor, certificate_auth: Option<CertificateAuth>) -> Self {
+        Self(Arc::new(ListenerTlsState {
+            listener_name: name.to_owned(),
             acceptor,
-            names: certificate_auth,
-            takes_plaintext: false,
-            plain_clients: Complaints::new(),
-            refusals: Complaints::new(),
-            floods: Complaints::new(),
+            certificate_auth,
+            accepts_plaintext: false,
+            plaintext_warnings: LogRateLimiter::new(),
+            refusal_warnings: LogRateLimiter::new(),
+            overload_warnings: LogRateLimiter::new(),
         }))
     }
 
@@ -89,55 +89,63 @@ impl ListenerTls {
     #[must_use]
     pub fn or_plaintext(mut self) -> Self {
         let inner = Arc::get_mut(&mut self.0).expect("the TLS settings have not been cloned yet");
-        inner.takes_plaintext = true;
+        inner.accepts_plaintext = true;
         self
     }
 
     /// Returns whether clients without TLS are served too.
-    pub fn takes_plaintext/*>accepts_plaintext*/(&self) -> bool {
-        self.0.takes_plaintext
+    pub fn accepts_plaintext(&self) -> bool {
+        self.0.accepts_plaintext
     }
 
     /// Returns whether clients must authenticate with a certificate.
     pub fn requires_certificate(&self) -> bool {
-        self.0.names.as_ref().is_some_and(|auth| auth.is_required)
+        self.0
+            .certificate_auth
+            .as_ref()
+            .is_some_and(|auth| auth.is_required)
     }
 
     /// Returns whether a node's certificate bypasses the mapping rules, to be verified by the
     /// login.
-    pub(crate) fn passes_nodes/*>accepts_node_keys*/(&self) -> bool {
+    pub(crate) fn accepts_node_keys(&self) -> bool {
         self.0
-            .names
+            .certificate_auth
             .as_ref()
-            .is_some_and(|auth| auth.passes_nodes)
+            .is_some_and(|auth| auth.accepts_node_keys)
     }
 
     /// Returns whether the login must verify this certificate chain, because it claims to be a
     /// cluster member's.
-    pub(crate) fn leaves_to_login/*>defers_to_login*/(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let leaf = chain.first().filter(|_| self.passes_nodes());
-        leaf.is_some_and(|leaf| matches!(Holder::of(leaf), Holder::Member(_)))
+    pub(crate) fn defers_to_login(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let leaf = chain.first().filter(|_| self.accepts_node_keys());
+        leaf.is_some_and(|leaf| {
+            matches!(
+                CertificateHolder::from_certificate(leaf),
+                CertificateHolder::Member(_)
+            )
+        })
     }
 
     /// Runs the TLS handshake on a new socket within `wait`, or accepts it as plaintext if that is
     /// allowed. On failure, closes the socket, logs the reason and returns `None`.
     pub(crate) async fn accept<S: Stream>(
         &self,
-        host: &impl Host,
+        host: &impl HandshakeHost,
         socket: S,
         wait: Duration,
-        audit: &Audit,
-    ) -> Option<Accepted<S>> {
+        audit: &AuditLog,
+    ) -> Option<AcceptedStream<S>> {
         let wait = wait.min(HANDSHAKE_WAIT_MAX);
         let has_begun = AtomicBool::new(false);
         // A connection that closes or stalls before its first byte is a port check, and is not
         // logged as a failed handshake.
         let handshake = async {
             let sniffed = sniff(socket.clone()).await.ok()?;
-            if self.takes_plaintext() && !sniffed.is_tls() {
-                let stream = sniffed.plain();
+            if self.accepts_plaintext() && !sniffed.is_tls() {
+                let stream = sniffed.into_plaintext();
                 let principal = None;
-                return Some(Accepted { stream, principal });
+                return Some(AcceptedStream { stream, principal });
             }
             has_begun.store(true, Ordering::Relaxed);
             self.accept_sniffed(host, sniffed, wait, audit).await
@@ -149,7 +157,7 @@ impl ListenerTls {
                     io::ErrorKind::TimedOut,
                     format!("it did not finish within {wait:?}"),
                 );
-                self.note_failure(socket.peer_addr(), &error, host.wall_clock());
+                self.report_failure(socket.peer_addr(), &error, host.wall_clock());
             }
             None
         };
@@ -164,52 +172,59 @@ impl ListenerTls {
     /// by certificate. On failure, logs the reason and returns `None`.
     pub async fn accept_sniffed<S: Stream>(
         &self,
-        host: &impl Host,
-        sniffed: Sniffed<S>,
+        host: &impl HandshakeHost,
+        sniffed: SniffedStream<S>,
         wait: Duration,
-        audit: &Audit,
-    ) -> Option<Accepted<S>> {
+        audit: &AuditLog,
+    ) -> Option<AcceptedStream<S>> {
         let peer = sniffed.peer_addr();
         let wait = wait.min(HANDSHAKE_WAIT_MAX);
         let handshake = sniffed.accept(host, &self.0.acceptor, wait).await;
         let accepted = handshake.and_then(|stream| {
             let principal = self.principal(&stream).inspect_err(|_| stream.close())?;
-            Ok(Accepted { stream, principal })
+            Ok(AcceptedStream { stream, principal })
         });
-        let login = |principal, refusal| Login {
+        let login = |principal, refusal| AuditedLogin {
             time: host.wall_clock(),
             address: peer,
-            listener: &self.0.name,
+            listener: &self.0.listener_name,
             mechanism: "certificate",
             principal,
             refusal,
         };
         match &accepted {
-            Ok(Accepted {
+            Ok(AcceptedStream {
                 principal: None, ..
             }) => {}
-            Ok(Accepted { principal, .. }) => audit.login(login(principal.as_ref(), None)),
-            Err(error) if is_about_the_certificate(error) => {
-                let reason = explain(error);
-                audit.login(Login {
+            Ok(AcceptedStream { principal, .. }) => {
+                audit.record_login(login(principal.as_ref(), None))
+            }
+            Err(error) if is_certificate_error(error) => {
+                let reason = explain_error(error);
+                audit.record_login(AuditedLogin {
                     refusal: Some(&reason),
                     ..login(None, None)
                 });
             }
             Err(_) => {}
         }
-        let failed = |error: &io::Error| self.note_failure(peer, error, host.wall_clock());
+        let failed = |error: &io::Error| self.report_failure(peer, error, host.wall_clock());
         accepted.inspect_err(failed).ok()
     }
 
     /// Counts and logs a connection that was closed because its address has too many unfinished
     /// handshakes.
-    pub(super) fn note_flood/*>report_too_many_handshakes*/(&self, peer: SocketAddr, count_max: usize, now: TimestampMs) {
-        HANDSHAKES_FAILED.add(&self.0.name, 1.0);
-        if let Some(skipped) = self.0.floods.admit(now) {
+    pub(super) fn report_too_many_handshakes(
+        &self,
+        peer: SocketAddr,
+        count_max: usize,
+        now: TimestampMs,
+    ) {
+        HANDSHAKES_FAILED.add(&self.0.listener_name, 1.0);
+        if let Some(skipped) = self.0.overload_warnings.admit(now) {
             tracing::warn!(
                 %peer,
-                listener = self.0.name,
+                listener = self.0.listener_name,
                 skipped,
                 "closed a connection: its address has {count_max} unfinished TLS handshakes on this core"
             );
@@ -219,27 +234,29 @@ impl ListenerTls {
     /// Maps the client's certificate to a principal. Returns `None` if no certificate authenticates
     /// the client here, and `PermissionDenied` if the mapping fails.
     fn principal<S: Stream>(&self, stream: &MaybeTls<S>) -> io::Result<Option<Principal>> {
-        let (Some(auth), Some(leaf)) = (&self.0.names, stream.peer_certificates().first()) else {
+        let (Some(auth), Some(leaf)) =
+            (&self.0.certificate_auth, stream.peer_certificates().first())
+        else {
             return Ok(None);
         };
-        if self.leaves_to_login(stream.peer_certificates()) {
+        if self.defers_to_login(stream.peer_certificates()) {
             return Ok(None);
         }
         let principal =
-            Certificate::parse(leaf).and_then(|leaf| auth.rules.principal(&leaf.subject));
+            CertificateInfo::parse(leaf).and_then(|leaf| auth.rules.principal(&leaf.subject));
         principal
             .map(Some)
             .map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
     }
 
     /// Counts a failed handshake in the metrics, and logs it at a limited rate.
-    fn note_failure/*>report_failure*/(&self, peer: SocketAddr, error: &io::Error, now: TimestampMs) {
-        let listener = &self.0.name;
+    fn report_failure(&self, peer: SocketAddr, error: &io::Error, now: TimestampMs) {
+        let listener = &self.0.listener_name;
         HANDSHAKES_FAILED.add(listener, 1.0);
         if let Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) =
-            cause(error)
+            rustls_error(error)
         {
-            if let Some(skipped) = self.0.plain_clients.admit(now) {
+            if let Some(skipped) = self.0.plaintext_warnings.admit(now) {
                 tracing::warn!(
                     %peer,
                     listener,
@@ -250,30 +267,32 @@ impl ListenerTls {
             return;
         }
         let limiter = match error.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Some(&self.0.floods),
-            io::ErrorKind::PermissionDenied => Some(&self.0.refusals),
-            _ => is_tls_error(error).then_some(&self.0.refusals),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Some(&self.0.overload_warnings),
+            io::ErrorKind::PermissionDenied => Some(&self.0.refusal_warnings),
+            _ => is_tls_error(error).then_some(&self.0.refusal_warnings),
         };
         match limiter.and_then(|limiter| limiter.admit(now)) {
             Some(skipped) => {
-                tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain(error))
+                tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain_error(error))
             }
-            None => tracing::debug!(%peer, listener, "a TLS handshake failed: {}", explain(error)),
+            None => {
+                tracing::debug!(%peer, listener, "a TLS handshake failed: {}", explain_error(error))
+            }
         }
     }
 }
 
 /// Returns the rustls error that an I/O error wraps, if any.
-fn cause/*>rustls_error*/(error: &io::Error) -> Option<&rustls::Error> {
+fn rustls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
 /// Returns whether the server has refused the client's certificate, or the lack of one.
-fn is_about_the_certificate/*>is_certificate_error*/(error: &io::Error) -> bool {
+fn is_certificate_error(error: &io::Error) -> bool {
     use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
     error.kind() == io::ErrorKind::PermissionDenied
         || matches!(
-            cause(error),
+            rustls_error(error),
             Some(InvalidCertificate(_) | NoCertificatesPresented)
         )
 }

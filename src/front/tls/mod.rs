@@ -2,11 +2,11 @@
 //!
 //! Both the cores and the housekeeping thread use this module. It knows no protocol above TLS.
 
-mod complaints/*>log_limiter*/;
 mod handshakes;
 mod listener;
+mod log_limiter;
 
-pub(crate) use complaints::Complaints;
-pub use complaints::note_unexpected_tls;
-pub(crate) use handshakes::Handshakes;
-pub use listener::{Accepted, ClientNames, ListenerTls};
+pub(crate) use handshakes::HandshakeLimiter;
+pub use listener::{AcceptedStream, CertificateAuth, ListenerTls};
+pub(crate) use log_limiter::LogRateLimiter;
+pub use log_limiter::warn_unexpected_tls;

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex, LogStart, Offset, PartitionIndex, Slot, Term, TopicId};
+use corelog_base::{GroupId, GroupSlot, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
 
 use crate::aside_files::AsideFiles;
-use crate::codec::count_u32;
+use crate::codec::to_u32;
 use crate::repair::former_log::FormerLog;
 use crate::settle::removal::remove_held_group;
-use crate::state::group::Group;
-use crate::{CorruptRange, Error, GroupConfig, GroupStats, Kind, Log, Position, TermStart};
+use crate::state::group::GroupState;
+use crate::{CorruptRange, Error, ErrorKind, GroupConfig, GroupStats, Log, LogPosition, TermStart};
 
 impl Log {
     /// Adds an empty group in memory.
@@ -30,16 +30,18 @@ impl Log {
     ) -> Result<(), Error> {
         self.with(|core| {
             if core.disk.is_closing() {
-                return Err(Error::new(Kind::Closed, "create group").group(group));
+                return Err(Error::new(ErrorKind::Closed, "create group").with_group(group));
             }
             if core.disk.is_fenced() {
-                return Err(Error::new(Kind::Fenced, "create group").group(group));
+                return Err(Error::new(ErrorKind::Fenced, "create group").with_group(group));
             }
             if core.groups.contains_key(&group) {
-                return Err(Error::new(Kind::GroupExists, "create group").group(group));
+                return Err(Error::new(ErrorKind::GroupExists, "create group").with_group(group));
             }
-            core.groups
-                .insert(group, Group::new(&core.options.dir, topic, partition, config));
+            core.groups.insert(
+                group,
+                GroupState::new(&core.options.dir, topic, partition, config),
+            );
             Ok(())
         })
     }
@@ -64,8 +66,8 @@ impl Log {
                     next_offset: Offset(i64::MAX),
                 });
             }
-            core.queue_record(group);
-            core.fill();
+            core.queue_group_record(group);
+            core.fill_frame();
         });
         self.wake.write.notify();
         Ok(())
@@ -83,8 +85,8 @@ impl Log {
             let has_changed = state.has_lost_state != has_lost_state;
             state.has_lost_state = has_lost_state;
             if has_changed {
-                core.queue_record(group);
-                core.fill();
+                core.queue_group_record(group);
+                core.fill_frame();
             }
             has_changed
         });
@@ -93,7 +95,7 @@ impl Log {
         }
         // The log from before the last snapshot is only kept in place until the replica is
         // repaired.
-        if !has_lost_state && self.with(|core| core.forget_former(group)) {
+        if !has_lost_state && self.with(|core| core.release_former_log(group)) {
             FormerLog::new(self, group).set_aside_in_background();
         }
     }
@@ -110,8 +112,8 @@ impl Log {
             let previous = std::mem::replace(&mut state.replica, replica);
             let is_taken_over = previous != 0 && previous != replica;
             if is_taken_over {
-                core.queue_record(group);
-                core.fill();
+                core.queue_group_record(group);
+                core.fill_frame();
             }
             is_taken_over
         });
@@ -149,8 +151,8 @@ impl Log {
                 && is_abandoned(members)
             {
                 *index = last_index;
-                core.queue_record(group);
-                core.fill();
+                core.queue_group_record(group);
+                core.fill_frame();
             }
         });
         self.wake.write.notify();
@@ -167,7 +169,7 @@ impl Log {
 
     /// Returns the group's slot in this core's table, which saves frequent calls a lookup by id.
     /// Returns None if the group is unknown.
-    pub fn slot(&self, group: GroupId) -> Option<Slot> {
+    pub fn slot(&self, group: GroupId) -> Option<GroupSlot> {
         self.with(|core| core.groups.slot(group))
     }
 
@@ -193,12 +195,12 @@ impl Log {
     }
 
     /// Returns the position of the last appended entry, or None if the group is unknown.
-    pub fn last/*>last_position*/(&self, group: GroupId) -> Option<Position> {
-        self.with(|core| core.groups.get(&group).map(Group::last))
+    pub fn last_position(&self, group: GroupId) -> Option<LogPosition> {
+        self.with(|core| core.groups.get(&group).map(GroupState::last))
     }
 
     /// Returns the size and offset range of a group, or None if the group is unknown.
-    pub fn stats/*>group_stats*/(&self, group: GroupId) -> Option<GroupStats> {
+    pub fn group_stats(&self, group: GroupId) -> Option<GroupStats> {
         self.with(|core| {
             let state = core.groups.get(&group)?;
 
@@ -206,10 +208,10 @@ impl Log {
             let copied = state.repair.copied_segments().iter();
             let copied_bytes: u64 = copied.map(|segment| segment.bytes).sum();
             Some(GroupStats {
-                bytes: copied_bytes.max(state.segments.bytes() + state.settleable_bytes),
+                bytes: copied_bytes.max(state.segments.total_bytes() + state.settleable_bytes),
                 start: state.start.offset,
                 end: state.last().next_offset,
-                segments: count_u32(state.segments.list().len()),
+                segments: to_u32(state.segments.list().len()),
             })
         })
     }
@@ -225,7 +227,7 @@ impl Log {
 
     /// Returns the offset below which all records are durable in segments, or 0 if the group is
     /// unknown.
-    pub fn settled_upto/*>settled_end*/(&self, group: GroupId) -> Offset {
+    pub fn settled_end(&self, group: GroupId) -> Offset {
         self.with(|core| {
             let state = core.groups.get(&group);
             state.map_or(Offset(0), |g| g.flushed_settled().next_offset)
@@ -261,15 +263,20 @@ impl Log {
     ///
     /// # Errors
     /// `NoSuchGroup` or `Io`: the file was not written.
-    pub async fn put_aside/*>write_aside_file*/(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+    pub async fn write_aside_file(
+        &self,
+        group: GroupId,
+        name: Offset,
+        data: &[u8],
+    ) -> Result<(), Error> {
         AsideFiles::new(self, group).put(name, data).await
     }
 
-    /// Returns the names of a group's aside files in ascending order, for [`Log::read_aside`].
+    /// Returns the names of a group's aside files in ascending order, for [`Log::read_aside_file`].
     ///
     /// # Errors
     /// `Corrupt` if a file that the owner lists is missing; `NoSuchGroup` or `Io`.
-    pub async fn aside/*>list_aside_files*/(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
+    pub async fn list_aside_files(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
         AsideFiles::new(self, group).names().await
     }
 
@@ -277,8 +284,13 @@ impl Log {
     /// [`Log::begin_copy`].
     ///
     /// # Errors
-    /// As [`Log::put_aside`].
-    pub async fn copy_aside/*>copy_aside_file*/(&self, group: GroupId, name: Offset, data: &[u8]) -> Result<(), Error> {
+    /// As [`Log::write_aside_file`].
+    pub async fn copy_aside_file(
+        &self,
+        group: GroupId,
+        name: Offset,
+        data: &[u8],
+    ) -> Result<(), Error> {
         AsideFiles::new(self, group)
             .put_for_snapshot(name, data)
             .await
@@ -292,7 +304,11 @@ impl Log {
     /// # Errors
     /// `Corrupt` if the file is missing or corrupt, which is also reported to the broker.
     /// `OutOfRange` instead if the owner lists no such file. `NoSuchGroup`, `Io`.
-    pub async fn read_aside/*>read_aside_file*/(&self, group: GroupId, name: Offset) -> Result<Option<Bytes>, Error> {
+    pub async fn read_aside_file(
+        &self,
+        group: GroupId,
+        name: Offset,
+    ) -> Result<Option<Bytes>, Error> {
         AsideFiles::new(self, group).read(name).await
     }
 
@@ -301,7 +317,11 @@ impl Log {
     ///
     /// # Errors
     /// `Corrupt` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
-    pub async fn check_aside/*>verify_aside_files*/(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
+    pub async fn verify_aside_files(
+        &self,
+        group: GroupId,
+        offsets: Range<Offset>,
+    ) -> Result<(), Error> {
         AsideFiles::new(self, group).check(offsets).await
     }
 
@@ -311,7 +331,7 @@ impl Log {
     ///
     /// # Errors
     /// `NoSuchGroup` or `Io`.
-    pub async fn drop_aside/*>remove_aside_files*/(&self, group: GroupId, through: Offset) -> Result<(), Error> {
+    pub async fn remove_aside_files(&self, group: GroupId, through: Offset) -> Result<(), Error> {
         AsideFiles::new(self, group).remove_through(through).await
     }
 }

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex, Term};
 use corelog_rt::{BoxFuture, Runtime};
 
-use crate::disk::folders::remove_folder;
+use crate::disk::dirs::remove_dir_durably;
 use crate::recovery::incomplete;
 use crate::recovery::startup::open_log;
 use crate::tools::offline;
-use crate::tools::offline::Peeked;
-use crate::{Checkpoints, Error, JournalId, Log, Options, Share};
+use crate::tools::offline::ReadOnlyLog;
+use crate::{Error, JournalId, Log, LogOptions, ProducerStateSource, ScanShare};
 
 impl Log {
     /// Opens this core's journal, and starts the log's tasks.
@@ -18,9 +18,9 @@ impl Log {
     /// Once `open` has returned on every core, a changed placement may be committed.
     pub fn open(
         rt: Runtime,
-        options: Options,
-        share: Share,
-        checkpoints: Box<dyn Checkpoints>,
+        options: LogOptions,
+        share: ScanShare,
+        checkpoints: Box<dyn ProducerStateSource>,
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move { open_log(rt, options, share, checkpoints).await })
     }
@@ -36,23 +36,23 @@ impl Log {
         if !self.flush().await {
             return Ok(());
         }
-        let mark = self.with(|core| core.journal.dir().join(incomplete::MARK));
-        remove_folder(&self.rt, &mark).await
+        let mark = self.with(|core| core.journal.dir().join(incomplete::INCOMPLETE_MARK));
+        remove_dir_durably(&self.rt, &mark).await
     }
 
     /// Recovers these journals and their segments in memory, without changing the disk.
     ///
     /// Returns the groups that startup would restore, a log that serves reads but no appends, and
-    /// [`crate::Scan::is_incomplete`].
+    /// [`crate::RecoveryScan::is_incomplete`].
     ///
     /// # Errors
     /// `Io` if files cannot be read at all. Corruption is not an error.
-    pub fn peek/*>open_read_only*/(
+    pub fn open_read_only(
         rt: Runtime,
-        options: Options,
+        options: LogOptions,
         journals: &[JournalId],
-    ) -> BoxFuture<'_, Result<Peeked, Error>> {
-        Box::pin(offline::peek(rt, options, journals))
+    ) -> BoxFuture<'_, Result<ReadOnlyLog, Error>> {
+        Box::pin(offline::open_read_only(rt, options, journals))
     }
 
     /// Writes all committed entries of a group to segments, however few they are.
@@ -67,7 +67,7 @@ impl Log {
     /// its vote.
     ///
     /// The change is flushed before the next append. See [`crate::RestoredGroup::members`].
-    pub fn amend/*>force_term_and_members*/(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
+    pub fn force_term_and_members(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
         self.forbid_batch_repair(group);
         self.set_members(group, Some(members));
         self.with(|core| {
@@ -75,8 +75,8 @@ impl Log {
                 state.hard_state.term = term;
                 state.hard_state.vote = 0;
             }
-            core.queue_record(group);
-            core.fill();
+            core.queue_group_record(group);
+            core.fill_frame();
         });
         self.wake.write.notify();
     }

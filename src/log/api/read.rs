@@ -7,7 +7,7 @@ use corelog_rt::BoxFuture;
 
 use crate::read::group_reader::GroupReader;
 use crate::read::time_lookup::TimeLookup;
-use crate::{Entries, Error, Log, Read};
+use crate::{BatchRead, EntryRead, Error, Log};
 
 impl Log {
     /// Reads up to `bytes_max` bytes of batches, from the one that contains `from` up to `end`
@@ -25,8 +25,8 @@ impl Log {
         end: Offset,
         bytes_max: u32,
         at_least_one_batch: bool,
-    ) -> Result<Read, Error> {
-        GroupReader::new(self, group).batches(from, end, bytes_max, at_least_one_batch)
+    ) -> Result<BatchRead, Error> {
+        GroupReader::new(self, group).read_batches(from, end, bytes_max, at_least_one_batch)
     }
 
     /// Reads the Raft entries `from..to`, up to `bytes_max` bytes but at least one entry.
@@ -34,14 +34,14 @@ impl Log {
     /// # Errors
     /// `OutOfRange` if `from` is below the start's index or above the last; `Corrupt`;
     /// `NoSuchGroup`.
-    pub fn entries/*>read_entries*/(
+    pub fn read_entries(
         &self,
         group: GroupId,
         from: LogIndex,
         to: LogIndex,
         bytes_max: u32,
-    ) -> Result<Entries, Error> {
-        GroupReader::new(self, group).entries(from, to, bytes_max)
+    ) -> Result<EntryRead, Error> {
+        GroupReader::new(self, group).read_entries(from, to, bytes_max)
     }
 
     /// Computes the log start that would make `offset` the first readable record. Returns None for
@@ -51,8 +51,13 @@ impl Log {
     /// before the entry that contains the offset, as close as is known without a disk read. That is
     /// the entry itself in memory, an index mark in the newest or a corrupt segment, and otherwise
     /// the beginning of the segment.
-    pub fn start_at/*>log_start_for*/(&self, group: GroupId, offset: Offset, index_max: LogIndex) -> Option<LogStart> {
-        self.with(|core| core.start_at(group, offset, index_max))
+    pub fn log_start_for(
+        &self,
+        group: GroupId,
+        offset: Offset,
+        index_max: LogIndex,
+    ) -> Option<LogStart> {
+        self.with(|core| core.log_start_for(group, offset, index_max))
     }
 
     /// Returns the log start, and the base offset of the entry at its index. With these, another

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::{Entry, GroupId, Offset};
+use corelog_base::{GroupId, LogEntry, Offset};
 
 use crate::repair::blocks::BlockRepair;
 use crate::repair::file_check::FileCheck;
@@ -11,15 +11,15 @@ use crate::repair::placed::PlacedBatchRepair;
 use crate::repair::scrubber::run_scrubber;
 use crate::scheduler::WorkKind;
 use crate::state::core::Core;
-use crate::{Checkpoint, CorruptBatch, Error, Hole, Log};
+use crate::{Checkpoint, CorruptBatch, Error, Log, SegmentHole};
 
 impl Log {
     /// Schedules the newest segment to be sealed, if the `corrupt` offsets reach into it.
     ///
     /// A chunk's checksum continues from the bytes that the chunk should contain. So anything
     /// appended to a corrupt chunk would be unreadable too.
-    pub fn roll_corrupt/*>roll_corrupt_segment*/(&self, group: GroupId, corrupt: &Range<Offset>) {
-        if self.with(|core| core.roll_corrupt(group, corrupt)) {
+    pub fn roll_corrupt_segment(&self, group: GroupId, corrupt: &Range<Offset>) {
+        if self.with(|core| core.roll_corrupt_segment(group, corrupt)) {
             self.wake.settle.notify();
         }
     }
@@ -30,9 +30,9 @@ impl Log {
     /// not reported again before the next pass.
     pub fn start_scrubber(&self) {
         if !self.with(|core| core.disk.is_closing()) {
-            self.with(Core::tell_missing);
+            self.with(Core::report_missing_at_startup);
             self.wake.events.notify();
-            self.start_work(WorkKind::Scrubbing, run_scrubber(self.clone()));
+            self.spawn_timed(WorkKind::Scrubbing, run_scrubber(self.clone()));
         }
     }
 
@@ -50,7 +50,11 @@ impl Log {
     /// # Errors
     /// `NoSuchGroup`; `Corrupt` if the segment or its map is lost; `Io` if it has no file;
     /// `OutOfRange` if it was deleted meanwhile.
-    pub async fn holes/*>find_holes*/(&self, group: GroupId, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
+    pub async fn find_holes(
+        &self,
+        group: GroupId,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<SegmentHole>, Error> {
         BlockRepair::new(self, group).find_holes(offsets).await
     }
 
@@ -82,11 +86,11 @@ impl Log {
             let state = core.groups.get(&group)?;
             let end = state
                 .segments
-                .holding(offset)
-                .and_then(|segment| segment.end);
+                .containing(offset)
+                .and_then(|segment| segment.summary);
             let end = end.map(|end| end.last.next_offset);
             let end = end.filter(|end| *end > offset);
-            end.or_else(|| state.segments.after(offset))
+            end.or_else(|| state.segments.next_base_offset(offset))
         });
         end.unwrap_or(Offset(i64::MAX))
     }
@@ -97,7 +101,7 @@ impl Log {
     /// Nothing was written after `Corrupt` (the bytes are not the original ones) or `OutOfRange`
     /// (the hole no longer exists). After `NoSuchGroup`, `Closed`, `DiskFull` or `Io`, the range
     /// may still be corrupt. `Fenced`.
-    pub async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
+    pub async fn repair_hole(&self, hole: SegmentHole, bytes: Bytes) -> Result<(), Error> {
         BlockRepair::new(self, hole.group())
             .repair_hole(hole, bytes)
             .await
@@ -116,7 +120,7 @@ impl Log {
     /// again. Returns false if `entries` are not these batches, or if the replica has given up its
     /// state for a snapshot.
     #[must_use]
-    pub fn restore_batches(&self, group: GroupId, entries: &[Entry]) -> bool {
+    pub fn restore_batches(&self, group: GroupId, entries: &[LogEntry]) -> bool {
         PlacedBatchRepair::new(self, group).restore(entries)
     }
 

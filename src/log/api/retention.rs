@@ -7,16 +7,16 @@ use crate::read::group_reader::GroupReader;
 use crate::segment::meta::SegmentMeta;
 use crate::settle::retention::RetentionPolicy;
 use crate::settle::rollover::roll_if_due;
-use crate::{Ages, Log};
+use crate::{Log, RetentionTimes};
 
 impl Log {
     /// Advances the log start, after its `LogStart` entry has committed.
     ///
     /// Reads below it are refused at once. Segments entirely below it are deleted once the new
     /// start is flushed. A start that does not advance is ignored.
-    pub fn set_start/*>advance_log_start*/(&self, group: GroupId, start: LogStart) {
+    pub fn advance_log_start(&self, group: GroupId, start: LogStart) {
         let flushed = self.with(|core| {
-            if !core.move_start(group, start) {
+            if !core.advance_log_start(group, start) {
                 return None;
             }
             core.group_barrier(group)
@@ -26,7 +26,7 @@ impl Log {
         };
         self.wake.write.notify();
         let log = self.clone();
-        self.start(async move {
+        self.spawn(async move {
             if receiver.await.is_some() {
                 log.with(|core| core.apply_flushed_start(group, start));
                 log.wake.settle.notify();
@@ -46,7 +46,7 @@ impl Log {
     pub fn bytes_below(&self, group: GroupId, offset: Offset) -> u64 {
         let is_below = |segment: &&SegmentMeta| {
             segment
-                .end
+                .summary
                 .is_some_and(|end| end.last.next_offset <= offset)
         };
         self.with(|core| {
@@ -63,15 +63,15 @@ impl Log {
     /// leader proposes it.
     ///
     /// Also rolls the newest segment if it is due, so that a later check can delete it.
-    pub fn retention/*>check_retention*/(&self, group: GroupId, ages: &Ages) -> Option<LogStart> {
+    pub fn check_retention(&self, group: GroupId, ages: &RetentionTimes) -> Option<LogStart> {
         roll_if_due(self, group, ages.now);
         let (new_start, has_unknown_ends, is_trim_due) = self.with(|core| {
             let state = core.groups.get(&group)?;
-            let new_start = RetentionPolicy::new(state).next_start(group, ages);
+            let new_start = RetentionPolicy::new(state).next_log_start(group, ages);
             let has_unknown_ends = state.has_unknown_ends();
             let is_trim_due = state.segments.is_trim_due();
             if is_trim_due {
-                core.ask(group);
+                core.request_settle(group);
             }
             Some((new_start, has_unknown_ends, is_trim_due))
         })?;
@@ -81,7 +81,7 @@ impl Log {
         }
         if has_unknown_ends {
             // Load the ends in the background, for the next check.
-            GroupReader::new(self, group).learn_ends();
+            GroupReader::new(self, group).load_ends_in_background();
         }
         new_start
     }
@@ -92,19 +92,24 @@ impl Log {
     /// transactions.
     ///
     /// Returns a log start if consensus could still request the entries to be compacted. The leader
-    /// then moves the start's index there with [`Log::set_start`], and calls again later. Returns
-    /// None while the pass waits for another replica to copy the log's segments.
-    pub fn compact/*>request_compaction*/(&self, group: GroupId, now: TimestampMs, stable_end: Offset) -> Option<LogStart> {
+    /// then moves the start's index there with [`Log::advance_log_start`], and calls again later.
+    /// Returns None while the pass waits for another replica to copy the log's segments.
+    pub fn request_compaction(
+        &self,
+        group: GroupId,
+        now: TimestampMs,
+        stable_end: Offset,
+    ) -> Option<LogStart> {
         Compactor::new(self).request_pass(group, now, stable_end)
     }
 
     /// Returns the end (exclusive) of the compacted segments at the front of the log. No records
     /// remain of transactions that were aborted below it.
-    pub fn compacted_upto/*>compacted_end*/(&self, group: GroupId) -> Offset {
+    pub fn compacted_end(&self, group: GroupId) -> Offset {
         self.with(|core| {
             core.groups
                 .get(&group)
-                .map_or(Offset(0), |g| g.segments.compacted_upto())
+                .map_or(Offset(0), |g| g.segments.compacted_end())
         })
     }
 }

@@ -5,21 +5,21 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use corelog_base::{GroupId, HardState, LogStart, Offset, PartitionIndex, TopicId};
 
-use crate::disk::layout::folder;
+use crate::disk::layout::partition_dir_path;
 use crate::repair::forked;
 use crate::repair::kept_logs::KeptLogs;
 use crate::repair::segment_copy::{SegmentReceiver, SegmentSender};
 use crate::repair::snapshot::install_snapshot;
 use crate::scheduler::Urgency;
 use crate::state::core::Core;
-use crate::state::snapshot::Snapshot;
-use crate::{Error, KeptLog, Kind, Log, LogEnd, SegmentCopy, SegmentFile};
+use crate::state::snapshot::LogSnapshot;
+use crate::{Error, ErrorKind, KeptLog, Log, LogEnd, SegmentCopy, SegmentFile};
 
 impl Log {
     /// Returns the log start and base offset for a snapshot that covers all sealed segments, in the
     /// form of [`Log::offset_at_start`]. Returns None if an empty replica is better sent entries
     /// than segments.
-    pub async fn behind_sealed/*>start_after_sealed*/(&self, group: GroupId) -> Option<(LogStart, Offset)> {
+    pub async fn start_after_sealed(&self, group: GroupId) -> Option<(LogStart, Offset)> {
         SegmentSender::new(self, group).start_after_sealed().await
     }
 
@@ -36,7 +36,11 @@ impl Log {
     ///
     /// # Errors
     /// `OutOfRange` if the segment was replaced or trimmed: the copy starts over. `Corrupt`, `Io`.
-    pub async fn segment_to_copy/*>segment_map_to_copy*/(&self, group: GroupId, file: SegmentFile) -> Result<Bytes, Error> {
+    pub async fn segment_map_to_copy(
+        &self,
+        group: GroupId,
+        file: SegmentFile,
+    ) -> Result<Bytes, Error> {
         SegmentSender::new(self, group).encoded_map(file).await
     }
 
@@ -46,8 +50,8 @@ impl Log {
     /// chunks, of which only the segment's last may be shorter. It is empty at the end.
     ///
     /// # Errors
-    /// As [`Log::segment_to_copy`].
-    pub async fn read_to_copy/*>read_segment_to_copy*/(
+    /// As [`Log::segment_map_to_copy`].
+    pub async fn read_segment_to_copy(
         &self,
         group: GroupId,
         file: SegmentFile,
@@ -62,13 +66,14 @@ impl Log {
 
     /// Delays the compaction of a group for a while, because another replica is about to copy its
     /// segments.
-    pub fn lend/*>delay_compaction*/(&self, group: GroupId) {
-        SegmentSender::new(self, group).renew_loan();
+    pub fn delay_compaction(&self, group: GroupId) {
+        SegmentSender::new(self, group).delay_compaction();
     }
 
-    /// Shortens the delay of [`Log::lend`]. Call it when no replica is being rebuilt from this one.
-    pub fn shorten_loan/*>shorten_compaction_delay*/(&self, group: GroupId) {
-        SegmentSender::new(self, group).shorten_loan();
+    /// Shortens the delay of [`Log::delay_compaction`]. Call it when no replica is being rebuilt
+    /// from this one.
+    pub fn shorten_compaction_delay(&self, group: GroupId) {
+        SegmentSender::new(self, group).shorten_compaction_delay();
     }
 
     /// Prepares an empty directory beside a group's log to receive another replica's segments.
@@ -88,7 +93,7 @@ impl Log {
     }
 
     /// Begins to write a copied segment beside the group's log. `map` is the result of
-    /// [`Log::segment_to_copy`]. Segments are copied one at a time, in ascending order.
+    /// [`Log::segment_map_to_copy`]. Segments are copied one at a time, in ascending order.
     ///
     /// # Errors
     /// `Corrupt` if `map` does not describe a sealed segment of this group; `NoSuchGroup`,
@@ -122,8 +127,10 @@ impl Log {
         hard_state: HardState,
         checkpoint: Option<Bytes>,
     ) -> Result<(), Error> {
-        let snapshot = Snapshot::new(start, next_offset, hard_state, checkpoint)
-            .ok_or_else(|| Error::new(Kind::OutOfRange, "install snapshot").group(group))?;
+        let snapshot =
+            LogSnapshot::new(start, next_offset, hard_state, checkpoint).ok_or_else(|| {
+                Error::new(ErrorKind::OutOfRange, "install snapshot").with_group(group)
+            })?;
         install_snapshot(self, group, snapshot).await
     }
 }
@@ -139,7 +146,7 @@ impl Log {
     ///
     /// Returns None if the group is unknown or corrupt. The files of a corrupt group may continue
     /// past the last record that startup found.
-    pub fn end/*>log_end*/(&self, group: GroupId) -> Option<LogEnd> {
+    pub fn log_end(&self, group: GroupId) -> Option<LogEnd> {
         KeptLogs::new(self).group_end(group)
     }
 
@@ -154,8 +161,8 @@ impl Log {
     /// After a crash in between, startup finds the group intact or corrupt, and the call can be
     /// repeated.
     ///
-    /// The current log is deleted instead if its [end](Log::end) equals `confirmed_end` and it is
-    /// not forked. This does not apply to the former log.
+    /// The current log is deleted instead if its [end](Log::log_end) equals `confirmed_end` and it
+    /// is not forked. This does not apply to the former log.
     ///
     /// # Errors
     /// `Io` or `DiskFull`: the group stays. `Fenced`.
@@ -184,7 +191,7 @@ impl Log {
     ///
     /// # Errors
     /// `Io`.
-    pub async fn kept_end/*>kept_log_end*/(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+    pub async fn kept_log_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         KeptLogs::new(self).kept_end(kept).await
     }
 
@@ -195,7 +202,7 @@ impl Log {
     ///
     /// # Errors
     /// `Io`.
-    pub async fn delete_kept/*>delete_kept_log*/(
+    pub async fn delete_kept_log(
         &self,
         kept: &KeptLog,
         confirmed: Option<(GroupId, LogEnd)>,
@@ -213,7 +220,7 @@ impl Log {
         topic: TopicId,
         partition: PartitionIndex,
     ) -> Result<(), Error> {
-        forked::mark(&self.rt, &self.partition_folder(topic, partition)).await
+        forked::mark(&self.rt, &self.partition_dir(topic, partition)).await
     }
 
     /// Returns whether a partition's log has the mark of [`Log::mark_forked`].
@@ -225,7 +232,7 @@ impl Log {
         topic: TopicId,
         partition: PartitionIndex,
     ) -> Result<bool, Error> {
-        forked::is_marked(&self.rt, &self.partition_folder(topic, partition)).await
+        forked::is_marked(&self.rt, &self.partition_dir(topic, partition)).await
     }
 
     /// Removes the mark of [`Log::mark_forked`], after an operator has declared this log
@@ -238,10 +245,10 @@ impl Log {
         topic: TopicId,
         partition: PartitionIndex,
     ) -> Result<(), Error> {
-        forked::unmark(&self.rt, &self.partition_folder(topic, partition)).await
+        forked::unmark(&self.rt, &self.partition_dir(topic, partition)).await
     }
 
-    fn partition_folder/*>partition_dir*/(&self, topic: TopicId, partition: PartitionIndex) -> PathBuf {
-        self.with(|core| folder(&core.options.dir, topic, partition))
+    fn partition_dir(&self, topic: TopicId, partition: PartitionIndex) -> PathBuf {
+        self.with(|core| partition_dir_path(&core.options.dir, topic, partition))
     }
 }

@@ -1,8 +1,8 @@
 //! Reports the state of the disk, its load, and the core's metrics.
 
-use crate::journal::state::HANGS_AFTER;
+use crate::journal::state::WRITE_HANGS_AFTER;
 use crate::scheduler::WorkKind;
-use crate::{CoreStats, DiskLoad, DiskUsers, Fill, FlushTimes, Log, WorkSample};
+use crate::{CoreStats, DiskFill, DiskLoad, DiskUsers, FlushTimes, Log, WorkSample};
 
 impl Log {
     /// Returns whether the disk currently accepts no writes: it is full, it hangs, or a batch has
@@ -14,12 +14,17 @@ impl Log {
         let now = self.rt.now();
         let (is_stuck, sends_probe) = self.with(|core| {
             // On a full disk these frames would use up the journal's headroom.
-            let sends_probe = core.journal.is_unasked(now) && !core.disk.is_closing() && !core.disk.is_full();
+            let sends_probe =
+                core.journal.is_probe_due(now) && !core.disk.is_closing() && !core.disk.is_full();
             // A barrier forces a flush. Its receiver is dropped, since only the duration matters.
-            let sends_probe = sends_probe && core.barrier().is_some();
-            let run_hangs = |since| now.since(since) > HANGS_AFTER;
-            let hangs = core.journal.hangs(now) || core.bulk.waits_since().is_some_and(run_hangs);
-            (core.is_starved(now) || core.disk.is_full() || hangs, sends_probe)
+            let sends_probe = sends_probe && core.flush_barrier().is_some();
+            let run_hangs = |since| now.since(since) > WRITE_HANGS_AFTER;
+            let hangs = core.journal.is_write_hung(now)
+                || core.bulk.no_progress_since().is_some_and(run_hangs);
+            (
+                core.is_starved(now) || core.disk.is_full() || hangs,
+                sends_probe,
+            )
         });
         if sends_probe {
             self.wake.write.notify();
@@ -28,18 +33,18 @@ impl Log {
     }
 
     /// Returns whether appended entries wait in memory because the disk is full.
-    pub fn is_stalled/*>is_waiting_for_space*/(&self) -> bool {
+    pub fn is_waiting_for_space(&self) -> bool {
         self.with(|core| core.disk.is_full() && core.journal.is_blocked())
     }
 
     /// Returns whether less than a fifth of the file system is free. Data should then not be
     /// retained for others for long.
-    pub fn is_short/*>is_short_of_space*/(&self) -> bool {
-        self.with(|core| core.disk.is_short())
+    pub fn is_short_of_space(&self) -> bool {
+        self.with(|core| core.disk.is_short_of_space())
     }
 
     /// Returns how full the disk is.
-    pub fn fill/*>disk_fill*/(&self) -> Fill {
+    pub fn disk_fill(&self) -> DiskFill {
         self.with(|core| core.disk.fill())
     }
 
@@ -49,7 +54,7 @@ impl Log {
         self.with(|core| core.disk.free_percent())
     }
 
-    /// Returns how many more bytes may be appended before the disk is [`Fill::Low`].
+    /// Returns how many more bytes may be appended before the disk is [`DiskFill::Low`].
     pub fn bytes_until_low(&self) -> u64 {
         self.with(|core| core.bytes_until_low())
     }
@@ -68,7 +73,8 @@ impl Log {
     pub fn take_work_samples(&self) -> [WorkSample; WorkKind::ALL.len()] {
         let mut samples = self.scheduler.take_samples();
         // Groups wait to be settled in their own queue, and not as jobs.
-        samples[WorkKind::Settling as usize].backlog_bytes = self.with(|core| core.due_bytes());
+        samples[WorkKind::Settling as usize].backlog_bytes =
+            self.with(|core| core.settle_backlog_bytes());
         samples
     }
 

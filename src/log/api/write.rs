@@ -1,20 +1,20 @@
 //! Appends and commits entries.
 
-use corelog_base::{Entry, GroupId, HardState, Key, LogIndex};
+use corelog_base::{GroupId, GroupTableKey, HardState, LogEntry, LogIndex};
 
-use crate::write::owned_entries::own;
-use crate::{Error, Kind, Log};
+use crate::write::owned_entries::detach_small_entries;
+use crate::{Error, ErrorKind, Log};
 
 impl Log {
     /// Checks whether the log would accept an append of `bytes` now. Call it before proposing.
     ///
     /// # Errors
     /// `Fenced`, `Corrupt`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
-    pub fn admit(&self, group: impl Into<Key>, bytes: u64) -> Result<(), Error> {
+    pub fn admit(&self, group: impl Into<GroupTableKey>, bytes: u64) -> Result<(), Error> {
         let admitted = self.with(|core| core.admit(group.into(), bytes));
         if admitted
             .as_ref()
-            .is_err_and(|error| error.kind == Kind::Overloaded)
+            .is_err_and(|error| error.kind == ErrorKind::Overloaded)
         {
             self.wake.settle.notify();
             self.wake.events.notify();
@@ -35,15 +35,19 @@ impl Log {
     pub fn append(
         &self,
         group: GroupId,
-        mut entries: Vec<Entry>,
+        mut entries: Vec<LogEntry>,
         hard_state: Option<HardState>,
     ) -> Result<(), Error> {
-        own(&mut entries);
+        detach_small_entries(&mut entries);
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         let (has_runs, has_events, is_space_check_due) = self.with(|core| {
-            let clock = || (self.rt.now(), self.stamp());
+            let clock = || (self.rt.now(), self.timestamp_now());
             core.append(group, entries, hard_state, clock)?;
-            Ok((core.bulk.has_waiting(), core.has_events(), core.claim_space(bytes)))
+            Ok((
+                core.bulk.has_waiting(),
+                core.has_events(),
+                core.claim_space(bytes),
+            ))
         })?;
         if is_space_check_due {
             self.wake.monitor.notify();
@@ -60,7 +64,7 @@ impl Log {
 
     /// Advances the group's commit index, so that the entries through `index` may be settled. A
     /// lower index is ignored.
-    pub fn commit(&self, group: impl Into<Key>, index: LogIndex) {
+    pub fn commit(&self, group: impl Into<GroupTableKey>, index: LogIndex) {
         if self.with(|core| core.commit(group.into(), index)) {
             self.wake.settle.notify();
         }
@@ -76,8 +80,8 @@ impl Log {
     ///
     /// Followers have twice the budget of [`Log::admit`], so the leaders on this core never use it
     /// up.
-    pub fn may_follow/*>admits_follower_append*/(&self, group: GroupId, after: LogIndex) -> bool {
-        let is_admitted = self.with(|core| core.may_follow(group, after));
+    pub fn admits_follower_append(&self, group: GroupId, after: LogIndex) -> bool {
+        let is_admitted = self.with(|core| core.admits_follower_append(group, after));
         if !is_admitted {
             self.wake.settle.notify();
         }
@@ -88,10 +92,10 @@ impl Log {
     ///
     /// Call it once per second while the node has peers. After the first call, [`Log::close`] does
     /// the same.
-    pub fn journal_commits/*>persist_commit_indexes*/(&self) {
+    pub fn persist_commit_indexes(&self) {
         let has_work = self.with(|core| {
             core.track_commits();
-            core.journal_commits();
+            core.persist_commit_indexes();
             core.journal.has_carried()
         });
         if has_work {

@@ -5,10 +5,10 @@ use siphasher::sip128::SipHasher24;
 
 /// The secret 128-bit key of SipHash, chosen at random for each pass.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HashKey/*>SipHashKey*/(pub u64, pub u64);
+pub(super) struct SipHashKey(pub u64, pub u64);
 
 /// Returns the 128-bit SipHash-2-4 of `bytes`.
-pub(super) fn siphash(key: HashKey, bytes: &[u8]) -> [u64; 2] {
+pub(super) fn siphash(key: SipHashKey, bytes: &[u8]) -> [u64; 2] {
     let hash = SipHasher24::new_with_keys(key.0, key.1).hash(bytes);
     [hash.h1, hash.h2]
 }
@@ -20,7 +20,7 @@ mod tests {
     /// The test vectors of the reference implementation: key 00 to 0f, input 00, 01, 02 and so on.
     #[test]
     fn the_reference_vectors() {
-        let key = HashKey(0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
+        let key = SipHashKey(0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
         let check = |length: u8, expected: [u8; 16]| {
             let input: Vec<u8> = (0..length).collect();
             let [first, second] = siphash(key, &input);
@@ -47,12 +47,12 @@ mod tests {
     fn another_key_is_another_hash() {
         let bytes = [7; 100];
         assert_ne!(
-            siphash(HashKey(1, 2), &bytes),
-            siphash(HashKey(1, 3), &bytes)
+            siphash(SipHashKey(1, 2), &bytes),
+            siphash(SipHashKey(1, 3), &bytes)
         );
         assert_ne!(
-            siphash(HashKey(1, 2), &bytes),
-            siphash(HashKey(1, 2), &bytes[1..])
+            siphash(SipHashKey(1, 2), &bytes),
+            siphash(SipHashKey(1, 2), &bytes[1..])
         );
     }
 }

@@ -8,13 +8,13 @@
 //! `Compactor` is the only entry point. It gets a plan from `CompactionPlanner`, queues the group,
 //! and runs a `CompactionPass`.
 
-mod batch/*>batch_cleaner*/;
+mod batch_cleaner;
+mod batch_reader;
 pub(crate) mod compactor;
 mod key_hash;
 mod key_table;
 mod pass;
 mod plan;
-mod sink/*>segment_writer*/;
-mod source/*>batch_reader*/;
+mod segment_writer;
 mod swap;
 mod time_slice;

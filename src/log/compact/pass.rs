@@ -7,20 +7,20 @@ use std::path::Path;
 use corelog_base::Offset;
 use corelog_rt::File;
 
-use super::batch::{Left, Sieve, Worker};
-use super::key_hash::HashKey;
-use super::key_table::KeyTable;
-use super::plan::Plan;
-use super::sink::Sink;
-use super::source::Source;
-use super::swap::replace;
+use super::batch_cleaner::{BatchCleaner, BatchRetention, RecordFilter};
+use super::batch_reader::UncachedBatchReader;
+use super::key_hash::SipHashKey;
+use super::key_table::KeyOffsetTable;
+use super::plan::CompactionPlan;
+use super::segment_writer::CompactedSegmentWriter;
+use super::swap::replace_segments;
 use crate::aside_files::AsideFiles;
 use crate::disk::files::{open_or_create, remove_unused_file};
 use crate::read::group_reader::GroupReader;
 use crate::scheduler::DiskJob;
 use crate::segment::map::SegmentMap;
-use crate::segment::meta::{SegmentEnd, SegmentMeta};
-use crate::{Error, Kind, Log};
+use crate::segment::meta::{SegmentMeta, SegmentSummary};
+use crate::{Error, ErrorKind, Log};
 
 /// One compaction pass over one group.
 ///
@@ -28,8 +28,8 @@ use crate::{Error, Kind, Log};
 /// rewritten in order, each once. Only the last rewrite advances the clean offset, so the next
 /// pass indexes the same keys again if this one fails.
 pub(super) struct CompactionPass<'a> {
-    plan: &'a Plan,
-    worker/*>cleaner*/: Worker,
+    plan: &'a CompactionPlan,
+    cleaner: BatchCleaner,
     phase: PassPhase,
 }
 
@@ -49,20 +49,25 @@ enum PassPhase {
 
 impl<'a> CompactionPass<'a> {
     /// Allocates the table of keys for a pass.
-    pub(super) fn new(log: &Log, plan: &'a Plan, job: DiskJob) -> Self {
-        assert!(plan.clean < plan.end, "a pass has dirty offsets");
+    pub(super) fn new(log: &Log, plan: &'a CompactionPlan, job: DiskJob) -> Self {
         assert!(
-            plan.segments.iter().all(|segment| segment.end.is_some()),
+            plan.clean_offset < plan.end_offset,
+            "a pass has dirty offsets"
+        );
+        assert!(
+            plan.segments
+                .iter()
+                .all(|segment| segment.summary.is_some()),
             "the ends of all planned segments are known"
         );
         let bytes_max = log.with(|core| core.options.compaction_bytes_max);
-        let dirty_offsets = plan.end.0.saturating_sub(plan.clean.0);
+        let dirty_offsets = plan.end_offset.0.saturating_sub(plan.clean_offset.0);
         let keys_max = u64::try_from(dirty_offsets).unwrap_or(0);
-        let hash_key = HashKey(log.rt.random(), log.rt.random());
-        let table = KeyTable::new(keys_max, bytes_max, hash_key);
+        let hash_key = SipHashKey(log.rt.random(), log.rt.random());
+        let table = KeyOffsetTable::new(keys_max, bytes_max, hash_key);
         Self {
             plan,
-            worker: Worker::new(log, plan, Sieve::new(plan, table), job),
+            cleaner: BatchCleaner::new(log, plan, RecordFilter::new(plan, table), job),
             phase: PassPhase::Indexing,
         }
     }
@@ -70,22 +75,26 @@ impl<'a> CompactionPass<'a> {
     /// Runs the pass to the end of its plan, or up to where the table of keys was full.
     pub(super) async fn run(mut self) -> Result<(), Error> {
         let outcome = self.index_and_rewrite().await;
-        let Worker {
+        let BatchCleaner {
             log,
-            pace: mut time_slice,
-            sieve: filter,
+            mut time_slice,
+            filter,
             ..
-        } = self.worker;
+        } = self.cleaner;
         log.with(|core| core.stats.compaction.removed_records += filter.removed_records);
         // Freeing the table takes long, so the blocking thread does it. If that thread refuses the
         // job, the table is freed all the same.
-        drop(time_slice.away(log.rt.compute(move || drop(filter))).await);
+        drop(
+            time_slice
+                .wait_for(log.rt.compute(move || drop(filter)))
+                .await,
+        );
         outcome
     }
 
     /// Runs both phases of the pass.
     async fn index_and_rewrite(&mut self) -> Result<(), Error> {
-        self.note_keys().await?;
+        self.index_keys().await?;
         for segments in &self.finish_indexing() {
             let clean_offset = self.begin_rewrite(segments);
             self.rewrite_remaining(segments, clean_offset).await?;
@@ -97,13 +106,16 @@ impl<'a> CompactionPass<'a> {
     /// one.
     fn finish_indexing(&mut self) -> Vec<Vec<SegmentMeta>> {
         assert_eq!(self.phase, PassPhase::Indexing, "keys are indexed once");
-        let indexed_end = self.worker.sieve.mapped;
-        assert!(indexed_end >= self.plan.clean, "indexing only moves on");
+        let indexed_end = self.cleaner.filter.indexed_end;
+        assert!(
+            indexed_end >= self.plan.clean_offset,
+            "indexing only moves on"
+        );
         self.phase = PassPhase::Rewriting {
             indexed_end,
             next_segment: 0,
         };
-        self.plan.parts(indexed_end)
+        self.plan.merge_lists(indexed_end)
     }
 
     /// Moves the pass beyond `segments`. Returns the clean offset for the segment that replaces
@@ -117,7 +129,7 @@ impl<'a> CompactionPass<'a> {
             panic!("keys are indexed before segments are rewritten");
         };
         assert_eq!(
-            self.worker.sieve.mapped, *indexed_end,
+            self.cleaner.filter.indexed_end, *indexed_end,
             "the table is closed"
         );
         assert!(
@@ -128,7 +140,7 @@ impl<'a> CompactionPass<'a> {
         let next = self.plan.segments.get(*next_segment);
         // Offsets are clean only when every record below them was compared with the table.
         if next.is_some_and(|segment| segment.base_offset < *indexed_end) {
-            self.plan.clean
+            self.plan.clean_offset
         } else {
             *indexed_end
         }
@@ -141,13 +153,19 @@ impl<'a> CompactionPass<'a> {
         clean_offset: Offset,
     ) -> Result<(), Error> {
         loop {
-            let first = segments.iter().position(|segment| !self.is_deleted(segment));
+            let first = segments
+                .iter()
+                .position(|segment| !self.is_deleted(segment));
             let remaining = first.map_or(&[][..], |first| &segments[first..]);
-            let open_transactions = self.worker.sieve.open.clone();
-            match self.rewrite(remaining, clean_offset).await {
+            let open_transactions = self.cleaner.filter.open_transactions.clone();
+            match self.rewrite_segments(remaining, clean_offset).await {
                 // Each retry has fewer segments, and reads their transaction markers again.
-                Err(_) if remaining.first().is_some_and(|segment| self.is_deleted(segment)) => {
-                    self.worker.sieve.open = open_transactions;
+                Err(_)
+                    if remaining
+                        .first()
+                        .is_some_and(|segment| self.is_deleted(segment)) =>
+                {
+                    self.cleaner.filter.open_transactions = open_transactions;
                 }
                 outcome => return outcome,
             }
@@ -155,9 +173,9 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Fills the table with the keys of the dirty segments, until it is full.
-    async fn note_keys/*>index_keys*/(&mut self) -> Result<(), Error> {
+    async fn index_keys(&mut self) -> Result<(), Error> {
         for segment in self.plan.dirty_segments() {
-            match self.note_segment(segment).await {
+            match self.index_segment(segment).await {
                 Ok(ControlFlow::Break(())) => break,
                 Err(error) if !self.is_deleted(segment) => return Err(error),
                 _ => {}
@@ -167,68 +185,77 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Adds the dirty keys of one segment to the table. Returns `Break` if the table is full.
-    async fn note_segment/*>index_segment*/(&mut self, segment: &SegmentMeta) -> Result<ControlFlow<()>, Error> {
+    async fn index_segment(&mut self, segment: &SegmentMeta) -> Result<ControlFlow<()>, Error> {
         assert_eq!(self.phase, PassPhase::Indexing, "the table is still open");
-        let mut batches = self.open(segment).await?;
-        batches.skip_to(self.plan.clean);
-        while let Some((header, batch)) = batches.next(&mut self.worker.pace).await? {
-            if !self.worker.note(&header, &batch).await {
+        let mut batches = self.open_segment(segment).await?;
+        batches.skip_to(self.plan.clean_offset);
+        while let Some((header, batch)) = batches.next_batch(&mut self.cleaner.time_slice).await? {
+            if !self.cleaner.index_batch(&header, &batch).await {
                 return Ok(ControlFlow::Break(()));
             }
-            if self.worker.pace.is_over() {
-                self.worker.pace.rest().await;
+            if self.cleaner.time_slice.count_step() {
+                self.cleaner.time_slice.yield_now().await;
             }
         }
         let end = batches.segment.map().settled.next_offset;
-        self.worker.sieve.mapped = self.worker.sieve.mapped.max(end);
+        self.cleaner.filter.indexed_end = self.cleaner.filter.indexed_end.max(end);
         Ok(ControlFlow::Continue(()))
     }
 
     /// Writes the retained records of adjacent segments into one new segment, which replaces them.
     /// After a failure, the new file is removed unless it may be in use.
-    async fn rewrite/*>rewrite_segments*/(&mut self, segments: &[SegmentMeta], clean_offset: Offset) -> Result<(), Error> {
-        let log = self.worker.log.clone();
+    async fn rewrite_segments(
+        &mut self,
+        segments: &[SegmentMeta],
+        clean_offset: Offset,
+    ) -> Result<(), Error> {
+        let log = self.cleaner.log.clone();
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
             return Ok(());
         };
-        let first_map = self.open(first).await?.segment.map().clone();
-        let last_map = self.open(last).await?.segment.map().clone();
+        let first_map = self.open_segment(first).await?.segment.map().clone();
+        let last_map = self.open_segment(last).await?.segment.map().clone();
         let generation = first.generation.checked_add(1);
         let generation = generation.ok_or_else(|| {
-            Error::new(Kind::OutOfRange, "increment segment generation").group(self.plan.group)
+            Error::new(ErrorKind::OutOfRange, "increment segment generation")
+                .with_group(self.plan.group)
         })?;
-        let map = SegmentMap::begin_compacted(&first_map, &last_map, generation, clean_offset);
-        let path = self.plan.folder.segment(first.base_offset, generation);
-        let file = self.create(segments, &path).await?;
-        let mut writer = Sink::new(&log, self.worker.job.clone(), map, file, path.clone());
-        let written = match self.fill(segments, &mut writer).await {
+        let map = SegmentMap::new_compacted(&first_map, &last_map, generation, clean_offset);
+        let path = self.plan.dir.segment_path(first.base_offset, generation);
+        let file = self.create_segment_file(segments, &path).await?;
+        let mut writer =
+            CompactedSegmentWriter::new(&log, self.cleaner.job.clone(), map, file, path.clone());
+        let written = match self.write_retained(segments, &mut writer).await {
             Ok(()) => {
-                let block = log.with(|core| core.block);
-                writer.finish(block, &mut self.worker.pace).await
+                let block = log.with(|core| core.block_bytes);
+                writer.finish(block, &mut self.cleaner.time_slice).await
             }
             Err(error) => Err(error),
         };
         let replaced = match written {
-            Ok(map) => replace(&log, self.plan, segments, map, &mut self.worker.pace).await,
+            Ok(map) => {
+                replace_segments(&log, self.plan, segments, map, &mut self.cleaner.time_slice).await
+            }
             Err(error) => Err(error),
         };
         if let Err(error) = replaced {
             // Another log may have replaced the group's log, and have a file of this name. After a
             // fence, it is unknown whether the new map counts, so the file must stay.
             let hold = self
-                .worker
-                .pace
-                .away(log.hold_in_background(self.plan.group))
+                .cleaner
+                .time_slice
+                .wait_for(log.hold_in_background(self.plan.group))
                 .await;
             let is_unused = log.with(|core| {
                 let state = core.groups.get(&self.plan.group);
                 let listed = state.and_then(|state| state.segments.find(first.base_offset));
-                !core.disk.is_fenced() && listed.is_none_or(|listed| listed.generation != generation)
+                !core.disk.is_fenced()
+                    && listed.is_none_or(|listed| listed.generation != generation)
             });
             if is_unused {
-                self.worker
-                    .pace
-                    .away(remove_unused_file(&log.rt, &path))
+                self.cleaner
+                    .time_slice
+                    .wait_for(remove_unused_file(&log.rt, &path))
                     .await;
             }
             log.release_hold(hold);
@@ -241,19 +268,23 @@ impl<'a> CompactionPass<'a> {
     ///
     /// The group is held meanwhile. Otherwise its directory could be removed, or replaced by that
     /// of another log with a file of this name.
-    async fn create/*>create_segment_file*/(&mut self, segments: &[SegmentMeta], path: &Path) -> Result<File, Error> {
-        let log = self.worker.log.clone();
+    async fn create_segment_file(
+        &mut self,
+        segments: &[SegmentMeta],
+        path: &Path,
+    ) -> Result<File, Error> {
+        let log = self.cleaner.log.clone();
         let hold = self
-            .worker
-            .pace
-            .away(log.hold_in_background(self.plan.group))
+            .cleaner
+            .time_slice
+            .wait_for(log.hold_in_background(self.plan.group))
             .await;
-        let unchanged = log.with(|core| core.still_there(self.plan.group, segments));
+        let unchanged = log.with(|core| core.check_segments_unchanged(self.plan.group, segments));
         let created = match unchanged {
             Ok(()) => self
-                .worker
-                .pace
-                .away(open_or_create(&log.rt, path, true))
+                .cleaner
+                .time_slice
+                .wait_for(open_or_create(&log.rt, path, true))
                 .await
                 .map_err(|e| Error::io("create compacted segment", path, e)),
             Err(error) => Err(error),
@@ -263,17 +294,29 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Writes the retained records of `segments` to `writer`.
-    async fn fill/*>write_retained*/(&mut self, segments: &[SegmentMeta], writer: &mut Sink) -> Result<(), Error> {
+    async fn write_retained(
+        &mut self,
+        segments: &[SegmentMeta],
+        writer: &mut CompactedSegmentWriter,
+    ) -> Result<(), Error> {
         for segment in segments {
-            let mut batches = self.open(segment).await?;
-            while let Some((header, batch)) = batches.next(&mut self.worker.pace).await? {
-                match self.worker.left_of(&header, &batch).await {
-                    Left::Nothing => {}
-                    Left::Whole => writer.put(&batch, &mut self.worker.pace).await?,
-                    Left::Batch(filtered) => writer.put(&filtered, &mut self.worker.pace).await?,
+            let mut batches = self.open_segment(segment).await?;
+            while let Some((header, batch)) =
+                batches.next_batch(&mut self.cleaner.time_slice).await?
+            {
+                match self.cleaner.filter_batch(&header, &batch).await {
+                    BatchRetention::Remove => {}
+                    BatchRetention::Keep => {
+                        writer.append(&batch, &mut self.cleaner.time_slice).await?
+                    }
+                    BatchRetention::Replace(filtered) => {
+                        writer
+                            .append(&filtered, &mut self.cleaner.time_slice)
+                            .await?
+                    }
                 }
-                if self.worker.pace.is_over() {
-                    self.worker.pace.rest().await;
+                if self.cleaner.time_slice.count_step() {
+                    self.cleaner.time_slice.yield_now().await;
                 }
             }
         }
@@ -281,43 +324,52 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Opens a segment of the plan, and loads its aborted transactions into the filter.
-    async fn open/*>open_segment*/(&mut self, segment: &SegmentMeta) -> Result<Source, Error> {
-        let log = self.worker.log.clone();
+    async fn open_segment(&mut self, segment: &SegmentMeta) -> Result<UncachedBatchReader, Error> {
+        let log = self.cleaner.log.clone();
         let reader = GroupReader::new(&log, self.plan.group);
         let opened = self
-            .worker
-            .pace
-            .away(reader.segment(segment.base_offset))
+            .cleaner
+            .time_slice
+            .wait_for(reader.open_segment(segment.base_offset))
             .await?;
         let map = opened.map();
         if map.generation != segment.generation || !map.sealed {
-            return Err(Error::new(Kind::OutOfRange, "compact").group(self.plan.group));
+            return Err(Error::new(ErrorKind::OutOfRange, "compact").with_group(self.plan.group));
         }
         let start = map.base_offset;
         let end = map.settled.next_offset;
         let (mut aborted, aside) = log.checkpoints.with(|checkpoints| {
-            let in_memory = checkpoints.aborted(self.plan.group, start, end);
-            (in_memory, checkpoints.aborted_aside(self.plan.group, start, end))
+            let in_memory = checkpoints.aborted_transactions(self.plan.group, start, end);
+            (
+                in_memory,
+                checkpoints.aside_files(self.plan.group, start, end),
+            )
         });
         let aside_files = AsideFiles::new(&log, self.plan.group);
         for file in aside {
             let read = aside_files.read(file.last);
-            if let Some(contents) = self.worker.pace.away(read).await? {
-                let from_file = log.checkpoints.with(|checkpoints| checkpoints.read_aborted(&contents, start, end));
+            if let Some(contents) = self.cleaner.time_slice.wait_for(read).await? {
+                let from_file = log
+                    .checkpoints
+                    .with(|checkpoints| checkpoints.decode_aborted(&contents, start, end));
                 aborted.extend(from_file);
             }
         }
-        self.worker.sieve.set_aborted(aborted);
-        Ok(Source::new(&log, opened.with_job(Some(&self.worker.job))))
+        self.cleaner.filter.set_aborted_transactions(aborted);
+        Ok(UncachedBatchReader::new(
+            &log,
+            opened.with_job(Some(&self.cleaner.job)),
+        ))
     }
 
     /// Whether retention has deleted a segment of the plan. The pass continues without it, because
     /// under a steady load the oldest segment may be deleted during every pass.
     fn is_deleted(&self, segment: &SegmentMeta) -> bool {
-        self.worker.log.with(|core| {
+        self.cleaner.log.with(|core| {
             core.group(self.plan.group).is_ok_and(|state| {
-                let is_below_start = |end: SegmentEnd| end.last.next_offset <= state.flushed_start.offset;
-                segment.end.is_some_and(is_below_start)
+                let is_below_start =
+                    |end: SegmentSummary| end.last.next_offset <= state.flushed_start.offset;
+                segment.summary.is_some_and(is_below_start)
                     && state.segments.find(segment.base_offset).is_none()
             })
         })

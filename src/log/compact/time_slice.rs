@@ -8,14 +8,14 @@ use crate::Log;
 use crate::scheduler::TIME_SLICE;
 
 /// The number of steps between two readings of the clock. A step takes about a microsecond.
-const STEPS_A_LOOK/*>STEPS_PER_CLOCK_CHECK*/: u32 = 16;
+const STEPS_PER_CLOCK_CHECK: u32 = 16;
 /// The number of steps that end a slice even if no time passes, as in the simulator.
-const STEPS_MAX/*>STEPS_PER_SLICE_MAX*/: u32 = 2_048;
+const STEPS_PER_SLICE_MAX: u32 = 2_048;
 
 /// Measures how long a compaction pass has run since it last yielded the core.
 pub(super) struct TimeSlice {
     log: Log,
-    since/*>started_at*/: Monotonic,
+    started_at: Monotonic,
     /// The number of records and batches processed in this slice.
     steps: u32,
 }
@@ -23,47 +23,47 @@ pub(super) struct TimeSlice {
 impl TimeSlice {
     pub(super) fn new(log: &Log) -> Self {
         Self {
-            since: log.rt.now(),
+            started_at: log.rt.now(),
             log: log.clone(),
             steps: 0,
         }
     }
 
     /// Counts one short step of work. Returns true if the slice is used up, so that the caller
-    /// should call [`TimeSlice::rest`].
+    /// should call [`TimeSlice::yield_now`].
     #[must_use]
-    pub(super) fn is_over/*>count_step*/(&mut self) -> bool {
+    pub(super) fn count_step(&mut self) -> bool {
         self.steps += 1;
-        if self.steps.is_multiple_of(STEPS_A_LOOK)
-            && self.log.rt.now().since(self.since) >= TIME_SLICE
+        if self.steps.is_multiple_of(STEPS_PER_CLOCK_CHECK)
+            && self.log.rt.now().since(self.started_at) >= TIME_SLICE
         {
             return true;
         }
-        self.steps >= STEPS_MAX
+        self.steps >= STEPS_PER_SLICE_MAX
     }
 
     /// Whether the slice is used up. Always reads the clock, so it suits a step that takes long.
     #[must_use]
-    pub(super) fn is_late/*>is_expired*/(&self) -> bool {
-        self.log.rt.now().since(self.since) >= TIME_SLICE
+    pub(super) fn is_expired(&self) -> bool {
+        self.log.rt.now().since(self.started_at) >= TIME_SLICE
     }
 
     /// Lets other tasks run, and starts a new slice.
-    pub(super) async fn rest/*>yield_now*/(&mut self) {
+    pub(super) async fn yield_now(&mut self) {
         let yielded = self.log.rt.yield_now();
-        self.away(yielded).await;
+        self.wait_for(yielded).await;
     }
 
     /// Ends the slice and records its length, awaits `future`, and starts a new slice.
-    pub(super) async fn away/*>wait_for*/<T>(&mut self, future: impl Future<Output = T>) -> T {
-        let elapsed = self.log.rt.now().since(self.since);
+    pub(super) async fn wait_for<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let elapsed = self.log.rt.now().since(self.started_at);
         let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
         self.log.with(|core| {
             let stats = &mut core.stats.compaction;
             stats.held_us_max = stats.held_us_max.max(elapsed_us);
         });
         let output = future.await;
-        self.since = self.log.rt.now();
+        self.started_at = self.log.rt.now();
         self.steps = 0;
         output
     }

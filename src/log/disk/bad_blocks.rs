@@ -5,14 +5,14 @@ use std::io;
 
 use corelog_rt::{AlignedBuf, File};
 
-use crate::codec::count;
-use crate::error::is_lost;
+use crate::codec::to_u64;
+use crate::error::is_data_loss;
 
 /// The number of failed reads after which a block counts as unreadable. Some errors are transient.
-const TRIES/*>READ_ATTEMPTS_MAX*/: usize = 3;
+const READ_ATTEMPTS_MAX: usize = 3;
 /// The most unreadable blocks per file that are treated as bad sectors. With more, the disk has
 /// failed or is unreachable, and its data may come back.
-const LOST_MAX/*>BAD_BLOCKS_MAX*/: usize = 64;
+const BAD_BLOCKS_MAX: usize = 64;
 
 /// Reads like [`File::read`], but fills unreadable blocks with zeros and adds their positions to
 /// `bad_blocks`.
@@ -21,7 +21,7 @@ const LOST_MAX/*>BAD_BLOCKS_MAX*/: usize = 64;
 /// If an error does not indicate a bad block, or if the file has too many bad blocks.
 // Not an async function: the simulator identifies a read by the caller's source line.
 #[track_caller]
-pub(crate) fn read_around/*>read_zeroing_bad_blocks*/(
+pub(crate) fn read_zeroing_bad_blocks(
     file: &File,
     buf: AlignedBuf,
     position: u64,
@@ -31,9 +31,12 @@ pub(crate) fn read_around/*>read_zeroing_bad_blocks*/(
     async move {
         let (result, mut buf) = reading.await;
         match result {
-            Err(error) if is_lost(&error) => {
+            Err(error) if is_data_loss(&error) => {
                 buf.set_len(0);
-                (read_blocks(file, &mut buf, position, bad_blocks).await, buf)
+                (
+                    read_block_by_block(file, &mut buf, position, bad_blocks).await,
+                    buf,
+                )
             }
             result => (result.map(drop), buf),
         }
@@ -42,14 +45,14 @@ pub(crate) fn read_around/*>read_zeroing_bad_blocks*/(
 
 /// Fills `buf` one block at a time. Retries a failed read, and uses zeros for a block that stays
 /// unreadable.
-async fn read_blocks/*>read_block_by_block*/(
+async fn read_block_by_block(
     file: &File,
     buf: &mut AlignedBuf,
     position: u64,
     bad_blocks: &mut Vec<u64>,
 ) -> io::Result<()> {
-    let end = file.bytes().await?.min(position + count(buf.capacity()));
-    let mut block = AlignedBuf::uncleared(file.alignment() as usize);
+    let end = file.bytes().await?.min(position + to_u64(buf.capacity()));
+    let mut block = AlignedBuf::uninitialised(file.alignment() as usize);
     let mut block_position = position;
     while block_position < end {
         let mut attempts = 0;
@@ -58,7 +61,7 @@ async fn read_blocks/*>read_block_by_block*/(
             block = returned_block;
             attempts += 1;
             match result {
-                Err(error) if is_lost(&error) && attempts < TRIES => {}
+                Err(error) if is_data_loss(&error) && attempts < READ_ATTEMPTS_MAX => {}
                 result => break result,
             }
         };
@@ -66,7 +69,11 @@ async fn read_blocks/*>read_block_by_block*/(
             // The file was truncated after its length was read.
             Ok(0) => break,
             Ok(_) => buf.extend_from_slice(&block),
-            Err(error) if is_lost(&error) && (bad_blocks.contains(&block_position) || bad_blocks.len() < LOST_MAX) => {
+            Err(error)
+                if is_data_loss(&error)
+                    && (bad_blocks.contains(&block_position)
+                        || bad_blocks.len() < BAD_BLOCKS_MAX) =>
+            {
                 if !bad_blocks.contains(&block_position) {
                     bad_blocks.push(block_position);
                 }
@@ -74,7 +81,7 @@ async fn read_blocks/*>read_block_by_block*/(
             }
             Err(error) => return Err(error),
         }
-        block_position += count(block.capacity());
+        block_position += to_u64(block.capacity());
     }
     Ok(())
 }

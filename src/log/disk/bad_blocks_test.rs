@@ -10,20 +10,20 @@ use corelog_rt::backend::FileBackend;
 
 use super::*;
 
-const BLOCK/*>BLOCK_BYTES*/: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 
 /// The error of a direct read of a bad sector.
 const ENODATA: i32 = 61;
 
 /// A file whose reads fail for chosen blocks. Every byte of a block holds the block's number.
 #[derive(Clone)]
-struct Bad/*>FaultyFile*/ {
+struct FaultyFile {
     bytes: usize,
     /// The number of reads that will still fail, by block number.
     errors: Arc<Mutex<BTreeMap<usize, usize>>>,
 }
 
-impl Bad {
+impl FaultyFile {
     fn new(bytes: usize, errors: &[(usize, usize)]) -> Self {
         let errors = errors.iter().copied().collect();
         Self {
@@ -33,7 +33,7 @@ impl Bad {
     }
 
     /// Returns whether a read of these blocks fails, and uses up that failure.
-    fn fails/*>take_failure*/(&self, blocks: std::ops::Range<usize>) -> bool {
+    fn take_failure(&self, blocks: std::ops::Range<usize>) -> bool {
         let mut errors = self.errors.lock().unwrap();
         let Some((_, left)) = errors.range_mut(blocks).find(|(_, left)| **left > 0) else {
             return false;
@@ -43,15 +43,15 @@ impl Bad {
     }
 }
 
-type Written/*>WriteResult*/ = (io::Result<()>, AlignedBuf);
+type WriteResult = (io::Result<()>, AlignedBuf);
 
-impl FileBackend for Bad {
+impl FileBackend for FaultyFile {
     fn alignment(&self) -> u32 {
-        BLOCK as u32
+        BLOCK_BYTES as u32
     }
 
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        ready(Ok(count(self.bytes)))
+        ready(Ok(to_u64(self.bytes)))
     }
 
     fn read(
@@ -61,20 +61,20 @@ impl FileBackend for Bad {
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + 'static {
         let from = position as usize;
         let to = self.bytes.min(from + buf.capacity());
-        if self.fails(from / BLOCK..to.div_ceil(BLOCK)) {
+        if self.take_failure(from / BLOCK_BYTES..to.div_ceil(BLOCK_BYTES)) {
             return ready((Err(io::Error::from_raw_os_error(ENODATA)), buf));
         }
         buf.set_len(0);
-        let bytes = (from..to).map(|byte_position| (byte_position / BLOCK) as u8);
+        let bytes = (from..to).map(|byte_position| (byte_position / BLOCK_BYTES) as u8);
         buf.extend_from_slice(&bytes.collect::<Vec<u8>>());
         ready((Ok(buf.len() as u32), buf))
     }
 
-    fn write(&self, buf: AlignedBuf, _: u64) -> impl Future<Output = Written> + 'static {
+    fn write(&self, buf: AlignedBuf, _: u64) -> impl Future<Output = WriteResult> + 'static {
         ready((Ok(()), buf))
     }
 
-    fn commit(&self, buf: AlignedBuf, _: u64) -> impl Future<Output = Written> + 'static {
+    fn commit(&self, buf: AlignedBuf, _: u64) -> impl Future<Output = WriteResult> + 'static {
         ready((Ok(()), buf))
     }
 
@@ -93,22 +93,29 @@ impl FileBackend for Bad {
 
 /// Reads blocks 1 to 8. Returns the numbers of the bad blocks and the first byte of each block, or
 /// `None` if the read fails.
-fn read/*>read_eight_blocks*/(file: &Bad) -> Option<(Vec<u64>, Vec<u8>)> {
+fn read_eight_blocks(file: &FaultyFile) -> Option<(Vec<u64>, Vec<u8>)> {
     let mut bad_blocks = Vec::new();
-    let buf = AlignedBuf::uncleared(8 * BLOCK);
+    let buf = AlignedBuf::uninitialised(8 * BLOCK_BYTES);
     let file = &File::new(file.clone());
     let (result, buf) = {
-        let reading = pin!(read_around(file, buf, BLOCK as u64, &mut bad_blocks));
+        let reading = pin!(read_zeroing_bad_blocks(
+            file,
+            buf,
+            BLOCK_BYTES as u64,
+            &mut bad_blocks
+        ));
         match reading.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(read) => read,
             Poll::Pending => panic!("the test file is always ready"),
         }
     };
     result.ok()?;
-    let bad_blocks = bad_blocks.iter().map(|position| position / BLOCK as u64);
-    let first_bytes = buf.chunks(BLOCK).map(|block| block[0]);
+    let bad_blocks = bad_blocks
+        .iter()
+        .map(|position| position / BLOCK_BYTES as u64);
+    let first_bytes = buf.chunks(BLOCK_BYTES).map(|block| block[0]);
     assert!(
-        buf.chunks(BLOCK)
+        buf.chunks(BLOCK_BYTES)
             .all(|b| b.iter().all(|byte| *byte == b[0]))
     );
     Some((bad_blocks.collect(), first_bytes.collect()))
@@ -117,32 +124,32 @@ fn read/*>read_eight_blocks*/(file: &Bad) -> Option<(Vec<u64>, Vec<u8>)> {
 #[test]
 fn a_bad_sector_costs_its_own_block() {
     let always = usize::MAX;
-    let file = Bad::new(20 * BLOCK, &[(3, always), (8, always)]);
+    let file = FaultyFile::new(20 * BLOCK_BYTES, &[(3, always), (8, always)]);
     assert_eq!(
-        read(&file),
+        read_eight_blocks(&file),
         Some((vec![3, 8], vec![1, 2, 0, 4, 5, 6, 7, 0]))
     );
     // The end of the file.
-    let file = Bad::new(5 * BLOCK, &[(4, always)]);
-    assert_eq!(read(&file), Some((vec![4], vec![1, 2, 3, 0])));
+    let file = FaultyFile::new(5 * BLOCK_BYTES, &[(4, always)]);
+    assert_eq!(read_eight_blocks(&file), Some((vec![4], vec![1, 2, 3, 0])));
 }
 
 #[test]
-fn an_error_that_passes_costs_nothing/*>a_transient_error_loses_nothing*/() {
-    let file = Bad::new(20 * BLOCK, &[(3, 3)]);
-    assert_eq!(read(&file), Some((vec![], (1..9).collect())));
+fn a_transient_error_loses_nothing() {
+    let file = FaultyFile::new(20 * BLOCK_BYTES, &[(3, 3)]);
+    assert_eq!(read_eight_blocks(&file), Some((vec![], (1..9).collect())));
 }
 
 /// Otherwise recovery would continue, and treat all data of an unreachable disk as lost.
 #[test]
-fn a_disk_that_gives_nothing_has_no_bad_sectors/*>too_many_bad_blocks_fail_the_read*/() {
+fn too_many_bad_blocks_fail_the_read() {
     let errors: Vec<(usize, usize)> = (0..100).map(|block| (block, usize::MAX)).collect();
-    let file = Bad::new(100 * BLOCK, &errors);
+    let file = FaultyFile::new(100 * BLOCK_BYTES, &errors);
     // Earlier reads of this file have found other bad blocks.
-    let mut bad_blocks = vec![u64::MAX; LOST_MAX - 7];
-    let buf = AlignedBuf::uncleared(8 * BLOCK);
+    let mut bad_blocks = vec![u64::MAX; BAD_BLOCKS_MAX - 7];
+    let buf = AlignedBuf::uninitialised(8 * BLOCK_BYTES);
     let file = File::new(file);
-    let mut reading = pin!(read_around(&file, buf, 0, &mut bad_blocks));
+    let mut reading = pin!(read_zeroing_bad_blocks(&file, buf, 0, &mut bad_blocks));
     let read = reading
         .as_mut()
         .poll(&mut Context::from_waker(Waker::noop()));

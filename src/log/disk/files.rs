@@ -5,8 +5,8 @@ use std::path::Path;
 
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use super::bad_blocks::read_around;
-use crate::codec::{count, index, round_down, round_up};
+use super::bad_blocks::read_zeroing_bad_blocks;
+use crate::codec::{round_down, round_up, to_u64, to_usize};
 
 /// Opens a file for writing. If `is_new`, creates the file, or truncates one that an interrupted
 /// settle cycle has left.
@@ -14,12 +14,12 @@ pub(crate) async fn open_or_create(rt: &Runtime, path: &Path, is_new: bool) -> i
     if !is_new {
         return rt.open(path, OpenMode::ReadWrite).await;
     }
-    create_or_empty(rt, path, async { Ok(()) }).await
+    create_or_truncate(rt, path, async { Ok(()) }).await
 }
 
 /// Creates a file for writing. If it exists, awaits `before_truncating` and then truncates it to
 /// zero bytes.
-pub(crate) async fn create_or_empty/*>create_or_truncate*/(
+pub(crate) async fn create_or_truncate(
     rt: &Runtime,
     path: &Path,
     before_truncating: impl Future<Output = io::Result<()>>,
@@ -52,7 +52,7 @@ pub(crate) async fn open_to_append(rt: &Runtime, path: &Path, end: u64) -> io::R
 
 /// Flushes a segment, then durably truncates it to `bytes`. This removes the padding of its last
 /// block.
-pub(crate) async fn seal/*>seal_segment_file*/(file: &File, bytes: u64) -> io::Result<()> {
+pub(crate) async fn seal_segment_file(file: &File, bytes: u64) -> io::Result<()> {
     file.sync_data().await?;
     file.set_len(bytes).await?;
     file.sync_all().await
@@ -60,32 +60,42 @@ pub(crate) async fn seal/*>seal_segment_file*/(file: &File, bytes: u64) -> io::R
 
 /// The outcome of writing a range of a file again to make it durable.
 #[must_use]
-pub(crate) enum Rewritten/*>RewriteOutcome*/ {
+pub(crate) enum RewriteOutcome {
     /// The range was written and flushed.
     Written,
     /// The range has an unreadable block, so nothing was written.
-    Lost/*>Unreadable*/,
+    Unreadable,
 }
 
 /// Reads a range of a file, extended to whole blocks, and writes and flushes it again in place.
 ///
 /// # Errors
 /// If the read or the write fails. `UnexpectedEof` if the file ends before the range does.
-pub(crate) async fn write_again/*>rewrite_range*/(file: &File, position: u64, bytes: u64) -> io::Result<Rewritten> {
+pub(crate) async fn rewrite_range(
+    file: &File,
+    position: u64,
+    bytes: u64,
+) -> io::Result<RewriteOutcome> {
     let block_bytes = u64::from(file.alignment());
     let aligned_start = round_down(position, block_bytes);
-    let buf = AlignedBuf::with_capacity(index(round_up(position + bytes, block_bytes) - aligned_start));
+    let buf = AlignedBuf::with_capacity(to_usize(
+        round_up(position + bytes, block_bytes) - aligned_start,
+    ));
     let mut bad_blocks = Vec::new();
-    let (result, mut buf) = read_around(file, buf, aligned_start, &mut bad_blocks).await;
+    let (result, mut buf) =
+        read_zeroing_bad_blocks(file, buf, aligned_start, &mut bad_blocks).await;
     result?;
     if !bad_blocks.is_empty() {
-        return Ok(Rewritten::Lost);
+        return Ok(RewriteOutcome::Unreadable);
     }
-    if aligned_start + count(buf.len()) < position + bytes {
+    if aligned_start + to_u64(buf.len()) < position + bytes {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    buf.pad_to(index(block_bytes));
-    file.commit(buf, aligned_start).await.0.map(|()| Rewritten::Written)
+    buf.pad_to(to_usize(block_bytes));
+    file.commit(buf, aligned_start)
+        .await
+        .0
+        .map(|()| RewriteOutcome::Written)
 }
 
 /// Removes a file that nothing refers to any more. A failure is only logged, because the next

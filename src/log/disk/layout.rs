@@ -16,22 +16,27 @@ pub(crate) const OFFSET_DIGITS: usize = 20;
 const GENERATION_DIGITS: usize = 8;
 
 /// The directory suffix of a new log that is staged to replace a partition's log.
-pub(crate) const BESIDE/*>NEXT_LOG_SUFFIX*/: &str = ".next";
+pub(crate) const NEXT_LOG_SUFFIX: &str = ".next";
 
 /// The directory suffix of a partition's former log, which a snapshot has replaced.
-pub(crate) const FORMER/*>FORMER_LOG_SUFFIX*/: &str = ".old";
+pub(crate) const FORMER_LOG_SUFFIX: &str = ".old";
 
 /// The directory suffix of a log that was set aside until a quorum confirms its records.
-pub(crate) const KEPT/*>KEPT_LOG_SUFFIX*/: &str = ".kept";
+pub(crate) const KEPT_LOG_SUFFIX: &str = ".kept";
 
 /// Returns the directory of a journal's files.
-pub(crate) fn journal_folder/*>journal_dir_path*/(data_dir: &Path, id: JournalId) -> PathBuf {
+pub(crate) fn journal_dir_path(data_dir: &Path, id: JournalId) -> PathBuf {
     data_dir.join("journal").join(format!("{:016x}", id.0))
 }
 
 /// Returns the directory of a partition's segments.
-pub(crate) fn folder/*>partition_dir_path*/(data_dir: &Path, topic: TopicId, partition: PartitionIndex) -> PathBuf {
-    data_dir.join("topics")
+pub(crate) fn partition_dir_path(
+    data_dir: &Path,
+    topic: TopicId,
+    partition: PartitionIndex,
+) -> PathBuf {
+    data_dir
+        .join("topics")
         .join(topic.to_string())
         .join(partition.to_string())
 }
@@ -51,19 +56,19 @@ pub(crate) fn map_path(dir: &Path, base_offset: Offset) -> PathBuf {
 }
 
 /// Returns the directory in which a new log is staged before it replaces the log in `dir`.
-pub(crate) fn beside/*>next_log_path*/(dir: &Path) -> PathBuf {
+pub(crate) fn next_log_path(dir: &Path) -> PathBuf {
     let mut name = dir.as_os_str().to_owned();
-    name.push(BESIDE);
+    name.push(NEXT_LOG_SUFFIX);
     name.into()
 }
 
 /// Returns the directory to which the log in `dir` is moved when a snapshot replaces it.
-pub(crate) fn former/*>former_log_path*/(dir: &Path) -> PathBuf {
-    named(dir, FORMER)
+pub(crate) fn former_log_path(dir: &Path) -> PathBuf {
+    path_with_suffix(dir, FORMER_LOG_SUFFIX)
 }
 
 /// Returns `dir` with `suffix` appended to its last component.
-pub(crate) fn named/*>path_with_suffix*/(dir: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn path_with_suffix(dir: &Path, suffix: &str) -> PathBuf {
     let mut name = dir.as_os_str().to_owned();
     name.push(suffix);
     name.into()
@@ -71,7 +76,7 @@ pub(crate) fn named/*>path_with_suffix*/(dir: &Path, suffix: &str) -> PathBuf {
 
 /// Returns the offset and the length of each file that is named by an offset and `suffix`, in
 /// ascending order.
-pub(crate) fn numbers/*>files_by_offset*/<'a>(
+pub(crate) fn files_by_offset<'a>(
     entries: &'a [DirEntry],
     suffix: &'a str,
 ) -> impl Iterator<Item = (Offset, u64)> + 'a {
@@ -85,7 +90,9 @@ pub(crate) fn numbers/*>files_by_offset*/<'a>(
 }
 
 /// Returns the base offset and the generation of each compacted segment file, in ascending order.
-pub(crate) fn generations/*>compacted_segment_files*/(entries: &[DirEntry]) -> impl Iterator<Item = (Offset, u32)> + '_ {
+pub(crate) fn compacted_segment_files(
+    entries: &[DirEntry],
+) -> impl Iterator<Item = (Offset, u32)> + '_ {
     entries.iter().filter_map(|entry| {
         let name = entry.name.to_str()?.strip_suffix(".log")?;
         let (base, generation) = name.split_once('.')?;
@@ -98,8 +105,10 @@ pub(crate) fn generations/*>compacted_segment_files*/(entries: &[DirEntry]) -> i
 }
 
 /// Returns the highest generation among the files of each segment, by base offset.
-pub(crate) fn newest/*>newest_generations*/(entries: &[DirEntry]) -> BTreeMap<Offset, u32> {
-    let uncompacted = numbers(entries, ".log").map(|(base, _)| (base, 0));
+pub(crate) fn newest_generations(entries: &[DirEntry]) -> BTreeMap<Offset, u32> {
+    let uncompacted = files_by_offset(entries, ".log").map(|(base, _)| (base, 0));
     // Generations ascend, and the map keeps the last value of each key.
-    uncompacted.chain(generations(entries)).collect_tree()
+    uncompacted
+        .chain(compacted_segment_files(entries))
+        .collect_tree()
 }

@@ -3,6 +3,6 @@
 //! This module has no state, and does not interpret the contents of files.
 
 pub(crate) mod bad_blocks;
+pub(crate) mod dirs;
 pub(crate) mod files;
-pub(crate) mod folders/*>dirs*/;
 pub(crate) mod layout;

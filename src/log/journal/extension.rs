@@ -13,15 +13,15 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_rt::File;
 
-use super::state::{Frame, Journal};
+use super::state::{FrameWrite, Journal};
 
 /// The mean size from which frames count as large. They do so until the mean falls below half of
 /// it.
-const LARGE_BYTES/*>LARGE_FRAME_BYTES*/: u64 = 128 << 10;
+const LARGE_FRAME_BYTES: u64 = 128 << 10;
 /// The approximate number of frames that the moving mean covers.
-const MEAN_FRAMES/*>MEAN_WINDOW_FRAMES*/: u64 = 8;
+const MEAN_WINDOW_FRAMES: u64 = 8;
 /// The idle time after which the mean is reset, so that the next frame is expected to be small.
-const FORGOTTEN_AFTER/*>SIZES_RESET_AFTER*/: Duration = Duration::from_millis(500);
+const SIZES_RESET_AFTER: Duration = Duration::from_millis(500);
 
 /// The moving mean of the sizes of recent frames.
 #[derive(Clone, Copy, Default, Debug)]
@@ -33,10 +33,10 @@ pub(super) struct FrameSizes {
 
 impl FrameSizes {
     /// Adds a frame to the mean, and compares the mean with the threshold `large_bytes`.
-    fn note/*>record*/(&mut self, bytes: u64, large_bytes: u64) {
+    fn record(&mut self, bytes: u64, large_bytes: u64) {
         // One frame, however large, moves the mean by half of the threshold at most.
-        let bytes = bytes.min(large_bytes * MEAN_FRAMES / 2);
-        self.mean_bytes = (self.mean_bytes * (MEAN_FRAMES - 1) + bytes) / MEAN_FRAMES;
+        let bytes = bytes.min(large_bytes * MEAN_WINDOW_FRAMES / 2);
+        self.mean_bytes = (self.mean_bytes * (MEAN_WINDOW_FRAMES - 1) + bytes) / MEAN_WINDOW_FRAMES;
         self.are_large = if self.are_large {
             self.mean_bytes >= large_bytes / 2
         } else {
@@ -48,59 +48,71 @@ impl FrameSizes {
 /// The state of the current file before the frame in flight extended it. It is restored if the
 /// frame has to move.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Extension/*>FileBeforeExtension*/ {
-    prewritten/*>prewritten_bytes*/: u64,
+pub(super) struct FileBeforeExtension {
+    prewritten_bytes: u64,
     last_sequence: u64,
 }
 
 impl Journal {
     /// Adds the size of a non-empty frame to the moving mean.
-    pub(super) fn note_frame/*>record_frame_size*/(&mut self, bytes: u64) {
+    pub(super) fn record_frame_size(&mut self, bytes: u64) {
         // Small files limit the frame size, so the threshold shrinks with them.
-        let large_bytes = LARGE_BYTES.min(self.frame_bytes_max() / 8);
-        self.sizes.note(bytes, large_bytes);
+        let large_bytes = LARGE_FRAME_BYTES.min(self.frame_bytes_max() / 8);
+        self.frame_sizes.record(bytes, large_bytes);
     }
 
     /// Returns the mean size of the recent non-empty frames.
     pub(crate) fn mean_frame_bytes(&self) -> u64 {
-        self.sizes.mean_bytes
+        self.frame_sizes.mean_bytes
     }
 
-    /// Resets the mean frame size once the journal has been idle for [`FORGOTTEN_AFTER`].
-    pub(super) fn forget_sizes_if_idle/*>reset_sizes_if_idle*/(&mut self, now: Monotonic) {
-        if !self.in_flight && !self.has_work() && now.since(self.busy_at) > FORGOTTEN_AFTER {
-            self.sizes = FrameSizes::default();
+    /// Resets the mean frame size once the journal has been idle for [`SIZES_RESET_AFTER`].
+    pub(super) fn reset_sizes_if_idle(&mut self, now: Monotonic) {
+        if !self.in_flight
+            && !self.has_work()
+            && now.since(self.last_write_started) > SIZES_RESET_AFTER
+        {
+            self.frame_sizes = FrameSizes::default();
         }
     }
 
     /// Returns whether a frame of this size may end past the prewritten part of the current file.
-    pub(super) fn may_extend/*>may_frame_extend_file*/(&self, bytes: u64) -> bool {
-        let has_fallback_file = self.free.first().is_some_and(|f| f.prewritten >= bytes);
+    pub(super) fn may_frame_extend_file(&self, bytes: u64) -> bool {
+        let has_fallback_file = self
+            .free
+            .first()
+            .is_some_and(|f| f.prewritten_bytes >= bytes);
         // The file must have an earlier frame, so that it isn't empty if this one has to move.
         let fits = |used: u64| used > 0 && used + bytes <= self.file_bytes();
-        let fits_current_file = self.files.back().is_some_and(|f| fits(f.used));
-        self.sizes.are_large && has_fallback_file && fits_current_file && self.may_take(bytes)
+        let fits_current_file = self.files.back().is_some_and(|f| fits(f.used_bytes));
+        self.frame_sizes.are_large
+            && has_fallback_file
+            && fits_current_file
+            && self.may_allocate(bytes)
     }
 
     /// Returns whether the blocked frame no longer needs zeros. The grower then has nothing to do
     /// for it, and must wake the writer.
-    pub(crate) fn may_go_on/*>may_blocked_frame_extend_file*/(&self) -> bool {
-        self.waiting_bytes() > 0 && self.may_extend(self.waiting_bytes())
+    pub(crate) fn may_blocked_frame_extend_file(&self) -> bool {
+        self.blocked_frame_bytes() > 0 && self.may_frame_extend_file(self.blocked_frame_bytes())
     }
 
     /// Reserves space for the next frame past the prewritten part of the current file. Returns
     /// false if that is not allowed.
-    pub(super) fn extend_for/*>extend_file_by_frame*/(&mut self, bytes: u64) -> bool {
+    pub(super) fn extend_file_by_frame(&mut self, bytes: u64) -> bool {
         // The grower may be writing zeros to this very range, or truncating it.
-        if self.is_growing() || !self.may_extend(bytes) {
+        if self.is_growing() || !self.may_frame_extend_file(bytes) {
             return false;
         }
-        let current = self.files.back().expect("only an existing file may be extended");
-        self.extension = Some(Extension {
-            prewritten: current.prewritten,
+        let current = self
+            .files
+            .back()
+            .expect("only an existing file may be extended");
+        self.extension = Some(FileBeforeExtension {
+            prewritten_bytes: current.prewritten_bytes,
             last_sequence: current.last_sequence,
         });
-        self.extended(current.number, current.used + bytes);
+        self.record_extension(current.number, current.used_bytes + bytes);
         true
     }
 
@@ -109,27 +121,34 @@ impl Journal {
     ///
     /// Returns the old file, and the length to truncate it to. Returns None if the frame was not
     /// extending its file, or if the free file is too short.
-    pub(crate) fn relocate/*>relocate_frame*/(&mut self, frame: &mut Frame, bytes: u64) -> Option<(File, u64)> {
-        self.free.first().filter(|f| f.prewritten >= bytes)?;
+    pub(crate) fn relocate_frame(
+        &mut self,
+        frame: &mut FrameWrite,
+        bytes: u64,
+    ) -> Option<(File, u64)> {
+        self.free.first().filter(|f| f.prewritten_bytes >= bytes)?;
         let before = self.extension.take()?;
-        let old_file = self.files.back_mut().expect("the frame in flight has a file");
-        old_file.used = frame.position;
-        old_file.prewritten = before.prewritten;
+        let old_file = self
+            .files
+            .back_mut()
+            .expect("the frame in flight has a file");
+        old_file.used_bytes = frame.position;
+        old_file.prewritten_bytes = before.prewritten_bytes;
         old_file.last_sequence = before.last_sequence;
         let old_file = old_file.file.clone();
         let mut new_file = self.free.remove(0);
-        new_file.used = bytes;
-                new_file.first_sequence = frame.sequence;
-                new_file.last_sequence = frame.sequence;
-                frame.file = new_file.file.clone();
-                frame.number = new_file.number;
-                frame.position = 0;
+        new_file.used_bytes = bytes;
+        new_file.first_sequence = frame.sequence;
+        new_file.last_sequence = frame.sequence;
+        frame.file = new_file.file.clone();
+        frame.file_number = new_file.number;
+        frame.position = 0;
         // Unflushed frames stay in the old file, so that file must be flushed with this frame.
-        if let Some(other_files) = &mut frame.unflushed {
+        if let Some(other_files) = &mut frame.other_unflushed_files {
             other_files.push(old_file.clone());
         }
         self.files.push_back(new_file);
-        Some((old_file, before.prewritten))
+        Some((old_file, before.prewritten_bytes))
     }
 }
 
@@ -142,7 +161,7 @@ mod tests {
     fn check(kibs: &[(u64, usize)], expected: bool) {
         let mut sizes = FrameSizes::default();
         for (kib, count) in kibs {
-            (0..*count).for_each(|_| sizes.note(kib << 10, LARGE_BYTES));
+            (0..*count).for_each(|_| sizes.record(kib << 10, LARGE_FRAME_BYTES));
         }
         assert_eq!(sizes.are_large, expected, "{kibs:?}");
     }

@@ -7,20 +7,23 @@ use std::path::Path;
 
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use super::state::{Frame, JournalFile};
-use crate::codec::index;
-use crate::scheduler::{DiskJob, Operation};
+use super::state::{FrameWrite, JournalFile};
+use crate::codec::to_usize;
+use crate::scheduler::{DiskJob, DiskOperation};
 
 /// The size limit of one write of zeros. Larger writes are no faster.
 const ZEROS_BYTES_MAX: u64 = 1 << 20;
 
 /// Makes one attempt to write a frame, with a flush if the frame requires one. Returns the buffer
 /// with the result.
-pub(crate) async fn write_once/*>try_write_frame*/(frame: &Frame, buf: AlignedBuf) -> (io::Result<()>, AlignedBuf) {
-    if !frame.attached.flush {
+pub(crate) async fn try_write_frame(
+    frame: &FrameWrite,
+    buf: AlignedBuf,
+) -> (io::Result<()>, AlignedBuf) {
+    if !frame.attachments.needs_flush {
         return frame.file.write(buf, frame.position).await;
     }
-    match &frame.unflushed {
+    match &frame.other_unflushed_files {
         None => frame.file.commit(buf, frame.position).await,
         Some(other_files) => write_and_sync(frame, other_files, buf).await,
     }
@@ -31,7 +34,7 @@ pub(crate) async fn write_once/*>try_write_frame*/(frame: &Frame, buf: AlignedBu
 /// [`File::commit`] makes only its own bytes durable, so it would not cover earlier unflushed
 /// frames.
 async fn write_and_sync(
-    frame: &Frame,
+    frame: &FrameWrite,
     other_files: &[File],
     buf: AlignedBuf,
 ) -> (io::Result<()>, AlignedBuf) {
@@ -49,7 +52,7 @@ async fn write_and_sync(
 
 /// Durably creates a journal file that contains `bytes` zeros. Removes the file if they cannot be
 /// written.
-pub(crate) async fn create/*>create_journal_file*/(
+pub(crate) async fn create_journal_file(
     rt: &Runtime,
     path: &Path,
     number: u32,
@@ -75,8 +78,8 @@ pub(crate) async fn create/*>create_journal_file*/(
     Ok(JournalFile {
         number,
         file,
-        prewritten: bytes,
-        used: 0,
+        prewritten_bytes: bytes,
+        used_bytes: 0,
         first_sequence: 0,
         last_sequence: 0,
     })
@@ -85,21 +88,24 @@ pub(crate) async fn create/*>create_journal_file*/(
 /// Fills a range of a file with zeros at the pace of `job`, and flushes the file.
 pub(crate) async fn write_zeros(file: &File, range: Range<u64>, job: &DiskJob) -> io::Result<()> {
     job.raise_backlog_to(range.end - range.start);
-    let mut buf = AlignedBuf::uncleared(index(ZEROS_BYTES_MAX.min(range.end - range.start)));
+    let mut buf = AlignedBuf::uninitialised(to_usize(ZEROS_BYTES_MAX.min(range.end - range.start)));
     let mut position = range.start;
     while position < range.end {
         let turn = job
-            .turn(Operation::Write, ZEROS_BYTES_MAX.min(range.end - position))
+            .next_turn(
+                DiskOperation::Write,
+                ZEROS_BYTES_MAX.min(range.end - position),
+            )
             .await;
         let bytes = turn.bytes();
-        buf.extend_zeros(index(bytes).saturating_sub(buf.len()));
-        buf.set_len(index(bytes));
+        buf.extend_zeros(to_usize(bytes).saturating_sub(buf.len()));
+        buf.set_len(to_usize(bytes));
         let (result, returned_buf) = turn.run(file.write(buf, position)).await;
         result?;
         buf = returned_buf;
         position += bytes;
     }
-    job.turn(Operation::Metadata, 0)
+    job.next_turn(DiskOperation::Metadata, 0)
         .await
         .run(file.sync_all())
         .await

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
 
-use crate::codec::{count_u32, get, get_i32, get_i64, get_u16, get_u32, get_u64, put};
-use crate::{CorruptRange, Position};
+use crate::codec::{get, get_i32, get_i64, get_u16, get_u32, get_u64, put, to_u32};
+use crate::{CorruptRange, LogPosition};
 
 /// The format version of a record without a replica id and members.
 const VERSION: u16 = 1;
@@ -14,10 +14,10 @@ const VERSION_WITH_MEMBERS: u16 = 2;
 const FLAG_REMOVED: u16 = 1;
 /// The flag bit of [`GroupRecord::replaced`].
 const FLAG_REPLACED: u16 = 2;
-/// The flag bit of [`GroupRecord::forgetful`].
-const FLAG_FORGETFUL/*>FLAG_LOST_STATE*/: u16 = 4;
+/// The flag bit of [`GroupRecord::has_lost_state`].
+const FLAG_LOST_STATE: u16 = 4;
 /// The flag bit of a record that ends with the position of the last entry.
-const FLAG_LAST/*>FLAG_HAS_LAST*/: u16 = 8;
+const FLAG_HAS_LAST: u16 = 8;
 /// The size of the fields that precede the corrupt ranges.
 const FIXED_BYTES: usize = 104;
 const CORRUPT_RANGE_BYTES: usize = 32;
@@ -34,7 +34,7 @@ pub(crate) struct GroupRecord {
     pub hard_state: HardState,
     pub start: LogStart,
     /// The last entry that is known to be durable in segments.
-    pub settled: Position,
+    pub settled: LogPosition,
     /// The ranges of entries that were lost to corruption.
     pub corruption: Vec<CorruptRange>,
     /// The group was deleted, so recovery ignores all its entries.
@@ -43,14 +43,14 @@ pub(crate) struct GroupRecord {
     /// together with `removed`. The new directory is beside the old one, or has replaced it.
     pub replaced: bool,
     /// The replica has lost an earlier log. See [`crate::RestoredGroup::has_lost_state`].
-    pub forgetful/*>has_lost_state*/: bool,
+    pub has_lost_state: bool,
     /// The id of the replica that owns the log. See [`crate::RestoredGroup::replica`].
     pub replica: u64,
     /// The last committed membership entry. See [`crate::RestoredGroup::members`].
     pub members: Option<(LogIndex, Bytes)>,
     /// The last entry in a segment or in the frames through this one, so that recovery can detect
     /// lost entries. The first releases don't write it.
-    pub last: Option<Position>,
+    pub last: Option<LogPosition>,
 }
 
 impl GroupRecord {
@@ -58,9 +58,13 @@ impl GroupRecord {
     ///
     /// A crash loses records that were only in memory, so the stored start may lie past the end and
     /// is clamped. A corrupt log keeps its stored start.
-    pub(crate) fn possible_start/*>recovered_log_start*/(&self, last: Position, corruption: &[CorruptRange]) -> LogStart {
+    pub(crate) fn recovered_log_start(
+        &self,
+        last: LogPosition,
+        corruption: &[CorruptRange],
+    ) -> LogStart {
         if corruption.is_empty() {
-            start_within(self.start, last)
+            clamp_log_start(self.start, last)
         } else {
             self.start
         }
@@ -80,7 +84,7 @@ impl GroupRecord {
             bytes.extend_from_slice(&self.replica.to_le_bytes());
         }
         if let Some((index, members)) = &self.members {
-            put(&mut bytes, 100, count_u32(members.len()).to_le_bytes());
+            put(&mut bytes, 100, to_u32(members.len()).to_le_bytes());
             bytes.extend_from_slice(&index.0.to_le_bytes());
             bytes.extend_from_slice(members);
         }
@@ -92,8 +96,8 @@ impl GroupRecord {
         put(&mut bytes, 0, version.to_le_bytes());
         let removed = u16::from(self.removed) * FLAG_REMOVED;
         let replaced = u16::from(self.replaced) * FLAG_REPLACED;
-        let lost_state = u16::from(self.forgetful) * FLAG_FORGETFUL;
-        let last = u16::from(self.last.is_some()) * FLAG_LAST;
+        let lost_state = u16::from(self.has_lost_state) * FLAG_LOST_STATE;
+        let last = u16::from(self.last.is_some()) * FLAG_HAS_LAST;
         let flags = removed | replaced | lost_state | last;
         put(&mut bytes, 2, flags.to_le_bytes());
         put(&mut bytes, 4, self.partition.0.to_le_bytes());
@@ -107,11 +111,7 @@ impl GroupRecord {
         put(&mut bytes, 72, self.settled.index.0.to_le_bytes());
         put(&mut bytes, 80, self.settled.term.0.to_le_bytes());
         put(&mut bytes, 88, self.settled.next_offset.0.to_le_bytes());
-        put(
-            &mut bytes,
-            96,
-            count_u32(self.corruption.len()).to_le_bytes(),
-        );
+        put(&mut bytes, 96, to_u32(self.corruption.len()).to_le_bytes());
         for (range, position) in self
             .corruption
             .iter()
@@ -160,9 +160,9 @@ impl GroupRecord {
             }
         };
         let flags = get_u16(bytes, 2)?;
-        let last = match flags & FLAG_LAST {
+        let last = match flags & FLAG_HAS_LAST {
             0 => None,
-            _ => Some(get_position(bytes, end)?),
+            _ => Some(get_log_position(bytes, end)?),
         };
         Some(Self {
             topic: TopicId(get(bytes, 8)?),
@@ -177,11 +177,11 @@ impl GroupRecord {
                 term_before: Term(get_u64(bytes, 56)?),
                 offset: Offset(get_i64(bytes, 64)?),
             },
-            settled: get_position(bytes, 72)?,
+            settled: get_log_position(bytes, 72)?,
             corruption,
             removed: flags & FLAG_REMOVED != 0,
             replaced: flags & FLAG_REPLACED != 0,
-            forgetful: flags & FLAG_FORGETFUL != 0,
+            has_lost_state: flags & FLAG_LOST_STATE != 0,
             replica,
             members,
             last,
@@ -190,8 +190,8 @@ impl GroupRecord {
 }
 
 /// Decodes an index, a term and a next offset at the byte `position`.
-fn get_position/*>get_log_position*/(bytes: &[u8], position: usize) -> Option<Position> {
-    Some(Position {
+fn get_log_position(bytes: &[u8], position: usize) -> Option<LogPosition> {
+    Some(LogPosition {
         index: LogIndex(get_u64(bytes, position)?),
         term: Term(get_u64(bytes, position + 8)?),
         next_offset: Offset(get_i64(bytes, position + 16)?),
@@ -199,7 +199,7 @@ fn get_position/*>get_log_position*/(bytes: &[u8], position: usize) -> Option<Po
 }
 
 /// Limits a log start so that it does not lie past a log that ends at `last`.
-pub(crate) fn start_within/*>clamp_log_start*/(start: LogStart, last: Position) -> LogStart {
+pub(crate) fn clamp_log_start(start: LogStart, last: LogPosition) -> LogStart {
     let offset = start.offset.min(last.next_offset);
     if start.index <= last.index.next() {
         return LogStart { offset, ..start };
@@ -230,7 +230,7 @@ mod tests {
                 term_before: Term(1),
                 offset: Offset(40),
             },
-            settled: Position {
+            settled: LogPosition {
                 index: LogIndex(60),
                 term: Term(3),
                 next_offset: Offset(900),
@@ -243,10 +243,10 @@ mod tests {
             }],
             removed: true,
             replaced: true,
-            forgetful: true,
+            has_lost_state: true,
             replica: 12,
             members: Some((LogIndex(50), Bytes::from_static(b"them"))),
-            last: Some(Position {
+            last: Some(LogPosition {
                 index: LogIndex(80),
                 term: Term(4),
                 next_offset: Offset(950),

@@ -3,7 +3,7 @@
 //! On a completely full disk, operations that free space are written here. Each kind of writer
 //! leaves a part for those of higher priority.
 
-use super::growth::Grow;
+use super::growth::GrowthStep;
 use super::state::{Journal, JournalFile};
 
 /// The most headroom that is returned to the file system for one deletion of segments. It is enough
@@ -22,7 +22,7 @@ const _: () = assert!(2 * USABLE_QUARTERS >= NEW_ENTRY_EIGHTHS);
 /// A use of the journal's headroom, by descending priority. The value is the number of sixteenths
 /// of a file's initial size that this use must leave free.
 #[derive(Clone, Copy)]
-pub(crate) enum Purpose/*>HeadroomUse*/ {
+pub(crate) enum HeadroomUse {
     /// Anything of the metadata group.
     Metadata = 0,
     /// Votes, log starts, and other entries without records.
@@ -37,40 +37,41 @@ pub(crate) enum Purpose/*>HeadroomUse*/ {
 impl Journal {
     /// Returns whether `data_bytes` more fit into the current file, without the part reserved for
     /// uses of higher priority.
-    pub(crate) fn has_headroom(&self, data_bytes: u64, purpose: Purpose) -> bool {
-        let bytes = self.open_bytes_with(data_bytes) + self.bytes_left_by(purpose);
+    pub(crate) fn has_headroom(&self, data_bytes: u64, purpose: HeadroomUse) -> bool {
+        let bytes = self.open_frame_bytes_with(data_bytes) + self.bytes_reserved_from(purpose);
         self.files
             .back()
-            .is_some_and(|f| f.used + bytes <= f.prewritten)
+            .is_some_and(|f| f.used_bytes + bytes <= f.prewritten_bytes)
     }
 
     /// Returns whether the free file is long enough for a large entry and the headroom after it.
     ///
     /// If not, the grower extends the file. The entry waits in the backlog meanwhile, where others
     /// can overtake it.
-    pub(super) fn prepare_for/*>prepare_for_large_entry*/(&mut self, data_bytes: u64) -> bool {
+    pub(super) fn prepare_for_large_entry(&mut self, data_bytes: u64) -> bool {
         let Some(free) = self.free.first() else {
             return false;
         };
-        let bytes = self.open_bytes_with(data_bytes) + self.first_bytes() / 8 * HEADROOM_EIGHTHS;
-        self.room.wanted_bytes = bytes
+        let bytes = self.open_frame_bytes_with(data_bytes)
+            + self.initial_file_bytes() / 8 * HEADROOM_EIGHTHS;
+        self.allowance.free_file_bytes_min = bytes
             .next_multiple_of(u64::from(free.file.alignment()))
             .min(self.options.file_bytes);
-        free.prewritten >= self.room.wanted_bytes
+        free.prewritten_bytes >= self.allowance.free_file_bytes_min
     }
 
     /// Returns whether a release can carry this many bytes forward without allocating disk space.
     pub(crate) fn can_carry(&self, bytes: u64) -> bool {
-        self.has_headroom(bytes, Purpose::Control)
+        self.has_headroom(bytes, HeadroomUse::Control)
             || self
                 .free
                 .first()
-                .is_some_and(|f| self.open_bytes_with(bytes) <= f.prewritten)
+                .is_some_and(|f| self.open_frame_bytes_with(bytes) <= f.prewritten_bytes)
     }
 
     /// Returns how much headroom this use must leave for those of higher priority.
-    fn bytes_left_by/*>bytes_reserved_from*/(&self, purpose: Purpose) -> u64 {
-        self.first_bytes() / 16 * purpose as u64
+    fn bytes_reserved_from(&self, purpose: HeadroomUse) -> u64 {
+        self.initial_file_bytes() / 16 * purpose as u64
     }
 
     /// Returns how much space the journal can return to the file system for one deletion of
@@ -78,39 +79,42 @@ impl Journal {
     pub(crate) fn loan_bytes(&self) -> Option<u64> {
         let lender = self.free.last().or(self.files.back())?;
         let bytes = LOAN_BYTES_MAX
-            .min(self.first_bytes() / 4)
+            .min(self.initial_file_bytes() / 4)
             .next_multiple_of(u64::from(lender.file.alignment()));
         // The shortened file must still have the part that new entries may fill.
-        let stays_usable = lender.prewritten >= bytes + self.first_bytes() / 4 * USABLE_QUARTERS;
-        let is_unused = !self.free.is_empty() || self.has_headroom(bytes, Purpose::Loan);
+        let stays_usable =
+            lender.prewritten_bytes >= bytes + self.initial_file_bytes() / 4 * USABLE_QUARTERS;
+        let is_unused = !self.free.is_empty() || self.has_headroom(bytes, HeadroomUse::Loan);
         (stays_usable && is_unused && self.extension.is_none()).then_some(bytes)
     }
 
     /// Requests that some headroom be returned to the file system. The grower does this, because
     /// only it resizes files.
-    pub(crate) fn ask_to_lend/*>request_loan*/(&mut self) {
-        self.room.is_asked_to_lend = true;
+    pub(crate) fn request_loan(&mut self) {
+        self.allowance.is_loan_requested = true;
     }
 
     /// Returns whether a requested loan of headroom may still be in progress.
     pub(crate) fn is_lending(&self) -> bool {
-        self.room.is_asked_to_lend || self.is_growing()
+        self.allowance.is_loan_requested || self.is_growing()
     }
 
     /// Returns the step that truncates a file to free disk space, if a loan was requested and is
     /// possible.
-    pub(super) fn lend/*>plan_loan*/(&mut self) -> Option<Grow> {
-        if !std::mem::take(&mut self.room.is_asked_to_lend) {
+    pub(super) fn plan_loan(&mut self) -> Option<GrowthStep> {
+        if !std::mem::take(&mut self.allowance.is_loan_requested) {
             return None;
         }
         let bytes = self.loan_bytes()?;
         // Otherwise the grower would allocate the space again.
-        self.refused();
+        self.pause_growth();
         let JournalFile {
-            file, prewritten, ..
+            file,
+            prewritten_bytes: prewritten,
+            ..
         } = self.free.last_mut().or(self.files.back_mut())?;
         *prewritten -= bytes;
-        Some(Grow::Shorten {
+        Some(GrowthStep::Shorten {
             file: file.clone(),
             to: *prewritten,
         })

@@ -7,19 +7,19 @@
 //! Files are reused in rotation. The oldest file is *released* once each of its entries is settled
 //! in a segment, or *carried*: written again to a newer file.
 
-pub(crate) mod audit/*>scrub*/;
-mod entry_sum/*>entry_checksum*/;
+mod entry_checksum;
 mod extension;
 pub(crate) mod file_io;
+pub(crate) mod fragments;
 pub(crate) mod frame;
 pub(crate) mod group_record;
 pub(crate) mod growth;
 pub(crate) mod headroom;
-pub(crate) mod intake/*>queues*/;
 pub(crate) mod last_directory;
+pub(crate) mod queues;
 pub(crate) mod reader;
 pub(crate) mod reference;
-pub(crate) mod remains/*>fragments*/;
 pub(crate) mod resumption;
+pub(crate) mod scrub;
 pub(crate) mod state;
 mod unflushed_frames;

@@ -4,58 +4,63 @@
 use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, TopicId};
 
-use crate::codec::{count, count_u32, get, get_i32, get_i64, get_u32, get_u64, index, put};
+use crate::codec::{get, get_i32, get_i64, get_u32, get_u64, put, to_u32, to_u64, to_usize};
 
 /// The size of an encoded reference without its inline data.
 const FIXED_BYTES: usize = 48;
 
 /// The location of an unsettled batch that was written directly to its group's newest segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place/*>PlacedLocation*/ {
+pub(crate) struct PlacedLocation {
     /// The base offset of the segment.
     pub base_offset: Offset,
     /// The byte position of the batch in the segment.
     pub position: u64,
     /// The position at which the written blocks end. Any data past it are inline in the reference.
-    pub written/*>written_end*/: u64,
+    pub written_end: u64,
     /// CRC32C of the data.
     pub crc: u32,
-    pub stored/*>condition*/: Stored,
+    pub condition: PlacedCondition,
 }
 
 /// The condition of a placed batch in its segment file. It is tracked only in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stored/*>PlacedCondition*/ {
+pub(crate) enum PlacedCondition {
     /// The file has the correct data.
-    Sound/*>Intact*/,
+    Intact,
     /// The file's data are corrupt, and can be rewritten from memory.
     Stale,
     /// The file's data are corrupt, and memory has only the inline part of the reference.
     Lost,
 }
 
-impl Place {
+impl PlacedLocation {
     /// Returns how many bytes at the end of the batch lie past the written blocks.
     fn inline_bytes(&self, data_bytes: u64) -> u64 {
         (self.position + data_bytes)
-            .saturating_sub(self.written)
+            .saturating_sub(self.written_end)
             .min(data_bytes)
     }
 
     /// Returns the size of the encoded reference to `data`.
-    pub(crate) fn bytes/*>reference_bytes*/(&self, data: &[u8]) -> usize {
-        FIXED_BYTES + index(self.inline_bytes(count(data.len())))
+    pub(crate) fn reference_bytes(&self, data: &[u8]) -> usize {
+        FIXED_BYTES + to_usize(self.inline_bytes(to_u64(data.len())))
     }
 
     /// Encodes the journal's reference to `data`, including the bytes that are not in the segment.
-    pub(crate) fn encode/*>encode_reference*/(&self, topic: TopicId, partition: PartitionIndex, data: &[u8]) -> Vec<u8> {
-        let inline = index(self.inline_bytes(count(data.len())));
+    pub(crate) fn encode_reference(
+        &self,
+        topic: TopicId,
+        partition: PartitionIndex,
+        data: &[u8],
+    ) -> Vec<u8> {
+        let inline = to_usize(self.inline_bytes(to_u64(data.len())));
         let mut bytes = vec![0u8; FIXED_BYTES];
-        put(&mut bytes, 0, count_u32(data.len()).to_le_bytes());
+        put(&mut bytes, 0, to_u32(data.len()).to_le_bytes());
         put(&mut bytes, 4, self.crc.to_le_bytes());
         put(&mut bytes, 8, topic.0);
         put(&mut bytes, 24, partition.0.to_le_bytes());
-        put(&mut bytes, 28, count_u32(inline).to_le_bytes());
+        put(&mut bytes, 28, to_u32(inline).to_le_bytes());
         put(&mut bytes, 32, self.base_offset.0.to_le_bytes());
         put(&mut bytes, 40, self.position.to_le_bytes());
         bytes.extend_from_slice(&data[data.len() - inline..]);
@@ -64,7 +69,7 @@ impl Place {
 }
 
 /// A decoded journal entry that refers to a batch in a segment.
-pub(crate) struct Reference/*>SegmentReference*/ {
+pub(crate) struct SegmentReference {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     /// The base offset of the segment.
@@ -79,7 +84,7 @@ pub(crate) struct Reference/*>SegmentReference*/ {
     pub inline: Bytes,
 }
 
-impl Reference {
+impl SegmentReference {
     /// Decodes a reference. Returns None if it is truncated or its lengths are inconsistent.
     pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
         let reference = Self {
@@ -91,7 +96,7 @@ impl Reference {
             position: get_u64(bytes, 40)?,
             inline: bytes.slice(FIXED_BYTES..),
         };
-        let inline = count(reference.inline.len());
+        let inline = to_u64(reference.inline.len());
         let is_consistent = u64::from(get_u32(bytes, 28)?) == inline
             && inline <= reference.data_bytes
             && reference
@@ -103,17 +108,17 @@ impl Reference {
 
     /// Returns the position at which the batch's bytes in the segment file end.
     pub(crate) fn file_end(&self) -> u64 {
-        self.position + self.data_bytes - count(self.inline.len())
+        self.position + self.data_bytes - to_u64(self.inline.len())
     }
 
     /// Returns the location of the batch, assuming that it is intact.
-    pub(crate) fn place/*>location*/(&self) -> Place {
-        Place {
+    pub(crate) fn location(&self) -> PlacedLocation {
+        PlacedLocation {
             base_offset: self.base_offset,
             position: self.position,
-            written: self.file_end(),
+            written_end: self.file_end(),
             crc: self.crc,
-            stored: Stored::Sound,
+            condition: PlacedCondition::Intact,
         }
     }
 }
@@ -128,16 +133,17 @@ mod tests {
     /// rejected if truncated.
     fn check(position: u64, written: u64, inline: usize) {
         let data = Bytes::from_static(b"0123456789");
-        let location = Place {
+        let location = PlacedLocation {
             base_offset: Offset(7),
             position,
-            written,
+            written_end: written,
             crc: crc32c(&data),
-            stored: Stored::Sound,
+            condition: PlacedCondition::Intact,
         };
-        let bytes = Bytes::from(location.encode(TopicId([3; 16]), PartitionIndex(5), &data));
-        assert_eq!(bytes.len(), location.bytes(&data));
-        let decoded = Reference::decode(&bytes).unwrap();
+        let bytes =
+            Bytes::from(location.encode_reference(TopicId([3; 16]), PartitionIndex(5), &data));
+        assert_eq!(bytes.len(), location.reference_bytes(&data));
+        let decoded = SegmentReference::decode(&bytes).unwrap();
         assert_eq!(decoded.inline, data.slice(10 - inline..));
         assert_eq!(decoded.file_end(), position + 10 - inline as u64);
         assert_eq!(
@@ -146,7 +152,7 @@ mod tests {
         );
         for cut in 0..bytes.len() {
             assert!(
-                Reference::decode(&bytes.slice(..cut)).is_none(),
+                SegmentReference::decode(&bytes.slice(..cut)).is_none(),
                 "cut at {cut}"
             );
         }

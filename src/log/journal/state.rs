@@ -14,33 +14,35 @@ use corelog_base::{GroupId, HardState, Monotonic};
 use corelog_rt::local::Sender;
 use corelog_rt::{AlignedBuf, File};
 
-use super::extension::{Extension, FrameSizes};
-use super::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
-use super::growth::Allowance;
-use super::headroom::{NEW_ENTRY_EIGHTHS, Purpose};
-use super::intake::Item;
+use super::extension::{FileBeforeExtension, FrameSizes};
+use super::frame::{
+    DirectoryRow, FLAG_CLOSING, FLAG_SEAL, FrameBuilder, FrameStamp, LastMetadataFrame,
+};
+use super::growth::SpaceAllowance;
+use super::headroom::{HeadroomUse, NEW_ENTRY_EIGHTHS};
 use super::last_directory::LastDirectory;
-use super::unflushed_frames::Unflushed;
-use crate::codec::{count, index};
+use super::queues::JournalItem;
+use super::unflushed_frames::UnflushedFrames;
+use crate::codec::{to_u64, to_usize};
 use crate::{JournalId, JournalOptions};
 
 /// The size limit of a frame. A frame with a single entry may exceed it.
 const FRAME_BYTES_MAX: u64 = 4 << 20;
 /// A generous estimate of the header, directory and padding of a frame with one entry.
-const SLACK_BYTES/*>FRAME_OVERHEAD_BYTES*/: u64 = 8 << 10;
+const FRAME_OVERHEAD_BYTES: u64 = 8 << 10;
 /// The capacity of a new frame buffer, which grows when needed.
-const BUFFER_BYTES/*>INITIAL_BUFFER_BYTES*/: usize = 256 << 10;
+const INITIAL_BUFFER_BYTES: usize = 256 << 10;
 /// The largest frame buffer that is kept for reuse. It fits any frame with its directory, except
 /// that of one oversized entry.
-const SPARE_BYTES_MAX/*>SPARE_BUFFER_BYTES_MAX*/: usize = 2 * FRAME_BYTES_MAX as usize;
+const SPARE_BUFFER_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX as usize;
 /// The number of buffers kept for reuse: one for the open frame, and one for the frame in flight.
 const SPARE_BUFFERS_MAX: usize = 2;
 
 /// The duration of a write after which the disk counts as hung, and not merely slow.
-pub(crate) const HANGS_AFTER/*>WRITE_HANGS_AFTER*/: Duration = Duration::from_secs(1);
+pub(crate) const WRITE_HANGS_AFTER: Duration = Duration::from_secs(1);
 
 /// The idle time after which an empty frame tests whether the disk still accepts writes.
-const ASKED_EVERY/*>IDLE_PROBE_INTERVAL*/: Duration = Duration::from_secs(5);
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An open file of the journal, with how much of it is allocated and used.
 pub(crate) struct JournalFile {
@@ -48,9 +50,9 @@ pub(crate) struct JournalFile {
     pub number: u32,
     pub file: File,
     /// The length of the file that is allocated, and filled with zeros or frames.
-    pub prewritten/*>prewritten_bytes*/: u64,
+    pub prewritten_bytes: u64,
     /// The position at which the next frame is written.
-    pub used/*>used_bytes*/: u64,
+    pub used_bytes: u64,
     /// The sequence of the file's first frame, or 0 if it has none.
     pub first_sequence: u64,
     /// The sequence of the file's last frame, or 0 if it has none.
@@ -59,17 +61,17 @@ pub(crate) struct JournalFile {
 
 /// A frame's need for a flush, and the notifications that are due after it.
 #[derive(Default)]
-pub(crate) struct Attached/*>FrameAttachments*/ {
+pub(crate) struct FrameAttachments {
     /// The frame must be flushed, and not only written.
-    pub flush/*>needs_flush*/: bool,
+    pub needs_flush: bool,
     /// The hard states to report as persisted after the flush.
-    pub records/*>hard_states*/: Vec<(GroupId, HardState)>,
+    pub hard_states: Vec<(GroupId, HardState)>,
     /// The waiters to notify after the flush.
     pub barriers: Vec<Sender<()>>,
 }
 
 /// A finished frame, with the file and position to write it to.
-pub(crate) struct Frame/*>FrameWrite*/ {
+pub(crate) struct FrameWrite {
     pub file: File,
     /// The frame's bytes, until the writer takes them.
     pub buf: Option<AlignedBuf>,
@@ -77,25 +79,25 @@ pub(crate) struct Frame/*>FrameWrite*/ {
     pub sequence: u64,
     /// The lowest sequence that is still needed, as stated in the frame's header.
     pub live_from: u64,
-    pub rows: Vec<Row>,
-    pub attached/*>attachments*/: Attached,
-    pub number/*>file_number*/: u32,
+    pub rows: Vec<DirectoryRow>,
+    pub attachments: FrameAttachments,
+    pub file_number: u32,
     /// The other files to flush with this frame. It is Some, though perhaps empty, if this flush
     /// must cover earlier frames.
-    pub unflushed/*>other_unflushed_files*/: Option<Vec<File>>,
+    pub other_unflushed_files: Option<Vec<File>>,
 }
 
 /// The number of unflushed frames above which a seal is requested, even under load.
-const UNFLUSHED_MAX/*>UNFLUSHED_FRAMES_MAX*/: u32 = 64;
+const UNFLUSHED_FRAMES_MAX: u32 = 64;
 
 /// The next action of the task that writes the journal.
-pub(crate) enum Next/*>WriterStep*/ {
+pub(crate) enum WriterStep {
     /// Write this frame.
-    Frame/*>Write*/(Frame),
+    Write(FrameWrite),
     /// Nothing waits to be written.
     Idle {
         /// A seal is due if the journal stays idle.
-        seal/*>needs_seal*/: bool,
+        needs_seal: bool,
     },
     /// Items wait to be written, but no file has space for them.
     Blocked,
@@ -112,7 +114,7 @@ pub(crate) struct Journal {
     pub(super) generation_first: u64,
     /// The last sequence that recovery kept when this generation began.
     pub(super) continues_after: u64,
-    pub(super) metadata_before/*>last_metadata_frame*/: MetadataBefore,
+    pub(super) last_metadata_frame: LastMetadataFrame,
     last_directory: LastDirectory,
     /// The sequence of the next frame to be opened.
     pub(super) next_sequence: u64,
@@ -122,32 +124,32 @@ pub(crate) struct Journal {
     pub(super) live_from: u64,
     /// The last sequence that was flushed when the latest scrub pass began. The next pass checks
     /// through it.
-    pub(super) old_through/*>scrub_through*/: u64,
+    pub(super) scrub_through: u64,
     /// The sequence through which frames may be corrupt on disk. Their files are rolled and
     /// released early.
     pub(super) corrupt_through: u64,
     /// The frame that is being filled.
-    open/*>open_frame*/: Option<Builder>,
+    open_frame: Option<FrameBuilder>,
     /// The attachments of the open frame.
-    pub(super) attached/*>attachments*/: Attached,
+    pub(super) attachments: FrameAttachments,
     /// The appended items that wait for a frame, in order.
-    pub(super) backlog: VecDeque<Item>,
+    pub(super) backlog: VecDeque<JournalItem>,
     /// The items that go ahead of the backlog, such as entries from a file that is being released.
-    pub(super) carry/*>carried*/: VecDeque<Item>,
+    pub(super) carried: VecDeque<JournalItem>,
     /// The files in use, oldest first. The last one is being filled.
     pub(super) files: VecDeque<JournalFile>,
     /// The released files that may not be overwritten until a flushed frame records their release.
     pub(super) retired: VecDeque<JournalFile>,
     /// The files that are ready to be overwritten.
     pub(super) free: Vec<JournalFile>,
-    unflushed: Unflushed<File>,
-    spare/*>spare_buffers*/: Vec<AlignedBuf>,
+    unflushed: UnflushedFrames<File>,
+    spare_buffers: Vec<AlignedBuf>,
     /// A frame is being written.
     pub(super) in_flight: bool,
     /// The size of the frame that is being written, or 0.
-    flight_bytes/*>in_flight_bytes*/: u64,
+    in_flight_bytes: u64,
     /// The time at which the last frame was handed to the writer.
-    pub(super) busy_at/*>last_write_started*/: Monotonic,
+    pub(super) last_write_started: Monotonic,
     /// No frame was written since the last seal.
     pub(super) sealed: bool,
     /// A seal is to be written next, unless a frame is open.
@@ -156,16 +158,16 @@ pub(crate) struct Journal {
     pub(super) closing: bool,
     /// The closing seal was written.
     pub(super) closed: bool,
-    pub(super) next_number/*>next_file_number*/: u32,
-    pub(super) room/*>allowance*/: Allowance,
-    pub(super) sizes/*>frame_sizes*/: FrameSizes,
+    pub(super) next_file_number: u32,
+    pub(super) allowance: SpaceAllowance,
+    pub(super) frame_sizes: FrameSizes,
     /// The earlier state of the current file, while the frame in flight extends it.
-    pub(super) extension: Option<Extension>,
+    pub(super) extension: Option<FileBeforeExtension>,
 
     /// The writer's last step found no space for the items that wait.
     blocked: bool,
     /// The size of the frame that waits for space, or 0 if none does.
-    waiting_bytes/*>blocked_frame_bytes*/: u64,
+    blocked_frame_bytes: u64,
 }
 
 impl Journal {
@@ -177,41 +179,41 @@ impl Journal {
         generation: u64,
     ) -> Self {
         Self {
-            room: Allowance::new(options.file_bytes),
+            allowance: SpaceAllowance::new(options.file_bytes),
             id,
             dir,
             options,
             generation,
             generation_first: 1,
             continues_after: 0,
-            metadata_before: MetadataBefore::NONE,
+            last_metadata_frame: LastMetadataFrame::NONE,
             last_directory: LastDirectory::default(),
             next_sequence: 1,
             flushed_through: 0,
             live_from: 1,
-            old_through: 0,
+            scrub_through: 0,
             corrupt_through: 0,
-            open: None,
-            attached: Attached::default(),
+            open_frame: None,
+            attachments: FrameAttachments::default(),
             backlog: VecDeque::new(),
-            carry: VecDeque::new(),
+            carried: VecDeque::new(),
             files: VecDeque::new(),
             retired: VecDeque::new(),
             free: Vec::new(),
-            unflushed: Unflushed::new(),
-            spare: Vec::new(),
+            unflushed: UnflushedFrames::new(),
+            spare_buffers: Vec::new(),
             in_flight: false,
-            flight_bytes: 0,
-            busy_at: Monotonic::default(),
+            in_flight_bytes: 0,
+            last_write_started: Monotonic::default(),
             sealed: true,
             seal_now: false,
             closing: false,
             closed: false,
-            next_number: 0,
-            sizes: FrameSizes::default(),
+            next_file_number: 0,
+            frame_sizes: FrameSizes::default(),
             extension: None,
             blocked: false,
-            waiting_bytes: 0,
+            blocked_frame_bytes: 0,
         }
     }
 
@@ -224,57 +226,60 @@ impl Journal {
     ///
     /// New entries do not fill the last file. Its rest is reserved for carried entries, which skip
     /// this check, so that a file can always be released.
-    pub(crate) fn has_room/*>has_space_for_new_entry*/(&mut self, data_bytes: u64) -> bool {
+    pub(crate) fn has_space_for_new_entry(&mut self, data_bytes: u64) -> bool {
         if !self.free.is_empty() {
             // The frame may roll to the free file, of which only the initial part may be allocated.
-            return self.open_bytes_with(data_bytes) <= self.first_bytes() / 8 * NEW_ENTRY_EIGHTHS
-                || self.open.is_none() && self.prepare_for(data_bytes);
+            return self.open_frame_bytes_with(data_bytes)
+                <= self.initial_file_bytes() / 8 * NEW_ENTRY_EIGHTHS
+                || self.open_frame.is_none() && self.prepare_for_large_entry(data_bytes);
         }
-        let bytes = self.frame_bytes_max().max(data_bytes + SLACK_BYTES);
+        let bytes = self
+            .frame_bytes_max()
+            .max(data_bytes + FRAME_OVERHEAD_BYTES);
         self.files
             .back()
-            .is_some_and(|f| f.used + bytes <= self.end_of_new_entries(f))
-            && self.has_headroom(data_bytes, Purpose::Records)
+            .is_some_and(|f| f.used_bytes + bytes <= self.end_of_new_entries(f))
+            && self.has_headroom(data_bytes, HeadroomUse::Records)
     }
 
     /// Returns the open frame if an entry of `data_bytes` fits into it. Opens a frame if there is
     /// none.
-    pub(crate) fn frame_for/*>frame_with_space_for*/(&mut self, data_bytes: usize) -> Option<&mut Builder> {
-        let bytes_max = index(self.frame_bytes_max());
-        if self.open.is_none() {
-            self.open_frame();
+    pub(crate) fn frame_with_space_for(&mut self, data_bytes: usize) -> Option<&mut FrameBuilder> {
+        let bytes_max = to_usize(self.frame_bytes_max());
+        if self.open_frame.is_none() {
+            self.begin_frame();
         }
-        self.open
-            .as_mut()
-            .filter(|builder| builder.is_empty() || builder.bytes_with(data_bytes) <= bytes_max)
+        self.open_frame.as_mut().filter(|builder| {
+            builder.is_empty() || builder.bytes_with_entry(data_bytes) <= bytes_max
+        })
     }
 
     /// Estimates the file space that the open frame needs with `data_bytes` more.
-    pub(super) fn open_bytes_with/*>open_frame_bytes_with*/(&self, data_bytes: u64) -> u64 {
-        self.open
+    pub(super) fn open_frame_bytes_with(&self, data_bytes: u64) -> u64 {
+        self.open_frame
             .as_ref()
-            .map_or(0, |open| count(open.bytes_with(0)))
+            .map_or(0, |open| to_u64(open.bytes_with_entry(0)))
             + data_bytes
-            + SLACK_BYTES
+            + FRAME_OVERHEAD_BYTES
     }
 
     /// Opens an empty frame with the next sequence, in a spare buffer if there is one.
-    fn open_frame/*>begin_frame*/(&mut self) {
+    fn begin_frame(&mut self) {
         let buf = self
-            .spare
+            .spare_buffers
             .pop()
-            .unwrap_or_else(|| AlignedBuf::uncleared(BUFFER_BYTES));
-        self.open = Some(Builder::new(buf, self.generation, self.next_sequence));
+            .unwrap_or_else(|| AlignedBuf::uninitialised(INITIAL_BUFFER_BYTES));
+        self.open_frame = Some(FrameBuilder::new(buf, self.generation, self.next_sequence));
         self.next_sequence += 1;
     }
 
     /// Returns the sequence of the first frame that is not written yet, and the estimated size of
     /// all such frames.
-    pub(crate) fn unwritten/*>unwritten_frames*/(&self) -> (u64, u64) {
-        let frames = u64::from(self.in_flight) + u64::from(self.open.is_some());
+    pub(crate) fn unwritten_frames(&self) -> (u64, u64) {
+        let frames = u64::from(self.in_flight) + u64::from(self.open_frame.is_some());
         (
             self.next_sequence - frames,
-            self.flight_bytes + self.open_bytes_with(0),
+            self.in_flight_bytes + self.open_frame_bytes_with(0),
         )
     }
 
@@ -284,55 +289,60 @@ impl Journal {
     }
 
     /// Returns the number of appended items that wait for a frame.
-    pub(crate) fn backlog_items/*>backlog_len*/(&self) -> usize {
+    pub(crate) fn backlog_len(&self) -> usize {
         self.backlog.len()
     }
 
     /// Returns the size of the frame that waits for space, or 0 if none does.
-    pub(crate) fn waiting_bytes/*>blocked_frame_bytes*/(&self) -> u64 {
-        self.waiting_bytes
+    pub(crate) fn blocked_frame_bytes(&self) -> u64 {
+        self.blocked_frame_bytes
     }
 
     /// Returns whether a frame is open, or items wait for one.
     pub(crate) fn has_work(&self) -> bool {
-        self.open.is_some() || !self.backlog.is_empty() || !self.carry.is_empty()
+        self.open_frame.is_some() || !self.backlog.is_empty() || !self.carried.is_empty()
     }
 
     /// Returns the writer's next step. If the open frame fits into a file, it is finished and
     /// counts as in flight. `block_bytes` is the alignment of the files.
-    pub(crate) fn next/*>next_writer_step*/(&mut self, block_bytes: u32, now: Monotonic) -> Next {
+    pub(crate) fn next_writer_step(&mut self, block_bytes: u32, now: Monotonic) -> WriterStep {
         assert!(!self.in_flight, "only one frame is in flight at a time");
         let closing_seal = self.closing && !self.closed && !self.has_work();
         // The current file can't be released. If it is corrupt, an empty frame rolls to the next
         // one.
         let leaves_corrupt_file = self.is_corrupt(self.files.back()) && !self.free.is_empty();
-        if self.open.is_none() && (self.seal_now || closing_seal || leaves_corrupt_file) {
-            self.open_frame();
-            self.attached.flush = true;
+        if self.open_frame.is_none() && (self.seal_now || closing_seal || leaves_corrupt_file) {
+            self.begin_frame();
+            self.attachments.needs_flush = true;
         }
-        let Some(open) = &self.open else {
-            self.waiting_bytes = 0;
+        let Some(open) = &self.open_frame else {
+            self.blocked_frame_bytes = 0;
             self.blocked = self.has_work();
             return if self.blocked {
-                Next::Blocked
+                WriterStep::Blocked
             } else {
-                Next::Idle { seal: !self.sealed }
+                WriterStep::Idle {
+                    needs_seal: !self.sealed,
+                }
             };
         };
-        let frame_bytes = open.bytes_with(0);
-        let previous_directory_bytes = self.last_directory.room(frame_bytes, block_bytes);
-        let bytes = count(frame_bytes + previous_directory_bytes).next_multiple_of(u64::from(block_bytes));
+        let frame_bytes = open.bytes_with_entry(0);
+        let previous_directory_bytes = self
+            .last_directory
+            .bytes_to_repeat(frame_bytes, block_bytes);
+        let bytes =
+            to_u64(frame_bytes + previous_directory_bytes).next_multiple_of(u64::from(block_bytes));
         let is_seal = open.is_empty();
-        self.blocked = !self.make_room(bytes) && !self.extend_for(bytes);
-        self.waiting_bytes = if self.blocked { bytes } else { 0 };
+        self.blocked = !self.roll_if_needed(bytes) && !self.extend_file_by_frame(bytes);
+        self.blocked_frame_bytes = if self.blocked { bytes } else { 0 };
         if self.blocked {
-            return Next::Blocked;
+            return WriterStep::Blocked;
         }
         if !is_seal {
-            self.note_frame(bytes);
+            self.record_frame_size(bytes);
         }
-        self.busy_at = now;
-        Next::Frame(self.take(block_bytes, previous_directory_bytes))
+        self.last_write_started = now;
+        WriterStep::Write(self.finish_frame(block_bytes, previous_directory_bytes))
     }
 
     /// Returns whether a file in use has frames that may be corrupt.
@@ -342,41 +352,44 @@ impl Journal {
 
     /// Rolls to a free file if the current one is full or corrupt. Returns whether a frame of
     /// `bytes` then fits into prewritten space.
-    fn make_room/*>roll_if_needed*/(&mut self, bytes: u64) -> bool {
+    fn roll_if_needed(&mut self, bytes: u64) -> bool {
         let file_bytes = self.file_bytes();
         let current = self.files.back();
         let end = |f: &JournalFile| {
-            if self.is_short() {
-                file_bytes.min(f.prewritten)
+            if self.is_short_of_space() {
+                file_bytes.min(f.prewritten_bytes)
             } else {
                 file_bytes
             }
         };
         // A frame that is larger than a file has one of its own.
-        let is_full = current.is_none_or(|f| f.used > 0 && f.used + bytes > end(f))
+        let is_full = current.is_none_or(|f| f.used_bytes > 0 && f.used_bytes + bytes > end(f))
             || self.is_corrupt(current);
         // While space is short, the free file may never grow long enough. So stay if the frame fits
         // here.
-        let stays = self.is_short()
+        let stays = self.is_short_of_space()
             && !self.is_corrupt(current)
-            && current.is_some_and(|f| f.used + bytes <= f.prewritten)
-            && self.free.first().is_some_and(|f| f.prewritten < bytes);
+            && current.is_some_and(|f| f.used_bytes + bytes <= f.prewritten_bytes)
+            && self
+                .free
+                .first()
+                .is_some_and(|f| f.prewritten_bytes < bytes);
         if is_full && !stays && !self.free.is_empty() {
             let mut file = self.free.remove(0);
-            file.used = 0;
+            file.used_bytes = 0;
             file.first_sequence = 0;
             file.last_sequence = 0;
             self.files.push_back(file);
         }
         self.files
             .back()
-            .is_some_and(|f| f.used + bytes <= f.prewritten)
+            .is_some_and(|f| f.used_bytes + bytes <= f.prewritten_bytes)
     }
 
     /// Finishes the open frame, assigns it the next position in the current file, and marks it as
     /// in flight.
-    fn take/*>finish_frame*/(&mut self, block_bytes: u32, previous_directory_bytes: usize) -> Frame {
-        let open = self.open.take().expect("a frame is open");
+    fn finish_frame(&mut self, block_bytes: u32, previous_directory_bytes: usize) -> FrameWrite {
+        let open = self.open_frame.take().expect("a frame is open");
         let sequence = open.sequence();
         let mut flags = 0;
         if open.is_empty() {
@@ -387,54 +400,58 @@ impl Journal {
                 self.closed = true;
             }
         }
-        let stamp = Stamp {
+        let stamp = FrameStamp {
             flags,
             journal: self.id,
             flushed_through: self.flushed_through,
             live_from: self.live_from,
             generation_first: self.generation_first,
             continues_after: self.continues_after,
-            metadata_before: self.metadata_before,
-            block: block_bytes,
-            room_behind: previous_directory_bytes,
+            last_metadata_frame: self.last_metadata_frame,
+            block_bytes,
+            previous_directory_bytes,
         };
         let is_seal = open.is_empty();
         let (mut buf, rows) = open.finish(&stamp);
-        self.last_directory.repeat(&mut buf, previous_directory_bytes);
+        self.last_directory
+            .repeat_in(&mut buf, previous_directory_bytes);
         if rows.iter().any(|row| row.group == GroupId::METADATA) {
-            self.metadata_before = MetadataBefore::at(sequence);
+            self.last_metadata_frame = LastMetadataFrame::from_sequence(sequence);
         }
-        let file = self.files.back_mut().expect("a file has space for the frame");
-        let position = file.used;
-        file.used += count(buf.len());
-        assert!(file.used <= file.prewritten);
+        let file = self
+            .files
+            .back_mut()
+            .expect("a file has space for the frame");
+        let position = file.used_bytes;
+        file.used_bytes += to_u64(buf.len());
+        assert!(file.used_bytes <= file.prewritten_bytes);
         if file.first_sequence == 0 {
             file.first_sequence = sequence;
         }
         file.last_sequence = sequence;
-        let attached = std::mem::take(&mut self.attached);
+        let attached = std::mem::take(&mut self.attachments);
         let handle = file.file.clone();
-        self.room.wanted_bytes = 0;
+        self.allowance.free_file_bytes_min = 0;
         self.sealed = is_seal;
         self.seal_now = false;
         self.in_flight = true;
-        self.flight_bytes = count(buf.len());
+        self.in_flight_bytes = to_u64(buf.len());
         let number = file.number;
-        let unflushed = if attached.flush {
-            self.unflushed.take(number)
+        let unflushed = if attached.needs_flush {
+            self.unflushed.take_files_except(number)
         } else {
             None
         };
-        Frame {
+        FrameWrite {
             file: handle,
             buf: Some(buf),
             position,
             sequence,
             live_from: self.live_from,
             rows,
-            attached,
-            number,
-            unflushed,
+            attachments: attached,
+            file_number: number,
+            other_unflushed_files: unflushed,
         }
     }
 
@@ -442,7 +459,7 @@ impl Journal {
     ///
     /// If the frame was flushed, `flushed_live_from` is the `live_from` of its header. The retired
     /// files below that sequence become free.
-    pub(crate) fn done/*>complete_write*/(
+    pub(crate) fn complete_write(
         &mut self,
         file_number: u32,
         file: File,
@@ -451,10 +468,11 @@ impl Journal {
         flushed_live_from: Option<u64>,
     ) {
         self.in_flight = false;
-        self.flight_bytes = 0;
+        self.in_flight_bytes = 0;
         self.extension = None;
-        if self.spare.len() < SPARE_BUFFERS_MAX && buf.capacity() <= SPARE_BYTES_MAX {
-            self.spare.push(buf);
+        if self.spare_buffers.len() < SPARE_BUFFERS_MAX && buf.capacity() <= SPARE_BUFFER_BYTES_MAX
+        {
+            self.spare_buffers.push(buf);
         }
         match flushed_live_from {
             Some(live_from) => {
@@ -472,14 +490,14 @@ impl Journal {
                 // The next seal flushes this frame, unless another frame does so first.
                 self.sealed = false;
                 self.unflushed.push(file_number, file);
-                self.seal_now |= self.unflushed.frames() > UNFLUSHED_MAX;
+                self.seal_now |= self.unflushed.frame_count() > UNFLUSHED_FRAMES_MAX;
             }
         }
     }
 
     /// Retires the oldest file, which ends with `last_sequence`. All its entries must be settled or
     /// carried.
-    pub(crate) fn release/*>release_oldest_file*/(&mut self, last_sequence: u64) {
+    pub(crate) fn release_oldest_file(&mut self, last_sequence: u64) {
         let oldest = self.files.pop_front().expect("a file to release");
         assert_eq!(oldest.last_sequence, last_sequence);
         self.retired.push_back(oldest);
@@ -489,7 +507,7 @@ impl Journal {
         self.live_from = next.first_sequence.max(last_sequence + 1);
         // The file becomes free only once a frame records the new `live_from`. Items that wait for
         // this very file produce no frame, so request a seal.
-        if self.open.is_none() {
+        if self.open_frame.is_none() {
             self.seal_now = true;
         }
     }
@@ -498,18 +516,20 @@ impl Journal {
         self.files.clear();
         self.retired.clear();
         self.free.clear();
-        self.unflushed = Unflushed::new();
+        self.unflushed = UnflushedFrames::new();
     }
 
-    /// Returns whether the frame in flight has taken longer than [`HANGS_AFTER`].
-    pub(crate) fn hangs/*>is_write_hung*/(&self, now: Monotonic) -> bool {
-        self.in_flight && now.since(self.busy_at) > HANGS_AFTER
+    /// Returns whether the frame in flight has taken longer than [`WRITE_HANGS_AFTER`].
+    pub(crate) fn is_write_hung(&self, now: Monotonic) -> bool {
+        self.in_flight && now.since(self.last_write_started) > WRITE_HANGS_AFTER
     }
 
     /// Returns whether the journal has been idle for so long that an empty frame should test the
     /// disk.
-    pub(crate) fn is_unasked/*>is_probe_due*/(&self, now: Monotonic) -> bool {
-        !self.in_flight && !self.has_work() && now.since(self.busy_at) > ASKED_EVERY
+    pub(crate) fn is_probe_due(&self, now: Monotonic) -> bool {
+        !self.in_flight
+            && !self.has_work()
+            && now.since(self.last_write_started) > IDLE_PROBE_INTERVAL
     }
 
     pub(crate) fn id(&self) -> JournalId {

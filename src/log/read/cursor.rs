@@ -3,21 +3,21 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, LogIndex};
+use corelog_base::{EntryKind, LogEntry, LogIndex};
 
-use super::segment_reader::{Segment, Stretch};
+use super::segment_reader::{SegmentReader, SegmentWindow};
 use crate::Error;
-use crate::codec::count;
-use crate::segment::framing::{Framing, Unit};
+use crate::codec::to_u64;
+use crate::segment::framing::{FramedEntry, SegmentFraming};
 
 /// Iterates over the units of a segment: its batches, or its metadata records.
 ///
 /// Invariant: the unit that was returned last lies wholly in the window, so a caller never sees a
 /// unit of which some bytes are unread or corrupt.
 pub(super) struct SegmentCursor<'a> {
-    segment: &'a Segment,
+    segment: &'a SegmentReader,
     /// The verified bytes that were read last.
-    window: Stretch,
+    window: SegmentWindow,
     /// The position of the unit that was returned last. `None` unless the last step returned one.
     unit_position: Option<u64>,
     /// The position of the next unit.
@@ -28,10 +28,10 @@ pub(super) struct SegmentCursor<'a> {
 
 impl<'a> SegmentCursor<'a> {
     /// Returns a cursor before the unit that begins at `position`.
-    pub(super) fn new(segment: &'a Segment, position: u64) -> Self {
+    pub(super) fn new(segment: &'a SegmentReader, position: u64) -> Self {
         Self {
             segment,
-            window: Stretch::default(),
+            window: SegmentWindow::default(),
             unit_position: None,
             next_position: position,
             reads_ahead: false,
@@ -52,22 +52,28 @@ impl<'a> SegmentCursor<'a> {
     /// # Errors
     /// `Corrupt` if a part of the unit fails its checksum, which is reported to the broker. `Io`.
     /// `OutOfRange` if the segment was deleted meanwhile.
-    pub(super) async fn next_unit(&mut self, wanted_bytes: u64) -> Result<Option<Unit>, Error> {
+    pub(super) async fn next_unit(
+        &mut self,
+        wanted_bytes: u64,
+    ) -> Result<Option<FramedEntry>, Error> {
         let map = self.segment.map();
         let position = self.next_position;
         self.unit_position = None;
-        if position >= map.whole {
+        if position >= map.settled_bytes {
             return Ok(None);
         }
-        if self.window.unit(map.framing, position).is_none() {
-            let header_bytes = count(map.framing.header_bytes());
+        if self.window.unit_at(map.framing, position).is_none() {
+            let header_bytes = to_u64(map.framing.header_bytes());
             self.move_window(header_bytes, wanted_bytes).await?;
         }
-        let Some(unit) = self.window.unit(map.framing, position) else {
+        let Some(unit) = self.window.unit_at(map.framing, position) else {
             return Err(self.report_corrupt_unit());
         };
         let end = position + unit.bytes;
-        if self.window.slice(position, end).is_none() && end <= map.whole && !self.window.cut {
+        if self.window.slice(position, end).is_none()
+            && end <= map.settled_bytes
+            && !self.window.ends_at_corruption
+        {
             self.move_window(unit.bytes, wanted_bytes).await?;
         }
         if self.window.slice(position, end).is_none() {
@@ -90,13 +96,13 @@ impl<'a> SegmentCursor<'a> {
 
     /// Returns the positions of the bytes in the window.
     pub(super) fn window_range(&self) -> Range<u64> {
-        self.window.position..self.window.position + count(self.window.bytes.len())
+        self.window.position..self.window.position + to_u64(self.window.bytes.len())
     }
 
     /// Returns the positions of the next unit, or of its header, if the window lacks some of them.
-    pub(super) fn next_missing/*>next_unbuffered_range*/(&self) -> Option<Range<u64>> {
+    pub(super) fn next_unbuffered_range(&self) -> Option<Range<u64>> {
         self.window
-            .missing(self.segment.map().framing, self.next_position)
+            .unbuffered_range(self.segment.map().framing, self.next_position)
     }
 
     /// Reads a new window, which should have at least `bytes_min` bytes of the next unit.
@@ -105,7 +111,7 @@ impl<'a> SegmentCursor<'a> {
         let length = wanted_bytes.max(bytes_min);
         self.window = self
             .segment
-            .read(position, bytes_min, length, self.reads_ahead)
+            .read_window(position, bytes_min, length, self.reads_ahead)
             .await?;
         assert!(self.window.position <= position, "no byte is skipped");
         Ok(())
@@ -113,12 +119,12 @@ impl<'a> SegmentCursor<'a> {
 
     /// Reports the chunk that keeps the next unit from being read, and returns the error.
     fn report_corrupt_unit(&self) -> Error {
-        let position = if self.window.cut {
+        let position = if self.window.ends_at_corruption {
             self.window_range().end
         } else {
             self.next_position
         };
-        self.segment.corrupt_at(position)
+        self.segment.report_corrupt_chunk(position)
     }
 }
 
@@ -138,7 +144,10 @@ impl<'a> EntryCursor<'a> {
     ///
     /// # Errors
     /// As [`SegmentCursor::next_unit`]. `Corrupt` also if the file and the map disagree.
-    pub(super) async fn next_entry(&mut self, wanted_bytes: u64) -> Result<Option<Entry>, Error> {
+    pub(super) async fn next_entry(
+        &mut self,
+        wanted_bytes: u64,
+    ) -> Result<Option<LogEntry>, Error> {
         let segment = self.units.segment;
         let map = segment.map();
         let index = self.next_index;
@@ -147,27 +156,27 @@ impl<'a> EntryCursor<'a> {
         }
         self.next_index = index.next();
         // Entries that take no offset are stored in the map, and not in the segment's file.
-        if let Some(entry) = map.bare_at(index) {
+        if let Some(entry) = map.bare_entry_at(index) {
             return Ok(Some(entry.clone()));
         }
         let position = self.units.next_position;
         let Some(unit) = self.units.next_unit(wanted_bytes).await? else {
-            return Err(segment.corrupt_at(position));
+            return Err(segment.report_corrupt_chunk(position));
         };
-        let data_position = position + count(unit.data_at);
+        let data_position = position + to_u64(unit.data_start);
         let data = self
             .units
             .window
             .slice(data_position, position + unit.bytes);
         let (Some(data), Some(term)) = (data, map.term_at(index)) else {
-            return Err(segment.corrupt_at(position));
+            return Err(segment.report_corrupt_chunk(position));
         };
-        Ok(Some(Entry {
+        Ok(Some(LogEntry {
             index,
             term,
             kind: match map.framing {
-                Framing::Kafka => EntryKind::Batch,
-                Framing::Metadata => EntryKind::Metadata,
+                SegmentFraming::Kafka => EntryKind::Batch,
+                SegmentFraming::Metadata => EntryKind::Metadata,
             },
             base_offset: unit.base_offset,
             next_offset: unit.next_offset,

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use corelog_base::{GroupId, LogIndex, LogStart, Offset};
 use corelog_rt::{File, OpenMode};
 
-use super::segment_reader::Segment;
-use crate::error::is_lost;
+use super::segment_reader::SegmentReader;
+use crate::error::is_data_loss;
 use crate::scheduler::Urgency;
-use crate::segment::fillers::Fillers;
+use crate::segment::fillers::FillerPolicy;
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::read_map;
-use crate::{Entries, EntriesPlan, Error, Kind, Log, Read, ReadPlan};
+use crate::{BatchRead, EntryRead, EntryReadPlan, Error, ErrorKind, Log, ReadPlan};
 
 /// Reads one group's log, and opens its segments through the core's caches.
 ///
@@ -28,13 +28,13 @@ impl<'a> GroupReader<'a> {
     }
 
     /// Returns batches from memory, or a plan to read them from disk. See [`Log::read`].
-    pub(crate) fn batches/*>read_batches*/(
+    pub(crate) fn read_batches(
         &self,
         from: Offset,
         end: Offset,
         bytes_max: u32,
         at_least_one: bool,
-    ) -> Result<Read, Error> {
+    ) -> Result<BatchRead, Error> {
         let group = self.group;
         self.log.with(|core| {
             let state = core.group(group)?;
@@ -46,39 +46,47 @@ impl<'a> GroupReader<'a> {
                 return Err(Error::corrupt("read", group, range));
             }
             if from < state.start.offset || from > state.last().next_offset {
-                return Err(Error::new(Kind::OutOfRange, "read").group(group));
+                return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(group));
             }
-            let end = state.corruption_after(from).map_or(end, |corrupt_start| end.min(corrupt_start));
+            let end = state
+                .corruption_after(from)
+                .map_or(end, |corrupt_start| end.min(corrupt_start));
             let end = end.min(state.last().next_offset);
             if from >= end {
-                return Ok(Read::Ready(Vec::new()));
+                return Ok(BatchRead::Ready(Vec::new()));
             }
-            let tail = state.read_tail(from, end, bytes_max.into(), at_least_one, Fillers::Last);
+            let tail = state.batches_from_tail(
+                from,
+                end,
+                bytes_max.into(),
+                at_least_one,
+                FillerPolicy::Last,
+            );
             if let Some(parts) = tail {
-                return Ok(Read::Ready(parts));
+                return Ok(BatchRead::Ready(parts));
             }
-            Ok(Read::Disk(ReadPlan {
+            Ok(BatchRead::Disk(ReadPlan {
                 group,
                 from,
-                upto: end,
+                end,
                 bytes_max,
-                first_whole: at_least_one,
+                at_least_one,
             }))
         })
     }
 
-    /// Returns entries from memory, or a plan to read them from disk. See [`Log::entries`].
-    pub(crate) fn entries/*>read_entries*/(
+    /// Returns entries from memory, or a plan to read them from disk. See [`Log::read_entries`].
+    pub(crate) fn read_entries(
         &self,
         from: LogIndex,
         to: LogIndex,
         bytes_max: u32,
-    ) -> Result<Entries, Error> {
+    ) -> Result<EntryRead, Error> {
         let group = self.group;
         self.log.with(|core| {
             let state = core.group(group)?;
             if from < state.start.index || from > state.last().index {
-                return Err(Error::new(Kind::OutOfRange, "read entries").group(group));
+                return Err(Error::new(ErrorKind::OutOfRange, "read entries").with_group(group));
             }
             if let Some(corruption) = state
                 .corruption
@@ -88,10 +96,10 @@ impl<'a> GroupReader<'a> {
                 let range = corruption.base_offset..corruption.next_offset;
                 return Err(Error::corrupt("read entries", group, range));
             }
-            if let Some(entries) = state.entries_tail(from, to, u64::from(bytes_max)) {
-                return Ok(Entries::Ready(entries));
+            if let Some(entries) = state.entries_from_tail(from, to, u64::from(bytes_max)) {
+                return Ok(EntryRead::Ready(entries));
             }
-            Ok(Entries::Disk(EntriesPlan {
+            Ok(EntryRead::Disk(EntryReadPlan {
                 group,
                 from,
                 to,
@@ -111,30 +119,35 @@ impl<'a> GroupReader<'a> {
             if start.index > last.index {
                 return Ok((start, last.next_offset));
             }
-            let result = match self.entries(start.index, start.index.next(), 1) {
-                Ok(Entries::Ready(entries)) => Ok(entries),
-                Ok(Entries::Disk(plan)) => plan.run(self.log).await,
+            let result = match self.read_entries(start.index, start.index.next(), 1) {
+                Ok(EntryRead::Ready(entries)) => Ok(entries),
+                Ok(EntryRead::Disk(plan)) => plan.run(self.log).await,
                 Err(error) => Err(error),
             };
             // The start may have moved during the read, which makes the result or the error
             // obsolete.
-            if self.log.with(|core| core.group(group).map(|state| state.start.index))? != start.index {
+            if self
+                .log
+                .with(|core| core.group(group).map(|state| state.start.index))?
+                != start.index
+            {
                 continue;
             }
-            let not_found = || Error::new(Kind::OutOfRange, "find log start").group(group);
+            let not_found =
+                || Error::new(ErrorKind::OutOfRange, "find log start").with_group(group);
             let first = result?.into_iter().next().ok_or_else(not_found)?;
             return Ok((start, first.base_offset));
         }
     }
 
     /// Opens the segment that begins at `base_offset`, using the caches of maps and files.
-    pub(crate) async fn segment/*>open_segment*/(&self, base_offset: Offset) -> Result<Segment, Error> {
+    pub(crate) async fn open_segment(&self, base_offset: Offset) -> Result<SegmentReader, Error> {
         let map = self.segment_map(base_offset).await?;
         let mut file = None;
-        if map.bytes > 0 {
-            file = Some(self.segment_file(&map).await?);
+        if map.file_bytes > 0 {
+            file = Some(self.cached_segment_file(&map).await?);
         }
-        Ok(Segment::new(self.log, map, file))
+        Ok(SegmentReader::new(self.log, map, file))
     }
 
     /// Returns the map of the segment that begins at `base_offset`, from memory or else from disk.
@@ -143,13 +156,13 @@ impl<'a> GroupReader<'a> {
         let group = self.group;
         let (cached, dir) = self.log.with(|core| {
             let state = core.group(group)?;
-            let newest = state.segments.newest();
+            let newest = state.segments.newest_map();
             let newest = newest.filter(|map| map.base_offset == base_offset).cloned();
-            let dir = state.segments.folder();
+            let dir = state.segments.dir();
             let meta = state.segments.find(base_offset);
-            let id = meta
-                .map(|meta| meta.id(group))
-                .ok_or_else(|| Error::new(Kind::OutOfRange, "find segment").group(group))?;
+            let id = meta.map(|meta| meta.id(group)).ok_or_else(|| {
+                Error::new(ErrorKind::OutOfRange, "find segment").with_group(group)
+            })?;
             Ok((newest.or_else(|| core.cache.map(id)), dir))
         })?;
         if let Some(map) = cached {
@@ -159,18 +172,21 @@ impl<'a> GroupReader<'a> {
         let map = match read_map(&self.log.rt, &dir, base_offset).await {
             Ok(Some(map)) => map,
             failure => {
-                let corrupt = self.log.lost_map(group, base_offset);
-                return Err(failure.err().unwrap_or(corrupt).at(&dir.map(base_offset)));
+                let corrupt = self.log.report_lost_map(group, base_offset);
+                return Err(failure
+                    .err()
+                    .unwrap_or(corrupt)
+                    .with_path(&dir.map_path(base_offset)));
             }
         };
         let map = Arc::new(map);
         let missing_offsets = self.log.with(|core| {
             let state = core.groups.get_mut(&group)?;
-            let previous_meta = state.segments.map_read(&map)?;
+            let previous_meta = state.segments.on_map_read(&map)?;
             core.cache.put_map(map.id(), map.clone());
             // Until its map is read, a segment's size is the length that its file had at startup.
-            let is_short = previous_meta.end.is_none() && previous_meta.bytes < map.bytes;
-            is_short.then(|| map.offsets_in(previous_meta.bytes, map.bytes))
+            let is_short = previous_meta.summary.is_none() && previous_meta.bytes < map.file_bytes;
+            is_short.then(|| map.offsets_in(previous_meta.bytes, map.file_bytes))
         });
         if let Some(range) = missing_offsets {
             self.log.report_unreadable(&map, range);
@@ -180,16 +196,19 @@ impl<'a> GroupReader<'a> {
 
     /// Opens the segment that `map` describes. It bypasses the file cache, which is meant for
     /// readers.
-    pub(crate) async fn open_segment/*>open_segment_uncached*/(&self, map: Arc<SegmentMap>) -> Result<Segment, Error> {
+    pub(crate) async fn open_segment_uncached(
+        &self,
+        map: Arc<SegmentMap>,
+    ) -> Result<SegmentReader, Error> {
         let mut file = None;
-        if map.bytes > 0 {
+        if map.file_bytes > 0 {
             file = Some(self.open_segment_file(&map).await?);
         }
-        Ok(Segment::new(self.log, map, file))
+        Ok(SegmentReader::new(self.log, map, file))
     }
 
     /// Returns a segment's file from the cache, or opens and caches it.
-    async fn segment_file/*>cached_segment_file*/(&self, map: &SegmentMap) -> Result<File, Error> {
+    async fn cached_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
         let cached = self.log.with(|core| {
             core.group(map.group)?;
@@ -209,44 +228,45 @@ impl<'a> GroupReader<'a> {
         let group = map.group;
         let path = self.log.with(|core| {
             let state = core.group(group)?;
-            let dir = state.segments.folder();
-            Ok(dir.segment(id.base_offset, id.generation))
+            let dir = state.segments.dir();
+            Ok(dir.segment_path(id.base_offset, id.generation))
         })?;
         let file = self.log.rt.open(&path, OpenMode::Read).await.map_err(|e| {
-            if is_lost(&e) {
+            if is_data_loss(&e) {
                 // A reader or the bulk writer may still have the unlinked file open. Make them open
                 // it by its name again.
-                self.log.with(|core| core.cache.forget(id));
+                self.log.with(|core| core.cache.evict_segment(id));
                 self.log.leave_bulk(group);
                 self.log
                     .report_unreadable(map, map.base_offset..map.settled.next_offset);
             }
-            Error::io("open segment", &path, e).group(group)
+            Error::io("open segment", &path, e).with_group(group)
         })?;
         // If a snapshot was installed meanwhile, this may be another segment of the same name.
-        if self.log.with(|core| core.has(map)) {
+        if self.log.with(|core| core.has_segment_of(map)) {
             Ok(file)
         } else {
-            Err(Error::new(Kind::OutOfRange, "open segment").group(group))
+            Err(Error::new(ErrorKind::OutOfRange, "open segment").with_group(group))
         }
     }
 
     /// Runs `read`, and repeats it if segments of the group were replaced meanwhile, as compaction
     /// does. The result of such an attempt is discarded. Replacements are rare, and each costs one
     /// retry.
-    pub(crate) async fn settled_read/*>retry_if_replaced*/<T>(
+    pub(crate) async fn retry_if_replaced<T>(
         &self,
         read: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<T, Error> {
         loop {
-            let replacements_before = self
-                .log
-                .with(|core| core.group(self.group).map(|state| state.segments.replaced()))?;
+            let replacements_before = self.log.with(|core| {
+                core.group(self.group)
+                    .map(|state| state.segments.replacement_count())
+            })?;
             let result = read().await;
-            if self
-                .log
-                .with(|core| core.group(self.group).map(|state| state.segments.replaced()))?
-                == replacements_before
+            if self.log.with(|core| {
+                core.group(self.group)
+                    .map(|state| state.segments.replacement_count())
+            })? == replacements_before
             {
                 return result;
             }
@@ -255,7 +275,7 @@ impl<'a> GroupReader<'a> {
 
     /// Starts a task that reads where the group's segments end, unless one is running. The caller
     /// must check again later.
-    pub(crate) fn learn_ends/*>load_ends_in_background*/(&self) {
+    pub(crate) fn load_ends_in_background(&self) {
         let group = self.group;
         let is_claimed = self.log.with(|core| {
             let state = core.groups.get_mut(&group);
@@ -265,9 +285,12 @@ impl<'a> GroupReader<'a> {
             return;
         }
         let log = self.log.clone();
-        self.log.start(async move {
-            if let Err(error) = GroupReader::new(&log, group).load_ends().await {
-                tracing::warn!(partition = log.name(group), "cannot read the maps of older segments: {error}");
+        self.log.spawn(async move {
+            if let Err(error) = GroupReader::new(&log, group).load_segment_ends().await {
+                tracing::warn!(
+                    partition = log.group_name(group),
+                    "cannot read the maps of older segments: {error}"
+                );
             }
             log.with(|core| {
                 if let Some(state) = core.groups.get_mut(&group) {
@@ -281,10 +304,14 @@ impl<'a> GroupReader<'a> {
     /// returns the first error.
     ///
     /// Only its map records where a segment ends, and startup reads only the newest map.
-    pub(crate) async fn load_ends/*>load_segment_ends*/(&self) -> Result<(), Error> {
+    pub(crate) async fn load_segment_ends(&self) -> Result<(), Error> {
         let base_offsets = self.log.with(|core| {
             let state = core.group(self.group)?;
-            let list = state.segments.list().iter().filter(|segment| segment.end.is_none());
+            let list = state
+                .segments
+                .list()
+                .iter()
+                .filter(|segment| segment.summary.is_none());
             Ok(list.map(|segment| segment.base_offset).collect::<Vec<_>>())
         })?;
         let mut result = Ok(());

@@ -1,22 +1,22 @@
 //! The results of reads from memory, and the plans that read batches or entries from disk.
 
 use bytes::Bytes;
-use corelog_base::{Entry, GroupId, LogIndex, Offset};
+use corelog_base::{GroupId, LogEntry, LogIndex, Offset};
 
 use super::cursor::{EntryCursor, SegmentCursor};
 use super::group_reader::GroupReader;
-use super::segment_reader::Segment;
-use crate::codec::{count, count_u32, index};
+use super::segment_reader::SegmentReader;
+use crate::codec::{to_u32, to_u64, to_usize};
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
-use crate::segment::fillers::Fillers;
+use crate::segment::fillers::FillerPolicy;
 use crate::state::core::Core;
-use crate::{Error, Kind, Log};
+use crate::{Error, ErrorKind, Log};
 
 /// The size at which a read returns its batches instead of waiting for more from the disk.
-const ENOUGH_BYTES/*>EARLY_RETURN_BYTES*/: u64 = 1 << 20;
+const EARLY_RETURN_BYTES: u64 = 1 << 20;
 
 /// The result of a request for record batches: the batches, or a plan to read them from disk.
-pub enum Read/*>BatchRead*/ {
+pub enum BatchRead {
     /// Complete batches, in order. Each buffer holds one or more. Empty if the range has none.
     Ready(Vec<Bytes>),
     /// The batches are on disk. The caller runs the plan, and must hold no borrow meanwhile.
@@ -30,11 +30,11 @@ pub struct ReadPlan {
     /// The first offset to read, inclusive.
     pub from: Offset,
     /// The offset at which the read stops, exclusive.
-    pub upto/*>end*/: Offset,
+    pub end: Offset,
     /// The limit on the total size of the returned batches.
     pub bytes_max: u32,
     /// Whether the first batch is returned even if it exceeds `bytes_max`.
-    pub first_whole/*>at_least_one*/: bool,
+    pub at_least_one: bool,
 }
 
 impl ReadPlan {
@@ -49,7 +49,7 @@ impl ReadPlan {
     /// `Corrupt`, with the range, if the bytes fail their checksum. `NoSuchGroup` if the group was
     /// removed meanwhile. `OutOfRange` if the log start has moved past `from`.
     pub async fn run(self, log: &Log) -> Result<Vec<Bytes>, Error> {
-        self.run_as(log, None).await
+        self.run_with_job(log, None).await
     }
 
     /// Reads batches for a consumer, at the pace that the disk scheduler allows while producers
@@ -58,56 +58,64 @@ impl ReadPlan {
     /// # Errors
     /// As [`ReadPlan::run`].
     pub async fn run_paced(self, log: &Log) -> Result<Vec<Bytes>, Error> {
-        let job = log
-            .scheduler
-            .job(WorkKind::ColdRead, Some(self.group), Urgency::Background);
+        let job =
+            log.scheduler
+                .begin_job(WorkKind::ColdRead, Some(self.group), Urgency::Background);
         log.scheduler
-            .timed(job.kind(), self.run_as(log, Some(&job)))
+            .timed(job.kind(), self.run_with_job(log, Some(&job)))
             .await
     }
 
     /// Reads the batches, paced by `job` if there is one. Fails if the log start has passed them.
-    async fn run_as/*>run_with_job*/(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
+    async fn run_with_job(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
         let reader = GroupReader::new(log, self.group);
-        let read = reader.settled_read(async || self.read(log, Fillers::Last, job).await);
+        let read = reader
+            .retry_if_replaced(async || self.read_segments(log, FillerPolicy::Last, job).await);
         let result = read.await;
         let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
         if self.from < start {
-            return Err(Error::new(Kind::OutOfRange, "read").group(self.group));
+            return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(self.group));
         }
         result
     }
 
     /// Reads from the segment that contains `from`, and continues with later segments and memory
     /// until it has enough. It neither checks the log start nor retries after a compaction.
-    pub(crate) async fn read/*>read_segments*/(
+    pub(crate) async fn read_segments(
         &self,
         log: &Log,
-        fillers: Fillers,
+        fillers: FillerPolicy,
         job: Option<&DiskJob>,
     ) -> Result<Vec<Bytes>, Error> {
         let mut batches = Vec::new();
         let mut read_bytes = 0;
         let mut remaining = *self;
         loop {
-            let segment_read = match remaining.walk(log, fillers.after(read_bytes), job).await {
+            let segment_read = match remaining
+                .read_first_segment(log, fillers.after_reading(read_bytes), job)
+                .await
+            {
                 Ok(segment_read) => segment_read,
                 // Return the valid batches before the corruption.
                 Err(_) if !batches.is_empty() => return Ok(batches),
                 Err(error) => return Err(error),
             };
-            read_bytes += segment_read.parts.iter().map(|part| count(part.len())).sum::<u64>();
-            batches.extend(segment_read.parts);
+            read_bytes += segment_read
+                .batches
+                .iter()
+                .map(|part| to_u64(part.len()))
+                .sum::<u64>();
+            batches.extend(segment_read.batches);
             // A read that stopped before the segment's end has met a batch that doesn't fit. Later
             // batches must not be returned in its place.
-            let is_enough = read_bytes > 0 && read_bytes >= self.enough();
-            let should_continue = |end: &Offset| *end < self.upto && !is_enough;
-            let Some(end) = segment_read.past_end.filter(should_continue) else {
+            let is_enough = read_bytes > 0 && read_bytes >= self.early_return_bytes();
+            let should_continue = |end: &Offset| *end < self.end && !is_enough;
+            let Some(end) = segment_read.segment_end.filter(should_continue) else {
                 return Ok(batches);
             };
             if end <= remaining.from {
                 // The files of the segment that had these offsets are gone.
-                let error = log.lost_behind(self.group, end)?;
+                let error = log.report_missing_segment(self.group, end)?;
                 return if batches.is_empty() {
                     Err(error)
                 } else {
@@ -116,11 +124,15 @@ impl ReadPlan {
             }
             remaining = Self {
                 from: end,
-                bytes_max: count_u32(index(u64::from(self.bytes_max).saturating_sub(read_bytes))),
-                first_whole: self.first_whole && batches.is_empty(),
+                bytes_max: to_u32(to_usize(
+                    u64::from(self.bytes_max).saturating_sub(read_bytes),
+                )),
+                at_least_one: self.at_least_one && batches.is_empty(),
                 ..remaining
             };
-            if let Some(from_memory) = log.with(|core| remaining.read_behind(core, fillers.after(read_bytes)))? {
+            if let Some(from_memory) = log.with(|core| {
+                remaining.continue_from_memory(core, fillers.after_reading(read_bytes))
+            })? {
                 batches.extend(from_memory);
                 return Ok(batches);
             }
@@ -128,16 +140,21 @@ impl ReadPlan {
     }
 
     /// Returns the size at which this read stops waiting for more batches from the disk.
-    fn enough/*>early_return_bytes*/(&self) -> u64 {
-        ENOUGH_BYTES.min(u64::from(self.bytes_max) / 2)
+    fn early_return_bytes(&self) -> u64 {
+        EARLY_RETURN_BYTES.min(u64::from(self.bytes_max) / 2)
     }
 
     /// Continues the read in memory after the end of a segment. Returns `None` if the next batches
     /// must be read from a segment instead.
-    fn read_behind/*>continue_from_memory*/(&self, core: &Core, fillers: Fillers) -> Result<Option<Vec<Bytes>>, Error> {
+    fn continue_from_memory(
+        &self,
+        core: &Core,
+        fillers: FillerPolicy,
+    ) -> Result<Option<Vec<Bytes>>, Error> {
         let state = core.group(self.group)?;
         let bytes_max = u64::from(self.bytes_max);
-        let batches = state.read_tail(self.from, self.upto, bytes_max, self.first_whole, fillers);
+        let batches =
+            state.batches_from_tail(self.from, self.end, bytes_max, self.at_least_one, fillers);
         match batches {
             // The batches may have been settled and evicted from memory since the map was read.
             None if state.settled.next_offset > self.from => Ok(None),
@@ -146,28 +163,31 @@ impl ReadPlan {
     }
 
     /// Opens the segment that contains `from`, and reads batches from that segment only.
-    async fn walk/*>read_first_segment*/(
+    async fn read_first_segment(
         &self,
         log: &Log,
-        fillers: Fillers,
+        fillers: FillerPolicy,
         job: Option<&DiskJob>,
-    ) -> Result<Walk, Error> {
+    ) -> Result<SegmentRead, Error> {
         let (base_offset, reads_ahead) = log.with(|core| {
             let state = core.group(self.group)?;
-            let base_offset = state.segments.holding(self.from).map(|segment| segment.base_offset);
+            let base_offset = state
+                .segments
+                .containing(self.from)
+                .map(|segment| segment.base_offset);
             Ok((base_offset, state.reads.continues_batches(self.from)))
         })?;
         let Some(base_offset) = base_offset else {
             let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
             return Err(if self.from < start {
-                Error::new(Kind::OutOfRange, "find segment").group(self.group)
+                Error::new(ErrorKind::OutOfRange, "find segment").with_group(self.group)
             } else {
                 // The files of the first segment are gone.
-                log.lost_behind(self.group, self.from)?
+                log.report_missing_segment(self.group, self.from)?
             });
         };
         let segment = GroupReader::new(log, self.group)
-            .segment(base_offset)
+            .open_segment(base_offset)
             .await?
             .with_job(job);
         self.read_segment(&segment, fillers, reads_ahead).await
@@ -176,19 +196,19 @@ impl ReadPlan {
     /// Collects batches from one open segment, until it ends or a limit of the plan is reached.
     async fn read_segment(
         &self,
-        segment: &Segment,
-        fillers: Fillers,
+        segment: &SegmentReader,
+        fillers: FillerPolicy,
         reads_ahead: bool,
-    ) -> Result<Walk, Error> {
+    ) -> Result<SegmentRead, Error> {
         let bytes_max = u64::from(self.bytes_max);
         let mark = segment.map.mark_for_offset(self.from);
         let position = mark.map_or(0, |mark| mark.position);
         let mut cursor = SegmentCursor::new(segment, position).with_read_ahead(reads_ahead);
-        let mut batches = Found::default();
+        let mut batches = CollectedBatches::default();
         let mut pinned_bytes = 0;
         let mut segment_end = None;
         loop {
-            let remaining_bytes = bytes_max.saturating_sub(batches.bytes);
+            let remaining_bytes = bytes_max.saturating_sub(batches.total_bytes);
             let previous_start = cursor.window_range().start;
             let unit = cursor.next_unit(remaining_bytes).await;
             let window = cursor.window_range();
@@ -210,51 +230,59 @@ impl ReadPlan {
             if unit.next_offset <= self.from {
                 continue;
             }
-            if unit.base_offset >= self.upto {
+            if unit.base_offset >= self.end {
                 break;
             }
             let data = cursor.unit_data();
-            if fillers.after(batches.bytes).skips(&data, self.upto) {
+            if fillers
+                .after_reading(batches.total_bytes)
+                .skips(&data, self.end)
+            {
                 continue;
             }
-            let bytes = batches.bytes + unit.bytes;
-            if bytes > bytes_max && !(batches.is_empty() && self.first_whole) {
+            let bytes = batches.total_bytes + unit.bytes;
+            if bytes > bytes_max && !(batches.is_empty() && self.at_least_one) {
                 #[cfg(debug_assertions)]
-                if crate::planted::is_awake(crate::planted::Bug::SkipsLarge) {
+                if crate::planted::is_enabled(crate::planted::PlantedBug::SkipsLarge) {
                     segment_end = Some(segment.map.settled.next_offset);
                 }
                 break;
             }
-            batches.add(data, unit.next_offset);
+            batches.push(data, unit.next_offset);
             // With enough bytes, continue only as long as that needs no wait for the disk.
-            if let Some(next) = cursor.next_missing()
-                && batches.bytes >= self.enough()
-                && !segment.is_at_hand(next)
+            if let Some(next) = cursor.next_unbuffered_range()
+                && batches.total_bytes >= self.early_return_bytes()
+                && !segment.is_cached(next)
             {
                 break;
             }
         }
         assert!(
-            batches.bytes <= bytes_max || self.first_whole && batches.parts.len() == 1,
+            batches.total_bytes <= bytes_max || self.at_least_one && batches.buffers.len() == 1,
             "only a first batch exceeds the limit"
         );
-        Ok(Walk {
-            parts: self.finish_batches(&segment.log, batches, pinned_bytes),
-            past_end: segment_end,
+        Ok(SegmentRead {
+            batches: self.finish_batches(&segment.log, batches, pinned_bytes),
+            segment_end,
         })
-        }
+    }
 
     /// Records the end of the collected batches for read-ahead, and returns their buffers.
-    fn finish_batches(&self, log: &Log, mut batches: Found, pinned_bytes: u64) -> Vec<Bytes> {
+    fn finish_batches(
+        &self,
+        log: &Log,
+        mut batches: CollectedBatches,
+        pinned_bytes: u64,
+    ) -> Vec<Bytes> {
         if !batches.is_empty() {
-            log.with(|core| self.note_end(core, batches.end));
+            log.with(|core| self.record_read_end(core, batches.next_offset));
         }
-        batches.release(pinned_bytes);
-        batches.parts
+        batches.copy_if_sparse(pinned_bytes);
+        batches.buffers
     }
 
     /// Records where this read has ended. A read that continues at `end` will use read-ahead.
-    fn note_end/*>record_read_end*/(&self, core: &mut Core, end: Offset) {
+    fn record_read_end(&self, core: &mut Core, end: Offset) {
         if let Some(state) = core.groups.get_mut(&self.group) {
             state.reads.record_batches_read(end);
         }
@@ -262,30 +290,30 @@ impl ReadPlan {
 }
 
 /// The batches that were read from one segment.
-struct Walk/*>SegmentRead*/ {
-    parts/*>batches*/: Vec<Bytes>,
+struct SegmentRead {
+    batches: Vec<Bytes>,
     /// The offset at which the segment ends. `None` if the read stopped earlier.
-    past_end/*>segment_end*/: Option<Offset>,
+    segment_end: Option<Offset>,
 }
 
 /// The batches that a read has collected so far.
 #[derive(Default)]
-struct Found/*>CollectedBatches*/ {
-    parts/*>buffers*/: Vec<Bytes>,
-    bytes/*>total_bytes*/: u64,
+struct CollectedBatches {
+    buffers: Vec<Bytes>,
+    total_bytes: u64,
     /// The offset after the last batch.
-    end/*>next_offset*/: Offset,
+    next_offset: Offset,
 }
 
-impl Found {
+impl CollectedBatches {
     fn is_empty(&self) -> bool {
-        self.parts.is_empty()
+        self.buffers.is_empty()
     }
 
-    fn add/*>push*/(&mut self, batch: Bytes, next_offset: Offset) {
-        self.bytes += count(batch.len());
-        self.end = next_offset;
-        self.parts.push(batch);
+    fn push(&mut self, batch: Bytes, next_offset: Offset) {
+        self.total_bytes += to_u64(batch.len());
+        self.next_offset = next_offset;
+        self.buffers.push(batch);
     }
 
     /// Copies the batches into a new buffer if they fill less than half of the `pinned_bytes` of
@@ -293,24 +321,24 @@ impl Found {
     ///
     /// A client may hold the batches for a long time. They could pin blocks of a hundred times
     /// their size, which no cache accounts for any more.
-    fn release/*>copy_if_sparse*/(&mut self, pinned_bytes: u64) {
-        if self.bytes * 2 < pinned_bytes && !self.is_empty() {
-            self.parts = vec![Bytes::from(self.parts.concat())];
+    fn copy_if_sparse(&mut self, pinned_bytes: u64) {
+        if self.total_bytes * 2 < pinned_bytes && !self.is_empty() {
+            self.buffers = vec![Bytes::from(self.buffers.concat())];
         }
     }
 }
 
 /// The result of a request for Raft entries, for a follower or a restart: the entries, or a plan to
 /// read them from disk.
-pub enum Entries/*>EntryRead*/ {
+pub enum EntryRead {
     /// Consecutive entries from the requested index on. At least one, if the range has any.
-    Ready(Vec<Entry>),
+    Ready(Vec<LogEntry>),
     /// The entries are on disk, and the caller runs the plan to get them.
-    Disk(EntriesPlan),
+    Disk(EntryReadPlan),
 }
 
 /// A read of Raft entries from a segment on disk.
-pub struct EntriesPlan/*>EntryReadPlan*/ {
+pub struct EntryReadPlan {
     pub group: GroupId,
     /// The first index to read, inclusive.
     pub from: LogIndex,
@@ -322,29 +350,29 @@ pub struct EntriesPlan/*>EntryReadPlan*/ {
     pub urgency: Urgency,
 }
 
-impl EntriesPlan {
+impl EntryReadPlan {
     /// Reads consecutive entries, starting at `from`. Returns at least one, but maybe fewer than
     /// requested.
     ///
     /// # Errors
     /// As [`ReadPlan::run`].
-    pub async fn run(self, log: &Log) -> Result<Vec<Entry>, Error> {
+    pub async fn run(self, log: &Log) -> Result<Vec<LogEntry>, Error> {
         let job = log
             .scheduler
-            .job(WorkKind::Repair, Some(self.group), self.urgency);
+            .begin_job(WorkKind::Repair, Some(self.group), self.urgency);
         let reader = GroupReader::new(log, self.group);
-        let read = reader.settled_read(async || self.read(log, &job).await);
+        let read = reader.retry_if_replaced(async || self.read_entries(log, &job).await);
         let result = log.scheduler.timed(job.kind(), read).await;
         let start = log.with(|core| core.group(self.group).map(|state| state.start.index))?;
         if self.from < start {
-            return Err(Error::new(Kind::OutOfRange, "read entries").group(self.group));
+            return Err(Error::new(ErrorKind::OutOfRange, "read entries").with_group(self.group));
         }
         result
     }
 
     /// Reads entries from the segment that contains `from`, up to that segment's end at most.
-    async fn read/*>read_entries*/(&self, log: &Log, job: &DiskJob) -> Result<Vec<Entry>, Error> {
-        let segment = self.find(log).await?.with_job(Some(job));
+    async fn read_entries(&self, log: &Log, job: &DiskJob) -> Result<Vec<LogEntry>, Error> {
+        let segment = self.find_segment(log).await?.with_job(Some(job));
         let map = &segment.map;
         let (position, first_index) = map
             .mark_for_index(self.from)
@@ -356,11 +384,11 @@ impl EntriesPlan {
         })?;
         if reads_ahead {
             // A follower that catches up won't read the earlier blocks again.
-            log.with(|core| core.cache.forget_passed(map.id(), position));
+            log.with(|core| core.cache.evict_passed_blocks(map.id(), position));
         }
         let units = SegmentCursor::new(&segment, position).with_read_ahead(reads_ahead);
         let mut cursor = EntryCursor::new(units, first_index);
-        let mut entries: Vec<Entry> = Vec::new();
+        let mut entries: Vec<LogEntry> = Vec::new();
         let mut bytes = 0;
         loop {
             let remaining_bytes = bytes_max.saturating_sub(bytes);
@@ -374,7 +402,7 @@ impl EntriesPlan {
             if entry.index < self.from {
                 continue;
             }
-            bytes += count(entry.data.len());
+            bytes += to_u64(entry.data.len());
             if entry.index >= self.to || bytes > bytes_max && !entries.is_empty() {
                 break;
             }
@@ -389,11 +417,14 @@ impl EntriesPlan {
     }
 
     /// Finds and opens the segment that contains the entry `from`, by binary search.
-    async fn find/*>find_segment*/(&self, log: &Log) -> Result<Segment, Error> {
+    async fn find_segment(&self, log: &Log) -> Result<SegmentReader, Error> {
         let base_offsets = log.with(|core| {
             let state = core.group(self.group)?;
             let list = state.segments.list();
-            Ok(list.iter().map(|segment| segment.base_offset).collect::<Vec<_>>())
+            Ok(list
+                .iter()
+                .map(|segment| segment.base_offset)
+                .collect::<Vec<_>>())
         })?;
         let mut low = 0;
         let mut high = base_offsets.len();
@@ -402,7 +433,7 @@ impl EntriesPlan {
         while low < high {
             let middle = low.midpoint(high);
             let segment = GroupReader::new(log, self.group)
-                .segment(base_offsets[middle])
+                .open_segment(base_offsets[middle])
                 .await?;
             if self.from < segment.map.base_index {
                 high = middle;
@@ -415,10 +446,10 @@ impl EntriesPlan {
         }
         let start = log.with(|core| core.group(self.group).map(|state| state.start))?;
         Err(if self.from < start.index {
-            Error::new(Kind::OutOfRange, "find entry").group(self.group)
+            Error::new(ErrorKind::OutOfRange, "find entry").with_group(self.group)
         } else {
             // The files of the segment that had the entry are gone.
-            log.lost_behind(self.group, previous_end.max(start.offset))?
+            log.report_missing_segment(self.group, previous_end.max(start.offset))?
         })
     }
 }
@@ -429,18 +460,18 @@ mod tests {
 
     fn check(bytes: usize, expects_pinned: bool) {
         let block = Bytes::from(vec![7; 1000]);
-        let mut batches = Found::default();
-        batches.add(block.slice(100..100 + bytes / 2), Offset(1));
-        batches.add(block.slice(100 + bytes / 2..100 + bytes), Offset(2));
-        batches.release(1000);
-        let parts = batches.parts.concat();
+        let mut batches = CollectedBatches::default();
+        batches.push(block.slice(100..100 + bytes / 2), Offset(1));
+        batches.push(block.slice(100 + bytes / 2..100 + bytes), Offset(2));
+        batches.copy_if_sparse(1000);
+        let parts = batches.buffers.concat();
         assert_eq!(parts, block.slice(100..100 + bytes));
         drop(batches);
-        let mut batches = Found::default();
-        batches.add(block.slice(..bytes), Offset(1));
+        let mut batches = CollectedBatches::default();
+        batches.push(block.slice(..bytes), Offset(1));
         drop(block);
-        batches.release(1000);
-        let part = batches.parts.remove(0);
+        batches.copy_if_sparse(1000);
+        let part = batches.buffers.remove(0);
         // The only owner of an allocation can take it back, and so see its capacity.
         let is_pinned = part
             .try_into_mut()

@@ -6,56 +6,64 @@ use std::ops::Range;
 use bytes::Bytes;
 use corelog_rt::Notify;
 
-use super::segment_reader::Segment;
-use crate::codec::{count, index};
+use super::segment_reader::SegmentReader;
+use crate::codec::{to_u64, to_usize};
 use crate::scheduler::{DiskJob, WorkKind};
-use crate::segment::cache::Block;
+use crate::segment::cache::CachedBlock;
 use crate::segment::map::CHUNK_BYTES;
 
 /// The most concurrent read-ahead operations per segment. Two keep the disk busy.
 ///
 /// With more, the first completes hardly sooner than the last, because the disk serves all of them
 /// together. The writes that producers wait for would be delayed as much.
-const FLIGHTS_MAX/*>PREFETCHES_MAX*/: usize = 2;
+const PREFETCHES_MAX: usize = 2;
 /// The shortest read-ahead distance. Within the bounds, it equals the length of the reader's read.
-const AHEAD_BYTES_MIN/*>READ_AHEAD_BYTES_MIN*/: u64 = 4 << 20;
+const READ_AHEAD_BYTES_MIN: u64 = 4 << 20;
 /// The longest read-ahead distance.
-const AHEAD_BYTES_MAX/*>READ_AHEAD_BYTES_MAX*/: u64 = 8 << 20;
+const READ_AHEAD_BYTES_MAX: u64 = 8 << 20;
 
-impl Segment {
+impl SegmentReader {
     /// Starts tasks that load `position..end` and the following bytes into the block cache.
-    pub(super) fn read_ahead/*>start_read_ahead*/(&self, position: u64, end: u64) {
-        let distance = (end - position).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
+    pub(super) fn start_read_ahead(&self, position: u64, end: u64) {
+        let distance = (end - position).clamp(READ_AHEAD_BYTES_MIN, READ_AHEAD_BYTES_MAX);
         let prefetch_end = end + distance;
-        while let Some(range) = self.begin_flight(position, prefetch_end) {
+        while let Some(range) = self.claim_prefetch(position, prefetch_end) {
             let kind = self.job.as_ref().map_or(WorkKind::ColdRead, DiskJob::kind);
-            self.log.start_work(kind, fly(self.clone(), range, prefetch_end));
+            self.log
+                .spawn_timed(kind, prefetch(self.clone(), range, prefetch_end));
         }
     }
 
     /// Claims the next range of `position..prefetch_end` that is neither cached nor being read.
     /// Returns `None` if there is none, if a limit is reached, or if the log is closing.
-    fn begin_flight/*>claim_prefetch*/(&self, position: u64, prefetch_end: u64) -> Option<Range<u64>> {
-        let file_bytes = self.map.bytes;
+    fn claim_prefetch(&self, position: u64, prefetch_end: u64) -> Option<Range<u64>> {
+        let file_bytes = self.map.file_bytes;
         let id = self.map.id();
         self.log.with(|core| {
-            let is_wanted = !core.disk.is_closing() && core.cache.flights.count(id) < FLIGHTS_MAX;
-            is_wanted.then(|| core.cache.begin_flight(id, position, prefetch_end, file_bytes))?
+            let is_wanted =
+                !core.disk.is_closing() && core.cache.inflight_reads.count(id) < PREFETCHES_MAX;
+            is_wanted.then(|| {
+                core.cache
+                    .begin_read_ahead(id, position, prefetch_end, file_bytes)
+            })?
         })
     }
 
     /// Whether the first and the last byte of `range` are in the block cache.
-    pub(super) fn is_at_hand/*>is_cached*/(&self, range: Range<u64>) -> bool {
+    pub(super) fn is_cached(&self, range: Range<u64>) -> bool {
         let id = self.map.id();
-        let has_block = |position| self.log.with(|core| core.cache.block(id, position).is_some());
+        let has_block = |position| {
+            self.log
+                .with(|core| core.cache.block(id, position).is_some())
+        };
         has_block(range.start) && has_block(range.end - 1)
     }
 
     /// Returns the cached bytes from `position` on, and waits for read-ahead that is in progress.
     /// Returns `None` if they don't reach `end_min`.
-    pub(super) async fn at_hand/*>read_cached*/(&self, position: u64, end_min: u64) -> Option<Bytes> {
+    pub(super) async fn read_cached(&self, position: u64, end_min: u64) -> Option<Bytes> {
         let id = self.map.id();
-        if self.log.with(|core| core.cache.held_to(id, position)) < end_min.max(position + 1) {
+        if self.log.with(|core| core.cache.buffered_end(id, position)) < end_min.max(position + 1) {
             return None;
         }
         let mut parts = Vec::new();
@@ -63,7 +71,9 @@ impl Segment {
         while next_position < end_min.max(position + 1) {
             let mut block = self.log.with(|core| core.cache.block(id, next_position));
             if block.is_none() {
-                let completion = self.log.with(|core| core.cache.flights.landing(id, next_position))?;
+                let completion = self
+                    .log
+                    .with(|core| core.cache.inflight_reads.subscribe(id, next_position))?;
                 // A consumer may have started that read at a background pace, which is too slow for
                 // an awaited job.
                 let is_awaited = !self.job.as_ref().is_some_and(DiskJob::is_in_background);
@@ -71,8 +81,8 @@ impl Segment {
                 completion.notified().await;
                 block = self.log.with(|core| core.cache.block(id, next_position));
             }
-            let part = block?.from(next_position);
-            next_position += count(part.len());
+            let part = block?.slice_from(next_position);
+            next_position += to_u64(part.len());
             parts.push(part);
         }
         let last = parts.pop()?;
@@ -80,7 +90,7 @@ impl Segment {
             return Some(last);
         }
         // A unit or its header spans several blocks. Copy no more than the caller needs.
-        parts.push(last.slice(..last.len() - index(next_position - end_min)));
+        parts.push(last.slice(..last.len() - to_usize(next_position - end_min)));
         Some(parts.concat().into())
     }
 }
@@ -89,7 +99,7 @@ impl Segment {
 ///
 /// Unreadable or corrupt bytes are not cached. A reader that needs them reads them itself, and gets
 /// the error.
-async fn fly/*>prefetch*/(segment: Segment, range: Range<u64>, prefetch_end: u64) {
+async fn prefetch(segment: SegmentReader, range: Range<u64>, prefetch_end: u64) {
     let id = segment.map.id();
     let mut next = Some(range);
     while let Some(range) = next {
@@ -100,18 +110,19 @@ async fn fly/*>prefetch*/(segment: Segment, range: Range<u64>, prefetch_end: u64
         let length = range.end - range.start;
         let read = segment.read_file(range.start, length).await;
         let first_chunk = range.start / CHUNK_BYTES;
-        let verified = read.map(|bytes| segment.sound_start(first_chunk, &bytes));
+        let verified = read.map(|bytes| segment.valid_prefix(first_chunk, &bytes));
         let verified = verified.unwrap_or_default();
-        let is_complete = count(verified.len()) == length;
+        let is_complete = to_u64(verified.len()) == length;
         let waiters = segment.log.with(|core| {
-            if !verified.is_empty() && core.has(&segment.map) {
-                core.cache.put_block(id, Block::ahead(range.start, verified));
+            if !verified.is_empty() && core.has_segment_of(&segment.map) {
+                core.cache
+                    .put_block(id, CachedBlock::read_ahead(range.start, verified));
             }
-            core.cache.flights.land(id, range.start)
+            core.cache.inflight_reads.complete(id, range.start)
         });
         waiters.iter().for_each(Notify::notify);
         next = if is_complete {
-            segment.begin_flight(range.start, prefetch_end)
+            segment.claim_prefetch(range.start, prefetch_end)
         } else {
             None
         };

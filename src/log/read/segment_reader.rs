@@ -6,17 +6,17 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use corelog_rt::{AlignedBuf, File};
 
-use crate::codec::{count, index, round_up};
-use crate::scheduler::{DiskJob, read_for};
-use crate::segment::cache::{Block, start_of};
-use crate::segment::flights::FLIGHT_BYTES_MAX;
-use crate::segment::framing::{Framing, Unit};
+use crate::codec::{round_up, to_u64, to_usize};
+use crate::scheduler::{DiskJob, read_paced};
+use crate::segment::cache::{CachedBlock, detached_prefix};
+use crate::segment::framing::{FramedEntry, SegmentFraming};
+use crate::segment::inflight_reads::INFLIGHT_READ_BYTES_MAX;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
-use crate::{Error, Kind, Log};
+use crate::{Error, ErrorKind, Log};
 
 /// One segment, opened for reading.
 #[derive(Clone)]
-pub(crate) struct Segment/*>SegmentReader*/ {
+pub(crate) struct SegmentReader {
     pub(super) log: Log,
     pub(super) map: Arc<SegmentMap>,
     /// The segment's file. `None` if all settled bytes are still in the map's tail.
@@ -28,38 +28,42 @@ pub(crate) struct Segment/*>SegmentReader*/ {
 /// A contiguous range of a segment's bytes, with verified checksums. It is shorter than requested
 /// at corruption or at the segment's end.
 #[derive(Default)]
-pub(super) struct Stretch/*>SegmentWindow*/ {
+pub(super) struct SegmentWindow {
     /// The position of the first byte in the segment.
     pub position: u64,
     pub bytes: Bytes,
     /// Whether the bytes that follow the window are corrupt.
-    pub cut/*>ends_at_corruption*/: bool,
+    pub ends_at_corruption: bool,
 }
 
-impl Stretch {
+impl SegmentWindow {
     /// Returns the segment's bytes at the positions `from..to`, or `None` if the window lacks some.
     pub(super) fn slice(&self, from: u64, to: u64) -> Option<Bytes> {
         let start = from.checked_sub(self.position)?;
         let end = to.checked_sub(self.position)?;
-        if end > count(self.bytes.len()) || start > end {
+        if end > to_u64(self.bytes.len()) || start > end {
             return None;
         }
-        Some(self.bytes.slice(index(start)..index(end)))
+        Some(self.bytes.slice(to_usize(start)..to_usize(end)))
     }
 
     /// Parses the header of the batch or metadata record at `position`. Returns `None` if the
     /// header is invalid or not in the window.
-    pub(super) fn unit/*>unit_at*/(&self, framing: Framing, position: u64) -> Option<Unit> {
-        let start = index(position.checked_sub(self.position)?);
+    pub(super) fn unit_at(&self, framing: SegmentFraming, position: u64) -> Option<FramedEntry> {
+        let start = to_usize(position.checked_sub(self.position)?);
         let end = start.checked_add(framing.header_bytes())?;
         framing.parse(self.bytes.get(start..end)?)
     }
 
     /// Returns the positions of the unit at `position`, or `None` if the window has all of it. If
     /// the unit's length is not known, the range covers only its header.
-    pub(super) fn missing/*>unbuffered_range*/(&self, framing: Framing, position: u64) -> Option<Range<u64>> {
-        let unit = self.unit(framing, position);
-        let bytes = unit.map_or(count(framing.header_bytes()), |unit| unit.bytes);
+    pub(super) fn unbuffered_range(
+        &self,
+        framing: SegmentFraming,
+        position: u64,
+    ) -> Option<Range<u64>> {
+        let unit = self.unit_at(framing, position);
+        let bytes = unit.map_or(to_u64(framing.header_bytes()), |unit| unit.bytes);
         let range = position..position + bytes;
         match self.slice(range.start, range.end) {
             Some(_) => None,
@@ -68,9 +72,13 @@ impl Stretch {
     }
 }
 
-impl Segment {
+impl SegmentReader {
     pub(super) fn new(log: &Log, map: Arc<SegmentMap>, file: Option<File>) -> Self {
-        assert_eq!(file.is_some(), map.bytes > 0, "a file with data is open");
+        assert_eq!(
+            file.is_some(),
+            map.file_bytes > 0,
+            "a file with data is open"
+        );
         Self {
             log: log.clone(),
             map,
@@ -96,29 +104,35 @@ impl Segment {
     ///
     /// # Errors
     /// `Corrupt` if the chunk at `position` fails its checksum. `Io`.
-    pub(super) async fn read/*>read_window*/(
+    pub(super) async fn read_window(
         &self,
         position: u64,
         bytes_min: u64,
         wanted_bytes: u64,
         reads_ahead: bool,
-    ) -> Result<Stretch, Error> {
+    ) -> Result<SegmentWindow, Error> {
         let map = &self.map;
-        let end = position.saturating_add(wanted_bytes).min(map.whole);
-        let end_min = position.saturating_add(bytes_min).min(map.bytes);
-        if position >= map.bytes {
-            return Ok(Stretch {
-                position: map.bytes,
+        let end = position.saturating_add(wanted_bytes).min(map.settled_bytes);
+        let end_min = position.saturating_add(bytes_min).min(map.file_bytes);
+        if position >= map.file_bytes {
+            return Ok(SegmentWindow {
+                position: map.file_bytes,
                 bytes: map.tail.clone(),
-                cut: false,
+                ends_at_corruption: false,
             });
         }
         let first_chunk = position / CHUNK_BYTES;
-        let disk_end = end.min(map.bytes);
-        let mut window = self.blocks(first_chunk, end_min, disk_end, reads_ahead).await?;
-        let read_end = window.position + count(window.bytes.len());
+        let disk_end = end.min(map.file_bytes);
+        let mut window = self
+            .read_through_cache(first_chunk, end_min, disk_end, reads_ahead)
+            .await?;
+        let read_end = window.position + to_u64(window.bytes.len());
         // The last bytes of an unsealed segment are in its map, and not in its file.
-        if end > map.bytes && !window.cut && read_end == map.bytes && !map.tail.is_empty() {
+        if end > map.file_bytes
+            && !window.ends_at_corruption
+            && read_end == map.file_bytes
+            && !map.tail.is_empty()
+        {
             let mut joined = BytesMut::with_capacity(window.bytes.len() + map.tail.len());
             joined.extend_from_slice(&window.bytes);
             joined.extend_from_slice(&map.tail);
@@ -129,72 +143,82 @@ impl Segment {
 
     /// Returns verified bytes of the file from `first_chunk` on, from the block cache or from disk.
     /// They reach the position `end_min` unless they are corrupt, and about `end`.
-    async fn blocks/*>read_through_cache*/(
+    async fn read_through_cache(
         &self,
         first_chunk: u64,
-        end_min: u64, end: u64,
+        end_min: u64,
+        end: u64,
         reads_ahead: bool,
-    ) -> Result<Stretch, Error> {
+    ) -> Result<SegmentWindow, Error> {
         let position = first_chunk * CHUNK_BYTES;
         if reads_ahead {
-            self.read_ahead(position, end);
+            self.start_read_ahead(position, end);
         }
-        if let Some(bytes) = self.at_hand(position, end_min).await {
-            return Ok(Stretch {
+        if let Some(bytes) = self.read_cached(position, end_min).await {
+            return Ok(SegmentWindow {
                 position,
                 bytes,
-                cut: false,
+                ends_at_corruption: false,
             });
         }
-        let end = end.min(end_min.max(position + FLIGHT_BYTES_MAX));
-        let read_end = round_up(end, CHUNK_BYTES).min(self.map.bytes);
+        let end = end.min(end_min.max(position + INFLIGHT_READ_BYTES_MAX));
+        let read_end = round_up(end, CHUNK_BYTES).min(self.map.file_bytes);
         let (bytes, read_end) = match self.read_file(position, read_end - position).await {
             // One bad block fails the whole read. The chunks before it may be all that the caller
             // needs.
-            Err(error) if error.is_lost() => self.read_chunks(position..read_end, end_min).await?,
+            Err(error) if error.is_data_loss() => {
+                self.read_until_unreadable(position..read_end, end_min)
+                    .await?
+            }
             bytes => (bytes?, read_end),
         };
-        let verified = self.sound(first_chunk, &bytes)?;
-        let ends_at_corruption = position + count(verified.len()) < read_end;
-        let block = Block::new(position, verified.clone());
+        let verified = self.verify_chunks(first_chunk, &bytes)?;
+        let ends_at_corruption = position + to_u64(verified.len()) < read_end;
+        let block = CachedBlock::new(position, verified.clone());
         self.log.with(|core| {
-            if core.has(&self.map) {
+            if core.has_segment_of(&self.map) {
                 core.cache.put_block(self.map.id(), block);
             }
         });
-        Ok(Stretch {
+        Ok(SegmentWindow {
             position,
             bytes: verified,
-            cut: ends_at_corruption,
+            ends_at_corruption,
         })
     }
 
     /// Reads bytes from the file without verifying or caching them, and counts one disk read.
     pub(crate) async fn read_file(&self, position: u64, length: u64) -> Result<Bytes, Error> {
         self.log.with(|core| core.stats.disk_reads += 1);
-        self.read_uncounted(position, length).await
+        self.read_file_uncounted(position, length).await
     }
 
     /// Reads bytes from the file without verifying or caching them. The read is left out of the
     /// statistics, because no client waits for it.
-    pub(crate) async fn read_uncounted/*>read_file_uncounted*/(&self, position: u64, length: u64) -> Result<Bytes, Error> {
+    pub(crate) async fn read_file_uncounted(
+        &self,
+        position: u64,
+        length: u64,
+    ) -> Result<Bytes, Error> {
         let Some(file) = &self.file else {
-            return Err(self.corrupt_at(position));
+            return Err(self.report_corrupt_chunk(position));
         };
         let block_bytes = u64::from(file.alignment());
-        let buf = AlignedBuf::uncleared(index(round_up(length, block_bytes)));
-        let (result, buf) = read_for(self.job.as_ref(), file, buf, position).await;
+        let buf = AlignedBuf::uninitialised(to_usize(round_up(length, block_bytes)));
+        let (result, buf) = read_paced(self.job.as_ref(), file, buf, position).await;
         if let Err(error) = result {
             let path = self.path();
-            return Err(Error::io("read segment", &path, error).group(self.map.group));
+            return Err(Error::io("read segment", &path, error).with_group(self.map.group));
         }
         // Deletion truncates a segment's file, so a short read of a deleted segment is not
         // corruption.
-        if count(buf.len()) < length && !self.log.with(|core| core.has(&self.map)) {
-            return Err(Error::new(Kind::OutOfRange, "read segment").group(self.map.group));
+        if to_u64(buf.len()) < length && !self.log.with(|core| core.has_segment_of(&self.map)) {
+            return Err(
+                Error::new(ErrorKind::OutOfRange, "read segment").with_group(self.map.group)
+            );
         }
         let mut bytes = buf.into_bytes();
-        bytes.truncate(index(length));
+        bytes.truncate(to_usize(length));
         Ok(bytes)
     }
 
@@ -205,8 +229,8 @@ impl Segment {
             let Ok(state) = core.group(map.group) else {
                 return std::path::PathBuf::new();
             };
-            let dir = state.segments.folder();
-            dir.segment_of(map)
+            let dir = state.segments.dir();
+            dir.segment_path_for(map)
         })
     }
 
@@ -215,30 +239,30 @@ impl Segment {
     ///
     /// # Errors
     /// `Corrupt` if even the first chunk doesn't match, which is reported to the broker.
-    pub(crate) fn sound/*>verify_chunks*/(&self, first_chunk: u64, bytes: &Bytes) -> Result<Bytes, Error> {
-        let verified = self.sound_start(first_chunk, bytes);
+    pub(crate) fn verify_chunks(&self, first_chunk: u64, bytes: &Bytes) -> Result<Bytes, Error> {
+        let verified = self.valid_prefix(first_chunk, bytes);
         if verified.is_empty() {
-            return Err(self.corrupt_at(first_chunk * CHUNK_BYTES));
+            return Err(self.report_corrupt_chunk(first_chunk * CHUNK_BYTES));
         }
         Ok(verified)
     }
 
     /// Returns the chunks of `bytes` before the first checksum mismatch, which may be none. `bytes`
     /// begins at `first_chunk`.
-    pub(super) fn sound_start/*>valid_prefix*/(&self, first_chunk: u64, bytes: &Bytes) -> Bytes {
+    pub(super) fn valid_prefix(&self, first_chunk: u64, bytes: &Bytes) -> Bytes {
         let mut end = 0;
-        for (chunk_index, chunk) in (first_chunk..).zip(bytes.chunks(index(CHUNK_BYTES))) {
-            if !self.map.is_sound(chunk_index, chunk) {
+        for (chunk_index, chunk) in (first_chunk..).zip(bytes.chunks(to_usize(CHUNK_BYTES))) {
+            if !self.map.is_chunk_valid(chunk_index, chunk) {
                 break;
             }
             end += chunk.len();
         }
-        start_of(bytes, end)
+        detached_prefix(bytes, end)
     }
 
     /// Reports the chunk at `position` to the broker as corrupt, and returns an error with its
     /// offsets.
-    pub(crate) fn corrupt_at/*>report_corrupt_chunk*/(&self, position: u64) -> Error {
+    pub(crate) fn report_corrupt_chunk(&self, position: u64) -> Error {
         let from = position / CHUNK_BYTES * CHUNK_BYTES;
         let range = self.map.offsets_in(from, from + CHUNK_BYTES);
         let error = Error::corrupt("read segment", self.map.group, range);
@@ -251,15 +275,23 @@ impl Segment {
     ///
     /// # Errors
     /// `Io` if a chunk before `end_min` is unreadable, which is reported to the broker.
-    async fn read_chunks/*>read_until_unreadable*/(&self, range: Range<u64>, end_min: u64) -> Result<(Bytes, u64), Error> {
+    async fn read_until_unreadable(
+        &self,
+        range: Range<u64>,
+        end_min: u64,
+    ) -> Result<(Bytes, u64), Error> {
         let mut data = BytesMut::new();
         let mut position = range.start;
         while position < range.end {
             let length = CHUNK_BYTES.min(range.end - position);
             match self.read_file(position, length).await {
-                Err(error) if error.is_lost() && position > range.start && position >= end_min => break,
+                Err(error)
+                    if error.is_data_loss() && position > range.start && position >= end_min =>
+                {
+                    break;
+                }
                 Err(error) => {
-                    if error.is_lost() {
+                    if error.is_data_loss() {
                         let lost_offsets = self.map.offsets_in(position, position + length);
                         self.log.report_unreadable(&self.map, lost_offsets);
                     }

@@ -3,45 +3,45 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::{Entry, GroupId, Offset, TimestampMs};
-use corelog_record::records;
+use corelog_base::{GroupId, LogEntry, Offset, TimestampMs};
+use corelog_record::read_records;
 
 use super::cursor::SegmentCursor;
 use super::group_reader::GroupReader;
-use crate::segment::framing::{Framing, is_bare, max_timestamp};
-use crate::segment::meta::SegmentEnd;
-use crate::state::group::Group;
+use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
+use crate::segment::meta::SegmentSummary;
+use crate::state::group::GroupState;
 use crate::{Error, Log};
 
 /// The limit on the size of a batch that is decompressed to inspect its records.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// The size of one read while a segment is searched.
-const STEP_BYTES/*>SEARCH_READ_BYTES*/: u64 = 256 << 10;
+const SEARCH_READ_BYTES: u64 = 256 << 10;
 
 /// A record's offset and timestamp.
-type Found/*>OffsetAndTimestamp*/ = (Offset, TimestampMs);
+type OffsetAndTimestamp = (Offset, TimestampMs);
 
 /// A search for the first record in a range of offsets whose timestamp is at least a given one.
-struct Sought/*>TimestampQuery*/ {
+struct TimestampQuery {
     group: GroupId,
-    time/*>timestamp_min*/: TimestampMs,
+    timestamp_min: TimestampMs,
     /// The first offset to search, inclusive. It is not below the log start.
     from: Offset,
     /// The offset at which the search stops, exclusive.
-    upto/*>end*/: Offset,
+    end: Offset,
 }
 
-impl Sought {
+impl TimestampQuery {
     /// Returns the base offsets of the segments that may have a match from `search_from` on, and
     /// the offset at which the group's segments end.
-    fn bases/*>candidate_segments*/(&self, group: &Group, search_from: Offset) -> (Vec<Offset>, Offset) {
+    fn candidate_segments(&self, group: &GroupState, search_from: Offset) -> (Vec<Offset>, Offset) {
         let list = group.segments.list();
         let search_from = search_from.max(self.from);
         // The last segment that begins at or before that offset may contain it.
         let first = list.partition_point(|segment| segment.base_offset <= search_from);
         let candidates = list[first.saturating_sub(1)..].iter().filter(|segment| {
-            let may_match = |end: SegmentEnd| end.max_timestamp >= self.time;
-            segment.base_offset < self.upto && segment.end.is_none_or(may_match)
+            let may_match = |end: SegmentSummary| end.max_timestamp >= self.timestamp_min;
+            segment.base_offset < self.end && segment.summary.is_none_or(may_match)
         });
         (
             candidates.map(|segment| segment.base_offset).collect(),
@@ -50,25 +50,31 @@ impl Sought {
     }
 
     /// Returns the first record of a batch that matches the query.
-    fn in_batch/*>find_in_batch*/(&self, batch: &[u8], base_offset: Offset) -> Result<Option<Found>, Error> {
-        let is_match = |(offset, time): Found| time >= self.time && offset < self.upto;
-        first_left(self.group, batch, base_offset, self.from, is_match)
+    fn find_in_batch(
+        &self,
+        batch: &[u8],
+        base_offset: Offset,
+    ) -> Result<Option<OffsetAndTimestamp>, Error> {
+        let is_match =
+            |(offset, time): OffsetAndTimestamp| time >= self.timestamp_min && offset < self.end;
+        find_record(self.group, batch, base_offset, self.from, is_match)
     }
 }
 
 /// Returns the first record of `batch` at or after `start` that satisfies `is_match`. The log start
 /// may lie inside a batch.
-fn first_left/*>find_record*/(
+fn find_record(
     group: GroupId,
     batch: &[u8],
-    base_offset: Offset, start: Offset,
-    mut is_match: impl FnMut(Found) -> bool,
-) -> Result<Option<Found>, Error> {
+    base_offset: Offset,
+    start: Offset,
+    mut is_match: impl FnMut(OffsetAndTimestamp) -> bool,
+) -> Result<Option<OffsetAndTimestamp>, Error> {
     let corrupt = |_| {
         let range = base_offset..Offset(base_offset.0 + 1);
         Error::corrupt("decode records of batch", group, range)
     };
-    let batch = records(batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
+    let batch = read_records(batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
     for record in &batch {
         let record = record.map_err(corrupt)?;
         let candidate = (record.offset, record.timestamp);
@@ -80,13 +86,14 @@ fn first_left/*>find_record*/(
 }
 
 /// Returns the largest timestamp among the records of `batch` at or after `start`.
-fn largest_left/*>max_timestamp_in_batch*/(
+fn max_timestamp_in_batch(
     group: GroupId,
     batch: &[u8],
-    base_offset: Offset, start: Offset,
+    base_offset: Offset,
+    start: Offset,
 ) -> Result<TimestampMs, Error> {
     let mut largest = TimestampMs::NONE;
-    first_left(group, batch, base_offset, start, |(_, time)| {
+    find_record(group, batch, base_offset, start, |(_, time)| {
         largest = largest.max(time);
         false
     })?;
@@ -109,22 +116,26 @@ impl<'a> TimeLookup<'a> {
         &self,
         time: TimestampMs,
         offsets: Range<Offset>,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<OffsetAndTimestamp>, Error> {
         let group = self.group;
         loop {
-            let from = self.log.with(|core| core.group(group).map(|state| state.start.offset))?;
-            let query = Sought {
+            let from = self
+                .log
+                .with(|core| core.group(group).map(|state| state.start.offset))?;
+            let query = TimestampQuery {
                 group,
-                time,
+                timestamp_min: time,
                 from: from.max(offsets.start),
-                upto: offsets.end,
+                end: offsets.end,
             };
             let reader = self.reader();
-            let search = reader.settled_read(async || self.seek(&query).await);
+            let search = reader.retry_if_replaced(async || self.search(&query).await);
             let result = search.await;
             // If the log start has moved, the error may come from a deleted segment, so search
             // again.
-            let start = self.log.with(|core| core.group(group).map(|state| state.start.offset))?;
+            let start = self
+                .log
+                .with(|core| core.group(group).map(|state| state.start.offset))?;
             if result.is_ok() || start == from {
                 return result;
             }
@@ -135,11 +146,11 @@ impl<'a> TimeLookup<'a> {
     pub(crate) async fn first_with_max_timestamp(
         &self,
         offsets: Range<Offset>,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<OffsetAndTimestamp>, Error> {
         // Compaction may remove the record between the two steps, so both are repeated together.
         let reader = self.reader();
-        let search = reader.settled_read(async || {
-            let largest = self.largest(&offsets).await?;
+        let search = reader.retry_if_replaced(async || {
+            let largest = self.max_timestamp_in(&offsets).await?;
             if largest == TimestampMs::NONE {
                 return Ok(None);
             }
@@ -149,15 +160,15 @@ impl<'a> TimeLookup<'a> {
     }
 
     /// Returns the first match of `query`, searching the segments and then the entries in memory.
-    async fn seek/*>search*/(&self, query: &Sought) -> Result<Option<Found>, Error> {
+    async fn search(&self, query: &TimestampQuery) -> Result<Option<OffsetAndTimestamp>, Error> {
         let mut search_from = query.from;
         loop {
             let (base_offsets, settled_end) = self.log.with(|core| {
                 let state = core.group(query.group)?;
-                Ok(query.bases(state, search_from))
+                Ok(query.candidate_segments(state, search_from))
             })?;
             for base_offset in base_offsets {
-                let result = self.seek_segment(query, base_offset).await;
+                let result = self.search_segment(query, base_offset).await;
                 // Ignore the result or error of a segment that was deleted meanwhile.
                 if !self.log.has_segment(query.group, base_offset) {
                     continue;
@@ -167,7 +178,7 @@ impl<'a> TimeLookup<'a> {
                 }
             }
             // More entries may have been settled and evicted from memory meanwhile.
-            match self.seek_tail(query, settled_end)? {
+            match self.search_tail(query, settled_end)? {
                 Some(record) => return Ok(record),
                 None => search_from = settled_end,
             }
@@ -175,21 +186,25 @@ impl<'a> TimeLookup<'a> {
     }
 
     /// Returns the first match of `query` in the segment that begins at `base_offset`.
-    async fn seek_segment/*>search_segment*/(&self, query: &Sought, base_offset: Offset) -> Result<Option<Found>, Error> {
-        let segment = self.reader().segment(base_offset).await?;
-        let Some(mark) = segment.map.mark_for_time(query.time) else {
+    async fn search_segment(
+        &self,
+        query: &TimestampQuery,
+        base_offset: Offset,
+    ) -> Result<Option<OffsetAndTimestamp>, Error> {
+        let segment = self.reader().open_segment(base_offset).await?;
+        let Some(mark) = segment.map.mark_for_time(query.timestamp_min) else {
             return Ok(None);
         };
         let mut cursor = SegmentCursor::new(&segment, mark.position);
-        while let Some(unit) = cursor.next_unit(STEP_BYTES).await? {
-            if unit.base_offset >= query.upto {
+        while let Some(unit) = cursor.next_unit(SEARCH_READ_BYTES).await? {
+            if unit.base_offset >= query.end {
                 return Ok(None);
             }
-            if unit.max_timestamp < query.time || unit.next_offset <= query.from {
+            if unit.max_timestamp < query.timestamp_min || unit.next_offset <= query.from {
                 continue;
             }
             let batch = cursor.unit_data();
-            if let Some(record) = query.in_batch(&batch, unit.base_offset)? {
+            if let Some(record) = query.find_in_batch(&batch, unit.base_offset)? {
                 return Ok(Some(record));
             }
         }
@@ -198,11 +213,18 @@ impl<'a> TimeLookup<'a> {
 
     /// Searches the entries in memory from `search_from` on. Returns `Some(None)` if none matches,
     /// and `None` if memory doesn't reach back to that offset.
-    fn seek_tail/*>search_tail*/(&self, query: &Sought, search_from: Offset) -> Result<Option<Option<Found>>, Error> {
-        let framing = Framing::of(query.group);
+    fn search_tail(
+        &self,
+        query: &TimestampQuery,
+        search_from: Offset,
+    ) -> Result<Option<Option<OffsetAndTimestamp>>, Error> {
+        let framing = SegmentFraming::for_group(query.group);
         let batches: Option<Vec<(Offset, Bytes)>> = self.log.with(|core| {
             let state = core.group(query.group)?;
-            let tail_start = state.tail.front().map(|tail_entry| tail_entry.entry.base_offset);
+            let tail_start = state
+                .tail
+                .front()
+                .map(|tail_entry| tail_entry.entry.base_offset);
             if tail_start.unwrap_or(state.settled.next_offset) > search_from {
                 return Ok(None);
             }
@@ -213,17 +235,21 @@ impl<'a> TimeLookup<'a> {
                 .tail
                 .range(first_slot..)
                 .map(|tail_entry| &tail_entry.entry)
-                .filter(|entry| entry.base_offset < query.upto && entry.next_offset > query.from)
-                .filter(|entry| !is_bare(entry) && max_timestamp(framing, entry) >= query.time);
+                .filter(|entry| entry.base_offset < query.end && entry.next_offset > query.from)
+                .filter(|entry| {
+                    !is_bare(entry) && max_timestamp(framing, entry) >= query.timestamp_min
+                });
             Ok(Some(
-                candidates.map(|entry| (entry.base_offset, entry.data.clone())).collect(),
+                candidates
+                    .map(|entry| (entry.base_offset, entry.data.clone()))
+                    .collect(),
             ))
         })?;
         let Some(batches) = batches else {
             return Ok(None);
         };
         for (base_offset, batch) in batches {
-            if let Some(record) = query.in_batch(&batch, base_offset)? {
+            if let Some(record) = query.find_in_batch(&batch, base_offset)? {
                 return Ok(Some(Some(record)));
             }
         }
@@ -231,18 +257,18 @@ impl<'a> TimeLookup<'a> {
     }
 
     /// Returns the largest timestamp of the records at `offsets`, or `TimestampMs::NONE`.
-    async fn largest/*>max_timestamp_in*/(&self, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
+    async fn max_timestamp_in(&self, offsets: &Range<Offset>) -> Result<TimestampMs, Error> {
         let group = self.group;
         let end_offset = offsets.end;
-        self.reader().load_ends().await?;
+        self.reader().load_segment_ends().await?;
         let (mut largest, partial_segments, start, partial_batch) = self.log.with(|core| {
             let state = core.group(group)?;
-            let framing = Framing::of(group);
+            let framing = SegmentFraming::for_group(group);
             let start = state.start.offset.max(offsets.start);
             let mut largest = TimestampMs::NONE;
             let mut partial_segments = Vec::new();
             for segment in state.segments.list() {
-                let Some(end) = segment.end else { continue };
+                let Some(end) = segment.summary else { continue };
                 let is_outside = end.last.next_offset <= start || segment.base_offset >= end_offset;
                 if is_outside {
                     continue;
@@ -254,8 +280,8 @@ impl<'a> TimeLookup<'a> {
                     partial_segments.push(segment.base_offset);
                 }
             }
-            let first_unsettled = state.place(state.settled.index.next());
-            let mut partial_batch: Option<Entry> = None;
+            let first_unsettled = state.tail_index(state.settled.index.next());
+            let mut partial_batch: Option<LogEntry> = None;
             for tail_entry in state.tail.range(first_unsettled..) {
                 let entry = &tail_entry.entry;
                 if entry.next_offset <= start || entry.next_offset > end_offset {
@@ -269,14 +295,16 @@ impl<'a> TimeLookup<'a> {
             }
             Ok((largest, partial_segments, start, partial_batch))
         })?;
-        if let Some(Entry {
+        if let Some(LogEntry {
             data, base_offset, ..
         }) = partial_batch
         {
-            largest = largest.max(largest_left(group, &data, base_offset, start)?);
+            largest = largest.max(max_timestamp_in_batch(group, &data, base_offset, start)?);
         }
         for base_offset in partial_segments {
-            let result = self.largest_in(base_offset, start, end_offset).await;
+            let result = self
+                .max_timestamp_in_segment(base_offset, start, end_offset)
+                .await;
             if self.log.has_segment(group, base_offset) {
                 largest = largest.max(result?);
             }
@@ -286,17 +314,17 @@ impl<'a> TimeLookup<'a> {
 
     /// Scans a segment that lies only partly in `from..end`, and returns the largest timestamp in
     /// that range.
-    async fn largest_in/*>max_timestamp_in_segment*/(
+    async fn max_timestamp_in_segment(
         &self,
         base_offset: Offset,
         from: Offset,
         end: Offset,
     ) -> Result<TimestampMs, Error> {
-        let segment = self.reader().segment(base_offset).await?;
+        let segment = self.reader().open_segment(base_offset).await?;
         let mark = segment.map.mark_for_offset(from);
         let mut cursor = SegmentCursor::new(&segment, mark.map_or(0, |mark| mark.position));
         let mut largest = TimestampMs::NONE;
-        while let Some(unit) = cursor.next_unit(STEP_BYTES).await? {
+        while let Some(unit) = cursor.next_unit(SEARCH_READ_BYTES).await? {
             if unit.next_offset > end {
                 break;
             }
@@ -306,7 +334,7 @@ impl<'a> TimeLookup<'a> {
             let time = if unit.base_offset >= from {
                 unit.max_timestamp
             } else {
-                largest_left(self.group, &cursor.unit_data(), unit.base_offset, from)?
+                max_timestamp_in_batch(self.group, &cursor.unit_data(), unit.base_offset, from)?
             };
             largest = largest.max(time);
         }

@@ -3,34 +3,34 @@
 //! The journal's references identify the lost bytes exactly. So a log without other corruption can
 //! be repaired: see `repair/placed.rs`.
 
-use corelog_base::Entry;
+use corelog_base::LogEntry;
 
-use super::replay::join_ranges;
+use super::replay::merge_corrupt_ranges;
 use super::scan::ScannedGroup;
-use crate::codec::{count, index};
-use crate::journal::reference::{Place, Stored};
+use crate::codec::{to_u64, to_usize};
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::{CorruptRange, RestoredGroup};
 
 /// Moves the bulk batches whose data is lost from a group's entries to its corrupt ranges. Those
 /// that can be repaired are also recorded in `scanned`.
-pub(super) fn take_corrupt_batches/*>extract_corrupt_batches*/(group: &mut RestoredGroup, scanned: &mut ScannedGroup) {
-    let is_lost = |location: &Place| location.stored == Stored::Lost;
+pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut ScannedGroup) {
+    let is_lost = |location: &PlacedLocation| location.condition == PlacedCondition::Lost;
     if !scanned
-        .places
+        .entry_locations
         .iter()
         .filter_map(|(_, p)| p.as_ref())
         .any(is_lost)
     {
-        forget_sealed_places(scanned);
+        clear_locations_in_sealed_segments(scanned);
         return;
     }
-    let is_repairable = group.corruption.is_empty() && follows_map(group, scanned);
+    let is_repairable = group.corruption.is_empty() && are_contiguous_after_map(group, scanned);
     let mut corruption = std::mem::take(&mut group.corruption);
     let entries = std::mem::take(&mut group.entries).into_iter();
-    for (entry, (sequence, location)) in entries.zip(std::mem::take(&mut scanned.places)) {
+    for (entry, (sequence, location)) in entries.zip(std::mem::take(&mut scanned.entry_locations)) {
         let Some(location) = location.filter(is_lost) else {
             group.entries.push(entry);
-            scanned.places.push((sequence, location));
+            scanned.entry_locations.push((sequence, location));
             continue;
         };
         match corruption.last_mut() {
@@ -46,48 +46,54 @@ pub(super) fn take_corrupt_batches/*>extract_corrupt_batches*/(group: &mut Resto
         }
         if is_repairable {
             // Zeros stand for the lost bytes. The reference holds the end of the batch.
-            let mut data = vec![0; index(location.written - location.position)];
+            let mut data = vec![0; to_usize(location.written_end - location.position)];
             data.extend_from_slice(&entry.data);
             let data = data.into();
-            scanned.corrupt_batches
-                .push((Entry { data, ..entry }, sequence, location));
+            scanned
+                .corrupt_batches
+                .push((LogEntry { data, ..entry }, sequence, location));
         }
     }
-    group.corruption = join_ranges(corruption);
+    group.corruption = merge_corrupt_ranges(corruption);
     // Entries are lost, and these files may hold records that are needed. So keep the files.
     scanned.orphans.clear();
-    scanned.replaced.clear();
+    scanned.obsolete_files.clear();
 }
 
 /// Clears the segment location of each unsettled entry that points into a sealed segment.
 ///
 /// A segment whose file was lost is sealed before the entries that were placed in it. Entries whose
 /// data is in the journal then go to the next segment.
-fn forget_sealed_places/*>clear_locations_in_sealed_segments*/(scanned: &mut ScannedGroup) {
-    let Some(map) = scanned.newest.as_deref() else {
+fn clear_locations_in_sealed_segments(scanned: &mut ScannedGroup) {
+    let Some(map) = scanned.newest_map.as_deref() else {
         return;
     };
-    for (_, location) in &mut scanned.places {
+    for (_, location) in &mut scanned.entry_locations {
         location.take_if(|placed| {
-            placed.base_offset < map.base_offset || placed.base_offset == map.base_offset && map.sealed
+            placed.base_offset < map.base_offset
+                || placed.base_offset == map.base_offset && map.sealed
         });
     }
 }
 
 /// Returns whether all bulk entries lie back to back after the settled bytes of the active segment.
-fn follows_map/*>are_contiguous_after_map*/(group: &RestoredGroup, scanned: &ScannedGroup) -> bool {
-    let Some(map) = scanned.newest.as_deref().filter(|map| !map.sealed) else {
+fn are_contiguous_after_map(group: &RestoredGroup, scanned: &ScannedGroup) -> bool {
+    let Some(map) = scanned.newest_map.as_deref().filter(|map| !map.sealed) else {
         return false;
     };
-    let mut end = Some(map.whole);
-    for (entry, (_, location)) in group.entries.iter().zip(&scanned.places) {
+    let mut end = Some(map.settled_bytes);
+    for (entry, (_, location)) in group.entries.iter().zip(&scanned.entry_locations) {
         end = match location {
             None => None,
-            Some(placed) if (placed.base_offset, Some(placed.position)) != (map.base_offset, end) => {
+            Some(placed)
+                if (placed.base_offset, Some(placed.position)) != (map.base_offset, end) =>
+            {
                 return false;
             }
-            Some(placed) if placed.stored == Stored::Lost => Some(placed.written + count(entry.data.len())),
-            Some(placed) => Some(placed.position + count(entry.data.len())),
+            Some(placed) if placed.condition == PlacedCondition::Lost => {
+                Some(placed.written_end + to_u64(entry.data.len()))
+            }
+            Some(placed) => Some(placed.position + to_u64(entry.data.len())),
         };
     }
     true

@@ -6,40 +6,40 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use corelog_rt::Runtime;
 
-use super::journal_scan::{FoundJournal, WINDOW_BYTES};
-use super::replay::{Content, Data, JournalEntry};
+use super::journal_scan::{JournalContents, WINDOW_BYTES};
+use super::replay::{FrameContent, JournalEntry, JournalEntryData};
 use crate::Error;
-use crate::codec::{count, index};
-use crate::journal::frame::Row;
-use crate::journal::last_directory::rows_before;
-use crate::journal::reader::{STEP_BYTES, Window};
-use crate::journal::remains::{Remains, find_remains};
+use crate::codec::{to_u64, to_usize};
+use crate::journal::fragments::{FrameFragments, find_fragments};
+use crate::journal::frame::DirectoryRow;
+use crate::journal::last_directory::previous_frame_rows;
+use crate::journal::reader::{JournalFileReader, SCAN_STEP_BYTES};
 
 /// The parts of one corrupt frame that were recovered so far.
 #[derive(Default)]
-struct Known/*>PartialFrame*/ {
+struct PartialFrame {
     /// The entries that pass their checksums.
     entries: Vec<JournalEntry>,
     /// The number of gaps that hold entries of the frame. The disk may have written them twice.
-    places/*>gap_count*/: u32,
+    gap_count: u32,
     /// Whether the frame's own count of its entries was found, and all of those entries.
     is_complete: bool,
     /// The rows of the frame's directory, if a copy of it was found.
-    rows: Option<Vec<Row>>,
+    rows: Option<Vec<DirectoryRow>>,
 }
 
-impl Known {
+impl PartialFrame {
     /// Adds the parts of the frame that one gap holds.
-    fn add/*>add_fragments*/(&mut self, fragments: &Remains<'_>) {
+    fn add_fragments(&mut self, fragments: &FrameFragments<'_>) {
         let has_entries = !fragments.entries.is_empty();
-        if has_entries || self.places == 0 {
-            self.is_complete = fragments.is_complete();
+        if has_entries || self.gap_count == 0 {
+            self.is_complete = fragments.has_all_entries();
         }
-        self.places += u32::from(has_entries);
+        self.gap_count += u32::from(has_entries);
         self.entries
             .extend(fragments.entries.iter().map(|e| JournalEntry {
-                head: e.head,
-                data: Data::Own(Bytes::copy_from_slice(e.data)),
+                head: e.header,
+                data: JournalEntryData::Inline(Bytes::copy_from_slice(e.data)),
             }));
         if self.rows.is_none() {
             self.rows.clone_from(&fragments.rows);
@@ -47,15 +47,15 @@ impl Known {
     }
 
     /// Returns the frame's content, which is complete if all entries were found in one gap.
-    fn content/*>into_content*/(self) -> Content {
+    fn into_content(self) -> FrameContent {
         let rows = self.rows.iter().flatten();
-        let expected_entries: u64 = rows.map(|row| u64::from(row.entries)).sum();
-        let has_all_entries = self.rows.is_some() && expected_entries == count(self.entries.len());
+        let expected_entries: u64 = rows.map(|row| u64::from(row.entry_count)).sum();
+        let has_all_entries = self.rows.is_some() && expected_entries == to_u64(self.entries.len());
         // If all entries are present, only the frame's header or directory is corrupt.
-        if self.places <= 1 && (self.is_complete || has_all_entries) {
-            Content::Good(self.entries)
+        if self.gap_count <= 1 && (self.is_complete || has_all_entries) {
+            FrameContent::Complete(self.entries)
         } else {
-            Content::Partial {
+            FrameContent::Partial {
                 entries: self.entries,
                 rows: self.rows,
             }
@@ -68,7 +68,10 @@ impl Known {
 ///
 /// # Errors
 /// `Io` if a journal file cannot be read.
-pub(crate) async fn find_corrupt/*>recover_corrupt_frames*/(rt: &Runtime, journal: &mut FoundJournal) -> Result<(), Error> {
+pub(crate) async fn recover_corrupt_frames(
+    rt: &Runtime,
+    journal: &mut JournalContents,
+) -> Result<(), Error> {
     let corrupt = &journal.verdict.corrupt;
     if corrupt.is_empty() {
         return Ok(());
@@ -78,11 +81,13 @@ pub(crate) async fn find_corrupt/*>recover_corrupt_frames*/(rt: &Runtime, journa
     // earlier generation wrote under it is ignored.
     let generations = frames.map(|(_, header)| (header.generation_first, header.generation));
     let generations: BTreeMap<u64, u64> = generations.collect();
-    let mut partial_frames: BTreeMap<u64, Known> = BTreeMap::new();
+    let mut partial_frames: BTreeMap<u64, PartialFrame> = BTreeMap::new();
     for file in &journal.files {
-        let mut window = Window::open(rt, &file.path, WINDOW_BYTES).await?.around();
+        let mut window = JournalFileReader::open(rt, &file.path, WINDOW_BYTES)
+            .await?
+            .tolerate_bad_blocks();
         for gap in &file.gaps {
-            let bytes = window.get(gap.start, gap.end - gap.start).await?;
+            let bytes = window.read_range(gap.start, gap.end - gap.start).await?;
             if bytes.iter().all(|b| *b == 0) {
                 continue;
             }
@@ -90,9 +95,13 @@ pub(crate) async fn find_corrupt/*>recover_corrupt_frames*/(rt: &Runtime, journa
                 let Some((_, generation)) = generations.range(..=sequence).next_back() else {
                     continue;
                 };
-                let fragments = find_remains(bytes, *generation, *sequence, index(STEP_BYTES));
+                let fragments =
+                    find_fragments(bytes, *generation, *sequence, to_usize(SCAN_STEP_BYTES));
                 if !fragments.is_empty() {
-                    partial_frames.entry(*sequence).or_default().add(&fragments);
+                    partial_frames
+                        .entry(*sequence)
+                        .or_default()
+                        .add_fragments(&fragments);
                 }
             }
         }
@@ -102,13 +111,17 @@ pub(crate) async fn find_corrupt/*>recover_corrupt_frames*/(rt: &Runtime, journa
             if corrupt.binary_search(&previous).is_err() {
                 continue;
             }
-            let frame = window.get(*position, u64::from(header.bytes)).await?;
-            if let Some(rows) = rows_before(frame, header) {
+            let frame = window
+                .read_range(*position, u64::from(header.bytes))
+                .await?;
+            if let Some(rows) = previous_frame_rows(frame, header) {
                 partial_frames.entry(previous).or_default().rows = Some(rows);
             }
         }
     }
-    let contents = partial_frames.into_iter().map(|(sequence, frame)| (sequence, frame.content()));
+    let contents = partial_frames
+        .into_iter()
+        .map(|(sequence, frame)| (sequence, frame.into_content()));
     journal.contents.extend(contents);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The directory `incomplete`, which marks a journal that was opened after an incomplete scan.
 //!
-//! Such a scan may have missed whole groups: see [`crate::Scan::is_incomplete`]. Only the metadata
-//! lists these groups, and a start may wait long for the metadata.
+//! Such a scan may have missed whole groups: see [`crate::RecoveryScan::is_incomplete`]. Only the
+//! metadata lists these groups, and a start may wait long for the metadata.
 //!
 //! Meanwhile the evidence of the loss may disappear: a corrupt frame is released, or a change in
 //! the number of cores replaces all journals. After a crash, the next start would treat a missing
@@ -13,18 +13,18 @@ use std::path::Path;
 use corelog_rt::Runtime;
 
 use crate::Error;
-use crate::disk::folders::make_folder;
+use crate::disk::dirs::create_dir_durably;
 use crate::space_monitor::wait_for_space;
 
 /// The name of the empty directory that marks a journal as opened after an incomplete scan.
-pub(crate) const MARK/*>INCOMPLETE_MARK*/: &str = "incomplete";
+pub(crate) const INCOMPLETE_MARK: &str = "incomplete";
 /// The disk space that the mark needs: one block for its directory.
 const MARK_BYTES: u64 = 4096;
 
 /// Durably marks a journal as opened after an incomplete scan. Waits for space while the disk is
 /// full.
-pub(super) async fn mark/*>mark_incomplete*/(rt: &Runtime, journal_dir: &Path) -> Result<(), Error> {
-    while let Err(error) = make_folder(rt, &journal_dir.join(MARK)).await {
+pub(super) async fn mark_incomplete(rt: &Runtime, journal_dir: &Path) -> Result<(), Error> {
+    while let Err(error) = create_dir_durably(rt, &journal_dir.join(INCOMPLETE_MARK)).await {
         wait_for_space(rt, journal_dir, MARK_BYTES, error).await?;
     }
     Ok(())

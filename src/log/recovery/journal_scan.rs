@@ -8,16 +8,16 @@ use bytes::Bytes;
 use corelog_base::CollectTree;
 use corelog_rt::{DirEntry, Runtime};
 
-use super::corrupt_frames::find_corrupt;
+use super::corrupt_frames::recover_corrupt_frames;
 use super::incomplete;
-use super::references::resolve;
-use super::replay::{Content, Data, JournalEntry};
-use super::verdict::{Verdict, judge};
+use super::references::resolve_references;
+use super::replay::{FrameContent, JournalEntry, JournalEntryData};
+use super::verdict::{JournalVerdict, classify_frames};
 use crate::codec::round_down;
-use crate::disk::folders::list;
-use crate::disk::layout::journal_folder;
-use crate::journal::frame::{EntryHead, FLAG_CLOSING, FrameHeader, parse_header};
-use crate::journal::reader::{STEP_BYTES, Window};
+use crate::disk::dirs::list_dir;
+use crate::disk::layout::journal_dir_path;
+use crate::journal::frame::{FLAG_CLOSING, FrameHeader, JournalEntryHeader, parse_header};
+use crate::journal::reader::{JournalFileReader, SCAN_STEP_BYTES};
 use crate::{Error, JournalId};
 
 /// The size of one read while a journal file is scanned.
@@ -25,14 +25,14 @@ pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
 /// The result of scanning one journal file.
 #[derive(Clone, Debug)]
-pub(crate) struct FoundFile/*>ScannedJournalFile*/ {
+pub(crate) struct ScannedJournalFile {
     /// The number in the file's name.
     pub number: u32,
     pub path: PathBuf,
     /// The file's length, rounded down to the step of the scan.
     pub bytes: u64,
     /// The position at which the file's last live frame ends.
-    pub end/*>live_end*/: u64,
+    pub live_end: u64,
     /// The lowest sequence among the file's live frames: the valid ones at or above the journal's
     /// `live_from`. 0 if it has none.
     pub first_sequence: u64,
@@ -43,21 +43,24 @@ pub(crate) struct FoundFile/*>ScannedJournalFile*/ {
     /// The position and the header of each valid frame.
     pub frames: Vec<(u64, FrameHeader)>,
     /// The positions of unreadable blocks.
-    pub lost/*>bad_blocks*/: Vec<u64>,
+    pub bad_blocks: Vec<u64>,
     /// The file's alignment.
-    pub block/*>block_bytes*/: u64,
+    pub block_bytes: u64,
 }
 
-impl FoundFile {
+impl ScannedJournalFile {
     /// Sets the sequence range and the end position of the file's live frames. They may be out of
     /// order, because a disk can misdirect a write.
-    fn look_at_live/*>locate_live_frames*/(&mut self, live_from: u64) {
-        let live = self.frames.iter().filter(|(_, header)| header.sequence >= live_from);
+    fn locate_live_frames(&mut self, live_from: u64) {
+        let live = self
+            .frames
+            .iter()
+            .filter(|(_, header)| header.sequence >= live_from);
         let sequences = live.clone().map(|(_, header)| header.sequence);
         self.first_sequence = sequences.clone().min().unwrap_or(0);
         self.last_sequence = sequences.max().unwrap_or(0);
         let ends = live.map(|(position, header)| position + u64::from(header.bytes));
-        self.end = ends.max().unwrap_or(0);
+        self.live_end = ends.max().unwrap_or(0);
     }
 
     /// Returns how many flushed frames may be hidden by unreadable blocks after the last valid
@@ -65,39 +68,43 @@ impl FoundFile {
     ///
     /// Each hidden frame has an unreadable block, and so has the frame that reported it as flushed.
     /// So a single unreadable block hides none: a torn write may have left it.
-    async fn hidden_frames/*>count_hidden_frames*/(&self, rt: &Runtime) -> Result<usize, Error> {
+    async fn count_hidden_frames(&self, rt: &Runtime) -> Result<usize, Error> {
         let is_last = |h: &FrameHeader| h.sequence == self.last_sequence;
         let mut frames = self.frames.iter();
         let is_closed = frames.any(|(_, h)| is_last(h) && h.flags & FLAG_CLOSING != 0);
-        if self.lost.len() < 2 || is_closed || self.end + STEP_BYTES > self.bytes {
+        if self.bad_blocks.len() < 2 || is_closed || self.live_end + SCAN_STEP_BYTES > self.bytes {
             return Ok(0);
         }
-        let mut window = Window::open(rt, &self.path, STEP_BYTES).await?.around();
-        let header = parse_header(window.get(self.end, STEP_BYTES).await?);
-        let from = round_down(self.end, self.block);
+        let mut window = JournalFileReader::open(rt, &self.path, SCAN_STEP_BYTES)
+            .await?
+            .tolerate_bad_blocks();
+        let header = parse_header(window.read_range(self.live_end, SCAN_STEP_BYTES).await?);
+        let from = round_down(self.live_end, self.block_bytes);
         let next_frame_end = match header.filter(|h| h.sequence == self.last_sequence + 1) {
-            Some(header) => self.end + u64::from(header.bytes),
+            Some(header) => self.live_end + u64::from(header.bytes),
             // Without its header, the frame may have had any length.
-            None if window.into_lost().contains(&from) => self.bytes,
-            None => self.end + self.block,
+            None if window.into_bad_blocks().contains(&from) => self.bytes,
+            None => self.live_end + self.block_bytes,
         };
-        let later_bad_blocks = || self.lost.iter().filter(|position| **position >= from);
-        Ok(if later_bad_blocks().any(|position| *position < next_frame_end) {
-            later_bad_blocks().count() - 1
-        } else {
-            0
-        })
+        let later_bad_blocks = || self.bad_blocks.iter().filter(|position| **position >= from);
+        Ok(
+            if later_bad_blocks().any(|position| *position < next_frame_end) {
+                later_bad_blocks().count() - 1
+            } else {
+                0
+            },
+        )
     }
 }
 
 /// The files and frames of one journal, as read from disk and before they are replayed.
-pub(crate) struct FoundJournal/*>JournalContents*/ {
+pub(crate) struct JournalContents {
     pub id: JournalId,
     /// The classification of the journal's sequences as live, corrupt or torn.
-    pub verdict: Verdict,
-    pub files: Vec<FoundFile>,
+    pub verdict: JournalVerdict,
+    pub files: Vec<ScannedJournalFile>,
     /// The contents of live and corrupt frames, by sequence.
-    pub contents: BTreeMap<u64, Content>,
+    pub contents: BTreeMap<u64, FrameContent>,
     /// Whether an earlier start may have missed groups, and has not yet recorded which: see
     /// `incomplete.rs`.
     pub has_incomplete_mark: bool,
@@ -111,63 +118,67 @@ pub(crate) async fn read_journal(
     rt: &Runtime,
     data_dir: &Path,
     id: JournalId,
-    needs_data: &dyn Fn(&EntryHead) -> bool,
+    needs_data: &dyn Fn(&JournalEntryHeader) -> bool,
     on_progress: &dyn Fn(u64),
-) -> Result<FoundJournal, Error> {
-    let dir = journal_folder(data_dir, id);
-    let dir_entries = list(rt, &dir).await?;
-    let mut journal = FoundJournal {
+) -> Result<JournalContents, Error> {
+    let dir = journal_dir_path(data_dir, id);
+    let dir_entries = list_dir(rt, &dir).await?;
+    let mut journal = JournalContents {
         id,
-        verdict: Verdict::default(),
+        verdict: JournalVerdict::default(),
         files: Vec::new(),
         contents: BTreeMap::new(),
         has_incomplete_mark: dir_entries
             .iter()
-            .any(|entry| entry.name == Path::new(incomplete::MARK)),
+            .any(|entry| entry.name == Path::new(incomplete::INCOMPLETE_MARK)),
     };
-    let mut valid_frames = Good::new();
-    for (number, path) in numbered_files(&dir, &dir_entries) {
-        let file = read_file(rt, id, number, &path, needs_data, &mut valid_frames).await?;
+    let mut valid_frames = ValidFrames::new();
+    for (number, path) in journal_file_paths(&dir, &dir_entries) {
+        let file = scan_journal_file(rt, id, number, &path, needs_data, &mut valid_frames).await?;
         on_progress(file.bytes);
         journal.files.push(file);
     }
-    drop_superseded(&mut journal.files, &mut valid_frames);
+    drop_superseded_frames(&mut journal.files, &mut valid_frames);
     let frames = journal.files.iter().flat_map(|file| &file.frames);
-    journal.verdict = judge(frames.map(|(_, header)| header));
+    journal.verdict = classify_frames(frames.map(|(_, header)| header));
     // A new journal has a file 0, so one without frames and without that file was lost. The same
     // holds if a start has recreated it, and was killed before its first frame.
-    if journal.verdict.highest == 0 && journal.files.iter().all(|file| file.number > 0) {
-        journal.verdict = Verdict::gone();
+    if journal.verdict.highest_sequence == 0 && journal.files.iter().all(|file| file.number > 0) {
+        journal.verdict = JournalVerdict::for_lost_journal();
     }
     for sequence in &journal.verdict.live {
         if let Some((_, entries)) = valid_frames.remove(sequence) {
-            journal.contents.insert(*sequence, Content::Good(entries));
+            journal
+                .contents
+                .insert(*sequence, FrameContent::Complete(entries));
         }
     }
     for file in &mut journal.files {
-        file.look_at_live(journal.verdict.live_from);
+        file.locate_live_frames(journal.verdict.live_from);
     }
-    let highest = journal.verdict.highest;
+    let highest = journal.verdict.highest_sequence;
     let last = journal.files.iter().find(|f| f.last_sequence == highest);
     if let Some(last) = last {
-        for _ in 0..last.hidden_frames(rt).await? {
-            journal.verdict.lose_next();
+        for _ in 0..last.count_hidden_frames(rt).await? {
+            journal.verdict.mark_next_corrupt();
         }
     }
-    find_corrupt(rt, &mut journal).await?;
-    resolve(rt, data_dir, &mut journal.contents, needs_data).await?;
+    recover_corrupt_frames(rt, &mut journal).await?;
+    resolve_references(rt, data_dir, &mut journal.contents, needs_data).await?;
     Ok(journal)
 }
 
 /// The valid frames of a journal by sequence, each with the first sequence of its generation and
 /// its entries.
-type Good/*>ValidFrames*/ = BTreeMap<u64, (u64, Vec<JournalEntry>)>;
+type ValidFrames = BTreeMap<u64, (u64, Vec<JournalEntry>)>;
 
 /// Drops frames whose sequences a later generation has used again. This happens if a start could
 /// not read a frame that is readable now.
-fn drop_superseded/*>drop_superseded_frames*/(files: &mut [FoundFile], valid_frames: &mut Good) {
+fn drop_superseded_frames(files: &mut [ScannedJournalFile], valid_frames: &mut ValidFrames) {
     let frames = files.iter().flat_map(|file| &file.frames);
-    let generation_starts: BTreeSet<u64> = frames.map(|(_, header)| header.generation_first).collect_tree();
+    let generation_starts: BTreeSet<u64> = frames
+        .map(|(_, header)| header.generation_first)
+        .collect_tree();
     let is_current = |sequence: u64, generation_first: u64| {
         let last = generation_starts.range(..=sequence).next_back();
         last.is_none_or(|last| *last <= generation_first)
@@ -180,7 +191,7 @@ fn drop_superseded/*>drop_superseded_frames*/(files: &mut [FoundFile], valid_fra
 }
 
 /// Returns the number and the path of each journal file in a directory.
-fn numbered_files/*>journal_file_paths*/(dir: &Path, dir_entries: &[DirEntry]) -> Vec<(u32, PathBuf)> {
+fn journal_file_paths(dir: &Path, dir_entries: &[DirEntry]) -> Vec<(u32, PathBuf)> {
     let numbered = dir_entries.iter().filter_map(|entry| {
         let name = entry.name.to_str()?.strip_suffix(".journal")?;
         Some((name.parse().ok()?, dir.join(&entry.name)))
@@ -189,37 +200,39 @@ fn numbered_files/*>journal_file_paths*/(dir: &Path, dir_entries: &[DirEntry]) -
 }
 
 /// Scans one journal file for frames and gaps, and adds its entries to `valid_frames`.
-async fn read_file/*>scan_journal_file*/(
+async fn scan_journal_file(
     rt: &Runtime,
     id: JournalId,
     number: u32,
     path: &Path,
-    needs_data: &dyn Fn(&EntryHead) -> bool,
-    valid_frames: &mut Good,
-) -> Result<FoundFile, Error> {
-    let mut window = Window::open(rt, path, WINDOW_BYTES).await?.around();
-    let step = STEP_BYTES;
+    needs_data: &dyn Fn(&JournalEntryHeader) -> bool,
+    valid_frames: &mut ValidFrames,
+) -> Result<ScannedJournalFile, Error> {
+    let mut window = JournalFileReader::open(rt, path, WINDOW_BYTES)
+        .await?
+        .tolerate_bad_blocks();
+    let step = SCAN_STEP_BYTES;
     let bytes = round_down(window.file_bytes(), step);
-    let mut scanned = FoundFile {
+    let mut scanned = ScannedJournalFile {
         number,
         path: path.to_path_buf(),
         bytes,
-        end: 0,
+        live_end: 0,
         first_sequence: 0,
         last_sequence: 0,
         gaps: Vec::new(),
         frames: Vec::new(),
-        lost: Vec::new(),
-        block: u64::from(window.alignment()),
+        bad_blocks: Vec::new(),
+        block_bytes: u64::from(window.alignment()),
     };
     let mut position = 0;
     while position < bytes {
-        if let Some((header, entries)) = window.frame(position, id).await? {
+        if let Some((header, entries)) = window.read_frame(position, id).await? {
             // Keep the header of an entry whose data is not needed. It still truncates the entries
             // that it replaced.
             let copied = entries.iter().map(|e| JournalEntry {
-                head: e.head,
-                data: Data::Own(if needs_data(&e.head) {
+                head: e.header,
+                data: JournalEntryData::Inline(if needs_data(&e.header) {
                     Bytes::copy_from_slice(e.data)
                 } else {
                     Bytes::new()
@@ -244,7 +257,7 @@ async fn read_file/*>scan_journal_file*/(
         }
         position += step;
     }
-    scanned.lost = window.into_lost();
+    scanned.bad_blocks = window.into_bad_blocks();
     Ok(scanned)
 }
 

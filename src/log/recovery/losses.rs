@@ -3,12 +3,12 @@
 
 use corelog_base::{LogIndex, Offset};
 
-use super::replay::Finished;
+use super::replay::ReplayedGroup;
 use crate::journal::group_record::GroupRecord;
-use crate::{CorruptRange, Position, RestoredGroup};
+use crate::{CorruptRange, LogPosition, RestoredGroup};
 
 /// Returns a corrupt range that begins after `last` and has no known end.
-pub(crate) fn all_after/*>corrupt_range_after*/(last: Position) -> CorruptRange {
+pub(crate) fn corrupt_range_after(last: LogPosition) -> CorruptRange {
     CorruptRange {
         first: last.index.next(),
         last: LogIndex(u64::MAX),
@@ -21,19 +21,22 @@ pub(crate) fn all_after/*>corrupt_range_after*/(last: Position) -> CorruptRange 
 /// at which they end.
 ///
 /// `settled` is the end of the maps. The loss ends where the journal still has the entries.
-pub(crate) fn lost_settled/*>find_lost_settled*/(
+pub(crate) fn find_lost_settled(
     record: &GroupRecord,
-    settled: Position,
-    replayed: &Finished,
-) -> Option<(CorruptRange, Position)> {
+    settled: LogPosition,
+    replayed: &ReplayedGroup,
+) -> Option<(CorruptRange, LogPosition)> {
     let mut end = record.settled;
     // The data of bulk entries is in the segment whose map is lost.
-    let has_bulk_entries = replayed.entries.iter().any(|(_, _, location)| location.is_some());
+    let has_bulk_entries = replayed
+        .entries
+        .iter()
+        .any(|(_, _, location)| location.is_some());
     for (_, entry, location) in replayed.entries.iter().rev() {
         let is_first = entry.index == settled.index.next();
         if entry.index == end.index && location.is_none() && !(is_first && has_bulk_entries) {
             // The term of the entry before it is not known, and is no higher.
-            end = Position {
+            end = LogPosition {
                 index: LogIndex(entry.index.0 - 1),
                 term: entry.term,
                 next_offset: entry.base_offset,
@@ -51,11 +54,13 @@ pub(crate) fn lost_settled/*>find_lost_settled*/(
 
 /// Returns a corrupt range after the log's end if the commit index lies beyond that end, unless
 /// `corruption` already reaches the commit index.
-pub(crate) fn lost_commit/*>find_lost_committed*/(
+pub(crate) fn find_lost_committed(
     group: &RestoredGroup,
     corruption: &[CorruptRange],
 ) -> Option<CorruptRange> {
     let last = group.last();
-    let is_covered = corruption.iter().any(|range| range.last >= group.hard_state.commit);
-    (group.hard_state.commit > last.index && !is_covered).then(|| all_after(last))
+    let is_covered = corruption
+        .iter()
+        .any(|range| range.last >= group.hard_state.commit);
+    (group.hard_state.commit > last.index && !is_covered).then(|| corrupt_range_after(last))
 }

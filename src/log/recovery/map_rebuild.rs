@@ -17,16 +17,16 @@ use corelog_base::{ColdSort, LogIndex, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode, Runtime};
 
 use super::scan::ScannedGroup;
-use crate::codec::{count, index, round_up};
-use crate::disk::bad_blocks::read_around;
-use crate::disk::folders::list;
+use crate::codec::{round_up, to_u64, to_usize};
+use crate::disk::bad_blocks::read_zeroing_bad_blocks;
+use crate::disk::dirs::list_dir;
 use crate::disk::layout::{OFFSET_DIGITS, map_path, segment_path};
-use crate::error::is_lost;
-use crate::segment::framing::{Framing, sound_batch};
+use crate::error::is_data_loss;
+use crate::segment::framing::{SegmentFraming, parse_valid_batch};
 use crate::segment::map::SegmentMap;
-use crate::segment::map_file::{find_map, replace_map};
+use crate::segment::map_file::{read_map_unless_lost, replace_map};
 use crate::segment::meta::SegmentMeta;
-use crate::{Position, RestoredGroup, TermStart};
+use crate::{LogPosition, RestoredGroup, TermStart};
 
 /// The size of one read from a segment.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -35,26 +35,29 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Rebuilds the missing maps of a group's compacted segments, and adds these segments to `scanned`.
 /// Skips segments below `log_start`, which will be deleted. Failures are only logged.
-pub(crate) async fn remap/*>rebuild_compacted_maps*/(
+pub(crate) async fn rebuild_compacted_maps(
     rt: &Runtime,
     dir: &Path,
     log_start: Offset,
     block_bytes: u32,
     scanned: &mut ScannedGroup,
 ) {
-    let mut unmapped = std::mem::take(&mut scanned.lost.unmapped);
+    let mut unmapped = std::mem::take(&mut scanned.losses.unmapped);
     if unmapped.is_empty() {
         return;
     }
-    let Ok(entries) = list(rt, dir).await else {
+    let Ok(entries) = list_dir(rt, dir).await else {
         return;
     };
-    let replaced = scanned.replaced.iter().filter_map(|path| path.file_name());
+    let replaced = scanned
+        .obsolete_files
+        .iter()
+        .filter_map(|path| path.file_name());
     let replaced: BTreeSet<&OsStr> = replaced.collect();
     let files = entries
         .iter()
         .filter(|e| !replaced.contains(&e.name.as_os_str()));
-    let bases: BTreeSet<Offset> = files.filter_map(segment_base).collect();
+    let bases: BTreeSet<Offset> = files.filter_map(segment_base_offset).collect();
     // Go from the last segment to the first. Each ends where the next begins, and needs the index
     // and the term from the next segment's map.
     unmapped.cold_sort_by_key(|(base, generation)| (Reverse(*base), *generation));
@@ -74,14 +77,14 @@ pub(crate) async fn remap/*>rebuild_compacted_maps*/(
             );
             continue;
         }
-        let rebuilt = match find_map(rt, dir, next).await {
-            Ok(Some(next)) => write_map(rt, dir, base, generation, &next, block_bytes).await,
+        let rebuilt = match read_map_unless_lost(rt, dir, next).await {
+            Ok(Some(next)) => rebuild_map(rt, dir, base, generation, &next, block_bytes).await,
             _ => Ok(None),
         };
         match rebuilt {
             Ok(Some(map)) => {
                 tracing::warn!("the map of {} was missing and is rebuilt", path.display());
-                scanned.segments.insert(slot, SegmentMeta::of(&map));
+                scanned.segments.insert(slot, SegmentMeta::from_map(&map));
             }
             Ok(None) => tracing::error!("{} has lost its map and is corrupt", path.display()),
             Err(error) => tracing::error!("rebuild the map of {}: {error}", path.display()),
@@ -93,19 +96,25 @@ pub(crate) async fn remap/*>rebuild_compacted_maps*/(
 /// to bulk batches in it.
 ///
 /// The segment holds the only copy of these batches. The group's first settle cycle writes the map.
-pub(crate) fn remap_newest/*>rebuild_newest_map*/(
+pub(crate) fn rebuild_newest_map(
     dir: &Path,
     group: &RestoredGroup,
     scanned: &mut ScannedGroup,
     now: TimestampMs,
 ) {
     let base = group.settled.next_offset;
-    let mut locations = scanned.places.iter().filter_map(|(_, location)| *location);
+    let mut locations = scanned
+        .entry_locations
+        .iter()
+        .filter_map(|(_, location)| *location);
     let is_mapped = scanned
-        .newest
+        .newest_map
         .as_ref()
         .is_some_and(|map| !map.sealed || map.base_offset >= base);
-    if is_mapped || !group.corruption.is_empty() || !locations.any(|location| location.base_offset == base) {
+    if is_mapped
+        || !group.corruption.is_empty()
+        || !locations.any(|location| location.base_offset == base)
+    {
         return;
     }
     let terms = group
@@ -114,7 +123,7 @@ pub(crate) fn remap_newest/*>rebuild_newest_map*/(
         .filter(|t| t.index <= group.settled.index);
     let map = SegmentMap {
         checkpoint: group.checkpoint.clone(),
-        ..SegmentMap::begin(group.group, group.settled, terms.copied().collect(), now)
+        ..SegmentMap::new(group.group, group.settled, terms.copied().collect(), now)
     };
     let files = [segment_path(dir, base, 0), map_path(dir, base)];
     tracing::warn!(
@@ -122,19 +131,19 @@ pub(crate) fn remap_newest/*>rebuild_newest_map*/(
         files[0].display()
     );
     scanned.orphans.retain(|path| !files.contains(path));
-    scanned.segments.push(SegmentMeta::of(&map));
-    scanned.newest = Some(Arc::new(map));
+    scanned.segments.push(SegmentMeta::from_map(&map));
+    scanned.newest_map = Some(Arc::new(map));
 }
 
 /// Parses the base offset from the name of a segment file. Returns `None` for other files.
-fn segment_base/*>segment_base_offset*/(entry: &DirEntry) -> Option<Offset> {
+fn segment_base_offset(entry: &DirEntry) -> Option<Offset> {
     let name = entry.name.to_str()?.strip_suffix(".log")?;
     Some(Offset(name.get(..OFFSET_DIGITS)?.parse().ok()?))
 }
 
 /// Builds the map of a compacted segment from its batches and the `next` segment's map, and writes
 /// it. Returns `None` if the segment is corrupt.
-async fn write_map/*>rebuild_map*/(
+async fn rebuild_map(
     rt: &Runtime,
     dir: &Path,
     base: Offset,
@@ -144,10 +153,10 @@ async fn write_map/*>rebuild_map*/(
 ) -> io::Result<Option<SegmentMap>> {
     let file = rt.open(&segment_path(dir, base, generation), OpenMode::Read);
     let file = file.await?;
-    let Some(mut map) = begin(base, generation, next) else {
+    let Some(mut map) = empty_map_before(base, generation, next) else {
         return Ok(None);
     };
-    if !fill(&file, &mut map).await? {
+    if !add_batches_from_file(&file, &mut map).await? {
         return Ok(None);
     }
     replace_map(rt, &mut map, &map_path(dir, base), block_bytes).await?;
@@ -156,9 +165,9 @@ async fn write_map/*>rebuild_map*/(
 
 /// Returns an empty, sealed map that ends where the `next` segment begins. Returns `None` if the
 /// term at that point is unknown.
-fn begin/*>empty_map_before*/(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<SegmentMap> {
+fn empty_map_before(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<SegmentMap> {
     let last = LogIndex(next.base_index.0.checked_sub(1)?);
-    let settled = Position {
+    let settled = LogPosition {
         index: last,
         term: next.term_at(last)?,
         next_offset: next.base_offset,
@@ -171,40 +180,40 @@ fn begin/*>empty_map_before*/(base_offset: Offset, generation: u32, next: &Segme
         base_index: last,
         sealed: true,
         generation,
-        ..SegmentMap::begin(next.group, settled, terms, next.begun)
+        ..SegmentMap::new(next.group, settled, terms, next.created_at)
     })
 }
 
 /// Adds every batch of a file to `map`. Returns false if the file has unreadable bytes, an invalid
 /// batch, or offsets outside the segment.
-async fn fill/*>add_batches_from_file*/(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
+async fn add_batches_from_file(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
     let length = file.bytes().await?;
     let block_bytes = u64::from(file.alignment());
     let mut unparsed = BytesMut::new();
     let mut next_offset = map.base_offset;
-    while map.bytes < length {
-        let bytes = WINDOW_BYTES.min(length - map.bytes);
-        let buf = AlignedBuf::uncleared(index(round_up(bytes, block_bytes)));
+    while map.file_bytes < length {
+        let bytes = WINDOW_BYTES.min(length - map.file_bytes);
+        let buf = AlignedBuf::uninitialised(to_usize(round_up(bytes, block_bytes)));
         let mut bad_blocks = Vec::new();
-        let (read, buf) = read_around(file, buf, map.bytes, &mut bad_blocks).await;
+        let (read, buf) = read_zeroing_bad_blocks(file, buf, map.file_bytes, &mut bad_blocks).await;
         match read {
-            Err(error) if is_lost(&error) => return Ok(false),
+            Err(error) if is_data_loss(&error) => return Ok(false),
             read => read?,
         }
-        if !bad_blocks.is_empty() || count(buf.len()) != bytes {
+        if !bad_blocks.is_empty() || to_u64(buf.len()) != bytes {
             return Ok(false);
         }
         map.extend(&buf);
         unparsed.extend_from_slice(&buf);
-        while let Some((header, batch)) = sound_batch(&unparsed) {
-            let Some(framed) = Framing::Kafka.parse(batch) else {
+        while let Some((header, batch)) = parse_valid_batch(&unparsed) {
+            let Some(framed) = SegmentFraming::Kafka.parse(batch) else {
                 return Ok(false);
             };
             if header.base_offset < next_offset || framed.next_offset > map.settled.next_offset {
                 return Ok(false);
             }
             next_offset = framed.next_offset;
-            map.add_left(&framed);
+            map.add_compacted_batch(&framed);
             let batch_bytes = batch.len();
             unparsed.advance(batch_bytes);
         }

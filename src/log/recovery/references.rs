@@ -11,64 +11,64 @@ use bytes::Bytes;
 use corelog_base::crc32c;
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use super::replay::{Content, Data};
+use super::replay::{FrameContent, JournalEntryData};
 use crate::Error;
-use crate::codec::{count, index, round_down, round_up};
-use crate::disk::bad_blocks::read_around;
-use crate::disk::layout::{folder, segment_path};
-use crate::journal::frame::{EntryHead, Payload};
-use crate::journal::reference::{Place, Reference, Stored};
+use crate::codec::{round_down, round_up, to_u64, to_usize};
+use crate::disk::bad_blocks::read_zeroing_bad_blocks;
+use crate::disk::layout::{partition_dir_path, segment_path};
+use crate::journal::frame::{JournalEntryHeader, JournalEntryKind};
+use crate::journal::reference::{PlacedCondition, PlacedLocation, SegmentReference};
 
 /// The smallest read from a segment. Small entries are adjacent, so one read serves several.
 const READ_BYTES_MIN: u64 = 64 << 10;
 
 /// An open segment that references point into, with a buffer of the last read.
-struct Segment/*>ReferencedSegment*/ {
+struct ReferencedSegment {
     file: File,
     file_bytes: u64,
     /// The position in the file at which `buffer` begins.
-    position/*>buffer_position*/: u64,
+    buffer_position: u64,
     /// The bytes of the last read.
-    read/*>buffer*/: Bytes,
+    buffer: Bytes,
 }
 
 /// Replaces each reference that `needs_data` selects with the data from its segment.
 ///
 /// # Errors
 /// `Io` if a segment cannot be read at all. Missing or corrupt data is marked as lost instead.
-pub(crate) async fn resolve/*>resolve_references*/(
+pub(crate) async fn resolve_references(
     rt: &Runtime,
     data_dir: &Path,
-    contents: &mut BTreeMap<u64, Content>,
-    needs_data: &dyn Fn(&EntryHead) -> bool,
+    contents: &mut BTreeMap<u64, FrameContent>,
+    needs_data: &dyn Fn(&JournalEntryHeader) -> bool,
 ) -> Result<(), Error> {
     // The journal interleaves groups. Collect the references by segment, to open each file once.
     let mut by_segment: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for content in contents.values_mut() {
         let entries = match content {
-            Content::Good(entries) | Content::Partial { entries, .. } => entries,
+            FrameContent::Complete(entries) | FrameContent::Partial { entries, .. } => entries,
         };
         for entry in entries {
-            if entry.head.payload != Payload::Reference || !needs_data(&entry.head) {
+            if entry.head.kind != JournalEntryKind::Reference || !needs_data(&entry.head) {
                 continue;
             }
-            let Data::Own(bytes) = &entry.data else {
+            let JournalEntryData::Inline(bytes) = &entry.data else {
                 continue;
             };
-            let reference = Reference::decode(bytes);
+            let reference = SegmentReference::decode(bytes);
             // The entry counts as lost until its data has been read and verified.
-            entry.data = Data::Lost;
+            entry.data = JournalEntryData::Lost;
             if let Some(reference) = reference {
-                let location = Place {
-                    stored: Stored::Lost,
-                    ..reference.place()
+                let location = PlacedLocation {
+                    condition: PlacedCondition::Lost,
+                    ..reference.location()
                 };
-                entry.data = if location.written > location.position {
-                    Data::Placed(reference.inline.clone(), location)
+                entry.data = if location.written_end > location.position {
+                    JournalEntryData::InSegment(reference.inline.clone(), location)
                 } else {
                     // The reference holds all of the data, so the state of the segment does not
                     // matter.
-                    Data::Placed(reference.inline.clone(), reference.place())
+                    JournalEntryData::InSegment(reference.inline.clone(), reference.location())
                 };
                 let segment = (reference.topic, reference.partition, reference.base_offset);
                 let segment_references = by_segment.entry(segment).or_default();
@@ -77,12 +77,16 @@ pub(crate) async fn resolve/*>resolve_references*/(
         }
     }
     for ((topic, partition, base_offset), references) in by_segment {
-        let path = segment_path(&folder(data_dir, topic, partition), base_offset, 0);
+        let path = segment_path(
+            &partition_dir_path(data_dir, topic, partition),
+            base_offset,
+            0,
+        );
         let file = match rt.open(&path, OpenMode::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             other => other.map_err(|e| Error::io("open segment", &path, e))?,
         };
-        let read = read_all(file, references).await;
+        let read = read_referenced_data(file, references).await;
         read.map_err(|e| Error::io("read segment", &path, e))?;
     }
     Ok(())
@@ -90,24 +94,27 @@ pub(crate) async fn resolve/*>resolve_references*/(
 
 /// Reads the data of each reference from one segment. Leaves an entry unchanged if its data is
 /// invalid.
-async fn read_all/*>read_referenced_data*/(file: File, references: Vec<(Reference, &mut Data)>) -> io::Result<()> {
-    let mut segment = Segment {
+async fn read_referenced_data(
+    file: File,
+    references: Vec<(SegmentReference, &mut JournalEntryData)>,
+) -> io::Result<()> {
+    let mut segment = ReferencedSegment {
         file_bytes: file.bytes().await?,
         file,
-        position: 0,
-        read: Bytes::new(),
+        buffer_position: 0,
+        buffer: Bytes::new(),
     };
     for (reference, data) in references {
-        if let Some(bytes) = segment.data(&reference).await? {
-            *data = Data::Placed(bytes, reference.place());
+        if let Some(bytes) = segment.read_verified(&reference).await? {
+            *data = JournalEntryData::InSegment(bytes, reference.location());
         }
     }
     Ok(())
 }
 
-impl Segment {
+impl ReferencedSegment {
     /// Returns the data of a reference, or `None` if it is missing or fails its checksum.
-    async fn data/*>read_verified*/(&mut self, reference: &Reference) -> io::Result<Option<Bytes>> {
+    async fn read_verified(&mut self, reference: &SegmentReference) -> io::Result<Option<Bytes>> {
         let from = reference.position;
         let end = reference.file_end();
         let mut from_file: &[u8] = &[];
@@ -116,11 +123,12 @@ impl Segment {
             if self.file_bytes < end {
                 return Ok(None);
             }
-            if from < self.position || end > self.position + count(self.read.len()) {
-                self.read_from(from, end).await?;
+            if from < self.buffer_position || end > self.buffer_position + to_u64(self.buffer.len())
+            {
+                self.fill_buffer(from, end).await?;
             }
-            let range = index(from - self.position)..index(end - self.position);
-            let Some(read) = self.read.get(range) else {
+            let range = to_usize(from - self.buffer_position)..to_usize(end - self.buffer_position);
+            let Some(read) = self.buffer.get(range) else {
                 return Ok(None);
             };
             from_file = read;
@@ -131,15 +139,15 @@ impl Segment {
     }
 
     /// Reads whole blocks that cover at least `from..end` into the buffer.
-    async fn read_from/*>fill_buffer*/(&mut self, from: u64, end: u64) -> io::Result<()> {
+    async fn fill_buffer(&mut self, from: u64, end: u64) -> io::Result<()> {
         let block_bytes = u64::from(self.file.alignment());
         let start = round_down(from, block_bytes);
         let bytes = round_up((end - start).max(READ_BYTES_MIN), block_bytes);
-        let buf = AlignedBuf::uncleared(index(bytes));
+        let buf = AlignedBuf::uninitialised(to_usize(bytes));
         // An unreadable block reads as zeros, so the caller's checksum fails.
-        let (result, buf) = read_around(&self.file, buf, start, &mut Vec::new()).await;
+        let (result, buf) = read_zeroing_bad_blocks(&self.file, buf, start, &mut Vec::new()).await;
         result?;
-        (self.position, self.read) = (start, buf.into_bytes());
+        (self.buffer_position, self.buffer) = (start, buf.into_bytes());
         Ok(())
     }
 }

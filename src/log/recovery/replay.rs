@@ -3,105 +3,112 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{ColdSort, Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, crc32c};
+use corelog_base::{
+    ColdSort, EntryKind, GroupId, LogEntry, LogIndex, LogStart, Offset, Term, crc32c,
+};
 
-use super::losses::all_after;
-use crate::journal::frame::{EntryHead, MetadataBefore, Payload, Row};
+use super::losses::corrupt_range_after;
+use crate::journal::frame::{
+    DirectoryRow, JournalEntryHeader, JournalEntryKind, LastMetadataFrame,
+};
 use crate::journal::group_record::{CORRUPT_RANGES_MAX, GroupRecord};
-use crate::journal::reference::{Place, Stored};
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::segment::map::prune_terms;
-use crate::state::group::{newest_bound, newest_members, newest_start};
-use crate::{CorruptRange, Position, TermStart};
+use crate::state::group::{highest_compaction_bound, highest_log_start, newest_members};
+use crate::{CorruptRange, LogPosition, TermStart};
 
 /// An entry that was read from the journal, and owns its data.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalEntry {
-    pub head: EntryHead,
-    pub data: Data,
+    pub head: JournalEntryHeader,
+    pub data: JournalEntryData,
 }
 
 /// The data that a journal entry contains or refers to.
 #[derive(Clone, Debug)]
-pub(crate) enum Data/*>JournalEntryData*/ {
+pub(crate) enum JournalEntryData {
     /// Data that is stored in the journal itself.
-    Own/*>Inline*/(Bytes),
-    /// The data of a bulk batch, and its location in a segment. With [`Stored::Lost`], it has only
-    /// the end of the data, which the reference holds.
-    Placed/*>InSegment*/(Bytes, Place),
+    Inline(Bytes),
+    /// The data of a bulk batch, and its location in a segment. With [`PlacedCondition::Lost`], it
+    /// has only the end of the data, which the reference holds.
+    InSegment(Bytes, PlacedLocation),
     /// A reference that cannot be decoded.
     Lost,
 }
 
 /// The entries that the scan has recovered from one frame.
-pub(crate) enum Content/*>FrameContent*/ {
+pub(crate) enum FrameContent {
     /// All entries of the frame.
-    Good/*>Complete*/(Vec<JournalEntry>),
+    Complete(Vec<JournalEntry>),
     /// A corrupt frame: the entries that pass their checksums, and its directory if that is valid.
     Partial {
         entries: Vec<JournalEntry>,
-        rows: Option<Vec<Row>>,
+        rows: Option<Vec<DirectoryRow>>,
     },
 }
 
 /// The state of one log index during replay.
-enum Slot/*>ReplaySlot*/ {
+enum ReplaySlot {
     /// The entry, with its segment location if it is a bulk batch.
-    Entry(Entry, Option<Place>),
+    Entry(LogEntry, Option<PlacedLocation>),
     /// An entry that existed and is lost. Its records end at or before `next_offset`.
-    Lost {
-        next_offset: Offset,
-    },
+    Lost { next_offset: Offset },
 }
 
 /// The state of one group while a journal is replayed.
 #[derive(Default)]
-pub(crate) struct Replayed/*>GroupReplay*/ {
+pub(crate) struct GroupReplay {
     /// The newest group record, with the sequence of its frame.
     pub record: Option<(u64, GroupRecord)>,
     /// The highest placement epoch among the group's entries and records.
     pub placement_epoch: u32,
     /// The state of each log index, with the sequence of the frame that set it.
-    slots: BTreeMap<LogIndex, (u64, Slot)>,
+    slots: BTreeMap<LogIndex, (u64, ReplaySlot)>,
     /// The sequence of the last frame that shows where the log ended before it. A carried entry
     /// does not show that.
-    end_said/*>log_end_sequence*/: u64,
+    log_end_sequence: u64,
     /// The sequence of the last corrupt frame that held a group record, or 0.
-    lost_record/*>lost_record_sequence*/: u64,
+    lost_record_sequence: u64,
     /// The indexes that group records report as the log's end. Each has the sequence of the last
     /// such record, and the term.
-    ends/*>recorded_ends*/: BTreeMap<LogIndex, (u64, Term)>,
+    recorded_ends: BTreeMap<LogIndex, (u64, Term)>,
 }
 
-impl Replayed {
+impl GroupReplay {
     /// Applies a group record from the frame `sequence`.
-    fn take_record/*>apply_record*/(&mut self, sequence: u64, record: GroupRecord) {
+    fn apply_record(&mut self, sequence: u64, record: GroupRecord) {
         if record.removed {
             // The group may be created again.
             self.slots.clear();
-            self.ends.clear();
+            self.recorded_ends.clear();
         }
         if record.removed || record.last.is_some() {
-            self.end_said = sequence;
+            self.log_end_sequence = sequence;
         }
-        let is_journaled = |last: &Position| !record.removed && last.index > record.settled.index;
+        let is_journaled =
+            |last: &LogPosition| !record.removed && last.index > record.settled.index;
         if let Some(last) = record.last.filter(is_journaled) {
             // The record proves that this entry existed. If the slot is empty, the entry's frame is
             // lost, perhaps with earlier ones.
             let next_offset = last.next_offset;
-            let lost = (sequence, Slot::Lost { next_offset });
+            let lost = (sequence, ReplaySlot::Lost { next_offset });
             self.slots.entry(last.index).or_insert(lost);
-            self.ends.insert(last.index, (sequence, last.term));
+            self.recorded_ends.insert(last.index, (sequence, last.term));
         }
         self.record = Some((sequence, record));
     }
 
     /// Returns the data of an entry that is corrupt in its segment, if an earlier frame has that
     /// data.
-    fn sound_copy/*>intact_journal_copy*/(&self, head: &EntryHead, location: Place) -> Option<Bytes> {
-        let (_, Slot::Entry(entry, _)) = self.slots.get(&head.index)? else {
+    fn intact_journal_copy(
+        &self,
+        head: &JournalEntryHeader,
+        location: PlacedLocation,
+    ) -> Option<Bytes> {
+        let (_, ReplaySlot::Entry(entry, _)) = self.slots.get(&head.index)? else {
             return None;
         };
-        let is_wanted = location.stored == Stored::Lost && entry.term == head.term;
+        let is_wanted = location.condition == PlacedCondition::Lost && entry.term == head.term;
         (is_wanted && crc32c(&entry.data) == location.crc).then(|| entry.data.clone())
     }
 
@@ -115,22 +122,22 @@ impl Replayed {
     /// ```
     ///
     /// The point of truncation is unknown, so all entries after `settled` and through 3 are lost.
-    fn lose_replaced/*>mark_possibly_replaced_lost*/(&mut self, settled: LogIndex, unknown_frames: &BTreeSet<u64>) {
+    fn mark_possibly_replaced_lost(&mut self, settled: LogIndex, unknown_frames: &BTreeSet<u64>) {
         if unknown_frames.is_empty() {
             return;
         }
         let mut slots = self.slots.range(settled.next()..).rev();
         let suspect = slots.find(|(_, (sequence, slot))| match slot {
-            Slot::Entry(entry, _) => self.may_be_replaced(entry, *sequence, unknown_frames),
-            Slot::Lost { .. } => false,
+            ReplaySlot::Entry(entry, _) => self.may_be_replaced(entry, *sequence, unknown_frames),
+            ReplaySlot::Lost { .. } => false,
         });
         let Some(last) = suspect.map(|(index, _)| *index) else {
             return;
         };
         for (_, (_, slot)) in self.slots.range_mut(settled.next()..=last) {
-            if let Slot::Entry(entry, _) = slot {
+            if let ReplaySlot::Entry(entry, _) = slot {
                 let next_offset = entry.next_offset;
-                *slot = Slot::Lost { next_offset };
+                *slot = ReplaySlot::Lost { next_offset };
             }
         }
     }
@@ -141,138 +148,153 @@ impl Replayed {
     /// That is so if, after an unknown frame, another term follows the entry or has its index. A
     /// log that has an entry has all earlier ones of the same term. So a later log end in the same
     /// term confirms the entry.
-    fn may_be_replaced(&self, entry: &Entry, sequence: u64, unknown_frames: &BTreeSet<u64>) -> bool {
+    fn may_be_replaced(
+        &self,
+        entry: &LogEntry,
+        sequence: u64,
+        unknown_frames: &BTreeSet<u64>,
+    ) -> bool {
         let mut later_slots = self.slots.range(entry.index.next()..);
         let next = later_slots.find_map(|(_, (frame, slot))| match slot {
-            Slot::Entry(next, _) => Some((*frame, next.term)),
-            Slot::Lost { .. } => None,
+            ReplaySlot::Entry(next, _) => Some((*frame, next.term)),
+            ReplaySlot::Lost { .. } => None,
         });
-        let recorded_end = self.ends.get(&entry.index).copied();
+        let recorded_end = self.recorded_ends.get(&entry.index).copied();
         let other_terms = next.into_iter().chain(recorded_end);
         let other_terms = other_terms.filter(|(_, term)| *term != entry.term);
-        other_terms.map(|(frame, _)| frame).max().is_some_and(|conflict_frame| {
-            let ends = self.ends.range(entry.index..).map(|(_, end)| end);
-            let same_term = ends.filter(|(_, term)| *term == entry.term);
-            let confirmed_frame = same_term.map(|(frame, _)| *frame).fold(sequence, u64::max);
-            unknown_frames.range(confirmed_frame..).next().is_some_and(|frame| *frame <= conflict_frame)
-        })
+        other_terms
+            .map(|(frame, _)| frame)
+            .max()
+            .is_some_and(|conflict_frame| {
+                let ends = self.recorded_ends.range(entry.index..).map(|(_, end)| end);
+                let same_term = ends.filter(|(_, term)| *term == entry.term);
+                let confirmed_frame = same_term.map(|(frame, _)| *frame).fold(sequence, u64::max);
+                unknown_frames
+                    .range(confirmed_frame..)
+                    .next()
+                    .is_some_and(|frame| *frame <= conflict_frame)
+            })
     }
 }
 
 /// The state of all groups while one journal is replayed.
 #[derive(Default)]
-pub(crate) struct Replay/*>JournalReplay*/ {
-    pub groups: BTreeMap<GroupId, Replayed>,
+pub(crate) struct JournalReplay {
+    pub groups: BTreeMap<GroupId, GroupReplay>,
     /// The sequences of frames whose directory is lost, so that their contents are unknown.
-    unknown/*>unknown_frames*/: BTreeSet<u64>,
+    unknown_frames: BTreeSet<u64>,
     /// The unknown frames that may have held entries of the metadata group.
-    unknown_metadata/*>unknown_metadata_frames*/: BTreeSet<u64>,
+    unknown_metadata_frames: BTreeSet<u64>,
     /// The last earlier frame with metadata, as each valid frame reports it, by sequence.
-    before/*>metadata_before*/: BTreeMap<u64, MetadataBefore>,
+    metadata_before: BTreeMap<u64, LastMetadataFrame>,
 }
 
-impl Replay {
+impl JournalReplay {
     /// Begins a replay. `metadata_before` has that header field of each valid frame, by sequence.
-    pub(crate) fn new(metadata_before: BTreeMap<u64, MetadataBefore>) -> Self {
+    pub(crate) fn new(metadata_before: BTreeMap<u64, LastMetadataFrame>) -> Self {
         Self {
-            before: metadata_before,
+            metadata_before,
             ..Self::default()
         }
     }
 
     /// Applies a frame. Frames must be applied in ascending order of sequence.
-    pub(crate) fn apply/*>apply_frame*/(&mut self, sequence: u64, content: Content) {
+    pub(crate) fn apply_frame(&mut self, sequence: u64, content: FrameContent) {
         match content {
-            Content::Good(entries) => self.entries(sequence, entries),
-            Content::Partial { entries, rows } => {
+            FrameContent::Complete(entries) => self.apply_entries(sequence, entries),
+            FrameContent::Partial { entries, rows } => {
                 let Some(rows) = rows else {
-                    self.lost(sequence);
-                    self.entries(sequence, entries);
+                    self.record_unknown_frame(sequence);
+                    self.apply_entries(sequence, entries);
                     return;
                 };
                 // Mark all that the directory lists as lost, then restore the entries that are
                 // valid.
-                rows.iter().for_each(|row| self.lose(sequence, row));
-                self.salvage(sequence, entries);
+                rows.iter()
+                    .for_each(|row| self.mark_row_lost(sequence, row));
+                self.apply_salvaged_entries(sequence, entries);
             }
         }
     }
 
     /// Records a corrupt frame whose contents are unknown.
-    pub(crate) fn lost/*>record_unknown_frame*/(&mut self, sequence: u64) {
-        self.unknown.insert(sequence);
+    pub(crate) fn record_unknown_frame(&mut self, sequence: u64) {
+        self.unknown_frames.insert(sequence);
         // The next valid frame may show that this one held no metadata.
-        let next = self.before.range(sequence + 1..).next();
+        let next = self.metadata_before.range(sequence + 1..).next();
         if !next.is_some_and(|(_, before)| before.is_before(sequence)) {
-            self.unknown_metadata.insert(sequence);
+            self.unknown_metadata_frames.insert(sequence);
         }
     }
 
     /// Returns whether whole groups may be missing, because a frame's contents are unknown or a
     /// group has no record.
     pub(crate) fn is_incomplete(&self) -> bool {
-        !self.unknown.is_empty() || self.groups.values().any(|g| g.record.is_none())
+        !self.unknown_frames.is_empty() || self.groups.values().any(|g| g.record.is_none())
     }
 
     /// Applies the entries of a frame in order. Each truncates the entries that it replaces.
-    fn entries/*>apply_entries*/(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
+    fn apply_entries(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
         for entry in entries {
-            self.entry(sequence, entry, true);
+            self.apply_entry(sequence, entry, true);
         }
     }
 
     /// Applies the valid entries of a corrupt frame. They truncate nothing, because the frame's
     /// directory has done that already.
-    fn salvage/*>apply_salvaged_entries*/(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
+    fn apply_salvaged_entries(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
         for entry in entries {
-            self.entry(sequence, entry, false);
+            self.apply_entry(sequence, entry, false);
         }
     }
 
     /// Applies one entry or group record. If `truncates`, an entry that is not carried first
     /// removes the group's entries from its index on.
-    fn entry/*>apply_entry*/(&mut self, sequence: u64, entry: JournalEntry, truncates: bool) {
+    fn apply_entry(&mut self, sequence: u64, entry: JournalEntry, truncates: bool) {
         let JournalEntry { head, data } = entry;
-        let group = self.touch(head.group, head.placement_epoch);
-        let kind = match (head.payload, &data) {
-            (Payload::Entry(kind), _) => kind,
-            (Payload::Reference, _) => EntryKind::Batch,
-            (Payload::GroupRecord, Data::Own(data)) => {
+        let group = self.group_mut(head.group, head.placement_epoch);
+        let kind = match (head.kind, &data) {
+            (JournalEntryKind::Entry(kind), _) => kind,
+            (JournalEntryKind::Reference, _) => EntryKind::Batch,
+            (JournalEntryKind::GroupRecord, JournalEntryData::Inline(data)) => {
                 if let Some(record) = GroupRecord::decode(data) {
-                    group.take_record(sequence, record);
+                    group.apply_record(sequence, record);
                 }
                 return;
             }
-            (Payload::GroupRecord, _) => return,
+            (JournalEntryKind::GroupRecord, _) => return,
         };
         #[cfg(debug_assertions)]
-        let truncates = truncates && !crate::planted::is_awake(crate::planted::Bug::KeepsConflicts);
+        let truncates =
+            truncates && !crate::planted::is_enabled(crate::planted::PlantedBug::KeepsConflicts);
         if !head.carried {
-            group.end_said = sequence;
+            group.log_end_sequence = sequence;
         }
         if truncates && !head.carried {
             group.slots.split_off(&head.index);
         }
         let (data, location) = match data {
-            Data::Own(data) => (data, None),
-            Data::Placed(data, location) => match group.sound_copy(&head, location) {
-                Some(data) => (
-                    data,
-                    Some(Place {
-                        stored: Stored::Stale,
-                        ..location
-                    }),
-                ),
-                None => (data, Some(location)),
-            },
-            Data::Lost => {
+            JournalEntryData::Inline(data) => (data, None),
+            JournalEntryData::InSegment(data, location) => {
+                match group.intact_journal_copy(&head, location) {
+                    Some(data) => (
+                        data,
+                        Some(PlacedLocation {
+                            condition: PlacedCondition::Stale,
+                            ..location
+                        }),
+                    ),
+                    None => (data, Some(location)),
+                }
+            }
+            JournalEntryData::Lost => {
                 let next_offset = head.next_offset;
-                let lost = (sequence, Slot::Lost { next_offset });
+                let lost = (sequence, ReplaySlot::Lost { next_offset });
                 group.slots.insert(head.index, lost);
                 return;
             }
         };
-        let entry = Entry {
+        let entry = LogEntry {
             index: head.index,
             term: head.term,
             kind,
@@ -282,12 +304,12 @@ impl Replay {
         };
         group
             .slots
-            .insert(head.index, (sequence, Slot::Entry(entry, location)));
+            .insert(head.index, (sequence, ReplaySlot::Entry(entry, location)));
     }
 
     /// Returns a group's state, which is created if needed, and raises its placement epoch to
     /// `epoch`.
-    fn touch/*>group_mut*/(&mut self, group: GroupId, epoch: u32) -> &mut Replayed {
+    fn group_mut(&mut self, group: GroupId, epoch: u32) -> &mut GroupReplay {
         let state = self.groups.entry(group).or_default();
         state.placement_epoch = state.placement_epoch.max(epoch);
         state
@@ -295,27 +317,27 @@ impl Replay {
 
     /// Marks the entries in one directory row of a corrupt frame as lost, and truncates the entries
     /// that they replaced.
-    fn lose/*>mark_row_lost*/(&mut self, sequence: u64, row: &Row) {
-        let group = self.touch(row.group, row.placement_epoch);
-        if row.has_record {
-            group.lost_record = sequence;
+    fn mark_row_lost(&mut self, sequence: u64, row: &DirectoryRow) {
+        let group = self.group_mut(row.group, row.placement_epoch);
+        if row.has_group_record {
+            group.lost_record_sequence = sequence;
         }
         // Index 0 means that the row has only a group record.
-        if row.first == LogIndex(0) {
+        if row.first_index == LogIndex(0) {
             return;
         }
         if !row.carried {
-            group.end_said = sequence;
-            group.slots.split_off(&row.first);
+            group.log_end_sequence = sequence;
+            group.slots.split_off(&row.first_index);
         }
         let last = row
-            .last
+            .last_index
             .0
-            .min(row.first.0.saturating_add(u64::from(row.entries)));
-        for index in row.first.0..=last {
+            .min(row.first_index.0.saturating_add(u64::from(row.entry_count)));
+        for index in row.first_index.0..=last {
             group.slots.entry(LogIndex(index)).or_insert((
                 sequence,
-                Slot::Lost {
+                ReplaySlot::Lost {
                     next_offset: row.next_offset,
                 },
             ));
@@ -326,7 +348,11 @@ impl Replay {
     /// of its newest record.
     ///
     /// `by_map` is ignored if the log is being replaced, because it belongs to the old log.
-    pub(crate) fn settled/*>settled_position*/(&self, group: GroupId, by_map: Option<Position>) -> Position {
+    pub(crate) fn settled_position(
+        &self,
+        group: GroupId,
+        by_map: Option<LogPosition>,
+    ) -> LogPosition {
         let state = self.groups.get(&group);
         let record = state.and_then(|g| g.record.as_ref()).map(|r| &r.1);
         let by_map = by_map.filter(|_| record.is_none_or(|record| !record.replaced));
@@ -335,58 +361,63 @@ impl Replay {
     }
 
     /// Returns the frames with unknown contents that may have held entries of a group.
-    fn unknown_to/*>unknown_frames_for*/(&self, id: GroupId) -> &BTreeSet<u64> {
+    fn unknown_frames_for(&self, id: GroupId) -> &BTreeSet<u64> {
         match id {
-            GroupId::METADATA => &self.unknown_metadata,
-            _ => &self.unknown,
+            GroupId::METADATA => &self.unknown_metadata_frames,
+            _ => &self.unknown_frames,
         }
     }
 
     /// Returns whether the group's last entries or its newest record may have been lost without a
     /// trace.
-    fn is_suspect/*>may_have_lost_end*/(&self, id: GroupId, group: &Replayed) -> bool {
+    fn may_have_lost_end(&self, id: GroupId, group: &GroupReplay) -> bool {
         let record_sequence = group.record.as_ref().map_or(0, |r| r.0);
-        let last_unknown = self.unknown_to(id).last().copied().unwrap_or(0);
-        let is_unconfirmed = last_unknown > 0 && (last_unknown > group.end_said || record_sequence < last_unknown);
-        is_unconfirmed || group.lost_record > record_sequence
+        let last_unknown = self.unknown_frames_for(id).last().copied().unwrap_or(0);
+        let is_unconfirmed = last_unknown > 0
+            && (last_unknown > group.log_end_sequence || record_sequence < last_unknown);
+        is_unconfirmed || group.lost_record_sequence > record_sequence
     }
 
     /// Removes a group from the replay, and returns its entries and corrupt ranges after `settled`.
     /// Returns `None` if the journal has nothing of the group.
-    pub(crate) fn finish/*>finish_group*/(&mut self, id: GroupId, settled: Position) -> Option<Finished> {
+    pub(crate) fn finish_group(
+        &mut self,
+        id: GroupId,
+        settled: LogPosition,
+    ) -> Option<ReplayedGroup> {
         let mut group = self.groups.remove(&id)?;
-        group.lose_replaced(settled.index, self.unknown_to(id));
-        let may_have_lost_end = self.is_suspect(id, &group);
+        group.mark_possibly_replaced_lost(settled.index, self.unknown_frames_for(id));
+        let may_have_lost_end = self.may_have_lost_end(id, &group);
         let slots = group.slots.range(..=settled.index);
         let settled_entries = slots.filter_map(|(_, (_, slot))| match slot {
-            Slot::Entry(entry, _) => Some(entry),
-            Slot::Lost { .. } => None,
+            ReplaySlot::Entry(entry, _) => Some(entry),
+            ReplaySlot::Lost { .. } => None,
         });
-        let mut replayed = Finished {
+        let mut replayed = ReplayedGroup {
             record: group.record,
             placement_epoch: group.placement_epoch,
             entries: Vec::new(),
             corruption: Vec::new(),
             members: newest_members(settled_entries.clone()),
-            start: newest_start(settled_entries.clone()),
-            bound: newest_bound(settled_entries),
+            log_start: highest_log_start(settled_entries.clone()),
+            compaction_bound: highest_compaction_bound(settled_entries),
         };
         let mut previous = settled;
         for (index, (sequence, slot)) in group.slots.range(settled.index.next()..) {
             // Terms never decrease in a log. So a frame that is lost has truncated this entry.
-            if let Slot::Entry(entry, _) = slot
+            if let ReplaySlot::Entry(entry, _) = slot
                 && entry.term < previous.term
-                && Some(sequence) < self.unknown.last()
+                && Some(sequence) < self.unknown_frames.last()
             {
                 continue;
             }
             match slot {
-                Slot::Lost { next_offset } => {
-                    replayed.lose(previous, *index, *next_offset);
+                ReplaySlot::Lost { next_offset } => {
+                    replayed.mark_lost(previous, *index, *next_offset);
                 }
-                Slot::Entry(entry, location) => {
+                ReplaySlot::Entry(entry, location) => {
                     if entry.index != previous.index.next() {
-                        replayed.lose(previous, LogIndex(index.0 - 1), entry.base_offset);
+                        replayed.mark_lost(previous, LogIndex(index.0 - 1), entry.base_offset);
                     } else if let Some(range) = replayed.corruption.last_mut()
                         && range.last.next() == *index
                     {
@@ -397,56 +428,56 @@ impl Replay {
                 }
             }
             previous = match slot {
-                Slot::Entry(entry, _) => Position {
+                ReplaySlot::Entry(entry, _) => LogPosition {
                     index: entry.index,
                     term: entry.term,
                     next_offset: entry.next_offset,
                 },
-                Slot::Lost { .. } => Position {
+                ReplaySlot::Lost { .. } => LogPosition {
                     index: *index,
                     ..previous
                 },
             };
         }
         if may_have_lost_end {
-            replayed.lose_all_after(previous);
+            replayed.mark_lost_after(previous);
         }
         Some(replayed)
     }
 }
 
 /// The result of replaying one journal for one group.
-pub(crate) struct Finished/*>ReplayedGroup*/ {
+pub(crate) struct ReplayedGroup {
     /// The newest group record, with the sequence of its frame.
     pub record: Option<(u64, GroupRecord)>,
     /// The highest placement epoch among the group's entries and records.
     pub placement_epoch: u32,
     /// The unsettled entries, each with the sequence of its frame, and its segment location if it
     /// is a bulk batch.
-    pub entries: Vec<(u64, Entry, Option<Place>)>,
+    pub entries: Vec<(u64, LogEntry, Option<PlacedLocation>)>,
     /// The ranges of unsettled entries that are lost.
     pub corruption: Vec<CorruptRange>,
     /// The newest Raft configuration among the settled entries that the journal still has.
     pub members: Option<(LogIndex, Bytes)>,
     /// The highest log start offset among the settled entries that the journal still has.
-    pub start/*>log_start*/: Offset,
+    pub log_start: Offset,
     /// The highest compaction bound among the settled entries that the journal still has.
-    pub bound/*>compaction_bound*/: Offset,
+    pub compaction_bound: Offset,
 }
 
-impl Finished {
+impl ReplayedGroup {
     /// Adds a corrupt range that begins after `previous` and has no known end.
-    fn lose_all_after/*>mark_lost_after*/(&mut self, previous: Position) {
+    fn mark_lost_after(&mut self, previous: LogPosition) {
         let lost_end = self.corruption.last().map(|range| range.next_offset);
         self.corruption.push(CorruptRange {
             base_offset: lost_end.map_or(previous.next_offset, |end| previous.next_offset.max(end)),
-            ..all_after(previous)
+            ..corrupt_range_after(previous)
         });
     }
 
     /// Marks the entries after `previous` and through `last` as lost. Their records end at
     /// `next_offset`.
-    fn lose/*>mark_lost*/(&mut self, previous: Position, last: LogIndex, next_offset: Offset) {
+    fn mark_lost(&mut self, previous: LogPosition, last: LogIndex, next_offset: Offset) {
         if let Some(range) = self.corruption.last_mut()
             && range.last == previous.index
         {
@@ -465,7 +496,7 @@ impl Finished {
 
 /// Sorts corrupt ranges and merges those that overlap. Ranges beyond `CORRUPT_RANGES_MAX` are
 /// merged into the last one.
-pub(crate) fn join_ranges/*>merge_corrupt_ranges*/(mut ranges: Vec<CorruptRange>) -> Vec<CorruptRange> {
+pub(crate) fn merge_corrupt_ranges(mut ranges: Vec<CorruptRange>) -> Vec<CorruptRange> {
     ranges.cold_sort_by_key(|d| (d.first, d.last));
     let mut merged: Vec<CorruptRange> = Vec::new();
     for range in ranges {
@@ -484,10 +515,10 @@ pub(crate) fn join_ranges/*>merge_corrupt_ranges*/(mut ranges: Vec<CorruptRange>
 
 /// Returns where each term of a log begins, given the map's `terms` and the unsettled `entries`.
 /// Omits terms that end before the log start.
-pub(crate) fn all_terms/*>collect_term_starts*/(
+pub(crate) fn collect_term_starts(
     mut terms: Vec<TermStart>,
     start: LogStart,
-    entries: &[Entry],
+    entries: &[LogEntry],
 ) -> Vec<TermStart> {
     for entry in entries {
         if terms.last().is_none_or(|t| t.term < entry.term) {

@@ -5,70 +5,71 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use corelog_base::{
-    ColdSort, CollectTree, CoreId, Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset,
+    ColdSort, CollectTree, CoreId, EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart,
+    Offset,
 };
 use corelog_rt::{BoxFuture, Runtime};
 
-use super::corrupt_batches::take_corrupt_batches;
-use super::journal_scan::{FoundFile, FoundJournal, read_journal};
-use super::leftovers::needless;
-use super::losses::{all_after, lost_commit, lost_settled};
-use super::replay::{Finished, Replay, all_terms, join_ranges};
-use super::segment_scan::{FoundSegments, LostFiles, read_segments};
-use crate::disk::layout::{beside, folder};
-use crate::journal::frame::{EntryHead, Payload};
+use super::corrupt_batches::extract_corrupt_batches;
+use super::journal_scan::{JournalContents, ScannedJournalFile, read_journal};
+use super::leftovers::removable_files;
+use super::losses::{corrupt_range_after, find_lost_committed, find_lost_settled};
+use super::replay::{JournalReplay, ReplayedGroup, collect_term_starts, merge_corrupt_ranges};
+use super::segment_scan::{ScannedPartitionDir, SegmentLosses, scan_partition_dirs};
+use crate::disk::layout::{next_log_path, partition_dir_path};
+use crate::journal::frame::{JournalEntryHeader, JournalEntryKind};
 use crate::journal::group_record::GroupRecord;
-use crate::journal::reference::Place;
-use crate::journal::resumption::Sequences;
+use crate::journal::reference::PlacedLocation;
+use crate::journal::resumption::ScannedSequences;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::SegmentMeta;
-use crate::state::disk_status::Claims;
-use crate::state::group::{newest_bound, newest_members, newest_start};
-use crate::{Error, JournalId, KeptLog, Position, RestoredGroup};
+use crate::state::disk_status::SharedDiskState;
+use crate::state::group::{highest_compaction_bound, highest_log_start, newest_members};
+use crate::{Error, JournalId, KeptLog, LogPosition, RestoredGroup};
 
 /// The storage details of a restored group, which only the log needs.
 #[derive(Default)]
 pub(crate) struct ScannedGroup {
     /// The location of each of `RestoredGroup::entries`: the sequence of its frame, and its segment
     /// location if it is a bulk batch.
-    pub places/*>entry_locations*/: Vec<(u64, Option<Place>)>,
+    pub entry_locations: Vec<(u64, Option<PlacedLocation>)>,
     /// The corrupt bulk batches that can be repaired, each with its frame's sequence and its
     /// location. Zeros stand for the bytes that were in the segment.
-    pub corrupt_batches: Vec<(Entry, u64, Place)>,
+    pub corrupt_batches: Vec<(LogEntry, u64, PlacedLocation)>,
     /// The sequence of the frame with the newest group record, or 0 if there is no record.
     pub record_sequence: u64,
     /// The settled position according to the group record.
-    pub record_settled: Position,
+    pub record_settled: LogPosition,
     /// The segments that have a map, ascending by base offset.
     pub segments: Vec<SegmentMeta>,
     /// Whether the segments are still in `<partition>.next`. The partition's directory then holds
     /// the log that they replace.
-    pub are_beside/*>is_staged*/: bool,
+    pub is_staged: bool,
     /// The map of the last segment.
-    pub newest/*>newest_map*/: Option<Arc<SegmentMap>>,
-    pub lost/*>losses*/: LostFiles,
+    pub newest_map: Option<Arc<SegmentMap>>,
+    pub losses: SegmentLosses,
     /// The segment files without a map that are removed when the log opens.
     pub orphans: Vec<PathBuf>,
     /// The leftovers of compaction, which are removed once their directory is flushed.
-    pub replaced/*>obsolete_files*/: Vec<PathBuf>,
+    pub obsolete_files: Vec<PathBuf>,
     /// The offset below which compaction has processed every record.
-    pub clean/*>clean_offset*/: Offset,
+    pub clean_offset: Offset,
     /// Whether the record's log start lay beyond the log's end, and was moved back to it.
-    pub start_is_cut/*>is_start_clamped*/: bool,
+    pub is_start_clamped: bool,
     /// Whether the group record reports that this log replaces an earlier one. The directories may
     /// not be renamed yet.
-    pub has_replaced/*>is_replacement*/: bool,
+    pub is_replacement: bool,
     /// Whether the log that this one replaced still exists, in `<partition>.old`.
-    pub has_former/*>has_former_log*/: bool,
+    pub has_former_log: bool,
 }
 
 impl ScannedGroup {
     /// Returns details that have only the segments of a group's directory, and their state.
-    fn from_dir(dir: &FoundSegments) -> Self {
+    fn from_dir(dir: &ScannedPartitionDir) -> Self {
         Self {
-            clean: dir.clean,
-            are_beside: dir.is_beside,
-            segments: dir.list.clone(),
+            clean_offset: dir.clean_offset,
+            is_staged: dir.is_staged,
+            segments: dir.segments.clone(),
             ..Self::default()
         }
     }
@@ -77,25 +78,25 @@ impl ScannedGroup {
 /// The files and sequences that a core needs to resume a journal.
 #[derive(Clone, Debug)]
 pub(crate) struct ScannedJournal {
-    pub files: Vec<FoundFile>,
-    pub sequences: Sequences,
+    pub files: Vec<ScannedJournalFile>,
+    pub sequences: ScannedSequences,
 }
 
 /// The groups and journals that recovery has found in a node's data directory.
-pub struct Scan/*>RecoveryScan*/ {
+pub struct RecoveryScan {
     pub(crate) groups: Vec<RestoredGroup>,
     /// The storage details of each of `groups`, in the same order.
-    pub(crate) kept/*>group_details*/: Vec<ScannedGroup>,
+    pub(crate) group_details: Vec<ScannedGroup>,
     pub(crate) journals: BTreeMap<JournalId, ScannedJournal>,
     /// The directories to remove: those of deleted groups and their former logs, and of staged logs
     /// that never took effect.
-    dead/*>obsolete_dirs*/: Vec<PathBuf>,
+    obsolete_dirs: Vec<PathBuf>,
     /// The partition directories that have neither a map nor a group record.
-    pub(crate) unknown/*>unknown_logs*/: Vec<KeptLog>,
+    pub(crate) unknown_logs: Vec<KeptLog>,
     /// Whether whole groups may have been lost without a trace.
-    incomplete/*>is_incomplete*/: bool,
+    is_incomplete: bool,
     /// The groups that appear in frames, but have no group record.
-    without_record/*>groups_without_record*/: Vec<GroupId>,
+    groups_without_record: Vec<GroupId>,
 }
 
 /// Reads the given journals and the newest map of each group, to start a node.
@@ -105,95 +106,108 @@ pub struct Scan/*>RecoveryScan*/ {
 /// journal with that record is flushed.
 ///
 /// # Errors
-/// `Kind::Io` if files cannot be read at all. Corruption is not an error.
-pub async fn scan(rt: &Runtime, data_dir: &Path, journals: &[JournalId]) -> Result<Scan, Error> {
-    scan_reporting(rt, data_dir, journals, &|_| ()).await
+/// `ErrorKind::Io` if files cannot be read at all. Corruption is not an error.
+pub async fn scan(
+    rt: &Runtime,
+    data_dir: &Path,
+    journals: &[JournalId],
+) -> Result<RecoveryScan, Error> {
+    scan_with_progress(rt, data_dir, journals, &|_| ()).await
 }
 
 /// Runs [`scan`], and calls `on_progress` with the length of each journal file that was read.
 ///
 /// # Errors
 /// As [`scan`].
-pub fn scan_reporting/*>scan_with_progress*/<'a>(
+pub fn scan_with_progress<'a>(
     rt: &'a Runtime,
     data_dir: &'a Path,
     journals: &'a [JournalId],
     on_progress: &'a dyn Fn(u64),
-) -> BoxFuture<'a, Result<Scan, Error>> {
+) -> BoxFuture<'a, Result<RecoveryScan, Error>> {
     Box::pin(async move {
-        let scanned = look(rt, data_dir, journals, on_progress).await?;
-        scanned.reflush(rt, data_dir).await?;
+        let scanned = scan_read_only(rt, data_dir, journals, on_progress).await?;
+        scanned.reflush_replacement_records(rt, data_dir).await?;
         Ok(scanned)
     })
 }
 
-/// Reads the journals and the newest maps like [`scan_reporting`], but writes nothing.
-pub(crate) async fn look/*>scan_read_only*/(
+/// Reads the journals and the newest maps like [`scan_with_progress`], but writes nothing.
+pub(crate) async fn scan_read_only(
     rt: &Runtime,
     data_dir: &Path,
     journals: &[JournalId],
     on_progress: &dyn Fn(u64),
-) -> Result<Scan, Error> {
-    let (segments, mut former_logs) = read_segments(rt, data_dir).await?;
+) -> Result<RecoveryScan, Error> {
+    let (segments, mut former_logs) = scan_partition_dirs(rt, data_dir).await?;
     let settled: BTreeMap<GroupId, LogIndex> = segments
         .iter()
-        .filter(|s| !s.is_beside)
-        .filter_map(|s| s.newest.as_ref())
+        .filter(|s| !s.is_staged)
+        .filter_map(|s| s.newest_map.as_ref())
         .map(|map| (map.group, map.settled.index))
         .collect();
     // The data of settled entries is not needed, except for configurations and log starts. The
     // group record has those too, but may be older than the entries.
-    let needs_data = |head: &EntryHead| {
+    let needs_data = |head: &JournalEntryHeader| {
         matches!(
-            head.payload,
-            Payload::GroupRecord | Payload::Entry(EntryKind::Members | EntryKind::LogStart)
+            head.kind,
+            JournalEntryKind::GroupRecord
+                | JournalEntryKind::Entry(EntryKind::Members | EntryKind::LogStart)
         ) || settled.get(&head.group).is_none_or(|s| head.index > *s)
     };
     let mut contents = Vec::new();
     for id in journals {
         contents.push(read_journal(rt, data_dir, *id, &needs_data, on_progress).await?);
     }
-    let mut scan = combine(contents, segments);
-    for (group, details) in scan.groups.iter().zip(&mut scan.kept) {
-        details.has_former = former_logs.remove(&(group.topic, group.partition)).is_some();
+    let mut scan = restore_groups(contents, segments);
+    for (group, details) in scan.groups.iter().zip(&mut scan.group_details) {
+        details.has_former_log = former_logs
+            .remove(&(group.topic, group.partition))
+            .is_some();
     }
     // The remaining former logs belong to deleted partitions, unless the journals have lost groups.
-    if !scan.incomplete && scan.without_record.is_empty() {
-        scan.dead.extend(former_logs.into_values());
+    if !scan.is_incomplete && scan.groups_without_record.is_empty() {
+        scan.obsolete_dirs.extend(former_logs.into_values());
     }
     Ok(scan)
 }
 
 /// Replays the journals, and joins each group with its segments. A group that is in several
 /// journals is taken from the one with the highest placement epoch.
-fn combine/*>restore_groups*/(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
-    let mut scan = Scan {
+fn restore_groups(
+    journals: Vec<JournalContents>,
+    segments: Vec<ScannedPartitionDir>,
+) -> RecoveryScan {
+    let mut scan = RecoveryScan {
         groups: Vec::new(),
-        kept: Vec::new(),
+        group_details: Vec::new(),
         journals: BTreeMap::new(),
-        dead: Vec::new(),
-        unknown: Vec::new(),
-        incomplete: false,
-        without_record: Vec::new(),
+        obsolete_dirs: Vec::new(),
+        unknown_logs: Vec::new(),
+        is_incomplete: false,
+        groups_without_record: Vec::new(),
     };
     let mut by_group = BTreeMap::new();
     let mut current_dirs = BTreeMap::new();
     let mut staged_dirs = BTreeMap::new();
     for partition_dir in segments {
-        let dirs = if partition_dir.is_beside {
+        let dirs = if partition_dir.is_staged {
             &mut staged_dirs
         } else {
             &mut current_dirs
         };
-        dirs.insert((partition_dir.topic, partition_dir.partition), partition_dir);
+        dirs.insert(
+            (partition_dir.topic, partition_dir.partition),
+            partition_dir,
+        );
     }
-    let settled: BTreeMap<GroupId, Position> = current_dirs
+    let settled: BTreeMap<GroupId, LogPosition> = current_dirs
         .values()
-        .filter_map(|f| f.newest.as_ref())
+        .filter_map(|f| f.newest_map.as_ref())
         .map(|map| (map.group, map.settled))
         .collect_tree();
     for journal in journals {
-        scan.take_journal(journal, &settled, &mut by_group);
+        scan.replay_journal(journal, &settled, &mut by_group);
     }
     for (id, (journal, replayed)) in by_group {
         if let Some((sequence, record)) = &replayed.record {
@@ -203,34 +217,35 @@ fn combine/*>restore_groups*/(journals: Vec<FoundJournal>, segments: Vec<FoundSe
                 // The new log is still staged, or has been renamed already.
                 partition_dir = staged_dirs.remove(&key).or(partition_dir);
             } else if record.removed {
-                scan.dead.extend(partition_dir.map(|f| f.path));
+                scan.obsolete_dirs.extend(partition_dir.map(|f| f.path));
                 continue;
             }
             let sequence = *sequence;
             let record = record.clone();
-            scan.add(id, journal, replayed, sequence, record, partition_dir);
+            scan.add_group(id, journal, replayed, sequence, record, partition_dir);
         } else {
-            scan.without_record.push(id);
+            scan.groups_without_record.push(id);
         }
     }
     for partition_dir in current_dirs.into_values() {
-        scan.add_without_record(partition_dir);
+        scan.add_group_without_record(partition_dir);
     }
-    scan.dead.extend(staged_dirs.into_values().map(|f| f.path));
-    for (group, details) in scan.groups.iter_mut().zip(&mut scan.kept) {
-        take_corrupt_batches(group, details);
+    scan.obsolete_dirs
+        .extend(staged_dirs.into_values().map(|f| f.path));
+    for (group, details) in scan.groups.iter_mut().zip(&mut scan.group_details) {
+        extract_corrupt_batches(group, details);
     }
-    scan.sort();
+    scan.sort_groups();
     scan
 }
 
 /// Inserts a replayed group into `by_group`, unless another journal has it with the same or a
 /// higher placement epoch.
-fn choose/*>keep_newest_placement*/(
-    by_group: &mut BTreeMap<GroupId, (JournalId, Finished)>,
+fn keep_newest_placement(
+    by_group: &mut BTreeMap<GroupId, (JournalId, ReplayedGroup)>,
     id: GroupId,
     journal: JournalId,
-    replayed: Finished,
+    replayed: ReplayedGroup,
 ) {
     let is_newer = by_group
         .get(&id)
@@ -240,44 +255,45 @@ fn choose/*>keep_newest_placement*/(
     }
 }
 
-impl Scan {
+impl RecoveryScan {
     /// Replays one journal, merges its groups into `by_group`, and keeps its files and sequences.
-    fn take_journal/*>replay_journal*/(
+    fn replay_journal(
         &mut self,
-        journal: FoundJournal,
-        settled: &BTreeMap<GroupId, Position>,
-        by_group: &mut BTreeMap<GroupId, (JournalId, Finished)>,
+        journal: JournalContents,
+        settled: &BTreeMap<GroupId, LogPosition>,
+        by_group: &mut BTreeMap<GroupId, (JournalId, ReplayedGroup)>,
     ) {
         let frames = journal.files.iter().flat_map(|file| &file.frames);
-        let metadata_before = frames.map(|(_, header)| (header.sequence, header.metadata_before));
-        let mut replay = Replay::new(metadata_before.collect_tree());
+        let metadata_before =
+            frames.map(|(_, header)| (header.sequence, header.last_metadata_frame));
+        let mut replay = JournalReplay::new(metadata_before.collect_tree());
         for sequence in &journal.verdict.corrupt {
             if !journal.contents.contains_key(sequence) {
-                replay.lost(*sequence);
+                replay.record_unknown_frame(*sequence);
             }
         }
-        if journal.verdict.corrupt_more {
-            replay.lost(journal.verdict.last);
+        if journal.verdict.has_more_corrupt {
+            replay.record_unknown_frame(journal.verdict.last_sequence);
         }
         for (sequence, content) in journal.contents {
-            replay.apply(sequence, content);
+            replay.apply_frame(sequence, content);
         }
-        self.incomplete |= replay.is_incomplete() || journal.has_incomplete_mark;
+        self.is_incomplete |= replay.is_incomplete() || journal.has_incomplete_mark;
         let ids: Vec<GroupId> = replay.groups.keys().copied().collect();
         for id in ids {
-            let group_settled = replay.settled(id, settled.get(&id).copied());
-            if let Some(replayed) = replay.finish(id, group_settled) {
-                choose(by_group, id, journal.id, replayed);
+            let group_settled = replay.settled_position(id, settled.get(&id).copied());
+            if let Some(replayed) = replay.finish_group(id, group_settled) {
+                keep_newest_placement(by_group, id, journal.id, replayed);
             }
         }
         self.journals.insert(
             journal.id,
             ScannedJournal {
                 files: journal.files,
-                sequences: Sequences {
+                sequences: ScannedSequences {
                     live_from: journal.verdict.live_from.max(1),
-                    last: journal.verdict.last,
-                    highest: journal.verdict.highest,
+                    last_kept: journal.verdict.last_sequence,
+                    highest: journal.verdict.highest_sequence,
                 },
             },
         );
@@ -285,21 +301,21 @@ impl Scan {
 
     /// Restores a group from its record, its replayed entries and its segments, and determines its
     /// corrupt ranges.
-    fn add/*>add_group*/(
+    fn add_group(
         &mut self,
         id: GroupId,
         journal: JournalId,
-        replayed: Finished,
+        replayed: ReplayedGroup,
         record_sequence: u64,
         record: GroupRecord,
-        dir: Option<FoundSegments>,
+        dir: Option<ScannedPartitionDir>,
     ) {
-        let newest = dir.as_ref().and_then(|f| f.newest.as_ref());
+        let newest = dir.as_ref().and_then(|f| f.newest_map.as_ref());
         // Ignore a map that belongs to another group.
         let newest = newest.filter(|map| map.group == id);
-        let settled = newest.map_or(Position::default(), |map| map.settled);
+        let settled = newest.map_or(LogPosition::default(), |map| map.settled);
         let mut corruption = [&record.corruption[..], &replayed.corruption[..]].concat();
-        let lost = lost_settled(&record, settled, &replayed);
+        let lost = find_lost_settled(&record, settled, &replayed);
         let settled_end = lost.map_or(settled, |(_, end)| end);
         corruption.extend(lost.map(|(range, _)| range));
         let live = replayed.entries.into_iter();
@@ -307,10 +323,10 @@ impl Scan {
         let (entries, locations): (Vec<_>, Vec<_>) = live
             .map(|(sequence, entry, location)| (entry, (sequence, location)))
             .unzip();
-        let last = entries.last().map_or(settled_end, Position::of);
-        let start = record.possible_start(last, &corruption);
+        let last = entries.last().map_or(settled_end, LogPosition::after_entry);
+        let start = record.recovered_log_start(last, &corruption);
         let terms = newest.map(|map| map.terms.clone()).unwrap_or_default();
-        let bare = || newest.into_iter().flat_map(|map| &map.bare);
+        let bare = || newest.into_iter().flat_map(|map| &map.bare_entries);
         let members = record.members.max(replayed.members);
         let mut restored = RestoredGroup {
             group: id,
@@ -323,34 +339,37 @@ impl Scan {
             },
             start,
             settled: settled_end,
-            terms: all_terms(terms, start, &entries),
+            terms: collect_term_starts(terms, start, &entries),
             entries,
             checkpoint: newest.and_then(|map| map.checkpoint.clone()),
             corruption: Vec::new(),
-            has_lost_state: record.forgetful,
+            has_lost_state: record.has_lost_state,
             replica: record.replica,
             members: members.max(newest_members(bare())),
-            start_said: replayed.start.max(newest_start(bare())),
-            bound_said: replayed.bound.max(newest_bound(bare())),
+            settled_log_start: replayed.log_start.max(highest_log_start(bare())),
+            settled_compaction_bound: replayed
+                .compaction_bound
+                .max(highest_compaction_bound(bare())),
         };
-        let lost_end = lost_commit(&restored, &corruption);
+        let lost_end = find_lost_committed(&restored, &corruption);
         corruption.extend(lost_end);
-        restored.corruption = join_ranges(corruption);
+        restored.corruption = merge_corrupt_ranges(corruption);
         // If entries are lost, a file without a map may hold records that are needed. So keep it.
         let is_intact = restored.corruption.is_empty();
-        let (replaced, orphans) = needless(dir.as_ref().filter(|_| is_intact), start, settled_end);
+        let (replaced, orphans) =
+            removable_files(dir.as_ref().filter(|_| is_intact), start, settled_end);
         let details = dir.as_ref().map(ScannedGroup::from_dir).unwrap_or_default();
         self.groups.push(restored);
-        self.kept.push(ScannedGroup {
-            places: locations,
+        self.group_details.push(ScannedGroup {
+            entry_locations: locations,
             record_sequence,
             record_settled: record.settled,
-            start_is_cut: start != record.start,
-            has_replaced: record.replaced,
-            newest: newest.cloned().map(Arc::new),
-            replaced,
+            is_start_clamped: start != record.start,
+            is_replacement: record.replaced,
+            newest_map: newest.cloned().map(Arc::new),
+            obsolete_files: replaced,
             orphans,
-            lost: dir.map(|dir| dir.lost).unwrap_or_default(),
+            losses: dir.map(|dir| dir.losses).unwrap_or_default(),
             ..details
         });
     }
@@ -360,10 +379,10 @@ impl Scan {
     ///
     /// The group counts as corrupt after its settled entries. Without a map, the directory is
     /// listed as unknown.
-    fn add_without_record/*>add_group_without_record*/(&mut self, dir: FoundSegments) {
-        let Some(map) = dir.newest else {
-            self.incomplete |= dir.map_lost;
-            self.unknown.push(KeptLog {
+    fn add_group_without_record(&mut self, dir: ScannedPartitionDir) {
+        let Some(map) = dir.newest_map else {
+            self.is_incomplete |= dir.are_all_maps_corrupt;
+            self.unknown_logs.push(KeptLog {
                 topic: dir.topic,
                 partition: dir.partition,
                 path: dir.path,
@@ -383,7 +402,7 @@ impl Scan {
             // Retention may have deleted earlier segments.
             start: LogStart {
                 offset: dir
-                    .list
+                    .segments
                     .first()
                     .map_or(Offset(0), |first| first.base_offset),
                 ..LogStart::default()
@@ -392,30 +411,30 @@ impl Scan {
             entries: Vec::new(),
             terms: map.terms.clone(),
             checkpoint: map.checkpoint.clone(),
-            corruption: vec![all_after(map.settled)],
+            corruption: vec![corrupt_range_after(map.settled)],
             has_lost_state: false,
             replica: 0,
-            members: newest_members(map.bare.iter()),
-            start_said: newest_start(map.bare.iter()),
-            bound_said: newest_bound(map.bare.iter()),
+            members: newest_members(map.bare_entries.iter()),
+            settled_log_start: highest_log_start(map.bare_entries.iter()),
+            settled_compaction_bound: highest_compaction_bound(map.bare_entries.iter()),
         });
-        self.kept.push(ScannedGroup {
-            segments: dir.list,
-            newest: Some(Arc::new(map)),
-            lost: dir.lost,
+        self.group_details.push(ScannedGroup {
+            segments: dir.segments,
+            newest_map: Some(Arc::new(map)),
+            losses: dir.losses,
             // Files that compaction has replaced stay, because the log is corrupt.
-            clean: dir.clean,
+            clean_offset: dir.clean_offset,
             ..ScannedGroup::default()
         });
     }
 
     /// Sorts the groups and their details by group id.
-    fn sort/*>sort_groups*/(&mut self) {
+    fn sort_groups(&mut self) {
         let groups = std::mem::take(&mut self.groups);
-        let details = std::mem::take(&mut self.kept);
+        let details = std::mem::take(&mut self.group_details);
         let mut pairs: Vec<_> = groups.into_iter().zip(details).collect();
         pairs.cold_sort_by_key(|(g, _)| g.group);
-        (self.groups, self.kept) = pairs.into_iter().unzip();
+        (self.groups, self.group_details) = pairs.into_iter().unzip();
     }
 
     /// Returns the restored groups, sorted by id. They include groups that the metadata does not
@@ -426,19 +445,28 @@ impl Scan {
 
     /// Returns each group with one flag per unsettled entry: true if the journal holds a reference
     /// to the entry's data in a segment.
-    pub fn references/*>reference_flags*/(&self) -> impl Iterator<Item = (GroupId, Vec<bool>)> {
-        let flags = |details: &ScannedGroup| details.places.iter().map(|p| p.1.is_some()).collect();
+    pub fn reference_flags(&self) -> impl Iterator<Item = (GroupId, Vec<bool>)> {
+        let flags = |details: &ScannedGroup| {
+            details
+                .entry_locations
+                .iter()
+                .map(|p| p.1.is_some())
+                .collect()
+        };
         let groups = self.groups.iter().map(|group| group.group);
-        groups.zip(self.kept.iter().map(flags))
+        groups.zip(self.group_details.iter().map(flags))
     }
 
     /// Returns each group with the directory that holds its segments.
-    pub(crate) fn folders/*>group_dirs*/(&self, data_dir: &Path) -> impl Iterator<Item = (&RestoredGroup, PathBuf)> {
-        let groups = self.groups.iter().zip(&self.kept);
+    pub(crate) fn group_dirs(
+        &self,
+        data_dir: &Path,
+    ) -> impl Iterator<Item = (&RestoredGroup, PathBuf)> {
+        let groups = self.groups.iter().zip(&self.group_details);
         groups.map(move |(group, details)| {
-            let group_dir = folder(data_dir, group.topic, group.partition);
-            if details.are_beside {
-                (group, beside(&group_dir))
+            let group_dir = partition_dir_path(data_dir, group.topic, group.partition);
+            if details.is_staged {
+                (group, next_log_path(&group_dir))
             } else {
                 (group, group_dir)
             }
@@ -452,13 +480,13 @@ impl Scan {
     /// `Log::create_corrupt_group`. Later scans are incomplete too, at least until
     /// [`crate::Log::unmark_incomplete`].
     pub fn is_incomplete(&self) -> bool {
-        self.incomplete
+        self.is_incomplete
     }
 
     /// Returns the groups whose record was lost with a corrupt frame. Their topic and partition are
     /// unknown.
-    pub fn without_record/*>groups_without_record*/(&self) -> &[GroupId] {
-        &self.without_record
+    pub fn groups_without_record(&self) -> &[GroupId] {
+        &self.groups_without_record
     }
 
     /// Splits the scan into one share per core.
@@ -470,62 +498,65 @@ impl Scan {
     ///
     /// # Panics
     /// If `owner` names a core without a journal.
-    pub fn share_out/*>split_by_core*/(
+    pub fn split_by_core(
         self,
         journals: &[JournalId],
         epoch: u32,
         owner: impl Fn(&RestoredGroup) -> CoreId,
-    ) -> Vec<Share> {
-        let mut shares: Vec<Share> = journals
+    ) -> Vec<ScanShare> {
+        let mut shares: Vec<ScanShare> = journals
             .iter()
-            .zip(Claims::of(journals.len()))
-            .map(|(id, claims)| Share {
+            .zip(SharedDiskState::for_cores(journals.len()))
+            .map(|(id, claims)| ScanShare {
                 claims: Box::new(claims),
                 journal: *id,
-                epoch,
+                placement_epoch: epoch,
                 groups: Vec::new(),
-                kept: Vec::new(),
-                dead: Vec::new(),
-                unknown: Vec::new(),
-                found: self.journals.get(id).cloned(),
-                is_incomplete: self.incomplete,
+                group_details: Vec::new(),
+                obsolete_dirs: Vec::new(),
+                unknown_logs: Vec::new(),
+                scanned_journal: self.journals.get(id).cloned(),
+                is_incomplete: self.is_incomplete,
             })
             .collect();
-        for (group, details) in self.groups.into_iter().zip(self.kept) {
+        for (group, details) in self.groups.into_iter().zip(self.group_details) {
             let core = usize::from(owner(&group).0);
-            let share = shares.get_mut(core).expect("each owning core has a journal");
+            let share = shares
+                .get_mut(core)
+                .expect("each owning core has a journal");
             share.groups.push(group);
-            share.kept.push(details);
+            share.group_details.push(details);
         }
         // Core 0 cleans up the directories that belong to no group.
         if let Some(first) = shares.first_mut() {
-            first.dead = self.dead;
-            first.unknown = self.unknown;
+            first.obsolete_dirs = self.obsolete_dirs;
+            first.unknown_logs = self.unknown_logs;
         }
         shares
     }
 }
 
-/// One core's part of a [`Scan`], from which it opens its log. It can be sent to the core's thread.
-pub struct Share/*>ScanShare*/ {
+/// One core's part of a [`RecoveryScan`], from which it opens its log. It can be sent to the core's
+/// thread.
+pub struct ScanShare {
     pub(crate) journal: JournalId,
-    pub(crate) epoch/*>placement_epoch*/: u32,
+    pub(crate) placement_epoch: u32,
     pub(crate) groups: Vec<RestoredGroup>,
     /// The storage details of each of `groups`, in the same order.
-    pub(crate) kept/*>group_details*/: Vec<ScannedGroup>,
+    pub(crate) group_details: Vec<ScannedGroup>,
     /// The directories that this core removes when its log opens.
-    pub(crate) dead/*>obsolete_dirs*/: Vec<PathBuf>,
+    pub(crate) obsolete_dirs: Vec<PathBuf>,
     /// The partition directories that have neither a map nor a group record.
-    pub(crate) unknown/*>unknown_logs*/: Vec<KeptLog>,
+    pub(crate) unknown_logs: Vec<KeptLog>,
     /// The existing files of the core's journal. `None` if the journal is new.
-    pub(crate) found/*>scanned_journal*/: Option<ScannedJournal>,
-    /// Whether the scan may have missed groups, on any core: see [`Scan::is_incomplete`].
+    pub(crate) scanned_journal: Option<ScannedJournal>,
+    /// Whether the scan may have missed groups, on any core: see [`RecoveryScan::is_incomplete`].
     pub(crate) is_incomplete: bool,
     /// This core's handle on the disk state that all cores share.
-    pub(crate) claims: Box<Claims>,
+    pub(crate) claims: Box<SharedDiskState>,
 }
 
-impl Share {
+impl ScanShare {
     /// Returns this core's restored groups, sorted by id.
     pub fn groups(&self) -> &[RestoredGroup] {
         &self.groups

@@ -1,11 +1,11 @@
 //! Tests of how recovery restores a group from its record.
 
-use corelog_base::{Entry, EntryKind, PartitionIndex, Term, TopicId};
+use corelog_base::{EntryKind, LogEntry, PartitionIndex, Term, TopicId};
 
 use super::*;
 
 /// Returns the scan of one group that has no maps, and one entry in its journal.
-fn scan_of/*>scan_with_entry*/(start: LogStart, settled: Position, entry: Entry) -> Scan {
+fn scan_with_entry(start: LogStart, settled: LogPosition, entry: LogEntry) -> RecoveryScan {
     let record = GroupRecord {
         topic: TopicId::default(),
         partition: PartitionIndex(0),
@@ -15,22 +15,22 @@ fn scan_of/*>scan_with_entry*/(start: LogStart, settled: Position, entry: Entry)
         corruption: Vec::new(),
         removed: false,
         replaced: false,
-        forgetful: false,
+        has_lost_state: false,
         replica: 0,
         members: None,
         last: None,
     };
-    let replayed = Finished {
+    let replayed = ReplayedGroup {
         record: None,
         placement_epoch: 1,
         members: None,
-        start: Offset(0),
-        bound: Offset(0),
+        log_start: Offset(0),
+        compaction_bound: Offset(0),
         entries: vec![(1, entry, None)],
         corruption: Vec::new(),
     };
-    let mut scan = combine(Vec::new(), Vec::new());
-    scan.add(GroupId(1), JournalId(1), replayed, 1, record, None);
+    let mut scan = restore_groups(Vec::new(), Vec::new());
+    scan.add_group(GroupId(1), JournalId(1), replayed, 1, record, None);
     scan
 }
 
@@ -42,7 +42,7 @@ fn a_log_start_behind_the_end_is_cut() {
         term_before: Term(term),
         offset: Offset(offset),
     };
-    let entry = Entry {
+    let entry = LogEntry {
         index: LogIndex(1),
         term: Term(2),
         kind: EntryKind::Batch,
@@ -55,16 +55,16 @@ fn a_log_start_behind_the_end_is_cut() {
         (start(1, 0, 40), start(1, 0, 5)),
         (start(2, 2, 5), start(2, 2, 5)),
     ] {
-        let scan = scan_of(recorded, Position::default(), entry.clone());
+        let scan = scan_with_entry(recorded, LogPosition::default(), entry.clone());
         assert_eq!(scan.groups()[0].start, expected);
-        assert_eq!(scan.kept[0].start_is_cut, recorded != expected);
+        assert_eq!(scan.group_details[0].is_start_clamped, recorded != expected);
     }
 }
 
 /// The tail of a segment is stored in its map. Without the map, the journal has the only copy.
 #[test]
 fn settled_entries_stay_in_the_journal_if_their_map_is_lost() {
-    let entry = Entry {
+    let entry = LogEntry {
         index: LogIndex(9),
         term: Term(2),
         kind: EntryKind::Batch,
@@ -72,7 +72,11 @@ fn settled_entries_stay_in_the_journal_if_their_map_is_lost() {
         next_offset: Offset(65),
         data: Default::default(),
     };
-    let scan = scan_of(LogStart::default(), Position::of(&entry), entry.clone());
+    let scan = scan_with_entry(
+        LogStart::default(),
+        LogPosition::after_entry(&entry),
+        entry.clone(),
+    );
     let group = &scan.groups()[0];
     assert_eq!(group.entries, [entry]);
     assert_eq!(

@@ -7,64 +7,66 @@ use std::path::{Path, PathBuf};
 use corelog_base::{ColdSort, Offset, PartitionIndex, TopicId};
 use corelog_rt::{DirEntry, Runtime};
 
-use super::leftovers::look_at_compacted;
+use super::leftovers::scan_compacted_segments;
 use crate::Error;
-use crate::disk::folders::list;
-use crate::disk::layout::{BESIDE, FORMER, map_path, numbers, segment_path};
+use crate::disk::dirs::list_dir;
+use crate::disk::layout::{
+    FORMER_LOG_SUFFIX, NEXT_LOG_SUFFIX, files_by_offset, map_path, segment_path,
+};
 use crate::segment::map::SegmentMap;
-use crate::segment::map_file::find_map;
-use crate::segment::meta::{SegmentEnd, SegmentMeta};
+use crate::segment::map_file::read_map_unless_lost;
+use crate::segment::meta::{SegmentMeta, SegmentSummary};
 
 /// The data and the maps that are missing from a partition's segments.
 #[derive(Default)]
-pub(crate) struct LostFiles/*>SegmentLosses*/ {
+pub(crate) struct SegmentLosses {
     /// The offsets whose segment files were deleted or truncated.
-    pub missing/*>missing_offsets*/: Vec<Range<Offset>>,
+    pub missing_offsets: Vec<Range<Offset>>,
     /// The base offset and the generation of each compacted segment without a map.
     pub unmapped: Vec<(Offset, u32)>,
 }
 
 /// The result of scanning one partition's directory.
-pub(crate) struct FoundSegments/*>ScannedPartitionDir*/ {
+pub(crate) struct ScannedPartitionDir {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub path: PathBuf,
     /// Whether this is `<partition>.next`, a log that is staged to replace the partition's log.
-    pub is_beside/*>is_staged*/: bool,
+    pub is_staged: bool,
     /// The segments that have a map, ascending by base offset.
-    pub list/*>segments*/: Vec<SegmentMeta>,
+    pub segments: Vec<SegmentMeta>,
     /// The map of the last segment.
-    pub newest/*>newest_map*/: Option<SegmentMap>,
-    pub lost/*>losses*/: LostFiles,
+    pub newest_map: Option<SegmentMap>,
+    pub losses: SegmentLosses,
     /// Whether map files exist, and none has a valid record.
-    pub map_lost/*>are_all_maps_corrupt*/: bool,
+    pub are_all_maps_corrupt: bool,
     /// The files of segments without a map. Usually nothing was settled in them, or they were being
     /// deleted.
     pub orphans: Vec<PathBuf>,
     /// The leftovers of an interrupted compaction, which are removed once the directory is flushed.
-    pub replaced/*>obsolete_files*/: Vec<PathBuf>,
+    pub obsolete_files: Vec<PathBuf>,
     /// The offset below which compaction has processed every record.
-    pub clean/*>clean_offset*/: Offset,
+    pub clean_offset: Offset,
 }
 
 /// Scans every partition directory, including staged ones. Also returns the directories of former
 /// logs.
-pub(crate) async fn read_segments/*>scan_partition_dirs*/(
+pub(crate) async fn scan_partition_dirs(
     rt: &Runtime,
     data_dir: &Path,
-) -> Result<(Vec<FoundSegments>, Formers), Error> {
+) -> Result<(Vec<ScannedPartitionDir>, FormerLogDirs), Error> {
     let topics_dir = data_dir.join("topics");
     let mut scanned = Vec::new();
-    let mut former_logs = Formers::new();
-    for topic in list(rt, &topics_dir).await? {
+    let mut former_logs = FormerLogDirs::new();
+    for topic in list_dir(rt, &topics_dir).await? {
         let Some(id) = topic.name.to_str().and_then(|n| n.parse::<TopicId>().ok()) else {
             continue;
         };
-        for partition in list(rt, &topics_dir.join(&topic.name)).await? {
+        for partition in list_dir(rt, &topics_dir.join(&topic.name)).await? {
             let name = partition.name.to_str().filter(|_| partition.is_dir);
             let name = name.unwrap_or_default();
-            let staged_name = name.strip_suffix(BESIDE);
-            let former_name = name.strip_suffix(FORMER);
+            let staged_name = name.strip_suffix(NEXT_LOG_SUFFIX);
+            let former_name = name.strip_suffix(FORMER_LOG_SUFFIX);
             let Ok(number) = staged_name.or(former_name).unwrap_or(name).parse::<i32>() else {
                 continue;
             };
@@ -73,8 +75,8 @@ pub(crate) async fn read_segments/*>scan_partition_dirs*/(
                 former_logs.insert((id, PartitionIndex(number)), path);
                 continue;
             }
-            let mut segments = read_partition(rt, &path, id, PartitionIndex(number)).await?;
-            segments.is_beside = staged_name.is_some();
+            let mut segments = scan_partition_dir(rt, &path, id, PartitionIndex(number)).await?;
+            segments.is_staged = staged_name.is_some();
             scanned.push(segments);
         }
     }
@@ -82,44 +84,44 @@ pub(crate) async fn read_segments/*>scan_partition_dirs*/(
 }
 
 /// Lists the segments in one partition's directory, and reads the newest valid map.
-async fn read_partition/*>scan_partition_dir*/(
+async fn scan_partition_dir(
     rt: &Runtime,
     path: &Path,
     topic: TopicId,
     partition: PartitionIndex,
-) -> Result<FoundSegments, Error> {
-    let entries = list(rt, path).await?;
-    let compacted = look_at_compacted(rt, path, &entries).await?;
+) -> Result<ScannedPartitionDir, Error> {
+    let entries = list_dir(rt, path).await?;
+    let compacted = scan_compacted_segments(rt, path, &entries).await?;
     let unmapped = compacted.unmapped.iter();
-    let mut scanned = FoundSegments {
+    let mut scanned = ScannedPartitionDir {
         topic,
         partition,
         path: path.to_path_buf(),
-        is_beside: false,
-        list: compacted.list,
-        newest: None,
-        map_lost: false,
+        is_staged: false,
+        segments: compacted.segments,
+        newest_map: None,
+        are_all_maps_corrupt: false,
         orphans: unmapped.map(|(b, g)| segment_path(path, *b, *g)).collect(),
-        lost: LostFiles {
-            missing: compacted.missing,
+        losses: SegmentLosses {
+            missing_offsets: compacted.missing_offsets,
             unmapped: compacted.unmapped,
         },
-        replaced: compacted.gone,
-        clean: compacted.clean,
+        obsolete_files: compacted.obsolete_files,
+        clean_offset: compacted.clean_offset,
     };
-    add_plain(rt, &entries, &mut scanned).await?;
-    scanned.list.cold_sort_by_key(|s| s.base_offset);
-    while let Some(last) = scanned.list.last_mut() {
-        if let Some(map) = find_map(rt, path, last.base_offset).await? {
-            if last.end.is_none() && last.bytes < map.bytes {
+    add_uncompacted_segments(rt, &entries, &mut scanned).await?;
+    scanned.segments.cold_sort_by_key(|s| s.base_offset);
+    while let Some(last) = scanned.segments.last_mut() {
+        if let Some(map) = read_map_unless_lost(rt, path, last.base_offset).await? {
+            if last.summary.is_none() && last.bytes < map.file_bytes {
                 scanned
-                    .lost
-                    .missing
-                    .push(map.offsets_in(last.bytes, map.bytes));
+                    .losses
+                    .missing_offsets
+                    .push(map.offsets_in(last.bytes, map.file_bytes));
             }
-            last.bytes = map.whole;
-            last.end = Some(SegmentEnd::of(&map));
-            scanned.newest = Some(map);
+            last.bytes = map.settled_bytes;
+            last.summary = Some(SegmentSummary::from_map(&map));
+            scanned.newest_map = Some(map);
             break;
         }
         // The map has no valid record. Assume that a crash interrupted its creation. If entries
@@ -127,22 +129,22 @@ async fn read_partition/*>scan_partition_dir*/(
         let file = segment_path(path, last.base_offset, last.generation);
         scanned.orphans.push(map_path(path, last.base_offset));
         scanned.orphans.push(file);
-        scanned.list.pop();
-        scanned.map_lost = scanned.list.is_empty();
+        scanned.segments.pop();
+        scanned.are_all_maps_corrupt = scanned.segments.is_empty();
     }
     Ok(scanned)
 }
 
 /// Adds the segments that were never compacted to `scanned`. Files without a map become orphans.
-async fn add_plain/*>add_uncompacted_segments*/(
+async fn add_uncompacted_segments(
     rt: &Runtime,
     entries: &[DirEntry],
-    scanned: &mut FoundSegments,
+    scanned: &mut ScannedPartitionDir,
 ) -> Result<(), Error> {
     let dir = scanned.path.clone();
-    let is_obsolete = |path: &PathBuf| scanned.replaced.contains(path);
-    let is_compacted = |offset: Offset| scanned.list.iter().any(|s| s.base_offset == offset);
-    let maps = numbers(entries, ".map").map(|(offset, _)| offset);
+    let is_obsolete = |path: &PathBuf| scanned.obsolete_files.contains(path);
+    let is_compacted = |offset: Offset| scanned.segments.iter().any(|s| s.base_offset == offset);
+    let maps = files_by_offset(entries, ".map").map(|(offset, _)| offset);
     let maps: Vec<Offset> = maps
         .filter(|offset| !is_obsolete(&map_path(&dir, *offset)) && !is_compacted(*offset))
         .collect();
@@ -150,10 +152,10 @@ async fn add_plain/*>add_uncompacted_segments*/(
         base_offset,
         generation: 0,
         bytes,
-        end: None,
+        summary: None,
     };
     let mut uncompacted = Vec::new();
-    for (base_offset, bytes) in numbers(entries, ".log") {
+    for (base_offset, bytes) in files_by_offset(entries, ".log") {
         let path = segment_path(&dir, base_offset, 0);
         if maps.binary_search(&base_offset).is_ok() {
             uncompacted.push(meta(base_offset, bytes));
@@ -166,15 +168,15 @@ async fn add_plain/*>add_uncompacted_segments*/(
         if uncompacted.iter().any(|s| s.base_offset == base_offset) {
             continue;
         }
-        let map = find_map(rt, &dir, base_offset).await?;
-        let lost = map.iter().filter(|map| map.bytes > 0);
+        let map = read_map_unless_lost(rt, &dir, base_offset).await?;
+        let lost = map.iter().filter(|map| map.file_bytes > 0);
         let lost = lost.map(|map| map.base_offset..map.settled.next_offset);
-        scanned.lost.missing.extend(lost);
-        uncompacted.push(map.map_or(meta(base_offset, 0), |map| SegmentMeta::of(&map)));
+        scanned.losses.missing_offsets.extend(lost);
+        uncompacted.push(map.map_or(meta(base_offset, 0), |map| SegmentMeta::from_map(&map)));
     }
-    scanned.list.append(&mut uncompacted);
+    scanned.segments.append(&mut uncompacted);
     Ok(())
 }
 
 /// The `<partition>.old` directories that the scan has found, by partition.
-pub(crate) type Formers/*>FormerLogDirs*/ = BTreeMap<(TopicId, PartitionIndex), PathBuf>;
+pub(crate) type FormerLogDirs = BTreeMap<(TopicId, PartitionIndex), PathBuf>;

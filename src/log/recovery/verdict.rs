@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::journal::frame::FrameHeader;
 
 /// The most corrupt frames that are listed and searched for. With more, a whole file is lost.
-const CORRUPT_MAX/*>CORRUPT_FRAMES_MAX*/: u64 = 64;
+const CORRUPT_FRAMES_MAX: u64 = 64;
 
 /// The classification of a journal's frame sequences as live, corrupt or torn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Verdict/*>JournalVerdict*/ {
+pub(crate) struct JournalVerdict {
     /// The lowest sequence whose frame is still needed.
     pub live_from: u64,
     /// The highest sequence that any frame reports as flushed.
@@ -19,52 +19,52 @@ pub(crate) struct Verdict/*>JournalVerdict*/ {
     /// The sequences of frames that were flushed and are now missing or invalid, ascending.
     pub corrupt: Vec<u64>,
     /// Whether more frames are corrupt than `corrupt` lists.
-    pub corrupt_more/*>has_more_corrupt*/: bool,
+    pub has_more_corrupt: bool,
     /// The first sequence of the torn tail, if valid frames after it are dropped.
-    pub tail_from/*>torn_tail_from*/: Option<u64>,
+    pub torn_tail_from: Option<u64>,
     /// The last live or corrupt sequence. The next generation continues after it.
-    pub last/*>last_sequence*/: u64,
+    pub last_sequence: u64,
     /// The highest sequence of any frame, including dropped ones. The next generation begins above
     /// it.
-    pub highest/*>highest_sequence*/: u64,
+    pub highest_sequence: u64,
 }
 
-impl Verdict {
+impl JournalVerdict {
     /// Returns the verdict for a journal whose files are lost. It had at least one frame, so frame
     /// 1 is corrupt.
-    pub(crate) fn gone/*>for_lost_journal*/() -> Self {
+    pub(crate) fn for_lost_journal() -> Self {
         Self {
             live_from: 1,
             flushed_through: 1,
             corrupt: vec![1],
-            last: 1,
-            highest: 1,
+            last_sequence: 1,
+            highest_sequence: 1,
             ..Self::default()
         }
     }
 
     /// Marks the sequence after the last frame as corrupt, because unreadable blocks may hide such
     /// a frame. Does nothing after a torn tail, where all frames are dropped.
-    pub(crate) fn lose_next/*>mark_next_corrupt*/(&mut self) {
-        if self.last == self.highest {
-            let next = self.highest + 1;
-            self.highest = next;
-            note(self, &[next]);
+    pub(crate) fn mark_next_corrupt(&mut self) {
+        if self.last_sequence == self.highest_sequence {
+            let next = self.highest_sequence + 1;
+            self.highest_sequence = next;
+            add_corrupt_frames(self, &[next]);
         }
     }
 }
 
 /// Determines the live, corrupt and torn sequences from the headers of a journal's valid frames, in
 /// any order. See *Scan* in `docs/internals/formats.md`.
-pub(crate) fn judge/*>classify_frames*/<'a>(frames: impl Iterator<Item = &'a FrameHeader>) -> Verdict {
-    let mut verdict = Verdict::default();
+pub(crate) fn classify_frames<'a>(frames: impl Iterator<Item = &'a FrameHeader>) -> JournalVerdict {
+    let mut verdict = JournalVerdict::default();
     let mut valid = BTreeSet::new();
     // The first sequence of each generation, and the sequence after which it continued.
     let mut generations = BTreeMap::new();
     for frame in frames {
         verdict.live_from = verdict.live_from.max(frame.live_from);
         verdict.flushed_through = verdict.flushed_through.max(frame.flushed_through);
-        verdict.highest = verdict.highest.max(frame.sequence);
+        verdict.highest_sequence = verdict.highest_sequence.max(frame.sequence);
         generations.insert(frame.generation_first, frame.continues_after);
         valid.insert(frame.sequence);
     }
@@ -75,46 +75,46 @@ pub(crate) fn judge/*>classify_frames*/<'a>(frames: impl Iterator<Item = &'a Fra
             .any(|(first, after)| *after < sequence && sequence < *first)
     };
     let mut expected = verdict.live_from.max(1);
-    verdict.last = expected - 1;
+    verdict.last_sequence = expected - 1;
     for sequence in valid.range(expected..).copied().filter(|s| !is_void(*s)) {
         let missing = (expected..sequence).filter(|s| !is_void(*s));
         let (flushed, torn): (Vec<u64>, Vec<u64>) = missing
-            .take(index_max())
+            .take(missing_frames_max())
             .partition(|s| *s <= verdict.flushed_through);
-        note(&mut verdict, &flushed);
+        add_corrupt_frames(&mut verdict, &flushed);
         if let Some(first) = torn.first() {
-            verdict.tail_from = Some(*first);
+            verdict.torn_tail_from = Some(*first);
             return verdict;
         }
         verdict.live.push(sequence);
-        verdict.last = sequence;
+        verdict.last_sequence = sequence;
         expected = sequence + 1;
     }
     let missing_at_end: Vec<u64> = (expected..=verdict.flushed_through)
         .filter(|s| !is_void(*s))
-        .take(index_max())
+        .take(missing_frames_max())
         .collect();
-    note(&mut verdict, &missing_at_end);
+    add_corrupt_frames(&mut verdict, &missing_at_end);
     verdict
 }
 
 /// Returns how many missing sequences of one gap are examined: one more than can be listed, to
 /// detect an overflow.
-const fn index_max/*>missing_frames_max*/() -> usize {
-    CORRUPT_MAX as usize + 1
+const fn missing_frames_max() -> usize {
+    CORRUPT_FRAMES_MAX as usize + 1
 }
 
 /// Adds ascending corrupt sequences to a verdict, up to the limit, and advances its last sequence.
-fn note/*>add_corrupt_frames*/(verdict: &mut Verdict, corrupt: &[u64]) {
+fn add_corrupt_frames(verdict: &mut JournalVerdict, corrupt: &[u64]) {
     for sequence in corrupt {
-        if verdict.corrupt.len() < CORRUPT_MAX as usize {
+        if verdict.corrupt.len() < CORRUPT_FRAMES_MAX as usize {
             verdict.corrupt.push(*sequence);
         } else {
-            verdict.corrupt_more = true;
+            verdict.has_more_corrupt = true;
         }
     }
     if let Some(last) = corrupt.last() {
-        verdict.last = verdict.last.max(*last);
+        verdict.last_sequence = verdict.last_sequence.max(*last);
     }
 }
 
@@ -122,7 +122,7 @@ fn note/*>add_corrupt_frames*/(verdict: &mut Verdict, corrupt: &[u64]) {
 mod tests {
     use super::*;
     use crate::JournalId;
-    use crate::journal::frame::MetadataBefore;
+    use crate::journal::frame::LastMetadataFrame;
 
     /// Checks the live sequences, the corrupt ones and the last one. Each frame is `(sequence,
     /// flushed_through, live_from, generation_first, continues_after)`.
@@ -139,24 +139,28 @@ mod tests {
                 generation_first: f.3,
                 continues_after: f.4,
                 bytes: 4096,
-                entries: 0,
-                directory_at: 128,
-                rows: 0,
-                metadata_before: MetadataBefore::NONE,
+                entry_count: 0,
+                directory_position: 128,
+                row_count: 0,
+                last_metadata_frame: LastMetadataFrame::NONE,
             })
             .collect();
-        let verdict = judge(headers.iter());
-        let actual = (&verdict.live[..], &verdict.corrupt[..], verdict.last);
+        let verdict = classify_frames(headers.iter());
+        let actual = (
+            &verdict.live[..],
+            &verdict.corrupt[..],
+            verdict.last_sequence,
+        );
         assert_eq!(actual, expected);
     }
 
     #[test]
-    fn nothing_at_all/*>an_empty_journal_has_no_frames*/() {
+    fn an_empty_journal_has_no_frames() {
         check(&[], (&[], &[], 0));
     }
 
     #[test]
-    fn a_missing_frame_that_was_flushed_is_damage/*>a_missing_frame_that_was_flushed_is_corrupt*/() {
+    fn a_missing_frame_that_was_flushed_is_corrupt() {
         check(&[(1, 0, 1, 1, 0), (3, 2, 1, 1, 0)], (&[1, 3], &[2], 3));
     }
 
@@ -166,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_first_frame_is_damage_too/*>a_bad_first_frame_is_corrupt_too*/() {
+    fn a_bad_first_frame_is_corrupt_too() {
         check(&[(2, 1, 1, 1, 0)], (&[2], &[1], 2));
     }
 

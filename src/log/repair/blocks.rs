@@ -8,34 +8,35 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
-use corelog_record::batches;
+use corelog_record::iter_batches;
 use corelog_rt::{AlignedBuf, oneshot};
 
-use super::unmapped::{ByteRange, read_unmapped};
-use crate::codec::{count, count_u32, index};
-use crate::disk::files::{open_or_create, seal};
-use crate::disk::layout::former;
+use super::unmapped::{ByteRangeCollector, read_unmapped};
+use crate::codec::{to_u32, to_u64, to_usize};
+use crate::disk::files::{open_or_create, seal_segment_file};
+use crate::disk::layout::former_log_path;
 use crate::read::group_reader::GroupReader;
-use crate::read::segment_reader::Segment;
-use crate::segment::fillers::Fillers;
+use crate::read::segment_reader::SegmentReader;
+use crate::segment::fillers::FillerPolicy;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::meta::SegmentId;
-use crate::state::group::Group;
-use crate::state::holds::Hold;
-use crate::{Error, Kind, Log, ReadPlan};
+use crate::state::group::GroupState;
+use crate::state::holds::GroupHold;
+use crate::{Error, ErrorKind, Log, ReadPlan};
 
-/// The size of one read in the search for corrupt chunks, and so the largest size of a [`Hole`].
-const PIECE_BYTES/*>HOLE_BYTES_MAX*/: u64 = 1 << 20;
+/// The size of one read in the search for corrupt chunks, and so the largest size of a
+/// [`SegmentHole`].
+const HOLE_BYTES_MAX: u64 = 1 << 20;
 /// The size of one read for the repair of another replica.
-const READ_BYTES/*>PEER_READ_BYTES*/: u32 = 1 << 20;
+const PEER_READ_BYTES: u32 = 1 << 20;
 
 /// A range of consecutive chunks in a segment's file that are corrupt or unreadable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Hole/*>SegmentHole*/ {
+pub struct SegmentHole {
     /// The offsets of the records that have bytes in the hole.
     pub offsets: Range<Offset>,
     /// The distance from the start of the batch at `offsets.start` to the start of the hole.
-    pub skip/*>skip_bytes*/: u64,
+    pub skip_bytes: u64,
     /// The length of the hole, at most 1 MiB.
     pub bytes: u32,
     /// Whether a client or a replica may still read these records. False if clients have deleted
@@ -43,24 +44,24 @@ pub struct Hole/*>SegmentHole*/ {
     pub is_needed: bool,
     segment: SegmentId,
     /// The segment's creation time, which distinguishes it from a later segment of the same name.
-    begun/*>segment_created_at*/: TimestampMs,
+    segment_created_at: TimestampMs,
     /// The position of the hole's first byte in the segment.
     position: u64,
 }
 
-impl Hole {
+impl SegmentHole {
     /// Returns the hole that covers the chunks `first_chunk..end_chunk`.
     fn new(map: &SegmentMap, first_chunk: u64, end_chunk: u64) -> Self {
         let from = first_chunk * CHUNK_BYTES;
-        let to = map.bytes.min(end_chunk * CHUNK_BYTES);
+        let to = map.file_bytes.min(end_chunk * CHUNK_BYTES);
         let offsets = map.offsets_in(from, to);
         let first_mark = map.mark_for_offset(offsets.start);
         Self {
-            skip: from - first_mark.map_or(0, |mark| mark.position),
-            bytes: count_u32(index(to - from)),
+            skip_bytes: from - first_mark.map_or(0, |mark| mark.position),
+            bytes: to_u32(to_usize(to - from)),
             is_needed: true,
             segment: map.id(),
-            begun: map.begun,
+            segment_created_at: map.created_at,
             position: from,
             offsets,
         }
@@ -68,38 +69,44 @@ impl Hole {
 
     /// Whether the hole still covers whole chunks of the segment of `map`. The segment may have
     /// been replaced, or its last chunk may have grown.
-    fn is_in/*>applies_to*/(&self, map: &SegmentMap) -> bool {
+    fn applies_to(&self, map: &SegmentMap) -> bool {
         let end = self.position + u64::from(self.bytes);
-        let covers_whole_chunks = end == map.bytes || end < map.bytes && end.is_multiple_of(CHUNK_BYTES);
-        (map.id(), map.begun) == (self.segment, self.begun) && covers_whole_chunks
+        let covers_whole_chunks =
+            end == map.file_bytes || end < map.file_bytes && end.is_multiple_of(CHUNK_BYTES);
+        (map.id(), map.created_at) == (self.segment, self.segment_created_at) && covers_whole_chunks
     }
 
     /// Whether `bytes` has the length of the hole, and matches the checksums of its chunks.
     fn is_filled_by(&self, map: &SegmentMap, bytes: &[u8]) -> bool {
         let first_chunk = self.position / CHUNK_BYTES;
-        let mut chunks = (first_chunk..).zip(bytes.chunks(index(CHUNK_BYTES)));
-        bytes.len() == self.bytes as usize && chunks.all(|(chunk_index, chunk)| map.is_sound(chunk_index, chunk))
+        let mut chunks = (first_chunk..).zip(bytes.chunks(to_usize(CHUNK_BYTES)));
+        bytes.len() == self.bytes as usize
+            && chunks.all(|(chunk_index, chunk)| map.is_chunk_valid(chunk_index, chunk))
     }
 
     /// Reads the chunks `first_chunk..end_chunk` of a segment, and returns the holes among them.
-    async fn find_in(segment: &Segment, first_chunk: u64, end_chunk: u64) -> Result<Vec<Self>, Error> {
+    async fn find_in(
+        segment: &SegmentReader,
+        first_chunk: u64,
+        end_chunk: u64,
+    ) -> Result<Vec<Self>, Error> {
         let mut holes = Vec::new();
         let mut next_chunk = first_chunk;
         while next_chunk < end_chunk {
             let start = next_chunk;
-            let end = end_chunk.min(next_chunk + PIECE_BYTES / CHUNK_BYTES);
+            let end = end_chunk.min(next_chunk + HOLE_BYTES_MAX / CHUNK_BYTES);
             let position = start * CHUNK_BYTES;
-            let length = segment.map().bytes.min(end * CHUNK_BYTES) - position;
+            let length = segment.map().file_bytes.min(end * CHUNK_BYTES) - position;
             let data = match segment.read_file(position, length).await {
                 // A disk that detects corruption fails the read. All of these chunks count as
                 // corrupt.
-                Err(error) if error.kind == Kind::Io => Bytes::new(),
+                Err(error) if error.kind == ErrorKind::Io => Bytes::new(),
                 data => data?,
             };
             let is_valid = |chunk_index: u64| {
-                let from = index((chunk_index - start) * CHUNK_BYTES);
-                let chunk = data.get(from..from + index(segment.map().chunk_bytes(chunk_index)));
-                chunk.is_some_and(|chunk| segment.map().is_sound(chunk_index, chunk))
+                let from = to_usize((chunk_index - start) * CHUNK_BYTES);
+                let chunk = data.get(from..from + to_usize(segment.map().chunk_bytes(chunk_index)));
+                chunk.is_some_and(|chunk| segment.map().is_chunk_valid(chunk_index, chunk))
             };
             while next_chunk < end {
                 let hole_start = next_chunk;
@@ -134,43 +141,53 @@ impl<'a> BlockRepair<'a> {
         Self { log, group }
     }
 
-    /// Returns the corrupt ranges among `offsets`, within one segment. See [`Log::holes`].
-    pub(crate) async fn find_holes(&self, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
+    /// Returns the corrupt ranges among `offsets`, within one segment. See [`Log::find_holes`].
+    pub(crate) async fn find_holes(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<SegmentHole>, Error> {
         let group = self.group;
         let meta = self.log.with(|core| {
             core.group(group)
-                .map(|state| state.segments.holding(offsets.start))
+                .map(|state| state.segments.containing(offsets.start))
         })?;
         let Some(meta) = meta else {
             let missing_prefix = self
                 .log
-                .with(|core| core.group(group).map(Group::missing_first))?;
+                .with(|core| core.group(group).map(GroupState::gap_before_first_segment))?;
             return match missing_prefix {
                 Some(range) => Err(Error::corrupt("find segment", group, range)),
                 None => Ok(Vec::new()),
             };
         };
         let segment = GroupReader::new(self.log, group)
-            .segment(meta.base_offset)
+            .open_segment(meta.base_offset)
             .await?;
         let map = segment.map();
-        let next_base = self
-            .log
-            .with(|core| core.group(group).map(|state| state.segments.after(meta.base_offset)))?;
+        let next_base = self.log.with(|core| {
+            core.group(group)
+                .map(|state| state.segments.next_base_offset(meta.base_offset))
+        })?;
         if let Some(next_base) = next_base.filter(|_| offsets.start >= map.settled.next_offset) {
             // The offsets lie between two segments, where startup has found none.
-            return Err(Error::corrupt("find segment", group, offsets.start..next_base));
+            return Err(Error::corrupt(
+                "find segment",
+                group,
+                offsets.start..next_base,
+            ));
         }
         let position = |offset| map.mark_for_offset(offset).map_or(0, |mark| mark.position);
         let end_chunk = if offsets.end < map.settled.next_offset {
             position(offsets.end) / CHUNK_BYTES + 1
         } else {
-            map.bytes.div_ceil(CHUNK_BYTES)
+            map.file_bytes.div_ceil(CHUNK_BYTES)
         };
-        let end_chunk = end_chunk.min(map.bytes.div_ceil(CHUNK_BYTES));
+        let end_chunk = end_chunk.min(map.file_bytes.div_ceil(CHUNK_BYTES));
         let first_chunk = position(offsets.start) / CHUNK_BYTES;
-        let mut holes = Hole::find_in(&segment, first_chunk, end_chunk).await?;
-        let start = self.log.with(|core| core.group(group).map(|state| state.start))?;
+        let mut holes = SegmentHole::find_in(&segment, first_chunk, end_chunk).await?;
+        let start = self
+            .log
+            .with(|core| core.group(group).map(|state| state.start))?;
         for hole in &mut holes {
             let end_mark = map.mark_for_offset(hole.offsets.end);
             // Followers read entries from the log start's index on, even below its offset.
@@ -188,8 +205,8 @@ impl<'a> BlockRepair<'a> {
         skip_bytes: u64,
         bytes_max: u32,
     ) -> Result<Bytes, Error> {
-        let collector = ByteRange::new(skip_bytes, bytes_max as usize);
-        let result = self.read_present(from, collector.clone()).await;
+        let collector = ByteRangeCollector::new(skip_bytes, bytes_max as usize);
+        let result = self.read_current_log(from, collector.clone()).await;
         if result
             .as_ref()
             .is_ok_and(|data| data.len() >= collector.bytes_max)
@@ -198,20 +215,23 @@ impl<'a> BlockRepair<'a> {
         }
         let (current_dir, former) = self.log.with(|core| {
             let state = core.group(self.group)?;
-            let dir = state.segments.folder();
-            let former = state.repair.may_have_former().then(|| former(&dir));
+            let dir = state.segments.dir();
+            let former = state
+                .repair
+                .may_have_former_log()
+                .then(|| former_log_path(&dir));
             Ok((dir.to_path_buf(), former))
         })?;
         // The current log may have lost only a map, so try its files without maps. Then try the log
         // from before the last snapshot.
         let is_corrupt = result
             .as_ref()
-            .is_err_and(|error| error.kind == Kind::Corrupt);
+            .is_err_and(|error| error.kind == ErrorKind::Corrupt);
         for dir in is_corrupt.then_some(current_dir).into_iter().chain(former) {
             let mut collector = collector.clone();
             let read = read_unmapped(self.log, &dir, from, &mut collector).await;
             if read.is_ok() && collector.is_full() {
-                return Ok(collector.found.freeze());
+                return Ok(collector.collected.freeze());
             }
         }
         result
@@ -219,42 +239,54 @@ impl<'a> BlockRepair<'a> {
 
     /// Fills `collector` with the current log's batches from offset `from` on, and returns its
     /// bytes.
-    async fn read_present/*>read_current_log*/(&self, from: Offset, mut collector: ByteRange) -> Result<Bytes, Error> {
+    async fn read_current_log(
+        &self,
+        from: Offset,
+        mut collector: ByteRangeCollector,
+    ) -> Result<Bytes, Error> {
         let group = self.group;
-        let last = self.log.with(|core| core.groups.get(&group).map(Group::last));
+        let last = self
+            .log
+            .with(|core| core.groups.get(&group).map(GroupState::last));
         if last.is_none_or(|last| from >= last.next_offset) {
-            return Err(Error::new(Kind::OutOfRange, "read for repair").group(group));
+            return Err(Error::new(ErrorKind::OutOfRange, "read for repair").with_group(group));
         }
         let mut from = from;
         while !collector.is_full() {
-            let parts = self.read_below_start(from).await?;
+            let parts = self.read_ignoring_log_start(from).await?;
             if parts.is_empty() {
                 break;
             }
-            for batch in parts.iter().flat_map(|part| batches(part)) {
+            for batch in parts.iter().flat_map(|part| iter_batches(part)) {
                 let Ok((header, batch)) = batch else {
                     return Err(Error::corrupt("read for repair", group, from..from.plus(1)));
                 };
                 from = header.next_offset();
-                collector.take(batch);
+                collector.push_batch(batch);
             }
         }
-        Ok(collector.found.freeze())
+        Ok(collector.collected.freeze())
     }
 
     /// Returns complete batches from offset `from` on, even below the log start. The result is
     /// empty beyond the log's end, and where the segment was deleted.
-    async fn read_below_start/*>read_ignoring_log_start*/(&self, from: Offset) -> Result<Vec<Bytes>, Error> {
+    async fn read_ignoring_log_start(&self, from: Offset) -> Result<Vec<Bytes>, Error> {
         let group = self.group;
         let (end, batches_in_memory) = self.log.with(|core| {
             let state = core.group(group)?;
             let end = state.last().next_offset;
             let batches_in_memory = if from < end {
-                state.read_tail(from, end, u64::from(READ_BYTES), true, Fillers::All)
+                state.batches_from_tail(
+                    from,
+                    end,
+                    u64::from(PEER_READ_BYTES),
+                    true,
+                    FillerPolicy::All,
+                )
             } else {
                 Some(Vec::new())
             };
-            let is_deleted = state.segments.holding(from).is_none();
+            let is_deleted = state.segments.containing(from).is_none();
             Ok((end, batches_in_memory.or(is_deleted.then(Vec::new))))
         })?;
         if let Some(batches_in_memory) = batches_in_memory {
@@ -263,30 +295,30 @@ impl<'a> BlockRepair<'a> {
         let plan = ReadPlan {
             group,
             from,
-            upto: end,
-            bytes_max: READ_BYTES,
-            first_whole: true,
+            end,
+            bytes_max: PEER_READ_BYTES,
+            at_least_one: true,
         };
         GroupReader::new(self.log, group)
-            .settled_read(async || plan.read(self.log, Fillers::All, None).await)
+            .retry_if_replaced(async || plan.read_segments(self.log, FillerPolicy::All, None).await)
             .await
     }
 
     /// Fills a hole durably, in a task that goes on if the caller is dropped. See
     /// [`Log::repair_hole`].
-    pub(crate) async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
+    pub(crate) async fn repair_hole(&self, hole: SegmentHole, bytes: Bytes) -> Result<(), Error> {
         let group = self.group;
-        let closed = || Error::new(Kind::Closed, "repair segment").group(group);
+        let closed = || Error::new(ErrorKind::Closed, "repair segment").with_group(group);
         if self.log.with(|core| core.disk.is_closing()) {
             return Err(closed());
         }
         let (sender, receiver) = oneshot();
         let log = self.log.clone();
-        self.log.start(async move {
+        self.log.spawn(async move {
             // The hold keeps other tasks from settling to the segment, replacing it or removing it.
             let hold = log.hold(group).await;
             let repaired = BlockRepair::new(&log, group)
-                .fill(&hold, &hole, &bytes)
+                .write_into_hole(&hold, &hole, &bytes)
                 .await;
             log.release_hold(hold);
             // The caller may have been dropped.
@@ -296,32 +328,37 @@ impl<'a> BlockRepair<'a> {
     }
 
     /// Verifies `bytes` against the segment's map, writes them into the hole, and flushes them.
-    async fn fill/*>write_into_hole*/(&self, hold: &Hold, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
+    async fn write_into_hole(
+        &self,
+        hold: &GroupHold,
+        hole: &SegmentHole,
+        bytes: &[u8],
+    ) -> Result<(), Error> {
         let Self { log, group } = *self;
         assert_eq!(hold.group(), hole.group(), "only the holder writes");
-        let refused = |kind| Error::new(kind, "repair segment").group(group);
+        let refused = |kind| Error::new(kind, "repair segment").with_group(group);
         let map = GroupReader::new(log, group)
-            .segment(hole.segment.base_offset)
+            .open_segment(hole.segment.base_offset)
             .await?
             .map()
             .clone();
-        if !hole.is_in(&map) {
-            return Err(refused(Kind::OutOfRange));
+        if !hole.applies_to(&map) {
+            return Err(refused(ErrorKind::OutOfRange));
         }
         if !hole.is_filled_by(&map, bytes) {
-            return Err(refused(Kind::Corrupt));
+            return Err(refused(ErrorKind::Corrupt));
         }
         if !map.sealed {
             // The bulk writer has the file open, and must be its only writer while it runs.
-            log.end_bulk(group).await;
+            log.leave_bulk_and_wait(group).await;
         }
         let (path, open_file) = log.with(|core| {
             let state = core.group(group)?;
-            let dir = state.segments.folder();
-            let path = dir.segment_of(&map);
-            Ok((path, core.cache.written.use_segment(map.id())))
+            let dir = state.segments.dir();
+            let path = dir.segment_path_for(&map);
+            Ok((path, core.cache.write_files.use_segment(map.id())))
         })?;
-        let io_error = |error| Error::io("repair segment", &path, error).group(group);
+        let io_error = |error| Error::io("repair segment", &path, error).with_group(group);
         let file = match open_file {
             Some(file) => file,
             None => open_or_create(&log.rt, &path, false)
@@ -331,14 +368,14 @@ impl<'a> BlockRepair<'a> {
         let block_bytes = file.alignment() as usize;
         if !map.sealed && !bytes.len().is_multiple_of(block_bytes) {
             // The next settle cycle writes to the same block.
-            return Err(refused(Kind::OutOfRange));
+            return Err(refused(ErrorKind::OutOfRange));
         }
         let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block_bytes));
         buf.extend_from_slice(bytes);
         buf.pad_to(block_bytes);
         file.write(buf, hole.position).await.0.map_err(io_error)?;
         let flushed = if map.sealed {
-            seal(&file, map.bytes).await
+            seal_segment_file(&file, map.file_bytes).await
         } else {
             file.sync_data().await
         };
@@ -355,9 +392,9 @@ impl<'a> BlockRepair<'a> {
                 ))
             });
             log.wake.events.notify();
-            return Err(refused(Kind::Fenced));
+            return Err(refused(ErrorKind::Fenced));
         }
-        let chunks = count(bytes.len()).div_ceil(CHUNK_BYTES);
+        let chunks = to_u64(bytes.len()).div_ceil(CHUNK_BYTES);
         log.with(|core| core.stats.scrub.repaired += chunks);
         Ok(())
     }

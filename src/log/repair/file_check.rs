@@ -14,10 +14,10 @@ use corelog_base::{GroupId, Offset};
 
 use super::placed::PlacedBatchRepair;
 use crate::aside_files::AsideFiles;
-use crate::disk::folders::list;
+use crate::disk::dirs::list_dir;
 use crate::read::group_reader::GroupReader;
-use crate::state::group::Group;
-use crate::{Error, Kind, Log};
+use crate::state::group::GroupState;
+use crate::{Error, ErrorKind, Log};
 
 /// Checks that no file of one group is missing or too short, and reports those that are.
 pub(crate) struct FileCheck<'a> {
@@ -35,7 +35,10 @@ impl<'a> FileCheck<'a> {
     pub(super) async fn check_all_groups(log: &Log) {
         let mut groups: Vec<GroupId> = log.with(|core| {
             // A group with lost entries is known to be corrupt, and may not know its log start.
-            let intact = core.groups.iter().filter(|(_, state)| state.corruption.is_empty());
+            let intact = core
+                .groups
+                .iter()
+                .filter(|(_, state)| state.corruption.is_empty());
             let with_segments = intact.filter(|(_, state)| !state.segments.list().is_empty());
             with_segments.map(|(id, _)| *id).collect()
         });
@@ -45,9 +48,10 @@ impl<'a> FileCheck<'a> {
             let older_files = check.check_maps_and_aside_files().await;
             match older_files.and(check.check_newest_file().await) {
                 Ok(()) => {}
-                Err(error) if error.kind == Kind::Closed => return,
+                Err(error) if error.kind == ErrorKind::Closed => return,
                 // The corruption is already reported, or the group was removed meanwhile.
-                Err(error) if matches!(error.kind, Kind::Corrupt | Kind::NoSuchGroup) => {}
+                Err(error) if matches!(error.kind, ErrorKind::Corrupt | ErrorKind::NoSuchGroup) => {
+                }
                 Err(error) => tracing::warn!("cannot check the files of a log: {error}"),
             }
         }
@@ -58,27 +62,28 @@ impl<'a> FileCheck<'a> {
     async fn check_newest_file(&self) -> Result<(), Error> {
         let newest = self.log.with(|core| {
             if core.disk.is_closing() {
-                return Err(Error::new(Kind::Closed, "check files"));
+                return Err(Error::new(ErrorKind::Closed, "check files"));
             }
             let state = core.group(self.group)?;
-            let newest = state.segments.newest().cloned();
-            Ok(newest.filter(|map| map.bytes > 0 && map.settled.next_offset > state.start.offset))
+            let newest = state.segments.newest_map().cloned();
+            Ok(newest
+                .filter(|map| map.file_bytes > 0 && map.settled.next_offset > state.start.offset))
         })?;
         // The error of the open is ignored, because the reader itself reports a lost file.
         if let Some(map) = newest
             && let Ok(file) = self.reader().open_segment_file(&map).await
             && let Ok(length) = file.bytes().await
-            && length < map.bytes
+            && length < map.file_bytes
         {
             self.log
-                .report_unreadable(&map, map.offsets_in(length, map.bytes));
+                .report_unreadable(&map, map.offsets_in(length, map.file_bytes));
         }
         Ok(())
     }
 
     /// Whether each file of the group is on disk with its full length. See [`Log::has_all_files`].
     pub(crate) async fn has_all_files(&self) -> bool {
-        if self.check_maps_and_aside_files().await.is_err() || self.check_tiling().is_err() {
+        if self.check_maps_and_aside_files().await.is_err() || self.check_no_gaps().is_err() {
             return false;
         }
         // Settling, compaction and retention change the directory and the list of segments in
@@ -96,38 +101,42 @@ impl<'a> FileCheck<'a> {
         let group = self.group;
         let (dir, segments) = self.log.with(|core| {
             let state = core.group(group)?;
-            let dir = state.segments.folder();
+            let dir = state.segments.dir();
             let is_needed = |end: Offset| end > state.start.offset;
             let needed = state.segments.list().iter().filter_map(|segment| {
-                let end = segment.end?.last.next_offset;
+                let end = segment.summary?.last.next_offset;
                 // The newest segment's last, partial block is in its map, and not in its file.
                 let newest = state
                     .segments
-                    .newest()
+                    .newest_map()
                     .filter(|map| map.base_offset == segment.base_offset);
-                let file_bytes = newest.map_or(segment.bytes, |map| map.bytes);
+                let file_bytes = newest.map_or(segment.bytes, |map| map.file_bytes);
                 (end > segment.base_offset && is_needed(end)).then_some((*segment, end, file_bytes))
             });
             Ok::<_, Error>((dir, needed.collect::<Vec<_>>()))
         })?;
-        let files = list(&self.log.rt, &dir).await?.into_iter();
+        let files = list_dir(&self.log.rt, &dir).await?.into_iter();
         let lengths: BTreeMap<PathBuf, u64> = files
             .map(|file| (dir.join(file.name), file.bytes))
             .collect();
         let mut has_all = true;
         for (segment, end, file_bytes) in segments {
             let base_offset = segment.base_offset;
-            let length = lengths.get(&dir.segment(base_offset, segment.generation));
+            let length = lengths.get(&dir.segment_path(base_offset, segment.generation));
             let is_short = length.copied().unwrap_or(0) < file_bytes;
-            if is_short || !lengths.contains_key(&dir.map(base_offset)) {
+            if is_short || !lengths.contains_key(&dir.map_path(base_offset)) {
                 has_all = false;
                 // Otherwise the repair would read the file that is still open, and find nothing
                 // wrong.
-                self.log.with(|core| core.cache.forget(segment.id(group)));
+                self.log
+                    .with(|core| core.cache.evict_segment(segment.id(group)));
                 // The map of the newest segment is in memory, and the next cycle writes it again.
                 if is_short || self.reader().segment_map(base_offset).await.is_err() {
-                    self.log
-                        .report_corruption(&Error::corrupt("find segment", group, base_offset..end));
+                    self.log.report_corruption(&Error::corrupt(
+                        "find segment",
+                        group,
+                        base_offset..end,
+                    ));
                 }
             }
         }
@@ -140,12 +149,12 @@ impl<'a> FileCheck<'a> {
         let group = self.group;
         let unread: Vec<Offset> = self.log.with(|core| {
             let list = core.group(group)?.segments.list().iter();
-            let unread = list.filter(|segment| segment.end.is_none());
+            let unread = list.filter(|segment| segment.summary.is_none());
             Ok(unread.map(|segment| segment.base_offset).collect())
         })?;
         for base_offset in unread {
             if self.log.with(|core| core.disk.is_closing()) {
-                return Err(Error::new(Kind::Closed, "check files"));
+                return Err(Error::new(ErrorKind::Closed, "check files"));
             }
             // This call itself reports an unreadable map, and a file that is shorter than its map
             // records.
@@ -167,10 +176,10 @@ impl<'a> FileCheck<'a> {
     ///
     /// # Errors
     /// `Corrupt` with the first gap, which is reported to the broker. `NoSuchGroup`.
-    pub(super) fn check_tiling/*>check_no_gaps*/(&self) -> Result<(), Error> {
+    pub(super) fn check_no_gaps(&self) -> Result<(), Error> {
         let Some(gap) = self
             .log
-            .with(|core| core.group(self.group).map(Group::first_gap))?
+            .with(|core| core.group(self.group).map(GroupState::first_gap))?
         else {
             return Ok(());
         };

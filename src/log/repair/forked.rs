@@ -10,29 +10,29 @@ use std::path::Path;
 use corelog_rt::Runtime;
 
 use crate::Error;
-use crate::disk::folders::{list, make_folder, remove_folder};
+use crate::disk::dirs::{create_dir_durably, list_dir, remove_dir_durably};
 
 /// The name of the empty subdirectory that marks a log as forked.
-const MARK/*>MARKER_DIR_NAME*/: &str = "forked";
+const MARKER_DIR_NAME: &str = "forked";
 
 /// Marks the log in `dir` as forked, durably. Creates `dir` if it doesn't exist.
 pub(crate) async fn mark(rt: &Runtime, dir: &Path) -> Result<(), Error> {
-    make_folder(rt, dir).await?;
-    make_folder(rt, &dir.join(MARK)).await
+    create_dir_durably(rt, dir).await?;
+    create_dir_durably(rt, &dir.join(MARKER_DIR_NAME)).await
 }
 
 /// Whether the log in `dir` is marked as forked.
 pub(crate) async fn is_marked(rt: &Runtime, dir: &Path) -> Result<bool, Error> {
-    Ok(list(rt, dir)
+    Ok(list_dir(rt, dir)
         .await?
         .iter()
-        .any(|entry| entry.name == Path::new(MARK)))
+        .any(|entry| entry.name == Path::new(MARKER_DIR_NAME)))
 }
 
 /// Removes the fork marker from the log in `dir` durably, if it has one.
 pub(crate) async fn unmark(rt: &Runtime, dir: &Path) -> Result<(), Error> {
     if is_marked(rt, dir).await? {
-        remove_folder(rt, &dir.join(MARK)).await?;
+        remove_dir_durably(rt, &dir.join(MARKER_DIR_NAME)).await?;
     }
     Ok(())
 }

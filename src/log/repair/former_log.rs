@@ -12,12 +12,12 @@ use corelog_base::GroupId;
 use corelog_rt::timeout;
 
 use super::kept_logs::set_aside;
-use crate::disk::layout::former;
+use crate::disk::layout::former_log_path;
 use crate::{Error, Log};
 
 /// How long to wait for the journal to flush the replica's state, before its former log is set
 /// aside anyway.
-const FLUSHED_WITHIN/*>JOURNAL_FLUSH_TIMEOUT*/: Duration = Duration::from_secs(1);
+const JOURNAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sets aside the log that one group had before a snapshot, once it is no longer kept for repairs.
 pub(crate) struct FormerLog<'a> {
@@ -35,14 +35,14 @@ impl<'a> FormerLog<'a> {
     pub(super) async fn set_aside_if_released(&self, dir: &Path) -> Result<(), Error> {
         let topic = self.log.with(|core| {
             let state = core.groups.get(&self.group);
-            let state = state.filter(|state| !state.repair.may_have_former());
+            let state = state.filter(|state| !state.repair.may_have_former_log());
             state.map(|state| state.topic)
         });
         let Some(topic) = topic else {
             return Ok(());
         };
-        let result = set_aside(&self.log.rt, &former(dir), dir).await;
-        self.log.note_kept(topic);
+        let result = set_aside(&self.log.rt, &former_log_path(dir), dir).await;
+        self.log.report_kept_log(topic);
         result
     }
 
@@ -53,16 +53,16 @@ impl<'a> FormerLog<'a> {
             return;
         }
         let log = self.log.clone();
-        self.log.start(async move {
+        self.log.spawn(async move {
             // Flush first, so that a restart that finds a part of the former log also finds that
             // the replica is in sync. The wait is bounded, because a full disk may flush nothing
             // until this frees space.
-            let _ = timeout(&log.rt, FLUSHED_WITHIN, log.flush()).await;
+            let _ = timeout(&log.rt, JOURNAL_FLUSH_TIMEOUT, log.flush()).await;
             let hold = log.hold(group).await;
             // The group may have installed another snapshot.
             let current_dir = log.with(|core| {
                 let state = core.groups.get(&group)?;
-                Some(state.segments.folder())
+                Some(state.segments.dir())
             });
             let result = match current_dir {
                 Some(dir) => {
@@ -84,11 +84,11 @@ impl<'a> FormerLog<'a> {
     pub(crate) fn set_all_aside(log: &Log) {
         let group_ids = log.with(|core| {
             let groups = core.groups.iter();
-            let with_former_log = groups.filter(|(_, state)| state.repair.may_have_former());
+            let with_former_log = groups.filter(|(_, state)| state.repair.may_have_former_log());
             with_former_log.map(|(id, _)| *id).collect::<Vec<GroupId>>()
         });
         for group in group_ids {
-            log.with(|core| core.forget_former(group));
+            log.with(|core| core.release_former_log(group));
             FormerLog::new(log, group).set_aside_in_background();
         }
     }

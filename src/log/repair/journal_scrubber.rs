@@ -5,26 +5,28 @@
 
 use std::path::Path;
 
-use super::scrubber::{PIECE_BYTES, Scrub};
+use super::scrubber::{SCRUB_READ_BYTES, ScrubPass};
 use crate::Error;
-use crate::journal::audit::{FoundFrames, OldFrames};
-use crate::journal::reader::{STEP_BYTES, Window};
+use crate::journal::reader::{JournalFileReader, SCAN_STEP_BYTES};
+use crate::journal::scrub::{FramesToScrub, IntactFrames};
 
-impl Scrub {
+impl ScrubPass {
     /// Verifies the frames that the journal has written, and triggers the release of corrupt files.
     ///
     /// # Errors
     /// `Closed` if the log is stopping.
     pub(super) async fn scrub_journal(&self) -> Result<(), Error> {
         let log = &self.log;
-        let expected = log.with(|core| core.journal.old_frames());
-        let mut valid_frames = FoundFrames::default();
+        let expected = log.with(|core| core.journal.begin_scrub());
+        let mut valid_frames = IntactFrames::default();
         for (path, end) in &expected.files {
-            self.scrub_frames(&expected, path, *end, &mut valid_frames)
+            self.scrub_journal_file(&expected, path, *end, &mut valid_frames)
                 .await?;
         }
         let is_corrupt = log.with(|core| {
-            let is_corrupt = core.journal.compare(expected.last, &mut valid_frames);
+            let is_corrupt = core
+                .journal
+                .check_for_lost_frames(expected.last_sequence, &mut valid_frames);
             core.stats.scrub.corrupt += u64::from(is_corrupt);
             is_corrupt
         });
@@ -43,35 +45,39 @@ impl Scrub {
 
     /// Reads a journal file up to position `end`, and adds its intact frames to `valid_frames`. An
     /// unreadable file has none.
-    async fn scrub_frames/*>scrub_journal_file*/(
+    async fn scrub_journal_file(
         &self,
-        expected: &OldFrames,
-        path: &Path, end: u64,
-        valid_frames: &mut FoundFrames,
+        expected: &FramesToScrub,
+        path: &Path,
+        end: u64,
+        valid_frames: &mut IntactFrames,
     ) -> Result<(), Error> {
-        let Ok(mut window) = Window::open(&self.log.rt, path, PIECE_BYTES).await else {
+        let Ok(mut window) = JournalFileReader::open(&self.log.rt, path, SCRUB_READ_BYTES).await
+        else {
             return Ok(());
         };
         window.set_job(self.job.clone());
         let mut position = 0;
         let mut throttled_position = 0;
         while position < end {
-            match window.frame(position, expected.id).await {
+            match window.read_frame(position, expected.id).await {
                 // Stop, because each failing read may take seconds. The rest of the file counts as
                 // missing.
                 Err(_) => break,
-                Ok(Some((header, _))) if header.sequence > expected.last => break,
+                Ok(Some((header, _))) if header.sequence > expected.last_sequence => break,
                 Ok(Some((header, _))) => {
                     valid_frames.sequences.push(header.sequence);
                     let generation_first = header.generation_first;
                     let continues_after = header.continues_after;
-                    valid_frames.starts.insert(generation_first, continues_after);
+                    valid_frames
+                        .generations
+                        .insert(generation_first, continues_after);
                     position += u64::from(header.bytes);
                 }
-                Ok(None) => position += STEP_BYTES,
+                Ok(None) => position += SCAN_STEP_BYTES,
             }
-            if position - throttled_position >= PIECE_BYTES {
-                self.pause(position - throttled_position).await?;
+            if position - throttled_position >= SCRUB_READ_BYTES {
+                self.throttle(position - throttled_position).await?;
                 throttled_position = position;
             }
         }

@@ -15,13 +15,16 @@ use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
 use corelog_rt::Runtime;
 
 use super::forked;
-use super::unmapped::{end_behind_map, end_of_batches};
-use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
-use crate::disk::layout::{FORMER, KEPT, folder, former, named, newest, segment_path};
+use super::unmapped::{scan_log_end, scan_log_end_after_map};
+use crate::disk::dirs::{create_dir_durably, flush_parent_dir, list_dir, remove_dir_durably};
+use crate::disk::layout::{
+    FORMER_LOG_SUFFIX, KEPT_LOG_SUFFIX, former_log_path, newest_generations, partition_dir_path,
+    path_with_suffix, segment_path,
+};
 use crate::segment::map_file::read_map;
 use crate::settle::removal::remove_held_group;
-use crate::state::holds::Hold;
-use crate::{Error, Kind, Log, TermStart};
+use crate::state::holds::GroupHold;
+use crate::{Error, ErrorKind, Log, TermStart};
 
 /// The end offset of a log, and the term of its last record. Two logs that have a record of the
 /// same term at the same offset are identical up to there.
@@ -35,7 +38,7 @@ pub struct LogEnd {
 
 impl LogEnd {
     /// Returns the end of a log at `offset`, and looks up the term of its last record in `terms`.
-    fn at/*>from_offset*/(offset: Offset, terms: &[TermStart]) -> Self {
+    fn from_offset(offset: Offset, terms: &[TermStart]) -> Self {
         let start = terms.iter().rfind(|start| start.offset < offset);
         let term = start.map_or(Term(0), |start| start.term);
         Self { offset, term }
@@ -60,11 +63,14 @@ impl<'a> KeptLogs<'a> {
         Self { log }
     }
 
-    /// Returns the end of a group's current log. See [`Log::end`].
+    /// Returns the end of a group's current log. See [`Log::log_end`].
     pub(crate) fn group_end(&self, group: GroupId) -> Option<LogEnd> {
         self.log.with(|core| {
-            let state = core.groups.get(&group).filter(|state| state.corruption.is_empty())?;
-            Some(LogEnd::at(state.last().next_offset, &state.terms))
+            let state = core
+                .groups
+                .get(&group)
+                .filter(|state| state.corruption.is_empty())?;
+            Some(LogEnd::from_offset(state.last().next_offset, &state.terms))
         })
     }
 
@@ -73,8 +79,10 @@ impl<'a> KeptLogs<'a> {
     pub(crate) fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
         self.log.with(|core| {
             core.groups.get(&group).is_some_and(|state| {
-                let has_same_term = end.term != Term(0) && LogEnd::at(end.offset, &state.terms) == end;
-                end.offset <= state.start.offset || has_same_term && end.offset <= state.committed_end()
+                let has_same_term =
+                    end.term != Term(0) && LogEnd::from_offset(end.offset, &state.terms) == end;
+                end.offset <= state.start.offset
+                    || has_same_term && end.offset <= state.committed_end()
             })
         })
     }
@@ -88,12 +96,14 @@ impl<'a> KeptLogs<'a> {
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
         let hold = self.log.hold(group).await;
-        let dir = self.log.with(|core| folder(&core.options.dir, topic, partition));
-        let result = match self.set_held_aside(group, &dir, confirmed).await {
+        let dir = self
+            .log
+            .with(|core| partition_dir_path(&core.options.dir, topic, partition));
+        let result = match self.set_files_aside(group, &dir, confirmed).await {
             Ok(()) => remove_held_group(self.log, &hold, topic, partition).await,
             failed => failed,
         };
-        self.log.note_kept(topic);
+        self.log.report_kept_log(topic);
         self.log.release_hold(hold);
         self.log.wake.release.notify();
         result
@@ -101,16 +111,16 @@ impl<'a> KeptLogs<'a> {
 
     /// Turns a group's former and current logs into kept logs. The current log is left for deletion
     /// if it ends at `confirmed` and is not forked. The caller holds the group.
-    async fn set_held_aside/*>set_files_aside*/(
+    async fn set_files_aside(
         &self,
         group: GroupId,
         dir: &Path,
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
         if self.log.with(|core| core.disk.is_fenced()) {
-            return Err(Error::new(Kind::Fenced, "set log aside").group(group));
+            return Err(Error::new(ErrorKind::Fenced, "set log aside").with_group(group));
         }
-        set_aside(&self.log.rt, &former(dir), dir).await?;
+        set_aside(&self.log.rt, &former_log_path(dir), dir).await?;
         if confirmed.is_some()
             && !forked::is_marked(&self.log.rt, dir).await?
             && confirmed == self.group_end(group)
@@ -118,7 +128,7 @@ impl<'a> KeptLogs<'a> {
             return Ok(());
         }
         // The bulk writer opens the segment by its path, which the rename changes.
-        self.log.end_bulk(group).await;
+        self.log.leave_bulk_and_wait(group).await;
         self.keep_unsettled(group, dir, Offset(0)).await?;
         set_aside(&self.log.rt, dir, dir).await
     }
@@ -136,15 +146,15 @@ impl<'a> KeptLogs<'a> {
         let from = if is_forked { Offset(0) } else { from };
         let unsettled = self.log.with(|core| {
             let state = core.groups.get(&group)?;
-            Some((state.last(), state.unsettled(from)?))
+            Some((state.last(), state.unsettled_batches(from)?))
         });
         let Some((last, (base_offset, bytes))) = unsettled else {
             return Ok(());
         };
         let LogIndex(index) = last.index;
         let Term(term) = last.term;
-        let kept_dir = named(dir, &format!(".{index}-{term}{KEPT}"));
-        make_folder(&self.log.rt, &kept_dir).await?;
+        let kept_dir = path_with_suffix(dir, &format!(".{index}-{term}{KEPT_LOG_SUFFIX}"));
+        create_dir_durably(&self.log.rt, &kept_dir).await?;
         if is_forked {
             forked::mark(&self.log.rt, &kept_dir).await?;
         }
@@ -156,23 +166,28 @@ impl<'a> KeptLogs<'a> {
     /// Returns the kept logs of one topic, or of all. See [`Log::kept_logs`].
     pub(crate) async fn list(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
         let dir = self.log.with(|core| core.options.dir.clone());
-        let mut logs = earlier_logs(&self.log.rt, &dir, topic).await?;
-        logs.retain(|log| log.path.as_os_str().to_string_lossy().ends_with(KEPT));
+        let mut logs = list_earlier_logs(&self.log.rt, &dir, topic).await?;
+        logs.retain(|log| {
+            log.path
+                .as_os_str()
+                .to_string_lossy()
+                .ends_with(KEPT_LOG_SUFFIX)
+        });
         Ok(logs)
     }
 
     /// Returns the end of a kept log, or `None` if it is unreadable or can't be compared because
-    /// the log is forked. See [`Log::kept_end`].
+    /// the log is forked. See [`Log::kept_log_end`].
     pub(crate) async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         let is_forked = forked::is_marked(&self.log.rt, &kept.path).await?;
-        let end = self.last_kept_record(kept).await?;
+        let end = self.read_kept_end(kept).await?;
         Ok(end.filter(|end| !is_forked || *end == LogEnd::default()))
     }
 
     /// Reads the end of a kept log from its newest map, or else from its batches. Returns `None` if
     /// the last segment is too corrupt.
-    async fn last_kept_record/*>read_kept_end*/(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
-        let files = newest(&list(&self.log.rt, &kept.path).await?);
+    async fn read_kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+        let files = newest_generations(&list_dir(&self.log.rt, &kept.path).await?);
         let (Some((first_offset, _)), Some((base_offset, generation))) =
             (files.first_key_value(), files.last_key_value())
         else {
@@ -181,7 +196,7 @@ impl<'a> KeptLogs<'a> {
         let path = segment_path(&kept.path, *base_offset, *generation);
         if let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base_offset).await {
             if !map.sealed
-                && let Some(end) = end_behind_map(self.log, &path, &map).await?
+                && let Some(end) = scan_log_end_after_map(self.log, &path, &map).await?
             {
                 return Ok(Some(end));
             }
@@ -189,25 +204,28 @@ impl<'a> KeptLogs<'a> {
             return Ok(Some(if end == *first_offset {
                 LogEnd::default()
             } else {
-                LogEnd::at(end, &map.terms)
+                LogEnd::from_offset(end, &map.terms)
             }));
         }
-        end_of_batches(self.log, &path).await
+        scan_log_end(self.log, &path).await
     }
 
-    /// Deletes a kept log, unless it ends elsewhere than was confirmed. See [`Log::delete_kept`].
+    /// Deletes a kept log, unless it ends elsewhere than was confirmed. See
+    /// [`Log::delete_kept_log`].
     pub(crate) async fn delete(
         &self,
         kept: &KeptLog,
         confirmed: Option<(GroupId, LogEnd)>,
     ) -> Result<(), Error> {
         let Some((group, end)) = confirmed else {
-            return remove_folder(&self.log.rt, &kept.path).await;
+            return remove_dir_durably(&self.log.rt, &kept.path).await;
         };
         // Another log may have taken this name since the confirmation, so read the end again.
-        let hold: Hold = self.log.hold(group).await;
+        let hold: GroupHold = self.log.hold(group).await;
         let removed = match self.kept_end(kept).await {
-            Ok(Some(current_end)) if current_end == end => remove_folder(&self.log.rt, &kept.path).await,
+            Ok(Some(current_end)) if current_end == end => {
+                remove_dir_durably(&self.log.rt, &kept.path).await
+            }
             other => other.map(drop),
         };
         self.log.release_hold(hold);
@@ -217,22 +235,26 @@ impl<'a> KeptLogs<'a> {
 
 /// Renames the log in `source_dir` to the partition's next free name for a kept log, durably. An
 /// empty directory is removed instead. The caller holds the group.
-pub(super) async fn set_aside(rt: &Runtime, source_dir: &Path, partition_dir: &Path) -> Result<(), Error> {
-    if list(rt, source_dir).await?.is_empty() {
-        return remove_folder(rt, source_dir).await;
+pub(super) async fn set_aside(
+    rt: &Runtime,
+    source_dir: &Path,
+    partition_dir: &Path,
+) -> Result<(), Error> {
+    if list_dir(rt, source_dir).await?.is_empty() {
+        return remove_dir_durably(rt, source_dir).await;
     }
-    let mut kept_dir = named(partition_dir, KEPT);
+    let mut kept_dir = path_with_suffix(partition_dir, KEPT_LOG_SUFFIX);
     for number in 2u32.. {
-        if list(rt, &kept_dir).await?.is_empty() {
+        if list_dir(rt, &kept_dir).await?.is_empty() {
             break;
         }
-        kept_dir = named(partition_dir, &format!(".{number}{KEPT}"));
+        kept_dir = path_with_suffix(partition_dir, &format!(".{number}{KEPT_LOG_SUFFIX}"));
     }
     // A crash may have left an empty directory of this name.
-    remove_folder(rt, &kept_dir).await?;
+    remove_dir_durably(rt, &kept_dir).await?;
     let renamed = rt.rename(source_dir, &kept_dir).await;
     renamed.map_err(|e| Error::io("set log aside", source_dir, e))?;
-    flush_name(rt, partition_dir).await
+    flush_parent_dir(rt, partition_dir).await
 }
 
 /// Sets aside the forked logs among `orphans`, which have neither a map nor a group record. No
@@ -253,23 +275,25 @@ pub(crate) async fn set_forks_aside(rt: &Runtime, orphans: Vec<KeptLog>) -> Resu
 /// `Io` if a directory cannot be listed.
 pub async fn has_unconfirmed_logs(rt: &Runtime, data_dir: &Path) -> Result<bool, Error> {
     let topics_dir = data_dir.join("topics");
-    for topic in list(rt, &topics_dir).await? {
+    for topic in list_dir(rt, &topics_dir).await? {
         if topic.name != Path::new(&TopicId::METADATA.to_string())
-            && !list(rt, &topics_dir.join(&topic.name)).await?.is_empty()
+            && !list_dir(rt, &topics_dir.join(&topic.name))
+                .await?
+                .is_empty()
         {
             return Ok(true);
         }
     }
-    let metadata_dir = folder(data_dir, TopicId::METADATA, PartitionIndex(0));
+    let metadata_dir = partition_dir_path(data_dir, TopicId::METADATA, PartitionIndex(0));
     Ok(forked::is_marked(rt, &metadata_dir).await?
-        || !earlier_logs(rt, data_dir, Some(TopicId::METADATA))
+        || !list_earlier_logs(rt, data_dir, Some(TopicId::METADATA))
             .await?
             .is_empty())
 }
 
 /// Lists the former and kept logs of one topic, or of all. This includes partitions that have moved
 /// to other nodes.
-pub(crate) async fn earlier_logs/*>list_earlier_logs*/(
+pub(crate) async fn list_earlier_logs(
     rt: &Runtime,
     data_dir: &Path,
     only_topic: Option<TopicId>,
@@ -278,7 +302,7 @@ pub(crate) async fn earlier_logs/*>list_earlier_logs*/(
     let topic_ids = match only_topic {
         Some(id) => vec![id],
         None => {
-            let listed = list(rt, &topics_dir).await?;
+            let listed = list_dir(rt, &topics_dir).await?;
             let names = listed.iter().filter_map(|entry| entry.name.to_str());
             names.filter_map(|name| name.parse().ok()).collect()
         }
@@ -286,9 +310,11 @@ pub(crate) async fn earlier_logs/*>list_earlier_logs*/(
     let mut logs = Vec::new();
     for topic in topic_ids {
         let path = topics_dir.join(topic.to_string());
-        for dir_entry in list(rt, &path).await? {
+        for dir_entry in list_dir(rt, &path).await? {
             let name = dir_entry.name.to_str().unwrap_or_default();
-            let stem = name.strip_suffix(FORMER).or(name.strip_suffix(KEPT));
+            let stem = name
+                .strip_suffix(FORMER_LOG_SUFFIX)
+                .or(name.strip_suffix(KEPT_LOG_SUFFIX));
             let number = stem.and_then(|stem| stem.split('.').next()?.parse().ok());
             logs.extend(number.map(|number| KeptLog {
                 topic,

@@ -16,21 +16,21 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset, Term, crc32c};
+use corelog_base::{EntryKind, GroupId, LogEntry, LogIndex, Offset, Term, crc32c};
 use corelog_rt::OpenMode;
 
-use crate::codec::{count, index};
-use crate::error::is_lost;
-use crate::journal::reference::{Place, Stored};
+use crate::codec::{to_u64, to_usize};
+use crate::error::is_data_loss;
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::replace_map;
-use crate::settle::missing_files::replace_missing;
+use crate::settle::missing_files::recreate_missing_files;
 use crate::settle::reflush::reflush;
-use crate::settle::stale_batches::{read_blocks, write_pieces};
-use crate::state::group::Group;
-use crate::state::holds::Hold;
-use crate::state::placed::Placed;
-use crate::{Checkpoint, Error, Kind, Log};
+use crate::settle::stale_batches::{read_enclosing_blocks, write_placed_from_memory};
+use crate::state::group::GroupState;
+use crate::state::holds::GroupHold;
+use crate::state::placed::PlacedBatches;
+use crate::{Checkpoint, Error, ErrorKind, Log};
 
 /// A batch that was written directly to a segment, and of which this node has no intact copy. The
 /// fields come from its reference in the journal.
@@ -47,8 +47,8 @@ pub struct CorruptBatch {
 
 impl CorruptBatch {
     /// Returns the batch's log entry with `data`, if `data` has the original length and checksum.
-    pub fn entry/*>verified_entry*/(&self, data: Bytes) -> Option<Entry> {
-        (count(data.len()) == self.bytes && crc32c(&data) == self.crc).then_some(Entry {
+    pub fn verified_entry(&self, data: Bytes) -> Option<LogEntry> {
+        (to_u64(data.len()) == self.bytes && crc32c(&data) == self.crc).then_some(LogEntry {
             index: self.index,
             term: self.term,
             kind: EntryKind::Batch,
@@ -73,13 +73,16 @@ impl<'a> PlacedBatchRepair<'a> {
     /// Returns the batches of which this node has no intact copy. See [`Log::corrupt_batches`].
     pub(crate) fn corrupt_batches(&self) -> Vec<CorruptBatch> {
         self.log.with(|core| {
-            let placed = core.group(self.group).into_iter().flat_map(Group::placed);
-            let lost = placed.filter(|(_, location)| location.stored == Stored::Lost);
-            let describe = |(entry, location): (&Entry, Place)| CorruptBatch {
+            let placed = core
+                .group(self.group)
+                .into_iter()
+                .flat_map(GroupState::placed_entries);
+            let lost = placed.filter(|(_, location)| location.condition == PlacedCondition::Lost);
+            let describe = |(entry, location): (&LogEntry, PlacedLocation)| CorruptBatch {
                 index: entry.index,
                 term: entry.term,
                 offsets: entry.base_offset..entry.next_offset,
-                bytes: count(entry.data.len()),
+                bytes: to_u64(entry.data.len()),
                 crc: location.crc,
             };
             lost.map(describe).collect()
@@ -89,19 +92,21 @@ impl<'a> PlacedBatchRepair<'a> {
     /// Replaces all corrupt batches with another replica's, and returns whether they matched. See
     /// [`Log::restore_batches`].
     #[must_use]
-    pub(crate) fn restore(&self, entries: &[Entry]) -> bool {
+    pub(crate) fn restore(&self, entries: &[LogEntry]) -> bool {
         let corrupt = self.corrupt_batches();
-        let is_match = |(batch, entry): (&CorruptBatch, &Entry)| {
-            batch.index == entry.index && batch.entry(entry.data.clone()).is_some()
+        let is_match = |(batch, entry): (&CorruptBatch, &LogEntry)| {
+            batch.index == entry.index && batch.verified_entry(entry.data.clone()).is_some()
         };
         let has_all = corrupt.len() == entries.len() && corrupt.iter().zip(entries).all(is_match);
-        let has_state = self
-            .log
-            .with(|core| core.group(self.group).is_ok_and(|state| !state.has_lost_state));
+        let has_state = self.log.with(|core| {
+            core.group(self.group)
+                .is_ok_and(|state| !state.has_lost_state)
+        });
         if corrupt.is_empty() || !has_all || !has_state {
             return false;
         }
-        self.log.with(|core| core.restore_batches(self.group, entries));
+        self.log
+            .with(|core| core.restore_batches(self.group, entries));
         self.log.wake.settle.notify();
         true
     }
@@ -110,39 +115,50 @@ impl<'a> PlacedBatchRepair<'a> {
     /// [`Log::give_up_batches`].
     pub(crate) async fn give_up(&self, checkpoint: Checkpoint) -> Result<(), Error> {
         let hold = self.log.hold(self.group).await;
-        let settled = self.settle_corrupt(&hold, checkpoint).await;
+        let settled = self.settle_corrupt_batches(&hold, checkpoint).await;
         self.log.release_hold(hold);
         settled
     }
 
     /// Writes a map that settles all entries up to the last corrupt batch, and reports the corrupt
     /// chunks to the broker.
-    async fn settle_corrupt/*>settle_corrupt_batches*/(&self, hold: &Hold, checkpoint: Checkpoint) -> Result<(), Error> {
+    async fn settle_corrupt_batches(
+        &self,
+        hold: &GroupHold,
+        checkpoint: Checkpoint,
+    ) -> Result<(), Error> {
         let group = hold.group();
-        match self.write_known().await {
+        match self.write_intact_bytes().await {
             Err(error) if error.is_missing() => {
-                replace_missing(self.log, hold, error, 0).await?;
-                self.write_known().await?;
+                recreate_missing_files(self.log, hold, error, 0).await?;
+                self.write_intact_bytes().await?;
             }
             written => written?,
         }
         reflush(self.log, hold).await?;
 
         let (Some(mut placed), Some(last_corrupt)) = (
-            self.log.with(|core| core.placed(group)),
+            self.log.with(|core| core.placed_batches(group)),
             self.corrupt_batches().pop(),
         ) else {
-            return Err(Error::new(Kind::OutOfRange, "give up batches").group(group));
+            return Err(Error::new(ErrorKind::OutOfRange, "give up batches").with_group(group));
         };
         placed
             .entries
             .retain(|(entry, _)| entry.index <= last_corrupt.index);
-        let built = self.map_corrupt(&placed).await;
-        let (mut map, corrupt_chunks) = built.map_err(|e| Error::io("read segment", &placed.path(), e))?;
+        let built = self.build_map_with_corruption(&placed).await;
+        let (mut map, corrupt_chunks) =
+            built.map_err(|e| Error::io("read segment", &placed.segment_path(), e))?;
         map.checkpoint = Some(checkpoint);
-        let path = placed.folder.map(map.base_offset);
-        self.log.with(|core| core.cache.forget(map.id()));
-        let written = replace_map(&self.log.rt, &mut map, &path, self.log.with(|core| core.block)).await;
+        let path = placed.dir.map_path(map.base_offset);
+        self.log.with(|core| core.cache.evict_segment(map.id()));
+        let written = replace_map(
+            &self.log.rt,
+            &mut map,
+            &path,
+            self.log.with(|core| core.block_bytes),
+        )
+        .await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
         for chunk in corrupt_chunks {
             let offsets = map.offsets_in(chunk * CHUNK_BYTES, (chunk + 1) * CHUNK_BYTES);
@@ -159,15 +175,15 @@ impl<'a> PlacedBatchRepair<'a> {
     /// The tail and small batches share blocks with the corrupt batches, and startup doesn't
     /// compare them with the file. So the file must get them before the map and the journal drop
     /// them.
-    async fn write_known/*>write_intact_bytes*/(&self) -> Result<(), Error> {
-        let Some(placed) = self.log.with(|core| core.placed(self.group)) else {
+    async fn write_intact_bytes(&self) -> Result<(), Error> {
+        let Some(placed) = self.log.with(|core| core.placed_batches(self.group)) else {
             return Ok(());
         };
-        if placed.pieces().is_empty() {
+        if placed.expected_contents().is_empty() {
             return Ok(());
         }
-        let written = write_pieces(self.log, &placed).await;
-        written.map_err(|e| Error::io("repair segment", &placed.path(), e))
+        let written = write_placed_from_memory(self.log, &placed).await;
+        written.map_err(|e| Error::io("repair segment", &placed.segment_path(), e))
     }
 
     /// Returns a map that includes the `placed` entries, of which the last is lost, and the chunks
@@ -175,8 +191,16 @@ impl<'a> PlacedBatchRepair<'a> {
     ///
     /// The correct chunk checksums of a lost batch are not known. So the batch is checksummed as it
     /// is on disk, and the checksum of one of its chunks is inverted.
-    async fn map_corrupt/*>build_map_with_corruption*/(&self, placed: &Placed) -> io::Result<(SegmentMap, BTreeSet<u64>)> {
-        let file = match self.log.rt.open(&placed.path(), OpenMode::Read).await {
+    async fn build_map_with_corruption(
+        &self,
+        placed: &PlacedBatches,
+    ) -> io::Result<(SegmentMap, BTreeSet<u64>)> {
+        let file = match self
+            .log
+            .rt
+            .open(&placed.segment_path(), OpenMode::Read)
+            .await
+        {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
@@ -185,13 +209,16 @@ impl<'a> PlacedBatchRepair<'a> {
         for (entry, location) in &placed.entries {
             let previous_tail = std::mem::replace(&mut map.tail, entry.data.clone());
             map.extend(&previous_tail);
-            map.add(entry);
-            if location.stored != Stored::Lost {
+            map.add_entry(entry);
+            if location.condition != PlacedCondition::Lost {
                 continue;
             }
-            let mut on_disk = map.tail.split_to(index(location.written - location.position));
+            let mut on_disk = map
+                .tail
+                .split_to(to_usize(location.written_end - location.position));
             if let Some(file) = &file {
-                let (buf, range_in_buf) = read_blocks(file, location.position..location.written).await?;
+                let (buf, range_in_buf) =
+                    read_enclosing_blocks(file, location.position..location.written_end).await?;
                 on_disk = buf.into_bytes().slice(range_in_buf);
             }
             map.extend(&on_disk);
@@ -200,19 +227,21 @@ impl<'a> PlacedBatchRepair<'a> {
             let unit = map.framing.parse(&on_disk);
             let has_header = unit.map(|unit| (unit.bytes, unit.base_offset, unit.next_offset))
                 == Some((
-                    count(entry.data.len()),
+                    to_u64(entry.data.len()),
                     entry.base_offset,
                     entry.next_offset,
                 ));
             let first_unshared_chunk = location.position.div_ceil(CHUNK_BYTES);
-            corrupt_chunks.insert(if has_header && (first_unshared_chunk + 1) * CHUNK_BYTES <= location.written {
-                first_unshared_chunk
-            } else {
-                location.position / CHUNK_BYTES
-            });
+            corrupt_chunks.insert(
+                if has_header && (first_unshared_chunk + 1) * CHUNK_BYTES <= location.written_end {
+                    first_unshared_chunk
+                } else {
+                    location.position / CHUNK_BYTES
+                },
+            );
         }
         for chunk in &corrupt_chunks {
-            map.chunks[index(*chunk)] ^= u32::MAX;
+            map.chunk_crcs[to_usize(*chunk)] ^= u32::MAX;
         }
         Ok((map, corrupt_chunks))
     }
@@ -223,24 +252,25 @@ impl<'a> PlacedBatchRepair<'a> {
         let group = self.group;
         if !self
             .log
-            .with(|core| core.group(group).is_ok_and(Group::is_first_placed))
+            .with(|core| core.group(group).is_ok_and(GroupState::is_first_placed))
         {
             return Ok(0);
         }
         let hold = self.log.hold(group).await;
         let mut scrubbed = Ok(0);
-        if let Some(placed) = self.log.with(|core| core.placed(group)) {
-            scrubbed = match self.compare(&placed).await {
+        if let Some(placed) = self.log.with(|core| core.placed_batches(group)) {
+            scrubbed = match self.compare_with_file(&placed).await {
                 Ok(Some(bytes)) => Ok(bytes),
-                Err(error) if !is_lost(&error) => {
-                    Err(Error::io("read segment", &placed.path(), error))
+                Err(error) if !is_data_loss(&error) => {
+                    Err(Error::io("read segment", &placed.segment_path(), error))
                 }
                 // The file differs or is lost. The settler rewrites it from memory.
                 _ => self.log.with(|core| {
                     core.stats.scrub.corrupt += 1;
-                    core.note_stored(&placed, Stored::Stale);
-                    core.ask(group);
-                    Err(Error::new(Kind::Corrupt, "read segment").at(&placed.path()))
+                    core.set_placed_condition(&placed, PlacedCondition::Stale);
+                    core.request_settle(group);
+                    Err(Error::new(ErrorKind::Corrupt, "read segment")
+                        .with_path(&placed.segment_path()))
                 }),
             };
         }
@@ -250,12 +280,16 @@ impl<'a> PlacedBatchRepair<'a> {
 
     /// Compares the placed batches in memory with the segment's file. Returns the number of bytes
     /// compared, or `None` if they differ.
-    async fn compare/*>compare_with_file*/(&self, placed: &Placed) -> io::Result<Option<u64>> {
-        let file = self.log.rt.open(&placed.path(), OpenMode::Read).await?;
+    async fn compare_with_file(&self, placed: &PlacedBatches) -> io::Result<Option<u64>> {
+        let file = self
+            .log
+            .rt
+            .open(&placed.segment_path(), OpenMode::Read)
+            .await?;
         let mut compared_bytes = 0;
-        for (range, parts) in placed.pieces() {
+        for (range, parts) in placed.expected_contents() {
             compared_bytes += range.end - range.start;
-            let (buf, range_in_buf) = read_blocks(&file, range).await?;
+            let (buf, range_in_buf) = read_enclosing_blocks(&file, range).await?;
             if buf[range_in_buf] != parts.concat() {
                 return Ok(None);
             }

@@ -9,28 +9,28 @@ use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, File};
 
 use super::file_check::FileCheck;
-use crate::codec::{count, index};
-use crate::disk::files::{open_or_create, seal};
-use crate::disk::folders::{make_folder, remove_unused_dir};
-use crate::disk::layout::beside;
+use crate::codec::{to_u64, to_usize};
+use crate::disk::dirs::{create_dir_durably, remove_unused_dir};
+use crate::disk::files::{open_or_create, seal_segment_file};
+use crate::disk::layout::next_log_path;
 use crate::read::group_reader::GroupReader;
-use crate::read::segment_reader::Segment;
+use crate::read::segment_reader::SegmentReader;
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
-use crate::segment::files::Folder;
+use crate::segment::files::PartitionDir;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::replace_map;
-use crate::segment::meta::{SegmentEnd, SegmentMeta};
+use crate::segment::meta::{SegmentMeta, SegmentSummary};
 use crate::settle::job::SettleJob;
 use crate::state::core::Core;
-use crate::state::group::Group;
-use crate::{Error, Fill, Kind, Log, Position};
+use crate::state::group::GroupState;
+use crate::{DiskFill, Error, ErrorKind, Log, LogPosition};
 
 /// The block size to which a map is padded when it is sent to another replica.
-const MAP_BLOCK/*>SENT_MAP_BLOCK_BYTES*/: u32 = 4096;
+const SENT_MAP_BLOCK_BYTES: u32 = 4096;
 /// The size, in settle cycles, above which the active segment is sealed so that it can be copied.
 /// It must also be larger than all other segments together.
-const ROLL_CYCLES/*>ROLL_FOR_COPY_CYCLES*/: u64 = 16;
+const ROLL_FOR_COPY_CYCLES: u64 = 16;
 
 /// The identity and extent of a sealed segment that another replica may copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,25 +38,25 @@ pub struct SegmentFile {
     /// The first offset that the segment covers.
     pub base_offset: Offset,
     /// The index and term of the segment's last entry, and the offset after it.
-    pub last: Position,
+    pub last: LogPosition,
     /// The length of the segment's file.
     pub bytes: u64,
     /// The version of the file. Compaction replaces a file with one of the next generation.
     pub generation: u32,
     /// The time at which the segment was created.
-    pub begun/*>created_at*/: TimestampMs,
+    pub created_at: TimestampMs,
 }
 
 impl SegmentFile {
     /// Describes a segment, or returns `None` if its end is not loaded yet.
-    fn of/*>from_meta*/(meta: &SegmentMeta) -> Option<Self> {
-        let end = meta.end?;
+    fn from_meta(meta: &SegmentMeta) -> Option<Self> {
+        let end = meta.summary?;
         Some(Self {
             base_offset: meta.base_offset,
             last: end.last,
             bytes: meta.bytes,
             generation: meta.generation,
-            begun: end.begun,
+            created_at: end.created_at,
         })
     }
 }
@@ -73,32 +73,39 @@ impl<'a> SegmentSender<'a> {
     }
 
     /// Returns the start of a snapshot that includes the sealed segments. See
-    /// [`Log::behind_sealed`].
+    /// [`Log::start_after_sealed`].
     pub(crate) async fn start_after_sealed(&self) -> Option<(LogStart, Offset)> {
         let group = self.group;
         let bytes_min = self.log.with(|core| core.options.settle_bytes);
-        let is_worth_copying =
-            |state: &Group| state.segments.bytes() >= bytes_min && may_copy_entries(state, group);
+        let is_worth_copying = |state: &GroupState| {
+            state.segments.total_bytes() >= bytes_min && may_copy_entries(state, group)
+        };
         let is_rolling = self.log.with(|core| {
             let segments = &mut core
                 .groups
                 .get_mut(&group)
                 .filter(|state| is_worth_copying(state))?
                 .segments;
-            let roll_bytes_min = (ROLL_CYCLES * bytes_min).max(segments.bytes() / 2);
-            Some(segments.roll_if(|map| map.whole > roll_bytes_min))
+            let roll_bytes_min = (ROLL_FOR_COPY_CYCLES * bytes_min).max(segments.total_bytes() / 2);
+            Some(segments.request_roll_if(|map| map.settled_bytes > roll_bytes_min))
         })?;
         if is_rolling
-            && self.log.with(|core| core.disk.fill()) == Fill::Free
+            && self.log.with(|core| core.disk.fill()) == DiskFill::Free
             && !self.log.with(|core| core.disk.is_stopping())
         {
             let hold = self.log.hold(group).await;
             SettleJob::awaited(self.log).settle(&hold).await;
             self.log.release_hold(hold);
         }
-        GroupReader::new(self.log, group).load_ends().await.ok()?;
+        GroupReader::new(self.log, group)
+            .load_segment_ends()
+            .await
+            .ok()?;
         self.log.with(|core| {
-            let state = core.group(group).ok().filter(|state| is_worth_copying(state))?;
+            let state = core
+                .group(group)
+                .ok()
+                .filter(|state| is_worth_copying(state))?;
             let last = copyable_segments(state, group).pop()?.last;
             let start = LogStart {
                 index: last.index.next(),
@@ -112,27 +119,31 @@ impl<'a> SegmentSender<'a> {
     /// Returns the segments that may be copied, ascending. See [`Log::segments_to_copy`].
     pub(crate) async fn list_segments(&self) -> Result<Vec<SegmentFile>, Error> {
         let group = self.group;
-        self.renew_loan();
-        GroupReader::new(self.log, group).load_ends().await?;
-        FileCheck::new(self.log, group).check_tiling()?;
-        self.log
-            .with(|core| core.group(group).map(|state| copyable_segments(state, group)))
+        self.delay_compaction();
+        GroupReader::new(self.log, group)
+            .load_segment_ends()
+            .await?;
+        FileCheck::new(self.log, group).check_no_gaps()?;
+        self.log.with(|core| {
+            core.group(group)
+                .map(|state| copyable_segments(state, group))
+        })
     }
 
-    /// Returns a segment's map without its checkpoint. See [`Log::segment_to_copy`].
+    /// Returns a segment's map without its checkpoint. See [`Log::segment_map_to_copy`].
     pub(crate) async fn encoded_map(&self, file: SegmentFile) -> Result<Bytes, Error> {
-        let segment = self.find_to_copy(file).await?;
+        let segment = self.open_segment(file).await?;
         // The receiver gets its own checkpoint, as of its log start.
         let map = SegmentMap {
             checkpoint: None,
             ..SegmentMap::clone(segment.map())
         };
         // The encoding has two copies of the record, and the receiver needs only one.
-        let both_copies = map.encode_whole(MAP_BLOCK).buf.into_bytes();
+        let both_copies = map.encode_full(SENT_MAP_BLOCK_BYTES).buf.into_bytes();
         Ok(both_copies.slice(..both_copies.len() / 2))
     }
 
-    /// Returns verified bytes of a segment. See [`Log::read_to_copy`].
+    /// Returns verified bytes of a segment. See [`Log::read_segment_to_copy`].
     pub(crate) async fn read(
         &self,
         file: SegmentFile,
@@ -140,59 +151,64 @@ impl<'a> SegmentSender<'a> {
         bytes_max: u32,
         urgency: Urgency,
     ) -> Result<Bytes, Error> {
-        let job = self.log.scheduler.job(WorkKind::Repair, None, urgency);
-        let segment = self.find_to_copy(file).await?.with_job(Some(&job));
-        if position == segment.map().bytes {
+        let job = self
+            .log
+            .scheduler
+            .begin_job(WorkKind::Repair, None, urgency);
+        let segment = self.open_segment(file).await?.with_job(Some(&job));
+        if position == segment.map().file_bytes {
             return Ok(Bytes::new());
         }
-        if !position.is_multiple_of(CHUNK_BYTES) || position > segment.map().bytes {
-            return Err(Error::new(Kind::OutOfRange, "read segment to copy").group(self.group));
+        if !position.is_multiple_of(CHUNK_BYTES) || position > segment.map().file_bytes {
+            return Err(
+                Error::new(ErrorKind::OutOfRange, "read segment to copy").with_group(self.group)
+            );
         }
         let length_max = u64::from(bytes_max.max(1)).next_multiple_of(CHUNK_BYTES);
-        let length = length_max.min(segment.map().bytes - position);
+        let length = length_max.min(segment.map().file_bytes - position);
         let bytes = segment.read_file(position, length).await?;
-        segment.sound(position / CHUNK_BYTES, &bytes)
+        segment.verify_chunks(position / CHUNK_BYTES, &bytes)
     }
 
     /// Opens the segment that `file` describes, and delays compaction.
     ///
     /// # Errors
     /// `OutOfRange` if the segment was replaced or deleted, before or during the call.
-    async fn find_to_copy/*>open_segment*/(&self, file: SegmentFile) -> Result<Segment, Error> {
+    async fn open_segment(&self, file: SegmentFile) -> Result<SegmentReader, Error> {
         let group = self.group;
         let check_unchanged = |core: &mut Core| {
             let state = core.group(group)?;
             let meta = state.segments.find(file.base_offset);
-            if meta.and_then(SegmentFile::of) == Some(file) {
+            if meta.and_then(SegmentFile::from_meta) == Some(file) {
                 Ok(())
             } else {
-                Err(Error::new(Kind::OutOfRange, "find segment to copy").group(group))
+                Err(Error::new(ErrorKind::OutOfRange, "find segment to copy").with_group(group))
             }
         };
         self.log.with(check_unchanged)?;
-        self.renew_loan();
+        self.delay_compaction();
         let segment = GroupReader::new(self.log, group)
-            .segment(file.base_offset)
+            .open_segment(file.base_offset)
             .await;
         self.log.with(check_unchanged)?;
         segment
     }
 
-    /// Delays compaction, which would restart the copy. See [`Log::lend`].
-    pub(crate) fn renew_loan/*>delay_compaction*/(&self) {
+    /// Delays compaction, which would restart the copy. See [`Log::delay_compaction`].
+    pub(crate) fn delay_compaction(&self) {
         let now = self.log.rt.now();
         self.log.with(|core| {
             if let Some(state) = core.groups.get_mut(&self.group) {
-                state.loan.renew(now);
+                state.compaction_delay.renew(now);
             }
         });
     }
 
-    /// Lets compaction resume soon. See [`Log::shorten_loan`].
-    pub(crate) fn shorten_loan/*>shorten_compaction_delay*/(&self) {
+    /// Lets compaction resume soon. See [`Log::shorten_compaction_delay`].
+    pub(crate) fn shorten_compaction_delay(&self) {
         self.log.with(|core| {
             if let Some(state) = core.groups.get_mut(&self.group) {
-                state.loan.shorten();
+                state.compaction_delay.shorten();
             }
         });
     }
@@ -202,21 +218,26 @@ impl<'a> SegmentSender<'a> {
 ///
 /// Segments with entries from the log start's index on are included only if [`may_copy_entries`]
 /// allows it, because compaction may still merge them.
-fn copyable_segments(state: &Group, group: GroupId) -> Vec<SegmentFile> {
+fn copyable_segments(state: &GroupState, group: GroupId) -> Vec<SegmentFile> {
     let includes_entries = may_copy_entries(state, group);
-    let is_final = |last: Position| includes_entries || last.index < state.start.index;
-    let files = state.segments.older().iter().filter_map(SegmentFile::of);
+    let is_final = |last: LogPosition| includes_entries || last.index < state.start.index;
+    let files = state
+        .segments
+        .older()
+        .iter()
+        .filter_map(SegmentFile::from_meta);
     files
         .filter(|file| is_final(file.last) && file.last.next_offset > state.start.offset)
         .collect()
 }
 
 /// Whether segments may be copied that hold entries from the log start's index on.
-fn may_copy_entries(state: &Group, group: GroupId) -> bool {
+fn may_copy_entries(state: &GroupState, group: GroupId) -> bool {
     // The log start may have moved into a segment to skip corrupt bytes. No copy of that file could
     // succeed.
-    let is_split_by_start =
-        |end: SegmentEnd| end.base_index < state.start.index && state.start.index <= end.last.index;
+    let is_split_by_start = |end: SegmentSummary| {
+        end.base_index < state.start.index && state.start.index <= end.last.index
+    };
     group != GroupId::METADATA
         && state.config.compaction.is_none()
         && state.corruption.is_empty()
@@ -231,7 +252,7 @@ fn may_copy_entries(state: &Group, group: GroupId) -> bool {
             .segments
             .list()
             .iter()
-            .filter_map(|segment| segment.end)
+            .filter_map(|segment| segment.summary)
             .any(is_split_by_start)
 }
 
@@ -255,13 +276,14 @@ impl<'a> SegmentReceiver<'a> {
             let state = core.groups.get_mut(&group);
             let group_dir = state.map(|state| {
                 state.repair.discard_copy();
-                state.segments.folder()
+                state.segments.dir()
             });
-            group_dir.ok_or_else(|| Error::new(Kind::NoSuchGroup, "begin copy").group(group))
+            group_dir
+                .ok_or_else(|| Error::new(ErrorKind::NoSuchGroup, "begin copy").with_group(group))
         })?;
-        let staging_dir = beside(&dir);
+        let staging_dir = next_log_path(&dir);
         remove_unused_dir(&self.log.rt, &staging_dir).await?;
-        make_folder(&self.log.rt, &staging_dir).await?;
+        create_dir_durably(&self.log.rt, &staging_dir).await?;
         self.log.with(|core| {
             if let Some(state) = core.groups.get_mut(&group) {
                 state.repair.begin_copy();
@@ -276,7 +298,7 @@ impl<'a> SegmentReceiver<'a> {
             let state = core.groups.get(&self.group);
             let copied = state.map_or(&[][..], |state| state.repair.copied_segments());
             let is_same = |(meta, file): (&SegmentMeta, &SegmentFile)| {
-                let last = meta.end.map(|end| end.last);
+                let last = meta.summary.map(|end| end.last);
                 meta.base_offset == file.base_offset && last == Some(file.last)
             };
             copied.len() == files.len() && copied.iter().zip(files).all(is_same)
@@ -290,32 +312,36 @@ impl<'a> SegmentReceiver<'a> {
         let is_valid = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
         let mut map = parsed
             .filter(is_valid)
-            .ok_or_else(|| Error::new(Kind::Corrupt, "read copied map").group(group))?;
+            .ok_or_else(|| Error::new(ErrorKind::Corrupt, "read copied map").with_group(group))?;
         let staging_dir = self.log.with(|core| {
             let state = core.group(group)?;
             // Readers of the old log distinguish segments of the same name by their creation time.
             let existing = state.segments.find(map.base_offset);
-            if existing.is_some_and(|existing| existing.end.is_none_or(|end| end.begun == map.begun)) {
-                map.begun.0 += 1;
+            if existing.is_some_and(|existing| {
+                existing
+                    .summary
+                    .is_none_or(|end| end.created_at == map.created_at)
+            }) {
+                map.created_at.0 += 1;
             }
-            Ok(Folder::new(beside(&state.segments.folder())))
+            Ok(PartitionDir::new(next_log_path(&state.segments.dir())))
         })?;
-        let path = staging_dir.segment_of(&map);
+        let path = staging_dir.segment_path_for(&map);
         let created = open_or_create(&self.log.rt, &path, true).await;
         // Only the sender can determine whether a quorum waits for this replica, so it sets the
         // pace.
         let job = self
             .log
             .scheduler
-            .job(WorkKind::Repair, None, Urgency::Awaited);
-        job.raise_backlog_to(map.bytes);
+            .begin_job(WorkKind::Repair, None, Urgency::Awaited);
+        job.raise_backlog_to(map.file_bytes);
         Ok(SegmentCopy {
             job,
             log: self.log.clone(),
             file: created.map_err(|e| Error::io("create copied segment", &path, e))?,
-            folder: staging_dir,
+            staging_dir,
             map,
-            written: 0,
+            written_bytes: 0,
         })
     }
 }
@@ -325,19 +351,20 @@ pub struct SegmentCopy {
     job: DiskJob,
     log: Log,
     file: File,
-    folder/*>staging_dir*/: Folder,
+    staging_dir: PartitionDir,
     /// The sender's map, against which the received bytes are verified.
     map: SegmentMap,
-    written/*>written_bytes*/: u64,
+    written_bytes: u64,
 }
 
 impl SegmentCopy {
     /// Returns the position in the segment at which the next bytes belong.
     pub fn position(&self) -> u64 {
-        self.written
+        self.written_bytes
     }
 
-    /// Verifies and writes the bytes that [`Log::read_to_copy`] returned for the current position.
+    /// Verifies and writes the bytes that [`Log::read_segment_to_copy`] returned for the current
+    /// position.
     ///
     /// # Errors
     /// `Corrupt` if they don't match the map's checksums. Nothing is written then. `DiskFull`,
@@ -346,20 +373,23 @@ impl SegmentCopy {
         if bytes.is_empty() {
             return Ok(());
         }
-        let first_chunk = self.written / CHUNK_BYTES;
-        let chunks = (first_chunk..).zip(bytes.chunks(index(CHUNK_BYTES)));
-        let mut corrupt_chunks = chunks.filter(|(chunk_index, chunk)| !self.map.is_sound(*chunk_index, chunk));
+        let first_chunk = self.written_bytes / CHUNK_BYTES;
+        let chunks = (first_chunk..).zip(bytes.chunks(to_usize(CHUNK_BYTES)));
+        let mut corrupt_chunks =
+            chunks.filter(|(chunk_index, chunk)| !self.map.is_chunk_valid(*chunk_index, chunk));
         if corrupt_chunks.next().is_some() {
-            return Err(Error::new(Kind::Corrupt, "write copied segment").group(self.map.group));
+            return Err(
+                Error::new(ErrorKind::Corrupt, "write copied segment").with_group(self.map.group)
+            );
         }
-        let block_bytes = index(u64::from(self.file.alignment()));
+        let block_bytes = to_usize(u64::from(self.file.alignment()));
         let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block_bytes));
         buf.extend_from_slice(bytes);
         buf.pad_to(block_bytes);
 
-        let written = self.job.write(&self.file, buf, self.written).await.0;
-        written.map_err(|e| Error::io("write copied segment", &self.folder, e))?;
-        self.written += count(bytes.len());
+        let written = self.job.write(&self.file, buf, self.written_bytes).await.0;
+        written.map_err(|e| Error::io("write copied segment", &self.staging_dir, e))?;
+        self.written_bytes += to_u64(bytes.len());
         Ok(())
     }
 
@@ -369,19 +399,22 @@ impl SegmentCopy {
     /// `OutOfRange` if bytes are missing, or if the segment doesn't follow the previous one.
     /// `DiskFull`, `Io`.
     pub async fn finish(mut self) -> Result<(), Error> {
-        if self.written != self.map.bytes {
-            return Err(Error::new(Kind::OutOfRange, "finish copied segment").group(self.map.group));
+        if self.written_bytes != self.map.file_bytes {
+            return Err(Error::new(ErrorKind::OutOfRange, "finish copied segment")
+                .with_group(self.map.group));
         }
-        let io_error = |e| Error::io("flush copied segment", &self.folder, e);
-        seal(&self.file, self.written).await.map_err(io_error)?;
-        let path = self.folder.map(self.map.base_offset);
-        let block_bytes = self.log.with(|core| core.block);
+        let io_error = |e| Error::io("flush copied segment", &self.staging_dir, e);
+        seal_segment_file(&self.file, self.written_bytes)
+            .await
+            .map_err(io_error)?;
+        let path = self.staging_dir.map_path(self.map.base_offset);
+        let block_bytes = self.log.with(|core| core.block_bytes);
         let written = replace_map(&self.log.rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write copied map", &path, e))?;
         let group = self.map.group;
         self.log.with(|core| match core.groups.get_mut(&group) {
             Some(state) => state.repair.add_copied(&self.map),
-            None => Err(Error::new(Kind::NoSuchGroup, "copy segment").group(group)),
+            None => Err(Error::new(ErrorKind::NoSuchGroup, "copy segment").with_group(group)),
         })
     }
 }

@@ -11,34 +11,36 @@ use corelog_rt::{Runtime, oneshot};
 
 use super::former_log::FormerLog;
 use super::kept_logs::{KeptLogs, set_aside};
+use crate::disk::dirs::{
+    create_dir_durably, flush_parent_dir, list_dir, remove_dir_durably, remove_unused_dir,
+};
 use crate::disk::files::open_or_create;
-use crate::disk::folders::{flush_name, list, make_folder, remove_folder, remove_unused_dir};
-use crate::disk::layout::{beside, former};
-use crate::segment::files::Folder;
+use crate::disk::layout::{former_log_path, next_log_path};
+use crate::segment::files::PartitionDir;
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::replace_map;
 use crate::settle::job::SettleJob;
-use crate::settle::removal::write_last_record;
+use crate::settle::removal::write_removal_record;
 use crate::state::core::Core;
-use crate::state::group::Group;
-use crate::state::holds::Hold;
-use crate::state::snapshot::Snapshot;
-use crate::{Error, Kind, Log};
+use crate::state::group::GroupState;
+use crate::state::holds::GroupHold;
+use crate::state::snapshot::LogSnapshot;
+use crate::{Error, ErrorKind, Log};
 
 /// Replaces a group's log with a snapshot, in a task that goes on if the caller is dropped. See
 /// [`Log::install_snapshot`].
 pub(crate) async fn install_snapshot(
     log: &Log,
     group: GroupId,
-    snapshot: Snapshot,
+    snapshot: LogSnapshot,
 ) -> Result<(), Error> {
     if log.with(|core| core.disk.is_closing()) {
-        return Err(install_error(Kind::Closed, group));
+        return Err(install_error(ErrorKind::Closed, group));
     }
     let current_replica = move |core: &mut Core| core.groups.get(&group).map(|state| state.replica);
     let replica = log.with(current_replica);
     let (sender, receiver) = oneshot();
-    log.start({
+    log.spawn({
         let log = log.clone();
         async move {
             let hold = log.hold(group).await;
@@ -46,7 +48,7 @@ pub(crate) async fn install_snapshot(
                 SnapshotInstall::run(&log, &hold, snapshot).await
             } else {
                 // The group was removed meanwhile, with its copied segments, and created again.
-                Err(install_error(Kind::NoSuchGroup, group))
+                Err(install_error(ErrorKind::NoSuchGroup, group))
             };
             log.release_hold(hold);
             // The caller may have been dropped.
@@ -55,7 +57,7 @@ pub(crate) async fn install_snapshot(
     });
     receiver
         .await
-        .unwrap_or_else(|| Err(install_error(Kind::Closed, group)))
+        .unwrap_or_else(|| Err(install_error(ErrorKind::Closed, group)))
 }
 
 /// The replacement of one group's log by a snapshot, in the task that holds the group.
@@ -64,43 +66,47 @@ pub(crate) async fn install_snapshot(
 /// log, or by [`Self::commit`], which can't be undone.
 struct SnapshotInstall<'a> {
     log: &'a Log,
-    hold: &'a Hold,
-    snapshot: Snapshot,
+    hold: &'a GroupHold,
+    snapshot: LogSnapshot,
     /// The group's directory, which has the old log until the commit.
-    dir: Folder,
+    dir: PartitionDir,
     /// The directory in which the new log is written.
-    staging_dir: Folder,
+    staging_dir: PartitionDir,
     /// The map of the new log's active segment, which is empty.
     map: SegmentMap,
 }
 
 impl<'a> SnapshotInstall<'a> {
     /// Prepares the new log and commits it. If the preparation fails, the old log stays in use.
-    async fn run(log: &'a Log, hold: &'a Hold, snapshot: Snapshot) -> Result<(), Error> {
+    async fn run(log: &'a Log, hold: &'a GroupHold, snapshot: LogSnapshot) -> Result<(), Error> {
         let mut install = Self::begin(log, hold, snapshot).await?;
         if let Err(error) = install.prepare().await {
             install.abort().await;
-            return Err(error.group(hold.group()));
+            return Err(error.with_group(hold.group()));
         }
         install.commit().await
     }
 
     /// Stops all writes to the old log, and takes over the segments that were copied.
-    async fn begin(log: &'a Log, hold: &'a Hold, mut snapshot: Snapshot) -> Result<Self, Error> {
+    async fn begin(
+        log: &'a Log,
+        hold: &'a GroupHold,
+        mut snapshot: LogSnapshot,
+    ) -> Result<Self, Error> {
         let group = hold.group();
         if log.with(|core| core.settles_before_install(group)) {
             SettleJob::awaited(log).settle(hold).await;
         }
-        let now = log.stamp();
+        let now = log.timestamp_now();
         let (dir, created_at) = log.with(|core| core.close_to_appends(hold, now))?;
         // The bulk writer opens its segment by name, and the new log may have a file of that name.
-        log.end_bulk(group).await;
+        log.leave_bulk_and_wait(group).await;
         log.with(|core| core.take_copied_segments(hold, &mut snapshot));
         Ok(Self {
             log,
             hold,
-            staging_dir: Folder::new(beside(&dir)),
-            map: snapshot.map(group, created_at),
+            staging_dir: PartitionDir::new(next_log_path(&dir)),
+            map: snapshot.initial_map(group, created_at),
             snapshot,
             dir,
         })
@@ -109,7 +115,10 @@ impl<'a> SnapshotInstall<'a> {
     /// Saves the old records that only the journal has, and makes the new log durable.
     async fn prepare(&mut self) -> Result<(), Error> {
         if !self.snapshot.follows_copied() {
-            return Err(Error::new(Kind::OutOfRange, "take over copied segments"));
+            return Err(Error::new(
+                ErrorKind::OutOfRange,
+                "take over copied segments",
+            ));
         }
         let group = self.hold.group();
         // The old log may become the former log, and then needs that directory name.
@@ -128,12 +137,12 @@ impl<'a> SnapshotInstall<'a> {
         if !self.snapshot.has_segments() {
             remove_unused_dir(rt, &self.staging_dir).await?;
         }
-        make_folder(rt, &self.staging_dir).await?;
-        let path = self.staging_dir.segment_of(&self.map);
+        create_dir_durably(rt, &self.staging_dir).await?;
+        let path = self.staging_dir.segment_path_for(&self.map);
         let created = open_or_create(rt, &path, true).await;
         created.map_err(|e| Error::io("create segment", &path, e))?;
-        let path = self.staging_dir.map(self.map.base_offset);
-        let block_bytes = self.log.with(|core| core.block);
+        let path = self.staging_dir.map_path(self.map.base_offset);
+        let block_bytes = self.log.with(|core| core.block_bytes);
         let written = replace_map(rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
         Ok(())
@@ -155,19 +164,22 @@ impl<'a> SnapshotInstall<'a> {
         let group = hold.group();
         let (topic, disposal) = log.with(|core| {
             let old = core.group(group).expect("only the holder removes a group");
-            (old.topic, Fate::of(old, self.snapshot.start_offset()))
+            (
+                old.topic,
+                OldLogDisposal::choose(old, self.snapshot.start_offset()),
+            )
         });
         log.with(|core| core.install_snapshot(hold, self.map, &self.snapshot));
-        let fenced = || install_error(Kind::Fenced, group);
-        if !write_last_record(log, group).await {
+        let fenced = || install_error(ErrorKind::Fenced, group);
+        if !write_removal_record(log, group).await {
             return Err(fenced());
         }
-        if let Err(error) = take_place(&log.rt, &self.dir, disposal).await {
+        if let Err(error) = promote_staging_dir(&log.rt, &self.dir, disposal).await {
             log.with(|core| core.fence(format!("install snapshot: {error}")));
             log.wake.events.notify();
             return Err(fenced());
         }
-        log.note_kept(topic);
+        log.report_kept_log(topic);
         let flushed = log.with(|core| core.finish_install(hold));
         log.wake.write.notify();
         flushed.ok_or_else(fenced)?.await.ok_or_else(fenced)
@@ -175,72 +187,77 @@ impl<'a> SnapshotInstall<'a> {
 }
 
 /// Returns an error of `kind` for the installation of a snapshot in `group`.
-fn install_error(kind: Kind, group: GroupId) -> Error {
-    Error::new(kind, "install snapshot").group(group)
+fn install_error(kind: ErrorKind, group: GroupId) -> Error {
+    Error::new(kind, "install snapshot").with_group(group)
 }
 
 /// The treatment of a log that a snapshot replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate/*>OldLogDisposal*/ {
+enum OldLogDisposal {
     /// The log is deleted, because all of it lies below the new log start.
-    Deleted/*>Delete*/,
+    Delete,
     /// The log becomes the former log, which other replicas may need for repairs (`former_log.rs`).
-    Former/*>KeepForRepair*/,
+    KeepForRepair,
     /// The log becomes a kept log, until a quorum confirms its records (`kept_logs.rs`).
-    Kept/*>SetAside*/,
+    SetAside,
 }
 
-impl Fate {
+impl OldLogDisposal {
     /// Chooses the treatment of the log `old`, given the start offset of the new log.
-    fn of/*>choose*/(old: &Group, new_start: Offset) -> Self {
+    fn choose(old: &GroupState, new_start: Offset) -> Self {
         // Records below the start may share a chunk with records that another replica needs.
         if !old.has_lost_state && old.corruption.is_empty() && old.last().next_offset <= new_start {
-            Self::Deleted
+            Self::Delete
         } else {
-            Self::unless_deleted(old.has_lost_state)
+            Self::for_retained_log(old.has_lost_state)
         }
     }
 
     /// Chooses the treatment of an old log that must not be deleted.
-    fn unless_deleted/*>for_retained_log*/(has_lost_state: bool) -> Self {
+    fn for_retained_log(has_lost_state: bool) -> Self {
         if has_lost_state {
-            Self::Former
+            Self::KeepForRepair
         } else {
-            Self::Kept
+            Self::SetAside
         }
     }
 }
 
 /// Disposes of the old log in `dir`, and renames the staging directory to `dir`, durably.
-async fn take_place/*>promote_staging_dir*/(rt: &Runtime, dir: &Path, disposal: Fate) -> Result<(), Error> {
-    let former_dir = former(dir);
+async fn promote_staging_dir(
+    rt: &Runtime,
+    dir: &Path,
+    disposal: OldLogDisposal,
+) -> Result<(), Error> {
+    let former_dir = former_log_path(dir);
     // After several snapshots in a row, the first former log stays. It has the most records,
     // because the later logs were incomplete.
-    let becomes_former = disposal == Fate::Former && list(rt, &former_dir).await?.is_empty();
-    if becomes_former && !list(rt, dir).await?.is_empty() {
+    let becomes_former =
+        disposal == OldLogDisposal::KeepForRepair && list_dir(rt, &former_dir).await?.is_empty();
+    if becomes_former && !list_dir(rt, dir).await?.is_empty() {
         let renamed = rt.rename(dir, &former_dir).await;
         renamed.map_err(|e| Error::io("set partition directory aside", dir, e))?;
-        flush_name(rt, dir).await?;
-    } else if disposal == Fate::Deleted {
-        remove_folder(rt, dir).await?;
+        flush_parent_dir(rt, dir).await?;
+    } else if disposal == OldLogDisposal::Delete {
+        remove_dir_durably(rt, dir).await?;
     } else {
         set_aside(rt, dir, dir).await?;
     }
-    let renamed = rt.rename(&beside(dir), dir).await;
+    let renamed = rt.rename(&next_log_path(dir), dir).await;
     renamed.map_err(|e| Error::io("rename partition directory", dir, e))?;
-    flush_name(rt, dir).await
+    flush_parent_dir(rt, dir).await
 }
 
 /// Completes at startup the renames by which a snapshot's log replaces the log in `dir`. The
 /// process may have died before or after them, or before their last flush.
-pub(crate) async fn take_place_again/*>resume_staging_promotion*/(
+pub(crate) async fn resume_staging_promotion(
     rt: &Runtime,
     dir: &Path,
     has_lost_state: bool,
 ) -> Result<(), Error> {
-    if list(rt, &beside(dir)).await?.is_empty() {
-        flush_name(rt, dir).await
+    if list_dir(rt, &next_log_path(dir)).await?.is_empty() {
+        flush_parent_dir(rt, dir).await
     } else {
-        take_place(rt, dir, Fate::unless_deleted(has_lost_state)).await
+        promote_staging_dir(rt, dir, OldLogDisposal::for_retained_log(has_lost_state)).await
     }
 }

@@ -12,21 +12,21 @@ use corelog_base::{Offset, Term};
 use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, File, OpenMode, timeout};
 
-use crate::codec::{count, index, round_down, round_up};
-use crate::disk::folders::list;
-use crate::disk::layout::{newest, segment_path};
-use crate::segment::framing::{Framing, sound_batch};
+use crate::codec::{round_down, round_up, to_u64, to_usize};
+use crate::disk::dirs::list_dir;
+use crate::disk::layout::{newest_generations, segment_path};
+use crate::segment::framing::{SegmentFraming, parse_valid_batch};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::read_map;
-use crate::segment::positions::Marks;
-use crate::{Error, Kind, Log, LogEnd};
+use crate::segment::positions::PositionsByOffset;
+use crate::{Error, ErrorKind, Log, LogEnd};
 
 /// The number of bytes that each read loads beyond those that are needed. It is also the least
 /// distance between two remembered batch positions.
 const WINDOW_BYTES: u64 = 1 << 20;
 
 /// The time limit for scanning one segment.
-const WALK_MAX/*>SCAN_TIMEOUT*/: Duration = Duration::from_secs(5);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fills `collector` with the batches in `dir`, beginning with the one that contains offset `from`.
 /// This works even if the maps are lost.
@@ -37,9 +37,9 @@ pub(super) async fn read_unmapped(
     log: &Log,
     dir: &Path,
     from: Offset,
-    collector: &mut ByteRange,
+    collector: &mut ByteRangeCollector,
 ) -> Result<(), Error> {
-    let files = newest(&list(&log.rt, dir).await?);
+    let files = newest_generations(&list_dir(&log.rt, dir).await?);
     let first_base = files.range(..=from).next_back();
     let first_base = first_base.map_or(from, |(base_offset, _)| *base_offset);
     let mut next_offset = from;
@@ -48,7 +48,7 @@ pub(super) async fn read_unmapped(
             break;
         }
         if *base_offset > next_offset {
-            return Err(Error::new(Kind::Corrupt, "find segment").at(dir));
+            return Err(Error::new(ErrorKind::Corrupt, "find segment").with_path(dir));
         }
         let path = segment_path(dir, *base_offset, *generation);
         // If a part of the map is readable, its index saves scanning the segment from its start.
@@ -56,21 +56,22 @@ pub(super) async fn read_unmapped(
         let map = map.filter(|map| map.generation == *generation);
         let opened = log.rt.open(&path, OpenMode::Read).await;
         let opened = opened.map_err(|e| Error::io("open segment", &path, e))?;
-        let known_position = log.with(|core| core.positions.before(&path, next_offset));
+        let known_position =
+            log.with(|core| core.positions.position_at_or_before(&path, next_offset));
         let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
-        let scanned = match Walk::new(opened, map, bytes_max).await {
+        let scanned = match UnmappedScanner::new(opened, map, bytes_max).await {
             Ok(mut scanner) => {
-                let scan = scanner.take(known_position, &mut next_offset, collector);
-                let scanned = timeout(&log.rt, WALK_MAX, scan).await;
+                let scan = scanner.collect_batches(known_position, &mut next_offset, collector);
+                let scanned = timeout(&log.rt, SCAN_TIMEOUT, scan).await;
                 // Remember the positions even after a timeout, so that a retry gets further.
-                log.with(|core| core.positions.note(&path, scanner.marks));
+                log.with(|core| core.positions.insert(&path, scanner.marks));
                 scanned.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             }
             Err(error) => Err(error),
         };
         let is_valid = scanned.map_err(|e| Error::io("read segment", &path, e))?;
         if !is_valid {
-            return Err(Error::new(Kind::Corrupt, "read segment").at(&path));
+            return Err(Error::new(ErrorKind::Corrupt, "read segment").with_path(&path));
         }
     }
     Ok(())
@@ -78,28 +79,34 @@ pub(super) async fn read_unmapped(
 
 /// Scans a segment without a map, and returns the end of its last batch. Returns `None` if the
 /// segment has no batch, or has bytes that are not a batch.
-pub(super) async fn end_of_batches/*>scan_log_end*/(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
+pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
     let io_error = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
     let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
-    let mut scanner = Walk::new(opened, None, bytes_max).await.map_err(io_error)?;
+    let mut scanner = UnmappedScanner::new(opened, None, bytes_max)
+        .await
+        .map_err(io_error)?;
     let mut position = 0;
     let mut end = None;
-    let header_bytes = count(Framing::Kafka.header_bytes());
-    while let Some(header) = scanner.bytes(position, header_bytes).await.map_err(io_error)? {
+    let header_bytes = to_u64(SegmentFraming::Kafka.header_bytes());
+    while let Some(header) = scanner
+        .read_at(position, header_bytes)
+        .await
+        .map_err(io_error)?
+    {
         let Ok(header) = BatchHeader::parse(&header) else {
             // Zeros are the padding after the last batch. Anything else is corruption.
             return Ok(end.filter(|_| header.iter().all(|byte| *byte == 0)));
         };
         position += u64::from(header.batch_bytes);
-        end = Some(end_of(&header));
+        end = Some(log_end_after(&header));
     }
     Ok(end)
 }
 
 /// Returns the end of the last bulk batch that follows the bytes which `map` covers, or `None` if
 /// there is no such batch.
-pub(super) async fn end_behind_map/*>scan_log_end_after_map*/(
+pub(super) async fn scan_log_end_after_map(
     log: &Log,
     path: &Path,
     map: &SegmentMap,
@@ -107,12 +114,14 @@ pub(super) async fn end_behind_map/*>scan_log_end_after_map*/(
     let io_error = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
     let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
-    let mut scanner = Walk::new(opened, None, bytes_max).await.map_err(io_error)?;
-    let mut position = map.whole;
+    let mut scanner = UnmappedScanner::new(opened, None, bytes_max)
+        .await
+        .map_err(io_error)?;
+    let mut position = map.settled_bytes;
     let mut next_offset = map.settled.next_offset;
     let mut end = None;
     while let Some(header) = scanner
-        .bytes(position, count(BatchHeader::BYTES))
+        .read_at(position, to_u64(BatchHeader::BYTES))
         .await
         .map_err(io_error)?
         && let Ok(header) = BatchHeader::parse(&header)
@@ -120,13 +129,13 @@ pub(super) async fn end_behind_map/*>scan_log_end_after_map*/(
     {
         position += u64::from(header.batch_bytes);
         next_offset = header.next_offset();
-        end = Some(end_of(&header));
+        end = Some(log_end_after(&header));
     }
     Ok(end)
 }
 
 /// Returns the end of a log whose last batch has this header.
-fn end_of/*>log_end_after*/(header: &BatchHeader) -> LogEnd {
+fn log_end_after(header: &BatchHeader) -> LogEnd {
     LogEnd {
         offset: header.next_offset(),
         term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
@@ -134,36 +143,36 @@ fn end_of/*>log_end_after*/(header: &BatchHeader) -> LogEnd {
 }
 
 /// Reads a segment's file sequentially, without verifying chunk checksums.
-struct Walk/*>UnmappedScanner*/ {
+struct UnmappedScanner {
     file: File,
     /// The number of bytes in the file that belong to the segment.
-    end/*>file_bytes*/: u64,
+    file_bytes: u64,
     /// The segment's map, if it is readable.
     map: Option<SegmentMap>,
     /// The bytes that were read last.
-    held/*>window*/: Bytes,
+    window: Bytes,
     /// The position of the window's first byte in the segment.
-    position/*>window_position*/: u64,
+    window_position: u64,
     /// The largest possible size of a batch. A header with a larger length is corrupt.
-    bytes_max/*>batch_bytes_max*/: u64,
+    batch_bytes_max: u64,
     /// The positions of some scanned batches by base offset, from which later scans can begin.
-    marks: Marks,
+    marks: PositionsByOffset,
 }
 
-impl Walk {
+impl UnmappedScanner {
     async fn new(file: File, map: Option<SegmentMap>, batch_bytes_max: u64) -> io::Result<Self> {
         let file_bytes = match &map {
-            Some(map) => map.bytes,
+            Some(map) => map.file_bytes,
             None => file.bytes().await?,
         };
         Ok(Self {
             file,
-            end: file_bytes,
+            file_bytes,
             map,
-            held: Bytes::new(),
-            position: 0,
-            bytes_max: batch_bytes_max,
-            marks: Marks::new(),
+            window: Bytes::new(),
+            window_position: 0,
+            batch_bytes_max,
+            marks: PositionsByOffset::new(),
         })
     }
 
@@ -171,17 +180,23 @@ impl Walk {
     /// false at bytes that are not a valid batch.
     ///
     /// Without an index in the map, the scan begins at `known_position`, where a batch must begin.
-    async fn take/*>collect_batches*/(
+    async fn collect_batches(
         &mut self,
         known_position: u64,
         next_offset: &mut Offset,
-        collector: &mut ByteRange,
+        collector: &mut ByteRangeCollector,
     ) -> io::Result<bool> {
-        let mark = self.map.as_ref().and_then(|map| map.mark_for_offset(*next_offset));
+        let mark = self
+            .map
+            .as_ref()
+            .and_then(|map| map.mark_for_offset(*next_offset));
         let mut position = mark.map_or(known_position, |mark| mark.position);
-        let framing = Framing::Kafka;
+        let framing = SegmentFraming::Kafka;
         while !collector.is_full() {
-            let Some(header) = self.bytes(position, count(framing.header_bytes())).await? else {
+            let Some(header) = self
+                .read_at(position, to_u64(framing.header_bytes()))
+                .await?
+            else {
                 break;
             };
             let Some(unit) = framing.parse(&header) else {
@@ -189,23 +204,23 @@ impl Walk {
                 // its end.
                 return Ok(self.map.is_none() && header.iter().all(|byte| *byte == 0));
             };
-            if unit.bytes > self.bytes_max {
+            if unit.bytes > self.batch_bytes_max {
                 return Ok(false);
             }
             let last = self.marks.last_key_value();
             if last.is_none_or(|(_, last)| position >= last + WINDOW_BYTES) {
                 self.marks.insert(unit.base_offset, position);
             }
-            if unit.next_offset > *next_offset && collector.skip >= unit.bytes {
+            if unit.next_offset > *next_offset && collector.skip_bytes >= unit.bytes {
                 // The whole batch is skipped, so it doesn't matter if its records are corrupt.
-                collector.skip -= unit.bytes;
+                collector.skip_bytes -= unit.bytes;
                 *next_offset = unit.next_offset;
             } else if unit.next_offset > *next_offset {
-                let batch = self.bytes(position, unit.bytes).await?;
-                let Some(batch) = batch.filter(|batch| sound_batch(batch).is_some()) else {
+                let batch = self.read_at(position, unit.bytes).await?;
+                let Some(batch) = batch.filter(|batch| parse_valid_batch(batch).is_some()) else {
                     return Ok(false);
                 };
-                collector.take(&batch);
+                collector.push_batch(&batch);
                 *next_offset = unit.next_offset;
             }
             position += unit.bytes;
@@ -219,68 +234,69 @@ impl Walk {
 
     /// Returns `length` bytes at position `from`, including those in the map's tail. Returns `None`
     /// if they extend beyond the segment's end.
-    async fn bytes/*>read_at*/(&mut self, from: u64, length: u64) -> io::Result<Option<Bytes>> {
+    async fn read_at(&mut self, from: u64, length: u64) -> io::Result<Option<Bytes>> {
         let tail = self
             .map
             .as_ref()
             .map_or_else(Bytes::new, |map| map.tail.clone());
         let to = from + length;
-        if to > self.end + count(tail.len()) {
+        if to > self.file_bytes + to_u64(tail.len()) {
             return Ok(None);
         }
-        if from < self.position || to > self.position + count(self.held.len()) {
+        if from < self.window_position || to > self.window_position + to_u64(self.window.len()) {
             let block_bytes = u64::from(self.file.alignment());
-            let start = round_down(from.min(self.end), block_bytes);
+            let start = round_down(from.min(self.file_bytes), block_bytes);
             let capacity = round_up(to - start + WINDOW_BYTES, block_bytes);
             let (result, buf) = self
                 .file
-                .read(AlignedBuf::uncleared(index(capacity)), start)
+                .read(AlignedBuf::uninitialised(to_usize(capacity)), start)
                 .await;
             result?;
             let mut window = buf.into_bytes();
-            window.truncate(index(self.end - start));
-            if start + count(window.len()) == self.end && !tail.is_empty() {
+            window.truncate(to_usize(self.file_bytes - start));
+            if start + to_u64(window.len()) == self.file_bytes && !tail.is_empty() {
                 window = [window, tail].concat().into();
             }
-            self.held = window;
-            self.position = start;
+            self.window = window;
+            self.window_position = start;
         }
-        let from = index(from - self.position);
-        let range = from..from + index(length);
-        Ok((range.end <= self.held.len()).then(|| self.held.slice(range)))
+        let from = to_usize(from - self.window_position);
+        let range = from..from + to_usize(length);
+        Ok((range.end <= self.window.len()).then(|| self.window.slice(range)))
     }
 }
 
 /// Extracts a range of bytes from a sequence of batches, as if they were stored back to back.
 #[derive(Clone)]
-pub(super) struct ByteRange/*>ByteRangeCollector*/ {
+pub(super) struct ByteRangeCollector {
     /// The number of bytes that are still to be skipped before the range begins.
-    skip/*>skip_bytes*/: u64,
+    skip_bytes: u64,
     /// The length of the range.
     pub(super) bytes_max: usize,
     /// The bytes of the range that were collected so far.
-    pub(super) found/*>collected*/: BytesMut,
+    pub(super) collected: BytesMut,
 }
 
-impl ByteRange {
+impl ByteRangeCollector {
     pub(super) fn new(skip_bytes: u64, bytes_max: usize) -> Self {
         Self {
-            skip: skip_bytes,
+            skip_bytes,
             bytes_max,
-            found: BytesMut::new(),
+            collected: BytesMut::new(),
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.found.len() >= self.bytes_max
+        self.collected.len() >= self.bytes_max
     }
 
     /// Appends the part of the next batch that lies within the range.
-    pub(super) fn take/*>push_batch*/(&mut self, batch: &[u8]) {
-        let skipped = self.skip.min(count(batch.len()));
-        self.skip -= skipped;
-        let rest = &batch[index(skipped)..];
-        let missing_bytes = self.bytes_max - self.found.len();
-        self.found.extend_from_slice(&rest[..rest.len().min(missing_bytes)]);
+    pub(super) fn push_batch(&mut self, batch: &[u8]) {
+        let skipped = self.skip_bytes.min(to_u64(batch.len()));
+        self.skip_bytes -= skipped;
+        let rest = &batch[to_usize(skipped)..];
+        let missing_bytes = self.bytes_max - self.collected.len();
+        self.collected
+            .extend_from_slice(&rest[..rest.len().min(missing_bytes)]);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use super::speed::{DiskSpeed, Operation};
+use super::speed::{DiskOperation, DiskSpeed};
 
 /// The longest time for which one piece of background I/O reserves the disk, whatever the estimates
 /// are.
@@ -31,7 +31,8 @@ impl DiskBudget {
         let start = |reserved_until| now.max(Monotonic(reserved_until));
         let end = |reserved_until| Some((start(reserved_until) + length.min(RESERVATION_MAX)).0);
         let order = Ordering::Relaxed;
-        let (Ok(previous_end) | Err(previous_end)) = self.reserved_until.fetch_update(order, order, end);
+        let (Ok(previous_end) | Err(previous_end)) =
+            self.reserved_until.fetch_update(order, order, end);
         start(previous_end)
     }
 
@@ -39,13 +40,13 @@ impl DiskBudget {
     /// `now`.
     pub(super) fn record_piece(
         &self,
-        operation: Operation,
+        operation: DiskOperation,
         bytes: u64,
         elapsed: Duration,
         now: Monotonic,
     ) {
         self.speed.record_piece(operation, bytes, elapsed);
-        if operation == Operation::Write {
+        if operation == DiskOperation::Write {
             self.unflushed_write_ended.store(now.0, Ordering::Relaxed);
         }
     }

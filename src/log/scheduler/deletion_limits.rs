@@ -8,7 +8,7 @@ const OPEN_FILES_DIVISOR: u32 = 4;
 
 /// One core's limits on freeing the files of removed directories. Clones share the limits.
 #[derive(Clone)]
-pub(crate) struct FolderDeletionLimits/*>DirDeletionLimits*/ {
+pub(crate) struct DirDeletionLimits {
     /// One credit per unlinked file that may stay open until it is truncated.
     pub open_files: Credits,
     /// The single permit to free a directory's files. It leaves retention and compaction their
@@ -16,7 +16,7 @@ pub(crate) struct FolderDeletionLimits/*>DirDeletionLimits*/ {
     pub turn: Credits,
 }
 
-impl FolderDeletionLimits {
+impl DirDeletionLimits {
     pub(crate) fn new(segment_files_max: u32) -> Self {
         Self {
             open_files: Credits::new(segment_files_max.div_ceil(OPEN_FILES_DIVISOR).into()),

@@ -12,8 +12,8 @@ use corelog_rt::local::Sender;
 use corelog_rt::{Credits, Elapsed, Runtime, Shared, oneshot, timeout};
 
 use super::budget::DiskBudget;
-use super::pacer::{Demand, PIECE_BYTES_MAX, Pacer};
-use super::speed::Operation;
+use super::pacer::{PIECE_BYTES_MAX, Pacer, PacingDemand};
+use super::speed::DiskOperation;
 use super::work::{Urgency, WorkKind, WorkSample};
 
 /// The scheduler of one core's background work. Clones share their state.
@@ -50,7 +50,7 @@ impl DiskScheduler {
     }
 
     /// Updates the log's load, and wakes the waiting jobs if that changes which kinds are paced.
-    pub(crate) fn set_demand(&self, demand: Demand, now: Monotonic) {
+    pub(crate) fn set_demand(&self, demand: PacingDemand, now: Monotonic) {
         self.state.with(|state| {
             let paced = |pacer: &Pacer| WorkKind::ALL.map(|kind| pacer.is_paced(kind));
             let paced_before = paced(&state.pacer);
@@ -63,9 +63,14 @@ impl DiskScheduler {
 
     /// Begins a job of background work. Pass its `group` if other tasks may have to wait for the
     /// job: see [`Self::hurry`].
-    pub(crate) fn job/*>begin_job*/(&self, kind: WorkKind, group: Option<GroupId>, urgency: Urgency) -> DiskJob {
+    pub(crate) fn begin_job(
+        &self,
+        kind: WorkKind,
+        group: Option<GroupId>,
+        urgency: Urgency,
+    ) -> DiskJob {
         self.with_pacer(|pacer, now| pacer.begin_job(kind, now));
-        DiskJob(Rc::new(JobState {
+        DiskJob(Rc::new(DiskJobState {
             scheduler: self.clone(),
             kind,
             group,
@@ -161,10 +166,10 @@ impl Drop for HurryGuard<'_> {
 
 /// One task's background work, which takes a [`DiskTurn`] per piece. It ends with its last clone.
 #[derive(Clone)]
-pub(crate) struct DiskJob(Rc<JobState>);
+pub(crate) struct DiskJob(Rc<DiskJobState>);
 
 /// The state that the clones of a [`DiskJob`] share. Dropping it ends the job.
-struct JobState/*>DiskJobState*/ {
+struct DiskJobState {
     scheduler: DiskScheduler,
     kind: WorkKind,
     /// The group whose [`HurryGuard`] suspends the pacing of this job.
@@ -213,21 +218,25 @@ impl DiskJob {
     pub(crate) fn split_off(&self, bytes: u64) -> Self {
         let moved = bytes.min(self.0.backlog_bytes.get());
         self.0.backlog_bytes.update(|backlog| backlog - moved);
-        let new_job = self.0.scheduler.job(self.0.kind, None, Urgency::Background);
+        let new_job = self
+            .0
+            .scheduler
+            .begin_job(self.0.kind, None, Urgency::Background);
         new_job.0.backlog_bytes.set(moved);
         new_job
     }
 
     /// Waits until the job's next piece of I/O may start. The piece has `bytes_max` bytes, or a
-    /// smaller multiple of every alignment. [`Operation::Metadata`] is never divided. Cancel-safe.
-    pub(crate) async fn turn/*>next_turn*/(&self, operation: Operation, bytes_max: u64) -> DiskTurn<'_> {
-        let JobState {
+    /// smaller multiple of every alignment. [`DiskOperation::Metadata`] is never divided.
+    /// Cancel-safe.
+    pub(crate) async fn next_turn(&self, operation: DiskOperation, bytes_max: u64) -> DiskTurn<'_> {
+        let DiskJobState {
             scheduler, kind, ..
         } = &*self.0;
         let is_paced = self.is_paced();
         let bytes = bytes_max.min(match operation {
-            Operation::Metadata => u64::MAX,
-            Operation::Truncate if !is_paced => u64::MAX,
+            DiskOperation::Metadata => u64::MAX,
+            DiskOperation::Truncate if !is_paced => u64::MAX,
             _ if !is_paced => PIECE_BYTES_MAX,
             _ => scheduler.with_pacer(|pacer, now| pacer.piece_bytes(*kind, operation, now)),
         });
@@ -248,7 +257,7 @@ impl DiskJob {
 
     /// Waits until a piece is due at its kind's target rate, reserves disk time for it, and waits
     /// for that time.
-    async fn wait_for_budget(&self, operation: Operation, bytes: u64) {
+    async fn wait_for_budget(&self, operation: DiskOperation, bytes: u64) {
         let scheduler = &self.0.scheduler;
         let kind = self.0.kind;
         let due = scheduler.with_pacer(|pacer, now| pacer.plan_piece(kind, bytes, now));
@@ -266,7 +275,7 @@ impl DiskJob {
         while self.is_paced() {
             let (sleeper, mut woken) = oneshot();
             self.0.scheduler.state.with(|state| {
-                state.sleepers.retain(|other| !other.is_abandoned());
+                state.sleepers.retain(|other| !other.is_closed());
                 state.sleepers.push(sleeper);
             });
             let has_ended = poll_fn(|cx| match wait.as_mut().poll(cx) {
@@ -281,7 +290,7 @@ impl DiskJob {
     }
 }
 
-impl Drop for JobState {
+impl Drop for DiskJobState {
     fn drop(&mut self) {
         self.scheduler.with_pacer(|pacer, now| {
             pacer.remove_backlog(self.kind, self.backlog_bytes.get());
@@ -293,8 +302,8 @@ impl Drop for JobState {
 /// The permission to run one piece of a job now.
 #[must_use]
 pub(crate) struct DiskTurn<'a> {
-    job: &'a JobState,
-    operation: Operation,
+    job: &'a DiskJobState,
+    operation: DiskOperation,
     bytes: u64,
     /// Whether the piece has reserved the disk. Only then does its duration show the disk's speed.
     is_reserved: bool,
@@ -325,7 +334,9 @@ impl DiskTurn<'_> {
         // sets the estimate.
         let elapsed = ended.since(began).min(limit);
         let cleared_bytes = self.bytes.min(self.job.backlog_bytes.get());
-        self.job.backlog_bytes.update(|remaining| remaining - cleared_bytes);
+        self.job
+            .backlog_bytes
+            .update(|remaining| remaining - cleared_bytes);
         state.with(|state| {
             if self.is_reserved {
                 state
@@ -340,10 +351,10 @@ impl DiskTurn<'_> {
 }
 
 /// A guard that counts a piece of I/O as overdue until it is dropped.
-struct OverduePiece<'a>(&'a JobState);
+struct OverduePiece<'a>(&'a DiskJobState);
 
 impl<'a> OverduePiece<'a> {
-    fn begin(job: &'a JobState) -> Self {
+    fn begin(job: &'a DiskJobState) -> Self {
         (job.scheduler).with_pacer(|pacer, now| pacer.begin_overdue(job.kind, now));
         Self(job)
     }

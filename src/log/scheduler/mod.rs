@@ -23,10 +23,10 @@ mod transfer;
 mod work;
 
 pub(crate) use budget::DiskBudget;
-pub(crate) use deletion_limits::FolderDeletionLimits;
+pub(crate) use deletion_limits::DirDeletionLimits;
 pub(crate) use job::{DiskJob, DiskScheduler};
-pub(crate) use pacer::{Demand, LAG_STEP};
-pub(crate) use speed::Operation;
-pub(crate) use transfer::read_for;
+pub(crate) use pacer::{LAG_STEP, PacingDemand};
+pub(crate) use speed::DiskOperation;
+pub(crate) use transfer::read_paced;
 pub(crate) use work::TIME_SLICE;
 pub use work::{Urgency, WorkKind, WorkSample};

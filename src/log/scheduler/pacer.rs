@@ -13,7 +13,7 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 
 use super::budget::{DiskBudget, RESERVATION_MAX};
-use super::speed::{Operation, PIECE_BYTES_MIN, bytes_in, bytes_per_second, time_for};
+use super::speed::{DiskOperation, PIECE_BYTES_MIN, bytes_in, bytes_per_second, transfer_time};
 use super::work::WorkKind;
 
 /// The unit in which the lag of background work is counted. Each time a kind lags by this much
@@ -33,11 +33,11 @@ const FRAMES_PER_PIECE: u64 = 2;
 /// piece is planned far ahead when a low load rises.
 const DISK_RATE_DIVISOR: u64 = 64;
 /// The lowest target rate, whatever the disk's speed.
-const BYTES_PER_SECOND_MIN/*>TARGET_BYTES_PER_SECOND_MIN*/: u64 = 1 << 20;
+const TARGET_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// The time in which settling aims to clear the unsettled bytes.
-const SETTLING_SECONDS/*>SETTLING_BACKLOG_SECONDS*/: u64 = 8;
+const SETTLING_BACKLOG_SECONDS: u64 = 8;
 /// The time in which compaction aims to clear its backlog.
-const COMPACTION_SECONDS/*>COMPACTION_BACKLOG_SECONDS*/: u64 = 60;
+const COMPACTION_BACKLOG_SECONDS: u64 = 60;
 /// The highest target rate of compaction, as a multiple of the inflow. A pass reads a new record
 /// twice and writes it once, and does as much again for old records.
 const COMPACTION_INFLOW_FACTOR: u64 = 6;
@@ -54,7 +54,7 @@ const INFLOW_WINDOW: Duration = Duration::from_millis(200);
 
 /// The load and the state of a core's log, from which the pace of background work follows.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Demand/*>PacingDemand*/ {
+pub(crate) struct PacingDemand {
     /// Whether producers write to any core of this node.
     pub has_producers: bool,
     pub is_stopping: bool,
@@ -72,7 +72,7 @@ pub(crate) struct Demand/*>PacingDemand*/ {
     /// The total bytes written to the journal since the start.
     pub journaled_bytes: u64,
     /// The total bytes of bulk writes, which bypass the journal, since the start.
-    pub run_bytes/*>bulk_bytes*/: u64,
+    pub bulk_bytes: u64,
     /// The mean size of the latest frames.
     pub frame_bytes: u64,
 }
@@ -80,18 +80,18 @@ pub(crate) struct Demand/*>PacingDemand*/ {
 /// Decides the size and the start time of each piece of background I/O on one core.
 pub(super) struct Pacer {
     budget: Arc<DiskBudget>,
-    demand: Demand,
-    journal_inflow: Inflow,
-    run_inflow/*>bulk_inflow*/: Inflow,
-    kinds/*>progress_by_kind*/: [Progress; WorkKind::ALL.len()],
+    demand: PacingDemand,
+    journal_inflow: InflowRate,
+    bulk_inflow: InflowRate,
+    progress_by_kind: [WorkProgress; WorkKind::ALL.len()],
 }
 
 /// The progress of one kind of background work against its target rate.
 #[derive(Clone, Copy, Default)]
-struct Progress/*>WorkProgress*/ {
+struct WorkProgress {
     /// The time at which the next piece should start. It lies in the past by the kind's lag.
     due: Monotonic,
-    jobs/*>job_count*/: u32,
+    job_count: u32,
     /// The number of pieces that take far longer than expected. Their jobs count as idle, because a
     /// faster pace of the others would not make up for them.
     overdue_pieces: u32,
@@ -100,16 +100,17 @@ struct Progress/*>WorkProgress*/ {
     backlog_bytes: u64,
 }
 
-impl Progress {
+impl WorkProgress {
     /// Returns whether no job is running, apart from those with an overdue piece.
     fn is_idle(&self) -> bool {
-        self.jobs <= self.overdue_pieces
+        self.job_count <= self.overdue_pieces
     }
 
     /// Applies a change that may begin or end an idle time.
     fn update(&mut self, now: Monotonic, change: impl FnOnce(&mut Self)) {
         if self.is_idle() {
-            // Idle time adds no lag. It also shows that the kind keeps up, so the lag shrinks by it.
+            // Idle time adds no lag. It also shows that the kind keeps up, so the lag shrinks by
+            // it.
             let idle = now.since(self.idle_since);
             self.due = self.due.max(now.min(self.due + 2 * idle));
         }
@@ -122,16 +123,16 @@ impl Pacer {
     pub(super) fn new(budget: Arc<DiskBudget>) -> Self {
         Self {
             budget,
-            demand: Demand::default(),
-            journal_inflow: Inflow::default(),
-            run_inflow: Inflow::default(),
-            kinds: Default::default(),
+            demand: PacingDemand::default(),
+            journal_inflow: InflowRate::default(),
+            bulk_inflow: InflowRate::default(),
+            progress_by_kind: Default::default(),
         }
     }
 
-    pub(super) fn set_demand(&mut self, demand: Demand, now: Monotonic) {
+    pub(super) fn set_demand(&mut self, demand: PacingDemand, now: Monotonic) {
         self.journal_inflow.update(demand.journaled_bytes, now);
-        self.run_inflow.update(demand.run_bytes, now);
+        self.bulk_inflow.update(demand.bulk_bytes, now);
         self.demand = demand;
     }
 
@@ -156,56 +157,61 @@ impl Pacer {
     }
 
     pub(super) fn begin_job(&mut self, kind: WorkKind, now: Monotonic) {
-        self.kinds[kind as usize].update(now, |progress| progress.jobs += 1);
+        self.progress_by_kind[kind as usize].update(now, |progress| progress.job_count += 1);
     }
 
     pub(super) fn end_job(&mut self, kind: WorkKind, now: Monotonic) {
-        self.kinds[kind as usize].update(now, |progress| progress.jobs -= 1);
+        self.progress_by_kind[kind as usize].update(now, |progress| progress.job_count -= 1);
     }
 
     pub(super) fn job_count(&self, kind: WorkKind) -> u32 {
-        self.kinds[kind as usize].jobs
+        self.progress_by_kind[kind as usize].job_count
     }
 
     /// Returns how long a piece may take before it counts as overdue.
-    pub(super) fn overdue_after(&self, operation: Operation, bytes: u64) -> Duration {
+    pub(super) fn overdue_after(&self, operation: DiskOperation, bytes: u64) -> Duration {
         let expected = self.budget.speed.piece_time(operation, bytes);
         RESERVATION_MAX.min(LAG_STEP + OVERDUE_FACTOR * expected)
     }
 
     /// Counts one more piece of this kind as overdue.
     pub(super) fn begin_overdue(&mut self, kind: WorkKind, now: Monotonic) {
-        self.kinds[kind as usize].update(now, |progress| progress.overdue_pieces += 1);
+        self.progress_by_kind[kind as usize].update(now, |progress| progress.overdue_pieces += 1);
     }
 
     /// Records that an overdue piece has ended.
     pub(super) fn end_overdue(&mut self, kind: WorkKind, now: Monotonic) {
-        self.kinds[kind as usize].update(now, |progress| progress.overdue_pieces -= 1);
+        self.progress_by_kind[kind as usize].update(now, |progress| progress.overdue_pieces -= 1);
     }
 
     /// Returns how many jobs of a paced kind may use the disk at a time.
     pub(super) fn jobs_max(&self, kind: WorkKind, now: Monotonic) -> u32 {
-        self.boost(kind, now) + self.kinds[kind as usize].overdue_pieces
+        self.lag_factor(kind, now) + self.progress_by_kind[kind as usize].overdue_pieces
     }
 
     pub(super) fn add_backlog(&mut self, kind: WorkKind, bytes: u64) {
-        self.kinds[kind as usize].backlog_bytes += bytes;
+        self.progress_by_kind[kind as usize].backlog_bytes += bytes;
     }
 
     pub(super) fn remove_backlog(&mut self, kind: WorkKind, bytes: u64) {
-        self.kinds[kind as usize].backlog_bytes -= bytes;
+        self.progress_by_kind[kind as usize].backlog_bytes -= bytes;
     }
 
     pub(super) fn backlog_bytes(&self, kind: WorkKind) -> u64 {
-        self.kinds[kind as usize].backlog_bytes
+        self.progress_by_kind[kind as usize].backlog_bytes
     }
 
     /// Returns the size of the next paced piece, which is a multiple of every alignment.
-    pub(super) fn piece_bytes(&self, kind: WorkKind, operation: Operation, now: Monotonic) -> u64 {
+    pub(super) fn piece_bytes(
+        &self,
+        kind: WorkKind,
+        operation: DiskOperation,
+        now: Monotonic,
+    ) -> u64 {
         let base_bytes = (self.budget.speed.piece_bytes(operation))
             .max(FRAMES_PER_PIECE * self.demand.frame_bytes)
             .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-        let bytes = PIECE_BYTES_MAX.min(base_bytes * u64::from(self.boost(kind, now)));
+        let bytes = PIECE_BYTES_MAX.min(base_bytes * u64::from(self.lag_factor(kind, now)));
         // The fixed time of a request makes a small piece show a rate that is too low. So a quarter
         // of a unit is rounded up, or else pieces would never grow.
         (bytes + PIECE_BYTES_MIN / 4 * 3) / PIECE_BYTES_MIN * PIECE_BYTES_MIN
@@ -213,7 +219,7 @@ impl Pacer {
 
     /// Returns the factor by which the pieces of a kind grow and overlap because it lags. It is 1
     /// without lag.
-    fn boost/*>lag_factor*/(&self, kind: WorkKind, now: Monotonic) -> u32 {
+    fn lag_factor(&self, kind: WorkKind, now: Monotonic) -> u32 {
         1 + self.lag(kind, now).div_duration_f64(LAG_STEP) as u32
     }
 
@@ -227,13 +233,14 @@ impl Pacer {
             return now;
         }
         let next_due = self.due_after(kind, bytes, now);
-        std::mem::replace(&mut self.kinds[kind as usize].due, next_due).max(now)
+        std::mem::replace(&mut self.progress_by_kind[kind as usize].due, next_due).max(now)
     }
 
-    /// Counts a piece that may exceed the target rate. It shortens the lag, and delays no later piece.
+    /// Counts a piece that may exceed the target rate. It shortens the lag, and delays no later
+    /// piece.
     pub(super) fn count_piece(&mut self, kind: WorkKind, bytes: u64, now: Monotonic) {
         let next_due = self.due_after(kind, bytes, now).min(now);
-        let progress = &mut self.kinds[kind as usize];
+        let progress = &mut self.progress_by_kind[kind as usize];
         progress.due = progress.due.max(next_due);
     }
 
@@ -241,18 +248,18 @@ impl Pacer {
     pub(super) fn reserve(
         &self,
         kind: WorkKind,
-        operation: Operation,
+        operation: DiskOperation,
         bytes: u64,
         now: Monotonic,
     ) -> Monotonic {
-        let length = self.budget.speed.piece_time(operation, bytes) / self.boost(kind, now);
+        let length = self.budget.speed.piece_time(operation, bytes) / self.lag_factor(kind, now);
         self.budget.reserve(length, now)
     }
 
     /// Records how long a paced piece took.
     pub(super) fn record_piece(
         &self,
-        operation: Operation,
+        operation: DiskOperation,
         bytes: u64,
         elapsed: Duration,
         now: Monotonic,
@@ -264,7 +271,7 @@ impl Pacer {
     /// budget is enough.
     fn target_rate(&self, kind: WorkKind) -> Option<u64> {
         let journaled = self.journal_inflow.bytes_per_second;
-        let inflow = journaled + self.run_inflow.bytes_per_second;
+        let inflow = journaled + self.bulk_inflow.bytes_per_second;
         let rate = match kind {
             WorkKind::Settling => {
                 let unsettled_bytes = self.demand.unsettled_bytes;
@@ -272,12 +279,13 @@ impl Pacer {
                 let factor = 1.0 + SETTLING_RAMP_SLOPE * (used - SETTLING_RAMP_START).max(0.0);
                 // Partitions with the same load are due together. The extra quarter keeps their
                 // queue short.
-                ((journaled + journaled / 4 + unsettled_bytes / SETTLING_SECONDS) as f64 * factor)
-                    as u64
+                ((journaled + journaled / 4 + unsettled_bytes / SETTLING_BACKLOG_SECONDS) as f64
+                    * factor) as u64
             }
             // Zeros go ahead of the frames in the current file, and into the next file.
             WorkKind::JournalGrowth => 2 * journaled,
-            WorkKind::Compaction => (self.backlog_bytes(kind) / COMPACTION_SECONDS).min(COMPACTION_INFLOW_FACTOR * inflow),
+            WorkKind::Compaction => (self.backlog_bytes(kind) / COMPACTION_BACKLOG_SECONDS)
+                .min(COMPACTION_INFLOW_FACTOR * inflow),
             // Readers and retention must be faster than the producers to catch up.
             WorkKind::Repair | WorkKind::ColdRead | WorkKind::Deletion => inflow + inflow / 2,
             WorkKind::Scrubbing => return None,
@@ -285,14 +293,14 @@ impl Pacer {
         let disk_rate = self.budget.speed.write_rate();
         Some(
             rate.max(disk_rate / DISK_RATE_DIVISOR)
-                .max(BYTES_PER_SECOND_MIN),
+                .max(TARGET_BYTES_PER_SECOND_MIN),
         )
     }
 
     /// Returns the time by which a kind is behind its target rate, up to `LAG_MAX`. An idle kind
     /// has no lag.
     fn lag(&self, kind: WorkKind, now: Monotonic) -> Duration {
-        let progress = &self.kinds[kind as usize];
+        let progress = &self.progress_by_kind[kind as usize];
         if progress.is_idle() || self.target_rate(kind).is_none() {
             return Duration::ZERO;
         }
@@ -301,23 +309,23 @@ impl Pacer {
 
     /// Returns when a kind's next piece is due if it processes `bytes` first.
     fn due_after(&self, kind: WorkKind, bytes: u64, now: Monotonic) -> Monotonic {
-        let due = self.kinds[kind as usize].due;
+        let due = self.progress_by_kind[kind as usize].due;
         let dropped_lag = now.since(due).saturating_sub(LAG_MAX);
         let rate = self.target_rate(kind);
-        rate.map_or(now, |rate| due + dropped_lag + time_for(bytes, rate))
+        rate.map_or(now, |rate| due + dropped_lag + transfer_time(bytes, rate))
     }
 }
 
 /// A moving average of the bytes per second that a core appends.
 #[derive(Default)]
-struct Inflow/*>InflowRate*/ {
+struct InflowRate {
     bytes_per_second: u64,
     sampled_at: Monotonic,
     /// The total of appended bytes at the last sample.
     sampled_bytes: u64,
 }
 
-impl Inflow {
+impl InflowRate {
     /// Updates the average from the total of appended bytes, at most once per `INFLOW_INTERVAL`.
     fn update(&mut self, total_bytes: u64, now: Monotonic) {
         let elapsed = now.since(self.sampled_at);

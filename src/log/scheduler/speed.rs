@@ -6,7 +6,8 @@ use std::time::Duration;
 /// The smallest piece, of which all others are multiples. It is a multiple of every alignment, and
 /// smaller pieces would cost more CPU time for their system calls than for their bytes.
 pub(super) const PIECE_BYTES_MIN: u64 = 64 << 10;
-/// The smallest truncation. Each goes through another thread and changes metadata, whatever its size.
+/// The smallest truncation. Each goes through another thread and changes metadata, whatever its
+/// size.
 const TRUNCATE_BYTES_MIN: u64 = 4 * PIECE_BYTES_MIN;
 /// The intended duration of a piece, in fast flushes. Between a half and one of them is the fixed
 /// time of a request, during which the disk serves others.
@@ -17,11 +18,11 @@ const STEP_DIVISOR: u64 = 8;
 const MEDIAN: u64 = 50;
 /// The percentile of flush times that is used as the estimate. Slower flushes have waited for other
 /// work.
-const FAST_FLUSH/*>FAST_FLUSH_PERCENTILE*/: u64 = 10;
+const FAST_FLUSH_PERCENTILE: u64 = 10;
 
 /// The kind of I/O that a piece of background work performs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Operation/*>DiskOperation*/ {
+pub(crate) enum DiskOperation {
     Read,
     Write,
     /// Frees the blocks at the end of a file.
@@ -37,17 +38,17 @@ pub(crate) enum Operation/*>DiskOperation*/ {
 pub(super) struct DiskSpeed {
     /// The time that producers wait for a journal frame, including a flush if their topics require
     /// one.
-    frame_nanos: Percentile<FAST_FLUSH>,
+    frame_nanos: PercentileEstimate<FAST_FLUSH_PERCENTILE>,
     /// The duration of the frames that were flushed.
-    flush_nanos: Percentile<FAST_FLUSH>,
-    read_bytes_per_second: Percentile<MEDIAN>,
-    write_bytes_per_second: Percentile<MEDIAN>,
-    truncate_bytes_per_second: Percentile<MEDIAN>,
+    flush_nanos: PercentileEstimate<FAST_FLUSH_PERCENTILE>,
+    read_bytes_per_second: PercentileEstimate<MEDIAN>,
+    write_bytes_per_second: PercentileEstimate<MEDIAN>,
+    truncate_bytes_per_second: PercentileEstimate<MEDIAN>,
     /// The duration of a change of the file system's metadata.
-    metadata_nanos: Percentile<MEDIAN>,
+    metadata_nanos: PercentileEstimate<MEDIAN>,
     /// The extra time that the first flush after a background write takes. A disk with a cache
     /// completes a write early, and leaves the rest of the work to that flush.
-    write_back_nanos: Percentile<MEDIAN>,
+    write_back_nanos: PercentileEstimate<MEDIAN>,
     /// The lowest that `flush_nanos` has been: the flush time without load.
     idle_flush_nanos: AtomicU64,
 }
@@ -60,7 +61,7 @@ impl DiskSpeed {
 
     /// Records the duration of a journal frame that no background I/O has delayed.
     pub(super) fn record_frame(&self, elapsed: Duration) {
-        self.frame_nanos.record(nanos(elapsed));
+        self.frame_nanos.record(saturating_nanos(elapsed));
     }
 
     /// Records a frame that may have waited for a piece. It must not raise the estimate: pieces
@@ -74,7 +75,7 @@ impl DiskSpeed {
     /// Records the duration of a flushed frame, and tracks the lowest estimate as the flush time
     /// without load.
     pub(super) fn record_flush(&self, elapsed: Duration) {
-        self.flush_nanos.record(nanos(elapsed));
+        self.flush_nanos.record(saturating_nanos(elapsed));
         let idle = self.idle_flush_nanos.load(Ordering::Relaxed);
         let current = self.flush_nanos.get();
         if idle == 0 || current < idle {
@@ -85,28 +86,30 @@ impl DiskSpeed {
     /// Records how long a flush continued after a background write had ended.
     pub(super) fn record_flush_after_write(&self, elapsed: Duration) {
         // Zero would mean that there is no estimate yet.
-        let excess = nanos(elapsed).saturating_sub(self.flush_nanos.get()).max(1);
+        let excess = saturating_nanos(elapsed)
+            .saturating_sub(self.flush_nanos.get())
+            .max(1);
         self.write_back_nanos.record(excess);
     }
 
     /// Records the duration of a piece of background I/O that had reserved the disk.
-    pub(super) fn record_piece(&self, operation: Operation, bytes: u64, mut elapsed: Duration) {
-        if operation == Operation::Write {
+    pub(super) fn record_piece(&self, operation: DiskOperation, bytes: u64, mut elapsed: Duration) {
+        if operation == DiskOperation::Write {
             elapsed += Duration::from_nanos(self.write_back_nanos.get());
         }
         match self.rate(operation) {
             // The short end of a job takes mostly the fixed time of a request.
             Some(_) if bytes < PIECE_BYTES_MIN => {}
             Some(rate) => rate.record(bytes_per_second(bytes, elapsed)),
-            None => self.metadata_nanos.record(nanos(elapsed)),
+            None => self.metadata_nanos.record(saturating_nanos(elapsed)),
         }
     }
 
     /// Returns the size of a piece that delays a flush by about the time of one flush.
-    pub(super) fn piece_bytes(&self, operation: Operation) -> u64 {
-        let rate = self.rate(operation).map_or(0, Percentile::get);
+    pub(super) fn piece_bytes(&self, operation: DiskOperation) -> u64 {
+        let rate = self.rate(operation).map_or(0, PercentileEstimate::get);
         let bytes = bytes_in(self.frame_time().mul_f64(FLUSHES_PER_PIECE), rate);
-        if operation == Operation::Truncate {
+        if operation == DiskOperation::Truncate {
             bytes.max(TRUNCATE_BYTES_MIN)
         } else {
             bytes
@@ -114,11 +117,11 @@ impl DiskSpeed {
     }
 
     /// Returns how long a piece is expected to take.
-    pub(super) fn piece_time(&self, operation: Operation, bytes: u64) -> Duration {
-        match self.rate(operation).map(Percentile::get) {
+    pub(super) fn piece_time(&self, operation: DiskOperation, bytes: u64) -> Duration {
+        match self.rate(operation).map(PercentileEstimate::get) {
             // No rate has been measured yet.
             Some(0) => self.frame_time(),
-            Some(rate) => time_for(bytes, rate),
+            Some(rate) => transfer_time(bytes, rate),
             None => Duration::from_nanos(self.metadata_nanos.get()),
         }
     }
@@ -126,7 +129,7 @@ impl DiskSpeed {
     /// Returns the estimated bytes per second of background writes. Until one is measured, the
     /// smallest piece is assumed to take as long as a frame.
     pub(super) fn write_rate(&self) -> u64 {
-        let time = self.piece_time(Operation::Write, PIECE_BYTES_MIN);
+        let time = self.piece_time(DiskOperation::Write, PIECE_BYTES_MIN);
         if time.is_zero() {
             0
         } else {
@@ -142,12 +145,12 @@ impl DiskSpeed {
 
     /// Returns the estimate of an operation's bytes per second, or `None` if its duration does not
     /// depend on a size.
-    fn rate(&self, operation: Operation) -> Option<&Percentile<MEDIAN>> {
+    fn rate(&self, operation: DiskOperation) -> Option<&PercentileEstimate<MEDIAN>> {
         match operation {
-            Operation::Read => Some(&self.read_bytes_per_second),
-            Operation::Write => Some(&self.write_bytes_per_second),
-            Operation::Truncate => Some(&self.truncate_bytes_per_second),
-            Operation::Metadata => None,
+            DiskOperation::Read => Some(&self.read_bytes_per_second),
+            DiskOperation::Write => Some(&self.write_bytes_per_second),
+            DiskOperation::Truncate => Some(&self.truncate_bytes_per_second),
+            DiskOperation::Metadata => None,
         }
     }
 }
@@ -157,9 +160,9 @@ impl DiskSpeed {
 /// Each sample moves it a step up or down. The two steps are sized so that they cancel out when
 /// `PERCENT` of the samples are lower. If two cores record at once, one sample may be lost.
 #[derive(Debug, Default)]
-struct Percentile/*>PercentileEstimate*/<const PERCENT: u64>(AtomicU64);
+struct PercentileEstimate<const PERCENT: u64>(AtomicU64);
 
-impl<const PERCENT: u64> Percentile<PERCENT> {
+impl<const PERCENT: u64> PercentileEstimate<PERCENT> {
     fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -178,12 +181,12 @@ impl<const PERCENT: u64> Percentile<PERCENT> {
     }
 }
 
-fn nanos/*>saturating_nanos*/(time: Duration) -> u64 {
+fn saturating_nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 pub(super) fn bytes_per_second(bytes: u64, time: Duration) -> u64 {
-    (bytes as f64 * 1e9 / nanos(time).max(1) as f64) as u64
+    (bytes as f64 * 1e9 / saturating_nanos(time).max(1) as f64) as u64
 }
 
 /// Returns how many bytes are transferred in `time` at the given rate.
@@ -192,6 +195,6 @@ pub(super) fn bytes_in(time: Duration, bytes_per_second: u64) -> u64 {
 }
 
 /// Returns how long it takes to transfer `bytes` at the given rate.
-pub(super) fn time_for/*>transfer_time*/(bytes: u64, bytes_per_second: u64) -> Duration {
+pub(super) fn transfer_time(bytes: u64, bytes_per_second: u64) -> Duration {
     Duration::from_nanos((bytes as f64 * 1e9 / bytes_per_second.max(1) as f64) as u64)
 }

@@ -5,12 +5,12 @@ use std::io;
 use corelog_rt::{AlignedBuf, File};
 
 use super::job::DiskJob;
-use super::speed::Operation;
-use crate::codec::{count, index};
+use super::speed::DiskOperation;
+use crate::codec::{to_u64, to_usize};
 
 /// Fills a buffer up to its capacity or the end of the file, at the pace of `job`. Without a job,
 /// it reads immediately.
-pub(crate) async fn read_for/*>read_paced*/(
+pub(crate) async fn read_paced(
     job: Option<&DiskJob>,
     file: &File,
     buf: AlignedBuf,
@@ -31,18 +31,20 @@ impl DiskJob {
         mut buf: AlignedBuf,
         position: u64,
     ) -> (io::Result<()>, AlignedBuf) {
-        let total_bytes = count(buf.capacity());
+        let total_bytes = to_u64(buf.capacity());
         self.raise_backlog_to(total_bytes);
         buf.set_len(0);
-        while count(buf.len()) < total_bytes {
-            let done_bytes = count(buf.len());
-            let turn = self.turn(Operation::Read, total_bytes - done_bytes).await;
+        while to_u64(buf.len()) < total_bytes {
+            let done_bytes = to_u64(buf.len());
+            let turn = self
+                .next_turn(DiskOperation::Read, total_bytes - done_bytes)
+                .await;
             // A single piece needs no copy.
             if turn.bytes() == total_bytes {
                 let (result, buf) = turn.run(file.read(buf, position)).await;
                 return (result.map(drop), buf);
             }
-            let piece = AlignedBuf::uncleared(index(turn.bytes()));
+            let piece = AlignedBuf::uninitialised(to_usize(turn.bytes()));
             let (result, piece) = turn.run(file.read(piece, position + done_bytes)).await;
             if let Err(error) = result {
                 buf.set_len(0);
@@ -64,17 +66,19 @@ impl DiskJob {
         buf: AlignedBuf,
         position: u64,
     ) -> (io::Result<()>, AlignedBuf) {
-        let total_bytes = count(buf.len());
+        let total_bytes = to_u64(buf.len());
         self.raise_backlog_to(total_bytes);
         let mut done_bytes = 0;
         while done_bytes < total_bytes {
-            let turn = self.turn(Operation::Write, total_bytes - done_bytes).await;
+            let turn = self
+                .next_turn(DiskOperation::Write, total_bytes - done_bytes)
+                .await;
             let bytes = turn.bytes();
             if bytes == total_bytes {
                 return turn.run(file.write(buf, position)).await;
             }
-            let mut piece = AlignedBuf::uncleared(index(bytes));
-            piece.extend_from_slice(&buf[index(done_bytes)..index(done_bytes + bytes)]);
+            let mut piece = AlignedBuf::uninitialised(to_usize(bytes));
+            piece.extend_from_slice(&buf[to_usize(done_bytes)..to_usize(done_bytes + bytes)]);
             if let (Err(error), _) = turn.run(file.write(piece, position + done_bytes)).await {
                 return (Err(error), buf);
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(crate) const TIME_SLICE: Duration = Duration::from_micros(100);
 /// The number of significant bits that the histogram keeps of a step's duration. This bounds its
 /// size.
-const STEP_BITS/*>STEP_PRECISION_BITS*/: u32 = 4;
+const STEP_PRECISION_BITS: u32 = 4;
 
 /// A kind of background work on the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,7 +79,7 @@ impl WorkSample {
     /// Adds the time for which a task held the core to the histogram.
     pub(super) fn record_step(&mut self, duration: Duration) {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        let dropped_bits = (u64::BITS - micros.leading_zeros()).saturating_sub(STEP_BITS);
+        let dropped_bits = (u64::BITS - micros.leading_zeros()).saturating_sub(STEP_PRECISION_BITS);
         let bucket = Duration::from_micros(micros >> dropped_bits << dropped_bits);
         *self.steps.entry(bucket).or_default() += 1;
     }

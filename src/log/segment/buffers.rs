@@ -3,20 +3,20 @@
 use corelog_rt::AlignedBuf;
 
 /// The most buffers that the pool keeps: one for each bulk write that may be in flight.
-const SPARE_MAX/*>POOLED_BUFFERS_MAX*/: usize = 64;
+const POOLED_BUFFERS_MAX: usize = 64;
 /// The capacity of the largest buffer that the pool keeps.
-const SPARE_BYTES_MAX/*>POOLED_BUFFER_BYTES_MAX*/: usize = 16 << 20;
+const POOLED_BUFFER_BYTES_MAX: usize = 16 << 20;
 /// The limit on the total capacity of the buffers in the pool.
-const SPARES_BYTES_MAX/*>POOL_BYTES_MAX*/: usize = 64 << 20;
+const POOL_BYTES_MAX: usize = 64 << 20;
 
 /// A pool of aligned buffers for writes to segments.
 #[derive(Default)]
-pub(crate) struct Buffers/*>BufferPool*/ {
+pub(crate) struct BufferPool {
     /// The unused buffers, with the most recently returned one last.
     spare: Vec<AlignedBuf>,
 }
 
-impl Buffers {
+impl BufferPool {
     /// Returns a buffer with a capacity of at least `bytes`, from the pool if possible. It is not
     /// cleared.
     pub(crate) fn take(&mut self, bytes: usize) -> AlignedBuf {
@@ -24,18 +24,18 @@ impl Buffers {
         // The most recently returned buffer is the likeliest to be in the CPU's cache.
         match self.spare.iter().rposition(|b| b.capacity() >= bytes) {
             Some(index) => self.spare.remove(index),
-            None => AlignedBuf::uncleared(bytes.next_power_of_two()),
+            None => AlignedBuf::uninitialised(bytes.next_power_of_two()),
         }
     }
 
     /// Returns a buffer to the pool, and drops the oldest ones if the pool exceeds its limits.
-    pub(crate) fn give/*>recycle*/(&mut self, buf: AlignedBuf) {
-        if buf.capacity() > SPARE_BYTES_MAX {
+    pub(crate) fn recycle(&mut self, buf: AlignedBuf) {
+        if buf.capacity() > POOLED_BUFFER_BYTES_MAX {
             return;
         }
         self.spare.push(buf);
         let mut bytes: usize = self.spare.iter().map(AlignedBuf::capacity).sum();
-        while self.spare.len() > SPARE_MAX || bytes > SPARES_BYTES_MAX {
+        while self.spare.len() > POOLED_BUFFERS_MAX || bytes > POOL_BYTES_MAX {
             bytes -= self.spare.remove(0).capacity();
         }
     }

@@ -8,17 +8,17 @@ use bytes::Bytes;
 use corelog_base::GroupId;
 use corelog_rt::File;
 
-use super::flights::{FLIGHT_BYTES_MAX, Flights};
+use super::inflight_reads::{INFLIGHT_READ_BYTES_MAX, InflightReads};
 use super::map::{CHUNK_BYTES, SegmentMap};
 use super::meta::SegmentId;
-use super::write_files::Written;
-use crate::codec::{count, index};
+use super::write_files::WriteFileCache;
+use crate::codec::{to_u64, to_usize};
 
 /// The least that a cached block counts against the budget. This bounds the number of blocks.
 const BLOCK_BYTES_MIN: u64 = 64 << 10;
 
 /// A cached value, with the segment that it belongs to.
-struct Item/*>LruEntry*/<V> {
+struct LruEntry<V> {
     id: SegmentId,
     value: V,
     /// The value's cost against the cache's budget.
@@ -27,15 +27,15 @@ struct Item/*>LruEntry*/<V> {
 
 /// A cache of values per segment that evicts the least recently used. It is searched linearly,
 /// because its budget keeps it short.
-struct Recent/*>LruCache*/<V> {
+struct LruCache<V> {
     /// The entries, with the most recently used last.
-    items: VecDeque<Item<V>>,
+    items: VecDeque<LruEntry<V>>,
     /// The total cost of the entries.
     bytes: u64,
     bytes_max: u64,
 }
 
-impl<V: Clone> Recent<V> {
+impl<V: Clone> LruCache<V> {
     fn new(bytes_max: u64) -> Self {
         Self {
             items: VecDeque::new(),
@@ -58,7 +58,7 @@ impl<V: Clone> Recent<V> {
     /// Inserts a value that costs `bytes`, and evicts the oldest values until the budget is met.
     fn put(&mut self, id: SegmentId, value: V, bytes: u64) {
         self.bytes += bytes;
-        self.items.push_back(Item { id, value, bytes });
+        self.items.push_back(LruEntry { id, value, bytes });
         while self.bytes > self.bytes_max
             && let Some(oldest) = self.items.pop_front()
         {
@@ -67,12 +67,12 @@ impl<V: Clone> Recent<V> {
     }
 
     /// Removes all values of the segments that `should_evict` selects.
-    fn forget/*>evict_segments*/(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
-        self.forget_values(|id, _| should_evict(id));
+    fn evict_segments(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
+        self.evict_values(|id, _| should_evict(id));
     }
 
     /// Removes the values that `should_evict` selects.
-    fn forget_values/*>evict_values*/(&mut self, should_evict: impl Fn(SegmentId, &V) -> bool) {
+    fn evict_values(&mut self, should_evict: impl Fn(SegmentId, &V) -> bool) {
         let bytes = &mut self.bytes;
         self.items.retain(|item| {
             let is_evicted = should_evict(item.id, &item.value);
@@ -86,40 +86,40 @@ impl<V: Clone> Recent<V> {
 
 /// Verified bytes of a segment, beginning at a chunk boundary.
 #[derive(Clone)]
-pub(crate) struct Block/*>CachedBlock*/ {
+pub(crate) struct CachedBlock {
     /// The position of the first byte in the segment.
     pub position: u64,
     pub bytes: Bytes,
     /// Whether the block was read ahead, and no reader has used it yet.
-    is_ahead/*>is_read_ahead*/: bool,
+    is_read_ahead: bool,
 }
 
-impl Block {
+impl CachedBlock {
     /// Creates a block that a reader has requested.
     pub(crate) fn new(position: u64, bytes: Bytes) -> Self {
         Self {
             position,
             bytes,
-            is_ahead: false,
+            is_read_ahead: false,
         }
     }
 
     /// Creates a block that was read before any reader requested it.
-    pub(crate) fn ahead/*>read_ahead*/(position: u64, bytes: Bytes) -> Self {
+    pub(crate) fn read_ahead(position: u64, bytes: Bytes) -> Self {
         Self {
-            is_ahead: true,
+            is_read_ahead: true,
             ..Self::new(position, bytes)
         }
     }
 
     /// Returns the bytes from the segment position `position` on, which must lie in the block.
-    pub(crate) fn from/*>slice_from*/(&self, position: u64) -> Bytes {
-        self.bytes.slice(index(position - self.position)..)
+    pub(crate) fn slice_from(&self, position: u64) -> Bytes {
+        self.bytes.slice(to_usize(position - self.position)..)
     }
 
     /// Returns the segment position after the block's last byte.
     fn end(&self) -> u64 {
-        self.position + count(self.bytes.len())
+        self.position + to_u64(self.bytes.len())
     }
 
     fn covers(&self, position: u64) -> bool {
@@ -129,7 +129,7 @@ impl Block {
 
 /// Returns the first `bytes` of `read`. A proper prefix is copied, because a slice would keep the
 /// whole buffer in memory while the budget counts only the prefix.
-pub(crate) fn start_of/*>detached_prefix*/(read: &Bytes, bytes: usize) -> Bytes {
+pub(crate) fn detached_prefix(read: &Bytes, bytes: usize) -> Bytes {
     if bytes == read.len() {
         read.clone()
     } else {
@@ -138,29 +138,29 @@ pub(crate) fn start_of/*>detached_prefix*/(read: &Bytes, bytes: usize) -> Bytes 
 }
 
 /// One core's caches of segment maps, open files and verified data.
-pub(crate) struct Cache/*>SegmentCache*/ {
-    maps: Recent<Arc<SegmentMap>>,
+pub(crate) struct SegmentCache {
+    maps: LruCache<Arc<SegmentMap>>,
     /// The segment files that are open for reading. Each costs 1.
-    files/*>read_files*/: Recent<File>,
+    read_files: LruCache<File>,
     /// The segment and map files that are open for writing.
-    pub written/*>write_files*/: Written<File>,
-    blocks: Recent<Block>,
+    pub write_files: WriteFileCache<File>,
+    blocks: LruCache<CachedBlock>,
     /// The reads in flight whose data will become cached blocks.
-    pub flights/*>inflight_reads*/: Flights,
+    pub inflight_reads: InflightReads,
 }
 
-impl Cache {
+impl SegmentCache {
     /// Creates empty caches. A quarter of the bytes is for maps, the rest for blocks; a quarter of
     /// the files for reads, the rest for writes.
     pub(crate) fn new(bytes_max: u64, files_max: u32) -> Self {
         let files_max = u64::from(files_max);
         Self {
-            maps: Recent::new(bytes_max / 4),
-            files: Recent::new(files_max / 4),
+            maps: LruCache::new(bytes_max / 4),
+            read_files: LruCache::new(files_max / 4),
             // Three quarters of the files, at two files per segment.
-            written: Written::new(files_max / 8 * 3),
-            blocks: Recent::new(bytes_max / 4 * 3),
-            flights: Flights::default(),
+            write_files: WriteFileCache::new(files_max / 8 * 3),
+            blocks: LruCache::new(bytes_max / 4 * 3),
+            inflight_reads: InflightReads::default(),
         }
     }
 
@@ -171,35 +171,35 @@ impl Cache {
 
     pub(crate) fn put_map(&mut self, id: SegmentId, map: Arc<SegmentMap>) {
         let bytes = map.memory_bytes();
-        self.maps.forget(|other| other == id);
+        self.maps.evict_segments(|other| other == id);
         self.maps.put(id, map, bytes);
     }
 
     /// Returns a segment's file, if it is open for reading.
     pub(crate) fn file(&mut self, id: SegmentId) -> Option<File> {
-        self.files.find(id, |_| true).cloned()
+        self.read_files.find(id, |_| true).cloned()
     }
 
     pub(crate) fn put_file(&mut self, id: SegmentId, file: File) {
-        self.files.forget(|other| other == id);
-        self.files.put(id, file, 1);
+        self.read_files.evict_segments(|other| other == id);
+        self.read_files.put(id, file, 1);
     }
 
     /// Returns the cached block that contains `position`, and marks it as used by a reader.
-    pub(crate) fn block(&mut self, id: SegmentId, position: u64) -> Option<Block> {
+    pub(crate) fn block(&mut self, id: SegmentId, position: u64) -> Option<CachedBlock> {
         let block = self.blocks.find(id, |block| block.covers(position))?;
-        block.is_ahead = false;
+        block.is_read_ahead = false;
         Some(block.clone())
     }
 
     /// Returns the end of the contiguous bytes from `position` on that are cached or being read.
-    pub(crate) fn held_to/*>buffered_end*/(&self, id: SegmentId, position: u64) -> u64 {
+    pub(crate) fn buffered_end(&self, id: SegmentId, position: u64) -> u64 {
         let mut end = position;
         loop {
             let mut blocks = self.blocks.items.iter().filter(|item| item.id == id);
             let block = blocks.find(|item| item.value.covers(end));
             let block = block.map(|item| item.value.end());
-            match block.or_else(|| self.flights.end_of(id, end)) {
+            match block.or_else(|| self.inflight_reads.end_of_read_at(id, end)) {
                 Some(next) => end = next,
                 None => return end,
             }
@@ -211,39 +211,47 @@ impl Cache {
     ///
     /// Returns `None` if all bytes up to `target_end` are cached or in flight, or if memory is
     /// short. Read-ahead may use half of the memory for blocks.
-    pub(crate) fn begin_flight/*>begin_read_ahead*/(
+    pub(crate) fn begin_read_ahead(
         &mut self,
         id: SegmentId,
         position: u64,
         target_end: u64,
         segment_bytes: u64,
     ) -> Option<Range<u64>> {
-        let from = self.held_to(id, position);
+        let from = self.buffered_end(id, position);
         if from >= target_end.min(segment_bytes) {
             return None;
         }
         // Checksums cover whole chunks, so a read begins at a chunk boundary.
         let from = from / CHUNK_BYTES * CHUNK_BYTES;
-        let unread = self.blocks.items.iter().filter(|item| item.value.is_ahead);
+        let unread = self
+            .blocks
+            .items
+            .iter()
+            .filter(|item| item.value.is_read_ahead);
         let unread: u64 = unread.map(|item| item.bytes).sum();
         let budget = self.blocks.bytes_max / 2;
         // One read takes a quarter of the budget, within these bounds.
-        let bytes = (budget / 4).clamp(CHUNK_BYTES, FLIGHT_BYTES_MAX);
+        let bytes = (budget / 4).clamp(CHUNK_BYTES, INFLIGHT_READ_BYTES_MAX);
         let bytes = bytes / CHUNK_BYTES * CHUNK_BYTES;
-        if unread + self.flights.bytes() + bytes > budget {
+        if unread + self.inflight_reads.bytes() + bytes > budget {
             return None;
         }
-        Some(self.flights.begin(id, from..segment_bytes.min(from + bytes)))
+        Some(
+            self.inflight_reads
+                .begin(id, from..segment_bytes.min(from + bytes)),
+        )
     }
 
     /// Caches a block, and evicts the blocks that it fully covers.
     ///
     /// A block is read again for the bytes after it, repeatedly if those are corrupt. Duplicates
     /// would otherwise fill the cache.
-    pub(crate) fn put_block(&mut self, id: SegmentId, block: Block) {
-        let covers = |old: &Block| old.position >= block.position && old.end() <= block.end();
-        self.blocks.forget_values(|segment, old| segment == id && covers(old));
-        let bytes = count(block.bytes.len()).max(BLOCK_BYTES_MIN);
+    pub(crate) fn put_block(&mut self, id: SegmentId, block: CachedBlock) {
+        let covers = |old: &CachedBlock| old.position >= block.position && old.end() <= block.end();
+        self.blocks
+            .evict_values(|segment, old| segment == id && covers(old));
+        let bytes = to_u64(block.bytes.len()).max(BLOCK_BYTES_MIN);
         self.blocks.put(id, block, bytes);
     }
 
@@ -251,10 +259,10 @@ impl Cache {
     ///
     /// Such a follower never goes back, and reads far more than the cache holds. Its blocks would
     /// otherwise push out those of consumers.
-    pub(crate) fn forget_passed/*>evict_passed_blocks*/(&mut self, id: SegmentId, position: u64) {
-        let passed = position.saturating_sub(FLIGHT_BYTES_MAX)..=position;
+    pub(crate) fn evict_passed_blocks(&mut self, id: SegmentId, position: u64) {
+        let passed = position.saturating_sub(INFLIGHT_READ_BYTES_MAX)..=position;
         self.blocks
-            .forget_values(|segment, block| segment == id && passed.contains(&block.end()));
+            .evict_values(|segment, block| segment == id && passed.contains(&block.end()));
     }
 
     /// Returns the total cost of the cached blocks.
@@ -263,21 +271,21 @@ impl Cache {
     }
 
     /// Drops the map, the open files and the blocks of a segment that was deleted.
-    pub(crate) fn forget/*>evict_segment*/(&mut self, id: SegmentId) {
-        self.forget_all(|other| other == id);
+    pub(crate) fn evict_segment(&mut self, id: SegmentId) {
+        self.evict_where(|other| other == id);
     }
 
     /// Drops the maps, the open files and the blocks of all segments of a group.
-    pub(crate) fn forget_group/*>evict_group*/(&mut self, group: GroupId) {
-        self.forget_all(|other| other.group == group);
+    pub(crate) fn evict_group(&mut self, group: GroupId) {
+        self.evict_where(|other| other.group == group);
     }
 
     /// Drops everything that is cached of the segments that `should_evict` selects.
-    fn forget_all/*>evict_where*/(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
-        self.maps.forget(&should_evict);
-        self.files.forget(&should_evict);
-        self.written.forget(&should_evict);
-        self.blocks.forget(&should_evict);
+    fn evict_where(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
+        self.maps.evict_segments(&should_evict);
+        self.read_files.evict_segments(&should_evict);
+        self.write_files.evict_segments(&should_evict);
+        self.blocks.evict_segments(&should_evict);
     }
 }
 
@@ -295,31 +303,31 @@ mod tests {
     const KIB: u64 = 1 << 10;
 
     fn bytes(kib: u64) -> Bytes {
-        Bytes::from(vec![0; index(kib * KIB)])
+        Bytes::from(vec![0; to_usize(kib * KIB)])
     }
 
     #[test]
-    fn the_oldest_blocks_go_first_and_use_keeps/*>the_least_recently_used_block_is_evicted_first*/() {
-        let mut cache: Cache = Cache::new(512 * KIB, 8);
+    fn the_least_recently_used_block_is_evicted_first() {
+        let mut cache: SegmentCache = SegmentCache::new(512 * KIB, 8);
         for kib in [0, 128, 256] {
-            cache.put_block(ID, Block::new(kib * KIB, bytes(128)));
+            cache.put_block(ID, CachedBlock::new(kib * KIB, bytes(128)));
         }
         assert!(cache.block(ID, 0).is_some());
-        cache.put_block(ID, Block::new(384 * KIB, bytes(128)));
+        cache.put_block(ID, CachedBlock::new(384 * KIB, bytes(128)));
         assert!(cache.block(ID, 0).is_some(), "used last");
         assert!(cache.block(ID, 128 * KIB).is_none(), "the oldest");
         assert!(cache.block(ID, 512 * KIB).is_none(), "behind the last");
-        cache.forget(ID);
+        cache.evict_segment(ID);
         assert_eq!(cache.block_bytes(), 0);
     }
 
     #[test]
     fn a_follower_leaves_no_blocks_behind() {
-        let mut cache: Cache = Cache::new(8192 * KIB, 8);
+        let mut cache: SegmentCache = SegmentCache::new(8192 * KIB, 8);
         for kib in [0, 1024, 2048, 3072] {
-            cache.put_block(ID, Block::new(kib * KIB, bytes(1024)));
+            cache.put_block(ID, CachedBlock::new(kib * KIB, bytes(1024)));
         }
-        cache.forget_passed(ID, 3200 * KIB);
+        cache.evict_passed_blocks(ID, 3200 * KIB);
         let is_cached = [0, 1024, 2048, 3072].map(|kib| cache.block(ID, kib * KIB).is_some());
         assert_eq!(
             is_cached,
@@ -331,32 +339,32 @@ mod tests {
     #[test]
     fn a_part_of_what_was_read_does_not_hold_the_rest() {
         let read = bytes(1024);
-        let part = start_of(&read, 1000);
+        let part = detached_prefix(&read, 1000);
         drop(read);
         assert!(part.try_into_mut().is_ok_and(|part| part.capacity() < 2000));
-        let entire = start_of(&bytes(1024), index(1024 * KIB));
-        assert_eq!(entire.len(), index(1024 * KIB));
+        let entire = detached_prefix(&bytes(1024), to_usize(1024 * KIB));
+        assert_eq!(entire.len(), to_usize(1024 * KIB));
     }
 
     #[test]
     fn what_is_read_again_is_held_once() {
-        let mut cache: Cache = Cache::new(1024 * KIB, 8);
+        let mut cache: SegmentCache = SegmentCache::new(1024 * KIB, 8);
         for kib in [64, 64, 128, 64] {
-            cache.put_block(ID, Block::new(64 * KIB, bytes(kib)));
+            cache.put_block(ID, CachedBlock::new(64 * KIB, bytes(kib)));
         }
         // The last block is cached beside the longer one, so a shorter read loses nothing.
         assert_eq!(cache.block_bytes(), 192 * KIB);
-        cache.put_block(ID, Block::new(0, bytes(256)));
+        cache.put_block(ID, CachedBlock::new(0, bytes(256)));
         assert_eq!(cache.block_bytes(), 256 * KIB);
     }
 
     #[test]
     fn what_is_read_ahead_follows_what_is_held_and_is_bounded() {
         // Blocks get 768 KiB, and read-ahead gets half of that.
-        let mut cache: Cache = Cache::new(1024 * KIB, 8);
+        let mut cache: SegmentCache = SegmentCache::new(1024 * KIB, 8);
         // Ends inside a chunk, which is read again.
-        cache.put_block(ID, Block::new(0, bytes(100)));
-        let mut begin = |kib| cache.begin_flight(ID, 0, kib * KIB, 900 * KIB);
+        cache.put_block(ID, CachedBlock::new(0, bytes(100)));
+        let mut begin = |kib| cache.begin_read_ahead(ID, 0, kib * KIB, 900 * KIB);
         assert_eq!(begin(100), None);
         for from in [64, 128, 192, 256, 320, 384] {
             let flight = from * KIB..(from + 64) * KIB;
@@ -364,9 +372,9 @@ mod tests {
             assert_eq!(begin(from + 64), None, "the read is in flight");
         }
         assert_eq!(begin(900), None, "six unused reads fill the budget");
-        cache.flights.land(ID, 64 * KIB);
-        cache.put_block(ID, Block::ahead(64 * KIB, bytes(64)));
-        let begin = |cache: &mut Cache| cache.begin_flight(ID, 0, 900 * KIB, 500 * KIB);
+        cache.inflight_reads.complete(ID, 64 * KIB);
+        cache.put_block(ID, CachedBlock::read_ahead(64 * KIB, bytes(64)));
+        let begin = |cache: &mut SegmentCache| cache.begin_read_ahead(ID, 0, 900 * KIB, 500 * KIB);
         assert_eq!(begin(&mut cache), None, "a completed read is still unused");
         assert!(cache.block(ID, 120 * KIB).is_some());
         assert_eq!(begin(&mut cache), Some(448 * KIB..500 * KIB));

@@ -9,7 +9,7 @@ use corelog_record::BatchHeader;
 /// Some clients panic at two empty batches in a row, and all clients skip a gap. So a client gets a
 /// filler only to reach the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fillers/*>FillerPolicy*/ {
+pub(crate) enum FillerPolicy {
     /// Returns every filler. A repair needs every byte.
     All,
     /// Returns only the filler that reaches the end of the range, and only if the read has nothing
@@ -19,9 +19,9 @@ pub(crate) enum Fillers/*>FillerPolicy*/ {
     Never,
 }
 
-impl Fillers {
+impl FillerPolicy {
     /// Returns the policy for the rest of a read that has collected `read_bytes` so far.
-    pub(crate) fn after/*>after_reading*/(self, read_bytes: u64) -> Self {
+    pub(crate) fn after_reading(self, read_bytes: u64) -> Self {
         match self {
             Self::Last if read_bytes > 0 => Self::Never,
             _ => self,

@@ -7,10 +7,10 @@ use corelog_base::{
 };
 use corelog_rt::AlignedBuf;
 
-use super::framing::Framing;
-use super::map::{Mark, Run, SegmentMap, bare_entry};
-use crate::codec::{count, count_u32, get, get_i64, get_u16, get_u32, get_u64, index, put};
-use crate::{Checkpoint, Position, TermStart};
+use super::framing::SegmentFraming;
+use super::map::{EntryRun, IndexMark, SegmentMap, bare_entry};
+use crate::codec::{get, get_i64, get_u16, get_u32, get_u64, put, to_u32, to_u64, to_usize};
+use crate::{Checkpoint, LogPosition, TermStart};
 
 /// The first bytes of every map record.
 const MAGIC: &[u8; 8] = b"CLGSGMAP";
@@ -25,7 +25,7 @@ const MARK_BYTES: usize = 32;
 /// The encoded size of the start of a term.
 const TERM_BYTES: usize = 24;
 /// The encoded size of a bare entry without its data.
-const BARE_BYTES/*>BARE_HEADER_BYTES*/: usize = 40;
+const BARE_HEADER_BYTES: usize = 40;
 /// The data of a bare entry is padded to a multiple of this.
 const BARE_ALIGNMENT: usize = 8;
 const CRC_BYTES: usize = 4;
@@ -34,7 +34,7 @@ const FLAG_COMPACTED: u8 = 2;
 /// The checkpoint length that means that the map has no checkpoint.
 const NO_CHECKPOINT: u32 = u32::MAX;
 /// The step at which a map file is searched for records, whatever the file's alignment is.
-const STEP/*>RECORD_ALIGNMENT*/: usize = 4096;
+const RECORD_ALIGNMENT: usize = 4096;
 /// The multiple of its content that a map file may reach before it is rewritten: four times, in
 /// two copies.
 const BLOAT_FACTOR: u64 = 8;
@@ -73,21 +73,26 @@ mod field {
 }
 
 /// Both copies of one map record, ready to be written.
-pub(crate) struct Encoded/*>EncodedMapRecord*/ {
+pub(crate) struct EncodedMapRecord {
     pub buf: AlignedBuf,
     /// The file position to write at: the current end, or 0 for a whole map.
     pub position: u64,
 }
 
 impl SegmentMap {
-    /// Encodes the record that brings the map's file up to date. Call [`Self::written`] once it is
-    /// durable.
-    pub(crate) fn encode_delta(&self, block_bytes: u32) -> Encoded {
-        self.encode(block_bytes, self.file.runs, self.file.marks, self.file.bare)
+    /// Encodes the record that brings the map's file up to date. Call [`Self::on_record_written`]
+    /// once it is durable.
+    pub(crate) fn encode_delta(&self, block_bytes: u32) -> EncodedMapRecord {
+        self.encode(
+            block_bytes,
+            self.file.run_count,
+            self.file.mark_count,
+            self.file.bare_entry_count,
+        )
     }
 
     /// Encodes the whole map as record 0 of a new file.
-    pub(crate) fn encode_whole/*>encode_full*/(&self, block_bytes: u32) -> Encoded {
+    pub(crate) fn encode_full(&self, block_bytes: u32) -> EncodedMapRecord {
         let mut fresh = self.clone();
         fresh.file = Default::default();
         fresh.encode_delta(block_bytes)
@@ -95,18 +100,18 @@ impl SegmentMap {
 
     /// Records that an encoded record is durable at `position`, so that the next delta begins after
     /// it.
-    pub(crate) fn written/*>on_record_written*/(&mut self, encoded_bytes: u64, position: u64) {
-        self.file.records = if position == 0 {
+    pub(crate) fn on_record_written(&mut self, encoded_bytes: u64, position: u64) {
+        self.file.record_count = if position == 0 {
             1
         } else {
-            self.file.records + 1
+            self.file.record_count + 1
         };
         self.file.end = position + encoded_bytes;
-        self.file.runs = self.runs.len();
-        self.file.marks = self.marks.len();
-        self.file.bare = self.bare.len();
+        self.file.run_count = self.runs.len();
+        self.file.mark_count = self.marks.len();
+        self.file.bare_entry_count = self.bare_entries.len();
         // The last chunk may grow; earlier ones never change.
-        self.file.chunk = self.chunks.len().saturating_sub(1);
+        self.file.first_dirty_chunk = self.chunk_crcs.len().saturating_sub(1);
     }
 
     /// Returns whether the map's file holds so many outdated records that it should be rewritten.
@@ -114,23 +119,29 @@ impl SegmentMap {
         let content = self.runs.len() * RUN_BYTES
             + self.marks.len() * MARK_BYTES
             + self.terms.len() * TERM_BYTES
-            + self.chunks.len() * CRC_BYTES
+            + self.chunk_crcs.len() * CRC_BYTES
             + self
-                .bare
+                .bare_entries
                 .iter()
-                .map(|b| BARE_BYTES + b.data.len())
+                .map(|b| BARE_HEADER_BYTES + b.data.len())
                 .sum::<usize>()
             + self.checkpoint.as_ref().map_or(0, |c| c.data.len());
-        self.file.end > BLOAT_FACTOR * count(content) + BLOAT_SLACK_BYTES
+        self.file.end > BLOAT_FACTOR * to_u64(content) + BLOAT_SLACK_BYTES
     }
 
     /// Encodes one record twice, each copy padded to whole blocks. It has the runs, marks and bare
     /// entries from the given indexes on.
-    fn encode(&self, block_bytes: u32, first_run: usize, first_mark: usize, first_bare: usize) -> Encoded {
+    fn encode(
+        &self,
+        block_bytes: u32,
+        first_run: usize,
+        first_mark: usize,
+        first_bare: usize,
+    ) -> EncodedMapRecord {
         let runs = &self.runs[first_run..];
         let marks = &self.marks[first_mark..];
-        let bare = &self.bare[first_bare..];
-        let chunks = &self.chunks[self.file.chunk.min(self.chunks.len())..];
+        let bare = &self.bare_entries[first_bare..];
+        let chunks = &self.chunk_crcs[self.file.first_dirty_chunk.min(self.chunk_crcs.len())..];
         let mut bytes = vec![0u8; HEADER_BYTES];
         for run in runs {
             bytes.extend_from_slice(&run.index.0.to_le_bytes());
@@ -153,12 +164,12 @@ impl SegmentMap {
             bytes.extend_from_slice(&crc.to_le_bytes());
         }
         for entry in bare {
-            let mut head = [0u8; BARE_BYTES];
+            let mut head = [0u8; BARE_HEADER_BYTES];
             put(&mut head, 0, entry.index.0.to_le_bytes());
             put(&mut head, 8, entry.term.0.to_le_bytes());
             put(&mut head, 16, entry.base_offset.0.to_le_bytes());
             put(&mut head, 24, [entry.kind as u8]);
-            put(&mut head, 28, count_u32(entry.data.len()).to_le_bytes());
+            put(&mut head, 28, to_u32(entry.data.len()).to_le_bytes());
             bytes.extend_from_slice(&head);
             bytes.extend_from_slice(&entry.data);
             let padding = entry.data.len().next_multiple_of(BARE_ALIGNMENT) - entry.data.len();
@@ -177,7 +188,7 @@ impl SegmentMap {
         ];
         let stride = bytes.len().next_multiple_of(block_bytes as usize);
         self.put_header(&mut bytes, counts);
-        put(&mut bytes, field::STRIDE, count_u32(stride).to_le_bytes());
+        put(&mut bytes, field::STRIDE, to_u32(stride).to_le_bytes());
         let crc = crc32c(&bytes);
         put(&mut bytes, field::CRC, crc.to_le_bytes());
         let mut buf = AlignedBuf::with_capacity(2 * stride);
@@ -185,7 +196,7 @@ impl SegmentMap {
             buf.extend_from_slice(&bytes);
             buf.pad_to(block_bytes as usize);
         }
-        Encoded {
+        EncodedMapRecord {
             buf,
             position: self.file.end,
         }
@@ -194,7 +205,7 @@ impl SegmentMap {
     /// Fills in the header of a record, except for its stride and CRC. `counts` has the numbers of
     /// runs, marks, terms, chunks and bare entries.
     fn put_header(&self, bytes: &mut [u8], counts: [usize; 5]) {
-        let length = count_u32(bytes.len());
+        let length = to_u32(bytes.len());
         put(bytes, field::MAGIC, *MAGIC);
         put(bytes, field::LENGTH, length.to_le_bytes());
         put(bytes, field::VERSION, VERSION.to_le_bytes());
@@ -206,47 +217,87 @@ impl SegmentMap {
             0
         };
         put(bytes, field::FLAGS, [sealed | compacted]);
-        put(bytes, field::RECORD_NUMBER, self.file.records.to_le_bytes());
+        put(
+            bytes,
+            field::RECORD_NUMBER,
+            self.file.record_count.to_le_bytes(),
+        );
         put(bytes, field::GROUP, self.group.0.to_le_bytes());
         put(bytes, field::BASE_OFFSET, self.base_offset.0.to_le_bytes());
         put(bytes, field::BASE_INDEX, self.base_index.0.to_le_bytes());
-        put(bytes, field::FILE_BYTES, self.bytes.to_le_bytes());
-        put(bytes, field::SETTLED_BYTES, self.whole.to_le_bytes());
-        put(bytes, field::SETTLED_INDEX, self.settled.index.0.to_le_bytes());
-        put(bytes, field::SETTLED_TERM, self.settled.term.0.to_le_bytes());
-        put(bytes, field::NEXT_OFFSET, self.settled.next_offset.0.to_le_bytes());
-        put(bytes, field::MAX_TIMESTAMP, self.max_timestamp.0.to_le_bytes());
-        put(bytes, field::CREATED_AT, self.begun.0.to_le_bytes());
-        let chunk = self.file.chunk.min(self.chunks.len());
-        put(bytes, field::FIRST_CHUNK, count_u32(chunk).to_le_bytes());
+        put(bytes, field::FILE_BYTES, self.file_bytes.to_le_bytes());
+        put(
+            bytes,
+            field::SETTLED_BYTES,
+            self.settled_bytes.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::SETTLED_INDEX,
+            self.settled.index.0.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::SETTLED_TERM,
+            self.settled.term.0.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::NEXT_OFFSET,
+            self.settled.next_offset.0.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::MAX_TIMESTAMP,
+            self.max_timestamp.0.to_le_bytes(),
+        );
+        put(bytes, field::CREATED_AT, self.created_at.0.to_le_bytes());
+        let chunk = self.file.first_dirty_chunk.min(self.chunk_crcs.len());
+        put(bytes, field::FIRST_CHUNK, to_u32(chunk).to_le_bytes());
         for (item_count, position) in counts.into_iter().zip((field::COUNTS..).step_by(4)) {
-            put(bytes, position, count_u32(item_count).to_le_bytes());
+            put(bytes, position, to_u32(item_count).to_le_bytes());
         }
         let (checkpoint_index, checkpoint_bytes) = match &self.checkpoint {
-            Some(c) => (c.index.0, count_u32(c.data.len())),
+            Some(c) => (c.index.0, to_u32(c.data.len())),
             None => (0, NO_CHECKPOINT),
         };
-        put(bytes, field::CHECKPOINT_INDEX, checkpoint_index.to_le_bytes());
-        put(bytes, field::CHECKPOINT_BYTES, checkpoint_bytes.to_le_bytes());
-        put(bytes, field::TAIL_BYTES, count_u32(self.tail.len()).to_le_bytes());
+        put(
+            bytes,
+            field::CHECKPOINT_INDEX,
+            checkpoint_index.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::CHECKPOINT_BYTES,
+            checkpoint_bytes.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::TAIL_BYTES,
+            to_u32(self.tail.len()).to_le_bytes(),
+        );
         put(bytes, field::GENERATION, self.generation.to_le_bytes());
-        put(bytes, field::CLEAN_OFFSET, self.clean.0.to_le_bytes());
+        put(
+            bytes,
+            field::CLEAN_OFFSET,
+            self.clean_offset.0.to_le_bytes(),
+        );
     }
 }
 
 /// The result of parsing a map file.
-pub(crate) struct MapRead/*>ParsedMap*/ {
+pub(crate) struct ParsedMap {
     /// The map, or `None` if the file has no valid record.
     pub map: Option<SegmentMap>,
     /// The file positions of record copies that are invalid. A torn last record is not listed.
-    pub bad_copies/*>corrupt_copies*/: Vec<u64>,
+    pub corrupt_copies: Vec<u64>,
 }
 
 /// Parses a map file. A record is applied if at least one of its two copies is valid.
-pub(crate) fn parse_map(file: &[u8]) -> MapRead {
-    let mut parsed = MapRead {
+pub(crate) fn parse_map(file: &[u8]) -> ParsedMap {
+    let mut parsed = ParsedMap {
         map: None,
-        bad_copies: Vec::new(),
+        corrupt_copies: Vec::new(),
     };
     // The position at which the next record's first copy is expected.
     let mut end = 0;
@@ -254,7 +305,7 @@ pub(crate) fn parse_map(file: &[u8]) -> MapRead {
     let mut position = 0;
     while position < file.len() {
         let Some((record, stride)) = parse_record(&file[position..]) else {
-            position += STEP;
+            position += RECORD_ALIGNMENT;
             continue;
         };
         let record_number = get_u32(record, field::RECORD_NUMBER).unwrap_or(u32::MAX);
@@ -267,7 +318,7 @@ pub(crate) fn parse_map(file: &[u8]) -> MapRead {
         if record_number != next_number {
             break;
         }
-        let Some(map) = apply(parsed.map.take(), record) else {
+        let Some(map) = apply_record(parsed.map.take(), record) else {
             break;
         };
         if position == end {
@@ -275,11 +326,11 @@ pub(crate) fn parse_map(file: &[u8]) -> MapRead {
             if parse_record(file.get(position + stride..).unwrap_or_default()).map(|r| r.0)
                 != Some(record)
             {
-                parsed.bad_copies.push(count(position + stride));
+                parsed.corrupt_copies.push(to_u64(position + stride));
             }
         } else {
             // This is the second copy, so the first is corrupt.
-            parsed.bad_copies.push(count(end));
+            parsed.corrupt_copies.push(to_u64(end));
             end = position + stride;
         }
         next_number += 1;
@@ -287,8 +338,8 @@ pub(crate) fn parse_map(file: &[u8]) -> MapRead {
         parsed.map = Some(map);
     }
     if let Some(map) = &mut parsed.map {
-        map.written(count(end), 0);
-        map.file.records = next_number;
+        map.on_record_written(to_u64(end), 0);
+        map.file.record_count = next_number;
     }
     parsed
 }
@@ -299,7 +350,7 @@ fn parse_record(bytes: &[u8]) -> Option<(&[u8], usize)> {
     if &get::<8>(bytes, field::MAGIC)? != MAGIC {
         return None;
     }
-    let length = index(u64::from(get_u32(bytes, field::LENGTH)?));
+    let length = to_usize(u64::from(get_u32(bytes, field::LENGTH)?));
     let record = bytes.get(..length)?;
     if length < HEADER_BYTES {
         return None;
@@ -310,64 +361,64 @@ fn parse_record(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let mut head: [u8; field::LENGTH] = get(record, 0)?;
     put(&mut head, field::CRC, [0; CRC_BYTES]);
     let actual_crc = crc32c_append(crc32c(&head), rest);
-    let stride = index(u64::from(get_u32(record, field::STRIDE)?));
+    let stride = to_usize(u64::from(get_u32(record, field::STRIDE)?));
     let is_valid = actual_crc == crc
         && get_u16(record, field::VERSION)? == VERSION
         && stride >= length
-        && stride.is_multiple_of(STEP);
+        && stride.is_multiple_of(RECORD_ALIGNMENT);
     is_valid.then_some((record, stride))
 }
 
 /// Applies a record to the map that the earlier records gave. Returns `None` if the record is
 /// malformed.
-fn apply/*>apply_record*/(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMap> {
+fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMap> {
     let group = GroupId(get_u64(record, field::GROUP)?);
-    let settled = Position {
+    let settled = LogPosition {
         index: LogIndex(get_u64(record, field::SETTLED_INDEX)?),
         term: Term(get_u64(record, field::SETTLED_TERM)?),
         next_offset: Offset(get_i64(record, field::NEXT_OFFSET)?),
     };
     let mut map =
-        previous.unwrap_or_else(|| SegmentMap::begin(group, settled, Vec::new(), TimestampMs::NONE));
+        previous.unwrap_or_else(|| SegmentMap::new(group, settled, Vec::new(), TimestampMs::NONE));
     map.group = group;
-    map.framing = Framing::from_u8(*record.get(field::FRAMING)?)?;
+    map.framing = SegmentFraming::from_u8(*record.get(field::FRAMING)?)?;
     map.sealed = record.get(field::FLAGS)? & FLAG_SEALED != 0;
     map.base_offset = Offset(get_i64(record, field::BASE_OFFSET)?);
     map.base_index = LogIndex(get_u64(record, field::BASE_INDEX)?);
-    map.bytes = get_u64(record, field::FILE_BYTES)?;
-    map.whole = get_u64(record, field::SETTLED_BYTES)?;
+    map.file_bytes = get_u64(record, field::FILE_BYTES)?;
+    map.settled_bytes = get_u64(record, field::SETTLED_BYTES)?;
     map.settled = settled;
     map.max_timestamp = TimestampMs(get_i64(record, field::MAX_TIMESTAMP)?);
-    map.begun = TimestampMs(get_i64(record, field::CREATED_AT)?);
+    map.created_at = TimestampMs(get_i64(record, field::CREATED_AT)?);
     map.generation = get_u32(record, field::GENERATION)?;
-    map.clean = Offset(get_i64(record, field::CLEAN_OFFSET)?);
+    map.clean_offset = Offset(get_i64(record, field::CLEAN_OFFSET)?);
     let mut counts = [0usize; 5];
     for (item_count, position) in counts.iter_mut().zip((field::COUNTS..).step_by(4)) {
-        *item_count = index(u64::from(get_u32(record, position)?));
+        *item_count = to_usize(u64::from(get_u32(record, position)?));
     }
     let [runs, marks, terms, chunks, bare_entries] = counts;
     let mut rest = record.get(HEADER_BYTES..)?;
-    apply_places(&mut map, &mut rest, runs, marks)?;
+    decode_runs_and_marks(&mut map, &mut rest, runs, marks)?;
     map.terms.clear();
-    for bytes in take(&mut rest, terms, TERM_BYTES)?.chunks_exact(TERM_BYTES) {
+    for bytes in take_items(&mut rest, terms, TERM_BYTES)?.chunks_exact(TERM_BYTES) {
         map.terms.push(TermStart {
             term: Term(get_u64(bytes, 0)?),
             index: LogIndex(get_u64(bytes, 8)?),
             offset: Offset(get_i64(bytes, 16)?),
         });
     }
-    let first_chunk = index(u64::from(get_u32(record, field::FIRST_CHUNK)?));
-    if first_chunk > map.chunks.len() {
+    let first_chunk = to_usize(u64::from(get_u32(record, field::FIRST_CHUNK)?));
+    if first_chunk > map.chunk_crcs.len() {
         return None;
     }
-    map.chunks.truncate(first_chunk);
-    for bytes in take(&mut rest, chunks, CRC_BYTES)?.chunks_exact(CRC_BYTES) {
-        map.chunks.push(get_u32(bytes, 0)?);
+    map.chunk_crcs.truncate(first_chunk);
+    for bytes in take_items(&mut rest, chunks, CRC_BYTES)?.chunks_exact(CRC_BYTES) {
+        map.chunk_crcs.push(get_u32(bytes, 0)?);
     }
-    apply_bare(&mut map, &mut rest, bare_entries)?;
-    let tail_bytes = index(u64::from(get_u32(record, field::TAIL_BYTES)?));
-    map.tail = Bytes::copy_from_slice(take(&mut rest, 1, tail_bytes)?);
-    if map.bytes.checked_add(count(tail_bytes))? != map.whole {
+    decode_bare_entries(&mut map, &mut rest, bare_entries)?;
+    let tail_bytes = to_usize(u64::from(get_u32(record, field::TAIL_BYTES)?));
+    map.tail = Bytes::copy_from_slice(take_items(&mut rest, 1, tail_bytes)?);
+    if map.file_bytes.checked_add(to_u64(tail_bytes))? != map.settled_bytes {
         return None;
     }
     map.checkpoint = match get_u32(record, field::CHECKPOINT_BYTES)? {
@@ -381,17 +432,22 @@ fn apply/*>apply_record*/(previous: Option<SegmentMap>, record: &[u8]) -> Option
 }
 
 /// Decodes the given numbers of runs and marks from the front of `rest`, and appends them to `map`.
-fn apply_places/*>decode_runs_and_marks*/(map: &mut SegmentMap, rest: &mut &[u8], runs: usize, marks: usize) -> Option<()> {
-    for bytes in take(rest, runs, RUN_BYTES)?.chunks_exact(RUN_BYTES) {
-        map.runs.push(Run {
+fn decode_runs_and_marks(
+    map: &mut SegmentMap,
+    rest: &mut &[u8],
+    runs: usize,
+    marks: usize,
+) -> Option<()> {
+    for bytes in take_items(rest, runs, RUN_BYTES)?.chunks_exact(RUN_BYTES) {
+        map.runs.push(EntryRun {
             index: LogIndex(get_u64(bytes, 0)?),
             term: Term(get_u64(bytes, 8)?),
             offset: Offset(get_i64(bytes, 16)?),
             position: get_u64(bytes, 24)?,
         });
     }
-    for bytes in take(rest, marks, MARK_BYTES)?.chunks_exact(MARK_BYTES) {
-        map.marks.push(Mark {
+    for bytes in take_items(rest, marks, MARK_BYTES)?.chunks_exact(MARK_BYTES) {
+        map.marks.push(IndexMark {
             position: get_u64(bytes, 0)?,
             offset: Offset(get_i64(bytes, 8)?),
             index: LogIndex(get_u64(bytes, 16)?),
@@ -402,12 +458,12 @@ fn apply_places/*>decode_runs_and_marks*/(map: &mut SegmentMap, rest: &mut &[u8]
 }
 
 /// Decodes the given number of bare entries from the front of `rest`, and appends them to `map`.
-fn apply_bare/*>decode_bare_entries*/(map: &mut SegmentMap, rest: &mut &[u8], entries: usize) -> Option<()> {
+fn decode_bare_entries(map: &mut SegmentMap, rest: &mut &[u8], entries: usize) -> Option<()> {
     for _ in 0..entries {
-        let head = take(rest, 1, BARE_BYTES)?;
-        let size = index(u64::from(get_u32(head, 28)?));
-        let data = take(rest, 1, size.checked_next_multiple_of(BARE_ALIGNMENT)?)?;
-        map.bare.push(bare_entry(
+        let head = take_items(rest, 1, BARE_HEADER_BYTES)?;
+        let size = to_usize(u64::from(get_u32(head, 28)?));
+        let data = take_items(rest, 1, size.checked_next_multiple_of(BARE_ALIGNMENT)?)?;
+        map.bare_entries.push(bare_entry(
             LogIndex(get_u64(head, 0)?),
             Term(get_u64(head, 8)?),
             Offset(get_i64(head, 16)?),
@@ -419,7 +475,7 @@ fn apply_bare/*>decode_bare_entries*/(map: &mut SegmentMap, rest: &mut &[u8], en
 }
 
 /// Splits `item_count` items off the front of `rest`. Returns `None` if it is too short.
-fn take/*>take_items*/<'a>(rest: &mut &'a [u8], item_count: usize, item_bytes: usize) -> Option<&'a [u8]> {
+fn take_items<'a>(rest: &mut &'a [u8], item_count: usize, item_bytes: usize) -> Option<&'a [u8]> {
     let (taken, remaining) = rest.split_at_checked(item_count.checked_mul(item_bytes)?)?;
     *rest = remaining;
     Some(taken)

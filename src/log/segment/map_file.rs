@@ -9,11 +9,11 @@ use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 use super::map::SegmentMap;
 use super::map_codec::parse_map;
 use crate::Error;
-use crate::codec::{count, index, round_up};
-use crate::disk::bad_blocks::read_around;
+use crate::codec::{round_up, to_u64, to_usize};
+use crate::disk::bad_blocks::read_zeroing_bad_blocks;
 use crate::disk::files::open_or_create;
 use crate::disk::layout::map_path;
-use crate::error::is_lost;
+use crate::error::is_data_loss;
 
 /// Reads a segment's map. Returns `None` if the file has no valid record, or belongs to another
 /// segment.
@@ -34,25 +34,25 @@ pub(crate) async fn read_map(
 /// lie in different blocks, so one may survive.
 pub(crate) async fn read_map_file(rt: &Runtime, path: &Path) -> io::Result<Vec<u8>> {
     match rt.read_small(path).await {
-        Err(error) if is_lost(&error) => {}
+        Err(error) if is_data_loss(&error) => {}
         read => return read,
     }
     let file = rt.open(path, OpenMode::Read).await?;
     let capacity = round_up(file.bytes().await?.max(1), u64::from(file.alignment()));
-    let buf = AlignedBuf::uncleared(index(capacity));
-    let (read, buf) = read_around(&file, buf, 0, &mut Vec::new()).await;
+    let buf = AlignedBuf::uninitialised(to_usize(capacity));
+    let (read, buf) = read_zeroing_bad_blocks(&file, buf, 0, &mut Vec::new()).await;
     read.map(|()| buf.to_vec())
 }
 
 /// Reads a map like [`read_map`], but logs a missing or unreadable file and returns `None`. A loss
 /// in one partition must not prevent the node from starting.
-pub(crate) async fn find_map/*>read_map_unless_lost*/(
+pub(crate) async fn read_map_unless_lost(
     rt: &Runtime,
     dir: &Path,
     base_offset: Offset,
 ) -> Result<Option<SegmentMap>, Error> {
     match read_map(rt, dir, base_offset).await {
-        Err(error) if error.is_lost() => {
+        Err(error) if error.is_data_loss() => {
             tracing::error!("{}: {error}", dir.display());
             Ok(None)
         }
@@ -68,30 +68,30 @@ pub(crate) async fn replace_map(
     path: &Path,
     block_bytes: u32,
 ) -> io::Result<File> {
-    let file = write_beside(rt, map, path, block_bytes).await?;
-    put_in_place(rt, path).await?;
+    let file = write_replacement_map(rt, map, path, block_bytes).await?;
+    install_replacement_map(rt, path).await?;
     Ok(file)
 }
 
 /// Writes the whole map durably to a temporary file beside `path`. The old map stays in effect.
-pub(crate) async fn write_beside/*>write_replacement_map*/(
+pub(crate) async fn write_replacement_map(
     rt: &Runtime,
     map: &mut SegmentMap,
     path: &Path,
     block_bytes: u32,
 ) -> io::Result<File> {
     let file = open_or_create(rt, &replacement_path(path), true).await?;
-    let encoded = map.encode_whole(block_bytes.max(file.alignment()));
-    let bytes = count(encoded.buf.len());
+    let encoded = map.encode_full(block_bytes.max(file.alignment()));
+    let bytes = to_u64(encoded.buf.len());
     file.write(encoded.buf, 0).await.0?;
     file.sync_all().await?;
-    map.written(bytes, 0);
+    map.on_record_written(bytes, 0);
     Ok(file)
 }
 
 /// Renames the temporary map file to `path`, and flushes the directory. After an error, either map
 /// may be in effect.
-pub(crate) async fn put_in_place/*>install_replacement_map*/(rt: &Runtime, path: &Path) -> io::Result<()> {
+pub(crate) async fn install_replacement_map(rt: &Runtime, path: &Path) -> io::Result<()> {
     rt.rename(&replacement_path(path), path).await?;
     match path.parent() {
         Some(dir) => rt.sync_dir(dir).await,

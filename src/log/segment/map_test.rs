@@ -3,11 +3,11 @@
 use super::*;
 use crate::segment::map_codec::parse_map;
 
-const BLOCK/*>BLOCK_BYTES*/: u32 = 4096;
+const BLOCK_BYTES: u32 = 4096;
 
-fn entry(index: u64, base: i64, size: usize) -> Entry {
+fn entry(index: u64, base: i64, size: usize) -> LogEntry {
     let bare = index.is_multiple_of(4);
-    Entry {
+    LogEntry {
         index: LogIndex(index),
         term: Term(1 + index / 7),
         kind: EntryKind::from_u8(u8::from(!bare)).unwrap(),
@@ -18,8 +18,13 @@ fn entry(index: u64, base: i64, size: usize) -> Entry {
 }
 
 /// Returns the map after each of five settle cycles, and its file after the last.
-fn build/*>settle_five_cycles*/() -> (Vec<SegmentMap>, Vec<u8>) {
-    let mut map = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
+fn settle_five_cycles() -> (Vec<SegmentMap>, Vec<u8>) {
+    let mut map = SegmentMap::new(
+        GroupId(9),
+        LogPosition::default(),
+        Vec::new(),
+        TimestampMs(5),
+    );
     let mut states = Vec::new();
     let mut file = Vec::new();
     let mut data = Vec::new();
@@ -32,21 +37,21 @@ fn build/*>settle_five_cycles*/() -> (Vec<SegmentMap>, Vec<u8>) {
             if !is_bare(&entry) {
                 data.extend_from_slice(&entry.data);
             }
-            map.add(&entry);
+            map.add_entry(&entry);
             index += 1;
         }
         let end = data.len() / 4096 * 4096;
-        let from = map.bytes as usize;
+        let from = map.file_bytes as usize;
         map.extend(&data[from..end]);
         map.tail = Bytes::copy_from_slice(&data[end..]);
         map.checkpoint = (cycle > 2).then(|| Checkpoint {
             index: LogIndex(index),
             data: Bytes::from(vec![7; cycle]),
         });
-        let encoded = map.encode_delta(BLOCK);
+        let encoded = map.encode_delta(BLOCK_BYTES);
         assert_eq!(encoded.position, file.len() as u64);
         file.extend_from_slice(&encoded.buf);
-        map.written(encoded.buf.len() as u64, encoded.position);
+        map.on_record_written(encoded.buf.len() as u64, encoded.position);
         states.push(map.clone());
     }
     (states, file)
@@ -54,19 +59,19 @@ fn build/*>settle_five_cycles*/() -> (Vec<SegmentMap>, Vec<u8>) {
 
 #[test]
 fn deltas_and_the_whole_give_the_same_map() {
-    let (states, file) = build();
+    let (states, file) = settle_five_cycles();
     let last = states.last().unwrap();
     let read = parse_map(&file);
-    assert_eq!(read.bad_copies, Vec::<u64>::new());
+    assert_eq!(read.corrupt_copies, Vec::<u64>::new());
     assert_eq!(read.map.as_ref(), Some(last));
-    let mut full = parse_map(&last.encode_whole(BLOCK).buf).map.unwrap();
+    let mut full = parse_map(&last.encode_full(BLOCK_BYTES).buf).map.unwrap();
     full.file = last.file;
     assert_eq!(&full, last);
 }
 
 #[test]
 fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
-    let (states, file) = build();
+    let (states, file) = settle_five_cycles();
     let mut begin = 0;
     for (number, state) in states.iter().enumerate() {
         let end = state.file.end as usize;
@@ -80,7 +85,7 @@ fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
                 states.last(),
                 "record {number} copy {copy}"
             );
-            assert_eq!(read.bad_copies, vec![(begin + copy * half) as u64]);
+            assert_eq!(read.corrupt_copies, vec![(begin + copy * half) as u64]);
         }
         let mut broken = file.clone();
         broken[begin + 40] ^= 1;
@@ -94,7 +99,7 @@ fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
 
 #[test]
 fn a_cut_file_gives_an_earlier_state() {
-    let (states, file) = build();
+    let (states, file) = settle_five_cycles();
     for cut in (0..file.len()).step_by(1000) {
         let settled = parse_map(&file[..cut]).map.map(|m| m.settled);
         let ends = states.iter().filter(|s| {
@@ -102,7 +107,7 @@ fn a_cut_file_gives_an_earlier_state() {
             begin <= cut
         });
         let last_complete = ends.last().map(|s| s.settled);
-        let index = |p: Option<Position>| p.map(|p| p.index);
+        let index = |p: Option<LogPosition>| p.map(|p| p.index);
         assert!(index(settled) >= index(last_complete), "cut at {cut}");
         let is_earlier_state = states.iter().any(|s| Some(s.settled) == settled);
         assert!(is_earlier_state || settled.is_none(), "cut at {cut}");
@@ -110,11 +115,11 @@ fn a_cut_file_gives_an_earlier_state() {
 }
 
 #[test]
-fn chunks_name_the_damage/*>a_corrupt_chunk_maps_to_its_offsets*/() {
-    let (states, _) = build();
+fn a_corrupt_chunk_maps_to_its_offsets() {
+    let (states, _) = settle_five_cycles();
     let map = states.last().unwrap();
     let first = vec![1u8; 9_001];
-    assert!(!map.is_sound(0, &first));
+    assert!(!map.is_chunk_valid(0, &first));
     let range = map.offsets_in(0, CHUNK_BYTES);
     assert_eq!(range.start, Offset(0));
     let second = map.marks[1];
@@ -129,16 +134,24 @@ fn sums_that_are_known_give_the_same_chunks() {
     corelog_base::Random::new(1).fill(&mut data);
     // Within a chunk, up to its end, across two ends, and beyond the bytes.
     let ranges = [10..500, 500..65_536, 70_000..200_000, 250_000..300_000];
-    let known_crcs = ranges.map(|range| KnownSum {
+    let known_crcs = ranges.map(|range| KnownCrc {
         crc: crc32c(&data[range.clone()]),
         range,
     });
-    let mut hashed = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
+    let mut hashed = SegmentMap::new(
+        GroupId(9),
+        LogPosition::default(),
+        Vec::new(),
+        TimestampMs(5),
+    );
     let mut combined = hashed.clone();
     // The second round begins within a chunk.
     for _ in 0..2 {
         hashed.extend(&data[..299_008]);
-        combined.extend_known(&data[..299_008], &known_crcs);
-        assert_eq!((combined.bytes, &combined.chunks), (hashed.bytes, &hashed.chunks));
+        combined.extend_with_known_crcs(&data[..299_008], &known_crcs);
+        assert_eq!(
+            (combined.file_bytes, &combined.chunk_crcs),
+            (hashed.file_bytes, &hashed.chunk_crcs)
+        );
     }
 }

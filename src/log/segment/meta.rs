@@ -3,7 +3,7 @@
 use corelog_base::{GroupId, LogIndex, Offset, TimestampMs};
 
 use super::map::SegmentMap;
-use crate::Position;
+use crate::LogPosition;
 
 /// Identifies one file of a segment. Compaction gives the segment a new generation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -22,29 +22,29 @@ pub(crate) struct SegmentMeta {
     /// The size of the settled entries, or the file's length until the map is read.
     pub bytes: u64,
     /// The values from the segment's map. `None` until the map has been read or written.
-    pub end/*>summary*/: Option<SegmentEnd>,
+    pub summary: Option<SegmentSummary>,
 }
 
 /// The bounds and the timestamps of a segment, taken from its map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SegmentEnd/*>SegmentSummary*/ {
+pub(crate) struct SegmentSummary {
     /// The index of the first entry. It shows where the previous segment ends, if that one has lost
     /// its map.
     pub base_index: LogIndex,
     /// The position of the last settled entry.
-    pub last: Position,
+    pub last: LogPosition,
     pub max_timestamp: TimestampMs,
     /// The time at which the segment was created.
-    pub begun/*>created_at*/: TimestampMs,
+    pub created_at: TimestampMs,
 }
 
 impl SegmentMeta {
-    pub(crate) fn of/*>from_map*/(map: &SegmentMap) -> Self {
+    pub(crate) fn from_map(map: &SegmentMap) -> Self {
         Self {
             base_offset: map.base_offset,
             generation: map.generation,
-            bytes: map.whole,
-            end: Some(SegmentEnd::of(map)),
+            bytes: map.settled_bytes,
+            summary: Some(SegmentSummary::from_map(map)),
         }
     }
 
@@ -58,25 +58,28 @@ impl SegmentMeta {
 
     /// Returns whether `map` still describes this segment. During an await, the segment may have
     /// been replaced, or its group removed and created again with files of the same names.
-    pub(crate) fn is_of/*>matches_map*/(&self, map: &SegmentMap) -> bool {
-        self.generation == map.generation && self.end.is_none_or(|end| end.begun == map.begun)
+    pub(crate) fn matches_map(&self, map: &SegmentMap) -> bool {
+        self.generation == map.generation
+            && self
+                .summary
+                .is_none_or(|end| end.created_at == map.created_at)
     }
 }
 
-impl SegmentEnd {
-    pub(crate) fn of/*>from_map*/(map: &SegmentMap) -> Self {
+impl SegmentSummary {
+    pub(crate) fn from_map(map: &SegmentMap) -> Self {
         Self {
             base_index: map.base_index,
             last: map.settled,
             max_timestamp: map.max_timestamp,
-            begun: map.begun,
+            created_at: map.created_at,
         }
     }
 }
 
 /// Returns the end offset of the leading compacted segments, or 0 if there are none.
-pub(crate) fn compacted_upto/*>compacted_end_offset*/(segments: &[SegmentMeta]) -> Offset {
+pub(crate) fn compacted_end_offset(segments: &[SegmentMeta]) -> Offset {
     let compacted = segments.iter().take_while(|s| s.generation > 0);
-    let ends = compacted.filter_map(|s| s.end);
+    let ends = compacted.filter_map(|s| s.summary);
     ends.last().map_or(Offset(0), |end| end.last.next_offset)
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use corelog_base::IdMap;
 
 use super::meta::SegmentId;
-use crate::codec::index;
+use crate::codec::to_usize;
 
 /// The stale entries that the order of use may have, beyond one per cached segment.
 const STALE_ORDER_SLACK: usize = 16;
@@ -18,7 +18,7 @@ pub(crate) struct WriteFiles<F> {
 }
 
 /// The open files of one segment in the cache.
-struct Kept/*>CachedWriteFiles*/<F> {
+struct CachedWriteFiles<F> {
     files: WriteFiles<F>,
     /// The value of the cache's counter when the files were last used.
     stamp: u64,
@@ -28,8 +28,8 @@ struct Kept/*>CachedWriteFiles*/<F> {
 ///
 /// It holds only unsealed segments whose last cycle succeeded. It never holds files that need a
 /// reflush, which requires that they are not open for writing elsewhere.
-pub(crate) struct Written/*>WriteFileCache*/<F> {
-    kept/*>entries*/: IdMap<SegmentId, Kept<F>>,
+pub(crate) struct WriteFileCache<F> {
+    entries: IdMap<SegmentId, CachedWriteFiles<F>>,
     /// The uses of segments with their stamps, oldest first. A use is stale if its segment was used
     /// again or removed.
     order: VecDeque<(SegmentId, u64)>,
@@ -38,13 +38,13 @@ pub(crate) struct Written/*>WriteFileCache*/<F> {
     segments_max: usize,
 }
 
-impl<F> Written<F> {
+impl<F> WriteFileCache<F> {
     pub(crate) fn new(segments_max: u64) -> Self {
         Self {
-            kept: IdMap::default(),
+            entries: IdMap::default(),
             order: VecDeque::new(),
             stamp: 0,
-            segments_max: index(segments_max),
+            segments_max: to_usize(segments_max),
         }
     }
 
@@ -55,13 +55,13 @@ impl<F> Written<F> {
             segment: None,
             map: None,
         };
-        self.kept.remove(&id).map_or(none, |cached| cached.files)
+        self.entries.remove(&id).map_or(none, |cached| cached.files)
     }
 
     /// Takes only the map's file out of the cache. Bulk writes may need the segment's file
     /// meanwhile.
     pub(crate) fn take_map(&mut self, id: SegmentId) -> Option<F> {
-        self.kept.get_mut(&id)?.files.map.take()
+        self.entries.get_mut(&id)?.files.map.take()
     }
 
     /// Returns a clone of the segment's file, and marks it as used. The file stays open as long as
@@ -70,7 +70,7 @@ impl<F> Written<F> {
     where
         F: Clone,
     {
-        let file = self.kept.get(&id)?.files.segment.clone()?;
+        let file = self.entries.get(&id)?.files.segment.clone()?;
         let files = self.take(id);
         self.put(id, files);
         Some(file)
@@ -93,32 +93,32 @@ impl<F> Written<F> {
     fn put(&mut self, id: SegmentId, files: WriteFiles<F>) {
         self.stamp += 1;
         let stamp = self.stamp;
-        self.kept.insert(id, Kept { files, stamp });
+        self.entries.insert(id, CachedWriteFiles { files, stamp });
         self.order.push_back((id, stamp));
-        while self.kept.len() > self.segments_max
+        while self.entries.len() > self.segments_max
             && let Some((oldest, stamp)) = self.order.pop_front()
         {
-            if self.is_kept(oldest, stamp) {
-                self.kept.remove(&oldest);
+            if self.is_latest_use(oldest, stamp) {
+                self.entries.remove(&oldest);
             }
         }
         // Each use leaves a stale entry. Drop them in bulk, so that a use takes constant time on
         // average.
-        if self.order.len() > 2 * self.kept.len() + STALE_ORDER_SLACK {
-            let cached = &self.kept;
+        if self.order.len() > 2 * self.entries.len() + STALE_ORDER_SLACK {
+            let cached = &self.entries;
             self.order
                 .retain(|(id, stamp)| cached.get(id).is_some_and(|k| k.stamp == *stamp));
         }
     }
 
     /// Drops the files of the segments that `should_evict` selects.
-    pub(crate) fn forget/*>evict_segments*/(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
-        self.kept.retain(|id, _| !should_evict(*id));
+    pub(crate) fn evict_segments(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
+        self.entries.retain(|id, _| !should_evict(*id));
     }
 
     /// Returns whether the segment is cached and was last used at `stamp`.
-    fn is_kept/*>is_latest_use*/(&self, id: SegmentId, stamp: u64) -> bool {
-        self.kept.get(&id).is_some_and(|k| k.stamp == stamp)
+    fn is_latest_use(&self, id: SegmentId, stamp: u64) -> bool {
+        self.entries.get(&id).is_some_and(|k| k.stamp == stamp)
     }
 }
 
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_go_first() {
-        let mut cache = Written::new(2);
+        let mut cache = WriteFileCache::new(2);
         cache.put_segment(id(1), 1);
         cache.put_map(id(1), 10);
         cache.put_segment(id(2), 2);
@@ -149,13 +149,13 @@ mod tests {
         assert_eq!(cache.use_segment(id(2)), None, "the oldest was evicted");
         assert_eq!(cache.take(id(1)).segment, Some(1));
         assert_eq!(cache.take(id(1)).segment, None, "taken");
-        cache.forget(|other| other.group == GroupId(3));
+        cache.evict_segments(|other| other.group == GroupId(3));
         assert!(cache.use_segment(id(3)).is_none(), "evicted");
     }
 
     #[test]
     fn use_after_use_keeps_the_order_short() {
-        let mut cache = Written::new(4);
+        let mut cache = WriteFileCache::new(4);
         let id = id(1);
         for n in 0..1000 {
             cache.put_map(id, n);

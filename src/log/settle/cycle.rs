@@ -9,132 +9,142 @@ use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use corelog_base::{Entry, GroupId, TimestampMs};
+use corelog_base::{GroupId, LogEntry, TimestampMs};
 use corelog_rt::AlignedBuf;
 
-use crate::codec::{count, index, round_down};
-use crate::journal::reference::{Place, Stored};
-use crate::segment::files::Folder;
-use crate::segment::framing::{Framing, is_bare};
-use crate::segment::map::{ChunkSum, KnownSum, SegmentMap};
+use crate::codec::{round_down, to_u64, to_usize};
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
+use crate::segment::files::PartitionDir;
+use crate::segment::framing::{SegmentFraming, is_bare};
+use crate::segment::map::{ChunkCrc, KnownCrc, SegmentMap};
 use crate::state::core::Core;
-use crate::state::group::Group;
+use crate::state::group::GroupState;
 
 /// The size of entries beyond which a settle cycle takes no further entry.
 const CYCLE_BYTES_MAX: u64 = 8 << 20;
 
 /// The plan for one write of committed entries to a segment and its map. It borrows nothing from
 /// the group.
-pub(crate) struct Cycle/*>SettleCycle*/ {
+pub(crate) struct SettleCycle {
     pub group: GroupId,
-    pub folder/*>dir*/: Folder,
+    pub dir: PartitionDir,
     /// The segment's map. It starts as it is on disk, or empty, and advances as the cycle writes.
     pub map: SegmentMap,
     /// Whether this cycle creates the segment's files.
-    pub is_new/*>creates_segment*/: bool,
+    pub creates_segment: bool,
     /// Whether this is the group's first segment, so that its directory is created too.
-    pub is_first/*>creates_dir*/: bool,
+    pub creates_dir: bool,
     /// The entries to settle, in order, beginning with the first unsettled one.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<LogEntry>,
     /// The position in the segment at which the settled bytes end after this cycle.
-    pub end/*>end_position*/: u64,
+    pub end_position: u64,
     /// Whether this cycle seals the segment.
     pub seals: bool,
     /// The position up to which the bulk writer has already put the entries' data into the file.
     /// `None` if this cycle has to write the data.
-    pub placed/*>placed_end*/: Option<u64>,
+    pub placed_end: Option<u64>,
     /// The chunk checksums of the placed data, if all of them are known.
-    pub sums/*>chunk_checksums*/: Option<Vec<ChunkSum>>,
+    pub chunk_checksums: Option<Vec<ChunkCrc>>,
     /// The CRC32C of each entry's data, where the journal has kept it.
-    pub crcs/*>entry_crcs*/: Vec<Option<u32>>,
+    pub entry_crcs: Vec<Option<u32>>,
 }
 
-impl Cycle {
+impl SettleCycle {
     /// Plans a group's next cycle, or returns `None` if there is nothing to do now. The caller
     /// holds the group.
     pub(super) fn plan(core: &Core, group: GroupId, now: TimestampMs) -> Option<Self> {
-        Self::plan_up_to(core, group, now, usize::MAX)
+        Self::plan_limited(core, group, now, usize::MAX)
     }
 
     /// Plans a group's next cycle with at most `entries_max` entries.
-    pub(super) fn plan_up_to/*>plan_limited*/(
+    pub(super) fn plan_limited(
         core: &Core,
         group: GroupId,
         now: TimestampMs,
         entries_max: usize,
     ) -> Option<Self> {
-        let state = core.groups.get(&group).filter(|state| !state.is_removed())?;
-        if state.needs_cut_off(core.journal.flushed_through()) {
+        let state = core
+            .groups
+            .get(&group)
+            .filter(|state| !state.is_removed())?;
+        if state.has_unflushed_truncation(core.journal.flushed_through()) {
             return None;
         }
-        CyclePlanner { state }.cycle(group, now, entries_max)
+        CyclePlanner { state }.plan_cycle(group, now, entries_max)
     }
 
     /// Plans a cycle that only creates an empty segment after the newest one. Returns `None` unless
     /// the newest segment is sealed, has data, and lies below the log start.
     pub(super) fn plan_successor(core: &Core, group: GroupId, now: TimestampMs) -> Option<Self> {
         let state = core.groups.get(&group)?;
-        let newest = state.segments.newest()?;
-        if !newest.sealed || newest.whole == 0 || !state.is_below_start(newest.settled) {
+        let newest = state.segments.newest_map()?;
+        if !newest.sealed || newest.settled_bytes == 0 || !state.is_below_start(newest.settled) {
             return None;
         }
-        let terms = state.terms_upto_settled();
+        let terms = state.settled_terms();
         Some(Self {
             group,
-            folder: state.segments.folder(),
-            map: SegmentMap::begin(group, state.settled, terms, now),
-            is_new: true,
-            is_first: false,
+            dir: state.segments.dir(),
+            map: SegmentMap::new(group, state.settled, terms, now),
+            creates_segment: true,
+            creates_dir: false,
             entries: Vec::new(),
-            end: 0,
+            end_position: 0,
             seals: false,
-            placed: None,
-            sums: None,
-            crcs: Vec::new(),
+            placed_end: None,
+            chunk_checksums: None,
+            entry_crcs: Vec::new(),
         })
     }
 
-    pub(crate) fn segment/*>segment_path*/(&self) -> PathBuf {
-        self.folder.segment_of(&self.map)
+    pub(crate) fn segment_path(&self) -> PathBuf {
+        self.dir.segment_path_for(&self.map)
     }
 
     pub(crate) fn map_path(&self) -> PathBuf {
-        self.folder.map(self.map.base_offset)
+        self.dir.map_path(self.map.base_offset)
     }
 
     /// Returns how many bytes this cycle adds to the segment's file. The rest of its data becomes
     /// the map's tail.
     ///
     /// The file's bytes may end within a block, if they were written with a smaller alignment.
-    pub(crate) fn file_bytes/*>new_file_bytes*/(&self, block_bytes: u32) -> u64 {
-        let aligned_end = round_down(self.end, u64::from(block_bytes));
-        let end = match (self.placed, &self.sums) {
+    pub(crate) fn new_file_bytes(&self, block_bytes: u32) -> u64 {
+        let aligned_end = round_down(self.end_position, u64::from(block_bytes));
+        let end = match (self.placed_end, &self.chunk_checksums) {
             (Some(_), Some(sums)) => sums.last().map_or(0, |sum| sum.end),
             (Some(written), None) => aligned_end.min(written),
-            (None, _) if self.seals => self.end,
+            (None, _) if self.seals => self.end_position,
             (None, _) => aligned_end,
         };
-        end.saturating_sub(self.map.bytes)
+        end.saturating_sub(self.map.file_bytes)
     }
 
     /// Returns the size of the cycle's data: the map's tail and the entries, without padding.
     pub(crate) fn data_bytes(&self) -> u64 {
-        self.end - self.map.bytes
+        self.end_position - self.map.file_bytes
     }
 
     /// Updates the map for entries whose data the bulk writer has already put into the file.
-    pub(crate) fn advance_placed/*>add_placed_to_map*/(&mut self, block_bytes: u32) {
-        let file_bytes = self.file_bytes(block_bytes);
-        let sums = self.sums.take();
-        let end = self.map.bytes + file_bytes;
+    pub(crate) fn add_placed_to_map(&mut self, block_bytes: u32) {
+        let file_bytes = self.new_file_bytes(block_bytes);
+        let sums = self.chunk_checksums.take();
+        let end = self.map.file_bytes + file_bytes;
         if let Some(sums) = &sums {
-            self.map.extend_summed(sums);
-            assert_eq!(self.map.bytes, end, "the checksums reach the last whole block");
+            self.map.extend_with_chunk_crcs(sums);
+            assert_eq!(
+                self.map.file_bytes, end,
+                "the checksums reach the last whole block"
+            );
         }
-        let mut remaining_bytes = index(file_bytes);
+        let mut remaining_bytes = to_usize(file_bytes);
         let mut tail = Vec::new();
         let old_tail = std::mem::take(&mut self.map.tail);
-        let data = self.entries.iter().filter(|entry| !is_bare(entry)).map(|entry| &entry.data);
+        let data = self
+            .entries
+            .iter()
+            .filter(|entry| !is_bare(entry))
+            .map(|entry| &entry.data);
         for piece in std::iter::once(&old_tail).chain(data) {
             let (in_file, rest) = piece.split_at(remaining_bytes.min(piece.len()));
             if sums.is_none() {
@@ -144,16 +154,16 @@ impl Cycle {
             tail.extend_from_slice(rest);
         }
         self.map.tail = tail.into();
-        self.finish();
+        self.finish_map();
     }
 
     /// Adds the remaining entries to the map, and marks the map as sealed if this cycle seals.
-    fn finish/*>finish_map*/(&mut self) {
+    fn finish_map(&mut self) {
         for entry in std::mem::take(&mut self.entries) {
-            self.map.add(&entry);
+            self.map.add_entry(&entry);
         }
         self.map.sealed = self.seals;
-        debug_assert_eq!(self.map.whole, self.end);
+        debug_assert_eq!(self.map.settled_bytes, self.end_position);
     }
 }
 
@@ -163,19 +173,19 @@ impl Cycle {
 /// The map is updated with each copy, so the time of a step depends only on its bytes.
 pub(super) struct CycleData {
     /// The entries that were not begun yet, each with its CRC32C if that is known.
-    entries: Zip<IntoIter<Entry>, IntoIter<Option<u32>>>,
+    entries: Zip<IntoIter<LogEntry>, IntoIter<Option<u32>>>,
     /// The uncopied parts of the current entry. A part that was not split may have its CRC32C.
-    parts/*>pending_parts*/: VecDeque<(Bytes, Option<u32>)>,
+    pending_parts: VecDeque<(Bytes, Option<u32>)>,
 }
 
 impl CycleData {
     /// Moves the entries out of a cycle that has to write their data.
-    pub(super) fn take/*>take_from*/(cycle: &mut Cycle) -> Self {
-        assert_eq!(cycle.entries.len(), cycle.crcs.len());
+    pub(super) fn take_from(cycle: &mut SettleCycle) -> Self {
+        assert_eq!(cycle.entries.len(), cycle.entry_crcs.len());
         let entries = std::mem::take(&mut cycle.entries).into_iter();
         Self {
-            entries: entries.zip(std::mem::take(&mut cycle.crcs)),
-            parts: VecDeque::from([(cycle.map.tail.clone(), None)]),
+            entries: entries.zip(std::mem::take(&mut cycle.entry_crcs)),
+            pending_parts: VecDeque::from([(cycle.map.tail.clone(), None)]),
         }
     }
 
@@ -185,68 +195,74 @@ impl CycleData {
         let mut known_checksums = Vec::new();
         while buf.len() < start + bytes {
             let copied_bytes = buf.len() - start;
-            let (mut part, crc) = self.next_part(map).expect("the cycle has the requested bytes");
+            let (mut part, crc) = self
+                .next_part(map)
+                .expect("the cycle has the requested bytes");
             if copied_bytes + part.len() > bytes {
-                self.parts.push_front((part.split_off(bytes - copied_bytes), None));
+                self.pending_parts
+                    .push_front((part.split_off(bytes - copied_bytes), None));
             } else {
                 let range = copied_bytes..copied_bytes + part.len();
-                known_checksums.extend(crc.map(|crc| KnownSum { range, crc }));
+                known_checksums.extend(crc.map(|crc| KnownCrc { range, crc }));
             }
             buf.extend_from_slice(&part);
         }
-        map.extend_known(&buf[start..], &known_checksums);
+        map.extend_with_known_crcs(&buf[start..], &known_checksums);
     }
 
     /// Stores the bytes that were not copied as the map's tail, and completes the map.
-    pub(super) fn finish(mut self, cycle: &mut Cycle) {
+    pub(super) fn finish(mut self, cycle: &mut SettleCycle) {
         let mut tail = Vec::new();
         while let Some((part, _)) = self.next_part(&mut cycle.map) {
             tail.extend_from_slice(&part);
         }
-        assert_eq!(cycle.map.bytes + count(tail.len()), cycle.end);
+        assert_eq!(
+            cycle.map.file_bytes + to_u64(tail.len()),
+            cycle.end_position
+        );
         cycle.map.tail = tail.into_boxed_slice().into();
-        cycle.finish();
+        cycle.finish_map();
     }
 
     /// Returns the next bytes to copy, with their CRC32C if it is known. Adds each entry to `map`
     /// when it reaches that entry.
     fn next_part(&mut self, map: &mut SegmentMap) -> Option<(Bytes, Option<u32>)> {
-        while self.parts.is_empty() {
+        while self.pending_parts.is_empty() {
             let (entry, crc) = self.entries.next()?;
-            map.add(&entry);
+            map.add_entry(&entry);
             if let Some(prefix) = map.framing.prefix(&entry) {
-                self.parts
+                self.pending_parts
                     .push_back((Bytes::copy_from_slice(&prefix), None));
             }
             if !is_bare(&entry) {
-                self.parts.push_back((entry.data, crc));
+                self.pending_parts.push_back((entry.data, crc));
             }
         }
-        self.parts.pop_front()
+        self.pending_parts.pop_front()
     }
 }
 
 /// Consecutive committed entries that one cycle can settle.
-struct Settleable/*>SettleableEntries*/ {
-    entries: Vec<Entry>,
+struct SettleableEntries {
+    entries: Vec<LogEntry>,
     /// The location of the first entry's data, if they are already in the segment. That holds for
     /// all of the entries or for none.
-    place/*>first_location*/: Option<Place>,
+    first_location: Option<PlacedLocation>,
     /// The chunk checksums of those data, if all of them are known.
-    sums/*>chunk_checksums*/: Option<Vec<ChunkSum>>,
+    chunk_checksums: Option<Vec<ChunkCrc>>,
 }
 
 /// Chooses the entries of a group's next settle cycle, and decides whether it seals the segment.
 struct CyclePlanner<'a> {
-    state: &'a Group,
+    state: &'a GroupState,
 }
 
 impl CyclePlanner<'_> {
     /// Returns the consecutive committed entries that follow the settled ones: at most
     /// `entries_max`, and about `bytes_max`.
-    fn settleable/*>settleable_entries*/(&self, bytes_max: u64, entries_max: usize) -> Settleable {
-        let from = self.state.place(self.state.settled.index.next());
-        let to = self.state.place(self.state.committed.next());
+    fn settleable_entries(&self, bytes_max: u64, entries_max: usize) -> SettleableEntries {
+        let from = self.state.tail_index(self.state.settled.index.next());
+        let to = self.state.tail_index(self.state.committed.next());
         let mut next_index = self.state.settled.index.next();
         let mut bytes = 0;
         let mut entries = Vec::new();
@@ -255,47 +271,55 @@ impl CyclePlanner<'_> {
         let first = self.state.tail.range(from..to).next();
         let first_location = first
             .filter(|tail_entry| tail_entry.entry.index == next_index)
-            .and_then(|tail_entry| tail_entry.place);
+            .and_then(|tail_entry| tail_entry.location);
         // The bulk writer may be writing these entries to the segment. Meanwhile it owns the file
         // and the segment's end.
         let is_bulk_writing = first_location.is_none() && self.state.is_in_bulk();
         let to = if is_bulk_writing { from } else { to };
         for tail_entry in self.state.tail.range(from..to).take(entries_max) {
-            let differs_in_placement = tail_entry.place.is_some() != first_location.is_some();
-            let is_corrupt = tail_entry.place.is_some_and(|location| location.stored != Stored::Sound);
-            if tail_entry.entry.index != next_index || bytes > bytes_max || differs_in_placement || is_corrupt {
+            let differs_in_placement = tail_entry.location.is_some() != first_location.is_some();
+            let is_corrupt = tail_entry
+                .location
+                .is_some_and(|location| location.condition != PlacedCondition::Intact);
+            if tail_entry.entry.index != next_index
+                || bytes > bytes_max
+                || differs_in_placement
+                || is_corrupt
+            {
                 break;
             }
             next_index = next_index.next();
-            bytes += count(tail_entry.entry.data.len());
+            bytes += to_u64(tail_entry.entry.data.len());
             entries.push(tail_entry.entry.clone());
-            match (&mut sums, &tail_entry.sums) {
+            match (&mut sums, &tail_entry.chunk_sums) {
                 (Some(sums), Some(entry_sums)) => sums.extend_from_slice(entry_sums),
                 _ => sums = None,
             }
         }
-        Settleable {
+        SettleableEntries {
             entries,
-            place: first_location,
-            sums,
+            first_location,
+            chunk_checksums: sums,
         }
     }
 
     /// Returns the position up to which the newest segment's file has the data of these placed
     /// entries, or 0 if it has none. The remaining bytes are in the journal's references.
-    fn placed_upto/*>placed_end*/(&self, entries: &[Entry]) -> u64 {
+    fn placed_end(&self, entries: &[LogEntry]) -> u64 {
         let tail_entries = entries
             .iter()
             .rev()
-            .map(|entry| self.state.tail.get(self.state.place(entry.index)));
-        let mut locations = tail_entries.flatten().filter_map(|tail_entry| tail_entry.place);
-        let last = locations.find(|location| location.written > location.position);
-        last.map_or(0, |location| location.written)
+            .map(|entry| self.state.tail.get(self.state.tail_index(entry.index)));
+        let mut locations = tail_entries
+            .flatten()
+            .filter_map(|tail_entry| tail_entry.location);
+        let last = locations.find(|location| location.written_end > location.position);
+        last.map_or(0, |location| location.written_end)
     }
 
     /// Returns the CRCs that the journal has kept for the first `entry_count` unsettled entries.
     fn known_crcs(&self, entry_count: usize) -> Vec<Option<u32>> {
-        let from = self.state.place(self.state.settled.index.next());
+        let from = self.state.tail_index(self.state.settled.index.next());
         self.state
             .tail
             .range(from..from + entry_count)
@@ -304,37 +328,43 @@ impl CyclePlanner<'_> {
     }
 
     /// Plans the next cycle, or returns `None` if there is nothing to write, seal or create.
-    fn cycle/*>plan_cycle*/(&self, group: GroupId, now: TimestampMs, entries_max: usize) -> Option<Cycle> {
-        let framing = Framing::of(group);
-        let active = self.state.segments.active();
+    fn plan_cycle(
+        &self,
+        group: GroupId,
+        now: TimestampMs,
+        entries_max: usize,
+    ) -> Option<SettleCycle> {
+        let framing = SegmentFraming::for_group(group);
+        let active = self.state.segments.active_map();
         let is_new = active.is_none();
         let map = match active {
             Some(map) => map.clone(),
             None => {
-                let terms = self.state.terms_upto_settled();
-                SegmentMap::begin(group, self.state.settled, terms, now)
+                let terms = self.state.settled_terms();
+                SegmentMap::new(group, self.state.settled, terms, now)
             }
         };
-        let Settleable {
+        let SettleableEntries {
             mut entries,
-            place: location,
-            mut sums,
-        } = self.settleable(CYCLE_BYTES_MAX, entries_max);
+            first_location: location,
+            chunk_checksums: mut sums,
+        } = self.settleable_entries(CYCLE_BYTES_MAX, entries_max);
         if let Some(location) = location {
             let location = (location.base_offset, location.position);
             assert_eq!(
                 location,
-                (map.base_offset, map.whole),
+                (map.base_offset, map.settled_bytes),
                 "placed entries directly follow the settled bytes"
             );
         }
-        let mut end = map.whole;
+        let mut end = map.settled_bytes;
         // Placed batches lie beyond the map's end, so the segment can't be sealed there.
         let may_seal = !self.state.has_placed() && !self.state.is_in_bulk();
-        let mut seals = may_seal && map.whole > 0 && self.state.is_to_be_sealed(map.begun, now);
+        let mut seals =
+            may_seal && map.settled_bytes > 0 && self.state.is_to_be_sealed(map.created_at, now);
         let mut entry_count = 0;
         for entry in &entries {
-            let bytes = framing.bytes_of(entry);
+            let bytes = framing.framed_bytes(entry);
             let is_full = may_seal && end > 0 && end + bytes > self.state.config.segment_bytes_max;
             // An entry that takes no bytes in the segment still fits, because only the map stores
             // it.
@@ -349,23 +379,23 @@ impl CyclePlanner<'_> {
             entries.truncate(entry_count);
             sums = None;
         }
-        let starts_segment = is_new && self.state.segments.is_next_due();
+        let starts_segment = is_new && self.state.segments.is_new_segment_due();
         if entries.is_empty() && !seals && !starts_segment {
             return None;
         }
-        let placed = location.is_some().then(|| self.placed_upto(&entries));
-        Some(Cycle {
+        let placed = location.is_some().then(|| self.placed_end(&entries));
+        Some(SettleCycle {
             group,
-            crcs: self.known_crcs(entries.len()),
-            folder: self.state.segments.folder(),
-            is_first: self.state.segments.list().is_empty(),
+            entry_crcs: self.known_crcs(entries.len()),
+            dir: self.state.segments.dir(),
+            creates_dir: self.state.segments.list().is_empty(),
             map,
-            is_new,
+            creates_segment: is_new,
             entries,
-            end,
+            end_position: end,
             seals,
-            placed,
-            sums,
+            placed_end: placed,
+            chunk_checksums: sums,
         })
     }
 }

@@ -5,46 +5,46 @@ use corelog_base::GroupId;
 use corelog_rt::oneshot;
 
 use super::job::SettleJob;
-use super::reflush::flush_newest;
+use super::reflush::hold_and_reflush;
 use crate::Log;
 
 /// The most groups that are settled concurrently to release a journal file.
-const SIDE_BY_SIDE/*>CONCURRENT_SETTLES_MAX*/: usize = 16;
+const CONCURRENT_SETTLES_MAX: usize = 16;
 
 /// Releases the oldest journal file whenever that is due, until the journal is closed or fenced.
 /// While the log closes, it releases files only for writes that wait for journal space.
-pub(crate) async fn release_files/*>release_journal_files*/(log: Log) {
+pub(crate) async fn release_journal_files(log: Log) {
     loop {
         let due = log.with(|core| {
             if core.journal.is_closed() || core.disk.is_fenced() {
                 return None;
             }
-            let may_release =
-                !core.disk.is_settle_stalled() && (!core.disk.is_closing() || core.journal.is_blocked());
+            let may_release = !core.disk.is_settle_stalled()
+                && (!core.disk.is_closing() || core.journal.is_blocked());
             Some(core.release_due().filter(|_| may_release))
         });
         match due {
             None => return,
             Some(None) => log.wake.release.notified().await,
-            Some(Some(sequence)) => release(&log, sequence).await,
+            Some(Some(sequence)) => release_oldest_file(&log, sequence).await,
         }
     }
 }
 
 /// Tries to release the oldest journal file, whose last frame is `last_sequence`. Its live entries
 /// are first settled, or carried into a newer file.
-async fn release/*>release_oldest_file*/(log: &Log, last_sequence: u64) {
+async fn release_oldest_file(log: &Log, last_sequence: u64) {
     for groups in log
-        .with(|core| core.worth_settling(last_sequence))
-        .chunks(SIDE_BY_SIDE)
+        .with(|core| core.groups_to_settle_for_release(last_sequence))
+        .chunks(CONCURRENT_SETTLES_MAX)
     {
-        settle_all(log, groups).await;
+        settle_concurrently(log, groups).await;
     }
     // The journal may have the only durable copy of data that these groups' newest files should
     // have.
-    for group in log.with(|core| core.unsure()) {
-        if let Err(error) = flush_newest(log, group).await {
-            log.failed("flush segments", &error);
+    for group in log.with(|core| core.groups_needing_reflush()) {
+        if let Err(error) = hold_and_reflush(log, group).await {
+            log.handle_write_error("flush segments", &error);
             return;
         }
     }
@@ -52,11 +52,13 @@ async fn release/*>release_oldest_file*/(log: &Log, last_sequence: u64) {
         return;
     }
     // A frame that waits for disk space would block the operations that free some.
-    if log.with(|core| core.disk.is_exhausted() && !core.journal.can_carry(core.bytes_to_carry(last_sequence))) {
+    if log.with(|core| {
+        core.disk.is_exhausted() && !core.journal.can_carry(core.bytes_to_carry(last_sequence))
+    }) {
         return log.wake.release.notified().await;
     }
     let Some(flushed) = log.with(|core| {
-        core.carry(last_sequence);
+        core.carry_live_entries(last_sequence);
         core.carry_barrier()
     }) else {
         return;
@@ -67,24 +69,24 @@ async fn release/*>release_oldest_file*/(log: &Log, last_sequence: u64) {
         return;
     }
     log.with(|core| {
-        if !core.is_live_upto(last_sequence) {
+        if !core.needs_frames_through(last_sequence) {
             let is_repaired = core.journal.is_oldest_corrupt();
             core.stats.scrub.repaired += u64::from(is_repaired);
-            core.journal.release(last_sequence);
+            core.journal.release_oldest_file(last_sequence);
         }
     });
     log.wake.write.notify();
 }
 
 /// Settles `groups` at full speed, each in its own task, and waits for all of them.
-async fn settle_all/*>settle_concurrently*/(log: &Log, groups: &[GroupId]) {
+async fn settle_concurrently(log: &Log, groups: &[GroupId]) {
     let mut completions = Vec::new();
     for group in groups {
         let (sender, receiver) = oneshot();
         let log = log.clone();
         let group = *group;
         let task_log = log.clone();
-        log.start_journal(async move {
+        log.spawn_journal_task(async move {
             let hold = task_log.hold(group).await;
             SettleJob::awaited(&task_log).settle(&hold).await;
             task_log.release_hold(hold);

@@ -10,11 +10,11 @@ use std::path::Path;
 use corelog_rt::OpenMode;
 
 use crate::codec::round_up;
+use crate::disk::dirs::{create_dir_durably, list_dir};
 use crate::disk::files::open_or_create;
-use crate::disk::folders::{list, make_folder};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::replace_map;
-use crate::state::holds::Hold;
+use crate::state::holds::GroupHold;
 use crate::{Error, Log};
 
 /// Recreates the files of the group's newest segment, after `error` has shown that one is missing.
@@ -24,49 +24,50 @@ use crate::{Error, Log};
 ///
 /// # Errors
 /// `error` itself if the whole disk is gone. `DiskFull`, `Io`.
-pub(crate) async fn replace_missing/*>recreate_missing_files*/(
+pub(crate) async fn recreate_missing_files(
     log: &Log,
-    hold: &Hold,
+    hold: &GroupHold,
     error: Error,
     placed_end: u64,
 ) -> Result<(), Error> {
     let group = hold.group();
     // The bulk writer still has the deleted file open.
-    log.end_bulk(group).await;
+    log.leave_bulk_and_wait(group).await;
     let newest = log.with(|core| {
         let state = core.groups.get(&group)?;
-        let dir = state.segments.folder();
-        Some((dir, state.segments.newest().cloned()?, core.block))
+        let dir = state.segments.dir();
+        Some((dir, state.segments.newest_map().cloned()?, core.block_bytes))
     });
     let Some((dir, map, block_bytes)) = newest else {
         return Err(error);
     };
     // If the journal is missing too, the disk is no longer mounted.
     let journal_dir = log.with(|core| core.journal.dir().to_path_buf());
-    if list(&log.rt, &journal_dir).await?.is_empty() {
+    if list_dir(&log.rt, &journal_dir).await?.is_empty() {
         return Err(error);
     }
-    make_folder(&log.rt, &dir).await?;
-    let segment_path = dir.segment_of(&map);
+    create_dir_durably(&log.rt, &dir).await?;
+    let segment_path = dir.segment_path_for(&map);
     // Write the map first. If that fails for lack of space, the retry still finds the segment
     // missing.
     let mut map = SegmentMap::clone(&map);
-    let map_path = dir.map(map.base_offset);
+    let map_path = dir.map_path(map.base_offset);
     let written = replace_map(&log.rt, &mut map, &map_path, block_bytes).await;
     written.map_err(|e| Error::io("replace missing segment map", &map_path, e))?;
-    log.with(|core| core.apply_replaced(map.clone(), false));
-    let replaced = replace_segment(log, &map, &segment_path).await;
-    let existing_bytes = replaced.map_err(|e| Error::io("replace missing segment", &segment_path, e))?;
+    log.with(|core| core.apply_replaced_files(map.clone(), false));
+    let replaced = recreate_segment_if_missing(log, &map, &segment_path).await;
+    let existing_bytes =
+        replaced.map_err(|e| Error::io("replace missing segment", &segment_path, e))?;
     tracing::warn!(
         "files of {} are gone and were created again: {error}",
         dir.display()
     );
-    if existing_bytes.is_none_or(|bytes| bytes < placed_end.max(map.bytes)) {
-        log.with(|core| core.apply_replaced(map.clone(), true));
+    if existing_bytes.is_none_or(|bytes| bytes < placed_end.max(map.file_bytes)) {
+        log.with(|core| core.apply_replaced_files(map.clone(), true));
     }
     let lost_offsets = match existing_bytes {
-        None if map.bytes > 0 => map.base_offset..map.settled.next_offset,
-        Some(bytes) if bytes < map.bytes => map.offsets_in(bytes, map.bytes),
+        None if map.file_bytes > 0 => map.base_offset..map.settled.next_offset,
+        Some(bytes) if bytes < map.file_bytes => map.offsets_in(bytes, map.file_bytes),
         _ => return Ok(()),
     };
     log.report_unreadable(&map, lost_offsets);
@@ -75,7 +76,11 @@ pub(crate) async fn replace_missing/*>recreate_missing_files*/(
 
 /// Returns the length of the segment's file if it exists. Otherwise creates a file of zeros with
 /// the old length, and returns `None`.
-async fn replace_segment/*>recreate_segment_if_missing*/(log: &Log, map: &SegmentMap, path: &Path) -> io::Result<Option<u64>> {
+async fn recreate_segment_if_missing(
+    log: &Log,
+    map: &SegmentMap,
+    path: &Path,
+) -> io::Result<Option<u64>> {
     match log.rt.open(path, OpenMode::Read).await {
         Ok(file) => return file.bytes().await.map(Some),
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -83,9 +88,9 @@ async fn replace_segment/*>recreate_segment_if_missing*/(log: &Log, map: &Segmen
     }
     let file = open_or_create(&log.rt, path, true).await?;
     let bytes = if map.sealed {
-        map.bytes
+        map.file_bytes
     } else {
-        round_up(map.bytes, u64::from(file.alignment()))
+        round_up(map.file_bytes, u64::from(file.alignment()))
     };
     let result = match file.set_len(bytes).await {
         Ok(()) => file.sync_all().await,

@@ -4,44 +4,44 @@ use std::path::PathBuf;
 
 use corelog_base::{GroupId, PartitionIndex, TopicId};
 
-use super::deletion::delete_folder;
-use crate::disk::folders::remove_unused_dir;
-use crate::disk::layout::{beside, folder, former};
-use crate::state::holds::Hold;
-use crate::{Error, Kind, Log};
+use super::deletion::delete_group_dir;
+use crate::disk::dirs::remove_unused_dir;
+use crate::disk::layout::{former_log_path, next_log_path, partition_dir_path};
+use crate::state::holds::GroupHold;
+use crate::{Error, ErrorKind, Log};
 
 /// Removes a held group from the journal, the disk and memory. Its final record stays live in the
 /// journal until the directory is durably deleted.
 pub(crate) async fn remove_held_group(
     log: &Log,
-    hold: &Hold,
+    hold: &GroupHold,
     topic: TopicId,
     partition: PartitionIndex,
 ) -> Result<(), Error> {
     let group = hold.group();
     // A new group may reuse the id, and must not receive the results of this group's bulk writes.
-    log.end_bulk(group).await;
-    if !write_last_record(log, group).await {
-        return Err(Error::new(Kind::Fenced, "remove group").group(group));
+    log.leave_bulk_and_wait(group).await;
+    if !write_removal_record(log, group).await {
+        return Err(Error::new(ErrorKind::Fenced, "remove group").with_group(group));
     }
     let dir: PathBuf = log.with(|core| {
-        core.cache.forget_group(group);
-        folder(&core.options.dir, topic, partition)
+        core.cache.evict_group(group);
+        partition_dir_path(&core.options.dir, topic, partition)
     });
     // Remove the staging directory of a snapshot, and the log from before the last one.
-    remove_unused_dir(&log.rt, &beside(&dir)).await?;
-    remove_unused_dir(&log.rt, &former(&dir)).await?;
-    delete_folder(log, &dir).await?;
+    remove_unused_dir(&log.rt, &next_log_path(&dir)).await?;
+    remove_unused_dir(&log.rt, &former_log_path(&dir)).await?;
+    delete_group_dir(log, &dir).await?;
     log.with(|core| {
-        core.remove(group);
-        core.compaction.forget(group);
+        core.remove_group(group);
+        core.compaction.cancel(group);
     });
     Ok(())
 }
 
 /// Flushes a group record that invalidates all of the group's earlier entries. Returns false if the
 /// log stops before that. An unknown group counts as success.
-pub(crate) async fn write_last_record/*>write_removal_record*/(log: &Log, group: GroupId) -> bool {
+pub(crate) async fn write_removal_record(log: &Log, group: GroupId) -> bool {
     let flushed = log.with(|core| {
         let Some(state) = core.groups.get_mut(&group) else {
             return Some(None);
@@ -49,7 +49,7 @@ pub(crate) async fn write_last_record/*>write_removal_record*/(log: &Log, group:
         state.mark_removed();
         // The record overtakes writes that wait for journal space, because the release that frees
         // the space may be waiting for this group.
-        core.queue_record(group);
+        core.queue_group_record(group);
         core.carry_barrier().map(Some)
     });
     log.wake.write.notify();

@@ -2,37 +2,41 @@
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
-use super::rollover::before;
-use crate::Position;
-use crate::segment::framing::{Framing, is_bare, max_timestamp};
-use crate::state::group::Group;
+use super::rollover::time_before;
+use crate::LogPosition;
+use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
+use crate::state::group::GroupState;
 
 /// The times by which a leader judges the age of its records for retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ages/*>RetentionTimes*/ {
+pub struct RetentionTimes {
     /// The current time, from a wall clock that does not jump ahead.
     pub now: TimestampMs,
     /// The first offset that was written only recently. No record from here on is deleted for its
     /// age.
-    pub fresh/*>recent_from*/: Offset,
+    pub recent_from: Offset,
     /// A time after which nothing was written. It dates the newest records that have no timestamp.
-    pub quiet/*>idle_since*/: TimestampMs,
+    pub idle_since: TimestampMs,
 }
 
 /// Applies a group's limits on size and age to its segments.
 pub(crate) struct RetentionPolicy<'a> {
-    state: &'a Group,
+    state: &'a GroupState,
 }
 
 impl<'a> RetentionPolicy<'a> {
-    pub(crate) fn new(state: &'a Group) -> Self {
+    pub(crate) fn new(state: &'a GroupState) -> Self {
         Self { state }
     }
 
     /// Returns the log start that the retention limits call for, if it lies beyond the current one.
-    pub(crate) fn next_start/*>next_log_start*/(&self, group: GroupId, times: &Ages) -> Option<LogStart> {
-        let by_size = self.retention_by_size();
-        let by_age = self.retention_by_age(group, times);
+    pub(crate) fn next_log_start(
+        &self,
+        group: GroupId,
+        times: &RetentionTimes,
+    ) -> Option<LogStart> {
+        let by_size = self.deletable_by_size();
+        let by_age = self.deletable_by_age(group, times);
         let position = match (by_size, by_age) {
             (Some(size_end), Some(age_end)) if size_end.index < age_end.index => age_end,
             (size_end, age_end) => size_end.or(age_end)?,
@@ -46,34 +50,34 @@ impl<'a> RetentionPolicy<'a> {
 
     /// Returns the end of the last segment that can be deleted while `retention.bytes` remain. The
     /// newest segment is never deleted for size.
-    fn retention_by_size/*>deletable_by_size*/(&self) -> Option<Position> {
+    fn deletable_by_size(&self) -> Option<LogPosition> {
         let retention_bytes = self.state.config.retention_bytes?;
-        let mut remaining_bytes = self.state.segments.bytes() + self.state.settleable_bytes;
+        let mut remaining_bytes = self.state.segments.total_bytes() + self.state.settleable_bytes;
         let mut deletable_end = None;
         for segment in self.state.segments.older() {
             remaining_bytes -= segment.bytes;
             if remaining_bytes < retention_bytes {
                 break;
             }
-            deletable_end = segment.end.map(|end| end.last).or(deletable_end);
+            deletable_end = segment.summary.map(|end| end.last).or(deletable_end);
         }
         deletable_end
     }
 
     /// Returns the end of the leading segments whose newest record is older than `retention.ms`.
     /// This may include the newest segment, and the committed entries after it.
-    fn retention_by_age/*>deletable_by_age*/(&self, group: GroupId, times: &Ages) -> Option<Position> {
-        let cutoff = before(times.now, self.state.config.retention_age?);
-        let is_expired = |time: TimestampMs, end: Offset| time < cutoff && end <= times.fresh;
+    fn deletable_by_age(&self, group: GroupId, times: &RetentionTimes) -> Option<LogPosition> {
+        let cutoff = time_before(times.now, self.state.config.retention_age?);
+        let is_expired = |time: TimestampMs, end: Offset| time < cutoff && end <= times.recent_from;
         let mut deletable_end = None;
         for (segment_index, segment) in self.state.segments.list().iter().enumerate() {
             // The age of a segment is unknown until its map is read.
-            let Some(end) = segment.end else {
+            let Some(end) = segment.summary else {
                 return deletable_end;
             };
 
             let time = match end.max_timestamp {
-                TimestampMs::NONE => self.written_before(segment_index, times),
+                TimestampMs::NONE => self.last_write_bound(segment_index, times),
                 time => time,
             };
             // An emptied log has a segment without offsets, which must not protect the old segments
@@ -86,18 +90,18 @@ impl<'a> RetentionPolicy<'a> {
             deletable_end = Some(end.last);
         }
         // All segments have expired. The committed entries in memory expire only all together.
-        let from = self.state.place(self.state.settled.index.next());
-        let to = self.state.place(self.state.committed.next());
+        let from = self.state.tail_index(self.state.settled.index.next());
+        let to = self.state.tail_index(self.state.committed.next());
         let last = self
             .state
             .tail
             .range(from..to)
             .next_back()
             .map(|tail_entry| &tail_entry.entry);
-        let Some(last) = last.filter(|last| last.next_offset <= times.fresh) else {
+        let Some(last) = last.filter(|last| last.next_offset <= times.recent_from) else {
             return deletable_end;
         };
-        let framing = Framing::of(group);
+        let framing = SegmentFraming::for_group(group);
         for tail_entry in self
             .state
             .tail
@@ -105,26 +109,26 @@ impl<'a> RetentionPolicy<'a> {
             .filter(|tail_entry| !is_bare(&tail_entry.entry))
         {
             let time = match max_timestamp(framing, &tail_entry.entry) {
-                TimestampMs::NONE => times.quiet,
+                TimestampMs::NONE => times.idle_since,
                 time => time,
             };
             if !is_expired(time, tail_entry.entry.next_offset) {
                 return deletable_end;
             }
         }
-        Some(Position::of(last))
+        Some(LogPosition::after_entry(last))
     }
 
     /// Returns the latest time at which a segment can have been written. It dates records that have
     /// no timestamp.
-    fn written_before/*>last_write_bound*/(&self, segment_index: usize, times: &Ages) -> TimestampMs {
+    fn last_write_bound(&self, segment_index: usize, times: &RetentionTimes) -> TimestampMs {
         let next = self
             .state
             .segments
             .list()
             .get(segment_index + 1)
-            .and_then(|next| next.end);
-        next.map_or(times.quiet, |next| next.begun)
+            .and_then(|next| next.summary);
+        next.map_or(times.idle_since, |next| next.created_at)
     }
 }
 

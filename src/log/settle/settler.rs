@@ -10,7 +10,7 @@ use super::job::{SettleJob, WriterCount};
 use super::trim::SegmentTrim;
 use crate::Log;
 use crate::scheduler::{LAG_STEP, WorkKind};
-use crate::state::holds::Hold;
+use crate::state::holds::GroupHold;
 
 /// Starts a [`SettleJob`] for each group that is due.
 ///
@@ -21,7 +21,7 @@ pub(crate) struct Settler {
     log: Log,
     writers: WriterCount,
     /// The last frame of the latest journal file whose groups were queued ahead of its release.
-    prepared_release/*>prepared_release_sequence*/: u64,
+    prepared_release_sequence: u64,
     /// The groups that have segments to delete, and wait for other deletions to finish.
     postponed_trims: Shared<VecDeque<GroupId>>,
 }
@@ -31,7 +31,7 @@ impl Settler {
         Self {
             log,
             writers: Shared::new(0),
-            prepared_release: 0,
+            prepared_release_sequence: 0,
             postponed_trims: Shared::new(VecDeque::new()),
         }
     }
@@ -44,20 +44,22 @@ impl Settler {
             if log.with(|core| core.disk.is_stopping()) {
                 return;
             }
-            self.prepare_release();
+            self.prepare_journal_release();
             if SegmentDeletion::may_begin(log)
                 && let Some(group) = self.postponed_trims.with(VecDeque::pop_front)
             {
-                log.with(|core| core.ask(group));
+                log.with(|core| core.request_settle(group));
             }
-            while let Some(hold) = self.next_group() {
+            while let Some(hold) = self.hold_next_due_group() {
                 self.start_job(hold);
             }
             if log.with(|core| core.journal.release_due().is_some()) {
                 log.wake.release.notify();
             }
             let woken = log.wake.settle.notified();
-            if !log.scheduler.is_paced(WorkKind::Settling) || log.with(|core| core.due_count() == 0) {
+            if !log.scheduler.is_paced(WorkKind::Settling)
+                || log.with(|core| core.settle_queue_len() == 0)
+            {
                 woken.await;
             } else {
                 // The lag grows without any event, and may allow another job. So poll it.
@@ -67,47 +69,52 @@ impl Settler {
     }
 
     /// Queues the groups that the journal's next release would have to settle at full speed.
-    fn prepare_release/*>prepare_journal_release*/(&mut self) {
+    fn prepare_journal_release(&mut self) {
         let is_paced = self.log.scheduler.is_paced(WorkKind::Settling);
         self.log.with(|core| {
-            let upcoming_release = core.journal.release_soon().filter(|_| is_paced);
-            if let Some(sequence) = upcoming_release.filter(|sequence| *sequence > self.prepared_release) {
-                self.prepared_release = sequence;
-                for group in core.worth_settling(sequence) {
-                    core.ask(group);
+            let upcoming_release = core.journal.release_due_soon().filter(|_| is_paced);
+            if let Some(sequence) =
+                upcoming_release.filter(|sequence| *sequence > self.prepared_release_sequence)
+            {
+                self.prepared_release_sequence = sequence;
+                for group in core.groups_to_settle_for_release(sequence) {
+                    core.request_settle(group);
                 }
             }
         });
     }
 
     /// Whether the scheduler allows one more job to write its data now.
-    fn has_room_for_writer/*>may_start_writer*/(&self) -> bool {
+    fn may_start_writer(&self) -> bool {
         let writers_max = self.log.scheduler.jobs_max(WorkKind::Settling);
         writers_max.is_none_or(|max| self.writers.with(|writers| *writers < max))
     }
 
     /// Takes the hold of the next queued group that may be settled now. A group that settles for
     /// its bulk writes is exempt from the limit on writers.
-    fn next_group/*>hold_next_due_group*/(&self) -> Option<Hold> {
-        let may_start = self.has_room_for_writer();
+    fn hold_next_due_group(&self) -> Option<GroupHold> {
+        let may_start = self.may_start_writer();
         self.log.with(|core| {
-            core.ask_under_pressure();
-            core.pop_due(|group| may_start || group.settles_for_runs())
+            core.request_settle_of_largest();
+            core.hold_next_due(|group| may_start || group.settles_for_runs())
         })
     }
 
     /// Spawns a task that settles the held group, deletes its segments below the log start or
     /// postpones that, and releases the hold.
-    fn start_job(&self, hold: Hold) {
+    fn start_job(&self, hold: GroupHold) {
         let log = self.log.clone();
         let job = SettleJob::in_background(&log, &hold, self.writers.clone());
         let postponed_trims = self.postponed_trims.clone();
-        self.log.start_work(WorkKind::Settling, async move {
+        self.log.spawn_timed(WorkKind::Settling, async move {
             job.settle(&hold).await;
             let group = hold.group();
             if SegmentDeletion::may_begin(&log) {
                 SegmentTrim::new(&log, &hold).run().await;
-            } else if log.with(|core| core.group(group).is_ok_and(|state| state.segments.is_trim_due())) {
+            } else if log.with(|core| {
+                core.group(group)
+                    .is_ok_and(|state| state.segments.is_trim_due())
+            }) {
                 postponed_trims.with(|groups| {
                     if !groups.contains(&group) {
                         groups.push_back(group);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::cycle::Cycle;
+use super::cycle::SettleCycle;
 use super::deletion::SegmentDeletion;
 use super::job::SettleJob;
 use super::reflush::reflush;
@@ -10,22 +10,22 @@ use crate::Log;
 use crate::disk::files::remove_unused_file;
 use crate::read::group_reader::GroupReader;
 use crate::state::core::Core;
-use crate::state::holds::Hold;
+use crate::state::holds::GroupHold;
 
 /// How long a trim lets pending writes fail on the full disk, before it borrows space from the
 /// journal. A slower write may use up that space, and the trim then borrows again.
-const WRITES_END_WITHIN/*>PENDING_WRITES_WAIT*/: Duration = Duration::from_millis(100);
+const PENDING_WRITES_WAIT: Duration = Duration::from_millis(100);
 /// How often a trim checks whether the journal has freed the requested space.
-const LOOK_EVERY/*>LOAN_POLL_INTERVAL*/: Duration = Duration::from_millis(1);
+const LOAN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The deletion of the segments below one group's log start, by the task that holds the group.
 pub(super) struct SegmentTrim<'a> {
     log: &'a Log,
-    hold: &'a Hold,
+    hold: &'a GroupHold,
 }
 
 impl<'a> SegmentTrim<'a> {
-    pub(super) fn new(log: &'a Log, hold: &'a Hold) -> Self {
+    pub(super) fn new(log: &'a Log, hold: &'a GroupHold) -> Self {
         Self { log, hold }
     }
 
@@ -42,55 +42,55 @@ impl<'a> SegmentTrim<'a> {
         }
         // Delete the older segments first. That needs no space, and on a full disk the next step
         // needs some.
-        self.unlink_below().await;
-        if self.replace_newest().await || self.replace_newest_on_loan().await {
-            self.unlink_below().await;
+        self.delete_segments_below_start().await;
+        if self.roll_obsolete_newest().await || self.roll_with_borrowed_space().await {
+            self.delete_segments_below_start().await;
             return;
         }
         self.log.with(|core| {
             if let Some(state) = core.groups.get_mut(&group) {
-                state.segments.ask_to_trim();
+                state.segments.request_trim();
             }
         });
     }
 
     /// Removes the segments below the flushed log start from the group and the disk, except the
     /// newest.
-    async fn unlink_below/*>delete_segments_below_start*/(&self) {
+    async fn delete_segments_below_start(&self) {
         let group = self.hold.group();
-        if let Err(error) = GroupReader::new(self.log, group).load_ends().await {
+        if let Err(error) = GroupReader::new(self.log, group).load_segment_ends().await {
             tracing::warn!(
-                partition = self.log.name(group),
+                partition = self.log.group_name(group),
                 "cannot read the maps of older segments: {error}"
             );
         }
         let Some((dir, obsolete_segments)) = self.log.with(|core| {
             let state = core.groups.get(&group)?;
-            let dir = state.segments.folder();
-            Some((dir, state.below_start()))
+            let dir = state.segments.dir();
+            Some((dir, state.segments_below_start()))
         }) else {
             return;
         };
         let deletion = SegmentDeletion::begin(self.log, group, &obsolete_segments);
         for segment in obsolete_segments {
             self.log.with(|core| {
-                core.cache.forget(segment.id(group));
+                core.cache.evict_segment(segment.id(group));
                 if let Some(state) = core.groups.get_mut(&group) {
-                    state.segments.trimmed(segment.base_offset);
+                    state.segments.on_trimmed(segment.base_offset);
                 }
             });
             let base_offset = segment.base_offset;
             // The map goes first. After a crash, startup removes a segment below the log start that
             // has no map.
-            remove_unused_file(&self.log.rt, &dir.map(base_offset)).await;
-            let path = dir.segment(base_offset, segment.generation);
-            deletion.delete(&path, segment.bytes).await;
+            remove_unused_file(&self.log.rt, &dir.map_path(base_offset)).await;
+            let path = dir.segment_path(base_offset, segment.generation);
+            deletion.delete_file(&path, segment.bytes).await;
         }
     }
 
     /// Seals the newest segment and begins an empty one, if all of its records lie below the log
     /// start. Returns false if a write has failed.
-    async fn replace_newest/*>roll_obsolete_newest*/(&self) -> bool {
+    async fn roll_obsolete_newest(&self) -> bool {
         let group = self.hold.group();
         let seals = self.log.with(|core| {
             let Some(state) = core.groups.get_mut(&group) else {
@@ -98,24 +98,27 @@ impl<'a> SegmentTrim<'a> {
             };
             let is_below_start = state
                 .segments
-                .active()
+                .active_map()
                 .is_some_and(|map| state.is_below_start(map.settled));
-            state.segments.roll_if(|_| is_below_start)
+            state.segments.request_roll_if(|_| is_below_start)
         });
         if let Err(error) = reflush(self.log, self.hold).await {
-            self.log.failed("trim", &error);
+            self.log.handle_write_error("trim", &error);
             return false;
         }
-        let now = self.log.stamp();
+        let now = self.log.timestamp_now();
         if seals
-            && let Some(cycle) = self.log.with(|core| Cycle::plan(core, group, now))
+            && let Some(cycle) = self.log.with(|core| SettleCycle::plan(core, group, now))
             && !SettleJob::awaited(self.log)
                 .run_cycle(self.hold, cycle)
                 .await
         {
             return false;
         }
-        match self.log.with(|core| Cycle::plan_successor(core, group, now)) {
+        match self
+            .log
+            .with(|core| SettleCycle::plan_successor(core, group, now))
+        {
             Some(cycle) => {
                 SettleJob::awaited(self.log)
                     .run_cycle(self.hold, cycle)
@@ -125,49 +128,56 @@ impl<'a> SegmentTrim<'a> {
         }
     }
 
-    /// Retries [`Self::replace_newest`] on a disk without a free byte, and returns whether it
+    /// Retries [`Self::roll_obsolete_newest`] on a disk without a free byte, and returns whether it
     /// succeeded.
     ///
     /// The last segment can be deleted only when it is sealed and has a successor, and both need a
     /// little space. So the journal lends some of its headroom to the file system. Meanwhile no
     /// core resumes other work that waits for space.
-    async fn replace_newest_on_loan/*>roll_with_borrowed_space*/(&self) -> bool {
+    async fn roll_with_borrowed_space(&self) -> bool {
         let may_borrow = self.log.with(|core| {
-            core.disk.is_exhausted() && core.is_worth_a_loan(self.hold.group()) && core.claim_all_space()
+            core.disk.is_exhausted()
+                && core.is_worth_a_loan(self.hold.group())
+                && core.claim_all_space()
         });
         if !may_borrow {
             return false;
         }
-        let is_replaced =
-            self.borrow().await && self.settle_placed().await && self.replace_newest().await;
+        let is_replaced = self.borrow_journal_headroom().await
+            && self.settle_placed_batches().await
+            && self.roll_obsolete_newest().await;
         self.log.with(|core| core.release_all_space());
         is_replaced
     }
 
     /// Requests the journal to return some of its headroom to the file system, and waits for that.
     /// Returns false if the log stops meanwhile.
-    async fn borrow/*>borrow_journal_headroom*/(&self) -> bool {
-        self.log.rt.sleep(WRITES_END_WITHIN).await;
-        self.log.with(|core| core.journal.ask_to_lend());
+    async fn borrow_journal_headroom(&self) -> bool {
+        self.log.rt.sleep(PENDING_WRITES_WAIT).await;
+        self.log.with(|core| core.journal.request_loan());
         self.log.wake.grow.notify();
         while self
             .log
             .with(|core| core.journal.is_lending() && !core.disk.is_stopping())
         {
-            self.log.rt.sleep(LOOK_EVERY).await;
+            self.log.rt.sleep(LOAN_POLL_INTERVAL).await;
         }
         self.log.with(|core| !core.disk.is_stopping())
     }
 
     /// Adds the bulk batches in the newest segment to its map, without which the segment can't be
     /// sealed. Returns false if a write has failed.
-    async fn settle_placed/*>settle_placed_batches*/(&self) -> bool {
+    async fn settle_placed_batches(&self) -> bool {
         if let Err(error) = reflush(self.log, self.hold).await {
-            self.log.failed("trim", &error);
+            self.log.handle_write_error("trim", &error);
             return false;
         }
-        let plan = |core: &mut Core| Cycle::plan(core, self.hold.group(), self.log.rt.wall());
-        while let Some(cycle) = self.log.with(plan).filter(|cycle| cycle.placed.is_some()) {
+        let plan = |core: &mut Core| SettleCycle::plan(core, self.hold.group(), self.log.rt.wall());
+        while let Some(cycle) = self
+            .log
+            .with(plan)
+            .filter(|cycle| cycle.placed_end.is_some())
+        {
             if !SettleJob::awaited(self.log)
                 .run_cycle(self.hold, cycle)
                 .await

@@ -3,17 +3,19 @@
 
 use std::time::Duration;
 
-use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Monotonic, Slot, TimestampMs};
+use corelog_base::{
+    GroupId, GroupSlot, GroupTableKey, HardState, LogEntry, LogIndex, Monotonic, TimestampMs,
+};
 
 use super::core::Core;
 use super::group::TailEntry;
-use super::lifecycle::Lifecycle;
-use crate::codec::count;
-use crate::journal::intake::Item;
-use crate::{Durability, Error, Event, Kind};
+use super::lifecycle::GroupLifecycle;
+use crate::codec::to_u64;
+use crate::journal::queues::JournalItem;
+use crate::{Durability, Error, ErrorKind, LogEvent};
 
 /// Waiting producers are woken when the memory budget divided by this is free.
-const RELEASES/*>PRESSURE_RELIEF_DIVISOR*/: u64 = 4;
+const PRESSURE_RELIEF_DIVISOR: u64 = 4;
 /// The wait for memory after which a batch counts as starved. A disk that is merely busy frees
 /// memory much sooner.
 const STARVED_AFTER: Duration = Duration::from_secs(3);
@@ -21,51 +23,57 @@ const STARVED_AFTER: Duration = Duration::from_secs(3);
 impl Core {
     /// Checks that the log and the group are open and intact, and that an entry of `bytes` is not
     /// too large. Returns the group's id and slot.
-    pub(crate) fn may_append/*>check_appendable*/(&self, key: Key, bytes: u64) -> Result<(GroupId, Slot), Error> {
+    pub(crate) fn check_appendable(
+        &self,
+        key: GroupTableKey,
+        bytes: u64,
+    ) -> Result<(GroupId, GroupSlot), Error> {
         let slot = self.groups.slot(key);
-        let lookup = slot.and_then(|slot| Some((slot, self.groups.at(slot)?)));
+        let lookup = slot.and_then(|slot| Some((slot, self.groups.by_slot(slot)?)));
         let refusal = |kind| {
             let error = Error::new(kind, "append");
             match (key, lookup) {
-                (Key::Id(group), _) | (_, Some((_, (group, _)))) => error.group(group),
-                (Key::Slot(_), None) => error,
+                (GroupTableKey::Id(group), _) | (_, Some((_, (group, _)))) => {
+                    error.with_group(group)
+                }
+                (GroupTableKey::Slot(_), None) => error,
             }
         };
         if self.disk.is_closing() {
-            return Err(refusal(Kind::Closed));
+            return Err(refusal(ErrorKind::Closed));
         }
         if self.disk.is_fenced() {
-            return Err(refusal(Kind::Fenced));
+            return Err(refusal(ErrorKind::Fenced));
         }
         let Some((slot, (group, state))) =
-            lookup.filter(|(_, (_, group))| group.lifecycle == Lifecycle::Open)
+            lookup.filter(|(_, (_, group))| group.lifecycle == GroupLifecycle::Open)
         else {
-            return Err(refusal(Kind::NoSuchGroup));
+            return Err(refusal(ErrorKind::NoSuchGroup));
         };
         if let Some(corruption) = state.corruption.first() {
             let range = corruption.base_offset..corruption.next_offset;
             return Err(Error::corrupt("append", group, range));
         }
         if bytes > self.options.journal.entry_bytes_max() {
-            return Err(refusal(Kind::TooLarge));
+            return Err(refusal(ErrorKind::TooLarge));
         }
         Ok((group, slot))
     }
 
     /// Checks that an append is allowed, and that there is disk space and memory for it. Raises
     /// memory pressure if memory is lacking.
-    pub(crate) fn admit(&mut self, key: Key, bytes: u64) -> Result<(), Error> {
-        let (group, _) = self.may_append(key, bytes)?;
-        if self.disk.is_full() || !self.journal.can_hold(bytes) {
-            return Err(Error::new(Kind::DiskFull, "admit append").group(group));
+    pub(crate) fn admit(&mut self, key: GroupTableKey, bytes: u64) -> Result<(), Error> {
+        let (group, _) = self.check_appendable(key, bytes)?;
+        if self.disk.is_full() || !self.journal.can_hold_entry(bytes) {
+            return Err(Error::new(ErrorKind::DiskFull, "admit append").with_group(group));
         }
-        if !self.has_memory(bytes) {
+        if !self.has_memory_for(bytes) {
             // The refused caller waits for `Pressure(false)`, which is only sent after
             // `Pressure(true)`. So raise the pressure here, even if the budget is not used up.
             let memory = &mut self.memory;
             memory.refused_bytes = memory.refused_bytes.max(bytes);
             self.set_pressure(true);
-            return Err(Error::new(Kind::Overloaded, "admit append").group(group));
+            return Err(Error::new(ErrorKind::Overloaded, "admit append").with_group(group));
         }
         Ok(())
     }
@@ -75,20 +83,20 @@ impl Core {
     /// Nothing else on this node limits how much a leader sends. Above twice the budget, a group
     /// may extend its log only once all its entries are settled. So every group still receives what
     /// it needs to commit.
-    pub(crate) fn may_follow/*>admits_follower_append*/(&self, group: GroupId, after: LogIndex) -> bool {
+    pub(crate) fn admits_follower_append(&self, group: GroupId, after: LogIndex) -> bool {
         let is_over_budget = self.memory.unsettled_bytes / 2 >= self.options.unsettled_bytes_max;
         let state = self.groups.get(&group).filter(|_| is_over_budget);
         state.is_none_or(|state| state.unsettled_bytes == 0 || after < state.last().index)
     }
 
     /// Returns whether `bytes` more fit into the budget for unsettled entries.
-    fn has_memory/*>has_memory_for*/(&self, bytes: u64) -> bool {
-        self.fits(bytes, self.memory.unsettled_bytes)
+    fn has_memory_for(&self, bytes: u64) -> bool {
+        self.fits_budget(bytes, self.memory.unsettled_bytes)
     }
 
     /// Returns whether `bytes` fit into the unsettled budget beside `used_bytes`. An empty budget
     /// accepts an entry of any size.
-    fn fits/*>fits_budget*/(&self, bytes: u64, used_bytes: u64) -> bool {
+    fn fits_budget(&self, bytes: u64, used_bytes: u64) -> bool {
         used_bytes == 0 || used_bytes + bytes <= self.options.unsettled_bytes_max
     }
 
@@ -97,45 +105,49 @@ impl Core {
     pub(crate) fn append(
         &mut self,
         group: GroupId,
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
         hard_state: Option<HardState>,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> Result<(), Error> {
         let largest_bytes = entries.iter().map(|e| e.data.len()).max().unwrap_or(0);
-        let (_, slot) = self.may_append(group.into(), count(largest_bytes))?;
+        let (_, slot) = self.check_appendable(group.into(), to_u64(largest_bytes))?;
         // The group record makes the group exist on disk, so it precedes the entries.
         if let Some(hard_state) = hard_state {
             self.set_hard_state(slot, hard_state);
         }
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| (entry.index, entry.term));
-        let previous_last = self.groups.at(slot).map(|(_, state)| state.last().index);
+        let previous_last = self
+            .groups
+            .by_slot(slot)
+            .map(|(_, state)| state.last().index);
         if let Some(first) = first.filter(|first| Some(*first) <= previous_last) {
-            self.cut_bulk(group, first);
+            self.leave_bulk_for_truncation(group, first);
         }
         let mut is_persisted_at_once = false;
-        if let Some((_, state)) = self.groups.at_mut(slot) {
+        if let Some((_, state)) = self.groups.by_slot_mut(slot) {
             is_persisted_at_once = state.config.durability == Durability::Memory;
             for entry in entries {
                 let appended = state.push(entry);
-                self.memory.unsettled_bytes += appended.added;
-                self.memory.unsettled_bytes -= appended.removed;
+                self.memory.unsettled_bytes += appended.added_bytes;
+                self.memory.unsettled_bytes -= appended.removed_bytes;
             }
         }
         if let Some(first) = first
-            && !self.holds_back(slot, first, clock)
+            && !self.withhold_for_run(slot, first, clock)
         {
-            self.enqueue(slot, first);
+            self.enqueue_entries(slot, first);
         }
         #[cfg(debug_assertions)]
-        let is_persisted_at_once = is_persisted_at_once || crate::planted::is_awake(crate::planted::Bug::AcknowledgesEarly);
+        let is_persisted_at_once = is_persisted_at_once
+            || crate::planted::is_enabled(crate::planted::PlantedBug::AcknowledgesEarly);
         if let Some((index, term)) = last
             && is_persisted_at_once
         {
-            self.events.push(Event::Persisted { group, index, term });
+            self.events.push(LogEvent::Persisted { group, index, term });
         }
-        self.fill();
-        self.check_pressure();
+        self.fill_frame();
+        self.update_pressure();
         Ok(())
     }
 
@@ -143,8 +155,8 @@ impl Core {
     ///
     /// A change of only the commit index may be lost. It is reported as persisted at once, and is
     /// written with the next record.
-    fn set_hard_state(&mut self, slot: Slot, hard_state: HardState) {
-        let Some((group, state)) = self.groups.at_mut(slot) else {
+    fn set_hard_state(&mut self, slot: GroupSlot, hard_state: HardState) {
+        let Some((group, state)) = self.groups.by_slot_mut(slot) else {
             return;
         };
         let previous = std::mem::replace(&mut state.hard_state, hard_state);
@@ -155,23 +167,23 @@ impl Core {
             && !state.journaled.record_queued
         {
             self.events
-                .push(Event::HardStatePersisted { group, hard_state });
+                .push(LogEvent::HardStatePersisted { group, hard_state });
             return;
         }
         state.journaled.record_queued = true;
-        self.journal.enqueue(Item::Record {
+        self.journal.enqueue(JournalItem::GroupRecord {
             group,
-            answer: true,
+            reports_hard_state: true,
         });
     }
 
     /// Queues the group's entries from `first` on for the journal.
-    fn enqueue/*>enqueue_entries*/(&mut self, slot: Slot, first: LogIndex) {
-        let Some((_, state)) = self.groups.at(slot) else {
+    fn enqueue_entries(&mut self, slot: GroupSlot, first: LogIndex) {
+        let Some((_, state)) = self.groups.by_slot(slot) else {
             return;
         };
-        for TailEntry { entry, .. } in state.tail.range(state.place(first)..) {
-            self.journal.enqueue(Item::Entry {
+        for TailEntry { entry, .. } in state.tail.range(state.tail_index(first)..) {
+            self.journal.enqueue(JournalItem::Entry {
                 group: slot.into(),
                 index: entry.index,
                 term: entry.term,
@@ -185,19 +197,20 @@ impl Core {
     /// indefinitely.
     pub(crate) fn is_starved(&mut self, now: Monotonic) -> bool {
         let refused_bytes = self.memory.refused_bytes;
-        if refused_bytes == 0 || self.has_memory(refused_bytes) {
+        if refused_bytes == 0 || self.has_memory_for(refused_bytes) {
             self.memory.starved_since = None;
             return false;
         }
         let since = *self.memory.starved_since.get_or_insert(now);
         // The disk is not the cause if the entries that wait for a quorum block the batch by
         // themselves.
-        now.since(since) > STARVED_AFTER && self.fits(refused_bytes, self.bytes_without_quorum())
+        now.since(since) > STARVED_AFTER
+            && self.fits_budget(refused_bytes, self.bytes_awaiting_quorum())
     }
 
     /// Returns the unsettled memory of the groups whose entries are all flushed, and wait to be
     /// committed. A faster disk could not free it.
-    fn bytes_without_quorum/*>bytes_awaiting_quorum*/(&self) -> u64 {
+    fn bytes_awaiting_quorum(&self) -> u64 {
         let flushed_through = self.journal.flushed_through();
         let waiting = self.groups.iter().filter(|(_, group)| {
             let last = group.tail.back();
@@ -208,11 +221,12 @@ impl Core {
 
     /// Raises memory pressure when the budget is used up. Lowers it once a quarter is free and the
     /// largest refused append fits.
-    pub(crate) fn check_pressure/*>update_pressure*/(&mut self) {
+    pub(crate) fn update_pressure(&mut self) {
         let used = self.memory.unsettled_bytes;
         let limit = self.options.unsettled_bytes_max;
-        self.set_pressure(if self.memory.pressure {
-            used >= limit - limit / RELEASES || !self.has_memory(self.memory.refused_bytes)
+        self.set_pressure(if self.memory.has_pressure {
+            used >= limit - limit / PRESSURE_RELIEF_DIVISOR
+                || !self.has_memory_for(self.memory.refused_bytes)
         } else {
             used >= limit
         });
@@ -220,14 +234,14 @@ impl Core {
 
     /// Sets the memory pressure, and emits an event if it has changed.
     fn set_pressure(&mut self, has_pressure: bool) {
-        if has_pressure == self.memory.pressure {
+        if has_pressure == self.memory.has_pressure {
             return;
         }
-        self.memory.pressure = has_pressure;
+        self.memory.has_pressure = has_pressure;
         if !has_pressure {
             self.memory.refused_bytes = 0;
         }
-        self.events.push(Event::Pressure(has_pressure));
+        self.events.push(LogEvent::Pressure(has_pressure));
     }
 
     pub(crate) fn has_events(&self) -> bool {

@@ -6,13 +6,13 @@
 
 use corelog_base::LogIndex;
 
-use super::group::Group;
-use crate::codec::count;
+use super::group::GroupState;
+use crate::codec::to_u64;
 use crate::options::{BulkOptions, Durability};
 
 /// The ratio of a large batch to the smallest batch that may start a run. A smaller one is hardly
 /// longer than its reference.
-const MEDIUM_PARTS/*>MEDIUM_BATCH_DIVISOR*/: u64 = 6;
+const MEDIUM_BATCH_DIVISOR: u64 = 6;
 /// The backlog of one group, in large batches, from which runs pay off. Shorter runs cost more than
 /// they save.
 const PIPELINE_BATCHES: u64 = 3;
@@ -30,22 +30,22 @@ const MEAN_WINDOW_APPENDS: u64 = 8;
 /// The moving mean of the bytes that waited for the disk at recent appends. Averaging keeps a
 /// stream on its path when a burst begins on an idle disk.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Depth/*>MeanQueueDepth*/(Option<u64>);
+pub(super) struct MeanQueueDepth(Option<u64>);
 
-impl Depth {
+impl MeanQueueDepth {
     /// Adds a sample, and returns the new mean.
     fn add(&mut self, bytes: u64) -> u64 {
-                let mean = self.0.map_or(bytes, |mean| {
-                    ((MEAN_WINDOW_APPENDS - 1) * mean + bytes) / MEAN_WINDOW_APPENDS
-                });
-                *self.0.insert(mean)
+        let mean = self.0.map_or(bytes, |mean| {
+            ((MEAN_WINDOW_APPENDS - 1) * mean + bytes) / MEAN_WINDOW_APPENDS
+        });
+        *self.0.insert(mean)
     }
 }
 
 /// The write load of a core at the time of an append.
-pub(super) struct Others/*>PendingWrites*/<'a> {
+pub(super) struct PendingWrites<'a> {
     /// The core's moving mean, which the append updates.
-    pub(super) depth/*>queue_depth*/: &'a mut Depth,
+    pub(super) queue_depth: &'a mut MeanQueueDepth,
     /// The sequence of the first journal frame that is not written yet.
     pub(super) unwritten_from: u64,
     /// The estimated bytes that wait for the disk, without this append.
@@ -59,33 +59,37 @@ pub(super) struct Others/*>PendingWrites*/<'a> {
 impl BulkOptions {
     /// Returns the size of the smallest batch that may start a run.
     pub(super) fn batch_bytes_min(&self) -> u64 {
-        self.entry_bytes_min / MEDIUM_PARTS
+        self.entry_bytes_min / MEDIUM_BATCH_DIVISOR
     }
 }
 
-impl Group {
+impl GroupState {
     /// Returns whether a run is better than the journal for the entries from `first` on, which have
     /// `bytes` in total. Updates the moving means.
     pub(super) fn prefers_run(
         &mut self,
-                first: LogIndex,
-                bytes: u64,
-        pending: Others<'_>,
+        first: LogIndex,
+        bytes: u64,
+        pending: PendingWrites<'_>,
         options: &BulkOptions,
     ) -> bool {
         let flush_factor = (pending.flush_cost_bytes / RUN_CPU_COST_BYTES).max(1);
         let large_bytes = options.entry_bytes_min.saturating_mul(flush_factor);
         let earlier = self
             .tail
-            .range(..self.place(first))
+            .range(..self.tail_index(first))
             .rev()
-            .take((2 * MEDIUM_PARTS * PIPELINE_BATCHES * flush_factor) as usize);
+            .take((2 * MEDIUM_BATCH_DIVISOR * PIPELINE_BATCHES * flush_factor) as usize);
         let earlier = earlier.take_while(|t| t.sequence >= pending.unwritten_from);
-        let earlier_bytes: u64 = earlier.map(|t| count(t.entry.data.len())).sum();
-        let ahead_bytes = self.bulk.get_or_insert_default().depth.add(earlier_bytes);
-        let is_pipelined =
-            2 * ahead_bytes >= bytes && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
-        let is_busy = pending.depth.add(pending.bytes + bytes) / BUSY_BATCHES >= large_bytes;
+        let earlier_bytes: u64 = earlier.map(|t| to_u64(t.entry.data.len())).sum();
+        let ahead_bytes = self
+            .bulk
+            .get_or_insert_default()
+            .queue_depth
+            .add(earlier_bytes);
+        let is_pipelined = 2 * ahead_bytes >= bytes
+            && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
+        let is_busy = pending.queue_depth.add(pending.bytes + bytes) / BUSY_BATCHES >= large_bytes;
         // The second flush is acceptable if no producer waits for it, or if the operator has forced
         // runs.
         let ignores_latency =
@@ -111,15 +115,15 @@ impl Group {
         if self.is_in_bulk() || streak_bytes == STREAK_BYTES_MAX {
             return true;
         }
-        let unsettled = self.place(self.settled.index.next())..self.place(first);
+        let unsettled = self.tail_index(self.settled.index.next())..self.tail_index(first);
         let mut journaled = self
             .tail
             .range(unsettled)
             .rev()
-            .take_while(|t| t.place.is_none());
+            .take_while(|t| t.location.is_none());
         let bytes_max = RUN_CPU_COST_BYTES + 2 * streak_bytes;
         let remaining_bytes = journaled.try_fold(bytes_max, |remaining_bytes, t| {
-            remaining_bytes.checked_sub(count(t.entry.data.len()))
+            remaining_bytes.checked_sub(to_u64(t.entry.data.len()))
         });
         remaining_bytes.is_some()
     }

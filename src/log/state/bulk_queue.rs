@@ -6,26 +6,26 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::RangeInclusive;
 
-use corelog_base::{GroupId, LogIndex, Monotonic, Slot, TimestampMs};
+use corelog_base::{GroupId, GroupSlot, LogIndex, Monotonic, TimestampMs};
 use corelog_rt::Notify;
 use corelog_rt::local::Receiver;
 
-use super::bulk::{Bulk, Chain, Placed, Run, Turn, Way};
-use super::bulk_choice::{Depth, Others};
+use super::bulk::{BulkRun, BulkState, BulkTurn, EntryPlacement, RunCursor, RunEligibility};
+use super::bulk_choice::{MeanQueueDepth, PendingWrites};
 use super::bulk_rate::BulkRate;
 use super::core::Core;
 use super::group::UNFRAMED;
-use crate::codec::count;
-use crate::is_full;
-use crate::journal::intake::Item;
+use crate::codec::to_u64;
+use crate::is_out_of_space;
+use crate::journal::queues::JournalItem;
 
 /// The maximum number of groups that write runs at the same time. The kernel merges their flushes,
 /// and other groups accumulate longer runs meanwhile.
 const WRITERS_MAX: usize = 32;
 // Each writer has two runs in flight. The settler and a release have 16 writes each.
-const _: () = assert!(3 * WRITERS_MAX < corelog_rt::WRITES_MAX);
+const _: () = assert!(3 * WRITERS_MAX < corelog_rt::CONCURRENT_WRITES_MAX);
 /// The minimum size, in large entries, of a run that starts while its group has another in flight.
-const SECOND_RUN_ENTRIES/*>SECOND_RUN_ENTRIES_MIN*/: u64 = 16;
+const SECOND_RUN_ENTRIES_MIN: u64 = 16;
 /// Bulk writers use at most the budget of open segment files divided by this.
 const OPEN_FILES_DIVISOR: usize = 8;
 
@@ -34,24 +34,25 @@ const OPEN_FILES_DIVISOR: usize = 8;
 pub(crate) struct BulkQueue {
     rate: BulkRate,
     /// The mean of the core's bytes that wait for the disk.
-    depth/*>queue_depth*/: Depth,
-    /// The groups that wait for a writer. A group whose turn is no longer `Waiting` is skipped.
+    queue_depth: MeanQueueDepth,
+    /// The groups that wait for a writer. A group whose turn is no longer `DequeuedItem` is
+    /// skipped.
     waiting: VecDeque<GroupId>,
     /// The groups that have a writer task.
     writing: Vec<GroupId>,
     /// The time at which the last run completed, or the first of the current writers began.
-    advanced/*>last_progress*/: Option<Monotonic>,
+    last_progress: Option<Monotonic>,
 }
 
 /// The progress of a bulk writer within its group's turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Course/*>TurnProgress*/ {
+pub(crate) enum TurnProgress {
     /// No run has started yet.
-    Begins/*>Starting*/,
+    Starting,
     /// A run is being written.
-    Writes/*>RunInFlight*/,
+    RunInFlight,
     /// All runs that were started have completed.
-    Pauses/*>BetweenRuns*/,
+    BetweenRuns,
 }
 
 impl BulkQueue {
@@ -62,46 +63,49 @@ impl BulkQueue {
 
     /// Returns since when no run has completed, or None if no group is writing. Single runs are not
     /// timed, because each of many concurrent runs takes long on a disk that is merely slow.
-    pub(crate) fn waits_since/*>no_progress_since*/(&self) -> Option<Monotonic> {
-        self.advanced.filter(|_| !self.writing.is_empty())
+    pub(crate) fn no_progress_since(&self) -> Option<Monotonic> {
+        self.last_progress.filter(|_| !self.writing.is_empty())
     }
 }
 
 impl Core {
     /// Decides whether the new entries from `first` on wait for a run, and schedules it. If this
     /// returns false, the caller queues them for the journal.
-    pub(super) fn holds_back/*>withhold_for_run*/(
+    pub(super) fn withhold_for_run(
         &mut self,
-        slot: Slot,
+        slot: GroupSlot,
         first: LogIndex,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> bool {
         // A run is not paced, and includes its group's unsettled batches. A repair that alternated
         // between journal and runs would make producers wait for megabytes, so the size alone
         // decides.
-        let is_by_size = self.is_repaired_beside_producers();
+        let is_by_size = self.has_repair_and_producers();
         let has_producers = self.has_producers();
         let bytes_min = if is_by_size {
             self.options.bulk.entry_bytes_min
         } else {
             self.options.bulk.batch_bytes_min()
         };
-        let Some((group, state)) = self.groups.at_mut(slot) else {
+        let Some((group, state)) = self.groups.by_slot_mut(slot) else {
             return false;
         };
-        let follows_withheld = state.bulk.as_ref().is_some_and(|b| b.held_from.is_some());
-        let Some((last, bytes)) = state.large_from(first, bytes_min) else {
+        let follows_withheld = state
+            .bulk
+            .as_ref()
+            .is_some_and(|b| b.withheld_from.is_some());
+        let Some((last, bytes)) = state.large_entries_from(first, bytes_min) else {
             return follows_withheld;
         };
-        let (unwritten_from, journal_bytes) = self.journal.unwritten();
+        let (unwritten_from, journal_bytes) = self.journal.unwritten_frames();
         // Assume that each queued write is as large as this append.
         let queued =
-            count(self.bulk.writing.len() + self.bulk.waiting.len() + self.journal.backlog_items());
-        let pending = Others {
-            depth: &mut self.bulk.depth,
+            to_u64(self.bulk.writing.len() + self.bulk.waiting.len() + self.journal.backlog_len());
+        let pending = PendingWrites {
+            queue_depth: &mut self.bulk.queue_depth,
             unwritten_from,
             bytes: journal_bytes + queued * bytes,
-            flush_cost_bytes: self.claims.budget.flush_cost_bytes(),
+            flush_cost_bytes: self.shared_disk.budget.flush_cost_bytes(),
             has_producers,
         };
         // Entries that follow withheld ones wait for that run anyway.
@@ -114,22 +118,23 @@ impl Core {
         let (now, wall) = clock();
         let is_segment_free = !self.is_held(group);
         let is_due = self.bulk.rate.add(bytes, now, &self.options.bulk)
-            && self.make_due(group, first..=last, is_segment_free, wall);
-        let state = self.groups.at_mut(slot);
+            && self.schedule_run(group, first..=last, is_segment_free, wall);
+        let state = self.groups.by_slot_mut(slot);
         if is_due && let Some(bulk) = state.and_then(|(_, state)| state.bulk.as_mut()) {
-            bulk.held_from.get_or_insert(first);
+            bulk.withheld_from.get_or_insert(first);
         }
         is_due || follows_withheld
     }
 
     /// Marks entries as due for runs, and queues the group or wakes its writer. Returns false if
-    /// runs can't write them. See [`Group::open_way`](super::group::Group::open_way).
-    fn make_due/*>schedule_run*/(
+    /// runs can't write them. See
+    /// [`GroupState::mark_due_for_run`](super::group::GroupState::mark_due_for_run).
+    fn schedule_run(
         &mut self,
         group: GroupId,
         due: RangeInclusive<LogIndex>,
-                is_segment_free: bool,
-                now: TimestampMs,
+        is_segment_free: bool,
+        now: TimestampMs,
     ) -> bool {
         let accepts_writes = !self.disk.is_stopping() && !self.disk.is_full();
         let Some(state) = self.groups.get_mut(&group).filter(|_| accepts_writes) else {
@@ -137,18 +142,28 @@ impl Core {
         };
         // Until a truncation is durable, recovery may read the truncated entries past the segment's
         // end.
-        let is_segment_free = is_segment_free && !state.needs_cut_off(self.journal.flushed_through());
-        let eligibility = state.open_way(due, is_segment_free, now, self.options.bulk.batch_bytes_min());
-        let Some(bulk) = state.bulk.as_mut().filter(|_| eligibility == Way::Open) else {
+        let is_segment_free =
+            is_segment_free && !state.has_unflushed_truncation(self.journal.flushed_through());
+        let eligibility = state.mark_due_for_run(
+            due,
+            is_segment_free,
+            now,
+            self.options.bulk.batch_bytes_min(),
+        );
+        let Some(bulk) = state
+            .bulk
+            .as_mut()
+            .filter(|_| eligibility == RunEligibility::Eligible)
+        else {
             return false;
         };
         match bulk.turn {
-            Turn::Idle => {
-                bulk.turn = Turn::Waiting;
+            BulkTurn::Idle => {
+                bulk.turn = BulkTurn::Waiting;
                 self.bulk.waiting.push_back(group);
             }
-            Turn::Waiting => {}
-            Turn::Writing => bulk.notify.notify(),
+            BulkTurn::Waiting => {}
+            BulkTurn::Writing => bulk.notify.notify(),
         }
         true
     }
@@ -160,19 +175,21 @@ impl Core {
     /// free.
     pub(crate) fn resume_bulk(&mut self, group: GroupId, now: TimestampMs) -> bool {
         let state = self.groups.get(&group).filter(|g| g.is_bulk_blocked());
-        let blocked = state.and_then(|g| g.bulk.as_ref()).map(|b| b.blocked);
-        blocked.is_some_and(|index| self.make_due(group, index..=index, true, now))
+        let blocked = state
+            .and_then(|g| g.bulk.as_ref())
+            .map(|b| b.blocked_through);
+        blocked.is_some_and(|index| self.schedule_run(group, index..=index, true, now))
     }
 
     /// Gives the next waiting group its turn to write runs, if a writer is available. Returns the
     /// group, and the signal that wakes its task.
-    pub(crate) fn begin_turn/*>begin_bulk_turn*/(&mut self, now: Monotonic) -> Option<(GroupId, Notify)> {
-        while self.bulk.writing.len() < self.writers_max() {
+    pub(crate) fn begin_bulk_turn(&mut self, now: Monotonic) -> Option<(GroupId, Notify)> {
+        while self.bulk.writing.len() < self.bulk_writers_max() {
             let group = self.bulk.waiting.pop_front()?;
             let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
-            if let Some(bulk) = bulk.filter(|bulk| bulk.turn == Turn::Waiting) {
-                bulk.turn = Turn::Writing;
-                self.bulk.advanced = self.bulk.waits_since().or(Some(now));
+            if let Some(bulk) = bulk.filter(|bulk| bulk.turn == BulkTurn::Waiting) {
+                bulk.turn = BulkTurn::Writing;
+                self.bulk.last_progress = self.bulk.no_progress_since().or(Some(now));
                 self.bulk.writing.push(group);
                 return Some((group, bulk.notify.clone()));
             }
@@ -181,7 +198,7 @@ impl Core {
     }
 
     /// Returns how many groups may write runs at the same time. Each of them keeps a file open.
-    fn writers_max/*>bulk_writers_max*/(&self) -> usize {
+    fn bulk_writers_max(&self) -> usize {
         WRITERS_MAX
             .min(self.options.segment_files_max as usize / OPEN_FILES_DIVISOR)
             .max(1)
@@ -189,14 +206,20 @@ impl Core {
 
     /// Returns the next run of a group whose turn it is. After its first run, the group yields to
     /// those that wait for a writer.
-    pub(crate) fn next_run(&self, group: GroupId, progress: Course, now: TimestampMs) -> Option<Run> {
-        let is_crowded = self.bulk.has_waiting() && self.bulk.writing.len() >= self.writers_max();
-        if self.disk.is_stopping() || is_crowded && progress != Course::Begins {
+    pub(crate) fn next_run(
+        &self,
+        group: GroupId,
+        progress: TurnProgress,
+        now: TimestampMs,
+    ) -> Option<BulkRun> {
+        let is_crowded =
+            self.bulk.has_waiting() && self.bulk.writing.len() >= self.bulk_writers_max();
+        if self.disk.is_stopping() || is_crowded && progress != TurnProgress::Starting {
             return None;
         }
         let entries_min = match progress {
-            Course::Writes => SECOND_RUN_ENTRIES,
-            Course::Begins | Course::Pauses => 0,
+            TurnProgress::RunInFlight => SECOND_RUN_ENTRIES_MIN,
+            TurnProgress::Starting | TurnProgress::BetweenRuns => 0,
         };
         let bytes_min = entries_min.saturating_mul(self.options.bulk.entry_bytes_min);
         self.groups.get(&group)?.next_run(bytes_min, now)
@@ -204,9 +227,9 @@ impl Core {
 
     /// Moves the group's cursor to the `end` of a run that has started, so that the next run
     /// follows it.
-    pub(crate) fn run_started/*>record_run_started*/(&mut self, group: GroupId, end: Chain) {
+    pub(crate) fn record_run_started(&mut self, group: GroupId, end: RunCursor) {
         let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
-        if let Some(cursor) = bulk.and_then(|bulk| bulk.chain.as_mut()) {
+        if let Some(cursor) = bulk.and_then(|bulk| bulk.cursor.as_mut()) {
             *cursor = end;
         }
     }
@@ -216,23 +239,23 @@ impl Core {
     ///
     /// # Panics
     /// If an entry of the run was truncated or settled, although the group still has its cursor.
-    pub(crate) fn run_done/*>complete_run*/(
+    pub(crate) fn complete_run(
         &mut self,
         group: GroupId,
-        run: &Run,
-        placements: Vec<Placed>,
+        run: &BulkRun,
+        placements: Vec<EntryPlacement>,
         now: Monotonic,
     ) {
-        self.bulk.advanced = Some(now);
-        let has_cursor = |bulk: &Bulk| bulk.chain.is_some();
+        self.bulk.last_progress = Some(now);
+        let has_cursor = |bulk: &BulkState| bulk.cursor.is_some();
         let state = self.groups.get_mut(&group);
         let Some(state) = state.filter(|g| g.bulk.as_deref().is_some_and(has_cursor)) else {
             return;
         };
-        let mut next = run.chain.next;
+        let mut next = run.start.next_index;
         // A release may have queued some of these entries already. Their references must not
         // overtake those of earlier entries.
-        let end = LogIndex(next.0 + count(placements.len()));
+        let end = LogIndex(next.0 + to_u64(placements.len()));
         self.journal.withdraw_carried(group, next..end);
         for (entry, placement) in run.entries.iter().zip(placements) {
             let index = entry.index;
@@ -241,50 +264,58 @@ impl Core {
                 index > state.settled.index,
                 "the entries of a run in flight are not settled"
             );
-            let tail_index = state.place(index);
+            let tail_index = state.tail_index(index);
             let tail = &mut state.tail[tail_index];
             assert_eq!((tail.entry.index, tail.entry.term), (index, term));
-                        tail.place = Some(placement.place);
-                        tail.sums = Some(placement.sums);
+            tail.location = Some(placement.location);
+            tail.chunk_sums = Some(placement.chunk_sums);
             let group = group.into();
             // Carried items are framed first. So recovery never finds a reference after an
             // unsettled entry that is only in the journal.
             match tail.sequence {
-                UNFRAMED => self.journal.enqueue(Item::Entry { group, index, term }),
-                _ => self.journal.carry(Item::Entry { group, index, term }),
+                UNFRAMED => self
+                    .journal
+                    .enqueue(JournalItem::Entry { group, index, term }),
+                _ => self
+                    .journal
+                    .enqueue_carried(JournalItem::Entry { group, index, term }),
             }
             next = index.next();
         }
         let last = state.last().index;
         if let Some(bulk) = &mut state.bulk {
-            let withheld_from = bulk.held_from.map(|from| from.max(next));
-            bulk.held_from = withheld_from.filter(|from| *from <= last);
+            let withheld_from = bulk.withheld_from.map(|from| from.max(next));
+            bulk.withheld_from = withheld_from.filter(|from| *from <= last);
             bulk.wake_waiters();
         }
-        self.fill();
+        self.fill_frame();
     }
 
     /// Sends the entries of a failed run to the journal. Fences the log instead, unless the disk is
     /// full or the file is missing.
-    pub(crate) fn run_failed/*>handle_failed_run*/(&mut self, group: GroupId, error: &io::Error) {
-        if is_full(error) {
+    pub(crate) fn handle_failed_run(&mut self, group: GroupId, error: &io::Error) {
+        if is_out_of_space(error) {
             // The journal waits for space.
-            self.note_full("write entries to a segment", error);
+            self.record_out_of_space("write entries to a segment", error);
         } else if error.kind() == io::ErrorKind::NotFound {
             // The task that settles these entries creates a new file.
         } else {
             self.fence(format!("write entries to a segment: {error}"));
         }
         // The next writer reopens the file, which flushes any length that this run has left.
-        if let Some(map) = self.groups.get(&group).and_then(|g| g.segments.newest()) {
-            self.cache.written.take(map.id());
+        if let Some(map) = self
+            .groups
+            .get(&group)
+            .and_then(|g| g.segments.newest_map())
+        {
+            self.cache.write_files.take(map.id());
         }
         self.leave_bulk(group);
     }
 
     /// Ends a group's turn, after its writer has finished all runs and dropped the file. Queues the
     /// group again if it has more to write.
-    pub(crate) fn end_turn/*>end_bulk_turn*/(&mut self, group: GroupId, now: TimestampMs) {
+    pub(crate) fn end_bulk_turn(&mut self, group: GroupId, now: TimestampMs) {
         self.bulk.writing.retain(|writer| *writer != group);
         let Some(state) = self.groups.get_mut(&group) else {
             return;
@@ -294,12 +325,12 @@ impl Core {
             return;
         };
         if has_more_runs {
-            bulk.turn = Turn::Waiting;
+            bulk.turn = BulkTurn::Waiting;
             self.bulk.waiting.push_back(group);
             bulk.wake_waiters();
         } else {
-            bulk.turn = Turn::Idle;
-            self.release_held(group);
+            bulk.turn = BulkTurn::Idle;
+            self.enqueue_withheld(group);
         }
     }
 
@@ -310,34 +341,37 @@ impl Core {
         let Some(bulk) = bulk else {
             return;
         };
-        bulk.chain = None;
-        if bulk.turn == Turn::Waiting {
-            bulk.turn = Turn::Idle;
+        bulk.cursor = None;
+        if bulk.turn == BulkTurn::Waiting {
+            bulk.turn = BulkTurn::Idle;
         }
-        self.release_held(group);
+        self.enqueue_withheld(group);
     }
 
     /// Ends a group's bulk mode, because its entries from `first` on are about to be truncated.
-    pub(super) fn cut_bulk/*>leave_bulk_for_truncation*/(&mut self, group: GroupId, first: LogIndex) {
+    pub(super) fn leave_bulk_for_truncation(&mut self, group: GroupId, first: LogIndex) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        let first_truncated = state.tail.get(state.place(first));
-        let is_placed = first_truncated.is_some_and(|t| t.place.is_some());
+        let first_truncated = state.tail.get(state.tail_index(first));
+        let is_placed = first_truncated.is_some_and(|t| t.location.is_some());
         let Some(bulk) = &mut state.bulk else {
             return;
         };
-        let is_written = bulk.chain.as_ref().is_some_and(|cursor| cursor.next > first);
+        let is_written = bulk
+            .cursor
+            .as_ref()
+            .is_some_and(|cursor| cursor.next_index > first);
         self.stats.bulk_truncations += u64::from(is_placed || is_written);
-        bulk.held_from = bulk.held_from.filter(|from| *from < first);
-                bulk.due_through = LogIndex(0);
-                bulk.blocked = LogIndex(0);
+        bulk.withheld_from = bulk.withheld_from.filter(|from| *from < first);
+        bulk.due_through = LogIndex(0);
+        bulk.blocked_through = LogIndex(0);
         self.leave_bulk(group);
     }
 
     /// Queues the withheld entries for the journal, because no run will write them. The caller
     /// fills the frame.
-    fn release_held/*>enqueue_withheld*/(&mut self, group: GroupId) {
+    fn enqueue_withheld(&mut self, group: GroupId) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
@@ -348,14 +382,18 @@ impl Core {
         let due = std::mem::take(&mut bulk.due_through);
         // Remember the due entries that no run has reached, so that runs resume after a settle
         // cycle.
-        if bulk.chain.as_ref().is_none_or(|cursor| cursor.next <= due) {
-            bulk.blocked = bulk.blocked.max(due);
+        if bulk
+            .cursor
+            .as_ref()
+            .is_none_or(|cursor| cursor.next_index <= due)
+        {
+            bulk.blocked_through = bulk.blocked_through.max(due);
         }
-        let Some(from) = bulk.held_from.take().filter(|_| !self.disk.is_fenced()) else {
+        let Some(from) = bulk.withheld_from.take().filter(|_| !self.disk.is_fenced()) else {
             return;
         };
-        for tail in state.tail.range(state.place(from)..) {
-            self.journal.enqueue(Item::Entry {
+        for tail in state.tail.range(state.tail_index(from)..) {
+            self.journal.enqueue(JournalItem::Entry {
                 group: group.into(),
                 index: tail.entry.index,
                 term: tail.entry.term,
@@ -365,30 +403,30 @@ impl Core {
 
     /// Sends the entries of all groups that wait for a bulk writer to the journal, because the log
     /// is stopping.
-    pub(crate) fn leave_waiting/*>cancel_waiting_turns*/(&mut self) {
+    pub(crate) fn cancel_waiting_turns(&mut self) {
         while let Some(group) = self.bulk.waiting.pop_front() {
             self.leave_bulk(group);
         }
-        self.fill();
+        self.fill_frame();
     }
 
     /// Returns a receiver for the progress of the group's bulk writer, or None if it has no writer.
-    pub(crate) fn bulk_writer/*>watch_bulk_writer*/(&mut self, group: GroupId) -> Option<Receiver<()>> {
+    pub(crate) fn watch_bulk_writer(&mut self, group: GroupId) -> Option<Receiver<()>> {
         let bulk = self.groups.get_mut(&group)?.bulk.as_mut()?;
-        (bulk.turn == Turn::Writing).then(|| bulk.progress())
+        (bulk.turn == BulkTurn::Writing).then(|| bulk.watch_progress())
     }
 
     /// Returns a receiver to wait on, if a run has yet to write the next entries to settle.
-    pub(crate) fn run_before_cycle/*>watch_run_before_settle*/(&mut self, group: GroupId) -> Option<Receiver<()>> {
+    pub(crate) fn watch_run_before_settle(&mut self, group: GroupId) -> Option<Receiver<()>> {
         let state = self.groups.get_mut(&group)?;
         let has_work = state.committed > state.settled.index;
         let must_wait = has_work && state.is_in_bulk() && !state.is_first_placed();
         let bulk = state.bulk.as_mut().filter(|_| must_wait)?;
-        Some(bulk.progress())
+        Some(bulk.watch_progress())
     }
 
     /// Returns the groups that may withhold entries from the journal, each with its last index.
-    pub(crate) fn held_back/*>groups_in_bulk*/(&self) -> Vec<(GroupId, LogIndex)> {
+    pub(crate) fn groups_in_bulk(&self) -> Vec<(GroupId, LogIndex)> {
         let writing = self.bulk.writing.iter();
         let groups = writing.chain(&self.bulk.waiting);
         let last = |group: &GroupId| Some((*group, self.groups.get(group)?.last().index));
@@ -397,13 +435,13 @@ impl Core {
 
     /// Returns a receiver to wait on, if the entry at `index` is still withheld from the journal
     /// for a run.
-    pub(crate) fn run_before_flush/*>watch_run_before_flush*/(
+    pub(crate) fn watch_run_before_flush(
         &mut self,
         group: GroupId,
         index: LogIndex,
     ) -> Option<Receiver<()>> {
         let bulk = self.groups.get_mut(&group)?.bulk.as_mut()?;
-        let is_withheld = bulk.held_from.is_some_and(|from| from <= index);
-        is_withheld.then(|| bulk.progress())
+        let is_withheld = bulk.withheld_from.is_some_and(|from| from <= index);
+        is_withheld.then(|| bulk.watch_progress())
     }
 }

@@ -9,19 +9,19 @@ use crate::BulkOptions;
 pub(super) struct BulkRate {
     /// The fill level of the bucket.
     bytes: u64,
-    at/*>last_update*/: Monotonic,
+    last_update: Monotonic,
 }
 
 impl BulkRate {
     /// Adds the bytes of large batches, and returns whether they are part of a sustained stream.
     pub(super) fn add(&mut self, bytes: u64, now: Monotonic, options: &BulkOptions) -> bool {
-        let elapsed_ns = now.since(self.at).as_nanos();
+        let elapsed_ns = now.since(self.last_update).as_nanos();
         let leaked = elapsed_ns * u128::from(options.bytes_per_second_min) / 1_000_000_000;
         let leaked = u64::try_from(leaked).unwrap_or(u64::MAX);
         // The bucket holds twice the threshold, so that a short pause does not end the stream.
         let bytes_max = options.bytes_ahead_min.saturating_mul(2);
         self.bytes = (self.bytes.saturating_sub(leaked) + bytes).min(bytes_max);
-        self.at = now;
+        self.last_update = now;
         self.bytes >= options.bytes_ahead_min
     }
 }

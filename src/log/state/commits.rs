@@ -11,17 +11,17 @@ use super::core::Core;
 
 /// The groups whose commit index is ahead of their group record. None on a node that has never had
 /// a peer.
-pub(super) type MovedCommits/*>AdvancedCommits*/ = Option<BTreeSet<GroupId>>;
+pub(super) type AdvancedCommits = Option<BTreeSet<GroupId>>;
 
 impl Core {
     /// Queues a group record for each group whose commit index has advanced since the last call.
-    pub(crate) fn journal_commits/*>persist_commit_indexes*/(&mut self) {
+    pub(crate) fn persist_commit_indexes(&mut self) {
         // On a full disk these records would use up the journal's headroom.
         if self.disk.is_full() || self.disk.is_stopping() || self.journal.has_carried() {
             return;
         }
         for group in self
-            .moved_commits
+            .advanced_commits
             .as_mut()
             .map(std::mem::take)
             .unwrap_or_default()
@@ -29,14 +29,14 @@ impl Core {
             let Some(state) = self.groups.get_mut(&group) else {
                 continue;
             };
-            state.journaled.has_commit_moved = false;
+            state.journaled.has_commit_advanced = false;
             if state.is_removed() {
                 continue;
             }
 
             // Skip opening entries. Two histories that differ only in their elections should not
             // need an operator.
-            let committed = state.tail.range(..state.place(state.committed.next()));
+            let committed = state.tail.range(..state.tail_index(state.committed.next()));
             let last = committed
                 .map(|t| &t.entry)
                 .rfind(|entry| entry.kind != EntryKind::Opening);
@@ -44,7 +44,7 @@ impl Core {
                 last.filter(|last| last.index > state.hard_state.commit.max(state.settled.index))
             {
                 state.hard_state.commit = last.index;
-                self.queue_record(group);
+                self.queue_group_record(group);
             }
         }
     }
@@ -52,7 +52,7 @@ impl Core {
     /// Starts to track which groups have advanced their commit index. Initially all groups count as
     /// advanced.
     pub(crate) fn track_commits(&mut self) {
-        self.moved_commits
+        self.advanced_commits
             .get_or_insert_with(|| self.groups.keys().copied().collect_tree());
     }
 }

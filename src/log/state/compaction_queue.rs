@@ -10,12 +10,12 @@ use crate::scheduler::DiskJob;
 const WAITING_MAX: usize = 1_024;
 
 /// A request for one pass of compaction over a group.
-pub(crate) struct Request/*>CompactionRequest*/ {
+pub(crate) struct CompactionRequest {
     pub group: GroupId,
     /// The time against which the ages of records are measured.
     pub now: TimestampMs,
     /// The offset from which records may belong to open transactions.
-    pub upto/*>stable_end*/: Offset,
+    pub stable_end: Offset,
     /// The scheduler job that paces the pass. It counts in the backlog while the pass waits.
     pub job: DiskJob,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Request/*>CompactionRequest*/ {
 /// for one key table.
 #[derive(Default)]
 pub(crate) struct CompactionQueue {
-    waiting: VecDeque<Request>,
+    waiting: VecDeque<CompactionRequest>,
     /// The group that is being compacted.
     running: Option<GroupId>,
 }
@@ -33,10 +33,11 @@ impl CompactionQueue {
     /// Queues a request, unless it is a duplicate or the queue is full. Returns true if the queue
     /// was idle, so that the caller must start the compaction task.
     #[must_use]
-    pub(crate) fn push(&mut self, request: Request) -> bool {
+    pub(crate) fn push(&mut self, request: CompactionRequest) -> bool {
         let mut waiting = self.waiting.iter().map(|waiting| waiting.group);
         // A group that is being compacted repeats its request when it is due again.
-        let is_duplicate = self.running == Some(request.group) || waiting.any(|g| g == request.group);
+        let is_duplicate =
+            self.running == Some(request.group) || waiting.any(|g| g == request.group);
         if is_duplicate || self.waiting.len() >= WAITING_MAX {
             return false;
         }
@@ -46,14 +47,14 @@ impl CompactionQueue {
     }
 
     /// Ends the running pass, and returns the next request, which then counts as running.
-    pub(crate) fn next/*>start_next*/(&mut self) -> Option<Request> {
+    pub(crate) fn start_next(&mut self) -> Option<CompactionRequest> {
         let next = self.waiting.pop_front();
         self.running = next.as_ref().map(|request| request.group);
         next
     }
 
     /// Drops the request of a removed group, so that a new group with its id doesn't inherit it.
-    pub(crate) fn forget/*>cancel*/(&mut self, group: GroupId) {
+    pub(crate) fn cancel(&mut self, group: GroupId) {
         self.waiting.retain(|waiting| waiting.group != group);
     }
 }

@@ -5,27 +5,27 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use corelog_base::{GroupId, IdMap, Key, LogIndex, Monotonic, Slots, TopicId};
+use corelog_base::{GroupId, GroupTable, GroupTableKey, IdMap, LogIndex, Monotonic, TopicId};
 
 use super::bulk_queue::BulkQueue;
-use super::commits::MovedCommits;
+use super::commits::AdvancedCommits;
 use super::compaction_queue::CompactionQueue;
-use super::disk_status::{Claims, Disk};
+use super::disk_status::{DiskStatus, SharedDiskState};
 use super::flush_times::{FlushTimes, RecentFlushes};
-use super::group::{Group, memory_of};
+use super::group::{GroupState, entry_memory_bytes};
 use super::holds::HeldGroup;
 use super::settle_queue::SettleQueue;
 use crate::journal::state::Journal;
-use crate::scheduler::FolderDeletionLimits;
-use crate::segment::buffers::Buffers;
-use crate::segment::cache::Cache;
+use crate::scheduler::DirDeletionLimits;
+use crate::segment::buffers::BufferPool;
+use crate::segment::cache::SegmentCache;
 use crate::segment::map::SegmentMap;
 use crate::segment::positions::BatchPositions;
-use crate::{CoreStats, Error, Event, Kind, Options, Position};
+use crate::{CoreStats, Error, ErrorKind, LogEvent, LogOptions, LogPosition};
 
 /// The memory use of one core's entries, and the back-pressure that results from it.
 #[derive(Default)]
-pub(super) struct Memory/*>EntryMemory*/ {
+pub(super) struct EntryMemory {
     /// The memory of the entries that are not settled.
     pub(super) unsettled_bytes: u64,
     /// The memory of the settled entries in the tail cache.
@@ -33,7 +33,7 @@ pub(super) struct Memory/*>EntryMemory*/ {
     /// The last index of each settle cycle, in the order in which the entries are evicted.
     evictable: VecDeque<(GroupId, LogIndex)>,
     /// The broker was last notified that appends must wait for memory.
-    pub(super) pressure/*>has_pressure*/: bool,
+    pub(super) has_pressure: bool,
     /// The size of the largest append that was refused since the pressure began.
     pub(super) refused_bytes: u64,
     /// The time since which every check has found too little memory for the refused append.
@@ -42,30 +42,30 @@ pub(super) struct Memory/*>EntryMemory*/ {
 
 /// All in-memory state of one core's log: its groups, journal, caches and queues of work.
 pub(crate) struct Core {
-    pub options: Options,
+    pub options: LogOptions,
     /// The version of the assignment of journals to cores, which is written with each entry.
     pub(super) placement_epoch: u32,
     /// The alignment of direct writes.
-    pub block/*>block_bytes*/: u32,
-    pub groups: Slots<Group>,
+    pub block_bytes: u32,
+    pub groups: GroupTable<GroupState>,
     pub journal: Journal,
-    pub(super) memory: Memory,
-    pub disk: Disk,
-    pub(super) claims/*>shared_disk*/: Claims,
+    pub(super) memory: EntryMemory,
+    pub disk: DiskStatus,
+    pub(super) shared_disk: SharedDiskState,
     /// The events that the broker has not collected yet.
-    pub(super) events: Vec<Event>,
-    pub(super) moved_commits/*>advanced_commits*/: MovedCommits,
+    pub(super) events: Vec<LogEvent>,
+    pub(super) advanced_commits: AdvancedCommits,
     pub(super) settle_queue: SettleQueue,
     /// The groups on whose files a task is working, each with the tasks that wait for it.
-    pub(super) busy/*>held_groups*/: IdMap<GroupId, HeldGroup>,
+    pub(super) held_groups: IdMap<GroupId, HeldGroup>,
     pub bulk: BulkQueue,
-    pub cache: Cache,
+    pub cache: SegmentCache,
     pub compaction: CompactionQueue,
-    pub folder_deletions/*>dir_deletions*/: FolderDeletionLimits,
+    pub dir_deletions: DirDeletionLimits,
     pub positions: BatchPositions,
     /// The topics of which a log was set aside, until the broker collects them.
-    pub(super) kept/*>kept_topics*/: BTreeSet<TopicId>,
-    pub buffers: Buffers,
+    pub(super) kept_topics: BTreeSet<TopicId>,
+    pub buffers: BufferPool,
     pub stats: CoreStats,
     pub flushes: FlushTimes,
     pub recent_flushes: RecentFlushes,
@@ -74,31 +74,31 @@ pub(crate) struct Core {
 impl Core {
     /// Creates the state of a core without any group.
     pub(crate) fn new(
-        options: Options,
+        options: LogOptions,
         placement_epoch: u32,
-        shared_disk: Claims,
+        shared_disk: SharedDiskState,
         journal: Journal,
         block_bytes: u32,
     ) -> Self {
         Self {
             placement_epoch,
-            block: block_bytes,
-            groups: Slots::default(),
+            block_bytes,
+            groups: GroupTable::default(),
             journal,
-            memory: Memory::default(),
-            disk: Disk::default(),
-            claims: shared_disk,
+            memory: EntryMemory::default(),
+            disk: DiskStatus::default(),
+            shared_disk,
             events: Vec::new(),
-            moved_commits: None,
-            folder_deletions: FolderDeletionLimits::new(options.segment_files_max),
+            advanced_commits: None,
+            dir_deletions: DirDeletionLimits::new(options.segment_files_max),
             settle_queue: SettleQueue::default(),
-            busy: IdMap::default(),
+            held_groups: IdMap::default(),
             bulk: BulkQueue::default(),
-            cache: Cache::new(options.block_cache_bytes_max, options.segment_files_max),
+            cache: SegmentCache::new(options.block_cache_bytes_max, options.segment_files_max),
             compaction: CompactionQueue::default(),
             positions: BatchPositions::default(),
-            kept: BTreeSet::new(),
-            buffers: Buffers::default(),
+            kept_topics: BTreeSet::new(),
+            buffers: BufferPool::default(),
             stats: CoreStats::default(),
             flushes: FlushTimes::default(),
             recent_flushes: RecentFlushes::default(),
@@ -107,63 +107,63 @@ impl Core {
     }
 
     /// Returns a group, or `NoSuchGroup` if it is unknown, removed or being replaced.
-    pub(crate) fn group(&self, group: GroupId) -> Result<&Group, Error> {
+    pub(crate) fn group(&self, group: GroupId) -> Result<&GroupState, Error> {
         let state = self.groups.get(&group).filter(|g| !g.is_removed());
-        state.ok_or_else(|| Error::new(Kind::NoSuchGroup, "find group").group(group))
+        state.ok_or_else(|| Error::new(ErrorKind::NoSuchGroup, "find group").with_group(group))
     }
 
     /// Closes all journal and segment files, so that another log may open them.
     pub(crate) fn close_files(&mut self) {
         self.journal.close_files();
-        self.cache = Cache::new(
+        self.cache = SegmentCache::new(
             self.options.block_cache_bytes_max,
             self.options.segment_files_max,
         );
     }
 
     /// Advances a group's commit index. Returns true if the settler should be woken.
-    pub(crate) fn commit(&mut self, key: Key, index: LogIndex) -> bool {
+    pub(crate) fn commit(&mut self, key: GroupTableKey, index: LogIndex) -> bool {
         let Some((group, state)) = self.groups.find_mut(key) else {
             return false;
         };
         state.commit(group, index);
         let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
         // A group that is already queued needs no wake-up, unless bulk writes wait for its cycle.
-        let needs_settler = is_due && (!state.is_queued || state.is_bulk_blocked());
-        if let Some(advanced) = &mut self.moved_commits
-            && !std::mem::replace(&mut state.journaled.has_commit_moved, true)
+        let needs_settler = is_due && (!state.is_queued_to_settle || state.is_bulk_blocked());
+        if let Some(advanced) = &mut self.advanced_commits
+            && !std::mem::replace(&mut state.journaled.has_commit_advanced, true)
         {
             advanced.insert(group);
         }
-        if needs_settler && self.ask_unless_held(group) {
+        if needs_settler && self.request_settle_unless_held(group) {
             return true;
         }
-        self.is_to_look()
+        self.is_settle_scan_due()
     }
 
     /// Records that a group is settled through this position, moves the entries to the tail cache,
     /// and emits the event.
-    pub(crate) fn settled/*>mark_settled*/(&mut self, group: GroupId, settled: Position) {
+    pub(crate) fn mark_settled(&mut self, group: GroupId, settled: LogPosition) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
         if settled.index == state.settled.index {
             return;
         }
-        let memory_bytes = state.settle(group, settled);
+        let memory_bytes = state.mark_settled(group, settled);
         self.memory.unsettled_bytes -= memory_bytes;
         self.memory.cached_bytes += memory_bytes;
         self.memory.evictable.push_back((group, settled.index));
-        self.events.push(Event::Settled {
+        self.events.push(LogEvent::Settled {
             group,
             index: settled.index,
         });
-        self.evict();
-        self.check_pressure();
+        self.evict_over_budget();
+        self.update_pressure();
     }
 
     /// Evicts the entries that were settled earliest, until the tail cache is within its budget.
-    pub(crate) fn evict/*>evict_over_budget*/(&mut self) {
+    pub(crate) fn evict_over_budget(&mut self) {
         while self.memory.cached_bytes > self.options.tail_cache_bytes_max {
             let Some((group, through)) = self.memory.evictable.pop_front() else {
                 return;
@@ -173,30 +173,34 @@ impl Core {
     }
 
     /// Removes a group from memory, and returns its bytes to the budgets.
-    pub(crate) fn remove/*>remove_group*/(&mut self, group: GroupId) -> Option<Group> {
+    pub(crate) fn remove_group(&mut self, group: GroupId) -> Option<GroupState> {
         let state = self.groups.remove(&group)?;
-        self.positions.forget();
-        self.give_back(&state);
+        self.positions.clear();
+        self.release_group_memory(&state);
         Some(state)
     }
 
     /// Returns the memory of a removed or replaced group to the budgets.
-    pub(crate) fn give_back/*>release_group_memory*/(&mut self, state: &Group) {
-        let total_bytes: u64 = state.tail.iter().map(|t| memory_of(&t.entry)).sum();
+    pub(crate) fn release_group_memory(&mut self, state: &GroupState) {
+        let total_bytes: u64 = state
+            .tail
+            .iter()
+            .map(|t| entry_memory_bytes(&t.entry))
+            .sum();
         self.memory.unsettled_bytes -= state.unsettled_bytes;
         self.memory.cached_bytes -= total_bytes - state.unsettled_bytes;
-        self.check_pressure();
+        self.update_pressure();
     }
 
     /// Returns whether the segment that `map` describes is still part of its group.
-    pub(crate) fn has/*>has_segment_of*/(&self, map: &SegmentMap) -> bool {
+    pub(crate) fn has_segment_of(&self, map: &SegmentMap) -> bool {
         let state = self.groups.get(&map.group);
         let meta = state.and_then(|state| state.segments.find(map.base_offset));
-        meta.is_some_and(|meta| meta.is_of(map))
+        meta.is_some_and(|meta| meta.matches_map(map))
     }
 
     /// Adds a group that recovery has restored. Its entries count against the budget.
-    pub(crate) fn insert_restored(&mut self, group: GroupId, state: Group) {
+    pub(crate) fn insert_restored(&mut self, group: GroupId, state: GroupState) {
         self.memory.unsettled_bytes += state.unsettled_bytes;
         self.groups.insert(group, state);
     }
@@ -209,7 +213,7 @@ impl Core {
     /// Returns the memory of dropped unsettled entries to the budget.
     pub(crate) fn free_unsettled(&mut self, bytes: u64) {
         self.memory.unsettled_bytes -= bytes;
-        self.check_pressure();
+        self.update_pressure();
     }
 
     /// Evicts a group's settled entries from memory, up to and including the index `through`.

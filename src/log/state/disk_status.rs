@@ -6,27 +6,27 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use corelog_rt::Space;
+use corelog_rt::FileSystemSpace;
 
 use super::core::Core;
 use super::group::{TailEntry, UNFRAMED};
-use super::load::Loads;
-use crate::codec::count;
+use super::load::LoadExchange;
+use crate::codec::to_u64;
 use crate::scheduler::DiskBudget;
-use crate::{Durability, Event};
+use crate::{Durability, LogEvent};
 
 /// The free space above the reserve and the claims below which the monitor checks more often.
-const NEAR_BYTES/*>NARROW_MARGIN_BYTES*/: u64 = 2 << 30;
+const NARROW_MARGIN_BYTES: u64 = 2 << 30;
 /// The minimum of appended bytes that triggers an early check of the free space.
-const STEP_BYTES_MIN/*>RECHECK_BYTES_MIN*/: u64 = 128 << 10;
+const RECHECK_BYTES_MIN: u64 = 128 << 10;
 
 /// Space is short when less than the file system's size divided by this is free.
-const SHORT_SHARE/*>SHORT_SPACE_DIVISOR*/: u64 = 5;
+const SHORT_SPACE_DIVISOR: u64 = 5;
 
 /// The degree to which a disk is full. Each level accepts fewer kinds of writes than the one
 /// before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Fill/*>DiskFill*/ {
+pub enum DiskFill {
     /// All writes are accepted.
     #[default]
     Free,
@@ -42,39 +42,39 @@ pub enum Fill/*>DiskFill*/ {
 
 /// The free space of a core's disk, and whether the log is fenced or closing.
 #[derive(Default)]
-pub(crate) struct Disk/*>DiskStatus*/ {
+pub(crate) struct DiskStatus {
     /// The failure after which nothing is written any more, if there was one.
-    pub(super) fenced/*>fence_reason*/: Option<String>,
+    pub(super) fence_reason: Option<String>,
     /// The log was closed without the entries that waited for space. None of them was acknowledged.
     pub(super) abandoned: bool,
-    fill: Fill,
+    fill: DiskFill,
     /// The estimated free space. None before the first check.
-    estimate: Option<Estimate>,
+    estimate: Option<FreeSpaceEstimate>,
     /// Little of the file system is free, so data that are only retained for others are deleted
     /// sooner.
-    pub(super) short/*>is_short_of_space*/: bool,
+    pub(super) is_short_of_space: bool,
     /// Settling has stopped for lack of space, until the monitor resumes it.
     pub(super) settle_stalled: bool,
     /// The log is closing, and refuses appends.
     pub(super) closing: bool,
     /// The size and free space of the file system at the last check.
-    pub(super) space: Option<Space>,
+    pub(super) space: Option<FileSystemSpace>,
 }
 
 /// The estimated free space between two checks. A fast disk can write more than its reserve in that
 /// time.
 #[derive(Clone, Copy)]
-struct Estimate/*>FreeSpaceEstimate*/ {
+struct FreeSpaceEstimate {
     /// The space that remains once all accepted entries are in segments.
     unclaimed_bytes: u64,
     /// The unclaimed space below which the monitor checks again at once.
-    look_below_bytes/*>recheck_below_bytes*/: u64,
+    recheck_below_bytes: u64,
 }
 
-impl Disk {
+impl DiskStatus {
     /// Returns whether a write or flush has failed, so that nothing is written until a restart.
     pub(crate) fn is_fenced(&self) -> bool {
-        self.fenced.is_some()
+        self.fence_reason.is_some()
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -88,17 +88,17 @@ impl Disk {
 
     /// Returns whether new records are refused for lack of space.
     pub(crate) fn is_full(&self) -> bool {
-        self.fill > Fill::Free
+        self.fill > DiskFill::Free
     }
 
     /// Returns whether a write has failed for lack of space, and no probe has succeeded since.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.fill == Fill::Exhausted
+        self.fill == DiskFill::Exhausted
     }
 
     /// Returns whether less than a fifth of the file system is free.
-    pub(crate) fn is_short/*>is_short_of_space*/(&self) -> bool {
-        self.short
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.is_short_of_space
     }
 
     /// Returns whether settling has stopped for lack of space.
@@ -106,16 +106,16 @@ impl Disk {
         self.settle_stalled
     }
 
-    /// Ends [`Fill::Exhausted`] after a test write has succeeded. The next check relies on the free
-    /// space again.
-    pub(crate) fn note_probed/*>record_successful_probe*/(&mut self) {
-        self.fill = self.fill.min(Fill::Low);
+    /// Ends [`DiskFill::Exhausted`] after a test write has succeeded. The next check relies on the
+    /// free space again.
+    pub(crate) fn record_successful_probe(&mut self) {
+        self.fill = self.fill.min(DiskFill::Low);
     }
 
     /// Stores a measurement of the file system, and derives whether space is short.
-    pub(crate) fn note_space/*>record_space*/(&mut self, space: Space) {
+    pub(crate) fn record_space(&mut self, space: FileSystemSpace) {
         self.space = Some(space);
-        self.short = space.free_bytes < space.total_bytes / SHORT_SHARE;
+        self.is_short_of_space = space.free_bytes < space.total_bytes / SHORT_SPACE_DIVISOR;
     }
 
     /// Marks the log as closing, so that appends are refused.
@@ -124,7 +124,7 @@ impl Disk {
     }
 
     /// Returns how full the disk is.
-    pub(crate) fn fill(&self) -> Fill {
+    pub(crate) fn fill(&self) -> DiskFill {
         self.fill
     }
 
@@ -144,69 +144,79 @@ impl Disk {
 /// One core's handle to all that the logs of a node share: claims on disk space, the disk's load,
 /// and its budget.
 #[derive(Clone, Debug)]
-pub(crate) struct Claims/*>SharedDiskState*/ {
+pub(crate) struct SharedDiskState {
     /// The unsettled bytes of each core, for which segments will need space.
-    all/*>claimed_bytes*/: Arc<[AtomicU64]>,
+    claimed_bytes: Arc<[AtomicU64]>,
     /// A deletion of segments has claimed all free space. See `settle/trim.rs`.
     is_trimming: Arc<AtomicBool>,
-    core/*>core_index*/: usize,
-    pub(super) loads: Loads,
+    core_index: usize,
+    pub(super) loads: LoadExchange,
     pub(super) budget: Arc<DiskBudget>,
 }
 
-impl Claims {
+impl SharedDiskState {
     /// Creates the shared state, and returns one handle per core.
-    pub(crate) fn of/*>for_cores*/(cores: usize) -> Vec<Self> {
+    pub(crate) fn for_cores(cores: usize) -> Vec<Self> {
         let claimed_bytes: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
         let is_trimming = Arc::default();
         let budget = Arc::default();
-        let handles = (0..).zip(Loads::of(cores)).map(|(core, loads)| Self {
-            all: Arc::clone(&claimed_bytes),
-            is_trimming: Arc::clone(&is_trimming),
-            core,
-            loads,
-            budget: Arc::clone(&budget),
-        });
+        let handles = (0..)
+            .zip(LoadExchange::for_cores(cores))
+            .map(|(core, loads)| Self {
+                claimed_bytes: Arc::clone(&claimed_bytes),
+                is_trimming: Arc::clone(&is_trimming),
+                core_index: core,
+                loads,
+                budget: Arc::clone(&budget),
+            });
         handles.collect()
     }
 
-    pub(crate) fn cores/*>core_count*/(&self) -> u64 {
-        count(self.all.len())
+    pub(crate) fn core_count(&self) -> u64 {
+        to_u64(self.claimed_bytes.len())
     }
 
     /// Publishes the disk space that this core needs, and returns the total of all cores.
-    fn tell/*>publish_claim*/(&self, bytes: u64) -> u64 {
-        if let Some(local_claim) = self.all.get(self.core) {
+    fn publish_claim(&self, bytes: u64) -> u64 {
+        if let Some(local_claim) = self.claimed_bytes.get(self.core_index) {
             local_claim.store(bytes, Ordering::Relaxed);
         }
-        self.all.iter().map(|claim| claim.load(Ordering::Relaxed)).sum()
+        self.claimed_bytes
+            .iter()
+            .map(|claim| claim.load(Ordering::Relaxed))
+            .sum()
     }
 }
 
 /// The margin between the free space and the point at which appends are refused.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Distance/*>SpaceMargin*/ {
-    /// At least [`NEAR_BYTES`] remain.
-    Far/*>Ample*/,
+pub(crate) enum SpaceMargin {
+    /// At least [`NARROW_MARGIN_BYTES`] remain.
+    Ample,
     /// So little remains that the monitor checks more often.
-    Near/*>Narrow*/,
+    Narrow,
 }
 
 impl Core {
     /// Applies a measurement of the free space: decides whether appends are accepted, and how much
     /// the journal may grow. With `retries_stalled_work`, resumes settling that stopped for lack of
     /// space.
-    pub(crate) fn look_at/*>apply_free_space*/(&mut self, free_bytes: u64, retries_stalled_work: bool) -> Distance {
-        let claimed_bytes = self.claims.tell(self.memory.unsettled_bytes);
-        let spare_bytes = self.judge_space(free_bytes, claimed_bytes);
-        self.journal.set_room(spare_bytes / self.claims.cores());
+    pub(crate) fn apply_free_space(
+        &mut self,
+        free_bytes: u64,
+        retries_stalled_work: bool,
+    ) -> SpaceMargin {
+        let claimed_bytes = self.shared_disk.publish_claim(self.memory.unsettled_bytes);
+        let spare_bytes = self.update_disk_fill(free_bytes, claimed_bytes);
+        self.journal
+            .set_spare_bytes(spare_bytes / self.shared_disk.core_count());
         if retries_stalled_work && std::mem::take(&mut self.disk.settle_stalled) {
-            self.ask_large();
+            self.resume_stalled_settling();
         }
-        if spare_bytes < NEAR_BYTES {
-            Distance::Near
+        if spare_bytes < NARROW_MARGIN_BYTES {
+            SpaceMargin::Narrow
         } else {
-            Distance::Far
+            SpaceMargin::Ample
         }
     }
 
@@ -217,25 +227,27 @@ impl Core {
             return false;
         };
         estimate.unclaimed_bytes = estimate.unclaimed_bytes.saturating_sub(bytes);
-        let is_due = estimate.unclaimed_bytes < estimate.look_below_bytes;
+        let is_due = estimate.unclaimed_bytes < estimate.recheck_below_bytes;
         if is_due {
-            let claimed_bytes = self.claims.tell(self.memory.unsettled_bytes);
+            let claimed_bytes = self.shared_disk.publish_claim(self.memory.unsettled_bytes);
             let free_bytes = estimate.unclaimed_bytes + claimed_bytes;
-            self.judge_space(free_bytes, claimed_bytes);
+            self.update_disk_fill(free_bytes, claimed_bytes);
         }
         is_due
     }
 
     /// Updates the disk's fill level and the estimate. Returns the free space above the reserve and
     /// the claims.
-    fn judge_space/*>update_disk_fill*/(&mut self, free_bytes: u64, claimed_bytes: u64) -> u64 {
+    fn update_disk_fill(&mut self, free_bytes: u64, claimed_bytes: u64) -> u64 {
         let needed_bytes = self.options.disk_reserve_bytes + claimed_bytes;
         let was_full = self.disk.is_full();
         self.disk.fill = match self.disk.fill {
-            Fill::Exhausted => Fill::Exhausted,
-            _ if free_bytes >= needed_bytes => Fill::Free,
-            _ if free_bytes >= needed_bytes - self.options.disk_reserve_bytes / 2 => Fill::Reserve,
-            _ => Fill::Low,
+            DiskFill::Exhausted => DiskFill::Exhausted,
+            _ if free_bytes >= needed_bytes => DiskFill::Free,
+            _ if free_bytes >= needed_bytes - self.options.disk_reserve_bytes / 2 => {
+                DiskFill::Reserve
+            }
+            _ => DiskFill::Low,
         };
         let spare_bytes = if self.disk.is_full() {
             0
@@ -244,11 +256,13 @@ impl Core {
         };
         // Another program may use all space above the reserve at any time. So measure again before
         // the cores together have appended a quarter of the reserve.
-        let recheck_step_bytes = (self.options.disk_reserve_bytes / 4 / self.claims.cores()).max(STEP_BYTES_MIN);
+        let recheck_step_bytes =
+            (self.options.disk_reserve_bytes / 4 / self.shared_disk.core_count())
+                .max(RECHECK_BYTES_MIN);
         let unclaimed_bytes = free_bytes.saturating_sub(claimed_bytes);
-        self.disk.estimate = Some(Estimate {
+        self.disk.estimate = Some(FreeSpaceEstimate {
             unclaimed_bytes,
-            look_below_bytes: unclaimed_bytes.saturating_sub(recheck_step_bytes),
+            recheck_below_bytes: unclaimed_bytes.saturating_sub(recheck_step_bytes),
         });
         if was_full != self.disk.is_full() {
             let dir = self.options.dir.display();
@@ -265,44 +279,46 @@ impl Core {
 
     /// Records that a write has failed for lack of space. Appends are refused until a probe
     /// succeeds.
-    pub(crate) fn note_full/*>record_out_of_space*/(&mut self, operation: &str, error: &dyn Display) {
+    pub(crate) fn record_out_of_space(&mut self, operation: &str, error: &dyn Display) {
         if !self.disk.is_full() {
             let dir = self.options.dir.display();
             tracing::error!("{dir}: {operation}: {error}: appends are refused");
         }
-        self.disk.fill = Fill::Exhausted;
-        self.journal.make_short();
+        self.disk.fill = DiskFill::Exhausted;
+        self.journal.mark_short_of_space();
     }
 
     /// Reserves all free space for one deletion of segments, so that no core resumes stalled work.
     /// Returns false if another deletion has reserved it.
     pub(crate) fn claim_all_space(&self) -> bool {
-        !self.claims.is_trimming.swap(true, Ordering::Relaxed)
+        !self.shared_disk.is_trimming.swap(true, Ordering::Relaxed)
     }
 
     /// Ends the reservation of [`Core::claim_all_space`].
     pub(crate) fn release_all_space(&self) {
-        self.claims.is_trimming.store(false, Ordering::Relaxed);
+        self.shared_disk.is_trimming.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether a deletion of segments on any core has reserved all free space.
     pub(crate) fn is_all_space_claimed(&self) -> bool {
-        self.claims.is_trimming.load(Ordering::Relaxed)
+        self.shared_disk.is_trimming.load(Ordering::Relaxed)
     }
 
     /// Fences a closing log, and discards the entries that still wait for space. The caller has
     /// flushed all written frames.
-    pub(crate) fn abandon/*>abandon_unwritten*/(&mut self) {
+    pub(crate) fn abandon_unwritten(&mut self) {
         let reason = "closed while the journal had no space".to_owned();
         let flushed_through = self.journal.flushed_through();
         let loses_acknowledged = self.groups.values().any(|group| {
-            let is_unflushed = |t: &TailEntry| t.sequence == UNFRAMED || t.sequence > flushed_through;
-            group.config.durability == Durability::Memory && group.tail.back().is_some_and(is_unflushed)
+            let is_unflushed =
+                |t: &TailEntry| t.sequence == UNFRAMED || t.sequence > flushed_through;
+            group.config.durability == Durability::Memory
+                && group.tail.back().is_some_and(is_unflushed)
         });
         if !loses_acknowledged && !self.disk.is_fenced() {
             // No acknowledged entry is lost, so set the fence without its event and its ERROR line.
-                        self.disk.fenced = Some(reason.clone());
-                        self.disk.abandoned = true;
+            self.disk.fence_reason = Some(reason.clone());
+            self.disk.abandoned = true;
             self.stats.fenced = true;
         }
         self.fence(reason);
@@ -310,7 +326,7 @@ impl Core {
 
     /// Returns whether appends are refused, or less than twice the reserve is free beyond the
     /// unsettled bytes.
-    pub(crate) fn is_tight/*>is_nearly_full*/(&self, free_bytes: u64) -> bool {
+    pub(crate) fn is_nearly_full(&self, free_bytes: u64) -> bool {
         let needed_bytes = 2 * self.options.disk_reserve_bytes + self.memory.unsettled_bytes;
         self.disk.is_full() || free_bytes < needed_bytes
     }
@@ -320,17 +336,19 @@ impl Core {
     pub(crate) fn fence(&mut self, reason: String) {
         if !self.disk.is_fenced() {
             tracing::error!(core = %self.journal.id().0, "the log is fenced: {reason}");
-            self.events.push(Event::Fenced { why: reason.clone() });
-            self.disk.fenced = Some(reason);
+            self.events.push(LogEvent::Fenced {
+                reason: reason.clone(),
+            });
+            self.disk.fence_reason = Some(reason);
             self.stats.fenced = true;
         }
-        self.journal.drop_waiting();
+        self.journal.discard_queued();
     }
 
-    /// Returns how many more bytes may be appended before the disk is [`Fill::Low`].
+    /// Returns how many more bytes may be appended before the disk is [`DiskFill::Low`].
     pub(crate) fn bytes_until_low(&self) -> u64 {
         match self.disk.estimate {
-            _ if self.disk.fill >= Fill::Low => 0,
+            _ if self.disk.fill >= DiskFill::Low => 0,
             Some(estimate) => estimate
                 .unclaimed_bytes
                 .saturating_sub(self.options.disk_reserve_bytes / 2),
@@ -340,18 +358,18 @@ impl Core {
 
     /// Returns the size of the test write for an exhausted disk, which is that of a new journal
     /// file. Returns None if the disk is not exhausted, or is evidently still full.
-    pub(crate) fn probe_bytes(&self, space: Space) -> Option<u64> {
-        let bytes = self.journal.first_bytes();
+    pub(crate) fn probe_bytes(&self, space: FileSystemSpace) -> Option<u64> {
+        let bytes = self.journal.initial_file_bytes();
         let seems_free = space.free_bytes >= self.options.disk_reserve_bytes.min(2 * bytes);
         (self.disk.is_exhausted() && seems_free).then_some(bytes)
     }
 
     /// Describes what the journal waits for, or returns None if it is not blocked.
-    pub(crate) fn waits_for/*>journal_blocked_reason*/(&self, free_bytes: u64) -> Option<String> {
+    pub(crate) fn journal_blocked_reason(&self, free_bytes: u64) -> Option<String> {
         if !self.journal.is_blocked() {
             return None;
         }
-        let lacks_space = self.disk.is_full() || self.journal.is_short();
+        let lacks_space = self.disk.is_full() || self.journal.is_short_of_space();
         Some(if lacks_space {
             format!("space on the disk: {free_bytes} bytes are free")
         } else {
@@ -366,9 +384,9 @@ mod tests {
 
     #[test]
     fn a_claim_is_seen_by_all_cores() {
-        let claims = Claims::of(3);
-        assert_eq!(claims[0].tell(5), 5);
-        assert_eq!(claims[2].tell(7), 12);
-        assert_eq!(claims[0].tell(0), 7);
+        let claims = SharedDiskState::for_cores(3);
+        assert_eq!(claims[0].publish_claim(5), 5);
+        assert_eq!(claims[2].publish_claim(7), 12);
+        assert_eq!(claims[0].publish_claim(0), 7);
     }
 }

@@ -6,7 +6,7 @@ use corelog_base::Monotonic;
 
 /// The maximum number of durations kept between two collections. The fastest disks flush about this
 /// often per second.
-const ENDED_MAX/*>DURATIONS_MAX*/: usize = 1 << 16;
+const DURATIONS_MAX: usize = 1 << 16;
 /// The maximum number of samples per load interval, which is enough for one percentile.
 const RECENT_MAX: usize = 1 << 10;
 
@@ -14,27 +14,27 @@ const RECENT_MAX: usize = 1 << 10;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FlushTimes {
     /// The duration of each flush since the last collection, including its write.
-    pub ended/*>durations*/: Vec<Duration>,
+    pub durations: Vec<Duration>,
     /// The start of the flush in progress, if there is one.
-    pub running/*>running_since*/: Option<Monotonic>,
+    pub running_since: Option<Monotonic>,
 }
 
 impl FlushTimes {
     /// Records the end of the flush in progress, if there is one, and returns its duration.
-    pub(crate) fn end/*>finish_flush*/(&mut self, now: Monotonic) -> Option<Duration> {
-        let duration = now.since(self.running.take()?);
-        if self.ended.len() < ENDED_MAX {
-            self.ended.push(duration);
+    pub(crate) fn finish_flush(&mut self, now: Monotonic) -> Option<Duration> {
+        let duration = now.since(self.running_since.take()?);
+        if self.durations.len() < DURATIONS_MAX {
+            self.durations.push(duration);
         }
         Some(duration)
     }
 
     /// Returns the timings so far, and clears the durations.
     pub(crate) fn take(&mut self) -> Self {
-        let empty = Vec::with_capacity(self.ended.len());
+        let empty = Vec::with_capacity(self.durations.len());
         Self {
-            ended: std::mem::replace(&mut self.ended, empty),
-            running: self.running,
+            durations: std::mem::replace(&mut self.durations, empty),
+            running_since: self.running_since,
         }
     }
 }
@@ -52,7 +52,11 @@ impl RecentFlushes {
 
     /// Ends the interval, and returns the 90th percentile of its flush times. If no flush has
     /// completed, returns the age of the one in progress, or zero.
-    pub(crate) fn take_slow/*>take_p90*/(&mut self, running_since: Option<Monotonic>, now: Monotonic) -> Duration {
+    pub(crate) fn take_p90(
+        &mut self,
+        running_since: Option<Monotonic>,
+        now: Monotonic,
+    ) -> Duration {
         let rank = self.0.len() * 9 / 10;
         let p90 = if self.0.is_empty() {
             running_since.map_or(Duration::ZERO, |began| now.since(began))

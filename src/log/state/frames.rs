@@ -1,35 +1,35 @@
 //! Fills the journal's next frame from the groups in memory, and applies a frame that was written.
 
-use corelog_base::{Entry, EntryKind, GroupId, Key, LogIndex};
+use corelog_base::{EntryKind, GroupId, GroupTableKey, LogEntry, LogIndex};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{AlignedBuf, oneshot};
 
 use super::core::Core;
-use super::group::{Group, UNFRAMED};
-use crate::codec::count;
-use crate::journal::frame::{EntryHead, Payload};
-use crate::journal::headroom::Purpose;
-use crate::journal::intake::{Item, Waiting};
-use crate::journal::state::{Frame, Journal};
-use crate::{Durability, Event};
+use super::group::{GroupState, UNFRAMED};
+use crate::codec::to_u64;
+use crate::journal::frame::{JournalEntryHeader, JournalEntryKind};
+use crate::journal::headroom::HeadroomUse;
+use crate::journal::queues::{DequeuedItem, JournalItem};
+use crate::journal::state::{FrameWrite, Journal};
+use crate::{Durability, LogEvent};
 
 /// The path by which an item reaches its frame, which decides how much journal space it may use.
 #[derive(Clone, Copy)]
-pub(super) enum Lane/*>ItemSource*/ {
+pub(super) enum ItemSource {
     /// An ordinary append, which must leave the headroom free.
     Backlog,
     /// An item from the queue of carried items, which may use all space.
     Carried,
     /// An item that overtakes the backlog on a full disk, and may use part of the headroom. See
     /// `overtaking.rs`.
-    Overtaking(Purpose),
+    Overtaking(HeadroomUse),
 }
 
-impl Lane {
+impl ItemSource {
     /// Returns whether the journal has space for an item of `bytes` from this source.
-    fn has_room/*>has_space*/(self, journal: &mut Journal, bytes: u64) -> bool {
+    fn has_space(self, journal: &mut Journal, bytes: u64) -> bool {
         match self {
-            Self::Backlog => journal.has_room(bytes),
+            Self::Backlog => journal.has_space_for_new_entry(bytes),
             Self::Carried => true,
             Self::Overtaking(purpose) => journal.has_headroom(bytes, purpose),
         }
@@ -39,25 +39,28 @@ impl Lane {
 impl Core {
     /// Returns a receiver that is notified once all currently queued items are flushed. Returns
     /// None if the log is fenced or closed.
-    pub(crate) fn barrier/*>flush_barrier*/(&mut self) -> Option<Receiver<()>> {
-        self.barrier_of(Item::Barrier)
+    pub(crate) fn flush_barrier(&mut self) -> Option<Receiver<()>> {
+        self.enqueue_barrier(JournalItem::Barrier)
     }
 
     /// Returns a receiver that is notified once one group's currently queued items are flushed.
     /// Returns None if the log is fenced or closed.
     pub(crate) fn group_barrier(&mut self, group: GroupId) -> Option<Receiver<()>> {
-        self.barrier_of(|sender| Item::GroupBarrier(group, sender))
+        self.enqueue_barrier(|sender| JournalItem::GroupBarrier(group, sender))
     }
 
     /// Adds a barrier to the backlog, and returns its receiver. Returns None if the log is fenced
     /// or closed.
-    fn barrier_of/*>enqueue_barrier*/(&mut self, make_item: impl FnOnce(Sender<()>) -> Item) -> Option<Receiver<()>> {
+    fn enqueue_barrier(
+        &mut self,
+        make_item: impl FnOnce(Sender<()>) -> JournalItem,
+    ) -> Option<Receiver<()>> {
         if self.disk.is_fenced() || self.journal.is_closed() {
             return None;
         }
         let (sender, receiver) = oneshot();
         self.journal.enqueue(make_item(sender));
-        self.fill();
+        self.fill_frame();
         Some(receiver)
     }
 
@@ -68,49 +71,56 @@ impl Core {
             return None;
         }
         let (sender, receiver) = oneshot();
-        self.journal.carry(Item::Barrier(sender));
-        self.fill();
+        self.journal.enqueue_carried(JournalItem::Barrier(sender));
+        self.fill_frame();
         Some(receiver)
     }
 
     /// Queues a group record ahead of the backlog. It captures the group's state when it is added
     /// to a frame.
-    pub(crate) fn queue_record/*>queue_group_record*/(&mut self, group: GroupId) {
-        self.journal.carry(Item::Record {
+    pub(crate) fn queue_group_record(&mut self, group: GroupId) {
+        self.journal.enqueue_carried(JournalItem::GroupRecord {
             group,
-            answer: false,
+            reports_hard_state: false,
         });
     }
 
     /// Moves queued items into the open frame, until one does not fit.
-    pub(crate) fn fill/*>fill_frame*/(&mut self) {
-        while let Some(Waiting { item, is_carried }) = self.journal.next_waiting() {
+    pub(crate) fn fill_frame(&mut self) {
+        while let Some(DequeuedItem { item, is_carried }) = self.journal.dequeue() {
             let source = if is_carried {
-                Lane::Carried
+                ItemSource::Carried
             } else {
-                Lane::Backlog
+                ItemSource::Backlog
             };
-            if let Err(item) = self.frame(item, source) {
-                self.journal.put_back(Waiting { item, is_carried });
+            if let Err(item) = self.add_to_frame(item, source) {
+                self.journal.put_back(DequeuedItem { item, is_carried });
                 return;
             }
         }
     }
 
     /// Adds an item to the open frame, or returns it as the error if it does not fit.
-    pub(super) fn frame/*>add_to_frame*/(&mut self, item: Item, source: Lane) -> Result<(), Item> {
+    pub(super) fn add_to_frame(
+        &mut self,
+        item: JournalItem,
+        source: ItemSource,
+    ) -> Result<(), JournalItem> {
         match item {
-            Item::Entry { group, index, term } => self
-                .frame_entry(group, index, term, source)
+            JournalItem::Entry { group, index, term } => self
+                .add_entry_to_frame(group, index, term, source)
                 .then_some(())
                 .ok_or(item),
-            Item::Record { group, answer: reports_hard_state } => self
-                .frame_record(group, reports_hard_state, source)
+            JournalItem::GroupRecord {
+                group,
+                reports_hard_state,
+            } => self
+                .add_group_record_to_frame(group, reports_hard_state, source)
                 .then_some(())
                 .ok_or(item),
             // A barrier needs a frame to attach to. This opens an empty one if there is none.
-            _ if self.journal.frame_for(0).is_none() => Err(item),
-            Item::Barrier(sender) | Item::GroupBarrier(_, sender) => {
+            _ if self.journal.frame_with_space_for(0).is_none() => Err(item),
+            JournalItem::Barrier(sender) | JournalItem::GroupBarrier(_, sender) => {
                 self.journal.attach_barrier(sender);
                 Ok(())
             }
@@ -119,20 +129,20 @@ impl Core {
 
     /// Adds an entry, or the reference to it, to the open frame. Returns false if it does not fit,
     /// and true if it was added or is obsolete.
-    fn frame_entry/*>add_entry_to_frame*/(
+    fn add_entry_to_frame(
         &mut self,
-        key: Key,
+        key: GroupTableKey,
         index: LogIndex,
         term: corelog_base::Term,
-        source: Lane,
+        source: ItemSource,
     ) -> bool {
-        let carried = matches!(source, Lane::Carried);
+        let carried = matches!(source, ItemSource::Carried);
         let lookup = self.groups.find_mut(key);
         let Some((group, state)) = lookup.filter(|(_, group)| !group.is_removed()) else {
             return true;
         };
-        let tail_index = state.place(index);
-        if state.is_behind_unframed(tail_index) {
+        let tail_index = state.tail_index(index);
+        if state.follows_unframed(tail_index) {
             // This item is left over from before a truncation. The entry is queued again, after its
             // predecessor.
             return true;
@@ -144,41 +154,43 @@ impl Core {
             return true;
         };
         let data = &tail.entry.data;
-        let bytes = tail.place.map_or(data.len(), |location| location.bytes(data));
-        if !source.has_room(&mut self.journal, count(bytes)) {
+        let bytes = tail
+            .location
+            .map_or(data.len(), |location| location.reference_bytes(data));
+        if !source.has_space(&mut self.journal, to_u64(bytes)) {
             return false;
         }
-        let Some(builder) = self.journal.frame_for(bytes) else {
+        let Some(builder) = self.journal.frame_with_space_for(bytes) else {
             return false;
         };
         // Only an entry without the carried flag records a truncation. So clear the flag on the
         // replacing entry, even if a release frames it early.
-        let is_truncating = state.cut_off == Some(index);
+        let is_truncating = state.truncated_from == Some(index);
         let carried = carried && !(is_truncating && tail.sequence == UNFRAMED);
-        let payload = match tail.place {
-            Some(_) => Payload::Reference,
-            None => Payload::Entry(tail.entry.kind),
+        let payload = match tail.location {
+            Some(_) => JournalEntryKind::Reference,
+            None => JournalEntryKind::Entry(tail.entry.kind),
         };
-        let header = EntryHead {
+        let header = JournalEntryHeader {
             group,
             index,
             term,
             base_offset: tail.entry.base_offset,
             next_offset: tail.entry.next_offset,
             placement_epoch: self.placement_epoch,
-            payload,
+            kind: payload,
             carried,
         };
-        match tail.place {
+        match tail.location {
             Some(location) => {
-                let reference = location.encode(state.topic, state.partition, data);
-                builder.put(&header, &reference, &mut state.journaled.hint);
+                let reference = location.encode_reference(state.topic, state.partition, data);
+                builder.add_entry(&header, &reference, &mut state.journaled.row_hint);
             }
-            None => tail.crc = builder.put(&header, data, &mut state.journaled.hint),
+            None => tail.crc = builder.add_entry(&header, data, &mut state.journaled.row_hint),
         }
         tail.sequence = builder.sequence();
         if carried {
-            self.stats.carried_bytes += count(bytes);
+            self.stats.carried_bytes += to_u64(bytes);
         }
         // A membership change is always flushed. Removed replicas delete their files, so the
         // remaining ones must not lose the change.
@@ -192,29 +204,34 @@ impl Core {
 
     /// Adds a group's current record to the open frame, and requires a flush. Returns false if it
     /// does not fit.
-    fn frame_record/*>add_group_record_to_frame*/(&mut self, group: GroupId, reports_hard_state: bool, source: Lane) -> bool {
+    fn add_group_record_to_frame(
+        &mut self,
+        group: GroupId,
+        reports_hard_state: bool,
+        source: ItemSource,
+    ) -> bool {
         let Some(state) = self.groups.get_mut(&group) else {
             return true;
         };
-        let record = state.record();
+        let record = state.to_record();
         let data = record.encode();
-        if !source.has_room(&mut self.journal, count(data.len())) {
+        if !source.has_space(&mut self.journal, to_u64(data.len())) {
             return false;
         }
-        let Some(builder) = self.journal.frame_for(data.len()) else {
+        let Some(builder) = self.journal.frame_with_space_for(data.len()) else {
             return false;
         };
-        let header = EntryHead {
+        let header = JournalEntryHeader {
             group,
             index: LogIndex(0),
             term: state.hard_state.term,
             base_offset: record.start.offset,
             next_offset: record.start.offset,
             placement_epoch: self.placement_epoch,
-            payload: Payload::GroupRecord,
-            carried: matches!(source, Lane::Carried),
+            kind: JournalEntryKind::GroupRecord,
+            carried: matches!(source, ItemSource::Carried),
         };
-        builder.put(&header, &data, &mut state.journaled.hint);
+        builder.add_entry(&header, &data, &mut state.journaled.row_hint);
         state.journaled.record_sequence = builder.sequence();
         state.journaled.record_settled = state.flushed_settled().index;
         if reports_hard_state {
@@ -227,45 +244,50 @@ impl Core {
 
     /// Applies a frame that was written, and flushed if required: emits its events, notifies its
     /// barriers, and fills the next frame. Returns true if the settler should be woken.
-    pub(crate) fn frame_done/*>complete_frame*/(&mut self, frame: Frame, buf: AlignedBuf) -> bool {
+    pub(crate) fn complete_frame(&mut self, frame: FrameWrite, buf: AlignedBuf) -> bool {
         let mut needs_settler = false;
         self.stats.frames_written += 1;
-        self.stats.journal_bytes_written += count(buf.len());
-        let flushed_live_from = frame.attached.flush.then_some(frame.live_from);
-                self.journal
-                    .done(frame.number, frame.file, buf, frame.sequence, flushed_live_from);
+        self.stats.journal_bytes_written += to_u64(buf.len());
+        let flushed_live_from = frame.attachments.needs_flush.then_some(frame.live_from);
+        self.journal.complete_write(
+            frame.file_number,
+            frame.file,
+            buf,
+            frame.sequence,
+            flushed_live_from,
+        );
         for row in &frame.rows {
             let Some(state) = self.groups.get(&row.group) else {
                 continue;
             };
             #[cfg(debug_assertions)]
             if state.config.durability == Durability::Memory
-                && crate::planted::is_awake(crate::planted::Bug::SaysLess)
+                && crate::planted::is_enabled(crate::planted::PlantedBug::OmitsPersistedEvent)
             {
                 continue;
             }
-            if state.cut_off.is_some() {
-                needs_settler |= self.cut_is_said(row.group);
+            if state.truncated_from.is_some() {
+                needs_settler |= self.complete_truncation(row.group);
             }
             // Rows with only a group record or carried entries persist no new entry.
-            if row.first == LogIndex(0) || row.carried {
+            if row.first_index == LogIndex(0) || row.carried {
                 continue;
             }
-            self.events.push(Event::Persisted {
+            self.events.push(LogEvent::Persisted {
                 group: row.group,
-                index: row.last,
+                index: row.last_index,
                 term: row.last_term,
             });
         }
-        for (group, hard_state) in frame.attached.records {
+        for (group, hard_state) in frame.attachments.hard_states {
             self.events
-                .push(Event::HardStatePersisted { group, hard_state });
+                .push(LogEvent::HardStatePersisted { group, hard_state });
         }
-        for barrier in frame.attached.barriers {
+        for barrier in frame.attachments.barriers {
             // The waiter may be gone, for example if the log is closing.
             let _ = barrier.send(());
         }
-        self.fill();
+        self.fill_frame();
         needs_settler
     }
 
@@ -273,20 +295,26 @@ impl Core {
     ///
     /// Truncated entries are needed until the truncation is durable. If some were missing, recovery
     /// would take that for corruption.
-    pub(crate) fn is_live_upto/*>needs_frames_through*/(&self, sequence: u64) -> bool {
+    pub(crate) fn needs_frames_through(&self, sequence: u64) -> bool {
         let flushed_through = self.journal.flushed_through();
         self.groups.values().any(|group| {
             let record_sequence = group.journaled.record_sequence;
-            let is_live =
-                || group.needs_cut_off(flushed_through) || live_upto(group, sequence).next().is_some();
-            (record_sequence != 0 && record_sequence <= sequence) || !group.is_removed() && is_live()
+            let is_live = || {
+                group.has_unflushed_truncation(flushed_through)
+                    || live_entries_through(group, sequence).next().is_some()
+            };
+            (record_sequence != 0 && record_sequence <= sequence)
+                || !group.is_removed() && is_live()
         })
     }
 }
 
 /// Returns a group's unsettled entries whose newest copy lies in the frames through `sequence`.
-pub(crate) fn live_upto/*>live_entries_through*/(group: &Group, sequence: u64) -> impl Iterator<Item = &Entry> {
-    let from = group.place(group.settled.index.next());
+pub(crate) fn live_entries_through(
+    group: &GroupState,
+    sequence: u64,
+) -> impl Iterator<Item = &LogEntry> {
+    let from = group.tail_index(group.settled.index.next());
     group
         .tail
         .range(from..)

@@ -6,41 +6,42 @@ use std::path::Path;
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId,
+    EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart, Offset, PartitionIndex, Term,
+    TopicId,
 };
 
-use super::bulk::Bulk;
-use super::lifecycle::Lifecycle;
-use super::loan::Loan;
+use super::bulk::BulkState;
+use super::compaction_delay::CompactionDelay;
+use super::lifecycle::GroupLifecycle;
 use super::read_state::ReadState;
 use super::repair_state::RepairState;
-use crate::codec::count;
-use crate::disk::layout::folder;
+use crate::codec::to_u64;
+use crate::disk::layout::partition_dir_path;
 use crate::journal::frame::RowHint;
-use crate::journal::group_record::{GroupRecord, start_within};
-use crate::journal::reference::{Place, Stored};
-use crate::segment::files::{Folder, SegmentFiles};
-use crate::segment::fillers::Fillers;
-use crate::segment::framing::{Framing, is_bare};
-use crate::segment::map::{ChunkSum, term_at};
-use crate::{CorruptRange, GroupConfig, Position, TermStart};
+use crate::journal::group_record::{GroupRecord, clamp_log_start};
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
+use crate::segment::files::{PartitionDir, SegmentFiles};
+use crate::segment::fillers::FillerPolicy;
+use crate::segment::framing::{SegmentFraming, is_bare};
+use crate::segment::map::{ChunkCrc, term_at};
+use crate::{CorruptRange, GroupConfig, LogPosition, TermStart};
 
 /// The frame sequence of an entry that has not been added to a frame yet.
 pub(crate) const UNFRAMED: u64 = u64::MAX;
 /// The memory that is accounted for an entry in addition to its data.
-const ENTRY_OVERHEAD/*>ENTRY_OVERHEAD_BYTES*/: u64 = 96;
+const ENTRY_OVERHEAD_BYTES: u64 = 96;
 /// The capacity, in entries, to which an empty tail shrinks.
 const EMPTY_TAIL_CAPACITY: usize = 8;
 
 /// An entry in memory, with its location in the journal or the newest segment.
 pub(crate) struct TailEntry {
-    pub entry: Entry,
+    pub entry: LogEntry,
     /// The sequence of the frame that has the entry's newest copy, or [`UNFRAMED`].
     pub sequence: u64,
     /// The location of the data in the newest segment, if a bulk run has written them.
-    pub place/*>location*/: Option<Place>,
+    pub location: Option<PlacedLocation>,
     /// The checksums of the blocks that end in the data, if this process has placed the entry.
-    pub sums/*>chunk_sums*/: Option<Box<[ChunkSum]>>,
+    pub chunk_sums: Option<Box<[ChunkCrc]>>,
     /// CRC32C of the data, if the journal has computed it separately.
     pub crc: Option<u32>,
 }
@@ -49,13 +50,14 @@ impl TailEntry {
     /// Returns whether the data are lost and replaced by zeros. The entry then only keeps its
     /// reference in the journal.
     pub(crate) fn is_lost(&self) -> bool {
-        self.place.is_some_and(|location| location.stored == Stored::Lost)
+        self.location
+            .is_some_and(|location| location.condition == PlacedCondition::Lost)
     }
 }
 
 /// The status of a group's record in the journal, and of its rows in the open frame.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Journaled/*>GroupJournalState*/ {
+pub(crate) struct GroupJournalState {
     /// The sequence of the frame with the newest group record, or 0 if there is none.
     pub record_sequence: u64,
     /// The settled index in the newest group record.
@@ -63,12 +65,12 @@ pub(crate) struct Journaled/*>GroupJournalState*/ {
     /// A group record with a new hard state waits for a frame.
     pub record_queued: bool,
     /// The group is listed to have its commit index journaled. See `commits.rs`.
-    pub has_commit_moved/*>has_commit_advanced*/: bool,
-    pub hint/*>row_hint*/: RowHint,
+    pub has_commit_advanced: bool,
+    pub row_hint: RowHint,
 }
 
 /// The in-memory state of one Raft group's log: its newest entries, its progress, and its segments.
-pub(crate) struct Group/*>GroupState*/ {
+pub(crate) struct GroupState {
     /// The name to use in log lines, once the owner has set it.
     pub name: Option<Box<str>>,
     pub topic: TopicId,
@@ -80,7 +82,7 @@ pub(crate) struct Group/*>GroupState*/ {
     pub flushed_start: LogStart,
     /// The ranges of entries that were lost to corruption. Appends are refused while there are any.
     pub corruption: Vec<CorruptRange>,
-    pub(super) lifecycle: Lifecycle,
+    pub(super) lifecycle: GroupLifecycle,
     /// The replica has lost an earlier log. See [`crate::RestoredGroup::has_lost_state`].
     pub has_lost_state: bool,
     /// The id of the replica that owns the log. See [`crate::RestoredGroup::replica`].
@@ -89,26 +91,26 @@ pub(crate) struct Group/*>GroupState*/ {
     pub members: Option<(LogIndex, Bytes)>,
     pub committed: LogIndex,
     /// The last entry that is in segments and their maps.
-    pub settled: Position,
+    pub settled: LogPosition,
     /// The entries in memory, by ascending index, with gaps only from corruption. Settled entries
     /// at the front are the tail cache.
     pub tail: VecDeque<TailEntry>,
     /// The start of each term since the log start, in ascending order.
     pub terms: Vec<TermStart>,
-    pub journaled: Journaled,
+    pub journaled: GroupJournalState,
     pub segments: SegmentFiles,
     pub reads: ReadState,
     pub repair: RepairState,
     /// Delays compaction while another replica copies segments of this log.
-    pub loan/*>compaction_delay*/: Loan,
-    pub is_queued/*>is_queued_to_settle*/: bool,
+    pub compaction_delay: CompactionDelay,
+    pub is_queued_to_settle: bool,
     /// The first index of a truncation that the journal may not have recorded yet.
     ///
     /// Until it has, recovery finds the old entries. It reads the data of placed ones past the
     /// newest segment's end.
-    pub cut_off/*>truncated_from*/: Option<LogIndex>,
+    pub truncated_from: Option<LogIndex>,
     /// The state of bulk writes. It is allocated once the group has had a large entry.
-    pub bulk: Option<Box<Bulk>>,
+    pub bulk: Option<Box<BulkState>>,
     /// The memory of the entries that are not settled.
     pub unsettled_bytes: u64,
     /// The segment space needed by the entries that are committed and not settled.
@@ -116,46 +118,46 @@ pub(crate) struct Group/*>GroupState*/ {
 }
 
 /// The effect of one append on the budget for unsettled entries.
-pub(crate) struct Appended/*>MemoryChange*/ {
+pub(crate) struct MemoryChange {
     /// The memory of the new entry.
-    pub added/*>added_bytes*/: u64,
+    pub added_bytes: u64,
     /// The memory of the entries that it truncated.
-    pub removed/*>removed_bytes*/: u64,
+    pub removed_bytes: u64,
 }
 
 /// Returns the index and data of the last membership entry.
 pub(crate) fn newest_members<'a>(
-    entries: impl DoubleEndedIterator<Item = &'a Entry>,
+    entries: impl DoubleEndedIterator<Item = &'a LogEntry>,
 ) -> Option<(LogIndex, Bytes)> {
     let newest = entries.rev().find(|entry| entry.kind == EntryKind::Members);
     newest.map(|entry| (entry.index, entry.data.clone()))
 }
 
 /// Returns the highest offset in the `LogStart` entries, or 0 if there is none.
-pub(crate) fn newest_start/*>highest_log_start*/<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
-    Offset(start_numbers(entries).fold(0, i64::max))
+pub(crate) fn highest_log_start<'a>(entries: impl Iterator<Item = &'a LogEntry>) -> Offset {
+    Offset(log_start_values(entries).fold(0, i64::max))
 }
 
 /// Returns the highest offset below which these entries permit compaction, or 0. Such a bound is
 /// encoded as a negative log start.
-pub(crate) fn newest_bound/*>highest_compaction_bound*/<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
-    let bounds = start_numbers(entries).filter_map(i64::checked_neg);
+pub(crate) fn highest_compaction_bound<'a>(entries: impl Iterator<Item = &'a LogEntry>) -> Offset {
+    let bounds = log_start_values(entries).filter_map(i64::checked_neg);
     Offset(bounds.fold(0, i64::max))
 }
 
 /// Returns the raw value of each `LogStart` entry.
-fn start_numbers/*>log_start_values*/<'a>(entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = i64> {
+fn log_start_values<'a>(entries: impl Iterator<Item = &'a LogEntry>) -> impl Iterator<Item = i64> {
     let starts = entries.filter(|entry| entry.kind == EntryKind::LogStart);
-    let number = |entry: &Entry| entry.data.as_ref().try_into().ok();
+    let number = |entry: &LogEntry| entry.data.as_ref().try_into().ok();
     starts.filter_map(number).map(i64::from_le_bytes)
 }
 
 /// Returns the memory that an entry is charged against the budgets.
-pub(crate) fn memory_of/*>entry_memory_bytes*/(entry: &Entry) -> u64 {
-    count(entry.data.len()) + ENTRY_OVERHEAD
+pub(crate) fn entry_memory_bytes(entry: &LogEntry) -> u64 {
+    to_u64(entry.data.len()) + ENTRY_OVERHEAD_BYTES
 }
 
-impl Group {
+impl GroupState {
     /// Creates an empty group, whose segments will lie below the data directory `dir`.
     pub(crate) fn new(
         dir: &Path,
@@ -172,21 +174,23 @@ impl Group {
             start: LogStart::default(),
             flushed_start: LogStart::default(),
             corruption: Vec::new(),
-            lifecycle: Lifecycle::Open,
+            lifecycle: GroupLifecycle::Open,
             has_lost_state: false,
             replica: 0,
             members: None,
             committed: LogIndex(0),
-            settled: Position::default(),
+            settled: LogPosition::default(),
             tail: VecDeque::new(),
             terms: Vec::new(),
-            journaled: Journaled::default(),
-            segments: SegmentFiles::new(Folder::new(folder(dir, topic, partition))),
+            journaled: GroupJournalState::default(),
+            segments: SegmentFiles::new(PartitionDir::new(partition_dir_path(
+                dir, topic, partition,
+            ))),
             reads: ReadState::default(),
             repair: RepairState::default(),
-            loan: Loan::default(),
-            is_queued: false,
-            cut_off: None,
+            compaction_delay: CompactionDelay::default(),
+            is_queued_to_settle: false,
+            truncated_from: None,
             bulk: None,
             unsettled_bytes: 0,
             settleable_bytes: 0,
@@ -197,8 +201,8 @@ impl Group {
     ///
     /// The commit index and log start are limited to the entries that recovery can find. Committed
     /// entries that are in no frame would count as lost, and a log cannot start past its end.
-    pub(crate) fn record/*>to_record*/(&self) -> GroupRecord {
-        let written = self.written();
+    pub(crate) fn to_record(&self) -> GroupRecord {
+        let written = self.last_written();
         GroupRecord {
             topic: self.topic,
             partition: self.partition,
@@ -206,7 +210,7 @@ impl Group {
                 commit: self.hard_state.commit.min(written.index),
                 ..self.hard_state
             },
-            start: start_within(self.start, written),
+            start: clamp_log_start(self.start, written),
             settled: self.flushed_settled(),
             // Every recovery finds corrupt batches again by their references, until they are
             // repaired.
@@ -216,8 +220,8 @@ impl Group {
                 self.corruption.clone()
             },
             removed: self.is_removed(),
-            replaced: self.lifecycle == Lifecycle::InstallingSnapshot,
-            forgetful: self.has_lost_state,
+            replaced: self.lifecycle == GroupLifecycle::InstallingSnapshot,
+            has_lost_state: self.has_lost_state,
             replica: self.replica,
             members: self.members.clone(),
             last: Some(written),
@@ -226,32 +230,34 @@ impl Group {
 
     /// Returns the last entry that is in a frame or a segment. Later entries wait for their frame,
     /// but may already be committed under the durability `Memory`.
-    pub(crate) fn written/*>last_written*/(&self) -> Position {
+    pub(crate) fn last_written(&self) -> LogPosition {
         let settled = self.settled.index;
         let is_written = |t: &TailEntry| t.entry.index <= settled || t.sequence != UNFRAMED;
         let written_count = self.tail.partition_point(is_written);
-        let last = written_count.checked_sub(1).and_then(|tail_index| self.tail.get(tail_index));
+        let last = written_count
+            .checked_sub(1)
+            .and_then(|tail_index| self.tail.get(tail_index));
         let last = last.filter(|t| t.entry.index > settled);
-        last.map_or(self.settled, |t| Position::of(&t.entry))
+        last.map_or(self.settled, |t| LogPosition::after_entry(&t.entry))
     }
 
     /// Returns the last settled entry that is certain to survive a power loss.
-    pub(crate) fn flushed_settled(&self) -> Position {
-        self.segments.flushed_upto().unwrap_or(self.settled)
+    pub(crate) fn flushed_settled(&self) -> LogPosition {
+        self.segments.flushed_through().unwrap_or(self.settled)
     }
 
     /// Returns the position of the last appended entry.
-    pub(crate) fn last(&self) -> Position {
+    pub(crate) fn last(&self) -> LogPosition {
         self.tail
             .back()
-            .map_or(self.settled, |t| Position::of(&t.entry))
+            .map_or(self.settled, |t| LogPosition::after_entry(&t.entry))
     }
 
     /// Returns where in the tail the entry `index` is, or would be inserted.
     ///
     /// This takes constant time unless corruption has left a gap. A binary search of a long tail
     /// would miss the CPU caches at every step.
-    pub(crate) fn place/*>tail_index*/(&self, index: LogIndex) -> usize {
+    pub(crate) fn tail_index(&self, index: LogIndex) -> usize {
         let (Some(first), Some(last)) = (self.tail.front(), self.tail.back()) else {
             return 0;
         };
@@ -263,7 +269,14 @@ impl Group {
         }
         let distance = index.0 - first.entry.index.0;
         match usize::try_from(distance) {
-            Ok(tail_index) if self.tail.get(tail_index).is_some_and(|t| t.entry.index == index) => tail_index,
+            Ok(tail_index)
+                if self
+                    .tail
+                    .get(tail_index)
+                    .is_some_and(|t| t.entry.index == index) =>
+            {
+                tail_index
+            }
             _ => self.tail.partition_point(|t| t.entry.index < index),
         }
     }
@@ -272,15 +285,18 @@ impl Group {
     ///
     /// # Panics
     /// If it leaves a gap, or truncates a committed entry.
-    pub(crate) fn push(&mut self, entry: Entry) -> Appended {
+    pub(crate) fn push(&mut self, entry: LogEntry) -> MemoryChange {
         let mut removed = 0;
         if entry.index <= self.last().index {
             assert!(entry.index > self.committed, "a committed entry is final");
-            removed = self.cut(entry.index);
+            removed = self.truncate(entry.index);
         }
         let last = self.last();
         assert_eq!(entry.index, last.index.next(), "indexes are contiguous");
-        assert_eq!(entry.base_offset, last.next_offset, "offsets are contiguous");
+        assert_eq!(
+            entry.base_offset, last.next_offset,
+            "offsets are contiguous"
+        );
         if self.terms.last().is_none_or(|t| t.term < entry.term) {
             self.terms.push(TermStart {
                 term: entry.term,
@@ -288,31 +304,41 @@ impl Group {
                 offset: entry.base_offset,
             });
         }
-        let added = memory_of(&entry);
+        let added = entry_memory_bytes(&entry);
         self.unsettled_bytes += added;
         self.tail.push_back(TailEntry {
             entry,
             sequence: UNFRAMED,
-            place: None,
-            sums: None,
+            location: None,
+            chunk_sums: None,
             crc: None,
         });
-        Appended { added, removed }
+        MemoryChange {
+            added_bytes: added,
+            removed_bytes: removed,
+        }
     }
 
     /// Removes the entries from the index `from` on, and returns their memory in bytes.
-    fn cut/*>truncate*/(&mut self, from: LogIndex) -> u64 {
+    fn truncate(&mut self, from: LogIndex) -> u64 {
         assert!(from > self.settled.index, "a settled entry is final");
-        let tail_index = self.place(from);
+        let tail_index = self.tail_index(from);
         // Recovery never finds an unframed entry, wherever its data are. Frames are filled in
         // order, so all entries before a framed one are framed too.
-        let has_framed = self.tail.range(tail_index..).any(|t| t.sequence != UNFRAMED);
+        let has_framed = self
+            .tail
+            .range(tail_index..)
+            .any(|t| t.sequence != UNFRAMED);
         // Overwriting an earlier truncation at a lower index is safe. That one is framed already,
         // and is flushed before the new entry.
-        if has_framed || self.cut_off.is_some_and(|earlier| earlier >= from) {
-            self.cut_off = Some(from);
+        if has_framed || self.truncated_from.is_some_and(|earlier| earlier >= from) {
+            self.truncated_from = Some(from);
         }
-        let removed: u64 = self.tail.drain(tail_index..).map(|t| memory_of(&t.entry)).sum();
+        let removed: u64 = self
+            .tail
+            .drain(tail_index..)
+            .map(|t| entry_memory_bytes(&t.entry))
+            .sum();
         self.unsettled_bytes -= removed;
         while self.terms.last().is_some_and(|t| t.index >= from) {
             self.terms.pop();
@@ -325,13 +351,13 @@ impl Group {
     pub(crate) fn commit(&mut self, group: GroupId, index: LogIndex) {
         let index = index.min(self.last().index);
         if index > self.committed {
-            let framing = Framing::of(group);
-            let from = self.place(self.committed.next());
-            let to = self.place(index.next());
+            let framing = SegmentFraming::for_group(group);
+            let from = self.tail_index(self.committed.next());
+            let to = self.tail_index(index.next());
             self.settleable_bytes += self
                 .tail
                 .range(from..to)
-                .map(|t| framing.bytes_of(&t.entry))
+                .map(|t| framing.framed_bytes(&t.entry))
                 .sum::<u64>();
             let entries = self.tail.range(from..to).map(|t| &t.entry);
             if let Some(members) = newest_members(entries) {
@@ -343,16 +369,16 @@ impl Group {
 
     /// Advances the settled position. Returns the bytes of memory that change from unsettled to
     /// cached.
-    pub(crate) fn settle/*>mark_settled*/(&mut self, group: GroupId, settled: Position) -> u64 {
+    pub(crate) fn mark_settled(&mut self, group: GroupId, settled: LogPosition) -> u64 {
         assert!(settled.index >= self.settled.index && settled.index <= self.committed);
-        let framing = Framing::of(group);
-        let from = self.place(self.settled.index.next());
-        let to = self.place(settled.index.next());
+        let framing = SegmentFraming::for_group(group);
+        let from = self.tail_index(self.settled.index.next());
+        let to = self.tail_index(settled.index.next());
         let mut memory_bytes = 0;
         let mut segment_bytes = 0;
         for tail_entry in self.tail.range(from..to) {
-            memory_bytes += memory_of(&tail_entry.entry);
-            segment_bytes += framing.bytes_of(&tail_entry.entry);
+            memory_bytes += entry_memory_bytes(&tail_entry.entry);
+            segment_bytes += framing.framed_bytes(&tail_entry.entry);
         }
         self.settled = settled;
         self.unsettled_bytes -= memory_bytes;
@@ -364,8 +390,12 @@ impl Group {
     /// bytes freed.
     pub(crate) fn evict(&mut self, through: LogIndex) -> u64 {
         let through = through.min(self.settled.index);
-        let to = self.place(through.next());
-        let dropped = self.tail.drain(..to).map(|t| memory_of(&t.entry)).sum();
+        let to = self.tail_index(through.next());
+        let dropped = self
+            .tail
+            .drain(..to)
+            .map(|t| entry_memory_bytes(&t.entry))
+            .sum();
         if self.tail.is_empty() {
             self.tail.shrink_to(EMPTY_TAIL_CAPACITY);
         }
@@ -406,19 +436,21 @@ impl Group {
 
     /// Reads batches from memory, as [`crate::Log::read`] describes. Returns None if the batch that
     /// contains `from` is no longer in memory.
-    pub(crate) fn read_tail/*>batches_from_tail*/(
+    pub(crate) fn batches_from_tail(
         &self,
         from: Offset,
         end: Offset,
         bytes_max: u64,
         at_least_one_batch: bool,
-        fillers: Fillers,
+        fillers: FillerPolicy,
     ) -> Option<Vec<Bytes>> {
         let first = self.tail.front()?;
         if first.entry.base_offset > from {
             return None;
         }
-        let tail_index = self.tail.partition_point(|tail_entry| tail_entry.entry.next_offset <= from);
+        let tail_index = self
+            .tail
+            .partition_point(|tail_entry| tail_entry.entry.next_offset <= from);
         let mut batches = Vec::new();
         let mut bytes = 0;
         for tail_entry in self.tail.range(tail_index..) {
@@ -426,10 +458,10 @@ impl Group {
             if entry.base_offset >= end || tail_entry.is_lost() {
                 break;
             }
-            if is_bare(entry) || fillers.after(bytes).skips(&entry.data, end) {
+            if is_bare(entry) || fillers.after_reading(bytes).skips(&entry.data, end) {
                 continue;
             }
-            bytes += count(entry.data.len());
+            bytes += to_u64(entry.data.len());
             if bytes > bytes_max && !(batches.is_empty() && at_least_one_batch) {
                 break;
             }
@@ -440,21 +472,27 @@ impl Group {
 
     /// Reads the entries `from..to` from memory, up to `bytes_max` but at least one. Returns None
     /// if the first is not in memory.
-    pub(crate) fn entries_tail/*>entries_from_tail*/(
+    pub(crate) fn entries_from_tail(
         &self,
         from: LogIndex,
         to: LogIndex,
         bytes_max: u64,
-    ) -> Option<Vec<Entry>> {
-        let tail_index = self.place(from);
-        self.tail.get(tail_index).filter(|tail_entry| tail_entry.entry.index == from)?;
+    ) -> Option<Vec<LogEntry>> {
+        let tail_index = self.tail_index(from);
+        self.tail
+            .get(tail_index)
+            .filter(|tail_entry| tail_entry.entry.index == from)?;
         let mut bytes = 0;
         let mut next = from;
         let mut entries = Vec::new();
         for tail_entry in self.tail.range(tail_index..) {
-            bytes += count(tail_entry.entry.data.len());
+            bytes += to_u64(tail_entry.entry.data.len());
             let is_full = bytes > bytes_max && !entries.is_empty();
-            if tail_entry.entry.index >= to || tail_entry.entry.index != next || is_full || tail_entry.is_lost() {
+            if tail_entry.entry.index >= to
+                || tail_entry.entry.index != next
+                || is_full
+                || tail_entry.is_lost()
+            {
                 break;
             }
             next = next.next();
@@ -464,25 +502,27 @@ impl Group {
     }
 
     /// Returns whether the entry before `tail_index` still waits for its frame.
-    pub(crate) fn is_behind_unframed/*>follows_unframed*/(&self, tail_index: usize) -> bool {
-        let previous = tail_index.checked_sub(1).and_then(|tail_index| self.tail.get(tail_index));
+    pub(crate) fn follows_unframed(&self, tail_index: usize) -> bool {
+        let previous = tail_index
+            .checked_sub(1)
+            .and_then(|tail_index| self.tail.get(tail_index));
         previous.is_some_and(|t| t.entry.index > self.settled.index && t.sequence == UNFRAMED)
     }
 
     /// Returns whether recovery could still find truncated entries, because their replacement is
     /// not flushed. It may then need the bytes past the newest segment's end.
-    pub(crate) fn needs_cut_off/*>has_unflushed_truncation*/(&self, flushed_through: u64) -> bool {
-        self.cut_off.is_some_and(|from| {
+    pub(crate) fn has_unflushed_truncation(&self, flushed_through: u64) -> bool {
+        self.truncated_from.is_some_and(|from| {
             let is_flushed = self
                 .tail
-                .get(self.place(from))
+                .get(self.tail_index(from))
                 .is_some_and(|t| t.entry.index == from && t.sequence <= flushed_through);
             from > self.settled.index && !is_flushed
         })
     }
 
     /// Returns the starts of the terms that have settled entries.
-    pub(crate) fn terms_upto_settled/*>settled_terms*/(&self) -> Vec<TermStart> {
+    pub(crate) fn settled_terms(&self) -> Vec<TermStart> {
         let end = self
             .terms
             .partition_point(|t| t.index <= self.settled.index);
@@ -491,8 +531,10 @@ impl Group {
 
     /// Returns the base offset and concatenated bytes of the unsettled batches from `from` on, or
     /// None if there are none.
-    pub(crate) fn unsettled/*>unsettled_batches*/(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
-        let entries = self.tail.range(self.place(self.settled.index.next())..);
+    pub(crate) fn unsettled_batches(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
+        let entries = self
+            .tail
+            .range(self.tail_index(self.settled.index.next())..);
         let entries = entries.filter(|t| !t.is_lost()).map(|tail| &tail.entry);
         let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
         let batches: Vec<_> = batches.collect();
@@ -502,7 +544,7 @@ impl Group {
 
     /// Returns the offset after the last committed record.
     pub(crate) fn committed_end(&self) -> Offset {
-        let committed = self.tail.range(..self.place(self.committed.next()));
+        let committed = self.tail.range(..self.tail_index(self.committed.next()));
         let end = committed.map(|tail| tail.entry.next_offset).next_back();
         end.unwrap_or(Offset(0)).max(self.settled.next_offset)
     }

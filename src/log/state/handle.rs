@@ -8,13 +8,13 @@ use corelog_base::{GroupId, Monotonic, TimestampMs};
 use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 
 use super::core::Core;
-use super::holds::Hold;
+use super::holds::GroupHold;
 use crate::scheduler::{DiskScheduler, WorkKind};
-use crate::{Checkpoints, Error, Event, Kind};
+use crate::{Error, ErrorKind, LogEvent, ProducerStateSource};
 
 /// The signals that wake each of the log's tasks.
 #[derive(Clone, Default)]
-pub(crate) struct Wake/*>TaskSignals*/ {
+pub(crate) struct TaskSignals {
     /// Wakes the task that writes journal frames.
     pub write: Notify,
     /// Wakes the task that starts bulk writers.
@@ -39,11 +39,12 @@ pub struct Log {
     pub(crate) rt: Runtime,
     core: Shared<Core>,
     pub(crate) scheduler: DiskScheduler,
-    /// The lower bound for the times of new segments and tombstones. See [`Log::stamp_from`].
-    stamp_min/*>timestamp_min*/: Shared<TimestampMs>,
-    pub(crate) wake: Wake,
+    /// The lower bound for the times of new segments and tombstones. See
+    /// [`Log::set_timestamp_min`].
+    timestamp_min: Shared<TimestampMs>,
+    pub(crate) wake: TaskSignals,
     /// The owner's callbacks, which provide the state of producers and transactions.
-    pub(crate) checkpoints: Shared<Box<dyn Checkpoints>>,
+    pub(crate) checkpoints: Shared<Box<dyn ProducerStateSource>>,
     /// Tracks the settler and all other tasks outside the journal. [`Log::close`] waits for these
     /// first.
     gate: Gate,
@@ -58,7 +59,7 @@ impl Clone for Log {
             rt: self.rt.clone(),
             core: self.core.clone(),
             scheduler: self.scheduler.clone(),
-            stamp_min: self.stamp_min.clone(),
+            timestamp_min: self.timestamp_min.clone(),
             wake: self.wake.clone(),
             checkpoints: self.checkpoints.clone(),
             gate: self.gate.clone(),
@@ -69,13 +70,13 @@ impl Clone for Log {
 
 impl Log {
     /// Creates the handle, without starting any task.
-    pub(crate) fn new(rt: Runtime, core: Core, checkpoints: Box<dyn Checkpoints>) -> Self {
+    pub(crate) fn new(rt: Runtime, core: Core, checkpoints: Box<dyn ProducerStateSource>) -> Self {
         Self {
             scheduler: DiskScheduler::new(rt.clone(), Arc::clone(core.disk_budget())),
             rt,
             core: Shared::new(core),
-            stamp_min: Shared::new(TimestampMs::NONE),
-            wake: Wake::default(),
+            timestamp_min: Shared::new(TimestampMs::NONE),
+            wake: TaskSignals::default(),
             checkpoints: Shared::new(checkpoints),
             gate: Gate::new(),
             journal_gate: Gate::new(),
@@ -89,37 +90,37 @@ impl Log {
 
     /// Sets the earliest time that new segments and tombstones are stamped with. If the wall clock
     /// is behind, they would otherwise look old once it is corrected.
-    pub fn stamp_from/*>set_timestamp_min*/(&self, time: TimestampMs) {
-        self.stamp_min.with(|min| *min = time);
+    pub fn set_timestamp_min(&self, time: TimestampMs) {
+        self.timestamp_min.with(|min| *min = time);
     }
 
-    /// Returns the wall clock, or the bound of [`Log::stamp_from`] if that is later.
-    pub fn stamp/*>timestamp_now*/(&self) -> TimestampMs {
-        self.stamp_at(self.rt.wall())
+    /// Returns the wall clock, or the bound of [`Log::set_timestamp_min`] if that is later.
+    pub fn timestamp_now(&self) -> TimestampMs {
+        self.clamp_timestamp(self.rt.wall())
     }
 
-    /// Returns `now`, or the bound of [`Log::stamp_from`] if that is later.
-    pub(crate) fn stamp_at/*>clamp_timestamp*/(&self, now: TimestampMs) -> TimestampMs {
-        self.stamp_min.with(|min| now.max(*min))
+    /// Returns `now`, or the bound of [`Log::set_timestamp_min`] if that is later.
+    pub(crate) fn clamp_timestamp(&self, now: TimestampMs) -> TimestampMs {
+        self.timestamp_min.with(|min| now.max(*min))
     }
 
     /// Spawns a task that [`Log::close`] waits for.
-    pub(crate) fn start/*>spawn*/(&self, task: impl Future<Output = ()> + 'static) {
-        self.start_in(&self.gate, task);
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.spawn_in(&self.gate, task);
     }
 
     /// Spawns a task of background work, and records for how long its steps occupy the core.
-    pub(crate) fn start_work/*>spawn_timed*/(&self, kind: WorkKind, task: impl Future<Output = ()> + 'static) {
-        self.start(self.scheduler.timed(kind, task));
+    pub(crate) fn spawn_timed(&self, kind: WorkKind, task: impl Future<Output = ()> + 'static) {
+        self.spawn(self.scheduler.timed(kind, task));
     }
 
     /// Spawns a task of the journal, which [`Log::close`] waits for after all others.
-    pub(crate) fn start_journal/*>spawn_journal_task*/(&self, task: impl Future<Output = ()> + 'static) {
-        self.start_in(&self.journal_gate, task);
+    pub(crate) fn spawn_journal_task(&self, task: impl Future<Output = ()> + 'static) {
+        self.spawn_in(&self.journal_gate, task);
     }
 
     /// Spawns a task that keeps `gate` from closing until it ends.
-    fn start_in/*>spawn_in*/(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
+    fn spawn_in(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
         let guard = gate.enter();
         self.rt.spawn(async move {
             task.await;
@@ -129,7 +130,7 @@ impl Log {
 
     /// Waits for at least one event, and returns all pending ones. Only one caller may wait at a
     /// time. Cancel-safe.
-    pub async fn events(&self) -> Vec<Event> {
+    pub async fn events(&self) -> Vec<LogEvent> {
         loop {
             let events = self.with(|core| std::mem::take(&mut core.events));
             if !events.is_empty() {
@@ -145,12 +146,14 @@ impl Log {
         Box::pin(async move {
             // The barrier covers only the journal's queues, so first wait for entries that are
             // withheld for runs.
-            for (group, last) in self.with(|core| core.held_back()) {
-                while let Some(progress) = self.with(|core| core.run_before_flush(group, last)) {
+            for (group, last) in self.with(|core| core.groups_in_bulk()) {
+                while let Some(progress) =
+                    self.with(|core| core.watch_run_before_flush(group, last))
+                {
                     progress.await;
                 }
             }
-            let flushed = self.with(|core| core.barrier());
+            let flushed = self.with(|core| core.flush_barrier());
             self.wake.write.notify();
             match flushed {
                 Some(flushed) => flushed.await.is_some(),
@@ -170,7 +173,7 @@ impl Log {
     /// `Durability::Memory`.
     pub fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.with(Core::journal_commits);
+            self.with(Core::persist_commit_indexes);
             self.with(|core| core.disk.begin_close());
             self.update_scheduler(self.rt.now());
             self.wake.bulk.notify();
@@ -188,8 +191,8 @@ impl Log {
             self.wake.monitor.notify();
             self.journal_gate.close().await;
             self.with(|core| core.close_files());
-            match self.with(|core| (core.disk.fenced.clone(), core.disk.abandoned)) {
-                (Some(_), true) => Err(Error::new(Kind::DiskFull, "close log")),
+            match self.with(|core| (core.disk.fence_reason.clone(), core.disk.abandoned)) {
+                (Some(_), true) => Err(Error::new(ErrorKind::DiskFull, "close log")),
                 (Some(reason), false) => Err(Error::fenced("close log", &reason)),
                 (None, _) => Ok(()),
             }
@@ -199,12 +202,13 @@ impl Log {
     /// Passes the log's state to the disk scheduler. Call it whenever a task may have begun to wait
     /// for background work.
     pub(crate) fn update_scheduler(&self, now: Monotonic) {
-        self.scheduler.set_demand(self.with(|core| core.demand()), now);
+        self.scheduler
+            .set_demand(self.with(|core| core.scheduler_demand()), now);
     }
 
     /// Waits for exclusive access to a group's files. The current holder is no longer paced
     /// meanwhile.
-    pub(crate) async fn hold(&self, group: GroupId) -> Hold {
+    pub(crate) async fn hold(&self, group: GroupId) -> GroupHold {
         let is_held = self.with(|core| core.is_held(group));
         let _hurry = is_held.then(|| self.scheduler.hurry(group));
         self.hold_in_background(group).await
@@ -212,9 +216,9 @@ impl Log {
 
     /// Waits for exclusive access to a group's files, and lets the current holder finish at its own
     /// pace. This is for work that nobody waits for.
-    pub(crate) async fn hold_in_background(&self, group: GroupId) -> Hold {
+    pub(crate) async fn hold_in_background(&self, group: GroupId) -> GroupHold {
         loop {
-            match self.with(|core| core.take_or_wait(group)) {
+            match self.with(|core| core.hold_or_wait(group)) {
                 Ok(hold) => return hold,
                 // The holder always sends, unless the runtime drops it together with this task.
                 Err(receiver) => drop(receiver.await),
@@ -226,7 +230,7 @@ impl Log {
     pub(crate) fn leave_bulk(&self, group: GroupId) {
         self.with(|core| {
             core.leave_bulk(group);
-            core.fill();
+            core.fill_frame();
         });
         self.wake.write.notify();
     }
@@ -235,16 +239,16 @@ impl Log {
     ///
     /// The caller holds the group. It then has exclusive use of the newest segment's file until its
     /// next settle cycle.
-    pub(crate) async fn end_bulk/*>leave_bulk_and_wait*/(&self, group: GroupId) {
+    pub(crate) async fn leave_bulk_and_wait(&self, group: GroupId) {
         self.leave_bulk(group);
-        while let Some(progress) = self.with(|core| core.bulk_writer(group)) {
+        while let Some(progress) = self.with(|core| core.watch_bulk_writer(group)) {
             progress.await;
         }
     }
 
     /// Ends the exclusive access to a group, and wakes the tasks that wait for it.
-    pub(crate) fn release_hold(&self, hold: Hold) {
-        for sender in self.with(|core| core.release(hold)) {
+    pub(crate) fn release_hold(&self, hold: GroupHold) {
+        for sender in self.with(|core| core.end_hold(hold)) {
             // A waiter may have been dropped.
             let _ = sender.send(());
         }

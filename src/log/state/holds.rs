@@ -1,4 +1,4 @@
-//! At most one task works on a group's files at a time. It takes a [`Hold`] first.
+//! At most one task works on a group's files at a time. It takes a [`GroupHold`] first.
 
 use corelog_base::GroupId;
 use corelog_rt::local::{Receiver, Sender};
@@ -8,9 +8,9 @@ use super::core::Core;
 
 /// A task's exclusive access to one group's files. It must be passed to
 /// [`crate::Log::release_hold`], since dropping it releases nothing.
-pub(crate) struct Hold/*>GroupHold*/(GroupId);
+pub(crate) struct GroupHold(GroupId);
 
-/// The tasks and work that wait for the end of a [`Hold`].
+/// The tasks and work that wait for the end of a [`GroupHold`].
 #[derive(Default)]
 pub(super) struct HeldGroup {
     waiters: Vec<Sender<()>>,
@@ -19,7 +19,7 @@ pub(super) struct HeldGroup {
     was_due: bool,
 }
 
-impl Hold {
+impl GroupHold {
     pub(crate) fn group(&self) -> GroupId {
         self.0
     }
@@ -27,59 +27,66 @@ impl Hold {
 
 impl Core {
     /// Takes exclusive access to a group, or returns None if another task has it.
-    pub(super) fn take/*>try_hold*/(&mut self, group: GroupId) -> Option<Hold> {
-        if self.busy.contains_key(&group) {
+    pub(super) fn try_hold(&mut self, group: GroupId) -> Option<GroupHold> {
+        if self.held_groups.contains_key(&group) {
             return None;
         }
-        self.busy.insert(group, HeldGroup::default());
-        Some(Hold(group))
+        self.held_groups.insert(group, HeldGroup::default());
+        Some(GroupHold(group))
     }
 
     /// Queues a group that is due to be settled. If it is held, that is decided again at the end of
     /// the hold, and this returns false.
-    pub(super) fn ask_unless_held/*>request_settle_unless_held*/(&mut self, group: GroupId) -> bool {
-        if let Some(held) = self.busy.get_mut(&group) {
+    pub(super) fn request_settle_unless_held(&mut self, group: GroupId) -> bool {
+        if let Some(held) = self.held_groups.get_mut(&group) {
             held.was_due = true;
             return false;
         }
-        self.ask(group);
+        self.request_settle(group);
         true
     }
 
     /// Ends a hold, and returns the tasks that wait for it.
-    pub(super) fn release/*>end_hold*/(&mut self, Hold(group): Hold) -> Vec<Sender<()>> {
-        let held = self.busy.remove(&group).expect("a held group is registered");
+    pub(super) fn end_hold(&mut self, GroupHold(group): GroupHold) -> Vec<Sender<()>> {
+        let held = self
+            .held_groups
+            .remove(&group)
+            .expect("a held group is registered");
         let state = self.groups.get(&group).filter(|_| held.was_due);
         if state.is_some_and(|state| state.is_due_to_settle(group, self.options.settle_bytes)) {
-            self.ask(group);
+            self.request_settle(group);
         }
         held.waiters
     }
 
     /// Returns whether a task has exclusive access to the group's files.
     pub(crate) fn is_held(&self, group: GroupId) -> bool {
-        self.busy.contains_key(&group)
+        self.held_groups.contains_key(&group)
     }
 
     /// Returns whether tasks wait for exclusive access to the group.
     pub(crate) fn has_hold_waiters(&self, group: GroupId) -> bool {
-        self.busy
+        self.held_groups
             .get(&group)
             .is_some_and(|held| !held.waiters.is_empty())
     }
 
     /// Returns whether a task has exclusive access to any group.
     pub(crate) fn is_any_held(&self) -> bool {
-        !self.busy.is_empty()
+        !self.held_groups.is_empty()
     }
 
     /// Takes the hold of a group, or returns a receiver that is woken when the present hold ends.
-    pub(super) fn take_or_wait/*>hold_or_wait*/(&mut self, group: GroupId) -> Result<Hold, Receiver<()>> {
-        if let Some(hold) = self.take(group) {
+    pub(super) fn hold_or_wait(&mut self, group: GroupId) -> Result<GroupHold, Receiver<()>> {
+        if let Some(hold) = self.try_hold(group) {
             return Ok(hold);
         }
         let (sender, receiver) = oneshot();
-        self.busy.entry(group).or_default().waiters.push(sender);
+        self.held_groups
+            .entry(group)
+            .or_default()
+            .waiters
+            .push(sender);
         Err(receiver)
     }
 }

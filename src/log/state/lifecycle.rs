@@ -1,6 +1,6 @@
 //! Tracks whether a group is in service, is being replaced by a snapshot, or is being removed.
 
-use super::group::Group;
+use super::group::GroupState;
 
 /// The stage of a group's life. Only the task that holds the group changes it.
 ///
@@ -8,7 +8,7 @@ use super::group::Group;
 /// Removed <-- Open <--> PreparingSnapshot --> InstallingSnapshot --> Open
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Lifecycle/*>GroupLifecycle*/ {
+pub(super) enum GroupLifecycle {
     /// The group serves appends and reads.
     Open,
     /// A new log is written beside the old one, which serves reads but refuses appends.
@@ -19,20 +19,20 @@ pub(super) enum Lifecycle/*>GroupLifecycle*/ {
     Removed,
 }
 
-impl Group {
+impl GroupState {
     /// Returns whether the group's log was removed or is being replaced, so that only its group
     /// record is still written.
     pub(crate) fn is_removed(&self) -> bool {
         matches!(
             self.lifecycle,
-            Lifecycle::InstallingSnapshot | Lifecycle::Removed
+            GroupLifecycle::InstallingSnapshot | GroupLifecycle::Removed
         )
     }
 
     /// Takes the group out of service, unless it is already. Its next record hides its entries.
     pub(crate) fn mark_removed(&mut self) {
         if !self.is_removed() {
-            self.change_lifecycle(Lifecycle::Open, Lifecycle::Removed);
+            self.change_lifecycle(GroupLifecycle::Open, GroupLifecycle::Removed);
         }
     }
 
@@ -40,7 +40,7 @@ impl Group {
     ///
     /// # Panics
     /// If the group is not in the stage `from`.
-    pub(super) fn change_lifecycle(&mut self, from: Lifecycle, to: Lifecycle) {
+    pub(super) fn change_lifecycle(&mut self, from: GroupLifecycle, to: GroupLifecycle) {
         assert_eq!(self.lifecycle, from, "the stage before {to:?}");
         self.lifecycle = to;
     }

@@ -3,16 +3,16 @@
 use corelog_base::{GroupId, LogIndex, LogStart, Offset};
 
 use super::core::Core;
-use super::group::Group;
-use crate::Position;
-use crate::journal::intake::Item;
+use super::group::GroupState;
+use crate::LogPosition;
+use crate::journal::queues::JournalItem;
 use crate::segment::map::{SegmentMap, prune_terms};
 use crate::segment::meta::SegmentMeta;
 
 impl Core {
     /// Returns the log start at which `offset` is the first readable record. See
-    /// [`crate::Log::start_at`].
-    pub(crate) fn start_at/*>log_start_for*/(
+    /// [`crate::Log::log_start_for`].
+    pub(crate) fn log_start_for(
         &mut self,
         group: GroupId,
         offset: Offset,
@@ -23,21 +23,22 @@ impl Core {
         // deleted corrupt bytes. The corrupt segment's map gives a closer index.
         let corrupt = state
             .segments
-            .holding(offset)
+            .containing(offset)
             .filter(|s| state.repair.corrupt_segments().contains(&s.base_offset));
         let map = corrupt
             .and_then(|segment| self.cache.map(segment.id(group)))
             .filter(|map| map.generation == 0);
-        state.start_at(
+        state.log_start_for(
             offset,
             index_max,
-            map.as_deref().or(state.segments.newest().map(|map| &**map)),
+            map.as_deref()
+                .or(state.segments.newest_map().map(|map| &**map)),
         )
     }
 
     /// Advances a group's log start in memory, and queues its record. Returns false if the group is
     /// unknown or the start does not advance.
-    pub(crate) fn move_start/*>advance_log_start*/(&mut self, group: GroupId, start: LogStart) -> bool {
+    pub(crate) fn advance_log_start(&mut self, group: GroupId, start: LogStart) -> bool {
         let Some(state) = self.groups.get_mut(&group) else {
             return false;
         };
@@ -48,13 +49,15 @@ impl Core {
         state.start = start;
         // A group record limits its log start to the framed entries. Entries of a `memory` topic
         // commit before their run, so send them to the journal first.
-        if start.index > state.written().index || start.offset > state.written().next_offset {
+        if start.index > state.last_written().index
+            || start.offset > state.last_written().next_offset
+        {
             self.leave_bulk(group);
         }
 
-        self.journal.enqueue(Item::Record {
+        self.journal.enqueue(JournalItem::GroupRecord {
             group,
-            answer: false,
+            reports_hard_state: false,
         });
         true
     }
@@ -63,17 +66,17 @@ impl Core {
     pub(crate) fn apply_flushed_start(&mut self, group: GroupId, start: LogStart) {
         // The group may have been removed meanwhile, and created again. Or a snapshot may have
         // moved its start further on.
-        let is_current = |g: &&mut Group| {
+        let is_current = |g: &&mut GroupState| {
             let indexes = g.flushed_start.index..=g.start.index;
             let offsets = g.flushed_start.offset..=g.start.offset;
             indexes.contains(&start.index) && offsets.contains(&start.offset)
         };
         if let Some(state) = self.groups.get_mut(&group).filter(is_current) {
             state.flushed_start = start;
-            state.segments.ask_to_trim();
+            state.segments.request_trim();
             prune_terms(&mut state.terms, start);
         }
-        self.ask(group);
+        self.request_settle(group);
     }
 
     /// Returns whether deleting the newest segment justifies a loan of journal headroom. The
@@ -82,53 +85,59 @@ impl Core {
         let (Ok(state), Some(bytes)) = (self.group(group), self.journal.loan_bytes()) else {
             return false;
         };
-        let mut placed = state.tail.iter().filter(|t| t.place.is_some());
+        let mut placed = state.tail.iter().filter(|t| t.location.is_some());
         let end = placed.next_back().map(|t| t.entry.next_offset);
-        let newest = state.segments.newest();
+        let newest = state.segments.newest_map();
         end <= Some(state.flushed_start.offset)
-            && newest.is_some_and(|map| map.whole > bytes && state.is_below_start(map.settled))
+            && newest
+                .is_some_and(|map| map.settled_bytes > bytes && state.is_below_start(map.settled))
     }
 }
 
-impl Group {
+impl GroupState {
     /// Returns whether all entries through `last` lie below the flushed log start.
-    pub(crate) fn is_below_start(&self, last: Position) -> bool {
+    pub(crate) fn is_below_start(&self, last: LogPosition) -> bool {
         let start = self.flushed_start;
         last.index < start.index && last.next_offset <= start.offset
     }
 
     /// Returns whether an earlier process may have left undeleted segments below the log start.
-    pub(crate) fn has_below_start/*>may_have_segments_below_start*/(&self) -> bool {
+    pub(crate) fn may_have_segments_below_start(&self) -> bool {
         let second = self.segments.list().get(1);
-        let newest = self.segments.newest();
+        let newest = self.segments.newest_map();
         second.is_some_and(|s| s.base_offset <= self.flushed_start.offset)
-            || newest.is_some_and(|map| map.whole > 0 && self.is_below_start(map.settled))
+            || newest.is_some_and(|map| map.settled_bytes > 0 && self.is_below_start(map.settled))
     }
 
     /// Returns the segments that lie entirely below the flushed log start, and may be deleted.
     ///
     /// The newest segment is always kept. So is the one before it, if a power loss could still
     /// remove the newest.
-    pub(crate) fn below_start/*>segments_below_start*/(&self) -> Vec<SegmentMeta> {
-        let kept_count = 1 + usize::from(self.segments.is_unsure());
+    pub(crate) fn segments_below_start(&self) -> Vec<SegmentMeta> {
+        let kept_count = 1 + usize::from(self.segments.needs_reflush());
         let older_count = self.segments.list().len().saturating_sub(kept_count);
         let list = self.segments.list();
         let start = self.flushed_start;
         let begins_below = |next: &SegmentMeta| {
             next.base_offset <= start.offset
-                && next.end.is_some_and(|end| end.base_index <= start.index)
+                && next
+                    .summary
+                    .is_some_and(|end| end.base_index <= start.index)
         };
-        let is_below = |segment_index: &usize| match list[*segment_index].end {
+        let is_below = |segment_index: &usize| match list[*segment_index].summary {
             Some(end) => self.is_below_start(end.last),
             // The segment's end is not known, but the beginning of any later segment bounds it.
             None => list[segment_index + 1..].iter().any(begins_below),
         };
-        (0..older_count).take_while(is_below).map(|segment_index| list[segment_index]).collect()
+        (0..older_count)
+            .take_while(is_below)
+            .map(|segment_index| list[segment_index])
+            .collect()
     }
 
     /// Computes the log start at which `offset` is the first readable record. The marks of `map`
-    /// give a closer index within its segment. See [`crate::Log::start_at`].
-    fn start_at/*>log_start_for*/(
+    /// give a closer index within its segment. See [`crate::Log::log_start_for`].
+    fn log_start_for(
         &self,
         offset: Offset,
         index_max: LogIndex,
@@ -141,7 +150,7 @@ impl Group {
         let index = if offset == last.next_offset {
             last.index.next()
         } else {
-            self.index_before(offset, map)
+            self.index_at_or_before(offset, map)
         };
         let index = index.min(index_max);
         if index <= self.start.index {
@@ -165,7 +174,7 @@ impl Group {
 
     /// Returns an index at or before the entry that contains `offset`, as close as is known without
     /// a disk read.
-    fn index_before/*>index_at_or_before*/(&self, offset: Offset, map: Option<&SegmentMap>) -> LogIndex {
+    fn index_at_or_before(&self, offset: Offset, map: Option<&SegmentMap>) -> LogIndex {
         let in_memory = self
             .tail
             .front()
@@ -188,15 +197,15 @@ impl Group {
         let older = list.partition_point(|s| s.base_offset <= offset);
         if let Some(bounds) = self
             .segments
-            .holding(offset)
-            .and_then(|segment| segment.end)
+            .containing(offset)
+            .and_then(|segment| segment.summary)
         {
             return bounds.base_index;
         }
         let ends = list.iter().take(older.saturating_sub(1));
 
-        let mut ends = ends.filter_map(|s| s.end).map(|e| e.last);
+        let mut ends = ends.filter_map(|s| s.summary).map(|e| e.last);
         ends.next_back()
-            .map_or(self.start.index, |last: Position| last.index.next())
+            .map_or(self.start.index, |last: LogPosition| last.index.next())
     }
 }

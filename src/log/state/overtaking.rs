@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::{EntryKind, GroupId};
 
 use super::core::Core;
-use super::frames::Lane;
-use crate::journal::headroom::Purpose;
-use crate::journal::intake::Item;
+use super::frames::ItemSource;
+use crate::journal::headroom::HeadroomUse;
+use crate::journal::queues::JournalItem;
 
 impl Core {
     /// On an exhausted disk, moves the items that may use the journal's headroom into the open
     /// frame. Returns true if any item has left the backlog.
-    pub(crate) fn overtake/*>overtake_backlog*/(&mut self) -> bool {
+    pub(crate) fn overtake_backlog(&mut self) -> bool {
         if !self.disk.is_exhausted() || self.journal.has_carried() {
             return false;
         }
@@ -23,7 +23,9 @@ impl Core {
         // Each group advances through its last item that is not a batch.
         let mut last_urgent = BTreeMap::new();
         for (position, item) in backlog.iter().enumerate() {
-            if let Some((group, Purpose::Metadata | Purpose::Control)) = self.purpose(item) {
+            if let Some((group, HeadroomUse::Metadata | HeadroomUse::Control)) =
+                self.headroom_use(item)
+            {
                 last_urgent.insert(group, position);
             }
         }
@@ -31,13 +33,16 @@ impl Core {
         let mut stopped = BTreeSet::new();
         let mut has_moved = false;
         for (position, item) in backlog.into_iter().enumerate() {
-            let may_overtake = |group| !stopped.contains(&group) && last_urgent.get(&group) >= Some(&position);
-            let Some((group, purpose)) = self.purpose(&item).filter(|(group, _)| may_overtake(*group))
+            let may_overtake =
+                |group| !stopped.contains(&group) && last_urgent.get(&group) >= Some(&position);
+            let Some((group, purpose)) = self
+                .headroom_use(&item)
+                .filter(|(group, _)| may_overtake(*group))
             else {
                 self.journal.enqueue(item);
                 continue;
             };
-            match self.frame(item, Lane::Overtaking(purpose)) {
+            match self.add_to_frame(item, ItemSource::Overtaking(purpose)) {
                 Ok(()) => has_moved = true,
                 Err(item) => {
                     stopped.insert(group);
@@ -55,29 +60,31 @@ impl Core {
             .groups
             .get(&GroupId::METADATA)
             .and_then(|state| state.tail.back());
-        let waits = self.journal.waiting_bytes() > 0
+        let waits = self.journal.blocked_frame_bytes() > 0
             || last.is_some_and(|t| t.sequence == super::group::UNFRAMED);
         self.disk.is_exhausted() && self.journal.is_blocked() && waits
     }
 
     /// Returns an item's group and its priority for headroom, or None if it belongs to no group.
-    fn purpose/*>headroom_use*/(&self, item: &Item) -> Option<(GroupId, Purpose)> {
+    fn headroom_use(&self, item: &JournalItem) -> Option<(GroupId, HeadroomUse)> {
         let (group, is_batch) = match item {
-            Item::Barrier(_) => return None,
-            Item::Record { group, .. } | Item::GroupBarrier(group, _) => (*group, false),
-            Item::Entry { group, index, .. } => {
-                let (group, state) = self.groups.at(self.groups.slot(*group)?)?;
-                let tail = state.tail.get(state.place(*index));
+            JournalItem::Barrier(_) => return None,
+            JournalItem::GroupRecord { group, .. } | JournalItem::GroupBarrier(group, _) => {
+                (*group, false)
+            }
+            JournalItem::Entry { group, index, .. } => {
+                let (group, state) = self.groups.by_slot(self.groups.slot(*group)?)?;
+                let tail = state.tail.get(state.tail_index(*index));
                 (group, tail.is_none_or(|t| t.entry.kind == EntryKind::Batch))
             }
         };
-                let purpose = if group == GroupId::METADATA {
-                    Purpose::Metadata
-                } else if is_batch {
-                    Purpose::Records
-                } else {
-                    Purpose::Control
-                };
+        let purpose = if group == GroupId::METADATA {
+            HeadroomUse::Metadata
+        } else if is_batch {
+            HeadroomUse::Records
+        } else {
+            HeadroomUse::Control
+        };
         Some((group, purpose))
     }
 }

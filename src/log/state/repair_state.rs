@@ -7,7 +7,7 @@ use corelog_base::{LogIndex, Offset, Term};
 
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::SegmentMeta;
-use crate::{Error, Kind, TermStart};
+use crate::{Error, ErrorKind, TermStart};
 
 /// The known defects of one group's files, and the logs that lie beside its directory.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) struct RepairState {
     /// The segments received for the next snapshot. None unless a copy has begun.
     copy: Option<CopiedSegments>,
     /// The log from before the last snapshot may still be on disk, to repair other replicas.
-    may_have_former/*>may_have_former_log*/: bool,
+    may_have_former_log: bool,
 }
 
 /// Sealed segments of another replica, which are durable beside a group's directory.
@@ -35,7 +35,7 @@ pub(super) struct CopiedSegments {
     /// The term of the entry before the first segment, if that segment's map has it.
     pub term_before: Option<Term>,
     /// Compaction has processed every record below this offset.
-    pub clean/*>clean_end*/: Offset,
+    pub clean_end: Offset,
 }
 
 impl RepairState {
@@ -43,7 +43,7 @@ impl RepairState {
     pub(crate) fn new(unreported_missing: Vec<Range<Offset>>, may_have_former_log: bool) -> Self {
         Self {
             unreported_missing,
-            may_have_former: may_have_former_log,
+            may_have_former_log,
             ..Self::default()
         }
     }
@@ -81,13 +81,13 @@ impl RepairState {
     }
 
     /// Returns whether the log from before the last snapshot is still kept for other replicas.
-    pub(crate) fn may_have_former/*>may_have_former_log*/(&self) -> bool {
-        self.may_have_former
+    pub(crate) fn may_have_former_log(&self) -> bool {
+        self.may_have_former_log
     }
 
     /// Stops keeping the former log. Returns whether there may be one to set aside.
-    pub(super) fn release_former/*>release_former_log*/(&mut self) -> bool {
-        std::mem::take(&mut self.may_have_former)
+    pub(super) fn release_former_log(&mut self) -> bool {
+        std::mem::take(&mut self.may_have_former_log)
     }
 
     /// Forgets the copied segments, before their files are removed.
@@ -106,9 +106,10 @@ impl RepairState {
     /// `OutOfRange` if no copy has begun, or if the segment doesn't follow the previous one.
     pub(crate) fn add_copied(&mut self, map: &SegmentMap) -> Result<(), Error> {
         assert!(map.sealed, "only sealed segments are copied");
-        let out_of_order = || Error::new(Kind::OutOfRange, "copy segment").group(map.group);
+        let out_of_order =
+            || Error::new(ErrorKind::OutOfRange, "copy segment").with_group(map.group);
         let copy = self.copy.as_mut().ok_or_else(out_of_order)?;
-        let previous_end = copy.list.last().and_then(|segment| segment.end);
+        let previous_end = copy.list.last().and_then(|segment| segment.summary);
         if previous_end.is_some_and(|end| end.last.next_offset != map.base_offset) {
             return Err(out_of_order());
         }
@@ -118,9 +119,9 @@ impl RepairState {
                 first => map.term_at(LogIndex(first - 1)),
             };
         }
-        copy.list.push(SegmentMeta::of(map));
+        copy.list.push(SegmentMeta::from_map(map));
         copy.terms.clone_from(&map.terms);
-        copy.clean = copy.clean.max(map.clean);
+        copy.clean_end = copy.clean_end.max(map.clean_offset);
         Ok(())
     }
 
@@ -133,7 +134,7 @@ impl RepairState {
     pub(super) fn take_copy(&mut self) -> CopiedSegments {
         let copy = self.copy.take().unwrap_or_default();
         for pair in copy.list.windows(2) {
-            let end = pair[0].end.map(|end| end.last.next_offset);
+            let end = pair[0].summary.map(|end| end.last.next_offset);
             assert_eq!(end, Some(pair[1].base_offset), "a copy has no gap");
         }
         copy

@@ -5,9 +5,9 @@ use std::ops::Range;
 use corelog_base::{GroupId, Offset, TopicId};
 
 use super::core::Core;
-use crate::codec::{count, count_u32};
+use crate::codec::{to_u32, to_u64};
 use crate::segment::map::SegmentMap;
-use crate::{CoreStats, Error, Event, Kind, Log};
+use crate::{CoreStats, Error, ErrorKind, Log, LogEvent};
 
 impl Log {
     /// Reports offsets that the disk cannot read to the broker, unless their segment was deleted
@@ -16,8 +16,8 @@ impl Log {
         let group = map.group;
         self.with(|core| {
             // A group that is being removed still lists its segments after their files are gone.
-            if core.has(map) && core.group(group).is_ok() {
-                core.events.push(Event::Unreadable { group, range });
+            if core.has_segment_of(map) && core.group(group).is_ok() {
+                core.events.push(LogEvent::Unreadable { group, range });
             }
         });
         self.wake.events.notify();
@@ -25,12 +25,17 @@ impl Log {
 
     /// Reports a segment whose map is lost to the broker as unreadable, and returns the `Corrupt`
     /// error for its offsets.
-    pub(crate) fn lost_map/*>report_lost_map*/(&self, group: GroupId, base_offset: Offset) -> Error {
-        let next = self.with(|core| core.groups.get(&group)?.segments.after(base_offset));
+    pub(crate) fn report_lost_map(&self, group: GroupId, base_offset: Offset) -> Error {
+        let next = self.with(|core| {
+            core.groups
+                .get(&group)?
+                .segments
+                .next_base_offset(base_offset)
+        });
         let range = base_offset..next.unwrap_or(Offset(i64::MAX));
         if self.has_segment(group, base_offset) {
             let range = range.clone();
-            self.with(|core| core.events.push(Event::Unreadable { group, range }));
+            self.with(|core| core.events.push(LogEvent::Unreadable { group, range }));
             self.wake.events.notify();
         }
         Error::corrupt("read segment map", group, range)
@@ -38,9 +43,11 @@ impl Log {
 
     /// Reports a `Corrupt` error to the broker. Other errors are ignored.
     pub(crate) fn report_corruption(&self, error: &Error) {
-        if let (Kind::Corrupt, Some(group), Some(range)) = (error.kind, error.group, &error.range) {
+        if let (ErrorKind::Corrupt, Some(group), Some(range)) =
+            (error.kind, error.group, &error.range)
+        {
             let range = range.clone();
-            self.with(|core| core.events.push(Event::Corrupt { group, range }));
+            self.with(|core| core.events.push(LogEvent::Corrupt { group, range }));
             self.wake.events.notify();
         }
     }
@@ -51,13 +58,17 @@ impl Log {
     /// # Errors
     /// `OutOfRange` if the offset is not settled, because a snapshot replaced the log during the
     /// read. `NoSuchGroup`.
-    pub(crate) fn lost_behind/*>report_missing_segment*/(&self, group: GroupId, offset: Offset) -> Result<Error, Error> {
+    pub(crate) fn report_missing_segment(
+        &self,
+        group: GroupId,
+        offset: Offset,
+    ) -> Result<Error, Error> {
         let next = self.with(|core| {
             let state = core.group(group)?;
             if offset >= state.settled.next_offset {
-                return Err(Error::new(Kind::OutOfRange, "find segment").group(group));
+                return Err(Error::new(ErrorKind::OutOfRange, "find segment").with_group(group));
             }
-            Ok(state.segments.after(offset))
+            Ok(state.segments.next_base_offset(offset))
         })?;
         let range = offset..next.unwrap_or(Offset(i64::MAX));
         let error = Error::corrupt("find segment", group, range);
@@ -75,13 +86,13 @@ impl Log {
     }
 
     /// Records that a log of this topic was set aside, for [`Log::take_kept_topics`].
-    pub(crate) fn note_kept/*>report_kept_log*/(&self, topic: TopicId) {
-        self.with(|core| core.kept.insert(topic));
+    pub(crate) fn report_kept_log(&self, topic: TopicId) {
+        self.with(|core| core.kept_topics.insert(topic));
     }
 
     /// Returns the group's name for log lines. That is the name of its directory until the owner
     /// sets a better one.
-    pub(crate) fn name/*>group_name*/(&self, group: GroupId) -> String {
+    pub(crate) fn group_name(&self, group: GroupId) -> String {
         self.with(|core| match core.groups.get(&group) {
             _ if group == GroupId::METADATA => "metadata".to_owned(),
             Some(state) => match &state.name {
@@ -93,10 +104,10 @@ impl Log {
     }
 
     /// Handles a failed write: stalls settling if the disk is full, and otherwise fences the log.
-    pub(crate) fn failed/*>handle_write_error*/(&self, operation: &str, error: &Error) {
+    pub(crate) fn handle_write_error(&self, operation: &str, error: &Error) {
         self.with(|core| {
-            if error.kind == Kind::DiskFull {
-                core.note_full(operation, error);
+            if error.kind == ErrorKind::DiskFull {
+                core.record_out_of_space(operation, error);
                 core.disk.settle_stalled = true;
             } else {
                 core.fence(format!("{operation}: {error}"));
@@ -109,17 +120,17 @@ impl Log {
 
 impl Core {
     /// Reports the offsets whose segment data were missing at startup to the broker.
-    pub(crate) fn tell_missing/*>report_missing_at_startup*/(&mut self) {
+    pub(crate) fn report_missing_at_startup(&mut self) {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
         ids.sort_unstable();
         for group in ids {
             let Some(state) = self.groups.get_mut(&group) else {
                 continue;
             };
-            let first = state.missing_first();
+            let first = state.gap_before_first_segment();
             let missing = state.repair.take_unreported_missing();
             let missing = first.into_iter().chain(missing);
-            let events = missing.map(|range| Event::Unreadable { group, range });
+            let events = missing.map(|range| LogEvent::Unreadable { group, range });
             self.events.extend(events);
         }
     }
@@ -127,11 +138,11 @@ impl Core {
     /// Returns the core's counters, with the present use of memory and disk.
     pub(crate) fn core_stats(&self) -> CoreStats {
         CoreStats {
-            groups: count(self.groups.len()),
+            groups: to_u64(self.groups.len()),
             unsettled_bytes: self.memory.unsettled_bytes,
             tail_cache_bytes: self.memory.cached_bytes,
             block_cache_bytes: self.cache.block_bytes(),
-            journal_files: count_u32(self.journal.file_count()),
+            journal_files: to_u32(self.journal.file_count()),
             disk_full: self.disk.is_full(),
             lacks_headroom: self.lacks_headroom(),
             disk_bytes: self.disk.space.map_or(0, |space| space.total_bytes),
@@ -143,6 +154,6 @@ impl Core {
 
     /// Returns the topics of which a log may have been set aside since the last call.
     pub(crate) fn take_kept_topics(&mut self) -> Vec<TopicId> {
-        std::mem::take(&mut self.kept).into_iter().collect()
+        std::mem::take(&mut self.kept_topics).into_iter().collect()
     }
 }

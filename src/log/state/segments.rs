@@ -6,15 +6,15 @@ use std::sync::Arc;
 use corelog_base::{GroupId, Offset};
 
 use super::core::Core;
-use super::group::Group;
-use crate::journal::reference::{Place, Stored};
+use super::group::GroupState;
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::SegmentMeta;
-use crate::{Error, Kind};
+use crate::{Error, ErrorKind};
 
-impl Group {
+impl GroupState {
     /// Returns the offsets between the log start and the first segment, if there are any.
-    pub(crate) fn missing_first/*>gap_before_first_segment*/(&self) -> Option<Range<Offset>> {
+    pub(crate) fn gap_before_first_segment(&self) -> Option<Range<Offset>> {
         let first = self.segments.list().first()?.base_offset;
         (self.start.offset < first).then_some(self.start.offset..first)
     }
@@ -25,7 +25,7 @@ impl Group {
         let list = self.segments.list();
         let neighbours = list.iter().zip(list.iter().skip(1));
         neighbours.filter_map(|(previous, next)| {
-            let from = previous.end?.last.next_offset.max(self.start.offset);
+            let from = previous.summary?.last.next_offset.max(self.start.offset);
             (from < next.base_offset).then_some(from..next.base_offset)
         })
     }
@@ -33,13 +33,14 @@ impl Group {
     /// Returns the first offsets above the log start that no segment covers, although a later
     /// segment exists.
     pub(crate) fn first_gap(&self) -> Option<Range<Offset>> {
-        self.missing_first().or_else(|| self.gaps().next())
+        self.gap_before_first_segment()
+            .or_else(|| self.gaps().next())
     }
 
     /// Returns the lowest name of an aside file that is still needed. Lower files describe only
     /// deleted or compacted records.
     pub(crate) fn aside_needed_from(&self) -> Offset {
-        self.start.offset.max(self.segments.compacted_upto())
+        self.start.offset.max(self.segments.compacted_end())
     }
 
     /// Returns whether an aside file that is still needed is known to be missing or corrupt.
@@ -50,61 +51,66 @@ impl Group {
     /// Returns whether the end of some segment is unknown, because its map has not been read since
     /// startup.
     pub(crate) fn has_unknown_ends(&self) -> bool {
-        self.segments.list().iter().any(|s| s.end.is_none())
+        self.segments.list().iter().any(|s| s.summary.is_none())
     }
 }
 
 impl Core {
     /// Applies the map that a settle cycle has made durable, and marks its entries as settled.
-    pub(crate) fn apply_cycle/*>apply_settle_cycle*/(&mut self, group: GroupId, map: SegmentMap) {
+    pub(crate) fn apply_settle_cycle(&mut self, group: GroupId, map: SegmentMap) {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
         let settled = map.settled;
-        state.segments.settled(map);
-        self.settled(group, settled);
+        state.segments.on_settled(map);
+        self.mark_settled(group, settled);
         // Record the settled position in the next frame, so that recovery need not rewrite these
         // bytes.
-        self.queue_record(group);
+        self.queue_group_record(group);
     }
 
     /// Applies the map of the newest segment after its files were replaced. `was_data_lost` means
     /// that the old segment file's data are gone.
-    pub(crate) fn apply_replaced/*>apply_replaced_files*/(&mut self, map: SegmentMap, was_data_lost: bool) {
+    pub(crate) fn apply_replaced_files(&mut self, map: SegmentMap, was_data_lost: bool) {
         // Current readers may still have the old file open. Later ones must open the new file.
-        self.cache.forget(map.id());
+        self.cache.evict_segment(map.id());
         let Some(state) = self.groups.get_mut(&map.group) else {
             return;
         };
         if was_data_lost {
-            let from = state.place(state.settled.index.next());
+            let from = state.tail_index(state.settled.index.next());
             let is_corrupt = state.has_corrupt_batches();
             for entry in state.tail.range_mut(from..).filter(|t| !t.is_lost()) {
                 // Placed data were lost with the file. Beside a corrupt batch the entry keeps its
                 // location, because the placed entries must be the first unsettled ones.
-                let location = entry.place.filter(|_| is_corrupt);
-                let condition = Stored::Stale;
-                                entry.place = location.map(|location| Place { stored: condition, ..location });
-                                entry.sums = None;
+                let location = entry.location.filter(|_| is_corrupt);
+                let condition = PlacedCondition::Stale;
+                entry.location = location.map(|location| PlacedLocation {
+                    condition,
+                    ..location
+                });
+                entry.chunk_sums = None;
             }
-            state.segments.roll_corrupt();
+            state.segments.request_roll_after_corruption();
         }
-        state.segments.map_rewritten(Arc::new(map));
+        state.segments.on_map_rewritten(Arc::new(map));
     }
 
     /// Marks the segment with the first of these offsets as corrupt. Returns true if the offsets
     /// reach into the active segment, which is then queued to be sealed.
-    pub(crate) fn roll_corrupt/*>roll_corrupt_segment*/(&mut self, group: GroupId, corrupt: &Range<Offset>) -> bool {
+    pub(crate) fn roll_corrupt_segment(&mut self, group: GroupId, corrupt: &Range<Offset>) -> bool {
         let state = self.groups.get_mut(&group);
         let Some(state) = state.filter(|state| state.corruption.is_empty()) else {
             return false;
         };
-        if let Some(segment) = state.segments.holding(corrupt.start) {
+        if let Some(segment) = state.segments.containing(corrupt.start) {
             state.repair.mark_segment_corrupt(segment.base_offset);
         }
-        let is_rolling = state.segments.roll_if(|map| map.base_offset < corrupt.end);
+        let is_rolling = state
+            .segments
+            .request_roll_if(|map| map.base_offset < corrupt.end);
         if is_rolling {
-            self.ask(group);
+            self.request_settle(group);
         }
         is_rolling
     }
@@ -114,7 +120,11 @@ impl Core {
     ///
     /// # Errors
     /// `OutOfRange` if they have changed; `NoSuchGroup`.
-    pub(crate) fn still_there/*>check_segments_unchanged*/(&self, group: GroupId, parts: &[SegmentMeta]) -> Result<(), Error> {
+    pub(crate) fn check_segments_unchanged(
+        &self,
+        group: GroupId,
+        parts: &[SegmentMeta],
+    ) -> Result<(), Error> {
         let state = self.group(group)?;
         let list = state.segments.list();
         let first = parts.first().map(|p| p.base_offset);
@@ -127,7 +137,7 @@ impl Core {
         if are_unchanged {
             Ok(())
         } else {
-            Err(Error::new(Kind::OutOfRange, "replace segments").group(group))
+            Err(Error::new(ErrorKind::OutOfRange, "replace segments").with_group(group))
         }
     }
 
@@ -142,12 +152,12 @@ impl Core {
         assert!(self.is_held(group), "only the holder replaces segments");
         assert!(map.sealed && map.generation > 0, "the map is compacted");
         for part in parts {
-            self.cache.forget(part.id(group));
+            self.cache.evict_segment(part.id(group));
         }
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        state.segments.compacted(&map);
+        state.segments.on_compacted(&map);
         // Removed records must not be served from memory, because aborted transactions are
         // forgotten together with their records.
         self.evict_group(group, map.settled.index);
@@ -159,7 +169,7 @@ impl Core {
     pub(crate) fn next_segment(&self, group: GroupId, after: Option<Offset>) -> Option<Offset> {
         let state = self.group(group).ok()?;
         match after {
-            Some(after) => state.segments.after(after),
+            Some(after) => state.segments.next_base_offset(after),
             None => state.segments.list().first().map(|first| first.base_offset),
         }
     }

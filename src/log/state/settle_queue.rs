@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use corelog_base::{GroupId, Random};
 
 use super::core::Core;
-use super::group::Group;
-use super::holds::Hold;
+use super::group::GroupState;
+use super::holds::GroupHold;
 
 /// The maximum number of groups that are settled at the same time. Their flushes share the file
 /// system's commits.
@@ -14,11 +14,11 @@ const JOBS_MAX: usize = 16;
 
 /// The number of waves in which groups are settled while memory is short. Each wave queues that
 /// fraction of all groups.
-const WAVES/*>PRESSURE_WAVES*/: usize = 8;
+const PRESSURE_WAVES: usize = 8;
 
 /// While memory is short, the settler scans for the largest groups whenever another budget divided
 /// by this has filled.
-const LOOKS/*>SCANS_PER_BUDGET*/: u64 = 64;
+const SCANS_PER_BUDGET: u64 = 64;
 
 /// The groups that wait for the settler.
 #[derive(Default)]
@@ -26,13 +26,13 @@ pub(super) struct SettleQueue {
     /// The due groups, each listed once, in the order in which they are settled.
     due: VecDeque<GroupId>,
     /// The core's unsettled bytes when the settler last scanned for the largest groups.
-    looked_at_bytes/*>bytes_at_last_scan*/: u64,
+    bytes_at_last_scan: u64,
 }
 
-impl Group {
+impl GroupState {
     /// Returns whether enough is committed for a settle cycle, or bulk writes wait for one.
     pub(super) fn is_due_to_settle(&self, id: GroupId, settle_bytes: u64) -> bool {
-        self.has_cycle(id, settle_bytes) || self.is_bulk_blocked()
+        self.has_enough_to_settle(id, settle_bytes) || self.is_bulk_blocked()
     }
 
     /// Returns whether the next settle cycle serves a stream of bulk writes. Such a cycle writes
@@ -45,7 +45,7 @@ impl Group {
     ///
     /// Partitions and replicas with the same load would be due together, and a producer would wait
     /// for all of them. So each cycle comes early, by a random amount of up to a quarter.
-    fn has_cycle/*>has_enough_to_settle*/(&self, id: GroupId, bytes_max: u64) -> bool {
+    fn has_enough_to_settle(&self, id: GroupId, bytes_max: u64) -> bool {
         // The top byte is below 256, which is a quarter of 1024. The seed changes with each group
         // record, and so with each cycle.
         let jitter = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
@@ -59,11 +59,11 @@ impl Group {
 impl Core {
     /// Queues a group for the settler, unless it is queued already. Groups with placed entries go
     /// first, because one map record frees much memory.
-    pub(crate) fn ask/*>request_settle*/(&mut self, group: GroupId) {
+    pub(crate) fn request_settle(&mut self, group: GroupId) {
         if let Some(state) = self.groups.get_mut(&group)
-            && !state.is_queued
+            && !state.is_queued_to_settle
         {
-            state.is_queued = true;
+            state.is_queued_to_settle = true;
             if state.is_first_placed() {
                 self.settle_queue.due.push_front(group)
             } else {
@@ -74,20 +74,28 @@ impl Core {
 
     /// Dequeues the next group to settle that is not held and passes `may_start`, and takes its
     /// hold.
-    pub(crate) fn pop_due/*>hold_next_due*/(&mut self, may_start: impl Fn(&Group) -> bool) -> Option<Hold> {
-        if self.disk.is_fenced() || self.disk.is_settle_stalled() || self.busy.len() >= JOBS_MAX {
+    pub(crate) fn hold_next_due(
+        &mut self,
+        may_start: impl Fn(&GroupState) -> bool,
+    ) -> Option<GroupHold> {
+        if self.disk.is_fenced()
+            || self.disk.is_settle_stalled()
+            || self.held_groups.len() >= JOBS_MAX
+        {
             return None;
         }
         let mut position = 0;
         while let Some(group) = self.settle_queue.due.get(position).copied() {
-            if self.busy.contains_key(&group) || !self.groups.get(&group).is_none_or(&may_start) {
+            if self.held_groups.contains_key(&group)
+                || !self.groups.get(&group).is_none_or(&may_start)
+            {
                 position += 1;
                 continue;
             }
             self.settle_queue.due.remove(position);
             if let Some(state) = self.groups.get_mut(&group) {
-                state.is_queued = false;
-                return self.take(group);
+                state.is_queued_to_settle = false;
+                return self.try_hold(group);
             }
         }
         None
@@ -97,59 +105,68 @@ impl Core {
     ///
     /// Only a fraction of the groups is queued. Otherwise groups with equal load would always be
     /// due together, and producers would wait for one great wave of flushes.
-    pub(crate) fn ask_under_pressure/*>request_settle_of_largest*/(&mut self) {
+    pub(crate) fn request_settle_of_largest(&mut self) {
         if !self.settle_queue.due.is_empty() {
             return;
         }
-        self.settle_queue.looked_at_bytes = self.memory.unsettled_bytes;
-        if self.memory.unsettled_bytes < self.settles_from_bytes() && !self.memory.pressure {
+        self.settle_queue.bytes_at_last_scan = self.memory.unsettled_bytes;
+        if self.memory.unsettled_bytes < self.early_settle_threshold_bytes()
+            && !self.memory.has_pressure
+        {
             return;
         }
-        let block = u64::from(self.block);
-        let mut candidates = self.settleable(|group| group.settleable_bytes > block);
-        if candidates.is_empty() && self.memory.pressure {
-            candidates = self.settleable(|group| group.settleable_bytes > 0);
+        let block = u64::from(self.block_bytes);
+        let mut candidates = self.settle_candidates(|group| group.settleable_bytes > block);
+        if candidates.is_empty() && self.memory.has_pressure {
+            candidates = self.settle_candidates(|group| group.settleable_bytes > 0);
         }
         // Entries without records take memory too. A batch as large as the budget waits until the
         // last of them is settled.
-        if candidates.is_empty() && self.memory.pressure {
-            candidates = self.settleable(|group| group.committed > group.settled.index);
+        if candidates.is_empty() && self.memory.has_pressure {
+            candidates = self.settle_candidates(|group| group.committed > group.settled.index);
         }
         candidates.sort_unstable_by(|a, b| b.cmp(a));
-        candidates.truncate((self.groups.len() / WAVES).max(2 * JOBS_MAX));
+        candidates.truncate((self.groups.len() / PRESSURE_WAVES).max(2 * JOBS_MAX));
         for (_, group) in candidates {
-            self.ask(group);
+            self.request_settle(group);
         }
     }
 
     /// Returns the groups that are not held and pass `is_worthwhile`, each with its bytes to
     /// settle.
-    fn settleable/*>settle_candidates*/(&self, is_worthwhile: impl Fn(&Group) -> bool) -> Vec<(u64, GroupId)> {
+    fn settle_candidates(
+        &self,
+        is_worthwhile: impl Fn(&GroupState) -> bool,
+    ) -> Vec<(u64, GroupId)> {
         let groups = self.groups.iter();
         groups
-            .filter(|(id, group)| is_worthwhile(group) && !self.busy.contains_key(id))
+            .filter(|(id, group)| is_worthwhile(group) && !self.held_groups.contains_key(id))
             .map(|(id, group)| (group.settleable_bytes, *id))
             .collect()
     }
 
     /// Returns the core's unsettled bytes from which the largest groups are settled early.
-    fn settles_from_bytes/*>early_settle_threshold_bytes*/(&self) -> u64 {
+    fn early_settle_threshold_bytes(&self) -> u64 {
         self.options.unsettled_bytes_max / 2
     }
 
-    /// Returns whether the settler should be woken to call [`Core::ask_under_pressure`].
+    /// Returns whether the settler should be woken to call [`Core::request_settle_of_largest`].
     ///
     /// That call scans all groups, which is too costly for each commit. So without memory pressure,
     /// the unsettled bytes must have grown well past the last scan.
-    pub(crate) fn is_to_look/*>is_settle_scan_due*/(&self) -> bool {
+    pub(crate) fn is_settle_scan_due(&self) -> bool {
         let memory = &self.memory;
-        let next_scan_bytes = self.settle_queue.looked_at_bytes + self.options.unsettled_bytes_max / LOOKS;
-        let has_grown = memory.unsettled_bytes >= self.settles_from_bytes().max(next_scan_bytes);
-        (has_grown || memory.pressure) && self.settle_queue.due.is_empty() && self.busy.len() < JOBS_MAX
+        let next_scan_bytes = self.settle_queue.bytes_at_last_scan
+            + self.options.unsettled_bytes_max / SCANS_PER_BUDGET;
+        let has_grown =
+            memory.unsettled_bytes >= self.early_settle_threshold_bytes().max(next_scan_bytes);
+        (has_grown || memory.has_pressure)
+            && self.settle_queue.due.is_empty()
+            && self.held_groups.len() < JOBS_MAX
     }
 
     /// Queues the groups that are due to be settled or trimmed, after a stall for lack of space.
-    pub(super) fn ask_large/*>resume_stalled_settling*/(&mut self) {
+    pub(super) fn resume_stalled_settling(&mut self) {
         let limit = self.options.settle_bytes;
         let groups = self.groups.iter();
         let mut due: Vec<GroupId> = groups
@@ -158,38 +175,38 @@ impl Core {
             .collect();
         due.sort_unstable();
         for group in due {
-            self.ask(group);
+            self.request_settle(group);
         }
     }
 
     /// Clears a group's pending truncation if it is flushed, and queues the group, since settling
     /// may have waited for that. Returns true if it did.
-    pub(crate) fn cut_is_said/*>complete_truncation*/(&mut self, group: GroupId) -> bool {
+    pub(crate) fn complete_truncation(&mut self, group: GroupId) -> bool {
         let flushed_through = self.journal.flushed_through();
         let state = self.groups.get_mut(&group);
-        let Some(state) = state.filter(|g| !g.needs_cut_off(flushed_through)) else {
+        let Some(state) = state.filter(|g| !g.has_unflushed_truncation(flushed_through)) else {
             return false;
         };
-        state.cut_off = None;
-        self.ask(group);
+        state.truncated_from = None;
+        self.request_settle(group);
         true
     }
 
     /// Returns the committed and unsettled bytes of the groups that are queued or held.
-    pub(crate) fn due_bytes/*>settle_backlog_bytes*/(&self) -> u64 {
+    pub(crate) fn settle_backlog_bytes(&self) -> u64 {
         let queued = self
             .settle_queue
             .due
             .iter()
             .filter(|id| !self.is_held(**id));
         let groups = queued
-            .chain(self.busy.keys())
+            .chain(self.held_groups.keys())
             .filter_map(|id| self.groups.get(id));
         groups.map(|group| group.settleable_bytes).sum()
     }
 
     /// Returns the number of groups that wait to be settled.
-    pub(crate) fn due_count/*>settle_queue_len*/(&self) -> usize {
+    pub(crate) fn settle_queue_len(&self) -> usize {
         self.settle_queue.due.len()
     }
 }

@@ -1,6 +1,7 @@
 //! The steps in memory by which a snapshot replaces a group's log.
 //!
-//! Each step asserts the group's [`Lifecycle`]. `repair/snapshot.rs` does the I/O between them.
+//! Each step asserts the group's [`GroupLifecycle`]. `repair/snapshot.rs` does the I/O between
+//! them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,18 +11,18 @@ use corelog_base::{GroupId, HardState, LogIndex, LogStart, Offset, TimestampMs};
 use corelog_rt::local::Receiver;
 
 use super::core::Core;
-use super::group::{Group, Journaled};
-use super::holds::Hold;
-use super::lifecycle::Lifecycle;
+use super::group::{GroupJournalState, GroupState};
+use super::holds::GroupHold;
+use super::lifecycle::GroupLifecycle;
 use super::repair_state::{CopiedSegments, RepairState};
-use crate::journal::intake::Item;
-use crate::segment::files::{Folder, Found};
+use crate::journal::queues::JournalItem;
+use crate::segment::files::{InitialSegments, PartitionDir};
 use crate::segment::map::{SegmentMap, term_at};
 use crate::segment::meta::SegmentMeta;
-use crate::{Checkpoint, Error, Kind, Position, TermStart};
+use crate::{Checkpoint, Error, ErrorKind, LogPosition, TermStart};
 
 /// The point at which a rebuilt log begins, with the group's state as of that point.
-pub(crate) struct Snapshot/*>LogSnapshot*/ {
+pub(crate) struct LogSnapshot {
     start: LogStart,
     /// The base offset of the new log's first entry.
     next_offset: Offset,
@@ -32,7 +33,7 @@ pub(crate) struct Snapshot/*>LogSnapshot*/ {
     copied: CopiedSegments,
 }
 
-impl Snapshot {
+impl LogSnapshot {
     /// Returns a snapshot without segments, or None if no log can begin at this index and offset.
     pub(crate) fn new(
         start: LogStart,
@@ -61,8 +62,8 @@ impl Snapshot {
     }
 
     /// Returns the position of the last entry that the snapshot covers.
-    fn settled/*>last_included*/(&self) -> Position {
-        Position {
+    fn last_included(&self) -> LogPosition {
+        LogPosition {
             index: LogIndex(self.start.index.0 - 1),
             term: self.start.term_before,
             next_offset: self.next_offset,
@@ -71,15 +72,15 @@ impl Snapshot {
 
     /// Returns whether the new log begins exactly where the copied segments end, if there are any.
     pub(crate) fn follows_copied(&self) -> bool {
-        let last = self.copied.list.last().and_then(|last| last.end);
-        last.is_none_or(|end| end.last == self.settled())
+        let last = self.copied.list.last().and_then(|last| last.summary);
+        last.is_none_or(|end| end.last == self.last_included())
     }
 
     /// Returns the log start at the first copied entry, if no copied segment was compacted. The new
     /// log can then send these entries to other replicas.
-    fn first_entry/*>start_of_copied_entries*/(&self) -> Option<LogStart> {
+    fn start_of_copied_entries(&self) -> Option<LogStart> {
         let copied = &self.copied;
-        let index = copied.list.first()?.end?.base_index;
+        let index = copied.list.first()?.summary?.base_index;
         let term_before = copied.term_before?;
         let has_all = copied.list.iter().all(|segment| segment.generation == 0)
             && term_at(&copied.terms, index).is_some();
@@ -91,8 +92,8 @@ impl Snapshot {
     }
 
     /// Returns the map of the empty segment that receives the new log's first entries.
-    pub(crate) fn map/*>initial_map*/(&self, group: GroupId, now: TimestampMs) -> SegmentMap {
-        let settled = self.settled();
+    pub(crate) fn initial_map(&self, group: GroupId, now: TimestampMs) -> SegmentMap {
+        let settled = self.last_included();
         let previous_term = TermStart {
             term: settled.term,
             index: settled.index,
@@ -109,15 +110,15 @@ impl Snapshot {
                 index: settled.index,
                 data,
             }),
-            ..SegmentMap::begin(group, settled, terms, now)
+            ..SegmentMap::new(group, settled, terms, now)
         }
     }
 }
 
-impl Group {
+impl GroupState {
     /// Builds the state that replaces this one when `snapshot` is installed. Only its group record
     /// may be written until its directory is in place.
-    fn successor(&self, dir: &Path, map: SegmentMap, snapshot: &Snapshot) -> Self {
+    fn successor(&self, dir: &Path, map: SegmentMap, snapshot: &LogSnapshot) -> Self {
         let settled = map.settled;
         let mut list = snapshot.copied.list.clone();
         let first = list.first().map(|first| first.base_offset);
@@ -126,9 +127,9 @@ impl Group {
         });
         let start = LogStart {
             offset: oldest.min(settled.next_offset),
-            ..snapshot.first_entry().unwrap_or(snapshot.start)
+            ..snapshot.start_of_copied_entries().unwrap_or(snapshot.start)
         };
-        list.push(SegmentMeta::of(&map));
+        list.push(SegmentMeta::from_map(&map));
         Self {
             hard_state: HardState {
                 commit: snapshot.hard_state.commit.max(settled.index),
@@ -143,19 +144,19 @@ impl Group {
             committed: settled.index,
             settled,
             terms: map.terms.clone(),
-            journaled: Journaled {
+            journaled: GroupJournalState {
                 // The old log counts until the new record is in a frame. Sequence 1 keeps every
                 // journal file from being released until then.
                 record_sequence: 1,
                 ..self.journaled
             },
-            segments: self.segments.replaced_by(Found {
+            segments: self.segments.replaced_by(InitialSegments {
                 list,
-                clean: snapshot.copied.clean,
-                newest: Some(Arc::new(map)),
-                flushed_upto: None,
+                clean_offset: snapshot.copied.clean_end,
+                newest_map: Some(Arc::new(map)),
+                flushed_through: None,
             }),
-            is_queued: self.is_queued,
+            is_queued_to_settle: self.is_queued_to_settle,
             reads: self.reads.after_snapshot(),
             repair: RepairState::new(Vec::new(), self.has_lost_state),
             ..Self::new(dir, self.topic, self.partition, self.config.clone())
@@ -171,73 +172,80 @@ impl Core {
     /// same name by it.
     pub(crate) fn close_to_appends(
         &mut self,
-        hold: &Hold,
+        hold: &GroupHold,
         now: TimestampMs,
-    ) -> Result<(Folder, TimestampMs), Error> {
+    ) -> Result<(PartitionDir, TimestampMs), Error> {
         let group = hold.group();
         if self.disk.is_fenced() {
-            return Err(Error::new(Kind::Fenced, "install snapshot").group(group));
+            return Err(Error::new(ErrorKind::Fenced, "install snapshot").with_group(group));
         }
         self.group(group)?;
 
         let state = self.held_group(hold);
-        state.change_lifecycle(Lifecycle::Open, Lifecycle::PreparingSnapshot);
-        let begun = state.segments.newest().map(|map| map.begun);
+        state.change_lifecycle(GroupLifecycle::Open, GroupLifecycle::PreparingSnapshot);
+        let begun = state.segments.newest_map().map(|map| map.created_at);
         let after = begun.map_or(now, |begun| TimestampMs(begun.0 + 1));
-        let dir = state.segments.folder();
+        let dir = state.segments.dir();
         Ok((dir, now.max(after)))
     }
 
     /// Moves the segments that were copied for a group into its snapshot.
-    pub(crate) fn take_copied_segments(&mut self, hold: &Hold, snapshot: &mut Snapshot) {
+    pub(crate) fn take_copied_segments(&mut self, hold: &GroupHold, snapshot: &mut LogSnapshot) {
         let state = self.held_group(hold);
-        assert_eq!(state.lifecycle, Lifecycle::PreparingSnapshot);
+        assert_eq!(state.lifecycle, GroupLifecycle::PreparingSnapshot);
         snapshot.copied = state.repair.take_copy();
     }
 
     /// Reopens a group's old log for appends, because the new one could not be written.
-    pub(crate) fn abort_install(&mut self, hold: &Hold) {
+    pub(crate) fn abort_install(&mut self, hold: &GroupHold) {
         self.held_group(hold)
-            .change_lifecycle(Lifecycle::PreparingSnapshot, Lifecycle::Open);
+            .change_lifecycle(GroupLifecycle::PreparingSnapshot, GroupLifecycle::Open);
     }
 
     /// Replaces a group's log in memory. Recovery still finds the old entries until the next group
     /// record is written.
-    pub(crate) fn install_snapshot(&mut self, hold: &Hold, map: SegmentMap, snapshot: &Snapshot) {
+    pub(crate) fn install_snapshot(
+        &mut self,
+        hold: &GroupHold,
+        map: SegmentMap,
+        snapshot: &LogSnapshot,
+    ) {
         assert!(snapshot.follows_copied(), "the new log has no gap");
-        self.held_group(hold)
-            .change_lifecycle(Lifecycle::PreparingSnapshot, Lifecycle::InstallingSnapshot);
+        self.held_group(hold).change_lifecycle(
+            GroupLifecycle::PreparingSnapshot,
+            GroupLifecycle::InstallingSnapshot,
+        );
         let group = hold.group();
         let slot = self.groups.slot(group);
         let groups = &self.groups;
         // Drop the old log's queued entries, since the new log may get entries of the same index
         // and term.
-        let keep = |item: &Item| match item {
-            Item::Entry { group, .. } => groups.slot(*group) != slot,
+        let keep = |item: &JournalItem| match item {
+            JournalItem::Entry { group, .. } => groups.slot(*group) != slot,
             _ => true,
         };
-        self.journal.retain_waiting(keep);
+        self.journal.retain_queued(keep);
         if let Some(state) = self.groups.get_mut(&group) {
             let new = state.successor(&self.options.dir, map, snapshot);
             let old = std::mem::replace(state, new);
-            self.give_back(&old);
+            self.release_group_memory(&old);
         }
-        self.cache.forget_group(group);
-        self.positions.forget();
-        self.compaction.forget(group);
+        self.cache.evict_group(group);
+        self.positions.clear();
+        self.compaction.cancel(group);
     }
 
     /// Reopens the group once the new log's directory is in place. The receiver is notified when
     /// the journal has durably recorded that.
-    pub(crate) fn finish_install(&mut self, hold: &Hold) -> Option<Receiver<()>> {
+    pub(crate) fn finish_install(&mut self, hold: &GroupHold) -> Option<Receiver<()>> {
         let group = hold.group();
         // Repeat the record that hides the old log in another frame, in case one of the two becomes
         // corrupt.
-        self.queue_record(group);
-        self.fill();
+        self.queue_group_record(group);
+        self.fill_frame();
         self.held_group(hold)
-            .change_lifecycle(Lifecycle::InstallingSnapshot, Lifecycle::Open);
-        self.queue_record(group);
+            .change_lifecycle(GroupLifecycle::InstallingSnapshot, GroupLifecycle::Open);
+        self.queue_group_record(group);
         self.carry_barrier()
     }
 
@@ -248,18 +256,18 @@ impl Core {
     pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
         state.is_some_and(|state| {
-            state.has_lost_state && state.corruption.is_empty() && !state.segments.is_unsure()
+            state.has_lost_state && state.corruption.is_empty() && !state.segments.needs_reflush()
         })
     }
 
     /// Stops keeping the group's log from before its last snapshot. Returns false if there is none.
-    pub(crate) fn forget_former/*>release_former_log*/(&mut self, group: GroupId) -> bool {
+    pub(crate) fn release_former_log(&mut self, group: GroupId) -> bool {
         let state = self.groups.get_mut(&group);
-        state.is_some_and(|state| state.repair.release_former())
+        state.is_some_and(|state| state.repair.release_former_log())
     }
 
     /// Returns a group that was found earlier during this hold.
-    fn held_group(&mut self, hold: &Hold) -> &mut Group {
+    fn held_group(&mut self, hold: &GroupHold) -> &mut GroupState {
         let state = self.groups.get_mut(&hold.group());
         state.expect("only the holder removes a group")
     }

@@ -5,33 +5,33 @@ use std::path::Path;
 
 use corelog_rt::Runtime;
 
-use crate::aside_files::{aside_path, load};
-use crate::segment::meta::compacted_upto;
-use crate::{AsideFile, Error, Finding, Scan};
+use crate::aside_files::{aside_path, load_aside_file};
+use crate::segment::meta::compacted_end_offset;
+use crate::{AsideFile, Error, RecoveryScan, VerifyFinding};
 
 /// Returns a finding for each `.aside` file that a checkpoint refers to and that is missing or
 /// corrupt. Skips files whose transactions all ended below the log start or in compacted segments.
-pub(crate) async fn check_named/*>check_aside_files*/(
+pub(crate) async fn check_aside_files(
     rt: &Runtime,
     data_dir: &Path,
-    scan: &Scan,
+    scan: &RecoveryScan,
     list_aside_files: &dyn Fn(&[u8]) -> Vec<AsideFile>,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<Vec<VerifyFinding>, Error> {
     let mut findings = Vec::new();
-    for ((group, dir), scanned) in scan.folders(data_dir).zip(&scan.kept) {
-        let start = group.start.offset.max(group.start_said);
-        let needed_from = start.max(compacted_upto(&scanned.segments));
+    for ((group, dir), scanned) in scan.group_dirs(data_dir).zip(&scan.group_details) {
+        let start = group.start.offset.max(group.settled_log_start);
+        let needed_from = start.max(compacted_end_offset(&scanned.segments));
         let checkpoint = group.checkpoint.iter();
         let files = checkpoint.flat_map(|checkpoint| list_aside_files(&checkpoint.data));
         for file in files.filter(|file| file.last >= needed_from) {
             let path = aside_path(&dir, file.last);
-            if let Err(problem) = load(rt, &path).await? {
-                findings.push(Finding {
+            if let Err(problem) = load_aside_file(rt, &path).await? {
+                findings.push(VerifyFinding {
                     path,
                     bytes: 0..0,
                     group: Some(group.group),
                     offsets: Some(file.offsets_from(needed_from)),
-                    what: format!("the list of aborted transactions {problem}"),
+                    message: format!("the list of aborted transactions {problem}"),
                 });
             }
         }

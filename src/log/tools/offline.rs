@@ -6,45 +6,45 @@ use corelog_base::{CoreId, GroupId};
 use corelog_rt::Runtime;
 
 use crate::journal::state::Journal;
-use crate::recovery::scan::look;
-use crate::recovery::startup::adopt;
+use crate::recovery::scan::scan_read_only;
+use crate::recovery::startup::adopt_group;
 use crate::settle::job::SettleJob;
 use crate::state::core::Core;
-use crate::{Error, JournalId, Kind, Log, NoCheckpoints, Options, RestoredGroup};
+use crate::{Error, ErrorKind, JournalId, Log, LogOptions, NoProducerState, RestoredGroup};
 
 /// The block size that is assumed for a log that is only read.
 const BLOCK_BYTES: u32 = 4096;
 
 /// The result of opening a log for reading only: the restored groups, the log, and whether the scan
 /// is incomplete.
-pub(crate) type Peeked/*>ReadOnlyLog*/ = (Vec<RestoredGroup>, Log, bool);
+pub(crate) type ReadOnlyLog = (Vec<RestoredGroup>, Log, bool);
 
-/// Opens the logs of a stopped node for reading only. See [`Log::peek`].
-pub(crate) async fn peek/*>open_read_only*/(
+/// Opens the logs of a stopped node for reading only. See [`Log::open_read_only`].
+pub(crate) async fn open_read_only(
     rt: Runtime,
-    options: Options,
+    options: LogOptions,
     journals: &[JournalId],
-) -> Result<Peeked, Error> {
-    let scan = look(&rt, &options.dir, journals, &|_| ()).await?;
+) -> Result<ReadOnlyLog, Error> {
+    let scan = scan_read_only(&rt, &options.dir, journals, &|_| ()).await?;
     let groups = scan.groups().to_vec();
     let is_incomplete = scan.is_incomplete();
     // A placeholder journal: it has no files, and no task writes any.
     let placeholder_id = JournalId(0);
     let journal = Journal::new(placeholder_id, PathBuf::new(), options.journal.clone(), 0);
-    let mut shares = scan.share_out(&[placeholder_id], 0, |_| CoreId(0));
+    let mut shares = scan.split_by_core(&[placeholder_id], 0, |_| CoreId(0));
     let share = shares.remove(0);
     let mut core = Core::new(
         options,
-        share.epoch,
+        share.placement_epoch,
         (*share.claims).clone(),
         journal,
         BLOCK_BYTES,
     );
     core.disk.begin_close();
-    for (restored, scanned) in share.groups.into_iter().zip(share.kept) {
-        adopt(&mut core, restored, scanned, true);
+    for (restored, scanned) in share.groups.into_iter().zip(share.group_details) {
+        adopt_group(&mut core, restored, scanned, true);
     }
-    let log = Log::new(rt, core, Box::new(NoCheckpoints));
+    let log = Log::new(rt, core, Box::new(NoProducerState));
     Ok((groups, log, is_incomplete))
 }
 
@@ -55,12 +55,12 @@ pub(crate) async fn settle_all(log: &Log, group: GroupId) -> Result<(), Error> {
         SettleJob::awaited(log).settle(&hold).await;
         log.release_hold(hold);
         let error_kind = log.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {
-            (true, _) => Some(Kind::Fenced),
-            (_, true) => Some(Kind::DiskFull),
+            (true, _) => Some(ErrorKind::Fenced),
+            (_, true) => Some(ErrorKind::DiskFull),
             _ => None,
         });
         if let Some(kind) = error_kind {
-            return Err(Error::new(kind, "settle").group(group));
+            return Err(Error::new(kind, "settle").with_group(group));
         }
         if log.with(|c| c.group(group).map(|g| g.settled.index >= g.committed))? {
             return Ok(());

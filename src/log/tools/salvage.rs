@@ -10,19 +10,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{ColdSort, Entry, EntryKind, GroupId, Offset, PartitionIndex, TopicId};
+use corelog_base::{ColdSort, EntryKind, GroupId, LogEntry, Offset, PartitionIndex, TopicId};
 use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, BoxFuture, File, OpenMode, Runtime};
 
-use super::verify::journals;
-use crate::codec::{count, index, round_up};
-use crate::disk::bad_blocks::read_around;
-use crate::disk::folders::list;
-use crate::disk::layout::{generations, map_path, newest, numbers, segment_path};
-use crate::recovery::leftovers::look_at_compacted;
-use crate::recovery::scan::look;
-use crate::repair::kept_logs::earlier_logs;
-use crate::segment::framing::{Framing, sound_batch};
+use super::verify::list_journals;
+use crate::codec::{round_up, to_u64, to_usize};
+use crate::disk::bad_blocks::read_zeroing_bad_blocks;
+use crate::disk::dirs::list_dir;
+use crate::disk::layout::{
+    compacted_segment_files, files_by_offset, map_path, newest_generations, segment_path,
+};
+use crate::recovery::leftovers::scan_compacted_segments;
+use crate::recovery::scan::scan_read_only;
+use crate::repair::kept_logs::list_earlier_logs;
+use crate::segment::framing::{SegmentFraming, parse_valid_batch};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::read_map_file;
 use crate::{Error, KeptLog, RestoredGroup};
@@ -30,15 +32,15 @@ use crate::{Error, KeptLog, RestoredGroup};
 /// The size of one read from a segment.
 const WINDOW_BYTES: u64 = 4 << 20;
 /// The position of the magic byte, the format version, in a Kafka batch.
-const MAGIC_AT/*>BATCH_MAGIC_POSITION*/: usize = 16;
+const BATCH_MAGIC_POSITION: usize = 16;
 /// The only supported format version of a batch.
-const MAGIC/*>BATCH_MAGIC*/: u8 = 2;
+const BATCH_MAGIC: u8 = 2;
 /// The end offset of a corrupt range whose end is unknown.
-const NO_END/*>UNKNOWN_END*/: Offset = Offset(i64::MAX);
+const UNKNOWN_END: Offset = Offset(i64::MAX);
 
 /// The report of what was salvaged from one log of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Salvaged/*>SalvagedLog*/ {
+pub struct SalvagedLog {
     /// The name of the output directory.
     pub name: String,
     pub topic: TopicId,
@@ -68,12 +70,12 @@ pub fn salvage<'a>(
     rt: &'a Runtime,
     data_dir: &'a Path,
     out_dir: &'a Path,
-) -> BoxFuture<'a, Result<Vec<Salvaged>, Error>> {
+) -> BoxFuture<'a, Result<Vec<SalvagedLog>, Error>> {
     Box::pin(async move {
-        let journal_ids = journals(rt, data_dir).await?;
-        let restored = look(rt, data_dir, &journal_ids, &|_| ()).await?;
+        let journal_ids = list_journals(rt, data_dir).await?;
+        let restored = scan_read_only(rt, data_dir, &journal_ids, &|_| ()).await?;
         let mut reports = Vec::new();
-        for (group, log_dir) in restored.folders(data_dir) {
+        for (group, log_dir) in restored.group_dirs(data_dir) {
             if group.group == GroupId::METADATA {
                 continue;
             }
@@ -82,14 +84,14 @@ pub fn salvage<'a>(
                 topic: group.topic,
                 partition: group.partition,
             };
-            let collector = Saved::new(group.start.offset);
+            let collector = BatchCollector::new(group.start.offset);
             reports.push(salvage_log(rt, &log_dir, out_dir, target, collector, Some(group)).await?);
         }
         let unknown = restored
-            .unknown
+            .unknown_logs
             .iter()
             .filter(|log| log.topic != TopicId::METADATA);
-        let mut other_logs = earlier_logs(rt, data_dir, None).await?;
+        let mut other_logs = list_earlier_logs(rt, data_dir, None).await?;
         other_logs.extend(unknown.cloned());
         for KeptLog {
             topic,
@@ -97,8 +99,9 @@ pub fn salvage<'a>(
             path: log_dir,
         } in other_logs
         {
-            let files = newest(&list(rt, &log_dir).await?);
-            let (Some((first, _)), Some(name)) = (files.first_key_value(), log_dir.file_name()) else {
+            let files = newest_generations(&list_dir(rt, &log_dir).await?);
+            let (Some((first, _)), Some(name)) = (files.first_key_value(), log_dir.file_name())
+            else {
                 continue;
             };
             let target = SalvageTarget {
@@ -106,9 +109,9 @@ pub fn salvage<'a>(
                 topic,
                 partition,
             };
-            let collector = Saved::new(*first);
+            let collector = BatchCollector::new(*first);
             let mut report = salvage_log(rt, &log_dir, out_dir, target, collector, None).await?;
-            report.may_lack_end = restored.unknown.iter().any(|log| log.path == log_dir);
+            report.may_lack_end = restored.unknown_logs.iter().any(|log| log.path == log_dir);
             reports.push(report);
         }
         reports.cold_sort_by_key(|s| (s.topic, s.partition));
@@ -130,20 +133,22 @@ async fn salvage_log(
     log_dir: &Path,
     out_dir: &Path,
     target: SalvageTarget,
-    mut collector: Saved,
+    mut collector: BatchCollector,
     group: Option<&RestoredGroup>,
-) -> Result<Salvaged, Error> {
+) -> Result<SalvagedLog, Error> {
     let target_dir = out_dir.join(&target.name);
     let mut files = Vec::new();
-    let dir_entries = list(rt, log_dir).await?;
-    let obsolete = look_at_compacted(rt, log_dir, &dir_entries).await?.gone;
-    let uncompacted = numbers(&dir_entries, ".log").map(|(base, _)| (base, 0));
-    let maps = numbers(&dir_entries, ".map").map(|(base, _)| base);
+    let dir_entries = list_dir(rt, log_dir).await?;
+    let obsolete = scan_compacted_segments(rt, log_dir, &dir_entries)
+        .await?
+        .obsolete_files;
+    let uncompacted = files_by_offset(&dir_entries, ".log").map(|(base, _)| (base, 0));
+    let maps = files_by_offset(&dir_entries, ".map").map(|(base, _)| base);
     let maps: BTreeSet<Offset> = maps
         .filter(|b| !obsolete.contains(&map_path(log_dir, *b)))
         .collect();
     // Use each segment's current file, or its highest generation if no map selects one.
-    let segment_files = uncompacted.chain(generations(&dir_entries));
+    let segment_files = uncompacted.chain(compacted_segment_files(&dir_entries));
     let mut bases: BTreeMap<Offset, u32> = maps.iter().map(|base| (*base, 0)).collect();
     for (base, generation) in segment_files {
         if !obsolete.contains(&segment_path(log_dir, base, generation)) {
@@ -154,27 +159,28 @@ async fn salvage_log(
     let mut unmapped = Vec::new();
     for (base, generation) in bases {
         // The previous map may have lost its last records, so its file may have more batches.
-        collector.walk_upto(&unmapped, base);
+        collector.collect_until(&unmapped, base);
         let (bytes, end);
         (bytes, end, unmapped) = read_segment(rt, log_dir, base, generation).await?;
         match generation {
-            0 => collector.walk(&bytes),
-            _ => collector.walk_compacted(&bytes, end),
+            0 => collector.collect_all(&bytes),
+            _ => collector.collect_compacted(&bytes, end),
         }
-        files.extend(write(rt, &target_dir, &mut collector).await?);
+        files.extend(write_collected_segment(rt, &target_dir, &mut collector).await?);
     }
-    collector.unsettled(&unmapped, group);
-    files.extend(write(rt, &target_dir, &mut collector).await?);
+    collector.collect_unsettled(&unmapped, group);
+    files.extend(write_collected_segment(rt, &target_dir, &mut collector).await?);
     let mut corruption = group.iter().flat_map(|group| &group.corruption);
-    Ok(Salvaged {
+    Ok(SalvagedLog {
         name: target.name,
         topic: target.topic,
         partition: target.partition,
         batches: collector.batches,
         bytes: collector.bytes,
-        offsets: collector.first.unwrap_or(Offset(0))..collector.next.unwrap_or(Offset(0)),
+        offsets: collector.first_offset.unwrap_or(Offset(0))
+            ..collector.next_offset.unwrap_or(Offset(0)),
         lost: collector.lost,
-        may_lack_end: corruption.any(|lost| lost.next_offset == NO_END),
+        may_lack_end: corruption.any(|lost| lost.next_offset == UNKNOWN_END),
         files,
     })
 }
@@ -191,7 +197,7 @@ async fn read_segment(
 ) -> Result<(Vec<u8>, Option<Offset>, Vec<u8>), Error> {
     let path = segment_path(log_dir, base, generation);
     let mut bytes = match rt.open(&path, OpenMode::Read).await {
-        Ok(file) => read_file(&file)
+        Ok(file) => read_file_lossy(&file)
             .await
             .map_err(|e| Error::io("read segment", &path, e))?,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -203,39 +209,46 @@ async fn read_segment(
     let map = parse_map(&map).map;
     let mut unmapped = Vec::new();
     if let Some(map) = &map {
-        unmapped = bytes.split_off(bytes.len().min(index(map.whole)));
-        bytes.truncate(index(map.bytes));
+        unmapped = bytes.split_off(bytes.len().min(to_usize(map.settled_bytes)));
+        bytes.truncate(to_usize(map.file_bytes));
         bytes.extend_from_slice(&map.tail);
     }
     Ok((bytes, map.map(|map| map.settled.next_offset), unmapped))
 }
 
 /// Reads a whole file, with zeros for the parts that cannot be read.
-async fn read_file/*>read_file_lossy*/(file: &File) -> std::io::Result<Vec<u8>> {
+async fn read_file_lossy(file: &File) -> std::io::Result<Vec<u8>> {
     let length = file.bytes().await?;
     let block_bytes = u64::from(file.alignment());
     let mut bytes = Vec::new();
     let mut position = 0;
     while position < length {
         let read_bytes = round_up(WINDOW_BYTES.min(length - position), block_bytes);
-        let buf = AlignedBuf::uncleared(index(read_bytes));
-        let (result, buf) = read_around(file, buf, position, &mut Vec::new()).await;
+        let buf = AlignedBuf::uninitialised(to_usize(read_bytes));
+        let (result, buf) = read_zeroing_bad_blocks(file, buf, position, &mut Vec::new()).await;
         match result {
             Ok(()) if buf.is_empty() => break,
             Ok(()) => bytes.extend_from_slice(&buf),
             // Continue, because later parts may be readable.
-            Err(_) => bytes.resize(bytes.len() + index(read_bytes), 0),
+            Err(_) => bytes.resize(bytes.len() + to_usize(read_bytes), 0),
         }
         position += read_bytes;
     }
-    bytes.truncate(index(length));
+    bytes.truncate(to_usize(length));
     Ok(bytes)
 }
 
 /// Writes the batches that were collected since the last call as one segment. Returns its path, or
 /// `None` if there are no batches.
-async fn write/*>write_collected_segment*/(rt: &Runtime, target_dir: &Path, collector: &mut Saved) -> Result<Option<PathBuf>, Error> {
-    let (Some(base), bytes) = (collector.base.take(), std::mem::take(&mut collector.sound)) else {
+async fn write_collected_segment(
+    rt: &Runtime,
+    target_dir: &Path,
+    collector: &mut BatchCollector,
+) -> Result<Option<PathBuf>, Error> {
+    let (Some(base), bytes) = (
+        collector.pending_base_offset.take(),
+        std::mem::take(&mut collector.pending),
+    ) else {
         return Ok(None);
     };
     rt.create_dir_all(target_dir)
@@ -249,20 +262,20 @@ async fn write/*>write_collected_segment*/(rt: &Runtime, target_dir: &Path, coll
 }
 
 /// Collects the valid batches of one log in offset order, and records the gaps between them.
-struct Saved/*>BatchCollector*/ {
+struct BatchCollector {
     /// The log start offset. Records below it were deleted, and are not collected.
-    start/*>log_start*/: Offset,
+    log_start: Offset,
     /// The valid batches for the next output file.
-    sound/*>pending*/: Vec<u8>,
+    pending: Vec<u8>,
     /// The base offset of the first pending batch.
-    base/*>pending_base_offset*/: Option<Offset>,
+    pending_base_offset: Option<Offset>,
     /// The base offset of the first batch that was collected.
-    first/*>first_offset*/: Option<Offset>,
+    first_offset: Option<Offset>,
     /// The offset at which the next batch is expected. `None` before the first batch.
-    next/*>next_offset*/: Option<Offset>,
+    next_offset: Option<Offset>,
     /// The end offset, according to its header, of the last corrupt or truncated batch that
     /// followed a valid one.
-    begun/*>corrupt_batch_end*/: Offset,
+    corrupt_batch_end: Offset,
     /// The number of batches that were collected.
     batches: u64,
     /// The total size of the collected batches.
@@ -271,15 +284,15 @@ struct Saved/*>BatchCollector*/ {
     lost: Vec<Range<Offset>>,
 }
 
-impl Saved {
+impl BatchCollector {
     fn new(start: Offset) -> Self {
         Self {
-            start,
-            sound: Vec::new(),
-            base: None,
-            first: None,
-            next: None,
-            begun: Offset(0),
+            log_start: start,
+            pending: Vec::new(),
+            pending_base_offset: None,
+            first_offset: None,
+            next_offset: None,
+            corrupt_batch_end: Offset(0),
             batches: 0,
             bytes: 0,
             lost: Vec::new(),
@@ -287,28 +300,28 @@ impl Saved {
     }
 
     /// Collects all valid batches in the bytes of an uncompacted segment.
-    fn walk/*>collect_all*/(&mut self, bytes: &[u8]) {
-        self.walk_upto(bytes, NO_END);
+    fn collect_all(&mut self, bytes: &[u8]) {
+        self.collect_until(bytes, UNKNOWN_END);
     }
 
     /// Collects the valid batches below the offset `end`, and returns the remaining bytes.
-    fn walk_upto/*>collect_until*/<'a>(&mut self, mut rest: &'a [u8], end: Offset) -> &'a [u8] {
-        while !rest.is_empty() && self.next.unwrap_or(self.start) < end {
-            let Some((header, batch)) = sound_batch(rest) else {
-                if let Some(framed) = Framing::Kafka.parse(rest)
-                    && framed.base_offset == self.next.unwrap_or(self.start)
+    fn collect_until<'a>(&mut self, mut rest: &'a [u8], end: Offset) -> &'a [u8] {
+        while !rest.is_empty() && self.next_offset.unwrap_or(self.log_start) < end {
+            let Some((header, batch)) = parse_valid_batch(rest) else {
+                if let Some(framed) = SegmentFraming::Kafka.parse(rest)
+                    && framed.base_offset == self.next_offset.unwrap_or(self.log_start)
                 {
-                    self.begun = framed.next_offset;
+                    self.corrupt_batch_end = framed.next_offset;
                 }
-                rest = next_sound(rest);
+                rest = skip_to_valid_batch(rest);
                 continue;
             };
             let following = rest.get(batch.len()..).unwrap_or_default();
-            if self.is_in_place(&header, following) {
+            if self.has_plausible_offset(&header, following) {
                 if header.next_offset() > end {
                     break;
                 }
-                self.batch(&header, batch);
+                self.collect_batch(&header, batch);
             }
             rest = following;
         }
@@ -318,109 +331,122 @@ impl Saved {
     /// Collects the batches after the last map, from the journal and from the segment's `unmapped`
     /// bytes. The journal takes precedence, because the file may have batches that were truncated
     /// from the log.
-    fn unsettled/*>collect_unsettled*/(&mut self, mut unmapped: &[u8], group: Option<&RestoredGroup>) {
+    fn collect_unsettled(&mut self, mut unmapped: &[u8], group: Option<&RestoredGroup>) {
         let Some(group) = group else {
-            return self.walk(unmapped);
+            return self.collect_all(unmapped);
         };
         for entry in &group.entries {
-            unmapped = self.walk_upto(unmapped, entry.base_offset);
-            self.entry(entry);
+            unmapped = self.collect_until(unmapped, entry.base_offset);
+            self.collect_entry(entry);
         }
         let mut end = group.last().next_offset;
         for lost in &group.corruption {
-            unmapped = self.walk_upto(unmapped, lost.next_offset);
+            unmapped = self.collect_until(unmapped, lost.next_offset);
             end = end.max(match lost.next_offset {
-                NO_END => self.begun,
+                UNKNOWN_END => self.corrupt_batch_end,
                 lost_end => lost_end,
             });
         }
-        self.end(end);
+        self.mark_lost_until(end);
     }
 
     /// Collects the valid batches of a compacted segment. Gaps in its offsets are normal, so only
     /// those around corrupt bytes count as lost.
-    fn walk_compacted/*>collect_compacted*/(&mut self, bytes: &[u8], end: Option<Offset>) {
+    fn collect_compacted(&mut self, bytes: &[u8], end: Option<Offset>) {
         let mut rest = bytes;
         while !rest.is_empty() {
-            match sound_batch(rest) {
+            match parse_valid_batch(rest) {
                 Some((header, batch)) => {
-                    let is_new = self.next.is_none_or(|next| header.base_offset >= next);
-                    if is_new && header.next_offset() > self.start {
-                        self.next = Some(header.base_offset);
+                    let is_new = self
+                        .next_offset
+                        .is_none_or(|next| header.base_offset >= next);
+                    if is_new && header.next_offset() > self.log_start {
+                        self.next_offset = Some(header.base_offset);
                     }
                     rest = rest.get(batch.len()..).unwrap_or_default();
-                    self.batch(&header, batch);
+                    self.collect_batch(&header, batch);
                 }
                 None => {
-                    let following = next_sound(rest);
-                    let lost_start = self.next.unwrap_or(self.start);
-                    let lost_end = sound_batch(following).map(|(header, _)| header.base_offset);
-                    if let Some(lost_end) = lost_end.or(end).filter(|lost_end| *lost_end > lost_start) {
+                    let following = skip_to_valid_batch(rest);
+                    let lost_start = self.next_offset.unwrap_or(self.log_start);
+                    let lost_end =
+                        parse_valid_batch(following).map(|(header, _)| header.base_offset);
+                    if let Some(lost_end) =
+                        lost_end.or(end).filter(|lost_end| *lost_end > lost_start)
+                    {
                         self.lost.push(lost_start..lost_end);
                     }
                     rest = following;
                 }
             }
         }
-        self.next = self.next.max(end);
+        self.next_offset = self.next_offset.max(end);
     }
 
     /// Returns whether a batch's base offset can be trusted. The checksum does not cover it, so
     /// after a gap in the offsets the following batch must agree.
-    fn is_in_place/*>has_plausible_offset*/(&self, header: &BatchHeader, following: &[u8]) -> bool {
-        let jumps = self.next.is_some_and(|next| header.base_offset > next);
-        !jumps || sound_batch(following).is_none_or(|(h, _)| h.base_offset == header.next_offset())
+    fn has_plausible_offset(&self, header: &BatchHeader, following: &[u8]) -> bool {
+        let jumps = self
+            .next_offset
+            .is_some_and(|next| header.base_offset > next);
+        !jumps
+            || parse_valid_batch(following)
+                .is_none_or(|(h, _)| h.base_offset == header.next_offset())
     }
 
     /// Records the offsets between the last collected batch and the log's `end` as lost.
-    fn end/*>mark_lost_until*/(&mut self, end: Offset) {
-        let next = self.next.unwrap_or(self.start);
+    fn mark_lost_until(&mut self, end: Offset) {
+        let next = self.next_offset.unwrap_or(self.log_start);
         if end > next {
             self.lost.push(next..end);
         }
     }
 
     /// Collects a journal entry, if it is a valid batch.
-    fn entry/*>collect_entry*/(&mut self, entry: &Entry) {
+    fn collect_entry(&mut self, entry: &LogEntry) {
         if entry.kind == EntryKind::Batch
-            && let Some((header, batch)) = sound_batch(&entry.data)
+            && let Some((header, batch)) = parse_valid_batch(&entry.data)
         {
-            self.batch(&header, batch);
+            self.collect_batch(&header, batch);
         }
     }
 
     /// Appends a valid batch to the output, and records a gap before it as lost. Skips deleted
     /// batches and duplicates.
-    fn batch/*>collect_batch*/(&mut self, header: &BatchHeader, batch: &[u8]) {
+    fn collect_batch(&mut self, header: &BatchHeader, batch: &[u8]) {
         let base = header.base_offset;
         let next = header.next_offset();
         // The batch was deleted, or is both in a segment and in the journal.
-        if next <= self.start || self.next.is_some_and(|collected_end| base < collected_end) {
+        if next <= self.log_start
+            || self
+                .next_offset
+                .is_some_and(|collected_end| base < collected_end)
+        {
             return;
         }
-        let expected = self.next.unwrap_or(self.start);
+        let expected = self.next_offset.unwrap_or(self.log_start);
         if base > expected {
             self.lost.push(expected..base);
         }
-        self.first.get_or_insert(base);
-        self.base.get_or_insert(base);
-        self.next = Some(next);
+        self.first_offset.get_or_insert(base);
+        self.pending_base_offset.get_or_insert(base);
+        self.next_offset = Some(next);
         self.batches += 1;
-        self.bytes += count(batch.len());
-        self.sound.extend_from_slice(batch);
+        self.bytes += to_u64(batch.len());
+        self.pending.extend_from_slice(batch);
     }
 }
 
 /// Skips at least one byte, and returns the bytes from the next valid batch on. They are empty if
 /// there is none.
-fn next_sound/*>skip_to_valid_batch*/(bytes: &[u8]) -> &[u8] {
+fn skip_to_valid_batch(bytes: &[u8]) -> &[u8] {
     for position in 1..bytes.len() {
         // Test the magic byte first, which is far cheaper than the checksum.
-        if bytes.get(position + MAGIC_AT) != Some(&MAGIC) {
+        if bytes.get(position + BATCH_MAGIC_POSITION) != Some(&BATCH_MAGIC) {
             continue;
         }
         let rest = bytes.get(position..).unwrap_or_default();
-        if sound_batch(rest).is_some() {
+        if parse_valid_batch(rest).is_some() {
             return rest;
         }
     }
@@ -448,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_costs_its_own_batch_only/*>corruption_costs_its_own_batch_only*/() {
+    fn corruption_costs_its_own_batch_only() {
         let parts = [batch(0, 2), batch(2, 3), batch(5, 1), batch(6, 4)];
         let intact = parts.concat();
         // Flip one bit in each byte of the second and the third batch in turn.
@@ -456,8 +482,8 @@ mod tests {
         for position in from..from + parts[1].len() + parts[2].len() {
             let mut bytes = intact.clone();
             bytes[position] ^= 0x10;
-            let mut collector = Saved::new(Offset(0));
-            collector.walk(&bytes);
+            let mut collector = BatchCollector::new(Offset(0));
+            collector.collect_all(&bytes);
             let is_second = position < from + parts[1].len();
             let inside = position - from - if is_second { 0 } else { parts[1].len() };
             // The checksum doesn't cover the leader epoch.
@@ -470,17 +496,23 @@ mod tests {
                 [Offset(lost.start)..Offset(lost.end)],
                 "byte {position}"
             );
-            assert_eq!((collector.batches, collector.next), (3, Some(Offset(10))));
+            assert_eq!(
+                (collector.batches, collector.next_offset),
+                (3, Some(Offset(10)))
+            );
         }
     }
 
     #[test]
     fn what_the_journal_holds_too_is_taken_once() {
-        let mut collector = Saved::new(Offset(2));
-        collector.walk(&[batch(0, 2), batch(2, 3)].concat());
-        collector.walk(&batch(2, 3));
-        collector.walk(&batch(5, 2));
-        assert_eq!((collector.batches, collector.first), (2, Some(Offset(2))));
+        let mut collector = BatchCollector::new(Offset(2));
+        collector.collect_all(&[batch(0, 2), batch(2, 3)].concat());
+        collector.collect_all(&batch(2, 3));
+        collector.collect_all(&batch(5, 2));
+        assert_eq!(
+            (collector.batches, collector.first_offset),
+            (2, Some(Offset(2)))
+        );
         assert!(
             collector.lost.is_empty(),
             "what lies below the start was deleted"

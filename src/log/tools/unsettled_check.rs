@@ -2,30 +2,33 @@
 
 use std::path::Path;
 
-use super::verify::Finding;
+use super::verify::VerifyFinding;
 use crate::RestoredGroup;
-use crate::disk::layout::{folder, segment_path};
-use crate::journal::reference::{Place, Stored};
+use crate::disk::layout::{partition_dir_path, segment_path};
+use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::recovery::scan::ScannedGroup;
 
 /// Adds findings for a group's corrupt bulk batches, and for the entries that recovery would report
 /// as lost.
-pub(super) fn unsettled_findings/*>check_unsettled_entries*/(
+pub(super) fn check_unsettled_entries(
     data_dir: &Path,
     group: &RestoredGroup,
     scanned: &ScannedGroup,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<VerifyFinding>,
 ) {
-    let dir = folder(data_dir, group.topic, group.partition);
-    let segment_finding = |location: Place, offsets, message: &str| Finding {
+    let dir = partition_dir_path(data_dir, group.topic, group.partition);
+    let segment_finding = |location: PlacedLocation, offsets, message: &str| VerifyFinding {
         path: segment_path(&dir, location.base_offset, 0),
-        bytes: location.position..location.written,
+        bytes: location.position..location.written_end,
         group: Some(group.group),
         offsets,
-        what: message.into(),
+        message: message.into(),
     };
-    let locations = scanned.places.iter().filter_map(|(_, location)| *location);
-    for location in locations.filter(|location| location.stored == Stored::Stale) {
+    let locations = scanned
+        .entry_locations
+        .iter()
+        .filter_map(|(_, location)| *location);
+    for location in locations.filter(|location| location.condition == PlacedCondition::Stale) {
         findings.push(segment_finding(
             location,
             None,
@@ -42,12 +45,12 @@ pub(super) fn unsettled_findings/*>check_unsettled_entries*/(
     }
     // If there are repairable batches, they are the only corruption, and were reported above.
     if scanned.corrupt_batches.is_empty() {
-        findings.extend(group.corruption.iter().map(|lost| Finding {
+        findings.extend(group.corruption.iter().map(|lost| VerifyFinding {
             path: dir.clone(),
             bytes: 0..0,
             group: Some(group.group),
             offsets: Some(lost.base_offset..lost.next_offset),
-            what: format!("entries {} to {} are lost", lost.first, lost.last),
+            message: format!("entries {} to {} are lost", lost.first, lost.last),
         }));
     }
 }

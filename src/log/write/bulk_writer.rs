@@ -10,51 +10,51 @@ use std::io;
 use corelog_base::GroupId;
 use corelog_rt::{AlignedBuf, File, Notify, Shared};
 
-use super::run_layout::lay_out;
+use super::run_layout::lay_out_run;
 use crate::Log;
-use crate::codec::{count, index, round_down};
+use crate::codec::{round_down, to_u64, to_usize};
 use crate::disk::files::open_to_append;
-use crate::state::bulk::{Placed, Run};
-use crate::state::bulk_queue::Course;
+use crate::state::bulk::{BulkRun, EntryPlacement};
+use crate::state::bulk_queue::TurnProgress;
 
 /// The maximum number of concurrent runs per group. One is laid out and checksummed while the disk
 /// writes another.
-const FLIGHTS_MAX/*>RUNS_IN_FLIGHT_MAX*/: usize = 2;
+const RUNS_IN_FLIGHT_MAX: usize = 2;
 
 /// The result of a write, with its buffer for reuse.
-type Written/*>WriteCompletion*/ = (io::Result<()>, AlignedBuf);
+type WriteCompletion = (io::Result<()>, AlignedBuf);
 
 /// A run whose write has started.
-struct Flight/*>RunInFlight*/ {
-    run: Run,
-    placed/*>placements*/: Vec<Placed>,
+struct RunInFlight {
+    run: BulkRun,
+    placements: Vec<EntryPlacement>,
     /// The result of the write, once it has completed.
-    landed/*>completion*/: Shared<Option<Written>>,
+    completion: Shared<Option<WriteCompletion>>,
 }
 
 /// Starts a writer task for each group whose turn has come, until the log closes or is fenced.
-pub(crate) async fn write_bulk/*>dispatch_bulk_writers*/(log: Log) {
+pub(crate) async fn dispatch_bulk_writers(log: Log) {
     while !log.with(|core| core.disk.is_stopping()) {
         let now = log.rt.now();
-        while let Some((group, notify)) = log.with(|core| core.begin_turn(now)) {
-            log.start(take_turn(log.clone(), group, notify));
+        while let Some((group, notify)) = log.with(|core| core.begin_bulk_turn(now)) {
+            log.spawn(run_bulk_writer(log.clone(), group, notify));
         }
         log.wake.bulk.notified().await;
     }
-    log.with(|core| core.leave_waiting());
+    log.with(|core| core.cancel_waiting_turns());
     log.wake.write.notify();
 }
 
 /// Writes one group's runs for the length of its turn, and then passes the turn on.
-async fn take_turn/*>run_bulk_writer*/(log: Log, group: GroupId, notify: Notify) {
+async fn run_bulk_writer(log: Log, group: GroupId, notify: Notify) {
     match open_segment(&log, group).await {
         Ok(file) => write_runs(&log, group, file, &notify).await,
-        Err(error) => fail(&log, group, &error),
+        Err(error) => fail_run(&log, group, &error),
     }
-    let now = log.stamp();
+    let now = log.timestamp_now();
     let has_waiting = log.with(|core| {
-        core.end_turn(group, now);
-        core.fill();
+        core.end_bulk_turn(group, now);
+        core.fill_frame();
         core.bulk.has_waiting()
     });
     if has_waiting {
@@ -69,24 +69,26 @@ async fn take_turn/*>run_bulk_writer*/(log: Log, group: GroupId, notify: Notify)
 /// run after a failed one. No write is in flight when this returns, so the segment's next writer
 /// has it alone.
 async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
-    let mut in_flight: VecDeque<Flight> = VecDeque::new();
-    let mut progress = Course::Begins;
+    let mut in_flight: VecDeque<RunInFlight> = VecDeque::new();
+    let mut progress = TurnProgress::Starting;
     loop {
-        while let Some((result, buf)) = in_flight.front().and_then(|f| f.landed.with(Option::take))
+        while let Some((result, buf)) = in_flight
+            .front()
+            .and_then(|f| f.completion.with(Option::take))
             && let Some(pending) = in_flight.pop_front()
         {
-            land(log, group, pending, result, buf);
+            finish_run(log, group, pending, result, buf);
             if in_flight.is_empty() {
-                progress = Course::Pauses;
+                progress = TurnProgress::BetweenRuns;
             }
         }
-        let now = log.stamp();
-        if in_flight.len() < FLIGHTS_MAX
+        let now = log.timestamp_now();
+        if in_flight.len() < RUNS_IN_FLIGHT_MAX
             && let Some(run) = log.with(|core| core.next_run(group, progress, now))
-            && let Some(pending) = take_off(log, group, run, &file, notify)
+            && let Some(pending) = start_run(log, group, run, &file, notify)
         {
             in_flight.push_back(pending);
-            progress = Course::Writes;
+            progress = TurnProgress::RunInFlight;
         } else if in_flight.is_empty() {
             return;
         } else {
@@ -96,10 +98,16 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
 }
 
 /// Starts to write a run. Returns None if the group had to fall back to the journal.
-fn take_off/*>start_run*/(log: &Log, group: GroupId, run: Run, file: &File, notify: &Notify) -> Option<Flight> {
-    let block = log.with(|core| u64::from(core.block.max(file.alignment())));
-    let position = run.chain.position - count(run.chain.tail.len());
-    if position != round_down(run.chain.position, block) {
+fn start_run(
+    log: &Log,
+    group: GroupId,
+    run: BulkRun,
+    file: &File,
+    notify: &Notify,
+) -> Option<RunInFlight> {
+    let block = log.with(|core| u64::from(core.block_bytes.max(file.alignment())));
+    let position = run.start.position - to_u64(run.start.tail.len());
+    if position != round_down(run.start.position, block) {
         // The file had another alignment when its last bytes were written. The start of the run's
         // first block is not in memory, and would be lost. Going through the journal lets the
         // settler complete that block.
@@ -107,12 +115,12 @@ fn take_off/*>start_run*/(log: &Log, group: GroupId, run: Run, file: &File, noti
         return None;
     }
     let data_bytes: usize = run.entries.iter().map(|e| e.data.len()).sum();
-    let mut buf = log.with(|core| core.buffers.take(data_bytes + index(block)));
-    let (placements, end) = lay_out(&run, &mut buf, block);
-    log.with(|core| core.run_started(group, end));
+    let mut buf = log.with(|core| core.buffers.take(data_bytes + to_usize(block)));
+    let (placements, end) = lay_out_run(&run, &mut buf, block);
+    log.with(|core| core.record_run_started(group, end));
     #[cfg(debug_assertions)]
-    let placements = if crate::planted::is_awake(crate::planted::Bug::RefersEarly) {
-        log.with(|core| core.run_done(group, &run, placements, log.rt.now()));
+    let placements = if crate::planted::is_enabled(crate::planted::PlantedBug::RefersEarly) {
+        log.with(|core| core.complete_run(group, &run, placements, log.rt.now()));
         log.wake.write.notify();
         Vec::new()
     } else {
@@ -122,24 +130,30 @@ fn take_off/*>start_run*/(log: &Log, group: GroupId, run: Run, file: &File, noti
     let completion = Shared::new(None);
     let completion_slot = completion.clone();
     let notify = notify.clone();
-    log.start(async move {
+    log.spawn(async move {
         let written = writing.await;
         completion_slot.with(|completion_slot| *completion_slot = Some(written));
         notify.notify();
     });
-    Some(Flight {
+    Some(RunInFlight {
         run,
-        placed: placements,
-        landed: completion,
+        placements,
+        completion,
     })
 }
 
 /// Applies the result of a run's write, and recycles its buffer.
-fn land/*>finish_run*/(log: &Log, group: GroupId, pending: Flight, result: io::Result<()>, buf: AlignedBuf) {
-    let bytes = count(buf.len());
-    log.with(|core| core.buffers.give(buf));
+fn finish_run(
+    log: &Log,
+    group: GroupId,
+    pending: RunInFlight,
+    result: io::Result<()>,
+    buf: AlignedBuf,
+) {
+    let bytes = to_u64(buf.len());
+    log.with(|core| core.buffers.recycle(buf));
     if let Err(error) = result {
-        return fail(log, group, &error);
+        return fail_run(log, group, &error);
     }
     let now = log.rt.now();
     log.with(|core| {
@@ -147,14 +161,14 @@ fn land/*>finish_run*/(log: &Log, group: GroupId, pending: Flight, result: io::R
         core.stats.settled_bytes_written += journaled;
         core.stats.bulk_catch_ups += u64::from(journaled > 0);
         core.stats.bulk_bytes_written += bytes - journaled;
-        core.run_done(group, &pending.run, pending.placed, now);
+        core.complete_run(group, &pending.run, pending.placements, now);
     });
     log.wake.write.notify();
 }
 
 /// Handles a failed run, and wakes the journal writer and the receiver of events.
-fn fail/*>fail_run*/(log: &Log, group: GroupId, error: &io::Error) {
-    log.with(|core| core.run_failed(group, error));
+fn fail_run(log: &Log, group: GroupId, error: &io::Error) {
+    log.with(|core| core.handle_failed_run(group, error));
     log.wake.write.notify();
     log.wake.events.notify();
 }
@@ -166,18 +180,18 @@ fn fail/*>fail_run*/(log: &Log, group: GroupId, error: &io::Error) {
 async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
     let newest = log.with(|core| {
         let state = core.groups.get(&group)?;
-        let map = state.segments.newest()?;
-        let cursor = state.bulk.as_ref().and_then(|bulk| bulk.chain.as_ref());
-        let end = cursor.map_or(map.bytes, |cursor| cursor.position);
-        Some((map.id(), state.segments.folder(), end))
+        let map = state.segments.newest_map()?;
+        let cursor = state.bulk.as_ref().and_then(|bulk| bulk.cursor.as_ref());
+        let end = cursor.map_or(map.file_bytes, |cursor| cursor.position);
+        Some((map.id(), state.segments.dir(), end))
     });
     let (id, dir, end) = newest.ok_or(io::ErrorKind::NotFound)?;
-    if let Some(file) = log.with(|core| core.cache.written.use_segment(id)) {
+    if let Some(file) = log.with(|core| core.cache.write_files.use_segment(id)) {
         return Ok(file);
     }
 
-    let path = dir.segment(id.base_offset, id.generation);
+    let path = dir.segment_path(id.base_offset, id.generation);
     let file = open_to_append(&log.rt, &path, end).await?;
-    log.with(|core| core.cache.written.put_segment(id, file.clone()));
+    log.with(|core| core.cache.write_files.put_segment(id, file.clone()));
     Ok(file)
 }

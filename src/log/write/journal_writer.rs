@@ -7,56 +7,58 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_rt::timeout;
 
-use crate::codec::count;
-use crate::journal::file_io::{create, write_once, write_zeros};
-use crate::journal::growth::Grow;
-use crate::journal::state::{Frame, Next};
+use crate::codec::to_u64;
+use crate::journal::file_io::{create_journal_file, try_write_frame, write_zeros};
+use crate::journal::growth::GrowthStep;
+use crate::journal::state::{FrameWrite, WriterStep};
 use crate::scheduler::{Urgency, WorkKind};
 use crate::state::core::Core;
-use crate::{Log, is_full};
+use crate::{Log, is_out_of_space};
 
 /// The time that a closing log waits for journal space before it considers giving up.
-const CLOSE_AFTER/*>CLOSE_SPACE_TIMEOUT*/: Duration = Duration::from_secs(3);
+const CLOSE_SPACE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a frame is written again on a full disk.
-const REPEAT_AFTER/*>FULL_DISK_RETRY_DELAY*/: Duration = Duration::from_millis(200);
+const FULL_DISK_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Writes frames until the log is closed or fenced.
 pub(crate) async fn write_frames(log: Log) {
     loop {
         if log.with(|core| core.disk.is_fenced()) {
-            end(&log);
+            wake_tasks_to_exit(&log);
             return;
         }
         let now = log.rt.now();
         let (step, has_rolled) = log.with(|core| {
-            core.fill();
+            core.fill_frame();
             let files_before = core.journal.files_in_use();
-            let step = core.journal.next(core.block, now);
+            let step = core.journal.next_writer_step(core.block_bytes, now);
             (step, core.journal.files_in_use() != files_before)
         });
-        if !matches!(step, Next::Idle { .. }) {
+        if !matches!(step, WriterStep::Idle { .. }) {
             log.update_scheduler(now);
         }
         if has_rolled {
             log.wake.release.notify();
         }
         match step {
-            Next::Frame(frame) => {
-                log.with(|core| core.flushes.running = frame.attached.flush.then_some(now));
-                write(&log, frame, now).await;
-                if log.with(|core| core.journal.wants_growth()) {
+            WriterStep::Write(frame) => {
+                log.with(|core| {
+                    core.flushes.running_since = frame.attachments.needs_flush.then_some(now)
+                });
+                write_frame(&log, frame, now).await;
+                if log.with(|core| core.journal.needs_growth()) {
                     log.wake.grow.notify();
                 }
             }
             // On a full disk, urgent items may have moved into a frame. The next iteration writes
             // it.
-            Next::Blocked if log.with(Core::overtake) => {}
-            Next::Blocked => {
+            WriterStep::Blocked if log.with(Core::overtake_backlog) => {}
+            WriterStep::Blocked => {
                 log.wake.grow.notify();
                 log.wake.release.notify();
-                wait_for_room(&log).await;
+                wait_for_journal_space(&log).await;
             }
-            Next::Idle { seal: true } => {
+            WriterStep::Idle { needs_seal: true } => {
                 let seal_after = log.with(|core| core.options.journal.seal_after);
                 if timeout(&log.rt, seal_after, log.wake.write.notified())
                     .await
@@ -65,9 +67,9 @@ pub(crate) async fn write_frames(log: Log) {
                     log.with(|core| core.journal.seal_if_idle());
                 }
             }
-            Next::Idle { seal: false } => {
+            WriterStep::Idle { needs_seal: false } => {
                 if log.with(|core| core.journal.is_closed()) {
-                    end(&log);
+                    wake_tasks_to_exit(&log);
                     return;
                 }
                 log.wake.write.notified().await;
@@ -77,7 +79,7 @@ pub(crate) async fn write_frames(log: Log) {
 }
 
 /// Wakes the journal's other tasks, so that they exit together with the writer.
-fn end/*>wake_tasks_to_exit*/(log: &Log) {
+fn wake_tasks_to_exit(log: &Log) {
     log.update_scheduler(log.rt.now());
     log.wake.grow.notify();
     log.wake.release.notify();
@@ -86,66 +88,72 @@ fn end/*>wake_tasks_to_exit*/(log: &Log) {
 
 /// Waits until growth or a release may have made space in the journal. A closing log waits only
 /// while some task is making space, and otherwise gives up.
-async fn wait_for_room/*>wait_for_journal_space*/(log: &Log) {
+async fn wait_for_journal_space(log: &Log) {
     loop {
         let woken = log.wake.write.notified();
         if !log.with(|core| core.disk.is_closing()) {
             return woken.await;
         }
-        if timeout(&log.rt, CLOSE_AFTER, woken).await.is_ok() {
+        if timeout(&log.rt, CLOSE_SPACE_TIMEOUT, woken).await.is_ok() {
             return;
         }
-        let is_making_space =
-            |core: &mut Core| core.journal.is_growing() || core.is_any_held() && !core.disk.is_settle_stalled();
+        let is_making_space = |core: &mut Core| {
+            core.journal.is_growing() || core.is_any_held() && !core.disk.is_settle_stalled()
+        };
         if !log.with(|core| is_making_space(core) && !core.disk.is_exhausted()) {
-            return abandon(log).await;
+            return flush_and_abandon(log).await;
         }
     }
 }
 
 /// Ends a closing log that has no space for its pending entries. Flushes the written frames first,
 /// since they may contain acknowledged records.
-async fn abandon/*>flush_and_abandon*/(log: &Log) {
+async fn flush_and_abandon(log: &Log) {
     for file in log.with(|core| core.journal.written_files()) {
         if let Err(error) = file.sync_data().await {
             log.with(|core| core.fence(format!("flush the journal: {error}")));
         }
     }
-    log.with(Core::abandon);
+    log.with(Core::abandon_unwritten);
     log.wake.events.notify();
 }
 
 /// Writes one frame, and applies the result. Retries on a full disk, and fences the log after any
 /// other error.
-async fn write/*>write_frame*/(log: &Log, mut frame: Frame, began: Monotonic) {
+async fn write_frame(log: &Log, mut frame: FrameWrite, began: Monotonic) {
     let mut buf = frame.buf.take().expect("a frame has its buffer");
     let (result, buf) = loop {
-        let (result, returned_buf) = write_once(&frame, buf).await;
+        let (result, returned_buf) = try_write_frame(&frame, buf).await;
         match result {
-            Err(error) if is_full(&error) && relocate(log, &mut frame, count(returned_buf.len())).await => {
-                log.with(|core| core.note_full("extend the journal", &error));
+            Err(error)
+                if is_out_of_space(&error)
+                    && relocate_frame(log, &mut frame, to_u64(returned_buf.len())).await =>
+            {
+                log.with(|core| core.record_out_of_space("extend the journal", &error));
                 buf = returned_buf;
             }
             // Prewritten blocks need new space only if they are shared with a copy of the file.
             // Retry the same bytes at the same position.
-            Err(error) if is_full(&error) && wait_for_disk(log, &error).await => buf = returned_buf,
-            Err(error) if is_full(&error) => return abandon(log).await,
+            Err(error) if is_out_of_space(&error) && back_off_on_full_disk(log, &error).await => {
+                buf = returned_buf
+            }
+            Err(error) if is_out_of_space(&error) => return flush_and_abandon(log).await,
             result => break (result, returned_buf),
         }
     };
     let ended = log.rt.now();
     log.with(|core| {
-        if frame.attached.flush {
+        if frame.attachments.needs_flush {
             core.disk_budget().record_flush(began, ended);
         } else {
             core.disk_budget().record_frame(began, ended);
         }
-        if let Some(duration) = core.flushes.end(ended) {
+        if let Some(duration) = core.flushes.finish_flush(ended) {
             core.recent_flushes.push(duration);
         }
     });
     let needs_settler = log.with(|core| match result {
-        Ok(()) => core.frame_done(frame, buf),
+        Ok(()) => core.complete_frame(frame, buf),
         Err(error) => {
             core.fence(format!("write journal frame: {error}"));
             false
@@ -159,11 +167,12 @@ async fn write/*>write_frame*/(log: &Log, mut frame: Frame, began: Monotonic) {
 
 /// Moves a frame to the free file, because the disk has no space to extend the current one. Returns
 /// false if that is not possible.
-async fn relocate/*>relocate_frame*/(log: &Log, frame: &mut Frame, bytes: u64) -> bool {
-    let Some((old_file, length)) = log.with(|core| core.journal.relocate(frame, bytes)) else {
+async fn relocate_frame(log: &Log, frame: &mut FrameWrite, bytes: u64) -> bool {
+    let Some((old_file, length)) = log.with(|core| core.journal.relocate_frame(frame, bytes))
+    else {
         return false;
     };
-    log.with(|core| core.journal.refused());
+    log.with(|core| core.journal.pause_growth());
     log.wake.release.notify();
     // This only frees space, so it may fail. Recovery skips a partial frame, and counts a complete
     // duplicate once.
@@ -173,15 +182,15 @@ async fn relocate/*>relocate_frame*/(log: &Log, frame: &mut Frame, bytes: u64) -
 
 /// Records that the disk is full, and sleeps before a retry. Returns false if the log is closing,
 /// so that the frame is not retried.
-async fn wait_for_disk/*>back_off_on_full_disk*/(log: &Log, error: &io::Error) -> bool {
+async fn back_off_on_full_disk(log: &Log, error: &io::Error) -> bool {
     let closing = log.with(|core| {
-        core.note_full("write journal frame", error);
+        core.record_out_of_space("write journal frame", error);
         // The wait for space must not count as flush latency.
-        core.flushes.running = None;
+        core.flushes.running_since = None;
         core.disk.is_closing()
     });
     log.wake.events.notify();
-    log.rt.sleep(REPEAT_AFTER).await;
+    log.rt.sleep(FULL_DISK_RETRY_DELAY).await;
     !closing
 }
 
@@ -192,22 +201,22 @@ pub(crate) async fn grow_files(log: Log) {
             if core.disk.is_fenced() || core.journal.is_closed() {
                 return None;
             }
-            Some(core.journal.grow(log.rt.now()))
+            Some(core.journal.next_growth_step(log.rt.now()))
         });
         let job = || {
             log.scheduler
-                .job(WorkKind::JournalGrowth, None, Urgency::Background)
+                .begin_job(WorkKind::JournalGrowth, None, Urgency::Background)
         };
         let result = match step {
             None => return,
-            Some(Grow::Nothing) => {
-                if log.with(|core| core.journal.may_go_on()) {
+            Some(GrowthStep::Nothing) => {
+                if log.with(|core| core.journal.may_blocked_frame_extend_file()) {
                     log.wake.write.notify();
                 }
                 log.wake.grow.notified().await;
                 continue;
             }
-            Some(Grow::Extend {
+            Some(GrowthStep::Extend {
                 file,
                 number,
                 from,
@@ -215,29 +224,29 @@ pub(crate) async fn grow_files(log: Log) {
             }) => {
                 let result = write_zeros(&file, from..to, &job()).await;
                 if result.is_ok() {
-                    log.with(|core| core.journal.extended(number, to));
+                    log.with(|core| core.journal.record_extension(number, to));
                 }
                 result
             }
-            Some(Grow::Create { number, path }) => {
-                let bytes = log.with(|core| core.journal.first_bytes());
-                let result = create(&log.rt, &path, number, bytes, &job()).await;
-                result.map(|file| log.with(|core| core.journal.created(file)))
+            Some(GrowthStep::Create { number, path }) => {
+                let bytes = log.with(|core| core.journal.initial_file_bytes());
+                let result = create_journal_file(&log.rt, &path, number, bytes, &job()).await;
+                result.map(|file| log.with(|core| core.journal.add_created_file(file)))
             }
-            Some(Grow::Shorten { file, to }) => file.set_len(to).await,
-            Some(Grow::Remove { path }) => match log.rt.remove_file(&path).await {
+            Some(GrowthStep::Shorten { file, to }) => file.set_len(to).await,
+            Some(GrowthStep::Remove { path }) => match log.rt.remove_file(&path).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
             },
         };
         match result {
             Ok(()) => log.wake.write.notify(),
-            Err(error) if is_full(&error) => {
+            Err(error) if is_out_of_space(&error) => {
                 // A full disk is back-pressure. Queued items keep waiting until the monitor resumes
                 // growth.
                 log.with(|core| {
-                    core.note_full("grow the journal", &error);
-                    core.journal.refused();
+                    core.record_out_of_space("grow the journal", &error);
+                    core.journal.pause_growth();
                 });
             }
             Err(error) => {

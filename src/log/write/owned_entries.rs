@@ -5,39 +5,39 @@
 //! entry would wait for it each time.
 
 use bytes::Bytes;
-use corelog_base::Entry;
+use corelog_base::LogEntry;
 
 /// The size below which an entry is copied. Larger entries keep the buffer in which they arrived.
-const OWN_BYTES/*>COPY_BELOW_BYTES*/: usize = 16 << 10;
+const COPY_BELOW_BYTES: usize = 16 << 10;
 /// The size limit of a buffer that copied entries share. It bounds the memory that one of them
 /// keeps alive.
-const PIECE_BYTES/*>SHARED_BUFFER_BYTES_MAX*/: usize = 16 << 10;
+const SHARED_BUFFER_BYTES_MAX: usize = 16 << 10;
 
 /// Copies the data of small entries into new buffers, so that they don't keep their requests alive.
-pub(crate) fn own/*>detach_small_entries*/(entries: &mut [Entry]) {
+pub(crate) fn detach_small_entries(entries: &mut [LogEntry]) {
     let mut remaining = entries;
     while !remaining.is_empty() {
-        let count = small(remaining);
+        let count = count_leading_small(remaining);
         let (neighbours, rest) = remaining.split_at_mut(count.max(1));
         if count > 0 {
-            copy(neighbours);
+            copy_to_shared_buffer(neighbours);
         }
         remaining = rest;
     }
 }
 
 /// Returns how many leading entries are small, and fit into one shared buffer.
-fn small/*>count_leading_small*/(entries: &[Entry]) -> usize {
+fn count_leading_small(entries: &[LogEntry]) -> usize {
     let mut bytes = 0;
     let fitting = entries.iter().take_while(|entry| {
         bytes += entry.data.len();
-        entry.data.len() < OWN_BYTES && bytes <= PIECE_BYTES
+        entry.data.len() < COPY_BELOW_BYTES && bytes <= SHARED_BUFFER_BYTES_MAX
     });
     fitting.count()
 }
 
 /// Copies the data of all entries into one allocation, and points them to it.
-fn copy/*>copy_to_shared_buffer*/(entries: &mut [Entry]) {
+fn copy_to_shared_buffer(entries: &mut [LogEntry]) {
     let bytes = entries.iter().map(|entry| entry.data.len()).sum();
     let mut buffer = Vec::with_capacity(bytes);
     for entry in entries.iter() {
@@ -57,9 +57,9 @@ mod tests {
     /// Detaches entries of these sizes, and asserts how many of them share each buffer.
     fn check(sizes: &[usize], expected: &[usize]) {
         let frame = Bytes::from(vec![7; 100_000]);
-        let mut entries: Vec<Entry> = (1..)
+        let mut entries: Vec<LogEntry> = (1..)
             .zip(sizes)
-            .map(|(index, size)| Entry {
+            .map(|(index, size)| LogEntry {
                 index: LogIndex(index),
                 term: Term(1),
                 kind: EntryKind::Batch,
@@ -68,14 +68,14 @@ mod tests {
                 data: frame.slice(..*size),
             })
             .collect();
-        own(&mut entries);
+        detach_small_entries(&mut entries);
         let mut entries_per_buffer = Vec::new();
         let mut end = std::ptr::null();
         for (entry, size) in entries.iter().zip(sizes) {
             assert_eq!(entry.data, frame.slice(..*size));
             let range = entry.data.as_ptr_range();
             let is_copied = !frame.as_ptr_range().contains(&range.start);
-            assert_eq!(is_copied, *size < OWN_BYTES);
+            assert_eq!(is_copied, *size < COPY_BELOW_BYTES);
             match entries_per_buffer.last_mut() {
                 Some(count) if range.start == end && is_copied => *count += 1,
                 _ => entries_per_buffer.push(1),

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::troubles::TROUBLES;
+use crate::problems::PROBLEMS;
 
 /// The number of scrape intervals over which a rate is computed. It allows one scrape to fail.
-const WINDOW_SCRAPES/*>RATE_WINDOW_SCRAPES*/: u32 = 4;
+const RATE_WINDOW_SCRAPES: u32 = 4;
 
 /// The parameters of the generated alerting rules.
 #[derive(Clone, Debug)]
@@ -16,13 +16,13 @@ pub struct AlertOptions {
     /// The consumer lag that must be exceeded before the alert about a lagging group fires.
     pub lag_max: Duration,
     /// The base URL of the manual, to which each alert's `runbook_url` points.
-    pub manual/*>manual_url*/: String,
+    pub manual_url: String,
 }
 
 /// Returns the alerting rules as a YAML file for Prometheus' `rule_files`.
-pub fn rule_file/*>alert_rules_yaml*/(options: &AlertOptions) -> String {
-    let scrapes = |count: u32| duration(options.scrape_interval.saturating_mul(count));
-    let window = scrapes(WINDOW_SCRAPES);
+pub fn alert_rules_yaml(options: &AlertOptions) -> String {
+    let scrapes = |count: u32| format_duration(options.scrape_interval.saturating_mul(count));
+    let window = scrapes(RATE_WINDOW_SCRAPES);
     let lag = options.lag_max.as_secs_f64();
     // Fills in the placeholders, and makes a block scalar, in which nothing needs escaping.
     let yaml_block = |text: &str, indent: usize| {
@@ -36,15 +36,19 @@ pub fn rule_file/*>alert_rules_yaml*/(options: &AlertOptions) -> String {
          groups:\n  - name: corelog\n    interval: {}\n    rules:\n",
         scrapes(1)
     );
-    for problem in TROUBLES {
-        let runbook_url = format!("{}/{}", options.manual.trim_end_matches('/'), problem.page);
+    for problem in PROBLEMS {
+        let runbook_url = format!(
+            "{}/{}",
+            options.manual_url.trim_end_matches('/'),
+            problem.runbook_page
+        );
         let _ = writeln!(
             file,
             "      - alert: {}\n        expr: {}\n        for: {}\n        labels:\n          severity: {}\n        \
              annotations:\n          summary: {}\n          runbook_url: {}",
-            problem.alert,
-            yaml_block(&problem.query(problem.expression, ""), 10),
-            scrapes(problem.scrapes),
+            problem.alert_name,
+            yaml_block(&problem.expand_query(problem.expression, ""), 10),
+            scrapes(problem.pending_scrapes),
             problem.severity,
             yaml_block(problem.summary, 12),
             // A JSON string is also a valid YAML string.
@@ -55,7 +59,7 @@ pub fn rule_file/*>alert_rules_yaml*/(options: &AlertOptions) -> String {
 }
 
 /// Formats a duration in Prometheus' syntax, such as `15s` or `500ms`.
-fn duration/*>format_duration*/(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     match time.subsec_millis() {
         0 => format!("{}s", time.as_secs()),
         _ => format!("{}ms", time.as_millis()),

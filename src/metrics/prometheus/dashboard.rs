@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::troubles::TROUBLES;
+use crate::problems::PROBLEMS;
 
 /// The width of Grafana's layout grid.
-const COLUMNS/*>GRID_COLUMNS*/: usize = 24;
+const GRID_COLUMNS: usize = 24;
 /// The width and height of a status tile, in grid units.
-const TILE/*>TILE_SIZE*/: usize = 4;
+const TILE_SIZE: usize = 4;
 const GRAPHS_PER_LINE: usize = 3;
 /// The width and height of a graph, in grid units.
-const GRAPH_SIZE: usize = COLUMNS / GRAPHS_PER_LINE;
+const GRAPH_SIZE: usize = GRID_COLUMNS / GRAPHS_PER_LINE;
 
 /// The position and size of a panel, in grid units.
 struct GridPosition {
@@ -22,11 +22,11 @@ struct GridPosition {
 
 /// A panel's title, Grafana unit, legend and query. In a query, `{}` selects the cluster and `[]`
 /// stands for the rate interval.
-type Panel/*>PanelSpec*/<'a> = (&'a str, &'a str, &'a str, &'a str);
+type PanelSpec<'a> = (&'a str, &'a str, &'a str, &'a str);
 
 /// The titled rows of graphs below the status tiles.
 #[rustfmt::skip]
-const ROWS/*>GRAPH_ROWS*/: &[(&str, &[Panel<'_>])] = &[
+const GRAPH_ROWS: &[(&str, &[PanelSpec<'_>])] = &[
     ("Nodes", &[
         ("Reachable from the other nodes", "bool", "node {{peer}}", "min by (peer) (corelog_peer_reachable{})"),
         ("Replication lag", "s", "node {{peer}}", "max by (peer) (corelog_peer_lag_seconds{})"),
@@ -77,18 +77,18 @@ const ROWS/*>GRAPH_ROWS*/: &[(&str, &[Panel<'_>])] = &[
 /// Returns the dashboard as JSON, to be imported into Grafana or put into its dashboard directory.
 pub fn dashboard() -> Value {
     let mut panels = Vec::new();
-    for problem in TROUBLES {
+    for problem in PROBLEMS {
         for (title, query) in problem.tiles {
-            panels.push(tile(
+            panels.push(status_tile(
                 panels.len(),
                 title,
-                &problem.query(query, "job=\"$job\","),
+                &problem.expand_query(query, "job=\"$job\","),
             ));
         }
     }
-    let mut top = (panels.len() * TILE).div_ceil(COLUMNS) * TILE;
-    for (title, row) in ROWS {
-        let position = json!({"x": 0, "y": top, "w": COLUMNS, "h": 1});
+    let mut top = (panels.len() * TILE_SIZE).div_ceil(GRID_COLUMNS) * TILE_SIZE;
+    for (title, row) in GRAPH_ROWS {
+        let position = json!({"x": 0, "y": top, "w": GRID_COLUMNS, "h": 1});
         panels.push(json!({"type": "row", "title": title, "gridPos": position}));
         for (index, graph) in row.iter().enumerate() {
             let position = GridPosition {
@@ -117,14 +117,14 @@ pub fn dashboard() -> Value {
 
 /// Builds a panel that shows the current value of `query`. It is green only while the value is 0
 /// and a node responds to scrapes.
-fn tile/*>status_tile*/(index: usize, title: &str, query: &str) -> Value {
+fn status_tile(index: usize, title: &str, query: &str) -> Value {
     // A query without series yields 0 while any node is scraped, and no data otherwise.
     let query = format!("{query} or 0 * max(corelog_node_info{{}})");
     let position = GridPosition {
-        x: index * TILE % COLUMNS,
-        y: index * TILE / COLUMNS * TILE,
-        width: TILE,
-        height: TILE,
+        x: index * TILE_SIZE % GRID_COLUMNS,
+        y: index * TILE_SIZE / GRID_COLUMNS * TILE_SIZE,
+        width: TILE_SIZE,
+        height: TILE_SIZE,
     };
     let mut tile = panel("stat", (title, "short", "", &query), position);
     let steps = [("red", None), ("green", Some(0)), ("red", Some(1))];
@@ -144,7 +144,7 @@ fn data_source() -> Value {
 }
 
 /// Builds the JSON of a panel of Grafana's type `kind`, and expands the placeholders of its query.
-fn panel(kind: &str, spec: Panel<'_>, position: GridPosition) -> Value {
+fn panel(kind: &str, spec: PanelSpec<'_>, position: GridPosition) -> Value {
     let (title, unit, legend, query) = spec;
     let query = query.replace("{}", "{job=\"$job\"}");
     let query = query.replace("[]", "[$__rate_interval]");

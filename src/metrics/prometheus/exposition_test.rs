@@ -4,29 +4,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Exposition, Kind, described};
+use super::{Exposition, MetricKind, describe_metric_table};
 use crate::{
-    ClientFigures, Figures, Latencies, Monitor, NAMED_MAX, Phase, RequestFigures, tallies,
+    ApiMetrics, ClientMetrics, IntervalMetrics, LatencyHistogram, NAMED_ROWS_MAX, NodeMonitor,
+    RequestPhase, process_wide,
 };
 
 /// Returns an interval of node 2 in which each client has sent five requests.
-fn clients/*>interval_with_clients*/(ids: impl IntoIterator<Item = impl ToString>) -> Arc<Figures> {
-    let clients = ids.into_iter().map(|id| ClientFigures {
+fn interval_with_clients(ids: impl IntoIterator<Item = impl ToString>) -> Arc<IntervalMetrics> {
+    let clients = ids.into_iter().map(|id| ClientMetrics {
         principal: "User:a".into(),
         client_id: id.to_string(),
         requests: 5,
-        ..ClientFigures::default()
+        ..ClientMetrics::default()
     });
-    Arc::new(Figures {
+    Arc::new(IntervalMetrics {
         node: 2,
         clients: clients.collect(),
-        ..Figures::default()
+        ..IntervalMetrics::default()
     })
 }
 
 /// Returns the rest of each line that starts with `prefix`.
-fn lines/*>lines_after_prefix*/(exposition: &Exposition, prefix: &str) -> Vec<String> {
-    let text = exposition.text(true);
+fn lines_after_prefix(exposition: &Exposition, prefix: &str) -> Vec<String> {
+    let text = exposition.render(true);
     let matching = text.lines().filter_map(|line| line.strip_prefix(prefix));
     matching.map(str::to_owned).collect()
 }
@@ -35,108 +36,121 @@ const REQUESTS: &str = "corelog_client_requests_total{node=\"2\",principal=\"Use
 
 #[test]
 fn names_follow_the_conventions() {
-    let descriptions = described();
+    let descriptions = describe_metric_table();
     let names: BTreeSet<&str> = descriptions.iter().map(|metric| &*metric.name).collect();
     assert_eq!(names.len(), descriptions.len());
     for metric in &descriptions {
-        let is_counter = metric.kind == Kind::Counter;
+        let is_counter = metric.kind == MetricKind::Counter;
         assert_eq!(is_counter, metric.name.ends_with("_total"), "{metric:?}");
     }
 }
 
 #[test]
-fn a_node_that_starts_says_only_that/*>a_starting_node_exposes_only_that_it_is_not_ready*/() {
-    let text = Exposition::default().text(false);
+fn a_starting_node_exposes_only_that_it_is_not_ready() {
+    let text = Exposition::default().render(false);
     assert!(text.ends_with("gauge\ncorelog_ready 0\n") && text.lines().count() == 3);
 }
 
 #[test]
 fn a_counter_goes_on_where_it_was_when_it_is_named_again() {
     let mut exposition = Exposition::default();
-    exposition.add(clients(["a", "b"]));
-    exposition.add(clients(["b"]));
-    assert_eq!(lines(&exposition, REQUESTS), ["\"b\"} 10"]);
-    exposition.add(clients(["a"]));
-    assert_eq!(lines(&exposition, REQUESTS), ["\"a\"} 10"]);
+    exposition.add(interval_with_clients(["a", "b"]));
+    exposition.add(interval_with_clients(["b"]));
+    assert_eq!(lines_after_prefix(&exposition, REQUESTS), ["\"b\"} 10"]);
+    exposition.add(interval_with_clients(["a"]));
+    assert_eq!(lines_after_prefix(&exposition, REQUESTS), ["\"a\"} 10"]);
 }
 
 #[test]
 fn clients_that_come_and_go_take_bounded_memory() {
     let mut exposition = Exposition::default();
     for round in 0..10 {
-        let ids = (0..NAMED_MAX).map(|id| if id == 0 { 0 } else { round * NAMED_MAX + id });
-        exposition.add(clients(ids));
-        assert!(exposition.series_most() <= 4 * NAMED_MAX);
+        let ids = (0..NAMED_ROWS_MAX).map(|id| {
+            if id == 0 {
+                0
+            } else {
+                round * NAMED_ROWS_MAX + id
+            }
+        });
+        exposition.add(interval_with_clients(ids));
+        assert!(exposition.series_count_max() <= 4 * NAMED_ROWS_MAX);
     }
-    let shown = lines(&exposition, REQUESTS);
-    assert_eq!((shown.len(), &*shown[0]), (NAMED_MAX, "\"0\"} 50"));
+    let shown = lines_after_prefix(&exposition, REQUESTS);
+    assert_eq!((shown.len(), &*shown[0]), (NAMED_ROWS_MAX, "\"0\"} 50"));
 }
 
 #[test]
 fn a_name_cannot_leave_its_label_nor_repeat_a_series() {
     let mut exposition = Exposition::default();
-    exposition.add(clients(["a\"} 1\nup{b=\"\\", "\r", "\x1b"]));
+    exposition.add(interval_with_clients(["a\"} 1\nup{b=\"\\", "\r", "\x1b"]));
     let expected = [r#""a\"} 1\nup{b=\"\\"} 5"#, "\"\u{fffd}\"} 10"];
-    assert_eq!(lines(&exposition, REQUESTS), expected);
+    assert_eq!(lines_after_prefix(&exposition, REQUESTS), expected);
 }
 
 #[test]
 fn a_histogram_sums_up_its_intervals_and_stays_while_nothing_happens() {
     let mut exposition = Exposition::default();
     for millis in [2, 40_000] {
-        let latencies = Latencies::of(Duration::from_millis(millis), 3);
-        let requests = vec![RequestFigures {
+        let latencies = LatencyHistogram::from_duration(Duration::from_millis(millis), 3);
+        let requests = vec![ApiMetrics {
             api: "Produce".into(),
-            phases: vec![(Phase::Flush, latencies)],
-            ..RequestFigures::default()
+            phases: vec![(RequestPhase::Flush, latencies)],
+            ..ApiMetrics::default()
         }];
-        exposition.add(Arc::new(Figures {
+        exposition.add(Arc::new(IntervalMetrics {
             requests,
-            ..Figures::default()
+            ..IntervalMetrics::default()
         }));
     }
     exposition.add(Arc::default());
     let lines_of = |part: &str| {
         let labels = "node=\"0\",api=\"Produce\",phase=\"flush\"";
         let prefix = format!("corelog_request_duration_seconds_{part}{{{labels}");
-        lines(&exposition, &prefix)
+        lines_after_prefix(&exposition, &prefix)
     };
     let buckets = lines_of("bucket");
     assert_eq!(buckets[3..5], [",le=\"0.001\"} 0", ",le=\"0.0025\"} 3"]);
     assert_eq!(buckets[16..], [",le=\"30\"} 3", ",le=\"+Inf\"} 6"]);
-    assert_eq!([lines_of("sum"), lines_of("count")], [["} 120.006"], ["} 6"]]);
-    let never = lines(&exposition, "corelog_disk_full_in_seconds");
+    assert_eq!(
+        [lines_of("sum"), lines_of("count")],
+        [["} 120.006"], ["} 6"]]
+    );
+    let never = lines_after_prefix(&exposition, "corelog_disk_full_in_seconds");
     assert_eq!(never, ["{node=\"0\"} +Inf"]);
 }
 
 #[test]
-fn tallies_are_shown_as_they_are/*>process_wide_metrics_are_not_accumulated_again*/() {
+fn process_wide_metrics_are_not_accumulated_again() {
     let mut exposition = Exposition::default();
-    tallies::LOGINS_FAILED.add("PLAIN", 2.0);
-    tallies::AUDIT_LINES_DROPPED.add("", 1.0);
+    process_wide::LOGINS_FAILED.add("PLAIN", 2.0);
+    process_wide::AUDIT_LINES_DROPPED.add("", 1.0);
     for _ in 0..2 {
         exposition.add(Arc::default());
-        let failed = lines(&exposition, "corelog_logins_failed_total");
+        let failed = lines_after_prefix(&exposition, "corelog_logins_failed_total");
         assert_eq!(failed, ["{node=\"0\",mechanism=\"PLAIN\"} 2"]);
-        let dropped = lines(&exposition, "corelog_audit_lines_dropped_total");
+        let dropped = lines_after_prefix(&exposition, "corelog_audit_lines_dropped_total");
         assert_eq!(dropped, ["{node=\"0\"} 1"]);
     }
 }
 
 #[test]
 fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
-    let mut monitor = Monitor::new(0);
+    let mut monitor = NodeMonitor::new(0);
     let mut exposition = Exposition::default();
     let mut logged = 0;
     for second in 0..60 {
-        let mut metrics = Figures::default();
+        let mut metrics = IntervalMetrics::default();
         metrics.cluster.has_quorum = true;
         metrics.flush_running_seconds = if second < 20 { 5.0 } else { 0.0 };
         let (metrics, report, changes) = monitor.observe(second, metrics);
         exposition.add(metrics);
-        let series = lines(&exposition, "corelog_hint{");
+        let series = lines_after_prefix(&exposition, "corelog_hint{");
         assert_eq!(series.len(), report.hints.len());
-        assert!(series.iter().all(|line| line.contains("kind=\"slow_disk\"")));
+        assert!(
+            series
+                .iter()
+                .all(|line| line.contains("kind=\"slow_disk\""))
+        );
         logged += changes.len();
     }
     assert_eq!(logged, 2);
@@ -144,9 +158,14 @@ fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
 
 #[test]
 fn each_hint_has_an_alert_and_a_tile_that_read_its_series() {
-    for problem in crate::troubles::TROUBLES {
+    for problem in crate::problems::PROBLEMS {
         let has_tile = problem.tiles.iter().any(|tile| tile.1.contains("HINT"));
         let uses_hint = [has_tile, problem.expression.contains("HINT")];
-        assert_eq!(uses_hint, [problem.hint.is_some(); 2], "{}", problem.alert);
+        assert_eq!(
+            uses_hint,
+            [problem.hint_kind.is_some(); 2],
+            "{}",
+            problem.alert_name
+        );
     }
 }

@@ -8,7 +8,7 @@ mod exposition;
 mod exposition_test;
 mod table;
 
-pub use alerts::{AlertOptions, rule_file};
+pub use alerts::{AlertOptions, alert_rules_yaml};
 pub use dashboard::dashboard;
 pub use exposition::Exposition;
-pub use table::{Description, Kind, described};
+pub use table::{MetricDescription, MetricKind, describe_metric_table};

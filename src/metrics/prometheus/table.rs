@@ -1,12 +1,14 @@
 //! The table of metrics: the name, description and source of each. The reference page is generated
 //! from it.
 
-use crate::tallies::{self, Tally};
-use crate::{Degraded, Figures, Hint, Latencies, Mirror, NAMED_MAX};
+use crate::process_wide::{self, ProcessMetric};
+use crate::{
+    DegradedPartitionCounts, Hint, IntervalMetrics, LatencyHistogram, MirrorMetrics, NAMED_ROWS_MAX,
+};
 
 /// The Prometheus type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind/*>MetricKind*/ {
+pub enum MetricKind {
     Counter,
     Gauge,
     Histogram,
@@ -14,9 +16,9 @@ pub enum Kind/*>MetricKind*/ {
 
 /// A metric's entry in the reference page.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Description/*>MetricDescription*/ {
+pub struct MetricDescription {
     pub name: String,
-    pub kind: Kind,
+    pub kind: MetricKind,
     pub labels: Vec<&'static str>,
     pub help: &'static str,
 }
@@ -26,7 +28,7 @@ pub(super) trait SeriesSink {
     /// Adds `value` to a series. For a counter, `value` is the increase during the interval.
     fn add_value(&mut self, labels: &[&str], value: f64);
     /// Adds the durations of one interval to a histogram series.
-    fn spread/*>add_histogram*/(&mut self, labels: &[&str], latencies: &Latencies);
+    fn add_histogram(&mut self, labels: &[&str], latencies: &LatencyHistogram);
 }
 
 /// The origin of a metric's values, which also determines how long its series are exposed.
@@ -34,25 +36,25 @@ pub(super) trait SeriesSink {
 pub(super) enum MetricSource {
     /// Read from each interval. A series stays exposed once it has appeared, which suits labels
     /// with few values.
-    Lasting/*>Permanent*/(fn(&Figures, &mut dyn SeriesSink)),
+    Permanent(fn(&IntervalMetrics, &mut dyn SeriesSink)),
     /// Read from each interval. Only the series of the latest interval are exposed.
-    Current(fn(&Figures, &mut dyn SeriesSink)),
+    Current(fn(&IntervalMetrics, &mut dyn SeriesSink)),
     /// Read from a process-wide metric at each scrape.
-    Tally/*>ProcessWide*/(&'static Tally),
+    ProcessWide(&'static ProcessMetric),
 }
 
 /// The definition of one Prometheus metric.
 pub(super) struct Metric {
     /// The name without the prefix `corelog_`.
     pub(super) name: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: MetricKind,
     /// The label names other than `node`, which every metric has.
     pub(super) labels: &'static [&'static str],
     pub(super) help: &'static str,
     pub(super) source: MetricSource,
 }
 
-impl Kind {
+impl MetricKind {
     /// Returns the type as a `# TYPE` line spells it.
     pub fn name(self) -> &'static str {
         match self {
@@ -71,14 +73,14 @@ pub(super) const READY_HELP: &str =
 
 /// Returns the descriptions of `corelog_ready` and of all metrics of this table, in the order of
 /// `/metrics`.
-pub fn described/*>describe_metric_table*/() -> Vec<Description> {
-    let ready = Description {
+pub fn describe_metric_table() -> Vec<MetricDescription> {
+    let ready = MetricDescription {
         name: READY_METRIC.to_owned(),
-        kind: Kind::Gauge,
+        kind: MetricKind::Gauge,
         labels: Vec::new(),
         help: READY_HELP,
     };
-    let table = METRICS.iter().map(|metric| Description {
+    let table = METRICS.iter().map(|metric| MetricDescription {
         name: format!("corelog_{}", metric.name),
         kind: metric.kind,
         labels: [&["node"], metric.labels].concat(),
@@ -92,7 +94,7 @@ macro_rules! metrics {
     ($($kind:ident $name:literal [$($label:ident),*] $help:literal $source:expr;)*) => {
         pub(super) static METRICS: &[Metric] = &[$(Metric {
             name: $name,
-            kind: Kind::$kind,
+            kind: MetricKind::$kind,
             labels: &[$(stringify!($label)),*],
             help: $help,
             source: $source,
@@ -145,7 +147,7 @@ metrics! {
     Gauge "node_info" [version] "Always 1. Join with it to add the label node to the per-core metrics"
         MetricSource::Current(|_, sink| sink.add_value(&[env!("CARGO_PKG_VERSION")], 1.0));
     Gauge "hint" [kind, peer, core, topic, partition, group, client_id] "1 for each active hint of this node; the labels identify the cause. Alerts are based on it. Absent while no hint is active"
-        MetricSource::Current(hints);
+        MetricSource::Current(collect_hints);
     Gauge "nodes" [] "Nodes in the cluster" single_series!(|f| f.cluster.nodes);
     Gauge "unreachable_nodes" [] "Nodes that this node cannot reach"
         single_series!(|f| f.peers.iter().filter(|p| !p.is_reachable).count() as u64);
@@ -156,7 +158,7 @@ metrics! {
     Gauge "controller_id" [] "The node id of the active controller, or -1 if this node cannot reach one"
         single_series!(|f| f.cluster.controller.unwrap_or(-1));
     Gauge "partitions" [] "Partitions in the cluster" single_series!(|f| f.cluster.partitions);
-    Gauge "leader_partitions" [] "Partitions that this node leads" single_series!(|f| f.cluster.led);
+    Gauge "leader_partitions" [] "Partitions that this node leads" single_series!(|f| f.cluster.leader_partitions);
     Gauge "offline_partitions" [] "Partitions in the cluster whose leader or quorum this node cannot reach"
         single_series!(|f| f.cluster.degraded.offline);
     Gauge "under_replicated_partitions" [] "Partitions in the cluster with a replica that is out of sync or unreachable"
@@ -176,22 +178,22 @@ metrics! {
     Gauge "moving_partitions" [reason] "Partitions in the cluster that are being reassigned, by reason: requested, drain, replicas (some are missing) or balance"
         series_per_row!(cluster.moving, |m| [m.name] m.count);
 
-    Counter "api_requests_total" [api] "Requests received over the Kafka protocol and the native protocol" MetricSource::Lasting(requests);
-    Counter "api_errors_total" [api, error] "Responses with an error, by the first error in each response" MetricSource::Lasting(errors);
+    Counter "api_requests_total" [api] "Requests received over the Kafka protocol and the native protocol" MetricSource::Permanent(collect_request_counts);
+    Counter "api_errors_total" [api, error] "Responses with an error, by the first error in each response" MetricSource::Permanent(collect_error_counts);
     Histogram "request_duration_seconds" [api, phase] "Request latency by phase. The phase total is the sum of queue, handle and send. For produce requests, handle includes hop, flush and replication"
-        MetricSource::Lasting(durations);
+        MetricSource::Permanent(collect_request_durations);
     Counter "core_busy_seconds_total" [core] "Time that the core has spent working, excluding waiting and spinning"
-        MetricSource::Lasting(busy);
+        MetricSource::Permanent(collect_core_busy_seconds);
 
     Histogram "flush_duration_seconds" [] "Duration of journal flushes, including the write"
-        MetricSource::Lasting(|f, sink| sink.spread(&[], &f.flushes));
+        MetricSource::Permanent(|f, sink| sink.add_histogram(&[], &f.flushes));
     Gauge "flush_running_seconds" [] "Age of the oldest flush that is still in progress" single_series!(|f| f.flush_running_seconds);
     Gauge "background_backlog_bytes" [kind] "Bytes that background disk work has yet to process, by kind: settling, journal_growth, compaction, scrubbing, repair, deletion or cold_read"
         series_per_row!(background, |w| [w.kind] w.backlog_bytes);
     Counter "background_bytes_total" [kind] "Bytes that background disk work has read, written or deleted"
         series_per_row!(background, |w| [w.kind] w.done_bytes);
     Histogram "background_step_seconds" [kind] "Time for which one step of background disk work held a core before other tasks could run"
-        MetricSource::Lasting(|f, sink| f.background.iter().for_each(|w| sink.spread(&[w.kind], &w.steps)));
+        MetricSource::Permanent(|f, sink| f.background.iter().for_each(|w| sink.add_histogram(&[w.kind], &w.steps)));
     Gauge "disk_size_bytes" [] "Size of the data directory's file system" single_series!(|f| f.disk.total_bytes);
     Gauge "disk_free_bytes" [] "Free space in the data directory's file system" single_series!(|f| f.disk.free_bytes);
     Gauge "disk_reserve_bytes" [] "Free space below which appends are refused" single_series!(|f| f.disk.reserve_bytes);
@@ -209,27 +211,27 @@ metrics! {
     Gauge "topic_size_bytes" [topic] "Size of the topic's replicas on this node" series_per_row!(topics, |t| [t.name] t.size_bytes);
     Gauge "topic_partitions" [topic] "Partitions of the topic in the whole cluster" series_per_row!(topics, |t| [t.name] t.partitions);
     Gauge "topic_degraded_partitions" [topic, state] "Partitions of the topic by state: offline, under_replicated or under_min_isr. Absent while the count is 0"
-        MetricSource::Current(degraded);
+        MetricSource::Current(collect_degraded_partitions);
     Counter "hot_partition_in_bytes_total" [topic, partition] "Bytes produced to a partition while it was one of the 20 busiest that this node leads"
         series_per_row!(hot_partitions, |p| [p.topic, p.partition] p.traffic.in_bytes);
     Counter "hot_partition_busy_seconds_total" [topic, partition] "Core time spent on a partition while it was one of the 20 busiest that this node leads, estimated from its share of the core's batches and bytes"
-        MetricSource::Current(partition_time);
+        MetricSource::Current(collect_partition_busy_seconds);
 
     Gauge "group_lag_records" [group] "Records that the group has yet to consume and commit, excluding deleted records"
         series_per_row!(groups, |g| [g.id] g.lag_records);
     Gauge "group_lag_seconds" [group] "Age of the oldest record that the group has not committed"
         series_per_row!(groups, |g| [g.id] g.lag_seconds);
-    Gauge "group_members" [group] "Members of the group. Absent for share groups" MetricSource::Current(members);
-    Gauge "group_lag_info" [group, topic] "Always 1. The label topic identifies the topic in which the group lags most" MetricSource::Current(worst);
+    Gauge "group_members" [group] "Members of the group. Absent for share groups" MetricSource::Current(collect_group_members);
+    Gauge "group_lag_info" [group, topic] "Always 1. The label topic identifies the topic in which the group lags most" MetricSource::Current(collect_group_lag_topics);
 
     Gauge "mirror_state" [topic, role, state] "Always 1. The label state is the worst state among the topic's mirrored partitions that this node leads: idle, running, waiting, silent, stopped or stranded"
-        MetricSource::Current(mirror_states);
+        MetricSource::Current(collect_mirror_states);
     Gauge "mirror_lag_records" [topic] "Offsets that have yet to be mirrored, in either direction, in the partitions that this node leads. Absent unless all these partitions are in the state running"
-        MetricSource::Current(|f, sink| mirrors(f, sink, |m| m.lag_records));
+        MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| m.lag_records));
     Gauge "mirror_lag_seconds" [topic] "Time since the mirror process first saw the oldest offset that has yet to be mirrored"
-        MetricSource::Current(|f, sink| mirrors(f, sink, |m| m.lag_seconds));
+        MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| m.lag_seconds));
     Gauge "mirror_skipped_offsets" [topic] "Offsets that the source deleted before the current mirror process could read them"
-        MetricSource::Current(|f, sink| mirrors(f, sink, |m| Some(m.skipped_offsets)));
+        MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| Some(m.skipped_offsets)));
 
     Counter "client_requests_total" [principal, client_id] "Requests received from the client"
         series_per_row!(clients, |c| [c.principal, c.client_id] c.requests);
@@ -247,28 +249,28 @@ metrics! {
         series_per_row!(clients, |c| [c.principal, c.client_id] c.connections);
 
     Gauge "certificate_expiry_timestamp_seconds" [certificate] "Expiry time of the certificate, in seconds since 1970"
-        MetricSource::Tally(&tallies::CERTIFICATE_EXPIRY);
+        MetricSource::ProcessWide(&process_wide::CERTIFICATE_EXPIRY);
     Gauge "certificate_lifetime_seconds" [certificate] "Total validity period of the node's or a listener's certificate"
-        MetricSource::Tally(&tallies::CERTIFICATE_LIFETIME);
-    Counter "tls_handshakes_failed_total" [listener] "TLS handshakes that failed" MetricSource::Tally(&tallies::HANDSHAKES_FAILED);
-    Counter "logins_failed_total" [mechanism] "Logins that were refused" MetricSource::Tally(&tallies::LOGINS_FAILED);
-    Counter "requests_denied_total" [operation] "Operations that were denied because the ACLs do not allow them" MetricSource::Tally(&tallies::REQUESTS_DENIED);
+        MetricSource::ProcessWide(&process_wide::CERTIFICATE_LIFETIME);
+    Counter "tls_handshakes_failed_total" [listener] "TLS handshakes that failed" MetricSource::ProcessWide(&process_wide::HANDSHAKES_FAILED);
+    Counter "logins_failed_total" [mechanism] "Logins that were refused" MetricSource::ProcessWide(&process_wide::LOGINS_FAILED);
+    Counter "requests_denied_total" [operation] "Operations that were denied because the ACLs do not allow them" MetricSource::ProcessWide(&process_wide::REQUESTS_DENIED);
     Counter "audit_lines_dropped_total" [] "Lines of the audit log that were not written"
-        MetricSource::Tally(&tallies::AUDIT_LINES_DROPPED);
+        MetricSource::ProcessWide(&process_wide::AUDIT_LINES_DROPPED);
     Counter "connections_limited_total" [limit] "Connections that were closed because a limit was reached, by the name of the setting or quota"
-        MetricSource::Tally(&tallies::CONNECTIONS_LIMITED);
+        MetricSource::ProcessWide(&process_wide::CONNECTIONS_LIMITED);
     Counter "throttled_seconds_total" [quota] "Time for which clients were throttled by quotas"
-        MetricSource::Tally(&tallies::THROTTLED_SECONDS);
+        MetricSource::ProcessWide(&process_wide::THROTTLED_SECONDS);
 }
 
-fn requests/*>collect_request_counts*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_request_counts(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for request in &metrics.requests {
         sink.add_value(&[&request.api], request.count.to_f64());
     }
 }
 
 /// Emits the number of error responses by API and error.
-fn errors/*>collect_error_counts*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_error_counts(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for request in &metrics.requests {
         for error in &request.errors {
             sink.add_value(&[&request.api, &error.name], error.count.to_f64());
@@ -277,24 +279,27 @@ fn errors/*>collect_error_counts*/(metrics: &Figures, sink: &mut dyn SeriesSink)
 }
 
 /// Emits a latency histogram for each API and phase.
-fn durations/*>collect_request_durations*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_request_durations(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for request in &metrics.requests {
         for (phase, latencies) in &request.phases {
-            sink.spread(&[&request.api, phase.name()], latencies);
+            sink.add_histogram(&[&request.api, phase.name()], latencies);
         }
     }
 }
 
-fn busy/*>collect_core_busy_seconds*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_core_busy_seconds(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for core in &metrics.cores {
-        sink.add_value(&[&core.core.to_string()], core.busy * metrics.seconds);
+        sink.add_value(
+            &[&core.core.to_string()],
+            core.busy_fraction * metrics.seconds,
+        );
     }
 }
 
 /// Emits each topic's number of partitions in each degraded state, unless it is 0.
-fn degraded/*>collect_degraded_partitions*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_degraded_partitions(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for topic in &metrics.topics {
-        let Degraded {
+        let DegradedPartitionCounts {
             offline,
             under_replicated,
             below_min_isr,
@@ -311,16 +316,18 @@ fn degraded/*>collect_degraded_partitions*/(metrics: &Figures, sink: &mut dyn Se
 }
 
 /// Emits the estimated core time of each hot partition.
-fn partition_time/*>collect_partition_busy_seconds*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_partition_busy_seconds(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for hot in &metrics.hot_partitions {
         let core = metrics.cores.iter().find(|core| core.core == hot.core);
-        let seconds = core.map_or(0.0, |core| core.busy * metrics.seconds * hot.core_share);
+        let seconds = core.map_or(0.0, |core| {
+            core.busy_fraction * metrics.seconds * hot.core_share
+        });
         sink.add_value(&[&hot.topic, &hot.partition.to_string()], seconds);
     }
 }
 
 /// Emits the member count of each group, except for share groups.
-fn members/*>collect_group_members*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_group_members(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for group in &metrics.groups {
         if let Some(members) = group.members {
             sink.add_value(&[&group.id], members.to_f64());
@@ -329,7 +336,7 @@ fn members/*>collect_group_members*/(metrics: &Figures, sink: &mut dyn SeriesSin
 }
 
 /// Emits a series per group that names the topic in which it lags most.
-fn worst/*>collect_group_lag_topics*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_group_lag_topics(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for group in &metrics.groups {
         if let Some(topic) = &group.topic {
             sink.add_value(&[&group.id, topic], 1.0);
@@ -337,15 +344,19 @@ fn worst/*>collect_group_lag_topics*/(metrics: &Figures, sink: &mut dyn SeriesSi
     }
 }
 
-fn mirror_states/*>collect_mirror_states*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
-    for mirror in metrics.mirrors.iter().take(NAMED_MAX) {
+fn collect_mirror_states(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
+    for mirror in metrics.mirrors.iter().take(NAMED_ROWS_MAX) {
         sink.add_value(&[&mirror.topic, &mirror.role, mirror.state.name()], 1.0);
     }
 }
 
 /// Emits the result of `value` for each mirrored topic, unless it is `None`.
-fn mirrors/*>collect_mirror_values*/(metrics: &Figures, sink: &mut dyn SeriesSink, value: fn(&Mirror) -> Option<u64>) {
-    for mirror in metrics.mirrors.iter().take(NAMED_MAX) {
+fn collect_mirror_values(
+    metrics: &IntervalMetrics,
+    sink: &mut dyn SeriesSink,
+    value: fn(&MirrorMetrics) -> Option<u64>,
+) {
+    for mirror in metrics.mirrors.iter().take(NAMED_ROWS_MAX) {
         if let Some(value) = value(mirror) {
             sink.add_value(&[&mirror.topic], value.to_f64());
         }
@@ -353,7 +364,7 @@ fn mirrors/*>collect_mirror_values*/(metrics: &Figures, sink: &mut dyn SeriesSin
 }
 
 /// Emits a series of `corelog_hint` for each active hint.
-fn hints/*>collect_hints*/(metrics: &Figures, sink: &mut dyn SeriesSink) {
+fn collect_hints(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     // Outages have no rule, so they are not in the list of hints.
     if !metrics.cluster.has_quorum {
         sink.add_value(&[Hint::QUORUM_LOST], 1.0);

@@ -3,30 +3,32 @@
 use crate::SlowProduce;
 use serde::{Deserialize, Serialize};
 
-use super::report::Point;
-use crate::mirror::Mirror;
-use crate::recent::{Client, Group, Phases, RecentFigures, Timing};
-use crate::troubles::Hint;
+use super::report::HistoryPoint;
+use crate::mirror::MirrorMetrics;
+use crate::problems::Hint;
+use crate::recent::{
+    ClientRates, ConsumerGroupMetrics, LatencyPercentiles, ProducePhaseLatencies, RecentMetrics,
+};
 
 /// The maximum length of each list of topics, groups, clients, reassignments and mirrors that a
 /// viewer gets.
-const LISTED_MAX/*>LIST_ITEMS_MAX*/: usize = 1_000;
+const LIST_ITEMS_MAX: usize = 1_000;
 
 /// The level of detail that a client requests for the cluster's status. The discriminants are part
 /// of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Detail/*>StatusDetail*/ {
+pub enum StatusDetail {
     /// The hints alone.
     Hints = 1,
     /// Everything except the findings, which need a request to every core of every node.
-    Figures/*>Metrics*/ = 2,
+    Metrics = 2,
     /// Hints, metrics and the findings of the health check.
     Everything = 3,
 }
 
 /// A topic or group whose name appears in a status only if the viewer may describe it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Resource/*>StatusResource*/<'a> {
+pub enum StatusResource<'a> {
     Topic(&'a str),
     Group(&'a str),
 }
@@ -34,7 +36,7 @@ pub enum Resource/*>StatusResource*/<'a> {
 /// The health, load and hints of the whole cluster, as the status page and `corelog top` show them.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Status/*>ClusterOverview*/ {
+pub struct ClusterOverview {
     /// The current time on the responding node, in milliseconds since 1970.
     pub now_ms: i64,
     /// The id of the node that built this status.
@@ -50,38 +52,38 @@ pub struct Status/*>ClusterOverview*/ {
     /// The active hints of all nodes, most urgent first.
     pub hints: Vec<Hint>,
     /// The problems and warnings of `corelog cluster health`.
-    pub findings: Vec<Finding>,
-    pub nodes: Vec<Node>,
+    pub findings: Vec<StatusFinding>,
+    pub nodes: Vec<NodeOverview>,
     pub in_bytes_per_second: u64,
     pub in_records_per_second: u64,
     pub out_bytes_per_second: u64,
     /// The produce latency on `slowest_node`.
-    pub produce: Timing,
+    pub produce: LatencyPercentiles,
     /// The latency of each produce phase on `slowest_node`.
-    pub phases: Phases,
+    pub phases: ProducePhaseLatencies,
     /// The node with the highest 99th percentile of produce latency.
     pub slowest_node: Option<i32>,
     /// The slowest recent produce requests of all nodes, slowest first.
     pub slowest_produces: Vec<SlowProduce>,
-    /// The cluster's throughput and latency, with one point per [`crate::POINT_SECONDS`], oldest
-    /// first.
-    pub history: Vec<Point>,
+    /// The cluster's throughput and latency, with one point per [`crate::HISTORY_STEP_SECONDS`],
+    /// oldest first.
+    pub history: Vec<HistoryPoint>,
     /// The topics, busiest first, with internal topics at the end.
-    pub topics: Vec<Topic>,
+    pub topics: Vec<TopicOverview>,
     /// The number of topics that the viewer may describe, including those truncated from `topics`.
     pub topic_count: usize,
     /// The consumer groups, largest lag first.
-    pub groups: Vec<Group>,
+    pub groups: Vec<ConsumerGroupMetrics>,
     /// The number of groups before `groups` was truncated.
     pub group_count: usize,
     /// The clients, highest load first.
-    pub clients: Vec<Client>,
+    pub clients: Vec<ClientRates>,
     /// The partition reassignments in progress.
-    pub moves: Vec<Move>,
+    pub moves: Vec<ReassignmentOverview>,
     /// The number of reassignments before `moves` was truncated.
     pub move_count: usize,
     /// The mirrored topics, worst state first.
-    pub mirrors: Vec<Mirror>,
+    pub mirrors: Vec<MirrorMetrics>,
     /// The number of mirrored topics before `mirrors` was truncated.
     pub mirror_count: usize,
 }
@@ -89,7 +91,7 @@ pub struct Status/*>ClusterOverview*/ {
 /// One node's entry in the cluster's status.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Node/*>NodeOverview*/ {
+pub struct NodeOverview {
     pub id: i32,
     pub address: String,
     pub rack: Option<String>,
@@ -107,13 +109,13 @@ pub struct Node/*>NodeOverview*/ {
     pub up_seconds: Option<u64>,
     /// The node's metrics, or `None` without a recent report. Their lists of topics, groups,
     /// clients and mirrors are empty, because these are merged into the cluster's lists.
-    pub figures: Option<RecentFigures>,
+    pub figures: Option<RecentMetrics>,
 }
 
 /// One topic's entry in the cluster's status, with its traffic summed over all nodes.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Topic/*>TopicOverview*/ {
+pub struct TopicOverview {
     pub name: String,
     pub is_internal: bool,
     pub partitions: u32,
@@ -129,7 +131,7 @@ pub struct Topic/*>TopicOverview*/ {
 /// A problem or a warning from the cluster's health check.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Finding/*>StatusFinding*/ {
+pub struct StatusFinding {
     pub kind: String,
     /// Whether the finding makes the cluster unhealthy. Otherwise it is a warning.
     pub is_problem: bool,
@@ -146,7 +148,7 @@ pub struct Finding/*>StatusFinding*/ {
 /// A partition that is being reassigned.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Move/*>ReassignmentOverview*/ {
+pub struct ReassignmentOverview {
     pub topic: String,
     pub partition: i32,
     /// The node ids of the replicas before the reassignment.
@@ -156,15 +158,15 @@ pub struct Move/*>ReassignmentOverview*/ {
     pub reason: String,
 }
 
-impl Finding {
+impl StatusFinding {
     /// The kind of the placeholder that [`Self::pending`] returns.
-    const PENDING/*>PENDING_KIND*/: &str = "findings_pending";
+    const PENDING_KIND: &str = "findings_pending";
 
     /// Returns a placeholder for findings that have not arrived yet. An empty list would mean that
     /// there are none.
     pub fn pending() -> Self {
         Self {
-            kind: Self::PENDING.to_owned(),
+            kind: Self::PENDING_KIND.to_owned(),
             message: "some nodes have not reported their health yet".to_owned(),
             command: Some("corelog cluster health".to_owned()),
             ..Self::default()
@@ -172,27 +174,31 @@ impl Finding {
     }
 }
 
-impl Detail {
+impl StatusDetail {
     /// Decodes a level of detail. Returns `None` for 0 or less. Unknown higher levels, which a
     /// later client may request, mean everything.
-    pub fn of_number/*>from_wire*/(number: i8) -> Option<Self> {
+    pub fn from_wire(number: i8) -> Option<Self> {
         match number {
             ..=0 => None,
             1 => Some(Self::Hints),
-            2 => Some(Self::Figures),
+            2 => Some(Self::Metrics),
             3.. => Some(Self::Everything),
         }
     }
 }
 
-impl Status {
+impl ClusterOverview {
     /// Returns the status that one viewer may see: without the names of topics and groups that
     /// `may_describe` refuses, and with lists of bounded length.
-    pub fn shown/*>for_viewer*/(&self, detail: Detail, may_describe: &dyn Fn(Resource<'_>) -> bool) -> Self {
-        let may_see_topic = |name: &str| may_describe(Resource::Topic(name));
+    pub fn for_viewer(
+        &self,
+        detail: StatusDetail,
+        may_describe: &dyn Fn(StatusResource<'_>) -> bool,
+    ) -> Self {
+        let may_see_topic = |name: &str| may_describe(StatusResource::Topic(name));
         let hints = self.hints.iter();
-        let hints = hints.filter_map(|hint| shown_hint(hint.clone(), may_describe));
-        if detail == Detail::Hints {
+        let hints = hints.filter_map(|hint| redact_hint(hint.clone(), may_describe));
+        if detail == StatusDetail::Hints {
             return Self {
                 now_ms: self.now_ms,
                 answered_by: self.answered_by,
@@ -203,17 +209,20 @@ impl Status {
         let mut visible = self.clone();
         visible.hints = hints.collect();
         visible.topics.retain(|listed| may_see_topic(&listed.name));
-        visible.mirrors.retain(|listed| may_see_topic(&listed.topic));
+        visible
+            .mirrors
+            .retain(|listed| may_see_topic(&listed.topic));
         visible.moves.retain(|listed| may_see_topic(&listed.topic));
         visible
             .groups
-            .retain(|group| may_describe(Resource::Group(&group.id)));
+            .retain(|group| may_describe(StatusResource::Group(&group.id)));
         for group in &mut visible.groups {
             group.topic.take_if(|name| !may_see_topic(name));
         }
         let metrics = visible.nodes.iter_mut().flat_map(|node| &mut node.figures);
         for core in metrics.flat_map(|metrics| &mut metrics.cores) {
-            core.busiest.take_if(|busiest| !may_see_topic(&busiest.topic));
+            core.busiest
+                .take_if(|busiest| !may_see_topic(&busiest.topic));
         }
         for finding in &mut visible.findings {
             if finding
@@ -231,26 +240,30 @@ impl Status {
         visible.group_count = visible.groups.len();
         visible.move_count = visible.moves.len();
         visible.mirror_count = visible.mirrors.len();
-        visible.mirrors.truncate(LISTED_MAX);
-        visible.topics.truncate(LISTED_MAX);
-        visible.groups.truncate(LISTED_MAX);
-        visible.clients.truncate(LISTED_MAX);
-        visible.moves.truncate(LISTED_MAX);
+        visible.mirrors.truncate(LIST_ITEMS_MAX);
+        visible.topics.truncate(LIST_ITEMS_MAX);
+        visible.groups.truncate(LIST_ITEMS_MAX);
+        visible.clients.truncate(LIST_ITEMS_MAX);
+        visible.moves.truncate(LIST_ITEMS_MAX);
         visible
     }
 
     /// Returns whether the cluster is healthy by the rule of `corelog cluster health`. Hints don't
     /// count.
     pub fn is_healthy(&self) -> bool {
-        self.offline == 0 && self.under_replicated == 0
+        self.offline == 0
+            && self.under_replicated == 0
             && self.nodes.iter().all(|node| node.is_reachable)
             && self.findings.iter().all(|finding| !finding.is_problem)
     }
 
     /// Returns `healthy`, `not healthy`, or `not known` while findings are pending. The status page
     /// uses the same words.
-    pub fn verdict/*>health_label*/(&self) -> &'static str {
-        let is_pending = self.findings.iter().any(|f| f.kind == Finding::PENDING);
+    pub fn health_label(&self) -> &'static str {
+        let is_pending = self
+            .findings
+            .iter()
+            .any(|f| f.kind == StatusFinding::PENDING_KIND);
         match (self.is_healthy(), is_pending) {
             (false, _) => "not healthy",
             (true, true) => "not known",
@@ -273,14 +286,14 @@ impl Status {
 
 /// Removes the topic from a hint if the viewer may not describe it. Returns `None` if the hint then
 /// has no message, or if the viewer may not describe its group.
-fn shown_hint/*>redact_hint*/(mut hint: Hint, may_describe: &dyn Fn(Resource<'_>) -> bool) -> Option<Hint> {
+fn redact_hint(mut hint: Hint, may_describe: &dyn Fn(StatusResource<'_>) -> bool) -> Option<Hint> {
     let without_topic = hint.without_topic.take();
-    let is_hidden = |name: &mut String| !may_describe(Resource::Topic(name));
+    let is_hidden = |name: &mut String| !may_describe(StatusResource::Topic(name));
     if hint.topic.take_if(is_hidden).is_some() {
         hint.message = without_topic?;
         hint.partition = None;
     }
     let group = hint.group.as_deref();
-    let may_see = group.is_none_or(|group| may_describe(Resource::Group(group)));
+    let may_see = group.is_none_or(|group| may_describe(StatusResource::Group(group)));
     may_see.then_some(hint)
 }

@@ -3,46 +3,49 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use super::report::{Point, Report};
-use crate::background::BackgroundFigures;
-use crate::recent::RecentFigures;
-use crate::troubles::rules::Evidence;
-use crate::troubles::{Backlogs, Flushes, Hint, HintChange, Hints, Lags, Space, TROUBLES};
+use super::report::{HistoryPoint, MetricsReport};
+use crate::background::BackgroundWorkMetrics;
+use crate::problems::rules::RuleInput;
+use crate::problems::{
+    BacklogTracker, DiskSpaceTracker, FlushBaseline, Hint, HintChange, HintTracker, LagHistories,
+    PROBLEMS,
+};
+use crate::recent::RecentMetrics;
 
 /// The time between two points of the history.
-pub const POINT_SECONDS/*>HISTORY_STEP_SECONDS*/: u64 = 10;
+pub const HISTORY_STEP_SECONDS: u64 = 10;
 /// The number of points in the history, which covers one hour.
-pub(crate) const POINTS_MAX/*>HISTORY_POINTS_MAX*/: usize = 360;
+pub(crate) const HISTORY_POINTS_MAX: usize = 360;
 /// The number of hints of one kind that are logged and get a Prometheus series. The worst are kept.
 const HINTS_PER_KIND_MAX: usize = 100;
 /// The number of hints of one kind in a report. It is low because people read them.
-const REPORTED_PER_KIND_MAX/*>REPORTED_HINTS_PER_KIND_MAX*/: usize = 10;
+const REPORTED_HINTS_PER_KIND_MAX: usize = 10;
 /// The number of clients in a report. Those with the highest load are kept.
-const CLIENTS_MAX/*>REPORTED_CLIENTS_MAX*/: usize = 20;
+const REPORTED_CLIENTS_MAX: usize = 20;
 
 /// Keeps the last hour of a node's metrics, and evaluates the hint rules against it. Its memory is
 /// bounded by the size of the metrics that it receives.
 #[derive(Default)]
-pub(crate) struct History/*>NodeHistory*/ {
+pub(crate) struct NodeHistory {
     node: i32,
     /// The number of nodes in the cluster.
-    nodes/*>node_count*/: usize,
+    node_count: usize,
     /// The time of the latest metrics, counted from the node's start.
-    second/*>latest_second*/: u64,
-    latest: RecentFigures,
+    latest_second: u64,
+    latest: RecentMetrics,
     /// The node's throughput and latency over the last hour, oldest first.
-    points: VecDeque<Point>,
-    /// The number of the last sampled point, counted in steps of [`POINT_SECONDS`] from the node's
-    /// start.
-    sampled/*>last_point_number*/: Option<u64>,
-    flushes: Flushes,
-    space: Space,
-    lags: Lags,
-    backlogs: Backlogs,
-    hints: Hints,
+    points: VecDeque<HistoryPoint>,
+    /// The number of the last sampled point, counted in steps of [`HISTORY_STEP_SECONDS`] from the
+    /// node's start.
+    last_point_number: Option<u64>,
+    flushes: FlushBaseline,
+    space: DiskSpaceTracker,
+    lags: LagHistories,
+    backlogs: BacklogTracker,
+    hints: HintTracker,
 }
 
-impl History {
+impl NodeHistory {
     pub(crate) fn new(node: i32) -> Self {
         Self {
             node,
@@ -53,11 +56,11 @@ impl History {
     /// Sets the size of the cluster, which decides whether other replicas can hide this node's slow
     /// disk from producers.
     pub(crate) fn set_node_count(&mut self, node_count: usize) {
-        self.nodes = node_count;
+        self.node_count = node_count;
     }
 
     /// Records the backlogs of background work in one second. They are not part of a report.
-    pub(crate) fn observe_background(&mut self, second: u64, background: &[BackgroundFigures]) {
+    pub(crate) fn observe_background(&mut self, second: u64, background: &[BackgroundWorkMetrics]) {
         self.backlogs.observe(second, background);
     }
 
@@ -69,11 +72,11 @@ impl History {
         &mut self,
         second: u64,
         wall_ms: i64,
-        mut metrics: RecentFigures,
+        mut metrics: RecentMetrics,
     ) -> Vec<HintChange> {
         // The trackers subtract earlier times from this one, so it must not go back.
-        let second = second.max(self.second);
-        self.sample(second, &metrics);
+        let second = second.max(self.latest_second);
+        self.sample_if_due(second, &metrics);
         let forecast = self.space.forecast(second, &metrics);
         metrics.disk.full_in_seconds = forecast.full_in_seconds;
         metrics.usual_flush_us = self.flushes.usual_us();
@@ -82,15 +85,15 @@ impl History {
         metrics.groups.sort_by_key(|g| Reverse(g.lag_records));
         metrics.clients.sort_by_key(|c| Reverse(c.cost()));
 
-        let input = Evidence {
+        let input = RuleInput {
             node: self.node,
-            nodes: self.nodes,
-            figures: &metrics,
+            node_count: self.node_count,
+            metrics: &metrics,
             forecast: &forecast,
             lags: &self.lags,
             backlogs: &self.backlogs,
         };
-        let rules = TROUBLES.iter().filter_map(|problem| problem.rule);
+        let rules = PROBLEMS.iter().filter_map(|problem| problem.rule);
         let detected = rules.flat_map(|rule| rule(input).into_iter().take(HINTS_PER_KIND_MAX));
         let changes = self.hints.update(detected.collect(), second, wall_ms);
 
@@ -98,45 +101,48 @@ impl History {
             let rate = topic.in_bytes_per_second + topic.out_bytes_per_second;
             Reverse((rate, topic.size_bytes))
         });
-        metrics.clients.truncate(CLIENTS_MAX);
-        self.second = second;
+        metrics.clients.truncate(REPORTED_CLIENTS_MAX);
+        self.latest_second = second;
         self.latest = metrics;
         changes
     }
 
-    pub(crate) fn hints/*>active_hints*/(&self) -> impl Iterator<Item = &Hint> {
-        self.hints.shown()
+    pub(crate) fn active_hints(&self) -> impl Iterator<Item = &Hint> {
+        self.hints.active()
     }
 
     /// Builds the node's report from its latest metrics, history and active hints.
-    pub(crate) fn report(&self) -> Report {
-        let kinds = TROUBLES.iter().filter_map(|problem| problem.hint);
+    pub(crate) fn report(&self) -> MetricsReport {
+        let kinds = PROBLEMS.iter().filter_map(|problem| problem.hint_kind);
         let hints = kinds.flat_map(|kind| {
-            let of_kind = self.hints().filter(move |hint| hint.kind == kind);
-            of_kind.take(REPORTED_PER_KIND_MAX)
+            let of_kind = self.active_hints().filter(move |hint| hint.kind == kind);
+            of_kind.take(REPORTED_HINTS_PER_KIND_MAX)
         });
-        Report {
+        MetricsReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            up_seconds: self.second,
+            up_seconds: self.latest_second,
             figures: self.latest.clone(),
             points: self.points.iter().copied().collect(),
             hints: hints.cloned().collect(),
         }
     }
 
-    /// Adds a point to the history and samples the disk, once per [`POINT_SECONDS`]. Points that a
-    /// stalled process has missed are filled with zeros.
-    fn sample/*>sample_if_due*/(&mut self, second: u64, metrics: &RecentFigures) {
-        let number = second / POINT_SECONDS;
-        let missed = match self.sampled.replace(number) {
+    /// Adds a point to the history and samples the disk, once per [`HISTORY_STEP_SECONDS`]. Points
+    /// that a stalled process has missed are filled with zeros.
+    fn sample_if_due(&mut self, second: u64, metrics: &RecentMetrics) {
+        let number = second / HISTORY_STEP_SECONDS;
+        let missed = match self.last_point_number.replace(number) {
             Some(previous) if previous == number => return,
             Some(previous) => number - previous - 1,
             None => 0,
         };
-        let gap = (0..missed).take(POINTS_MAX).map(|_| Point::default());
-        self.points.extend(gap.chain([Point::of(metrics)]));
+        let gap = (0..missed)
+            .take(HISTORY_POINTS_MAX)
+            .map(|_| HistoryPoint::default());
         self.points
-            .drain(..self.points.len().saturating_sub(POINTS_MAX));
+            .extend(gap.chain([HistoryPoint::from_metrics(metrics)]));
+        self.points
+            .drain(..self.points.len().saturating_sub(HISTORY_POINTS_MAX));
         self.flushes.sample(metrics.flush);
         self.space.sample(second, metrics);
     }

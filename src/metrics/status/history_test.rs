@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::History;
+use super::NodeHistory;
 use super::report::REPORT_BYTES_MAX;
 use crate::*;
 
@@ -10,11 +10,11 @@ const GB: u64 = 1_000_000_000;
 const MB: u64 = 1_000_000;
 /// The time that a hint may take to appear. Metrics cover the last ten seconds, which leaves fifty
 /// of a minute.
-const IN_TIME/*>HINT_DEADLINE_SECONDS*/: u64 = 50;
+const HINT_DEADLINE_SECONDS: u64 = 50;
 
-fn timing(count: u64, p50_us: u64) -> Timing {
+fn timing(count: u64, p50_us: u64) -> LatencyPercentiles {
     let p99_us = p50_us * 2;
-    Timing {
+    LatencyPercentiles {
         count,
         p50_us,
         p99_us,
@@ -29,23 +29,23 @@ fn topic(name: &str, size_bytes: u64) -> TopicLoad {
     }
 }
 
-fn well/*>healthy_metrics*/() -> RecentFigures {
-    RecentFigures {
-        cores: vec![Core::default(); 4],
+fn healthy_metrics() -> RecentMetrics {
+    RecentMetrics {
+        cores: vec![CoreUtilization::default(); 4],
         flush: timing(1_000, 400),
-        disk: Disk {
+        disk: DiskSpaceMetrics {
             total_bytes: 1_000 * GB,
             free_bytes: 540 * GB,
-            ..Disk::default()
+            ..DiskSpaceMetrics::default()
         },
         topics: vec![topic("audit", 100 * GB), topic("clicks", 300 * GB)],
-        ..RecentFigures::default()
+        ..RecentMetrics::default()
     }
 }
 
 /// Returns the history of node 3 of three, which has been healthy for its first minute.
-fn node/*>healthy_node*/() -> History {
-    let mut history = History::new(3);
+fn healthy_node() -> NodeHistory {
+    let mut history = NodeHistory::new(3);
     history.set_node_count(3);
     assert_eq!(run(&mut history, 0..60, |_, _| {}), [""; 0]);
     history
@@ -54,13 +54,13 @@ fn node/*>healthy_node*/() -> History {
 /// Feeds `history` the metrics of each second in `span`, and returns the lines to log. `change`
 /// modifies healthy metrics, and gets the seconds since the span began.
 fn run(
-    history: &mut History,
+    history: &mut NodeHistory,
     span: Range<u64>,
-    change: impl Fn(u64, &mut RecentFigures),
+    change: impl Fn(u64, &mut RecentMetrics),
 ) -> Vec<String> {
     let mut lines = Vec::new();
     for second in span.clone() {
-        let mut metrics = well();
+        let mut metrics = healthy_metrics();
         change(second - span.start, &mut metrics);
         for change in history.observe(second, 0, metrics) {
             lines.push(match change {
@@ -73,28 +73,32 @@ fn run(
 }
 
 #[track_caller]
-fn check_says/*>assert_hint*/(change: impl Fn(u64, &mut RecentFigures), expected: &str) {
-    assert_eq!(run(&mut node(), 60..60 + IN_TIME, change), [expected]);
+fn assert_hint(change: impl Fn(u64, &mut RecentMetrics), expected: &str) {
+    assert_eq!(
+        run(&mut healthy_node(), 60..60 + HINT_DEADLINE_SECONDS, change),
+        [expected]
+    );
 }
 
 #[track_caller]
-fn check_silent/*>assert_no_hint*/(change: impl Fn(u64, &mut RecentFigures)) {
-    assert_eq!(run(&mut node(), 60..1_500, change), [""; 0]);
+fn assert_no_hint(change: impl Fn(u64, &mut RecentMetrics)) {
+    assert_eq!(run(&mut healthy_node(), 60..1_500, change), [""; 0]);
 }
 
 #[test]
 fn a_slow_disk_is_compared_with_what_is_usual() {
     let slow = "node 3: the disk is slow, a flush takes 38 ms (usually 0.4 ms)";
-    let hidden = format!("{slow}; other replicas hide the delay from producers, so don't stop another node");
-    check_says(|_, f| f.flush = timing(200, 38_000), &hidden);
+    let hidden =
+        format!("{slow}; other replicas hide the delay from producers, so don't stop another node");
+    assert_hint(|_, f| f.flush = timing(200, 38_000), &hidden);
     let delays_producers =
-        |_, f: &mut RecentFigures| (f.flush, f.produce) = (timing(200, 38_000), timing(9, 41_000));
-    check_says(delays_producers, &format!("{slow}; this delays producers"));
-    check_says(
+        |_, f: &mut RecentMetrics| (f.flush, f.produce) = (timing(200, 38_000), timing(9, 41_000));
+    assert_hint(delays_producers, &format!("{slow}; this delays producers"));
+    assert_hint(
         |_, f| f.flush_mean_us = 200_000,
         &hidden.replace("38", "200"),
     );
-    let from_the_start = run(&mut History::new(1), 0..30, |_, f| {
+    let from_the_start = run(&mut NodeHistory::new(1), 0..30, |_, f| {
         f.flush = timing(1, 2_000_000)
     });
     let expected = "node 1: the disk is slow, a flush takes 2.0 s; this delays producers";
@@ -102,18 +106,18 @@ fn a_slow_disk_is_compared_with_what_is_usual() {
 }
 
 #[test]
-fn a_disk_that_is_as_slow_as_ever_is_no_news/*>a_disk_that_is_as_slow_as_ever_gives_no_hint*/() {
-    let spinning = |_, f: &mut RecentFigures| f.flush = timing(200, 38_000);
-    assert_eq!(run(&mut History::new(1), 0..300, spinning), [""; 0]);
-    check_silent(|_, f| f.flush = timing(1_000, 8_000));
-    check_silent(|_, f| f.flush = timing(2, 200_000));
-    check_silent(|second, f| f.flush.p50_us *= if second % 30 < 8 { 100 } else { 1 });
+fn a_disk_that_is_as_slow_as_ever_gives_no_hint() {
+    let spinning = |_, f: &mut RecentMetrics| f.flush = timing(200, 38_000);
+    assert_eq!(run(&mut NodeHistory::new(1), 0..300, spinning), [""; 0]);
+    assert_no_hint(|_, f| f.flush = timing(1_000, 8_000));
+    assert_no_hint(|_, f| f.flush = timing(2, 200_000));
+    assert_no_hint(|second, f| f.flush.p50_us *= if second % 30 < 8 { 100 } else { 1 });
 }
 
 #[test]
 fn a_hint_is_logged_once_and_when_it_ends() {
-    let mut history = node();
-    let flickering = |second, f: &mut RecentFigures| {
+    let mut history = healthy_node();
+    let flickering = |second, f: &mut RecentMetrics| {
         f.flush.p50_us *= if second % 30 < 20 { 100 } else { 1 };
     };
     assert_eq!(run(&mut history, 60..7_990, flickering).len(), 1);
@@ -126,8 +130,8 @@ fn a_hint_is_logged_once_and_when_it_ends() {
 
 #[test]
 fn a_disk_that_fills_names_the_topic_that_grows() {
-    let mut history = node();
-    let lines = run(&mut history, 60..60 + IN_TIME, |second, f| {
+    let mut history = healthy_node();
+    let lines = run(&mut history, 60..60 + HINT_DEADLINE_SECONDS, |second, f| {
         f.disk.free_bytes -= second * 50 * MB;
         f.topics[0].size_bytes += second * 45 * MB;
         f.topics[1].size_bytes += second * 5 * MB;
@@ -137,7 +141,7 @@ fn a_disk_that_fills_names_the_topic_that_grows() {
         history.report().hints[0].message,
         "node 3: the disk will be full in 3 hours, 46 % is used; topic audit grows fastest, by 45 MB/s"
     );
-    check_says(
+    assert_hint(
         |_, f| f.disk.free_bytes = 70 * GB,
         "node 3: the disk is nearly full, 70 GB is left; topic clicks is the largest, with 300 GB",
     );
@@ -145,7 +149,7 @@ fn a_disk_that_fills_names_the_topic_that_grows() {
 
 #[test]
 fn a_disk_that_other_files_fill_blames_no_topic() {
-    let lines = run(&mut node(), 60..900, |second, f| {
+    let lines = run(&mut healthy_node(), 60..900, |second, f| {
         f.disk.free_bytes -= second * 20 * MB;
         f.topics[0].size_bytes += second * 1_000;
     });
@@ -155,7 +159,7 @@ fn a_disk_that_other_files_fill_blames_no_topic() {
 
 #[test]
 fn a_small_topic_that_grows_on_a_full_disk_is_not_blamed() {
-    let lines = run(&mut History::new(3), 0..60, |second, f| {
+    let lines = run(&mut NodeHistory::new(3), 0..60, |second, f| {
         f.disk.free_bytes = 70 * GB - second * 1_000;
         f.topics = vec![topic("audit", 5 * GB + second * 1_000)];
     });
@@ -164,27 +168,27 @@ fn a_small_topic_that_grows_on_a_full_disk_is_not_blamed() {
 }
 
 #[test]
-fn a_disk_that_retention_keeps_level_is_no_news/*>a_disk_that_retention_keeps_from_filling_gives_no_hint*/() {
-    let sawtooth = |second: u64, f: &mut RecentFigures| {
+fn a_disk_that_retention_keeps_from_filling_gives_no_hint() {
+    let sawtooth = |second: u64, f: &mut RecentMetrics| {
         f.disk.free_bytes += (300 - second % 300) * 50 * MB;
         f.topics[0].size_bytes += second % 300 * 50 * MB;
     };
-    let mut history = node();
+    let mut history = healthy_node();
     assert_eq!(run(&mut history, 60..1_500, sawtooth), [""; 0]);
     assert_eq!(history.report().figures.disk.full_in_seconds, None);
-    check_silent(|second, f| {
+    assert_no_hint(|second, f| {
         f.disk.free_bytes -= second * MB;
         f.topics[0].size_bytes += second * MB;
     });
     // Another program writes one file.
-    check_silent(|_, f| f.disk.free_bytes -= GB);
-    check_silent(|_, f| f.disk = Disk::default());
+    assert_no_hint(|_, f| f.disk.free_bytes -= GB);
+    assert_no_hint(|_, f| f.disk = DiskSpaceMetrics::default());
 }
 
-fn core(busy_percent: u8, partition: Option<i32>, percent: u8) -> Core {
-    Core {
+fn core(busy_percent: u8, partition: Option<i32>, percent: u8) -> CoreUtilization {
+    CoreUtilization {
         busy_percent,
-        busiest: Some(Busiest {
+        busiest: Some(BusiestTopic {
             topic: "clicks".into(),
             partition,
             percent,
@@ -197,7 +201,7 @@ fn core(busy_percent: u8, partition: Option<i32>, percent: u8) -> Core {
 fn a_hot_core_names_its_partition_or_its_topic() {
     let check = |partition, percent, cause: &str| {
         let expected = format!("node 3: core 3 is at 100 % load{cause}");
-        check_says(|_, f| f.cores[3] = core(100, partition, percent), &expected);
+        assert_hint(|_, f| f.cores[3] = core(100, partition, percent), &expected);
     };
     check(None, 71, ", 71 % of it from topic clicks");
     check(
@@ -209,9 +213,9 @@ fn a_hot_core_names_its_partition_or_its_topic() {
     check(Some(1), 9, "; no single topic is the cause");
 }
 
-fn skewed/*>skewed_core*/(busy_percent: u8, percent: u8, in_bytes_per_second: u64) -> Core {
+fn skewed_core(busy_percent: u8, percent: u8, in_bytes_per_second: u64) -> CoreUtilization {
     let mut core = core(busy_percent, Some(4), 90);
-    core.busiest.as_mut().unwrap().skew = Some(Skew {
+    core.busiest.as_mut().unwrap().skew = Some(PartitionSkew {
         in_bytes_per_second,
         percent,
     });
@@ -220,77 +224,77 @@ fn skewed/*>skewed_core*/(busy_percent: u8, percent: u8, in_bytes_per_second: u6
 
 #[test]
 fn a_hot_partition_is_named_before_its_core_is_hot() {
-    check_says(
-        |_, f| f.cores[3] = skewed(35, 97, 300 * MB),
+    assert_hint(
+        |_, f| f.cores[3] = skewed_core(35, 97, 300 * MB),
         "node 3: partition 4 of topic clicks is hot: it receives 97 % of the topic's writes (300 MB/s), and core 3 is at \
          35 % load; most records have the same key or are sent to this partition",
     );
 }
 
 #[test]
-fn a_partition_that_is_cheap_or_like_the_others_is_no_news/*>a_partition_that_is_cheap_or_like_the_others_gives_no_hint*/() {
-    check_silent(|_, f| f.cores[3] = skewed(35, 40, 300 * MB));
-    check_silent(|_, f| f.cores[3] = skewed(2, 97, 5 * MB));
-    check_silent(|_, f| f.cores[3] = skewed(35, 97, 9_000));
+fn a_partition_that_is_cheap_or_like_the_others_gives_no_hint() {
+    assert_no_hint(|_, f| f.cores[3] = skewed_core(35, 40, 300 * MB));
+    assert_no_hint(|_, f| f.cores[3] = skewed_core(2, 97, 5 * MB));
+    assert_no_hint(|_, f| f.cores[3] = skewed_core(35, 97, 9_000));
 }
 
 #[test]
 fn a_group_that_keeps_up_has_no_trend_between_its_commits() {
-    let mut history = node();
+    let mut history = healthy_node();
     run(&mut history, 60..104, |s, f| {
-        f.groups = committing(1, s, s % 5)
+        f.groups = committing_group(1, s, s % 5)
     });
     let groups = history.report().figures.groups;
     assert_eq!(groups[0].trend_records_per_minute, Some(0));
 }
 
 #[test]
-fn a_core_with_time_to_spare_is_no_news/*>a_core_with_time_to_spare_gives_no_hint*/() {
-    check_silent(|_, f| f.cores[3] = core(70, Some(4), 100));
-    check_silent(|second, f| f.cores[0].busy_percent = if second % 20 < 8 { 100 } else { 5 });
+fn a_core_with_time_to_spare_gives_no_hint() {
+    assert_no_hint(|_, f| f.cores[3] = core(70, Some(4), 100));
+    assert_no_hint(|second, f| f.cores[0].busy_percent = if second % 20 < 8 { 100 } else { 5 });
 }
 
-fn client(connections: u64, produces_per_second: u64, bytes: u64) -> Vec<Client> {
-    vec![Client {
+fn client(connections: u64, produces_per_second: u64, bytes: u64) -> Vec<ClientRates> {
+    vec![ClientRates {
         id: "fluentbit".into(),
         connections,
         requests_per_second: produces_per_second,
         produces_per_second,
         in_bytes_per_second: produces_per_second * bytes,
-        ..Client::default()
+        ..ClientRates::default()
     }]
 }
 
 #[test]
 fn tiny_batches_name_their_client() {
-    check_says(
+    assert_hint(
         |_, f| f.clients = client(2, 31_000, 200),
         "client fluentbit sends 31,000 produce requests/s of only 200 bytes each; set linger.ms=5 to batch them into 400 requests/s",
     );
 }
 
 #[test]
-fn batches_that_lingering_would_not_improve_are_no_news/*>batches_that_lingering_would_not_improve_give_no_hint*/() {
-    check_silent(|_, f| f.clients = client(2, 31_000, 16_000));
-    check_silent(|_, f| f.clients = client(1, 300, 200));
-    check_silent(|_, f| f.clients = client(1_000, 31_000, 200));
-    check_silent(|_, f| f.clients = client(1, 0, 0));
+fn batches_that_lingering_would_not_improve_give_no_hint() {
+    assert_no_hint(|_, f| f.clients = client(2, 31_000, 16_000));
+    assert_no_hint(|_, f| f.clients = client(1, 300, 200));
+    assert_no_hint(|_, f| f.clients = client(1_000, 31_000, 200));
+    assert_no_hint(|_, f| f.clients = client(1, 0, 0));
 }
 
-fn group(members: u32, lag_records: u64, lag_seconds: u64) -> Vec<Group> {
-    vec![Group {
+fn group(members: u32, lag_records: u64, lag_seconds: u64) -> Vec<ConsumerGroupMetrics> {
+    vec![ConsumerGroupMetrics {
         id: "search".into(),
         members: Some(members),
         lag_records,
         lag_seconds,
         topic: Some("clicks".into()),
-        ..Group::default()
+        ..ConsumerGroupMetrics::default()
     }]
 }
 
 /// Returns a group that committed all existing records `pause` seconds before `second`. 900 records
 /// arrive per second.
-fn committing/*>committing_group*/(members: u32, second: u64, pause: u64) -> Vec<Group> {
+fn committing_group(members: u32, second: u64, pause: u64) -> Vec<ConsumerGroupMetrics> {
     let mut groups = group(members, pause * 900, pause);
     groups[0].uncommitted_seconds = pause;
     groups[0].last_commit_ms = i64::try_from((second - pause) * 1_000).ok();
@@ -299,36 +303,43 @@ fn committing/*>committing_group*/(members: u32, second: u64, pause: u64) -> Vec
 
 /// Returns a group that commits every `period` seconds. `lag_after_commit` gives its lag in records
 /// after the commit at a given second.
-fn behind/*>backlogged_group*/(second: u64, period: u64, lag_after_commit: impl Fn(u64) -> u64, lag_seconds: u64) -> Vec<Group> {
-    let mut groups = committing(1, second, second % period);
+fn backlogged_group(
+    second: u64,
+    period: u64,
+    lag_after_commit: impl Fn(u64) -> u64,
+    lag_seconds: u64,
+) -> Vec<ConsumerGroupMetrics> {
+    let mut groups = committing_group(1, second, second % period);
     groups[0].lag_records += lag_after_commit(second - second % period);
     groups[0].lag_seconds = lag_seconds;
     groups
 }
 
 #[test]
-fn a_lagging_group_says_whether_anybody_reads/*>the_hint_about_a_lagging_group_describes_its_members*/() {
+fn the_hint_about_a_lagging_group_describes_its_members() {
     let lag =
         "group search lags by 40 s and 36,000 records in topic clicks, and the lag grows by 900/s";
     let stopped = format!("{lag}; a member has not committed for 40 s");
-    check_says(
-        |s, f| f.groups = committing(3, s, s.saturating_sub(5)),
+    assert_hint(
+        |s, f| f.groups = committing_group(3, s, s.saturating_sub(5)),
         &stopped,
     );
     let gone = format!("{lag}; it has no members");
-    check_says(|s, f| f.groups = committing(0, s, s), &gone);
-    check_says(
-        |s, f| f.groups = behind(s, 5, |_| 5_000, 580 + s),
+    assert_hint(|s, f| f.groups = committing_group(0, s, s), &gone);
+    assert_hint(
+        |s, f| f.groups = backlogged_group(s, 5, |_| 5_000, 580 + s),
         "group search lags by 10 min and 5,000 records in topic clicks, and it is not catching up; it has 1 member",
     );
-    let slow = run(&mut node(), 60..900, |s, f| {
-        f.groups = behind(s, 5, |committed| committed * 90, s / 10)
+    let slow = run(&mut healthy_node(), 60..900, |s, f| {
+        f.groups = backlogged_group(s, 5, |committed| committed * 90, s / 10)
     });
     assert!(
         slow.len() == 1 && slow[0].contains("grows by 90/s"),
         "{slow:?}"
     );
-    let never = run(&mut node(), 60..400, |s, f| f.groups = committing(1, s, s));
+    let never = run(&mut healthy_node(), 60..400, |s, f| {
+        f.groups = committing_group(1, s, s)
+    });
     assert!(
         never[0].ends_with("has not committed for 5 min"),
         "{never:?}"
@@ -336,54 +347,63 @@ fn a_lagging_group_says_whether_anybody_reads/*>the_hint_about_a_lagging_group_d
 }
 
 #[test]
-fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news/*>a_group_that_keeps_up_catches_up_or_is_abandoned_gives_no_hint*/() {
-    check_silent(|s, f| f.groups = committing(3, s, s % 30));
-    check_silent(|s, f| f.groups = group(3, 9_000_000 - s * 900, 9_000 - s));
-    check_silent(|s, f| f.groups = group(0, 88_000 + s, 1_000_000 + s));
+fn a_group_that_keeps_up_catches_up_or_is_abandoned_gives_no_hint() {
+    assert_no_hint(|s, f| f.groups = committing_group(3, s, s % 30));
+    assert_no_hint(|s, f| f.groups = group(3, 9_000_000 - s * 900, 9_000 - s));
+    assert_no_hint(|s, f| f.groups = group(0, 88_000 + s, 1_000_000 + s));
     // A small constant lag, as transaction markers cause.
-    check_silent(|s, f| f.groups = group(3, 12, 500 + s));
+    assert_no_hint(|s, f| f.groups = group(3, 12, 500 + s));
 }
 
 #[test]
 fn a_member_that_stops_within_a_small_backlog_is_named() {
     let stops = |members, second: u64| {
-        let mut groups = committing(members, second, second.saturating_sub(5));
+        let mut groups = committing_group(members, second, second.saturating_sub(5));
         groups[0].lag_records = 500;
         groups
     };
-    check_says(
+    assert_hint(
         |s, f| f.groups = stops(1, s),
         "group search lags by 40 s and 500 records in topic clicks, and it is not catching up; a member has not \
          committed for 40 s",
     );
-    check_silent(|s, f| f.groups = stops(0, s));
+    assert_no_hint(|s, f| f.groups = stops(0, s));
 }
 
 #[test]
 fn ordinary_but_odd_consumers_are_not_blamed() {
     for period in [60, 120, 300] {
-        check_silent(|s, f| f.groups = committing(1, s, s % period));
+        assert_no_hint(|s, f| f.groups = committing_group(1, s, s % period));
         // A new group works through a day of records.
-        check_silent(|s, f| f.groups = behind(s, period, |committed| 9_000_000 - committed * 900, 86_000 - s));
+        assert_no_hint(|s, f| {
+            f.groups = backlogged_group(
+                s,
+                period,
+                |committed| 9_000_000 - committed * 900,
+                86_000 - s,
+            )
+        });
     }
     // Three members commit once per minute, in turn.
-    check_silent(|s, f| f.groups = committing(3, s, s.min(40 + s % 20)));
+    assert_no_hint(|s, f| f.groups = committing_group(3, s, s.min(40 + s % 20)));
     // A burst comes every five minutes, and takes as long to read.
-    check_silent(|s, f| f.groups = behind(s, 5, |committed| (300 - committed % 300) * 9_000, s % 300));
+    assert_no_hint(|s, f| {
+        f.groups = backlogged_group(s, 5, |committed| (300 - committed % 300) * 9_000, s % 300)
+    });
     // The group switches to another topic, and reads it from the start.
-    check_silent(|s, f| {
+    assert_no_hint(|s, f| {
         f.groups = match s {
-            0..100 => committing(1, s, s % 5),
-            _ => behind(s, 5, |committed| 9_000_000 - committed * 900, 86_000 - s),
+            0..100 => committing_group(1, s, s % 5),
+            _ => backlogged_group(s, 5, |committed| 9_000_000 - committed * 900, 86_000 - s),
         }
     });
     // The group has started at the end of an idle topic, and has nothing to commit.
-    check_silent(|_, f| f.groups = group(1, 50_000, 0));
+    assert_no_hint(|_, f| f.groups = group(1, 50_000, 0));
 }
 
 #[test]
-fn a_disk_fills_at_its_present_pace_after_room_was_made/*>a_disk_fills_at_its_current_rate_after_space_was_freed*/() {
-    let mut history = node();
+fn a_disk_fills_at_its_current_rate_after_space_was_freed() {
+    let mut history = healthy_node();
     run(&mut history, 60..65, |_, f| f.disk.free_bytes = 200 * GB);
     let lines = run(&mut history, 65..140, |second, f| {
         f.disk.free_bytes -= second * 500 * MB;
@@ -395,8 +415,8 @@ fn a_disk_fills_at_its_present_pace_after_room_was_made/*>a_disk_fills_at_its_cu
 
 #[test]
 fn the_history_is_an_hour_with_gaps_where_the_node_stood_still() {
-    let mut history = node();
-    let writes = |_, f: &mut RecentFigures| f.in_bytes_per_second = 7;
+    let mut history = healthy_node();
+    let writes = |_, f: &mut RecentMetrics| f.in_bytes_per_second = 7;
     run(&mut history, 60..4_000, writes);
     run(&mut history, 4_020..4_021, writes);
     let points = history.report().points;
@@ -406,19 +426,19 @@ fn the_history_is_an_hour_with_gaps_where_the_node_stood_still() {
 
 #[test]
 fn a_report_is_bounded_whatever_clients_call_themselves() {
-    let mut history = node();
+    let mut history = healthy_node();
     run(&mut history, 60..62, |_, f| {
-        let named = |n: u64| Group {
+        let named = |n: u64| ConsumerGroupMetrics {
             id: format!("{n}{}", "g".repeat(30_000)),
             lag_records: n,
-            ..Group::default()
+            ..ConsumerGroupMetrics::default()
         };
         f.groups = (0..40).map(named).collect();
         f.topics = (0..3_000).map(|n| topic(&n.to_string(), n)).collect();
     });
-    let bytes = history.report().encode(&ClusterFigures::default());
+    let bytes = history.report().encode(&ClusterMetrics::default());
     assert!(bytes.len() <= REPORT_BYTES_MAX);
-    let metrics = Report::decode(&bytes).unwrap().figures;
+    let metrics = MetricsReport::decode(&bytes).unwrap().figures;
     let first = (metrics.groups[0].lag_records, metrics.topics[0].size_bytes);
     assert_eq!(first, (39, 2_999));
 }
@@ -426,10 +446,10 @@ fn a_report_is_bounded_whatever_clients_call_themselves() {
 #[test]
 fn a_report_of_another_version_is_read() {
     let later = br#"{"up_seconds":5,"new":[1],"figures":{"in_bytes_per_second":2,"newer":{}}}"#;
-    let report = Report::decode(later).unwrap();
+    let report = MetricsReport::decode(later).unwrap();
     assert_eq!(
         (report.up_seconds, report.figures.in_bytes_per_second),
         (5, 2)
     );
-    assert_eq!(Report::decode(b""), None);
+    assert_eq!(MetricsReport::decode(b""), None);
 }

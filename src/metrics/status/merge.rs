@@ -3,58 +3,58 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::cluster::Status;
-use super::history::{POINT_SECONDS, POINTS_MAX};
-use super::outage::outages;
-use super::report::{Point, Report};
-use crate::mirror::Mirror;
-use crate::recent::{Client, Group, RecentFigures, slowest};
-use crate::troubles::rules::tiny_batches;
-use crate::troubles::{Hint, TROUBLES};
+use super::cluster::ClusterOverview;
+use super::history::{HISTORY_POINTS_MAX, HISTORY_STEP_SECONDS};
+use super::outage::outage_hints;
+use super::report::{HistoryPoint, MetricsReport};
+use crate::mirror::MirrorMetrics;
+use crate::problems::rules::detect_tiny_batches;
+use crate::problems::{Hint, PROBLEMS};
+use crate::recent::{ClientRates, ConsumerGroupMetrics, RecentMetrics, select_slowest};
 
 /// The age up to which a report counts as current. An older report only contributes to the history.
-const FRESH_SECONDS/*>REPORT_AGE_SECONDS_MAX*/: u64 = 5;
+const REPORT_AGE_SECONDS_MAX: u64 = 5;
 
 /// The time until a disk is full above which its hint is listed after the problems that affect
 /// clients now.
-const URGENT_SECONDS_MAX/*>URGENT_DISK_SECONDS_MAX*/: u64 = 3600;
+const URGENT_DISK_SECONDS_MAX: u64 = 3600;
 
 /// Returns a sort key that is lowest for the most urgent hint. Kinds of later versions rank below
 /// the known kinds.
-fn urgency/*>urgency_key*/(hint: &Hint) -> (bool, usize, u64) {
-    let rank = TROUBLES
+fn urgency_key(hint: &Hint) -> (bool, usize, u64) {
+    let rank = PROBLEMS
         .iter()
-        .position(|problem| problem.hint == Some(hint.kind.as_str()));
+        .position(|problem| problem.hint_kind == Some(hint.kind.as_str()));
     let seconds_left = hint.seconds_left.unwrap_or(u64::MAX);
-    let can_wait = hint.kind == Hint::DISK_FILLING && seconds_left > URGENT_SECONDS_MAX;
-    (can_wait, rank.unwrap_or(TROUBLES.len()), seconds_left)
+    let can_wait = hint.kind == Hint::DISK_FILLING && seconds_left > URGENT_DISK_SECONDS_MAX;
+    (can_wait, rank.unwrap_or(PROBLEMS.len()), seconds_left)
 }
 
 /// The latest report received from a node, with its age.
 #[derive(Clone, Copy, Debug)]
-pub struct Heard/*>ReceivedReport*/<'a> {
+pub struct ReceivedReport<'a> {
     pub node: i32,
     pub age_seconds: u64,
-    pub report: &'a Report,
+    pub report: &'a MetricsReport,
 }
 
-impl Status {
+impl ClusterOverview {
     /// Adds the metrics and hints of `reports` to a status that was built from the metadata: nodes,
     /// topics and partition counts. Reports from unknown nodes are ignored.
     #[must_use]
-    pub fn with_reports(mut self, reports: &[Heard<'_>]) -> Self {
-        self.hints = outages(&self);
+    pub fn with_reports(mut self, reports: &[ReceivedReport<'_>]) -> Self {
+        self.hints = outage_hints(&self);
         let mut fresh_reports = Vec::new();
         for node in &mut self.nodes {
             let Some(received) = reports.iter().find(|received| received.node == node.id) else {
                 continue;
             };
-            add_points(&mut self.history, received);
+            merge_history(&mut self.history, received);
             node.version = Some(received.report.version.clone());
-            if node.is_reachable && received.age_seconds <= FRESH_SECONDS {
+            if node.is_reachable && received.age_seconds <= REPORT_AGE_SECONDS_MAX {
                 node.up_seconds = Some(received.report.up_seconds);
                 // The lists are merged into the cluster's lists below.
-                node.figures = Some(RecentFigures {
+                node.figures = Some(RecentMetrics {
                     topics: Vec::new(),
                     groups: Vec::new(),
                     clients: Vec::new(),
@@ -66,29 +66,39 @@ impl Status {
         }
         // The points were added newest first.
         self.history.reverse();
-        let metrics: Vec<&RecentFigures> = fresh_reports.iter().map(|received| &received.report.figures).collect();
+        let metrics: Vec<&RecentMetrics> = fresh_reports
+            .iter()
+            .map(|received| &received.report.figures)
+            .collect();
         self.in_bytes_per_second = metrics.iter().map(|f| f.in_bytes_per_second).sum();
         self.in_records_per_second = metrics.iter().map(|f| f.in_records_per_second).sum();
         self.out_bytes_per_second = metrics.iter().map(|f| f.out_bytes_per_second).sum();
         let producing = fresh_reports
             .iter()
             .filter(|n| n.report.figures.produce.count > 0);
-        if let Some(slowest) = producing.max_by_key(|received| received.report.figures.produce.p99_us) {
+        if let Some(slowest) =
+            producing.max_by_key(|received| received.report.figures.produce.p99_us)
+        {
             self.produce = slowest.report.figures.produce;
             self.phases = slowest.report.figures.phases;
             self.slowest_node = Some(slowest.node);
         }
-        self.slowest_produces = slowest(metrics.iter().flat_map(|f| &f.slowest_produces).copied());
+        self.slowest_produces =
+            select_slowest(metrics.iter().flat_map(|f| &f.slowest_produces).copied());
         self.add_topics(&metrics);
-        self.groups = groups(&metrics);
-        self.clients = clients(&metrics);
-        self.add_hints(fresh_reports.iter().flat_map(|received| &received.report.hints));
+        self.groups = merge_groups(&metrics);
+        self.clients = merge_clients(&metrics);
+        self.add_hints(
+            fresh_reports
+                .iter()
+                .flat_map(|received| &received.report.hints),
+        );
         self
     }
 
     /// Sums the nodes' metrics into the lists of topics and mirrors, and sorts the topics by
     /// traffic.
-    fn add_topics(&mut self, metrics: &[&RecentFigures]) {
+    fn add_topics(&mut self, metrics: &[&RecentMetrics]) {
         self.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for load in metrics.iter().flat_map(|metrics| &metrics.topics) {
             if let Ok(index) = self.topics.binary_search_by(|t| t.name.cmp(&load.name)) {
@@ -99,7 +109,8 @@ impl Status {
                 topic.size_bytes += load.size_bytes;
             }
         }
-        self.mirrors = Mirror::by_topic(metrics.iter().flat_map(|metrics| &metrics.mirrors));
+        self.mirrors =
+            MirrorMetrics::merge_by_topic(metrics.iter().flat_map(|metrics| &metrics.mirrors));
         for mirror in &mut self.mirrors {
             let index = self.topics.binary_search_by(|t| t.name.cmp(&mirror.topic));
             // The total lag is unknown unless the leaders of all partitions have reported.
@@ -118,26 +129,31 @@ impl Status {
     /// nodes about the same client become one hint with the summed rates.
     fn add_hints<'a>(&mut self, reported: impl Iterator<Item = &'a Hint>) {
         for hint in reported {
-            if self.hints.iter().any(|existing| existing.is_same(hint)) {
+            if self
+                .hints
+                .iter()
+                .any(|existing| existing.is_same_problem(hint))
+            {
                 continue;
             }
-            let mut client_hints = self.clients.iter().filter_map(tiny_batches);
-            let summed = client_hints.find(|summed| summed.is_same(hint));
+            let mut client_hints = self.clients.iter().filter_map(detect_tiny_batches);
+            let summed = client_hints.find(|summed| summed.is_same_problem(hint));
             self.hints.push(Hint {
                 since_ms: hint.since_ms,
                 ..summed.unwrap_or_else(|| hint.clone())
             });
         }
-        self.hints.sort_by_key(urgency);
+        self.hints.sort_by_key(urgency_key);
     }
 }
 
 /// Adds one node's points to `history`, which has the newest point first. Points are aligned by
 /// their age, because the clocks of nodes differ.
-fn add_points/*>merge_history*/(history: &mut Vec<Point>, received: &Heard<'_>) {
-    let missed = usize::try_from(received.age_seconds / POINT_SECONDS).unwrap_or(POINTS_MAX);
-    for (index, point) in (missed..POINTS_MAX).zip(received.report.points.iter().rev()) {
-        history.resize(history.len().max(index + 1), Point::default());
+fn merge_history(history: &mut Vec<HistoryPoint>, received: &ReceivedReport<'_>) {
+    let missed =
+        usize::try_from(received.age_seconds / HISTORY_STEP_SECONDS).unwrap_or(HISTORY_POINTS_MAX);
+    for (index, point) in (missed..HISTORY_POINTS_MAX).zip(received.report.points.iter().rev()) {
+        history.resize(history.len().max(index + 1), HistoryPoint::default());
         let sum = &mut history[index];
         sum.in_bytes += point.in_bytes;
         sum.out_bytes += point.out_bytes;
@@ -149,10 +165,10 @@ fn add_points/*>merge_history*/(history: &mut Vec<Point>, received: &Heard<'_>) 
 ///
 /// Each node reports only its part of a share group, so these parts are summed. Any other group is
 /// reported twice only just after its coordinator has moved, and the first entry is kept.
-fn groups/*>merge_groups*/(metrics: &[&RecentFigures]) -> Vec<Group> {
-    let mut by_id: BTreeMap<&str, Group> = BTreeMap::new();
+fn merge_groups(metrics: &[&RecentMetrics]) -> Vec<ConsumerGroupMetrics> {
+    let mut by_id: BTreeMap<&str, ConsumerGroupMetrics> = BTreeMap::new();
     for group in metrics.iter().flat_map(|metrics| &metrics.groups) {
-        let add = |sum: &mut Group| {
+        let add = |sum: &mut ConsumerGroupMetrics| {
             if group.members.is_none() {
                 sum.lag_records += group.lag_records;
                 sum.is_lag_partial |= group.is_lag_partial;
@@ -166,16 +182,16 @@ fn groups/*>merge_groups*/(metrics: &[&RecentFigures]) -> Vec<Group> {
         let entry = by_id.entry(&group.id);
         entry.and_modify(add).or_insert_with(|| group.clone());
     }
-    let mut groups: Vec<Group> = by_id.into_values().collect();
+    let mut groups: Vec<ConsumerGroupMetrics> = by_id.into_values().collect();
     groups.sort_by_key(|group| Reverse(group.lag_records));
     groups
 }
 
 /// Sums each client's rates over all nodes, and returns the clients with the highest load first.
-fn clients/*>merge_clients*/(metrics: &[&RecentFigures]) -> Vec<Client> {
-    let mut by_name: BTreeMap<(&str, &str), Client> = BTreeMap::new();
+fn merge_clients(metrics: &[&RecentMetrics]) -> Vec<ClientRates> {
+    let mut by_name: BTreeMap<(&str, &str), ClientRates> = BTreeMap::new();
     for client in metrics.iter().flat_map(|metrics| &metrics.clients) {
-        let add = |sum: &mut Client| {
+        let add = |sum: &mut ClientRates| {
             sum.connections += client.connections;
             sum.busy_per_mille += client.busy_per_mille;
             sum.requests_per_second += client.requests_per_second;
@@ -186,7 +202,7 @@ fn clients/*>merge_clients*/(metrics: &[&RecentFigures]) -> Vec<Client> {
         let entry = by_name.entry((&client.id, &client.principal));
         entry.and_modify(add).or_insert_with(|| client.clone());
     }
-    let mut clients: Vec<Client> = by_name.into_values().collect();
+    let mut clients: Vec<ClientRates> = by_name.into_values().collect();
     clients.sort_by_key(|client| Reverse(client.cost()));
     clients
 }

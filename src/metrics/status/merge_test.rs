@@ -1,62 +1,62 @@
 //! Tests of merging reports into a status, and of filtering the status for a viewer.
 
-use super::History;
+use super::NodeHistory;
 use crate::*;
 
 /// Returns the status of a cluster with one voter per entry of `reachable`.
-fn cluster(reachable: &[bool], offline: u32, under_replicated: u32) -> Status {
-    let node = |(id, is_reachable): (i32, &bool)| Node {
+fn cluster(reachable: &[bool], offline: u32, under_replicated: u32) -> ClusterOverview {
+    let node = |(id, is_reachable): (i32, &bool)| NodeOverview {
         id,
         address: format!("host{id}:9092"),
         is_voter: true,
         is_reachable: *is_reachable,
-        ..Node::default()
+        ..NodeOverview::default()
     };
-    let topic = |name: &str| Topic {
+    let topic = |name: &str| TopicOverview {
         name: name.into(),
-        ..Topic::default()
+        ..TopicOverview::default()
     };
-    Status {
+    ClusterOverview {
         answered_by: 1,
         nodes: (1..).zip(reachable).map(node).collect(),
         topics: ["open", "secret"].map(topic).into(),
         offline,
         under_replicated,
-        ..Status::default()
+        ..ClusterOverview::default()
     }
 }
 
-fn messages(status: &Status) -> Vec<&str> {
+fn messages(status: &ClusterOverview) -> Vec<&str> {
     status.hints.iter().map(|hint| &*hint.message).collect()
 }
 
 /// Returns the report of a node with hints that name a topic, a group and a client.
-fn troubled/*>report_with_hints*/(node: i32) -> Report {
-    let mut history = History::new(node);
+fn report_with_hints(node: i32) -> MetricsReport {
+    let mut history = NodeHistory::new(node);
     for second in 0..60 {
-        let group = |id: &str| Group {
+        let group = |id: &str| ConsumerGroupMetrics {
             id: id.into(),
             members: Some(0),
             lag_records: second * 100,
             lag_seconds: second,
             topic: Some("secret".into()),
-            ..Group::default()
+            ..ConsumerGroupMetrics::default()
         };
-        let metrics = RecentFigures {
+        let metrics = RecentMetrics {
             in_bytes_per_second: 10,
-            cores: vec![Core {
+            cores: vec![CoreUtilization {
                 busy_percent: 99,
-                busiest: Some(Busiest {
+                busiest: Some(BusiestTopic {
                     topic: "secret".into(),
                     partition: Some(2),
                     percent: 90,
                     skew: None,
                 }),
             }],
-            disk: Disk {
+            disk: DiskSpaceMetrics {
                 total_bytes: 1_000,
                 free_bytes: 10,
-                ..Disk::default()
+                ..DiskSpaceMetrics::default()
             },
             topics: vec![TopicLoad {
                 name: "secret".into(),
@@ -64,22 +64,22 @@ fn troubled/*>report_with_hints*/(node: i32) -> Report {
                 ..TopicLoad::default()
             }],
             groups: vec![group("readers"), group("secret-readers")],
-            clients: vec![Client {
+            clients: vec![ClientRates {
                 id: "logs".into(),
                 connections: 1,
                 produces_per_second: 1_000,
                 in_bytes_per_second: 90_000,
-                ..Client::default()
+                ..ClientRates::default()
             }],
-            ..RecentFigures::default()
+            ..RecentMetrics::default()
         };
         history.observe(second, 0, metrics);
     }
     history.report()
 }
 
-fn heard/*>received*/(node: i32, age_seconds: u64, report: &Report) -> Heard<'_> {
-    Heard {
+fn received(node: i32, age_seconds: u64, report: &MetricsReport) -> ReceivedReport<'_> {
+    ReceivedReport {
         node,
         age_seconds,
         report,
@@ -88,7 +88,7 @@ fn heard/*>received*/(node: i32, age_seconds: u64, report: &Report) -> Heard<'_>
 
 #[test]
 fn nodes_that_are_down_are_named_with_what_follows() {
-    let check = |status: Status, expected: &[&str]| {
+    let check = |status: ClusterOverview, expected: &[&str]| {
         assert_eq!(messages(&status.with_reports(&[])), expected);
     };
     check(cluster(&[true; 3], 0, 4), &[]);
@@ -121,9 +121,13 @@ fn nodes_that_are_down_are_named_with_what_follows() {
 
 #[test]
 fn a_dead_node_counts_for_the_history_only() {
-    let first_report = troubled(1);
-    let second_report = troubled(2);
-    let reports = [heard(1, 0, &first_report), heard(2, 25, &second_report), heard(9, 0, &second_report)];
+    let first_report = report_with_hints(1);
+    let second_report = report_with_hints(2);
+    let reports = [
+        received(1, 0, &first_report),
+        received(2, 25, &second_report),
+        received(9, 0, &second_report),
+    ];
     let status = cluster(&[true, false, true], 0, 1).with_reports(&reports);
     let history: Vec<u64> = status.history.iter().map(|p| p.in_bytes).collect();
     assert_eq!(history, [10, 10, 20, 20, 20, 20, 10, 10]);
@@ -135,7 +139,7 @@ fn a_dead_node_counts_for_the_history_only() {
 }
 
 #[test]
-fn only_voters_are_said_to_bring_the_quorum_back/*>the_hint_about_a_lost_quorum_names_only_voters*/() {
+fn the_hint_about_a_lost_quorum_names_only_voters() {
     let mut status = cluster(&[true, false, false, false], 0, 0);
     status.nodes[3].is_voter = false;
     let status = status.with_reports(&[]);
@@ -149,18 +153,21 @@ fn only_voters_are_said_to_bring_the_quorum_back/*>the_hint_about_a_lost_quorum_
 fn no_cluster_is_called_healthy_before_its_findings_have_come() {
     let verdict = |offline, findings| {
         let status = cluster(&[true], offline, 0);
-        Status { findings, ..status }.verdict()
+        ClusterOverview { findings, ..status }.health_label()
     };
     assert_eq!(verdict(0, vec![]), "healthy");
-    assert_eq!(verdict(0, vec![Finding::pending()]), "not known");
-    assert_eq!(verdict(1, vec![Finding::pending()]), "not healthy");
+    assert_eq!(verdict(0, vec![StatusFinding::pending()]), "not known");
+    assert_eq!(verdict(1, vec![StatusFinding::pending()]), "not healthy");
 }
 
 #[test]
-fn what_several_nodes_report_is_summed_and_told_once/*>what_several_nodes_report_is_summed_and_listed_once*/() {
-    let first_report = troubled(1);
-    let second_report = troubled(2);
-    let status = cluster(&[true; 2], 0, 0).with_reports(&[heard(1, 0, &first_report), heard(2, 1, &second_report)]);
+fn what_several_nodes_report_is_summed_and_listed_once() {
+    let first_report = report_with_hints(1);
+    let second_report = report_with_hints(2);
+    let status = cluster(&[true; 2], 0, 0).with_reports(&[
+        received(1, 0, &first_report),
+        received(2, 1, &second_report),
+    ]);
     let top = &status.topics[0];
     assert_eq!((&*top.name, top.size_bytes), ("secret", 1_800));
     assert_eq!((status.groups.len(), status.clients.len()), (2, 1));
@@ -172,40 +179,47 @@ fn what_several_nodes_report_is_summed_and_told_once/*>what_several_nodes_report
 
 #[test]
 fn a_viewer_reads_no_name_that_is_forbidden() {
-    let report = troubled(1);
-    let mut status = cluster(&[true], 0, 0).with_reports(&[heard(1, 0, &report)]);
-    status.moves = vec![Move {
+    let report = report_with_hints(1);
+    let mut status = cluster(&[true], 0, 0).with_reports(&[received(1, 0, &report)]);
+    status.moves = vec![ReassignmentOverview {
         topic: "secret".into(),
-        ..Move::default()
+        ..ReassignmentOverview::default()
     }];
-    status.findings = vec![Finding {
+    status.findings = vec![StatusFinding {
         partition: Some(("secret".into(), 0)),
         message: "secret is corrupt".into(),
         command: Some("corelog topic trim secret".into()),
-        ..Finding::default()
+        ..StatusFinding::default()
     }];
-    let may_describe = |resource: Resource<'_>| {
-        let (Resource::Topic(name) | Resource::Group(name)) = resource;
+    let may_describe = |resource: StatusResource<'_>| {
+        let (StatusResource::Topic(name) | StatusResource::Group(name)) = resource;
         !name.starts_with("secret")
     };
-    for detail in [Detail::Hints, Detail::Everything] {
-        let visible = status.shown(detail, &may_describe);
+    for detail in [StatusDetail::Hints, StatusDetail::Everything] {
+        let visible = status.for_viewer(detail, &may_describe);
         assert!(!visible.to_json().contains("secret"), "{visible:#?}");
         assert_eq!(visible.hints.len(), 4);
         assert_eq!(messages(&visible)[1], "node 1: core 0 is at 99 % load");
     }
-    let visible = status.shown(Detail::Everything, &may_describe);
+    let visible = status.for_viewer(StatusDetail::Everything, &may_describe);
     assert_eq!((visible.topic_count, visible.group_count), (1, 1));
-    let unfiltered = status.shown(Detail::Everything, &|_| true);
+    let unfiltered = status.for_viewer(StatusDetail::Everything, &|_| true);
     assert_eq!(
-        (unfiltered.hints.len(), unfiltered.topic_count, unfiltered.move_count),
+        (
+            unfiltered.hints.len(),
+            unfiltered.topic_count,
+            unfiltered.move_count
+        ),
         (5, 2, 1)
     );
-    assert_eq!(Status::from_json(unfiltered.to_json().as_bytes()), Ok(unfiltered));
+    assert_eq!(
+        ClusterOverview::from_json(unfiltered.to_json().as_bytes()),
+        Ok(unfiltered)
+    );
 }
 
 #[test]
-fn a_disk_with_hours_left_hides_no_other_trouble/*>a_disk_with_hours_left_hides_no_other_problem*/() {
+fn a_disk_with_hours_left_hides_no_other_problem() {
     let hint = |node, kind, seconds_left| Hint {
         node: Some(node),
         seconds_left,
@@ -217,10 +231,10 @@ fn a_disk_with_hours_left_hides_no_other_trouble/*>a_disk_with_hours_left_hides_
         hint(3, Hint::HOT_CORE, None),
         hint(4, Hint::DISK_FILLING, Some(1000)),
     ];
-    let report = Report {
+    let report = MetricsReport {
         hints,
-        ..Report::default()
+        ..MetricsReport::default()
     };
-    let status = cluster(&[true], 0, 0).with_reports(&[heard(1, 0, &report)]);
+    let status = cluster(&[true], 0, 0).with_reports(&[received(1, 0, &report)]);
     assert_eq!(messages(&status), ["4", "3", "2", "1"]);
 }

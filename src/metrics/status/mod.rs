@@ -16,8 +16,11 @@ mod report;
 #[cfg(test)]
 mod report_test;
 
-pub use cluster::{Detail, Finding, Move, Node, Resource, Status, Topic};
-pub(crate) use history::History;
-pub use history::POINT_SECONDS;
-pub use merge::Heard;
-pub use report::{Point, Report};
+pub use cluster::{
+    ClusterOverview, NodeOverview, ReassignmentOverview, StatusDetail, StatusFinding,
+    StatusResource, TopicOverview,
+};
+pub use history::HISTORY_STEP_SECONDS;
+pub(crate) use history::NodeHistory;
+pub use merge::ReceivedReport;
+pub use report::{HistoryPoint, MetricsReport};

@@ -1,30 +1,30 @@
 //! Hints about nodes that are down. They need no metrics, no history and no quorum.
 
-use super::cluster::{Node, Status};
-use crate::troubles::Hint;
-use crate::words::counted;
+use super::cluster::{ClusterOverview, NodeOverview};
+use crate::humanize::format_quantity;
+use crate::problems::Hint;
 
 /// Returns one hint per unreachable node. If the controller quorum is lost, its unreachable voters
 /// share one hint, because only they can restore it.
-pub(crate) fn outages/*>outage_hints*/(status: &Status) -> Vec<Hint> {
+pub(crate) fn outage_hints(status: &ClusterOverview) -> Vec<Hint> {
     let down = status.nodes.iter().filter(|node| !node.is_reachable);
-    let mut down: Vec<&Node> = down.collect();
+    let mut down: Vec<&NodeOverview> = down.collect();
     let voters = status.nodes.iter().filter(|node| node.is_voter).count();
     let reachable_voters = voters - down.iter().filter(|node| node.is_voter).count();
     let quorum_hint = (voters > 0 && reachable_voters * 2 <= voters).then(|| {
-        let missing: Vec<&Node> = down.extract_if(.., |node| node.is_voter).collect();
-        quorum_lost(status, &missing, voters / 2 + 1 - reachable_voters)
+        let missing: Vec<&NodeOverview> = down.extract_if(.., |node| node.is_voter).collect();
+        quorum_lost_hint(status, &missing, voters / 2 + 1 - reachable_voters)
     });
-    let node_down_hint = |node: &&Node| {
+    let node_down_hint = |node: &&NodeOverview| {
         let impact = match (status.offline, status.under_replicated) {
             (0, 0) => "no partition is offline or under-replicated".to_owned(),
             (0, count) => format!(
                 "{} under-replicated and none is offline, so don't stop another node",
-                are(count)
+                partitions_are(count)
             ),
-            (count, _) => format!("{} offline", are(count)),
+            (count, _) => format!("{} offline", partitions_are(count)),
         };
-        let Node { id, address, .. } = node;
+        let NodeOverview { id, address, .. } = node;
         let message = format!("node {id} at {address} is down or unreachable; {impact}");
         Hint {
             node: Some(node.id),
@@ -32,12 +32,19 @@ pub(crate) fn outages/*>outage_hints*/(status: &Status) -> Vec<Hint> {
             ..Hint::new(Hint::NODE_DOWN, message)
         }
     };
-    quorum_hint.into_iter().chain(down.iter().map(node_down_hint)).collect()
+    quorum_hint
+        .into_iter()
+        .chain(down.iter().map(node_down_hint))
+        .collect()
 }
 
 /// Builds the hint about a lost controller quorum. `voters_needed` of the voters in `down` must
 /// return to restore it.
-fn quorum_lost/*>quorum_lost_hint*/(status: &Status, down: &[&Node], voters_needed: usize) -> Hint {
+fn quorum_lost_hint(
+    status: &ClusterOverview,
+    down: &[&NodeOverview],
+    voters_needed: usize,
+) -> Hint {
     let ids: Vec<String> = down.iter().map(|node| node.id.to_string()).collect();
     let (subject, remedy) = match ids.as_slice() {
         [first @ .., last] if !first.is_empty() => (
@@ -51,7 +58,7 @@ fn quorum_lost/*>quorum_lost_hint*/(status: &Status, down: &[&Node], voters_need
     };
     let impact = match status.offline {
         0 => String::new(),
-        count => format!("{} offline and ", are(count)),
+        count => format!("{} offline and ", partitions_are(count)),
     };
     let message = format!(
         "the quorum is lost: {subject} down or unreachable from node {}; {impact}no topic can be changed until \
@@ -65,7 +72,7 @@ fn quorum_lost/*>quorum_lost_hint*/(status: &Status, down: &[&Node], voters_need
 }
 
 /// Returns the start of a sentence, such as `1 partition is` or `12 partitions are`.
-fn are/*>partitions_are*/(partitions: u32) -> String {
+fn partitions_are(partitions: u32) -> String {
     let verb = if partitions == 1 { "is" } else { "are" };
-    format!("{} {verb}", counted(partitions.into(), "partition"))
+    format!("{} {verb}", format_quantity(partitions.into(), "partition"))
 }

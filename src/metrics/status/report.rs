@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::figures::ClusterFigures;
-use crate::recent::RecentFigures;
-use crate::troubles::Hint;
+use crate::interval::ClusterMetrics;
+use crate::problems::Hint;
+use crate::recent::RecentMetrics;
 
 /// The maximum size of an encoded report from feature level 6 on.
 const LONG_REPORT_BYTES_MAX: usize = 4 << 20;
@@ -18,21 +18,21 @@ const KEPT_CORES_MIN: usize = 512;
 /// One node's recent metrics, history and hints, as it sends them to other nodes.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Report/*>MetricsReport*/ {
+pub struct MetricsReport {
     /// The version of corelog that the node runs.
     pub version: String,
     pub up_seconds: u64,
     /// The node's recent metrics. Each list has its most important items first.
-    pub figures: RecentFigures,
-    /// The node's history, with one point per [`crate::POINT_SECONDS`], oldest first.
-    pub points: Vec<Point>,
+    pub figures: RecentMetrics,
+    /// The node's history, with one point per [`crate::HISTORY_STEP_SECONDS`], oldest first.
+    pub points: Vec<HistoryPoint>,
     pub hints: Vec<Hint>,
 }
 
 /// The throughput and produce latency at one point in time.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Point/*>HistoryPoint*/ {
+pub struct HistoryPoint {
     /// Bytes per second from producers.
     #[serde(rename = "in")]
     pub in_bytes: u64,
@@ -43,8 +43,8 @@ pub struct Point/*>HistoryPoint*/ {
     pub p99_us: u64,
 }
 
-impl Point {
-    pub(crate) fn of/*>from_metrics*/(metrics: &RecentFigures) -> Self {
+impl HistoryPoint {
+    pub(crate) fn from_metrics(metrics: &RecentMetrics) -> Self {
         Self {
             in_bytes: metrics.in_bytes_per_second,
             out_bytes: metrics.out_bytes_per_second,
@@ -53,11 +53,11 @@ impl Point {
     }
 }
 
-impl Report {
+impl MetricsReport {
     /// Encodes the report as JSON. Truncates long lists until it is small enough for all nodes of
     /// the cluster.
-    pub fn encode(mut self, cluster: &ClusterFigures) -> Vec<u8> {
-        let bytes_max = if cluster.reads_long_reports {
+    pub fn encode(mut self, cluster: &ClusterMetrics) -> Vec<u8> {
+        let bytes_max = if cluster.supports_long_reports {
             LONG_REPORT_BYTES_MAX
         } else {
             REPORT_BYTES_MAX

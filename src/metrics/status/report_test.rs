@@ -2,27 +2,30 @@
 //! as zero, so only this test notices a key that is renamed. A released sample keeps its name and
 //! its value.
 
-use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
 use serde_json::Value;
 
-use crate::figures::ClusterFigures;
-use crate::mirror::{Mirror, MirrorState};
+use crate::interval::ClusterMetrics;
+use crate::mirror::{MirrorHealth, MirrorMetrics};
+use crate::problems::Hint;
 use crate::recent::{
-    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, SlowProduce, Timing, TopicLoad,
+    BusiestTopic, ClientRates, ConsumerGroupMetrics, CoreUtilization, DiskSpaceMetrics,
+    LatencyPercentiles, PartitionSkew, ProducePhaseLatencies, RecentMetrics, SlowProduce,
+    TopicLoad,
 };
-use crate::troubles::Hint;
-use crate::{Point, Report};
+use crate::{HistoryPoint, MetricsReport};
 
 #[test]
 fn reports_are_as_recorded() {
-    let encode = |report: &Report| report.clone().encode(&ClusterFigures::default());
+    let encode = |report: &MetricsReport| report.clone().encode(&ClusterMetrics::default());
     let samples = [
-        Sample::new("report", report(), encode, Report::decode).extended(adds_keys),
-        Sample::new(
+        FrameSample::new("report", report(), encode, MetricsReport::decode)
+            .allow_extension(only_adds_keys),
+        FrameSample::new(
             "report/level-6",
             report_of_level_6(),
             encode,
-            Report::decode,
+            MetricsReport::decode,
         ),
     ];
     check_recorded("status.txt", &samples);
@@ -30,7 +33,7 @@ fn reports_are_as_recorded() {
 
 #[test]
 fn each_state_of_a_mirror_has_a_sample() {
-    use MirrorState::*;
+    use MirrorHealth::*;
     let mirrors = report_of_level_6().figures.mirrors;
     assert_each_variant!(
         mirrors.iter().map(|mirror| mirror.state),
@@ -40,26 +43,32 @@ fn each_state_of_a_mirror_has_a_sample() {
 
 /// Returns whether today's JSON only adds keys to the released JSON. Earlier releases ignore
 /// unknown keys.
-fn adds_keys/*>only_adds_keys*/(released: &[u8], today: &[u8]) -> bool {
+fn only_adds_keys(released: &[u8], today: &[u8]) -> bool {
     let [released, today] = [released, today].map(|json| serde_json::from_slice(json).unwrap());
-    is_part_of(&released, &today)
+    is_json_subset(&released, &today)
 }
 
 /// Returns whether `superset` equals `subset`, apart from additional keys at any depth.
-fn is_part_of/*>is_json_subset*/(subset: &Value, superset: &Value) -> bool {
+fn is_json_subset(subset: &Value, superset: &Value) -> bool {
     match (subset, superset) {
-        (Value::Object(subset), Value::Object(superset)) => subset
-            .iter()
-            .all(|(key, subset)| superset.get(key).is_some_and(|superset| is_part_of(subset, superset))),
+        (Value::Object(subset), Value::Object(superset)) => subset.iter().all(|(key, subset)| {
+            superset
+                .get(key)
+                .is_some_and(|superset| is_json_subset(subset, superset))
+        }),
         (Value::Array(subset), Value::Array(superset)) => {
-            subset.len() == superset.len() && subset.iter().zip(superset).all(|(a, b)| is_part_of(a, b))
+            subset.len() == superset.len()
+                && subset
+                    .iter()
+                    .zip(superset)
+                    .all(|(a, b)| is_json_subset(a, b))
         }
         _ => subset == superset,
     }
 }
 
 /// Returns a report that sets every field of release 23bcccd.
-fn report() -> Report {
+fn report() -> MetricsReport {
     let hint = Hint {
         kind: "kind".into(),
         node: Some(1),
@@ -73,15 +82,15 @@ fn report() -> Report {
         message: "message".into(),
         without_topic: Some("without topic".into()),
     };
-    Report {
+    MetricsReport {
         version: "version".into(),
         up_seconds: 6,
-        figures: RecentFigures {
+        figures: RecentMetrics {
             groups: vec![group()],
             clients: vec![client()],
-            ..figures()
+            ..recent_metrics()
         },
-        points: vec![Point {
+        points: vec![HistoryPoint {
             in_bytes: 7,
             out_bytes: 8,
             p99_us: 9,
@@ -90,39 +99,39 @@ fn report() -> Report {
     }
 }
 
-fn figures/*>recent_metrics*/() -> RecentFigures {
-    let busiest = Busiest {
+fn recent_metrics() -> RecentMetrics {
+    let busiest = BusiestTopic {
         topic: "topic".into(),
         partition: Some(10),
         percent: 11,
-        skew: Some(Skew {
+        skew: Some(PartitionSkew {
             in_bytes_per_second: 12,
             percent: 13,
         }),
     };
-    let timing = |count, p50_us, p99_us| Timing {
+    let timing = |count, p50_us, p99_us| LatencyPercentiles {
         count,
         p50_us,
         p99_us,
     };
-    RecentFigures {
-        cores: vec![Core {
+    RecentMetrics {
+        cores: vec![CoreUtilization {
             busy_percent: 14,
             busiest: Some(busiest),
         }],
         in_bytes_per_second: 15,
         out_bytes_per_second: 16,
         produce: timing(17, 18, 19),
-        phases: Phases {
+        phases: ProducePhaseLatencies {
             queue_us: 20,
             flush_us: 21,
             replication_us: 22,
             send_us: 23,
-            ..Phases::default()
+            ..ProducePhaseLatencies::default()
         },
         flush: timing(24, 25, 26),
         usual_flush_us: Some(27),
-        disk: Disk {
+        disk: DiskSpaceMetrics {
             total_bytes: 28,
             free_bytes: 29,
             reserve_bytes: 30,
@@ -135,24 +144,24 @@ fn figures/*>recent_metrics*/() -> RecentFigures {
             size_bytes: 34,
             ..TopicLoad::default()
         }],
-        ..RecentFigures::default()
+        ..RecentMetrics::default()
     }
 }
 
-fn group() -> Group {
-    Group {
+fn group() -> ConsumerGroupMetrics {
+    ConsumerGroupMetrics {
         id: "group".into(),
         members: Some(35),
         lag_records: 36,
         lag_seconds: 37,
         topic: Some("topic".into()),
         trend_records_per_minute: Some(38),
-        ..Group::default()
+        ..ConsumerGroupMetrics::default()
     }
 }
 
-fn client() -> Client {
-    Client {
+fn client() -> ClientRates {
+    ClientRates {
         id: "client".into(),
         principal: "principal".into(),
         address: "address".into(),
@@ -166,8 +175,8 @@ fn client() -> Client {
 }
 
 /// Returns a report that also sets the fields of feature level 6.
-fn report_of_level_6() -> Report {
-    use MirrorState::*;
+fn report_of_level_6() -> MetricsReport {
+    use MirrorHealth::*;
     let mut report = report();
     let metrics = &mut report.figures;
     metrics.in_records_per_second = 45;
@@ -186,7 +195,7 @@ fn report_of_level_6() -> Report {
         flush_us: 56,
         replication_us: 57,
     }];
-    let mirror = |state| Mirror {
+    let mirror = |state| MirrorMetrics {
         topic: "topic".into(),
         role: "role".into(),
         reverse: true,

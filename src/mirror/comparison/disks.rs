@@ -1,23 +1,24 @@
 //! Detects full disks, which would stall a switch after it has fenced the producers.
 
-use crate::cluster::Cluster;
-use crate::{Difference, DifferenceKind, Severity, Sides};
+use crate::cluster::ClusterClient;
+use crate::{ClusterPair, Difference, DifferenceKind, Severity};
 
 /// The kind under which `cluster health` reports a full disk.
 const DISK_FULL: &str = "disk_full";
 
 /// Returns a difference for each node with a full disk. Kafka reports none: the partitions of a
 /// full broker go offline.
-pub(super) async fn differences(sides: &Sides) -> Vec<Difference> {
-    let mut differences = full_nodes(Cluster::destination(&sides.destination)).await;
+pub(super) async fn differences(sides: &ClusterPair) -> Vec<Difference> {
+    let mut differences =
+        full_disk_differences(ClusterClient::destination(&sides.destination)).await;
     if sides.source_has_roles {
-        differences.extend(full_nodes(Cluster::source(&sides.source)).await);
+        differences.extend(full_disk_differences(ClusterClient::source(&sides.source)).await);
     }
     differences
 }
 
 /// Returns a difference for each full disk of one cluster, or a warning if its health is unknown.
-async fn full_nodes/*>full_disk_differences*/(cluster: Cluster<'_>) -> Vec<Difference> {
+async fn full_disk_differences(cluster: ClusterClient<'_>) -> Vec<Difference> {
     let side = cluster.side;
     let problems = match cluster.client.health().await {
         Ok(health) => health.problems,

@@ -3,38 +3,41 @@
 
 use std::ops::RangeInclusive;
 
-use corelog_base::{MirrorStanding, Offset, Role};
+use corelog_base::{MirrorPartitionStatus, MirrorRole, Offset};
 use corelog_client::TopicPartition;
 use corelog_record::BatchHeader;
 use corelog_wire::kafka::ErrorCode;
 
-use crate::cluster::{Cluster, Each};
+use crate::cluster::{ClusterClient, PerPartition};
 use crate::difference::SwitchDirection;
-use crate::rules::{compare, compared_offset};
-use crate::{Difference, Error, Kind, Severity, Sides};
+use crate::rules::{check_same_batch, last_mirrored_offset};
+use crate::{ClusterPair, Difference, Error, ErrorKind, Severity};
 
 /// Fails with `Refused` if the last mirrored batch of one of these partitions differs between the
 /// clusters.
-pub(crate) async fn check_history/*>check_last_batches*/(
-    sides: &Sides,
-    statuses: &Each<MirrorStanding>,
+pub(crate) async fn check_last_batches(
+    sides: &ClusterPair,
+    statuses: &PerPartition<MirrorPartitionStatus>,
 ) -> Result<(), Error> {
     let ranges = statuses.iter().filter_map(|(partition, status)| {
-        let last = offset(sides, status)?;
+        let last = last_shared_offset(sides, status)?;
         Some((partition.clone(), last..=last))
     });
     let ranges = ranges.collect();
-    let (source, destination) = SwitchDirection::ToDestination.clusters(sides);
+    let (source, destination) = SwitchDirection::ToDestination.primaries(sides);
     match differences(source, destination, ranges).await?.first() {
-        Some(difference) => Err(Error::new(Kind::Refused, difference.to_string())),
+        Some(difference) => Err(Error::new(ErrorKind::Refused, difference.to_string())),
         None => Ok(()),
     }
 }
 
 /// Returns the last offset whose batch should have the same bytes in both clusters, if any.
-pub(super) fn offset/*>last_shared_offset*/(sides: &Sides, status: &MirrorStanding) -> Option<Offset> {
+pub(super) fn last_shared_offset(
+    sides: &ClusterPair,
+    status: &MirrorPartitionStatus,
+) -> Option<Offset> {
     match status.role {
-        Role::Mirror => compared_offset(status),
+        MirrorRole::Mirror => last_mirrored_offset(status),
         // After a failback, Kafka has the same records in different batches. Reverse mirroring
         // compares those records.
         _ if !sides.source_has_roles => None,
@@ -48,16 +51,18 @@ pub(super) fn offset/*>last_shared_offset*/(sides: &Sides, status: &MirrorStandi
 /// Compares the batches at the end of each range, where both clusters still have one. No offset
 /// before the range is requested from the old primary.
 pub(super) async fn differences(
-    old_primary: Cluster<'_>,
-    new_primary: Cluster<'_>,
-    ranges: Each<RangeInclusive<Offset>>,
+    old_primary: ClusterClient<'_>,
+    new_primary: ClusterClient<'_>,
+    ranges: PerPartition<RangeInclusive<Offset>>,
 ) -> Result<Vec<Difference>, Error> {
     let fetches: Vec<_> = ranges
         .iter()
         .map(|(partition, range)| (partition.clone(), *range.end()))
         .collect();
-    let mut mirrored = headers(new_primary, fetches).await?;
-    mirrored.retain(|partition, header| header.is_some_and(|batch| batch.base_offset <= *ranges[partition].end()));
+    let mut mirrored = fetch_headers(new_primary, fetches).await?;
+    mirrored.retain(|partition, header| {
+        header.is_some_and(|batch| batch.base_offset <= *ranges[partition].end())
+    });
     let mut fetches = Vec::new();
     for (partition, header) in &mirrored {
         // Read the old primary from the start of a filler, to find any record that it hides.
@@ -67,10 +72,10 @@ pub(super) async fn differences(
         };
         fetches.push((partition.clone(), from));
     }
-    let originals = headers(old_primary, fetches).await?;
+    let originals = fetch_headers(old_primary, fetches).await?;
     let differences = originals.iter().filter_map(|(partition, original)| {
-        let reason = mismatch(&mirrored[partition]?, original.as_ref()?)?;
-        Some(Difference::of_partition(partition, Severity::Fatal, &reason).with_remedy(format!(
+        let reason = describe_mismatch(&mirrored[partition]?, original.as_ref()?)?;
+        Some(Difference::for_partition(partition, Severity::Fatal, &reason).with_remedy(format!(
             "Mirror the topic again from its start. 'corelog mirror failover' at the {} would keep \
              the mirror's records instead.",
             new_primary.side
@@ -81,9 +86,9 @@ pub(super) async fn differences(
 
 /// Describes how the mirror's last batch contradicts the first original batch at or after its
 /// offsets. Returns `None` if they agree.
-pub(super) fn mismatch/*>describe_mismatch*/(mirrored: &BatchHeader, original: &BatchHeader) -> Option<String> {
+pub(super) fn describe_mismatch(mirrored: &BatchHeader, original: &BatchHeader) -> Option<String> {
     if !mirrored.is_filler() {
-        return compare(mirrored, original)
+        return check_same_batch(mirrored, original)
             .err()
             .map(|stop| stop.to_string());
     }
@@ -101,16 +106,16 @@ pub(super) fn mismatch/*>describe_mismatch*/(mirrored: &BatchHeader, original: &
 
 /// Fetches the header of the first batch at or after each offset, or `None` if there is no batch.
 /// Partitions whose offset is out of range are omitted.
-pub(super) async fn headers/*>fetch_headers*/(
-    cluster: Cluster<'_>,
+pub(super) async fn fetch_headers(
+    cluster: ClusterClient<'_>,
     offsets: Vec<(TopicPartition, Offset)>,
-) -> Result<Each<Option<BatchHeader>>, Error> {
-    let mut headers = Each::new();
+) -> Result<PerPartition<Option<BatchHeader>>, Error> {
+    let mut headers = PerPartition::new();
     for (partition, header) in cluster.client.fetch_first_headers(offsets).await {
         match header {
             Ok(header) => headers.insert(partition, header),
             Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => continue,
-            Err(error) => return Err(cluster.failed("read the last batch", error)),
+            Err(error) => return Err(cluster.request_error("read the last batch", error)),
         };
     }
     Ok(headers)

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_client::MirroredTopic;
 use tokio::time::Instant;
 
-use super::compare::Findings;
-use super::detail::{AgedDifference, Detail, Verdict};
+use super::compare::ComparisonResult;
+use super::report::{AgedDifference, ComparisonReport, GroupVerdict};
 use super::verdicts;
-use crate::acls::Access;
+use crate::acls::AccessReport;
 use crate::{Difference, DifferenceKind};
 
 /// The number of topics whose reports carry the findings that concern no single topic, such as
 /// users and ACLs.
-const CARRIERS/*>CARRIER_TOPICS_MAX*/: usize = 3;
+const CARRIER_TOPICS_MAX: usize = 3;
 
 /// The latest successful result of each part of the comparison. It is kept while the other cluster
 /// is down, because that is when a failover needs it.
@@ -22,9 +22,9 @@ pub(super) struct LatestFindings {
     /// The differences, each with the start time of the comparison that found it.
     differences: BTreeMap<Difference, Instant>,
     /// A difference for each part that failed in the latest comparison.
-    unknown/*>failed_parts*/: Vec<Difference>,
+    failed_parts: Vec<Difference>,
     /// The verdict for each group, with the topics that the group reads.
-    verdicts: Vec<(Verdict, BTreeSet<String>)>,
+    verdicts: Vec<(GroupVerdict, BTreeSet<String>)>,
     /// Whether `verdicts` may lack groups.
     is_partial: bool,
     /// The start time of the latest comparison.
@@ -36,7 +36,7 @@ impl LatestFindings {
     pub(super) fn new() -> Self {
         Self {
             differences: BTreeMap::new(),
-            unknown: Vec::new(),
+            failed_parts: Vec::new(),
             verdicts: Vec::new(),
             is_partial: true,
             compared_at: Instant::now(),
@@ -46,16 +46,21 @@ impl LatestFindings {
 
     /// Replaces the results of the parts that succeeded in the comparison that began at `started`.
     /// If the groups could not be compared, none is safe to move.
-    pub(super) fn update(&mut self, findings: Findings, started: Instant) {
-        self.unknown = findings.unknown().collect();
+    pub(super) fn update(&mut self, findings: ComparisonResult, started: Instant) {
+        self.failed_parts = findings.failure_differences().collect();
         self.compared_at = started;
-        let failed = |kind| self.unknown.iter().find(|failure| failure.kind == kind);
+        let failed = |kind| {
+            self.failed_parts
+                .iter()
+                .find(|failure| failure.kind == kind)
+        };
         self.differences.retain(|old, _| failed(old.kind).is_some());
         if let Some(compared) = findings.groups {
-            let differences = [&findings.differences[..], &self.unknown[..]].concat();
+            let differences = [&findings.differences[..], &self.failed_parts[..]].concat();
             let verdicts = compared.groups.into_iter().map(|group| {
-                let other_obstacle = || verdicts::obstacle(&group.id, &group.topics, &differences);
-                let verdict = Verdict {
+                let other_obstacle =
+                    || verdicts::find_obstacle(&group.id, &group.topics, &differences);
+                let verdict = GroupVerdict {
                     obstacle: group.obstacle.or_else(other_obstacle),
                     topics: group.topics.len(),
                     group: group.id,
@@ -77,12 +82,16 @@ impl LatestFindings {
     }
 
     /// Builds a report for each of the topics, which must be sorted by name.
-    pub(super) fn details/*>reports*/(&self, topics: &[MirroredTopic], access: &Access) -> Vec<Detail> {
-        let empty = Detail {
+    pub(super) fn reports(
+        &self,
+        topics: &[MirroredTopic],
+        access: &AccessReport,
+    ) -> Vec<ComparisonReport> {
+        let empty = ComparisonReport {
             age_ms: age_ms(self.groups_read_at),
             is_partial: self.is_partial,
             is_compared: true,
-            ..Detail::default()
+            ..ComparisonReport::default()
         };
         let mut reports = vec![empty; topics.len()];
         let index_of = |name: &String| topics.binary_search_by(|topic| topic.name.cmp(name)).ok();
@@ -91,8 +100,11 @@ impl LatestFindings {
                 reports[index].groups.push(verdict.clone());
             }
         }
-        let carriers = 0..topics.len().min(CARRIERS);
-        let unknown = self.unknown.iter().map(|failure| (failure, &self.compared_at));
+        let carriers = 0..topics.len().min(CARRIER_TOPICS_MAX);
+        let unknown = self
+            .failed_parts
+            .iter()
+            .map(|failure| (failure, &self.compared_at));
         for (difference, found_at) in unknown.chain(&self.differences) {
             let topic_index = difference.topic.as_ref().and_then(index_of);
             for index in topic_index.map_or(carriers.clone(), |index| index..index + 1) {
@@ -121,7 +133,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{Error, Kind, Severity};
+    use crate::{Error, ErrorKind, Severity};
 
     #[test]
     fn a_difference_keeps_its_age_until_its_part_is_compared_again() {
@@ -129,24 +141,27 @@ mod tests {
         let first = Instant::now();
         let later = first + Duration::from_secs(5);
         let mut latest = LatestFindings::new();
-        let findings = Findings {
+        let findings = ComparisonResult {
             differences: vec![difference.clone()],
-            ..Findings::default()
+            ..ComparisonResult::default()
         };
         latest.update(findings, first);
-        let failures = vec![(DifferenceKind::Settings, Error::new(Kind::TimedOut, "down"))];
+        let failures = vec![(
+            DifferenceKind::Settings,
+            Error::new(ErrorKind::TimedOut, "down"),
+        )];
         latest.update(
-            Findings {
+            ComparisonResult {
                 failures,
-                ..Findings::default()
+                ..ComparisonResult::default()
             },
             later,
         );
         assert_eq!(
-            (latest.differences[&difference], latest.unknown.len()),
+            (latest.differences[&difference], latest.failed_parts.len()),
             (first, 1)
         );
-        latest.update(Findings::default(), later);
-        assert!(latest.differences.is_empty() && latest.unknown.is_empty());
+        latest.update(ComparisonResult::default(), later);
+        assert!(latest.differences.is_empty() && latest.failed_parts.is_empty());
     }
 }

@@ -4,9 +4,7 @@
 //! changes a role or a fence: `switch` decides what follows from a difference.
 
 mod compare;
-mod detail/*>report*/;
 mod disks;
-mod follower/*>periodic*/;
 mod identity;
 mod last_batch;
 mod latest;
@@ -15,15 +13,17 @@ mod partition;
 #[cfg(test)]
 mod partition_test;
 mod partitions;
+mod periodic;
 mod publisher;
+mod report;
 mod tombstones;
 mod transactions;
 mod verdicts;
 
-pub(crate) use compare::{Comparison, Stage};
-pub(crate) use detail::{AgedDifference, Detail, Verdict};
-pub(crate) use follower::follow;
-pub(crate) use identity::{check_identity, replaced_topic};
-pub(crate) use last_batch::check_history;
-pub(crate) use partition::{divergence, offsets};
-pub(crate) use transactions::OPEN_STATES;
+pub(crate) use compare::{ClusterComparison, ComparisonStage};
+pub(crate) use identity::{check_identity, check_topic_id};
+pub(crate) use last_batch::check_last_batches;
+pub(crate) use partition::{describe_divergence, format_offset_range};
+pub(crate) use periodic::run_periodically;
+pub(crate) use report::{AgedDifference, ComparisonReport, GroupVerdict};
+pub(crate) use transactions::OPEN_TRANSACTION_STATES;

@@ -7,23 +7,23 @@ use corelog_client::{
     Connection, Error as ClientError, MirrorAppend, MirroredTopic, TopicFilter, TopicPartition,
 };
 
-use super::detail::Detail;
+use super::report::ComparisonReport;
 use crate::Error;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterClient;
 use crate::groups::leader_address;
 
 /// The maximum number of reports per request, which keeps it below about 4 MiB.
-const DETAILS_AT_ONCE/*>REPORTS_PER_REQUEST_MAX*/: usize = 64;
+const REPORTS_PER_REQUEST_MAX: usize = 64;
 
 /// Sends comparison reports to the leaders of one cluster, and keeps the connections.
-pub(super) struct Publisher/*>ReportPublisher*/<'a> {
-    cluster: Cluster<'a>,
+pub(super) struct ReportPublisher<'a> {
+    cluster: ClusterClient<'a>,
     /// The connections to the leaders of the last round, by address.
     connections: BTreeMap<String, Connection>,
 }
 
-impl<'a> Publisher<'a> {
-    pub(super) fn new(cluster: Cluster<'a>) -> Self {
+impl<'a> ReportPublisher<'a> {
+    pub(super) fn new(cluster: ClusterClient<'a>) -> Self {
         Self {
             cluster,
             connections: BTreeMap::new(),
@@ -34,10 +34,10 @@ impl<'a> Publisher<'a> {
     /// the first error.
     pub(super) async fn publish(
         &mut self,
-        reports: Vec<(&MirroredTopic, Detail)>,
+        reports: Vec<(&MirroredTopic, ComparisonReport)>,
     ) -> Result<(), Error> {
         let cluster = self.cluster;
-        let failed = |error| cluster.failed("report the comparison", error);
+        let failed = |error| cluster.request_error("report the comparison", error);
         let names: Vec<&str> = reports
             .iter()
             .map(|(topic, _)| topic.name.as_str())
@@ -54,7 +54,7 @@ impl<'a> Publisher<'a> {
                 by_leader
                     .entry(address)
                     .or_default()
-                    .push(part(topic, report));
+                    .push(report_part(topic, report));
             }
         }
         self.connections
@@ -71,9 +71,9 @@ impl<'a> Publisher<'a> {
     async fn send(&mut self, address: String, parts: &[MirrorAppend]) -> Result<(), ClientError> {
         let connection = match self.connections.remove(&address) {
             Some(connection) => connection,
-            None => self.cluster.client.open(&address).await?,
+            None => self.cluster.client.open_connection(&address).await?,
         };
-        for parts in parts.chunks(DETAILS_AT_ONCE) {
+        for parts in parts.chunks(REPORTS_PER_REQUEST_MAX) {
             // Holder 0 claims no partition. A part is refused while its leader or role changes, and
             // `status` then shows the age of an older report.
             connection.mirror_append(0, parts).await?;
@@ -84,7 +84,7 @@ impl<'a> Publisher<'a> {
 }
 
 /// Builds the part of a MirrorAppend request that carries only a topic's comparison report.
-fn part/*>report_part*/(topic: &MirroredTopic, report: Detail) -> MirrorAppend {
+fn report_part(topic: &MirroredTopic, report: ComparisonReport) -> MirrorAppend {
     let generation = topic.target.generation;
     MirrorAppend {
         topic: topic.id,
@@ -96,7 +96,7 @@ fn part/*>report_part*/(topic: &MirroredTopic, report: Detail) -> MirrorAppend {
         report: None,
         progress: None,
         detail: Some(
-            Detail {
+            ComparisonReport {
                 generation,
                 ..report
             }

@@ -7,14 +7,14 @@ use corelog_base::Offset;
 use corelog_client::TopicPartition;
 use tokio::time::Instant;
 
-use super::compare::Stage;
-use super::logs::Logs;
-use crate::cluster::{Cluster, Each};
-use crate::difference::{Scope, SwitchDirection};
+use super::compare::ComparisonStage;
+use super::logs::LogStates;
+use crate::cluster::{ClusterClient, PerPartition};
+use crate::difference::{ComparisonScope, SwitchDirection};
 use crate::{Difference, Error, Severity};
 
 /// The states in which a transaction has yet to write its markers.
-pub(crate) const OPEN_STATES/*>OPEN_TRANSACTION_STATES*/: [&str; 4] = [
+pub(crate) const OPEN_TRANSACTION_STATES: [&str; 4] = [
     "Ongoing",
     "PrepareCommit",
     "PrepareAbort",
@@ -27,13 +27,13 @@ const STUCK_AFTER: Duration = Duration::from_secs(15);
 /// Detects stuck transactions by tracking the last stable offsets. That needs neither a wall clock
 /// nor a permission.
 #[derive(Default)]
-pub(super) struct OpenTransactions/*>StuckTransactionDetector*/ {
-    seen/*>stable_offsets*/: Each<StableOffset>,
+pub(super) struct StuckTransactionDetector {
+    stable_offsets: PerPartition<ObservedStableOffset>,
 }
 
 /// A partition's last stable offset, and how long it has been unchanged.
 #[derive(Clone, Copy)]
-struct StableOffset/*>ObservedStableOffset*/ {
+struct ObservedStableOffset {
     offset: Offset,
     /// The last time that the offset moved, or was at the log end.
     since: Instant,
@@ -41,16 +41,16 @@ struct StableOffset/*>ObservedStableOffset*/ {
     was_live: bool,
 }
 
-impl OpenTransactions {
+impl StuckTransactionDetector {
     /// Returns a difference for each of the old primary's `logs` with a transaction that may delay
     /// a switch.
     pub(super) async fn differences(
         &mut self,
-        scope: &Scope<'_>,
-        stage: Stage,
-        logs: &Logs,
+        scope: &ComparisonScope<'_>,
+        stage: ComparisonStage,
+        logs: &LogStates,
     ) -> Result<Vec<Difference>, Error> {
-        let (cluster, _) = scope.direction.clusters(scope.sides);
+        let (cluster, _) = scope.direction.primaries(scope.sides);
         let side = cluster.side;
         let stuck = self.observe(stage, logs, Instant::now());
         let ids = transactional_ids(cluster, &stuck).await?;
@@ -84,12 +84,12 @@ impl OpenTransactions {
             };
             // With `--accept`, a switch may start despite the transaction. But no switch finishes
             // while it is open.
-            let severity = if stage == Stage::BehindFence || (aborts && id.is_some()) {
+            let severity = if stage == ComparisonStage::AfterFence || (aborts && id.is_some()) {
                 Severity::Pending
             } else {
                 Severity::Blocking
             };
-            Difference::of_partition(partition, severity, &message)
+            Difference::for_partition(partition, severity, &message)
                 .with_remedy(remedy)
                 .transient()
         });
@@ -98,29 +98,34 @@ impl OpenTransactions {
 
     /// Records the last stable offsets, and returns those that may delay a switch. A busy partition
     /// always has an open transaction, so before the fence only an offset without progress counts.
-    pub(super) fn observe(&mut self, stage: Stage, logs: &Logs, now: Instant) -> Each<Offset> {
-        let mut before = std::mem::take(&mut self.seen);
-        let mut stuck = Each::new();
+    pub(super) fn observe(
+        &mut self,
+        stage: ComparisonStage,
+        logs: &LogStates,
+        now: Instant,
+    ) -> PerPartition<Offset> {
+        let mut before = std::mem::take(&mut self.stable_offsets);
+        let mut stuck = PerPartition::new();
         for (partition, log) in logs {
             let Ok(log) = log else { continue };
             let is_open = log.last_stable < log.end;
             let stable = match before.remove(partition) {
                 Some(previous) if is_open && previous.offset == log.last_stable => previous,
-                previous => StableOffset {
+                previous => ObservedStableOffset {
                     offset: log.last_stable,
                     since: now,
                     was_live: previous.is_some() || !is_open,
                 },
             };
             let is_stuck = match stage {
-                Stage::Following => now - stable.since >= STUCK_AFTER,
-                Stage::BeforeFence => !stable.was_live,
-                Stage::BehindFence => true,
+                ComparisonStage::Following => now - stable.since >= STUCK_AFTER,
+                ComparisonStage::BeforeFence => !stable.was_live,
+                ComparisonStage::AfterFence => true,
             };
             if is_open && is_stuck {
                 stuck.insert(partition.clone(), stable.offset);
             }
-            self.seen.insert(partition.clone(), stable);
+            self.stable_offsets.insert(partition.clone(), stable);
         }
         stuck
     }
@@ -129,10 +134,10 @@ impl OpenTransactions {
 /// Returns the id of each partition's oldest open transaction, if the coordinators list all
 /// transactions that are open in that partition.
 async fn transactional_ids(
-    cluster: Cluster<'_>,
-    stuck: &Each<Offset>,
-) -> Result<Each<String>, Error> {
-    let mut ids = Each::new();
+    cluster: ClusterClient<'_>,
+    stuck: &PerPartition<Offset>,
+) -> Result<PerPartition<String>, Error> {
+    let mut ids = PerPartition::new();
     if stuck.is_empty() {
         return Ok(ids);
     }
@@ -140,17 +145,21 @@ async fn transactional_ids(
     let producers = cluster.client.describe_producers(partitions).await;
     let listed = cluster
         .client
-        .list_transactions(&OPEN_STATES.map(str::to_owned))
+        .list_transactions(&OPEN_TRANSACTION_STATES.map(str::to_owned))
         .await;
-    let listed = listed.map_err(|error| cluster.failed("list the transactions", error))?;
-    let listed: BTreeMap<_, _> = listed.iter().map(|transaction| (transaction.producer, &transaction.id)).collect();
+    let listed = listed.map_err(|error| cluster.request_error("list the transactions", error))?;
+    let listed: BTreeMap<_, _> = listed
+        .iter()
+        .map(|transaction| (transaction.producer, &transaction.id))
+        .collect();
     for (partition, producers) in producers {
         // If the leader refuses, the transaction is still reported, only without its id.
         let open = producers
             .iter()
             .flatten()
-            .filter(|state| state.open_from.is_some());
-        let named = open.map(|state| Some((state.open_from, *listed.get(&state.producer)?)));
+            .filter(|state| state.transaction_start.is_some());
+        let named =
+            open.map(|state| Some((state.transaction_start, *listed.get(&state.producer)?)));
         // `None` sorts first, so one unlisted transaction leaves the partition without an id.
         if let Some(Some((_, id))) = named.min() {
             ids.insert(partition, id.clone());

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::pair::topics::belongs_to;
+use crate::pair::topics::is_streams_topic_of;
 use crate::{Difference, DifferenceKind, Severity};
 
 /// Returns the reason why a group that reads these topics is not safe to move, or `None` if no
 /// difference concerns it.
-pub(super) fn obstacle/*>find_obstacle*/(
+pub(super) fn find_obstacle(
     group: &str,
     read_topics: &BTreeSet<String>,
     differences: &[Difference],
@@ -18,7 +18,7 @@ pub(super) fn obstacle/*>find_obstacle*/(
         // An application restores its state from these topics, so they must be complete.
         (None, Some(topic)) if !read_topics.contains(topic) => {
             let is_lag = difference.kind != DifferenceKind::Settings;
-            belongs_to(topic, group) && (is_lag || difference.severity > Severity::Pending)
+            is_streams_topic_of(topic, group) && (is_lag || difference.severity > Severity::Pending)
         }
         // A consumer gets new records, and the end of an open transaction, at the mirror too.
         (None, Some(_)) => match difference.severity {
@@ -46,8 +46,9 @@ mod tests {
             ("shop-in", Severity::Blocking, false),
             ("other-counts-changelog", Severity::Fatal, true),
         ] {
-            let difference = Difference::new(DifferenceKind::Partitions, severity, "").with_topic(topic);
-            let obstacle = obstacle("shop", &["shop-in".to_owned()].into(), &[difference]);
+            let difference =
+                Difference::new(DifferenceKind::Partitions, severity, "").with_topic(topic);
+            let obstacle = find_obstacle("shop", &["shop-in".to_owned()].into(), &[difference]);
             assert_eq!(obstacle.is_none(), is_safe, "{topic} {severity:?}");
         }
     }

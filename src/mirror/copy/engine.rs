@@ -4,31 +4,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{MirrorStanding, Offset};
+use corelog_base::{MirrorPartitionStatus, Offset};
 use corelog_client::{
-    Client, Error, Isolation, MirrorAppend, MirrorEnds, OffsetAt, TopicFilter, TopicPartition,
+    Client, Error, Isolation, MirrorAppend, MirrorLogBounds, OffsetSpec, TopicFilter,
+    TopicPartition,
 };
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::{Instant, sleep};
 
 use super::appender::{self, RequestLimits};
-use super::fetcher::{self, Budget, FetchLane, Fetched, Want};
-use super::link::{Halt, Link, Links, Pending, look_up};
+use super::fetcher::{self, FetchBudget, FetchMode, FetchedPartition, PartitionFetch};
+use super::link::{BrokerLink, BrokerLinks, PendingResponse, SessionError, serve_lookups};
 
 /// A client, with its cluster's name in messages: "source" or "destination". The name stays the
 /// same in reverse mirroring.
 #[derive(Clone)]
-pub(crate) struct Side/*>NamedClient*/ {
+pub(crate) struct NamedClient {
     pub(crate) client: Client,
     pub(crate) name: &'static str,
 }
 
 /// The broker links and options that all partition tasks of one direction share.
-pub(crate) struct Engine/*>MirrorEngine*/ {
+pub(crate) struct MirrorEngine {
     /// The links to the cluster that records are fetched from.
-    pub(super) from/*>sender*/: Brokers,
+    pub(super) sender: ClusterLinks,
     /// The links to the cluster that records are appended to.
-    pub(super) to/*>receiver*/: Brokers,
+    pub(super) receiver: ClusterLinks,
     /// Whether mirrors follow an advanced log start, and settings that retain less data.
     pub(super) follow_deletes: bool,
     pub(super) started: Instant,
@@ -36,36 +37,36 @@ pub(crate) struct Engine/*>MirrorEngine*/ {
 
 /// The request queues to the brokers of one cluster. There is one per leader and kind of request,
 /// so a broker that hangs delays only its own partitions.
-pub(super) struct Brokers/*>ClusterLinks*/ {
-    pub(super) side: Side,
+pub(super) struct ClusterLinks {
+    pub(super) side: NamedClient,
     /// The id under which this process claims partitions.
     holder: u64,
-    budget: Arc<Budget>,
-    fetchers: Links<Want, Option<Fetched>>,
-    /// The fetchers with a long wait; see [`FetchLane::Slow`].
-    slow_fetchers: Links<Want, Option<Fetched>>,
+    budget: Arc<FetchBudget>,
+    fetchers: BrokerLinks<PartitionFetch, Option<FetchedPartition>>,
+    /// The fetchers with a long wait; see [`FetchMode::Slow`].
+    slow_fetchers: BrokerLinks<PartitionFetch, Option<FetchedPartition>>,
     request_limits: Arc<RequestLimits>,
-    absences/*>absence_checks*/: Links<TopicPartition, ()>,
-    appenders: Links<MirrorAppend, MirrorEnds>,
-    standings/*>status_lookups*/: Links<TopicPartition, MirrorStanding>,
-    starts/*>log_start_lookups*/: Links<TopicPartition, Offset>,
-    ends/*>high_watermark_lookups*/: Links<TopicPartition, Offset>,
+    absence_checks: BrokerLinks<TopicPartition, ()>,
+    appenders: BrokerLinks<MirrorAppend, MirrorLogBounds>,
+    status_lookups: BrokerLinks<TopicPartition, MirrorPartitionStatus>,
+    log_start_lookups: BrokerLinks<TopicPartition, Offset>,
+    high_watermark_lookups: BrokerLinks<TopicPartition, Offset>,
 }
 
-impl Side {
+impl NamedClient {
     /// Converts a client error into the reason for ending a partition's session.
-    pub(super) fn halt/*>session_error*/(&self, error: &Error) -> Halt {
+    pub(super) fn session_error(&self, error: &Error) -> SessionError {
         match error.code() {
-            Some(ErrorCode::FENCED_INSTANCE_ID) => Halt::Standby,
+            Some(ErrorCode::FENCED_INSTANCE_ID) => SessionError::Standby,
             Some(
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            ) => Halt::Forbidden(self.explain(error)),
-            _ => Halt::Retry(self.explain(error)),
+            ) => SessionError::Forbidden(self.describe_error(error)),
+            _ => SessionError::Retry(self.describe_error(error)),
         }
     }
 
     /// Formats an error with the cluster's name, and with the permissions that would resolve it.
-    pub(super) fn explain/*>describe_error*/(&self, error: &Error) -> String {
+    pub(super) fn describe_error(&self, error: &Error) -> String {
         let remedy = match (error.code(), self.name) {
             (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), "source") => {
                 ". The mirror's user needs Read and DescribeConfigs on the topic, and for the way back Write and AlterConfigs"
@@ -82,37 +83,52 @@ impl Side {
     }
 
     /// Reads the mirroring status of each partition from its leader.
-    async fn standings/*>read_statuses*/(
+    async fn read_statuses(
         self,
         partitions: Vec<TopicPartition>,
-    ) -> BTreeMap<TopicPartition, Result<MirrorStanding, Halt>> {
-        let results = self.client.mirror_standings(&partitions).await.into_iter();
+    ) -> BTreeMap<TopicPartition, Result<MirrorPartitionStatus, SessionError>> {
+        let results = self.client.mirror_statuses(&partitions).await.into_iter();
         results
-            .map(|(partition, result)| (partition, result.map_err(|error| self.halt(&error))))
+            .map(|(partition, result)| {
+                (
+                    partition,
+                    result.map_err(|error| self.session_error(&error)),
+                )
+            })
             .collect()
     }
 
     /// Requests the topics by name. A partition's result is `Ok` only if it doesn't exist.
-    async fn absences/*>confirm_absences*/(
+    async fn confirm_absences(
         self,
         partitions: Vec<TopicPartition>,
-    ) -> BTreeMap<TopicPartition, Result<(), Halt>> {
-        let names = BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic.as_str()));
+    ) -> BTreeMap<TopicPartition, Result<(), SessionError>> {
+        let names =
+            BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic.as_str()));
         let names = Vec::from_iter(names);
         let response = self
             .client
-            .metadata_in_turn(TopicFilter::Named(&names))
+            .metadata_from_two_brokers(TopicFilter::Named(&names))
             .await;
         let side = self.name;
         let check = |partition: &TopicPartition| {
-            let metadata = response.as_ref().map_err(|error| self.halt(error))?;
+            let metadata = response
+                .as_ref()
+                .map_err(|error| self.session_error(error))?;
             let topic = metadata.topics.get(&partition.topic);
-            match topic.map(|topic| (topic.error, topic.partitions.contains_key(&partition.partition))) {
+            match topic.map(|topic| {
+                (
+                    topic.error,
+                    topic.partitions.contains_key(&partition.partition),
+                )
+            }) {
                 Some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::NONE, false)) => Ok(()),
-                Some((ErrorCode::TOPIC_AUTHORIZATION_FAILED, _)) => Err(Halt::Forbidden(format!(
-                    "the mirror's user lacks Read on the topic at the {side}"
+                Some((ErrorCode::TOPIC_AUTHORIZATION_FAILED, _)) => Err(SessionError::Forbidden(
+                    format!("the mirror's user lacks Read on the topic at the {side}"),
+                )),
+                _ => Err(SessionError::Retry(format!(
+                    "the {side} doesn't list the topic"
                 ))),
-                _ => Err(Halt::Retry(format!("the {side} doesn't list the topic"))),
             }
         };
         partitions
@@ -122,39 +138,45 @@ impl Side {
     }
 
     /// Requests one offset of each partition with ListOffsets.
-    async fn offsets/*>list_offsets*/(
+    async fn list_offsets(
         self,
         partitions: Vec<TopicPartition>,
-        spec: OffsetAt,
-    ) -> BTreeMap<TopicPartition, Result<Offset, Halt>> {
-        let items = partitions.into_iter().map(|partition| (partition, spec)).collect();
+        spec: OffsetSpec,
+    ) -> BTreeMap<TopicPartition, Result<Offset, SessionError>> {
+        let items = partitions
+            .into_iter()
+            .map(|partition| (partition, spec))
+            .collect();
         let mut offsets = BTreeMap::new();
         for (partition, listed) in self
             .client
             .list_offsets(items, Isolation::Uncommitted)
             .await
         {
-            let unknown = || Halt::Retry(format!("the {} returned no offset", self.name));
-            let listed = listed.map_err(|error| self.halt(&error));
-            offsets.insert(partition, listed.and_then(|listed| listed.offset.ok_or_else(unknown)));
+            let unknown = || SessionError::Retry(format!("the {} returned no offset", self.name));
+            let listed = listed.map_err(|error| self.session_error(&error));
+            offsets.insert(
+                partition,
+                listed.and_then(|listed| listed.offset.ok_or_else(unknown)),
+            );
         }
         offsets
     }
 }
 
-impl Engine {
+impl MirrorEngine {
     /// Creates the engine of one direction. `holder` is the id under which this process claims
     /// partitions, and `rate` limits the fetched bytes per second.
     pub(crate) fn new(
-        sender: Side,
-        receiver: Side,
+        sender: NamedClient,
+        receiver: NamedClient,
         holder: u64,
         rate: Option<u64>,
         follow_deletes: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
-            from: Brokers::new(sender, holder, rate),
-            to: Brokers::new(receiver, holder, None),
+            sender: ClusterLinks::new(sender, holder, rate),
+            receiver: ClusterLinks::new(receiver, holder, None),
             follow_deletes,
             started: Instant::now(),
         })
@@ -168,31 +190,35 @@ impl Engine {
     }
 }
 
-impl Brokers {
-    fn new(side: Side, holder: u64, rate: Option<u64>) -> Self {
+impl ClusterLinks {
+    fn new(side: NamedClient, holder: u64, rate: Option<u64>) -> Self {
         Self {
             holder,
-            budget: Arc::new(Budget::new(rate)),
-            fetchers: Links::new(side.name),
-            slow_fetchers: Links::new(side.name),
+            budget: Arc::new(FetchBudget::new(rate)),
+            fetchers: BrokerLinks::new(side.name),
+            slow_fetchers: BrokerLinks::new(side.name),
             request_limits: Arc::default(),
-            absences: Links::new(side.name),
-            appenders: Links::new(side.name),
-            standings: Links::new(side.name),
-            starts: Links::new(side.name),
-            ends: Links::new(side.name),
+            absence_checks: BrokerLinks::new(side.name),
+            appenders: BrokerLinks::new(side.name),
+            status_lookups: BrokerLinks::new(side.name),
+            log_start_lookups: BrokerLinks::new(side.name),
+            high_watermark_lookups: BrokerLinks::new(side.name),
             side,
         }
     }
 
     /// Returns the link that fetches from a broker. Its response is `None` if the offset is out of
     /// range.
-    pub(super) fn fetcher(&self, address: &str, mode: FetchLane) -> Link<Want, Option<Fetched>> {
+    pub(super) fn fetcher(
+        &self,
+        address: &str,
+        mode: FetchMode,
+    ) -> BrokerLink<PartitionFetch, Option<FetchedPartition>> {
         let links = match mode {
-            FetchLane::Quick => &self.fetchers,
-            FetchLane::Slow => &self.slow_fetchers,
+            FetchMode::Quick => &self.fetchers,
+            FetchMode::Slow => &self.slow_fetchers,
         };
-        links.get(address, |queue| {
+        links.get_or_spawn(address, |queue| {
             fetcher::serve(
                 self.side.clone(),
                 address.to_owned(),
@@ -204,8 +230,8 @@ impl Brokers {
     }
 
     /// Returns the link that sends appends and reports to a broker.
-    pub(super) fn appender(&self, address: &str) -> Link<MirrorAppend, MirrorEnds> {
-        self.appenders.get(address, |queue| {
+    pub(super) fn appender(&self, address: &str) -> BrokerLink<MirrorAppend, MirrorLogBounds> {
+        self.appenders.get_or_spawn(address, |queue| {
             appender::serve(
                 self.side.clone(),
                 address.to_owned(),
@@ -223,40 +249,68 @@ impl Brokers {
 
     /// Succeeds if a request by name confirms that the partition doesn't exist. A listing doesn't
     /// prove that, because it also omits forbidden topics.
-    pub(super) fn confirm_absence(&self, partition: &TopicPartition) -> Pending<()> {
+    pub(super) fn confirm_absence(&self, partition: &TopicPartition) -> PendingResponse<()> {
         let side = self.side.clone();
-        let serve = |queue| look_up(queue, move |partitions| side.clone().absences(partitions));
+        let serve = |queue| {
+            serve_lookups(queue, move |partitions| {
+                side.clone().confirm_absences(partitions)
+            })
+        };
         // Any broker can respond, so all partitions share one link.
-        self.absences.get("", serve).ask(partition.clone())
+        self.absence_checks
+            .get_or_spawn("", serve)
+            .request(partition.clone())
     }
 
     /// Requests a partition's mirroring status from its leader at `address`.
-    pub(super) fn standing/*>mirror_status*/(&self, address: &str, partition: &TopicPartition) -> Pending<MirrorStanding> {
+    pub(super) fn mirror_status(
+        &self,
+        address: &str,
+        partition: &TopicPartition,
+    ) -> PendingResponse<MirrorPartitionStatus> {
         let side = self.side.clone();
-        let serve = |queue| look_up(queue, move |partitions| side.clone().standings(partitions));
-        self.standings.get(address, serve).ask(partition.clone())
+        let serve = |queue| {
+            serve_lookups(queue, move |partitions| {
+                side.clone().read_statuses(partitions)
+            })
+        };
+        self.status_lookups
+            .get_or_spawn(address, serve)
+            .request(partition.clone())
     }
 
     /// Requests a partition's log start offset from its leader at `address`.
-    pub(super) fn log_start(&self, address: &str, partition: &TopicPartition) -> Pending<Offset> {
+    pub(super) fn log_start(
+        &self,
+        address: &str,
+        partition: &TopicPartition,
+    ) -> PendingResponse<Offset> {
         let side = self.side.clone();
         let serve = |queue| {
-            look_up(queue, move |partitions| {
-                side.clone().offsets(partitions, OffsetAt::Earliest)
+            serve_lookups(queue, move |partitions| {
+                side.clone().list_offsets(partitions, OffsetSpec::Earliest)
             })
         };
-        self.starts.get(address, serve).ask(partition.clone())
+        self.log_start_lookups
+            .get_or_spawn(address, serve)
+            .request(partition.clone())
     }
 
     /// Requests a partition's high watermark from its leader at `address`. A new leader returns it
     /// only once it is up to date (KIP-207).
-    pub(super) fn high_watermark(&self, address: &str, partition: &TopicPartition) -> Pending<Offset> {
+    pub(super) fn high_watermark(
+        &self,
+        address: &str,
+        partition: &TopicPartition,
+    ) -> PendingResponse<Offset> {
         let side = self.side.clone();
         let serve = |queue| {
-            look_up(queue, move |partitions| {
-                side.clone().offsets(partitions, OffsetAt::Latest)
+            serve_lookups(queue, move |partitions| {
+                side.clone().list_offsets(partitions, OffsetSpec::Latest)
             })
         };
-        self.ends.get(address, serve).ask(partition.clone())
+        self.high_watermark_lookups
+            .get_or_spawn(address, serve)
+            .request(partition.clone())
     }
 }

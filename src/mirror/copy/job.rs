@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, Offset, TopicId};
-use corelog_client::{MirrorAppend, TopicPartition, Wanted};
+use corelog_client::{MirrorAppend, PartitionToFetch, TopicPartition};
 
-use super::link::Halt;
-use crate::rules::Compaction;
+use super::link::SessionError;
+use crate::rules::CompactionPolicy;
 
 /// The assignment of a partition's task: its topic and both leaders. Any change starts a new
 /// session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Job/*>PartitionJob*/ {
-    pub(super) at/*>partition*/: Arc<TopicPartition>,
+pub(super) struct PartitionJob {
+    pub(super) partition: Arc<TopicPartition>,
     pub(super) topic: Arc<TopicJob>,
     /// The leader to fetch from, or the reason why there is none.
-    pub(super) from/*>sender_leader*/: Result<Leader, Halt>,
+    pub(super) sender_leader: Result<PartitionLeader, SessionError>,
     /// The leader to append to, or the reason why there is none.
-    pub(super) to/*>receiver_leader*/: Result<Leader, Halt>,
+    pub(super) receiver_leader: Result<PartitionLeader, SessionError>,
 }
 
 /// The part of an assignment that all partitions of a topic share.
@@ -30,50 +30,50 @@ pub(super) struct TopicJob {
     pub(super) source: TopicId,
     /// The generation of the topic's role in the receiving cluster.
     pub(super) generation: u32,
-    pub(super) duty/*>mode*/: Duty,
+    pub(super) mode: JobMode,
     /// The generation of the promoted topic, in reverse mirroring only. That topic gets the reports
     /// too.
     pub(super) promoted_generation: Option<u32>,
     /// Whether the sending topic has a mirror role, so that it may have been promoted.
     pub(super) source_has_role: bool,
     /// The summary of the topic's settings. `None` until they were first requested.
-    pub(super) facts/*>settings*/: Option<Result<Facts, Halt>>,
+    pub(super) settings: Option<Result<SettingsSummary, SessionError>>,
 }
 
 /// The kind of work that a partition's task does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Duty/*>JobMode*/ {
+pub(super) enum JobMode {
     /// Mirrors new batches.
     Mirror,
     /// Mirrors during a switch, which waits for equal log ends. So it also fills a gap at the end
     /// of the log.
     Finish,
     /// Only checks the source of a promoted topic for stranded offsets.
-    Watch/*>WatchStranded*/,
+    WatchStranded,
 }
 
 /// The parts of a topic's settings that its partition tasks need.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Facts/*>SettingsSummary*/ {
-    pub(super) compaction: Compaction,
+pub(super) struct SettingsSummary {
+    pub(super) compaction: CompactionPolicy,
     /// A message for operators about changes that the mirror doesn't follow, or empty.
     pub(super) remark: String,
 }
 
 /// A partition's leader in one cluster, with the topic's id there.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Leader/*>PartitionLeader*/ {
+pub(super) struct PartitionLeader {
     pub(super) address: String,
     pub(super) topic_id: TopicId,
     pub(super) epoch: LeaderEpoch,
 }
 
-impl Job {
+impl PartitionJob {
     /// Returns a MirrorAppend part for this partition, without batches or a report.
-    pub(super) fn part/*>empty_append*/(&self) -> MirrorAppend {
+    pub(super) fn empty_append(&self) -> MirrorAppend {
         MirrorAppend {
             topic: self.topic.id,
-            partition: self.at.partition,
+            partition: self.partition.partition,
             generation: self.topic.generation,
             source: self.topic.source,
             batches: Vec::new(),
@@ -85,24 +85,24 @@ impl Job {
     }
 
     /// Describes a fetch of this partition from `leader`, starting at offset `from`.
-    pub(super) fn wanted/*>fetch_target*/(&self, leader: &Leader, from: Offset) -> Wanted {
-        Wanted {
-            partition: Arc::clone(&self.at),
+    pub(super) fn fetch_target(&self, leader: &PartitionLeader, from: Offset) -> PartitionToFetch {
+        PartitionToFetch {
+            partition: Arc::clone(&self.partition),
             topic_id: leader.topic_id,
-            from,
-            epoch: leader.epoch,
+            fetch_offset: from,
+            leader_epoch: leader.epoch,
         }
     }
 
     /// Returns whether the records flow from a promoted topic to its former source.
-    pub(super) fn is_way_back/*>is_reverse*/(&self) -> bool {
+    pub(super) fn is_reverse(&self) -> bool {
         self.topic.promoted_generation.is_some()
     }
 
     /// Returns the name of the sending cluster in reports. In reverse mirroring, both clusters show
     /// the reports, and "source" would mean a different cluster at each.
-    pub(super) fn sender/*>sender_name*/(&self) -> &'static str {
-        if self.is_way_back() {
+    pub(super) fn sender_name(&self) -> &'static str {
+        if self.is_reverse() {
             "primary"
         } else {
             "source"
@@ -111,7 +111,7 @@ impl Job {
 
     /// Returns the source's `delete.retention.ms`, if it is known to compact the topic.
     pub(super) fn delete_retention(&self) -> Option<Duration> {
-        let compaction = self.topic.facts.as_ref()?.as_ref().ok()?.compaction;
+        let compaction = self.topic.settings.as_ref()?.as_ref().ok()?.compaction;
         compaction
             .delete_retention
             .filter(|_| compaction.is_enabled)
@@ -119,7 +119,7 @@ impl Job {
 
     /// Returns the message about changes that the mirror doesn't follow, or an empty string.
     pub(super) fn remark(&self) -> &str {
-        match &self.topic.facts {
+        match &self.topic.settings {
             Some(Ok(settings)) => &settings.remark,
             _ => "",
         }

@@ -9,11 +9,11 @@
 //! their settings.
 
 mod appender;
+mod caught_up;
 mod engine;
 mod fetcher;
 mod job;
 mod jobs;
-mod level/*>caught_up*/;
 mod link;
 mod partition;
 mod progress;
@@ -22,7 +22,7 @@ mod settings;
 mod topics;
 mod view;
 
-pub(crate) use engine::{Engine, Side};
-pub(crate) use jobs::Jobs;
-pub(crate) use topics::Topics;
-pub(crate) use view::{Direction, View};
+pub(crate) use engine::{MirrorEngine, NamedClient};
+pub(crate) use jobs::JobSupervisor;
+pub(crate) use topics::TopicSync;
+pub(crate) use view::{ClusterView, MirrorDirection};

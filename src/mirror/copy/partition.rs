@@ -5,61 +5,65 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CopyState, MirrorCause, MirrorReport, MirrorStanding, Role};
-use corelog_client::{MirrorAppend, MirrorEnds};
+use corelog_base::{MirrorCause, MirrorPartitionStatus, MirrorReport, MirrorRole, MirroringState};
+use corelog_client::{MirrorAppend, MirrorLogBounds};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::engine::Engine;
-use super::job::{Duty, Job};
-use super::link::{Halt, Pending};
-use super::progress::{Claim, Tracker, Trouble};
+use super::engine::MirrorEngine;
+use super::job::{JobMode, PartitionJob};
+use super::link::{PendingResponse, SessionError};
+use super::progress::{ClaimState, PartitionProblem, SharedProgress};
 use super::session;
-use crate::rules::{Stop, reported_stop};
+use crate::rules::{StopReason, reported_stop};
 
 /// The interval of changed reports, and the usual pause between two sessions.
 const TICK: Duration = Duration::from_millis(500);
 /// The pause after a first failure, which may only mean that a new leader is not ready yet.
-const FIRST_RETRY/*>FIRST_RETRY_DELAY*/: Duration = Duration::from_millis(50);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The interval at which an unchanged report is repeated, and a persistent failure is retried.
-const REPEAT/*>REPEAT_INTERVAL*/: Duration = Duration::from_secs(2);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause between retries of a batch that is too large. Each retry fetches that batch again.
-const LARGE_BATCH_REPEAT/*>LARGE_BATCH_RETRY_DELAY*/: Duration = Duration::from_secs(10);
+const LARGE_BATCH_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The number of consecutive failed sessions that are not reported. An election or a new role
 /// routinely ends a few.
 const QUIET_FAILURES_MAX: u32 = 4;
 
 /// The task that mirrors one partition, and reports on it.
-struct Partition/*>PartitionTask*/ {
-    engine: Arc<Engine>,
+struct PartitionTask {
+    engine: Arc<MirrorEngine>,
     /// The partition's current job. The channel closes when the task is to end.
-    jobs: watch::Receiver<Job>,
-    tracker: Tracker,
+    jobs: watch::Receiver<PartitionJob>,
+    tracker: SharedProgress,
 }
 
 /// Runs a partition's sessions and reports, until the sender of `jobs` is dropped.
-pub(super) async fn serve(engine: Arc<Engine>, jobs: watch::Receiver<Job>, tracker: Tracker) {
-    let partition = Partition {
+pub(super) async fn serve(
+    engine: Arc<MirrorEngine>,
+    jobs: watch::Receiver<PartitionJob>,
+    tracker: SharedProgress,
+) {
+    let partition = PartitionTask {
         engine,
         jobs,
         tracker,
     };
     tokio::select! {
         biased;
-        () = partition.work() => {}
-        () = partition.report() => {}
+        () = partition.run_sessions() => {}
+        () = partition.report_periodically() => {}
     }
 }
 
-impl Partition {
+impl PartitionTask {
     /// Runs one session after another, and restarts when the job changes. Ends when the job is
     /// withdrawn.
-    async fn work/*>run_sessions*/(&self) {
+    async fn run_sessions(&self) {
         let mut jobs = self.jobs.clone();
-        let mut stops = Stops::default();
+        let mut stops = StopConfirmation::default();
         loop {
             let job = jobs.borrow_and_update().clone();
-            if let Some(Ok(settings)) = &job.topic.facts {
+            if let Some(Ok(settings)) = &job.topic.settings {
                 let value = settings.compaction.delete_retention;
                 self.tracker
                     .lock()
@@ -74,8 +78,8 @@ impl Partition {
     }
 
     /// Runs one session until it fails, records the failure, and pauses.
-    async fn attempt(&self, job: &Job, stops: &mut Stops) {
-        let Err(error) = self.session(job, stops.confirmed.clone()).await;
+    async fn attempt(&self, job: &PartitionJob, stops: &mut StopConfirmation) {
+        let Err(error) = self.run_session(job, stops.confirmed.clone()).await;
         let failure_count = {
             let mut progress = self.tracker.lock();
             progress.failure_count = progress.failure_count.saturating_add(1);
@@ -85,87 +89,107 @@ impl Partition {
         // A success since the last failure clears the suspicion.
         let suspected = stops.suspected.take().filter(|_| failure_count > 1);
         let pause = match error {
-            Halt::Stop(Stop::BatchTooLarge { .. }) if is_persistent => LARGE_BATCH_REPEAT,
-            _ if is_persistent => REPEAT,
-            Halt::Retry(_) if failure_count == 1 => FIRST_RETRY,
+            SessionError::Stop(StopReason::BatchTooLarge { .. }) if is_persistent => {
+                LARGE_BATCH_RETRY_DELAY
+            }
+            _ if is_persistent => REPEAT_INTERVAL,
+            SessionError::Retry(_) if failure_count == 1 => FIRST_RETRY_DELAY,
             _ => TICK,
         };
-        let retrying = |cause, message: String| Trouble::new(CopyState::Retrying, cause, message);
-        let stopped = |stop: &Stop| {
-            Trouble::new(
-                CopyState::Stopped,
+        let retrying = |cause, message: String| {
+            PartitionProblem::new(MirroringState::Retrying, cause, message)
+        };
+        let stopped = |stop: &StopReason| {
+            PartitionProblem::new(
+                MirroringState::Stopped,
                 stop.cause(),
-                stop.describe(job.sender()),
+                stop.describe(job.sender_name()),
             )
         };
         match error {
-            Halt::Standby => self.tracker.lock().claim = Claim::Standby,
-            Halt::Retry(_) | Halt::Forbidden(_) if !is_persistent || stops.confirmed.is_some() => {}
-            Halt::Retry(message) => self.trouble(job, retrying(MirrorCause::Other, message)),
-            Halt::Forbidden(message) => self.trouble(job, retrying(MirrorCause::Forbidden, message)),
-            Halt::Stop(stop) if !stop.is_final() => self.trouble(job, stopped(&stop)),
-            Halt::Stop(stop) if suspected.as_ref() == Some(&stop) => {
+            SessionError::Standby => self.tracker.lock().claim = ClaimState::Standby,
+            SessionError::Retry(_) | SessionError::Forbidden(_)
+                if !is_persistent || stops.confirmed.is_some() => {}
+            SessionError::Retry(message) => {
+                self.report_problem(job, retrying(MirrorCause::Other, message))
+            }
+            SessionError::Forbidden(message) => {
+                self.report_problem(job, retrying(MirrorCause::Forbidden, message))
+            }
+            SessionError::Stop(stop) if !stop.is_final() => {
+                self.report_problem(job, stopped(&stop))
+            }
+            SessionError::Stop(stop) if suspected.as_ref() == Some(&stop) => {
                 if stops.confirmed.is_none() {
                     // A stop that was taken over from the last process is logged too.
-                    self.tracker.lock().trouble = None;
+                    self.tracker.lock().problem = None;
                 }
-                self.trouble(job, stopped(&stop));
+                self.report_problem(job, stopped(&stop));
                 stops.confirmed = Some(stop);
             }
-            Halt::Stop(stop) => stops.suspected = Some(stop),
+            SessionError::Stop(stop) => stops.suspected = Some(stop),
         }
         self.engine.tick(pause).await;
     }
 
     /// Sets the problem that reports show, and logs it if it is new. A retry never hides stranded
     /// offsets.
-    fn trouble/*>report_problem*/(&self, job: &Job, problem: Trouble) {
+    fn report_problem(&self, job: &PartitionJob, problem: PartitionProblem) {
         let mut progress = self.tracker.lock();
-        match &progress.trouble {
+        match &progress.problem {
             Some(current) if *current == problem => return,
             Some(current)
-                if current.state == CopyState::Stranded && problem.state == CopyState::Retrying =>
+                if current.state == MirroringState::Stranded
+                    && problem.state == MirroringState::Retrying =>
             {
                 return;
             }
-            _ => progress.trouble = Some(problem),
+            _ => progress.problem = Some(problem),
         }
-        let (role, brokers) = if job.is_way_back() {
-            (Role::Writable, &self.engine.from)
+        let (role, brokers) = if job.is_reverse() {
+            (MirrorRole::Writable, &self.engine.sender)
         } else {
-            (Role::Mirror, &self.engine.to)
+            (MirrorRole::Mirror, &self.engine.receiver)
         };
-        let cluster = brokers.side.client.known();
+        let cluster = brokers.side.client.cached_metadata();
         let report = progress.report("", Instant::now());
         let text = report.explain(role, cluster.cluster_id.as_deref().unwrap_or_default());
-        if report.state == CopyState::Stopped {
-            tracing::error!("{} is stopped: {text}", job.at);
+        if report.state == MirroringState::Stopped {
+            tracing::error!("{} is stopped: {text}", job.partition);
         } else {
-            tracing::warn!("{}: {text}", job.at);
+            tracing::warn!("{}: {text}", job.partition);
         }
     }
 
     /// Claims the partition, and mirrors or watches it until an error occurs. `stop` is a confirmed
     /// stop, which ends the session right after the claim.
-    async fn session/*>run_session*/(&self, job: &Job, stop: Option<Stop>) -> Result<Infallible, Halt> {
+    async fn run_session(
+        &self,
+        job: &PartitionJob,
+        stop: Option<StopReason>,
+    ) -> Result<Infallible, SessionError> {
         let status = self.claim(job).await?;
-        let reported = reported_stop(&status).filter(|_| job.topic.duty != Duty::Watch);
+        let reported = reported_stop(&status).filter(|_| job.topic.mode != JobMode::WatchStranded);
         if let Some(stop) = stop.or(reported) {
             return Err(stop.into());
         }
-        if job.from == Err(Stop::Deleted.into()) {
-            self.engine.from.confirm_absence(&job.at).answer().await?;
+        if job.sender_leader == Err(StopReason::Deleted.into()) {
+            self.engine
+                .sender
+                .confirm_absence(&job.partition)
+                .response()
+                .await?;
         }
-        if job.topic.duty == Duty::Watch {
-            return self.watch(job, &status).await;
+        if job.topic.mode == JobMode::WatchStranded {
+            return self.watch_for_stranded(job, &status).await;
         }
-        let sender_leader = job.from.clone()?;
+        let sender_leader = job.sender_leader.clone()?;
         // The job changes once the settings were read, which cancels this session.
-        let Some(settings) = job.topic.facts.clone() else {
+        let Some(settings) = job.topic.settings.clone() else {
             return pending().await;
         };
         let compaction = settings?.compaction;
-        session::mirror(
+        session::run(
             &self.engine,
             job,
             &self.tracker,
@@ -177,13 +201,16 @@ impl Partition {
     }
 
     /// Reads the mirror's status, and becomes the partition's holder by sending a report.
-    async fn claim(&self, job: &Job) -> Result<MirrorStanding, Halt> {
-        let receiver = &self.engine.to;
-        let address = job.to.clone()?.address;
+    async fn claim(&self, job: &PartitionJob) -> Result<MirrorPartitionStatus, SessionError> {
+        let receiver = &self.engine.receiver;
+        let address = job.receiver_leader.clone()?.address;
         let requested_at = Instant::now();
-        let status = receiver.standing(&address, &job.at).answer().await?;
-        if status.generation != job.topic.generation || status.role == Role::Promoting {
-            return Err(Halt::Retry(format!(
+        let status = receiver
+            .mirror_status(&address, &job.partition)
+            .response()
+            .await?;
+        if status.generation != job.topic.generation || status.role == MirrorRole::Promoting {
+            return Err(SessionError::Retry(format!(
                 "the partition is changing its role at the {}",
                 receiver.side.name
             )));
@@ -193,55 +220,63 @@ impl Partition {
             progress.resume(&status, requested_at);
             progress.report(job.remark(), Instant::now())
         };
-        let claimed = receiver.appender(&address).ask(self.report_part(job, report));
-        claimed.answer().await?;
-        self.tracker.lock().claim = Claim::Held;
+        let claimed = receiver
+            .appender(&address)
+            .request(self.report_part(job, report));
+        claimed.response().await?;
+        self.tracker.lock().claim = ClaimState::Held;
         Ok(status)
     }
 
     /// Periodically checks for records that the source has accepted since the promotion.
-    async fn watch/*>watch_for_stranded*/(&self, job: &Job, status: &MirrorStanding) -> Result<Infallible, Halt> {
+    async fn watch_for_stranded(
+        &self,
+        job: &PartitionJob,
+        status: &MirrorPartitionStatus,
+    ) -> Result<Infallible, SessionError> {
         let promotion_offset = status.promotion_offset.unwrap_or_default();
-        self.tracker.lock().reached(MirrorEnds {
+        self.tracker.lock().record_mirror_bounds(MirrorLogBounds {
             log_start: status.log_start,
             end: promotion_offset,
         });
         loop {
-            let end = match &job.from {
+            let end = match &job.sender_leader {
                 Ok(leader) => {
                     self.engine
-                        .from
-                        .high_watermark(&leader.address, &job.at)
-                        .answer()
+                        .sender
+                        .high_watermark(&leader.address, &job.partition)
+                        .response()
                         .await?
                 }
                 // The source's topic is gone, and nothing can be stranded there.
-                Err(Halt::Stop(_)) => promotion_offset,
+                Err(SessionError::Stop(_)) => promotion_offset,
                 Err(error) => return Err(error.clone()),
             };
-            self.tracker.lock().saw(end.max(promotion_offset), Instant::now());
+            self.tracker
+                .lock()
+                .record_source_end(end.max(promotion_offset), Instant::now());
             if end > promotion_offset {
                 let message = format!(
                     "offsets {promotion_offset} to {} are only at the source. Move its producers, and save these records with `corelog consume`",
                     end.plus(-1)
                 );
-                self.trouble(
+                self.report_problem(
                     job,
-                    Trouble::new(CopyState::Stranded, MirrorCause::Other, message),
+                    PartitionProblem::new(MirroringState::Stranded, MirrorCause::Other, message),
                 );
             } else {
-                self.tracker.lock().succeeded();
+                self.tracker.lock().record_success();
             }
-            self.engine.tick(REPEAT).await;
-            if self.tracker.lock().claim != Claim::Held {
-                return Err(Halt::Standby);
+            self.engine.tick(REPEAT_INTERVAL).await;
+            if self.tracker.lock().claim != ClaimState::Held {
+                return Err(SessionError::Standby);
             }
         }
     }
 
     /// Sends reports, even while the session is blocked. A failed report is not retried, because
     /// the next one replaces it.
-    async fn report/*>report_periodically*/(&self) {
+    async fn report_periodically(&self) {
         let mut last = MirrorReport::default();
         let mut sent_at = Instant::now();
         loop {
@@ -249,65 +284,77 @@ impl Partition {
             let now = Instant::now();
             let job = self.jobs.borrow().clone();
             let report = self.tracker.lock().report(job.remark(), now);
-            if report == last && now - sent_at < REPEAT {
+            if report == last && now - sent_at < REPEAT_INTERVAL {
                 continue;
             }
             let end = self.tracker.lock().end;
-            let (to_mirror, to_primary) = self.send(&job, &report);
+            let (to_mirror, to_primary) = self.send_report(&job, &report);
             last = report;
             sent_at = now;
             if let Some(to_mirror) = to_mirror {
-                match timeout(REPEAT, to_mirror.answer()).await {
+                match timeout(REPEAT_INTERVAL, to_mirror.response()).await {
                     // The log has shrunk, as after a restore. An idle session wouldn't notice that.
-                    Ok(Ok(ends)) if ends.end < end => self.tracker.lock().claim = Claim::Open,
+                    Ok(Ok(ends)) if ends.end < end => {
+                        self.tracker.lock().claim = ClaimState::Unclaimed
+                    }
                     // Retention moves the start of an idle log.
                     Ok(Ok(ends)) => self.tracker.lock().log_start = ends.log_start,
-                    Ok(Err(Halt::Standby)) => self.tracker.lock().claim = Claim::Standby,
+                    Ok(Err(SessionError::Standby)) => {
+                        self.tracker.lock().claim = ClaimState::Standby
+                    }
                     _ => {}
                 }
             }
             if let Some(to_primary) = to_primary {
-                let _ = timeout(REPEAT, to_primary.answer()).await;
+                let _ = timeout(REPEAT_INTERVAL, to_primary.response()).await;
             }
         }
     }
 
     /// Builds the report for the receiving cluster. For a mirror, it includes the progress that the
     /// leader stores.
-    fn report_part(&self, job: &Job, report: MirrorReport) -> MirrorAppend {
+    fn report_part(&self, job: &PartitionJob, report: MirrorReport) -> MirrorAppend {
         let progress = self
             .tracker
             .lock()
-            .facts(job.delete_retention(), Instant::now());
+            .progress_to_store(job.delete_retention(), Instant::now());
         MirrorAppend {
             report: Some(report),
-            progress: (job.topic.duty != Duty::Watch).then_some(progress),
-            ..job.part()
+            progress: (job.topic.mode != JobMode::WatchStranded).then_some(progress),
+            ..job.empty_append()
         }
     }
 
     /// Sends a report to the mirror's leader and, in reverse mirroring, to the promoted partition's
     /// leader. Returns the pending responses in this order.
-    fn send/*>send_report*/(
+    fn send_report(
         &self,
-        job: &Job,
+        job: &PartitionJob,
         report: &MirrorReport,
-    ) -> (Option<Pending<MirrorEnds>>, Option<Pending<MirrorEnds>>) {
+    ) -> (
+        Option<PendingResponse<MirrorLogBounds>>,
+        Option<PendingResponse<MirrorLogBounds>>,
+    ) {
         let (claim, end) = {
             let progress = self.tracker.lock();
             (progress.claim, progress.end)
         };
         // The primary also learns why this process cannot claim the standby's partition.
-        let is_held = claim == Claim::Held;
-        if claim == Claim::Standby || !is_held && report.cause != MirrorCause::Forbidden {
+        let is_held = claim == ClaimState::Held;
+        if claim == ClaimState::Standby || !is_held && report.cause != MirrorCause::Forbidden {
             return (None, None);
         }
-        let to_mirror = job.to.as_ref().ok().filter(|_| is_held).map(|leader| {
-            let part = self.report_part(job, report.clone());
-            self.engine.to.appender(&leader.address).ask(part)
-        });
+        let to_mirror = job
+            .receiver_leader
+            .as_ref()
+            .ok()
+            .filter(|_| is_held)
+            .map(|leader| {
+                let part = self.report_part(job, report.clone());
+                self.engine.receiver.appender(&leader.address).request(part)
+            });
         let to_primary = job
-            .from
+            .sender_leader
             .as_ref()
             .ok()
             .zip(job.topic.promoted_generation)
@@ -321,9 +368,9 @@ impl Partition {
                     source: job.topic.id,
                     generation,
                     report,
-                    ..job.part()
+                    ..job.empty_append()
                 };
-                self.engine.from.appender(&leader.address).ask(part)
+                self.engine.sender.appender(&leader.address).request(part)
             });
         (to_mirror, to_primary)
     }
@@ -333,9 +380,9 @@ impl Partition {
 /// leaders, so it counts only when the next session repeats it. Then it stays, because retention at
 /// the source removes the evidence.
 #[derive(Default)]
-struct Stops/*>StopConfirmation*/ {
+struct StopConfirmation {
     /// The stop that the last session found.
-    suspected: Option<Stop>,
+    suspected: Option<StopReason>,
     /// The stop that two consecutive sessions found.
-    confirmed: Option<Stop>,
+    confirmed: Option<StopReason>,
 }

@@ -3,31 +3,33 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{LastLevel, Role};
+use corelog_base::{LastCaughtUp, MirrorRole};
 use corelog_client::{Error, MirroredTopic, TopicFilter};
 use corelog_wire::kafka::ErrorCode;
 
-use super::engine::{Engine, Side};
-use super::job::Facts;
-use super::view::View;
-use crate::pair::settings::{SettingsWrites, TopicSettings, read_values, read_with_source};
-use crate::record::partitions_of;
-use crate::rules::settings::{self as rules, Alignment};
-use crate::{Note, Step};
+use super::engine::{MirrorEngine, NamedClient};
+use super::job::SettingsSummary;
+use super::view::ClusterView;
+use crate::pair::settings::{
+    ObservedSettings, SettingsWrites, read_settings, read_settings_with_source,
+};
+use crate::rules::settings::{self as rules, SettingsAlignment};
+use crate::topic_record::partitions_of;
+use crate::{SwitchStep, TopicNote};
 
 /// The age up to which a partition's caught-up time counts as current. A partition that keeps up
 /// reports it every 3 s, with a lag of a few seconds at most.
-const LEVEL_AGE_MAX/*>CAUGHT_UP_AGE_MAX*/: Duration = Duration::from_secs(10);
+const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// An error, with the cluster that it came from.
-pub(super) type SideError<'a> = (&'a Side, Error);
+pub(super) type SideError<'a> = (&'a NamedClient, Error);
 
 /// One round that compares and updates the topic settings of both clusters.
 pub(super) struct SettingsRound<'a> {
-    pub(super) engine: &'a Engine,
-    pub(super) from/*>sender_view*/: &'a View,
+    pub(super) engine: &'a MirrorEngine,
+    pub(super) sender_view: &'a ClusterView,
     /// Whether the receiving cluster is the former source.
-    pub(super) is_back/*>is_reverse*/: bool,
+    pub(super) is_reverse: bool,
 }
 
 impl<'a> SettingsRound<'a> {
@@ -36,17 +38,17 @@ impl<'a> SettingsRound<'a> {
     pub(super) async fn align_mirrors(
         &self,
         topics: &[&MirroredTopic],
-    ) -> Result<BTreeMap<String, Result<Facts, SideError<'a>>>, SideError<'a>> {
-        let sender = &self.engine.from.side;
-        let receiver = &self.engine.to.side;
+    ) -> Result<BTreeMap<String, Result<SettingsSummary, SideError<'a>>>, SideError<'a>> {
+        let sender = &self.engine.sender.side;
+        let receiver = &self.engine.receiver.side;
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-        let source = if self.is_back {
-            read_with_source(&sender.client, &names).await
+        let source = if self.is_reverse {
+            read_settings_with_source(&sender.client, &names).await
         } else {
-            read_values(&sender.client, &names).await
+            read_settings(&sender.client, &names).await
         };
         let mut source = source.map_err(|error| (sender, error))?;
-        let mut mirror = read_with_source(&receiver.client, &names)
+        let mut mirror = read_settings_with_source(&receiver.client, &names)
             .await
             .map_err(|error| (receiver, error))?;
         self.postpone_raised_delete_retentions(topics, &mut source, &mirror)
@@ -56,12 +58,12 @@ impl<'a> SettingsRound<'a> {
         for &topic in topics {
             let summary = match (source.remove(&topic.name), mirror.remove(&topic.name)) {
                 (Some(Ok(source)), Some(Ok(mirror))) => {
-                    let (mut summary, alignment) = self.judge(source, &mirror);
-                    if mirror.needs(&alignment) && !self.is_switching(topic) {
+                    let (mut summary, alignment) = self.plan_alignment(source, &mirror);
+                    if mirror.is_changed_by(&alignment) && !self.is_switching(topic) {
                         due.push((topic, (mirror, alignment)));
                     }
                     if let Err(error) = self.add_partitions(topic).await {
-                        add_remark(&mut summary, &receiver.explain(&error));
+                        add_remark(&mut summary, &receiver.describe_error(&error));
                     }
                     Ok(summary)
                 }
@@ -80,7 +82,11 @@ impl<'a> SettingsRound<'a> {
             changed.insert(&topic.name, alignment.set.clone());
             writes.align(topic, &mirror, alignment);
         }
-        for (name, outcome) in writes.send(&receiver.client).await.map_err(|error| (receiver, error))? {
+        for (name, outcome) in writes
+            .send(&receiver.client)
+            .await
+            .map_err(|error| (receiver, error))?
+        {
             match (outcome, summaries.get_mut(&name)) {
                 (Ok(()), _) => {
                     for (key, value) in changed.get(&name).into_iter().flatten() {
@@ -89,7 +95,9 @@ impl<'a> SettingsRound<'a> {
                 }
                 // A command has changed the topic's target. The next round has the new revision.
                 (Err(error), _) if error.code() == Some(ErrorCode::INVALID_UPDATE_VERSION) => {}
-                (Err(error), Some(Ok(summary))) => add_remark(summary, &receiver.explain(&error)),
+                (Err(error), Some(Ok(summary))) => {
+                    add_remark(summary, &receiver.describe_error(&error))
+                }
                 (Err(_), _) => {}
             }
         }
@@ -98,20 +106,23 @@ impl<'a> SettingsRound<'a> {
 
     /// Raises the retention and limits of a source without mirror roles, so that it accepts and
     /// keeps what these promoted topics send back.
-    pub(super) async fn widen_source/*>raise_source_limits*/(&self, topics: &[MirroredTopic]) -> Result<(), SideError<'a>> {
-        let source = &self.engine.from.side;
-        let destination = &self.engine.to.side;
+    pub(super) async fn raise_source_limits(
+        &self,
+        topics: &[MirroredTopic],
+    ) -> Result<(), SideError<'a>> {
+        let source = &self.engine.sender.side;
+        let destination = &self.engine.receiver.side;
         let reversed = Vec::from_iter(topics.iter().filter(|topic| {
             let target = &topic.target;
             target.reverse
-                && target.role != Role::Mirror
-                && !self.from.mirrors.contains_key(&topic.name)
+                && target.role != MirrorRole::Mirror
+                && !self.sender_view.mirrors.contains_key(&topic.name)
         }));
         let names = Vec::from_iter(reversed.iter().map(|topic| topic.name.as_str()));
-        let at_source = read_values(&source.client, &names)
+        let at_source = read_settings(&source.client, &names)
             .await
             .map_err(|error| (source, error))?;
-        let mut at_destination = (read_with_source(&destination.client, &names).await)
+        let mut at_destination = (read_settings_with_source(&destination.client, &names).await)
             .map_err(|error| (destination, error))?;
         let mut due = Vec::new();
         for topic in reversed {
@@ -119,12 +130,15 @@ impl<'a> SettingsRound<'a> {
             if let Some(Ok(at_source)) = at_source.get(&topic.name)
                 && let Some(Ok(at_destination)) = at_destination.get_mut(&topic.name)
                 && at_destination
-                    .of_source
+                    .source_settings
                     .as_ref()
                     .is_some_and(|stored| !stored.is_empty())
             {
                 at_destination.take_safeguards();
-                due.push((topic, rules::widened(&at_destination.values, &at_source.values)));
+                due.push((
+                    topic,
+                    rules::raised_limits(&at_destination.values, &at_source.values),
+                ));
             }
         }
         due.retain(|(_, values)| !values.is_empty());
@@ -144,13 +158,13 @@ impl<'a> SettingsRound<'a> {
         Ok(())
     }
 
-    /// Hides a raised `delete.retention.ms` until the mirror has caught up. The followed value is the
-    /// only stored evidence of how early the source has removed tombstones.
+    /// Hides a raised `delete.retention.ms` until the mirror has caught up. The followed value is
+    /// the only stored evidence of how early the source has removed tombstones.
     async fn postpone_raised_delete_retentions(
         &self,
         topics: &[&MirroredTopic],
-        source: &mut BTreeMap<String, Result<TopicSettings, Error>>,
-        mirror: &BTreeMap<String, Result<TopicSettings, Error>>,
+        source: &mut BTreeMap<String, Result<ObservedSettings, Error>>,
+        mirror: &BTreeMap<String, Result<ObservedSettings, Error>>,
     ) {
         let mut raised = BTreeMap::new();
         let mut partitions = Vec::new();
@@ -158,7 +172,7 @@ impl<'a> SettingsRound<'a> {
             if let Some(Ok(source)) = source.get(&topic.name)
                 && let Some(Ok(mirror)) = mirror.get(&topic.name)
                 && let Some(followed) = followed_delete_retention(mirror)
-                && rules::compaction(&source.values).delete_retention > Some(followed)
+                && rules::compaction_policy(&source.values).delete_retention > Some(followed)
             {
                 raised.insert(&topic.name, followed);
                 partitions.extend(partitions_of(topic));
@@ -167,13 +181,13 @@ impl<'a> SettingsRound<'a> {
         if partitions.is_empty() {
             return;
         }
-        let age_max = LEVEL_AGE_MAX.min(self.engine.started.elapsed());
-        let client = &self.engine.to.side.client;
-        for (partition, status) in client.mirror_standings(&partitions).await {
-            let has_caught_up = status.is_ok_and(|status| match status.last_level {
-                LastLevel::Unknown => true,
-                LastLevel::Never => false,
-                LastLevel::Ago(age) => age < age_max,
+        let age_max = CAUGHT_UP_AGE_MAX.min(self.engine.started.elapsed());
+        let client = &self.engine.receiver.side.client;
+        for (partition, status) in client.mirror_statuses(&partitions).await {
+            let has_caught_up = status.is_ok_and(|status| match status.last_caught_up {
+                LastCaughtUp::Unknown => true,
+                LastCaughtUp::Never => false,
+                LastCaughtUp::Ago(age) => age < age_max,
             });
             if !has_caught_up
                 && let Some(followed) = raised.get(&partition.topic)
@@ -188,9 +202,13 @@ impl<'a> SettingsRound<'a> {
     }
 
     /// Returns the summary of a topic's settings, and the changes that its mirror needs.
-    fn judge/*>plan_alignment*/(&self, mut source: TopicSettings, mirror: &TopicSettings) -> (Facts, Alignment) {
-        let mut summary = Facts {
-            compaction: rules::compaction(&source.values),
+    fn plan_alignment(
+        &self,
+        mut source: ObservedSettings,
+        mirror: &ObservedSettings,
+    ) -> (SettingsSummary, SettingsAlignment) {
+        let mut summary = SettingsSummary {
+            compaction: rules::compaction_policy(&source.values),
             remark: String::new(),
         };
         // The source may have raised its value while no process ran. The mirror has the old one.
@@ -198,16 +216,17 @@ impl<'a> SettingsRound<'a> {
             let retention = &mut summary.compaction.delete_retention;
             *retention = retention.map(|retention| retention.min(followed));
         }
-        if self.is_back {
+        if self.is_reverse {
             source.take_safeguards();
         }
-        let stored = mirror.of_source.clone().unwrap_or_default();
+        let stored = mirror.source_settings.clone().unwrap_or_default();
         let follow_deletes = self.engine.follow_deletes;
-        let alignment = Alignment::of_mirror(&source.values, &mirror.values, &stored, follow_deletes);
+        let alignment =
+            SettingsAlignment::for_mirror(&source.values, &mirror.values, &stored, follow_deletes);
         if !alignment.withheld.is_empty() {
             summary.remark = format!(
                 "the {} keeps less, by {}. Only --follow-deletes or a planned switch follows that",
-                self.engine.from.side.name,
+                self.engine.sender.side.name,
                 alignment.withheld.join(" and ")
             );
         }
@@ -217,19 +236,26 @@ impl<'a> SettingsRound<'a> {
     /// Returns whether a switch is in progress. It copies the topic's settings itself, and this
     /// round's may be older.
     fn is_switching(&self, topic: &MirroredTopic) -> bool {
-        let promoted = self.from.mirrors.get(&topic.name).filter(|_| self.is_back);
-        Note::of(&promoted.unwrap_or(topic).target)
-            .is_ok_and(|note| matches!(note.step, Step::Promoting | Step::FailingBack))
+        let promoted = self
+            .sender_view
+            .mirrors
+            .get(&topic.name)
+            .filter(|_| self.is_reverse);
+        TopicNote::from_target(&promoted.unwrap_or(topic).target)
+            .is_ok_and(|note| matches!(note.step, SwitchStep::Promoting | SwitchStep::FailingBack))
     }
 
     /// Adds the partitions that the source has and the mirror lacks.
     async fn add_partitions(&self, topic: &MirroredTopic) -> Result<(), Error> {
-        let count = self.from.partition_count(&topic.name, topic.target.source);
-        if let Some(count) = count.filter(|count| count.unsigned_abs() > topic.partitions) {
-            let client = &self.engine.to.side.client;
+        let count = self
+            .sender_view
+            .partition_count(&topic.name, topic.target.source);
+        if let Some(count) = count.filter(|count| count.unsigned_abs() > topic.partition_count) {
+            let client = &self.engine.receiver.side.client;
             // This round may have waited for a lost source, and a failover may have come meanwhile.
-            let is_mirror =
-                |current: &MirroredTopic| current.id == topic.id && current.target.role == Role::Mirror;
+            let is_mirror = |current: &MirroredTopic| {
+                current.id == topic.id && current.target.role == MirrorRole::Mirror
+            };
             if !client.mirrored_topics().await?.iter().any(is_mirror) {
                 return Ok(());
             }
@@ -250,7 +276,7 @@ impl<'a> SettingsRound<'a> {
         if due.is_empty() {
             return Ok(Vec::new());
         }
-        let sender = &self.engine.from.side;
+        let sender = &self.engine.sender.side;
         let names = Vec::from_iter(due.iter().map(|(topic, _)| topic.name.as_str()));
         let current = sender.client.metadata(TopicFilter::Named(&names)).await;
         let current = current.map_err(|error| (sender, error))?.topics;
@@ -262,16 +288,16 @@ impl<'a> SettingsRound<'a> {
 }
 
 /// Returns the source's `delete.retention.ms`, as the mirror last stored it.
-fn followed_delete_retention(mirror: &TopicSettings) -> Option<Duration> {
+fn followed_delete_retention(mirror: &ObservedSettings) -> Option<Duration> {
     let mut last_seen = mirror.values.clone();
-    for (key, setting) in mirror.of_source.iter().flatten() {
+    for (key, setting) in mirror.source_settings.iter().flatten() {
         last_seen.insert(key.clone(), setting.value.clone());
     }
-    rules::compaction(&last_seen).delete_retention
+    rules::compaction_policy(&last_seen).delete_retention
 }
 
 /// Appends a message to the summary's remark.
-fn add_remark(summary: &mut Facts, remark: &str) {
+fn add_remark(summary: &mut SettingsSummary, remark: &str) {
     if !summary.remark.is_empty() {
         summary.remark += "; ";
     }

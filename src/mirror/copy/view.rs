@@ -4,28 +4,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{Role, TopicId};
+use corelog_base::{MirrorRole, TopicId};
 use corelog_client::{Metadata, MirroredTopic, TopicFilter, TopicPartition};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::engine::Side;
-use super::job::Leader;
-use super::link::Halt;
-use crate::rules::Stop;
-use crate::{Error, Kind, Note, Selection};
+use super::engine::NamedClient;
+use super::job::PartitionLeader;
+use super::link::SessionError;
+use crate::rules::StopReason;
+use crate::{Error, ErrorKind, TopicNote, TopicSelection};
 
 /// The pause between refreshes after this process has changed the cluster. It doubles up to
-/// [`PAUSE_MIN`].
-const PAUSE_AFTER_CHANGE/*>REFRESH_PAUSE_AFTER_CHANGE*/: Duration = Duration::from_millis(25);
+/// [`REFRESH_PAUSE_MIN`].
+const REFRESH_PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(25);
 /// The usual pause between two refreshes of a view.
-const PAUSE_MIN/*>REFRESH_PAUSE_MIN*/: Duration = Duration::from_secs(1);
+const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause between two refreshes, for a cluster that is slow to list.
-const PAUSE_MAX/*>REFRESH_PAUSE_MAX*/: Duration = Duration::from_secs(4);
+const REFRESH_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// A snapshot of one cluster's metadata and mirror targets.
-pub(crate) struct View/*>ClusterView*/ {
-    side: Side,
+pub(crate) struct ClusterView {
+    side: NamedClient,
     /// Whether the cluster is a corelog that supports mirror roles.
     has_roles: bool,
     /// Triggers an early refresh. All views of one cluster share it.
@@ -38,26 +38,33 @@ pub(crate) struct View/*>ClusterView*/ {
 /// One direction of mirroring: the selected topics, and the views of the sending and the receiving
 /// cluster.
 #[derive(Clone)]
-pub(crate) struct Direction/*>MirrorDirection*/ {
-    pub(crate) from/*>sender*/: watch::Receiver<Arc<View>>,
-    pub(crate) to/*>receiver*/: watch::Receiver<Arc<View>>,
-    pub(crate) selection: Selection,
+pub(crate) struct MirrorDirection {
+    pub(crate) sender: watch::Receiver<Arc<ClusterView>>,
+    pub(crate) receiver: watch::Receiver<Arc<ClusterView>>,
+    pub(crate) selection: TopicSelection,
     /// Whether records flow from promoted topics to their former source.
-    pub(crate) is_back/*>is_reverse*/: bool,
+    pub(crate) is_reverse: bool,
 }
 
-impl View {
+impl ClusterView {
     /// Reads the first view of a cluster.
-    pub(crate) async fn of/*>read_initial*/(side: &Side, has_roles: bool) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn read_initial(
+        side: &NamedClient,
+        has_roles: bool,
+    ) -> Result<Arc<Self>, Error> {
         Self::read(side, has_roles, Arc::default()).await
     }
 
     /// Reads the metadata of all topics, and then their mirror targets.
-    async fn read(side: &Side, has_roles: bool, changed: Arc<Notify>) -> Result<Arc<Self>, Error> {
-        let failed = |error| Error::of(error, format!("list the {}'s topics", side.name));
+    async fn read(
+        side: &NamedClient,
+        has_roles: bool,
+        changed: Arc<Notify>,
+    ) -> Result<Arc<Self>, Error> {
+        let failed = |error| Error::from_client(error, format!("list the {}'s topics", side.name));
         let metadata = side
             .client
-            .metadata_in_turn(TopicFilter::All)
+            .metadata_from_two_brokers(TopicFilter::All)
             .await
             .map_err(failed)?;
         let mut mirrors = BTreeMap::new();
@@ -76,25 +83,25 @@ impl View {
 
     /// Keeps publishing new views. Ends only with an error, if the addresses lead to another
     /// cluster.
-    pub(crate) async fn follow/*>refresh_periodically*/(views: watch::Sender<Arc<Self>>) -> Result<(), Error> {
-        let mut pause = PAUSE_MIN;
-        let mut pause_min = PAUSE_MIN;
+    pub(crate) async fn refresh_periodically(views: watch::Sender<Arc<Self>>) -> Result<(), Error> {
+        let mut pause = REFRESH_PAUSE_MIN;
+        let mut pause_min = REFRESH_PAUSE_MIN;
         loop {
             let last = Arc::clone(&views.borrow());
             pause_min = match timeout(pause, last.changed.notified()).await {
-                Ok(()) => PAUSE_AFTER_CHANGE,
-                Err(_) => (pause_min * 2).min(PAUSE_MIN),
+                Ok(()) => REFRESH_PAUSE_AFTER_CHANGE,
+                Err(_) => (pause_min * 2).min(REFRESH_PAUSE_MIN),
             };
             let started = Instant::now();
             match Self::read(&last.side, last.has_roles, Arc::clone(&last.changed)).await {
-                Ok(view) if view.cluster() != last.cluster() => {
+                Ok(view) if view.cluster_id() != last.cluster_id() => {
                     let message = format!(
                         "the {}'s address now leads to cluster {}, not to {}",
                         last.side.name,
-                        view.cluster(),
-                        last.cluster()
+                        view.cluster_id(),
+                        last.cluster_id()
                     );
-                    return Err(Error::new(Kind::Refused, message));
+                    return Err(Error::new(ErrorKind::Refused, message));
                 }
                 // A broker that is starting may have no metadata yet.
                 Ok(view) if view.metadata.brokers.is_empty() => {}
@@ -103,7 +110,7 @@ impl View {
             }
             // A very large cluster is listed less often, so that it takes about a fifth of the
             // time.
-            pause = (started.elapsed() * 4).clamp(pause_min, PAUSE_MAX);
+            pause = (started.elapsed() * 4).clamp(pause_min, REFRESH_PAUSE_MAX);
         }
     }
 
@@ -113,31 +120,42 @@ impl View {
         self.changed.notify_one();
     }
 
-    pub(super) fn cluster/*>cluster_id*/(&self) -> &str {
+    pub(super) fn cluster_id(&self) -> &str {
         self.metadata.cluster_id.as_deref().unwrap_or_default()
     }
 
     /// Returns a partition's leader. Fails if the partition is offline, or its topic is missing or
     /// has an id other than `topic_id`.
-    pub(super) fn leader(&self, topic_partition: &TopicPartition, topic_id: TopicId) -> Result<Leader, Halt> {
-        let topic = self.metadata.topics.get(&topic_partition.topic).ok_or(Stop::Deleted)?;
+    pub(super) fn leader(
+        &self,
+        topic_partition: &TopicPartition,
+        topic_id: TopicId,
+    ) -> Result<PartitionLeader, SessionError> {
+        let topic = self
+            .metadata
+            .topics
+            .get(&topic_partition.topic)
+            .ok_or(StopReason::Deleted)?;
         if topic.error.is_none() && topic.id != topic_id {
-            return Err(Stop::Recreated.into());
+            return Err(StopReason::Recreated.into());
         }
-        let leader = topic.partitions.get(&topic_partition.partition).and_then(|partition| {
-            let address = self.metadata.brokers.get(&partition.leader?)?.address();
-            Some(Leader {
-                address,
-                topic_id,
-                epoch: partition.leader_epoch,
-            })
-        });
-        leader.ok_or_else(|| self.offline())
+        let leader = topic
+            .partitions
+            .get(&topic_partition.partition)
+            .and_then(|partition| {
+                let address = self.metadata.brokers.get(&partition.leader?)?.address();
+                Some(PartitionLeader {
+                    address,
+                    topic_id,
+                    epoch: partition.leader_epoch,
+                })
+            });
+        leader.ok_or_else(|| self.offline_error())
     }
 
     /// Returns the error for a partition without a leader in this cluster.
-    pub(super) fn offline/*>offline_error*/(&self) -> Halt {
-        Halt::Retry(format!(
+    pub(super) fn offline_error(&self) -> SessionError {
+        SessionError::Retry(format!(
             "the partition is offline at the {}",
             self.side.name
         ))
@@ -155,16 +173,17 @@ impl View {
 
     /// Returns whether the note of the other cluster's `topic` names this cluster as its source.
     pub(super) fn is_source_of(&self, topic: &MirroredTopic) -> bool {
-        Note::of(&topic.target).is_ok_and(|note| note.source_cluster == self.cluster())
+        TopicNote::from_target(&topic.target)
+            .is_ok_and(|note| note.source_cluster == self.cluster_id())
     }
 }
 
-impl Direction {
+impl MirrorDirection {
     /// Returns the latest views of the sending and the receiving cluster, in this order.
-    pub(super) fn views(&self) -> (Arc<View>, Arc<View>) {
+    pub(super) fn views(&self) -> (Arc<ClusterView>, Arc<ClusterView>) {
         (
-            Arc::clone(&self.from.borrow()),
-            Arc::clone(&self.to.borrow()),
+            Arc::clone(&self.sender.borrow()),
+            Arc::clone(&self.receiver.borrow()),
         )
     }
 
@@ -176,8 +195,10 @@ impl Direction {
                 .mirrors
                 .get(&topic.name)
                 .filter(|primary| primary.id == topic.target.source);
-            topic.target.role == Role::Mirror
-                && promoted.is_some_and(|primary| primary.target.reverse && primary.target.role != Role::Mirror)
+            topic.target.role == MirrorRole::Mirror
+                && promoted.is_some_and(|primary| {
+                    primary.target.reverse && primary.target.role != MirrorRole::Mirror
+                })
         };
         let selected = receiver
             .mirrors
@@ -185,7 +206,7 @@ impl Direction {
             .filter(|topic| self.selection.matches(&topic.name));
         selected
             .filter(|topic| {
-                if self.is_back {
+                if self.is_reverse {
                     is_reversed(topic)
                 } else {
                     sender.is_source_of(topic)

@@ -5,30 +5,30 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use corelog_client::{Isolation, OffsetAt};
+use corelog_client::{Isolation, OffsetSpec};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::context::{Mode, RoundContext};
-use super::ends::Open;
-use super::findings::{self, Finding, LostRanges};
-use super::group::{FailureCause, GROUP_WAIT_MAX, Group, GroupFailure};
+use super::context::{RoundContext, RoundMode};
+use super::ends::ActivePartitions;
+use super::findings::{self, GroupFinding, LostRanges};
+use super::group::{FailureCause, GROUP_TIMEOUT, GroupFailure, TrackedGroup};
 use super::listing::list_groups;
 use super::settings;
 use super::stranded::stranded_commit;
 use super::view::GroupKind;
-use crate::difference::Scope;
-use crate::record::partitions_of;
+use crate::difference::ComparisonScope;
+use crate::topic_record::partitions_of;
 use crate::{Difference, DifferenceKind, Error, Severity};
 
-const GROUPS_AT_ONCE/*>CONCURRENT_GROUPS_MAX*/: usize = 64;
+const CONCURRENT_GROUPS_MAX: usize = 64;
 
 /// Compares the groups of two clusters in one direction, once or repeatedly.
 #[derive(Default)]
 pub(crate) struct GroupComparison {
     /// The tracked groups, by id. A listing lacks the groups of an unavailable coordinator, so a
     /// group stays until its own coordinator reports that it reads none of the topics.
-    groups: BTreeMap<String, Group>,
+    groups: BTreeMap<String, TrackedGroup>,
 }
 
 /// The result of one round that compares the groups of two clusters.
@@ -54,28 +54,39 @@ pub(crate) struct ComparedGroup {
 
 impl GroupComparison {
     /// Finds the differences, and changes nothing.
-    pub(crate) async fn compare(&mut self, scope: &Scope<'_>) -> Result<GroupFindings, Error> {
-        self.run(scope, Mode::Compare).await
+    pub(crate) async fn compare(
+        &mut self,
+        scope: &ComparisonScope<'_>,
+    ) -> Result<GroupFindings, Error> {
+        self.run_round(scope, RoundMode::Compare).await
     }
 
     /// Writes offsets and settings to the new primary, and returns the differences that remain.
-    pub(crate) async fn carry_over/*>sync*/(&mut self, scope: &Scope<'_>) -> Result<GroupFindings, Error> {
-        self.run(scope, Mode::CarryOver).await
+    pub(crate) async fn sync(
+        &mut self,
+        scope: &ComparisonScope<'_>,
+    ) -> Result<GroupFindings, Error> {
+        self.run_round(scope, RoundMode::Sync).await
     }
 
     /// Lists, reads, reconciles and assesses all groups.
-    async fn run/*>run_round*/(&mut self, scope: &Scope<'_>, mode: Mode) -> Result<GroupFindings, Error> {
+    async fn run_round(
+        &mut self,
+        scope: &ComparisonScope<'_>,
+        mode: RoundMode,
+    ) -> Result<GroupFindings, Error> {
         let mut result = GroupFindings {
             differences: Vec::new(),
             groups: Vec::new(),
             is_partial: false,
             read_at: Instant::now(),
         };
-        let Some(mut round) = RoundContext::of(scope, mode).await? else {
+        let Some(mut round) = RoundContext::prepare(scope, mode).await? else {
             self.groups.clear();
             return Ok(result);
         };
-        self.list(&round, &mut result.differences).await?;
+        self.list_both_clusters(&round, &mut result.differences)
+            .await?;
         result.is_partial = !result.differences.is_empty();
         result.read_at = Instant::now();
         if self
@@ -86,52 +97,53 @@ impl GroupComparison {
             let partitions: Vec<_> = scope.topics.iter().flat_map(partitions_of).collect();
             round.ends_before = round
                 .sides
-                .from
-                .offsets(&partitions, OffsetAt::Latest, Isolation::Committed)
+                .sender
+                .list_offsets(&partitions, OffsetSpec::Latest, Isolation::Committed)
                 .await;
         }
         let round = Arc::new(round);
-        self.read(&round).await;
+        self.read_groups(&round).await;
         self.reconcile(&round).await?;
-        self.judge(&round, &mut result).await?;
-        self.groups.retain(|_, group| group.is_concerned(&round));
+        self.collect_findings(&round, &mut result).await?;
+        self.groups
+            .retain(|_, group| group.reads_round_topics(&round));
         Ok(result)
     }
 
     /// Starts a round by listing the groups of both clusters. The receiver's listing has the groups
     /// that the sender has deleted, hides, or can't serve.
-    async fn list/*>list_both_clusters*/(
+    async fn list_both_clusters(
         &mut self,
         round: &RoundContext,
         listing_failures: &mut Vec<Difference>,
     ) -> Result<(), Error> {
-        self.groups.values_mut().for_each(Group::begin_round);
-        for listed in list_groups(&round.sides.to, listing_failures).await? {
+        self.groups.values_mut().for_each(TrackedGroup::begin_round);
+        for listed in list_groups(&round.sides.receiver, listing_failures).await? {
             let group = self.entry(&listed.id);
-            group.kind = GroupKind::of(&listed);
+            group.kind = GroupKind::from_listing(&listed);
             group.receiver.add_listing(&listed);
         }
-        for listed in list_groups(&round.sides.from, listing_failures).await? {
+        for listed in list_groups(&round.sides.sender, listing_failures).await? {
             let group = self.entry(&listed.id);
-            group.kind = GroupKind::of(&listed);
+            group.kind = GroupKind::from_listing(&listed);
             group.sender.add_listing(&listed);
         }
         Ok(())
     }
 
     /// Reads the members and offsets of all groups, with bounded concurrency.
-    async fn read/*>read_groups*/(&mut self, round: &Arc<RoundContext>) {
+    async fn read_groups(&mut self, round: &Arc<RoundContext>) {
         let ids: Vec<_> = self.groups.keys().cloned().collect();
-        for ids in ids.chunks(GROUPS_AT_ONCE) {
+        for ids in ids.chunks(CONCURRENT_GROUPS_MAX) {
             let mut tasks = JoinSet::new();
-            for mut group in self.lend(ids) {
+            for mut group in self.take_groups(ids) {
                 let round = Arc::clone(round);
                 tasks.spawn(async move {
                     group.read(&round).await;
                     group
                 });
             }
-            self.take_back(tasks).await;
+            self.restore_groups(tasks).await;
         }
     }
 
@@ -143,63 +155,79 @@ impl GroupComparison {
                 && group
                     .topics
                     .iter()
-                    .any(|topic| round.ids.contains_key(topic))
+                    .any(|topic| round.topic_ids.contains_key(topic))
             {
                 ids.push(group.id.clone());
             }
         }
-        let mut active = Arc::new(Open::new());
+        let mut active = Arc::new(ActivePartitions::new());
         if !ids.is_empty() && !round.translates_offsets {
-            active = Arc::new(round.sides.open(&round.roles, &round.topics).await?);
+            active = Arc::new(
+                round
+                    .sides
+                    .await_active_partitions(&round.targets, &round.topics)
+                    .await?,
+            );
         }
-        for ids in ids.chunks(GROUPS_AT_ONCE) {
+        for ids in ids.chunks(CONCURRENT_GROUPS_MAX) {
             // Suppose that this round has read offset 10 and waited. Meanwhile a switch has
             // committed 20, and the group has moved. The switch's first step changed the topic's
             // revision, so this round skips the topic.
-            let current = round.sides.roles().await?;
-            let deadline = Instant::now() + GROUP_WAIT_MAX;
-            Arc::make_mut(&mut active).retain(|partition, _| round.roles.agree(&current, &partition.topic));
+            let current = round.sides.read_targets().await?;
+            let deadline = Instant::now() + GROUP_TIMEOUT;
+            Arc::make_mut(&mut active)
+                .retain(|partition, _| round.targets.is_unchanged(&current, &partition.topic));
             let mut tasks = JoinSet::new();
-            for mut group in self.lend(ids) {
+            for mut group in self.take_groups(ids) {
                 let round = Arc::clone(round);
                 let active = Arc::clone(&active);
                 tasks.spawn(async move {
                     group.decide(&round, &active);
                     let result = match round.mode {
-                        Mode::Compare => timeout_at(deadline, group.check_deletion(&round)).await,
-                        Mode::CarryOver => {
-                            timeout_at(deadline, group.deliver(&round, &active, deadline)).await
+                        RoundMode::Compare => {
+                            timeout_at(deadline, group.check_may_delete(&round)).await
+                        }
+                        RoundMode::Sync => {
+                            timeout_at(deadline, group.apply_decisions(&round, &active, deadline))
+                                .await
                         }
                     };
-                    group.failure = GroupFailure::of(result, "updated", &round.sides.to);
+                    group.failure =
+                        GroupFailure::from_result(result, "updated", &round.sides.receiver);
                     group
                 });
             }
-            self.take_back(tasks).await;
+            self.restore_groups(tasks).await;
         }
         Ok(())
     }
 
     /// Reconciles the groups' settings, and adds each group's differences and obstacle to `result`.
-    async fn judge/*>collect_findings*/(&self, round: &RoundContext, result: &mut GroupFindings) -> Result<(), Error> {
+    async fn collect_findings(
+        &self,
+        round: &RoundContext,
+        result: &mut GroupFindings,
+    ) -> Result<(), Error> {
         let mut readable: Vec<_> = self.groups.values().collect();
-        readable.retain(|group| group.failure.is_none() && group.is_concerned(round));
-        result.differences.extend(unknown_authors(&readable));
-        let lost = lost_ranges(&readable, round).await?;
+        readable.retain(|group| group.failure.is_none() && group.reads_round_topics(round));
+        result
+            .differences
+            .extend(unknown_authors_warning(&readable));
+        let lost = read_lost_ranges(&readable, round).await?;
         // The defaults of a group that the sender doesn't have must replace no setting.
         readable.retain(|group| group.sender.topics().next().is_some());
         let mut settings_findings = settings::reconcile(&readable, round).await?;
         for group in self.groups.values() {
-            let mut findings = findings::of_group(group, round, &lost);
+            let mut findings = findings::for_group(group, round, &lost);
             if group.failure.is_none() {
                 findings.extend(stranded_commit(group, round));
             }
             findings.extend(settings_findings.remove(&group.id).unwrap_or_default());
-            if group.is_concerned(round) {
+            if group.reads_round_topics(round) {
                 result.groups.push(ComparedGroup {
                     id: group.id.clone(),
                     topics: group.topics.clone(),
-                    obstacle: obstacle(group, &findings, round),
+                    obstacle: find_obstacle(group, &findings, round),
                 });
             } else if let Some(failure) = &group.failure {
                 result.is_partial |= failure.cause != FailureCause::Unreadable;
@@ -214,19 +242,19 @@ impl GroupComparison {
     }
 
     /// Returns the tracked group with this id, after adding it if it is new.
-    fn entry(&mut self, id: &str) -> &mut Group {
+    fn entry(&mut self, id: &str) -> &mut TrackedGroup {
         self.groups
             .entry(id.to_owned())
-            .or_insert_with(|| Group::new(id))
+            .or_insert_with(|| TrackedGroup::new(id))
     }
 
     /// Removes these groups, so that tasks can own them.
-    fn lend/*>take_groups*/(&mut self, ids: &[String]) -> Vec<Group> {
+    fn take_groups(&mut self, ids: &[String]) -> Vec<TrackedGroup> {
         ids.iter().filter_map(|id| self.groups.remove(id)).collect()
     }
 
     /// Waits for the tasks, and tracks the groups that they return again.
-    async fn take_back/*>restore_groups*/(&mut self, mut tasks: JoinSet<Group>) {
+    async fn restore_groups(&mut self, mut tasks: JoinSet<TrackedGroup>) {
         while let Some(result) = tasks.join_next().await {
             match result {
                 Ok(group) => self.groups.insert(group.id.clone(), group),
@@ -240,7 +268,11 @@ impl GroupComparison {
 
 /// Returns the most severe reason why a group is not safe to move. A group moves as a whole, so
 /// members that read other topics count too.
-fn obstacle/*>find_obstacle*/(group: &Group, findings: &[Finding], round: &RoundContext) -> Option<String> {
+fn find_obstacle(
+    group: &TrackedGroup,
+    findings: &[GroupFinding],
+    round: &RoundContext,
+) -> Option<String> {
     let members = group.sender.members.count();
     if members > 0 && group.failure.is_none() {
         return Some(findings::members_obstacle(group, members, round));
@@ -249,13 +281,13 @@ fn obstacle/*>find_obstacle*/(group: &Group, findings: &[Finding], round: &Round
     Some(
         obstacles
             .min_by_key(|finding| Reverse(finding.severity))?
-            .why
+            .message
             .clone(),
     )
 }
 
 /// Returns a warning if the destination doesn't store who has committed an offset.
-fn unknown_authors/*>unknown_authors_warning*/(groups: &[&Group]) -> Option<Difference> {
+fn unknown_authors_warning(groups: &[&TrackedGroup]) -> Option<Difference> {
     groups.iter().any(|group| group.notes.is_none()).then(|| {
         let message = "the destination stores no authors of offsets below feature level 7, so a group that was reset or deleted may keep a higher offset";
         Difference::new(DifferenceKind::Groups, Severity::Warning, message).with_remedy("Upgrade the destination, and run 'corelog cluster upgrade finalize' there.")
@@ -265,7 +297,10 @@ fn unknown_authors/*>unknown_authors_warning*/(groups: &[&Group]) -> Option<Diff
 /// Returns the offsets that only the receiver has deleted, in the partitions that these groups
 /// read. It reads the receiver's log starts first, so that a deletion in both clusters is no
 /// difference.
-async fn lost_ranges/*>read_lost_ranges*/(groups: &[&Group], round: &RoundContext) -> Result<LostRanges, Error> {
+async fn read_lost_ranges(
+    groups: &[&TrackedGroup],
+    round: &RoundContext,
+) -> Result<LostRanges, Error> {
     let mut partitions = BTreeSet::new();
     for group in groups {
         let positioned = group
@@ -274,15 +309,19 @@ async fn lost_ranges/*>read_lost_ranges*/(groups: &[&Group], round: &RoundContex
             .filter(|(_, decision)| decision.position.is_some());
         partitions.extend(positioned.map(|(partition, _)| partition.clone()));
     }
-    let mut receiver_starts = round.sides.to.starts(partitions).await?;
+    let mut receiver_starts = round.sides.receiver.log_starts(partitions).await?;
     receiver_starts.retain(|_, start| start.0 > 0);
     let sender_starts = round
         .sides
-        .from
-        .starts(receiver_starts.keys().cloned().collect())
+        .sender
+        .log_starts(receiver_starts.keys().cloned().collect())
         .await?;
     Ok(receiver_starts
         .into_iter()
-        .filter_map(|(partition, end)| sender_starts.get(&partition).map(|start| (partition, *start..end)))
+        .filter_map(|(partition, end)| {
+            sender_starts
+                .get(&partition)
+                .map(|start| (partition, *start..end))
+        })
         .collect())
 }

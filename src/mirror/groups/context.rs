@@ -2,28 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{Offset, Role, TopicId};
+use corelog_base::{MirrorRole, Offset, TopicId};
 use corelog_client::{Isolation, TopicPartition};
 
-use super::ends::{Direction, Roles};
-use super::side::Side;
+use super::ends::{OffsetFlow, TargetSnapshot};
+use super::side::ClusterSide;
 use crate::Error;
-use crate::difference::{Scope, SwitchDirection};
+use crate::difference::{ComparisonScope, SwitchDirection};
 
 /// Whether a round over the groups may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode/*>RoundMode*/ {
+pub(super) enum RoundMode {
     /// The round only finds differences.
     Compare,
     /// The round also writes offsets and settings to the receiver.
-    CarryOver/*>Sync*/,
+    Sync,
 }
 
 /// The clusters, topics and flags of one round over the groups.
 pub(super) struct RoundContext {
-    pub sides: Direction,
+    pub sides: OffsetFlow,
     pub direction: SwitchDirection,
-    pub mode: Mode,
+    pub mode: RoundMode,
     /// Whether the round belongs to `promote` or `failback`, and not to `mirror run`.
     pub is_switch: bool,
     /// Whether the round belongs to `failback --new-offsets`, which writes the offsets itself.
@@ -34,9 +34,9 @@ pub(super) struct RoundContext {
     /// at the source, which reverse mirroring may then replace.
     pub reversed_topics: BTreeSet<String>,
     /// The destination's ids of `topics` and `reversed_topics`.
-    pub ids/*>topic_ids*/: BTreeMap<String, TopicId>,
+    pub topic_ids: BTreeMap<String, TopicId>,
     /// The mirror targets of both clusters before any group was read.
-    pub roles/*>targets*/: Roles,
+    pub targets: TargetSnapshot,
     /// The sender's last stable offsets before any group was read. Empty without share groups.
     pub ends_before: BTreeMap<TopicPartition, Offset>,
 }
@@ -44,7 +44,10 @@ pub(super) struct RoundContext {
 impl RoundContext {
     /// Selects the round's topics, and reads their targets. Returns `None` if no topic of the scope
     /// concerns groups.
-    pub(super) async fn of/*>prepare*/(scope: &Scope<'_>, mode: Mode) -> Result<Option<Self>, Error> {
+    pub(super) async fn prepare(
+        scope: &ComparisonScope<'_>,
+        mode: RoundMode,
+    ) -> Result<Option<Self>, Error> {
         let is_forward = scope.direction == SwitchDirection::ToDestination;
         let flags = scope.switch.unwrap_or_default();
         let reverses = is_forward && flags.reverse;
@@ -52,7 +55,7 @@ impl RoundContext {
         let mut reversed_topics = BTreeSet::new();
         let mut ids = BTreeMap::new();
         for topic in scope.topics {
-            if (topic.target.role == Role::Mirror) == is_forward {
+            if (topic.target.role == MirrorRole::Mirror) == is_forward {
                 topics.insert(topic.name.clone());
             } else if reverses && !topic.target.reverse {
                 reversed_topics.insert(topic.name.clone());
@@ -64,14 +67,14 @@ impl RoundContext {
         if ids.is_empty() {
             return Ok(None);
         }
-        let mut sender = Side::new(&scope.sides.source, "source");
-        let mut receiver = Side::new(&scope.sides.destination, "destination");
+        let mut sender = ClusterSide::new(&scope.sides.source, "source");
+        let mut receiver = ClusterSide::new(&scope.sides.destination, "destination");
         if !is_forward {
             std::mem::swap(&mut sender, &mut receiver);
         }
-        let sides = Direction { from: sender, to: receiver };
+        let sides = OffsetFlow { sender, receiver };
         Ok(Some(Self {
-            roles: sides.roles().await?,
+            targets: sides.read_targets().await?,
             sides,
             direction: scope.direction,
             mode,
@@ -79,16 +82,16 @@ impl RoundContext {
             translates_offsets: flags.new_offsets,
             topics,
             reversed_topics,
-            ids,
+            topic_ids: ids,
             ends_before: BTreeMap::new(),
         }))
     }
 
     /// Returns the destination, which stores the notes in both directions.
-    pub(super) fn destination(&self) -> &Side {
+    pub(super) fn destination(&self) -> &ClusterSide {
         match self.direction {
-            SwitchDirection::ToDestination => &self.sides.to,
-            SwitchDirection::ToSource => &self.sides.from,
+            SwitchDirection::ToDestination => &self.sides.receiver,
+            SwitchDirection::ToSource => &self.sides.sender,
         }
     }
 

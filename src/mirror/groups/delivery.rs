@@ -8,22 +8,22 @@ use corelog_client::{
 use tokio::time::Instant;
 
 use super::context::RoundContext;
-use super::ends::Open;
-use super::group::{Group, is_forbidden};
+use super::ends::ActivePartitions;
+use super::group::{TrackedGroup, is_forbidden};
 use super::note::OffsetNote;
 use super::rule::{OffsetState, OffsetWrite};
 use super::view::GroupKind;
 
 /// The changes to one group's offsets at the receiver.
-type Writes/*>OffsetWrites*/ = BTreeMap<TopicPartition, OffsetWrite>;
+type OffsetWrites = BTreeMap<TopicPartition, OffsetWrite>;
 
-impl Group {
+impl TrackedGroup {
     /// Writes the decided notes and offsets, and decides again from what the receiver then has. No
     /// unconditional write starts after `deadline`.
-    pub(super) async fn deliver/*>apply_decisions*/(
+    pub(super) async fn apply_decisions(
         &mut self,
         round: &RoundContext,
-        active: &Open,
+        active: &ActivePartitions,
         deadline: Instant,
     ) -> Result<(), ClientError> {
         if !self.store_notes(round).await? {
@@ -39,7 +39,7 @@ impl Group {
         }
         if self.receiver.authors.is_some() {
             self.write_conditionally(round, writes).await?;
-            self.read_held_offsets(round).await?;
+            self.read_receiver_offsets(round).await?;
             self.decide(round, active);
             return Ok(());
         }
@@ -47,13 +47,15 @@ impl Group {
         let current = self
             .kind
             .read_offsets(
-                &round.sides.to.client,
+                &round.sides.receiver.client,
                 &self.id,
                 None,
                 Isolation::Uncommitted,
             )
             .await?;
-        writes.retain(|partition, _| current.commits.get(partition) == self.receiver.offsets.commits.get(partition));
+        writes.retain(|partition, _| {
+            current.commits.get(partition) == self.receiver.offsets.commits.get(partition)
+        });
         if Instant::now() >= deadline {
             return Ok(());
         }
@@ -73,7 +75,7 @@ impl Group {
         self.receiver.offsets = self
             .kind
             .read_offsets(
-                &round.sides.to.client,
+                &round.sides.receiver.client,
                 &self.id,
                 None,
                 Isolation::Uncommitted,
@@ -81,7 +83,11 @@ impl Group {
             .await?;
         self.decide(round, active);
         for partition in writes.keys() {
-            if let Some(note) = self.decisions.get_mut(partition).and_then(|decision| decision.note.as_mut()) {
+            if let Some(note) = self
+                .decisions
+                .get_mut(partition)
+                .and_then(|decision| decision.note.as_mut())
+            {
                 note.is_earlier = false;
             }
         }
@@ -90,7 +96,7 @@ impl Group {
 
     /// Checks before fencing that the ACLs allow a pending deletion of offsets, by requesting one
     /// for no partitions.
-    pub(super) async fn check_deletion/*>check_may_delete*/(&self, round: &RoundContext) -> Result<(), ClientError> {
+    pub(super) async fn check_may_delete(&self, round: &RoundContext) -> Result<(), ClientError> {
         let is_due = self
             .decisions
             .values()
@@ -100,7 +106,7 @@ impl Group {
         }
         match round
             .sides
-            .to
+            .receiver
             .client
             .delete_offsets(&self.id, Vec::new())
             .await
@@ -111,7 +117,7 @@ impl Group {
     }
 
     /// Returns the offsets to commit or delete in this round.
-    fn due_writes(&self, round: &RoundContext) -> Writes {
+    fn due_writes(&self, round: &RoundContext) -> OffsetWrites {
         // Kafka expires an offset by the time of its commit, so a switch repeats the equal ones.
         let renews =
             round.is_switch && self.receiver.authors.is_none() && self.kind != GroupKind::Share;
@@ -141,7 +147,7 @@ impl Group {
     /// Stores the changed notes by compare-and-set. Returns `false` if another process has changed
     /// one of them.
     async fn store_notes(&mut self, round: &RoundContext) -> Result<bool, ClientError> {
-        let changes = self.change_notes(round);
+        let changes = self.update_notes(round);
         round
             .destination()
             .client
@@ -150,7 +156,7 @@ impl Group {
     }
 
     /// Updates the notes in memory from the decisions, and returns the changes to store.
-    fn change_notes/*>update_notes*/(&mut self, round: &RoundContext) -> Vec<OffsetNoteChange> {
+    fn update_notes(&mut self, round: &RoundContext) -> Vec<OffsetNoteChange> {
         let Some(notes) = &mut self.notes else {
             return Vec::new();
         };
@@ -180,9 +186,11 @@ impl Group {
             })
             .collect();
         let changes = decided.chain(reversed).filter_map(|(partition, note)| {
-            let topic = *round.ids.get(&partition.topic)?;
+            let topic = *round.topic_ids.get(&partition.topic)?;
             let note = note.map_or_else(Vec::new, |note| note.encode(round.direction));
-            let expected = notes.insert(partition.clone(), note.clone()).unwrap_or_default();
+            let expected = notes
+                .insert(partition.clone(), note.clone())
+                .unwrap_or_default();
             (note != expected).then_some(OffsetNoteChange {
                 topic,
                 partition: partition.partition,
@@ -198,11 +206,11 @@ impl Group {
     async fn write_conditionally(
         &self,
         round: &RoundContext,
-        writes: Writes,
+        writes: OffsetWrites,
     ) -> Result<(), ClientError> {
         let mut changes = Vec::new();
         for (partition, write) in writes {
-            changes.extend(round.roles.flowing(&partition.topic).map(|topic| {
+            changes.extend(round.targets.mirrored_topic(&partition.topic).map(|topic| {
                 MirroredOffsetChange {
                     topic: topic.id,
                     partition: partition.partition,
@@ -222,7 +230,7 @@ impl Group {
         }
         round
             .sides
-            .to
+            .receiver
             .client
             .change_mirrored_offsets(&self.id, &changes)
             .await
@@ -233,9 +241,9 @@ impl Group {
     async fn write_unconditionally(
         &self,
         round: &RoundContext,
-        writes: &Writes,
+        writes: &OffsetWrites,
     ) -> Result<(), ClientError> {
-        let client = &round.sides.to.client;
+        let client = &round.sides.receiver.client;
         let mut commits = Vec::new();
         let mut deleted = Vec::new();
         for (partition, write) in writes {
@@ -251,17 +259,22 @@ impl Group {
                     .into_iter()
                     .map(|(partition, (start, _))| (partition, start))
                     .collect();
-                client.set_share_starts(&self.id, starts).await?
+                client.set_share_start_offsets(&self.id, starts).await?
             }
             GroupKind::Classic | GroupKind::Modern => {
-                client.commit(&self.id, None, commits).await?
+                client
+                    .commit_offsets_with_metadata(&self.id, None, commits)
+                    .await?
             }
         };
         if self.kind == GroupKind::Share {
             // Only whole topics can be deleted. The next round restores their other partitions.
-            let topics: BTreeSet<_> = deleted.into_iter().map(|partition| partition.topic).collect();
+            let topics: BTreeSet<_> = deleted
+                .into_iter()
+                .map(|partition| partition.topic)
+                .collect();
             for topic in topics {
-                client.delete_share_starts(&self.id, &topic).await?;
+                client.delete_share_offsets(&self.id, &topic).await?;
             }
         } else if !deleted.is_empty() {
             outcomes.extend(client.delete_offsets(&self.id, deleted).await?);

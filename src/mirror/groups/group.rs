@@ -3,27 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_client::{Commit, Error as ClientError, Isolation, TopicPartition};
+use corelog_client::{Error as ClientError, Isolation, OffsetAndMetadata, TopicPartition};
 use corelog_wire::kafka::{ErrorCode, OffsetAuthor};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::context::RoundContext;
-use super::ends::Open;
+use super::ends::ActivePartitions;
 use super::history::OffsetHistory;
 use super::note::OffsetNote;
-use super::rule::{Decision, OffsetPair, OffsetState, ReceiverUse, ShareLag};
-use super::side::Side;
-use super::view::{GroupKind, GroupView, Members};
+use super::rule::{OffsetDecision, OffsetPair, OffsetState, ReceiverUse, ShareLag};
+use super::side::ClusterSide;
+use super::view::{GroupKind, GroupMembers, GroupView};
 use crate::difference::SwitchDirection;
 
 /// The timeout for reading or writing one group at one cluster. It also ends the retries of a
 /// commit, which would write a stale offset.
-pub(super) const GROUP_WAIT_MAX/*>GROUP_TIMEOUT*/: Duration = Duration::from_secs(5);
+pub(super) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One consumer or share group, with its state in both clusters and this round's decisions.
 #[derive(Default)]
-pub(super) struct Group/*>TrackedGroup*/ {
+pub(super) struct TrackedGroup {
     pub id: String,
     pub kind: GroupKind,
     /// The topics that it reads at the sender, and the round's topics that it has offsets for at
@@ -33,12 +33,12 @@ pub(super) struct Group/*>TrackedGroup*/ {
     pub receiver: GroupView,
     /// The encoded [`OffsetNote`] of each partition. `None` if the destination stores no notes.
     pub notes: Option<BTreeMap<TopicPartition, Vec<u8>>>,
-    pub decisions: BTreeMap<TopicPartition, Decision>,
+    pub decisions: BTreeMap<TopicPartition, OffsetDecision>,
     pub failure: Option<GroupFailure>,
     /// The decisions of the previous round.
-    pub earlier_decisions: BTreeMap<TopicPartition, Decision>,
+    pub earlier_decisions: BTreeMap<TopicPartition, OffsetDecision>,
     /// The sender's offsets in the previous round.
-    earlier_commits: BTreeMap<TopicPartition, Commit>,
+    earlier_commits: BTreeMap<TopicPartition, OffsetAndMetadata>,
     /// The state of the rule for offsets whose author is unknown.
     histories: BTreeMap<TopicPartition, OffsetHistory>,
 }
@@ -67,10 +67,10 @@ pub(super) enum FailureCause {
 impl GroupFailure {
     /// Converts the result of an operation with a timeout, or returns `None` if it succeeded.
     /// `verb` is "read" or "updated".
-    pub(super) fn of/*>from_result*/(
+    pub(super) fn from_result(
         result: Result<Result<(), ClientError>, Elapsed>,
         verb: &str,
-        side: &Side,
+        side: &ClusterSide,
     ) -> Option<Self> {
         let (cause, reason) = match result {
             Ok(Ok(())) => return None,
@@ -100,7 +100,7 @@ impl GroupFailure {
     }
 }
 
-impl Group {
+impl TrackedGroup {
     pub(super) fn new(id: &str) -> Self {
         Self {
             id: id.to_owned(),
@@ -120,18 +120,24 @@ impl Group {
     /// Reads the notes, then the receiver, then the sender. Writes are conditional on the first
     /// two, so a slow process can't replace an offset that another one has read later.
     pub(super) async fn read(&mut self, round: &RoundContext) {
-        let sender = &round.sides.from;
-        let receiver = &round.sides.to;
+        let sender = &round.sides.sender;
+        let receiver = &round.sides.receiver;
         let mut notes_failure = None;
         if round.direction == SwitchDirection::ToSource {
-            let result = timeout(GROUP_WAIT_MAX, sender.client.authored_offsets(&self.id)).await;
-            let result =
-                result.map(|response| response.map(|authored| self.notes = authored.map(|authored| authored.notes)));
-            notes_failure = GroupFailure::of(result, "read", sender);
+            let result = timeout(GROUP_TIMEOUT, sender.client.authored_offsets(&self.id)).await;
+            let result = result.map(|response| {
+                response.map(|authored| self.notes = authored.map(|authored| authored.notes))
+            });
+            notes_failure = GroupFailure::from_result(result, "read", sender);
         }
-        let result = timeout(GROUP_WAIT_MAX, self.read_receiver(round)).await;
-        let receiver_failure = GroupFailure::of(result, "read", receiver);
-        let receiver_topics = self.receiver.offsets.commits.keys().map(|partition| &partition.topic);
+        let result = timeout(GROUP_TIMEOUT, self.read_receiver(round)).await;
+        let receiver_failure = GroupFailure::from_result(result, "read", receiver);
+        let receiver_topics = self
+            .receiver
+            .offsets
+            .commits
+            .keys()
+            .map(|partition| &partition.topic);
         let receiver_topics: BTreeSet<_> = receiver_topics
             .filter(|topic| round.topics.contains(*topic))
             .cloned()
@@ -141,19 +147,27 @@ impl Group {
             self.failure = receiver_failure.map(GroupFailure::unreadable_if_forbidden);
             return;
         }
-        let result = timeout(GROUP_WAIT_MAX, self.read_sender(round)).await;
-        if let Some(failure) = GroupFailure::of(result, "read", sender) {
+        let result = timeout(GROUP_TIMEOUT, self.read_sender(round)).await;
+        if let Some(failure) = GroupFailure::from_result(result, "read", sender) {
             self.failure = Some(failure.unreadable_if_forbidden());
             return;
         }
-        self.topics = self.sender.topics().cloned().chain(receiver_topics).collect();
+        self.topics = self
+            .sender
+            .topics()
+            .cloned()
+            .chain(receiver_topics)
+            .collect();
         self.failure = if self.sender.has_rival_coordinator() {
             Some(GroupFailure {
-                message: format!("two brokers of the {} answer as its coordinator", sender.name),
+                message: format!(
+                    "two brokers of the {} answer as its coordinator",
+                    sender.name
+                ),
                 side: sender.name,
                 cause: FailureCause::Unavailable,
             })
-        } else if self.is_concerned(round) {
+        } else if self.reads_round_topics(round) {
             notes_failure.or(receiver_failure)
         } else {
             receiver_failure
@@ -165,19 +179,20 @@ impl Group {
     /// Reads the group's members and offsets at the receiver.
     async fn read_receiver(&mut self, round: &RoundContext) -> Result<(), ClientError> {
         if self.receiver.is_listed() && !self.receiver.is_listed_empty {
-            self.receiver.members = Members::read(&round.sides.to.client, &self.id).await?;
+            self.receiver.members =
+                GroupMembers::read(&round.sides.receiver.client, &self.id).await?;
         }
-        self.read_held_offsets(round).await
+        self.read_receiver_offsets(round).await
     }
 
     /// Reads the receiver's offsets with their authors. The destination's response has the notes
     /// too.
-    pub(super) async fn read_held_offsets/*>read_receiver_offsets*/(
+    pub(super) async fn read_receiver_offsets(
         &mut self,
         round: &RoundContext,
     ) -> Result<(), ClientError> {
-        let client = &round.sides.to.client;
-        if round.roles.receiver_has_roles()
+        let client = &round.sides.receiver.client;
+        if round.targets.receiver_has_roles()
             && let Some(authored) = client.authored_offsets(&self.id).await?
         {
             if round.direction == SwitchDirection::ToDestination {
@@ -186,7 +201,9 @@ impl Group {
             if self.kind != GroupKind::Share {
                 let offsets = authored.offsets.into_iter();
                 let (commits, authors) = offsets
-                    .map(|(partition, (commit, author))| ((partition.clone(), commit), (partition, author)))
+                    .map(|(partition, (commit, author))| {
+                        ((partition.clone(), commit), (partition, author))
+                    })
                     .unzip();
                 self.receiver.offsets.commits = commits;
                 self.receiver.authors = Some(authors);
@@ -203,9 +220,9 @@ impl Group {
     /// Reads the group at the sender: the members before the offsets, because a member commits once
     /// more when it leaves.
     async fn read_sender(&mut self, round: &RoundContext) -> Result<(), ClientError> {
-        let client = &round.sides.from.client;
+        let client = &round.sides.sender.client;
         if !self.sender.is_listed_empty {
-            self.sender.members = Members::read(client, &self.id).await?;
+            self.sender.members = GroupMembers::read(client, &self.id).await?;
         }
         let mut offsets = self
             .kind
@@ -233,7 +250,7 @@ impl Group {
     }
 
     /// Returns whether the group is known to read one of the round's topics.
-    pub(super) fn is_concerned/*>reads_round_topics*/(&self, round: &RoundContext) -> bool {
+    pub(super) fn reads_round_topics(&self, round: &RoundContext) -> bool {
         !self.topics.is_disjoint(&round.topics)
     }
 
@@ -255,18 +272,19 @@ impl Group {
     /// doesn't write.
     pub(super) fn uses_receiver(&self, round: &RoundContext) -> bool {
         let is_from_client = |partition: &TopicPartition| {
-            round.roles.flowing(&partition.topic).is_none()
-                || self.pair(partition, round).author() == OffsetAuthor::Client
+            round.targets.mirrored_topic(&partition.topic).is_none()
+                || self.offset_pair(partition, round).author() == OffsetAuthor::Client
         };
-        self.receiver.members.count() > 0 || self.receiver.offsets.commits.keys().any(is_from_client)
+        self.receiver.members.count() > 0
+            || self.receiver.offsets.commits.keys().any(is_from_client)
     }
 
     /// Computes the decision for each of the group's partitions in the round's topics.
-    pub(super) fn decide(&mut self, round: &RoundContext, active: &Open) {
+    pub(super) fn decide(&mut self, round: &RoundContext, active: &ActivePartitions) {
         let mut usages = BTreeMap::new();
         for partition in self.receiver.offsets.commits.keys() {
             if matches!(
-                self.pair(partition, round).author(),
+                self.offset_pair(partition, round).author(),
                 OffsetAuthor::Client | OffsetAuthor::Unknown
             ) {
                 usages.insert(&partition.topic, ReceiverUse::Commits);
@@ -294,17 +312,23 @@ impl Group {
         let mut histories = BTreeMap::new();
         self.decisions.clear();
         for partition in partitions {
-            let pair = self.pair(partition, round);
+            let pair = self.offset_pair(partition, round);
             let usage = usages.get(&partition.topic).copied().unwrap_or(other_usage);
             let mut history = self.histories.get(partition).copied().unwrap_or_default();
             let decision = match active.get(partition) {
                 _ if self.sender.offsets.unstable.contains(partition) => {
-                    Decision::deferred(OffsetState::Unstable)
+                    OffsetDecision::deferred(OffsetState::Unstable)
                 }
                 Some(ends) => pair.decide(*ends, usage, &mut history),
-                None if usage == ReceiverUse::Members => Decision::deferred(OffsetState::Moved),
-                None if !round.translates_offsets => Decision::deferred(OffsetState::Closed),
-                None if pair.sent.is_none() => Decision::deferred(OffsetState::Unattributed),
+                None if usage == ReceiverUse::Members => {
+                    OffsetDecision::deferred(OffsetState::Moved)
+                }
+                None if !round.translates_offsets => {
+                    OffsetDecision::deferred(OffsetState::NotMirrored)
+                }
+                None if pair.sender.is_none() => {
+                    OffsetDecision::deferred(OffsetState::Unattributed)
+                }
                 None => continue,
             };
             histories.insert(partition.clone(), history);
@@ -314,7 +338,7 @@ impl Group {
     }
 
     /// Collects the input of the offset rule for one partition.
-    fn pair/*>offset_pair*/(&self, partition: &TopicPartition, round: &RoundContext) -> OffsetPair<'_> {
+    fn offset_pair(&self, partition: &TopicPartition, round: &RoundContext) -> OffsetPair<'_> {
         let note = self.notes.as_ref().and_then(|notes| notes.get(partition));
         let share = self
             .sender
@@ -323,8 +347,8 @@ impl Group {
             .get(partition)
             .zip(round.ends_before.get(partition));
         OffsetPair {
-            sent: self.sender.offsets.commits.get(partition),
-            held: self.receiver.offsets.commits.get(partition),
+            sender: self.sender.offsets.commits.get(partition),
+            receiver: self.receiver.offsets.commits.get(partition),
             stored_author: self
                 .receiver
                 .authors
@@ -362,7 +386,7 @@ mod tests {
 
     #[test]
     fn a_consumer_without_membership_shows_by_its_commits() {
-        let mut group = Group::default();
+        let mut group = TrackedGroup::default();
         for (offset, is_committing) in [(1, false), (2, true), (2, false)] {
             group.begin_round();
             let partition = TopicPartition::new("t", PartitionIndex(0));

@@ -4,15 +4,15 @@
 use std::cmp::Ordering;
 
 use corelog_base::Offset;
-use corelog_client::Commit;
+use corelog_client::OffsetAndMetadata;
 
 /// The log ends of a partition in both clusters. Both were read after the group's offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Ends/*>LogEnds*/ {
+pub(super) struct LogEnds {
     /// The sender's high watermark.
     pub source: Offset,
     /// The receiver's log end offset.
-    pub copied/*>mirrored*/: Offset,
+    pub mirrored: Offset,
 }
 
 /// Tracks one group's offset in one partition of the source, to recognize a reset.
@@ -26,12 +26,12 @@ pub(super) struct OffsetHistory {
 impl OffsetHistory {
     /// Returns the commit that the destination needs, if any, given its `current` one. That commit
     /// may fail or get no response.
-    pub(super) fn next/*>next_commit*/(
+    pub(super) fn next_commit(
         &mut self,
-        source: &Commit,
-        current: Option<&Commit>,
-        ends: Ends,
-    ) -> Option<Commit> {
+        source: &OffsetAndMetadata,
+        current: Option<&OffsetAndMetadata>,
+        ends: LogEnds,
+    ) -> Option<OffsetAndMetadata> {
         let desired = ends.capped(source);
         let current_offset = current.map(|current| current.0);
         if current_offset > Some(source.0) {
@@ -43,14 +43,14 @@ impl OffsetHistory {
     }
 }
 
-impl Ends {
+impl LogEnds {
     /// Returns the source's commit, or the mirrored end if that is lower.
-    pub(super) fn capped(self, source: &Commit) -> Commit {
-        if source.0 <= self.copied {
+    pub(super) fn capped(self, source: &OffsetAndMetadata) -> OffsetAndMetadata {
+        if source.0 <= self.mirrored {
             return source.clone();
         }
         // The metadata describes another offset.
-        (self.copied, String::new())
+        (self.mirrored, String::new())
     }
 
     /// Orders the destination's `current` offset relative to the source's. An offset beyond the
@@ -58,7 +58,9 @@ impl Ends {
     pub(super) fn compare(self, source: Offset, current: Option<Offset>) -> Ordering {
         match current {
             Some(current) if current > source => Ordering::Greater,
-            Some(current) if current >= source.min(self.source) && current <= self.copied => Ordering::Equal,
+            Some(current) if current >= source.min(self.source) && current <= self.mirrored => {
+                Ordering::Equal
+            }
             _ => Ordering::Less,
         }
     }
@@ -68,12 +70,12 @@ impl Ends {
 mod tests {
     use super::*;
 
-    const ENDS: Ends = Ends {
+    const ENDS: LogEnds = LogEnds {
         source: Offset(200),
-        copied: Offset(100),
+        mirrored: Offset(100),
     };
 
-    fn commit(offset: i64, metadata: &str) -> Commit {
+    fn commit(offset: i64, metadata: &str) -> OffsetAndMetadata {
         (Offset(offset), metadata.to_owned())
     }
 
@@ -83,7 +85,7 @@ mod tests {
         let mut history = OffsetHistory::default();
         for (source, current, expected) in rounds {
             let current = current.map(|current| commit(current, ""));
-            let next = history.next(&commit(*source, ""), current.as_ref(), ENDS);
+            let next = history.next_commit(&commit(*source, ""), current.as_ref(), ENDS);
             assert_eq!(next.map(|next| next.0.0), *expected, "{source} {current:?}");
         }
     }
@@ -127,8 +129,9 @@ mod tests {
     #[test]
     fn metadata_goes_only_with_its_own_offset() {
         let current = commit(5, "old");
-        let next =
-            |offset| OffsetHistory::default().next(&commit(offset, "new"), Some(&current), ENDS);
+        let next = |offset| {
+            OffsetHistory::default().next_commit(&commit(offset, "new"), Some(&current), ENDS)
+        };
         assert_eq!(next(5), Some(commit(5, "new")));
         assert_eq!(next(150), Some(commit(100, "")));
     }
@@ -139,7 +142,7 @@ mod tests {
         assert_eq!(ENDS.compare(Offset(150), current), Ordering::Less);
         assert_eq!(ENDS.compare(Offset(0), None), Ordering::Less);
         assert_eq!(ENDS.compare(Offset(99), current), Ordering::Greater);
-        let caught_up = Ends {
+        let caught_up = LogEnds {
             source: Offset(100),
             ..ENDS
         };

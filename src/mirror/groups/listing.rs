@@ -2,7 +2,7 @@
 
 use corelog_client::{ListedGroup, TopicFilter};
 
-use super::side::Side;
+use super::side::ClusterSide;
 use crate::{Difference, DifferenceKind, Error, Severity};
 
 /// The internal topic whose partition leaders are the group coordinators.
@@ -10,11 +10,11 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Lists the groups, and adds a difference to `failures` for each reason why some may be missing.
 pub(crate) async fn list_groups(
-    side: &Side,
+    side: &ClusterSide,
     failures: &mut Vec<Difference>,
 ) -> Result<Vec<ListedGroup>, Error> {
-    let failed = |error| side.error(error, "list the groups");
-    let (listed, failed_brokers) = side.client.list_known_groups().await.map_err(failed)?;
+    let failed = |error| side.request_error(error, "list the groups");
+    let (listed, failed_brokers) = side.client.list_reachable_groups().await.map_err(failed)?;
     // A named request would be logged as a denial where the user may not describe this topic.
     let metadata = side
         .client
@@ -42,7 +42,7 @@ pub(crate) async fn list_groups(
         if coordinators.is_empty() || coordinators.contains(&Some(broker.node)) {
             add(
                 Severity::Blocking,
-                side.error(error, &format!("list the groups of broker {}", broker.node))
+                side.request_error(error, &format!("list the groups of broker {}", broker.node))
                     .to_string(),
             );
         }

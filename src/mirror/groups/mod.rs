@@ -21,4 +21,4 @@ mod view;
 
 pub(crate) use comparison::{GroupComparison, GroupFindings};
 pub(crate) use listing::list_groups;
-pub(crate) use side::{Side, leader_address};
+pub(crate) use side::{ClusterSide, leader_address};

@@ -14,15 +14,15 @@ use crate::difference::SwitchDirection;
 pub(super) struct OffsetNote {
     /// Whether the destination is the sender.
     #[serde(rename = "is_back", skip_serializing_if = "is_default")]
-    pub is_back/*>is_reverse*/: bool,
+    pub is_reverse: bool,
     #[serde(rename = "sent")]
-    pub sent/*>sender_offset*/: Option<i64>,
+    pub sender_offset: Option<i64>,
     /// The source's offset when `promote --reverse` started reverse mirroring of a writable topic.
     #[serde(skip_serializing_if = "is_default")]
     pub reversed: Option<i64>,
     /// The receiver's last offset that the mirror may replace.
     #[serde(rename = "held")]
-    pub held/*>receiver_offset*/: Option<i64>,
+    pub receiver_offset: Option<i64>,
     /// The offset of a write that may have arrived. It is noted before the write.
     #[serde(skip_serializing_if = "is_default")]
     pub pending: Option<i64>,
@@ -49,14 +49,14 @@ impl OffsetNote {
     pub(super) fn decode(bytes: &[u8], direction: SwitchDirection) -> Option<Self> {
         let note: Self = serde_json::from_slice(bytes).ok()?;
         let is_reverse = direction == SwitchDirection::ToSource;
-        if note.is_back == is_reverse {
+        if note.is_reverse == is_reverse {
             return Some(note);
         }
         // The note is from before a switch, so the sender and the receiver have swapped.
         Some(Self {
-            is_back: is_reverse,
-            sent: note.pending.or(note.held),
-            held: note.reversed.or(note.sent),
+            is_reverse,
+            sender_offset: note.pending.or(note.receiver_offset),
+            receiver_offset: note.reversed.or(note.sender_offset),
             is_earlier: true,
             ..Self::default()
         })
@@ -65,7 +65,7 @@ impl OffsetNote {
     /// Encodes the note as JSON, marked with its direction.
     pub(super) fn encode(&self, direction: SwitchDirection) -> Vec<u8> {
         let note = Self {
-            is_back: direction == SwitchDirection::ToSource,
+            is_reverse: direction == SwitchDirection::ToSource,
             ..self.clone()
         };
         serde_json::to_vec(&note).expect("a note has only strings as keys")

@@ -3,16 +3,16 @@
 use std::cmp::Ordering;
 
 use corelog_base::Offset;
-use corelog_client::Commit;
+use corelog_client::OffsetAndMetadata;
 use corelog_wire::kafka::OffsetAuthor;
 
-use super::history::{Ends, OffsetHistory};
+use super::history::{LogEnds, OffsetHistory};
 use super::note::OffsetNote;
 
 /// One group's offsets in one partition of both clusters.
 pub(super) struct OffsetPair<'a> {
-    pub sent/*>sender*/: Option<&'a Commit>,
-    pub held/*>receiver*/: Option<&'a Commit>,
+    pub sender: Option<&'a OffsetAndMetadata>,
+    pub receiver: Option<&'a OffsetAndMetadata>,
     /// The author of the receiver's offset according to its coordinator. `None` if that stores no
     /// authors.
     pub stored_author: Option<OffsetAuthor>,
@@ -57,7 +57,7 @@ pub(super) enum OffsetState {
     /// An open transaction at the sender commits the offset.
     Unstable,
     /// The partition is not being mirrored, so its offsets can't be compared.
-    Closed/*>NotMirrored*/,
+    NotMirrored,
     /// The sender's offset is gone: it was deleted, or it has expired because the group has moved.
     Orphaned,
     /// Clients have committed in both clusters, and last at the sender.
@@ -67,13 +67,13 @@ pub(super) enum OffsetState {
 /// A change to a group's offset in one partition of the receiver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum OffsetWrite {
-    Commit(Commit),
+    Commit(OffsetAndMetadata),
     Delete,
 }
 
 /// The state of a group's offset in one partition, and what the mirror must write for it.
 #[derive(Clone, Debug)]
-pub(super) struct Decision/*>OffsetDecision*/ {
+pub(super) struct OffsetDecision {
     pub state: OffsetState,
     /// Whether the rule was skipped, so that the stored note stays.
     pub is_deferred: bool,
@@ -88,7 +88,7 @@ pub(super) struct Decision/*>OffsetDecision*/ {
     pub acknowledged_count: i64,
 }
 
-impl Decision {
+impl OffsetDecision {
     /// Creates a decision that leaves the offset and its note unchanged.
     pub(super) fn deferred(state: OffsetState) -> Self {
         Self {
@@ -106,13 +106,17 @@ impl OffsetPair<'_> {
     /// Returns the author of the receiver's offset. A missing offset counts as the mirror's, which
     /// may then write one.
     pub(super) fn author(&self) -> OffsetAuthor {
-        let receiver = number(self.held);
+        let receiver = raw_offset(self.receiver);
         match (self.stored_author, &self.note) {
             _ if receiver.is_none() => OffsetAuthor::Mirror,
             (Some(author), _) if author != OffsetAuthor::Unknown => author,
             (_, None) => OffsetAuthor::Unknown,
-            (_, Some(note)) if receiver == note.held && note.is_earlier => OffsetAuthor::EarlierRole,
-            (_, Some(note)) if receiver == note.held || receiver == note.pending => OffsetAuthor::Mirror,
+            (_, Some(note)) if receiver == note.receiver_offset && note.is_earlier => {
+                OffsetAuthor::EarlierRole
+            }
+            (_, Some(note)) if receiver == note.receiver_offset || receiver == note.pending => {
+                OffsetAuthor::Mirror
+            }
             (_, Some(note)) if note.is_unknown => OffsetAuthor::Unknown,
             (_, Some(_)) => OffsetAuthor::Client,
         }
@@ -121,15 +125,15 @@ impl OffsetPair<'_> {
     /// Decides whether to write, delete or keep the receiver's offset, and updates `history`.
     pub(super) fn decide(
         &self,
-        ends: Ends,
+        ends: LogEnds,
         usage: ReceiverUse,
         history: &mut OffsetHistory,
-    ) -> Decision {
+    ) -> OffsetDecision {
         let acknowledged_end = self.acknowledged_end(ends);
         let advanced = acknowledged_end.map(|end| (Offset(end), String::new()));
-        let sender = advanced.as_ref().or(self.sent);
-        let receiver = number(self.held);
-        let is_equal = number(sender) == receiver;
+        let sender = advanced.as_ref().or(self.sender);
+        let receiver = raw_offset(self.receiver);
+        let is_equal = raw_offset(sender) == receiver;
         let author = match self.author() {
             // Only a coordinator can distinguish a client's commit from an equal one of the mirror.
             author if self.stored_author == Some(OffsetAuthor::Client) => author,
@@ -138,7 +142,8 @@ impl OffsetPair<'_> {
         };
         let mut note = self.next_note(author, usage);
         note.acknowledged_end = acknowledged_end;
-        let fallback_commit = sender.and_then(|sender| history.next(sender, self.held, ends));
+        let fallback_commit =
+            sender.and_then(|sender| history.next_commit(sender, self.receiver, ends));
         let (state, write) = match (author, sender) {
             _ if usage == ReceiverUse::Members => {
                 *history = OffsetHistory::default();
@@ -154,7 +159,7 @@ impl OffsetPair<'_> {
                 Some(commit) => (OffsetState::Pending, Some(OffsetWrite::Commit(commit))),
                 None => (self.state_against(sender, ends), None),
             },
-            (_, Some(sender)) => self.follow(sender, author, ends),
+            (_, Some(sender)) => self.follow_sender(sender, author, ends),
             // The offsets of a group that has moved expire at the sender.
             (_, None) if note.had_members => (OffsetState::Moved, None),
             // A commit for another partition doesn't show that anybody reads this one.
@@ -176,7 +181,7 @@ impl OffsetPair<'_> {
                 .saturating_sub(share.lag)
                 .saturating_sub(position.0)
         });
-        Decision {
+        OffsetDecision {
             state,
             is_deferred: false,
             write,
@@ -187,14 +192,14 @@ impl OffsetPair<'_> {
     }
 
     /// Returns the state and the write for an offset that the mirror may replace.
-    fn follow/*>follow_sender*/(
+    fn follow_sender(
         &self,
-        sender: &Commit,
+        sender: &OffsetAndMetadata,
         author: OffsetAuthor,
-        ends: Ends,
+        ends: LogEnds,
     ) -> (OffsetState, Option<OffsetWrite>) {
         let desired = ends.capped(sender);
-        if self.held != Some(&desired) {
+        if self.receiver != Some(&desired) {
             return (OffsetState::Pending, Some(OffsetWrite::Commit(desired)));
         }
         // The write also drops what a share group had acknowledged before the last switch.
@@ -206,8 +211,8 @@ impl OffsetPair<'_> {
     }
 
     /// Classifies the receiver's offset by whether it is below, at or above the sender's.
-    fn state_against(&self, sender: &Commit, ends: Ends) -> OffsetState {
-        match ends.compare(sender.0, self.held.map(|(offset, _)| *offset)) {
+    fn state_against(&self, sender: &OffsetAndMetadata, ends: LogEnds) -> OffsetState {
+        match ends.compare(sender.0, self.receiver.map(|(offset, _)| *offset)) {
             Ordering::Less => OffsetState::Pending,
             Ordering::Equal => OffsetState::Equal,
             Ordering::Greater => OffsetState::Unattributed,
@@ -217,10 +222,10 @@ impl OffsetPair<'_> {
     /// Returns the note that records the current offsets, before any write.
     fn next_note(&self, author: OffsetAuthor, usage: ReceiverUse) -> OffsetNote {
         let mut note = self.note.clone().unwrap_or_default();
-        let sender = number(self.sent);
-        let receiver = number(self.held);
+        let sender = raw_offset(self.sender);
+        let receiver = raw_offset(self.receiver);
         let has_members = usage == ReceiverUse::Members;
-        let has_sender_committed = sender.is_some() && sender != note.sent;
+        let has_sender_committed = sender.is_some() && sender != note.sender_offset;
         // The next commit at the receiver ends a conflict, because the group goes on there.
         let is_conflict = author == OffsetAuthor::Client
             && !has_members
@@ -230,16 +235,16 @@ impl OffsetPair<'_> {
         note.had_members = has_members || note.had_members && !has_sender_committed;
         note.is_earlier = author == OffsetAuthor::EarlierRole;
         note.is_unknown = author == OffsetAuthor::Unknown;
-        note.sent = sender;
+        note.sender_offset = sender;
         note.reversed = None;
         match author {
             OffsetAuthor::Mirror | OffsetAuthor::EarlierRole => {
-                note.held = receiver;
+                note.receiver_offset = receiver;
                 note.pending = note.pending.filter(|pending| Some(*pending) != receiver);
             }
             // A client that seeks back to the mirror's last offset stays the author.
             OffsetAuthor::Client => {
-                note.held = None;
+                note.receiver_offset = None;
                 note.pending = None;
             }
             OffsetAuthor::Unknown => {}
@@ -249,20 +254,23 @@ impl OffsetPair<'_> {
 
     /// Returns the end of the offsets that a share group has acknowledged without a gap, if that is
     /// known to lie above its start. Kafka stores a new start only with the next acknowledgement.
-    fn acknowledged_end(&self, ends: Ends) -> Option<i64> {
+    fn acknowledged_end(&self, ends: LogEnds) -> Option<i64> {
         let ShareLag { lag, end_before } = self.share?;
-        let start = number(self.sent)?;
+        let start = raw_offset(self.sender)?;
         if lag == 0 && end_before.0 > start {
             return Some(end_before.0);
         }
-        let note = self.note.as_ref().filter(|note| note.sent == Some(start))?;
+        let note = self
+            .note
+            .as_ref()
+            .filter(|note| note.sender_offset == Some(start))?;
         // A reset to the same start shows as a larger lag.
         note.acknowledged_end
             .filter(|end| *end <= ends.source.0.saturating_sub(lag))
     }
 }
 
-fn number/*>raw_offset*/(commit: Option<&Commit>) -> Option<i64> {
+fn raw_offset(commit: Option<&OffsetAndMetadata>) -> Option<i64> {
     commit.map(|(offset, _)| offset.0)
 }
 

@@ -7,8 +7,8 @@ use crate::difference::SwitchDirection;
 
 /// One partition whose receiver stores no authors, as Kafka. Each round runs in a new process.
 struct Clusters {
-    sent/*>sender*/: Option<i64>,
-    held/*>receiver*/: Option<i64>,
+    sender: Option<i64>,
+    receiver: Option<i64>,
     note: Vec<u8>,
     direction: SwitchDirection,
     usage: ReceiverUse,
@@ -21,8 +21,8 @@ struct Clusters {
 impl Clusters {
     fn mirrored_at(offset: i64) -> Self {
         let mut clusters = Self {
-            sent: None,
-            held: None,
+            sender: None,
+            receiver: None,
             note: Vec::new(),
             direction: SwitchDirection::ToDestination,
             usage: ReceiverUse::Unused,
@@ -34,13 +34,13 @@ impl Clusters {
     }
 
     /// Stores the note, but writes no offset.
-    fn decide(&mut self) -> Decision {
+    fn decide(&mut self) -> OffsetDecision {
         let [sender, receiver] =
-            [self.sent, self.held].map(|offset| Some((Offset(offset?), String::new())));
+            [self.sender, self.receiver].map(|offset| Some((Offset(offset?), String::new())));
         let end = Offset(self.end);
         let pair = OffsetPair {
-            sent: sender.as_ref(),
-            held: receiver.as_ref(),
+            sender: sender.as_ref(),
+            receiver: receiver.as_ref(),
             stored_author: None,
             note: OffsetNote::decode(&self.note, self.direction),
             share: self.lag.map(|lag| ShareLag {
@@ -49,9 +49,9 @@ impl Clusters {
             }),
         };
         let decision = pair.decide(
-            Ends {
+            LogEnds {
                 source: end,
-                copied: end,
+                mirrored: end,
             },
             self.usage,
             &mut OffsetHistory::default(),
@@ -67,13 +67,13 @@ impl Clusters {
     /// Runs a round with the sender's offset, and checks the state and the receiver's offset.
     #[track_caller]
     fn check(&mut self, sender: Option<i64>, state: OffsetState, receiver: Option<i64>) {
-        self.sent = sender;
+        self.sender = sender;
         match self.decide().write {
-            Some(OffsetWrite::Commit((offset, _))) => self.held = Some(offset.0),
-            Some(OffsetWrite::Delete) => self.held = None,
+            Some(OffsetWrite::Commit((offset, _))) => self.receiver = Some(offset.0),
+            Some(OffsetWrite::Delete) => self.receiver = None,
             None => {}
         }
-        assert_eq!((self.decide().state, self.held), (state, receiver));
+        assert_eq!((self.decide().state, self.receiver), (state, receiver));
     }
 }
 
@@ -89,9 +89,9 @@ fn the_mirror_lowers_and_deletes_its_own_offset() {
 fn an_interrupted_write_belongs_to_the_mirror_whether_it_has_arrived_or_not() {
     for receiver in [500, 600] {
         let mut clusters = Clusters::mirrored_at(500);
-        clusters.sent = Some(600);
+        clusters.sender = Some(600);
         assert_eq!(clusters.decide().state, Pending);
-        clusters.held = Some(receiver);
+        clusters.receiver = Some(receiver);
         clusters.check(Some(100), Equal, Some(100));
     }
 }
@@ -99,10 +99,10 @@ fn an_interrupted_write_belongs_to_the_mirror_whether_it_has_arrived_or_not() {
 #[test]
 fn a_commit_of_a_client_stays_and_conflicts_with_a_later_one_at_the_sender() {
     let mut clusters = Clusters::mirrored_at(500);
-    clusters.held = Some(100);
+    clusters.receiver = Some(100);
     clusters.check(Some(500), Moved, Some(100));
     clusters.check(Some(600), Conflict, Some(100));
-    clusters.held = Some(500);
+    clusters.receiver = Some(500);
     clusters.check(Some(600), Moved, Some(500));
     clusters.check(None, Moved, Some(500));
 }
@@ -112,7 +112,7 @@ fn after_a_switch_the_old_primary_follows_unless_a_client_has_committed_there() 
     for (receiver, state, after) in [(500, Equal, 100), (700, Conflict, 700)] {
         let mut clusters = Clusters::mirrored_at(500);
         clusters.direction = SwitchDirection::ToSource;
-        clusters.held = Some(receiver);
+        clusters.receiver = Some(receiver);
         clusters.check(Some(100), state, Some(after));
     }
 }

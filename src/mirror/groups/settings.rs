@@ -6,16 +6,16 @@ use corelog_client::{
     ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Error as ClientError,
 };
 
-use super::context::{Mode, RoundContext};
-use super::findings::Finding;
-use super::group::Group;
+use super::context::{RoundContext, RoundMode};
+use super::findings::GroupFinding;
+use super::group::TrackedGroup;
 use super::rule::OffsetState;
-use super::side::Side;
+use super::side::ClusterSide;
 use super::view::GroupKind;
 use crate::{Error, Severity};
 
 /// Kafka's config source for a value that is set on the group itself.
-const OWN/*>DYNAMIC_GROUP_CONFIG*/: ConfigSource = ConfigSource::Other(8);
+const DYNAMIC_GROUP_CONFIG: ConfigSource = ConfigSource::Other(8);
 /// The settings that decide which records a share group gets. For these, the brokers' defaults are
 /// compared too.
 const DELIVERY_KEYS: [&str; 4] = [
@@ -26,11 +26,11 @@ const DELIVERY_KEYS: [&str; 4] = [
 ];
 
 /// The outcome of DescribeConfigs for each group, by id.
-type Described/*>SettingsByGroup*/ = BTreeMap<String, Result<Vec<ConfigEntry>, ClientError>>;
+type SettingsByGroup = BTreeMap<String, Result<Vec<ConfigEntry>, ClientError>>;
 
 /// A setting that differs, and the change that makes the receiver's value equal.
 #[derive(PartialEq, Debug)]
-struct Mismatch/*>SettingMismatch*/ {
+struct SettingMismatch {
     /// The sender's `key=value`.
     setting: String,
     change: ConfigChange,
@@ -39,33 +39,45 @@ struct Mismatch/*>SettingMismatch*/ {
 /// Compares the groups' settings, and copies them if the round may write. Returns the differences
 /// that remain, by group.
 pub(super) async fn reconcile(
-    groups: &[&Group],
+    groups: &[&TrackedGroup],
     round: &RoundContext,
-) -> Result<BTreeMap<String, Vec<Finding>>, Error> {
-    let sender = &round.sides.from;
-    let receiver = &round.sides.to;
+) -> Result<BTreeMap<String, Vec<GroupFinding>>, Error> {
+    let sender = &round.sides.sender;
+    let receiver = &round.sides.receiver;
     let mut ids = Vec::new();
     for group in groups {
         // No setting applies to a classic group, and Kafka 3 logs an error for each such request.
-        if group.kind != GroupKind::Classic || round.roles.are_both_corelog() {
+        if group.kind != GroupKind::Classic || round.targets.are_both_corelog() {
             ids.push(group.id.as_str());
         }
     }
-    let at_sender = describe(sender, &ids).await?;
-    let at_receiver = describe(receiver, &ids).await?;
+    let at_sender = read_group_settings(sender, &ids).await?;
+    let at_receiver = read_group_settings(receiver, &ids).await?;
     let mut by_group = BTreeMap::new();
     for group in groups {
         let findings = match (at_sender.get(&group.id), at_receiver.get(&group.id)) {
             (Some(Ok(at_sender)), Some(Ok(at_receiver))) => {
-                align(group, mismatches(group.kind, at_sender, at_receiver), round).await
+                resolve_mismatches(
+                    group,
+                    find_mismatches(group.kind, at_sender, at_receiver),
+                    round,
+                )
+                .await
             }
             _ if group.kind == GroupKind::Classic => continue,
-            (Some(Ok(at_sender)), Some(Err(error))) if at_sender.iter().any(|entry| entry.source == OWN) => {
-                let explicit = mismatches(GroupKind::Modern, at_sender, &[]);
-                explicit.iter().map(|mismatch| refused(mismatch, error, receiver)).collect()
+            (Some(Ok(at_sender)), Some(Err(error)))
+                if at_sender
+                    .iter()
+                    .any(|entry| entry.source == DYNAMIC_GROUP_CONFIG) =>
+            {
+                let explicit = find_mismatches(GroupKind::Modern, at_sender, &[]);
+                explicit
+                    .iter()
+                    .map(|mismatch| refused_finding(mismatch, error, receiver))
+                    .collect()
             }
-            (Some(Err(error)), _) => vec![unreadable(error, sender)],
-            (_, Some(Err(error))) => vec![unreadable(error, receiver)],
+            (Some(Err(error)), _) => vec![unreadable_finding(error, sender)],
+            (_, Some(Err(error))) => vec![unreadable_finding(error, receiver)],
             _ => continue,
         };
         by_group.insert(group.id.clone(), findings);
@@ -73,14 +85,21 @@ pub(super) async fn reconcile(
     Ok(by_group)
 }
 
-async fn describe/*>read_group_settings*/(side: &Side, groups: &[&str]) -> Result<Described, Error> {
+async fn read_group_settings(
+    side: &ClusterSide,
+    groups: &[&str],
+) -> Result<SettingsByGroup, Error> {
     let described = side.client.groups_settings(groups).await;
-    described.map_err(|error| side.error(error, "read the settings of groups"))
+    described.map_err(|error| side.request_error(error, "read the settings of groups"))
 }
 
 /// Returns the settings that differ, if they are set on the group in either cluster or affect a
 /// share group's delivery.
-fn mismatches/*>find_mismatches*/(kind: GroupKind, at_sender: &[ConfigEntry], at_receiver: &[ConfigEntry]) -> Vec<Mismatch> {
+fn find_mismatches(
+    kind: GroupKind,
+    at_sender: &[ConfigEntry],
+    at_receiver: &[ConfigEntry],
+) -> Vec<SettingMismatch> {
     let differing = at_sender.iter().filter_map(|entry| {
         let key = &entry.name;
         let value = entry.value.as_deref().unwrap_or_default();
@@ -88,12 +107,16 @@ fn mismatches/*>find_mismatches*/(kind: GroupKind, at_sender: &[ConfigEntry], at
         let decides_delivery = kind == GroupKind::Share && DELIVERY_KEYS.contains(&key.as_str());
         let change = match other {
             Some(other) if other.value.as_deref().unwrap_or_default() == value => return None,
-            _ if entry.source == OWN => ConfigChange::Set(key.clone(), value.to_owned()),
+            _ if entry.source == DYNAMIC_GROUP_CONFIG => {
+                ConfigChange::Set(key.clone(), value.to_owned())
+            }
             Some(_) if decides_delivery => ConfigChange::Set(key.clone(), value.to_owned()),
-            Some(other) if other.source == OWN => ConfigChange::Delete(key.clone()),
+            Some(other) if other.source == DYNAMIC_GROUP_CONFIG => {
+                ConfigChange::Delete(key.clone())
+            }
             _ => return None,
         };
-        Some(Mismatch {
+        Some(SettingMismatch {
             setting: format!("{key}={value}"),
             change,
         })
@@ -103,12 +126,21 @@ fn mismatches/*>find_mismatches*/(kind: GroupKind, at_sender: &[ConfigEntry], at
 
 /// Applies or validates the changes at the receiver, unless the group is in use there. Returns a
 /// finding for each mismatch that remains.
-async fn align/*>resolve_mismatches*/(group: &Group, mismatches: Vec<Mismatch>, round: &RoundContext) -> Vec<Finding> {
+async fn resolve_mismatches(
+    group: &TrackedGroup,
+    mismatches: Vec<SettingMismatch>,
+    round: &RoundContext,
+) -> Vec<GroupFinding> {
     if mismatches.is_empty() {
         return Vec::new();
     }
-    let receiver = &round.sides.to;
-    let describe_missing = |mismatch: &Mismatch| format!("it lacks its setting {} at the {}", mismatch.setting, receiver.name);
+    let receiver = &round.sides.receiver;
+    let describe_missing = |mismatch: &SettingMismatch| {
+        format!(
+            "it lacks its setting {} at the {}",
+            mismatch.setting, receiver.name
+        )
+    };
     let states = || group.decisions.values().map(|decision| decision.state);
     let has_moved = states().next().is_some() && states().all(|state| state == OffsetState::Moved);
     // Settings have no author, and they apply to all topics of the group.
@@ -126,12 +158,17 @@ async fn align/*>resolve_mismatches*/(group: &Group, mismatches: Vec<Mismatch>, 
         };
         return mismatches
             .iter()
-            .map(|mismatch| Finding::new(severity, describe_missing(mismatch), remedy.to_owned()))
+            .map(|mismatch| {
+                GroupFinding::new(severity, describe_missing(mismatch), remedy.to_owned())
+            })
             .collect();
     }
-    let validate_only = round.mode == Mode::Compare || !is_current(group, round).await;
+    let validate_only = round.mode == RoundMode::Compare || !is_still_mirrored(group, round).await;
     let resource = ConfigResource::Group(group.id.clone());
-    let changes: Vec<_> = mismatches.iter().map(|mismatch| mismatch.change.clone()).collect();
+    let changes: Vec<_> = mismatches
+        .iter()
+        .map(|mismatch| mismatch.change.clone())
+        .collect();
     let combined = receiver
         .client
         .alter_configs(&resource, &changes, validate_only)
@@ -141,17 +178,22 @@ async fn align/*>resolve_mismatches*/(group: &Group, mismatches: Vec<Mismatch>, 
         let outcome = match &combined {
             // One refused value must not hold back the others.
             Err(error) if changes.len() > 1 && !error.is_retriable() => {
-                receiver.client
-                    .alter_configs(&resource, std::slice::from_ref(&mismatch.change), validate_only)
+                receiver
+                    .client
+                    .alter_configs(
+                        &resource,
+                        std::slice::from_ref(&mismatch.change),
+                        validate_only,
+                    )
                     .await
             }
             outcome => outcome.clone(),
         };
         if let Err(error) = outcome {
-            findings.push(refused(mismatch, &error, receiver));
+            findings.push(refused_finding(mismatch, &error, receiver));
         } else if validate_only {
             let remedy = "'corelog mirror run' and a planned switch carry it over.";
-            findings.push(Finding::new(
+            findings.push(GroupFinding::new(
                 Severity::Pending,
                 describe_missing(mismatch),
                 remedy.to_owned(),
@@ -163,16 +205,22 @@ async fn align/*>resolve_mismatches*/(group: &Group, mismatches: Vec<Mismatch>, 
 
 /// Returns whether the group's topics are still mirrored to the receiver. After a switch, the
 /// receiver's settings are the newer ones.
-async fn is_current/*>is_still_mirrored*/(group: &Group, round: &RoundContext) -> bool {
-    round.sides.roles().await.is_ok_and(|current| {
+async fn is_still_mirrored(group: &TrackedGroup, round: &RoundContext) -> bool {
+    round.sides.read_targets().await.is_ok_and(|current| {
         let mut topics = group.topics.intersection(&round.topics);
-        topics.all(|topic| current.flowing(topic).is_some() && round.roles.agree(&current, topic))
+        topics.all(|topic| {
+            current.mirrored_topic(topic).is_some() && round.targets.is_unchanged(&current, topic)
+        })
     })
 }
 
 /// Returns the blocking finding for a setting that a cluster refuses.
-fn refused/*>refused_finding*/(mismatch: &Mismatch, error: &ClientError, side: &Side) -> Finding {
-    Finding::new(
+fn refused_finding(
+    mismatch: &SettingMismatch,
+    error: &ClientError,
+    side: &ClusterSide,
+) -> GroupFinding {
+    GroupFinding::new(
         Severity::Blocking,
         format!("the {} refuses its setting {}: {error}", side.name, mismatch.setting),
         "Allow the mirror's user AlterConfigs on the group there, or choose a value that both clusters take.".to_owned(),
@@ -180,8 +228,8 @@ fn refused/*>refused_finding*/(mismatch: &Mismatch, error: &ClientError, side: &
 }
 
 /// Returns the warning for a group whose settings can't be read.
-fn unreadable/*>unreadable_finding*/(error: &ClientError, side: &Side) -> Finding {
-    Finding::remark(
+fn unreadable_finding(error: &ClientError, side: &ClusterSide) -> GroupFinding {
+    GroupFinding::remark(
         format!("its settings can't be read at the {}: {error}", side.name),
         "Allow the mirror's user DescribeConfigs on the group there, or compare the settings yourself.".to_owned(),
     )
@@ -203,15 +251,22 @@ mod tests {
                     sensitive: false,
                 }]
             };
-            let mut differing = mismatches(GroupKind::Share, &entry("3", at_sender), &entry("5", at_receiver));
+            let mut differing = find_mismatches(
+                GroupKind::Share,
+                &entry("3", at_sender),
+                &entry("5", at_receiver),
+            );
             differing.pop().map(|mismatch| mismatch.change)
         };
         let set = |key: &str| Some(ConfigChange::Set(key.to_owned(), "3".to_owned()));
         let inherited = ConfigSource::Default;
         let timeout = "share.session.timeout.ms";
-        assert_eq!(change(timeout, OWN, inherited), set(timeout));
         assert_eq!(
-            change(timeout, inherited, OWN),
+            change(timeout, DYNAMIC_GROUP_CONFIG, inherited),
+            set(timeout)
+        );
+        assert_eq!(
+            change(timeout, inherited, DYNAMIC_GROUP_CONFIG),
             Some(ConfigChange::Delete(timeout.into()))
         );
         assert_eq!(change(timeout, inherited, inherited), None);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::NodeId;
 use corelog_client::{
-    Client, DescribedGroup, Error as ClientError, GroupOffsets, Isolation, Kind as ClientKind,
+    Client, DescribedGroup, Error as ClientError, ErrorKind as ClientKind, GroupOffsets, Isolation,
     ListedGroup, TopicPartition,
 };
 use corelog_wire::kafka::{ErrorCode, OffsetAuthor};
@@ -16,7 +16,7 @@ pub(super) struct GroupView {
     pub listed_by: Vec<NodeId>,
     /// Whether the listing shows no members, which saves describing the group.
     pub is_listed_empty: bool,
-    pub members: Members,
+    pub members: GroupMembers,
     /// The group's offsets in all topics.
     pub offsets: GroupOffsets,
     /// The author of each offset. `None` if the cluster stores none for the group, or they were not
@@ -26,11 +26,11 @@ pub(super) struct GroupView {
 
 /// A group's members in one cluster, and the topics that they read.
 #[derive(Default)]
-pub(super) struct Members/*>GroupMembers*/ {
+pub(super) struct GroupMembers {
     /// The assigned topics of each member.
     assigned: Vec<BTreeSet<String>>,
     /// Whether the assignments are not reliable, as during a rebalance.
-    is_unclear/*>may_read_any_topic*/: bool,
+    may_read_any_topic: bool,
     /// Whether the members read a topic that the client may not describe. They then count as one.
     pub are_hidden: bool,
 }
@@ -66,18 +66,20 @@ impl GroupView {
     /// Returns the topics that the group has offsets or assignments for, with duplicates.
     pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
         let partitions = self.offsets.commits.keys().chain(&self.offsets.unstable);
-        partitions.map(|partition| &partition.topic).chain(self.members.topics())
+        partitions
+            .map(|partition| &partition.topic)
+            .chain(self.members.topics())
     }
 }
 
-impl Members {
+impl GroupMembers {
     /// Requests a group's members from its coordinator.
     pub(super) async fn read(client: &Client, group: &str) -> Result<Self, ClientError> {
         match client.describe_group(group).await {
-            Ok(described) => Ok(Self::of(&described)),
+            Ok(described) => Ok(Self::from_description(&described)),
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(Self {
                 assigned: vec![BTreeSet::new()],
-                is_unclear: true,
+                may_read_any_topic: true,
                 are_hidden: true,
             }),
             Err(error) => Err(error),
@@ -85,13 +87,20 @@ impl Members {
     }
 
     /// Extracts the assigned topics of each member.
-    fn of/*>from_description*/(described: &DescribedGroup) -> Self {
+    fn from_description(described: &DescribedGroup) -> Self {
         let members = described.members.iter();
         let assigned: Vec<BTreeSet<_>> = members
-            .map(|member| member.assigned.iter().map(|partition| partition.topic.clone()).collect())
+            .map(|member| {
+                member
+                    .assigned
+                    .iter()
+                    .map(|partition| partition.topic.clone())
+                    .collect()
+            })
             .collect();
         Self {
-            is_unclear: described.state != "Stable" || assigned.iter().all(BTreeSet::is_empty),
+            may_read_any_topic: described.state != "Stable"
+                || assigned.iter().all(BTreeSet::is_empty),
             assigned,
             are_hidden: false,
         }
@@ -110,14 +119,14 @@ impl Members {
     pub(super) fn reader_count(&self, topics: &BTreeSet<String>) -> usize {
         self.assigned
             .iter()
-            .filter(|assigned| self.is_unclear || !assigned.is_disjoint(topics))
+            .filter(|assigned| self.may_read_any_topic || !assigned.is_disjoint(topics))
             .count()
     }
 }
 
 impl GroupKind {
     /// Returns the type that a listing reports. An unknown type counts as classic.
-    pub(super) fn of/*>from_listing*/(listed: &ListedGroup) -> Self {
+    pub(super) fn from_listing(listed: &ListedGroup) -> Self {
         match listed.kind.to_ascii_lowercase().as_str() {
             "share" => Self::Share,
             "consumer" | "streams" => Self::Modern,
@@ -166,12 +175,12 @@ mod tests {
         ] {
             let member = DescribedMember {
                 id: String::new(),
-                instance: None,
-                client: String::new(),
+                instance_id: None,
+                client_id: String::new(),
                 host: String::new(),
                 assigned: vec![TopicPartition::new(topic, PartitionIndex(0))],
             };
-            let members = Members::of(&DescribedGroup {
+            let members = GroupMembers::from_description(&DescribedGroup {
                 state: state.into(),
                 kind: "consumer",
                 protocol: String::new(),

@@ -1,13 +1,13 @@
 //! `mirror include` and `mirror exclude`: an operator decides which topics belong to the pair.
 
-use corelog_base::{Exclusion, MirrorTarget, PairChange, Role, TopicId};
+use corelog_base::{MirrorExclusion, MirrorRole, MirrorTarget, PairChange, TopicId};
 use corelog_client::{Client, PairPatterns};
 
-use super::stored::{change_all, read_patterns};
-use super::topics::Inventory;
-use super::unpaired::Unpaired;
-use crate::cluster::Cluster;
-use crate::{Error, Kind, Note, Selection, Severity, Sides};
+use super::stored::{apply_pair_changes, read_patterns};
+use super::topics::TopicInventory;
+use super::unpaired::UnpairedReason;
+use crate::cluster::ClusterClient;
+use crate::{ClusterPair, Error, ErrorKind, Severity, TopicNote, TopicSelection};
 
 /// Allows deleted and excluded topics to be mirrored again. A topic that only the destination has
 /// counts as promoted afterwards. Returns each topic's name with a message for the operator.
@@ -15,10 +15,13 @@ use crate::{Error, Kind, Note, Selection, Severity, Sides};
 /// # Errors
 /// `Refused` if a pattern matches no topic, or a topic can't be mirrored. `Client` if a request
 /// fails.
-pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, String)>, Error> {
-    let selection = Selection::parse(patterns)?;
+pub async fn include(
+    sides: &ClusterPair,
+    patterns: &[String],
+) -> Result<Vec<(String, String)>, Error> {
+    let selection = TopicSelection::parse(patterns)?;
     let destination = &sides.destination;
-    let inventory = Inventory::read(sides).await?;
+    let inventory = TopicInventory::read(sides).await?;
     let listings = inventory.listings();
     let destination_topics = &listings.destination.metadata.topics;
     let names = Vec::from_iter(
@@ -32,31 +35,35 @@ pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, 
     );
     if let Some(pattern) = selection.unmatched(&names).first() {
         let message = format!("no topic of either cluster matches '{pattern}'");
-        return Err(Error::new(Kind::Refused, message));
+        return Err(Error::new(ErrorKind::Refused, message));
     }
     let is_selected = |name: &str| selection.matches(name);
     let mut changes = Vec::new();
-    for (name, reason) in listings.unpaired(destination, is_selected).await? {
+    for (name, reason) in listings.find_unpaired(destination, is_selected).await? {
         if matches!(
             reason,
-            Unpaired::Excluded | Unpaired::MirrorDeleted | Unpaired::PromotedDeleted
+            UnpairedReason::Excluded
+                | UnpairedReason::MirrorDeleted
+                | UnpairedReason::PromotedDeleted
         ) {
             changes.push(PairChange::Include(name));
         }
     }
-    change_all(destination, &changes).await?;
+    apply_pair_changes(destination, &changes).await?;
     let mut lines = Vec::new();
     let mut refusals = Vec::new();
     // With the exclusions removed, this shows what else prevents a mirror.
-    for (name, reason) in listings.unpaired(destination, is_selected).await? {
+    for (name, reason) in listings.find_unpaired(destination, is_selected).await? {
         match reason {
-            Unpaired::New => {
+            UnpairedReason::New => {
                 let text = "will be mirrored by a 'corelog mirror run' whose --topics match it";
                 lines.push((name, text.to_owned()));
             }
             // A topic keeps its mirror target permanently, so require its exact name.
-            Unpaired::OnlyAtDestination if sides.source_has_roles && patterns.contains(&name) => {
-                count_as_promoted(sides, destination_topics[&name].id).await?;
+            UnpairedReason::OnlyAtDestination
+                if sides.source_has_roles && patterns.contains(&name) =>
+            {
+                mark_as_promoted(sides, destination_topics[&name].id).await?;
                 let text = format!(
                     "counts as promoted. Now create its mirror at the source with \
                      'corelog mirror promote {name} --reverse'"
@@ -74,7 +81,7 @@ pub async fn include(sides: &Sides, patterns: &[String]) -> Result<Vec<(String, 
             .iter()
             .map(|(name, text)| format!("topic '{name}' {text}")),
     );
-    Err(Error::new(Kind::Refused, refusals.join("\n")))
+    Err(Error::new(ErrorKind::Refused, refusals.join("\n")))
 }
 
 /// Excludes the named topics from every pair, and removes the named patterns with their stored
@@ -89,42 +96,51 @@ pub async fn exclude(
     let Some(stored) = read_patterns(destination).await? else {
         let message = "exclusions need feature level 7: run 'corelog cluster upgrade finalize', or \
                    leave the topic out of --topics";
-        return Err(Error::new(Kind::Refused, message));
+        return Err(Error::new(ErrorKind::Refused, message));
     };
-    let mirrors = Cluster::destination(destination).mirrored().await?;
+    let mirrors = ClusterClient::destination(destination)
+        .mirrored_topics()
+        .await?;
     let mut changes = Vec::new();
     let mut lines = Vec::new();
     for name in names {
         let patterns = Vec::from_iter(stored.keys().filter(|key| key.pattern == *name).cloned());
-        let is_reported = stored.values().flatten().any(|finding| finding.topic == *name);
+        let is_reported = stored
+            .values()
+            .flatten()
+            .any(|finding| finding.topic == *name);
         let text = if name.contains(['*', '?']) {
             if patterns.is_empty() {
-                return Err(unknown_pattern(name, &stored));
+                return Err(unknown_pattern_error(name, &stored));
             }
             "is no longer stored. A 'corelog mirror run' that still has this pattern stores it again"
         } else if mirrors.contains_key(name) && !is_reported {
-            let message = format!("topic '{name}' is mirrored or promoted, so it can't be excluded");
-            return Err(Error::new(Kind::Refused, message));
+            let message =
+                format!("topic '{name}' is mirrored or promoted, so it can't be excluded");
+            return Err(Error::new(ErrorKind::Refused, message));
         } else {
-            changes.push(PairChange::Exclude(name.clone(), Exclusion::Requested));
+            changes.push(PairChange::Exclude(
+                name.clone(),
+                MirrorExclusion::Requested,
+            ));
             "gets no mirror until you run 'corelog mirror include'"
         };
         changes.extend(patterns.into_iter().map(PairChange::RemovePattern));
         lines.push((name.clone(), text.to_owned()));
     }
-    change_all(destination, &changes).await?;
+    apply_pair_changes(destination, &changes).await?;
     Ok(lines)
 }
 
 /// Gives an ordinary topic the mirror target of a promoted topic that its source has deleted.
-async fn count_as_promoted/*>mark_as_promoted*/(sides: &Sides, topic: TopicId) -> Result<(), Error> {
-    let note = Note {
-        source_cluster: sides.source_cluster.clone(),
-        ..Note::default()
+async fn mark_as_promoted(sides: &ClusterPair, topic: TopicId) -> Result<(), Error> {
+    let note = TopicNote {
+        source_cluster: sides.source_cluster_id.clone(),
+        ..TopicNote::default()
     };
     let target = MirrorTarget {
         revision: 0,
-        role: Role::Writable,
+        role: MirrorRole::Writable,
         generation: 0,
         source: TopicId::ZERO,
         reverse: false,
@@ -133,13 +149,13 @@ async fn count_as_promoted/*>mark_as_promoted*/(sides: &Sides, topic: TopicId) -
     let stored = sides.destination.alter_mirror(topic, &target).await;
     stored
         .map(drop)
-        .map_err(|error| Error::of(error, "include a topic at the destination"))
+        .map_err(|error| Error::from_client(error, "include a topic at the destination"))
 }
 
-fn unknown_pattern/*>unknown_pattern_error*/(pattern: &str, stored: &PairPatterns) -> Error {
+fn unknown_pattern_error(pattern: &str, stored: &PairPatterns) -> Error {
     let stored_patterns = Vec::from_iter(stored.keys().map(|key| key.pattern.as_str()));
     let message = format!(
         "'{pattern}' is not among the stored patterns, {stored_patterns:?}. To exclude topics, give their names"
     );
-    Error::new(Kind::Refused, message)
+    Error::new(ErrorKind::Refused, message)
 }

@@ -11,4 +11,4 @@ pub(crate) mod topics;
 pub(crate) mod unpaired;
 
 pub use membership::{exclude, include};
-pub(crate) use stored::{forget_unused_sources, store_patterns, stored_differences};
+pub(crate) use stored::{remove_unused_patterns, store_patterns, stored_differences};

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{PairChange, Role, SettingsUpdate, SourceSettings};
+use corelog_base::{MirrorRole, MirrorSettingsUpdate, PairChange, SourceSettings};
 use corelog_client::{Client, Error as ClientError, MirroredTopic};
 use corelog_wire::kafka::ErrorCode;
 
-use crate::cluster::Cluster;
-use crate::difference::{Scope, SwitchDirection};
-use crate::rules::settings::{self as rules, Alignment, SETTINGS, Settings};
-use crate::{Difference, DifferenceKind, Error, Kind, Severity};
+use crate::cluster::ClusterClient;
+use crate::difference::{ComparisonScope, SwitchDirection};
+use crate::rules::settings::{self as rules, MIRRORED_SETTINGS, SettingValues, SettingsAlignment};
+use crate::{Difference, DifferenceKind, Error, ErrorKind, Severity};
 
 /// The sentence that remedies add for a setting which a failover handles differently.
 const FAILOVER_KEEPS_MORE: &str = "A failover takes the value that keeps more.";
@@ -21,30 +21,30 @@ const FAILOVER_KEEPS_MORE: &str = "A failover takes the value that keeps more.";
 pub(crate) type PerTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 
 /// The settings of a topic, as read from one cluster.
-pub(crate) struct TopicSettings/*>ObservedSettings*/ {
+pub(crate) struct ObservedSettings {
     /// The effective values of the mirrored settings.
-    pub values: Settings,
+    pub values: SettingValues,
     /// The source's settings, as stored while the topic was a mirror. `None` if they are not
     /// stored, or were not read.
-    pub of_source/*>source_settings*/: Option<SourceSettings>,
+    pub source_settings: Option<SourceSettings>,
 }
 
 /// The settings of one topic at the old and the new primary.
-struct Compared/*>SettingsComparison*/ {
+struct SettingsComparison {
     name: String,
     /// The old primary's values, without its safeguards.
-    old_primary: Settings,
+    old_primary: SettingValues,
     /// The values that the old primary has kept from its time as a standby.
-    safeguards: Settings,
-    new_primary: TopicSettings,
+    safeguards: SettingValues,
+    new_primary: ObservedSettings,
     /// The changes that give the new primary the values of `old_primary`.
-    alignment: Alignment,
+    alignment: SettingsAlignment,
 }
 
 /// Returns a difference for each setting that clients would find changed, unless the switch copies
 /// it. For a switch, this also validates the changes at the new primary.
-pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
-    let (compared, mut differences) = compare(scope).await?;
+pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Difference>, Error> {
+    let (compared, mut differences) = compare_settings(scope).await?;
     let mut outcomes = PerTopic::new();
     if scope.switch.is_some() {
         let mut changes = Vec::new();
@@ -55,7 +55,7 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
             let mut values = topic.alignment.set.clone();
             // Such a mirror lets only the switch enable compaction, and would refuse it in this
             // request. Sending the current policy still tests the permission.
-            if topic.new_primary.of_source.is_some()
+            if topic.new_primary.source_settings.is_some()
                 && let Some(policy) = values.get_mut("cleanup.policy")
             {
                 policy.clone_from(&topic.new_primary.values["cleanup.policy"]);
@@ -67,8 +67,8 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
             .new_primary()
             .set_topics_settings(&changes, true)
             .await)
-            .map_err(|error| Error::of(error, "validate the new primary's settings"))?;
-        differences.extend(weak_durabilities(scope).await?);
+            .map_err(|error| Error::from_client(error, "validate the new primary's settings"))?;
+        differences.extend(durability_differences(scope).await?);
     }
     for topic in &compared {
         let refusal = outcomes.remove(&topic.name).and_then(Result::err);
@@ -77,7 +77,7 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
             differences.push(topic.difference(key, scope.direction, refusal.as_ref()));
         }
         for (key, kept) in &topic.safeguards {
-            differences.push(kept_safeguard(&topic.name, key, kept));
+            differences.push(safeguard_warning(&topic.name, key, kept));
         }
     }
     Ok(differences)
@@ -85,26 +85,26 @@ pub(crate) async fn differences(scope: &Scope<'_>) -> Result<Vec<Difference>, Er
 
 /// Gives the new primary the old one's settings. This ends the standby's safeguards, so it is the
 /// last step before the roles change. A refused change remains a difference.
-pub(crate) async fn carry_over/*>copy_to_new_primary*/(scope: &Scope<'_>) -> Result<(), Error> {
-    let (mut compared, _) = compare(scope).await?;
-    compared.retain(|topic| topic.new_primary.needs(&topic.alignment));
+pub(crate) async fn copy_to_new_primary(scope: &ComparisonScope<'_>) -> Result<(), Error> {
+    let (mut compared, _) = compare_settings(scope).await?;
+    compared.retain(|topic| topic.new_primary.is_changed_by(&topic.alignment));
     let client = scope.new_primary();
     let mut records = BTreeMap::new();
     if compared
         .iter()
-        .any(|topic| topic.new_primary.of_source.is_some())
+        .any(|topic| topic.new_primary.source_settings.is_some())
     {
-        records = Cluster {
+        records = ClusterClient {
             client,
             side: "new primary",
         }
-        .mirrored()
+        .mirrored_topics()
         .await?;
     }
     let mut writes = SettingsWrites::default();
     for topic in compared {
         match records.get(&topic.name) {
-            Some(record) if record.target.role == Role::Mirror => {
+            Some(record) if record.target.role == MirrorRole::Mirror => {
                 writes.align(record, &topic.new_primary, topic.alignment);
             }
             // Another command has promoted the topic, so it no longer follows the source.
@@ -113,7 +113,7 @@ pub(crate) async fn carry_over/*>copy_to_new_primary*/(scope: &Scope<'_>) -> Res
         }
     }
     let outcomes = (writes.send(client).await)
-        .map_err(|error| Error::of(error, "change the new primary's settings"))?;
+        .map_err(|error| Error::from_client(error, "change the new primary's settings"))?;
     // The validation in `differences` doesn't need this permission, so it would not report the
     // cause.
     let forbidden = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
@@ -121,7 +121,7 @@ pub(crate) async fn carry_over/*>copy_to_new_primary*/(scope: &Scope<'_>) -> Res
     errors
         .find(|error| error.code() == forbidden)
         .map_or(Ok(()), |error| {
-            Err(Error::of(
+            Err(Error::from_client(
                 error,
                 "change the new primary's settings, which needs ClusterAction",
             ))
@@ -131,16 +131,18 @@ pub(crate) async fn carry_over/*>copy_to_new_primary*/(scope: &Scope<'_>) -> Res
 /// Returns a difference for each safeguard at the destination, judged by the stored settings of the
 /// source.
 pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Difference>, Error> {
-    let records = Cluster::destination(destination).mirrored().await?;
+    let records = ClusterClient::destination(destination)
+        .mirrored_topics()
+        .await?;
     let names = Vec::from_iter(records.keys().map(String::as_str));
-    let settings = (read_with_source(destination, &names).await)
-        .map_err(|error| Error::of(error, "read the destination's settings"))?;
+    let settings = (read_settings_with_source(destination, &names).await)
+        .map_err(|error| Error::from_client(error, "read the destination's settings"))?;
     let mut differences = Vec::new();
     for (name, record) in &records {
         // `status` also serves users who may not read settings.
-        let Some(Ok(TopicSettings {
+        let Some(Ok(ObservedSettings {
             values,
-            of_source: Some(source_settings),
+            source_settings: Some(source_settings),
         })) = settings.get(name)
         else {
             continue;
@@ -149,12 +151,12 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
             let Some(source) = source_settings.get(&key).map(|source| &source.value) else {
                 continue;
             };
-            differences.push(if record.target.role == Role::Mirror {
-                unequal(name, &key, source, &kept, Severity::Warning).with_remedy(format!(
+            differences.push(if record.target.role == MirrorRole::Mirror {
+                value_difference(name, &key, source, &kept, Severity::Warning).with_remedy(format!(
                     "A promotion sets the source's value. {FAILOVER_KEEPS_MORE}"
                 ))
             } else {
-                let mut difference = kept_safeguard(name, &key, &kept);
+                let mut difference = safeguard_warning(name, &key, &kept);
                 difference.remedy += &format!(" The source had '{source}'.");
                 difference
             });
@@ -164,28 +166,35 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
 }
 
 /// Reads the mirrored settings of the named topics.
-pub(crate) async fn read_values/*>read_settings*/(
+pub(crate) async fn read_settings(
     client: &Client,
     names: &[&str],
-) -> Result<PerTopic<TopicSettings>, ClientError> {
-    let to_settings = |values| TopicSettings {
-        values: rules::effective(values),
-        of_source: None,
+) -> Result<PerTopic<ObservedSettings>, ClientError> {
+    let to_settings = |values| ObservedSettings {
+        values: rules::normalize_settings(values),
+        source_settings: None,
     };
-    let responses = client.topics_settings(names, SETTINGS).await?.into_iter();
-    Ok(responses.map(|(name, values)| (name, values.map(to_settings))).collect())
+    let responses = client
+        .topics_settings(names, MIRRORED_SETTINGS)
+        .await?
+        .into_iter();
+    Ok(responses
+        .map(|(name, values)| (name, values.map(to_settings)))
+        .collect())
 }
 
 /// Reads the mirrored settings of topics in a corelog cluster, together with the stored settings of
 /// their sources.
-pub(crate) async fn read_with_source/*>read_settings_with_source*/(
+pub(crate) async fn read_settings_with_source(
     client: &Client,
     names: &[&str],
-) -> Result<PerTopic<TopicSettings>, ClientError> {
-    let mut by_topic = read_values(client, names).await?;
-    for (name, stored) in client.pair_topics(names).await? {
+) -> Result<PerTopic<ObservedSettings>, ClientError> {
+    let mut by_topic = read_settings(client, names).await?;
+    for (name, stored) in client.topic_mirror_configs(names).await? {
         match (by_topic.get_mut(&name), stored) {
-            (Some(Ok(settings)), Ok(stored)) => settings.of_source = Some(stored.source_settings),
+            (Some(Ok(settings)), Ok(stored)) => {
+                settings.source_settings = Some(stored.source_settings)
+            }
             (Some(settings @ Ok(_)), Err(error)) => *settings = Err(error),
             _ => {}
         }
@@ -193,21 +202,24 @@ pub(crate) async fn read_with_source/*>read_settings_with_source*/(
     Ok(by_topic)
 }
 
-impl TopicSettings {
+impl ObservedSettings {
     /// Removes and returns the values that a promoted topic has kept from its time as a standby.
-    pub(crate) fn take_safeguards(&mut self) -> Settings {
+    pub(crate) fn take_safeguards(&mut self) -> SettingValues {
         let unknown = SourceSettings::new();
-        let kept = rules::safeguards(&self.values, self.of_source.as_ref().unwrap_or(&unknown));
+        let kept = rules::safeguards(
+            &self.values,
+            self.source_settings.as_ref().unwrap_or(&unknown),
+        );
         self.values.retain(|key, _| !kept.contains_key(key));
         kept
     }
 
     /// Returns whether the alignment changes this topic's settings, or the stored settings of its
     /// source.
-    pub(crate) fn needs/*>is_changed_by*/(&self, alignment: &Alignment) -> bool {
+    pub(crate) fn is_changed_by(&self, alignment: &SettingsAlignment) -> bool {
         !alignment.set.is_empty()
             || self
-                .of_source
+                .source_settings
                 .as_ref()
                 .is_some_and(|stored| !alignment.is_stored_as(stored))
     }
@@ -217,19 +229,24 @@ impl TopicSettings {
 #[derive(Default)]
 pub(crate) struct SettingsWrites {
     /// The ordinary configuration changes, with their topic names.
-    plain: Vec<(String, Settings)>,
+    plain: Vec<(String, SettingValues)>,
     /// The changes that also store the source's settings, through MirrorPair.
-    with_source: Vec<SettingsUpdate>,
+    with_source: Vec<MirrorSettingsUpdate>,
 }
 
 impl SettingsWrites {
     /// Queues a change of a mirror's settings, which also stores its source's settings if the
     /// cluster supports that.
-    pub(crate) fn align(&mut self, mirror: &MirroredTopic, current: &TopicSettings, alignment: Alignment) {
-        if current.of_source.is_none() {
+    pub(crate) fn align(
+        &mut self,
+        mirror: &MirroredTopic,
+        current: &ObservedSettings,
+        alignment: SettingsAlignment,
+    ) {
+        if current.source_settings.is_none() {
             return self.set(&mirror.name, alignment.set);
         }
-        self.with_source.push(SettingsUpdate {
+        self.with_source.push(MirrorSettingsUpdate {
             topic: mirror.name.clone(),
             source: mirror.target.source,
             revision: mirror.target.revision,
@@ -240,7 +257,7 @@ impl SettingsWrites {
     }
 
     /// Queues an ordinary change of a topic's settings, unless `values` is empty.
-    pub(crate) fn set(&mut self, topic: &str, values: Settings) {
+    pub(crate) fn set(&mut self, topic: &str, values: SettingValues) {
         if !values.is_empty() {
             self.plain.push((topic.to_owned(), values));
         }
@@ -256,7 +273,7 @@ impl SettingsWrites {
         let mut outcomes = client.set_topics_settings(&plain, false).await?;
         let names = Vec::from_iter(self.with_source.iter().map(|update| update.topic.clone()));
         let changes = Vec::from_iter(self.with_source.into_iter().map(PairChange::FollowSettings));
-        let changed = client.change_pair(&changes).await?;
+        let changed = client.alter_mirror_pair(&changes).await?;
         outcomes.extend(names.into_iter().zip(changed));
         Ok(outcomes)
     }
@@ -264,61 +281,67 @@ impl SettingsWrites {
 
 /// Compares the settings of the topics whose primary changes. Also returns a difference for each
 /// topic whose settings could not be read.
-async fn compare/*>compare_settings*/(scope: &Scope<'_>) -> Result<(Vec<Compared>, Vec<Difference>), Error> {
+async fn compare_settings(
+    scope: &ComparisonScope<'_>,
+) -> Result<(Vec<SettingsComparison>, Vec<Difference>), Error> {
     let sides = scope.sides;
     let is_promotion = scope.direction == SwitchDirection::ToDestination;
     let mut names = Vec::new();
     for topic in scope.topics {
-        if (topic.target.role == Role::Mirror) == is_promotion {
+        if (topic.target.role == MirrorRole::Mirror) == is_promotion {
             names.push(topic.name.as_str());
         }
     }
     let source = if sides.source_has_roles && !is_promotion {
-        read_with_source(&sides.source, &names).await
+        read_settings_with_source(&sides.source, &names).await
     } else {
-        read_values(&sides.source, &names).await
+        read_settings(&sides.source, &names).await
     };
-    let mut source = source.map_err(|error| Error::of(error, "read the source's settings"))?;
-    let mut destination = (read_with_source(&sides.destination, &names).await)
-        .map_err(|error| Error::of(error, "read the destination's settings"))?;
+    let mut source =
+        source.map_err(|error| Error::from_client(error, "read the source's settings"))?;
+    let mut destination = (read_settings_with_source(&sides.destination, &names).await)
+        .map_err(|error| Error::from_client(error, "read the destination's settings"))?;
     let mut compared = Vec::new();
     let mut unread = Vec::new();
     for name in names {
         match (source.remove(name), destination.remove(name)) {
             (Some(Ok(source)), Some(Ok(destination))) if is_promotion => {
-                compared.push(Compared::new(name, source.values, destination));
+                compared.push(SettingsComparison::new(name, source.values, destination));
             }
             (Some(Ok(source)), Some(Ok(mut destination))) => {
                 let mut safeguards = destination.take_safeguards();
                 // Without a stored source value, this may not be a safeguard. Warn only if it
                 // differs from the source's current value.
-                let stored = destination.of_source.unwrap_or_default();
+                let stored = destination.source_settings.unwrap_or_default();
                 safeguards.retain(|key, kept| {
-                    stored.contains_key(key) || source.values.get(key).is_some_and(|value| value != kept)
+                    stored.contains_key(key)
+                        || source.values.get(key).is_some_and(|value| value != kept)
                 });
-                compared.push(Compared {
+                compared.push(SettingsComparison {
                     safeguards,
-                    ..Compared::new(name, destination.values, source)
+                    ..SettingsComparison::new(name, destination.values, source)
                 });
             }
-            (Some(Err(error)), _) => unread.push(unreadable(name, "source", &error)),
-            (_, Some(Err(error))) => unread.push(unreadable(name, "destination", &error)),
+            (Some(Err(error)), _) => unread.push(unreadable_difference(name, "source", &error)),
+            (_, Some(Err(error))) => {
+                unread.push(unreadable_difference(name, "destination", &error))
+            }
             _ => {
                 let message = format!("a broker's response lacks the settings of topic '{name}'");
-                return Err(Error::new(Kind::Refused, message));
+                return Err(Error::new(ErrorKind::Refused, message));
             }
         }
     }
     Ok((compared, unread))
 }
 
-impl Compared {
-    fn new(name: &str, old_primary: Settings, new_primary: TopicSettings) -> Self {
+impl SettingsComparison {
+    fn new(name: &str, old_primary: SettingValues, new_primary: ObservedSettings) -> Self {
         Self {
             name: name.to_owned(),
-            alignment: Alignment::exact(&old_primary, &new_primary.values),
+            alignment: SettingsAlignment::exact(&old_primary, &new_primary.values),
             old_primary,
-            safeguards: Settings::new(),
+            safeguards: SettingValues::new(),
             new_primary,
         }
     }
@@ -340,7 +363,7 @@ impl Compared {
         };
         let stored = self
             .new_primary
-            .of_source
+            .source_settings
             .as_ref()
             .and_then(|stored| stored.get(key));
         let is_overridden = stored.is_some_and(|stored| stored.is_overridden);
@@ -367,13 +390,13 @@ impl Compared {
         if direction == SwitchDirection::ToDestination && (keeps_less || is_overridden) {
             remedy += &format!(" {FAILOVER_KEEPS_MORE}");
         }
-        unequal(&self.name, key, at_source, at_destination, severity).with_remedy(remedy)
+        value_difference(&self.name, key, at_source, at_destination, severity).with_remedy(remedy)
     }
 }
 
 /// Returns a difference for each topic of a corelog source that the fence changes to
 /// `durability=disk`.
-async fn weak_durabilities/*>durability_differences*/(scope: &Scope<'_>) -> Result<Vec<Difference>, Error> {
+async fn durability_differences(scope: &ComparisonScope<'_>) -> Result<Vec<Difference>, Error> {
     let is_fenced = scope
         .switch
         .is_some_and(|flags| flags.reverse || !flags.no_fence);
@@ -381,7 +404,7 @@ async fn weak_durabilities/*>durability_differences*/(scope: &Scope<'_>) -> Resu
         return Ok(Vec::new());
     }
     let source = &scope.sides.source;
-    let failed = |error| Error::of(error, "read the source's durabilities");
+    let failed = |error| Error::from_client(error, "read the source's durabilities");
     let names = Vec::from_iter(scope.topics.iter().map(|topic| topic.name.as_str()));
     let mut weak = source
         .topics_setting(&names, "durability")
@@ -400,19 +423,13 @@ async fn weak_durabilities/*>durability_differences*/(scope: &Scope<'_>) -> Resu
                 "The fence sets 'disk' at the source, and that stays.".to_owned(),
             )
         };
-        unequal(
-            &name,
-            "durability",
-            &durability, "disk",
-            severity,
-        )
-        .with_remedy(remedy)
+        value_difference(&name, "durability", &durability, "disk", severity).with_remedy(remedy)
     });
     Ok(differences.collect())
 }
 
 /// Returns the difference for a setting whose values differ between the clusters.
-fn unequal/*>value_difference*/(
+fn value_difference(
     topic: &str,
     key: &str,
     at_source: &str,
@@ -428,7 +445,7 @@ fn unequal/*>value_difference*/(
 
 /// Returns the warning for a promoted topic that still has the value `kept` from its time as a
 /// standby.
-fn kept_safeguard/*>safeguard_warning*/(topic: &str, key: &str, kept: &str) -> Difference {
+fn safeguard_warning(topic: &str, key: &str, kept: &str) -> Difference {
     let message = format!(
         "{key} of topic '{topic}' is still '{kept}' from its time as a standby, and a failback \
          doesn't carry that value over"
@@ -440,7 +457,7 @@ fn kept_safeguard/*>safeguard_warning*/(topic: &str, key: &str, kept: &str) -> D
 }
 
 /// Returns the blocking difference for a topic whose settings could not be read.
-fn unreadable/*>unreadable_difference*/(topic: &str, side: &str, error: &ClientError) -> Difference {
+fn unreadable_difference(topic: &str, side: &str, error: &ClientError) -> Difference {
     let message = format!("the settings of topic '{topic}' at the {side} are not known: {error}");
     Difference::new(DifferenceKind::Settings, Severity::Blocking, message)
         .with_topic(topic)

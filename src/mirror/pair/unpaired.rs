@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{Exclusion, TopicId};
+use corelog_base::{MirrorExclusion, TopicId};
 use corelog_client::{Client, Error as ClientError, Metadata, MirroredTopic};
 
 use crate::difference::SwitchDirection;
-use crate::{Difference, DifferenceKind, Error, Note, Severity};
+use crate::{Difference, DifferenceKind, Error, Severity, TopicNote};
 
 /// The topics of one cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Listing/*>TopicListing*/<'a> {
+pub(crate) struct TopicListing<'a> {
     pub metadata: &'a Metadata,
     /// The topics with a role, by name. They were listed after `metadata`.
     pub mirrors: &'a BTreeMap<String, MirroredTopic>,
@@ -18,14 +18,14 @@ pub(crate) struct Listing/*>TopicListing*/<'a> {
 
 /// The topics of both clusters.
 #[derive(Clone, Copy)]
-pub(crate) struct Listings/*>TopicListings*/<'a> {
-    pub source: Listing<'a>,
-    pub destination: Listing<'a>,
+pub(crate) struct TopicListings<'a> {
+    pub source: TopicListing<'a>,
+    pub destination: TopicListing<'a>,
 }
 
 /// The reason why a topic has no mirror.
 #[derive(Clone, Debug)]
-pub(crate) enum Unpaired/*>UnpairedReason*/ {
+pub(crate) enum UnpairedReason {
     /// Only the source has the topic, and the mirror process will create its mirror.
     New,
     /// A cluster has refused a request that the new mirror needs. The message names the request.
@@ -49,14 +49,14 @@ pub(crate) enum Unpaired/*>UnpairedReason*/ {
     Excluded,
 }
 
-impl Listings<'_> {
+impl TopicListings<'_> {
     /// Returns the selected topics that have no mirror, each with the reason. The exclusions are
     /// read after the listings, so a topic whose mirror was just deleted never counts as new.
-    pub(crate) async fn unpaired/*>find_unpaired*/(
+    pub(crate) async fn find_unpaired(
         self,
         destination: &Client,
         is_selected: impl Fn(&str) -> bool,
-    ) -> Result<BTreeMap<String, Unpaired>, Error> {
+    ) -> Result<BTreeMap<String, UnpairedReason>, Error> {
         let mut names = BTreeSet::new();
         for listing in [self.source, self.destination] {
             for (name, topic) in &listing.metadata.topics {
@@ -66,12 +66,12 @@ impl Listings<'_> {
             }
         }
         let names = Vec::from_iter(names);
-        let mut stored = (destination.pair_topics(&names).await)
-            .map_err(|error| Error::of(error, "read the destination's excluded topics"))?;
+        let mut stored = (destination.topic_mirror_configs(&names).await)
+            .map_err(|error| Error::from_client(error, "read the destination's excluded topics"))?;
         let reasons = names.into_iter().map(|name| {
             let stored = stored.remove(name).transpose();
             let exclusion = stored.map(|stored| stored?.exclusion);
-            (name.to_owned(), self.reason(name, exclusion))
+            (name.to_owned(), self.unpaired_reason(name, exclusion))
         });
         Ok(reasons.collect())
     }
@@ -81,51 +81,62 @@ impl Listings<'_> {
         let source_cluster = self.source.metadata.cluster_id.as_deref();
         if let Some(at_destination) = self.destination.mirrors.get(name) {
             return !self.source.metadata.topics.contains_key(name)
-                || Note::of(&at_destination.target)
+                || TopicNote::from_target(&at_destination.target)
                     .is_ok_and(|note| Some(note.source_cluster.as_str()) == source_cluster);
         }
         // Another process may mirror it in the opposite direction.
         let at_destination = self.destination.metadata.topics.get(name);
         let at_source = self.source.mirrors.get(name);
-        at_destination.zip(at_source)
+        at_destination
+            .zip(at_source)
             .is_some_and(|(at_destination, at_source)| at_source.target.source == at_destination.id)
     }
 
     /// Determines why a topic has no mirror, given the exclusion that the destination stores for
     /// it.
-    fn reason/*>unpaired_reason*/(self, name: &str, exclusion: Result<Option<Exclusion>, ClientError>) -> Unpaired {
-        if matches!(exclusion, Ok(Some(Exclusion::Requested))) {
-            return Unpaired::Excluded;
+    fn unpaired_reason(
+        self,
+        name: &str,
+        exclusion: Result<Option<MirrorExclusion>, ClientError>,
+    ) -> UnpairedReason {
+        if matches!(exclusion, Ok(Some(MirrorExclusion::Requested))) {
+            return UnpairedReason::Excluded;
         }
         let Some(at_source) = self.source.metadata.topics.get(name) else {
-            return Unpaired::OnlyAtDestination;
+            return UnpairedReason::OnlyAtDestination;
         };
         match self.destination.mirrors.get(name) {
-            Some(at_destination) if at_destination.target.source == at_source.id => return Unpaired::SourceRecovered,
-            Some(_) => return Unpaired::OtherSource,
+            Some(at_destination) if at_destination.target.source == at_source.id => {
+                return UnpairedReason::SourceRecovered;
+            }
+            Some(_) => return UnpairedReason::OtherSource,
             None => {}
         }
         let is_taken = self.destination.metadata.topics.contains_key(name);
         match exclusion {
-            Ok(Some(Exclusion::PromotedDeleted(id))) if id == at_source.id && is_taken => {
-                Unpaired::PromotedRecreated
+            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id && is_taken => {
+                UnpairedReason::PromotedRecreated
             }
-            _ if is_taken => Unpaired::NameTaken,
-            Ok(Some(Exclusion::PromotedDeleted(id))) if id == at_source.id => {
-                Unpaired::PromotedDeleted
+            _ if is_taken => UnpairedReason::NameTaken,
+            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id => {
+                UnpairedReason::PromotedDeleted
             }
-            Ok(Some(Exclusion::MirrorDeleted(id))) if id == at_source.id => Unpaired::MirrorDeleted,
-            Err(error) => Unpaired::Refused(format!(
+            Ok(Some(MirrorExclusion::MirrorDeleted(id))) if id == at_source.id => {
+                UnpairedReason::MirrorDeleted
+            }
+            Err(error) => UnpairedReason::Refused(format!(
                 "at the destination: {error}. The mirror's user needs Create, Alter, \
                  AlterConfigs, Read and Write on the topic"
             )),
-            Ok(_) if at_source.id == TopicId::ZERO && at_source.error.is_none() => Unpaired::NoTopicId,
-            Ok(_) => Unpaired::New,
+            Ok(_) if at_source.id == TopicId::ZERO && at_source.error.is_none() => {
+                UnpairedReason::NoTopicId
+            }
+            Ok(_) => UnpairedReason::New,
         }
     }
 }
 
-impl Unpaired {
+impl UnpairedReason {
     /// Returns whether clients that move in this direction would miss records, or see old ones
     /// again.
     pub(crate) fn blocks(&self, direction: SwitchDirection) -> bool {

@@ -20,7 +20,7 @@ pub(crate) struct AclIndex {
 pub(crate) struct ResourceAcls<'a>(BTreeMap<&'a str, Vec<&'a Acl>>);
 
 impl AclIndex {
-    pub(crate) fn of/*>new*/(acls: impl IntoIterator<Item = Acl>) -> Self {
+    pub(crate) fn new(acls: impl IntoIterator<Item = Acl>) -> Self {
         let mut index = Self::default();
         for acl in acls {
             index.principals.insert(acl.principal.clone());
@@ -34,7 +34,7 @@ impl AclIndex {
     }
 
     /// Returns the ACLs that cover a resource: by its name, by a prefix, or by the wildcard.
-    pub(crate) fn on/*>for_resource*/(&self, resource: AclResource, name: &str) -> ResourceAcls<'_> {
+    pub(crate) fn for_resource(&self, resource: AclResource, name: &str) -> ResourceAcls<'_> {
         let prefixes = name.char_indices().map(|(end, _)| &name[..end]);
         let named = prefixes
             .chain([name, "*"])
@@ -47,17 +47,17 @@ impl AclIndex {
     }
 
     /// Returns the ACLs that cover every resource which the pattern of `acl` covers.
-    pub(super) fn on_pattern_of/*>for_pattern_of*/(&self, acl: &Acl) -> ResourceAcls<'_> {
+    pub(super) fn for_pattern_of(&self, acl: &Acl) -> ResourceAcls<'_> {
         match acl.pattern {
             // No literal name ends with NUL, so only prefixes and the wildcard match.
-            AclPattern::Prefixed => self.on(acl.resource, &format!("{}\0", acl.name)),
-            _ => self.on(acl.resource, &acl.name),
+            AclPattern::Prefixed => self.for_resource(acl.resource, &format!("{}\0", acl.name)),
+            _ => self.for_resource(acl.resource, &acl.name),
         }
     }
 
     /// Returns the ACLs on the cluster resource.
-    pub(super) fn on_cluster/*>for_cluster*/(&self) -> ResourceAcls<'_> {
-        self.on(AclResource::Cluster, Acl::CLUSTER)
+    pub(super) fn for_cluster(&self) -> ResourceAcls<'_> {
+        self.for_resource(AclResource::Cluster, Acl::CLUSTER_RESOURCE_NAME)
     }
 
     /// Returns the ACLs that allow Write on a transactional id.

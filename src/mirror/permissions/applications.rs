@@ -2,40 +2,40 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::Role;
+use corelog_base::MirrorRole;
 use corelog_client::AclOperation::{self, Alter, ClusterAction, Delete, Read, Write};
 use corelog_client::{Acl, AclResource};
 
 use super::acl_index::{AclIndex, EVERYONE, ResourceAcls, denies};
-use super::fence_acls::denial;
-use super::findings::{Findings, finding};
+use super::fence_acls::fence_acl;
+use super::findings::{PermissionFindings, permission_difference};
 use super::snapshot::{AclListing, ClusterPermissions, PermissionSnapshot};
 use crate::difference::SwitchDirection;
-use crate::record::Record;
+use crate::topic_record::TopicRecord;
 use crate::{Difference, Severity};
 
 /// The operations on topics that applications need. Kafka Streams needs Delete to purge its
 /// repartition topics.
-const COMPARED_ON_TOPICS/*>COMPARED_TOPIC_OPERATIONS*/: [AclOperation; 3] = [Read, Write, Delete];
+const COMPARED_TOPIC_OPERATIONS: [AclOperation; 3] = [Read, Write, Delete];
 
 /// Returns the principals that ACLs allow to read or write the topics at the old primary, except
 /// for the mirror's own.
 pub(super) fn principals<'a>(snapshot: &'a PermissionSnapshot<'_>) -> BTreeSet<&'a str> {
     let mut principals = BTreeSet::new();
-    let Some(acls) = snapshot.primaries().0.listed() else {
+    let Some(acls) = snapshot.primaries().0.acl_index() else {
         return principals;
     };
-    for record in snapshot.moving() {
-        let acls = acls.on(AclResource::Topic, record.name());
+    for record in snapshot.moving_topics() {
+        let acls = acls.for_resource(AclResource::Topic, record.name());
         let grants = acls.grants(Read).chain(acls.grants(Write));
         principals.extend(grants.map(|acl| acl.principal.as_str()));
     }
-    principals.retain(|principal| !is_mirror(snapshot, principal));
+    principals.retain(|principal| !is_mirror_principal(snapshot, principal));
     principals
 }
 
 /// Adds a finding for each permission that applications would lose or gain in the switch.
-pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) {
+pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut PermissionFindings) {
     let (old, new) = snapshot.primaries();
     let principals = principals(snapshot);
     let no_acls = AclIndex::default();
@@ -48,7 +48,8 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
                 new.side, old.side
             );
             let remedy = "Secure it first, unless every client may use these topics.";
-            return findings.add(finding(Severity::Warning, message).with_remedy(remedy));
+            return findings
+                .add(permission_difference(Severity::Warning, message).with_remedy(remedy));
         }
         _ => return,
     };
@@ -60,7 +61,7 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
         after,
         principals,
     };
-    for record in snapshot.moving() {
+    for record in snapshot.moving_topics() {
         comparison.check_topic(record, findings);
     }
     for group in snapshot.groups {
@@ -70,8 +71,9 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Findings) 
 }
 
 /// Returns whether this is the mirror's own principal in either cluster.
-fn is_mirror/*>is_mirror_principal*/(snapshot: &PermissionSnapshot<'_>, principal: &str) -> bool {
-    snapshot.source.is_mirror(principal) || snapshot.destination.is_mirror(principal)
+fn is_mirror_principal(snapshot: &PermissionSnapshot<'_>, principal: &str) -> bool {
+    snapshot.source.is_mirror_principal(principal)
+        || snapshot.destination.is_mirror_principal(principal)
 }
 
 /// The ACLs of the old and the new primary.
@@ -89,27 +91,31 @@ struct AclComparison<'a> {
 
 impl AclComparison<'_> {
     /// Adds findings for the permissions on one topic that differ between the primaries.
-    fn check_topic(&self, record: &Record, findings: &mut Findings) {
+    fn check_topic(&self, record: &TopicRecord, findings: &mut PermissionFindings) {
         let topic = record.name();
-        let mut before = self.before.on(AclResource::Topic, topic);
-        let mut after = self.after.on(AclResource::Topic, topic);
-        let at_source = if record.role() == Role::Mirror {
+        let mut before = self.before.for_resource(AclResource::Topic, topic);
+        let mut after = self.after.for_resource(AclResource::Topic, topic);
+        let at_source = if record.role() == MirrorRole::Mirror {
             &mut before
         } else {
             &mut after
         };
         // The fence's ACLs belong to the switch, so they are not a difference.
         for principal in &record.note.fence {
-            at_source.remove(&denial(topic, principal));
+            at_source.remove(&fence_acl(topic, principal));
         }
-        for operation in COMPARED_ON_TOPICS {
+        for operation in COMPARED_TOPIC_OPERATIONS {
             for grant in before.grants(operation) {
                 if self.is_lost(grant, operation, &before, &after) {
-                    findings.add_for_topic(topic, self.loss(grant, operation, "the topic", &after));
+                    findings.add_for_topic(
+                        topic,
+                        self.lost_permission(grant, operation, "the topic", &after),
+                    );
                 }
             }
             for grant in after.grants(operation) {
-                if let Some(difference) = self.gain(grant, operation, &before, &after) {
+                if let Some(difference) = self.gained_permission(grant, operation, &before, &after)
+                {
                     findings.add_for_topic(topic, difference);
                 }
             }
@@ -122,43 +128,46 @@ impl AclComparison<'_> {
                     let remedy = format!("Run 'corelog acl deny' against the {}.", self.new.side);
                     findings.add_for_topic(
                         topic,
-                        finding(Severity::Warning, message).with_remedy(remedy),
+                        permission_difference(Severity::Warning, message).with_remedy(remedy),
                     );
                 }
             }
         }
-        if let Some(difference) = self.ungoverned("the topic", &before, &after) {
+        if let Some(difference) = self.lost_default_access("the topic", &before, &after) {
             findings.add_for_topic(topic, difference);
         }
     }
 
     /// Adds findings for the applications that would lose Read on a group.
-    fn check_group(&self, group: &str, findings: &mut Findings) {
-        let before = self.before.on(AclResource::Group, group);
-        let after = self.after.on(AclResource::Group, group);
+    fn check_group(&self, group: &str, findings: &mut PermissionFindings) {
+        let before = self.before.for_resource(AclResource::Group, group);
+        let after = self.after.for_resource(AclResource::Group, group);
         let resource = format!("group '{group}'");
         for grant in before.grants(Read) {
             if self.is_lost(grant, Read, &before, &after) {
-                findings.add(self.loss(grant, Read, &resource, &after).with_group(group));
+                findings.add(
+                    self.lost_permission(grant, Read, &resource, &after)
+                        .with_group(group),
+                );
             }
         }
-        if let Some(difference) = self.ungoverned(&resource, &before, &after) {
+        if let Some(difference) = self.lost_default_access(&resource, &before, &after) {
             findings.add(difference.with_group(group));
         }
     }
 
     /// Adds findings for the applications that would lose Write on their transactional ids.
-    fn check_transactional_ids(&self, findings: &mut Findings) {
+    fn check_transactional_ids(&self, findings: &mut PermissionFindings) {
         for grant in self.before.transaction_grants() {
-            let before = self.before.on_pattern_of(grant);
-            let after = self.after.on_pattern_of(grant);
+            let before = self.before.for_pattern_of(grant);
+            let after = self.after.for_pattern_of(grant);
             if self.is_lost(grant, Write, &before, &after) {
                 let resource = format!(
                     "the {} transactional id '{}'",
                     grant.pattern.name(),
                     grant.name
                 );
-                findings.add(self.loss(grant, Write, &resource, &after));
+                findings.add(self.lost_permission(grant, Write, &resource, &after));
             }
         }
     }
@@ -169,36 +178,38 @@ impl AclComparison<'_> {
         &self,
         grant: &Acl,
         operation: AclOperation,
-        before: &ResourceAcls<'_>, after: &ResourceAcls<'_>,
+        before: &ResourceAcls<'_>,
+        after: &ResourceAcls<'_>,
     ) -> bool {
         let principal = grant.principal.as_str();
         let uses_topics = self.principals.contains(principal)
             || self.principals.contains(EVERYONE)
             || (principal == EVERYONE && !self.principals.is_empty());
         uses_topics
-            && !is_mirror(self.snapshot, principal)
+            && !is_mirror_principal(self.snapshot, principal)
             && before.allows(grant, operation)
             && !after.allows(grant, operation)
     }
 
     /// Describes a permission that only the new primary grants, perhaps because the old primary
     /// revoked it while the mirror process was down.
-    fn gain/*>gained_permission*/(
+    fn gained_permission(
         &self,
         grant: &Acl,
         operation: AclOperation,
-        before: &ResourceAcls<'_>, after: &ResourceAcls<'_>,
+        before: &ResourceAcls<'_>,
+        after: &ResourceAcls<'_>,
     ) -> Option<Difference> {
         let principal = &grant.principal;
         // Kafka may allow everyone where no ACL is found. A deny has a finding of its own.
         let may_allow_everyone = !self.old.is_corelog && before.is_empty();
         let was_granted = (before.grants(operation))
             .any(|acl| acl.principal == *principal || acl.principal == EVERYONE);
-        if self.old.listed().is_none()
+        if self.old.acl_index().is_none()
             || may_allow_everyone
             || was_granted
             || !after.allows(grant, operation)
-            || is_mirror(self.snapshot, principal)
+            || is_mirror_principal(self.snapshot, principal)
             || is_administrator(self.after, grant)
         {
             return None;
@@ -206,12 +217,12 @@ impl AclComparison<'_> {
         let side = self.new.side;
         let message = format!("only the {side} allows {operation:?} to {principal}");
         let remedy = format!("If that is not meant, run 'corelog acl revoke' against the {side}.");
-        Some(finding(Severity::Warning, message).with_remedy(remedy))
+        Some(permission_difference(Severity::Warning, message).with_remedy(remedy))
     }
 
     /// Describes a lost permission. It blocks the switch only if the new primary has ACLs for the
     /// principal, because an application may have another name there.
-    fn loss/*>lost_permission*/(
+    fn lost_permission(
         &self,
         grant: &Acl,
         operation: AclOperation,
@@ -230,7 +241,7 @@ impl AclComparison<'_> {
         if !self.after.has_principal(principal) {
             let message =
                 format!("{principal} may use {resource} at the {old}, but has no ACL at the {new}");
-            return finding(Severity::Warning, message).with_remedy(remedy);
+            return permission_difference(Severity::Warning, message).with_remedy(remedy);
         }
         let may_allow_everyone = !self.new.is_corelog && after.is_empty();
         let severity = if may_allow_everyone || is_administrator(self.before, grant) {
@@ -238,24 +249,27 @@ impl AclComparison<'_> {
         } else {
             Severity::Blocking
         };
-        let message =
-            format!("{principal} has {operation:?} on {resource} at the {old}, but not at the {new}");
-        finding(severity, message).with_remedy(remedy)
+        let message = format!(
+            "{principal} has {operation:?} on {resource} at the {old}, but not at the {new}"
+        );
+        permission_difference(severity, message).with_remedy(remedy)
     }
 
     /// Returns a warning if applications may have used a resource without an ACL, and no ACL allows
     /// them to use it after the switch.
-    fn ungoverned/*>lost_default_access*/(
+    fn lost_default_access(
         &self,
         resource: &str,
-        before: &ResourceAcls<'_>, after: &ResourceAcls<'_>,
+        before: &ResourceAcls<'_>,
+        after: &ResourceAcls<'_>,
     ) -> Option<Difference> {
         let has_application = |index: &AclIndex, acls: &ResourceAcls<'_>| {
             let mut grants = acls.grants(Read).chain(acls.grants(Write));
-            grants
-                .any(|acl| !is_mirror(self.snapshot, &acl.principal) && !is_administrator(index, acl))
+            grants.any(|acl| {
+                !is_mirror_principal(self.snapshot, &acl.principal) && !is_administrator(index, acl)
+            })
         };
-        let may_allow_everyone = !self.old.is_corelog || self.old.listed().is_none();
+        let may_allow_everyone = !self.old.is_corelog || self.old.acl_index().is_none();
         if !may_allow_everyone
             || has_application(self.before, before)
             || has_application(self.after, after)
@@ -266,7 +280,7 @@ impl AclComparison<'_> {
             "no ACL allows an application to use {resource}. The {} may allow everyone, but the {} enforces ACLs",
             self.old.side, self.new.side
         );
-        Some(finding(Severity::Warning, message).with_remedy(
+        Some(permission_difference(Severity::Warning, message).with_remedy(
             "Allow the applications their topics, groups and transactional ids there, with 'corelog acl allow'.",
         ))
     }
@@ -275,7 +289,7 @@ impl AclComparison<'_> {
 /// Returns whether the principal of `acl` has Alter or ClusterAction on the cluster. It is then an
 /// operator, a broker or a mirror, and not an application.
 fn is_administrator(acls: &AclIndex, acl: &Acl) -> bool {
-    let on_cluster = acls.on_cluster();
+    let on_cluster = acls.for_cluster();
     let mut grants = on_cluster
         .grants(Alter)
         .chain(on_cluster.grants(ClusterAction));

@@ -9,14 +9,14 @@ const NAMED_TOPICS_MAX: usize = 3;
 
 /// Differences of permissions, each with the topics that it concerns.
 #[derive(Default)]
-pub(super) struct Findings/*>PermissionFindings*/(BTreeMap<Difference, BTreeSet<String>>);
+pub(super) struct PermissionFindings(BTreeMap<Difference, BTreeSet<String>>);
 
 /// Creates a difference of the kind `Permissions`.
-pub(super) fn finding/*>permission_difference*/(severity: Severity, message: impl Into<String>) -> Difference {
+pub(super) fn permission_difference(severity: Severity, message: impl Into<String>) -> Difference {
     Difference::new(DifferenceKind::Permissions, severity, message)
 }
 
-impl Findings {
+impl PermissionFindings {
     /// Adds a difference that concerns no particular topic.
     pub(super) fn add(&mut self, difference: Difference) {
         self.0.entry(difference).or_default();
@@ -33,7 +33,8 @@ impl Findings {
     /// Returns the merged differences. Each message starts with the names of its topics.
     pub(super) fn into_differences(self) -> Vec<Difference> {
         let entries = self.0.into_iter();
-        entries.map(|(difference, topics)| with_topics(difference, &Vec::from_iter(topics)))
+        entries
+            .map(|(difference, topics)| with_topics(difference, &Vec::from_iter(topics)))
             .collect()
     }
 }

@@ -10,12 +10,12 @@ mod comparison;
 mod fence_acls;
 mod findings;
 mod login;
-mod needs/*>requirements*/;
 #[cfg(test)]
 pub(crate) mod permissions_test;
+mod requirements;
 mod snapshot;
 
 pub(crate) use acl_index::{AclIndex, EVERYONE};
 pub(crate) use comparison::differences;
-pub(crate) use fence_acls::{denial, fence_of, unfenceable};
-pub(crate) use login::Login;
+pub(crate) use fence_acls::{fence_acl, principals_to_fence, unfenceable_topic};
+pub(crate) use login::LoginPermissions;

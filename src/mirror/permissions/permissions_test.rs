@@ -1,15 +1,15 @@
 //! Tests which differences the permission rules derive from listings of ACLs.
 
-use corelog_base::{MirrorTarget, Role, TopicId};
+use corelog_base::{MirrorRole, MirrorTarget, TopicId};
 use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource, MirroredTopic};
 
-use super::comparison::judge;
+use super::comparison::evaluate;
 use super::snapshot::{AclListing, ClusterPermissions, PermissionSnapshot};
 use super::*;
-use crate::Note;
 use crate::Severity::{self, Blocking, Fatal, Warning};
+use crate::TopicNote;
 use crate::difference::{SwitchDirection, SwitchFlags};
-use crate::record::Record;
+use crate::topic_record::TopicRecord;
 
 const MIRROR: &str = "allow mirror read,write,alter,alter-configs topic *; allow mirror read group *; \
     allow mirror alter cluster kafka-cluster; allow mirror write transactional-id *";
@@ -17,7 +17,7 @@ const APP: &str = "allow app read,write topic ord*; allow app read group g; \
     allow app write transactional-id tx*";
 
 /// Parses ACLs such as `allow app read,write topic ord*; deny * read group g`.
-pub(crate) fn acls/*>parse_acls*/(text: &str) -> Vec<Acl> {
+pub(crate) fn parse_acls(text: &str) -> Vec<Acl> {
     fn named<T: Copy>(values: &[T], name: fn(T) -> &'static str, word: &str) -> T {
         *values.iter().find(|value| name(**value) == word).unwrap()
     }
@@ -40,11 +40,11 @@ pub(crate) fn acls/*>parse_acls*/(text: &str) -> Vec<Acl> {
     parsed
 }
 
-fn record(role: Role, fence: &[&str]) -> Record {
-    let note = Note {
+fn record(role: MirrorRole, fence: &[&str]) -> TopicRecord {
+    let note = TopicNote {
         fence: fence.iter().map(|user| format!("User:{user}")).collect(),
         has_fence: !fence.is_empty(),
-        ..Note::default()
+        ..TopicNote::default()
     };
     let target = MirrorTarget {
         revision: 1,
@@ -57,22 +57,22 @@ fn record(role: Role, fence: &[&str]) -> Record {
     let topic = MirroredTopic {
         name: "orders".to_owned(),
         id: TopicId::ZERO,
-        partitions: 1,
+        partition_count: 1,
         target,
     };
-    Record { topic, note }
+    TopicRecord { topic, note }
 }
 
 /// Returns a cluster at which the login is `User:mirror`. It allows everyone where no ACL is found.
 fn cluster(side: &'static str, lists: &[&str]) -> ClusterPermissions {
-    let index = AclIndex::of(acls(&lists.join(";")));
-    let client = denial("orders", "User:mirror");
+    let index = AclIndex::new(parse_acls(&lists.join(";")));
+    let client = fence_acl("orders", "User:mirror");
     let resources = [
         (AclResource::Topic, "orders"),
-        (AclResource::Cluster, Acl::CLUSTER),
+        (AclResource::Cluster, Acl::CLUSTER_RESOURCE_NAME),
     ];
     let operations = resources.map(|(resource, name)| {
-        let acls = index.on(resource, name);
+        let acls = index.for_resource(resource, name);
         let mut allowed = AclOperation::ALL.to_vec();
         allowed.retain(|operation| acls.is_empty() || acls.allows(&client, *operation));
         ((resource, name.to_owned()), allowed)
@@ -81,7 +81,7 @@ fn cluster(side: &'static str, lists: &[&str]) -> ClusterPermissions {
         side,
         is_corelog: side == "destination",
         principal: Some(client.principal),
-        login: Login {
+        login: LoginPermissions {
             operations: operations.into(),
         },
         acls: AclListing::Listed(index),
@@ -93,7 +93,7 @@ fn promotion(source: &[&str], destination: &[&str]) -> PermissionSnapshot<'stati
     PermissionSnapshot {
         source: cluster("source", source),
         destination: cluster("destination", destination),
-        records: vec![record(Role::Mirror, &[])],
+        records: vec![record(MirrorRole::Mirror, &[])],
         groups: &["g"],
         direction: SwitchDirection::ToDestination,
         switch: Some(SwitchFlags {
@@ -106,7 +106,7 @@ fn promotion(source: &[&str], destination: &[&str]) -> PermissionSnapshot<'stati
 /// Returns the snapshot for a failback to Kafka, where `User:app` is recorded as fenced.
 fn failback(source: &[&str]) -> PermissionSnapshot<'static> {
     PermissionSnapshot {
-        records: vec![record(Role::Writable, &["app"])],
+        records: vec![record(MirrorRole::Writable, &["app"])],
         direction: SwitchDirection::ToSource,
         switch: Some(SwitchFlags::default()),
         ..promotion(source, &[MIRROR, APP])
@@ -116,11 +116,11 @@ fn failback(source: &[&str]) -> PermissionSnapshot<'static> {
 /// Asserts that the snapshot yields exactly these differences, each given by severity and phrase.
 #[track_caller]
 fn check(snapshot: &PermissionSnapshot<'_>, expected: &[(Severity, &str)]) {
-    let differences = judge(snapshot);
+    let differences = evaluate(snapshot);
     let is_found = |(severity, phrase): &(Severity, &str)| {
-        differences
-            .iter()
-            .any(|difference| difference.severity == *severity && difference.to_string().contains(phrase))
+        differences.iter().any(|difference| {
+            difference.severity == *severity && difference.to_string().contains(phrase)
+        })
     };
     assert!(
         differences.len() == expected.len() && expected.iter().all(is_found),
@@ -246,7 +246,7 @@ fn one_acl_for_many_topics_is_one_difference() {
         &[MIRROR, APP],
         &[MIRROR, &APP.replace("read,write", "read")],
     );
-    snapshot.records = vec![record(Role::Mirror, &[]); 100];
+    snapshot.records = vec![record(MirrorRole::Mirror, &[]); 100];
     for (index, record) in snapshot.records.iter_mut().enumerate() {
         record.topic.name = format!("orders-{index}");
     }
@@ -255,8 +255,12 @@ fn one_acl_for_many_topics_is_one_difference() {
 
 /// Returns the users to fence, given those in the note and the source's ACLs.
 fn fence(recorded: &[&str], listed: &str) -> Option<String> {
-    let index = AclIndex::of(acls(listed));
-    let fence = fence_of(&record(Role::Mirror, recorded), &index, Some("User:mirror"))?;
+    let index = AclIndex::new(parse_acls(listed));
+    let fence = principals_to_fence(
+        &record(MirrorRole::Mirror, recorded),
+        &index,
+        Some("User:mirror"),
+    )?;
     Some(fence.join(" ").replace("User:", ""))
 }
 

@@ -1,19 +1,19 @@
 //! The input of the permission rules, which do no I/O themselves.
 
-use corelog_base::Role;
+use corelog_base::MirrorRole;
 use corelog_client::{Acl, AclOperation, AclResource};
 
 use super::acl_index::AclIndex;
-use super::login::Login;
+use super::login::LoginPermissions;
 use crate::difference::{SwitchDirection, SwitchFlags};
-use crate::record::Record;
+use crate::topic_record::TopicRecord;
 
 /// The permissions at both clusters, and the switch that they are compared for.
 pub(super) struct PermissionSnapshot<'a> {
     pub source: ClusterPermissions,
     pub destination: ClusterPermissions,
     /// The destination's records of the compared topics.
-    pub records: Vec<Record>,
+    pub records: Vec<TopicRecord>,
     /// The groups that read the topics.
     pub groups: &'a [&'a str],
     pub direction: SwitchDirection,
@@ -29,7 +29,7 @@ pub(super) struct ClusterPermissions {
     /// The mirror's principal, from a flag or from the login's user name. The broker may map the
     /// login to another principal.
     pub principal: Option<String>,
-    pub login: Login,
+    pub login: LoginPermissions,
     pub acls: AclListing,
 }
 
@@ -52,38 +52,38 @@ impl PermissionSnapshot<'_> {
     }
 
     /// Returns the command's flags if the switch is a promotion.
-    pub(super) fn promotion/*>promotion_flags*/(&self) -> Option<SwitchFlags<'_>> {
+    pub(super) fn promotion_flags(&self) -> Option<SwitchFlags<'_>> {
         self.switch
             .filter(|_| self.direction == SwitchDirection::ToDestination)
     }
 
     /// Returns the topics whose applications have yet to move to the new primary.
-    pub(super) fn moving/*>moving_topics*/(&self) -> impl Iterator<Item = &Record> {
+    pub(super) fn moving_topics(&self) -> impl Iterator<Item = &TopicRecord> {
         let is_promotion = self.direction == SwitchDirection::ToDestination;
         self.records
             .iter()
-            .filter(move |record| (record.role() == Role::Mirror) == is_promotion)
+            .filter(move |record| (record.role() == MirrorRole::Mirror) == is_promotion)
     }
 }
 
 impl ClusterPermissions {
     /// Returns the ACLs, unless the cluster has no authorizer or refused to list them.
-    pub(super) fn listed/*>acl_index*/(&self) -> Option<&AclIndex> {
+    pub(super) fn acl_index(&self) -> Option<&AclIndex> {
         match &self.acls {
             AclListing::Listed(acls) => Some(acls),
             AclListing::NoAuthorizer | AclListing::Refused(_) => None,
         }
     }
 
-    pub(super) fn is_mirror/*>is_mirror_principal*/(&self, principal: &str) -> bool {
+    pub(super) fn is_mirror_principal(&self, principal: &str) -> bool {
         self.principal.as_deref() == Some(principal)
     }
 
     /// Returns an ACL that allows the mirror's principal to describe this topic. It confirms that
     /// the cluster uses that name for the mirror, and has the mirror's host.
     pub(super) fn acl_of_mirror(&self, topic: &str) -> Option<&Acl> {
-        let acls = self.listed()?.on(AclResource::Topic, topic);
+        let acls = self.acl_index()?.for_resource(AclResource::Topic, topic);
         acls.grants(AclOperation::Describe)
-            .find(|acl| self.is_mirror(&acl.principal))
+            .find(|acl| self.is_mirror_principal(&acl.principal))
     }
 }

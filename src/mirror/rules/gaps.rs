@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch};
-use corelog_client::{PartitionProducer, RawFetched};
-use corelog_record::{EndMarker, batches, filler, stamp};
+use corelog_client::{PartitionProducer, RawPartitionData};
+use corelog_record::{EndMarker, filler_batch, iter_batches, stamp};
 
 use super::history::{first_header, lacks_records};
-use super::stop::Stop;
+use super::stop::StopReason;
 
 /// The maximum number of offsets that one filler batch can cover.
 const FILLER_OFFSETS_MAX: u32 = 1 << 31;
@@ -23,7 +23,7 @@ pub(crate) const PART_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// The settings by which the source removes a topic's tombstones.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Compaction/*>CompactionPolicy*/ {
+pub struct CompactionPolicy {
     /// Whether `cleanup.policy` includes `compact` now. If not, it may have done so earlier.
     pub is_enabled: bool,
     /// `delete.retention.ms`, if the source reports it.
@@ -32,22 +32,23 @@ pub struct Compaction/*>CompactionPolicy*/ {
 
 /// The state of one partition's mirror, from which the next append is planned.
 #[derive(Clone, Default, Debug)]
-pub struct Position/*>MirrorPosition*/ {
+pub struct MirrorPosition {
     pub log_start: Offset,
     /// The mirror's log end offset (exclusive).
     pub end: Offset,
     /// The mirror's producers at `end`. They are needed only if the source's log starts beyond it.
     pub producers: Vec<PartitionProducer>,
-    /// The time since the mirror last had all records of the source. `Duration::MAX` if it never had.
-    pub lag/*>time_since_caught_up*/: Duration,
-    pub compaction: Compaction,
+    /// The time since the mirror last had all records of the source. `Duration::MAX` if it never
+    /// had.
+    pub time_since_caught_up: Duration,
+    pub compaction: CompactionPolicy,
     /// Whether the mirror follows the source's log start (`--follow-deletes`).
     pub follow_deletes: bool,
 }
 
 /// The batches and the new log start of one append to a mirror.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Plan/*>AppendPlan*/ {
+pub struct AppendPlan {
     /// The buffers to append, each with one or more batches. Those from the source share the
     /// response's memory.
     pub batches: Vec<Bytes>,
@@ -66,16 +67,19 @@ pub struct Plan/*>AppendPlan*/ {
 ///
 /// # Errors
 /// The reason why the partition must stop.
-pub fn plan/*>plan_append*/(position: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
-    let mut plan = Plan {
+pub fn plan_append(
+    position: &MirrorPosition,
+    fetched: &RawPartitionData,
+) -> Result<AppendPlan, StopReason> {
+    let mut plan = AppendPlan {
         end: position.end,
-        ..Plan::default()
+        ..AppendPlan::default()
     };
     // These bytes of the response are contiguous batches that are not yet in the plan.
     let mut run = 0..0;
-    for batch in batches(&fetched.batches) {
+    for batch in iter_batches(&fetched.batches) {
         let (header, bytes) =
-            batch.map_err(|error| Stop::Unreadable(plan.end, error.to_string()))?;
+            batch.map_err(|error| StopReason::Unreadable(plan.end, error.to_string()))?;
         let batch_end = run.end + bytes.len();
         if header.next_offset() <= position.end && plan.end == position.end {
             run = batch_end..batch_end;
@@ -86,13 +90,13 @@ pub fn plan/*>plan_append*/(position: &Position, fetched: &RawFetched) -> Result
             run.start = run.end;
         }
         if header.base_offset >= plan.end {
-            plan.fill(position, fetched, header.base_offset)?;
+            plan.fill_gap(position, fetched, header.base_offset)?;
         } else if header.is_filler() && header.next_offset() > plan.end {
             // The source is a mirror too, and has divided the gap in another way.
-            plan.fill(position, fetched, header.next_offset())?;
+            plan.fill_gap(position, fetched, header.next_offset())?;
             run.start = batch_end;
         } else {
-            return Err(Stop::Diverged(header.base_offset));
+            return Err(StopReason::Diverged(header.base_offset));
         }
         if lacks_records(&header) {
             position.check_tombstones(fetched)?;
@@ -104,30 +108,34 @@ pub fn plan/*>plan_append*/(position: &Position, fetched: &RawFetched) -> Result
     // Fill up to the log start only if the source is empty. Otherwise its log may start inside a
     // batch, and only that batch shows where the gap ends.
     if fetched.log_start == fetched.high_watermark {
-        plan.fill(position, fetched, fetched.log_start)?;
+        plan.fill_gap(position, fetched, fetched.log_start)?;
     }
     let start = fetched.log_start.min(plan.end);
-    plan.log_start = ((position.follow_deletes || position.is_new()) && start > position.log_start).then_some(start);
+    plan.log_start = ((position.follow_deletes || position.is_new()) && start > position.log_start)
+        .then_some(start);
     Ok(plan)
 }
 
-/// Plans an append like [`plan`], but also fills a compacted log up to its high watermark if the
-/// response has no batch. A ready leader must have returned that for this partition alone. Only a
-/// switch appends the result.
+/// Plans an append like [`plan_append`], but also fills a compacted log up to its high watermark if
+/// the response has no batch. A ready leader must have returned that for this partition alone. Only
+/// a switch appends the result.
 ///
 /// # Errors
 /// The reason why the partition must stop.
-pub fn plan_last_gap(position: &Position, fetched: &RawFetched) -> Result<Plan, Stop> {
-    let mut plan = plan(position, fetched)?;
+pub fn plan_last_gap(
+    position: &MirrorPosition,
+    fetched: &RawPartitionData,
+) -> Result<AppendPlan, StopReason> {
+    let mut plan = plan_append(position, fetched)?;
     if fetched.batches.is_empty() && position.compaction.is_enabled {
-        plan.fill(position, fetched, fetched.high_watermark)?;
+        plan.fill_gap(position, fetched, fetched.high_watermark)?;
     }
     Ok(plan)
 }
 
 /// Returns whether the source has deleted the batch that follows the mirror's `end`. A log that
 /// starts within that batch still delivers all of it.
-pub(crate) fn is_overtaken(end: Offset, fetched: &RawFetched) -> bool {
+pub(crate) fn is_overtaken(end: Offset, fetched: &RawPartitionData) -> bool {
     fetched.log_start > end
         && first_header(&fetched.batches)
             .is_none_or(|first| first.base_offset > end || first.is_filler())
@@ -138,19 +146,19 @@ pub(crate) fn is_overtaken(end: Offset, fetched: &RawFetched) -> bool {
 /// # Errors
 /// `BatchTooLarge` if the first of them doesn't fit.
 pub(crate) fn cut_to_fit(
-    fetched: &mut RawFetched,
+    fetched: &mut RawPartitionData,
     end: Offset,
     request_bytes_max: usize,
-) -> Result<(), Stop> {
+) -> Result<(), StopReason> {
     let mut kept_bytes = 0;
     let mut request_bytes = PART_OVERHEAD_BYTES;
-    for (header, batch) in batches(&fetched.batches).flatten() {
+    for (header, batch) in iter_batches(&fetched.batches).flatten() {
         if header.next_offset() > end {
             let is_first = request_bytes == PART_OVERHEAD_BYTES;
             // Each batch may need a filler before it.
             request_bytes += FILLER_BYTES + batch.len();
             if request_bytes > request_bytes_max && is_first {
-                return Err(Stop::BatchTooLarge {
+                return Err(StopReason::BatchTooLarge {
                     offset: header.base_offset,
                     request_bytes,
                 });
@@ -165,7 +173,7 @@ pub(crate) fn cut_to_fit(
     Ok(())
 }
 
-impl Position {
+impl MirrorPosition {
     /// Returns whether nothing has been mirrored yet.
     fn is_new(&self) -> bool {
         self.end == Offset(0)
@@ -174,21 +182,21 @@ impl Position {
     /// Fails if the mirror was behind for longer than the source keeps tombstones. A missed
     /// tombstone or marker harms only records that the mirror has and keeps, so an empty mirror
     /// passes.
-    fn check_tombstones(&self, fetched: &RawFetched) -> Result<(), Stop> {
+    fn check_tombstones(&self, fetched: &RawPartitionData) -> Result<(), StopReason> {
         let is_trimmed = self.follow_deletes && fetched.log_start >= self.end;
         let is_late = self
             .compaction
             .delete_retention
-            .is_some_and(|retention| self.lag > retention);
+            .is_some_and(|retention| self.time_since_caught_up > retention);
         if is_late && self.log_start < self.end && !is_trimmed {
-            Err(Stop::Tombstones(self.end))
+            Err(StopReason::Tombstones(self.end))
         } else {
             Ok(())
         }
     }
 }
 
-impl Plan {
+impl AppendPlan {
     /// Returns whether there is nothing to append or trim.
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty() && self.log_start.is_none()
@@ -202,12 +210,17 @@ impl Plan {
 
     /// Adds fillers up to `gap_end`. If retention has overtaken the mirror, it first aborts the
     /// open transactions.
-    fn fill/*>fill_gap*/(&mut self, position: &Position, fetched: &RawFetched, gap_end: Offset) -> Result<(), Stop> {
+    fn fill_gap(
+        &mut self,
+        position: &MirrorPosition,
+        fetched: &RawPartitionData,
+        gap_end: Offset,
+    ) -> Result<(), StopReason> {
         if gap_end <= self.end {
             return Ok(());
         }
         if gap_end.0 - position.end.0 > PLAN_OFFSETS_MAX {
-            return Err(Stop::Unreadable(
+            return Err(StopReason::Unreadable(
                 gap_end,
                 "the gap before it is too large".to_owned(),
             ));
@@ -220,7 +233,7 @@ impl Plan {
             self.skipped = Some(position.end..gap_end.min(fetched.log_start));
             self.abort_open_transactions(position);
             if self.end > gap_end {
-                return Err(Stop::OpenTransactions(position.end..self.end));
+                return Err(StopReason::OpenTransactions(position.end..self.end));
             }
         }
         let mut fillers = BytesMut::new();
@@ -228,7 +241,7 @@ impl Plan {
             let count = u32::try_from(gap_end.0 - self.end.0)
                 .unwrap_or(u32::MAX)
                 .min(FILLER_OFFSETS_MAX);
-            fillers.extend_from_slice(&filler(self.end, count));
+            fillers.extend_from_slice(&filler_batch(self.end, count));
             self.end = self.end.plus(count.into());
         }
         self.push(fillers.freeze());
@@ -236,13 +249,17 @@ impl Plan {
     }
 
     /// Adds an abort marker for each open transaction, whose own marker may have been in the gap.
-    fn abort_open_transactions(&mut self, position: &Position) {
-        for open in position.producers.iter().filter(|producer| producer.open_from.is_some()) {
+    fn abort_open_transactions(&mut self, position: &MirrorPosition) {
+        for open in position
+            .producers
+            .iter()
+            .filter(|producer| producer.transaction_start.is_some())
+        {
             let marker = EndMarker {
                 committed: false,
                 coordinator_epoch: open.coordinator_epoch.max(0),
             };
-            let mut batch = marker.batch(
+            let mut batch = marker.to_batch(
                 open.producer,
                 ProducerEpoch(open.epoch),
                 open.last_timestamp,

@@ -1,25 +1,25 @@
 //! Checks that the source still has the history that was mirrored.
 
-use corelog_base::{MirrorCause, MirrorStanding, Offset};
+use corelog_base::{MirrorCause, MirrorPartitionStatus, Offset};
 use corelog_record::BatchHeader;
 
-use super::stop::Stop;
+use super::stop::StopReason;
 
 /// Returns the mirror's last offset, at which the batches of both clusters are compared. Returns
 /// `None` if no batch was mirrored in the current role: after a failback, earlier records have
 /// equal offsets but different bytes.
-pub fn compared_offset/*>last_mirrored_offset*/(status: &MirrorStanding) -> Option<Offset> {
+pub fn last_mirrored_offset(status: &MirrorPartitionStatus) -> Option<Offset> {
     (status.end > status.role_offset.max(status.log_start)).then(|| status.end.plus(-1))
 }
 
 /// Returns the stop in the leader's last report, if a new process might not detect it again. The
 /// source may have deleted the batch that differed, or have a longer `delete.retention.ms` by now.
-pub fn reported_stop(status: &MirrorStanding) -> Option<Stop> {
+pub fn reported_stop(status: &MirrorPartitionStatus) -> Option<StopReason> {
     let (report, _) = status.report.as_ref()?;
     if report.cause == MirrorCause::Tombstones {
-        return Some(Stop::Tombstones(status.end));
+        return Some(StopReason::Tombstones(status.end));
     }
-    let stop = Stop::Diverged(compared_offset(status)?);
+    let stop = StopReason::Diverged(last_mirrored_offset(status)?);
     // Processes and brokers of version 0.3.0 pass on no cause.
     let has_same_text = report.message.split('.').next() == Some(&stop.to_string());
     (report.cause == MirrorCause::Diverged || has_same_text).then_some(stop)
@@ -31,11 +31,11 @@ pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {
 }
 
 /// Compares the mirror's last batch with the first one that the source returns for
-/// [`compared_offset`]. A batch that compaction has rewritten or removed passes.
+/// [`last_mirrored_offset`]. A batch that compaction has rewritten or removed passes.
 ///
 /// # Errors
 /// `Diverged` if the source has a different batch.
-pub fn compare/*>check_same_batch*/(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), Stop> {
+pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), StopReason> {
     let is_gone = original.base_offset >= mirrored.next_offset() || original.is_filler();
     let identity = |header: &BatchHeader| {
         (
@@ -46,12 +46,14 @@ pub fn compare/*>check_same_batch*/(mirrored: &BatchHeader, original: &BatchHead
             header.base_sequence,
         )
     };
-    let is_rewritten = |header: &BatchHeader| lacks_records(header) || header.delete_horizon().is_some();
-    let has_same_bytes = mirrored.crc == original.crc || is_rewritten(mirrored) || is_rewritten(original);
+    let is_rewritten =
+        |header: &BatchHeader| lacks_records(header) || header.delete_horizon().is_some();
+    let has_same_bytes =
+        mirrored.crc == original.crc || is_rewritten(mirrored) || is_rewritten(original);
     if is_gone || (identity(mirrored) == identity(original) && has_same_bytes) {
         Ok(())
     } else {
-        Err(Stop::Diverged(mirrored.last_offset()))
+        Err(StopReason::Diverged(mirrored.last_offset()))
     }
 }
 

@@ -9,9 +9,9 @@ mod stop;
 #[path = "rules_test.rs"]
 mod tests;
 
-pub use corelog_client::{PartitionProducer, RawFetched};
-pub use gaps::{Compaction, Plan, Position, plan, plan_last_gap};
+pub use corelog_client::{PartitionProducer, RawPartitionData};
+pub use gaps::{AppendPlan, CompactionPolicy, MirrorPosition, plan_append, plan_last_gap};
 pub(crate) use gaps::{PART_OVERHEAD_BYTES, cut_to_fit, is_overtaken};
-pub use history::{compare, compared_offset, first_header, reported_stop};
-pub(crate) use settings::{SETTINGS, effective};
-pub use stop::Stop;
+pub use history::{check_same_batch, first_header, last_mirrored_offset, reported_stop};
+pub(crate) use settings::{MIRRORED_SETTINGS, normalize_settings};
+pub use stop::StopReason;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::{LeaderEpoch, MirrorStanding, Offset, ProducerId, TimestampMs};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, batches, filler, verify};
+use corelog_base::{LeaderEpoch, MirrorPartitionStatus, Offset, ProducerId, TimestampMs};
+use corelog_record::{BatchBuilder, BatchHeader, Codec, filler_batch, iter_batches, verify_batch};
 
-use super::settings::changes;
+use super::settings::plan_changes;
 use super::*;
 
 fn batch(base: i64, count: usize) -> BytesMut {
@@ -18,42 +18,42 @@ fn batch(base: i64, count: usize) -> BytesMut {
     builder.finish()
 }
 
-fn answer/*>response*/(log: std::ops::Range<i64>, contents: &[BytesMut]) -> RawFetched {
-    RawFetched {
+fn response(log: std::ops::Range<i64>, contents: &[BytesMut]) -> RawPartitionData {
+    RawPartitionData {
         batches: contents.concat().into(),
         log_start: Offset(log.start),
         high_watermark: Offset(log.end),
-        ..RawFetched::default()
+        ..RawPartitionData::default()
     }
 }
 
-fn at/*>mirror_ending_at*/(end: i64) -> Position {
-    Position {
+fn mirror_ending_at(end: i64) -> MirrorPosition {
+    MirrorPosition {
         end: Offset(end),
-        ..Position::default()
+        ..MirrorPosition::default()
     }
 }
 
-fn compacted(end: i64, lag_seconds: u64) -> Position {
-    Position {
-        compaction: Compaction {
+fn compacted(end: i64, lag_seconds: u64) -> MirrorPosition {
+    MirrorPosition {
+        compaction: CompactionPolicy {
             is_enabled: true,
             delete_retention: Some(Duration::from_secs(10)),
         },
-        lag: Duration::from_secs(lag_seconds),
-        ..at(end)
+        time_since_caught_up: Duration::from_secs(lag_seconds),
+        ..mirror_ending_at(end)
     }
 }
 
 /// Plans an append, and checks its batches. `expected` has a letter per batch (records, filler,
 /// marker), with its count of offsets.
 #[track_caller]
-fn check(position: &Position, fetched: &RawFetched, expected: &str) -> Plan {
-    let plan = plan(position, fetched).unwrap();
+fn check(position: &MirrorPosition, fetched: &RawPartitionData, expected: &str) -> AppendPlan {
+    let plan = plan_append(position, fetched).unwrap();
     let mut summary = Vec::new();
     let mut end = position.end;
-    for batch in plan.batches.iter().flat_map(|bytes| batches(bytes)) {
-        let header = verify(batch.unwrap().1).unwrap();
+    for batch in plan.batches.iter().flat_map(|bytes| iter_batches(bytes)) {
+        let header = verify_batch(batch.unwrap().1).unwrap();
         assert_eq!(header.base_offset, end);
         let letter = match (header.is_filler(), header.attributes.is_control()) {
             (true, _) => 'f',
@@ -69,8 +69,8 @@ fn check(position: &Position, fetched: &RawFetched, expected: &str) -> Plan {
 
 #[test]
 fn gaps_are_filled_only_up_to_a_batch() {
-    let fetched = answer(0..30, &[batch(0, 2), batch(2, 1), batch(3, 1), batch(9, 2)]);
-    let plan = check(&at(2), &fetched, "r1 r1 f5 r2");
+    let fetched = response(0..30, &[batch(0, 2), batch(2, 1), batch(3, 1), batch(9, 2)]);
+    let plan = check(&mirror_ending_at(2), &fetched, "r1 r1 f5 r2");
     assert_eq!(
         (plan.batches.len(), plan.skipped, plan.log_start),
         (3, None, None)
@@ -81,37 +81,41 @@ fn gaps_are_filled_only_up_to_a_batch() {
             .as_ptr_range()
             .contains(&plan.batches[0].as_ptr())
     );
-    check(&at(4), &fetched, "f5 r2");
-    check(&at(2), &answer(5..30, &[]), "");
+    check(&mirror_ending_at(4), &fetched, "f5 r2");
+    check(&mirror_ending_at(2), &response(5..30, &[]), "");
     check(
-        &at(2),
-        &answer(0..9, &[filler(Offset(0), 8), batch(8, 1)]),
+        &mirror_ending_at(2),
+        &response(0..9, &[filler_batch(Offset(0), 8), batch(8, 1)]),
         "f6 r1",
     );
 }
 
 #[test]
 fn a_late_start_is_trimmed_and_is_no_loss() {
-    let inside = check(&at(0), &answer(7..9, &[batch(5, 4)]), "f5 r4");
+    let inside = check(
+        &mirror_ending_at(0),
+        &response(7..9, &[batch(5, 4)]),
+        "f5 r4",
+    );
     assert_eq!((inside.log_start, inside.skipped), (Some(Offset(7)), None));
     let far = 10_i64.pow(12);
-    let empty = plan(&at(0), &answer(far..far, &[])).unwrap();
+    let empty = plan_append(&mirror_ending_at(0), &response(far..far, &[])).unwrap();
     assert_eq!(
         (empty.batches[0].len(), empty.log_start),
         (466 * 61, Some(Offset(far)))
     );
-    assert!(plan(&at(0), &answer(i64::MAX..i64::MAX, &[])).is_err());
+    assert!(plan_append(&mirror_ending_at(0), &response(i64::MAX..i64::MAX, &[])).is_err());
 }
 
 #[test]
-fn a_later_start_deletes_only_if_that_was_asked_for/*>a_later_start_deletes_only_if_that_was_requested*/() {
-    assert!(check(&at(9), &answer(5..9, &[]), "").is_empty());
-    let following = Position {
+fn a_later_start_deletes_only_if_that_was_requested() {
+    assert!(check(&mirror_ending_at(9), &response(5..9, &[]), "").is_empty());
+    let following = MirrorPosition {
         follow_deletes: true,
-        ..at(9)
+        ..mirror_ending_at(9)
     };
     assert_eq!(
-        check(&following, &answer(5..9, &[]), "").log_start,
+        check(&following, &response(5..9, &[]), "").log_start,
         Some(Offset(5))
     );
 }
@@ -123,42 +127,45 @@ fn overtaken_transactions_are_aborted_within_the_gap() {
         epoch: 0,
         coordinator_epoch: -1,
         last_timestamp: TimestampMs(1),
-        open_from,
+        transaction_start: open_from,
     };
     let producers = vec![
         producer(1, Some(Offset(0))),
         producer(2, None),
         producer(3, Some(Offset(1))),
     ];
-    let open = Position { producers, ..at(3) };
-    let skipping = check(&open, &answer(8..11, &[batch(10, 1)]), "m1 m1 f5 r1");
+    let open = MirrorPosition {
+        producers,
+        ..mirror_ending_at(3)
+    };
+    let skipping = check(&open, &response(8..11, &[batch(10, 1)]), "m1 m1 f5 r1");
     assert_eq!(
         (skipping.skipped, skipping.log_start),
         (Some(Offset(3)..Offset(8)), None)
     );
-    check(&open, &answer(4..5, &[batch(3, 2)]), "r2");
+    check(&open, &response(4..5, &[batch(3, 2)]), "r2");
     assert_eq!(
-        plan(&open, &answer(4..4, &[])),
-        Err(Stop::OpenTransactions(Offset(3)..Offset(5)))
+        plan_append(&open, &response(4..4, &[])),
+        Err(StopReason::OpenTransactions(Offset(3)..Offset(5)))
     );
 }
 
 #[test]
 fn a_purge_within_the_next_batch_has_not_overtaken_the_mirror() {
-    assert!(!is_overtaken(Offset(3), &answer(4..5, &[batch(3, 2)])));
-    assert!(is_overtaken(Offset(3), &answer(4..5, &[batch(4, 1)])));
-    assert!(is_overtaken(Offset(3), &answer(4..4, &[])));
+    assert!(!is_overtaken(Offset(3), &response(4..5, &[batch(3, 2)])));
+    assert!(is_overtaken(Offset(3), &response(4..5, &[batch(4, 1)])));
+    assert!(is_overtaken(Offset(3), &response(4..4, &[])));
 }
 
 #[test]
 fn a_request_takes_the_new_batches_that_fit() {
-    let complete = answer(
+    let complete = response(
         0..2002,
         &[batch(0, 1000), batch(1000, 2), batch(1002, 1000)],
     );
     let mut fetched = complete.clone();
     cut_to_fit(&mut fetched, Offset(1000), 2000).unwrap();
-    check(&at(1000), &fetched, "r2");
+    check(&mirror_ending_at(1000), &fetched, "r2");
     let stop = cut_to_fit(&mut complete.clone(), Offset(1002), 2000).unwrap_err();
     assert!(
         stop.to_string().contains("the batch at offset 1002"),
@@ -168,13 +175,13 @@ fn a_request_takes_the_new_batches_that_fit() {
 
 #[test]
 fn a_compacted_gap_after_a_long_lag_stops() {
-    let gap = answer(0..6, &[batch(5, 1)]);
+    let gap = response(0..6, &[batch(5, 1)]);
     check(&compacted(2, 9), &gap, "f3 r1");
     check(&compacted(0, 11), &gap, "f5 r1");
     check(&compacted(5, 11), &gap, "r1");
     assert_eq!(
-        plan(&compacted(2, 11), &gap),
-        Err(Stop::Tombstones(Offset(2)))
+        plan_append(&compacted(2, 11), &gap),
+        Err(StopReason::Tombstones(Offset(2)))
     );
 }
 
@@ -182,21 +189,24 @@ fn a_compacted_gap_after_a_long_lag_stops() {
 fn a_gap_in_a_topic_that_is_no_longer_compacted_stops_unless_retention_made_it() {
     let mut late = compacted(2, 11);
     late.compaction.is_enabled = false;
-    check(&late, &answer(5..6, &[batch(5, 1)]), "f3 r1");
+    check(&late, &response(5..6, &[batch(5, 1)]), "f3 r1");
     assert_eq!(
-        plan(&late, &answer(0..6, &[batch(5, 1)])),
-        Err(Stop::Tombstones(Offset(2)))
+        plan_append(&late, &response(0..6, &[batch(5, 1)])),
+        Err(StopReason::Tombstones(Offset(2)))
     );
 }
 
 #[test]
 fn only_a_compacted_log_ends_in_a_gap() {
-    let end = |position| plan_last_gap(&position, &answer(0..9, &[])).unwrap().end;
-    assert_eq!((end(compacted(2, 0)), end(at(2))), (Offset(9), Offset(2)));
+    let end = |position| plan_last_gap(&position, &response(0..9, &[])).unwrap().end;
+    assert_eq!(
+        (end(compacted(2, 0)), end(mirror_ending_at(2))),
+        (Offset(9), Offset(2))
+    );
 }
 
 #[test]
-fn another_history_is_told_from_compaction/*>another_history_is_distinguished_from_compaction*/() {
+fn another_history_is_distinguished_from_compaction() {
     let mirrored = first_header(&batch(4, 3)).unwrap();
     let crc = !mirrored.crc;
     for (original, is_same) in [
@@ -227,21 +237,25 @@ fn another_history_is_told_from_compaction/*>another_history_is_distinguished_fr
         ),
         (first_header(&batch(5, 3)).unwrap(), false),
     ] {
-        assert_eq!(compare(&mirrored, &original).is_ok(), is_same, "{original:?}");
+        assert_eq!(
+            check_same_batch(&mirrored, &original).is_ok(),
+            is_same,
+            "{original:?}"
+        );
     }
     assert_eq!(
-        plan(&at(7), &answer(0..8, &[batch(5, 3)])),
-        Err(Stop::Diverged(Offset(5)))
+        plan_append(&mirror_ending_at(7), &response(0..8, &[batch(5, 3)])),
+        Err(StopReason::Diverged(Offset(5)))
     );
 }
 
 #[test]
 fn records_of_an_earlier_role_are_not_compared() {
     let compared = |end| {
-        compared_offset(&MirrorStanding {
+        last_mirrored_offset(&MirrorPartitionStatus {
             role_offset: Offset(5),
             end: Offset(end),
-            ..MirrorStanding::default()
+            ..MirrorPartitionStatus::default()
         })
     };
     assert_eq!((compared(5), compared(6)), (None, Some(Offset(5))));
@@ -265,8 +279,9 @@ fn a_setting_that_keeps_less_is_withheld() {
         ),
         ("min.insync.replicas", "2", "1", None, false),
     ] {
-        let settings = |value: &str| effective([(key.to_owned(), value.to_owned())].into());
-        let planned = changes(&settings(source), &settings(mirror), false);
+        let settings =
+            |value: &str| normalize_settings([(key.to_owned(), value.to_owned())].into());
+        let planned = plan_changes(&settings(source), &settings(mirror), false);
         assert_eq!(
             (
                 planned.set.get(key).map(String::as_str),
@@ -276,7 +291,10 @@ fn a_setting_that_keeps_less_is_withheld() {
             "{key}={source}"
         );
         if is_withheld {
-            assert_eq!(changes(&settings(source), &settings(mirror), true).set, settings(source));
+            assert_eq!(
+                plan_changes(&settings(source), &settings(mirror), true).set,
+                settings(source)
+            );
         }
     }
 }

@@ -2,19 +2,21 @@
 
 use super::*;
 
-fn one/*>single_setting*/(key: &str, value: &str) -> Settings {
-    effective([(key.to_owned(), value.to_owned())].into())
+fn single_setting(key: &str, value: &str) -> SettingValues {
+    normalize_settings([(key.to_owned(), value.to_owned())].into())
 }
 
 /// Returns the mirror's value after each of the source's values. Both start with the first.
 fn followed(key: &str, values: &[&str]) -> Vec<String> {
-    let mut mirror = one(key, values[0]);
+    let mut mirror = single_setting(key, values[0]);
     let mut stored = SourceSettings::new();
     let after = values.iter().map(|value| {
-        let alignment = Alignment::of_mirror(&one(key, value), &mirror, &stored, false);
+        let alignment =
+            SettingsAlignment::for_mirror(&single_setting(key, value), &mirror, &stored, false);
         mirror.extend(alignment.set);
         stored = alignment.source_settings;
-        let again = Alignment::of_mirror(&one(key, value), &mirror, &stored, false);
+        let again =
+            SettingsAlignment::for_mirror(&single_setting(key, value), &mirror, &stored, false);
         assert!(
             again.set.is_empty() && again.is_stored_as(&stored),
             "{again:?}"
@@ -31,7 +33,7 @@ fn followed(key: &str, values: &[&str]) -> Vec<String> {
 #[test]
 fn a_safeguard_ends_when_the_source_takes_its_change_back() {
     assert_eq!(
-        followed(POLICY, &["delete", "compact", "delete"]),
+        followed(CLEANUP_POLICY, &["delete", "compact", "delete"]),
         ["delete", "", "delete"]
     );
     assert_eq!(
@@ -46,30 +48,33 @@ fn a_safeguard_ends_when_the_source_takes_its_change_back() {
 
 #[test]
 fn only_a_switch_replaces_the_retention_that_an_operator_has_set() {
-    let [source, mirror] = ["9", "5"].map(|value| one("retention.ms", value));
-    let mut stored = Alignment::exact(&source, &source).source_settings;
+    let [source, mirror] = ["9", "5"].map(|value| single_setting("retention.ms", value));
+    let mut stored = SettingsAlignment::exact(&source, &source).source_settings;
     stored
         .values_mut()
         .for_each(|setting| setting.is_overridden = true);
-    let alignment = Alignment::of_mirror(&source, &mirror, &stored, true);
+    let alignment = SettingsAlignment::for_mirror(&source, &mirror, &stored, true);
     assert!(alignment.set.is_empty() && alignment.is_stored_as(&stored));
-    assert_eq!(Alignment::exact(&source, &mirror).set, source);
+    assert_eq!(SettingsAlignment::exact(&source, &mirror).set, source);
 }
 
 #[test]
 fn a_default_that_version_0_3_has_left_does_not_go_back() {
-    let default = one("compression.type", "producer");
+    let default = single_setting("compression.type", "producer");
     assert_eq!(safeguards(&default, &SourceSettings::new()), default);
-    let retention = one("retention.ms", "1");
-    let stored = Alignment::exact(&retention, &retention).source_settings;
+    let retention = single_setting("retention.ms", "1");
+    let stored = SettingsAlignment::exact(&retention, &retention).source_settings;
     assert!(safeguards(&default, &stored).is_empty());
 }
 
 #[test]
 fn another_spelling_of_a_ratio_is_no_change() {
-    let [kafka, same, other] = ["0.0", "0", "0.5"].map(|value| one(RATIO, value));
-    assert_eq!(changes(&kafka, &same, false), Changes::default());
-    assert_eq!(changes(&kafka, &other, false).set, kafka);
+    let [kafka, same, other] = ["0.0", "0", "0.5"].map(|value| single_setting(DIRTY_RATIO, value));
+    assert_eq!(
+        plan_changes(&kafka, &same, false),
+        SettingChanges::default()
+    );
+    assert_eq!(plan_changes(&kafka, &other, false).set, kafka);
 }
 
 #[test]
@@ -77,14 +82,14 @@ fn the_values_of_redpanda_become_those_of_kafka() {
     for (key, value, expected) in [
         ("delete.retention.ms", "-1", Some("9223372036854775807")),
         ("segment.ms", "-1", Some("9223372036854775807")),
-        (RATIO, "-1", None),
+        (DIRTY_RATIO, "-1", None),
         ("segment.bytes", "4294967296", Some("2147483647")),
         ("retention.bytes", "18446744073709551615", Some("-1")),
         ("compression.type", "none", Some("uncompressed")),
-        (POLICY, "none", Some("")),
+        (CLEANUP_POLICY, "none", Some("")),
     ] {
         assert_eq!(
-            one(key, value).get(key).map(String::as_str),
+            single_setting(key, value).get(key).map(String::as_str),
             expected,
             "{key}"
         );
@@ -98,11 +103,11 @@ fn the_way_back_only_lets_kafka_keep_and_take_more() {
         ("retention.ms", "1", "5", false),
         ("max.message.bytes", "9", "5", true),
         ("max.message.bytes", "1", "5", false),
-        (POLICY, "compact", "compact,delete", true),
-        (POLICY, "compact", "delete", false),
-        (BEFORE, "1", "5", false),
+        (CLEANUP_POLICY, "compact", "compact,delete", true),
+        (CLEANUP_POLICY, "compact", "delete", false),
+        (TIMESTAMP_BEFORE, "1", "5", false),
     ] {
-        let set = widened(&one(key, primary), &one(key, kafka));
+        let set = raised_limits(&single_setting(key, primary), &single_setting(key, kafka));
         assert_eq!(
             set.get(key).map(String::as_str),
             is_set.then_some(primary),

@@ -8,7 +8,7 @@ use corelog_base::{MirrorCause, Offset};
 /// The reason why a partition's mirroring has stopped. Its text has no remedy, because that depends
 /// on the cluster that shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stop/*>StopReason*/ {
+pub enum StopReason {
     /// The source's log ends before this offset, which is the mirror's log end.
     Truncated(Offset),
     /// The source has a different batch at this offset.
@@ -31,7 +31,7 @@ pub enum Stop/*>StopReason*/ {
     Recreated,
 }
 
-impl Stop {
+impl StopReason {
     /// Returns the cause for reports, from which their readers derive the remedy.
     pub fn cause(&self) -> MirrorCause {
         match self {
@@ -90,7 +90,7 @@ impl Stop {
     }
 }
 
-impl fmt::Display for Stop {
+impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.describe("source"))
     }

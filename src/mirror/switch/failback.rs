@@ -3,28 +3,28 @@
 
 use std::time::Duration;
 
-use corelog_base::Role;
+use corelog_base::MirrorRole;
 
-use super::fence::Fence;
-use super::gate::Gate;
-use super::plan::{Command, Line, Plan};
-use super::quiescence::{Barrier, PATIENCE};
-use super::rules::{check_not_reopened, check_owner, needs_failback, refuse};
-use crate::cluster::Cluster;
-use crate::comparison::offsets;
+use super::fence::SourceFence;
+use super::gate::SwitchGate;
+use super::plan::{OutputLine, SwitchCommand, SwitchPlan};
+use super::quiescence::{GRACE_PERIOD, WriteBarrier};
+use super::rules::{check_not_reopened, check_owner, needs_failback, refuse_on_obstacle};
+use crate::cluster::ClusterClient;
+use crate::comparison::format_offset_range;
 use crate::difference::{SwitchDirection, SwitchFlags};
-use crate::record::{Record, those};
-use crate::wait::Wait;
-use crate::{DifferenceKind, Error, Selection, Sides, Step, back};
+use crate::topic_record::{TopicRecord, filter_records};
+use crate::wait::Poller;
+use crate::{ClusterPair, DifferenceKind, Error, SwitchStep, TopicSelection, reverse};
 
 /// The state of a topic that is fenced at the destination, while the source catches up.
-const DRAINING: (Role, Step) = (Role::Fenced, Step::FailingBack);
+const DRAINING: (MirrorRole, SwitchStep) = (MirrorRole::Fenced, SwitchStep::FailingBack);
 /// The state of a topic that is a mirror again, while the source is still fenced.
-const TURNED/*>DEMOTED*/: (Role, Step) = (Role::Mirror, Step::FailingBack);
+const DEMOTED: (MirrorRole, SwitchStep) = (MirrorRole::Mirror, SwitchStep::FailingBack);
 
 /// The command `mirror failback`, which makes the source the primary of promoted topics again.
 pub struct Failback {
-    pub sides: Sides,
+    pub sides: ClusterPair,
     /// Whether the records that the source lacks are appended at whatever offsets it assigns.
     pub new_offsets: bool,
     /// The time after which a topic that is still waiting becomes writable again. It doesn't limit
@@ -39,15 +39,15 @@ impl Failback {
     ///
     /// # Errors
     /// `Refused` if one of the topics is not ready. `Client` if a request fails.
-    pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
-        let records = self.here().select(patterns).await?;
+    pub async fn plan(&self, patterns: &[String]) -> Result<SwitchPlan, Error> {
+        let records = self.destination().select_records(patterns).await?;
         let mut lines = Vec::new();
         for record in &records {
-            check_owner(record, &self.sides.source_cluster)?;
-            let mut add_line = |text: &str| lines.push(Line::of(record, text));
+            check_owner(record, &self.sides.source_cluster_id)?;
+            let mut add_line = |text: &str| lines.push(OutputLine::for_topic(record, text));
             if needs_failback(record, self.new_offsets)? {
                 add_line(&format!(
-                    "will be fenced here. Transactions that stay open for {PATIENCE:?} will be aborted"
+                    "will be fenced here. Transactions that stay open for {GRACE_PERIOD:?} will be aborted"
                 ));
                 add_line(if self.new_offsets {
                     "the source will get the missing records at new offsets, each at least once. Groups may pass over records that only the source has. Offsets that applications store themselves will be wrong"
@@ -63,18 +63,18 @@ impl Failback {
         }
         // An interrupted failback is compared only after fencing. A refusal here would leave it
         // neither finished nor rolled back.
-        let unstarted = those(&records, |record| record.role() == Role::Writable);
-        let has_started = records.iter().any(Record::is_switching);
+        let unstarted = filter_records(&records, |record| record.role() == MirrorRole::Writable);
+        let has_started = records.iter().any(TopicRecord::is_switching);
         let differences = if unstarted.is_empty() && has_started {
             Vec::new()
         } else {
             Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
-        lines.extend(differences.iter().map(Line::of_difference));
+        lines.extend(differences.iter().map(OutputLine::from_difference));
         if !unstarted.is_empty() {
-            lines.push(Line::general(self.order_text()));
+            lines.push(OutputLine::general(self.client_instructions()));
         }
-        Ok(Plan {
+        Ok(SwitchPlan {
             lines,
             differences,
             records,
@@ -86,41 +86,43 @@ impl Failback {
     ///
     /// # Errors
     /// If a topic could not fail back. The message states which cluster accepts its writes.
-    pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
+    pub async fn run(&self, plan: SwitchPlan) -> Result<Vec<OutputLine>, Error> {
         let command = GatedFailback {
             failback: self,
             gate: self.gate(&plan.patterns, &plan.records)?,
         };
-        let (records, mut lines) = plan.run(&command, self.here(), self.timeout).await?;
-        lines.extend(records.iter().map(outcome));
+        let (records, mut lines) = plan
+            .execute(&command, self.destination(), self.timeout)
+            .await?;
+        lines.extend(records.iter().map(outcome_line));
         Ok(lines)
     }
 
-    fn here/*>destination*/(&self) -> Cluster<'_> {
-        Cluster::destination(&self.sides.destination)
+    fn destination(&self) -> ClusterClient<'_> {
+        ClusterClient::destination(&self.sides.destination)
     }
 
-    fn there/*>source*/(&self) -> Cluster<'_> {
-        Cluster::source(&self.sides.source)
+    fn source(&self) -> ClusterClient<'_> {
+        ClusterClient::source(&self.sides.source)
     }
 
     /// Creates the gate that decides whether this failback may start and finish.
-    fn gate(&self, patterns: &[String], records: &[Record]) -> Result<Gate<'_>, Error> {
-        Ok(Gate {
+    fn gate(&self, patterns: &[String], records: &[TopicRecord]) -> Result<SwitchGate<'_>, Error> {
+        Ok(SwitchGate {
             sides: &self.sides,
-            selection: Selection::parse(patterns)?,
+            selection: TopicSelection::parse(patterns)?,
             direction: SwitchDirection::ToSource,
             flags: SwitchFlags {
                 new_offsets: self.new_offsets,
                 ..SwitchFlags::default()
             },
             accept: &self.accept,
-            is_resumed: records.iter().any(Record::is_switching),
+            is_resumed: records.iter().any(TopicRecord::is_switching),
         })
     }
 
     /// Returns advice on the order in which to move clients without losing a send.
-    fn order_text/*>client_instructions*/(&self) -> &'static str {
+    fn client_instructions(&self) -> &'static str {
         if self.sides.source_has_roles && !self.new_offsets {
             "Move plain producers to the source before the failback. They retry there for their \
              delivery.timeout.ms. Stop the other clients, and start them there afterwards."
@@ -133,34 +135,40 @@ impl Failback {
     /// Moves the topics that are in the state `from` to the state `to`, and stores the change.
     async fn advance(
         &self,
-        records: &mut [Record],
-        from: (Role, Step),
-        to: (Role, Step),
+        records: &mut [TopicRecord],
+        from: (MirrorRole, SwitchStep),
+        to: (MirrorRole, SwitchStep),
     ) -> Result<(), Error> {
-        let edit = |record: &mut Record| {
+        let edit = |record: &mut TopicRecord| {
             if record.state() == from {
-                record.enter(to.0, to.1);
+                record.set_state(to.0, to.1);
             }
         };
-        self.here().change(records, edit).await
+        self.destination().update_records(records, edit).await
     }
 
     /// Ends reverse mirroring, and appends the missing records of each fenced topic to the source.
-    async fn append/*>append_with_new_offsets*/(&self, gate: &Gate<'_>, records: &mut [Record]) -> Result<(), Error> {
-        let stop_reverse = |record: &mut Record| record.topic.target.reverse = false;
-        self.here().change(records, stop_reverse).await?;
+    async fn append_with_new_offsets(
+        &self,
+        gate: &SwitchGate<'_>,
+        records: &mut [TopicRecord],
+    ) -> Result<(), Error> {
+        let stop_reverse = |record: &mut TopicRecord| record.topic.target.reverse = false;
+        self.destination()
+            .update_records(records, stop_reverse)
+            .await?;
         for record in records
             .iter_mut()
             .filter(|record| record.state() == DRAINING)
         {
             let check = async || gate.check_identity(std::slice::from_ref(record)).await;
-            back::copy_with_new_offsets(&self.sides, &record.topic, check).await?;
+            reverse::copy_with_new_offsets(&self.sides, &record.topic, check).await?;
             // Record each topic as soon as it is done, so that a repeated command doesn't write it
             // again.
             self.advance(
                 std::slice::from_mut(record),
                 DRAINING,
-                (Role::Fenced, Step::Lifting),
+                (MirrorRole::Fenced, SwitchStep::Lifting),
             )
             .await?;
         }
@@ -170,17 +178,17 @@ impl Failback {
     /// Fails unless the source has every offset that these topics had when they became mirrors. A
     /// marker that arrived just before the role change would take the offset of the source's next
     /// record.
-    async fn check_turned/*>check_source_is_complete*/(&self, demoted: &[Record]) -> Result<(), Error> {
+    async fn check_source_is_complete(&self, demoted: &[TopicRecord]) -> Result<(), Error> {
         if demoted.is_empty() {
             return Ok(());
         }
-        self.here()
-            .await_roles(demoted, &mut Wait::for_brokers())
+        self.destination()
+            .await_roles(demoted, &mut Poller::for_propagation())
             .await?;
-        let ends = self.there().log_ends(demoted).await?;
-        let statuses = self.here().standings(demoted).await?;
-        refuse(statuses.iter().find_map(|(partition, status)| {
-            let range = offsets(
+        let ends = self.source().log_ends(demoted).await?;
+        let statuses = self.destination().partition_statuses(demoted).await?;
+        refuse_on_obstacle(statuses.iter().find_map(|(partition, status)| {
+            let range = format_offset_range(
                 ends.get(partition).copied().unwrap_or_default(),
                 status.role_offset,
             )?;
@@ -194,88 +202,90 @@ impl Failback {
     /// changes the roles, and lifts the source's fence.
     async fn attempt(
         &self,
-        gate: &Gate<'_>,
-        records: &mut [Record],
-        poller: &mut Wait,
-        lines: &mut Vec<Line>,
+        gate: &SwitchGate<'_>,
+        records: &mut [TopicRecord],
+        poller: &mut Poller,
+        lines: &mut Vec<OutputLine>,
     ) -> Result<(), Error> {
         for record in &*records {
-            check_owner(record, &self.sides.source_cluster)?;
+            check_owner(record, &self.sides.source_cluster_id)?;
             needs_failback(record, self.new_offsets)?;
         }
-        self.advance(records, (Role::Writable, Step::None), DRAINING)
+        self.advance(records, (MirrorRole::Writable, SwitchStep::None), DRAINING)
             .await?;
-        let draining = those(records, |record| record.state() == DRAINING);
+        let draining = filter_records(records, |record| record.state() == DRAINING);
         if !draining.is_empty() {
-            self.here().await_roles(&draining, poller).await?;
-            let mut drain = gate.drain(&draining, Barrier::Role);
-            while poller.goes_on(Box::pin(drain.look(lines))).await? {}
+            self.destination().await_roles(&draining, poller).await?;
+            let mut drain = gate.start_drain(&draining, WriteBarrier::Role);
+            while poller.is_blocked(Box::pin(drain.check(lines))).await? {}
             lines.extend(drain.lines());
             if self.new_offsets {
-                self.append(gate, records).await?;
+                self.append_with_new_offsets(gate, records).await?;
             } else {
-                self.advance(records, DRAINING, TURNED).await?;
+                self.advance(records, DRAINING, DEMOTED).await?;
             }
         }
-        self.check_turned(&those(records, |record| record.state() == TURNED))
+        self.check_source_is_complete(&filter_records(records, |record| record.state() == DEMOTED))
             .await?;
-        self.advance(records, TURNED, (Role::Mirror, Step::Lifting))
+        self.advance(records, DEMOTED, (MirrorRole::Mirror, SwitchStep::Lifting))
             .await?;
-        Fence::of(&self.sides).finish_lifting(records).await
+        SourceFence::new(&self.sides).finish_lifting(records).await
     }
 
     /// Makes the topics that are still draining writable again, and describes each topic's state.
-    async fn undo/*>roll_back*/(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
-        self.advance(records, DRAINING, (Role::Writable, Step::None))
+    async fn roll_back(&self, records: &mut [TopicRecord]) -> Result<Vec<OutputLine>, Error> {
+        self.advance(records, DRAINING, (MirrorRole::Writable, SwitchStep::None))
             .await?;
-        Ok(records.iter().map(outcome).collect())
+        Ok(records.iter().map(outcome_line).collect())
     }
 }
 
 /// A failback together with the gate for its plan's topics.
 struct GatedFailback<'a> {
     failback: &'a Failback,
-    gate: Gate<'a>,
+    gate: SwitchGate<'a>,
 }
 
-impl Command for GatedFailback<'_> {
+impl SwitchCommand for GatedFailback<'_> {
     async fn attempt(
         &self,
-        records: &mut [Record],
-        poller: &mut Wait,
-        lines: &mut Vec<Line>,
+        records: &mut [TopicRecord],
+        poller: &mut Poller,
+        lines: &mut Vec<OutputLine>,
     ) -> Result<(), Error> {
         self.failback
             .attempt(&self.gate, records, poller, lines)
             .await
     }
 
-    fn check_restart(&self, before: &[Record], after: &[Record]) -> Result<(), Error> {
+    fn check_restart(&self, before: &[TopicRecord], after: &[TopicRecord]) -> Result<(), Error> {
         before
             .iter()
             .zip(after)
             .try_for_each(|(before, after)| check_not_reopened(before, after))
     }
 
-    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
-        self.failback.undo(records).await
+    async fn roll_back(&self, records: &mut [TopicRecord]) -> Result<Vec<OutputLine>, Error> {
+        self.failback.roll_back(records).await
     }
 }
 
 /// Describes a topic's state after a failback, and the operator's next step.
-fn outcome/*>outcome_line*/(record: &Record) -> Line {
+fn outcome_line(record: &TopicRecord) -> OutputLine {
     let text = match record.state() {
-        (Role::Writable, _) if record.is_reversed() => "is writable here",
-        (Role::Writable, _) => {
+        (MirrorRole::Writable, _) if record.is_reversed() => "is writable here",
+        (MirrorRole::Writable, _) => {
             "is writable here, and --reverse is off: no records go back to the source until you run 'corelog mirror failback --new-offsets'"
         }
-        (Role::Mirror, Step::None) => "is a mirror. Restart its clients with the source's address",
-        (_, Step::None) => {
+        (MirrorRole::Mirror, SwitchStep::None) => {
+            "is a mirror. Restart its clients with the source's address"
+        }
+        (_, SwitchStep::None) => {
             "stays fenced here, because its offsets differ. Restart its clients with the source's address. To mirror it again, delete it here, at the destination, and run 'corelog mirror include'"
         }
         _ => {
             "may be fenced in both clusters. Run the command again, or make it writable here with 'corelog mirror failover'"
         }
     };
-    Line::of(record, text)
+    OutputLine::for_topic(record, text)
 }

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use corelog_base::{MirrorStanding, Role};
+use corelog_base::{MirrorPartitionStatus, MirrorRole};
 use corelog_client::Client;
 use tokio::time::timeout;
 
-use super::plan::{Command, Line, Plan};
-use super::rules::{already, loss};
-use crate::cluster::{Cluster, Each};
-use crate::comparison::offsets;
-use crate::record::{Record, partitions};
-use crate::status::{Status, status};
-use crate::wait::Wait;
-use crate::{Difference, Error, Selection, Step};
+use super::plan::{OutputLine, SwitchCommand, SwitchPlan};
+use super::rules::{describe_loss, with_reverse_hint};
+use crate::cluster::{ClusterClient, PerPartition};
+use crate::comparison::format_offset_range;
+use crate::status::{MirrorStatus, status};
+use crate::topic_record::{TopicRecord, all_partitions};
+use crate::wait::Poller;
+use crate::{Difference, Error, SwitchStep, TopicSelection};
 
 /// The time during which a failover restarts if other commands change the same topics.
-const TRIES_FOR/*>RETRY_TIMEOUT*/: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for reading the last comparison from the leaders of all mirrors. An unresponsive
 /// leader must not delay a failover.
-const STATUS_WAIT_MAX/*>STATUS_TIMEOUT*/: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command `mirror failover`, which makes topics writable without fencing or contacting their
 /// source.
@@ -33,54 +33,54 @@ impl Failover {
     ///
     /// # Errors
     /// `Refused` if a pattern matches no mirrored topic. `Client` if a request fails.
-    pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
-        let records = self.here().select(patterns).await?;
-        let selection = Selection::parse(patterns)?;
-        let requested = partitions(&records);
+    pub async fn plan(&self, patterns: &[String]) -> Result<SwitchPlan, Error> {
+        let records = self.destination().select_records(patterns).await?;
+        let selection = TopicSelection::parse(patterns)?;
+        let requested = all_partitions(&records);
         let (statuses, last_comparison) = tokio::join!(
-            self.destination.mirror_standings(&requested),
+            self.destination.mirror_statuses(&requested),
             timeout(
-                STATUS_WAIT_MAX,
+                STATUS_TIMEOUT,
                 Box::pin(status(&self.destination, Some(&selection)))
             ),
         );
-        let statuses: Each<MirrorStanding> = statuses
+        let statuses: PerPartition<MirrorPartitionStatus> = statuses
             .into_iter()
             .filter_map(|(partition, result)| Some((partition, result.ok()?)))
             .collect();
         let mut lines = Vec::new();
         for record in &records {
             let text = match record.role() {
-                Role::Writable => &already(record, "is writable already"),
+                MirrorRole::Writable => &with_reverse_hint(record, "is writable already"),
                 _ => {
                     "will become writable. This doesn't fence the other cluster: keep producers away from it"
                 }
             };
-            lines.push(Line::of(record, text));
+            lines.push(OutputLine::for_topic(record, text));
             for partition in record
                 .partitions()
-                .filter(|_| record.role() == Role::Mirror)
+                .filter(|_| record.role() == MirrorRole::Mirror)
             {
                 let text = statuses.get(&partition).map_or_else(
                     || "its leader doesn't answer, so its loss is not known".to_owned(),
-                    foreseen,
+                    describe_consequences,
                 );
-                lines.push(Line::of(
+                lines.push(OutputLine::for_topic(
                     record,
                     format!("partition {}: {text}", partition.partition),
                 ));
             }
         }
         let differences = match last_comparison {
-            Ok(Ok(status)) => name_differences(status, &mut lines),
+            Ok(Ok(status)) => report_differences(status, &mut lines),
             _ => {
-                lines.push(Line::general(
+                lines.push(OutputLine::general(
                     "warning: the last comparison of the clusters could not be read",
                 ));
                 Vec::new()
             }
         };
-        Ok(Plan {
+        Ok(SwitchPlan {
             lines,
             differences,
             records,
@@ -92,16 +92,18 @@ impl Failover {
     ///
     /// # Errors
     /// `Client` if a request fails. `TimedOut` if a partition doesn't take its role.
-    pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
+    pub async fn run(&self, plan: SwitchPlan) -> Result<Vec<OutputLine>, Error> {
         let were_mirrors: Vec<bool> = plan
             .records
             .iter()
-            .map(|record| record.role() == Role::Mirror)
+            .map(|record| record.role() == MirrorRole::Mirror)
             .collect();
-        let (records, mut lines) = plan.run(self, self.here(), TRIES_FOR).await?;
-        let statuses = self.here().standings(&records).await?;
+        let (records, mut lines) = plan
+            .execute(self, self.destination(), RETRY_TIMEOUT)
+            .await?;
+        let statuses = self.destination().partition_statuses(&records).await?;
         for (record, was_mirror) in records.iter().zip(were_mirrors) {
-            lines.push(Line::of(
+            lines.push(OutputLine::for_topic(
                 record,
                 "is writable. Restart its clients with this cluster's address",
             ));
@@ -114,45 +116,48 @@ impl Failover {
                     "partition {}: has the source's records below offset {promotion}",
                     partition.partition
                 );
-                if let Some(range) = offsets(promotion, status.role_offset).filter(|_| was_mirror)
+                if let Some(range) =
+                    format_offset_range(promotion, status.role_offset).filter(|_| was_mirror)
                 {
                     text += &format!(". The markers at {range} have aborted its open transactions");
                 }
-                lines.push(Line::of(record, text));
+                lines.push(OutputLine::for_topic(record, text));
             }
         }
         Ok(lines)
     }
 
-    fn here/*>destination*/(&self) -> Cluster<'_> {
-        Cluster::destination(&self.destination)
+    fn destination(&self) -> ClusterClient<'_> {
+        ClusterClient::destination(&self.destination)
     }
 }
 
-impl Command for Failover {
+impl SwitchCommand for Failover {
     async fn attempt(
         &self,
-        records: &mut [Record],
-        _: &mut Wait,
-        _: &mut Vec<Line>,
+        records: &mut [TopicRecord],
+        _: &mut Poller,
+        _: &mut Vec<OutputLine>,
     ) -> Result<(), Error> {
         // The note keeps any fence, so that a later failback can lift it.
-        self.here()
-            .change(records, |record| record.enter(Role::Writable, Step::None))
+        self.destination()
+            .update_records(records, |record| {
+                record.set_state(MirrorRole::Writable, SwitchStep::None)
+            })
             .await?;
-        self.here()
-            .await_roles(records, &mut Wait::for_brokers())
+        self.destination()
+            .await_roles(records, &mut Poller::for_propagation())
             .await
     }
 
-    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
+    async fn roll_back(&self, records: &mut [TopicRecord]) -> Result<Vec<OutputLine>, Error> {
         // A failover is never rolled back, so only report what has changed.
         let changed = records
             .iter()
-            .filter(|record| record.role() == Role::Writable);
+            .filter(|record| record.role() == MirrorRole::Writable);
         Ok(changed
             .map(|record| {
-                Line::of(
+                OutputLine::for_topic(
                     record,
                     "each partition is writable as soon as it has a leader",
                 )
@@ -163,10 +168,10 @@ impl Command for Failover {
 
 /// Adds a line for everything that `mirror run` last found, and returns the differences. None of
 /// them stops a failover.
-fn name_differences/*>report_differences*/(status: Status, lines: &mut Vec<Line>) -> Vec<Difference> {
-    lines.extend(status.differences.iter().map(|reported| Line {
+fn report_differences(status: MirrorStatus, lines: &mut Vec<OutputLine>) -> Vec<Difference> {
+    lines.extend(status.differences.iter().map(|reported| OutputLine {
         topic: reported.difference.topic.clone().unwrap_or_default(),
-        text: format!("{}: {}", reported.when(), reported.difference),
+        text: format!("{}: {}", reported.format_age(), reported.difference),
     }));
     for (prefix, texts) in [
         ("only the source has the user ", &status.missing_users),
@@ -176,7 +181,7 @@ fn name_differences/*>report_differences*/(status: Status, lines: &mut Vec<Line>
         lines.extend(
             texts
                 .iter()
-                .map(|text| Line::general(format!("warning: {prefix}{text}"))),
+                .map(|text| OutputLine::general(format!("warning: {prefix}{text}"))),
         );
     }
     status
@@ -187,8 +192,8 @@ fn name_differences/*>report_differences*/(status: Status, lines: &mut Vec<Line>
 }
 
 /// Describes which records a failover of this partition loses, and which transactions it aborts.
-fn foreseen/*>describe_consequences*/(status: &MirrorStanding) -> String {
-    let lost = loss(status);
+fn describe_consequences(status: &MirrorPartitionStatus) -> String {
+    let lost = describe_loss(status);
     if status.last_stable < status.end {
         format!(
             "{lost}. The transactions that are open from offset {} on will be aborted, even if other partitions have their commit",

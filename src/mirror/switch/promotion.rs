@@ -3,23 +3,23 @@
 
 use std::time::Duration;
 
-use corelog_base::Role;
+use corelog_base::MirrorRole;
 
-use super::fence::Fence;
-use super::gate::{Drain, Gate};
-use super::plan::{Command, Line, Plan};
-use super::quiescence::{Barrier, PATIENCE};
-use super::reversal::Reversal;
-use super::rules::{already, check_owner, needs_promotion};
-use crate::cluster::Cluster;
+use super::fence::SourceFence;
+use super::gate::{SwitchDrain, SwitchGate};
+use super::plan::{OutputLine, SwitchCommand, SwitchPlan};
+use super::quiescence::{GRACE_PERIOD, WriteBarrier};
+use super::reversal::ReverseSetup;
+use super::rules::{check_owner, needs_promotion, with_reverse_hint};
+use crate::cluster::ClusterClient;
 use crate::difference::{SwitchDirection, SwitchFlags};
-use crate::record::{Record, names, those};
-use crate::wait::{Obstacle, Wait};
-use crate::{DifferenceKind, Error, Selection, Sides, Step};
+use crate::topic_record::{TopicRecord, filter_records, topic_names};
+use crate::wait::{Obstacle, Poller};
+use crate::{ClusterPair, DifferenceKind, Error, SwitchStep, TopicSelection};
 
 /// The command `mirror promote`, which makes the destination the primary without losing records.
 pub struct Promotion {
-    pub sides: Sides,
+    pub sides: ClusterPair,
     /// Whether new records are mirrored back to the source.
     pub reverse: bool,
     /// Whether to skip the fence, because the operator has stopped the producers.
@@ -38,14 +38,14 @@ impl Promotion {
     ///
     /// # Errors
     /// `Refused` if one of the topics is not ready. `Client` if a request fails.
-    pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
-        let records = self.here().select(patterns).await?;
-        let missing = self.missing(&records).await?;
-        let mut pending = self.work(&records)?;
+    pub async fn plan(&self, patterns: &[String]) -> Result<SwitchPlan, Error> {
+        let records = self.destination().select_records(patterns).await?;
+        let missing = self.missing_at_source(&records).await?;
+        let mut pending = self.topics_to_promote(&records)?;
         pending.retain(|record| !missing.contains(&record.topic.name));
         // An interrupted promotion is compared only after fencing. A refusal here would leave it
         // neither finished nor rolled back.
-        let unstarted = those(&pending, |record| record.note.step == Step::None);
+        let unstarted = filter_records(&pending, |record| record.note.step == SwitchStep::None);
         let differences = if unstarted.is_empty() && !pending.is_empty() {
             Vec::new()
         } else {
@@ -53,16 +53,19 @@ impl Promotion {
         };
         let fences = self
             .fence()
-            .design(self.fenced(&pending), self.own().as_deref())
+            .plan(
+                self.topics_to_fence(&pending),
+                self.mirror_principal().as_deref(),
+            )
             .await?;
         let mut lines = Vec::new();
         for record in &records {
-            let mut add_line = |text: &str| lines.push(Line::of(record, text));
+            let mut add_line = |text: &str| lines.push(OutputLine::for_topic(record, text));
             if missing.contains(&record.topic.name) {
                 add_line("will be created at the source, as a mirror of this cluster");
             } else if needs_promotion(record, self.reverse)? {
-                add_line(&self.fence_text(fences.get(record.name()).map(Vec::as_slice)));
-                if record.role() == Role::Mirror {
+                add_line(&self.describe_fence(fences.get(record.name()).map(Vec::as_slice)));
+                if record.role() == MirrorRole::Mirror {
                     add_line(
                         "will become writable once it has all of the source's records, group offsets and settings",
                     );
@@ -71,14 +74,17 @@ impl Promotion {
                     add_line("its new records will go back to the source");
                 }
             } else {
-                add_line(&already(record, "is promoted already"));
+                add_line(&with_reverse_hint(record, "is promoted already"));
             }
         }
-        lines.extend(differences.iter().map(Line::of_difference));
-        if pending.iter().any(|record| record.role() == Role::Mirror) {
-            lines.push(Line::general(self.order_text()));
+        lines.extend(differences.iter().map(OutputLine::from_difference));
+        if pending
+            .iter()
+            .any(|record| record.role() == MirrorRole::Mirror)
+        {
+            lines.push(OutputLine::general(self.client_instructions()));
         }
-        Ok(Plan {
+        Ok(SwitchPlan {
             lines,
             differences,
             records,
@@ -90,39 +96,41 @@ impl Promotion {
     ///
     /// # Errors
     /// If a topic could not be promoted. The message states whether its fence was lifted.
-    pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
+    pub async fn run(&self, plan: SwitchPlan) -> Result<Vec<OutputLine>, Error> {
         let command = GatedPromotion {
             promotion: self,
             gate: self.gate(&plan.patterns, &plan.records)?,
         };
-        let (records, mut lines) = plan.run(&command, self.here(), self.timeout).await?;
+        let (records, mut lines) = plan
+            .execute(&command, self.destination(), self.timeout)
+            .await?;
         for record in &records {
-            lines.push(Line::of(
+            lines.push(OutputLine::for_topic(
                 record,
                 "is writable. Producers that have moved go on by themselves. Start the other clients with this cluster's address",
             ));
             if record.is_reversed() {
-                lines.push(Line::of(
+                lines.push(OutputLine::for_topic(
                     record,
                     "its records go back while 'corelog mirror run' is running",
                 ));
             }
         }
-        let one_way = those(&records, |record| !record.is_reversed());
+        let one_way = filter_records(&records, |record| !record.is_reversed());
         match self.reversal().divergences(&one_way).await {
             Ok(divergences) => lines.extend(divergences),
             Err(error) => lines.extend(one_way.iter().map(|record| {
-                Line::of(record, format!("stranded offsets are not known: {error}"))
+                OutputLine::for_topic(record, format!("stranded offsets are not known: {error}"))
             })),
         }
         Ok(lines)
     }
 
     /// Creates the gate that decides whether this promotion may start and finish.
-    fn gate(&self, patterns: &[String], records: &[Record]) -> Result<Gate<'_>, Error> {
-        Ok(Gate {
+    fn gate(&self, patterns: &[String], records: &[TopicRecord]) -> Result<SwitchGate<'_>, Error> {
+        Ok(SwitchGate {
             sides: &self.sides,
-            selection: Selection::parse(patterns)?,
+            selection: TopicSelection::parse(patterns)?,
             direction: SwitchDirection::ToDestination,
             flags: SwitchFlags {
                 reverse: self.reverse,
@@ -131,13 +139,13 @@ impl Promotion {
                 principal: self.principal.as_deref(),
             },
             accept: &self.accept,
-            is_resumed: records.iter().any(Record::is_switching),
+            is_resumed: records.iter().any(TopicRecord::is_switching),
         })
     }
 
     /// Returns advice on the order in which to move clients without losing a send.
-    fn order_text/*>client_instructions*/(&self) -> String {
-        let outcome = if self.no_fence && !self.turns_source() {
+    fn client_instructions(&self) -> String {
+        let outcome = if self.no_fence && !self.demotes_source() {
             "are stranded there"
         } else if self.sides.source_has_roles {
             "fail for good after that time"
@@ -151,20 +159,20 @@ impl Promotion {
         )
     }
 
-    fn here/*>destination*/(&self) -> Cluster<'_> {
-        Cluster::destination(&self.sides.destination)
+    fn destination(&self) -> ClusterClient<'_> {
+        ClusterClient::destination(&self.sides.destination)
     }
 
-    fn fence(&self) -> Fence<'_> {
-        Fence::of(&self.sides)
+    fn fence(&self) -> SourceFence<'_> {
+        SourceFence::new(&self.sides)
     }
 
-    fn reversal(&self) -> Reversal<'_> {
-        Reversal::of(&self.sides)
+    fn reversal(&self) -> ReverseSetup<'_> {
+        ReverseSetup::new(&self.sides)
     }
 
     /// Returns the mirror's principal at the source, from the flag or else from the login.
-    fn own/*>mirror_principal*/(&self) -> Option<String> {
+    fn mirror_principal(&self) -> Option<String> {
         let from_login = || {
             Some(format!(
                 "User:{}",
@@ -175,14 +183,14 @@ impl Promotion {
     }
 
     /// Returns whether the topics of a corelog source become mirrors of the promoted ones.
-    fn turns_source/*>demotes_source*/(&self) -> bool {
+    fn demotes_source(&self) -> bool {
         self.reverse && self.sides.source_has_roles
     }
 
     /// Returns all `pending` topics, or none with `--no-fence`. A corelog topic is always fenced
     /// before it becomes a mirror.
-    fn fenced/*>topics_to_fence*/<'r>(&self, pending: &'r [Record]) -> &'r [Record] {
-        if self.no_fence && !self.turns_source() {
+    fn topics_to_fence<'r>(&self, pending: &'r [TopicRecord]) -> &'r [TopicRecord] {
+        if self.no_fence && !self.demotes_source() {
             &[]
         } else {
             pending
@@ -190,12 +198,12 @@ impl Promotion {
     }
 
     /// Describes a topic's fence for the plan. `principals` is `None` if there will be no fence.
-    fn fence_text/*>describe_fence*/(&self, principals: Option<&[String]>) -> String {
+    fn describe_fence(&self, principals: Option<&[String]>) -> String {
         match principals {
             None => "will not be fenced. Whatever is written to the source later is stranded there"
                 .to_owned(),
             Some(_) if self.sides.source_has_roles => format!(
-                "will be fenced at the source. Transactions that stay open for {PATIENCE:?} will be aborted"
+                "will be fenced at the source. Transactions that stay open for {GRACE_PERIOD:?} will be aborted"
             ),
             Some([]) => "the source's ACLs deny Write to its producers already".to_owned(),
             Some(denied) => format!(
@@ -206,9 +214,9 @@ impl Promotion {
     }
 
     /// Returns the names of the promoted topics that `--reverse` must create at a corelog source.
-    async fn missing/*>missing_at_source*/(&self, records: &[Record]) -> Result<Vec<String>, Error> {
-        if self.turns_source() {
-            self.reversal().missing(records).await
+    async fn missing_at_source(&self, records: &[TopicRecord]) -> Result<Vec<String>, Error> {
+        if self.demotes_source() {
+            self.reversal().find_missing(records).await
         } else {
             Ok(Vec::new())
         }
@@ -216,10 +224,10 @@ impl Promotion {
 
     /// Returns the topics for which the promotion has work to do. Fails if a topic belongs to
     /// another source, or its state allows no promotion.
-    fn work/*>topics_to_promote*/(&self, records: &[Record]) -> Result<Vec<Record>, Error> {
+    fn topics_to_promote(&self, records: &[TopicRecord]) -> Result<Vec<TopicRecord>, Error> {
         let mut pending = Vec::new();
         for record in records {
-            check_owner(record, &self.sides.source_cluster)?;
+            check_owner(record, &self.sides.source_cluster_id)?;
             if needs_promotion(record, self.reverse)? {
                 pending.push(record.clone());
             }
@@ -229,46 +237,52 @@ impl Promotion {
 
     /// Fences the source, and waits until it is quiescent and the destination has caught up. With
     /// `--reverse`, it also makes mirrors of a corelog source's topics.
-    async fn drain/*>fence_and_drain*/(
+    async fn fence_and_drain(
         &self,
-        gate: &Gate<'_>,
-        pending: &[Record],
-        poller: &mut Wait,
-        lines: &mut Vec<Line>,
+        gate: &SwitchGate<'_>,
+        pending: &[TopicRecord],
+        poller: &mut Poller,
+        lines: &mut Vec<OutputLine>,
     ) -> Result<(), Error> {
         gate.check_identity(pending).await?;
-        self.fence().align(pending).await?;
+        self.fence().reconcile(pending).await?;
         self.fence().await_effect(pending, poller).await?;
         if self.reverse && !self.sides.source_has_roles {
-            self.reversal().check_kafka_takes_writes(pending).await?;
+            self.reversal().check_kafka_accepts_writes(pending).await?;
         }
-        let is_exact = self.sides.source_has_roles && pending.iter().all(Record::wants_fence);
+        let is_exact = self.sides.source_has_roles && pending.iter().all(TopicRecord::needs_fence);
         let barrier = if is_exact {
-            Barrier::Role
+            WriteBarrier::Role
         } else {
-            Barrier::Other
+            WriteBarrier::BestEffort
         };
-        let mut drain = gate.drain(pending, barrier);
-        while poller.goes_on(self.obstacle(pending, &mut drain, lines)).await? {}
-        if self.turns_source() {
-            self.reversal().turn_source(pending, poller).await?;
+        let mut drain = gate.start_drain(pending, barrier);
+        while poller
+            .is_blocked(self.check_drained(pending, &mut drain, lines))
+            .await?
+        {}
+        if self.demotes_source() {
+            self.reversal().demote_source(pending, poller).await?;
             // A fenced partition still accepts markers, so its log end is final only now.
-            while poller.goes_on(self.obstacle(pending, &mut drain, lines)).await? {}
+            while poller
+                .is_blocked(self.check_drained(pending, &mut drain, lines))
+                .await?
+            {}
         }
         lines.extend(drain.lines());
         Ok(())
     }
 
     /// Checks once that the destination has caught up, and that the fence still holds.
-    async fn obstacle/*>check_drained*/(
+    async fn check_drained(
         &self,
-        pending: &[Record],
-        drain: &mut Drain<'_>,
-        lines: &mut Vec<Line>,
+        pending: &[TopicRecord],
+        drain: &mut SwitchDrain<'_>,
+        lines: &mut Vec<OutputLine>,
     ) -> Result<Obstacle, Error> {
-        match Box::pin(drain.look(lines)).await? {
+        match Box::pin(drain.check(lines)).await? {
             // Somebody may have deleted an ACL meanwhile.
-            None => self.fence().obstacle(pending).await,
+            None => self.fence().find_mismatch(pending).await,
             obstacle => Ok(obstacle),
         }
     }
@@ -277,66 +291,70 @@ impl Promotion {
     /// up, and makes its topics writable.
     async fn attempt(
         &self,
-        gate: &Gate<'_>,
-        records: &mut [Record],
-        poller: &mut Wait,
-        lines: &mut Vec<Line>,
+        gate: &SwitchGate<'_>,
+        records: &mut [TopicRecord],
+        poller: &mut Poller,
+        lines: &mut Vec<OutputLine>,
     ) -> Result<(), Error> {
         // An interrupted command may have left a fence half lifted.
         self.fence().finish_lifting(records).await?;
-        let missing = self.missing(records).await?;
-        self.reversal().create(records, &missing).await?;
-        let pending = self.work(records)?;
+        let missing = self.missing_at_source(records).await?;
+        self.reversal().create_missing(records, &missing).await?;
+        let pending = self.topics_to_promote(records)?;
         if !pending.is_empty() {
             let fences = self
                 .fence()
-                .design(self.fenced(&pending), self.own().as_deref())
+                .plan(
+                    self.topics_to_fence(&pending),
+                    self.mirror_principal().as_deref(),
+                )
                 .await?;
-            let pending_names = names(&pending);
-            let is_pending = |record: &Record| pending_names.contains(&record.topic.name);
-            let start = |record: &mut Record| {
+            let pending_names = topic_names(&pending);
+            let is_pending = |record: &TopicRecord| pending_names.contains(&record.topic.name);
+            let start = |record: &mut TopicRecord| {
                 if is_pending(record) {
-                    record.note.step = Step::Promoting;
+                    record.note.step = SwitchStep::Promoting;
                 }
                 if let Some(fence) = fences.get(record.name()) {
                     record.note.has_fence = true;
                     record.note.fence = fence.clone();
                 }
             };
-            self.here().change(records, start).await?;
-            self.drain(gate, &those(records, is_pending), poller, lines)
+            self.destination().update_records(records, start).await?;
+            self.fence_and_drain(gate, &filter_records(records, is_pending), poller, lines)
                 .await?;
-            let finish = |record: &mut Record| {
+            let finish = |record: &mut TopicRecord| {
                 if is_pending(record) {
-                    record.enter(Role::Writable, Step::None);
+                    record.set_state(MirrorRole::Writable, SwitchStep::None);
                     record.topic.target.reverse = self.reverse;
                 }
             };
-            self.here().change(records, finish).await?;
+            self.destination().update_records(records, finish).await?;
         }
-        self.here()
-            .await_roles(records, &mut Wait::for_brokers())
+        self.destination()
+            .await_roles(records, &mut Poller::for_propagation())
             .await
     }
 
     /// Cancels the promotion, lifts the fences of the topics that are still mirrors, and describes
     /// each topic's state.
-    async fn undo/*>roll_back*/(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
-        // This change and the one to "writable" expect the same revision, so only one of them happens.
-        let give_up = |record: &mut Record| match record.state() {
-            (Role::Mirror, Step::Promoting) => record.note.step = Step::Lifting,
-            (_, Step::Promoting) => record.note.step = Step::None,
+    async fn roll_back(&self, records: &mut [TopicRecord]) -> Result<Vec<OutputLine>, Error> {
+        // This change and the one to "writable" expect the same revision, so only one of them
+        // happens.
+        let give_up = |record: &mut TopicRecord| match record.state() {
+            (MirrorRole::Mirror, SwitchStep::Promoting) => record.note.step = SwitchStep::Lifting,
+            (_, SwitchStep::Promoting) => record.note.step = SwitchStep::None,
             _ => {}
         };
-        self.here().change(records, give_up).await?;
+        self.destination().update_records(records, give_up).await?;
         self.fence().finish_lifting(records).await?;
-        let line = |record: &Record| {
+        let line = |record: &TopicRecord| {
             let fence = if record.note.has_fence {
                 "stays fenced"
             } else {
                 "is not fenced"
             };
-            Line::of(
+            OutputLine::for_topic(
                 record,
                 format!(
                     "has the role '{}' here, and the source {fence}",
@@ -351,22 +369,22 @@ impl Promotion {
 /// A promotion together with the gate for its plan's topics.
 struct GatedPromotion<'a> {
     promotion: &'a Promotion,
-    gate: Gate<'a>,
+    gate: SwitchGate<'a>,
 }
 
-impl Command for GatedPromotion<'_> {
+impl SwitchCommand for GatedPromotion<'_> {
     async fn attempt(
         &self,
-        records: &mut [Record],
-        poller: &mut Wait,
-        lines: &mut Vec<Line>,
+        records: &mut [TopicRecord],
+        poller: &mut Poller,
+        lines: &mut Vec<OutputLine>,
     ) -> Result<(), Error> {
         self.promotion
             .attempt(&self.gate, records, poller, lines)
             .await
     }
 
-    async fn undo(&self, records: &mut [Record]) -> Result<Vec<Line>, Error> {
-        self.promotion.undo(records).await
+    async fn roll_back(&self, records: &mut [TopicRecord]) -> Result<Vec<OutputLine>, Error> {
+        self.promotion.roll_back(records).await
     }
 }

@@ -5,19 +5,19 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::Role;
+use corelog_base::MirrorRole;
 
-use super::fence::Fence;
-use super::plan::{Line, Plan};
-use crate::cluster::Cluster;
-use crate::comparison::{check_history, offsets, replaced_topic};
-use crate::record::{Record, those};
-use crate::{Error, Kind, Sides, pair};
+use super::fence::SourceFence;
+use super::plan::{OutputLine, SwitchPlan};
+use crate::cluster::ClusterClient;
+use crate::comparison::{check_last_batches, check_topic_id, format_offset_range};
+use crate::topic_record::{TopicRecord, filter_records};
+use crate::{ClusterPair, Error, ErrorKind, pair};
 
 /// The command `mirror reattach`, which records the new id of a recovered cluster in the other
 /// cluster's topics.
 pub struct Reattach {
-    pub sides: Sides,
+    pub sides: ClusterPair,
 }
 
 impl Reattach {
@@ -25,20 +25,20 @@ impl Reattach {
     ///
     /// # Errors
     /// `Refused` if the source has other topics, or a mirror has records that its source has lost.
-    pub async fn plan(&self, patterns: &[String]) -> Result<Plan, Error> {
+    pub async fn plan(&self, patterns: &[String]) -> Result<SwitchPlan, Error> {
         let sides = &self.sides;
-        let records = Cluster::destination(&sides.destination)
-            .select(patterns)
+        let records = ClusterClient::destination(&sides.destination)
+            .select_records(patterns)
             .await?;
-        let detached = self.detached(&records).await?;
+        let detached = self.find_detached(&records).await?;
         let mut lines = Vec::new();
         for (records, new_id) in detached
             .iter()
-            .zip([&sides.source_cluster, &sides.destination_cluster])
+            .zip([&sides.source_cluster_id, &sides.destination_cluster_id])
         {
             lines.extend(records.iter().map(|record| {
                 let old_id = &record.note.source_cluster;
-                Line::of(
+                OutputLine::for_topic(
                     record,
                     format!("the cluster {new_id} will take the place of the cluster {old_id}"),
                 )
@@ -48,13 +48,13 @@ impl Reattach {
             lines.extend(
                 records
                     .iter()
-                    .map(|record| Line::of(record, "is attached already")),
+                    .map(|record| OutputLine::for_topic(record, "is attached already")),
             );
         }
-        Ok(Plan {
+        Ok(SwitchPlan {
             lines,
             records,
-            ..Plan::default()
+            ..SwitchPlan::default()
         })
     }
 
@@ -62,40 +62,40 @@ impl Reattach {
     ///
     /// # Errors
     /// The errors of [`Reattach::plan`], or if another command has changed a topic since the plan.
-    pub async fn run(&self, plan: Plan) -> Result<Vec<Line>, Error> {
+    pub async fn run(&self, plan: SwitchPlan) -> Result<Vec<OutputLine>, Error> {
         let sides = &self.sides;
-        let [at_destination, at_source] = self.detached(&plan.records).await?;
+        let [at_destination, at_source] = self.find_detached(&plan.records).await?;
         attach(
-            Cluster::source(&sides.source),
+            ClusterClient::source(&sides.source),
             at_source,
-            &sides.destination_cluster,
+            &sides.destination_cluster_id,
         )
         .await?;
         attach(
-            Cluster::destination(&sides.destination),
+            ClusterClient::destination(&sides.destination),
             at_destination,
-            &sides.source_cluster,
+            &sides.source_cluster_id,
         )
         .await?;
-        pair::forget_unused_sources(&sides.destination, &plan.records).await?;
+        pair::remove_unused_patterns(&sides.destination, &plan.records).await?;
         let text = "is attached. Start 'corelog mirror run' if it has ended";
         Ok(plan
             .records
             .iter()
-            .map(|record| Line::of(record, text))
+            .map(|record| OutputLine::for_topic(record, text))
             .collect())
     }
 
     /// Returns the topic records that have an outdated id of the other cluster: first the
     /// destination's, then the source's. Fails if their topics or logs don't match.
-    async fn detached/*>find_detached*/(&self, records: &[Record]) -> Result<[Vec<Record>; 2], Error> {
+    async fn find_detached(&self, records: &[TopicRecord]) -> Result<[Vec<TopicRecord>; 2], Error> {
         let sides = &self.sides;
-        let source = Cluster::source(&sides.source);
-        let destination = Cluster::destination(&sides.destination);
-        let topics = source.topics(records).await?;
+        let source = ClusterClient::source(&sides.source);
+        let destination = ClusterClient::destination(&sides.destination);
+        let topics = source.describe_topics(records).await?;
         for record in records {
-            if let Some(difference) = replaced_topic(&record.topic, topics.get(record.name())) {
-                return Err(Error::new(Kind::Refused, difference.to_string()));
+            if let Some(difference) = check_topic_id(&record.topic, topics.get(record.name())) {
+                return Err(Error::new(ErrorKind::Refused, difference.to_string()));
             }
         }
         let ids = BTreeMap::from_iter(
@@ -103,14 +103,14 @@ impl Reattach {
                 .iter()
                 .map(|record| (record.name(), record.topic.id)),
         );
-        let mut at_source = Fence::of(sides).twins(records).await?;
+        let mut at_source = SourceFence::new(sides).source_records(records).await?;
         // The source's record may be about a third cluster.
         at_source.retain(|source_record| {
             source_record.topic.target.source == ids[source_record.name()]
-                && source_record.note.source_cluster != sides.destination_cluster
+                && source_record.note.source_cluster != sides.destination_cluster_id
         });
-        let at_destination = those(records, |record| {
-            record.note.source_cluster != sides.source_cluster
+        let at_destination = filter_records(records, |record| {
+            record.note.source_cluster != sides.source_cluster_id
         });
         self.check_logs(destination, &at_destination, source)
             .await?;
@@ -122,24 +122,28 @@ impl Reattach {
     /// lacks.
     async fn check_logs(
         &self,
-        standby: Cluster<'_>,
-        records: &[Record],
-        primary: Cluster<'_>,
+        standby: ClusterClient<'_>,
+        records: &[TopicRecord],
+        primary: ClusterClient<'_>,
     ) -> Result<(), Error> {
-        let mirrors = those(records, |record| record.role() == Role::Mirror);
+        let mirrors = filter_records(records, |record| record.role() == MirrorRole::Mirror);
         if mirrors.is_empty() {
             return Ok(());
         }
-        let statuses = standby.standings(&mirrors).await?;
+        let statuses = standby.partition_statuses(&mirrors).await?;
         let ends = primary.log_ends(&mirrors).await?;
         let mut losses = Vec::from_iter(statuses.iter().filter_map(|(partition, status)| {
-            let range = offsets(ends.get(partition).copied().unwrap_or_default(), status.end)?;
-            Some(format!("{partition}: the {} has lost {range}", primary.side))
+            let range =
+                format_offset_range(ends.get(partition).copied().unwrap_or_default(), status.end)?;
+            Some(format!(
+                "{partition}: the {} has lost {range}",
+                primary.side
+            ))
         }));
         if losses.is_empty() {
-            match check_history(&self.sides, &statuses).await {
+            match check_last_batches(&self.sides, &statuses).await {
                 Err(Error {
-                    kind: Kind::Refused,
+                    kind: ErrorKind::Refused,
                     context,
                 }) => losses.push(context),
                 outcome => return outcome,
@@ -151,17 +155,21 @@ impl Reattach {
             primary.side,
             losses.join("\n")
         );
-        Err(Error::new(Kind::Refused, message))
+        Err(Error::new(ErrorKind::Refused, message))
     }
 }
 
 /// Stores the other cluster's new id in these records.
-async fn attach(cluster: Cluster<'_>, mut records: Vec<Record>, new_id: &str) -> Result<(), Error> {
-    let rename = |record: &mut Record| {
+async fn attach(
+    cluster: ClusterClient<'_>,
+    mut records: Vec<TopicRecord>,
+    new_id: &str,
+) -> Result<(), Error> {
+    let rename = |record: &mut TopicRecord| {
         if record.is_fenced_by(&record.note.source_cluster) {
             record.note.fenced_by = Some(new_id.to_owned());
         }
         new_id.clone_into(&mut record.note.source_cluster);
     };
-    cluster.change(&mut records, rename).await
+    cluster.update_records(&mut records, rename).await
 }

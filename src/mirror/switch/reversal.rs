@@ -2,33 +2,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{MirrorTarget, Role};
+use corelog_base::{MirrorRole, MirrorTarget};
 use corelog_client::{AclOperation, AclResource, NewTopic};
 
-use super::fence::Fence;
-use super::plan::Line;
-use crate::cluster::Cluster;
-use crate::comparison::divergence;
-use crate::permissions::Login;
-use crate::record::{Record, those};
-use crate::rules::{SETTINGS, effective};
-use crate::wait::{Wait, all};
-use crate::{Error, Kind, Note, Sides, Step, back};
+use super::fence::SourceFence;
+use super::plan::OutputLine;
+use crate::cluster::ClusterClient;
+use crate::comparison::describe_divergence;
+use crate::permissions::LoginPermissions;
+use crate::rules::{MIRRORED_SETTINGS, normalize_settings};
+use crate::topic_record::{TopicRecord, filter_records};
+use crate::wait::{Poller, join_bounded};
+use crate::{ClusterPair, Error, ErrorKind, SwitchStep, TopicNote, reverse};
 
 /// The steps of a promotion that prepare the source for reverse mirroring.
 #[derive(Clone, Copy)]
-pub(super) struct Reversal/*>ReverseSetup*/<'a> {
-    sides: &'a Sides,
-    here/*>destination*/: Cluster<'a>,
-    there/*>source*/: Cluster<'a>,
+pub(super) struct ReverseSetup<'a> {
+    sides: &'a ClusterPair,
+    destination: ClusterClient<'a>,
+    source: ClusterClient<'a>,
 }
 
-impl<'a> Reversal<'a> {
-    pub(super) fn of/*>new*/(sides: &'a Sides) -> Self {
+impl<'a> ReverseSetup<'a> {
+    pub(super) fn new(sides: &'a ClusterPair) -> Self {
         Self {
             sides,
-            here: Cluster::destination(&sides.destination),
-            there: Cluster::source(&sides.source),
+            destination: ClusterClient::destination(&sides.destination),
+            source: ClusterClient::source(&sides.source),
         }
     }
 
@@ -37,35 +37,46 @@ impl<'a> Reversal<'a> {
     /// One request covers all topics. A trial write follows for the first topic, because Kafka's
     /// versions need different ACLs for markers, and for each topic that the response leaves in
     /// doubt.
-    pub(super) async fn check_kafka_takes_writes/*>check_kafka_accepts_writes*/(self, records: &[Record]) -> Result<(), Error> {
-        let mut topics = Vec::from_iter(records.iter().map(Record::name));
-        let login = Login::read(self.there, &topics).await?;
+    pub(super) async fn check_kafka_accepts_writes(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<(), Error> {
+        let mut topics = Vec::from_iter(records.iter().map(TopicRecord::name));
+        let login = LoginPermissions::read(self.source, &topics).await?;
         let first = topics.first().copied();
-        let may_write = |topic: &str| login.may(AclOperation::Write, AclResource::Topic, topic);
+        let may_write =
+            |topic: &str| login.is_authorized(AclOperation::Write, AclResource::Topic, topic);
         if let Some(denied) = topics.iter().find(|topic| may_write(topic) == Some(false)) {
             let message = format!(
                 "topic '{denied}': the way back needs Write on the source's topic. If the fence denies the mirror's own principal, name that with --source-principal"
             );
-            return Err(Error::new(Kind::Refused, message));
+            return Err(Error::new(ErrorKind::Refused, message));
         }
         topics.retain(|topic| Some(*topic) == first || may_write(topic).is_none());
-        let trials = Vec::from_iter(topics.iter().map(|topic| back::check(self.sides, topic)));
-        all(trials.into_iter()).await.map(drop)
+        let trials = Vec::from_iter(
+            topics
+                .iter()
+                .map(|topic| reverse::check_write_permissions(self.sides, topic)),
+        );
+        join_bounded(trials.into_iter()).await.map(drop)
     }
 
     /// Returns a line for each partition of these promoted topics whose source doesn't end at the
     /// promotion offset.
-    pub(super) async fn divergences(self, records: &[Record]) -> Result<Vec<Line>, Error> {
+    pub(super) async fn divergences(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<Vec<OutputLine>, Error> {
         // Records that were mirrored back are not stranded.
-        let records = &those(records, |record| !record.note.has_ended_reverse);
+        let records = &filter_records(records, |record| !record.note.has_ended_reverse);
         if records.is_empty() {
             return Ok(Vec::new());
         }
-        self.here
-            .await_roles(records, &mut Wait::for_brokers())
+        self.destination
+            .await_roles(records, &mut Poller::for_propagation())
             .await?;
-        let statuses = self.here.standings(records).await?;
-        let ends = self.there.log_ends(records).await?;
+        let statuses = self.destination.partition_statuses(records).await?;
+        let ends = self.source.log_ends(records).await?;
         let lines = ends.into_iter().filter_map(|(partition, end)| {
             let promotion = statuses
                 .get(&partition)
@@ -73,9 +84,9 @@ impl<'a> Reversal<'a> {
             let text = format!(
                 "partition {}: {}",
                 partition.partition,
-                divergence(promotion, end)?
+                describe_divergence(promotion, end)?
             );
-            Some(Line {
+            Some(OutputLine {
                 topic: partition.topic,
                 text,
             })
@@ -84,34 +95,36 @@ impl<'a> Reversal<'a> {
     }
 
     /// Makes mirrors of the fenced topics of a corelog source. They must have no open transaction.
-    pub(super) async fn turn_source/*>demote_source*/(
+    pub(super) async fn demote_source(
         self,
-        records: &[Record],
-        poller: &mut Wait,
+        records: &[TopicRecord],
+        poller: &mut Poller,
     ) -> Result<(), Error> {
-        let fence = Fence::of(self.sides);
-        let mut source_records = fence.twins(records).await?;
-        self.here.check_unchanged(records).await?;
+        let fence = SourceFence::new(self.sides);
+        let mut source_records = fence.source_records(records).await?;
+        self.destination.check_unchanged(records).await?;
         let by_name = BTreeMap::from_iter(records.iter().map(|record| (record.name(), record)));
-        let demote = |source_record: &mut Record| {
+        let demote = |source_record: &mut TopicRecord| {
             let record = by_name.get(source_record.name());
-            if let Some(record) = record.filter(|_| fence.holds(source_record)) {
+            if let Some(record) = record.filter(|_| fence.is_set_on(source_record)) {
                 self.make_mirror(source_record, record);
             }
         };
-        self.there.change(&mut source_records, demote).await?;
+        self.source
+            .update_records(&mut source_records, demote)
+            .await?;
         fence.await_effect(records, poller).await
     }
 
     /// Edits a source record in memory, so that its topic mirrors the destination's topic
     /// `primary`.
-    fn make_mirror(self, source_record: &mut Record, primary: &Record) {
-        let destination_id = &self.sides.destination_cluster;
-        source_record.enter(Role::Mirror, Step::None);
-        source_record.note = Note {
+    fn make_mirror(self, source_record: &mut TopicRecord, primary: &TopicRecord) {
+        let destination_id = &self.sides.destination_cluster_id;
+        source_record.set_state(MirrorRole::Mirror, SwitchStep::None);
+        source_record.note = TopicNote {
             source_cluster: destination_id.clone(),
             fenced_by: Some(destination_id.clone()),
-            ..Note::default()
+            ..TopicNote::default()
         };
         source_record.topic.target.source = primary.topic.id;
         source_record.topic.target.note = source_record.note.encode();
@@ -119,12 +132,15 @@ impl<'a> Reversal<'a> {
 
     /// Returns the names of the promoted topics that a corelog source has deleted. This includes
     /// those that an interrupted command has recreated without recording their ids.
-    pub(super) async fn missing/*>find_missing*/(self, records: &[Record]) -> Result<Vec<String>, Error> {
-        let promoted = those(records, |record| record.role() == Role::Writable);
-        let topics = self.there.topics(&promoted).await?;
-        let source_records = self.there.namesakes(&promoted).await?;
-        let is_missing = |record: &Record| match source_records.get(record.name()) {
-            Some(source_record) => source_record.mirrors(record) && source_record.topic.id != record.topic.target.source,
+    pub(super) async fn find_missing(self, records: &[TopicRecord]) -> Result<Vec<String>, Error> {
+        let promoted = filter_records(records, |record| record.role() == MirrorRole::Writable);
+        let topics = self.source.describe_topics(&promoted).await?;
+        let source_records = self.source.read_records_by_name(&promoted).await?;
+        let is_missing = |record: &TopicRecord| match source_records.get(record.name()) {
+            Some(source_record) => {
+                source_record.is_mirror_of(record)
+                    && source_record.topic.id != record.topic.target.source
+            }
             None => !topics.contains_key(record.name()),
         };
         Ok(promoted
@@ -136,59 +152,71 @@ impl<'a> Reversal<'a> {
 
     /// Creates the missing topics as empty mirrors at the source, and records their ids at the
     /// destination.
-    pub(super) async fn create/*>create_missing*/(
+    pub(super) async fn create_missing(
         self,
-        records: &mut [Record],
+        records: &mut [TopicRecord],
         missing: &[String],
     ) -> Result<(), Error> {
         let missing = BTreeSet::from_iter(missing.iter().map(String::as_str));
-        let promoted = those(records, |record| missing.contains(record.name()));
+        let promoted = filter_records(records, |record| missing.contains(record.name()));
         if promoted.is_empty() {
             return Ok(());
         }
-        let new_mirrors = self.mirrors_of(&promoted).await?;
+        let new_mirrors = self.mirror_definitions(&promoted).await?;
         // An interrupted command may have created some already. So an error matters only if a
         // mirror is still missing afterwards.
-        let created = self.there.client.create_mirrors(&new_mirrors).await;
-        let source_records = self.there.namesakes(&promoted).await?;
-        let mirror_of =
-            |record: &Record| source_records.get(record.name()).filter(|source_record| source_record.mirrors(record));
-        let adopt = |record: &mut Record| {
+        let created = self.source.client.create_mirrors(&new_mirrors).await;
+        let source_records = self.source.read_records_by_name(&promoted).await?;
+        let mirror_of = |record: &TopicRecord| {
+            source_records
+                .get(record.name())
+                .filter(|source_record| source_record.is_mirror_of(record))
+        };
+        let adopt = |record: &mut TopicRecord| {
             if let Some(source_record) = mirror_of(record) {
                 record.topic.target.source = source_record.topic.id;
                 record.topic.target.reverse = true;
-                record.note.step = Step::None;
+                record.note.step = SwitchStep::None;
                 record.note.has_fence = true;
                 record.note.has_ended_reverse = false;
             }
         };
-        self.here.change(records, adopt).await?;
+        self.destination.update_records(records, adopt).await?;
         let Some(record) = promoted.iter().find(|record| mirror_of(record).is_none()) else {
             return Ok(());
         };
         let created = created.and_then(|results| results.into_iter().collect::<Result<(), _>>());
-        created.map_err(|error| self.there.failed("create a mirror", error))?;
+        created.map_err(|error| self.source.request_error("create a mirror", error))?;
         Err(record.refusal("it was deleted again at the source"))
     }
 
     /// Returns the definitions of the mirrors that the source needs for these topics, with the
     /// destination's settings.
-    async fn mirrors_of/*>mirror_definitions*/(self, records: &[Record]) -> Result<Vec<(NewTopic, MirrorTarget)>, Error> {
-        let failed = |error| self.here.failed("read the settings", error);
-        let names = Vec::from_iter(records.iter().map(Record::name));
-        let settings = self.here.client.topics_settings(&names, SETTINGS).await;
+    async fn mirror_definitions(
+        self,
+        records: &[TopicRecord],
+    ) -> Result<Vec<(NewTopic, MirrorTarget)>, Error> {
+        let failed = |error| self.destination.request_error("read the settings", error);
+        let names = Vec::from_iter(records.iter().map(TopicRecord::name));
+        let settings = self
+            .destination
+            .client
+            .topics_settings(&names, MIRRORED_SETTINGS)
+            .await;
         let mut settings = BTreeMap::from_iter(settings.map_err(failed)?);
-        let mirror_of = |record: &Record| {
+        let mirror_of = |record: &TopicRecord| {
             let Some(settings) = settings.remove(record.name()) else {
                 return Err(record.refusal("the destination reports no settings for it"));
             };
-            let mut source_record = Fence::of(self.sides).first_twin(record);
+            let mut source_record = SourceFence::new(self.sides).initial_source_record(record);
             self.make_mirror(&mut source_record, record);
             let topic = NewTopic {
                 name: record.topic.name.clone(),
-                partitions: i32::try_from(record.topic.partitions).ok(),
+                partitions: i32::try_from(record.topic.partition_count).ok(),
                 replicas: None,
-                configs: effective(settings.map_err(failed)?).into_iter().collect(),
+                configs: normalize_settings(settings.map_err(failed)?)
+                    .into_iter()
+                    .collect(),
             };
             Ok((topic, source_record.topic.target))
         };

@@ -1,15 +1,15 @@
 //! The decisions of the switch commands, without I/O.
 
-use corelog_base::{MirrorStanding, Role};
+use corelog_base::{MirrorPartitionStatus, MirrorRole};
 
-use crate::comparison::offsets;
-use crate::record::Record;
+use crate::comparison::format_offset_range;
+use crate::topic_record::TopicRecord;
 use crate::wait::Obstacle;
-use crate::{Error, Kind, Step};
+use crate::{Error, ErrorKind, SwitchStep};
 
 /// Fails with `Refused` if the topic belongs to another source, or a promotion in another cluster
 /// has fenced it.
-pub(super) fn check_owner(record: &Record, source_cluster: &str) -> Result<(), Error> {
+pub(super) fn check_owner(record: &TopicRecord, source_cluster: &str) -> Result<(), Error> {
     let recorded = &record.note.source_cluster;
     if recorded != source_cluster {
         return Err(record.refusal(format_args!(
@@ -17,7 +17,7 @@ pub(super) fn check_owner(record: &Record, source_cluster: &str) -> Result<(), E
         )));
     }
     match (&record.note.fenced_by, record.role()) {
-        (Some(cluster_id), Role::Fenced) => Err(record.refusal(format_args!(
+        (Some(cluster_id), MirrorRole::Fenced) => Err(record.refusal(format_args!(
             "a promotion in the cluster {cluster_id} has fenced it. Run the command there. If that cluster is gone, use 'corelog mirror failover'"
         ))),
         _ => Ok(()),
@@ -25,30 +25,30 @@ pub(super) fn check_owner(record: &Record, source_cluster: &str) -> Result<(), E
 }
 
 /// Returns whether a promotion has work to do on the topic. Fails if its state allows none.
-pub(super) fn needs_promotion(record: &Record, reverse: bool) -> Result<bool, Error> {
+pub(super) fn needs_promotion(record: &TopicRecord, reverse: bool) -> Result<bool, Error> {
     match record.state() {
-        (_, Step::FailingBack) => Err(record.refusal("a failback has started. Finish it with 'corelog mirror failback'")),
-        (Role::Mirror, _) => Ok(true),
-        (Role::Writable, Step::Promoting) if !reverse => Err(record.refusal("a promotion with --reverse has started. Add --reverse to finish it")),
-        (Role::Writable, _) => Ok(reverse && !record.is_reversed()),
+        (_, SwitchStep::FailingBack) => Err(record.refusal("a failback has started. Finish it with 'corelog mirror failback'")),
+        (MirrorRole::Mirror, _) => Ok(true),
+        (MirrorRole::Writable, SwitchStep::Promoting) if !reverse => Err(record.refusal("a promotion with --reverse has started. Add --reverse to finish it")),
+        (MirrorRole::Writable, _) => Ok(reverse && !record.is_reversed()),
         _ => Err(record.refusal("it has gone back with new offsets. To mirror it again, delete it at the destination and run 'corelog mirror include'")),
     }
 }
 
 /// Returns whether a failback has yet to fence the topic, or to wait for its records to reach the
 /// source. Fails if its state allows no failback.
-pub(super) fn needs_failback(record: &Record, new_offsets: bool) -> Result<bool, Error> {
+pub(super) fn needs_failback(record: &TopicRecord, new_offsets: bool) -> Result<bool, Error> {
     match record.state() {
-        (_, Step::Promoting) => Err(record.refusal("a promotion has started. Finish it with 'corelog mirror promote'")),
-        (Role::Mirror, _) | (Role::Fenced, Step::None | Step::Lifting) => Ok(false),
+        (_, SwitchStep::Promoting) => Err(record.refusal("a promotion has started. Finish it with 'corelog mirror promote'")),
+        (MirrorRole::Mirror, _) | (MirrorRole::Fenced, SwitchStep::None | SwitchStep::Lifting) => Ok(false),
         _ if new_offsets || record.is_reversed() => Ok(true),
         _ => Err(record.refusal("its records don't go back to the source. Run 'corelog mirror promote --reverse' first, or add --new-offsets")),
     }
 }
 
 /// Fails if another command has made the topic writable again. A failback yields to a failover.
-pub(super) fn check_not_reopened(before: &Record, after: &Record) -> Result<(), Error> {
-    if before.role() != Role::Writable && after.role() == Role::Writable {
+pub(super) fn check_not_reopened(before: &TopicRecord, after: &TopicRecord) -> Result<(), Error> {
+    if before.role() != MirrorRole::Writable && after.role() == MirrorRole::Writable {
         Err(after.refusal("another command has made it writable, so the failback has ended"))
     } else {
         Ok(())
@@ -56,20 +56,20 @@ pub(super) fn check_not_reopened(before: &Record, after: &Record) -> Result<(), 
 }
 
 /// Describes the offsets that a failover of this partition loses, according to its last report.
-pub(super) fn loss/*>describe_loss*/(status: &MirrorStanding) -> String {
+pub(super) fn describe_loss(status: &MirrorPartitionStatus) -> String {
     let end = status.end;
     let source_end = status
         .report
         .as_ref()
         .and_then(|(report, _)| report.source_end);
-    match source_end.and_then(|source_end| offsets(end, source_end)) {
+    match source_end.and_then(|source_end| format_offset_range(end, source_end)) {
         Some(range) => format!("{range} of the source are lost, and any later ones"),
         None => format!("any records of the source from offset {end} on are lost"),
     }
 }
 
 /// Returns `text`, with a hint at `mirror end-reverse` if the topic is still mirrored in reverse.
-pub(super) fn already/*>with_reverse_hint*/(record: &Record, text: &str) -> String {
+pub(super) fn with_reverse_hint(record: &TopicRecord, text: &str) -> String {
     if record.is_reversed() {
         format!("{text}. Its records still go back: 'corelog mirror end-reverse' ends that")
     } else {
@@ -78,6 +78,6 @@ pub(super) fn already/*>with_reverse_hint*/(record: &Record, text: &str) -> Stri
 }
 
 /// Turns an obstacle, if there is one, into a `Refused` error.
-pub(super) fn refuse/*>refuse_on_obstacle*/(obstacle: Obstacle) -> Result<(), Error> {
-    obstacle.map_or(Ok(()), |reason| Err(Error::new(Kind::Refused, reason)))
+pub(super) fn refuse_on_obstacle(obstacle: Obstacle) -> Result<(), Error> {
+    obstacle.map_or(Ok(()), |reason| Err(Error::new(ErrorKind::Refused, reason)))
 }

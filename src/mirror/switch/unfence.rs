@@ -2,21 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::Role;
-use corelog_client::{Acl, Client, Kind as ClientKind, TopicFilter};
+use corelog_base::MirrorRole;
+use corelog_client::{Acl, Client, ErrorKind as ClientKind, TopicFilter};
 
 use super::fence::{ACLS_PER_REQUEST_MAX, acls_of_leaders};
-use super::plan::Line;
-use crate::cluster::Cluster;
-use crate::permissions::denial;
-use crate::record::Record;
-use crate::wait::{Obstacle, Wait};
-use crate::{Error, Kind, Selection, Step};
+use super::plan::OutputLine;
+use crate::cluster::ClusterClient;
+use crate::permissions::fence_acl;
+use crate::topic_record::TopicRecord;
+use crate::wait::{Obstacle, Poller};
+use crate::{Error, ErrorKind, SwitchStep, TopicSelection};
 
 /// The plan's text for each fenced topic.
-const CONSEQUENCE/*>PLAN_MESSAGE*/: &str = "will take writes at the source. It lacks the records and group offsets that have not come back, and the destination is not fenced";
+const PLAN_MESSAGE: &str = "will take writes at the source. It lacks the records and group offsets that have not come back, and the destination is not fenced";
 /// The text for each topic whose fence was lifted.
-const OUTCOME/*>LIFTED_MESSAGE*/: &str = "its fence is lifted. Keep producers away from the destination. Once that is back, 'corelog mirror failback --new-offsets' brings its remaining records";
+const LIFTED_MESSAGE: &str = "its fence is lifted. Keep producers away from the destination. Once that is back, 'corelog mirror failback --new-offsets' brings its remaining records";
 
 /// The command `mirror unfence`, which lets a source accept writes again while its destination is
 /// unavailable.
@@ -31,11 +31,11 @@ pub struct Unfence {
 #[derive(Default)]
 pub struct UnfencePlan {
     /// The description of the plan for the operator.
-    pub lines: Vec<Line>,
+    pub lines: Vec<OutputLine>,
     /// The deny ACLs to delete, at a Kafka source.
     denials: Vec<Acl>,
     /// The fenced topics to make writable, at a corelog source.
-    records: Vec<Record>,
+    records: Vec<TopicRecord>,
 }
 
 impl Unfence {
@@ -45,10 +45,10 @@ impl Unfence {
     /// `Refused` if a pattern matches no topic, or a topic is a mirror. `Client` if a request
     /// fails.
     pub async fn plan(&self, patterns: &[String]) -> Result<UnfencePlan, Error> {
-        let selection = Selection::parse(patterns)?;
-        let source = Cluster::source(&self.source);
+        let selection = TopicSelection::parse(patterns)?;
+        let source = ClusterClient::source(&self.source);
         let metadata = self.source.metadata(TopicFilter::All).await;
-        let metadata = metadata.map_err(|error| source.failed("list the topics", error))?;
+        let metadata = metadata.map_err(|error| source.request_error("list the topics", error))?;
         let mut topics = Vec::from_iter(metadata.topics.keys().map(String::as_str));
         topics.retain(|topic| selection.matches(topic));
         let mut plan = UnfencePlan::default();
@@ -58,7 +58,7 @@ impl Unfence {
                     .into_iter()
                     .filter(|topic| selection.matches(&topic.name))
                 {
-                    plan.add_role(Record::of(topic)?)?;
+                    plan.add_fenced_topic(TopicRecord::decode(topic)?)?;
                 }
             }
             Err(error) if error.kind == ClientKind::Unsupported => {
@@ -68,21 +68,21 @@ impl Unfence {
                     .flatten();
                 plan.add_denials(acls.collect(), &selection, &self.keep)?;
             }
-            Err(error) => return Err(source.failed("list the mirrors", error)),
+            Err(error) => return Err(source.request_error("list the mirrors", error)),
         }
-        let fenced = plan.topics();
+        let fenced = plan.fenced_topics();
         // The fence of a deleted topic stays in Kafka, and can be lifted too.
         topics.extend(&fenced);
         if let Some(pattern) = selection.unmatched(&topics).first() {
             let message =
                 format!("'{pattern}' matches no topic that this user may describe at the source");
-            return Err(Error::new(Kind::Refused, message));
+            return Err(Error::new(ErrorKind::Refused, message));
         }
         let summary = |topic| {
-            line(
+            topic_line(
                 topic,
                 if fenced.contains(topic) {
-                    CONSEQUENCE
+                    PLAN_MESSAGE
                 } else {
                     "has no fence"
                 },
@@ -98,25 +98,27 @@ impl Unfence {
     ///
     /// # Errors
     /// `Client` if a request fails. `TimedOut` if a leader keeps its fence.
-    pub async fn run(&self, mut plan: UnfencePlan) -> Result<Vec<Line>, Error> {
-        let source = Cluster::source(&self.source);
-        let mut poller = Wait::for_brokers();
+    pub async fn run(&self, mut plan: UnfencePlan) -> Result<Vec<OutputLine>, Error> {
+        let source = ClusterClient::source(&self.source);
+        let mut poller = Poller::for_propagation();
         if !plan.records.is_empty() {
-            let lift = |record: &mut Record| record.enter(Role::Writable, Step::None);
-            source.change(&mut plan.records, lift).await?;
+            let lift =
+                |record: &mut TopicRecord| record.set_state(MirrorRole::Writable, SwitchStep::None);
+            source.update_records(&mut plan.records, lift).await?;
             source.await_roles(&plan.records, &mut poller).await?;
         }
         for denials in plan.denials.chunks(ACLS_PER_REQUEST_MAX) {
             let outcomes = self.source.delete_acls(denials).await;
-            let outcome = outcomes.and_then(|results| results.into_iter().collect::<Result<(), _>>());
+            let outcome =
+                outcomes.and_then(|results| results.into_iter().collect::<Result<(), _>>());
             let action = "delete the fence's ACLs, which needs Alter on the cluster,";
-            outcome.map_err(|error| source.failed(action, error))?;
+            outcome.map_err(|error| source.request_error(action, error))?;
         }
-        while !plan.denials.is_empty() && poller.goes_on(plan.remaining_denial(source)).await? {}
+        while !plan.denials.is_empty() && poller.is_blocked(plan.remaining_denial(source)).await? {}
         Ok(plan
-            .topics()
+            .fenced_topics()
             .into_iter()
-            .map(|topic| line(topic, OUTCOME))
+            .map(|topic| topic_line(topic, LIFTED_MESSAGE))
             .collect())
     }
 }
@@ -124,10 +126,10 @@ impl Unfence {
 impl UnfencePlan {
     /// Adds a corelog topic if a promotion has fenced it. Fails if it is read-only for another
     /// reason.
-    fn add_role/*>add_fenced_topic*/(&mut self, record: Record) -> Result<(), Error> {
+    fn add_fenced_topic(&mut self, record: TopicRecord) -> Result<(), Error> {
         match record.role() {
-            Role::Writable => {}
-            Role::Fenced if record.note.fenced_by.is_some() => self.records.push(record),
+            MirrorRole::Writable => {}
+            MirrorRole::Fenced if record.note.fenced_by.is_some() => self.records.push(record),
             _ => return Err(record.refusal("at the source it is a mirror, or a failback has fenced it. Run 'corelog mirror failover' against that cluster")),
         }
         Ok(())
@@ -138,13 +140,13 @@ impl UnfencePlan {
     fn add_denials(
         &mut self,
         mut acls: BTreeSet<Acl>,
-        selection: &Selection,
+        selection: &TopicSelection,
         keep: &[String],
     ) -> Result<(), Error> {
         acls.retain(|acl| {
             acl.name != "*"
                 && selection.matches(&acl.name)
-                && *acl == denial(&acl.name, &acl.principal)
+                && *acl == fence_acl(&acl.name, &acl.principal)
         });
         // A typo in --keep must not delete the ACL that it was meant to keep.
         if let Some(unknown) = keep
@@ -153,7 +155,7 @@ impl UnfencePlan {
         {
             let message =
                 format!("--keep names {unknown}, but no such ACL denies it Write on these topics");
-            return Err(Error::new(Kind::Refused, message));
+            return Err(Error::new(ErrorKind::Refused, message));
         }
         for acl in acls
             .into_iter()
@@ -163,23 +165,23 @@ impl UnfencePlan {
                 "the ACL that denies Write to {0} will be deleted. If it is your own, add --keep {0}",
                 acl.principal
             );
-            self.lines.push(line(&acl.name, &text));
+            self.lines.push(topic_line(&acl.name, &text));
             self.denials.push(acl);
         }
         Ok(())
     }
 
     /// Returns the names of the topics whose fences will be lifted.
-    fn topics/*>fenced_topics*/(&self) -> BTreeSet<&str> {
+    fn fenced_topics(&self) -> BTreeSet<&str> {
         let denied = self.denials.iter().map(|acl| acl.name.as_str());
         denied
-            .chain(self.records.iter().map(Record::name))
+            .chain(self.records.iter().map(TopicRecord::name))
             .collect()
     }
 
     /// Describes one of the plan's ACLs that a leader still lists, if any.
-    async fn remaining_denial(&self, source: Cluster<'_>) -> Result<Obstacle, Error> {
-        let listings = acls_of_leaders(source, &Vec::from_iter(self.topics())).await?;
+    async fn remaining_denial(&self, source: ClusterClient<'_>) -> Result<Obstacle, Error> {
+        let listings = acls_of_leaders(source, &Vec::from_iter(self.fenced_topics())).await?;
         let is_listed = |acl: &&Acl| {
             listings
                 .iter()
@@ -195,8 +197,8 @@ impl UnfencePlan {
     }
 }
 
-fn line/*>topic_line*/(topic: &str, text: &str) -> Line {
-    Line {
+fn topic_line(topic: &str, text: &str) -> OutputLine {
+    OutputLine {
         topic: topic.to_owned(),
         text: text.to_owned(),
     }
@@ -205,18 +207,18 @@ fn line/*>topic_line*/(topic: &str, text: &str) -> Line {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::permissions::permissions_test::acls;
+    use crate::permissions::permissions_test::parse_acls;
 
     #[test]
     fn only_acls_with_the_form_of_a_fence_are_deleted() {
-        let listed = acls(
+        let listed = parse_acls(
             "deny app write topic t; deny own write topic t; deny app write topic other; \
              deny app write topic t*; deny app write topic *; deny app all,read topic t; \
              allow app write topic t; deny app write transactional-id t",
         );
         let deleted = |keep: &str| {
             let mut plan = UnfencePlan::default();
-            let selection = Selection::parse(&["?".to_owned()]).unwrap();
+            let selection = TopicSelection::parse(&["?".to_owned()]).unwrap();
             plan.add_denials(
                 listed.iter().cloned().collect(),
                 &selection,

@@ -7,18 +7,18 @@
 //! Nothing here decides whether a record is written or read twice. A wrong route only costs an
 //! error response and a retry.
 
-mod answer/*>metadata_update*/;
 #[allow(clippy::module_inception)]
 mod cluster;
-mod front/*>home*/;
+mod home;
+mod metadata_update;
 mod nodes;
 mod pool;
 mod routes;
 mod watcher;
 
-pub(crate) use answer::Answer;
-pub(crate) use cluster::{Cluster, Followed};
-pub(crate) use front::Front;
-pub(crate) use pool::Pool;
-pub(crate) use routes::Told;
-pub(crate) use watcher::Watchers;
+pub(crate) use cluster::{ClusterView, WatchedTopic};
+pub(crate) use home::HomeConnection;
+pub(crate) use metadata_update::MetadataUpdate;
+pub(crate) use pool::ConnectionPool;
+pub(crate) use routes::TopicMetadata;
+pub(crate) use watcher::MetadataWatcher;

@@ -6,41 +6,52 @@ use corelog_base::CoreId;
 use corelog_wire::native::Api;
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, Target};
+use super::cluster::{ClusterView, ConnectTarget};
 use crate::Error;
 use crate::connection::Connection;
-use crate::topics::Leader;
+use crate::topics::LeaderCore;
 
 /// The connections that short calls share, one per core. Producers and consumers have their own, so
 /// that their responses don't queue behind each other.
 #[derive(Clone, Default)]
-pub(crate) struct Pool/*>ConnectionPool*/(Arc<corelog_connect::Pool<Leader, Connection, Error>>);
+pub(crate) struct ConnectionPool(
+    Arc<corelog_connect::SharedConnectionPool<LeaderCore, Connection, Error>>,
+);
 
-impl Pool {
+impl ConnectionPool {
     /// Returns the connection to `leader`. Opens a new one if it has closed or the core's address
     /// has changed.
-    pub(crate) async fn get(&self, cluster: &Cluster, leader: Leader) -> Result<Connection, Error> {
+    pub(crate) async fn get(
+        &self,
+        cluster: &ClusterView,
+        leader: LeaderCore,
+    ) -> Result<Connection, Error> {
         // A core may have another port after a restart. The old connection is then replaced.
         let is_usable = |connection: &Connection| {
-            !connection.is_ended()
+            !connection.is_closed()
                 && cluster
                     .address(leader)
                     .is_ok_and(|address| address == connection.address())
         };
         let slot = self.0.slot(leader);
-        slot.get(is_usable, || cluster.open(leader)).await
+        slot.get_or_open(is_usable, || cluster.connect_to_core(leader))
+            .await
     }
 
     /// Returns a connection to the first node that responds and supports `api`. All nodes are tried
     /// concurrently, because one may hang.
-    pub(crate) async fn any_with/*>any_supporting*/(&self, cluster: &Arc<Cluster>, api: Api) -> Option<Connection> {
+    pub(crate) async fn any_supporting(
+        &self,
+        cluster: &Arc<ClusterView>,
+        api: Api,
+    ) -> Option<Connection> {
         let mut attempts = JoinSet::new();
-        for target in cluster.homes() {
-            if let Target::Node(node) = target {
+        for target in cluster.home_candidates() {
+            if let ConnectTarget::Node(node) = target {
                 let pool = self.clone();
                 let shared = Arc::clone(cluster);
                 let core = CoreId(0);
-                let attempt = async move { pool.get(&shared, Leader { node, core }).await };
+                let attempt = async move { pool.get(&shared, LeaderCore { node, core }).await };
                 attempts.spawn_on(attempt, &cluster.runtime);
             }
         }

@@ -18,71 +18,71 @@ const PUSH_WAIT: Duration = Duration::from_secs(1);
 
 /// A topic's metadata as one node has reported it.
 #[derive(Clone, Debug)]
-pub(crate) struct Told/*>TopicMetadata*/ {
+pub(crate) struct TopicMetadata {
     pub topic: Topic,
     /// Orders topics of the same name: higher if created later. `None` from a broker older than
     /// 0.2.0.
     pub(super) generation: Option<u64>,
     /// Whether all partitions are listed, and not only those that have changed.
-    pub(super) is_whole/*>is_complete*/: bool,
+    pub(super) is_complete: bool,
 }
 
 /// The current partition leaders of each watched topic, by topic name.
 #[derive(Default)]
-pub(super) struct Routes/*>RouteTable*/ {
-    topics: BTreeMap<String, Entry>,
+pub(super) struct RouteTable {
+    topics: BTreeMap<String, TopicRoutes>,
     /// A counter that increases when a topic is added or removed.
     revision: u64,
 }
 
 /// The merged routes of one watched topic, and the state of their refresh.
-struct Entry/*>TopicRoutes*/ {
+struct TopicRoutes {
     /// The number of handles that watch this topic. The entry is removed at 0.
-    followers/*>handle_count*/: usize,
+    handle_count: usize,
     /// Holds the current routes, and publishes each change to the handles.
     topic: watch::Sender<Topic>,
-    /// The creation order of the current topic. See [`Told::generation`].
+    /// The creation order of the current topic. See [`TopicMetadata::generation`].
     generation: Option<u64>,
     /// Whether a node pushes this topic's changes. If not, the next response is accepted whatever
     /// its epochs, because all nodes may have been restored from a backup meanwhile.
     is_pushed: bool,
     /// The earliest time at which to request metadata. It is set after a failure.
-    ask_from/*>refresh_after*/: Option<Instant>,
+    refresh_after: Option<Instant>,
 }
 
-impl Routes {
+impl RouteTable {
     /// Registers a handle for a topic, and returns the receiver of its routes. `metadata` must be
     /// complete, and have no error.
-    pub(super) fn follow/*>watch_topic*/(&mut self, metadata: &Told) -> watch::Receiver<Topic> {
+    pub(super) fn watch_topic(&mut self, metadata: &TopicMetadata) -> watch::Receiver<Topic> {
         let entry = self.topics.entry(metadata.topic.name.clone());
         let entry = entry.or_insert_with(|| {
             self.revision += 1;
-            Entry {
-                followers: 0,
+            TopicRoutes {
+                handle_count: 0,
                 topic: watch::Sender::new(metadata.topic.clone()),
                 generation: metadata.generation,
                 is_pushed: false,
-                ask_from: None,
+                refresh_after: None,
             }
         });
-        entry.followers += 1;
+        entry.handle_count += 1;
         entry.topic.subscribe()
     }
 
     /// Counts one more handle for a topic that is already watched.
-    pub(super) fn add_follower/*>add_handle*/(&mut self, name: &str) {
+    pub(super) fn add_handle(&mut self, name: &str) {
         if let Some(entry) = self.topics.get_mut(name) {
-            entry.followers += 1;
+            entry.handle_count += 1;
         }
     }
 
     /// Counts one handle less, and stops watching the topic after the last one.
-    pub(super) fn unfollow/*>remove_handle*/(&mut self, name: &str) {
+    pub(super) fn remove_handle(&mut self, name: &str) {
         let Some(entry) = self.topics.get_mut(name) else {
             return;
         };
-        entry.followers -= 1;
-        if entry.followers == 0 {
+        entry.handle_count -= 1;
+        if entry.handle_count == 0 {
             self.topics.remove(name);
             self.revision += 1;
         }
@@ -92,12 +92,12 @@ impl Routes {
         self.revision
     }
 
-    pub(super) fn names/*>topic_names*/(&self) -> Vec<String> {
+    pub(super) fn topic_names(&self) -> Vec<String> {
         self.topics.keys().cloned().collect()
     }
 
     /// Merges a topic of a Metadata response, if that topic is watched.
-    pub(super) fn hear_answer/*>apply_response*/(&mut self, metadata: &Told) {
+    pub(super) fn apply_response(&mut self, metadata: &TopicMetadata) {
         if let Some(entry) = self.topics.get_mut(&metadata.topic.name) {
             entry.merge(metadata);
         }
@@ -105,26 +105,26 @@ impl Routes {
 
     /// Merges a pushed topic, if it is watched. After a complete push, the topic counts as kept up
     /// to date by pushes.
-    pub(super) fn hear_push/*>apply_push*/(&mut self, metadata: &Told, now: Instant) {
+    pub(super) fn apply_push(&mut self, metadata: &TopicMetadata, now: Instant) {
         if let Some(entry) = self.topics.get_mut(&metadata.topic.name) {
             entry.merge(metadata);
-            entry.is_pushed |= metadata.is_whole && !metadata.topic.has_error();
+            entry.is_pushed |= metadata.is_complete && !metadata.topic.has_error();
             // Allow a request at once: only its response gives the caller the topic's error.
-            entry.ask_from = metadata.topic.has_error().then_some(now);
+            entry.refresh_after = metadata.topic.has_error().then_some(now);
         }
     }
 
     /// Records that no node pushes updates any more, so that each failure triggers a Metadata
     /// request.
-    pub(super) fn lose_pushes/*>mark_unpushed*/(&mut self) {
+    pub(super) fn mark_unpushed(&mut self) {
         let entries = self.topics.values_mut();
         entries.for_each(|entry| entry.is_pushed = false);
     }
 
     /// Forgets the generations and the push state, because the client has switched to another
     /// cluster.
-    pub(super) fn change_cluster/*>reset_for_new_cluster*/(&mut self) {
-        self.lose_pushes();
+    pub(super) fn reset_for_new_cluster(&mut self) {
+        self.mark_unpushed();
         let entries = self.topics.values_mut();
         entries.for_each(|entry| entry.generation = None);
     }
@@ -133,32 +133,33 @@ impl Routes {
     ///
     /// Without pushes, it always should. With pushes, the first call starts a wait of
     /// [`PUSH_WAIT`], and one request is allowed per such wait.
-    pub(super) fn must_ask/*>should_refresh*/(&mut self, name: &str, now: Instant) -> bool {
+    pub(super) fn should_refresh(&mut self, name: &str, now: Instant) -> bool {
         let Some(entry) = self.topics.get_mut(name).filter(|entry| entry.is_pushed) else {
             return true;
         };
-        let is_due = entry.ask_from.is_some_and(|from| from <= now);
-        if is_due || entry.ask_from.is_none() {
-            entry.ask_from = Some(now + PUSH_WAIT);
+        let is_due = entry.refresh_after.is_some_and(|from| from <= now);
+        if is_due || entry.refresh_after.is_none() {
+            entry.refresh_after = Some(now + PUSH_WAIT);
         }
         is_due
     }
 }
 
-impl Entry {
+impl TopicRoutes {
     /// Merges one node's report into the routes. The handles are notified only if something has
     /// changed.
-    fn merge(&mut self, metadata: &Told) {
+    fn merge(&mut self, metadata: &TopicMetadata) {
         if metadata.topic.has_error() {
             return;
         }
         if metadata.topic.id != self.topic.borrow().id {
-            return self.replace(metadata);
+            return self.replace_if_newer(metadata);
         }
         self.generation = self.generation.or(metadata.generation);
         self.topic.send_if_modified(|current| {
             let partitions = metadata.topic.partitions.iter();
-            let changed = partitions.filter(|reported| merge_partition(current, **reported, self.is_pushed));
+            let changed =
+                partitions.filter(|reported| merge_partition(current, **reported, self.is_pushed));
             // `count` visits every partition, whereas `any` would stop merging at the first change.
             changed.count() > 0
         });
@@ -166,14 +167,15 @@ impl Entry {
 
     /// Replaces the topic by one with the same name and another id, if that one is newer, complete
     /// and valid.
-    fn replace/*>replace_if_newer*/(&mut self, metadata: &Told) {
+    fn replace_if_newer(&mut self, metadata: &TopicMetadata) {
         let is_newer = match (metadata.generation, self.generation) {
-            // Two topics have the same generation only if the cluster was restored from a backup in between.
+            // Two topics have the same generation only if the cluster was restored from a backup in
+            // between.
             (Some(reported), Some(current)) => reported >= current,
             (None, _) => !self.is_pushed,
             (Some(_), None) => true,
         };
-        if is_newer && metadata.is_whole && metadata.topic.check().is_ok() {
+        if is_newer && metadata.is_complete && metadata.topic.validate().is_ok() {
             self.generation = metadata.generation;
             self.topic.send_replace(metadata.topic.clone());
         }

@@ -5,11 +5,11 @@ use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use super::*;
 
 /// A partition's index, leader and epoch. -1 is no leader.
-type Row/*>PartitionRow*/ = (i32, i32, i32);
+type PartitionRow = (i32, i32, i32);
 
 /// Returns a report of all partitions of topic "t". The topic id is derived from `generation`.
-fn whole/*>complete*/(generation: u8, rows: &[Row]) -> Told {
-    let mut topic = Topic::of("t", [generation; 16], 0, &[]);
+fn complete(generation: u8, rows: &[PartitionRow]) -> TopicMetadata {
+    let mut topic = Topic::from_response("t", [generation; 16], 0, &[]);
     let partitions = rows.iter().map(|(index, leader, epoch)| Partition {
         index: PartitionIndex(*index),
         leader: Some(NodeId(*leader)).filter(|node| node.0 >= 0),
@@ -17,113 +17,113 @@ fn whole/*>complete*/(generation: u8, rows: &[Row]) -> Told {
         core: CoreId(0),
     });
     topic.partitions = partitions.collect();
-    Told {
+    TopicMetadata {
         topic,
         generation: Some(generation.into()),
-        is_whole: true,
+        is_complete: true,
     }
 }
 
 /// Returns a report of only the changed partitions.
-fn part/*>partial*/(generation: u8, rows: &[Row]) -> Told {
-    Told {
-        is_whole: false,
-        ..whole(generation, rows)
+fn partial(generation: u8, rows: &[PartitionRow]) -> TopicMetadata {
+    TopicMetadata {
+        is_complete: false,
+        ..complete(generation, rows)
     }
 }
 
 /// Returns a table that watches the topic and has received `first` as a push.
-fn pushed/*>pushed_routes*/(first: &Told) -> (Routes, watch::Receiver<Topic>) {
-    let mut routes = Routes::default();
-    let topic = routes.follow(first);
-    routes.hear_push(first, Instant::now());
+fn pushed_routes(first: &TopicMetadata) -> (RouteTable, watch::Receiver<Topic>) {
+    let mut routes = RouteTable::default();
+    let topic = routes.watch_topic(first);
+    routes.apply_push(first, Instant::now());
     (routes, topic)
 }
 
 /// Checks the routes after a push, starting from leader 1 in epoch 5. `expected` is `None` if the
 /// handles must not be notified.
 #[track_caller]
-fn check(metadata: &Told, expected: Option<Told>) {
-    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
-    routes.hear_push(metadata, Instant::now());
+fn check(metadata: &TopicMetadata, expected: Option<TopicMetadata>) {
+    let (mut routes, topic) = pushed_routes(&complete(2, &[(0, 1, 5)]));
+    routes.apply_push(metadata, Instant::now());
     let current = topic.has_changed().unwrap().then(|| topic.borrow().clone());
     assert_eq!(current, expected.map(|metadata| metadata.topic));
 }
 
 #[test]
 fn only_a_newer_leader_replaces_a_leader() {
-    check(&part(2, &[(0, 2, 6)]), Some(whole(2, &[(0, 2, 6)])));
-    check(&part(2, &[(0, 1, 5)]), None);
-    check(&part(2, &[(0, 2, 4)]), None);
-    check(&part(2, &[(0, -1, 9)]), None);
+    check(&partial(2, &[(0, 2, 6)]), Some(complete(2, &[(0, 2, 6)])));
+    check(&partial(2, &[(0, 1, 5)]), None);
+    check(&partial(2, &[(0, 2, 4)]), None);
+    check(&partial(2, &[(0, -1, 9)]), None);
 }
 
 #[test]
 fn partitions_are_added_without_gaps() {
-    let both = whole(2, &[(0, 1, 5), (1, -1, -1)]);
-    check(&part(2, &[(1, -1, -1)]), Some(both));
-    check(&part(2, &[(-1, 1, 1), (i32::MAX, 1, 1)]), None);
+    let both = complete(2, &[(0, 1, 5), (1, -1, -1)]);
+    check(&partial(2, &[(1, -1, -1)]), Some(both));
+    check(&partial(2, &[(-1, 1, 1), (i32::MAX, 1, 1)]), None);
 }
 
 #[test]
 fn a_topic_never_gives_way_to_an_older_one() {
-    check(&whole(3, &[(0, 2, 1)]), Some(whole(3, &[(0, 2, 1)])));
-    check(&whole(1, &[(0, 2, 9)]), None);
-    check(&part(3, &[(0, 2, 1)]), None);
-    check(&whole(3, &[]), None);
-    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
-    routes.lose_pushes();
-    routes.hear_answer(&whole(1, &[(0, 2, 9)]));
+    check(&complete(3, &[(0, 2, 1)]), Some(complete(3, &[(0, 2, 1)])));
+    check(&complete(1, &[(0, 2, 9)]), None);
+    check(&partial(3, &[(0, 2, 1)]), None);
+    check(&complete(3, &[]), None);
+    let (mut routes, topic) = pushed_routes(&complete(2, &[(0, 1, 5)]));
+    routes.mark_unpushed();
+    routes.apply_response(&complete(1, &[(0, 2, 9)]));
     assert_eq!(topic.borrow().id, TopicId([2; 16]));
-    routes.change_cluster();
-    routes.hear_answer(&whole(1, &[(0, 2, 9)]));
+    routes.reset_for_new_cluster();
+    routes.apply_response(&complete(1, &[(0, 2, 9)]));
     assert_eq!(topic.borrow().id, TopicId([1; 16]));
 }
 
 #[test]
 fn epochs_may_start_again_once_all_nodes_were_gone() {
-    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
-    routes.lose_pushes();
-    let restored = whole(2, &[(0, 2, 3)]);
-    routes.hear_answer(&restored);
+    let (mut routes, topic) = pushed_routes(&complete(2, &[(0, 1, 5)]));
+    routes.mark_unpushed();
+    let restored = complete(2, &[(0, 2, 3)]);
+    routes.apply_response(&restored);
     assert_eq!(*topic.borrow(), restored.topic);
 }
 
 #[test]
 fn a_restored_cluster_may_push_before_it_has_elected() {
-    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
-    routes.lose_pushes();
-    routes.hear_push(&whole(2, &[(0, -1, 2)]), Instant::now());
+    let (mut routes, topic) = pushed_routes(&complete(2, &[(0, 1, 5)]));
+    routes.mark_unpushed();
+    routes.apply_push(&complete(2, &[(0, -1, 2)]), Instant::now());
     assert_eq!(topic.borrow().partitions[0].leader, Some(NodeId(1)));
-    routes.hear_push(&part(2, &[(0, 2, 3)]), Instant::now());
-    assert_eq!(*topic.borrow(), whole(2, &[(0, 2, 3)]).topic);
+    routes.apply_push(&partial(2, &[(0, 2, 3)]), Instant::now());
+    assert_eq!(*topic.borrow(), complete(2, &[(0, 2, 3)]).topic);
 }
 
 #[test]
 fn a_restored_cluster_may_give_a_generation_again() {
-    let again = Told {
+    let again = TopicMetadata {
         generation: Some(2),
-        ..whole(7, &[(0, 2, 1)])
+        ..complete(7, &[(0, 2, 1)])
     };
     check(&again, Some(again.clone()));
 }
 
 #[test]
-fn nobody_is_asked_while_pushes_may_come/*>no_metadata_is_requested_while_pushes_may_come*/() {
-    let first = whole(2, &[(0, 1, 5)]);
-    let (mut routes, _topic) = pushed(&first);
+fn no_metadata_is_requested_while_pushes_may_come() {
+    let first = complete(2, &[(0, 1, 5)]);
+    let (mut routes, _topic) = pushed_routes(&first);
     let now = Instant::now();
     let times_ms = [0, 999, 1000, 1001, 2000];
-    let refreshes = times_ms.map(|ms| routes.must_ask("t", now + Duration::from_millis(ms)));
+    let refreshes = times_ms.map(|ms| routes.should_refresh("t", now + Duration::from_millis(ms)));
     assert_eq!(refreshes, [false, false, true, false, true]);
-    let gone = Told {
-        topic: Topic::of("t", [0; 16], 3, &[]),
+    let gone = TopicMetadata {
+        topic: Topic::from_response("t", [0; 16], 3, &[]),
         ..first
     };
-    routes.hear_push(&gone, now);
-    assert!(routes.must_ask("t", now));
-    routes.lose_pushes();
-    assert!(routes.must_ask("t", now));
-    routes.unfollow("t");
-    assert_eq!((routes.names().len(), routes.revision()), (0, 2));
+    routes.apply_push(&gone, now);
+    assert!(routes.should_refresh("t", now));
+    routes.mark_unpushed();
+    assert!(routes.should_refresh("t", now));
+    routes.remove_handle("t");
+    assert_eq!((routes.topic_names().len(), routes.revision()), (0, 2));
 }

@@ -6,16 +6,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{NodeId, Pauses, entropy};
+use corelog_base::{JitteredBackoff, NodeId, entropy};
 use corelog_wire::native::v2::MetadataRequest;
 use corelog_wire::native::{Api, encode};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::answer::Answer;
-use super::cluster::{Cluster, Target};
-use super::front::Front;
+use super::cluster::{ClusterView, ConnectTarget};
+use super::home::HomeConnection;
+use super::metadata_update::MetadataUpdate;
 use crate::connection::Connection;
 use crate::{Error, Kind};
 
@@ -23,25 +23,25 @@ use crate::{Error, Kind};
 /// agree that it is down.
 const WATCHES_MAX: usize = 3;
 /// The longest pause before a node that has failed is tried again.
-const PAUSE_MAX/*>RETRY_PAUSE_MAX*/: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause after an outcome that only a restart can change: the node is too old, or refuses the
 /// login.
-const LONG_PAUSE/*>PERMANENT_ERROR_PAUSE*/: Duration = Duration::from_secs(30);
+const PERMANENT_ERROR_PAUSE: Duration = Duration::from_secs(30);
 /// The minimum time before a watch is replaced because the set of topics has changed. A program
 /// that builds a thousand producers would otherwise receive the first topic a thousand times.
 const WATCH_LIFE_MIN: Duration = Duration::from_millis(10);
 
 /// The handle of the task that keeps the metadata watches open. Dropping it aborts the task.
-pub(crate) struct Watchers/*>MetadataWatcher*/(AbortHandle);
+pub(crate) struct MetadataWatcher(AbortHandle);
 
-impl Watchers {
-    pub(crate) fn start(home: &Front) -> Self {
-        let task = home.cluster.runtime.spawn(run(home.clone()));
+impl MetadataWatcher {
+    pub(crate) fn start(home: &HomeConnection) -> Self {
+        let task = home.cluster.runtime.spawn(maintain_watches(home.clone()));
         Self(task.abort_handle())
     }
 }
 
-impl Drop for Watchers {
+impl Drop for MetadataWatcher {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -49,35 +49,38 @@ impl Drop for Watchers {
 
 /// Keeps watches running on up to [`WATCHES_MAX`] nodes, and retries each ended watch after a
 /// pause. Never returns.
-async fn run/*>maintain_watches*/(home: Front) {
+async fn maintain_watches(home: HomeConnection) {
     let cluster = &home.cluster;
-    let mut changes = cluster.changes();
+    let mut changes = cluster.subscribe_changes();
     let mut attempts = JoinSet::new();
-    let mut running: BTreeSet<Target> = BTreeSet::new();
-    let mut paused: BTreeMap<Target, (Pauses, Instant)> = BTreeMap::new();
+    let mut running: BTreeSet<ConnectTarget> = BTreeSet::new();
+    let mut paused: BTreeMap<ConnectTarget, (JitteredBackoff, Instant)> = BTreeMap::new();
     loop {
-        let candidates = cluster.sources();
+        let candidates = cluster.watch_candidates();
         let now = Instant::now();
         // Forget the pause of a node that is down, so that it is tried as soon as it is back.
         paused.retain(|target, _| candidates.contains(target));
         for target in candidates {
-            let watches = running.iter().filter(|t| matches!(t, Target::Node(_)));
-            let may_start = matches!(target, Target::Bootstrap(_)) || watches.count() < WATCHES_MAX;
+            let watches = running
+                .iter()
+                .filter(|t| matches!(t, ConnectTarget::Node(_)));
+            let may_start =
+                matches!(target, ConnectTarget::Bootstrap(_)) || watches.count() < WATCHES_MAX;
             let is_paused = paused.get(&target).is_some_and(|(_, until)| *until > now);
             if may_start && !is_paused && running.insert(target.clone()) {
-                attempts.spawn(visit(home.clone(), target));
+                attempts.spawn(watch_target(home.clone(), target));
             }
         }
         let next_retry = paused.values().map(|(_, until)| *until);
         let next_retry = next_retry.filter(|until| *until > now).min();
         tokio::select! {
-            Some(Ok(Visit { target, began: started_at, is_passing: is_retriable })) = attempts.join_next() => {
+            Some(Ok(EndedWatch { target, started_at, is_retriable })) = attempts.join_next() => {
                 running.remove(&target);
-                let new_pauses = || Pauses::new(cluster.options.backoff_min, PAUSE_MAX, entropy());
+                let new_pauses = || JitteredBackoff::new(cluster.options.backoff_min, RETRY_PAUSE_MAX, entropy());
                 // After a watch that lasted a while, the back-off starts again from its minimum.
-                let last = paused.remove(&target).filter(|_| started_at.elapsed() < PAUSE_MAX);
+                let last = paused.remove(&target).filter(|_| started_at.elapsed() < RETRY_PAUSE_MAX);
                 let mut pauses = last.map_or_else(new_pauses, |(pauses, _)| pauses);
-                let pause = if is_retriable { pauses.draw() } else { LONG_PAUSE };
+                let pause = if is_retriable { pauses.next_delay() } else { PERMANENT_ERROR_PAUSE };
                 paused.insert(target, (pauses, Instant::now() + pause));
             }
             _ = changes.changed() => {}
@@ -87,84 +90,90 @@ async fn run/*>maintain_watches*/(home: Front) {
 }
 
 /// The outcome of a watch on a node, or of a Hello to a bootstrap address.
-struct Visit/*>EndedWatch*/ {
-    target: Target,
-    began/*>started_at*/: Instant,
+struct EndedWatch {
+    target: ConnectTarget,
+    started_at: Instant,
     /// Whether it ended with a transient error, so that an early retry may succeed.
-    is_passing/*>is_retriable*/: bool,
+    is_retriable: bool,
 }
 
 /// Watches a node until that fails. For a bootstrap address, only connects to learn which node
 /// listens there.
-async fn visit/*>watch_target*/(home: Front, target: Target) -> Visit {
+async fn watch_target(home: HomeConnection, target: ConnectTarget) -> EndedWatch {
     let cluster = &home.cluster;
     let started_at = Instant::now();
     let error = match &target {
-        Target::Node(node) => watch(&home, *node).await.err(),
-        Target::Bootstrap(address) => {
-            let opened = cluster.dial(address).await;
-            opened.map(|connection| cluster.meet(&connection)).err()
+        ConnectTarget::Node(node) => watch_node(&home, *node).await.err(),
+        ConnectTarget::Bootstrap(address) => {
+            let opened = cluster.connect_to_address(address).await;
+            opened
+                .map(|connection| cluster.register_connection(&connection))
+                .err()
         }
     };
     // "Too many subscriptions" clears once the broker has read the earlier Unsubscribe requests.
     let is_retriable = |error: Error| error.is_retriable() || error.is_too_many_subscriptions();
-    Visit {
-        is_passing: error.is_some_and(is_retriable),
+    EndedWatch {
+        is_retriable: error.is_some_and(is_retriable),
         target,
-        began: started_at,
+        started_at,
     }
 }
 
 /// A metadata watch on one node. Dropping it unsubscribes, so an aborted task cleans up too.
-struct Watch/*>NodeWatch*/<'a> {
-    cluster: &'a Cluster,
+struct NodeWatch<'a> {
+    cluster: &'a ClusterView,
     connection: Connection,
-    subscription/*>subscription_id*/: Option<u64>,
+    subscription_id: Option<u64>,
 }
 
 /// Applies a node's pushes until an error occurs, and subscribes again whenever the watched topics
 /// change.
-async fn watch/*>watch_node*/(home: &Front, node: NodeId) -> Result<Infallible, Error> {
-    let connection = match home.to(node) {
+async fn watch_node(home: &HomeConnection, node: NodeId) -> Result<Infallible, Error> {
+    let connection = match home.if_connected_to(node) {
         Some(shared) => shared,
-        None => home.cluster.open_any(node).await?,
+        None => home.cluster.connect_to_node(node).await?,
     };
     if connection.hello().version(Api::Metadata)? < 2 {
-        return Err(Error::new(Kind::Unsupported, "the broker is too old to push metadata"));
+        return Err(Error::new(
+            Kind::Unsupported,
+            "the broker is too old to push metadata",
+        ));
     }
-    let mut watch = Watch {
+    let mut watch = NodeWatch {
         cluster: &home.cluster,
         connection,
-        subscription: None,
+        subscription_id: None,
     };
     loop {
-        watch.until_topics_change().await?;
+        watch.run_until_topics_change().await?;
     }
 }
 
-impl Watch<'_> {
+impl NodeWatch<'_> {
     /// Replaces the subscription, and applies its frames until the set of watched topics changes.
-    async fn until_topics_change/*>run_until_topics_change*/(&mut self) -> Result<(), Error> {
+    async fn run_until_topics_change(&mut self) -> Result<(), Error> {
         let cluster = self.cluster;
         let connection = &self.connection;
-        let mut changes = cluster.changes();
-        let (names, revision) = cluster.followed();
+        let mut changes = cluster.subscribe_changes();
+        let (names, revision) = cluster.watched_topics();
         let request = MetadataRequest {
             topics: Some(names),
             create: false,
             watch: true,
         };
-        if let Some(previous) = self.subscription.take() {
+        if let Some(previous) = self.subscription_id.take() {
             connection.unsubscribe(previous);
         }
         // This task takes each frame at once, so the queue stays short.
         let (sender, mut frames) = unbounded_channel();
         let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
         let on_frame = Arc::new(move |frame| drop(sender.send(frame)));
-        self.subscription = Some(connection.subscribe(encode_request, on_frame)?);
+        self.subscription_id = Some(connection.subscribe(encode_request, on_frame)?);
         let mut outdated = std::pin::pin!(async {
             sleep(WATCH_LIFE_MIN).await;
-            while cluster.followed_revision() == revision && changes.changed().await.is_ok() {}
+            while cluster.watched_topics_revision() == revision && changes.changed().await.is_ok() {
+            }
         });
         loop {
             let frame = tokio::select! {
@@ -173,18 +182,19 @@ impl Watch<'_> {
             };
             let ended = || Error::new(Kind::Disconnected, "the broker has ended the watch");
             let reply = frame.ok_or_else(ended)??;
-            reply.expect(Api::Metadata, 2)?;
-            let update = Answer::of(&reply, connection.address())?;
-            cluster.hear_push(connection.hello().node, &update);
+            reply.check_api(Api::Metadata, 2)?;
+            let update = MetadataUpdate::decode(&reply, connection.address())?;
+            cluster.apply_push(connection.hello().node, &update);
         }
     }
 }
 
-impl Drop for Watch<'_> {
+impl Drop for NodeWatch<'_> {
     fn drop(&mut self) {
-        if let Some(subscription) = self.subscription {
+        if let Some(subscription) = self.subscription_id {
             self.connection.unsubscribe(subscription);
         }
-        self.cluster.lose_pushes(self.connection.hello().node);
+        self.cluster
+            .handle_watch_ended(self.connection.hello().node);
     }
 }

@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes};
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_record::{
-    Aborted, BatchHeader, RecordIter, batches, owned_section, read_owned, verify,
+    AbortedFilter, BatchHeader, RecordIter, iter_batches, owned_records, owned_records_section,
+    verify_batch,
 };
 
-use crate::topics::Leader;
+use crate::topics::LeaderCore;
 use crate::{Error, TopicPartition};
 
 /// A consumed record. Its bytes are shared with the frame in which it arrived.
@@ -26,24 +27,29 @@ pub struct Consumed {
 
 /// The batches of one partition that arrived in one frame, and are not decoded yet.
 #[derive(Debug)]
-pub(super) struct Buffered/*>BufferedBatches*/ {
-    pub at/*>topic_partition*/: TopicPartition,
+pub(super) struct BufferedBatches {
+    pub topic_partition: TopicPartition,
     /// The core whose subscription gets the credit back once these batches are consumed.
-    pub leader: Leader,
+    pub leader: LeaderCore,
     /// The remaining batches, back to back.
     bytes: Bytes,
     /// The aborted transactions, whose records are skipped.
-    aborted: Aborted,
+    aborted: AbortedFilter,
     /// The size as received, which counts against the consumer's buffer until all is consumed.
-    pub held/*>credit_bytes*/: u64,
+    pub credit_bytes: u64,
 }
 
-impl Buffered {
-    pub(super) fn new(topic_partition: TopicPartition, leader: Leader, bytes: Bytes, aborted: Aborted) -> Self {
+impl BufferedBatches {
+    pub(super) fn new(
+        topic_partition: TopicPartition,
+        leader: LeaderCore,
+        bytes: Bytes,
+        aborted: AbortedFilter,
+    ) -> Self {
         Self {
-            at: topic_partition,
+            topic_partition,
             leader,
-            held: bytes.len() as u64,
+            credit_bytes: bytes.len() as u64,
             bytes,
             aborted,
         }
@@ -53,9 +59,9 @@ impl Buffered {
     ///
     /// # Errors
     /// If a batch header is malformed.
-    pub(super) fn end/*>end_offset*/(&self) -> Result<Option<Offset>, Error> {
+    pub(super) fn end_offset(&self) -> Result<Option<Offset>, Error> {
         let mut end = None;
-        for batch in batches(&self.bytes) {
+        for batch in iter_batches(&self.bytes) {
             end = Some(batch?.0.next_offset());
         }
         Ok(end)
@@ -67,26 +73,26 @@ impl Buffered {
     /// # Errors
     /// If the batch is corrupt, or decompresses to more than `decompressed_bytes_max`. The batch is
     /// then not consumed, and `records` may contain a part of it.
-    pub(super) fn next/*>decode_next_batch*/(
+    pub(super) fn decode_next_batch(
         &mut self,
         from: Offset,
         decompressed_bytes_max: usize,
         records: &mut VecDeque<Consumed>,
     ) -> Result<Option<Offset>, Error> {
-        let Some(first) = batches(&self.bytes).next() else {
+        let Some(first) = iter_batches(&self.bytes).next() else {
             return Ok(None);
         };
         let (header, batch) = first?;
         let batch = self.bytes.slice_ref(batch);
-        verify(&batch)?;
-        if self.hides(&header, &batch, decompressed_bytes_max)? || header.last_offset() < from {
+        verify_batch(&batch)?;
+        if self.is_hidden(&header, &batch, decompressed_bytes_max)? || header.last_offset() < from {
             // Skip transaction markers, aborted batches, and batches that were already consumed.
         } else {
-            let section = owned_section(&batch, decompressed_bytes_max)?;
-            for record in read_owned(&header, &section, from) {
+            let section = owned_records_section(&batch, decompressed_bytes_max)?;
+            for record in owned_records(&header, &section, from) {
                 let record = record?;
                 records.push_back(Consumed {
-                    partition: self.at.partition,
+                    partition: self.topic_partition.partition,
                     offset: record.offset,
                     timestamp: record.timestamp,
                     key: record.key,
@@ -101,11 +107,11 @@ impl Buffered {
 
     /// Skips the transaction markers and empty batches at the front, and returns the next offset to
     /// read. Stops at a corrupt batch.
-    pub(super) fn pass_markers/*>skip_markers*/(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
+    pub(super) fn skip_markers(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
         let has_no_records =
             |next: BatchHeader| next.attributes.is_control() || next.record_count == 0;
         while BatchHeader::parse(&self.bytes).is_ok_and(has_no_records)
-            && let Ok(Some(next)) = self.next(from, bytes_max, &mut VecDeque::new())
+            && let Ok(Some(next)) = self.decode_next_batch(from, bytes_max, &mut VecDeque::new())
         {
             from = next;
         }
@@ -114,22 +120,22 @@ impl Buffered {
 
     /// Returns whether a batch is a control batch or belongs to an aborted transaction. Must be
     /// called for every batch, in order.
-    fn hides/*>is_hidden*/(
+    fn is_hidden(
         &mut self,
         header: &BatchHeader,
         batch: &Bytes,
         decompressed_bytes_max: usize,
     ) -> Result<bool, Error> {
         if !header.attributes.is_control() {
-            return Ok(self.aborted.hides(header, None));
+            return Ok(self.aborted.should_skip(header, None));
         }
-        let section = owned_section(batch, decompressed_bytes_max)?;
+        let section = owned_records_section(batch, decompressed_bytes_max)?;
         let marker_key = match RecordIter::new(header, &section).next() {
             Some(record) => record?.key,
             None => None,
         };
         // Called for its effect: an abort marker ends its producer's aborted range.
-        self.aborted.hides(header, marker_key);
+        self.aborted.should_skip(header, marker_key);
         Ok(true)
     }
 }
@@ -140,15 +146,15 @@ mod tests {
 
     use corelog_base::{CoreId, LeaderEpoch, NodeId, ProducerEpoch, ProducerId};
     use corelog_record::{
-        BatchBuilder, Codec, EndMarker, ProducerState, filler, stamp, without_records,
+        BatchBuilder, BatchProducer, Codec, EndMarker, filler_batch, stamp, without_records,
     };
 
     /// Returns a log of interleaved transactions. Producer 1 aborts, producer 2 commits, and then
     /// producers 1 and 3 write more.
-    fn log/*>interleaved_log*/() -> Bytes {
+    fn interleaved_log() -> Bytes {
         let data = |id, offset, transactional| {
             let mut builder = BatchBuilder::new(Codec::Lz4);
-            builder.producer(ProducerState {
+            builder.producer(BatchProducer {
                 id: ProducerId(id),
                 epoch: ProducerEpoch(0),
                 base_sequence: 0,
@@ -171,7 +177,7 @@ mod tests {
                 committed,
                 coordinator_epoch: 1,
             };
-            let mut batch = marker.batch(ProducerId(id), ProducerEpoch(0), TimestampMs(1));
+            let mut batch = marker.to_batch(ProducerId(id), ProducerEpoch(0), TimestampMs(1));
             stamp(&mut batch, Offset(offset), LeaderEpoch(1));
             batch
         };
@@ -186,25 +192,28 @@ mod tests {
         Bytes::from(log_batches.concat())
     }
 
-    fn buffered(bytes: Bytes, aborted: Vec<(Offset, ProducerId)>) -> Buffered {
+    fn buffered(bytes: Bytes, aborted: Vec<(Offset, ProducerId)>) -> BufferedBatches {
         let node = NodeId(0);
         let core = CoreId(0);
-        Buffered::new(
+        BufferedBatches::new(
             TopicPartition::new("a", PartitionIndex(0)),
-            Leader { node, core },
+            LeaderCore { node, core },
             bytes,
-            Aborted::new(aborted),
+            AbortedFilter::new(aborted),
         )
     }
 
     /// Checks the offsets of the records that are decoded from offset `from` on.
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
-        let mut buffered = buffered(log(), aborted);
-        assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
+        let mut buffered = buffered(interleaved_log(), aborted);
+        assert_eq!(buffered.end_offset().unwrap(), Some(Offset(10)));
         let mut decoded = VecDeque::new();
         let mut from = Offset(from);
-        while let Some(next) = buffered.next(from, 1 << 20, &mut decoded).unwrap() {
-            from = buffered.pass_markers(next, 1 << 20);
+        while let Some(next) = buffered
+            .decode_next_batch(from, 1 << 20, &mut decoded)
+            .unwrap()
+        {
+            from = buffered.skip_markers(next, 1 << 20);
             assert!(![4, 5].contains(&from.0), "it rests on a marker");
         }
         let decoded: Vec<i64> = decoded.iter().map(|record| record.offset.0).collect();
@@ -214,12 +223,15 @@ mod tests {
 
     #[test]
     fn no_consumer_rests_on_an_empty_marker_or_a_filler() {
-        let log_batches = log();
-        let (_, marker) = batches(&log_batches).nth(2).unwrap().unwrap();
-        let empty = [without_records(marker).unwrap(), filler(Offset(5), 1 << 31)];
+        let log_batches = interleaved_log();
+        let (_, marker) = iter_batches(&log_batches).nth(2).unwrap().unwrap();
+        let empty = [
+            without_records(marker).unwrap(),
+            filler_batch(Offset(5), 1 << 31),
+        ];
         let mut buffered = buffered(empty.concat().into(), Vec::new());
         assert_eq!(
-            buffered.pass_markers(Offset(4), 1 << 20),
+            buffered.skip_markers(Offset(4), 1 << 20),
             Offset(5 + (1 << 31))
         );
     }

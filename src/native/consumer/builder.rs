@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use corelog_base::{Offset, PartitionIndex};
 
 use super::handle::Consumer;
-use super::source::{Plan, Scope};
-use super::state::State;
+use super::source::{PartitionScope, TopicReadPlan};
+use super::state::ConsumerEngine;
 use crate::offsets::{Isolation, Position};
 use crate::{Client, Error, Kind};
 
@@ -23,7 +23,7 @@ pub enum OutOfRange {
 
 /// The settings that all kinds of consumers have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options/*>ConsumerOptions*/ {
+pub(crate) struct ConsumerOptions {
     /// The starting point in partitions that have no stored offset.
     pub start: Position,
     pub out_of_range: OutOfRange,
@@ -37,7 +37,7 @@ pub(crate) struct Options/*>ConsumerOptions*/ {
     pub aligns_to_transactions: bool,
 }
 
-impl Options {
+impl ConsumerOptions {
     pub(crate) const DEFAULT: Self = Self {
         start: Position::Latest,
         out_of_range: OutOfRange::Fail,
@@ -48,9 +48,12 @@ impl Options {
     };
 
     /// Returns an `Invalid` error if the buffer size is 0.
-    pub(crate) fn check/*>validate*/(&self) -> Result<(), Error> {
+    pub(crate) fn validate(&self) -> Result<(), Error> {
         match self.buffer_bytes {
-            0 => Err(Error::new(Kind::Invalid, "`buffer_bytes` must be at least 1")),
+            0 => Err(Error::new(
+                Kind::Invalid,
+                "`buffer_bytes` must be at least 1",
+            )),
             _ => Ok(()),
         }
     }
@@ -69,25 +72,25 @@ impl Options {
 #[derive(Clone)]
 pub struct ConsumerBuilder {
     client: Client,
-    plan: Plan,
-    options: Options,
+    plan: TopicReadPlan,
+    options: ConsumerOptions,
 }
 
 impl ConsumerBuilder {
     fn new(client: Client, topic: String) -> Self {
         Self {
             client,
-            plan: Plan::new(topic, Scope::All),
-            options: Options {
+            plan: TopicReadPlan::new(topic, PartitionScope::All),
+            options: ConsumerOptions {
                 aligns_to_transactions: false,
-                ..Options::DEFAULT
+                ..ConsumerOptions::DEFAULT
             },
         }
     }
 
     /// Reads only these partitions. By default all are read, including those that are added later.
     pub fn partitions(mut self, partitions: impl IntoIterator<Item = PartitionIndex>) -> Self {
-        self.plan.scope = Scope::Chosen(partitions.into_iter().collect());
+        self.plan.scope = PartitionScope::Chosen(partitions.into_iter().collect());
         self
     }
 
@@ -140,11 +143,11 @@ impl ConsumerBuilder {
     /// # Errors
     /// If the topic is unknown. `Invalid` for a partition that the topic does not have.
     pub async fn build(self) -> Result<Consumer, Error> {
-        self.options.check()?;
+        self.options.validate()?;
         let start = self.plan.resolve(&self.client, self.options).await?;
-        let mut state = State::new(self.client, self.options);
-        state.add(start);
-        state.attach();
+        let mut state = ConsumerEngine::new(self.client, self.options);
+        state.add_topic(start);
+        state.sync_subscriptions();
         Ok(Consumer::new(state, self.plan.topic.into()))
     }
 }

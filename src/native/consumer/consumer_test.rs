@@ -8,9 +8,9 @@ use corelog_base::{Offset, PartitionIndex, Random, TimestampMs};
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::ErrorCode;
 
-use super::source::{Plan, Scope};
-use super::{Consumed, Consumer, Options, OutOfRange, State};
-use crate::testing::{Fake, TOPIC, lock, soon};
+use super::source::{PartitionScope, TopicReadPlan};
+use super::{Consumed, Consumer, ConsumerEngine, ConsumerOptions, OutOfRange};
+use crate::testing::{FakeBroker, TOPIC, lock, soon};
 use crate::{Client, Kind, Position, Record, TopicPartition};
 
 const ZERO: PartitionIndex = PartitionIndex(0);
@@ -45,7 +45,7 @@ async fn consumer(client: &Client, start: Position) -> Consumer {
 
 #[tokio::test]
 async fn everything_comes_once_and_in_order() {
-    let fake = Fake::start(2, 3).await;
+    let fake = FakeBroker::start(2, 3).await;
     let client = fake.client().await;
     write(&client, 0..300, 3).await;
     let mut consumer = consumer(&client, Position::Earliest).await;
@@ -79,25 +79,32 @@ async fn everything_comes_once_and_in_order() {
 
 #[tokio::test]
 async fn a_dropped_topic_resumes_if_it_comes_back() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
-    let plan = Plan::new(TOPIC.into(), Scope::Matched);
-    let mut state = State::new(client.clone(), Options::DEFAULT);
-    let start = plan.resolve(&client, Options::DEFAULT).await.unwrap();
+    let plan = TopicReadPlan::new(TOPIC.into(), PartitionScope::Matched);
+    let mut state = ConsumerEngine::new(client.clone(), ConsumerOptions::DEFAULT);
+    let start = plan
+        .resolve(&client, ConsumerOptions::DEFAULT)
+        .await
+        .unwrap();
     let partition = TopicPartition::new(TOPIC, ZERO);
     let id = start.source.id();
-    state.add(start);
-    state.move_to(&partition, Offset(7));
+    state.add_topic(start);
+    state.set_position(&partition, Offset(7));
     state.drop_topic(&partition.topic, id);
     assert_eq!(state.position(&partition), None);
-    state.add(plan.resolve(&client, Options::DEFAULT).await.unwrap());
+    state.add_topic(
+        plan.resolve(&client, ConsumerOptions::DEFAULT)
+            .await
+            .unwrap(),
+    );
     assert_eq!(state.position(&partition), Some(Offset(7)));
 }
 
 #[tokio::test]
 async fn it_is_a_stream() {
     use futures_lite::StreamExt;
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..5, 1).await;
     let consumer = consumer(&client, Position::Earliest).await;
@@ -107,7 +114,7 @@ async fn it_is_a_stream() {
 
 #[tokio::test]
 async fn seeks_by_offset_and_time() {
-    let fake = Fake::start(2, 2).await;
+    let fake = FakeBroker::start(2, 2).await;
     let client = fake.client().await;
     write(&client, 0..200, 1).await;
     let mut consumer = consumer(&client, Position::Time(TimestampMs(1234))).await;
@@ -144,34 +151,34 @@ async fn seeks_by_offset_and_time() {
 /// end offset that was returned.
 #[tokio::test]
 async fn a_start_by_time_leaves_out_nothing_that_comes_meanwhile() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..5, 1).await;
     let mut late = BatchBuilder::new(Codec::None);
     late.push(TimestampMs(900), None, Some(&b"5"[..]), &[])
         .unwrap();
     let late = late.finish().freeze();
-    fake.change(|state| state.late = Some(late));
+    fake.change(|state| state.late_batch = Some(late));
     let mut consumer = consumer(&client, Position::Time(TimestampMs(900))).await;
     assert_eq!(number(&next(&mut consumer).await), 5);
 }
 
 #[tokio::test]
 async fn a_seek_counts_though_an_offset_is_being_looked_up() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..300, 1).await;
-    fake.change(|state| state.lookups_held = true);
+    fake.change(|state| state.holds_lookups = true);
     let builder = client.consumer(TOPIC).out_of_range(OutOfRange::Latest);
     let builder = builder.positions(BTreeMap::from([(ZERO, Offset(5000))]));
     let mut consumer = builder.build().await.unwrap();
     tokio::select! {
         record = consumer.next() => panic!("{record:?}"),
-        () = fake.until(|state| state.lookups == 1) => {}
+        () = fake.wait_until(|state| state.lookups == 1) => {}
     }
     let to = Position::Offset(Offset(250));
     soon(consumer.seek(ZERO, to)).await.unwrap();
-    fake.change(|state| state.lookups_held = false);
+    fake.change(|state| state.holds_lookups = false);
     for n in 250..300 {
         assert_eq!(number(&next(&mut consumer).await), n);
     }
@@ -180,15 +187,15 @@ async fn a_seek_counts_though_an_offset_is_being_looked_up() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_made_anew_is_read_from_its_beginning/*>a_recreated_topic_is_read_from_its_beginning*/() {
-    let fake = Fake::start(1, 1).await;
+async fn a_recreated_topic_is_read_from_its_beginning() {
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..5, 1).await;
     let mut consumer = consumer(&client, Position::Earliest).await;
     for n in 0..5 {
         assert_eq!(number(&next(&mut consumer).await), n);
     }
-    fake.change(crate::testing::State::remake);
+    fake.change(crate::testing::FakeBrokerState::recreate_topic);
     write(&client, 100..110, 1).await;
     for n in 100..110 {
         assert_eq!(number(&next(&mut consumer).await), n);
@@ -201,7 +208,7 @@ async fn a_topic_that_is_made_anew_is_read_from_its_beginning/*>a_recreated_topi
 async fn it_goes_on_where_it_was() {
     for seed in 0..10 {
         let mut random = Random::new(seed);
-        let fake = Fake::start(2, 2).await;
+        let fake = FakeBroker::start(2, 2).await;
         let client = fake.client().await;
         write(&client, 0..400, 2).await;
         let builder = client.consumer(TOPIC).start(Position::Earliest);
@@ -209,10 +216,10 @@ async fn it_goes_on_where_it_was() {
         let mut last = [-1; 2];
         for _ in 0..400 {
             if random.chance(20) {
-                fake.break_all();
+                fake.break_connections();
             }
             if random.chance(20) {
-                fake.change(|state| state.shift += 1);
+                fake.change(|state| state.core_shift += 1);
             }
             let record = next(&mut consumer).await;
             let partition = record.partition.0 as usize;
@@ -226,7 +233,7 @@ async fn it_goes_on_where_it_was() {
 /// The broker sends no more than fits the buffer, until the application consumes records.
 #[tokio::test]
 async fn what_is_not_read_is_not_sent() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let producer = client
         .producer(TOPIC)
@@ -242,7 +249,7 @@ async fn what_is_not_read_is_not_sent() {
     let builder = client.consumer(TOPIC).start(Position::Earliest);
     let mut consumer = builder.buffer_bytes(20_000).build().await.unwrap();
     next(&mut consumer).await;
-    fake.until(|state| state.sent_bytes >= 20_000).await;
+    fake.wait_until(|state| state.sent_bytes >= 20_000).await;
     // Another call completes meanwhile, so the broker has had time to send more.
     client.topic(TOPIC).await.unwrap();
     let sent = lock(&fake.state).sent_bytes;
@@ -256,8 +263,8 @@ async fn what_is_not_read_is_not_sent() {
 }
 
 #[tokio::test]
-async fn what_was_deleted_is_told_or_passed_over/*>a_deleted_offset_is_reported_or_skipped*/() {
-    let fake = Fake::start(1, 1).await;
+async fn a_deleted_offset_is_reported_or_skipped() {
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     write(&client, 0..300, 1).await;
     fake.truncate_front(0, 200);
@@ -292,7 +299,7 @@ async fn what_was_deleted_is_told_or_passed_over/*>a_deleted_offset_is_reported_
         tokio::select! {
             record = latest.next() => record.unwrap(),
             () = async {
-                fake.until(|state| state.subscribed.len() >= before + 2).await;
+                fake.wait_until(|state| state.subscribed.len() >= before + 2).await;
                 write(&client, 300..301, 1).await;
                 std::future::pending().await
             } => unreachable!(),
@@ -303,7 +310,7 @@ async fn what_was_deleted_is_told_or_passed_over/*>a_deleted_offset_is_reported_
 
 #[tokio::test]
 async fn new_partitions_are_read_from_their_beginning() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let age = Duration::from_millis(20);
     let client = fake
         .builder()
@@ -312,7 +319,7 @@ async fn new_partitions_are_read_from_their_beginning() {
         .await
         .unwrap();
     let mut consumer = consumer(&client, Position::Latest).await;
-    fake.change(crate::testing::State::add_partition);
+    fake.change(crate::testing::FakeBrokerState::add_partition);
     write(&client, 1..2, 2).await;
     let record = next(&mut consumer).await;
     assert_eq!((record.partition.0, record.offset.0), (1, 0));
@@ -320,8 +327,8 @@ async fn new_partitions_are_read_from_their_beginning() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-async fn a_broker_that_is_gone_is_told_in_time/*>a_broker_that_is_gone_is_reported_in_time*/() {
-    let fake = Fake::start(1, 1).await;
+async fn a_broker_that_is_gone_is_reported_in_time() {
+    let fake = FakeBroker::start(1, 1).await;
     let time = Duration::from_millis(200);
     let client = fake.builder().retry_for(time).connect().await.unwrap();
     let mut consumer = consumer(&client, Position::Earliest).await;

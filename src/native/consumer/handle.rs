@@ -9,7 +9,7 @@ use corelog_base::{Offset, PartitionIndex};
 use futures_core::Stream;
 
 use super::buffered::Consumed;
-use super::state::State;
+use super::state::ConsumerEngine;
 use crate::offsets::Position;
 use crate::{Error, TopicPartition};
 
@@ -23,16 +23,16 @@ use crate::{Error, TopicPartition};
 /// Records of transactions arrive when they are written, or once they are committed: see
 /// [`crate::Isolation`]. Transaction markers are never returned.
 pub struct Consumer {
-    state: State,
+    state: ConsumerEngine,
     topic: Arc<str>,
 }
 
 impl Consumer {
-    pub(super) fn new(state: State, topic: Arc<str>) -> Self {
+    pub(super) fn new(state: ConsumerEngine, topic: Arc<str>) -> Self {
         Self { state, topic }
     }
 
-    fn at/*>topic_partition*/(&self, partition: PartitionIndex) -> TopicPartition {
+    fn topic_partition(&self, partition: PartitionIndex) -> TopicPartition {
         TopicPartition::new(Arc::clone(&self.topic), partition)
     }
 
@@ -62,7 +62,7 @@ impl Consumer {
     /// Returns the offset of a partition's next record, or `None` if this consumer doesn't read the
     /// partition. An application stores this offset to resume later.
     pub fn position(&self, partition: PartitionIndex) -> Option<Offset> {
-        self.state.position(&self.at(partition))
+        self.state.position(&self.topic_partition(partition))
     }
 
     /// Returns the position in each partition that is read; see
@@ -77,13 +77,16 @@ impl Consumer {
     /// Returns the offset after the last readable record, as reported with the partition's latest
     /// records. `None` before the first ones arrive.
     pub fn high_watermark(&self, partition: PartitionIndex) -> Option<Offset> {
-        self.state.high_watermark(&self.at(partition))
+        self.state.high_watermark(&self.topic_partition(partition))
     }
 
     /// Returns the offset of the oldest retained record, as reported with the partition's latest
     /// records. `None` before the first ones arrive.
     pub fn log_start(&self, partition: PartitionIndex) -> Option<Offset> {
-        self.state.cursors.get(&self.at(partition))?.log_start
+        self.state
+            .cursors
+            .get(&self.topic_partition(partition))?
+            .log_start
     }
 
     /// Moves the position in one partition.

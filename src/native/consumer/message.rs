@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::buffered::Consumed;
 use crate::TopicPartition;
 
-/// A record and the name of its topic. It dereferences to the record: `message.value`, `message.offset`.
+/// A record and the name of its topic. It dereferences to the record: `message.value`,
+/// `message.offset`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
     pub(super) topic: Arc<str>,

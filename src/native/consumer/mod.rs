@@ -4,7 +4,7 @@
 //! queue, and the consumer decodes the frame when it is polled. Connecting and lookups run as tasks
 //! that report to the same queue.
 //!
-//! [`State`] is the only engine, for any number of topics. `Consumer`, `MultiConsumer` and
+//! [`ConsumerEngine`] is the only engine, for any number of topics. `Consumer`, `MultiConsumer` and
 //! `GroupConsumer` wrap it.
 
 mod buffered;
@@ -30,8 +30,8 @@ pub use handle::Consumer;
 pub use message::Message;
 pub use multi::{MultiConsumer, MultiConsumerBuilder};
 
-pub(crate) use builder::Options;
-pub(crate) use inbox::concurrently;
-pub(crate) use pattern::Selection;
-pub(crate) use reading::{Progress, not_read};
-pub(crate) use state::State;
+pub(crate) use builder::ConsumerOptions;
+pub(crate) use inbox::run_concurrently;
+pub(crate) use pattern::TopicSelection;
+pub(crate) use reading::{ReadProgress, not_assigned_error};
+pub(crate) use state::ConsumerEngine;

@@ -8,17 +8,18 @@ use std::task::{Context, Poll, ready};
 use corelog_base::Offset;
 use futures_core::Stream;
 
-use super::builder::{Options, OutOfRange};
+use super::builder::{ConsumerOptions, OutOfRange};
 use super::message::Message;
-use super::pattern::{Pattern, Selection};
-use super::source::{Plan, Scope};
-use super::state::State;
+use super::pattern::{TopicPattern, TopicSelection};
+use super::source::{PartitionScope, TopicReadPlan};
+use super::state::ConsumerEngine;
 use crate::{Client, Error, Isolation, Position, TopicPartition};
 
 /// Reads all partitions of many topics, as an endless stream. It has one connection per leading
 /// core, whatever the number of topics. Order and errors are as with a [`crate::Consumer`].
 ///
-/// The brokers don't store its positions: keep [`MultiConsumer::positions`], or use a [`crate::GroupConsumer`].
+/// The brokers don't store its positions: keep [`MultiConsumer::positions`], or use a
+/// [`crate::GroupConsumer`].
 ///
 /// ```no_run
 /// # async fn run(client: corelog_native::Client) -> Result<(), corelog_native::Error> {
@@ -31,16 +32,16 @@ use crate::{Client, Error, Isolation, Position, TopicPartition};
 /// # }
 /// ```
 pub struct MultiConsumer {
-    state: State,
+    state: ConsumerEngine,
 }
 
 /// The settings of a [`MultiConsumer`].
 #[derive(Clone)]
 pub struct MultiConsumerBuilder {
     client: Client,
-    selection: Selection,
+    selection: TopicSelection,
     positions: BTreeMap<TopicPartition, Offset>,
-    options: Options,
+    options: ConsumerOptions,
 }
 
 impl Client {
@@ -48,9 +49,9 @@ impl Client {
     pub fn multi_consumer(&self) -> MultiConsumerBuilder {
         MultiConsumerBuilder {
             client: self.clone(),
-            selection: Selection::default(),
+            selection: TopicSelection::default(),
             positions: BTreeMap::new(),
-            options: Options::DEFAULT,
+            options: ConsumerOptions::DEFAULT,
         }
     }
 }
@@ -64,8 +65,9 @@ impl MultiConsumerBuilder {
         self
     }
 
-    /// Also reads the topics whose whole name matches this regular expression, except for internal topics. The consumer
-    /// looks for new ones every 2 s, or every [`crate::Builder::metadata_age_max`] if that is less. It drops deleted ones.
+    /// Also reads the topics whose whole name matches this regular expression, except for internal
+    /// topics. The consumer looks for new ones every 2 s, or every
+    /// [`crate::Builder::metadata_age_max`] if that is less. It drops deleted ones.
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.selection.pattern = pattern.into();
         self
@@ -118,32 +120,37 @@ impl MultiConsumerBuilder {
     /// Safe: nothing is left behind.
     ///
     /// # Errors
-    /// A named topic is unknown. `Invalid` without topics and pattern, or if the pattern is not a regular expression.
+    /// A named topic is unknown. `Invalid` without topics and pattern, or if the pattern is not a
+    /// regular expression.
     pub async fn build(self) -> Result<MultiConsumer, Error> {
-        self.options.check()?;
-        self.selection.check()?;
-        let Selection { names, pattern } = self.selection;
+        self.options.validate()?;
+        self.selection.validate()?;
+        let TopicSelection { names, pattern } = self.selection;
         let pattern = (!pattern.is_empty())
-            .then(|| Pattern::new(&pattern))
+            .then(|| TopicPattern::new(&pattern))
             .transpose()?;
         let mut plans = match &pattern {
-            Some(pattern) => pattern.search(&self.client, &names).await?,
+            Some(pattern) => pattern.find_new_topics(&self.client, &names).await?,
             None => Vec::new(),
         };
-        plans.extend(names.into_iter().map(|name| Plan::new(name, Scope::All)));
+        plans.extend(
+            names
+                .into_iter()
+                .map(|name| TopicReadPlan::new(name, PartitionScope::All)),
+        );
         for (key, offset) in self.positions {
             if let Some(plan) = plans.iter_mut().find(|plan| plan.topic == key.topic()) {
                 plan.positions.insert(key.partition, offset);
             }
         }
-        let starts = Plan::resolve_all(plans, &self.client, self.options).await;
-        let mut state = State::new(self.client, self.options);
+        let starts = TopicReadPlan::resolve_all(plans, &self.client, self.options).await;
+        let mut state = ConsumerEngine::new(self.client, self.options);
         for start in starts {
-            state.add(start?);
+            state.add_topic(start?);
         }
-        state.attach();
+        state.sync_subscriptions();
         if let Some(pattern) = pattern {
-            state.search_later(pattern);
+            state.schedule_search(pattern);
         }
         Ok(MultiConsumer { state })
     }

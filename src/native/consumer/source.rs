@@ -6,17 +6,17 @@ use corelog_base::{Offset, PartitionIndex, TopicId};
 use corelog_wire::kafka::ErrorCode;
 use tokio::task::AbortHandle;
 
-use super::builder::Options;
-use super::inbox::concurrently;
-use crate::client::Wanted;
-use crate::cluster::Followed;
+use super::builder::ConsumerOptions;
+use super::inbox::run_concurrently;
+use crate::client::TopicQuery;
+use crate::cluster::WatchedTopic;
 use crate::offsets::Position;
-use crate::topics::{Leader, Topic};
+use crate::topics::{LeaderCore, Topic};
 use crate::{Client, Error, Kind};
 
 /// The partitions of a topic that a consumer reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Scope/*>PartitionScope*/ {
+pub(super) enum PartitionScope {
     /// All partitions, including those that are added later.
     All,
     /// All partitions of a topic that matched a pattern, until the topic is deleted.
@@ -27,32 +27,32 @@ pub(super) enum Scope/*>PartitionScope*/ {
     Assigned(TopicId),
 }
 
-impl Scope {
-    pub(super) fn grows/*>includes_new_partitions*/(&self) -> bool {
+impl PartitionScope {
+    pub(super) fn includes_new_partitions(&self) -> bool {
         matches!(self, Self::All | Self::Matched)
     }
 }
 
 /// A topic that a consumer reads, with its current routes.
-pub(super) struct Source/*>SourceTopic*/ {
-    pub followed/*>watched*/: Followed,
+pub(super) struct SourceTopic {
+    pub watched: WatchedTopic,
     /// The routes as they were last taken from the watch.
     pub topic: Topic,
-    pub scope: Scope,
+    pub scope: PartitionScope,
     /// Whether the last refresh of the routes failed. Until one succeeds, the topic's failed
     /// partitions join no subscription.
-    pub is_in_doubt/*>has_refresh_failed*/: bool,
+    pub has_refresh_failed: bool,
     /// The task that waits for the next change of routes.
     watcher: Option<AbortHandle>,
 }
 
-impl Source {
-    pub(super) fn new(mut watched: Followed, scope: Scope) -> Self {
+impl SourceTopic {
+    pub(super) fn new(mut watched: WatchedTopic, scope: PartitionScope) -> Self {
         Self {
             topic: watched.latest(),
-            followed: watched,
+            watched,
             scope,
-            is_in_doubt: false,
+            has_refresh_failed: false,
             watcher: None,
         }
     }
@@ -60,14 +60,14 @@ impl Source {
     /// Returns the id of the topic to which the cursors' offsets belong.
     pub(super) fn id(&self) -> TopicId {
         match self.scope {
-            Scope::Assigned(id) => id,
+            PartitionScope::Assigned(id) => id,
             _ => self.topic.id,
         }
     }
 
     /// Returns a partition's leader. Fails if it has none, or if the routes belong to another topic
     /// of this name.
-    pub(super) fn leader(&self, partition: PartitionIndex) -> Result<Leader, Error> {
+    pub(super) fn leader(&self, partition: PartitionIndex) -> Result<LeaderCore, Error> {
         self.topic.check_id(self.id())?;
         self.topic.leader(partition)
     }
@@ -80,7 +80,7 @@ impl Source {
     }
 }
 
-impl Drop for Source {
+impl Drop for SourceTopic {
     fn drop(&mut self) {
         self.set_watcher(None);
     }
@@ -88,22 +88,22 @@ impl Drop for Source {
 
 /// A topic to read, before its routes and start offsets are looked up.
 #[derive(Clone)]
-pub(super) struct Plan/*>TopicReadPlan*/ {
+pub(super) struct TopicReadPlan {
     pub topic: String,
-    pub scope: Scope,
+    pub scope: PartitionScope,
     /// Explicit start offsets. The other partitions start at the position in the consumer's
     /// options.
     pub positions: BTreeMap<PartitionIndex, Offset>,
 }
 
 /// A topic, with the first offset to read of each partition.
-pub(super) struct Start/*>ResolvedTopic*/ {
-    pub source: Source,
+pub(super) struct ResolvedTopic {
+    pub source: SourceTopic,
     pub positions: BTreeMap<PartitionIndex, Offset>,
 }
 
-impl Plan {
-    pub(super) fn new(topic: String, scope: Scope) -> Self {
+impl TopicReadPlan {
+    pub(super) fn new(topic: String, scope: PartitionScope) -> Self {
         Self {
             topic,
             scope,
@@ -112,15 +112,19 @@ impl Plan {
     }
 
     /// Starts to watch the topic, and looks up the start offset of each partition.
-    pub(super) async fn resolve(&self, client: &Client, options: Options) -> Result<Start, Error> {
-        let watched = client.follow(Wanted::Named(&self.topic)).await?;
-        let source = Source::new(watched, self.scope.clone());
-        let starts = self.wanted(&source.topic, options.start);
+    pub(super) async fn resolve(
+        &self,
+        client: &Client,
+        options: ConsumerOptions,
+    ) -> Result<ResolvedTopic, Error> {
+        let watched = client.watch_topic(TopicQuery::Named(&self.topic)).await?;
+        let source = SourceTopic::new(watched, self.scope.clone());
+        let starts = self.start_positions(&source.topic, options.start);
         let isolation = options.lookup_isolation();
         let positions = client
-            .offsets_under(&self.topic, &starts, isolation)
+            .offsets_with_isolation(&self.topic, &starts, isolation)
             .await?;
-        Ok(Start { source, positions })
+        Ok(ResolvedTopic { source, positions })
     }
 
     /// Resolves the plans concurrently. A topic that matched a pattern and was deleted since is
@@ -128,33 +132,45 @@ impl Plan {
     pub(super) async fn resolve_all(
         plans: Vec<Self>,
         client: &Client,
-        options: Options,
-    ) -> Vec<Result<Start, Error>> {
+        options: ConsumerOptions,
+    ) -> Vec<Result<ResolvedTopic, Error>> {
         let mut lookups = Vec::new();
         for plan in plans {
             let client = client.clone();
             lookups.push(async move {
                 match plan.resolve(&client, options).await {
-                    Err(error) if plan.scope == Scope::Matched && error.is_unknown_topic() => None,
+                    Err(error)
+                        if plan.scope == PartitionScope::Matched && error.is_unknown_topic() =>
+                    {
+                        None
+                    }
                     outcome => Some(outcome),
                 }
             });
         }
-        match concurrently(client, lookups).await {
+        match run_concurrently(client, lookups).await {
             Ok(outcomes) => outcomes.into_iter().flatten().collect(),
             Err(error) => vec![Err(error)],
         }
     }
 
     /// Returns the start of each partition in scope: its explicit offset, or else `start`.
-    fn wanted/*>start_positions*/(&self, topic: &Topic, start: Position) -> BTreeMap<PartitionIndex, Position> {
+    fn start_positions(
+        &self,
+        topic: &Topic,
+        start: Position,
+    ) -> BTreeMap<PartitionIndex, Position> {
         let with_start = |partition: PartitionIndex| {
             let explicit = self.positions.get(&partition).copied();
             (partition, explicit.map_or(start, Position::Offset))
         };
         match &self.scope {
-            Scope::Chosen(chosen) => chosen.iter().copied().map(with_start).collect(),
-            _ => topic.partitions.iter().map(|p| with_start(p.index)).collect(),
+            PartitionScope::Chosen(chosen) => chosen.iter().copied().map(with_start).collect(),
+            _ => topic
+                .partitions
+                .iter()
+                .map(|p| with_start(p.index))
+                .collect(),
         }
     }
 }

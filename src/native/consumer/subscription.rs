@@ -1,17 +1,17 @@
 //! One subscription: its request, its frames, its credit.
 
 use corelog_base::{Offset, ProducerId, TopicId};
-use corelog_record::Aborted;
+use corelog_record::AbortedFilter;
 use corelog_wire::native::v1::{self, FetchPart, SubscribeRequest};
-use corelog_wire::native::{Api, Place, check_places, encode, v2};
+use corelog_wire::native::{Api, PayloadRange, check_payload_ranges, encode, v2};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::buffered::Buffered;
-use super::inbox::Event;
+use super::buffered::BufferedBatches;
+use super::inbox::ConsumerEvent;
 use crate::connection::Connection;
-use crate::error::check;
+use crate::error::check_code;
 use crate::reply::Reply;
-use crate::topics::Leader;
+use crate::topics::LeaderCore;
 use crate::{Error, Isolation, Kind, TopicPartition};
 
 /// The maximum payload of one frame, and of one partition in it. It is smaller than the buffer, so
@@ -32,11 +32,11 @@ pub(super) struct Subscription {
     /// The number that tags this subscription's frames in the consumer's queue.
     pub generation: u64,
     /// The partitions in request order. Frames refer to them by index.
-    pub parts/*>partitions*/: Vec<TopicPartition>,
+    pub partitions: Vec<TopicPartition>,
     /// This subscription's share of the consumer's buffer.
-    pub window/*>window_bytes*/: u64,
+    pub window_bytes: u64,
     /// Consumed bytes that were not yet returned to the broker as credit.
-    owed/*>owed_bytes*/: u64,
+    owed_bytes: u64,
 }
 
 /// The flow-control limits with which a subscription starts.
@@ -49,35 +49,35 @@ pub(super) struct FlowControl {
 }
 
 /// One partition's batches, offsets and error from a subscription's frame.
-pub(super) struct Part/*>ReceivedPartition*/ {
+pub(super) struct ReceivedPartition {
     pub error: Result<(), Error>,
     pub high_watermark: Offset,
     pub log_start: Offset,
-    pub buffered: Buffered,
+    pub buffered: BufferedBatches,
 }
 
 /// A partition to subscribe to, and the offset to start at.
-pub(super) struct From/*>FetchPosition*/ {
-    pub topic/*>topic_id*/: TopicId,
-    pub at/*>topic_partition*/: TopicPartition,
+pub(super) struct FetchPosition {
+    pub topic_id: TopicId,
+    pub topic_partition: TopicPartition,
     pub offset: Offset,
 }
 
 impl Subscription {
     /// Sends a Subscribe request. Its frames go to `events`, tagged with `generation`.
-    pub(super) fn begin/*>start*/(
+    pub(super) fn start(
         connection: Connection,
         isolation: Isolation,
-        parts: &[From],
+        parts: &[FetchPosition],
         flow: FlowControl,
         generation: u64,
-        events: UnboundedSender<Event>,
+        events: UnboundedSender<ConsumerEvent>,
     ) -> Result<Self, Error> {
         let bytes_max = FRAME_BYTES_MAX.min(flow.window_bytes.max(1));
         let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
         let fetch_parts = parts.iter().map(|part| FetchPart {
-            topic: part.topic.0,
-            partition: part.at.partition.0,
+            topic: part.topic_id.0,
+            partition: part.topic_partition.partition.0,
             epoch: -1,
             offset: part.offset.0,
             bytes_max,
@@ -89,7 +89,7 @@ impl Subscription {
         };
         let on_frame = move |frame| {
             // Sending fails only if the consumer was dropped.
-            let _ = events.send(Event::Frame { generation, frame });
+            let _ = events.send(ConsumerEvent::Frame { generation, frame });
         };
         let version = connection.hello().version(Api::Subscribe)?;
         if version == 1 && isolation == Isolation::Committed {
@@ -100,7 +100,7 @@ impl Subscription {
             1 => encode(correlation, 0, &request, Vec::new()),
             _ => {
                 let mut request = v2::SubscribeRequest::from(request);
-                request.isolation = isolation.number();
+                request.isolation = isolation.wire_value();
                 encode(correlation, 0, &request, Vec::new())
             }
         };
@@ -110,24 +110,27 @@ impl Subscription {
             id,
             version,
             generation,
-            parts: parts.iter().map(|part| part.at.clone()).collect(),
-            window: flow.window_bytes,
-            owed: 0,
+            partitions: parts
+                .iter()
+                .map(|part| part.topic_partition.clone())
+                .collect(),
+            window_bytes: flow.window_bytes,
+            owed_bytes: 0,
         })
     }
 
     /// Records that `bytes` were consumed, and sends the collected credit once it reaches a quarter
     /// of the window.
-    pub(super) fn give_back/*>return_credit*/(&mut self, bytes: u64) -> Result<(), Error> {
-        self.owed += bytes;
-        if self.owed < (self.window / CREDIT_STEPS_PER_WINDOW).max(1) {
+    pub(super) fn return_credit(&mut self, bytes: u64) -> Result<(), Error> {
+        self.owed_bytes += bytes;
+        if self.owed_bytes < (self.window_bytes / CREDIT_STEPS_PER_WINDOW).max(1) {
             return Ok(());
         }
         self.connection
-            .credit(self.id, std::mem::take(&mut self.owed))
+            .grant_credit(self.id, std::mem::take(&mut self.owed_bytes))
     }
 
-    pub(super) fn end/*>unsubscribe*/(self) {
+    pub(super) fn unsubscribe(self) {
         self.connection.unsubscribe(self.id);
     }
 
@@ -135,41 +138,45 @@ impl Subscription {
     ///
     /// # Errors
     /// If the frame is invalid, or has an error for the whole subscription.
-    pub(super) fn read/*>decode_frame*/(&self, leader: Leader, reply: &Reply) -> Result<Vec<Part>, Error> {
-        reply.expect(Api::Subscribe, self.version)?;
+    pub(super) fn decode_frame(
+        &self,
+        leader: LeaderCore,
+        reply: &Reply,
+    ) -> Result<Vec<ReceivedPartition>, Error> {
+        reply.check_api(Api::Subscribe, self.version)?;
         let (error, sent) = match self.version {
             1 => {
                 let response = reply.meta.read::<v1::SubscribeResponse>()?;
-                let sent = response.parts.iter().map(Sent::of_v1);
+                let sent = response.parts.iter().map(PartitionHeader::from_v1);
                 (response.error.to_native(), sent.collect::<Vec<_>>())
             }
             _ => {
                 let response = reply.meta.read::<v2::SubscribeResponse>()?;
-                let sent = response.parts.iter().map(Sent::of_v2);
+                let sent = response.parts.iter().map(PartitionHeader::from_v2);
                 (response.error.to_native(), sent.collect())
             }
         };
-        check(error, "", || "subscribe".to_owned())?;
+        check_code(error, "", || "subscribe".to_owned())?;
         let payload = reply.payload();
-        let ranges = sent.iter().map(|sent| sent.place);
-        check_places(ranges, reply.meta.header().payload_bytes)?;
+        let ranges = sent.iter().map(|sent| sent.payload_range);
+        check_payload_ranges(ranges, reply.meta.header().payload_bytes)?;
         let received = sent.into_iter().map(|sent| {
-            let part = usize::try_from(sent.part).ok();
-            let partition = part.and_then(|part| self.parts.get(part));
+            let part = usize::try_from(sent.request_index).ok();
+            let partition = part.and_then(|part| self.partitions.get(part));
             let partition = partition.ok_or_else(|| {
                 Error::new(
                     Kind::Protocol,
                     "the broker sent a partition that is not in the subscription",
                 )
             })?;
-            let begin = sent.place.position as usize;
-            let bytes = payload.slice(begin..begin + sent.place.bytes as usize);
-            let aborted = Aborted::new(sent.aborted);
-            Ok(Part {
-                error: check(sent.error, "", || format!("read partition {partition}")),
+            let begin = sent.payload_range.position as usize;
+            let bytes = payload.slice(begin..begin + sent.payload_range.bytes as usize);
+            let aborted = AbortedFilter::new(sent.aborted);
+            Ok(ReceivedPartition {
+                error: check_code(sent.error, "", || format!("read partition {partition}")),
                 high_watermark: sent.high_watermark,
                 log_start: sent.log_start,
-                buffered: Buffered::new(partition.clone(), leader, bytes, aborted),
+                buffered: BufferedBatches::new(partition.clone(), leader, bytes, aborted),
             })
         });
         received.collect()
@@ -177,27 +184,27 @@ impl Subscription {
 }
 
 /// One partition's entry in a Subscribe response of either version.
-struct Sent/*>PartitionHeader*/ {
+struct PartitionHeader {
     /// The partition's index in the Subscribe request.
-    part/*>request_index*/: u32,
+    request_index: u32,
     error: i16,
     high_watermark: Offset,
     log_start: Offset,
     /// The location of the partition's batches in the frame's payload.
-    place/*>payload_range*/: Place,
+    payload_range: PayloadRange,
     /// The first offset and the producer of each aborted transaction. Empty in version 1.
     aborted: Vec<(Offset, ProducerId)>,
 }
 
-impl Sent {
-    fn of_v1/*>from_v1*/(sent: &v1::ArchivedSent) -> Self {
+impl PartitionHeader {
+    fn from_v1(sent: &v1::ArchivedPushedPart) -> Self {
         let fetched = &sent.fetched;
         Self {
-            part: sent.part.to_native(),
+            request_index: sent.part.to_native(),
             error: fetched.error.to_native(),
             high_watermark: Offset(fetched.high_watermark.to_native()),
             log_start: Offset(fetched.log_start.to_native()),
-            place: Place {
+            payload_range: PayloadRange {
                 position: fetched.position.to_native(),
                 bytes: fetched.bytes.to_native(),
             },
@@ -205,18 +212,18 @@ impl Sent {
         }
     }
 
-    fn of_v2/*>from_v2*/(sent: &v2::ArchivedSent) -> Self {
+    fn from_v2(sent: &v2::ArchivedPushedPart) -> Self {
         let fetched = &sent.fetched;
         let aborted = fetched.aborted.iter().map(|aborted| {
             let first = Offset(aborted.first.to_native());
             (first, ProducerId(aborted.producer.to_native()))
         });
         Self {
-            part: sent.part.to_native(),
+            request_index: sent.part.to_native(),
             error: fetched.error.to_native(),
             high_watermark: Offset(fetched.high_watermark.to_native()),
             log_start: Offset(fetched.log_start.to_native()),
-            place: Place {
+            payload_range: PayloadRange {
                 position: fetched.position.to_native(),
                 bytes: fetched.bytes.to_native(),
             },

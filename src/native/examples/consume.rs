@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let consumer = client
         .consumer(topic)
         .start(Position::Earliest)
-        .positions(load(Path::new(&file)))
+        .positions(load_positions(Path::new(&file)))
         .out_of_range(OutOfRange::Earliest);
     let mut consumer = consumer.build().await?;
     loop {
@@ -40,12 +40,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             let value = String::from_utf8_lossy(value);
             println!("{}/{} {value}", record.partition, record.offset);
         }
-        store(Path::new(&file), &consumer.positions())?;
+        store_positions(Path::new(&file), &consumer.positions())?;
     }
 }
 
 /// Reads lines of the form `PARTITION OFFSET`. A missing file has no positions.
-fn load/*>load_positions*/(file: &Path) -> Positions {
+fn load_positions(file: &Path) -> Positions {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let lines = text.lines().filter_map(|line| {
         let (partition, offset) = line.split_once(' ')?;
@@ -56,7 +56,7 @@ fn load/*>load_positions*/(file: &Path) -> Positions {
 }
 
 /// Replaces the file atomically, so that a kill never leaves it half written.
-fn store/*>store_positions*/(file: &Path, positions: &Positions) -> std::io::Result<()> {
+fn store_positions(file: &Path, positions: &Positions) -> std::io::Result<()> {
     let lines = positions
         .iter()
         .map(|(partition, offset)| format!("{partition} {offset}\n"));

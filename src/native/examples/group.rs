@@ -1,7 +1,7 @@
 //! Prints records as a member of a consumer group: `group TOPIC GROUP [HOST:PORT,…]`.
 //!
-//! Several instances share the partitions. After Ctrl-C, the group resumes after the last printed record. After a kill,
-//! it repeats the records since the last automatic commit.
+//! Several instances share the partitions. After Ctrl-C, the group resumes after the last printed
+//! record. After a kill, it repeats the records since the last automatic commit.
 
 use std::pin::pin;
 

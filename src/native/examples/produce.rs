@@ -38,11 +38,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         // acknowledgement is awaited.
         pending.push_back(producer.send(record).await?);
         if pending.len() >= PENDING_MAX {
-            settle(pending.pop_front()).await?;
+            print_outcome(pending.pop_front()).await?;
         }
     }
     while !pending.is_empty() {
-        settle(pending.pop_front()).await?;
+        print_outcome(pending.pop_front()).await?;
     }
     producer.close().await;
     Ok(())
@@ -50,7 +50,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// Awaits an acknowledgement, and prints it. The producer has already retried, so an error is
 /// permanent or has lasted long.
-async fn settle/*>print_outcome*/(ack: Option<Ack>) -> Result<(), Error> {
+async fn print_outcome(ack: Option<Ack>) -> Result<(), Error> {
     let Some(ack) = ack else { return Ok(()) };
     match ack.await {
         Ok(written) => println!("{}/{}", written.partition, written.offset),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::handle::GroupConsumer;
-use super::session::Session;
-use crate::consumer::{Options, Selection};
+use super::session::GroupSession;
+use crate::consumer::{ConsumerOptions, TopicSelection};
 use crate::{Client, Error, Isolation, Kind, OutOfRange, Position};
 
 /// The way in which a [`GroupConsumer`] commits its offsets.
@@ -16,7 +16,8 @@ pub enum Commit {
     /// [`GroupConsumer::close`]. A record counts as processed once the application polls again. An
     /// application that passes records to other tasks needs `Manual`.
     ///
-    /// A commit in the background that fails is logged and counted, and the next one makes up for it.
+    /// A commit in the background that fails is logged and counted, and the next one makes up for
+    /// it.
     Every(Duration),
     /// The application commits, by [`GroupConsumer::commit`] or in a transaction.
     Manual,
@@ -24,42 +25,43 @@ pub enum Commit {
 
 /// The settings of a consumer's membership in its group.
 #[derive(Clone)]
-pub(super) struct Settings/*>GroupSettings*/ {
+pub(super) struct GroupSettings {
     pub group: String,
-    pub selection: Selection,
+    pub selection: TopicSelection,
     pub commit: Commit,
     /// The `group.instance.id` of a static member.
-    pub instance/*>instance_id*/: Option<String>,
+    pub instance_id: Option<String>,
     /// The name of the server-side assignor. `None` lets the coordinator choose.
     pub assignor: Option<String>,
     /// The time without a poll after which the member leaves the group.
     pub poll_interval_max: Duration,
 }
 
-impl Settings {
+impl GroupSettings {
     /// Returns an `Invalid` error for the first setting that is empty or out of range.
-    fn check/*>validate*/(&self) -> Result<(), Error> {
+    fn validate(&self) -> Result<(), Error> {
         let problem = if self.group.is_empty() {
             "the group's id is empty"
-        } else if self.instance.as_deref() == Some("") {
+        } else if self.instance_id.as_deref() == Some("") {
             "the instance id is empty"
         } else if self.commit == Commit::Every(Duration::ZERO) {
             "`Commit::Every` takes a time above zero"
         } else if self.poll_interval_max < Duration::from_millis(1) {
             "`max_poll_interval` takes 1 ms or more"
         } else {
-            return self.selection.check();
+            return self.selection.validate();
         };
         Err(Error::new(Kind::Invalid, problem))
     }
 }
 
-/// The settings of a [`GroupConsumer`]. The session timeout and the heartbeat interval are settings of the brokers.
+/// The settings of a [`GroupConsumer`]. The session timeout and the heartbeat interval are settings
+/// of the brokers.
 #[derive(Clone)]
 pub struct GroupConsumerBuilder {
     client: Client,
-    settings: Settings,
-    options: Options,
+    settings: GroupSettings,
+    options: ConsumerOptions,
 }
 
 impl Client {
@@ -67,15 +69,15 @@ impl Client {
     pub fn group(&self, group: impl Into<String>) -> GroupConsumerBuilder {
         GroupConsumerBuilder {
             client: self.clone(),
-            settings: Settings {
+            settings: GroupSettings {
                 group: group.into(),
-                selection: Selection::default(),
+                selection: TopicSelection::default(),
                 commit: Commit::Every(Duration::from_secs(5)),
-                instance: None,
+                instance_id: None,
                 assignor: None,
                 poll_interval_max: Duration::from_secs(300),
             },
-            options: Options::DEFAULT,
+            options: ConsumerOptions::DEFAULT,
         }
     }
 }
@@ -90,7 +92,8 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// Also reads the topics whose whole name matches this regular expression, now or later. The coordinator matches it.
+    /// Also reads the topics whose whole name matches this regular expression, now or later. The
+    /// coordinator matches it.
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.settings.selection.pattern = pattern.into();
         self
@@ -99,8 +102,9 @@ impl GroupConsumerBuilder {
     /// Sets where to start in a partition without a committed offset, including a new partition;
     /// [`Position::Latest`] by default.
     ///
-    /// The offset of `Latest` or of a time is committed before anything is read, even with [`Commit::Manual`]. Otherwise the
-    /// partition's next owner would start at a later end, and skip records.
+    /// The offset of `Latest` or of a time is committed before anything is read, even with
+    /// [`Commit::Manual`]. Otherwise the partition's next owner would start at a later end, and
+    /// skip records.
     pub fn start(mut self, start: Position) -> Self {
         self.options.start = start;
         self
@@ -112,10 +116,11 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// Makes it a static member, as Kafka's `group.instance.id` does. When it closes, its partitions wait for up to a session
-    /// timeout for the next consumer with this id. After a crash, the id is in use until the session has timed out.
+    /// Makes it a static member, as Kafka's `group.instance.id` does. When it closes, its
+    /// partitions wait for up to a session timeout for the next consumer with this id. After a
+    /// crash, the id is in use until the session has timed out.
     pub fn instance(mut self, id: impl Into<String>) -> Self {
-        self.settings.instance = Some(id.into());
+        self.settings.instance_id = Some(id.into());
         self
     }
 
@@ -160,21 +165,22 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// Joins the group, and finds where to start in the partitions that are free. It doesn't wait for partitions that other
-    /// members have yet to release.
+    /// Joins the group, and finds where to start in the partitions that are free. It doesn't wait
+    /// for partitions that other members have yet to release.
     ///
     /// # Cancel safety
     /// Safe: the member leaves in the background.
     ///
     /// # Errors
-    /// `Invalid` without topics and pattern. `Unsupported` if the broker is too old. `Broker` if the coordinator refuses: for
-    /// a missing ACL, a bad pattern, an unknown assignor, or an instance id that is in use.
+    /// `Invalid` without topics and pattern. `Unsupported` if the broker is too old. `Broker` if
+    /// the coordinator refuses: for a missing ACL, a bad pattern, an unknown assignor, or an
+    /// instance id that is in use.
     pub async fn build(self) -> Result<GroupConsumer, Error> {
-        self.options.check()?;
-        self.settings.check()?;
-        let session = Arc::new(Session::new(self.client, self.settings, self.options));
+        self.options.validate()?;
+        self.settings.validate()?;
+        let session = Arc::new(GroupSession::new(self.client, self.settings, self.options));
         let consumer = GroupConsumer::start(Arc::clone(&session));
-        session.until_joined().await?;
+        session.wait_until_joined().await?;
         Ok(consumer)
     }
 }

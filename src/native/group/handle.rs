@@ -13,22 +13,25 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::builder::Commit;
-use super::session::Session;
-use crate::consumer::{Progress, State, not_read};
-use crate::error::closed;
-use crate::group_offsets::{GroupOffsets, Part};
-use crate::membership::{Membership, Stage, Ticket};
+use super::session::GroupSession;
+use crate::consumer::{ConsumerEngine, ReadProgress, not_assigned_error};
+use crate::error::closed_error;
+use crate::group_offsets::{GroupOffsets, PartitionCommit};
+use crate::membership::{ClaimStage, ClaimToken, Membership};
 use crate::{Error, Kind, Message, Position, TopicPartition};
 
-/// A member of a consumer group. It shares the partitions of its topics with the other members, native or Kafka's, and
-/// resumes at the group's committed offsets. Records of a partition come in order, at least once.
+/// A member of a consumer group. It shares the partitions of its topics with the other members,
+/// native or Kafka's, and resumes at the group's committed offsets. Records of a partition come in
+/// order, at least once.
 ///
-/// A *poll* is a call of [`next`](Self::next), [`next_batch`](Self::next_batch) or [`next_event`](Self::next_event), or
-/// of the `Stream`. Partitions come and go only in a poll. The consumer stays usable after an error. Heartbeats are sent
-/// by a task on the client's runtime, so don't block all of its threads for long. Finish or drop each call that you have
-/// started: one that is kept unpolled while it reconnects holds up the heartbeats.
+/// A *poll* is a call of [`next`](Self::next), [`next_batch`](Self::next_batch) or
+/// [`next_event`](Self::next_event), or of the `Stream`. Partitions come and go only in a poll. The
+/// consumer stays usable after an error. Heartbeats are sent by a task on the client's runtime, so
+/// don't block all of its threads for long. Finish or drop each call that you have started: one
+/// that is kept unpolled while it reconnects holds up the heartbeats.
 ///
-/// End it with [`close`](Self::close). A consumer that is dropped leaves in the background, without a last commit.
+/// End it with [`close`](Self::close). A consumer that is dropped leaves in the background, without
+/// a last commit.
 ///
 /// ```no_run
 /// use corelog_native::Position;
@@ -44,18 +47,18 @@ use crate::{Error, Kind, Message, Position, TopicPartition};
 /// # }
 /// ```
 pub struct GroupConsumer {
-    pub(super) state: State,
-    pub(super) session: Arc<Session>,
+    pub(super) state: ConsumerEngine,
+    pub(super) session: Arc<GroupSession>,
     /// The error that prevents transactions from committing this consumer's offsets, until a
     /// rewind.
     pub(super) needs_rewind: Option<Error>,
     /// The number of records delivered since the clock was last read.
-    pub(super) unchecked/*>records_since_check*/: u32,
+    pub(super) records_since_check: u32,
     /// The time since which no poll has waited or yielded to the runtime.
     pub(super) busy_since: Option<Instant>,
     /// Makes the background task commit these offsets and leave the group. Dropping it only makes
     /// the task leave.
-    stop: oneshot::Sender<Vec<Part>>,
+    stop: oneshot::Sender<Vec<PartitionCommit>>,
     /// The background task, which returns the result of the last commit and of leaving.
     task: JoinHandle<Result<(), Error>>,
 }
@@ -66,27 +69,29 @@ pub struct GroupConsumer {
 pub enum Event {
     /// Records of one partition.
     Records(Vec<Message>),
-    /// These partitions were added. None of their records has come yet, so this is the time to seek or pause.
+    /// These partitions were added. None of their records has come yet, so this is the time to seek
+    /// or pause.
     Assigned(Vec<TopicPartition>),
-    /// The group wants these partitions back. They are this member's until its next poll, so this is the time to commit,
-    /// or to end a transaction.
+    /// The group wants these partitions back. They are this member's until its next poll, so this
+    /// is the time to commit, or to end a transaction.
     Revoking(Vec<TopicPartition>),
-    /// Other members may have these partitions already, and it is too late to commit. The member was fenced, has not reached
-    /// its coordinator for a session timeout, or was not polled in time. It joins again by itself.
+    /// Other members may have these partitions already, and it is too late to commit. The member
+    /// was fenced, has not reached its coordinator for a session timeout, or was not polled in
+    /// time. It joins again by itself.
     Lost(Vec<TopicPartition>),
 }
 
 impl GroupConsumer {
     /// Creates the consumer, and spawns its background task, which joins the group.
-    pub(super) fn start(session: Arc<Session>) -> Self {
+    pub(super) fn start(session: Arc<GroupSession>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let run = Arc::clone(&session).run(stopped);
         Self {
             task: session.client.runtime().spawn(run),
-            state: State::new(session.client.clone(), session.options),
+            state: ConsumerEngine::new(session.client.clone(), session.options),
             session,
             needs_rewind: None,
-            unchecked: 0,
+            records_since_check: 0,
             busy_since: None,
             stop,
         }
@@ -146,8 +151,8 @@ impl GroupConsumer {
     /// ```
     ///
     /// # Cancel safety
-    /// Safe: a cancelled call has taken no event. It counts as a poll, so it releases the partitions of an earlier
-    /// [`Event::Revoking`].
+    /// Safe: a cancelled call has taken no event. It counts as a poll, so it releases the
+    /// partitions of an earlier [`Event::Revoking`].
     ///
     /// # Errors
     /// See [`GroupConsumer::next`].
@@ -162,25 +167,27 @@ impl GroupConsumer {
     /// Safe: the offsets are committed or not, and the next commit covers them.
     ///
     /// # Errors
-    /// `Broker(FENCED_MEMBER_EPOCH)` or `Broker(UNKNOWN_MEMBER_ID)` if the partitions were lost since the last poll. The
-    /// coordinator's other errors, or no response within [`crate::Builder::retry_for`].
+    /// `Broker(FENCED_MEMBER_EPOCH)` or `Broker(UNKNOWN_MEMBER_ID)` if the partitions were lost
+    /// since the last poll. The coordinator's other errors, or no response within
+    /// [`crate::Builder::retry_for`].
     pub async fn commit(&mut self) -> Result<(), Error> {
-        self.session.commit(self.uncommitted()).await
+        self.session.commit(self.uncommitted_positions()).await
     }
 
-    /// Commits for each partition the offset of the *next* record to read. The positions stay, and so an automatic commit
-    /// replaces these offsets.
+    /// Commits for each partition the offset of the *next* record to read. The positions stay, and
+    /// so an automatic commit replaces these offsets.
     ///
     /// # Cancel safety
     /// Safe: the offsets are committed or not, and the call can be repeated.
     ///
     /// # Errors
-    /// As [`GroupConsumer::commit`]. `Invalid` for a negative offset, or a partition that is not assigned.
+    /// As [`GroupConsumer::commit`]. `Invalid` for a negative offset, or a partition that is not
+    /// assigned.
     pub async fn commit_offsets(
         &mut self,
         offsets: impl IntoIterator<Item = (TopicPartition, Offset)>,
     ) -> Result<(), Error> {
-        let parts = self.parts_at(offsets.into_iter().collect())?;
+        let parts = self.explicit_commits(offsets.into_iter().collect())?;
         self.session.commit(parts).await
     }
 
@@ -193,16 +200,19 @@ impl GroupConsumer {
     /// # Errors
     /// The coordinator's error, or no stable offsets within [`crate::Builder::retry_for`].
     pub async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
-        let offsets = self.session.committed(held_tickets).await?.into_iter();
-        Ok(offsets.filter_map(|(partition, offset)| Some((partition, offset?))).collect())
+        let offsets = self.session.fetch_committed(held_tokens).await?.into_iter();
+        Ok(offsets
+            .filter_map(|(partition, offset)| Some((partition, offset?)))
+            .collect())
     }
 
     /// Returns the positions, for a transaction's `send_offsets`. The consumer needs
     /// [`Commit::Manual`].
     ///
-    /// If a partition was taken away while records of it were delivered and not committed, its next owner processes them, too.
-    /// Then `send_offsets` fails with `Broker(FENCED_MEMBER_EPOCH)`, until the application has aborted and called
-    /// [`rewind`](Self::rewind). So each record counts once even if events are ignored.
+    /// If a partition was taken away while records of it were delivered and not committed, its next
+    /// owner processes them, too. Then `send_offsets` fails with `Broker(FENCED_MEMBER_EPOCH)`,
+    /// until the application has aborted and called [`rewind`](Self::rewind). So each record counts
+    /// once even if events are ignored.
     pub fn offsets(&self) -> GroupOffsets {
         let refusal = match self.session.settings.commit {
             Commit::Manual => self.needs_rewind.clone(),
@@ -212,15 +222,16 @@ impl GroupConsumer {
                 Some(Error::new(Kind::Invalid, context))
             }
         };
-        GroupOffsets::new(&self.session.shared, self.uncommitted(), refusal)
+        GroupOffsets::new(&self.session.shared, self.uncommitted_positions(), refusal)
     }
 
-    /// Goes back to the committed offsets, as is needed after an aborted transaction. A partition without one goes back
-    /// to where it has started, and one whose offset was out of range to where it was reset.
+    /// Goes back to the committed offsets, as is needed after an aborted transaction. A partition
+    /// without one goes back to where it has started, and one whose offset was out of range to
+    /// where it was reset.
     ///
     /// # Cancel safety
-    /// Safe: a call that is cancelled or fails has moved nothing. No transaction takes this consumer's offsets until
-    /// another call has succeeded.
+    /// Safe: a call that is cancelled or fails has moved nothing. No transaction takes this
+    /// consumer's offsets until another call has succeeded.
     ///
     /// # Errors
     /// As [`GroupConsumer::committed`].
@@ -228,30 +239,36 @@ impl GroupConsumer {
         // Set first and cleared last, so that a failed or cancelled rewind blocks transactions.
         let context = "the consumer's last `rewind` did not finish: abort, and call it again";
         self.needs_rewind = Some(Error::new(Kind::Invalid, context));
-        let _guard = self.session.committing.lock().await;
-        self.session.shared.change(Membership::void_tickets);
-        let committed = self.session.committed(reading_tickets).await?;
-        self.session.shared.change(|membership| {
-            for claim in membership.held_mut() {
+        let _guard = self.session.commit_lock.lock().await;
+        self.session.shared.update(Membership::invalidate_tokens);
+        let committed = self.session.fetch_committed(reading_tokens).await?;
+        self.session.shared.update(|membership| {
+            for claim in membership.held_claims_mut() {
                 // A partition whose offset was not fetched yields no more records, and nothing more
                 // is committed for it.
-                let partition = &claim.ticket.at;
+                let partition = &claim.token.topic_partition;
                 let offset = committed.get(partition).copied().unwrap_or(claim.committed);
-                self.state
-                    .rewind(partition, offset.unwrap_or(claim.start), claim.covered);
+                self.state.rewind(
+                    partition,
+                    offset.unwrap_or(claim.start_offset),
+                    claim.records_covered,
+                );
                 if let Some(progress) = self.state.progress(partition) {
-                    claim.note_committed(progress);
+                    claim.mark_committed(progress);
                 }
             }
         });
-        self.state.attach();
+        self.state.sync_subscriptions();
         self.needs_rewind = None;
         Ok(())
     }
 
     /// Returns this member's partitions as of the last poll, sorted.
     pub fn assignment(&self) -> Vec<TopicPartition> {
-        self.state.positions().map(|(partition, _)| partition).collect()
+        self.state
+            .positions()
+            .map(|(partition, _)| partition)
+            .collect()
     }
 
     /// Returns the offset of a partition's next record, or `None` if this consumer doesn't read the
@@ -299,25 +316,26 @@ impl GroupConsumer {
     /// Safe: once it was polled, both go on in the background.
     ///
     /// # Errors
-    /// As [`GroupConsumer::commit`]. A member that could not leave is removed after its session timeout.
+    /// As [`GroupConsumer::commit`]. A member that could not leave is removed after its session
+    /// timeout.
     pub async fn close(self) -> Result<(), Error> {
         let final_offsets = match self.session.settings.commit {
-            Commit::Every(_) => self.uncommitted(),
+            Commit::Every(_) => self.uncommitted_positions(),
             Commit::Manual => Vec::new(),
         };
         drop(self.state);
-        self.stop.send(final_offsets).map_err(|_| closed())?;
-        self.task.await.map_err(|_| closed())?
+        self.stop.send(final_offsets).map_err(|_| closed_error())?;
+        self.task.await.map_err(|_| closed_error())?
     }
 
     /// Returns the position of each held partition that needs a commit.
-    fn uncommitted/*>uncommitted_positions*/(&self) -> Vec<Part> {
+    fn uncommitted_positions(&self) -> Vec<PartitionCommit> {
         self.session.shared.read(|membership| {
-            let commits = membership.held().filter_map(|claim| {
-                let progress = self.state.progress(&claim.ticket.at)?;
+            let commits = membership.held_claims().filter_map(|claim| {
+                let progress = self.state.progress(&claim.token.topic_partition)?;
                 claim
                     .needs_commit(progress)
-                    .then(|| Part::new(claim, progress))
+                    .then(|| PartitionCommit::new(claim, progress))
             });
             commits.collect()
         })
@@ -325,25 +343,28 @@ impl GroupConsumer {
 
     /// Converts the application's offsets to commits. Fails for a negative offset or a partition
     /// that is not assigned.
-    fn parts_at/*>explicit_commits*/(&self, mut offsets: BTreeMap<TopicPartition, Offset>) -> Result<Vec<Part>, Error> {
+    fn explicit_commits(
+        &self,
+        mut offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Vec<PartitionCommit>, Error> {
         if let Some((partition, offset)) = offsets.iter().find(|(_, offset)| offset.0 < 0) {
             let context = format!("the offset {offset} for partition {partition} is negative");
             return Err(Error::new(Kind::Invalid, context));
         }
         let mut parts = Vec::new();
-        for token in self.session.shared.read(held_tickets) {
-            if let Some(position) = offsets.remove(&token.at) {
+        for token in self.session.shared.read(held_tokens) {
+            if let Some(position) = offsets.remove(&token.topic_partition) {
                 // An offset before the current position doesn't cover all delivered records.
                 let covered = self
                     .state
-                    .progress(&token.at)
+                    .progress(&token.topic_partition)
                     .filter(|current| current.position <= position);
-                let delivered = covered.map_or(0, |current| current.delivered);
-                parts.push(Part {
-                    ticket: token,
-                    progress: Progress {
+                let delivered = covered.map_or(0, |current| current.records_delivered);
+                parts.push(PartitionCommit {
+                    token,
+                    progress: ReadProgress {
                         position,
-                        delivered,
+                        records_delivered: delivered,
                     },
                     is_required: true,
                 });
@@ -352,22 +373,22 @@ impl GroupConsumer {
         offsets
             .keys()
             .next()
-            .map_or(Ok(parts), |partition| Err(not_read(partition)))
+            .map_or(Ok(parts), |partition| Err(not_assigned_error(partition)))
     }
 }
 
 /// Returns the tokens of all partitions that the consumer holds, including revoked and lost ones.
-fn held_tickets/*>held_tokens*/(membership: &Membership) -> Vec<Ticket> {
+fn held_tokens(membership: &Membership) -> Vec<ClaimToken> {
     membership
-        .held()
-        .map(|claim| claim.ticket.clone())
+        .held_claims()
+        .map(|claim| claim.token.clone())
         .collect()
 }
 
 /// Returns the tokens of the partitions that are being read. Revoked ones are left out, because
 /// their topic may be deleted.
-fn reading_tickets/*>reading_tokens*/(membership: &Membership) -> Vec<Ticket> {
-    membership.tickets(|claim| matches!(claim.stage, Stage::Reading))
+fn reading_tokens(membership: &Membership) -> Vec<ClaimToken> {
+    membership.tokens_where(|claim| matches!(claim.stage, ClaimStage::Reading))
 }
 
 impl Stream for GroupConsumer {

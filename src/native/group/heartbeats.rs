@@ -12,56 +12,59 @@ use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::groups::{GroupHeartbeatRequest, GroupHeartbeatResponse};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::session::{Session, new_member_id};
+use super::session::{GroupSession, new_member_id};
 use crate::counters::Count;
-use crate::error::check;
-use crate::membership::{Assignment, Membership, Polling};
+use crate::error::check_code;
+use crate::membership::{Assignment, Membership, PollStatus};
 use crate::reply::Reply;
 use crate::{Error, Kind};
 
 /// The member epoch with which a heartbeat leaves the group.
-const LEAVE/*>LEAVE_EPOCH*/: i32 = -1;
+const LEAVE_EPOCH: i32 = -1;
 /// The epoch with which a static member leaves, and keeps its partitions.
-const AWAY/*>STATIC_LEAVE_EPOCH*/: i32 = -2;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The minimum time between two equal heartbeats, in case the coordinator responds early. It is
 /// also the pause before a member joins again.
-const GAP_MIN/*>HEARTBEAT_GAP_MIN*/: Duration = Duration::from_millis(100);
+const HEARTBEAT_GAP_MIN: Duration = Duration::from_millis(100);
 
 /// A heartbeat that the coordinator has confirmed.
-struct Beat/*>ConfirmedHeartbeat*/ {
+struct ConfirmedHeartbeat {
     request: GroupHeartbeatRequest,
     sent_at: Instant,
-    answer/*>response*/: Answer,
+    response: HeartbeatResponse,
 }
 
 /// The decoded contents of a successful heartbeat response.
-struct Answer/*>HeartbeatResponse*/ {
-    epoch/*>member_epoch*/: i32,
-    interval/*>heartbeat_interval*/: Duration,
+struct HeartbeatResponse {
+    member_epoch: i32,
+    heartbeat_interval: Duration,
     session_timeout: Duration,
     assignment: Assignment,
 }
 
-impl Session {
+impl GroupSession {
     /// Keeps the member in the group for as long as the application polls, and joins again after it
     /// was removed.
-    pub(super) async fn stay/*>maintain_membership*/(&self) -> Infallible {
+    pub(super) async fn maintain_membership(&self) -> Infallible {
         loop {
             let ended = tokio::select! {
-                error = self.be_member() => Some(error),
-                () = self.shared.until(|m| m.polling == Polling::Overdue) => None,
+                error = self.heartbeat_until_removed() => Some(error),
+                () = self.shared.wait_until(|m| m.polling == PollStatus::Overdue) => None,
             };
-            let partitions = self.shared.announce(Membership::lose_all);
-            self.client.count(Count::PartitionsLost, partitions);
+            let partitions = self.shared.update_and_wake_consumer(Membership::lose_all);
+            self.client
+                .add_to_counter(Count::PartitionsLost, partitions);
             let group = self.shared.group.as_str();
             if let Some(error) = ended {
                 tracing::warn!(group, partitions, %error, "the member is out of its group");
-                sleep(GAP_MIN).await;
+                sleep(HEARTBEAT_GAP_MIN).await;
             } else {
                 tracing::warn!(group, partitions, "no poll within `max_poll_interval`");
             }
-            self.change_id().await;
-            self.shared.until(|m| m.polling != Polling::Overdue).await;
+            self.leave_and_change_id().await;
+            self.shared
+                .wait_until(|m| m.polling != PollStatus::Overdue)
+                .await;
         }
     }
 
@@ -70,29 +73,33 @@ impl Session {
     /// Under its old id, the member could get its old epoch back. A commit that is still in flight
     /// would then be accepted after the member has fetched its offsets, and the records of a
     /// transaction would count twice.
-    async fn change_id/*>leave_and_change_id*/(&self) {
+    async fn leave_and_change_id(&self) {
         // The old id may still own the partitions. If leaving is rejected, its session times out.
         while let Some(error) = self.leave().await.err().filter(Error::is_retriable) {
-            self.report(error).await;
+            self.report_error(error).await;
         }
-        self.shared.change(|m| m.member.id = new_member_id());
+        self.shared.update(|m| m.member.id = new_member_id());
     }
 
     /// Joins, and sends heartbeats until the coordinator has removed the member, or may have.
     /// Returns the reason.
-    async fn be_member/*>heartbeat_until_removed*/(&self) -> Error {
+    async fn heartbeat_until_removed(&self) -> Error {
         let mut last = loop {
-            match self.client.retrying(|| self.beat(Duration::ZERO)).await {
+            match self
+                .client
+                .with_retries(|| self.try_heartbeat(Duration::ZERO))
+                .await
+            {
                 Ok(confirmed) => break confirmed,
-                Err(error) => self.report(error).await,
+                Err(error) => self.report_error(error).await,
             }
         };
         let group = self.shared.group.as_str();
         tracing::info!(group, member = %last.request.member.id, "joined the group");
         loop {
             // The coordinator counts from the heartbeat's arrival, so the member gives up first.
-            let expiry = last.sent_at + last.answer.session_timeout;
-            let next = timeout_at(expiry, self.beat_after(&last)).await;
+            let expiry = last.sent_at + last.response.session_timeout;
+            let next = timeout_at(expiry, self.next_heartbeat(&last)).await;
             last = match next {
                 Ok(Ok(confirmed)) => confirmed,
                 Ok(Err(error)) => return error,
@@ -108,36 +115,36 @@ impl Session {
     ///
     /// # Errors
     /// If the member is no longer in the group.
-    async fn beat_after/*>next_heartbeat*/(&self, last: &Beat) -> Result<Beat, Error> {
-        let Beat {
+    async fn next_heartbeat(&self, last: &ConfirmedHeartbeat) -> Result<ConfirmedHeartbeat, Error> {
+        let ConfirmedHeartbeat {
             request,
             sent_at,
-            answer: response,
+            response,
         } = last;
-        let mut hold_time = response.interval;
+        let mut hold_time = response.heartbeat_interval;
         // The coordinator responds at once while the member has partitions to release, so the
         // member must do the waiting then.
         let is_reconciled = self
             .shared
             .read(|m| m.claims.keys().eq(response.assignment.keys()));
         let gap = if is_reconciled {
-            GAP_MIN.min(response.interval)
+            HEARTBEAT_GAP_MIN.min(response.heartbeat_interval)
         } else {
-            response.interval
+            response.heartbeat_interval
         };
         // A new epoch, or a change of the owned partitions, is acknowledged without delay.
-        if response.epoch == request.member.epoch {
+        if response.member_epoch == request.member.epoch {
             tokio::select! {
                 () = sleep_until(*sent_at + gap) => {}
-                () = self.shared.until(|m| m.owned() != request.owned) => {}
+                () = self.shared.wait_until(|m| m.owned_partitions() != request.owned) => {}
             }
         }
         loop {
             // After a failure the session may be nearly over, so only the first attempt is a long
             // poll.
-            let attempt = || self.beat(std::mem::take(&mut hold_time));
-            match self.client.retrying(attempt).await {
-                Err(error) if !is_out(&error) => self.report(error).await,
+            let attempt = || self.try_heartbeat(std::mem::take(&mut hold_time));
+            match self.client.with_retries(attempt).await {
+                Err(error) if !is_membership_lost(&error) => self.report_error(error).await,
                 outcome => return outcome,
             }
         }
@@ -145,41 +152,45 @@ impl Session {
 
     /// Sends one heartbeat, and applies the assignment of its response. The coordinator may delay
     /// the response by `hold_time`.
-    async fn beat/*>try_heartbeat*/(&self, hold_time: Duration) -> Result<Beat, Error> {
-        let mut request = self.heartbeat();
+    async fn try_heartbeat(&self, hold_time: Duration) -> Result<ConfirmedHeartbeat, Error> {
+        let mut request = self.build_heartbeat();
         request.hold = !hold_time.is_zero();
         let sent_at = Instant::now();
-        let response = self.send(&request, hold_time).await?;
-        let epoch = response.epoch;
+        let response = self.send_heartbeat(&request, hold_time).await?;
+        let epoch = response.member_epoch;
         let partitions = response.assignment.len();
         if self
             .shared
-            .announce(|m| m.assign(epoch, &response.assignment))
+            .update_and_wake_consumer(|m| m.apply_assignment(epoch, &response.assignment))
         {
-            self.client.count(Count::Rebalances, 1);
+            self.client.add_to_counter(Count::Rebalances, 1);
             let group = self.shared.group.as_str();
             tracing::info!(group, epoch, partitions, "the assignment has changed");
         }
-        Ok(Beat {
+        Ok(ConfirmedHeartbeat {
             request,
             sent_at,
-            answer: response,
+            response,
         })
     }
 
     /// Sends the heartbeat that leaves the group, with retries. The member must have given up its
     /// partitions.
     pub(super) async fn leave(&self) -> Result<(), Error> {
-        let mut request = self.heartbeat();
-        request.member.epoch = request.member.instance.as_ref().map_or(LEAVE, |_| AWAY);
+        let mut request = self.build_heartbeat();
+        request.member.epoch = request
+            .member
+            .instance
+            .as_ref()
+            .map_or(LEAVE_EPOCH, |_| STATIC_LEAVE_EPOCH);
         let left = self
             .client
-            .retrying(|| self.send(&request, Duration::ZERO))
+            .with_retries(|| self.send_heartbeat(&request, Duration::ZERO))
             .await;
         let group = self.shared.group.as_str();
         match left {
             Ok(_) => tracing::info!(group, "left the group"),
-            Err(error) if is_out(&error) => {}
+            Err(error) if is_membership_lost(&error) => {}
             Err(error) => {
                 tracing::debug!(group, %error, "could not leave the group");
                 return Err(error);
@@ -189,7 +200,7 @@ impl Session {
     }
 
     /// Builds a heartbeat with the member's current epoch, subscription and owned partitions.
-    fn heartbeat/*>build_heartbeat*/(&self) -> GroupHeartbeatRequest {
+    fn build_heartbeat(&self) -> GroupHeartbeatRequest {
         let settings = &self.settings;
         let timeout_ms = i32::try_from(settings.poll_interval_max.as_millis()).unwrap_or(i32::MAX);
         self.shared.read(|membership| GroupHeartbeatRequest {
@@ -198,20 +209,28 @@ impl Session {
             topics: settings.selection.names.iter().cloned().collect(),
             pattern: settings.selection.pattern.clone(),
             assignor: settings.assignor.clone(),
-            owned: membership.owned(),
+            owned: membership.owned_partitions(),
             hold: false,
         })
     }
 
-    async fn send/*>send_heartbeat*/(&self, request: &GroupHeartbeatRequest, hold_time: Duration) -> Result<Answer, Error> {
-        self.call(request, hold_time, |reply| read(request, reply)).await
+    async fn send_heartbeat(
+        &self,
+        request: &GroupHeartbeatRequest,
+        hold_time: Duration,
+    ) -> Result<HeartbeatResponse, Error> {
+        self.call(request, hold_time, |reply| decode_heartbeat(request, reply))
+            .await
     }
 }
 
 /// Checks a heartbeat response for an error, and decodes its epoch, timing and assignment.
-fn read/*>decode_heartbeat*/(request: &GroupHeartbeatRequest, reply: &Reply) -> Result<Answer, Error> {
+fn decode_heartbeat(
+    request: &GroupHeartbeatRequest,
+    reply: &Reply,
+) -> Result<HeartbeatResponse, Error> {
     let response = reply.meta.read::<GroupHeartbeatResponse>()?;
-    check(response.error.to_native(), &response.message, || {
+    check_code(response.error.to_native(), &response.message, || {
         let verb = match request.member.epoch {
             ..0 => "leave",
             0 => "join",
@@ -228,16 +247,16 @@ fn read/*>decode_heartbeat*/(request: &GroupHeartbeatRequest, reply: &Reply) -> 
         }
     }
     let time = |ms: u32| Duration::from_millis(u64::from(ms.max(1)));
-    Ok(Answer {
-        epoch: response.epoch.to_native(),
-        interval: time(response.interval_ms.to_native()),
+    Ok(HeartbeatResponse {
+        member_epoch: response.epoch.to_native(),
+        heartbeat_interval: time(response.interval_ms.to_native()),
         session_timeout: time(response.session_timeout_ms.to_native()),
         assignment,
     })
 }
 
 /// Returns whether this coordinator error means that the sender is not a member of the group.
-pub(super) fn is_out/*>is_membership_lost*/(error: &Error) -> bool {
+pub(super) fn is_membership_lost(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Broker(

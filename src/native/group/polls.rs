@@ -9,8 +9,8 @@ use corelog_base::ColdSort;
 
 use super::builder::Commit;
 use super::handle::{Event, GroupConsumer};
-use crate::group_offsets::given_up;
-use crate::membership::{Claim, Membership, Polling, Stage};
+use crate::group_offsets::partition_lost_error;
+use crate::membership::{ClaimStage, Membership, PartitionClaim, PollStatus};
 use crate::{Error, Message, TopicPartition};
 
 /// The number of records between two readings of the clock. The clock is also read once per batch.
@@ -27,11 +27,11 @@ impl GroupConsumer {
         context: &mut Context<'_>,
     ) -> Poll<Result<Message, Error>> {
         loop {
-            if self.unchecked < RECORDS_PER_CHECK
-                && !self.session.shared.has_news()
+            if self.records_since_check < RECORDS_PER_CHECK
+                && !self.session.shared.has_updates()
                 && let Some(message) = self.state.pop_message()
             {
-                self.unchecked += 1;
+                self.records_since_check += 1;
                 return Poll::Ready(Ok(message));
             }
             ready!(self.poll_change(context))?;
@@ -44,13 +44,13 @@ impl GroupConsumer {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Event>, Error>> {
-        if self.session.shared.has_news() {
+        if self.session.shared.has_updates() {
             let shared = Arc::clone(&self.session.shared);
-            if let Some(update) = shared.take_news(|membership| self.take_news(membership)) {
+            if let Some(update) = shared.take_update(|membership| self.apply_updates(membership)) {
                 return Poll::Ready(update.map(Some));
             }
         }
-        self.unchecked = 0;
+        self.records_since_check = 0;
         let now = Instant::now();
         if now - *self.busy_since.get_or_insert(now) >= YIELD_INTERVAL {
             self.busy_since = None;
@@ -59,7 +59,7 @@ impl GroupConsumer {
         let polled = self.state.poll_batch(context);
         if polled.is_pending() {
             self.busy_since = None;
-            self.session.shared.wake_on_news(context.waker());
+            self.session.shared.register_waker(context.waker());
         }
         polled.map_ok(|()| None)
     }
@@ -69,37 +69,41 @@ impl GroupConsumer {
     ///
     /// All delivered records count as processed by now. A loss is reported first, because the same
     /// partition may already be assigned again.
-    fn take_news/*>apply_updates*/(&mut self, membership: &mut Membership) -> Option<Result<Event, Error>> {
-        membership.polling = Polling::Active;
+    fn apply_updates(&mut self, membership: &mut Membership) -> Option<Result<Event, Error>> {
+        membership.polling = PollStatus::Active;
         if std::mem::take(&mut membership.is_commit_due) {
-            membership.held_mut().for_each(|claim| self.make_due(claim));
+            membership
+                .held_claims_mut()
+                .for_each(|claim| self.queue_auto_commit(claim));
         }
-        let released = self.release(membership);
-        let event = sorted(self.drop_lost(membership)).map(Event::Lost);
-        let event = event.or_else(|| sorted(revoke(membership)).map(Event::Revoking));
-        let event = event.or_else(|| sorted(self.adopt(membership)).map(Event::Assigned));
+        let released = self.release_revoked(membership);
+        let event = sorted_if_any(self.drop_lost(membership)).map(Event::Lost);
+        let event =
+            event.or_else(|| sorted_if_any(begin_revocation(membership)).map(Event::Revoking));
+        let event = event
+            .or_else(|| sorted_if_any(self.start_reading_ready(membership)).map(Event::Assigned));
         if released > 0 || event.is_some() {
-            self.state.attach();
+            self.state.sync_subscriptions();
         }
         event.map(Ok).or_else(|| membership.error.take().map(Err))
     }
 
     /// Queues a partition's position for the background task to commit, if commits are automatic.
-    fn make_due/*>queue_auto_commit*/(&self, claim: &mut Claim) {
+    fn queue_auto_commit(&self, claim: &mut PartitionClaim) {
         if self.session.settings.commit != Commit::Manual {
-            let progress = self.state.progress(&claim.ticket.at);
-            claim.due = progress.filter(|current| claim.needs_commit(*current));
+            let progress = self.state.progress(&claim.token.topic_partition);
+            claim.queued_commit = progress.filter(|current| claim.needs_commit(*current));
         }
     }
 
     /// Gives up the partitions of the last [`Event::Revoking`], and returns their number.
-    fn release/*>release_revoked*/(&mut self, membership: &mut Membership) -> usize {
+    fn release_revoked(&mut self, membership: &mut Membership) -> usize {
         let mut count = 0;
         for claim in membership.claims.values_mut() {
-            if matches!(claim.stage, Stage::Revoking) {
-                self.make_due(claim);
+            if matches!(claim.stage, ClaimStage::Revoking) {
+                self.queue_auto_commit(claim);
                 self.stop_reading(claim);
-                claim.stage = Stage::Releasing;
+                claim.stage = ClaimStage::Releasing;
                 count += 1;
             }
         }
@@ -110,30 +114,33 @@ impl GroupConsumer {
     fn drop_lost(&mut self, membership: &mut Membership) -> Vec<TopicPartition> {
         let lost = std::mem::take(&mut membership.lost);
         lost.values().for_each(|claim| self.stop_reading(claim));
-        lost.into_values().map(|claim| claim.ticket.at).collect()
+        lost.into_values()
+            .map(|claim| claim.token.topic_partition)
+            .collect()
     }
 
     /// Removes a partition from the consumer. If it has uncommitted records, transactions fail
     /// until a rewind.
-    fn stop_reading(&mut self, claim: &Claim) {
-        let partition = &claim.ticket.at;
+    fn stop_reading(&mut self, claim: &PartitionClaim) {
+        let partition = &claim.token.topic_partition;
         let progress = self.state.progress(partition);
         if progress.is_some_and(|progress| claim.has_uncommitted_records(progress)) {
-            self.needs_rewind = Some(given_up(partition));
+            self.needs_rewind = Some(partition_lost_error(partition));
         }
-        self.state.remove(partition);
+        self.state.remove_partition(partition);
     }
 
     /// Starts to read the assigned partitions whose start offsets are known, and returns them.
-    fn adopt/*>start_reading_ready*/(&mut self, membership: &mut Membership) -> Vec<TopicPartition> {
+    fn start_reading_ready(&mut self, membership: &mut Membership) -> Vec<TopicPartition> {
         let mut started = Vec::new();
         for claim in membership.claims.values_mut() {
-            match std::mem::replace(&mut claim.stage, Stage::Reading) {
-                Stage::Ready(watched) => {
-                    let partition = &claim.ticket.at;
-                    let start = claim.start;
+            match std::mem::replace(&mut claim.stage, ClaimStage::Reading) {
+                ClaimStage::Ready(watched) => {
+                    let partition = &claim.token.topic_partition;
+                    let start = claim.start_offset;
                     tracing::debug!(partition = %partition, offset = start.0, "starting to read");
-                    self.state.assign(partition, claim.ticket.topic, watched, start);
+                    self.state
+                        .assign(partition, claim.token.topic_id, watched, start);
                     started.push(partition.clone());
                 }
                 other => claim.stage = other,
@@ -145,19 +152,19 @@ impl GroupConsumer {
 
 /// Marks the partitions that the coordinator has revoked as reported to the application, and
 /// returns them.
-fn revoke/*>begin_revocation*/(membership: &mut Membership) -> Vec<TopicPartition> {
+fn begin_revocation(membership: &mut Membership) -> Vec<TopicPartition> {
     let mut revoked = Vec::new();
     for claim in membership.claims.values_mut() {
-        if matches!(claim.stage, Stage::Revoked) {
-            claim.stage = Stage::Revoking;
-            revoked.push(claim.ticket.at.clone());
+        if matches!(claim.stage, ClaimStage::Revoked) {
+            claim.stage = ClaimStage::Revoking;
+            revoked.push(claim.token.topic_partition.clone());
         }
     }
     revoked
 }
 
 /// Returns the partitions in sorted order, or `None` if there are none.
-fn sorted/*>sorted_if_any*/(mut partitions: Vec<TopicPartition>) -> Option<Vec<TopicPartition>> {
+fn sorted_if_any(mut partitions: Vec<TopicPartition>) -> Option<Vec<TopicPartition>> {
     partitions.cold_sort();
     (!partitions.is_empty()).then_some(partitions)
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use corelog_base::entropy;
 use corelog_wire::native::Outbound;
-use corelog_wire::native::groups::Member;
+use corelog_wire::native::groups::GroupMemberIdentity;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::builder::{Commit, Settings};
-use crate::consumer::Options;
-use crate::coordinator::Coordinator;
-use crate::group_offsets::Part;
-use crate::membership::{Claim, Membership, Polling, Shared, Stage};
+use super::builder::{Commit, GroupSettings};
+use crate::consumer::ConsumerOptions;
+use crate::coordinator::CoordinatorClient;
+use crate::group_offsets::PartitionCommit;
+use crate::membership::{ClaimStage, Membership, PartitionClaim, PollStatus, SharedMembership};
 use crate::reply::Reply;
 use crate::{Client, Error};
 
@@ -29,31 +29,31 @@ const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// A member's side of the group protocol: heartbeats, start offsets and commits. The consumer and
 /// its background task share it.
-pub(super) struct Session/*>GroupSession*/ {
+pub(super) struct GroupSession {
     pub client: Client,
-    coordinator: Coordinator,
-    pub settings: Settings,
-    pub options: Options,
-    pub shared: Arc<Shared>,
+    coordinator: CoordinatorClient,
+    pub settings: GroupSettings,
+    pub options: ConsumerOptions,
+    pub shared: Arc<SharedMembership>,
     /// Held while a commit is in flight, so that neither a later commit nor a release overtakes it.
-    pub committing/*>commit_lock*/: Mutex<()>,
+    pub commit_lock: Mutex<()>,
 }
 
-impl Session {
-    pub(super) fn new(client: Client, settings: Settings, options: Options) -> Self {
-        let member = Member {
+impl GroupSession {
+    pub(super) fn new(client: Client, settings: GroupSettings, options: ConsumerOptions) -> Self {
+        let member = GroupMemberIdentity {
             group: settings.group.clone(),
             id: new_member_id(),
             epoch: 0,
-            instance: settings.instance.clone(),
+            instance: settings.instance_id.clone(),
         };
         Self {
-            coordinator: Coordinator::of_group(&client, &settings.group),
+            coordinator: CoordinatorClient::for_group(&client, &settings.group),
             client,
             settings,
             options,
-            shared: Arc::new(Shared::new(member)),
-            committing: Mutex::new(()),
+            shared: Arc::new(SharedMembership::new(member)),
+            commit_lock: Mutex::new(()),
         }
     }
 
@@ -61,25 +61,25 @@ impl Session {
     /// Then it commits, and leaves the group.
     pub(super) async fn run(
         self: Arc<Self>,
-        stop: oneshot::Receiver<Vec<Part>>,
+        stop: oneshot::Receiver<Vec<PartitionCommit>>,
     ) -> Result<(), Error> {
         let work = async {
             let final_offsets = tokio::select! {
                 final_offsets = stop => final_offsets.unwrap_or_default(),
-                never = self.start_partitions() => match never {},
-                never = self.commit_and_release() => match never {},
-                never = self.ask_for_polls() => match never {},
-                never = self.ask_for_commits() => match never {},
+                never = self.resolve_start_offsets() => match never {},
+                never = self.run_commits_and_releases() => match never {},
+                never = self.monitor_polling() => match never {},
+                never = self.run_auto_commit_timer() => match never {},
             };
             self.commit(final_offsets).await?;
-            self.commit_due().await
+            self.commit_queued().await
         };
         // The heartbeats continue during the last commit.
         let committed = tokio::select! {
             committed = work => committed,
-            never = self.stay() => match never {},
+            never = self.maintain_membership() => match never {},
         };
-        self.shared.change(Membership::lose_all);
+        self.shared.update(Membership::lose_all);
         committed.and(self.leave().await)
     }
 
@@ -87,23 +87,24 @@ impl Session {
     /// `Latest` is not later than the return of `build`.
     ///
     /// It doesn't wait for an open transaction, which this very application may be about to abort.
-    pub(super) async fn until_joined/*>wait_until_joined*/(&self) -> Result<(), Error> {
-        fn is_over/*>has_joined_or_failed*/(membership: &Membership) -> bool {
-            let is_awaited = |c: &Claim| c.needs_start() && !matches!(c.stage, Stage::Unstable);
+    pub(super) async fn wait_until_joined(&self) -> Result<(), Error> {
+        fn has_joined_or_failed(membership: &Membership) -> bool {
+            let is_awaited =
+                |c: &PartitionClaim| c.needs_start() && !matches!(c.stage, ClaimStage::Unstable);
             let is_starting = membership.claims.values().any(is_awaited);
             membership.error.is_some() || (membership.member.epoch > 0 && !is_starting)
         }
-        self.shared.until(is_over).await;
-        self.shared.change(|membership| {
-            membership.polling = Polling::Active;
+        self.shared.wait_until(has_joined_or_failed).await;
+        self.shared.update(|membership| {
+            membership.polling = PollStatus::Active;
             // An offline partition doesn't keep a member from reading the others.
             let is_fatal = |error: &Error| membership.member.epoch == 0 || !error.is_retriable();
             membership.error.take().filter(is_fatal).map_or(Ok(()), Err)
         })
     }
 
-    /// Sends one request to the group coordinator; see [`Coordinator::call`]. The future is boxed,
-    /// because connecting makes it large and the task holds several.
+    /// Sends one request to the group coordinator; see [`CoordinatorClient::call`]. The future is
+    /// boxed, because connecting makes it large and the task holds several.
     pub(super) fn call<'a, T: Send + 'a>(
         &'a self,
         request: &'a (impl Outbound + Sync),
@@ -114,23 +115,23 @@ impl Session {
     }
 
     /// Stores an error for the next poll to return, and pauses.
-    pub(super) async fn report/*>report_error*/(&self, error: Error) {
+    pub(super) async fn report_error(&self, error: Error) {
         self.shared
-            .announce(|membership| membership.error = Some(error));
+            .update_and_wake_consumer(|membership| membership.error = Some(error));
         sleep(REPORT_PAUSE).await;
     }
 
     /// Checks periodically that the application polls, and marks the member overdue after
     /// `max_poll_interval`. Each check wakes a consumer that waits for records, so waiting counts
     /// as polling.
-    async fn ask_for_polls/*>monitor_polling*/(&self) -> Infallible {
+    async fn monitor_polling(&self) -> Infallible {
         let limit = self.settings.poll_interval_max;
         loop {
             sleep(POLL_CHECK_INTERVAL_MAX.min(limit / POLL_CHECKS_PER_INTERVAL)).await;
-            self.shared.announce(|membership| {
+            self.shared.update_and_wake_consumer(|membership| {
                 membership.polling = match membership.polling {
-                    Polling::Active => Polling::Asked(Instant::now()),
-                    Polling::Asked(since) if since.elapsed() >= limit => Polling::Overdue,
+                    PollStatus::Active => PollStatus::IdleSince(Instant::now()),
+                    PollStatus::IdleSince(since) if since.elapsed() >= limit => PollStatus::Overdue,
                     same => same,
                 };
             });
@@ -139,14 +140,14 @@ impl Session {
 
     /// Flags an automatic commit once per interval. The next poll queues the offsets, because only
     /// a poll shows that earlier records were processed.
-    async fn ask_for_commits/*>run_auto_commit_timer*/(&self) -> Infallible {
+    async fn run_auto_commit_timer(&self) -> Infallible {
         let Commit::Every(interval) = self.settings.commit else {
             return std::future::pending().await;
         };
         loop {
             sleep(interval).await;
             self.shared
-                .announce(|membership| membership.is_commit_due = true);
+                .update_and_wake_consumer(|membership| membership.is_commit_due = true);
         }
     }
 }

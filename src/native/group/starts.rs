@@ -1,4 +1,5 @@
-//! Finds the first offset of each partition that was assigned. A partition that fails doesn't hold up the others.
+//! Finds the first offset of each partition that was assigned. A partition that fails doesn't hold
+//! up the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -9,13 +10,13 @@ use corelog_base::{ColdSort, Offset};
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::sleep;
 
-use super::heartbeats::is_out;
-use super::session::Session;
-use crate::client::Wanted;
-use crate::cluster::Followed;
-use crate::consumer::{Progress, concurrently};
-use crate::group_offsets::Part;
-use crate::membership::{Claim, Stage, Ticket};
+use super::heartbeats::is_membership_lost;
+use super::session::GroupSession;
+use crate::client::TopicQuery;
+use crate::cluster::WatchedTopic;
+use crate::consumer::{ReadProgress, run_concurrently};
+use crate::group_offsets::PartitionCommit;
+use crate::membership::{ClaimStage, ClaimToken, PartitionClaim};
 use crate::topics::Topic;
 use crate::{Error, Kind, Position};
 
@@ -24,27 +25,31 @@ use crate::{Error, Kind, Position};
 const UNSTABLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// One attempt to find the start offsets of all newly assigned partitions.
-struct Round/*>StartOffsetRound*/<'a> {
-    session: &'a Session,
+struct StartOffsetRound<'a> {
+    session: &'a GroupSession,
     /// The watch and the current routes of each topic of these partitions.
-    topics: BTreeMap<Arc<str>, (Followed, Arc<Topic>)>,
+    topics: BTreeMap<Arc<str>, (WatchedTopic, Arc<Topic>)>,
     /// The errors of single topics or partitions, which don't stop the round.
     failures: Vec<Error>,
 }
 
-impl Session {
+impl GroupSession {
     /// Runs for ever, and finds the start offset of each partition that gets assigned.
-    pub(super) async fn start_partitions/*>resolve_start_offsets*/(&self) -> Infallible {
+    pub(super) async fn resolve_start_offsets(&self) -> Infallible {
         loop {
             self.shared
-                .until(|m| m.claims.values().any(Claim::needs_start))
+                .wait_until(|m| m.claims.values().any(PartitionClaim::needs_start))
                 .await;
-            match self.client.retrying(|| Round::new(self).run()).await {
+            match self
+                .client
+                .with_retries(|| StartOffsetRound::new(self).run())
+                .await
+            {
                 // The coordinator revokes the partitions of a deleted topic.
-                Err(error) if !error.is_unknown_topic() => self.report(error).await,
+                Err(error) if !error.is_unknown_topic() => self.report_error(error).await,
                 _ if self
                     .shared
-                    .read(|m| m.claims.values().any(Claim::needs_start)) =>
+                    .read(|m| m.claims.values().any(PartitionClaim::needs_start)) =>
                 {
                     sleep(UNSTABLE_PAUSE).await
                 }
@@ -54,8 +59,8 @@ impl Session {
     }
 }
 
-impl<'a> Round<'a> {
-    fn new(session: &'a Session) -> Self {
+impl<'a> StartOffsetRound<'a> {
+    fn new(session: &'a GroupSession) -> Self {
         Self {
             session,
             topics: BTreeMap::new(),
@@ -66,23 +71,28 @@ impl<'a> Round<'a> {
     /// Fetches the committed offsets, looks up a start for partitions without one, and passes both
     /// kinds to the consumer.
     async fn run(mut self) -> Result<(), Error> {
-        let tokens = self.session.shared.read(|m| m.tickets(Claim::needs_start));
+        let tokens = self
+            .session
+            .shared
+            .read(|m| m.tokens_where(PartitionClaim::needs_start));
         let mut stable = Vec::new();
         let mut names = BTreeSet::new();
-        for (token, fetched) in self.session.fetch(tokens).await? {
+        for (token, fetched) in self.session.try_fetch_offsets(tokens).await? {
             match fetched {
                 Ok(offset) => {
-                    names.insert(Arc::clone(&token.at.topic));
+                    names.insert(Arc::clone(&token.topic_partition.topic));
                     stable.push((token, offset));
                 }
                 Err(error) if error.kind == Kind::Broker(ErrorCode::UNSTABLE_OFFSET_COMMIT) => {
-                    tracing::debug!(partition = %token.at, "waiting for an open transaction");
-                    self.update(&[(token, ())], |claim, ()| claim.stage = Stage::Unstable);
+                    tracing::debug!(partition = %token.topic_partition, "waiting for an open transaction");
+                    self.update_claims(&[(token, ())], |claim, ()| {
+                        claim.stage = ClaimStage::Unstable
+                    });
                 }
                 Err(error) => self.failures.push(error),
             }
         }
-        self.follow(names).await?;
+        self.watch_topics(names).await?;
         let mut resumed = Vec::new();
         let mut uncommitted = Vec::new();
         for (token, offset) in stable {
@@ -91,55 +101,61 @@ impl<'a> Round<'a> {
                 None => uncommitted.push(token),
             }
         }
-        self.update(&resumed, |claim, offset| claim.committed = Some(offset));
-        self.hand_over(&resumed);
-        let uncommitted = self.look_up(uncommitted).await?;
+        self.update_claims(&resumed, |claim, offset| claim.committed = Some(offset));
+        self.mark_ready(&resumed);
+        let uncommitted = self.look_up_starts(uncommitted).await?;
         // Commit such a start before anything is read. Otherwise the partition's next owner would
         // start at a later end, and skip records.
         if matches!(
             self.session.options.start,
             Position::Latest | Position::Time(_)
         ) {
-            let parts: Vec<Part> = uncommitted.iter().map(|(token, start)| first_commit(token, *start)).collect();
+            let parts: Vec<PartitionCommit> = uncommitted
+                .iter()
+                .map(|(token, start)| first_commit(token, *start))
+                .collect();
             match self.session.commit(parts).await {
                 // The next heartbeat gets the same error, and handles it.
-                Err(error) if is_out(&error) => return Ok(()),
+                Err(error) if is_membership_lost(&error) => return Ok(()),
                 outcome => outcome?,
             }
         }
-        self.hand_over(&uncommitted);
+        self.mark_ready(&uncommitted);
         // `false` sorts first, so an error that is not retriable wins.
         let worst = self.failures.into_iter().min_by_key(Error::is_retriable);
         worst.map_or(Ok(()), Err)
     }
 
     /// Starts to watch the routes of these topics, concurrently.
-    async fn follow/*>watch_topics*/(&mut self, names: BTreeSet<Arc<str>>) -> Result<(), Error> {
+    async fn watch_topics(&mut self, names: BTreeSet<Arc<str>>) -> Result<(), Error> {
         let mut lookups = Vec::new();
         for name in names {
             let client = self.session.client.clone();
             lookups.push(async move {
-                let mut watched = client.follow(Wanted::Named(&name)).await?;
+                let mut watched = client.watch_topic(TopicQuery::Named(&name)).await?;
                 let topic = Arc::new(watched.latest());
                 Ok::<_, Error>((name, (watched, topic)))
             });
         }
-        let outcomes = concurrently(&self.session.client, lookups).await?;
-        self.topics = self.successes(outcomes).into_iter().collect();
+        let outcomes = run_concurrently(&self.session.client, lookups).await?;
+        self.topics = self.keep_successes(outcomes).into_iter().collect();
         Ok(())
     }
 
     /// Resolves the configured start position to an offset in each of these partitions.
-    async fn look_up/*>look_up_starts*/(&mut self, tokens: Vec<Ticket>) -> Result<Vec<(Ticket, Offset)>, Error> {
+    async fn look_up_starts(
+        &mut self,
+        tokens: Vec<ClaimToken>,
+    ) -> Result<Vec<(ClaimToken, Offset)>, Error> {
         let options = self.session.options;
         let start = options.start;
         let isolation = options.lookup_isolation();
         let mut lookups = Vec::new();
         for token in tokens {
-            let partition = token.at.partition;
+            let partition = token.topic_partition.partition;
             // The node that served the metadata may learn of a new partition later than the
             // coordinator. The next round retries.
-            let routes = self.topics.get(&token.at.topic);
+            let routes = self.topics.get(&token.topic_partition.topic);
             let Some((_, topic)) = routes.filter(|(_, topic)| topic.partition(partition).is_some())
             else {
                 continue;
@@ -147,42 +163,50 @@ impl<'a> Round<'a> {
             let client = self.session.client.clone();
             let topic = Arc::clone(topic);
             lookups.push(async move {
-                topic.check_id(token.topic)?;
+                topic.check_id(token.topic_id)?;
                 let offset = client
-                    .look_up_one(&topic, partition, start, isolation)
+                    .look_up_offset(&topic, partition, start, isolation)
                     .await?;
                 Ok::<_, Error>((token, offset))
             });
         }
-        let outcomes = concurrently(&self.session.client, lookups).await?;
-        let mut starts = self.successes(outcomes);
+        let outcomes = run_concurrently(&self.session.client, lookups).await?;
+        let mut starts = self.keep_successes(outcomes);
         starts.cold_sort_by_key(|(token, _)| token.key());
         Ok(starts)
     }
 
     /// Returns the successful values, and records the errors as failures of this round.
-    fn successes/*>keep_successes*/<T>(&mut self, outcomes: Vec<Result<T, Error>>) -> Vec<T> {
+    fn keep_successes<T>(&mut self, outcomes: Vec<Result<T, Error>>) -> Vec<T> {
         let results = outcomes.into_iter();
-        results.filter_map(|outcome| outcome.map_err(|error| self.failures.push(error)).ok())
+        results
+            .filter_map(|outcome| outcome.map_err(|error| self.failures.push(error)).ok())
             .collect()
     }
 
     /// Stores the start offsets, so that the consumer starts these partitions at its next poll.
-    fn hand_over/*>mark_ready*/(&self, starts: &[(Ticket, Offset)]) {
-        self.update(starts, |claim, start| {
-            if let Some((watched, _)) = self.topics.get(&claim.ticket.at.topic) {
-                claim.start = start;
-                claim.stage = Stage::Ready(watched.clone());
+    fn mark_ready(&self, starts: &[(ClaimToken, Offset)]) {
+        self.update_claims(starts, |claim, start| {
+            if let Some((watched, _)) = self.topics.get(&claim.token.topic_partition.topic) {
+                claim.start_offset = start;
+                claim.stage = ClaimStage::Ready(watched.clone());
             }
         });
     }
 
     /// Calls `apply` for each claim that still needs a start. Partitions that were taken away
     /// meanwhile are skipped: another member may have moved their offsets.
-    fn update/*>update_claims*/<T: Copy>(&self, values: &[(Ticket, T)], apply: impl Fn(&mut Claim, T)) {
-        self.session.shared.announce(|membership| {
+    fn update_claims<T: Copy>(
+        &self,
+        values: &[(ClaimToken, T)],
+        apply: impl Fn(&mut PartitionClaim, T),
+    ) {
+        self.session.shared.update_and_wake_consumer(|membership| {
             for (token, value) in values {
-                if let Some(claim) = membership.claim(token).filter(|claim| claim.needs_start()) {
+                if let Some(claim) = membership
+                    .claim_mut(token)
+                    .filter(|claim| claim.needs_start())
+                {
                     apply(claim, *value);
                 }
             }
@@ -191,12 +215,12 @@ impl<'a> Round<'a> {
 }
 
 /// Returns the commit of a partition's start offset, which covers no records.
-fn first_commit(token: &Ticket, start: Offset) -> Part {
-    Part {
-        ticket: token.clone(),
-        progress: Progress {
+fn first_commit(token: &ClaimToken, start: Offset) -> PartitionCommit {
+    PartitionCommit {
+        token: token.clone(),
+        progress: ReadProgress {
             position: start,
-            delivered: 0,
+            records_delivered: 0,
         },
         is_required: false,
     }

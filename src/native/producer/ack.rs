@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 
 use crate::Error;
-use crate::error::closed;
+use crate::error::closed_error;
 
 /// The partition and offset at which a record was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,55 +20,59 @@ pub struct Acknowledged {
 
 /// The offset and time at which the broker appended a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Placed/*>AppendedBatch*/ {
+pub(super) struct AppendedBatch {
     pub base_offset: Offset,
     pub append_time: Option<TimestampMs>,
 }
 
 /// The future result of a batch, for which the [`Ack`]s of its records wait. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Settlement/*>BatchCompletion*/ {
+pub(super) struct BatchCompletion {
     partition: PartitionIndex,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<CompletionState>>,
 }
 
 /// A batch's result, or the wakers that wait for it.
 #[derive(Debug)]
-enum State/*>CompletionState*/ {
+enum CompletionState {
     /// There is no result yet. The wakers are indexed by the record's index in the batch.
     Waiting(Vec<Option<Waker>>),
-    Settled/*>Completed*/(Result<Placed, Error>),
+    Completed(Result<AppendedBatch, Error>),
 }
 
-impl Settlement {
+impl BatchCompletion {
     pub(super) fn new(partition: PartitionIndex) -> Self {
         Self {
             partition,
-            state: Arc::new(Mutex::new(State::Waiting(Vec::new()))),
+            state: Arc::new(Mutex::new(CompletionState::Waiting(Vec::new()))),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, CompletionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the batch's result, and wakes all waiting records. Only the first call has an effect.
-    pub(super) fn settle/*>complete*/(&self, result: Result<Placed, Error>) {
+    pub(super) fn complete(&self, result: Result<AppendedBatch, Error>) {
         let mut state = self.lock();
-        let State::Waiting(wakers) = &mut *state else {
+        let CompletionState::Waiting(wakers) = &mut *state else {
             return;
         };
         let wakers = std::mem::take(wakers);
-        *state = State::Settled(result);
+        *state = CompletionState::Completed(result);
         drop(state);
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
     /// Returns the batch's result, or registers the waker of one record.
-    fn poll(&self, record_index: usize, context: &Context<'_>) -> Poll<Result<Placed, Error>> {
+    fn poll(
+        &self,
+        record_index: usize,
+        context: &Context<'_>,
+    ) -> Poll<Result<AppendedBatch, Error>> {
         match &mut *self.lock() {
-            State::Settled(result) => Poll::Ready(result.clone()),
-            State::Waiting(wakers) => {
+            CompletionState::Completed(result) => Poll::Ready(result.clone()),
+            CompletionState::Waiting(wakers) => {
                 if wakers.len() <= record_index {
                     wakers.resize(record_index + 1, None);
                 }
@@ -84,8 +88,8 @@ impl Settlement {
     /// Returns the acknowledgement future of one record of the batch.
     pub(super) fn ack(&self, record_index: u32) -> Ack {
         Ack {
-            settlement: self.clone(),
-            place: record_index,
+            completion: self.clone(),
+            record_index,
         }
     }
 }
@@ -93,44 +97,44 @@ impl Settlement {
 /// The duty to complete a batch. Dropping it without a result fails the batch's records with
 /// `Closed`.
 #[derive(Debug)]
-pub(super) struct Settles/*>CompletionGuard*/(pub(super) Settlement);
+pub(super) struct CompletionGuard(pub(super) BatchCompletion);
 
-impl Drop for Settles {
+impl Drop for CompletionGuard {
     fn drop(&mut self) {
-        self.0.settle(Err(closed()));
+        self.0.complete(Err(closed_error()));
     }
 }
 
 /// A summary of batches that have succeeded or failed, for flushes, commits and counters.
 #[derive(Default)]
-pub(super) struct Settled/*>CompletedBatches*/ {
-    pub ids/*>batch_ids*/: Vec<u64>,
+pub(super) struct CompletedBatches {
+    pub batch_ids: Vec<u64>,
     pub records_written: u64,
     pub records_failed: u64,
     /// The error of the first batch that failed.
-    pub error/*>first_error*/: Option<Error>,
+    pub first_error: Option<Error>,
 }
 
-impl Settled {
+impl CompletedBatches {
     /// Completes a batch with `result`, which resolves its acknowledgements, and adds it to the
     /// summary.
-    pub(super) fn add/*>complete*/(
+    pub(super) fn complete(
         &mut self,
         batch_id: u64,
         records: i32,
-        completion: &Settles,
-        result: Result<Placed, Error>,
+        completion: &CompletionGuard,
+        result: Result<AppendedBatch, Error>,
     ) {
         let records = u64::from(records.unsigned_abs());
         match &result {
             Ok(_) => self.records_written += records,
             Err(error) => {
                 self.records_failed += records;
-                self.error.get_or_insert_with(|| error.clone());
+                self.first_error.get_or_insert_with(|| error.clone());
             }
         }
-        self.ids.push(batch_id);
-        completion.0.settle(result);
+        self.batch_ids.push(batch_id);
+        completion.0.complete(result);
     }
 }
 
@@ -139,20 +143,20 @@ impl Settled {
 /// commits.
 #[derive(Debug)]
 pub struct Ack {
-    settlement/*>completion*/: Settlement,
+    completion: BatchCompletion,
     /// The record's index in its batch.
-    place/*>record_index*/: u32,
+    record_index: u32,
 }
 
 impl Future for Ack {
     type Output = Result<Acknowledged, Error>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let polled = self.settlement.poll(self.place as usize, context);
+        let polled = self.completion.poll(self.record_index as usize, context);
         polled.map(|result| {
             result.map(|appended| Acknowledged {
-                partition: self.settlement.partition,
-                offset: appended.base_offset.plus(i64::from(self.place)),
+                partition: self.completion.partition,
+                offset: appended.base_offset.plus(i64::from(self.record_index)),
                 append_time: appended.append_time,
             })
         })

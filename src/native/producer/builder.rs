@@ -7,14 +7,14 @@ use corelog_record::Codec;
 use corelog_wire::native::v1::{InitProducerRequest, InitProducerResponse};
 use corelog_wire::native::{Api, encode};
 
-use super::destination::Destination;
-use super::driver::Driver;
-use super::handle::{Producer, Shared};
-use super::lane::{IN_FLIGHT_MAX, Identity};
+use super::destination::DestinationTopic;
+use super::driver::ProducerDriver;
+use super::handle::{Producer, ProducerShared};
+use super::in_flight::{IN_FLIGHT_MAX, ProducerIdentity};
 use super::partitioner::Partitioner;
 use super::transactions::TransactionalBuilder;
-use crate::client::Wanted;
-use crate::error::check;
+use crate::client::TopicQuery;
+use crate::error::check_code;
 use crate::{Client, Error, Kind};
 
 /// The condition for acknowledging a record. Either way it is flushed as the topic's `durability`
@@ -29,7 +29,7 @@ pub enum Acks {
 
 impl Acks {
     /// Returns the `acks` value of a Produce request.
-    pub(super) fn number/*>wire_value*/(self) -> i16 {
+    pub(super) fn wire_value(self) -> i16 {
         match self {
             Self::Committed => 1,
             Self::All => -1,
@@ -39,12 +39,12 @@ impl Acks {
 
 /// The settings of a producer. [`ProducerBuilder`] describes them.
 #[derive(Clone, Debug)]
-pub(super) struct Options/*>ProducerOptions*/ {
+pub(super) struct ProducerOptions {
     pub acks: Acks,
     pub codec: Codec,
     pub idempotent: bool,
     /// The maximum number of unacknowledged batches per partition.
-    pub in_flight/*>in_flight_max*/: usize,
+    pub in_flight_max: usize,
     /// The maximum size of a batch before compression.
     pub batch_bytes: usize,
     /// The limit of unacknowledged bytes, over all partitions.
@@ -61,7 +61,7 @@ pub(super) struct Options/*>ProducerOptions*/ {
 pub struct ProducerBuilder {
     client: Client,
     topic: String,
-    options: Options,
+    options: ProducerOptions,
 }
 
 impl ProducerBuilder {
@@ -69,11 +69,11 @@ impl ProducerBuilder {
         Self {
             client,
             topic,
-            options: Options {
+            options: ProducerOptions {
                 acks: Acks::All,
                 codec: Codec::None,
                 idempotent: true,
-                in_flight: IN_FLIGHT_MAX,
+                in_flight_max: IN_FLIGHT_MAX,
                 batch_bytes: 1_000_000,
                 buffer_bytes: 32 << 20,
                 delivery_timeout: Duration::from_secs(120),
@@ -105,7 +105,7 @@ impl ProducerBuilder {
 
     /// Sets the maximum number of batches in flight per partition, 1 to 5; 5 by default.
     pub fn in_flight(mut self, batches: usize) -> Self {
-        self.options.in_flight = batches;
+        self.options.in_flight_max = batches;
         self
     }
 
@@ -135,15 +135,16 @@ impl ProducerBuilder {
         self
     }
 
-    /// Chooses the partitions of records that name none; [`Partitioner::java`] by default. To keep the keys of a
-    /// program that used rust-rdkafka or librdkafka in their partitions, take [`Partitioner::librdkafka`].
+    /// Chooses the partitions of records that name none; [`Partitioner::java`] by default. To keep
+    /// the keys of a program that used rust-rdkafka or librdkafka in their partitions, take
+    /// [`Partitioner::librdkafka`].
     pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
         self.options.partitioner = partitioner;
         self
     }
 
-    /// Makes it a [`crate::TransactionalProducer`], with the settings so far. Each instance of a program needs its own
-    /// `id`, and should keep it over restarts.
+    /// Makes it a [`crate::TransactionalProducer`], with the settings so far. Each instance of a
+    /// program needs its own `id`, and should keep it over restarts.
     pub fn transactional(mut self, id: impl Into<String>) -> TransactionalBuilder {
         let id: String = id.into();
         self.options.transactional_id = Some(id.clone());
@@ -160,7 +161,7 @@ impl ProducerBuilder {
     /// If the topic is unknown. `Invalid` for a setting that is out of range.
     pub async fn build(mut self) -> Result<Producer, Error> {
         let invalid = |message: &str| Err(Error::new(Kind::Invalid, message));
-        if !(1..=IN_FLIGHT_MAX).contains(&self.options.in_flight) {
+        if !(1..=IN_FLIGHT_MAX).contains(&self.options.in_flight_max) {
             return invalid("`in_flight` must be from 1 to 5");
         }
         if self.options.batch_bytes == 0 || self.options.buffer_bytes == 0 {
@@ -171,51 +172,51 @@ impl ProducerBuilder {
             return invalid("a transactional producer is idempotent: leave out idempotent(false)");
         }
         let client = &self.client;
-        let destination = find(client, &self.topic, &self.options).await?;
+        let destination = find_destination(client, &self.topic, &self.options).await?;
         // A transactional producer gets its id and epoch from the transaction coordinator.
         let identity = if self.options.idempotent && !is_transactional {
-            Some(client.retrying(|| identity(client)).await?)
+            Some(client.with_retries(|| request_producer_id(client)).await?)
         } else {
             None
         };
         // Cap the batch size, so that one batch always fits a frame.
-        let home = client.retrying(|| client.front()).await?;
+        let home = client.with_retries(|| client.home_connection()).await?;
         let frame_bytes = home.hello().payload_bytes_max;
         let frame_bytes = usize::try_from(frame_bytes).unwrap_or(usize::MAX);
         self.options.batch_bytes = self.options.batch_bytes.min(frame_bytes);
-        let shared = Arc::new(Shared::new(&self.options));
-        shared.open().add(destination)?;
-        let driver = Driver::new(client.clone(), identity, self.options.clone(), &shared);
+        let shared = Arc::new(ProducerShared::new(&self.options));
+        shared.accumulator().add_topic(destination)?;
+        let driver = ProducerDriver::new(client.clone(), identity, self.options.clone(), &shared);
         client.runtime().spawn(driver.run());
         Ok(Producer::new(shared, self.client, self.topic, self.options))
     }
 }
 
 /// Looks up a topic and watches its routes. The broker creates it if the options allow that.
-pub(super) async fn find/*>find_destination*/(
+pub(super) async fn find_destination(
     client: &Client,
     topic: &str,
-    options: &Options,
-) -> Result<Destination, Error> {
+    options: &ProducerOptions,
+) -> Result<DestinationTopic, Error> {
     let query = if options.create_topic {
-        Wanted::OrCreate(topic)
+        TopicQuery::NamedOrCreate(topic)
     } else {
-        Wanted::Named(topic)
+        TopicQuery::Named(topic)
     };
-    Ok(Destination::new(client.follow(query).await?))
+    Ok(DestinationTopic::new(client.watch_topic(query).await?))
 }
 
 /// Requests a new producer id and epoch. Makes one attempt.
-pub(super) async fn identity/*>request_producer_id*/(client: &Client) -> Result<Identity, Error> {
-    let home = client.front().await?;
+pub(super) async fn request_producer_id(client: &Client) -> Result<ProducerIdentity, Error> {
+    let home = client.home_connection().await?;
     let request = InitProducerRequest { flags: 0 };
     let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
     let reply = home.call(Api::InitProducer, encode_request).await?;
     let response = reply.meta.read::<InitProducerResponse>()?;
-    check(response.error.to_native(), "", || {
+    check_code(response.error.to_native(), "", || {
         "get a producer id".to_owned()
     })?;
-    Ok(Identity {
+    Ok(ProducerIdentity {
         id: corelog_base::ProducerId(response.id.to_native()),
         epoch: corelog_base::ProducerEpoch(response.epoch.to_native()),
     })

@@ -5,23 +5,23 @@
 //! alone owns the batches in flight, so they need no lock. All topics of a producer share its
 //! buffer, its id, its connections and its requests.
 
+mod accumulator;
 mod ack;
-mod answers/*>response*/;
 mod builder;
+mod connections;
 mod destination;
 mod driver;
 mod handle;
-mod lane/*>in_flight*/;
-mod open/*>accumulator*/;
+mod in_flight;
+mod partition_sender;
 mod partitioner;
 mod record;
 mod request;
-mod roads/*>connections*/;
-mod tended/*>partition_sender*/;
+mod response;
 mod transactions;
 
 #[cfg(test)]
-mod lane_test/*>in_flight_test*/;
+mod in_flight_test;
 #[cfg(test)]
 mod producer_test;
 

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{PartitionIndex, Random};
-use corelog_record::{BatchHeader, Codec, key_partition, records};
+use corelog_record::{BatchHeader, Codec, key_partition, read_records};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{Api, ApiRange};
 
 use super::{Ack, Partitioner, Producer, Record};
-use crate::testing::{FORBIDDEN, Fake, Fate, TOPIC, lock, ranges, soon};
+use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, ranges, soon};
 use crate::{Builder, Kind};
 
 /// Returns the record values of a partition, in order.
-fn values(fake: &Fake, partition: i32) -> Vec<String> {
+fn values(fake: &FakeBroker, partition: i32) -> Vec<String> {
     let mut values = Vec::new();
     for batch in fake.batches(partition) {
-        for record in &records(&batch, 1 << 20).unwrap() {
+        for record in &read_records(&batch, 1 << 20).unwrap() {
             let value = record.unwrap().value.unwrap();
             values.push(String::from_utf8(value.to_vec()).unwrap());
         }
@@ -36,7 +36,7 @@ fn numbers(until: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn a_record_goes_at_once_and_its_offset_comes_back() {
-    let fake = Fake::start(2, 3).await;
+    let fake = FakeBroker::start(2, 3).await;
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     let ack = soon(producer.send(Record::new("a").key("k")))
         .await
@@ -58,17 +58,17 @@ async fn a_record_goes_at_once_and_its_offset_comes_back() {
 /// Records that are sent while a batch is in flight form the next batch. The flush waits for all.
 #[tokio::test]
 async fn batches_fill_while_others_are_under_way() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);
     let producer = producer.compression(Codec::Lz4).build().await.unwrap();
-    fake.change(|state| state.held = true);
+    fake.change(|state| state.holds_produces = true);
     let first = send(&producer, 0).await;
-    fake.until(|state| state.produces.len() == 1).await;
+    fake.wait_until(|state| state.produces.len() == 1).await;
     for n in 1..500 {
         // These are written although their acknowledgements are dropped.
         drop(send(&producer, n).await);
     }
-    fake.change(|state| state.held = false);
+    fake.change(|state| state.holds_produces = false);
     soon(producer.flush()).await;
     soon(first).await.unwrap();
     assert_eq!(values(&fake, 0), numbers(500));
@@ -83,18 +83,18 @@ async fn batches_fill_while_others_are_under_way() {
 async fn retries_write_nothing_twice_and_keep_the_order() {
     for seed in 0..30 {
         let mut random = Random::new(seed);
-        let fake = Fake::start(2, 1).await;
+        let fake = FakeBroker::start(2, 1).await;
         let producer = fake.client().await.producer(TOPIC);
         let producer = producer.batch_bytes(300).build().await.unwrap();
         for _ in 0..40 {
             let fault = match random.below(6) {
-                0 => Fate::Lost,
-                1 => Fate::Unanswered,
-                2 => Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
-                3 => Fate::Refused(ErrorCode::KAFKA_STORAGE_ERROR),
-                _ => Fate::Sound,
+                0 => InjectedFault::RequestLost,
+                1 => InjectedFault::ResponseLost,
+                2 => InjectedFault::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
+                3 => InjectedFault::Refused(ErrorCode::KAFKA_STORAGE_ERROR),
+                _ => InjectedFault::NoFault,
             };
-            fake.change(|state| state.fates.push_back(fault));
+            fake.change(|state| state.faults.push_back(fault));
         }
         let mut acks = Vec::new();
         for n in 0..300 {
@@ -103,10 +103,10 @@ async fn retries_write_nothing_twice_and_keep_the_order() {
                 tokio::task::yield_now().await;
             }
             if random.chance(10) {
-                fake.break_all();
+                fake.break_connections();
             }
             if random.chance(10) {
-                fake.change(|state| state.shift += 1);
+                fake.change(|state| state.core_shift += 1);
             }
         }
         for (n, ack) in (0..).zip(acks) {
@@ -122,18 +122,18 @@ async fn retries_write_nothing_twice_and_keep_the_order() {
 async fn refusals_among_retries_write_nothing_twice() {
     for seed in 0..30 {
         let mut random = Random::new(seed);
-        let fake = Fake::start(1, 1).await;
+        let fake = FakeBroker::start(1, 1).await;
         let producer = fake.client().await.producer(TOPIC);
         let producer = producer.batch_bytes(200).build().await.unwrap();
         for _ in 0..60 {
             let fault = match random.below(8) {
-                0 => Fate::Lost,
-                1 => Fate::Unanswered,
-                2 => Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
-                3 => Fate::Refused(ErrorCode::INVALID_RECORD),
-                _ => Fate::Sound,
+                0 => InjectedFault::RequestLost,
+                1 => InjectedFault::ResponseLost,
+                2 => InjectedFault::Refused(ErrorCode::NOT_ENOUGH_REPLICAS),
+                3 => InjectedFault::Refused(ErrorCode::INVALID_RECORD),
+                _ => InjectedFault::NoFault,
             };
-            fake.change(|state| state.fates.push_back(fault));
+            fake.change(|state| state.faults.push_back(fault));
         }
         let mut acks = Vec::new();
         for n in 0..200 {
@@ -165,12 +165,12 @@ async fn refusals_among_retries_write_nothing_twice() {
 /// An idle producer learns of added partitions, and of a topic that was deleted and created again.
 #[tokio::test]
 async fn what_is_known_of_the_topic_does_not_grow_old() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let age = Duration::from_millis(20);
     let client = fake.builder().metadata_age_max(age).connect().await;
     let producer = client.unwrap().producer(TOPIC).build().await.unwrap();
     soon(send(&producer, 0).await).await.unwrap();
-    fake.change(crate::testing::State::add_partition);
+    fake.change(crate::testing::FakeBrokerState::add_partition);
     let second = || Record::new("1").partition(PartitionIndex(1));
     let sent = soon(async {
         loop {
@@ -182,7 +182,7 @@ async fn what_is_known_of_the_topic_does_not_grow_old() {
         }
     });
     sent.await.unwrap();
-    fake.change(crate::testing::State::remake);
+    fake.change(crate::testing::FakeBrokerState::recreate_topic);
     for n in 0..3 {
         soon(send(&producer, n).await).await.unwrap();
     }
@@ -191,10 +191,10 @@ async fn what_is_known_of_the_topic_does_not_grow_old() {
 
 #[tokio::test]
 async fn a_full_buffer_holds_senders_back() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);
     let producer = producer.buffer_bytes(1000).build().await.unwrap();
-    fake.change(|state| state.held = true);
+    fake.change(|state| state.holds_produces = true);
     let record = Record::new(Bytes::from(vec![1; 300]));
     let mut taken = 0;
     while producer.try_send(&record).unwrap().is_some() {
@@ -204,7 +204,7 @@ async fn a_full_buffer_holds_senders_back() {
     let mut waiting = std::pin::pin!(producer.send(record.clone()));
     let waits = tokio::time::timeout(Duration::from_millis(50), waiting.as_mut()).await;
     assert!(waits.is_err());
-    fake.change(|state| state.held = false);
+    fake.change(|state| state.holds_produces = false);
     let ack = soon(waiting).await.unwrap();
     assert_eq!(soon(ack).await.unwrap().offset.0, 2);
     let large = Record::new(Bytes::from(vec![1; 1000]));
@@ -213,17 +213,17 @@ async fn a_full_buffer_holds_senders_back() {
 
 #[tokio::test]
 async fn what_was_handed_over_is_sent_when_the_producer_is_dropped() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let producer = client.producer(TOPIC).build().await.unwrap();
-    fake.change(|state| state.held = true);
+    fake.change(|state| state.holds_produces = true);
     (0..10).for_each(|n| {
         let record = Record::new(n.to_string());
         drop(producer.try_send(&record).unwrap().unwrap());
     });
     drop(producer);
-    fake.change(|state| state.held = false);
-    fake.until(|state| !state.produces.is_empty()).await;
+    fake.change(|state| state.holds_produces = false);
+    fake.wait_until(|state| !state.produces.is_empty()).await;
     let producer = client.producer(TOPIC).build().await.unwrap();
     drop(send(&producer, 10).await);
     soon(producer.close()).await;
@@ -232,14 +232,14 @@ async fn what_was_handed_over_is_sent_when_the_producer_is_dropped() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
-async fn time_that_is_up_is_an_error_that_says_why/*>a_delivery_timeout_reports_its_cause*/() {
-    let fake = Fake::start(1, 1).await;
+async fn a_delivery_timeout_reports_its_cause() {
+    let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);
     let time = Duration::from_millis(100);
     let producer = producer.delivery_timeout(time).build().await.unwrap();
     fake.change(|state| {
-        let refused = Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS);
-        state.fates = vec![refused; 1000].into();
+        let refused = InjectedFault::Refused(ErrorCode::NOT_ENOUGH_REPLICAS);
+        state.faults = vec![refused; 1000].into();
     });
     let sent = send(&producer, 0).await;
     let behind = send(&producer, 1).await;
@@ -247,20 +247,20 @@ async fn time_that_is_up_is_an_error_that_says_why/*>a_delivery_timeout_reports_
     assert!(error.kind == Kind::TimedOut && error.is_retriable());
     assert!(error.to_string().contains("NOT_ENOUGH_REPLICAS"), "{error}");
     assert_eq!(soon(behind).await.unwrap_err().kind, Kind::TimedOut);
-    fake.change(|state| state.fates.clear());
+    fake.change(|state| state.faults.clear());
     soon(send(&producer, 2).await).await.unwrap();
     assert_eq!(values(&fake, 0), ["2"]);
 }
 
 #[tokio::test]
-async fn one_refused_record_is_told_and_others_go_on/*>one_refused_record_fails_and_others_go_on*/() {
-    let fake = Fake::start(1, 1).await;
+async fn one_refused_record_fails_and_others_go_on() {
+    let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     soon(send(&producer, 0).await).await.unwrap();
     fake.change(|state| {
         state
-            .fates
-            .push_back(Fate::Refused(ErrorCode::INVALID_RECORD))
+            .faults
+            .push_back(InjectedFault::Refused(ErrorCode::INVALID_RECORD))
     });
     let refused = soon(send(&producer, 1).await).await.unwrap_err();
     assert!(refused.code() == Some(87) && !refused.is_retriable());
@@ -280,7 +280,7 @@ async fn the_lower_of_both_versions_is_spoken() {
         (2, 3, 2),
         (3, 3, 2),
     ] {
-        let fake = Fake::start(1, 1).await;
+        let fake = FakeBroker::start(1, 1).await;
         fake.change(|state| {
             state.ranges = ranges(broker);
             state.ranges.push(ApiRange {
@@ -293,9 +293,10 @@ async fn the_lower_of_both_versions_is_spoken() {
         let client = builder.connect().await.unwrap();
         let producer = client.producer(TOPIC).build().await.unwrap();
         soon(send(&producer, 0).await).await.unwrap();
-        fake.until(|state| state.produces == [(negotiated, 1)]).await;
+        fake.wait_until(|state| state.produces == [(negotiated, 1)])
+            .await;
     }
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     fake.change(|state| state.ranges.retain(|range| range.api != produce));
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     let error = soon(send(&producer, 0).await).await.unwrap_err();
@@ -304,7 +305,7 @@ async fn the_lower_of_both_versions_is_spoken() {
 
 #[tokio::test]
 async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
-    let fake = Fake::start(1, 1).await;
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let producer = client.producer(TOPIC).build().await.unwrap();
     for n in 0..2 {
@@ -315,7 +316,7 @@ async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
         assert!(error.to_string().contains("'forbidden'"), "{error}");
     }
     assert_eq!(lock(&fake.state).produces, [(2, 2); 2]);
-    fake.change(|state| state.fates.push_back(Fate::Lost));
+    fake.change(|state| state.faults.push_back(InjectedFault::RequestLost));
     soon(send(&producer, 2).await).await.unwrap();
     assert_eq!(values(&fake, 0), numbers(3));
     let counters = client.counters();
@@ -325,7 +326,7 @@ async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
 
 #[tokio::test]
 async fn a_custom_partitioner_runs_under_no_lock_and_is_checked() {
-    let fake = Fake::start(1, 3).await;
+    let fake = FakeBroker::start(1, 3).await;
     let slot = Arc::new(OnceLock::<Producer>::new());
     let captured = Arc::clone(&slot);
     let by_value = Partitioner::custom(move |topic, record, count| {

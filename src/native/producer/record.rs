@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_base::{PartitionIndex, TimestampMs};
-use corelog_record::{Header, record_bytes_max};
+use corelog_record::{RecordHeader, record_bytes_max};
 
 /// A record to write with [`crate::Producer::send`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -58,17 +58,18 @@ impl Record {
     }
 
     /// Borrows the headers in the form that the batch builder takes.
-    pub(super) fn wire_headers(&self) -> Vec<Header<'_>> {
+    pub(super) fn wire_headers(&self) -> Vec<RecordHeader<'_>> {
         let headers = self.headers.iter();
-        headers.map(|(key, value)| Header {
-            key,
-            value: value.as_deref(),
-        })
-        .collect()
+        headers
+            .map(|(key, value)| RecordHeader {
+                key,
+                value: value.as_deref(),
+            })
+            .collect()
     }
 
     /// Returns an upper bound of the record's size in an uncompressed batch.
-    pub(super) fn bytes/*>encoded_bytes_max*/(&self) -> usize {
+    pub(super) fn encoded_bytes_max(&self) -> usize {
         record_bytes_max(
             self.key.as_deref(),
             self.value.as_deref(),

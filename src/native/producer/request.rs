@@ -4,8 +4,8 @@ use bytes::Bytes;
 use corelog_base::TopicId;
 use corelog_wire::native::{Api, encode, transactions, v1, v2};
 
-use super::builder::Options;
-use super::open::Place;
+use super::accumulator::ProducerPartition;
+use super::builder::ProducerOptions;
 use crate::Error;
 use crate::connection::Connection;
 
@@ -15,36 +15,40 @@ const PARTS_MAX: usize = 10_000;
 
 /// The batches of one Produce request to one core, at most one per partition.
 #[derive(Default)]
-pub(super) struct Parts/*>ProduceRequestBuilder*/ {
+pub(super) struct ProduceRequestBuilder {
     /// The partition of each batch, in the same order.
-    pub places/*>partitions*/: Vec<Place>,
+    pub partitions: Vec<ProducerPartition>,
     batches: Vec<Bytes>,
-    bytes/*>payload_bytes*/: usize,
+    payload_bytes: usize,
 }
 
 /// Returns the version of Produce to use on a connection. Version 3 is only for transactions, which
 /// require it.
-pub(super) fn version/*>produce_version*/(leader: &Connection, options: &Options) -> Result<u16, Error> {
+pub(super) fn produce_version(
+    leader: &Connection,
+    options: &ProducerOptions,
+) -> Result<u16, Error> {
     match (
         leader.hello().version(Api::Produce)?,
         &options.transactional_id,
     ) {
         (version, None) => Ok(version.min(2)),
         (3.., Some(_)) => Ok(3),
-        (_, Some(_)) => Err(leader.hello().lacks("transactions")),
+        (_, Some(_)) => Err(leader.hello().unsupported_error("transactions")),
     }
 }
 
-impl Parts {
-    pub(super) fn add(&mut self, key: Place, batch: Bytes) {
-        self.places.push(key);
-        self.bytes += batch.len();
+impl ProduceRequestBuilder {
+    pub(super) fn add(&mut self, key: ProducerPartition, batch: Bytes) {
+        self.partitions.push(key);
+        self.payload_bytes += batch.len();
         self.batches.push(batch);
     }
 
     /// Returns whether `batch` can be added within the limits. The first batch always can.
-    pub(super) fn has_room/*>fits*/(&self, batch: &Bytes, bytes_max: usize) -> bool {
-        self.is_empty() || (self.places.len() < PARTS_MAX && self.bytes + batch.len() <= bytes_max)
+    pub(super) fn fits(&self, batch: &Bytes, bytes_max: usize) -> bool {
+        self.is_empty()
+            || (self.partitions.len() < PARTS_MAX && self.payload_bytes + batch.len() <= bytes_max)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -59,12 +63,12 @@ impl Parts {
         self,
         correlation: u64,
         version: u16,
-        options: &Options,
+        options: &ProducerOptions,
         timeout_ms: u32,
-        topic_id: impl Fn(Place) -> TopicId,
+        topic_id: impl Fn(ProducerPartition) -> TopicId,
     ) -> Result<Vec<Bytes>, corelog_wire::Error> {
         let mut position = 0;
-        let parts = self.places.iter().zip(&self.batches);
+        let parts = self.partitions.iter().zip(&self.batches);
         let parts = parts.map(|(key, batch)| {
             let bytes = u32::try_from(batch.len()).unwrap_or(u32::MAX);
             let part = v1::ProducePart {
@@ -77,7 +81,7 @@ impl Parts {
             part
         });
         let request = v1::ProduceRequest {
-            acks: options.acks.number(),
+            acks: options.acks.wire_value(),
             timeout_ms,
             parts: parts.collect(),
         };

@@ -6,18 +6,18 @@ use bytes::Bytes;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::groups::FindCoordinatorResponse;
 use corelog_wire::native::transactions::*;
-use corelog_wire::native::{Api, Meta, encode};
+use corelog_wire::native::{Api, FrameMeta, encode};
 
-use super::fake::Fate;
+use super::fake::InjectedFault;
 
 /// The number of epochs after which the producer id changes.
-const EPOCHS/*>EPOCHS_PER_ID*/: i16 = 4;
+const EPOCHS_PER_ID: i16 = 4;
 
 /// A fake transaction coordinator for one transactional id.
 #[derive(Default)]
-pub(crate) struct Transactions/*>FakeCoordinator*/ {
+pub(crate) struct FakeCoordinator {
     /// The faults to inject into the next EndTransaction requests, one each.
-    pub fates/*>faults*/: VecDeque<Fate>,
+    pub faults: VecDeque<InjectedFault>,
     /// Whether the requests after those get `COORDINATOR_LOAD_IN_PROGRESS`.
     pub is_loading: bool,
     /// Whether each transaction that has ended was committed.
@@ -25,21 +25,21 @@ pub(crate) struct Transactions/*>FakeCoordinator*/ {
     /// How many epochs were given out.
     epochs: i16,
     /// The producer and the commit flag of the last end, whose request may be repeated.
-    last/*>last_end*/: Option<(Producer, bool)>,
+    last_end: Option<(TxnProducer, bool)>,
 }
 
-impl Transactions {
-    fn producer(&self) -> Producer {
-        Producer {
-            id: i64::from(self.epochs / EPOCHS),
-            epoch: self.epochs % EPOCHS,
+impl FakeCoordinator {
+    fn producer(&self) -> TxnProducer {
+        TxnProducer {
+            id: i64::from(self.epochs / EPOCHS_PER_ID),
+            epoch: self.epochs % EPOCHS_PER_ID,
         }
     }
 
     /// Simulates a new producer that takes the transactional id.
     pub(crate) fn fence(&mut self) {
         self.epochs += 1;
-        self.last = None;
+        self.last_end = None;
     }
 
     /// Aborts the open transaction, as its timeout would.
@@ -49,13 +49,13 @@ impl Transactions {
 
     /// Ends the current transaction, or recognises a repeated request, and returns the response's
     /// code.
-    fn end(&mut self, producer: Producer, commit: bool) -> ErrorCode {
+    fn end(&mut self, producer: TxnProducer, commit: bool) -> ErrorCode {
         if producer == self.producer() {
             self.epochs += 1;
-            self.last = Some((producer, commit));
+            self.last_end = Some((producer, commit));
             self.ended.push(commit);
         }
-        match self.last.filter(|(last, _)| *last == producer) {
+        match self.last_end.filter(|(last, _)| *last == producer) {
             Some((_, committed)) if committed == commit => ErrorCode::NONE,
             Some((_, true)) => ErrorCode::INVALID_TXN_STATE,
             _ => ErrorCode::PRODUCER_FENCED,
@@ -63,7 +63,7 @@ impl Transactions {
     }
 
     /// Returns the response frame for a request, or `None` if the connection is to break.
-    pub(super) fn answer/*>respond*/(&mut self, api: Api, meta: &Meta) -> Option<Vec<Bytes>> {
+    pub(super) fn respond(&mut self, api: Api, meta: &FrameMeta) -> Option<Vec<Bytes>> {
         let correlation = meta.header().correlation;
         let frame = match api {
             Api::FindCoordinator => {
@@ -84,7 +84,7 @@ impl Transactions {
                 encode(correlation, 0, &response, vec![])
             }
             _ => {
-                let error = self.asked_to_end(meta)?.0;
+                let error = self.handle_end_transaction(meta)?.0;
                 let response = EndTransactionResponse {
                     error,
                     producer: self.producer(),
@@ -97,18 +97,18 @@ impl Transactions {
 
     /// Applies an EndTransaction request with the next fault. Returns `None` if the connection is
     /// to break.
-    fn asked_to_end/*>handle_end_transaction*/(&mut self, meta: &Meta) -> Option<ErrorCode> {
+    fn handle_end_transaction(&mut self, meta: &FrameMeta) -> Option<ErrorCode> {
         let request = meta.read::<EndTransactionRequest>().unwrap();
-        let producer = Producer {
+        let producer = TxnProducer {
             id: request.producer.id.to_native(),
             epoch: request.producer.epoch.to_native(),
         };
-        match self.fates.pop_front() {
+        match self.faults.pop_front() {
             None if self.is_loading => Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
-            None | Some(Fate::Sound) => Some(self.end(producer, request.commit)),
-            Some(Fate::Refused(code)) => Some(code),
-            Some(Fate::Lost) => None,
-            Some(Fate::Unanswered) => {
+            None | Some(InjectedFault::NoFault) => Some(self.end(producer, request.commit)),
+            Some(InjectedFault::Refused(code)) => Some(code),
+            Some(InjectedFault::RequestLost) => None,
+            Some(InjectedFault::ResponseLost) => {
                 self.end(producer, request.commit);
                 None
             }

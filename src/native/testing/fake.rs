@@ -12,50 +12,50 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::coordinator::Transactions;
-use super::log::Log;
-use super::peer::Peer;
+use super::coordinator::FakeCoordinator;
+use super::log::FakeLog;
+use super::peer::FakeConnection;
 use crate::{Builder, Client};
 
 pub(crate) const TOPIC: &str = "t";
 /// A topic that may be described, but not written.
 pub(crate) const FORBIDDEN: &str = "forbidden";
 pub(super) const FORBIDDEN_ID: [u8; 16] = [9; 16];
-const WAIT/*>TEST_TIMEOUT*/: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The fake broker's treatment of one produced batch or EndTransaction request.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) enum Fate/*>InjectedFault*/ {
+pub(crate) enum InjectedFault {
     /// The request is applied, and gets its response.
-    Sound/*>NoFault*/,
+    NoFault,
     /// The request is rejected with this code.
     Refused(ErrorCode),
     /// The connection breaks before the request is applied.
-    Lost/*>RequestLost*/,
+    RequestLost,
     /// The request is applied, and the connection breaks before the response.
-    Unanswered/*>ResponseLost*/,
+    ResponseLost,
 }
 
 /// The fake broker's logs, its injected faults, and its record of requests.
 #[derive(Default)]
-pub(crate) struct State/*>FakeBrokerState*/ {
-    pub(super) id/*>topic_id*/: [u8; 16],
-    pub(super) logs: BTreeMap<i32, Log>,
+pub(crate) struct FakeBrokerState {
+    pub(super) topic_id: [u8; 16],
+    pub(super) logs: BTreeMap<i32, FakeLog>,
     pub(super) ports: Vec<u16>,
     /// The faults to inject into the next produced batches, one each.
-    pub fates/*>faults*/: VecDeque<Fate>,
+    pub faults: VecDeque<InjectedFault>,
     /// Moves partitions between cores: the owner is the partition index plus this, modulo the
     /// cores.
-    pub shift/*>core_shift*/: i32,
+    pub core_shift: i32,
     pub ranges: Vec<ApiRange>,
     /// Whether responses to Produce are held back.
-    pub held/*>holds_produces*/: bool,
+    pub holds_produces: bool,
     /// Whether responses to ListOffsets are held back.
-    pub lookups_held/*>holds_lookups*/: bool,
+    pub holds_lookups: bool,
     /// The number of ListOffsets requests received.
     pub lookups: usize,
     /// A batch to append to partition 0 right after the next ListOffsets response is computed.
-    pub late/*>late_batch*/: Option<Bytes>,
+    pub late_batch: Option<Bytes>,
     /// The version and the number of batches of each Produce request.
     pub produces: Vec<(u16, usize)>,
     /// The core and the initial credit of each subscription.
@@ -63,12 +63,12 @@ pub(crate) struct State/*>FakeBrokerState*/ {
     /// The payload bytes that all subscriptions have sent.
     pub sent_bytes: usize,
     pub(super) next_producer: i64,
-    pub transactions: Transactions,
+    pub transactions: FakeCoordinator,
 }
 
 /// An in-memory broker with one topic, and one loopback port per core.
-pub(crate) struct Fake/*>FakeBroker*/ {
-    pub state: Arc<Mutex<State>>,
+pub(crate) struct FakeBroker {
+    pub state: Arc<Mutex<FakeBrokerState>>,
     /// Notified after each change of the state.
     pub changed: Arc<Notify>,
     /// Notified to break all connections.
@@ -82,18 +82,20 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Awaits a future, and panics if it takes longer than the tests' timeout.
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(WAIT, future).await.expect("the future completes in time")
+    tokio::time::timeout(TEST_TIMEOUT, future)
+        .await
+        .expect("the future completes in time")
 }
 
-impl Fake {
+impl FakeBroker {
     /// Starts a broker with this many cores, and one empty topic with this many partitions.
     pub(crate) async fn start(cores: usize, partitions: i32) -> Self {
         let mut fake = Self {
-            state: Arc::new(Mutex::new(State {
-                id: [7; 16],
-                logs: (0..partitions).map(|p| (p, Log::default())).collect(),
+            state: Arc::new(Mutex::new(FakeBrokerState {
+                topic_id: [7; 16],
+                logs: (0..partitions).map(|p| (p, FakeLog::default())).collect(),
                 ranges: ranges(2),
-                ..State::default()
+                ..FakeBrokerState::default()
             })),
             changed: Arc::new(Notify::new()),
             broken: Arc::new(Notify::new()),
@@ -104,7 +106,7 @@ impl Fake {
             lock(&fake.state)
                 .ports
                 .push(listener.local_addr().unwrap().port());
-            let peer = Peer {
+            let peer = FakeConnection {
                 state: Arc::clone(&fake.state),
                 changed: Arc::clone(&fake.changed),
                 broken: Arc::clone(&fake.broken),
@@ -127,19 +129,19 @@ impl Fake {
         Client::builder()
             .bootstrap(format!("127.0.0.1:{port}"))
             .backoff(ms(1), ms(20))
-            .retry_for(WAIT / 2)
+            .retry_for(TEST_TIMEOUT / 2)
     }
 
     pub(crate) async fn client(&self) -> Client {
         self.builder().connect().await.unwrap()
     }
 
-    pub(crate) fn change(&self, change: impl FnOnce(&mut State)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut FakeBrokerState)) {
         change(&mut lock(&self.state));
         self.changed.notify_waiters();
     }
 
-    pub(crate) fn break_all/*>break_connections*/(&self) {
+    pub(crate) fn break_connections(&self) {
         self.broken.notify_waiters();
     }
 
@@ -152,12 +154,12 @@ impl Fake {
     pub(crate) fn truncate_front(&self, partition: i32, start: i64) {
         self.change(|state| {
             let log = state.logs.get_mut(&partition).unwrap();
-            log.start = start;
+            log.start_offset = start;
         });
     }
 
     /// Waits until the state satisfies `condition`.
-    pub(crate) async fn until/*>wait_until*/(&self, condition: impl Fn(&State) -> bool) {
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&FakeBrokerState) -> bool) {
         soon(async {
             loop {
                 let changed = self.changed.notified();
@@ -173,10 +175,10 @@ impl Fake {
     }
 }
 
-impl State {
+impl FakeBrokerState {
     pub(super) fn core_of(&self, partition: i32) -> u16 {
         let cores = i32::try_from(self.ports.len()).unwrap();
-        u16::try_from((partition + self.shift) % cores).unwrap()
+        u16::try_from((partition + self.core_shift) % cores).unwrap()
     }
 
     /// Returns the metadata of the broker's topic.
@@ -189,14 +191,14 @@ impl State {
         });
         Topic {
             name: TOPIC.into(),
-            id: self.id,
+            id: self.topic_id,
             error: 0,
             partitions: partitions.collect(),
         }
     }
 
     /// Returns the metadata for a name, with an error if there is no such topic.
-    pub(super) fn named/*>topic_by_name*/(&self, name: &str) -> Topic {
+    pub(super) fn topic_by_name(&self, name: &str) -> Topic {
         match name {
             TOPIC => self.topic(),
             FORBIDDEN => Topic {
@@ -214,14 +216,16 @@ impl State {
     }
 
     /// Replaces the topic by an empty one with a new id.
-    pub(crate) fn remake/*>recreate_topic*/(&mut self) {
-        self.id[0] += 1;
-        self.logs.values_mut().for_each(|log| *log = Log::default());
+    pub(crate) fn recreate_topic(&mut self) {
+        self.topic_id[0] += 1;
+        self.logs
+            .values_mut()
+            .for_each(|log| *log = FakeLog::default());
     }
 
     pub(crate) fn add_partition(&mut self) {
         let next = i32::try_from(self.logs.len()).unwrap();
-        self.logs.insert(next, Log::default());
+        self.logs.insert(next, FakeLog::default());
     }
 }
 

@@ -6,4 +6,6 @@ mod fake;
 mod log;
 mod peer;
 
-pub(crate) use fake::{FORBIDDEN, Fake, Fate, State, TOPIC, lock, ranges, soon};
+pub(crate) use fake::{
+    FORBIDDEN, FakeBroker, FakeBrokerState, InjectedFault, TOPIC, lock, ranges, soon,
+};

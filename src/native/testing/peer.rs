@@ -7,7 +7,8 @@ use bytes::{Bytes, BytesMut};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::*;
 use corelog_wire::native::{
-    Api, FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Meta, encode, transactions, v2,
+    Api, FLAG_MORE, FrameMeta, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader,
+    encode, transactions, v2,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,21 +16,21 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use super::fake::{FORBIDDEN_ID, Fate, State, lock};
+use super::fake::{FORBIDDEN_ID, FakeBrokerState, InjectedFault, lock};
 
 /// Serves one connection to one core of the fake broker.
 #[derive(Clone)]
-pub(super) struct Peer/*>FakeConnection*/ {
-    pub(super) state: Arc<Mutex<State>>,
+pub(super) struct FakeConnection {
+    pub(super) state: Arc<Mutex<FakeBrokerState>>,
     pub(super) changed: Arc<Notify>,
     pub(super) broken: Arc<Notify>,
     pub(super) core: u16,
 }
 
 /// Queues response frames for the connection's writer.
-type Out/*>FrameSender*/ = mpsc::UnboundedSender<Vec<Bytes>>;
+type FrameSender = mpsc::UnboundedSender<Vec<Bytes>>;
 
-impl Peer {
+impl FakeConnection {
     /// Serves the connection until it closes, or the test breaks it.
     pub(super) async fn serve(self, stream: TcpStream) {
         stream.set_nodelay(true).unwrap();
@@ -44,14 +45,14 @@ impl Peer {
         let broken = Arc::clone(&self.broken);
         tokio::select! {
             _ = writer => {}
-            _ = self.read(read, sender) => {}
+            _ = self.handle_requests(read, sender) => {}
             () = broken.notified() => {}
         }
     }
 
     /// Reads and handles requests. Returns `None` when the connection is to close.
-    async fn read/*>handle_requests*/(self, mut socket: OwnedReadHalf, out: Out) -> Option<()> {
-        let limits = Limits {
+    async fn handle_requests(self, mut socket: OwnedReadHalf, out: FrameSender) -> Option<()> {
+        let limits = NativeFrameLimits {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 1 << 26,
         };
@@ -62,19 +63,19 @@ impl Peer {
             while buffer.len() < HEADER_BYTES {
                 (socket.read_buf(&mut buffer).await.ok()? > 0).then_some(())?;
             }
-            let header = Header::parse(&buffer, limits).unwrap();
+            let header = NativeHeader::parse(&buffer, limits).unwrap();
             while buffer.len() < header.frame_bytes() {
                 (socket.read_buf(&mut buffer).await.ok()? > 0).then_some(())?;
             }
             let frame = buffer.split_to(header.frame_bytes()).freeze();
-            let meta = Meta::of(header, &frame).unwrap();
-            let payload = frame.slice(header.payload_at()..);
+            let meta = FrameMeta::from_frame(header, &frame).unwrap();
+            let payload = frame.slice(header.payload_position()..);
             match Api::from_number(header.api).unwrap() {
                 Api::Produce => self.produce(&meta, &payload, &out).await?,
                 Api::Subscribe => {
                     let (credit, credits) = mpsc::unbounded_channel();
                     streams.insert(header.correlation, credit);
-                    tasks.spawn(self.clone().stream(meta, out.clone(), credits));
+                    tasks.spawn(self.clone().run_subscription(meta, out.clone(), credits));
                 }
                 Api::Credit => {
                     let request = meta.read::<CreditRequest>().unwrap();
@@ -90,27 +91,27 @@ impl Peer {
                     let out = out.clone();
                     tasks.spawn(async move {
                         peer.change(|state| state.lookups += 1);
-                        peer.wait_while(|state| state.lookups_held).await;
-                        let _ = out.send(peer.answer(Api::ListOffsets, &meta));
+                        peer.wait_while(|state| state.holds_lookups).await;
+                        let _ = out.send(peer.respond(Api::ListOffsets, &meta));
                     });
                 }
                 api @ (Api::FindCoordinator | Api::InitTransactions | Api::EndTransaction) => {
-                    let response = lock(&self.state).transactions.answer(api, &meta);
+                    let response = lock(&self.state).transactions.respond(api, &meta);
                     self.changed.notify_waiters();
                     out.send(response?).ok()?;
                 }
-                api => out.send(self.answer(api, &meta)).ok()?,
+                api => out.send(self.respond(api, &meta)).ok()?,
             }
         }
     }
 
     /// Returns the response frame for Hello, Metadata, InitProducer or ListOffsets.
-    fn answer/*>respond*/(&self, api: Api, meta: &Meta) -> Vec<Bytes> {
+    fn respond(&self, api: Api, meta: &FrameMeta) -> Vec<Bytes> {
         let mut state = lock(&self.state);
         let correlation = meta.header().correlation;
         match api {
             Api::Hello => {
-                let ranges = state.ranges.iter().map(|r| Range {
+                let ranges = state.ranges.iter().map(|r| ApiVersionRange {
                     api: r.api,
                     min: r.min,
                     max: r.max,
@@ -134,7 +135,10 @@ impl Peer {
                 let all_topics = vec![state.topic()];
                 let topics = match request.topics.as_ref() {
                     None => all_topics,
-                    Some(names) => names.iter().map(|n| state.named(n.as_str())).collect(),
+                    Some(names) => names
+                        .iter()
+                        .map(|n| state.topic_by_name(n.as_str()))
+                        .collect(),
                 };
                 let metadata = MetadataResponse {
                     error: 0,
@@ -154,16 +158,17 @@ impl Peer {
             }
             Api::ListOffsets => {
                 let request = meta.read::<ListOffsetsRequest>().unwrap();
-                let parts = request.parts.iter().map(|part| Listed {
+                let parts = request.parts.iter().map(|part| ListedPart {
                     error: 0,
-                    offset: state.logs[&part.partition.to_native()].list(part.time.to_native()),
+                    offset: state.logs[&part.partition.to_native()]
+                        .list_offset(part.time.to_native()),
                     time: -1,
                     epoch: -1,
                 });
                 let response = ListOffsetsResponse {
                     parts: parts.collect(),
                 };
-                if let Some(late) = state.late.take() {
+                if let Some(late) = state.late_batch.take() {
                     state.logs.get_mut(&0).unwrap().append(&late).unwrap();
                 }
                 encode(correlation, 0, &response, vec![]).unwrap()
@@ -174,15 +179,15 @@ impl Peer {
 
     /// Appends a request's batches with the injected faults. Returns `None` if the connection is to
     /// break.
-    async fn produce(&self, meta: &Meta, payload: &Bytes, out: &Out) -> Option<()> {
+    async fn produce(&self, meta: &FrameMeta, payload: &Bytes, out: &FrameSender) -> Option<()> {
         let version = meta.header().version;
         let parts: Vec<([u8; 16], i32, Bytes)> = match version {
-            1 => slices(&meta.read::<ProduceRequest>().unwrap().parts, payload),
-            3 => slices(
+            1 => split_payload(&meta.read::<ProduceRequest>().unwrap().parts, payload),
+            3 => split_payload(
                 &meta.read::<transactions::ProduceRequest>().unwrap().parts,
                 payload,
             ),
-            _ => slices(&meta.read::<v2::ProduceRequest>().unwrap().parts, payload),
+            _ => split_payload(&meta.read::<v2::ProduceRequest>().unwrap().parts, payload),
         };
         let mut produced = Vec::new();
         let mut broken = false;
@@ -190,23 +195,23 @@ impl Peer {
             let mut state = lock(&self.state);
             state.produces.push((version, parts.len()));
             for (topic, partition, batch) in parts {
-                let fault = state.fates.pop_front().unwrap_or(Fate::Sound);
+                let fault = state.faults.pop_front().unwrap_or(InjectedFault::NoFault);
                 let is_owner = state.core_of(partition) == self.core;
                 let outcome = match fault {
                     _ if topic == FORBIDDEN_ID => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-                    _ if topic != state.id => Err(ErrorCode::UNKNOWN_TOPIC_ID),
+                    _ if topic != state.topic_id => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                     _ if !is_owner => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-                    Fate::Refused(code) => Err(code),
-                    Fate::Lost => {
+                    InjectedFault::Refused(code) => Err(code),
+                    InjectedFault::RequestLost => {
                         broken = true;
                         break;
                     }
-                    Fate::Sound | Fate::Unanswered => {
+                    InjectedFault::NoFault | InjectedFault::ResponseLost => {
                         state.logs.get_mut(&partition).unwrap().append(&batch)
                     }
                 };
-                broken |= fault == Fate::Unanswered;
-                produced.push(Produced {
+                broken |= fault == InjectedFault::ResponseLost;
+                produced.push(ProducedPart {
                     error: outcome.err().map_or(0, |code| code.0),
                     base_offset: outcome.unwrap_or(-1),
                 });
@@ -216,7 +221,7 @@ impl Peer {
         if broken {
             return None;
         }
-        self.wait_while(|state| state.held).await;
+        self.wait_while(|state| state.holds_produces).await;
         let correlation = meta.header().correlation;
         let response = ProduceResponse { parts: produced };
         let frame = match version {
@@ -231,7 +236,7 @@ impl Peer {
         out.send(frame).ok()
     }
 
-    async fn wait_while(&self, condition: impl Fn(&State) -> bool) {
+    async fn wait_while(&self, condition: impl Fn(&FakeBrokerState) -> bool) {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
@@ -244,7 +249,12 @@ impl Peer {
     }
 
     /// Serves one subscription, until its connection closes or the sender of its credit is dropped.
-    async fn stream/*>run_subscription*/(self, meta: Meta, out: Out, mut credits: mpsc::UnboundedReceiver<u64>) {
+    async fn run_subscription(
+        self,
+        meta: FrameMeta,
+        out: FrameSender,
+        mut credits: mpsc::UnboundedReceiver<u64>,
+    ) {
         let request = meta.read::<SubscribeRequest>().unwrap();
         let mut credit = i64::try_from(request.credit_bytes.to_native()).unwrap();
         let mut cursors: Vec<(i32, i64)> = Vec::new();
@@ -264,8 +274,13 @@ impl Peer {
             changed.as_mut().enable();
             for (index, cursor) in cursors.iter_mut().enumerate() {
                 while credit > 0
-                    && let Some((sent, bytes)) =
-                        self.next_frame(index, topic, cursor.0, &mut cursor.1, bytes_max.min(credit.unsigned_abs()))
+                    && let Some((sent, bytes)) = self.next_frame(
+                        index,
+                        topic,
+                        cursor.0,
+                        &mut cursor.1,
+                        bytes_max.min(credit.unsigned_abs()),
+                    )
                 {
                     let sent_bytes = bytes.iter().map(Bytes::len).sum::<usize>();
                     credit -= i64::try_from(sent_bytes).unwrap();
@@ -293,7 +308,7 @@ impl Peer {
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut FakeBrokerState)) {
         change(&mut lock(&self.state));
         self.changed.notify_waiters();
     }
@@ -304,20 +319,21 @@ impl Peer {
         &self,
         index: usize,
         topic: Option<[u8; 16]>,
-        partition: i32, offset: &mut i64,
+        partition: i32,
+        offset: &mut i64,
         bytes_max: u64,
-    ) -> Option<(Sent, Vec<Bytes>)> {
+    ) -> Option<(PushedPart, Vec<Bytes>)> {
         let state = lock(&self.state);
         let log = &state.logs[&partition];
         let is_owner = state.core_of(partition) == self.core;
         let (error, batches, next) = match *offset {
             i64::MAX => return None,
-            _ if topic != Some(state.id) => (ErrorCode::UNKNOWN_TOPIC_ID, vec![], i64::MAX),
+            _ if topic != Some(state.topic_id) => (ErrorCode::UNKNOWN_TOPIC_ID, vec![], i64::MAX),
             _ if !is_owner => (ErrorCode::NOT_LEADER_OR_FOLLOWER, vec![], i64::MAX),
-            o if o < log.start || o > log.next => {
+            o if o < log.start_offset || o > log.end_offset => {
                 (ErrorCode::OFFSET_OUT_OF_RANGE, vec![], i64::MAX)
             }
-            o if o == log.next => return None,
+            o if o == log.end_offset => return None,
             o => {
                 let (batches, next) = log.read(o, bytes_max);
                 (ErrorCode::NONE, batches, next)
@@ -325,20 +341,20 @@ impl Peer {
         };
         *offset = next;
         let bytes = batches.iter().map(Bytes::len).sum::<usize>();
-        let fetched = Fetched {
+        let fetched = FetchedPart {
             error: error.0,
-            high_watermark: log.next,
-            log_start: log.start,
+            high_watermark: log.end_offset,
+            log_start: log.start_offset,
             position: 0,
             bytes: u32::try_from(bytes).unwrap(),
         };
         let part = u32::try_from(index).unwrap();
-        Some((Sent { part, fetched }, batches))
+        Some((PushedPart { part, fetched }, batches))
     }
 }
 
 /// Returns the topic id, the partition and the batch of each part of a Produce request.
-fn slices/*>split_payload*/(parts: &[ArchivedProducePart], payload: &Bytes) -> Vec<([u8; 16], i32, Bytes)> {
+fn split_payload(parts: &[ArchivedProducePart], payload: &Bytes) -> Vec<([u8; 16], i32, Bytes)> {
     let batches = parts.iter().map(|part| {
         let begin = part.position.to_native() as usize;
         let end = begin + part.bytes.to_native() as usize;

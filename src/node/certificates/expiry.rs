@@ -1,24 +1,24 @@
 //! Decides when to warn that a certificate expires.
 
 use corelog_base::TimestampMs;
-use corelog_tls::{Certificate, date};
+use corelog_tls::{CertificateInfo, format_date};
 
 /// A warning starts at most this long before a certificate expires.
-const WARN_BEFORE_MS_MAX/*>EXPIRY_WARNING_MS_MAX*/: i64 = 30 * 24 * 3600 * 1000;
+const EXPIRY_WARNING_MS_MAX: i64 = 30 * 24 * 3600 * 1000;
 
 /// Returns a warning about the certificate that expires first, or `None` if all have enough time
 /// left.
 ///
 /// Renewal tools act at two thirds of the lifetime at the latest. So a short-lived certificate is
 /// only reported in the last quarter of its lifetime.
-pub(super) fn warning/*>expiry_warning*/<'a>(
-    certificates: impl Iterator<Item = &'a Certificate>,
+pub(super) fn expiry_warning<'a>(
+    certificates: impl Iterator<Item = &'a CertificateInfo>,
     now: TimestampMs,
 ) -> Option<String> {
-    let mut expiring: Vec<&Certificate> = certificates
+    let mut expiring: Vec<&CertificateInfo> = certificates
         .filter(|certificate| {
             let lifetime_ms = certificate.not_after.0 - certificate.not_before.0;
-            certificate.not_after.0 - now.0 < WARN_BEFORE_MS_MAX.min(lifetime_ms / 4)
+            certificate.not_after.0 - now.0 < EXPIRY_WARNING_MS_MAX.min(lifetime_ms / 4)
         })
         .collect();
     expiring.sort_by_key(|certificate| (certificate.not_after, &certificate.subject));
@@ -34,7 +34,7 @@ pub(super) fn warning/*>expiry_warning*/<'a>(
         count => format!(", and {count} more soon after it"),
     };
     let subject = &first.subject;
-    let day = date(first.not_after);
+    let day = format_date(first.not_after);
     Some(format!(
         "the certificate of {subject} {verb} on {day}{more}"
     ))
@@ -42,10 +42,13 @@ pub(super) fn warning/*>expiry_warning*/<'a>(
 
 /// Skips each authority that has a successor with the same subject. A trust store keeps both for a
 /// while.
-pub(super) fn without_renewed(trusted: &[Certificate]) -> impl Iterator<Item = &Certificate> {
+pub(super) fn without_renewed(
+    trusted: &[CertificateInfo],
+) -> impl Iterator<Item = &CertificateInfo> {
     trusted.iter().filter(|certificate| {
-        let is_successor =
-            |other: &Certificate| other.subject == certificate.subject && other.not_after > certificate.not_after;
+        let is_successor = |other: &CertificateInfo| {
+            other.subject == certificate.subject && other.not_after > certificate.not_after
+        };
         !trusted.iter().any(is_successor)
     })
 }

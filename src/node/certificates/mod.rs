@@ -11,4 +11,4 @@ mod watch;
 #[cfg(test)]
 mod watch_test;
 
-pub(crate) use watch::Certificates;
+pub(crate) use watch::CertificateWatcher;

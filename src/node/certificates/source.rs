@@ -6,43 +6,43 @@ use std::path::Path;
 
 use corelog_auth::read_saved_text;
 use corelog_base::TimestampMs;
-use corelog_front::{ClientNames, ListenerTls};
-use corelog_tls::{Acceptor, ClientAuth, Identity, ServerOptions, Stores, Trust};
+use corelog_front::{CertificateAuth, ListenerTls};
+use corelog_tls::{Acceptor, ClientAuth, KeyWithChain, StoreOptions, TlsServerOptions, TrustStore};
 
 use crate::config::protocols::{Endpoint, ListenerKind};
 use crate::config::tls::TlsConfig;
 
 /// The inode, length and ctime (seconds, nanoseconds) of each file, to detect changes. `None` for a
 /// missing file. Symbolic links are followed, because Kubernetes renews a secret by swapping one.
-type Stamps/*>FileStamps*/ = Vec<Option<(u64, u64, i64, i64)>>;
+type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 /// How many certificates of a trust store a warning names. It only counts the others.
-const SUBJECTS_TOLD_MAX/*>LISTED_SUBJECTS_MAX*/: usize = 5;
+const LISTED_SUBJECTS_MAX: usize = 5;
 
 /// The TLS files of one listener or of the node itself, and what was last loaded from them.
-pub(super) struct Source/*>CertificateSource*/ {
+pub(super) struct CertificateSource {
     /// The listener that uses the files. `None` for the node's own files, which are only watched
     /// for expiry.
     pub(super) listener: Option<Endpoint>,
     config: TlsConfig,
     /// The cluster's authority, if the listener accepts node certificates as well as client
     /// certificates.
-    nodes/*>node_trust*/: Stores,
+    node_trust: StoreOptions,
     /// Whether the node issues the certificate itself. The node replaces that file atomically, and
     /// renews the certificate if it has expired.
-    is_own/*>is_node_issued*/: bool,
+    is_node_issued: bool,
     /// The listener's TLS acceptor. Each successful load replaces its configuration.
     acceptor: Acceptor,
     /// The state of the files at the last poll.
-    seen/*>polled_stamps*/: Stamps,
+    polled_stamps: FileStamps,
     /// The state of the files at the last load, whether or not it succeeded.
-    tried/*>loaded_stamps*/: Option<Stamps>,
+    loaded_stamps: Option<FileStamps>,
     /// The key and certificate chain in use. `None` before the first successful load.
-    pub(super) identity: Option<Identity>,
+    pub(super) identity: Option<KeyWithChain>,
     /// The trusted certificates in use. `None` if clients are not asked for certificates.
-    pub(super) trust: Option<Trust>,
+    pub(super) trust: Option<TrustStore>,
     /// The error of the last load. The previous certificate stays in use.
-    pub(super) failure/*>load_error*/: Option<corelog_tls::Error>,
+    pub(super) load_error: Option<corelog_tls::Error>,
 }
 
 impl Endpoint {
@@ -56,37 +56,39 @@ impl Endpoint {
     }
 }
 
-impl Source {
+impl CertificateSource {
     /// Creates the source of a listener, and the TLS handle that the source keeps current.
     /// `node_stores` are the node's own files, which stand in for stores that `config` doesn't
     /// name.
-    pub(super) fn of_listener/*>for_listener*/(
+    pub(super) fn for_listener(
         endpoint: &Endpoint,
         mut config: TlsConfig,
-        node_stores: Option<&Stores>,
+        node_stores: Option<&StoreOptions>,
     ) -> (Self, ListenerTls) {
         let client_auth = config.client_auth;
-        let accepted_nodes =
-            node_stores.filter(|_| client_auth != ClientAuth::None && endpoint.kind != ListenerKind::Http);
-        let certificate_auth =
-            (client_auth != ClientAuth::None && !endpoint.protocol.has_sasl()).then(|| ClientNames {
+        let accepted_nodes = node_stores
+            .filter(|_| client_auth != ClientAuth::None && endpoint.kind != ListenerKind::Http);
+        let certificate_auth = (client_auth != ClientAuth::None && !endpoint.protocol.has_sasl())
+            .then(|| CertificateAuth {
                 rules: config.rules.clone(),
                 is_required: client_auth == ClientAuth::Required,
-                passes_nodes: accepted_nodes.is_some(),
+                accepts_node_keys: accepted_nodes.is_some(),
             });
-        let is_node_issued = !config.stores.names_identity();
+        let is_node_issued = !config.stores.has_identity();
         if let Some(node_stores) = node_stores {
             if is_node_issued {
                 config.stores.keystore.clone_from(&node_stores.keystore);
             }
-            if !config.stores.names_trust() || client_auth == ClientAuth::None {
+            if !config.stores.has_trust_store() || client_auth == ClientAuth::None {
                 config.stores.truststore.clone_from(&node_stores.truststore);
                 config.stores.trusted = None;
             }
         }
         config.client_auth = match (client_auth, endpoint.kind) {
             // Health probes have no certificate. Other requests without one are rejected later.
-            (ClientAuth::Required, ListenerKind::Http) if certificate_auth.is_some() => ClientAuth::Requested,
+            (ClientAuth::Required, ListenerKind::Http) if certificate_auth.is_some() => {
+                ClientAuth::Requested
+            }
             (_, ListenerKind::Http) => client_auth,
             // A node's certificate replaces a SASL login. The login code checks whose it is.
             (ClientAuth::None, _) if endpoint.protocol.has_sasl() && node_stores.is_some() => {
@@ -95,9 +97,10 @@ impl Source {
             _ => client_auth,
         };
         let mut source = Self::new(Some(endpoint.clone()), config, is_node_issued);
-        source.nodes.truststore = accepted_nodes.and_then(|node_stores| node_stores.truststore.clone());
+        source.node_trust.truststore =
+            accepted_nodes.and_then(|node_stores| node_stores.truststore.clone());
         let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), certificate_auth);
-        if endpoint.takes_plaintext {
+        if endpoint.accepts_plaintext {
             (source, tls.or_plaintext())
         } else {
             (source, tls)
@@ -105,7 +108,7 @@ impl Source {
     }
 
     /// Creates the source for the node's own certificate and the cluster's authority.
-    pub(super) fn of_node/*>for_node*/(stores: Stores) -> Self {
+    pub(super) fn for_node(stores: StoreOptions) -> Self {
         let config = TlsConfig {
             stores,
             // This makes a load keep the authority too.
@@ -119,33 +122,33 @@ impl Source {
         Self {
             listener,
             config,
-            nodes: Stores::default(),
-            is_own: is_node_issued,
+            node_trust: StoreOptions::default(),
+            is_node_issued,
             acceptor: Acceptor::pending(),
-            seen: Vec::new(),
-            tried: None,
+            polled_stamps: Vec::new(),
+            loaded_stamps: None,
             identity: None,
             trust: None,
-            failure: None,
+            load_error: None,
         }
     }
 
     /// Returns whether the node issues this certificate itself.
-    pub(super) fn is_own/*>is_node_issued*/(&self) -> bool {
-        self.is_own
+    pub(super) fn is_node_issued(&self) -> bool {
+        self.is_node_issued
     }
 
     /// Returns a warning if a trusted client may be able to sign certificates for other users.
-    pub(super) fn doubt_of_trust/*>trust_store_warning*/(&self) -> Option<String> {
+    pub(super) fn trust_store_warning(&self) -> Option<String> {
         let checks_clients =
             self.listener.is_some() && self.config.client_auth != ClientAuth::Unchecked;
         let mut subjects = self
             .trust
             .as_ref()
             .filter(|_| checks_clients)?
-            .doubtful_authorities();
-        if subjects.len() > SUBJECTS_TOLD_MAX {
-            let more = subjects.split_off(SUBJECTS_TOLD_MAX).len();
+            .ambiguous_authorities();
+        if subjects.len() > LISTED_SUBJECTS_MAX {
+            let more = subjects.split_off(LISTED_SUBJECTS_MAX).len();
             subjects.push(format!("{more} more"));
         }
         (!subjects.is_empty()).then(|| {
@@ -169,15 +172,17 @@ impl Source {
     /// Reloads the files if they have changed and then stayed the same for one poll. The wait is
     /// needed because a half-written chain or bundle may be a valid file. Returns whether it tried
     /// to load them.
-    pub(super) fn look/*>reload_if_changed*/(&mut self, now: TimestampMs) -> bool {
-        let stamps = self.stamps();
-        let is_stable = std::mem::replace(&mut self.seen, stamps) == self.seen || self.is_own;
+    pub(super) fn reload_if_changed(&mut self, now: TimestampMs) -> bool {
+        let stamps = self.read_stamps();
+        let is_stable = std::mem::replace(&mut self.polled_stamps, stamps) == self.polled_stamps
+            || self.is_node_issued;
         // A certificate from a host whose clock is ahead becomes valid without a change.
         let may_become_valid = self
-            .failure
+            .load_error
             .as_ref()
             .is_some_and(|error| error.kind() == corelog_tls::ErrorKind::Expired);
-        let is_due = is_stable && (may_become_valid || self.tried.as_ref() != Some(&self.seen));
+        let is_due = is_stable
+            && (may_become_valid || self.loaded_stamps.as_ref() != Some(&self.polled_stamps));
         if is_due {
             self.load(now);
         }
@@ -186,12 +191,12 @@ impl Source {
 
     /// Loads the files, and records any error. After an error, the listener keeps its certificate.
     pub(super) fn load(&mut self, now: TimestampMs) {
-        self.tried = Some(self.stamps());
-        self.failure = self.replace(now).err();
+        self.loaded_stamps = Some(self.read_stamps());
+        self.load_error = self.try_load(now).err();
     }
 
     /// Reads the password files and stores, and installs the result in the acceptor.
-    fn replace/*>try_load*/(&mut self, now: TimestampMs) -> Result<(), corelog_tls::Error> {
+    fn try_load(&mut self, now: TimestampMs) -> Result<(), corelog_tls::Error> {
         use corelog_tls::{Error, ErrorKind};
         let mut stores = self.config.stores.clone();
         for (key, path) in &self.config.password_files {
@@ -210,17 +215,17 @@ impl Source {
                 "there is no certificate: set ssl.keystore.location",
             )
         };
-        let identity = stores.identity()?.ok_or_else(missing)?;
-        if !self.is_own {
+        let identity = stores.load_identity()?.ok_or_else(missing)?;
+        if !self.is_node_issued {
             identity.check_valid(now)?;
         }
-        let options = ServerOptions {
+        let options = TlsServerOptions {
             identity,
             client_auth: self.config.client_auth,
             trust: stores
-                .trust()?
+                .load_trust_store()?
                 .filter(|_| self.config.client_auth != ClientAuth::None),
-            nodes: self.nodes.trust()?,
+            cluster_authority: self.node_trust.load_trust_store()?,
             versions: self.config.versions,
         };
         self.acceptor.replace(&options)?;
@@ -230,13 +235,13 @@ impl Source {
     }
 
     /// Reads the current state of all stores and password files.
-    fn stamps/*>read_stamps*/(&self) -> Stamps {
+    fn read_stamps(&self) -> FileStamps {
         let files = self
             .config
             .stores
             .files()
             .into_iter()
-            .chain(self.nodes.files());
+            .chain(self.node_trust.files());
         let files = files.chain(self.config.password_files.values().map(AsRef::as_ref));
         let stamp = |file: fs::Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
         files

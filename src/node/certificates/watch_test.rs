@@ -3,13 +3,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use corelog_base::TimestampMs;
-use corelog_tls::authority::{Authority, Directory};
+use corelog_tls::authority::{CertificateAuthority, SecurityDir};
 use corelog_tls::now;
 use corelog_tls::testing::TestAuthority;
 
-use super::Certificates;
-use super::expiry::warning;
-use crate::config::Settings;
+use super::CertificateWatcher;
+use super::expiry::expiry_warning;
+use crate::config::NodeSettings;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
@@ -25,8 +25,8 @@ fn key_store(name: &str, days: i64) -> String {
 }
 
 /// Writes `text` as a key store, and returns settings that use it, with the store's path.
-fn settings/*>tls_settings*/(dir: &Path, text: &str) -> (Settings, PathBuf) {
-    let mut settings = Settings::default();
+fn tls_settings(dir: &Path, text: &str) -> (NodeSettings, PathBuf) {
+    let mut settings = NodeSettings::default();
     let path = dir.join("broker.pem");
     fs::write(&path, text).unwrap();
     settings.set("protocol", "SSL").unwrap();
@@ -37,9 +37,9 @@ fn settings/*>tls_settings*/(dir: &Path, text: &str) -> (Settings, PathBuf) {
 }
 
 /// Polls once, and returns the changed findings: `kind: message`, or the kind alone if cleared.
-fn look/*>poll*/(certificates: &mut Certificates, now: TimestampMs) -> String {
-    certificates.look(now);
-    let changes = certificates.news(now).into_iter();
+fn poll(certificates: &mut CertificateWatcher, now: TimestampMs) -> String {
+    certificates.reload_changed(now);
+    let changes = certificates.update_findings(now).into_iter();
     let lines = changes.map(|(kind, message)| {
         format!(
             "{}{}",
@@ -53,12 +53,12 @@ fn look/*>poll*/(certificates: &mut Certificates, now: TimestampMs) -> String {
 #[test]
 fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut settings, path) = settings(dir.path(), &key_store("old", 40));
-    let certificates = &mut Certificates::load(&mut settings).unwrap();
-    assert_eq!(look(certificates, now()), "");
+    let (mut settings, path) = tls_settings(dir.path(), &key_store("old", 40));
+    let certificates = &mut CertificateWatcher::load(&mut settings).unwrap();
+    assert_eq!(poll(certificates, now()), "");
     let late = in_days(11);
     assert!(
-        look(certificates, late)
+        poll(certificates, late)
             .starts_with("certificate_expires: the certificate of CN=old expires on 20")
     );
     let new = key_store("new", 400);
@@ -68,18 +68,18 @@ fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
     ] {
         fs::write(&path, bad).unwrap();
         // The writer may not be done.
-        assert_eq!(look(certificates, late), "");
-        let findings = look(certificates, late);
+        assert_eq!(poll(certificates, late), "");
+        let findings = poll(certificates, late);
         assert!(
             findings.starts_with("certificate_not_reloaded: ") && findings.contains(expected),
             "{findings}"
         );
-        assert_eq!(look(certificates, late), "");
+        assert_eq!(poll(certificates, late), "");
     }
     fs::write(&path, &new).unwrap();
-    look(certificates, late);
+    poll(certificates, late);
     assert_eq!(
-        look(certificates, late),
+        poll(certificates, late),
         "certificate_expires\ncertificate_not_reloaded"
     );
 }
@@ -91,9 +91,15 @@ fn a_file_that_cannot_be_used_stops_the_start() {
         (key_store("old", -1), "expired on"),
         (String::new(), "broker.pem: it is empty"),
     ] {
-        let (mut settings, _) = settings(dir.path(), &text);
-        let error = Certificates::load(&mut settings).err().unwrap().to_string();
-        assert!(error.contains(expected) && error.lines().count() == 1, "{error}");
+        let (mut settings, _) = tls_settings(dir.path(), &text);
+        let error = CertificateWatcher::load(&mut settings)
+            .err()
+            .unwrap()
+            .to_string();
+        assert!(
+            error.contains(expected) && error.lines().count() == 1,
+            "{error}"
+        );
         assert!(settings.tls_listeners().is_err());
     }
 }
@@ -101,35 +107,37 @@ fn a_file_that_cannot_be_used_stops_the_start() {
 #[test]
 fn a_password_is_read_from_its_file() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut settings, path) = settings(dir.path(), "");
+    let (mut settings, path) = tls_settings(dir.path(), "");
     fs::write(path, include_bytes!("../../tls/fixtures/legacy.p12")).unwrap();
     let credentials = dir.path().join("credentials");
     settings
         .set("ssl.keystore.credentials", credentials.to_str().unwrap())
         .unwrap();
     assert!(
-        Certificates::load(&mut settings)
+        CertificateWatcher::load(&mut settings)
             .err()
             .unwrap()
             .to_string()
             .contains("credentials")
     );
     fs::write(credentials, "store-secret\n").unwrap();
-    assert!(Certificates::load(&mut settings).is_ok());
+    assert!(CertificateWatcher::load(&mut settings).is_ok());
 }
 
 #[test]
-fn a_readable_key_and_a_host_that_is_not_named_are_told/*>a_readable_key_and_a_host_that_is_not_named_are_reported*/() {
+fn a_readable_key_and_a_host_that_is_not_named_are_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut settings, path) = settings(dir.path(), &key_store("broker", 400));
-    let certificates = Certificates::load(&mut settings).unwrap();
+    let (mut settings, path) = tls_settings(dir.path(), &key_store("broker", 400));
+    let certificates = CertificateWatcher::load(&mut settings).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-    assert_eq!(certificates.doubts(&settings), [""; 0]);
+    assert_eq!(certificates.configuration_warnings(&settings), [""; 0]);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     settings.set("kafka.advertise", "other:1").unwrap();
-    let warnings = certificates.doubts(&settings);
+    let warnings = certificates.configuration_warnings(&settings);
     assert!(
-        warnings.len() == 2 && warnings[0].contains("told other") && warnings[1].contains("chmod 600"),
+        warnings.len() == 2
+            && warnings[0].contains("told other")
+            && warnings[1].contains("chmod 600"),
         "{warnings:?}"
     );
 }
@@ -138,7 +146,7 @@ fn a_readable_key_and_a_host_that_is_not_named_are_told/*>a_readable_key_and_a_h
 fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
     let issued = TestAuthority::new("root").issue_until("short", &[], TimestampMs(4 * DAY_MS));
     let identity = issued.identity();
-    let warning_at = |ms| warning(identity.certificates().iter(), TimestampMs(ms));
+    let warning_at = |ms| expiry_warning(identity.certificates().iter(), TimestampMs(ms));
     assert_eq!(warning_at(3 * DAY_MS), None);
     assert_eq!(
         warning_at(3 * DAY_MS + 1).unwrap(),
@@ -148,23 +156,30 @@ fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
 }
 
 #[test]
-fn nobody_is_told_to_replace_the_files_that_the_node_writes/*>no_warning_advises_replacing_the_files_that_the_node_writes*/() {
+fn no_warning_advises_replacing_the_files_that_the_node_writes() {
     let temp = tempfile::tempdir().unwrap();
-    let dir = Directory::at(temp.path());
-    let mut settings = Settings::default();
-    let authority = Authority::generate(now()).unwrap();
-    fs::write(dir.authority_certificate(), authority.anchor().pem()).unwrap();
-    fs::write(dir.node_key_store(), key_store("node", 8)).unwrap();
+    let dir = SecurityDir::new(temp.path());
+    let mut settings = NodeSettings::default();
+    let authority = CertificateAuthority::generate(now()).unwrap();
+    fs::write(
+        dir.authority_certificate_path(),
+        authority.anchor().to_pem(),
+    )
+    .unwrap();
+    fs::write(dir.node_key_store_path(), key_store("node", 8)).unwrap();
     let path = temp.path().to_str().unwrap();
     settings.set("security.dir", path).unwrap();
     settings.set("security.certificate_seconds", "8d").unwrap();
-    let mut certificates = Certificates::load(&mut settings).unwrap();
-    assert_eq!(look(&mut certificates, in_days(5)), "");
+    let mut certificates = CertificateWatcher::load(&mut settings).unwrap();
+    assert_eq!(poll(&mut certificates, in_days(5)), "");
     for (time, remedy) in [
         (in_days(7), "should have renewed"),
         (authority.anchor().not_after(), "security authority"),
     ] {
-        let findings = look(&mut certificates, time);
-        assert!(findings.contains(remedy) && !findings.contains("replace"), "{findings}");
+        let findings = poll(&mut certificates, time);
+        assert!(
+            findings.contains(remedy) && !findings.contains("replace"),
+            "{findings}"
+        );
     }
 }

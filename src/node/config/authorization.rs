@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use corelog_base::Principal;
-use corelog_front::Access;
-use corelog_front::audit::Audit;
+use corelog_front::AccessControl;
+use corelog_front::audit::AuditLog;
 
-use super::kafka::Meaning;
-use super::settings::Settings;
-use super::values::folder;
+use super::kafka::Translation;
+use super::settings::NodeSettings;
+use super::values::parse_path;
 
 use crate::error::{Context, Error};
 
@@ -16,13 +16,13 @@ use crate::error::{Context, Error};
 pub(super) const SUPER_USERS: &str = "super.users";
 
 /// The default name of the audit log, in the data directory.
-const AUDIT_FILE/*>DEFAULT_AUDIT_FILE*/: &str = "audit.log";
+const DEFAULT_AUDIT_FILE: &str = "audit.log";
 /// The default size at which the audit log is rotated.
-const AUDIT_FILE_BYTES/*>DEFAULT_AUDIT_FILE_BYTES_MAX*/: u64 = 64 << 20;
+const DEFAULT_AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Kafka's built-in authorizers, for KRaft and for ZooKeeper. Their ACLs have the same semantics as
 /// corelog's.
-const AUTHORIZERS/*>KAFKA_AUTHORIZER_CLASSES*/: [&str; 3] = [
+const KAFKA_AUTHORIZER_CLASSES: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
     "kafka.security.auth.SimpleAclAuthorizer",
@@ -30,7 +30,7 @@ const AUTHORIZERS/*>KAFKA_AUTHORIZER_CLASSES*/: [&str; 3] = [
 
 /// The settings `acl.*` and `audit.*`.
 #[derive(Clone, Debug)]
-pub(crate) struct Authorization/*>AuthorizationSettings*/ {
+pub(crate) struct AuthorizationSettings {
     /// The value of `acl.enforce`. If `None`, ACLs are enforced when any listener authenticates its
     /// clients.
     pub(super) enforce: Option<bool>,
@@ -47,25 +47,25 @@ pub(super) enum AuditFile {
     /// The audit log is in the data directory if ACLs are enforced, and is off otherwise.
     Default,
     Off,
-    At/*>Path*/(PathBuf),
+    Path(PathBuf),
 }
 
-impl Default for Authorization {
+impl Default for AuthorizationSettings {
     fn default() -> Self {
         Self {
             enforce: None,
             super_users: Vec::new(),
             audit_file: AuditFile::Default,
-            audit_file_bytes_max: AUDIT_FILE_BYTES,
+            audit_file_bytes_max: DEFAULT_AUDIT_FILE_BYTES_MAX,
         }
     }
 }
 
-impl Settings {
+impl NodeSettings {
     /// Returns whether these settings enforce ACLs. Authentication implies enforcement, because
     /// otherwise every user who can log in could do everything.
     pub(crate) fn enforces_acls(&self) -> bool {
-        self.authorization.enforce == Some(true) || self.authenticates()
+        self.authorization.enforce == Some(true) || self.authenticates_clients()
     }
 
     /// Validates `acl.enforce`.
@@ -73,7 +73,7 @@ impl Settings {
     /// # Errors
     /// If ACLs are turned off although a listener authenticates its clients.
     pub(super) fn check_authorization(&self) -> Result<(), String> {
-        if self.authorization.enforce == Some(false) && self.authenticates() {
+        if self.authorization.enforce == Some(false) && self.authenticates_clients() {
             Err("acl.enforce = false is not allowed, because a listener authenticates its clients: leave it \
                  out. To let every user do everything, create ACLs for User:*"
                 .into())
@@ -86,8 +86,8 @@ impl Settings {
     ///
     /// # Errors
     /// If the audit log can't be opened.
-    pub(crate) fn access/*>build_access_control*/(&self) -> Result<Access, Error> {
-        let access = Access::enforcing(self.authorization.super_users.iter().cloned());
+    pub(crate) fn build_access_control(&self) -> Result<AccessControl, Error> {
+        let access = AccessControl::enforcing(self.authorization.super_users.iter().cloned());
         access.set_enforced(self.enforces_acls());
         match self.audit_path() {
             Some(path) => Ok(access.with_audit(self.open_audit(&path)?)),
@@ -100,18 +100,18 @@ impl Settings {
     ///
     /// # Errors
     /// If the file can't be opened.
-    pub(crate) fn open_default_audit(&self, access: &Access) -> Result<(), Error> {
+    pub(crate) fn open_default_audit(&self, access: &AccessControl) -> Result<(), Error> {
         match self.authorization.audit_file {
             AuditFile::Default => {
-                access.open_audit(|| self.open_audit(&self.data.join(AUDIT_FILE)))
+                access.open_audit(|| self.open_audit(&self.data_dir.join(DEFAULT_AUDIT_FILE)))
             }
-            AuditFile::Off | AuditFile::At(_) => Ok(()),
+            AuditFile::Off | AuditFile::Path(_) => Ok(()),
         }
     }
 
     /// Opens the audit log at `path`, with the configured rotation size.
-    fn open_audit(&self, path: &Path) -> Result<Audit, Error> {
-        let opened = Audit::to_file(path, self.authorization.audit_file_bytes_max);
+    fn open_audit(&self, path: &Path) -> Result<AuditLog, Error> {
+        let opened = AuditLog::to_file(path, self.authorization.audit_file_bytes_max);
         opened
             .with_context(|| format!("open the audit log {}", path.display()))
             .hint("; see audit.file")
@@ -120,45 +120,45 @@ impl Settings {
     /// Returns the path of the audit log, or `None` if auditing is off.
     fn audit_path(&self) -> Option<PathBuf> {
         match &self.authorization.audit_file {
-            AuditFile::Default => self.enforces_acls().then(|| self.data.join(AUDIT_FILE)),
+            AuditFile::Default => self
+                .enforces_acls()
+                .then(|| self.data_dir.join(DEFAULT_AUDIT_FILE)),
             AuditFile::Off => None,
-            AuditFile::At(path) => Some(path.clone()),
+            AuditFile::Path(path) => Some(path.clone()),
         }
     }
 }
 
 /// Parses the value of `acl.super_users`. As in Kafka, semicolons separate the principals, because
 /// a certificate's subject contains commas.
-pub(super) fn super_users/*>parse_super_users*/(value: &str) -> Result<Vec<Principal>, String> {
+pub(super) fn parse_super_users(value: &str) -> Result<Vec<Principal>, String> {
     let names = value.split(';').map(str::trim).filter(|p| !p.is_empty());
     let parse_principal = |text: &str| match text.strip_prefix("User:") {
         Some(name) if !name.is_empty() && name != "*" && !name.contains("User:") => {
             Ok(Principal::user(name))
         }
-        _ => {
-            Err("must list individual users, separated by semicolons: User:alice;User:bob".into())
-        }
+        _ => Err("must list individual users, separated by semicolons: User:alice;User:bob".into()),
     };
     names.map(parse_principal).collect()
 }
 
 /// Parses the value of `audit.file`: a path, or `off`.
-pub(super) fn audit_file/*>parse_audit_file*/(value: &str) -> Result<AuditFile, String> {
+pub(super) fn parse_audit_file(value: &str) -> Result<AuditFile, String> {
     if value.eq_ignore_ascii_case("off") {
         Ok(AuditFile::Off)
     } else {
-        folder(value).map(AuditFile::At)
+        parse_path(value).map(AuditFile::Path)
     }
 }
 
 /// Translates Kafka's `super.users` and `authorizer.class.name`. Returns `None` for any other
 /// setting, and for a custom authorizer class.
-pub(super) fn meaning/*>translate_setting*/(name: &str, value: &str) -> Option<Meaning> {
+pub(super) fn translate_setting(name: &str, value: &str) -> Option<Translation> {
     Some(match (name, value) {
-        (SUPER_USERS | "authorizer.class.name", "") => Meaning::Silent,
-        (SUPER_USERS, _) => Meaning::Own("acl.super_users", value.to_owned()),
-        ("authorizer.class.name", _) if AUTHORIZERS.contains(&value) => {
-            Meaning::Own("acl.enforce", "true".to_owned())
+        (SUPER_USERS | "authorizer.class.name", "") => Translation::Redundant,
+        (SUPER_USERS, _) => Translation::Mapped("acl.super_users", value.to_owned()),
+        ("authorizer.class.name", _) if KAFKA_AUTHORIZER_CLASSES.contains(&value) => {
+            Translation::Mapped("acl.enforce", "true".to_owned())
         }
         _ => return None,
     })
@@ -169,8 +169,8 @@ mod tests {
     use super::super::kafka;
     use super::*;
 
-    fn settings(pairs: &[(&str, &str)]) -> Settings {
-        let mut settings = Settings::default();
+    fn settings(pairs: &[(&str, &str)]) -> NodeSettings {
+        let mut settings = NodeSettings::default();
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
@@ -211,16 +211,16 @@ mod tests {
     fn an_audit_log_that_cannot_be_opened_stops_the_start() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("missing/audit.log");
-        let refused = settings(&[("audit.file", path.to_str().unwrap())]).access();
+        let refused = settings(&[("audit.file", path.to_str().unwrap())]).build_access_control();
         assert!(refused.unwrap_err().to_string().ends_with("see audit.file"));
     }
 
     #[test]
     fn super_users_are_named_one_by_one() {
-        let principals = super_users(" User:a ;User:CN=b,O=c;").unwrap();
+        let principals = parse_super_users(" User:a ;User:CN=b,O=c;").unwrap();
         assert_eq!(principals, ["a", "CN=b,O=c"].map(Principal::user));
         for invalid in ["a", "user:a", "User:", "User:*", "User:a,User:b"] {
-            assert!(super_users(invalid).is_err(), "{invalid}");
+            assert!(parse_super_users(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -228,16 +228,23 @@ mod tests {
     fn kafkas_settings_are_applied_or_refused() {
         let class = "authorizer.class.name";
         let everyone = "allow.everyone.if.no.acl.found";
-        let on = Meaning::Own("acl.enforce", "true".into());
-        assert_eq!(kafka::meaning(class, AUTHORIZERS[0]), on);
-        let users = Meaning::Own("acl.super_users", "User:a".into());
-        assert_eq!(kafka::meaning("super.users", "User:a"), users);
+        let on = Translation::Mapped("acl.enforce", "true".into());
+        assert_eq!(
+            kafka::translate_setting(class, KAFKA_AUTHORIZER_CLASSES[0]),
+            on
+        );
+        let users = Translation::Mapped("acl.super_users", "User:a".into());
+        assert_eq!(kafka::translate_setting("super.users", "User:a"), users);
         for (name, value) in [(class, ""), ("super.users", ""), (everyone, "False")] {
-            assert_eq!(kafka::meaning(name, value), Meaning::Silent, "{name}");
+            assert_eq!(
+                kafka::translate_setting(name, value),
+                Translation::Redundant,
+                "{name}"
+            );
         }
         for (name, value) in [(class, "org.example.Own"), (everyone, "true")] {
-            let translation = kafka::meaning(name, value);
-            assert!(matches!(translation, Meaning::Refused(_)), "{name}");
+            let translation = kafka::translate_setting(name, value);
+            assert!(matches!(translation, Translation::Refused(_)), "{name}");
         }
     }
 }

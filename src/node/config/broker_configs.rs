@@ -4,37 +4,42 @@
 use std::sync::Arc;
 
 use corelog_base::NodeId;
-use corelog_cluster::{ConnectionLimits, Local};
-use corelog_front::kafka::Listener;
+use corelog_cluster::{ConnectionLimits, StaticBrokerConfig};
+use corelog_front::kafka::KafkaListenerConfig;
 
-use crate::config::Settings;
-use crate::config::listeners::told;
-use crate::config::peer_name::first_address;
+use crate::config::NodeSettings;
+use crate::config::listeners::format_advertised;
+use crate::config::peer_name::resolve_first_address;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
 
 /// Returns the default of `auto.create.topics.enable`, which is true only if all Kafka and native
 /// listeners are on loopback.
-pub(crate) fn creates_topics/*>auto_creates_topics_by_default*/(settings: &Settings) -> bool {
+pub(crate) fn auto_creates_topics_by_default(settings: &NodeSettings) -> bool {
     // In a cluster of several machines, the Kafka listener defaults to the node's peer address.
-    if settings.kafka_listen.is_empty() && settings.names().iter().any(|name| !name.is_loopback()) {
+    if settings.kafka_listen.is_empty()
+        && settings.peer_names().iter().any(|name| !name.is_loopback())
+    {
         return false;
     }
-    let addresses = settings.kafka_places().into_iter();
+    let addresses = settings.kafka_listen_addresses().into_iter();
     let kafka = addresses.filter_map(|address| address.resolve().ok());
     let native = settings.native_listen().ok().flatten();
-    kafka.chain(native).all(|address| address.ip().is_loopback())
+    kafka
+        .chain(native)
+        .all(|address| address.ip().is_loopback())
 }
 
 /// Replaces the host names in a value of `max.connections.per.ip.overrides` with their addresses.
 /// Returns the new value, and a warning for each host that was dropped because it doesn't resolve.
 /// May block on DNS.
-pub(crate) fn with_addresses/*>resolve_connection_overrides*/(value: &str) -> (String, Vec<String>) {
+pub(crate) fn resolve_connection_overrides(value: &str) -> (String, Vec<String>) {
     let mut resolved = Vec::new();
     let mut warnings = Vec::new();
     for element in value.split(',') {
         match element.trim().split_once(':') {
-            Some((host, count)) if !count.contains(':') => match first_address(host.trim()) {
+            Some((host, count)) if !count.contains(':') => match resolve_first_address(host.trim())
+            {
                 Ok(address) => resolved.push(format!("{address}:{count}")),
                 Err(reason) => warnings.push(format!(
                     "warning: {host} in {} is skipped: {reason}",
@@ -53,9 +58,9 @@ pub(crate) fn with_addresses/*>resolve_connection_overrides*/(value: &str) -> (S
 ///
 /// # Errors
 /// If a config is unknown, a value is invalid, or two configs contradict each other.
-pub(crate) fn configured/*>parse_broker_configs*/(settings: &Settings) -> Result<Local, Error> {
-    let mut local = Local::new(NodeId(0));
-    if !creates_topics(settings) {
+pub(crate) fn parse_broker_configs(settings: &NodeSettings) -> Result<StaticBrokerConfig, Error> {
+    let mut local = StaticBrokerConfig::new(NodeId(0));
+    if !auto_creates_topics_by_default(settings) {
         let auto = "auto.create.topics.enable";
         local.set(auto, "false").map_err(Error::new)?;
     }
@@ -70,66 +75,76 @@ pub(crate) fn configured/*>parse_broker_configs*/(settings: &Settings) -> Result
 /// the node.
 ///
 /// # Errors
-/// If [`configured`] or [`Settings::listeners`] fails.
-pub(crate) fn local/*>build_static_config*/(settings: &Settings, node: NodeId, cores: u16) -> Result<Arc<Local>, Error> {
-    let mut local = configured(settings)?.of(node);
-    tell(&mut local, settings, node, cores)?;
+/// If [`parse_broker_configs`] or [`NodeSettings::listeners`] fails.
+pub(crate) fn build_static_config(
+    settings: &NodeSettings,
+    node: NodeId,
+    cores: u16,
+) -> Result<Arc<StaticBrokerConfig>, Error> {
+    let mut local = parse_broker_configs(settings)?.with_node(node);
+    add_node_facts(&mut local, settings, node, cores)?;
     Ok(Arc::new(local))
 }
 
 /// Adds the node's id, data directory, core count, rack and listeners under the config names that
 /// Kafka's tools look up.
-fn tell/*>add_node_facts*/(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Result<(), Error> {
-    let dir = settings.data.to_string_lossy();
+fn add_node_facts(
+    local: &mut StaticBrokerConfig,
+    settings: &NodeSettings,
+    node: NodeId,
+    cores: u16,
+) -> Result<(), Error> {
+    let dir = settings.data_dir.to_string_lossy();
     for name in ["broker.id", "node.id"] {
-        local.tell(name, &node.0.to_string());
+        local.set_informational(name, &node.0.to_string());
     }
     for name in ["log.dir", "log.dirs", "metadata.log.dir"] {
-        local.tell(name, &dir);
+        local.set_informational(name, &dir);
     }
     for name in [
         "num.io.threads",
         "num.network.threads",
         "num.recovery.threads.per.data.dir",
     ] {
-        local.tell(name, &cores.to_string());
+        local.set_informational(name, &cores.to_string());
     }
     if let Some(rack) = &settings.rack {
-        local.tell("broker.rack", rack);
+        local.set_informational("broker.rack", rack);
     }
     let listeners = settings.listeners()?;
-    let join_listeners = |format_listener: &dyn Fn(&Listener) -> String| {
+    let join_listeners = |format_listener: &dyn Fn(&KafkaListenerConfig) -> String| {
         let texts = listeners.iter().map(format_listener);
         texts.collect::<Vec<_>>().join(",")
     };
-    let listen_addresses = join_listeners(&|listener| format!("{}://{}", listener.name, listener.at));
-    local.tell("listeners", &listen_addresses);
-    local.tell("advertised.listeners", &join_listeners(&told));
-    let protocols = join_listeners(&|Listener { name, .. }| {
+    let listen_addresses =
+        join_listeners(&|listener| format!("{}://{}", listener.name, listener.bind_address));
+    local.set_informational("listeners", &listen_addresses);
+    local.set_informational("advertised.listeners", &join_listeners(&format_advertised));
+    let protocols = join_listeners(&|KafkaListenerConfig { name, .. }| {
         format!("{name}:{}", settings.protocol_of(ListenerKind::Kafka, name))
     });
-    local.tell("listener.security.protocol.map", &protocols);
+    local.set_informational("listener.security.protocol.map", &protocols);
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use corelog_cluster::{ConfigSource, Image, Node};
+    use corelog_cluster::{ConfigSource, MetadataImage, NodeRegistration};
 
     fn check(pairs: &[(&str, &str)], expected: &[(&str, &str)]) {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
         let node = NodeId(7);
-        let mut image = Image::new(local(&settings, node, 3).unwrap());
-        let _ = image.apply(&corelog_cluster::Record::Node(Node {
+        let mut image = MetadataImage::new(build_static_config(&settings, node, 3).unwrap());
+        let _ = image.apply(&corelog_cluster::MetadataRecord::Node(NodeRegistration {
             id: node,
             host: "h".into(),
             port: 1,
             cores: 3,
-            ..Node::default()
+            ..NodeRegistration::default()
         }));
         let described = image.describe_broker(node);
         for (name, value) in expected {
@@ -140,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn tools_are_told_what_is/*>tools_see_the_actual_values_of_the_node*/() {
+    fn tools_see_the_actual_values_of_the_node() {
         check(
             &[
                 ("data", "/srv/x"),
@@ -179,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_may_say_that_topics_come_by_themselves/*>the_file_may_enable_automatic_topic_creation*/() {
+    fn the_file_may_enable_automatic_topic_creation() {
         check(
             &[
                 ("kafka.listen", "10.0.0.1:9092"),

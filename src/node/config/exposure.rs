@@ -7,20 +7,20 @@ use corelog_tls::{ClientAuth, Protocol};
 
 use super::protocols::{Endpoint, ListenerKind};
 use super::sasl::{ClearPasswords, ListenerSasl};
-use crate::config::Settings;
-use crate::config::peer_name::{PeerName, list};
+use crate::config::NodeSettings;
+use crate::config::peer_name::{PeerName, format_peer_names};
 
 /// The commands that secure a cluster, for the error messages of this module.
-const SECURE_IT/*>SECURE_CLUSTER_HINT*/: &str = "run `corelog security init` on the first machine, `corelog security token` there, and \
+const SECURE_CLUSTER_HINT: &str = "run `corelog security init` on the first machine, `corelog security token` there, and \
                          `corelog serve --token …` on the others";
 
-impl Settings {
+impl NodeSettings {
     /// Returns whether any listener authenticates its clients, by SASL or by certificate.
-    pub(crate) fn authenticates/*>authenticates_clients*/(&self) -> bool {
-        self.has_logins() || self.checks_client_certificates()
+    pub(crate) fn authenticates_clients(&self) -> bool {
+        self.has_sasl_listener() || self.checks_client_certificates()
     }
 
-    fn has_logins/*>has_sasl_listener*/(&self) -> bool {
+    fn has_sasl_listener(&self) -> bool {
         self.endpoints()
             .iter()
             .any(|endpoint| endpoint.protocol.has_sasl())
@@ -35,14 +35,14 @@ impl Settings {
         let mut listeners = Vec::new();
         for endpoint in self.endpoints() {
             let is_http = endpoint.kind == ListenerKind::Http;
-            if endpoint.protocol.has_sasl() || is_http && self.authenticates() {
+            if endpoint.protocol.has_sasl() || is_http && self.authenticates_clients() {
                 // Without `--insecure`, HTTP without TLS is allowed only on loopback.
                 let clear_passwords = if endpoint.protocol.has_tls() || self.insecure || is_http {
                     ClearPasswords::Allowed
                 } else {
                     ClearPasswords::Refused
                 };
-                let sasl = self.sasl.of(&endpoint.name, clear_passwords)?;
+                let sasl = self.sasl.for_listener(&endpoint.name, clear_passwords)?;
                 listeners.push((endpoint, sasl));
             }
         }
@@ -54,13 +54,13 @@ impl Settings {
     ///
     /// # Errors
     /// If clients could bypass authentication through that address.
-    pub(crate) fn check_found_peers_address/*>check_discovered_peer_address*/(
+    pub(crate) fn check_discovered_peer_address(
         &self,
         listen: Option<SocketAddr>,
     ) -> Result<(), String> {
         listen
-            .filter(|_| self.authenticates())
-            .map_or(Ok(()), |listen| self.check_peers_at(listen))
+            .filter(|_| self.authenticates_clients())
+            .map_or(Ok(()), |listen| self.check_peer_listener(listen))
     }
 
     /// Checks that the node may listen for peers on `listen`.
@@ -68,12 +68,12 @@ impl Settings {
     /// # Errors
     /// If the address is unprotected, so that any host that reaches it could join the cluster and
     /// read all data.
-    fn check_peers_at/*>check_peer_listener*/(&self, listen: SocketAddr) -> Result<(), String> {
+    fn check_peer_listener(&self, listen: SocketAddr) -> Result<(), String> {
         if listen.ip().is_loopback() || self.insecure || self.is_secure() {
             Ok(())
         } else {
             Err(format!(
-                "{listen} serves other nodes without TLS and authentication: {SECURE_IT}; or accept the risk with \
+                "{listen} serves other nodes without TLS and authentication: {SECURE_CLUSTER_HINT}; or accept the risk with \
                  --insecure"
             ))
         }
@@ -81,27 +81,30 @@ impl Settings {
 
     /// Returns whether the node may listen for peers without being configured to. It may not if
     /// clients could bypass authentication through that port.
-    pub(crate) fn may_offer_peers/*>may_open_default_peer_port*/(&self) -> bool {
-        self.is_secure() || self.insecure || !self.authenticates()
+    pub(crate) fn may_open_default_peer_port(&self) -> bool {
+        self.is_secure() || self.insecure || !self.authenticates_clients()
     }
 
     /// Returns an error message for each setting that would expose the node to other hosts without
     /// protection. `check_resolves` returns an error for a host that doesn't resolve.
-    pub(super) fn exposures/*>exposure_errors*/(&self, check_resolves: impl Fn(&str) -> Result<(), String>) -> Vec<String> {
+    pub(super) fn exposure_errors(
+        &self,
+        check_resolves: impl Fn(&str) -> Result<(), String>,
+    ) -> Vec<String> {
         let mut errors = Vec::new();
         let listeners = self.sasl_listeners().unwrap_or_else(|error| {
             errors.push(error);
             Vec::new()
         });
-        errors.extend(self.sasl_without_listener());
-        errors.extend(self.unprotected_peers());
+        errors.extend(self.unused_sasl_error());
+        errors.extend(self.inter_broker_protocol_error());
         if self.insecure {
             return errors;
         }
         let mut urls = listeners
             .iter()
-            .filter_map(|(_, sasl)| Some(&sasl.oauth.as_ref()?.url));
-        if let Some(url) = urls.find(|url| !url.is_private()) {
+            .filter_map(|(_, sasl)| Some(&sasl.oauth.as_ref()?.jwks_url));
+        if let Some(url) = urls.find(|url| !url.is_secure()) {
             errors.push(format!(
                 "the key set {url} comes without TLS, so others could replace it and log in as anybody: use https, or \
                  accept the risk with --insecure"
@@ -109,7 +112,7 @@ impl Settings {
         }
         let remote_peer = self.join.iter().find(|name| !name.is_loopback());
         if let Some(remote_peer) = remote_peer.filter(|_| !self.is_secure()) {
-            errors.push(self.refuse_join(remote_peer, check_resolves));
+            errors.push(self.insecure_join_error(remote_peer, check_resolves));
             return errors;
         }
         let exposed = self
@@ -117,15 +120,19 @@ impl Settings {
             .into_iter()
             .filter(|endpoint| !self.is_protected(endpoint));
         let exposed = exposed
-            .filter_map(|endpoint| endpoint.at)
+            .filter_map(|endpoint| endpoint.address)
             .filter(|address| !address.ip().is_loopback());
         let exposed: Vec<String> = exposed.map(|address| address.to_string()).collect();
         if !exposed.is_empty() {
-            let serve = if exposed.len() == 1 { "serves" } else { "serve" };
-            let remedy = if self.is_secure() || self.authenticates() {
+            let serve = if exposed.len() == 1 {
+                "serves"
+            } else {
+                "serve"
+            };
+            let remedy = if self.is_secure() || self.authenticates_clients() {
                 "give each listener TLS and a login (protocol SASL_SSL)"
             } else {
-                SECURE_IT
+                SECURE_CLUSTER_HINT
             };
             errors.push(format!(
                 "{} {serve} other hosts without TLS and authentication: {remedy}; or bind to 127.0.0.1, or accept the \
@@ -135,27 +142,27 @@ impl Settings {
         }
         errors.extend(
             self.peers_listen
-                .and_then(|listen| self.check_peers_at(listen).err()),
+                .and_then(|listen| self.check_peer_listener(listen).err()),
         );
         errors
     }
 
     /// Returns warnings about SASL settings that no listener uses, and about listeners that
     /// `--insecure` leaves open on a node with a certificate.
-    pub(super) fn doubts_of_logins/*>authentication_warnings*/(&self) -> Vec<String> {
+    pub(super) fn authentication_warnings(&self) -> Vec<String> {
         let listeners = self.sasl_listeners().unwrap_or_default();
         let has_sasl = |name: &&String| {
             listeners
                 .iter()
                 .any(|(endpoint, _)| endpoint.name == **name)
         };
-        let unused = self.sasl.own.keys().filter(|name| !has_sasl(name));
+        let unused = self.sasl.per_listener.keys().filter(|name| !has_sasl(name));
         let unused_warning = |name| {
             format!(
                 "the SASL settings of listener {name} have no effect: no listener of this name has SASL"
             )
         };
-        let is_open = self.insecure && self.is_secure() && !self.authenticates();
+        let is_open = self.insecure && self.is_secure() && !self.authenticates_clients();
         let open_warning = is_open.then(|| {
             "warning: this node has a certificate, but with --insecure its clients need no TLS and no login: leave it \
              out, or add --protocol SASL_SSL"
@@ -166,8 +173,8 @@ impl Settings {
 
     /// Returns an error message if SASL is configured but no listener uses it. An operator who
     /// configures logins must never get an open node.
-    fn sasl_without_listener/*>unused_sasl_error*/(&self) -> Option<String> {
-        (self.sasl.global.expects_logins() && !self.has_logins()).then(|| {
+    fn unused_sasl_error(&self) -> Option<String> {
+        (self.sasl.global.expects_logins() && !self.has_sasl_listener()).then(|| {
             "there are settings for SASL, but no listener has it: set the protocol SASL_SSL (--protocol, or Kafka's \
              listeners), or leave them out"
                 .to_owned()
@@ -179,7 +186,7 @@ impl Settings {
         match (endpoint.kind, endpoint.protocol) {
             (_, Protocol::Plaintext | Protocol::SaslPlaintext) => false,
             (_, Protocol::SaslSsl) => true,
-            (ListenerKind::Http, Protocol::Ssl) => self.authenticates(),
+            (ListenerKind::Http, Protocol::Ssl) => self.authenticates_clients(),
             (_, Protocol::Ssl) => {
                 let mut configs = self.tls_configs().into_iter();
                 configs.any(|(candidate, config)| {
@@ -191,22 +198,23 @@ impl Settings {
 
     /// Returns an error message if Kafka's `security.inter.broker.protocol` requests more
     /// protection than the connections between nodes would have.
-    fn unprotected_peers/*>inter_broker_protocol_error*/(&self) -> Option<String> {
+    fn inter_broker_protocol_error(&self) -> Option<String> {
         let requested = self
             .sasl
-            .between_nodes
+            .inter_broker_protocol
             .filter(|_| !self.is_secure() && !self.join.is_empty())?;
         // The cluster secret authenticates nodes, which satisfies SASL_PLAINTEXT.
-        let is_met = requested == Protocol::Plaintext || !requested.has_tls() && self.secret.is_some();
+        let is_met =
+            requested == Protocol::Plaintext || !requested.has_tls() && self.secret.is_some();
         (!is_met).then(|| {
-            format!("security.inter.broker.protocol is {requested}, and nodes get that from their certificates: {SECURE_IT}")
+            format!("security.inter.broker.protocol is {requested}, and nodes get that from their certificates: {SECURE_CLUSTER_HINT}")
         })
     }
 
     /// Builds the error message for an unsecured node whose `--join` list has `remote_peer`, a name
     /// that is not loopback. A name that doesn't resolve is reported first, because it may be a
     /// typing error.
-    fn refuse_join/*>insecure_join_error*/(
+    fn insecure_join_error(
         &self,
         remote_peer: &PeerName,
         check_resolves: impl Fn(&str) -> Result<(), String>,
@@ -216,13 +224,13 @@ impl Settings {
         match remote_peers.find_map(|name| Some((name, check_resolves(&name.host).err()?))) {
             Some((name, reason)) => format!(
                 "--join names {name} ({reason}): correct the name, or give an address. If it is another machine's and \
-                 will resolve later, the node can wait for it. That needs a secure cluster ({SECURE_IT}), or \
+                 will resolve later, the node can wait for it. That needs a secure cluster ({SECURE_CLUSTER_HINT}), or \
                  --insecure and a private network"
             ),
             None => format!(
                 "with --join {}, nodes and clients reach each other over the network ({remote_peer}) without TLS and \
-                 authentication: {SECURE_IT}; or keep to a private network, and accept the risk with --insecure",
-                list(&self.join)
+                 authentication: {SECURE_CLUSTER_HINT}; or keep to a private network, and accept the risk with --insecure",
+                format_peer_names(&self.join)
             ),
         }
     }

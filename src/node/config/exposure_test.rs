@@ -1,13 +1,13 @@
 use std::time::Duration;
 
-use crate::config::{Settings, Sources, explain};
+use crate::config::{NodeSettings, SettingsLoader, explain};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const OAUTH: &str = "sasl.oauthbearer.expected.issuer=i\nsasl.oauthbearer.expected.audience=a,b\n";
 
 /// Loads `text` as a `server.properties`, and adds a key store and a trust store if it mentions
 /// SSL.
-fn sources(text: &str) -> (Sources, tempfile::TempDir) {
+fn sources(text: &str) -> (SettingsLoader, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     let keys = dir.path().join("keys.pem");
@@ -27,13 +27,13 @@ fn sources(text: &str) -> (Sources, tempfile::TempDir) {
         format!("log.dirs={dir_text}/data\n{stores}\n{text}\n"),
     )
     .unwrap();
-    let mut sources = Sources::default();
-    sources.file(&file);
+    let mut sources = SettingsLoader::default();
+    sources.load_file(&file);
     (sources, dir)
 }
 
 /// Returns the settings and their warnings, or the errors.
-fn read(text: &str) -> Result<(Settings, String), String> {
+fn read(text: &str) -> Result<(NodeSettings, String), String> {
     let (sources, _dir) = sources(text);
     let (settings, warnings) = sources
         .finish("explain")
@@ -55,7 +55,7 @@ fn check(text: &str, refusal: Option<&str>) {
 }
 
 /// Returns a file with one listener that is not on loopback, followed by `more`.
-fn outside/*>public_listener*/(protocol: &str, more: &str) -> String {
+fn public_listener(protocol: &str, more: &str) -> String {
     format!("listeners={protocol}://192.0.2.1:9092\n{more}")
 }
 
@@ -68,54 +68,55 @@ fn another_address_than_loopback_needs_tls_and_authentication_or_insecure() {
         "corelog serve --token",
         "--insecure",
     ] {
-        check(&outside("PLAINTEXT", ""), Some(command));
+        check(&public_listener("PLAINTEXT", ""), Some(command));
         check("join=192.0.2.1:9292,192.0.2.2:9292", Some(command));
     }
-    check(&outside("PLAINTEXT", "insecure=true"), None);
-    check(&outside("SASL_SSL", ""), None);
-    check(&outside("SASL_PLAINTEXT", ""), Some("--insecure"));
-    check(&outside("SASL_PLAINTEXT", "insecure=true"), None);
-    check(&outside("SSL", ""), Some("--insecure"));
+    check(&public_listener("PLAINTEXT", "insecure=true"), None);
+    check(&public_listener("SASL_SSL", ""), None);
+    check(&public_listener("SASL_PLAINTEXT", ""), Some("--insecure"));
+    check(&public_listener("SASL_PLAINTEXT", "insecure=true"), None);
+    check(&public_listener("SSL", ""), Some("--insecure"));
     check(
-        &outside("SSL", "ssl.client.auth=requested"),
+        &public_listener("SSL", "ssl.client.auth=requested"),
         Some("--insecure"),
     );
-    check(&outside("SSL", "ssl.client.auth=required"), None);
+    check(&public_listener("SSL", "ssl.client.auth=required"), None);
     check(
-        &outside("SASL_SSL", "native.listen=192.0.2.1:9192"),
+        &public_listener("SASL_SSL", "native.listen=192.0.2.1:9192"),
         Some("192.0.2.1:9192 serves"),
     );
     check(
-        &outside("SASL_SSL", "http.listen=192.0.2.1:9644"),
+        &public_listener("SASL_SSL", "http.listen=192.0.2.1:9644"),
         Some("192.0.2.1:9644 serves"),
     );
     check(
-        &outside("SASL_SSL", "http.listen=192.0.2.1:9644\nhttp.protocol=SSL"),
+        &public_listener("SASL_SSL", "http.listen=192.0.2.1:9644\nhttp.protocol=SSL"),
         None,
     );
     check(
-        &outside("SASL_SSL", "peers.listen=192.0.2.1:9292"),
+        &public_listener("SASL_SSL", "peers.listen=192.0.2.1:9292"),
         Some("serves other nodes"),
     );
     check(
-        &outside("SASL_SSL", "join=192.0.2.1:9292,192.0.2.2:9292"),
+        &public_listener("SASL_SSL", "join=192.0.2.1:9292,192.0.2.2:9292"),
         Some("security init"),
     );
 }
 
 #[test]
 fn a_node_with_logins_opens_no_unprotected_port_for_nodes_by_itself() {
-    let offers =
-        |text: &str| crate::host::peer_address::by_default(&read(text).unwrap().0, 1).is_some();
+    let offers = |text: &str| {
+        crate::host::peer_address::default_peer_address(&read(text).unwrap().0, 1).is_some()
+    };
     assert!(offers("listeners=PLAINTEXT://127.0.0.1:9092"));
-    assert!(offers(&outside("SASL_SSL", "insecure=true")));
-    assert!(!offers(&outside("SASL_SSL", "")));
-    assert!(!offers(&outside("SSL", "ssl.client.auth=required")));
+    assert!(offers(&public_listener("SASL_SSL", "insecure=true")));
+    assert!(!offers(&public_listener("SASL_SSL", "")));
+    assert!(!offers(&public_listener("SSL", "ssl.client.auth=required")));
 }
 
 #[test]
 fn what_would_weaken_a_login_stops_the_start() {
-    let secure = |more: &str| outside("SASL_SSL", more);
+    let secure = |more: &str| public_listener("SASL_SSL", more);
     let clear = "listeners=SASL_PLAINTEXT://127.0.0.1:9092\nsasl.enabled.mechanisms=PLAIN\n";
     check(clear, Some("PLAIN without TLS"));
     check(&format!("{clear}insecure=true"), None);
@@ -176,10 +177,12 @@ fn users_of_a_jaas_line_count_only_where_plain_is_on() {
         let more = format!(
             "sasl.enabled.mechanisms={mechanisms}\nsasl.jaas.config={PLAIN} user_a=\"s3cret\";"
         );
-        let (settings, _) = read(&outside("SASL_SSL", &more)).unwrap();
+        let (settings, _) = read(&public_listener("SASL_SSL", &more)).unwrap();
         let listeners = settings.sasl_listeners().unwrap().into_iter();
         let with_users = listeners.filter(|(_, sasl)| !sasl.passwords.is_empty());
-        with_users.map(|(endpoint, _)| endpoint.name).collect::<Vec<_>>()
+        with_users
+            .map(|(endpoint, _)| endpoint.name)
+            .collect::<Vec<_>>()
     };
     assert_eq!(have_users("PLAIN"), ["SASL_SSL", "HTTP"]);
     assert_eq!(have_users("SCRAM-SHA-512"), [""; 0]);

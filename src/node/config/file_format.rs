@@ -3,24 +3,24 @@
 
 use std::path::Path;
 
-use super::kafka::is_kafkas;
-use super::sources::Pair;
-use corelog_auth::{Property, properties};
-use corelog_base::SavedText;
+use super::kafka::is_kafka_setting;
+use super::sources::RawSetting;
+use corelog_auth::{Property, parse_properties};
+use corelog_base::DecodedText;
 
-const DATA/*>DATA_KEY*/: &str = "data";
-const CORES/*>CORES_KEY*/: &str = "cores";
+const DATA_KEY: &str = "data";
+const CORES_KEY: &str = "cores";
 
 /// The settings of a parsed configuration file.
 #[derive(Debug)]
-pub(super) enum File/*>ConfigFile*/ {
+pub(super) enum ConfigFile {
     /// A TOML file. Each name includes its section: `kafka.listen`, `broker.num.partitions`.
-    Toml(Vec<Pair>),
+    Toml(Vec<RawSetting>),
     /// A file with Kafka's names. It may contain corelog's settings too.
     Kafka {
-        pairs: Vec<Pair>,
+        pairs: Vec<RawSetting>,
         /// Warnings about values that may have been parsed differently than intended.
-        doubts/*>warnings*/: Vec<String>,
+        warnings: Vec<String>,
     },
 }
 
@@ -32,28 +32,28 @@ pub(super) enum File/*>ConfigFile*/ {
 ///
 /// # Errors
 /// The TOML syntax error, if the text is in neither format.
-pub(super) fn read/*>parse_config_file*/(text: &str, path: &str) -> Result<File, String> {
+pub(super) fn parse_config_file(text: &str, path: &str) -> Result<ConfigFile, String> {
     let has_section = text.lines().any(|line| line.trim_start().starts_with('['));
-    let entries = properties(text);
+    let entries = parse_properties(text);
     let toml = text.parse::<toml::Table>().map(|table| {
         let mut pairs = Vec::new();
         flatten("", &table, path, &mut pairs);
         pairs
     });
-    if has_section || !entries.iter().any(|entry| is_kafkas(&entry.name)) {
-        let describe_error = |error| format!("{path}, {}", wrong_toml(text, &error));
-        return toml.map(File::Toml).map_err(describe_error);
+    if has_section || !entries.iter().any(|entry| is_kafka_setting(&entry.name)) {
+        let describe_error = |error| format!("{path}, {}", describe_toml_error(text, &error));
+        return toml.map(ConfigFile::Toml).map_err(describe_error);
     }
     let mut warnings = Vec::new();
-    let as_property = |entry: &Property| Pair {
-        from: format!("{path}, line {}", entry.line),
+    let as_property = |entry: &Property| RawSetting {
+        origin: format!("{path}, line {}", entry.line),
         name: entry.name.clone(),
         value: entry.value.clone(),
     };
     let Ok(mut pairs) = toml else {
-        let pairs: Vec<Pair> = entries.iter().map(as_property).collect();
-        warnings.extend(pairs.iter().filter_map(comment_in_value));
-        return Ok(File::Kafka { pairs, doubts: warnings });
+        let pairs: Vec<RawSetting> = entries.iter().map(as_property).collect();
+        warnings.extend(pairs.iter().filter_map(inline_comment_warning));
+        return Ok(ConfigFile::Kafka { pairs, warnings });
     };
     // The file is valid in both formats. Take the line numbers from the properties, and also each
     // value that parsing as TOML would break.
@@ -65,37 +65,43 @@ pub(super) fn read/*>parse_config_file*/(text: &str, path: &str) -> Result<File,
         else {
             continue;
         };
-        if pair.name == DATA && pair.value != property.value && has_broker(&property.value) {
+        if pair.name == DATA_KEY && pair.value != property.value && is_data_dir(&property.value) {
             warnings.push(format!(
                 "warning: {}: this broker's data is in a folder whose name has the quotes and the comment \
                  of this line, and stays in use. Stop the broker, and move that folder to {}",
-                property.from, pair.value
+                property.origin, pair.value
             ));
             *pair = property;
-        } else if is_number_as_written(&property.value) {
+        } else if is_verbatim_number(&property.value) {
             *pair = property;
         } else {
-            pair.from = property.from;
+            pair.origin = property.origin;
         }
     }
-    Ok(File::Kafka { pairs, doubts: warnings })
+    Ok(ConfigFile::Kafka { pairs, warnings })
 }
 
 /// Returns whether `dir` holds a broker's data. Releases before 0.2.0 parsed a file that is valid
 /// in both formats as properties, so they took quotes and comments as part of the path.
-fn has_broker/*>is_data_dir*/(dir: &str) -> bool {
+fn is_data_dir(dir: &str) -> bool {
     Path::new(dir).join("node.json").exists()
 }
 
 /// Returns whether the value is a number that must be kept as written. TOML would turn a rack named
 /// `1.10` into `1.1`.
-fn is_number_as_written/*>is_verbatim_number*/(value: &str) -> bool {
+fn is_verbatim_number(value: &str) -> bool {
     value.starts_with(|c: char| c.is_ascii_digit()) && !value.contains(['#', '_'])
 }
 
 /// Returns a warning if the value seems to end in a comment, which the properties format keeps. The
 /// warning omits the value, because it may be a secret.
-fn comment_in_value/*>inline_comment_warning*/(Pair { name, value, from }: &Pair) -> Option<String> {
+fn inline_comment_warning(
+    RawSetting {
+        name,
+        value,
+        origin: from,
+    }: &RawSetting,
+) -> Option<String> {
     (value.contains(" #") || value.contains("\t#")).then(|| {
         format!(
             "warning: {from}: the value of {name} includes the # and all after it, as in Kafka. Give a \
@@ -106,7 +112,7 @@ fn comment_in_value/*>inline_comment_warning*/(Pair { name, value, from }: &Pair
 
 /// Formats a TOML syntax error with its line number. The line itself is omitted, because it may
 /// hold a secret under any name.
-fn wrong_toml/*>describe_toml_error*/(text: &str, error: &toml::de::Error) -> String {
+fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.map_or(1, |before| before.matches('\n').count() + 1);
     let has_non_breaking_space = text
@@ -123,7 +129,7 @@ fn wrong_toml/*>describe_toml_error*/(text: &str, error: &toml::de::Error) -> St
 
 /// Appends each value of a TOML table to `pairs`, under its dotted name. An array becomes a
 /// comma-separated list.
-fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>) {
+fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<RawSetting>) {
     for (name, value) in table {
         let name = format!("{prefix}{name}");
         let value = match value {
@@ -137,7 +143,7 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
                     |item: &toml::Value| item.as_str().map_or(item.to_string(), str::to_owned);
                 let list = items.iter().map(text).collect::<Vec<_>>().join(",");
                 // `cores = [3]` means CPU 3. Without the comma it would mean three cores.
-                if name == CORES && items.len() == 1 {
+                if name == CORES_KEY && items.len() == 1 {
                     list + ","
                 } else {
                     list
@@ -145,17 +151,17 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
             }
             other => other.to_string(),
         };
-        pairs.push(Pair {
+        pairs.push(RawSetting {
             name,
             value,
-            from: path.to_owned(),
+            origin: path.to_owned(),
         });
     }
 }
 
 /// Returns a warning for each line whose setting is not UTF-8 and was decoded as Latin-1. Comments
 /// are exempt, because their encoding doesn't matter.
-pub(super) fn guessed_lines/*>encoding_warnings*/(saved: &SavedText, path: &str) -> Vec<String> {
+pub(super) fn encoding_warnings(saved: &DecodedText, path: &str) -> Vec<String> {
     let lines = (1..).zip(saved.text.lines());
     let guessed = lines.filter(|(number, line)| {
         let setting = line.split(" #").next().unwrap_or(line).trim_start();
@@ -174,9 +180,9 @@ mod tests {
     use super::*;
 
     fn check(text: &str, kafka: bool, expected: &[(&str, &str)]) {
-        let (is_kafka, pairs) = match read(text, "f").unwrap() {
-            File::Toml(pairs) => (false, pairs),
-            File::Kafka { pairs, .. } => (true, pairs),
+        let (is_kafka, pairs) = match parse_config_file(text, "f").unwrap() {
+            ConfigFile::Toml(pairs) => (false, pairs),
+            ConfigFile::Kafka { pairs, .. } => (true, pairs),
         };
         let pairs: Vec<_> = pairs
             .iter()
@@ -192,7 +198,7 @@ mod tests {
             "[cluster]\nsecret = \"hidden\n",
             "[broker]\n\"ssl.keystore.key\" = hidden\n",
         ] {
-            let error = read(text, "f").unwrap_err();
+            let error = parse_config_file(text, "f").unwrap_err();
             assert!(
                 !error.contains("hidden") && error.contains("line 2"),
                 "{error}"
@@ -202,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_blank_that_looks_like_another_is_named() {
-        let error = read("data =\u{a0}\"/srv\"\n", "f").unwrap_err();
+        let error = parse_config_file("data =\u{a0}\"/srv\"\n", "f").unwrap_err();
         assert!(error.contains("non-breaking space"), "{error}");
     }
 
@@ -222,11 +228,15 @@ mod tests {
     #[test]
     fn a_value_that_keeps_its_comment_is_warned_of() {
         let check = |text: &str, value: &str, expected: &str| {
-            let File::Kafka { pairs, doubts: warnings } = read(text, "f").unwrap() else {
+            let ConfigFile::Kafka { pairs, warnings } = parse_config_file(text, "f").unwrap()
+            else {
                 panic!("{text} is Kafka's");
             };
             assert_eq!(pairs[0].value, value);
-            assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
+            assert!(
+                warnings.len() == 1 && warnings[0].contains(expected),
+                "{warnings:?}"
+            );
         };
         check(
             "log.dirs=/srv # fast",
@@ -236,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_says_which_format_it_has/*>the_content_decides_the_format*/() {
+    fn the_content_decides_the_format() {
         check("num.partitions=3", true, &[("num.partitions", "3")]);
         check(
             "node.id=1\ndata=/srv",
@@ -263,7 +273,7 @@ mod tests {
             "[kafka]\nnum.partitions=a=b",
             "services:\n  kafka:",
         ] {
-            assert!(read(invalid, "f").is_err(), "{invalid}");
+            assert!(parse_config_file(invalid, "f").is_err(), "{invalid}");
         }
     }
 }

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use clap::Args;
 
-use super::Sources;
+use super::SettingsLoader;
 
 /// The command-line flags for settings. They override the file and the environment.
 #[derive(Args)]
-pub struct Flags/*>SettingFlags*/ {
+pub struct SettingFlags {
     /// Also read environment variables as Kafka's Docker images do: KAFKA_LOG_DIRS and
     /// KAFKA_CFG_LOG_DIRS set log.dirs.
     #[arg(long)]
@@ -82,21 +82,25 @@ pub struct Flags/*>SettingFlags*/ {
     set: Vec<String>,
 }
 
-impl Flags {
+impl SettingFlags {
     /// Loads the settings from the file, the environment and these flags. Each overrides the ones
     /// before it.
-    pub fn sources/*>load_sources*/(&self, config: Option<&Path>, environment: &[(String, String)]) -> Sources {
+    pub fn load_sources(
+        &self,
+        config: Option<&Path>,
+        environment: &[(String, String)],
+    ) -> SettingsLoader {
         let variables = || environment.iter().cloned();
-        let mut sources = Sources::default();
+        let mut sources = SettingsLoader::default();
         if let Some(path) = config {
-            sources.file(path);
+            sources.load_file(path);
         }
         if self.kafka_env {
-            sources.kafka_variables(variables())
+            sources.load_kafka_env(variables())
         } else {
-            sources.unread_variables(variables())
+            sources.record_unread_kafka_env(variables())
         }
-        sources.variables(variables());
+        sources.load_env(variables());
         let flags = [
             ("--data", "data", &self.data),
             ("--join", "join", &self.join),
@@ -130,7 +134,7 @@ impl Flags {
         ];
         for (flag, name, value) in flags {
             if let Some(value) = value {
-                sources.flag(flag, name, value);
+                sources.load_flag(flag, name, value);
             }
         }
         for (flag, name, is_set) in [
@@ -138,11 +142,11 @@ impl Flags {
             ("--insecure", "insecure", self.insecure),
         ] {
             if is_set {
-                sources.flag(flag, name, "true");
+                sources.load_flag(flag, name, "true");
             }
         }
         for assignment in &self.set {
-            sources.assignment(assignment);
+            sources.load_assignment(assignment);
         }
         sources
     }

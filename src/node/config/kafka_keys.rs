@@ -8,79 +8,83 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Treatment {
     /// The setting is accepted and has no effect.
-    Idle/*>Ignored*/,
+    Ignored,
     /// The node refuses to start, because an operator who sets this relies on its effect.
     Refused,
 }
 
 /// The rule for one unsupported Kafka setting, or for all that have a common prefix.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rule/*>UnsupportedSettingRule*/ {
+pub(super) struct UnsupportedSettingRule {
     /// The name of the setting, or a prefix if it ends with a dot.
     pub(super) name: &'static str,
     pub(super) treatment: Treatment,
     /// A value that is accepted without a notice, because corelog behaves that way anyway.
-    pub(super) silent/*>redundant_value*/: Option<&'static str>,
+    pub(super) redundant_value: Option<&'static str>,
     /// A short explanation of why the setting has no effect, or of what to do instead.
-    pub(super) why/*>reason*/: &'static str,
+    pub(super) reason: &'static str,
 }
 
 /// Creates a rule that ignores the setting.
-const fn idle/*>ignored*/(name: &'static str, reason: &'static str) -> Rule {
-    Rule {
+const fn ignored(name: &'static str, reason: &'static str) -> UnsupportedSettingRule {
+    UnsupportedSettingRule {
         name,
-        treatment: Treatment::Idle,
-        silent: None,
-        why: reason,
+        treatment: Treatment::Ignored,
+        redundant_value: None,
+        reason,
     }
 }
 
 /// Creates a rule that refuses the setting.
-const fn refused(name: &'static str, reason: &'static str) -> Rule {
-    Rule {
+const fn refused(name: &'static str, reason: &'static str) -> UnsupportedSettingRule {
+    UnsupportedSettingRule {
         treatment: Treatment::Refused,
-        ..idle(name, reason)
+        ..ignored(name, reason)
     }
 }
 
 /// Exempts `value` from `rule`, so that this value is accepted without a notice.
-const fn unless(value: &'static str, rule: Rule) -> Rule {
-    Rule {
-        silent: Some(value),
+const fn unless(value: &'static str, rule: UnsupportedSettingRule) -> UnsupportedSettingRule {
+    UnsupportedSettingRule {
+        redundant_value: Some(value),
         ..rule
     }
 }
 
 // Reasons that several rules share.
-const CORES/*>HINT_USE_CORES*/: &str = "use --cores";
-const KERNEL/*>REASON_KERNEL_DECIDES*/: &str = "the kernel decides";
-const MEMORY/*>REASON_RESOURCE_LIMITS*/: &str = "memory and open files are the limit";
-const BY_ITSELF/*>REASON_AUTOMATIC*/: &str = "corelog does this by itself";
-const NO_ZOOKEEPER/*>REASON_NO_ZOOKEEPER*/: &str = "there is no ZooKeeper";
-const CONTROLLER/*>REASON_NO_CONTROLLER_ROLE*/: &str = "every node takes part in the metadata";
-const REPLICATION/*>REASON_PUSH_REPLICATION*/: &str = "leaders send to followers by themselves";
-const METRICS/*>HINT_METRICS_ENDPOINT*/: &str = "metrics are at /metrics";
-const DURABILITY/*>HINT_USE_DURABILITY*/: &str = "use corelog.durability";
-const TIERED/*>REASON_NO_TIERED_STORAGE*/: &str = "there is no tiered storage";
-const FORMATS/*>REASON_FIXED_FORMATS*/: &str = "formats follow corelog's version";
-const COMPACTION/*>HINT_USE_COMPACTION_BYTES*/: &str = "use log.compaction_bytes";
-const LEVEL/*>REASON_COMPRESSION_LEVEL*/: &str = "corelog chooses the compression level itself";
-const ONE_FOLDER/*>REASON_ONE_DATA_DIR*/: &str = "there is one data directory";
-const TLS_KEYS/*>REASON_UNKNOWN_TLS_SETTING*/: &str = "there is no such setting of TLS here: docs/tls.md lists them";
-const SAFE_TLS/*>REASON_SAFE_TLS*/: &str = "TLS uses only safe algorithms";
-const SASL_KEYS/*>REASON_UNKNOWN_SASL_SETTING*/: &str = "there is no such setting of SASL here: docs/authentication.md lists them";
-const USERS/*>HINT_CREATE_USERS*/: &str =
+const HINT_USE_CORES: &str = "use --cores";
+const REASON_KERNEL_DECIDES: &str = "the kernel decides";
+const REASON_RESOURCE_LIMITS: &str = "memory and open files are the limit";
+const REASON_AUTOMATIC: &str = "corelog does this by itself";
+const REASON_NO_ZOOKEEPER: &str = "there is no ZooKeeper";
+const REASON_NO_CONTROLLER_ROLE: &str = "every node takes part in the metadata";
+const REASON_PUSH_REPLICATION: &str = "leaders send to followers by themselves";
+const HINT_METRICS_ENDPOINT: &str = "metrics are at /metrics";
+const HINT_USE_DURABILITY: &str = "use corelog.durability";
+const REASON_NO_TIERED_STORAGE: &str = "there is no tiered storage";
+const REASON_FIXED_FORMATS: &str = "formats follow corelog's version";
+const HINT_USE_COMPACTION_BYTES: &str = "use log.compaction_bytes";
+const REASON_COMPRESSION_LEVEL: &str = "corelog chooses the compression level itself";
+const REASON_ONE_DATA_DIR: &str = "there is one data directory";
+const REASON_UNKNOWN_TLS_SETTING: &str =
+    "there is no such setting of TLS here: docs/tls.md lists them";
+const REASON_SAFE_TLS: &str = "TLS uses only safe algorithms";
+const REASON_UNKNOWN_SASL_SETTING: &str =
+    "there is no such setting of SASL here: docs/authentication.md lists them";
+const HINT_CREATE_USERS: &str =
     "create users with `corelog user create`, and the first one with sasl.admin_password_file";
-const BY_CERTIFICATES/*>REASON_NODE_CERTIFICATES*/: &str = "nodes authenticate each other by certificates";
-const NO_CLASSES/*>REASON_NO_JAVA_CLASSES*/: &str = "corelog runs no Java classes: leave it out if you can do without";
-const LISTEN/*>HINT_USE_LISTENERS*/: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
-const ADVERTISE/*>HINT_USE_ADVERTISED_LISTENERS*/: &str = "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
+const REASON_NODE_CERTIFICATES: &str = "nodes authenticate each other by certificates";
+const REASON_NO_JAVA_CLASSES: &str =
+    "corelog runs no Java classes: leave it out if you can do without";
+const HINT_USE_LISTENERS: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
+const HINT_USE_ADVERTISED_LISTENERS: &str =
+    "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
 
 /// The rules for all unsupported Kafka settings. The longest matching name wins.
-pub(super) static RULES: &[Rule] = &[
-    idle("add.partitions.to.txn.", BY_ITSELF),
-    refused("advertised.host.name", ADVERTISE),
-    refused("advertised.port", ADVERTISE),
+pub(super) static RULES: &[UnsupportedSettingRule] = &[
+    ignored("add.partitions.to.txn.", REASON_AUTOMATIC),
+    refused("advertised.host.name", HINT_USE_ADVERTISED_LISTENERS),
+    refused("advertised.port", HINT_USE_ADVERTISED_LISTENERS),
     unless(
         "false",
         refused(
@@ -88,128 +92,143 @@ pub(super) static RULES: &[Rule] = &[
             "nothing is allowed without an ACL: leave it out, and create ACLs for User:* on what everybody may use",
         ),
     ),
-    refused("alter.config.policy.class.name", NO_CLASSES),
-    idle("alter.log.dirs.", ONE_FOLDER),
+    refused("alter.config.policy.class.name", REASON_NO_JAVA_CLASSES),
+    ignored("alter.log.dirs.", REASON_ONE_DATA_DIR),
     refused(
         "authorizer.class.name",
         "corelog runs no Java classes: name org.apache.kafka.metadata.authorizer.StandardAuthorizer for its own ACLs",
     ),
-    idle("auto.include.jmx.reporter", METRICS),
-    unless("true", idle("auto.leader.rebalance.enable", BY_ITSELF)),
-    idle("background.threads", CORES),
-    idle("broker.heartbeat.interval.ms", BY_ITSELF),
-    idle("broker.id.generation.enable", "use --node-id"),
-    idle("broker.session.timeout.ms", BY_ITSELF),
-    refused("certificate.", TLS_KEYS),
-    refused("client.passwords", USERS),
-    refused("client.quota.callback.class", NO_CLASSES),
-    refused("client.users", USERS),
-    idle("compression.gzip.level", LEVEL),
-    idle("compression.lz4.level", LEVEL),
-    idle("compression.zstd.level", LEVEL),
+    ignored("auto.include.jmx.reporter", HINT_METRICS_ENDPOINT),
+    unless(
+        "true",
+        ignored("auto.leader.rebalance.enable", REASON_AUTOMATIC),
+    ),
+    ignored("background.threads", HINT_USE_CORES),
+    ignored("broker.heartbeat.interval.ms", REASON_AUTOMATIC),
+    ignored("broker.id.generation.enable", "use --node-id"),
+    ignored("broker.session.timeout.ms", REASON_AUTOMATIC),
+    refused("certificate.", REASON_UNKNOWN_TLS_SETTING),
+    refused("client.passwords", HINT_CREATE_USERS),
+    refused("client.quota.callback.class", REASON_NO_JAVA_CLASSES),
+    refused("client.users", HINT_CREATE_USERS),
+    ignored("compression.gzip.level", REASON_COMPRESSION_LEVEL),
+    ignored("compression.lz4.level", REASON_COMPRESSION_LEVEL),
+    ignored("compression.zstd.level", REASON_COMPRESSION_LEVEL),
     refused("config.providers", "write the values themselves"),
-    idle("confluent.", "it is Confluent's"),
-    idle("control.plane.listener.name", CONTROLLER),
-    idle("controlled.shutdown.", BY_ITSELF),
-    idle("controller.", CONTROLLER),
-    idle("cordoned.log.dirs", "set it while the broker runs"),
-    refused("create.topic.policy.class.name", NO_CLASSES),
-    idle("create.topics", "use corelog topic create"),
+    ignored("confluent.", "it is Confluent's"),
+    ignored("control.plane.listener.name", REASON_NO_CONTROLLER_ROLE),
+    ignored("controlled.shutdown.", REASON_AUTOMATIC),
+    ignored("controller.", REASON_NO_CONTROLLER_ROLE),
+    ignored("cordoned.log.dirs", "set it while the broker runs"),
+    refused("create.topic.policy.class.name", REASON_NO_JAVA_CLASSES),
+    ignored("create.topics", "use corelog topic create"),
     refused(
         "delegation.token.",
         "there are no delegation tokens: use SCRAM or OAUTHBEARER",
     ),
-    idle(
+    ignored(
         "delete.records.purgatory.purge.interval.requests",
-        BY_ITSELF,
+        REASON_AUTOMATIC,
     ),
-    idle("early.start.listeners", CONTROLLER),
-    idle("eligible.leader.replicas.enable", BY_ITSELF),
-    idle("fetch.max.bytes", MEMORY),
-    idle("fetch.purgatory.purge.interval.requests", BY_ITSELF),
-    idle("follower.fetch.last.tiered.offset.enable", TIERED),
-    idle("group.consumer.", BY_ITSELF),
-    idle("group.coordinator.", CORES),
-    idle("group.share.", BY_ITSELF),
-    idle("group.streams.", BY_ITSELF),
-    refused("host.name", LISTEN),
-    idle("initial.broker.registration.timeout.ms", BY_ITSELF),
-    idle(
+    ignored("early.start.listeners", REASON_NO_CONTROLLER_ROLE),
+    ignored("eligible.leader.replicas.enable", REASON_AUTOMATIC),
+    ignored("fetch.max.bytes", REASON_RESOURCE_LIMITS),
+    ignored("fetch.purgatory.purge.interval.requests", REASON_AUTOMATIC),
+    ignored(
+        "follower.fetch.last.tiered.offset.enable",
+        REASON_NO_TIERED_STORAGE,
+    ),
+    ignored("group.consumer.", REASON_AUTOMATIC),
+    ignored("group.coordinator.", HINT_USE_CORES),
+    ignored("group.share.", REASON_AUTOMATIC),
+    ignored("group.streams.", REASON_AUTOMATIC),
+    refused("host.name", HINT_USE_LISTENERS),
+    ignored("initial.broker.registration.timeout.ms", REASON_AUTOMATIC),
+    ignored(
         "inter.broker.listener.name",
         "brokers have ports of their own",
     ),
-    idle("inter.broker.protocol.version", FORMATS),
-    idle("inter.broker.password", BY_CERTIFICATES),
-    idle("inter.broker.user", BY_CERTIFICATES),
-    idle("internal.", BY_ITSELF),
-    idle("kafka.metrics.", METRICS),
-    idle("leader.imbalance.", BY_ITSELF),
+    ignored("inter.broker.protocol.version", REASON_FIXED_FORMATS),
+    ignored("inter.broker.password", REASON_NODE_CERTIFICATES),
+    ignored("inter.broker.user", REASON_NODE_CERTIFICATES),
+    ignored("internal.", REASON_AUTOMATIC),
+    ignored("kafka.metrics.", HINT_METRICS_ENDPOINT),
+    ignored("leader.imbalance.", REASON_AUTOMATIC),
     refused(
         "listener.name.",
         "a listener has only settings of TLS and SASL of its own: docs/tls.md and docs/authentication.md list them",
     ),
-    idle("log.cleaner.dedupe.buffer.size", COMPACTION),
+    ignored("log.cleaner.dedupe.buffer.size", HINT_USE_COMPACTION_BYTES),
     unless(
         "true",
-        idle("log.cleaner.enable", "cleanup.policy decides which topics are compacted"),
+        ignored(
+            "log.cleaner.enable",
+            "cleanup.policy decides which topics are compacted",
+        ),
     ),
-    idle("log.cleaner.io.", BY_ITSELF),
-    idle("log.cleaner.threads", CORES),
-    idle("log.dir.failure.timeout.ms", ONE_FOLDER),
-    idle("log.flush.", DURABILITY),
-    idle("log.index.", "indexes grow as needed"),
-    idle("log.initial.task.delay.ms", BY_ITSELF),
-    idle("log.local.retention.bytes", TIERED),
-    idle("log.local.retention.ms", TIERED),
-    idle(
+    ignored("log.cleaner.io.", REASON_AUTOMATIC),
+    ignored("log.cleaner.threads", HINT_USE_CORES),
+    ignored("log.dir.failure.timeout.ms", REASON_ONE_DATA_DIR),
+    ignored("log.flush.", HINT_USE_DURABILITY),
+    ignored("log.index.", "indexes grow as needed"),
+    ignored("log.initial.task.delay.ms", REASON_AUTOMATIC),
+    ignored("log.local.retention.bytes", REASON_NO_TIERED_STORAGE),
+    ignored("log.local.retention.ms", REASON_NO_TIERED_STORAGE),
+    ignored(
         "log.message.downconversion.enable",
         "clients since Kafka 0.11 are served",
     ),
-    idle("log.message.format.version", FORMATS),
-    idle(
+    ignored("log.message.format.version", REASON_FIXED_FORMATS),
+    ignored(
         "log.message.timestamp.difference.max.ms",
         "use log.message.timestamp.before.max.ms and .after.max.ms",
     ),
     unless(
         "false",
-        idle("log.preallocate", "the journal is always written ahead"),
+        ignored("log.preallocate", "the journal is always written ahead"),
     ),
-    idle("log.remote.", TIERED),
-    idle("log.roll.jitter.hours", BY_ITSELF),
-    idle("log.roll.jitter.ms", BY_ITSELF),
-    idle(
+    ignored("log.remote.", REASON_NO_TIERED_STORAGE),
+    ignored("log.roll.jitter.hours", REASON_AUTOMATIC),
+    ignored("log.roll.jitter.ms", REASON_AUTOMATIC),
+    ignored(
         "log.segment.delete.delay.ms",
         "files are deleted as soon as nobody reads them",
     ),
-    idle("max.connection.creation.rate", MEMORY),
-    idle("max.connections", MEMORY),
-    idle("max.incremental.fetch.session.cache.slots", BY_ITSELF),
-    idle("max.request.partition.size.limit", BY_ITSELF),
-    idle("metadata.", BY_ITSELF),
-    idle("metadata.log.dir", ONE_FOLDER),
-    idle("metric.reporters", METRICS),
-    idle("metrics.", METRICS),
-    idle("num.io.threads", CORES),
-    idle("num.network.threads", CORES),
-    idle("num.recovery.threads.per.data.dir", CORES),
-    idle("num.replica.", REPLICATION),
-    idle("offsets.commit.", BY_ITSELF),
-    idle("offsets.load.buffer.size", BY_ITSELF),
-    idle("offsets.retention.check.interval.ms", BY_ITSELF),
-    idle("offsets.topic.compression.codec", BY_ITSELF),
-    idle("offsets.topic.segment.bytes", BY_ITSELF),
-    idle("password.encoder.", NO_ZOOKEEPER),
-    refused("port", LISTEN),
-    refused("principal.builder.class", NO_CLASSES),
-    idle("producer.id.expiration.check.interval.ms", BY_ITSELF),
-    idle("producer.purgatory.purge.interval.requests", BY_ITSELF),
-    idle("queued.max.request.bytes", MEMORY),
-    idle("queued.max.requests", MEMORY),
-    idle(
+    ignored("max.connection.creation.rate", REASON_RESOURCE_LIMITS),
+    ignored("max.connections", REASON_RESOURCE_LIMITS),
+    ignored(
+        "max.incremental.fetch.session.cache.slots",
+        REASON_AUTOMATIC,
+    ),
+    ignored("max.request.partition.size.limit", REASON_AUTOMATIC),
+    ignored("metadata.", REASON_AUTOMATIC),
+    ignored("metadata.log.dir", REASON_ONE_DATA_DIR),
+    ignored("metric.reporters", HINT_METRICS_ENDPOINT),
+    ignored("metrics.", HINT_METRICS_ENDPOINT),
+    ignored("num.io.threads", HINT_USE_CORES),
+    ignored("num.network.threads", HINT_USE_CORES),
+    ignored("num.recovery.threads.per.data.dir", HINT_USE_CORES),
+    ignored("num.replica.", REASON_PUSH_REPLICATION),
+    ignored("offsets.commit.", REASON_AUTOMATIC),
+    ignored("offsets.load.buffer.size", REASON_AUTOMATIC),
+    ignored("offsets.retention.check.interval.ms", REASON_AUTOMATIC),
+    ignored("offsets.topic.compression.codec", REASON_AUTOMATIC),
+    ignored("offsets.topic.segment.bytes", REASON_AUTOMATIC),
+    ignored("password.encoder.", REASON_NO_ZOOKEEPER),
+    refused("port", HINT_USE_LISTENERS),
+    refused("principal.builder.class", REASON_NO_JAVA_CLASSES),
+    ignored("producer.id.expiration.check.interval.ms", REASON_AUTOMATIC),
+    ignored(
+        "producer.purgatory.purge.interval.requests",
+        REASON_AUTOMATIC,
+    ),
+    ignored("queued.max.request.bytes", REASON_RESOURCE_LIMITS),
+    ignored("queued.max.requests", REASON_RESOURCE_LIMITS),
+    ignored(
         "quota.",
         "a quota allows a burst of 10 seconds, as with Kafka's defaults",
     ),
-    idle("remote.", TIERED),
+    ignored("remote.", REASON_NO_TIERED_STORAGE),
     unless(
         "false",
         refused(
@@ -217,63 +236,78 @@ pub(super) static RULES: &[Rule] = &[
             "there is no tiered storage: leave it out, and give the topics a retention that fits the disk",
         ),
     ),
-    idle("replica.", REPLICATION),
-    idle("replication.quota.", REPLICATION),
-    idle("request.timeout.ms", BY_ITSELF),
-    idle("reserved.broker.max.id", "use --node-id"),
-    refused("sasl.", SASL_KEYS),
+    ignored("replica.", REASON_PUSH_REPLICATION),
+    ignored("replication.quota.", REASON_PUSH_REPLICATION),
+    ignored("request.timeout.ms", REASON_AUTOMATIC),
+    ignored("reserved.broker.max.id", "use --node-id"),
+    refused("sasl.", REASON_UNKNOWN_SASL_SETTING),
     refused(
         "security.",
         "name the protocol of each listener in listener.security.protocol.map",
     ),
     unless(
         "PLAINTEXT",
-        idle(
+        ignored(
             "security.inter.broker.protocol",
             "use corelog security init for TLS between nodes",
         ),
     ),
-    idle("server.max.startup.time.ms", BY_ITSELF),
-    idle("share.coordinator.", BY_ITSELF),
-    idle("share.fetch.purgatory.purge.interval.requests", BY_ITSELF),
-    idle("socket.connection.setup.", BY_ITSELF),
-    idle("socket.listen.backlog.size", KERNEL),
-    idle("socket.receive.buffer.bytes", KERNEL),
-    idle("socket.send.buffer.bytes", KERNEL),
-    refused("ssl.", TLS_KEYS),
-    idle("ssl.allow.dn.changes", "any valid certificate is reloaded"),
-    idle("ssl.allow.san.changes", "any valid certificate is reloaded"),
-    idle("ssl.cipher.suites", SAFE_TLS),
+    ignored("server.max.startup.time.ms", REASON_AUTOMATIC),
+    ignored("share.coordinator.", REASON_AUTOMATIC),
+    ignored(
+        "share.fetch.purgatory.purge.interval.requests",
+        REASON_AUTOMATIC,
+    ),
+    ignored("socket.connection.setup.", REASON_AUTOMATIC),
+    ignored("socket.listen.backlog.size", REASON_KERNEL_DECIDES),
+    ignored("socket.receive.buffer.bytes", REASON_KERNEL_DECIDES),
+    ignored("socket.send.buffer.bytes", REASON_KERNEL_DECIDES),
+    refused("ssl.", REASON_UNKNOWN_TLS_SETTING),
+    ignored("ssl.allow.dn.changes", "any valid certificate is reloaded"),
+    ignored("ssl.allow.san.changes", "any valid certificate is reloaded"),
+    ignored("ssl.cipher.suites", REASON_SAFE_TLS),
     unless(
         "https",
-        idle(
+        ignored(
             "ssl.endpoint.identification.algorithm",
             "nodes know each other by their ids",
         ),
     ),
-    refused("ssl.engine.factory.class", NO_CLASSES),
-    unless("SunX509", idle("ssl.keymanager.algorithm", SAFE_TLS)),
-    unless("TLSv1.3", idle("ssl.protocol", "use ssl.enabled.protocols")),
-    idle("ssl.provider", SAFE_TLS),
-    idle("ssl.secure.random.implementation", SAFE_TLS),
-    unless("PKIX", idle("ssl.trustmanager.algorithm", SAFE_TLS)),
-    idle("telemetry.max.bytes", METRICS),
-    refused("tls.", TLS_KEYS),
-    idle("transaction.abort.timed.out.", BY_ITSELF),
+    refused("ssl.engine.factory.class", REASON_NO_JAVA_CLASSES),
+    unless(
+        "SunX509",
+        ignored("ssl.keymanager.algorithm", REASON_SAFE_TLS),
+    ),
+    unless(
+        "TLSv1.3",
+        ignored("ssl.protocol", "use ssl.enabled.protocols"),
+    ),
+    ignored("ssl.provider", REASON_SAFE_TLS),
+    ignored("ssl.secure.random.implementation", REASON_SAFE_TLS),
+    unless(
+        "PKIX",
+        ignored("ssl.trustmanager.algorithm", REASON_SAFE_TLS),
+    ),
+    ignored("telemetry.max.bytes", HINT_METRICS_ENDPOINT),
+    refused("tls.", REASON_UNKNOWN_TLS_SETTING),
+    ignored("transaction.abort.timed.out.", REASON_AUTOMATIC),
     unless(
         "true",
-        idle("transaction.partition.verification.enable", BY_ITSELF),
+        ignored(
+            "transaction.partition.verification.enable",
+            REASON_AUTOMATIC,
+        ),
     ),
-    idle("transaction.remove.expired.", BY_ITSELF),
-    idle("transaction.state.log.load.buffer.size", BY_ITSELF),
+    ignored("transaction.remove.expired.", REASON_AUTOMATIC),
+    ignored("transaction.state.log.load.buffer.size", REASON_AUTOMATIC),
     unless(
         "1",
-        idle(
+        ignored(
             "transaction.state.log.min.isr",
             "a change counts once a quorum of replicas has it",
         ),
     ),
-    idle("transaction.state.log.segment.bytes", BY_ITSELF),
+    ignored("transaction.state.log.segment.bytes", REASON_AUTOMATIC),
     unless(
         "false",
         refused(
@@ -283,24 +317,27 @@ pub(super) static RULES: &[Rule] = &[
     ),
     unless(
         "false",
-        idle(
+        ignored(
             "unclean.leader.election.enable",
             "an out-of-sync replica is never elected automatically",
         ),
     ),
-    idle("unclean.leader.election.interval.ms", BY_ITSELF),
-    idle("unstable.", FORMATS),
-    idle("zookeeper.", NO_ZOOKEEPER),
+    ignored("unclean.leader.election.interval.ms", REASON_AUTOMATIC),
+    ignored("unstable.", REASON_FIXED_FORMATS),
+    ignored("zookeeper.", REASON_NO_ZOOKEEPER),
 ];
 
 /// Returns the rule with the longest match for `name`, or `None` if no rule matches.
-pub(super) fn rule/*>find_rule*/(name: &str) -> Option<&'static Rule> {
-    let matches_name = |rule: &&Rule| {
+pub(super) fn find_rule(name: &str) -> Option<&'static UnsupportedSettingRule> {
+    let matches_name = |rule: &&UnsupportedSettingRule| {
         if rule.name.ends_with('.') {
             name.starts_with(rule.name)
         } else {
             name == rule.name
         }
     };
-    RULES.iter().filter(matches_name).max_by_key(|rule| rule.name.len())
+    RULES
+        .iter()
+        .filter(matches_name)
+        .max_by_key(|rule| rule.name.len())
 }

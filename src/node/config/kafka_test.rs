@@ -7,37 +7,40 @@ const NAMES: &str = include_str!("kafka-4.4.txt");
 #[test]
 fn every_setting_of_kafka_has_a_meaning() {
     for name in NAMES.lines() {
-        assert!(is_kafkas(name), "{name}");
+        assert!(is_kafka_setting(name), "{name}");
     }
     assert_eq!(
-        meaning("num.partitons", "3"),
-        Meaning::Unknown(Some("num.partitions"))
+        translate_setting("num.partitons", "3"),
+        Translation::Unknown(Some("num.partitions"))
     );
-    assert_eq!(meaning("jmx.port", "3"), Meaning::Unknown(None));
+    assert_eq!(
+        translate_setting("jmx.port", "3"),
+        Translation::Unknown(None)
+    );
 }
 
 #[test]
-fn what_the_broker_does_not_obey_says_so/*>only_configs_that_the_broker_obeys_count_as_applied*/() {
+fn only_configs_that_the_broker_obeys_count_as_applied() {
     for definition in broker_definitions() {
-        if definition.is_obeyed() || definition.name.starts_with("corelog.") {
+        if definition.is_applied_from_file() || definition.name.starts_with("corelog.") {
             let value = definition.default.unwrap_or("1");
             assert_eq!(
-                meaning(definition.name, value),
-                Meaning::Applied,
+                translate_setting(definition.name, value),
+                Translation::Applied,
                 "{}",
                 definition.name
             );
         } else {
-            let translation = meaning(definition.name, "77");
-            assert_ne!(translation, Meaning::Applied, "{}", definition.name);
+            let translation = translate_setting(definition.name, "77");
+            assert_ne!(translation, Translation::Applied, "{}", definition.name);
         }
     }
 }
 
 #[test]
 fn settings_that_people_bring() {
-    let ignored = |name, value, expected: &str| match meaning(name, value) {
-        Meaning::Idle(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
+    let ignored = |name, value, expected: &str| match translate_setting(name, value) {
+        Translation::Ignored(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
         other => panic!("{name}: {other:?}"),
     };
     ignored("num.io.threads", "8", "--cores");
@@ -46,13 +49,13 @@ fn settings_that_people_bring() {
     ignored("unclean.leader.election.enable", "true", "never elected");
     ignored("log.flush.interval.messages", "10000", "corelog.durability");
     ignored("replica.fetch.max.bytes", "8000000", "leaders");
-    let refused = |name, value, expected: &str| match meaning(name, value) {
-        Meaning::Refused(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
+    let refused = |name, value, expected: &str| match translate_setting(name, value) {
+        Translation::Refused(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
         other => panic!("{name}: {other:?}"),
     };
     assert_eq!(
-        meaning("ssl.keystore.location", "/a.jks"),
-        Meaning::Security
+        translate_setting("ssl.keystore.location", "/a.jks"),
+        Translation::Security
     );
     refused("sasl.kerberos.service.name", "kafka", "Kerberos");
     refused(
@@ -69,28 +72,44 @@ fn settings_that_people_bring() {
     );
     refused("process.roles", "controller", "file of a broker");
     refused("log.dirs", "/a,/b", "one folder");
-    let redundant = |name, value| assert_eq!(meaning(name, value), Meaning::Silent, "{name}");
+    let redundant = |name, value| {
+        assert_eq!(
+            translate_setting(name, value),
+            Translation::Redundant,
+            "{name}"
+        )
+    };
     redundant("unclean.leader.election.enable", "FALSE");
     redundant("log.cleaner.enable", "true");
     redundant("security.inter.broker.protocol", "PLAINTEXT");
     redundant("process.roles", "broker,controller");
     redundant("broker.id", "-1");
     redundant("transaction.state.log.min.isr", "1");
-    assert_eq!(meaning("node.id", "4"), Meaning::Own("node_id", "4".into()));
-    assert_eq!(meaning("log.dirs", "/a"), Meaning::Own("data", "/a".into()));
     assert_eq!(
-        meaning("broker.rack", "r1"),
-        Meaning::Own("rack", "r1".into())
+        translate_setting("node.id", "4"),
+        Translation::Mapped("node_id", "4".into())
+    );
+    assert_eq!(
+        translate_setting("log.dirs", "/a"),
+        Translation::Mapped("data", "/a".into())
+    );
+    assert_eq!(
+        translate_setting("broker.rack", "r1"),
+        Translation::Mapped("rack", "r1".into())
     );
     for applied in [
         "replica.lag.time.max.ms",
         "offsets.topic.replication.factor",
     ] {
-        assert_eq!(meaning(applied, "3"), Meaning::Applied, "{applied}");
+        assert_eq!(
+            translate_setting(applied, "3"),
+            Translation::Applied,
+            "{applied}"
+        );
     }
 }
 
-fn of/*>translate_listeners*/(pairs: &[(&str, &str)]) -> Result<ClientListeners, (&'static str, String)> {
+fn translate_listeners(pairs: &[(&str, &str)]) -> Result<ClientListeners, (&'static str, String)> {
     let settings = pairs
         .iter()
         .map(|(name, value)| ((*name).into(), (*value).into()));
@@ -99,7 +118,7 @@ fn of/*>translate_listeners*/(pairs: &[(&str, &str)]) -> Result<ClientListeners,
 
 #[test]
 fn controllers_listen_nowhere() {
-    let listeners = of(&[
+    let listeners = translate_listeners(&[
         ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
         (
             "advertised.listeners",
@@ -116,8 +135,8 @@ fn controllers_listen_nowhere() {
         listeners.advertise.as_deref(),
         Some("PLAINTEXT://localhost:9092")
     );
-    assert_eq!(listeners.dropped, ["CONTROLLER"]);
-    let listeners = of(&[
+    assert_eq!(listeners.controller_listeners, ["CONTROLLER"]);
+    let listeners = translate_listeners(&[
         ("listeners", "A://h:1,K://h:2"),
         ("controller.listener.names", "k"),
     ]);
@@ -126,14 +145,17 @@ fn controllers_listen_nowhere() {
 
 #[test]
 fn a_listener_that_is_no_address_is_refused() {
-    let (name, reason) = of(&[("listeners", "nonsense")]).unwrap_err();
-    assert!(name == "listeners" && reason.contains("HOST:PORT"), "{reason}");
+    let (name, reason) = translate_listeners(&[("listeners", "nonsense")]).unwrap_err();
+    assert!(
+        name == "listeners" && reason.contains("HOST:PORT"),
+        "{reason}"
+    );
 }
 
 #[test]
 fn variables_of_the_images() {
     let check = |variable, name: Option<&str>| {
-        assert_eq!(setting_of(variable).as_deref(), name, "{variable}");
+        assert_eq!(setting_for_env_var(variable).as_deref(), name, "{variable}");
     };
     check("KAFKA_LOG_RETENTION_HOURS", Some("log.retention.hours"));
     check("KAFKA_CFG_NODE_ID", Some("node.id"));

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use corelog_front::kafka::Listener;
+use corelog_front::kafka::KafkaListenerConfig;
 
 /// The default name of a listener.
 pub(crate) const PLAINTEXT: &str = "PLAINTEXT";
@@ -41,7 +41,7 @@ impl fmt::Display for HostPort {
 
 impl HostPort {
     /// Creates an address without a listener name.
-    pub(crate) fn of/*>new*/(host: String, port: u16) -> Self {
+    pub(crate) fn new(host: String, port: u16) -> Self {
         Self {
             name: None,
             host,
@@ -51,15 +51,15 @@ impl HostPort {
     }
 
     pub(crate) fn loopback(port: u16) -> Self {
-        Self::of("127.0.0.1".into(), port)
+        Self::new("127.0.0.1".into(), port)
     }
 
     /// Parses an address that other hosts can connect to.
     ///
     /// # Errors
-    /// If the text is malformed, or [`HostPort::for_clients`] rejects it.
-    pub(crate) fn reachable/*>parse_connectable*/(text: &str) -> Result<Self, String> {
-        Self::parse(text.trim())?.for_clients()
+    /// If the text is malformed, or [`HostPort::require_connectable`] rejects it.
+    pub(crate) fn parse_connectable(text: &str) -> Result<Self, String> {
+        Self::parse(text.trim())?.require_connectable()
     }
 
     /// Parses a comma-separated list of advertised addresses.
@@ -68,10 +68,11 @@ impl HostPort {
     /// it sends each client to its own machine, which works for clients on the broker's host.
     ///
     /// # Errors
-    /// If [`HostPort::all`] fails, or a host or a port is missing.
-    pub(crate) fn advertised/*>parse_advertised_list*/(text: &str) -> Result<Vec<Self>, String> {
+    /// If [`HostPort::parse_list`] fails, or a host or a port is missing.
+    pub(crate) fn parse_advertised_list(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim).map(|part| {
-            let (name, address) = part.split_at(part.find("://").map_or(0, |index| index + "://".len()));
+            let (name, address) =
+                part.split_at(part.find("://").map_or(0, |index| index + "://".len()));
             match address.rsplit_once(':') {
                 Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => {
                     format!("{name}[{host}]:{port}")
@@ -79,12 +80,12 @@ impl HostPort {
                 _ => part.to_owned(),
             }
         });
-        let addresses = Self::all(&parts.collect::<Vec<_>>().join(","))?;
+        let addresses = Self::parse_list(&parts.collect::<Vec<_>>().join(","))?;
         let validate = |address: Self| {
-            if address.is_anywhere() && address.port > 0 {
+            if address.is_wildcard() && address.port > 0 {
                 Ok(address)
             } else {
-                address.for_clients()
+                address.require_connectable()
             }
         };
         addresses.into_iter().map(validate).collect()
@@ -101,7 +102,7 @@ impl HostPort {
     }
 
     /// Returns whether the host is written as `0.0.0.0` or `::`.
-    pub(crate) fn is_anywhere/*>is_wildcard*/(&self) -> bool {
+    pub(crate) fn is_wildcard(&self) -> bool {
         let address = self.host.parse::<IpAddr>();
         address.is_ok_and(|address| address.is_unspecified())
     }
@@ -122,12 +123,15 @@ impl HostPort {
     ///
     /// # Errors
     /// If an element is malformed, two have the same listener name, or the list is empty.
-    pub(crate) fn all/*>parse_list*/(text: &str) -> Result<Vec<Self>, String> {
+    pub(crate) fn parse_list(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim);
         let parts = parts.filter(|part| !part.is_empty());
         let addresses: Vec<Self> = parts.map(Self::parse).collect::<Result<_, _>>()?;
         for (index, address) in addresses.iter().enumerate() {
-            if addresses[..index].iter().any(|other| other.name == address.name) {
+            if addresses[..index]
+                .iter()
+                .any(|other| other.name == address.name)
+            {
                 let name = address.name.as_deref().unwrap_or(PLAINTEXT);
                 return Err(format!("has two addresses of the name {name}"));
             }
@@ -168,7 +172,7 @@ impl HostPort {
         let host = bare.unwrap_or(host).to_lowercase();
         Ok(Self {
             name,
-            ..Self::of(host, port)
+            ..Self::new(host, port)
         })
     }
 
@@ -176,7 +180,7 @@ impl HostPort {
     ///
     /// # Errors
     /// If the host is empty or a wildcard, or the port is 0.
-    pub(crate) fn for_clients/*>require_connectable*/(self) -> Result<Self, String> {
+    pub(crate) fn require_connectable(self) -> Result<Self, String> {
         if matches!(self.host.as_str(), "" | "*" | "0.0.0.0" | "::") || self.port == 0 {
             let example = "such as broker1.example.org:9092";
             return Err(format!(
@@ -193,7 +197,11 @@ impl HostPort {
     /// If the name doesn't resolve.
     pub(crate) fn resolve(&self) -> Result<SocketAddr, String> {
         let is_wildcard = matches!(self.host.as_str(), "" | "*");
-        let host = if is_wildcard { "0.0.0.0" } else { self.host.as_str() };
+        let host = if is_wildcard {
+            "0.0.0.0"
+        } else {
+            self.host.as_str()
+        };
         // Hosts differ in which address of `localhost` they list first. Clients and tests expect
         // IPv4.
         let host = if host == "localhost" {
@@ -206,7 +214,8 @@ impl HostPort {
         }
         let resolved = (host, self.port).to_socket_addrs();
         let resolved = resolved.map_err(|error| error.to_string());
-        let resolved = resolved.and_then(|mut addresses| addresses.next().ok_or("it has no address".into()));
+        let resolved =
+            resolved.and_then(|mut addresses| addresses.next().ok_or("it has no address".into()));
         resolved.map_err(|reason| {
             format!(
                 "names {host}, which this host does not know ({reason}): give an address such as \
@@ -221,16 +230,16 @@ impl HostPort {
     ///
     /// # Errors
     /// If [`HostPort::parse`] or [`HostPort::resolve`] fails.
-    pub(crate) fn one/*>parse_and_resolve*/(text: &str) -> Result<SocketAddr, String> {
+    pub(crate) fn parse_and_resolve(text: &str) -> Result<SocketAddr, String> {
         Self::parse(text.trim())?.resolve()
     }
 }
 
 /// Formats the advertised address of a listener as Kafka does: `NAME://HOST:PORT`.
-pub(crate) fn told/*>format_advertised*/(listener: &Listener) -> String {
+pub(crate) fn format_advertised(listener: &KafkaListenerConfig) -> String {
     let address = HostPort {
         name: Some(listener.name.clone()),
-        ..HostPort::of(listener.host.clone(), listener.port)
+        ..HostPort::new(listener.advertised_host.clone(), listener.advertised_port)
     };
     address.to_string()
 }
@@ -240,11 +249,11 @@ pub(crate) fn told/*>format_advertised*/(listener: &Listener) -> String {
 ///
 /// # Errors
 /// If there are too many listeners, two share a port, an advertised name matches no listener, or
-/// [`listener`] fails.
-pub(crate) fn listeners/*>build_listeners*/(
+/// [`build_listener`] fails.
+pub(crate) fn build_listeners(
     listen: &[HostPort],
     advertise: &[HostPort],
-) -> Result<Vec<Listener>, String> {
+) -> Result<Vec<KafkaListenerConfig>, String> {
     if listen.len() > LISTENERS_MAX {
         let count = listen.len();
         return Err(format!(
@@ -253,10 +262,15 @@ pub(crate) fn listeners/*>build_listeners*/(
     }
     // A single listener and a single advertised address are paired even if their names differ.
     let is_pair = listen.len() == 1 && advertise.len() == 1;
-    let unmatched = advertise.iter().map(HostPort::name_or_default).find(|name| {
-        let has_listener = listen.iter().any(|address| address.name_or_default() == *name);
-        !has_listener && !is_pair
-    });
+    let unmatched = advertise
+        .iter()
+        .map(HostPort::name_or_default)
+        .find(|name| {
+            let has_listener = listen
+                .iter()
+                .any(|address| address.name_or_default() == *name);
+            !has_listener && !is_pair
+        });
     if let Some(unmatched) = unmatched {
         let names: Vec<&str> = listen.iter().map(HostPort::name_or_default).collect();
         return Err(format!(
@@ -265,16 +279,16 @@ pub(crate) fn listeners/*>build_listeners*/(
             names.join(", ")
         ));
     }
-    let mut built: Vec<Listener> = Vec::new();
+    let mut built: Vec<KafkaListenerConfig> = Vec::new();
     for address in listen {
         let name = address.name_or_default();
         let advertised = advertise
             .iter()
             .find(|advertised| is_pair || advertised.name_or_default() == name);
-        let listener = listener(address, advertised)?;
-        let overlaps = |other: &&Listener| {
-            let existing = other.at;
-            let added = listener.at;
+        let listener = build_listener(address, advertised)?;
+        let overlaps = |other: &&KafkaListenerConfig| {
+            let existing = other.bind_address;
+            let added = listener.bind_address;
             let has_wildcard = existing.ip().is_unspecified() || added.ip().is_unspecified();
             existing.port() == added.port() && (has_wildcard || existing.ip() == added.ip())
         };
@@ -294,7 +308,10 @@ pub(crate) fn listeners/*>build_listeners*/(
 /// # Errors
 /// If the listen address doesn't resolve, or would be advertised although it is a wildcard or has
 /// port 0.
-fn listener/*>build_listener*/(address: &HostPort, advertised: Option<&HostPort>) -> Result<Listener, String> {
+fn build_listener(
+    address: &HostPort,
+    advertised: Option<&HostPort>,
+) -> Result<KafkaListenerConfig, String> {
     let socket_address = address
         .resolve()
         .map_err(|reason| format!("kafka.listen {reason}"))?;
@@ -309,12 +326,14 @@ fn listener/*>build_listener*/(address: &HostPort, advertised: Option<&HostPort>
     }
     // Clients verify the advertised host against the certificate, so a name must not be replaced by
     // its address.
-    let host = advertised.map(|advertised| advertised.host.as_str()).or(address.host_name());
-    Ok(Listener {
+    let host = advertised
+        .map(|advertised| advertised.host.as_str())
+        .or(address.host_name());
+    Ok(KafkaListenerConfig {
         name: address.name_or_default().to_owned(),
-        at: socket_address,
-        host: host.map_or(socket_address.ip().to_string(), str::to_owned),
-        port: advertised.map_or(socket_address.port(), |advertised| advertised.port),
+        bind_address: socket_address,
+        advertised_host: host.map_or(socket_address.ip().to_string(), str::to_owned),
+        advertised_port: advertised.map_or(socket_address.port(), |advertised| advertised.port),
     })
 }
 
@@ -322,10 +341,10 @@ fn listener/*>build_listener*/(address: &HostPort, advertised: Option<&HostPort>
 mod tests {
     use super::*;
 
-    fn place/*>host_port*/(name: Option<&str>, host: &str, port: u16) -> HostPort {
+    fn host_port(name: Option<&str>, host: &str, port: u16) -> HostPort {
         HostPort {
             name: name.map(str::to_owned),
-            ..HostPort::of(host.to_owned(), port)
+            ..HostPort::new(host.to_owned(), port)
         }
     }
 
@@ -334,14 +353,14 @@ mod tests {
         let check = |text: &str, expected: HostPort| {
             assert_eq!(HostPort::parse(text), Ok(expected), "{text}");
         };
-        check("127.0.0.1:9092", place(None, "127.0.0.1", 9092));
+        check("127.0.0.1:9092", host_port(None, "127.0.0.1", 9092));
         check(
             "Broker1.Example.org:9092",
-            place(None, "broker1.example.org", 9092),
+            host_port(None, "broker1.example.org", 9092),
         );
-        check("PLAINTEXT://:9092", place(Some("PLAINTEXT"), "", 9092));
-        check("internal://b:1/", place(Some("INTERNAL"), "b", 1));
-        check("[2001:DB8::1]:9092", place(None, "2001:db8::1", 9092));
+        check("PLAINTEXT://:9092", host_port(Some("PLAINTEXT"), "", 9092));
+        check("internal://b:1/", host_port(Some("INTERNAL"), "b", 1));
+        check("[2001:DB8::1]:9092", host_port(None, "2001:db8::1", 9092));
         for invalid in [
             "",
             "host",
@@ -354,22 +373,25 @@ mod tests {
             assert!(HostPort::parse(invalid).is_err(), "{invalid}");
         }
         assert!(
-            HostPort::all("A://a:1,a://a:2")
+            HostPort::parse_list("A://a:1,a://a:2")
                 .unwrap_err()
                 .contains("two")
         );
-        assert!(HostPort::all(" , ").is_err());
-        assert_eq!(HostPort::one("LOCALHOST:5"), Ok(([127, 0, 0, 1], 5).into()));
+        assert!(HostPort::parse_list(" , ").is_err());
         assert_eq!(
-            HostPort::one("plaintext://:5"),
+            HostPort::parse_and_resolve("LOCALHOST:5"),
+            Ok(([127, 0, 0, 1], 5).into())
+        );
+        assert_eq!(
+            HostPort::parse_and_resolve("plaintext://:5"),
             Ok(([0, 0, 0, 0], 5).into())
         );
     }
 
     #[test]
-    fn clients_may_be_told_an_address_without_brackets/*>an_advertised_ipv6_address_needs_no_brackets*/() {
+    fn an_advertised_ipv6_address_needs_no_brackets() {
         let check = |text: &str, expected: &str| {
-            let addresses = HostPort::advertised(text).unwrap();
+            let addresses = HostPort::parse_advertised_list(text).unwrap();
             let texts: Vec<String> = addresses.iter().map(HostPort::to_string).collect();
             assert_eq!(texts.join(","), expected);
         };
@@ -377,25 +399,31 @@ mod tests {
         check("A://::1:1, B://b:2", "A://[::1]:1,B://b:2");
         check("0.0.0.0:9092", "0.0.0.0:9092");
         for invalid in ["2001:db8::1", "0.0.0.0:0", "*:9092"] {
-            assert!(HostPort::advertised(invalid).is_err(), "{invalid}");
+            assert!(
+                HostPort::parse_advertised_list(invalid).is_err(),
+                "{invalid}"
+            );
         }
     }
 
     fn check(listen: &str, advertise: &str) -> Result<String, String> {
-        let listen = HostPort::all(listen).unwrap();
+        let listen = HostPort::parse_list(listen).unwrap();
         let advertise = match advertise {
             "" => Vec::new(),
-            text => HostPort::all(text).unwrap(),
+            text => HostPort::parse_list(text).unwrap(),
         };
-        let built = listeners(&listen, &advertise)?;
-        let lines = built
-            .iter()
-            .map(|l| format!("{} {} {}:{}", l.name, l.at, l.host, l.port));
+        let built = build_listeners(&listen, &advertise)?;
+        let lines = built.iter().map(|l| {
+            format!(
+                "{} {} {}:{}",
+                l.name, l.bind_address, l.advertised_host, l.advertised_port
+            )
+        });
         Ok(lines.collect::<Vec<_>>().join(", "))
     }
 
     #[test]
-    fn each_listener_has_what_its_clients_are_told/*>each_listener_gets_its_advertised_address*/() {
+    fn each_listener_gets_its_advertised_address() {
         let good = |listen, advertise, expected: &str| {
             assert_eq!(check(listen, advertise).as_deref(), Ok(expected));
         };

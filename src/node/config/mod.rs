@@ -10,7 +10,7 @@ mod explanation;
 mod exposure;
 mod file_format;
 mod flags;
-mod idle/*>ignored*/;
+mod ignored;
 mod kafka;
 mod kafka_keys;
 pub(crate) mod listeners;
@@ -25,8 +25,10 @@ mod sources;
 pub(crate) mod tls;
 mod values;
 
-pub use explanation::{Explained, explain};
-pub use flags::Flags;
+pub use explanation::{ExplainedSetting, explain};
+pub use flags::SettingFlags;
 pub use peer_name::PeerName;
-pub use settings::{CoreChoice, KEYS, Key, LatencyChoice, Native, Settings};
-pub use sources::Sources;
+pub use settings::{
+    CoreChoice, LatencyChoice, NativeListen, NodeSettings, SETTING_KEYS, SettingKey,
+};
+pub use sources::SettingsLoader;

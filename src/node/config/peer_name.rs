@@ -8,7 +8,7 @@ use std::str::FromStr;
 use crate::config::listeners::HostPort;
 
 /// The prefix of every error message about a name that doesn't resolve.
-pub(crate) const UNRESOLVED/*>UNRESOLVED_PREFIX*/: &str = "the name does not resolve";
+pub(crate) const UNRESOLVED_PREFIX: &str = "the name does not resolve";
 
 /// The `HOST:PORT` at which other nodes reach a node, as listed in `--join`. The host is
 /// case-insensitive, and is stored in lower case.
@@ -20,7 +20,7 @@ pub struct PeerName {
 }
 
 impl PeerName {
-    pub(crate) fn of/*>from_address*/(address: SocketAddr) -> Self {
+    pub(crate) fn from_address(address: SocketAddr) -> Self {
         Self {
             host: address.ip().to_string(),
             port: address.port(),
@@ -38,7 +38,7 @@ impl FromStr for PeerName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let HostPort { host, port, .. } = HostPort::reachable(text)?;
+        let HostPort { host, port, .. } = HostPort::parse_connectable(text)?;
         Ok(Self { host, port })
     }
 }
@@ -60,18 +60,19 @@ pub(crate) fn needs_name_server(host: &str) -> bool {
 }
 
 /// Resolves `host` with a blocking lookup, and returns the first address in the order of
-/// [`in_order`].
+/// [`normalize_lookup`].
 ///
 /// # Errors
 /// If the name doesn't resolve.
-pub(crate) fn first_address/*>resolve_first_address*/(host: &str) -> Result<IpAddr, String> {
+pub(crate) fn resolve_first_address(host: &str) -> Result<IpAddr, String> {
     let lookup = (host, 0).to_socket_addrs();
-    in_order(lookup.map(|addresses| addresses.map(|address| address.ip()).collect())).map(|addresses| addresses[0])
+    normalize_lookup(lookup.map(|addresses| addresses.map(|address| address.ip()).collect()))
+        .map(|addresses| addresses[0])
 }
 
 /// Removes the loopback addresses, unless there are no others. Some systems add 127.0.1.1 to a
 /// machine's real addresses, but no node listens there.
-pub(crate) fn for_others/*>prefer_non_loopback*/(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+pub(crate) fn prefer_non_loopback(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     if addresses.iter().any(|address| !address.is_loopback()) {
         addresses.retain(|address| !address.is_loopback());
     }
@@ -86,30 +87,30 @@ pub(crate) fn for_others/*>prefer_non_loopback*/(mut addresses: Vec<IpAddr>) -> 
 ///
 /// # Errors
 /// If the lookup has failed or has returned no address.
-pub(crate) fn in_order/*>normalize_lookup*/(lookup: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, String> {
+pub(crate) fn normalize_lookup(lookup: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, String> {
     let mut addresses = lookup.map_err(|error| {
         let reason = error.to_string();
         let reason = reason.trim_start_matches("failed to lookup address information: ");
-        format!("{UNRESOLVED}: {reason}")
+        format!("{UNRESOLVED_PREFIX}: {reason}")
     })?;
 
     addresses.sort_by_key(|address| (address.is_loopback(), address.is_ipv6(), *address));
     addresses.dedup();
     if addresses.is_empty() {
-        Err(format!("{UNRESOLVED}: it has no address"))
+        Err(format!("{UNRESOLVED_PREFIX}: it has no address"))
     } else {
         Ok(addresses)
     }
 }
 
 /// The maximum number of names in `--join`. More would make the controller quorum too large.
-const NAMES_MAX/*>JOIN_NAMES_MAX*/: usize = 5;
+const JOIN_NAMES_MAX: usize = 5;
 
 /// Parses the value of `--join` into a sorted list.
 ///
 /// # Errors
 /// If the list is empty, malformed or too long, or has a duplicate.
-pub(crate) fn names/*>parse_peer_names*/(text: &str) -> Result<Vec<PeerName>, String> {
+pub(crate) fn parse_peer_names(text: &str) -> Result<Vec<PeerName>, String> {
     let parts = text.split(',').filter(|name| !name.trim().is_empty());
     let peers: Result<Vec<PeerName>, _> = parts.map(str::parse).collect();
     let malformed = || String::from("must be a list of HOST:PORT, such as a:9292,b:9292,c:9292");
@@ -121,17 +122,17 @@ pub(crate) fn names/*>parse_peer_names*/(text: &str) -> Result<Vec<PeerName>, St
     if let Some(duplicate) = peers.windows(2).find(|pair| pair[0] == pair[1]) {
         return Err(format!("names {} twice", duplicate[0]));
     }
-    if peers.len() > NAMES_MAX {
+    if peers.len() > JOIN_NAMES_MAX {
         let count = peers.len();
         return Err(format!(
-            "names {count} nodes, and a cluster is formed by {NAMES_MAX} at most"
+            "names {count} nodes, and a cluster is formed by {JOIN_NAMES_MAX} at most"
         ));
     }
     Ok(peers)
 }
 
 /// Joins the names with commas, as `--join` takes them.
-pub(crate) fn list/*>format_peer_names*/(names: &[PeerName]) -> String {
+pub(crate) fn format_peer_names(names: &[PeerName]) -> String {
     let names: Vec<String> = names.iter().map(PeerName::to_string).collect();
     names.join(",")
 }
@@ -144,7 +145,8 @@ mod tests {
     fn all_choose_the_same_address() {
         let check = |addresses: [&str; 4], expected: [&str; 3]| {
             let addresses = addresses.map(|text| SocketAddr::new(text.parse().unwrap(), 0));
-            let sorted = in_order(Ok(addresses.iter().map(SocketAddr::ip).collect())).unwrap();
+            let sorted =
+                normalize_lookup(Ok(addresses.iter().map(SocketAddr::ip).collect())).unwrap();
             assert_eq!(sorted, expected.map(|text| text.parse::<IpAddr>().unwrap()));
         };
         let expected = ["10.0.0.2", "10.0.0.10", "2001:db8::1"];
@@ -158,28 +160,28 @@ mod tests {
         );
         let expected = ["2001:db8::1", "127.0.1.1", "::1"];
         check(["::1", "127.0.1.1", "::1", "2001:db8::1"], expected);
-        assert!(in_order(Ok(Vec::new())).is_err());
+        assert!(normalize_lookup(Ok(Vec::new())).is_err());
     }
 
     #[test]
     fn a_name_that_does_not_resolve_is_called_so() {
         let error = io::Error::other("failed to lookup address information: Name not known");
-        let reason = in_order(Err(error)).unwrap_err();
+        let reason = normalize_lookup(Err(error)).unwrap_err();
         assert_eq!(reason, "the name does not resolve: Name not known");
     }
 
     #[test]
     fn lists_are_the_same_in_any_order_and_case() {
-        let parsed = names("B:9292, a:9292,[2001:DB8::1]:1,").unwrap();
-        assert_eq!(list(&parsed), "[2001:db8::1]:1,a:9292,b:9292");
-        assert_eq!(names(&list(&parsed)), Ok(parsed));
+        let parsed = parse_peer_names("B:9292, a:9292,[2001:DB8::1]:1,").unwrap();
+        assert_eq!(format_peer_names(&parsed), "[2001:db8::1]:1,a:9292,b:9292");
+        assert_eq!(parse_peer_names(&format_peer_names(&parsed)), Ok(parsed));
         for (text, expected) in [
             ("", "a list of HOST:PORT"),
             ("a:9292,b", "a list of HOST:PORT"),
             ("a:1,A:1", "names a:1 twice"),
             ("a:1,a:2,a:3,a:4,a:5,a:6", "by 5 at most"),
         ] {
-            let refused = names(text).unwrap_err();
+            let refused = parse_peer_names(text).unwrap_err();
             assert!(refused.contains(expected), "{refused}");
         }
     }

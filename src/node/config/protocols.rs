@@ -15,14 +15,14 @@ use std::net::SocketAddr;
 
 use corelog_tls::{ClientAuth, Protocol};
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::config::listeners::{HostPort, PLAINTEXT};
 use crate::config::sasl::ClearPasswords;
 
 /// The fixed name of the native listener, as in `listener.name.native.ssl.client.auth`.
-pub(crate) const NATIVE/*>NATIVE_LISTENER_NAME*/: &str = "NATIVE";
+pub(crate) const NATIVE_LISTENER_NAME: &str = "NATIVE";
 /// The fixed name of the HTTP listener.
-pub(crate) const HTTP/*>HTTP_LISTENER_NAME*/: &str = "HTTP";
+pub(crate) const HTTP_LISTENER_NAME: &str = "HTTP";
 
 /// The application protocol that a client listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -39,18 +39,18 @@ pub(crate) struct Endpoint {
     /// The listener name, in upper case.
     pub(crate) name: String,
     /// The listen address, or `None` if the host doesn't resolve.
-    pub(crate) at/*>address*/: Option<SocketAddr>,
+    pub(crate) address: Option<SocketAddr>,
     pub(crate) protocol: Protocol,
     /// Whether this TLS listener also accepts clients without TLS, as `User:ANONYMOUS`. See
-    /// [`Settings::is_turning_secure`].
-    pub(crate) takes_plaintext/*>accepts_plaintext*/: bool,
+    /// [`NodeSettings::is_migrating_to_secure`].
+    pub(crate) accepts_plaintext: bool,
 }
 
 /// The security protocols that are set explicitly, before defaults apply.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Protocols/*>ProtocolSettings*/ {
+pub(crate) struct ProtocolSettings {
     /// The setting `protocol`, which applies to each listener without a more specific one.
-    pub(super) all/*>global*/: Option<Protocol>,
+    pub(super) global: Option<Protocol>,
     pub(super) native: Option<Protocol>,
     pub(super) http: Option<Protocol>,
     /// The entry of `kafka.protocol` that has no listener name.
@@ -60,7 +60,7 @@ pub(crate) struct Protocols/*>ProtocolSettings*/ {
     by_name: BTreeMap<String, Protocol>,
 }
 
-impl Protocols {
+impl ProtocolSettings {
     /// Parses and stores `kafka.protocol`, the equivalent of Kafka's
     /// `listener.security.protocol.map`.
     pub(super) fn set_kafka(&mut self, value: &str) -> Result<(), String> {
@@ -89,28 +89,30 @@ impl Protocols {
     }
 
     /// Returns whether `kafka.protocol` has an entry for this listener name.
-    pub(super) fn knows/*>has_entry_for*/(&self, listener: &str) -> bool {
+    pub(super) fn has_entry_for(&self, listener: &str) -> bool {
         self.by_name.contains_key(listener)
     }
 
     /// Returns the protocol that `kafka.protocol` maps `name` to, or else the protocol that is
     /// called `name`.
-    fn of_name/*>for_listener_name*/(&self, name: &str) -> Option<Protocol> {
+    fn for_listener_name(&self, name: &str) -> Option<Protocol> {
         self.by_name.get(name).copied().or(name.parse().ok())
     }
 }
 
 /// Returns the default protocol of a listener on a secured node. HTTP on loopback has no TLS, so
 /// that a browser or Prometheus on this machine needs no trust store.
-fn secure_protocol/*>default_secure_protocol*/(kind: ListenerKind, address: Option<SocketAddr>) -> Protocol {
+fn default_secure_protocol(kind: ListenerKind, address: Option<SocketAddr>) -> Protocol {
     match kind {
-        ListenerKind::Http if address.is_some_and(|address| address.ip().is_loopback()) => Protocol::Plaintext,
+        ListenerKind::Http if address.is_some_and(|address| address.ip().is_loopback()) => {
+            Protocol::Plaintext
+        }
         ListenerKind::Http => Protocol::Ssl,
         ListenerKind::Kafka | ListenerKind::Native => Protocol::SaslSsl,
     }
 }
 
-impl Settings {
+impl NodeSettings {
     /// Returns all client listeners: the Kafka listeners in their configured order, the native
     /// listener unless it is off, and HTTP.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
@@ -119,39 +121,53 @@ impl Settings {
         let new_endpoint = |kind, name: &str, address, configured: Option<Protocol>| Endpoint {
             kind,
             name: name.to_owned(),
-            at: address,
-            protocol: configured.or(self.protocols.all).unwrap_or(if is_open {
+            address,
+            protocol: configured.or(self.protocols.global).unwrap_or(if is_open {
                 Protocol::Plaintext
             } else {
-                secure_protocol(kind, address)
+                default_secure_protocol(kind, address)
             }),
-            takes_plaintext: false,
+            accepts_plaintext: false,
         };
-        let kafka = self.kafka_places().into_iter().map(|host_port| {
+        let kafka = self.kafka_listen_addresses().into_iter().map(|host_port| {
             let address = host_port.resolve().ok();
-            let configured = self.given_protocol(&host_port);
-            new_endpoint(ListenerKind::Kafka, host_port.name_or_default(), address, configured)
+            let configured = self.configured_kafka_protocol(&host_port);
+            new_endpoint(
+                ListenerKind::Kafka,
+                host_port.name_or_default(),
+                address,
+                configured,
+            )
         });
         let mut endpoints: Vec<Endpoint> = kafka.collect();
-        let is_migrating = self.is_turning_secure(&endpoints);
+        let is_migrating = self.is_migrating_to_secure(&endpoints);
         let native_or_http = |kind, name: &str, address, configured: Option<Protocol>| {
             let mut listener = new_endpoint(kind, name, Some(address), configured);
             // The node must still start if its SASL settings are complete only for the other
             // listeners.
-            let can_log_in = || self.sasl.of(name, ClearPasswords::Allowed).is_ok();
-            if is_migrating && configured.or(self.protocols.all).is_none() && can_log_in() {
-                listener.protocol = secure_protocol(kind, Some(address));
-                listener.takes_plaintext = listener.protocol.has_tls();
+            let can_log_in = || {
+                self.sasl
+                    .for_listener(name, ClearPasswords::Allowed)
+                    .is_ok()
+            };
+            if is_migrating && configured.or(self.protocols.global).is_none() && can_log_in() {
+                listener.protocol = default_secure_protocol(kind, Some(address));
+                listener.accepts_plaintext = listener.protocol.has_tls();
             }
             listener
         };
         let native = self.native_listen().ok().flatten();
-        endpoints.extend(
-            native.map(|address| native_or_http(ListenerKind::Native, NATIVE, address, self.protocols.native)),
-        );
+        endpoints.extend(native.map(|address| {
+            native_or_http(
+                ListenerKind::Native,
+                NATIVE_LISTENER_NAME,
+                address,
+                self.protocols.native,
+            )
+        }));
         endpoints.push(native_or_http(
             ListenerKind::Http,
-            HTTP,
+            HTTP_LISTENER_NAME,
             self.http_listen,
             self.protocols.http,
         ));
@@ -161,20 +177,22 @@ impl Settings {
     /// Returns whether clients are being migrated to TLS and logins. Kafka clients get a second
     /// listener for the migration. There is only one native listener and one HTTP listener, so each
     /// of these serves both old and new clients.
-    fn is_turning_secure/*>is_migrating_to_secure*/(&self, kafka: &[Endpoint]) -> bool {
+    fn is_migrating_to_secure(&self, kafka: &[Endpoint]) -> bool {
         let authenticates = |endpoint: &Endpoint| {
             endpoint.protocol.has_sasl()
-                || endpoint.protocol.has_tls() && self.tls.config(endpoint).client_auth != ClientAuth::None
+                || endpoint.protocol.has_tls()
+                    && self.tls.config(endpoint).client_auth != ClientAuth::None
         };
         self.insecure && kafka.iter().any(authenticates) && self.is_secure()
     }
 
     /// Returns whether HTTP treats a request without a login as `User:ANONYMOUS`. It does so only
     /// while a PLAINTEXT Kafka listener grants the same access anyway.
-    pub(crate) fn http_takes_anonymous/*>http_allows_anonymous*/(&self) -> bool {
-        let is_open =
-            |endpoint: &Endpoint| endpoint.kind == ListenerKind::Kafka && endpoint.protocol == Protocol::Plaintext;
-        let configured = self.protocols.http.or(self.protocols.all);
+    pub(crate) fn http_allows_anonymous(&self) -> bool {
+        let is_open = |endpoint: &Endpoint| {
+            endpoint.kind == ListenerKind::Kafka && endpoint.protocol == Protocol::Plaintext
+        };
+        let configured = self.protocols.http.or(self.protocols.global);
         self.insecure
             && !configured.is_some_and(Protocol::has_sasl)
             && self.endpoints().iter().any(is_open)
@@ -184,12 +202,14 @@ impl Settings {
     pub(crate) fn protocol_of(&self, kind: ListenerKind, name: &str) -> Protocol {
         let mut endpoints = self.endpoints().into_iter();
         let matching = endpoints.find(|endpoint| endpoint.kind == kind && endpoint.name == name);
-        matching.map(|endpoint| endpoint.protocol).unwrap_or_default()
+        matching
+            .map(|endpoint| endpoint.protocol)
+            .unwrap_or_default()
     }
 
     /// Returns the effective value of `protocol`, `kafka.protocol`, `native.protocol` or
     /// `http.protocol`. Returns `None` if the listeners that the setting covers differ.
-    pub(super) fn shown_protocol/*>common_protocol*/(&self, setting: &str) -> Option<String> {
+    pub(super) fn common_protocol(&self, setting: &str) -> Option<String> {
         let kind = match setting {
             "kafka.protocol" => Some(ListenerKind::Kafka),
             "native.protocol" => Some(ListenerKind::Native),
@@ -199,20 +219,22 @@ impl Settings {
         let endpoints = self.endpoints().into_iter();
         let covered = endpoints.filter(|endpoint| kind.is_none_or(|kind| kind == endpoint.kind));
         // No single value describes a listener that accepts two protocols.
-        let mut protocols = covered.map(|endpoint| Some(endpoint.protocol).filter(|_| !endpoint.takes_plaintext));
+        let mut protocols =
+            covered.map(|endpoint| Some(endpoint.protocol).filter(|_| !endpoint.accepts_plaintext));
         let first = protocols.next()??;
-        protocols.all(|protocol| protocol == Some(first))
+        protocols
+            .all(|protocol| protocol == Some(first))
             .then(|| first.to_string())
     }
 
     /// Returns an error message for each listener that would be less protected than its settings
     /// suggest.
-    pub(super) fn check_protocols/*>protocol_errors*/(&self) -> Vec<String> {
+    pub(super) fn protocol_errors(&self) -> Vec<String> {
         let mut errors = Vec::new();
         let endpoints = self.endpoints();
-        let addresses = self.kafka_places();
+        let addresses = self.kafka_listen_addresses();
         if let (Some(advertised), Some(first)) = (self.only_advertised_name(), endpoints.first())
-            && let Some(promised) = self.protocols.of_name(advertised)
+            && let Some(promised) = self.protocols.for_listener_name(advertised)
             && ![Protocol::Plaintext, first.protocol].contains(&promised)
         {
             errors.push(format!(
@@ -224,17 +246,22 @@ impl Settings {
         // Kafka's sample file maps each protocol to itself, whether it is used or not. Any other
         // name is meant to match a listener.
         let is_unmatched = |(name, protocol): &(&String, &Protocol)| {
-            let is_used = |address: &HostPort| self.written_name(address).unwrap_or(PLAINTEXT) == *name;
+            let is_used = |address: &HostPort| {
+                self.explicit_listener_name(address).unwrap_or(PLAINTEXT) == *name
+            };
             **protocol != Protocol::Plaintext
                 && *name != protocol.name()
                 && !addresses.iter().any(is_used)
         };
-        let without_protocol = addresses
-            .iter()
-            .find(|address| self.given_protocol(address).or(self.protocols.all).is_none());
-        if let (Some((name, protocol)), Some(without_protocol)) =
-            (self.protocols.by_name.iter().find(is_unmatched), without_protocol)
-        {
+        let without_protocol = addresses.iter().find(|address| {
+            self.configured_kafka_protocol(address)
+                .or(self.protocols.global)
+                .is_none()
+        });
+        if let (Some((name, protocol)), Some(without_protocol)) = (
+            self.protocols.by_name.iter().find(is_unmatched),
+            without_protocol,
+        ) {
             errors.push(format!(
                 "{name} is mapped to {protocol}, but no listener has this name, and the listener {without_protocol} has no protocol: \
                  correct kafka.protocol (listener.security.protocol.map)"
@@ -245,14 +272,14 @@ impl Settings {
 
     /// Returns the protocol that a Kafka listener gets from its name or from `kafka.protocol`. The
     /// global setting `protocol` is not considered.
-    fn given_protocol/*>configured_kafka_protocol*/(&self, address: &HostPort) -> Option<Protocol> {
-        let named = match self.written_name(address) {
-            Some(name) => self.protocols.of_name(name),
+    fn configured_kafka_protocol(&self, address: &HostPort) -> Option<Protocol> {
+        let named = match self.explicit_listener_name(address) {
+            Some(name) => self.protocols.for_listener_name(name),
             // An unnamed listener is displayed as PLAINTEXT, but that default name must not select
             // the protocol.
             None => self
                 .protocols
-                .of_name(PLAINTEXT)
+                .for_listener_name(PLAINTEXT)
                 .filter(|p| *p != Protocol::Plaintext),
         };
         named.or(self.protocols.kafka)
@@ -260,7 +287,7 @@ impl Settings {
 
     /// Returns the name that the operator gave a listener, in its listen address or in the single
     /// advertised address.
-    fn written_name/*>explicit_listener_name*/<'a>(&'a self, address: &'a HostPort) -> Option<&'a str> {
+    fn explicit_listener_name<'a>(&'a self, address: &'a HostPort) -> Option<&'a str> {
         address.name.as_deref().or(self.only_advertised_name())
     }
 
@@ -278,8 +305,8 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn settings(pairs: &[(&str, &str)]) -> Settings {
-        let mut settings = Settings::default();
+    fn settings(pairs: &[(&str, &str)]) -> NodeSettings {
+        let mut settings = NodeSettings::default();
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
@@ -294,7 +321,7 @@ mod tests {
             .map(|e| e.protocol.name())
             .collect();
         assert_eq!(protocols.join(" "), expected, "{pairs:?}");
-        assert_eq!(settings.check_protocols(), [""; 0]);
+        assert_eq!(settings.protocol_errors(), [""; 0]);
     }
 
     #[test]
@@ -366,18 +393,21 @@ mod tests {
             let dual_protocol = settings
                 .endpoints()
                 .into_iter()
-                .filter(|endpoint| endpoint.takes_plaintext);
+                .filter(|endpoint| endpoint.accepts_plaintext);
             let dual_protocol: Vec<String> = dual_protocol.map(|endpoint| endpoint.name).collect();
             assert_eq!(dual_protocol.join(" "), both, "{change:?}");
-            assert_eq!(settings.http_takes_anonymous(), anonymous, "{change:?}");
+            assert_eq!(settings.http_allows_anonymous(), anonymous, "{change:?}");
         }
     }
 
     #[test]
     fn a_slip_never_leaves_a_listener_without_protection() {
         let refused = |pairs: &[(&str, &str)], expected: &str| {
-            let errors = settings(pairs).check_protocols();
-            assert!(errors.iter().any(|line| line.contains(expected)), "{errors:?}");
+            let errors = settings(pairs).protocol_errors();
+            assert!(
+                errors.iter().any(|line| line.contains(expected)),
+                "{errors:?}"
+            );
         };
         let stray = ("kafka.protocol", "EXTRNAL:SSL");
         refused(&[stray], "no listener has this name");
@@ -392,7 +422,9 @@ mod tests {
         refused(&pair, "give both the same name");
         for invalid in ["TLS", "A:SLL", "A:SSL,A:PLAINTEXT", "SSL,PLAINTEXT"] {
             assert!(
-                Settings::default().set("kafka.protocol", invalid).is_err(),
+                NodeSettings::default()
+                    .set("kafka.protocol", invalid)
+                    .is_err(),
                 "{invalid}"
             );
         }

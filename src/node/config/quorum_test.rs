@@ -6,38 +6,42 @@ const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
 
 /// Translates `lines` for node 2 on a machine with four CPUs. Lines with a corelog name are applied
 /// as its settings.
-fn outcome(lines: &[&str], directory: &Directory) -> Outcome {
+fn outcome(lines: &[&str], directory: &StoredMembership) -> QuorumTranslation {
     let mut kafka = BTreeMap::new();
-    let mut settings = Settings {
+    let mut settings = NodeSettings {
         node_id: Some(NodeId(2)),
-        ..Settings::default()
+        ..NodeSettings::default()
     };
     for (name, value) in lines.iter().map(|line| line.split_once('=').unwrap()) {
-        if Settings::has(name) {
+        if NodeSettings::is_known_key(name) {
             settings.set(name, value).unwrap()
         } else {
             drop(kafka.insert(name.to_owned(), value.to_owned()))
         }
     }
-    decide(&kafka, &settings, directory, 4)
+    translate_quorum(&kafka, &settings, directory, 4)
 }
 
 /// Asserts the derived `settings`. `expected_message` is a part of the refusal or of the last
 /// notice, and is empty if there is neither.
 #[track_caller]
-fn check_in(directory: &Directory, lines: &[&str], settings: &str, expected_message: &str) {
+fn check_in(directory: &StoredMembership, lines: &[&str], settings: &str, expected_message: &str) {
     let translation = outcome(lines, directory);
     let set = translation.settings.iter().map(|(k, v)| format!("{k}={v}"));
     assert_eq!(set.collect::<Vec<_>>().join(" "), settings);
-    let refusal = translation.refusal.map(|reason| format!("refused: {reason}"));
-    let message = refusal.or(translation.lines.last().cloned()).unwrap_or_default();
+    let refusal = translation
+        .refusal
+        .map(|reason| format!("refused: {reason}"));
+    let message = refusal
+        .or(translation.notices.last().cloned())
+        .unwrap_or_default();
     assert!(message.contains(expected_message), "{message}");
     assert_eq!(message.is_empty(), expected_message.is_empty(), "{message}");
 }
 
 #[track_caller]
 fn check(lines: &[&str], settings: &str, expected_message: &str) {
-    check_in(&Directory::Empty, lines, settings, expected_message);
+    check_in(&StoredMembership::Empty, lines, settings, expected_message);
 }
 
 #[test]
@@ -49,7 +53,11 @@ fn controllers_that_are_brokers_form_a_cluster() {
     check(&[THREE], &named, "stands for --join");
     let servers = "controller.quorum.bootstrap.servers=C:9093, b:9093,a:9093";
     let advertised = "advertised.listeners=CONTROLLER://b:9093";
-    check(&[servers, COMBINED, LISTENERS, advertised], &derived, "stands for");
+    check(
+        &[servers, COMBINED, LISTENERS, advertised],
+        &derived,
+        "stands for",
+    );
     // The start finds this node by the addresses of its machine.
     let unnamed = format!("{join} peers.listen=:9093");
     check(&[servers, COMBINED, LISTENERS], &unnamed, "stands for");
@@ -82,7 +90,7 @@ fn a_single_node_starts_without_a_word() {
 }
 
 #[test]
-fn a_node_that_cannot_know_the_other_brokers_says_so/*>a_node_that_cannot_know_the_other_brokers_reports_it*/() {
+fn a_node_that_cannot_know_the_other_brokers_reports_it() {
     let advertised = "kafka.advertise=IN://localhost:1,OUT://b:2";
     let line = "--join b:9292,HOST2:9292,HOST3:9292";
     check(&["zookeeper.connect=z:2181", advertised], "", line);
@@ -97,12 +105,16 @@ fn a_node_that_cannot_know_the_other_brokers_says_so/*>a_node_that_cannot_know_t
     check(&[servers, "process.roles=broker"], "", refused);
     check(&[THREE, COMBINED, "node_id=4"], "", refused);
     let malformed = "controller.quorum.voters=1@a,2@b";
-    check(&[malformed], "", "refused: it stands for --join, which must be a");
+    check(
+        &[malformed],
+        "",
+        "refused: it stands for --join, which must be a",
+    );
 }
 
 #[test]
 fn a_directory_with_data_keeps_its_cluster() {
-    let member = |name: &str, is_alone| Directory::Member {
+    let member = |name: &str, is_alone| StoredMembership::Member {
         name: name.parse().ok(),
         is_alone,
     };

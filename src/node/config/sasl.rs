@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use corelog_auth::{Hash, Jaas, LoginModule, Mechanism, Passwords, TokenRules, Url};
-use corelog_base::Unit;
+use corelog_auth::{
+    ConfiguredPasswords, DocumentUrl, JaasConfig, LoginModule, SaslMechanism, ScramHash, TokenRules,
+};
+use corelog_base::SettingUnit;
 use corelog_tls::Protocol;
 
-use crate::config::values::folder;
+use crate::config::values::parse_path;
 
 pub(crate) const MECHANISMS: &str = "sasl.mechanisms";
-pub(crate) const SESSION/*>SESSION_MAX*/: &str = "sasl.session_max_ms";
+pub(crate) const SESSION_MAX: &str = "sasl.session_max_ms";
 pub(crate) const FAILURE_DELAY: &str = "sasl.failure_delay_ms";
 pub(crate) const JWKS_URL: &str = "sasl.oauth.jwks_url";
 pub(crate) const JWKS_REFRESH: &str = "sasl.oauth.jwks_refresh_ms";
@@ -31,27 +33,27 @@ const DEFAULT_CLOCK_SKEW: Duration = Duration::from_secs(30);
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SaslSettings {
     /// The settings for all listeners.
-    pub(crate) global: Layer,
+    pub(crate) global: SaslLayer,
     /// The overrides of each listener, by its name in upper case.
-    pub(super) own/*>per_listener*/: BTreeMap<String, Layer>,
+    pub(super) per_listener: BTreeMap<String, SaslLayer>,
     /// The file that holds the password of the first administrator.
     pub(crate) admin_password_file: Option<PathBuf>,
     /// The value of Kafka's `security.inter.broker.protocol`.
-    pub(super) between_nodes/*>inter_broker_protocol*/: Option<Protocol>,
+    pub(super) inter_broker_protocol: Option<Protocol>,
 }
 
 /// The SASL values that are set either globally or for one listener. A listener's layer overrides
 /// the global one.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Layer/*>SaslLayer*/ {
-    mechanisms: Option<Vec<Mechanism>>,
+pub(crate) struct SaslLayer {
+    mechanisms: Option<Vec<SaslMechanism>>,
     /// The PLAIN users of a JAAS line.
-    passwords: Option<Passwords>,
+    passwords: Option<ConfiguredPasswords>,
     /// The time after which a client must authenticate again. Zero means never.
     session_max: Option<Duration>,
     /// The delay before the response to a failed login.
     failure_delay: Option<Duration>,
-    jwks_url: Option<Url>,
+    jwks_url: Option<DocumentUrl>,
     jwks_refresh: Option<Duration>,
     /// The file with the certificate authorities of the JWKS server.
     jwks_authority: Option<PathBuf>,
@@ -65,23 +67,23 @@ pub(crate) struct Layer/*>SaslLayer*/ {
 /// The effective SASL settings of one listener.
 #[derive(Debug)]
 pub(crate) struct ListenerSasl {
-    pub(crate) mechanisms: Vec<Mechanism>,
+    pub(crate) mechanisms: Vec<SaslMechanism>,
     /// The users of a JAAS line. Empty unless PLAIN is enabled.
-    pub(crate) passwords: Passwords,
+    pub(crate) passwords: ConfiguredPasswords,
     /// The time after which a client must authenticate again, if there is a limit.
     pub(crate) session_max: Option<Duration>,
     /// The delay before the response to a failed login.
     pub(crate) failure_delay: Duration,
     /// The token validation settings, if OAUTHBEARER is enabled.
-    pub(crate) oauth: Option<OAuth>,
+    pub(crate) oauth: Option<OAuthSettings>,
 }
 
 /// The settings for validating OAUTHBEARER tokens.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct OAuth/*>OAuthSettings*/ {
-    pub(crate) url/*>jwks_url*/: Url,
+pub(crate) struct OAuthSettings {
+    pub(crate) jwks_url: DocumentUrl,
     /// The interval at which the key set is fetched again.
-    pub(crate) refresh/*>refresh_interval*/: Duration,
+    pub(crate) refresh_interval: Duration,
     /// The file with the certificate authorities of the JWKS server. If `None`, the host's
     /// authorities are trusted.
     pub(crate) authority: Option<PathBuf>,
@@ -98,9 +100,9 @@ pub(crate) enum ClearPasswords {
 
 impl SaslSettings {
     /// Returns the layer of `listener`, and creates it if needed. `None` selects the global layer.
-    pub(super) fn layer/*>layer_mut*/(&mut self, listener: Option<String>) -> &mut Layer {
+    pub(super) fn layer_mut(&mut self, listener: Option<String>) -> &mut SaslLayer {
         match listener {
-            Some(name) => self.own.entry(name).or_default(),
+            Some(name) => self.per_listener.entry(name).or_default(),
             None => &mut self.global,
         }
     }
@@ -111,32 +113,36 @@ impl SaslSettings {
     /// # Errors
     /// If PLAIN is enabled although `clear` refuses it, or OAUTHBEARER lacks a setting that token
     /// validation needs.
-    pub(crate) fn of/*>for_listener*/(&self, listener: &str, clear: ClearPasswords) -> Result<ListenerSasl, String> {
+    pub(crate) fn for_listener(
+        &self,
+        listener: &str,
+        clear: ClearPasswords,
+    ) -> Result<ListenerSasl, String> {
         let layer = self
-            .own
+            .per_listener
             .get(listener)
             .cloned()
             .unwrap_or_default()
-            .over(self.global.clone());
-        let is_default = |mechanism: &Mechanism| match mechanism {
-            Mechanism::Scram(Hash::Sha256 | Hash::Sha512) => true,
-            Mechanism::Plain => clear == ClearPasswords::Allowed,
-            Mechanism::OAuthBearer => layer.jwks_url.is_some(),
+            .with_fallback(self.global.clone());
+        let is_default = |mechanism: &SaslMechanism| match mechanism {
+            SaslMechanism::Scram(ScramHash::Sha256 | ScramHash::Sha512) => true,
+            SaslMechanism::Plain => clear == ClearPasswords::Allowed,
+            SaslMechanism::OAuthBearer => layer.jwks_url.is_some(),
         };
-        let default = || Mechanism::ALL.into_iter().filter(is_default).collect();
-        let mechanisms: Vec<Mechanism> = layer.mechanisms.clone().unwrap_or_else(default);
-        if mechanisms.contains(&Mechanism::Plain) && clear == ClearPasswords::Refused {
+        let default = || SaslMechanism::ALL.into_iter().filter(is_default).collect();
+        let mechanisms: Vec<SaslMechanism> = layer.mechanisms.clone().unwrap_or_else(default);
+        if mechanisms.contains(&SaslMechanism::Plain) && clear == ClearPasswords::Refused {
             return Err(format!(
                 "listener {listener} has PLAIN without TLS, so passwords travel in the clear: make it SASL_SSL, use \
                  SCRAM, or accept the risk with --insecure"
             ));
         }
         let oauth = mechanisms
-            .contains(&Mechanism::OAuthBearer)
+            .contains(&SaslMechanism::OAuthBearer)
             .then(|| layer.oauth(listener));
         // The users of a JAAS line belong to PLAIN. Drop them if PLAIN is off, or HTTP would still
         // accept them.
-        let has_plain = mechanisms.contains(&Mechanism::Plain);
+        let has_plain = mechanisms.contains(&SaslMechanism::Plain);
         Ok(ListenerSasl {
             oauth: oauth.transpose()?,
             mechanisms,
@@ -147,7 +153,7 @@ impl SaslSettings {
     }
 }
 
-impl Layer {
+impl SaslLayer {
     /// Parses and stores one SASL setting.
     ///
     /// # Errors
@@ -161,26 +167,35 @@ impl Layer {
                 .map(str::trim)
                 .filter(|part| !part.is_empty())
         };
-        let millis =
-            |min, max| amount(value, Unit::Milliseconds, min, max).map(Duration::from_millis);
+        let millis = |min, max| {
+            parse_amount(value, SettingUnit::Milliseconds, min, max).map(Duration::from_millis)
+        };
         match name {
-            MECHANISMS | AUDIENCE if list().next().is_none() => return Err("must not be an empty list".into()),
+            MECHANISMS | AUDIENCE if list().next().is_none() => {
+                return Err("must not be an empty list".into());
+            }
             MECHANISMS => {
                 let mechanisms: Result<_, String> = list().map(str::parse).collect();
-                self.mechanisms = Some(mechanisms.map_err(|reason| format!("can't be used: {reason}"))?);
+                self.mechanisms =
+                    Some(mechanisms.map_err(|reason| format!("can't be used: {reason}"))?);
             }
-            SESSION => self.session_max = Some(millis(0, i64::MAX.unsigned_abs())?),
+            SESSION_MAX => self.session_max = Some(millis(0, i64::MAX.unsigned_abs())?),
             FAILURE_DELAY => self.failure_delay = Some(millis(0, HOUR_MS)?),
             JWKS_URL => self.jwks_url = Some(value.parse()?),
             JWKS_REFRESH => self.jwks_refresh = Some(millis(100, 30 * 24 * HOUR_MS)?),
-            JWKS_AUTHORITY => self.jwks_authority = Some(folder(value)?),
+            JWKS_AUTHORITY => self.jwks_authority = Some(parse_path(value)?),
             ISSUER => self.issuer = Some(value.to_owned()),
             AUDIENCE => self.audiences = Some(list().map(str::to_owned).collect()),
             PRINCIPAL_CLAIM => self.principal_claim = Some(value.to_owned()),
             CLOCK_SKEW => {
-                self.clock_skew = Some(Duration::from_secs(amount(value, Unit::Seconds, 0, 3600)?))
+                self.clock_skew = Some(Duration::from_secs(parse_amount(
+                    value,
+                    SettingUnit::Seconds,
+                    0,
+                    3600,
+                )?))
             }
-            JAAS => self.take_jaas(&Jaas::parse(value)?)?,
+            JAAS => self.apply_jaas(&JaasConfig::parse(value)?)?,
             _ => return Err("is not a SASL setting".into()),
         }
         Ok(())
@@ -188,11 +203,11 @@ impl Layer {
 
     /// Validates a JAAS line, and stores its `user_NAME` passwords if it is for PLAIN. The options
     /// `username` and `password` are ignored, because they are for logins between Kafka's brokers.
-    fn take_jaas/*>apply_jaas*/(&mut self, jaas: &Jaas) -> Result<(), String> {
+    fn apply_jaas(&mut self, jaas: &JaasConfig) -> Result<(), String> {
         let mut options = jaas.options();
-        match jaas.kind() {
+        match jaas.login_module() {
             Some(LoginModule::Plain) => {
-                let mut passwords = Passwords::default();
+                let mut passwords = ConfiguredPasswords::default();
                 for (name, password) in options.filter_map(|(name, value)| Some((name.strip_prefix("user_")?, value))) {
                     passwords.insert(name, password);
                 }
@@ -210,8 +225,8 @@ impl Layer {
     }
 
     /// Fills in each unset value from `fallback`.
-    fn over/*>with_fallback*/(self, fallback: Layer) -> Layer {
-        Layer {
+    fn with_fallback(self, fallback: SaslLayer) -> SaslLayer {
+        SaslLayer {
             mechanisms: self.mechanisms.or(fallback.mechanisms),
             passwords: self.passwords.or(fallback.passwords),
             session_max: self.session_max.or(fallback.session_max),
@@ -236,18 +251,18 @@ impl Layer {
     ///
     /// # Errors
     /// If the JWKS URL, the issuer or the audience is not set.
-    fn oauth(&self, listener: &str) -> Result<OAuth, String> {
+    fn oauth(&self, listener: &str) -> Result<OAuthSettings, String> {
         let missing = |key: &str, kafka_key: &str| {
             format!(
                 "listener {listener} has OAUTHBEARER, which needs {key} (Kafka's sasl.oauthbearer.{kafka_key})"
             )
         };
-        Ok(OAuth {
-            url: self
+        Ok(OAuthSettings {
+            jwks_url: self
                 .jwks_url
                 .clone()
                 .ok_or_else(|| missing(JWKS_URL, "jwks.endpoint.url"))?,
-            refresh: self.jwks_refresh.unwrap_or(DEFAULT_JWKS_REFRESH),
+            refresh_interval: self.jwks_refresh.unwrap_or(DEFAULT_JWKS_REFRESH),
             authority: self.jwks_authority.clone(),
             rules: TokenRules {
                 issuer: self
@@ -266,11 +281,16 @@ impl Layer {
 }
 
 /// Parses a number of `unit`, or a time with a suffix such as `15min`. Both bounds are inclusive.
-fn amount/*>parse_amount*/(value: &str, unit: Unit, min: u64, max: u64) -> Result<u64, String> {
+fn parse_amount(value: &str, unit: SettingUnit, min: u64, max: u64) -> Result<u64, String> {
     let converted = unit
-        .convert(value)
+        .parse_value(value)
         .and_then(|number| u64::try_from(number).ok());
     let number = converted.or_else(|| value.parse().ok());
     let within = number.filter(|number| (min..=max).contains(number));
-    within.ok_or_else(|| format!("must be a number from {min} to {max}, or {}", unit.example()))
+    within.ok_or_else(|| {
+        format!(
+            "must be a number from {min} to {max}, or {}",
+            unit.example()
+        )
+    })
 }

@@ -14,15 +14,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use corelog_auth::read_saved_text;
-use corelog_base::Unit;
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, LEVELS};
-use corelog_peers::{Credentials, MutualTls, Stage};
-use corelog_tls::Stores;
-use corelog_tls::authority::{Directory, Token};
+use corelog_base::SettingUnit;
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, SUPPORTED_FEATURE_LEVELS};
+use corelog_peers::{MutualTls, PeerCredentials, PeerTlsStage};
+use corelog_tls::StoreOptions;
+use corelog_tls::authority::{JoinToken, SecurityDir};
 
-use crate::config::Settings;
-use crate::config::values::{folder, host};
-use crate::data_dir::member::Member;
+use crate::config::NodeSettings;
+use crate::config::values::{parse_host, parse_path};
+use crate::data_dir::member::LocalMember;
 use crate::error::{Context, Error};
 
 const DAY_SECONDS: u64 = 24 * 3600;
@@ -35,44 +35,44 @@ const LIFETIME_SECONDS_MAX: u64 = 3650 * DAY_SECONDS;
 /// The settings `security.*`, and the TLS state that startup derives from them.
 #[derive(Clone, Debug)]
 pub(crate) struct SecuritySettings {
-    dir: DirChoice,
+    dir: SecurityDirChoice,
     token: Option<TokenSource>,
     /// Additional host names for the node's certificate, beside those that the node detects.
     pub(crate) names: Vec<String>,
     pub(crate) certificate_lifetime: Duration,
     /// The state that startup has fixed, or `None` before that. Once it is set, queries no longer
     /// read files.
-    started: Option<Started>,
+    started: Option<StartupSecurity>,
 }
 
 /// The value of `security.dir`.
 #[derive(Clone, Debug)]
-enum DirChoice/*>SecurityDirChoice*/ {
+enum SecurityDirChoice {
     /// The default locations are searched.
-    Any/*>Auto*/,
-    At/*>Explicit*/(Directory),
+    Auto,
+    Explicit(SecurityDir),
     Off,
 }
 
 /// The join token, or the file that holds it.
 #[derive(Clone, Debug)]
 enum TokenSource {
-    Text(Token),
+    Text(JoinToken),
     File(PathBuf),
 }
 
 /// The security directory and the TLS between nodes with which the node has started.
 #[derive(Clone, Debug)]
-struct Started/*>StartupSecurity*/ {
-    dir: Option<Directory>,
-    stage: Stage,
+struct StartupSecurity {
+    dir: Option<SecurityDir>,
+    stage: PeerTlsStage,
     tls: Option<MutualTls>,
 }
 
 impl Default for SecuritySettings {
     fn default() -> Self {
         Self {
-            dir: DirChoice::Any,
+            dir: SecurityDirChoice::Auto,
             token: None,
             names: Vec::new(),
             certificate_lifetime: Duration::from_secs(90 * DAY_SECONDS),
@@ -85,38 +85,41 @@ impl SecuritySettings {
     /// Parses and stores `security.dir`: a path, or `off`.
     pub(super) fn set_dir(&mut self, value: &str) -> Result<(), String> {
         self.dir = match value {
-            Directory::OFF => DirChoice::Off,
-            path => DirChoice::At(Directory::at(folder(path)?)),
+            SecurityDir::OFF => SecurityDirChoice::Off,
+            path => SecurityDirChoice::Explicit(SecurityDir::new(parse_path(path)?)),
         };
         Ok(())
     }
 
     pub(super) fn set_token(&mut self, value: &str) -> Result<(), String> {
-        let token = value.parse().map_err(|reason| format!("is refused: {reason}"))?;
+        let token = value
+            .parse()
+            .map_err(|reason| format!("is refused: {reason}"))?;
         self.token = Some(TokenSource::Text(token));
         Ok(())
     }
 
     pub(super) fn set_token_file(&mut self, value: &str) -> Result<(), String> {
-        self.token = Some(TokenSource::File(folder(value)?));
+        self.token = Some(TokenSource::File(parse_path(value)?));
         Ok(())
     }
 
     /// Parses and stores `security.names`, a comma-separated list of hosts.
     pub(super) fn set_names(&mut self, value: &str) -> Result<(), String> {
-        let names = value.split(',').map(|name| host(name.trim()));
+        let names = value.split(',').map(|name| parse_host(name.trim()));
         self.names = names.collect::<Result<_, _>>()?;
         Ok(())
     }
 
     /// Parses and stores `security.certificate_seconds`.
     pub(super) fn set_lifetime(&mut self, value: &str) -> Result<(), String> {
-        let converted = Unit::Seconds
-            .convert(value)
+        let converted = SettingUnit::Seconds
+            .parse_value(value)
             .and_then(|n| u64::try_from(n).ok());
         let seconds = converted.or_else(|| value.parse().ok());
         let seconds = seconds.filter(|n| (LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(n));
-        let out_of_range = || format!("must be from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
+        let out_of_range =
+            || format!("must be from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
         self.certificate_lifetime = Duration::from_secs(seconds.ok_or_else(out_of_range)?);
         Ok(())
     }
@@ -125,7 +128,7 @@ impl SecuritySettings {
     ///
     /// # Errors
     /// If the file can't be read, or holds no valid token.
-    pub(crate) fn token(&self) -> Result<Option<Token>, Error> {
+    pub(crate) fn token(&self) -> Result<Option<JoinToken>, Error> {
         match &self.token {
             None => Ok(None),
             Some(TokenSource::Text(token)) => Ok(Some(token.clone())),
@@ -133,7 +136,7 @@ impl SecuritySettings {
                 let shown = path.display();
                 let text = read_saved_text(path);
                 let text = text.with_context(|| format!("read the token in {shown}"))?;
-                text.parse::<Token>()
+                text.parse::<JoinToken>()
                     .map(Some)
                     .map_err(|refusal| Error::new(refusal.to_string()).context(shown))
             }
@@ -141,10 +144,10 @@ impl SecuritySettings {
     }
 }
 
-impl Settings {
+impl NodeSettings {
     /// Returns the security directory, if this node has a certificate or will get one with its
     /// token. The files may not exist before startup.
-    pub(crate) fn security_dir(&self) -> Option<Directory> {
+    pub(crate) fn security_dir(&self) -> Option<SecurityDir> {
         let SecuritySettings {
             dir,
             token,
@@ -153,53 +156,59 @@ impl Settings {
         } = &self.security;
         match (started, dir) {
             (Some(started), _) => started.dir.clone(),
-            (None, DirChoice::Off) => None,
-            (None, DirChoice::At(dir)) => Some(dir.clone()),
-            (None, DirChoice::Any) => Directory::find(&self.data)
-                .or_else(|| token.is_some().then(|| Directory::within(&self.data))),
+            (None, SecurityDirChoice::Off) => None,
+            (None, SecurityDirChoice::Explicit(dir)) => Some(dir.clone()),
+            (None, SecurityDirChoice::Auto) => SecurityDir::find(&self.data_dir).or_else(|| {
+                token
+                    .is_some()
+                    .then(|| SecurityDir::in_data_dir(&self.data_dir))
+            }),
         }
     }
 
     /// Returns the node's certificate as key store and the authority's as trust store, for
     /// listeners without their own. Returns `None` if there is no security directory.
-    pub fn node_stores(&self) -> Option<Stores> {
-        self.security_dir().map(|dir| Stores {
-            keystore: Some(dir.node_key_store()),
-            truststore: Some(dir.authority_certificate()),
-            ..Stores::default()
+    pub fn node_stores(&self) -> Option<StoreOptions> {
+        self.security_dir().map(|dir| StoreOptions {
+            keystore: Some(dir.node_key_store_path()),
+            truststore: Some(dir.authority_certificate_path()),
+            ..StoreOptions::default()
         })
     }
 
     /// Returns whether this node requires TLS from its peers when it starts.
     pub(crate) fn is_secure(&self) -> bool {
-        self.stage_at_start() == Stage::Require
+        self.stage_at_start() == PeerTlsStage::Require
     }
 
     /// Returns the stage of TLS between nodes with which this node starts, according to the table
     /// in the module documentation.
-    pub(crate) fn stage_at_start(&self) -> Stage {
+    pub(crate) fn stage_at_start(&self) -> PeerTlsStage {
         if let Some(started) = &self.security.started {
             return started.stage;
         }
         if self.security_dir().is_none() {
-            return Stage::Off;
+            return PeerTlsStage::Off;
         }
         // Ignore errors here, because startup reports them later.
-        let member = Member::peek(&self.data).ok().flatten();
-        let member = member.unwrap_or_else(|| Member::blank(0));
+        let member = LocalMember::load_blocking(&self.data_dir).ok().flatten();
+        let member = member.unwrap_or_else(|| LocalMember::blank(0));
         // Users exist only from `LEVEL_OF_SAFETY_RULES` on. The lowest feature level is exempt,
         // because a node without a peer port never records a higher one.
-        let is_unfinalized = (LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES).contains(&member.level);
-        let can_require_tls = member.all().count() <= 1 && !is_unfinalized && !self.insecure;
-        match member.tls {
-            Stage::Off if self.is_blank() || can_require_tls => Stage::Require,
+        let is_unfinalized = (SUPPORTED_FEATURE_LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES)
+            .contains(&member.feature_level);
+        let can_require_tls = member.members().count() <= 1 && !is_unfinalized && !self.insecure;
+        match member.tls_stage {
+            PeerTlsStage::Off if self.has_new_data_dir() || can_require_tls => {
+                PeerTlsStage::Require
+            }
             stored => stored,
         }
     }
 
     /// Returns whether the data directory has no `node.json` yet.
-    fn is_blank/*>has_new_data_dir*/(&self) -> bool {
-        !self.data.join("node.json").exists()
+    fn has_new_data_dir(&self) -> bool {
+        !self.data_dir.join("node.json").exists()
     }
 
     /// Checks that the node has a security directory if it needs one. A member that has used TLS
@@ -216,29 +225,33 @@ impl Settings {
                 "security.dir is off, so the token is of no use: leave out one of the two".into(),
             );
         }
-        match Member::peek(&self.data) {
-            Ok(Some(member)) if member.tls != Stage::Off && !self.is_blank() => Err(format!(
-                "the node of {} uses TLS with other nodes, and finds no security directory: name it with \
+        match LocalMember::load_blocking(&self.data_dir) {
+            Ok(Some(member))
+                if member.tls_stage != PeerTlsStage::Off && !self.has_new_data_dir() =>
+            {
+                Err(format!(
+                    "the node of {} uses TLS with other nodes, and finds no security directory: name it with \
                  --security-dir DIR. If it is lost, start with --token",
-                self.data.display()
-            )),
+                    self.data_dir.display()
+                ))
+            }
             _ => Ok(()),
         }
     }
 
     /// Records the security directory and the TLS state, so that later queries read no files.
     /// `secured` is `None` if the node has no certificate.
-    pub(crate) fn start_security/*>set_startup_security*/(&mut self, secured: Option<(Directory, MutualTls)>) {
+    pub(crate) fn set_startup_security(&mut self, secured: Option<(SecurityDir, MutualTls)>) {
         let (dir, tls) = secured.unzip();
-        let stage = tls.as_ref().map_or(Stage::Off, MutualTls::stage);
-        self.security.started = Some(Started { dir, stage, tls });
+        let stage = tls.as_ref().map_or(PeerTlsStage::Off, MutualTls::stage);
+        self.security.started = Some(StartupSecurity { dir, stage, tls });
     }
 
     /// Returns the credentials for connections between nodes. Nodes without `cluster.secret` use
     /// the empty secret.
-    pub(crate) fn credentials(&self) -> Credentials {
+    pub(crate) fn credentials(&self) -> PeerCredentials {
         let started = self.security.started.as_ref();
-        Credentials {
+        PeerCredentials {
             secret: self.secret.clone().unwrap_or_default(),
             tls: started.and_then(|started| started.tls.clone()),
         }
@@ -249,24 +262,24 @@ impl Settings {
 mod tests {
     use corelog_auth::ExposeSecret;
     use corelog_base::NodeId;
-    use corelog_tls::authority::Authority;
+    use corelog_tls::authority::CertificateAuthority;
     use corelog_tls::now;
 
     use super::*;
 
     /// Prepares a data directory and returns its settings. `members` is 0 for a directory without a
     /// cluster.
-    fn settings(data: &std::path::Path, members: usize, stored: Stage) -> Settings {
-        let mut member = Member::new().alone(NodeId(1));
+    fn settings(data: &std::path::Path, members: usize, stored: PeerTlsStage) -> NodeSettings {
+        let mut member = LocalMember::new().with_sole_voter(NodeId(1));
         member.voters = vec![member.voters[0].clone(); members];
-        member.tls = stored;
-        member.put(data);
+        member.tls_stage = stored;
+        member.save_blocking(data);
         if members > 0 {
             std::fs::write(data.join("node.json"), "").unwrap();
         }
-        let mut settings = Settings {
-            data: data.to_owned(),
-            ..Settings::default()
+        let mut settings = NodeSettings {
+            data_dir: data.to_owned(),
+            ..NodeSettings::default()
         };
         settings.set("security.dir", "keys").unwrap();
         settings
@@ -275,13 +288,13 @@ mod tests {
     #[test]
     fn only_a_node_that_nobody_counts_on_requires_tls_at_once() {
         for (members, stored, insecure, expected) in [
-            (0, Stage::Off, false, Stage::Require),
-            (0, Stage::Off, true, Stage::Require),
-            (1, Stage::Off, false, Stage::Require),
-            (1, Stage::Off, true, Stage::Off),
-            (3, Stage::Off, false, Stage::Off),
-            (3, Stage::Dial, false, Stage::Dial),
-            (3, Stage::Require, true, Stage::Require),
+            (0, PeerTlsStage::Off, false, PeerTlsStage::Require),
+            (0, PeerTlsStage::Off, true, PeerTlsStage::Require),
+            (1, PeerTlsStage::Off, false, PeerTlsStage::Require),
+            (1, PeerTlsStage::Off, true, PeerTlsStage::Off),
+            (3, PeerTlsStage::Off, false, PeerTlsStage::Off),
+            (3, PeerTlsStage::Dial, false, PeerTlsStage::Dial),
+            (3, PeerTlsStage::Require, true, PeerTlsStage::Require),
         ] {
             let data = tempfile::tempdir().unwrap();
             let mut settings = settings(data.path(), members, stored);
@@ -292,37 +305,39 @@ mod tests {
             settings.set("security.dir", "off").unwrap();
             assert!(!settings.is_secure());
             let is_refused = settings.check_security_dir().is_err();
-            assert_eq!(is_refused, stored != Stage::Off, "{case}");
+            assert_eq!(is_refused, stored != PeerTlsStage::Off, "{case}");
         }
     }
 
     #[test]
     fn a_node_that_may_go_back_to_the_version_before_stores_no_stage() {
         let data = tempfile::tempdir().unwrap();
-        let settings = settings(data.path(), 1, Stage::Off);
-        let mut member = Member::peek(data.path()).unwrap().unwrap();
-        for (level, expected) in [(4, Stage::Off), (5, Stage::Require)] {
-            member.level = level;
-            member.put(data.path());
+        let settings = settings(data.path(), 1, PeerTlsStage::Off);
+        let mut member = LocalMember::load_blocking(data.path()).unwrap().unwrap();
+        for (level, expected) in [(4, PeerTlsStage::Off), (5, PeerTlsStage::Require)] {
+            member.feature_level = level;
+            member.save_blocking(data.path());
             assert_eq!(settings.stage_at_start(), expected);
         }
     }
 
     #[test]
     fn a_wrong_token_is_not_repeated() {
-        let refused = Settings::default().set("security.token", "corelog1.nearly");
+        let refused = NodeSettings::default().set("security.token", "corelog1.nearly");
         let refused = refused.unwrap_err();
         assert!(refused.contains("altered or cut short") && !refused.contains("nearly"));
     }
 
     #[test]
     fn a_token_survives_mail_and_editors() {
-        let token = Authority::generate(now()).unwrap().token(now(), None);
-        let text = token.text();
+        let token = CertificateAuthority::generate(now())
+            .unwrap()
+            .issue_token(now(), None);
+        let text = token.encode();
         let (start, end) = text.expose_secret().split_at(72);
         let wide = format!("\u{feff}{start}{end}\r\n");
         let file = tempfile::NamedTempFile::new().unwrap();
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         let path = file.path().to_str().unwrap();
         settings.set("security.token_file", path).unwrap();
         for bytes in [

@@ -12,32 +12,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::NodeId;
-use corelog_cluster::{Image, Local, nearest};
-use corelog_front::kafka::Listener;
-use corelog_peers::Secret;
+use corelog_cluster::{MetadataImage, StaticBrokerConfig, nearest_name};
+use corelog_front::kafka::KafkaListenerConfig;
+use corelog_peers::ClusterSecret;
 use corelog_rt::RuntimeKind;
 
-use crate::config::authorization::{self, Authorization};
-use crate::config::broker_configs::{configured, with_addresses};
-use crate::config::listeners::{HostPort, listeners};
-use crate::config::peer_name::{PeerName, names};
-use crate::config::protocols::Protocols;
+use crate::config::authorization::{self, AuthorizationSettings};
+use crate::config::broker_configs::{parse_broker_configs, resolve_connection_overrides};
+use crate::config::listeners::{HostPort, build_listeners};
+use crate::config::peer_name::{PeerName, parse_peer_names};
+use crate::config::protocols::ProtocolSettings;
 use crate::config::sasl::{self, SaslSettings};
-use crate::config::sasl_keys::{SaslKey, sasl_key};
+use crate::config::sasl_keys::{SaslTranslation, classify_sasl_setting};
 use crate::config::security_dir::SecuritySettings;
-use crate::config::tls::{TlsSettings, tls_key};
+use crate::config::tls::{TlsSettings, parse_tls_key};
 use crate::config::values::{
-    core_choice, flag, folder, host, number, parse_bytes, runtime_kind, seconds,
+    parse_bool, parse_bytes, parse_core_choice, parse_host, parse_number, parse_path,
+    parse_runtime_kind, parse_seconds,
 };
-use crate::data_dir::member::Member;
+use crate::data_dir::member::LocalMember;
 
-pub use keys::{KEYS, Key};
+pub use keys::{SETTING_KEYS, SettingKey};
 
 /// The complete configuration of a node. The defaults suit a laptop: listeners on loopback, and
 /// data below the working directory.
 #[derive(Clone, Debug)]
-pub struct Settings/*>NodeSettings*/ {
-    pub data/*>data_dir*/: PathBuf,
+pub struct NodeSettings {
+    pub data_dir: PathBuf,
     pub node_id: Option<NodeId>,
     /// The CPUs to pin the cores to, or the number of cores.
     pub cores: CoreChoice,
@@ -61,27 +62,27 @@ pub struct Settings/*>NodeSettings*/ {
     /// The node's rack. The replicas of a partition are placed in different racks.
     pub rack: Option<String>,
     /// The shared secret with which the nodes of the cluster authenticate each other.
-    pub secret: Option<Secret>,
+    pub secret: Option<ClusterSecret>,
     pub(crate) security: SecuritySettings,
     /// The addresses of the Kafka listeners. Empty means the default, on loopback.
     pub(crate) kafka_listen: Vec<HostPort>,
     /// The addresses that are advertised to Kafka clients. A listener without one advertises its
     /// listen address.
     pub(crate) kafka_advertise: Vec<HostPort>,
-    pub(crate) protocols: Protocols,
+    pub(crate) protocols: ProtocolSettings,
     pub(crate) tls: TlsSettings,
     pub(crate) sasl: SaslSettings,
     /// The address on which core 0 serves the native protocol. Core `i` uses the port plus `i`.
-    pub native: Native,
+    pub native: NativeListen,
     /// The host that is advertised to native clients. The default is the listen address.
     pub native_advertise: Option<String>,
     /// The host of `native.listen`, if it is a name and not an IP address.
-    pub(crate) native_name/*>native_host_name*/: Option<String>,
+    pub(crate) native_host_name: Option<String>,
     /// The maximum number of client connections per core. The effective limit is lower if memory or
     /// file descriptors are short.
     pub connections_max: u32,
     /// The size of each core's memory pool for requests and responses. See
-    /// [`Settings::request_memory`] for the default.
+    /// [`NodeSettings::request_memory`] for the default.
     pub request_memory_bytes: Option<u64>,
     /// The time that a request may take to arrive, in addition to one second per MiB.
     pub request_wait: Duration,
@@ -93,30 +94,30 @@ pub struct Settings/*>NodeSettings*/ {
     /// An additional address that serves only `/metrics`, without authentication.
     pub metrics_listen: Option<SocketAddr>,
     /// The options of the storage layer.
-    pub log: corelog_log::Options,
-    pub(crate) authorization: Authorization,
+    pub log: corelog_log::LogOptions,
+    pub(crate) authorization: AuthorizationSettings,
     pub log_level: corelog_logging::Level,
     pub log_format: corelog_logging::Format,
     /// The broker configs of the section `broker`, by their Kafka names.
     pub broker: BTreeMap<String, String>,
     /// A warning for each host in `max.connections.per.ip.overrides` that doesn't resolve.
-    pub(crate) skipped_overrides/*>override_warnings*/: Vec<String>,
+    pub(crate) override_warnings: Vec<String>,
 }
 
 /// The value of `native.listen`: where the native protocol is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Native/*>NativeListen*/ {
+pub enum NativeListen {
     /// The listener is on loopback, 100 ports above the first Kafka listener: 9192 for 9092.
-    Beside/*>Default*/,
-    At/*>Address*/(SocketAddr),
+    Default,
+    Address(SocketAddr),
     Off,
 }
 
-pub(crate) const KAFKA_PORT/*>DEFAULT_KAFKA_PORT*/: u16 = 9092;
+pub(crate) const DEFAULT_KAFKA_PORT: u16 = 9092;
 /// The default size of a core's memory pool for requests and responses.
-const REQUEST_MEMORY_BYTES/*>DEFAULT_REQUEST_MEMORY_BYTES*/: u64 = 256 << 20;
+const DEFAULT_REQUEST_MEMORY_BYTES: u64 = 256 << 20;
 /// The distance from the Kafka port to the default port of the native protocol.
-const NATIVE_PORTS_ABOVE/*>NATIVE_PORT_OFFSET*/: u16 = 100;
+const NATIVE_PORT_OFFSET: u16 = 100;
 
 /// The value of `cores`: how many cores the node runs, and on which CPUs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -139,11 +140,11 @@ pub enum LatencyChoice {
     Low,
 }
 
-impl Default for Settings {
+impl Default for NodeSettings {
     fn default() -> Self {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         Self {
-            data: PathBuf::from("corelog-data"),
+            data_dir: PathBuf::from("corelog-data"),
             node_id: None,
             cores: CoreChoice::All,
             runtime: None,
@@ -158,12 +159,12 @@ impl Default for Settings {
             security: SecuritySettings::default(),
             kafka_listen: Vec::new(),
             kafka_advertise: Vec::new(),
-            protocols: Protocols::default(),
+            protocols: ProtocolSettings::default(),
             tls: TlsSettings::default(),
             sasl: SaslSettings::default(),
-            native: Native::Beside,
+            native: NativeListen::Default,
             native_advertise: None,
-            native_name: None,
+            native_host_name: None,
             connections_max: 16_384,
             request_memory_bytes: None,
             request_wait: Duration::from_secs(30),
@@ -171,30 +172,30 @@ impl Default for Settings {
             http_listen: SocketAddr::new(loopback, 9644),
             http_wait: Duration::from_secs(60),
             metrics_listen: None,
-            log: corelog_log::Options::default(),
-            authorization: Authorization::default(),
+            log: corelog_log::LogOptions::default(),
+            authorization: AuthorizationSettings::default(),
             log_level: corelog_logging::Level::default(),
             log_format: corelog_logging::Format::default(),
             broker: BTreeMap::new(),
-            skipped_overrides: Vec::new(),
+            override_warnings: Vec::new(),
         }
     }
 }
 
-const BROKER/*>BROKER_PREFIX*/: &str = "broker.";
-pub(crate) const SECRET/*>CLUSTER_SECRET_KEY*/: &str = "cluster.secret";
-const TOKEN/*>JOIN_TOKEN_KEY*/: &str = "security.token";
+const BROKER_PREFIX: &str = "broker.";
+pub(crate) const CLUSTER_SECRET_KEY: &str = "cluster.secret";
+const JOIN_TOKEN_KEY: &str = "security.token";
 
 /// Returns whether the value of the setting `name` must never be printed.
 pub(crate) fn is_secret(name: &str) -> bool {
-    [SECRET, TOKEN].contains(&name) || name.ends_with(sasl::JAAS)
+    [CLUSTER_SECRET_KEY, JOIN_TOKEN_KEY].contains(&name) || name.ends_with(sasl::JAAS)
 }
 
-impl Settings {
+impl NodeSettings {
     /// Returns whether `name` is a corelog setting, including the TLS settings of individual
     /// listeners.
-    pub(crate) fn has/*>is_known_key*/(name: &str) -> bool {
-        KEYS.iter().any(|key| key.name == name) || tls_key(name).is_some()
+    pub(crate) fn is_known_key(name: &str) -> bool {
+        SETTING_KEYS.iter().any(|key| key.name == name) || parse_tls_key(name).is_some()
     }
 
     /// Parses `value` and stores it as the setting `name`.
@@ -202,32 +203,34 @@ impl Settings {
     /// # Errors
     /// If the value is invalid or the key is unknown. The message suggests a similar key.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if let Some(kafka_name) = name.strip_prefix(BROKER) {
+        if let Some(kafka_name) = name.strip_prefix(BROKER_PREFIX) {
             let mut value = value.to_owned();
             if kafka_name == corelog_cluster::ConnectionLimits::OVERRIDES {
-                (value, self.skipped_overrides) = with_addresses(&value);
+                (value, self.override_warnings) = resolve_connection_overrides(&value);
             }
             // Validate the value on a scratch configuration. Only its text is stored.
-            let mut scratch = Local::new(NodeId(0));
+            let mut scratch = StaticBrokerConfig::new(NodeId(0));
             scratch.set(kafka_name, &value).map_err(|e| e.to_string())?;
             self.broker.insert(kafka_name.to_owned(), value);
             return Ok(());
         }
-        if let Some((listener, key)) = tls_key(name) {
+        if let Some((listener, key)) = parse_tls_key(name) {
             let result = self.tls.set(listener, key, value);
             return result.map_err(|reason| format!("{name} {reason}"));
         }
-        if let Some(SaslKey::Applied {
+        if let Some(SaslTranslation::Applied {
             listener,
             name: sasl_name,
-        }) = sasl_key(name, value)
+        }) = classify_sasl_setting(name, value)
         {
-            let result = self.sasl.layer(listener).set(sasl_name, value.trim());
+            let result = self.sasl.layer_mut(listener).set(sasl_name, value.trim());
             return result.map_err(|reason| format!("{name} {reason}"));
         }
-        let Some(key) = KEYS.iter().find(|key| key.name == name) else {
-            let suggestion = nearest(name, KEYS.iter().map(|key| key.name));
-            let hint = suggestion.map_or(String::new(), |similar| format!(": did you mean {similar}?"));
+        let Some(key) = SETTING_KEYS.iter().find(|key| key.name == name) else {
+            let suggestion = nearest_name(name, SETTING_KEYS.iter().map(|key| key.name));
+            let hint = suggestion.map_or(String::new(), |similar| {
+                format!(": did you mean {similar}?")
+            });
             return Err(format!("there is no setting {name}{hint}"));
         };
         let trimmed = value.trim();
@@ -249,14 +252,14 @@ impl Settings {
         self.check_with(|_| Ok(()))
     }
 
-    /// Validates like [`Settings::check`], and uses `check_resolves` to detect misspelled hosts. It
-    /// is called only if `join` is rejected anyway, because a node that starts waits for its names
-    /// to resolve.
+    /// Validates like [`NodeSettings::check`], and uses `check_resolves` to detect misspelled
+    /// hosts. It is called only if `join` is rejected anyway, because a node that starts waits for
+    /// its names to resolve.
     pub(crate) fn check_with(
         &self,
         check_resolves: impl Fn(&str) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut errors = [self.check_protocols(), self.check_tls()].concat();
+        let mut errors = [self.protocol_errors(), self.tls_errors()].concat();
         if let Err(reason) = self.listeners() {
             errors.push(reason);
         }
@@ -278,8 +281,8 @@ impl Settings {
             errors.push("peers.listen needs a fixed port to advertise to other nodes".into());
         }
         errors.extend(self.check_authorization().err());
-        errors.extend(self.exposures(check_resolves));
-        if let Err(error) = configured(self) {
+        errors.extend(self.exposure_errors(check_resolves));
+        if let Err(error) = parse_broker_configs(self) {
             errors.push(error.to_string());
         }
         let memory = self.request_memory();
@@ -310,19 +313,19 @@ impl Settings {
         // The largest request must fit into three quarters of the pool. Adding 4 rounds up.
         let needed = self.request_bytes_max() / 3 * 4 + 4;
         self.request_memory_bytes
-            .unwrap_or(REQUEST_MEMORY_BYTES.max(needed))
+            .unwrap_or(DEFAULT_REQUEST_MEMORY_BYTES.max(needed))
     }
 
     /// Returns `socket.request.max.bytes`, or 0 if the broker configs are invalid.
     fn request_bytes_max(&self) -> u64 {
-        configured(self).map_or(0, |local| {
-            let image = Image::new(Arc::new(local));
+        parse_broker_configs(self).map_or(0, |local| {
+            let image = MetadataImage::new(Arc::new(local));
             image.broker_settings().request_bytes_max.into()
         })
     }
 
     /// Resolves and caches the host names of the Kafka listeners, so that no later step blocks on
-    /// DNS. A name that doesn't resolve is left for [`Settings::check`] to reject.
+    /// DNS. A name that doesn't resolve is left for [`NodeSettings::check`] to reject.
     pub(crate) fn resolve_listeners(&mut self) {
         for address in &mut self.kafka_listen {
             address.resolved = address.resolve().ok().map(|resolved| resolved.ip());
@@ -333,23 +336,23 @@ impl Settings {
     ///
     /// # Errors
     /// If the listen addresses and the advertised addresses are invalid or don't match.
-    pub fn listeners(&self) -> Result<Vec<Listener>, String> {
-        listeners(&self.kafka_places(), &self.kafka_advertise)
+    pub fn listeners(&self) -> Result<Vec<KafkaListenerConfig>, String> {
+        build_listeners(&self.kafka_listen_addresses(), &self.kafka_advertise)
     }
 
     /// Returns the listen addresses of the Kafka listeners, or the default address if none is set.
-    pub(crate) fn kafka_places/*>kafka_listen_addresses*/(&self) -> Vec<HostPort> {
+    pub(crate) fn kafka_listen_addresses(&self) -> Vec<HostPort> {
         if self.kafka_listen.is_empty() {
-            vec![HostPort::loopback(KAFKA_PORT)]
+            vec![HostPort::loopback(DEFAULT_KAFKA_PORT)]
         } else {
             self.kafka_listen.clone()
         }
     }
 
     /// Returns a warning for each setting that is valid but probably not intended.
-    pub(crate) fn doubts/*>warnings*/(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let data = self.data.display().to_string();
+        let data = self.data_dir.display().to_string();
         // A leading `~` stays unexpanded only if a directory with that literal name holds a
         // broker's data.
         if data.starts_with('~') {
@@ -358,32 +361,36 @@ impl Settings {
                  write ./{data}, or stop the broker and move the folder to where ~ leads"
             ));
         }
-        if let Some(advertised) = self.kafka_advertise.iter().find(|advertised| advertised.is_anywhere()) {
+        if let Some(advertised) = self
+            .kafka_advertise
+            .iter()
+            .find(|advertised| advertised.is_wildcard())
+        {
             warnings.push(format!(
                 "the advertised address {advertised} sends each client to its own machine"
             ));
         }
-        warnings.extend(self.beyond_one_broker());
-        warnings.extend(self.two_replicas());
-        warnings.extend_from_slice(&self.skipped_overrides);
-        warnings.extend(self.doubts_of_logins());
+        warnings.extend(self.single_broker_warning());
+        warnings.extend(self.two_replica_warnings());
+        warnings.extend_from_slice(&self.override_warnings);
+        warnings.extend(self.authentication_warnings());
         warnings
     }
 
     /// Returns the nodes of `join`. Without `join`, returns the node's own name if an earlier start
     /// has stored one, because the node then rejoins its cluster automatically.
-    pub(crate) fn names/*>peer_names*/(&self) -> Vec<PeerName> {
+    pub(crate) fn peer_names(&self) -> Vec<PeerName> {
         if !self.join.is_empty() {
             return self.join.clone();
         }
-        let member = Member::peek(&self.data).ok().flatten();
+        let member = LocalMember::load_blocking(&self.data_dir).ok().flatten();
         let name = member.and_then(|member| member.name?.parse().ok());
         name.into_iter().collect()
     }
 
     /// Returns a warning for each replication factor of 2. Many a `server.properties` has it,
     /// because Kafka stays available with one of two replicas. Raft doesn't.
-    fn two_replicas/*>two_replica_warnings*/(&self) -> Vec<String> {
+    fn two_replica_warnings(&self) -> Vec<String> {
         let internal = "internal topics get three replicas once there are three nodes";
         let advice = [
             ("default.replication.factor", "use 3"),
@@ -403,8 +410,8 @@ impl Settings {
 
     /// Returns a warning if a single broker has a default replication factor or a minimum ISR above
     /// 1.
-    fn beyond_one_broker/*>single_broker_warning*/(&self) -> Option<String> {
-        let is_alone = self.names().is_empty();
+    fn single_broker_warning(&self) -> Option<String> {
+        let is_alone = self.peer_names().is_empty();
         let keys = ["default.replication.factor", "min.insync.replicas"];
         let above_one = keys.iter().filter_map(|name| {
             let value = self.broker.get(*name)?;
@@ -422,11 +429,14 @@ impl Settings {
     /// If the port is 0, or the default port would exceed 65535.
     pub fn native_listen(&self) -> Result<Option<SocketAddr>, String> {
         let address = match self.native {
-            Native::Off => return Ok(None),
-            Native::At(address) => Some(address).filter(|address| address.port() > 0),
-            Native::Beside => {
-                let kafka_port = self.kafka_places().first().map_or(0, |kafka| kafka.port);
-                let port = kafka_port.checked_add(NATIVE_PORTS_ABOVE);
+            NativeListen::Off => return Ok(None),
+            NativeListen::Address(address) => Some(address).filter(|address| address.port() > 0),
+            NativeListen::Default => {
+                let kafka_port = self
+                    .kafka_listen_addresses()
+                    .first()
+                    .map_or(0, |kafka| kafka.port);
+                let port = kafka_port.checked_add(NATIVE_PORT_OFFSET);
                 port.map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
             }
         };
@@ -437,12 +447,12 @@ impl Settings {
 
     /// Parses and stores `native.listen`: an address, or `off`. May block on DNS.
     fn set_native_listen(&mut self, value: &str) -> Result<(), String> {
-        (self.native, self.native_name) = if value.eq_ignore_ascii_case("off") {
-            (Native::Off, None)
+        (self.native, self.native_host_name) = if value.eq_ignore_ascii_case("off") {
+            (NativeListen::Off, None)
         } else {
             let address = HostPort::parse(value.trim())?;
             (
-                Native::At(address.resolve()?),
+                NativeListen::Address(address.resolve()?),
                 address.host_name().map(str::to_owned),
             )
         };
@@ -450,8 +460,11 @@ impl Settings {
     }
 
     /// Returns the host that is advertised to native clients.
-    pub(crate) fn native_host/*>native_advertised_host*/(&self, listen: SocketAddr) -> String {
-        let advertised = self.native_advertise.clone().or(self.native_name.clone());
+    pub(crate) fn native_advertised_host(&self, listen: SocketAddr) -> String {
+        let advertised = self
+            .native_advertise
+            .clone()
+            .or(self.native_host_name.clone());
         advertised.unwrap_or_else(|| listen.ip().to_string())
     }
 }

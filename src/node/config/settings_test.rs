@@ -1,8 +1,8 @@
 use super::*;
 
 /// Sets a key, and asserts that this changes the settings.
-fn flip(name: &str, value: &str) -> Settings {
-    let mut settings = Settings::default();
+fn flip(name: &str, value: &str) -> NodeSettings {
+    let mut settings = NodeSettings::default();
     let before = format!("{settings:?}");
     settings.set(name, value).unwrap();
     assert_ne!(before, format!("{settings:?}"), "{name} is read by nobody");
@@ -10,9 +10,11 @@ fn flip(name: &str, value: &str) -> Settings {
 }
 
 fn token() -> String {
-    use corelog_tls::{ExposeSecret, authority::Authority, now};
-    let token = Authority::generate(now()).unwrap().token(now(), None);
-    token.text().expose_secret().to_owned()
+    use corelog_tls::{ExposeSecret, authority::CertificateAuthority, now};
+    let token = CertificateAuthority::generate(now())
+        .unwrap()
+        .issue_token(now(), None);
+    token.encode().expose_secret().to_owned()
 }
 
 /// Sample values for the settings of SASL, ACLs and the audit log.
@@ -35,7 +37,7 @@ const ACCESS_VALUES: [(&str, &str); 15] = [
 ];
 
 fn tls_values() -> Vec<(&'static str, &'static str)> {
-    let names = KEYS.iter().map(|key| key.name);
+    let names = SETTING_KEYS.iter().map(|key| key.name);
     let values = names.filter_map(|name| {
         let value = match name {
             "protocol" | "kafka.protocol" | "native.protocol" | "http.protocol" => "SSL",
@@ -96,7 +98,7 @@ fn every_key_flips_something() {
         ("log.format", "json"),
     ];
     let values = [&values[..], &tls_values(), &ACCESS_VALUES[..]].concat();
-    assert_eq!(values.len(), KEYS.len(), "one value for each key");
+    assert_eq!(values.len(), SETTING_KEYS.len(), "one value for each key");
     for (name, value) in values {
         flip(name, value);
     }
@@ -105,7 +107,7 @@ fn every_key_flips_something() {
 
 #[test]
 fn unknown_keys_are_refused_with_a_suggestion() {
-    let mut settings = Settings::default();
+    let mut settings = NodeSettings::default();
     let refused = settings.set("kafka.lisen", "x").unwrap_err();
     assert_eq!(
         refused,
@@ -126,7 +128,7 @@ fn unknown_keys_are_refused_with_a_suggestion() {
 
 #[test]
 fn every_help_ends_in_the_default() {
-    for key in KEYS {
+    for key in SETTING_KEYS {
         assert!(!key.default().is_empty(), "{}", key.name);
     }
 }
@@ -135,7 +137,7 @@ fn every_help_ends_in_the_default() {
 fn values_as_people_type_them() {
     let same = |name: &str, typed: &str, plain: &str| {
         let set = |value: &str| {
-            let mut settings = Settings::default();
+            let mut settings = NodeSettings::default();
             settings.set(name, value).unwrap();
             format!("{settings:?}")
         };
@@ -154,7 +156,7 @@ fn values_as_people_type_them() {
     same("native.listen", "OFF", "off");
     let home = std::env::var("HOME").unwrap();
     same("data", "~/lager", &format!("{home}/lager"));
-    let mut settings = Settings::default();
+    let mut settings = NodeSettings::default();
     assert!(settings.set("data", "~anna/lager").is_err());
     for refused in [("http.wait_seconds", "2d"), ("log.tail_cache_bytes", "1G")] {
         assert!(settings.set(refused.0, refused.1).is_err(), "{refused:?}");
@@ -163,18 +165,21 @@ fn values_as_people_type_them() {
 
 #[test]
 fn cores_are_a_count_or_a_list() {
-    assert_eq!(core_choice("2"), Ok(CoreChoice::Count(2)));
-    assert_eq!(core_choice("0,2-3"), Ok(CoreChoice::Cpus(vec![0, 2, 3])));
-    assert_eq!(core_choice("1,"), Ok(CoreChoice::Cpus(vec![1])));
+    assert_eq!(parse_core_choice("2"), Ok(CoreChoice::Count(2)));
+    assert_eq!(
+        parse_core_choice("0,2-3"),
+        Ok(CoreChoice::Cpus(vec![0, 2, 3]))
+    );
+    assert_eq!(parse_core_choice("1,"), Ok(CoreChoice::Cpus(vec![1])));
     for invalid in ["0", "", "a", "3-1", "1,1", "257"] {
-        assert!(core_choice(invalid).is_err(), "{invalid}");
+        assert!(parse_core_choice(invalid).is_err(), "{invalid}");
     }
 }
 
 #[test]
 fn others_are_served_only_on_purpose() {
     let check = |pairs: &[(&str, &str)]| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
@@ -205,8 +210,8 @@ fn others_are_served_only_on_purpose() {
 }
 
 #[test]
-fn a_name_that_does_not_resolve_is_told_before_the_risk/*>a_name_that_does_not_resolve_is_reported_before_the_risk*/() {
-    let mut settings = Settings::default();
+fn a_name_that_does_not_resolve_is_reported_before_the_risk() {
+    let mut settings = NodeSettings::default();
     settings.set("join", "a:9292,typo:9292").unwrap();
     let refused = settings.check_with(|host| match host {
         "typo" => Err("no such name".into()),
@@ -224,7 +229,7 @@ fn a_name_that_does_not_resolve_is_told_before_the_risk/*>a_name_that_does_not_r
 #[test]
 fn other_machines_are_joined_only_on_purpose() {
     let check = |join: &str, insecure: &str| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         settings.set("join", join).unwrap();
         settings.set("insecure", insecure).unwrap();
         settings.check()
@@ -244,14 +249,14 @@ fn other_machines_are_joined_only_on_purpose() {
 
 /// If clients of other machines can connect, a typing error must not create a topic.
 #[test]
-fn topics_come_by_themselves_on_one_machine_only/*>topics_are_auto_created_on_one_machine_only*/() {
+fn topics_are_auto_created_on_one_machine_only() {
     let check = |pairs: &[(&str, &str)], expected: bool| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
         assert_eq!(
-            crate::config::broker_configs::creates_topics(&settings),
+            crate::config::broker_configs::auto_creates_topics_by_default(&settings),
             expected,
             "{pairs:?}"
         );
@@ -266,35 +271,35 @@ fn topics_come_by_themselves_on_one_machine_only/*>topics_are_auto_created_on_on
 }
 
 #[test]
-fn what_needs_other_brokers_is_told_to_a_lone_one/*>a_single_broker_warns_of_settings_that_need_more_brokers*/() {
+fn a_single_broker_warns_of_settings_that_need_more_brokers() {
     let dir = tempfile::tempdir().unwrap();
-    let mut settings = Settings::default();
+    let mut settings = NodeSettings::default();
     settings.set("data", dir.path().to_str().unwrap()).unwrap();
     settings.set("broker.min.insync.replicas", "2").unwrap();
-    assert_eq!(settings.doubts().len(), 1);
-    let mut member = crate::data_dir::member::Member::new();
+    assert_eq!(settings.warnings().len(), 1);
+    let mut member = crate::data_dir::member::LocalMember::new();
     member.name = Some("a:9292".into());
-    member.put(dir.path());
+    member.save_blocking(dir.path());
     assert_eq!(
-        settings.doubts(),
+        settings.warnings(),
         Vec::<String>::new(),
         "it went back to its cluster"
     );
-    assert!(!crate::config::broker_configs::creates_topics(&settings));
+    assert!(!crate::config::broker_configs::auto_creates_topics_by_default(&settings));
 }
 
 #[test]
 fn a_secret_is_never_repeated() {
-    let mut settings = Settings::default();
+    let mut settings = NodeSettings::default();
     settings.set("cluster.secret", "hidden").unwrap();
     assert!(!format!("{settings:?}").contains("hidden"));
     assert!(settings.set("cluster.secret", "").is_err());
 }
 
 #[test]
-fn the_native_protocol_is_beside_kafkas_unless_it_is_told_otherwise/*>the_native_port_follows_the_kafka_port_by_default*/() {
+fn the_native_port_follows_the_kafka_port_by_default() {
     let listen = |pairs: &[(&str, &str)]| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
@@ -311,13 +316,13 @@ fn the_native_protocol_is_beside_kafkas_unless_it_is_told_otherwise/*>the_native
     assert_eq!(named, Ok(Some("127.0.0.1:7000".into())));
     assert!(listen(&[("kafka.listen", "127.0.0.1:65500")]).is_err());
     assert!(listen(&[("native.listen", "127.0.0.1:0")]).is_err());
-    let mut settings = Settings::default();
+    let mut settings = NodeSettings::default();
     assert!(settings.set("native.advertise", "me:9192").is_err());
 }
 
 #[test]
-fn every_fault_is_told_at_once/*>all_errors_are_reported_together*/() {
-    let mut settings = Settings::default();
+fn all_errors_are_reported_together() {
+    let mut settings = NodeSettings::default();
     settings.set("kafka.listen", "0.0.0.0:9092").unwrap();
     let refused = settings.check().unwrap_err();
     assert_eq!(refused.lines().count(), 2, "{refused}");
@@ -325,13 +330,16 @@ fn every_fault_is_told_at_once/*>all_errors_are_reported_together*/() {
 }
 
 #[test]
-fn clients_are_told_what_they_can_connect_to/*>an_advertised_address_must_be_connectable*/() {
-    let mut settings = Settings::default();
+fn an_advertised_address_must_be_connectable() {
+    let mut settings = NodeSettings::default();
     for invalid in [":1", "*:1", "host:0"] {
-        assert!(settings.set("kafka.advertise", invalid).is_err(), "{invalid}");
+        assert!(
+            settings.set("kafka.advertise", invalid).is_err(),
+            "{invalid}"
+        );
     }
     settings.set("kafka.advertise", "0.0.0.0:1").unwrap();
-    let warnings = settings.doubts();
+    let warnings = settings.warnings();
     assert!(warnings[0].contains("its own machine"), "{warnings:?}");
 }
 
@@ -340,8 +348,10 @@ fn a_replication_factor_of_two_gets_a_warning() {
     for topics in ["default", "offsets.topic", "transaction.state.log"] {
         for (factor, expected_count) in [("1", 0), ("2", 1), ("3", 0)] {
             let settings = flip(&format!("broker.{topics}.replication.factor"), factor);
-            let warnings = settings.doubts();
-            let matching = warnings.iter().filter(|warning| warning.contains("needs both"));
+            let warnings = settings.warnings();
+            let matching = warnings
+                .iter()
+                .filter(|warning| warning.contains("needs both"));
             assert_eq!(matching.count(), expected_count, "{warnings:?}");
         }
     }
@@ -354,5 +364,10 @@ fn an_override_for_a_host_without_an_address_is_skipped() {
     let host = "x".repeat(64);
     let settings = flip(&format!("broker.{name}"), &format!("{host}:1,10.0.0.7:2"));
     assert_eq!(settings.broker[name], "10.0.0.7:2");
-    assert!(settings.doubts().iter().any(|warning| warning.contains(&host)));
+    assert!(
+        settings
+            .warnings()
+            .iter()
+            .any(|warning| warning.contains(&host))
+    );
 }

@@ -3,23 +3,23 @@ use std::fs;
 use super::*;
 
 /// Loads a file with `text`, then the environment variables, then the `--set` arguments.
-fn sources(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> Sources {
+fn sources(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> SettingsLoader {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, text).unwrap();
-    let mut sources = Sources::default();
-    sources.file(&path);
+    let mut sources = SettingsLoader::default();
+    sources.load_file(&path);
     let variables = variables.iter().map(|(k, v)| ((*k).into(), (*v).into()));
     let variables: Vec<(String, String)> = variables.collect();
-    sources.kafka_variables(variables.iter().cloned());
-    sources.variables(variables.into_iter());
+    sources.load_kafka_env(variables.iter().cloned());
+    sources.load_env(variables.into_iter());
     for set in sets {
-        sources.assignment(set);
+        sources.load_assignment(set);
     }
     sources
 }
 
-fn refused(sources: Sources) -> Vec<String> {
+fn refused(sources: SettingsLoader) -> Vec<String> {
     sources.finish("explain").unwrap_err()
 }
 
@@ -41,7 +41,7 @@ fn later_sources_win() {
     let loader = sources(text, &variables, &["broker.num.partitions=7"]);
     let (settings, lines) = loader.finish("explain").unwrap();
     assert_eq!(settings.cores, crate::config::CoreChoice::Cpus(vec![0, 1]));
-    assert_eq!(settings.listeners().unwrap()[0].port, 6);
+    assert_eq!(settings.listeners().unwrap()[0].advertised_port, 6);
     assert_eq!(settings.broker["num.partitions"], "7");
     assert!(lines.is_empty(), "{lines:?}");
 }
@@ -53,10 +53,13 @@ fn kafkas_files_are_read_as_they_are() {
                 num.partitions=3\nnum.io.threads=8\nzookeeper.connect=zoo:2181\njmx.port=7\n";
     let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
     assert_eq!(settings.node_id.unwrap().0, 4);
-    assert_eq!(settings.data.to_str(), Some("/srv/kafka"));
+    assert_eq!(settings.data_dir.to_str(), Some("/srv/kafka"));
     assert_eq!(settings.broker["num.partitions"], "3");
     let listener = &settings.listeners().unwrap()[0];
-    assert_eq!((listener.host.as_str(), listener.port), ("localhost", 9));
+    assert_eq!(
+        (listener.advertised_host.as_str(), listener.advertised_port),
+        ("localhost", 9)
+    );
     let (alone, lines) = lines.split_last().unwrap();
     assert!(alone.contains("this node will be alone"), "{alone}");
     assert_eq!(
@@ -85,15 +88,18 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
     let rows = crate::config::explain(&mut sources);
     let join = rows.iter().find(|row| row.name == "join").unwrap();
     assert_eq!(join.value.as_deref(), Some("a:9093,b:9093"));
-    assert!(join.from.ends_with("QUORUM_VOTERS"), "{join:?}");
-    assert!(rows.iter().all(|row| row.idle.is_none()), "{rows:?}");
+    assert!(join.origin.ends_with("QUORUM_VOTERS"), "{join:?}");
+    assert!(
+        rows.iter().all(|row| row.ignored_reason.is_none()),
+        "{rows:?}"
+    );
     let (settings, _) = sources.finish("explain").unwrap();
     assert_eq!(settings.peers_advertise, "a:9093".parse().ok());
     assert_eq!(settings.peers_listen, "0.0.0.0:9093".parse().ok());
 }
 
 #[test]
-fn all_that_is_refused_is_told_at_once/*>all_errors_are_reported_together*/() {
+fn all_errors_are_reported_together() {
     let text =
         "ssl.keystore.location=/a\nsasl.kerberos.service.name=k\nport=9092\nnum.partitions=x\n";
     let lines = refused(sources(text, &[], &["nonsense"]));
@@ -168,7 +174,7 @@ fn variables_are_read_as_kafkas_images_read_them() {
     let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
     let advertised = settings.listeners().unwrap().into_iter();
     let advertised: Vec<String> = advertised
-        .map(|l| format!("{} {}:{}", l.name, l.host, l.port))
+        .map(|l| format!("{} {}:{}", l.name, l.advertised_host, l.advertised_port))
         .collect();
     assert_eq!(advertised, ["INTERNAL broker:9", "EXTERNAL localhost:19"]);
     assert!(lines.is_empty(), "{lines:?}");
@@ -182,8 +188,8 @@ fn variables_of_kafka_set_nothing_of_corelogs_own() {
         ("KAFKA_INSECURE", "true"),
     ];
     let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
-    let default = Settings::default();
-    assert_eq!(settings.data, default.data);
+    let default = NodeSettings::default();
+    assert_eq!(settings.data_dir, default.data_dir);
     assert_eq!(settings.cores, default.cores);
     assert!(!settings.insecure);
     assert!(lines[0].contains("insecure (unknown"), "{lines:?}");
@@ -193,14 +199,14 @@ fn variables_of_kafka_set_nothing_of_corelogs_own() {
 fn a_list_of_folders_counts_more_than_a_folder() {
     for text in ["log.dirs=/a\nlog.dir=/b\n", "log.dir=/b\nlog.dirs=/a\n"] {
         let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
-        assert_eq!(settings.data.to_str(), Some("/a"));
+        assert_eq!(settings.data_dir.to_str(), Some("/a"));
         assert!(lines[0].contains("log.dir (log.dirs counts)"), "{lines:?}");
     }
 }
 
 /// Kafka's Docker images do the same.
 #[test]
-fn a_broker_listens_where_clients_are_told_to_go/*>a_broker_listens_on_its_advertised_ports*/() {
+fn a_broker_listens_on_its_advertised_ports() {
     let text = "advertised.listeners=INSIDE://broker:29092,OUTSIDE://localhost:9092\n\
                 listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT\n";
     let lines = refused(sources(text, &[], &[]));
@@ -208,7 +214,12 @@ fn a_broker_listens_where_clients_are_told_to_go/*>a_broker_listens_on_its_adver
     let listeners = |variables, sets: &[&str]| {
         let (settings, _) = sources(text, variables, sets).finish("explain").unwrap();
         let listeners = settings.listeners().unwrap().into_iter();
-        let texts = listeners.map(|l| format!("{} {} {}:{}", l.name, l.at, l.host, l.port));
+        let texts = listeners.map(|l| {
+            format!(
+                "{} {} {}:{}",
+                l.name, l.bind_address, l.advertised_host, l.advertised_port
+            )
+        });
         texts.collect::<Vec<_>>()
     };
     assert_eq!(
@@ -231,10 +242,10 @@ fn a_broker_listens_where_clients_are_told_to_go/*>a_broker_listens_on_its_adver
 }
 
 #[test]
-fn variables_that_are_not_read_are_told/*>variables_that_are_not_read_are_reported*/() {
+fn variables_that_are_not_read_are_reported() {
     let unread = |names: &[&str]| {
-        let mut sources = Sources::default();
-        sources.unread_variables(names.iter().map(|name| ((*name).into(), "x".into())));
+        let mut sources = SettingsLoader::default();
+        sources.record_unread_kafka_env(names.iter().map(|name| ((*name).into(), "x".into())));
         sources.finish("explain").unwrap().1
     };
     let lines = unread(&[
@@ -257,8 +268,8 @@ fn an_advertised_listener_without_a_host_is_this_machine() {
     let (settings, _) = sources(text, &[], &[]).finish("explain").unwrap();
     let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     let listener = &settings.listeners().unwrap()[0];
-    assert_eq!(listener.host, name.trim().to_lowercase());
-    assert_eq!(listener.port, 9092);
+    assert_eq!(listener.advertised_host, name.trim().to_lowercase());
+    assert_eq!(listener.advertised_port, 9092);
 }
 
 #[test]
@@ -270,18 +281,24 @@ fn a_later_address_replaces_its_own_kind_only() {
     ];
     let (settings, _) = sources(text, &variables, &[]).finish("explain").unwrap();
     let listener = &settings.listeners().unwrap()[0];
-    assert_eq!((listener.at.port(), listener.host.as_str()), (8, "c"));
+    assert_eq!(
+        (
+            listener.bind_address.port(),
+            listener.advertised_host.as_str()
+        ),
+        (8, "c")
+    );
 }
 
 #[test]
-fn corelogs_settings_under_broker_are_told_to_move/*>corelogs_settings_under_broker_are_reported_as_misplaced*/() {
+fn corelogs_settings_under_broker_are_reported_as_misplaced() {
     for name in ["join", "security.dir", "log.level", "kafka.listen"] {
         let errors = refused(sources(&format!("[broker]\n{name} = \"x\""), &[], &[]));
         let expected = format!("{name} is corelog's setting: move it above [broker]");
         assert!(errors[0].contains(&expected), "{errors:?}");
     }
     let mut kafka_names = include_str!("kafka-4.4.txt").lines();
-    assert_eq!(kafka_names.find(|name| is_corelogs(name)), None);
+    assert_eq!(kafka_names.find(|name| is_corelog_only_setting(name)), None);
 }
 
 #[test]

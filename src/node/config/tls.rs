@@ -5,20 +5,22 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use corelog_front::ListenerTls;
-use corelog_tls::{ClientAuth, ExposeSecret, PrincipalRules, SecretString, Stores, Versions};
+use corelog_tls::{
+    ClientAuth, ExposeSecret, PrincipalRules, SecretString, StoreOptions, TlsVersions,
+};
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::config::protocols::{Endpoint, ListenerKind};
-use crate::config::settings::KEYS;
+use crate::config::settings::SETTING_KEYS;
 
 /// The directory in which Kafka's Docker images look for the files named by
 /// `KAFKA_SSL_KEYSTORE_FILENAME` and similar variables.
-const IMAGE_SECRETS/*>DOCKER_SECRETS_DIR*/: &str = "/etc/kafka/secrets";
+const DOCKER_SECRETS_DIR: &str = "/etc/kafka/secrets";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
 /// The settings that provide the key store, and those that provide the trust store. If a listener
 /// sets any key of a group, it inherits no global key of that group.
-const SOURCES/*>STORE_SOURCE_GROUPS*/: [&[&str]; 2] = [
+const STORE_SOURCE_GROUPS: [&[&str]; 2] = [
     &[
         "ssl.keystore.location",
         "ssl.keystore.filename",
@@ -38,9 +40,9 @@ const SOURCES/*>STORE_SOURCE_GROUPS*/: [&[&str]; 2] = [
 pub(crate) struct TlsSettings {
     /// The validated settings as listener (`None` for all), key and value. A later entry overrides
     /// an earlier one.
-    given/*>entries*/: Vec<(Option<String>, &'static str, SecretString)>,
+    entries: Vec<(Option<String>, &'static str, SecretString)>,
     /// The loaded TLS state of the listeners. Empty before startup.
-    started/*>loaded*/: TlsListeners,
+    loaded: TlsListeners,
 }
 
 /// The loaded TLS state of each listener that uses TLS, by kind and name.
@@ -50,18 +52,18 @@ pub(crate) struct TlsListeners(BTreeMap<(ListenerKind, String), ListenerTls>);
 /// The effective TLS settings of one listener.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TlsConfig {
-    pub(crate) stores: Stores,
+    pub(crate) stores: StoreOptions,
     /// The files from which passwords must be read, by the key of the password setting.
     pub(crate) password_files: BTreeMap<&'static str, PathBuf>,
     pub(crate) client_auth: ClientAuth,
     /// The rules that map a certificate's subject to a principal.
     pub(crate) rules: PrincipalRules,
-    pub(crate) versions: Versions,
+    pub(crate) versions: TlsVersions,
 }
 
 /// Splits a name such as `listener.name.external.ssl.client.auth` into the listener and the key.
 /// Returns `None` unless the key starts with `ssl.`.
-pub(super) fn behind_listener/*>split_tls_listener_prefix*/(name: &str) -> Option<(&str, &str)> {
+pub(super) fn split_tls_listener_prefix(name: &str) -> Option<(&str, &str)> {
     let rest = name.strip_prefix("listener.name.")?;
     let dot = rest.find(".ssl.")?;
     Some((&rest[..dot], &rest[dot + 1..]))
@@ -69,10 +71,10 @@ pub(super) fn behind_listener/*>split_tls_listener_prefix*/(name: &str) -> Optio
 
 /// Returns the optional listener and the key of a supported TLS setting, or `None` for any other
 /// name.
-pub(super) fn tls_key/*>parse_tls_key*/(name: &str) -> Option<(Option<&str>, &'static str)> {
-    let (listener, name) =
-        behind_listener(name).map_or((None, name), |(listener, rest)| (Some(listener), rest));
-    let key = KEYS
+pub(super) fn parse_tls_key(name: &str) -> Option<(Option<&str>, &'static str)> {
+    let (listener, name) = split_tls_listener_prefix(name)
+        .map_or((None, name), |(listener, rest)| (Some(listener), rest));
+    let key = SETTING_KEYS
         .iter()
         .find(|key| key.name == name && name.starts_with("ssl."))?;
     Some((listener, key.name))
@@ -82,7 +84,7 @@ pub(super) fn tls_key/*>parse_tls_key*/(name: &str) -> Option<(Option<&str>, &'s
 /// TLS key, because it may be a misplaced private key.
 pub(super) fn is_tls_secret(name: &str, value: &str) -> bool {
     let is_secret = |key: &str| key.ends_with(".password") || key == "ssl.keystore.key";
-    tls_key(name).is_some_and(|(_, key)| is_secret(key) || value.contains("-----"))
+    parse_tls_key(name).is_some_and(|(_, key)| is_secret(key) || value.contains("-----"))
 }
 
 impl TlsSettings {
@@ -100,7 +102,7 @@ impl TlsSettings {
             return Err("has no value: give it one, or leave it out".into());
         }
         TlsConfig::default().apply(key, value)?;
-        self.given
+        self.entries
             .push((listener.map(str::to_uppercase), key, value.into()));
         Ok(())
     }
@@ -110,7 +112,7 @@ impl TlsSettings {
     pub(super) fn config(&self, endpoint: &Endpoint) -> TlsConfig {
         let entries_for = |wanted: Option<&str>| {
             let entries = self
-                .given
+                .entries
                 .iter()
                 .filter(|(listener, ..)| listener.as_deref() == wanted);
             entries
@@ -119,7 +121,7 @@ impl TlsSettings {
         };
         let mut global = entries_for(None);
         let overrides = entries_for(Some(&endpoint.name));
-        for keys in SOURCES {
+        for keys in STORE_SOURCE_GROUPS {
             if overrides.iter().any(|(key, _)| keys.contains(key)) {
                 global.retain(|(key, _)| !keys.contains(key));
             }
@@ -140,7 +142,7 @@ impl TlsSettings {
 impl TlsConfig {
     /// Parses and stores one `ssl.*` setting.
     fn apply(&mut self, key: &'static str, value: &str) -> Result<(), String> {
-        let secrets_path = || Path::new(IMAGE_SECRETS).join(value.trim());
+        let secrets_path = || Path::new(DOCKER_SECRETS_DIR).join(value.trim());
         let is_file = [".location", ".filename", ".credentials"]
             .iter()
             .any(|suffix| key.ends_with(suffix));
@@ -171,8 +173,8 @@ impl TlsConfig {
 
     /// Returns whether a key or client authentication is configured, which shows that the operator
     /// expects TLS.
-    fn asks_for_tls/*>implies_tls*/(&self) -> bool {
-        self.stores.names_identity() || self.client_auth != ClientAuth::None
+    fn implies_tls(&self) -> bool {
+        self.stores.has_identity() || self.client_auth != ClientAuth::None
     }
 }
 
@@ -182,12 +184,12 @@ impl TlsListeners {
     }
 
     /// Returns the TLS state of a listener, or `None` if it doesn't use TLS.
-    pub(crate) fn of/*>get*/(&self, kind: ListenerKind, name: &str) -> Option<ListenerTls> {
+    pub(crate) fn get(&self, kind: ListenerKind, name: &str) -> Option<ListenerTls> {
         self.0.get(&(kind, name.to_owned())).cloned()
     }
 }
 
-impl Settings {
+impl NodeSettings {
     /// Returns each listener that uses TLS, with its effective settings.
     pub(crate) fn tls_configs(&self) -> Vec<(Endpoint, TlsConfig)> {
         let endpoints = self
@@ -208,8 +210,8 @@ impl Settings {
     }
 
     /// Stores the TLS state that startup has loaded.
-    pub(crate) fn start_tls/*>set_tls_listeners*/(&mut self, listeners: TlsListeners) {
-        self.tls.started = listeners;
+    pub(crate) fn set_tls_listeners(&mut self, listeners: TlsListeners) {
+        self.tls.loaded = listeners;
     }
 
     /// Returns the TLS state that startup has loaded.
@@ -217,11 +219,11 @@ impl Settings {
     /// # Errors
     /// If a listener's protocol no longer matches that state, so that it might serve without TLS.
     pub(crate) fn tls_listeners(&self) -> Result<TlsListeners, String> {
-        let started = &self.tls.started;
+        let started = &self.tls.loaded;
         let mut endpoints = self.endpoints().into_iter();
-        match endpoints
-            .find(|endpoint| endpoint.protocol.has_tls() != started.of(endpoint.kind, &endpoint.name).is_some())
-        {
+        match endpoints.find(|endpoint| {
+            endpoint.protocol.has_tls() != started.get(endpoint.kind, &endpoint.name).is_some()
+        }) {
             Some(endpoint) => Err(format!(
                 "the protocol of the listener {} has changed during the start",
                 endpoint.name
@@ -232,32 +234,36 @@ impl Settings {
 
     /// Returns an error message for each listener that lacks a TLS setting, and for each TLS
     /// setting that would protect nothing.
-    pub(super) fn check_tls/*>tls_errors*/(&self) -> Vec<String> {
+    pub(super) fn tls_errors(&self) -> Vec<String> {
         let endpoints = self.endpoints();
         let configs = self.tls_configs();
         let lacking = |lacks: &dyn Fn(&TlsConfig) -> bool| {
             let incomplete = configs.iter().filter(|(_, config)| lacks(config));
-            let names: Vec<&str> = incomplete.map(|(endpoint, _)| endpoint.name.as_str()).collect();
+            let names: Vec<&str> = incomplete
+                .map(|(endpoint, _)| endpoint.name.as_str())
+                .collect();
             // The stores in the node's security directory fill in for missing ones.
             (!names.is_empty() && self.node_stores().is_none()).then(|| names.join(", "))
         };
         let mut errors = Vec::new();
-        if let Some(names) = lacking(&|config| !config.stores.names_identity()) {
+        if let Some(names) = lacking(&|config| !config.stores.has_identity()) {
             errors.push(format!(
                 "there is no certificate for the TLS of {names}: run `corelog security init`, or set ssl.keystore.location"
             ));
         }
         if let Some(names) = lacking(&|config| {
-            config.client_auth != ClientAuth::None && !config.stores.names_trust()
+            config.client_auth != ClientAuth::None && !config.stores.has_trust_store()
         }) {
             errors.push(format!(
                 "ssl.client.auth of {names} needs the authorities of the clients: set ssl.truststore.location"
             ));
         }
-        for (listener, key, value) in &self.tls.given {
+        for (listener, key, value) in &self.tls.entries {
             let mut scratch = TlsConfig::default();
-            let implies_tls = scratch.apply(key, value.expose_secret()).is_ok() && scratch.asks_for_tls();
-            let find_endpoint = |name: &str| endpoints.iter().find(|endpoint| endpoint.name == name);
+            let implies_tls =
+                scratch.apply(key, value.expose_secret()).is_ok() && scratch.implies_tls();
+            let find_endpoint =
+                |name: &str| endpoints.iter().find(|endpoint| endpoint.name == name);
             errors.extend(match listener.as_deref().map(|name| (name, find_endpoint(name))) {
                 None if implies_tls && configs.is_empty() => Some(format!(
                     "{key} is set, and no listener has TLS: add --protocol SSL, or name a listener SSL://HOST:PORT"
@@ -268,7 +274,7 @@ impl Settings {
                 )),
                 // Tolerate listeners that exist only in the protocol map, such as Kafka's
                 // controller listener.
-                Some((name, None)) if !self.protocols.knows(name) => {
+                Some((name, None)) if !self.protocols.has_entry_for(name) => {
                     let names: Vec<&str> = endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect();
                     Some(format!("{key} is set for {name}, and the listeners are {}", names.join(", ")))
                 }

@@ -1,22 +1,22 @@
 use super::*;
-use crate::config::{Sources, explain};
+use crate::config::{SettingsLoader, explain};
 
 const LISTENERS: &str = "listeners=IN://127.0.0.1:1,OUT://127.0.0.1:2,CONTROLLER://127.0.0.1:3\n\
     listener.security.protocol.map=IN:SSL,OUT:SSL,CONTROLLER:SSL\n";
 
-fn sources(file: &str, variables: &[(&str, &str)]) -> Sources {
+fn sources(file: &str, variables: &[(&str, &str)]) -> SettingsLoader {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("server.properties");
     std::fs::write(&path, file).unwrap();
-    let mut sources = Sources::default();
-    sources.file(&path);
+    let mut sources = SettingsLoader::default();
+    sources.load_file(&path);
     let variables = || {
         variables
             .iter()
             .map(|(name, value)| ((*name).into(), (*value).into()))
     };
-    sources.kafka_variables(variables());
-    sources.variables(variables());
+    sources.load_kafka_env(variables());
+    sources.load_env(variables());
     sources
 }
 
@@ -79,9 +79,9 @@ fn the_general_client_auth_is_not_for_a_listener_with_logins() {
     let endpoint = Endpoint {
         kind: ListenerKind::Kafka,
         name: "OUT".into(),
-        at: None,
+        address: None,
         protocol: corelog_tls::Protocol::SaslSsl,
-        takes_plaintext: false,
+        accepts_plaintext: false,
     };
     tls.set(None, CLIENT_AUTH, "required").unwrap();
     assert_eq!(tls.config(&endpoint).client_auth, ClientAuth::None);
@@ -122,7 +122,10 @@ fn a_setting_that_cannot_be_obeyed_never_means_off() {
         ),
         ("ssl.engine.factory.class=a.B", "no Java classes"),
     ] {
-        check(&format!("{LISTENERS}ssl.keystore.location=/a\n{line}"), expected);
+        check(
+            &format!("{LISTENERS}ssl.keystore.location=/a\n{line}"),
+            expected,
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use corelog_base::Unit;
+use corelog_base::SettingUnit;
 use corelog_rt::RuntimeKind;
 
 use crate::config::settings::CoreChoice;
@@ -16,7 +16,7 @@ const CORES_MAX: u16 = 256;
 const CPU_NUMBER_MAX: usize = 4096;
 
 /// Parses `true` or `false`, ignoring case.
-pub(crate) fn flag/*>parse_bool*/(value: &str) -> Result<bool, String> {
+pub(crate) fn parse_bool(value: &str) -> Result<bool, String> {
     match value.to_ascii_lowercase().as_str() {
         "true" => Ok(true),
         "false" => Ok(false),
@@ -25,7 +25,7 @@ pub(crate) fn flag/*>parse_bool*/(value: &str) -> Result<bool, String> {
 }
 
 /// Parses the name of an I/O runtime, ignoring case.
-pub(crate) fn runtime_kind/*>parse_runtime_kind*/(value: &str) -> Result<RuntimeKind, String> {
+pub(crate) fn parse_runtime_kind(value: &str) -> Result<RuntimeKind, String> {
     match value.to_lowercase().as_str() {
         "ring" => Ok(RuntimeKind::Ring),
         "glommio" => Ok(RuntimeKind::Glommio),
@@ -35,7 +35,7 @@ pub(crate) fn runtime_kind/*>parse_runtime_kind*/(value: &str) -> Result<Runtime
 }
 
 /// Parses a number from `min` to `max`, inclusive.
-pub(crate) fn number/*>parse_number*/<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
+pub(crate) fn parse_number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     value: &str,
     min: T,
     max: T,
@@ -47,17 +47,17 @@ pub(crate) fn number/*>parse_number*/<T: std::str::FromStr + PartialOrd + std::f
 
 /// Parses a number of seconds, or a time with a unit such as `2m`. The range is one second to one
 /// hour.
-pub(crate) fn seconds/*>parse_seconds*/(value: &str) -> Result<Duration, String> {
+pub(crate) fn parse_seconds(value: &str) -> Result<Duration, String> {
     const SECONDS_MAX: u64 = 3600;
-    let converted = Unit::Seconds
-        .convert(value)
+    let converted = SettingUnit::Seconds
+        .parse_value(value)
         .and_then(|n| u64::try_from(n).ok());
     let seconds = converted.or_else(|| value.parse().ok());
     let seconds = seconds.filter(|n| (1..=SECONDS_MAX).contains(n));
     let invalid = || {
         format!(
             "must be a number from 1 to {SECONDS_MAX}, or {}",
-            Unit::Seconds.example()
+            SettingUnit::Seconds.example()
         )
     };
     seconds.map(Duration::from_secs).ok_or_else(invalid)
@@ -66,22 +66,22 @@ pub(crate) fn seconds/*>parse_seconds*/(value: &str) -> Result<Duration, String>
 /// Parses a number of bytes, or a size with a unit such as `64MiB`. The result must be at least
 /// `min`.
 pub(crate) fn parse_bytes(value: &str, min: u64) -> Result<u64, String> {
-    let converted = Unit::Bytes
-        .convert(value)
+    let converted = SettingUnit::Bytes
+        .parse_value(value)
         .and_then(|n| u64::try_from(n).ok());
     let bytes = converted.or_else(|| value.parse().ok());
     let bytes = bytes.filter(|n| *n >= min);
     bytes.ok_or_else(|| {
         format!(
             "must be at least {min} bytes: a number, or {}",
-            Unit::Bytes.example()
+            SettingUnit::Bytes.example()
         )
     })
 }
 
 /// Parses a path, and expands a leading `~` to the home directory. Earlier releases created a
 /// directory that is literally named `~`. If a broker's data is there, the path stays unexpanded.
-pub(crate) fn folder/*>parse_path*/(value: &str) -> Result<PathBuf, String> {
+pub(crate) fn parse_path(value: &str) -> Result<PathBuf, String> {
     let literal = PathBuf::from(value);
     let Some(rest) = value.strip_prefix('~') else {
         return Ok(literal);
@@ -97,12 +97,13 @@ pub(crate) fn folder/*>parse_path*/(value: &str) -> Result<PathBuf, String> {
             .ok_or("refers to another user's home directory: write the absolute path")?,
     };
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
-    let home = home.ok_or("cannot be expanded without the variable HOME: write the absolute path")?;
+    let home =
+        home.ok_or("cannot be expanded without the variable HOME: write the absolute path")?;
     Ok(PathBuf::from(home).join(inner.trim_start_matches('/')))
 }
 
 /// Parses a host name or an IP address without a port. A `SCHEME://` prefix is dropped.
-pub(crate) fn host/*>parse_host*/(value: &str) -> Result<String, String> {
+pub(crate) fn parse_host(value: &str) -> Result<String, String> {
     let (_, bare) = value.split_once("://").unwrap_or(("", value));
     if bare.is_empty() || bare.contains(':') && bare.parse::<IpAddr>().is_err() {
         Err("must be a host without a port, such as broker1.example.org".into())
@@ -113,7 +114,7 @@ pub(crate) fn host/*>parse_host*/(value: &str) -> Result<String, String> {
 
 /// Parses the value of `cores`. `3` is a count, `0,2` and `0-3` are CPU numbers, and `0,` is CPU 0
 /// alone.
-pub(crate) fn core_choice/*>parse_core_choice*/(value: &str) -> Result<CoreChoice, String> {
+pub(crate) fn parse_core_choice(value: &str) -> Result<CoreChoice, String> {
     let invalid = || String::from("must be a count such as 4, or CPU numbers such as 0,2-3");
     if let Ok(count) = value.parse::<u16>() {
         return if count == 0 || count > CORES_MAX {

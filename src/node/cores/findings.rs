@@ -1,31 +1,31 @@
 //! The channel that carries health findings from the housekeeping thread to core 0, for
 //! `corelog cluster health`.
 
-use corelog_broker::{Broker, Finding, FindingKind, Subject};
+use corelog_broker::{Broker, Finding, FindingKind, FindingSubject};
 
 /// How many changes can wait for core 0. They accumulate while it starts or hangs.
-const CHANGES_MAX/*>QUEUED_CHANGES_MAX*/: usize = 1024;
+const QUEUED_CHANGES_MAX: usize = 1024;
 
 /// Sets the finding of this kind and subject, or clears it with `None`.
-type Change/*>FindingChange*/ = (FindingKind, Subject, Option<Finding>);
+type FindingChange = (FindingKind, FindingSubject, Option<Finding>);
 
 /// Sends health findings to core 0. Findings may be sent before the cores run. Clones share the
 /// channel.
 #[derive(Clone)]
-pub(crate) struct Reporter/*>FindingReporter*/ {
-    sender: flume::Sender<Change>,
-    receiver: flume::Receiver<Change>,
+pub(crate) struct FindingReporter {
+    sender: flume::Sender<FindingChange>,
+    receiver: flume::Receiver<FindingChange>,
 }
 
-impl Reporter {
+impl FindingReporter {
     pub(crate) fn new() -> Self {
-        let (sender, receiver) = flume::bounded(CHANGES_MAX);
+        let (sender, receiver) = flume::bounded(QUEUED_CHANGES_MAX);
         Self { sender, receiver }
     }
 
     /// Sets a finding of this node, or clears it if `finding` is `None`. It never waits: if the
     /// channel is full, the oldest change is dropped.
-    pub(crate) fn put(&self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
+    pub(crate) fn put(&self, kind: FindingKind, subject: FindingSubject, finding: Option<Finding>) {
         let mut change = (kind, subject, finding);
         while let Err(flume::TrySendError::Full(rejected)) = self.sender.try_send(change) {
             drop(self.receiver.try_recv());
@@ -34,7 +34,7 @@ impl Reporter {
     }
 
     /// Spawns the task on core 0 that passes the queued changes to the broker.
-    pub(crate) fn forward/*>spawn_forwarder*/(&self, broker: &Broker) {
+    pub(crate) fn spawn_forwarder(&self, broker: &Broker) {
         let changes = self.receiver.clone();
         let task_broker = broker.clone();
         broker.runtime().spawn(async move {

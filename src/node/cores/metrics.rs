@@ -3,12 +3,12 @@
 
 use std::fmt::Write;
 
-use corelog_metrics::prometheus::{Description, Kind, described};
+use corelog_metrics::prometheus::{MetricDescription, MetricKind, describe_metric_table};
 
 use crate::cores::stages::CoreStats;
 
 /// Extracts a metric's value from a core's statistics.
-type Value/*>ValueGetter*/ = fn(&CoreStats) -> u64;
+type ValueGetter = fn(&CoreStats) -> u64;
 
 /// The definition of a metric that has one series per core.
 struct CoreMetric {
@@ -17,7 +17,7 @@ struct CoreMetric {
     help: &'static str,
     /// Whether the value only grows. Otherwise the metric is a gauge.
     is_counter: bool,
-    value: Value,
+    value: ValueGetter,
 }
 
 /// Builds one row of the tables below.
@@ -41,8 +41,8 @@ macro_rules! metric {
 }
 
 /// The metrics of replicas, the log and the Kafka listeners.
-const METRICS/*>GENERAL_METRICS*/: &[CoreMetric] = &[
-    metric!(gauge "replicas", "Partition replicas on the core", |stats| stats.broker.groups),
+const GENERAL_METRICS: &[CoreMetric] = &[
+    metric!(gauge "replicas", "Partition replicas on the core", |stats| stats.broker.replica_count),
     metric!(counter "produced_batches_total", "Batches proposed", |stats| stats.broker.shard.produced_batches),
     metric!(counter "produced_bytes_total", "Bytes of batches proposed", |stats| stats.broker.shard.produced_bytes),
     metric!(counter "fetched_bytes_total", "Bytes given to fetches", |stats| stats.broker.shard.fetched_bytes),
@@ -69,7 +69,7 @@ const METRICS/*>GENERAL_METRICS*/: &[CoreMetric] = &[
     metric!(gauge "frame_bytes_free", "Free bytes of the pool for requests", |stats| stats.frame_bytes_free),
 ];
 
-const COMPACTION/*>COMPACTION_METRICS*/: &[CoreMetric] = &[
+const COMPACTION_METRICS: &[CoreMetric] = &[
     metric!(counter "compaction_passes_total", "Compaction runs that were completed", |stats| stats.broker.log.compaction.passes),
     metric!(counter "compaction_given_up_total", "Compaction runs that were aborted", |stats| stats.broker.log.compaction.given_up),
     metric!(counter "compaction_read_bytes_total", "Segment bytes that compaction read", |stats| stats.broker.log.compaction.read_bytes),
@@ -79,7 +79,7 @@ const COMPACTION/*>COMPACTION_METRICS*/: &[CoreMetric] = &[
 ];
 
 /// The metrics of the scrubber, which searches the disk for corruption.
-const SCRUB/*>SCRUB_METRICS*/: &[CoreMetric] = &[
+const SCRUB_METRICS: &[CoreMetric] = &[
     metric!(counter "scrub_passes_total", "Scrubs of all data on disk that were completed", |stats| stats.broker.log.scrub.passes),
     metric!(counter "scrub_read_bytes_total", "Bytes read by the scrubber", |stats| stats.broker.log.scrub.read_bytes),
     metric!(counter "scrub_damaged_total", "Corrupt ranges that the scrubber found on disk", |stats| stats.broker.log.scrub.corrupt),
@@ -87,7 +87,7 @@ const SCRUB/*>SCRUB_METRICS*/: &[CoreMetric] = &[
 ];
 
 /// The metrics of the native protocol's listener.
-const NATIVE/*>NATIVE_METRICS*/: &[CoreMetric] = &[
+const NATIVE_METRICS: &[CoreMetric] = &[
     metric!(gauge "native_connections", "Open connections of the native protocol", |stats| stats.native.connections_open),
     metric!(counter "native_connections_accepted_total", "Native connections accepted", |stats| stats.native.connections_accepted),
     metric!(counter "native_connections_refused_total", "Native connections above the cap", |stats| stats.native.connections_refused),
@@ -99,16 +99,23 @@ const NATIVE/*>NATIVE_METRICS*/: &[CoreMetric] = &[
 ];
 
 /// Iterates over all tables of per-core metrics.
-fn all/*>core_metrics*/() -> impl Iterator<Item = &'static CoreMetric> {
-    [METRICS, COMPACTION, SCRUB, NATIVE].into_iter().flatten()
+fn core_metrics() -> impl Iterator<Item = &'static CoreMetric> {
+    [
+        GENERAL_METRICS,
+        COMPACTION_METRICS,
+        SCRUB_METRICS,
+        NATIVE_METRICS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The help text of `corelog_core_alive`.
 const ALIVE_HELP: &str = "1 while the core makes progress";
 
 /// Describes every metric that `/metrics` exports.
-pub fn metrics/*>metric_descriptions*/() -> Vec<Description> {
-    let describe = |name: &str, kind, help| Description {
+pub fn metric_descriptions() -> Vec<MetricDescription> {
+    let describe = |name: &str, kind, help| MetricDescription {
         name: format!("corelog_{name}"),
         kind,
         labels: vec!["core"],
@@ -116,44 +123,49 @@ pub fn metrics/*>metric_descriptions*/() -> Vec<Description> {
     };
     let kind = |metric: &CoreMetric| {
         if metric.is_counter {
-            Kind::Counter
+            MetricKind::Counter
         } else {
-            Kind::Gauge
+            MetricKind::Gauge
         }
     };
-    let mut descriptions = described();
-    descriptions.extend(all().map(|metric| describe(metric.name, kind(metric), metric.help)));
-    descriptions.push(describe("core_alive", Kind::Gauge, ALIVE_HELP));
+    let mut descriptions = describe_metric_table();
+    descriptions
+        .extend(core_metrics().map(|metric| describe(metric.name, kind(metric), metric.help)));
+    descriptions.push(describe("core_alive", MetricKind::Gauge, ALIVE_HELP));
     descriptions
 }
 
 /// Renders one line per core and metric. Both slices are indexed by core. A core that has not
 /// reported yet has only `corelog_core_alive`.
-pub(crate) fn render/*>render_core_metrics*/(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
+pub(crate) fn render_core_metrics(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
     let mut text = String::new();
-    for metric in all() {
-        let kind = if metric.is_counter { "counter" } else { "gauge" };
+    for metric in core_metrics() {
+        let kind = if metric.is_counter {
+            "counter"
+        } else {
+            "gauge"
+        };
         let CoreMetric { name, help, .. } = metric;
-        line(&mut text, format_args!("# HELP corelog_{name} {help}."));
-        line(&mut text, format_args!("# TYPE corelog_{name} {kind}"));
+        push_line(&mut text, format_args!("# HELP corelog_{name} {help}."));
+        push_line(&mut text, format_args!("# TYPE corelog_{name} {kind}"));
         for (core, stats) in stats.iter().enumerate() {
             if let Some(stats) = stats {
                 let value = (metric.value)(stats);
-                line(
+                push_line(
                     &mut text,
                     format_args!("corelog_{name}{{core=\"{core}\"}} {value}"),
                 );
             }
         }
     }
-    line(
+    push_line(
         &mut text,
         format_args!("# HELP corelog_core_alive {ALIVE_HELP}."),
     );
-    line(&mut text, format_args!("# TYPE corelog_core_alive gauge"));
+    push_line(&mut text, format_args!("# TYPE corelog_core_alive gauge"));
     for (core, alive) in alive.iter().enumerate() {
         let alive = u64::from(*alive);
-        line(
+        push_line(
             &mut text,
             format_args!("corelog_core_alive{{core=\"{core}\"}} {alive}"),
         );
@@ -162,7 +174,7 @@ pub(crate) fn render/*>render_core_metrics*/(stats: &[Option<CoreStats>], alive:
 }
 
 /// Appends a formatted line to `text`.
-fn line/*>push_line*/(text: &mut String, content: std::fmt::Arguments<'_>) {
+fn push_line(text: &mut String, content: std::fmt::Arguments<'_>) {
     writeln!(text, "{content}").expect("writing to a String can't fail");
 }
 
@@ -171,12 +183,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_figure_has_a_name_of_its_own/*>every_metric_has_a_unique_name*/() {
-        let mut names: Vec<&str> = all().map(|m| m.name).collect();
+    fn every_metric_has_a_unique_name() {
+        let mut names: Vec<&str> = core_metrics().map(|m| m.name).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), all().count());
-        for metric in all() {
+        assert_eq!(names.len(), core_metrics().count());
+        for metric in core_metrics() {
             assert_eq!(
                 metric.is_counter,
                 metric.name.ends_with("_total"),
@@ -184,7 +196,7 @@ mod tests {
                 metric.name
             );
         }
-        let text = render(&[None], &[true]);
+        let text = render_core_metrics(&[None], &[true]);
         assert!(
             text.ends_with("corelog_core_alive{core=\"0\"} 1\n"),
             "{text}"

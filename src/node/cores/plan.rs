@@ -5,77 +5,77 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use corelog_base::Member;
-use corelog_broker::Opened;
-use corelog_cluster::{ClusterId, Local, Node};
-use corelog_front::kafka::Listener;
-use corelog_front::native::Address;
-use corelog_peers::Quorum;
+use corelog_base::RaftMember;
+use corelog_broker::OpenedBroker;
+use corelog_cluster::{ClusterId, NodeRegistration, StaticBrokerConfig};
+use corelog_front::kafka::KafkaListenerConfig;
+use corelog_front::native::NativeAddress;
+use corelog_peers::AgeQuorum;
 
 use crate::config::tls::TlsListeners;
-use crate::cores::findings::Reporter;
-use crate::logins::{Enforcement, Logins};
-use crate::membership::metadata_link::CoreEnd;
-use crate::membership::monitor::Context;
-use crate::membership::split_brain::SplitBrain;
-use crate::membership::staleness::Staleness;
-use crate::membership::transport::TransportPlan;
+use crate::cores::findings::FindingReporter;
+use crate::logins::{AclEnforcement, LoginConfig};
+use crate::membership::metadata_link::MetadataLinkCoreEnd;
+use crate::membership::monitor::MonitorContext;
+use crate::membership::split_brain::SplitBrainGuard;
+use crate::membership::staleness::DataDirStaleness;
+use crate::membership::transport::PeerTransportConfig;
 use crate::security::start::SecurityTasks;
 
 /// Everything that the cores need to start: the node's identity, its cluster, its listeners and the
 /// handles that they share with the housekeeping thread.
-pub(crate) struct Plan/*>NodePlan*/ {
-    pub(crate) dir/*>data_dir*/: PathBuf,
+pub(crate) struct NodePlan {
+    pub(crate) data_dir: PathBuf,
     pub(crate) cluster: ClusterId,
     /// This node, as it registers in the metadata.
-    pub(crate) node: Node,
+    pub(crate) node: NodeRegistration,
     /// The members of the controller quorum.
-    pub(crate) voters: Vec<Member>,
+    pub(crate) voters: Vec<RaftMember>,
     /// The members outside the controller quorum.
-    pub(crate) learners: Vec<Member>,
+    pub(crate) learners: Vec<RaftMember>,
     /// Whether this data directory replaces a lost one.
-    pub(crate) is_replaced/*>is_replacement*/: bool,
+    pub(crate) is_replacement: bool,
     /// Whether the data directory is outdated, such as a restored backup.
-    pub(crate) staleness: Arc<Staleness>,
+    pub(crate) staleness: Arc<DataDirStaleness>,
     /// The configuration of connections to peers. `None` in a single-node cluster that other nodes
     /// can't join.
-    pub(crate) transport_plan/*>transport_config*/: Option<TransportPlan>,
+    pub(crate) transport_config: Option<PeerTransportConfig>,
     /// Core 0's end of the channels to the membership monitor.
-    pub(crate) core_end/*>metadata_link*/: CoreEnd,
+    pub(crate) metadata_link: MetadataLinkCoreEnd,
     /// The security tasks that core 0 runs. `None` if the node has no certificate or no peer port.
     pub(crate) security: Option<SecurityTasks>,
     /// Stops writes while a rival cluster exists. See [`crate::membership::split_brain`].
-    pub(crate) split_brain: SplitBrain,
-    pub(crate) findings: Reporter,
+    pub(crate) split_brain: SplitBrainGuard,
+    pub(crate) findings: FindingReporter,
     /// The Kafka broker configurations from this node's settings.
-    pub(crate) local/*>local_config*/: Arc<Local>,
-    pub(crate) log/*>log_options*/: corelog_log::Options,
+    pub(crate) local_config: Arc<StaticBrokerConfig>,
+    pub(crate) log_options: corelog_log::LogOptions,
     /// The options that all client listeners share.
-    pub(crate) door/*>listener_options*/: corelog_front::Options,
+    pub(crate) listener_options: corelog_front::ListenerOptions,
     /// The handler of cluster status requests. `None` where no housekeeping thread runs.
-    pub(crate) status: Option<corelog_admin::Desk>,
+    pub(crate) status: Option<corelog_admin::StatusService>,
     pub(crate) tls: TlsListeners,
-    pub(crate) logins: Logins,
-    pub(crate) enforcement: Enforcement,
+    pub(crate) logins: LoginConfig,
+    pub(crate) enforcement: AclEnforcement,
     /// The listeners for Kafka's protocol. There is at least one.
-    pub(crate) listeners/*>kafka_listeners*/: Vec<Listener>,
+    pub(crate) kafka_listeners: Vec<KafkaListenerConfig>,
     /// Each core's address for the native protocol, and the advertised address. `None` if that
     /// protocol is off.
-    pub(crate) native/*>native_listener*/: Option<(Vec<SocketAddr>, Address)>,
+    pub(crate) native_listener: Option<(Vec<SocketAddr>, NativeAddress)>,
     /// The journal bytes that recovery has read so far.
     pub(crate) recovered_bytes: AtomicU64,
     /// Whether all journals are read. From then on, startup may wait for other nodes.
-    pub(crate) recovered/*>is_recovered*/: AtomicBool,
+    pub(crate) is_recovered: AtomicBool,
 }
 
-impl Plan {
+impl NodePlan {
     /// Borrows the parts that the membership monitor needs.
-    pub(crate) fn monitor_context(&self) -> Context<'_> {
-        Context {
-            dir: &self.dir,
+    pub(crate) fn monitor_context(&self) -> MonitorContext<'_> {
+        MonitorContext {
+            dir: &self.data_dir,
             name: self.node.peers.as_ref().map(ToString::to_string),
             peers: self
-                .transport_plan
+                .transport_config
                 .as_ref()
                 .map(|plan| (&plan.credentials, &plan.directories)),
             split_brain: &self.split_brain,
@@ -84,29 +84,29 @@ impl Plan {
 
     /// Formats this node's peer name and listen address. It is logged while the node waits for
     /// others, which may be dialing a different address.
-    pub(super) fn listens/*>describe_peer_address*/(&self) -> Option<String> {
+    pub(super) fn describe_peer_address(&self) -> Option<String> {
         let name = self.node.peers.as_ref()?;
-        let listen = self.transport_plan.as_ref()?.listen.first()?;
+        let listen = self.transport_config.as_ref()?.listen.first()?;
         Some(format!("{name}, listening on {listen}"))
     }
 
     /// Returns the controller quorum with which startup checks whether the data directory is
     /// outdated, and the epoch of that membership. The metadata log takes precedence over
     /// `member.json`, unless it ends before this node joined.
-    pub(super) fn quorum(&self, opened: &Opened) -> (Quorum, u32) {
+    pub(super) fn quorum(&self, opened: &OpenedBroker) -> (AgeQuorum, u32) {
         let local_member = self
             .voters
             .iter()
             .chain(&self.learners)
             .find(|member| member.node == self.node.id);
-        let logged = opened
-            .members_in_log()
-            .filter(|membership| local_member.is_some_and(|local_member| membership.members().contains(local_member)));
-        let (voters, epoch) = logged
-            .as_ref()
-            .map_or((&self.voters, 0), |membership| (&membership.voters, membership.epoch));
-        let quorum = Quorum {
-            voters: voters.len(),
+        let logged = opened.members_in_log().filter(|membership| {
+            local_member.is_some_and(|local_member| membership.members().contains(local_member))
+        });
+        let (voters, epoch) = logged.as_ref().map_or((&self.voters, 0), |membership| {
+            (&membership.voters, membership.epoch)
+        });
+        let quorum = AgeQuorum {
+            voter_count: voters.len(),
             is_voter: voters.iter().any(|voter| voter.node == self.node.id),
         };
         (quorum, epoch)

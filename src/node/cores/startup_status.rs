@@ -6,39 +6,42 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use corelog_admin::KAFKA_APIS;
-use corelog_admin::http::Board;
-use corelog_cluster::Node;
+use corelog_admin::http::HttpState;
+use corelog_cluster::NodeRegistration;
 use corelog_front::{kafka, native};
 use corelog_rt::{BoxFuture, Runtime, join_all};
 use futures_lite::future::zip;
 use tokio::sync::watch;
 
-use crate::config::protocols::{ListenerKind, NATIVE};
-use crate::cores::plan::Plan;
+use crate::config::protocols::{ListenerKind, NATIVE_LISTENER_NAME};
+use crate::cores::plan::NodePlan;
 
 /// How often the message of `/ready` is updated.
-const TELL_EVERY/*>STATUS_UPDATE_INTERVAL*/: Duration = Duration::from_millis(100);
+const STATUS_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// If startup takes longer than this, temporary listeners respond to clients.
-const ANSWER_AFTER/*>EARLY_LISTEN_DELAY*/: Duration = Duration::from_secs(3);
+const EARLY_LISTEN_DELAY: Duration = Duration::from_secs(3);
 /// How often a slow startup logs its progress.
-const SAY_EVERY/*>LOG_INTERVAL*/: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the log repeats that startup still waits for the same nodes.
-const SAY_AGAIN_EVERY/*>LOG_REPEAT_INTERVAL*/: Duration = Duration::from_secs(5);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long startup waits for other nodes before its message includes advice. An election takes
 /// less time.
-const WAY_OUT_AFTER/*>QUORUM_ADVICE_DELAY*/: Duration = Duration::from_secs(10);
+const QUORUM_ADVICE_DELAY: Duration = Duration::from_secs(10);
 
 /// Reports the progress of startup until the future is dropped, which closes its listeners at once.
 /// `waiting_for` names the nodes that startup waits for once the journals are read.
-pub(crate) async fn tell_status/*>report_startup_status*/(
+pub(crate) async fn report_startup_status(
     rt: &Runtime,
-    plan: &Plan,
-    http_state: &Board,
+    plan: &NodePlan,
+    http_state: &HttpState,
     waiting_for: watch::Receiver<Option<String>>,
 ) -> Infallible {
-    zip(listen_meanwhile(rt, plan), tell(rt, plan, http_state, waiting_for))
-        .await
-        .1
+    zip(
+        listen_while_recovering(rt, plan),
+        report_progress(rt, plan, http_state, waiting_for),
+    )
+    .await
+    .1
 }
 
 /// Opens temporary listeners that respond to clients during recovery.
@@ -48,52 +51,54 @@ pub(crate) async fn tell_status/*>report_startup_status*/(
 ///
 /// Only a single node does this. In a cluster, a client would take this node's response for the
 /// list of all brokers, and never try those that serve. A refused connection sends it on to them.
-async fn listen_meanwhile/*>listen_while_recovering*/(rt: &Runtime, plan: &Plan) {
+async fn listen_while_recovering(rt: &Runtime, plan: &NodePlan) {
     if plan.voters.len() + plan.learners.len() > 1 {
         return;
     }
-    rt.sleep(ANSWER_AFTER).await;
+    rt.sleep(EARLY_LISTEN_DELAY).await;
     let mut acceptors: Vec<BoxFuture<'_, ()>> = Vec::new();
-    let wait = plan.door.frame_wait;
+    let wait = plan.listener_options.frame_wait;
     // Listeners with SASL stay closed, because the users are in the metadata, which is not read
     // yet. Clients retry a refused connection, but not a failed login.
-    let needs_no_login = |kind, name: &str| plan.logins.of(kind, name).is_none();
+    let needs_no_login = |kind, name: &str| plan.logins.for_listener(kind, name).is_none();
     for config in plan
-        .listeners
+        .kafka_listeners
         .iter()
         .filter(|config| needs_no_login(ListenerKind::Kafka, &config.name))
     {
-        let recovering = kafka::recovering::Recovering {
+        let recovering = kafka::recovering::KafkaRecoveryResponder {
             apis: &KAFKA_APIS,
             cluster: plan.cluster,
-            node: Node {
-                host: config.host.clone(),
-                port: config.port,
+            node: NodeRegistration {
+                host: config.advertised_host.clone(),
+                port: config.advertised_port,
                 ..plan.node.clone()
             },
-            wait,
-            tls: plan.tls.of(ListenerKind::Kafka, &config.name),
+            client_timeout: wait,
+            tls: plan.tls.get(ListenerKind::Kafka, &config.name),
         };
-        match rt.listen(config.at).await {
-            Ok(listener) => acceptors.push(Box::pin(recovering.answer(rt, listener))),
+        match rt.listen(config.bind_address).await {
+            Ok(listener) => acceptors.push(Box::pin(recovering.serve(rt, listener))),
             // The cores will get the same error, and fail the start.
-            Err(error) => tracing::warn!("listen on {}: {error}", config.at),
+            Err(error) => tracing::warn!("listen on {}: {error}", config.bind_address),
         }
     }
-    if let Some((listens, address)) = &plan.native
-        && needs_no_login(ListenerKind::Native, NATIVE)
+    if let Some((listens, address)) = &plan.native_listener
+        && needs_no_login(ListenerKind::Native, NATIVE_LISTENER_NAME)
     {
-        let recovering = native::Recovering {
+        let recovering = native::NativeRecoveryListener {
             cluster: plan.cluster,
             node: plan.node.id,
             cores: plan.node.cores,
             address: address.clone(),
             wait,
-            tls: plan.tls.of(ListenerKind::Native, NATIVE),
+            tls: plan.tls.get(ListenerKind::Native, NATIVE_LISTENER_NAME),
         };
         for (core, listen) in (0u16..).zip(listens) {
             match rt.listen(*listen).await {
-                Ok(listener) => acceptors.push(Box::pin(recovering.clone().answer(rt, core, listener))),
+                Ok(listener) => {
+                    acceptors.push(Box::pin(recovering.clone().serve(rt, core, listener)))
+                }
                 Err(error) => tracing::warn!("listen on {listen}: {error}"),
             }
         }
@@ -102,50 +107,60 @@ async fn listen_meanwhile/*>listen_while_recovering*/(rt: &Runtime, plan: &Plan)
 }
 
 /// Keeps `/ready` and the log up to date with the bytes recovered, or the nodes awaited.
-async fn tell/*>report_progress*/(
+async fn report_progress(
     rt: &Runtime,
-    plan: &Plan,
-    http_state: &Board,
+    plan: &NodePlan,
+    http_state: &HttpState,
     waiting_for: watch::Receiver<Option<String>>,
 ) -> Infallible {
-    let journal_dir = plan.dir.join("journal");
+    let journal_dir = plan.data_dir.join("journal");
     let total_bytes = journal_bytes(rt, &journal_dir).await;
     let mut last_message = String::new();
     let mut logged_at = rt.now();
     let mut waiting_since = None;
     loop {
-        let recovered = plan.recovered.load(Ordering::Relaxed);
+        let recovered = plan.is_recovered.load(Ordering::Relaxed);
         let waiting_for = waiting_for.borrow().clone().filter(|_| recovered);
         let waiting_for = waiting_for.map(|waiting_for| {
             let since = *waiting_since.get_or_insert(rt.now());
-            if rt.now().since(since) >= WAY_OUT_AFTER {
-                format!("{waiting_for}. {}", way_out(plan))
+            if rt.now().since(since) >= QUORUM_ADVICE_DELAY {
+                format!("{waiting_for}. {}", quorum_advice(plan))
             } else {
                 waiting_for
             }
         });
-        let peer_address = plan.listens().filter(|_| waiting_for.is_some());
+        let peer_address = plan
+            .describe_peer_address()
+            .filter(|_| waiting_for.is_some());
         let has_changed = waiting_for.as_ref() != Some(&last_message);
         let message = waiting_for.unwrap_or_else(|| {
-            let read_mib = plan.recovered_bytes.load(Ordering::Relaxed).min(total_bytes) >> 20;
+            let read_mib = plan
+                .recovered_bytes
+                .load(Ordering::Relaxed)
+                .min(total_bytes)
+                >> 20;
             let total_mib = total_bytes >> 20;
             format!("recovering: {read_mib} of {total_mib} MiB of journals read")
         });
-        let interval = if has_changed { SAY_EVERY } else { SAY_AGAIN_EVERY };
+        let interval = if has_changed {
+            LOG_INTERVAL
+        } else {
+            LOG_REPEAT_INTERVAL
+        };
         if rt.now().since(logged_at) >= interval {
             tracing::info!(this_node = peer_address, "{message}");
             last_message = message.clone();
             logged_at = rt.now();
         }
-        http_state.set_unready(Some(message));
-        rt.sleep(TELL_EVERY).await;
+        http_state.set_unready_reason(Some(message));
+        rt.sleep(STATUS_UPDATE_INTERVAL).await;
     }
 }
 
 /// Returns advice for an operator whose node waits for a quorum. `cluster health` is more exact,
 /// but needs a node that serves. This node can't distinguish a lost quorum from an unreachable one.
-fn way_out/*>quorum_advice*/(plan: &Plan) -> String {
-    let stale_note = if plan.staleness.is_set() {
+fn quorum_advice(plan: &NodePlan) -> String {
+    let stale_note = if plan.staleness.is_stale() {
         "This data directory is outdated, so its vote doesn't count. "
     } else {
         ""

@@ -5,40 +5,40 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use corelog_base::{CoreId, GroupId};
-use corelog_log::{JournalId, Scan};
+use corelog_log::{JournalId, RecoveryScan};
 use corelog_rt::Runtime;
 
-use crate::cores::plan::Plan;
-use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
-use crate::data_dir::identity::RESTORE;
-use crate::data_dir::placement::{Placement, journals};
-use crate::data_dir::power_loss::Power;
+use crate::cores::plan::NodePlan;
+use crate::cores::stages::{CoreCommand, CoreReport, CoreStats, RecoveryState, SupervisorChannels};
+use crate::data_dir::identity::RESTORE_HINT;
+use crate::data_dir::placement::{JournalPlacement, list_journals};
+use crate::data_dir::power_loss::PowerLossMarker;
+use crate::disk_space;
 use crate::error::{Context, Error};
-use crate::figures::Sample;
 use crate::host::machine::Machine;
 use crate::membership::reclamation;
-use crate::space;
+use crate::metrics::MetricsSample;
 
 /// The capacity per core of the command and report channels. A core has one of each in flight, plus
 /// its statistics once per second.
-const CHANNEL_MAX/*>CHANNEL_CAPACITY*/: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 /// The capacity per core of the sample channel, which is enough for several seconds.
-const SAMPLES_MAX/*>QUEUED_SAMPLES_MAX*/: usize = 16;
+const QUEUED_SAMPLES_MAX: usize = 16;
 
 /// Drives a node's cores through startup and shutdown, and collects their statistics.
 pub(crate) struct Supervisor<'a> {
     rt: &'a Runtime,
     machine: &'a dyn Machine,
     /// The command channel of each core.
-    order_senders/*>command_senders*/: Vec<flume::Sender<Order>>,
-    reports: flume::Receiver<Report>,
-    samples: flume::Receiver<(CoreId, Sample)>,
-    plan: Arc<Plan>,
+    command_senders: Vec<flume::Sender<CoreCommand>>,
+    reports: flume::Receiver<CoreReport>,
+    samples: flume::Receiver<(CoreId, MetricsSample)>,
+    plan: Arc<NodePlan>,
     /// The latest statistics of each core. `None` before the core serves.
     stats: Vec<Option<CoreStats>>,
     /// The marker by which the next start detects a power loss. `None` before the logs are opened,
     /// and after a core has failed, because it is then unknown what was flushed.
-    power/*>power_loss_marker*/: Option<Power>,
+    power_loss_marker: Option<PowerLossMarker>,
 }
 
 impl<'a> Supervisor<'a> {
@@ -49,19 +49,19 @@ impl<'a> Supervisor<'a> {
     pub(crate) fn start(
         rt: &'a Runtime,
         machine: &'a dyn Machine,
-        plan: Plan,
+        plan: NodePlan,
     ) -> Result<Self, Error> {
         let plan = Arc::new(plan);
         let cores = usize::from(plan.node.cores);
-        let (report_sender, reports) = flume::bounded(CHANNEL_MAX * cores);
-        let (sample_sender, samples) = flume::bounded(SAMPLES_MAX * cores);
+        let (report_sender, reports) = flume::bounded(CHANNEL_CAPACITY * cores);
+        let (sample_sender, samples) = flume::bounded(QUEUED_SAMPLES_MAX * cores);
         let mut order_senders = Vec::new();
         let mut core_channels = Vec::new();
         for _ in 0..cores {
-            let (command_sender, commands) = flume::bounded(CHANNEL_MAX);
+            let (command_sender, commands) = flume::bounded(CHANNEL_CAPACITY);
             order_senders.push(command_sender);
-            core_channels.push(Channels {
-                orders: commands,
+            core_channels.push(SupervisorChannels {
+                commands,
                 reports: report_sender.clone(),
                 samples: sample_sender.clone(),
             });
@@ -70,7 +70,7 @@ impl<'a> Supervisor<'a> {
         let shared_plan = Arc::clone(&plan);
         let started = machine.start_cores(Box::new(move |rt, on_start| {
             let channels = core_channels[usize::from(rt.core().0)].clone();
-            Box::pin(crate::cores::stages::run(
+            Box::pin(crate::cores::stages::run_core(
                 rt,
                 Arc::clone(&shared_plan),
                 channels,
@@ -80,10 +80,10 @@ impl<'a> Supervisor<'a> {
         started.context("start the cores")?;
         Ok(Self {
             stats: vec![None; cores],
-            power: None,
+            power_loss_marker: None,
             rt,
             machine,
-            order_senders,
+            command_senders: order_senders,
             reports,
             samples,
             plan,
@@ -95,131 +95,144 @@ impl<'a> Supervisor<'a> {
     /// # Errors
     /// The error of the first step that fails.
     pub(crate) async fn boot(&mut self) -> Result<(), Error> {
-        let dir = self.plan.dir.clone();
-        let previous = load(self.rt, &dir).await?;
-        let mut placement = Placement::for_cores(self.rt, previous.as_ref(), self.plan.node.cores);
+        let dir = self.plan.data_dir.clone();
+        let previous = load_placement(self.rt, &dir).await?;
+        let mut placement =
+            JournalPlacement::for_cores(self.rt, previous.as_ref(), self.plan.node.cores);
         let scan = match &previous {
             Some(previous) => {
-                let flushed = Placement::make_sure(self.rt, &dir).await;
+                let flushed = JournalPlacement::ensure_durable(self.rt, &dir).await;
                 flushed.with_context(|| format!("flush {}", dir.display()))?;
                 // Journals left by an interrupted start may occupy the space that this start needs.
-                self.retire(&previous.journals).await?;
-                self.machine.unshare(&dir, &previous.journals).await;
-                self.scan(previous.journals.clone()).await?
+                self.retire_journals(&previous.journals).await?;
+                self.machine
+                    .unshare_journal_blocks(&dir, &previous.journals)
+                    .await;
+                self.scan_journals(previous.journals.clone()).await?
             }
-            None => self.scan_first(&dir).await?,
+            None => self.scan_without_placement(&dir).await?,
         };
         self.machine.on_scanned(&scan);
-        self.open(scan, &placement).await?;
+        self.open_logs(scan, &placement).await?;
         if previous.as_ref() != Some(&placement) {
             // Commit before any replica votes. Otherwise a crash could lose a vote, which could
             // then be cast twice.
-            self.commit(&placement).await?;
+            self.commit_placement(&placement).await?;
         }
         if previous.is_some_and(|previous| previous != placement) {
-            self.retire(&placement.journals).await?;
+            self.retire_journals(&placement.journals).await?;
         }
-        self.plan.recovered.store(true, Ordering::Relaxed);
-        self.order(0, Order::Compare)?;
-        self.gather(1).await?;
-        if self.plan.staleness.is_set() {
-            self.all(|| Order::LoseState).await?;
+        self.plan.is_recovered.store(true, Ordering::Relaxed);
+        self.send_command(0, CoreCommand::CheckStaleness)?;
+        self.await_replies(1).await?;
+        if self.plan.staleness.is_stale() {
+            self.broadcast(|| CoreCommand::LoseState).await?;
         }
-        self.all(|| Order::Start).await?;
-        if !placement.finished {
-            placement.finished = true;
-            self.commit(&placement).await?;
+        self.broadcast(|| CoreCommand::Start).await?;
+        if !placement.is_initialized {
+            placement.is_initialized = true;
+            self.commit_placement(&placement).await?;
         }
-        if self.plan.staleness.is_set() {
-            reclamation::finish(self.rt, &dir).await?;
+        if self.plan.staleness.is_stale() {
+            reclamation::finish_reclaim(self.rt, &dir).await?;
         }
-        self.all(|| Order::Serve).await
+        self.broadcast(|| CoreCommand::Serve).await
     }
 
     /// Writes the file that assigns journals to cores. Retries while the disk is full.
-    async fn commit/*>commit_placement*/(&self, placement: &Placement) -> Result<(), Error> {
-        let commit = async || placement.commit(self.rt, &self.plan.dir).await;
-        let committed = space::repeat(self.rt, "placement", commit).await;
-        let path = self.plan.dir.join("placement");
+    async fn commit_placement(&self, placement: &JournalPlacement) -> Result<(), Error> {
+        let commit = async || placement.commit(self.rt, &self.plan.data_dir).await;
+        let committed = disk_space::retry_write(self.rt, "placement", commit).await;
+        let path = self.plan.data_dir.join("placement");
         committed.with_context(|| format!("write {}", path.display()))
     }
 
     /// Deletes all journals except those in `keep`.
-    async fn retire/*>retire_journals*/(&mut self, keep: &[JournalId]) -> Result<(), Error> {
+    async fn retire_journals(&mut self, keep: &[JournalId]) -> Result<(), Error> {
         let keep = keep.to_vec();
-        self.order(0, Order::Retire { keep })?;
-        self.gather(1).await
+        self.send_command(0, CoreCommand::RetireJournals { keep })?;
+        self.await_replies(1).await
     }
 
     /// Sends the same command to every core, and waits for all replies.
-    async fn all/*>broadcast*/(&mut self, command: fn() -> Order) -> Result<(), Error> {
-        for core in 0..self.order_senders.len() {
-            self.order(core, command())?;
+    async fn broadcast(&mut self, command: fn() -> CoreCommand) -> Result<(), Error> {
+        for core in 0..self.command_senders.len() {
+            self.send_command(core, command())?;
         }
-        self.gather(self.order_senders.len()).await
+        self.await_replies(self.command_senders.len()).await
     }
 
     /// Returns a handle to the plan that stays usable while [`Supervisor::boot`] runs.
-    pub(crate) fn plan(&self) -> Arc<Plan> {
+    pub(crate) fn plan(&self) -> Arc<NodePlan> {
         Arc::clone(&self.plan)
     }
 
     /// Makes core 0 read these journals, and returns the result.
-    async fn scan/*>scan_journals*/(&mut self, journals: Vec<JournalId>) -> Result<Scan, Error> {
-        self.order(0, Order::Scan { journals })?;
-        match self.next().await? {
-            Report::Scanned(scan) => Ok(*scan),
+    async fn scan_journals(&mut self, journals: Vec<JournalId>) -> Result<RecoveryScan, Error> {
+        self.send_command(0, CoreCommand::Scan { journals })?;
+        match self.next_reply().await? {
+            CoreReport::Scanned(scan) => Ok(*scan),
             _ => Err("core 0 sent an unexpected reply to a scan".into()),
         }
     }
 
     /// Returns an empty scan for a directory without a placement file. Deletes the journals of an
     /// interrupted first start, and fails if a journal holds partitions.
-    async fn scan_first/*>scan_without_placement*/(&mut self, dir: &Path) -> Result<Scan, Error> {
-        let leftovers = journals(self.rt, dir).await;
+    async fn scan_without_placement(&mut self, dir: &Path) -> Result<RecoveryScan, Error> {
+        let leftovers = list_journals(self.rt, dir).await;
         let leftovers = leftovers.with_context(|| format!("list {}/journal", dir.display()))?;
         if !leftovers.is_empty() {
-            let scan = self.scan(leftovers).await?;
-            if scan.groups().iter().any(|scanned| scanned.group != GroupId::METADATA) {
+            let scan = self.scan_journals(leftovers).await?;
+            if scan
+                .groups()
+                .iter()
+                .any(|scanned| scanned.group != GroupId::METADATA)
+            {
                 return Err(Error::new(format!(
-                    "{}/placement is gone, and the journals hold partitions: {RESTORE}",
+                    "{}/placement is gone, and the journals hold partitions: {RESTORE_HINT}",
                     dir.display()
                 )));
             }
-            self.retire(&[]).await?;
+            self.retire_journals(&[]).await?;
         }
-        self.scan(Vec::new()).await
+        self.scan_journals(Vec::new()).await
     }
 
     /// Divides the scanned groups among the cores, and makes each core open its log.
-    async fn open/*>open_logs*/(&mut self, scan: Scan, placement: &Placement) -> Result<(), Error> {
-        let dir = &self.plan.dir;
+    async fn open_logs(
+        &mut self,
+        scan: RecoveryScan,
+        placement: &JournalPlacement,
+    ) -> Result<(), Error> {
+        let dir = &self.plan.data_dir;
         let cores = self.plan.node.cores;
         // Without the marker, the next start could not detect a power loss.
-        let write_marker = async || Power::under(self.rt, &self.machine.boot_id(), dir).await;
-        let marker = space::repeat(self.rt, "boot", write_marker).await;
+        let write_marker =
+            async || PowerLossMarker::open(self.rt, &self.machine.boot_id(), dir).await;
+        let marker = disk_space::retry_write(self.rt, "boot", write_marker).await;
         let marker = marker.with_context(|| format!("note the boot in {}", dir.display()))?;
-        let recovery = Scanned {
-            incomplete: scan.is_incomplete(),
-            is_known: placement.finished,
-            lost_power: marker.was_lost(),
+        let recovery = RecoveryState {
+            is_scan_incomplete: scan.is_incomplete(),
+            has_started_before: placement.is_initialized,
+            lost_power: marker.has_unrepaired_loss(),
         };
-        self.power = Some(marker);
-        let shares = scan.share_out(&placement.journals, placement.epoch, |group| {
+        self.power_loss_marker = Some(marker);
+        let shares = scan.split_by_core(&placement.journals, placement.epoch, |group| {
             corelog_cluster::core_of(group.group, cores)
         });
-        let mesh = corelog_broker::lanes(cores, self.machine.resources().lane_parcels_max);
+        let mesh =
+            corelog_broker::build_mesh(cores, self.machine.resources().mesh_channel_capacity);
         for ((core, share), mesh) in shares.into_iter().enumerate().zip(mesh) {
-            self.order(
+            self.send_command(
                 core,
-                Order::Open {
+                CoreCommand::Open {
                     share: Box::new(share),
-                    scanned: recovery,
-                    lanes: mesh,
+                    recovery,
+                    mesh,
                 },
             )?;
         }
-        self.gather(self.order_senders.len()).await
+        self.await_replies(self.command_senders.len()).await
     }
 
     /// Shuts down all cores: transfers leaderships, stops accepting, completes the requests in
@@ -228,15 +241,15 @@ impl<'a> Supervisor<'a> {
     /// # Errors
     /// If a core fails. Acknowledged records are safe in any case.
     pub(crate) async fn stop(&mut self) -> Result<(), Error> {
-        self.all(|| Order::HandOver).await?;
-        self.all(|| Order::Linger).await?;
-        for core in 0..self.order_senders.len() {
-            self.order(core, Order::Stop)?;
+        self.broadcast(|| CoreCommand::HandOver).await?;
+        self.broadcast(|| CoreCommand::Linger).await?;
+        for core in 0..self.command_senders.len() {
+            self.send_command(core, CoreCommand::Stop)?;
         }
-        self.gather(self.order_senders.len()).await?;
+        self.await_replies(self.command_senders.len()).await?;
         self.machine.join_cores();
-        if let Some(marker) = self.power.take() {
-            marker.end(self.rt).await;
+        if let Some(marker) = self.power_loss_marker.take() {
+            marker.mark_clean_shutdown(self.rt).await;
         }
         Ok(())
     }
@@ -244,17 +257,17 @@ impl<'a> Supervisor<'a> {
     /// Waits for the next reply to a command. Statistics that arrive meanwhile are stored for
     /// [`Supervisor::stats`]. While the cores serve, it returns only if one has failed.
     /// Cancel-safe.
-    pub(crate) async fn next/*>next_reply*/(&mut self) -> Result<Report, Error> {
+    pub(crate) async fn next_reply(&mut self) -> Result<CoreReport, Error> {
         loop {
             match self.reports.recv_async().await {
-                Ok(Report::CoreStats(core, stats)) => {
+                Ok(CoreReport::CoreStats(core, stats)) => {
                     if let Some(slot) = self.stats.get_mut(usize::from(core.0)) {
                         *slot = Some(*stats);
                     }
-                    self.check_repaired();
+                    self.clear_power_loss_if_repaired();
                 }
-                Ok(Report::Failed(error)) => {
-                    self.power = None;
+                Ok(CoreReport::Failed(error)) => {
+                    self.power_loss_marker = None;
                     return Err(error);
                 }
                 Ok(report) => return Ok(report),
@@ -264,31 +277,31 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Clears the record of a power loss once the leaders have resent all that was lost.
-    fn check_repaired/*>clear_power_loss_if_repaired*/(&mut self) {
+    fn clear_power_loss_if_repaired(&mut self) {
         let is_repaired = |stats: &Option<CoreStats>| {
             let stats = stats.as_ref();
-            stats.is_some_and(|stats| stats.broker.forgetful == 0)
+            stats.is_some_and(|stats| stats.broker.recovering_replicas == 0)
         };
-        if let Some(marker) = &mut self.power
+        if let Some(marker) = &mut self.power_loss_marker
             && self.stats.iter().all(is_repaired)
         {
-            marker.is_made_up_for(self.rt);
+            marker.mark_repaired(self.rt);
         }
     }
 
     /// Returns why `/ready` fails although the cores serve: a split brain, or pending repairs.
-    pub(crate) fn unready/*>unready_reason*/(&self) -> Option<String> {
+    pub(crate) fn unready_reason(&self) -> Option<String> {
         let cores = self.stats.iter().flatten();
         let waiting = cores.filter(|core| core.awaits_repair);
-        let replicas: u64 = waiting.map(|core| core.broker.forgetful).sum();
+        let replicas: u64 = waiting.map(|core| core.broker.recovering_replicas).sum();
         let repairs = (replicas > 0).then(|| {
             format!("repairing: replicas that still have to get their records back from other nodes: {replicas}")
         });
-        self.plan.split_brain.refusal().or(repairs)
+        self.plan.split_brain.fence_reason().or(repairs)
     }
 
     /// Returns the receiver of the metric samples that serving cores send.
-    pub(crate) fn samples(&self) -> flume::Receiver<(CoreId, Sample)> {
+    pub(crate) fn samples(&self) -> flume::Receiver<(CoreId, MetricsSample)> {
         self.samples.clone()
     }
 
@@ -298,25 +311,25 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Waits for `count` replies, or for the first failure.
-    async fn gather/*>await_replies*/(&mut self, count: usize) -> Result<(), Error> {
+    async fn await_replies(&mut self, count: usize) -> Result<(), Error> {
         for _ in 0..count {
-            self.next().await?;
+            self.next_reply().await?;
         }
         Ok(())
     }
 
     /// Sends a command to one core without waiting for the reply.
-    fn order/*>send_command*/(&self, core: usize, command: Order) -> Result<(), Error> {
-        let sent = self.order_senders[core].send(command);
+    fn send_command(&self, core: usize, command: CoreCommand) -> Result<(), Error> {
+        let sent = self.command_senders[core].send(command);
         sent.map_err(|_| Error::new(format!("core {core} has ended")))
     }
 }
 
 /// Reads the file that assigns journals to cores. `None` if it doesn't exist.
-async fn load/*>load_placement*/(rt: &Runtime, dir: &Path) -> Result<Option<Placement>, Error> {
+async fn load_placement(rt: &Runtime, dir: &Path) -> Result<Option<JournalPlacement>, Error> {
     let path = dir.join("placement");
-    Placement::load(rt, dir)
+    JournalPlacement::load(rt, dir)
         .await
         .with_context(|| format!("read {}", path.display()))
-        .map_err(|error| error.hint(format!(". It names the journals: {RESTORE}")))
+        .map_err(|error| error.hint(format!(". It names the journals: {RESTORE_HINT}")))
 }

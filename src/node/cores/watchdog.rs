@@ -2,67 +2,68 @@
 
 use std::time::{Duration, Instant};
 
-use corelog_rt::Heartbeats;
+use corelog_rt::CoreHeartbeats;
 
 /// A core is stuck if its executor has not turned for this long. An idle one turns four times per
 /// second.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// The last progress that the watchdog has seen on one core.
-struct Beat/*>CoreProgress*/ {
+struct CoreProgress {
     /// The count of executor turns at the last check.
     turns: u64,
     /// When the watchdog last saw `turns` change.
-    since/*>changed_at*/: Instant,
-    told/*>is_stall_logged*/: bool,
+    changed_at: Instant,
+    is_stall_logged: bool,
 }
 
 /// Detects cores whose executor makes no progress.
 pub(crate) struct Watchdog {
-    beats/*>heartbeats*/: Heartbeats,
+    heartbeats: CoreHeartbeats,
     /// The last progress of each core.
-    seen/*>progress*/: Vec<Beat>,
+    progress: Vec<CoreProgress>,
 }
 
 impl Watchdog {
-    pub(crate) fn new(heartbeats: Heartbeats, now: Instant) -> Self {
-        let cores = heartbeats.cores().map(|_| Beat {
+    pub(crate) fn new(heartbeats: CoreHeartbeats, now: Instant) -> Self {
+        let cores = heartbeats.cores().map(|_| CoreProgress {
             turns: 0,
-            since: now,
-            told: false,
+            changed_at: now,
+            is_stall_logged: false,
         });
         Self {
-            seen: cores.collect(),
-            beats: heartbeats,
+            progress: cores.collect(),
+            heartbeats,
         }
     }
 
     /// Returns for each core whether it has made progress recently. Logs each stall once.
-    pub(crate) fn look/*>check*/(&mut self, now: Instant) -> Vec<bool> {
+    pub(crate) fn check(&mut self, now: Instant) -> Vec<bool> {
         let turns: Vec<u64> = self
-            .beats
+            .heartbeats
             .cores()
-            .map(|core| self.beats.turns(core).unwrap_or(0))
+            .map(|core| self.heartbeats.turns(core).unwrap_or(0))
             .collect();
-        let cores = self.seen.iter_mut().zip(turns).enumerate();
-        cores.map(|(core, (progress, turns))| progress.look(core, turns, now))
+        let cores = self.progress.iter_mut().zip(turns).enumerate();
+        cores
+            .map(|(core, (progress, turns))| progress.update(core, turns, now))
             .collect()
     }
 }
 
-impl Beat {
+impl CoreProgress {
     /// Records the core's current count of turns, and returns whether the core is alive.
-    fn look/*>update*/(&mut self, core: usize, turns: u64, now: Instant) -> bool {
+    fn update(&mut self, core: usize, turns: u64, now: Instant) -> bool {
         if turns != self.turns {
-            *self = Beat {
+            *self = CoreProgress {
                 turns,
-                since: now,
-                told: false,
+                changed_at: now,
+                is_stall_logged: false,
             };
         }
-        let alive = now.duration_since(self.since) < STUCK_AFTER;
-        if !alive && !self.told {
-            self.told = true;
+        let alive = now.duration_since(self.changed_at) < STUCK_AFTER;
+        if !alive && !self.is_stall_logged {
+            self.is_stall_logged = true;
             tracing::error!(core, "this core has made no progress for {STUCK_AFTER:?}");
         }
         alive
@@ -76,14 +77,14 @@ mod tests {
     #[test]
     fn stuck_until_it_turns_again() {
         let start = Instant::now();
-        let mut progress = Beat {
+        let mut progress = CoreProgress {
             turns: 0,
-            since: start,
-            told: false,
+            changed_at: start,
+            is_stall_logged: false,
         };
-        assert!(progress.look(0, 1, start));
-        assert!(progress.look(0, 1, start + STUCK_AFTER / 2));
-        assert!(!progress.look(0, 1, start + STUCK_AFTER));
-        assert!(progress.look(0, 2, start + STUCK_AFTER * 2));
+        assert!(progress.update(0, 1, start));
+        assert!(progress.update(0, 1, start + STUCK_AFTER / 2));
+        assert!(!progress.update(0, 1, start + STUCK_AFTER));
+        assert!(progress.update(0, 2, start + STUCK_AFTER * 2));
     }
 }

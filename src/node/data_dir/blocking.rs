@@ -7,14 +7,16 @@
 ///
 /// Calls stay in order if the caller awaits each one before it starts the next. Not cancel-safe:
 /// `work` continues if the future is dropped, so only the exit of the process may drop it.
-pub(crate) async fn on_disk/*>run_blocking*/<O: Send + 'static>(work: impl FnOnce() -> O + Send + 'static) -> O {
+pub(crate) async fn run_blocking<O: Send + 'static>(
+    work: impl FnOnce() -> O + Send + 'static,
+) -> O {
     let result = tokio::task::spawn_blocking(work).await;
     result.expect("the work does not panic, and the runtime outlives its tasks")
 }
 
 /// Simulates a hanging disk in tests.
 #[cfg(test)]
-pub(crate) mod hung/*>hanging_file*/ {
+pub(crate) mod hanging_file {
     use std::fs::{self, File};
     use std::path::PathBuf;
     use std::process::Command;
@@ -30,16 +32,16 @@ pub(crate) mod hung/*>hanging_file*/ {
     ///
     /// It is a named pipe, which a writer can't open before a reader has. The writer's fsync then
     /// fails.
-    pub(crate) struct Hung/*>HangingFile*/ {
+    pub(crate) struct HangingFile {
         release: Sender<()>,
         /// The thread that opens the pipe. It returns whether it was released in time, and the open
         /// pipe.
         reader: JoinHandle<(bool, File)>,
     }
 
-    impl Hung {
+    impl HangingFile {
         /// Replaces the file at `path` with a named pipe.
-        pub(crate) fn at/*>create*/(path: PathBuf) -> Self {
+        pub(crate) fn create(path: PathBuf) -> Self {
             let _ = fs::remove_file(&path);
             assert!(
                 Command::new("mkfifo")

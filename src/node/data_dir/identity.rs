@@ -17,22 +17,22 @@ use corelog_cluster::ClusterId;
 use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::member::{self, Member};
+use crate::data_dir::checksummed_json::{FileError, decode_versioned, write_checksummed};
+use crate::data_dir::member::{self, LocalMember};
 use crate::data_dir::placement;
-use crate::data_dir::sealed::{FileError, unseal_at, write};
 use crate::error::{Context, Error};
 
 /// The file in the data directory that stores the node id and the cluster id.
-const NAME/*>FILE_NAME*/: &str = "node.json";
+const FILE_NAME: &str = "node.json";
 /// The version of `node.json` that this release writes.
-const VERSION/*>FORMAT_VERSION*/: u32 = 2;
+const FORMAT_VERSION: u32 = 2;
 /// The id of a single node that starts without `--node-id`.
 const NODE_ID_DEFAULT: NodeId = NodeId(1);
 
 /// The JSON form of `node.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored/*>StoredIdentity*/ {
+struct StoredIdentity {
     version: u32,
     node_id: i32,
     cluster_id: String,
@@ -40,29 +40,31 @@ struct Stored/*>StoredIdentity*/ {
 
 /// The id of this node and the id of its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Identity/*>NodeIdentity*/ {
+pub(crate) struct NodeIdentity {
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterId,
 }
 
 /// Whether the data directory belongs to a cluster at startup.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum DirState/*>DataDirState*/ {
+pub(crate) enum DataDirState {
     /// The node belongs to no cluster yet, although it may have agreed to form one.
-    Blank(Member),
+    Blank(LocalMember),
     /// The node belongs to a cluster. Holds the contents of `node.json` and `member.json`.
-    Member(Identity, Member),
+    Member(NodeIdentity, LocalMember),
 }
 
 /// An exclusive lock on the data directory, which is released on drop.
 #[derive(Debug)]
-pub(crate) struct Lock/*>DataDirLock*/(#[expect(dead_code, reason = "closing the file releases the lock")] File);
+pub(crate) struct DataDirLock(
+    #[expect(dead_code, reason = "closing the file releases the lock")] File,
+);
 
 /// Locks the data directory against other processes.
 ///
 /// # Errors
 /// If another process holds the lock, or the lock file can't be created.
-pub(crate) fn lock/*>lock_data_dir*/(dir: &Path) -> Result<Lock, Error> {
+pub(crate) fn lock_data_dir(dir: &Path) -> Result<DataDirLock, Error> {
     let path = dir.join("LOCK");
     let file = File::options()
         .create(true)
@@ -71,7 +73,7 @@ pub(crate) fn lock/*>lock_data_dir*/(dir: &Path) -> Result<Lock, Error> {
         .open(&path);
     let file = file.with_context(|| format!("open {}", path.display()))?;
     match file.try_lock() {
-        Ok(()) => Ok(Lock(file)),
+        Ok(()) => Ok(DataDirLock(file)),
         Err(TryLockError::WouldBlock) => Err(Error::new(format!(
             "{} is in use by another process: stop that one, or name another --data DIR",
             dir.display()
@@ -90,30 +92,30 @@ pub(crate) fn lock/*>lock_data_dir*/(dir: &Path) -> Result<Lock, Error> {
 /// # Errors
 /// If a file is corrupt, missing or too new, if a recovery was interrupted, or if `configured_id`
 /// differs from the stored node id.
-pub(crate) async fn read_state/*>load_data_dir_state*/(
+pub(crate) async fn load_data_dir_state(
     rt: &Runtime,
     dir: &Path,
     configured_id: Option<NodeId>,
-) -> Result<DirState, Error> {
-    let identity_path = dir.join(NAME);
+) -> Result<DataDirState, Error> {
+    let identity_path = dir.join(FILE_NAME);
     let identity_path = identity_path.display();
-    let member_path = dir.join(member::NAME);
+    let member_path = dir.join(member::FILE_NAME);
     let member_path = member_path.display();
-    let member = Member::load(rt, dir)
+    let member = LocalMember::load(rt, dir)
         .await
         .map_err(|error| load_error(&member_path, error))?;
     if member
         .as_ref()
-        .is_some_and(|member| member.recovers.is_some())
+        .is_some_and(|member| member.recovery_target.is_some())
     {
-        return Err(Error::in_file(member_path, UNDER_WAY));
+        return Err(Error::in_file(member_path, RECOVERY_INTERRUPTED));
     }
-    let (version, identity) = match load(rt, dir)
+    let (version, identity) = match load_identity(rt, dir)
         .await
         .map_err(|error| load_error(&identity_path, error))?
     {
         Some(stored) => stored,
-        None if is_placed(rt, dir).await => {
+        None if has_placement_file(rt, dir).await => {
             return Err(advise_restore(Error::in_file(
                 identity_path,
                 "is gone, and the directory is not empty",
@@ -121,47 +123,49 @@ pub(crate) async fn read_state/*>load_data_dir_state*/(
         }
         None => {
             let member = match member {
-                Some(member) => member.or_blank(),
+                Some(member) => member.without_unfinished_join(),
                 None => {
-                    let blank = Member::blank(rt.random());
+                    let blank = LocalMember::blank(rt.random());
                     blank.save(rt, dir).await?;
                     blank
                 }
             };
-            return Ok(DirState::Blank(member));
+            return Ok(DataDirState::Blank(member));
         }
     };
-    check_id(rt, dir, configured_id).await?;
+    check_node_id(rt, dir, configured_id).await?;
     let member = match member {
-        Some(member) if version == VERSION => member,
-        None if version == VERSION => return Err(advise_restore(Error::in_file(member_path, "is gone"))),
+        Some(member) if version == FORMAT_VERSION => member,
+        None if version == FORMAT_VERSION => {
+            return Err(advise_restore(Error::in_file(member_path, "is gone")));
+        }
         // Only the first release has used this directory: upgrade its files.
         existing => {
             let member = existing
-                .unwrap_or_else(|| Member::blank(rt.random()))
-                .alone(identity.node);
-            store(rt, dir, identity, &member).await?;
+                .unwrap_or_else(|| LocalMember::blank(rt.random()))
+                .with_sole_voter(identity.node);
+            save_membership(rt, dir, identity, &member).await?;
             member
         }
     };
-    Ok(DirState::Member(identity, member))
+    Ok(DataDirState::Member(identity, member))
 }
 
 /// Checks the configured node id against `node.json`, if that file can be read. Writes nothing.
 ///
 /// # Errors
 /// If the directory belongs to a node with another id.
-pub(crate) async fn check_id/*>check_node_id*/(
+pub(crate) async fn check_node_id(
     rt: &Runtime,
     dir: &Path,
     configured_id: Option<NodeId>,
 ) -> Result<(), Error> {
-    match (load(rt, dir).await, configured_id) {
+    match (load_identity(rt, dir).await, configured_id) {
         (Ok(Some((_, identity))), Some(configured_id)) if configured_id != identity.node => {
             Err(Error::new(format!(
                 "{} belongs to node {}, not {configured_id}: a node keeps its id; start a new node \
                  in a new --data DIR",
-                dir.join(NAME).display(),
+                dir.join(FILE_NAME).display(),
                 identity.node
             )))
         }
@@ -172,11 +176,11 @@ pub(crate) async fn check_id/*>check_node_id*/(
 /// The advice for a missing or corrupt file that the node needs in order to start.
 ///
 /// It offers an empty directory as well, because the backup of a member lacks its later votes.
-pub(crate) const RESTORE/*>RESTORE_HINT*/: &str = "restore it from a copy of the data directory; or, if the cluster has more nodes, \
+pub(crate) const RESTORE_HINT: &str = "restore it from a copy of the data directory; or, if the cluster has more nodes, \
     start with an empty directory";
 
 /// The error text for an unfinished recovery. It follows the path of `member.json`.
-const UNDER_WAY/*>RECOVERY_INTERRUPTED*/: &str =
+const RECOVERY_INTERRUPTED: &str =
     "shows that `corelog log recover` was cut short: run it again, with the same --lost";
 
 /// Returns the error that ends a start because `file` can't be loaded, with the remedy.
@@ -190,7 +194,7 @@ fn load_error(file: impl Display, source: FileError) -> Error {
 
 /// Appends the advice to restore the file that `error` names.
 fn advise_restore(error: Error) -> Error {
-    error.hint(format!(": {RESTORE}"))
+    error.hint(format!(": {RESTORE_HINT}"))
 }
 
 /// Durably records that this node belongs to a cluster: writes `member.json`, then `node.json`.
@@ -200,26 +204,26 @@ fn advise_restore(error: Error) -> Error {
 ///
 /// # Errors
 /// If a write fails.
-pub(crate) async fn store/*>save_membership*/(
+pub(crate) async fn save_membership(
     rt: &Runtime,
     dir: &Path,
-    identity: Identity,
-    member: &Member,
+    identity: NodeIdentity,
+    member: &LocalMember,
 ) -> Result<(), Error> {
     member.save(rt, dir).await?;
-    name(rt, dir, identity).await
+    save_identity(rt, dir, identity).await
 }
 
 /// Durably writes `node.json`.
-async fn name/*>save_identity*/(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), Error> {
-    let stored = Stored {
-        version: VERSION,
+async fn save_identity(rt: &Runtime, dir: &Path, identity: NodeIdentity) -> Result<(), Error> {
+    let stored = StoredIdentity {
+        version: FORMAT_VERSION,
         node_id: identity.node.0,
         cluster_id: identity.cluster.to_string(),
     };
-    write(rt, dir, NAME, &stored)
+    write_checksummed(rt, dir, FILE_NAME, &stored)
         .await
-        .with_context(|| format!("write {}", dir.join(NAME).display()))
+        .with_context(|| format!("write {}", dir.join(FILE_NAME).display()))
 }
 
 /// Completes a recovery: writes `node.json` and then `member.json` of the new cluster.
@@ -229,13 +233,13 @@ async fn name/*>save_identity*/(rt: &Runtime, dir: &Path, identity: Identity) ->
 ///
 /// # Errors
 /// If a write fails.
-pub(crate) async fn store_recovered/*>save_recovered_membership*/(
+pub(crate) async fn save_recovered_membership(
     rt: &Runtime,
     dir: &Path,
-    identity: Identity,
-    member: &Member,
+    identity: NodeIdentity,
+    member: &LocalMember,
 ) -> Result<(), Error> {
-    name(rt, dir, identity).await?;
+    save_identity(rt, dir, identity).await?;
     member.save(rt, dir).await
 }
 
@@ -244,14 +248,19 @@ pub(crate) async fn store_recovered/*>save_recovered_membership*/(
 /// # Errors
 /// If a file is corrupt, or the directory is blank or from the first release, which had only single
 /// nodes.
-pub(crate) async fn known/*>load_membership*/(rt: &Runtime, dir: &Path) -> Result<(Identity, Member), Error> {
+pub(crate) async fn load_membership(
+    rt: &Runtime,
+    dir: &Path,
+) -> Result<(NodeIdentity, LocalMember), Error> {
     let in_file = |name: &str, error| Error::in_file(dir.join(name).display(), error);
-    let identity = load(rt, dir).await.map_err(|error| in_file(NAME, error))?;
-    let member = Member::load(rt, dir)
+    let identity = load_identity(rt, dir)
         .await
-        .map_err(|error| in_file(member::NAME, error))?;
+        .map_err(|error| in_file(FILE_NAME, error))?;
+    let member = LocalMember::load(rt, dir)
+        .await
+        .map_err(|error| in_file(member::FILE_NAME, error))?;
     match (identity, member) {
-        (Some((VERSION, identity)), Some(member)) => Ok((identity, member)),
+        (Some((FORMAT_VERSION, identity)), Some(member)) => Ok((identity, member)),
         _ => Err(Error::new(format!(
             "{} belongs to no cluster of several nodes",
             dir.display()
@@ -263,67 +272,69 @@ pub(crate) async fn known/*>load_membership*/(rt: &Runtime, dir: &Path) -> Resul
 ///
 /// # Errors
 /// If a write fails.
-pub(crate) async fn form_alone/*>form_single_node_cluster*/(
+pub(crate) async fn form_single_node_cluster(
     rt: &Runtime,
     dir: &Path,
-    member: Member,
+    member: LocalMember,
     configured_id: Option<NodeId>,
-) -> Result<(Identity, Member), Error> {
-    let identity = Identity {
+) -> Result<(NodeIdentity, LocalMember), Error> {
+    let identity = NodeIdentity {
         node: configured_id.unwrap_or(NODE_ID_DEFAULT),
-        cluster: new_cluster(rt),
+        cluster: random_cluster_id(rt),
     };
-    let member = member.alone(identity.node);
-    store(rt, dir, identity, &member).await?;
+    let member = member.with_sole_voter(identity.node);
+    save_membership(rt, dir, identity, &member).await?;
     Ok((identity, member))
 }
 
 /// Checks `node.json` and `member.json`, and returns the file name and description of each problem.
-pub(crate) async fn flaws/*>find_file_problems*/(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String)> {
-    let identity = load(rt, dir).await;
+pub(crate) async fn find_file_problems(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String)> {
+    let identity = load_identity(rt, dir).await;
     let mut problems = Vec::new();
     match &identity {
-        Ok(None) if is_placed(rt, dir).await => problems.push((NAME, "is gone".to_owned())),
+        Ok(None) if has_placement_file(rt, dir).await => {
+            problems.push((FILE_NAME, "is gone".to_owned()))
+        }
         Ok(_) => {}
-        Err(error) => problems.push((NAME, error.to_string())),
+        Err(error) => problems.push((FILE_NAME, error.to_string())),
     }
-    match Member::load(rt, dir).await {
+    match LocalMember::load(rt, dir).await {
         // A missing file is normal for version 1: the first release had no `member.json`.
-        Ok(None) if matches!(identity, Ok(Some((VERSION, _)))) => {
-            problems.push((member::NAME, "is gone".to_owned()));
+        Ok(None) if matches!(identity, Ok(Some((FORMAT_VERSION, _)))) => {
+            problems.push((member::FILE_NAME, "is gone".to_owned()));
         }
-        Ok(Some(member)) if member.recovers.is_some() => {
-            problems.push((member::NAME, UNDER_WAY.to_owned()));
+        Ok(Some(member)) if member.recovery_target.is_some() => {
+            problems.push((member::FILE_NAME, RECOVERY_INTERRUPTED.to_owned()));
         }
         Ok(_) => {}
-        Err(error) => problems.push((member::NAME, error.to_string())),
+        Err(error) => problems.push((member::FILE_NAME, error.to_string())),
     }
     problems
 }
 
 /// Returns whether the `placement` file exists, which means that a node has served from this
 /// directory or was about to. That file is written after `node.json`.
-pub(crate) async fn is_placed/*>has_placement_file*/(rt: &Runtime, dir: &Path) -> bool {
-    let read = rt.read_small(&dir.join(placement::NAME)).await;
+pub(crate) async fn has_placement_file(rt: &Runtime, dir: &Path) -> bool {
+    let read = rt.read_small(&dir.join(placement::FILE_NAME)).await;
     !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-pub(crate) fn new_cluster/*>random_cluster_id*/(rt: &Runtime) -> ClusterId {
+pub(crate) fn random_cluster_id(rt: &Runtime) -> ClusterId {
     let mut bytes = [0u8; 16];
     rt.secret_random(&mut bytes);
     ClusterId::from_random(bytes)
 }
 
 /// Returns the format version and the contents of `node.json`, or `None` if the file doesn't exist.
-async fn load/*>load_identity*/(rt: &Runtime, dir: &Path) -> Result<Option<(u32, Identity)>, FileError> {
-    let bytes = match rt.read_small(&dir.join(NAME)).await {
+async fn load_identity(rt: &Runtime, dir: &Path) -> Result<Option<(u32, NodeIdentity)>, FileError> {
+    let bytes = match rt.read_small(&dir.join(FILE_NAME)).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(FileError::Unreadable(error)),
     };
-    let stored: Stored = unseal_at(&bytes, VERSION)?;
+    let stored: StoredIdentity = decode_versioned(&bytes, FORMAT_VERSION)?;
     let cluster = stored.cluster_id.parse();
-    let identity = Identity {
+    let identity = NodeIdentity {
         node: NodeId(stored.node_id),
         cluster: cluster.map_err(|()| FileError::InvalidClusterId)?,
     };
@@ -334,17 +345,24 @@ async fn load/*>load_identity*/(rt: &Runtime, dir: &Path) -> Result<Option<(u32,
 mod tests {
     use std::fs;
 
-    use corelog_cluster::LEVEL;
+    use corelog_cluster::FEATURE_LEVEL_MAX;
 
     use super::*;
-    use crate::data_dir::sealed::seal;
+    use crate::data_dir::checksummed_json::encode_checksummed;
 
-    async fn alone/*>start_single_node*/(rt: &Runtime, dir: &Path, configured_id: Option<NodeId>) -> DirState {
-        let Ok(DirState::Blank(member)) = read_state(rt, dir, configured_id).await else {
+    async fn start_single_node(
+        rt: &Runtime,
+        dir: &Path,
+        configured_id: Option<NodeId>,
+    ) -> DataDirState {
+        let Ok(DataDirState::Blank(member)) = load_data_dir_state(rt, dir, configured_id).await
+        else {
             panic!("a new directory is blank");
         };
-        let (identity, member) = form_alone(rt, dir, member, configured_id).await.unwrap();
-        DirState::Member(identity, member)
+        let (identity, member) = form_single_node_cluster(rt, dir, member, configured_id)
+            .await
+            .unwrap();
+        DataDirState::Member(identity, member)
     }
 
     /// The node's logs may contradict each other until the recovery is complete.
@@ -353,65 +371,67 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let DirState::Member(identity, member) = alone(rt, dir, None).await else {
+        let DataDirState::Member(identity, member) = start_single_node(rt, dir, None).await else {
             panic!("it is a member");
         };
-        let cluster = new_cluster(rt);
-        let recovering = Member {
-            recovers: Some(cluster),
+        let cluster = random_cluster_id(rt);
+        let recovering = LocalMember {
+            recovery_target: Some(cluster),
             ..member.clone()
         };
         recovering.save(rt, dir).await.unwrap();
-        assert_eq!(known(rt, dir).await, Ok((identity, recovering.clone())));
+        assert_eq!(
+            load_membership(rt, dir).await,
+            Ok((identity, recovering.clone()))
+        );
         let is_refused = async || {
-            read_state(rt, dir, None)
+            load_data_dir_state(rt, dir, None)
                 .await
                 .is_err_and(|error| error.to_string().contains("cut short"))
         };
         assert!(is_refused().await);
-        let new_identity = Identity {
+        let new_identity = NodeIdentity {
             cluster,
             ..identity
         };
-        name(rt, dir, new_identity).await.unwrap();
+        save_identity(rt, dir, new_identity).await.unwrap();
         assert!(is_refused().await);
-        store_recovered(rt, dir, new_identity, &member).await.unwrap();
+        save_recovered_membership(rt, dir, new_identity, &member)
+            .await
+            .unwrap();
         assert_eq!(
-            read_state(rt, dir, None).await,
-            Ok(DirState::Member(new_identity, member))
+            load_data_dir_state(rt, dir, None).await,
+            Ok(DataDirState::Member(new_identity, member))
         );
     }
 
     #[tokio::test(flavor = "local")]
-    async fn decided_once_and_kept/*>the_identity_is_decided_once_and_kept*/() {
+    async fn the_identity_is_decided_once_and_kept() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let first = alone(rt, dir.path(), Some(NodeId(4))).await;
-        let DirState::Member(identity, member) = &first else {
+        let first = start_single_node(rt, dir.path(), Some(NodeId(4))).await;
+        let DataDirState::Member(identity, member) = &first else {
             panic!("{first:?}");
         };
         assert_eq!(identity.node, NodeId(4));
         assert_eq!(member.voters[0].incarnation, member.incarnation);
-        assert_eq!(read_state(rt, dir.path(), None).await, Ok(first));
-        let error = read_state(rt, dir.path(), Some(NodeId(5)))
+        assert_eq!(load_data_dir_state(rt, dir.path(), None).await, Ok(first));
+        let error = load_data_dir_state(rt, dir.path(), Some(NodeId(5)))
             .await
             .unwrap_err()
             .to_string();
         assert!(error.contains("node 4, not 5"), "{error}");
-        for name in [NAME, member::NAME] {
+        for name in [FILE_NAME, member::FILE_NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), "{").unwrap();
-            let error = read_state(rt, dir.path(), None)
+            let error = load_data_dir_state(rt, dir.path(), None)
                 .await
                 .unwrap_err()
                 .to_string();
-            assert!(
-                error.contains("corrupt") && error.contains(name),
-                "{error}"
-            );
+            assert!(error.contains("corrupt") && error.contains(name), "{error}");
             fs::remove_file(dir.path().join(name)).unwrap();
-            if name == member::NAME {
-                let error = read_state(rt, dir.path(), None)
+            if name == member::FILE_NAME {
+                let error = load_data_dir_state(rt, dir.path(), None)
                     .await
                     .unwrap_err()
                     .to_string();
@@ -425,34 +445,40 @@ mod tests {
     async fn an_incarnation_is_kept_before_there_is_a_cluster() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let blank = read_state(rt, dir.path(), None).await.unwrap();
-        assert_eq!(read_state(rt, dir.path(), None).await.unwrap(), blank);
+        let blank = load_data_dir_state(rt, dir.path(), None).await.unwrap();
+        assert_eq!(
+            load_data_dir_state(rt, dir.path(), None).await.unwrap(),
+            blank
+        );
         let other = tempfile::tempdir().unwrap();
-        assert_ne!(read_state(rt, other.path(), None).await.unwrap(), blank);
+        assert_ne!(
+            load_data_dir_state(rt, other.path(), None).await.unwrap(),
+            blank
+        );
     }
 
     #[tokio::test(flavor = "local")]
     async fn a_node_that_was_killed_while_it_joined_is_blank_again() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let Ok(DirState::Blank(blank)) = read_state(rt, dir.path(), None).await else {
+        let Ok(DataDirState::Blank(blank)) = load_data_dir_state(rt, dir.path(), None).await else {
             panic!("a new directory is blank");
         };
-        let other = Member::new().alone(NodeId(1));
+        let other = LocalMember::new().with_sole_voter(NodeId(1));
         let mut joining = other.clone();
         joining.incarnation = blank.incarnation;
-        joining.learners = blank.clone().alone(NodeId(2)).voters;
+        joining.learners = blank.clone().with_sole_voter(NodeId(2)).voters;
         joining.save(rt, dir.path()).await.unwrap();
         assert_eq!(
-            read_state(rt, dir.path(), None).await,
-            Ok(DirState::Blank(blank.clone()))
+            load_data_dir_state(rt, dir.path(), None).await,
+            Ok(DataDirState::Blank(blank.clone()))
         );
         // An initial member stays bound by its agreement.
         joining.voters.append(&mut joining.learners);
         joining.save(rt, dir.path()).await.unwrap();
         assert_eq!(
-            read_state(rt, dir.path(), None).await,
-            Ok(DirState::Blank(joining))
+            load_data_dir_state(rt, dir.path(), None).await,
+            Ok(DataDirState::Blank(joining))
         );
     }
 
@@ -461,43 +487,59 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let cluster = ClusterId([7; 16]);
-        let old = Stored {
+        let old = StoredIdentity {
             version: 1,
             node_id: 3,
             cluster_id: cluster.to_string(),
         };
-        fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
-        assert_eq!(flaws(rt, dir.path()).await, []);
-        let Ok(DirState::Member(identity, member)) = read_state(rt, dir.path(), None).await else {
+        fs::write(
+            dir.path().join(FILE_NAME),
+            encode_checksummed(&old).unwrap(),
+        )
+        .unwrap();
+        assert_eq!(find_file_problems(rt, dir.path()).await, []);
+        let Ok(DataDirState::Member(identity, member)) =
+            load_data_dir_state(rt, dir.path(), None).await
+        else {
             panic!("it has a node");
         };
         let node = NodeId(3);
-        assert_eq!(identity, Identity { node, cluster });
+        assert_eq!(identity, NodeIdentity { node, cluster });
         assert_eq!(member.voters.len(), 1);
         assert_eq!(
             (member.voters[0].replica.node, member.voters[0].replica.id),
             (node, 1)
         );
-        assert_eq!(load(rt, dir.path()).await.unwrap(), Some((2, identity)));
-        // A crash between the two writes keeps the incarnation.
-        fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
         assert_eq!(
-            read_state(rt, dir.path(), None).await,
-            Ok(DirState::Member(identity, member))
+            load_identity(rt, dir.path()).await.unwrap(),
+            Some((2, identity))
         );
-        assert_eq!(load(rt, dir.path()).await.unwrap(), Some((2, identity)));
+        // A crash between the two writes keeps the incarnation.
+        fs::write(
+            dir.path().join(FILE_NAME),
+            encode_checksummed(&old).unwrap(),
+        )
+        .unwrap();
+        assert_eq!(
+            load_data_dir_state(rt, dir.path(), None).await,
+            Ok(DataDirState::Member(identity, member))
+        );
+        assert_eq!(
+            load_identity(rt, dir.path()).await.unwrap(),
+            Some((2, identity))
+        );
     }
 
     #[tokio::test(flavor = "local")]
-    async fn files_of_a_newer_version_are_no_damage/*>files_of_a_newer_version_are_not_corrupt*/() {
+    async fn files_of_a_newer_version_are_not_corrupt() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let _ = alone(rt, dir.path(), None).await;
+        let _ = start_single_node(rt, dir.path(), None).await;
         let newer = br#"{"version":9,"surprise":true}"#;
-        for name in [NAME, member::NAME] {
+        for name in [FILE_NAME, member::FILE_NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), newer).unwrap();
-            let error = read_state(rt, dir.path(), None)
+            let error = load_data_dir_state(rt, dir.path(), None)
                 .await
                 .unwrap_err()
                 .to_string();
@@ -505,26 +547,28 @@ mod tests {
             assert!(!error.contains("restore"), "{error}");
             fs::write(dir.path().join(name), text).unwrap();
         }
-        let Ok(DirState::Member(_, mut member)) = read_state(rt, dir.path(), None).await else {
+        let Ok(DataDirState::Member(_, mut member)) =
+            load_data_dir_state(rt, dir.path(), None).await
+        else {
             panic!("it has a node");
         };
-        member.level = LEVEL + 1;
+        member.feature_level = FEATURE_LEVEL_MAX + 1;
         member.save(rt, dir.path()).await.unwrap();
-        let error = read_state(rt, dir.path(), None)
+        let error = load_data_dir_state(rt, dir.path(), None)
             .await
             .unwrap_err()
             .to_string();
-        let level = format!("level {}", LEVEL + 1);
+        let level = format!("level {}", FEATURE_LEVEL_MAX + 1);
         assert!(error.contains(&level), "{error}");
     }
 
     #[test]
-    fn one_process_a_directory/*>only_one_process_can_lock_a_directory*/() {
+    fn only_one_process_can_lock_a_directory() {
         let dir = tempfile::tempdir().unwrap();
-        let guard = lock(dir.path()).unwrap();
-        let error = lock(dir.path()).unwrap_err().to_string();
+        let guard = lock_data_dir(dir.path()).unwrap();
+        let error = lock_data_dir(dir.path()).unwrap_err().to_string();
         assert!(error.contains("in use by another process"), "{error}");
         drop(guard);
-        lock(dir.path()).unwrap();
+        lock_data_dir(dir.path()).unwrap();
     }
 }

@@ -24,36 +24,36 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use corelog_base::{Member as Replica, NodeId, succeeds};
-use corelog_cluster::{ClusterId, LEVEL, LEVELS};
-use corelog_peers::{ClusterView, MemberInfo, Stage};
+use corelog_base::{NodeId, RaftMember as Replica, is_later_incarnation};
+use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, SUPPORTED_FEATURE_LEVELS};
+use corelog_peers::{ClusterView, MemberInfo, PeerTlsStage};
 use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::sealed::{FileError, unseal_at, write};
+use crate::data_dir::checksummed_json::{FileError, decode_versioned, write_checksummed};
 use crate::error::{Context, Error};
 
-/// The file in the data directory that stores a [`Member`].
-pub(crate) const NAME/*>FILE_NAME*/: &str = "member.json";
+/// The file in the data directory that stores a [`LocalMember`].
+pub(crate) const FILE_NAME: &str = "member.json";
 /// The format version of a `member.json` without any optional field.
-const VERSION/*>VERSION_BASE*/: u32 = 1;
+const VERSION_BASE: u32 = 1;
 /// The format version of `member.json` that adds the field `replaces`.
-const VERSION_THAT_REPLACES/*>VERSION_WITH_REPLACES*/: u32 = 2;
+const VERSION_WITH_REPLACES: u32 = 2;
 /// The format version of `member.json` that adds the field `learners`.
 const VERSION_WITH_LEARNERS: u32 = 3;
 /// The format version of `member.json` that adds the field `recovers`.
-const VERSION_THAT_RECOVERS/*>VERSION_WITH_RECOVERS*/: u32 = 4;
+const VERSION_WITH_RECOVERS: u32 = 4;
 /// The format version of `member.json` that adds the field `tls`. It is the newest one.
 const VERSION_WITH_TLS: u32 = 5;
 
 /// This node's membership state, as stored in `member.json`: its incarnation, its peer name, and
 /// the last known members of its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Member/*>LocalMember*/ {
+pub(crate) struct LocalMember {
     /// The random number that identifies this data directory. Never 0.
     pub(crate) incarnation: u64,
     /// The highest feature level of the records that the directory may hold.
-    pub(crate) level/*>feature_level*/: u16,
+    pub(crate) feature_level: u16,
     /// The `host:port` under which peers reach this node. `None` for a single node without a peer
     /// name.
     pub(crate) name: Option<String>,
@@ -61,23 +61,23 @@ pub(crate) struct Member/*>LocalMember*/ {
     ///
     /// Before `node.json` exists, they are the cluster that this node has agreed to form. Only then
     /// may the list be empty.
-    pub(crate) voters: Vec<Peer>,
+    pub(crate) voters: Vec<ClusterMember>,
     /// The members outside the controller quorum, sorted by node id.
-    pub(crate) learners: Vec<Peer>,
+    pub(crate) learners: Vec<ClusterMember>,
     /// Whether this directory has replaced a lost one. If so, the node may have cast votes and
     /// acknowledged entries that the directory lacks.
-    pub(crate) replaces/*>is_replacement*/: bool,
+    pub(crate) is_replacement: bool,
     /// The id of the new single-node cluster, while [`crate::recover()`] is in progress. The node
     /// can't start until the recovery is complete.
-    pub(crate) recovers/*>recovery_target*/: Option<ClusterId>,
+    pub(crate) recovery_target: Option<ClusterId>,
     /// The rollout stage of TLS between nodes. It is stored here because nodes connect before they
     /// have the metadata.
-    pub(crate) tls/*>tls_stage*/: Stage,
+    pub(crate) tls_stage: PeerTlsStage,
 }
 
 /// One node in the stored list of members. It may be the local node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Peer/*>ClusterMember*/ {
+pub(crate) struct ClusterMember {
     /// The node's id, and the id of its replica in the metadata's Raft group.
     pub(crate) replica: Replica,
     /// The `host:port` under which peers reach the node. Empty for a single node without a peer
@@ -101,22 +101,22 @@ pub(crate) struct MemberList {
     /// The membership epoch, which increases with each change of the members.
     pub(crate) epoch: u32,
     /// The feature level of the metadata's records.
-    pub(crate) level/*>feature_level*/: u16,
+    pub(crate) feature_level: u16,
 }
 
-/// The JSON form of `member.json`. See [`Member`] for the fields.
+/// The JSON form of `member.json`. See [`LocalMember`] for the fields.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored/*>StoredLocalMember*/ {
+struct StoredLocalMember {
     version: u32,
     /// The data directory's incarnation, as 16 hex digits.
     incarnation: String,
     /// The feature level.
     level: u16,
     name: Option<String>,
-    voters: Vec<StoredPeer>,
+    voters: Vec<StoredClusterMember>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    learners: Vec<StoredPeer>,
+    learners: Vec<StoredClusterMember>,
     /// Whether this directory has replaced a lost one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replaces: bool,
@@ -124,13 +124,13 @@ struct Stored/*>StoredLocalMember*/ {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovers: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    tls: Option<Stage>,
+    tls: Option<PeerTlsStage>,
 }
 
 /// The JSON form of a voter or learner in `member.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct StoredPeer/*>StoredClusterMember*/ {
+struct StoredClusterMember {
     /// The id of the node's metadata replica.
     id: u64,
     node: i32,
@@ -139,20 +139,20 @@ struct StoredPeer/*>StoredClusterMember*/ {
     address: Option<SocketAddr>,
 }
 
-impl Member {
+impl LocalMember {
     /// Returns the state of a new data directory, with `random` as its incarnation.
     pub(crate) fn blank(random: u64) -> Self {
         Self {
             incarnation: random.max(1),
             // The cluster may stay at the lowest feature level for now, and this node may be
             // downgraded.
-            level: *LEVELS.start(),
+            feature_level: *SUPPORTED_FEATURE_LEVELS.start(),
             name: None,
             voters: Vec::new(),
             learners: Vec::new(),
-            replaces: false,
-            recovers: None,
-            tls: Stage::Off,
+            is_replacement: false,
+            recovery_target: None,
+            tls_stage: PeerTlsStage::Off,
         }
     }
 
@@ -163,8 +163,8 @@ impl Member {
     }
 
     /// Makes this node the only voter of its cluster.
-    pub(crate) fn alone/*>with_sole_voter*/(mut self, node: NodeId) -> Self {
-        self.voters = vec![Peer {
+    pub(crate) fn with_sole_voter(mut self, node: NodeId) -> Self {
+        self.voters = vec![ClusterMember {
             replica: Replica { node, id: 1 },
             name: self.name.clone().unwrap_or_default(),
             incarnation: self.incarnation,
@@ -174,7 +174,7 @@ impl Member {
     }
 
     /// Replaces the voters and learners with the members of `view`.
-    pub(crate) fn of/*>with_members*/(mut self, view: &ClusterView) -> Self {
+    pub(crate) fn with_members(mut self, view: &ClusterView) -> Self {
         let mut members = view.members.clone();
         members.sort_by_key(|member| member.node);
         let numbered = (1..).zip(members).map(|(position, member)| MemberInfo {
@@ -186,9 +186,9 @@ impl Member {
             ..member
         });
         let (learners, voters) = numbered.partition(|member| member.is_learner);
-        self.voters = peers(voters);
-        self.learners = peers(learners);
-        self.without_twins()
+        self.voters = to_cluster_members(voters);
+        self.learners = to_cluster_members(learners);
+        self.without_duplicate_replicas()
     }
 
     /// Drops each learner whose replica id belongs to another member too.
@@ -196,17 +196,21 @@ impl Member {
     /// A node that was restored from a backup may assign a replica id a second time, and lists from
     /// both histories may get merged. The local node keeps its id. Otherwise the first member does,
     /// until the metadata decides.
-    fn without_twins/*>without_duplicate_replicas*/(mut self) -> Self {
+    fn without_duplicate_replicas(mut self) -> Self {
         let local_incarnation = self.incarnation;
-        let local_learner = self.learners.iter().filter(|peer| peer.incarnation == local_incarnation);
+        let local_learner = self
+            .learners
+            .iter()
+            .filter(|peer| peer.incarnation == local_incarnation);
         let mut replica_ids: BTreeSet<u64> = self
             .voters
             .iter()
             .chain(local_learner)
             .map(|peer| peer.replica.id)
             .collect();
-        self.learners
-            .retain(|peer| peer.incarnation == local_incarnation || replica_ids.insert(peer.replica.id));
+        self.learners.retain(|peer| {
+            peer.incarnation == local_incarnation || replica_ids.insert(peer.replica.id)
+        });
         self
     }
 
@@ -215,9 +219,13 @@ impl Member {
     ///
     /// A joining node is a learner, and has promised nothing. It requests admission again, and gets
     /// the same response.
-    pub(crate) fn or_blank/*>without_unfinished_join*/(mut self) -> Self {
+    pub(crate) fn without_unfinished_join(mut self) -> Self {
         let local_incarnation = self.incarnation;
-        if self.learners.iter().any(|peer| peer.incarnation == local_incarnation) {
+        if self
+            .learners
+            .iter()
+            .any(|peer| peer.incarnation == local_incarnation)
+        {
             self.voters.clear();
             self.learners.clear();
             self.name = None;
@@ -227,23 +235,27 @@ impl Member {
 
     /// Adopts the members and the feature level from the metadata. `name` is this node's current
     /// peer name.
-    pub(crate) fn update_from/*>updated_from_metadata*/(mut self, member_list: &MemberList, name: Option<String>) -> Self {
+    pub(crate) fn updated_from_metadata(
+        mut self,
+        member_list: &MemberList,
+        name: Option<String>,
+    ) -> Self {
         let view = ClusterView {
             cluster: [0; 16],
             members: member_list.members.clone(),
             next_replica: member_list.next_replica,
         };
         let before = self.clone();
-        self = self.of(&view);
-        self.level = self.level.max(member_list.level);
+        self = self.with_members(&view);
+        self.feature_level = self.feature_level.max(member_list.feature_level);
         // A single node that has no stored name stays without one, so its next start may choose
         // another.
         if member_list.members.len() > 1 || self.name.is_some() {
             self.name = name.or(self.name);
         }
-        for peer in self.all_mut() {
+        for peer in self.members_mut() {
             // Compare replicas and not only node ids: the id of a removed node may be reused.
-            let Some(known) = before.all().find(|known| known.replica == peer.replica) else {
+            let Some(known) = before.members().find(|known| known.replica == peer.replica) else {
                 continue;
             };
             if peer.name.is_empty() {
@@ -254,7 +266,7 @@ impl Member {
             }
             // The metadata lags for an initial member that has not registered yet, and for a member
             // that has not registered since it replaced its directory.
-            if peer.incarnation == 0 || succeeds(known.incarnation, peer.incarnation) {
+            if peer.incarnation == 0 || is_later_incarnation(known.incarnation, peer.incarnation) {
                 peer.incarnation = known.incarnation;
             }
         }
@@ -264,34 +276,35 @@ impl Member {
     /// Adds the members of a peer's `view` that have joined since this directory was last in use.
     ///
     /// They are added as learners, because only the metadata decides who votes.
-    pub(crate) fn meet/*>with_new_members_from*/(mut self, view: &ClusterView) -> Self {
+    pub(crate) fn with_new_members_from(mut self, view: &ClusterView) -> Self {
         let is_new = |member: &&MemberInfo| {
-            let mut known = self.all();
+            let mut known = self.members();
             !member.name.is_empty() && known.all(|peer| peer.replica.node.0 != member.node)
         };
         let new_members = view.members.iter().filter(is_new).cloned().collect();
-        self.learners.extend(peers(new_members));
-        self.without_twins()
+        self.learners.extend(to_cluster_members(new_members));
+        self.without_duplicate_replicas()
     }
 
     /// Returns all voters and learners, including the local node.
-    pub(crate) fn all/*>members*/(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &ClusterMember> {
         self.voters.iter().chain(&self.learners)
     }
 
-    pub(crate) fn all_mut/*>members_mut*/(&mut self) -> impl Iterator<Item = &mut Peer> {
+    pub(crate) fn members_mut(&mut self) -> impl Iterator<Item = &mut ClusterMember> {
         self.voters.iter_mut().chain(&mut self.learners)
     }
 
     /// Returns the member with this directory's incarnation, or `None` before the node belongs to a
     /// cluster.
-    pub(crate) fn me/*>local_entry*/(&self) -> Option<&Peer> {
-        self.all().find(|peer| peer.incarnation == self.incarnation)
+    pub(crate) fn local_entry(&self) -> Option<&ClusterMember> {
+        self.members()
+            .find(|peer| peer.incarnation == self.incarnation)
     }
 
     /// Returns the members in the form that is sent to peers, under the given cluster id.
-    pub(crate) fn founded/*>to_cluster_view*/(&self, cluster: [u8; 16]) -> ClusterView {
-        let to_info = |peer: &Peer, is_learner| MemberInfo {
+    pub(crate) fn to_cluster_view(&self, cluster: [u8; 16]) -> ClusterView {
+        let to_info = |peer: &ClusterMember, is_learner| MemberInfo {
             node: peer.replica.node.0,
             name: peer.name.clone(),
             incarnation: peer.incarnation,
@@ -313,21 +326,21 @@ impl Member {
     /// # Errors
     /// If the file is unreadable, corrupt, or from a newer release.
     pub(crate) async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Self>, FileError> {
-        Self::parse(rt.read_small(&dir.join(NAME)).await)
+        Self::parse(rt.read_small(&dir.join(FILE_NAME)).await)
     }
 
-    /// Reads `member.json` like [`Member::load`], but blocks. The checks of the settings use it
-    /// before the node starts.
-    pub(crate) fn peek/*>load_blocking*/(dir: &Path) -> Result<Option<Self>, FileError> {
-        Self::parse(fs::read(dir.join(NAME)))
+    /// Reads `member.json` like [`LocalMember::load`], but blocks. The checks of the settings use
+    /// it before the node starts.
+    pub(crate) fn load_blocking(dir: &Path) -> Result<Option<Self>, FileError> {
+        Self::parse(fs::read(dir.join(FILE_NAME)))
     }
 
     /// Writes `member.json` without syncing it.
     #[cfg(test)]
-    pub(crate) fn put/*>save_blocking*/(&self, dir: &Path) {
+    pub(crate) fn save_blocking(&self, dir: &Path) {
         fs::write(
-            dir.join(NAME),
-            super::sealed::seal(&Stored::from(self)).unwrap(),
+            dir.join(FILE_NAME),
+            super::checksummed_json::encode_checksummed(&StoredLocalMember::from(self)).unwrap(),
         )
         .unwrap();
     }
@@ -339,7 +352,7 @@ impl Member {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(FileError::Unreadable(error)),
         };
-        unseal_at::<Stored>(&bytes, VERSION_WITH_TLS)?
+        decode_versioned::<StoredLocalMember>(&bytes, VERSION_WITH_TLS)?
             .try_into()
             .map(Some)
     }
@@ -349,21 +362,21 @@ impl Member {
     /// # Errors
     /// If the write fails. The error names the file.
     pub(crate) async fn save(&self, rt: &Runtime, dir: &Path) -> Result<(), Error> {
-        let path = dir.join(NAME);
-        write(rt, dir, NAME, &Stored::from(self))
+        let path = dir.join(FILE_NAME);
+        write_checksummed(rt, dir, FILE_NAME, &StoredLocalMember::from(self))
             .await
             .with_context(|| format!("write {}", path.display()))
     }
 }
 
 /// Returns each member's replica in the metadata's Raft group.
-pub(crate) fn replicas/*>metadata_replicas*/(peers: &[Peer]) -> Vec<Replica> {
+pub(crate) fn metadata_replicas(peers: &[ClusterMember]) -> Vec<Replica> {
     peers.iter().map(|peer| peer.replica).collect()
 }
 
 /// Converts members from their wire form. Their addresses are not resolved yet.
-fn peers/*>to_cluster_members*/(members: Vec<MemberInfo>) -> Vec<Peer> {
-    let peer = |member: MemberInfo| Peer {
+fn to_cluster_members(members: Vec<MemberInfo>) -> Vec<ClusterMember> {
+    let peer = |member: MemberInfo| ClusterMember {
         replica: Replica {
             node: NodeId(member.node),
             id: member.replica,
@@ -375,85 +388,93 @@ fn peers/*>to_cluster_members*/(members: Vec<MemberInfo>) -> Vec<Peer> {
     members.into_iter().map(peer).collect()
 }
 
-fn hex/*>format_incarnation*/(incarnation: u64) -> String {
+fn format_incarnation(incarnation: u64) -> String {
     format!("{incarnation:016x}")
 }
 
 /// Parses an incarnation from hex digits. 0 is invalid.
-fn unhex/*>parse_incarnation*/(text: &str) -> Result<u64, FileError> {
+fn parse_incarnation(text: &str) -> Result<u64, FileError> {
     let incarnation = u64::from_str_radix(text, 16).ok().filter(|n| *n != 0);
     incarnation.ok_or_else(|| FileError::invalid_field("invalid incarnation"))
 }
 
-impl From<&Peer> for StoredPeer {
-    fn from(peer: &Peer) -> Self {
+impl From<&ClusterMember> for StoredClusterMember {
+    fn from(peer: &ClusterMember) -> Self {
         Self {
             id: peer.replica.id,
             node: peer.replica.node.0,
             name: peer.name.clone(),
-            incarnation: hex(peer.incarnation),
+            incarnation: format_incarnation(peer.incarnation),
             address: peer.address,
         }
     }
 }
 
-impl TryFrom<StoredPeer> for Peer {
+impl TryFrom<StoredClusterMember> for ClusterMember {
     type Error = FileError;
 
-    fn try_from(stored: StoredPeer) -> Result<Self, FileError> {
+    fn try_from(stored: StoredClusterMember) -> Result<Self, FileError> {
         Ok(Self {
             replica: Replica {
                 node: NodeId(stored.node),
                 id: stored.id,
             },
             name: stored.name,
-            incarnation: unhex(&stored.incarnation)?,
+            incarnation: parse_incarnation(&stored.incarnation)?,
             address: stored.address,
         })
     }
 }
 
-impl From<&Member> for Stored {
-    fn from(member: &Member) -> Self {
+impl From<&LocalMember> for StoredLocalMember {
+    fn from(member: &LocalMember) -> Self {
         Self {
-            version: match (member.learners.is_empty(), member.replaces) {
-                _ if member.tls != Stage::Off => VERSION_WITH_TLS,
-                _ if member.recovers.is_some() => VERSION_THAT_RECOVERS,
+            version: match (member.learners.is_empty(), member.is_replacement) {
+                _ if member.tls_stage != PeerTlsStage::Off => VERSION_WITH_TLS,
+                _ if member.recovery_target.is_some() => VERSION_WITH_RECOVERS,
                 (false, _) => VERSION_WITH_LEARNERS,
-                (true, true) => VERSION_THAT_REPLACES,
-                (true, false) => VERSION,
+                (true, true) => VERSION_WITH_REPLACES,
+                (true, false) => VERSION_BASE,
             },
-            incarnation: hex(member.incarnation),
-            level: member.level,
+            incarnation: format_incarnation(member.incarnation),
+            level: member.feature_level,
             name: member.name.clone(),
-            voters: member.voters.iter().map(StoredPeer::from).collect(),
-            learners: member.learners.iter().map(StoredPeer::from).collect(),
-            replaces: member.replaces,
-            recovers: member.recovers.map(|cluster| cluster.to_string()),
-            tls: Some(member.tls).filter(|stage| *stage != Stage::Off),
+            voters: member
+                .voters
+                .iter()
+                .map(StoredClusterMember::from)
+                .collect(),
+            learners: member
+                .learners
+                .iter()
+                .map(StoredClusterMember::from)
+                .collect(),
+            replaces: member.is_replacement,
+            recovers: member.recovery_target.map(|cluster| cluster.to_string()),
+            tls: Some(member.tls_stage).filter(|stage| *stage != PeerTlsStage::Off),
         }
     }
 }
 
-impl TryFrom<Stored> for Member {
+impl TryFrom<StoredLocalMember> for LocalMember {
     type Error = FileError;
 
-    fn try_from(stored: Stored) -> Result<Self, FileError> {
-        if stored.level > LEVEL {
+    fn try_from(stored: StoredLocalMember) -> Result<Self, FileError> {
+        if stored.level > FEATURE_LEVEL_MAX {
             return Err(FileError::UnsupportedFeatureLevel(stored.level));
         }
-        let peers = |stored: Vec<StoredPeer>| -> Result<Vec<Peer>, FileError> {
-            stored.into_iter().map(Peer::try_from).collect()
+        let peers = |stored: Vec<StoredClusterMember>| -> Result<Vec<ClusterMember>, FileError> {
+            stored.into_iter().map(ClusterMember::try_from).collect()
         };
         Ok(Self {
-            incarnation: unhex(&stored.incarnation)?,
-            level: stored.level,
+            incarnation: parse_incarnation(&stored.incarnation)?,
+            feature_level: stored.level,
             name: stored.name,
             voters: peers(stored.voters)?,
             learners: peers(stored.learners)?,
-            replaces: stored.replaces,
-            tls: stored.tls.unwrap_or_default(),
-            recovers: match stored.recovers {
+            is_replacement: stored.replaces,
+            tls_stage: stored.tls.unwrap_or_default(),
+            recovery_target: match stored.recovers {
                 Some(id) => Some(
                     id.parse()
                         .map_err(|()| FileError::invalid_field("invalid cluster id"))?,

@@ -4,12 +4,12 @@
 //! The logs belong to `corelog-log`. Nothing here opens a socket.
 
 pub(crate) mod blocking;
-pub(crate) mod empty_folders/*>empty_topic_dirs*/;
-pub(crate) mod foreign/*>kafka_dir*/;
+pub(crate) mod checksummed_json;
+pub(crate) mod empty_topic_dirs;
 pub(crate) mod identity;
+pub(crate) mod kafka_dir;
 pub(crate) mod member;
 pub(crate) mod permissions;
 pub(crate) mod placement;
 pub(crate) mod power_loss;
 pub(crate) mod removal;
-pub(crate) mod sealed/*>checksummed_json*/;

@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-const OWNER_ONLY/*>MODE_OWNER_ONLY*/: u32 = 0o700;
-const STICKY/*>MODE_STICKY*/: u32 = 0o1000;
+const MODE_OWNER_ONLY: u32 = 0o700;
+const MODE_STICKY: u32 = 0o1000;
 /// The mode bits that let the group or other users enter a directory.
 const MODE_SEARCH_BY_OTHERS: u32 = 0o011;
 /// The entries that a data directory may hold and still count as unused: the file system's own
 /// directory, and the node's certificates.
-const UNUSED/*>UNUSED_DIR_ENTRIES*/: [&str; 2] = ["lost+found", "security"];
+const UNUSED_DIR_ENTRIES: [&str; 2] = ["lost+found", "security"];
 
 /// Creates `dir` with mode 700, or sets that mode if `dir` exists and is unused.
 ///
@@ -20,28 +20,35 @@ const UNUSED/*>UNUSED_DIR_ENTRIES*/: [&str; 2] = ["lost+found", "security"];
 ///
 /// # Errors
 /// If the directory can't be created or listed.
-pub(crate) fn make_private/*>create_private_dir*/(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
     if !dir.is_dir() {
         fs::create_dir_all(dir.parent().unwrap_or(dir))?;
         return DirBuilder::new()
             .recursive(true)
-            .mode(OWNER_ONLY)
+            .mode(MODE_OWNER_ONLY)
             .create(dir);
     }
     let is_ignorable = |entry: io::Result<fs::DirEntry>| {
-        entry.is_ok_and(|entry| UNUSED.iter().any(|name| entry.file_name() == *name))
+        entry.is_ok_and(|entry| {
+            UNUSED_DIR_ENTRIES
+                .iter()
+                .any(|name| entry.file_name() == *name)
+        })
     };
     let is_unused = fs::read_dir(dir)?.all(is_ignorable);
     // A directory with the sticky bit, such as /tmp, is shared by all users.
-    if is_unused && dir.metadata()?.mode() & STICKY == 0 {
+    if is_unused && dir.metadata()?.mode() & MODE_STICKY == 0 {
         // This fails for a volume of another owner. The node then only warns about the mode.
-        drop(fs::set_permissions(dir, Permissions::from_mode(OWNER_ONLY)));
+        drop(fs::set_permissions(
+            dir,
+            Permissions::from_mode(MODE_OWNER_ONLY),
+        ));
     }
     Ok(())
 }
 
 /// Returns a warning if other users can access the files in `dir`.
-pub(crate) fn openness/*>permissions_warning*/(dir: &Path) -> Option<String> {
+pub(crate) fn permissions_warning(dir: &Path) -> Option<String> {
     let mode = dir.metadata().ok()?.mode() & 0o777;
     let path = dir.display();
     (mode & MODE_SEARCH_BY_OTHERS != 0).then(|| {
@@ -61,14 +68,18 @@ mod tests {
     fn a_new_or_empty_directory_becomes_private_and_one_in_use_is_warned_of() {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("parent/data");
-        make_private(&dir).unwrap();
-        assert_eq!((mode(&dir), openness(&dir)), (0o700, None));
+        create_private_dir(&dir).unwrap();
+        assert_eq!((mode(&dir), permissions_warning(&dir)), (0o700, None));
         fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
-        make_private(&dir).unwrap();
+        create_private_dir(&dir).unwrap();
         assert_eq!(mode(&dir), 0o700);
         fs::write(dir.join("node.json"), "").unwrap();
         fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
-        make_private(&dir).unwrap();
-        assert!(openness(&dir).unwrap().contains("(mode 755): chmod 700"));
+        create_private_dir(&dir).unwrap();
+        assert!(
+            permissions_warning(&dir)
+                .unwrap()
+                .contains("(mode 755): chmod 700")
+        );
     }
 }

@@ -21,17 +21,17 @@ use corelog_log::JournalId;
 use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::sealed::{unseal_at, write};
+use crate::data_dir::checksummed_json::{decode_versioned, write_checksummed};
 
-/// The file in the data directory that stores the [`Placement`].
-pub(crate) const NAME/*>FILE_NAME*/: &str = "placement";
+/// The file in the data directory that stores the [`JournalPlacement`].
+pub(crate) const FILE_NAME: &str = "placement";
 /// The version of the `placement` file that this release writes.
-const VERSION/*>FORMAT_VERSION*/: u32 = 2;
+const FORMAT_VERSION: u32 = 2;
 
 /// The JSON form of the `placement` file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored/*>StoredPlacement*/ {
+struct StoredPlacement {
     version: u32,
     epoch: u32,
     /// Whether the node's first start has completed.
@@ -48,28 +48,28 @@ fn finished_default() -> bool {
 
 /// The assignment of one journal to each core.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Placement/*>JournalPlacement*/ {
+pub(crate) struct JournalPlacement {
     /// A counter that increases with each new assignment.
     pub(crate) epoch: u32,
     /// The journal of each core, indexed by core id.
     pub(crate) journals: Vec<JournalId>,
     /// Whether the node's first start has completed, so that there is metadata on the disk.
-    pub(crate) finished/*>is_initialized*/: bool,
+    pub(crate) is_initialized: bool,
 }
 
-impl Placement {
+impl JournalPlacement {
     /// Reads the committed placement. Returns `None` at the node's first start.
     ///
     /// # Errors
     /// If the file cannot be read or is not what `commit` writes.
     pub(crate) async fn load(rt: &Runtime, dir: &Path) -> io::Result<Option<Self>> {
-        let bytes = match rt.read_small(&dir.join(NAME)).await {
+        let bytes = match rt.read_small(&dir.join(FILE_NAME)).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        let stored: Stored = unseal_at(&bytes, VERSION).map_err(invalid)?;
+        let stored: StoredPlacement = decode_versioned(&bytes, FORMAT_VERSION).map_err(invalid)?;
         let journals = stored.journals.iter().map(|text| {
             let id = u64::from_str_radix(text, 16).map(JournalId);
             id.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
@@ -77,7 +77,7 @@ impl Placement {
         Ok(Some(Self {
             epoch: stored.epoch,
             journals: journals.collect::<io::Result<_>>()?,
-            finished: stored.finished,
+            is_initialized: stored.finished,
         }))
     }
 
@@ -85,34 +85,36 @@ impl Placement {
     ///
     /// The previous process may have been killed between the rename and the sync. A power loss
     /// would then bring back the earlier placement, whose journals are about to be deleted.
-    pub(crate) async fn make_sure/*>ensure_durable*/(rt: &Runtime, dir: &Path) -> io::Result<()> {
+    pub(crate) async fn ensure_durable(rt: &Runtime, dir: &Path) -> io::Result<()> {
         rt.sync_dir(dir).await
     }
 
     /// Atomically and durably replaces the `placement` file.
     pub(crate) async fn commit(&self, rt: &Runtime, dir: &Path) -> io::Result<()> {
-        let stored = Stored {
-            version: VERSION,
+        let stored = StoredPlacement {
+            version: FORMAT_VERSION,
             epoch: self.epoch,
-            finished: self.finished,
+            finished: self.is_initialized,
             journals: self
                 .journals
                 .iter()
                 .map(|id| format!("{:016x}", id.0))
                 .collect(),
         };
-        write(rt, dir, NAME, &stored).await
+        write_checksummed(rt, dir, FILE_NAME, &stored).await
     }
 
     /// Returns `previous` if it has one journal per core, or else a placement with new journals and
     /// the next epoch.
     pub(crate) fn for_cores(rt: &Runtime, previous: Option<&Self>, core_count: u16) -> Self {
         match previous {
-            Some(previous) if previous.journals.len() == usize::from(core_count) => previous.clone(),
+            Some(previous) if previous.journals.len() == usize::from(core_count) => {
+                previous.clone()
+            }
             _ => Self {
                 epoch: previous.map_or(0, |previous| previous.epoch) + 1,
                 journals: (0..core_count).map(|_| JournalId(rt.random())).collect(),
-                finished: previous.is_some_and(|previous| previous.finished),
+                is_initialized: previous.is_some_and(|previous| previous.is_initialized),
             },
         }
     }
@@ -123,7 +125,7 @@ impl Placement {
 /// After a `cp`, a copy-on-write file system may share the blocks, and each frame would then need
 /// new space. If the disk is too full to unshare them, the start continues and writes wait for
 /// space.
-pub(crate) fn unshare/*>unshare_journal_blocks*/(dir: &Path, journals: &[JournalId]) {
+pub(crate) fn unshare_journal_blocks(dir: &Path, journals: &[JournalId]) {
     for id in journals {
         let journal_dir = dir.join("journal").join(format!("{:016x}", id.0));
         // The scan of the logs reports a missing journal.
@@ -131,8 +133,8 @@ pub(crate) fn unshare/*>unshare_journal_blocks*/(dir: &Path, journals: &[Journal
             let path = entry.path();
             // Other errors are unrelated to shared blocks. The log reports them when it opens the
             // file.
-            if let Err(error) = corelog_rt::unshare(&path)
-                && corelog_log::is_full(&error)
+            if let Err(error) = corelog_rt::unshare_blocks(&path)
+                && corelog_log::is_out_of_space(&error)
             {
                 let path = path.display();
                 tracing::warn!(
@@ -144,7 +146,7 @@ pub(crate) fn unshare/*>unshare_journal_blocks*/(dir: &Path, journals: &[Journal
 }
 
 /// Lists the journals that exist on disk, whether or not the placement names them.
-pub(crate) async fn journals/*>list_journals*/(rt: &Runtime, dir: &Path) -> io::Result<Vec<JournalId>> {
+pub(crate) async fn list_journals(rt: &Runtime, dir: &Path) -> io::Result<Vec<JournalId>> {
     let entries = match rt.read_dir(&dir.join("journal")).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -166,35 +168,41 @@ mod tests {
     async fn kept_until_the_number_of_cores_changes() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(Placement::load(rt, dir.path()).await.unwrap(), None);
-        let first = Placement::for_cores(rt, None, 2);
+        assert_eq!(JournalPlacement::load(rt, dir.path()).await.unwrap(), None);
+        let first = JournalPlacement::for_cores(rt, None, 2);
         first.commit(rt, dir.path()).await.unwrap();
-        let loaded = Placement::load(rt, dir.path()).await.unwrap();
+        let loaded = JournalPlacement::load(rt, dir.path()).await.unwrap();
         assert_eq!(loaded.as_ref(), Some(&first));
-        assert_eq!(Placement::for_cores(rt, loaded.as_ref(), 2), first);
-        let other = Placement::for_cores(rt, loaded.as_ref(), 3);
+        assert_eq!(JournalPlacement::for_cores(rt, loaded.as_ref(), 2), first);
+        let other = JournalPlacement::for_cores(rt, loaded.as_ref(), 3);
         assert_eq!((other.epoch, other.journals.len()), (2, 3));
         assert!(other.journals.iter().all(|id| !first.journals.contains(id)));
     }
 
     #[tokio::test(flavor = "local")]
-    async fn one_of_the_first_release_was_finished/*>a_placement_of_the_first_release_counts_as_initialized*/() {
+    async fn a_placement_of_the_first_release_counts_as_initialized() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let old = "{\"version\":1,\"epoch\":4,\"journals\":[\"00000000000000ff\"]}";
-        fs::write(dir.path().join(NAME), old).unwrap();
-        let loaded = Placement::load(rt, dir.path()).await.unwrap().unwrap();
-        assert!(loaded.finished && !Placement::for_cores(rt, None, 1).finished);
+        fs::write(dir.path().join(FILE_NAME), old).unwrap();
+        let loaded = JournalPlacement::load(rt, dir.path())
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(loaded.is_initialized && !JournalPlacement::for_cores(rt, None, 1).is_initialized);
         assert_eq!((loaded.epoch, loaded.journals), (4, vec![JournalId(255)]));
     }
 
     #[tokio::test(flavor = "local")]
-    async fn a_damaged_file_is_an_error/*>a_corrupt_file_is_an_error*/() {
+    async fn a_corrupt_file_is_an_error() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         for text in ["", "{}", "{\"version\":3,\"epoch\":1,\"journals\":[]}"] {
-            fs::write(dir.path().join(NAME), text).unwrap();
-            assert!(Placement::load(rt, dir.path()).await.is_err(), "{text:?}");
+            fs::write(dir.path().join(FILE_NAME), text).unwrap();
+            assert!(
+                JournalPlacement::load(rt, dir.path()).await.is_err(),
+                "{text:?}"
+            );
         }
     }
 }

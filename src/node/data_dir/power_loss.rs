@@ -15,30 +15,30 @@ use std::rc::Rc;
 use corelog_rt::{Runtime, Task};
 
 /// The file in the data directory that holds the boot id while the node runs.
-const NAME/*>FILE_NAME*/: &str = "boot";
+const FILE_NAME: &str = "boot";
 
 /// The `boot` file, which shows the next start whether the machine went down under the running
 /// node.
-pub(crate) struct Power/*>PowerLossMarker*/ {
+pub(crate) struct PowerLossMarker {
     path: PathBuf,
     /// The id of the machine's current boot.
-    boot/*>boot_id*/: String,
+    boot_id: String,
     /// Whether a power loss was detected, and the replicas are not yet repaired.
-    was_lost/*>has_unrepaired_loss*/: bool,
+    has_unrepaired_loss: bool,
     /// The background write of the current boot id, which records that the loss is repaired.
-    writing/*>write_task*/: Option<Task<()>>,
+    write_task: Option<Task<()>>,
     /// Whether the write of the current boot id has yet to be started or retried.
-    is_due/*>is_write_due*/: Rc<Cell<bool>>,
+    is_write_due: Rc<Cell<bool>>,
 }
 
-impl Power {
+impl PowerLossMarker {
     /// Compares the stored boot id with the current one, or durably stores the current one if the
     /// file doesn't exist.
     ///
     /// # Errors
     /// If the file cannot be read or written.
-    pub(crate) async fn under/*>open*/(rt: &Runtime, boot_id: &str, dir: &Path) -> io::Result<Self> {
-        let path = dir.join(NAME);
+    pub(crate) async fn open(rt: &Runtime, boot_id: &str, dir: &Path) -> io::Result<Self> {
+        let path = dir.join(FILE_NAME);
         let stored_id = match rt.read_small(&path).await {
             Ok(stored_id) => Some(stored_id),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -47,10 +47,10 @@ impl Power {
         let was_lost = stored_id.as_ref().is_some_and(|b| b != boot_id.as_bytes());
         let marker = Self {
             path,
-            boot: boot_id.to_owned(),
-            was_lost,
-            writing: None,
-            is_due: Rc::new(Cell::new(was_lost)),
+            boot_id: boot_id.to_owned(),
+            has_unrepaired_loss: was_lost,
+            write_task: None,
+            is_write_due: Rc::new(Cell::new(was_lost)),
         };
         if stored_id.is_none() {
             rt.write_small(&marker.path, boot_id.into()).await?;
@@ -61,20 +61,20 @@ impl Power {
     }
 
     /// Returns whether a power loss was detected, and the replicas are not yet repaired.
-    pub(crate) fn was_lost/*>has_unrepaired_loss*/(&self) -> bool {
-        self.was_lost
+    pub(crate) fn has_unrepaired_loss(&self) -> bool {
+        self.has_unrepaired_loss
     }
 
     /// Records that all replicas are repaired, by writing the current boot id in the background.
     ///
     /// If the write fails, as on a full disk, the next call retries it.
-    pub(crate) fn is_made_up_for/*>mark_repaired*/(&mut self, rt: &Runtime) {
-        let is_first_attempt = std::mem::take(&mut self.was_lost);
-        if self.is_due.take() {
+    pub(crate) fn mark_repaired(&mut self, rt: &Runtime) {
+        let is_first_attempt = std::mem::take(&mut self.has_unrepaired_loss);
+        if self.is_write_due.take() {
             let path = self.path.clone();
-            let is_due = Rc::clone(&self.is_due);
-            let write = rt.write_small(&path, self.boot.clone().into());
-            self.writing = Some(Task::spawn(rt, async move |_| {
+            let is_due = Rc::clone(&self.is_write_due);
+            let write = rt.write_small(&path, self.boot_id.clone().into());
+            self.write_task = Some(Task::spawn(rt, async move |_| {
                 let failure = write.await.err();
                 is_due.set(failure.is_some());
                 if let Some(error) = failure.filter(|_| is_first_attempt) {
@@ -85,18 +85,18 @@ impl Power {
     }
 
     /// Waits for the background write, if one was started.
-    async fn written/*>wait_for_write*/(&mut self) {
-        if let Some(writing) = self.writing.take() {
+    async fn wait_for_write(&mut self) {
+        if let Some(writing) = self.write_task.take() {
             writing.await;
         }
     }
 
     /// Removes the file, unless a power loss is still unrepaired. All logs must be flushed and
     /// closed.
-    pub(crate) async fn end/*>mark_clean_shutdown*/(mut self, rt: &Runtime) {
+    pub(crate) async fn mark_clean_shutdown(mut self, rt: &Runtime) {
         // A write that finished after the removal would recreate the file.
-        self.written().await;
-        if !self.was_lost
+        self.wait_for_write().await;
+        if !self.has_unrepaired_loss
             && let Err(error) = rt.remove_file(&self.path).await
         {
             tracing::warn!("remove {}: {error}", self.path.display());
@@ -107,51 +107,57 @@ impl Power {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_dir::blocking::hung::Hung;
+    use crate::data_dir::blocking::hanging_file::HangingFile;
 
     #[tokio::test(flavor = "local")]
-    async fn a_loss_is_known_until_it_is_made_up_for/*>a_power_loss_is_remembered_until_it_is_repaired*/() {
+    async fn a_power_loss_is_remembered_until_it_is_repaired() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let start = async |boot| Power::under(rt, boot, dir.path()).await.unwrap();
-        assert!(!start("a").await.was_lost(), "the first start");
-        assert!(!start("a").await.was_lost(), "killed");
-        start("a").await.end(rt).await;
-        assert!(!start("b").await.was_lost(), "stopped");
-        assert!(start("c").await.was_lost(), "without power");
+        let start = async |boot| PowerLossMarker::open(rt, boot, dir.path()).await.unwrap();
+        assert!(!start("a").await.has_unrepaired_loss(), "the first start");
+        assert!(!start("a").await.has_unrepaired_loss(), "killed");
+        start("a").await.mark_clean_shutdown(rt).await;
+        assert!(!start("b").await.has_unrepaired_loss(), "stopped");
+        assert!(start("c").await.has_unrepaired_loss(), "without power");
         assert!(
-            start("c").await.was_lost(),
+            start("c").await.has_unrepaired_loss(),
             "killed before the replicas were repaired"
         );
-        start("c").await.end(rt).await;
-        assert!(start("c").await.was_lost(), "stopped before that");
+        start("c").await.mark_clean_shutdown(rt).await;
+        assert!(
+            start("c").await.has_unrepaired_loss(),
+            "stopped before that"
+        );
         let mut marker = start("c").await;
         let obstacle = dir.path().join("boot.tmp");
         std::fs::create_dir(&obstacle).unwrap();
-        marker.is_made_up_for(rt);
-        marker.written().await;
-        assert!(start("c").await.was_lost(), "the write has failed");
+        marker.mark_repaired(rt);
+        marker.wait_for_write().await;
+        assert!(
+            start("c").await.has_unrepaired_loss(),
+            "the write has failed"
+        );
         std::fs::remove_dir(&obstacle).unwrap();
-        marker.is_made_up_for(rt);
-        marker.written().await;
-        assert!(!marker.was_lost() && !start("c").await.was_lost());
-        marker.end(rt).await;
-        assert!(!start("d").await.was_lost());
-        std::fs::write(dir.path().join(NAME), "").unwrap();
-        assert!(start("d").await.was_lost(), "cut short");
+        marker.mark_repaired(rt);
+        marker.wait_for_write().await;
+        assert!(!marker.has_unrepaired_loss() && !start("c").await.has_unrepaired_loss());
+        marker.mark_clean_shutdown(rt).await;
+        assert!(!start("d").await.has_unrepaired_loss());
+        std::fs::write(dir.path().join(FILE_NAME), "").unwrap();
+        assert!(start("d").await.has_unrepaired_loss(), "cut short");
     }
 
     #[tokio::test(flavor = "local")]
     async fn a_disk_that_hangs_does_not_hold_the_thread() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(NAME);
-        Power::under(rt, "a", dir.path()).await.unwrap();
-        let mut marker = Power::under(rt, "b", dir.path()).await.unwrap();
-        let hung = Hung::at(path.with_extension("tmp"));
-        marker.is_made_up_for(rt);
+        let path = dir.path().join(FILE_NAME);
+        PowerLossMarker::open(rt, "a", dir.path()).await.unwrap();
+        let mut marker = PowerLossMarker::open(rt, "b", dir.path()).await.unwrap();
+        let hung = HangingFile::create(path.with_extension("tmp"));
+        marker.mark_repaired(rt);
         hung.release();
-        marker.end(rt).await;
+        marker.mark_clean_shutdown(rt).await;
         assert!(!path.exists());
     }
 }

@@ -13,31 +13,31 @@ use std::time::Duration;
 use corelog_rt::{Runtime, timeout};
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::identity::{DirState, Identity, read_state};
-use crate::data_dir::sealed::{unseal_at, write};
+use crate::data_dir::checksummed_json::{decode_versioned, write_checksummed};
+use crate::data_dir::identity::{DataDirState, NodeIdentity, load_data_dir_state};
 
 /// The file in the data directory that marks the node as removed.
-const NAME/*>FILE_NAME*/: &str = "removed";
+const FILE_NAME: &str = "removed";
 /// The version of the `removed` file that this release writes.
-const VERSION/*>FORMAT_VERSION*/: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// The longest wait for the write of the marker. A node may have been removed because its disk
 /// hangs, and must still exit.
-const WRITE_MAX/*>WRITE_TIMEOUT*/: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait for the check whether a removed node holds records that the cluster lacks.
-const READ_MAX/*>READ_TIMEOUT*/: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The JSON form of the `removed` file.
 #[derive(Serialize, Deserialize, PartialEq)]
-struct Stored/*>StoredRemoval*/ {
+struct StoredRemoval {
     version: u32,
     node_id: i32,
     cluster_id: String,
 }
 
-impl Stored {
-    fn of/*>new*/(identity: Identity) -> Self {
+impl StoredRemoval {
+    fn new(identity: NodeIdentity) -> Self {
         Self {
-            version: VERSION,
+            version: FORMAT_VERSION,
             node_id: identity.node.0,
             cluster_id: identity.cluster.to_string(),
         }
@@ -45,10 +45,16 @@ impl Stored {
 }
 
 /// Writes the `removed` file. A failure or timeout is only logged.
-pub(crate) async fn note/*>write_marker*/(rt: &Runtime, dir: &Path, identity: Identity) {
-    let path = dir.join(NAME);
-    let stored = Stored::of(identity);
-    let reason = match timeout(rt, WRITE_MAX, write(rt, dir, NAME, &stored)).await {
+pub(crate) async fn write_marker(rt: &Runtime, dir: &Path, identity: NodeIdentity) {
+    let path = dir.join(FILE_NAME);
+    let stored = StoredRemoval::new(identity);
+    let reason = match timeout(
+        rt,
+        WRITE_TIMEOUT,
+        write_checksummed(rt, dir, FILE_NAME, &stored),
+    )
+    .await
+    {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the disk hangs".to_owned(),
@@ -62,18 +68,23 @@ pub(crate) async fn note/*>write_marker*/(rt: &Runtime, dir: &Path, identity: Id
 /// Returns whether the directory is marked as removed from the cluster of `identity`.
 ///
 /// The marker doesn't apply to a node that was recovered since, because its cluster id has changed.
-pub(crate) async fn is_noted/*>has_marker*/(rt: &Runtime, dir: &Path, identity: Identity) -> bool {
-    let bytes = rt.read_small(&dir.join(NAME)).await.unwrap_or_default();
-    unseal_at::<Stored>(&bytes, VERSION).is_ok_and(|stored| stored == Stored::of(identity))
+pub(crate) async fn has_marker(rt: &Runtime, dir: &Path, identity: NodeIdentity) -> bool {
+    let bytes = rt
+        .read_small(&dir.join(FILE_NAME))
+        .await
+        .unwrap_or_default();
+    decode_versioned::<StoredRemoval>(&bytes, FORMAT_VERSION)
+        .is_ok_and(|stored| stored == StoredRemoval::new(identity))
 }
 
-/// Returns advice to append to [`words`] if the directory may hold the only copy of some records.
-pub(crate) async fn warning/*>salvage_hint*/(rt: &Runtime, dir: &Path) -> Option<String> {
+/// Returns advice to append to [`exit_message`] if the directory may hold the only copy of some
+/// records.
+pub(crate) async fn salvage_hint(rt: &Runtime, dir: &Path) -> Option<String> {
     let may_hold_only_copy = async {
         // Only a restored backup can be removed while it is the sole voter. It may have served
         // clients until then.
-        let is_sole_voter = match read_state(rt, dir, None).await {
-            Ok(DirState::Member(identity, member)) => member
+        let is_sole_voter = match load_data_dir_state(rt, dir, None).await {
+            Ok(DataDirState::Member(identity, member)) => member
                 .voters
                 .iter()
                 .all(|voter| voter.replica.node == identity.node),
@@ -83,13 +94,13 @@ pub(crate) async fn warning/*>salvage_hint*/(rt: &Runtime, dir: &Path) -> Option
     };
     let dir = dir.display();
     // If the disk doesn't respond, assume that the directory is worth keeping.
-    timeout(rt, READ_MAX, may_hold_only_copy).await.unwrap_or(true).then(|| {
+    timeout(rt, READ_TIMEOUT, may_hold_only_copy).await.unwrap_or(true).then(|| {
         format!(". Keep {dir}: it may hold records that the cluster lacks. `corelog log salvage` extracts them")
     })
 }
 
 /// Returns the message with which a removed node exits.
-pub(crate) fn words/*>exit_message*/(identity: Identity) -> String {
+pub(crate) fn exit_message(identity: NodeIdentity) -> String {
     format!(
         "node {} was removed from cluster {}, and stays stopped: disable its service. To let it join again as a \
          new node, start it with an empty --data DIR and --join",
@@ -109,15 +120,21 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let identity = |cluster| Identity {
+        let identity = |cluster| NodeIdentity {
             node: NodeId(2),
             cluster: ClusterId([cluster; 16]),
         };
-        assert!(!is_noted(rt, dir, identity(7)).await);
-        note(rt, dir, identity(7)).await;
-        assert!(is_noted(rt, dir, identity(7)).await);
-        assert!(!is_noted(rt, dir, identity(8)).await, "it was recovered since");
-        std::fs::write(dir.join(NAME), "{").unwrap();
-        assert!(!is_noted(rt, dir, identity(7)).await, "a corrupt marker is ignored");
+        assert!(!has_marker(rt, dir, identity(7)).await);
+        write_marker(rt, dir, identity(7)).await;
+        assert!(has_marker(rt, dir, identity(7)).await);
+        assert!(
+            !has_marker(rt, dir, identity(8)).await,
+            "it was recovered since"
+        );
+        std::fs::write(dir.join(FILE_NAME), "{").unwrap();
+        assert!(
+            !has_marker(rt, dir, identity(7)).await,
+            "a corrupt marker is ignored"
+        );
     }
 }

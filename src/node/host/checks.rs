@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::{HeldPort, Runtime, probe_direct_io, raise_descriptor_limit};
-use corelog_tune::{Host, dropped_flushes};
+use corelog_rt::{PortReservation, Runtime, probe_direct_io, raise_descriptor_limit};
+use corelog_tune::{Host, dropped_flush_warnings};
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::config::settings::CoreChoice;
-use crate::data_dir::permissions::{make_private, openness};
+use crate::data_dir::permissions::{create_private_dir, permissions_warning};
 use crate::error::{Context, Error};
 use crate::host::peer_address::PeerAddress;
 
@@ -21,20 +21,20 @@ const DESCRIPTORS_MIN: u64 = 1_024;
 /// The file descriptor limit that the node requests. The host may grant less.
 const DESCRIPTORS_WANTED: u64 = 1 << 20;
 /// The lower bound for a core's limit on open segment files.
-const SEGMENT_FILES_LEAST/*>OPEN_SEGMENT_FILES_MIN*/: u64 = 16;
+const OPEN_SEGMENT_FILES_MIN: u64 = 16;
 /// The upper bound for a core's limit on open segment files.
-const SEGMENT_FILES_MOST/*>OPEN_SEGMENT_FILES_MAX*/: u64 = 16 << 10;
+const OPEN_SEGMENT_FILES_MAX: u64 = 16 << 10;
 /// The time that startup waits for a port that is in use.
 const PORT_WAIT_MAX: Duration = Duration::from_secs(3);
-const PEERS/*>PEERS_LISTEN_KEY*/: &str = "peers.listen";
-const PORT_LOOK_EVERY/*>PORT_RETRY_INTERVAL*/: Duration = Duration::from_millis(10);
+const PEERS_LISTEN_KEY: &str = "peers.listen";
+const PORT_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Raises the file descriptor limit, creates the data directory, and checks its disk. Returns the
 /// new descriptor limit.
 ///
 /// # Errors
 /// The first requirement that the host doesn't meet, and how to fix it.
-pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
+pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
     let descriptors = raise_descriptor_limit(DESCRIPTORS_WANTED);
     let descriptors = descriptors.context("raise the descriptor limit")?;
     if descriptors < DESCRIPTORS_MIN {
@@ -44,9 +44,9 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
              host's other limits too"
         )));
     }
-    let dir = &settings.data;
-    make_private(dir).with_context(|| format!("make the folder {}", dir.display()))?;
-    if let Some(warning) = openness(dir) {
+    let dir = &settings.data_dir;
+    create_private_dir(dir).with_context(|| format!("make the folder {}", dir.display()))?;
+    if let Some(warning) = permissions_warning(dir) {
         tracing::warn!("{warning}");
     }
     probe_direct_io(dir).map_err(Error::new)?;
@@ -59,8 +59,8 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
             bytes >> 10
         );
     }
-    if let (Ok(host), Ok(dir)) = (Host::at(Path::new("/")), std::path::absolute(dir)) {
-        for warning in dropped_flushes(&host, &dir) {
+    if let (Ok(host), Ok(dir)) = (Host::open(Path::new("/")), std::path::absolute(dir)) {
+        for warning in dropped_flush_warnings(&host, &dir) {
             tracing::warn!("{warning}");
         }
     }
@@ -71,7 +71,7 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, Error> {
 /// descriptors, and the rest is for connections and journals.
 pub(crate) fn segment_files_max(descriptors: u64, cores: u16) -> u32 {
     let share = descriptors / 4 / u64::from(cores.max(1));
-    share.clamp(SEGMENT_FILES_LEAST, SEGMENT_FILES_MOST) as u32
+    share.clamp(OPEN_SEGMENT_FILES_MIN, OPEN_SEGMENT_FILES_MAX) as u32
 }
 
 /// Returns one entry per core: the CPU to pin it to, or `None` to leave it unpinned.
@@ -86,7 +86,7 @@ pub(crate) fn segment_files_max(descriptors: u64, cores: u16) -> u32 {
 /// # Errors
 /// If `choice` names a CPU that is not allowed. Its core would run unpinned, and compete for
 /// another core's CPU.
-pub(crate) fn place_cores/*>assign_cpus*/(
+pub(crate) fn assign_cpus(
     choice: &CoreChoice,
     allowed: &[usize],
     quota_cpus: Option<usize>,
@@ -121,14 +121,14 @@ pub(crate) fn place_cores/*>assign_cpus*/(
         "cores names CPU {}, and this process may run on {}: choose from these, or give a number of \
          cores, such as --cores {}. `corelog tune` proposes a list. For CPUs of isolcpus, start the node with \
          taskset, or set CPUAffinity in its unit",
-        ranges(&refused),
-        ranges(allowed),
+        format_cpu_ranges(&refused),
+        format_cpu_ranges(allowed),
         allowed.len().min(cpus.len()),
     )))
 }
 
 /// Formats ascending CPU numbers as `--cores` takes them: `0,2-3`.
-fn ranges/*>format_cpu_ranges*/(cpus: &[usize]) -> String {
+fn format_cpu_ranges(cpus: &[usize]) -> String {
     let runs = cpus.chunk_by(|before, next| before + 1 == *next);
     let texts = runs.map(|run| match run {
         [first, .., last] => format!("{first}-{last}"),
@@ -148,34 +148,34 @@ fn ranges/*>format_cpu_ranges*/(cpus: &[usize]) -> String {
 ///
 /// # Errors
 /// If two listeners need the same port, or a port is still in use after [`PORT_WAIT_MAX`].
-pub(crate) async fn hold_ports/*>reserve_ports*/(
+pub(crate) async fn reserve_ports(
     rt: &Runtime,
-    settings: &Settings,
+    settings: &NodeSettings,
     peers: Option<SocketAddr>,
     cores: u16,
-) -> Result<Vec<HeldPort>, Error> {
+) -> Result<Vec<PortReservation>, Error> {
     let deadline = rt.now() + PORT_WAIT_MAX;
-    let ports = own_ports(settings, peers, cores)?;
-    own_ports_differ(&with_metrics(&ports, settings), settings.http_listen)?;
+    let ports = core_listener_ports(settings, peers, cores)?;
+    check_port_conflicts(&with_metrics_port(&ports, settings), settings.http_listen)?;
     let mut reserved = Vec::with_capacity(ports.len());
     for (setting, address) in ports {
-        reserved.push(hold_port(rt, setting, address, deadline).await?);
+        reserved.push(reserve_port(rt, setting, address, deadline).await?);
     }
     Ok(reserved)
 }
 
-/// Checks for the errors that [`hold_ports`] would return even if every port were free. Binds none
-/// of the ports, because the broker may be running.
+/// Checks for the errors that [`reserve_ports`] would return even if every port were free. Binds
+/// none of the ports, because the broker may be running.
 ///
 /// # Errors
 /// If two listeners need the same port, or an address doesn't belong to this machine.
 pub(crate) fn check_ports(
-    settings: &Settings,
+    settings: &NodeSettings,
     peers: Option<SocketAddr>,
     cores: u16,
 ) -> Result<(), Error> {
-    let mut ports = with_metrics(&own_ports(settings, peers, cores)?, settings);
-    own_ports_differ(&ports, settings.http_listen)?;
+    let mut ports = with_metrics_port(&core_listener_ports(settings, peers, cores)?, settings);
+    check_port_conflicts(&ports, settings.http_listen)?;
     ports.push(("http.listen", settings.http_listen));
     let is_foreign = |address: &SocketAddr| {
         let bound = UdpSocket::bind((address.ip(), 0));
@@ -190,40 +190,47 @@ pub(crate) fn check_ports(
     }
 }
 
-/// Waits until the HTTP port is free, for the same reason as [`hold_ports`].
+/// Waits until the HTTP port is free, for the same reason as [`reserve_ports`].
 ///
 /// # Errors
 /// If the port is still in use after [`PORT_WAIT_MAX`].
-pub(crate) async fn wait_for_http_port(rt: &Runtime, settings: &Settings) -> Result<(), Error> {
+pub(crate) async fn wait_for_http_port(rt: &Runtime, settings: &NodeSettings) -> Result<(), Error> {
     let deadline = rt.now() + PORT_WAIT_MAX;
-    let reserved = hold_port(rt, "http.listen", settings.http_listen, deadline).await;
+    let reserved = reserve_port(rt, "http.listen", settings.http_listen, deadline).await;
     reserved.map(drop)
 }
 
 /// Waits up to [`PORT_WAIT_MAX`] until the port of `metrics.listen` is free.
 pub(crate) async fn wait_for_metrics_port(rt: &Runtime, address: SocketAddr) -> Result<(), Error> {
-    let reserved = hold_port(rt, "metrics.listen", address, rt.now() + PORT_WAIT_MAX).await;
+    let reserved = reserve_port(rt, "metrics.listen", address, rt.now() + PORT_WAIT_MAX).await;
     reserved.map(drop)
 }
 
 /// Returns `ports` plus the address of `metrics.listen`, if that is set.
-fn with_metrics/*>with_metrics_port*/(
+fn with_metrics_port(
     ports: &[(&'static str, SocketAddr)],
-    settings: &Settings,
+    settings: &NodeSettings,
 ) -> Vec<(&'static str, SocketAddr)> {
-    let metrics = settings.metrics_listen.map(|address| ("metrics.listen", address));
+    let metrics = settings
+        .metrics_listen
+        .map(|address| ("metrics.listen", address));
     ports.iter().copied().chain(metrics).collect()
 }
 
 /// Returns all addresses on which the cores listen, each with the name of its setting.
-fn own_ports/*>core_listener_ports*/(
-    settings: &Settings,
+fn core_listener_ports(
+    settings: &NodeSettings,
     peers: Option<SocketAddr>,
     cores: u16,
 ) -> Result<Vec<(&'static str, SocketAddr)>, Error> {
     let kafka = settings.listeners()?.into_iter();
-    let mut ports: Vec<_> = kafka.map(|listener| ("kafka.listen", listener.at)).collect();
-    let per_core = [("native.listen", settings.native_listen()?), (PEERS, peers)];
+    let mut ports: Vec<_> = kafka
+        .map(|listener| ("kafka.listen", listener.bind_address))
+        .collect();
+    let per_core = [
+        ("native.listen", settings.native_listen()?),
+        (PEERS_LISTEN_KEY, peers),
+    ];
     for (setting, first) in per_core {
         if let Some(first) = first {
             let addresses = core_ports(first, cores)?.into_iter();
@@ -238,21 +245,25 @@ fn own_ports/*>core_listener_ports*/(
 ///
 /// `wait_max` should be the time that reserving the required ports took, because all ports of the
 /// node's previous process become free together.
-pub(crate) async fn hold_if_free/*>try_reserve_default_peer_ports*/(
+pub(crate) async fn try_reserve_default_peer_ports(
     rt: &Runtime,
-    settings: &Settings,
+    settings: &NodeSettings,
     peer_address: PeerAddress,
     cores: u16,
     wait_max: Duration,
-) -> Option<(PeerAddress, Vec<HeldPort>)> {
+) -> Option<(PeerAddress, Vec<PortReservation>)> {
     let deadline = rt.now() + wait_max;
     let ports = core_ports(peer_address.listen, cores).ok()?;
-    let mut all_ports = own_ports(settings, None, cores).ok()?;
-    all_ports.extend(ports.iter().map(|port| (PEERS, *port)));
-    own_ports_differ(&with_metrics(&all_ports, settings), settings.http_listen).ok()?;
+    let mut all_ports = core_listener_ports(settings, None, cores).ok()?;
+    all_ports.extend(ports.iter().map(|port| (PEERS_LISTEN_KEY, *port)));
+    check_port_conflicts(
+        &with_metrics_port(&all_ports, settings),
+        settings.http_listen,
+    )
+    .ok()?;
     let mut reserved = Vec::with_capacity(ports.len());
     for port in ports {
-        match hold_port(rt, PEERS, port, deadline).await {
+        match reserve_port(rt, PEERS_LISTEN_KEY, port, deadline).await {
             Ok(port) => reserved.push(port),
             Err(_) => {
                 tracing::info!("no other node can join this one: {port} is taken");
@@ -265,7 +276,7 @@ pub(crate) async fn hold_if_free/*>try_reserve_default_peer_ports*/(
 
 /// Checks that no two listeners need the same port. A setting that takes one port per core can
 /// overlap with another one.
-fn own_ports_differ/*>check_port_conflicts*/(ports: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(), Error> {
+fn check_port_conflicts(ports: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(), Error> {
     let all_ports = || ports.iter().copied().chain([("http.listen", http)]);
     for (index, (setting, first)) in all_ports().enumerate() {
         let clashes = |(_, second): &(&str, SocketAddr)| {
@@ -287,21 +298,21 @@ fn own_ports_differ/*>check_port_conflicts*/(ports: &[(&str, SocketAddr)], http:
 }
 
 /// Reserves one port, and retries until `deadline`. The error message refers to `setting`.
-async fn hold_port/*>reserve_port*/(
+async fn reserve_port(
     rt: &Runtime,
     setting: &str,
     address: SocketAddr,
     deadline: Monotonic,
-) -> Result<HeldPort, Error> {
+) -> Result<PortReservation, Error> {
     loop {
-        match HeldPort::take(address) {
+        match PortReservation::reserve(address) {
             Ok(reserved) => return Ok(reserved),
             Err(error) if rt.now() >= deadline => {
                 return Err(Error::new(error)
                     .context(format!("cannot listen on {address}"))
                     .hint(format!(". Stop what uses it, or choose another {setting}")));
             }
-            Err(_) => rt.sleep(PORT_LOOK_EVERY).await,
+            Err(_) => rt.sleep(PORT_RETRY_INTERVAL).await,
         }
     }
 }
@@ -324,7 +335,11 @@ pub(crate) fn core_ports(first: SocketAddr, cores: u16) -> Result<Vec<SocketAddr
 ///
 /// # Errors
 /// If there is too little. The message states how much is needed.
-pub(crate) fn check_space(settings: &Settings, cores: u16, free_bytes: u64) -> Result<(), Error> {
+pub(crate) fn check_space(
+    settings: &NodeSettings,
+    cores: u16,
+    free_bytes: u64,
+) -> Result<(), Error> {
     let log = &settings.log;
     let journals = u64::from(cores) * log.journal.prewrite_bytes;
     let needed = journals + log.disk_reserve_bytes;
@@ -332,7 +347,7 @@ pub(crate) fn check_space(settings: &Settings, cores: u16, free_bytes: u64) -> R
         return Err(Error::new(format!(
             "{} has {} MiB free, and {} MiB are needed: journals of {} MiB and a reserve of {} \
              MiB (log.disk_reserve_bytes). Free space, or choose another --data DIR",
-            settings.data.display(),
+            settings.data_dir.display(),
             free_bytes >> 20,
             needed >> 20,
             journals >> 20,
@@ -365,11 +380,11 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn a_taken_port_is_told_with_its_setting/*>a_taken_port_is_reported_with_its_setting*/() {
+    async fn a_taken_port_is_reported_with_its_setting() {
         let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
-        let refused = hold_port(rt, "kafka.listen", address, rt.now()).await;
+        let refused = reserve_port(rt, "kafka.listen", address, rt.now()).await;
         let refused = refused.err().unwrap().to_string();
         assert!(refused.contains("choose another kafka.listen"), "{refused}");
     }
@@ -379,16 +394,23 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let mut settings = Settings::default();
-        settings.native = crate::config::settings::Native::Off;
+        let mut settings = NodeSettings::default();
+        settings.native = crate::config::settings::NativeListen::Off;
         let peer_address = PeerAddress {
             name: format!("127.0.0.1:{port}").parse().unwrap(),
             listen: taken.local_addr().unwrap(),
         };
-        let reserve = async || hold_if_free(rt, &settings, peer_address.clone(), 1, Duration::ZERO).await;
+        let reserve = async || {
+            try_reserve_default_peer_ports(rt, &settings, peer_address.clone(), 1, Duration::ZERO)
+                .await
+        };
         assert!(reserve().await.is_none());
         drop(taken);
-        assert!(reserve().await.is_some_and(|(reserved, _)| reserved == peer_address));
+        assert!(
+            reserve()
+                .await
+                .is_some_and(|(reserved, _)| reserved == peer_address)
+        );
     }
 
     #[test]
@@ -396,7 +418,7 @@ mod tests {
         let http = "127.0.0.1:9644".parse().unwrap();
         let check = |ports: &[(&'static str, &str)]| {
             let parse = |(name, text): &(&'static str, &str)| (*name, text.parse().unwrap());
-            own_ports_differ(&ports.iter().map(parse).collect::<Vec<_>>(), http)
+            check_port_conflicts(&ports.iter().map(parse).collect::<Vec<_>>(), http)
         };
         let native = ("native.listen", "127.0.0.1:9193");
         assert_eq!(check(&[native, ("peers.listen", "10.0.0.1:9193")]), Ok(()));
@@ -416,8 +438,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_told/*>a_full_disk_is_reported*/() {
-        let settings = Settings::default();
+    fn a_full_disk_is_reported() {
+        let settings = NodeSettings::default();
         let refused = check_space(&settings, 2, 1 << 20).unwrap_err().to_string();
         assert!(refused.contains("has 1 MiB free"), "{refused}");
         assert!(check_space(&settings, 2, 1 << 40).is_ok());
@@ -425,7 +447,7 @@ mod tests {
 
     #[test]
     fn a_quota_of_time_bounds_the_cores() {
-        let assign = |choice, quota_cpus| place_cores(&choice, &[0, 1, 2, 3], quota_cpus).unwrap();
+        let assign = |choice, quota_cpus| assign_cpus(&choice, &[0, 1, 2, 3], quota_cpus).unwrap();
         assert_eq!(assign(CoreChoice::All, Some(2)), [None, None]);
         assert_eq!(assign(CoreChoice::All, Some(4)), [0, 1, 2, 3].map(Some));
         // An explicit count overrides the quota.
@@ -435,7 +457,7 @@ mod tests {
     #[test]
     fn only_cpus_that_the_process_may_use_are_taken() {
         use CoreChoice::{All, Count, Cpus};
-        let assign = |choice: CoreChoice, allowed: &[usize]| place_cores(&choice, allowed, None);
+        let assign = |choice: CoreChoice, allowed: &[usize]| assign_cpus(&choice, allowed, None);
         assert_eq!(assign(All, &[1, 2]), Ok(vec![Some(1), Some(2)]));
         assert_eq!(assign(All, &[]), Ok(vec![None]));
         assert_eq!(assign(Count(2), &[3]), Ok(vec![Some(3), None]));

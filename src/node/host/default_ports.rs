@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 
-use crate::config::{Native, Settings};
+use crate::config::{NativeListen, NodeSettings};
 
 /// The distance by which a conflicting port range is moved up in each attempt.
-const STEP/*>PORT_STEP*/: u16 = 100;
+const PORT_STEP: u16 = 100;
 
 /// A range of consecutive ports on one IP address.
 #[derive(Clone, Copy)]
@@ -35,32 +35,48 @@ impl PortRange {
 
 /// Moves the ports of the native protocol up, if they are the default ones and would overlap with
 /// another listener of this node.
-pub(crate) fn move_native/*>adjust_native_ports*/(settings: &mut Settings, peers: SocketAddr, cores: u16) {
-    let (Native::Beside, Ok(Some(native))) = (settings.native, settings.native_listen()) else {
+pub(crate) fn adjust_native_ports(settings: &mut NodeSettings, peers: SocketAddr, cores: u16) {
+    let (NativeListen::Default, Ok(Some(native))) = (settings.native, settings.native_listen())
+    else {
         return;
     };
     let mut taken = single_ports(settings);
     taken.push(PortRange::new(peers, cores));
-    if let Some(free) = first_free(PortRange::new(native, cores), &taken).filter(|free| *free != native) {
+    if let Some(free) =
+        first_free(PortRange::new(native, cores), &taken).filter(|free| *free != native)
+    {
         tracing::info!(
             "the native protocol listens on {free}: from {native} on, too few ports are free for {cores} cores"
         );
-        settings.native = Native::At(free);
+        settings.native = NativeListen::Address(free);
     }
 }
 
 /// Returns the first address, from `wanted` up, at which the default peer ports of a single node
 /// overlap with no other listener. The native ports stay where they are, because clients may depend
 /// on them.
-pub(crate) fn for_peers/*>find_peer_ports*/(settings: &Settings, wanted: SocketAddr, cores: u16) -> Option<SocketAddr> {
+pub(crate) fn find_peer_ports(
+    settings: &NodeSettings,
+    wanted: SocketAddr,
+    cores: u16,
+) -> Option<SocketAddr> {
     let mut taken = single_ports(settings);
-    taken.extend(settings.native_listen().ok()?.map(|native| PortRange::new(native, cores)));
+    taken.extend(
+        settings
+            .native_listen()
+            .ok()?
+            .map(|native| PortRange::new(native, cores)),
+    );
     first_free(PortRange::new(wanted, cores), &taken)
 }
 
 /// Returns the ports of the listeners that need only one: Kafka, HTTP and metrics.
-fn single_ports(settings: &Settings) -> Vec<PortRange> {
-    let kafka = settings.listeners().into_iter().flatten().map(|listener| listener.at);
+fn single_ports(settings: &NodeSettings) -> Vec<PortRange> {
+    let kafka = settings
+        .listeners()
+        .into_iter()
+        .flatten()
+        .map(|listener| listener.bind_address);
     kafka
         .chain([settings.http_listen])
         .chain(settings.metrics_listen)
@@ -72,7 +88,9 @@ fn single_ports(settings: &Settings) -> Vec<PortRange> {
 /// Returns `None` if the port numbers run out.
 fn first_free(mut range: PortRange, taken: &[PortRange]) -> Option<SocketAddr> {
     while taken.iter().any(|other| range.overlaps(*other)) {
-        range.first.set_port(range.first.port().checked_add(STEP)?);
+        range
+            .first
+            .set_port(range.first.port().checked_add(PORT_STEP)?);
     }
     Some(range.first)
 }
@@ -84,9 +102,9 @@ mod tests {
     #[test]
     fn default_ports_give_way_to_each_other_and_chosen_ones_stay() {
         let native = |chosen: Option<&str>, peers: &str, cores| {
-            let mut settings = Settings::default();
+            let mut settings = NodeSettings::default();
             chosen.inspect(|address| settings.set("native.listen", address).unwrap());
-            move_native(&mut settings, peers.parse().unwrap(), cores);
+            adjust_native_ports(&mut settings, peers.parse().unwrap(), cores);
             settings.native_listen().unwrap().unwrap().port()
         };
         assert_eq!(native(None, "0.0.0.0:9292", 100), 9192);
@@ -95,7 +113,9 @@ mod tests {
         assert_eq!(native(None, "10.0.0.1:9292", 192), 9192);
         assert_eq!(native(Some("127.0.0.1:9192"), "0.0.0.0:9292", 101), 9192);
         let wanted = "127.0.0.1:9292".parse().unwrap();
-        let peers = |cores| for_peers(&Settings::default(), wanted, cores).map(|address| address.port());
+        let peers = |cores| {
+            find_peer_ports(&NodeSettings::default(), wanted, cores).map(|address| address.port())
+        };
         assert_eq!([100, 101].map(peers), [Some(9292), Some(9392)]);
     }
 }

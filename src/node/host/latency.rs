@@ -9,39 +9,39 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::sandbox::Started;
+use super::sandbox::LaunchMode;
 use crate::config::settings::LatencyChoice;
 use crate::error::Error;
 
-const DEVICE/*>LATENCY_DEVICE*/: &str = "/dev/cpu_dma_latency";
+const LATENCY_DEVICE: &str = "/dev/cpu_dma_latency";
 /// The wake-up latency that is requested from the kernel. It still allows the shallowest sleep
 /// state. With 0, every idle CPU of the host would poll.
-const WAKE_UP_MAX/*>WAKE_UP_MICROS_MAX*/: i32 = 2;
+const WAKE_UP_MICROS_MAX: i32 = 2;
 
 /// Keeps the CPUs out of deep sleep states until it is dropped.
 #[derive(Debug)]
-pub(crate) struct LatencyHold/*>CpuLatencyGuard*/ {
+pub(crate) struct CpuLatencyGuard {
     /// The open device that keeps the request active. `None` for normal latency.
     _device: Option<File>,
 }
 
-impl LatencyHold {
+impl CpuLatencyGuard {
     /// Requests a low wake-up latency from the kernel if `choice` is `Low`, and does nothing
     /// otherwise.
     ///
     /// # Errors
     /// If the device is missing or not writable. The message explains how to fix that.
-    pub(crate) fn take/*>acquire*/(choice: LatencyChoice) -> Result<Self, Error> {
+    pub(crate) fn acquire(choice: LatencyChoice) -> Result<Self, Error> {
         match choice {
             LatencyChoice::Normal => Ok(Self { _device: None }),
-            LatencyChoice::Low => Self::on(Path::new(DEVICE)),
+            LatencyChoice::Low => Self::acquire_from(Path::new(LATENCY_DEVICE)),
         }
     }
 
     /// Requests a low wake-up latency through `device`.
-    fn on/*>acquire_from*/(device: &Path) -> Result<Self, Error> {
-        let file =
-            request(device).map_err(|error| explain(device, &error, Started::of_process()))?;
+    fn acquire_from(device: &Path) -> Result<Self, Error> {
+        let file = write_latency_request(device)
+            .map_err(|error| describe_device_error(device, &error, LaunchMode::detect()))?;
         tracing::info!("CPUs are kept out of deep sleep states until this process exits");
         Ok(Self {
             _device: Some(file),
@@ -49,18 +49,18 @@ impl LatencyHold {
     }
 }
 
-/// Opens the device and writes [`WAKE_UP_MAX`] as the kernel's `s32`. The request lasts until the
-/// file is closed.
-fn request/*>write_latency_request*/(device: &Path) -> io::Result<File> {
+/// Opens the device and writes [`WAKE_UP_MICROS_MAX`] as the kernel's `s32`. The request lasts
+/// until the file is closed.
+fn write_latency_request(device: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).open(device)?;
-    file.write_all(&WAKE_UP_MAX.to_ne_bytes())?;
+    file.write_all(&WAKE_UP_MICROS_MAX.to_ne_bytes())?;
     Ok(file)
 }
 
 /// Builds the error message for a failed latency request, with a remedy that fits the cause.
-fn explain/*>describe_device_error*/(device: &Path, error: &io::Error, launch_mode: Started) -> String {
+fn describe_device_error(device: &Path, error: &io::Error, launch_mode: LaunchMode) -> String {
     let remedy = match error.kind() {
-        io::ErrorKind::NotFound if launch_mode == Started::AsService => {
+        io::ErrorKind::NotFound if launch_mode == LaunchMode::AsService => {
             "corelog's systemd unit hides it: with `systemctl edit corelog`, set PrivateDevices=no, \
              DevicePolicy=closed and DeviceAllow=/dev/cpu_dma_latency rw"
         }
@@ -89,12 +89,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let device = dir.path().join("device");
         std::fs::write(&device, "").unwrap();
-        let guard = LatencyHold::on(&device).unwrap();
+        let guard = CpuLatencyGuard::acquire_from(&device).unwrap();
         assert_eq!(std::fs::read(&device).unwrap(), 2i32.to_ne_bytes());
         let metadata = guard._device.as_ref().unwrap().metadata().unwrap();
         assert_eq!(metadata.len(), 4, "it is open");
         assert!(
-            LatencyHold::take(LatencyChoice::Normal)
+            CpuLatencyGuard::acquire(LatencyChoice::Normal)
                 .unwrap()
                 ._device
                 .is_none()
@@ -102,17 +102,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told/*>the_error_explains_what_is_missing*/() {
+    fn the_error_explains_what_is_missing() {
         let dir = tempfile::tempdir().unwrap();
-        let refused = LatencyHold::on(&dir.path().join("none"))
+        let refused = CpuLatencyGuard::acquire_from(&dir.path().join("none"))
             .unwrap_err()
             .to_string();
         assert!(refused.contains("--device"), "{refused}");
-        let refused = LatencyHold::on(dir.path()).unwrap_err().to_string();
+        let refused = CpuLatencyGuard::acquire_from(dir.path())
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("latency at normal"), "{refused}");
         assert!(refused.contains("corelog tune apply"), "{refused}");
-        let message_for =
-            |kind: io::ErrorKind| explain(Path::new(DEVICE), &kind.into(), Started::AsService);
+        let message_for = |kind: io::ErrorKind| {
+            describe_device_error(
+                Path::new(LATENCY_DEVICE),
+                &kind.into(),
+                LaunchMode::AsService,
+            )
+        };
         let hidden = message_for(io::ErrorKind::NotFound);
         assert!(
             hidden.contains("PrivateDevices=no") && !hidden.contains("kernel"),

@@ -8,50 +8,50 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_admin::http::Board;
+use corelog_admin::http::HttpState;
 use corelog_rt::Runtime;
 use futures_lite::future::or;
 use tokio::runtime::{Builder, LocalOptions};
 
-use crate::config::peer_name::in_order;
+use crate::config::peer_name::normalize_lookup;
 use crate::error::{Context, Error};
 use crate::host::signals::Signals;
-use crate::host::systemd::Systemd;
+use crate::host::systemd::SystemdNotifier;
 
 /// The pause between two attempts to resolve the names.
-const LOOK_EVERY/*>LOOKUP_INTERVAL*/: Duration = Duration::from_millis(500);
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which the reason for waiting is printed.
-const SAY_EVERY/*>REPORT_INTERVAL*/: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether [`wait_for_names`] had to wait for the names to resolve to this machine.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Names/*>NamesResolved*/ {
-    AtOnce/*>Immediately*/,
+pub enum NamesResolved {
+    Immediately,
     /// The names resolved only later, so settings that were loaded before may have stale addresses.
-    Late/*>AfterWaiting*/,
+    AfterWaiting,
 }
 
 /// Blocks until each of `hosts` resolves to an address of this machine.
 ///
 /// # Errors
 /// If a stop signal arrives first.
-pub fn wait_for_names(hosts: &[String]) -> Result<Names, Error> {
+pub fn wait_for_names(hosts: &[String]) -> Result<NamesResolved, Error> {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default());
     let runtime = runtime.context("start the housekeeping thread")?;
     let result = runtime.block_on(async {
         let rt = &Runtime::housekeeping();
-        if missing(rt, hosts).await.is_none() {
-            return Ok(Names::AtOnce);
+        if reason_to_wait(rt, hosts).await.is_none() {
+            return Ok(NamesResolved::Immediately);
         }
         let mut signals = Signals::new()?;
         let stopped = async {
-            signals.next().await;
+            signals.wait_for_stop().await;
             Err("stopped while starting".into())
         };
-        or(stopped, async { Ok(wait(rt, hosts).await) }).await
+        or(stopped, async { Ok(poll_until_resolved(rt, hosts).await) }).await
     });
     // Don't wait for the runtime's threads, because a lookup may hang.
     runtime.shutdown_background();
@@ -60,27 +60,27 @@ pub fn wait_for_names(hosts: &[String]) -> Result<Names, Error> {
 
 /// Repeats the lookups until all hosts resolve to this machine, and reports the reason for waiting
 /// meanwhile.
-async fn wait/*>poll_until_resolved*/(rt: &Runtime, hosts: &[String]) -> Names {
-    let status = Arc::new(Board::new());
+async fn poll_until_resolved(rt: &Runtime, hosts: &[String]) -> NamesResolved {
+    let status = Arc::new(HttpState::new());
     let mut next_report = rt.now();
-    let _systemd = Systemd::start(Arc::clone(&status));
-    while let Some(reason) = missing(rt, hosts).await {
+    let _systemd = SystemdNotifier::start(Arc::clone(&status));
+    while let Some(reason) = reason_to_wait(rt, hosts).await {
         if rt.now() >= next_report {
             // Standard error may be closed. The node keeps waiting anyway.
             let _ = writeln!(io::stderr(), "corelog: {reason}");
-            next_report = rt.now() + SAY_EVERY;
+            next_report = rt.now() + REPORT_INTERVAL;
         }
-        status.set_unready(Some(reason));
-        rt.sleep(LOOK_EVERY).await;
+        status.set_unready_reason(Some(reason));
+        rt.sleep(LOOKUP_INTERVAL).await;
     }
-    Names::Late
+    NamesResolved::AfterWaiting
 }
 
 /// Returns a message about the first host that doesn't resolve to this machine, or `None` if all
 /// do.
-async fn missing/*>reason_to_wait*/(rt: &Runtime, hosts: &[String]) -> Option<String> {
+async fn reason_to_wait(rt: &Runtime, hosts: &[String]) -> Option<String> {
     for host in hosts {
-        let reason = match in_order(rt.resolve(host).await) {
+        let reason = match normalize_lookup(rt.resolve(host).await) {
             Ok(addresses) if addresses.iter().any(|address| rt.has_address(*address)) => continue,
             Ok(addresses) => format!(
                 "it is {}, which is not an address of this machine",

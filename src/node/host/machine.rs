@@ -4,25 +4,25 @@ use std::io;
 use std::path::Path;
 
 use corelog_broker::Broker;
-use corelog_front::Door;
-use corelog_front::audit::Audit;
-use corelog_log::{JournalId, Scan};
+use corelog_front::ClientListener;
+use corelog_front::audit::AuditLog;
+use corelog_log::{JournalId, RecoveryScan};
 use corelog_rt::backend::Boxed;
 use corelog_rt::{BoxFuture, Runtime};
 
 /// The services that a node needs from its process and its host, which may be real or simulated.
 pub trait Machine {
-    fn resources(&self) -> Resources;
+    fn resources(&self) -> MachineResources;
 
     /// Returns an id that changes with each boot of the host.
     fn boot_id(&self) -> String;
 
-    /// Runs `main` on each of the [`Resources::cores`] cores. Either all of them start, or none
-    /// does.
+    /// Runs `main` on each of the [`MachineResources::cores`] cores. Either all of them start, or
+    /// none does.
     fn start_cores(&self, main: CoreMain) -> io::Result<()>;
 
     /// Returns an audit log to use instead of `audit.file`, whose writer needs a real thread.
-    fn audit_log(&self) -> Option<Audit> {
+    fn audit_log(&self) -> Option<AuditLog> {
         None
     }
 
@@ -32,7 +32,7 @@ pub trait Machine {
     }
 
     /// Called when startup has scanned the journals.
-    fn on_scanned(&self, _scan: &Scan) {}
+    fn on_scanned(&self, _scan: &RecoveryScan) {}
 
     /// Called when all cores have begun to listen for clients.
     fn on_serving(&self) {}
@@ -42,7 +42,7 @@ pub trait Machine {
 
     /// Gives the files of these journals their own disk blocks, if the file system shares any with
     /// other files.
-    fn unshare/*>unshare_journal_blocks*/(&self, _dir: &Path, _journals: &[JournalId]) -> Boxed<()> {
+    fn unshare_journal_blocks(&self, _dir: &Path, _journals: &[JournalId]) -> Boxed<()> {
         Box::pin(async {})
     }
 
@@ -54,16 +54,16 @@ pub trait Machine {
 }
 
 /// The main function of a core.
-pub type CoreMain = Box<dyn Fn(Runtime, OnStart) -> Boxed<()> + Send + Sync>;
+pub type CoreMain = Box<dyn Fn(Runtime, CoreStartHook) -> Boxed<()> + Send + Sync>;
 
 /// A callback through which the simulator's checkers get access to a core's broker. It is called
 /// when the replicas have started, and again with the listeners when these are open. The native
 /// listener comes last.
-pub type OnStart/*>CoreStartHook*/ = Box<dyn Fn(&Broker, &[Door])>;
+pub type CoreStartHook = Box<dyn Fn(&Broker, &[ClientListener])>;
 
 /// The cores, memory and file descriptors that a node may use.
 #[derive(Clone, Copy, Debug)]
-pub struct Resources/*>MachineResources*/ {
+pub struct MachineResources {
     pub cores: u16,
     pub memory_bytes: u64,
     /// The process's limit on file descriptors.
@@ -72,5 +72,5 @@ pub struct Resources/*>MachineResources*/ {
     pub segment_files_max: u32,
     /// The maximum number of parcels that wait in one mesh channel. A parcel holds all messages
     /// that have accumulated since the previous one.
-    pub lane_parcels_max/*>mesh_channel_capacity*/: usize,
+    pub mesh_channel_capacity: usize,
 }

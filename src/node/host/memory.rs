@@ -6,12 +6,12 @@
 use std::fs;
 use std::path::Path;
 
-use corelog_peers::connections_between;
+use corelog_peers::connections_between_max;
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
-use crate::host::machine::Resources;
+use crate::host::machine::MachineResources;
 
 /// The memory that the process needs outside of all budgets: code, stacks, rings, HTTP, the growth
 /// of a decompressed batch, and allocator overhead.
@@ -23,24 +23,24 @@ const CONNECTION_BYTES: u64 = 256 << 10;
 const TLS_CONNECTION_BYTES: u64 = 320 << 10;
 /// The number of client connections per core for which memory must suffice, or the node doesn't
 /// start.
-const CONNECTIONS_LEAST/*>CONNECTIONS_PER_CORE_MIN*/: u64 = 64;
+const CONNECTIONS_PER_CORE_MIN: u64 = 64;
 
 /// The number of file descriptors per core that must remain for clients after the peer connections.
-const CLIENT_DESCRIPTORS_LEAST/*>CLIENT_DESCRIPTORS_PER_CORE_MIN*/: u64 = 16;
+const CLIENT_DESCRIPTORS_PER_CORE_MIN: u64 = 16;
 
-/// The share of the file descriptors that sockets may use, in eighths. Two eighths are for segments,
-/// and one is for journals, HTTP and everything else.
+/// The share of the file descriptors that sockets may use, in eighths. Two eighths are for
+/// segments, and one is for journals, HTTP and everything else.
 const SOCKET_DESCRIPTOR_EIGHTHS: u64 = 5;
 
 /// The limits of this process on memory and file descriptors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Limits/*>ProcessLimits*/ {
+pub(crate) struct ProcessLimits {
     pub(crate) memory_bytes: u64,
     pub(crate) descriptors: u64,
 }
 
-impl Limits {
-    pub(crate) fn of/*>from_resources*/(resources: Resources) -> Self {
+impl ProcessLimits {
+    pub(crate) fn from_resources(resources: MachineResources) -> Self {
         Self {
             memory_bytes: resources.memory_bytes,
             descriptors: resources.descriptors,
@@ -55,25 +55,27 @@ impl Limits {
     /// connections. The message states how much is needed.
     pub(crate) fn connections_max(
         self,
-        settings: &Settings,
+        settings: &NodeSettings,
         cores: u16,
         peer_cores: &[u16],
     ) -> Result<u32, Error> {
         let peer_sockets = peer_cores
             .iter()
-            .map(|other| connections_between(cores, *other));
+            .map(|other| connections_between_max(cores, *other));
         let peer_sockets = peer_sockets.sum::<u64>();
         let cores = u64::from(cores.max(1));
         // Only received data counts. Data that waits to be sent consists of records, which the
         // log's budgets already cover.
-        let peer_receive_bytes = peer_cores.len() as u64 * corelog_peers::Options::default().held_bytes_max;
-        let budgets = BASE_BYTES + cores * (core_bytes(settings) + peer_receive_bytes);
+        let peer_receive_bytes = peer_cores.len() as u64
+            * corelog_peers::TransportOptions::default().received_bulk_bytes_max;
+        let budgets = BASE_BYTES + cores * (core_budget_bytes(settings) + peer_receive_bytes);
         let peer_tls_bytes = settings
             .security_dir()
             .map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
-        let budgets = budgets + peer_sockets * (corelog_peers::CONNECTION_BYTES + peer_tls_bytes);
+        let budgets =
+            budgets + peer_sockets * (corelog_peers::CONNECTION_BUFFER_BYTES + peer_tls_bytes);
         let connection_bytes = connection_bytes(settings);
-        let needed = budgets + cores * CONNECTIONS_LEAST * connection_bytes;
+        let needed = budgets + cores * CONNECTIONS_PER_CORE_MIN * connection_bytes;
         if self.memory_bytes < needed {
             return Err(Error::new(format!(
                 "this process may take {} MiB of memory (of the host, or of its cgroup), and its \
@@ -86,7 +88,7 @@ impl Limits {
         }
         let by_memory = (self.memory_bytes - budgets) / cores / connection_bytes;
         let for_sockets = self.descriptors / 8 * SOCKET_DESCRIPTOR_EIGHTHS;
-        let needed = peer_sockets + cores * CLIENT_DESCRIPTORS_LEAST;
+        let needed = peer_sockets + cores * CLIENT_DESCRIPTORS_PER_CORE_MIN;
         if peer_sockets > 0 && for_sockets < needed {
             return Err(Error::new(format!(
                 "this process may open {} files and sockets, and needs {} for {cores} cores and up to {peer_sockets} \
@@ -106,9 +108,10 @@ impl Limits {
 
 /// Returns the memory to plan for each client connection. All listeners of a core share its
 /// connection slots, so the most expensive kind counts.
-fn connection_bytes(settings: &Settings) -> u64 {
+fn connection_bytes(settings: &NodeSettings) -> u64 {
     let mut endpoints = settings.endpoints().into_iter();
-    if endpoints.any(|endpoint| endpoint.kind != ListenerKind::Http && endpoint.protocol.has_tls()) {
+    if endpoints.any(|endpoint| endpoint.kind != ListenerKind::Http && endpoint.protocol.has_tls())
+    {
         CONNECTION_BYTES + TLS_CONNECTION_BYTES
     } else {
         CONNECTION_BYTES
@@ -116,7 +119,7 @@ fn connection_bytes(settings: &Settings) -> u64 {
 }
 
 /// Returns the sum of the memory budgets of one core.
-fn core_bytes/*>core_budget_bytes*/(settings: &Settings) -> u64 {
+fn core_budget_bytes(settings: &NodeSettings) -> u64 {
     let log = &settings.log;
     settings.request_memory()
         + log.unsettled_bytes_max
@@ -127,10 +130,10 @@ fn core_bytes/*>core_budget_bytes*/(settings: &Settings) -> u64 {
 
 /// Returns the minimum of the host's memory and the limits of the process's cgroups. A value that
 /// can't be read counts as unlimited. `root` is the directory that contains `proc` and `sys`.
-pub(crate) fn memory_bytes/*>memory_limit_bytes*/(root: &Path) -> u64 {
+pub(crate) fn memory_limit_bytes(root: &Path) -> u64 {
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let groups = read("proc/self/cgroup");
-    let mut limit = total_bytes(&read("proc/meminfo")).unwrap_or(u64::MAX);
+    let mut limit = parse_mem_total(&read("proc/meminfo")).unwrap_or(u64::MAX);
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else {
@@ -146,7 +149,10 @@ pub(crate) fn memory_bytes/*>memory_limit_bytes*/(root: &Path) -> u64 {
         // only the root of the mount is visible.
         for ancestor in Path::new(group).ancestors() {
             let ancestor = ancestor.to_string_lossy();
-            let text = read(&format!("{mount}/{}/{file}", ancestor.trim_start_matches('/')));
+            let text = read(&format!(
+                "{mount}/{}/{file}",
+                ancestor.trim_start_matches('/')
+            ));
             limit = limit.min(text.trim().parse().unwrap_or(u64::MAX));
         }
     }
@@ -154,7 +160,7 @@ pub(crate) fn memory_bytes/*>memory_limit_bytes*/(root: &Path) -> u64 {
 }
 
 /// Returns `MemTotal` in bytes, from the text of `/proc/meminfo`.
-fn total_bytes/*>parse_mem_total*/(meminfo: &str) -> Option<u64> {
+fn parse_mem_total(meminfo: &str) -> Option<u64> {
     let line = meminfo
         .lines()
         .find_map(|line| line.strip_prefix("MemTotal:"))?;
@@ -174,7 +180,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        assert_eq!(memory_bytes(&root), expected, "{files:?}");
+        assert_eq!(memory_limit_bytes(&root), expected, "{files:?}");
         let _ = fs::remove_dir_all(&root);
     }
 
@@ -199,12 +205,12 @@ mod tests {
 
     #[test]
     fn budgets_that_do_not_fit_are_refused_and_connections_give_way() {
-        let settings = Settings::default();
-        let limits = |memory_bytes, descriptors| Limits {
+        let settings = NodeSettings::default();
+        let limits = |memory_bytes, descriptors| ProcessLimits {
             memory_bytes,
             descriptors,
         };
-        let connections = |limits: Limits| limits.connections_max(&settings, 2, &[]);
+        let connections = |limits: ProcessLimits| limits.connections_max(&settings, 2, &[]);
         assert_eq!(connections(limits(u64::MAX, 1 << 20)), Ok(16_384));
         assert_eq!(connections(limits(u64::MAX, 1024)), Ok(320));
         let budgets = BASE_BYTES + 2 * ((256 + 192 + 64 + 64 + 32) << 20);
@@ -231,11 +237,11 @@ mod tests {
     #[test]
     fn connections_with_other_nodes_come_before_those_of_clients() {
         let connections = |descriptors, cores, others: &[u16]| {
-            let limits = Limits {
+            let limits = ProcessLimits {
                 memory_bytes: u64::MAX,
                 descriptors,
             };
-            limits.connections_max(&Settings::default(), cores, others)
+            limits.connections_max(&NodeSettings::default(), cores, others)
         };
         assert_eq!(connections(1024, 16, &[15, 14]), Ok((640 - 236) / 16));
         let refused = connections(1024, 64, &[63]).unwrap_err().to_string();
@@ -249,11 +255,11 @@ mod tests {
 
     #[test]
     fn fewer_connections_fit_with_tls() {
-        let limits = Limits {
+        let limits = ProcessLimits {
             memory_bytes: 2 << 30,
             descriptors: 1 << 20,
         };
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         let plain = limits.connections_max(&settings, 1, &[]).unwrap();
         settings.set("protocol", "SSL").unwrap();
         let with_tls = limits.connections_max(&settings, 1, &[]).unwrap();

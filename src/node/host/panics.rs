@@ -2,7 +2,7 @@
 
 /// Installs a hook that logs each panic, in builds that abort on panic. There the process ends
 /// before any other code could report it.
-pub(crate) fn tell_panics/*>install_panic_hook*/() {
+pub(crate) fn install_panic_hook() {
     if cfg!(panic = "abort") {
         let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {

@@ -1,16 +1,16 @@
 use super::*;
-use crate::config::listeners::told;
-use crate::config::peer_name::UNRESOLVED;
+use crate::config::listeners::format_advertised;
+use crate::config::peer_name::UNRESOLVED_PREFIX;
 
 /// Builds lookup results from names and their addresses. A `+` marks an address of this machine.
-fn led/*>resolved*/(names: &[(&str, &[&str])]) -> Vec<Resolution> {
+fn resolved(names: &[(&str, &[&str])]) -> Vec<ResolvedName> {
     let to_entry = |(name, addresses): &(&str, &[&str])| {
         let parse = |text: &str| text.trim_start_matches('+').parse::<IpAddr>().unwrap();
         let local = addresses.iter().filter(|text| text.starts_with('+'));
-        Resolution {
+        ResolvedName {
             name: name.parse().unwrap(),
             addresses: Ok(addresses.iter().map(|text| parse(text)).collect()),
-            here: local.map(|text| parse(text)).collect(),
+            local_addresses: local.map(|text| parse(text)).collect(),
         }
     };
     names.iter().map(to_entry).collect()
@@ -25,12 +25,15 @@ fn check(
 ) {
     let listen = listen.map(|text| text.parse().unwrap());
     let advertise = advertise.map(|text| text.parse().unwrap());
-    let result = find(&led(names), listen, advertise.as_ref())
+    let result = select_peer_address(&resolved(names), listen, advertise.as_ref())
         .map_err(|error| crate::Error::from(error).to_string());
     match (result, expected) {
         (Ok(local_node), Ok((name, listen))) => {
             assert_eq!(
-                (&*local_node.name.to_string(), &*local_node.listen.to_string()),
+                (
+                    &*local_node.name.to_string(),
+                    &*local_node.listen.to_string()
+                ),
                 (name, listen)
             );
         }
@@ -54,7 +57,12 @@ fn one_machine_for_each_node() {
         None,
         Ok(("b:7000", "0.0.0.0:7000")),
     );
-    check(&names, Some("10.0.0.2:7001"), None, Err("--advertise-peers"));
+    check(
+        &names,
+        Some("10.0.0.2:7001"),
+        None,
+        Err("--advertise-peers"),
+    );
     check(
         &names,
         Some("10.9.0.2:7001"),
@@ -85,7 +93,12 @@ fn several_nodes_on_one_machine() {
     check(&names, None, None, Ok(("localhost:9292", "127.0.0.1:9292")));
     let second = Ok(("localhost:9392", "127.0.0.1:9392"));
     check(&names, Some("127.0.0.1:9392"), None, second);
-    check(&names[1..], None, None, Err("--listen-peers 127.0.0.1:9392"));
+    check(
+        &names[1..],
+        None,
+        None,
+        Err("--listen-peers 127.0.0.1:9392"),
+    );
     // The same port on several addresses.
     let names: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.0.1"]), ("b:9292", &["+127.0.0.2"])];
     check(&names, None, None, Err("are all this machine"));
@@ -99,7 +112,7 @@ fn several_nodes_on_one_machine() {
 }
 
 #[test]
-fn a_name_that_only_this_machine_reaches_is_told/*>a_name_that_only_this_machine_reaches_is_reported*/() {
+fn a_name_that_only_this_machine_reaches_is_reported() {
     let names: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.1.1"]), ("b:9292", &["10.0.0.2"])];
     check(&names, None, None, Err("correct /etc/hosts"));
     check(
@@ -112,10 +125,11 @@ fn a_name_that_only_this_machine_reaches_is_told/*>a_name_that_only_this_machine
 }
 
 #[test]
-fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file/*>an_initial_member_that_does_not_resolve_is_not_blamed_on_the_hosts_file*/() {
-    let mut names = led(&[("localhost:9292", &["+127.0.0.1"]), ("locahost:9392", &[])]);
-    names[1].addresses = Err(UNRESOLVED.into());
-    let message = crate::Error::from(find(&names, None, None).unwrap_err()).to_string();
+fn an_initial_member_that_does_not_resolve_is_not_blamed_on_the_hosts_file() {
+    let mut names = resolved(&[("localhost:9292", &["+127.0.0.1"]), ("locahost:9392", &[])]);
+    names[1].addresses = Err(UNRESOLVED_PREFIX.into());
+    let message =
+        crate::Error::from(select_peer_address(&names, None, None).unwrap_err()).to_string();
     let fragment = "locahost:9392: the name does not resolve. Correct it in --join";
     assert!(message.starts_with(fragment), "{message}");
 }
@@ -123,23 +137,27 @@ fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file/*>an_initial_
 #[tokio::test(flavor = "local")]
 async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     let rt = &Runtime::housekeeping();
-    let names = crate::config::peer_name::names("no-such-node.invalid:9292").unwrap();
+    let names = crate::config::peer_name::parse_peer_names("no-such-node.invalid:9292").unwrap();
     let find = async |last: &str, listen: &[&str]| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for listen in listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let local_node = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
-        local_node.map(|local_node| local_node.unwrap().listen.to_string())
+        let local_node = locate_local_node(rt, &mut settings, &names, last.parse().ok(), &[]).await;
+        local_node
+            .map(|local_node| local_node.unwrap().listen.to_string())
             .map_err(|error| crate::Error::from(error).to_string())
     };
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
     // An address for documentation belongs to no machine.
     for last in ["", "192.0.2.1"] {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         settings.set("kafka.listen", "0.0.0.0:7").unwrap();
-        let local_node = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
-        assert_eq!(local_node.unwrap().unwrap().listen.to_string(), "0.0.0.0:9292");
+        let local_node = locate_local_node(rt, &mut settings, &names, last.parse().ok(), &[]).await;
+        assert_eq!(
+            local_node.unwrap().unwrap().listen.to_string(),
+            "0.0.0.0:9292"
+        );
         let refused = find(last, &[]).await.unwrap_err();
         assert!(refused.contains("--listen-peers ADDRESS:9292"), "{refused}");
         let explicit = find(last, &["127.0.0.2:9292"]).await;
@@ -148,17 +166,22 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
 }
 
 #[tokio::test(flavor = "local")]
-async fn a_node_that_nobody_names_is_told_by_its_address/*>a_node_that_nobody_names_advertises_its_address*/() {
+async fn a_node_that_nobody_names_advertises_its_address() {
     let rt = &Runtime::housekeeping();
     let member: PeerName = "localhost:9292".parse().unwrap();
     let check = async |set: &[(&str, &str)], expected: [&str; 2]| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let local_node = facing(rt, &mut settings, &member).await.unwrap();
-        assert_eq!([local_node.name.to_string(), local_node.listen.to_string()], expected);
-        settings.listeners().unwrap()[0].host.clone()
+        let local_node = locate_unlisted_node(rt, &mut settings, &member)
+            .await
+            .unwrap();
+        assert_eq!(
+            [local_node.name.to_string(), local_node.listen.to_string()],
+            expected
+        );
+        settings.listeners().unwrap()[0].advertised_host.clone()
     };
     let seen = "127.0.0.1:9292";
     assert_eq!(check(&[], [seen; 2]).await, "127.0.0.1");
@@ -177,14 +200,14 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
     let rt = &Runtime::housekeeping();
     // An address for documentation belongs to no machine.
     let find = async |names: &str, listen: Option<&str>| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         if let Some(listen) = listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let names = crate::config::peer_name::names(names).unwrap();
-        match find_among(rt, &mut settings, &names).await.unwrap() {
-            Match::Here(local_node) => local_node.name.to_string(),
-            Match::Elsewhere(message) => message,
+        let names = crate::config::peer_name::parse_peer_names(names).unwrap();
+        match find_in_join_list(rt, &mut settings, &names).await.unwrap() {
+            JoinListMatch::Listed(local_node) => local_node.name.to_string(),
+            JoinListMatch::NotListed(message) => message,
         }
     };
     let local = "127.0.0.1:9292";
@@ -205,12 +228,13 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
 #[test]
 fn a_node_alone_listens_for_others_beside_its_clients() {
     let check = |set: &[(&str, &str)], expected: Option<[&str; 2]>| {
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let local_node = by_default(&settings, 1);
-        let local_node = local_node.map(|local_node| [local_node.name.to_string(), local_node.listen.to_string()]);
+        let local_node = default_peer_address(&settings, 1);
+        let local_node = local_node
+            .map(|local_node| [local_node.name.to_string(), local_node.listen.to_string()]);
         assert_eq!(local_node, expected.map(|texts| texts.map(str::to_owned)));
     };
     check(&[], Some(["127.0.0.1:9292"; 2]));
@@ -224,37 +248,47 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
 #[tokio::test(flavor = "local")]
 async fn clients_are_served_under_the_same_name() {
     let rt = &Runtime::housekeeping();
-    let mut settings = Settings::default();
-    let names = crate::config::peer_name::names("localhost:9292,localhost:9392").unwrap();
-    let local_node = locate(rt, &mut settings, &names, None, &[]).await;
+    let mut settings = NodeSettings::default();
+    let names =
+        crate::config::peer_name::parse_peer_names("localhost:9292,localhost:9392").unwrap();
+    let local_node = locate_local_node(rt, &mut settings, &names, None, &[]).await;
     let local_node = local_node.unwrap().unwrap();
     assert_eq!(local_node.name.to_string(), "localhost:9292");
     let listeners = settings.listeners().unwrap();
-    assert!(listeners[0].at.ip().is_loopback());
-    assert_eq!(told(&listeners[0]), "PLAINTEXT://localhost:9092");
-    let mut settings = Settings::default();
+    assert!(listeners[0].bind_address.ip().is_loopback());
+    assert_eq!(
+        format_advertised(&listeners[0]),
+        "PLAINTEXT://localhost:9092"
+    );
+    let mut settings = NodeSettings::default();
     settings.set("kafka.listen", "127.0.0.1:7").unwrap();
     settings.set("kafka.advertise", "x:8").unwrap();
-    locate(rt, &mut settings, &names, None, &[]).await.unwrap();
+    locate_local_node(rt, &mut settings, &names, None, &[])
+        .await
+        .unwrap();
     let listeners = settings.listeners().unwrap();
-    assert_eq!(listeners[0].at.port(), 7);
-    assert_eq!(told(&listeners[0]), "PLAINTEXT://x:8");
+    assert_eq!(listeners[0].bind_address.port(), 7);
+    assert_eq!(format_advertised(&listeners[0]), "PLAINTEXT://x:8");
 }
 
 #[test]
 fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
     let check = |names: &[(&str, &[&str])], advertise: Option<&str>, expected: &str| {
         let advertise = advertise.map(|text| text.parse().unwrap());
-        let result = match pick(led(names), None, advertise.as_ref()).unwrap() {
-            Match::Here(local_node) => format!("this is {}", local_node.name),
-            Match::Elsewhere(message) => message,
+        let result = match match_join_list(resolved(names), None, advertise.as_ref()).unwrap() {
+            JoinListMatch::Listed(local_node) => format!("this is {}", local_node.name),
+            JoinListMatch::NotListed(message) => message,
         };
         assert!(result.contains(expected), "{result}");
     };
     let shared: (&str, &[&str]) = ("all:1", &["10.0.0.1", "+10.0.0.2"]);
     check(&[shared], None, "no node's own name");
     check(&[shared], Some("all:1"), "no node's own name");
-    check(&[shared, ("c:1", &["10.0.0.3"])], None, "no node's own name");
+    check(
+        &[shared, ("c:1", &["10.0.0.3"])],
+        None,
+        "no node's own name",
+    );
     check(&[shared, ("b:1", &["+10.0.0.2"])], None, "this is b:1");
     check(
         &[shared, ("c:1", &["10.0.0.3"])],
@@ -272,11 +306,12 @@ fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
 
 #[test]
 fn a_bridge_for_containers_is_the_last_choice() {
-    let addresses = ["10.8.0.1", "10.77.0.2", "192.168.0.2"].map(|text| text.parse::<IpAddr>().unwrap());
+    let addresses =
+        ["10.8.0.1", "10.77.0.2", "192.168.0.2"].map(|text| text.parse::<IpAddr>().unwrap());
     let [bridge, private, public] = addresses;
     let first = |facing: &[IpAddr], outward| {
         let mut local = addresses;
-        prefer(&mut local, facing, outward);
+        sort_by_preference(&mut local, facing, outward);
         local[0]
     };
     assert_eq!(first(&[private], Some(public)), private);

@@ -1,8 +1,8 @@
 //! Selects the I/O runtime for this host, and the way in which it makes writes durable.
 
-use corelog_rt::{Choice, CommitMode, RuntimeKind, choose_runtime};
+use corelog_rt::{CommitMode, RuntimeChoice, RuntimeKind, choose_runtime};
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::error::{Context, Error};
 
 /// Returns a copy of the settings with the runtime that the cores will use. Logs a warning if it
@@ -10,20 +10,20 @@ use crate::error::{Context, Error};
 ///
 /// # Errors
 /// If the host doesn't support the configured runtime. The message explains how to enable it.
-pub(crate) fn with_runtime/*>with_selected_runtime*/(settings: &Settings) -> Result<Settings, Error> {
+pub(crate) fn with_selected_runtime(settings: &NodeSettings) -> Result<NodeSettings, Error> {
     let choice = choose_runtime(settings.runtime).map_err(|missing| {
-        if missing.is_of_io_uring() {
+        if missing.concerns_io_uring() {
             Error::new(missing).hint(". `--runtime epoll` runs without io_uring")
         } else {
             Error::new(missing)
         }
     })?;
-    if let Choice::Fallback(reason) = &choice {
+    if let RuntimeChoice::Fallback(reason) = &choice {
         tracing::warn!(
             "using the epoll runtime, which is as durable and takes more CPU per request, because {reason}"
         );
     }
-    Ok(Settings {
+    Ok(NodeSettings {
         runtime: Some(choice.kind()),
         ..settings.clone()
     })
@@ -32,11 +32,11 @@ pub(crate) fn with_runtime/*>with_selected_runtime*/(settings: &Settings) -> Res
 /// Returns the commit mode that is faster on this disk: a write with a linked flush, or a DSYNC
 /// write. The mode is measured once, and cached in the file `commit-mode` in the data directory.
 /// Deleting the file repeats the measurement.
-pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, Error> {
+pub(crate) fn commit_mode(settings: &NodeSettings) -> Result<CommitMode, Error> {
     if settings.runtime() == RuntimeKind::Glommio {
         return Ok(CommitMode::default());
     }
-    let path = settings.data.join("commit-mode");
+    let path = settings.data_dir.join("commit-mode");
     match std::fs::read_to_string(&path).as_deref().map(str::trim) {
         Ok("linked") => return Ok(CommitMode::LinkedFlush),
         Ok("dsync") => return Ok(CommitMode::Dsync),
@@ -45,8 +45,8 @@ pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, Error> {
         _ if settings.runtime() == RuntimeKind::Epoll => return Ok(CommitMode::Dsync),
         _ => {}
     }
-    let mode = corelog_rt::probe_commit(&settings.data);
-    let mode = mode.with_context(|| format!("measure {}", settings.data.display()))?;
+    let mode = corelog_rt::probe_commit_mode(&settings.data_dir);
+    let mode = mode.with_context(|| format!("measure {}", settings.data_dir.display()))?;
     let text = match mode {
         CommitMode::LinkedFlush => "linked\n",
         CommitMode::Dsync => "dsync\n",

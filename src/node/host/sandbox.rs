@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-const TEMPORARY/*>TEMP_DIRS*/: &[&str] = &["/tmp", "/var/tmp"];
+const TEMP_DIRS: &[&str] = &["/tmp", "/var/tmp"];
 
 /// The restrictions of the systemd unit. Each has the affected directories, the error text that it
 /// causes there, and the advice for the hint.
-const RULES/*>SANDBOX_RULES*/: [(&[&str], &str, &str); 3] = [
+const SANDBOX_RULES: [(&[&str], &str, &str); 3] = [
     (
         &["/home", "/root", "/run/user"],
         "Permission denied",
@@ -21,7 +21,7 @@ const RULES/*>SANDBOX_RULES*/: [(&[&str], &str, &str); 3] = [
          ReadWritePaths=FOLDER",
     ),
     (
-        TEMPORARY,
+        TEMP_DIRS,
         "No such file",
         "has temporary folders of its own. Move the file to /etc/corelog, or set PrivateTmp=no",
     ),
@@ -29,14 +29,14 @@ const RULES/*>SANDBOX_RULES*/: [(&[&str], &str, &str); 3] = [
 
 /// Whether systemd has started the process as a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Started/*>LaunchMode*/ {
+pub(super) enum LaunchMode {
     AsService,
     Directly,
 }
 
-impl Started {
+impl LaunchMode {
     /// Detects the mode from the environment variable `NOTIFY_SOCKET`.
-    pub(super) fn of_process/*>detect*/() -> Self {
+    pub(super) fn detect() -> Self {
         std::env::var_os("NOTIFY_SOCKET").map_or(Self::Directly, |_| Self::AsService)
     }
 }
@@ -45,7 +45,7 @@ impl Started {
 /// `failure`. It matches on the text of the error, so that it covers every setting that names a
 /// file.
 pub fn sandbox_hint(failure: &str) -> Option<String> {
-    hint(failure).filter(|_| Started::of_process() == Started::AsService)
+    find_hint(failure).filter(|_| LaunchMode::detect() == LaunchMode::AsService)
 }
 
 /// Logs a warning if the data directory is in the service's private `/tmp`, which systemd deletes
@@ -64,13 +64,13 @@ pub(crate) fn warn_of_private_tmp(data: &Path) {
 /// Returns whether `data` is in a temporary directory that systemd has made private. `mounts` is
 /// the text of `/proc/self/mountinfo`.
 fn is_private_tmp(data: &Path, mounts: &str) -> bool {
-    is_within(data, TEMPORARY) && mounts.contains("/systemd-private-")
+    is_within(data, TEMP_DIRS) && mounts.contains("/systemd-private-")
 }
 
 /// Returns the advice of the first rule whose error and directory both appear in one line of
 /// `failure`.
-fn hint/*>find_hint*/(failure: &str) -> Option<String> {
-    let (.., advice) = RULES.iter().find(|(dirs, error, _)| {
+fn find_hint(failure: &str) -> Option<String> {
+    let (.., advice) = SANDBOX_RULES.iter().find(|(dirs, error, _)| {
         let lines = failure.lines().filter(|line| line.contains(error));
         let mut words = lines.flat_map(|line| line.split([' ', ':', '=']));
         words.any(|word| is_within(Path::new(word), dirs))
@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_unit_is_named_only_for_what_it_causes() {
-        let hint_for = |path: &str, error: Errno| hint(&format!("make the folder {path}: {error}"));
+        let hint_for =
+            |path: &str, error: Errno| find_hint(&format!("make the folder {path}: {error}"));
         for (path, error, option) in [
             ("/run/user/1000/data", Errno::ACCESS, "ProtectHome"),
             ("/usr/local/data", Errno::ROFS, "ProtectSystem"),

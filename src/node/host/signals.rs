@@ -25,7 +25,7 @@ impl Signals {
 
     /// Waits for SIGTERM or SIGINT. SIGHUP is only logged, because it comes from a closing
     /// terminal, or from an operator who wants to reload the settings. Cancel-safe.
-    pub(crate) async fn next/*>wait_for_stop*/(&mut self) {
+    pub(crate) async fn wait_for_stop(&mut self) {
         let received = loop {
             tokio::select! {
                 received = self.terminate.recv() => break received.map(|()| "SIGTERM"),

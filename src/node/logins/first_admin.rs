@@ -3,43 +3,43 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_auth::{SecretString, random_salt, read_saved_text, stray_characters};
+use corelog_auth::{SecretString, describe_stray_characters, random_salt, read_saved_text};
 use corelog_base::Principal;
 use corelog_broker::Broker;
 use corelog_cluster::{
-    Acl, AclOperation, CLUSTER_RESOURCE, Credential, PatternType, Permission, PolicyRequest,
-    ResourceType,
+    Acl, AclOperation, CLUSTER_RESOURCE, PatternType, Permission, PolicyRequest, ResourceType,
+    UserCredential,
 };
-use corelog_front::login::stored_credentials;
+use corelog_front::login::derive_stored_credentials;
 use corelog_tls::authority::ADMIN;
 
 use crate::error::{Context, Error};
 
 /// How long one attempt to create the administrator may take.
-const TRY_WAIT/*>CREATE_TIMEOUT*/: Duration = Duration::from_secs(5);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two attempts to create the administrator.
-const TRY_EVERY/*>CREATE_RETRY_DELAY*/: Duration = Duration::from_secs(1);
+const CREATE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The salted SCRAM credentials of the first administrator. The password itself is not kept.
 #[derive(Clone)]
-pub(super) struct FirstAdmin(Vec<Credential>);
+pub(super) struct FirstAdmin(Vec<UserCredential>);
 
 impl FirstAdmin {
     /// Reads the password, and derives the credentials from it.
     ///
     /// # Errors
     /// If the file can't be read, or doesn't hold exactly one line.
-    pub(super) fn read/*>from_password_file*/(path: &Path) -> Result<Self, Error> {
+    pub(super) fn from_password_file(path: &Path) -> Result<Self, Error> {
         let context = || format!("sasl.admin_password_file: {}", path.display());
         let text = read_saved_text(path).with_context(context)?;
         let mut lines = text.lines().filter(|line| !line.is_empty());
         let (Some(password), None) = (lines.next(), lines.next()) else {
             return Err("it must hold one line, the password").with_context(context);
         };
-        if let Some(stray) = stray_characters(password) {
+        if let Some(stray) = describe_stray_characters(password) {
             tracing::warn!("the password in {} {stray}", path.display());
         }
-        Ok(Self(stored_credentials(
+        Ok(Self(derive_stored_credentials(
             &SecretString::from(password),
             &random_salt(),
         )))
@@ -49,20 +49,20 @@ impl FirstAdmin {
     /// attempt, so that the administrator can usually log in as soon as the node is ready. Retries
     /// run in the background.
     pub(super) async fn create(self, broker: &Broker) {
-        let Err(error) = self.try_once(broker).await else {
+        let Err(error) = self.try_create(broker).await else {
             return;
         };
         tracing::info!("the user {ADMIN} is not created yet, trying again: {error}");
         let task_broker = broker.clone();
         broker.runtime().spawn(async move {
-            while self.try_once(&task_broker).await.is_err() {
-                task_broker.runtime().sleep(TRY_EVERY).await;
+            while self.try_create(&task_broker).await.is_err() {
+                task_broker.runtime().sleep(CREATE_RETRY_DELAY).await;
             }
         });
     }
 
     /// Makes one attempt to create the administrator. Succeeds if the cluster has ever had a user.
-    async fn try_once/*>try_create*/(&self, broker: &Broker) -> Result<(), corelog_broker::Error> {
+    async fn try_create(&self, broker: &Broker) -> Result<(), corelog_broker::Error> {
         if broker.image(|image| image.users().has_ever_had_user()) {
             return Ok(());
         }
@@ -70,10 +70,10 @@ impl FirstAdmin {
         let request = PolicyRequest::FirstUser {
             name: ADMIN.into(),
             credentials: self.0.clone(),
-            acls: everything(),
+            acls: admin_acls(),
         };
         broker
-            .change_policy(request, TRY_WAIT)
+            .change_policy(request, CREATE_TIMEOUT)
             .await
             .into_iter()
             .collect()
@@ -81,7 +81,7 @@ impl FirstAdmin {
 }
 
 /// Returns the ACLs that allow the administrator every operation on every resource.
-fn everything/*>admin_acls*/() -> Vec<Acl> {
+fn admin_acls() -> Vec<Acl> {
     let resources = [
         (ResourceType::Cluster, CLUSTER_RESOURCE),
         (ResourceType::Topic, "*"),

@@ -8,5 +8,5 @@ mod first_admin;
 mod key_sets;
 mod setup;
 
-pub(crate) use enforcement::Enforcement;
-pub(crate) use setup::Logins;
+pub(crate) use enforcement::AclEnforcement;
+pub(crate) use setup::LoginConfig;

@@ -4,40 +4,40 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_admin::http::Board;
-use corelog_auth::Verifiers;
+use corelog_admin::http::HttpState;
+use corelog_auth::CredentialVerifiers;
 use corelog_broker::Broker;
-use corelog_cluster::Image;
-use corelog_front::Sasl;
-use corelog_front::audit::Audit;
-use corelog_front::login::HttpLogins;
+use corelog_cluster::MetadataImage;
+use corelog_front::SaslOptions;
+use corelog_front::audit::AuditLog;
+use corelog_front::login::HttpAuthenticator;
 
 use super::first_admin::FirstAdmin;
-use super::key_sets::KeySource;
-use crate::config::Settings;
+use super::key_sets::JwksSource;
+use crate::config::NodeSettings;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
 
 /// How often core 0 checks whether the HTTP listener needs a new list of users.
-const LOOK_EVERY/*>USERS_POLL_INTERVAL*/: Duration = Duration::from_millis(100);
+const USERS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node waits before it warns that nobody can log in. Another node may create the first
 /// administrator meanwhile.
-const NO_USER_WAIT/*>NO_USER_WARNING_DELAY*/: Duration = Duration::from_secs(30);
+const NO_USER_WARNING_DELAY: Duration = Duration::from_secs(30);
 
 /// The authentication of all listeners of a node. Empty on a node without logins.
 #[derive(Clone, Default)]
-pub(crate) struct Logins/*>LoginConfig*/ {
+pub(crate) struct LoginConfig {
     /// The SASL configuration of the Kafka and native listeners, by kind and name.
-    listeners: BTreeMap<(ListenerKind, String), Arc<Sasl>>,
+    listeners: BTreeMap<(ListenerKind, String), Arc<SaslOptions>>,
     /// The configuration by which nodes log in on listeners that identify clients by certificate.
-    pub(crate) of_nodes/*>node_logins*/: Option<Arc<Sasl>>,
+    pub(crate) node_logins: Option<Arc<SaslOptions>>,
     /// The authentication of the HTTP listener, if it requires a login.
-    http: Option<Arc<HttpLogins>>,
+    http: Option<Arc<HttpAuthenticator>>,
     /// The administrator to create, if this node has a password file.
     first_admin: Option<FirstAdmin>,
 }
 
-impl Logins {
+impl LoginConfig {
     /// Reads the files that the settings name, and spawns the tasks that refresh the key sets. It
     /// installs the HTTP logins in `http_state`, so that the HTTP listener never opens without
     /// them. If `key_set` is given, no provider is contacted.
@@ -45,15 +45,15 @@ impl Logins {
     /// # Errors
     /// If a file can't be read.
     pub(crate) async fn start(
-        settings: &Settings,
-        http_state: &Board,
+        settings: &NodeSettings,
+        http_state: &HttpState,
         key_set: Option<String>,
     ) -> Result<Self, Error> {
-        let (logins, sources) = Self::read(settings).await?;
+        let (logins, sources) = Self::from_settings(settings).await?;
         for source in sources {
             match &key_set {
                 Some(json) => source.set_keys(json.as_bytes())?,
-                None => drop(tokio::spawn(source.keep_current())),
+                None => drop(tokio::spawn(source.refresh_loop())),
             }
         }
 
@@ -63,24 +63,25 @@ impl Logins {
         Ok(logins)
     }
 
-    /// Validates the settings and files that [`Logins::start`] reads, without contacting any host.
-    pub(crate) async fn check(settings: &Settings) -> Result<(), Error> {
-        Self::read(settings).await.map(drop)
+    /// Validates the settings and files that [`LoginConfig::start`] reads, without contacting any
+    /// host.
+    pub(crate) async fn check(settings: &NodeSettings) -> Result<(), Error> {
+        Self::from_settings(settings).await.map(drop)
     }
 
     /// Returns the SASL configuration of a listener, or `None` if it needs no login.
-    pub(crate) fn of/*>for_listener*/(&self, kind: ListenerKind, name: &str) -> Option<Arc<Sasl>> {
+    pub(crate) fn for_listener(&self, kind: ListenerKind, name: &str) -> Option<Arc<SaslOptions>> {
         self.listeners.get(&(kind, name.to_owned())).cloned()
     }
 
     /// Returns whether any listener, including HTTP, requires a login.
-    pub(super) fn are_required/*>is_login_required*/(&self) -> bool {
+    pub(super) fn is_login_required(&self) -> bool {
         !self.listeners.is_empty() || self.http.is_some()
     }
 
     /// Returns whether this node has an administrator to create, and the cluster has never had a
     /// user.
-    pub(super) fn owes_first_admin/*>is_first_admin_pending*/(&self, image: &Image) -> bool {
+    pub(super) fn is_first_admin_pending(&self, image: &MetadataImage) -> bool {
         self.first_admin.is_some() && !image.users().has_ever_had_user()
     }
 
@@ -96,7 +97,7 @@ impl Logins {
 
     /// Gives the HTTP logins the audit log, and spawns a task that copies changed users to them.
     /// Core 0 calls it once the node is registered, and before the listeners open.
-    pub(crate) fn run_on_core/*>spawn_http_user_sync*/(&self, broker: &Broker, audit: &Audit) {
+    pub(crate) fn spawn_http_user_sync(&self, broker: &Broker, audit: &AuditLog) {
         let task_broker = broker.clone();
         let rt = broker.runtime();
         let Some(http) = self.http.clone() else {
@@ -112,7 +113,7 @@ impl Logins {
                         http.set_users(image);
                     }
                 });
-                task_broker.runtime().sleep(LOOK_EVERY).await;
+                task_broker.runtime().sleep(USERS_POLL_INTERVAL).await;
             }
         });
     }
@@ -120,55 +121,65 @@ impl Logins {
     /// Returns whether only users in the metadata can log in, because no SASL listener accepts
     /// tokens or passwords from the settings.
     fn needs_stored_users(&self) -> bool {
-        let has_other_logins = |sasl: &Arc<Sasl>| {
+        let has_other_logins = |sasl: &Arc<SaslOptions>| {
             sasl.verifiers.tokens.is_some() || !sasl.verifiers.passwords.is_empty()
         };
         !self.listeners.is_empty() && !self.listeners.values().any(has_other_logins)
     }
 
     /// Builds the logins of all listeners, and one key source per distinct OAuth configuration.
-    async fn read/*>from_settings*/(settings: &Settings) -> Result<(Self, Vec<KeySource>), Error> {
+    async fn from_settings(settings: &NodeSettings) -> Result<(Self, Vec<JwksSource>), Error> {
         let directory = settings.security_dir();
         let anchor = settings.credentials().tls.map(|tls| tls.trusted().clone());
         // Only the machine on which the cluster's authority was made has this file.
         let default_password_file = directory
-            .map(|directory| directory.admin_password())
+            .map(|directory| directory.admin_password_path())
             .filter(|path| path.exists());
-        let password_file = settings.sasl.admin_password_file.clone().or(default_password_file);
+        let password_file = settings
+            .sasl
+            .admin_password_file
+            .clone()
+            .or(default_password_file);
         let mut logins = Self {
-            first_admin: password_file.as_deref().map(FirstAdmin::read).transpose()?,
-            of_nodes: Some(Arc::new(Sasl {
+            first_admin: password_file
+                .as_deref()
+                .map(FirstAdmin::from_password_file)
+                .transpose()?,
+            node_logins: Some(Arc::new(SaslOptions {
                 mechanisms: Vec::new(),
-                anchor: anchor.clone(),
-                ..Sasl::default()
+                cluster_authority: anchor.clone(),
+                ..SaslOptions::default()
             })),
             ..Self::default()
         };
-        let mut sources: Vec<KeySource> = Vec::new();
+        let mut sources: Vec<JwksSource> = Vec::new();
         for (endpoint, config) in settings.sasl_listeners()? {
             if let Some(oauth) = config
                 .oauth
                 .as_ref()
-                .filter(|oauth| !sources.iter().any(|s| s.is_for(oauth)))
+                .filter(|oauth| !sources.iter().any(|s| s.matches(oauth)))
             {
-                sources.push(KeySource::open(oauth.clone()).await?);
+                sources.push(JwksSource::open(oauth.clone()).await?);
             }
             let source = config
                 .oauth
-                .and_then(|oauth| sources.iter().find(|source| source.is_for(&oauth)));
-            let sasl = Sasl {
+                .and_then(|oauth| sources.iter().find(|source| source.matches(&oauth)));
+            let sasl = SaslOptions {
                 mechanisms: config.mechanisms,
-                verifiers: Verifiers {
+                verifiers: CredentialVerifiers {
                     passwords: config.passwords,
                     tokens: source.map(|source| Arc::clone(&source.verifier)),
                 },
                 session_max: config.session_max,
                 failure_delay: config.failure_delay,
-                anchor: anchor.clone(),
+                cluster_authority: anchor.clone(),
             };
             match endpoint.kind {
                 ListenerKind::Http => {
-                    logins.http = Some(Arc::new(HttpLogins::new(&sasl.mechanisms, sasl.verifiers)))
+                    logins.http = Some(Arc::new(HttpAuthenticator::new(
+                        &sasl.mechanisms,
+                        sasl.verifiers,
+                    )))
                 }
                 kind => drop(
                     logins
@@ -181,9 +192,9 @@ impl Logins {
     }
 }
 
-/// Waits for [`NO_USER_WAIT`], then logs a warning if the cluster has never had a user.
+/// Waits for [`NO_USER_WARNING_DELAY`], then logs a warning if the cluster has never had a user.
 async fn warn_without_users(broker: Broker) {
-    broker.runtime().sleep(NO_USER_WAIT).await;
+    broker.runtime().sleep(NO_USER_WARNING_DELAY).await;
     if !broker.image(|image| image.users().has_ever_had_user()) {
         tracing::warn!(
             "clients must log in, and the cluster has no user: start one node with sasl.admin_password_file, which \

@@ -8,64 +8,65 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_base::NodeId;
-use corelog_cluster::Admission;
-use corelog_peers::{Credentials, Directories, Introduction};
+use corelog_cluster::AdmissionRequest;
+use corelog_peers::{Introduction, MemberRegistry, PeerCredentials};
 use corelog_rt::{Runtime, timeout};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::membership::metadata_link::{JoinRequest, MetadataLink};
-use crate::membership::query::{ANSWER_MAX, ask};
-use crate::membership::split_brain::SplitBrain;
+use crate::membership::query::{QUERY_TIMEOUT, query_peer};
+use crate::membership::split_brain::SplitBrainGuard;
 
 /// The capacity of the queue of announcements. A node whose announcement is dropped repeats it.
-const CALLS_MAX/*>QUEUED_ANNOUNCEMENTS_MAX*/: usize = 16;
+const QUEUED_ANNOUNCEMENTS_MAX: usize = 16;
 /// The most nodes for which the reason of a refused admission is kept.
-const REFUSED_MAX/*>REFUSALS_MAX*/: usize = 64;
+const REFUSALS_MAX: usize = 64;
 
 /// The queued and the refused announcements, by peer name.
 #[derive(Default)]
-struct Calls/*>AdmissionState*/ {
+struct AdmissionState {
     /// The names that are queued or being handled. Each is queued only once, so that an unreachable
     /// node can't starve the others.
-    waiting/*>queued*/: BTreeSet<String>,
+    queued: BTreeSet<String>,
     /// The reason why each node was not admitted or can't be reached. The response to its next
     /// announcement carries it.
-    refused/*>refusals*/: BTreeMap<String, String>,
+    refusals: BTreeMap<String, String>,
 }
 
 /// Handles announcements one at a time and admits blank nodes, until the future is dropped.
 ///
 /// `on_member` gets the nodes that already belong to a cluster: see
 /// [`crate::membership::split_brain`].
-pub(crate) async fn attend/*>serve_announcements*/(
+pub(crate) async fn serve_announcements(
     rt: &Runtime,
-    directories: &Directories,
-    credentials: &Credentials,
+    directories: &MemberRegistry,
+    credentials: &PeerCredentials,
     link: &MetadataLink,
-    split_brain: &SplitBrain,
+    split_brain: &SplitBrainGuard,
     on_member: impl Fn(Introduction),
 ) {
-    let state = Arc::new(Mutex::new(Calls::default()));
-    let (sender, mut announcements) = mpsc::channel(CALLS_MAX);
+    let state = Arc::new(Mutex::new(AdmissionState::default()));
+    let (sender, mut announcements) = mpsc::channel(QUEUED_ANNOUNCEMENTS_MAX);
     let shared = Arc::clone(&state);
     // This callback runs on a core, and must not block.
-    directories.attend(move |name| {
+    directories.set_join_handler(move |name| {
         let mut state = shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if !state.waiting.contains(name) && sender.try_send(name.to_owned()).is_ok() {
-            state.waiting.insert(name.to_owned());
+        if !state.queued.contains(name) && sender.try_send(name.to_owned()).is_ok() {
+            state.queued.insert(name.to_owned());
         }
-        state.refused.get(name).cloned()
+        state.refusals.get(name).cloned()
     });
     while let Some(name) = announcements.recv().await {
-        let result = admit_caller(rt, &name, credentials, link, split_brain, &on_member).await;
+        let result =
+            handle_announcement(rt, &name, credentials, link, split_brain, &on_member).await;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.waiting.remove(&name);
-        state.refused.remove(&name);
+        state.queued.remove(&name);
+        state.refusals.remove(&name);
         if let Err(reason) = result {
-            if state.refused.len() >= REFUSED_MAX {
-                state.refused.clear();
+            if state.refusals.len() >= REFUSALS_MAX {
+                state.refusals.clear();
             }
-            state.refused.insert(name, reason);
+            state.refusals.insert(name, reason);
         }
     }
 }
@@ -73,7 +74,7 @@ pub(crate) async fn attend/*>serve_announcements*/(
 /// Returns whether `peer` can read the metadata of a cluster at this feature level.
 ///
 /// Otherwise its process would exit at the first unknown record, and again at each start.
-pub(crate) fn knows/*>supports_feature_level*/(peer: &Introduction, level: u16) -> bool {
+pub(crate) fn supports_feature_level(peer: &Introduction, level: u16) -> bool {
     *peer.versions.end() >= level
 }
 
@@ -81,15 +82,15 @@ pub(crate) fn knows/*>supports_feature_level*/(peer: &Introduction, level: u16) 
 ///
 /// # Errors
 /// The reason for the refusal, which is sent to that node. In these texts, "it" is the local node.
-async fn admit_caller/*>handle_announcement*/(
+async fn handle_announcement(
     rt: &Runtime,
     name: &str,
-    credentials: &Credentials,
+    credentials: &PeerCredentials,
     link: &MetadataLink,
-    split_brain: &SplitBrain,
+    split_brain: &SplitBrainGuard,
     on_member: impl Fn(Introduction),
 ) -> Result<(), String> {
-    let peer = ask(rt, name, credentials).await.map_err(|reason| {
+    let peer = query_peer(rt, name, credentials).await.map_err(|reason| {
         format!(
             "it cannot reach {name} ({reason}). Give this node a name that all members can reach, with \
              --advertise-peers HOST:PORT"
@@ -101,7 +102,7 @@ async fn admit_caller/*>handle_announcement*/(
             peer.name
         ));
     }
-    if peer.founded.is_some() {
+    if peer.membership.is_some() {
         // The peer is a member that has moved or is new to this node, or it belongs to another
         // cluster.
         on_member(peer);
@@ -109,18 +110,23 @@ async fn admit_caller/*>handle_announcement*/(
     }
     // A fenced cluster must not grow. The new member would accept writes, because the rival cluster
     // doesn't list its name.
-    if let Some(reason) = split_brain.refusal() {
+    if let Some(reason) = split_brain.fence_reason() {
         return Err(format!("it admits no nodes, and reports: {reason}"));
     }
     // Admission needs the metadata. The wait is bounded, because this node may need the next
     // announcement in order to get the metadata.
     let mut member_list = link.member_list.clone();
-    let level = timeout(rt, ANSWER_MAX, member_list.wait_for(|list| list.level > 0)).await;
+    let level = timeout(
+        rt,
+        QUERY_TIMEOUT,
+        member_list.wait_for(|list| list.feature_level > 0),
+    )
+    .await;
     let level = level.map_err(|_| "it is starting")?;
     let level = level
-        .map(|member_list| member_list.level)
+        .map(|member_list| member_list.feature_level)
         .map_err(|_| "it is stopping")?;
-    if !knows(&peer, level) {
+    if !supports_feature_level(&peer, level) {
         return Err(format!(
             "the cluster has reached feature level {level}, and {name} runs an older version of corelog, which doesn't support \
              it: start a newer one there"
@@ -128,12 +134,12 @@ async fn admit_caller/*>handle_announcement*/(
     }
     let (reply_sender, reply) = oneshot::channel();
     let request = JoinRequest {
-        admission: Admission {
+        admission: AdmissionRequest {
             name: name.to_owned(),
             incarnation: peer.incarnation,
             node: peer.node_id.map(NodeId),
         },
-        answer: reply_sender,
+        reply: reply_sender,
     };
     // If core 0 has stopped, the request is dropped, and so is the sender of the reply.
     let _ = link.join_requests.send_async(request).await;
@@ -142,18 +148,18 @@ async fn admit_caller/*>handle_announcement*/(
 
 #[cfg(test)]
 mod tests {
-    use corelog_cluster::LEVEL;
+    use corelog_cluster::FEATURE_LEVEL_MAX;
 
     use tokio::sync::watch;
 
     use super::*;
     use crate::data_dir::member::MemberList;
-    use crate::membership::responder::answer_all;
+    use crate::membership::responder::spawn_responder;
 
     /// Requests admission to a cluster at feature level 4 for a node that supports up to
     /// `level_max`.
-    async fn calls/*>request_admission*/(rt: &Runtime, level_max: u16) -> Result<(), String> {
-        let credentials = Credentials::default();
+    async fn request_admission(rt: &Runtime, level_max: u16) -> Result<(), String> {
+        let credentials = PeerCredentials::default();
         let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let name = listener.local_addr().unwrap().to_string();
         let introduction = Introduction {
@@ -163,10 +169,10 @@ mod tests {
             node_id: None,
             cores: 1,
             versions: 2..=level_max,
-            agreed: None,
-            founded: None,
-            hears: None,
-            refuses: None,
+            agreed_cluster: None,
+            membership: None,
+            connected_nodes: None,
+            join_refusal: None,
             history: None,
         };
         let (_sender, introduction) = watch::channel(introduction);
@@ -176,26 +182,26 @@ mod tests {
             member_list,
             join_requests,
         };
-        let _responder = answer_all(rt, listener, credentials.clone(), introduction, drop);
-        let no_rivals = SplitBrain::default();
+        let _responder = spawn_responder(rt, listener, credentials.clone(), introduction, drop);
+        let no_rivals = SplitBrainGuard::default();
         tokio::select! {
             _ = async {
                 // The announcement arrives before this node has the metadata.
                 tokio::task::yield_now().await;
-                list_sender.send_modify(|member_list| member_list.level = 4);
+                list_sender.send_modify(|member_list| member_list.feature_level = 4);
                 let request = requests.recv_async().await.unwrap();
-                request.answer.send(Ok(())).unwrap();
+                request.reply.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            result = admit_caller(rt, &name, &credentials, &link, &no_rivals, drop) => result,
+            result = handle_announcement(rt, &name, &credentials, &link, &no_rivals, drop) => result,
         }
     }
 
     #[tokio::test(flavor = "local")]
     async fn a_node_that_does_not_know_the_clusters_level_stays_out() {
         let rt = &Runtime::housekeeping();
-        let reason = calls(rt, 3).await.unwrap_err();
+        let reason = request_admission(rt, 3).await.unwrap_err();
         assert!(reason.contains("has reached feature level 4"), "{reason}");
-        assert_eq!(calls(rt, LEVEL).await, Ok(()));
+        assert_eq!(request_admission(rt, FEATURE_LEVEL_MAX).await, Ok(()));
     }
 }

@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use corelog_base::NodeId;
 use corelog_broker::{Finding, FindingKind};
-use corelog_peers::{Credentials, Directories, MemberInfo};
+use corelog_peers::{MemberInfo, MemberRegistry, PeerCredentials};
 use corelog_rt::{Runtime, Task};
 
-use crate::membership::query::ask;
+use crate::membership::query::query_peer;
 
 /// The health problem of a member with an empty data directory that can't rejoin while another
 /// member is down.
 pub(crate) const REPLACEMENT_WAITS: FindingKind = FindingKind::problem("replacement_waits");
 /// The time between two checks for a blocked replacement.
-const LOOK_EVERY/*>CHECK_INTERVAL*/: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Checks periodically for a blank member that can't rejoin, and calls `report` when the result
 /// changes.
 ///
 /// `peers` is `None` for a single node that others can't join.
-pub(crate) async fn watch/*>watch_blocked_replacements*/(
+pub(crate) async fn watch_blocked_replacements(
     rt: &Runtime,
     local_node: NodeId,
-    peers: Option<(&Credentials, &Directories)>,
+    peers: Option<(&PeerCredentials, &MemberRegistry)>,
     report: impl Fn(Option<Finding>),
 ) -> Infallible {
     let Some((credentials, directories)) = peers else {
@@ -34,8 +34,9 @@ pub(crate) async fn watch/*>watch_blocked_replacements*/(
     };
     let mut reported = None;
     loop {
-        rt.sleep(LOOK_EVERY).await;
-        let finding = find(rt, local_node, credentials.clone(), directories).await;
+        rt.sleep(CHECK_INTERVAL).await;
+        let finding =
+            find_blocked_replacement(rt, local_node, credentials.clone(), directories).await;
         if finding != reported {
             reported.clone_from(&finding);
             report(finding);
@@ -44,28 +45,33 @@ pub(crate) async fn watch/*>watch_blocked_replacements*/(
 }
 
 /// Queries the disconnected members, and returns a finding if one is blank while another is down.
-async fn find/*>find_blocked_replacement*/(
+async fn find_blocked_replacement(
     rt: &Runtime,
     local_node: NodeId,
-    credentials: Credentials,
-    directories: &Directories,
+    credentials: PeerCredentials,
+    directories: &MemberRegistry,
 ) -> Option<Finding> {
     let mut members = directories.members();
-    let count_voters = |nodes: &[MemberInfo]| nodes.iter().filter(|member| !member.is_learner).count();
+    let count_voters =
+        |nodes: &[MemberInfo]| nodes.iter().filter(|member| !member.is_learner).count();
     let voter_count = count_voters(&members);
-    members
-        .retain(|member| member.node != local_node.0 && !member.is_new && !directories.is_heard(NodeId(member.node)));
+    members.retain(|member| {
+        member.node != local_node.0
+            && !member.is_new
+            && !directories.is_connected(NodeId(member.node))
+    });
     // A blocked replacement needs two disconnected members: a blank one, and one that is down.
     if members.len() < 2 {
         return None;
     }
-    let query =
-        async move |rt: &Runtime, member: MemberInfo| (ask(rt, &member.name, &credentials).await, member);
+    let query = async move |rt: &Runtime, member: MemberInfo| {
+        (query_peer(rt, &member.name, &credentials).await, member)
+    };
     let mut blank = Vec::new();
     let mut down = Vec::new();
     for (response, member) in Task::for_each(rt, members, query).await {
         match response.ok().filter(|peer| peer.name == member.name) {
-            Some(peer) if peer.founded.is_none() => blank.push(member),
+            Some(peer) if peer.membership.is_none() => blank.push(member),
             Some(_) => {}
             None => down.push(member),
         }

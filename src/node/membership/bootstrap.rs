@@ -3,22 +3,22 @@
 
 use std::net::SocketAddr;
 
-use corelog_admin::http::Board;
-use corelog_cluster::LEVELS;
-use corelog_peers::{ClusterView, Directories, Introduction, Relays};
+use corelog_admin::http::HttpState;
+use corelog_cluster::SUPPORTED_FEATURE_LEVELS;
+use corelog_peers::{ClusterView, Introduction, MemberRegistry, RelayMailboxes};
 use corelog_rt::{Runtime, Task};
 
-use crate::config::Settings;
-use crate::config::peer_name::{PeerName, list};
-use crate::data_dir::identity::{DirState, Identity, form_alone};
-use crate::data_dir::member::{Member, Peer};
+use crate::config::NodeSettings;
+use crate::config::peer_name::{PeerName, format_peer_names};
+use crate::data_dir::identity::{DataDirState, NodeIdentity, form_single_node_cluster};
+use crate::data_dir::member::{ClusterMember, LocalMember};
 use crate::error::Error;
 use crate::host::peer_address::{PeerAddress, resolve};
 use crate::host::resolver::Resolver;
-use crate::membership::formation::{Formation, id_of};
-use crate::membership::formation_driver::{form, introduce};
-use crate::membership::reclamation::{FormerPlace, Reclaim};
-use crate::membership::transport::{TransportPlan, reached};
+use crate::membership::formation::{ClusterFormation, derive_cluster_id};
+use crate::membership::formation_driver::{build_introduction, run_formation};
+use crate::membership::reclamation::{FormerMembership, ReclaimState};
+use crate::membership::transport::{PeerTransportConfig, node_from_member};
 
 /// Returns the peer names of which one may be this node's own.
 ///
@@ -27,25 +27,30 @@ use crate::membership::transport::{TransportPlan, reached};
 ///
 /// # Errors
 /// If `--join` differs from the cluster that this directory has agreed to form.
-pub(crate) fn names/*>candidate_names*/(settings: &Settings, dir_state: &DirState) -> Result<Vec<PeerName>, Error> {
+pub(crate) fn candidate_names(
+    settings: &NodeSettings,
+    dir_state: &DataDirState,
+) -> Result<Vec<PeerName>, Error> {
     let member = match dir_state {
-        DirState::Blank(member) if member.voters.is_empty() => return Ok(settings.join.clone()),
+        DataDirState::Blank(member) if member.voters.is_empty() => {
+            return Ok(settings.join.clone());
+        }
         // The node was killed while it was rejoining. Its `--join` may name any other member.
-        DirState::Blank(member) if member.replaces => member,
-        DirState::Blank(member) => {
-            let agreed = names_of(&member.voters);
+        DataDirState::Blank(member) if member.is_replacement => member,
+        DataDirState::Blank(member) => {
+            let agreed = sorted_names(&member.voters);
             if !settings.join.is_empty() && settings.join != agreed {
                 return Err(Error::new(format!(
                     "{} had begun to form a cluster with --join {}, and not with --join {}. Nothing is \
                      stored there yet: empty it to start over",
-                    settings.data.display(),
-                    list(&agreed),
-                    list(&settings.join)
+                    settings.data_dir.display(),
+                    format_peer_names(&agreed),
+                    format_peer_names(&settings.join)
                 )));
             }
             member
         }
-        DirState::Member(_, member) => member,
+        DataDirState::Member(_, member) => member,
     };
     let local_name = match &settings.peers_advertise {
         Some(name) => Some(name.clone()),
@@ -55,9 +60,9 @@ pub(crate) fn names/*>candidate_names*/(settings: &Settings, dir_state: &DirStat
 }
 
 /// Returns the number of other nodes that are in the cluster or form it with this one.
-pub(crate) fn others/*>peer_count*/(settings: &Settings, dir_state: &DirState) -> usize {
-    let (DirState::Blank(member) | DirState::Member(_, member)) = dir_state;
-    let node_count = match member.all().count() {
+pub(crate) fn peer_count(settings: &NodeSettings, dir_state: &DataDirState) -> usize {
+    let (DataDirState::Blank(member) | DataDirState::Member(_, member)) = dir_state;
+    let node_count = match member.members().count() {
         0 => settings.join.len(),
         node_count => node_count,
     };
@@ -65,7 +70,7 @@ pub(crate) fn others/*>peer_count*/(settings: &Settings, dir_state: &DirState) -
 }
 
 /// Returns the valid peer names of these members, sorted.
-fn names_of/*>sorted_names*/(peers: &[Peer]) -> Vec<PeerName> {
+fn sorted_names(peers: &[ClusterMember]) -> Vec<PeerName> {
     let names = peers.iter().filter_map(|peer| peer.name.parse().ok());
     let mut names: Vec<PeerName> = names.collect();
     names.sort();
@@ -80,19 +85,23 @@ fn names_of/*>sorted_names*/(peers: &[Peer]) -> Vec<PeerName> {
 /// If the node can't belong to the cluster, or a write fails.
 pub(crate) async fn enter_cluster(
     rt: &Runtime,
-    settings: &Settings,
-    dir_state: DirState,
+    settings: &NodeSettings,
+    dir_state: DataDirState,
     local_address: Option<&PeerAddress>,
     cores: u16,
-    status: &Board,
-) -> Result<(Identity, Member), Error> {
-    let dir = &settings.data;
+    status: &HttpState,
+) -> Result<(NodeIdentity, LocalMember), Error> {
+    let dir = &settings.data_dir;
     let member = match dir_state {
-        DirState::Member(identity, member) => {
-            return match (Reclaim::of(rt, dir, identity, &member).await?, local_address) {
-                (Reclaim::Asked, Some(local_address)) => {
-                    let (member, formation) = reclaiming(rt, identity, member, local_address, cores)?;
-                    form(
+        DataDirState::Member(identity, member) => {
+            return match (
+                ReclaimState::load(rt, dir, identity, &member).await?,
+                local_address,
+            ) {
+                (ReclaimState::Requested, Some(local_address)) => {
+                    let (member, formation) =
+                        prepare_reclaim(rt, identity, member, local_address, cores)?;
+                    run_formation(
                         rt,
                         dir,
                         member,
@@ -106,15 +115,15 @@ pub(crate) async fn enter_cluster(
                 _ => Ok((identity, member)),
             };
         }
-        DirState::Blank(member) => member,
+        DataDirState::Blank(member) => member,
     };
     // An agreement from an earlier start takes precedence over the settings.
-    let (join, node_id) = match member.me() {
-        Some(local) => (names_of(&member.voters), Some(local.replica.node)),
+    let (join, node_id) = match member.local_entry() {
+        Some(local) => (sorted_names(&member.voters), Some(local.replica.node)),
         None => (settings.join.clone(), settings.node_id),
     };
     let (Some(local_address), false) = (local_address, join.is_empty()) else {
-        return form_alone(rt, dir, member, settings.node_id).await;
+        return form_single_node_cluster(rt, dir, member, settings.node_id).await;
     };
     if settings.node_id.is_some() && settings.node_id != node_id {
         return Err(Error::new(format!(
@@ -123,16 +132,16 @@ pub(crate) async fn enter_cluster(
             dir.display()
         )));
     }
-    let mut introduction = introduce(local_address, &member, &join, cores);
+    let mut introduction = build_introduction(local_address, &member, &join, cores);
     introduction.node_id = node_id.map(|id| id.0);
     let agreed = (!member.voters.is_empty()).then(|| {
         // The cluster id is not stored yet, but follows from the members.
-        let agreed = member.founded([0; 16]);
-        let cluster = id_of(&agreed.members);
+        let agreed = member.to_cluster_view([0; 16]);
+        let cluster = derive_cluster_id(&agreed.members);
         ClusterView { cluster, ..agreed }
     });
-    let formation = Formation::new(introduction, agreed);
-    form(
+    let formation = ClusterFormation::new(introduction, agreed);
+    run_formation(
         rt,
         dir,
         member,
@@ -146,31 +155,33 @@ pub(crate) async fn enter_cluster(
 
 /// Returns the state with which a replaced directory reclaims its membership. It introduces itself
 /// as a blank directory with a new incarnation.
-fn reclaiming/*>prepare_reclaim*/(
+fn prepare_reclaim(
     rt: &Runtime,
-    identity: Identity,
-    member: Member,
+    identity: NodeIdentity,
+    member: LocalMember,
     local_address: &PeerAddress,
     cores: u16,
-) -> Result<(Member, Formation), Error> {
-    let local = member.me().ok_or("member.json doesn't name this node")?;
+) -> Result<(LocalMember, ClusterFormation), Error> {
+    let local = member
+        .local_entry()
+        .ok_or("member.json doesn't name this node")?;
     let replica = local.replica.id;
-    let members: Vec<Peer> = member.all().cloned().collect();
-    let blank = Member {
-        level: member.level,
-        tls: member.tls,
-        ..Member::blank(rt.random())
+    let members: Vec<ClusterMember> = member.members().cloned().collect();
+    let blank = LocalMember {
+        feature_level: member.feature_level,
+        tls_stage: member.tls_stage,
+        ..LocalMember::blank(rt.random())
     };
-    let introduction = introduce(local_address, &blank, &names_of(&members), cores);
+    let introduction = build_introduction(local_address, &blank, &sorted_names(&members), cores);
     Ok((
         blank,
-        Formation::reclaiming(introduction, FormerPlace { identity, replica }),
+        ClusterFormation::reclaiming(introduction, FormerMembership { identity, replica }),
     ))
 }
 
 /// Resolves the names of all members. A member whose name doesn't resolve keeps its last address.
-async fn locate/*>resolve_member_addresses*/(rt: &Runtime, member: &mut Member, listen: SocketAddr) {
-    let names: Vec<_> = member.all().map(|peer| peer.name.clone()).collect();
+async fn resolve_member_addresses(rt: &Runtime, member: &mut LocalMember, listen: SocketAddr) {
+    let names: Vec<_> = member.members().map(|peer| peer.name.clone()).collect();
     // Resolve concurrently, because each lookup may wait for an unresponsive name server.
     let lookups = Task::for_each(rt, names, async move |rt, name| {
         let name: PeerName = name.parse()?;
@@ -179,9 +190,12 @@ async fn locate/*>resolve_member_addresses*/(rt: &Runtime, member: &mut Member, 
         let listen_ip = addresses
             .iter()
             .find(|ip| SocketAddr::new(**ip, name.port) == listen);
-        Ok::<_, String>(SocketAddr::new(*listen_ip.unwrap_or(&addresses[0]), name.port))
+        Ok::<_, String>(SocketAddr::new(
+            *listen_ip.unwrap_or(&addresses[0]),
+            name.port,
+        ))
     });
-    for (peer, lookup) in member.all_mut().zip(lookups.await) {
+    for (peer, lookup) in member.members_mut().zip(lookups.await) {
         if let Ok(address) = lookup {
             peer.address = Some(address);
         }
@@ -192,61 +206,61 @@ async fn locate/*>resolve_member_addresses*/(rt: &Runtime, member: &mut Member, 
 /// addresses in `member`.
 ///
 /// `listen` has the listen address of each core.
-pub(crate) async fn transport_plan/*>build_transport_config*/(
+pub(crate) async fn build_transport_config(
     rt: &Runtime,
-    settings: &Settings,
-    identity: Identity,
-    member: &mut Member,
+    settings: &NodeSettings,
+    identity: NodeIdentity,
+    member: &mut LocalMember,
     local_address: &PeerAddress,
     listen: Vec<SocketAddr>,
-) -> TransportPlan {
+) -> PeerTransportConfig {
     let before = member.clone();
-    locate(rt, member, local_address.listen).await;
+    resolve_member_addresses(rt, member, local_address.listen).await;
     // Names are resolved at each start, so a failed write, as on a full disk, does no harm.
     if *member != before
-        && let Err(error) = member.save(rt, &settings.data).await
+        && let Err(error) = member.save(rt, &settings.data_dir).await
     {
         tracing::warn!("{error}");
     }
-    let others = member.all();
+    let others = member.members();
     let others = others.filter(|peer| peer.replica.node != identity.node);
     let known = others.filter_map(|peer| {
-        let node = reached(peer.replica.node, &peer.name, peer.incarnation)?;
+        let node = node_from_member(peer.replica.node, &peer.name, peer.incarnation)?;
         Some((node, peer.address))
     });
     let known = known.collect();
     let cores = u16::try_from(listen.len()).unwrap_or(u16::MAX);
-    let join = names_of(&member.voters);
-    let directories = Directories::default();
+    let join = sorted_names(&member.voters);
+    let directories = MemberRegistry::default();
     // Register the incarnations before any peer connects, because names may not resolve for a
     // while.
-    directories.found(member.founded(identity.cluster.0));
-    directories.introduce(Introduction {
-        founded: Some(member.founded(identity.cluster.0)),
-        ..introduce(local_address, member, &join, cores)
+    directories.set_cluster(member.to_cluster_view(identity.cluster.0));
+    directories.set_introduction(Introduction {
+        membership: Some(member.to_cluster_view(identity.cluster.0)),
+        ..build_introduction(local_address, member, &join, cores)
     });
     let [a, b, c, ..] = rt.random().to_le_bytes();
-    TransportPlan {
+    PeerTransportConfig {
         listen,
         incarnation: member.incarnation,
-        process: [a, b, c],
-        versions: LEVELS,
+        process_nonce: [a, b, c],
+        versions: SUPPORTED_FEATURE_LEVELS,
         credentials: settings.credentials(),
-        known,
+        initial_peers: known,
         directories,
         resolver: Resolver::new(),
-        relays: Relays::new(cores),
+        relays: RelayMailboxes::new(cores),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use corelog_base::{NodeId, successor};
+    use corelog_base::{NodeId, next_incarnation};
     use corelog_cluster::ClusterId;
     use corelog_peers::MemberInfo;
 
-    fn founder/*>initial_member*/(names: &[&str]) -> Member {
+    fn initial_member(names: &[&str]) -> LocalMember {
         let member = |(node, name): (i32, &&str)| MemberInfo {
             node,
             name: (*name).to_owned(),
@@ -260,19 +274,19 @@ mod tests {
             members: (1..).zip(names).map(member).collect(),
             next_replica: 0,
         };
-        let mut local = Member::new().of(&view);
+        let mut local = LocalMember::new().with_members(&view);
         local.incarnation = 101;
         local.name = names.first().map(|name| (*name).to_owned());
         local
     }
 
-    fn check(dir_state: &DirState, join: &str, expected: Result<&str, &str>) {
-        let mut settings = Settings::default();
+    fn check(dir_state: &DataDirState, join: &str, expected: Result<&str, &str>) {
+        let mut settings = NodeSettings::default();
         if !join.is_empty() {
             settings.set("join", join).unwrap();
         }
-        match (names(&settings, dir_state), expected) {
-            (Ok(names), Ok(expected)) => assert_eq!(list(&names), expected),
+        match (candidate_names(&settings, dir_state), expected) {
+            (Ok(names), Ok(expected)) => assert_eq!(format_peer_names(&names), expected),
             (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{error}"),
             (actual, expected) => panic!("{actual:?}, not {expected:?}"),
         }
@@ -280,31 +294,31 @@ mod tests {
 
     #[test]
     fn a_blank_node_does_what_join_says() {
-        let blank = DirState::Blank(Member::new());
+        let blank = DataDirState::Blank(LocalMember::new());
         check(&blank, "", Ok(""));
         check(&blank, "b:1,a:1", Ok("a:1,b:1"));
         // The node was killed after it had agreed to a cluster, but before it had formed it.
-        let agreed = DirState::Blank(founder(&["a:1", "b:1"]));
+        let agreed = DataDirState::Blank(initial_member(&["a:1", "b:1"]));
         check(&agreed, "", Ok("a:1"));
         check(&agreed, "B:1,a:1", Ok("a:1"));
         check(&agreed, "a:1,c:1", Err("empty it to start over"));
-        let mut rejoining = founder(&["a:1", "b:1"]);
-        rejoining.replaces = true;
-        check(&DirState::Blank(rejoining), "b:1", Ok("a:1"));
+        let mut rejoining = initial_member(&["a:1", "b:1"]);
+        rejoining.is_replacement = true;
+        check(&DataDirState::Blank(rejoining), "b:1", Ok("a:1"));
     }
 
     #[test]
     fn a_member_goes_back_to_its_cluster() {
-        let identity = Identity {
+        let identity = NodeIdentity {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let member = DirState::Member(identity, founder(&["a:1", "b:1", "c:1"]));
+        let member = DataDirState::Member(identity, initial_member(&["a:1", "b:1", "c:1"]));
         check(&member, "", Ok("a:1"));
         check(&member, "c:1,b:1,a:1", Ok("a:1"));
         // The members have changed since the first start.
         check(&member, "d:1,e:1", Ok("a:1"));
-        let alone = DirState::Member(identity, Member::new().alone(NodeId(1)));
+        let alone = DataDirState::Member(identity, LocalMember::new().with_sole_voter(NodeId(1)));
         check(&alone, "", Ok(""));
         check(&alone, "a:1,b:1", Ok(""));
     }
@@ -314,26 +328,32 @@ mod tests {
     async fn the_data_directories_of_the_others_are_known_from_the_start() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let settings = Settings {
-            data: dir.path().to_owned(),
-            ..Settings::default()
+        let settings = NodeSettings {
+            data_dir: dir.path().to_owned(),
+            ..NodeSettings::default()
         };
-        let identity = Identity {
+        let identity = NodeIdentity {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let mut member = founder(&["127.0.0.1:1", "127.0.0.1:2"]);
+        let mut member = initial_member(&["127.0.0.1:1", "127.0.0.1:2"]);
         let lost = member.voters[1].incarnation;
-        member.voters[1].incarnation = successor(lost, 1);
+        member.voters[1].incarnation = next_incarnation(lost, 1);
         let listen = SocketAddr::from(([127, 0, 0, 1], 1));
         let local_address = PeerAddress {
             name: "127.0.0.1:1".parse().unwrap(),
             listen,
         };
-        let transport_plan =
-            transport_plan(rt, &settings, identity, &mut member, &local_address, vec![listen]);
+        let transport_plan = build_transport_config(
+            rt,
+            &settings,
+            identity,
+            &mut member,
+            &local_address,
+            vec![listen],
+        );
         let directories = transport_plan.await.directories;
-        assert!(!directories.replace(NodeId(2), lost));
-        assert!(directories.replace(NodeId(2), member.voters[1].incarnation));
+        assert!(!directories.replace_incarnation(NodeId(2), lost));
+        assert!(directories.replace_incarnation(NodeId(2), member.voters[1].incarnation));
     }
 }

@@ -5,20 +5,23 @@ use corelog_peers::ClusterView;
 /// The next step of a node that doesn't belong to a cluster yet.
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Decision/*>FormationDecision*/ {
+pub(crate) enum FormationDecision {
     /// Keep querying the peers. The message describes what the node waits for.
     Wait(String),
     /// Durably record that this is the cluster to form, then call
-    /// [`crate::membership::formation::Formation::agree`].
+    /// [`crate::membership::formation::ClusterFormation::agree`].
     Agree(ClusterView),
     /// Save the membership: this node belongs to the cluster from now on.
-    Enter/*>BecomeMember*/(ClusterView),
+    BecomeMember(ClusterView),
     /// Start to rejoin as a member that has lost its data directory. Draw a successor of the lost
-    /// incarnation, then call [`crate::membership::formation::Formation::rejoin`].
-    Rejoin { cluster: [u8; 16], lost/*>lost_incarnation*/: u64 },
+    /// incarnation, then call [`crate::membership::formation::ClusterFormation::rejoin`].
+    Rejoin {
+        cluster: [u8; 16],
+        lost_incarnation: u64,
+    },
     /// Keep announcing this node to `member` until it is admitted. `reason` describes what the node
     /// waits for.
-    Call/*>RequestAdmission*/ { member: String, why/*>reason*/: String },
+    RequestAdmission { member: String, reason: String },
     /// Fail the start with this message. Another start with the same settings and data would fail
     /// too.
     Refuse(String),
@@ -26,7 +29,9 @@ pub(crate) enum Decision/*>FormationDecision*/ {
 
 /// Formats pairs of peer name and reason as "waits for A (reason) and B (reason)". Returns `None`
 /// if there are none.
-pub(crate) fn waits_for/*>format_waits_for*/<'a>(missing: impl Iterator<Item = (&'a String, &'a str)>) -> Option<String> {
+pub(crate) fn format_waits_for<'a>(
+    missing: impl Iterator<Item = (&'a String, &'a str)>,
+) -> Option<String> {
     let missing: Vec<String> = missing
         .map(|(name, reason)| format!("{name} ({reason})"))
         .collect();

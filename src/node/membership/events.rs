@@ -3,48 +3,48 @@
 
 use std::time::Duration;
 
-use corelog_base::{NodeId, succeeds};
+use corelog_base::{NodeId, is_later_incarnation};
 use corelog_cluster::ClusterId;
 use corelog_peers::{Introduction, MemberInfo};
 
-use crate::data_dir::identity::Identity;
-use crate::data_dir::member::Member;
-use crate::membership::admission::knows;
+use crate::data_dir::identity::NodeIdentity;
+use crate::data_dir::member::LocalMember;
+use crate::membership::admission::supports_feature_level;
 use crate::membership::secession::seceded_to;
 
 /// How long a member must be disconnected before a new directory may replace it. A running node
 /// reconnects sooner, whatever has happened to its connections.
-pub(super) const SILENCE_MIN/*>DISCONNECTED_MIN*/: Duration = Duration::from_secs(2);
+pub(super) const DISCONNECTED_MIN: Duration = Duration::from_secs(2);
 
 /// The response of whichever node listens at a member's address.
-pub(super) struct Heard/*>PollResponse*/ {
+pub(super) struct PollResponse {
     /// The member whose address was polled.
     pub(super) node: NodeId,
     /// The responding node's description of itself.
-    pub(super) says/*>introduction*/: Introduction,
+    pub(super) introduction: Introduction,
     /// How long the address has responded to queries while the member had no connection to this
     /// node.
-    pub(super) silent/*>disconnected_for*/: Duration,
+    pub(super) disconnected_for: Duration,
 }
 
 /// The meaning of a peer's response for this node or the polled member.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Event/*>MembershipEvent*/ {
+pub(super) enum MembershipEvent {
     /// No member was replaced or removed, or has changed its cluster.
-    Nothing/*>Unchanged*/,
+    Unchanged,
     /// The member has lost its data directory, and is rejoining with this incarnation.
-    Back/*>PeerRejoining*/(u64),
+    PeerRejoining(u64),
     /// The member is rejoining with this incarnation, but its release can't read the metadata.
-    Older/*>PeerTooOld*/(u64),
+    PeerTooOld(u64),
     /// Another data directory has replaced the one that this node runs on.
-    Out/*>LocalDirReplaced*/,
+    LocalDirReplaced,
     /// This node was removed from the cluster.
-    Removed/*>LocalNodeRemoved*/,
+    LocalNodeRemoved,
     /// The member has kept its data and now belongs to this other cluster, as after
     /// `corelog log recover`.
-    WentOn/*>PeerSeceded*/(ClusterId),
+    PeerSeceded(ClusterId),
     /// A node with the member's name belongs to another cluster, or may be about to form one.
-    Stranger/*>PeerOutsideCluster*/,
+    PeerOutsideCluster,
 }
 
 /// Returns whether `members` shows that this node was removed.
@@ -52,67 +52,91 @@ pub(super) enum Event/*>MembershipEvent*/ {
 /// A list from before the node's admission lacks it too, but its replica id was not assigned then.
 /// A later member that reuses the node id is a different node.
 pub(super) fn is_removed(
-    identity: Identity,
-    member: &Member,
+    identity: NodeIdentity,
+    member: &LocalMember,
     members: &[MemberInfo],
     next_replica: u64,
 ) -> bool {
     let is_later = |listed: &MemberInfo| {
-        let local = member.me();
-        local.is_some_and(|local| listed.replica > local.replica.id && listed.incarnation != local.incarnation)
+        let local = member.local_entry();
+        local.is_some_and(|local| {
+            listed.replica > local.replica.id && listed.incarnation != local.incarnation
+        })
     };
     let is_listed = members
         .iter()
         .any(|listed| listed.node == identity.node.0 && !is_later(listed));
-    !is_listed && member.me().map_or(0, |local| local.replica.id) < next_replica
+    !is_listed && member.local_entry().map_or(0, |local| local.replica.id) < next_replica
 }
 
 /// Returns an event if a member of this cluster reports that this node was removed or that its
 /// directory was replaced.
-pub(super) fn standing/*>detect_local_exclusion*/(identity: Identity, member: &Member, peer: &Introduction) -> Option<Event> {
+pub(super) fn detect_local_exclusion(
+    identity: NodeIdentity,
+    member: &LocalMember,
+    peer: &Introduction,
+) -> Option<MembershipEvent> {
     let view = peer
-        .founded
+        .membership
         .as_ref()
         .filter(|view| view.cluster == identity.cluster.0)?;
     if is_removed(identity, member, &view.members, view.next_replica) {
-        return member.me().map(|_| Event::Removed);
+        return member
+            .local_entry()
+            .map(|_| MembershipEvent::LocalNodeRemoved);
     }
     let mut members = view.members.iter();
     let known = members.find(|listed| listed.node == identity.node.0)?;
     // The incarnation of an earlier or later member with this node id is unrelated to the local
     // one.
-    let is_same_replica = member.me().is_none_or(|local| known.replica == local.replica.id);
-    (is_same_replica && succeeds(known.incarnation, member.incarnation)).then_some(Event::Out)
+    let is_same_replica = member
+        .local_entry()
+        .is_none_or(|local| known.replica == local.replica.id);
+    (is_same_replica && is_later_incarnation(known.incarnation, member.incarnation))
+        .then_some(MembershipEvent::LocalDirReplaced)
 }
 
 /// Returns the membership event that follows from the response to a poll.
-pub(super) fn news/*>classify_response*/(identity: Identity, member: &Member, response: &Heard) -> Event {
-    let Heard { node, says: introduction, silent: disconnected_for } = response;
+pub(super) fn classify_response(
+    identity: NodeIdentity,
+    member: &LocalMember,
+    response: &PollResponse,
+) -> MembershipEvent {
+    let PollResponse {
+        node,
+        introduction,
+        disconnected_for,
+    } = response;
     let cluster = Some(identity.cluster.0);
-    if let Some(event) = standing(identity, member, introduction) {
+    if let Some(event) = detect_local_exclusion(identity, member, introduction) {
         return event;
     }
     if let Some(cluster) = seceded_to(identity, member, introduction) {
-        return Event::WentOn(cluster);
+        return MembershipEvent::PeerSeceded(cluster);
     }
-    let is_same_cluster = introduction.agreed == cluster || introduction.founded.as_ref().map(|view| view.cluster) == cluster;
-    let known = member.all().find(|peer| peer.replica.node == *node);
+    let is_same_cluster = introduction.agreed_cluster == cluster
+        || introduction.membership.as_ref().map(|view| view.cluster) == cluster;
+    let known = member.members().find(|peer| peer.replica.node == *node);
     if !is_same_cluster && known.is_some_and(|known| known.name == introduction.name) {
-        return Event::Stranger;
+        return MembershipEvent::PeerOutsideCluster;
     }
     // The peer may have joined as a new member, because its old directory was given up.
-    let peer_view = introduction.founded.as_ref();
-    let is_other_node =
-        peer_view.is_some_and(|view| view.node_of(introduction.incarnation).is_some_and(|n| n != *node));
-    let is_successor = known.is_some_and(|known| {
-        !is_other_node && known.name == introduction.name && succeeds(introduction.incarnation, known.incarnation)
+    let peer_view = introduction.membership.as_ref();
+    let is_other_node = peer_view.is_some_and(|view| {
+        view.node_of(introduction.incarnation)
+            .is_some_and(|n| n != *node)
     });
-    let is_rejoining = is_same_cluster && is_successor && *disconnected_for >= SILENCE_MIN;
+    let is_successor = known.is_some_and(|known| {
+        !is_other_node
+            && known.name == introduction.name
+            && is_later_incarnation(introduction.incarnation, known.incarnation)
+    });
+    let is_rejoining = is_same_cluster && is_successor && *disconnected_for >= DISCONNECTED_MIN;
     if !is_rejoining {
-        Event::Nothing
-    } else if knows(introduction, member.level) {
-        Event::Back(introduction.incarnation)
+        MembershipEvent::Unchanged
+    } else if supports_feature_level(introduction, member.feature_level) {
+        MembershipEvent::PeerRejoining(introduction.incarnation)
     } else {
-        Event::Older(introduction.incarnation)
+        MembershipEvent::PeerTooOld(introduction.incarnation)
     }
 }

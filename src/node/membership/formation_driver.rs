@@ -6,32 +6,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_admin::http::Board;
-use corelog_base::{Monotonic, successor};
-use corelog_cluster::{ClusterId, LEVELS};
-use corelog_peers::{ClusterView, Credentials, Introduction};
+use corelog_admin::http::HttpState;
+use corelog_base::{Monotonic, next_incarnation};
+use corelog_cluster::{ClusterId, SUPPORTED_FEATURE_LEVELS};
+use corelog_peers::{ClusterView, Introduction, PeerCredentials};
 use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::peer_name::PeerName;
-use crate::data_dir::identity::{self, Identity};
-use crate::data_dir::member::Member;
+use crate::data_dir::identity::{self, NodeIdentity};
+use crate::data_dir::member::LocalMember;
 use crate::error::{Context, Error};
 use crate::host::peer_address::PeerAddress;
-use crate::membership::decision::Decision;
-use crate::membership::formation::Formation;
-use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
-use crate::membership::responder::{Contact, QuietPeriod, answer_all};
+use crate::membership::decision::FormationDecision;
+use crate::membership::formation::ClusterFormation;
+use crate::membership::query::{PENDING_QUERIES_MAX, QUERY_INTERVAL, announce_to_peer, query_peer};
+use crate::membership::responder::{MemberContact, QuietPeriod, spawn_responder};
 
 /// How often the log repeats what the start waits for.
-const SAY_EVERY/*>WAIT_LOG_INTERVAL*/: Duration = Duration::from_secs(5);
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a start must wait for the same reason before that reason is logged.
-const SAY_AFTER/*>WAIT_LOG_DELAY*/: Duration = Duration::from_millis(500);
+const WAIT_LOG_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns this node's response to queries, without any information about a cluster.
-pub(crate) fn introduce/*>build_introduction*/(
+pub(crate) fn build_introduction(
     local_address: &PeerAddress,
-    member: &Member,
+    member: &LocalMember,
     join: &[PeerName],
     cores: u16,
 ) -> Introduction {
@@ -41,11 +41,11 @@ pub(crate) fn introduce/*>build_introduction*/(
         join: join.iter().map(PeerName::to_string).collect(),
         node_id: None,
         cores,
-        versions: LEVELS,
-        agreed: None,
-        founded: None,
-        hears: None,
-        refuses: None,
+        versions: SUPPORTED_FEATURE_LEVELS,
+        agreed_cluster: None,
+        membership: None,
+        connected_nodes: None,
+        join_refusal: None,
         history: None,
     }
 }
@@ -55,119 +55,125 @@ pub(crate) fn introduce/*>build_introduction*/(
 ///
 /// # Errors
 /// If the node can't listen, can't belong to the cluster, or a write fails.
-pub(crate) async fn form/*>run_formation*/(
+pub(crate) async fn run_formation(
     rt: &Runtime,
     dir: &Path,
-    mut member: Member,
+    mut member: LocalMember,
     local_address: &PeerAddress,
-    mut formation: Formation,
-    credentials: &Credentials,
-    status: &Board,
-) -> Result<(Identity, Member), Error> {
-    member.name = Some(formation.about().name.clone());
+    mut formation: ClusterFormation,
+    credentials: &PeerCredentials,
+    status: &HttpState,
+) -> Result<(NodeIdentity, LocalMember), Error> {
+    member.name = Some(formation.introduction().name.clone());
     let listener = rt.listen(local_address.listen).await;
     let listener = listener.with_context(|| format!("listen on {}", local_address.listen))?;
-    let (publisher, published) = watch::channel(formation.about().clone());
-    let (contact_sender, mut contacts) = mpsc::channel(ASKERS_MAX);
+    let (publisher, published) = watch::channel(formation.introduction().clone());
+    let (contact_sender, mut contacts) = mpsc::channel(PENDING_QUERIES_MAX);
     // A member repeats a contact that is dropped here.
     let on_contact = move |contact| drop(contact_sender.try_send(contact));
-    let responder = answer_all(rt, listener, credentials.clone(), published, on_contact);
+    let responder = spawn_responder(rt, listener, credentials.clone(), published, on_contact);
     let mut tasks = vec![responder];
-    let mut quiet_period = QuietPeriod::new(rt.now(), formation.about().join.len());
-    let (outcomes, mut responses) = mpsc::channel(ASKERS_MAX);
-    let (announce, targets) = watch::channel(Calls::new());
+    let mut quiet_period = QuietPeriod::new(rt.now(), formation.introduction().join.len());
+    let (outcomes, mut responses) = mpsc::channel(PENDING_QUERIES_MAX);
+    let (announce, targets) = watch::channel(AnnounceTargets::new());
     let mut polled = BTreeSet::new();
-    let mut reporter = Waiting::new(rt, status).with_address(local_address);
+    let mut reporter = WaitReporter::new(rt, status).with_address(local_address);
     loop {
-        hear_contacts(rt, &mut contacts, &mut quiet_period, &mut formation);
-        for name in formation.names() {
+        drain_contacts(rt, &mut contacts, &mut quiet_period, &mut formation);
+        for name in formation.peers_to_query() {
             if polled.insert(name.clone()) {
-                let poller = ask_again(rt, name, credentials, &outcomes, &targets);
+                let poller = spawn_peer_poller(rt, name, credentials, &outcomes, &targets);
                 tasks.push(poller);
             }
         }
         if let Some(tls) = &credentials.tls {
-            tls.set_forming(formation.is_forming() && quiet_period.waits(rt.now()).is_none());
+            tls.set_forming(formation.is_forming() && quiet_period.wait_reason(rt.now()).is_none());
         }
-        match formation.decide_unless(quiet_period.waits(rt.now())) {
-            Decision::Wait(reason) => reporter.say(reason),
-            Decision::Call { member, why: reason } => {
-                let local_name = formation.about().name.clone();
+        match formation.decide_or_defer(quiet_period.wait_reason(rt.now())) {
+            FormationDecision::Wait(reason) => reporter.report(reason),
+            FormationDecision::RequestAdmission { member, reason } => {
+                let local_name = formation.introduction().name.clone();
                 announce.send_modify(|map| drop(map.insert(member, local_name)));
-                reporter.say(reason);
+                reporter.report(reason);
             }
-            Decision::Agree(view) => {
+            FormationDecision::Agree(view) => {
                 // The agreement must be durable before any peer can see it.
-                member = member.of(&view);
+                member = member.with_members(&view);
                 member.save(rt, dir).await?;
                 formation.agree(view);
-                publisher.send_replace(formation.about().clone());
+                publisher.send_replace(formation.introduction().clone());
                 continue;
             }
-            Decision::Rejoin { cluster, lost } => {
+            FormationDecision::Rejoin {
+                cluster,
+                lost_incarnation: lost,
+            } => {
                 // Nothing is saved yet. After a crash, the next start draws a successor of this
                 // incarnation.
-                member.incarnation = successor(lost, rt.random());
-                announce.send_replace(Calls::new());
+                member.incarnation = next_incarnation(lost, rt.random());
+                announce.send_replace(AnnounceTargets::new());
                 formation.rejoin(cluster, member.incarnation);
-                publisher.send_replace(formation.about().clone());
+                publisher.send_replace(formation.introduction().clone());
                 continue;
             }
-            Decision::Enter(view) => {
-                return store_membership(rt, dir, member, &formation, &view).await;
+            FormationDecision::BecomeMember(view) => {
+                return complete_formation(rt, dir, member, &formation, &view).await;
             }
-            Decision::Refuse(reason) => return Err(reason.into()),
+            FormationDecision::Refuse(reason) => return Err(reason.into()),
         }
         // Wake up even without a response, to log the wait and to notice the end of the quiet
         // period.
-        if let Ok(Some((name, response))) = timeout(rt, SAY_AFTER, responses.recv()).await {
-            formation.hear(&name, response);
+        if let Ok(Some((name, response))) = timeout(rt, WAIT_LOG_DELAY, responses.recv()).await {
+            formation.handle_response(&name, response);
         }
     }
 }
 
 /// Handles the queued contacts from members of an existing cluster. Each one restarts the quiet
 /// period.
-fn hear_contacts/*>drain_contacts*/(
+fn drain_contacts(
     rt: &Runtime,
-    contacts: &mut mpsc::Receiver<Contact>,
+    contacts: &mut mpsc::Receiver<MemberContact>,
     quiet_period: &mut QuietPeriod,
-    formation: &mut Formation,
+    formation: &mut ClusterFormation,
 ) {
     while let Ok(contact) = contacts.try_recv() {
-        quiet_period.hear(&contact, rt.now());
-        if let Contact::Named(name) = contact {
-            formation.called_by(name);
+        quiet_period.restart(&contact, rt.now());
+        if let MemberContact::Announced(name) = contact {
+            formation.handle_announcement(name);
         }
     }
 }
 
 /// Saves and logs that this node now belongs to the cluster `view`.
-async fn store_membership/*>complete_formation*/(
+async fn complete_formation(
     rt: &Runtime,
     dir: &Path,
-    mut member: Member,
-    formation: &Formation,
+    mut member: LocalMember,
+    formation: &ClusterFormation,
     view: &ClusterView,
-) -> Result<(Identity, Member), Error> {
+) -> Result<(NodeIdentity, LocalMember), Error> {
     // A rejoining node that was admitted as a new member in the end replaces no directory.
     let mut members = view.members.iter();
     let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
-    member.replaces |= formation.is_rejoining() && !is_new;
-    let member = member.of(view);
+    member.is_replacement |= formation.is_rejoining() && !is_new;
+    let member = member.with_members(view);
     #[cfg(debug_assertions)]
-    let member = Member {
-        replaces: member.replaces && !super::planted::forgets_replacement(),
+    let member = LocalMember {
+        is_replacement: member.is_replacement && !super::planted::forgets_replacement(),
         ..member
     };
-    let replica = member.me().expect("the cluster lists this node").replica;
-    let identity = Identity {
+    let replica = member
+        .local_entry()
+        .expect("the cluster lists this node")
+        .replica;
+    let identity = NodeIdentity {
         node: replica.node,
         cluster: ClusterId(view.cluster),
     };
-    identity::store(rt, dir, identity, &member).await?;
+    identity::save_membership(rt, dir, identity, &member).await?;
     let is_learner = member.learners.iter().any(|peer| peer.replica == replica);
-    let outcome = match (member.replaces, is_learner) {
+    let outcome = match (member.is_replacement, is_learner) {
         (true, _) => "back in the cluster, without the state that this node had",
         (false, true) => "joined the cluster",
         (false, false) => "formed a new cluster",
@@ -177,27 +183,27 @@ async fn store_membership/*>complete_formation*/(
 }
 
 /// Reports what a starting node waits for: on `/ready` at once, and in the log if the wait lasts.
-pub(crate) struct Waiting/*>WaitReporter*/<'a> {
+pub(crate) struct WaitReporter<'a> {
     rt: &'a Runtime,
     /// The state that `/ready` serves.
-    board/*>status*/: &'a Board,
+    status: &'a HttpState,
     /// The last reported reason for waiting.
-    why/*>reason*/: String,
+    reason: String,
     /// This node's name and listen address, once known. They are logged because peers may be
     /// dialing another address.
     this_node: Option<String>,
     /// The time at which the current reason is logged next.
-    due/*>next_log_at*/: Monotonic,
+    next_log_at: Monotonic,
 }
 
-impl<'a> Waiting<'a> {
-    pub(crate) fn new(rt: &'a Runtime, status: &'a Board) -> Self {
+impl<'a> WaitReporter<'a> {
+    pub(crate) fn new(rt: &'a Runtime, status: &'a HttpState) -> Self {
         Self {
             rt,
-            board: status,
-            why: String::new(),
+            status,
+            reason: String::new(),
             this_node: None,
-            due: rt.now(),
+            next_log_at: rt.now(),
         }
     }
 
@@ -208,51 +214,51 @@ impl<'a> Waiting<'a> {
     }
 
     /// Publishes a new reason on `/ready`, or logs an unchanged one if a line is due.
-    pub(crate) fn say/*>report*/(&mut self, reason: String) {
-        if reason != self.why {
-            self.board.set_unready(Some(reason.clone()));
-            self.why = reason;
-            self.due = self.rt.now() + SAY_AFTER;
-        } else if self.rt.now() >= self.due {
+    pub(crate) fn report(&mut self, reason: String) {
+        if reason != self.reason {
+            self.status.set_unready_reason(Some(reason.clone()));
+            self.reason = reason;
+            self.next_log_at = self.rt.now() + WAIT_LOG_DELAY;
+        } else if self.rt.now() >= self.next_log_at {
             tracing::info!(this_node = self.this_node, "{reason}");
-            self.due = self.rt.now() + SAY_EVERY;
+            self.next_log_at = self.rt.now() + WAIT_LOG_INTERVAL;
         }
     }
 }
 
 /// A queried peer name, with the response or the reason why there is none.
-pub(super) type Heard/*>QueryOutcome*/ = (String, Result<Introduction, String>);
+pub(super) type QueryOutcome = (String, Result<Introduction, String>);
 
 /// The members from which this node requests admission, each with the local name to announce.
 ///
 /// A member that has refused stays in the map, because only the response to an announcement carries
 /// the reason.
-type Calls/*>AnnounceTargets*/ = BTreeMap<String, String>;
+type AnnounceTargets = BTreeMap<String, String>;
 
 /// Spawns a task that polls the peer `name` and sends each outcome to `outcomes`. It announces this
 /// node while `targets` contains the peer.
-fn ask_again/*>spawn_peer_poller*/(
+fn spawn_peer_poller(
     rt: &Runtime,
     name: String,
-    credentials: &Credentials,
-    outcomes: &mpsc::Sender<Heard>,
-    targets: &watch::Receiver<Calls>,
+    credentials: &PeerCredentials,
+    outcomes: &mpsc::Sender<QueryOutcome>,
+    targets: &watch::Receiver<AnnounceTargets>,
 ) -> Task<()> {
     let outcomes = outcomes.clone();
     let targets = targets.clone();
     let credentials = credentials.clone();
     Task::spawn(rt, async move |rt| {
         loop {
-            let announce_as= targets.borrow().get(&name).cloned();
-            let response = match announce_as{
-                Some(local_name) => call(rt, &name, &credentials, &local_name).await,
-                None => ask(rt, &name, &credentials).await,
+            let announce_as = targets.borrow().get(&name).cloned();
+            let response = match announce_as {
+                Some(local_name) => announce_to_peer(rt, &name, &credentials, &local_name).await,
+                None => query_peer(rt, &name, &credentials).await,
             };
             let response = response.map_err(|reason| reason.to_string());
             if outcomes.send((name.clone(), response)).await.is_err() {
                 return;
             }
-            rt.sleep(ASK_EVERY).await;
+            rt.sleep(QUERY_INTERVAL).await;
         }
     })
 }

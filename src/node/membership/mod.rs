@@ -5,8 +5,9 @@
 //! messages. A *query* requests a peer's `Introduction`. An *announcement* is a query that also
 //! carries the sender's name, so that the peer can query it back.
 //!
-//! Start reading at `bootstrap.rs`. `formation.rs` and `replacement.rs` decide, and do no I/O. Everything runs on the
-//! housekeeping thread, except `transport.rs`, `staleness.rs` and one end of `metadata_link.rs`, which run on cores.
+//! Start reading at `bootstrap.rs`. `formation.rs` and `replacement.rs` decide, and do no I/O.
+//! Everything runs on the housekeeping thread, except `transport.rs`, `staleness.rs` and one end of
+//! `metadata_link.rs`, which run on cores.
 
 mod admission;
 pub(crate) mod blank_members;

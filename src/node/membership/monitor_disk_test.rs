@@ -2,18 +2,18 @@
 
 use std::pin::pin;
 
-use corelog_base::successor;
+use corelog_base::next_incarnation;
 use corelog_cluster::ClusterId;
 use corelog_peers::{ClusterView, MemberInfo};
 use futures_lite::future::poll_once;
 use tempfile::TempDir;
 
 use super::*;
-use crate::data_dir::blocking::hung::Hung;
+use crate::data_dir::blocking::hanging_file::HangingFile;
 use crate::host::peer_address::PeerAddress;
-use crate::membership::events::SILENCE_MIN;
-use crate::membership::formation_driver::introduce;
-use crate::membership::responder::answer_all;
+use crate::membership::events::DISCONNECTED_MIN;
+use crate::membership::formation_driver::build_introduction;
+use crate::membership::responder::spawn_responder;
 
 const CLUSTER: [u8; 16] = [7; 16];
 
@@ -31,11 +31,11 @@ fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
         epoch: 1,
         members: nodes.iter().map(member).collect(),
         next_replica,
-        level: Member::new().level,
+        feature_level: LocalMember::new().feature_level,
     }
 }
 
-fn about/*>introduction*/(node: u8, incarnation: u64) -> Introduction {
+fn introduction(node: u8, incarnation: u64) -> Introduction {
     let name = format!("127.0.0.1:{node}");
     let address = PeerAddress {
         name: name.parse().unwrap(),
@@ -43,80 +43,80 @@ fn about/*>introduction*/(node: u8, incarnation: u64) -> Introduction {
     };
     Introduction {
         incarnation,
-        agreed: Some(CLUSTER),
-        ..introduce(&address, &Member::new(), &[], 1)
+        agreed_cluster: Some(CLUSTER),
+        ..build_introduction(&address, &LocalMember::new(), &[], 1)
     }
 }
 
 /// Node 2 of a cluster with node 1.
-struct Node/*>TestNode*/ {
+struct TestNode {
     rt: Runtime,
     dir: TempDir,
-    directories: Directories,
-    credentials: Credentials,
+    directories: MemberRegistry,
+    credentials: PeerCredentials,
 }
 
-impl Node {
+impl TestNode {
     fn new() -> Self {
         Self {
             rt: Runtime::housekeeping(),
             dir: tempfile::tempdir().unwrap(),
-            directories: Directories::default(),
-            credentials: Credentials::default(),
+            directories: MemberRegistry::default(),
+            credentials: PeerCredentials::default(),
         }
     }
 
-    fn watch/*>new_monitor*/(&self) -> Monitor<'_> {
-        let mut member = Member::new().of(&ClusterView {
+    fn new_monitor(&self) -> MembershipMonitor<'_> {
+        let mut member = LocalMember::new().with_members(&ClusterView {
             cluster: CLUSTER,
             members: member_list(&[1, 2], 3).members,
             next_replica: 0,
         });
         member.incarnation = 2;
-        self.directories.introduce(about(2, 2));
-        let monitor = Monitor {
+        self.directories.set_introduction(introduction(2, 2));
+        let monitor = MembershipMonitor {
             rt: &self.rt,
             dir: self.dir.path(),
             name: None,
             directories: &self.directories,
             credentials: &self.credentials,
-            identity: Identity {
+            identity: NodeIdentity {
                 node: NodeId(2),
                 cluster: ClusterId(CLUSTER),
             },
             member,
             member_list: MemberList::default(),
-            sightings: Sightings::default(),
+            sightings: MemberSightings::default(),
             removed: Arc::default(),
             is_unsaved: false,
-            told: mpsc::channel(1).0,
-            calls: Vec::new(),
-            looks: BTreeMap::new(),
-            seceded_to: BTreeSet::new(),
-            older: BTreeMap::new(),
+            response_sender: mpsc::channel(1).0,
+            announcements: Vec::new(),
+            pollers: BTreeMap::new(),
+            seceded_members: BTreeSet::new(),
+            too_old_members: BTreeMap::new(),
         };
-        monitor.tell();
+        monitor.publish_members();
         monitor
     }
 
     /// Returns the incarnations that the node reports to its peers.
-    fn answers/*>published_incarnations*/(&self) -> Vec<u64> {
+    fn published_incarnations(&self) -> Vec<u64> {
         let members = self.directories.members();
         members.iter().map(|member| member.incarnation).collect()
     }
 
     /// Runs a step whose write hangs and then fails. Checks that the thread stays free and the
     /// published members don't change meanwhile.
-    async fn hangs_in/*>run_with_hanging_write*/<O>(&self, step: impl Future<Output = Option<O>>) {
+    async fn run_with_hanging_write<O>(&self, step: impl Future<Output = Option<O>>) {
         let path = self.dir.path().join("member.json.tmp");
-        let hung = Hung::at(path.clone());
-        let before = self.answers();
+        let hung = HangingFile::create(path.clone());
+        let before = self.published_incarnations();
         let mut step = pin!(step);
         assert!(
             poll_once(&mut step).await.is_none(),
             "it waits for the disk"
         );
-        assert_eq!(self.answers(), before);
+        assert_eq!(self.published_incarnations(), before);
         hung.release();
         assert!(step.await.is_none());
         std::fs::remove_file(path).unwrap();
@@ -125,76 +125,86 @@ impl Node {
 
 #[tokio::test(flavor = "local")]
 async fn a_disk_that_hangs_while_a_node_joins_does_not_hold_the_thread() {
-    let node = Node::new();
-    let mut monitor = node.watch();
-    node.hangs_in(monitor.update_from(member_list(&[1, 2, 3], 4)))
+    let node = TestNode::new();
+    let mut monitor = node.new_monitor();
+    node.run_with_hanging_write(monitor.handle_member_list(member_list(&[1, 2, 3], 4)))
         .await;
     // The new member is published although the write has failed, because the metadata has it.
-    assert_eq!(node.answers(), [1, 2, 3]);
+    assert_eq!(node.published_incarnations(), [1, 2, 3]);
 }
 
 #[tokio::test(flavor = "local")]
 async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
-    let node = Node::new();
-    let mut monitor = node.watch();
-    let new_incarnation = successor(1, 5);
-    let response = || Heard {
+    let node = TestNode::new();
+    let mut monitor = node.new_monitor();
+    let new_incarnation = next_incarnation(1, 5);
+    let response = || PollResponse {
         node: NodeId(1),
-        says: about(1, new_incarnation),
-        silent: SILENCE_MIN,
+        introduction: introduction(1, new_incarnation),
+        disconnected_for: DISCONNECTED_MIN,
     };
-    node.hangs_in(monitor.hear(response())).await;
-    assert_eq!(node.answers(), [1, 2]);
-    assert!(monitor.hear(response()).await.is_none());
-    assert_eq!(node.answers(), [new_incarnation, 2]);
-    let written = Member::peek(node.dir.path()).unwrap().unwrap();
+    node.run_with_hanging_write(monitor.handle_poll_response(response()))
+        .await;
+    assert_eq!(node.published_incarnations(), [1, 2]);
+    assert!(monitor.handle_poll_response(response()).await.is_none());
+    assert_eq!(node.published_incarnations(), [new_incarnation, 2]);
+    let written = LocalMember::load_blocking(node.dir.path())
+        .unwrap()
+        .unwrap();
     assert_eq!(written.voters[0].incarnation, new_incarnation);
 }
 
 /// Removes this node while the write that adds node 3 hangs. The node learns of its removal from
 /// its own metadata, or only from node 1.
 async fn check_removal(is_in_own_metadata: bool) {
-    let node = Node::new();
-    let Monitor {
+    let node = TestNode::new();
+    let MembershipMonitor {
         identity,
         mut member,
         ..
-    } = node.watch();
+    } = node.new_monitor();
     let listener = node.rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let name = listener.local_addr().unwrap().to_string();
     member.voters[0].name.clone_from(&name);
-    let (publisher, published) = tokio::sync::watch::channel(about(1, 1));
-    let _responder = answer_all(&node.rt, listener, Credentials::default(), published, drop);
+    let (publisher, published) = tokio::sync::watch::channel(introduction(1, 1));
+    let _responder = spawn_responder(
+        &node.rt,
+        listener,
+        PeerCredentials::default(),
+        published,
+        drop,
+    );
     let (list, member_list_of_core) = tokio::sync::watch::channel(MemberList::default());
     let link = MetadataLink {
         member_list: member_list_of_core,
         join_requests: flume::bounded(1).0,
     };
-    let context = Context {
+    let context = MonitorContext {
         dir: node.dir.path(),
         name: None,
         peers: Some((&node.credentials, &node.directories)),
-        split_brain: &SplitBrain::default(),
+        split_brain: &SplitBrainGuard::default(),
     };
-    let hung = Hung::at(node.dir.path().join("member.json.tmp"));
-    let mut running = pin!(monitor(
+    let hung = HangingFile::create(node.dir.path().join("member.json.tmp"));
+    let mut running = pin!(monitor_membership(
         &node.rt,
         context,
-        identity, member,
+        identity,
+        member,
         link,
-        Introductions::new()
+        IntroductionQueue::new()
     ));
     for (nodes, next_replica) in [(&[1][..], 2), (&[1, 2, 3], 4)] {
         list.send_replace(member_list(nodes, next_replica));
         assert_eq!(poll_once(&mut running).await, None);
     }
-    assert!(!removal::is_noted(&node.rt, node.dir.path(), identity).await);
+    assert!(!removal::has_marker(&node.rt, node.dir.path(), identity).await);
     let after_removal = member_list(&[1, 3], 4);
     if is_in_own_metadata {
         drop(list.send_replace(after_removal))
     } else {
         publisher.send_modify(|about| {
-            about.founded = Some(ClusterView {
+            about.membership = Some(ClusterView {
                 cluster: CLUSTER,
                 members: after_removal.members,
                 next_replica: 4,
@@ -203,8 +213,8 @@ async fn check_removal(is_in_own_metadata: bool) {
     }
     let end = running.await;
     hung.release();
-    assert!(matches!(end, End::Removed(_)), "{end:?}");
-    assert!(removal::is_noted(&node.rt, node.dir.path(), identity).await);
+    assert!(matches!(end, ExitReason::Removed(_)), "{end:?}");
+    assert!(removal::has_marker(&node.rt, node.dir.path(), identity).await);
 }
 
 #[tokio::test(flavor = "local")]
@@ -217,24 +227,29 @@ async fn a_removal_is_a_planned_end_and_is_written_down_also_while_another_write
 /// node is the controller, so the metadata can't catch up without it.
 #[tokio::test(flavor = "local")]
 async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_id() {
-    let node = Node::new();
-    let mut monitor = node.watch();
-    assert!(monitor.update_from(member_list(&[1, 2], 3)).await.is_none());
+    let node = TestNode::new();
+    let mut monitor = node.new_monitor();
+    assert!(
+        monitor
+            .handle_member_list(member_list(&[1, 2], 3))
+            .await
+            .is_none()
+    );
     let mut members = member_list(&[1, 2, 4], 5).members;
     members[2].node = 3;
     let peer = Introduction {
-        founded: Some(ClusterView {
+        membership: Some(ClusterView {
             cluster: CLUSTER,
             members,
             next_replica: 5,
         }),
-        ..about(4, 4)
+        ..introduction(4, 4)
     };
-    monitor.meet(&peer);
-    assert_eq!(node.directories.know(NodeId(3), 4), 4);
+    monitor.learn_members_from(&peer);
+    assert_eq!(node.directories.update_incarnation(NodeId(3), 4), 4);
     let behind = member_list(&[1, 2, 3], 4);
-    assert!(monitor.update_from(behind).await.is_none());
-    monitor.meet(&peer);
+    assert!(monitor.handle_member_list(behind).await.is_none());
+    monitor.learn_members_from(&peer);
     // The cores report the incarnation from their outdated metadata.
-    assert_eq!(node.directories.know(NodeId(3), 3), 4);
+    assert_eq!(node.directories.update_incarnation(NodeId(3), 3), 4);
 }

@@ -7,11 +7,11 @@
 use std::cell::Cell;
 use std::ops::RangeInclusive;
 
-use corelog_cluster::{LEVEL, LEVELS};
+use corelog_cluster::{FEATURE_LEVEL_MAX, SUPPORTED_FEATURE_LEVELS};
 
 thread_local! {
     static FORGETS_REPLACEMENT: Cell<bool> = const { Cell::new(false) };
-    static LEVEL_MAX: Cell<u16> = const { Cell::new(LEVEL) };
+    static LEVEL_MAX: Cell<u16> = const { Cell::new(FEATURE_LEVEL_MAX) };
 }
 
 /// Plants a bug on this thread: a node that rejoins with an empty disk doesn't record that it has
@@ -27,15 +27,15 @@ pub(super) fn forgets_replacement() -> bool {
 
 /// Caps the feature level with which nodes on this thread register, so a cluster that they form
 /// stays at that level.
-pub fn register_level/*>cap_feature_level*/(level_max: u16) {
+pub fn cap_feature_level(level_max: u16) {
     LEVEL_MAX.set(level_max);
 }
 
 /// Returns the feature levels with which the node registers, up to the cap of a test.
 ///
 /// Tests of real processes set the cap in the environment variable `PLANTED_LEVEL_MAX`.
-pub(crate) fn levels/*>feature_levels*/() -> RangeInclusive<u16> {
+pub(crate) fn feature_levels() -> RangeInclusive<u16> {
     let from_env = std::env::var("PLANTED_LEVEL_MAX").ok();
     let from_env = from_env.and_then(|level| level.parse().ok());
-    *LEVELS.start()..=from_env.unwrap_or(LEVEL_MAX.get())
+    *SUPPORTED_FEATURE_LEVELS.start()..=from_env.unwrap_or(LEVEL_MAX.get())
 }

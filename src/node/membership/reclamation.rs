@@ -18,20 +18,20 @@ use corelog_peers::ClusterView;
 use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::identity::{Identity, known};
-use crate::data_dir::member::Member;
-use crate::data_dir::sealed::{FileError, unseal_at, write};
+use crate::data_dir::checksummed_json::{FileError, decode_versioned, write_checksummed};
+use crate::data_dir::identity::{NodeIdentity, load_membership};
+use crate::data_dir::member::LocalMember;
 use crate::error::{Context, Error};
-use crate::membership::replacement::named;
+use crate::membership::replacement::find_member_by_name;
 
 /// The file in the data directory that requests a reclaim.
-const NAME/*>FILE_NAME*/: &str = "reclaim";
+const FILE_NAME: &str = "reclaim";
 /// The version of the `reclaim` file that this release writes.
-const VERSION/*>FORMAT_VERSION*/: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 /// The JSON form of the `reclaim` file.
 #[derive(Serialize, Deserialize)]
-struct Stored/*>StoredReclaim*/ {
+struct StoredReclaim {
     version: u32,
     cluster_id: String,
     /// The directory's incarnation when the reclaim was requested, as 16 hex digits.
@@ -40,19 +40,19 @@ struct Stored/*>StoredReclaim*/ {
 
 /// The progress of a replaced data directory in taking its membership back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reclaim/*>ReclaimState*/ {
+pub(crate) enum ReclaimState {
     /// No reclaim is in progress.
-    NotAsked/*>NotRequested*/,
+    NotRequested,
     /// `corelog log reclaim` was run, and the node has not rejoined yet.
-    Asked/*>Requested*/,
+    Requested,
     /// The node has rejoined, but its logs may not have recorded the lost state yet.
     Granted,
 }
 
 /// The membership that a data directory had before it was replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct FormerPlace/*>FormerMembership*/ {
-    pub(crate) identity: Identity,
+pub(crate) struct FormerMembership {
+    pub(crate) identity: NodeIdentity,
     /// The id of the node's metadata replica. A node that has joined again as a new member has
     /// another one.
     pub(crate) replica: u64,
@@ -64,52 +64,52 @@ pub(crate) struct FormerPlace/*>FormerMembership*/ {
 /// # Errors
 /// If the cluster has no other members, or the write fails.
 pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), Error> {
-    let (identity, member) = known(rt, dir).await?;
-    if member.all().count() < 2 {
+    let (identity, member) = load_membership(rt, dir).await?;
+    if member.members().count() < 2 {
         return Err(Error::new(format!(
             "{} is a cluster of one: start it as it is",
             dir.display()
         )));
     }
-    let stored = Stored {
-        version: VERSION,
+    let stored = StoredReclaim {
+        version: FORMAT_VERSION,
         cluster_id: identity.cluster.to_string(),
         incarnation: format!("{:016x}", member.incarnation),
     };
-    write(rt, dir, NAME, &stored)
+    write_checksummed(rt, dir, FILE_NAME, &stored)
         .await
-        .with_context(|| format!("write {}", dir.join(NAME).display()))?;
+        .with_context(|| format!("write {}", dir.join(FILE_NAME).display()))?;
     Ok((identity.node, identity.cluster))
 }
 
-impl Reclaim {
+impl ReclaimState {
     /// Derives the state from the `reclaim` file and the current incarnation.
     ///
     /// # Errors
     /// If the file exists but can't be read. Continuing could let a directory vote that has lost
     /// its earlier votes.
-    pub(crate) async fn of/*>load*/(
+    pub(crate) async fn load(
         rt: &Runtime,
         dir: &Path,
-        identity: Identity,
-        member: &Member,
+        identity: NodeIdentity,
+        member: &LocalMember,
     ) -> Result<Self, Error> {
-        let path = dir.join(NAME);
+        let path = dir.join(FILE_NAME);
         let with_hint = |error| {
             let hint = format!(": run `corelog log reclaim {}` again", dir.display());
             Error::in_file(path.display(), error).hint(hint)
         };
         let bytes = match rt.read_small(&path).await {
             Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::NotAsked),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::NotRequested),
             Err(error) => return Err(with_hint(FileError::Unreadable(error))),
         };
-        let stored: Stored = unseal_at(&bytes, VERSION).map_err(with_hint)?;
+        let stored: StoredReclaim = decode_versioned(&bytes, FORMAT_VERSION).map_err(with_hint)?;
         Ok(if stored.cluster_id != identity.cluster.to_string() {
             // The node was recovered into another cluster after the request.
-            Self::NotAsked
+            Self::NotRequested
         } else if stored.incarnation == format!("{:016x}", member.incarnation) {
-            Self::Asked
+            Self::Requested
         } else {
             Self::Granted
         })
@@ -120,8 +120,8 @@ impl Reclaim {
 ///
 /// # Errors
 /// If the removal fails. Each later start would then lose its state again.
-pub(crate) async fn finish/*>finish_reclaim*/(rt: &Runtime, dir: &Path) -> Result<(), Error> {
-    let path = dir.join(NAME);
+pub(crate) async fn finish_reclaim(rt: &Runtime, dir: &Path) -> Result<(), Error> {
+    let path = dir.join(FILE_NAME);
     let removing = async {
         rt.remove_file(&path).await?;
         rt.sync_dir(dir).await
@@ -134,11 +134,11 @@ pub(crate) async fn finish/*>finish_reclaim*/(rt: &Runtime, dir: &Path) -> Resul
     }
 }
 
-impl FormerPlace {
+impl FormerMembership {
     /// Returns an error message if `view` no longer has this membership under `name`.
-    pub(crate) fn gone/*>refusal*/(self, name: &str, view: &ClusterView) -> Option<String> {
-        let Identity { node, cluster } = self.identity;
-        let is_listed = named(view, name)
+    pub(crate) fn refusal(self, name: &str, view: &ClusterView) -> Option<String> {
+        let NodeIdentity { node, cluster } = self.identity;
+        let is_listed = find_member_by_name(view, name)
             .is_some_and(|listed| (listed.node, listed.replica) == (node.0, self.replica));
         (view.cluster != cluster.0 || !is_listed).then(|| {
             format!(
@@ -153,17 +153,17 @@ impl FormerPlace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_dir::identity::store;
+    use crate::data_dir::identity::save_membership;
 
-    const IDENTITY: Identity = Identity {
+    const IDENTITY: NodeIdentity = NodeIdentity {
         node: NodeId(1),
         cluster: ClusterId([7; 16]),
     };
 
-    fn member() -> Member {
-        let mut member = Member::new().alone(NodeId(1));
+    fn member() -> LocalMember {
+        let mut member = LocalMember::new().with_sole_voter(NodeId(1));
         member.voters[0].name = "a:1".into();
-        member.learners = Member::new().alone(NodeId(2)).voters;
+        member.learners = LocalMember::new().with_sole_voter(NodeId(2)).voters;
         member
     }
 
@@ -173,37 +173,41 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let mut member = member();
-        store(rt, dir, IDENTITY, &member).await.unwrap();
+        save_membership(rt, dir, IDENTITY, &member).await.unwrap();
         assert_eq!(
-            Reclaim::of(rt, dir, IDENTITY, &member).await,
-            Ok(Reclaim::NotAsked)
+            ReclaimState::load(rt, dir, IDENTITY, &member).await,
+            Ok(ReclaimState::NotRequested)
         );
         reclaim(rt, dir).await.unwrap();
         assert_eq!(
-            Reclaim::of(rt, dir, IDENTITY, &member).await,
-            Ok(Reclaim::Asked)
+            ReclaimState::load(rt, dir, IDENTITY, &member).await,
+            Ok(ReclaimState::Requested)
         );
         member.incarnation ^= 2;
         assert_eq!(
-            Reclaim::of(rt, dir, IDENTITY, &member).await,
-            Ok(Reclaim::Granted)
+            ReclaimState::load(rt, dir, IDENTITY, &member).await,
+            Ok(ReclaimState::Granted)
         );
-        std::fs::write(dir.join(NAME), "{").unwrap();
-        assert!(Reclaim::of(rt, dir, IDENTITY, &member).await.is_err());
-        finish(rt, dir).await.unwrap();
+        std::fs::write(dir.join(FILE_NAME), "{").unwrap();
+        assert!(
+            ReclaimState::load(rt, dir, IDENTITY, &member)
+                .await
+                .is_err()
+        );
+        finish_reclaim(rt, dir).await.unwrap();
         assert_eq!(
-            Reclaim::of(rt, dir, IDENTITY, &member).await,
-            Ok(Reclaim::NotAsked)
+            ReclaimState::load(rt, dir, IDENTITY, &member).await,
+            Ok(ReclaimState::NotRequested)
         );
     }
 
     #[test]
-    fn only_the_same_place_in_the_same_cluster_is_taken/*>only_the_same_membership_in_the_same_cluster_is_reclaimed*/() {
+    fn only_the_same_membership_in_the_same_cluster_is_reclaimed() {
         let is_gone = |replica, name, cluster| {
             let identity = IDENTITY;
-            let former = FormerPlace { identity, replica };
+            let former = FormerMembership { identity, replica };
             former
-                .gone(name, &member().founded([cluster; 16]))
+                .refusal(name, &member().to_cluster_view([cluster; 16]))
                 .is_some()
         };
         assert!(!is_gone(1, "a:1", 7));

@@ -16,33 +16,41 @@ use std::net::IpAddr;
 
 use corelog_rt::Runtime;
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::config::peer_name::PeerName;
-use crate::data_dir::member::Member;
-use crate::host::peer_address::{self, Fit, Match, PeerAddress, Unplaced};
+use crate::data_dir::member::LocalMember;
+use crate::host::peer_address::{self, JoinListMatch, NameFit, PeerAddress, PeerAddressError};
 
 /// Determines the peer name and listen address of an existing member, like
-/// [`peer_address::locate`]. `names` has the advertised name, or else the stored one.
+/// [`peer_address::choose_member_address`]. `names` has the advertised name, or else the stored
+/// one.
 ///
 /// # Errors
 /// If the name is another member's or can't be determined. The message names the flag to add.
-pub(super) async fn locate/*>choose_member_address*/(
+pub(super) async fn choose_member_address(
     rt: &Runtime,
-    settings: &mut Settings,
-    member: &Member,
+    settings: &mut NodeSettings,
+    member: &LocalMember,
     names: &[PeerName],
-) -> Result<Option<PeerAddress>, Unplaced> {
+) -> Result<Option<PeerAddress>, PeerAddressError> {
     let is_candidate = |name: &str| names.iter().any(|candidate| candidate.to_string() == name);
-    let last_ip = member.me().filter(|local| is_candidate(&local.name));
-    let last_ip = last_ip.and_then(|local| local.address).map(|address| address.ip());
+    let last_ip = member
+        .local_entry()
+        .filter(|local| is_candidate(&local.name));
+    let last_ip = last_ip
+        .and_then(|local| local.address)
+        .map(|address| address.ip());
     let others = || {
         member
-            .all()
+            .members()
             .filter(|peer| peer.incarnation != member.incarnation)
     };
     if let ([stored_name], None) = (names, &settings.peers_advertise) {
-        let peer_names: Vec<PeerName> = others().filter_map(|peer| peer.name.parse().ok()).collect();
-        if let Some(moved) = new_name(rt, settings, stored_name, last_ip, &peer_names).await? {
+        let peer_names: Vec<PeerName> =
+            others().filter_map(|peer| peer.name.parse().ok()).collect();
+        if let Some(moved) =
+            choose_new_address(rt, settings, stored_name, last_ip, &peer_names).await?
+        {
             let name = &moved.name;
             if peer_names.contains(name) {
                 return Err(format!(
@@ -56,48 +64,51 @@ pub(super) async fn locate/*>choose_member_address*/(
     let others: Vec<IpAddr> = others()
         .filter_map(|peer| Some(peer.address?.ip()))
         .collect();
-    peer_address::locate(rt, settings, names, last_ip, &others).await
+    peer_address::locate_local_node(rt, settings, names, last_ip, &others).await
 }
 
 /// Returns a new peer name and listen address if `stored_name` can't be right any more, or `None`
 /// if the node keeps it.
-async fn new_name/*>choose_new_address*/(
+async fn choose_new_address(
     rt: &Runtime,
-    settings: &mut Settings,
+    settings: &mut NodeSettings,
     stored_name: &PeerName,
     last_ip: Option<IpAddr>,
     peer_names: &[PeerName],
-) -> Result<Option<PeerAddress>, Unplaced> {
+) -> Result<Option<PeerAddress>, PeerAddressError> {
     let listen = settings.peers_listen;
-    let fit = peer_address::fit(rt, stored_name, last_ip, listen).await;
-    if fit == Fit::Exact {
+    let fit = peer_address::check_name_fit(rt, stored_name, last_ip, listen).await;
+    if fit == NameFit::Exact {
         return Ok(None);
     }
     let mut unknown = settings.join.clone();
     unknown.retain(|name| name != stored_name && !peer_names.contains(name));
     if !unknown.is_empty()
         && !settings.join.contains(stored_name)
-        && let Match::Here(local_address) = peer_address::find_among(rt, settings, &unknown).await?
+        && let JoinListMatch::Listed(local_address) =
+            peer_address::find_in_join_list(rt, settings, &unknown).await?
     {
         return Ok(Some(local_address));
     }
     let other_port = listen
         .map(|address| address.port())
         .filter(|port| *port != stored_name.port);
-    if let (Fit::OtherPort, Some(port)) = (fit, other_port) {
+    if let (NameFit::OtherPort, Some(port)) = (fit, other_port) {
         let name = PeerName {
             port,
             ..stored_name.clone()
         };
-        return peer_address::locate(rt, settings, &[name], last_ip, &[]).await;
+        return peer_address::locate_local_node(rt, settings, &[name], last_ip, &[]).await;
     }
     // With a configured listen address, a name that resolves to another machine may be a NAT.
     let has_listen_address = listen.is_some() || !settings.kafka_listen.is_empty();
-    let may_be_right = fit == Fit::OtherMachine && has_listen_address && other_port.is_none();
+    let may_be_right = fit == NameFit::OtherMachine && has_listen_address && other_port.is_none();
     let is_ip_address = stored_name.host.parse::<IpAddr>().is_ok();
     match peer_names.iter().chain(&unknown).next() {
         Some(member) if is_ip_address && !may_be_right => {
-            peer_address::facing(rt, settings, member).await.map(Some)
+            peer_address::locate_unlisted_node(rt, settings, member)
+                .await
+                .map(Some)
         }
         _ => Ok(None),
     }
@@ -112,12 +123,12 @@ mod tests {
     /// Checks which name a member chooses with these settings. The other member is 127.0.0.1:7000.
     async fn check(stored_name: &str, overrides: &[(&str, &str)], expected: Result<&str, &str>) {
         let rt = &Runtime::housekeeping();
-        let mut member = Member::new();
+        let mut member = LocalMember::new();
         member.name = Some(stored_name.into());
-        let mut member = member.alone(NodeId(1));
-        member.learners = Member::new().alone(NodeId(2)).voters;
+        let mut member = member.with_sole_voter(NodeId(1));
+        member.learners = LocalMember::new().with_sole_voter(NodeId(2)).voters;
         member.learners[0].name = "127.0.0.1:7000".into();
-        let mut settings = Settings::default();
+        let mut settings = NodeSettings::default();
         for (name, value) in overrides {
             settings.set(name, value).unwrap();
         }
@@ -126,12 +137,14 @@ mod tests {
             .clone()
             .unwrap_or(stored_name.parse().unwrap());
         match (
-            locate(rt, &mut settings, &member, &[name])
+            choose_member_address(rt, &mut settings, &member, &[name])
                 .await
                 .map_err(|error| crate::Error::from(error).to_string()),
             expected,
         ) {
-            (Ok(local_address), Ok(name)) => assert_eq!(local_address.unwrap().name.to_string(), name),
+            (Ok(local_address), Ok(name)) => {
+                assert_eq!(local_address.unwrap().name.to_string(), name)
+            }
             (Err(error), Err(fragment)) => assert!(error.contains(fragment), "{error}"),
             (actual, _) => panic!("{actual:?}, not {expected:?}"),
         }

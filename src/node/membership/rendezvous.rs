@@ -7,41 +7,41 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Credentials, Introduction, MemberInfo};
+use corelog_peers::{Introduction, MemberInfo, PeerCredentials};
 use corelog_rt::{Runtime, Task};
 use tokio::sync::{mpsc, watch};
 
-use crate::config::Settings;
-use crate::data_dir::identity::Identity;
-use crate::data_dir::member::Member;
+use crate::config::NodeSettings;
+use crate::data_dir::identity::NodeIdentity;
+use crate::data_dir::member::LocalMember;
 use crate::error::Error;
-use crate::membership::decision::waits_for;
-use crate::membership::formation_driver::Heard;
-use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
-use crate::membership::secession::{SAVE, seceded_to};
-use crate::membership::sightings::misses;
+use crate::membership::decision::format_waits_for;
+use crate::membership::formation_driver::QueryOutcome;
+use crate::membership::query::{PENDING_QUERIES_MAX, QUERY_INTERVAL, announce_to_peer, query_peer};
+use crate::membership::secession::{SALVAGE_ADVICE, seceded_to};
+use crate::membership::sightings::needs_announcement;
 
 /// The reason shown for a voter whose first query has not finished.
-const NOT_ASKED/*>REASON_NOT_QUERIED*/: &str = "not asked yet";
+const REASON_NOT_QUERIED: &str = "not asked yet";
 /// The reason shown for a voter whose list of members lacks this node.
-const UNKNOWN/*>REASON_NOT_LISTED*/: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
+const REASON_NOT_LISTED: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
                        directory, and join with an empty one";
 /// How often this node announces itself to a member that doesn't list it under its current name.
-const CALL_EVERY/*>ANNOUNCE_INTERVAL*/: Duration = Duration::from_millis(500);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often this node announces itself to a member that already lists it. The member queries back,
 /// which shows whether it can reach this node.
-const CHECK_EVERY/*>REACHABILITY_CHECK_INTERVAL*/: Duration = Duration::from_secs(3);
+const REACHABILITY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The most peer names that one start polls. It is far more than any cluster has.
-const NAMES_MAX/*>POLLED_NAMES_MAX*/: usize = 1024;
+const POLLED_NAMES_MAX: usize = 1024;
 
 /// The outcome of the latest query to each peer name. `None` until the first query has finished.
 type LatestResponses = BTreeMap<String, Option<Result<Introduction, String>>>;
 
 /// The search of a starting member for the other members of its cluster.
 pub(crate) struct Rendezvous<'a> {
-    pub(crate) settings: &'a Settings,
-    pub(crate) identity: Identity,
-    pub(crate) member: &'a Member,
+    pub(crate) settings: &'a NodeSettings,
+    pub(crate) identity: NodeIdentity,
+    pub(crate) member: &'a LocalMember,
     /// The `host:port` under which peers are to reach this node.
     pub(crate) name: Option<String>,
 }
@@ -57,37 +57,38 @@ impl Rendezvous<'_> {
         wait_reason: &watch::Sender<Option<String>>,
         monitor: mpsc::Sender<Introduction>,
     ) -> Error {
-        let known = self.member.founded(self.identity.cluster.0).members;
+        let known = self.member.to_cluster_view(self.identity.cluster.0).members;
         let (local_entries, others): (Vec<_>, Vec<_>) = known
             .into_iter()
             .partition(|listed| listed.node == self.identity.node.0);
-        let (Some(local), Some(name)) = (local_entries.into_iter().next(), self.name.clone()) else {
+        let (Some(local), Some(name)) = (local_entries.into_iter().next(), self.name.clone())
+        else {
             return std::future::pending().await;
         };
         let local = MemberInfo { name, ..local };
         let voters = others.into_iter().filter(|listed| !listed.is_learner);
         let join = self.settings.join.iter().map(ToString::to_string);
         let mut names: Vec<String> = voters.map(|voter| voter.name).chain(join).collect();
-        let (outcomes, mut receiver) = mpsc::channel(ASKERS_MAX);
+        let (outcomes, mut receiver) = mpsc::channel(PENDING_QUERIES_MAX);
         let mut responses = BTreeMap::new();
         let mut tasks = Vec::new();
         loop {
             for name in std::mem::take(&mut names) {
-                if !responses.contains_key(&name) && responses.len() < NAMES_MAX {
+                if !responses.contains_key(&name) && responses.len() < POLLED_NAMES_MAX {
                     responses.insert(name.clone(), None);
                     let credentials = self.settings.credentials();
                     let cluster = self.identity.cluster;
                     let local = local.clone();
                     let outcomes = outcomes.clone();
                     tasks.push(Task::spawn(rt, async move |rt| {
-                        seek(rt, name, credentials, cluster, local, outcomes).await
+                        poll_and_announce(rt, name, credentials, cluster, local, outcomes).await
                     }));
                 }
             }
-            wait_reason.send_replace(Some(words(
+            wait_reason.send_replace(Some(format_wait_reason(
                 self.identity,
                 self.member,
-                &self.voters(&responses),
+                &self.voter_outcomes(&responses),
             )));
             let (name, response) = receiver.recv().await.expect("this task has a sender");
             if let Some(peer) = response
@@ -95,15 +96,20 @@ impl Rendezvous<'_> {
                 .ok()
                 .filter(|peer| self.is_other_member(peer))
             {
-                let members = peer.founded.iter().flat_map(|cluster| &cluster.members);
-                let others = members.filter(|listed| listed.node != local.node && !listed.name.is_empty());
+                let members = peer.membership.iter().flat_map(|cluster| &cluster.members);
+                let others =
+                    members.filter(|listed| listed.node != local.node && !listed.name.is_empty());
                 names.extend(others.map(|listed| listed.name.clone()));
                 // A full queue loses nothing for good, because the peer is queried again.
                 drop(monitor.try_send(peer.clone()));
             }
             responses.insert(name, Some(response));
-            if !self.has_hope(&responses)
-                && let Some(reason) = stranger(self.identity, self.member, &self.voters(&responses))
+            if !self.may_have_moved(&responses)
+                && let Some(reason) = detect_wrong_cluster(
+                    self.identity,
+                    self.member,
+                    &self.voter_outcomes(&responses),
+                )
             {
                 return reason.into();
             }
@@ -112,26 +118,27 @@ impl Rendezvous<'_> {
 
     /// Returns whether `peer` belongs to this cluster and is not this node.
     fn is_other_member(&self, peer: &Introduction) -> bool {
-        let cluster = peer.founded.as_ref().map(|view| ClusterId(view.cluster));
+        let cluster = peer.membership.as_ref().map(|view| ClusterId(view.cluster));
         cluster == Some(self.identity.cluster) && peer.incarnation != self.member.incarnation
     }
 
     /// Returns the latest outcome for each other voter. A voter that has moved is recognized by its
     /// incarnation.
-    fn voters/*>voter_outcomes*/(&self, responses: &LatestResponses) -> Vec<Heard> {
+    fn voter_outcomes(&self, responses: &LatestResponses) -> Vec<QueryOutcome> {
         let others = self
             .member
             .voters
             .iter()
             .filter(|voter| voter.replica.node != self.identity.node);
         let outcome_of = |name: &String, incarnation| {
-            let is_voter =
-                |candidate: &Introduction| candidate.incarnation == incarnation && self.is_other_member(candidate);
+            let is_voter = |candidate: &Introduction| {
+                candidate.incarnation == incarnation && self.is_other_member(candidate)
+            };
             let by_incarnation = responses
                 .iter()
                 .find(|(_, response)| matches!(response, Some(Ok(peer)) if is_voter(peer)));
             let (name, response) = by_incarnation.or_else(|| responses.get_key_value(name))?;
-            let pending = || Err(NOT_ASKED.to_owned());
+            let pending = || Err(REASON_NOT_QUERIED.to_owned());
             Some((name.clone(), response.clone().unwrap_or_else(pending)))
         };
         others
@@ -141,10 +148,10 @@ impl Rendezvous<'_> {
 
     /// Returns whether the cluster may be found under other names than the stored ones, which any
     /// node may have taken since.
-    fn has_hope/*>may_have_moved*/(&self, responses: &LatestResponses) -> bool {
+    fn may_have_moved(&self, responses: &LatestResponses) -> bool {
         let mut unknown = responses
             .iter()
-            .filter(|(name, _)| self.member.all().all(|peer| peer.name != **name));
+            .filter(|(name, _)| self.member.members().all(|peer| peer.name != **name));
         unknown.any(|(_, response)| match response {
             Some(Ok(peer)) => self.is_other_member(peer),
             Some(Err(_)) => false,
@@ -158,28 +165,29 @@ impl Rendezvous<'_> {
 ///
 /// Each forwarded response carries the member's latest refusal, which explains why it can't reach
 /// this node.
-async fn seek/*>poll_and_announce*/(
+async fn poll_and_announce(
     rt: &Runtime,
     name: String,
-    credentials: Credentials,
+    credentials: PeerCredentials,
     cluster: ClusterId,
     local: MemberInfo,
-    outcomes: mpsc::Sender<Heard>,
+    outcomes: mpsc::Sender<QueryOutcome>,
 ) {
     let mut announced_at = rt.now();
     let mut refusal = None;
     let mut announce_interval = None;
     loop {
-        let is_due = announce_interval.is_some_and(|announce_interval| rt.now().since(announced_at) >= announce_interval);
+        let is_due = announce_interval
+            .is_some_and(|announce_interval| rt.now().since(announced_at) >= announce_interval);
         let mut response = if is_due {
-            call(rt, &name, &credentials, &local.name).await
+            announce_to_peer(rt, &name, &credentials, &local.name).await
         } else {
-            ask(rt, &name, &credentials).await
+            query_peer(rt, &name, &credentials).await
         };
         announce_interval = None;
         if let Ok(peer) = &mut response
             && peer
-                .founded
+                .membership
                 .as_ref()
                 .is_some_and(|view| view.cluster == cluster.0)
             && peer.incarnation != local.incarnation
@@ -188,48 +196,58 @@ async fn seek/*>poll_and_announce*/(
             // between.
             if is_due {
                 announced_at = rt.now();
-                refusal = peer.refuses.take();
+                refusal = peer.join_refusal.take();
             }
-            peer.refuses.clone_from(&refusal);
-            announce_interval = Some(if misses(peer, cluster.0, &local) {
-                CALL_EVERY
+            peer.join_refusal.clone_from(&refusal);
+            announce_interval = Some(if needs_announcement(peer, cluster.0, &local) {
+                ANNOUNCE_INTERVAL
             } else {
-                CHECK_EVERY
+                REACHABILITY_CHECK_INTERVAL
             });
         }
         let response = response.map_err(|reason| reason.to_string());
         if outcomes.send((name.clone(), response)).await.is_err() {
             return;
         }
-        rt.sleep(ASK_EVERY).await;
+        rt.sleep(QUERY_INTERVAL).await;
     }
 }
 
 /// Describes which voters the start waits for, and why.
-fn words/*>format_wait_reason*/(identity: Identity, member: &Member, others: &[Heard]) -> String {
+fn format_wait_reason(
+    identity: NodeIdentity,
+    member: &LocalMember,
+    others: &[QueryOutcome],
+) -> String {
     let missing = others.iter().filter_map(|(name, response)| {
         let reason = match response {
             Err(reason) => reason.clone(),
             Ok(peer) => match seceded_to(identity, member, peer) {
-                Some(cluster) => format!("went on without this node as cluster {cluster}: {SAVE}"),
-                None if is_unknown_to(identity, peer) => UNKNOWN.to_owned(),
-                None => peer.refuses.clone()?,
+                Some(cluster) => {
+                    format!("went on without this node as cluster {cluster}: {SALVAGE_ADVICE}")
+                }
+                None if is_unlisted_by(identity, peer) => REASON_NOT_LISTED.to_owned(),
+                None => peer.join_refusal.clone()?,
             },
         };
         Some((name, reason))
     });
     let missing: Vec<_> = missing.collect();
     let reasons = missing.iter().map(|(name, reason)| (*name, &**reason));
-    waits_for(reasons).unwrap_or_else(|| "waits for the cluster's metadata".into())
+    format_waits_for(reasons).unwrap_or_else(|| "waits for the cluster's metadata".into())
 }
 
 /// Returns whether `peer` belongs to this cluster but doesn't list this node.
-fn is_unknown_to/*>is_unlisted_by*/(identity: Identity, peer: &Introduction) -> bool {
+fn is_unlisted_by(identity: NodeIdentity, peer: &Introduction) -> bool {
     let peer_view = peer
-        .founded
+        .membership
         .as_ref()
         .filter(|view| view.cluster == identity.cluster.0);
-    peer_view.is_some_and(|view| view.members.iter().all(|listed| listed.node != identity.node.0))
+    peer_view.is_some_and(|view| {
+        view.members
+            .iter()
+            .all(|listed| listed.node != identity.node.0)
+    })
 }
 
 /// Returns an error message if so many voters belong to another cluster that the rest is no
@@ -237,9 +255,13 @@ fn is_unknown_to/*>is_unlisted_by*/(identity: Identity, peer: &Introduction) -> 
 ///
 /// Either one of them was recovered without this node, or this node was started on the wrong
 /// directory.
-fn stranger/*>detect_wrong_cluster*/(identity: Identity, member: &Member, others: &[Heard]) -> Option<String> {
-    let foreign_cluster = |(name, response): &Heard| {
-        let cluster = ClusterId(response.as_ref().ok()?.founded.as_ref()?.cluster);
+fn detect_wrong_cluster(
+    identity: NodeIdentity,
+    member: &LocalMember,
+    others: &[QueryOutcome],
+) -> Option<String> {
+    let foreign_cluster = |(name, response): &QueryOutcome| {
+        let cluster = ClusterId(response.as_ref().ok()?.membership.as_ref()?.cluster);
         (cluster != identity.cluster).then(|| (cluster, name.clone()))
     };
     let elsewhere: Vec<(ClusterId, String)> = others.iter().filter_map(foreign_cluster).collect();
@@ -247,10 +269,10 @@ fn stranger/*>detect_wrong_cluster*/(identity: Identity, member: &Member, others
     if elsewhere.len() * 2 < member.voters.len() {
         return None;
     }
-    let secession_message = |(name, response): &Heard| {
+    let secession_message = |(name, response): &QueryOutcome| {
         let cluster = seceded_to(identity, member, response.as_ref().ok()?)?;
         Some(format!(
-            "{name} went on without this node as cluster {cluster}: {SAVE}"
+            "{name} went on without this node as cluster {cluster}: {SALVAGE_ADVICE}"
         ))
     };
     if let Some(reason) = others.iter().find_map(secession_message) {
@@ -269,7 +291,7 @@ fn stranger/*>detect_wrong_cluster*/(identity: Identity, member: &Member, others
 mod tests {
     use super::*;
     use corelog_base::NodeId;
-    use corelog_cluster::LEVELS;
+    use corelog_cluster::SUPPORTED_FEATURE_LEVELS;
     use corelog_peers::ClusterView;
 
     /// Checks whether the start fails if `elsewhere` of the cluster's `nodes` respond from another
@@ -297,22 +319,30 @@ mod tests {
                 join: Vec::new(),
                 node_id: None,
                 cores: 1,
-                versions: LEVELS,
-                agreed: None,
-                founded: Some(view(cluster)),
-                hears: None,
-                refuses: None,
+                versions: SUPPORTED_FEATURE_LEVELS,
+                agreed_cluster: None,
+                membership: Some(view(cluster)),
+                connected_nodes: None,
+                join_refusal: None,
                 history: None,
             };
             (member.name.clone(), Ok(introduction))
         };
-        let others: Vec<Heard> = members[1..].iter().enumerate().map(response).collect();
-        let identity = Identity {
+        let others: Vec<QueryOutcome> = members[1..].iter().enumerate().map(response).collect();
+        let identity = NodeIdentity {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let reason = stranger(identity, &Member::new().of(&view(7)), &others);
-        assert_eq!(reason.is_some(), should_fail, "{elsewhere} of {nodes}: {reason:?}");
+        let reason = detect_wrong_cluster(
+            identity,
+            &LocalMember::new().with_members(&view(7)),
+            &others,
+        );
+        assert_eq!(
+            reason.is_some(),
+            should_fail,
+            "{elsewhere} of {nodes}: {reason:?}"
+        );
     }
 
     #[test]

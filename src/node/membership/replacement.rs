@@ -6,7 +6,8 @@
 //!
 //! 1. The node waits until all other members respond, and none is connected to the old directory.
 //! 2. It takes an incarnation that succeeds the old one, and reports it in its responses.
-//! 3. Each member saves that incarnation and refuses any other: see [`crate::membership::monitor`].
+//! 3. Each member saves that incarnation and refuses any other: see
+//!    [`crate::membership::monitor_membership`].
 //! 4. Once all of them have done so, the node is a member again.
 //!
 //! A majority is not enough. The old directory and one uninformed member could be the majority of
@@ -18,14 +19,14 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::succeeds;
+use corelog_base::is_later_incarnation;
 use corelog_cluster::ClusterId;
 use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
-use crate::membership::decision::{Decision, waits_for};
+use crate::membership::decision::{FormationDecision, format_waits_for};
 
 /// The latest response from each peer name, or the reason why the query failed.
-pub(crate) type Answers/*>PeerResponses*/ = BTreeMap<String, Result<Introduction, String>>;
+pub(crate) type PeerResponses = BTreeMap<String, Result<Introduction, String>>;
 
 /// Merges the peers' views of their cluster. Returns the name of one responding member with the
 /// merged view, or `None` if no peer belongs to a cluster.
@@ -34,9 +35,11 @@ pub(crate) type Answers/*>PeerResponses*/ = BTreeMap<String, Result<Introduction
 ///
 /// # Errors
 /// If the peers belong to different clusters.
-pub(crate) fn cluster/*>existing_cluster*/(responses: &Answers) -> Option<Result<(&str, ClusterView), String>> {
+pub(crate) fn existing_cluster(
+    responses: &PeerResponses,
+) -> Option<Result<(&str, ClusterView), String>> {
     let mut views = responses.iter().filter_map(|(name, response)| {
-        let view = response.as_ref().ok()?.founded.as_ref()?;
+        let view = response.as_ref().ok()?.membership.as_ref()?;
         Some((name, view))
     });
     let (name, first) = views.next()?;
@@ -50,7 +53,7 @@ pub(crate) fn cluster/*>existing_cluster*/(responses: &Answers) -> Option<Result
                 ClusterId(view.cluster)
             )));
         }
-        merged = merge(merged, view.clone());
+        merged = merge_views(merged, view.clone());
     }
     Some(Ok((name, merged)))
 }
@@ -60,7 +63,7 @@ pub(crate) fn cluster/*>existing_cluster*/(responses: &Answers) -> Option<Result
 /// A node id may be reused, but a replica id never is. So two entries with different replica ids
 /// are different members, and the later entry replaces the earlier one entirely. A node that took
 /// the earlier replica id would ignore its leader.
-fn merge/*>merge_views*/(left: ClusterView, right: ClusterView) -> ClusterView {
+fn merge_views(left: ClusterView, right: ClusterView) -> ClusterView {
     let newest = |view: &ClusterView| view.members.iter().map(|member| member.replica).max();
     let (mut latest, earlier) = if newest(&right) > newest(&left) {
         (right, left)
@@ -73,7 +76,7 @@ fn merge/*>merge_views*/(left: ClusterView, right: ClusterView) -> ClusterView {
             // Older releases report no replica ids.
             Some(member) if reported.replica == member.replica || reported.replica == 0 => {
                 member.is_new &= reported.is_new;
-                if succeeds(reported.incarnation, member.incarnation) {
+                if is_later_incarnation(reported.incarnation, member.incarnation) {
                     member.incarnation = reported.incarnation;
                 }
             }
@@ -89,7 +92,7 @@ fn merge/*>merge_views*/(left: ClusterView, right: ClusterView) -> ClusterView {
 ///
 /// Two members share a name if a node has lost its directory, was given up, and has joined as a new
 /// member.
-pub(crate) fn named/*>find_member_by_name*/<'a>(view: &'a ClusterView, name: &str) -> Option<&'a MemberInfo> {
+pub(crate) fn find_member_by_name<'a>(view: &'a ClusterView, name: &str) -> Option<&'a MemberInfo> {
     let members = view.members.iter();
     let named = members.filter(|member| member.name == name);
     named.max_by_key(|member| member.replica)
@@ -97,18 +100,22 @@ pub(crate) fn named/*>find_member_by_name*/<'a>(view: &'a ClusterView, name: &st
 
 /// The other members of a rejoining node's cluster, grouped by their responses.
 #[derive(Default)]
-struct Others/*>PeerStates*/<'a> {
+struct PeerStates<'a> {
     /// The members whose state is unknown, each with the reason.
-    silent/*>unknown*/: Vec<(&'a String, String)>,
+    unknown: Vec<(&'a String, String)>,
     /// The members that respond with a blank data directory, each with whether it is a voter.
-    lost/*>blank*/: Vec<(&'a str, bool)>,
+    blank: Vec<(&'a str, bool)>,
     /// The members that have their data, each with its name, response and view of the cluster.
-    members/*>intact*/: Vec<(&'a str, &'a Introduction, &'a ClusterView)>,
+    intact: Vec<(&'a str, &'a Introduction, &'a ClusterView)>,
 }
 
-impl<'a> Others<'a> {
+impl<'a> PeerStates<'a> {
     /// Groups the registered members of `view`, except `local_entry`, by their responses.
-    fn of/*>classify*/(local_entry: &MemberInfo, view: &'a ClusterView, responses: &'a Answers) -> Self {
+    fn classify(
+        local_entry: &MemberInfo,
+        view: &'a ClusterView,
+        responses: &'a PeerResponses,
+    ) -> Self {
         let mut others = Self::default();
         for member in &view.members {
             let MemberInfo {
@@ -120,8 +127,8 @@ impl<'a> Others<'a> {
             if member == local_entry || member.is_new {
                 continue;
             }
-            let mut mark_unknown = |reason: &str| others.silent.push((name, reason.to_owned()));
-            if !name.is_empty() && named(view, name) != Some(member) {
+            let mut mark_unknown = |reason: &str| others.unknown.push((name, reason.to_owned()));
+            if !name.is_empty() && find_member_by_name(view, name) != Some(member) {
                 // The directory that was given up can't be queried, and may be in use somewhere.
                 // Members could also mistake the new incarnation for its successor, and this node
                 // would then get the id that was given up.
@@ -134,12 +141,12 @@ impl<'a> Others<'a> {
                 Some(Ok(other)) if other.name != *name => {
                     mark_unknown(&format!("{} is there", other.name));
                 }
-                Some(Ok(other)) => match &other.founded {
-                    Some(_) if succeeds(*incarnation, other.incarnation) => {
+                Some(Ok(other)) => match &other.membership {
+                    Some(_) if is_later_incarnation(*incarnation, other.incarnation) => {
                         mark_unknown("started from an old data directory");
                     }
-                    Some(view) => others.members.push((name, other, view)),
-                    None => others.lost.push((name, !is_learner)),
+                    Some(view) => others.intact.push((name, other, view)),
+                    None => others.blank.push((name, !is_learner)),
                 },
             }
         }
@@ -148,14 +155,14 @@ impl<'a> Others<'a> {
 
     /// Returns a message if a majority of the voters have lost their directories, and with them the
     /// metadata.
-    fn lost_majority/*>lost_quorum_message*/(&self, local_entry: &MemberInfo, view: &ClusterView) -> Option<String> {
+    fn lost_quorum_message(&self, local_entry: &MemberInfo, view: &ClusterView) -> Option<String> {
         let voters = view.members.iter().filter(|member| !member.is_learner);
         let majority = voters.count() / 2 + 1;
-        let blank_voters = self.lost.iter().filter(|(_, is_voter)| *is_voter).count();
+        let blank_voters = self.blank.iter().filter(|(_, is_voter)| *is_voter).count();
         if blank_voters + usize::from(!local_entry.is_learner) < majority {
             return None;
         }
-        let names: Vec<&str> = self.lost.iter().map(|(name, _)| *name).collect();
+        let names: Vec<&str> = self.blank.iter().map(|(name, _)| *name).collect();
         let subject = if names.is_empty() {
             "this node has lost its data directory, and with it".to_owned()
         } else {
@@ -174,26 +181,26 @@ impl<'a> Others<'a> {
 }
 
 /// Returns the next step of a blank node whose name belongs to the member `local_entry` of `view`.
-pub(crate) fn rejoin/*>decide_rejoin*/(
+pub(crate) fn decide_rejoin(
     local: &Introduction,
     local_entry: &MemberInfo,
     view: &ClusterView,
-    responses: &Answers,
-) -> Decision {
+    responses: &PeerResponses,
+) -> FormationDecision {
     let cluster = ClusterId(view.cluster);
     if local.node_id.is_some_and(|id| id != local_entry.node) {
         let name = &local.name;
         let node = local_entry.node;
-        return Decision::Refuse(format!(
+        return FormationDecision::Refuse(format!(
             "cluster {cluster} knows {name} as node {node}: leave out --node-id"
         ));
     }
-    let others = Others::of(local_entry, view, responses);
+    let others = PeerStates::classify(local_entry, view, responses);
     // Step 1: all members must respond, and none may be connected to the old directory.
-    for (name, other, _) in &others.members {
-        match &other.hears {
+    for (name, other, _) in &others.intact {
+        match &other.connected_nodes {
             None => {
-                return Decision::Refuse(format!(
+                return FormationDecision::Refuse(format!(
                     "cluster {cluster} knows {} with another data directory, and {name} runs a version of \
                      corelog that lets no member come back without its data: start this version on {name} \
                      first",
@@ -201,7 +208,7 @@ pub(crate) fn rejoin/*>decide_rejoin*/(
                 ));
             }
             Some(connected) if connected.contains(&local_entry.node) => {
-                return Decision::Wait(format!(
+                return FormationDecision::Wait(format!(
                     "{name} is still connected to the previous node at {}: this node replaces it once \
                      that one is stopped",
                     local.name
@@ -210,12 +217,15 @@ pub(crate) fn rejoin/*>decide_rejoin*/(
             Some(_) => {}
         }
     }
-    if let Some(problem) = others.lost_majority(local_entry, view) {
-        return Decision::Wait(problem);
+    if let Some(problem) = others.lost_quorum_message(local_entry, view) {
+        return FormationDecision::Wait(problem);
     }
-    let unknown = others.silent.iter().map(|(name, reason)| (*name, &**reason));
-    if let Some(message) = waits_for(unknown) {
-        return Decision::Wait(format!(
+    let unknown = others
+        .unknown
+        .iter()
+        .map(|(name, reason)| (*name, &**reason));
+    if let Some(message) = format_waits_for(unknown) {
+        return FormationDecision::Wait(format!(
             "{message}: all members must know that this node comes back without its data. If one stays away, \
              `corelog cluster remove {}` lets this node join as a new one, without --node-id. If the controller quorum \
              is lost for good, a member that has its data can go on alone with `corelog log recover`",
@@ -223,21 +233,25 @@ pub(crate) fn rejoin/*>decide_rejoin*/(
         ));
     }
     // Step 2: take a successor of the latest incarnation, unless the node already has one.
-    let is_current = local.incarnation == local_entry.incarnation || succeeds(local.incarnation, local_entry.incarnation);
-    if local.agreed != Some(view.cluster) || !is_current {
-        return Decision::Rejoin {
+    let is_current = local.incarnation == local_entry.incarnation
+        || is_later_incarnation(local.incarnation, local_entry.incarnation);
+    if local.agreed_cluster != Some(view.cluster) || !is_current {
+        return FormationDecision::Rejoin {
             cluster: view.cluster,
-            lost: local_entry.incarnation,
+            lost_incarnation: local_entry.incarnation,
         };
     }
     // Steps 3 and 4: wait until each member with data reports the new incarnation.
     let lists_local_node = |peer_view: &ClusterView| peer_view.node_of(local.incarnation).is_some();
-    let unaware = others.members.iter().filter(|(_, _, peer_view)| !lists_local_node(peer_view));
+    let unaware = others
+        .intact
+        .iter()
+        .filter(|(_, _, peer_view)| !lists_local_node(peer_view));
     let unaware: Vec<&str> = unaware.map(|(name, ..)| *name).collect();
     if unaware.is_empty() {
-        Decision::Enter(view.clone())
+        FormationDecision::BecomeMember(view.clone())
     } else {
-        Decision::Wait(format!(
+        FormationDecision::Wait(format!(
             "waits for {} to let this node come back without its data",
             unaware.join(" and ")
         ))

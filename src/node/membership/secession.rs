@@ -3,24 +3,24 @@
 use corelog_cluster::ClusterId;
 use corelog_peers::Introduction;
 
-use crate::data_dir::identity::Identity;
-use crate::data_dir::member::Member;
+use crate::data_dir::identity::NodeIdentity;
+use crate::data_dir::member::LocalMember;
 
 /// The advice that a node prints when another member was recovered without it.
-pub(crate) const SAVE/*>SALVAGE_ADVICE*/: &str = "this node was given up with `corelog log recover`. Keep this data directory: it \
+pub(crate) const SALVAGE_ADVICE: &str = "this node was given up with `corelog log recover`. Keep this data directory: it \
     may have records that are missing there, and `corelog log salvage` extracts them";
 
 /// Returns the new cluster of `peer`, if it is a member that was recovered without this node.
 ///
 /// A recovered member keeps its data directory, so its incarnation identifies it.
 pub(crate) fn seceded_to(
-    identity: Identity,
-    member: &Member,
+    identity: NodeIdentity,
+    member: &LocalMember,
     peer: &Introduction,
 ) -> Option<ClusterId> {
-    let cluster = ClusterId(peer.founded.as_ref()?.cluster);
+    let cluster = ClusterId(peer.membership.as_ref()?.cluster);
     let mut others = member
-        .all()
+        .members()
         .filter(|other| other.replica.node != identity.node);
     let is_known = others.any(|other| other.incarnation == peer.incarnation);
     (cluster != identity.cluster && is_known).then_some(cluster)

@@ -17,35 +17,35 @@ use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
 /// How long a member's self-reported name stays valid. A running member is queried at least three
 /// times within this time.
-const KEPT/*>SIGHTING_TTL*/: Duration = Duration::from_secs(20);
+const SIGHTING_TTL: Duration = Duration::from_secs(20);
 
 /// The members whose own reports are ahead of the local metadata, by node id, each with the time of
 /// its last report.
 #[derive(Default)]
-pub(super) struct Sightings/*>MemberSightings*/(BTreeMap<i32, (MemberInfo, Monotonic)>);
+pub(super) struct MemberSightings(BTreeMap<i32, (MemberInfo, Monotonic)>);
 
 /// The difference between a member's own report and the local view of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Sighted/*>MemberChange*/ {
+pub(super) enum MemberChange {
     /// A known member has a new peer name.
     Moved(MemberInfo),
     /// The member is new to this node. It may reuse the node id of a removed member.
     Joined(MemberInfo),
 }
 
-impl Sightings {
+impl MemberSightings {
     /// Records the name that `peer` reports for itself, and returns the change if it is seen for
     /// the first time.
     ///
     /// `known` is the local view of the cluster, without sightings.
-    pub(super) fn note/*>record*/(
+    pub(super) fn record(
         &mut self,
         known: &ClusterView,
         peer: &Introduction,
         now: Monotonic,
-    ) -> Option<Sighted> {
+    ) -> Option<MemberChange> {
         let peer_view = peer
-            .founded
+            .membership
             .as_ref()
             .filter(|peer_view| peer_view.cluster == known.cluster)?;
         let mut members = peer_view.members.iter();
@@ -55,7 +55,7 @@ impl Sightings {
                 .find(|member| member.incarnation == peer.incarnation)?
                 .clone()
         };
-        let Some(change) = difference(known, &member) else {
+        let Some(change) = detect_change(known, &member) else {
             // The report is not ahead of the metadata, so an earlier sighting is obsolete.
             self.0
                 .retain(|_, (seen, _)| seen.incarnation != member.incarnation);
@@ -70,18 +70,24 @@ impl Sightings {
     /// Removes the expired sightings, and returns whether there were any.
     pub(super) fn expire(&mut self, now: Monotonic) -> bool {
         let count_before = self.0.len();
-        self.0.retain(|_, (_, seen_at)| now < *seen_at + KEPT);
+        self.0
+            .retain(|_, (_, seen_at)| now < *seen_at + SIGHTING_TTL);
         self.0.len() < count_before
     }
 
     /// Returns `known` updated with the sightings that are still ahead of it.
     pub(super) fn apply(&self, mut known: ClusterView) -> ClusterView {
         for (member, _) in self.0.values() {
-            let difference = difference(&known, member);
-            let before = known.members.iter_mut().find(|listed| listed.node == member.node);
+            let difference = detect_change(&known, member);
+            let before = known
+                .members
+                .iter_mut()
+                .find(|listed| listed.node == member.node);
             match (difference, before) {
                 (None, _) => {}
-                (Some(Sighted::Moved(_)), Some(before)) => before.name.clone_from(&member.name),
+                (Some(MemberChange::Moved(_)), Some(before)) => {
+                    before.name.clone_from(&member.name)
+                }
                 // Only the metadata decides who votes.
                 (Some(_), Some(before)) => {
                     *before = MemberInfo {
@@ -100,27 +106,37 @@ impl Sightings {
 }
 
 /// Returns how `member` is ahead of the view `known`, or `None` if it is unchanged or outdated.
-fn difference/*>detect_change*/(known: &ClusterView, member: &MemberInfo) -> Option<Sighted> {
-    match known.members.iter().find(|listed| listed.node == member.node) {
+fn detect_change(known: &ClusterView, member: &MemberInfo) -> Option<MemberChange> {
+    match known
+        .members
+        .iter()
+        .find(|listed| listed.node == member.node)
+    {
         Some(before) if before.incarnation == member.incarnation => {
-            (before.name != member.name).then(|| Sighted::Moved(member.clone()))
+            (before.name != member.name).then(|| MemberChange::Moved(member.clone()))
         }
         // A new data directory of the same member is accepted only through `replacement.rs`.
         Some(before) if before.replica >= member.replica => None,
         // An unlisted member whose replica id is already assigned was removed.
-        _ => (member.replica >= known.next_replica).then(|| Sighted::Joined(member.clone())),
+        _ => (member.replica >= known.next_replica).then(|| MemberChange::Joined(member.clone())),
     }
 }
 
 /// Returns whether `peer` belongs to `cluster` but doesn't list the `local` member under its
 /// current name.
-pub(super) fn misses/*>needs_announcement*/(peer: &Introduction, cluster: [u8; 16], local: &MemberInfo) -> bool {
+pub(super) fn needs_announcement(
+    peer: &Introduction,
+    cluster: [u8; 16],
+    local: &MemberInfo,
+) -> bool {
     let peer_view = peer
-        .founded
+        .membership
         .as_ref()
         .filter(|peer_view| peer_view.cluster == cluster);
     peer_view.is_some_and(|peer_view| {
-        let is_local = |listed: &MemberInfo| listed.incarnation == local.incarnation && listed.name == local.name;
+        let is_local = |listed: &MemberInfo| {
+            listed.incarnation == local.incarnation && listed.name == local.name
+        };
         !peer_view.members.iter().any(is_local)
     })
 }
@@ -148,7 +164,7 @@ mod tests {
         }
     }
 
-    fn says/*>introduction*/(row: Row<'_>) -> Introduction {
+    fn introduction(row: Row<'_>) -> Introduction {
         Introduction {
             incarnation: row.2,
             name: row.1.into(),
@@ -156,10 +172,10 @@ mod tests {
             node_id: None,
             cores: 1,
             versions: 1..=1,
-            agreed: None,
-            founded: Some(cluster(&[(row.0, "before:1", row.2)], 0)),
-            hears: None,
-            refuses: None,
+            agreed_cluster: None,
+            membership: Some(cluster(&[(row.0, "before:1", row.2)], 0)),
+            connected_nodes: None,
+            join_refusal: None,
             history: None,
         }
     }
@@ -170,35 +186,39 @@ mod tests {
     fn check(peer: &Introduction, expected: &[Row<'_>]) {
         let known = cluster(&KNOWN, 5);
         let now = Monotonic(0);
-        let mut sightings = Sightings::default();
+        let mut sightings = MemberSightings::default();
         assert_eq!(
-            sightings.note(&known, peer, now).is_some(),
+            sightings.record(&known, peer, now).is_some(),
             expected != KNOWN
         );
-        assert_eq!(sightings.note(&known, peer, now), None, "a change is reported once");
-        assert!(!sightings.expire(now + KEPT / 2));
+        assert_eq!(
+            sightings.record(&known, peer, now),
+            None,
+            "a change is reported once"
+        );
+        assert!(!sightings.expire(now + SIGHTING_TTL / 2));
         assert_eq!(sightings.apply(known.clone()), cluster(expected, 5));
-        sightings.expire(now + KEPT);
+        sightings.expire(now + SIGHTING_TTL);
         assert_eq!(sightings.apply(known.clone()), known);
     }
 
     #[test]
-    fn a_member_is_where_it_says_and_nobody_else_gets_in/*>only_current_members_can_report_a_name*/() {
+    fn only_current_members_can_report_a_name() {
         let [a, b] = KNOWN;
-        check(&says(b), &KNOWN);
-        check(&says((2, "c:2", 3)), &[a, (2, "c:2", 3)]);
-        check(&says((3, "c:1", 6)), &[a, b, (3, "c:1", 6)]);
+        check(&introduction(b), &KNOWN);
+        check(&introduction((2, "c:2", 3)), &[a, (2, "c:2", 3)]);
+        check(&introduction((3, "c:1", 6)), &[a, b, (3, "c:1", 6)]);
         // The id of a removed node was reused.
-        check(&says((2, "c:1", 5)), &[a, (2, "c:1", 5)]);
+        check(&introduction((2, "c:1", 5)), &[a, (2, "c:1", 5)]);
         for removed in [(3, "c:1", 4), (2, "c:1", 2)] {
-            check(&says(removed), &KNOWN);
+            check(&introduction(removed), &KNOWN);
         }
-        let mut other_directory = says((2, "c:1", 3));
+        let mut other_directory = introduction((2, "c:1", 3));
         other_directory.incarnation = 9;
-        other_directory.founded.as_mut().unwrap().members[0].incarnation = 9;
+        other_directory.membership.as_mut().unwrap().members[0].incarnation = 9;
         check(&other_directory, &KNOWN);
-        let mut other_cluster = says((2, "c:1", 3));
-        other_cluster.founded.as_mut().unwrap().cluster = [8; 16];
+        let mut other_cluster = introduction((2, "c:1", 3));
+        other_cluster.membership.as_mut().unwrap().cluster = [8; 16];
         check(&other_cluster, &KNOWN);
     }
 
@@ -206,9 +226,9 @@ mod tests {
     fn a_member_that_moves_back_or_is_removed_is_not_kept() {
         let known = cluster(&KNOWN, 5);
         let now = Monotonic(0);
-        let mut sightings = Sightings::default();
+        let mut sightings = MemberSightings::default();
         for row in [(2, "c:2", 3), KNOWN[1], (3, "c:1", 6)] {
-            let _ = sightings.note(&known, &says(row), now);
+            let _ = sightings.record(&known, &introduction(row), now);
         }
         let later = cluster(&KNOWN, 7);
         assert_eq!(sightings.apply(later.clone()), later);

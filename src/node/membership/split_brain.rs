@@ -20,29 +20,29 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_broker::{Broker, Finding, FindingKind, Subject};
+use corelog_broker::{Broker, Finding, FindingKind, FindingSubject};
 use corelog_cluster::ClusterId;
 use corelog_peers::{ClusterView, Introduction};
 use corelog_rt::{Runtime, timeout};
 use tokio::sync::Notify;
 
-use crate::data_dir::identity::{known, new_cluster};
+use crate::data_dir::identity::{load_membership, random_cluster_id};
 use crate::error::{Context, Error};
 
 /// The file in the data directory that has one message per rival cluster that fences this node.
-const NAME/*>RIVAL_FILE_NAME*/: &str = "rival";
+const RIVAL_FILE_NAME: &str = "rival";
 /// The start of the name of a file that marks a rival as given up. The cluster id follows.
-const DISMISSED/*>DISMISSED_FILE_PREFIX*/: &str = "dismissed-";
+const DISMISSED_FILE_PREFIX: &str = "dismissed-";
 /// The health warning that another cluster lists a member with this node's name.
-const SHARED_NAME/*>NAME_IN_OTHER_CLUSTER*/: FindingKind = FindingKind::warning("name_in_other_cluster");
+const NAME_IN_OTHER_CLUSTER: FindingKind = FindingKind::warning("name_in_other_cluster");
 /// The last bytes of a recovered cluster's id. Members that join later recognize the recovery by
 /// them, without a metadata record.
-const RECOVERED/*>RECOVERED_ID_SUFFIX*/: [u8; 4] = *b"rcvd";
+const RECOVERED_ID_SUFFIX: [u8; 4] = *b"rcvd";
 /// The time between two scans for `dismissed-ID` files, while there is a rival.
-const LOOK_EVERY/*>DISMISSAL_CHECK_INTERVAL*/: Duration = Duration::from_secs(1);
+const DISMISSAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a warning outlasts the rival's last announcement. A running rival sends many within
 /// this time.
-const WARNING_KEPT/*>WARNING_TTL*/: Duration = Duration::from_secs(30);
+const WARNING_TTL: Duration = Duration::from_secs(30);
 /// The most fencing rivals that are tracked, and the most overlapping ones. Others are ignored
 /// until one has gone.
 const RIVALS_MAX: usize = 16;
@@ -50,19 +50,19 @@ const RIVALS_MAX: usize = 16;
 /// Tracks other clusters that list this node's name, and decides whether the node must refuse
 /// writes. All threads of the node share it.
 #[derive(Default)]
-pub(crate) struct SplitBrain/*>SplitBrainGuard*/ {
+pub(crate) struct SplitBrainGuard {
     /// The data directory.
     dir: PathBuf,
     /// The contents of the `rival` file at startup.
-    noted/*>initial_contents*/: String,
-    rivals: Mutex<Rivals>,
-    /// Wakes [`SplitBrain::keep`] when a new rival is detected.
-    called/*>rival_added*/: Notify,
+    initial_contents: String,
+    rivals: Mutex<RivalClusters>,
+    /// Wakes [`SplitBrainGuard::sync_with_disk`] when a new rival is detected.
+    rival_added: Notify,
 }
 
 /// The other clusters that list this node's name, by cluster id.
 #[derive(Default)]
-struct Rivals/*>RivalClusters*/ {
+struct RivalClusters {
     /// The rivals that make this node refuse writes, each with the message that explains it.
     fencing: BTreeMap<String, String>,
     /// The rivals that only cause a warning, each with its message and the time of its last
@@ -72,18 +72,18 @@ struct Rivals/*>RivalClusters*/ {
     dismissed: BTreeSet<String>,
 }
 
-impl SplitBrain {
+impl SplitBrainGuard {
     /// Loads the rivals and dismissals that earlier runs have saved.
     ///
     /// An unreadable file counts as empty, because a rival announces itself again.
     pub(crate) async fn load(rt: &Runtime, dir: &Path, cluster: ClusterId) -> Self {
-        let mut rivals = Rivals {
-            dismissed: read_dismissed(rt, dir).await,
-            ..Rivals::default()
+        let mut rivals = RivalClusters {
+            dismissed: list_dismissed_clusters(rt, dir).await,
+            ..RivalClusters::default()
         };
-        let saved = read_noted(rt, dir).await;
+        let saved = read_rival_file(rt, dir).await;
         for message in saved.lines() {
-            if let Some(id) = rival_in(message)
+            if let Some(id) = parse_rival_id(message)
                 && !rivals.dismissed.contains(id)
                 && !is_recovered(cluster)
             {
@@ -93,9 +93,9 @@ impl SplitBrain {
         }
         Self {
             dir: dir.to_owned(),
-            noted: saved,
+            initial_contents: saved,
             rivals: Mutex::new(rivals),
-            called: Notify::new(),
+            rival_added: Notify::new(),
         }
     }
 
@@ -103,7 +103,7 @@ impl SplitBrain {
     /// node's name.
     ///
     /// `name` and `incarnation` are those of the local node.
-    pub(crate) fn hear/*>check_peer*/(
+    pub(crate) fn check_peer(
         &self,
         local_view: &ClusterView,
         name: &str,
@@ -112,20 +112,24 @@ impl SplitBrain {
         now: Monotonic,
     ) {
         let local_cluster = ClusterId(local_view.cluster);
-        let Some(rival) = peer.founded.as_ref().filter(|view| view.cluster != local_cluster.0) else {
+        let Some(rival) = peer
+            .membership
+            .as_ref()
+            .filter(|view| view.cluster != local_cluster.0)
+        else {
             return;
         };
         let Some(listed) = rival.members.iter().find(|listed| listed.name == name) else {
             return;
         };
         let id = ClusterId(rival.cluster).to_string();
-        let mut rivals = self.rivals();
+        let mut rivals = self.lock_rivals();
         if rivals.dismissed.contains(&id) || rivals.fencing.contains_key(&id) {
             return;
         }
         let peer_name = &peer.name;
         let node = listed.node;
-        let dismiss = self.command(&id);
+        let dismiss = self.dismiss_command(&id);
         let claim = format!("{peer_name} knows {name} as node {node} of cluster {id}");
         let is_backup = is_recovered(ClusterId(rival.cluster)) && listed.incarnation == incarnation;
         let cause = if is_backup {
@@ -134,7 +138,7 @@ impl SplitBrain {
             "One of the two was formed on empty data directories"
         };
         if !is_recovered(local_cluster)
-            && (is_backup || lists_all(rival, local_view))
+            && (is_backup || claims_all_members(rival, local_view))
             && rivals.fencing.len() < RIVALS_MAX
         {
             // This message is stored in the `rival` file, and the rival's id is parsed from it.
@@ -147,7 +151,7 @@ impl SplitBrain {
             tracing::error!("{message}");
             rivals.overlapping.remove(&id);
             rivals.fencing.insert(id, message);
-            self.called.notify_one();
+            self.rival_added.notify_one();
         } else if let Some((_, last_contact)) = rivals.overlapping.get_mut(&id) {
             *last_contact = now;
         } else if rivals.overlapping.len() < RIVALS_MAX {
@@ -157,71 +161,72 @@ impl SplitBrain {
             );
             tracing::warn!("{message}: `{dismiss}`");
             rivals.overlapping.insert(id, (message, now));
-            self.called.notify_one();
+            self.rival_added.notify_one();
         }
     }
 
     /// Returns the reason why this node refuses writes, if a rival fences it.
-    pub(crate) fn refusal/*>fence_reason*/(&self) -> Option<String> {
-        self.rivals().fencing.values().next().cloned()
+    pub(crate) fn fence_reason(&self) -> Option<String> {
+        self.lock_rivals().fencing.values().next().cloned()
     }
 
     /// Makes one core refuse or accept writes according to the current rivals, and updates its
     /// health findings.
-    pub(crate) fn apply/*>apply_to_broker*/(&self, broker: &Broker) {
-        let rivals = self.rivals();
-        let finding = |id: &str, message: &str| Finding::new(message).with_command(self.command(id));
+    pub(crate) fn apply_to_broker(&self, broker: &Broker) {
+        let rivals = self.lock_rivals();
+        let finding =
+            |id: &str, message: &str| Finding::new(message).with_command(self.dismiss_command(id));
         let fencing = rivals.fencing.first_key_value();
         broker.refuse_writes(fencing.map(|(id, message)| finding(id, message)));
         let overlapping = rivals.overlapping.first_key_value();
         let warning = overlapping.map(|(id, (message, _))| finding(id, message));
-        broker.put_finding(SHARED_NAME, Subject::Node, warning);
+        broker.put_finding(NAME_IN_OTHER_CLUSTER, FindingSubject::Node, warning);
     }
 
     /// Saves the fencing rivals for later starts, and picks up dismissals. Retries a failed write,
     /// and never returns.
-    pub(crate) async fn keep/*>sync_with_disk*/(&self, rt: &Runtime) -> Infallible {
-        let path = self.dir.join(NAME);
-        let mut saved = self.noted.clone();
+    pub(crate) async fn sync_with_disk(&self, rt: &Runtime) -> Infallible {
+        let path = self.dir.join(RIVAL_FILE_NAME);
+        let mut saved = self.initial_contents.clone();
         let mut has_warned = false;
         loop {
-            let dismissed = read_dismissed(rt, &self.dir).await;
-            self.rivals().forget(dismissed, rt.now());
-            let lines = Vec::from_iter(self.rivals().fencing.values().cloned()).join("\n");
+            let dismissed = list_dismissed_clusters(rt, &self.dir).await;
+            self.lock_rivals().prune(dismissed, rt.now());
+            let lines = Vec::from_iter(self.lock_rivals().fencing.values().cloned()).join("\n");
             if lines != saved {
-                match note(rt, &path, &lines).await {
+                match write_rival_file(rt, &path, &lines).await {
                     Ok(()) => saved = lines,
                     // Only the first failure is logged.
                     Err(_) if std::mem::replace(&mut has_warned, true) => {}
                     Err(error) => tracing::warn!("write {}: {error}", path.display()),
                 }
             }
-            if saved.is_empty() && self.rivals().is_empty() {
-                self.called.notified().await;
+            if saved.is_empty() && self.lock_rivals().is_empty() {
+                self.rival_added.notified().await;
             } else {
-                let _ = timeout(rt, LOOK_EVERY, self.called.notified()).await;
+                let _ = timeout(rt, DISMISSAL_CHECK_INTERVAL, self.rival_added.notified()).await;
             }
         }
     }
 
     /// Returns the command line that dismisses the rival with this cluster id.
-    fn command/*>dismiss_command*/(&self, id: &str) -> String {
+    fn dismiss_command(&self, id: &str) -> String {
         format!("corelog log dismiss {} --cluster {id}", self.dir.display())
     }
 
-    fn rivals/*>lock_rivals*/(&self) -> MutexGuard<'_, Rivals> {
+    fn lock_rivals(&self) -> MutexGuard<'_, RivalClusters> {
         self.rivals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Rivals {
+impl RivalClusters {
     /// Returns whether no rival causes a fence or a warning.
     fn is_empty(&self) -> bool {
         self.fencing.is_empty() && self.overlapping.is_empty()
     }
 
     /// Removes the newly dismissed rivals and the expired warnings. A fence never expires.
-    fn forget/*>prune*/(&mut self, dismissed: BTreeSet<String>, now: Monotonic) {
+    fn prune(&mut self, dismissed: BTreeSet<String>, now: Monotonic) {
         for id in dismissed.difference(&self.dismissed) {
             tracing::info!("cluster {id} is dismissed: this node ignores it from now on");
             self.fencing.remove(id);
@@ -229,7 +234,7 @@ impl Rivals {
         }
         self.dismissed.extend(dismissed);
         self.overlapping
-            .retain(|_, (_, last_contact)| now < *last_contact + WARNING_KEPT);
+            .retain(|_, (_, last_contact)| now < *last_contact + WARNING_TTL);
     }
 }
 
@@ -241,27 +246,27 @@ impl Rivals {
 pub async fn dismiss(rt: &Runtime, dir: &Path, cluster: &str) -> Result<(), Error> {
     let parsed = cluster.parse::<ClusterId>();
     let cluster = parsed.map_err(|()| format!("{cluster} is not the id of a cluster"))?;
-    if known(rt, dir).await?.0.cluster == cluster {
+    if load_membership(rt, dir).await?.0.cluster == cluster {
         return Err(Error::new(format!(
             "{cluster} is this node's own cluster: name the other one"
         )));
     }
-    let path = dir.join(format!("{DISMISSED}{cluster}"));
+    let path = dir.join(format!("{DISMISSED_FILE_PREFIX}{cluster}"));
     let written = rt.write_small(&path, Vec::new()).await;
     written.with_context(|| format!("write {}", path.display()))
 }
 
 /// Returns a random cluster id with the suffix that marks a cluster from `corelog log recover`.
-pub(crate) fn recovered_cluster/*>new_recovered_cluster_id*/(rt: &Runtime) -> ClusterId {
-    let ClusterId(mut id) = new_cluster(rt);
-    let suffix_start = id.len() - RECOVERED.len();
-    id[suffix_start..].copy_from_slice(&RECOVERED);
+pub(crate) fn new_recovered_cluster_id(rt: &Runtime) -> ClusterId {
+    let ClusterId(mut id) = random_cluster_id(rt);
+    let suffix_start = id.len() - RECOVERED_ID_SUFFIX.len();
+    id[suffix_start..].copy_from_slice(&RECOVERED_ID_SUFFIX);
     ClusterId(id)
 }
 
 /// Returns whether `corelog log recover` has created this cluster id.
 pub(super) fn is_recovered(cluster: ClusterId) -> bool {
-    cluster.0.ends_with(&RECOVERED)
+    cluster.0.ends_with(&RECOVERED_ID_SUFFIX)
 }
 
 /// Returns whether `rival` lists the name of every member of `local`, but none of their
@@ -270,7 +275,7 @@ pub(super) fn is_recovered(cluster: ClusterId) -> bool {
 /// A rival does list the incarnation of a directory that an earlier release has recovered. The name
 /// of a node that is only admitted is not required. That node may never register: a blank node that
 /// finds both clusters joins neither.
-fn lists_all/*>claims_all_members*/(rival: &ClusterView, local: &ClusterView) -> bool {
+fn claims_all_members(rival: &ClusterView, local: &ClusterView) -> bool {
     local.members.iter().all(|member| {
         let is_listed = rival.members.iter().any(|known| known.name == member.name);
         rival.node_of(member.incarnation).is_none() && (is_listed || member.is_new)
@@ -279,18 +284,21 @@ fn lists_all/*>claims_all_members*/(rival: &ClusterView, local: &ClusterView) ->
 
 /// Extracts the rival's cluster id from a line of the `rival` file. It also works for the lines of
 /// version 0.2.0.
-fn rival_in/*>parse_rival_id*/(line: &str) -> Option<&str> {
+fn parse_rival_id(line: &str) -> Option<&str> {
     Some(line.split_once(" of cluster ")?.1.split_once('.')?.0)
 }
 
 /// Returns the contents of the `rival` file, or an empty string if it can't be read.
-async fn read_noted/*>read_rival_file*/(rt: &Runtime, dir: &Path) -> String {
-    let bytes = rt.read_small(&dir.join(NAME)).await.unwrap_or_default();
+async fn read_rival_file(rt: &Runtime, dir: &Path) -> String {
+    let bytes = rt
+        .read_small(&dir.join(RIVAL_FILE_NAME))
+        .await
+        .unwrap_or_default();
     String::from_utf8(bytes).unwrap_or_default()
 }
 
 /// Writes the `rival` file, or removes it if `lines` is empty.
-async fn note/*>write_rival_file*/(rt: &Runtime, path: &Path, lines: &str) -> io::Result<()> {
+async fn write_rival_file(rt: &Runtime, path: &Path, lines: &str) -> io::Result<()> {
     if !lines.is_empty() {
         return rt.write_small(path, lines.into()).await;
     }
@@ -302,11 +310,11 @@ async fn note/*>write_rival_file*/(rt: &Runtime, path: &Path, lines: &str) -> io
 
 /// Returns the cluster ids of the `dismissed-ID` files. It reads only their names, so another user
 /// may own them.
-async fn read_dismissed/*>list_dismissed_clusters*/(rt: &Runtime, dir: &Path) -> BTreeSet<String> {
+async fn list_dismissed_clusters(rt: &Runtime, dir: &Path) -> BTreeSet<String> {
     let files = rt.read_dir(dir).await.unwrap_or_default();
     let ids = files
         .iter()
-        .filter_map(|file| file.name.to_str()?.strip_prefix(DISMISSED));
+        .filter_map(|file| file.name.to_str()?.strip_prefix(DISMISSED_FILE_PREFIX));
     ids.filter(|id| id.parse::<ClusterId>().is_ok())
         .map(str::to_owned)
         .collect()
@@ -317,26 +325,28 @@ mod tests {
     use corelog_base::NodeId;
 
     use super::*;
-    use crate::data_dir::member::Member;
+    use crate::data_dir::member::LocalMember;
 
     fn cluster(names: &[&str]) -> ClusterView {
         let mut members = (1..).zip(names).map(|(node, name)| {
             let name = Some((*name).to_owned());
-            Member {
+            LocalMember {
                 name,
-                ..Member::new()
+                ..LocalMember::new()
             }
-            .alone(NodeId(node))
+            .with_sole_voter(NodeId(node))
         });
         let mut first = members.next().unwrap();
-        first.learners.extend(members.flat_map(|other| other.voters));
-        first.founded([8; 16])
+        first
+            .learners
+            .extend(members.flat_map(|other| other.voters));
+        first.to_cluster_view([8; 16])
     }
 
     #[test]
     fn a_rival_lists_all_names_under_other_directories() {
         let old = cluster(&["a:1", "b:1", "c:1"]);
-        let check = |local: &ClusterView| lists_all(&old, local);
+        let check = |local: &ClusterView| claims_all_members(&old, local);
         assert!(check(&cluster(&["a:1"])));
         assert!(check(&cluster(&["a:1", "b:1"])));
         let mut grown = cluster(&["a:1", "d:1"]);
@@ -350,6 +360,6 @@ mod tests {
     fn the_note_of_an_earlier_version_names_its_rival() {
         let saved = "this node takes no writes: it has formed cluster X on an empty data directory, but b.c:1 knows a:1 as \
                      node 1 of cluster Y. Copy the records";
-        assert_eq!(rival_in(saved), Some("Y"));
+        assert_eq!(parse_rival_id(saved), Some("Y"));
     }
 }

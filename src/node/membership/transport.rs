@@ -1,4 +1,5 @@
-//! One core's connections to other nodes: adapts `corelog-peers` to the broker, and resolves the nodes' names.
+//! One core's connections to other nodes: adapts `corelog-peers` to the broker, and resolves the
+//! nodes' names.
 //!
 //! The transport opens before the broker, because the broker sends as soon as it starts. Peers are
 //! accepted only once the broker is attached, because each event is delivered only once.
@@ -10,12 +11,13 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_base::{CoreId, Gathered, NodeId};
-use corelog_broker::{Broker, Traffic};
-use corelog_cluster::{ClusterId, Endpoint, LEVEL_OF_SAFETY_RULES, Node};
+use corelog_base::{CoreId, GatheredBytes, NodeId};
+use corelog_broker::{Broker, FramePriority};
+use corelog_cluster::{ClusterId, LEVEL_OF_SAFETY_RULES, NodeEndpoint, NodeRegistration};
 use corelog_peers::{
-    AgeKeeper, Credentials, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver,
-    Relays, Sent,
+    AgeQuorum, DataDirAgeMonitor, FrameReceiver, LocalNode, MemberRegistry, PeerCredentials,
+    PeerEndpoint, PeerLocation, PeerReachability, ReceivedFrame, RelayMailboxes, SendOutcome,
+    TrafficClass,
 };
 use corelog_rt::{Runtime, Shared};
 use futures_lite::future::zip;
@@ -25,9 +27,9 @@ use crate::error::Error;
 use crate::host::resolver::Resolver;
 
 /// How often the name of an unreachable node is resolved again.
-const LOOK_UP_EVERY/*>RESOLVE_INTERVAL*/: Duration = Duration::from_secs(1);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often core 0 checks for members that its metadata doesn't have yet.
-const MEET_EVERY/*>NEW_MEMBER_CHECK_INTERVAL*/: Duration = Duration::from_millis(500);
+const NEW_MEMBER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The slot for the addresses of the name that a node has registered in the metadata.
 const REGISTERED_SLOT: usize = 0;
 /// The slot for the addresses of the name that a node has announced since it registered.
@@ -35,45 +37,45 @@ const ANNOUNCED_SLOT: usize = 1;
 
 /// The settings and shared state with which each core opens its connections to other nodes.
 #[derive(Clone)]
-pub(crate) struct TransportPlan/*>PeerTransportConfig*/ {
+pub(crate) struct PeerTransportConfig {
     /// The address on which each core listens for other nodes.
     pub(crate) listen: Vec<SocketAddr>,
     /// The incarnation of this node's data directory.
     pub(crate) incarnation: u64,
     /// Random bytes that identify this process, so that peers notice a restart.
-    pub(crate) process/*>process_nonce*/: [u8; 3],
+    pub(crate) process_nonce: [u8; 3],
     /// The versions of the protocol between nodes that this release supports.
     pub(crate) versions: RangeInclusive<u16>,
-    pub(crate) credentials: Credentials,
+    pub(crate) credentials: PeerCredentials,
     /// The other members from `member.json`, each with its last address. They apply until the
     /// metadata is available.
-    pub(crate) known/*>initial_peers*/: Vec<(Node, Option<SocketAddr>)>,
+    pub(crate) initial_peers: Vec<(NodeRegistration, Option<SocketAddr>)>,
     /// The members' incarnations and this node's response to queries, shared by all cores.
-    pub(crate) directories: Directories,
+    pub(crate) directories: MemberRegistry,
     pub(crate) resolver: Resolver,
-    pub(crate) relays: Relays,
+    pub(crate) relays: RelayMailboxes,
 }
 
 /// One core's connections to the other nodes. Clones share the connections.
-pub(crate) struct Transport/*>PeerTransport*/ {
+pub(crate) struct PeerTransport {
     rt: Runtime,
-    me/*>local_node*/: NodeId,
-    peers: Peers,
+    local_node: NodeId,
+    peers: PeerEndpoint,
     resolver: Resolver,
     /// The members and their incarnations, which the housekeeping thread keeps current.
-    directories: Directories,
+    directories: MemberRegistry,
     /// The latest description of each other node.
-    nodes: Shared<BTreeMap<NodeId, Node>>,
+    nodes: Shared<BTreeMap<NodeId, NodeRegistration>>,
     /// The keeper of the counter that reveals a restored directory. It is set on core 0, after the
     /// check at startup.
-    age_keeper: Shared<Option<AgeKeeper>>,
+    age_keeper: Shared<Option<DataDirAgeMonitor>>,
 }
 
-impl Clone for Transport {
+impl Clone for PeerTransport {
     fn clone(&self) -> Self {
         Self {
             rt: self.rt.clone(),
-            me: self.me,
+            local_node: self.local_node,
             peers: self.peers.clone(),
             resolver: self.resolver.clone(),
             directories: self.directories.clone(),
@@ -83,57 +85,59 @@ impl Clone for Transport {
     }
 }
 
-impl Transport {
+impl PeerTransport {
     /// Listens for other nodes, and registers the members from `member.json` as peers.
     ///
     /// # Errors
     /// If this core's address cannot be listened on.
     pub(crate) async fn open(
         rt: &Runtime,
-        config: &TransportPlan,
+        config: &PeerTransportConfig,
         cluster: ClusterId,
-        node: &Node,
+        node: &NodeRegistration,
     ) -> io::Result<Self> {
         let core = rt.core();
-        let local_node = Me {
+        let local_node = LocalNode {
             cluster: cluster.0,
             node: node.id,
             incarnation: config.incarnation,
             core,
             cores: node.cores,
-            process: config.process,
+            process: config.process_nonce,
             versions: config.versions.clone(),
             secret: config.credentials.secret.clone(),
         };
         let listen = config.listen[usize::from(core.0)];
-        let options = corelog_peers::Options {
+        let options = corelog_peers::TransportOptions {
             long_frames_version: Some(LEVEL_OF_SAFETY_RULES),
             ..Default::default()
         };
-        let peers = Peers::open(rt.clone(), local_node, listen, options).await?;
+        let peers = PeerEndpoint::open(rt.clone(), local_node, listen, options).await?;
         if let Some(tls) = &config.credentials.tls {
-            peers.secure(tls);
+            peers.set_tls(tls);
         }
-        peers.share(&config.directories);
-        peers.relay(&config.relays);
+        peers.set_registry(&config.directories);
+        peers.set_relays(&config.relays);
         let transport = Self {
             rt: rt.clone(),
-            me: node.id,
+            local_node: node.id,
             peers,
             resolver: config.resolver.clone(),
             directories: config.directories.clone(),
             nodes: Shared::new(BTreeMap::new()),
             age_keeper: Shared::new(None),
         };
-        for (node, last_address) in &config.known {
+        for (node, last_address) in &config.initial_peers {
             if let Some(address) = last_address {
-                transport.peers.know(node.id, place(node, *address));
+                transport
+                    .peers
+                    .set_location(node.id, peer_location(node, *address));
             }
-            corelog_broker::Peers::know(&transport, node);
+            corelog_broker::BrokerTransport::update_node(&transport, node);
         }
         if core == CoreId(0) {
             let transport = transport.clone();
-            rt.spawn(async move { transport.meet().await });
+            rt.spawn(async move { transport.register_new_members().await });
         }
         Ok(transport)
     }
@@ -142,33 +146,37 @@ impl Transport {
     ///
     /// The names of machines that start together resolve late, and a node may return with another
     /// address. Both the registered name and an announced one are resolved: see `sightings.rs`.
-    async fn find/*>track_node_addresses*/(&self, node: &Node) {
+    async fn track_node_addresses(&self, node: &NodeRegistration) {
         let announced = || {
             let mut members = self.directories.members().into_iter();
             let member = members.find(|member| member.node == node.id.0)?;
-            let name = reached(node.id, &member.name, member.incarnation)?.peers;
+            let name = node_from_member(node.id, &member.name, member.incarnation)?.peers;
             name.filter(|name| Some(name) != node.peers.as_ref())
         };
         let resolved = Shared::new([Vec::new(), Vec::new()]);
         // Track the two names independently, because the old one may hang in the resolver.
-        let registered = self.track(node, &resolved, REGISTERED_SLOT, || node.peers.clone());
-        zip(registered, self.track(node, &resolved, ANNOUNCED_SLOT, announced)).await;
+        let registered = self.track_name(node, &resolved, REGISTERED_SLOT, || node.peers.clone());
+        zip(
+            registered,
+            self.track_name(node, &resolved, ANNOUNCED_SLOT, announced),
+        )
+        .await;
     }
 
     /// Resolves one name of `node` while the node is unreachable, and keeps its addresses in
     /// `resolved[slot]`. Returns when the node's description changes.
-    async fn track/*>track_name*/(
+    async fn track_name(
         &self,
-        node: &Node,
+        node: &NodeRegistration,
         resolved: &Shared<[Vec<SocketAddr>; 2]>,
         slot: usize,
-        name: impl Fn() -> Option<Endpoint>,
+        name: impl Fn() -> Option<NodeEndpoint>,
     ) {
         let is_latest = || self.nodes.with(|nodes| nodes.get(&node.id) == Some(node));
         while is_latest() {
             let is_missing = resolved.with(|resolved| resolved[REGISTERED_SLOT].is_empty());
-            if (is_missing || self.peers.fails(node.id))
-                && let Some(Endpoint { host, port }) = name()
+            if (is_missing || self.peers.has_connect_failed(node.id))
+                && let Some(NodeEndpoint { host, port }) = name()
             {
                 let addresses = self.resolver.addresses(&self.rt, &host).await.into_iter();
                 let addresses: Vec<_> = addresses.map(|ip| SocketAddr::new(ip, port)).collect();
@@ -179,11 +187,12 @@ impl Transport {
                         resolved[slot] = addresses;
                         resolved.concat()
                     });
-                    let first = place(node, candidates.remove(0));
-                    self.peers.know_any_of(node.id, first, candidates);
+                    let first = peer_location(node, candidates.remove(0));
+                    self.peers
+                        .set_location_with_alternatives(node.id, first, candidates);
                 }
             }
-            self.rt.sleep(LOOK_UP_EVERY).await;
+            self.rt.sleep(RESOLVE_INTERVAL).await;
         }
     }
 
@@ -191,31 +200,36 @@ impl Transport {
     /// returns.
     ///
     /// There is no other source for their addresses until this node has the latest metadata.
-    async fn meet/*>register_new_members*/(&self) {
+    async fn register_new_members(&self) {
         loop {
             for member in self.directories.members() {
                 let id = NodeId(member.node);
                 let is_known = self.nodes.with(|nodes| nodes.contains_key(&id));
-                if let (false, Some(node)) =
-                    (is_known, reached(id, &member.name, member.incarnation))
-                {
-                    corelog_broker::Peers::know(self, &node);
+                if let (false, Some(node)) = (
+                    is_known,
+                    node_from_member(id, &member.name, member.incarnation),
+                ) {
+                    corelog_broker::BrokerTransport::update_node(self, &node);
                 }
             }
-            self.rt.sleep(MEET_EVERY).await;
+            self.rt.sleep(NEW_MEMBER_CHECK_INTERVAL).await;
         }
     }
 
     /// Compares the data directory's counter with a quorum of peers, and stores the keeper. See
-    /// [`AgeKeeper::prove`].
-    pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> Result<AgeKeeper, Error> {
-        let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await?;
+    /// [`DataDirAgeMonitor::check_at_startup`].
+    pub(crate) async fn prove_age(
+        &self,
+        dir: &Path,
+        quorum: AgeQuorum,
+    ) -> Result<DataDirAgeMonitor, Error> {
+        let keeper = DataDirAgeMonitor::check_at_startup(&self.peers, dir, quorum).await?;
         Ok(self.age_keeper.with(|slot| slot.insert(keeper).clone()))
     }
 
     /// Returns the keeper of the directory's counter. Only core 0 has one, after
-    /// [`Transport::prove_age`].
-    pub(crate) fn age_keeper(&self) -> Option<AgeKeeper> {
+    /// [`PeerTransport::prove_age`].
+    pub(crate) fn age_keeper(&self) -> Option<DataDirAgeMonitor> {
         self.age_keeper.with(|keeper| keeper.clone())
     }
 
@@ -233,49 +247,54 @@ impl Transport {
     }
 }
 
-impl corelog_broker::Peers for Transport {
-    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool {
+impl corelog_broker::BrokerTransport for PeerTransport {
+    fn send(&self, to: NodeId, core: CoreId, traffic: FramePriority, frame: GatheredBytes) -> bool {
         let class = match traffic {
-            Traffic::Urgent => Lane::Urgent,
-            Traffic::Bulk => Lane::Bulk,
+            FramePriority::Urgent => TrafficClass::Urgent,
+            FramePriority::Bulk => TrafficClass::Bulk,
         };
-        self.peers.send(to, core, class, frame) == Sent::Queued
+        self.peers.send(to, core, class, frame) == SendOutcome::Queued
     }
 
     fn redial_interval(&self) -> Duration {
-        corelog_peers::REDIAL_MAX
+        corelog_peers::REDIAL_INTERVAL_MAX
     }
 
-    fn know(&self, node: &Node) {
-        if node.id == self.me || node.peers.is_none() {
+    fn update_node(&self, node: &NodeRegistration) {
+        if node.id == self.local_node || node.peers.is_none() {
             return;
         }
         let before = self.nodes.with(|nodes| nodes.insert(node.id, node.clone()));
         if before.as_ref() != Some(node) {
             let transport = self.clone();
             let node = node.clone();
-            self.rt.spawn(async move { transport.find(&node).await });
+            self.rt
+                .spawn(async move { transport.track_node_addresses(&node).await });
         }
     }
 }
 
 /// Describes a member well enough to connect to it without the metadata. Returns `None` if `name`
 /// is not a valid `host:port`.
-pub(crate) fn reached/*>node_from_member*/(id: NodeId, name: &str, incarnation: u64) -> Option<Node> {
+pub(crate) fn node_from_member(
+    id: NodeId,
+    name: &str,
+    incarnation: u64,
+) -> Option<NodeRegistration> {
     let PeerName { host, port } = name.parse().ok()?;
-    Some(Node {
+    Some(NodeRegistration {
         id,
         // The metadata is on core 0, and supplies the real number of cores later.
         cores: 1,
-        peers: Some(Endpoint { host, port }),
+        peers: Some(NodeEndpoint { host, port }),
         incarnation,
-        ..Node::default()
+        ..NodeRegistration::default()
     })
 }
 
 /// Returns what the transport needs in order to dial `node` at `address`.
-fn place/*>peer_location*/(node: &Node, address: SocketAddr) -> Place {
-    Place {
+fn peer_location(node: &NodeRegistration, address: SocketAddr) -> PeerLocation {
+    PeerLocation {
         address,
         cores: node.cores,
         incarnation: node.incarnation,
@@ -285,17 +304,18 @@ fn place/*>peer_location*/(node: &Node, address: SocketAddr) -> Place {
 /// Forwards the transport's frames and connection events to the broker.
 struct BrokerReceiver(Broker);
 
-impl Receiver for BrokerReceiver {
-    fn receive(&self, frame: Frame) {
-        self.0.peer_frame(frame.from, frame.bytes);
+impl FrameReceiver for BrokerReceiver {
+    fn receive(&self, frame: ReceivedFrame) {
+        self.0.handle_peer_frame(frame.from, frame.bytes);
     }
 
-    fn changed(&self, node: NodeId, reach: Reach) {
-        self.0.peer_changed(node, reach == Reach::Connected);
+    fn on_reachability_changed(&self, node: NodeId, reach: PeerReachability) {
+        self.0
+            .set_peer_reachable(node, reach == PeerReachability::Connected);
     }
 
-    fn lost(&self, node: NodeId) {
-        self.0.peer_lost(node);
+    fn on_frames_lost(&self, node: NodeId) {
+        self.0.handle_lost_frames(node);
     }
 }
 
@@ -304,47 +324,47 @@ mod tests {
     use std::net::{IpAddr, TcpListener};
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use corelog_broker::Peers as _;
+    use corelog_broker::BrokerTransport as _;
     use corelog_rt::{CorePlan, RuntimeKind, timeout};
     use futures_lite::future::{or, pending};
 
     use super::*;
 
-    const RETRY/*>RETRY_INTERVAL*/: Duration = Duration::from_millis(10);
+    const RETRY_INTERVAL: Duration = Duration::from_millis(10);
     /// A limit far above the time that a test takes on a loaded machine.
-    const PATIENCE/*>TEST_TIMEOUT*/: Duration = Duration::from_secs(60);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn transport_plan/*>test_config*/(resolver: Resolver) -> TransportPlan {
-        TransportPlan {
+    fn test_config(resolver: Resolver) -> PeerTransportConfig {
+        PeerTransportConfig {
             listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
             incarnation: 1,
-            process: [1; 3],
+            process_nonce: [1; 3],
             versions: 1..=1,
-            credentials: Credentials::default(),
-            known: Vec::new(),
+            credentials: PeerCredentials::default(),
+            initial_peers: Vec::new(),
             resolver,
-            relays: Relays::new(1),
-            directories: Directories::default(),
+            relays: RelayMailboxes::new(1),
+            directories: MemberRegistry::default(),
         }
     }
 
-    fn node(id: i32, port: u16) -> Node {
-        Node {
+    fn node(id: i32, port: u16) -> NodeRegistration {
+        NodeRegistration {
             id: NodeId(id),
             cores: 1,
-            peers: Some(Endpoint {
+            peers: Some(NodeEndpoint {
                 host: "b".into(),
                 port,
             }),
-            ..Node::default()
+            ..NodeRegistration::default()
         }
     }
 
     /// Checks that node 1 connects to node 2 at `listener` once `register` has run.
     fn check<F: Future<Output = ()>>(
-        config: &TransportPlan,
+        config: &PeerTransportConfig,
         listener: TcpListener,
-        register: impl Fn(Transport) -> F + Clone + Send + Sync + 'static,
+        register: impl Fn(PeerTransport) -> F + Clone + Send + Sync + 'static,
     ) {
         let (accepted, end) = flume::bounded::<()>(1);
         let config = config.clone();
@@ -354,18 +374,26 @@ mod tests {
             let register = register.clone();
             async move {
                 let transport =
-                    Transport::open(&rt, &config, ClusterId([7; 16]), &node(1, 1)).await;
+                    PeerTransport::open(&rt, &config, ClusterId([7; 16]), &node(1, 1)).await;
                 let transport = transport.unwrap();
                 let sending = async {
-                    while timeout(&rt, RETRY, end.recv_async()).await.is_err() {
-                        transport.send(NodeId(2), CoreId(0), Traffic::Urgent, Gathered::default());
+                    while timeout(&rt, RETRY_INTERVAL, end.recv_async())
+                        .await
+                        .is_err()
+                    {
+                        transport.send(
+                            NodeId(2),
+                            CoreId(0),
+                            FramePriority::Urgent,
+                            GatheredBytes::default(),
+                        );
                     }
                 };
                 let registering = async {
                     register(transport.clone()).await;
                     pending().await
                 };
-                let result = timeout(&rt, PATIENCE, or(sending, registering)).await;
+                let result = timeout(&rt, TEST_TIMEOUT, or(sending, registering)).await;
                 assert!(result.is_ok(), "node 1 did not connect to node 2");
                 transport.close().await;
             }
@@ -374,7 +402,7 @@ mod tests {
             core: CoreId(0),
             cpu: None,
         };
-        let options = corelog_rt::Options::default();
+        let options = corelog_rt::RuntimeOptions::default();
         let cores = corelog_rt::start(RuntimeKind::Ring, vec![plan], options, main).unwrap();
         std::thread::spawn(move || {
             listener.accept().unwrap();
@@ -396,9 +424,9 @@ mod tests {
                 vec![IpAddr::from([127, 0, 0, 1])]
             }
         };
-        let config = transport_plan(Resolver::answering(Duration::ZERO, find));
+        let config = test_config(Resolver::with_immediate_lookup(Duration::ZERO, find));
         check(&config, listener, move |transport| async move {
-            transport.know(&node(2, port));
+            transport.update_node(&node(2, port));
         });
     }
 
@@ -407,18 +435,18 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.3:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let find = || [1, 2, 3].map(|n| IpAddr::from([127, 0, 0, n])).to_vec();
-        let config = transport_plan(Resolver::answering(Duration::ZERO, find));
+        let config = test_config(Resolver::with_immediate_lookup(Duration::ZERO, find));
         check(&config, listener, move |transport| async move {
-            transport.know(&node(2, port));
+            transport.update_node(&node(2, port));
         });
     }
 
     #[test]
-    fn a_member_that_others_tell_of_is_found_without_the_metadata/*>a_member_that_peers_report_is_found_without_the_metadata*/() {
+    fn a_member_that_peers_report_is_found_without_the_metadata() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let name = listener.local_addr().unwrap().to_string();
         let find = || vec![IpAddr::from([127, 0, 0, 1])];
-        let config = transport_plan(Resolver::answering(Duration::ZERO, find));
+        let config = test_config(Resolver::with_immediate_lookup(Duration::ZERO, find));
         let introduction = format!(
             r#"{{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},"founded":
             {{"cluster":{:?},"members":[{{"node":2,"name":"{name}","incarnation":2}}]}}}}"#,
@@ -426,7 +454,7 @@ mod tests {
         );
         config
             .directories
-            .introduce(serde_json::from_str(&introduction).unwrap());
+            .set_introduction(serde_json::from_str(&introduction).unwrap());
         check(&config, listener, |_| async {});
     }
 }

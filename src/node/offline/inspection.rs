@@ -7,14 +7,14 @@ use corelog_log::JournalId;
 use corelog_rt::Runtime;
 
 use crate::data_dir::identity;
-use crate::data_dir::placement::{self, Placement};
+use crate::data_dir::placement::{self, JournalPlacement};
 
 /// A problem with one of the node's own files that prevents it from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Flaw/*>FileProblem*/ {
+pub(crate) struct FileProblem {
     pub(crate) path: PathBuf,
     /// The problem as a lower-case phrase that follows the path, such as "is gone".
-    pub(crate) what/*>description*/: String,
+    pub(crate) description: String,
 }
 
 /// Returns the problems with `node.json`, `member.json` and `placement`, and any missing journals.
@@ -22,25 +22,31 @@ pub(crate) struct Flaw/*>FileProblem*/ {
 ///
 /// # Errors
 /// If the directory cannot be listed.
-pub(crate) async fn inspect/*>inspect_node_files*/(rt: &Runtime, dir: &Path) -> io::Result<Vec<Flaw>> {
+pub(crate) async fn inspect_node_files(rt: &Runtime, dir: &Path) -> io::Result<Vec<FileProblem>> {
     let mut problems = Vec::new();
-    for (name, description) in identity::flaws(rt, dir).await {
+    for (name, description) in identity::find_file_problems(rt, dir).await {
         let path = dir.join(name);
-        problems.push(Flaw { path, what: description });
+        problems.push(FileProblem { path, description });
     }
-    let present = placement::journals(rt, dir).await?;
-    let path = dir.join(placement::NAME);
-    match Placement::load(rt, dir).await {
-        Err(error) => problems.push(Flaw {
+    let present = placement::list_journals(rt, dir).await?;
+    let path = dir.join(placement::FILE_NAME);
+    match JournalPlacement::load(rt, dir).await {
+        Err(error) => problems.push(FileProblem {
             path,
-            what: format!("is corrupt ({error})"),
+            description: format!("is corrupt ({error})"),
         }),
         Ok(Some(placement)) => {
             let is_lost = |id: &&JournalId| !present.contains(id);
-            problems.extend(placement.journals.iter().filter(is_lost).map(|id| Flaw {
-                path: dir.join("journal").join(format!("{:016x}", id.0)),
-                what: "is gone".to_owned(),
-            }));
+            problems.extend(
+                placement
+                    .journals
+                    .iter()
+                    .filter(is_lost)
+                    .map(|id| FileProblem {
+                        path: dir.join("journal").join(format!("{:016x}", id.0)),
+                        description: "is gone".to_owned(),
+                    }),
+            );
         }
         // The first start may have been killed before it wrote the placement.
         Ok(None) => {}
@@ -53,35 +59,39 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::data_dir::identity::{DirState, read_state};
+    use crate::data_dir::identity::{DataDirState, load_data_dir_state};
 
     async fn check(rt: &Runtime, change: impl Fn(&Path), expected: &[&str]) {
         let dir = tempfile::tempdir().unwrap();
-        let Ok(DirState::Blank(member)) = read_state(rt, dir.path(), None).await else {
+        let Ok(DataDirState::Blank(member)) = load_data_dir_state(rt, dir.path(), None).await
+        else {
             panic!("a new directory is blank");
         };
-        identity::form_alone(rt, dir.path(), member, None)
+        identity::form_single_node_cluster(rt, dir.path(), member, None)
             .await
             .unwrap();
-        let placement = Placement::for_cores(rt, None, 1);
+        let placement = JournalPlacement::for_cores(rt, None, 1);
         let journal = format!("journal/{:016x}", placement.journals[0].0);
         fs::create_dir_all(dir.path().join(journal)).unwrap();
         placement.commit(rt, dir.path()).await.unwrap();
         change(dir.path());
-        let problems = inspect(rt, dir.path()).await.unwrap();
+        let problems = inspect_node_files(rt, dir.path()).await.unwrap();
         let names: Vec<_> = problems
             .iter()
             .map(|problem| problem.path.strip_prefix(dir.path()).unwrap())
             .map(|path| path.to_str().unwrap().split('/').next().unwrap())
             .collect();
         assert_eq!(names, expected);
-        let refused = read_state(rt, dir.path(), None).await.is_err();
+        let refused = load_data_dir_state(rt, dir.path(), None).await.is_err();
         let identity_files = ["node.json", "member.json"];
-        assert_eq!(refused, identity_files.iter().any(|name| expected.contains(name)));
+        assert_eq!(
+            refused,
+            identity_files.iter().any(|name| expected.contains(name))
+        );
     }
 
     #[tokio::test(flavor = "local")]
-    async fn what_is_damaged_or_gone_is_named/*>corrupt_and_missing_files_are_reported*/() {
+    async fn corrupt_and_missing_files_are_reported() {
         let rt = &Runtime::housekeeping();
         check(rt, |_| (), &[]).await;
         for name in ["node.json", "member.json", "placement"] {
@@ -99,9 +109,9 @@ mod tests {
     }
 
     #[tokio::test(flavor = "local")]
-    async fn an_empty_directory_has_no_flaws/*>an_empty_directory_has_no_problems*/() {
+    async fn an_empty_directory_has_no_problems() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(inspect(rt, dir.path()).await.unwrap(), vec![]);
+        assert_eq!(inspect_node_files(rt, dir.path()).await.unwrap(), vec![]);
     }
 }

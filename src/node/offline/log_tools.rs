@@ -8,37 +8,40 @@ use std::sync::mpsc;
 
 use corelog_base::{CoreId, NodeId};
 use corelog_cluster::ClusterId;
-use corelog_log::{Finding, Salvaged};
-use corelog_peers::{Credentials, Secret};
-use corelog_rt::{CorePlan, Options, Runtime, choose_runtime};
+use corelog_log::{SalvagedLog, VerifyFinding};
+use corelog_peers::{ClusterSecret, PeerCredentials};
+use corelog_rt::{CorePlan, Runtime, RuntimeOptions, choose_runtime};
 
-use crate::data_dir::identity::{known, lock};
+use crate::data_dir::identity::{load_membership, lock_data_dir};
 use crate::data_dir::member;
 use crate::error::{Context, Error};
 use crate::membership::reclamation;
-use crate::offline::inspection::inspect;
-use crate::offline::recovery::{self, Remains};
-use crate::security::tls_of_a_tool;
+use crate::offline::inspection::inspect_node_files;
+use crate::offline::recovery::{self, RecoveryReport};
+use crate::security::operator_tls;
 
 /// Checks the node's own files and every journal, map and segment, and returns the problems.
 /// Changes nothing.
 ///
 /// # Errors
 /// If the directory can't be read.
-pub fn verify(dir: &Path) -> Result<Vec<Finding>, Error> {
-    on_core(dir, async |rt, dir| {
-        let log_findings = corelog_log::verify_with(rt, dir, &corelog_broker::aside_files).await;
-        let problems = inspect(rt, dir)
+pub fn verify(dir: &Path) -> Result<Vec<VerifyFinding>, Error> {
+    block_on_core(dir, async |rt, dir| {
+        let log_findings =
+            corelog_log::verify_with_aside_files(rt, dir, &corelog_broker::aside_files).await;
+        let problems = inspect_node_files(rt, dir)
             .await
             .with_context(|| format!("list {}", dir.display()))?;
-        let node_findings = problems.into_iter().map(|problem| Finding {
+        let node_findings = problems.into_iter().map(|problem| VerifyFinding {
             path: problem.path,
             bytes: 0..0,
             group: None,
             offsets: None,
-            what: problem.what,
+            message: problem.description,
         });
-        Ok(node_findings.chain(log_findings.map_err(Error::new)?).collect())
+        Ok(node_findings
+            .chain(log_findings.map_err(Error::new)?)
+            .collect())
     })
 }
 
@@ -47,7 +50,7 @@ pub fn verify(dir: &Path) -> Result<Vec<Finding>, Error> {
 /// # Errors
 /// If the directory can't be read.
 pub fn dump(dir: &Path) -> Result<Vec<String>, Error> {
-    on_core(dir, async |rt, dir| {
+    block_on_core(dir, async |rt, dir| {
         let mut lines = Vec::new();
         let dumped = corelog_log::dump(rt, dir, &mut |line| lines.push(line)).await;
         dumped.map(|()| lines).map_err(Error::new)
@@ -59,9 +62,9 @@ pub fn dump(dir: &Path) -> Result<Vec<String>, Error> {
 ///
 /// # Errors
 /// If `dir` can't be read, or `out` can't be written.
-pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
+pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<SalvagedLog>, Error> {
     let out = out.to_owned();
-    on_core(dir, async move |rt, dir| {
+    block_on_core(dir, async move |rt, dir| {
         let saved = corelog_log::salvage(rt, dir, &out).await;
         saved.map_err(Error::new)
     })
@@ -74,18 +77,21 @@ pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
 ///
 /// # Errors
 /// If the recovery fails, or the directory is in use or belongs to another user.
-pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<Remains, Error> {
+pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<RecoveryReport, Error> {
     // Without `lost` nothing is written, so no lock is needed.
     let _lock = lost
         .is_some()
-        .then(|| is_own(dir).and_then(|()| lock(dir)))
+        .then(|| check_same_user(dir).and_then(|()| lock_data_dir(dir)))
         .transpose()?;
-    on_core(dir, async move |rt, dir| {
-        let (_, member) = known(rt, dir).await?;
+    block_on_core(dir, async move |rt, dir| {
+        let (_, member) = load_membership(rt, dir).await?;
         let secret = std::env::var("CORELOG_CLUSTER__SECRET");
-        let credentials = Credentials {
-            secret: secret.map_or_else(|_| Secret::default(), |secret| Secret::new(&secret)),
-            tls: tls_of_a_tool(dir, member.tls)?,
+        let credentials = PeerCredentials {
+            secret: secret.map_or_else(
+                |_| ClusterSecret::default(),
+                |secret| ClusterSecret::new(&secret),
+            ),
+            tls: operator_tls(dir, member.tls_stage)?,
         };
         recovery::recover(rt, dir, lost.as_deref(), &credentials).await
     })
@@ -96,8 +102,8 @@ pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<Remains, Error> {
 /// # Errors
 /// If the directory is in use, or [`reclamation::reclaim`] fails.
 pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), Error> {
-    let _lock = lock(dir)?;
-    on_core(dir, reclamation::reclaim)
+    let _lock = lock_data_dir(dir)?;
+    block_on_core(dir, reclamation::reclaim)
 }
 
 /// Marks a rival cluster as given up, so that it no longer makes the node refuse writes.
@@ -105,17 +111,17 @@ pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), Error> {
 /// # Errors
 /// If [`crate::dismiss`] fails.
 pub fn dismiss(dir: &Path, cluster: String) -> Result<(), Error> {
-    on_core(dir, async move |rt, dir| {
+    block_on_core(dir, async move |rt, dir| {
         crate::dismiss(rt, dir, &cluster).await
     })
 }
 
 /// Checks that this process runs as the owner of `member.json`. The node could not read files that
 /// another user has created.
-fn is_own/*>check_same_user*/(dir: &Path) -> Result<(), Error> {
+fn check_same_user(dir: &Path) -> Result<(), Error> {
     let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid());
     let (Ok(owner_uid), Ok(process_uid)) = (
-        owner(&dir.join(member::NAME)),
+        owner(&dir.join(member::FILE_NAME)),
         owner(Path::new("/proc/self")),
     ) else {
         return Ok(());
@@ -130,7 +136,7 @@ fn is_own/*>check_same_user*/(dir: &Path) -> Result<(), Error> {
 }
 
 /// Starts a runtime with one core, runs `work` on it, and blocks until it has finished.
-fn on_core/*>block_on_core*/<T: Send + 'static>(
+fn block_on_core<T: Send + 'static>(
     dir: &Path,
     work: impl AsyncFnOnce(&Runtime, &Path) -> Result<T, Error> + Clone + Send + Sync + 'static,
 ) -> Result<T, Error> {
@@ -141,15 +147,20 @@ fn on_core/*>block_on_core*/<T: Send + 'static>(
         cpu: None,
     };
     let runtime = choose_runtime(None).map_err(Error::new)?;
-    let cores = corelog_rt::start(runtime.kind(), vec![plan], Options::default(), move |rt| {
-        let work = work.clone();
-        let dir = dir.clone();
-        let sender = sender.clone();
-        async move {
-            // The send can't fail, because the receiver outlives the core.
-            let _ = sender.send(work(&rt, &dir).await);
-        }
-    });
+    let cores = corelog_rt::start(
+        runtime.kind(),
+        vec![plan],
+        RuntimeOptions::default(),
+        move |rt| {
+            let work = work.clone();
+            let dir = dir.clone();
+            let sender = sender.clone();
+            async move {
+                // The send can't fail, because the receiver outlives the core.
+                let _ = sender.send(work(&rt, &dir).await);
+            }
+        },
+    );
     cores.context("start a core")?.join();
     let result = receiver.recv();
     result.map_err(|_| "the core stopped before the command had finished")?

@@ -12,37 +12,37 @@
 use std::path::Path;
 
 use corelog_base::NodeId;
-use corelog_broker::{Left, Remains as ScannedLogs};
-use corelog_cluster::{ClusterId, LEVEL, core_of};
-use corelog_log::{Options, scan};
-use corelog_peers::{Credentials, Introduction};
+use corelog_broker::{RecoverableNode as ScannedLogs, RecoverablePartition};
+use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, core_of};
+use corelog_log::{LogOptions, scan};
+use corelog_peers::{Introduction, PeerCredentials};
 use corelog_rt::{BoxFuture, Runtime};
 
-use crate::data_dir::identity::{Identity, known, store_recovered};
-use crate::data_dir::member::{Member, Peer};
-use crate::data_dir::placement::Placement;
+use crate::data_dir::identity::{NodeIdentity, load_membership, save_recovered_membership};
+use crate::data_dir::member::{ClusterMember, LocalMember};
+use crate::data_dir::placement::JournalPlacement;
 use crate::error::{Context, Error};
-use crate::membership::query::{Unanswered, ask};
-use crate::membership::split_brain::recovered_cluster;
+use crate::membership::query::{QueryError, query_peer};
+use crate::membership::split_brain::new_recovered_cluster_id;
 
 /// The free space that each core's log needs for a recovery, in addition to the records that are
 /// not in segments yet.
-const SPACE_BYTES/*>FREE_BYTES_PER_CORE_MIN*/: u64 = 64 << 20;
+const FREE_BYTES_PER_CORE_MIN: u64 = 64 << 20;
 
 /// The result of `corelog log recover`: the partitions that the node has, and its old and new
 /// cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Remains/*>RecoveryReport*/ {
+pub struct RecoveryReport {
     pub node: NodeId,
     /// The cluster id before the recovery.
     pub cluster: String,
     /// The ids and peer names of the other members.
-    pub others/*>other_members*/: Vec<(NodeId, String)>,
+    pub other_members: Vec<(NodeId, String)>,
     /// The id of the single-node cluster that the node starts in from now on. `None` if nothing was
     /// changed.
-    pub alone/*>new_cluster*/: Option<String>,
+    pub new_cluster: Option<String>,
     /// The node's remaining data, per partition.
-    pub partitions: Vec<Left>,
+    pub partitions: Vec<RecoverablePartition>,
 }
 
 /// Lists what a stopped node has of its cluster's partitions. If `lost` names all other members,
@@ -57,8 +57,8 @@ pub fn recover<'a>(
     rt: &'a Runtime,
     dir: &'a Path,
     lost: Option<&'a [i32]>,
-    credentials: &'a Credentials,
-) -> BoxFuture<'a, Result<Remains, Error>> {
+    credentials: &'a PeerCredentials,
+) -> BoxFuture<'a, Result<RecoveryReport, Error>> {
     Box::pin(list_or_recover(rt, dir, lost, credentials))
 }
 
@@ -67,39 +67,45 @@ async fn list_or_recover(
     rt: &Runtime,
     dir: &Path,
     lost: Option<&[i32]>,
-    credentials: &Credentials,
-) -> Result<Remains, Error> {
-    let (identity, mut member) = known(rt, dir).await?;
-    let local = member.me().ok_or("this node is no longer a member")?;
+    credentials: &PeerCredentials,
+) -> Result<RecoveryReport, Error> {
+    let (identity, mut member) = load_membership(rt, dir).await?;
+    let local = member
+        .local_entry()
+        .ok_or("this node is no longer a member")?;
     let local = local.clone();
-    let others = member.all().filter(|peer| peer.replica != local.replica);
-    let mut others: Vec<Peer> = others.cloned().collect();
+    let others = member
+        .members()
+        .filter(|peer| peer.replica != local.replica);
+    let mut others: Vec<ClusterMember> = others.cloned().collect();
     let scanned = if others.is_empty() {
-        Some(look_beyond_the_list(rt, dir, identity.node, &member, &mut others).await?)
+        Some(scan_for_unlisted_members(rt, dir, identity.node, &member, &mut others).await?)
     } else {
         None
     };
-    let is_copy = lost.is_some() && is_running(rt, &local, credentials).await;
+    let is_copy = lost.is_some() && is_running_elsewhere(rt, &local, credentials).await;
     if let Some(lost) = lost.filter(|_| !is_copy && !others.is_empty()) {
-        judge(lost, &member, &others)?;
-        are_gone(rt, identity, &member, &others, credentials).await?;
+        check_lost_nodes(lost, &member, &others)?;
+        check_members_are_down(rt, identity, &member, &others, credentials).await?;
     }
     let (logs, placement) = match scanned {
         Some(scanned) => scanned,
-        None => look(rt, dir, identity.node).await?,
+        None => scan_logs(rt, dir, identity.node).await?,
     };
-    let partitions = logs.list();
+    let partitions = logs.partitions();
     let mut new_cluster = None;
     if lost.is_some() {
-        has_space(rt, dir, logs.unsettled_bytes, &placement).await?;
+        check_free_space(rt, dir, logs.unsettled_bytes, &placement).await?;
         // Save the new id before any log changes. It blocks a start, and a repeated recovery reuses
         // it.
-        let cluster = *member.recovers.get_or_insert_with(|| recovered_cluster(rt));
+        let cluster = *member
+            .recovery_target
+            .get_or_insert_with(|| new_recovered_cluster_id(rt));
         member.save(rt, dir).await?;
-        go_on_alone(rt, dir, logs, cluster, local.replica, placement).await?;
+        force_single_member(rt, dir, logs, cluster, local.replica, placement).await?;
         // The copy of a running node gets no peer name, because the original uses it.
         let local = if is_copy {
-            Peer {
+            ClusterMember {
                 name: String::new(),
                 address: None,
                 ..local
@@ -107,38 +113,42 @@ async fn list_or_recover(
         } else {
             local
         };
-        let member = Member {
+        let member = LocalMember {
             name: member.name.filter(|_| !is_copy),
             voters: vec![local],
             learners: Vec::new(),
-            level: LEVEL,
+            feature_level: FEATURE_LEVEL_MAX,
             // No member is left that could rely on the lost directory's votes.
-            replaces: false,
-            recovers: None,
+            is_replacement: false,
+            recovery_target: None,
             ..member
         };
         let node = identity.node;
-        store_recovered(rt, dir, Identity { node, cluster }, &member).await?;
+        save_recovered_membership(rt, dir, NodeIdentity { node, cluster }, &member).await?;
         new_cluster = Some(cluster.to_string());
     }
     let others = others.into_iter();
-    Ok(Remains {
+    Ok(RecoveryReport {
         node: identity.node,
         cluster: identity.cluster.to_string(),
-        others: others.map(|peer| (peer.replica.node, peer.name)).collect(),
-        alone: new_cluster,
+        other_members: others.map(|peer| (peer.replica.node, peer.name)).collect(),
+        new_cluster,
         partitions,
     })
 }
 
 /// Loads the journal placement and reads the node's logs, without changing them.
-async fn look/*>scan_logs*/(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(ScannedLogs, Placement), Error> {
-    let placement = Placement::load(rt, dir)
+async fn scan_logs(
+    rt: &Runtime,
+    dir: &Path,
+    node: NodeId,
+) -> Result<(ScannedLogs, JournalPlacement), Error> {
+    let placement = JournalPlacement::load(rt, dir)
         .await
         .context("read the placement")?;
     let placement = placement.ok_or("this node has never served")?;
     Ok((
-        ScannedLogs::look(rt, node, options(dir), &placement.journals).await?,
+        ScannedLogs::read(rt, node, log_options(dir), &placement.journals).await?,
         placement,
     ))
 }
@@ -150,28 +160,28 @@ async fn look/*>scan_logs*/(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(S
 ///
 /// # Errors
 /// If the logs can't be read, or the node is a single node that needs no recovery.
-async fn look_beyond_the_list/*>scan_for_unlisted_members*/(
+async fn scan_for_unlisted_members(
     rt: &Runtime,
     dir: &Path,
     node: NodeId,
-    member: &Member,
-    others: &mut Vec<Peer>,
-) -> Result<(ScannedLogs, Placement), Error> {
+    member: &LocalMember,
+    others: &mut Vec<ClusterMember>,
+) -> Result<(ScannedLogs, JournalPlacement), Error> {
     let advice = format!("node {node} is the only member of its cluster: start it");
-    let (logs, placement) = look(rt, dir, node)
+    let (logs, placement) = scan_logs(rt, dir, node)
         .await
         .with_context(|| format!("{advice}. If it doesn't start"))?;
     let logged = logs
         .members()
         .into_iter()
         .filter(|entry| entry.replica.node != node);
-    others.extend(logged.map(|entry| Peer {
+    others.extend(logged.map(|entry| ClusterMember {
         replica: entry.replica,
         name: entry.name,
         incarnation: entry.incarnation,
         address: None,
     }));
-    if others.is_empty() && !logs.is_forked && member.recovers.is_none() {
+    if others.is_empty() && !logs.is_forked && member.recovery_target.is_none() {
         Err(advice.into())
     } else {
         Ok((logs, placement))
@@ -182,8 +192,12 @@ async fn look_beyond_the_list/*>scan_for_unlisted_members*/(
 ///
 /// If only some are lost, the rest either still has a controller quorum, or can't continue
 /// together.
-fn judge/*>check_lost_nodes*/(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), Error> {
-    let is_lost = |peer: &&Peer| lost.contains(&peer.replica.node.0);
+fn check_lost_nodes(
+    lost: &[i32],
+    member: &LocalMember,
+    others: &[ClusterMember],
+) -> Result<(), Error> {
+    let is_lost = |peer: &&ClusterMember| lost.contains(&peer.replica.node.0);
     let is_other = |id: &&i32| others.iter().any(|peer| peer.replica.node.0 == **id);
     if let Some(unknown_id) = lost.iter().find(|id| !is_other(id)) {
         return Err(Error::new(format!(
@@ -201,7 +215,7 @@ fn judge/*>check_lost_nodes*/(lost: &[i32], member: &Member, others: &[Peer]) ->
         return Err(Error::new(format!(
             "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster recover` lets \
              partitions go on that have lost their quorum, and `corelog cluster remove N` removes a lost node. A copy \
-             of this directory may be recovered while the node runs ({NEEDS_SECRET})"
+             of this directory may be recovered while the node runs ({CREDENTIALS_HINT})"
         )));
     }
     let other_ids: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
@@ -214,11 +228,11 @@ fn judge/*>check_lost_nodes*/(lost: &[i32], member: &Member, others: &[Peer]) ->
 
 /// The advice on how to give the command the cluster's credentials. Without them, it mistakes a
 /// copy of the directory for the node itself.
-const NEEDS_SECRET/*>CREDENTIALS_HINT*/: &str = "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
+const CREDENTIALS_HINT: &str = "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
     the node's security directory in CORELOG_SECURITY__DIR";
 
-fn is_member/*>is_in_same_cluster*/(identity: Identity, peer: &Introduction) -> bool {
-    let view = peer.founded.as_ref();
+fn is_in_same_cluster(identity: NodeIdentity, peer: &Introduction) -> bool {
+    let view = peer.membership.as_ref();
     view.is_some_and(|view| view.cluster == identity.cluster.0)
 }
 
@@ -227,8 +241,12 @@ fn is_member/*>is_in_same_cluster*/(identity: Identity, peer: &Introduction) -> 
 ///
 /// Recovering a copy gives up nothing. Only the incarnation is compared, because the running node
 /// may itself have been recovered since the copy was made.
-async fn is_running/*>is_running_elsewhere*/(rt: &Runtime, local: &Peer, credentials: &Credentials) -> bool {
-    let peer = ask(rt, &local.name, credentials).await;
+async fn is_running_elsewhere(
+    rt: &Runtime,
+    local: &ClusterMember,
+    credentials: &PeerCredentials,
+) -> bool {
+    let peer = query_peer(rt, &local.name, credentials).await;
     peer.is_ok_and(|peer| peer.incarnation == local.incarnation)
 }
 
@@ -236,33 +254,35 @@ async fn is_running/*>is_running_elsewhere*/(rt: &Runtime, local: &Peer, credent
 ///
 /// A blank node that waits to replace a member doesn't count, nor does a node that was recovered
 /// into its own cluster.
-async fn are_gone/*>check_members_are_down*/(
+async fn check_members_are_down(
     rt: &Runtime,
-    identity: Identity,
-    member: &Member,
-    others: &[Peer],
-    credentials: &Credentials,
+    identity: NodeIdentity,
+    member: &LocalMember,
+    others: &[ClusterMember],
+    credentials: &PeerCredentials,
 ) -> Result<(), Error> {
-    let remedy = match member.recovers {
+    let remedy = match member.recovery_target {
         None => "start this one again",
         // An interrupted recovery may already have removed the other members from some logs.
         Some(_) => "put back the copy of this directory that was made before, and start it",
     };
     for peer in others {
-        let mut response = ask(rt, &peer.name, credentials).await;
+        let mut response = query_peer(rt, &peer.name, credentials).await;
         // The name server may be down, so try the last address. Any program may have it by now, so
         // only a node's response counts there.
-        if let (Err(Unanswered::Unreachable(_)), Some(last_address)) = (&response, peer.address) {
-            response = ask(rt, &last_address.to_string(), credentials).await.or(response);
+        if let (Err(QueryError::Unreachable(_)), Some(last_address)) = (&response, peer.address) {
+            response = query_peer(rt, &last_address.to_string(), credentials)
+                .await
+                .or(response);
         }
         let evidence = match response {
-            Ok(introduction) if !is_member(identity, &introduction) => continue,
+            Ok(introduction) if !is_in_same_cluster(identity, &introduction) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
-            Err(Unanswered::Unreachable(_)) => continue,
-            Err(Unanswered::NotAsked(reason)) => {
+            Err(QueryError::Unreachable(_)) => continue,
+            Err(QueryError::LocalShortage(reason)) => {
                 return Err(reason).with_context(|| format!("check whether {} runs", peer.name));
             }
-            Err(evidence) => format!("{evidence}; {NEEDS_SECRET}"),
+            Err(evidence) => format!("{evidence}; {CREDENTIALS_HINT}"),
         };
         return Err(Error::new(format!(
             "a process responds at {}, where node {} was ({evidence}). If that node is not lost, {remedy}. If it is given \
@@ -275,14 +295,14 @@ async fn are_gone/*>check_members_are_down*/(
 
 /// Checks that the disk has enough free space for the recovery. On a full disk, the logs would wait
 /// silently.
-async fn has_space/*>check_free_space*/(
+async fn check_free_space(
     rt: &Runtime,
     dir: &Path,
     unsettled_bytes: u64,
-    placement: &Placement,
+    placement: &JournalPlacement,
 ) -> Result<(), Error> {
     let space = rt.space(dir).await.context("read the free disk space")?;
-    let needed = unsettled_bytes + SPACE_BYTES * placement.journals.len() as u64;
+    let needed = unsettled_bytes + FREE_BYTES_PER_CORE_MIN * placement.journals.len() as u64;
     if space.free_bytes >= needed {
         return Ok(());
     }
@@ -295,33 +315,35 @@ async fn has_space/*>check_free_space*/(
 }
 
 /// Returns the options with which a recovery opens the logs in `dir`.
-fn options/*>log_options*/(dir: &Path) -> Options {
-    Options {
+fn log_options(dir: &Path) -> LogOptions {
+    LogOptions {
         dir: dir.to_path_buf(),
         disk_reserve_bytes: 0,
         // Keep few files open per log, because the logs of all cores are open at once.
         segment_files_max: 8,
-        ..Options::default()
+        ..LogOptions::default()
     }
 }
 
 /// Reconfigures every log so that this node is the only member of its group, in the new `cluster`.
-async fn go_on_alone/*>force_single_member*/(
+async fn force_single_member(
     rt: &Runtime,
     dir: &Path,
     logs: ScannedLogs,
     cluster: ClusterId,
-    metadata_replica: corelog_base::Member,
-    placement: Placement,
+    metadata_replica: corelog_base::RaftMember,
+    placement: JournalPlacement,
 ) -> Result<(), Error> {
     let cores = u16::try_from(placement.journals.len()).map_err(Error::new)?;
-    let options = options(dir);
+    let options = log_options(dir);
 
     let scanned = scan(rt, &options.dir, &placement.journals).await;
     let scanned = scanned.map_err(Error::new)?;
     let owner = |group: &corelog_log::RestoredGroup| core_of(group.group, cores);
-    let shares = scanned.share_out(&placement.journals, placement.epoch, owner);
-    Ok(logs.go_on_alone(rt, cluster, metadata_replica, options, shares).await?)
+    let shares = scanned.split_by_core(&placement.journals, placement.epoch, owner);
+    Ok(logs
+        .recover_as_single_node(rt, cluster, metadata_replica, options, shares)
+        .await?)
 }
 
 #[cfg(test)]
@@ -349,16 +371,16 @@ mod tests {
         }
     }
 
-    fn member(view: &ClusterView) -> Member {
-        let mut member = Member::new().of(view);
+    fn member(view: &ClusterView) -> LocalMember {
+        let mut member = LocalMember::new().with_members(view);
         member.incarnation = 101;
         member
     }
 
     fn check(voters: i32, nodes: i32, lost: &[i32], expected: Result<(), &str>) {
         let member = member(&cluster(7, voters, nodes));
-        let others: Vec<Peer> = member.all().skip(1).cloned().collect();
-        match (judge(lost, &member, &others), expected) {
+        let others: Vec<ClusterMember> = member.members().skip(1).cloned().collect();
+        match (check_lost_nodes(lost, &member, &others), expected) {
             (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{error}"),
             (actual, expected) => assert_eq!(actual, expected.map_err(Error::new)),
         }
@@ -373,7 +395,12 @@ mod tests {
         check(3, 3, &[2], Err("have a controller quorum without"));
         check(3, 5, &[4, 5], Err("have a controller quorum without"));
         check(5, 5, &[3, 4, 5], Err("pass --lost 2,3,4,5 there"));
-        check(3, 3, &[1, 2, 3], Err("node 1 is not one of the other members"));
+        check(
+            3,
+            3,
+            &[1, 2, 3],
+            Err("node 1 is not one of the other members"),
+        );
         check(3, 3, &[], Err("have a controller quorum without"));
     }
 
@@ -388,18 +415,18 @@ mod tests {
             .voters
             .iter_mut()
             .for_each(|peer| peer.name = name.clone());
-        let others: Vec<Peer> = member.all().skip(1).cloned().collect();
-        let identity = Identity {
+        let others: Vec<ClusterMember> = member.members().skip(1).cloned().collect();
+        let identity = NodeIdentity {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let credentials = Credentials::default();
+        let credentials = PeerCredentials::default();
         for (recovers, remedy) in [
             (None, "start this one again"),
             (Some(ClusterId([8; 16])), "put back the copy"),
         ] {
-            member.recovers = recovers;
-            let gone = are_gone(rt, identity, &member, &others, &credentials);
+            member.recovery_target = recovers;
+            let gone = check_members_are_down(rt, identity, &member, &others, &credentials);
             let hangs_up = async {
                 loop {
                     drop(listener.accept().await);
@@ -410,7 +437,7 @@ mod tests {
                 () = hangs_up => unreachable!(),
             };
             assert!(
-                error.contains(remedy) && error.contains(NEEDS_SECRET),
+                error.contains(remedy) && error.contains(CREDENTIALS_HINT),
                 "{error}"
             );
         }
@@ -420,7 +447,7 @@ mod tests {
     fn a_node_that_was_recovered_is_known_by_its_data() {
         let view = cluster(7, 3, 3);
         let local = member(&view);
-        let identity = Identity {
+        let identity = NodeIdentity {
             node: NodeId(1),
             cluster: ClusterId(view.cluster),
         };
@@ -430,11 +457,11 @@ mod tests {
             join: Vec::new(),
             node_id: None,
             cores: 1,
-            versions: corelog_cluster::LEVELS,
-            agreed: None,
-            founded: cluster,
-            hears: None,
-            refuses: None,
+            versions: corelog_cluster::SUPPORTED_FEATURE_LEVELS,
+            agreed_cluster: None,
+            membership: cluster,
+            connected_nodes: None,
+            join_refusal: None,
             history: None,
         };
         let seceded_to =

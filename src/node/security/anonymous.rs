@@ -10,25 +10,25 @@ use corelog_cluster::{
 };
 
 /// How long one attempt to create the ACLs may take.
-const CREATE_WAIT_MAX/*>CREATE_TIMEOUT*/: Duration = Duration::from_secs(20);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The id of an attempt to create the ACLs, and its outcome once it has finished.
-type Attempt/*>CreateAttempt*/ = (u64, Option<Result<(), String>>);
+type CreateAttempt = (u64, Option<Result<(), String>>);
 
 /// Makes core 0 create the ACLs that allow `User:ANONYMOUS` everything. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct AnonymousAcls/*>AnonymousAclCreator*/ {
-    latest/*>latest_attempt*/: Arc<Mutex<Option<Attempt>>>,
+pub(crate) struct AnonymousAclCreator {
+    latest_attempt: Arc<Mutex<Option<CreateAttempt>>>,
     /// Carries the ids of new attempts to core 0.
     sender: flume::Sender<u64>,
     receiver: flume::Receiver<u64>,
 }
 
-impl AnonymousAcls {
+impl AnonymousAclCreator {
     pub(super) fn new() -> Self {
         let (sender, receiver) = flume::bounded(1);
         Self {
-            latest: Arc::default(),
+            latest_attempt: Arc::default(),
             sender,
             receiver,
         }
@@ -36,8 +36,11 @@ impl AnonymousAcls {
 
     /// Starts the attempt with this id unless it is already started. Returns its outcome, or `None`
     /// until it has finished.
-    pub(super) fn create/*>poll_create*/(&self, attempt: u64) -> Option<Result<(), String>> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn poll_create(&self, attempt: u64) -> Option<Result<(), String>> {
+        let mut latest = self
+            .latest_attempt
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         match &*latest {
             Some((id, outcome)) if *id == attempt => return outcome.clone(),
             _ if self.sender.try_send(attempt).is_ok() => *latest = Some((attempt, None)),
@@ -48,19 +51,22 @@ impl AnonymousAcls {
     }
 
     /// Spawns the task that runs the attempts. Core 0 calls it once it has the metadata.
-    pub(crate) fn run_on_core/*>spawn_worker*/(&self, broker: &Broker) {
+    pub(crate) fn spawn_worker(&self, broker: &Broker) {
         let this = self.clone();
         let task_broker = broker.clone();
         broker.runtime().spawn(async move {
             while let Ok(attempt) = this.receiver.recv_async().await {
-                let created =
-                    task_broker.change_policy(PolicyRequest::CreateAcls(acls()), CREATE_WAIT_MAX);
+                let created = task_broker
+                    .change_policy(PolicyRequest::CreateAcls(anonymous_acls()), CREATE_TIMEOUT);
                 let failed = created.await.into_iter().find_map(Result::err);
                 let outcome = failed.map_or(Ok(()), |error| Err(error.to_string()));
                 if outcome.is_ok() {
                     tracing::info!("created ACLs that allow User:ANONYMOUS everything");
                 }
-                let mut latest = this.latest.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut latest = this
+                    .latest_attempt
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
                 if let Some((_, slot)) = latest.as_mut().filter(|(id, _)| *id == attempt) {
                     *slot = Some(outcome);
                 }
@@ -70,7 +76,7 @@ impl AnonymousAcls {
 }
 
 /// Returns the ACLs that allow `User:ANONYMOUS` every operation on every resource.
-fn acls/*>anonymous_acls*/() -> Vec<Acl> {
+fn anonymous_acls() -> Vec<Acl> {
     let allow = |(resource_type, name): (ResourceType, &str)| Acl {
         resource_type,
         pattern_type: PatternType::Literal,

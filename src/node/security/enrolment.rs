@@ -6,88 +6,90 @@
 
 use std::time::{Duration, Instant};
 
-use corelog_peers::{HandshakeFailure, MutualTls};
-use corelog_tls::authority::{Anchor, KeyRing, Token, TokenRefusal, client_config};
-use corelog_tls::{Connector, ExposeSecret, Identity, SecretString};
+use corelog_peers::{MutualTls, TlsHandshakeFailure};
+use corelog_tls::authority::{
+    AuthorityKeyRing, JoinToken, JoinTokenError, TrustAnchor, key_holder_client_config,
+};
+use corelog_tls::{Connector, ExposeSecret, KeyWithChain, SecretString};
 use tokio::time::sleep;
 
 use crate::error::{Context, Error};
-use crate::membership::query::ASK_EVERY;
-use crate::security::caller::{NoReply, send};
-use crate::security::messages::{Machine, Reply, Request};
+use crate::membership::query::QUERY_INTERVAL;
+use crate::security::messages::{JoiningMachine, SecurityReply, SecurityRequest};
+use crate::security::request_sender::{SendError, send_request};
 
 /// How often the log repeats which nodes this node waits for.
-const SAY_EVERY/*>LOG_INTERVAL*/: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The lifetime of the certificate that a machine uses until it is admitted.
-pub(super) const APPLICANT_LIFETIME/*>APPLICANT_CERTIFICATE_LIFETIME*/: Duration = Duration::from_secs(600);
+pub(super) const APPLICANT_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(600);
 /// How often an applicant requests a new short-lived certificate.
-const RENEW_EVERY/*>RENEW_INTERVAL*/: Duration = Duration::from_secs(60);
+const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Exchanges a join token for credentials, on a machine that lacks the authority's key.
-pub(super) struct Enrolment/*>TokenEnrolment*/ {
-    pub(super) token: Token,
+pub(super) struct TokenEnrolment {
+    pub(super) token: JoinToken,
     /// A secret that makes all attempts of this machine count as one use of the token.
     pub(super) secret: SecretString,
     /// The incarnation of the local data directory.
     pub(super) incarnation: u64,
     /// The `host:port` of each node that may accept the token.
-    pub(super) names/*>peer_names*/: Vec<String>,
+    pub(super) peer_names: Vec<String>,
 }
 
 /// The credentials that a machine has received for its token.
-pub(super) enum Granted/*>GrantedCredentials*/ {
+pub(super) enum GrantedCredentials {
     /// The authority's key, with which the node issues its own certificate.
-    Key(KeyRing),
+    Key(AuthorityKeyRing),
     /// A short-lived certificate, and the trusted authorities, of which there is at least one.
-    Certificate(Identity, Vec<Anchor>),
+    Certificate(KeyWithChain, Vec<TrustAnchor>),
 }
 
-impl Enrolment {
+impl TokenEnrolment {
     /// Presents the token until a node grants the authority's key or a short-lived certificate.
     ///
     /// # Errors
     /// If the token is rejected, or if retrying can't help.
-    pub(super) async fn apply/*>request_credentials*/(&self) -> Result<Granted, Error> {
-        self.ask(self.machine()).await
+    pub(super) async fn request_credentials(&self) -> Result<GrantedCredentials, Error> {
+        self.send_join(self.machine()).await
     }
 
     /// Presents the token until a node grants the authority's key. The machine must be a member by
     /// now.
-    pub(super) async fn fetch_key(&self) -> Result<KeyRing, Error> {
+    pub(super) async fn fetch_key(&self) -> Result<AuthorityKeyRing, Error> {
         match self
-            .ask(Machine {
+            .send_join(JoiningMachine {
                 needs_key: true,
                 ..self.machine()
             })
             .await?
         {
-            Granted::Key(keys) => Ok(keys),
-            Granted::Certificate(..) => {
+            GrantedCredentials::Key(keys) => Ok(keys),
+            GrantedCredentials::Certificate(..) => {
                 Err("a member has sent a certificate, and not the authority's key".into())
             }
         }
     }
 
     /// Renews the short-lived certificate periodically. Returns only when the token is rejected.
-    pub(super) async fn renew/*>renew_until_refused*/(&self, tls: &MutualTls) -> Error {
+    pub(super) async fn renew_until_refused(&self, tls: &MutualTls) -> Error {
         loop {
-            sleep(RENEW_EVERY).await;
-            match self.apply().await {
-                Ok(Granted::Certificate(identity, trusted)) => {
+            sleep(RENEW_INTERVAL).await;
+            match self.request_credentials().await {
+                Ok(GrantedCredentials::Certificate(identity, trusted)) => {
                     tls.trusted().replace(trusted);
-                    tls.renew(&identity);
+                    tls.set_identity(&identity);
                 }
                 // The machine has just been admitted, and will learn that soon.
-                Ok(Granted::Key(_)) => {}
+                Ok(GrantedCredentials::Key(_)) => {}
                 Err(error) => return error,
             }
         }
     }
 
     /// Returns how this machine identifies itself in a join request.
-    fn machine(&self) -> Machine {
-        Machine {
+    fn machine(&self) -> JoiningMachine {
+        JoiningMachine {
             secret: self.secret.expose_secret().to_owned(),
             incarnation: self.incarnation,
             needs_key: false,
@@ -95,27 +97,28 @@ impl Enrolment {
     }
 
     /// Sends the join request to each node in turn, until one replies or retrying can't help.
-    async fn ask/*>send_join*/(&self, machine: Machine) -> Result<Granted, Error> {
-        if self.names.is_empty() {
+    async fn send_join(&self, machine: JoiningMachine) -> Result<GrantedCredentials, Error> {
+        if self.peer_names.is_empty() {
             return Err(
                 "the token needs a node to show it to: name one with --join HOST:9292".into(),
             );
         }
-        let connector = Connector::from_config(client_config(vec![self.token.authority()], None));
-        let request = Request::Join {
-            token: self.token.text().expose_secret().to_owned(),
+        let connector =
+            Connector::from_config(key_holder_client_config(vec![self.token.authority()], None));
+        let request = SecurityRequest::Join {
+            token: self.token.encode().expose_secret().to_owned(),
             machine: Some(machine),
         };
         let mut next_log_at = Instant::now();
         loop {
             let mut failures = Vec::new();
-            for name in &self.names {
-                match send(name, &connector, &request).await {
-                    Ok(reply) => return accept(&self.token, name, reply),
+            for name in &self.peer_names {
+                match send_request(name, &connector, &request).await {
+                    Ok(reply) => return parse_join_reply(&self.token, name, reply),
                     Err(error) => failures.push((name, error)),
                 }
             }
-            if let Some(error) = hopeless(&failures) {
+            if let Some(error) = permanent_failure(&failures) {
                 return Err(error.into());
             }
             if Instant::now() >= next_log_at {
@@ -123,38 +126,45 @@ impl Enrolment {
                     .iter()
                     .map(|(name, error)| format!("{name} ({error})"))
                     .collect();
-                tracing::info!("waits for a node that takes its token: {}", details.join(", "));
-                next_log_at = Instant::now() + SAY_EVERY;
+                tracing::info!(
+                    "waits for a node that takes its token: {}",
+                    details.join(", ")
+                );
+                next_log_at = Instant::now() + LOG_INTERVAL;
             }
-            sleep(ASK_EVERY).await;
+            sleep(QUERY_INTERVAL).await;
         }
     }
 }
 
 /// Extracts the credentials from the reply of the node `name`, and checks that they include the
 /// authority that the token names.
-fn accept/*>parse_join_reply*/(token: &Token, name: &str, reply: Reply) -> Result<Granted, Error> {
+fn parse_join_reply(
+    token: &JoinToken,
+    name: &str,
+    reply: SecurityReply,
+) -> Result<GrantedCredentials, Error> {
     let granted = match reply {
-        Reply::Refused(reason) => {
+        SecurityReply::Refused(reason) => {
             return Err(reason).with_context(|| format!("{name} refuses this node"));
         }
-        Reply::Authority { pem } => {
-            let keys = KeyRing::from_pem(pem.as_bytes()).ok();
-            keys.filter(|keys| keys.knows(token.authority()))
-                .map(Granted::Key)
+        SecurityReply::Authority { pem } => {
+            let keys = AuthorityKeyRing::from_pem(pem.as_bytes()).ok();
+            keys.filter(|keys| keys.recognizes(token.authority()))
+                .map(GrantedCredentials::Key)
         }
-        Reply::Certificate { pem, trusted } => {
+        SecurityReply::Certificate { pem, trusted } => {
             let trusted: Vec<_> = trusted
                 .iter()
-                .flat_map(|pem| Anchor::from_pem(pem.as_bytes()))
+                .flat_map(|pem| TrustAnchor::from_pem(pem.as_bytes()))
                 .collect();
             let has_token_authority = trusted
                 .iter()
                 .any(|anchor| anchor.fingerprint() == token.authority());
-            let identity = Identity::from_pem(pem.as_bytes(), None).ok();
+            let identity = KeyWithChain::from_pem(pem.as_bytes(), None).ok();
             identity
                 .filter(|_| has_token_authority)
-                .map(|identity| Granted::Certificate(identity, trusted))
+                .map(|identity| GrantedCredentials::Certificate(identity, trusted))
         }
         _ => None,
     };
@@ -163,20 +173,20 @@ fn accept/*>parse_join_reply*/(token: &Token, name: &str, reply: Reply) -> Resul
 
 /// Returns a message if retrying can't help: a node has another authority, or no node has TLS. A
 /// node that is not started may still accept the token later.
-fn hopeless/*>permanent_failure*/(failures: &[(&String, NoReply)]) -> Option<String> {
+fn permanent_failure(failures: &[(&String, SendError)]) -> Option<String> {
     let failed_with = |failure| {
         failures
             .iter()
             .filter(move |(_, error)| error.handshake == Some(failure))
     };
-    if let Some((name, _)) = failed_with(HandshakeFailure::Foreign).next() {
+    if let Some((name, _)) = failed_with(TlsHandshakeFailure::UnknownAuthority).next() {
         return Some(format!(
             "this node can't join {name}: {}",
-            TokenRefusal::Foreign
+            JoinTokenError::WrongAuthority
         ));
     }
     let (name, _) = failures.first()?;
-    (failed_with(HandshakeFailure::Plain).count() == failures.len()).then(|| {
+    (failed_with(TlsHandshakeFailure::NotTls).count() == failures.len()).then(|| {
         format!(
             "this node can't join {name} by a token, because that node has no certificate. Restart the node of the \
              machine where `corelog security init` has run, and name that one in --join"

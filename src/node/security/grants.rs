@@ -16,54 +16,59 @@
 //! incarnations.
 
 use corelog_base::NodeId;
-use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, LEVELS};
+use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, SUPPORTED_FEATURE_LEVELS};
 use corelog_peers::MemberInfo;
 
-use crate::security::messages::Machine;
+use crate::security::messages::JoiningMachine;
 
 /// The credentials that a machine receives for a valid join token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Grant/*>JoinGrant*/ {
+pub(super) enum JoinGrant {
     /// The authority's key. The use is recorded locally, because the metadata can't record it yet.
     Key,
     /// The authority's key, for a machine that claims the data directory of this stopped member.
-    KeyOfMember/*>KeyForMember*/(NodeId),
+    KeyForMember(NodeId),
     /// A short-lived certificate, recorded only locally. There is no quorum, and the machine may be
     /// the missing voter.
     CertificateWithoutQuorum,
     /// A short-lived certificate, once the metadata has recorded the use.
     Certificate,
     /// Nothing yet, for this reason.
-    Later/*>RetryLater*/(&'static str),
+    RetryLater(&'static str),
 }
 
 /// Decides what a member grants for a valid token. `is_running` returns whether a member is this
 /// node or is connected to it. `machine` is `None` if it runs an older version.
-pub(super) fn grant/*>decide_grant*/(
+pub(super) fn decide_grant(
     feature_level: u16,
     members: &[MemberInfo],
     is_running: impl Fn(&MemberInfo) -> bool,
-    machine: Option<&Machine>,
-) -> Grant {
+    machine: Option<&JoiningMachine>,
+) -> JoinGrant {
     // The range excludes the lowest feature level, which a new cluster has until all its nodes have
     // registered.
-    if (LEVELS.start() + 1..LEVEL_OF_JOIN_TOKENS).contains(&feature_level) {
-        return Grant::Key;
+    if (SUPPORTED_FEATURE_LEVELS.start() + 1..LEVEL_OF_JOIN_TOKENS).contains(&feature_level) {
+        return JoinGrant::Key;
     }
     let Some(machine) = machine else {
-        return Grant::Later("the machine runs an older version of corelog");
+        return JoinGrant::RetryLater("the machine runs an older version of corelog");
     };
     let has_same_data_dir =
         |member: &&MemberInfo| member.incarnation == machine.incarnation && member.incarnation != 0;
     let voters = members.iter().filter(|member| !member.is_learner);
-    let has_majority = voters.clone().filter(|voter| is_running(voter)).count() > voters.count() / 2;
+    let has_majority =
+        voters.clone().filter(|voter| is_running(voter)).count() > voters.count() / 2;
     match members.iter().find(has_same_data_dir) {
-        Some(member) if is_running(member) => Grant::Later("a node with this data directory is running"),
-        Some(member) => Grant::KeyOfMember(NodeId(member.node)),
-        None if machine.needs_key => Grant::Later("it knows no member with this data directory"),
-        None if !has_majority => Grant::CertificateWithoutQuorum,
-        None if feature_level < LEVEL_OF_JOIN_TOKENS => Grant::Later("it is starting"),
-        None => Grant::Certificate,
+        Some(member) if is_running(member) => {
+            JoinGrant::RetryLater("a node with this data directory is running")
+        }
+        Some(member) => JoinGrant::KeyForMember(NodeId(member.node)),
+        None if machine.needs_key => {
+            JoinGrant::RetryLater("it knows no member with this data directory")
+        }
+        None if !has_majority => JoinGrant::CertificateWithoutQuorum,
+        None if feature_level < LEVEL_OF_JOIN_TOKENS => JoinGrant::RetryLater("it is starting"),
+        None => JoinGrant::Certificate,
     }
 }
 
@@ -82,27 +87,27 @@ mod tests {
             is_new: false,
         });
         let check = |feature_level, running, machine: Option<(u64, bool)>| {
-            let machine = machine.map(|(incarnation, needs_key)| Machine {
+            let machine = machine.map(|(incarnation, needs_key)| JoiningMachine {
                 secret: String::new(),
                 incarnation,
                 needs_key,
             });
-            grant(
+            decide_grant(
                 feature_level,
                 &members,
                 |member| member.node <= running,
                 machine.as_ref(),
             )
         };
-        assert_eq!(check(5, 3, None), Grant::Key);
+        assert_eq!(check(5, 3, None), JoinGrant::Key);
         assert_eq!(
             check(6, 1, Some((13, false))),
-            Grant::KeyOfMember(NodeId(3))
+            JoinGrant::KeyForMember(NodeId(3))
         );
-        assert_eq!(check(6, 2, Some((99, false))), Grant::Certificate);
+        assert_eq!(check(6, 2, Some((99, false))), JoinGrant::Certificate);
         assert_eq!(
             check(6, 1, Some((99, false))),
-            Grant::CertificateWithoutQuorum
+            JoinGrant::CertificateWithoutQuorum
         );
         for (feature_level, machine) in [
             (6, None),
@@ -110,7 +115,10 @@ mod tests {
             (6, Some((99, true))),
             (2, Some((99, false))),
         ] {
-            assert!(matches!(check(feature_level, 2, machine), Grant::Later(_)));
+            assert!(matches!(
+                check(feature_level, 2, machine),
+                JoinGrant::RetryLater(_)
+            ));
         }
     }
 }

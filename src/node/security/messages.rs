@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use corelog_peers::Stage;
-use corelog_tls::authority::{Anchor, KeyRing};
+use corelog_peers::PeerTlsStage;
+use corelog_tls::authority::{AuthorityKeyRing, TrustAnchor};
 use serde::{Deserialize, Serialize};
 
 /// A request from a joining machine or from `corelog security`. All but `Join` need the certificate
@@ -15,32 +15,30 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Request/*>SecurityRequest*/ {
+pub(super) enum SecurityRequest {
     /// Exchanges a join token for the authority's key or a short-lived certificate.
     Join {
         token: String,
         /// The sender. `None` from an older version, which only accepts the authority's key.
-        machine: Option<Machine>,
+        machine: Option<JoiningMachine>,
     },
-    /// Requests the node's [`Status`].
+    /// Requests the node's [`SecurityStatus`].
     Status,
     /// Requests that the node go to at least this TLS stage. The reply is its current status.
-    Advance {
-        stage: Stage,
-    },
+    Advance { stage: PeerTlsStage },
     /// Creates the ACLs that allow anonymous clients everything.
     AllowAnonymous {
         /// The id of the attempt. The same id polls for the outcome, and a new id starts again.
         attempt: u64,
     },
     /// Manages join tokens or the authority.
-    Manage(Manage),
+    Manage(OperatorRequest),
 }
 
 /// The identity of a machine that presents a join token.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
-pub(super) struct Machine/*>JoiningMachine*/ {
+pub(super) struct JoiningMachine {
     /// A value that is the same in all attempts of this machine, so that they count as one use.
     pub(super) secret: String,
     /// The incarnation of the machine's data directory.
@@ -54,19 +52,15 @@ pub(super) struct Machine/*>JoiningMachine*/ {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Manage/*>OperatorRequest*/ {
+pub(super) enum OperatorRequest {
     /// Records a new token in the metadata, so that it is listed.
-    RecordToken {
-        token: String,
-    },
+    RecordToken { token: String },
     /// Lists the tokens that have not expired.
     ListTokens,
     /// Revokes a token, which is given by its id or in full.
-    RevokeToken {
-        token: String,
-    },
+    RevokeToken { token: String },
     /// Applies one step of replacing the authority.
-    Rotate(Step),
+    Rotate(RotationRequest),
 }
 
 /// One step of replacing the authority, as sent to a node. `new` is the fingerprint of the new
@@ -74,27 +68,21 @@ pub(super) enum Manage/*>OperatorRequest*/ {
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Step/*>RotationRequest*/ {
+pub(super) enum RotationRequest {
     /// Trusts a new authority beside the current one. The reply is the authority that the node has
     /// added, now or earlier.
-    Add {
-        pem: String,
-    },
+    Add { pem: String },
     /// Makes the new authority the signer, and reissues the node's certificate.
-    Reissue {
-        new: String,
-    },
+    Reissue { new: String },
     /// Stops trusting the old authority.
-    Drop {
-        new: String,
-    },
+    Drop { new: String },
 }
 
-/// A node's reply to a [`Request`]. It has no `Debug`, because it may hold a private key.
+/// A node's reply to a [`SecurityRequest`]. It has no `Debug`, because it may hold a private key.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Reply/*>SecurityReply*/ {
+pub(super) enum SecurityReply {
     /// An authority's private key and certificate.
     Authority {
         pem: String,
@@ -109,7 +97,7 @@ pub(super) enum Reply/*>SecurityReply*/ {
     /// The caller must retry, for this reason. Earlier versions can't decode this variant, and
     /// retry too.
     Later(String),
-    Status(Status),
+    Status(SecurityStatus),
     /// The operation is still running. The caller repeats the request to get the outcome.
     Pending,
     /// The operation has succeeded.
@@ -133,16 +121,16 @@ pub struct ListedToken {
 
 /// A node's report on its TLS stage, its certificates and its cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Status/*>SecurityStatus*/ {
+pub struct SecurityStatus {
     /// The node's id. `None` until it is a member.
     pub node: Option<i32>,
     /// The TLS stage that the node has stored durably.
-    pub stage: Stage,
+    pub stage: PeerTlsStage,
     /// The number of the node's outgoing peer connections without TLS.
     pub plain_links: u32,
     pub certificate_expires_ms: i64,
     /// The authorities that the node trusts. `None` from an earlier version.
-    pub authorities: Option<Authorities>,
+    pub authorities: Option<AuthorityFingerprints>,
     pub(super) feature_level: u16,
     pub(super) enforces_acls: bool,
     /// The id and the name of each member.
@@ -151,7 +139,7 @@ pub struct Status/*>SecurityStatus*/ {
 
 /// The fingerprints of the authorities that a node trusts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Authorities/*>AuthorityFingerprints*/ {
+pub struct AuthorityFingerprints {
     /// The authority that signs certificates and tokens.
     pub signer: String,
     /// The authority that was added, and doesn't sign yet.
@@ -160,10 +148,10 @@ pub struct Authorities/*>AuthorityFingerprints*/ {
     pub previous: Option<String>,
 }
 
-impl Authorities {
+impl AuthorityFingerprints {
     /// Returns the fingerprints of the authorities in a key ring.
-    pub fn of/*>from_keys*/(keys: &KeyRing) -> Self {
-        let fingerprint = |anchor: &Anchor| anchor.fingerprint().to_string();
+    pub fn from_keys(keys: &AuthorityKeyRing) -> Self {
+        let fingerprint = |anchor: &TrustAnchor| anchor.fingerprint().to_string();
         Self {
             signer: fingerprint(keys.signer().anchor()),
             next: keys.next().map(|next| fingerprint(next.anchor())),
@@ -172,11 +160,11 @@ impl Authorities {
     }
 }
 
-impl Status {
+impl SecurityStatus {
     /// Returns whether this node has completed `stage`, so that other nodes may go to the next one.
     /// From `Dial` on, it must have no outgoing connection without TLS.
-    pub(super) fn confirms/*>has_completed*/(&self, stage: Stage) -> bool {
-        self.stage >= stage && (stage < Stage::Dial || self.plain_links == 0)
+    pub(super) fn has_completed(&self, stage: PeerTlsStage) -> bool {
+        self.stage >= stage && (stage < PeerTlsStage::Dial || self.plain_links == 0)
     }
 }
 

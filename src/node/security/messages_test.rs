@@ -1,7 +1,7 @@
 //! Compares requests and replies with those in `tests/released/frames/security.txt`. A released
 //! sample keeps its name and its value.
 
-use corelog_fuzz::{Sample, assert_each_variant, check_recorded};
+use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
 use serde::de::DeserializeOwned;
 
 use super::*;
@@ -23,48 +23,52 @@ fn each_variant_has_a_sample() {
     assert_each_variant!(
         requests.map(|(_, request)| request),
         [
-            Request::Join { .. },
-            Request::Status,
-            Request::Advance { stage: Stage::Off },
-            Request::Advance {
-                stage: Stage::Accept
+            SecurityRequest::Join { .. },
+            SecurityRequest::Status,
+            SecurityRequest::Advance {
+                stage: PeerTlsStage::Off
             },
-            Request::Advance { stage: Stage::Dial },
-            Request::Advance {
-                stage: Stage::Require
+            SecurityRequest::Advance {
+                stage: PeerTlsStage::Accept
             },
-            Request::AllowAnonymous { .. },
-            Request::Manage(Manage::RecordToken { .. }),
-            Request::Manage(Manage::ListTokens),
-            Request::Manage(Manage::RevokeToken { .. }),
-            Request::Manage(Manage::Rotate(Step::Add { .. })),
-            Request::Manage(Manage::Rotate(Step::Reissue { .. })),
-            Request::Manage(Manage::Rotate(Step::Drop { .. })),
+            SecurityRequest::Advance {
+                stage: PeerTlsStage::Dial
+            },
+            SecurityRequest::Advance {
+                stage: PeerTlsStage::Require
+            },
+            SecurityRequest::AllowAnonymous { .. },
+            SecurityRequest::Manage(OperatorRequest::RecordToken { .. }),
+            SecurityRequest::Manage(OperatorRequest::ListTokens),
+            SecurityRequest::Manage(OperatorRequest::RevokeToken { .. }),
+            SecurityRequest::Manage(OperatorRequest::Rotate(RotationRequest::Add { .. })),
+            SecurityRequest::Manage(OperatorRequest::Rotate(RotationRequest::Reissue { .. })),
+            SecurityRequest::Manage(OperatorRequest::Rotate(RotationRequest::Drop { .. })),
         ]
     );
     let replies = replies().into_iter().chain(replies_of_level_6());
     assert_each_variant!(
         replies.map(|(_, reply)| reply),
         [
-            Reply::Authority { .. },
-            Reply::Certificate { .. },
-            Reply::Tokens(_),
-            Reply::Later(_),
-            Reply::Status(_),
-            Reply::Pending,
-            Reply::Done,
-            Reply::Refused(_),
+            SecurityReply::Authority { .. },
+            SecurityReply::Certificate { .. },
+            SecurityReply::Tokens(_),
+            SecurityReply::Later(_),
+            SecurityReply::Status(_),
+            SecurityReply::Pending,
+            SecurityReply::Done,
+            SecurityReply::Refused(_),
         ]
     );
 }
 
-fn sample<T>((name, message): (&str, T)) -> Sample
+fn sample<T>((name, message): (&str, T)) -> FrameSample
 where
     T: Serialize + DeserializeOwned + PartialEq + 'static,
 {
     let encode = |message: &T| serde_json::to_vec(message).unwrap();
     let decode = |bytes: &[u8]| serde_json::from_slice(bytes).ok();
-    Sample::new(name, message, encode, decode).extended(adds_null_keys)
+    FrameSample::new(name, message, encode, decode).allow_extension(adds_null_keys)
 }
 
 /// Since 3d94421, a join has the key `machine`, and a status has `authorities`. Release 23bcccd
@@ -74,27 +78,30 @@ fn adds_null_keys(released: &[u8], today: &[u8]) -> bool {
     released == today.replace(r#","authorities":null"#, "").as_bytes()
 }
 
-fn requests() -> Named<Request> {
-    let join = Request::Join {
+fn requests() -> Named<SecurityRequest> {
+    let join = SecurityRequest::Join {
         token: "the token".into(),
         machine: None,
     };
-    let advance = |stage| Request::Advance { stage };
+    let advance = |stage| SecurityRequest::Advance { stage };
     vec![
         ("request/join", join),
-        ("request/status", Request::Status),
-        ("request/advance/off", advance(Stage::Off)),
-        ("request/advance/accept", advance(Stage::Accept)),
-        ("request/advance/dial", advance(Stage::Dial)),
-        ("request/advance/require", advance(Stage::Require)),
-        ("request/anonymous", Request::AllowAnonymous { attempt: 7 }),
+        ("request/status", SecurityRequest::Status),
+        ("request/advance/off", advance(PeerTlsStage::Off)),
+        ("request/advance/accept", advance(PeerTlsStage::Accept)),
+        ("request/advance/dial", advance(PeerTlsStage::Dial)),
+        ("request/advance/require", advance(PeerTlsStage::Require)),
+        (
+            "request/anonymous",
+            SecurityRequest::AllowAnonymous { attempt: 7 },
+        ),
     ]
 }
 
-fn status() -> Status {
-    Status {
+fn status() -> SecurityStatus {
+    SecurityStatus {
         node: Some(1),
-        stage: Stage::Dial,
+        stage: PeerTlsStage::Dial,
         plain_links: 2,
         certificate_expires_ms: 3,
         authorities: None,
@@ -104,49 +111,58 @@ fn status() -> Status {
     }
 }
 
-fn replies() -> Named<Reply> {
+fn replies() -> Named<SecurityReply> {
     vec![
-        ("reply/authority", Reply::Authority { pem: "PEM".into() }),
-        ("reply/status", Reply::Status(status())),
-        ("reply/pending", Reply::Pending),
-        ("reply/done", Reply::Done),
-        ("reply/refused", Reply::Refused("the reason".into())),
+        (
+            "reply/authority",
+            SecurityReply::Authority { pem: "PEM".into() },
+        ),
+        ("reply/status", SecurityReply::Status(status())),
+        ("reply/pending", SecurityReply::Pending),
+        ("reply/done", SecurityReply::Done),
+        ("reply/refused", SecurityReply::Refused("the reason".into())),
     ]
 }
 
-fn requests_of_level_6() -> Named<Request> {
+fn requests_of_level_6() -> Named<SecurityRequest> {
     let token = || "the token".to_owned();
     let new = || "fingerprint".to_owned();
-    let join = Request::Join {
+    let join = SecurityRequest::Join {
         token: token(),
-        machine: Some(Machine {
+        machine: Some(JoiningMachine {
             secret: "the secret".into(),
             incarnation: 77,
             needs_key: true,
         }),
     };
-    let record = Manage::RecordToken { token: token() };
-    let revoke = Manage::RevokeToken { token: token() };
-    let rotate = |step| Request::Manage(Manage::Rotate(step));
+    let record = OperatorRequest::RecordToken { token: token() };
+    let revoke = OperatorRequest::RevokeToken { token: token() };
+    let rotate = |step| SecurityRequest::Manage(OperatorRequest::Rotate(step));
     vec![
         ("request/join/machine", join),
-        ("request/token/record", Request::Manage(record)),
-        ("request/token/list", Request::Manage(Manage::ListTokens)),
-        ("request/token/revoke", Request::Manage(revoke)),
+        ("request/token/record", SecurityRequest::Manage(record)),
+        (
+            "request/token/list",
+            SecurityRequest::Manage(OperatorRequest::ListTokens),
+        ),
+        ("request/token/revoke", SecurityRequest::Manage(revoke)),
         (
             "request/rotate/add",
-            rotate(Step::Add { pem: "PEM".into() }),
+            rotate(RotationRequest::Add { pem: "PEM".into() }),
         ),
         (
             "request/rotate/reissue",
-            rotate(Step::Reissue { new: new() }),
+            rotate(RotationRequest::Reissue { new: new() }),
         ),
-        ("request/rotate/drop", rotate(Step::Drop { new: new() })),
+        (
+            "request/rotate/drop",
+            rotate(RotationRequest::Drop { new: new() }),
+        ),
     ]
 }
 
-fn replies_of_level_6() -> Named<Reply> {
-    let certificate = Reply::Certificate {
+fn replies_of_level_6() -> Named<SecurityReply> {
+    let certificate = SecurityReply::Certificate {
         pem: "PEM".into(),
         trusted: vec!["trusted PEM".into()],
     };
@@ -156,8 +172,8 @@ fn replies_of_level_6() -> Named<Reply> {
         uses_max: Some(3),
         state: "valid".into(),
     };
-    let status = Status {
-        authorities: Some(Authorities {
+    let status = SecurityStatus {
+        authorities: Some(AuthorityFingerprints {
             signer: "b".into(),
             next: Some("c".into()),
             previous: Some("a".into()),
@@ -166,8 +182,11 @@ fn replies_of_level_6() -> Named<Reply> {
     };
     vec![
         ("reply/certificate", certificate),
-        ("reply/tokens", Reply::Tokens([("id".into(), token)].into())),
-        ("reply/later", Reply::Later("the reason".into())),
-        ("reply/status/authorities", Reply::Status(status)),
+        (
+            "reply/tokens",
+            SecurityReply::Tokens([("id".into(), token)].into()),
+        ),
+        ("reply/later", SecurityReply::Later("the reason".into())),
+        ("reply/status/authorities", SecurityReply::Status(status)),
     ]
 }

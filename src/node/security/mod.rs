@@ -5,23 +5,23 @@
 //! `corelog-tls` has the authority.
 
 mod anonymous;
-mod attendant/*>handler*/;
 mod auditor;
-mod caller/*>request_sender*/;
+mod certificate_manager;
+mod client;
 mod enrolment;
 mod entries;
 mod grants;
-mod keeper/*>certificate_manager*/;
-mod ledger/*>token_ledger*/;
+mod handler;
 mod messages;
-mod rollout/*>client*/;
+mod request_sender;
 mod rotation;
 mod setup;
 pub(crate) mod start;
+mod token_ledger;
 
-pub use ledger::USES_MAX;
-pub use messages::{Authorities, ListedToken, Status};
-pub use rollout::{Enabled, NodeReport, Operator};
-pub use rotation::Rotation;
-pub(crate) use setup::tls_of_a_tool;
-pub use setup::{authority, init, stored_level};
+pub use client::{EnableProgress, NodeSecurityReport, SecurityClient};
+pub use messages::{AuthorityFingerprints, ListedToken, SecurityStatus};
+pub use rotation::RotationStep;
+pub(crate) use setup::operator_tls;
+pub use setup::{init_security_dir, load_authority, stored_feature_level};
+pub use token_ledger::TOKEN_USES_MAX;

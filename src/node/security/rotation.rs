@@ -8,21 +8,23 @@
 use std::time::Duration;
 
 use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
-use corelog_tls::authority::{Authority, Directory, KeyRing};
+use corelog_tls::authority::{AuthorityKeyRing, CertificateAuthority, SecurityDir};
 use corelog_tls::{ExposeSecret, now};
 use tokio::time::sleep;
 
 use crate::error::{Context, Error};
-use crate::security::messages::{Authorities, Manage, Reply, Step};
-use crate::security::rollout::{Operator, check};
-use crate::security::setup::authority;
+use crate::security::client::{SecurityClient, check_members_ready};
+use crate::security::messages::{
+    AuthorityFingerprints, OperatorRequest, RotationRequest, SecurityReply,
+};
+use crate::security::setup::load_authority;
 
 /// How long a step waits for the client listeners to reload. They poll their files once per second.
-const LISTENERS_WAIT/*>LISTENER_RELOAD_WAIT*/: Duration = Duration::from_secs(2);
+const LISTENER_RELOAD_WAIT: Duration = Duration::from_secs(2);
 
 /// One of the three steps that replace the cluster's certificate authority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rotation/*>RotationStep*/ {
+pub enum RotationStep {
     /// Creates a new authority, which is trusted beside the current one.
     Add,
     /// Makes the new authority the signer, and reissues the nodes' certificates.
@@ -31,25 +33,31 @@ pub enum Rotation/*>RotationStep*/ {
     Drop,
 }
 
-impl Step {
+impl RotationRequest {
     /// Returns the key ring after this step, or the reason why the step is invalid.
-    pub(super) fn apply(&self, keys: &KeyRing) -> Result<KeyRing, String> {
+    pub(super) fn apply(&self, keys: &AuthorityKeyRing) -> Result<AuthorityKeyRing, String> {
         match self {
-            Self::Add { pem } => keys.add(Authority::from_pem(pem.as_bytes())?),
-            Self::Reissue { new } => keys.reissue(new),
-            Self::Drop { new } => keys.drop_old(new),
+            Self::Add { pem } => {
+                keys.add_successor(CertificateAuthority::from_pem(pem.as_bytes())?)
+            }
+            Self::Reissue { new } => keys.promote_successor(new),
+            Self::Drop { new } => keys.drop_previous(new),
         }
     }
 }
 
-impl Rotation {
+impl RotationStep {
     /// Takes all members through this step, one after the other.
     ///
     /// # Errors
     /// If a member is down, or has not taken the previous step. The cluster keeps working.
-    pub async fn in_cluster/*>apply_to_cluster*/(self, client: &Operator, keys: &KeyRing) -> Result<(), Error> {
-        let reports = client.survey().await?;
-        check(&reports, LEVEL_OF_JOIN_TOKENS)?;
+    pub async fn apply_to_cluster(
+        self,
+        client: &SecurityClient,
+        keys: &AuthorityKeyRing,
+    ) -> Result<(), Error> {
+        let reports = client.member_statuses().await?;
+        check_members_ready(&reports, LEVEL_OF_JOIN_TOKENS)?;
         let mut nodes = Vec::new();
         for report in reports {
             let too_old = || format!("node {} runs an older version of corelog", report.node);
@@ -59,17 +67,17 @@ impl Rotation {
         // the authority of an interrupted or faster command wins.
         nodes.sort_by_key(|(_, trusted)| trusted.next.is_none());
         let (names, per_node): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
-        let mut step = self.plan(&per_node, keys)?;
+        let mut step = self.build_request(&per_node, keys)?;
         for name in names {
             let reply = client
-                .manage(&name, Manage::Rotate(step.clone()))
+                .send_operator_request(&name, OperatorRequest::Rotate(step.clone()))
                 .await
                 .hint(". The cluster works as it is: run this command again to go on")?;
-            if let (Reply::Authority { pem }, Self::Add) = (reply, self) {
-                step = Step::Add { pem };
+            if let (SecurityReply::Authority { pem }, Self::Add) = (reply, self) {
+                step = RotationRequest::Add { pem };
             }
         }
-        sleep(LISTENERS_WAIT).await;
+        sleep(LISTENER_RELOAD_WAIT).await;
         Ok(())
     }
 
@@ -77,16 +85,20 @@ impl Rotation {
     ///
     /// # Errors
     /// If the step is out of order, or a file can't be written.
-    pub fn in_directory/*>apply_to_directory*/(self, dir: &Directory) -> Result<(), Error> {
+    pub fn apply_to_directory(self, dir: &SecurityDir) -> Result<(), Error> {
         let _lock = dir.lock()?;
-        let keys = authority(dir)?;
-        let step = self.plan(&[Authorities::of(&keys)], &keys)?;
+        let keys = load_authority(dir)?;
+        let step = self.build_request(&[AuthorityFingerprints::from_keys(&keys)], &keys)?;
         Ok(dir.store_authority(&step.apply(&keys)?)?)
     }
 
     /// Builds the request for this step from the authorities of each node. Fails if another step
     /// must come first.
-    fn plan/*>build_request*/(self, per_node: &[Authorities], keys: &KeyRing) -> Result<Step, Error> {
+    fn build_request(
+        self,
+        per_node: &[AuthorityFingerprints],
+        keys: &AuthorityKeyRing,
+    ) -> Result<RotationRequest, Error> {
         let requires = |step| {
             Err(Error::new(format!(
                 "nothing was changed: run `corelog security authority {step}` first"
@@ -96,28 +108,33 @@ impl Rotation {
         let reissued = per_node.iter().find(|trusted| trusted.previous.is_some());
         let reissued = reissued.map(|trusted| trusted.signer.clone());
         let all_have = |new: &String| {
-            per_node.iter()
+            per_node
+                .iter()
                 .all(|trusted| trusted.next.as_ref().unwrap_or(&trusted.signer) == new)
         };
         match (self, added, reissued) {
             (Self::Add, _, None) => {
                 let pem = keys
                     .signer()
-                    .successor(now())?
-                    .pem()
+                    .generate_successor(now())?
+                    .to_pem()
                     .expose_secret()
                     .to_owned();
-                Ok(Step::Add { pem })
+                Ok(RotationRequest::Add { pem })
             }
             (Self::Add, None, Some(_)) => requires("drop"),
             (Self::Add | Self::Drop, Some(_), _) => requires("reissue"),
             (Self::Reissue, added, reissued) => match added.or(reissued).filter(all_have) {
-                Some(new) => Ok(Step::Reissue { new }),
+                Some(new) => Ok(RotationRequest::Reissue { new }),
                 None => requires("add"),
             },
             (Self::Drop, None, _) => {
-                match per_node.first().map(|trusted| trusted.signer.clone()).filter(all_have) {
-                    Some(new) => Ok(Step::Drop { new }),
+                match per_node
+                    .first()
+                    .map(|trusted| trusted.signer.clone())
+                    .filter(all_have)
+                {
+                    Some(new) => Ok(RotationRequest::Drop { new }),
                     None => requires("reissue"),
                 }
             }

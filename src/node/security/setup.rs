@@ -4,23 +4,25 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_peers::{MutualTls, Stage};
-use corelog_tls::authority::{Authority, Directory, Holder, KeyRing, Order};
-use corelog_tls::{Identity, now};
+use corelog_peers::{MutualTls, PeerTlsStage};
+use corelog_tls::authority::{
+    AuthorityKeyRing, CertificateAuthority, CertificateHolder, CertificateSpec, SecurityDir,
+};
+use corelog_tls::{KeyWithChain, now};
 
-use crate::config::Settings;
-use crate::data_dir::member::Member;
+use crate::config::NodeSettings;
+use crate::data_dir::member::LocalMember;
 use crate::error::Error;
-use crate::security::keeper::order;
+use crate::security::certificate_manager::certificate_spec;
 
 /// The lifetime of the certificate that a command issues for itself.
-const TOOL_LIFETIME/*>OPERATOR_CERTIFICATE_LIFETIME*/: Duration = Duration::from_secs(24 * 3600);
+const OPERATOR_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Creates an authority, a certificate for this machine, and the first administrator's password.
 ///
 /// # Errors
 /// If the directory already has an authority, or a file can't be written.
-pub fn init/*>init_security_dir*/(dir: &Directory) -> Result<(), Error> {
+pub fn init_security_dir(dir: &SecurityDir) -> Result<(), Error> {
     let check_no_authority = || {
         if dir.has_authority() {
             Err(Error::new(format!(
@@ -38,9 +40,13 @@ pub fn init/*>init_security_dir*/(dir: &Directory) -> Result<(), Error> {
     let _lock = dir.lock()?;
     check_no_authority()?;
     dir.create_admin()?;
-    let keys = KeyRing::from(Authority::generate(now())?);
+    let keys = AuthorityKeyRing::from(CertificateAuthority::generate(now())?);
     dir.store_authority(&keys)?;
-    let spec = order(&Settings::default(), Holder::Blank, None);
+    let spec = certificate_spec(
+        &NodeSettings::default(),
+        CertificateHolder::UnjoinedNode,
+        None,
+    );
     Ok(dir.store_node_key(&keys.signer().issue(&spec, now())?)?)
 }
 
@@ -48,13 +54,13 @@ pub fn init/*>init_security_dir*/(dir: &Directory) -> Result<(), Error> {
 ///
 /// # Errors
 /// If the key is missing or can't be read.
-pub fn authority/*>load_authority*/(dir: &Directory) -> Result<KeyRing, Error> {
-    dir.authority()?.ok_or_else(|| {
+pub fn load_authority(dir: &SecurityDir) -> Result<AuthorityKeyRing, Error> {
+    dir.load_authority()?.ok_or_else(|| {
         Error::new(format!(
             "{} lacks the authority's key: run this on a node of the cluster. {} Or give it with --dir DIR. \
              Don't run `corelog security init` if any node has an authority already: it would make a second one",
             dir.path().display(),
-            Directory::AFTER_JOIN
+            SecurityDir::NOT_FOUND_HINT
         ))
     })
 }
@@ -65,19 +71,21 @@ pub fn authority/*>load_authority*/(dir: &Directory) -> Result<KeyRing, Error> {
 ///
 /// # Errors
 /// If the data directory can't be read.
-pub fn stored_level/*>stored_feature_level*/(settings: &Settings, working_dir: &Path) -> Result<u16, Error> {
-    let data = working_dir.join(&settings.data);
-    let member = Member::peek(&data)
+pub fn stored_feature_level(settings: &NodeSettings, working_dir: &Path) -> Result<u16, Error> {
+    let data = working_dir.join(&settings.data_dir);
+    let member = LocalMember::load_blocking(&data)
         .map_err(|error| Error::in_file(format!("member.json in {}", data.display()), error))?;
-    Ok(member.map_or(0, |member| member.level))
+    Ok(member.map_or(0, |member| member.feature_level))
 }
 
 /// Issues the certificate with which a command authenticates to nodes. Its key is never stored.
-pub(super) fn identity_of_a_tool/*>issue_operator_identity*/(authority: &Authority) -> Result<Identity, Error> {
-    let spec = Order {
-        holder: Holder::Operator,
+pub(super) fn issue_operator_identity(
+    authority: &CertificateAuthority,
+) -> Result<KeyWithChain, Error> {
+    let spec = CertificateSpec {
+        holder: CertificateHolder::Operator,
         hosts: Vec::new(),
-        lifetime: TOOL_LIFETIME,
+        lifetime: OPERATOR_CERTIFICATE_LIFETIME,
     };
     Ok(authority.issue(&spec, now())?.identity)
 }
@@ -87,12 +95,12 @@ pub(super) fn identity_of_a_tool/*>issue_operator_identity*/(authority: &Authori
 ///
 /// # Errors
 /// If the authority can't be read.
-pub(crate) fn tls_of_a_tool/*>operator_tls*/(data: &Path, stage: Stage) -> Result<Option<MutualTls>, Error> {
-    let dir = Directory::of_variable_or(data).filter(|_| stage >= Stage::Dial);
-    let Some(keys) = dir.map(|dir| dir.authority()).transpose()?.flatten() else {
+pub(crate) fn operator_tls(data: &Path, stage: PeerTlsStage) -> Result<Option<MutualTls>, Error> {
+    let dir = SecurityDir::from_env_or_find(data).filter(|_| stage >= PeerTlsStage::Dial);
+    let Some(keys) = dir.map(|dir| dir.load_authority()).transpose()?.flatten() else {
         return Ok(None);
     };
-    let identity = identity_of_a_tool(keys.signer())?;
+    let identity = issue_operator_identity(keys.signer())?;
     let tls = MutualTls::new(keys.signer().anchor(), &identity, stage);
     tls.trusted().replace(keys.anchors());
     Ok(Some(tls))

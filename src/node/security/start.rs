@@ -11,61 +11,65 @@ use std::time::{Duration, Instant};
 
 use corelog_broker::Broker;
 use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
-use corelog_peers::{Directories, MutualTls, Stage};
+use corelog_peers::{MemberRegistry, MutualTls, PeerTlsStage};
 use corelog_rt::Runtime;
-use corelog_tls::authority::{Directory, Holder, KeyRing, NodeAddress, Order, Token};
+use corelog_tls::authority::{
+    AuthorityKeyRing, CertificateHolder, CertificateSpec, JoinToken, NodeAddress, SecurityDir,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::config::Settings;
+use crate::config::NodeSettings;
 use crate::config::listeners::HostPort;
 use crate::config::protocols::ListenerKind;
-use crate::data_dir::blocking::on_disk;
-use crate::data_dir::identity::{DirState, Identity};
-use crate::data_dir::member::{Member, MemberList};
+use crate::data_dir::blocking::run_blocking;
+use crate::data_dir::identity::{DataDirState, NodeIdentity};
+use crate::data_dir::member::{LocalMember, MemberList};
 use crate::error::Error;
 use crate::host::peer_address::PeerAddress;
-use crate::security::anonymous::AnonymousAcls;
-use crate::security::attendant::{Attendant, Cluster};
-use crate::security::auditor::Auditor;
-use crate::security::enrolment::{Enrolment, Granted};
-use crate::security::entries::Entries;
-use crate::security::keeper::{Keeper, holder, order};
-use crate::security::ledger::Ledger;
+use crate::security::anonymous::AnonymousAclCreator;
+use crate::security::auditor::SecurityAuditor;
+use crate::security::certificate_manager::{
+    CertificateManager, certificate_holder, certificate_spec,
+};
+use crate::security::enrolment::{GrantedCredentials, TokenEnrolment};
+use crate::security::entries::SecurityEntriesHandle;
+use crate::security::handler::{ClusterContext, SecurityHandler};
+use crate::security::token_ledger::TokenLedger;
 
 /// How long a removed node waits for the deletion of its keys. It may have been removed because its
 /// disk hangs, and must still exit.
-const DELETE_MAX/*>DELETE_KEYS_TIMEOUT*/: Duration = Duration::from_secs(5);
+const DELETE_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The security state of a node that has a certificate, and has not entered its cluster yet.
-pub(crate) struct Starting/*>JoiningSecurity*/ {
-    dir: Directory,
-    standing/*>credentials*/: Standing,
+pub(crate) struct JoiningSecurity {
+    dir: SecurityDir,
+    credentials: StartupCredentials,
 }
 
 /// The credentials with which a starting node contacts its cluster.
-enum Standing/*>StartupCredentials*/ {
+enum StartupCredentials {
     /// The node has the authority's key, and already handles security requests.
-    HasKey(Arc<Attendant>),
+    HasKey(Arc<SecurityHandler>),
     /// The node has only a join token and a short-lived certificate.
-    Applicant(Enrolment, MutualTls),
+    Applicant(TokenEnrolment, MutualTls),
 }
 
 /// The security state of a member, which has the authority's key and its final certificate.
-pub(crate) struct Security/*>MemberSecurity*/(Arc<Attendant>);
+pub(crate) struct MemberSecurity(Arc<SecurityHandler>);
 
 /// The workers that core 0 runs to give the security handler access to the metadata.
 pub(crate) struct SecurityTasks {
-    anonymous_acls: AnonymousAcls,
-    entries: Entries,
+    anonymous_acls: AnonymousAclCreator,
+    entries: SecurityEntriesHandle,
 }
 
 /// The way in which a starting node obtains the authority's key.
-pub(crate) enum Source/*>AuthoritySource*/ {
+pub(crate) enum AuthoritySource {
     /// The key is in the security directory.
-    Stored(KeyRing),
+    Stored(AuthorityKeyRing),
     /// The key must be requested from the cluster with this join token.
-    Token(Token),
+    Token(JoinToken),
 }
 
 /// Returns the stored authority, or else the configured join token. It writes nothing.
@@ -73,19 +77,22 @@ pub(crate) enum Source/*>AuthoritySource*/ {
 /// # Errors
 /// If the directory can't be read, if there is neither a key nor a token, or if they belong to
 /// different authorities.
-pub(crate) fn source/*>find_authority_source*/(settings: &Settings, dir: &Directory) -> Result<Source, Error> {
+pub(crate) fn find_authority_source(
+    settings: &NodeSettings,
+    dir: &SecurityDir,
+) -> Result<AuthoritySource, Error> {
     let shown = dir.path().display();
     let token = settings.security.token();
-    match dir.authority()? {
+    match dir.load_authority()? {
         // The token is no longer needed. It may have expired, and its file may be gone.
         Some(keys) => match token {
-            Ok(Some(token)) if !keys.knows(token.authority()) => Err(Error::new(format!(
+            Ok(Some(token)) if !keys.recognizes(token.authority()) => Err(Error::new(format!(
                 "the token is for another authority than the one in {shown}: leave out the token, or name an \
                  empty --security-dir DIR"
             ))),
-            _ => Ok(Source::Stored(keys)),
+            _ => Ok(AuthoritySource::Stored(keys)),
         },
-        None => token?.map(Source::Token).ok_or_else(|| {
+        None => token?.map(AuthoritySource::Token).ok_or_else(|| {
             Error::new(format!(
                 "{shown} lacks the authority's key. To join a cluster, start with --join and a --token from \
                  `corelog security token`. For a new cluster, run `corelog security init --dir {shown}`"
@@ -101,94 +108,96 @@ pub(crate) fn source/*>find_authority_source*/(settings: &Settings, dir: &Direct
 /// If the token is rejected, or a file can't be read or written.
 pub(crate) async fn start(
     rt: &Runtime,
-    settings: &mut Settings,
-    dir_state: &mut DirState,
-) -> Result<Option<Starting>, Error> {
+    settings: &mut NodeSettings,
+    dir_state: &mut DataDirState,
+) -> Result<Option<JoiningSecurity>, Error> {
     let Some(dir) = settings.security_dir() else {
         // An earlier start with a certificate never joined a cluster, so no peer relies on its
         // stage.
-        if let DirState::Blank(member) = dir_state {
-            member.tls = Stage::Off;
+        if let DataDirState::Blank(member) = dir_state {
+            member.tls_stage = PeerTlsStage::Off;
         }
-        settings.start_security(None);
+        settings.set_startup_security(None);
         return Ok(None);
     };
     let stage = settings.stage_at_start();
-    let source = source(settings, &dir)?;
+    let source = find_authority_source(settings, &dir)?;
     // Only the exit of the process releases the lock, because a write may still hang on another
     // thread.
     std::mem::forget(dir.lock()?);
     let (member, holder) = match dir_state {
-        DirState::Blank(member) => (member, Holder::Blank),
-        DirState::Member(_, member) => {
-            let holder = holder(member);
+        DataDirState::Blank(member) => (member, CertificateHolder::UnjoinedNode),
+        DataDirState::Member(_, member) => {
+            let holder = certificate_holder(member);
             (member, holder)
         }
     };
-    let spec = order(settings, holder, None);
+    let spec = certificate_spec(settings, holder, None);
     let credentials = match source {
-        Source::Stored(keys) => Standing::HasKey(attend(settings, &dir, keys, spec, None).await?),
-        Source::Token(token) => {
+        AuthoritySource::Stored(keys) => {
+            StartupCredentials::HasKey(start_handler(settings, &dir, keys, spec, None).await?)
+        }
+        AuthoritySource::Token(token) => {
             let security_dir = dir.clone();
-            let enrolment = Enrolment {
+            let enrolment = TokenEnrolment {
                 token,
-                secret: on_disk(move || security_dir.join_secret()).await?,
+                secret: run_blocking(move || security_dir.load_or_create_join_secret()).await?,
                 incarnation: member.incarnation,
-                names: others(settings, member),
+                peer_names: join_candidates(settings, member),
             };
-            match enrolment.apply().await? {
-                Granted::Key(keys) => {
-                    Standing::HasKey(attend(settings, &dir, keys, spec, None).await?)
-                }
-                Granted::Certificate(identity, trusted) => {
+            match enrolment.request_credentials().await? {
+                GrantedCredentials::Key(keys) => StartupCredentials::HasKey(
+                    start_handler(settings, &dir, keys, spec, None).await?,
+                ),
+                GrantedCredentials::Certificate(identity, trusted) => {
                     let tls = MutualTls::new(&trusted[0], &identity, stage);
                     tls.trusted().replace(trusted);
-                    Standing::Applicant(enrolment, tls)
+                    StartupCredentials::Applicant(enrolment, tls)
                 }
             }
         }
     };
-    if member.tls != stage {
-        member.tls = stage;
-        member.save(rt, &settings.data).await?;
+    if member.tls_stage != stage {
+        member.tls_stage = stage;
+        member.save(rt, &settings.data_dir).await?;
     }
     let tls = match &credentials {
-        Standing::HasKey(handler) => handler.tls(),
-        Standing::Applicant(_, tls) => tls.clone(),
+        StartupCredentials::HasKey(handler) => handler.tls(),
+        StartupCredentials::Applicant(_, tls) => tls.clone(),
     };
-    settings.start_security(Some((dir.clone(), tls)));
-    Ok(Some(Starting { dir, standing: credentials }))
+    settings.set_startup_security(Some((dir.clone(), tls)));
+    Ok(Some(JoiningSecurity { dir, credentials }))
 }
 
 /// Stores the authority and a certificate, and starts to handle security requests.
-async fn attend/*>start_handler*/(
-    settings: &Settings,
-    dir: &Directory,
-    keys: KeyRing,
-    spec: Order,
+async fn start_handler(
+    settings: &NodeSettings,
+    dir: &SecurityDir,
+    keys: AuthorityKeyRing,
+    spec: CertificateSpec,
     applicant_tls: Option<MutualTls>,
-) -> Result<Arc<Attendant>, Error> {
+) -> Result<Arc<SecurityHandler>, Error> {
     let dir = dir.clone();
     let stage = settings.stage_at_start();
     let open = move || {
         (
-            Keeper::open(dir.clone(), keys, spec, stage, applicant_tls),
-            Ledger::open(dir),
+            CertificateManager::open(dir.clone(), keys, spec, stage, applicant_tls),
+            TokenLedger::open(dir),
         )
     };
-    let (manager, ledger) = on_disk(open).await;
-    Ok(Attendant::start(
+    let (manager, ledger) = run_blocking(open).await;
+    Ok(SecurityHandler::start(
         manager?,
         ledger?,
-        Auditor::new(settings.clone()),
+        SecurityAuditor::new(settings.clone()),
     ))
 }
 
 /// Returns the other nodes that may accept the token: those in `--join`, and the stored members.
-fn others/*>join_candidates*/(settings: &Settings, member: &Member) -> Vec<String> {
+fn join_candidates(settings: &NodeSettings, member: &LocalMember) -> Vec<String> {
     let join = settings.join.iter().map(ToString::to_string);
     let mut names: Vec<String> = join
-        .chain(member.all().map(|peer| peer.name.clone()))
+        .chain(member.members().map(|peer| peer.name.clone()))
         .collect();
     names.retain(|name| !name.is_empty() && Some(name) != member.name.as_ref());
     names.sort();
@@ -196,12 +205,14 @@ fn others/*>join_candidates*/(settings: &Settings, member: &Member) -> Vec<Strin
     names
 }
 
-impl Starting {
+impl JoiningSecurity {
     /// Keeps renewing an applicant's certificate. Returns only if the token is rejected.
-    pub(crate) async fn until_refused/*>renew_until_refused*/<O>(&self) -> Result<O, Error> {
-        match &self.standing {
-            Standing::Applicant(enrolment, tls) => Err(enrolment.renew(tls).await),
-            Standing::HasKey(_) => std::future::pending().await,
+    pub(crate) async fn renew_until_refused<O>(&self) -> Result<O, Error> {
+        match &self.credentials {
+            StartupCredentials::Applicant(enrolment, tls) => {
+                Err(enrolment.renew_until_refused(tls).await)
+            }
+            StartupCredentials::HasKey(_) => std::future::pending().await,
         }
     }
 
@@ -210,90 +221,94 @@ impl Starting {
     ///
     /// # Errors
     /// If the token is rejected, or the certificate can't be written.
-    pub(crate) async fn certify/*>into_member*/(
+    pub(crate) async fn into_member(
         self,
-        settings: &Settings,
-        member: &Member,
+        settings: &NodeSettings,
+        member: &LocalMember,
         peer_address: Option<&PeerAddress>,
-    ) -> Result<Security, Error> {
-        let spec = order(settings, holder(member), peer_address);
-        let handler = match self.standing {
-            Standing::HasKey(handler) => handler.reorder(spec).await.map(|()| handler)?,
-            Standing::Applicant(enrolment, tls) => {
-                let enrolment = Enrolment {
+    ) -> Result<MemberSecurity, Error> {
+        let spec = certificate_spec(settings, certificate_holder(member), peer_address);
+        let handler = match self.credentials {
+            StartupCredentials::HasKey(handler) => {
+                handler.update_certificate(spec).await.map(|()| handler)?
+            }
+            StartupCredentials::Applicant(enrolment, tls) => {
+                let enrolment = TokenEnrolment {
                     incarnation: member.incarnation,
-                    names: others(settings, member),
+                    peer_names: join_candidates(settings, member),
                     ..enrolment
                 };
                 let keys = enrolment.fetch_key().await?;
-                attend(settings, &self.dir, keys, spec, Some(tls)).await?
+                start_handler(settings, &self.dir, keys, spec, Some(tls)).await?
             }
         };
         let first = settings.listeners()?.into_iter().next();
         let has_tls = |name| settings.protocol_of(ListenerKind::Kafka, name).has_tls();
         let address = NodeAddress {
             has_tls: first.as_ref().is_some_and(|first| has_tls(&first.name)),
-            kafka: first.map(|first| HostPort::of(first.host, first.port).to_string()),
+            kafka: first.map(|first| {
+                HostPort::new(first.advertised_host, first.advertised_port).to_string()
+            }),
             peers: peer_address.map(|peer_address| peer_address.name.to_string()),
         };
         let dir = self.dir.clone();
-        if let Err(error) = on_disk(move || dir.store_address(&address)).await {
+        if let Err(error) = run_blocking(move || dir.store_address(&address)).await {
             tracing::warn!(
                 "cannot store this node's address, so commands on this machine need it as a flag: {error}"
             );
         }
-        Ok(Security(handler))
+        Ok(MemberSecurity(handler))
     }
 }
 
-impl Security {
+impl MemberSecurity {
     /// Gives the security handler its view of the cluster, and returns the tasks that core 0 must
     /// run.
-    pub(crate) fn enter/*>attach_cluster*/(
+    pub(crate) fn attach_cluster(
         &self,
-        identity: Identity,
-        member: &Member,
+        identity: NodeIdentity,
+        member: &LocalMember,
         member_list: &watch::Receiver<MemberList>,
-        directories: &Directories,
-        listener_options: &corelog_front::Options,
+        directories: &MemberRegistry,
+        listener_options: &corelog_front::ListenerOptions,
     ) -> SecurityTasks {
-        let anonymous = AnonymousAcls::new();
+        let anonymous = AnonymousAclCreator::new();
         // A node that has just joined has not stored the cluster's feature level yet.
-        let has_joined = member.replaces || !member.learners.is_empty();
-        let is_behind = has_joined || member.level >= LEVEL_OF_JOIN_TOKENS;
-        let cluster = Cluster {
-            node: identity.node,
-            stored_level: member.level,
-            behind_since: is_behind.then(Instant::now),
+        let has_joined = member.is_replacement || !member.learners.is_empty();
+        let is_behind = has_joined || member.feature_level >= LEVEL_OF_JOIN_TOKENS;
+        let cluster = ClusterContext {
+            local_node: identity.node,
+            stored_feature_level: member.feature_level,
+            catching_up_since: is_behind.then(Instant::now),
             member_list: member_list.clone(),
             directories: directories.clone(),
             access: listener_options.access.clone(),
-            anonymous: anonymous.clone(),
+            anonymous_acls: anonymous.clone(),
         };
         SecurityTasks {
             anonymous_acls: anonymous,
-            entries: self.0.enter(cluster),
+            entries: self.0.attach_cluster(cluster),
         }
     }
 }
 
 impl SecurityTasks {
     /// Spawns the workers. Core 0 calls it once it has the metadata.
-    pub(crate) fn run_on_core/*>spawn*/(&self, broker: &Broker) {
-        self.anonymous_acls.run_on_core(broker);
-        self.entries.run_on_core(broker);
+    pub(crate) fn spawn(&self, broker: &Broker) {
+        self.anonymous_acls.spawn_worker(broker);
+        self.entries.spawn_worker(broker);
     }
 }
 
 /// Deletes the keys of a node that was removed. Its machine then has no access to the cluster, and
 /// needs a token to join again.
-pub(crate) async fn leave/*>delete_keys_after_removal*/(settings: &Settings) {
+pub(crate) async fn delete_keys_after_removal(settings: &NodeSettings) {
     let settings = settings.clone();
-    let deleting = on_disk(move || match settings.security_dir() {
-        Some(dir) if is_of(&dir, &settings.data) => dir.delete_keys(),
+    let deleting = run_blocking(move || match settings.security_dir() {
+        Some(dir) if belongs_to_data_dir(&dir, &settings.data_dir) => dir.delete_keys(),
         _ => Ok(()),
     });
-    let deleted = timeout(DELETE_MAX, deleting).await;
+    let deleted = timeout(DELETE_KEYS_TIMEOUT, deleting).await;
     if let Err(error) = deleted.unwrap_or_else(|_| Err("the disk hangs".into())) {
         tracing::warn!(
             "delete authority.key and node.pem in this node's security directory: {error}"
@@ -303,9 +318,13 @@ pub(crate) async fn leave/*>delete_keys_after_removal*/(settings: &Settings) {
 
 /// Returns whether the certificate in `dir` names the node of the data directory `data`. A new node
 /// may use `dir` by now, while the old data directory was started by mistake.
-fn is_of/*>belongs_to_data_dir*/(dir: &Directory, data: &Path) -> bool {
-    let (Some(key), Ok(Some(member))) = (dir.node_key(), Member::peek(data)) else {
+fn belongs_to_data_dir(dir: &SecurityDir, data: &Path) -> bool {
+    let (Some(key), Ok(Some(member))) = (dir.load_node_key(), LocalMember::load_blocking(data))
+    else {
         return false;
     };
-    key.chain().first().map(|leaf| Holder::of(leaf)) == Some(holder(&member))
+    key.chain()
+        .first()
+        .map(|leaf| CertificateHolder::from_certificate(leaf))
+        == Some(certificate_holder(&member))
 }

@@ -6,7 +6,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
-use super::{Harness, SharedCounter, spawn_joinable, loopback, connected_pair, seeded_bytes, receive, with_timeout, wait_until};
+use super::{
+    Harness, SharedCounter, connected_pair, loopback, receive, seeded_bytes, spawn_joinable,
+    wait_until, with_timeout,
+};
 use corelog_rt::{AlignedBuf, OpenMode, Stream};
 
 pub(crate) fn a_dropped_receive_harms_nobody<H: Harness>(harness: &H) {
@@ -78,11 +81,17 @@ pub(crate) fn a_dropped_send_gives_its_parts_back<H: Harness>(harness: &H) {
         drop(server.send(vec![part(10)]));
         wait_until(&rt, || freed.count() == 3).await;
         server.close();
-        assert!(with_timeout(&rt, server.send(vec![part(10)])).await.is_err());
+        assert!(
+            with_timeout(&rt, server.send(vec![part(10)]))
+                .await
+                .is_err()
+        );
         wait_until(&rt, || freed.count() == 4).await;
         // Other connections still work.
         let (client, server) = connected_pair(&rt).await;
-        with_timeout(&rt, client.send(vec![part(1000)])).await.unwrap();
+        with_timeout(&rt, client.send(vec![part(1000)]))
+            .await
+            .unwrap();
         with_timeout(&rt, receive(&server, 1000)).await;
         wait_until(&rt, || freed.count() == 5).await;
     });
@@ -160,7 +169,8 @@ pub(crate) fn dropped_file_operations_harm_nobody<H: Harness>(harness: &H) {
             };
             file.write(buf(1), 0).await.0.unwrap();
             for round in 0..200u32 {
-                let mut reading = Box::pin(file.read(AlignedBuf::with_capacity(4 * block_bytes), 0));
+                let mut reading =
+                    Box::pin(file.read(AlignedBuf::with_capacity(4 * block_bytes), 0));
                 let mut writing = Box::pin(file.write(buf(2), 0));
                 let mut committing = Box::pin(file.commit(buf(3), 0));
                 let mut opening = Box::pin(rt.open(&path, OpenMode::Read));
@@ -174,14 +184,25 @@ pub(crate) fn dropped_file_operations_harm_nobody<H: Harness>(harness: &H) {
                 }
             }
             // Cancelled writes may still land after this, but only their own bytes.
-            let (result, returned) = with_timeout(&rt, file.read(AlignedBuf::with_capacity(4 * block_bytes), 0)).await;
+            let (result, returned) = with_timeout(
+                &rt,
+                file.read(AlignedBuf::with_capacity(4 * block_bytes), 0),
+            )
+            .await;
             assert_eq!(result.unwrap() as usize, 4 * block_bytes);
             assert!(returned.iter().all(|byte| (1..=3).contains(byte)));
             let mut last_block = AlignedBuf::with_capacity(block_bytes);
             last_block.extend_from_slice(&seeded_bytes(9, block_bytes));
             let last_position = 4 * block_bytes as u64;
-            with_timeout(&rt, file.commit(last_block, last_position)).await.0.unwrap();
-            let (_, returned) = with_timeout(&rt, file.read(AlignedBuf::with_capacity(block_bytes), last_position)).await;
+            with_timeout(&rt, file.commit(last_block, last_position))
+                .await
+                .0
+                .unwrap();
+            let (_, returned) = with_timeout(
+                &rt,
+                file.read(AlignedBuf::with_capacity(block_bytes), last_position),
+            )
+            .await;
             assert!(*returned == seeded_bytes(9, block_bytes)[..]);
         }
     });

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_base::CoreId;
 
-use super::{CountOnDrop, Harness, SharedCounter, with_timeout, wait_until};
+use super::{CountOnDrop, Harness, SharedCounter, wait_until, with_timeout};
 use corelog_rt::Notify;
 use corelog_rt::mesh::{self, Mesh, MeshEnd};
 
@@ -53,7 +53,7 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
                 handler_arrived.notify();
             });
             let local_core = usize::from(rt.core().0);
-            assert_eq!(mesh.cores(), CORES);
+            assert_eq!(mesh.core_count(), CORES);
             for message in 0..MESSAGES {
                 for to in (0..CORES).filter(|to| usize::from(*to) != local_core) {
                     mesh.post(CoreId(to), message);
@@ -66,7 +66,9 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
                 loop {
                     let seen = *next.borrow();
                     assert!(seen.iter().all(|n| *n <= MESSAGES), "out of order");
-                    if (0..usize::from(CORES)).all(|from| from == local_core || seen[from] == MESSAGES) {
+                    if (0..usize::from(CORES))
+                        .all(|from| from == local_core || seen[from] == MESSAGES)
+                    {
                         return;
                     }
                     arrived.notified().await;

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use super::{Harness, spawn_joinable, seeded_bytes, with_timeout};
+use super::{Harness, seeded_bytes, spawn_joinable, with_timeout};
 use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode};
 
 /// Returns a buffer with these bytes, padded with zeros to whole blocks.
@@ -15,12 +15,16 @@ fn padded_buf(bytes: &[u8], alignment: u32) -> AlignedBuf {
 }
 
 async fn write_at(file: &File, bytes: &[u8], position: u64) {
-    let (result, _) = file.write(padded_buf(bytes, file.alignment()), position).await;
+    let (result, _) = file
+        .write(padded_buf(bytes, file.alignment()), position)
+        .await;
     result.unwrap();
 }
 
 async fn read_at(file: &File, position: u64, capacity: usize) -> Vec<u8> {
-    let (result, buf) = file.read(AlignedBuf::with_capacity(capacity), position).await;
+    let (result, buf) = file
+        .read(AlignedBuf::with_capacity(capacity), position)
+        .await;
     assert_eq!(result.unwrap() as usize, buf.len());
     buf.to_vec()
 }
@@ -41,7 +45,9 @@ pub(crate) fn files_keep_what_is_written<H: Harness>(harness: &H) {
             let (result, buf) = file.commit(padded_buf(&first, block_bytes), 0).await;
             result.unwrap();
             assert!(*buf == first[..], "the buffer comes back as it was");
-            let (result, _) = file.write(padded_buf(&second, block_bytes), u64::from(block_bytes)).await;
+            let (result, _) = file
+                .write(padded_buf(&second, block_bytes), u64::from(block_bytes))
+                .await;
             result.unwrap();
             file.clone().sync_data().await.unwrap();
             file.sync_all().await.unwrap();
@@ -73,12 +79,25 @@ pub(crate) fn reads_end_at_the_end_of_the_file<H: Harness>(harness: &H) {
             let bytes = seeded_bytes(3, 2 * block_bytes);
             write_at(&file, &bytes, 0).await;
             assert!(read_at(&file, 0, 4 * block_bytes).await == bytes[..]);
-            assert!(read_at(&file, block_bytes as u64, 4 * block_bytes).await == bytes[block_bytes..]);
-            assert!(read_at(&file, 2 * block_bytes as u64, block_bytes).await.is_empty());
-            assert!(read_at(&file, 200 * block_bytes as u64, block_bytes).await.is_empty());
+            assert!(
+                read_at(&file, block_bytes as u64, 4 * block_bytes).await == bytes[block_bytes..]
+            );
+            assert!(
+                read_at(&file, 2 * block_bytes as u64, block_bytes)
+                    .await
+                    .is_empty()
+            );
+            assert!(
+                read_at(&file, 200 * block_bytes as u64, block_bytes)
+                    .await
+                    .is_empty()
+            );
             file.set_len(block_bytes as u64 + 100).await.unwrap();
             assert!(read_at(&file, 0, 4 * block_bytes).await == bytes[..block_bytes + 100]);
-            assert!(read_at(&file, block_bytes as u64, block_bytes).await == bytes[block_bytes..block_bytes + 100]);
+            assert!(
+                read_at(&file, block_bytes as u64, block_bytes).await
+                    == bytes[block_bytes..block_bytes + 100]
+            );
         }
     });
 }
@@ -100,7 +119,10 @@ pub(crate) fn files_change_their_length<H: Harness>(harness: &H) {
             let read_back = read_at(&file, 0, 2 * block_bytes).await;
             assert_eq!(read_back.len(), 2 * block_bytes);
             assert!(read_back[..100] == bytes[..100]);
-            assert!(read_back[100..].iter().all(|b| *b == 0), "what was cut is gone");
+            assert!(
+                read_back[100..].iter().all(|b| *b == 0),
+                "what was cut is gone"
+            );
             // A write beyond the end leaves zeros between.
             write_at(&file, &bytes, 4 * block_bytes as u64).await;
             assert_eq!(file.bytes().await.unwrap(), 5 * block_bytes as u64);
@@ -239,7 +261,8 @@ pub(crate) fn many_file_operations_at_once<H: Harness>(harness: &H) {
             }
             let commits: Vec<_> = (0..COUNT / 10)
                 .map(|n| {
-                    let buf = padded_buf(&seeded_bytes(n + COUNT, block_bytes as usize), block_bytes);
+                    let buf =
+                        padded_buf(&seeded_bytes(n + COUNT, block_bytes as usize), block_bytes);
                     spawn_joinable(&rt, file.commit(buf, n * 10 * u64::from(block_bytes)))
                 })
                 .collect();

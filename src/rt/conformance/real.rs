@@ -4,7 +4,9 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{Harness, SharedCounter, spawn_joinable, loopback, seeded_bytes, receive, with_timeout};
+use super::{
+    Harness, SharedCounter, loopback, receive, seeded_bytes, spawn_joinable, with_timeout,
+};
 use corelog_rt::Stream;
 
 /// Plain threads wake a core that parks between their messages.
@@ -95,7 +97,9 @@ pub(crate) fn exhausted_descriptors_are_an_error<H: Harness>(harness: &H) {
                 }
                 drop(exhausted);
                 let server = with_timeout(&rt, listener.accept()).await.unwrap();
-                with_timeout(&rt, client.send(vec![seeded_bytes(1, 100)])).await.unwrap();
+                with_timeout(&rt, client.send(vec![seeded_bytes(1, 100)]))
+                    .await
+                    .unwrap();
                 assert!(with_timeout(&rt, receive(&server, 100)).await == seeded_bytes(1, 100));
             }
             counter.increment();

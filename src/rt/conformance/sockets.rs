@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Harness, SharedCounter, spawn_joinable, loopback, connected_pair, seeded_bytes, receive, with_timeout, wait_until};
+use super::{
+    Harness, SharedCounter, connected_pair, loopback, receive, seeded_bytes, spawn_joinable,
+    wait_until, with_timeout,
+};
 use corelog_rt::Stream;
 
 pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
@@ -25,7 +28,9 @@ pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
         });
         for round in 0..200 {
             let bytes = seeded_bytes(round, 1 + round as usize * 7);
-            with_timeout(&rt, client.send(vec![bytes.clone()])).await.unwrap();
+            with_timeout(&rt, client.send(vec![bytes.clone()]))
+                .await
+                .unwrap();
             assert!(with_timeout(&rt, receive(&client, bytes.len())).await == bytes);
         }
         with_timeout(&rt, client.send(vec![])).await.unwrap();
@@ -62,7 +67,9 @@ pub(crate) fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (client, server) = connected_pair(&rt).await;
         let bytes = seeded_bytes(1, 10_000);
-        with_timeout(&rt, client.send(vec![bytes.clone()])).await.unwrap();
+        with_timeout(&rt, client.send(vec![bytes.clone()]))
+            .await
+            .unwrap();
         // The bytes sent earlier arrive, whether the last handle is dropped or `close` is called.
         drop(client);
         assert!(with_timeout(&rt, receive(&server, bytes.len())).await == bytes);
@@ -70,7 +77,9 @@ pub(crate) fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
         assert_eq!(result.unwrap(), 0);
         assert!(buf.is_empty());
         let (client, server) = connected_pair(&rt).await;
-        with_timeout(&rt, client.send(vec![bytes.clone()])).await.unwrap();
+        with_timeout(&rt, client.send(vec![bytes.clone()]))
+            .await
+            .unwrap();
         client.close();
         client.close();
         assert!(with_timeout(&rt, receive(&server, bytes.len())).await == bytes);
@@ -139,7 +148,10 @@ pub(crate) fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
         })
         .await;
         let (client, _server) = connected_pair(&rt).await;
-        assert!(rt.listen(client.peer_addr()).await.is_ok(), "ports are shared");
+        assert!(
+            rt.listen(client.peer_addr()).await.is_ok(),
+            "ports are shared"
+        );
     });
 }
 

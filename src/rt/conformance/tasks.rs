@@ -8,7 +8,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
-use super::{Harness, WAIT_TIMEOUT, SharedCounter, spawn_joinable, loopback, connected_pair, receive, with_timeout, wait_until};
+use super::{
+    Harness, SharedCounter, WAIT_TIMEOUT, connected_pair, loopback, receive, spawn_joinable,
+    wait_until, with_timeout,
+};
 use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeout};
 
 pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
@@ -38,7 +41,10 @@ pub(crate) fn what_is_computed_comes_back_and_others_run_meanwhile<H: Harness>(h
         rt.spawn(async move { sender.send(()).unwrap() });
         // The work finishes only after another task of the core has run.
         let work = move || receiver.recv_timeout(WAIT_TIMEOUT).map(|()| 500_500);
-        assert_eq!(with_timeout(&rt, rt.compute(work)).await.unwrap(), Ok(500_500));
+        assert_eq!(
+            with_timeout(&rt, rt.compute(work)).await.unwrap(),
+            Ok(500_500)
+        );
         // Dropping the future of a computation is harmless.
         drop(rt.compute(|| ()));
     });

@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
-use super::pool::{Pool, THREADS_MAX};
+use super::pool::{THREADS_MAX, ThreadPool};
 use super::runtime::EpollRuntime;
 use crate::conformance::{self, Harness, conformance_tests};
 use crate::real_host::{self, RealHost};
-use crate::{AlignedBuf, CommitMode, File, OpenMode, Options, Runtime, RuntimeKind, Stream};
+use crate::{AlignedBuf, CommitMode, File, OpenMode, Runtime, RuntimeKind, RuntimeOptions, Stream};
 
 fn epoll(spin: bool, commit: CommitMode) -> RealHost {
-    RealHost::new(RuntimeKind::Epoll, Options { spin, commit })
+    RealHost::new(RuntimeKind::Epoll, RuntimeOptions { spin, commit })
 }
 
 fn parked() -> RealHost {
@@ -51,7 +51,7 @@ fn wakers_outlive_their_core() {
 #[test]
 fn exhausted_descriptors_are_an_error() {
     let name = "epoll::conformance_test::exhausted_descriptors_are_an_error";
-    real_host::alone(name, || {
+    real_host::assert_passes_in_child(name, || {
         conformance::exhausted_descriptors_are_an_error(&parked());
     });
 }
@@ -59,7 +59,7 @@ fn exhausted_descriptors_are_an_error() {
 #[test]
 fn a_short_write_is_continued_and_its_failure_reported() {
     let name = "epoll::conformance_test::a_short_write_is_continued_and_its_failure_reported";
-    real_host::alone(name, || {
+    real_host::assert_passes_in_child(name, || {
         for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
             real_host::a_short_write_is_continued_and_its_failure_reported(&epoll(false, commit));
         }
@@ -74,13 +74,13 @@ async fn connection(rt: &Runtime) -> (TcpStream, crate::TcpStream) {
 }
 
 /// Occupies every thread of the pool, as a hung disk would, until the result is dropped.
-fn hang/*>block_all_threads*/(pool: &Pool) -> impl Any {
+fn block_all_threads(pool: &ThreadPool) -> impl Any {
     let (release, released) = flume::bounded::<()>(0);
     let job = |_| pool.run(released.clone(), |released| Ok(released.recv()));
     (release, (0..THREADS_MAX).map(job).collect::<Vec<_>>())
 }
 
-fn block/*>zeroed_block*/(file: &File) -> AlignedBuf {
+fn zeroed_block(file: &File) -> AlignedBuf {
     let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
     buf.set_len(buf.capacity());
     buf
@@ -88,19 +88,22 @@ fn block/*>zeroed_block*/(file: &File) -> AlignedBuf {
 
 #[test]
 fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
-    let dir = real_host::scratch();
+    let dir = real_host::scratch_dir();
     let path = dir.path().join("file");
     parked().run(1, move |rt| {
         let path = path.clone();
         async move {
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
             let disk = &backend(&rt).0.reactor().disk;
-            let others = (hang(&disk.reads), hang(&disk.writes));
+            let others = (
+                block_all_threads(&disk.reads),
+                block_all_threads(&disk.writes),
+            );
             // Commits have threads of their own.
-            file.commit(block(&file), 0).await.0.unwrap();
-            let commits = hang(&disk.commits);
-            let mut reading = Box::pin(file.read(block(&file), 0));
-            let mut committing = Box::pin(file.commit(block(&file), 0));
+            file.commit(zeroed_block(&file), 0).await.0.unwrap();
+            let commits = block_all_threads(&disk.commits);
+            let mut reading = Box::pin(file.read(zeroed_block(&file), 0));
+            let mut committing = Box::pin(file.commit(zeroed_block(&file), 0));
             let mut flushing = Box::pin(file.sync_data());
             let (mut peer, stream) = connection(&rt).await;
             for _ in 0..10 {
@@ -123,7 +126,7 @@ fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
 
 #[test]
 fn a_removed_file_is_closed_by_a_disk_thread() {
-    let dir = real_host::scratch();
+    let dir = real_host::scratch_dir();
     let path = dir.path().join("removed");
     parked().run(1, move |rt| {
         let path = path.clone();
@@ -132,7 +135,7 @@ fn a_removed_file_is_closed_by_a_disk_thread() {
             // The file is locked for as long as it is open for writing.
             let lock_probe = std::fs::File::open(&path).unwrap();
             rt.remove_file(&path).await.unwrap();
-            let writes = hang(&backend(&rt).0.reactor().disk.writes);
+            let writes = block_all_threads(&backend(&rt).0.reactor().disk.writes);
             drop(file);
             assert!(lock_probe.try_lock().is_err());
             drop(writes);

@@ -8,35 +8,35 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::pool::Pool;
+use super::pool::ThreadPool;
 use super::syscalls;
-use crate::executor::{At, Flush, Goal, Step};
+use crate::executor::{FlushScope, IoCursor, WriteDurability, WriteProgress};
 use crate::{AlignedBuf, CommitMode};
 
 /// A core's thread pools for file I/O. There are three, so that a commit which producers wait for
 /// never queues behind consumers' reads or the writes of segments.
-pub(super) struct Disk/*>DiskPools*/ {
-    pub(super) reads: Pool,
+pub(super) struct DiskPools {
+    pub(super) reads: ThreadPool,
     /// The pool for plain writes, for flushes, and for closing unlinked files.
-    pub(super) writes: Pool,
+    pub(super) writes: ThreadPool,
     /// The pool for writes that must be durable when they complete.
-    pub(super) commits: Pool,
+    pub(super) commits: ThreadPool,
 }
 
 /// An open file whose I/O runs on the core's disk threads. Each job holds its own reference to it.
-pub(crate) struct OpenFile/*>PooledFile*/ {
-    disk/*>pools*/: Rc<Disk>,
+pub(crate) struct PooledFile {
+    pools: Rc<DiskPools>,
     /// The shared file. `None` only during the drop.
     file: Option<Arc<File>>,
 }
 
-impl Disk {
+impl DiskPools {
     /// Starts the three pools with one thread each.
     pub(super) fn start() -> io::Result<Self> {
         Ok(Self {
-            reads: Pool::start("disk-read")?,
-            writes: Pool::start("disk-write")?,
-            commits: Pool::start("disk-commit")?,
+            reads: ThreadPool::start("disk-read")?,
+            writes: ThreadPool::start("disk-write")?,
+            commits: ThreadPool::start("disk-commit")?,
         })
     }
 
@@ -48,93 +48,106 @@ impl Disk {
     }
 }
 
-impl OpenFile {
-    pub(super) fn new(pools: Rc<Disk>, file: OwnedFd) -> Self {
+impl PooledFile {
+    pub(super) fn new(pools: Rc<DiskPools>, file: OwnedFd) -> Self {
         let file = Some(Arc::new(File::from(file)));
-        Self { disk: pools, file }
+        Self { pools, file }
     }
 
     fn file(&self) -> &Arc<File> {
-        self.file.as_ref().expect("the file is open until it is dropped")
+        self.file
+            .as_ref()
+            .expect("the file is open until it is dropped")
     }
 
     /// Runs one read on a disk thread. Returns the number of bytes read, and the buffer.
     pub(super) fn read(
         &self,
         buf: AlignedBuf,
-        cursor: At,
+        cursor: IoCursor,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + use<> {
         let file = Arc::clone(self.file());
-        let read = move |buf: &mut AlignedBuf| transfer(|| syscalls::read(&file, buf, cursor));
-        self.disk.reads.run(buf, read)
+        let read =
+            move |buf: &mut AlignedBuf| retry_interrupted(|| syscalls::read(&file, buf, cursor));
+        self.pools.reads.run(buf, read)
     }
 
     /// Runs one write on a disk thread. The write may be short.
     pub(super) fn write(
         &self,
         buf: AlignedBuf,
-        cursor: At,
-        durability: Goal,
-    ) -> impl Future<Output = (io::Result<Step>, AlignedBuf)> + use<> {
+        cursor: IoCursor,
+        durability: WriteDurability,
+    ) -> impl Future<Output = (io::Result<WriteProgress>, AlignedBuf)> + use<> {
         let file = Arc::clone(self.file());
         let pool = match durability {
-            Goal::Written => &self.disk.writes,
-            Goal::Durable(_) => &self.disk.commits,
+            WriteDurability::Written => &self.pools.writes,
+            WriteDurability::Durable(_) => &self.pools.commits,
         };
         pool.run(buf, move |buf| {
-            write(&file, &buf[cursor.skip..], cursor.position, durability)
+            write_blocking(
+                &file,
+                &buf[cursor.buffer_start..],
+                cursor.file_position,
+                durability,
+            )
         })
     }
 
     /// Runs fdatasync or fsync on a disk thread.
-    pub(super) async fn flush(&self, scope: Flush) -> io::Result<()> {
+    pub(super) async fn flush(&self, scope: FlushScope) -> io::Result<()> {
         let file = Arc::clone(self.file());
-        let flushed = self.disk.writes.run((), move |_| match scope {
-            Flush::Data => file.sync_data(),
-            Flush::All => file.sync_all(),
+        let flushed = self.pools.writes.run((), move |_| match scope {
+            FlushScope::Data => file.sync_data(),
+            FlushScope::All => file.sync_all(),
         });
         flushed.await.0
     }
 }
 
-impl AsFd for OpenFile {
+impl AsFd for PooledFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.file().as_fd()
     }
 }
 
-impl Drop for OpenFile {
+impl Drop for PooledFile {
     /// Closes an unlinked file on a disk thread, because freeing its blocks waits for the disk. Any
     /// other file is closed at once, because the next writer may be waiting for its lock.
     fn drop(&mut self) {
         let is_removed = |file: &Arc<File>| file.metadata().is_ok_and(|meta| meta.nlink() == 0);
         if let Some(file) = self.file.take().filter(is_removed) {
-            self.disk.writes.discard(file);
+            self.pools.writes.drop_in_background(file);
         }
     }
 }
 
 /// Makes one blocking write, which may be short, and flushes it if `durability` requires that.
-fn write/*>write_blocking*/(file: &File, bytes: &[u8], position: u64, durability: Goal) -> io::Result<Step> {
-    if durability == Goal::Durable(CommitMode::Dsync) {
-        match transfer(|| syscalls::write_dsync(file, bytes, position)) {
+fn write_blocking(
+    file: &File,
+    bytes: &[u8],
+    position: u64,
+    durability: WriteDurability,
+) -> io::Result<WriteProgress> {
+    if durability == WriteDurability::Durable(CommitMode::Dsync) {
+        match retry_interrupted(|| syscalls::write_dsync(file, bytes, position)) {
             // A sandbox that lacks the call or its flag has written nothing. Fall back to a write
             // and a flush.
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EOPNOTSUPP)) => {
             }
-            written => return written.map(Step::Durable),
+            written => return written.map(WriteProgress::Durable),
         }
     }
-    let count = transfer(|| file.write_at(bytes, position))?;
+    let count = retry_interrupted(|| file.write_at(bytes, position))?;
     match durability {
-        Goal::Written => Ok(Step::Written(count)),
-        Goal::Durable(_) => file.sync_data().map(|()| Step::Durable(count)),
+        WriteDurability::Written => Ok(WriteProgress::Written(count)),
+        WriteDurability::Durable(_) => file.sync_data().map(|()| WriteProgress::Durable(count)),
     }
 }
 
 /// Runs a read or write, and retries it if a signal interrupts it before the first byte. Returns
 /// the bytes transferred, which are fewer than 2 GiB.
-fn transfer/*>retry_interrupted*/(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<u32> {
+fn retry_interrupted(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<u32> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

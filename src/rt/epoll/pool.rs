@@ -11,47 +11,47 @@ use std::thread::JoinHandle;
 use crate::sys;
 
 /// The most threads of one pool, and so the most concurrent calls.
-pub(super) const THREADS_MAX: usize = crate::WRITES_MAX;
+pub(super) const THREADS_MAX: usize = crate::CONCURRENT_WRITES_MAX;
 /// The most jobs that may wait for a thread. Further jobs are refused. The ring has the same limit.
-const JOBS_MAX/*>QUEUED_JOBS_MAX*/: usize = 1 << 20;
+const QUEUED_JOBS_MAX: usize = 1 << 20;
 
 /// A closure that one of the pool's threads runs.
-type Job/*>PoolJob*/ = Box<dyn FnOnce() + Send>;
+type PoolJob = Box<dyn FnOnce() + Send>;
 
 /// A core's handle to a pool of threads for blocking calls. Only its shutdown blocks the core.
-pub(super) struct Pool/*>ThreadPool*/ {
-    name/*>thread_name*/: String,
-    shared: Arc<Shared>,
+pub(super) struct ThreadPool {
+    thread_name: String,
+    shared: Arc<PoolShared>,
     threads: RefCell<Vec<JoinHandle<()>>>,
 }
 
 /// The state that a pool shares with its threads.
 #[derive(Default)]
-struct Shared/*>PoolShared*/ {
+struct PoolShared {
     /// The waiting jobs. The lock is never held while a job runs.
-    queue: Mutex<Queue>,
+    queue: Mutex<JobQueue>,
     /// Wakes idle threads when a job is queued or the pool is closed.
-    arrival/*>job_available*/: Condvar,
+    job_available: Condvar,
 }
 
 /// The jobs that wait for a thread of a pool.
 #[derive(Default)]
-struct Queue/*>JobQueue*/ {
-    jobs: VecDeque<Job>,
+struct JobQueue {
+    jobs: VecDeque<PoolJob>,
     /// The number of threads that wait for a job.
-    idle/*>idle_threads*/: usize,
+    idle_threads: usize,
     is_closed: bool,
 }
 
-impl Pool {
+impl ThreadPool {
     /// Creates a pool, and starts its first thread.
     pub(super) fn start(thread_name: &str) -> io::Result<Self> {
         let pool = Self {
-            name: thread_name.to_owned(),
+            thread_name: thread_name.to_owned(),
             shared: Arc::default(),
             threads: RefCell::default(),
         };
-        pool.grow()?;
+        pool.spawn_thread()?;
         Ok(pool)
     }
 
@@ -73,7 +73,7 @@ impl Pool {
     {
         let (sender, outcome) = flume::bounded(1);
         let queue = self.shared.lock();
-        if queue.is_closed || queue.jobs.len() >= JOBS_MAX {
+        if queue.is_closed || queue.jobs.len() >= QUEUED_JOBS_MAX {
             let _ = sender.send((Err(io::Error::from_raw_os_error(libc::ENOBUFS)), state));
         } else {
             let job = move || {
@@ -83,7 +83,7 @@ impl Pool {
                     let _ = sender.send((result, state));
                 }
             };
-            self.push(queue, Box::new(job));
+            self.enqueue(queue, Box::new(job));
         }
         async move {
             let outcome = outcome.into_recv_async().await;
@@ -93,32 +93,32 @@ impl Pool {
 
     /// Drops a value on one of the threads. If the pool is closed or full, the caller's thread
     /// drops it.
-    pub(super) fn discard/*>drop_in_background*/(&self, value: impl Send + 'static) {
+    pub(super) fn drop_in_background(&self, value: impl Send + 'static) {
         let queue = self.shared.lock();
-        if !queue.is_closed && queue.jobs.len() < JOBS_MAX {
-            self.push(queue, Box::new(move || drop(value)));
+        if !queue.is_closed && queue.jobs.len() < QUEUED_JOBS_MAX {
+            self.enqueue(queue, Box::new(move || drop(value)));
         }
     }
 
     /// Queues a job, and wakes an idle thread or starts another one.
-    fn push/*>enqueue*/(&self, mut queue: MutexGuard<'_, Queue>, job: Job) {
+    fn enqueue(&self, mut queue: MutexGuard<'_, JobQueue>, job: PoolJob) {
         queue.jobs.push_back(job);
-        let has_idle_thread = queue.idle >= queue.jobs.len();
+        let has_idle_thread = queue.idle_threads >= queue.jobs.len();
         drop(queue);
         if has_idle_thread {
-            self.shared.arrival.notify_one();
+            self.shared.job_available.notify_one();
         } else if self.threads.borrow().len() < THREADS_MAX
-            && let Err(error) = self.grow()
+            && let Err(error) = self.spawn_thread()
         {
             // A container may limit threads. The job then waits for one of those that exist.
             tracing::debug!(%error, "cannot start another thread for the disk");
         }
     }
 
-    fn grow/*>spawn_thread*/(&self) -> io::Result<()> {
+    fn spawn_thread(&self) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        let thread = std::thread::Builder::new().name(self.name.clone());
-        let thread = thread.spawn(move || shared.work())?;
+        let thread = std::thread::Builder::new().name(self.thread_name.clone());
+        let thread = thread.spawn(move || shared.run_worker())?;
         self.threads.borrow_mut().push(thread);
         Ok(())
     }
@@ -126,46 +126,46 @@ impl Pool {
     /// Refuses further jobs, and waits until the queued ones are done.
     pub(super) fn shutdown(&self) {
         self.shared.lock().is_closed = true;
-        self.shared.arrival.notify_all();
+        self.shared.job_available.notify_all();
         for thread in self.threads.take() {
             assert!(thread.join().is_ok(), "no job panics");
         }
     }
 }
 
-impl Drop for Pool {
+impl Drop for ThreadPool {
     fn drop(&mut self) {
         self.shutdown();
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+impl PoolShared {
+    fn lock(&self) -> MutexGuard<'_, JobQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs jobs on the calling thread until the pool is closed and empty.
-    fn work/*>run_worker*/(&self) {
+    fn run_worker(&self) {
         // The thread has inherited its core's single CPU. There, a completed flush would have to
         // wait until a busy core pauses.
-        if let Err(error) = sys::run_beside(&[]) {
+        if let Err(error) = sys::set_affinity_avoiding(&[]) {
             tracing::debug!(%error, "a thread for the disk stays on the CPU of its core");
         }
-        while let Some(job) = self.next() {
+        while let Some(job) = self.next_job() {
             job();
         }
     }
 
     /// Blocks until a job is available. Returns `None` once the pool is closed and empty.
-    fn next/*>next_job*/(&self) -> Option<Job> {
+    fn next_job(&self) -> Option<PoolJob> {
         let mut queue = self.lock();
         while queue.jobs.is_empty() && !queue.is_closed {
-            queue.idle += 1;
+            queue.idle_threads += 1;
             queue = self
-                .arrival
+                .job_available
                 .wait(queue)
                 .unwrap_or_else(PoisonError::into_inner);
-            queue.idle -= 1;
+            queue.idle_threads -= 1;
         }
         queue.jobs.pop_front()
     }
@@ -178,7 +178,10 @@ mod tests {
     use super::*;
 
     /// Occupies every thread until the sender is dropped. Each job holds a clone of `buffer`.
-    fn hang/*>block_all_threads*/(pool: &Pool, buffer: &Arc<()>) -> (flume::Sender<()>, Vec<impl Future + use<>>) {
+    fn block_all_threads(
+        pool: &ThreadPool,
+        buffer: &Arc<()>,
+    ) -> (flume::Sender<()>, Vec<impl Future + use<>>) {
         let (release, released) = flume::bounded::<()>(0);
         let (started, starts) = flume::unbounded();
         let jobs = (0..THREADS_MAX).map(|_| {
@@ -196,9 +199,9 @@ mod tests {
 
     #[test]
     fn a_dropped_job_keeps_its_buffer_until_its_call_returns() {
-        let pool = Pool::start("test").unwrap();
+        let pool = ThreadPool::start("test").unwrap();
         let buffer = Arc::new(());
-        let (release, jobs) = hang(&pool, &buffer);
+        let (release, jobs) = block_all_threads(&pool, &buffer);
         drop(jobs);
         assert_eq!(Arc::strong_count(&buffer), 1 + THREADS_MAX);
         drop(release);
@@ -208,8 +211,8 @@ mod tests {
 
     #[test]
     fn jobs_wait_for_a_thread_and_one_that_is_dropped_meanwhile_is_not_run() {
-        let pool = Pool::start("test").unwrap();
-        let (release, _jobs) = hang(&pool, &Arc::new(()));
+        let pool = ThreadPool::start("test").unwrap();
+        let (release, _jobs) = block_all_threads(&pool, &Arc::new(()));
         let (ran, runs) = flume::unbounded();
         let job = |number: u8| pool.run(ran.clone(), move |ran| Ok(ran.send(number).is_ok()));
         let dropped = job(1);
@@ -223,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_job_after_the_shutdown_is_refused_and_gives_its_buffer_back() {
-        let pool = Pool::start("test").unwrap();
+        let pool = ThreadPool::start("test").unwrap();
         pool.shutdown();
         let (result, buffer) = block_on(pool.run(7, |_| Ok(())));
         assert_eq!(result.unwrap_err().raw_os_error(), Some(libc::ENOBUFS));

@@ -10,24 +10,29 @@ use std::sync::Arc;
 use std::thread::LocalKey;
 use std::time::Duration;
 
-use super::disk::{Disk, OpenFile};
+use super::disk::{DiskPools, PooledFile};
 use super::poller::Poller;
 use super::socket::{EpollListener, EpollStream};
 use crate::executor::{
-    self, At, Core, Current, DirectFile, Executor, Flush, Goal, Reactor, Remote, Step,
+    self, CurrentCore, DirectFile, Executor, ExecutorCore, FlushScope, IoCursor, Reactor,
+    RemoteQueue, WriteDurability, WriteProgress,
 };
-use crate::{AlignedBuf, CorePlan, Cores, Options, sys};
+use crate::{AlignedBuf, CorePlan, CoreThreads, RuntimeOptions, sys};
 
 /// One core of the epoll runtime.
-pub(crate) type EpollRuntime = Executor<Epoll>;
+pub(crate) type EpollRuntime = Executor<EpollReactor>;
 /// A file open for direct I/O on the disk threads.
-pub(crate) type EpollFile = DirectFile<Epoll>;
+pub(crate) type EpollFile = DirectFile<EpollReactor>;
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
 /// If the process can't create more threads or descriptors.
-pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<F, Fut>(
+    plans: Vec<CorePlan>,
+    options: RuntimeOptions,
+    main: F,
+) -> io::Result<CoreThreads>
 where
     F: Fn(EpollRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -36,35 +41,35 @@ where
 }
 
 /// The reactor that uses epoll for sockets, and thread pools for files.
-pub(crate) struct Epoll/*>EpollReactor*/ {
+pub(crate) struct EpollReactor {
     pub(super) poller: Rc<Poller>,
-    pub(super) disk: Rc<Disk>,
+    pub(super) disk: Rc<DiskPools>,
 }
 
 thread_local! {
-    static CURRENT: Current<Epoll> = const { RefCell::new(None) };
+    static CURRENT: CurrentCore<EpollReactor> = const { RefCell::new(None) };
 }
 
-impl Reactor for Epoll {
+impl Reactor for EpollReactor {
     type Unparker = OwnedFd;
-    type Descriptor = Rc<OpenFile>;
+    type Descriptor = Rc<PooledFile>;
     type Listener = EpollListener;
     type Stream = EpollStream;
 
     fn open() -> io::Result<(Rc<Self>, OwnedFd)> {
         let (poller, unparker) = Poller::new()?;
         let poller = Rc::new(poller);
-        let disk = Rc::new(Disk::start()?);
+        let disk = Rc::new(DiskPools::start()?);
         Ok((Rc::new(Self { poller, disk }), unparker))
     }
 
     #[inline]
-    fn current() -> &'static LocalKey<Current<Self>> {
+    fn current() -> &'static LocalKey<CurrentCore<Self>> {
         &CURRENT
     }
 
-    fn wake(remote: &Arc<Remote<Self>>) {
-        sys::signal(remote.unparker());
+    fn wake(remote: &Arc<RemoteQueue<Self>>) {
+        sys::signal_eventfd(remote.unparker());
     }
 
     fn poll(&self) {
@@ -83,25 +88,25 @@ impl Reactor for Epoll {
         self.disk.shutdown();
     }
 
-    fn listen(core: Rc<Core<Self>>, address: SocketAddr) -> io::Result<EpollListener> {
+    fn listen(core: Rc<ExecutorCore<Self>>, address: SocketAddr) -> io::Result<EpollListener> {
         EpollListener::bind(&core.reactor().poller, address)
     }
 
     fn connect(
-        core: Rc<Core<Self>>,
+        core: Rc<ExecutorCore<Self>>,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<EpollStream>> + 'static {
         EpollStream::connect(Rc::clone(&core.reactor().poller), address)
     }
 
-    fn adopt(&self, file: OwnedFd) -> Rc<OpenFile> {
-        Rc::new(OpenFile::new(Rc::clone(&self.disk), file))
+    fn register_file(&self, file: OwnedFd) -> Rc<PooledFile> {
+        Rc::new(PooledFile::new(Rc::clone(&self.disk), file))
     }
 
     fn read(
         file: &EpollFile,
         buf: AlignedBuf,
-        cursor: At,
+        cursor: IoCursor,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> {
         file.descriptor().read(buf, cursor)
     }
@@ -109,16 +114,16 @@ impl Reactor for Epoll {
     fn write(
         file: &EpollFile,
         buf: AlignedBuf,
-        cursor: At,
-        durability: Goal,
-    ) -> impl Future<Output = (io::Result<Step>, AlignedBuf)> {
+        cursor: IoCursor,
+        durability: WriteDurability,
+    ) -> impl Future<Output = (io::Result<WriteProgress>, AlignedBuf)> {
         file.descriptor().write(buf, cursor, durability)
     }
 
     fn flush(
         _: &Rc<Self>,
-        file: &Rc<OpenFile>,
-        scope: Flush,
+        file: &Rc<PooledFile>,
+        scope: FlushScope,
     ) -> impl Future<Output = io::Result<()>> {
         file.flush(scope)
     }

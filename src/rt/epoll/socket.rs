@@ -9,38 +9,38 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 
 use super::poller::Poller;
-use super::source::Source;
+use super::source::RegisteredSocket;
 use super::syscalls;
 use crate::backend::ListenerBackend;
-use crate::parts::Parts;
+use crate::send_parts::SendParts;
 use crate::{Stream, sys};
 
 /// The most receives, and the most sends, of one connection per turn, as on the ring. The bytes
 /// that accumulate meanwhile are transferred in one call.
-const TRANSFERS_MAX/*>TRANSFERS_PER_TURN_MAX*/: u32 = 1;
+const TRANSFERS_PER_TURN_MAX: u32 = 1;
 /// The most connections that one listener accepts per turn.
-const ACCEPTS_MAX/*>ACCEPTS_PER_TURN_MAX*/: u32 = 64;
+const ACCEPTS_PER_TURN_MAX: u32 = 64;
 /// The most slices in one gathered send (IOV_MAX).
 const SLICES_MAX: usize = 1024;
 
 /// A connected socket on epoll.
 #[derive(Clone)]
-pub(crate) struct EpollStream(Rc<Connection>);
+pub(crate) struct EpollStream(Rc<EpollConnection>);
 
 /// The registered socket that all clones of an [`EpollStream`] share.
-struct Connection/*>EpollConnection*/ {
-    source: Source<TcpStream>,
+struct EpollConnection {
+    source: RegisteredSocket<TcpStream>,
     peer: SocketAddr,
 }
 
 /// A listening socket on epoll. One accept at a time.
-pub(crate) struct EpollListener(Rc<Source<TcpListener>>);
+pub(crate) struct EpollListener(Rc<RegisteredSocket<TcpListener>>);
 
 impl EpollStream {
     fn new(poller: &Rc<Poller>, socket: TcpStream, peer: SocketAddr) -> io::Result<Self> {
         socket.set_nodelay(true)?;
-        let source = Source::new(poller, socket, TRANSFERS_MAX)?;
-        Ok(Self(Rc::new(Connection { source, peer })))
+        let source = RegisteredSocket::new(poller, socket, TRANSFERS_PER_TURN_MAX)?;
+        Ok(Self(Rc::new(EpollConnection { source, peer })))
     }
 
     /// Opens a TCP connection without blocking the core.
@@ -68,23 +68,27 @@ fn check_connected(socket: &TcpStream) -> io::Result<()> {
     }
 }
 
-impl Connection {
+impl EpollConnection {
     /// Appends the bytes that have arrived to `buf`, and returns their number.
     fn poll_recv(&self, buf: &mut BytesMut, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let receive = |socket: &TcpStream| syscalls::receive_now(socket, buf);
+        let receive = |socket: &TcpStream| syscalls::try_receive(socket, buf);
         let count = ready!(self.source.poll_input(cx, receive))?;
         if count > 0 && buf.len() < buf.capacity() {
-            self.source.readiness().note_short_receive();
+            self.source.readiness().record_short_receive();
         }
         Poll::Ready(Ok(count))
     }
 
-    /// Sends the remaining `parts`. Returns `Ready` when all are sent, or on an error.
-    fn poll_send(&self, parts: &mut Parts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while parts.left().next().is_some() {
+    /// Sends the remaining `parts`. Returns `StartBarrier` when all are sent, or on an error.
+    fn poll_send(&self, parts: &mut SendParts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while parts.remaining().next().is_some() {
             let send = |socket: &TcpStream| {
-                let slices: Vec<_> = parts.left().take(SLICES_MAX).map(IoSlice::new).collect();
-                sys::send_now(socket, &slices)
+                let slices: Vec<_> = parts
+                    .remaining()
+                    .take(SLICES_MAX)
+                    .map(IoSlice::new)
+                    .collect();
+                sys::try_send(socket, &slices)
             };
             match ready!(self.source.poll_output(cx, send))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -114,7 +118,7 @@ impl Stream for EpollStream {
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let connection = Rc::clone(&self.0);
-        let mut parts = Parts::new(parts);
+        let mut parts = SendParts::new(parts);
         async move { poll_fn(|cx| connection.poll_send(&mut parts, cx)).await }
     }
 
@@ -127,7 +131,11 @@ impl EpollListener {
     pub(super) fn bind(poller: &Rc<Poller>, address: SocketAddr) -> io::Result<Self> {
         let socket = TcpListener::from(sys::listen(address)?);
         socket.set_nonblocking(true)?;
-        Ok(Self(Rc::new(Source::new(poller, socket, ACCEPTS_MAX)?)))
+        Ok(Self(Rc::new(RegisteredSocket::new(
+            poller,
+            socket,
+            ACCEPTS_PER_TURN_MAX,
+        )?)))
     }
 }
 

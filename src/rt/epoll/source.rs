@@ -5,28 +5,28 @@ use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use super::poller::{Direction, Poller, Readiness};
+use super::poller::{DirectionReadiness, Poller, SocketReadiness};
 
 /// A socket that is registered with a [`Poller`] until it is dropped.
-pub(super) struct Source/*>RegisteredSocket*/<S: AsRawFd> {
+pub(super) struct RegisteredSocket<S: AsRawFd> {
     socket: S,
     poller: Rc<Poller>,
     /// The socket's token in the poller.
     key: usize,
-    readiness: Rc<Readiness>,
+    readiness: Rc<SocketReadiness>,
     /// The most system calls per turn in each direction.
-    calls_max/*>calls_per_turn_max*/: u32,
+    calls_per_turn_max: u32,
 }
 
-impl<S: AsRawFd> Source<S> {
+impl<S: AsRawFd> RegisteredSocket<S> {
     pub(super) fn new(poller: &Rc<Poller>, socket: S, calls_per_turn_max: u32) -> io::Result<Self> {
-        let (key, readiness) = poller.add(&socket)?;
+        let (key, readiness) = poller.register(&socket)?;
         Ok(Self {
             socket,
             poller: Rc::clone(poller),
             key,
             readiness,
-            calls_max: calls_per_turn_max,
+            calls_per_turn_max,
         })
     }
 
@@ -38,7 +38,7 @@ impl<S: AsRawFd> Source<S> {
         &self.poller
     }
 
-    pub(super) fn readiness(&self) -> &Readiness {
+    pub(super) fn readiness(&self) -> &SocketReadiness {
         &self.readiness
     }
 
@@ -48,7 +48,7 @@ impl<S: AsRawFd> Source<S> {
         cx: &mut Context<'_>,
         call: impl FnMut(&S) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
-        self.poll(&self.readiness.input, cx, call)
+        self.poll_io(&self.readiness.input, cx, call)
     }
 
     /// Runs a call once the socket is writable. On `WouldBlock`, the task waits again.
@@ -57,20 +57,20 @@ impl<S: AsRawFd> Source<S> {
         cx: &mut Context<'_>,
         call: impl FnMut(&S) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
-        self.poll(&self.readiness.output, cx, call)
+        self.poll_io(&self.readiness.output, cx, call)
     }
 
     /// Runs `call` once `direction` is ready, and retries it after `WouldBlock` or a signal.
-    fn poll/*>poll_io*/<T>(
+    fn poll_io<T>(
         &self,
-        direction: &Direction,
+        direction: &DirectionReadiness,
         cx: &mut Context<'_>,
         mut call: impl FnMut(&S) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
         loop {
-            ready!(direction.poll_call(self.poller.turn(), self.calls_max, cx));
+            ready!(direction.poll_ready(self.poller.turn(), self.calls_per_turn_max, cx));
             match call(&self.socket) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => direction.block(),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => direction.clear_ready(),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 outcome => return Poll::Ready(outcome),
             }
@@ -78,8 +78,8 @@ impl<S: AsRawFd> Source<S> {
     }
 }
 
-impl<S: AsRawFd> Drop for Source<S> {
+impl<S: AsRawFd> Drop for RegisteredSocket<S> {
     fn drop(&mut self) {
-        self.poller.remove(&self.socket, self.key);
+        self.poller.deregister(&self.socket, self.key);
     }
 }

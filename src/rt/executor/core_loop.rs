@@ -1,7 +1,7 @@
 //! The executor of one core.
 //!
 //! Tasks are not `Send`: they are created, polled and dropped on the core's thread. Only their
-//! wakers cross threads. A waker on another thread schedules its task through [`Remote`].
+//! wakers cross threads. A waker on another thread schedules its task through [`RemoteQueue`].
 
 #![allow(unsafe_code)]
 
@@ -20,53 +20,53 @@ use corelog_base::{CoreId, Monotonic, Random, entropy};
 use slab::Slab;
 
 use super::reactor::Reactor;
-use super::remote::Remote;
+use super::remote::RemoteQueue;
 use super::timers::Timers;
-use crate::blocking::Blocking;
-use crate::cores::Pulse;
-use crate::{Options, sys};
+use crate::blocking::BlockingThread;
+use crate::cores::HeartbeatWriter;
+use crate::{RuntimeOptions, sys};
 
 /// The most tasks that run between two polls of the reactor and the timers, so that busy tasks
 /// starve neither.
-const TASKS_A_TURN/*>TASKS_PER_TURN_MAX*/: usize = 64;
+const TASKS_PER_TURN_MAX: usize = 64;
 /// The longest time that a core parks, so a live core has a heartbeat at least this often. In tests
 /// only a wake-up ends a park, so that a lost wake-up is noticed.
-const PARK_MAX/*>PARK_TIMEOUT_MAX*/: Duration = if cfg!(test) {
+const PARK_TIMEOUT_MAX: Duration = if cfg!(test) {
     Duration::from_secs(3600)
 } else {
     Duration::from_millis(250)
 };
 
 /// The single-threaded executor of one core, with its tasks, reactor and timers.
-pub(crate) struct Core/*>ExecutorCore*/<R: Reactor> {
+pub(crate) struct ExecutorCore<R: Reactor> {
     id: CoreId,
-    options: Options,
+    options: RuntimeOptions,
     /// The queue through which other threads schedule this core's tasks.
-    remote: Arc<Remote<R>>,
+    remote: Arc<RemoteQueue<R>>,
     reactor: Rc<R>,
     timers: Timers,
     /// The thread for blocking file operations and CPU-heavy work.
-    blocking/*>blocking_thread*/: Blocking,
+    blocking_thread: BlockingThread,
     /// The thread that opens existing files. A producer may wait for an open, and a deletion may
     /// occupy the other thread for seconds.
-    opener/*>opener_thread*/: Blocking,
+    opener_thread: BlockingThread,
     random: RefCell<Random>,
-    ready/*>run_queue*/: RefCell<VecDeque<Runnable>>,
+    run_queue: RefCell<VecDeque<Runnable>>,
     /// A waker for every live task, with which the shutdown drops it. The spawners bound their
     /// number.
-    tasks/*>live_tasks*/: RefCell<Slab<Waker>>,
-    closing/*>is_closing*/: Cell<bool>,
+    live_tasks: RefCell<Slab<Waker>>,
+    is_closing: Cell<bool>,
     /// The busy time of a spinning core: the start of the current busy period, if there is one, and
     /// the total of the earlier periods.
-    working/*>busy_clock*/: Cell<(Option<Monotonic>, Duration)>,
+    busy_clock: Cell<(Option<Monotonic>, Duration)>,
 }
 
 /// The thread-local slot for the core that runs on a thread, if any.
-pub(crate) type Current/*>CurrentCore*/<R> = RefCell<Option<Rc<Core<R>>>>;
+pub(crate) type CurrentCore<R> = RefCell<Option<Rc<ExecutorCore<R>>>>;
 
 /// Calls `visit` with the calling thread's core. Returns `None` if the thread has no core with this
 /// kind of reactor.
-pub(crate) fn with_current<R: Reactor, O>(visit: impl FnOnce(&Core<R>) -> O) -> Option<O> {
+pub(crate) fn with_current<R: Reactor, O>(visit: impl FnOnce(&ExecutorCore<R>) -> O) -> Option<O> {
     // A waker may be called while the thread exits, after its thread-locals are destroyed.
     let core = R::current()
         .try_with(|current| current.borrow().clone())
@@ -76,13 +76,13 @@ pub(crate) fn with_current<R: Reactor, O>(visit: impl FnOnce(&Core<R>) -> O) -> 
 }
 
 /// Queues a woken task: directly if this is its core's thread, and otherwise through `remote`.
-fn schedule<R: Reactor>(remote: &Arc<Remote<R>>, task: Runnable) {
+fn schedule<R: Reactor>(remote: &Arc<RemoteQueue<R>>, task: Runnable) {
     let mut task = Some(task);
-    with_current(|core: &Core<R>| {
+    with_current(|core: &ExecutorCore<R>| {
         if Arc::ptr_eq(&core.remote, remote)
             && let Some(task) = task.take()
         {
-            core.ready.borrow_mut().push_back(task);
+            core.run_queue.borrow_mut().push_back(task);
         }
     });
     if let Some(task) = task {
@@ -90,27 +90,28 @@ fn schedule<R: Reactor>(remote: &Arc<Remote<R>>, task: Runnable) {
     }
 }
 
-impl<R: Reactor> Core<R> {
+impl<R: Reactor> ExecutorCore<R> {
     /// Sets up the calling thread's core.
     pub(super) fn new(
         id: CoreId,
-        options: Options,
-        blocking_thread: Blocking, opener_thread: Blocking,
+        options: RuntimeOptions,
+        blocking_thread: BlockingThread,
+        opener_thread: BlockingThread,
     ) -> io::Result<Rc<Self>> {
         let (reactor, unparker) = R::open()?;
         let core = Rc::new(Self {
             id,
             options,
-            remote: Arc::new(Remote::new(unparker)),
+            remote: Arc::new(RemoteQueue::new(unparker)),
             reactor,
             timers: Timers::default(),
-            blocking: blocking_thread,
-            opener: opener_thread,
+            blocking_thread,
+            opener_thread,
             random: RefCell::new(Random::new(entropy())),
-            ready: RefCell::new(VecDeque::new()),
-            tasks: RefCell::new(Slab::new()),
-            closing: Cell::new(false),
-            working: Cell::default(),
+            run_queue: RefCell::new(VecDeque::new()),
+            live_tasks: RefCell::new(Slab::new()),
+            is_closing: Cell::new(false),
+            busy_clock: Cell::default(),
         });
         R::current().with(|current| {
             let previous = current.replace(Some(Rc::clone(&core)));
@@ -123,7 +124,7 @@ impl<R: Reactor> Core<R> {
         self.id
     }
 
-    pub(super) fn options(&self) -> Options {
+    pub(super) fn options(&self) -> RuntimeOptions {
         self.options
     }
 
@@ -131,31 +132,33 @@ impl<R: Reactor> Core<R> {
         &self.reactor
     }
 
-    pub(super) fn blocking/*>blocking_thread*/(&self) -> &Blocking {
-        &self.blocking
+    pub(super) fn blocking_thread(&self) -> &BlockingThread {
+        &self.blocking_thread
     }
 
     /// Returns the thread that opens existing files.
-    pub(super) fn opener/*>opener_thread*/(&self) -> &Blocking {
-        &self.opener
+    pub(super) fn opener_thread(&self) -> &BlockingThread {
+        &self.opener_thread
     }
 
     /// Returns how long this core has worked. For a core that parks, this is its CPU time. A
     /// spinning core always uses the CPU, so only its turns with tasks count.
-    pub(super) fn busy/*>busy_time*/(&self) -> Duration {
+    pub(super) fn busy_time(&self) -> Duration {
         if !self.options.spin {
-            return sys::thread_time();
+            return sys::thread_cpu_time();
         }
-        let (since, earlier_total) = self.working.get();
+        let (since, earlier_total) = self.busy_clock.get();
         earlier_total + since.map_or(Duration::ZERO, |since| sys::monotonic().since(since))
     }
 
     /// Starts or ends a busy period of a spinning core. It reads the clock only at these
     /// transitions.
-    fn note_turn/*>track_busy_time*/(&self, task_count: usize) {
-        match (self.working.get(), task_count) {
-            ((None, earlier_total), 1..) => self.working.set((Some(sys::monotonic()), earlier_total)),
-            ((Some(_), _), 0) => self.working.set((None, self.busy())),
+    fn track_busy_time(&self, task_count: usize) {
+        match (self.busy_clock.get(), task_count) {
+            ((None, earlier_total), 1..) => {
+                self.busy_clock.set((Some(sys::monotonic()), earlier_total))
+            }
+            ((Some(_), _), 0) => self.busy_clock.set((None, self.busy_time())),
             _ => {}
         }
     }
@@ -167,11 +170,11 @@ impl<R: Reactor> Core<R> {
     /// Schedules a new task, or drops it if the shutdown has begun. The task is boxed, because this
     /// code would otherwise be compiled again for each of very many future types.
     pub(super) fn spawn(self: &Rc<Self>, task: Pin<Box<dyn Future<Output = ()>>>) {
-        if self.closing.get() {
+        if self.is_closing.get() {
             return;
         }
-        let key = self.tasks.borrow().vacant_key();
-        let registration = Listed {
+        let key = self.live_tasks.borrow().vacant_key();
+        let registration = TaskRegistration {
             core: Rc::clone(self),
             key,
         };
@@ -190,7 +193,7 @@ impl<R: Reactor> Core<R> {
                 .propagate_panic(false)
                 .spawn_unchecked(move |()| task, schedule)
         };
-        let inserted_key = self.tasks.borrow_mut().insert(runnable.waker());
+        let inserted_key = self.live_tasks.borrow_mut().insert(runnable.waker());
         assert_eq!(inserted_key, key);
         handle.detach();
         runnable.schedule();
@@ -198,7 +201,11 @@ impl<R: Reactor> Core<R> {
 
     /// Runs until `main` has ended, and then shuts down: drops every task, cancels every operation,
     /// and waits until the kernel has released all buffers.
-    pub(super) fn run(self: &Rc<Self>, main: impl Future<Output = ()> + 'static, heartbeat: &Pulse) {
+    pub(super) fn run(
+        self: &Rc<Self>,
+        main: impl Future<Output = ()> + 'static,
+        heartbeat: &HeartbeatWriter,
+    ) {
         let ended = Rc::new(Cell::new(false));
         let ended_flag = Rc::clone(&ended);
         self.spawn(Box::pin(async move {
@@ -206,30 +213,30 @@ impl<R: Reactor> Core<R> {
             ended_flag.set(true);
         }));
         loop {
-            heartbeat.beat();
-            self.run_ready();
+            heartbeat.record_turn();
+            self.run_ready_tasks();
             if ended.get() {
                 break;
             }
-            self.visit_kernel();
-            self.timers.fire(sys::monotonic);
+            self.poll_or_park();
+            self.timers.fire_due(sys::monotonic);
         }
         self.shutdown();
     }
 
     /// Runs the tasks that were ready at the start of the turn, in order and up to the turn's
     /// limit.
-    fn run_ready/*>run_ready_tasks*/(&self) {
-        for _ in 0..TASKS_A_TURN {
+    fn run_ready_tasks(&self) {
+        for _ in 0..TASKS_PER_TURN_MAX {
             let Some(task) = self.remote.pop() else { break };
-            self.ready.borrow_mut().push_back(task);
+            self.run_queue.borrow_mut().push_back(task);
         }
-        let count = self.ready.borrow().len().min(TASKS_A_TURN);
+        let count = self.run_queue.borrow().len().min(TASKS_PER_TURN_MAX);
         if self.options.spin {
-            self.note_turn(count);
+            self.track_busy_time(count);
         }
         for _ in 0..count {
-            let task = self.ready.borrow_mut().pop_front();
+            let task = self.run_queue.borrow_mut().pop_front();
             if let Some(task) = task {
                 task.run();
             }
@@ -238,12 +245,12 @@ impl<R: Reactor> Core<R> {
 
     /// Submits I/O, and wakes the tasks whose I/O is ready. If no task can run, it parks until an
     /// event or the next timer, unless the core spins.
-    fn visit_kernel/*>poll_or_park*/(&self) {
-        let has_ready_tasks = !self.ready.borrow().is_empty() || !self.remote.is_empty();
+    fn poll_or_park(&self) {
+        let has_ready_tasks = !self.run_queue.borrow().is_empty() || !self.remote.is_empty();
         let timeout = if has_ready_tasks {
             Duration::ZERO
         } else {
-            self.patience()
+            self.park_timeout()
         };
         if timeout.is_zero() || self.options.spin {
             self.reactor.poll();
@@ -254,34 +261,40 @@ impl<R: Reactor> Core<R> {
             }
             return;
         }
-        if self.remote.try_park() {
+        if self.remote.try_mark_parked() {
             self.reactor.park(timeout);
-            self.remote.unpark();
+            self.remote.mark_running();
         } else {
             self.reactor.poll();
         }
         self.reactor.reap();
     }
 
-    /// Returns how long an idle core may park: until the next timer, and at most [`PARK_MAX`].
-    fn patience/*>park_timeout*/(&self) -> Duration {
+    /// Returns how long an idle core may park: until the next timer, and at most
+    /// [`PARK_TIMEOUT_MAX`].
+    fn park_timeout(&self) -> Duration {
         let timer = self.timers.until_next(sys::monotonic);
-        timer.unwrap_or(PARK_MAX).min(PARK_MAX)
+        timer.unwrap_or(PARK_TIMEOUT_MAX).min(PARK_TIMEOUT_MAX)
     }
 
     /// Drops all tasks, shuts the reactor down, and detaches the core from its thread.
     fn shutdown(&self) {
-        self.closing.set(true);
+        self.is_closing.set(true);
         // A task is deregistered when its future is dropped, which happens with its runnable.
         // Another thread may have marked a task as scheduled and not pushed it yet. That task
         // arrives a moment later, and the loop waits for it.
-        while !self.tasks.borrow().is_empty() {
-            let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
+        while !self.live_tasks.borrow().is_empty() {
+            let wakers: Vec<Waker> = self
+                .live_tasks
+                .borrow()
+                .iter()
+                .map(|(_, waker)| waker.clone())
+                .collect();
             for waker in wakers {
                 waker.wake();
             }
-            self.drop_ready();
-            if !self.tasks.borrow().is_empty() {
+            self.drop_queued_tasks();
+            if !self.live_tasks.borrow().is_empty() {
                 sys::yield_cpu();
             }
         }
@@ -291,9 +304,9 @@ impl<R: Reactor> Core<R> {
     }
 
     /// Empties the run queue and the remote queue without polling their tasks.
-    fn drop_ready/*>drop_queued_tasks*/(&self) {
+    fn drop_queued_tasks(&self) {
         loop {
-            let local_task = self.ready.borrow_mut().pop_front();
+            let local_task = self.run_queue.borrow_mut().pop_front();
             let Some(task) = local_task.or_else(|| self.remote.pop()) else {
                 return;
             };
@@ -303,33 +316,33 @@ impl<R: Reactor> Core<R> {
 }
 
 /// A guard that removes a task from its core's list of live tasks when it is dropped.
-struct Listed/*>TaskRegistration*/<R: Reactor> {
-    core: Rc<Core<R>>,
+struct TaskRegistration<R: Reactor> {
+    core: Rc<ExecutorCore<R>>,
     key: usize,
 }
 
-impl<R: Reactor> Drop for Listed<R> {
+impl<R: Reactor> Drop for TaskRegistration<R> {
     fn drop(&mut self) {
-        let waker = self.core.tasks.borrow_mut().remove(self.key);
+        let waker = self.core.live_tasks.borrow_mut().remove(self.key);
         drop(waker);
     }
 }
 
 /// A future that completes at a deadline, using the core's timers.
 pub(super) struct Sleep<R: Reactor> {
-    core: Rc<Core<R>>,
+    core: Rc<ExecutorCore<R>>,
     deadline: Monotonic,
-    number/*>timer_id*/: u64,
+    timer_id: u64,
     /// A clone of the waker that is registered with the timers. `None` if none is registered yet.
     waker: Option<Waker>,
 }
 
 impl<R: Reactor> Sleep<R> {
-    pub(super) fn new(core: &Rc<Core<R>>, duration: Duration) -> Self {
+    pub(super) fn new(core: &Rc<ExecutorCore<R>>, duration: Duration) -> Self {
         Self {
             core: Rc::clone(core),
             deadline: sys::monotonic() + duration,
-            number: core.timers.number(),
+            timer_id: core.timers.allocate_id(),
             waker: None,
         }
     }
@@ -347,7 +360,7 @@ impl<R: Reactor> Future for Sleep<R> {
             .as_ref()
             .is_some_and(|registered| registered.will_wake(cx.waker()))
         {
-            self.core.timers.set(self.deadline, self.number, cx);
+            self.core.timers.register(self.deadline, self.timer_id, cx);
             self.waker = Some(cx.waker().clone());
         }
         Poll::Pending
@@ -357,7 +370,7 @@ impl<R: Reactor> Future for Sleep<R> {
 impl<R: Reactor> Drop for Sleep<R> {
     fn drop(&mut self) {
         if self.waker.is_some() {
-            self.core.timers.clear(self.deadline, self.number);
+            self.core.timers.cancel(self.deadline, self.timer_id);
         }
     }
 }

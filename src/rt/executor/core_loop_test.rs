@@ -8,7 +8,7 @@ use futures_lite::future::poll_once;
 
 use crate::backend::{ListenerBackend, RuntimeBackend};
 use crate::ring::{RingRuntime, start};
-use crate::{CorePlan, Options, Runtime, RuntimeKind, Stream};
+use crate::{CorePlan, Runtime, RuntimeKind, RuntimeOptions, Stream};
 
 fn on_a_core<Fut: Future<Output = ()> + 'static>(
     main: impl Fn(RingRuntime) -> Fut + Send + Sync + 'static,
@@ -17,7 +17,9 @@ fn on_a_core<Fut: Future<Output = ()> + 'static>(
         core: CoreId(0),
         cpu: None,
     };
-    start(vec![plan], Options::default(), main).unwrap().join();
+    start(vec![plan], RuntimeOptions::default(), main)
+        .unwrap()
+        .join();
 }
 
 #[test]
@@ -68,21 +70,21 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             core: CoreId(0),
             cpu: None,
         };
-        let options = Options {
+        let options = RuntimeOptions {
             spin,
-            ..Options::default()
+            ..RuntimeOptions::default()
         };
         let main = |rt: Runtime| async move {
             let mut least_idle = Duration::MAX;
             let mut most_working = Duration::ZERO;
             for _ in 0..500 {
-                let before = rt.busy();
+                let before = rt.busy_time();
                 rt.sleep(SPAN).await;
-                let between = rt.busy();
+                let between = rt.busy_time();
                 let until = rt.now() + SPAN;
                 while rt.now() < until {}
                 least_idle = least_idle.min(between - before);
-                most_working = most_working.max(rt.busy() - between);
+                most_working = most_working.max(rt.busy_time() - between);
                 if least_idle < SPAN / 10 && most_working > SPAN / 4 {
                     return;
                 }

@@ -6,14 +6,14 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
-use super::core_loop::Core;
-use super::reactor::{At, Flush, Goal, Reactor, Step};
+use super::core_loop::ExecutorCore;
+use super::reactor::{FlushScope, IoCursor, Reactor, WriteDurability, WriteProgress};
 use crate::backend::FileBackend;
 use crate::{AlignedBuf, CommitMode, sys};
 
 /// A file open for direct I/O.
 pub(crate) struct DirectFile<R: Reactor> {
-    core: Rc<Core<R>>,
+    core: Rc<ExecutorCore<R>>,
     file: R::Descriptor,
     /// The required alignment of positions and lengths, in bytes. A power of two.
     alignment: u32,
@@ -30,9 +30,9 @@ impl<R: Reactor> Clone for DirectFile<R> {
 }
 
 impl<R: Reactor> DirectFile<R> {
-    pub(super) fn new(core: Rc<Core<R>>, file: OwnedFd, alignment: u32) -> Self {
+    pub(super) fn new(core: Rc<ExecutorCore<R>>, file: OwnedFd, alignment: u32) -> Self {
         Self {
-            file: core.reactor().adopt(file),
+            file: core.reactor().register_file(file),
             core,
             alignment,
         }
@@ -57,13 +57,14 @@ impl<R: Reactor> DirectFile<R> {
 
     /// Writes `buf` durably in the given mode, which the probe may set differently from the
     /// runtime's.
-    pub(crate) fn commit_as/*>commit_with_mode*/(
+    pub(crate) fn commit_with_mode(
         &self,
         mode: CommitMode,
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static {
-        self.clone().write_all(buf, position, Goal::Durable(mode))
+        self.clone()
+            .write_all(buf, position, WriteDurability::Durable(mode))
     }
 
     /// Writes the whole buffer. A short write is continued after its last complete block. Its bytes
@@ -72,25 +73,25 @@ impl<R: Reactor> DirectFile<R> {
         self,
         mut buf: AlignedBuf,
         position: u64,
-        durability: Goal,
+        durability: WriteDurability,
     ) -> (io::Result<()>, AlignedBuf) {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
         let mut written_bytes = 0;
         let mut is_durable = true;
         while written_bytes < buf.len() {
-            let cursor = At {
-                skip: written_bytes,
-                position: position + written_bytes as u64,
+            let cursor = IoCursor {
+                buffer_start: written_bytes,
+                file_position: position + written_bytes as u64,
             };
             let progress;
             (progress, buf) = R::write(&self, buf, cursor, durability).await;
             let count = match progress {
-                Ok(Step::Written(count)) => {
+                Ok(WriteProgress::Written(count)) => {
                     is_durable = false;
                     count
                 }
-                Ok(Step::Durable(count)) => {
+                Ok(WriteProgress::Durable(count)) => {
                     is_durable = true;
                     count
                 }
@@ -103,10 +104,10 @@ impl<R: Reactor> DirectFile<R> {
             }
             written_bytes += aligned_count as usize;
         }
-        if durability == Goal::Written || is_durable {
+        if durability == WriteDurability::Written || is_durable {
             return (Ok(()), buf);
         }
-        let flushed = R::flush(self.reactor(), &self.file, Flush::Data).await;
+        let flushed = R::flush(self.reactor(), &self.file, FlushScope::Data).await;
         (flushed, buf)
     }
 
@@ -115,9 +116,9 @@ impl<R: Reactor> DirectFile<R> {
         self.assert_aligned(position);
         buf.set_len(0);
         while buf.len() < buf.capacity() {
-            let cursor = At {
-                skip: buf.len(),
-                position: position + buf.len() as u64,
+            let cursor = IoCursor {
+                buffer_start: buf.len(),
+                file_position: position + buf.len() as u64,
             };
             let result;
             (result, buf) = R::read(&self, buf, cursor).await;
@@ -165,7 +166,8 @@ impl<R: Reactor> FileBackend for DirectFile<R> {
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static {
-        self.clone().write_all(buf, position, Goal::Written)
+        self.clone()
+            .write_all(buf, position, WriteDurability::Written)
     }
 
     fn commit(
@@ -174,23 +176,23 @@ impl<R: Reactor> FileBackend for DirectFile<R> {
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static {
         let mode = self.core.options().commit;
-        self.commit_as(mode, buf, position)
+        self.commit_with_mode(mode, buf, position)
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        async move { R::flush(this.core.reactor(), &this.file, Flush::Data).await }
+        async move { R::flush(this.core.reactor(), &this.file, FlushScope::Data).await }
     }
 
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        async move { R::flush(this.core.reactor(), &this.file, Flush::All).await }
+        async move { R::flush(this.core.reactor(), &this.file, FlushScope::All).await }
     }
 
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = self.file.as_fd().try_clone_to_owned();
         self.core
-            .blocking()
+            .blocking_thread()
             .run(move || std::fs::File::from(file?).set_len(bytes))
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! A core is one thread with a queue of tasks (`core_loop`), timers, a reactor, and helper threads
 //! for blocking file operations. A turn runs the ready tasks, polls the reactor, and fires the
-//! timers that are due. An idle core parks in the reactor. Cores share only [`Remote`], through
-//! which other threads wake a core.
+//! timers that are due. An idle core parks in the reactor. Cores share only [`RemoteQueue`],
+//! through which other threads wake a core.
 //!
 //! The reactor is a type parameter, so a turn has no branch for the kind of runtime. Nothing here
 //! refers to io_uring or epoll.
@@ -16,8 +16,8 @@ mod remote;
 mod runtime;
 mod timers;
 
-pub(crate) use core_loop::{Core, Current, with_current};
+pub(crate) use core_loop::{CurrentCore, ExecutorCore, with_current};
 pub(crate) use file::DirectFile;
-pub(crate) use reactor::{At, Flush, Goal, Reactor, Step};
-pub(crate) use remote::Remote;
+pub(crate) use reactor::{FlushScope, IoCursor, Reactor, WriteDurability, WriteProgress};
+pub(crate) use remote::RemoteQueue;
 pub(crate) use runtime::{Executor, start};

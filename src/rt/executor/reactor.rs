@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::thread::LocalKey;
 use std::time::Duration;
 
-use super::core_loop::{Core, Current};
+use super::core_loop::{CurrentCore, ExecutorCore};
 use super::file::DirectFile;
-use super::remote::Remote;
+use super::remote::RemoteQueue;
 use crate::backend::ListenerBackend;
 use crate::{AlignedBuf, CommitMode, Stream};
 
@@ -31,9 +31,9 @@ pub(crate) trait Reactor: Sized + 'static {
     fn open() -> io::Result<(Rc<Self>, Self::Unparker)>;
     /// Returns the thread-local that holds a thread's core. Each reactor declares its own, because
     /// a static can't be generic.
-    fn current() -> &'static LocalKey<Current<Self>>;
+    fn current() -> &'static LocalKey<CurrentCore<Self>>;
     /// Ends the current or the next park of a core. Called on any other thread.
-    fn wake(remote: &Arc<Remote<Self>>);
+    fn wake(remote: &Arc<RemoteQueue<Self>>);
 
     /// Submits pending operations and collects events, without waiting. [`Self::reap`] must follow.
     fn poll(&self);
@@ -46,48 +46,48 @@ pub(crate) trait Reactor: Sized + 'static {
     /// Waits until no operation uses a buffer. Later operations on files fail with ENOBUFS.
     fn shutdown(&self);
 
-    fn listen(core: Rc<Core<Self>>, address: SocketAddr) -> io::Result<Self::Listener>;
+    fn listen(core: Rc<ExecutorCore<Self>>, address: SocketAddr) -> io::Result<Self::Listener>;
     fn connect(
-        core: Rc<Core<Self>>,
+        core: Rc<ExecutorCore<Self>>,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<Self::Stream>> + 'static;
 
     /// Takes ownership of an open file, and returns the reactor's handle for it.
-    fn adopt/*>register_file*/(&self, file: OwnedFd) -> Self::Descriptor;
+    fn register_file(&self, file: OwnedFd) -> Self::Descriptor;
     /// Makes one read into `buf`, from the cursor up to the capacity. The buffer then ends after
     /// the bytes that were read. Returns their number, which is 0 at the end of the file.
     fn read(
         file: &DirectFile<Self>,
         buf: AlignedBuf,
-        cursor: At,
+        cursor: IoCursor,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)>;
     /// Makes one write of `buf` from the cursor on. The write may be short.
     fn write(
         file: &DirectFile<Self>,
         buf: AlignedBuf,
-        cursor: At,
-        durability: Goal,
-    ) -> impl Future<Output = (io::Result<Step>, AlignedBuf)>;
+        cursor: IoCursor,
+        durability: WriteDurability,
+    ) -> impl Future<Output = (io::Result<WriteProgress>, AlignedBuf)>;
     /// Flushes a file. It takes the reactor and the descriptor separately, so that its future holds
     /// only these.
     fn flush(
         reactor: &Rc<Self>,
         file: &Self::Descriptor,
-        scope: Flush,
+        scope: FlushScope,
     ) -> impl Future<Output = io::Result<()>>;
 }
 
 /// The point in the buffer and in the file at which a read or write starts.
 #[derive(Clone, Copy)]
-pub(crate) struct At/*>IoCursor*/ {
+pub(crate) struct IoCursor {
     /// The number of leading bytes of the buffer that earlier operations have transferred.
-    pub(crate) skip/*>buffer_start*/: usize,
-    pub(crate) position/*>file_position*/: u64,
+    pub(crate) buffer_start: usize,
+    pub(crate) file_position: u64,
 }
 
 /// Whether a write must be durable when it completes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal/*>WriteDurability*/ {
+pub(crate) enum WriteDurability {
     /// The bytes are written without a flush.
     Written,
     /// The bytes are made durable in this mode.
@@ -95,7 +95,7 @@ pub(crate) enum Goal/*>WriteDurability*/ {
 }
 
 /// The result of one write, which may be short: how many bytes it wrote, and whether durably.
-pub(crate) enum Step/*>WriteProgress*/ {
+pub(crate) enum WriteProgress {
     /// This many bytes were written, and are not flushed.
     Written(u32),
     /// This many bytes were written, and are durable.
@@ -104,7 +104,7 @@ pub(crate) enum Step/*>WriteProgress*/ {
 
 /// The parts of a file that a flush makes durable.
 #[derive(Clone, Copy)]
-pub(crate) enum Flush/*>FlushScope*/ {
+pub(crate) enum FlushScope {
     /// The data and the metadata needed to read them (fdatasync).
     Data,
     /// The data and all metadata (fsync).

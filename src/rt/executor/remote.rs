@@ -14,19 +14,19 @@ use crossbeam_queue::SegQueue;
 use super::reactor::Reactor;
 
 /// The queue through which other threads schedule a core's tasks and unpark that core.
-pub(crate) struct Remote/*>RemoteQueue*/<R: Reactor> {
+pub(crate) struct RemoteQueue<R: Reactor> {
     /// The tasks that other threads have woken. Each task is queued at most once, which bounds the
     /// queue.
     queue: SegQueue<Runnable>,
-    parked/*>is_parked*/: AtomicBool,
+    is_parked: AtomicBool,
     unparker: R::Unparker,
 }
 
-impl<R: Reactor> Remote<R> {
+impl<R: Reactor> RemoteQueue<R> {
     pub(super) fn new(unparker: R::Unparker) -> Self {
         Self {
             queue: SegQueue::new(),
-            parked: AtomicBool::new(false),
+            is_parked: AtomicBool::new(false),
             unparker,
         }
     }
@@ -40,7 +40,7 @@ impl<R: Reactor> Remote<R> {
         self.queue.push(task);
         fence(Ordering::SeqCst);
         // Only the thread that clears the flag wakes the core.
-        if self.parked.load(Ordering::Relaxed) && self.parked.swap(false, Ordering::SeqCst) {
+        if self.is_parked.load(Ordering::Relaxed) && self.is_parked.swap(false, Ordering::SeqCst) {
             R::wake(self);
         }
     }
@@ -55,18 +55,18 @@ impl<R: Reactor> Remote<R> {
 
     /// Marks the core as parked, before it blocks. Returns false and leaves it unmarked if a task
     /// is queued.
-    pub(super) fn try_park/*>try_mark_parked*/(&self) -> bool {
-        self.parked.store(true, Ordering::SeqCst);
+    pub(super) fn try_mark_parked(&self) -> bool {
+        self.is_parked.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         if self.queue.is_empty() {
             return true;
         }
-        self.unpark();
+        self.mark_running();
         false
     }
 
     /// Marks the core as running, so that other threads don't send wake-ups.
-    pub(super) fn unpark/*>mark_running*/(&self) {
-        self.parked.store(false, Ordering::SeqCst);
+    pub(super) fn mark_running(&self) {
+        self.is_parked.store(false, Ordering::SeqCst);
     }
 }

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 
-use super::core_loop::{Core, Sleep};
+use super::core_loop::{ExecutorCore, Sleep};
 use super::file::DirectFile;
 use super::reactor::Reactor;
 use crate::backend::{Boxed, RuntimeBackend};
-use crate::blocking::Blocking;
-use crate::cores::{self, CorePlan, Cores};
-use crate::{DirEntry, OpenMode, Options, Space, cold, sys};
+use crate::blocking::BlockingThread;
+use crate::cores::{self, CorePlan, CoreThreads};
+use crate::{DirEntry, FileSystemSpace, OpenMode, RuntimeOptions, blocking_fs, sys};
 
 /// A cloneable handle to one core's executor, which implements [`RuntimeBackend`].
-pub(crate) struct Executor<R: Reactor>(pub(crate) Rc<Core<R>>);
+pub(crate) struct Executor<R: Reactor>(pub(crate) Rc<ExecutorCore<R>>);
 
 impl<R: Reactor> Clone for Executor<R> {
     fn clone(&self) -> Self {
@@ -31,7 +31,11 @@ impl<R: Reactor> Clone for Executor<R> {
 ///
 /// # Errors
 /// If a thread or a reactor can't be created.
-pub(crate) fn start<R, F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<R, F, Fut>(
+    plans: Vec<CorePlan>,
+    options: RuntimeOptions,
+    main: F,
+) -> io::Result<CoreThreads>
 where
     R: Reactor,
     F: Fn(Executor<R>) -> Fut + Send + Sync + 'static,
@@ -39,16 +43,16 @@ where
 {
     cores::launch(plans, move |plan, barrier, heartbeat| {
         // Start the helper threads before pinning, or else they would inherit the core's CPU.
-        let core = Blocking::start().and_then(|blocking| {
-            let opener = Blocking::start()?;
-            cores::pin(plan);
-            Core::new(plan.core, options, blocking, opener)
+        let core = BlockingThread::start().and_then(|blocking| {
+            let opener = BlockingThread::start()?;
+            cores::pin_current_thread(plan);
+            ExecutorCore::new(plan.core, options, blocking, opener)
         });
         match core {
-            Err(error) => barrier.failed(error),
+            Err(error) => barrier.report_failure(error),
             Ok(core) => {
                 let runtime = Executor(Rc::clone(&core));
-                if barrier.up() {
+                if barrier.wait_for_all() {
                     core.run(main(runtime), &heartbeat);
                 } else {
                     // Another core has failed. An empty main future still shuts the reactor down in
@@ -62,16 +66,16 @@ where
 }
 
 impl<R: Reactor> Executor<R> {
-    fn blocking/*>blocking_thread*/(&self) -> &Blocking {
-        self.0.blocking()
+    fn blocking_thread(&self) -> &BlockingThread {
+        self.0.blocking_thread()
     }
 
     /// Runs `work` on the core's blocking thread.
-    fn cold/*>run_blocking*/<T: Send + 'static>(
+    fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        self.blocking().run(work)
+        self.blocking_thread().run(work)
     }
 }
 
@@ -92,8 +96,8 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
         sys::wall()
     }
 
-    fn busy(&self) -> Duration {
-        self.0.busy()
+    fn busy_time(&self) -> Duration {
+        self.0.busy_time()
     }
 
     fn random(&self) -> u64 {
@@ -128,11 +132,11 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
         let core = Rc::clone(&self.0);
         let path = path.to_path_buf();
         let thread = if mode == OpenMode::CreateNew {
-            core.blocking()
+            core.blocking_thread()
         } else {
-            core.opener()
+            core.opener_thread()
         };
-        let opened = thread.run(move || cold::open(&path, mode));
+        let opened = thread.run(move || blocking_fs::open_direct(&path, mode));
         async move {
             let (file, alignment) = opened.await?;
             Ok(DirectFile::new(core, file, alignment))
@@ -142,37 +146,37 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let from = from.to_path_buf();
         let to = to.to_path_buf();
-        self.cold(move || std::fs::rename(from, to))
+        self.run_blocking(move || std::fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || std::fs::remove_file(path))
+        self.run_blocking(move || std::fs::remove_file(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || std::fs::create_dir_all(path))
+        self.run_blocking(move || std::fs::create_dir_all(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || cold::remove_dir_all(&path))
+        self.run_blocking(move || blocking_fs::remove_dir_all(&path))
     }
 
     fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || cold::read_dir(&path))
+        self.run_blocking(move || blocking_fs::read_dir(&path))
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || cold::sync_dir(&path))
+        self.run_blocking(move || blocking_fs::sync_dir(&path))
     }
 
     fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || std::fs::read(path))
+        self.run_blocking(move || std::fs::read(path))
     }
 
     fn write_small(
@@ -181,19 +185,19 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || cold::write_small(&path, &bytes))
+        self.run_blocking(move || blocking_fs::write_small(&path, &bytes))
     }
 
-    fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
+    fn space(&self, path: &Path) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static {
         let path = path.to_path_buf();
-        self.cold(move || cold::space(&path))
+        self.run_blocking(move || blocking_fs::space(&path))
     }
 
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        self.cold(move || Ok(work()))
+        self.run_blocking(move || Ok(work()))
     }
 
     fn listen(

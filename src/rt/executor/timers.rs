@@ -13,19 +13,19 @@ use corelog_base::Monotonic;
 pub(super) struct Timers {
     /// The waker of each timer, by deadline and id. Bounded by the sleeping tasks of the core.
     waiting: RefCell<BTreeMap<(Monotonic, u64), Waker>>,
-    next/*>next_id*/: Cell<u64>,
+    next_id: Cell<u64>,
 }
 
 impl Timers {
     /// Returns a new id, which distinguishes timers with the same deadline.
-    pub(super) fn number/*>allocate_id*/(&self) -> u64 {
-        let timer_id = self.next.get();
-        self.next.set(timer_id + 1);
+    pub(super) fn allocate_id(&self) -> u64 {
+        let timer_id = self.next_id.get();
+        self.next_id.set(timer_id + 1);
         timer_id
     }
 
     /// Registers the task's waker for a timer, and replaces that timer's previous waker.
-    pub(super) fn set/*>register*/(&self, deadline: Monotonic, timer_id: u64, cx: &mut Context<'_>) {
+    pub(super) fn register(&self, deadline: Monotonic, timer_id: u64, cx: &mut Context<'_>) {
         let old_waker = self
             .waiting
             .borrow_mut()
@@ -35,7 +35,7 @@ impl Timers {
     }
 
     /// Removes a timer, unless it has fired already.
-    pub(super) fn clear/*>cancel*/(&self, deadline: Monotonic, timer_id: u64) {
+    pub(super) fn cancel(&self, deadline: Monotonic, timer_id: u64) {
         let old_waker = self.waiting.borrow_mut().remove(&(deadline, timer_id));
         drop(old_waker);
     }
@@ -48,7 +48,7 @@ impl Timers {
     }
 
     /// Wakes the tasks whose timers have expired, in order of deadline.
-    pub(super) fn fire/*>fire_due*/(&self, now: impl FnOnce() -> Monotonic) {
+    pub(super) fn fire_due(&self, now: impl FnOnce() -> Monotonic) {
         if self.waiting.borrow().is_empty() {
             return;
         }
@@ -80,16 +80,16 @@ mod tests {
         let timers = Timers::default();
         let mut cx = Context::from_waker(Waker::noop());
         for n in 0..1000 {
-            timers.set(Monotonic(n), n, &mut cx);
+            timers.register(Monotonic(n), n, &mut cx);
         }
         for n in (0..1000).filter(|n| n % 10 != 0) {
-            timers.clear(Monotonic(n), n);
+            timers.cancel(Monotonic(n), n);
         }
-        timers.fire(|| Monotonic(500));
+        timers.fire_due(|| Monotonic(500));
         assert_eq!(timers.waiting.borrow().len(), 49);
         let next = timers.until_next(|| Monotonic(500));
         assert_eq!(next, Some(Duration::from_nanos(10)));
-        timers.fire(|| Monotonic(990));
+        timers.fire_due(|| Monotonic(990));
         assert_eq!(timers.until_next(|| Monotonic(0)), None);
     }
 }

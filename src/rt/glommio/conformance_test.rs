@@ -7,10 +7,10 @@ use corelog_base::CoreId;
 
 use crate::conformance::{self, Harness, conformance_tests};
 use crate::real_host::{self, RealHost};
-use crate::{CorePlan, Options, RuntimeKind, start};
+use crate::{CorePlan, RuntimeKind, RuntimeOptions, start};
 
 fn glommio() -> RealHost {
-    RealHost::new(RuntimeKind::Glommio, Options::default())
+    RealHost::new(RuntimeKind::Glommio, RuntimeOptions::default())
 }
 
 conformance_tests!(glommio());
@@ -28,31 +28,31 @@ fn wakers_outlive_their_core() {
 #[test]
 fn exhausted_descriptors_are_an_error() {
     let name = "glommio::conformance_test::exhausted_descriptors_are_an_error";
-    real_host::alone(name, || {
+    real_host::assert_passes_in_child(name, || {
         conformance::exhausted_descriptors_are_an_error(&glommio());
     });
 }
 
 /// Measures the CPU usage of an idle core, in parts per million.
-fn idle_share/*>idle_cpu_ppm*/(spin: bool) -> u64 {
+fn idle_cpu_ppm(spin: bool) -> u64 {
     let plan = CorePlan {
         core: CoreId(0),
         cpu: crate::allowed_cpus().first().copied(),
     };
-    let options = Options {
+    let options = RuntimeOptions {
         spin,
-        ..Options::default()
+        ..RuntimeOptions::default()
     };
     let (sender, receiver) = mpsc::channel();
     let cores = start(RuntimeKind::Glommio, vec![plan], options, move |rt| {
         let sender = sender.clone();
         async move {
-            let before = ran_ns();
+            let before = thread_cpu_ns();
             let started_at = rt.now();
             rt.sleep(Duration::from_millis(300)).await;
             let elapsed_ns = rt.now().since(started_at).as_nanos() as u64;
             sender
-                .send((ran_ns() - before) * 1_000_000 / elapsed_ns)
+                .send((thread_cpu_ns() - before) * 1_000_000 / elapsed_ns)
                 .unwrap();
         }
     });
@@ -61,7 +61,7 @@ fn idle_share/*>idle_cpu_ppm*/(spin: bool) -> u64 {
 }
 
 /// Returns how long this thread has run on a CPU.
-fn ran_ns/*>thread_cpu_ns*/() -> u64 {
+fn thread_cpu_ns() -> u64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()
 }
@@ -69,15 +69,15 @@ fn ran_ns/*>thread_cpu_ns*/() -> u64 {
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_core_that_spins_does_not_park() {
-    let parked = idle_share(false);
-    let spinning = idle_share(true);
+    let parked = idle_cpu_ppm(false);
+    let spinning = idle_cpu_ppm(true);
     assert!(spinning > 3 * parked, "{spinning} beside {parked}");
 }
 
 #[test]
 fn a_panic_in_a_task_ends_the_process() {
     let name = "glommio::conformance_test::a_panic_in_a_task_ends_the_process";
-    real_host::aborts(name, || {
+    real_host::assert_aborts_in_child(name, || {
         glommio().run(1, |rt| async move {
             rt.spawn(async { panic!("on purpose") });
             rt.sleep(Duration::from_secs(60)).await;

@@ -11,37 +11,37 @@ use std::sync::Arc;
 
 use ::glommio::io::{DmaFile, OpenOptions};
 
-use super::runtime::Core;
+use super::runtime::GlommioCore;
 use crate::backend::FileBackend;
-use crate::{AlignedBuf, OpenMode, cold};
+use crate::{AlignedBuf, OpenMode, blocking_fs};
 
 /// A file open for direct I/O on glommio.
 #[derive(Clone)]
 pub(crate) struct GlommioFile {
-    core: Rc<Core>,
-    direct/*>dma_file*/: Rc<DmaFile>,
+    core: Rc<GlommioCore>,
+    dma_file: Rc<DmaFile>,
     /// The same file, for operations that glommio lacks: fsync, and setting an arbitrary length.
-    plain/*>std_file*/: Arc<fs::File>,
+    std_file: Arc<fs::File>,
     /// The required alignment of positions and lengths, in bytes. A power of two.
     alignment: u32,
 }
 
 /// Whether a write is followed by a flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Goal/*>WriteDurability*/ {
+enum WriteDurability {
     Written,
     Durable,
 }
 
 /// Opens or creates a file on the blocking thread, and then opens it again through glommio.
 pub(super) fn open(
-    core: Rc<Core>,
+    core: Rc<GlommioCore>,
     path: PathBuf,
     mode: OpenMode,
 ) -> impl Future<Output = io::Result<GlommioFile>> + 'static {
     let job_path = path.clone();
-    let opened = core.cold(move || {
-        let (std_file, alignment) = cold::open(&job_path, mode)?;
+    let opened = core.run_blocking(move || {
+        let (std_file, alignment) = blocking_fs::open_direct(&job_path, mode)?;
         let std_file = fs::File::from(std_file);
         let device = std_file.metadata()?.dev();
         Ok((std_file, alignment, device))
@@ -57,8 +57,8 @@ pub(super) fn open(
             .map_err(io::Error::from)?;
         Ok(GlommioFile {
             core,
-            direct: Rc::new(dma_file),
-            plain: Arc::new(std_file),
+            dma_file: Rc::new(dma_file),
+            std_file: Arc::new(std_file),
             alignment,
         })
     }
@@ -69,24 +69,24 @@ pub(super) fn open(
 /// Glommio tests that by reading from the first file that it opens there. A read from an empty file
 /// always succeeds, and afterwards every read fails with EOPNOTSUPP. So the first file that it sees
 /// on a device is an anonymous one with data.
-async fn probe_polling(core: &Rc<Core>, path: &Path, device: u64) -> io::Result<()> {
-    if core.probed.borrow().contains(&device) {
+async fn probe_polling(core: &Rc<GlommioCore>, path: &Path, device: u64) -> io::Result<()> {
+    if core.probed_devices.borrow().contains(&device) {
         return Ok(());
     }
     let dir = path.parent().unwrap_or(Path::new("/")).to_path_buf();
     let sample = core
-        .cold(move || cold::nameless(&dir, &[0; AlignedBuf::ALIGNMENT]))
+        .run_blocking(move || blocking_fs::create_anonymous(&dir, &[0; AlignedBuf::ALIGNMENT]))
         .await?;
     let proc_path = format!("/proc/self/fd/{}", sample.as_raw_fd());
     let opened = OpenOptions::new().read(true).dma_open(proc_path).await;
     let opened = opened.map_err(io::Error::from)?;
     opened.close().await.map_err(io::Error::from)?;
-    core.probed.borrow_mut().insert(device);
+    core.probed_devices.borrow_mut().insert(device);
     Ok(())
 }
 
 /// Returns the error for an operation that is refused because the core is shutting down.
-fn shut_down/*>shutdown_error*/() -> io::Error {
+fn shutdown_error() -> io::Error {
     io::Error::new(io::ErrorKind::ResourceBusy, "the core shuts down")
 }
 
@@ -102,17 +102,22 @@ impl GlommioFile {
 
     /// Writes the whole buffer through glommio's own buffers, and flushes if `durability` requires
     /// it.
-    async fn write_all(self, buf: AlignedBuf, position: u64, durability: Goal) -> Outcome<()> {
+    async fn write_all(
+        self,
+        buf: AlignedBuf,
+        position: u64,
+        durability: WriteDurability,
+    ) -> BufResult<()> {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
         let mut written_bytes = 0;
         while written_bytes < buf.len() {
             let rest = &buf[written_bytes..];
-            let mut copy = self.direct.alloc_dma_buffer(rest.len());
+            let mut copy = self.dma_file.alloc_dma_buffer(rest.len());
             copy.as_bytes_mut()[..rest.len()].copy_from_slice(rest);
             copy.trim_to_size(rest.len());
             let file_position = position + written_bytes as u64;
-            let written = match self.direct.write_at(copy, file_position).await {
+            let written = match self.dma_file.write_at(copy, file_position).await {
                 Ok(count) => count,
                 Err(error) => return (Err(error.into()), buf),
             };
@@ -123,21 +128,25 @@ impl GlommioFile {
             }
             written_bytes += aligned_count;
         }
-        if durability == Goal::Written || buf.is_empty() {
+        if durability == WriteDurability::Written || buf.is_empty() {
             return (Ok(()), buf);
         }
-        let flushed = self.direct.fdatasync().await.map_err(io::Error::from);
+        let flushed = self.dma_file.fdatasync().await.map_err(io::Error::from);
         (flushed, buf)
     }
 
     /// Reads until the buffer is full or the file ends. After an error, the buffer is empty.
-    async fn read_all(self, mut buf: AlignedBuf, position: u64) -> Outcome<u32> {
+    async fn read_all(self, mut buf: AlignedBuf, position: u64) -> BufResult<u32> {
         self.assert_aligned(position);
         buf.set_len(0);
         while buf.len() < buf.capacity() {
             let spare_bytes = buf.capacity() - buf.len();
             let file_position = position + buf.len() as u64;
-            match self.direct.read_at_aligned(file_position, spare_bytes).await {
+            match self
+                .dma_file
+                .read_at_aligned(file_position, spare_bytes)
+                .await
+            {
                 Ok(bytes) => {
                     buf.extend_from_slice(&bytes);
                     // A read that ends inside a block has reached the end of the file.
@@ -156,22 +165,25 @@ impl GlommioFile {
 
     /// Runs an operation that owns a buffer, even if the returned future is dropped. During the
     /// shutdown it fails, and returns an empty buffer.
-    fn operate/*>run_to_completion*/<T: 'static, O>(&self, operation: O) -> impl Future<Output = Outcome<T>> + use<T, O>
+    fn run_to_completion<T: 'static, O>(
+        &self,
+        operation: O,
+    ) -> impl Future<Output = BufResult<T>> + use<T, O>
     where
-        O: Future<Output = Outcome<T>> + 'static,
+        O: Future<Output = BufResult<T>> + 'static,
     {
-        let running = self.core.operate(operation);
+        let running = self.core.run_to_completion(operation);
         async move {
             running.await.unwrap_or_else(|| {
                 let empty_buf = AlignedBuf::with_capacity(AlignedBuf::ALIGNMENT);
-                (Err(shut_down()), empty_buf)
+                (Err(shutdown_error()), empty_buf)
             })
         }
     }
 }
 
 /// The result of an operation, together with the buffer that it has used.
-type Outcome/*>BufResult*/<T> = (io::Result<T>, AlignedBuf);
+type BufResult<T> = (io::Result<T>, AlignedBuf);
 
 impl FileBackend for GlommioFile {
     fn alignment(&self) -> u32 {
@@ -179,45 +191,61 @@ impl FileBackend for GlommioFile {
     }
 
     fn is_unlinked(&self) -> bool {
-        crate::sys::is_unlinked(std::os::fd::AsFd::as_fd(&*self.plain))
+        crate::sys::is_unlinked(std::os::fd::AsFd::as_fd(&*self.std_file))
     }
 
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        std::future::ready(self.plain.metadata().map(|meta| meta.len()))
+        std::future::ready(self.std_file.metadata().map(|meta| meta.len()))
     }
 
-    fn read(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Outcome<u32>> + 'static {
-        self.operate(self.clone().read_all(buf, position))
+    fn read(
+        &self,
+        buf: AlignedBuf,
+        position: u64,
+    ) -> impl Future<Output = BufResult<u32>> + 'static {
+        self.run_to_completion(self.clone().read_all(buf, position))
     }
 
-    fn write(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Outcome<()>> + 'static {
-        self.operate(self.clone().write_all(buf, position, Goal::Written))
+    fn write(
+        &self,
+        buf: AlignedBuf,
+        position: u64,
+    ) -> impl Future<Output = BufResult<()>> + 'static {
+        self.run_to_completion(
+            self.clone()
+                .write_all(buf, position, WriteDurability::Written),
+        )
     }
 
     fn commit(
         &self,
         buf: AlignedBuf,
         position: u64,
-    ) -> impl Future<Output = Outcome<()>> + 'static {
-        self.operate(self.clone().write_all(buf, position, Goal::Durable))
+    ) -> impl Future<Output = BufResult<()>> + 'static {
+        self.run_to_completion(
+            self.clone()
+                .write_all(buf, position, WriteDurability::Durable),
+        )
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        let dma_file = Rc::clone(&self.direct);
-        let running = self.core.operate(async move { dma_file.fdatasync().await });
+        let dma_file = Rc::clone(&self.dma_file);
+        let running = self
+            .core
+            .run_to_completion(async move { dma_file.fdatasync().await });
         async move {
-            let flushed = running.await.ok_or_else(shut_down)?;
+            let flushed = running.await.ok_or_else(shutdown_error)?;
             flushed.map_err(io::Error::from)
         }
     }
 
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        let file = Arc::clone(&self.plain);
-        self.core.cold(move || file.sync_all())
+        let file = Arc::clone(&self.std_file);
+        self.core.run_blocking(move || file.sync_all())
     }
 
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
-        let file = Arc::clone(&self.plain);
-        self.core.cold(move || file.set_len(bytes))
+        let file = Arc::clone(&self.std_file);
+        self.core.run_blocking(move || file.set_len(bytes))
     }
 }

@@ -19,38 +19,41 @@ use slab::Slab;
 use super::file::{self, GlommioFile};
 use super::socket::{GlommioListener, GlommioStream};
 use crate::backend::{Boxed, RuntimeBackend};
-use crate::blocking::Blocking;
-use crate::cores::{self, CorePlan, Cores, Pulse};
-use crate::{DirEntry, Gate, OpenMode, Options, RuntimeKind, Space, cold, oneshot, probe, sys};
+use crate::blocking::BlockingThread;
+use crate::cores::{self, CorePlan, CoreThreads, HeartbeatWriter};
+use crate::{
+    DirEntry, FileSystemSpace, Gate, OpenMode, RuntimeKind, RuntimeOptions, blocking_fs, oneshot,
+    probe, sys,
+};
 
 /// The period of the heartbeat task, which also bounds how long glommio parks with runnable tasks.
-const TICK/*>TICK_INTERVAL*/: Duration = Duration::from_millis(10);
+const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest sleep, one year. Glommio adds the duration to an `Instant`, which must not overflow.
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long an idle executor polls before it parks, if `spin` is set. It never parks in effect,
 /// because the ticker fires first.
-const SPIN/*>SPIN_BEFORE_PARK*/: Duration = Duration::from_secs(1);
+const SPIN_BEFORE_PARK: Duration = Duration::from_secs(1);
 
 /// One core of the glommio runtime.
 #[derive(Clone)]
-pub(crate) struct GlommioRuntime(pub(super) Rc<Core>);
+pub(crate) struct GlommioRuntime(pub(super) Rc<GlommioCore>);
 
 /// The state that this crate keeps for one glommio executor.
-pub(super) struct Core/*>GlommioCore*/ {
+pub(super) struct GlommioCore {
     id: CoreId,
-    blocking/*>blocking_thread*/: Blocking,
+    blocking_thread: BlockingThread,
     random: RefCell<Random>,
     /// A waker for every live task, with which the shutdown drops it. The spawners bound their
     /// number.
-    tasks/*>live_tasks*/: RefCell<Slab<Waker>>,
-    closing/*>is_closing*/: Cell<bool>,
+    live_tasks: RefCell<Slab<Waker>>,
+    is_closing: Cell<bool>,
     /// The total busy time of a spinning core, or `None` if the core parks. Glommio reports only
     /// the increase since the last query.
-    worked/*>busy_time*/: Option<Cell<Duration>>,
+    busy_time: Option<Cell<Duration>>,
     /// The operations in flight whose memory the kernel may access. They are never cancelled.
     operations: Gate,
     /// The devices that glommio has already tested for polled I/O. See `file.rs`.
-    pub(super) probed/*>probed_devices*/: RefCell<HashSet<u64>>,
+    pub(super) probed_devices: RefCell<HashSet<u64>>,
 }
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none. Call it once
@@ -58,7 +61,11 @@ pub(super) struct Core/*>GlommioCore*/ {
 ///
 /// # Errors
 /// If the host doesn't support glommio, or a thread can't be created.
-pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<F, Fut>(
+    plans: Vec<CorePlan>,
+    options: RuntimeOptions,
+    main: F,
+) -> io::Result<CoreThreads>
 where
     F: Fn(GlommioRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -66,25 +73,25 @@ where
     // Probe first, because glommio panics on a host that doesn't support it.
     probe(RuntimeKind::Glommio).map_err(io::Error::other)?;
     cores::launch(plans, move |plan, barrier, heartbeat| {
-        let setup = Blocking::start().and_then(|blocking_thread| {
-            cores::pin(plan);
-            Ok((executor(plan, options)?, blocking_thread))
+        let setup = BlockingThread::start().and_then(|blocking_thread| {
+            cores::pin_current_thread(plan);
+            Ok((build_executor(plan, options)?, blocking_thread))
         });
         match setup {
-            Err(error) => barrier.failed(error),
+            Err(error) => barrier.report_failure(error),
             Ok((executor, blocking_thread)) => {
-                let core = Rc::new(Core {
+                let core = Rc::new(GlommioCore {
                     id: plan.core,
-                    blocking: blocking_thread,
+                    blocking_thread,
                     random: RefCell::new(Random::new(entropy())),
-                    tasks: RefCell::new(Slab::new()),
-                    closing: Cell::new(false),
-                    worked: options.spin.then(Cell::default),
+                    live_tasks: RefCell::new(Slab::new()),
+                    is_closing: Cell::new(false),
+                    busy_time: options.spin.then(Cell::default),
                     operations: Gate::new(),
-                    probed: RefCell::new(HashSet::new()),
+                    probed_devices: RefCell::new(HashSet::new()),
                 });
-                if barrier.up() {
-                    executor.run(run(GlommioRuntime(core), &main, heartbeat));
+                if barrier.wait_for_all() {
+                    executor.run(run_core(GlommioRuntime(core), &main, heartbeat));
                 }
             }
         }
@@ -92,10 +99,11 @@ where
 }
 
 /// Creates the glommio executor for the calling thread. If it can't spin as requested, it parks.
-fn executor/*>build_executor*/(plan: CorePlan, options: Options) -> io::Result<LocalExecutor> {
+fn build_executor(plan: CorePlan, options: RuntimeOptions) -> io::Result<LocalExecutor> {
     // Only an executor that glommio has bound to a CPU spins.
     if let Some(cpu) = plan.cpu.filter(|_| options.spin) {
-        let builder = LocalExecutorBuilder::new(Placement::Fixed(cpu)).spin_before_park(SPIN);
+        let builder =
+            LocalExecutorBuilder::new(Placement::Fixed(cpu)).spin_before_park(SPIN_BEFORE_PARK);
         match builder.make() {
             Ok(executor) => return Ok(executor),
             Err(error) => {
@@ -110,7 +118,7 @@ fn executor/*>build_executor*/(plan: CorePlan, options: Options) -> io::Result<L
 }
 
 /// Runs `main` next to the heartbeat task, and then shuts the core down.
-async fn run/*>run_core*/<F, Fut>(rt: GlommioRuntime, main: &F, heartbeat: Pulse)
+async fn run_core<F, Fut>(rt: GlommioRuntime, main: &F, heartbeat: HeartbeatWriter)
 where
     F: Fn(GlommioRuntime) -> Fut,
     Fut: Future<Output = ()> + 'static,
@@ -118,20 +126,25 @@ where
     let ticker_rt = rt.clone();
     rt.spawn(Box::pin(async move {
         loop {
-            heartbeat.beat();
-            ticker_rt.sleep(TICK).await;
+            heartbeat.record_turn();
+            ticker_rt.sleep(TICK_INTERVAL).await;
         }
     }));
     main(rt.clone()).await;
     rt.0.shutdown().await;
 }
 
-impl Core {
+impl GlommioCore {
     /// Drops every task and waits for the operations that cannot be dropped.
     async fn shutdown(&self) {
-        self.closing.set(true);
-        while !self.tasks.borrow().is_empty() {
-            let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
+        self.is_closing.set(true);
+        while !self.live_tasks.borrow().is_empty() {
+            let wakers: Vec<Waker> = self
+                .live_tasks
+                .borrow()
+                .iter()
+                .map(|(_, waker)| waker.clone())
+                .collect();
             for waker in wakers {
                 waker.wake();
             }
@@ -146,7 +159,7 @@ impl Core {
 
     /// Runs an operation in its own task, even if the returned future is dropped. The result is
     /// `None` if the core is shutting down.
-    pub(super) fn operate/*>run_to_completion*/<T: 'static, O>(
+    pub(super) fn run_to_completion<T: 'static, O>(
         self: &Rc<Self>,
         operation: O,
     ) -> impl Future<Output = Option<T>> + use<T, O>
@@ -170,19 +183,22 @@ impl Core {
     }
 
     /// Runs `work` on the core's blocking thread.
-    pub(super) fn cold/*>run_blocking*/<T, W>(&self, work: W) -> impl Future<Output = io::Result<T>> + use<T, W>
+    pub(super) fn run_blocking<T, W>(
+        &self,
+        work: W,
+    ) -> impl Future<Output = io::Result<T>> + use<T, W>
     where
         T: Send + 'static,
         W: FnOnce() -> io::Result<T> + Send + 'static,
     {
-        self.blocking.run(work)
+        self.blocking_thread.run(work)
     }
 
     /// Adds an entry for a new task to the list of live tasks.
-    fn list/*>register_task*/(self: &Rc<Self>) -> Listed {
-        Listed {
+    fn register_task(self: &Rc<Self>) -> TaskRegistration {
+        TaskRegistration {
             core: Rc::clone(self),
-            key: self.tasks.borrow_mut().insert(Waker::noop().clone()),
+            key: self.live_tasks.borrow_mut().insert(Waker::noop().clone()),
         }
     }
 }
@@ -191,10 +207,10 @@ impl GlommioRuntime {
     /// Spawns a task that the shutdown can drop. The task is boxed, so that this wrapper is
     /// compiled once.
     fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
-        if self.0.closing.get() {
+        if self.0.is_closing.get() {
             return;
         }
-        let mut running = Some((task, self.0.list()));
+        let mut running = Some((task, self.0.register_task()));
         let mut was_polled = false;
         let task = poll_fn(move |cx| {
             let Some((task, registration)) = &mut running else {
@@ -203,13 +219,13 @@ impl GlommioRuntime {
             // Glommio polls a task for the first time inside of the call that spawns it, where
             // the caller may be in the middle of a change.
             if !std::mem::replace(&mut was_polled, true) {
-                registration.keep(cx);
+                registration.update_waker(cx);
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if !registration.core.closing.get() {
-                registration.keep(cx);
-                if task.as_mut().poll(cx).is_pending() && !registration.core.closing.get() {
+            if !registration.core.is_closing.get() {
+                registration.update_waker(cx);
+                if task.as_mut().poll(cx).is_pending() && !registration.core.is_closing.get() {
                     return Poll::Pending;
                 }
             }
@@ -225,15 +241,15 @@ impl GlommioRuntime {
 }
 
 /// A guard that removes a task from its core's list of live tasks when it is dropped.
-struct Listed/*>TaskRegistration*/ {
-    core: Rc<Core>,
+struct TaskRegistration {
+    core: Rc<GlommioCore>,
     key: usize,
 }
 
-impl Listed {
+impl TaskRegistration {
     /// Stores the task's current waker, with which the shutdown ends the task.
-    fn keep/*>update_waker*/(&self, cx: &Context<'_>) {
-        let mut tasks = self.core.tasks.borrow_mut();
+    fn update_waker(&self, cx: &Context<'_>) {
+        let mut tasks = self.core.live_tasks.borrow_mut();
         let registered = &mut tasks[self.key];
         if !registered.will_wake(cx.waker()) {
             let old_waker = std::mem::replace(registered, cx.waker().clone());
@@ -243,9 +259,9 @@ impl Listed {
     }
 }
 
-impl Drop for Listed {
+impl Drop for TaskRegistration {
     fn drop(&mut self) {
-        let waker = self.core.tasks.borrow_mut().remove(self.key);
+        let waker = self.core.live_tasks.borrow_mut().remove(self.key);
         drop(waker);
     }
 }
@@ -267,9 +283,9 @@ impl RuntimeBackend for GlommioRuntime {
         sys::wall()
     }
 
-    fn busy(&self) -> Duration {
-        let Some(busy_time) = &self.0.worked else {
-            return sys::thread_time();
+    fn busy_time(&self) -> Duration {
+        let Some(busy_time) = &self.0.busy_time else {
+            return sys::thread_cpu_time();
         };
         busy_time.set(busy_time.get() + ::glommio::executor().executor_stats().total_runtime());
         busy_time.get()
@@ -305,37 +321,38 @@ impl RuntimeBackend for GlommioRuntime {
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let from = from.to_path_buf();
         let to = to.to_path_buf();
-        self.0.cold(move || std::fs::rename(from, to))
+        self.0.run_blocking(move || std::fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || std::fs::remove_file(path))
+        self.0.run_blocking(move || std::fs::remove_file(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || std::fs::create_dir_all(path))
+        self.0.run_blocking(move || std::fs::create_dir_all(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || cold::remove_dir_all(&path))
+        self.0
+            .run_blocking(move || blocking_fs::remove_dir_all(&path))
     }
 
     fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || cold::read_dir(&path))
+        self.0.run_blocking(move || blocking_fs::read_dir(&path))
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || cold::sync_dir(&path))
+        self.0.run_blocking(move || blocking_fs::sync_dir(&path))
     }
 
     fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || std::fs::read(path))
+        self.0.run_blocking(move || std::fs::read(path))
     }
 
     fn write_small(
@@ -344,19 +361,20 @@ impl RuntimeBackend for GlommioRuntime {
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || cold::write_small(&path, &bytes))
+        self.0
+            .run_blocking(move || blocking_fs::write_small(&path, &bytes))
     }
 
-    fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
+    fn space(&self, path: &Path) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static {
         let path = path.to_path_buf();
-        self.0.cold(move || cold::space(&path))
+        self.0.run_blocking(move || blocking_fs::space(&path))
     }
 
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        self.0.cold(move || Ok(work()))
+        self.0.run_blocking(move || Ok(work()))
     }
 
     fn listen(

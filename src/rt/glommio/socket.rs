@@ -17,9 +17,9 @@ use ::glommio::net::{AcceptedTcpStream, TcpListener, TcpStream};
 use bytes::{Bytes, BytesMut};
 use futures_lite::{AsyncRead, AsyncWrite};
 
-use super::runtime::Core;
+use super::runtime::GlommioCore;
 use crate::backend::ListenerBackend;
-use crate::parts::Parts;
+use crate::send_parts::SendParts;
 use crate::{Stream, sys};
 
 /// The most bytes that one call receives. This much of the buffer is zeroed before each call.
@@ -64,16 +64,19 @@ impl GlommioStream {
         polled
     }
 
-    /// Sends the remaining `parts`. Returns `Ready` when all are sent, or on an error.
-    fn poll_send(&self, parts: &mut Parts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Sends the remaining `parts`. Returns `StartBarrier` when all are sent, or on an error.
+    fn poll_send(&self, parts: &mut SendParts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket = &mut *self.socket.borrow_mut();
         loop {
-            let slices: Vec<IoSlice<'_>> =
-                parts.left().take(SLICES_MAX).map(IoSlice::new).collect();
-            let Some(first) = parts.left().next() else {
+            let slices: Vec<IoSlice<'_>> = parts
+                .remaining()
+                .take(SLICES_MAX)
+                .map(IoSlice::new)
+                .collect();
+            let Some(first) = parts.remaining().next() else {
                 return Poll::Ready(Ok(()));
             };
-            let count = match sys::send_now(socket, &slices) {
+            let count = match sys::try_send(socket, &slices) {
                 // Glommio's write tries once more, and registers the waker with the ring.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     ready!(Pin::new(&mut *socket).poll_write(cx, first))?
@@ -104,7 +107,7 @@ impl Stream for GlommioStream {
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        let mut parts = Parts::new(parts);
+        let mut parts = SendParts::new(parts);
         async move { poll_fn(|cx| this.poll_send(&mut parts, cx)).await }
     }
 
@@ -114,41 +117,41 @@ impl Stream for GlommioStream {
 }
 
 /// A boxed accept of glommio that is in flight.
-type Accepting/*>AcceptFuture*/ = Pin<Box<dyn Future<Output = ::glommio::Result<AcceptedTcpStream, ()>>>>;
+type AcceptFuture = Pin<Box<dyn Future<Output = ::glommio::Result<AcceptedTcpStream, ()>>>>;
 
 /// A listening socket on glommio. One accept at a time.
-pub(crate) struct GlommioListener(Rc<Listening>);
+pub(crate) struct GlommioListener(Rc<ListenerState>);
 
 /// The state that a [`GlommioListener`] shares with its accept futures.
-struct Listening/*>ListenerState*/ {
-    core: Rc<Core>,
-    local/*>local_addr*/: SocketAddr,
+struct ListenerState {
+    core: Rc<GlommioCore>,
+    local_addr: SocketAddr,
     socket: Rc<TcpListener>,
     /// A second descriptor of the socket, for the shutdown that glommio doesn't offer.
-    twin/*>duplicate_fd*/: OwnedFd,
+    duplicate_fd: OwnedFd,
     /// The accept in flight. It outlives the futures that wait for it, so that a dropped accept
     /// loses no connection.
-    accepting: RefCell<Option<Accepting>>,
+    accepting: RefCell<Option<AcceptFuture>>,
 }
 
 impl GlommioListener {
     /// Listens on `address` with SO_REUSEPORT.
-    pub(super) fn bind(core: Rc<Core>, address: SocketAddr) -> io::Result<Self> {
+    pub(super) fn bind(core: Rc<GlommioCore>, address: SocketAddr) -> io::Result<Self> {
         let listener = sys::listen(address)?;
         let duplicate_fd = listener.try_clone()?;
         // SAFETY: the descriptor is given away here and owned by nobody else.
         let socket = unsafe { TcpListener::from_raw_fd(listener.into_raw_fd()) };
-        Ok(Self(Rc::new(Listening {
+        Ok(Self(Rc::new(ListenerState {
             core,
-            local: socket.local_addr().map_err(io::Error::from)?,
+            local_addr: socket.local_addr().map_err(io::Error::from)?,
             socket: Rc::new(socket),
-            twin: duplicate_fd,
+            duplicate_fd,
             accepting: RefCell::new(None),
         })))
     }
 }
 
-impl Listening {
+impl ListenerState {
     /// Polls the accept in flight, and starts one if there is none.
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<AcceptedTcpStream>> {
         let mut in_flight = self.accepting.borrow_mut();
@@ -162,14 +165,14 @@ impl Listening {
     }
 }
 
-impl Drop for Listening {
+impl Drop for ListenerState {
     fn drop(&mut self) {
         // Dropping an accept that already has a connection would leak its descriptor, and leave the
         // peer waiting. The shutdown ends the accept, and any accepted connection is closed.
-        sys::shutdown(&self.twin);
+        sys::shutdown(&self.duplicate_fd);
         if let Some(accepting) = self.accepting.take() {
             let ending = async move { accepting.await.map(|accepted| accepted.bind_to_executor()) };
-            drop(self.core.operate(ending));
+            drop(self.core.run_to_completion(ending));
         }
     }
 }
@@ -178,7 +181,7 @@ impl ListenerBackend for GlommioListener {
     type Stream = GlommioStream;
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.0.local)
+        Ok(self.0.local_addr)
     }
 
     fn accept(&self) -> impl Future<Output = io::Result<GlommioStream>> + 'static {

@@ -17,9 +17,9 @@ use crate::ring::RingFile;
 pub struct File(Backend<RingFile, dyn DynFile>);
 
 /// The number of bytes read or the error, together with the buffer.
-type Read/*>ReadResult*/ = (io::Result<u32>, AlignedBuf);
+type ReadResult = (io::Result<u32>, AlignedBuf);
 /// The result of a write, together with the buffer.
-type Written/*>WriteResult*/ = (io::Result<()>, AlignedBuf);
+type WriteResult = (io::Result<()>, AlignedBuf);
 
 impl File {
     pub fn new(backend: impl FileBackend) -> Self {
@@ -42,26 +42,34 @@ impl File {
     /// Returns the length of the file.
     #[track_caller]
     pub fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
-        self.erased().bytes()
+        self.as_dyn().bytes()
     }
 
     /// Whether the file is known to have no name left in any directory.
     pub fn is_unlinked(&self) -> bool {
-        self.erased().is_unlinked()
+        self.as_dyn().is_unlinked()
     }
 
     /// Reads up to `buf.capacity()` bytes, and sets the buffer's length to the bytes read. The read
     /// is short only at the end of the file.
     #[inline]
     #[track_caller]
-    pub fn read(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Read> + 'static {
+    pub fn read(
+        &self,
+        buf: AlignedBuf,
+        position: u64,
+    ) -> impl Future<Output = ReadResult> + 'static {
         inline_on_ring!(&self.0, FileBackend::read(buf, position))
     }
 
     /// Writes all of `buf`, without a flush. Short writes are continued internally.
     #[inline]
     #[track_caller]
-    pub fn write(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Written> + 'static {
+    pub fn write(
+        &self,
+        buf: AlignedBuf,
+        position: u64,
+    ) -> impl Future<Output = WriteResult> + 'static {
         inline_on_ring!(&self.0, FileBackend::write(buf, position))
     }
 
@@ -73,7 +81,7 @@ impl File {
         &self,
         buf: AlignedBuf,
         position: u64,
-    ) -> impl Future<Output = Written> + 'static {
+    ) -> impl Future<Output = WriteResult> + 'static {
         inline_on_ring!(&self.0, FileBackend::commit(buf, position))
     }
 
@@ -87,17 +95,17 @@ impl File {
     /// Makes the file's data and all of its metadata durable (fsync).
     #[track_caller]
     pub fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().sync_all()
+        self.as_dyn().sync_all()
     }
 
     /// Truncates or extends the file to `bytes`, which need not be aligned.
     #[track_caller]
     pub fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().set_len(bytes)
+        self.as_dyn().set_len(bytes)
     }
 
     /// Returns the backend as a trait object.
-    fn erased/*>as_dyn*/(&self) -> &dyn DynFile {
+    fn as_dyn(&self) -> &dyn DynFile {
         match &self.0 {
             Backend::Ring(ring) => ring,
             Backend::Other(other) => &**other,
@@ -113,12 +121,12 @@ trait DynFile {
     #[track_caller]
     fn bytes(&self) -> Boxed<io::Result<u64>>;
     #[track_caller]
-    fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<Read>;
+    fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<ReadResult>;
     #[track_caller]
-    fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<Written>;
+    fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<WriteResult>;
     /// Writes all of `buf` at `position`, and makes these bytes durable.
     #[track_caller]
-    fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<Written>;
+    fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<WriteResult>;
     #[track_caller]
     fn sync_data(&self) -> Boxed<io::Result<()>>;
     #[track_caller]
@@ -140,15 +148,15 @@ impl<B: FileBackend> DynFile for B {
         Box::pin(FileBackend::bytes(self))
     }
 
-    fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<Read> {
+    fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<ReadResult> {
         Box::pin(FileBackend::read(self, buf, position))
     }
 
-    fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<Written> {
+    fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<WriteResult> {
         Box::pin(FileBackend::write(self, buf, position))
     }
 
-    fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<Written> {
+    fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<WriteResult> {
         Box::pin(FileBackend::commit(self, buf, position))
     }
 

@@ -14,10 +14,11 @@ use super::dispatch::{Backend, BackendFuture, inline_on_ring};
 use super::file::File;
 use super::socket::{Listener, TcpStream};
 use crate::backend::{Boxed, RuntimeBackend};
-use crate::housekeeping::Housekeeping;
+use crate::housekeeping::HousekeepingRuntime;
 use crate::ring::RingRuntime;
 use crate::{
-    CorePlan, Cores, DirEntry, OpenMode, Options, RuntimeKind, Space, epoll, glommio, ring,
+    CorePlan, CoreThreads, DirEntry, FileSystemSpace, OpenMode, RuntimeKind, RuntimeOptions, epoll,
+    glommio, ring,
 };
 
 /// A handle to one core's tasks, timers, files and sockets. It is cheap to clone, and never leaves
@@ -33,9 +34,9 @@ pub struct Runtime(Backend<RingRuntime, dyn DynRuntime>);
 pub fn start<F, Fut>(
     kind: RuntimeKind,
     plans: Vec<CorePlan>,
-    options: Options,
+    options: RuntimeOptions,
     main: F,
-) -> io::Result<Cores>
+) -> io::Result<CoreThreads>
 where
     F: Fn(Runtime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -48,9 +49,9 @@ where
 fn start_boxed(
     kind: RuntimeKind,
     plans: Vec<CorePlan>,
-    options: Options,
+    options: RuntimeOptions,
     main: Box<dyn Fn(Runtime) -> Boxed<()> + Send + Sync>,
-) -> io::Result<Cores> {
+) -> io::Result<CoreThreads> {
     match kind {
         RuntimeKind::Ring => ring::start(plans, options, move |rt| main(Runtime::new(rt))),
         RuntimeKind::Glommio => glommio::start(plans, options, move |rt| main(Runtime::new(rt))),
@@ -66,12 +67,12 @@ impl Runtime {
     /// Returns a runtime for the calling thread, which must run a `LocalRuntime` or a `LocalSet` of
     /// tokio. It can't [open](Self::open) files.
     pub fn housekeeping() -> Self {
-        Self::new(Housekeeping)
+        Self::new(HousekeepingRuntime)
     }
 
     /// Returns the backend that was passed to [`Runtime::new`], or `None` if its type is not `B`.
     pub fn backend<B: RuntimeBackend>(&self) -> Option<&B> {
-        (self.erased() as &dyn Any).downcast_ref()
+        (self.as_dyn() as &dyn Any).downcast_ref()
     }
 
     /// Returns the id of this core.
@@ -103,26 +104,26 @@ impl Runtime {
 
     /// Returns how long this core has worked since its start, without the time spent parked or
     /// spinning. Work takes no time in a simulation.
-    pub fn busy/*>busy_time*/(&self) -> Duration {
-        self.erased().busy()
+    pub fn busy_time(&self) -> Duration {
+        self.as_dyn().busy_time()
     }
 
     /// Returns a number from a generator that was seeded at startup. A simulation repeats the
     /// sequence.
     pub fn random(&self) -> u64 {
-        self.erased().random()
+        self.as_dyn().random()
     }
 
     /// Fills `bytes` with unpredictable random bytes, for nonces and salts. Only a simulation
     /// repeats them.
     pub fn secret_random(&self, bytes: &mut [u8]) {
-        self.erased().secret_random(bytes);
+        self.as_dyn().secret_random(bytes);
     }
 
     /// Runs a task on this core until it ends or the runtime shuts down, which drops it. It is not
     /// polled before this call has returned.
     pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.erased().spawn(Box::pin(task));
+        self.as_dyn().spawn(Box::pin(task));
     }
 
     /// Waits until `duration` has passed. Cancel-safe.
@@ -145,31 +146,31 @@ impl Runtime {
         path: &Path,
         mode: OpenMode,
     ) -> impl Future<Output = io::Result<File>> + 'static {
-        self.erased().open(path, mode)
+        self.as_dyn().open(path, mode)
     }
 
     /// Renames `from` to `to`, and replaces an existing file. This is durable only after a
     /// `sync_dir`.
     #[track_caller]
     pub fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().rename(from, to)
+        self.as_dyn().rename(from, to)
     }
 
     #[track_caller]
     pub fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().remove_file(path)
+        self.as_dyn().remove_file(path)
     }
 
     /// Creates a directory and its parents. Succeeds if it exists.
     #[track_caller]
     pub fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().create_dir_all(path)
+        self.as_dyn().create_dir_all(path)
     }
 
     /// Removes a directory with its contents. Succeeds if it doesn't exist.
     #[track_caller]
     pub fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().remove_dir_all(path)
+        self.as_dyn().remove_dir_all(path)
     }
 
     /// Lists a directory, sorted by name. Fails with `NotFound` if it doesn't exist.
@@ -178,19 +179,19 @@ impl Runtime {
         &self,
         path: &Path,
     ) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
-        self.erased().read_dir(path)
+        self.as_dyn().read_dir(path)
     }
 
     /// Makes the creations, renames and removals in a directory durable.
     #[track_caller]
     pub fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().sync_dir(path)
+        self.as_dyn().sync_dir(path)
     }
 
     /// Reads a whole small file through the page cache.
     #[track_caller]
     pub fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
-        self.erased().read_small(path)
+        self.as_dyn().read_small(path)
     }
 
     /// Replaces a small file atomically and durably: writes and flushes a temporary file, renames
@@ -201,13 +202,16 @@ impl Runtime {
         path: &Path,
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static {
-        self.erased().write_small(path, bytes)
+        self.as_dyn().write_small(path, bytes)
     }
 
     /// Returns the size and free space of the file system that contains `path`.
     #[track_caller]
-    pub fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
-        self.erased().space(path)
+    pub fn space(
+        &self,
+        path: &Path,
+    ) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static {
+        self.as_dyn().space(path)
     }
 
     /// Runs work that would occupy the core for too long on its blocking thread, after the jobs
@@ -220,7 +224,7 @@ impl Runtime {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        typed(self.erased().compute(Box::new(move || Box::new(work()))))
+        downcast_output(self.as_dyn().compute(Box::new(move || Box::new(work()))))
     }
 
     /// Runs a step of a TLS handshake or a password check on a dedicated thread. The work is
@@ -232,22 +236,22 @@ impl Runtime {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        typed(self.erased().crypto(Box::new(move || Box::new(work()))))
+        downcast_output(self.as_dyn().crypto(Box::new(move || Box::new(work()))))
     }
 
     /// Resolves a host name or a literal IP address. It waits as long as the name server takes.
     pub fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
-        self.erased().resolve(host)
+        self.as_dyn().resolve(host)
     }
 
     /// Returns the local address from which this machine reaches `destination`. Nothing is sent.
     pub fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr> {
-        self.erased().source_address(destination)
+        self.as_dyn().source_address(destination)
     }
 
     /// Whether the address belongs to this machine. Nothing is sent.
     pub fn has_address(&self, address: IpAddr) -> bool {
-        self.erased().has_address(address)
+        self.as_dyn().has_address(address)
     }
 
     /// Listens with SO_REUSEPORT, so that each core accepts on its own.
@@ -255,7 +259,7 @@ impl Runtime {
         &self,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<Listener>> + 'static {
-        self.erased().listen(address)
+        self.as_dyn().listen(address)
     }
 
     /// Opens a TCP connection with TCP_NODELAY.
@@ -263,12 +267,12 @@ impl Runtime {
         &self,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<TcpStream>> + 'static {
-        self.erased().connect(address)
+        self.as_dyn().connect(address)
     }
 
     /// Returns the backend as a trait object.
     #[inline]
-    fn erased/*>as_dyn*/(&self) -> &dyn DynRuntime {
+    fn as_dyn(&self) -> &dyn DynRuntime {
         match &self.0 {
             Backend::Ring(ring) => ring,
             Backend::Other(other) => &**other,
@@ -277,12 +281,12 @@ impl Runtime {
 }
 
 /// A closure for another thread, with the type of its result erased.
-type Job/*>ErasedJob*/ = Box<dyn FnOnce() -> Output + Send>;
-/// The result of a [`Job`], which the caller downcasts.
-type Output/*>ErasedOutput*/ = Box<dyn Any + Send>;
+type ErasedJob = Box<dyn FnOnce() -> ErasedOutput + Send>;
+/// The result of a [`ErasedJob`], which the caller downcasts.
+type ErasedOutput = Box<dyn Any + Send>;
 
 /// Awaits a job, and restores the type of its result.
-async fn typed/*>downcast_output*/<T: 'static>(job: Boxed<io::Result<Output>>) -> io::Result<T> {
+async fn downcast_output<T: 'static>(job: Boxed<io::Result<ErasedOutput>>) -> io::Result<T> {
     let output = job.await?.downcast();
     Ok(*output.expect("a backend returns the result of the job that it was given"))
 }
@@ -293,7 +297,7 @@ trait DynRuntime: Any {
     fn now(&self) -> Monotonic;
     /// Returns the wall-clock time.
     fn wall(&self) -> TimestampMs;
-    fn busy/*>busy_time*/(&self) -> Duration;
+    fn busy_time(&self) -> Duration;
     fn random(&self) -> u64;
     fn secret_random(&self, bytes: &mut [u8]);
     fn spawn(&self, task: Boxed<()>);
@@ -318,11 +322,11 @@ trait DynRuntime: Any {
     #[track_caller]
     fn write_small(&self, path: &Path, bytes: Vec<u8>) -> Boxed<io::Result<()>>;
     #[track_caller]
-    fn space(&self, path: &Path) -> Boxed<io::Result<Space>>;
+    fn space(&self, path: &Path) -> Boxed<io::Result<FileSystemSpace>>;
     /// Runs CPU-heavy work on another thread.
-    fn compute(&self, job: Job) -> Boxed<io::Result<Output>>;
+    fn compute(&self, job: ErasedJob) -> Boxed<io::Result<ErasedOutput>>;
     /// Runs a step of a TLS handshake or a password check on the crypto thread.
-    fn crypto(&self, job: Job) -> Boxed<io::Result<Output>>;
+    fn crypto(&self, job: ErasedJob) -> Boxed<io::Result<ErasedOutput>>;
     fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>>;
     fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr>;
     fn has_address(&self, address: IpAddr) -> bool;
@@ -343,8 +347,8 @@ impl<B: RuntimeBackend> DynRuntime for B {
         RuntimeBackend::wall(self)
     }
 
-    fn busy(&self) -> Duration {
-        RuntimeBackend::busy(self)
+    fn busy_time(&self) -> Duration {
+        RuntimeBackend::busy_time(self)
     }
 
     fn random(&self) -> u64 {
@@ -404,15 +408,15 @@ impl<B: RuntimeBackend> DynRuntime for B {
         Box::pin(RuntimeBackend::write_small(self, path, bytes))
     }
 
-    fn space(&self, path: &Path) -> Boxed<io::Result<Space>> {
+    fn space(&self, path: &Path) -> Boxed<io::Result<FileSystemSpace>> {
         Box::pin(RuntimeBackend::space(self, path))
     }
 
-    fn compute(&self, job: Job) -> Boxed<io::Result<Output>> {
+    fn compute(&self, job: ErasedJob) -> Boxed<io::Result<ErasedOutput>> {
         Box::pin(RuntimeBackend::compute(self, job))
     }
 
-    fn crypto(&self, job: Job) -> Boxed<io::Result<Output>> {
+    fn crypto(&self, job: ErasedJob) -> Boxed<io::Result<ErasedOutput>> {
         Box::pin(RuntimeBackend::crypto(self, job))
     }
 
@@ -449,7 +453,7 @@ mod tests {
     #[test]
     fn the_ring_is_inline_and_no_other_runtime_is() {
         for kind in [RuntimeKind::Ring, RuntimeKind::Epoll, RuntimeKind::Glommio] {
-            RealHost::new(kind, Options::default()).run(1, move |rt| async move {
+            RealHost::new(kind, RuntimeOptions::default()).run(1, move |rt| async move {
                 let is_glommio = rt.backend::<glommio::GlommioRuntime>().is_some();
                 assert_eq!(matches!(rt.0, Backend::Ring(_)), kind == RuntimeKind::Ring);
                 assert_eq!(is_glommio, kind == RuntimeKind::Glommio);

@@ -42,7 +42,7 @@ impl TcpStream {
     }
 
     /// Returns the backend as a trait object.
-    fn erased/*>as_dyn*/(&self) -> &dyn DynStream {
+    fn as_dyn(&self) -> &dyn DynStream {
         match &self.0 {
             Backend::Ring(ring) => ring,
             Backend::Other(other) => &**other,
@@ -52,7 +52,7 @@ impl TcpStream {
 
 impl Stream for TcpStream {
     fn peer_addr(&self) -> SocketAddr {
-        self.erased().peer_addr()
+        self.as_dyn().peer_addr()
     }
 
     #[inline]
@@ -66,7 +66,7 @@ impl Stream for TcpStream {
     }
 
     fn close(&self) {
-        self.erased().close();
+        self.as_dyn().close();
     }
 }
 

@@ -8,5 +8,5 @@
 mod runtime;
 mod socket;
 
-pub(crate) use runtime::Housekeeping;
+pub(crate) use runtime::HousekeepingRuntime;
 pub use socket::TokioSocket;

@@ -11,21 +11,21 @@ use corelog_base::{CoreId, Monotonic, TimestampMs, entropy};
 use super::socket::{self, TokioListener, TokioSocket};
 use crate::backend::{Boxed, RuntimeBackend};
 use crate::ring::RingRuntime;
-use crate::{DirEntry, HOUSEKEEPING, OpenMode, Space, cold, sys};
+use crate::{DirEntry, FileSystemSpace, HOUSEKEEPING, OpenMode, blocking_fs, sys};
 
 /// The backend that runs on the calling thread's local tokio runtime.
 #[derive(Clone)]
-pub(crate) struct Housekeeping/*>HousekeepingRuntime*/;
+pub(crate) struct HousekeepingRuntime;
 
 /// Runs `work` on tokio's blocking pool. It starts at once, and continues if the future is dropped.
-fn blocking/*>run_blocking*/<T: Send + 'static>(
+fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> impl Future<Output = io::Result<T>> + 'static {
     let started = tokio::task::spawn_blocking(work);
     async { started.await? }
 }
 
-impl RuntimeBackend for Housekeeping {
+impl RuntimeBackend for HousekeepingRuntime {
     /// A placeholder, because this backend never opens a file.
     type File = <RingRuntime as RuntimeBackend>::File;
     type Listener = TokioListener;
@@ -70,42 +70,42 @@ impl RuntimeBackend for Housekeeping {
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let from = from.to_owned();
         let to = to.to_owned();
-        blocking(move || fs::rename(from, to))
+        run_blocking(move || fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        blocking(move || fs::remove_file(path))
+        run_blocking(move || fs::remove_file(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        blocking(move || fs::create_dir_all(path))
+        run_blocking(move || fs::create_dir_all(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        blocking(move || cold::remove_dir_all(&path))
+        run_blocking(move || blocking_fs::remove_dir_all(&path))
     }
 
     fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
         let path = path.to_owned();
-        blocking(move || cold::read_dir(&path))
+        run_blocking(move || blocking_fs::read_dir(&path))
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        blocking(move || cold::sync_dir(&path))
+        run_blocking(move || blocking_fs::sync_dir(&path))
     }
 
     fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
         let path = path.to_owned();
-        blocking(move || fs::read(path))
+        run_blocking(move || fs::read(path))
     }
 
-    fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
+    fn space(&self, path: &Path) -> impl Future<Output = io::Result<FileSystemSpace>> + 'static {
         let path = path.to_owned();
-        blocking(move || cold::space(&path))
+        run_blocking(move || blocking_fs::space(&path))
     }
 
     fn write_small(
@@ -114,14 +114,14 @@ impl RuntimeBackend for Housekeeping {
         bytes: Vec<u8>,
     ) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        blocking(move || cold::write_small(&path, &bytes))
+        run_blocking(move || blocking_fs::write_small(&path, &bytes))
     }
 
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        blocking(move || Ok(work()))
+        run_blocking(move || Ok(work()))
     }
 
     fn listen(

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::conformance::{self, Harness, conformance_tests};
 use crate::real_host::{self, RealHost};
-use crate::{CommitMode, Options, RuntimeKind};
+use crate::{CommitMode, RuntimeKind, RuntimeOptions};
 
 fn ring(spin: bool, commit: CommitMode) -> RealHost {
-    RealHost::new(RuntimeKind::Ring, Options { spin, commit })
+    RealHost::new(RuntimeKind::Ring, RuntimeOptions { spin, commit })
 }
 
 mod parked {
@@ -27,7 +27,7 @@ mod parked {
     #[test]
     fn exhausted_descriptors_are_an_error() {
         let name = "ring::conformance_test::parked::exhausted_descriptors_are_an_error";
-        real_host::alone(name, || {
+        real_host::assert_passes_in_child(name, || {
             let ring = ring(false, CommitMode::LinkedFlush);
             conformance::exhausted_descriptors_are_an_error(&ring);
         });
@@ -37,7 +37,7 @@ mod parked {
 #[test]
 fn a_panic_in_a_task_ends_the_process() {
     let name = "ring::conformance_test::a_panic_in_a_task_ends_the_process";
-    real_host::aborts(name, || {
+    real_host::assert_aborts_in_child(name, || {
         ring(false, CommitMode::LinkedFlush).run(1, |rt| async move {
             rt.spawn(async { panic!("on purpose") });
             rt.sleep(Duration::from_secs(60)).await;
@@ -48,7 +48,7 @@ fn a_panic_in_a_task_ends_the_process() {
 #[test]
 fn a_short_write_is_continued_and_its_failure_reported() {
     let name = "ring::conformance_test::a_short_write_is_continued_and_its_failure_reported";
-    real_host::alone(name, || {
+    real_host::assert_passes_in_child(name, || {
         for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
             real_host::a_short_write_is_continued_and_its_failure_reported(&ring(false, commit));
         }

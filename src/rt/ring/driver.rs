@@ -18,19 +18,21 @@ use std::time::Duration;
 
 use io_uring::{opcode, types};
 
-use super::slot::{Accept, Done, Keep, Single, Ticket, WOKEN, Work};
-use super::state::{Chain, State, Sweep};
-use crate::executor::Remote;
+use super::slot::{
+    MultishotAccept, OneShotOp, OpCompletion, OpId, OpKind, OpMemory, WAKE_USER_DATA,
+};
+use super::state::{ReapedCompletions, RingState, SubmissionChain};
+use crate::executor::RemoteQueue;
 use crate::sys;
 
 /// How long the shutdown waits in the kernel before it checks the cancelled operations again.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One core's io_uring instance, with its operations in flight.
-pub(crate) struct Driver/*>RingDriver*/ {
-    state: RefCell<State>,
+pub(crate) struct RingDriver {
+    state: RefCell<RingState>,
     /// An empty vector that each reap reuses, so that waking allocates nothing.
-    woken/*>waker_buffer*/: RefCell<Vec<Waker>>,
+    waker_buffer: RefCell<Vec<Waker>>,
 }
 
 /// The descriptors with which other threads wake a core that is parked in its ring.
@@ -39,21 +41,21 @@ pub(crate) struct Unparker {
     /// it.
     ring: OwnedFd,
     /// The eventfd that threads without a ring signal.
-    event/*>eventfd*/: OwnedFd,
+    eventfd: OwnedFd,
 }
 
 impl Unparker {
     /// Wakes the core from a thread without a ring.
     pub(super) fn signal(&self) {
-        sys::signal(&self.event);
+        sys::signal_eventfd(&self.eventfd);
     }
 }
 
-impl Driver {
+impl RingDriver {
     pub(super) fn new() -> io::Result<Rc<Self>> {
         Ok(Rc::new(Self {
-            state: RefCell::new(State::new()?),
-            woken: RefCell::new(Vec::new()),
+            state: RefCell::new(RingState::new()?),
+            waker_buffer: RefCell::new(Vec::new()),
         }))
     }
 
@@ -64,9 +66,9 @@ impl Driver {
         // SAFETY: the ring is open for as long as the borrow.
         let ring = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) }.try_clone_to_owned()?;
         drop(state);
-        let eventfd = sys::event()?;
-        self.watch(&Rc::new(eventfd.try_clone()?));
-        Ok(Unparker { ring, event: eventfd })
+        let eventfd = sys::create_eventfd()?;
+        self.watch_eventfd(&Rc::new(eventfd.try_clone()?));
+        Ok(Unparker { ring, eventfd })
     }
 
     /// Queues an operation for submission. It fails with ENOBUFS at the limit on operations, and
@@ -78,63 +80,66 @@ impl Driver {
     pub(super) unsafe fn submit(
         self: &Rc<Self>,
         descriptor: &Rc<OwnedFd>,
-        memory: Keep,
-        chain: Chain,
-    ) -> Op {
+        memory: OpMemory,
+        chain: SubmissionChain,
+    ) -> RingOp {
         let mut state = self.state.borrow_mut();
-        let op_state = if state.is_full() {
-            Fate::Refused(memory)
+        let op_state = if state.refuses_operations() {
+            OpState::Refused(memory)
         } else {
-            let entry_count = chain.halves();
+            let entry_count = chain.entry_count();
             let op_id = state.insert(
-                Work::Single(Single {
+                OpKind::OneShot(OneShotOp {
                     waker: None,
-                    halves: entry_count,
-                    awaited: entry_count,
+                    entry_count,
+                    pending_completions: entry_count,
                     results: [0; 2],
                     flags: 0,
-                    abandoned: false,
-                    keep: memory,
+                    is_abandoned: false,
+                    memory,
                 }),
                 Some(Rc::clone(descriptor)),
             );
             // SAFETY: the slot now holds the memory and the descriptor until the last completion.
-            unsafe { state.push(chain.with_ticket(op_id)) };
-            Fate::Submitted(op_id)
+            unsafe { state.push(chain.with_op_id(op_id)) };
+            OpState::Submitted(op_id)
         };
         drop(state);
-        Op {
+        RingOp {
             driver: Rc::clone(self),
-            fate: op_state,
+            state: op_state,
         }
     }
 
     /// Keeps a read of the eventfd in flight, so that a signal ends a park.
-    fn watch/*>watch_eventfd*/(&self, eventfd: &Rc<OwnedFd>) {
+    fn watch_eventfd(&self, eventfd: &Rc<OwnedFd>) {
         let mut state = self.state.borrow_mut();
-        let op_id = state.insert(Work::Event(Box::new([0; 8])), Some(Rc::clone(eventfd)));
-        state.push_event_read(op_id);
+        let op_id = state.insert(
+            OpKind::EventfdRead(Box::new([0; 8])),
+            Some(Rc::clone(eventfd)),
+        );
+        state.push_eventfd_read(op_id);
     }
 
     /// Sends a wake-up to another core's ring with the next submission. Returns false at the limit
     /// on operations, and after the shutdown.
-    pub(super) fn send_wake(&self, target: &Arc<Remote<Self>>) -> bool {
+    pub(super) fn send_wake(&self, target: &Arc<RemoteQueue<Self>>) -> bool {
         let mut state = self.state.borrow_mut();
-        if state.is_full() {
+        if state.refuses_operations() {
             return false;
         }
-        let op_id = state.insert(Work::Wake(Arc::clone(target)), None);
+        let op_id = state.insert(OpKind::Wake(Arc::clone(target)), None);
         let ring = types::Fd(target.unparker().ring.as_raw_fd());
-        let entry = opcode::MsgRingData::new(ring, 0, WOKEN, None).build();
+        let entry = opcode::MsgRingData::new(ring, 0, WAKE_USER_DATA, None).build();
         // SAFETY: no pointers; the slot keeps the other ring's descriptor open.
-        unsafe { state.push(Chain::One(entry).with_ticket(op_id)) };
+        unsafe { state.push(SubmissionChain::Single(entry).with_op_id(op_id)) };
         true
     }
 
     /// Submits the queued entries and lets the kernel run its deferred work, without waiting.
     pub(super) fn submit_queued(&self) {
         let mut state = self.state.borrow_mut();
-        if state.wants_kernel() {
+        if state.needs_enter() {
             state.enter(None);
         }
     }
@@ -145,30 +150,30 @@ impl Driver {
     }
 
     /// Drains the completion queue, and wakes the waiting tasks. Returns the number of completions.
-    pub(super) fn complete/*>reap_completions*/(&self) -> usize {
-        let mut reaped = Sweep {
-            woken: self.woken.take(),
-            ..Sweep::default()
+    pub(super) fn reap_completions(&self) -> usize {
+        let mut reaped = ReapedCompletions {
+            wakers: self.waker_buffer.take(),
+            ..ReapedCompletions::default()
         };
         let mut state = self.state.borrow_mut();
-        state.sweep(&mut reaped);
-        for op_id in reaped.cancel.drain(..) {
+        state.drain_completions(&mut reaped);
+        for op_id in reaped.accepts_to_cancel.drain(..) {
             state.cancel(op_id, 1);
         }
-        if let Some(op_id) = reaped.event {
-            state.push_event_read(op_id);
+        if let Some(op_id) = reaped.eventfd_read {
+            state.push_eventfd_read(op_id);
         }
         drop(state);
         // A wake-up that failed as a message between rings is repeated through the eventfd.
-        for remote in reaped.undelivered {
+        for remote in reaped.failed_wakes {
             remote.unparker().signal();
         }
-        drop(reaped.garbage);
-        for waker in reaped.woken.drain(..) {
+        drop(reaped.finished_slots);
+        for waker in reaped.wakers.drain(..) {
             waker.wake();
         }
         // Wakers never reap, so the buffer was not used meanwhile.
-        self.woken.replace(reaped.woken);
+        self.waker_buffer.replace(reaped.wakers);
         reaped.count
     }
 
@@ -176,16 +181,16 @@ impl Driver {
     /// operations fail with ENOBUFS, and share no memory with the kernel.
     pub(super) fn close(&self) {
         let mut state = self.state.borrow_mut();
-        state.closing = true;
-        let in_flight: Vec<(Ticket, u8)> = state.live().collect();
+        state.is_closing = true;
+        let in_flight: Vec<(OpId, u8)> = state.in_flight().collect();
         for (op_id, entry_count) in in_flight {
             state.cancel(op_id, entry_count);
         }
         drop(state);
         loop {
-            self.complete();
+            self.reap_completions();
             let mut state = self.state.borrow_mut();
-            if state.live().next().is_none() && state.backlog.is_empty() {
+            if state.in_flight().next().is_none() && state.backlog.is_empty() {
                 // Close the ring first. Only then may the last memory that it refers to be freed.
                 let ring = state.ring.take();
                 drop(state);
@@ -198,41 +203,41 @@ impl Driver {
 
     /// Returns an operation's results and frees its slot once it has completed. Until then, it
     /// registers the waker.
-    fn poll_op(&self, op_id: Ticket, cx: &mut Context<'_>) -> Poll<Done> {
+    fn poll_op(&self, op_id: OpId, cx: &mut Context<'_>) -> Poll<OpCompletion> {
         let mut state = self.state.borrow_mut();
         let slot = state.slot(op_id);
-        let Work::Single(single) = &mut slot.work else {
+        let OpKind::OneShot(single) = &mut slot.kind else {
             unreachable!("the id belongs to a single operation")
         };
-        if single.awaited > 0 {
-            let old_waker = keep_waker(&mut single.waker, cx);
+        if single.pending_completions > 0 {
+            let old_waker = register_waker(&mut single.waker, cx);
             drop(state);
             drop(old_waker);
             return Poll::Pending;
         }
         let slot = state.slots.remove(op_id.key as usize);
         drop(state);
-        let Work::Single(single) = slot.work else {
+        let OpKind::OneShot(single) = slot.kind else {
             unreachable!("the variant was checked above")
         };
-        Poll::Ready(Done {
+        Poll::Ready(OpCompletion {
             results: single.results,
             flags: single.flags,
-            keep: single.keep,
+            memory: single.memory,
         })
     }
 
     /// Cancels an operation whose future was dropped. Its slot keeps the memory until the last
     /// completion.
-    fn abandon(&self, op_id: Ticket) {
+    fn abandon(&self, op_id: OpId) {
         let mut state = self.state.borrow_mut();
-        let Work::Single(single) = &mut state.slot(op_id).work else {
+        let OpKind::OneShot(single) = &mut state.slot(op_id).kind else {
             unreachable!("the id belongs to a single operation")
         };
         let waker = single.waker.take();
-        single.abandoned = true;
-        let entry_count = single.halves;
-        let finished_slot = if single.awaited == 0 {
+        single.is_abandoned = true;
+        let entry_count = single.entry_count;
+        let finished_slot = if single.pending_completions == 0 {
             Some(state.slots.remove(op_id.key as usize))
         } else {
             // Cancel both entries of a pair. That has no effect on one that has completed.
@@ -245,24 +250,24 @@ impl Driver {
 
     /// Starts a multishot accept. Returns `None` at the limit on operations, and after the
     /// shutdown.
-    pub(super) fn arm_accept(&self, listener: &Rc<OwnedFd>) -> Option<Ticket> {
+    pub(super) fn arm_accept(&self, listener: &Rc<OwnedFd>) -> Option<OpId> {
         let mut state = self.state.borrow_mut();
-        if state.is_full() {
+        if state.refuses_operations() {
             return None;
         }
-        let kind = Work::Accept(Accept {
+        let kind = OpKind::Accept(MultishotAccept {
             waker: None,
             accepted: VecDeque::new(),
-            finished: false,
-            cancelled: false,
-            abandoned: false,
+            is_finished: false,
+            is_cancelled: false,
+            is_abandoned: false,
         });
         let op_id = state.insert(kind, Some(Rc::clone(listener)));
         let entry = opcode::AcceptMulti::new(types::Fd(listener.as_raw_fd()))
             .flags(libc::SOCK_CLOEXEC)
             .build();
         // SAFETY: no pointers; the slot keeps the descriptor open.
-        unsafe { state.push(Chain::One(entry).with_ticket(op_id)) };
+        unsafe { state.push(SubmissionChain::Single(entry).with_op_id(op_id)) };
         Some(op_id)
     }
 
@@ -270,38 +275,38 @@ impl Driver {
     /// ended, and must be armed again.
     pub(super) fn poll_accept(
         &self,
-        op_id: Ticket,
+        op_id: OpId,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<OwnedFd>>> {
         let mut state = self.state.borrow_mut();
-        let Work::Accept(accept) = &mut state.slot(op_id).work else {
+        let OpKind::Accept(accept) = &mut state.slot(op_id).kind else {
             unreachable!("the id belongs to an accept")
         };
         if let Some(connection) = accept.accepted.pop_front() {
             return Poll::Ready(Some(connection));
         }
-        if accept.finished {
+        if accept.is_finished {
             let slot = state.slots.remove(op_id.key as usize);
             drop(state);
             drop(slot);
             return Poll::Ready(None);
         }
-        let old_waker = keep_waker(&mut accept.waker, cx);
+        let old_waker = register_waker(&mut accept.waker, cx);
         drop(state);
         drop(old_waker);
         Poll::Pending
     }
 
     /// Cancels the accept of a dropped listener, and closes the connections that were not taken.
-    pub(super) fn abandon_accept(&self, op_id: Ticket) {
+    pub(super) fn abandon_accept(&self, op_id: OpId) {
         let mut state = self.state.borrow_mut();
-        let Work::Accept(accept) = &mut state.slot(op_id).work else {
+        let OpKind::Accept(accept) = &mut state.slot(op_id).kind else {
             unreachable!("the ticket was given for an accept")
         };
-        accept.abandoned = true;
+        accept.is_abandoned = true;
         let waker = accept.waker.take();
         let accepted = std::mem::take(&mut accept.accepted);
-        let slot = if accept.finished {
+        let slot = if accept.is_finished {
             Some(state.slots.remove(op_id.key as usize))
         } else {
             state.cancel(op_id, 1);
@@ -314,70 +319,70 @@ impl Driver {
     /// Returns the number of operations that the kernel has not completed.
     #[cfg(test)]
     pub(crate) fn in_flight(&self) -> usize {
-        self.state.borrow().live().count()
+        self.state.borrow().in_flight().count()
     }
 }
 
 /// Stores the task's waker in `slot`. Returns the waker that it replaces, which the caller must
 /// drop outside the borrow.
-fn keep_waker/*>register_waker*/(slot: &mut Option<Waker>, cx: &mut Context<'_>) -> Option<Waker> {
+fn register_waker(slot: &mut Option<Waker>, cx: &mut Context<'_>) -> Option<Waker> {
     match slot {
         Some(waker) if waker.will_wake(cx.waker()) => None,
         _ => slot.replace(cx.waker().clone()),
     }
 }
 
-/// The stage of an [`Op`] future.
-enum Fate/*>OpState*/ {
+/// The stage of an [`RingOp`] future.
+enum OpState {
     /// The operation has a slot in the driver.
-    Submitted(Ticket),
+    Submitted(OpId),
     /// The driver was full or closed. The future returns the memory with ENOBUFS.
-    Refused(Keep),
+    Refused(OpMemory),
     /// The future has returned its result.
-    Over/*>Finished*/,
+    Finished,
 }
 
 /// The future of an io_uring operation. Dropping it cancels the operation, whose memory stays
 /// allocated until the kernel is done.
-pub(super) struct Op/*>RingOp*/ {
-    driver: Rc<Driver>,
-    fate/*>state*/: Fate,
+pub(super) struct RingOp {
+    driver: Rc<RingDriver>,
+    state: OpState,
 }
 
-impl Future for Op {
-    type Output = Done;
+impl Future for RingOp {
+    type Output = OpCompletion;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Done> {
-        match std::mem::replace(&mut self.fate, Fate::Over) {
-            Fate::Submitted(op_id) => {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<OpCompletion> {
+        match std::mem::replace(&mut self.state, OpState::Finished) {
+            OpState::Submitted(op_id) => {
                 let completion = self.driver.poll_op(op_id, cx);
                 if completion.is_pending() {
-                    self.fate = Fate::Submitted(op_id);
+                    self.state = OpState::Submitted(op_id);
                 }
                 completion
             }
-            Fate::Refused(memory) => Poll::Ready(Done {
+            OpState::Refused(memory) => Poll::Ready(OpCompletion {
                 results: [-libc::ENOBUFS; 2],
                 flags: 0,
-                keep: memory,
+                memory,
             }),
-            Fate::Over => panic!("an operation was polled after it had finished"),
+            OpState::Finished => panic!("an operation was polled after it had finished"),
         }
     }
 }
 
-impl Drop for Op {
+impl Drop for RingOp {
     fn drop(&mut self) {
-        if let Fate::Submitted(op_id) = self.fate {
+        if let OpState::Submitted(op_id) = self.state {
             self.driver.abandon(op_id);
         }
     }
 }
 
-impl Drop for Driver {
+impl Drop for RingDriver {
     fn drop(&mut self) {
         // Without a shutdown the kernel might still write into the slab's memory.
         let state = self.state.get_mut();
-        assert!(state.ring.is_none() || state.live().next().is_none());
+        assert!(state.ring.is_none() || state.in_flight().next().is_none());
     }
 }

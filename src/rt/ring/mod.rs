@@ -19,7 +19,7 @@ mod slot;
 mod socket;
 mod state;
 
-pub use probe::probe_commit;
+pub use probe::probe_commit_mode;
 pub(crate) use runtime::{RingFile, RingRuntime, start};
 pub(crate) use socket::RingStream;
-pub(crate) use state::build;
+pub(crate) use state::build_ring;

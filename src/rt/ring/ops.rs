@@ -12,13 +12,13 @@ use std::rc::Rc;
 use bytes::{BufMut, Bytes, BytesMut};
 use io_uring::{cqueue, opcode, types};
 
-use super::driver::{Driver, Op};
-use super::slot::{Done, Keep};
-use super::state::Chain;
+use super::driver::{RingDriver, RingOp};
+use super::slot::{OpCompletion, OpMemory};
+use super::state::SubmissionChain;
 use crate::AlignedBuf;
-use crate::executor::{At, Flush};
-use crate::parts::Parts;
-use crate::sys::RawAddress;
+use crate::executor::{FlushScope, IoCursor};
+use crate::send_parts::SendParts;
+use crate::sys::RawSocketAddr;
 
 /// The most bytes that one operation transfers. The kernel's own limit is a little below 2 GiB.
 const OPERATION_BYTES_MAX: usize = 1 << 30;
@@ -28,13 +28,13 @@ const POLL_FIRST: u16 = 1;
 const SLICES_MAX: usize = 1024;
 
 /// Converts a completion's result, which is a count or a negated error number.
-fn outcome/*>to_io_result*/(result: i32) -> io::Result<u32> {
+fn to_io_result(result: i32) -> io::Result<u32> {
     u32::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
 }
 
 /// Extracts the buffer from the memory of a completed file operation.
-fn aligned/*>into_aligned_buf*/(memory: Keep) -> AlignedBuf {
-    let Keep::Aligned(buf) = memory else {
+fn into_aligned_buf(memory: OpMemory) -> AlignedBuf {
+    let OpMemory::FileBuffer(buf) = memory else {
         unreachable!("the driver returns the memory that was submitted")
     };
     buf
@@ -43,27 +43,33 @@ fn aligned/*>into_aligned_buf*/(memory: Keep) -> AlignedBuf {
 /// Makes one read into `buf`, from the cursor up to the capacity. The buffer then ends after the
 /// bytes that were read. Returns their number, which is 0 at the end of the file.
 pub(super) async fn read(
-    driver: &Rc<Driver>,
+    driver: &Rc<RingDriver>,
     file: &Rc<OwnedFd>,
     mut buf: AlignedBuf,
-    cursor: At,
+    cursor: IoCursor,
 ) -> (io::Result<u32>, AlignedBuf) {
-    assert!(cursor.skip <= buf.len() && cursor.skip < buf.capacity());
-    let spare_bytes = (buf.capacity() - cursor.skip).min(OPERATION_BYTES_MAX);
+    assert!(cursor.buffer_start <= buf.len() && cursor.buffer_start < buf.capacity());
+    let spare_bytes = (buf.capacity() - cursor.buffer_start).min(OPERATION_BYTES_MAX);
     // SAFETY: inside the buffer's allocation, as asserted.
-    let start = unsafe { buf.as_mut_ptr().add(cursor.skip) };
+    let start = unsafe { buf.as_mut_ptr().add(cursor.buffer_start) };
     let entry = opcode::Read::new(types::Fd(file.as_raw_fd()), start, spare_bytes as u32)
-        .offset(cursor.position)
+        .offset(cursor.file_position)
         .build();
     // SAFETY: `start` has `spare_bytes` inside the buffer's heap memory, which the slot owns.
-    let op = unsafe { driver.submit(file, Keep::Aligned(buf), Chain::One(entry)) };
+    let op = unsafe {
+        driver.submit(
+            file,
+            OpMemory::FileBuffer(buf),
+            SubmissionChain::Single(entry),
+        )
+    };
     let completion = op.await;
-    let result = outcome(completion.results[0]);
-    let mut buf = aligned(completion.keep);
+    let result = to_io_result(completion.results[0]);
+    let mut buf = into_aligned_buf(completion.memory);
     if let Ok(count) = result {
         // SAFETY: the bytes before the cursor were read earlier, and the kernel has written the
         // others.
-        unsafe { buf.set_filled(cursor.skip + count as usize) };
+        unsafe { buf.set_filled(cursor.buffer_start + count as usize) };
     }
     (result, buf)
 }
@@ -72,47 +78,56 @@ pub(super) async fn read(
 fn write_entry(
     file: &Rc<OwnedFd>,
     buf: &mut AlignedBuf,
-    cursor: At,
+    cursor: IoCursor,
     flags: i32,
 ) -> io_uring::squeue::Entry {
-    assert!(cursor.skip < buf.len());
-    let count = (buf.len() - cursor.skip).min(OPERATION_BYTES_MAX);
+    assert!(cursor.buffer_start < buf.len());
+    let count = (buf.len() - cursor.buffer_start).min(OPERATION_BYTES_MAX);
     // SAFETY: inside the buffer's allocation, as asserted.
-    let start = unsafe { buf.as_mut_ptr().add(cursor.skip) };
+    let start = unsafe { buf.as_mut_ptr().add(cursor.buffer_start) };
     opcode::Write::new(types::Fd(file.as_raw_fd()), start, count as u32)
-        .offset(cursor.position)
+        .offset(cursor.file_position)
         .rw_flags(flags)
         .build()
 }
 
 /// Whether a write uses `RWF_DSYNC`, and so is durable without a separate flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Durable/*>WriteMode*/ {
-    No/*>Plain*/,
-    Yes/*>Dsync*/,
+pub(super) enum WriteMode {
+    Plain,
+    Dsync,
 }
 
 /// Makes one write of `buf` from the cursor on. Returns the number of bytes written.
 pub(super) async fn write(
-    driver: &Rc<Driver>,
+    driver: &Rc<RingDriver>,
     file: &Rc<OwnedFd>,
     mut buf: AlignedBuf,
-    cursor: At,
-    mode: Durable,
+    cursor: IoCursor,
+    mode: WriteMode,
 ) -> (io::Result<u32>, AlignedBuf) {
     let flags = match mode {
-        Durable::No => 0,
-        Durable::Yes => libc::RWF_DSYNC,
+        WriteMode::Plain => 0,
+        WriteMode::Dsync => libc::RWF_DSYNC,
     };
     let entry = write_entry(file, &mut buf, cursor, flags);
     // SAFETY: the entry points into the buffer's heap memory, which the slot owns.
-    let op = unsafe { driver.submit(file, Keep::Aligned(buf), Chain::One(entry)) };
+    let op = unsafe {
+        driver.submit(
+            file,
+            OpMemory::FileBuffer(buf),
+            SubmissionChain::Single(entry),
+        )
+    };
     let completion = op.await;
-    (outcome(completion.results[0]), aligned(completion.keep))
+    (
+        to_io_result(completion.results[0]),
+        into_aligned_buf(completion.memory),
+    )
 }
 
-/// The results of the two linked operations of [`write_flush`].
-pub(super) struct WriteFlush/*>LinkedWriteResults*/ {
+/// The results of the two linked operations of [`write_and_flush`].
+pub(super) struct LinkedWriteResults {
     /// The number of bytes written.
     pub(super) written: io::Result<u32>,
     /// The result of the flush. It is ECANCELED if the write failed or was short.
@@ -121,68 +136,82 @@ pub(super) struct WriteFlush/*>LinkedWriteResults*/ {
 
 /// Makes one write of `buf` from the cursor on, linked to an fdatasync that starts only if all of
 /// it is written.
-pub(super) async fn write_flush/*>write_and_flush*/(
-    driver: &Rc<Driver>,
+pub(super) async fn write_and_flush(
+    driver: &Rc<RingDriver>,
     file: &Rc<OwnedFd>,
     mut buf: AlignedBuf,
-    cursor: At,
-) -> (WriteFlush, AlignedBuf) {
+    cursor: IoCursor,
+) -> (LinkedWriteResults, AlignedBuf) {
     let write = write_entry(file, &mut buf, cursor, 0);
     let flush = opcode::Fsync::new(types::Fd(file.as_raw_fd()))
         .flags(types::FsyncFlags::DATASYNC)
         .build();
     // SAFETY: the write points into the buffer's heap memory, which the slot owns. The flush has no
     // pointers.
-    let op = unsafe { driver.submit(file, Keep::Aligned(buf), Chain::Linked(write, flush)) };
-    let completion = op.await;
-    let outcomes = WriteFlush {
-        written: outcome(completion.results[0]),
-        flushed: outcome(completion.results[1]),
+    let op = unsafe {
+        driver.submit(
+            file,
+            OpMemory::FileBuffer(buf),
+            SubmissionChain::Linked(write, flush),
+        )
     };
-    (outcomes, aligned(completion.keep))
+    let completion = op.await;
+    let outcomes = LinkedWriteResults {
+        written: to_io_result(completion.results[0]),
+        flushed: to_io_result(completion.results[1]),
+    };
+    (outcomes, into_aligned_buf(completion.memory))
 }
 
 /// Runs fdatasync or fsync on a file.
-pub(super) async fn flush(driver: &Rc<Driver>, file: &Rc<OwnedFd>, scope: Flush) -> io::Result<()> {
+pub(super) async fn flush(
+    driver: &Rc<RingDriver>,
+    file: &Rc<OwnedFd>,
+    scope: FlushScope,
+) -> io::Result<()> {
     let flags = match scope {
-        Flush::Data => types::FsyncFlags::DATASYNC,
-        Flush::All => types::FsyncFlags::empty(),
+        FlushScope::Data => types::FsyncFlags::DATASYNC,
+        FlushScope::All => types::FsyncFlags::empty(),
     };
     let entry = opcode::Fsync::new(types::Fd(file.as_raw_fd()))
         .flags(flags)
         .build();
-    let completion = plain(driver, file, entry).await;
-    outcome(completion.results[0]).map(|_| ())
+    let completion = submit_without_memory(driver, file, entry).await;
+    to_io_result(completion.results[0]).map(|_| ())
 }
 
 /// Submits an entry that contains no pointers.
-fn plain/*>submit_without_memory*/(driver: &Rc<Driver>, file: &Rc<OwnedFd>, entry: io_uring::squeue::Entry) -> Op {
+fn submit_without_memory(
+    driver: &Rc<RingDriver>,
+    file: &Rc<OwnedFd>,
+    entry: io_uring::squeue::Entry,
+) -> RingOp {
     // SAFETY: the callers in this module build entries without pointers.
-    unsafe { driver.submit(file, Keep::Nothing, Chain::One(entry)) }
+    unsafe { driver.submit(file, OpMemory::Nothing, SubmissionChain::Single(entry)) }
 }
 
 /// The state in which the last receive left a socket, which decides how the next one starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expect/*>ReceiveHint*/ {
+pub(super) enum ReceiveHint {
     /// The socket had more bytes than fitted, so the next receive tries at once.
-    Data/*>MoreData*/,
+    MoreData,
     /// The socket was drained, so the next receive first waits until it is readable.
-    Silence/*>Drained*/,
+    Drained,
 }
 
 /// Receives into the spare capacity of `buf`. Also returns the hint for the next receive.
 pub(super) async fn receive(
-    driver: &Rc<Driver>,
+    driver: &Rc<RingDriver>,
     socket: &Rc<OwnedFd>,
     mut buf: BytesMut,
-    hint: Expect,
-) -> (io::Result<usize>, BytesMut, Expect) {
+    hint: ReceiveHint,
+) -> (io::Result<usize>, BytesMut, ReceiveHint) {
     let spare = buf.spare_capacity_mut();
     assert!(!spare.is_empty(), "a receive needs spare capacity");
     let spare_bytes = spare.len().min(OPERATION_BYTES_MAX);
     let flags = match hint {
-        Expect::Data => 0,
-        Expect::Silence => POLL_FIRST,
+        ReceiveHint::MoreData => 0,
+        ReceiveHint::Drained => POLL_FIRST,
     };
     let start = spare.as_mut_ptr().cast::<u8>();
     let entry = opcode::Recv::new(types::Fd(socket.as_raw_fd()), start, spare_bytes as u32)
@@ -190,17 +219,23 @@ pub(super) async fn receive(
         .build();
     // SAFETY: `start` has `spare_bytes` of the buffer's heap memory. BytesMut doesn't move that
     // memory unless it is accessed, and the slot owns it.
-    let op = unsafe { driver.submit(socket, Keep::Chunk(buf), Chain::One(entry)) };
+    let op = unsafe {
+        driver.submit(
+            socket,
+            OpMemory::ReceiveBuffer(buf),
+            SubmissionChain::Single(entry),
+        )
+    };
     let completion = op.await;
-    let Keep::Chunk(mut buf) = completion.keep else {
+    let OpMemory::ReceiveBuffer(mut buf) = completion.memory else {
         unreachable!("the driver returns the memory that was submitted")
     };
     let hint = if cqueue::sock_nonempty(completion.flags) {
-        Expect::Data
+        ReceiveHint::MoreData
     } else {
-        Expect::Silence
+        ReceiveHint::Drained
     };
-    let result = outcome(completion.results[0]).map(|count| {
+    let result = to_io_result(completion.results[0]).map(|count| {
         let count = count as usize;
         assert!(count <= spare_bytes);
         // SAFETY: the kernel has written `count` bytes into the spare capacity.
@@ -212,26 +247,26 @@ pub(super) async fn receive(
 
 /// The buffers of a vectored send, with the `msghdr` and iovecs that describe the unsent bytes to
 /// the kernel.
-pub(super) struct Gather/*>VectoredSend*/ {
+pub(super) struct VectoredSend {
     header: libc::msghdr,
     slices: Vec<libc::iovec>,
-    parts: Parts,
+    parts: SendParts,
 }
 
-impl Gather {
+impl VectoredSend {
     fn new(parts: Vec<Bytes>) -> Self {
         Self {
             // SAFETY: all zeros is a valid, empty msghdr.
             header: unsafe { zeroed() },
             slices: Vec::with_capacity(parts.len().min(SLICES_MAX)),
-            parts: Parts::new(parts),
+            parts: SendParts::new(parts),
         }
     }
 
     /// Points the header at the next unsent slices. Returns false if everything is sent.
-    fn prepare/*>prepare_next*/(&mut self) -> bool {
+    fn prepare_next(&mut self) -> bool {
         self.slices.clear();
-        let remaining = self.parts.left().take(SLICES_MAX);
+        let remaining = self.parts.remaining().take(SLICES_MAX);
         self.slices.extend(remaining.map(|slice| libc::iovec {
             iov_base: slice.as_ptr().cast_mut().cast(),
             iov_len: slice.len(),
@@ -244,24 +279,30 @@ impl Gather {
 
 /// Sends all parts in order. A partial send is resumed after its last byte.
 pub(super) async fn send(
-    driver: &Rc<Driver>,
+    driver: &Rc<RingDriver>,
     socket: &Rc<OwnedFd>,
     parts: Vec<Bytes>,
 ) -> io::Result<()> {
-    let mut message = Box::new(Gather::new(parts));
-    while message.prepare() {
+    let mut message = Box::new(VectoredSend::new(parts));
+    while message.prepare_next() {
         // With MSG_WAITALL, the kernel itself resumes most partial sends.
         let entry = opcode::SendMsg::new(types::Fd(socket.as_raw_fd()), &raw const message.header)
             .flags((libc::MSG_NOSIGNAL | libc::MSG_WAITALL) as u32)
             .build();
         // SAFETY: the header, the slices and their bytes are on the heap, and the box owns them.
-        let op = unsafe { driver.submit(socket, Keep::Gather(message), Chain::One(entry)) };
-        let completion: Done = op.await;
-        let Keep::Gather(returned) = completion.keep else {
+        let op = unsafe {
+            driver.submit(
+                socket,
+                OpMemory::Send(message),
+                SubmissionChain::Single(entry),
+            )
+        };
+        let completion: OpCompletion = op.await;
+        let OpMemory::Send(returned) = completion.memory else {
             unreachable!("the driver returns the memory that was submitted")
         };
         message = returned;
-        match outcome(completion.results[0]) {
+        match to_io_result(completion.results[0]) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(count) => message.parts.advance(count as usize),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -273,16 +314,22 @@ pub(super) async fn send(
 
 /// Connects `socket` to `address`.
 pub(super) async fn connect(
-    driver: &Rc<Driver>,
+    driver: &Rc<RingDriver>,
     socket: &Rc<OwnedFd>,
     address: SocketAddr,
 ) -> io::Result<()> {
-    let raw = Box::new(RawAddress::new(address));
+    let raw = Box::new(RawSocketAddr::new(address));
     let entry =
         opcode::Connect::new(types::Fd(socket.as_raw_fd()), raw.as_ptr(), raw.len()).build();
     // SAFETY: the address is on the heap, owned by the box.
-    let op = unsafe { driver.submit(socket, Keep::Address(raw), Chain::One(entry)) };
-    outcome(op.await.results[0]).map(|_| ())
+    let op = unsafe {
+        driver.submit(
+            socket,
+            OpMemory::Address(raw),
+            SubmissionChain::Single(entry),
+        )
+    };
+    to_io_result(op.await.results[0]).map(|_| ())
 }
 
 #[cfg(test)]
@@ -291,13 +338,13 @@ mod tests {
 
     #[test]
     fn many_parts_go_in_rounds() {
-        let mut message = Gather::new(vec![Bytes::from_static(b"x"); SLICES_MAX + 1]);
-        assert!(message.prepare());
+        let mut message = VectoredSend::new(vec![Bytes::from_static(b"x"); SLICES_MAX + 1]);
+        assert!(message.prepare_next());
         assert_eq!(message.slices.len(), SLICES_MAX);
         message.parts.advance(SLICES_MAX);
-        assert!(message.prepare());
+        assert!(message.prepare_next());
         assert_eq!(message.slices.len(), 1);
         message.parts.advance(1);
-        assert!(!message.prepare());
+        assert!(!message.prepare_next());
     }
 }

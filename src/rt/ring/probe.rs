@@ -9,12 +9,12 @@ use corelog_base::CoreId;
 
 use super::runtime::{RingFile, RingRuntime, start};
 use crate::backend::{FileBackend, RuntimeBackend};
-use crate::{AlignedBuf, CommitMode, CorePlan, OpenMode, Options};
+use crate::{AlignedBuf, CommitMode, CorePlan, OpenMode, RuntimeOptions};
 
 /// How long the probe measures, not counting the creation of its file.
-const MEASURE/*>PROBE_DURATION*/: Duration = Duration::from_millis(20);
-const FILE_BYTES/*>PROBE_FILE_BYTES*/: usize = 256 * 1024;
-const NAME/*>PROBE_FILE_NAME*/: &str = ".commit-probe";
+const PROBE_DURATION: Duration = Duration::from_millis(20);
+const PROBE_FILE_BYTES: usize = 256 * 1024;
+const PROBE_FILE_NAME: &str = ".commit-probe";
 
 /// Measures both commit modes for about 20 ms on a prewritten file in `dir`, and returns the
 /// faster. The linked flush wins a tie. The file is removed afterwards.
@@ -24,19 +24,19 @@ const NAME/*>PROBE_FILE_NAME*/: &str = ".commit-probe";
 ///
 /// # Errors
 /// If no ring can be created, or no file can be written in `dir`.
-pub fn probe_commit/*>probe_commit_mode*/(dir: &Path) -> io::Result<CommitMode> {
+pub fn probe_commit_mode(dir: &Path) -> io::Result<CommitMode> {
     let result = Arc::new(Mutex::new(Err(io::ErrorKind::Interrupted.into())));
     let plan = CorePlan {
         core: CoreId(0),
         cpu: None,
     };
-    let path = dir.join(NAME);
+    let path = dir.join(PROBE_FILE_NAME);
     let result_slot = Arc::clone(&result);
-    let cores = start(vec![plan], Options::default(), move |rt| {
+    let cores = start(vec![plan], RuntimeOptions::default(), move |rt| {
         let path = path.clone();
         let result_slot = Arc::clone(&result_slot);
         async move {
-            let measured = measure(&rt, &path).await;
+            let measured = measure_commit_modes(&rt, &path).await;
             // Remove the file in any case. This fails harmlessly if it was never created.
             let _ = rt.remove_file(&path).await;
             *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = measured;
@@ -48,12 +48,12 @@ pub fn probe_commit/*>probe_commit_mode*/(dir: &Path) -> io::Result<CommitMode> 
 }
 
 /// Creates the file at `path`, and returns the commit mode with the lower median latency on it.
-async fn measure/*>measure_commit_modes*/(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
+async fn measure_commit_modes(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
     // A crash may have left the probe file behind.
     let _ = rt.remove_file(path).await;
     let file = rt.open(path, OpenMode::CreateNew).await?;
-    let mut zeros = AlignedBuf::with_capacity(FILE_BYTES);
-    zeros.set_len(FILE_BYTES);
+    let mut zeros = AlignedBuf::with_capacity(PROBE_FILE_BYTES);
+    zeros.set_len(PROBE_FILE_BYTES);
     file.write(zeros, 0).await.0?;
     file.sync_all().await?;
     let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
@@ -64,16 +64,16 @@ async fn measure/*>measure_commit_modes*/(rt: &RingRuntime, path: &Path) -> io::
     let mut position = 0;
     // Alternate the modes, so that other load on the machine affects both. Each is measured at
     // least once.
-    while linked.is_empty() || rt.now().since(started_at) < MEASURE {
+    while linked.is_empty() || rt.now().since(started_at) < PROBE_DURATION {
         for (mode, latencies) in [
             (CommitMode::LinkedFlush, &mut linked),
             (CommitMode::Dsync, &mut dsync),
         ] {
             let latency;
-            (latency, buf) = one(rt, &file, mode, buf, position).await?;
+            (latency, buf) = time_commit(rt, &file, mode, buf, position).await?;
             latencies.push(latency);
         }
-        position = (position + buf.len() as u64) % FILE_BYTES as u64;
+        position = (position + buf.len() as u64) % PROBE_FILE_BYTES as u64;
     }
     let linked = median(linked);
     let dsync = median(dsync);
@@ -86,7 +86,7 @@ async fn measure/*>measure_commit_modes*/(rt: &RingRuntime, path: &Path) -> io::
 }
 
 /// Commits `buf` once in `mode`, and returns the latency together with the buffer.
-async fn one/*>time_commit*/(
+async fn time_commit(
     rt: &RingRuntime,
     file: &RingFile,
     mode: CommitMode,
@@ -94,7 +94,7 @@ async fn one/*>time_commit*/(
     position: u64,
 ) -> io::Result<(Duration, AlignedBuf)> {
     let started_at = rt.now();
-    let (result, buf) = file.commit_as(mode, buf, position).await;
+    let (result, buf) = file.commit_with_mode(mode, buf, position).await;
     result?;
     Ok((rt.now().since(started_at), buf))
 }
@@ -110,9 +110,9 @@ mod tests {
 
     #[test]
     fn the_probe_decides_and_leaves_nothing() {
-        let dir = crate::real_host::scratch();
-        probe_commit(dir.path()).unwrap();
+        let dir = crate::real_host::scratch_dir();
+        probe_commit_mode(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-        assert!(probe_commit(&dir.path().join("missing")).is_err());
+        assert!(probe_commit_mode(&dir.path().join("missing")).is_err());
     }
 }

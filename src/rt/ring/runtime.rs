@@ -10,25 +10,30 @@ use std::sync::Arc;
 use std::thread::LocalKey;
 use std::time::Duration;
 
-use super::driver::{Unparker, Driver};
+use super::driver::{RingDriver, Unparker};
 use super::listener::RingListener;
-use super::ops::{self, Durable};
+use super::ops::{self, WriteMode};
 use super::socket::RingStream;
 use crate::executor::{
-    self, At, Core, Current, DirectFile, Executor, Flush, Goal, Reactor, Remote, Step,
+    self, CurrentCore, DirectFile, Executor, ExecutorCore, FlushScope, IoCursor, Reactor,
+    RemoteQueue, WriteDurability, WriteProgress,
 };
-use crate::{AlignedBuf, CommitMode, CorePlan, Cores, Options};
+use crate::{AlignedBuf, CommitMode, CorePlan, CoreThreads, RuntimeOptions};
 
 /// One core of the ring runtime.
-pub(crate) type RingRuntime = Executor<Driver>;
+pub(crate) type RingRuntime = Executor<RingDriver>;
 /// A file open for direct I/O on a ring.
-pub(crate) type RingFile = DirectFile<Driver>;
+pub(crate) type RingFile = DirectFile<RingDriver>;
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
 /// If a thread or a ring can't be created. [`probe`](fn@crate::probe) explains the cause.
-pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<F, Fut>(
+    plans: Vec<CorePlan>,
+    options: RuntimeOptions,
+    main: F,
+) -> io::Result<CoreThreads>
 where
     F: Fn(RingRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -37,17 +42,17 @@ where
 }
 
 thread_local! {
-    static CURRENT: Current<Driver> = const { RefCell::new(None) };
+    static CURRENT: CurrentCore<RingDriver> = const { RefCell::new(None) };
 }
 
-impl Reactor for Driver {
+impl Reactor for RingDriver {
     type Unparker = Unparker;
     type Descriptor = Rc<OwnedFd>;
     type Listener = RingListener;
     type Stream = RingStream;
 
     fn open() -> io::Result<(Rc<Self>, Unparker)> {
-        let driver = Driver::new().map_err(|error| match error.raw_os_error() {
+        let driver = RingDriver::new().map_err(|error| match error.raw_os_error() {
             // The probe has succeeded with one ring, but each core needs its own.
             Some(libc::ENOMEM) => io::Error::new(
                 error.kind(),
@@ -61,14 +66,15 @@ impl Reactor for Driver {
     }
 
     #[inline]
-    fn current() -> &'static LocalKey<Current<Self>> {
+    fn current() -> &'static LocalKey<CurrentCore<Self>> {
         &CURRENT
     }
 
     /// Wakes a core. Another core sends a message between the rings, which needs no extra system
     /// call. Any other thread signals the eventfd.
-    fn wake(remote: &Arc<Remote<Self>>) {
-        let sent = executor::with_current(|core: &Core<Self>| core.reactor().send_wake(remote));
+    fn wake(remote: &Arc<RemoteQueue<Self>>) {
+        let sent =
+            executor::with_current(|core: &ExecutorCore<Self>| core.reactor().send_wake(remote));
         if sent != Some(true) {
             remote.unparker().signal();
         }
@@ -83,32 +89,32 @@ impl Reactor for Driver {
     }
 
     fn reap(&self) -> usize {
-        self.complete()
+        self.reap_completions()
     }
 
     fn shutdown(&self) {
         self.close();
     }
 
-    fn listen(core: Rc<Core<Self>>, address: SocketAddr) -> io::Result<RingListener> {
+    fn listen(core: Rc<ExecutorCore<Self>>, address: SocketAddr) -> io::Result<RingListener> {
         RingListener::bind(core, address)
     }
 
     fn connect(
-        core: Rc<Core<Self>>,
+        core: Rc<ExecutorCore<Self>>,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<RingStream>> + 'static {
         RingStream::connect(core, address)
     }
 
-    fn adopt(&self, file: OwnedFd) -> Rc<OwnedFd> {
+    fn register_file(&self, file: OwnedFd) -> Rc<OwnedFd> {
         Rc::new(file)
     }
 
     fn read(
         file: &RingFile,
         buf: AlignedBuf,
-        cursor: At,
+        cursor: IoCursor,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> {
         ops::read(file.reactor(), file.descriptor(), buf, cursor)
     }
@@ -116,29 +122,29 @@ impl Reactor for Driver {
     async fn write(
         file: &RingFile,
         buf: AlignedBuf,
-        cursor: At,
-        durability: Goal,
-    ) -> (io::Result<Step>, AlignedBuf) {
+        cursor: IoCursor,
+        durability: WriteDurability,
+    ) -> (io::Result<WriteProgress>, AlignedBuf) {
         let driver = file.reactor();
         let file = file.descriptor();
         match durability {
-            Goal::Written => {
-                let (result, buf) = ops::write(driver, file, buf, cursor, Durable::No).await;
-                (result.map(Step::Written), buf)
+            WriteDurability::Written => {
+                let (result, buf) = ops::write(driver, file, buf, cursor, WriteMode::Plain).await;
+                (result.map(WriteProgress::Written), buf)
             }
-            Goal::Durable(CommitMode::Dsync) => {
-                let (result, buf) = ops::write(driver, file, buf, cursor, Durable::Yes).await;
-                (result.map(Step::Durable), buf)
+            WriteDurability::Durable(CommitMode::Dsync) => {
+                let (result, buf) = ops::write(driver, file, buf, cursor, WriteMode::Dsync).await;
+                (result.map(WriteProgress::Durable), buf)
             }
-            Goal::Durable(CommitMode::LinkedFlush) => {
-                let (results, buf) = ops::write_flush(driver, file, buf, cursor).await;
+            WriteDurability::Durable(CommitMode::LinkedFlush) => {
+                let (results, buf) = ops::write_and_flush(driver, file, buf, cursor).await;
                 let progress = match (results.written, results.flushed) {
                     (Err(error), _) => Err(error),
                     // The flush also covers the earlier writes of this buffer.
-                    (Ok(count), Ok(_)) => Ok(Step::Durable(count)),
+                    (Ok(count), Ok(_)) => Ok(WriteProgress::Durable(count)),
                     // The write was short, which breaks the link: nothing was flushed.
                     (Ok(count), Err(error)) if error.raw_os_error() == Some(libc::ECANCELED) => {
-                        Ok(Step::Written(count))
+                        Ok(WriteProgress::Written(count))
                     }
                     (Ok(_), Err(error)) => Err(error),
                 };
@@ -150,7 +156,7 @@ impl Reactor for Driver {
     fn flush(
         driver: &Rc<Self>,
         file: &Rc<OwnedFd>,
-        scope: Flush,
+        scope: FlushScope,
     ) -> impl Future<Output = io::Result<()>> {
         ops::flush(driver, file, scope)
     }

@@ -9,36 +9,36 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::driver::Driver;
-use super::ops::{self, Expect};
-use crate::executor::Core;
+use super::driver::RingDriver;
+use super::ops::{self, ReceiveHint};
+use crate::executor::ExecutorCore;
 use crate::{Stream, sys};
 
 /// A connected socket on a ring.
 #[derive(Clone)]
-pub(crate) struct RingStream(Rc<Socket>);
+pub(crate) struct RingStream(Rc<RingConnection>);
 
 /// The socket that all clones of a [`RingStream`] share.
-struct Socket/*>RingConnection*/ {
-    core: Rc<Core<Driver>>,
+struct RingConnection {
+    core: Rc<ExecutorCore<RingDriver>>,
     fd: Rc<OwnedFd>,
     peer: SocketAddr,
-    expect/*>receive_hint*/: Cell<Expect>,
+    receive_hint: Cell<ReceiveHint>,
 }
 
 impl RingStream {
     /// Wraps a socket that is connected to `peer`, and sets TCP_NODELAY.
     pub(super) fn new(
-        core: Rc<Core<Driver>>,
+        core: Rc<ExecutorCore<RingDriver>>,
         fd: Rc<OwnedFd>,
         peer: SocketAddr,
     ) -> io::Result<Self> {
         sys::set_nodelay(&fd)?;
-        Ok(Self(Rc::new(Socket {
+        Ok(Self(Rc::new(RingConnection {
             core,
             fd,
             peer,
-            expect: Cell::new(Expect::Silence),
+            receive_hint: Cell::new(ReceiveHint::Drained),
         })))
     }
 
@@ -48,7 +48,7 @@ impl RingStream {
         reason = "an async fn would hold its arguments twice"
     )]
     pub(super) fn connect(
-        core: Rc<Core<Driver>>,
+        core: Rc<ExecutorCore<RingDriver>>,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<Self>> {
         async move {
@@ -67,10 +67,10 @@ impl Stream for RingStream {
     fn recv(&self, buf: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
         let socket = Rc::clone(&self.0);
         async move {
-            let hint = socket.expect.get();
+            let hint = socket.receive_hint.get();
             let (result, buf, hint) =
                 ops::receive(socket.core.reactor(), &socket.fd, buf, hint).await;
-            socket.expect.set(hint);
+            socket.receive_hint.set(hint);
             (result, buf)
         }
     }

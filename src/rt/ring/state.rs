@@ -1,7 +1,7 @@
 //! The ring and its slab of operations: the steps that the driver performs while it borrows them.
 //!
-//! Nothing here calls a waker or drops a caller's value. Such work is collected in a [`Sweep`], and
-//! the driver does it after the borrow.
+//! Nothing here calls a waker or drops a caller's value. Such work is collected in a
+//! [`ReapedCompletions`], and the driver does it after the borrow.
 
 #![allow(unsafe_code)]
 
@@ -17,46 +17,49 @@ use io_uring::squeue::{Entry, Flags};
 use io_uring::{IoUring, cqueue, opcode, types};
 use slab::Slab;
 
-use super::driver::Driver;
-use super::slot::{ACCEPTED_MAX, Accept, IGNORED, Slot, Ticket, WOKEN, Work};
-use crate::executor::Remote;
+use super::driver::RingDriver;
+use super::slot::{
+    IGNORED_USER_DATA, MultishotAccept, OpId, OpKind, OpSlot, QUEUED_CONNECTIONS_MAX,
+    WAKE_USER_DATA,
+};
+use crate::executor::RemoteQueue;
 
 /// The size of the submission queue. A full queue is submitted early.
-const SUBMISSIONS/*>SUBMISSION_QUEUE_ENTRIES*/: u32 = 512;
+const SUBMISSION_QUEUE_ENTRIES: u32 = 512;
 /// The size of the completion queue. The kernel keeps completions that overflow it until there is
 /// space.
-const COMPLETIONS/*>COMPLETION_QUEUE_ENTRIES*/: u32 = 4096;
+const COMPLETION_QUEUE_ENTRIES: u32 = 4096;
 /// The most operations in flight on a core. Further ones fail with ENOBUFS.
 const OPERATIONS_MAX: usize = 1 << 20;
 /// The flag IORING_ENTER_GETEVENTS, which makes `io_uring_enter` process completions.
 const ENTER_GETEVENTS: u32 = 1;
 
 /// One submission entry, or two linked entries that must be submitted together.
-pub(super) enum Chain/*>SubmissionChain*/ {
-    One/*>Single*/(Entry),
+pub(super) enum SubmissionChain {
+    Single(Entry),
     /// Two entries, of which the second starts when the first has succeeded.
     Linked(Entry, Entry),
 }
 
 /// The mutable state of a driver: the ring, and the operations in flight.
-pub(super) struct State/*>RingState*/ {
+pub(super) struct RingState {
     /// The io_uring instance. `None` after the shutdown.
     pub(super) ring: Option<IoUring>,
-    pub(super) slots: Slab<Slot>,
+    pub(super) slots: Slab<OpSlot>,
     /// The entries that didn't fit into the submission queue while the kernel was busy.
-    pub(super) backlog: VecDeque<Chain>,
+    pub(super) backlog: VecDeque<SubmissionChain>,
     /// The generation of the slot that was inserted last.
     generation: u32,
-    pub(super) closing/*>is_closing*/: bool,
+    pub(super) is_closing: bool,
 }
 
 /// Creates a ring with the fastest setup flags that this kernel supports.
-pub(crate) fn build/*>build_ring*/() -> io::Result<IoUring> {
+pub(crate) fn build_ring() -> io::Result<IoUring> {
     let mut last_error = None;
     // Try all flags first, then leave out deferred task work, and finally all optional flags.
     for attempt in 0..3 {
         let mut builder = IoUring::builder();
-        builder.setup_cqsize(COMPLETIONS);
+        builder.setup_cqsize(COMPLETION_QUEUE_ENTRIES);
         if attempt < 2 {
             builder.setup_submit_all().setup_coop_taskrun();
             builder.setup_taskrun_flag();
@@ -64,13 +67,13 @@ pub(crate) fn build/*>build_ring*/() -> io::Result<IoUring> {
         if attempt < 1 {
             builder.setup_single_issuer().setup_defer_taskrun();
         }
-        match builder.build(SUBMISSIONS) {
+        match builder.build(SUBMISSION_QUEUE_ENTRIES) {
             Ok(ring) => {
                 // The default is four workers per CPU. A kernel before 5.15 refuses the call, and
                 // keeps the default.
                 let _ = ring
                     .submitter()
-                    .register_iowq_max_workers(&mut [crate::WRITES_MAX as u32, 0]);
+                    .register_iowq_max_workers(&mut [crate::CONCURRENT_WRITES_MAX as u32, 0]);
                 return Ok(ring);
             }
             // An older kernel returns EINVAL for an unknown flag.
@@ -81,12 +84,14 @@ pub(crate) fn build/*>build_ring*/() -> io::Result<IoUring> {
     Err(last_error.unwrap_or_else(|| io::ErrorKind::Unsupported.into()))
 }
 
-impl Chain {
+impl SubmissionChain {
     /// Sets the `user_data` of the entries to identify their operation, and links a pair.
-    pub(super) fn with_ticket/*>with_op_id*/(self, op_id: Ticket) -> Self {
+    pub(super) fn with_op_id(self, op_id: OpId) -> Self {
         match self {
-            Chain::One(entry) => Chain::One(entry.user_data(op_id.user_data(0))),
-            Chain::Linked(first, second) => Chain::Linked(
+            SubmissionChain::Single(entry) => {
+                SubmissionChain::Single(entry.user_data(op_id.user_data(0)))
+            }
+            SubmissionChain::Linked(first, second) => SubmissionChain::Linked(
                 first.flags(Flags::IO_LINK).user_data(op_id.user_data(0)),
                 second.user_data(op_id.user_data(1)),
             ),
@@ -94,39 +99,39 @@ impl Chain {
     }
 
     /// Returns the number of entries, which is also the number of completions.
-    pub(super) fn halves/*>entry_count*/(&self) -> u8 {
+    pub(super) fn entry_count(&self) -> u8 {
         match self {
-            Chain::One(_) => 1,
-            Chain::Linked(..) => 2,
+            SubmissionChain::Single(_) => 1,
+            SubmissionChain::Linked(..) => 2,
         }
     }
 
     /// Returns the space that the chain needs in the submission queue.
-    fn entries/*>queue_slots*/(&self) -> usize {
-        usize::from(self.halves())
+    fn queue_slots(&self) -> usize {
+        usize::from(self.entry_count())
     }
 }
 
 /// The follow-up work from draining the completion queue, which the driver does afterwards.
 #[derive(Default)]
-pub(super) struct Sweep/*>ReapedCompletions*/ {
+pub(super) struct ReapedCompletions {
     /// The number of completions that were drained.
     pub(super) count: usize,
     /// The wakers of the tasks whose operations have made progress.
-    pub(super) woken/*>wakers*/: Vec<Waker>,
+    pub(super) wakers: Vec<Waker>,
     /// The slots that no future will collect. They are dropped outside the borrow.
-    pub(super) garbage/*>finished_slots*/: Vec<Slot>,
+    pub(super) finished_slots: Vec<OpSlot>,
     /// The cores whose wake-up message has failed. Their eventfd is signalled instead.
-    pub(super) undelivered/*>failed_wakes*/: Vec<Arc<Remote<Driver>>>,
+    pub(super) failed_wakes: Vec<Arc<RemoteQueue<RingDriver>>>,
     /// The read of the eventfd, if it has completed and must be submitted again.
-    pub(super) event/*>eventfd_read*/: Option<Ticket>,
+    pub(super) eventfd_read: Option<OpId>,
     /// The multishot accepts that have queued too many connections.
-    pub(super) cancel/*>accepts_to_cancel*/: Vec<Ticket>,
+    pub(super) accepts_to_cancel: Vec<OpId>,
 }
 
-impl State {
+impl RingState {
     pub(super) fn new() -> io::Result<Self> {
-        let ring = build()?;
+        let ring = build_ring()?;
         if !ring.params().is_feature_ext_arg() || !ring.params().is_feature_nodrop() {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
@@ -138,49 +143,49 @@ impl State {
             slots: Slab::new(),
             backlog: VecDeque::new(),
             generation: 0,
-            closing: false,
+            is_closing: false,
         })
     }
 
     /// Whether the ring is closing, or has reached its limit on operations.
-    pub(super) fn is_full/*>refuses_operations*/(&self) -> bool {
-        self.closing || self.slots.len() >= OPERATIONS_MAX
+    pub(super) fn refuses_operations(&self) -> bool {
+        self.is_closing || self.slots.len() >= OPERATIONS_MAX
     }
 
     /// Allocates a slot for an operation, and returns its id. The slot keeps `descriptor` open.
-    pub(super) fn insert(&mut self, kind: Work, descriptor: Option<Rc<OwnedFd>>) -> Ticket {
+    pub(super) fn insert(&mut self, kind: OpKind, descriptor: Option<Rc<OwnedFd>>) -> OpId {
         self.generation = self.generation.wrapping_add(1);
         let generation = self.generation;
-        let key = self.slots.insert(Slot {
+        let key = self.slots.insert(OpSlot {
             generation,
-            work: kind,
+            kind,
             _descriptor: descriptor,
         });
         // The key fits, because the slab holds at most OPERATIONS_MAX and a few permanent
         // operations.
-        Ticket {
+        OpId {
             key: key as u32,
             generation,
         }
     }
 
     /// Returns the slot of an operation, which must still exist.
-    pub(super) fn slot(&mut self, op_id: Ticket) -> &mut Slot {
+    pub(super) fn slot(&mut self, op_id: OpId) -> &mut OpSlot {
         let slot = &mut self.slots[op_id.key as usize];
         assert_eq!(slot.generation, op_id.generation);
         slot
     }
 
     /// Returns the operations that the kernel has not completed, each with its number of entries.
-    pub(super) fn live/*>in_flight*/(&self) -> impl Iterator<Item = (Ticket, u8)> + '_ {
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = (OpId, u8)> + '_ {
         self.slots.iter().filter_map(|(key, slot)| {
-            let entry_count = match &slot.work {
-                Work::Single(single) if single.awaited == 0 => return None,
-                Work::Accept(accept) if accept.finished => return None,
-                Work::Single(single) => single.halves,
-                Work::Accept(_) | Work::Event(_) | Work::Wake(_) => 1,
+            let entry_count = match &slot.kind {
+                OpKind::OneShot(single) if single.pending_completions == 0 => return None,
+                OpKind::Accept(accept) if accept.is_finished => return None,
+                OpKind::OneShot(single) => single.entry_count,
+                OpKind::Accept(_) | OpKind::EventfdRead(_) | OpKind::Wake(_) => 1,
             };
-            let op_id = Ticket {
+            let op_id = OpId {
                 key: key as u32,
                 generation: slot.generation,
             };
@@ -189,12 +194,12 @@ impl State {
     }
 
     /// Queues the read of the eventfd for the slot `op_id`.
-    pub(super) fn push_event_read/*>push_eventfd_read*/(&mut self, op_id: Ticket) {
+    pub(super) fn push_eventfd_read(&mut self, op_id: OpId) {
         let slot = self.slot(op_id);
         let Some(eventfd) = slot._descriptor.clone() else {
             unreachable!("the event slot holds its descriptor")
         };
-        let Work::Event(counter) = &mut slot.work else {
+        let OpKind::EventfdRead(counter) = &mut slot.kind else {
             unreachable!("the id belongs to the read of the eventfd")
         };
         let entry = opcode::Read::new(
@@ -204,53 +209,53 @@ impl State {
         )
         .build();
         // SAFETY: the counter is boxed in the slot, which lives until the completion.
-        unsafe { self.push(Chain::One(entry).with_ticket(op_id)) };
+        unsafe { self.push(SubmissionChain::Single(entry).with_op_id(op_id)) };
     }
 
     /// Queues a cancellation for each entry of an operation.
-    pub(super) fn cancel(&mut self, op_id: Ticket, entry_count: u8) {
+    pub(super) fn cancel(&mut self, op_id: OpId, entry_count: u8) {
         for entry_index in 0..usize::from(entry_count) {
             let entry = opcode::AsyncCancel::new(op_id.user_data(entry_index))
                 .build()
-                .user_data(IGNORED);
+                .user_data(IGNORED_USER_DATA);
             // SAFETY: no pointers.
-            unsafe { self.push(Chain::One(entry)) };
+            unsafe { self.push(SubmissionChain::Single(entry)) };
         }
     }
 
     /// Queues a chain for the next submission. A chain is never split across two submissions.
     ///
     /// # Safety
-    /// As for [`Driver::submit`].
-    pub(super) unsafe fn push(&mut self, chain: Chain) {
+    /// As for [`RingDriver::submit`].
+    pub(super) unsafe fn push(&mut self, chain: SubmissionChain) {
         let free_entries = |ring: &mut IoUring| {
             let queue = ring.submission();
             queue.capacity() - queue.len()
         };
         let Some(ring) = &mut self.ring else { return };
-        if self.backlog.is_empty() && free_entries(ring) < chain.entries() {
+        if self.backlog.is_empty() && free_entries(ring) < chain.queue_slots() {
             self.enter(None);
         }
         let Some(ring) = &mut self.ring else { return };
         // A chain never overtakes the backlog, so the order of submission is kept.
-        if !self.backlog.is_empty() || free_entries(ring) < chain.entries() {
+        if !self.backlog.is_empty() || free_entries(ring) < chain.queue_slots() {
             self.backlog.push_back(chain);
             return;
         }
         // SAFETY: promised by the caller.
-        unsafe { Self::fill(ring, &chain) };
+        unsafe { Self::push_to_queue(ring, &chain) };
     }
 
     /// Copies a chain into the submission queue, which must have space for it.
     ///
     /// # Safety
-    /// As for [`Driver::submit`].
-    unsafe fn fill/*>push_to_queue*/(ring: &mut IoUring, chain: &Chain) {
+    /// As for [`RingDriver::submit`].
+    unsafe fn push_to_queue(ring: &mut IoUring, chain: &SubmissionChain) {
         let mut queue = ring.submission();
         let pushed = match chain {
             // SAFETY: promised by the caller.
-            Chain::One(entry) => unsafe { queue.push(entry) },
-            Chain::Linked(first, second) => {
+            SubmissionChain::Single(entry) => unsafe { queue.push(entry) },
+            SubmissionChain::Linked(first, second) => {
                 // SAFETY: promised by the caller.
                 unsafe { queue.push_multiple(&[first.clone(), second.clone()]) }
             }
@@ -260,7 +265,7 @@ impl State {
 
     /// Whether a system call is needed: entries wait for submission, or the kernel has deferred
     /// work or overflowed completions.
-    pub(super) fn wants_kernel/*>needs_enter*/(&mut self) -> bool {
+    pub(super) fn needs_enter(&mut self) -> bool {
         let has_backlog = !self.backlog.is_empty();
         let Some(ring) = &mut self.ring else {
             return false;
@@ -276,13 +281,13 @@ impl State {
         loop {
             while let Some(chain) = self.backlog.front() {
                 let queue = ring.submission();
-                if queue.capacity() - queue.len() < chain.entries() {
+                if queue.capacity() - queue.len() < chain.queue_slots() {
                     break;
                 }
                 drop(queue);
                 // SAFETY: the caller of `push` has guaranteed it, and the chain's slot still
                 // exists.
-                unsafe { Self::fill(ring, chain) };
+                unsafe { Self::push_to_queue(ring, chain) };
                 self.backlog.pop_front();
             }
             let queued = ring.submission().len();
@@ -314,54 +319,61 @@ impl State {
     }
 
     /// Applies each completion to its slot, and collects the follow-up work in `reaped`.
-    pub(super) fn sweep/*>drain_completions*/(&mut self, reaped: &mut Sweep) {
+    pub(super) fn drain_completions(&mut self, reaped: &mut ReapedCompletions) {
         let Some(ring) = &mut self.ring else { return };
         for cqe in ring.completion() {
             reaped.count += 1;
             let data = cqe.user_data();
-            if data == IGNORED || data == WOKEN {
+            if data == IGNORED_USER_DATA || data == WAKE_USER_DATA {
                 continue;
             }
-            let (op_id, entry_index) = Ticket::from_user_data(data);
+            let (op_id, entry_index) = OpId::from_user_data(data);
             let slot = &mut self.slots[op_id.key as usize];
             assert_eq!(
                 slot.generation, op_id.generation,
                 "a completion belongs to the slot's current operation"
             );
-            let can_free_slot = match &mut slot.work {
-                Work::Single(single) => {
+            let can_free_slot = match &mut slot.kind {
+                OpKind::OneShot(single) => {
                     single.results[entry_index] = cqe.result();
                     single.flags = cqe.flags();
-                    single.awaited -= 1;
-                    if single.awaited == 0 {
-                        reaped.woken.extend(single.waker.take());
+                    single.pending_completions -= 1;
+                    if single.pending_completions == 0 {
+                        reaped.wakers.extend(single.waker.take());
                     }
-                    single.awaited == 0 && single.abandoned
+                    single.pending_completions == 0 && single.is_abandoned
                 }
-                Work::Accept(accept) => accept_one(accept, op_id, &cqe, reaped),
-                Work::Event(_) => {
-                    if !self.closing {
-                        reaped.event = Some(op_id);
+                OpKind::Accept(accept) => handle_accept_completion(accept, op_id, &cqe, reaped),
+                OpKind::EventfdRead(_) => {
+                    if !self.is_closing {
+                        reaped.eventfd_read = Some(op_id);
                     }
-                    self.closing
+                    self.is_closing
                 }
-                Work::Wake(remote) => {
+                OpKind::Wake(remote) => {
                     if cqe.result() < 0 {
-                        reaped.undelivered.push(Arc::clone(remote));
+                        reaped.failed_wakes.push(Arc::clone(remote));
                     }
                     true
                 }
             };
             if can_free_slot {
-                reaped.garbage.push(self.slots.remove(op_id.key as usize));
+                reaped
+                    .finished_slots
+                    .push(self.slots.remove(op_id.key as usize));
             }
         }
     }
 }
 
 /// Applies one completion of a multishot accept. Returns true if its slot can be freed.
-fn accept_one/*>handle_accept_completion*/(accept: &mut Accept, op_id: Ticket, cqe: &cqueue::Entry, reaped: &mut Sweep) -> bool {
-    accept.finished = !cqueue::more(cqe.flags());
+fn handle_accept_completion(
+    accept: &mut MultishotAccept,
+    op_id: OpId,
+    cqe: &cqueue::Entry,
+    reaped: &mut ReapedCompletions,
+) -> bool {
+    accept.is_finished = !cqueue::more(cqe.flags());
     let result = cqe.result();
     let connection = if result >= 0 {
         // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
@@ -371,15 +383,18 @@ fn accept_one/*>handle_accept_completion*/(accept: &mut Accept, op_id: Ticket, c
     } else {
         Some(Err(io::Error::from_raw_os_error(-result)))
     };
-    if accept.abandoned {
+    if accept.is_abandoned {
         drop(connection);
-        return accept.finished;
+        return accept.is_finished;
     }
     accept.accepted.extend(connection);
-    if accept.accepted.len() >= ACCEPTED_MAX && !accept.finished && !accept.cancelled {
-        accept.cancelled = true;
-        reaped.cancel.push(op_id);
+    if accept.accepted.len() >= QUEUED_CONNECTIONS_MAX
+        && !accept.is_finished
+        && !accept.is_cancelled
+    {
+        accept.is_cancelled = true;
+        reaped.accepts_to_cancel.push(op_id);
     }
-    reaped.woken.extend(accept.waker.take());
+    reaped.wakers.extend(accept.waker.take());
     false
 }

@@ -14,8 +14,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
 
-use super::holder::Holder;
-use crate::{Certificate, now, provider};
+use super::holder::CertificateHolder;
+use crate::{CertificateInfo, now, provider};
 
 /// The number of base64 characters per line of PEM (RFC 7468).
 const PEM_LINE_BYTES: usize = 64;
@@ -23,7 +23,7 @@ const PEM_LINE_BYTES: usize = 64;
 /// The certificate of the cluster's authority, without its private key. It verifies node
 /// certificates.
 #[derive(Clone, Debug)]
-pub struct Anchor/*>TrustAnchor*/ {
+pub struct TrustAnchor {
     der: CertificateDer<'static>,
     /// A root store that contains only this certificate.
     roots: Arc<RootCertStore>,
@@ -34,7 +34,7 @@ pub struct Anchor/*>TrustAnchor*/ {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint(pub(super) [u8; 32]);
 
-impl Anchor {
+impl TrustAnchor {
     /// Parses the first certificate in `pem`.
     ///
     /// # Errors
@@ -50,7 +50,7 @@ impl Anchor {
         let mut roots = RootCertStore::empty();
         roots.add(der.clone()).ok()?;
         Some(Self {
-            not_after: Certificate::parse(&der).ok()?.not_after,
+            not_after: CertificateInfo::parse(&der).ok()?.not_after,
             roots: Arc::new(roots),
             der,
         })
@@ -66,11 +66,11 @@ impl Anchor {
     }
 
     pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.der)
+        Fingerprint::compute(&self.der)
     }
 
     /// Encodes the certificate as PEM.
-    pub fn pem/*>to_pem*/(&self) -> String {
+    pub fn to_pem(&self) -> String {
         let text = STANDARD.encode(&self.der);
         let lines = text.as_bytes().chunks(PEM_LINE_BYTES);
         let lines: Vec<_> = lines.map(String::from_utf8_lossy).collect();
@@ -79,12 +79,14 @@ impl Anchor {
     }
 
     /// Verifies the first certificate of `chain` at the current time, and returns its holder.
-    /// Returns [`Holder::Other`] unless it is a valid node certificate of this authority. This
-    /// costs one signature check.
-    pub fn holder/*>verified_holder*/(&self, chain: &[CertificateDer<'_>]) -> Holder {
+    /// Returns [`CertificateHolder::Other`] unless it is a valid node certificate of this
+    /// authority. This costs one signature check.
+    pub fn verified_holder(&self, chain: &[CertificateDer<'_>]) -> CertificateHolder {
         let now = UnixTime::since_unix_epoch(since_epoch(now()));
-        let holder = chain.first().and_then(|leaf| self.node(leaf, now).ok());
-        holder.unwrap_or(Holder::Other)
+        let holder = chain
+            .first()
+            .and_then(|leaf| self.verify_node_certificate(leaf, now).ok());
+        holder.unwrap_or(CertificateHolder::Other)
     }
 
     /// Verifies that `leaf` is a node certificate that this authority signed directly, and returns
@@ -92,16 +94,16 @@ impl Anchor {
     ///
     /// Intermediates are not accepted, so an intermediate authority that the operator created for
     /// clients can't issue node certificates.
-    pub(super) fn node/*>verify_node_certificate*/(
+    pub(super) fn verify_node_certificate(
         &self,
         leaf: &CertificateDer<'_>,
         now: UnixTime,
-    ) -> Result<Holder, rustls::Error> {
+    ) -> Result<CertificateHolder, rustls::Error> {
         let algorithms = provider().signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(leaf)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, &[], now, algorithms)?;
-        match Holder::of(leaf) {
-            Holder::Other => Err(CertificateError::InvalidPurpose.into()),
+        match CertificateHolder::from_certificate(leaf) {
+            CertificateHolder::Other => Err(CertificateError::InvalidPurpose.into()),
             holder => Ok(holder),
         }
     }
@@ -114,7 +116,7 @@ pub(super) fn since_epoch(timestamp: TimestampMs) -> Duration {
 
 impl Fingerprint {
     /// Computes the SHA-256 fingerprint of `der`.
-    pub(super) fn of/*>compute*/(der: &[u8]) -> Self {
+    pub(super) fn compute(der: &[u8]) -> Self {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(digest(&SHA256, der).as_ref());
         Self(bytes)

@@ -27,34 +27,34 @@ use std::path::{Path, PathBuf};
 use corelog_base::fill_with_entropy;
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
-use super::anchor::Anchor;
+use super::anchor::TrustAnchor;
 use super::issuer::NodeKey;
-use super::key_ring::KeyRing;
-use crate::Identity;
+use super::key_ring::AuthorityKeyRing;
+use crate::KeyWithChain;
 
 /// The username of the first administrator.
 pub const ADMIN: &str = "admin";
 
 /// The permissions of files that contain secrets.
-const PRIVATE/*>PRIVATE_MODE*/: u32 = 0o600;
+const PRIVATE_MODE: u32 = 0o600;
 /// The permissions of files that every user may read.
-const PUBLIC/*>PUBLIC_MODE*/: u32 = 0o644;
+const PUBLIC_MODE: u32 = 0o644;
 /// The permissions of a new security directory.
 ///
 /// Other users need the authority's certificate. Also, a node that runs as another user must see
 /// that the keys exist, so that it refuses to start instead of starting without them.
 const DIRECTORY_MODE: u32 = 0o755;
 /// The number of random bytes in a generated administrator password or join secret.
-const PASSWORD_BYTES/*>SECRET_BYTES*/: usize = 16;
+const SECRET_BYTES: usize = 16;
 /// The name of the optional symlink to the directory that actually contains the files.
 const STATE_LINK: &str = "state";
-const TOKENS/*>TOKENS_FILE*/: &str = "tokens.json";
-const JOIN_SECRET/*>JOIN_SECRET_FILE*/: &str = "join.secret";
+const TOKENS_FILE: &str = "tokens.json";
+const JOIN_SECRET_FILE: &str = "join.secret";
 
 /// A node's security directory, which stores the cluster's authority, the node's key and the first
 /// administrator's login.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Directory/*>SecurityDir*/(PathBuf);
+pub struct SecurityDir(PathBuf);
 
 /// The addresses on which a node listens, as stored in `node.address` for local commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -67,48 +67,48 @@ pub struct NodeAddress {
     pub peers: Option<String>,
 }
 
-impl Directory {
+impl SecurityDir {
     /// The default security directory, which `corelog security init` writes and which nodes and
     /// commands search.
     pub const DEFAULT: &str = "/etc/corelog";
     /// The environment variable of the setting `security.dir`.
-    pub const VARIABLE/*>ENV_VAR*/: &str = "CORELOG_SECURITY__DIR";
+    pub const ENV_VAR: &str = "CORELOG_SECURITY__DIR";
     /// The value of `security.dir` that makes a node use no security directory.
     pub const OFF: &str = "off";
     /// The hint that a command prints if it finds no security directory. The command can't know a
     /// node's `--data`.
-    pub const AFTER_JOIN/*>NOT_FOUND_HINT*/: &str = "A node that has joined with a token keeps its keys in the folder 'security' of its \
+    pub const NOT_FOUND_HINT: &str = "A node that has joined with a token keeps its keys in the folder 'security' of its \
         data directory: name that folder in CORELOG_SECURITY__DIR.";
 
     /// Refers to the security directory at `path`, which need not exist.
-    pub fn at/*>new*/(path: impl Into<PathBuf>) -> Self {
+    pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
 
     /// Returns the `security` subdirectory of `data_dir`, the default for a node that joins with a
     /// token.
-    pub fn within/*>in_data_dir*/(data_dir: &Path) -> Self {
+    pub fn in_data_dir(data_dir: &Path) -> Self {
         Self(data_dir.join("security"))
     }
 
     /// Returns the first default location that contains an authority: inside `data_dir`, then
     /// `/etc/corelog`.
     pub fn find(data_dir: &Path) -> Option<Self> {
-        let candidates = [Self::within(data_dir), Self::at(Self::DEFAULT)];
+        let candidates = [Self::in_data_dir(data_dir), Self::new(Self::DEFAULT)];
         candidates.into_iter().find(Self::has_authority)
     }
 
     /// Returns the security directory for a command: the one in the environment, or else that of a
     /// node with the default data directory.
-    pub fn of_this_machine/*>from_env_or_default*/() -> Option<Self> {
-        Self::of_variable_or(Path::new("corelog-data"))
+    pub fn from_env_or_default() -> Option<Self> {
+        Self::from_env_or_find(Path::new("corelog-data"))
     }
 
     /// Returns the directory in `CORELOG_SECURITY__DIR`, or `None` if that is `off`. If the
-    /// variable is unset or empty, falls back to [`Directory::find`].
-    pub fn of_variable_or/*>from_env_or_find*/(data_dir: &Path) -> Option<Self> {
-        match std::env::var_os(Self::VARIABLE).filter(|path| !path.is_empty()) {
-            Some(path) => (path != Self::OFF).then(|| Self::at(path)),
+    /// variable is unset or empty, falls back to [`SecurityDir::find`].
+    pub fn from_env_or_find(data_dir: &Path) -> Option<Self> {
+        match std::env::var_os(Self::ENV_VAR).filter(|path| !path.is_empty()) {
+            Some(path) => (path != Self::OFF).then(|| Self::new(path)),
             None => Self::find(data_dir),
         }
     }
@@ -120,7 +120,7 @@ impl Directory {
 
     /// Returns the directory that contains the files: the target of the `state` symlink if there is
     /// one, or else this directory.
-    pub fn files/*>files_dir*/(&self) -> PathBuf {
+    pub fn files_dir(&self) -> PathBuf {
         let link_target = self.0.join(STATE_LINK).read_link();
         link_target.map_or_else(|_| self.0.clone(), |target| self.0.join(target))
     }
@@ -133,25 +133,27 @@ impl Directory {
     /// read or written.
     pub fn move_files(&self, destination: &Path) -> Result<(), String> {
         let _lock = self.lock()?;
-        let target = Self::at(destination);
+        let target = Self::new(destination);
         let files = |dir: &Self| {
             [
-                (dir.authority_key(), PRIVATE),
-                (dir.authority_certificate(), PUBLIC),
-                (dir.node_key_store(), PRIVATE),
-                (dir.admin_password(), PRIVATE),
-                (dir.client_properties(), PRIVATE),
-                (dir.node_address(), PUBLIC),
-                (dir.files().join(TOKENS), PRIVATE),
+                (dir.authority_key_path(), PRIVATE_MODE),
+                (dir.authority_certificate_path(), PUBLIC_MODE),
+                (dir.node_key_store_path(), PRIVATE_MODE),
+                (dir.admin_password_path(), PRIVATE_MODE),
+                (dir.client_properties_path(), PRIVATE_MODE),
+                (dir.node_address_path(), PUBLIC_MODE),
+                (dir.files_dir().join(TOKENS_FILE), PRIVATE_MODE),
             ]
         };
         // If the `state` symlink exists, an earlier call has already copied the files.
-        if self.files() == self.0 {
+        if self.files_dir() == self.0 {
             let target_authority = target
-                .authority()?
+                .load_authority()?
                 .map(|keys| keys.signer().anchor().fingerprint());
-            let source_keys = self.authority()?;
-            if target_authority.is_some_and(|target_authority| !source_keys.is_some_and(|source_keys| source_keys.knows(target_authority))) {
+            let source_keys = self.load_authority()?;
+            if target_authority.is_some_and(|target_authority| {
+                !source_keys.is_some_and(|source_keys| source_keys.recognizes(target_authority))
+            }) {
                 return Err(format!(
                     "{} has another authority: move it away first",
                     destination.display()
@@ -165,88 +167,92 @@ impl Directory {
                 // target.
                 if let Ok(link_target) = old.read_link() {
                     links.push((new, self.0.join(link_target)));
-                } else if self.is_operators(&old) {
+                } else if self.is_operator_login_file(&old) {
                     links.push((new, old));
-                } else if let Some(bytes) = self.read(&old)? {
+                } else if let Some(bytes) = self.read_file(&old)? {
                     copies.push((new, bytes, mode));
                 }
             }
             for (new, file) in links {
                 let link_target = std::path::absolute(&file);
-                target.link(&new, &link_target.map_err(|error| self.failed("find", &file, &error))?)?;
+                target.replace_with_symlink(
+                    &new,
+                    &link_target.map_err(|error| self.describe_io_error("find", &file, &error))?,
+                )?;
             }
             for (new, bytes, mode) in copies {
-                target.write(&new, bytes.expose_secret(), mode)?;
+                target.write_file(&new, bytes.expose_secret(), mode)?;
             }
-            self.link(&self.0.join(STATE_LINK), destination)?;
+            self.replace_with_symlink(&self.0.join(STATE_LINK), destination)?;
         }
         for name in files(self).iter().filter_map(|(path, _)| path.file_name()) {
             let old = self.0.join(name);
             // The destination links back to an operator's file, so that file must not become a
             // link.
-            let stays_in_place = self.files().join(name).is_symlink() && !old.is_symlink();
+            let stays_in_place = self.files_dir().join(name).is_symlink() && !old.is_symlink();
             if !stays_in_place {
-                self.link(&old, &Path::new(STATE_LINK).join(name))?;
+                self.replace_with_symlink(&old, &Path::new(STATE_LINK).join(name))?;
             }
         }
-        self.delete(&self.0.join("LOCK"))
+        self.delete_file(&self.0.join("LOCK"))
     }
 
     /// Returns whether `path` is `admin.password` or `client.properties`, and differs from how
-    /// [`Directory::create_admin`] leaves these files. A move keeps the location, owner and mode of
-    /// such a file.
-    fn is_operators/*>is_operator_login_file*/(&self, path: &Path) -> bool {
+    /// [`SecurityDir::create_admin`] leaves these files. A move keeps the location, owner and mode
+    /// of such a file.
+    fn is_operator_login_file(&self, path: &Path) -> bool {
         let (Ok(file), Ok(dir)) = (path.metadata(), self.0.metadata()) else {
             return false;
         };
-        let password_path = self.admin_password();
-        let is_generated =
-            password_path.exists() && file.uid() == dir.uid() && file.mode() & 0o777 == PRIVATE;
-        !is_generated && (path == password_path || path == self.client_properties())
+        let password_path = self.admin_password_path();
+        let is_generated = password_path.exists()
+            && file.uid() == dir.uid()
+            && file.mode() & 0o777 == PRIVATE_MODE;
+        !is_generated && (path == password_path || path == self.client_properties_path())
     }
 
     /// Atomically and durably replaces `path` with a symlink to `target`.
-    fn link/*>replace_with_symlink*/(&self, path: &Path, target: &Path) -> Result<(), String> {
+    fn replace_with_symlink(&self, path: &Path, target: &Path) -> Result<(), String> {
         let temp_path = path.with_added_extension("new");
-        self.delete(&temp_path)?;
+        self.delete_file(&temp_path)?;
         let linked = symlink(target, &temp_path).and_then(|()| fs::rename(&temp_path, path));
         let synced = linked.and_then(|()| File::open(&self.0)?.sync_all());
-        synced.map_err(|error| self.failed("link", path, &error))
+        synced.map_err(|error| self.describe_io_error("link", path, &error))
     }
 
     /// Returns the path of `authority.pem`, the trust store for clients.
-    pub fn authority_certificate/*>authority_certificate_path*/(&self) -> PathBuf {
-        self.files().join("authority.pem")
+    pub fn authority_certificate_path(&self) -> PathBuf {
+        self.files_dir().join("authority.pem")
     }
 
     /// Returns the path of `authority.key`, which has the authority's key and certificate.
-    pub fn authority_key/*>authority_key_path*/(&self) -> PathBuf {
-        self.files().join("authority.key")
+    pub fn authority_key_path(&self) -> PathBuf {
+        self.files_dir().join("authority.key")
     }
 
     /// Returns the path of `node.pem`, which has the node's key and certificate chain.
-    pub fn node_key_store/*>node_key_store_path*/(&self) -> PathBuf {
-        self.files().join("node.pem")
+    pub fn node_key_store_path(&self) -> PathBuf {
+        self.files_dir().join("node.pem")
     }
 
-    pub fn admin_password/*>admin_password_path*/(&self) -> PathBuf {
-        self.files().join("admin.password")
+    pub fn admin_password_path(&self) -> PathBuf {
+        self.files_dir().join("admin.password")
     }
 
     /// Returns the path of the first administrator's `client.properties`.
-    pub fn client_properties/*>client_properties_path*/(&self) -> PathBuf {
-        self.files().join("client.properties")
+    pub fn client_properties_path(&self) -> PathBuf {
+        self.files_dir().join("client.properties")
     }
 
     /// Returns the path of `node.address`, which records where the node last listened.
-    pub fn node_address/*>node_address_path*/(&self) -> PathBuf {
-        self.files().join("node.address")
+    pub fn node_address_path(&self) -> PathBuf {
+        self.files_dir().join("node.address")
     }
 
     /// Returns whether the authority's key or certificate exists. A node that was removed from its
     /// cluster has only the certificate.
     pub fn has_authority(&self) -> bool {
-        self.authority_key().exists() || self.authority_certificate().exists()
+        self.authority_key_path().exists() || self.authority_certificate_path().exists()
     }
 
     /// Locks the directory until the returned file is closed. Creates the directory if it is
@@ -257,14 +263,18 @@ impl Directory {
     pub fn lock(&self) -> Result<File, String> {
         let mut builder = DirBuilder::new();
         let created = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
-        created.map_err(|error| self.failed("create", &self.0, &error))?;
-        let path = self.files().join("LOCK");
+        created.map_err(|error| self.describe_io_error("create", &self.0, &error))?;
+        let path = self.files_dir().join("LOCK");
         let mut options = File::options();
-        let file = options.create(true).write(true).mode(PRIVATE).open(&path);
-        let file = file.map_err(|error| self.failed("open", &path, &error))?;
+        let file = options
+            .create(true)
+            .write(true)
+            .mode(PRIVATE_MODE)
+            .open(&path);
+        let file = file.map_err(|error| self.describe_io_error("open", &path, &error))?;
         match file.try_lock() {
             Ok(()) => Ok(file),
-            Err(TryLockError::Error(error)) => Err(self.failed("lock", &path, &error)),
+            Err(TryLockError::Error(error)) => Err(self.describe_io_error("lock", &path, &error)),
             Err(TryLockError::WouldBlock) => Err(format!(
                 "{} is in use by another process: each node needs a --security-dir DIR of its own",
                 self.0.display()
@@ -276,16 +286,19 @@ impl Directory {
     ///
     /// # Errors
     /// If the file can't be read, or is corrupt.
-    pub fn authority/*>load_authority*/(&self) -> Result<Option<KeyRing>, String> {
-        let path = self.authority_key();
+    pub fn load_authority(&self) -> Result<Option<AuthorityKeyRing>, String> {
+        let path = self.authority_key_path();
         let corrupt = |reason| {
             format!(
                 "{} {reason}: restore it from another node, or delete it and start with --token",
                 path.display()
             )
         };
-        let parse = |pem: SecretSlice<u8>| KeyRing::from_pem(pem.expose_secret());
-        self.read(&path)?.map(parse).transpose().map_err(corrupt)
+        let parse = |pem: SecretSlice<u8>| AuthorityKeyRing::from_pem(pem.expose_secret());
+        self.read_file(&path)?
+            .map(parse)
+            .transpose()
+            .map_err(corrupt)
     }
 
     /// Durably writes `authority.key` and `authority.pem`, and deletes the join secret. Files that
@@ -293,17 +306,21 @@ impl Directory {
     ///
     /// # Errors
     /// If a file can't be written, or the existing key file is unreadable or corrupt.
-    pub fn store_authority(&self, keys: &KeyRing) -> Result<(), String> {
+    pub fn store_authority(&self, keys: &AuthorityKeyRing) -> Result<(), String> {
         // Compare the parsed keys. The file may be mounted read-only, with the same keys formatted
         // differently.
-        let pem = keys.pem();
-        let stored = self.authority()?.map(|stored| stored.pem());
+        let pem = keys.to_pem();
+        let stored = self.load_authority()?.map(|stored| stored.to_pem());
         if stored.is_none_or(|stored| stored.expose_secret() != pem.expose_secret()) {
-            self.write(&self.authority_key(), pem.expose_secret(), PRIVATE)?;
+            self.write_file(
+                &self.authority_key_path(),
+                pem.expose_secret(),
+                PRIVATE_MODE,
+            )?;
         }
-        let pem: String = keys.anchors().iter().map(Anchor::pem).collect();
-        self.write(&self.authority_certificate(), &pem, PUBLIC)?;
-        self.delete(&self.files().join(JOIN_SECRET))
+        let pem: String = keys.anchors().iter().map(TrustAnchor::to_pem).collect();
+        self.write_file(&self.authority_certificate_path(), &pem, PUBLIC_MODE)?;
+        self.delete_file(&self.files_dir().join(JOIN_SECRET_FILE))
     }
 
     /// Returns the secret that makes all join attempts of this node count as one use of its token.
@@ -311,19 +328,19 @@ impl Directory {
     ///
     /// # Errors
     /// If the file can't be read or written.
-    pub fn join_secret/*>load_or_create_join_secret*/(&self) -> Result<SecretString, String> {
-        let path = self.files().join(JOIN_SECRET);
-        let secret = stored_or_drawn(self.read(&path)?.as_ref());
-        self.write(&path, secret.expose_secret(), PRIVATE)?;
+    pub fn load_or_create_join_secret(&self) -> Result<SecretString, String> {
+        let path = self.files_dir().join(JOIN_SECRET_FILE);
+        let secret = stored_or_random_secret(self.read_file(&path)?.as_ref());
+        self.write_file(&path, secret.expose_secret(), PRIVATE_MODE)?;
         Ok(secret)
     }
 
-    /// Reads the JSON that [`Directory::store_tokens`] wrote, if there is any.
+    /// Reads the JSON that [`SecurityDir::store_tokens`] wrote, if there is any.
     ///
     /// # Errors
     /// If the file can't be read.
-    pub fn tokens/*>load_tokens*/(&self) -> Result<Option<Vec<u8>>, String> {
-        let stored = self.read(&self.files().join(TOKENS))?;
+    pub fn load_tokens(&self) -> Result<Option<Vec<u8>>, String> {
+        let stored = self.read_file(&self.files_dir().join(TOKENS_FILE))?;
         Ok(stored.map(|json| json.expose_secret().to_vec()))
     }
 
@@ -332,14 +349,14 @@ impl Directory {
     /// # Errors
     /// If the file can't be written.
     pub fn store_tokens(&self, json: &str) -> Result<(), String> {
-        self.write(&self.files().join(TOKENS), json, PRIVATE)
+        self.write_file(&self.files_dir().join(TOKENS_FILE), json, PRIVATE_MODE)
     }
 
     /// Reads the node's key and certificate chain. Returns `None` if they are missing or unusable,
     /// and the node then issues new ones.
-    pub fn node_key/*>load_node_key*/(&self) -> Option<Identity> {
-        let pem = self.read(&self.node_key_store()).ok()??;
-        Identity::from_pem(pem.expose_secret(), None).ok()
+    pub fn load_node_key(&self) -> Option<KeyWithChain> {
+        let pem = self.read_file(&self.node_key_store_path()).ok()??;
+        KeyWithChain::from_pem(pem.expose_secret(), None).ok()
     }
 
     /// Durably writes the node's key and certificate chain to `node.pem`.
@@ -347,7 +364,11 @@ impl Directory {
     /// # Errors
     /// If the file can't be written.
     pub fn store_node_key(&self, key: &NodeKey) -> Result<(), String> {
-        self.write(&self.node_key_store(), key.pem.expose_secret(), PRIVATE)
+        self.write_file(
+            &self.node_key_store_path(),
+            key.pem.expose_secret(),
+            PRIVATE_MODE,
+        )
     }
 
     /// Deletes the authority's key and the node's key, after the node has left its cluster. It
@@ -356,9 +377,10 @@ impl Directory {
     /// # Errors
     /// If a file can't be deleted.
     pub fn delete_keys(&self) -> Result<(), String> {
-        self.delete(&self.authority_key())?;
-        self.delete(&self.node_key_store())?;
-        self.sync().map_err(|error| self.failed("flush", &self.0, &error))
+        self.delete_file(&self.authority_key_path())?;
+        self.delete_file(&self.node_key_store_path())?;
+        self.sync_dir()
+            .map_err(|error| self.describe_io_error("flush", &self.0, &error))
     }
 
     /// Generates the first administrator's password, and writes a `client.properties` that logs in
@@ -367,27 +389,28 @@ impl Directory {
     /// # Errors
     /// If a file can't be written, or a different `client.properties` exists.
     pub fn create_admin(&self) -> Result<(), String> {
-        let stored = self.read(&self.admin_password())?;
-        let password = stored_or_drawn(stored.as_ref());
+        let stored = self.read_file(&self.admin_password_path())?;
+        let password = stored_or_random_secret(stored.as_ref());
         let properties = self.admin_properties(&password)?;
-        let path = self.client_properties();
+        let path = self.client_properties_path();
         let properties = properties.expose_secret();
-        let existing = self.read(&path)?;
+        let existing = self.read_file(&path)?;
         if existing.is_some_and(|existing| existing.expose_secret() != properties.as_bytes()) {
             let path = path.display();
             return Err(format!("{path} exists already: move it away first"));
         }
         if stored.is_none() {
             let line = format!("{}\n", password.expose_secret());
-            self.write(&self.admin_password(), &line, PRIVATE)?;
+            self.write_file(&self.admin_password_path(), &line, PRIVATE_MODE)?;
         }
-        self.write(&path, properties, PRIVATE)
+        self.write_file(&path, properties, PRIVATE_MODE)
     }
 
     /// Returns the text of a `client.properties` that logs in as the first administrator.
     fn admin_properties(&self, password: &SecretString) -> Result<SecretString, String> {
-        let trust_store = std::path::absolute(self.authority_certificate());
-        let trust_store = trust_store.map_err(|error| self.failed("find", &self.0, &error))?;
+        let trust_store = std::path::absolute(self.authority_certificate_path());
+        let trust_store =
+            trust_store.map_err(|error| self.describe_io_error("find", &self.0, &error))?;
         // The password is escaped twice: for the quoted JAAS string, and then for the properties
         // file.
         let password = password.expose_secret().replace('\\', "\\\\");
@@ -398,16 +421,16 @@ impl Directory {
              sasl.mechanism=SCRAM-SHA-512\n\
              sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"{ADMIN}\" password=\"{}\";\n",
-            escaped(&trust_store.to_string_lossy()),
-            escaped(&password.replace('"', "\\\"")),
+            escape_property_value(&trust_store.to_string_lossy()),
+            escape_property_value(&password.replace('"', "\\\"")),
         );
         Ok(text.into())
     }
 
     /// Reads the addresses on which the node last listened. They are empty if no node has used this
     /// directory.
-    pub fn address/*>load_address*/(&self) -> NodeAddress {
-        let text = fs::read_to_string(self.node_address()).unwrap_or_default();
+    pub fn load_address(&self) -> NodeAddress {
+        let text = fs::read_to_string(self.node_address_path()).unwrap_or_default();
         let value = |key: &str| {
             let value = text.lines().find_map(|line| line.strip_prefix(key));
             value.map(str::to_owned)
@@ -420,8 +443,8 @@ impl Directory {
     }
 
     /// Returns the stored `HOST:PORT` of the node's Kafka listener.
-    pub fn bootstrap/*>bootstrap_server*/(&self) -> Option<String> {
-        self.address().kafka
+    pub fn bootstrap_server(&self) -> Option<String> {
+        self.load_address().kafka
     }
 
     /// Durably writes the node's listener addresses to `node.address`.
@@ -434,24 +457,25 @@ impl Directory {
             ("tls", &Some(address.has_tls.to_string())),
             ("peers", &address.peers),
         ];
-        let lines = lines.map(|(key, value)| value.as_ref().map(|value| format!("{key}={value}\n")));
+        let lines =
+            lines.map(|(key, value)| value.as_ref().map(|value| format!("{key}={value}\n")));
         let text: String = lines.into_iter().flatten().collect();
-        self.write(&self.node_address(), &text, PUBLIC)
+        self.write_file(&self.node_address_path(), &text, PUBLIC_MODE)
     }
 
     /// Reads a file that may contain secrets. Returns `None` if it doesn't exist.
-    fn read/*>read_file*/(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, String> {
+    fn read_file(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, String> {
         match fs::read(path) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.failed("read", path, &error)),
+            Err(error) => Err(self.describe_io_error("read", path, &error)),
         }
     }
 
     /// Atomically and durably replaces a file. Writes nothing if the file already has these
     /// contents, so that a node can start on a full disk.
-    fn write/*>write_file*/(&self, path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> Result<(), String> {
-        let existing = self.read(path).ok().flatten();
+    fn write_file(&self, path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> Result<(), String> {
+        let existing = self.read_file(path).ok().flatten();
         if existing.is_some_and(|existing| existing.expose_secret() == contents.as_ref()) {
             return Ok(());
         }
@@ -461,34 +485,40 @@ impl Directory {
         drop(fs::remove_file(&temp_path));
         let replace = || {
             let mut options = File::options();
-            let mut file = options.create_new(true).write(true).mode(mode).open(&temp_path)?;
+            let mut file = options
+                .create_new(true)
+                .write(true)
+                .mode(mode)
+                .open(&temp_path)?;
             // The umask of a service would hide the public files from clients.
             file.set_permissions(Permissions::from_mode(mode))?;
             file.write_all(contents.as_ref())?;
             file.sync_all()?;
             fs::rename(&temp_path, path)?;
-            self.sync()
+            self.sync_dir()
         };
-        replace().map_err(|error| self.failed("write", path, &error))
+        replace().map_err(|error| self.describe_io_error("write", path, &error))
     }
 
     /// Deletes a file if it exists.
-    fn delete/*>delete_file*/(&self, path: &Path) -> Result<(), String> {
+    fn delete_file(&self, path: &Path) -> Result<(), String> {
         match fs::remove_file(path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(self.failed("delete", path, &error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(self.describe_io_error("delete", path, &error))
+            }
             _ => Ok(()),
         }
     }
 
     /// Flushes the directory that contains the files, which makes renames and deletions durable.
-    fn sync/*>sync_dir*/(&self) -> io::Result<()> {
-        File::open(self.files())?.sync_all()
+    fn sync_dir(&self) -> io::Result<()> {
+        File::open(self.files_dir())?.sync_all()
     }
 
     /// Formats a failed file operation. Adds a remedy for missing permissions and for a read-only
     /// file system.
-    fn failed/*>describe_io_error*/(&self, verb: &str, path: &Path, error: &io::Error) -> String {
-        let dir = self.files().display().to_string();
+    fn describe_io_error(&self, verb: &str, path: &Path, error: &io::Error) -> String {
+        let dir = self.files_dir().display().to_string();
         let remedy = match error.kind() {
             ErrorKind::PermissionDenied => format!(
                 ". {dir} must belong to the user that runs the node and its commands, as after `chown -R USER {dir}`"
@@ -504,17 +534,17 @@ impl Directory {
 }
 
 /// Returns the `stored` secret without surrounding whitespace, or else generates one in hex.
-fn stored_or_drawn/*>stored_or_random_secret*/(stored: Option<&SecretSlice<u8>>) -> SecretString {
+fn stored_or_random_secret(stored: Option<&SecretSlice<u8>>) -> SecretString {
     if let Some(text) = stored {
         return String::from_utf8_lossy(text.expose_secret()).trim().into();
     }
-    let mut bytes = [0; PASSWORD_BYTES];
+    let mut bytes = [0; SECRET_BYTES];
     fill_with_entropy(&mut bytes);
     bytes.map(|byte| format!("{byte:02x}")).concat().into()
 }
 
 /// Escapes `text` as an ASCII value for a Java properties file, which Java reads as Latin-1.
-fn escaped/*>escape_property_value*/(text: &str) -> String {
+fn escape_property_value(text: &str) -> String {
     let pieces = text.encode_utf16().map(|unit| match u8::try_from(unit) {
         Ok(b'\\') => "\\\\".to_owned(),
         Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),

@@ -14,21 +14,21 @@
 
 use corelog_base::NodeId;
 
-use crate::Certificate;
+use crate::CertificateInfo;
 
 /// The prefix of the URI that marks a node certificate.
 const URN: &str = "urn:corelog:node";
 
 /// The role in the cluster of the party that presented a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Holder/*>CertificateHolder*/ {
+pub enum CertificateHolder {
     /// A client, or any other party without a valid node certificate.
     Other,
     /// A node that has the authority's key, but is not a member yet. It may look for its cluster,
     /// and receives no records.
-    Blank/*>UnjoinedNode*/,
+    UnjoinedNode,
     /// A node that is a member of the cluster.
-    Member(Membership),
+    Member(CertifiedMember),
     /// A machine that has presented a join token and is not a member yet. It lacks the authority's
     /// key, so it may not send the requests of `corelog security`.
     Applicant,
@@ -39,7 +39,7 @@ pub enum Holder/*>CertificateHolder*/ {
 
 /// The identity of a cluster member, as stated in its certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Membership/*>CertifiedMember*/ {
+pub struct CertifiedMember {
     pub node: NodeId,
     /// The replica id of the node's metadata replica. Unlike a node id, it is never reused.
     pub replica: u64,
@@ -47,25 +47,25 @@ pub struct Membership/*>CertifiedMember*/ {
     pub incarnation: u64,
 }
 
-impl Holder {
+impl CertificateHolder {
     /// Reads the holder from a certificate in DER, without verifying it.
     ///
     /// The certificate must already be verified against the cluster's authority and no other one.
-    /// Otherwise use [`super::Anchor::holder`].
-    pub fn of/*>from_certificate*/(leaf: &[u8]) -> Self {
-        let uris = Certificate::parse(leaf).map(|certificate| certificate.uris);
-        let holder = uris.iter().flatten().find_map(|uri| Self::parse(uri));
+    /// Otherwise use [`super::TrustAnchor::verified_holder`].
+    pub fn from_certificate(leaf: &[u8]) -> Self {
+        let uris = CertificateInfo::parse(leaf).map(|certificate| certificate.uris);
+        let holder = uris.iter().flatten().find_map(|uri| Self::from_uri(uri));
         holder.unwrap_or(Self::Other)
     }
 
     /// Parses a `urn:corelog:node` URI. Returns `None` for any other URI.
-    fn parse/*>from_uri*/(uri: &str) -> Option<Self> {
+    fn from_uri(uri: &str) -> Option<Self> {
         let rest = uri.strip_prefix(URN)?;
         match rest.split(':').collect::<Vec<_>>()[..] {
-            [""] => Some(Self::Blank),
+            [""] => Some(Self::UnjoinedNode),
             ["", "applicant"] => Some(Self::Applicant),
             ["", "operator"] => Some(Self::Operator),
-            ["", node, replica, incarnation] => Some(Self::Member(Membership {
+            ["", node, replica, incarnation] => Some(Self::Member(CertifiedMember {
                 node: NodeId(node.parse().ok()?),
                 replica: replica.parse().ok()?,
                 incarnation: u64::from_str_radix(incarnation, 16).ok()?,
@@ -78,10 +78,10 @@ impl Holder {
     pub(super) fn uris(self) -> Vec<String> {
         match self {
             Self::Other => Vec::new(),
-            Self::Blank => vec![URN.to_owned()],
+            Self::UnjoinedNode => vec![URN.to_owned()],
             Self::Applicant => vec![format!("{URN}:applicant")],
             Self::Operator => vec![format!("{URN}:operator"), URN.to_owned()],
-            Self::Member(Membership {
+            Self::Member(CertifiedMember {
                 node,
                 replica,
                 incarnation,
@@ -93,7 +93,7 @@ impl Holder {
     pub(super) fn common_name(self) -> String {
         match self {
             Self::Other => "corelog-client".to_owned(),
-            Self::Blank => "corelog-node".to_owned(),
+            Self::UnjoinedNode => "corelog-node".to_owned(),
             Self::Applicant => "corelog-applicant".to_owned(),
             Self::Operator => "corelog-operator".to_owned(),
             Self::Member(member) => format!("corelog-node-{}", member.node.0),

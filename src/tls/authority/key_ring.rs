@@ -3,9 +3,9 @@
 //! | after | PEM sections, in this order | signs | trusted |
 //! |---|---|---|---|
 //! | `init` | old key, old certificate | old | old |
-//! | [`KeyRing::add`] | old key, old certificate, new key, new certificate | old | both |
-//! | [`KeyRing::reissue`] | new key, new certificate, old certificate | new | both |
-//! | [`KeyRing::drop_old`] | new key, new certificate | new | new |
+//! | [`AuthorityKeyRing::add_successor`] | old key, old certificate, new key, new certificate | old | both |
+//! | [`AuthorityKeyRing::promote_successor`] | new key, new certificate, old certificate | new | both |
+//! | [`AuthorityKeyRing::drop_previous`] | new key, new certificate | new | new |
 //!
 //! Nodes in adjacent rows trust each other. The PEM sections are followed by one line
 //! `Replaced: FINGERPRINT` per former authority, because a node's settings may still contain a
@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use secrecy::{ExposeSecret, SecretString};
 
-use super::anchor::{Anchor, Fingerprint};
-use super::issuer::Authority;
+use super::anchor::{Fingerprint, TrustAnchor};
+use super::issuer::CertificateAuthority;
 
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 /// The prefix of a line in `authority.key` that has the fingerprint of a former authority.
@@ -27,111 +27,115 @@ const REPLACED_MAX: usize = 256;
 /// The contents of `authority.key`: the signing authority and, during a rotation, its successor or
 /// predecessor.
 #[derive(Clone)]
-pub struct KeyRing/*>AuthorityKeyRing*/ {
+pub struct AuthorityKeyRing {
     /// The authority that signs certificates and tokens.
-    signer: Arc<Authority>,
-    other/*>secondary*/: Other,
+    signer: Arc<CertificateAuthority>,
+    secondary: SecondaryAuthority,
     /// The fingerprints of former authorities, the most recent first.
     replaced: Vec<String>,
 }
 
 /// The second authority during a rotation, which is trusted but doesn't sign.
 #[derive(Clone)]
-enum Other/*>SecondaryAuthority*/ {
+enum SecondaryAuthority {
     /// No rotation is in progress.
     None,
     /// The successor, which doesn't sign yet.
-    Next(Arc<Authority>),
+    Next(Arc<CertificateAuthority>),
     /// The predecessor, whose private key has been discarded.
-    Previous(Anchor),
+    Previous(TrustAnchor),
 }
 
-impl From<Authority> for KeyRing {
-    fn from(authority: Authority) -> Self {
+impl From<CertificateAuthority> for AuthorityKeyRing {
+    fn from(authority: CertificateAuthority) -> Self {
         Self {
             signer: Arc::new(authority),
-            other: Other::None,
+            secondary: SecondaryAuthority::None,
             replaced: Vec::new(),
         }
     }
 }
 
-impl KeyRing {
-    /// Parses the output of [`KeyRing::pem`].
+impl AuthorityKeyRing {
+    /// Parses the output of [`AuthorityKeyRing::to_pem`].
     ///
     /// # Errors
     /// If a key or a certificate is missing or invalid. The message is meant to follow the file's
     /// name.
     pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
-        let signer = Arc::new(Authority::from_pem(pem)?);
+        let signer = Arc::new(CertificateAuthority::from_pem(pem)?);
         let text = String::from_utf8_lossy(pem);
         let rest = text.split_once(CERTIFICATE_END).unwrap_or_default().1;
         let replaced = rest.lines().filter_map(|line| line.strip_prefix(REPLACED));
         let replaced: Vec<String> = replaced.map(str::to_owned).collect();
-        let secondary = match Anchor::from_pem(rest.as_bytes()) {
+        let secondary = match TrustAnchor::from_pem(rest.as_bytes()) {
             Ok(anchor) if replaced.contains(&anchor.fingerprint().to_string()) => {
-                Other::Previous(anchor)
+                SecondaryAuthority::Previous(anchor)
             }
             Ok(_) if text.matches("BEGIN PRIVATE KEY").count() > 1 => {
-                Other::Next(Arc::new(Authority::from_pem(rest.as_bytes())?))
+                SecondaryAuthority::Next(Arc::new(CertificateAuthority::from_pem(rest.as_bytes())?))
             }
             // In a file that was assembled by hand, the authority's own chain may follow.
-            _ => Other::None,
+            _ => SecondaryAuthority::None,
         };
         Ok(Self {
             signer,
-            other: secondary,
+            secondary,
             replaced,
         })
     }
 
     /// Encodes the key ring as the text of `authority.key`.
-    pub fn pem/*>to_pem*/(&self) -> SecretString {
-        let mut text = self.signer.pem().expose_secret().to_owned();
-        match &self.other {
-            Other::None => {}
-            Other::Next(next) => text += next.pem().expose_secret(),
-            Other::Previous(anchor) => text += &anchor.pem(),
+    pub fn to_pem(&self) -> SecretString {
+        let mut text = self.signer.to_pem().expose_secret().to_owned();
+        match &self.secondary {
+            SecondaryAuthority::None => {}
+            SecondaryAuthority::Next(next) => text += next.to_pem().expose_secret(),
+            SecondaryAuthority::Previous(anchor) => text += &anchor.to_pem(),
         }
-        text.extend(self.replaced.iter().map(|fingerprint| format!("{REPLACED}{fingerprint}\n")));
+        text.extend(
+            self.replaced
+                .iter()
+                .map(|fingerprint| format!("{REPLACED}{fingerprint}\n")),
+        );
         text.into()
     }
 
     /// Returns the authority that signs certificates and tokens.
-    pub fn signer(&self) -> &Authority {
+    pub fn signer(&self) -> &CertificateAuthority {
         &self.signer
     }
 
     /// Returns the successor authority, if one was added and doesn't sign yet.
-    pub fn next(&self) -> Option<&Authority> {
-        match &self.other {
-            Other::Next(next) => Some(next),
+    pub fn next(&self) -> Option<&CertificateAuthority> {
+        match &self.secondary {
+            SecondaryAuthority::Next(next) => Some(next),
             _ => None,
         }
     }
 
     /// Returns the certificate of the replaced authority, while it is still trusted.
-    pub fn previous(&self) -> Option<&Anchor> {
-        match &self.other {
-            Other::Previous(anchor) => Some(anchor),
+    pub fn previous(&self) -> Option<&TrustAnchor> {
+        match &self.secondary {
+            SecondaryAuthority::Previous(anchor) => Some(anchor),
             _ => None,
         }
     }
 
     /// Returns the certificates of all trusted authorities, the older one first. This order keeps
     /// `authority.pem` unchanged while certificates are reissued.
-    pub fn anchors(&self) -> Vec<Anchor> {
+    pub fn anchors(&self) -> Vec<TrustAnchor> {
         let anchors = [
             self.previous(),
             Some(self.signer.anchor()),
-            self.next().map(Authority::anchor),
+            self.next().map(CertificateAuthority::anchor),
         ];
         anchors.into_iter().flatten().cloned().collect()
     }
 
     /// Returns whether the fingerprint belongs to the cluster's current, next or a former
     /// authority.
-    pub fn knows/*>recognizes*/(&self, authority: Fingerprint) -> bool {
+    pub fn recognizes(&self, authority: Fingerprint) -> bool {
         self.anchors()
             .iter()
             .any(|anchor| anchor.fingerprint() == authority)
@@ -143,14 +147,14 @@ impl KeyRing {
     ///
     /// # Errors
     /// If the previous rotation is not finished.
-    pub fn add/*>add_successor*/(&self, next: Authority) -> Result<Self, String> {
-        match self.other {
-            Other::None => Ok(Self {
-                other: Other::Next(Arc::new(next)),
+    pub fn add_successor(&self, next: CertificateAuthority) -> Result<Self, String> {
+        match self.secondary {
+            SecondaryAuthority::None => Ok(Self {
+                secondary: SecondaryAuthority::Next(Arc::new(next)),
                 ..self.clone()
             }),
-            Other::Next(_) => Ok(self.clone()),
-            Other::Previous(_) => Err("it still trusts the previous authority".into()),
+            SecondaryAuthority::Next(_) => Ok(self.clone()),
+            SecondaryAuthority::Previous(_) => Err("it still trusts the previous authority".into()),
         }
     }
 
@@ -159,15 +163,17 @@ impl KeyRing {
     ///
     /// # Errors
     /// If the new authority was not added.
-    pub fn reissue/*>promote_successor*/(&self, new_fingerprint: &str) -> Result<Self, String> {
+    pub fn promote_successor(&self, new_fingerprint: &str) -> Result<Self, String> {
         let signer = self.signer.anchor().fingerprint().to_string();
-        match &self.other {
+        match &self.secondary {
             _ if signer == new_fingerprint => Ok(self.clone()),
-            Other::Next(next) if next.anchor().fingerprint().to_string() == new_fingerprint => {
+            SecondaryAuthority::Next(next)
+                if next.anchor().fingerprint().to_string() == new_fingerprint =>
+            {
                 let replaced = [signer].into_iter().chain(self.replaced.iter().cloned());
                 Ok(Self {
                     signer: Arc::clone(next),
-                    other: Other::Previous(self.signer.anchor().clone()),
+                    secondary: SecondaryAuthority::Previous(self.signer.anchor().clone()),
                     replaced: replaced.take(REPLACED_MAX).collect(),
                 })
             }
@@ -180,10 +186,12 @@ impl KeyRing {
     ///
     /// # Errors
     /// If that authority doesn't sign, or is itself being replaced.
-    pub fn drop_old/*>drop_previous*/(&self, new_fingerprint: &str) -> Result<Self, String> {
-        if self.signer.anchor().fingerprint().to_string() == new_fingerprint && self.next().is_none() {
+    pub fn drop_previous(&self, new_fingerprint: &str) -> Result<Self, String> {
+        if self.signer.anchor().fingerprint().to_string() == new_fingerprint
+            && self.next().is_none()
+        {
             Ok(Self {
-                other: Other::None,
+                secondary: SecondaryAuthority::None,
                 ..self.clone()
             })
         } else {

@@ -15,13 +15,13 @@ mod node_configs;
 mod token;
 mod trust_list;
 
-pub use anchor::{Anchor, Fingerprint};
-pub use directory::{ADMIN, Directory, NodeAddress};
-pub use holder::{Holder, Membership};
-pub use issuer::{Authority, NodeKey, Order, lineage};
-pub use key_ring::KeyRing;
-pub use node_configs::{client_config, peer_config, server_config};
-pub use token::{Token, TokenRefusal};
+pub use anchor::{Fingerprint, TrustAnchor};
+pub use directory::{ADMIN, NodeAddress, SecurityDir};
+pub use holder::{CertificateHolder, CertifiedMember};
+pub use issuer::{CertificateAuthority, CertificateSpec, NodeKey, lineage};
+pub use key_ring::AuthorityKeyRing;
+pub use node_configs::{key_holder_client_config, peer_client_config, peer_server_config};
+pub use token::{JoinToken, JoinTokenError};
 pub use trust_list::TrustList;
 
 #[cfg(test)]

@@ -20,20 +20,21 @@ use rustls::{
     PeerIncompatible, ServerConfig, SignatureScheme,
 };
 
-use super::anchor::{Anchor, Fingerprint};
-use super::holder::Holder;
+use super::anchor::{Fingerprint, TrustAnchor};
+use super::holder::CertificateHolder;
 use super::trust_list::TrustList;
-use crate::{Identity, provider};
+use crate::{KeyWithChain, provider};
 
 /// Builds the TLS configuration of the listener for other nodes.
 ///
 /// The client certificate is optional, because a machine that joins with a token has none yet. The
-/// caller must check [`super::Holder::of`] before it serves any other request.
-pub fn server_config/*>peer_server_config*/(trusted: &TrustList, identity: &Identity) -> ServerConfig {
+/// caller must check [`super::CertificateHolder::from_certificate`] before it serves any other
+/// request.
+pub fn peer_server_config(trusted: &TrustList, identity: &KeyWithChain) -> ServerConfig {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let mut config = builder
         .expect("the provider has TLS 1.3")
-        .with_client_cert_verifier(Arc::new(Callers(trusted.clone())))
+        .with_client_cert_verifier(Arc::new(InboundPeerVerifier(trusted.clone())))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -41,25 +42,31 @@ pub fn server_config/*>peer_server_config*/(trusted: &TrustList, identity: &Iden
 }
 
 /// Builds the TLS configuration with which a node connects to other nodes.
-pub fn peer_config/*>peer_client_config*/(trusted: &TrustList, identity: &Identity) -> ClientConfig {
-    dialing(Callees::Peers(trusted.clone()), Some(identity))
+pub fn peer_client_config(trusted: &TrustList, identity: &KeyWithChain) -> ClientConfig {
+    build_client_config(OutboundPeerVerifier::Peers(trusted.clone()), Some(identity))
 }
 
 /// Builds the TLS configuration for a request to a node that has the key of one of `authorities`.
 ///
 /// Fingerprints are sufficient, because a node sends the authority's certificate after its own.
-pub fn client_config/*>key_holder_client_config*/(authorities: Vec<Fingerprint>, identity: Option<&Identity>) -> ClientConfig {
-    dialing(Callees::KeyHolders(authorities), identity)
+pub fn key_holder_client_config(
+    authorities: Vec<Fingerprint>,
+    identity: Option<&KeyWithChain>,
+) -> ClientConfig {
+    build_client_config(OutboundPeerVerifier::KeyHolders(authorities), identity)
 }
 
 /// Builds a TLS 1.3 client configuration without session resumption and SNI.
-fn dialing/*>build_client_config*/(verifier: Callees, identity: Option<&Identity>) -> ClientConfig {
+fn build_client_config(
+    verifier: OutboundPeerVerifier,
+    identity: Option<&KeyWithChain>,
+) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder
         .expect("the provider has TLS 1.3")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match identity.map(Identity::certified_key) {
+    let mut config = match identity.map(KeyWithChain::certified_key) {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
@@ -70,11 +77,11 @@ fn dialing/*>build_client_config*/(verifier: Callees, identity: Option<&Identity
 
 /// Verifies the node certificates of incoming connections.
 #[derive(Debug)]
-struct Callers/*>InboundPeerVerifier*/(TrustList);
+struct InboundPeerVerifier(TrustList);
 
 /// Verifies the certificate of a node to which this process connects.
 #[derive(Debug)]
-enum Callees/*>OutboundPeerVerifier*/ {
+enum OutboundPeerVerifier {
     /// Accepts every node certificate of a trusted authority.
     Peers(TrustList),
     /// Accepts node certificates of the authorities with these fingerprints, except those of
@@ -111,7 +118,7 @@ macro_rules! signature_methods {
     };
 }
 
-impl ClientCertVerifier for Callers {
+impl ClientCertVerifier for InboundPeerVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -126,14 +133,14 @@ impl ClientCertVerifier for Callers {
         _: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.0.node(leaf, now)?;
+        self.0.verify_node_certificate(leaf, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
     signature_methods!();
 }
 
-impl ServerCertVerifier for Callees {
+impl ServerCertVerifier for OutboundPeerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -144,16 +151,19 @@ impl ServerCertVerifier for Callees {
     ) -> Result<ServerCertVerified, Error> {
         match self {
             Self::Peers(trusted) => {
-                trusted.node(leaf, now)?;
+                trusted.verify_node_certificate(leaf, now)?;
             }
             Self::KeyHolders(fingerprints) => {
                 let authority = intermediates
                     .iter()
-                    .find(|der| fingerprints.contains(&Fingerprint::of(der)));
-                let anchor = authority.and_then(|der| Anchor::from_der(der.clone().into_owned()));
+                    .find(|der| fingerprints.contains(&Fingerprint::compute(der)));
+                let anchor =
+                    authority.and_then(|der| TrustAnchor::from_der(der.clone().into_owned()));
                 let anchor = anchor.ok_or(CertificateError::UnknownIssuer)?;
-                if anchor.node(leaf, now)? == Holder::Applicant {
-                    return Err(Error::General("the node is not admitted to the cluster yet".into()));
+                if anchor.verify_node_certificate(leaf, now)? == CertificateHolder::Applicant {
+                    return Err(Error::General(
+                        "the node is not admitted to the cluster yet".into(),
+                    ));
                 }
             }
         }

@@ -23,36 +23,36 @@ use corelog_base::{TimestampMs, crc32c};
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
 use super::anchor::Fingerprint;
-use crate::date;
+use crate::format_date;
 
 /// The text with which every join token starts.
 const PREFIX: &str = "corelog1.";
 /// The length of a token's HMAC-SHA256.
-const PROOF_BYTES/*>SIGNATURE_BYTES*/: usize = 32;
+const SIGNATURE_BYTES: usize = 32;
 /// The length of the truncated CRC32C at the end of a token.
-const SUM_BYTES/*>CHECKSUM_BYTES*/: usize = 3;
+const CHECKSUM_BYTES: usize = 3;
 /// The number of digest bytes in a token's public id.
 const ID_BYTES: usize = 6;
 
-/// A signed token that lets machines join a cluster. Only [`Token::text`] reveals its secret.
+/// A signed token that lets machines join a cluster. Only [`JoinToken::encode`] reveals its secret.
 #[derive(Clone, Debug)]
-pub struct Token/*>JoinToken*/ {
+pub struct JoinToken {
     /// The fingerprint of the authority that issued the token.
     authority: Fingerprint,
     expires: TimestampMs,
     /// How many machines may use the token, or `None` for no limit.
     uses_max: Option<NonZeroU16>,
     /// The HMAC of the other fields, which is the token's secret.
-    proof/*>signature*/: SecretSlice<u8>,
+    signature: SecretSlice<u8>,
 }
 
 /// The reason why a join token is refused. It is displayed as a sentence with the remedy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TokenRefusal/*>JoinTokenError*/ {
+pub enum JoinTokenError {
     /// The token is malformed, or its checksum or signature is wrong.
     Altered,
     /// Another authority issued the token.
-    Foreign/*>WrongAuthority*/,
+    WrongAuthority,
     /// The token expired at this time.
     Expired(TimestampMs),
     Revoked,
@@ -60,7 +60,7 @@ pub enum TokenRefusal/*>JoinTokenError*/ {
     UsedUp,
 }
 
-impl Token {
+impl JoinToken {
     /// Creates a join token, signed with `key`.
     pub(super) fn sign(
         key: &hmac::Key,
@@ -68,32 +68,32 @@ impl Token {
         expires: TimestampMs,
         uses_max: Option<NonZeroU16>,
     ) -> Self {
-        let signature = hmac::sign(key, &signed(authority, expires, uses_max));
+        let signature = hmac::sign(key, &signed_payload(authority, expires, uses_max));
         Self {
             authority,
             expires,
             uses_max,
-            proof: signature.as_ref().to_vec().into(),
+            signature: signature.as_ref().to_vec().into(),
         }
     }
 
     /// Checks that the token names `authority`, is signed with `key`, and has not expired.
-    pub(super) fn check/*>verify*/(
+    pub(super) fn verify(
         &self,
         key: &hmac::Key,
         authority: Fingerprint,
         now: TimestampMs,
-    ) -> Result<(), TokenRefusal> {
+    ) -> Result<(), JoinTokenError> {
         if self.authority != authority {
-            return Err(TokenRefusal::Foreign);
+            return Err(JoinTokenError::WrongAuthority);
         }
-        let signed = signed(self.authority, self.expires, self.uses_max);
-        hmac::verify(key, &signed, self.proof.expose_secret())
-            .map_err(|_| TokenRefusal::Altered)?;
+        let signed = signed_payload(self.authority, self.expires, self.uses_max);
+        hmac::verify(key, &signed, self.signature.expose_secret())
+            .map_err(|_| JoinTokenError::Altered)?;
         if now < self.expires {
             Ok(())
         } else {
-            Err(TokenRefusal::Expired(self.expires))
+            Err(JoinTokenError::Expired(self.expires))
         }
     }
 
@@ -114,15 +114,15 @@ impl Token {
 
     /// Returns a short hex id that names the token in lists and logs. The id is not secret.
     pub fn id(&self) -> String {
-        let digest = Fingerprint::of(self.proof.expose_secret()).0;
+        let digest = Fingerprint::compute(self.signature.expose_secret()).0;
         digest.map(|byte| format!("{byte:02x}"))[..ID_BYTES].concat()
     }
 
     /// Encodes the token, including its secret, as the text that an operator copies.
-    pub fn text/*>encode*/(&self) -> SecretString {
-        let mut bytes = signed(self.authority, self.expires, self.uses_max);
-        bytes.extend(self.proof.expose_secret());
-        bytes.extend(&crc32c(&bytes).to_le_bytes()[..SUM_BYTES]);
+    pub fn encode(&self) -> SecretString {
+        let mut bytes = signed_payload(self.authority, self.expires, self.uses_max);
+        bytes.extend(self.signature.expose_secret());
+        bytes.extend(&crc32c(&bytes).to_le_bytes()[..CHECKSUM_BYTES]);
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)).into()
     }
 
@@ -130,10 +130,10 @@ impl Token {
     /// signature is not verified.
     fn decode(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
-        let (body, checksum) = bytes.split_last_chunk::<SUM_BYTES>()?;
+        let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
         let (authority, rest) = body.split_first_chunk()?;
         let (expires, rest) = rest.split_first_chunk()?;
-        let (uses, signature) = rest.split_last_chunk::<PROOF_BYTES>()?;
+        let (uses, signature) = rest.split_last_chunk::<SIGNATURE_BYTES>()?;
         let uses_max = match uses {
             [] => None,
             bytes => Some(NonZeroU16::new(u16::from_le_bytes(bytes.try_into().ok()?))?),
@@ -143,37 +143,41 @@ impl Token {
             authority: Fingerprint(*authority),
             expires: TimestampMs(i64::from_le_bytes(*expires)),
             uses_max,
-            proof: signature.to_vec().into(),
+            signature: signature.to_vec().into(),
         })
     }
 }
 
 /// Encodes the fields of a join token that its HMAC covers.
-fn signed/*>signed_payload*/(authority: Fingerprint, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Vec<u8> {
+fn signed_payload(
+    authority: Fingerprint,
+    expires: TimestampMs,
+    uses_max: Option<NonZeroU16>,
+) -> Vec<u8> {
     let mut bytes = [&authority.0[..], &expires.0.to_le_bytes()].concat();
     bytes.extend(uses_max.iter().flat_map(|uses| uses.get().to_le_bytes()));
     bytes
 }
 
-impl FromStr for Token {
-    type Err = TokenRefusal;
+impl FromStr for JoinToken {
+    type Err = JoinTokenError;
 
-    fn from_str(text: &str) -> Result<Self, TokenRefusal> {
+    fn from_str(text: &str) -> Result<Self, JoinTokenError> {
         // Mail and chat programs add line breaks, quotes and the like. The checksum shows whether
         // the rest is intact.
         let is_stray = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
-        Self::decode(&text.replace(is_stray, "")).ok_or(TokenRefusal::Altered)
+        Self::decode(&text.replace(is_stray, "")).ok_or(JoinTokenError::Altered)
     }
 }
 
-impl fmt::Display for TokenRefusal {
+impl fmt::Display for JoinTokenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Altered => f.write_str("the token was altered or cut short")?,
-            Self::Foreign => f.write_str(
+            Self::WrongAuthority => f.write_str(
                 "the token is for another cluster's authority, or for one that was replaced",
             )?,
-            Self::Expired(expires) => write!(f, "the token expired at {}", date(*expires))?,
+            Self::Expired(expires) => write!(f, "the token expired at {}", format_date(*expires))?,
             Self::Revoked => f.write_str("the token was revoked")?,
             Self::UsedUp => f.write_str("the token is used up")?,
         }

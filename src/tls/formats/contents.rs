@@ -7,14 +7,14 @@ use crate::error::{Error, ErrorKind};
 
 /// The private keys and certificates of a key store or trust store, in their stored order.
 #[derive(Default)]
-pub(crate) struct Contents/*>StoreContents*/ {
+pub(crate) struct StoreContents {
     pub(crate) keys: Vec<PrivateKeyDer<'static>>,
     pub(crate) certificates: Vec<CertificateDer<'static>>,
 }
 
 /// Selects what to read from a store, and carries the passwords for it.
 #[derive(Clone, Copy)]
-pub(crate) enum Request/*>StoreRequest*/<'a> {
+pub(crate) enum StoreRequest<'a> {
     /// Read private keys and certificates. If only one password is given, it is used for both the
     /// store and the keys.
     Keys {
@@ -25,14 +25,14 @@ pub(crate) enum Request/*>StoreRequest*/<'a> {
     Certificates { password: Option<&'a SecretString> },
 }
 
-impl Contents {
+impl StoreContents {
     pub(crate) fn extend(&mut self, other: Self) {
         self.keys.extend(other.keys);
         self.certificates.extend(other.certificates);
     }
 }
 
-impl<'a> Request<'a> {
+impl<'a> StoreRequest<'a> {
     pub(super) fn wants_keys(self) -> bool {
         matches!(self, Self::Keys { .. })
     }
@@ -61,7 +61,7 @@ impl<'a> Request<'a> {
 
     /// Returns the error for a missing or wrong store password. It also mentions corruption,
     /// because the store's checksum can't distinguish a wrong password from a changed file.
-    pub(super) fn store_is_locked/*>store_password_error*/(self) -> Error {
+    pub(super) fn store_password_error(self) -> Error {
         let setting = match self {
             Self::Keys { .. } => "ssl.keystore.password",
             Self::Certificates { .. } => "ssl.truststore.password",
@@ -74,7 +74,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the error for a missing or wrong key password.
-    pub(super) fn key_is_locked/*>key_password_error*/(self) -> Error {
+    pub(super) fn key_password_error(self) -> Error {
         let message = match self.key_password() {
             Some(_) => "the password of the key is wrong: check ssl.key.password",
             None => "the key is encrypted: set ssl.key.password",

@@ -7,46 +7,50 @@ use jks::decoder::Decoder;
 use rustls::pki_types::PrivateKeyDer;
 use secrecy::ExposeSecret;
 
-use super::contents::{Contents, Request};
+use super::contents::{StoreContents, StoreRequest};
 use crate::error::Error;
 
 /// The advice for a Java key store that can't be read.
 pub(super) const CONVERT: &str = "convert it with `keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12 -deststoretype pkcs12`";
 
 /// Parses a JKS file. Verifies its digest if a password is given.
-pub(super) fn read/*>parse_store*/(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error> {
-    let corrupt = || Error::format("the JKS file is cut short or corrupt");
+pub(super) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<StoreContents, Error> {
+    let corrupt = || Error::invalid_format("the JKS file is cut short or corrupt");
     let (body, digest) = bytes
         .split_last_chunk::<SHA1_OUTPUT_LEN>()
         .ok_or_else(corrupt)?;
-    // The library trusts the lengths in a file, so the digest is checked first. As in Java, certificates are also read
-    // without a password.
+    // The library trusts the lengths in a file, so the digest is checked first. As in Java,
+    // certificates are also read without a password.
     let may_read = match request.store_password() {
-        Some(password) => digest_of(body, password.expose_secret()) == digest,
+        Some(password) => integrity_digest(body, password.expose_secret()) == digest,
         None => !request.wants_keys(),
     };
     if !may_read {
-        return Err(request.store_is_locked());
+        return Err(request.store_password_error());
     }
-    let mut contents = Contents::default();
-    for entry in entries(body).map_err(|_| corrupt())? {
+    let mut contents = StoreContents::default();
+    for entry in decode_entries(body).map_err(|_| corrupt())? {
         let certificates = match entry {
             Entry::TrustedCertificate(entry) => vec![entry.certificate],
             Entry::PrivateKey(entry) if request.wants_keys() => {
-                contents.keys.push(decrypt(&entry.private_key, request)?);
+                contents
+                    .keys
+                    .push(decrypt_key(&entry.private_key, request)?);
                 entry.certificate_chain
             }
             // Java trusts the first certificate of a key, and not its authorities.
             Entry::PrivateKey(entry) => entry.certificate_chain.into_iter().take(1).collect(),
         };
-        let certificates = certificates.into_iter().map(|certificate| certificate.content.into());
+        let certificates = certificates
+            .into_iter()
+            .map(|certificate| certificate.content.into());
         contents.certificates.extend(certificates);
     }
     Ok(contents)
 }
 
 /// Decodes the entries of a JKS file. `body` is the file without its final digest.
-fn entries/*>decode_entries*/(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
+fn decode_entries(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
     let mut decoder = Decoder::new(&mut body);
     let _magic = decoder.read_u32()?;
     let version = decoder.read_u32()?;
@@ -59,27 +63,32 @@ fn entries/*>decode_entries*/(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
 }
 
 /// Decrypts the private key of a JKS entry with the request's key password.
-fn decrypt/*>decrypt_key*/(encrypted: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, Error> {
-    let password = request.key_password().map_or("", |secret| secret.expose_secret());
-    match jks::keyprotector::decrypt(encrypted, &utf16(password), <[u8]>::to_vec) {
+fn decrypt_key(
+    encrypted: &[u8],
+    request: StoreRequest<'_>,
+) -> Result<PrivateKeyDer<'static>, Error> {
+    let password = request
+        .key_password()
+        .map_or("", |secret| secret.expose_secret());
+    match jks::keyprotector::decrypt(encrypted, &encode_utf16_be(password), <[u8]>::to_vec) {
         Ok(key) => Ok(PrivateKeyDer::Pkcs8(key.into())),
-        Err(jks::KeyStoreError::InvalidDigest) => Err(request.key_is_locked()),
-        Err(error) => Err(Error::format(format!(
+        Err(jks::KeyStoreError::InvalidDigest) => Err(request.key_password_error()),
+        Err(error) => Err(Error::invalid_format(format!(
             "its key can't be read ({error}): {CONVERT}"
         ))),
     }
 }
 
 /// Computes the SHA-1 of the password and `body` with which a JKS file ends.
-fn digest_of/*>integrity_digest*/(body: &[u8], password: &str) -> Vec<u8> {
+fn integrity_digest(body: &[u8], password: &str) -> Vec<u8> {
     let mut digest = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-    digest.update(&utf16(password));
+    digest.update(&encode_utf16_be(password));
     // The format prescribes these words.
     digest.update(b"Mighty Aphrodite");
     digest.update(body);
     digest.finish().as_ref().to_vec()
 }
 
-fn utf16/*>encode_utf16_be*/(password: &str) -> Vec<u8> {
+fn encode_utf16_be(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }

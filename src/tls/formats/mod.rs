@@ -7,5 +7,5 @@ mod java;
 mod pem;
 mod pkcs12;
 
-pub(crate) use contents::{Contents, Request};
-pub(crate) use detection::read;
+pub(crate) use contents::{StoreContents, StoreRequest};
+pub(crate) use detection::parse_store;

@@ -4,21 +4,21 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::error::{Error, Kind};
+use crate::error::{Error, ErrorKind};
 
 /// The files that must never be written, because a write can make the kernel stop sending flushes
 /// to a volatile cache.
-const NEVER_WRITTEN/*>FORBIDDEN_FILE_SUFFIXES*/: [&str; 2] = ["/write_cache", "/cache_type"];
+const FORBIDDEN_FILE_SUFFIXES: [&str; 2] = ["/write_cache", "/cache_type"];
 
 /// A function that writes a value to a kernel file.
-type Writer/*>WriteFn*/ = Box<dyn Fn(&Path, &str) -> io::Result<()>>;
+type WriteFn = Box<dyn Fn(&Path, &str) -> io::Result<()>>;
 
 /// Access to a machine's `/sys`, `/proc` and configuration files under a root directory. No
 /// symbolic link can lead a write out of the root.
 pub struct Host {
     root: PathBuf,
     /// Performs each write. Tests replace it to simulate a refusal by the kernel, or a kill.
-    writer: Writer,
+    writer: WriteFn,
 }
 
 impl Host {
@@ -26,18 +26,21 @@ impl Host {
     ///
     /// # Errors
     /// `Usage` if `root` lacks the directory `sys` or `proc`.
-    pub fn at/*>open*/(root: &Path) -> Result<Self, Error> {
+    pub fn open(root: &Path) -> Result<Self, Error> {
         let has_both = |root: &PathBuf| root.join("sys").is_dir() && root.join("proc").is_dir();
         let Some(root) = root.canonicalize().ok().filter(has_both) else {
-            let message = format!("{} must contain the directories sys and proc", root.display());
-            return Err(Error::new(Kind::Usage, message));
+            let message = format!(
+                "{} must contain the directories sys and proc",
+                root.display()
+            );
+            return Err(Error::new(ErrorKind::Usage, message));
         };
         let writer = Box::new(write_value);
         Ok(Self { root, writer })
     }
 
     #[cfg(test)]
-    pub(crate) fn with_writer(self, writer: Writer) -> Self {
+    pub(crate) fn with_writer(self, writer: WriteFn) -> Self {
         Self { writer, ..self }
     }
 
@@ -48,7 +51,7 @@ impl Host {
     }
 
     /// Returns whether systemd starts this unit at each boot.
-    pub fn is_enabled/*>is_unit_enabled*/(&self, unit: &str) -> bool {
+    pub fn is_unit_enabled(&self, unit: &str) -> bool {
         let targets = ["multi-user", "timers"].into_iter();
         let mut links = targets.flat_map(|target| {
             let dirs = ["/etc", "/usr/lib"].into_iter();
@@ -58,29 +61,29 @@ impl Host {
     }
 
     /// Returns a file's contents, or `None` if it can't be read.
-    pub(crate) fn text/*>read_text*/(&self, path: &str) -> Option<String> {
+    pub(crate) fn read_text(&self, path: &str) -> Option<String> {
         let bytes = fs::read(self.path(path)).ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Returns a whole file as one trimmed line with single spaces between its words, or `None` if
     /// it can't be read.
-    pub(crate) fn line/*>read_line*/(&self, path: &str) -> Option<String> {
-        let text = self.text(path)?;
+    pub(crate) fn read_line(&self, path: &str) -> Option<String> {
+        let text = self.read_text(path)?;
         Some(text.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
     /// Returns the words after `key` in the first line of a file that starts with `key`. The result
     /// is empty without such a line.
-    pub(crate) fn field/*>read_field*/(&self, path: &str, key: &str) -> Vec<String> {
-        let text = self.text(path).unwrap_or_default();
+    pub(crate) fn read_field(&self, path: &str, key: &str) -> Vec<String> {
+        let text = self.read_text(path).unwrap_or_default();
         let rest = text.lines().find_map(|line| line.strip_prefix(key));
         let words = rest.unwrap_or_default().split_whitespace();
         words.map(str::to_owned).collect()
     }
 
     /// Returns the sorted names in a directory. The result is empty if the directory can't be read.
-    pub(crate) fn names/*>list_dir*/(&self, dir: &str) -> Vec<String> {
+    pub(crate) fn list_dir(&self, dir: &str) -> Vec<String> {
         let entries = fs::read_dir(self.path(dir)).into_iter().flatten();
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut names: Vec<String> = names.collect();
@@ -89,15 +92,15 @@ impl Host {
     }
 
     /// Returns the number `N` of each directory entry named `{prefix}N`, in ascending order.
-    pub(crate) fn numbered/*>list_numbered*/(&self, dir: &str, prefix: &str) -> Vec<usize> {
-        let names = self.names(dir).into_iter();
+    pub(crate) fn list_numbered(&self, dir: &str, prefix: &str) -> Vec<usize> {
+        let names = self.list_dir(dir).into_iter();
         let numbers = names.filter_map(|name| name.strip_prefix(prefix)?.parse().ok());
         let mut numbers: Vec<usize> = numbers.collect();
         numbers.sort_unstable();
         numbers
     }
 
-    pub(crate) fn has/*>exists*/(&self, path: &str) -> bool {
+    pub(crate) fn exists(&self, path: &str) -> bool {
         self.path(path).exists()
     }
 
@@ -115,11 +118,15 @@ impl Host {
     }
 
     /// Writes a value to an existing file under `/sys` or `/proc`. Refuses all other files, and
-    /// those of [`NEVER_WRITTEN`].
+    /// those of [`FORBIDDEN_FILE_SUFFIXES`].
     pub(crate) fn write(&self, path: &str, value: &str) -> io::Result<()> {
         let real = self.resolve(path).ok_or(io::ErrorKind::NotFound)?;
         let is_kernel_file = real.starts_with("/sys/") || real.starts_with("/proc/");
-        if !is_kernel_file || NEVER_WRITTEN.iter().any(|name| real.ends_with(name)) {
+        if !is_kernel_file
+            || FORBIDDEN_FILE_SUFFIXES
+                .iter()
+                .any(|name| real.ends_with(name))
+        {
             return Err(io::Error::other("corelog never writes this file"));
         }
         (self.writer)(&self.path(real), value)

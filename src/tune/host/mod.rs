@@ -7,7 +7,7 @@ mod mounts;
 mod permission;
 mod topology;
 
-pub(crate) use devices::{Device, Disks, network_cards};
+pub(crate) use devices::{BlockDeviceStack, Device, network_cards};
 pub use files::Host;
 pub(crate) use mounts::Mount;
-pub(crate) use topology::{Core, Topology};
+pub(crate) use topology::{CpuTopology, PhysicalCore};

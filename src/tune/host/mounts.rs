@@ -8,10 +8,10 @@ use super::files::Host;
 #[derive(Clone, Debug)]
 pub(crate) struct Mount {
     id: String,
-    parent/*>parent_id*/: String,
+    parent_id: String,
     /// The device number, as `MAJOR:MINOR`.
     pub(crate) device: String,
-    pub(crate) point/*>mount_point*/: String,
+    pub(crate) mount_point: String,
     /// The type of the file system, such as `xfs`.
     pub(crate) file_system: String,
     /// The mounted device, such as `/dev/sda`.
@@ -22,16 +22,24 @@ pub(crate) struct Mount {
 
 impl Mount {
     /// Returns the mount that contains `path`, or that would contain it once it is created.
-    pub(crate) fn of/*>containing*/(host: &Host, path: &Path) -> Option<Self> {
-        let path = without_links(host, path);
-        let table = host.text("/proc/self/mountinfo")?;
-        let mounts = table.lines().filter_map(parse);
-        let mut candidates: Vec<Self> = mounts.filter(|m| path.starts_with(&m.point)).collect();
-        // Descend as the kernel does. A mount on /srv hides an earlier one on /srv/data, which has the same parent.
-        candidates.sort_by_key(|mount| mount.point.len());
-        let is_top = |m: &Self| m.parent == m.id || candidates.iter().all(|other| other.id != m.parent);
+    pub(crate) fn containing(host: &Host, path: &Path) -> Option<Self> {
+        let path = resolve_existing_prefix(host, path);
+        let table = host.read_text("/proc/self/mountinfo")?;
+        let mounts = table.lines().filter_map(parse_mountinfo_line);
+        let mut candidates: Vec<Self> = mounts
+            .filter(|m| path.starts_with(&m.mount_point))
+            .collect();
+        // Descend as the kernel does. A mount on /srv hides an earlier one on /srv/data, which has
+        // the same parent.
+        candidates.sort_by_key(|mount| mount.mount_point.len());
+        let is_top = |m: &Self| {
+            m.parent_id == m.id || candidates.iter().all(|other| other.id != m.parent_id)
+        };
         let mut mount = candidates.remove(candidates.iter().position(is_top)?);
-        while let Some(child) = candidates.iter().position(|child| child.parent == mount.id) {
+        while let Some(child) = candidates
+            .iter()
+            .position(|child| child.parent_id == mount.id)
+        {
             mount = candidates.remove(child);
         }
         Some(mount)
@@ -44,7 +52,7 @@ impl Mount {
 
 /// Resolves symbolic links in the longest accessible prefix of `path`. The rest may be missing, or
 /// hidden from this user.
-fn without_links/*>resolve_existing_prefix*/(host: &Host, path: &Path) -> PathBuf {
+fn resolve_existing_prefix(host: &Host, path: &Path) -> PathBuf {
     let resolved = path.ancestors().find_map(|ancestor| {
         let real = PathBuf::from(host.resolve(ancestor)?);
         Some(real.join(path.strip_prefix(ancestor).ok()?))
@@ -53,7 +61,7 @@ fn without_links/*>resolve_existing_prefix*/(host: &Host, path: &Path) -> PathBu
 }
 
 /// Parses a line of `/proc/self/mountinfo`, or returns `None` if it is malformed.
-fn parse/*>parse_mountinfo_line*/(line: &str) -> Option<Mount> {
+fn parse_mountinfo_line(line: &str) -> Option<Mount> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mount: Vec<&str> = mount.split(' ').collect();
     let file_system: Vec<&str> = file_system.split(' ').collect();
@@ -66,17 +74,17 @@ fn parse/*>parse_mountinfo_line*/(line: &str) -> Option<Mount> {
     let options = options.split(',').chain(file_system_options.split(','));
     Some(Mount {
         id: (*id).to_owned(),
-        parent: (*parent).to_owned(),
+        parent_id: (*parent).to_owned(),
         device: (*device).to_owned(),
-        point: unescaped(point),
+        mount_point: unescape_field(point),
         file_system: (*kind).to_owned(),
-        source: unescaped(source),
+        source: unescape_field(source),
         options: options.map(str::to_owned).collect(),
     })
 }
 
 /// Decodes the four octal escapes that the kernel uses in `mountinfo`.
-fn unescaped/*>unescape_field*/(field: &str) -> String {
+fn unescape_field(field: &str) -> String {
     let escapes = [
         ("\\040", " "),
         ("\\011", "\t"),

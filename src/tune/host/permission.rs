@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::files::Host;
 use super::mounts::Mount;
-use crate::error::{Error, Kind};
+use crate::error::{Error, ErrorKind};
 
 impl Host {
     /// Checks that this process runs as the host's root, and that `/sys` and `/proc/sys` are
@@ -14,19 +14,21 @@ impl Host {
     /// `Forbidden`, with the remedy. A container is reported first, because becoming root would not
     /// help there.
     pub fn check_may_change(&self) -> Result<(), Error> {
-        let forbidden = |message: String| Err(Error::new(Kind::Forbidden, message));
+        let forbidden = |message: String| Err(Error::new(ErrorKind::Forbidden, message));
         let container_advice = "as in a container: run 'corelog tune' on the host";
         for dir in ["/sys", "/proc/sys"] {
-            if Mount::of(self, Path::new(dir)).is_some_and(|mount| mount.has_option("ro")) {
+            if Mount::containing(self, Path::new(dir)).is_some_and(|mount| mount.has_option("ro")) {
                 return forbidden(format!("{dir} is read-only, {container_advice}"));
             }
         }
-        let uid_map = self.line("/proc/self/uid_map");
+        let uid_map = self.read_line("/proc/self/uid_map");
         if uid_map.is_some_and(|uid_map| !uid_map.starts_with("0 0 ")) {
-            return forbidden(format!("root here is not the host's root, {container_advice}"));
+            return forbidden(format!(
+                "root here is not the host's root, {container_advice}"
+            ));
         }
         // The line has the real user id first, and the effective one second.
-        match self.field("/proc/self/status", "Uid:").get(1) {
+        match self.read_field("/proc/self/status", "Uid:").get(1) {
             Some(uid) if uid == "0" => Ok(()),
             Some(_) => forbidden("only root can change the host's settings: use sudo".into()),
             None => forbidden(format!("/proc is not mounted, {container_advice}")),

@@ -1,14 +1,14 @@
 //! Checks resource limits. A service doesn't inherit the limits of this process, so an installed
 //! systemd unit takes precedence.
 
-use crate::cpus::{self, Cpus};
-use crate::finding::Finding;
+use crate::cpus::{self, CpuSet};
+use crate::finding::TuningFinding;
 use crate::host::Host;
-use crate::table::Setting;
+use crate::table::HostSetting;
 
 const UNIT_NAME: &str = "corelog.service";
 /// The directories that are searched for the systemd unit. The first match is used.
-const UNIT_FOLDERS/*>UNIT_DIRS*/: [&str; 4] = [
+const UNIT_DIRS: [&str; 4] = [
     "/etc/systemd/system",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
@@ -20,73 +20,86 @@ const SOFT_LIMIT: usize = 0;
 const HARD_LIMIT: usize = 1;
 
 /// The names under which a resource limit appears in a systemd unit and in `/proc/self/limits`.
-pub(super) struct Limit/*>ResourceLimit*/ {
-    in_unit/*>unit_key*/: &'static str,
-    in_proc/*>proc_label*/: &'static str,
+pub(super) struct ResourceLimit {
+    unit_key: &'static str,
+    proc_label: &'static str,
     /// The value that constrains the broker: [`SOFT_LIMIT`] or [`HARD_LIMIT`].
-    binding/*>effective_index*/: usize,
+    effective_index: usize,
 }
 
 /// The limit on open files. The hard limit counts, because the broker raises its soft limit itself.
-pub(super) const OPEN_FILES: Limit = Limit {
-    in_unit: "LimitNOFILE",
-    in_proc: "Max open files",
-    binding: HARD_LIMIT,
+pub(super) const OPEN_FILES: ResourceLimit = ResourceLimit {
+    unit_key: "LimitNOFILE",
+    proc_label: "Max open files",
+    effective_index: HARD_LIMIT,
 };
 
-pub(super) const LOCKED_MEMORY: Limit = Limit {
-    in_unit: "LimitMEMLOCK",
-    in_proc: "Max locked memory",
-    binding: SOFT_LIMIT,
+pub(super) const LOCKED_MEMORY: ResourceLimit = ResourceLimit {
+    unit_key: "LimitMEMLOCK",
+    proc_label: "Max locked memory",
+    effective_index: SOFT_LIMIT,
 };
 
 /// Checks that a resource limit is high enough in the systemd unit, or in this process if no unit
 /// is installed.
-pub(super) fn limit/*>check_limit*/(host: &Host, setting: &'static Setting, limit: &Limit) -> Finding {
-    let (subject, values) = match unit(host) {
-        Some(unit) => (UNIT_NAME, assigned(&unit, limit.in_unit)),
-        None => ("this shell", host.field("/proc/self/limits", limit.in_proc)),
+pub(super) fn check_limit(
+    host: &Host,
+    setting: &'static HostSetting,
+    limit: &ResourceLimit,
+) -> TuningFinding {
+    let (subject, values) = match read_unit(host) {
+        Some(unit) => (UNIT_NAME, limit_values(&unit, limit.unit_key)),
+        None => (
+            "this shell",
+            host.read_field("/proc/self/limits", limit.proc_label),
+        ),
     };
-    let finding = Finding::about(setting, subject);
-    let Some(current) = values.get(limit.binding).or(values.first()) else {
+    let finding = TuningFinding::new(setting, subject);
+    let Some(current) = values.get(limit.effective_index).or(values.first()) else {
         return finding;
     };
-    match number(current) {
+    match parse_limit(current) {
         None => finding,
-        value if value >= number(&setting.want) => finding.good(current),
+        value if value >= parse_limit(&setting.want) => finding.good(current),
         _ => finding.manual(current, &setting.want),
     }
 }
 
 /// Returns the CPUs that the broker is started on: the unit's `CPUAffinity`, which may be empty.
 /// Without a unit, returns the affinity of this process.
-pub(super) fn affinity/*>broker_cpu_affinity*/(host: &Host) -> Cpus {
-    let lists: Vec<String> = match unit(host) {
+pub(super) fn broker_cpu_affinity(host: &Host) -> CpuSet {
+    let lists: Vec<String> = match read_unit(host) {
         // systemd merges these lines, and an empty one discards those before it.
         Some(unit) => assignments(&unit, "CPUAffinity")
             .take_while(|list| !list.is_empty())
             .map(|list| list.replace(' ', ","))
             .collect(),
-        None => host.field("/proc/self/status", "Cpus_allowed_list:"),
+        None => host.read_field("/proc/self/status", "Cpus_allowed_list:"),
     };
-    cpus::from_list(&lists.join(",")).unwrap_or_default()
+    cpus::parse_list(&lists.join(",")).unwrap_or_default()
 }
 
 /// Returns the text of the broker's systemd unit, followed by the drop-in files of
 /// `systemctl edit`.
-fn unit/*>read_unit*/(host: &Host) -> Option<String> {
-    let read = |dir: &&str| host.text(&format!("{dir}/{UNIT_NAME}"));
-    let mut text = UNIT_FOLDERS.iter().find_map(read)?;
-    let drop_in_dir = format!("{}/{UNIT_NAME}.d", UNIT_FOLDERS[0]);
-    for name in host.names(&drop_in_dir).iter().filter(|n| n.ends_with(".conf")) {
+fn read_unit(host: &Host) -> Option<String> {
+    let read = |dir: &&str| host.read_text(&format!("{dir}/{UNIT_NAME}"));
+    let mut text = UNIT_DIRS.iter().find_map(read)?;
+    let drop_in_dir = format!("{}/{UNIT_NAME}.d", UNIT_DIRS[0]);
+    for name in host
+        .list_dir(&drop_in_dir)
+        .iter()
+        .filter(|n| n.ends_with(".conf"))
+    {
         text += "\n";
-        text += &host.text(&format!("{drop_in_dir}/{name}")).unwrap_or_default();
+        text += &host
+            .read_text(&format!("{drop_in_dir}/{name}"))
+            .unwrap_or_default();
     }
     Some(text)
 }
 
 /// Returns the one or two values of the unit's last `KEY=BOTH` or `KEY=SOFT:HARD`.
-fn assigned/*>limit_values*/(unit: &str, key: &str) -> Vec<String> {
+fn limit_values(unit: &str, key: &str) -> Vec<String> {
     let values = assignments(unit, key)
         .take(1)
         .flat_map(|value| value.split(':'));
@@ -100,7 +113,7 @@ fn assignments<'a>(unit: &'a str, key: &'a str) -> impl Iterator<Item = &'a str>
 }
 
 /// Parses a limit such as `1024` or `64K`. `infinity` and `unlimited` become `u64::MAX`.
-fn number/*>parse_limit*/(text: &str) -> Option<u64> {
+fn parse_limit(text: &str) -> Option<u64> {
     if ["infinity", "unlimited"].contains(&text) {
         return Some(u64::MAX);
     }

@@ -6,8 +6,8 @@ mod interrupts;
 mod limits;
 mod machine;
 mod processor;
-mod survey/*>runner*/;
+mod runner;
 mod system;
 
-pub use machine::Broker;
-pub use survey::{Survey, dropped_flushes, survey};
+pub use machine::TuningTarget;
+pub use runner::{HostReport, dropped_flush_warnings, inspect_host};

@@ -1,30 +1,33 @@
 //! Checks the kernel: its version, io_uring, sysctls, the clock source and swap.
 
-use super::machine::Machine;
-use crate::finding::Finding;
-use crate::value::{Change, Form};
+use super::machine::ProbeContext;
+use crate::finding::TuningFinding;
+use crate::value::{PlannedWrite, ValueFormat};
 
 const CLOCK_SOURCE_DIR: &str = "/sys/devices/system/clocksource/clocksource0";
 
 /// Checks the sysctl whose name is the setting's id.
-pub(super) fn sysctl/*>check_sysctl*/(machine: &Machine, finding: Finding) -> Finding {
+pub(super) fn check_sysctl(machine: &ProbeContext, finding: TuningFinding) -> TuningFinding {
     let path = format!("/proc/sys/{}", finding.setting.id.replace('.', "/"));
-    machine.compare(finding, [path])
+    machine.check_files(finding, [path])
 }
 
 /// Checks the kernel file at the setting's `path`.
-pub(super) fn file/*>check_file*/(machine: &Machine, finding: Finding) -> Finding {
+pub(super) fn check_file(machine: &ProbeContext, finding: TuningFinding) -> TuningFinding {
     let path = finding.setting.path.clone();
-    machine.compare(finding, [path])
+    machine.check_files(finding, [path])
 }
 
 /// Checks that the kernel has at least the table's major and minor version.
-pub(super) fn kernel/*>check_kernel_version*/(machine: &Machine, finding: Finding) -> Finding {
+pub(super) fn check_kernel_version(
+    machine: &ProbeContext,
+    finding: TuningFinding,
+) -> TuningFinding {
     let version = |text: &str| -> Option<(u32, u32)> {
         let mut numbers = text.split(|c: char| !c.is_ascii_digit());
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     };
-    let release = machine.host.line("/proc/sys/kernel/osrelease");
+    let release = machine.host.read_line("/proc/sys/kernel/osrelease");
     let release = release.unwrap_or_default();
     let required = &finding.setting.want;
     match version(&release) {
@@ -36,20 +39,24 @@ pub(super) fn kernel/*>check_kernel_version*/(machine: &Machine, finding: Findin
 
 /// Checks that io_uring is enabled. A restriction to one group is the operator's decision, and only
 /// gets a note.
-pub(super) fn io_uring/*>check_io_uring*/(machine: &Machine, finding: Finding) -> Finding {
-    let read = |name| machine.host.line(&format!("/proc/sys/kernel/{name}"));
+pub(super) fn check_io_uring(machine: &ProbeContext, finding: TuningFinding) -> TuningFinding {
+    let read = |name| machine.host.read_line(&format!("/proc/sys/kernel/{name}"));
     match (read("io_uring_disabled"), read("io_uring_group")) {
         (Some(level), Some(group)) if level == "1" && group != "-1" => {
             finding.note(format!("1, allowed to group {group}"))
         }
-        _ => sysctl(machine, finding),
+        _ => check_sysctl(machine, finding),
     }
 }
 
 /// Reports whether this process runs under seccomp. That is only a note, because no file shows what
 /// a filter forbids.
-pub(super) fn seccomp/*>check_seccomp*/(machine: &Machine, finding: Finding) -> Finding {
-    match machine.host.field("/proc/self/status", "Seccomp:").first() {
+pub(super) fn check_seccomp(machine: &ProbeContext, finding: TuningFinding) -> TuningFinding {
+    match machine
+        .host
+        .read_field("/proc/self/status", "Seccomp:")
+        .first()
+    {
         None => finding,
         Some(mode) if mode == "0" => finding.good("none"),
         Some(_) => finding.note("on"),
@@ -58,28 +65,34 @@ pub(super) fn seccomp/*>check_seccomp*/(machine: &Machine, finding: Finding) -> 
 
 /// Checks that the clock source is a fast one, and otherwise proposes the first fast one that the
 /// kernel offers.
-pub(super) fn clock_source/*>check_clock_source*/(machine: &Machine, finding: Finding) -> Finding {
+pub(super) fn check_clock_source(machine: &ProbeContext, finding: TuningFinding) -> TuningFinding {
     let setting = finding.setting;
-    let form = Form::Text;
+    let form = ValueFormat::Text;
     let path = format!("{CLOCK_SOURCE_DIR}/current_clocksource");
     let Some(from) = form.read(machine.host, &path) else {
         return finding;
     };
-    if setting.instead_of(&from).is_none() {
+    if setting.replacement_for(&from).is_none() {
         return finding.good(from);
     }
-    let offered = machine.host.line(&format!("{CLOCK_SOURCE_DIR}/available_clocksource"));
+    let offered = machine
+        .host
+        .read_line(&format!("{CLOCK_SOURCE_DIR}/available_clocksource"));
     let offered = offered.unwrap_or_default();
     let is_offered = |good: &&str| offered.split(' ').any(|source| source == *good);
-    let Some(to) = setting.good_values().find(is_offered).map(str::to_owned) else {
+    let Some(to) = setting
+        .accepted_values()
+        .find(is_offered)
+        .map(str::to_owned)
+    else {
         return finding.manual(from, &setting.want);
     };
-    finding.change(
+    finding.with_changes(
         from.clone(),
         to.clone(),
-        vec![Change {
+        vec![PlannedWrite {
             path,
-            form,
+            format: form,
             from,
             to,
         }],
@@ -87,9 +100,9 @@ pub(super) fn clock_source/*>check_clock_source*/(machine: &Machine, finding: Fi
 }
 
 /// Checks that no swap space is active.
-pub(super) fn swap/*>check_swap*/(machine: &Machine, finding: Finding) -> Finding {
+pub(super) fn check_swap(machine: &ProbeContext, finding: TuningFinding) -> TuningFinding {
     // The first line has the names of the columns.
-    match machine.host.text("/proc/swaps") {
+    match machine.host.read_text("/proc/swaps") {
         None => finding,
         Some(table) if table.lines().count() > 1 => finding.good_or_manual("on"),
         Some(_) => finding.good_or_manual("off"),

@@ -8,18 +8,24 @@ use std::path::Path;
 use std::{fs, io};
 
 use super::made_up::{NVME0, Tree};
-use crate::{Broker, Cores, Host, Kind, Outcome, Selection, Verdict, apply, survey, undo};
+use crate::{
+    CoresSetting, ErrorKind, Host, SettingFilter, SettingOutcome, TuningTarget, TuningVerdict,
+    apply, inspect_host, undo,
+};
 
 const SWAPPINESS: &str = "/proc/sys/vm/swappiness";
-const FORMER/*>UNDO_STATE_FILE*/: &str = "/var/lib/corelog-tune/former.json";
+const UNDO_STATE_FILE: &str = "/var/lib/corelog-tune/former.json";
 
 fn host(tree: &Tree) -> Host {
-    Host::at(tree.root()).unwrap()
+    Host::open(tree.root()).unwrap()
 }
 
 /// Returns a host that calls `intercept` before each write. If that returns a result, the file is
 /// not written.
-fn host_with/*>intercepted_host*/(tree: &Tree, intercept: impl Fn(&Path) -> Option<io::Result<()>> + 'static) -> Host {
+fn intercepted_host(
+    tree: &Tree,
+    intercept: impl Fn(&Path) -> Option<io::Result<()>> + 'static,
+) -> Host {
     let writer =
         move |path: &Path, value: &str| intercept(path).unwrap_or_else(|| fs::write(path, value));
     host(tree).with_writer(Box::new(writer))
@@ -29,7 +35,7 @@ fn host_with/*>intercepted_host*/(tree: &Tree, intercept: impl Fn(&Path) -> Opti
 /// killed.
 fn is_killed(tree: &Tree, writes: usize, work: impl Fn(&Host) -> Vec<String>) -> bool {
     let writes_left = Cell::new(writes);
-    let host = host_with(tree, move |_| match writes_left.get() {
+    let host = intercepted_host(tree, move |_| match writes_left.get() {
         0 => resume_unwind(Box::new("killed")),
         count => {
             writes_left.set(count - 1);
@@ -39,16 +45,19 @@ fn is_killed(tree: &Tree, writes: usize, work: impl Fn(&Host) -> Vec<String>) ->
     catch_unwind(AssertUnwindSafe(|| work(&host))).is_err()
 }
 
-fn broker(cores: Cores) -> Broker {
+fn broker(cores: CoresSetting) -> TuningTarget {
     let data = "/srv/corelog".into();
-    Broker { data, cores }
+    TuningTarget {
+        data_dir: data,
+        cores,
+    }
 }
 
-fn lines/*>format_outcomes*/(outcomes: &[Outcome]) -> Vec<String> {
-    let line = |o: &Outcome| {
+fn format_outcomes(outcomes: &[SettingOutcome]) -> Vec<String> {
+    let line = |o: &SettingOutcome| {
         format!(
             "{} | {} | {} | {}",
-            o.effect.word(),
+            o.status.as_str(),
             o.name,
             o.before,
             o.after
@@ -57,20 +66,20 @@ fn lines/*>format_outcomes*/(outcomes: &[Outcome]) -> Vec<String> {
     outcomes.iter().map(line).collect()
 }
 
-fn applied/*>apply_all*/(host: &Host) -> Vec<String> {
-    lines(
-        &apply(host, &broker(Cores::All), &Selection::default())
+fn apply_all(host: &Host) -> Vec<String> {
+    format_outcomes(
+        &apply(host, &broker(CoresSetting::All), &SettingFilter::default())
             .unwrap()
             .outcomes,
     )
 }
 
-fn undone/*>undo_all*/(host: &Host) -> Vec<String> {
-    lines(&undo(host, &Selection::default()).unwrap().outcomes)
+fn undo_all(host: &Host) -> Vec<String> {
+    format_outcomes(&undo(host, &SettingFilter::default()).unwrap().outcomes)
 }
 
 #[track_caller]
-fn has/*>assert_has_line*/(lines: &[String], expected: &str) {
+fn assert_has_line(lines: &[String], expected: &str) {
     assert!(lines.iter().any(|line| line == expected), "{lines:#?}");
 }
 
@@ -79,32 +88,39 @@ fn apply_leaves_only_what_is_done_by_hand_and_undo_takes_all_back() {
     for tree in [Tree::server(&temp_dir()), Tree::cloud(&temp_dir())] {
         let before = tree.values();
         let host = host(&tree);
-        let report = apply(&host, &broker(Cores::All), &Selection::default()).unwrap();
+        let report = apply(&host, &broker(CoresSetting::All), &SettingFilter::default()).unwrap();
         assert!(
-            report.outcomes
+            report
+                .outcomes
                 .iter()
-                .all(|outcome| outcome.effect.word() == "changed")
+                .all(|outcome| outcome.status.as_str() == "changed")
         );
-        assert!(report.by_hand.iter().any(|finding| finding.name == "--cores"));
+        assert!(
+            report
+                .manual_findings
+                .iter()
+                .any(|finding| finding.name == "--cores")
+        );
         assert_eq!(tree.get(SWAPPINESS), "1");
-        let findings = survey(&host, &broker(Cores::All), &Selection::default()).findings;
+        let findings =
+            inspect_host(&host, &broker(CoresSetting::All), &SettingFilter::default()).findings;
         assert!(
             !findings
                 .iter()
-                .any(|finding| matches!(finding.verdict, Verdict::Change(_)))
+                .any(|finding| matches!(finding.verdict, TuningVerdict::Change(_)))
         );
-        assert_eq!(applied(&host), [""; 0]);
-        assert_eq!(undone(&host).len(), report.outcomes.len());
+        assert_eq!(apply_all(&host), [""; 0]);
+        assert_eq!(undo_all(&host).len(), report.outcomes.len());
         assert_eq!(tree.values(), before);
-        assert_eq!(undone(&host), [""; 0]);
+        assert_eq!(undo_all(&host), [""; 0]);
     }
 }
 
 #[test]
 fn the_kernel_gets_its_own_spellings() {
     let tree = Tree::server(&temp_dir());
-    has(
-        &applied(&host(&tree)),
+    assert_has_line(
+        &apply_all(&host(&tree)),
         "changed | deep idle states | enabled | disabled",
     );
     let cpu = |irq| tree.get(&format!("/proc/irq/{irq}/smp_affinity_list"));
@@ -139,13 +155,13 @@ fn undo_is_right_after_a_kill_at_any_write() {
     let tree = Tree::cloud(&temp_dir());
     let before = tree.values();
     let mut writes = 0;
-    while is_killed(&tree, writes, applied) {
-        undone(&host(&tree));
+    while is_killed(&tree, writes, apply_all) {
+        undo_all(&host(&tree));
         assert_eq!(tree.values(), before, "apply killed after {writes}");
-        assert!(is_killed(&tree, writes, applied));
-        applied(&host(&tree));
-        assert!(is_killed(&tree, writes, undone));
-        undone(&host(&tree));
+        assert!(is_killed(&tree, writes, apply_all));
+        apply_all(&host(&tree));
+        assert!(is_killed(&tree, writes, undo_all));
+        undo_all(&host(&tree));
         assert_eq!(tree.values(), before, "both killed after {writes}");
         writes += 1;
     }
@@ -157,17 +173,17 @@ fn a_second_apply_keeps_the_first_former_values() {
     let tree = Tree::cloud(&temp_dir());
     let before = tree.values();
     let again = |host: &Host| {
-        let broker = broker(Cores::Count(3));
-        lines(
-            &apply(host, &broker, &Selection::default())
+        let broker = broker(CoresSetting::Count(3));
+        format_outcomes(
+            &apply(host, &broker, &SettingFilter::default())
                 .unwrap()
                 .outcomes,
         )
     };
     for writes in [0, 1, 3, usize::MAX] {
-        applied(&host(&tree));
+        apply_all(&host(&tree));
         assert_eq!(is_killed(&tree, writes, again), writes < usize::MAX);
-        undone(&host(&tree));
+        undo_all(&host(&tree));
         assert_eq!(tree.values(), before, "{writes}");
     }
 }
@@ -177,15 +193,18 @@ fn values_of_an_earlier_boot_are_never_written() {
     let tree = Tree::cloud(&temp_dir());
     for is_applied_at_boot in [false, true] {
         tree.put(SWAPPINESS, "60");
-        applied(&host(&tree));
+        apply_all(&host(&tree));
         // The new boot has another default, and by chance the values that were applied.
         tree.add("/proc/sys/kernel/random/boot_id", "next");
         tree.put(SWAPPINESS, "30");
         let booted = tree.values();
         if is_applied_at_boot {
-            assert_eq!(applied(&host(&tree)), ["changed | vm.swappiness | 30 | 1"]);
+            assert_eq!(
+                apply_all(&host(&tree)),
+                ["changed | vm.swappiness | 30 | 1"]
+            );
         }
-        let undone = undo(&host(&tree), &Selection::default()).unwrap();
+        let undone = undo(&host(&tree), &SettingFilter::default()).unwrap();
         assert_eq!(undone.has_rebooted, !is_applied_at_boot);
         assert_eq!(tree.values(), booted);
     }
@@ -194,19 +213,19 @@ fn values_of_an_earlier_boot_are_never_written() {
 #[test]
 fn undo_leaves_what_others_have_changed_and_tries_a_refused_value_again() {
     let tree = Tree::cloud(&temp_dir());
-    applied(&host(&tree));
+    apply_all(&host(&tree));
     tree.put(SWAPPINESS, "10");
     fs::remove_dir_all(tree.path("/proc/irq/26")).unwrap();
     let busy = |path: &Path| {
         path.ends_with("scheduler")
             .then(|| Err(io::Error::from_raw_os_error(16)))
     };
-    let lines = undone(&host_with(&tree, busy));
-    has(&lines, "kept | vm.swappiness | 10 | 10");
-    has(&lines, "gone | interrupts of ens3 | - | -");
-    has(&lines, "failed | scheduler of vda | none | none");
+    let lines = undo_all(&intercepted_host(&tree, busy));
+    assert_has_line(&lines, "kept | vm.swappiness | 10 | 10");
+    assert_has_line(&lines, "gone | interrupts of ens3 | - | -");
+    assert_has_line(&lines, "failed | scheduler of vda | none | none");
     assert_eq!(
-        undone(&host(&tree)),
+        undo_all(&host(&tree)),
         ["changed | scheduler of vda | none | mq-deadline"]
     );
 }
@@ -214,28 +233,47 @@ fn undo_leaves_what_others_have_changed_and_tries_a_refused_value_again() {
 #[test]
 fn a_refusal_holds_up_nothing_and_a_managed_interrupt_is_remembered() {
     let tree = Tree::cloud(&temp_dir());
-    let kernel = host_with(&tree, |path| match path.to_str().unwrap() {
+    let kernel = intercepted_host(&tree, |path| match path.to_str().unwrap() {
         path if path.contains("/irq/25/") => Some(Err(io::Error::from_raw_os_error(5))),
         path if path.ends_with("/nomerges") => Some(Err(io::Error::from_raw_os_error(5))),
         path if path.ends_with("/current_clocksource") => Some(Ok(())),
         _ => None,
     });
-    let report = apply(&kernel, &broker(Cores::All), &Selection::default()).unwrap();
+    let report = apply(
+        &kernel,
+        &broker(CoresSetting::All),
+        &SettingFilter::default(),
+    )
+    .unwrap();
     let failed = [
         "failed | nomerges of vda | 0 | 0",
         "failed | clock source | acpi_pm | acpi_pm",
     ];
-    has(
-        &lines(&report.outcomes),
+    assert_has_line(
+        &format_outcomes(&report.outcomes),
         "managed | interrupts of vda | CPUs 0-7 | CPUs 0-7",
     );
-    has(&lines(&report.outcomes), "changed | vm.swappiness | 60 | 1");
-    let advises_isolcpus = |finding: &crate::Finding| finding.verdict.by_hand().unwrap().contains("managed_irq,1-3 ");
-    assert!(report.by_hand.iter().any(advises_isolcpus));
-    assert_eq!(applied(&kernel), failed);
+    assert_has_line(
+        &format_outcomes(&report.outcomes),
+        "changed | vm.swappiness | 60 | 1",
+    );
+    let advises_isolcpus = |finding: &crate::TuningFinding| {
+        finding
+            .verdict
+            .manual_instructions()
+            .unwrap()
+            .contains("managed_irq,1-3 ")
+    };
+    assert!(report.manual_findings.iter().any(advises_isolcpus));
+    assert_eq!(apply_all(&kernel), failed);
     tree.put("/proc/cmdline", "ro isolcpus=managed_irq,1-3 quiet");
-    let report = apply(&kernel, &broker(Cores::All), &Selection::default()).unwrap();
-    assert!(!report.by_hand.iter().any(advises_isolcpus));
+    let report = apply(
+        &kernel,
+        &broker(CoresSetting::All),
+        &SettingFilter::default(),
+    )
+    .unwrap();
+    assert!(!report.manual_findings.iter().any(advises_isolcpus));
 }
 
 #[test]
@@ -243,12 +281,18 @@ fn a_selection_bounds_apply_and_undo() {
     let tree = Tree::cloud(&temp_dir());
     let host = host(&tree);
     let swappiness = ["vm.swappiness".to_owned()];
-    let others = Selection::default().without(&swappiness).unwrap();
-    apply(&host, &broker(Cores::All), &others).unwrap();
-    assert_eq!(applied(&host), ["changed | vm.swappiness | 60 | 1"]);
-    let report = undo(&host, &Selection::only(&swappiness).unwrap()).unwrap();
-    assert_eq!(lines(&report.outcomes), ["changed | vm.swappiness | 1 | 60"]);
-    has(&undone(&host), "changed | kernel.io_uring_disabled | 0 | 2");
+    let others = SettingFilter::default().without(&swappiness).unwrap();
+    apply(&host, &broker(CoresSetting::All), &others).unwrap();
+    assert_eq!(apply_all(&host), ["changed | vm.swappiness | 60 | 1"]);
+    let report = undo(&host, &SettingFilter::only(&swappiness).unwrap()).unwrap();
+    assert_eq!(
+        format_outcomes(&report.outcomes),
+        ["changed | vm.swappiness | 1 | 60"]
+    );
+    assert_has_line(
+        &undo_all(&host),
+        "changed | kernel.io_uring_disabled | 0 | 2",
+    );
 }
 
 #[test]
@@ -259,47 +303,52 @@ fn nothing_is_changed_without_permission_or_a_place_for_the_former_values() {
         (
             "/proc/self/status",
             "Uid:\t0\t1000\t0\t0",
-            Kind::Forbidden,
+            ErrorKind::Forbidden,
             "use sudo",
         ),
         (
             "/proc/self/mountinfo",
             mounts,
-            Kind::Forbidden,
+            ErrorKind::Forbidden,
             "/sys is read-only",
         ),
         (
             "/proc/self/uid_map",
             "0 1000 1",
-            Kind::Forbidden,
+            ErrorKind::Forbidden,
             "not the host's root",
         ),
         (
             "/var/lib",
             "a file",
-            Kind::Storage,
+            ErrorKind::Storage,
             "keep the former values",
         ),
         (
             "/var/lib/corelog-tune/former.json.new/file",
             "",
-            Kind::Storage,
+            ErrorKind::Storage,
             "save the former",
         ),
-        (FORMER, "{\"boot_id\":", Kind::Storage, "is corrupt"),
+        (
+            UNDO_STATE_FILE,
+            "{\"boot_id\":",
+            ErrorKind::Storage,
+            "is corrupt",
+        ),
     ] {
         let tree = Tree::cloud(&temp_dir());
         tree.put(path, value);
         let before = tree.values();
         let host = host(&tree);
-        let selection = Selection::default();
-        let apply = apply(&host, &broker(Cores::All), &selection).unwrap_err();
+        let selection = SettingFilter::default();
+        let apply = apply(&host, &broker(CoresSetting::All), &selection).unwrap_err();
         for refused in [apply, undo(&host, &selection).unwrap_err()] {
             assert_eq!(refused.kind, kind);
             assert!(refused.to_string().contains(expected_message), "{refused}");
         }
         assert_eq!(tree.values(), before);
-        assert_eq!(tree.path("/var").exists(), kind == Kind::Storage);
+        assert_eq!(tree.path("/var").exists(), kind == ErrorKind::Storage);
     }
 }
 
@@ -334,9 +383,9 @@ fn undo_brings_back_the_energy_preference_that_went_with_the_governor() {
             _ => Ok(()),
         }
     }));
-    applied(&amd_pstate);
-    has(
-        &undone(&amd_pstate),
+    apply_all(&amd_pstate);
+    assert_has_line(
+        &undo_all(&amd_pstate),
         "changed | CPU energy preference | performance | balance_power",
     );
     assert_eq!(tree.values(), before);

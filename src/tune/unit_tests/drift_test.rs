@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::table::{Probe, Rule, Setting};
+use crate::table::{Comparison, HostSetting, Probe};
 
 const SYSCTLS: &str = include_str!("../../../tuning/99-corelog.conf");
 const RULES: &str = include_str!("../../../tuning/60-corelog.rules");
@@ -10,12 +10,15 @@ const CHECK: &str = include_str!("../../../tuning/check");
 const UNIT: &str = include_str!("../../../tuning/corelog.service");
 const MANUAL: &str = include_str!("../../../docs/tune.md");
 
-fn setting(id: &str) -> &'static Setting {
-    Setting::all().iter().find(|entry| entry.id == id).unwrap()
+fn setting(id: &str) -> &'static HostSetting {
+    HostSetting::table()
+        .iter()
+        .find(|entry| entry.id == id)
+        .unwrap()
 }
 
 /// Returns the name, value and preceding comment of each sysctl, as `tuning/check` reads them.
-fn sysctls/*>parse_sysctls*/(text: &str) -> BTreeSet<(String, String, String)> {
+fn parse_sysctls(text: &str) -> BTreeSet<(String, String, String)> {
     let mut entries = BTreeSet::new();
     for block in text.split("\n\n") {
         let comment: Vec<&str> = block.lines().filter_map(|l| l.strip_prefix("# ")).collect();
@@ -30,9 +33,13 @@ fn sysctls/*>parse_sysctls*/(text: &str) -> BTreeSet<(String, String, String)> {
 #[test]
 fn each_setting_is_complete_and_in_the_manual() {
     let mut ids = BTreeSet::new();
-    for entry in Setting::all() {
+    for entry in HostSetting::table() {
         assert!(ids.insert(&entry.id), "{} is listed twice", entry.id);
-        assert!((1..=60).contains(&entry.why.chars().count()), "{}", entry.id);
+        assert!(
+            (1..=60).contains(&entry.rationale.chars().count()),
+            "{}",
+            entry.id
+        );
         assert!(
             entry.detail.ends_with('.') && entry.risk.ends_with('.'),
             "{}",
@@ -48,11 +55,11 @@ fn each_setting_is_complete_and_in_the_manual() {
 
 #[test]
 fn the_sysctl_file_is_the_table() {
-    let table = Setting::all()
+    let table = HostSetting::table()
         .iter()
         .filter(|s| [Probe::Sysctl, Probe::IoUring].contains(&s.probe));
     let table = table.map(|s| (s.id.clone(), s.want.clone(), s.detail.clone()));
-    assert_eq!(sysctls(SYSCTLS), table.collect());
+    assert_eq!(parse_sysctls(SYSCTLS), table.collect());
 }
 
 #[test]
@@ -62,7 +69,9 @@ fn the_udev_rules_are_the_table() {
     let set: Vec<&str> = parts
         .filter(|p| p.starts_with("ATTR{") && !p.contains("=="))
         .collect();
-    let table = Setting::all().iter().filter(|s| s.probe == Probe::Queue);
+    let table = HostSetting::table()
+        .iter()
+        .filter(|s| s.probe == Probe::Queue);
     let table = table.map(|s| format!("ATTR{{queue/{}}}=\"{}\"", s.path, s.want));
     assert_eq!(set, table.collect::<Vec<_>>());
 }
@@ -71,16 +80,18 @@ fn the_udev_rules_are_the_table() {
 fn the_unit_has_the_limits_of_the_table() {
     let tree = super::made_up::Tree::cloud(&std::env::temp_dir());
     tree.put("/etc/systemd/system/corelog.service", UNIT);
-    let broker = crate::Broker {
-        data: "/srv".into(),
-        cores: crate::Cores::All,
+    let broker = crate::TuningTarget {
+        data_dir: "/srv".into(),
+        cores: crate::CoresSetting::All,
     };
-    let limits = crate::Selection::only(&["open_files".into(), "locked_memory".into()]).unwrap();
-    let findings = crate::survey(&crate::Host::at(tree.root()).unwrap(), &broker, &limits).findings;
+    let limits =
+        crate::SettingFilter::only(&["open_files".into(), "locked_memory".into()]).unwrap();
+    let findings =
+        crate::inspect_host(&crate::Host::open(tree.root()).unwrap(), &broker, &limits).findings;
     assert_eq!(
         findings
             .iter()
-            .map(|finding| finding.verdict.word())
+            .map(|finding| finding.verdict.as_str())
             .collect::<Vec<_>>(),
         ["ok", "ok"]
     );
@@ -88,7 +99,12 @@ fn the_unit_has_the_limits_of_the_table() {
 
 #[test]
 fn the_script_has_the_values_of_the_table() {
-    let choices = |id| setting(id).good_values().collect::<Vec<_>>().join(" | ");
+    let choices = |id| {
+        setting(id)
+            .accepted_values()
+            .collect::<Vec<_>>()
+            .join(" | ")
+    };
     let locked_kib = setting("locked_memory").want.parse::<u64>().unwrap() / 1024;
     for part in [
         format!("{}) ok", choices("clock_source")),
@@ -106,10 +122,10 @@ fn the_script_has_the_values_of_the_table() {
         assert!(CHECK.contains(&part), "{part}");
     }
     let (checked, _) = SYSCTLS.split_once("# tuning/check stops here").unwrap();
-    for (name, value, _) in sysctls(checked) {
+    for (name, value, _) in parse_sysctls(checked) {
         let may_be_larger = value.contains(' ') || CHECK.contains(&name);
         assert_eq!(
-            setting(&name).rule == Rule::AtLeast,
+            setting(&name).rule == Comparison::AtLeast,
             may_be_larger,
             "{name}"
         );
@@ -137,7 +153,7 @@ fn the_script_answers_as_it_was_released() {
         .count();
     assert!(out.ends_with(&format!("\n\n{count} deviate\n")), "{out}");
     assert_eq!(code, Some(i32::from(count > 0)));
-    let names = sysctls(SYSCTLS).into_iter().map(|(name, ..)| name);
+    let names = parse_sysctls(SYSCTLS).into_iter().map(|(name, ..)| name);
     assert_eq!(names.filter(|name| out.contains(name)).count(), 8, "{out}");
     assert_eq!(run(&["--data"]).0, Some(2));
 }

@@ -3,48 +3,58 @@
 use std::env::temp_dir;
 
 use super::made_up::{NVME0, Tree};
-use crate::{Broker, Cores, Finding, Host, Selection, Survey, dropped_flushes, survey};
+use crate::{
+    CoresSetting, Host, HostReport, SettingFilter, TuningFinding, TuningTarget,
+    dropped_flush_warnings, inspect_host,
+};
 
-fn look/*>inspect*/(tree: &Tree, data: &str, cores: Cores) -> Survey {
-    let broker = Broker {
-        data: data.into(),
+fn inspect(tree: &Tree, data: &str, cores: CoresSetting) -> HostReport {
+    let broker = TuningTarget {
+        data_dir: data.into(),
         cores,
     };
-    survey(
-        &Host::at(tree.root()).unwrap(),
+    inspect_host(
+        &Host::open(tree.root()).unwrap(),
         &broker,
-        &Selection::default(),
+        &SettingFilter::default(),
     )
 }
 
-fn line/*>format_finding*/(finding: &Finding) -> String {
+fn format_finding(finding: &TuningFinding) -> String {
     let cell = |value: &Option<String>| value.clone().unwrap_or("-".into());
-    let status = finding.verdict.word();
-    let current = cell(&finding.now);
+    let status = finding.verdict.as_str();
+    let current = cell(&finding.current);
     let proposed = cell(&finding.proposed);
     format!("{status} | {} | {current} | {proposed}", finding.name)
 }
 
 fn deviations(tree: &Tree) -> Vec<String> {
-    let findings = look(tree, "/srv/corelog", Cores::All).findings;
+    let findings = inspect(tree, "/srv/corelog", CoresSetting::All).findings;
     findings
         .iter()
         .filter(|finding| finding.verdict.deviates())
-        .map(line)
+        .map(format_finding)
         .collect()
 }
 
 #[track_caller]
-fn check_with(tree: &Tree, data: &str, cores: Cores, expected: &[&str]) {
-    let lines: Vec<String> = look(tree, data, cores).findings.iter().map(line).collect();
+fn check_with(tree: &Tree, data: &str, cores: CoresSetting, expected: &[&str]) {
+    let lines: Vec<String> = inspect(tree, data, cores)
+        .findings
+        .iter()
+        .map(format_finding)
+        .collect();
     for expected_line in expected {
-        assert!(lines.iter().any(|line| line == expected_line), "{expected_line} in {lines:#?}");
+        assert!(
+            lines.iter().any(|line| line == expected_line),
+            "{expected_line} in {lines:#?}"
+        );
     }
 }
 
 #[track_caller]
 fn check(tree: &Tree, expected: &[&str]) {
-    check_with(tree, "/srv/corelog", Cores::All, expected);
+    check_with(tree, "/srv/corelog", CoresSetting::All, expected);
 }
 
 #[test]
@@ -120,30 +130,35 @@ fn a_cloud_machine() {
 #[test]
 fn a_host_that_shows_nothing_deviates_in_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    assert!(Host::at(dir.path()).is_err());
+    assert!(Host::open(dir.path()).is_err());
     for name in ["sys", "proc"] {
         std::fs::create_dir(dir.path().join(name)).unwrap();
     }
-    let broker = Broker {
-        data: "/srv".into(),
-        cores: Cores::Count(4),
+    let broker = TuningTarget {
+        data_dir: "/srv".into(),
+        cores: CoresSetting::Count(4),
     };
-    let report = survey(
-        &Host::at(dir.path()).unwrap(),
+    let report = inspect_host(
+        &Host::open(dir.path()).unwrap(),
         &broker,
-        &Selection::default(),
+        &SettingFilter::default(),
     );
-    assert_eq!(report.findings.len(), crate::Setting::all().len());
-    assert!(report.findings.iter().all(|finding| !finding.verdict.deviates()));
+    assert_eq!(report.findings.len(), crate::HostSetting::table().len());
+    assert!(
+        report
+            .findings
+            .iter()
+            .all(|finding| !finding.verdict.deviates())
+    );
 }
 
 #[test]
 fn interrupts_follow_the_cores_that_the_operator_chose() {
     let tree = Tree::server(&temp_dir());
     let check = |cores, expected: &[&str]| check_with(&tree, "/srv", cores, expected);
-    let cpus = |cpus: &[usize]| Cores::Cpus(cpus.to_vec());
+    let cpus = |cpus: &[usize]| CoresSetting::Cpus(cpus.to_vec());
     check(
-        Cores::Cpus((16..31).collect()),
+        CoresSetting::Cpus((16..31).collect()),
         &[
             "ok | --cores | 16-30 | -",
             "change | interrupts of eth0 | CPUs 0-63 | CPUs 31,63",
@@ -151,17 +166,17 @@ fn interrupts_follow_the_cores_that_the_operator_chose() {
     );
     // No CPU is left on the card's node.
     check(
-        Cores::Cpus((16..32).collect()),
+        CoresSetting::Cpus((16..32).collect()),
         &["change | interrupts of eth0 | CPUs 0-63 | CPUs 0-4"],
     );
     // Only the other hyperthreads are left.
     check(
-        Cores::Count(32),
+        CoresSetting::Count(32),
         &["change | interrupts of eth0 | CPUs 0-63 | CPUs 48-52"],
     );
     // Both threads of a core, the far socket, and a CPU that doesn't exist.
     check(cpus(&[20, 52]), &["manual | --cores | 20,52 | 18-31"]);
-    check(Cores::Count(4), &["manual | --cores | 0-3 | 18-31"]);
+    check(CoresSetting::Count(4), &["manual | --cores | 0-3 | 18-31"]);
     check(cpus(&[20, 64]), &["manual | --cores | 20,64 | 18-31"]);
 }
 
@@ -192,7 +207,7 @@ fn the_proposed_cores_follow_the_machine() {
 #[test]
 fn disks_are_found_as_the_kernel_finds_them() {
     let tree = Tree::server(&temp_dir());
-    let disks = |data: &str| look(&tree, data, Cores::All).disks.join(" ");
+    let disks = |data: &str| inspect(&tree, data, CoresSetting::All).disks.join(" ");
     let mount = |line: &str| tree.add("/proc/self/mountinfo", line);
     assert_eq!(disks("/srv/not/made/yet"), "nvme0n1 nvme1n1");
     assert_eq!(disks("/srv2"), "sda");
@@ -219,13 +234,13 @@ fn disks_are_found_as_the_kernel_finds_them() {
     check_with(
         &tree,
         "/mnt",
-        Cores::All,
+        CoresSetting::All,
         &["manual | file system of /mnt | tmpfs | xfs or ext4"],
     );
     check_with(
         &tree,
         "/data",
-        Cores::All,
+        CoresSetting::All,
         &[
             "manual | kind of sda | rotating | flash",
             "note | scheduler of sda | mq-deadline | -",
@@ -234,7 +249,7 @@ fn disks_are_found_as_the_kernel_finds_them() {
 }
 
 #[test]
-fn a_volatile_cache_that_is_called_write_through_is_told/*>a_volatile_cache_that_is_marked_write_through_is_reported*/() {
+fn a_volatile_cache_that_is_marked_write_through_is_reported() {
     let server = Tree::server(&temp_dir());
     let cloud = Tree::cloud(&temp_dir());
     server.put(&format!("{NVME0}/queue/write_cache"), "write through");
@@ -260,9 +275,10 @@ fn a_volatile_cache_that_is_called_write_through_is_told/*>a_volatile_cache_that
 }
 
 #[test]
-fn a_layer_that_drops_flushes_above_a_volatile_cache_is_told_also_at_a_start/*>a_layer_that_drops_flushes_above_a_volatile_cache_is_also_reported_at_startup*/() {
+fn a_layer_that_drops_flushes_above_a_volatile_cache_is_also_reported_at_startup() {
     let server = Tree::server(&temp_dir());
-    let warnings = || dropped_flushes(&Host::at(server.root()).unwrap(), "/srv/corelog".as_ref());
+    let warnings =
+        || dropped_flush_warnings(&Host::open(server.root()).unwrap(), "/srv/corelog".as_ref());
     let set = |name: &str, cache: &str| {
         server.put(&format!("/sys/block/{name}/queue/write_cache"), cache);
         server.put(&format!("/sys/block/{name}/queue/fua"), "0");
@@ -348,12 +364,12 @@ fn only_what_the_kernel_offers_is_set() {
 
 #[test]
 fn a_wrong_id_is_refused_with_the_one_that_was_meant() {
-    let refused = |id: &str| Selection::only(&[id.into()]).unwrap_err().to_string();
+    let refused = |id: &str| SettingFilter::only(&[id.into()]).unwrap_err().to_string();
     assert!(refused("govenor").ends_with("did you mean governor?"));
     assert!(refused("swappiness").ends_with("did you mean vm.swappiness?"));
-    let matching = |word: &str| Selection::matching(&[word.into()]).unwrap();
-    assert!(matching("io_uring").has("kernel.io_uring_disabled"));
-    assert!(!matching("swap").has("vm.swappiness"));
+    let matching = |word: &str| SettingFilter::matching(&[word.into()]).unwrap();
+    assert!(matching("io_uring").includes("kernel.io_uring_disabled"));
+    assert!(!matching("swap").includes("vm.swappiness"));
 }
 
 #[test]
@@ -380,7 +396,7 @@ fn irqbalance_is_judged_by_the_value_that_it_reads() {
 #[test]
 fn isolated_cpus_are_good_only_for_a_broker_that_is_started_on_them() {
     let tree = Tree::cloud(&temp_dir());
-    let check = |row: &str| check_with(&tree, "/srv", Cores::Cpus(vec![2, 3]), &[row]);
+    let check = |row: &str| check_with(&tree, "/srv", CoresSetting::Cpus(vec![2, 3]), &[row]);
     let good = "ok | --cores | 2-3 | -";
     let bad = "manual | --cores | 2-3 | CPUAffinity=0-7";
     tree.put("/sys/devices/system/cpu/isolated", "2-3");

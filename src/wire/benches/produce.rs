@@ -9,7 +9,7 @@ use corelog_fuzz::time;
 use corelog_wire::kafka::{Encoder, PartitionProduceData, ProduceRequest, TopicProduceData};
 
 /// Returns the body of a Produce request with 1 KiB of records for one partition.
-fn body/*>encoded_request*/(version: i16) -> Vec<u8> {
+fn encoded_request(version: i16) -> Vec<u8> {
     let request = ProduceRequest {
         acks: -1,
         timeout_ms: 30_000,
@@ -27,12 +27,15 @@ fn body/*>encoded_request*/(version: i16) -> Vec<u8> {
     };
     let mut encoder = Encoder::body();
     request.encode(version, &mut encoder);
-    encoder.finish().expect("the message can be encoded").concat()
+    encoder
+        .finish()
+        .expect("the message can be encoded")
+        .concat()
 }
 
 fn main() {
     for version in [8, 9, 13] {
-        let body = body(version);
+        let body = encoded_request(version);
         time(&format!("produce {version}: decode"), || {
             ProduceRequest::decode(version, black_box(&body)).map(|r| r.acks)
         });

@@ -91,7 +91,8 @@ pub(crate) const NEVER: i16 = i16::MAX;
 macro_rules! define {
     ($($name:ident = $number:literal, $min:literal..=$max:literal, flexible $flexible:expr,
         $request:ident $(<$rl:lifetime>)?, $response:ident $(<$sl:lifetime>)?;)*) => {
-        /// An API whose messages are known here, in Kafka's numbering. Those from 20,000 on are corelog's own.
+        /// An API whose messages are known here, in Kafka's numbering. Those from 20,000 on are
+        /// corelog's own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(i16)]
         /// A Kafka API that this crate can encode and decode. Keys from 20,000 on are corelog's

@@ -11,19 +11,19 @@ use crate::{Error, ErrorKind};
 /// and are decoded again on each iteration, so nothing is allocated. An array to encode is built
 /// from a slice, a vector or an iterator (`collect`).
 #[derive(Clone)]
-pub struct Array<'a, T>(Repr<'a, T>);
+pub struct Array<'a, T>(ArrayRepr<'a, T>);
 
 /// The storage of an [`Array`]: encoded bytes, or borrowed or owned elements.
 #[derive(Clone)]
-enum Repr/*>ArrayRepr*/<'a, T> {
-    View/*>Encoded*/(View<'a>),
+enum ArrayRepr<'a, T> {
+    Encoded(EncodedElements<'a>),
     Slice(&'a [T]),
     Owned(Vec<T>),
 }
 
 /// Array elements that are still encoded. All of them were decoded once without an error.
 #[derive(Clone, Copy)]
-struct View/*>EncodedElements*/<'a> {
+struct EncodedElements<'a> {
     count: usize,
     /// A decoder that is positioned at the first element.
     decoder: Decoder<'a>,
@@ -31,13 +31,13 @@ struct View/*>EncodedElements*/<'a> {
 }
 
 impl<T> Array<'_, T> {
-    pub const EMPTY: Self = Array(Repr::Slice(&[]));
+    pub const EMPTY: Self = Array(ArrayRepr::Slice(&[]));
 
     pub fn len(&self) -> usize {
         match &self.0 {
-            Repr::View(view) => view.count,
-            Repr::Slice(slice) => slice.len(),
-            Repr::Owned(vec) => vec.len(),
+            ArrayRepr::Encoded(view) => view.count,
+            ArrayRepr::Slice(slice) => slice.len(),
+            ArrayRepr::Owned(vec) => vec.len(),
         }
     }
 
@@ -49,11 +49,11 @@ impl<T> Array<'_, T> {
 impl<'a, T: Value<'a> + Clone> Array<'a, T> {
     /// Returns an iterator that decodes or clones each element.
     #[inline]
-    pub fn iter(&self) -> Iter<'_, 'a, T> {
-        Iter(match &self.0 {
-            Repr::View(view) => IterRepr::View(*view),
-            Repr::Slice(slice) => IterRepr::Slice(slice.iter()),
-            Repr::Owned(vec) => IterRepr::Slice(vec.iter()),
+    pub fn iter(&self) -> ArrayIter<'_, 'a, T> {
+        ArrayIter(match &self.0 {
+            ArrayRepr::Encoded(view) => IterRepr::Encoded(*view),
+            ArrayRepr::Slice(slice) => IterRepr::Slice(slice.iter()),
+            ArrayRepr::Owned(vec) => IterRepr::Slice(vec.iter()),
         })
     }
 
@@ -71,25 +71,25 @@ impl<T> Default for Array<'_, T> {
 
 impl<T> From<Vec<T>> for Array<'_, T> {
     fn from(vec: Vec<T>) -> Self {
-        Array(Repr::Owned(vec))
+        Array(ArrayRepr::Owned(vec))
     }
 }
 
 impl<'a, T> From<&'a [T]> for Array<'a, T> {
     fn from(slice: &'a [T]) -> Self {
-        Array(Repr::Slice(slice))
+        Array(ArrayRepr::Slice(slice))
     }
 }
 
 impl<'a, T> From<&'a Vec<T>> for Array<'a, T> {
     fn from(vec: &'a Vec<T>) -> Self {
-        Array(Repr::Slice(vec))
+        Array(ArrayRepr::Slice(vec))
     }
 }
 
 impl<T> FromIterator<T> for Array<'_, T> {
     fn from_iter<I: IntoIterator<Item = T>>(iter: I) -> Self {
-        Array(Repr::Owned(iter.into_iter().collect()))
+        Array(ArrayRepr::Owned(iter.into_iter().collect()))
     }
 }
 
@@ -107,33 +107,33 @@ impl<'a, T: Value<'a> + Clone + PartialEq> PartialEq for Array<'a, T> {
 
 impl<'s, 'a, T: Value<'a> + Clone> IntoIterator for &'s Array<'a, T> {
     type Item = T;
-    type IntoIter = Iter<'s, 'a, T>;
+    type IntoIter = ArrayIter<'s, 'a, T>;
 
     #[inline]
-    fn into_iter(self) -> Iter<'s, 'a, T> {
+    fn into_iter(self) -> ArrayIter<'s, 'a, T> {
         self.iter()
     }
 }
 
 /// An iterator over the elements of an [`Array`], by value.
 #[derive(Clone)]
-pub struct Iter/*>ArrayIter*/<'s, 'a, T>(IterRepr<'s, 'a, T>);
+pub struct ArrayIter<'s, 'a, T>(IterRepr<'s, 'a, T>);
 
-/// The remaining elements of an [`Iter`]: encoded, or in a slice.
+/// The remaining elements of an [`ArrayIter`]: encoded, or in a slice.
 #[derive(Clone)]
 enum IterRepr<'s, 'a, T> {
-    View/*>Encoded*/(View<'a>),
+    Encoded(EncodedElements<'a>),
     Slice(std::slice::Iter<'s, T>),
 }
 
-impl<'a, T: Value<'a> + Clone> Iterator for Iter<'_, 'a, T> {
+impl<'a, T: Value<'a> + Clone> Iterator for ArrayIter<'_, 'a, T> {
     type Item = T;
 
     #[inline]
     fn next(&mut self) -> Option<T> {
         match &mut self.0 {
             IterRepr::Slice(iter) => iter.next().cloned(),
-            IterRepr::View(view) => {
+            IterRepr::Encoded(view) => {
                 view.count = view.count.checked_sub(1)?;
                 let element = T::read(&mut view.decoder, view.version);
                 debug_assert!(element.is_ok(), "the same bytes were read before");
@@ -144,14 +144,14 @@ impl<'a, T: Value<'a> + Clone> Iterator for Iter<'_, 'a, T> {
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         let count = match &self.0 {
-            IterRepr::View(view) => view.count,
+            IterRepr::Encoded(view) => view.count,
             IterRepr::Slice(iter) => iter.len(),
         };
         (count, Some(count))
     }
 }
 
-impl<'a, T: Value<'a> + Clone> ExactSizeIterator for Iter<'_, 'a, T> {}
+impl<'a, T: Value<'a> + Clone> ExactSizeIterator for ArrayIter<'_, 'a, T> {}
 
 impl<'a, T: Value<'a> + Clone> Value<'a> for Array<'a, T> {
     #[inline]
@@ -165,9 +165,15 @@ impl<'a, T: Value<'a> + Clone> Value<'a> for Array<'a, T> {
     fn write(&self, encoder: &mut Encoder, version: Version) {
         encoder.put_length(Some(self.len()), version.flexible);
         match &self.0 {
-            Repr::View(_) => self.iter().for_each(|element| element.write(encoder, version)),
-            Repr::Slice(slice) => slice.iter().for_each(|element| element.write(encoder, version)),
-            Repr::Owned(vec) => vec.iter().for_each(|element| element.write(encoder, version)),
+            ArrayRepr::Encoded(_) => self
+                .iter()
+                .for_each(|element| element.write(encoder, version)),
+            ArrayRepr::Slice(slice) => slice
+                .iter()
+                .for_each(|element| element.write(encoder, version)),
+            ArrayRepr::Owned(vec) => vec
+                .iter()
+                .for_each(|element| element.write(encoder, version)),
         }
     }
 }
@@ -178,7 +184,7 @@ impl<'a, T: Value<'a> + Clone> Nullable<'a> for Array<'a, T> {
         let Some(count) = decoder.count(version.flexible)? else {
             return Ok(None);
         };
-        let view = View {
+        let view = EncodedElements {
             count,
             decoder: *decoder,
             version,
@@ -192,7 +198,7 @@ impl<'a, T: Value<'a> + Clone> Nullable<'a> for Array<'a, T> {
                 T::read(decoder, version)?;
             }
         }
-        Ok(Some(Array(Repr::View(view))))
+        Ok(Some(Array(ArrayRepr::Encoded(view))))
     }
 
     fn write_nullable(value: Option<&Self>, encoder: &mut Encoder, version: Version) {

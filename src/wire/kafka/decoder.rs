@@ -11,7 +11,7 @@ pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// A callback that decodes the tagged field with a given tag, or returns false if the tag is
 /// unknown. See [`Decoder::tags`].
-pub type Known/*>TagReader*/<'f, 'a> = &'f mut dyn FnMut(u32, &mut Decoder<'a>) -> Result<bool>;
+pub type TagReader<'f, 'a> = &'f mut dyn FnMut(u32, &mut Decoder<'a>) -> Result<bool>;
 
 /// A cursor over borrowed bytes. Every read is bounded by what remains; nothing is allocated.
 #[derive(Clone, Copy, Debug)]
@@ -105,11 +105,11 @@ impl<'a> Decoder<'a> {
         if first < 0x80 {
             return Ok(u32::from(first));
         }
-        self.varint_rest(u32::from(first & 0x7f))
+        self.varint_continuation(u32::from(first & 0x7f))
     }
 
     /// Reads the remaining bytes of a varint whose first byte had the continuation bit.
-    fn varint_rest/*>varint_continuation*/(&mut self, low_bits: u32) -> Result<u32> {
+    fn varint_continuation(&mut self, low_bits: u32) -> Result<u32> {
         let mut value = low_bits;
         for shift in [7, 14, 21, 28] {
             let byte = self.array::<1>()?[0];
@@ -205,16 +205,16 @@ impl<'a> Decoder<'a> {
     /// `Truncated`, `Varint`, an error of `read_tag`, or `Tag` if it left bytes of a known field
     /// unread.
     #[inline]
-    pub fn tags(&mut self, read_tag: Known<'_, 'a>) -> Result<()> {
+    pub fn tags(&mut self, read_tag: TagReader<'_, 'a>) -> Result<()> {
         match self.varint()? {
             0 => Ok(()),
-            count => self.tagged(count, read_tag),
+            count => self.read_tagged_fields(count, read_tag),
         }
     }
 
     /// Reads `count` tagged fields. It is a separate, non-generic function, because every flexible
     /// structure has a tag section and hardly any has a field in it.
-    fn tagged/*>read_tagged_fields*/(&mut self, count: u32, read_tag: Known<'_, 'a>) -> Result<()> {
+    fn read_tagged_fields(&mut self, count: u32, read_tag: TagReader<'_, 'a>) -> Result<()> {
         for _ in 0..count {
             let tag = self.varint()?;
             let bytes = self.varint()? as usize;

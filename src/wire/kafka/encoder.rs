@@ -7,7 +7,7 @@ use super::{ApiKey, ErrorCode, RequestHeader, ResponseHeader};
 use crate::{Error, ErrorKind};
 
 /// The initial capacity of an encoder, which holds a small response without growing.
-const BUFFER_BYTES/*>INITIAL_BUFFER_BYTES*/: usize = 256;
+const INITIAL_BUFFER_BYTES: usize = 256;
 
 /// The size of the `i32` length at the start of a frame.
 const LENGTH_PREFIX_BYTES: usize = 4;
@@ -26,13 +26,13 @@ pub struct Encoder {
     /// The total length of `gathered`.
     gathered_bytes: usize,
     /// Whether the buffer starts with the frame's length, which is filled in at the end.
-    framed/*>has_length_prefix*/: bool,
+    has_length_prefix: bool,
     /// The API and version for which error codes are substituted, if this is a broker's response.
-    answers/*>substitute_for*/: Option<(ApiKey, i16)>,
+    substitute_for: Option<(ApiKey, i16)>,
     /// The first error code other than `NONE` that was written to a broker's response.
-    first_code/*>first_error_code*/: ErrorCode,
+    first_error_code: ErrorCode,
     /// The index of the field `throttle_time_ms` in `buffer`, once it is written.
-    throttle_at/*>throttle_position*/: Option<usize>,
+    throttle_position: Option<usize>,
     /// The first encoding error.
     error: Option<Error>,
 }
@@ -41,13 +41,13 @@ impl Encoder {
     /// Creates an encoder for a body alone, without length or header.
     pub fn body() -> Encoder {
         Encoder {
-            buffer: BytesMut::with_capacity(BUFFER_BYTES),
+            buffer: BytesMut::with_capacity(INITIAL_BUFFER_BYTES),
             gathered: Vec::new(),
             gathered_bytes: 0,
-            framed: false,
-            answers: None,
-            first_code: ErrorCode::NONE,
-            throttle_at: None,
+            has_length_prefix: false,
+            substitute_for: None,
+            first_error_code: ErrorCode::NONE,
+            throttle_position: None,
             error: None,
         }
     }
@@ -56,7 +56,7 @@ impl Encoder {
     fn framed() -> Encoder {
         let mut encoder = Encoder::body();
         encoder.put(&[0; LENGTH_PREFIX_BYTES]);
-        encoder.framed = true;
+        encoder.has_length_prefix = true;
         encoder
     }
 
@@ -69,9 +69,9 @@ impl Encoder {
 
     /// Starts a response frame as [`Encoder::response`] does. In addition, each error code that
     /// this version doesn't have is replaced by the code that Kafka sends in that version.
-    pub fn answer/*>broker_response*/(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
+    pub fn broker_response(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
         let mut encoder = Encoder::response(key, version, correlation_id);
-        encoder.answers = Some((key, version));
+        encoder.substitute_for = Some((key, version));
         encoder
     }
 
@@ -93,20 +93,20 @@ impl Encoder {
         encoder
     }
 
-    /// Returns the first error code written to an [`Encoder::answer`], or `NONE`.
-    pub fn first_code/*>first_error_code*/(&self) -> ErrorCode {
-        self.first_code
+    /// Returns the first error code written to an [`Encoder::broker_response`], or `NONE`.
+    pub fn first_error_code(&self) -> ErrorCode {
+        self.first_error_code
     }
 
     /// Returns the number of bytes written so far, including a frame's length prefix.
-    pub fn bytes/*>encoded_bytes*/(&self) -> usize {
+    pub fn encoded_bytes(&self) -> usize {
         self.buffer.len() + self.gathered_bytes
     }
 
-    /// Overwrites the field `throttle_time_ms` of a response that has been written, if its version has that field. The
-    /// time may depend on the response's size.
+    /// Overwrites the field `throttle_time_ms` of a response that has been written, if its version
+    /// has that field. The time may depend on the response's size.
     pub fn set_throttle_time_ms(&mut self, millis: i32) {
-        if let Some(position) = self.throttle_at {
+        if let Some(position) = self.throttle_position {
             self.buffer[position..position + 4].copy_from_slice(&millis.to_be_bytes());
         }
     }
@@ -114,7 +114,7 @@ impl Encoder {
     /// Records that the next field is `throttle_time_ms`, so that it can be overwritten later.
     #[inline]
     pub(crate) fn mark_throttle_time(&mut self) {
-        self.throttle_at = Some(self.buffer.len());
+        self.throttle_position = Some(self.buffer.len());
     }
 
     /// Appends raw bytes.
@@ -126,12 +126,12 @@ impl Encoder {
     /// Writes an error code. In a broker's response, substitutes it if the version lacks it, and
     /// records the first error.
     #[inline]
-    pub(crate) fn put_code/*>put_error_code*/(&mut self, code: ErrorCode) {
-        let code = match self.answers {
+    pub(crate) fn put_error_code(&mut self, code: ErrorCode) {
+        let code = match self.substitute_for {
             Some((key, version)) if !code.is_none() => {
                 let code = substitute(key, version, code);
-                if self.first_code.is_none() {
-                    self.first_code = code;
+                if self.first_error_code.is_none() {
+                    self.first_error_code = code;
                 }
                 code
             }
@@ -141,7 +141,7 @@ impl Encoder {
     }
 
     /// Appends bytes by reference, without copying them.
-    pub(crate) fn gather/*>put_shared*/(&mut self, bytes: Bytes) {
+    pub(crate) fn put_shared(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
             self.gathered_bytes += bytes.len();
             self.gathered.push((self.buffer.len(), bytes));
@@ -154,7 +154,7 @@ impl Encoder {
         if value < 0x80 {
             return self.put(&[value as u8]);
         }
-        let (bytes, length) = varint(value);
+        let (bytes, length) = encode_varint(value);
         self.put(&bytes[..length]);
     }
 
@@ -197,7 +197,7 @@ impl Encoder {
         };
         // The length is known only now. Grow the buffer by its width, shift the field to the right,
         // and write the length in front.
-        let (bytes, width) = varint(length);
+        let (bytes, width) = encode_varint(length);
         self.put(&bytes[..width]);
         self.buffer.copy_within(start..end, start + width);
         self.buffer[start..start + width].copy_from_slice(&bytes[..width]);
@@ -206,7 +206,7 @@ impl Encoder {
     /// Records an error for [`Encoder::finish`] to return, unless there is one already.
     #[cold]
     pub(crate) fn fail(&mut self, kind: ErrorKind) {
-        let position = self.bytes();
+        let position = self.encoded_bytes();
         self.error.get_or_insert(Error::new(kind, position));
     }
 
@@ -225,9 +225,11 @@ impl Encoder {
     /// `Length` if a string, an array or the frame is too long for the protocol. `Version` if a
     /// message was written in a version that it does not have.
     pub fn finish(mut self) -> Result<Vec<Bytes>, Error> {
-        if self.framed {
-            match i32::try_from(self.bytes() - LENGTH_PREFIX_BYTES) {
-                Ok(length) => self.buffer[..LENGTH_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes()),
+        if self.has_length_prefix {
+            match i32::try_from(self.encoded_bytes() - LENGTH_PREFIX_BYTES) {
+                Ok(length) => {
+                    self.buffer[..LENGTH_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes())
+                }
                 Err(_) => self.fail(ErrorKind::Length),
             }
         }
@@ -252,7 +254,7 @@ impl Encoder {
 
 /// Encodes an unsigned varint. Returns a buffer, and the number of its bytes that are used.
 #[inline]
-fn varint/*>encode_varint*/(mut value: u32) -> ([u8; 5], usize) {
+fn encode_varint(mut value: u32) -> ([u8; 5], usize) {
     let mut bytes = [0; 5];
     let mut length = 0;
     while value >= 0x80 {

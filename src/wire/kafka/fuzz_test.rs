@@ -15,7 +15,7 @@ use super::testing::{encode, random};
 use super::*;
 
 #[global_allocator]
-static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
+static ALLOCATOR: corelog_fuzz::CountingAllocator = corelog_fuzz::CountingAllocator;
 
 fn corpus(name: &str) -> Vec<Seed> {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("corpus");
@@ -44,7 +44,8 @@ macro_rules! read_and_write {
                         .finish()
                         .expect("a decoded message can be encoded")
                         .concat();
-                    let again = $name::decode(version, &written).expect("an encoded message can be decoded");
+                    let again = $name::decode(version, &written)
+                        .expect("an encoded message can be decoded");
                     // NaN is not equal to itself, so fall back to comparing the `Debug` output.
                     if again != message {
                         assert_eq!(format!("{again:?}"), format!("{message:?}"));
@@ -58,7 +59,8 @@ macro_rules! read_and_write {
 
 /// Returns the seeds of one version, without their version byte.
 fn bodies(seeds: &[Seed], version: i16) -> impl Iterator<Item = Seed> {
-    let has_version = move |seed: &&Seed| seed.bytes.first().is_some_and(|v| i16::from(*v) == version);
+    let has_version =
+        move |seed: &&Seed| seed.bytes.first().is_some_and(|v| i16::from(*v) == version);
     seeds.iter().filter(has_version).map(|seed| Seed {
         label: seed.label.clone(),
         bytes: seed.bytes[1..].to_vec(),
@@ -141,7 +143,8 @@ fn headers() {
                 .finish()
                 .expect("a decoded message can be encoded")
                 .concat();
-            let (again, _) = RequestHeader::decode(&written).expect("an encoded message can be decoded");
+            let (again, _) =
+                RequestHeader::decode(&written).expect("an encoded message can be decoded");
             assert_eq!(again, header);
         }
     });

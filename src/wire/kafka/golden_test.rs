@@ -205,7 +205,7 @@ fn null_topics_mean_all_also_where_there_is_no_null() {
 }
 
 /// Returns the kind of error with which a Metadata request fails to decode.
-fn refused/*>decode_error*/(version: i16, body: &[u8]) -> ErrorKind {
+fn decode_error(version: i16, body: &[u8]) -> ErrorKind {
     let error = MetadataRequest::decode(version, body).expect_err("it is refused");
     assert_eq!(error.message, "MetadataRequest");
     error.kind
@@ -213,18 +213,27 @@ fn refused/*>decode_error*/(version: i16, body: &[u8]) -> ErrorKind {
 
 #[test]
 fn refusals() {
-    assert_eq!(refused(14, b""), ErrorKind::Version);
-    assert_eq!(refused(-1, b""), ErrorKind::Version);
-    assert_eq!(refused(1, b"\x00\x00"), ErrorKind::Truncated);
-    assert_eq!(refused(1, b"\x7f\xff\xff\xff\x00"), ErrorKind::Count);
-    assert_eq!(refused(1, b"\xff\xff\xff\xfe"), ErrorKind::Length);
-    assert_eq!(refused(0, b"\xff\xff\xff\xff"), ErrorKind::Null);
-    assert_eq!(refused(1, b"\x00\x00\x00\x01\x00\x01\xff"), ErrorKind::Utf8);
-    assert_eq!(refused(1, b"\x00\x00\x00\x01\xff\xff"), ErrorKind::Null);
-    assert_eq!(refused(1, b"\x00\x00\x00\x01\xff\xfe"), ErrorKind::Length);
-    assert_eq!(refused(9, b"\xff\xff\xff\xff\x1f"), ErrorKind::Varint);
-    assert_eq!(refused(9, b"\xff\xff\xff\xff\x0f"), ErrorKind::Count);
-    assert_eq!(refused(9, b"\x02\x81\x80\x02"), ErrorKind::Length);
+    assert_eq!(decode_error(14, b""), ErrorKind::Version);
+    assert_eq!(decode_error(-1, b""), ErrorKind::Version);
+    assert_eq!(decode_error(1, b"\x00\x00"), ErrorKind::Truncated);
+    assert_eq!(decode_error(1, b"\x7f\xff\xff\xff\x00"), ErrorKind::Count);
+    assert_eq!(decode_error(1, b"\xff\xff\xff\xfe"), ErrorKind::Length);
+    assert_eq!(decode_error(0, b"\xff\xff\xff\xff"), ErrorKind::Null);
+    assert_eq!(
+        decode_error(1, b"\x00\x00\x00\x01\x00\x01\xff"),
+        ErrorKind::Utf8
+    );
+    assert_eq!(
+        decode_error(1, b"\x00\x00\x00\x01\xff\xff"),
+        ErrorKind::Null
+    );
+    assert_eq!(
+        decode_error(1, b"\x00\x00\x00\x01\xff\xfe"),
+        ErrorKind::Length
+    );
+    assert_eq!(decode_error(9, b"\xff\xff\xff\xff\x1f"), ErrorKind::Varint);
+    assert_eq!(decode_error(9, b"\xff\xff\xff\xff\x0f"), ErrorKind::Count);
+    assert_eq!(decode_error(9, b"\x02\x81\x80\x02"), ErrorKind::Length);
 }
 
 #[test]
@@ -242,7 +251,7 @@ fn a_known_tag_fills_its_length() {
 }
 
 #[test]
-fn what_cannot_be_said_is_refused_at_the_end/*>encoding_errors_are_returned_by_finish*/() {
+fn encoding_errors_are_returned_by_finish() {
     let long = "x".repeat(i16::MAX as usize + 1);
     for version in [0, 3] {
         let mut encoder = Encoder::body();
@@ -266,7 +275,7 @@ fn what_cannot_be_said_is_refused_at_the_end/*>encoding_errors_are_returned_by_f
 }
 
 #[test]
-fn unknown_headers_are_told_by_their_fixed_part/*>an_unknown_header_is_decoded_up_to_its_fixed_part*/() {
+fn an_unknown_header_is_decoded_up_to_its_fixed_part() {
     let (header, body) =
         RequestHeader::decode(b"\x00\x12\x00\x63\x00\x00\x00\x05whatever").expect("fixed part");
     assert_eq!(

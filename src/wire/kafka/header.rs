@@ -9,7 +9,7 @@ use super::{ApiKey, Decoder, Encoder, Nullable, Version};
 use crate::{Error, ErrorKind};
 
 /// The encoding of a header's client id, which is never compact, whatever the version of the body.
-const PLAIN/*>NON_FLEXIBLE*/: Version = Version {
+const NON_FLEXIBLE: Version = Version {
     number: 1,
     flexible: false,
 };
@@ -82,7 +82,7 @@ impl<'a> RequestHeader<'a> {
         encoder.put(&self.key.to_be_bytes());
         encoder.put(&self.version.to_be_bytes());
         encoder.put(&self.correlation_id.to_be_bytes());
-        <&str>::write_nullable(self.client_id.as_ref(), encoder, PLAIN);
+        <&str>::write_nullable(self.client_id.as_ref(), encoder, NON_FLEXIBLE);
         if ApiKey::from_number(self.key).is_some_and(|key| key.is_flexible(self.version)) {
             encoder.put_varint(0);
         }

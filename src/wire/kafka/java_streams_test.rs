@@ -9,7 +9,7 @@ pub(super) const SETTING: KeyValue<'_> = KeyValue {
     value: "v",
 };
 
-fn info/*>topic_info*/() -> StreamsTopicInfo<'static> {
+fn topic_info() -> StreamsTopicInfo<'static> {
     StreamsTopicInfo {
         name: "n",
         partitions: 1,
@@ -39,14 +39,14 @@ const fn endpoint(port: u16) -> StreamsEndpoint<'static> {
     StreamsEndpoint { host: "h", port }
 }
 
-pub(super) fn part/*>subtopology*/() -> StreamsSubtopology<'static> {
+pub(super) fn subtopology() -> StreamsSubtopology<'static> {
     StreamsSubtopology {
         subtopology_id: "s",
         source_topics: vec!["a"].into(),
         source_topic_regex: vec!["b"].into(),
-        state_changelog_topics: vec![info()].into(),
+        state_changelog_topics: vec![topic_info()].into(),
         repartition_sink_topics: vec!["c"].into(),
-        repartition_source_topics: vec![info()].into(),
+        repartition_source_topics: vec![topic_info()].into(),
         copartition_groups: vec![StreamsCopartitionGroup {
             source_topics: vec![3].into(),
             source_topic_regex: vec![4].into(),
@@ -68,7 +68,7 @@ fn streams_group_heartbeat_request() {
         rebalance_timeout_ms: 3,
         topology: Some(StreamsTopology {
             epoch: 4,
-            subtopologies: vec![part()].into(),
+            subtopologies: vec![subtopology()].into(),
         }),
         active_tasks: Some(tasks(5)),
         standby_tasks: Some(tasks(6)),
@@ -206,8 +206,8 @@ fn streams_group_describe() {
         subtopology_id: "s",
         source_topics: vec!["a"].into(),
         repartition_sink_topics: vec!["b"].into(),
-        state_changelog_topics: vec![info()].into(),
-        repartition_source_topics: vec![info()].into(),
+        state_changelog_topics: vec![topic_info()].into(),
+        repartition_source_topics: vec![topic_info()].into(),
     };
     let group = DescribedStreamsGroup {
         error_code: ErrorCode(2),

@@ -73,9 +73,9 @@ mod oracle_test;
 mod testing;
 
 pub use api::ApiKey;
-pub use array::{Array, Iter};
+pub use array::{Array, ArrayIter};
 pub use config_source::ConfigSource;
-pub use decoder::{Decoder, Known, STRING_BYTES_MAX};
+pub use decoder::{Decoder, STRING_BYTES_MAX, TagReader};
 pub use encoder::Encoder;
 pub use error_code::ErrorCode;
 pub use header::{RequestHeader, ResponseHeader, frame_bytes};

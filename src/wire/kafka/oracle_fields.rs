@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 
 /// The printed values that are ignored, because either side may use them as a default.
-const NEUTRAL/*>DEFAULT_VALUES*/: [&str; 4] = ["0", "-1", "\"\"", "00000000-0000-0000-0000-000000000000"];
+const DEFAULT_VALUES: [&str; 4] = ["0", "-1", "\"\"", "00000000-0000-0000-0000-000000000000"];
 
 /// Returns each scalar with the name of its field, sorted. The comparison of bytes checks the order
 /// of fields.
@@ -38,21 +38,21 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         // This field belongs to a version that the oracle lacks.
         "is_cordoned: ",
     ] {
-        text = without(&text, field);
+        text = remove_field(&text, field);
     }
     let mut rest = text.as_str();
     let mut name = "";
     let mut scalars = Vec::new();
     while let Some(first) = rest.chars().next() {
         let length = match first {
-            '"' => string_bytes(rest),
-            'b' if rest.starts_with("b\"") => 1 + string_bytes(&rest[1..]),
-            _ if is_word(first) => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
+            '"' => quoted_len(rest),
+            'b' if rest.starts_with("b\"") => 1 + quoted_len(&rest[1..]),
+            _ if is_word_char(first) => rest.find(|c| !is_word_char(c)).unwrap_or(rest.len()),
             _ => first.len_utf8(),
         };
         let (token, after) = rest.split_at(length);
         rest = after;
-        if is_word(first) && after.starts_with(": ") {
+        if is_word_char(first) && after.starts_with(": ") {
             name = token;
         } else if name == "records" {
             continue;
@@ -60,10 +60,11 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
             let bytes = unescape(&quoted[..quoted.len() - 1]);
             let numbers = bytes.into_iter().map(|b| b.to_string());
             scalars.extend(
-                numbers.filter(|b| !NEUTRAL.contains(&b.as_str()))
+                numbers
+                    .filter(|b| !DEFAULT_VALUES.contains(&b.as_str()))
                     .map(|b| (name.to_owned(), b)),
             );
-        } else if is_scalar(token) && !NEUTRAL.contains(&token) {
+        } else if is_scalar(token) && !DEFAULT_VALUES.contains(&token) {
             scalars.push((name.to_owned(), token.to_owned()));
         }
     }
@@ -73,7 +74,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
 
 /// Removes each occurrence of a field from the text, up to the comma or bracket that ends its
 /// value.
-fn without/*>remove_field*/(text: &str, field: &str) -> String {
+fn remove_field(text: &str, field: &str) -> String {
     let mut parts = text.split(field);
     let mut kept = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -87,7 +88,7 @@ fn without/*>remove_field*/(text: &str, field: &str) -> String {
                 _ => {}
             }
             let length = match first {
-                '"' => string_bytes(rest),
+                '"' => quoted_len(rest),
                 _ => first.len_utf8(),
             };
             rest = &rest[length..];
@@ -104,12 +105,12 @@ fn is_scalar(token: &str) -> bool {
     token == "true" || token.starts_with('"') || token.parse::<i64>().is_ok() || is_uuid
 }
 
-fn is_word/*>is_word_char*/(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '-'
 }
 
 /// Returns the length of the quoted string at the start of `text`, including both quotes.
-fn string_bytes/*>quoted_len*/(text: &str) -> usize {
+fn quoted_len(text: &str) -> usize {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find(|(_, c)| {
         let ends = *c == '"' && !escaped;

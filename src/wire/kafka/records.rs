@@ -114,8 +114,8 @@ impl<'a> Value<'a> for Records<'a> {
         match self {
             Records::Null => {}
             Records::View { bytes, .. } => encoder.put(bytes),
-            Records::Part(part) => encoder.gather(part.clone()),
-            Records::Parts(parts) => parts.iter().for_each(|p| encoder.gather(p.clone())),
+            Records::Part(part) => encoder.put_shared(part.clone()),
+            Records::Parts(parts) => parts.iter().for_each(|p| encoder.put_shared(p.clone())),
         }
     }
 }

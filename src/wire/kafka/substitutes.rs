@@ -1,7 +1,9 @@
-//! The error codes that a version of an API never carries, and the code that Kafka gives in their place.
+//! The error codes that a version of an API never carries, and the code that Kafka gives in their
+//! place.
 //!
-//! Most clients treat a code that they don't expect as fatal. So handlers name the most exact code, whatever the
-//! version, and [`Encoder::answer`](super::Encoder::answer) passes each code of the response through this table.
+//! Most clients treat a code that they don't expect as fatal. So handlers name the most exact code,
+//! whatever the version, and [`Encoder::broker_response`](super::Encoder::broker_response) passes
+//! each code of the response through this table.
 
 use super::ApiKey::*;
 use super::{ApiKey, ErrorCode as E};
@@ -40,7 +42,8 @@ const SUBSTITUTES: &[(ApiKey, E, i16, E)] = &[
     (AddOffsetsToTxn, E::TRANSACTION_ABORTABLE, 4, E::INVALID_TXN_STATE),
     (EndTxn, E::TRANSACTION_ABORTABLE, 4, E::INVALID_TXN_STATE),
     (TxnOffsetCommit, E::TRANSACTION_ABORTABLE, 4, E::INVALID_TXN_STATE),
-    // The transaction's coordinator can't verify the request yet. Each substitute makes the client retry.
+    // The transaction's coordinator can't verify the request yet. Each substitute makes the client
+    // retry.
     (Produce, E::CONCURRENT_TRANSACTIONS, 12, E::NOT_ENOUGH_REPLICAS),
     (Produce, E::COORDINATOR_LOAD_IN_PROGRESS, NEVER, E::NOT_ENOUGH_REPLICAS),
     (Produce, E::COORDINATOR_NOT_AVAILABLE, NEVER, E::NOT_ENOUGH_REPLICAS),
@@ -82,7 +85,7 @@ pub(super) fn substitute(key: ApiKey, version: i16, mut code: E) -> E {
 impl ApiKey {
     /// Returns the code that a client of this API's newest version gets for `code`. Native clients
     /// get the same.
-    pub fn newest_code/*>code_in_newest_version*/(self, code: E) -> E {
+    pub fn code_in_newest_version(self, code: E) -> E {
         substitute(self, *self.versions().end(), code)
     }
 }
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answers_of_a_broker_are_changed/*>only_the_responses_of_a_broker_are_changed*/() {
+    fn only_the_responses_of_a_broker_are_changed() {
         let response = HeartbeatResponse {
             error_code: E::COORDINATOR_LOAD_IN_PROGRESS,
             ..Default::default()
@@ -147,7 +150,7 @@ mod tests {
             response.encode(0, &mut encoder);
             concat(encoder).last().copied()
         };
-        assert_eq!(code(Encoder::answer(Heartbeat, 0, 1)), Some(0));
+        assert_eq!(code(Encoder::broker_response(Heartbeat, 0, 1)), Some(0));
         assert_eq!(code(Encoder::response(Heartbeat, 0, 1)), Some(14));
     }
 }

@@ -93,12 +93,19 @@ impl Arbitrary<'_> for TopicId {
 }
 
 /// A string whose compact length takes two bytes.
-const LONG/*>LONG_STRING*/: &str = "a name whose length needs two bytes when it is said compactly, which is so \
+const LONG_STRING: &str = "a name whose length needs two bytes when it is said compactly, which is so \
     from one hundred and twenty-seven bytes on, and this one has some more than those to say it";
 
 impl Arbitrary<'_> for &str {
     fn arbitrary(random: &mut Random, _: Version) -> Self {
-        const TEXTS: [&str; 6] = ["", "a", "orders", "äöü€𝄞", "__consumer_offsets", LONG];
+        const TEXTS: [&str; 6] = [
+            "",
+            "a",
+            "orders",
+            "äöü€𝄞",
+            "__consumer_offsets",
+            LONG_STRING,
+        ];
         TEXTS[random.below(TEXTS.len() as u64) as usize]
     }
 }
@@ -150,7 +157,7 @@ pub(crate) fn encode<'a>(message: &impl Message<'a>, version: i16) -> Vec<u8> {
 
 /// Finishes an encoder, and joins its buffers.
 pub(crate) fn concat(encoder: Encoder) -> Vec<u8> {
-    let bytes = encoder.bytes();
+    let bytes = encoder.encoded_bytes();
     let parts = encoder.finish().expect("the message can be encoded");
     let joined = parts.concat();
     assert_eq!(joined.len(), bytes, "the encoder knows its length");

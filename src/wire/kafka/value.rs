@@ -142,7 +142,7 @@ impl<'a> Value<'a> for ErrorCode {
 
     #[inline(never)]
     fn write(&self, encoder: &mut Encoder, _: Version) {
-        encoder.put_code(*self);
+        encoder.put_error_code(*self);
     }
 }
 

@@ -92,7 +92,7 @@ pub struct ApiRange {
 }
 
 /// Returns the highest version that both sides support, if there is one.
-pub fn common/*>negotiate_version*/(local: ApiRange, peer: ApiRange) -> Option<u16> {
+pub fn negotiate_version(local: ApiRange, peer: ApiRange) -> Option<u16> {
     debug_assert_eq!(local.api, peer.api);
     let version = local.max.min(peer.max);
     (version >= local.min && version >= peer.min).then_some(version)
@@ -105,9 +105,13 @@ mod tests {
     use super::*;
 
     fn check(local: RangeInclusive<u16>, peer: RangeInclusive<u16>, expected: Option<u16>) {
-        let range = |versions: &RangeInclusive<u16>| ApiRange { api: 6, min: *versions.start(), max: *versions.end() };
-        assert_eq!(common(range(&local), range(&peer)), expected);
-        assert_eq!(common(range(&peer), range(&local)), expected);
+        let range = |versions: &RangeInclusive<u16>| ApiRange {
+            api: 6,
+            min: *versions.start(),
+            max: *versions.end(),
+        };
+        assert_eq!(negotiate_version(range(&local), range(&peer)), expected);
+        assert_eq!(negotiate_version(range(&peer), range(&local)), expected);
     }
 
     #[test]

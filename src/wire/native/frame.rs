@@ -8,11 +8,11 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Portable, Serialize, rancor};
 
 use super::api::Api;
-use super::header::{ALIGN, HEADER_BYTES, Header, META_BYTES_MAX, error};
+use super::header::{ALIGN, HEADER_BYTES, META_BYTES_MAX, NativeHeader, frame_error};
 use crate::{Error, ErrorKind};
 
 /// The initial capacity of a frame's buffer, which holds the header and archive of most messages.
-const HEAD_BYTES/*>INITIAL_HEAD_BYTES*/: usize = 256;
+const INITIAL_HEAD_BYTES: usize = 256;
 
 /// The request or the response of one version of a native API.
 pub trait Message: Archive {
@@ -53,7 +53,7 @@ pub trait Outbound {
     fn frame(&self, correlation: u64, flags: u8, payload: Vec<Bytes>) -> Result<Vec<Bytes>, Error>;
 
     /// Returns the message's API and its [`Message::first_error`].
-    fn outcome/*>api_and_error*/(&self) -> (Api, i16);
+    fn api_and_error(&self) -> (Api, i16);
 }
 
 impl<M> Outbound for M
@@ -64,7 +64,7 @@ where
         encode(correlation, flags, self, payload)
     }
 
-    fn outcome(&self) -> (Api, i16) {
+    fn api_and_error(&self) -> (Api, i16) {
         (M::API, self.first_error())
     }
 }
@@ -84,22 +84,30 @@ where
     M: Message + for<'a> Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, rancor::Error>>,
 {
     // The header depends on the archive, so reserve its bytes now and fill them in afterwards.
-    let mut head = AlignedVec::with_capacity(HEAD_BYTES);
+    let mut head = AlignedVec::with_capacity(INITIAL_HEAD_BYTES);
     head.extend_from_slice(&[0; HEADER_BYTES]);
     let head = rkyv::api::high::to_bytes_in::<_, rancor::Error>(message, head);
-    let mut head = head.map_err(|_| error(ErrorKind::Length))?;
+    let mut head = head.map_err(|_| frame_error(ErrorKind::Length))?;
     let payload_bytes = payload.iter().map(|part| part.len() as u64).sum::<u64>();
-    let payload_bytes = u32::try_from(payload_bytes).map_err(|_| error(ErrorKind::Length))?;
+    let payload_bytes = u32::try_from(payload_bytes).map_err(|_| frame_error(ErrorKind::Length))?;
     let (header, meta) = head
         .split_first_chunk_mut::<HEADER_BYTES>()
-        .ok_or(error(ErrorKind::Length))?;
+        .ok_or(frame_error(ErrorKind::Length))?;
     if meta.len() > META_BYTES_MAX as usize {
-        return Err(error(ErrorKind::Length));
+        return Err(frame_error(ErrorKind::Length));
     }
     let root = rkyv::api::root_position::<M::Archived>(meta.len());
-    let root = u32::try_from(root).map_err(|_| error(ErrorKind::Length))?;
+    let root = u32::try_from(root).map_err(|_| frame_error(ErrorKind::Length))?;
     let flags = M::FLAGS | flags;
-    *header = Header::seal(flags, M::API.number(), M::VERSION, correlation, meta, root, payload_bytes);
+    *header = NativeHeader::encode_with_checksum(
+        flags,
+        M::API.number(),
+        M::VERSION,
+        correlation,
+        meta,
+        root,
+        payload_bytes,
+    );
     head.resize(head.len().next_multiple_of(ALIGN), 0);
     let mut parts = Vec::with_capacity(1 + payload.len());
     parts.push(Bytes::from_owner(head));
@@ -109,30 +117,30 @@ where
 
 /// The header of a received frame, with an owned and aligned copy of its archive. The checksum is
 /// verified, but the archive is not validated yet.
-pub struct Meta/*>FrameMeta*/ {
-    header: Header,
+pub struct FrameMeta {
+    header: NativeHeader,
     /// The archive, copied because socket buffers are not aligned. Archives are short, and the
     /// payload is not copied.
     bytes: AlignedVec,
 }
 
-impl Meta {
+impl FrameMeta {
     /// Verifies the checksum of `frame`, which starts with its header, and copies the archive.
     ///
     /// # Errors
     /// `Truncated`, `Length` or `Checksum`.
-    pub fn of/*>from_frame*/(header: Header, frame: &[u8]) -> Result<Self, Error> {
+    pub fn from_frame(header: NativeHeader, frame: &[u8]) -> Result<Self, Error> {
         let end = HEADER_BYTES + header.meta_bytes as usize;
         let meta = frame
             .get(HEADER_BYTES..end)
-            .ok_or(error(ErrorKind::Truncated))?;
-        header.check(meta)?;
+            .ok_or(frame_error(ErrorKind::Truncated))?;
+        header.verify_checksum(meta)?;
         let mut bytes = AlignedVec::with_capacity(meta.len());
         bytes.extend_from_slice(meta);
         Ok(Self { header, bytes })
     }
 
-    pub fn header(&self) -> &Header {
+    pub fn header(&self) -> &NativeHeader {
         &self.header
     }
 
@@ -152,6 +160,6 @@ impl Meta {
             &self.bytes,
             self.header.root as usize,
         )
-        .map_err(|_| error(ErrorKind::Archive))
+        .map_err(|_| frame_error(ErrorKind::Archive))
     }
 }

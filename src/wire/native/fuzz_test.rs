@@ -5,12 +5,12 @@ use bytes::Bytes;
 use corelog_fuzz::{Fuzz, Seed, measure};
 use rkyv::rancor;
 
-use super::header::error;
+use super::header::frame_error;
 use super::native_test::meta_of;
 use super::*;
 use crate::ErrorKind;
 
-const LIMITS: Limits = Limits {
+const LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 1 << 20,
 };
@@ -18,7 +18,7 @@ const LIMITS: Limits = Limits {
 /// Makes a seed from a frame: the root's position, followed by the archive. The header is left out,
 /// so that each mutant can get a correct checksum.
 fn seed(label: &str, frame: &[u8]) -> Seed {
-    let header = Header::parse(frame, LIMITS).unwrap();
+    let header = NativeHeader::parse(frame, LIMITS).unwrap();
     let meta = &frame[HEADER_BYTES..HEADER_BYTES + header.meta_bytes as usize];
     Seed {
         label: label.to_owned(),
@@ -27,16 +27,20 @@ fn seed(label: &str, frame: &[u8]) -> Seed {
 }
 
 /// Builds a frame with a correct checksum around a mutated seed.
-fn sealed<M: Message>(input: &[u8]) -> Result<(Header, Vec<u8>), crate::Error> {
-    let short = error(ErrorKind::Truncated);
+fn sealed<M: Message>(input: &[u8]) -> Result<(NativeHeader, Vec<u8>), crate::Error> {
+    let short = frame_error(ErrorKind::Truncated);
     let (root, meta) = input.split_first_chunk::<4>().ok_or(short)?;
     let root = u32::from_le_bytes(*root);
-    let head = Header::seal(M::FLAGS, M::API.number(), M::VERSION, 7, meta, root, 0);
-    Ok((Header::parse(&head, LIMITS)?, [&head[..], meta].concat()))
+    let head =
+        NativeHeader::encode_with_checksum(M::FLAGS, M::API.number(), M::VERSION, 7, meta, root, 0);
+    Ok((
+        NativeHeader::parse(&head, LIMITS)?,
+        [&head[..], meta].concat(),
+    ))
 }
 
-fn view_of(header: Header, frame: &[u8]) -> View<'_> {
-    View::of(header, frame).expect("the checksum is right")
+fn view_of(header: NativeHeader, frame: &[u8]) -> FrameView<'_> {
+    FrameView::from_frame(header, frame).expect("the checksum is right")
 }
 
 /// Fuzzes one message type, with the given messages as seeds.
@@ -61,7 +65,9 @@ macro_rules! read_and_write {
                 let message = rkyv::deserialize::<$type, rancor::Failure>(archived).unwrap();
                 let again = encode(7, 0, &message, Vec::new()).unwrap().concat();
                 let again = meta_of(&again).unwrap();
-                let again = again.read::<$type>().expect("an encoded message can be decoded");
+                let again = again
+                    .read::<$type>()
+                    .expect("an encoded message can be decoded");
                 let again = rkyv::deserialize::<$type, rancor::Failure>(again).unwrap();
                 assert_eq!(again, message);
             }
@@ -93,8 +99,8 @@ fn produce_parts() -> Vec<v1::ProducePart> {
         .collect()
 }
 
-fn list_parts() -> Vec<v1::ListPart> {
-    vec![v1::ListPart {
+fn list_parts() -> Vec<v1::ListOffsetsPart> {
+    vec![v1::ListOffsetsPart {
         topic: [9; 16],
         partition: 1,
         epoch: -1,
@@ -106,7 +112,7 @@ fn list_parts() -> Vec<v1::ListPart> {
 fn mutated_requests_are_refused_or_harmless() {
     let fuzz = Fuzz::from_env(16);
     let name = || "a-name-that-is-not-inlined".to_owned();
-    let ranges = (1..5).map(|api| v1::Range {
+    let ranges = (1..5).map(|api| v1::ApiVersionRange {
         api,
         min: 1,
         max: 2,
@@ -197,7 +203,7 @@ fn mutated_requests_on_records_are_refused_or_harmless() {
 
 /// Mutates whole frames without correcting the checksum. A frame that passes must be the original.
 #[test]
-fn mutated_frames_are_refused_or_whole/*>mutated_frames_are_refused_or_intact*/() {
+fn mutated_frames_are_refused_or_intact() {
     let fuzz = Fuzz::from_env(16);
     let produce = v1::ProduceRequest {
         acks: -1,
@@ -211,12 +217,12 @@ fn mutated_frames_are_refused_or_whole/*>mutated_frames_are_refused_or_intact*/(
         bytes: good.clone(),
     }];
     let runs = fuzz.run("frame", &seeds, |input| {
-        let Ok(header) = Header::parse(input, LIMITS) else {
+        let Ok(header) = NativeHeader::parse(input, LIMITS) else {
             return;
         };
         assert!(header.frame_bytes() <= HEADER_BYTES + (2 << 20) + 16);
-        if let Ok(view) = View::of(header, input)
-            && header == Header::parse(&good, LIMITS).unwrap()
+        if let Ok(view) = FrameView::from_frame(header, input)
+            && header == NativeHeader::parse(&good, LIMITS).unwrap()
         {
             let request = view.read::<v1::ProduceRequest>().unwrap();
             assert_eq!(request.parts.len(), produce.parts.len());

@@ -6,8 +6,8 @@ use super::native_test::{joined, meta_of};
 use super::transactions::*;
 use super::{encode, v1, v2};
 
-fn member() -> Member {
-    Member {
+fn member() -> GroupMemberIdentity {
+    GroupMemberIdentity {
         group: "billing".into(),
         id: "a-long-member-id".into(),
         epoch: 3,
@@ -15,8 +15,8 @@ fn member() -> Member {
     }
 }
 
-fn partitions() -> Partitions {
-    Partitions {
+fn partitions() -> PartitionsOfTopic {
+    PartitionsOfTopic {
         topic: [9; 16],
         partitions: vec![0, 2],
     }
@@ -24,7 +24,7 @@ fn partitions() -> Partitions {
 
 pub(super) fn find() -> (FindCoordinatorRequest, FindCoordinatorResponse) {
     let request = FindCoordinatorRequest {
-        kind: TRANSACTION,
+        kind: KEY_KIND_TRANSACTION,
         key: "a-transactional-id".into(),
     };
     let response = FindCoordinatorResponse {
@@ -72,7 +72,7 @@ pub(super) fn heartbeat() -> (GroupHeartbeatRequest, GroupHeartbeatResponse) {
         epoch: 4,
         interval_ms: 5000,
         session_timeout_ms: 45000,
-        assigned: vec![Assigned {
+        assigned: vec![AssignedTopic {
             topic: [9; 16],
             name: "orders".into(),
             partitions: vec![1],
@@ -152,7 +152,7 @@ pub(super) fn fetch() -> (OffsetFetchRequest, OffsetFetchResponse) {
     };
     let response = OffsetFetchResponse {
         error: 0,
-        parts: vec![Committed {
+        parts: vec![CommittedPart {
             error: 88,
             offset: -1,
         }],
@@ -185,11 +185,11 @@ pub(super) fn init() -> (InitTransactionsRequest, InitTransactionsResponse) {
     let request = InitTransactionsRequest {
         transactional_id: "a-transactional-id".into(),
         timeout_ms: 60000,
-        current: Some(Producer { id: 77, epoch: 4 }),
+        current: Some(TxnProducer { id: 77, epoch: 4 }),
     };
     let response = InitTransactionsResponse {
         error: 51,
-        producer: Producer { id: 77, epoch: 4 },
+        producer: TxnProducer { id: 77, epoch: 4 },
     };
     (request, response)
 }
@@ -228,7 +228,7 @@ pub(super) fn produce() -> (ProduceRequest, ProduceResponse) {
         }],
     };
     let response = ProduceResponse {
-        parts: vec![v2::Produced {
+        parts: vec![v2::ProducedPart {
             error: 0,
             base_offset: 42,
             log_start: 3,
@@ -264,7 +264,7 @@ fn produce_is_frozen() {
 pub(super) fn txn_commit() -> (TxnOffsetCommitRequest, TxnOffsetCommitResponse) {
     let request = TxnOffsetCommitRequest {
         transactional_id: "a-transactional-id".into(),
-        producer: Producer { id: 77, epoch: 4 },
+        producer: TxnProducer { id: 77, epoch: 4 },
         offsets: commit().0,
     };
     let response = TxnOffsetCommitResponse {
@@ -300,12 +300,12 @@ fn txn_commit_is_frozen() {
 pub(super) fn end() -> (EndTransactionRequest, EndTransactionResponse) {
     let request = EndTransactionRequest {
         transactional_id: "a-transactional-id".into(),
-        producer: Producer { id: 77, epoch: 4 },
+        producer: TxnProducer { id: 77, epoch: 4 },
         commit: true,
     };
     let response = EndTransactionResponse {
         error: 90,
-        producer: Producer { id: 77, epoch: 4 },
+        producer: TxnProducer { id: 77, epoch: 4 },
     };
     (request, response)
 }

@@ -28,7 +28,7 @@ macro_rules! check {
 }
 
 /// Deserialises an archive. The first argument only selects the type.
-fn read_back<M>(_: &M, meta: &Meta) -> M
+fn read_back<M>(_: &M, meta: &FrameMeta) -> M
 where
     M: Message,
     M::Archived: rkyv::Portable
@@ -63,8 +63,8 @@ fn fetch_part() -> FetchPart {
     }
 }
 
-fn fetched() -> Fetched {
-    Fetched {
+fn fetched() -> FetchedPart {
+    FetchedPart {
         error: 0,
         high_watermark: 50,
         log_start: 3,
@@ -75,7 +75,7 @@ fn fetched() -> Fetched {
 
 #[test]
 fn requests_for_topics_and_producers_are_frozen() {
-    let ranges = vec![Range {
+    let ranges = vec![ApiVersionRange {
         api: 6,
         min: 1,
         max: 2,
@@ -215,7 +215,7 @@ fn requests_to_fetch_are_frozen() {
             "05000000000000000000000000000000"
         )
     );
-    let part = ListPart {
+    let part = ListOffsetsPart {
         topic: [9; 16],
         partition: 1,
         epoch: -1,
@@ -317,7 +317,7 @@ fn a_topic_s_settings_are_frozen() {
             error: 0,
             message: String::new(),
             replicas: 3,
-            configs: vec![Described {
+            configs: vec![DescribedTopicConfig {
                 name: "durability".into(),
                 value: Some("disk".into()),
                 source: 5,
@@ -334,7 +334,7 @@ fn a_topic_s_settings_are_frozen() {
 #[test]
 fn responses_on_records_are_frozen() {
     let produced = ProduceResponse {
-        parts: vec![Produced {
+        parts: vec![ProducedPart {
             error: 0,
             base_offset: 42,
         }],
@@ -366,7 +366,7 @@ fn responses_on_records_are_frozen() {
             "e0ffffff0100000000000000000000006261746368"
         )
     );
-    let sent = Sent {
+    let sent = PushedPart {
         part: 0,
         fetched: fetched(),
     };
@@ -383,7 +383,7 @@ fn responses_on_records_are_frozen() {
             "6261746368"
         )
     );
-    let listed = Listed {
+    let listed = ListedPart {
         error: 0,
         offset: 42,
         time: 1_700_000_000_000,

@@ -32,17 +32,17 @@ fn part() -> v1::FetchPart {
     }
 }
 
-fn fetched() -> Fetched {
-    let before = v1::Fetched {
+fn fetched() -> FetchedPart {
+    let before = v1::FetchedPart {
         error: 0,
         high_watermark: 50,
         log_start: 3,
         position: 0,
         bytes: 5,
     };
-    Fetched {
+    FetchedPart {
         last_stable: 49,
-        aborted: vec![Aborted {
+        aborted: vec![AbortedTxn {
             producer: 7,
             first: 44,
         }],
@@ -55,7 +55,7 @@ fn requests_are_frozen() {
     check!(
         FetchRequest,
         FetchRequest {
-            isolation: COMMITTED,
+            isolation: READ_COMMITTED,
             ..v1::FetchRequest {
                 wait_max_ms: 500,
                 bytes_min: 1,
@@ -74,7 +74,7 @@ fn requests_are_frozen() {
     check!(
         SubscribeRequest,
         SubscribeRequest {
-            isolation: COMMITTED,
+            isolation: READ_COMMITTED,
             ..v1::SubscribeRequest {
                 credit_bytes: 1 << 20,
                 bytes_max: 65536,
@@ -92,9 +92,9 @@ fn requests_are_frozen() {
     check!(
         ListOffsetsRequest,
         ListOffsetsRequest {
-            isolation: COMMITTED,
+            isolation: READ_COMMITTED,
             ..v1::ListOffsetsRequest {
-                parts: vec![v1::ListPart {
+                parts: vec![v1::ListOffsetsPart {
                     topic: [9; 16],
                     partition: 1,
                     epoch: -1,
@@ -129,7 +129,7 @@ fn responses_are_frozen() {
         SubscribeResponse,
         SubscribeResponse {
             error: 0,
-            parts: vec![Sent {
+            parts: vec![PushedPart {
                 part: 3,
                 fetched: fetched(),
             }],
@@ -145,7 +145,7 @@ fn responses_are_frozen() {
     check!(
         ListOffsetsResponse,
         v1::ListOffsetsResponse {
-            parts: vec![v1::Listed {
+            parts: vec![v1::ListedPart {
                 error: 0,
                 offset: 42,
                 time: 1_700_000_000_000,
@@ -262,10 +262,10 @@ fn sizes_and_alignments_are_frozen() {
     }
     let layouts = sizes!(
         FetchRequest,
-        Fetched,
-        Aborted,
+        FetchedPart,
+        AbortedTxn,
         SubscribeRequest,
-        Sent,
+        PushedPart,
         ListOffsetsRequest,
         Node,
         Topic

@@ -21,14 +21,14 @@ messages! {
 }
 
 /// The `kind` of a FindCoordinator request whose key is a group id.
-pub const GROUP/*>KEY_KIND_GROUP*/: u8 = 0;
+pub const KEY_KIND_GROUP: u8 = 0;
 /// The `kind` of a FindCoordinator request whose key is a transactional id.
-pub const TRANSACTION/*>KEY_KIND_TRANSACTION*/: u8 = 1;
+pub const KEY_KIND_TRANSACTION: u8 = 1;
 
 /// Finds the coordinator of a group or of a transactional id.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FindCoordinatorRequest {
-    /// The type of the key: [`GROUP`] or [`TRANSACTION`].
+    /// The type of the key: [`KEY_KIND_GROUP`] or [`KEY_KIND_TRANSACTION`].
     pub kind: u8,
     /// The group id or the transactional id.
     pub key: String,
@@ -46,7 +46,7 @@ pub struct FindCoordinatorResponse {
 
 /// The identity of the group member that sends a request.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Member/*>GroupMemberIdentity*/ {
+pub struct GroupMemberIdentity {
     pub group: String,
     /// The member id, which the member generates. Empty, with epoch -1, for a commit without
     /// membership.
@@ -62,7 +62,7 @@ pub struct Member/*>GroupMemberIdentity*/ {
 /// response may arrive out of order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct GroupHeartbeatRequest {
-    pub member: Member,
+    pub member: GroupMemberIdentity,
     /// How long the member may take to release a partition.
     pub rebalance_timeout_ms: u32,
     /// The names of the subscribed topics.
@@ -72,7 +72,7 @@ pub struct GroupHeartbeatRequest {
     /// The server-side assignor. `None` lets the coordinator choose.
     pub assignor: Option<String>,
     /// The partitions that the member reads, or has not released yet.
-    pub owned: Vec<Partitions>,
+    pub owned: Vec<PartitionsOfTopic>,
     /// Whether the coordinator may delay its response (a long poll).
     ///
     /// It does so while the epoch is unchanged and the assignment equals `owned`, for one heartbeat
@@ -83,7 +83,7 @@ pub struct GroupHeartbeatRequest {
 
 /// A topic id, with some of the topic's partition indexes.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Partitions/*>PartitionsOfTopic*/ {
+pub struct PartitionsOfTopic {
     pub topic: [u8; 16],
     pub partitions: Vec<i32>,
 }
@@ -100,12 +100,12 @@ pub struct GroupHeartbeatResponse {
     /// The time after the arrival of its last heartbeat at which the member is removed.
     pub session_timeout_ms: u32,
     /// The member's complete assignment.
-    pub assigned: Vec<Assigned>,
+    pub assigned: Vec<AssignedTopic>,
 }
 
 /// The partitions of one topic that are assigned to a member.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Assigned/*>AssignedTopic*/ {
+pub struct AssignedTopic {
     pub topic: [u8; 16],
     /// The topic's name. Empty if the node has no topic with this id, or the client may not
     /// describe it.
@@ -116,7 +116,7 @@ pub struct Assigned/*>AssignedTopic*/ {
 /// Stores a group's offsets.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct OffsetCommitRequest {
-    pub member: Member,
+    pub member: GroupMemberIdentity,
     pub parts: Vec<CommitPart>,
 }
 
@@ -143,7 +143,7 @@ pub struct OffsetCommitResponse {
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct OffsetFetchRequest {
     pub group: String,
-    pub topics: Vec<Partitions>,
+    pub topics: Vec<PartitionsOfTopic>,
 }
 
 /// A group's committed offsets for the requested partitions.
@@ -152,12 +152,12 @@ pub struct OffsetFetchResponse {
     /// An error of the group or the coordinator. If it is set, `parts` is empty.
     pub error: i16,
     /// The result for each partition, in request order.
-    pub parts: Vec<Committed>,
+    pub parts: Vec<CommittedPart>,
 }
 
 /// The committed offset of one partition, or its error.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Committed/*>CommittedPart*/ {
+pub struct CommittedPart {
     pub error: i16,
     /// The committed offset, or -1 if the group has none.
     pub offset: i64,

@@ -31,11 +31,11 @@ const MAGIC: u16 = 0x4c63;
 /// The version of the frame layout, which is independent of API versions.
 const FRAME_VERSION: u8 = 1;
 /// All defined flags. A frame with any other is rejected.
-const FLAGS/*>KNOWN_FLAGS*/: u8 = FLAG_RESPONSE | FLAG_MORE;
+const KNOWN_FLAGS: u8 = FLAG_RESPONSE | FLAG_MORE;
 
 /// The decoded header of a native frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Header/*>NativeHeader*/ {
+pub struct NativeHeader {
     /// A combination of [`FLAG_RESPONSE`] and [`FLAG_MORE`].
     pub flags: u8,
     /// The API's number, which may be unknown to this build.
@@ -55,23 +55,25 @@ pub struct Header/*>NativeHeader*/ {
 
 /// The largest archive and payload that a receiver accepts in one frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits/*>NativeFrameLimits*/ {
+pub struct NativeFrameLimits {
     pub meta_bytes_max: u32,
     pub payload_bytes_max: u32,
 }
 
-impl Header {
+impl NativeHeader {
     /// Decodes a header, and checks its lengths against `limits`. Its other fields can't be trusted
-    /// before [`Header::check`] has passed.
+    /// before [`NativeHeader::verify_checksum`] has passed.
     ///
     /// # Errors
-    /// `Truncated` below 32 bytes; `Version` for another magic, frame version or flag; `Length` above
-    /// the limits.
-    pub fn parse(bytes: &[u8], limits: Limits) -> Result<Self, Error> {
-        let fields: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(error(ErrorKind::Truncated))?;
+    /// `Truncated` below 32 bytes; `Version` for another magic, frame version or flag; `Length`
+    /// above the limits.
+    pub fn parse(bytes: &[u8], limits: NativeFrameLimits) -> Result<Self, Error> {
+        let fields: &[u8; HEADER_BYTES] = bytes
+            .first_chunk()
+            .ok_or(frame_error(ErrorKind::Truncated))?;
         let is_native = u16_at(fields, 0) == MAGIC && fields[2] == FRAME_VERSION;
-        if !is_native || fields[3] & !FLAGS != 0 {
-            return Err(error(ErrorKind::Version));
+        if !is_native || fields[3] & !KNOWN_FLAGS != 0 {
+            return Err(frame_error(ErrorKind::Version));
         }
         let header = Self {
             flags: fields[3],
@@ -89,7 +91,7 @@ impl Header {
         if fits {
             Ok(header)
         } else {
-            Err(error(ErrorKind::Length))
+            Err(frame_error(ErrorKind::Length))
         }
     }
 
@@ -97,26 +99,26 @@ impl Header {
     ///
     /// # Errors
     /// `Length` if `meta` has another length; `Checksum`.
-    pub fn check/*>verify_checksum*/(&self, meta: &[u8]) -> Result<(), Error> {
+    pub fn verify_checksum(&self, meta: &[u8]) -> Result<(), Error> {
         if meta.len() != self.meta_bytes as usize {
-            return Err(error(ErrorKind::Length));
+            return Err(frame_error(ErrorKind::Length));
         }
-        let sum = checksum(&self.fields(0), meta);
+        let sum = checksum(&self.encode(0), meta);
         if sum == self.crc {
             Ok(())
         } else {
-            Err(error(ErrorKind::Checksum))
+            Err(frame_error(ErrorKind::Checksum))
         }
     }
 
     /// Returns the position in the frame at which the payload starts.
-    pub fn payload_at/*>payload_position*/(&self) -> usize {
+    pub fn payload_position(&self) -> usize {
         (HEADER_BYTES + self.meta_bytes as usize).next_multiple_of(ALIGN)
     }
 
     /// Returns the size of the whole frame: header, archive, padding and payload.
     pub fn frame_bytes(&self) -> usize {
-        self.payload_at() + self.payload_bytes as usize
+        self.payload_position() + self.payload_bytes as usize
     }
 
     pub fn is_response(&self) -> bool {
@@ -129,7 +131,7 @@ impl Header {
     }
 
     /// Encodes the header for the archive `meta`, including the checksum over both.
-    pub(super) fn seal/*>encode_with_checksum*/(
+    pub(super) fn encode_with_checksum(
         flags: u8,
         api: u16,
         version: u16,
@@ -148,11 +150,11 @@ impl Header {
             payload_bytes,
             crc: 0,
         };
-        header.fields(checksum(&header.fields(0), meta))
+        header.encode(checksum(&header.encode(0), meta))
     }
 
     /// Encodes the header with the given value in its checksum field.
-    fn fields/*>encode*/(&self, crc: u32) -> [u8; HEADER_BYTES] {
+    fn encode(&self, crc: u32) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
         out[0..2].copy_from_slice(&MAGIC.to_le_bytes());
         out[2] = FRAME_VERSION;
@@ -174,7 +176,7 @@ fn checksum(fields: &[u8], meta: &[u8]) -> u32 {
 }
 
 /// Creates an error about a native frame.
-pub(super) fn error/*>frame_error*/(kind: ErrorKind) -> Error {
+pub(super) fn frame_error(kind: ErrorKind) -> Error {
     Error::native(kind)
 }
 

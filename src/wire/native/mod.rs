@@ -27,10 +27,11 @@ mod golden_v2_test;
 #[cfg(test)]
 mod native_test;
 
-pub use api::{Api, ApiRange, common};
-pub use frame::{Message, Meta, Outbound, encode};
+pub use api::{Api, ApiRange, negotiate_version};
+pub use frame::{FrameMeta, Message, Outbound, encode};
 pub use header::{
-    FLAG_MORE, FLAG_RESPONSE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, PREFIX_BYTES,
+    FLAG_MORE, FLAG_RESPONSE, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader,
+    PREFIX_BYTES,
 };
-pub use ranges::{Place, check_places};
-pub use view::View;
+pub use ranges::{PayloadRange, check_payload_ranges};
+pub use view::FrameView;

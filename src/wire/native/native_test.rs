@@ -8,7 +8,7 @@ use super::v1::*;
 use super::*;
 use crate::ErrorKind;
 
-const LIMITS: Limits = Limits {
+const LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 1 << 20,
 };
@@ -17,8 +17,8 @@ pub(super) fn joined(parts: &[Bytes]) -> Vec<u8> {
     parts.concat()
 }
 
-pub(super) fn meta_of(frame: &[u8]) -> Result<Meta, crate::Error> {
-    Meta::of(Header::parse(frame, LIMITS)?, frame)
+pub(super) fn meta_of(frame: &[u8]) -> Result<FrameMeta, crate::Error> {
+    FrameMeta::from_frame(NativeHeader::parse(frame, LIMITS)?, frame)
 }
 
 /// An archive must have the same layout on every machine.
@@ -34,15 +34,15 @@ fn sizes_and_alignments_are_frozen() {
         Partition,
         ProduceRequest,
         ProducePart,
-        Produced,
-        v2::Produced,
+        ProducedPart,
+        v2::ProducedPart,
         FetchRequest,
         FetchPart,
-        Fetched,
+        FetchedPart,
         SubscribeRequest,
-        Sent,
-        ListPart,
-        Listed
+        PushedPart,
+        ListOffsetsPart,
+        ListedPart
     );
     assert_eq!(
         layouts,
@@ -84,7 +84,7 @@ fn produce_frame() -> Vec<u8> {
 #[test]
 fn every_flipped_bit_of_header_and_meta_is_found() {
     let frame = produce_frame();
-    let header = Header::parse(&frame, LIMITS).unwrap();
+    let header = NativeHeader::parse(&frame, LIMITS).unwrap();
     for bit in 0..(HEADER_BYTES + header.meta_bytes as usize) * 8 {
         let mut bad = frame.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
@@ -103,11 +103,11 @@ fn lengths_beyond_the_limits_are_refused_by_the_header_alone() {
         let mut bad = frame[..HEADER_BYTES].to_vec();
         bad[index..index + 4].copy_from_slice(&claimed.to_le_bytes());
         assert_eq!(
-            Header::parse(&bad, LIMITS).unwrap_err().kind,
+            NativeHeader::parse(&bad, LIMITS).unwrap_err().kind,
             ErrorKind::Length
         );
     }
-    let kind = |bytes: &[u8]| Header::parse(bytes, LIMITS).unwrap_err().kind;
+    let kind = |bytes: &[u8]| NativeHeader::parse(bytes, LIMITS).unwrap_err().kind;
     assert_eq!(kind(&frame[..31]), ErrorKind::Truncated);
     for (index, byte) in [(0, 0), (2, 2), (3, 4)] {
         let mut bad = frame.clone();
@@ -123,7 +123,7 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
     let mut refused = 0;
     let mut read = 0;
     let frame = produce_frame();
-    let header = Header::parse(&frame, LIMITS).unwrap();
+    let header = NativeHeader::parse(&frame, LIMITS).unwrap();
     let meta = &frame[HEADER_BYTES..HEADER_BYTES + header.meta_bytes as usize];
     for _ in 0..200_000 {
         let mut bad = meta.to_vec();
@@ -136,19 +136,20 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
         } else {
             header.root
         };
-        let sealed = Header::seal(0, Api::Produce.number(), 1, 7, &bad, root, 0);
-        let sealed = Header::parse(&sealed, LIMITS).unwrap();
+        let sealed =
+            NativeHeader::encode_with_checksum(0, Api::Produce.number(), 1, 7, &bad, root, 0);
+        let sealed = NativeHeader::parse(&sealed, LIMITS).unwrap();
         let mutant = [&[0; HEADER_BYTES][..], &bad].concat();
-        let meta = Meta::of(sealed, &mutant).unwrap();
+        let meta = FrameMeta::from_frame(sealed, &mutant).unwrap();
         match meta.read::<ProduceRequest>() {
             Ok(request) => {
                 read += 1;
                 assert!(request.parts.len() * size_of::<ArchivedProducePart>() <= bad.len());
-                let ranges = request.parts.iter().map(|part| Place {
+                let ranges = request.parts.iter().map(|part| PayloadRange {
                     position: part.position.to_native(),
                     bytes: part.bytes.to_native(),
                 });
-                let _ = check_places(ranges, 10);
+                let _ = check_payload_ranges(ranges, 10);
             }
             Err(error) => {
                 refused += 1;

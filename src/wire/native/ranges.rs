@@ -1,11 +1,11 @@
 //! The location of each partition's batches in a frame's payload.
 
-use super::header::error;
+use super::header::frame_error;
 use crate::{Error, ErrorKind};
 
 /// A range of bytes in a frame's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place/*>PayloadRange*/ {
+pub struct PayloadRange {
     /// The start, counted from the beginning of the payload.
     pub position: u32,
     /// The length of the range.
@@ -16,12 +16,15 @@ pub struct Place/*>PayloadRange*/ {
 ///
 /// # Errors
 /// `Length` if one does not.
-pub fn check_places/*>check_payload_ranges*/(ranges: impl Iterator<Item = Place>, payload_bytes: u32) -> Result<(), Error> {
+pub fn check_payload_ranges(
+    ranges: impl Iterator<Item = PayloadRange>,
+    payload_bytes: u32,
+) -> Result<(), Error> {
     let mut previous_end = 0;
     for range in ranges {
         let end = range.position.checked_add(range.bytes);
         let end = end.filter(|end| *end <= payload_bytes && range.position >= previous_end);
-        previous_end = end.ok_or(error(ErrorKind::Length))?;
+        previous_end = end.ok_or(frame_error(ErrorKind::Length))?;
     }
     Ok(())
 }
@@ -31,15 +34,18 @@ mod tests {
     use super::*;
 
     fn check(ranges: &[(u32, u32)], payload_bytes: u32, expected: bool) {
-        let ranges = ranges.iter().map(|(position, bytes)| Place {
+        let ranges = ranges.iter().map(|(position, bytes)| PayloadRange {
             position: *position,
             bytes: *bytes,
         });
-        assert_eq!(check_places(ranges, payload_bytes).is_ok(), expected);
+        assert_eq!(
+            check_payload_ranges(ranges, payload_bytes).is_ok(),
+            expected
+        );
     }
 
     #[test]
-    fn places_ascend_and_lie_inside/*>ranges_ascend_and_lie_inside*/() {
+    fn ranges_ascend_and_lie_inside() {
         check(&[], 0, true);
         check(&[(0, 4), (4, 0), (4, 6)], 10, true);
         check(&[(0, 4), (3, 2)], 10, false);

@@ -1,6 +1,7 @@
 //! The messages of transactions. Frozen, as [`super::v1`] is.
 //!
-//! As in KIP-890, a partition or a group joins a transaction by being written, and each end gives a new epoch.
+//! As in KIP-890, a partition or a group joins a transaction by being written, and each end gives a
+//! new epoch.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -27,7 +28,7 @@ messages! {
 
 /// The producer id and epoch under which a transaction runs.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Debug)]
-pub struct Producer/*>TxnProducer*/ {
+pub struct TxnProducer {
     pub id: i64,
     pub epoch: i16,
 }
@@ -40,14 +41,14 @@ pub struct InitTransactionsRequest {
     pub timeout_ms: u32,
     /// The id and epoch of a producer that wants to continue (KIP-360). It is refused if another
     /// producer has taken the transactional id.
-    pub current: Option<Producer>,
+    pub current: Option<TxnProducer>,
 }
 
 /// The producer id and epoch for the first transaction.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct InitTransactionsResponse {
     pub error: i16,
-    pub producer: Producer,
+    pub producer: TxnProducer,
 }
 
 /// Appends batches as part of a transaction. This is version 3 of Produce, and other producers keep
@@ -63,14 +64,14 @@ pub struct ProduceRequest {
 /// The result of each batch in request order, as in version 2.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
-    pub parts: Vec<v2::Produced>,
+    pub parts: Vec<v2::ProducedPart>,
 }
 
 /// Adds a group's offsets to a transaction. It is sent to the group's coordinator.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct TxnOffsetCommitRequest {
     pub transactional_id: String,
-    pub producer: Producer,
+    pub producer: TxnProducer,
     pub offsets: OffsetCommitRequest,
 }
 
@@ -84,7 +85,7 @@ pub struct TxnOffsetCommitResponse {
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct EndTransactionRequest {
     pub transactional_id: String,
-    pub producer: Producer,
+    pub producer: TxnProducer,
     /// True to commit, false to abort.
     pub commit: bool,
 }
@@ -94,5 +95,5 @@ pub struct EndTransactionRequest {
 pub struct EndTransactionResponse {
     pub error: i16,
     /// The id and epoch for the next transaction, whose sequence numbers start at 0.
-    pub producer: Producer,
+    pub producer: TxnProducer,
 }

@@ -38,7 +38,7 @@ messages! {
 
 /// The versions of one API that the sender of a Hello supports, both inclusive.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Range/*>ApiVersionRange*/ {
+pub struct ApiVersionRange {
     pub api: u16,
     pub min: u16,
     pub max: u16,
@@ -51,7 +51,7 @@ pub struct HelloRequest {
     pub client: String,
     /// The name and version of the client library.
     pub software: String,
-    pub ranges: Vec<Range>,
+    pub ranges: Vec<ApiVersionRange>,
 }
 
 /// A broker's identity, addresses and supported API versions.
@@ -63,7 +63,7 @@ pub struct HelloResponse {
     pub node: i32,
     /// The cluster id.
     pub cluster: [u8; 16],
-    pub ranges: Vec<Range>,
+    pub ranges: Vec<ApiVersionRange>,
     /// The node's advertised host.
     pub host: String,
     /// The port of each core of the node.
@@ -192,12 +192,12 @@ pub struct ProducePart {
 /// The result of each batch, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
-    pub parts: Vec<Produced>,
+    pub parts: Vec<ProducedPart>,
 }
 
 /// The result of appending one batch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Produced/*>ProducedPart*/ {
+pub struct ProducedPart {
     pub error: i16,
     /// The offset of the batch's first record.
     pub base_offset: i64,
@@ -228,12 +228,12 @@ pub struct FetchPart {
 /// back.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchResponse {
-    pub parts: Vec<Fetched>,
+    pub parts: Vec<FetchedPart>,
 }
 
 /// One partition's offsets, and the range of its batches in the payload.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Fetched/*>FetchedPart*/ {
+pub struct FetchedPart {
     pub error: i16,
     pub high_watermark: i64,
     pub log_start: i64,
@@ -259,15 +259,15 @@ pub struct SubscribeRequest {
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeResponse {
     pub error: i16,
-    pub parts: Vec<Sent>,
+    pub parts: Vec<PushedPart>,
 }
 
 /// One partition's entry in a subscription's frame.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Sent/*>PushedPart*/ {
+pub struct PushedPart {
     /// The partition's index in the Subscribe request.
     pub part: u32,
-    pub fetched: Fetched,
+    pub fetched: FetchedPart,
 }
 
 /// Allows a subscription to send more payload bytes.
@@ -289,12 +289,12 @@ pub struct UnsubscribeRequest {
 /// Looks up offsets of partitions by timestamp.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsRequest {
-    pub parts: Vec<ListPart>,
+    pub parts: Vec<ListOffsetsPart>,
 }
 
 /// One partition, and the timestamp to look up in it.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ListPart/*>ListOffsetsPart*/ {
+pub struct ListOffsetsPart {
     pub topic: [u8; 16],
     pub partition: i32,
     /// The leader epoch that the client expects, or -1 to skip the check.
@@ -306,12 +306,12 @@ pub struct ListPart/*>ListOffsetsPart*/ {
 /// The result of each lookup, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsResponse {
-    pub parts: Vec<Listed>,
+    pub parts: Vec<ListedPart>,
 }
 
 /// The offset that ListOffsets found in one partition, with its timestamp and leader epoch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Listed/*>ListedPart*/ {
+pub struct ListedPart {
     pub error: i16,
     pub offset: i64,
     pub time: i64,
@@ -332,12 +332,12 @@ pub struct DescribeTopicResponse {
     /// The number of replicas per partition. If partitions differ, it is the lowest.
     pub replicas: i16,
     /// All settings, including those that are not set on the topic itself.
-    pub configs: Vec<Described>,
+    pub configs: Vec<DescribedTopicConfig>,
 }
 
 /// One effective setting of a topic.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Described/*>DescribedTopicConfig*/ {
+pub struct DescribedTopicConfig {
     pub name: String,
     pub value: Option<String>,
     /// The value's source, by Kafka's numbers: 1 topic, 2 broker, 3 all brokers, 4 the broker's

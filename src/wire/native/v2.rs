@@ -25,9 +25,9 @@ messages! {
 }
 
 /// The isolation level that returns the records of transactions regardless of their outcome.
-pub const UNCOMMITTED/*>READ_UNCOMMITTED*/: u8 = 0;
+pub const READ_UNCOMMITTED: u8 = 0;
 /// The isolation level that returns nothing of open transactions, and lists the aborted ones.
-pub const COMMITTED/*>READ_COMMITTED*/: u8 = 1;
+pub const READ_COMMITTED: u8 = 1;
 
 /// One step of a SASL login. It comes before the Hello of version 1, and does not replace it.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
@@ -139,12 +139,12 @@ impl From<v1::ProduceRequest> for ProduceRequest {
 /// time.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
-    pub parts: Vec<Produced>,
+    pub parts: Vec<ProducedPart>,
 }
 
 /// The result of appending one batch.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Produced/*>ProducedPart*/ {
+pub struct ProducedPart {
     pub error: i16,
     pub base_offset: i64,
     pub log_start: i64,
@@ -152,8 +152,8 @@ pub struct Produced/*>ProducedPart*/ {
     pub append_time: i64,
 }
 
-impl From<v1::Produced> for Produced {
-    fn from(old: v1::Produced) -> Self {
+impl From<v1::ProducedPart> for ProducedPart {
+    fn from(old: v1::ProducedPart) -> Self {
         Self {
             error: old.error,
             base_offset: old.base_offset,
@@ -166,7 +166,7 @@ impl From<v1::Produced> for Produced {
 impl From<v1::ProduceResponse> for ProduceResponse {
     fn from(old: v1::ProduceResponse) -> Self {
         Self {
-            parts: old.parts.into_iter().map(Produced::from).collect(),
+            parts: old.parts.into_iter().map(ProducedPart::from).collect(),
         }
     }
 }
@@ -177,7 +177,7 @@ pub struct FetchRequest {
     pub wait_max_ms: u32,
     pub bytes_min: u32,
     pub bytes_max: u32,
-    /// The isolation level: [`UNCOMMITTED`] or [`COMMITTED`].
+    /// The isolation level: [`READ_UNCOMMITTED`] or [`READ_COMMITTED`].
     pub isolation: u8,
     pub parts: Vec<v1::FetchPart>,
 }
@@ -188,7 +188,7 @@ impl From<v1::FetchRequest> for FetchRequest {
             wait_max_ms: old.wait_max_ms,
             bytes_min: old.bytes_min,
             bytes_max: old.bytes_max,
-            isolation: UNCOMMITTED,
+            isolation: READ_UNCOMMITTED,
             parts: old.parts,
         }
     }
@@ -197,20 +197,20 @@ impl From<v1::FetchRequest> for FetchRequest {
 /// The result of each partition, in request order. The payload holds the batches.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchResponse {
-    pub parts: Vec<Fetched>,
+    pub parts: Vec<FetchedPart>,
 }
 
 impl From<v1::FetchResponse> for FetchResponse {
     fn from(old: v1::FetchResponse) -> Self {
         Self {
-            parts: old.parts.into_iter().map(Fetched::from).collect(),
+            parts: old.parts.into_iter().map(FetchedPart::from).collect(),
         }
     }
 }
 
 /// One partition's offsets and aborted transactions, and the range of its batches in the payload.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Fetched/*>FetchedPart*/ {
+pub struct FetchedPart {
     pub error: i16,
     pub high_watermark: i64,
     /// The last stable offset, before which readers of committed records stop, or -1 if not
@@ -221,21 +221,21 @@ pub struct Fetched/*>FetchedPart*/ {
     pub position: u32,
     /// The total length of the partition's batches.
     pub bytes: u32,
-    /// The aborted transactions that overlap these batches. Only sent with [`COMMITTED`].
-    pub aborted: Vec<Aborted>,
+    /// The aborted transactions that overlap these batches. Only sent with [`READ_COMMITTED`].
+    pub aborted: Vec<AbortedTxn>,
 }
 
 /// An aborted transaction: a producer's records from offset `first` up to its next marker.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Aborted/*>AbortedTxn*/ {
+pub struct AbortedTxn {
     /// The producer id.
     pub producer: i64,
     /// The first offset of the transaction.
     pub first: i64,
 }
 
-impl From<v1::Fetched> for Fetched {
-    fn from(old: v1::Fetched) -> Self {
+impl From<v1::FetchedPart> for FetchedPart {
+    fn from(old: v1::FetchedPart) -> Self {
         Self {
             error: old.error,
             high_watermark: old.high_watermark,
@@ -255,7 +255,7 @@ pub struct SubscribeRequest {
     pub credit_bytes: u64,
     /// The limit of one frame's payload.
     pub bytes_max: u32,
-    /// The isolation level: [`UNCOMMITTED`] or [`COMMITTED`].
+    /// The isolation level: [`READ_UNCOMMITTED`] or [`READ_COMMITTED`].
     pub isolation: u8,
     pub parts: Vec<v1::FetchPart>,
 }
@@ -265,7 +265,7 @@ impl From<v1::SubscribeRequest> for SubscribeRequest {
         Self {
             credit_bytes: old.credit_bytes,
             bytes_max: old.bytes_max,
-            isolation: UNCOMMITTED,
+            isolation: READ_UNCOMMITTED,
             parts: old.parts,
         }
     }
@@ -275,19 +275,19 @@ impl From<v1::SubscribeRequest> for SubscribeRequest {
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeResponse {
     pub error: i16,
-    pub parts: Vec<Sent>,
+    pub parts: Vec<PushedPart>,
 }
 
 /// One partition's entry in a subscription's frame.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Sent/*>PushedPart*/ {
+pub struct PushedPart {
     /// The partition's index in the Subscribe request.
     pub part: u32,
-    pub fetched: Fetched,
+    pub fetched: FetchedPart,
 }
 
-impl From<v1::Sent> for Sent {
-    fn from(old: v1::Sent) -> Self {
+impl From<v1::PushedPart> for PushedPart {
+    fn from(old: v1::PushedPart) -> Self {
         Self {
             part: old.part,
             fetched: old.fetched.into(),
@@ -299,7 +299,7 @@ impl From<v1::SubscribeResponse> for SubscribeResponse {
     fn from(old: v1::SubscribeResponse) -> Self {
         Self {
             error: old.error,
-            parts: old.parts.into_iter().map(Sent::from).collect(),
+            parts: old.parts.into_iter().map(PushedPart::from).collect(),
         }
     }
 }
@@ -308,15 +308,15 @@ impl From<v1::SubscribeResponse> for SubscribeResponse {
 /// offset.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsRequest {
-    /// The isolation level: [`UNCOMMITTED`] or [`COMMITTED`].
+    /// The isolation level: [`READ_UNCOMMITTED`] or [`READ_COMMITTED`].
     pub isolation: u8,
-    pub parts: Vec<v1::ListPart>,
+    pub parts: Vec<v1::ListOffsetsPart>,
 }
 
 impl From<v1::ListOffsetsRequest> for ListOffsetsRequest {
     fn from(old: v1::ListOffsetsRequest) -> Self {
         Self {
-            isolation: UNCOMMITTED,
+            isolation: READ_UNCOMMITTED,
             parts: old.parts,
         }
     }
@@ -325,13 +325,11 @@ impl From<v1::ListOffsetsRequest> for ListOffsetsRequest {
 /// The result of each lookup in request order, as in version 1.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsResponse {
-    pub parts: Vec<v1::Listed>,
+    pub parts: Vec<v1::ListedPart>,
 }
 
 impl From<v1::ListOffsetsResponse> for ListOffsetsResponse {
     fn from(old: v1::ListOffsetsResponse) -> Self {
-        Self {
-            parts: old.parts,
-        }
+        Self { parts: old.parts }
     }
 }

@@ -7,46 +7,46 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 use super::frame::Message;
-use super::header::{ALIGN, HEADER_BYTES, Header, error};
+use super::header::{ALIGN, HEADER_BYTES, NativeHeader, frame_error};
 use crate::{Error, ErrorKind};
 
 /// The header and the archive of a contiguous frame, with a verified checksum. The archive is
 /// borrowed if the frame is aligned, as allocators return it, and otherwise copied.
-pub struct View/*>FrameView*/<'f> {
-    header: Header,
-    meta: Place<'f>,
+pub struct FrameView<'f> {
+    header: NativeHeader,
+    meta: ArchiveBytes<'f>,
 }
 
 /// An aligned archive: borrowed from its frame, or copied out of a misaligned one.
-enum Place/*>ArchiveBytes*/<'f> {
-    Here/*>Borrowed*/(&'f [u8]),
+enum ArchiveBytes<'f> {
+    Borrowed(&'f [u8]),
     Copied(AlignedVec),
 }
 
-impl<'f> View<'f> {
+impl<'f> FrameView<'f> {
     /// Verifies the checksum of `frame`, which starts with its header, and borrows the archive if
     /// it is aligned.
     ///
     /// # Errors
     /// `Truncated`, `Length` or `Checksum`.
-    pub fn of/*>from_frame*/(header: Header, frame: &'f [u8]) -> Result<Self, Error> {
+    pub fn from_frame(header: NativeHeader, frame: &'f [u8]) -> Result<Self, Error> {
         let end = HEADER_BYTES + header.meta_bytes as usize;
         let meta = frame
             .get(HEADER_BYTES..end)
-            .ok_or(error(ErrorKind::Truncated))?;
-        header.check(meta)?;
+            .ok_or(frame_error(ErrorKind::Truncated))?;
+        header.verify_checksum(meta)?;
         let meta = match meta.as_ptr().align_offset(ALIGN) {
-            0 => Place::Here(meta),
+            0 => ArchiveBytes::Borrowed(meta),
             _ => {
                 let mut copy = AlignedVec::with_capacity(meta.len());
                 copy.extend_from_slice(meta);
-                Place::Copied(copy)
+                ArchiveBytes::Copied(copy)
             }
         };
         Ok(Self { header, meta })
     }
 
-    pub fn header(&self) -> &Header {
+    pub fn header(&self) -> &NativeHeader {
         &self.header
     }
 
@@ -63,12 +63,12 @@ impl<'f> View<'f> {
         debug_assert_eq!(self.header.api, M::API.number());
         debug_assert_eq!(self.header.version, M::VERSION);
         let meta = match &self.meta {
-            Place::Here(meta) => meta,
-            Place::Copied(copy) => copy.as_slice(),
+            ArchiveBytes::Borrowed(meta) => meta,
+            ArchiveBytes::Copied(copy) => copy.as_slice(),
         };
         let root = self.header.root as usize;
         rkyv::api::high::access_pos::<M::Archived, rancor::Failure>(meta, root)
-            .map_err(|_| error(ErrorKind::Archive))
+            .map_err(|_| frame_error(ErrorKind::Archive))
     }
 }
 
@@ -76,7 +76,7 @@ impl<'f> View<'f> {
 mod tests {
     use super::*;
     use crate::native::v1::{CreditRequest, MetadataRequest};
-    use crate::native::{Limits, META_BYTES_MAX, encode};
+    use crate::native::{META_BYTES_MAX, NativeFrameLimits, encode};
 
     /// A frame is decoded the same at every misalignment.
     #[test]
@@ -87,7 +87,7 @@ mod tests {
             create: true,
         };
         let frame = encode(7, 0, &message, Vec::new()).unwrap().concat();
-        let limits = Limits {
+        let limits = NativeFrameLimits {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 0,
         };
@@ -96,9 +96,9 @@ mod tests {
             buffer.resize(shift, 0);
             buffer.extend_from_slice(&frame);
             let frame = &buffer[shift..];
-            let header = Header::parse(frame, limits).unwrap();
-            let view = View::of(header, frame).unwrap();
-            assert_eq!(matches!(view.meta, Place::Here(_)), shift == 0);
+            let header = NativeHeader::parse(frame, limits).unwrap();
+            let view = FrameView::from_frame(header, frame).unwrap();
+            assert_eq!(matches!(view.meta, ArchiveBytes::Borrowed(_)), shift == 0);
             let read = view.read::<MetadataRequest>().unwrap();
             assert_eq!(read.topics.as_ref().unwrap()[0], "a-topic-of-some-length");
         }
@@ -111,13 +111,13 @@ mod tests {
             bytes: 2,
         };
         let frame = encode(7, 0, &message, Vec::new()).unwrap().concat();
-        let limits = Limits {
+        let limits = NativeFrameLimits {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 0,
         };
-        let header = Header::parse(&frame, limits).unwrap();
+        let header = NativeHeader::parse(&frame, limits).unwrap();
         let short = &frame[..HEADER_BYTES + header.meta_bytes as usize - 1];
-        let refused = View::of(header, short).err().unwrap();
+        let refused = FrameView::from_frame(header, short).err().unwrap();
         assert_eq!(refused.kind, ErrorKind::Truncated);
     }
 }

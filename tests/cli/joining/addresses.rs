@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::founding::{Node, cluster, nodes};
+use crate::formation::{Node, cluster, nodes};
 
 fn start_alone(node: &mut Node) {
     let name = node.name();

@@ -7,11 +7,11 @@
 
 mod healing;
 mod losses;
+mod operated_cluster;
 mod replicas;
-mod site/*>operated_cluster*/;
 mod steps;
 
-pub(crate) use healing::{Commands, heal};
+pub(crate) use healing::{ManualRecovery, heal};
+pub(crate) use operated_cluster::OperatedCluster;
 pub(crate) use replicas::read_each_replica;
-pub(crate) use site::Site;
-pub(crate) use steps::Step;
+pub(crate) use steps::OperatorStep;

@@ -4,29 +4,31 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_client::{Isolation, OffsetAt, TopicFilter};
-use corelog_record::{batches, records};
+use corelog_client::{Isolation, OffsetSpec, TopicFilter};
+use corelog_record::{iter_batches, read_records};
 
-use super::healing::{Commands, heal};
-use super::site::Site;
-use crate::Run;
-use crate::{Bench, Kind, Op, Seen, pause, remove, value_of};
+use super::healing::{ManualRecovery, heal};
+use super::operated_cluster::OperatedCluster;
+use crate::ScenarioRun;
+use crate::{
+    CheckedTopic, EventKind, HistoryOp, PolledRecord, decode_value, pause, remove_dir_if_exists,
+};
 
 /// How often the replicas are read while one of them ends early. A follower counts as in sync a
 /// moment before it has the last records.
-const TRIES/*>READ_ATTEMPTS_MAX*/: u32 = 3;
+const READ_ATTEMPTS_MAX: u32 = 3;
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// One replica of a checked partition, with the records that `log salvage` found in its files.
-struct Replica/*>SalvagedReplica*/ {
-    topic: Bench,
+struct SalvagedReplica {
+    topic: CheckedTopic,
     partition: i32,
     /// The offset after the last record, according to the leader.
-    end/*>end_offset*/: i64,
-    node/*>node_id*/: String,
+    end_offset: i64,
+    node_id: String,
     /// The name of the replica's directory in the output of `log salvage`.
-    folder/*>dir_name*/: String,
-    records: Vec<Seen>,
+    dir_name: String,
+    records: Vec<PolledRecord>,
 }
 
 /// Stops a healthy cluster that has no load, adds a full read of each replica to the histories, and
@@ -34,22 +36,30 @@ struct Replica/*>SalvagedReplica*/ {
 ///
 /// # Errors
 /// If a node does not stop or restart, or its files are corrupt.
-pub(crate) async fn read_each_replica(run: &mut Run, cluster: &mut Site) -> Result<u64, String> {
+pub(crate) async fn read_each_replica(
+    run: &mut ScenarioRun,
+    cluster: &mut OperatedCluster,
+) -> Result<u64, String> {
     let mut replicas = Vec::new();
-    for attempt in 0..TRIES {
+    for attempt in 0..READ_ATTEMPTS_MAX {
         pause(Duration::from_secs(2) * attempt).await;
-        replicas = locate(cluster).await?;
-        let history = cluster.notes();
+        replicas = list_replicas(cluster).await?;
+        let history = cluster.operator_history();
         for member in &mut cluster.members {
             member.node.drain(&history).await?;
         }
-        for index in 0..cluster.nodes() {
-            salvage(cluster, index, &mut replicas)?;
+        for index in 0..cluster.node_count() {
+            salvage_node(cluster, index, &mut replicas)?;
         }
         cluster.start_all()?;
-        heal(run, cluster, Commands::ForUnchecked).await?;
-        let end_of = |replica: &Replica| replica.records.last().map_or(0, |record| record.offset + 1);
-        if replicas.iter().all(|replica| end_of(replica) == replica.end) {
+        heal(run, cluster, ManualRecovery::ForUnchecked).await?;
+        let end_of = |replica: &SalvagedReplica| {
+            replica.records.last().map_or(0, |record| record.offset + 1)
+        };
+        if replicas
+            .iter()
+            .all(|replica| end_of(replica) == replica.end_offset)
+        {
             break;
         }
     }
@@ -59,27 +69,30 @@ pub(crate) async fn read_each_replica(run: &mut Run, cluster: &mut Site) -> Resu
 }
 
 /// Lists all replicas of the checked topics, with their end offsets but without records.
-async fn locate/*>list_replicas*/(cluster: &Site) -> Result<Vec<Replica>, String> {
+async fn list_replicas(cluster: &OperatedCluster) -> Result<Vec<SalvagedReplica>, String> {
     let failed = |e: corelog_client::Error| format!("list the replicas: {e}");
-    let client = cluster.notes().client(Duration::from_secs(30)).await;
+    let client = cluster
+        .operator_history()
+        .connect(Duration::from_secs(30))
+        .await;
     let client = client.map_err(failed)?;
     let topics = client.topics(TopicFilter::All).await.map_err(failed)?;
     let mut replicas = Vec::new();
     for checked in &cluster.topics {
-        let topic = topics.get(&checked.topic);
-        let topic = topic.ok_or_else(|| format!("topic {} is gone", checked.topic))?;
+        let topic = topics.get(&checked.name);
+        let topic = topic.ok_or_else(|| format!("topic {} is gone", checked.name))?;
         for (partition, metadata) in &topic.partitions {
-            let request = vec![(checked.partition(partition.0), OffsetAt::Latest)];
+            let request = vec![(checked.topic_partition(partition.0), OffsetSpec::Latest)];
             let mut end = 0;
             for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
                 end = result.map_err(failed)?.offset.unwrap_or_default().0;
             }
-            replicas.extend(metadata.replicas.iter().map(|node| Replica {
+            replicas.extend(metadata.replicas.iter().map(|node| SalvagedReplica {
                 topic: checked.clone(),
                 partition: partition.0,
-                end,
-                node: node.to_string(),
-                folder: format!("{}-{partition}", topic.id),
+                end_offset: end,
+                node_id: node.to_string(),
+                dir_name: format!("{}-{partition}", topic.id),
                 records: Vec::new(),
             }));
         }
@@ -88,39 +101,48 @@ async fn locate/*>list_replicas*/(cluster: &Site) -> Result<Vec<Replica>, String
 }
 
 /// Runs `log salvage` on the stopped member at `index`, and fills in the records of its replicas.
-fn salvage/*>salvage_node*/(cluster: &Site, index: usize, replicas: &mut [Replica]) -> Result<(), String> {
-    let data_dir = &cluster.members[index].setup().data;
-    let id = cluster.members[index].id()?;
+fn salvage_node(
+    cluster: &OperatedCluster,
+    index: usize,
+    replicas: &mut [SalvagedReplica],
+) -> Result<(), String> {
+    let data_dir = &cluster.members[index].setup().data_dir;
+    let id = cluster.members[index].read_node_id()?;
     let salvage_dir = data_dir.with_extension("salvaged");
-    remove(&salvage_dir)?;
-    let output = cluster.corelog([Path::new("log"), Path::new("salvage"), data_dir, &salvage_dir])?;
+    remove_dir_if_exists(&salvage_dir)?;
+    let output = cluster.run_corelog([
+        Path::new("log"),
+        Path::new("salvage"),
+        data_dir,
+        &salvage_dir,
+    ])?;
     if !output.status.success() {
         let message = [output.stdout, output.stderr].concat();
         let message = String::from_utf8_lossy(&message);
         return Err(format!("log salvage {}: {message}", data_dir.display()));
     }
-    for replica in replicas.iter_mut().filter(|replica| replica.node == id) {
-        let dir = salvage_dir.join(&replica.folder);
+    for replica in replicas.iter_mut().filter(|replica| replica.node_id == id) {
+        let dir = salvage_dir.join(&replica.dir_name);
         let read = read_segments(&dir);
         replica.records = read.map_err(|e| format!("read {}: {e}", dir.display()))?;
     }
-    remove(&salvage_dir)
+    remove_dir_if_exists(&salvage_dir)
 }
 
 /// Reads the records of all segment files in `dir`, in offset order.
-fn read_segments(dir: &Path) -> Result<Vec<Seen>, Box<dyn std::error::Error>> {
+fn read_segments(dir: &Path) -> Result<Vec<PolledRecord>, Box<dyn std::error::Error>> {
     // A replica without records has no directory.
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut segments: Vec<_> = entries.map(|entry| entry.path()).collect();
     segments.sort();
     let mut salvaged = Vec::new();
     for segment in segments {
-        for batch in batches(&fs::read(segment)?) {
-            for record in records(batch?.1, DECOMPRESSED_BYTES_MAX)?.iter() {
+        for batch in iter_batches(&fs::read(segment)?) {
+            for record in read_records(batch?.1, DECOMPRESSED_BYTES_MAX)?.iter() {
                 let record = record?;
-                salvaged.push(Seen {
+                salvaged.push(PolledRecord {
                     offset: record.offset.0,
-                    value: record.value.and_then(value_of),
+                    value: record.value.and_then(decode_value),
                 });
             }
         }
@@ -129,21 +151,37 @@ fn read_segments(dir: &Path) -> Result<Vec<Seen>, Box<dyn std::error::Error>> {
 }
 
 /// Adds the replica's records to its topic's history, as a full read by a new consumer.
-fn add_to_history(replica: Replica) {
-    let Replica {
+fn add_to_history(replica: SalvagedReplica) {
+    let SalvagedReplica {
         topic,
         partition,
-        end,
-        node,
+        end_offset: end,
+        node_id: node,
         records,
         ..
     } = replica;
-    let process = topic.process();
-    topic.fault(format!("process {process} reads the files of node {node}"));
+    let process = topic.next_process();
+    topic.record_fault(format!("process {process} reads the files of node {node}"));
     let mut history = topic.history();
-    history.add(process, Kind::Invoke, Op::Whole { partition, end: 0 });
+    history.add(
+        process,
+        EventKind::Invoke,
+        HistoryOp::FullRead { partition, end: 0 },
+    );
     let offset = 0;
-    history.add(process, Kind::Ok, Op::Assign { partition, offset });
-    history.add(process, Kind::Ok, Op::Poll { partition, records });
-    history.add(process, Kind::Ok, Op::Whole { partition, end });
+    history.add(
+        process,
+        EventKind::Ok,
+        HistoryOp::Assign { partition, offset },
+    );
+    history.add(
+        process,
+        EventKind::Ok,
+        HistoryOp::Poll { partition, records },
+    );
+    history.add(
+        process,
+        EventKind::Ok,
+        HistoryOp::FullRead { partition, end },
+    );
 }

@@ -2,22 +2,24 @@
 
 use std::time::{Duration, Instant};
 
-use super::healing::{Commands, heal, until_ready};
+use super::healing::{ManualRecovery, heal, until_ready};
 use super::losses;
-use super::site::{File, LOOK_EVERY, NODES_MAX, Site, UNCHECKED};
-use crate::{Run, Style, pause};
+use super::operated_cluster::{
+    ConfigFile, NODES_MAX, OperatedCluster, POLL_INTERVAL, UNCHECKED_TOPIC,
+};
+use crate::{ProducerMode, ScenarioRun, pause};
 
 /// The bound for random pauses within a step. Some pauses are twice as long.
-const MEANWHILE_MAX/*>PAUSE_MAX*/: Duration = Duration::from_millis(1500);
+const PAUSE_MAX: Duration = Duration::from_millis(1500);
 /// A wait that is long enough for a segment to roll, and for retention to check it.
-const RETENTION_ACTS_WITHIN/*>RETENTION_WAIT*/: Duration = Duration::from_secs(5);
+const RETENTION_WAIT: Duration = Duration::from_secs(5);
 /// How long a removed node may take to exit.
-const LEAVES_WITHIN/*>LEAVE_TIMEOUT*/: Duration = Duration::from_secs(180);
-const TOPICS_MAX/*>CHECKED_TOPICS_MAX*/: usize = 3;
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(180);
+const CHECKED_TOPICS_MAX: usize = 3;
 
 /// The action of the random operator in one round.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Step/*>OperatorStep*/ {
+pub(crate) enum OperatorStep {
     /// Adds a node.
     Grow,
     /// Drains and removes a node.
@@ -52,12 +54,15 @@ pub(crate) enum Step/*>OperatorStep*/ {
     LoseMajority,
 }
 
-impl Step {
+impl OperatorStep {
     /// Chooses a weighted random step among those that the cluster's state permits.
-    pub(crate) fn choose(run: &mut Run, cluster: &Site) -> Self {
-        let nodes = cluster.nodes();
+    pub(crate) fn choose(run: &mut ScenarioRun, cluster: &OperatedCluster) -> Self {
+        let nodes = cluster.node_count();
         let nodes_max = usize::from(NODES_MAX);
-        let has_backup = cluster.members.iter().any(|member| member.backup().exists());
+        let has_backup = cluster
+            .members
+            .iter()
+            .any(|member| member.backup_dir().exists());
         // Each step with its weight, and whether it is possible now.
         let weights = [
             (
@@ -72,7 +77,11 @@ impl Step {
             (Self::RestartAll, 1, true),
             (Self::EditFile, 2, true),
             (Self::AlterRetention, 1, true),
-            (Self::LiftRetention, 1, cluster.topics.len() < TOPICS_MAX),
+            (
+                Self::LiftRetention,
+                1,
+                cluster.topics.len() < CHECKED_TOPICS_MAX,
+            ),
             (Self::BackUp, if has_backup { 1 } else { 4 }, true),
             (Self::Restore, 4, nodes > 2 && has_backup),
             (Self::LoseFile, 3, nodes > 2),
@@ -84,7 +93,7 @@ impl Step {
         let possible = weights.into_iter().filter(|(.., is_possible)| *is_possible);
         let candidates = possible.flat_map(|(step, weight, _)| std::iter::repeat_n(step, weight));
         let candidates: Vec<Self> = candidates.collect();
-        candidates[run.index(candidates.len())]
+        candidates[run.random_index(candidates.len())]
     }
 
     /// Returns whether clients run during the step. They do not if it destroys a quorum, because
@@ -98,19 +107,23 @@ impl Step {
     ///
     /// # Errors
     /// If the cluster refuses a command, or fails to carry it out.
-    pub(crate) async fn take/*>perform*/(self, run: &mut Run, cluster: &mut Site) -> Result<Commands, String> {
+    pub(crate) async fn perform(
+        self,
+        run: &mut ScenarioRun,
+        cluster: &mut OperatedCluster,
+    ) -> Result<ManualRecovery, String> {
         match self {
             Self::Grow => grow(run, cluster).await?,
             Self::Shrink => shrink(run, cluster).await?,
             Self::AlterReplicas => {
-                let replicas = 1 + run.index(cluster.nodes());
+                let replicas = 1 + run.random_index(cluster.node_count());
                 alter_replicas(cluster, replicas).await?;
-                disturb(run, cluster).await?;
+                interrupt_nodes(run, cluster).await?;
             }
-            Self::Drain => drain(run, cluster).await?,
-            Self::Restart => interrupt(run, cluster).await?,
+            Self::Drain => drain_and_undrain(run, cluster).await?,
+            Self::Restart => interrupt_node(run, cluster).await?,
             Self::RestartAll => restart_all(run, cluster).await?,
-            Self::EditFile => edit_file(run, cluster).await?,
+            Self::EditFile => edit_config(run, cluster).await?,
             Self::AlterRetention => alter_retention(run, cluster).await?,
             Self::LiftRetention => lift_retention(run, cluster).await?,
             Self::BackUp => losses::back_up(run, cluster).await?,
@@ -121,31 +134,37 @@ impl Step {
             Self::LoseTwoDisks => return losses::lose_two_disks(run, cluster).await,
             Self::LoseMajority => losses::lose_majority(run, cluster).await?,
         }
-        Ok(Commands::ForUnchecked)
+        Ok(ManualRecovery::ForUnchecked)
     }
 }
 
 /// Interrupts up to three nodes, one after the other, while the cluster works on the last change.
-pub(super) async fn disturb/*>interrupt_nodes*/(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
+pub(super) async fn interrupt_nodes(
+    run: &mut ScenarioRun,
+    cluster: &mut OperatedCluster,
+) -> Result<(), String> {
     // Half of the draws interrupt no node.
-    for _ in 0..run.index(6).saturating_sub(2) {
-        pause(run.between(Duration::ZERO, MEANWHILE_MAX)).await;
-        interrupt(run, cluster).await?;
+    for _ in 0..run.random_index(6).saturating_sub(2) {
+        pause(run.random_duration(Duration::ZERO, PAUSE_MAX)).await;
+        interrupt_node(run, cluster).await?;
     }
     Ok(())
 }
 
 /// Kills, stops or freezes a random node, and brings it back after a moment.
-async fn interrupt/*>interrupt_node*/(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let history = cluster.notes();
-    let downtime = run.between(Duration::ZERO, MEANWHILE_MAX);
-    let index = run.index(cluster.nodes());
+async fn interrupt_node(
+    run: &mut ScenarioRun,
+    cluster: &mut OperatedCluster,
+) -> Result<(), String> {
+    let history = cluster.operator_history();
+    let downtime = run.random_duration(Duration::ZERO, PAUSE_MAX);
+    let index = run.random_index(cluster.node_count());
     let member = &mut cluster.members[index];
     // Leave a node that has exited by itself to `heal`, which decides whether that is an error.
     if !member.node.is_running() {
         return Ok(());
     }
-    match run.index(4) {
+    match run.random_index(4) {
         0 => {
             member.node.signal("STOP", &history);
             pause(2 * downtime).await;
@@ -160,87 +179,102 @@ async fn interrupt/*>interrupt_node*/(run: &mut Run, cluster: &mut Site) -> Resu
 }
 
 /// Chooses the configuration file of a new machine. It may contradict those of the other nodes.
-pub(super) fn any_file/*>random_config*/(run: &mut Run) -> File {
+pub(super) fn random_config(run: &mut ScenarioRun) -> ConfigFile {
     let files = [
-        File::KeepsForever,
-        File::KeepsForever,
-        File::Empty,
-        File::KeepsForASecond,
-        File::Compacts,
+        ConfigFile::KeepsForever,
+        ConfigFile::KeepsForever,
+        ConfigFile::Empty,
+        ConfigFile::KeepsForASecond,
+        ConfigFile::Compacts,
     ];
-    files[run.index(files.len())]
+    files[run.random_index(files.len())]
 }
 
 /// Sets the replication factor of all checked topics, without waiting for the reassignments.
-pub(super) async fn alter_replicas(cluster: &mut Site, replicas: usize) -> Result<(), String> {
-    let names: Vec<&str> = cluster.topics.iter().map(|t| t.topic.as_str()).collect();
+pub(super) async fn alter_replicas(
+    cluster: &mut OperatedCluster,
+    replicas: usize,
+) -> Result<(), String> {
+    let names: Vec<&str> = cluster.topics.iter().map(|t| t.name.as_str()).collect();
     let alter = format!("topic alter {} --replicas {replicas}", names.join(" "));
-    cluster.command(&alter).await?;
-    cluster.replicas = replicas;
+    cluster.run_until_success(&alter).await?;
+    cluster.replication_factor = replicas;
     Ok(())
 }
 
 /// Adds a node, and interrupts nodes while it joins.
-async fn grow(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
+async fn grow(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
     add_node(run, cluster)?;
-    disturb(run, cluster).await
+    interrupt_nodes(run, cluster).await
 }
 
 /// Starts a new node with a random configuration file, which joins through a random member.
-pub(super) fn add_node(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let index = cluster.nodes();
-    let seed_node = cluster.members[run.index(index)].setup().name();
-    let file = any_file(run);
+pub(super) fn add_node(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
+    let index = cluster.node_count();
+    let seed_node = cluster.members[run.random_index(index)]
+        .setup()
+        .peer_address();
+    let file = random_config(run);
     cluster.add_machine(run, file)?;
     let host = cluster.members[index].setup().host.clone();
-    cluster.notes()
-        .fault(format!("{host} joins {seed_node}, {file:?}"));
+    cluster
+        .operator_history()
+        .record_fault(format!("{host} joins {seed_node}, {file:?}"));
     // All addresses are local. A node that did not list itself would take the seed's name for its
     // own.
     let setup = &mut cluster.members[index].node.setup;
-    setup.join = Some(format!("{seed_node},{}", setup.name()));
+    setup.join = Some(format!("{seed_node},{}", setup.peer_address()));
     cluster.start_all()
 }
 
 /// Drains and removes a random node, and waits until its process exits.
-async fn shrink(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let index = run.index(cluster.nodes());
-    let id = cluster.members[index].id()?;
-    cluster.command(&format!("cluster drain {id}")).await?;
-    if cluster.replicas == cluster.nodes() {
-        alter_replicas(cluster, cluster.nodes() - 1).await?;
+async fn shrink(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
+    let index = run.random_index(cluster.node_count());
+    let id = cluster.members[index].read_node_id()?;
+    cluster
+        .run_until_success(&format!("cluster drain {id}"))
+        .await?;
+    if cluster.replication_factor == cluster.node_count() {
+        alter_replicas(cluster, cluster.node_count() - 1).await?;
     }
-    disturb(run, cluster).await?;
-    cluster.command(&format!("cluster remove {id}")).await?;
+    interrupt_nodes(run, cluster).await?;
+    cluster
+        .run_until_success(&format!("cluster remove {id}"))
+        .await?;
     // The removed node will exit by itself, so take it out of the reach of other steps.
     let mut leaving = cluster.members.remove(index);
-    disturb(run, cluster).await?;
+    interrupt_nodes(run, cluster).await?;
     let started = Instant::now();
     while leaving.node.is_running() {
-        if started.elapsed() > LEAVES_WITHIN {
+        if started.elapsed() > LEAVE_TIMEOUT {
             let moves = cluster.try_command("cluster moves");
             return Err(format!("node {id} did not leave in time: {moves:?}"));
         }
-        pause(LOOK_EVERY).await;
+        pause(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Drains a random node, interrupts nodes meanwhile, and undrains it.
-async fn drain/*>drain_and_undrain*/(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let id = cluster.members[run.index(cluster.nodes())].id()?;
-    cluster.command(&format!("cluster drain {id}")).await?;
-    disturb(run, cluster).await?;
-    pause(run.between(Duration::ZERO, 2 * MEANWHILE_MAX)).await;
+async fn drain_and_undrain(
+    run: &mut ScenarioRun,
+    cluster: &mut OperatedCluster,
+) -> Result<(), String> {
+    let id = cluster.members[run.random_index(cluster.node_count())].read_node_id()?;
+    cluster
+        .run_until_success(&format!("cluster drain {id}"))
+        .await?;
+    interrupt_nodes(run, cluster).await?;
+    pause(run.random_duration(Duration::ZERO, 2 * PAUSE_MAX)).await;
     let undrain = format!("cluster undrain {id}");
-    cluster.command(&undrain).await.map(drop)
+    cluster.run_until_success(&undrain).await.map(drop)
 }
 
 /// Stops or kills all nodes, and starts them one by one. The first ones run without a controller
 /// quorum for a while.
-async fn restart_all(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let history = cluster.notes();
-    let nodes = cluster.nodes();
+async fn restart_all(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
+    let history = cluster.operator_history();
+    let nodes = cluster.node_count();
     let is_killed = run.random.chance(500);
     for member in &mut cluster.members {
         if is_killed {
@@ -249,76 +283,97 @@ async fn restart_all(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
             member.stop(&history).await?
         }
     }
-    let first = run.index(nodes);
+    let first = run.random_index(nodes);
     for n in 0..nodes {
         cluster.members[(first + n) % nodes].node.start()?;
-        pause(run.between(Duration::ZERO, 2 * MEANWHILE_MAX)).await;
+        pause(run.random_duration(Duration::ZERO, 2 * PAUSE_MAX)).await;
     }
     Ok(())
 }
 
 /// Restarts a random node with another configuration file. If another member's file sets a long
 /// retention, the node first runs with a mistaken retention of one second.
-async fn edit_file/*>edit_config*/(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let index = run.index(cluster.nodes());
-    let has_long_retention = |file| matches!(file, File::KeepsForever | File::KeepsForAMonth);
-    let mut others = cluster.members.iter().enumerate().filter(|(n, _)| *n != index);
-    if others.any(|(_, other)| has_long_retention(other.file)) {
-        restart_with(cluster, index, File::KeepsForASecond).await?;
-        pause(RETENTION_ACTS_WITHIN).await;
+async fn edit_config(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
+    let index = run.random_index(cluster.node_count());
+    let has_long_retention =
+        |file| matches!(file, ConfigFile::KeepsForever | ConfigFile::KeepsForAMonth);
+    let mut others = cluster
+        .members
+        .iter()
+        .enumerate()
+        .filter(|(n, _)| *n != index);
+    if others.any(|(_, other)| has_long_retention(other.config)) {
+        restart_with(cluster, index, ConfigFile::KeepsForASecond).await?;
+        pause(RETENTION_WAIT).await;
     }
-    let files = [File::KeepsForever, File::KeepsForAMonth, File::Empty];
-    restart_with(cluster, index, files[run.index(files.len())]).await
+    let files = [
+        ConfigFile::KeepsForever,
+        ConfigFile::KeepsForAMonth,
+        ConfigFile::Empty,
+    ];
+    restart_with(cluster, index, files[run.random_index(files.len())]).await
 }
 
 /// Restarts the member at `index` with this configuration file, and waits until it is ready.
-async fn restart_with(cluster: &mut Site, index: usize, file: File) -> Result<(), String> {
-    let history = cluster.notes();
+async fn restart_with(
+    cluster: &mut OperatedCluster,
+    index: usize,
+    file: ConfigFile,
+) -> Result<(), String> {
+    let history = cluster.operator_history();
     let member = &mut cluster.members[index];
     member.stop(&history).await?;
-    history.fault(format!("the file of {} says {file:?}", member.setup().host));
-    member.write_file(file)?;
+    history.record_fault(format!("the file of {} says {file:?}", member.setup().host));
+    member.write_config(file)?;
     member.node.start()?;
     until_ready(cluster, index).await
 }
 
 /// Changes the retention of two topics. The unchecked topic may get a value that really deletes. A
 /// checked topic only gets values that keep all its records.
-async fn alter_retention(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    let short = ["1000", "-1"][run.index(2)];
-    let alter = format!("topic alter {UNCHECKED} -s segment.ms=1000 -s retention.ms={short}");
-    cluster.command(&alter).await?;
+async fn alter_retention(
+    run: &mut ScenarioRun,
+    cluster: &mut OperatedCluster,
+) -> Result<(), String> {
+    let short = ["1000", "-1"][run.random_index(2)];
+    let alter = format!("topic alter {UNCHECKED_TOPIC} -s segment.ms=1000 -s retention.ms={short}");
+    cluster.run_until_success(&alter).await?;
     let long = [
         "-s retention.ms=-1",
         "-s retention.ms=86400000",
         "-d retention.ms",
     ];
-    let topic = &cluster.topics[run.index(cluster.topics.len())].topic;
-    let alter = format!("topic alter {topic} {}", long[run.index(long.len())]);
-    cluster.command(&alter).await?;
-    disturb(run, cluster).await
+    let topic = &cluster.topics[run.random_index(cluster.topics.len())].name;
+    let alter = format!("topic alter {topic} {}", long[run.random_index(long.len())]);
+    cluster.run_until_success(&alter).await?;
+    interrupt_nodes(run, cluster).await
 }
 
 /// Creates a topic with a retention of one second, and lifts that before the first record. With
 /// more than two nodes, one is frozen meanwhile. Then all nodes restart, and so read the old value
 /// again.
-async fn lift_retention(run: &mut Run, cluster: &mut Site) -> Result<(), String> {
-    cluster.create_checked(run, "-c retention.ms=1000").await?;
-    heal(run, cluster, Commands::ForUnchecked).await?;
-    let history = cluster.notes();
+async fn lift_retention(
+    run: &mut ScenarioRun,
+    cluster: &mut OperatedCluster,
+) -> Result<(), String> {
+    cluster
+        .create_checked_topic(run, "-c retention.ms=1000")
+        .await?;
+    heal(run, cluster, ManualRecovery::ForUnchecked).await?;
+    let history = cluster.operator_history();
     let topic = cluster.topics[cluster.topics.len() - 1].clone();
-    let frozen = (cluster.nodes() > 2).then(|| run.index(cluster.nodes()));
+    let frozen = (cluster.node_count() > 2).then(|| run.random_index(cluster.node_count()));
     // Take the frozen node out of the list, so that commands are not sent to it.
     let frozen = frozen.map(|index| cluster.members.remove(index));
     frozen.iter().for_each(|m| m.node.signal("STOP", &history));
-    let lift = format!("topic alter {} -s retention.ms=-1", topic.topic);
-    let lifted = cluster.command(&lift).await;
+    let lift = format!("topic alter {} -s retention.ms=-1", topic.name);
+    let lifted = cluster.run_until_success(&lift).await;
     frozen.iter().for_each(|m| m.node.signal("CONT", &history));
     cluster.members.extend(frozen);
     lifted?;
-    let written = topic.write(Style::Idempotent, 60, run.random.next_u64());
+    let written = topic.write(ProducerMode::Idempotent, 60, run.random.next_u64());
     written.await.map_err(|e| format!("write: {e}"))?;
     restart_all(run, cluster).await?;
-    pause(RETENTION_ACTS_WITHIN).await;
+    pause(RETENTION_WAIT).await;
     Ok(())
 }

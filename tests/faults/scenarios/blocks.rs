@@ -1,18 +1,18 @@
 //! Rows 5 and 6: one block of one file of a stopped node is not what was written.
 //!
 //! Fault model: `bit-flip`: one bit of a 512-byte block is the other one. `sectors`: a 512- or
-//! 4096-byte block is zero (a lost write on a fresh disk), is what it was at an earlier time (a lost
-//! write), or is what another block is (a misdirected write). One block at a time; the directory
-//! itself, names and lengths are as they were.
+//! 4096-byte block is zero (a lost write on a fresh disk), is what it was at an earlier time (a
+//! lost write), or is what another block is (a misdirected write). One block at a time; the
+//! directory itself, names and lengths are as they were.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::image::{Image, RECORDS_MANY, copy};
-use crate::judge::{Verdict, judge};
-use crate::{Run, Style};
+use crate::corruption::{CorruptionVerdict, check_corruption};
+use crate::image::{DataDirImage, RECORDS_MANY, copy_dir};
+use crate::{ProducerMode, ScenarioRun};
 
 pub(super) const SECTOR: u64 = 512;
 
@@ -28,8 +28,8 @@ struct Site {
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn bit_flip(run: &mut Run) -> Result<(), String> {
-    let image = Image::make(run, RECORDS_MANY).await?;
+pub async fn bit_flip(run: &mut ScenarioRun) -> Result<(), String> {
+    let image = DataDirImage::create(run, RECORDS_MANY).await?;
     let sites = sites(&image, run.plan.rounds)?;
     let mut tally = Tally::default();
     run.plan.rounds = count(&sites);
@@ -49,7 +49,7 @@ pub async fn bit_flip(run: &mut Run) -> Result<(), String> {
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn sectors(run: &mut Run) -> Result<(), String> {
+pub async fn sectors(run: &mut ScenarioRun) -> Result<(), String> {
     let (image, earlier) = two_images(run).await?;
     let sites = sites(&image, run.plan.rounds)?;
     let mut tally = Tally::default();
@@ -88,40 +88,49 @@ pub async fn sectors(run: &mut Run) -> Result<(), String> {
 }
 
 /// An image, and the files of an earlier time of the same node.
-async fn two_images(run: &mut Run) -> Result<(Image, PathBuf), String> {
-    let image = Image::make(run, RECORDS_MANY).await?;
+async fn two_images(run: &mut ScenarioRun) -> Result<(DataDirImage, PathBuf), String> {
+    let image = DataDirImage::create(run, RECORDS_MANY).await?;
     let earlier = run.plan.dir.join("earlier");
-    copy(&image.pristine, &earlier)?;
+    copy_dir(&image.pristine_dir, &earlier)?;
     image.restore()?;
-    let (broker, _) = image.setup.serve().await?;
+    let (broker, _) = image.setup.start_and_wait().await?;
     let seed = run.random.next_u64();
-    let written = image.bench.write(Style::Idempotent, 1500, seed).await;
+    let written = image
+        .topic
+        .write(ProducerMode::Idempotent, 1500, seed)
+        .await;
     written.map_err(|e| format!("write more: {e}"))?;
     crate::pause(std::time::Duration::from_millis(200)).await;
     broker.kill();
-    let image = Image::keep(image.setup, image.bench, image.pristine).await?;
+    let image = DataDirImage::capture(image.setup, image.topic, image.pristine_dir).await?;
     Ok((image, earlier))
 }
 
 #[derive(Default)]
-struct Tally(BTreeMap<(&'static str, Verdict), u64>);
+struct Tally(BTreeMap<(&'static str, CorruptionVerdict), u64>);
 
 impl Tally {
-    async fn judge(&mut self, run: &mut Run, image: &Image, kind: &'static str, what: &str) {
-        let verdict = judge(image, what, &mut run.outcome.anomalies).await;
+    async fn judge(
+        &mut self,
+        run: &mut ScenarioRun,
+        image: &DataDirImage,
+        kind: &'static str,
+        what: &str,
+    ) {
+        let verdict = check_corruption(image, what, &mut run.outcome.anomalies).await;
         *self.0.entry((kind, verdict)).or_default() += 1;
-        if verdict == Verdict::NotStartedUnnamed && run.plan.progress {
+        if verdict == CorruptionVerdict::NotStartedUnnamed && run.plan.prints_progress {
             println!("  not started, and not named: {what}");
         }
-        run.round(|| format!("{what}: {verdict}"));
+        run.finish_round(|| format!("{what}: {verdict}"));
     }
 
-    fn finish(self, run: &mut Run, image: &Image) {
+    fn finish(self, run: &mut ScenarioRun, image: &DataDirImage) {
         for ((kind, verdict), count) in self.0 {
             run.note(kind, format!("{verdict} {count}"));
         }
-        run.outcome.recoveries.clear();
-        run.close(&image.bench);
+        run.outcome.recovery_times.clear();
+        run.close_history(&image.topic);
     }
 }
 
@@ -147,7 +156,7 @@ fn kind(path: &Path) -> &'static str {
 }
 
 /// All blocks of all files; if there are more than `most`, as many of each kind, evenly spread.
-fn sites(image: &Image, most: u64) -> Result<Vec<Site>, String> {
+fn sites(image: &DataDirImage, most: u64) -> Result<Vec<Site>, String> {
     let mut kinds: BTreeMap<&'static str, Vec<Site>> = BTreeMap::new();
     for (path, bytes) in image.files()? {
         let kind = kind(&path);

@@ -8,8 +8,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::mount::{Inodes, Mount};
-use crate::{Acks, Bench, Broker, Run, STYLES, Setup, Style, pause, remove};
+use crate::mount::{InodeCount, LoopMount};
+use crate::{
+    Acks, BrokerProcess, BrokerSetup, CheckedTopic, PRODUCER_MODES, ProducerMode, ScenarioRun,
+    pause, remove_dir_if_exists,
+};
 
 const DISK_BYTES: u64 = 192 << 20;
 const ROUNDS_OF_AN_EPOCH: u64 = 4;
@@ -20,15 +23,15 @@ const REFUSALS: [&str; 2] = ["KAFKA_STORAGE_ERROR (56)", "REQUEST_TIMED_OUT (7)"
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn disk_full(run: &mut Run) -> Result<(), String> {
+pub async fn disk_full(run: &mut ScenarioRun) -> Result<(), String> {
     let mut tally = Tally::default();
     while run.outcome.rounds < run.plan.rounds {
         let inodes = if (run.outcome.rounds / ROUNDS_OF_AN_EPOCH).is_multiple_of(2) {
-            Inodes::Plenty
+            InodeCount::Plenty
         } else {
-            Inodes::Few
+            InodeCount::Few
         };
-        let mount = match Mount::make(&run.plan.dir, run.outcome.rounds, DISK_BYTES, inodes) {
+        let mount = match LoopMount::create(&run.plan.dir, run.outcome.rounds, DISK_BYTES, inodes) {
             Ok(mount) => mount,
             Err(why) => {
                 run.skip(&why);
@@ -57,20 +60,20 @@ struct Tally {
 }
 
 async fn epoch(
-    run: &mut Run,
-    mount: &Mount,
-    inodes: Inodes,
+    run: &mut ScenarioRun,
+    mount: &LoopMount,
+    inodes: InodeCount,
     tally: &mut Tally,
 ) -> Result<(), String> {
-    let mut setup = run.setup()?;
-    setup.data = mount.dir.join("data");
+    let mut setup = run.fresh_setup()?;
+    setup.data_dir = mount.dir.join("data");
     setup.settings = vec![
         ("log.journal_file_bytes", "4MiB".to_owned()),
         ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ("log.unsettled_bytes", "8MiB".to_owned()),
     ];
-    let bench = run.bench(&setup, 3)?;
-    let (mut broker, _) = setup.serve().await?;
+    let bench = run.new_topic(&setup, 3)?;
+    let (mut broker, _) = setup.start_and_wait().await?;
     let created = bench.create_topic(&[("segment.bytes", "1048576")]).await;
     created.map_err(|e| format!("create a topic: {e}"))?;
     for _ in 0..ROUNDS_OF_AN_EPOCH {
@@ -81,63 +84,65 @@ async fn epoch(
             Ok(next) => broker = next,
             Err(what) => {
                 run.fail(format!("{inodes:?} inodes: {what}"));
-                run.close(&bench);
-                run.round(String::new);
+                run.close_history(&bench);
+                run.finish_round(String::new);
                 return Ok(());
             }
         }
-        run.round(|| format!("{inodes:?} inodes, refused {:?}", tally.refusals));
+        run.finish_round(|| format!("{inodes:?} inodes, refused {:?}", tally.refusals));
     }
     broker.drain().await?;
-    run.close(&bench);
+    run.close_history(&bench);
     Ok(())
 }
 
 async fn round(
-    run: &mut Run,
-    mount: &Mount,
-    inodes: Inodes,
-    setup: &Setup,
-    bench: &Bench,
-    mut broker: Broker,
+    run: &mut ScenarioRun,
+    mount: &LoopMount,
+    inodes: InodeCount,
+    setup: &BrokerSetup,
+    bench: &CheckedTopic,
+    mut broker: BrokerProcess,
     tally: &mut Tally,
-) -> Result<Broker, String> {
+) -> Result<BrokerProcess, String> {
     let failed = |e: corelog_client::Error| e.to_string();
-    let load = bench.start(&STYLES, 1, run.random.next_u64()).await;
+    let load = bench
+        .start_load(&PRODUCER_MODES, 1, run.random.next_u64())
+        .await;
     let load = load.map_err(failed)?;
-    pause(run.between(Duration::ZERO, Duration::from_millis(300))).await;
-    let before = bench.errors();
-    bench.fault("full");
+    pause(run.random_duration(Duration::ZERO, Duration::from_millis(300))).await;
+    let before = bench.send_errors();
+    bench.record_fault("full");
     let filler = match inodes {
-        Inodes::Plenty => mount.fill()?,
-        Inodes::Few => mount.fill_inodes()?,
+        InodeCount::Plenty => mount.fill()?,
+        InodeCount::Few => mount.fill_inodes()?,
     };
     let refused = until(bench, Outcome::Refused).await?.is_some();
-    if !refused && inodes == Inodes::Plenty {
+    if !refused && inodes == InodeCount::Plenty {
         return Err("writes go on although there is no space".to_owned());
     }
-    let errors = only(&before, bench.errors());
+    let errors = only(&before, bench.send_errors());
     // Without inodes there is room for writes until a segment is begun.
     for (error, count) in &errors {
         *tally.refusals.entry(error.clone()).or_default() += count;
     }
-    tally.without_inodes += u64::from(refused && inodes == Inodes::Few);
+    tally.without_inodes += u64::from(refused && inodes == InodeCount::Few);
     if errors
         .keys()
         .any(|error| !REFUSALS.contains(&error.as_str()))
     {
         return Err(format!("writes were refused with {errors:?}"));
     }
-    bench.read_whole().await.map_err(failed)?;
+    bench.read_all().await.map_err(failed)?;
     let killed = run.random.chance(400);
     if killed {
-        bench.fault("kill");
+        bench.record_fault("kill");
         broker.kill();
         broker = start(setup, inodes, &filler, tally).await?;
-        bench.read_whole().await.map_err(failed)?;
+        bench.read_all().await.map_err(failed)?;
     }
-    pause(run.between(Duration::ZERO, Duration::from_millis(500))).await;
-    bench.fault("healed");
+    pause(run.random_duration(Duration::ZERO, Duration::from_millis(500))).await;
+    bench.record_fault("healed");
     give_back(&filler)?;
     let resumed = until(bench, Outcome::Written).await?;
     let resumed = resumed.ok_or("writes do not go on when there is room")?;
@@ -146,25 +151,26 @@ async fn round(
     if !broker.is_running() {
         return Err("the broker ended".to_owned());
     }
-    bench.read_whole().await.map_err(failed)?;
+    bench.read_all().await.map_err(failed)?;
     Ok(broker)
 }
 
-/// A start may have to make files. Without an inode it says so, and goes on by itself once there is one.
+/// A start may have to make files. Without an inode it says so, and goes on by itself once there is
+/// one.
 async fn start(
-    setup: &Setup,
-    inodes: Inodes,
+    setup: &BrokerSetup,
+    inodes: InodeCount,
     filler: &Path,
     tally: &mut Tally,
-) -> Result<Broker, String> {
+) -> Result<BrokerProcess, String> {
     let waits = || {
-        let log = std::fs::read_to_string(&setup.log).unwrap_or_default();
+        let log = std::fs::read_to_string(&setup.log_path).unwrap_or_default();
         log.matches("the start waits for space").count()
     };
     let before = waits();
-    let mut serving = std::pin::pin!(setup.serve());
+    let mut serving = std::pin::pin!(setup.start_and_wait());
     tally.starts += 1;
-    if inodes != Inodes::Few {
+    if inodes != InodeCount::Few {
         return Ok(serving.await?.0);
     }
     loop {
@@ -185,7 +191,7 @@ fn give_back(filler: &Path) -> Result<(), String> {
         let removed = std::fs::remove_file(filler);
         return removed.map_err(|e| format!("{}: {e}", filler.display()));
     }
-    remove(filler)
+    remove_dir_if_exists(filler)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -195,10 +201,10 @@ enum Outcome {
 }
 
 /// Writes single records until one ends as `wanted`. Gives how long that took.
-async fn until(bench: &Bench, wanted: Outcome) -> Result<Option<Duration>, String> {
+async fn until(bench: &CheckedTopic, wanted: Outcome) -> Result<Option<Duration>, String> {
     let since = Instant::now();
     while since.elapsed() < PATIENCE {
-        let written = bench.write(Style::Once(Acks::All), 1, 1).await;
+        let written = bench.write(ProducerMode::Once(Acks::All), 1, 1).await;
         let outcome = match written.map_err(|e| e.to_string())? {
             0 => Outcome::Refused,
             _ => Outcome::Written,

@@ -1,9 +1,10 @@
-//! Rows 1 and 10 with several nodes: how long producers of a cluster stand still when one of its three nodes
-//! is stopped (SIGTERM), killed, or hangs (SIGSTOP).
+//! Rows 1 and 10 with several nodes: how long producers of a cluster stand still when one of its
+//! three nodes is stopped (SIGTERM), killed, or hangs (SIGSTOP).
 //!
-//! Fault model: one node at a time, which leads a third of the partitions. It comes back, and has its leaderships again,
-//! before the next one goes. Records are written to all partitions by turns, at a rate that the machine bears; the pause
-//! is the longest time that one of them took. None may fail.
+//! Fault model: one node at a time, which leads a third of the partitions. It comes back, and has
+//! its leaderships again, before the next one goes. Records are written to all partitions by turns,
+//! at a rate that the machine bears; the pause is the longest time that one of them took. None may
+//! fail.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,11 +12,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use corelog_base::PartitionIndex;
-use corelog_client::{Client, Error, NewRecord, NewTopic, Options, Producer, ProducerOptions};
+use corelog_client::{
+    Client, ClientOptions, Error, NewRecord, NewTopic, Producer, ProducerOptions,
+};
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::cluster::Cluster;
-use crate::{Run, pause};
+use crate::cluster::TestCluster;
+use crate::{ScenarioRun, pause};
 
 const PARTITIONS: [u32; 2] = [100, 1_000];
 /// Signals, and what is told of each number of partitions.
@@ -34,10 +37,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn failover(run: &mut Run) -> Result<(), String> {
+pub async fn failover(run: &mut ScenarioRun) -> Result<(), String> {
     for (size, partitions) in PARTITIONS.into_iter().enumerate() {
-        let mut cluster = Cluster::found(run, 1, &[]).await?;
-        let bench = run.bench_of(cluster.addresses(), 0)?;
+        let mut cluster = TestCluster::form(run, 1, &[]).await?;
+        let bench = run.new_replicated_topic(cluster.kafka_addresses(), 0)?;
         let client = connect(&cluster).await?;
         create_topic(&client, partitions).await?;
         for (harm, names) in HARMS {
@@ -63,28 +66,28 @@ pub async fn failover(run: &mut Run) -> Result<(), String> {
                     node.signal("CONT", &bench);
                 }
                 node.start()?;
-                node.ready().await?;
+                node.wait_ready().await?;
                 let name = names[size];
-                run.round(|| format!("{name}: {pauses:?} ms; undisturbed {before} ms"));
+                run.finish_round(|| format!("{name}: {pauses:?} ms; undisturbed {before} ms"));
             }
             pauses.sort_unstable();
             if let (Some(half), Some(most)) = (pauses.get(pauses.len() / 2), pauses.last()) {
                 run.note(names[size], format!("p50 {half} ms max {most} ms"));
             }
         }
-        run.close(&bench);
+        run.close_history(&bench);
     }
     Ok(())
 }
 
-async fn connect(cluster: &Cluster) -> Result<Client, String> {
-    // Nothing else tells a client that a node hangs. It waits so long beyond what it asks the broker to wait, which is
-    // the same.
-    let options = Options {
+async fn connect(cluster: &TestCluster) -> Result<Client, String> {
+    // Nothing else tells a client that a node hangs. It waits so long beyond what it asks the
+    // broker to wait, which is the same.
+    let options = ClientOptions {
         request_timeout: Duration::from_millis(250),
-        ..Options::default()
+        ..ClientOptions::default()
     };
-    let client = Client::connect(&cluster.addresses(), options).await;
+    let client = Client::connect(&cluster.kafka_addresses(), options).await;
     client.map_err(|e| e.to_string())
 }
 
@@ -108,7 +111,7 @@ async fn is_whole(client: &Client, partitions: u32) -> Result<(), String> {
         if let Ok(health) = client.health().await {
             let nodes = u32::try_from(health.nodes.len()).unwrap_or(u32::MAX);
             let share = partitions / nodes.max(1);
-            if health.is_healthy() && health.nodes.iter().all(|node| node.leads >= share) {
+            if health.is_healthy() && health.nodes.iter().all(|node| node.leader_count >= share) {
                 return Ok(());
             }
         }

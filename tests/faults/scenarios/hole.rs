@@ -10,31 +10,31 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::frames::{Frame, frames};
-use crate::image::{Image, RECORDS_FEW};
-use crate::judge::{Verdict, judge};
-use crate::{AnomalyKind, Run};
+use crate::corruption::{CorruptionVerdict, check_corruption};
+use crate::frames::{JournalFrame, read_journal_frames};
+use crate::image::{DataDirImage, RECORDS_FEW};
+use crate::{AnomalyKind, ScenarioRun};
 
 const HEADER_BYTES: usize = 128;
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn hole(run: &mut Run) -> Result<(), String> {
-    let image = Image::make(run, RECORDS_FEW).await?;
-    let mut sites: Vec<Frame> = frames(&image.pristine)?;
-    sites.retain(|frame| frame.records > 0);
+pub async fn hole(run: &mut ScenarioRun) -> Result<(), String> {
+    let image = DataDirImage::create(run, RECORDS_FEW).await?;
+    let mut sites: Vec<JournalFrame> = read_journal_frames(&image.pristine_dir)?;
+    sites.retain(|frame| frame.record_count > 0);
     // Nothing after the last one says that it was flushed.
     sites.pop();
-    let mut metadata = frames(&image.pristine)?;
+    let mut metadata = read_journal_frames(&image.pristine_dir)?;
     metadata.retain(|frame| frame.has_metadata);
-    let mut verdicts: BTreeMap<(&'static str, Verdict), u64> = BTreeMap::new();
+    let mut verdicts: BTreeMap<(&'static str, CorruptionVerdict), u64> = BTreeMap::new();
     while run.outcome.rounds < run.plan.rounds {
         let round = run.outcome.rounds;
         let pick = run.random.below(u64::try_from(sites.len()).unwrap_or(1));
         let frame = &sites[usize::try_from(pick).unwrap_or(0)];
-        let rows = frame.directory..frame.content_bytes;
+        let rows = frame.directory_position..frame.content_bytes;
         let (part, range) = match round % 5 {
-            0 => ("entries", HEADER_BYTES..frame.directory),
+            0 => ("entries", HEADER_BYTES..frame.directory_position),
             1 => ("header", 0..HEADER_BYTES),
             2 => ("directory", rows),
             3 => ("everything", 0..frame.bytes),
@@ -43,23 +43,23 @@ pub async fn hole(run: &mut Run) -> Result<(), String> {
         let data = image.restore()?.to_owned();
         if part == "metadata" {
             for frame in &metadata {
-                spoil(run, &data, frame, 0..frame.directory)?;
+                spoil(run, &data, frame, 0..frame.directory_position)?;
             }
         } else {
             spoil(run, &data, frame, range)?;
         }
         let what = format!("{part} of frame {} of {}", frame.sequence, sites.len() + 1);
-        let verdict = judge(&image, &what, &mut run.outcome.anomalies).await;
-        if part == "metadata" && verdict != Verdict::NotStarted {
+        let verdict = check_corruption(&image, &what, &mut run.outcome.anomalies).await;
+        if part == "metadata" && verdict != CorruptionVerdict::NotStarted {
             let what = format!("served without its metadata: {verdict}");
             run.outcome.anomalies.add(AnomalyKind::LostWrite, || what);
         }
         *verdicts.entry((part, verdict)).or_default() += 1;
-        run.round(|| format!("{what}: {verdict}"));
+        run.finish_round(|| format!("{what}: {verdict}"));
     }
     if !verdicts
         .keys()
-        .any(|(_, verdict)| *verdict == Verdict::Refused)
+        .any(|(_, verdict)| *verdict == CorruptionVerdict::Refused)
     {
         let what = "no hole was refused and read around";
         run.outcome
@@ -69,12 +69,17 @@ pub async fn hole(run: &mut Run) -> Result<(), String> {
     for ((part, verdict), count) in verdicts {
         run.note(part, format!("{verdict} {count}"));
     }
-    run.close(&image.bench);
+    run.close_history(&image.topic);
     Ok(())
 }
 
 /// Garbage over a range of a frame.
-fn spoil(run: &mut Run, data: &Path, frame: &Frame, range: Range<usize>) -> Result<(), String> {
+fn spoil(
+    run: &mut ScenarioRun,
+    data: &Path,
+    frame: &JournalFrame,
+    range: Range<usize>,
+) -> Result<(), String> {
     let mut garbage = vec![0; range.len()];
     run.random.fill(&mut garbage);
     let path = data.join(&frame.path);

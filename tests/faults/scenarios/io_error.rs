@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::fuse::{Disk, NAME, TARGETS, Target};
-use crate::mount::{self, Inodes, Mount};
-use crate::{Acks, Bench, Run, STYLES, Setup, Style, pause};
+use crate::fuse::{DISK_FILE_NAME, DISK_REQUEST_KINDS, DiskRequestKind, FaultyDisk};
+use crate::mount::{self, InodeCount, LoopMount};
+use crate::{Acks, BrokerSetup, CheckedTopic, PRODUCER_MODES, ProducerMode, ScenarioRun, pause};
 
 const DISK_BYTES: u64 = 192 << 20;
 /// How long a request of the kind is waited for.
@@ -20,19 +20,20 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn io_error(run: &mut Run) -> Result<(), String> {
+pub async fn io_error(run: &mut ScenarioRun) -> Result<(), String> {
     let mut hits: BTreeMap<String, u64> = BTreeMap::new();
     while run.outcome.rounds < run.plan.rounds {
         let number = run.outcome.rounds;
-        let target = TARGETS[usize::try_from(number).unwrap_or(0) % TARGETS.len()];
+        let target =
+            DISK_REQUEST_KINDS[usize::try_from(number).unwrap_or(0) % DISK_REQUEST_KINDS.len()];
         let image = run.plan.dir.join(format!("image-{number}"));
         let served = run.plan.dir.join(format!("served-{number}"));
-        if let Err(why) = mount::make_image(&image, DISK_BYTES, Inodes::Plenty) {
+        if let Err(why) = mount::create_ext4_image(&image, DISK_BYTES, InodeCount::Plenty) {
             run.skip(&why);
             return Ok(());
         }
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
-        let disk = match Disk::serve(&image, &served) {
+        let disk = match FaultyDisk::serve(&image, &served) {
             Ok(disk) => disk,
             Err(why) => {
                 run.skip(&why);
@@ -41,7 +42,7 @@ pub async fn io_error(run: &mut Run) -> Result<(), String> {
         };
         let round = Round {
             disk,
-            file: served.join(NAME),
+            file: served.join(DISK_FILE_NAME),
             target,
         };
         let ended = round.run(run, number).await;
@@ -55,24 +56,24 @@ pub async fn io_error(run: &mut Run) -> Result<(), String> {
         // A new one each time: a process that has just been killed may hold the last one.
         let _ = std::fs::remove_file(&image);
         *hits.entry(format!("{target:?} {what}")).or_default() += 1;
-        run.round(|| format!("{target:?}: {what}"));
+        run.finish_round(|| format!("{target:?}: {what}"));
     }
     run.note("ends", format!("{hits:?}"));
     Ok(())
 }
 
 struct Round {
-    disk: Disk,
+    disk: FaultyDisk,
     file: PathBuf,
-    target: Target,
+    target: DiskRequestKind,
 }
 
 impl Round {
-    async fn run(self, run: &mut Run, number: u64) -> Result<&'static str, String> {
+    async fn run(self, run: &mut ScenarioRun, number: u64) -> Result<&'static str, String> {
         let folder = run.plan.dir.join(format!("disk-{number}"));
-        let mounted = Mount::of(&self.file, &folder)?;
-        let mut setup = run.setup()?;
-        setup.data = folder.join("data");
+        let mounted = LoopMount::from_image(&self.file, &folder)?;
+        let mut setup = run.fresh_setup()?;
+        setup.data_dir = folder.join("data");
         setup.settings = vec![
             ("log.journal_file_bytes", "1MiB".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
@@ -81,7 +82,7 @@ impl Round {
             ("log.tail_cache_bytes", "0".to_owned()),
             ("log.block_cache_bytes", "1MiB".to_owned()),
         ];
-        let bench = run.bench(&setup, 3)?;
+        let bench = run.new_topic(&setup, 3)?;
         let outcome = self.fail_once(run, &setup, &bench).await;
         // Whatever was found, the disk is sound again, and everything must be there.
         self.disk.heal();
@@ -89,21 +90,21 @@ impl Round {
         let what = match outcome {
             Ok(what) => what,
             Err(why) => {
-                run.close(&bench);
+                run.close_history(&bench);
                 return Err(why);
             }
         };
         check_file_system(&self.file)?;
         let again = run.plan.dir.join(format!("again-{number}"));
-        let mounted = Mount::of(&self.file, &again)?;
-        setup.data = again.join("data");
-        let (broker, took) = setup.serve().await?;
-        run.outcome.recoveries.push(took);
-        let read = bench.read_whole().await;
-        let written = bench.write(Style::Once(Acks::All), 1, 1).await;
+        let mounted = LoopMount::from_image(&self.file, &again)?;
+        setup.data_dir = again.join("data");
+        let (broker, took) = setup.start_and_wait().await?;
+        run.outcome.recovery_times.push(took);
+        let read = bench.read_all().await;
+        let written = bench.write(ProducerMode::Once(Acks::All), 1, 1).await;
         broker.kill();
         drop(mounted);
-        run.close(&bench);
+        run.close_history(&bench);
         read.map_err(|e| format!("read everything after a restart: {e}"))?;
         match written {
             Ok(1) => Ok(what),
@@ -114,34 +115,36 @@ impl Round {
     /// Load, one failure, and what came of it.
     async fn fail_once(
         &self,
-        run: &mut Run,
-        setup: &Setup,
-        bench: &Bench,
+        run: &mut ScenarioRun,
+        setup: &BrokerSetup,
+        bench: &CheckedTopic,
     ) -> Result<&'static str, String> {
         let failed = |e: corelog_client::Error| e.to_string();
-        let (mut broker, _) = setup.serve().await?;
+        let (mut broker, _) = setup.start_and_wait().await?;
         let segment = [("segment.bytes", "1048576")];
         bench.create_topic(&segment).await.map_err(failed)?;
         bench
-            .write(Style::Idempotent, 3000, 1)
+            .write(ProducerMode::Idempotent, 3000, 1)
             .await
             .map_err(failed)?;
-        let load = bench.start(&STYLES[2..], 1, run.random.next_u64()).await;
+        let load = bench
+            .start_load(&PRODUCER_MODES[2..], 1, run.random.next_u64())
+            .await;
         let load = load.map_err(failed)?;
-        pause(run.between(Duration::ZERO, Duration::from_millis(200))).await;
-        bench.fault(format!("{:?} fails", self.target));
-        self.disk.arm(self.target, run.random.below(20));
+        pause(run.random_duration(Duration::ZERO, Duration::from_millis(200))).await;
+        bench.record_fault(format!("{:?} fails", self.target));
+        self.disk.fail_after(self.target, run.random.below(20));
         let since = Instant::now();
-        while self.disk.failed() == 0 && since.elapsed() < PATIENCE {
-            if self.target == Target::Read {
+        while self.disk.failure_count() == 0 && since.elapsed() < PATIENCE {
+            if self.target == DiskRequestKind::Read {
                 // Its error is the reader's to see, and passes.
-                let _ = bench.read_whole().await;
+                let _ = bench.read_all().await;
             }
             pause(Duration::from_millis(10)).await;
         }
-        let hit = self.disk.failed() > 0;
+        let hit = self.disk.failure_count() > 0;
         pause(Duration::from_millis(200)).await;
-        let written = bench.write(Style::Once(Acks::All), 1, 1).await;
+        let written = bench.write(ProducerMode::Once(Acks::All), 1, 1).await;
         let running = broker.is_running();
         // The end of the load is written down with the broker up or down.
         load.stop().await;
@@ -151,11 +154,11 @@ impl Round {
             (true, true, Ok(1)) => "went on",
             (true, true, _) => "fenced",
         };
-        if what == "went on" && matches!(self.target, Target::JournalWrite) {
+        if what == "went on" && matches!(self.target, DiskRequestKind::JournalWrite) {
             return Err("a failed write of the journal was passed over".to_owned());
         }
         if what == "fenced" {
-            let read = bench.read_whole().await;
+            let read = bench.read_all().await;
             read.map_err(|e| format!("read from a fenced broker: {e}"))?;
         }
         broker.kill();

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::run::remove;
-use crate::{Bench, Broker, Run, STYLES, Setup, pause};
+use crate::run::remove_dir_if_exists;
+use crate::{BrokerProcess, BrokerSetup, CheckedTopic, PRODUCER_MODES, ScenarioRun, pause};
 
 /// Rounds with one data directory and one history: what they wrote is read again in each.
 const ROUNDS_OF_AN_EPOCH: u64 = 20;
@@ -23,17 +23,17 @@ enum Cores {
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn kill(run: &mut Run) -> Result<(), String> {
+pub async fn kill(run: &mut ScenarioRun) -> Result<(), String> {
     kills(run, Cores::Fixed).await
 }
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn cores(run: &mut Run) -> Result<(), String> {
+pub async fn cores(run: &mut ScenarioRun) -> Result<(), String> {
     kills(run, Cores::Changing).await
 }
 
-async fn kills(run: &mut Run, cores: Cores) -> Result<(), String> {
+async fn kills(run: &mut ScenarioRun, cores: Cores) -> Result<(), String> {
     let mut kills = Kills {
         cores,
         under_load: 0,
@@ -58,17 +58,17 @@ struct Kills {
 
 impl Kills {
     /// Rounds on one data directory.
-    async fn epoch(&mut self, run: &mut Run) -> Result<(), String> {
-        let mut setup = run.setup()?;
+    async fn epoch(&mut self, run: &mut ScenarioRun) -> Result<(), String> {
+        let mut setup = run.fresh_setup()?;
         // Small journals are released and used again within an epoch, large ones are not.
-        let journal = ["1MiB", "4MiB", "64MiB"][run.index(3)];
+        let journal = ["1MiB", "4MiB", "64MiB"][run.random_index(3)];
         setup.settings = vec![
             ("log.journal_file_bytes", journal.to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
-        setup.cores = 1 + u16::try_from(run.index(2)).unwrap_or(0);
-        let bench = run.bench(&setup, PARTITIONS)?;
-        let (mut broker, _) = setup.serve().await?;
+        setup.cores = 1 + u16::try_from(run.random_index(2)).unwrap_or(0);
+        let bench = run.new_topic(&setup, PARTITIONS)?;
+        let (mut broker, _) = setup.start_and_wait().await?;
         let segment = [("segment.bytes", "1048576")];
         let created = bench.create_topic(&segment).await;
         created.map_err(|e| format!("create a topic: {e}"))?;
@@ -80,15 +80,15 @@ impl Kills {
                 Ok(next) => broker = next,
                 Err(what) => {
                     run.fail(what);
-                    run.round(String::new);
-                    run.close(&bench);
+                    run.finish_round(String::new);
+                    run.close_history(&bench);
                     return Ok(());
                 }
             }
             let found = bench.history().findings().0.is_empty();
             let kills = self.under_load + self.in_recovery;
             let recovery = self.recovery;
-            run.round(|| {
+            run.finish_round(|| {
                 let counts = bench.history().findings().1;
                 let read = counts.read;
                 let clean = if found { "clean" } else { "ANOMALIES" };
@@ -100,50 +100,50 @@ impl Kills {
             }
         }
         broker.kill();
-        run.close(&bench);
+        run.close_history(&bench);
         if run.outcome.is_clean() {
-            remove(&setup.data)?;
+            remove_dir_if_exists(&setup.data_dir)?;
         }
         Ok(())
     }
 
     async fn round(
         &mut self,
-        run: &mut Run,
-        setup: &mut Setup,
-        bench: &Bench,
-        broker: Broker,
-    ) -> Result<Broker, String> {
+        run: &mut ScenarioRun,
+        setup: &mut BrokerSetup,
+        bench: &CheckedTopic,
+        broker: BrokerProcess,
+    ) -> Result<BrokerProcess, String> {
         let seed = run.random.next_u64();
-        let load = bench.start(&STYLES, 2, seed).await;
+        let load = bench.start_load(&PRODUCER_MODES, 2, seed).await;
         let load = load.map_err(|e| format!("start the load: {e}"))?;
-        pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
-        bench.fault("kill");
+        pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX)).await;
+        bench.record_fault("kill");
         broker.kill();
         self.under_load += 1;
         self.change_cores(run, setup);
         while run.random.chance(AGAIN_PER_MILLE) {
-            let started = setup.start().map_err(|e| format!("start: {e}"))?;
-            pause(run.between(Duration::ZERO, self.recovery * 3 / 2)).await;
-            bench.fault("kill while it starts");
+            let started = setup.spawn().map_err(|e| format!("start: {e}"))?;
+            pause(run.random_duration(Duration::ZERO, self.recovery * 3 / 2)).await;
+            bench.record_fault("kill while it starts");
             started.kill();
             self.in_recovery += 1;
             self.change_cores(run, setup);
         }
-        let (broker, recovery) = setup.serve().await?;
-        bench.fault("ready");
+        let (broker, recovery) = setup.start_and_wait().await?;
+        bench.record_fault("ready");
         self.recovery = recovery;
-        run.outcome.recoveries.push(recovery);
-        pause(run.between(Duration::ZERO, UNDER_LOAD_MAX / 4)).await;
+        run.outcome.recovery_times.push(recovery);
+        pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX / 4)).await;
         load.stop().await;
-        let read = bench.read_whole().await;
+        let read = bench.read_all().await;
         read.map_err(|e| format!("read everything: {e}"))?;
         Ok(broker)
     }
 
-    fn change_cores(&self, run: &mut Run, setup: &mut Setup) {
+    fn change_cores(&self, run: &mut ScenarioRun, setup: &mut BrokerSetup) {
         if self.cores == Cores::Changing {
-            setup.cores = 1 + u16::try_from(run.index(3)).unwrap_or(0);
+            setup.cores = 1 + u16::try_from(run.random_index(3)).unwrap_or(0);
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Row 11: the network between nodes is cut, in one or both directions, and heals.
 //!
 //! Fault model: a node drops every packet that comes from the addresses of some others, for up to
-//! `CUT_MAX`; connections stay as they are. Clients reach every node all the time, also one that the
-//! others don't hear. A majority that hears each other is always left.
+//! `CUT_MAX`; connections stay as they are. Clients reach every node all the time, also one that
+//! the others don't hear. A majority that hears each other is always left.
 
 use std::time::Duration;
 
 use super::nodes::{Work, recovered, rounds};
-use crate::network::{Cut, Network};
-use crate::{Run, pause};
+use crate::network::{LinkCut, NodeNetwork};
+use crate::{ScenarioRun, pause};
 
 const CUT_MIN: Duration = Duration::from_millis(100);
 const CUT_MAX: Duration = Duration::from_secs(12);
@@ -39,8 +39,8 @@ const SHAPES: [Shape; 5] = [
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn nodes_cut(run: &mut Run) -> Result<(), String> {
-    let network = match Network::make(run.plan.nodes) {
+pub async fn nodes_cut(run: &mut ScenarioRun) -> Result<(), String> {
+    let network = match NodeNetwork::create(run.plan.node_count) {
         Ok(network) => network,
         Err(why) => {
             run.skip(&why);
@@ -52,16 +52,16 @@ pub async fn nodes_cut(run: &mut Run) -> Result<(), String> {
     rounds(run, Work::Records, async |run, _, bench| {
         let shape = SHAPES[count % SHAPES.len()];
         count += 1;
-        let first = u8::try_from(run.index(run.plan.nodes.into())).unwrap_or(0);
-        let cuts = cuts(shape, run.plan.nodes, first);
-        bench.fault(format!("{shape:?} {cuts:?}"));
-        let time = run.between(CUT_MIN, CUT_MAX);
+        let first = u8::try_from(run.random_index(run.plan.node_count.into())).unwrap_or(0);
+        let cuts = cuts(shape, run.plan.node_count, first);
+        bench.record_fault(format!("{shape:?} {cuts:?}"));
+        let time = run.random_duration(CUT_MIN, CUT_MAX);
         if matches!(shape, Shape::Flapping) {
             for _ in 0..FLAPS {
                 network.cut(&cuts)?;
-                pause(run.between(Duration::ZERO, FLAP_MAX)).await;
+                pause(run.random_duration(Duration::ZERO, FLAP_MAX)).await;
                 network.heal()?;
-                pause(run.between(Duration::ZERO, FLAP_MAX)).await;
+                pause(run.random_duration(Duration::ZERO, FLAP_MAX)).await;
             }
             return Ok(());
         }
@@ -71,11 +71,11 @@ pub async fn nodes_cut(run: &mut Run) -> Result<(), String> {
             recovered(run, bench).await?;
         }
         tokio::time::sleep_until(until).await;
-        bench.fault("heal");
+        bench.record_fault("heal");
         network.heal()
     })
     .await?;
-    let dropped = network.dropped()?;
+    let dropped = network.dropped_packets()?;
     if dropped == 0 {
         return Err("the cuts have dropped nothing".to_owned());
     }
@@ -84,12 +84,12 @@ pub async fn nodes_cut(run: &mut Run) -> Result<(), String> {
 }
 
 /// `first` says which nodes are on which side.
-fn cuts(shape: Shape, nodes: u8, first: u8) -> Vec<Cut> {
+fn cuts(shape: Shape, nodes: u8, first: u8) -> Vec<LinkCut> {
     let spare = (nodes - 1) / 2;
     // 0 and up on the smaller side; the last one is the bridge.
     let place = |node: u8| (node + nodes - 1 - first) % nodes;
-    let pairs = (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| Cut { from, to }));
-    let is_cut = |cut: &Cut| {
+    let pairs = (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| LinkCut { from, to }));
+    let is_cut = |cut: &LinkCut| {
         let from = place(cut.from);
         let to = place(cut.to);
         let from_small = from < spare;

@@ -1,11 +1,14 @@
-//! Three nodes on small file systems take many times their retention while one is dead, then one is slow, then one is full.
+//! Three nodes on small file systems take many times their retention while one is dead, then one is
+//! slow, then one is full.
 //!
-//! Fault model: each fault lasts for a third of the time, and until each partition has got ten times its retention. It
-//! strikes another node each time, and the cluster is healthy in between. The dead node is killed. The slow one has a disk
-//! that takes 50 ms per write or flush, one at a time. Another program takes all free space of the full one.
+//! Fault model: each fault lasts for a third of the time, and until each partition has got ten
+//! times its retention. It strikes another node each time, and the cluster is healthy in between.
+//! The dead node is killed. The slow one has a disk that takes 50 ms per write or flush, one at a
+//! time. Another program takes all free space of the full one.
 //!
-//! Property: an idempotent producer gets each record acknowledged, and a consumer gets it, within [`PAUSE_MAX`]. The disks
-//! are so small that they fill up if retention or compaction stand still. No node's memory grows with what is written.
+//! Property: an idempotent producer gets each record acknowledged, and a consumer gets it, within
+//! [`PAUSE_MAX`]. The disks are so small that they fill up if retention or compaction stand still.
+//! No node's memory grows with what is written.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,12 +19,12 @@ use corelog_client::{Client, Consumer};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::cluster::Cluster;
-use crate::fuse::{Disk, NAME};
-use crate::mount::{self, Inodes, Mount};
+use crate::cluster::TestCluster;
+use crate::fuse::{DISK_FILE_NAME, FaultyDisk};
+use crate::mount::{self, InodeCount, LoopMount};
 use crate::value::LARGE_BYTES;
-use crate::writer::Writer;
-use crate::{Bench, Run, Style, pause};
+use crate::writer::RecordingProducer;
+use crate::{CheckedTopic, ProducerMode, ScenarioRun, pause};
 
 const DISK_BYTES: u64 = 96 << 20;
 /// `retention.bytes`, and also the size of a segment. The keys of the compacted topic take less.
@@ -45,9 +48,9 @@ enum Fault {
 
 /// The nodes' file systems. Fields are dropped in their order, so the slow disk goes last.
 struct Disks {
-    mounts: Vec<Mount>,
+    mounts: Vec<LoopMount>,
     /// Of the second node.
-    slow: Disk,
+    slow: FaultyDisk,
 }
 
 /// The clients, one per partition, and what the run has measured.
@@ -69,7 +72,7 @@ struct Shared {
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), String> {
+pub async fn nodes_degraded(run: &mut ScenarioRun, duration: Duration) -> Result<(), String> {
     let disks = match Disks::make(&run.plan.dir) {
         Ok(disks) => disks,
         Err(why) => {
@@ -77,21 +80,21 @@ pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), Str
             return Ok(());
         }
     };
-    (run.plan.nodes, run.plan.rounds) = (3, 3);
+    (run.plan.node_count, run.plan.rounds) = (3, 3);
     let settings = [
         ("log.journal_file_bytes", "4MiB".to_owned()),
         ("log.journal_files_max", "4".to_owned()),
         ("log.disk_reserve_bytes", "8MiB".to_owned()),
         ("broker.log.cleaner.backoff.ms", "1000".to_owned()),
     ];
-    let mut cluster = Cluster::plan(run, 1, &settings)?;
+    let mut cluster = TestCluster::configure(run, 1, &settings)?;
     for (node, mount) in cluster.nodes.iter_mut().zip(&disks.mounts) {
-        node.setup.data = mount.dir.join("data");
+        node.setup.data_dir = mount.dir.join("data");
     }
     cluster.start_all()?;
-    cluster.ready().await?;
+    cluster.wait_ready().await?;
     let benches = topics(run, &cluster).await?;
-    cluster.healthy().await?;
+    cluster.wait_healthy().await?;
     let mut watch = Watch::start(&benches).await?;
     for fault in [Fault::Dead, Fault::Slow, Fault::Full] {
         let endured = endure(
@@ -103,17 +106,17 @@ pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), Str
             &benches[0],
         );
         match endured.await {
-            Ok(took) => run.round(|| format!("{fault:?}: healthy again after {took:.1?}")),
+            Ok(took) => run.finish_round(|| format!("{fault:?}: healthy again after {took:.1?}")),
             Err(what) => {
                 run.fail(format!("{fault:?}: {what}"));
                 break;
             }
         }
     }
-    disks.slow.delay(Duration::ZERO);
+    disks.slow.set_delay(Duration::ZERO);
     watch.finish(run).await;
     drop(cluster);
-    benches.iter().for_each(|bench| run.close(bench));
+    benches.iter().for_each(|bench| run.close_history(bench));
     let counts = run.outcome.counts;
     if run.outcome.is_clean() && (counts.acknowledged, counts.read) != (counts.sent, counts.sent) {
         run.fail(format!(
@@ -124,7 +127,7 @@ pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), Str
 }
 
 /// Three partitions with retention, so that each node leads one, and one with compaction.
-async fn topics(run: &mut Run, cluster: &Cluster) -> Result<Vec<Bench>, String> {
+async fn topics(run: &mut ScenarioRun, cluster: &TestCluster) -> Result<Vec<CheckedTopic>, String> {
     let bytes = RETENTION_BYTES.to_string();
     let retained = [
         ("segment.bytes", bytes.as_str()),
@@ -138,7 +141,7 @@ async fn topics(run: &mut Run, cluster: &Cluster) -> Result<Vec<Bench>, String> 
     ];
     let mut benches = Vec::new();
     for (partitions, configs) in [(3, &retained[..]), (1, &compacted)] {
-        let bench = run.bench_of(cluster.addresses(), partitions)?;
+        let bench = run.new_replicated_topic(cluster.kafka_addresses(), partitions)?;
         let created = bench.create_topic(configs).await;
         created.map_err(|e| format!("create a topic: {e}"))?;
         benches.push(bench);
@@ -150,17 +153,17 @@ async fn topics(run: &mut Run, cluster: &Cluster) -> Result<Vec<Bench>, String> 
 async fn endure(
     fault: Fault,
     duration: Duration,
-    cluster: &mut Cluster,
+    cluster: &mut TestCluster,
     disks: &Disks,
     watch: &mut Watch,
-    bench: &Bench,
+    bench: &CheckedTopic,
 ) -> Result<Duration, String> {
     let victim = fault as usize;
-    bench.fault(format!("node {} is {fault:?}", victim + 1));
+    bench.record_fault(format!("node {} is {fault:?}", victim + 1));
     let mut filler = None;
     match fault {
         Fault::Dead => cluster.nodes[victim].kill(bench),
-        Fault::Slow => disks.slow.delay(SLOW_BY),
+        Fault::Slow => disks.slow.set_delay(SLOW_BY),
         Fault::Full => {}
     }
     let since = Instant::now();
@@ -189,33 +192,33 @@ async fn endure(
             break;
         }
     }
-    disks.slow.delay(Duration::ZERO);
+    disks.slow.set_delay(Duration::ZERO);
     if let Some(filler) = filler {
         std::fs::remove_file(filler).map_err(|e| format!("free the disk: {e}"))?;
     }
     cluster.start_all()?;
-    cluster.ready().await?;
-    cluster.healthy().await
+    cluster.wait_ready().await?;
+    cluster.wait_healthy().await
 }
 
 impl Disks {
     fn make(dir: &Path) -> Result<Self, String> {
         let image = dir.join("image");
         let served = dir.join("served");
-        mount::make_image(&image, DISK_BYTES, Inodes::Plenty)?;
+        mount::create_ext4_image(&image, DISK_BYTES, InodeCount::Plenty)?;
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
-        let slow = Disk::serve(&image, &served)?;
+        let slow = FaultyDisk::serve(&image, &served)?;
         let mounts = vec![
-            Mount::make(dir, 1, DISK_BYTES, Inodes::Plenty)?,
-            Mount::of(&served.join(NAME), &dir.join("disk-2"))?,
-            Mount::make(dir, 3, DISK_BYTES, Inodes::Plenty)?,
+            LoopMount::create(dir, 1, DISK_BYTES, InodeCount::Plenty)?,
+            LoopMount::from_image(&served.join(DISK_FILE_NAME), &dir.join("disk-2"))?,
+            LoopMount::create(dir, 3, DISK_BYTES, InodeCount::Plenty)?,
         ];
         Ok(Self { mounts, slow })
     }
 }
 
 impl Watch {
-    async fn start(benches: &[Bench]) -> Result<Self, String> {
+    async fn start(benches: &[CheckedTopic]) -> Result<Self, String> {
         let mut watch = Self {
             clients: JoinSet::new(),
             shared: Arc::default(),
@@ -224,8 +227,8 @@ impl Watch {
             memory_bytes: 0,
         };
         for bench in benches {
-            for partition in 0..bench.partitions {
-                let client = bench.client(PAUSE_MAX).await;
+            for partition in 0..bench.partition_count {
+                let client = bench.connect(PAUSE_MAX).await;
                 let client = client.map_err(|e| format!("connect: {e}"))?;
                 let shared = Arc::clone(&watch.shared);
                 let count = Arc::default();
@@ -249,8 +252,8 @@ impl Watch {
 
     fn look<'m>(
         &mut self,
-        cluster: &mut Cluster,
-        sound: impl Iterator<Item = &'m Mount>,
+        cluster: &mut TestCluster,
+        sound: impl Iterator<Item = &'m LoopMount>,
     ) -> Result<(), String> {
         if let Some(ended) = self.clients.try_join_next() {
             ended.expect("clients do not panic")?;
@@ -270,7 +273,7 @@ impl Watch {
         }
     }
 
-    async fn finish(mut self, run: &mut Run) {
+    async fn finish(mut self, run: &mut ScenarioRun) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
             if let Err(what) = ended.expect("clients do not panic") {
@@ -287,19 +290,22 @@ impl Watch {
     }
 }
 
-/// Each record is read before the next one is written. So neither retention nor compaction may take one unread.
+/// Each record is read before the next one is written. So neither retention nor compaction may take
+/// one unread.
 async fn write_and_read(
-    bench: Bench,
+    bench: CheckedTopic,
     client: Client,
     partition: i32,
     shared: Arc<Shared>,
     count: Arc<AtomicU64>,
 ) -> Result<(), String> {
-    let place = format!("{}-{partition}", bench.topic);
+    let place = format!("{}-{partition}", bench.name);
     let failed = |e| format!("read {place}: {e}");
-    let mut writer = Writer::new(bench.clone(), &client, Style::Idempotent, 0);
-    let reader = bench.process();
-    let consumer = bench.assign(&client, reader, &[(partition, 0)]).await;
+    let mut writer = RecordingProducer::new(bench.clone(), &client, ProducerMode::Idempotent, 0);
+    let reader = bench.next_process();
+    let consumer = bench
+        .assign_consumer(&client, reader, &[(partition, 0)])
+        .await;
     let mut consumer: Consumer = consumer.map_err(failed)?;
     while !shared.is_over.load(Ordering::Relaxed) {
         let since = Instant::now();
@@ -308,7 +314,7 @@ async fn write_and_read(
             writer.wait_for_all().await;
             loop {
                 let records = consumer.poll().await?;
-                bench.polled(reader, &records);
+                bench.record_poll(reader, &records);
                 if !records.is_empty() {
                     return Ok(());
                 }
@@ -318,8 +324,8 @@ async fn write_and_read(
         let late = |_| {
             format!(
                 "{place} stands still: {:?} {:?}",
-                bench.errors(),
-                client.trouble().since(since.into())
+                bench.send_errors(),
+                client.last_retry_error().since(since.into())
             )
         };
         done.map_err(late)?.map_err(failed)?;

@@ -1,8 +1,8 @@
 //! Seven troubles, each on three new nodes under load. The cluster must explain each of them.
 //!
-//! Property: within a minute, `corelog cluster health`, `corelog top`, the status page and a node's log each name cause and
-//! culprit. What they said is kept in numbered folders, whose order the seed decides. `answers.txt` beside them has the
-//! solution, so that a reader can be asked first.
+//! Property: within a minute, `corelog cluster health`, `corelog top`, the status page and a node's
+//! log each name cause and culprit. What they said is kept in numbered folders, whose order the
+//! seed decides. `answers.txt` beside them has the solution, so that a reader can be asked first.
 
 use std::fs;
 use std::path::Path;
@@ -10,16 +10,16 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
-use corelog_client::{Client, Options, TopicFilter};
+use corelog_client::{Client, ClientOptions, TopicFilter};
 use corelog_record::Codec;
 use tokio::task::{JoinSet, block_in_place};
 
-use crate::cluster::Cluster;
-use crate::fuse::{Disk, NAME};
-use crate::host::succeed;
-use crate::mount::{self, Inodes, Mount};
-use crate::traffic::Traffic;
-use crate::{Run, pause, remove};
+use crate::cluster::TestCluster;
+use crate::fuse::{DISK_FILE_NAME, FaultyDisk};
+use crate::host::run_checked;
+use crate::mount::{self, InodeCount, LoopMount};
+use crate::traffic::RepeatedTraffic;
+use crate::{ScenarioRun, pause, remove_dir_if_exists};
 
 const EXPLAINED_WITHIN: Duration = Duration::from_secs(60);
 /// The nodes learn what is usual for so long.
@@ -30,13 +30,13 @@ const SLOW_BY: Duration = Duration::from_millis(40);
 
 /// With their numbers of partitions.
 const TOPICS: [(&str, i32); 3] = [("orders", 3), ("clicks", 6), ("audit", 3)];
-const CALM: Traffic = Traffic {
-    client: "checkout",
+const CALM: RepeatedTraffic = RepeatedTraffic {
+    client_id: "checkout",
     topic: "orders",
     codec: Codec::None,
-    records: 10,
+    records_per_batch: 10,
     value_bytes: 150,
-    in_flight: 1,
+    in_flight_per_partition: 1,
     pause: Duration::from_millis(500),
 };
 
@@ -55,9 +55,9 @@ pub enum Situation {
 struct Stage {
     producers: JoinSet<()>,
     consumers: Vec<Consumer>,
-    cluster: Cluster,
-    _mount: Option<Mount>,
-    slow: Option<Disk>,
+    cluster: TestCluster,
+    _mount: Option<LoopMount>,
+    slow: Option<FaultyDisk>,
 }
 
 /// `corelog consume`. Dropped, it is killed.
@@ -76,8 +76,14 @@ impl Situation {
         match self {
             Self::NodeDown => ["is down", "node 2"],
             Self::QuorumLost => ["quorum is lost", "nodes 2 and 3"],
-            Self::SlowFollower => ["node 3: the disk is slow", "other replicas hide the delay from producers"],
-            Self::DiskFilling => ["node 2: the disk will be full in", "topic audit grows fastest"],
+            Self::SlowFollower => [
+                "node 3: the disk is slow",
+                "other replicas hide the delay from producers",
+            ],
+            Self::DiskFilling => [
+                "node 2: the disk will be full in",
+                "topic audit grows fastest",
+            ],
             Self::HotPartition => ["partition 4 of topic clicks", "core 0 is at"],
             Self::TinyBatches => ["linger.ms=5", "client fluentbit"],
             Self::LaggingGroup => ["lags by", "group search-index"],
@@ -101,21 +107,22 @@ impl Situation {
     }
 }
 
-/// Provokes these situations, or all if there is none. What was said is kept beside the run's folder.
+/// Provokes these situations, or all if there is none. What was said is kept beside the run's
+/// folder.
 ///
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn nodes_explain(run: &mut Run, only: &[Situation]) -> Result<(), String> {
+pub async fn nodes_explain(run: &mut ScenarioRun, only: &[Situation]) -> Result<(), String> {
     let mut left = match only {
         [] => <Situation as clap::ValueEnum>::value_variants().to_vec(),
         only => only.to_vec(),
     };
-    (run.plan.nodes, run.plan.rounds) = (3, left.len() as u64);
+    (run.plan.node_count, run.plan.rounds) = (3, left.len() as u64);
     let kept = run.plan.dir.with_file_name("nodes-explain-said");
     let mut answers = String::new();
-    remove(&kept)?;
+    remove_dir_if_exists(&kept)?;
     for number in 1..=left.len() {
-        let situation = left.remove(run.index(left.len()));
+        let situation = left.remove(run.random_index(left.len()));
         let folder = kept.join(number.to_string());
         fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
         let mut stage = Stage::new(run, situation, number as u64).await?;
@@ -124,14 +131,14 @@ pub async fn nodes_explain(run: &mut Run, only: &[Situation]) -> Result<(), Stri
         match stage.explained(situation, &folder).await {
             Ok(took) => {
                 answers += &format!("{number}: {situation:?}, explained after {took:.0?}\n");
-                run.round(|| format!("explained after {took:.0?}"));
+                run.finish_round(|| format!("explained after {took:.0?}"));
             }
             Err(what) => run.fail(format!("{situation:?}: {what}")),
         }
         stage
             .slow
             .iter()
-            .for_each(|disk| disk.delay(Duration::ZERO));
+            .for_each(|disk| disk.set_delay(Duration::ZERO));
     }
     write(&kept.join("answers.txt"), &answers)?;
     run.note("said", kept.display());
@@ -140,30 +147,33 @@ pub async fn nodes_explain(run: &mut Run, only: &[Situation]) -> Result<(), Stri
 
 impl Stage {
     /// A cluster with calm producers and two groups that keep up.
-    async fn new(run: &mut Run, situation: Situation, number: u64) -> Result<Self, String> {
+    async fn new(run: &mut ScenarioRun, situation: Situation, number: u64) -> Result<Self, String> {
         let settings = [
             ("log.journal_file_bytes", "4MiB".to_owned()),
             ("log.journal_files_max", "4".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
-        let mut cluster = Cluster::plan(run, 1, &settings)?;
+        let mut cluster = TestCluster::configure(run, 1, &settings)?;
         let dir = &run.plan.dir;
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
-            node.setup.log = dir.join(format!("broker-{number}-{}.log", index + 1));
+            node.setup.log_path = dir.join(format!("broker-{number}-{}.log", index + 1));
         }
         let mut mount = None;
         let mut slow = None;
         if situation == Situation::SlowFollower {
             let image = dir.join("image");
             let served = dir.join("served");
-            mount::make_image(&image, 2 << 30, Inodes::Plenty)?;
+            mount::create_ext4_image(&image, 2 << 30, InodeCount::Plenty)?;
             fs::create_dir_all(&served).map_err(|e| e.to_string())?;
-            slow = Some(Disk::serve(&image, &served)?);
-            let made = mount.insert(Mount::of(&served.join(NAME), &dir.join("slow"))?);
-            cluster.nodes[2].setup.data = made.dir.join("data");
+            slow = Some(FaultyDisk::serve(&image, &served)?);
+            let made = mount.insert(LoopMount::from_image(
+                &served.join(DISK_FILE_NAME),
+                &dir.join("slow"),
+            )?);
+            cluster.nodes[2].setup.data_dir = made.dir.join("data");
         } else if situation == Situation::DiskFilling {
-            let made = mount.insert(Mount::make(dir, number, 1 << 30, Inodes::Plenty)?);
-            cluster.nodes[1].setup.data = made.dir.join("data");
+            let made = mount.insert(LoopMount::create(dir, number, 1 << 30, InodeCount::Plenty)?);
+            cluster.nodes[1].setup.data_dir = made.dir.join("data");
         }
         let mut stage = Self {
             producers: JoinSet::new(),
@@ -173,7 +183,7 @@ impl Stage {
             slow,
         };
         stage.cluster.start_all()?;
-        stage.cluster.ready().await?;
+        stage.cluster.wait_ready().await?;
         stage.load(situation).await?;
         Ok(stage)
     }
@@ -183,11 +193,11 @@ impl Stage {
             let partitions = partitions.to_string();
             let mut create =
                 self.corelog(&["topic", "create", topic, "-r", "3", "-p", &partitions]);
-            block_in_place(|| succeed(&mut create))?;
+            block_in_place(|| run_checked(&mut create))?;
         }
-        self.cluster.healthy().await?;
-        let brokers = self.cluster.addresses();
-        let client = Client::connect(&brokers, Options::default()).await;
+        self.cluster.wait_healthy().await?;
+        let brokers = self.cluster.kafka_addresses();
+        let client = Client::connect(&brokers, ClientOptions::default()).await;
         let metadata = client
             .map_err(|e| e.to_string())?
             .metadata(TopicFilter::All)
@@ -204,8 +214,8 @@ impl Stage {
                 .iter()
                 .filter(|(_, p)| p.leader != spared);
             let written: Vec<i32> = written.map(|(index, _)| index.0).collect();
-            let traffic = Traffic {
-                client,
+            let traffic = RepeatedTraffic {
+                client_id: client,
                 topic,
                 ..CALM
             };
@@ -222,14 +232,15 @@ impl Stage {
         Ok(())
     }
 
-    async fn provoke(&mut self, run: &mut Run, situation: Situation) -> Result<(), String> {
-        let brokers = self.cluster.addresses();
+    async fn provoke(&mut self, run: &mut ScenarioRun, situation: Situation) -> Result<(), String> {
+        let brokers = self.cluster.kafka_addresses();
         let mut traffic = CALM;
         let mut partitions = &[0, 1, 2][..];
-        (traffic.client, traffic.topic, traffic.pause) = ("web-tracker", "clicks", Duration::ZERO);
+        (traffic.client_id, traffic.topic, traffic.pause) =
+            ("web-tracker", "clicks", Duration::ZERO);
         match situation {
             Situation::NodeDown | Situation::QuorumLost => {
-                let bench = run.bench_of(brokers, 1)?;
+                let bench = run.new_replicated_topic(brokers, 1)?;
                 let last = if situation == Situation::NodeDown {
                     1
                 } else {
@@ -241,24 +252,34 @@ impl Stage {
                 return Ok(());
             }
             Situation::SlowFollower => {
-                self.slow.iter().for_each(|disk| disk.delay(SLOW_BY));
+                self.slow.iter().for_each(|disk| disk.set_delay(SLOW_BY));
                 return Ok(());
             }
             Situation::LaggingGroup => {
                 let id = self.consumers[1].0.id().to_string();
-                return succeed(Command::new("kill").args(["-STOP", &id])).map(drop);
+                return run_checked(Command::new("kill").args(["-STOP", &id])).map(drop);
             }
             Situation::DiskFilling => {
-                (traffic.client, traffic.topic, traffic.value_bytes) = ("auditor", "audit", 20_000);
+                (traffic.client_id, traffic.topic, traffic.value_bytes) =
+                    ("auditor", "audit", 20_000);
                 traffic.pause = Duration::from_millis(300);
             }
-            // To check a compressed batch costs the leader much more than to send it costs this process.
+            // To check a compressed batch costs the leader much more than to send it costs this
+            // process.
             Situation::HotPartition => {
-                (traffic.codec, traffic.records, traffic.in_flight) = (Codec::Gzip, 20_000, 16);
+                (
+                    traffic.codec,
+                    traffic.records_per_batch,
+                    traffic.in_flight_per_partition,
+                ) = (Codec::Gzip, 20_000, 16);
                 partitions = &[4];
             }
             Situation::TinyBatches => {
-                (traffic.client, traffic.records, traffic.in_flight) = ("fluentbit", 1, 60);
+                (
+                    traffic.client_id,
+                    traffic.records_per_batch,
+                    traffic.in_flight_per_partition,
+                ) = ("fluentbit", 1, 60);
                 (traffic.pause, partitions) = (Duration::from_millis(20), &[1]);
             }
         }
@@ -267,7 +288,8 @@ impl Stage {
             .await
     }
 
-    /// How long it took until `cluster health` named cause and culprit. The others are asked right after it.
+    /// How long it took until `cluster health` named cause and culprit. The others are asked right
+    /// after it.
     async fn explained(&self, situation: Situation, folder: &Path) -> Result<Duration, String> {
         let since = Instant::now();
         let mut health = self.output(&["cluster", "health"])?;
@@ -280,15 +302,17 @@ impl Stage {
         write(&folder.join("health.txt"), &health)?;
         write(&folder.join("top.txt"), &top)?;
         let mut browser = Command::new("python3");
-        let url = format!("http://{}/", self.cluster.nodes[0].setup.http());
-        block_in_place(|| succeed(browser.args(["-B", BROWSER, &url]).arg(folder.join("page"))))?;
+        let url = format!("http://{}/", self.cluster.nodes[0].setup.http_address());
+        block_in_place(|| {
+            run_checked(browser.args(["-B", BROWSER, &url]).arg(folder.join("page")))
+        })?;
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
         let page = read(&folder.join("page.txt"));
         let logs: String = self
             .cluster
             .nodes
             .iter()
-            .map(|n| read(&n.setup.log))
+            .map(|n| read(&n.setup.log_path))
             .collect();
         let verdicts = [
             (
@@ -312,7 +336,7 @@ impl Stage {
     fn corelog(&self, arguments: &[&str]) -> Command {
         let first = &self.cluster.nodes[0].setup;
         let mut command = Command::new(&first.binary);
-        command.args(arguments).args(["-b", &first.address()]);
+        command.args(arguments).args(["-b", &first.kafka_address()]);
         command
     }
 

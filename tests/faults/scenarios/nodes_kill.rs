@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use super::nodes::{Work, recovered, rounds};
-use crate::cluster::Cluster;
-use crate::{Bench, Run, pause};
+use crate::cluster::TestCluster;
+use crate::{CheckedTopic, ScenarioRun, pause};
 
 const MAJORITY_PER_MILLE: u64 = 250;
 /// A third of the kills is followed by one while the node starts.
@@ -18,15 +18,15 @@ const START_MAX: Duration = Duration::from_millis(400);
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn nodes_kill(run: &mut Run) -> Result<(), String> {
+pub async fn nodes_kill(run: &mut ScenarioRun) -> Result<(), String> {
     let mut kills = 0;
     let mut starting = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
         kills += kill_some(run, cluster, bench).await?;
         while run.random.chance(AGAIN_PER_MILLE) {
-            let node = run.index(cluster.nodes.len());
+            let node = run.random_index(cluster.nodes.len());
             cluster.nodes[node].start()?;
-            pause(run.between(Duration::ZERO, START_MAX)).await;
+            pause(run.random_duration(Duration::ZERO, START_MAX)).await;
             cluster.nodes[node].kill(bench);
             starting += 1;
         }
@@ -40,17 +40,17 @@ pub async fn nodes_kill(run: &mut Run) -> Result<(), String> {
 
 /// Gives how many.
 pub(super) async fn kill_some(
-    run: &mut Run,
-    cluster: &mut Cluster,
-    bench: &Bench,
+    run: &mut ScenarioRun,
+    cluster: &mut TestCluster,
+    bench: &CheckedTopic,
 ) -> Result<usize, String> {
     let is_majority = run.random.chance(MAJORITY_PER_MILLE);
     let count = if is_majority {
-        cluster.spare() + 1 + run.index(cluster.spare() + 1)
+        cluster.tolerated_failures() + 1 + run.random_index(cluster.tolerated_failures() + 1)
     } else {
-        1 + run.index(cluster.spare())
+        1 + run.random_index(cluster.tolerated_failures())
     };
-    let first = run.index(cluster.nodes.len());
+    let first = run.random_index(cluster.nodes.len());
     for n in 0..count {
         let node = (first + n) % cluster.nodes.len();
         cluster.nodes[node].kill(bench);
@@ -58,6 +58,6 @@ pub(super) async fn kill_some(
     if !is_majority {
         recovered(run, bench).await?;
     }
-    pause(run.between(Duration::ZERO, AWAY_MAX)).await;
+    pause(run.random_duration(Duration::ZERO, AWAY_MAX)).await;
     Ok(count)
 }

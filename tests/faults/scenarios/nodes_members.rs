@@ -1,17 +1,18 @@
-//! Row 15: nodes lose their data directories and come back, join, and leave, while nodes are killed.
+//! Row 15: nodes lose their data directories and come back, join, and leave, while nodes are
+//! killed.
 //!
-//! Fault model: a node's directory is removed, and it starts with the names of the members; or a node joins
-//! with an empty directory, and another one is removed from the cluster. One node at a time, and
-//! only while all copies are whole. Meanwhile any node is killed, and started again.
+//! Fault model: a node's directory is removed, and it starts with the names of the members; or a
+//! node joins with an empty directory, and another one is removed from the cluster. One node at a
+//! time, and only while all copies are whole. Meanwhile any node is killed, and started again.
 
 use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
-use corelog_client::NodeWish;
+use corelog_client::DesiredNodeState;
 
 use super::nodes::{Work, rounds};
-use crate::cluster::{Cluster, Node};
-use crate::{Bench, Run, pause, remove};
+use crate::cluster::{ClusterNode, TestCluster};
+use crate::{CheckedTopic, ScenarioRun, pause, remove_dir_if_exists};
 
 const WIPE_PER_MILLE: u64 = 600;
 const KILL_PER_MILLE: u64 = 600;
@@ -22,20 +23,20 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn nodes_members(run: &mut Run) -> Result<(), String> {
+pub async fn nodes_members(run: &mut ScenarioRun) -> Result<(), String> {
     let mut wiped = 0;
     let mut changed = 0;
     let mut kills = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
         if run.random.chance(WIPE_PER_MILLE) {
-            let node = run.index(cluster.nodes.len());
-            let members = cluster.names();
+            let node = run.random_index(cluster.nodes.len());
+            let members = cluster.join_list();
             let node = &mut cluster.nodes[node];
             node.kill(bench);
             // Those that it was started with may have left since.
             node.setup.join = Some(members);
-            bench.fault(format!("wipe {}", node.setup.host));
-            remove(&node.setup.data)?;
+            bench.record_fault(format!("wipe {}", node.setup.host));
+            remove_dir_if_exists(&node.setup.data_dir)?;
             node.start()?;
             kills += kill_meanwhile(run, cluster, bench).await?;
             wiped += 1;
@@ -43,9 +44,9 @@ pub async fn nodes_members(run: &mut Run) -> Result<(), String> {
         }
         join(run, cluster, bench)?;
         kills += kill_meanwhile(run, cluster, bench).await?;
-        cluster.ready().await?;
-        cluster.healthy().await?;
-        let leaving = run.index(cluster.nodes.len() - 1);
+        cluster.wait_ready().await?;
+        cluster.wait_healthy().await?;
+        let leaving = run.random_index(cluster.nodes.len() - 1);
         let id = ask_to_leave(&cluster.nodes[leaving], bench).await?;
         kills += kill_meanwhile(run, cluster, bench).await?;
         has_left(id, bench).await?;
@@ -63,63 +64,67 @@ pub async fn nodes_members(run: &mut Run) -> Result<(), String> {
 
 /// Kills nodes, and starts them again. Gives how many.
 async fn kill_meanwhile(
-    run: &mut Run,
-    cluster: &mut Cluster,
-    bench: &Bench,
+    run: &mut ScenarioRun,
+    cluster: &mut TestCluster,
+    bench: &CheckedTopic,
 ) -> Result<u64, String> {
     let mut kills = 0;
-    pause(run.between(Duration::ZERO, MEANWHILE_MAX)).await;
+    pause(run.random_duration(Duration::ZERO, MEANWHILE_MAX)).await;
     while run.random.chance(KILL_PER_MILLE) {
-        let node = run.index(cluster.nodes.len());
+        let node = run.random_index(cluster.nodes.len());
         cluster.nodes[node].kill(bench);
-        pause(run.between(Duration::ZERO, MEANWHILE_MAX / 3)).await;
+        pause(run.random_duration(Duration::ZERO, MEANWHILE_MAX / 3)).await;
         cluster.nodes[node].start()?;
-        pause(run.between(Duration::ZERO, MEANWHILE_MAX)).await;
+        pause(run.random_duration(Duration::ZERO, MEANWHILE_MAX)).await;
         kills += 1;
     }
     Ok(kills)
 }
 
 /// Starts one more node with an empty directory, which knows one of the others.
-fn join(run: &mut Run, cluster: &mut Cluster, bench: &Bench) -> Result<(), String> {
-    let known = run.index(cluster.nodes.len());
-    let known = cluster.nodes[known].setup.name();
+fn join(
+    run: &mut ScenarioRun,
+    cluster: &mut TestCluster,
+    bench: &CheckedTopic,
+) -> Result<(), String> {
+    let known = run.random_index(cluster.nodes.len());
+    let known = cluster.nodes[known].setup.peer_address();
     let is_free = |number: &u8| {
-        let host = Cluster::host(run, *number);
+        let host = TestCluster::host(run, *number);
         cluster.nodes.iter().all(|node| node.setup.host != host)
     };
     let number = (1..=u8::MAX).find(is_free).unwrap_or(u8::MAX);
     let mut setup = cluster.nodes[0].setup.clone();
-    setup.host = Cluster::host(run, number);
-    setup.data = setup.data.with_file_name(number.to_string());
-    setup.log = run.plan.dir.join(format!("broker-{number}.log"));
-    setup.join = Some(format!("{known},{}", setup.name()));
-    remove(&setup.data)?;
-    bench.fault(format!("{} joins {known}", setup.host));
-    cluster.nodes.push(Node::new(setup));
+    setup.host = TestCluster::host(run, number);
+    setup.data_dir = setup.data_dir.with_file_name(number.to_string());
+    setup.log_path = run.plan.dir.join(format!("broker-{number}.log"));
+    setup.join = Some(format!("{known},{}", setup.peer_address()));
+    remove_dir_if_exists(&setup.data_dir)?;
+    bench.record_fault(format!("{} joins {known}", setup.host));
+    cluster.nodes.push(ClusterNode::new(setup));
     cluster.start_all()
 }
 
 /// Gives the node's id.
-async fn ask_to_leave(node: &Node, bench: &Bench) -> Result<NodeId, String> {
+async fn ask_to_leave(node: &ClusterNode, bench: &CheckedTopic) -> Result<NodeId, String> {
     let failed = |e| format!("remove {}: {e}", node.setup.host);
-    let client = bench.client(Duration::from_secs(30)).await;
+    let client = bench.connect(Duration::from_secs(30)).await;
     let client = client.map_err(failed)?;
-    let address = node.setup.address();
+    let address = node.setup.kafka_address();
     let info = client.describe_cluster().await.map_err(failed)?;
     let mut brokers = info.nodes.iter().map(|node| &node.broker);
     let found = brokers.find(|broker| broker.address() == address);
     let id = found.ok_or("the cluster does not know a member")?.node;
-    let asked = client.set_node(id, NodeWish::Removed).await;
+    let asked = client.set_node_state(id, DesiredNodeState::Removed).await;
     asked.map_err(failed)?;
-    bench.fault(format!("remove {}, node {id}", node.setup.host));
+    bench.record_fault(format!("remove {}, node {id}", node.setup.host));
     Ok(id)
 }
 
-async fn has_left(id: NodeId, bench: &Bench) -> Result<(), String> {
+async fn has_left(id: NodeId, bench: &CheckedTopic) -> Result<(), String> {
     let since = Instant::now();
     loop {
-        let client = bench.client(Duration::from_secs(10)).await;
+        let client = bench.connect(Duration::from_secs(10)).await;
         let client = client.map_err(|e| format!("connect: {e}"))?;
         let info = client.describe_cluster().await;
         let is_there = |info: &corelog_client::ClusterInfo| {
@@ -129,7 +134,7 @@ async fn has_left(id: NodeId, bench: &Bench) -> Result<(), String> {
             return Ok(());
         }
         if since.elapsed() > LEAVES_WITHIN {
-            let moves = client.moves().await;
+            let moves = client.list_moves().await;
             return Err(format!("node {id} does not leave: {info:?}, {moves:?}"));
         }
         pause(LOOK_EVERY).await;

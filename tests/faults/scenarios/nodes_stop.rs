@@ -1,14 +1,14 @@
-//! Row 10 with several nodes: SIGSTOP of one of them, of as many as can be spared, or of a majority,
-//! and SIGCONT after a time.
+//! Row 10 with several nodes: SIGSTOP of one of them, of as many as can be spared, or of a
+//! majority, and SIGCONT after a time.
 //!
-//! Fault model: every thread of these processes stands still for 0.1 s to `STOPPED_MAX`, longer than
-//! a leader is believed in; every tenth time for up to `STOPPED_LONG_MAX`. Each node leads some
-//! partitions and follows in others. One that wakes believes for a moment that it still leads.
+//! Fault model: every thread of these processes stands still for 0.1 s to `STOPPED_MAX`, longer
+//! than a leader is believed in; every tenth time for up to `STOPPED_LONG_MAX`. Each node leads
+//! some partitions and follows in others. One that wakes believes for a moment that it still leads.
 
 use std::time::Duration;
 
 use super::nodes::{Work, recovered, rounds};
-use crate::{Run, pause};
+use crate::{ScenarioRun, pause};
 
 const STOPPED_MIN: Duration = Duration::from_millis(100);
 const STOPPED_MAX: Duration = Duration::from_secs(8);
@@ -19,18 +19,18 @@ const MAJORITY_PER_MILLE: u64 = 250;
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn nodes_stop(run: &mut Run) -> Result<(), String> {
+pub async fn nodes_stop(run: &mut ScenarioRun) -> Result<(), String> {
     let mut stops = 0;
     let mut longest = Duration::ZERO;
     rounds(run, Work::Records, async |run, cluster, bench| {
         let is_majority = run.random.chance(MAJORITY_PER_MILLE);
         let count = if is_majority {
-            cluster.spare() + 1
+            cluster.tolerated_failures() + 1
         } else {
-            1 + run.index(cluster.spare())
+            1 + run.random_index(cluster.tolerated_failures())
         };
         let time = time_of(run);
-        let first = run.index(cluster.nodes.len());
+        let first = run.random_index(cluster.nodes.len());
         let stopped = (0..count).map(|n| (first + n) % cluster.nodes.len());
         let stopped: Vec<usize> = stopped.collect();
         for node in &stopped {
@@ -43,7 +43,7 @@ pub async fn nodes_stop(run: &mut Run) -> Result<(), String> {
         tokio::time::sleep_until(until).await;
         for node in &stopped {
             cluster.nodes[*node].signal("CONT", bench);
-            pause(run.between(Duration::ZERO, STOPPED_MIN)).await;
+            pause(run.random_duration(Duration::ZERO, STOPPED_MIN)).await;
         }
         stops += stopped.len();
         longest = longest.max(time);
@@ -56,11 +56,11 @@ pub async fn nodes_stop(run: &mut Run) -> Result<(), String> {
 }
 
 /// Short stops are more frequent than long ones.
-fn time_of(run: &mut Run) -> Duration {
+fn time_of(run: &mut ScenarioRun) -> Duration {
     let round = run.outcome.rounds;
     if round % LONG_EVERY == LONG_EVERY - 1 {
-        return run.between(STOPPED_MAX, STOPPED_LONG_MAX);
+        return run.random_duration(STOPPED_MAX, STOPPED_LONG_MAX);
     }
     let most = STOPPED_MAX / u32::try_from(1 + round % 8).unwrap_or(1);
-    run.between(STOPPED_MIN, most)
+    run.random_duration(STOPPED_MIN, most)
 }

@@ -3,7 +3,7 @@
 //! `BINARY` is a debug build: no other has them. The environment of its
 //! processes wakes one bug at a time.
 
-use crate::{AnomalyKind, Run};
+use crate::{AnomalyKind, ScenarioRun};
 
 /// One bug, and the scenario that must see it.
 struct Case {
@@ -19,7 +19,11 @@ const CASES: [Case; 2] = [
         bug: "AcknowledgesEarly",
         scenario: "power",
         rounds: 10,
-        seen: &[AnomalyKind::LostWrite, AnomalyKind::Unseen, AnomalyKind::InconsistentOffsets],
+        seen: &[
+            AnomalyKind::LostWrite,
+            AnomalyKind::Unseen,
+            AnomalyKind::InconsistentOffsets,
+        ],
     },
     Case {
         bug: "IgnoresChecksums",
@@ -31,21 +35,21 @@ const CASES: [Case; 2] = [
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn planted(run: &mut Run) -> Result<(), String> {
+pub async fn planted(run: &mut ScenarioRun) -> Result<(), String> {
     run.plan.rounds = u64::try_from(CASES.len()).unwrap_or(u64::MAX);
     for case in CASES {
         let mut plan = run.plan.clone();
         plan.dir = plan.dir.join(case.scenario);
         plan.rounds = case.rounds;
-        plan.progress = false;
+        plan.prints_progress = false;
         plan.environment = vec![("PLANTED_BUG".to_owned(), case.bug.to_owned())];
-        let mut inner = Run::new(case.scenario, plan)?;
+        let mut inner = ScenarioRun::new(case.scenario, plan)?;
         match case.scenario {
             "power" => super::power(&mut inner).await?,
             _ => super::bit_flip(&mut inner).await?,
         }
         if inner.outcome.is_skipped() {
-            run.round(String::new);
+            run.finish_round(String::new);
             continue;
         }
         let found = &inner.outcome.anomalies;
@@ -59,7 +63,7 @@ pub async fn planted(run: &mut Run) -> Result<(), String> {
             case.scenario,
             format!("found after {} rounds", inner.outcome.rounds),
         );
-        run.round(|| format!("{}: {count} findings", case.bug));
+        run.finish_round(|| format!("{}: {count} findings", case.bug));
     }
     Ok(())
 }

@@ -2,18 +2,18 @@
 //!
 //! Fault model: the disk has what was written before the last flush that ended, and of what was
 //! written since either the first few writes, or any of them, or any of their sectors of 512 bytes.
-//! The disk is a file behind FUSE and a loop device, so every write and flush of the kernel is seen.
-//! At the cut the disk stops to answer and the broker is killed before it answers again: nobody
-//! can hear of anything that was written after. The file system of what is left is mounted, with its
-//! own journal, and a broker is started on it.
+//! The disk is a file behind FUSE and a loop device, so every write and flush of the kernel is
+//! seen. At the cut the disk stops to answer and the broker is killed before it answers again:
+//! nobody can hear of anything that was written after. The file system of what is left is mounted,
+//! with its own journal, and a broker is started on it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::fuse::{Disk, NAME, SURVIVORS, Survivors};
-use crate::mount::{self, Inodes, Mount, check_unmended};
-use crate::stream::{add_stream, any_rate};
-use crate::{Bench, Broker, Run, STYLES, Setup, pause};
+use crate::bulk_stream::{add_bulk_stream, bulk_at_any_rate};
+use crate::fuse::{DISK_FILE_NAME, FaultyDisk, SURVIVORS, SurvivingWrites};
+use crate::mount::{self, InodeCount, LoopMount, check_file_system};
+use crate::{BrokerProcess, BrokerSetup, CheckedTopic, PRODUCER_MODES, ScenarioRun, pause};
 
 const DISK_BYTES: u64 = 128 << 20;
 /// Power losses of one file system.
@@ -28,12 +28,12 @@ const AGAIN_PER_MILLE: u64 = 250;
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn power(run: &mut Run) -> Result<(), String> {
+pub async fn power(run: &mut ScenarioRun) -> Result<(), String> {
     let mut tally = Tally::default();
     let mut stages = 0;
     while run.outcome.rounds < run.plan.rounds {
         let image = run.plan.dir.join("image");
-        if let Err(why) = mount::make_image(&image, DISK_BYTES, Inodes::Plenty) {
+        if let Err(why) = mount::create_ext4_image(&image, DISK_BYTES, InodeCount::Plenty) {
             run.skip(&why);
             return Ok(());
         }
@@ -53,12 +53,12 @@ pub async fn power(run: &mut Run) -> Result<(), String> {
                 Ok(next) => epoch = next,
                 Err((what, bench)) => {
                     run.fail(what);
-                    run.close(&bench);
-                    run.round(String::new);
+                    run.close_history(&bench);
+                    run.finish_round(String::new);
                     return Ok(());
                 }
             }
-            run.round(|| {
+            run.finish_round(|| {
                 format!(
                     "{} power losses, {} writes unflushed",
                     tally.cuts, tally.unflushed
@@ -90,8 +90,8 @@ enum Begin {
 
 /// A mounted disk.
 struct Stage {
-    mounted: Mount,
-    disk: Disk,
+    mounted: LoopMount,
+    disk: FaultyDisk,
     image: PathBuf,
     number: u64,
 }
@@ -102,8 +102,11 @@ impl Stage {
         // Never the same folder twice: a process that has just been killed may hold the last one.
         let served = dir.join(format!("served-{number}"));
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
-        let disk = Disk::serve(&image, &served)?;
-        let mounted = Mount::of(&served.join(NAME), &dir.join(format!("disk-{number}")))?;
+        let disk = FaultyDisk::serve(&image, &served)?;
+        let mounted = LoopMount::from_image(
+            &served.join(DISK_FILE_NAME),
+            &dir.join(format!("disk-{number}")),
+        )?;
         Ok(Self {
             mounted,
             disk,
@@ -116,24 +119,24 @@ impl Stage {
 /// A broker on a disk of its own.
 struct Epoch {
     stage: Stage,
-    setup: Setup,
-    bench: Bench,
-    broker: Broker,
+    setup: BrokerSetup,
+    bench: CheckedTopic,
+    broker: BrokerProcess,
 }
 
 impl Epoch {
-    async fn begin(run: &mut Run, image: PathBuf, stages: &mut u64) -> Result<Self, Begin> {
+    async fn begin(run: &mut ScenarioRun, image: PathBuf, stages: &mut u64) -> Result<Self, Begin> {
         let stage = Stage::of(&run.plan.dir, image, stages).map_err(Begin::Impossible)?;
-        let mut setup = run.setup().map_err(Begin::Failed)?;
-        setup.data = stage.mounted.dir.join("data");
+        let mut setup = run.fresh_setup().map_err(Begin::Failed)?;
+        setup.data_dir = stage.mounted.dir.join("data");
         setup.settings = vec![
             ("log.journal_file_bytes", "1MiB".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
             ("log.unsettled_bytes", "8MiB".to_owned()),
-            any_rate(),
+            bulk_at_any_rate(),
         ];
-        let bench = run.bench(&setup, 3).map_err(Begin::Failed)?;
-        let (broker, _) = setup.serve().await.map_err(Begin::Failed)?;
+        let bench = run.new_topic(&setup, 3).map_err(Begin::Failed)?;
+        let (broker, _) = setup.start_and_wait().await.map_err(Begin::Failed)?;
         let created = bench.create_topic(&[("segment.bytes", "1048576")]).await;
         created.map_err(|e| Begin::Failed(e.to_string()))?;
         Ok(Self {
@@ -147,63 +150,70 @@ impl Epoch {
     /// Load, a power loss, and a broker on what is left.
     async fn round(
         mut self,
-        run: &mut Run,
+        run: &mut ScenarioRun,
         tally: &mut Tally,
         stages: &mut u64,
-    ) -> Result<Self, (String, Bench)> {
+    ) -> Result<Self, (String, CheckedTopic)> {
         let bench = self.bench.clone();
-        let load = bench.start(&STYLES, 1, run.random.next_u64()).await;
+        let load = bench
+            .start_load(&PRODUCER_MODES, 1, run.random.next_u64())
+            .await;
         let failed = |what: String| (what, bench.clone());
         let mut load = load.map_err(|e| failed(format!("start the load: {e}")))?;
-        let added = add_stream(run, &bench, &mut load, &[&self.setup]).await;
+        let added = add_bulk_stream(run, &bench, &mut load, &[&self.setup]).await;
         added.map_err(failed)?;
-        pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
+        pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX)).await;
         self.stage = self.cut(run, tally, stages).map_err(failed)?;
         while run.random.chance(AGAIN_PER_MILLE) {
-            let started = self.setup.start();
+            let started = self.setup.spawn();
             self.broker = started.map_err(|e| failed(format!("start: {e}")))?;
-            pause(run.between(Duration::ZERO, Duration::from_millis(100))).await;
+            pause(run.random_duration(Duration::ZERO, Duration::from_millis(100))).await;
             self.stage = self.cut(run, tally, stages).map_err(failed)?;
             tally.in_starts += 1;
         }
-        let (broker, took) = self.setup.serve().await.map_err(failed)?;
-        run.outcome.recoveries.push(took);
+        let (broker, took) = self.setup.start_and_wait().await.map_err(failed)?;
+        run.outcome.recovery_times.push(took);
         self.broker = broker;
         load.stop().await;
-        let read = bench.read_whole().await;
+        let read = bench.read_all().await;
         read.map_err(|e| failed(format!("read everything: {e}")))?;
         Ok(self)
     }
 
     /// Power fails; what is left is mounted.
-    fn cut(&mut self, run: &mut Run, tally: &mut Tally, stages: &mut u64) -> Result<Stage, String> {
+    fn cut(
+        &mut self,
+        run: &mut ScenarioRun,
+        tally: &mut Tally,
+        stages: &mut u64,
+    ) -> Result<Stage, String> {
         let dir = run.plan.dir.clone();
         let left = dir.join(format!("left-{}", self.stage.number));
         let survivors = SURVIVORS[usize::try_from(run.random.below(3)).unwrap_or(0)];
-        self.bench.fault(match survivors {
-            Survivors::Prefix => "power: the first writes are left",
-            Survivors::Any => "power: some writes are left",
-            Survivors::Sectors => "power: some sectors are left",
+        self.bench.record_fault(match survivors {
+            SurvivingWrites::Prefix => "power: the first writes are left",
+            SurvivingWrites::Any => "power: some writes are left",
+            SurvivingWrites::Sectors => "power: some sectors are left",
         });
         let count = usize::try_from(1 + run.random.below(UNFLUSHED_MAX)).unwrap_or(1);
         let frozen = self.stage.disk.freeze(count, UNFLUSHED_WAIT);
         let unflushed = frozen.lose_power(&left, survivors, &mut run.random);
-        let ceased = self.broker.cease();
+        let ceased = self.broker.kill_and_wait_for_threads();
         drop(frozen);
         ceased?;
         self.broker.wait();
         tally.unflushed += unflushed?;
         tally.cuts += 1;
         let next = Stage::of(&dir, left, stages)?;
-        self.setup.data = next.mounted.dir.join("data");
+        self.setup.data_dir = next.mounted.dir.join("data");
         // It is held by nobody any more.
         let _ = std::fs::remove_file(&self.stage.image);
         Ok(next)
     }
 
-    fn end(self, run: &mut Run) -> Result<(), String> {
+    fn end(self, run: &mut ScenarioRun) -> Result<(), String> {
         self.broker.kill();
-        run.close(&self.bench);
+        run.close_history(&self.bench);
         let Stage {
             mounted,
             disk,
@@ -212,7 +222,7 @@ impl Epoch {
         } = self.stage;
         drop(mounted);
         drop(disk);
-        check_unmended(&image)?;
+        check_file_system(&image)?;
         std::fs::remove_file(&image).map_err(|e| format!("{}: {e}", image.display()))
     }
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use corelog_base::PartitionIndex;
 use corelog_client::{
-    ConfigChange, ConfigResource, Delivery, Error, NewRecord, Producer, ProducerOptions,
+    ConfigChange, ConfigResource, DeliveryFuture, Error, NewRecord, Producer, ProducerOptions,
 };
 
-use crate::mount::{Inodes, Mount, free_bytes};
-use crate::{Bench, Run, Setup, pause};
+use crate::mount::{InodeCount, LoopMount, free_bytes};
+use crate::{BrokerSetup, CheckedTopic, ScenarioRun, pause};
 
 /// Cores and bytes of the disk, by turns.
 const DISKS: [(u16, u64); 4] = [(2, 420 << 20), (8, 640 << 20), (2, 900 << 20), (8, 3 << 30)];
@@ -39,27 +39,27 @@ enum Way {
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn small_disk(run: &mut Run) -> Result<(), String> {
+pub async fn small_disk(run: &mut ScenarioRun) -> Result<(), String> {
     let mut longest = Duration::ZERO;
     let mut least = u64::MAX;
     while run.outcome.rounds < run.plan.rounds {
         let round = run.outcome.rounds;
         let (cores, bytes) = DISKS[usize::try_from(round).unwrap_or(0) % DISKS.len()];
-        let mount = match Mount::make(&run.plan.dir, round, bytes, Inodes::Plenty) {
+        let mount = match LoopMount::create(&run.plan.dir, round, bytes, InodeCount::Plenty) {
             Ok(mount) => mount,
             Err(why) => {
                 run.skip(&why);
                 return Ok(());
             }
         };
-        let mut setup = run.setup()?;
-        setup.data = mount.dir.join("data");
+        let mut setup = run.fresh_setup()?;
+        setup.data_dir = mount.dir.join("data");
         setup.cores = cores;
         match fill_and_free(run, &setup).await {
             Ok((resumed, free)) => (longest, least) = (longest.max(resumed), least.min(free)),
             Err(what) => run.fail(format!("{cores} cores, {} MiB: {what}", bytes >> 20)),
         }
-        run.round(|| format!("{cores} cores, {} MiB", bytes >> 20));
+        run.finish_round(|| format!("{cores} cores, {} MiB", bytes >> 20));
     }
     run.note("writes again after, at most", format!("{longest:?}"));
     run.note("free, at least", format!("{} MiB", least >> 20));
@@ -67,12 +67,15 @@ pub async fn small_disk(run: &mut Run) -> Result<(), String> {
 }
 
 /// Gives how long writes took to come back, at most, and the least free space.
-async fn fill_and_free(run: &mut Run, setup: &Setup) -> Result<(Duration, u64), String> {
-    let (broker, _) = setup.serve().await?;
+async fn fill_and_free(
+    run: &mut ScenarioRun,
+    setup: &BrokerSetup,
+) -> Result<(Duration, u64), String> {
+    let (broker, _) = setup.start_and_wait().await?;
     let mut longest = Duration::ZERO;
     let mut least = u64::MAX;
     for way in [Way::Topic, Way::Records, Way::Retention] {
-        let bench = run.bench(setup, 8)?;
+        let bench = run.new_topic(setup, 8)?;
         let failed = |e: Error| format!("{way:?}: {e}");
         let segment = match way {
             Way::Retention => "4194304",
@@ -80,7 +83,7 @@ async fn fill_and_free(run: &mut Run, setup: &Setup) -> Result<(Duration, u64), 
         };
         let created = bench.create_topic(&[("segment.bytes", segment)]).await;
         created.map_err(failed)?;
-        let written = fill(&bench, &setup.data, &mut least)
+        let written = fill(&bench, &setup.data_dir, &mut least)
             .await
             .map_err(failed)?;
         if written < 4 * WAVE {
@@ -99,7 +102,7 @@ async fn fill_and_free(run: &mut Run, setup: &Setup) -> Result<(Duration, u64), 
             pause(Duration::from_millis(20)).await;
         }
         longest = longest.max(since.elapsed());
-        run.close(&bench);
+        run.close_history(&bench);
         free(&bench, Way::Topic).await.map_err(failed)?;
     }
     broker.drain().await?;
@@ -111,7 +114,7 @@ async fn fill_and_free(run: &mut Run, setup: &Setup) -> Result<(Duration, u64), 
 }
 
 /// Writes until nothing more is taken; gives how many records were.
-async fn fill(bench: &Bench, data: &Path, least: &mut u64) -> Result<usize, Error> {
+async fn fill(bench: &CheckedTopic, data: &Path, least: &mut u64) -> Result<usize, Error> {
     let mut written = 0;
     while written < RECORDS_MAX {
         let taken = wave(bench, WAVE).await?;
@@ -125,19 +128,19 @@ async fn fill(bench: &Bench, data: &Path, least: &mut u64) -> Result<usize, Erro
 }
 
 /// Sends some records at once, each a single time; gives how many were taken.
-async fn wave(bench: &Bench, count: usize) -> Result<usize, Error> {
-    let client = bench.client(Duration::from_secs(5)).await?;
+async fn wave(bench: &CheckedTopic, count: usize) -> Result<usize, Error> {
+    let client = bench.connect(Duration::from_secs(5)).await?;
     let options = ProducerOptions {
         idempotent: false,
         delivery_timeout: Duration::ZERO,
         ..ProducerOptions::default()
     };
     let producer = Producer::new(&client, options)?;
-    let mut sent: Vec<Delivery> = Vec::new();
+    let mut sent: Vec<DeliveryFuture> = Vec::new();
     for at in 0..count {
-        let partition = i32::try_from(at).unwrap_or(0) % bench.partitions;
+        let partition = i32::try_from(at).unwrap_or(0) % bench.partition_count;
         let record = NewRecord {
-            topic: bench.topic.clone(),
+            topic: bench.name.clone(),
             partition: Some(PartitionIndex(partition)),
             value: Some(Bytes::from(vec![7; RECORD_BYTES])),
             ..NewRecord::default()
@@ -151,22 +154,22 @@ async fn wave(bench: &Bench, count: usize) -> Result<usize, Error> {
     Ok(taken)
 }
 
-async fn free(bench: &Bench, way: Way) -> Result<(), Error> {
-    let client = bench.client(Duration::from_secs(20)).await?;
+async fn free(bench: &CheckedTopic, way: Way) -> Result<(), Error> {
+    let client = bench.connect(Duration::from_secs(20)).await?;
     match way {
         Way::Topic => {
-            for (_, deleted) in client.delete_topics(&[&bench.topic]).await? {
+            for (_, deleted) in client.delete_topics(&[&bench.name]).await? {
                 deleted?;
             }
         }
         Way::Records => {
-            let all = (0..bench.partitions).map(|p| (bench.partition(p), None));
+            let all = (0..bench.partition_count).map(|p| (bench.topic_partition(p), None));
             for (_, deleted) in client.delete_records(all.collect()).await {
                 deleted?;
             }
         }
         Way::Retention => {
-            let topic = ConfigResource::Topic(bench.topic.clone());
+            let topic = ConfigResource::Topic(bench.name.clone());
             let change = ConfigChange::Set("retention.bytes".into(), "1".into());
             client.alter_configs(&topic, &[change], false).await?;
         }

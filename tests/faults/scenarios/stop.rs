@@ -1,4 +1,5 @@
-//! Row 10's part for one node: SIGSTOP, and SIGCONT after a time. It may cost time and nothing else.
+//! Row 10's part for one node: SIGSTOP, and SIGCONT after a time. It may cost time and nothing
+//! else.
 //!
 //! Fault model: every thread of the process stands still for 0.1 s to `STOPPED_MAX`, longer than
 //! some of the broker's and the clients' timers; every fifth time for up to `STOPPED_LONG_MAX`, and
@@ -7,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::{Run, STYLES, Style, pause};
+use crate::{PRODUCER_MODES, ProducerMode, ScenarioRun, pause};
 
 const STOPPED_MIN: Duration = Duration::from_millis(100);
 const STOPPED_MAX: Duration = Duration::from_secs(8);
@@ -18,26 +19,28 @@ const LONGEST_EVERY: u64 = 10;
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn stop(run: &mut Run) -> Result<(), String> {
-    let setup = run.setup()?;
-    let bench = run.bench(&setup, 3)?;
-    let (mut broker, _) = setup.serve().await?;
+pub async fn stop(run: &mut ScenarioRun) -> Result<(), String> {
+    let setup = run.fresh_setup()?;
+    let bench = run.new_topic(&setup, 3)?;
+    let (mut broker, _) = setup.start_and_wait().await?;
     let created = bench.create_topic(&[]).await;
     created.map_err(|e| format!("create a topic: {e}"))?;
     let mut resumed: Vec<Duration> = Vec::new();
     let mut longest_stop = Duration::ZERO;
     for round in 0..run.plan.rounds {
-        let load = bench.start(&STYLES, 2, run.random.next_u64()).await;
+        let load = bench
+            .start_load(&PRODUCER_MODES, 2, run.random.next_u64())
+            .await;
         let load = load.map_err(|e| format!("start the load: {e}"))?;
-        pause(run.between(Duration::ZERO, Duration::from_millis(300))).await;
+        pause(run.random_duration(Duration::ZERO, Duration::from_millis(300))).await;
         let stopped = time_of(run, round);
         longest_stop = longest_stop.max(stopped);
         broker.signal("STOP");
-        bench.fault(format!("stopped for {} ms", stopped.as_millis()));
+        bench.record_fault(format!("stopped for {} ms", stopped.as_millis()));
         pause(stopped).await;
         broker.signal("CONT");
         let since = Instant::now();
-        let written = bench.write(Style::Idempotent, 1, 1).await;
+        let written = bench.write(ProducerMode::Idempotent, 1, 1).await;
         resumed.push(since.elapsed());
         if !matches!(written, Ok(1)) {
             run.fail(format!("no write after a stop: {written:?}"));
@@ -48,28 +51,28 @@ pub async fn stop(run: &mut Run) -> Result<(), String> {
             run.fail("the broker ended".to_owned());
             break;
         }
-        if let Err(error) = bench.read_whole().await {
+        if let Err(error) = bench.read_all().await {
             run.fail(format!("read everything: {error}"));
         }
-        run.round(|| format!("stopped for {} ms", stopped.as_millis()));
+        run.finish_round(|| format!("stopped for {} ms", stopped.as_millis()));
     }
     resumed.sort_unstable();
     let longest = resumed.last().map_or(0, Duration::as_millis);
     let seconds = format!("{:.1} s", longest_stop.as_secs_f64());
     run.note("longest stop", seconds);
     run.note("first write after CONT, at most", format!("{longest} ms"));
-    run.close(&bench);
+    run.close_history(&bench);
     broker.drain().await
 }
 
 /// Short stops are more frequent than long ones.
-fn time_of(run: &mut Run, round: u64) -> Duration {
+fn time_of(run: &mut ScenarioRun, round: u64) -> Duration {
     if round % LONGEST_EVERY == LONGEST_EVERY - 1 {
         return STOPPED_LONG_MAX;
     }
     if round % LONG_EVERY == LONG_EVERY - 1 {
-        return run.between(STOPPED_MAX, STOPPED_LONG_MAX);
+        return run.random_duration(STOPPED_MAX, STOPPED_LONG_MAX);
     }
     let most = STOPPED_MAX / u32::try_from(1 + round % 8).unwrap_or(1);
-    run.between(STOPPED_MIN, most.max(STOPPED_MIN * 2))
+    run.random_duration(STOPPED_MIN, most.max(STOPPED_MIN * 2))
 }

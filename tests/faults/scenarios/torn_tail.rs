@@ -1,7 +1,7 @@
 //! Row 4: the last journal frame is torn at a byte.
 //!
-//! Fault model: power fails while the last frame is written, and nobody was told that it was. Of the
-//! frame, the bytes before the cut are there; behind it there is nothing (the file ends), zeros
+//! Fault model: power fails while the last frame is written, and nobody was told that it was. Of
+//! the frame, the bytes before the cut are there; behind it there is nothing (the file ends), zeros
 //! (what was there before), or anything. Every earlier frame was flushed and acknowledged.
 
 use std::fs::OpenOptions;
@@ -9,15 +9,15 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::frames::{Frame, frames};
-use crate::image::{Image, Records, small_files};
-use crate::{AnomalyKind, Run, Style, pause};
+use crate::frames::{JournalFrame, read_journal_frames};
+use crate::image::{DataDirImage, TopicRecords, setup_with_small_files};
+use crate::{AnomalyKind, ProducerMode, ScenarioRun, pause};
 
 const TRIES_MAX: u32 = 50;
 
 /// # Errors
 /// What keeps the scenario from being run.
-pub async fn torn_tail(run: &mut Run) -> Result<(), String> {
+pub async fn torn_tail(run: &mut ScenarioRun) -> Result<(), String> {
     let (image, flushed, frame) = image(run).await?;
     let cuts = frame.content_bytes;
     let rounds = usize::try_from(run.plan.rounds).unwrap_or(usize::MAX);
@@ -34,45 +34,47 @@ pub async fn torn_tail(run: &mut Run) -> Result<(), String> {
             let whole = check(run, &image, &flushed, &what).await?;
             kept += u64::from(whole);
             dropped += u64::from(!whole);
-            run.round(|| what.clone());
+            run.finish_round(|| what.clone());
         }
     }
     run.note("frame bytes", cuts);
     run.note("tail dropped", dropped);
     run.note("tail kept", kept);
-    run.close(&image.bench);
+    run.close_history(&image.topic);
     Ok(())
 }
 
 /// An image whose last frame holds records and was not sealed, and what was flushed before it.
-async fn image(run: &mut Run) -> Result<(Image, Records, Frame), String> {
-    let setup = small_files(run)?;
-    let bench = run.bench(&setup, 2)?;
-    let (mut broker, _) = setup.serve().await?;
+async fn image(
+    run: &mut ScenarioRun,
+) -> Result<(DataDirImage, TopicRecords, JournalFrame), String> {
+    let setup = setup_with_small_files(run)?;
+    let bench = run.new_topic(&setup, 2)?;
+    let (mut broker, _) = setup.start_and_wait().await?;
     let failed = |e: corelog_client::Error| format!("make an image: {e}");
     bench.create_topic(&[]).await.map_err(failed)?;
     for _ in 0..TRIES_MAX {
-        let written = bench.write(Style::Idempotent, 200, run.random.next_u64());
+        let written = bench.write(ProducerMode::Idempotent, 200, run.random.next_u64());
         written.await.map_err(failed)?;
         // Longer than a journal waits with its seal.
         pause(Duration::from_millis(100)).await;
-        let written = bench.write(Style::Idempotent, 20, run.random.next_u64());
+        let written = bench.write(ProducerMode::Idempotent, 20, run.random.next_u64());
         written.await.map_err(failed)?;
         broker.kill();
-        let last = frames(&setup.data)?.pop();
-        if let Some(frame) = last.filter(|frame| frame.records > 0) {
+        let last = read_journal_frames(&setup.data_dir)?.pop();
+        if let Some(frame) = last.filter(|frame| frame.record_count > 0) {
             let pristine = run.plan.dir.join("pristine");
-            let image = Image::keep(setup, bench, pristine).await?;
+            let image = DataDirImage::capture(setup, bench, pristine).await?;
             let flushed = without(&image, &frame).await?;
             return Ok((image, flushed, frame));
         }
-        (broker, _) = setup.serve().await?;
+        (broker, _) = setup.start_and_wait().await?;
     }
     Err("no kill came between a frame and its seal".to_owned())
 }
 
 /// What is left without the frame: everything but its own records.
-async fn without(image: &Image, frame: &Frame) -> Result<Records, String> {
+async fn without(image: &DataDirImage, frame: &JournalFrame) -> Result<TopicRecords, String> {
     let data = image.restore()?;
     write(
         &data.join(&frame.path),
@@ -80,11 +82,11 @@ async fn without(image: &Image, frame: &Frame) -> Result<Records, String> {
         &vec![0; frame.bytes],
     )?;
     let findings = image.verify()?;
-    let flushed = image.serve(&findings).await?.records;
+    let flushed = image.start_and_read(&findings).await?.records;
     let is_part = flushed
         .iter()
         .all(|(place, value)| image.records.get(place) == Some(value));
-    if !is_part || flushed.len() + frame.records != image.records.len() {
+    if !is_part || flushed.len() + frame.record_count != image.records.len() {
         let left = flushed.len();
         let all = image.records.len();
         return Err(format!(
@@ -95,9 +97,9 @@ async fn without(image: &Image, frame: &Frame) -> Result<Records, String> {
 }
 
 fn tear(
-    run: &mut Run,
+    run: &mut ScenarioRun,
     data: &Path,
-    frame: &Frame,
+    frame: &JournalFrame,
     cut: usize,
     how: &'static str,
 ) -> Result<(), String> {
@@ -118,25 +120,25 @@ fn tear(
 
 /// Two starts: what the first one drops stays dropped. Gives whether the tail was kept.
 async fn check(
-    run: &mut Run,
-    image: &Image,
-    flushed: &Records,
+    run: &mut ScenarioRun,
+    image: &DataDirImage,
+    flushed: &TopicRecords,
     what: &str,
 ) -> Result<bool, String> {
     let findings = image.verify()?;
-    if findings.count > 0 {
+    if findings.finding_count > 0 {
         run.outcome.anomalies.add(AnomalyKind::Unavailable, || {
             format!("{what}: a torn tail is called damage: {}", findings.text)
         });
     }
-    let first = match image.serve(&findings).await {
+    let first = match image.start_and_read(&findings).await {
         Ok(served) => served.records,
         Err(error) => {
             run.fail(format!("{what}: {error}"));
             return Ok(false);
         }
     };
-    let again = image.serve(&findings).await?.records;
+    let again = image.start_and_read(&findings).await?.records;
     let anomalies = &mut run.outcome.anomalies;
     if again != first {
         let first = first.len();

@@ -1,35 +1,36 @@
-//! Each scenario, shortened; the long ones are `just faults NAME`. Needs the binary: `BINARY`, or the
-//! one that `cargo build` makes beside these tests.
+//! Each scenario, shortened; the long ones are `just faults NAME`. Needs the binary: `BINARY`, or
+//! the one that `cargo build` makes beside these tests.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use corelog_faults::{
-    AnomalyKind, Outcome, Plan, Run, STYLES, binary, free_ports, pause, remove, scenarios,
+    AnomalyKind, PRODUCER_MODES, RunOutcome, RunPlan, ScenarioRun, broker_binary, free_ports,
+    pause, remove_dir_if_exists, scenarios,
 };
 
-fn run(name: &str, rounds: u64) -> Run {
+fn run(name: &str, rounds: u64) -> ScenarioRun {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("faults-{name}"));
-    remove(&dir).unwrap();
-    let plan = Plan {
-        binary: binary(),
-        older: binary(),
+    remove_dir_if_exists(&dir).unwrap();
+    let plan = RunPlan {
+        binary: broker_binary(),
+        older_binary: broker_binary(),
         dir,
         port: free_ports(),
         rounds,
-        nodes: 3,
+        node_count: 3,
         seed: 1,
-        progress: false,
+        prints_progress: false,
         environment: Vec::new(),
     };
-    Run::new(name, plan).unwrap()
+    ScenarioRun::new(name, plan).unwrap()
 }
 
-fn finish(run: Run) -> Outcome {
+fn finish(run: ScenarioRun) -> RunOutcome {
     println!("{}", run.outcome);
     assert!(run.outcome.is_clean(), "{}", run.outcome);
-    remove(&run.plan.dir).unwrap();
+    remove_dir_if_exists(&run.plan.dir).unwrap();
     run.outcome
 }
 
@@ -39,7 +40,7 @@ async fn kills_lose_nothing() {
     let mut run = run("kill", 6);
     scenarios::kill(&mut run).await.unwrap();
     let outcome = finish(run);
-    assert_eq!((outcome.rounds, outcome.recoveries.len()), (6, 6));
+    assert_eq!((outcome.rounds, outcome.recovery_times.len()), (6, 6));
     assert!(outcome.counts.acknowledged > 100, "{outcome}");
 }
 
@@ -184,7 +185,7 @@ fn nodes_that_do_not_hear_each_other_lose_nothing() {
     let ended = faults.stderr(Stdio::inherit()).output().unwrap();
     let said = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{said}");
-    remove(&run.plan.dir).unwrap();
+    remove_dir_if_exists(&run.plan.dir).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,22 +218,26 @@ async fn nodes_that_change_their_version_lose_nothing() {
 #[ignore = "a long fault run: `just test-faults` runs it"]
 async fn what_a_disk_forgets_is_missed() {
     let mut run = run("forgets", 1);
-    let setup = run.setup().unwrap();
-    let bench = run.bench(&setup, 1).unwrap();
-    let (broker, _) = setup.serve().await.unwrap();
+    let setup = run.fresh_setup().unwrap();
+    let bench = run.new_topic(&setup, 1).unwrap();
+    let (broker, _) = setup.start_and_wait().await.unwrap();
     bench.create_topic(&[]).await.unwrap();
-    let load = bench.start(&STYLES, 1, 1).await.unwrap();
+    let load = bench.start_load(&PRODUCER_MODES, 1, 1).await.unwrap();
     pause(Duration::from_millis(500)).await;
     broker.kill();
-    forget_half(&setup.data.join("journal"));
-    let (broker, _) = setup.serve().await.unwrap();
+    forget_half(&setup.data_dir.join("journal"));
+    let (broker, _) = setup.start_and_wait().await.unwrap();
     load.stop().await;
-    bench.read_whole().await.unwrap();
+    bench.read_all().await.unwrap();
     broker.kill();
     let found = bench.history().findings().0.clone();
-    let seen = [AnomalyKind::LostWrite, AnomalyKind::Unseen, AnomalyKind::InconsistentOffsets];
+    let seen = [
+        AnomalyKind::LostWrite,
+        AnomalyKind::Unseen,
+        AnomalyKind::InconsistentOffsets,
+    ];
     assert!(seen.iter().any(|name| found.count(*name) > 0), "{found}");
-    remove(&run.plan.dir).unwrap();
+    remove_dir_if_exists(&run.plan.dir).unwrap();
 }
 
 /// Zeros in the second half of what was written to each journal file.

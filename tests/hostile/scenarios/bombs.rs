@@ -11,15 +11,15 @@ use corelog_wire::kafka::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
 
-use crate::request::{PRODUCE, now};
-use crate::stage::create_topic;
-use crate::{Plan, Report, Socket, Stage};
+use crate::request::{PRODUCE_VERSION, now};
+use crate::testbed::create_topic;
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 /// `socket.request.max.bytes`, which bounds what is decompressed too.
 const CAP: usize = 32 << 20;
 /// What the broker may hold beside what it had, whatever the number and the ratio of the bombs: a
-/// batch decompressed, with what is copied as it grows; as much while it is packed again; and as much
-/// as both that the allocator has not given back yet. The log's budgets are part of it.
+/// batch decompressed, with what is copied as it grows; as much while it is packed again; and as
+/// much as both that the allocator has not given back yet. The log's budgets are part of it.
 const GROWTH_MAX: u64 = 8 * CAP as u64;
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const PARTITIONS: i32 = 16;
@@ -41,7 +41,7 @@ const TOPICS: [(&str, &str, &str); 7] = [
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn bombs(plan: &Plan) -> Result<Report, String> {
+pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
     let settings = vec![
         ("broker.socket.request.max.bytes", CAP.to_string()),
         ("kafka.memory_bytes", "64MiB".into()),
@@ -50,11 +50,11 @@ pub async fn bombs(plan: &Plan) -> Result<Report, String> {
         ("log.tail_cache_bytes", "1MiB".into()),
         ("log.block_cache_bytes", "8MiB".into()),
     ];
-    let mut stage = Stage::open(plan, "bombs", settings).await?;
+    let mut stage = Testbed::start(plan, "bombs", settings).await?;
     for (topic, name, value) in TOPICS {
-        create_topic(stage.port(), topic, PARTITIONS, &[(name, value)]).await?;
+        create_topic(stage.kafka_port(), topic, PARTITIONS, &[(name, value)]).await?;
     }
-    let before = stage.process().memory()?.resident;
+    let before = stage.process().memory()?.resident_bytes;
     let sizes = plan.pick(
         vec![CAP - (1 << 20), CAP + (1 << 20)],
         vec![CAP / 2, CAP - (1 << 20), CAP + (1 << 20), 8 * CAP],
@@ -68,9 +68,9 @@ pub async fn bombs(plan: &Plan) -> Result<Report, String> {
             let bomb = bomb(codec, *size);
             ratio = ratio.max(size / bomb.len());
             for (topic, ..) in TOPICS {
-                let (took, codes) = throw(stage.port(), topic, &bomb).await?;
+                let (took, codes) = throw(stage.kafka_port(), topic, &bomb).await?;
                 slowest = slowest.max(took);
-                plan.tell(format_args!(
+                plan.print_progress(format_args!(
                     "{count} bombs, {refused} refused: {codec} of {size} to {topic}"
                 ));
                 count += codes.len();
@@ -88,17 +88,17 @@ pub async fn bombs(plan: &Plan) -> Result<Report, String> {
             }
         }
     }
-    stage.report.figure("bombs", count);
-    stage.report.figure("refused", refused);
-    stage.report.figure("best ratio", ratio);
+    stage.report.add_stat("bombs", count);
+    stage.report.add_stat("refused", refused);
+    stage.report.add_stat("best ratio", ratio);
     stage
         .report
-        .figure("slowest request", format_args!("{slowest:.1?}"));
-    let lookups = look_up(stage.port()).await?;
-    stage.report.figure("lookups", lookups);
-    stage.judge_memory(before + GROWTH_MAX)?;
-    stage.judge(LATENCY_MAX);
-    stage.close().await
+        .add_stat("slowest request", format_args!("{slowest:.1?}"));
+    let lookups = look_up(stage.kafka_port()).await?;
+    stage.report.add_stat("lookups", lookups);
+    stage.check_memory(before + GROWTH_MAX)?;
+    stage.check_latency(LATENCY_MAX);
+    stage.finish().await
 }
 
 /// Two records of zeros with different times, so that a lookup between them has to look inside.
@@ -132,11 +132,14 @@ async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<Er
         ..Default::default()
     };
     let failed = |e: io::Error| format!("throw a bomb: {e}");
-    let mut socket = Socket::connect(port).await.map_err(failed)?;
+    let mut socket = RawConnection::connect(port).await.map_err(failed)?;
     let began = Instant::now();
-    let body = socket.ask(PRODUCE, &request).await.map_err(failed)?;
+    let body = socket
+        .request(PRODUCE_VERSION, &request)
+        .await
+        .map_err(failed)?;
     let took = began.elapsed();
-    let response = ProduceResponse::decode(PRODUCE, &body);
+    let response = ProduceResponse::decode(PRODUCE_VERSION, &body);
     let response = response.map_err(|e| format!("throw a bomb: {e}"))?;
     let partitions = response
         .responses
@@ -149,7 +152,7 @@ async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<Er
 /// Asks for times within what is stored; how many questions were answered.
 async fn look_up(port: u16) -> Result<usize, String> {
     let failed = |e: io::Error| format!("look up times: {e}");
-    let mut socket = Socket::connect(port).await.map_err(failed)?;
+    let mut socket = RawConnection::connect(port).await.map_err(failed)?;
     let mut answered = 0;
     for (topic, ..) in TOPICS {
         for back in [0, 500, 2_000, 10_000] {
@@ -167,7 +170,7 @@ async fn look_up(port: u16) -> Result<usize, String> {
                 topics: vec![topic].into(),
                 ..Default::default()
             };
-            let body = socket.ask(LIST, &request).await.map_err(failed)?;
+            let body = socket.request(LIST, &request).await.map_err(failed)?;
             let response = ListOffsetsResponse::decode(LIST, &body);
             let response = response.map_err(|e| format!("look up times: {e}"))?;
             let topic = response.topics.first();

@@ -7,7 +7,7 @@ use corelog_wire::kafka::{ApiVersionsRequest, ApiVersionsResponse};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::{Plan, Report, Socket, Stage};
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
@@ -20,23 +20,23 @@ const OTHER_BYTES: u64 = 160 << 20;
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn flood(plan: &Plan) -> Result<Report, String> {
+pub async fn flood(plan: &AttackPlan) -> Result<AttackReport, String> {
     let (cap, count) = plan.pick((400, 1_500), (8_000, 50_000));
     let settings = vec![("kafka.connections_max", cap.to_string())];
-    let mut stage = Stage::open(plan, "flood", settings).await?;
-    let before = stage.process().memory()?.resident;
-    let held = hold(stage.port(), count).await?;
+    let mut stage = Testbed::start(plan, "flood", settings).await?;
+    let before = stage.process().memory()?.resident_bytes;
+    let held = hold(stage.kafka_port(), count).await?;
     let refused = u64::try_from(count - held.len()).unwrap_or(0);
-    let (_, http) = stage.ask_http().await?;
+    let (_, http) = stage.probe_http().await?;
     let open = stage.metric("connections").await?;
-    stage.report.figure("connections", count);
-    stage.report.figure("held", held.len());
+    stage.report.add_stat("connections", count);
+    stage.report.add_stat("held", held.len());
     let cap = cap as u64;
     let told = |value| value >= refused;
     let counted = stage
         .until_metric("connections_refused_total", told, ANSWER_WAIT)
         .await?;
-    stage.report.figure("refused", counted);
+    stage.report.add_stat("refused", counted);
     stage.report.require(
         open <= cap && held.len() as u64 <= cap,
         format_args!("{open} connections are open, and {cap} may be"),
@@ -46,25 +46,25 @@ pub async fn flood(plan: &Plan) -> Result<Report, String> {
         .require(refused > 0, "the limit was not reached");
     stage
         .report
-        .figure("HTTP meanwhile", format_args!("{http:.1?}"));
-    stage.judge_memory(before + cap * CONNECTION_BYTES + OTHER_BYTES)?;
+        .add_stat("HTTP meanwhile", format_args!("{http:.1?}"));
+    stage.check_memory(before + cap * CONNECTION_BYTES + OTHER_BYTES)?;
     drop(held);
     let open = stage
         .until_metric("connections", |open| open <= 2, ANSWER_WAIT)
         .await?;
-    stage.report.figure("open after", open);
+    stage.report.add_stat("open after", open);
     let shakes = shake(&stage, plan.pick(2_000, 200_000)).await?;
-    stage.report.figure("handshakes", shakes);
-    let (_, http) = stage.ask_http().await?;
+    stage.report.add_stat("handshakes", shakes);
+    let (_, http) = stage.probe_http().await?;
     stage
         .report
-        .figure("HTTP after", format_args!("{http:.1?}"));
-    stage.judge(LATENCY_MAX);
-    stage.close().await
+        .add_stat("HTTP after", format_args!("{http:.1?}"));
+    stage.check_latency(LATENCY_MAX);
+    stage.finish().await
 }
 
 /// Connects so often, and keeps what the broker answers on.
-async fn hold(port: u16, count: usize) -> Result<Vec<Socket>, String> {
+async fn hold(port: u16, count: usize) -> Result<Vec<RawConnection>, String> {
     let mut attacks = JoinSet::new();
     for attacker in 0..ATTACKERS {
         let own = (attacker..count).step_by(ATTACKERS).count();
@@ -87,17 +87,17 @@ async fn hold(port: u16, count: usize) -> Result<Vec<Socket>, String> {
 }
 
 /// A connection that was asked for its versions, and answered.
-async fn greet(port: u16) -> io::Result<Socket> {
-    let mut socket = timeout(ANSWER_WAIT, Socket::connect(port)).await??;
+async fn greet(port: u16) -> io::Result<RawConnection> {
+    let mut socket = timeout(ANSWER_WAIT, RawConnection::connect(port)).await??;
     let request = ApiVersionsRequest::default();
-    let body = timeout(ANSWER_WAIT, socket.ask(0, &request)).await??;
+    let body = timeout(ANSWER_WAIT, socket.request(0, &request)).await??;
     ApiVersionsResponse::decode(0, &body).map_err(io::Error::other)?;
     Ok(socket)
 }
 
 /// Connects, greets and closes, from many sides.
-async fn shake(stage: &Stage, wanted: usize) -> Result<u64, String> {
-    let port = stage.port();
+async fn shake(stage: &Testbed, wanted: usize) -> Result<u64, String> {
+    let port = stage.kafka_port();
     let mut attacks = JoinSet::new();
     for _ in 0..ATTACKERS {
         attacks.spawn(async move {

@@ -14,10 +14,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::native;
-use crate::request::{FETCH, PRODUCE, batch, fetch, now, produce};
-use crate::socket::frame;
-use crate::stage::create_topic;
-use crate::{Plan, Report, Socket, Stage};
+use crate::request::{
+    FETCH_VERSION, PRODUCE_VERSION, fetch_request, now, produce_request, single_record_batch,
+};
+use crate::socket::encode_request;
+use crate::testbed::create_topic;
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const TOPIC: &str = "fuzzed";
 const LATENCY_MAX: Duration = Duration::from_secs(3);
@@ -43,19 +45,25 @@ pub(super) struct Seen {
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn fuzz(plan: &Plan) -> Result<Report, String> {
+pub async fn fuzz(plan: &AttackPlan) -> Result<AttackReport, String> {
     let settings = vec![("broker.auto.create.topics.enable", "false".into())];
-    let mut stage = Stage::open(plan, "fuzz", settings).await?;
-    create_topic(stage.port(), TOPIC, 4, &[("cleanup.policy", "compact")]).await?;
-    let before = stage.process().memory()?.resident;
-    let (seeds, apis) = seeds(stage.port()).await?;
+    let mut stage = Testbed::start(plan, "fuzz", settings).await?;
+    create_topic(
+        stage.kafka_port(),
+        TOPIC,
+        4,
+        &[("cleanup.policy", "compact")],
+    )
+    .await?;
+    let before = stage.process().memory()?.resident_bytes;
+    let (seeds, apis) = seeds(stage.kafka_port()).await?;
     let frames = plan.pick(12_000, 2_000_000);
     let began = Instant::now();
     let mut attacks = JoinSet::new();
     for attacker in 0..ATTACKERS {
         let seed = plan.seed * 1000 + attacker;
         attacks.spawn(attack(
-            stage.port(),
+            stage.kafka_port(),
             seeds.clone(),
             seed,
             frames / ATTACKERS,
@@ -74,31 +82,31 @@ pub async fn fuzz(plan: &Plan) -> Result<Report, String> {
         seen.closed += one.closed;
         seen.waited += one.waited;
     }
-    stage.report.figure("seed", plan.seed);
-    stage.report.figure("APIs", apis);
-    stage.report.figure("seeds", seeds.len());
-    stage.report.figure("frames", seen.frames);
-    stage.report.figure("answered", seen.answered);
-    stage.report.figure("closed", seen.closed);
-    stage.report.figure("left", seen.waited);
+    stage.report.add_stat("seed", plan.seed);
+    stage.report.add_stat("APIs", apis);
+    stage.report.add_stat("seeds", seeds.len());
+    stage.report.add_stat("frames", seen.frames);
+    stage.report.add_stat("answered", seen.answered);
+    stage.report.add_stat("closed", seen.closed);
+    stage.report.add_stat("left", seen.waited);
     stage
         .report
-        .figure("took", format_args!("{:.1?}", began.elapsed()));
+        .add_stat("took", format_args!("{:.1?}", began.elapsed()));
     stage.report.require(
         seen.answered > 0 && seen.closed > 0,
         "mutants of one kind only",
     );
-    stage.judge_memory(before + GROWTH_MAX)?;
-    stage.judge(LATENCY_MAX);
-    stage.close().await
+    stage.check_memory(before + GROWTH_MAX)?;
+    stage.check_latency(LATENCY_MAX);
+    stage.finish().await
 }
 
 /// Every version of every API that the broker names, from the corpus of the codec, and requests
 /// that find something; how many APIs there are.
 async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
     let failed = |e: io::Error| format!("ask for versions: {e}");
-    let mut socket = Socket::connect(port).await.map_err(failed)?;
-    let body = socket.ask(0, &ApiVersionsRequest::default()).await;
+    let mut socket = RawConnection::connect(port).await.map_err(failed)?;
+    let body = socket.request(0, &ApiVersionsRequest::default()).await;
     let body = body.map_err(failed)?;
     let served = ApiVersionsResponse::decode(0, &body);
     let served = served.map_err(|e| format!("ask for versions: {e}"))?;
@@ -144,7 +152,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
         let mut open = match socket.take() {
             Some(open) => open,
             None => {
-                let connected = Socket::connect(port).await;
+                let connected = RawConnection::connect(port).await;
                 connected.map_err(|e| format!("frame {} of seed {seed}: {e}", seen.frames))?
             }
         };
@@ -153,10 +161,14 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
         let asked = async {
             open.write(&mutant).await?;
             // Its answer comes behind the mutant's, if there is one.
-            open.write(&frame(0, 0x7fff_0000, &ApiVersionsRequest::default()))
-                .await?;
+            open.write(&encode_request(
+                0,
+                0x7fff_0000,
+                &ApiVersionsRequest::default(),
+            ))
+            .await?;
             loop {
-                match open.frame().await? {
+                match open.read_frame().await? {
                     None => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
                     Some(frame) if frame.starts_with(&0x7fff_0000u32.to_be_bytes()) => {
                         return Ok(());
@@ -184,14 +196,24 @@ fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
         seeds.get(at).map_or(&[][..], Vec::as_slice)
     };
     let bytes = match random.below(10) {
-        0 | 1 => return frame(PRODUCE, 1, &produce(TOPIC, 0, mutated_batch(random))),
+        0 | 1 => {
+            return encode_request(
+                PRODUCE_VERSION,
+                1,
+                &produce_request(TOPIC, 0, mutated_batch(random)),
+            );
+        }
         2 => {
-            let valid = frame(FETCH, 1, &fetch(TOPIC, 0, 0, 1 << 20));
+            let valid = encode_request(FETCH_VERSION, 1, &fetch_request(TOPIC, 0, 0, 1 << 20));
             let other = pick(random);
             mutate(random, valid.get(4..).unwrap_or_default(), other)
         }
         3 => {
-            let valid = frame(PRODUCE, 1, &produce(TOPIC, 1, batch(Codec::None, b"value")));
+            let valid = encode_request(
+                PRODUCE_VERSION,
+                1,
+                &produce_request(TOPIC, 1, single_record_batch(Codec::None, b"value")),
+            );
             let other = pick(random);
             mutate(random, valid.get(4..).unwrap_or_default(), other)
         }
@@ -216,7 +238,7 @@ fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
 fn mutated_batch(random: &mut Random) -> Bytes {
     let codecs = Codec::ALL;
     let at = usize::try_from(random.below(codecs.len() as u64)).unwrap_or(0);
-    let valid = batch(
+    let valid = single_record_batch(
         codecs[at],
         b"a value that is compressed, compressed, compressed",
     );

@@ -12,7 +12,7 @@ use corelog_tls::server_name;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::{Latency, Plan, Report, Socket, Stage, tls};
+use crate::{AttackPlan, AttackReport, ClientStats, RawConnection, Testbed, tls};
 
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
@@ -25,8 +25,8 @@ const GROWTH_MAX: u64 = 192 << 20;
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn handshakes(plan: &Plan) -> Result<Report, String> {
-    let plan = &Plan {
+pub async fn handshakes(plan: &AttackPlan) -> Result<AttackReport, String> {
+    let plan = &AttackPlan {
         tls: true,
         ..plan.clone()
     };
@@ -35,32 +35,32 @@ pub async fn handshakes(plan: &Plan) -> Result<Report, String> {
         ("kafka.request_wait_seconds", wait.to_string()),
         ("http.wait_seconds", wait.to_string()),
     ];
-    let mut stage = Stage::open(plan, "handshakes", settings).await?;
-    let resident = stage.process().memory()?.resident;
-    let hello = Arc::new(hello(stage.port())?);
+    let mut stage = Testbed::start(plan, "handshakes", settings).await?;
+    let resident = stage.process().memory()?.resident_bytes;
+    let hello = Arc::new(hello(stage.kafka_port())?);
     pause(phase).await;
-    let before = stage.judge(LATENCY_MAX);
-    let port = stage.port();
+    let before = stage.check_latency(LATENCY_MAX);
+    let port = stage.kafka_port();
     let bytes = Arc::clone(&hello);
     let flooding = tokio::task::spawn_blocking(move || flood(port, &bytes, phase));
     pause(phase / 2).await;
     // HTTP shakes hands on the same thread.
-    let (_, http) = stage.ask_http().await?;
+    let (_, http) = stage.probe_http().await?;
     let answered = flooding.await.map_err(|e| e.to_string())??;
-    let during = stage.judge(LATENCY_MAX);
+    let during = stage.check_latency(LATENCY_MAX);
     stage.report.require(answered > 0, "no handshake at all");
     stage
         .report
-        .figure("handshakes per second", answered / phase.as_secs());
+        .add_stat("handshakes per second", answered / phase.as_secs());
     stage
         .report
-        .figure("HTTP meanwhile", format_args!("{http:.1?}"));
+        .add_stat("HTTP meanwhile", format_args!("{http:.1?}"));
     compare(&mut stage.report, &before, &during);
     let mut random = Random::new(plan.seed);
-    for port in [stage.port(), stage.native_port(), stage.http_port()] {
+    for port in [stage.kafka_port(), stage.native_port(), stage.http_port()] {
         let mutants = (0..plan.pick(40, 400)).map(|_| mutate(&mut random, &hello, &hello));
         let halves = (0..STALLED)
-            .filter(|_| port == stage.port())
+            .filter(|_| port == stage.kafka_port())
             .map(|n| hello[..n % 2 * 100].to_vec());
         let bound = Duration::from_secs(wait + 20);
         let open = stall(port, mutants.chain(halves), bound).await?;
@@ -69,13 +69,14 @@ pub async fn handshakes(plan: &Plan) -> Result<Report, String> {
             format_args!("{open} handshakes at port {port} are open after {bound:?}"),
         );
     }
-    stage.judge_memory(resident + GROWTH_MAX)?;
-    stage.judge(LATENCY_MAX);
-    stage.close().await
+    stage.check_memory(resident + GROWTH_MAX)?;
+    stage.check_latency(LATENCY_MAX);
+    stage.finish().await
 }
 
-/// The aim is a ratio of 2 at most. It is printed and not required, because the attackers take CPU time too.
-fn compare(report: &mut Report, before: &Latency, during: &Latency) {
+/// The aim is a ratio of 2 at most. It is printed and not required, because the attackers take CPU
+/// time too.
+fn compare(report: &mut AttackReport, before: &ClientStats, during: &ClientStats) {
     for (name, before, during) in [
         ("produce", &before.produce, &during.produce),
         ("fetch", &before.fetch, &during.fetch),
@@ -85,12 +86,12 @@ fn compare(report: &mut Report, before: &Latency, during: &Latency) {
         let ratio = during.as_secs_f64() / before.as_secs_f64();
         let figure =
             format!("{before:.2?} before, {during:.2?} during the flood: {ratio:.1} times");
-        report.figure(format!("{name} p99"), figure);
+        report.add_stat(format!("{name} p99"), figure);
     }
 }
 
-/// The first message of a client. Sending it again costs the attacker nothing, and the broker a key exchange and a
-/// signature.
+/// The first message of a client. Sending it again costs the attacker nothing, and the broker a key
+/// exchange and a signature.
 fn hello(port: u16) -> Result<Vec<u8>, String> {
     let config = tls::connector(port).ok_or("the port has no TLS")?.config();
     let name = server_name(tls::HOST).map_err(|e| e.to_string())?;
@@ -100,8 +101,8 @@ fn hello(port: u16) -> Result<Vec<u8>, String> {
     Ok(hello)
 }
 
-/// On a thread of its own, so that the healthy client's task doesn't wait behind the attackers'. Gives how many hellos
-/// were answered.
+/// On a thread of its own, so that the healthy client's task doesn't wait behind the attackers'.
+/// Gives how many hellos were answered.
 fn flood(port: u16, hello: &Arc<Vec<u8>>, duration: Duration) -> Result<u64, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -127,12 +128,13 @@ fn flood(port: u16, hello: &Arc<Vec<u8>>, duration: Duration) -> Result<u64, Str
 }
 
 async fn greet(port: u16, hello: &[u8]) -> io::Result<usize> {
-    let mut socket = Socket::bare(port).await?;
+    let mut socket = RawConnection::connect_plaintext(port).await?;
     socket.write(hello).await?;
     socket.read(&mut [0]).await
 }
 
-/// Sends each of these over a connection of its own, and nothing more. Gives how many stay open for `bound`.
+/// Sends each of these over a connection of its own, and nothing more. Gives how many stay open for
+/// `bound`.
 async fn stall(
     port: u16,
     starts: impl Iterator<Item = Vec<u8>>,
@@ -140,7 +142,7 @@ async fn stall(
 ) -> Result<usize, String> {
     let mut waits = JoinSet::new();
     for start in starts {
-        let mut socket = Socket::bare(port)
+        let mut socket = RawConnection::connect_plaintext(port)
             .await
             .map_err(|e| format!("connect: {e}"))?;
         waits.spawn(async move {

@@ -10,11 +10,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::healthy::produced;
-use crate::request::{FETCH, PRODUCE, batch, fetch, produce};
-use crate::socket::frame;
-use crate::stage::create_topic;
-use crate::{Plan, Report, Socket, Stage};
+use crate::healthy::decode_produce_response;
+use crate::request::{
+    FETCH_VERSION, PRODUCE_VERSION, fetch_request, produce_request, single_record_batch,
+};
+use crate::socket::encode_request;
+use crate::testbed::create_topic;
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const TOPIC: &str = "large";
 const EMPTY: &str = "empty";
@@ -32,31 +34,31 @@ const LARGE_MAX: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn hoarders(plan: &Plan) -> Result<Report, String> {
-    let mut stage = Stage::open(plan, "hoarders", Vec::new()).await?;
-    create_topic(stage.port(), TOPIC, 1, &[]).await?;
-    create_topic(stage.port(), EMPTY, 1, &[]).await?;
-    let before = stage.process().memory()?.resident;
+pub async fn hoarders(plan: &AttackPlan) -> Result<AttackReport, String> {
+    let mut stage = Testbed::start(plan, "hoarders", Vec::new()).await?;
+    create_topic(stage.kafka_port(), TOPIC, 1, &[]).await?;
+    create_topic(stage.kafka_port(), EMPTY, 1, &[]).await?;
+    let before = stage.process().memory()?.resident_bytes;
     let (stop, stopped) = watch::channel(false);
     let mut attacks = JoinSet::new();
     for _ in 0..plan.pick(4, 8) {
-        attacks.spawn(hoard(stage.port(), announced(), stopped.clone()));
+        attacks.spawn(hoard(stage.kafka_port(), announced(), stopped.clone()));
     }
     for held in polls() {
         for _ in 0..plan.pick(30, 200) {
-            attacks.spawn(hoard(stage.port(), held.clone(), stopped.clone()));
+            attacks.spawn(hoard(stage.kafka_port(), held.clone(), stopped.clone()));
         }
     }
     pause(Duration::from_secs(1)).await;
     let rounds = plan.pick(2, 30);
     let mut slowest = Duration::ZERO;
     for round in 0..rounds {
-        plan.tell(format_args!(
+        plan.print_progress(format_args!(
             "large request {round} of {rounds}, at most {slowest:.1?}"
         ));
-        slowest = slowest.max(produce_large(stage.port()).await?);
+        slowest = slowest.max(produce_large(stage.kafka_port()).await?);
     }
-    stage.report.figure(
+    stage.report.add_stat(
         "large requests",
         format_args!("{rounds}, at most {slowest:.1?}"),
     );
@@ -65,20 +67,20 @@ pub async fn hoarders(plan: &Plan) -> Result<Report, String> {
         format_args!("a request took {slowest:?}"),
     );
     let expired = stage.metric("connections_expired_total").await?;
-    stage.report.figure("expired", expired);
-    stage.judge_memory(before + GROWTH_MAX)?;
-    stage.judge(LATENCY_MAX);
+    stage.report.add_stat("expired", expired);
+    stage.check_memory(before + GROWTH_MAX)?;
+    stage.check_latency(LATENCY_MAX);
     // Nobody may listen any more.
     let _ = stop.send(true);
     attacks.abort_all();
-    stage.close().await
+    stage.finish().await
 }
 
 /// A large request of which no more than the header is sent.
 fn announced() -> Vec<u8> {
     let mut begin = PROMISED_BYTES.to_be_bytes().to_vec();
     begin.extend(ApiKey::Produce.number().to_be_bytes());
-    begin.extend(PRODUCE.to_be_bytes());
+    begin.extend(PRODUCE_VERSION.to_be_bytes());
     begin
 }
 
@@ -86,7 +88,7 @@ fn announced() -> Vec<u8> {
 /// with large requests behind it.
 fn polls() -> [Vec<u8>; 4] {
     let poll = |partitions: usize, bytes_min| {
-        let mut poll = fetch(EMPTY, 0, 0, 8 << 20);
+        let mut poll = fetch_request(EMPTY, 0, 0, 8 << 20);
         let partition = FetchPartition {
             partition_max_bytes: 8 << 20,
             ..Default::default()
@@ -98,20 +100,28 @@ fn polls() -> [Vec<u8>; 4] {
         };
         (poll.max_wait_ms, poll.min_bytes) = (300_000, bytes_min);
         poll.topics = vec![topic].into();
-        frame(FETCH, 1, &poll)
+        encode_request(FETCH_VERSION, 1, &poll)
     };
-    let large = produce(TOPIC, 0, batch(Codec::None, &vec![1; BATCH_BYTES]));
-    let behind = [poll(1, 1), frame(PRODUCE, 2, &large).repeat(20)].concat();
+    let large = produce_request(
+        TOPIC,
+        0,
+        single_record_batch(Codec::None, &vec![1; BATCH_BYTES]),
+    );
+    let behind = [
+        poll(1, 1),
+        encode_request(PRODUCE_VERSION, 2, &large).repeat(20),
+    ]
+    .concat();
     [poll(1, 1), poll(2_000, 1), poll(1, 1 << 20), behind]
 }
 
 /// Sends these bytes and no more, and comes back when it is answered or closed.
 async fn hoard(port: u16, bytes: Vec<u8>, stopped: watch::Receiver<bool>) {
     while !*stopped.borrow() {
-        if let Ok(mut socket) = Socket::connect(port).await {
+        if let Ok(mut socket) = RawConnection::connect(port).await {
             // Not all of it may be read.
             let _ = timeout(Duration::from_secs(5), socket.write(&bytes)).await;
-            let _ = timeout(Duration::from_secs(600), socket.frame()).await;
+            let _ = timeout(Duration::from_secs(600), socket.read_frame()).await;
         }
         // An attacker that does not spin.
         pause(Duration::from_millis(50)).await;
@@ -121,10 +131,17 @@ async fn hoard(port: u16, bytes: Vec<u8>, stopped: watch::Receiver<bool>) {
 async fn produce_large(port: u16) -> Result<Duration, String> {
     let failed = |e: std::io::Error| format!("a large request: {e}");
     let began = Instant::now();
-    let mut socket = Socket::connect(port).await.map_err(failed)?;
-    let request = produce(TOPIC, 0, batch(Codec::None, &vec![1; BATCH_BYTES]));
-    let body = socket.ask(PRODUCE, &request).await.map_err(failed)?;
-    match produced(&body).map_err(failed)? {
+    let mut socket = RawConnection::connect(port).await.map_err(failed)?;
+    let request = produce_request(
+        TOPIC,
+        0,
+        single_record_batch(Codec::None, &vec![1; BATCH_BYTES]),
+    );
+    let body = socket
+        .request(PRODUCE_VERSION, &request)
+        .await
+        .map_err(failed)?;
+    match decode_produce_response(&body).map_err(failed)? {
         (ErrorCode::NONE, _) => Ok(began.elapsed()),
         (code, _) => Err(format!("a large request: {code:?}")),
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use corelog_wire::kafka::ApiKey;
 
 use super::native;
-use crate::request::{FETCH, fetch};
-use crate::socket::frame;
-use crate::{Plan, Report, Socket, Stage};
+use crate::request::{FETCH_VERSION, fetch_request};
+use crate::socket::encode_request;
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 const LATENCY_MAX: Duration = Duration::from_secs(2);
@@ -18,16 +18,16 @@ const GROWTH_MAX: u64 = 16 << 20;
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn lengths(plan: &Plan) -> Result<Report, String> {
-    let mut stage = Stage::open(plan, "lengths", Vec::new()).await?;
-    let before = stage.process().memory()?.resident;
+pub async fn lengths(plan: &AttackPlan) -> Result<AttackReport, String> {
+    let mut stage = Testbed::start(plan, "lengths", Vec::new()).await?;
+    let before = stage.process().memory()?.resident_bytes;
     // Each frame has a connection of its own, and so a handshake.
     let rounds = plan.pick(if plan.tls { 5 } else { 60 }, 2_000);
     let (forged, native) = (forged(), native::forged());
-    let port = stage.port();
+    let port = stage.kafka_port();
     let native_port = stage.native_port();
     for round in 0..rounds {
-        plan.tell(format_args!("round {round} of {rounds}"));
+        plan.print_progress(format_args!("round {round} of {rounds}"));
         for (name, bytes) in &forged {
             attack(&mut stage, port, name, bytes).await?;
         }
@@ -37,16 +37,16 @@ pub async fn lengths(plan: &Plan) -> Result<Report, String> {
     }
     stage
         .report
-        .figure("frames", rounds * (forged.len() + native.len()));
+        .add_stat("frames", rounds * (forged.len() + native.len()));
     let longest = forged.iter().map(|(_, bytes)| bytes.len()).max();
-    stage.report.figure("longest sent", longest.unwrap_or(0));
-    stage.judge_memory(before + GROWTH_MAX)?;
-    stage.judge(LATENCY_MAX);
-    stage.close().await
+    stage.report.add_stat("longest sent", longest.unwrap_or(0));
+    stage.check_memory(before + GROWTH_MAX)?;
+    stage.check_latency(LATENCY_MAX);
+    stage.finish().await
 }
 
-async fn attack(stage: &mut Stage, port: u16, name: &str, bytes: &[u8]) -> Result<(), String> {
-    let socket = Socket::connect(port).await;
+async fn attack(stage: &mut Testbed, port: u16, name: &str, bytes: &[u8]) -> Result<(), String> {
+    let socket = RawConnection::connect(port).await;
     let mut socket = socket.map_err(|e| format!("{name}: {e}"))?;
     // The broker may close while it is written to.
     let _ = socket.write(bytes).await;
@@ -59,7 +59,7 @@ async fn attack(stage: &mut Stage, port: u16, name: &str, bytes: &[u8]) -> Resul
 
 /// Lengths that no request has, frames that are whole and wrong, and one that is cut.
 fn forged() -> Vec<(&'static str, Vec<u8>)> {
-    let mut valid = frame(FETCH, 1, &fetch("none", 0, 0, 1));
+    let mut valid = encode_request(FETCH_VERSION, 1, &fetch_request("none", 0, 0, 1));
     valid.truncate(valid.len() - 3);
     let short = u32::try_from(valid.len() - 4).expect("it is short");
     valid[..4].copy_from_slice(&short.to_be_bytes());

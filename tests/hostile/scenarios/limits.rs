@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corelog_faults::{Setup, pause, say_skipped};
+use corelog_faults::{BrokerSetup, pause, report_skipped};
 use corelog_record::Codec;
 use corelog_wire::kafka::{ApiVersionsRequest, CreateTopicsResponse, ErrorCode};
 use tokio::sync::watch;
@@ -14,10 +14,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::slow_readers::{fill, read};
-use crate::healthy::{fetched, produced};
-use crate::request::{CREATE, FETCH, PRODUCE, batch, create, fetch, produce};
-use crate::stage::{Settings, create_topic, setup};
-use crate::{Plan, Report, Socket, Stage};
+use crate::healthy::{decode_fetch_response, decode_produce_response};
+use crate::request::{
+    CREATE_TOPICS_VERSION, FETCH_VERSION, PRODUCE_VERSION, create_topic_request, fetch_request,
+    produce_request, single_record_batch,
+};
+use crate::testbed::{BrokerSettings, create_topic, prepare_broker};
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
@@ -32,19 +35,23 @@ const BATCH_BYTES: usize = 500 << 10;
 ///
 /// # Errors
 /// If a broker does not start, or the attack cannot be carried out.
-pub async fn limits(plan: &Plan) -> Result<Report, String> {
-    let mut report = Report::new("limits");
+pub async fn limits(plan: &AttackPlan) -> Result<AttackReport, String> {
+    let mut report = AttackReport::new("limits");
     memlock(plan, &mut report).await?;
-    plan.tell("few descriptors");
+    plan.print_progress("few descriptors");
     descriptors(plan, &mut report).await?;
-    plan.tell("a cgroup");
+    plan.print_progress("a cgroup");
     cgroup(plan, &mut report).await?;
     Ok(report)
 }
 
 /// The broker, behind a shell that lowers a limit first.
-fn limited(plan: &Plan, settings: Settings, lower: &str) -> Result<Setup, String> {
-    let mut setup = setup(plan, settings)?;
+fn limited(
+    plan: &AttackPlan,
+    settings: BrokerSettings,
+    lower: &str,
+) -> Result<BrokerSetup, String> {
+    let mut setup = prepare_broker(plan, settings)?;
     let script = plan.dir.join("limited");
     let failed = |e: io::Error| format!("write {}: {e}", script.display());
     let binary = fs::canonicalize(&plan.binary).map_err(failed)?;
@@ -59,12 +66,16 @@ fn limited(plan: &Plan, settings: Settings, lower: &str) -> Result<Setup, String
 }
 
 /// The start fails, and says these words.
-async fn refused(report: &mut Report, setup: &Setup, words: &str) -> Result<(), String> {
-    let start = setup.start();
+async fn refused(
+    report: &mut AttackReport,
+    setup: &BrokerSetup,
+    words: &str,
+) -> Result<(), String> {
+    let start = setup.spawn();
     let mut broker = start.map_err(|e| format!("start {}: {e}", setup.binary.display()))?;
-    let outcome = broker.ready().await;
+    let outcome = broker.wait_ready().await;
     broker.wait();
-    let log = fs::read_to_string(&setup.log).map_err(|e| format!("the log: {e}"))?;
+    let log = fs::read_to_string(&setup.log_path).map_err(|e| format!("the log: {e}"))?;
     report.require(
         outcome.is_err() && log.contains(words),
         format_args!("a start is not refused with {words:?}: {log}"),
@@ -73,31 +84,35 @@ async fn refused(report: &mut Report, setup: &Setup, words: &str) -> Result<(), 
 }
 
 /// One runtime says what it lacks; the other needs none.
-async fn memlock(plan: &Plan, report: &mut Report) -> Result<(), String> {
+async fn memlock(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
     let settings = vec![("runtime", "glommio".into())];
     let setup = limited(plan, settings, "ulimit -l 64")?;
     refused(report, &setup, "memlock").await?;
-    let setup = limited(plan, Settings::new(), "ulimit -l 0")?;
-    let (broker, _) = setup.serve().await?;
+    let setup = limited(plan, BrokerSettings::new(), "ulimit -l 0")?;
+    let (broker, _) = setup.start_and_wait().await?;
     create_topic(setup.port, TOPIC, 1, &[]).await?;
     broker.drain().await?;
-    report.figure("memlock", "refused by glommio, not needed by ring");
+    report.add_stat("memlock", "refused by glommio, not needed by ring");
     Ok(())
 }
 
 /// More clients than there are descriptors for, while segments are made and read.
-async fn descriptors(plan: &Plan, report: &mut Report) -> Result<(), String> {
-    let few = limited(plan, Settings::new(), "ulimit -n 512")?;
+async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
+    let few = limited(plan, BrokerSettings::new(), "ulimit -n 512")?;
     refused(report, &few, "may open 512 files").await?;
-    let setup = limited(plan, Settings::new(), &format!("ulimit -n {DESCRIPTORS}"))?;
-    let mut stage = Stage::open_with(setup, "limits").await?;
-    let mut early = Socket::connect(stage.port())
+    let setup = limited(
+        plan,
+        BrokerSettings::new(),
+        &format!("ulimit -n {DESCRIPTORS}"),
+    )?;
+    let mut stage = Testbed::start_with(setup, "limits").await?;
+    let mut early = RawConnection::connect(stage.kafka_port())
         .await
         .map_err(|e| e.to_string())?;
     let mut held = Vec::new();
     for _ in 0..2 * DESCRIPTORS {
         // Refused by the broker, or never taken out of the kernel's queue.
-        if let Ok(Some(socket)) = greet(stage.port()).await {
+        if let Ok(Some(socket)) = greet(stage.kafka_port()).await {
             held.push(socket);
         }
     }
@@ -107,13 +122,13 @@ async fn descriptors(plan: &Plan, report: &mut Report) -> Result<(), String> {
         let written = write_files(&mut early, &topic).await;
         written.map_err(|e| format!("{topic}: {e}"))?;
     }
-    let (_, http) = stage.ask_http().await?;
-    let used = stage.process().descriptors()?;
-    report.figure(
+    let (_, http) = stage.probe_http().await?;
+    let used = stage.process().descriptor_count()?;
+    report.add_stat(
         "descriptors",
         format_args!("{used} of {DESCRIPTORS}, {} clients held", held.len()),
     );
-    report.figure("HTTP meanwhile", format_args!("{http:.1?}"));
+    report.add_stat("HTTP meanwhile", format_args!("{http:.1?}"));
     report.require(
         used < u64::from(DESCRIPTORS),
         format_args!("{used} descriptors"),
@@ -125,45 +140,52 @@ async fn descriptors(plan: &Plan, report: &mut Report) -> Result<(), String> {
     drop(held);
     let open = |open| open <= 2;
     stage.until_metric("connections", open, ANSWER_WAIT).await?;
-    let again = greet(stage.port()).await;
+    let again = greet(stage.kafka_port()).await;
     report.require(
         matches!(again, Ok(Some(_))),
         "nobody is served after the others have gone",
     );
-    stage.judge(LATENCY_MAX);
-    report.absorb(&stage.close().await?);
+    stage.check_latency(LATENCY_MAX);
+    report.merge(&stage.finish().await?);
     Ok(())
 }
 
 /// Makes a topic whose records fill a few segments, and reads the first.
-async fn write_files(socket: &mut Socket, topic: &str) -> io::Result<()> {
-    let request = create(topic, 1, &[("segment.bytes", "1048576")]);
-    let body = socket.ask(CREATE, &request).await?;
-    let response = CreateTopicsResponse::decode(CREATE, &body).map_err(io::Error::other)?;
+async fn write_files(socket: &mut RawConnection, topic: &str) -> io::Result<()> {
+    let request = create_topic_request(topic, 1, &[("segment.bytes", "1048576")]);
+    let body = socket.request(CREATE_TOPICS_VERSION, &request).await?;
+    let response =
+        CreateTopicsResponse::decode(CREATE_TOPICS_VERSION, &body).map_err(io::Error::other)?;
     let code = response.topics.first().map(|topic| topic.error_code);
     if code != Some(ErrorCode::NONE) {
         return Err(io::Error::other(format!("create: {code:?}")));
     }
     for _ in 0..6 {
-        let request = produce(topic, 0, batch(Codec::None, &vec![5; BATCH_BYTES]));
-        let body = socket.ask(PRODUCE, &request).await?;
-        let (code, _) = produced(&body)?;
+        let request = produce_request(
+            topic,
+            0,
+            single_record_batch(Codec::None, &vec![5; BATCH_BYTES]),
+        );
+        let body = socket.request(PRODUCE_VERSION, &request).await?;
+        let (code, _) = decode_produce_response(&body)?;
         if code != ErrorCode::NONE {
             return Err(io::Error::other(format!("produce: {code:?}")));
         }
     }
-    let body = socket.ask(FETCH, &fetch(topic, 0, 0, 1 << 20)).await?;
-    match fetched(&body)? {
+    let body = socket
+        .request(FETCH_VERSION, &fetch_request(topic, 0, 0, 1 << 20))
+        .await?;
+    match decode_fetch_response(&body)? {
         (ErrorCode::NONE, BATCH_BYTES.., _) => Ok(()),
         other => Err(io::Error::other(format!("fetch: {other:?}"))),
     }
 }
 
 /// A client that has been answered; None if it was refused.
-async fn greet(port: u16) -> io::Result<Option<Socket>> {
-    let mut socket = Socket::connect(port).await?;
+async fn greet(port: u16) -> io::Result<Option<RawConnection>> {
+    let mut socket = RawConnection::connect(port).await?;
     let request = ApiVersionsRequest::default();
-    let answered = timeout(ANSWER_WAIT, socket.ask(0, &request)).await;
+    let answered = timeout(ANSWER_WAIT, socket.request(0, &request)).await;
     Ok(answered
         .is_ok_and(|answer| answer.is_ok())
         .then_some(socket))
@@ -215,16 +237,16 @@ impl Drop for Cgroup {
 }
 
 /// Slow consumers, as many as are let in, in a group that has room for the budgets and little more.
-async fn cgroup(plan: &Plan, report: &mut Report) -> Result<(), String> {
+async fn cgroup(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
     let name = format!("corelog-hostile-{}", plan.port);
     let Some(cgroup) = Cgroup::create(&name, CGROUP_BYTES) else {
-        say_skipped("limits of a cgroup", "it needs root, and a memory cgroup");
+        report_skipped("limits of a cgroup", "it needs root, and a memory cgroup");
         return Ok(());
     };
     let enter = format!("echo $$ > {}/cgroup.procs", cgroup.dir.display());
     refused(
         report,
-        &limited(plan, Settings::new(), &enter)?,
+        &limited(plan, BrokerSettings::new(), &enter)?,
         "or of its cgroup",
     )
     .await?;
@@ -236,28 +258,28 @@ async fn cgroup(plan: &Plan, report: &mut Report) -> Result<(), String> {
         ("log.block_cache_bytes", "8MiB".into()),
     ];
     let setup = limited(plan, settings, &enter)?;
-    let mut stage = Stage::open_with(setup, "limits").await?;
-    fill(stage.port(), TOPIC, BATCH_BYTES, 64).await?;
+    let mut stage = Testbed::start_with(setup, "limits").await?;
+    fill(stage.kafka_port(), TOPIC, BATCH_BYTES, 64).await?;
     let (stop, stopped) = watch::channel(false);
     let mut readers = JoinSet::new();
     for number in 0..plan.pick(300, 3_000) {
-        let request = fetch(TOPIC, 0, number % 64, 8 << 20);
-        readers.spawn(read(stage.port(), request, stopped.clone()));
+        let request = fetch_request(TOPIC, 0, number % 64, 8 << 20);
+        readers.spawn(read(stage.kafka_port(), request, stopped.clone()));
     }
     for _ in 0..plan.pick(8, 60) {
         pause(Duration::from_secs(1)).await;
-        plan.tell(format_args!("{:?}", stage.process().memory()?));
+        plan.print_progress(format_args!("{:?}", stage.process().memory()?));
     }
     let kills = cgroup.kills().unwrap_or(0);
     let open = stage.metric("connections").await?;
-    report.figure("cgroup", format_args!("{} MiB", CGROUP_BYTES >> 20));
-    report.bytes("peak RSS in it", stage.process().memory()?.peak);
-    report.figure("connections in it", open);
+    report.add_stat("cgroup", format_args!("{} MiB", CGROUP_BYTES >> 20));
+    report.add_size("peak RSS in it", stage.process().memory()?.peak_bytes);
+    report.add_stat("connections in it", open);
     report.require(kills == 0, format_args!("the kernel killed {kills} times"));
-    stage.judge(LATENCY_MAX);
+    stage.check_latency(LATENCY_MAX);
     // Nobody may listen any more.
     let _ = stop.send(true);
     while readers.join_next().await.is_some() {}
-    report.absorb(&stage.close().await?);
+    report.merge(&stage.finish().await?);
     Ok(())
 }

@@ -7,17 +7,18 @@ use corelog_base::{Random, crc32c};
 use corelog_fuzz::mutate;
 use corelog_record::Codec;
 use corelog_wire::native::{
-    FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Outbound, groups, transactions, v1, v2,
+    FLAG_MORE, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader, Outbound, groups,
+    transactions, v1, v2,
 };
 use tokio::time::timeout;
 
 use super::fuzz::{ANSWER_WAIT, Seen};
-use crate::Socket;
-use crate::request::batch;
+use crate::RawConnection;
+use crate::request::single_record_batch;
 
 /// The correlation id of the question whose answer comes behind a mutant's.
 const LAST: u64 = u64::MAX;
-const LIMITS: Limits = Limits {
+const LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
     payload_bytes_max: 64 << 20,
 };
@@ -56,7 +57,7 @@ fn parts() -> Vec<v1::FetchPart> {
 
 /// A valid request of each kind that needs no coordinator.
 fn valid() -> Vec<Vec<u8>> {
-    let batch = batch(Codec::None, b"value");
+    let batch = single_record_batch(Codec::None, b"value");
     let produce = v1::ProduceRequest {
         acks: -1,
         timeout_ms: 1000,
@@ -90,7 +91,7 @@ fn valid() -> Vec<Vec<u8>> {
         dry: true,
     };
     let list = v1::ListOffsetsRequest {
-        parts: vec![v1::ListPart {
+        parts: vec![v1::ListOffsetsPart {
             topic: [9; 16],
             partition: 0,
             epoch: -1,
@@ -122,7 +123,7 @@ fn valid() -> Vec<Vec<u8>> {
 
 fn offsets(epoch: i32) -> groups::OffsetCommitRequest {
     groups::OffsetCommitRequest {
-        member: groups::Member {
+        member: groups::GroupMemberIdentity {
             group: "a-fuzzed-group".into(),
             id: "a-fuzzed-member".into(),
             epoch,
@@ -139,7 +140,7 @@ fn offsets(epoch: i32) -> groups::OffsetCommitRequest {
 fn of_groups() -> Vec<Vec<u8>> {
     let group = offsets(0).member.group;
     let find = groups::FindCoordinatorRequest {
-        kind: groups::GROUP,
+        kind: groups::KEY_KIND_GROUP,
         key: group.clone(),
     };
     let beat = |epoch| groups::GroupHeartbeatRequest {
@@ -153,7 +154,7 @@ fn of_groups() -> Vec<Vec<u8>> {
     };
     let fetch = groups::OffsetFetchRequest {
         group,
-        topics: vec![groups::Partitions {
+        topics: vec![groups::PartitionsOfTopic {
             topic: [9; 16],
             partitions: vec![0, 1],
         }],
@@ -169,8 +170,8 @@ fn of_groups() -> Vec<Vec<u8>> {
 
 fn of_transactions() -> Vec<Vec<u8>> {
     let id = "a-fuzzed-producer";
-    let batch = batch(Codec::None, b"value");
-    let producer = transactions::Producer { id: 0, epoch: 0 };
+    let batch = single_record_batch(Codec::None, b"value");
+    let producer = transactions::TxnProducer { id: 0, epoch: 0 };
     let init = transactions::InitTransactionsRequest {
         transactional_id: id.into(),
         timeout_ms: 1000,
@@ -238,10 +239,10 @@ pub(super) fn forged() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// The next frame's header; an error if the broker has closed.
-async fn answer(socket: &mut Socket, left: &mut Vec<u8>) -> io::Result<Header> {
+async fn answer(socket: &mut RawConnection, left: &mut Vec<u8>) -> io::Result<NativeHeader> {
     let mut buffer = [0; 4096];
     loop {
-        if let Ok(header) = Header::parse(left, LIMITS)
+        if let Ok(header) = NativeHeader::parse(left, LIMITS)
             && left.len() >= header.frame_bytes()
         {
             left.drain(..header.frame_bytes());
@@ -264,7 +265,7 @@ pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, St
         let (mut open, mut left) = match socket.take() {
             Some(open) => open,
             None => {
-                let connected = Socket::connect(port).await;
+                let connected = RawConnection::connect(port).await;
                 let connected = connected
                     .map_err(|e| format!("native frame {} of seed {seed}: {e}", seen.frames))?;
                 (connected, Vec::new())
@@ -312,7 +313,7 @@ fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
         frame[place] ^= 1 << random.below(8);
     }
     // What is promised is sent, unless it is much: a broker that waits for the rest tells nothing.
-    if let Ok(header) = Header::parse(&frame, LIMITS)
+    if let Ok(header) = NativeHeader::parse(&frame, LIMITS)
         && header.frame_bytes() <= PADDED_BYTES_MAX
     {
         frame.resize(header.frame_bytes(), 0);

@@ -5,16 +5,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use corelog_base::TopicId;
-use corelog_faults::Setup;
+use corelog_faults::BrokerSetup;
 use corelog_record::Codec;
 use corelog_wire::kafka::{
     ErrorCode, FetchPartition, FetchResponse, FetchTopic, PartitionProduceData, ProduceResponse,
     TopicProduceData,
 };
 
-use crate::request::{FETCH, PRODUCE, batch, fetch, produce};
-use crate::stage::{Settings, create_topic, setup};
-use crate::{Healthy, Plan, Process, Report, Socket, Stage};
+use crate::request::{
+    FETCH_VERSION, PRODUCE_VERSION, fetch_request, produce_request, single_record_batch,
+};
+use crate::testbed::{BrokerSettings, create_topic, prepare_broker};
+use crate::{AttackPlan, AttackReport, HealthyClient, ProcessMonitor, RawConnection, Testbed};
 
 /// A topic's; more topics are made until there are enough.
 const TOPIC_PARTITIONS: i32 = 5_000;
@@ -33,11 +35,12 @@ const DESCRIPTORS_MAX: u64 = 8_000;
 ///
 /// # Errors
 /// If they cannot be made, or the broker does not start again.
-pub async fn partitions(plan: &Plan) -> Result<Report, String> {
+pub async fn partitions(plan: &AttackPlan) -> Result<AttackReport, String> {
     let counts: Vec<i32> = plan.pick(vec![1_000], vec![10_000, 50_000]);
-    let mut report = Report::new("partitions");
+    let mut report = AttackReport::new("partitions");
     for count in counts {
-        let stage = Stage::open_with(setup(plan, Settings::new())?, "partitions").await?;
+        let stage =
+            Testbed::start_with(prepare_broker(plan, BrokerSettings::new())?, "partitions").await?;
         report = measure(plan, stage, report, count).await?;
     }
     Ok(report)
@@ -62,36 +65,42 @@ fn ranges(count: i32) -> Vec<(String, i32, i32)> {
 }
 
 async fn measure(
-    plan: &Plan,
-    mut stage: Stage,
-    mut report: Report,
+    plan: &AttackPlan,
+    mut stage: Testbed,
+    mut report: AttackReport,
     count: i32,
-) -> Result<Report, String> {
-    let before = stage.process().memory()?.resident;
+) -> Result<AttackReport, String> {
+    let before = stage.process().memory()?.resident_bytes;
     let began = Instant::now();
     let ranges = ranges(count);
     for (name, from, _) in ranges.iter().filter(|range| range.1 == 0) {
-        plan.tell(format_args!("{count}: create {name} after {from}"));
+        plan.print_progress(format_args!("{count}: create {name} after {from}"));
         let own = ranges.iter().filter(|range| range.0 == *name);
         let most = own.map(|range| range.2).max().unwrap_or(0);
-        create_topic(stage.port(), name, most, &[]).await?;
+        create_topic(stage.kafka_port(), name, most, &[]).await?;
     }
-    report.figure(
+    report.add_stat(
         format!("{count}: created in"),
         format_args!("{:.1?}", began.elapsed()),
     );
-    let grown = stage.process().memory()?.resident.saturating_sub(before);
-    report.bytes("memory", grown);
+    let grown = stage
+        .process()
+        .memory()?
+        .resident_bytes
+        .saturating_sub(before);
+    report.add_size("memory", grown);
     let began = Instant::now();
     let failed = |e: io::Error| format!("write to {count} partitions: {e}");
-    let mut socket = Socket::connect(stage.port()).await.map_err(failed)?;
+    let mut socket = RawConnection::connect(stage.kafka_port())
+        .await
+        .map_err(failed)?;
     for (name, from, to) in &ranges {
-        plan.tell(format_args!("{count}: write to {name} from {from}"));
+        plan.print_progress(format_args!("{count}: write to {name} from {from}"));
         write(&mut socket, name, *from, *to).await.map_err(failed)?;
     }
-    report.figure("written in", format_args!("{:.1?}", began.elapsed()));
-    stage.judge(LATENCY_MAX);
-    report.absorb(&stage.report);
+    report.add_stat("written in", format_args!("{:.1?}", began.elapsed()));
+    stage.check_latency(LATENCY_MAX);
+    report.merge(&stage.report);
     let setup = stage.setup.clone();
     stage.kill().await?;
     restart(plan, &setup, &mut report, count).await?;
@@ -99,20 +108,20 @@ async fn measure(
 }
 
 /// A record to each of these partitions.
-async fn write(socket: &mut Socket, topic: &str, from: i32, to: i32) -> io::Result<()> {
+async fn write(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io::Result<()> {
     let data = (from..to).map(|index| PartitionProduceData {
         index,
         records: value(topic, index).into(),
     });
-    let mut request = produce(topic, 0, Bytes::new());
+    let mut request = produce_request(topic, 0, Bytes::new());
     let topic = TopicProduceData {
         name: topic,
         topic_id: TopicId::ZERO,
         partition_data: data.collect(),
     };
     request.topic_data = vec![topic].into();
-    let body = socket.ask(PRODUCE, &request).await?;
-    let response = ProduceResponse::decode(PRODUCE, &body).map_err(io::Error::other)?;
+    let body = socket.request(PRODUCE_VERSION, &request).await?;
+    let response = ProduceResponse::decode(PRODUCE_VERSION, &body).map_err(io::Error::other)?;
     let topic = response.responses.first();
     let partitions = topic.map(|topic| topic.partition_responses);
     let partitions = partitions.iter().flat_map(|all| all.iter());
@@ -128,12 +137,12 @@ async fn write(socket: &mut Socket, topic: &str, from: i32, to: i32) -> io::Resu
 }
 
 fn value(topic: &str, index: i32) -> Bytes {
-    batch(Codec::None, format!("{topic} {index}").as_bytes())
+    single_record_batch(Codec::None, format!("{topic} {index}").as_bytes())
 }
 
 /// How many of these partitions give their record back.
-async fn read(socket: &mut Socket, topic: &str, from: i32, to: i32) -> io::Result<i32> {
-    let mut request = fetch(topic, 0, 0, 8 << 20);
+async fn read(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io::Result<i32> {
+    let mut request = fetch_request(topic, 0, 0, 8 << 20);
     let partitions = (from..to).map(|partition| FetchPartition {
         partition,
         partition_max_bytes: 4096,
@@ -145,8 +154,8 @@ async fn read(socket: &mut Socket, topic: &str, from: i32, to: i32) -> io::Resul
         ..Default::default()
     };
     request.topics = vec![asked].into();
-    let body = socket.ask(FETCH, &request).await?;
-    let response = FetchResponse::decode(FETCH, &body).map_err(io::Error::other)?;
+    let body = socket.request(FETCH_VERSION, &request).await?;
+    let response = FetchResponse::decode(FETCH_VERSION, &body).map_err(io::Error::other)?;
     let found = response.responses.first().map(|topic| topic.partitions);
     let partitions = found.iter().flat_map(|all| all.iter());
     let is_whole = |index: i32, bytes: &[u8]| {
@@ -162,52 +171,52 @@ async fn read(socket: &mut Socket, topic: &str, from: i32, to: i32) -> io::Resul
 
 /// After the kill: how long until it serves, and what that takes; then all is read.
 async fn restart(
-    plan: &Plan,
-    setup: &Setup,
-    report: &mut Report,
+    plan: &AttackPlan,
+    setup: &BrokerSetup,
+    report: &mut AttackReport,
     count: i32,
 ) -> Result<(), String> {
-    plan.tell(format_args!("{count}: start after a kill"));
-    let (broker, took) = setup.serve().await?;
-    let process = Process(broker.id());
-    report.figure("ready after a kill in", format_args!("{took:.1?}"));
-    report.bytes("RSS then", process.memory()?.resident);
+    plan.print_progress(format_args!("{count}: start after a kill"));
+    let (broker, took) = setup.start_and_wait().await?;
+    let process = ProcessMonitor(broker.pid());
+    report.add_stat("ready after a kill in", format_args!("{took:.1?}"));
+    report.add_size("RSS then", process.memory()?.resident_bytes);
     report.require(
         took <= READY_MAX,
         format_args!("{count}: ready after {took:?}"),
     );
-    let healthy = Healthy::start(setup.port);
+    let healthy = HealthyClient::start(setup.port);
     let began = Instant::now();
     let failed = |e: io::Error| format!("read {count} partitions: {e}");
-    let mut socket = Socket::connect(setup.port).await.map_err(failed)?;
+    let mut socket = RawConnection::connect(setup.port).await.map_err(failed)?;
     let mut whole = 0;
     for (name, from, to) in ranges(count) {
-        plan.tell(format_args!("{count}: read {name} from {from}"));
+        plan.print_progress(format_args!("{count}: read {name} from {from}"));
         whole += read(&mut socket, &name, from, to).await.map_err(failed)?;
     }
-    report.figure("read in", format_args!("{:.1?}", began.elapsed()));
+    report.add_stat("read in", format_args!("{:.1?}", began.elapsed()));
     report.require(
         whole == count,
         format_args!("{count}: {whole} gave their record back"),
     );
-    let seen = healthy.take();
+    let seen = healthy.take_stats();
     healthy.stop().await?;
-    report.figure(
+    report.add_stat(
         "produce p99 meanwhile",
         format_args!("{:.1?}", seen.produce.per_mille(990)),
     );
     let memory = process.memory()?;
-    let descriptors = process.descriptors()?;
-    report.bytes("peak", memory.peak);
-    report.figure("descriptors", descriptors);
+    let descriptors = process.descriptor_count()?;
+    report.add_size("peak", memory.peak_bytes);
+    report.add_stat("descriptors", descriptors);
     report.require(
         descriptors <= DESCRIPTORS_MAX,
         format_args!("{count}: {descriptors} descriptors"),
     );
     let fair = BASE_BYTES + u64::try_from(count).unwrap_or(0) * PARTITION_BYTES;
     report.require(
-        memory.peak <= fair,
-        format_args!("{count}: {} MiB", memory.peak >> 20),
+        memory.peak_bytes <= fair,
+        format_args!("{count}: {} MiB", memory.peak_bytes >> 20),
     );
     broker.drain().await
 }

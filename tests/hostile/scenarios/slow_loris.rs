@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use super::native;
-use crate::{Plan, Report, Socket, Stage};
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 
@@ -15,20 +15,20 @@ const LATENCY_MAX: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn slow_loris(plan: &Plan) -> Result<Report, String> {
+pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
     // The long one obeys the defaults, which are those of `docs/reference/settings.md`.
     let (wait, every) = plan.pick((2, 300), (30, 10_000));
     let settings = vec![
         ("kafka.request_wait_seconds", wait.to_string()),
         ("http.wait_seconds", wait.to_string()),
     ];
-    let mut stage = Stage::open(plan, "slow_loris", settings).await?;
+    let mut stage = Testbed::start(plan, "slow_loris", settings).await?;
     let count = plan.pick(50, 1000);
     let mut attacks = JoinSet::new();
     for (name, listener, bytes) in beginnings() {
         for _ in 0..count {
             let port = match listener {
-                Listener::Kafka => stage.port(),
+                Listener::Kafka => stage.kafka_port(),
                 Listener::Http => stage.http_port(),
                 Listener::Native => stage.native_port(),
             };
@@ -36,7 +36,7 @@ pub async fn slow_loris(plan: &Plan) -> Result<Report, String> {
             attacks.spawn(async move { (name, feed.await) });
         }
     }
-    let (_, http) = stage.ask_http().await?;
+    let (_, http) = stage.probe_http().await?;
     // The sweep is late by a second at most, and what it goes by by another; the machine is busy.
     let bound = Duration::from_secs(wait + 10);
     let mut slowest = Duration::ZERO;
@@ -46,22 +46,22 @@ pub async fn slow_loris(plan: &Plan) -> Result<Report, String> {
         let took = took.map_err(|e| format!("{name}: {e}"))?;
         slowest = slowest.max(took);
         closed += 1;
-        plan.tell(format_args!(
+        plan.print_progress(format_args!(
             "{closed} closed, the slowest after {slowest:.1?}"
         ));
         stage
             .report
             .require(took <= bound, format_args!("{name} lasted {took:?}"));
     }
-    stage.report.figure("closed", closed);
-    stage.report.figure("deadline", format_args!("{wait} s"));
+    stage.report.add_stat("closed", closed);
+    stage.report.add_stat("deadline", format_args!("{wait} s"));
     stage
         .report
-        .figure("slowest close", format_args!("{slowest:.1?}"));
-    stage.report.figure("HTTP", format_args!("{http:.1?}"));
-    stage.judge_memory(512 << 20)?;
-    stage.judge(LATENCY_MAX);
-    stage.close().await
+        .add_stat("slowest close", format_args!("{slowest:.1?}"));
+    stage.report.add_stat("HTTP", format_args!("{http:.1?}"));
+    stage.check_memory(512 << 20)?;
+    stage.check_latency(LATENCY_MAX);
+    stage.finish().await
 }
 
 #[derive(Clone, Copy)]
@@ -99,7 +99,7 @@ fn beginnings() -> Vec<(&'static str, Listener, Vec<u8>)> {
 /// Feeds a byte at a time until the broker closes; how long that took.
 async fn feed(port: u16, begin: Vec<u8>, every: Duration) -> io::Result<Duration> {
     let began = Instant::now();
-    let mut socket = Socket::connect(port).await?;
+    let mut socket = RawConnection::connect(port).await?;
     socket.write(&begin).await?;
     // At most as many bytes as the length has that was promised.
     let mut drops = 0;

@@ -10,11 +10,13 @@ use corelog_wire::kafka::{ErrorCode, FetchRequest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::healthy::produced;
-use crate::request::{FETCH, PRODUCE, batch, fetch, produce};
-use crate::socket::frame;
-use crate::stage::create_topic;
-use crate::{Plan, Report, Socket, Stage};
+use crate::healthy::decode_produce_response;
+use crate::request::{
+    FETCH_VERSION, PRODUCE_VERSION, fetch_request, produce_request, single_record_batch,
+};
+use crate::socket::encode_request;
+use crate::testbed::create_topic;
+use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 /// Topics, the size of their batches, and how much is asked for at once.
 const TOPICS: [(&str, usize, i32); 3] = [
@@ -24,9 +26,9 @@ const TOPICS: [(&str, usize, i32); 3] = [
 ];
 const CONNECTION_SECONDS: u32 = 12;
 const LATENCY_MAX: Duration = Duration::from_secs(3);
-/// The quarter of a core's `kafka.memory_bytes` that responses may take; reads from the disk that are
-/// under way, 32 of 2 MiB; and the log's caches with what is not yet in segments, and the allocator's.
-/// When reads had no turns, 300 readers took 150 MiB more than this.
+/// The quarter of a core's `kafka.memory_bytes` that responses may take; reads from the disk that
+/// are under way, 32 of 2 MiB; and the log's caches with what is not yet in segments, and the
+/// allocator's. When reads had no turns, 300 readers took 150 MiB more than this.
 const POOLS: u64 = (64 + 64 + 128) << 20;
 /// A connection's own.
 const CONNECTION_BYTES: u64 = 192 << 10;
@@ -36,47 +38,47 @@ const CONNECTION_BYTES: u64 = 192 << 10;
 ///
 /// # Errors
 /// If the attack cannot be carried out.
-pub async fn slow_readers(plan: &Plan) -> Result<Report, String> {
+pub async fn slow_readers(plan: &AttackPlan) -> Result<AttackReport, String> {
     // Small caches, so that what is read comes from the disk and is nobody else's memory.
     let settings = vec![
         ("log.tail_cache_bytes", "1MiB".into()),
         ("log.block_cache_bytes", "8MiB".into()),
     ];
-    let mut stage = Stage::open(plan, "slow_readers", settings).await?;
+    let mut stage = Testbed::start(plan, "slow_readers", settings).await?;
     let batches = plan.pick(64, 512);
     for (topic, batch_bytes, _) in &TOPICS[..2] {
-        fill(stage.port(), topic, *batch_bytes, batches).await?;
+        fill(stage.kafka_port(), topic, *batch_bytes, batches).await?;
     }
-    stage.process().forget_peak()?;
-    let before = stage.process().memory()?.resident;
+    stage.process().reset_peak()?;
+    let before = stage.process().memory()?.resident_bytes;
     let count: u32 = plan.pick(300, 1_000);
     let (stop, stopped) = watch::channel(false);
     let mut readers = JoinSet::new();
     let mut random = Random::new(plan.seed);
     for (_, (topic, _, bytes_max)) in (0..count).zip(TOPICS.iter().cycle()) {
         let offset = i64::try_from(random.below(batches)).unwrap_or(0);
-        let request = fetch(topic, 0, offset, *bytes_max);
-        readers.spawn(read(stage.port(), request, stopped.clone()));
+        let request = fetch_request(topic, 0, offset, *bytes_max);
+        readers.spawn(read(stage.kafka_port(), request, stopped.clone()));
     }
     let seconds = plan.pick(6, 120);
     for second in 0..seconds {
         pause(Duration::from_secs(1)).await;
-        plan.tell(format_args!("{second} of {seconds} s"));
+        plan.print_progress(format_args!("{second} of {seconds} s"));
     }
     let open = stage.metric("connections").await?;
     let free = stage.metric("frame_bytes_free").await?;
-    let (_, http) = stage.ask_http().await?;
-    stage.report.figure("readers", count);
-    stage.report.figure("connections", open);
-    stage.report.bytes("frame pool free", free);
-    stage.report.figure("HTTP", format_args!("{http:.1?}"));
+    let (_, http) = stage.probe_http().await?;
+    stage.report.add_stat("readers", count);
+    stage.report.add_stat("connections", open);
+    stage.report.add_size("frame pool free", free);
+    stage.report.add_stat("HTTP", format_args!("{http:.1?}"));
     let readers_bytes = u64::from(count) * CONNECTION_BYTES;
-    stage.judge_memory(before + POOLS + readers_bytes)?;
-    stage.judge(LATENCY_MAX);
+    stage.check_memory(before + POOLS + readers_bytes)?;
+    stage.check_latency(LATENCY_MAX);
     // Nobody may listen any more.
     let _ = stop.send(true);
     while readers.join_next().await.is_some() {}
-    stage.close().await
+    stage.finish().await
 }
 
 /// Batches that do not compress, of one record each.
@@ -88,12 +90,15 @@ pub(super) async fn fill(
 ) -> Result<(), String> {
     create_topic(port, topic, 1, &[]).await?;
     let failed = |e: std::io::Error| format!("fill {topic}: {e}");
-    let mut socket = Socket::connect(port).await.map_err(failed)?;
-    let batch: Bytes = batch(Codec::None, &vec![3; batch_bytes]);
+    let mut socket = RawConnection::connect(port).await.map_err(failed)?;
+    let batch: Bytes = single_record_batch(Codec::None, &vec![3; batch_bytes]);
     for _ in 0..batches {
-        let request = produce(topic, 0, batch.clone());
-        let body = socket.ask(PRODUCE, &request).await.map_err(failed)?;
-        let (code, _) = produced(&body).map_err(failed)?;
+        let request = produce_request(topic, 0, batch.clone());
+        let body = socket
+            .request(PRODUCE_VERSION, &request)
+            .await
+            .map_err(failed)?;
+        let (code, _) = decode_produce_response(&body).map_err(failed)?;
         if code != ErrorCode::NONE {
             return Err(format!("fill {topic}: {code:?}"));
         }
@@ -109,11 +114,13 @@ pub(super) async fn read(
     stopped: watch::Receiver<bool>,
 ) {
     while !*stopped.borrow() {
-        let Ok(mut socket) = Socket::narrow(port).await else {
+        let Ok(mut socket) = RawConnection::connect_with_tiny_buffer(port).await else {
             pause(Duration::from_millis(100)).await;
             continue;
         };
-        let asked: Vec<u8> = (0..100).flat_map(|n| frame(FETCH, n, &request)).collect();
+        let asked: Vec<u8> = (0..100)
+            .flat_map(|n| encode_request(FETCH_VERSION, n, &request))
+            .collect();
         let mut is_open = socket.write(&asked).await.is_ok();
         for _ in 0..CONNECTION_SECONDS {
             is_open = is_open && matches!(socket.read(&mut [0]).await, Ok(1..));

@@ -3,24 +3,24 @@
 
 use std::path::Path;
 
-use corelog_faults::{binary, free_ports, remove};
-use corelog_hostile::{Plan, Report, Size, scenarios};
+use corelog_faults::{broker_binary, free_ports, remove_dir_if_exists};
+use corelog_hostile::{AttackPlan, AttackReport, RunLength, scenarios};
 
 /// A name that starts with `tls-` runs within TLS.
-fn check(name: &str, scenario: impl AsyncFnOnce(&Plan) -> Result<Report, String>) {
-    let plan = Plan {
-        binary: binary(),
+fn check(name: &str, scenario: impl AsyncFnOnce(&AttackPlan) -> Result<AttackReport, String>) {
+    let plan = AttackPlan {
+        binary: broker_binary(),
         dir: Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("hostile-{name}")),
         port: free_ports(),
         seed: 1,
-        size: Size::Short,
+        length: RunLength::Short,
         tls: name.starts_with("tls-"),
     };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let report = runtime.block_on(scenario(&plan)).unwrap();
     println!("{report}");
     assert!(report.is_clean(), "{report}");
-    remove(&plan.dir).unwrap();
+    remove_dir_if_exists(&plan.dir).unwrap();
 }
 
 #[test]

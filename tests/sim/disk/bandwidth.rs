@@ -10,7 +10,7 @@ use corelog_base::Monotonic;
 pub struct Bandwidth {
     bytes_per_second: u64,
     /// The time at which all queued transfers are complete.
-    free_at/*>busy_until*/: Monotonic,
+    busy_until: Monotonic,
 }
 
 impl Bandwidth {
@@ -22,15 +22,15 @@ impl Bandwidth {
         assert!(bytes_per_second > 0);
         Self {
             bytes_per_second,
-            free_at: Monotonic::default(),
+            busy_until: Monotonic::default(),
         }
     }
 
     /// Queues a transfer, and returns the time until it completes.
     pub(crate) fn transfer(&mut self, now: Monotonic, bytes: u64) -> Duration {
         let transfer_time = Duration::from_nanos(bytes * 1_000_000_000 / self.bytes_per_second);
-        self.free_at = self.free_at.max(now) + transfer_time;
-        self.free_at.since(now)
+        self.busy_until = self.busy_until.max(now) + transfer_time;
+        self.busy_until.since(now)
     }
 }
 
@@ -45,7 +45,14 @@ mod tests {
             let delay = disk.transfer(Monotonic(at_ms * 1_000_000), bytes);
             delay.as_millis()
         };
-        assert_eq!([transfer_ms(0, 10_000), transfer_ms(1, 10_000), transfer_ms(5, 0)], [10, 19, 15]);
+        assert_eq!(
+            [
+                transfer_ms(0, 10_000),
+                transfer_ms(1, 10_000),
+                transfer_ms(5, 0)
+            ],
+            [10, 19, 15]
+        );
         assert_eq!(transfer_ms(500, 3_000), 3);
     }
 }

@@ -8,12 +8,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Random};
-use corelog_rt::{DirEntry, OpenMode, Space};
+use corelog_rt::{DirEntry, FileSystemSpace, OpenMode};
 
 use super::bandwidth::Bandwidth;
-use super::content::Content;
-use super::image::{Data, PAGE_BYTES};
-use super::tree::{Inode, Tree};
+use super::content::FileContent;
+use super::image::{PAGE_BYTES, WriteData};
+use super::tree::{DirectoryTree, Inode};
 
 /// The faults that are currently injected into a disk. Rates are per million operations.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -34,14 +34,14 @@ pub struct DiskFaults {
     /// occupy.
     pub foreign_bytes: u64,
     /// Fails a single operation: the n-th one from this call site, counted from 1.
-    pub breaks/*>fail_at*/: Option<(Site, u64)>,
+    pub fail_at: Option<(DiskCallSite, u64)>,
     /// Whether commits and flushes report success without making anything durable.
-    pub forgets_flushes/*>ignores_flushes*/: bool,
+    pub ignores_flushes: bool,
 }
 
 /// A kind of disk operation, and the source line that issues it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Site/*>DiskCallSite*/ {
+pub struct DiskCallSite {
     /// The name of the operation, such as `write` or `flush`.
     pub operation: &'static str,
     /// The path of the source file.
@@ -49,7 +49,7 @@ pub struct Site/*>DiskCallSite*/ {
     pub line: u32,
 }
 
-impl Site {
+impl DiskCallSite {
     pub(crate) fn new(operation: &'static str, caller: &'static Location<'static>) -> Self {
         Self {
             operation,
@@ -59,7 +59,7 @@ impl Site {
     }
 }
 
-const CAPACITY_BYTES/*>DEFAULT_CAPACITY_BYTES*/: u64 = 1 << 40;
+const DEFAULT_CAPACITY_BYTES: u64 = 1 << 40;
 
 // Linux error numbers.
 const EIO: i32 = 5;
@@ -67,10 +67,10 @@ const ENOSPC: i32 = 28;
 
 /// The simulated disk of one host: its file system, its speed and its injected faults.
 pub struct Disk {
-    pub(super) tree: Tree,
+    pub(super) tree: DirectoryTree,
     /// The content of each regular file, by inode. An unlinked file is kept until the next power
     /// loss, which may bring its name back.
-    pub(super) files: BTreeMap<u64, Content>,
+    pub(super) files: BTreeMap<u64, FileContent>,
     pub faults: DiskFaults,
     /// The bandwidth that all operations share. With `None`, each operation transfers 2 GB/s,
     /// however many are in flight.
@@ -88,7 +88,7 @@ pub struct Disk {
     pub is_thin: bool,
     /// Directories below which writes and flushes of files hang, for as long as they are listed
     /// here.
-    pub held/*>stalled_dirs*/: Vec<PathBuf>,
+    pub stalled_dirs: Vec<PathBuf>,
     /// The total size of all writes submitted to this disk.
     pub written_bytes: u64,
     /// The direct I/O alignment in bytes for files that are opened from now on. A power of two, at
@@ -96,20 +96,20 @@ pub struct Disk {
     pub alignment: u32,
     /// The write lock of each inode: the generation of the owning process, and a token that is
     /// dropped when the file is closed.
-    writers/*>write_locks*/: BTreeMap<u64, (u64, Weak<()>)>,
-    /// The number of operations per call site. Counting stops when [`Disk::is_past_breaking`] is
+    write_locks: BTreeMap<u64, (u64, Weak<()>)>,
+    /// The number of operations per call site. Counting stops when [`Disk::is_failure_disarmed`] is
     /// set.
-    pub sites/*>call_counts*/: BTreeMap<Site, u64>,
-    /// Whether the single failure in [`DiskFaults::breaks`] is disabled from now on.
-    pub is_past_breaking/*>is_failure_disarmed*/: bool,
-    /// Whether the single failure in [`DiskFaults::breaks`] has occurred.
-    pub has_broken/*>has_injected_failure*/: bool,
+    pub call_counts: BTreeMap<DiskCallSite, u64>,
+    /// Whether the single failure in [`DiskFaults::fail_at`] is disabled from now on.
+    pub is_failure_disarmed: bool,
+    /// Whether the single failure in [`DiskFaults::fail_at`] has occurred.
+    pub has_injected_failure: bool,
 }
 
 impl Default for Disk {
     fn default() -> Self {
         Self {
-            tree: Tree::default(),
+            tree: DirectoryTree::default(),
             files: BTreeMap::new(),
             faults: DiskFaults::default(),
             bandwidth: None,
@@ -117,43 +117,46 @@ impl Default for Disk {
             flush_time: None,
             threads: Vec::new(),
             is_thin: false,
-            held: Vec::new(),
+            stalled_dirs: Vec::new(),
             written_bytes: 0,
             alignment: PAGE_BYTES as u32,
-            writers: BTreeMap::new(),
-            sites: BTreeMap::new(),
-            is_past_breaking: false,
-            has_broken: false,
+            write_locks: BTreeMap::new(),
+            call_counts: BTreeMap::new(),
+            is_failure_disarmed: false,
+            has_injected_failure: false,
         }
     }
 }
 
 impl Disk {
     /// Counts an operation from `site`. Returns whether it is the one that must fail.
-    pub(crate) fn visit/*>count_call*/(&mut self, site: Site) -> bool {
-        if self.is_past_breaking {
+    pub(crate) fn count_call(&mut self, site: DiskCallSite) -> bool {
+        if self.is_failure_disarmed {
             return false;
         }
-        let count = self.sites.entry(site).or_default();
+        let count = self.call_counts.entry(site).or_default();
         *count += 1;
-        let must_fail = self.faults.breaks == Some((site, *count));
-        self.has_broken |= must_fail;
+        let must_fail = self.faults.fail_at == Some((site, *count));
+        self.has_injected_failure |= must_fail;
         must_fail
     }
 
-    /// Returns whether writes to `file` hang because it is below one of [`Disk::held`].
-    pub(crate) fn holds_up/*>is_stalled*/(&self, file: Inode) -> bool {
-        let mut stalled = self.held.iter().flat_map(|dir| self.tree.walk_below(dir));
+    /// Returns whether writes to `file` hang because it is below one of [`Disk::stalled_dirs`].
+    pub(crate) fn is_stalled(&self, file: Inode) -> bool {
+        let mut stalled = self
+            .stalled_dirs
+            .iter()
+            .flat_map(|dir| self.tree.walk_below(dir));
         stalled.any(|(_, inode)| inode == file)
     }
 
     /// Returns whether no directory entry refers to `file`.
     pub(crate) fn is_unlinked(&self, file: Inode) -> bool {
-        self.tree.named().all(|inode| inode.0 != file.0)
+        self.tree.linked_inodes().all(|inode| inode.0 != file.0)
     }
 
     /// Returns the content of a file, which is created empty on first use.
-    fn file/*>content_mut*/(&mut self, inode: Inode) -> &mut Content {
+    fn content_mut(&mut self, inode: Inode) -> &mut FileContent {
         self.files.entry(inode.0).or_default()
     }
 
@@ -162,7 +165,7 @@ impl Disk {
     pub(crate) fn open(&mut self, path: &Path, mode: OpenMode) -> io::Result<Inode> {
         if mode == OpenMode::CreateNew {
             if self.free_bytes() == 0 {
-                return Err(full());
+                return Err(no_space_error());
             }
             return self.tree.create(path);
         }
@@ -180,48 +183,48 @@ impl Disk {
     /// # Errors
     /// If the process of this `generation` already holds the lock.
     pub(crate) fn lock(&mut self, inode: Inode, generation: u64) -> io::Result<Arc<()>> {
-        let existing = self.writers.get(&inode.0);
+        let existing = self.write_locks.get(&inode.0);
         if existing.is_some_and(|(owner, token)| *owner == generation && token.strong_count() > 0) {
             let message = "the file is open for writing elsewhere";
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
         }
         let token = Arc::new(());
-        self.writers
+        self.write_locks
             .insert(inode.0, (generation, Arc::downgrade(&token)));
         Ok(token)
     }
 
     /// Returns the visible length of a file in bytes.
-    pub(crate) fn bytes/*>file_len*/(&mut self, inode: Inode) -> u64 {
-        self.file(inode).now().bytes()
+    pub(crate) fn file_len(&mut self, inode: Inode) -> u64 {
+        self.content_mut(inode).visible().len_bytes()
     }
 
     /// Reads up to `bytes_max` bytes of a file, starting at `position`.
     pub(crate) fn read(&mut self, inode: Inode, position: u64, bytes_max: usize) -> Vec<u8> {
-        self.file(inode).now().read(position, bytes_max)
+        self.content_mut(inode).visible().read(position, bytes_max)
     }
 
     /// Returns the sequence number of the file's last change. A flush that begins now covers all
     /// changes through that number.
-    pub(crate) fn completed/*>last_sequence*/(&mut self, inode: Inode) -> u64 {
-        self.file(inode).completed()
+    pub(crate) fn last_sequence(&mut self, inode: Inode) -> u64 {
+        self.content_mut(inode).last_sequence()
     }
 
     /// Writes `data` to a file, without making it durable.
     ///
     /// # Errors
     /// ENOSPC, after a short write of the pages that fit.
-    pub(crate) fn write(&mut self, inode: Inode, data: Data) -> io::Result<()> {
-        self.fit(inode, &data)?;
-        self.file(inode).write(data);
+    pub(crate) fn write(&mut self, inode: Inode, data: WriteData) -> io::Result<()> {
+        self.check_space_or_write_short(inode, &data)?;
+        self.content_mut(inode).write(data);
         Ok(())
     }
 
     /// Applies a random part of a failed or interrupted write. Does nothing if the write does not
     /// fit on the disk.
-    pub(crate) fn write_some/*>write_partially*/(&mut self, inode: Inode, data: &Data, random: &mut Random) {
-        if self.grow(inode, data.end).is_ok() {
-            self.file(inode).write_some(data, random);
+    pub(crate) fn write_partially(&mut self, inode: Inode, data: &WriteData, random: &mut Random) {
+        if self.check_space(inode, data.end).is_ok() {
+            self.content_mut(inode).write_partially(data, random);
         }
     }
 
@@ -229,47 +232,47 @@ impl Disk {
     ///
     /// # Errors
     /// ENOSPC, after a short write of the pages that fit.
-    pub(crate) fn commit(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
-        self.fit(inode, data)?;
-        self.file(inode).commit(data);
+    pub(crate) fn commit(&mut self, inode: Inode, data: &WriteData) -> io::Result<()> {
+        self.check_space_or_write_short(inode, data)?;
+        self.content_mut(inode).commit(data);
         Ok(())
     }
 
     /// Truncates or extends a file. Fails with ENOSPC if the new length does not fit.
-    pub(crate) fn set_bytes/*>set_len*/(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
-        self.grow(inode, bytes)?;
-        self.file(inode).set_bytes(bytes);
+    pub(crate) fn set_len(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
+        self.check_space(inode, bytes)?;
+        self.content_mut(inode).set_len(bytes);
         Ok(())
     }
 
     /// Makes the changes of a file durable whose sequence number is at most `through`.
     pub(crate) fn flush(&mut self, inode: Inode, through: u64) {
-        self.file(inode).flush(through);
+        self.content_mut(inode).flush(through);
     }
 
     /// Simulates a failed flush: a random part of the covered changes becomes durable, and the rest
     /// never will.
-    pub(crate) fn flush_in_vain/*>fail_flush*/(&mut self, inode: Inode, through: u64, random: &mut Random) {
-        self.file(inode).flush_in_vain(through, random);
+    pub(crate) fn fail_flush(&mut self, inode: Inode, through: u64, random: &mut Random) {
+        self.content_mut(inode).fail_flush(through, random);
     }
 
     /// Checks that `data` fits on the disk. If not, writes the pages that fit and fails with
     /// ENOSPC.
-    fn fit/*>check_space_or_write_short*/(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
-        self.grow(inode, data.end).inspect_err(|_| {
-            if let Some(short) = data.before(self.bytes(inode) + self.free_bytes()) {
-                self.file(inode).write(short);
+    fn check_space_or_write_short(&mut self, inode: Inode, data: &WriteData) -> io::Result<()> {
+        self.check_space(inode, data.end).inspect_err(|_| {
+            if let Some(short) = data.pages_before(self.file_len(inode) + self.free_bytes()) {
+                self.content_mut(inode).write(short);
             }
         })
     }
 
     /// Simulates an allocation for the file system's own metadata. On a full thin disk, half of
     /// these fail with ENOSPC.
-    pub(crate) fn allocate/*>allocate_metadata*/(&self, random: &mut Random) -> io::Result<()> {
+    pub(crate) fn allocate_metadata(&self, random: &mut Random) -> io::Result<()> {
         let is_full =
             self.is_thin && self.faults.capacity_bytes.is_some() && self.free_bytes() == 0;
         if is_full && random.chance(500) {
-            Err(full())
+            Err(no_space_error())
         } else {
             Ok(())
         }
@@ -277,25 +280,28 @@ impl Disk {
 
     /// Occupies the first free I/O thread for `service_time`. Returns the time until the operation
     /// completes, including the wait for that thread.
-    pub(crate) fn serve/*>occupy_thread*/(&mut self, now: Monotonic, service_time: Duration) -> Duration {
-        self.threads.iter_mut().min().map_or(service_time, |free_at| {
-            *free_at = now.max(*free_at) + service_time;
-            free_at.since(now)
-        })
+    pub(crate) fn occupy_thread(&mut self, now: Monotonic, service_time: Duration) -> Duration {
+        self.threads
+            .iter_mut()
+            .min()
+            .map_or(service_time, |free_at| {
+                *free_at = now.max(*free_at) + service_time;
+                free_at.since(now)
+            })
     }
 
     /// Reduces the capacity so that at most `free_bytes` remain free.
     pub fn shrink(&mut self, free_bytes: u64) {
-        let capacity_bytes = self.faults.capacity_bytes.unwrap_or(CAPACITY_BYTES);
+        let capacity_bytes = self.faults.capacity_bytes.unwrap_or(DEFAULT_CAPACITY_BYTES);
         self.faults.capacity_bytes =
             Some(capacity_bytes - self.free_bytes().saturating_sub(free_bytes));
     }
 
     /// Fails with ENOSPC if the file can't grow to a length of `bytes`.
-    fn grow/*>check_space*/(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
-        let growth = bytes.saturating_sub(self.bytes(inode));
+    fn check_space(&mut self, inode: Inode, bytes: u64) -> io::Result<()> {
+        let growth = bytes.saturating_sub(self.file_len(inode));
         if self.faults.capacity_bytes.is_some() && growth > 0 && growth > self.free_bytes() {
-            return Err(full());
+            return Err(no_space_error());
         }
         Ok(())
     }
@@ -307,15 +313,15 @@ impl Disk {
     }
 
     /// Returns the free and total bytes that the file system reports. Files occupy whole pages.
-    pub(crate) fn space(&self) -> Space {
-        let total_bytes = self.faults.capacity_bytes.unwrap_or(CAPACITY_BYTES);
+    pub(crate) fn space(&self) -> FileSystemSpace {
+        let total_bytes = self.faults.capacity_bytes.unwrap_or(DEFAULT_CAPACITY_BYTES);
         let page_bytes = PAGE_BYTES as u64;
-        let linked = self.tree.named();
+        let linked = self.tree.linked_inodes();
         let used: u64 = linked
             .filter_map(|inode| self.files.get(&inode.0))
-            .map(|content| content.now().bytes().next_multiple_of(page_bytes))
+            .map(|content| content.visible().len_bytes().next_multiple_of(page_bytes))
             .sum();
-        Space {
+        FileSystemSpace {
             free_bytes: total_bytes.saturating_sub(used) + self.faults.withheld_bytes,
             total_bytes: total_bytes + self.faults.withheld_bytes + self.faults.foreign_bytes,
             reserved_bytes: 0,
@@ -348,14 +354,16 @@ impl Disk {
         let entries = names.into_iter().map(|(name, inode)| DirEntry {
             name: PathBuf::from(name),
             is_dir: self.tree.is_dir(inode),
-            bytes: self.bytes(inode),
+            bytes: self.file_len(inode),
         });
         Ok(entries.collect())
     }
 
     /// Makes the next power loss discard all writes that are unflushed at this moment.
     pub fn lose_unflushed(&mut self) {
-        self.files.values_mut().for_each(Content::lose_unflushed);
+        self.files
+            .values_mut()
+            .for_each(FileContent::lose_unflushed);
     }
 
     /// Simulates a power loss of the disk alone: a random part of the unflushed changes is lost. No
@@ -372,7 +380,7 @@ impl Disk {
     /// Erases all files, as if the disk were replaced by an empty one. No process may be using the
     /// disk.
     pub fn replace(&mut self) {
-        (self.tree, self.files) = (Tree::default(), BTreeMap::new());
+        (self.tree, self.files) = (DirectoryTree::default(), BTreeMap::new());
     }
 
     /// Durably deletes a file or a directory tree, as an operator would. A power loss does not
@@ -397,7 +405,7 @@ impl Disk {
             .filter(|(_, inode)| !self.tree.is_dir(*inode))
             .map(|(path, inode)| {
                 let content = self.files.get(&inode.0);
-                (path, content.map_or(0, |c| c.now().bytes()))
+                (path, content.map_or(0, |c| c.visible().len_bytes()))
             });
         files.collect()
     }
@@ -406,8 +414,8 @@ impl Disk {
     /// the file does not exist.
     pub fn peek(&self, path: &Path) -> Option<Vec<u8>> {
         let inode = self.tree.find(path).ok()?;
-        let visible = self.files.get(&inode.0)?.now();
-        Some(visible.read(0, visible.bytes() as usize))
+        let visible = self.files.get(&inode.0)?.visible();
+        Some(visible.read(0, visible.len_bytes() as usize))
     }
 
     /// Extends a file as if a flush had failed: the length is visible until a power loss, and no
@@ -417,24 +425,24 @@ impl Disk {
     /// If `path` does not exist.
     pub fn extend_without_flush(&mut self, path: &Path, bytes: u64) -> io::Result<()> {
         let inode = self.tree.find(path)?;
-        self.file(inode).extend_without_flush(bytes);
+        self.content_mut(inode).extend_without_flush(bytes);
         Ok(())
     }
 
     /// Durably flips the bits of `mask` in one byte of a file. Does nothing if the file or the
     /// position does not exist.
-    pub fn flip/*>flip_bits*/(&mut self, path: &Path, position: u64, mask: u8) {
+    pub fn flip_bits(&mut self, path: &Path, position: u64, mask: u8) {
         if let Ok(inode) = self.tree.find(path) {
-            self.file(inode).flip(position, mask);
+            self.content_mut(inode).flip_bits(position, mask);
         }
     }
 }
 
-fn full/*>no_space_error*/() -> io::Error {
+fn no_space_error() -> io::Error {
     io::Error::from_raw_os_error(ENOSPC)
 }
 
 /// Returns EIO, the error of an injected disk fault.
-pub(crate) fn broken/*>injected_io_error*/() -> io::Error {
+pub(crate) fn injected_io_error() -> io::Error {
     io::Error::from_raw_os_error(EIO)
 }

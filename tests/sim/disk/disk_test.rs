@@ -9,12 +9,15 @@ use super::image::PAGE_BYTES;
 use super::*;
 
 /// Returns a write of `page_count` pages that are filled with `byte`.
-fn data(first_page: u64, byte: u8, page_count: usize) -> Data {
-    Data::new(first_page * PAGE_BYTES as u64, &vec![byte; page_count * PAGE_BYTES])
+fn data(first_page: u64, byte: u8, page_count: usize) -> WriteData {
+    WriteData::new(
+        first_page * PAGE_BYTES as u64,
+        &vec![byte; page_count * PAGE_BYTES],
+    )
 }
 
 /// Returns a disk with the empty file `/d/f`, whose name is durable.
-fn fresh/*>disk_with_file*/() -> (Disk, Inode) {
+fn disk_with_file() -> (Disk, Inode) {
     let mut disk = Disk::default();
     disk.create_dir_all(Path::new("/d")).unwrap();
     let file = disk.open(Path::new("/d/f"), OpenMode::CreateNew).unwrap();
@@ -25,10 +28,10 @@ fn fresh/*>disk_with_file*/() -> (Disk, Inode) {
 
 /// Runs `prepare` and then a power loss for each of many seeds. Returns the file's content after
 /// each run.
-fn outcomes/*>contents_after_power_loss*/(prepare: impl Fn(&mut Disk, Inode)) -> Vec<Vec<u8>> {
+fn contents_after_power_loss(prepare: impl Fn(&mut Disk, Inode)) -> Vec<Vec<u8>> {
     (0..300)
         .map(|seed| {
-            let (mut disk, file) = fresh();
+            let (mut disk, file) = disk_with_file();
             prepare(&mut disk, file);
             disk.power_loss(&mut Random::new(seed));
             disk.peek(Path::new("/d/f")).unwrap_or_default()
@@ -38,17 +41,21 @@ fn outcomes/*>contents_after_power_loss*/(prepare: impl Fn(&mut Disk, Inode)) ->
 
 #[test]
 fn flushed_bytes_stay() {
-    let contents = outcomes(|disk, file| {
+    let contents = contents_after_power_loss(|disk, file| {
         disk.write(file, data(0, 1, 3)).unwrap();
-        let through = disk.completed(file);
+        let through = disk.last_sequence(file);
         disk.flush(file, through);
     });
-    assert!(contents.iter().all(|bytes| *bytes == vec![1; 3 * PAGE_BYTES]));
+    assert!(
+        contents
+            .iter()
+            .all(|bytes| *bytes == vec![1; 3 * PAGE_BYTES])
+    );
 }
 
 #[test]
 fn unflushed_bytes_are_kept_dropped_and_torn() {
-    let contents = outcomes(|disk, file| {
+    let contents = contents_after_power_loss(|disk, file| {
         disk.commit(file, &data(0, 1, 2)).unwrap();
         disk.write(file, data(0, 2, 2)).unwrap();
     });
@@ -71,7 +78,7 @@ fn unflushed_bytes_are_kept_dropped_and_torn() {
 
 #[test]
 fn a_later_write_may_survive_an_earlier_one() {
-    let contents = outcomes(|disk, file| {
+    let contents = contents_after_power_loss(|disk, file| {
         disk.commit(file, &data(0, 0, 2)).unwrap();
         disk.write(file, data(0, 1, 1)).unwrap();
         disk.write(file, data(1, 2, 1)).unwrap();
@@ -83,7 +90,7 @@ fn a_later_write_may_survive_an_earlier_one() {
 
 #[test]
 fn a_commit_keeps_its_own_bytes_only_and_they_are_not_undone() {
-    let contents = outcomes(|disk, file| {
+    let contents = contents_after_power_loss(|disk, file| {
         disk.write(file, data(0, 1, 2)).unwrap();
         disk.commit(file, &data(1, 2, 1)).unwrap();
     });
@@ -97,39 +104,49 @@ fn a_commit_keeps_its_own_bytes_only_and_they_are_not_undone() {
 
 #[test]
 fn a_flush_covers_only_what_was_completed_before_it_began() {
-    let contents = outcomes(|disk, file| {
+    let contents = contents_after_power_loss(|disk, file| {
         disk.write(file, data(0, 1, 1)).unwrap();
-        let through = disk.completed(file);
+        let through = disk.last_sequence(file);
         disk.write(file, data(0, 2, 1)).unwrap();
         disk.flush(file, through);
     });
-    assert!(contents.iter().any(|b| b.contains(&1)), "the second is not kept");
-    assert!(contents.iter().all(|b| b.iter().all(|b| *b == 1 || *b == 2)));
+    assert!(
+        contents.iter().any(|b| b.contains(&1)),
+        "the second is not kept"
+    );
+    assert!(
+        contents
+            .iter()
+            .all(|b| b.iter().all(|b| *b == 1 || *b == 2))
+    );
 }
 
 #[test]
-fn a_failed_flush_is_not_made_good_by_the_next/*>a_failed_flush_is_not_repaired_by_the_next*/() {
-    let contents = outcomes(|disk, file| {
+fn a_failed_flush_is_not_repaired_by_the_next() {
+    let contents = contents_after_power_loss(|disk, file| {
         disk.commit(file, &data(0, 1, 1)).unwrap();
         disk.write(file, data(0, 2, 1)).unwrap();
-        let through = disk.completed(file);
-        disk.flush_in_vain(file, through, &mut Random::new(4));
-        let through = disk.completed(file);
+        let through = disk.last_sequence(file);
+        disk.fail_flush(file, through, &mut Random::new(4));
+        let through = disk.last_sequence(file);
         disk.flush(file, through);
         assert_eq!(disk.read(file, 0, 1), [2], "reads see the new data");
     });
     let same = contents.iter().all(|bytes| *bytes == contents[0]);
-    assert!(same && contents[0].contains(&1), "decided by the failed flush");
+    assert!(
+        same && contents[0].contains(&1),
+        "decided by the failed flush"
+    );
 }
 
 #[test]
-fn a_cut_is_durable_after_a_flush/*>a_truncation_is_durable_after_a_flush*/() {
+fn a_truncation_is_durable_after_a_flush() {
     let truncate = |flushed: bool| {
-        outcomes(move |disk, file| {
+        contents_after_power_loss(move |disk, file| {
             disk.commit(file, &data(0, 1, 2)).unwrap();
-            disk.set_bytes(file, 100).unwrap();
+            disk.set_len(file, 100).unwrap();
             if flushed {
-                let through = disk.completed(file);
+                let through = disk.last_sequence(file);
                 disk.flush(file, through);
             }
         })
@@ -141,12 +158,12 @@ fn a_cut_is_durable_after_a_flush/*>a_truncation_is_durable_after_a_flush*/() {
 }
 
 #[test]
-fn names_are_durable_after_a_flush_of_their_folder/*>names_are_durable_after_a_flush_of_their_directory*/() {
+fn names_are_durable_after_a_flush_of_their_directory() {
     // Counts the runs after which neither name, only `f`, only `g`, or both names exist.
     let survives = |prepare: &dyn Fn(&mut Disk)| {
         let mut counts = [0; 4];
         for seed in 0..200 {
-            let (mut disk, file) = fresh();
+            let (mut disk, file) = disk_with_file();
             disk.commit(file, &data(0, 1, 1)).unwrap();
             prepare(&mut disk);
             disk.power_loss(&mut Random::new(seed));
@@ -175,7 +192,7 @@ fn names_are_durable_after_a_flush_of_their_folder/*>names_are_durable_after_a_f
 
 #[test]
 fn a_full_disk_writes_only_what_fits() {
-    let (mut disk, file) = fresh();
+    let (mut disk, file) = disk_with_file();
     disk.faults.capacity_bytes = Some(2 * PAGE_BYTES as u64);
     disk.write(file, data(0, 1, 2)).unwrap();
     disk.write(file, data(0, 2, 2)).unwrap();
@@ -192,10 +209,10 @@ fn a_full_disk_writes_only_what_fits() {
 }
 
 #[test]
-fn flips_are_on_the_medium/*>bit_flips_survive_a_power_loss*/() {
-    let (mut disk, file) = fresh();
+fn bit_flips_survive_a_power_loss() {
+    let (mut disk, file) = disk_with_file();
     disk.commit(file, &data(0, 1, 1)).unwrap();
-    disk.flip(Path::new("/d/f"), 7, 0x80);
+    disk.flip_bits(Path::new("/d/f"), 7, 0x80);
     assert_eq!(disk.read(file, 6, 3), [1, 0x81, 1]);
     disk.power_loss(&mut Random::new(1));
     assert_eq!(disk.peek(Path::new("/d/f")).unwrap()[7], 0x81);

@@ -8,13 +8,13 @@ use corelog_base::Random;
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-const SECTORS/*>SECTORS_PER_PAGE*/: usize = PAGE_BYTES / SECTOR_BYTES;
+const SECTORS_PER_PAGE: usize = PAGE_BYTES / SECTOR_BYTES;
 
 /// An immutable, shared page of a file. `None` is a page of zeros.
 pub(crate) type Page = Option<Rc<[u8; PAGE_BYTES]>>;
 
 /// Copies up to one page of bytes into a [`Page`], padded with zeros.
-fn page_of/*>page_from_bytes*/(bytes: &[u8]) -> Page {
+fn page_from_bytes(bytes: &[u8]) -> Page {
     // A comparison of slices is many times faster than a loop over bytes.
     if *bytes == [0; PAGE_BYTES][..bytes.len()] {
         return None;
@@ -31,14 +31,14 @@ fn page_of/*>page_from_bytes*/(bytes: &[u8]) -> Page {
 /// The position and bytes of one write. It consists of whole pages, except at the end of a small
 /// file.
 #[derive(Clone)]
-pub(crate) struct Data/*>WriteData*/ {
+pub(crate) struct WriteData {
     /// The pages with their indexes in the file, in ascending order.
     pub(crate) pages: Vec<(usize, Page)>,
     /// The file position after the last byte.
     pub(crate) end: u64,
 }
 
-impl Data {
+impl WriteData {
     /// Splits a write of `bytes` at `position` into pages.
     ///
     /// # Panics
@@ -46,7 +46,7 @@ impl Data {
     pub(crate) fn new(position: u64, bytes: &[u8]) -> Self {
         assert_eq!(position % PAGE_BYTES as u64, 0, "direct I/O is aligned");
         let first_page = (position / PAGE_BYTES as u64) as usize;
-        let pages = bytes.chunks(PAGE_BYTES).map(page_of);
+        let pages = bytes.chunks(PAGE_BYTES).map(page_from_bytes);
         Self {
             pages: (first_page..).zip(pages).collect(),
             end: position + bytes.len() as u64,
@@ -55,7 +55,7 @@ impl Data {
 
     /// Returns the whole pages of this write that lie before `position`, or `None` if there are
     /// none.
-    pub(crate) fn before/*>pages_before*/(&self, position: u64) -> Option<Self> {
+    pub(crate) fn pages_before(&self, position: u64) -> Option<Self> {
         let count = (position / PAGE_BYTES as u64) as usize;
         let pages = Vec::from_iter(
             self.pages
@@ -68,29 +68,29 @@ impl Data {
     }
 
     /// Keeps only the first `count` pages.
-    fn cut/*>truncate_pages*/(&mut self, count: usize) {
+    fn truncate_pages(&mut self, count: usize) {
         self.pages.truncate(count);
     }
 }
 
 /// One version of a file's bytes. Clones share their pages.
 #[derive(Clone, Default)]
-pub(crate) struct Image/*>FileImage*/ {
+pub(crate) struct FileImage {
     /// The pages by index. Missing pages at the end read as zeros.
     pages: Vec<Page>,
-    bytes/*>len_bytes*/: u64,
+    len_bytes: u64,
 }
 
-impl Image {
-    pub(crate) fn bytes/*>len_bytes*/(&self) -> u64 {
-        self.bytes
+impl FileImage {
+    pub(crate) fn len_bytes(&self) -> u64 {
+        self.len_bytes
     }
 
     pub(crate) fn page_at(&self, index: usize) -> Page {
         self.pages.get(index).cloned().flatten()
     }
 
-    fn put/*>set_page*/(&mut self, index: usize, page: Page) {
+    fn set_page(&mut self, index: usize, page: Page) {
         if index >= self.pages.len() {
             self.pages.resize(index + 1, None);
         }
@@ -98,34 +98,34 @@ impl Image {
     }
 
     /// Writes all pages of `data`. The length of the file does not change.
-    pub(crate) fn put_all/*>write_pages*/(&mut self, data: &Data) {
+    pub(crate) fn write_pages(&mut self, data: &WriteData) {
         for (index, page) in &data.pages {
-            self.put(*index, page.clone());
+            self.set_page(*index, page.clone());
         }
     }
 
     /// Writes what an interrupted write might leave: nothing, everything, a prefix, or a random
     /// subset of the sectors.
-    pub(crate) fn put_some/*>write_pages_partially*/(&mut self, data: &Data, random: &mut Random) {
+    pub(crate) fn write_pages_partially(&mut self, data: &WriteData, random: &mut Random) {
         match random.below(10) {
             0..=2 => {}
-            3..=5 => self.put_all(data),
+            3..=5 => self.write_pages(data),
             6 => {
                 let mut data = data.clone();
-                data.cut(random.below(data.pages.len() as u64 + 1) as usize);
-                self.put_all(&data);
+                data.truncate_pages(random.below(data.pages.len() as u64 + 1) as usize);
+                self.write_pages(&data);
             }
             // A torn write, of which most, few or half of the sectors survive.
-            7 => self.put_torn(data, random, |random| random.chance(930)),
-            8 => self.put_torn(data, random, |random| random.chance(70)),
-            _ => self.put_torn(data, random, |random| random.chance(500)),
+            7 => self.write_torn(data, random, |random| random.chance(930)),
+            8 => self.write_torn(data, random, |random| random.chance(70)),
+            _ => self.write_torn(data, random, |random| random.chance(500)),
         }
     }
 
     /// Writes only those sectors of `data` for which `survives` returns true.
-    fn put_torn/*>write_torn*/(
+    fn write_torn(
         &mut self,
-        data: &Data,
+        data: &WriteData,
         random: &mut Random,
         survives: impl Fn(&mut Random) -> bool,
     ) {
@@ -135,46 +135,50 @@ impl Image {
                 .unwrap_or_else(|| Rc::new([0; PAGE_BYTES]));
             let zeros = [0; PAGE_BYTES];
             let new = page.as_deref().unwrap_or(&zeros);
-            for sector in 0..SECTORS {
+            for sector in 0..SECTORS_PER_PAGE {
                 let range = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
                 if survives(random) {
                     torn[range.clone()].copy_from_slice(&new[range]);
                 }
             }
-            self.put(*index, page_of(&torn));
+            self.set_page(*index, page_from_bytes(&torn));
         }
     }
 
     /// Truncates the file, or extends it with zeros.
-    pub(crate) fn set_bytes/*>set_len*/(&mut self, bytes: u64) {
-        if bytes < self.bytes {
-            self.bytes = bytes;
-            self.clip();
+    pub(crate) fn set_len(&mut self, bytes: u64) {
+        if bytes < self.len_bytes {
+            self.len_bytes = bytes;
+            self.discard_past_end();
         }
-        self.bytes = bytes;
+        self.len_bytes = bytes;
     }
 
     /// Raises the length of the file to at least `bytes`.
     pub(crate) fn extend_to(&mut self, bytes: u64) {
-        self.bytes = self.bytes.max(bytes);
+        self.len_bytes = self.len_bytes.max(bytes);
     }
 
     /// Discards all data beyond the length of the file, so that a later extension reads as zeros.
-    pub(crate) fn clip/*>discard_past_end*/(&mut self) {
+    pub(crate) fn discard_past_end(&mut self) {
         let page_bytes = PAGE_BYTES as u64;
-        self.pages.truncate(self.bytes.div_ceil(page_bytes) as usize);
-        let tail_bytes = (self.bytes % page_bytes) as usize;
-        let last_index = (self.bytes / page_bytes) as usize;
+        self.pages
+            .truncate(self.len_bytes.div_ceil(page_bytes) as usize);
+        let tail_bytes = (self.len_bytes % page_bytes) as usize;
+        let last_index = (self.len_bytes / page_bytes) as usize;
         if tail_bytes > 0
             && let Some(old) = self.page_at(last_index)
         {
-            self.put(last_index, page_of(&old[..tail_bytes]));
+            self.set_page(last_index, page_from_bytes(&old[..tail_bytes]));
         }
     }
 
     /// Reads `bytes_max` bytes from `position`, or fewer at the end of the file.
     pub(crate) fn read(&self, position: u64, bytes_max: usize) -> Vec<u8> {
-        let count = self.bytes.saturating_sub(position).min(bytes_max as u64) as usize;
+        let count = self
+            .len_bytes
+            .saturating_sub(position)
+            .min(bytes_max as u64) as usize;
         let mut buffer = vec![0; count];
         let mut copied = 0;
         while copied < count {
@@ -182,7 +186,8 @@ impl Image {
             let in_page = (cursor % PAGE_BYTES as u64) as usize;
             let chunk_bytes = (PAGE_BYTES - in_page).min(count - copied);
             if let Some(Some(page)) = self.pages.get((cursor / PAGE_BYTES as u64) as usize) {
-                buffer[copied..copied + chunk_bytes].copy_from_slice(&page[in_page..in_page + chunk_bytes]);
+                buffer[copied..copied + chunk_bytes]
+                    .copy_from_slice(&page[in_page..in_page + chunk_bytes]);
             }
             copied += chunk_bytes;
         }
@@ -190,8 +195,8 @@ impl Image {
     }
 
     /// Flips the bits of `mask` in the byte at `position`. Does nothing beyond the end of the file.
-    pub(crate) fn flip/*>flip_bits*/(&mut self, position: u64, mask: u8) {
-        if position >= self.bytes {
+    pub(crate) fn flip_bits(&mut self, position: u64, mask: u8) {
+        if position >= self.len_bytes {
             return;
         }
         let index = (position / PAGE_BYTES as u64) as usize;
@@ -199,6 +204,6 @@ impl Image {
             .page_at(index)
             .unwrap_or_else(|| Rc::new([0; PAGE_BYTES]));
         page[(position % PAGE_BYTES as u64) as usize] ^= mask;
-        self.put(index, page_of(&page));
+        self.set_page(index, page_from_bytes(&page));
     }
 }

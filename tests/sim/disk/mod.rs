@@ -13,9 +13,9 @@ mod tree;
 mod disk_test;
 
 pub use bandwidth::Bandwidth;
-pub(crate) use device::broken;
-pub use device::{Disk, DiskFaults, Site};
-pub(crate) use image::Data;
+pub(crate) use device::injected_io_error;
+pub use device::{Disk, DiskCallSite, DiskFaults};
+pub(crate) use image::WriteData;
 pub use profile::DiskProfile;
-pub use snapshot::{Snapshot, StoredFile};
+pub use snapshot::{DiskSnapshot, FileSnapshot};
 pub(crate) use tree::Inode;

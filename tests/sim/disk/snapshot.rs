@@ -4,22 +4,22 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::content::Content;
+use super::content::FileContent;
 use super::device::Disk;
-use super::image::{Image, PAGE_BYTES};
+use super::image::{FileImage, PAGE_BYTES};
 use super::tree::Inode;
 
 /// The path and the visible bytes of a file at one moment.
 #[derive(Clone)]
-pub struct StoredFile/*>FileSnapshot*/ {
+pub struct FileSnapshot {
     pub path: PathBuf,
-    image: Image,
+    image: FileImage,
 }
 
-impl StoredFile {
+impl FileSnapshot {
     /// Returns the file's 4 KiB pages in order, omitting those that contain only zeros.
     pub fn pages(&self) -> impl Iterator<Item = Rc<[u8; PAGE_BYTES]>> {
-        let count = self.image.bytes().div_ceil(PAGE_BYTES as u64) as usize;
+        let count = self.image.len_bytes().div_ceil(PAGE_BYTES as u64) as usize;
         (0..count).filter_map(|index| self.image.page_at(index))
     }
 }
@@ -27,68 +27,68 @@ impl StoredFile {
 /// All visible files and directories of a disk at one moment, like a backup or the snapshot of a
 /// virtual machine.
 #[derive(Clone)]
-pub struct Snapshot/*>DiskSnapshot*/ {
+pub struct DiskSnapshot {
     /// All directories, with parents before their children.
-    folders/*>dirs*/: Vec<PathBuf>,
-    files: Vec<StoredFile>,
+    dirs: Vec<PathBuf>,
+    files: Vec<FileSnapshot>,
 }
 
 impl Disk {
     /// Captures all files and directories, including their unflushed changes.
-    pub fn snapshot(&self) -> Snapshot {
+    pub fn snapshot(&self) -> DiskSnapshot {
         let entries = self.tree.walk().into_iter();
         let dirs = entries.filter(|(_, inode)| self.tree.is_dir(*inode));
-        Snapshot {
-            folders: dirs.map(|(path, _)| path).collect(),
-            files: self.stored_below(Path::new("/")),
+        DiskSnapshot {
+            dirs: dirs.map(|(path, _)| path).collect(),
+            files: self.snapshot_files_below(Path::new("/")),
         }
     }
 
     /// Durably replaces the content of the disk with `snapshot`. No process may be using the disk.
-    pub fn restore(&mut self, snapshot: &Snapshot) {
+    pub fn restore(&mut self, snapshot: &DiskSnapshot) {
         self.replace();
         let invariant = "the paths of a snapshot form a tree";
-        for dir in &snapshot.folders {
+        for dir in &snapshot.dirs {
             self.tree.create_dir_all(dir).expect(invariant);
         }
         for file in &snapshot.files {
             let inode = self.tree.create(&file.path).expect(invariant);
             self.files
-                .insert(inode.0, Content::flushed(file.image.clone()));
+                .insert(inode.0, FileContent::from_durable(file.image.clone()));
         }
-        let dirs = snapshot.folders.iter().map(PathBuf::as_path);
+        let dirs = snapshot.dirs.iter().map(PathBuf::as_path);
         for dir in dirs.chain([Path::new("/")]) {
             self.tree.sync_dir(dir).expect(invariant);
         }
     }
 
     /// Captures all files in `dir` and its subdirectories, sorted by path.
-    pub fn stored_below/*>snapshot_files_below*/(&self, dir: &Path) -> Vec<StoredFile> {
+    pub fn snapshot_files_below(&self, dir: &Path) -> Vec<FileSnapshot> {
         let entries = self.tree.walk_below(dir).into_iter();
-        let files = entries.filter_map(|(path, inode)| self.stored_as(path, inode));
+        let files = entries.filter_map(|(path, inode)| self.snapshot_inode(path, inode));
         files.collect()
     }
 
     /// Captures the file at `path`. Returns `None` if it is missing or a directory.
-    pub(crate) fn stored/*>snapshot_file*/(&self, path: &Path) -> Option<StoredFile> {
-        self.stored_as(path.to_owned(), self.tree.find(path).ok()?)
+    pub(crate) fn snapshot_file(&self, path: &Path) -> Option<FileSnapshot> {
+        self.snapshot_inode(path.to_owned(), self.tree.find(path).ok()?)
     }
 
     /// Captures a file if it is longer than `bytes`. Returns `None` if it is not, or if it is
     /// unlinked.
-    pub(crate) fn longer_than/*>snapshot_if_longer*/(&self, inode: Inode, bytes: u64) -> Option<StoredFile> {
+    pub(crate) fn snapshot_if_longer(&self, inode: Inode, bytes: u64) -> Option<FileSnapshot> {
         let content = self.files.get(&inode.0);
-        content.filter(|content| content.now().bytes() > bytes)?;
+        content.filter(|content| content.visible().len_bytes() > bytes)?;
         let mut entries = self.tree.walk().into_iter();
         let (path, _) = entries.find(|(_, other)| *other == inode)?;
-        self.stored_as(path, inode)
+        self.snapshot_inode(path, inode)
     }
 
     /// Captures the content of `inode` under the name `path`. Returns `None` for a directory.
-    fn stored_as/*>snapshot_inode*/(&self, path: PathBuf, inode: Inode) -> Option<StoredFile> {
+    fn snapshot_inode(&self, path: PathBuf, inode: Inode) -> Option<FileSnapshot> {
         let content = self.files.get(&inode.0);
-        let image = content.map(|content| content.now().clone());
-        (!self.tree.is_dir(inode)).then(|| StoredFile {
+        let image = content.map(|content| content.visible().clone());
+        (!self.tree.is_dir(inode)).then(|| FileSnapshot {
             path,
             image: image.unwrap_or_default(),
         })

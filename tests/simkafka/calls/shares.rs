@@ -6,29 +6,31 @@ use std::ops::RangeInclusive;
 use corelog_base::Offset;
 use corelog_wire::kafka::{self as wire, ErrorCode};
 
-use super::{ANSWERED, WELL_FORMED, checked};
-use crate::{Acknowledgement, Call, Connection, Partition, ShareFetch, ShareMember};
+use super::{HAS_ALL_ITEMS, WELL_FORMED, ok_or_code};
+use crate::{
+    Acknowledgement, Connection, Partition, ResponseFuture, ShareFetchParams, ShareMember,
+};
 
-const ALTER_CONFIGS/*>ALTER_CONFIGS_VERSION*/: i16 = 1;
-const HEARTBEAT/*>SHARE_HEARTBEAT_VERSION*/: i16 = 1;
-const FETCH/*>SHARE_FETCH_VERSION*/: i16 = 2;
-const ACKNOWLEDGE/*>SHARE_ACKNOWLEDGE_VERSION*/: i16 = 2;
-const DESCRIBE_OFFSETS/*>DESCRIBE_OFFSETS_VERSION*/: i16 = 1;
+const ALTER_CONFIGS_VERSION: i16 = 1;
+const SHARE_HEARTBEAT_VERSION: i16 = 1;
+const SHARE_FETCH_VERSION: i16 = 2;
+const SHARE_ACKNOWLEDGE_VERSION: i16 = 2;
+const DESCRIBE_OFFSETS_VERSION: i16 = 1;
 
 /// Kafka's config resource type of a group.
-const GROUP_RESOURCE/*>GROUP_RESOURCE_TYPE*/: i8 = 32;
+const GROUP_RESOURCE_TYPE: i8 = 32;
 
 impl Connection {
     /// Sets `share.auto.offset.reset=earliest`, so that the group starts at the first record of
     /// each partition that it has not read.
-    pub fn share_from_earliest(&self, group: &str) -> Call<Result<(), ErrorCode>> {
+    pub fn share_from_earliest(&self, group: &str) -> ResponseFuture<Result<(), ErrorCode>> {
         let config = wire::IncrementalAlterableConfig {
             name: "share.auto.offset.reset",
             value: Some("earliest"),
             ..Default::default()
         };
         let resource = wire::IncrementalAlterConfigsResource {
-            resource_type: GROUP_RESOURCE,
+            resource_type: GROUP_RESOURCE_TYPE,
             resource_name: group,
             configs: vec![config].into(),
         };
@@ -36,10 +38,11 @@ impl Connection {
             resources: vec![resource].into(),
             validate_only: false,
         };
-        self.call(ALTER_CONFIGS, &request, |body| {
-            let response = wire::IncrementalAlterConfigsResponse::decode(ALTER_CONFIGS, body);
+        self.call(ALTER_CONFIGS_VERSION, &request, |body| {
+            let response =
+                wire::IncrementalAlterConfigsResponse::decode(ALTER_CONFIGS_VERSION, body);
             let result = response.expect(WELL_FORMED).responses.first();
-            checked(result.expect(ANSWERED).error_code, ())
+            ok_or_code(result.expect(HAS_ALL_ITEMS).error_code, ())
         })
     }
 
@@ -48,16 +51,16 @@ impl Connection {
         &self,
         member: &ShareMember,
         topic: &str,
-    ) -> Call<Result<(), ErrorCode>> {
+    ) -> ResponseFuture<Result<(), ErrorCode>> {
         let request = wire::ShareGroupHeartbeatRequest {
             group_id: member.group,
             member_id: &member.id,
             subscribed_topic_names: Some(vec![topic].into()),
             ..Default::default()
         };
-        self.call(HEARTBEAT, &request, |body| {
-            let response = wire::ShareGroupHeartbeatResponse::decode(HEARTBEAT, body);
-            checked(response.expect(WELL_FORMED).error_code, ())
+        self.call(SHARE_HEARTBEAT_VERSION, &request, |body| {
+            let response = wire::ShareGroupHeartbeatResponse::decode(SHARE_HEARTBEAT_VERSION, body);
+            ok_or_code(response.expect(WELL_FORMED).error_code, ())
         })
     }
 
@@ -66,8 +69,8 @@ impl Connection {
     pub fn share_fetch(
         &self,
         member: &ShareMember,
-        fetch: &ShareFetch,
-    ) -> Call<Result<Vec<RangeInclusive<i64>>, ErrorCode>> {
+        fetch: &ShareFetchParams,
+    ) -> ResponseFuture<Result<Vec<RangeInclusive<i64>>, ErrorCode>> {
         let request_partition = wire::ShareFetchPartition {
             partition_index: fetch.partition.index,
             ..Default::default()
@@ -85,14 +88,15 @@ impl Connection {
             topics: vec![topic].into(),
             ..Default::default()
         };
-        self.call(FETCH, &request, |body| {
-            let response = wire::ShareFetchResponse::decode(FETCH, body).expect(WELL_FORMED);
-            checked(response.error_code, ())?;
+        self.call(SHARE_FETCH_VERSION, &request, |body| {
+            let response =
+                wire::ShareFetchResponse::decode(SHARE_FETCH_VERSION, body).expect(WELL_FORMED);
+            ok_or_code(response.error_code, ())?;
             let topic = response.responses.first();
             let result = topic.and_then(|t| t.partitions.first()).unwrap_or_default();
             let acquired = result.acquired_records.iter();
             let acquired = acquired.map(|range| range.first_offset..=range.last_offset);
-            checked(result.error_code, acquired.collect())
+            ok_or_code(result.error_code, acquired.collect())
         })
     }
 
@@ -104,7 +108,7 @@ impl Connection {
         partition: Partition,
         acquired: &[RangeInclusive<i64>],
         acknowledgement: Acknowledgement,
-    ) -> Call<Result<(), ErrorCode>> {
+    ) -> ResponseFuture<Result<(), ErrorCode>> {
         let batches = acquired.iter().map(|offsets| wire::AcknowledgementBatch {
             first_offset: *offsets.start(),
             last_offset: *offsets.end(),
@@ -126,23 +130,25 @@ impl Connection {
             is_renew_ack: false,
             topics: vec![topic].into(),
         };
-        self.call(ACKNOWLEDGE, &request, |body| {
-            let response = wire::ShareAcknowledgeResponse::decode(ACKNOWLEDGE, body);
+        self.call(SHARE_ACKNOWLEDGE_VERSION, &request, |body| {
+            let response = wire::ShareAcknowledgeResponse::decode(SHARE_ACKNOWLEDGE_VERSION, body);
             let response = response.expect(WELL_FORMED);
-            checked(response.error_code, ())?;
+            ok_or_code(response.error_code, ())?;
             let topic = response.responses.first();
-            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(result.error_code, ())
+            let result = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(result.error_code, ())
         })
     }
 
     /// Requests the first offset that a share group has not finished, or -1. Send this to the
     /// group's coordinator.
-    pub fn share_start/*>share_start_offset*/(
+    pub fn share_start_offset(
         &self,
         group: &str,
         partition: Partition,
-    ) -> Call<Result<Offset, ErrorCode>> {
+    ) -> ResponseFuture<Result<Offset, ErrorCode>> {
         let topic = wire::DescribeShareGroupOffsetsRequestTopic {
             topic_name: partition.name,
             partitions: vec![partition.index].into(),
@@ -154,13 +160,20 @@ impl Connection {
         let request = wire::DescribeShareGroupOffsetsRequest {
             groups: vec![group].into(),
         };
-        self.call(DESCRIBE_OFFSETS, &request, |body| {
-            let response = wire::DescribeShareGroupOffsetsResponse::decode(DESCRIBE_OFFSETS, body);
-            let group = response.expect(WELL_FORMED).groups.first().expect(ANSWERED);
-            checked(group.error_code, ())?;
+        self.call(DESCRIBE_OFFSETS_VERSION, &request, |body| {
+            let response =
+                wire::DescribeShareGroupOffsetsResponse::decode(DESCRIBE_OFFSETS_VERSION, body);
+            let group = response
+                .expect(WELL_FORMED)
+                .groups
+                .first()
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(group.error_code, ())?;
             let topic = group.topics.first();
-            let result = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
-            checked(result.error_code, Offset(result.start_offset))
+            let result = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            ok_or_code(result.error_code, Offset(result.start_offset))
         })
     }
 }

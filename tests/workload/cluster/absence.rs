@@ -8,20 +8,21 @@ use std::time::Duration;
 
 use corelog_base::{Offset, ProducerEpoch, ProducerId};
 use corelog_broker::{
-    Acks, AdminReply, AdminRequest, PartitionKey, ProducePart, ProduceRequest, TrimPart, Verified,
+    Acks, AdminReply, AdminRequest, PartitionKey, ProducePart, ProduceRequest,
+    TransactionVerification, TrimPart,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, Reassignment};
 use corelog_history::{Action, Key, Outcome, Process, Value};
-use corelog_record::{BatchHeader, ProducerState};
+use corelog_record::{BatchHeader, BatchProducer};
 use corelog_rt::timeout;
 use corelog_sim::Sim;
 
-use super::client::Context;
-use super::node::{Handle, Node};
-use super::run::{Cluster, HEALED_WITHIN, Setting};
-use crate::batch::{Kind, value_batch};
+use super::client::ClientContext;
+use super::node::{BrokerHandle, ClusterNode};
+use super::run::{ClusterRunOptions, RECOVERY_TIMEOUT, SimCluster};
+use crate::batch::{BatchOptions, value_batch};
 
-const NODES/*>NODE_COUNT*/: usize = 3;
+const NODE_COUNT: usize = 3;
 /// The disk space that other programs use. It far exceeds the simulated disk's own capacity, so
 /// less than a fifth of the file system is free.
 const FOREIGN_BYTES: u64 = 1 << 44;
@@ -29,30 +30,30 @@ const FOREIGN_BYTES: u64 = 1 << 44;
 const SEGMENT_MS: u64 = 300;
 /// The pause between two rounds of batches. A leader checks the age of a segment once per second,
 /// so each round goes into new segments.
-const ROUND_EVERY/*>ROUND_INTERVAL*/: Duration = Duration::from_secs(2);
-const RECORDS/*>RECORDS_PER_BATCH*/: u64 = 12;
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+const RECORDS_PER_BATCH: u64 = 12;
 /// The time for retention and compaction to check every partition, and for the log to finish the
 /// resulting work.
-const UPKEEP/*>CLEANUP_WAIT*/: Duration = Duration::from_secs(30);
-const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(5);
+const CLEANUP_WAIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs one seed of `absence`. Returns the time from the absent node's restart until all replicas
 /// were in sync.
 ///
 /// # Panics
 /// If the property does not hold.
-pub fn absence/*>run_absence*/(seed: u64) -> Duration {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
-    let (cluster, driver) = Cluster::new(&sim, &Setting::of(NODES));
-    let catch_up_time = sim.block_on(&driver, cluster.absence());
+pub fn run_absence(seed: u64) -> Duration {
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
+    let (cluster, driver) = SimCluster::new(&sim, &ClusterRunOptions::new(NODE_COUNT));
+    let catch_up_time = sim.block_on(&driver, cluster.run_absence());
     sim.shut_down();
     catch_up_time
 }
 
-impl Cluster {
+impl SimCluster {
     /// Takes one node down, trims the logs past its end, and checks it after its return. Returns
     /// the time that it needed to catch up.
-    async fn absence/*>run_absence*/(mut self) -> Duration {
+    async fn run_absence(mut self) -> Duration {
         let is_low_on_space = self.random.chance(500);
         for node in &self.nodes {
             // With plenty of free space, only compaction waits for the absent node.
@@ -61,46 +62,58 @@ impl Cluster {
                 .disk(|disk| disk.faults.foreign_bytes = foreign_bytes);
             node.start(1 + self.random.below(2) as u16, &self.rt);
         }
-        let keys = self.found().await;
-        let cx = self.cx(keys, false);
-        self.roll_often(&cx).await;
-        let absent_node = cx.any_node(&mut self.random);
-        let mut quiet_producer = Writer::new(&cx, Process(0)).await;
-        let mut busy_producer = Writer::new(&cx, Process(1)).await;
-        quiet_producer.write(2).await;
-        let end_before_absence = quiet_producer.end();
+        let keys = self.bootstrap().await;
+        let cx = self.client_context(keys, false);
+        self.set_short_segment_ms(&cx).await;
+        let absent_node = cx.random_node(&mut self.random);
+        let mut quiet_producer = LockstepProducer::new(&cx, Process(0)).await;
+        let mut busy_producer = LockstepProducer::new(&cx, Process(1)).await;
+        quiet_producer.write_rounds(2).await;
+        let end_before_absence = quiet_producer.end_offset();
 
         self.end_process(&absent_node).await;
-        quiet_producer.write(2).await;
-        busy_producer.write(3).await;
+        quiet_producer.write_rounds(2).await;
+        busy_producer.write_rounds(3).await;
         // This also deletes the last batches of the quiet producer.
-        trim(&cx, quiet_producer.end() + self.random.below(2 * RECORDS) as i64).await;
-        busy_producer.write(2).await;
-        self.rt.sleep(UPKEEP).await;
-        let passed = have_passed(&cx, end_before_absence);
-        assert!(!passed.contains(&false), "a leader keeps trimmed segments: {passed:?}");
+        trim_partitions(
+            &cx,
+            quiet_producer.end_offset() + self.random.below(2 * RECORDS_PER_BATCH) as i64,
+        )
+        .await;
+        busy_producer.write_rounds(2).await;
+        self.rt.sleep(CLEANUP_WAIT).await;
+        let passed = segments_start_after(&cx, end_before_absence);
+        assert!(
+            !passed.contains(&false),
+            "a leader keeps trimmed segments: {passed:?}"
+        );
 
         let restarted_at = self.rt.now();
         absent_node.start(1 + self.random.below(3) as u16, &self.rt);
-        self.all_ready().await;
+        self.wait_until_all_ready().await;
         for node in &self.nodes {
-            let healthy = node.hears_that_all_is_well(&self.rt);
-            let is_healthy = timeout(&self.rt, HEALED_WITHIN, healthy).await.is_ok();
-            assert!(is_healthy, "node {} reports an unhealthy cluster: {:?}", node.id, node.health());
+            let healthy = node.wait_for_healthy_cluster(&self.rt);
+            let is_healthy = timeout(&self.rt, RECOVERY_TIMEOUT, healthy).await.is_ok();
+            assert!(
+                is_healthy,
+                "node {} reports an unhealthy cluster: {:?}",
+                node.id,
+                node.health()
+            );
         }
         let catch_up_time = self.rt.now().since(restarted_at);
-        self.let_lead(&cx, &absent_node).await;
+        self.make_leader(&cx, &absent_node).await;
         for producer in [&mut quiet_producer, &mut busy_producer] {
-            producer.repeat(&absent_node).await;
-            producer.write(1).await;
+            producer.resend_last_batches(&absent_node).await;
+            producer.write_rounds(1).await;
         }
         // The final reads go to the preferred leader, which is now the node that was absent.
-        self.judge(&cx, false).await;
+        self.run_final_checks(&cx, false).await;
         catch_up_time
     }
 
     /// Lowers `segment.ms` on all topics, so that their segments roll often.
-    async fn roll_often/*>set_short_segment_ms*/(&self, cx: &Context) {
+    async fn set_short_segment_ms(&self, cx: &ClientContext) {
         let change = ConfigChange {
             name: "segment.ms".into(),
             operation: ConfigOperation::Set,
@@ -118,7 +131,7 @@ impl Cluster {
     }
 
     /// Ends the node's process by a clean stop, a power loss or a kill, chosen at random.
-    async fn end_process(&mut self, node: &Node) {
+    async fn end_process(&mut self, node: &ClusterNode) {
         match self.random.below(3) {
             0 => assert!(node.stop(&self.rt).await),
             1 => node.lose_power(),
@@ -129,7 +142,7 @@ impl Cluster {
     }
 
     /// Makes `node` the preferred leader of all partitions, and waits until it leads them.
-    async fn let_lead/*>make_leader*/(&self, cx: &Context, node: &Node) {
+    async fn make_leader(&self, cx: &ClientContext, node: &ClusterNode) {
         let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
         nodes.sort_by_key(|id| *id != node.id);
         let partitions = cx.keys.iter().zip(&cx.topics);
@@ -140,13 +153,13 @@ impl Cluster {
         });
         let request = AdminRequest::Reassign {
             partitions: partitions.collect(),
-            keeps_count: true,
+            keeps_replication_factor: true,
         };
         assert_done(&self.admin(request).await);
-        let deadline = self.rt.now() + HEALED_WITHIN;
-        while !cx.keys.iter().all(|key| leads(node, *key)) {
+        let deadline = self.rt.now() + RECOVERY_TIMEOUT;
+        while !cx.keys.iter().all(|key| is_leader(node, *key)) {
             assert!(self.rt.now() < deadline, "node {} never leads", node.id);
-            self.rt.sleep(ROUND_EVERY).await;
+            self.rt.sleep(ROUND_INTERVAL).await;
         }
     }
 }
@@ -158,23 +171,26 @@ fn assert_done(reply: &AdminReply) {
 }
 
 /// Returns whether `node` is serving and regards itself as the partition's leader.
-fn leads/*>is_leader*/(node: &Node, key: PartitionKey) -> bool {
+fn is_leader(node: &ClusterNode, key: PartitionKey) -> bool {
     let broker = node.broker(0);
     broker.is_some_and(|broker| broker.leadership(key).leader == Some(node.id))
 }
 
 /// Returns, for each partition that is not compacted, whether its leader's first segment starts
 /// above `offset`.
-fn have_passed/*>segments_start_after*/(cx: &Context, offset: i64) -> Vec<bool> {
+fn segments_start_after(cx: &ClientContext, offset: i64) -> Vec<bool> {
     let has_passed = |key: PartitionKey| {
-        let leader = cx.nodes.iter().find(|node| leads(node, key));
+        let leader = cx.nodes.iter().find(|node| is_leader(node, key));
         let files = leader
             .expect("two of three nodes are up, so there is a leader")
             .host
             .disk(|disk| disk.files());
         let partition_dir = format!("{}/{}", key.topic, key.partition);
         let paths = files.iter().map(|(path, _)| path);
-        let paths = paths.filter(|path| path.parent().is_some_and(|parent| parent.ends_with(&partition_dir)));
+        let paths = paths.filter(|path| {
+            path.parent()
+                .is_some_and(|parent| parent.ends_with(&partition_dir))
+        });
         let segments = paths.filter_map(|path| path.file_name()?.to_str()?.strip_suffix(".log"));
         // A segment's file name starts with its base offset in 20 digits.
         let base_offsets = segments.filter_map(|name| name.get(..20)?.parse::<i64>().ok());
@@ -186,20 +202,20 @@ fn have_passed/*>segments_start_after*/(cx: &Context, offset: i64) -> Vec<bool> 
 }
 
 /// Retries `request` until it succeeds: on the leader of `key`, or on any node if `key` is `None`.
-/// Panics after [`HEALED_WITHIN`].
-async fn insist/*>call_until_ok*/<T: 'static, E: 'static, F>(
-    cx: &Context,
+/// Panics after [`RECOVERY_TIMEOUT`].
+async fn call_until_ok<T: 'static, E: 'static, F>(
+    cx: &ClientContext,
     key: Option<PartitionKey>,
-    request: impl Fn(Handle) -> F,
+    request: impl Fn(BrokerHandle) -> F,
 ) -> T
 where
     F: Future<Output = Result<T, E>> + 'static,
 {
-    let deadline = cx.rt.now() + HEALED_WITHIN;
+    let deadline = cx.rt.now() + RECOVERY_TIMEOUT;
     while cx.rt.now() < deadline {
-        let is_target = |node: &&Node| key.is_none_or(|key| leads(node, key));
+        let is_target = |node: &&ClusterNode| key.is_none_or(|key| is_leader(node, key));
         for node in cx.nodes.iter().filter(is_target) {
-            if let Some(Ok(response)) = node.call(&cx.rt, PATIENCE, &request).await {
+            if let Some(Ok(response)) = node.call(&cx.rt, REQUEST_TIMEOUT, &request).await {
                 return response;
             }
         }
@@ -209,7 +225,7 @@ where
 }
 
 /// Deletes the records below the offset `before` in all partitions that are not compacted.
-async fn trim/*>trim_partitions*/(cx: &Context, before: i64) {
+async fn trim_partitions(cx: &ClientContext, before: i64) {
     for (index, key) in (0..).zip(cx.keys.iter().copied()) {
         if cx.topics[index as usize].is_compacted {
             continue;
@@ -220,99 +236,107 @@ async fn trim/*>trim_partitions*/(cx: &Context, before: i64) {
         };
         let operation = cx.invoke(Process(2), action);
         let before = Some(Offset(before));
-        let request = |broker: Handle| async move {
-            broker.trim(vec![TrimPart { key, before }]).await.remove(0)
+        let request = |broker: BrokerHandle| async move {
+            broker
+                .delete_records(vec![TrimPart { key, before }])
+                .await
+                .remove(0)
         };
-        insist(cx, Some(key), request).await;
+        call_until_ok(cx, Some(key), request).await;
         cx.complete(operation, Outcome::Done);
     }
 }
 
 /// An idempotent producer that writes the same number of records to every partition.
-struct Writer/*>LockstepProducer*/ {
-    cx: Context,
+struct LockstepProducer {
+    cx: ClientContext,
     /// The producer's identity in the history.
     process: Process,
     id: ProducerId,
     /// The base sequence of the next batch, which is the same for all partitions.
-    sequence/*>next_sequence*/: i32,
+    next_sequence: i32,
     /// The last batch of each partition, with its base offset.
-    last/*>last_batches*/: Vec<(Batch, Offset)>,
+    last_batches: Vec<(ProducerBatch, Offset)>,
 }
 
 /// A batch of an idempotent producer, kept so that it can be sent again.
 #[derive(Clone)]
-struct Batch/*>ProducerBatch*/ {
+struct ProducerBatch {
     key: PartitionKey,
-    producer: ProducerState,
+    producer: BatchProducer,
     values: Vec<Value>,
 }
 
-impl Writer {
+impl LockstepProducer {
     /// Creates a producer with a new producer id from the cluster.
-    async fn new(cx: &Context, process: Process) -> Self {
-        let request = |broker: Handle| async move { broker.producer_id().await };
+    async fn new(cx: &ClientContext, process: Process) -> Self {
+        let request = |broker: BrokerHandle| async move { broker.allocate_producer_id().await };
         Self {
             cx: cx.clone(),
             process,
-            id: insist(cx, None, request).await.0,
-            sequence: 0,
-            last: Vec::new(),
+            id: call_until_ok(cx, None, request).await.0,
+            next_sequence: 0,
+            last_batches: Vec::new(),
         }
     }
 
     /// Returns the offset after the producer's last record, which is the same in all partitions.
-    fn end/*>end_offset*/(&self) -> i64 {
-        self.last[0].1.0 + RECORDS as i64
+    fn end_offset(&self) -> i64 {
+        self.last_batches[0].1.0 + RECORDS_PER_BATCH as i64
     }
 
     /// Writes one batch per partition in each round, and pauses after each round.
-    async fn write/*>write_rounds*/(&mut self, rounds: u32) {
+    async fn write_rounds(&mut self, rounds: u32) {
         let cx = &self.cx;
         for _ in 0..rounds {
-            self.last.clear();
+            self.last_batches.clear();
             for (history_key, key) in (0..).map(Key).zip(cx.keys.iter().copied()) {
-                let producer = ProducerState {
+                let producer = BatchProducer {
                     id: self.id,
                     epoch: ProducerEpoch(0),
-                    base_sequence: self.sequence,
+                    base_sequence: self.next_sequence,
                 };
-                let values = cx.values(RECORDS);
+                let values = cx.next_values(RECORDS_PER_BATCH);
                 let send = Action::Send {
                     key: history_key,
                     values: values.clone(),
-                    within: None,
+                    transaction: None,
                 };
                 let operation = cx.invoke(self.process, send);
-                let batch = Batch {
+                let batch = ProducerBatch {
                     key,
                     producer,
                     values,
                 };
-                let base = insist(cx, Some(key), |broker| batch.clone().send(broker)).await;
+                let base = call_until_ok(cx, Some(key), |broker| batch.clone().send(broker)).await;
                 cx.complete(operation, Outcome::Sent { base: base.0 });
-                self.last.push((batch, base));
+                self.last_batches.push((batch, base));
             }
-            self.sequence += RECORDS as i32;
-            cx.rt.sleep(ROUND_EVERY).await;
+            self.next_sequence += RECORDS_PER_BATCH as i32;
+            cx.rt.sleep(ROUND_INTERVAL).await;
         }
     }
 
     /// Sends the last batches to `node` again, and asserts that it responds with their original
     /// offsets.
-    async fn repeat/*>resend_last_batches*/(&self, node: &Node) {
-        for (batch, base_offset) in &self.last {
+    async fn resend_last_batches(&self, node: &ClusterNode) {
+        for (batch, base_offset) in &self.last_batches {
             let request = |broker| batch.clone().send(broker);
-            let response = node.call(&self.cx.rt, PATIENCE, request).await;
-            assert_eq!(response, Some(Ok(*base_offset)), "a repeated batch of {:?}", batch.key);
+            let response = node.call(&self.cx.rt, REQUEST_TIMEOUT, request).await;
+            assert_eq!(
+                response,
+                Some(Ok(*base_offset)),
+                "a repeated batch of {:?}",
+                batch.key
+            );
         }
     }
 }
 
-impl Batch {
+impl ProducerBatch {
     /// Produces the batch through `broker`, and returns its base offset.
-    async fn send(self, broker: Handle) -> Result<Offset, corelog_broker::Error> {
-        let options = Kind {
+    async fn send(self, broker: BrokerHandle) -> Result<Offset, corelog_broker::Error> {
+        let options = BatchOptions {
             producer: self.producer,
             is_transactional: false,
             has_keys: true,
@@ -320,16 +344,16 @@ impl Batch {
         let batch = value_batch(&self.values, &options, broker.runtime().wall(), 50);
         let part = ProducePart {
             key: self.key,
-            verified: Verified::No,
+            verified: TransactionVerification::Unverified,
             header: BatchHeader::parse(&batch).expect("a valid batch"),
             batch,
         };
         let request = ProduceRequest {
             acks: Acks::InSync,
-            timeout: PATIENCE,
+            timeout: REQUEST_TIMEOUT,
             parts: vec![part],
         };
         let produced = broker.produce(request).await.remove(0);
-        produced.map(|produced| produced.base)
+        produced.map(|produced| produced.base_offset)
     }
 }

@@ -13,10 +13,10 @@ use corelog_cluster::{
     Acl, AclOperation, CLUSTER_RESOURCE, PatternType, Permission, PolicyRequest, ResourceType,
 };
 
-use super::node::Handle;
-use super::run::Cluster;
+use super::node::BrokerHandle;
+use super::run::SimCluster;
 
-const PAUSE/*>POLL_INTERVAL*/: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns whether this seed enforces ACLs, as a quarter of the seeds do. The choice draws no
 /// random number, so it doesn't affect the other seeds.
@@ -25,7 +25,7 @@ pub(super) fn are_enforced(seed: u64) -> bool {
 }
 
 /// Returns the ACLs that allow every operation from the host with this index.
-fn acls_of/*>allow_all_acls*/(host_index: usize) -> Vec<Acl> {
+fn allow_all_acls(host_index: usize) -> Vec<Acl> {
     let resources = [
         (ResourceType::Topic, "*"),
         (ResourceType::Group, "*"),
@@ -46,25 +46,26 @@ fn acls_of/*>allow_all_acls*/(host_index: usize) -> Vec<Acl> {
 
 /// Creates the clients' ACLs, creates and deletes those of the intruder, and waits until every core
 /// has applied the changes.
-pub(super) async fn create(cluster: &Cluster) {
+pub(super) async fn create(cluster: &SimCluster) {
     // Hosts are numbered in this order: the nodes, the clients' host, the intruder's host.
     let client_host = cluster.nodes.len();
     let intruder_host = cluster.nodes.len() + 1;
     for request in [
-        PolicyRequest::CreateAcls(acls_of(intruder_host)),
-        PolicyRequest::CreateAcls(acls_of(client_host)),
-        PolicyRequest::DeleteAcls(acls_of(intruder_host)),
+        PolicyRequest::CreateAcls(allow_all_acls(intruder_host)),
+        PolicyRequest::CreateAcls(allow_all_acls(client_host)),
+        PolicyRequest::DeleteAcls(allow_all_acls(intruder_host)),
     ] {
         let reply = cluster.admin(AdminRequest::Policy(request)).await;
         assert_eq!(reply, AdminReply::Done(vec![Ok(()); 4]));
     }
-    cluster.all_ready().await;
-    let mut expected = acls_of(client_host);
+    cluster.wait_until_all_ready().await;
+    let mut expected = allow_all_acls(client_host);
     expected.sort();
-    let has_expected_acls = |broker: &Handle| broker.image(|image| image.acls().iter().eq(&expected));
+    let has_expected_acls =
+        |broker: &BrokerHandle| broker.image(|image| image.acls().iter().eq(&expected));
     for node in &cluster.nodes {
         while !node.brokers().iter().all(has_expected_acls) {
-            cluster.rt.sleep(PAUSE).await;
+            cluster.rt.sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use corelog_cluster::{Image, NodeState};
+use corelog_cluster::{MetadataImage, NodeState};
 use corelog_rt::{Runtime, Shared};
-use corelog_simkafka::{Command, NodeWish};
+use corelog_simkafka::{DesiredNodeState, OperatorCommand};
 
-use super::guarded::RESIZES;
-use super::node::Node;
+use super::guarded::RESIZE_PER_MILLE;
+use super::node::ClusterNode;
 use super::operator;
 use super::testbed::Testbed;
-use super::topics::PARTITIONS;
+use super::topics::PARTITIONS_PER_TOPIC;
 
 /// The operator never shrinks the cluster below this number of nodes.
 const MEMBERS_MIN: usize = 2;
@@ -20,7 +20,7 @@ const MEMBERS_MIN: usize = 2;
 /// remove or add one more.
 ///
 /// No partition gets fewer than `replicas_min` replicas, because a disk may be lost.
-pub(super) async fn work/*>run_operator*/(
+pub(super) async fn run_operator(
     testbed: Testbed,
     topics: Vec<&'static str>,
     replicas_min: u64,
@@ -28,7 +28,7 @@ pub(super) async fn work/*>run_operator*/(
 ) {
     while !ending.with(|ending| *ending) {
         testbed.sleep_ms(testbed.below(1000)).await;
-        step(
+        make_random_change(
             &testbed,
             testbed.pick(&topics).expect("there are topics"),
             replicas_min,
@@ -36,60 +36,68 @@ pub(super) async fn work/*>run_operator*/(
         .await;
     }
     for node in testbed.nodes.iter() {
-        let undrain = || operator::run(&testbed, Command::SetNode(node.id, NodeWish::Active));
+        let undrain = || {
+            operator::run_command(
+                &testbed,
+                OperatorCommand::SetNode(node.id, DesiredNodeState::Active),
+            )
+        };
         while node.is_member() && !undrain().await {
             testbed.sleep_ms(200).await;
         }
     }
     match testbed.below(3) {
-        0 => remove(&testbed).await,
-        1 => add(&testbed),
+        0 => remove_random_node(&testbed).await,
+        1 => add_spare_node(&testbed),
         _ => {}
     }
 }
 
 /// Makes one random change to the cluster's nodes or to the replicas of `topic`.
-async fn step/*>make_random_change*/(testbed: &Testbed, topic: &'static str, replicas_min: u64) {
+async fn make_random_change(testbed: &Testbed, topic: &'static str, replicas_min: u64) {
     let command = match testbed.below(12) {
-        0 => return remove(testbed).await,
-        1 => return add(testbed),
+        0 => return remove_random_node(testbed).await,
+        1 => return add_spare_node(testbed),
         2 => {
             let count = replicas_min + testbed.below(testbed.nodes.len() as u64 + 1 - replicas_min);
-            Command::SetReplicas(vec![topic.into()], count as u16)
+            OperatorCommand::SetReplicas(vec![topic.into()], count as u16)
         }
-        3 => Command::SetNode(testbed.any_node().id, NodeWish::Drained),
-        4 => Command::SetNode(testbed.any_node().id, NodeWish::Active),
+        3 => OperatorCommand::SetNode(testbed.random_node().id, DesiredNodeState::Drained),
+        4 => OperatorCommand::SetNode(testbed.random_node().id, DesiredNodeState::Active),
         // A manual reassignment turns the topic's balancing off, so turn it on again.
-        5 => Command::Alter(topic, vec![("corelog.balance.enable", "true".into())]),
+        5 => OperatorCommand::AlterTopic(topic, vec![("corelog.balance.enable", "true".into())]),
         _ => {
-                        let partition = testbed.below(PARTITIONS as u64) as i32;
-                        let nodes = &testbed.nodes;
-                        return operator::reassign(testbed, topic, partition, nodes, replicas_min).await;
+            let partition = testbed.below(PARTITIONS_PER_TOPIC as u64) as i32;
+            let nodes = &testbed.nodes;
+            return operator::reassign(testbed, topic, partition, nodes, replicas_min).await;
         }
     };
-    operator::run(testbed, command).await;
+    operator::run_command(testbed, command).await;
 }
 
 /// Removes a random member, unless only [`MEMBERS_MIN`] are left.
-async fn remove/*>remove_random_node*/(testbed: &Testbed) {
-    let members = testbed.nodes_that(Node::is_member);
-    if let Some(node) = testbed.pick(&members).filter(|_| members.len() > MEMBERS_MIN) {
+async fn remove_random_node(testbed: &Testbed) {
+    let members = testbed.nodes_where(ClusterNode::is_member);
+    if let Some(node) = testbed
+        .pick(&members)
+        .filter(|_| members.len() > MEMBERS_MIN)
+    {
         operator::remove_node(testbed, &node, members.len() - 1).await;
     }
 }
 
 /// Adds a node that is not a member to the cluster, if there is one.
-fn add/*>add_spare_node*/(testbed: &Testbed) {
+fn add_spare_node(testbed: &Testbed) {
     if let Some(spare) = testbed.nodes.iter().find(|node| !node.is_member()) {
-        operator::add_node(testbed, spare, RESIZES);
+        operator::add_node(testbed, spare, RESIZE_PER_MILLE);
     }
 }
 
 /// Waits until no reassignment is in progress and every node knows whether it is a member. Returns
 /// the total number of reassignments.
-pub(super) async fn at_rest/*>wait_for_moves*/(rt: &Runtime, nodes: &[Node]) -> u32 {
+pub(super) async fn wait_for_moves(rt: &Runtime, nodes: &[ClusterNode]) -> u32 {
     loop {
-        match moves_of(nodes) {
+        match finished_move_count(nodes) {
             Some(moves) => return moves,
             None => rt.sleep(Duration::from_millis(50)).await,
         }
@@ -98,17 +106,17 @@ pub(super) async fn at_rest/*>wait_for_moves*/(rt: &Runtime, nodes: &[Node]) -> 
 
 /// Returns the total number of reassignments, or `None` while a reassignment or a change of
 /// membership is in progress.
-fn moves_of/*>finished_move_count*/(nodes: &[Node]) -> Option<u32> {
+fn finished_move_count(nodes: &[ClusterNode]) -> Option<u32> {
     let brokers = nodes.iter().filter_map(|node| node.broker(0));
     // A removed node may not have received the latest reassignments.
-    let latest = brokers.max_by_key(|broker| broker.image(Image::changes))?;
+    let latest = brokers.max_by_key(|broker| broker.image(MetadataImage::reconfiguration_count))?;
     latest.image(|image| {
-        let membership_matches = |node: &Node| {
+        let membership_matches = |node: &ClusterNode| {
             let registered = image.node(node.id);
             let stays = registered.is_some_and(|registered| registered.state != NodeState::Leaving);
             stays == node.is_member() && stays == registered.is_some()
         };
         let is_finished = image.moves().next().is_none() && nodes.iter().all(membership_matches);
-        is_finished.then(|| image.changes())
+        is_finished.then(|| image.reconfiguration_count())
     })
 }

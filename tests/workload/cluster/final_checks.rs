@@ -5,75 +5,95 @@ use std::time::Duration;
 
 use corelog_broker::PartitionKey;
 use corelog_history::check;
-use corelog_history::{Action, History, Key, Outcome, Process, Value, View};
+use corelog_history::{Action, History, Key, Outcome, Process, ReadIsolation, Value};
 use corelog_rt::{Shared, timeout};
 
-use super::client::{self, Context};
-use super::node::{Handle, Node};
-use super::run::{Cluster, HEALED_WITHIN};
-use super::short_lived::Passed;
+use super::client::{self, ClientContext};
+use super::node::{BrokerHandle, ClusterNode};
+use super::run::{RECOVERY_TIMEOUT, SimCluster};
+use super::topic_churn::TopicChurnOutcome;
 
 /// The number of anomalies that a failure lists, which is enough to show a pattern.
-const ANOMALIES_TOLD/*>REPORTED_ANOMALIES_MAX*/: usize = 8;
+const REPORTED_ANOMALIES_MAX: usize = 8;
 
-impl Cluster {
+impl SimCluster {
     /// Reads all partitions, checks the history, and asserts that all nodes become healthy and
     /// repair their corrupt segments.
-    pub(super) async fn judge/*>run_final_checks*/(&mut self, cx: &Context, has_share_group: bool) {
-        self.read_all(cx).await;
-        self.note_retention(cx).await;
+    pub(super) async fn run_final_checks(&mut self, cx: &ClientContext, has_share_group: bool) {
+        self.read_all_partitions(cx).await;
+        self.record_retention(cx).await;
         if has_share_group {
-            self.check_shared(cx);
+            self.check_share_deliveries(cx);
         }
         check_history(&cx.history);
         for node in &self.nodes {
-            let healthy = node.hears_that_all_is_well(&self.rt);
-            let is_healthy = timeout(&self.rt, HEALED_WITHIN, healthy).await.is_ok();
-            assert!(is_healthy, "node {} reports an unhealthy cluster: {:?}", node.id, node.health());
-            let sharing = timeout(&self.rt, HEALED_WITHIN, self.shares_image(node)).await;
+            let healthy = node.wait_for_healthy_cluster(&self.rt);
+            let is_healthy = timeout(&self.rt, RECOVERY_TIMEOUT, healthy).await.is_ok();
+            assert!(
+                is_healthy,
+                "node {} reports an unhealthy cluster: {:?}",
+                node.id,
+                node.health()
+            );
+            let sharing =
+                timeout(&self.rt, RECOVERY_TIMEOUT, self.wait_for_shared_image(node)).await;
             assert!(sharing.is_ok(), "node {} has several images", node.id);
         }
-        if cx.rots {
-            let repaired = self.nodes[0].is_mended(&self.rt);
-            let is_repaired = timeout(&self.rt, HEALED_WITHIN, repaired).await.is_ok();
+        if cx.has_bit_rot {
+            let repaired = self.nodes[0].wait_for_intact_segments(&self.rt);
+            let is_repaired = timeout(&self.rt, RECOVERY_TIMEOUT, repaired).await.is_ok();
             assert!(is_repaired, "corrupt segments are not repaired");
         }
     }
 
     /// Checks the history of the last short-lived topic, that its records start at offset 0, and
     /// that its predecessors left no files.
-    pub(super) async fn judge_passed/*>check_topic_churn*/(&mut self, churn: &Passed) {
-        self.read_all(&churn.cx).await;
+    pub(super) async fn check_topic_churn(&mut self, churn: &TopicChurnOutcome) {
+        self.read_all_partitions(&churn.cx).await;
         check_history(&churn.cx.history);
         let first_offsets = churn.first_offsets();
         let starts_at_zero = first_offsets.iter().all(|offset| *offset == 0);
-        assert!(starts_at_zero, "the records of a new topic begin at {first_offsets:?}");
-        let removal = timeout(&self.rt, HEALED_WITHIN, churn.gone_from(&self.nodes));
+        assert!(
+            starts_at_zero,
+            "the records of a new topic begin at {first_offsets:?}"
+        );
+        let removal = timeout(
+            &self.rt,
+            RECOVERY_TIMEOUT,
+            churn.wait_for_file_removal(&self.nodes),
+        );
         assert!(removal.await.is_ok(), "files of deleted topics are left");
     }
 
     /// Waits for the preferred leaders, and then does the final read of every partition at both
     /// isolation levels.
-    async fn read_all/*>read_all_partitions*/(&mut self, cx: &Context) {
-        let returning = self.led_as_preferred(&cx.keys);
-        let returned = timeout(&self.rt, HEALED_WITHIN, returning).await;
-        let health = self.witness().health();
-        assert!(returned.is_ok(), "the preferred leaders do not take over: {health:?}");
+    async fn read_all_partitions(&mut self, cx: &ClientContext) {
+        let returning = self.wait_for_preferred_leaders(&cx.keys);
+        let returned = timeout(&self.rt, RECOVERY_TIMEOUT, returning).await;
+        let health = self.first_member().health();
+        assert!(
+            returned.is_ok(),
+            "the preferred leaders do not take over: {health:?}"
+        );
         for key in cx.all_keys() {
-            for isolation in [View::All, View::Committed] {
-                let reading = client::read_all(cx, key, isolation, &mut self.random);
-                let ended = timeout(&self.rt, HEALED_WITHIN, reading).await;
-                assert!(ended.is_ok(), "{key:?} is not read after healing: {isolation:?}");
+            for isolation in [ReadIsolation::All, ReadIsolation::Committed] {
+                let reading = client::final_read(cx, key, isolation, &mut self.random);
+                let ended = timeout(&self.rt, RECOVERY_TIMEOUT, reading).await;
+                assert!(
+                    ended.is_ok(),
+                    "{key:?} is not read after healing: {isolation:?}"
+                );
             }
         }
     }
 
     /// Records in the history what retention has deleted. Call it after the final reads.
-    async fn note_retention/*>record_retention*/(&mut self, cx: &Context) {
+    async fn record_retention(&mut self, cx: &ClientContext) {
         let keys = cx.all_keys().into_iter().zip(&cx.topics);
-        for (key, _) in keys.filter(|(_, topic)| topic.bound.is_some() && !topic.is_compacted) {
+        for (key, _) in keys.filter(|(_, topic)| topic.size_limit.is_some() && !topic.is_compacted)
+        {
             let before = loop {
-                match client::log_start(cx, key, &mut self.random).await {
+                match client::fetch_log_start(cx, key, &mut self.random).await {
                     Some(start) => break start,
                     None => self.rt.sleep(Duration::from_millis(10)).await,
                 }
@@ -85,24 +105,25 @@ impl Cluster {
 
     /// Waits until all cores of a node point to the same metadata image in memory. They may differ
     /// while a new image is being published.
-    async fn shares_image/*>wait_for_shared_image*/(&self, node: &Node) {
-        let address = |broker: &Handle| broker.image(|image| std::ptr::from_ref(image).addr());
-        let differ = |pair: &[Handle]| address(&pair[0]) != address(&pair[1]);
+    async fn wait_for_shared_image(&self, node: &ClusterNode) {
+        let address =
+            |broker: &BrokerHandle| broker.image(|image| std::ptr::from_ref(image).addr());
+        let differ = |pair: &[BrokerHandle]| address(&pair[0]) != address(&pair[1]);
         while node.brokers().windows(2).any(differ) {
             self.rt.sleep(Duration::from_millis(10)).await;
         }
     }
 
     /// Returns the first node that is a member of the cluster.
-    fn witness/*>first_member*/(&self) -> &Node {
+    fn first_member(&self) -> &ClusterNode {
         let mut members = self.nodes.iter().filter(|node| node.is_member());
         members.next().expect("the cluster has a member")
     }
 
     /// Waits until every partition is led by its first replica.
-    async fn led_as_preferred/*>wait_for_preferred_leaders*/(&self, keys: &[PartitionKey]) {
+    async fn wait_for_preferred_leaders(&self, keys: &[PartitionKey]) {
         let has_preferred_leader = |key: &PartitionKey| {
-            let broker = self.witness().broker(0);
+            let broker = self.first_member().broker(0);
             broker.is_some_and(|broker| {
                 let preferred = broker.image(|image| {
                     let partition = image.topic(key.topic)?.partition(key.partition)?;
@@ -118,16 +139,19 @@ impl Cluster {
 
     /// Asserts that every remaining record of the durable partitions was delivered to the share
     /// group.
-    fn check_shared/*>check_share_deliveries*/(&self, cx: &Context) {
-        for key in cx.all_keys().into_iter().filter(|key| cx.keeps(*key)) {
-            let final_records = |isolation| cx.history.with(|history| last_read(history, key, isolation));
+    fn check_share_deliveries(&self, cx: &ClientContext) {
+        for key in cx.all_keys().into_iter().filter(|key| cx.is_durable(*key)) {
+            let final_records = |isolation| {
+                cx.history
+                    .with(|history| final_read_records(history, key, isolation))
+            };
             // Each replica is compacted independently. The group may have read a replica that had
             // dropped a replaced or aborted record, while the final read went to one that still has
             // it.
             let expected = if cx.is_compacted(key) && self.nodes.len() > 1 {
-                latest_of_keys(final_records(View::Committed))
+                latest_per_key(final_records(ReadIsolation::Committed))
             } else {
-                final_records(View::All)
+                final_records(ReadIsolation::All)
             };
             let is_missing = |offset: &i64| {
                 !self
@@ -145,9 +169,15 @@ impl Cluster {
 }
 
 /// Returns the offsets and values of a partition's final read.
-fn last_read/*>final_read_records*/(history: &History, key: Key, isolation: View) -> Vec<(i64, Value)> {
+fn final_read_records(history: &History, key: Key, isolation: ReadIsolation) -> Vec<(i64, Value)> {
     let mut operations = history.operations().iter();
-    let read = operations.rfind(|operation| operation.action == Action::FinalRead { key, view: isolation });
+    let read = operations.rfind(|operation| {
+        operation.action
+            == Action::FinalRead {
+                key,
+                view: isolation,
+            }
+    });
     match read.and_then(|read| read.completed.as_ref()) {
         Some((_, Outcome::Read { records })) => records.clone(),
         _ => panic!("{key:?} has no final read"),
@@ -155,7 +185,7 @@ fn last_read/*>final_read_records*/(history: &History, key: Key, isolation: View
 }
 
 /// Returns the latest record of each key, which compaction never removes.
-fn latest_of_keys/*>latest_per_key*/(records: Vec<(i64, Value)>) -> Vec<(i64, Value)> {
+fn latest_per_key(records: Vec<(i64, Value)>) -> Vec<(i64, Value)> {
     let keyed = records
         .into_iter()
         .map(|record| (record.1.record_key(), record));
@@ -176,7 +206,7 @@ fn check_history(history: &Shared<History>) {
         if let Ok(path) = std::env::var("CORELOG_SIM_HISTORY") {
             std::fs::write(path, history.to_string()).expect("write the history");
         }
-        let reported = anomalies.iter().take(ANOMALIES_TOLD);
+        let reported = anomalies.iter().take(REPORTED_ANOMALIES_MAX);
         let lines: Vec<String> = reported.map(ToString::to_string).collect();
         panic!("{}", lines.join("\n"));
     });

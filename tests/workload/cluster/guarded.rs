@@ -6,85 +6,85 @@ use std::time::Duration;
 use corelog_history::History;
 use corelog_rt::Shared;
 
-use super::nemesis::{self, Checker, Damage, Fault, inflict};
-use super::node::Node;
+use super::nemesis::{self, Damage, Fault, FaultModel, inject_fault};
+use super::node::ClusterNode;
 use super::operator;
 use super::testbed::Testbed;
-use super::topics::{End, Topic, note_end};
+use super::topics::{ProcessEnd, TopicProfile, record_possible_loss};
 
 /// The chance that a node starts with a newly drawn number of cores. In guarded workloads it always
 /// does.
-pub(super) const RESIZES/*>RESIZE_PER_MILLE*/: u64 = 1000;
+pub(super) const RESIZE_PER_MILLE: u64 = 1000;
 
 /// Injects random faults, but skips those that the cluster is not required to survive.
-pub(super) struct Guard/*>GuardedNemesis*/ {
-    pub bed/*>testbed*/: Testbed,
+pub(super) struct GuardedNemesis {
+    pub testbed: Testbed,
     /// Whether the loss of a disk is forbidden.
     pub keeps_disks: bool,
     /// Whether bits flip in the segments of node 0.
-    pub rots/*>has_bit_rot*/: bool,
+    pub has_bit_rot: bool,
     /// The maximum number of nodes that may lack acknowledged records at the same time.
-    pub wounded_max/*>nodes_lacking_data_max*/: usize,
-    pub topics: Vec<Topic>,
+    pub nodes_lacking_data_max: usize,
+    pub topics: Vec<TopicProfile>,
     pub history: Shared<History>,
     /// The number of clean stops that have not finished.
-    pub stops/*>stops_in_progress*/: Shared<u32>,
+    pub stops_in_progress: Shared<u32>,
 }
 
-impl Deref for Guard {
+impl Deref for GuardedNemesis {
     type Target = Testbed;
 
     fn deref(&self) -> &Testbed {
-        &self.bed
+        &self.testbed
     }
 }
 
-impl Checker for Guard {
-    fn damage(&self, node: &Node, damage: Damage<'_>, inflict: &dyn Fn()) {
-        let lacking_data = self.nodes_that(|other| other.id != node.id && other.is_wounded());
-        let may_lose_data = lacking_data.len() < self.wounded_max;
+impl FaultModel for GuardedNemesis {
+    fn apply_damage(&self, node: &ClusterNode, damage: Damage<'_>, inflict: &dyn Fn()) {
+        let lacking_data = self.nodes_where(|other| other.id != node.id && other.may_lack_data());
+        let may_lose_data = lacking_data.len() < self.nodes_lacking_data_max;
         // Only one disk is lost per run: the others have the only replicas until this node is
         // repaired.
         let may_lose_disk = !self.keeps_disks
-            && self.harm.with(|counts| counts.lost_disks == 0)
+            && self.fault_counts.with(|counts| counts.lost_disks == 0)
             && self.nodes.len() > 2;
         let process_end = match damage {
             Damage::Bit(..) => return inflict(),
             _ if !node.is_member() => return,
-            Damage::Process => End::Kill,
-            Damage::Unflushed if may_lose_data => End::PowerLoss,
-            Damage::Disk if may_lose_data && may_lose_disk => End::PowerLoss,
+            Damage::Process => ProcessEnd::Kill,
+            Damage::Unflushed if may_lose_data => ProcessEnd::PowerLoss,
+            Damage::Disk if may_lose_data && may_lose_disk => ProcessEnd::PowerLoss,
             _ => return,
         };
         inflict();
-        self.note(process_end);
+        self.record_process_end(process_end);
         self.count_majority_crash();
         // Most nodes restart at once. The others stay down until a later step starts all nodes.
         if self.chance(700) {
-            operator::start(self, node, RESIZES);
+            operator::start_node(self, node, RESIZE_PER_MILLE);
         }
     }
 }
 
-impl Guard {
+impl GuardedNemesis {
     /// Injects random faults for `duration`. Then heals them, and starts all nodes.
-    pub(super) async fn rage/*>inject_faults*/(self, duration: Duration) {
+    pub(super) async fn inject_faults(self, duration: Duration) {
         let deadline = self.rt.now() + duration;
         while self.rt.now() < deadline {
             self.sleep_ms(50 + self.below(1500)).await;
-            if self.wounded_max < self.nodes.len() && self.chance(200) {
-                self.leave_one().await
+            if self.nodes_lacking_data_max < self.nodes.len() && self.chance(200) {
+                self.kill_only_complete_node().await
             } else {
-                self.step(self.any_node()).await
+                self.random_step(self.random_node()).await
             }
-            if self.rots {
-                inflict(&self, &self.nodes[0], Fault::Rot);
+            if self.has_bit_rot {
+                inject_fault(&self, &self.nodes[0], Fault::Rot);
             }
         }
-        nemesis::heal(&self);
+        nemesis::heal_all_faults(&self);
         self.start_all();
         // A node that is still stopping can only be started after it has exited.
-        while self.stops.with(|stops| *stops > 0) {
+        while self.stops_in_progress.with(|stops| *stops > 0) {
             self.sleep_ms(10).await;
             self.start_all();
         }
@@ -92,7 +92,7 @@ impl Guard {
 
     /// Takes one random step: injects a fault, stops `node`, heals the network, or starts all
     /// nodes.
-    async fn step/*>random_step*/(&self, node: &Node) {
+    async fn random_step(&self, node: &ClusterNode) {
         let fault = match self.below(16) {
             0..=1 => Fault::Kill,
             2..=3 => Fault::PowerLoss,
@@ -100,7 +100,7 @@ impl Guard {
                 return self
                     .nodes
                     .iter()
-                    .for_each(|node| inflict(self, node, Fault::PowerLoss));
+                    .for_each(|node| inject_fault(self, node, Fault::PowerLoss));
             }
             5 => self.one_of([
                 Fault::Split,
@@ -112,51 +112,51 @@ impl Guard {
             7 => Fault::Weather,
             8 => Fault::Pause(100, 4100),
             9 => Fault::SlowDisk(1, 40),
-            10 => return self.stop(node.clone()).await,
+            10 => return self.stop_node(node.clone()).await,
             11..=12 => Fault::Clock { days_max: 10 },
             13 => Fault::LoseDisk,
             _ => return self.start_all(),
         };
-        inflict(self, node, fault);
+        inject_fault(self, node, fault);
     }
 
     /// Kills the only node that still has all acknowledged records.
     ///
     /// A minority is cut off first, and the remaining nodes lose power. Together, these incomplete
     /// nodes form a majority.
-    async fn leave_one/*>kill_only_complete_node*/(&self) {
+    async fn kill_only_complete_node(&self) {
         let mut nodes = self.nodes.to_vec();
         nodes.rotate_left(self.below(self.nodes.len() as u64) as usize);
-        let (cut_off, connected) = nodes.split_at(self.wounded_max);
+        let (cut_off, connected) = nodes.split_at(self.nodes_lacking_data_max);
         nemesis::cut_off(self, cut_off);
         self.sleep_ms(100 + self.below(2000)).await;
         // The plain testbed as the fault model kills the node without restarting it.
-        inflict(&&self.bed, &connected[0], Fault::Kill);
+        inject_fault(&&self.testbed, &connected[0], Fault::Kill);
         self.count_majority_crash();
         connected[1..]
             .iter()
-            .for_each(|node| inflict(self, node, Fault::PowerLoss));
+            .for_each(|node| inject_fault(self, node, Fault::PowerLoss));
         nemesis::heal_links(self);
     }
 
     /// Stops a node by SIGTERM, and usually starts it again. In a cluster, faults continue during
     /// the stop, because the handover depends on the other nodes.
-    async fn stop/*>stop_node*/(&self, node: Node) {
+    async fn stop_node(&self, node: ClusterNode) {
         if !node.may_stop() {
             return;
         }
-        self.tell(format!("stop {}", node.id));
-        self.harm.with(|counts| counts.stops += 1);
-        self.stops.with(|stops| *stops += 1);
-        let testbed = self.bed.clone();
-        let stops = self.stops.clone();
+        self.log_step(format!("stop {}", node.id));
+        self.fault_counts.with(|counts| counts.stops += 1);
+        self.stops_in_progress.with(|stops| *stops += 1);
+        let testbed = self.testbed.clone();
+        let stops = self.stops_in_progress.clone();
         let stopping = async move {
             let is_stopped = node.stop(&testbed.rt).await;
             if is_stopped && testbed.chance(300) {
                 node.host.power_loss();
             }
             if is_stopped && testbed.chance(700) {
-                operator::start(&testbed, &node, RESIZES);
+                operator::start_node(&testbed, &node, RESIZE_PER_MILLE);
             }
             stops.with(|stops| *stops -= 1);
         };
@@ -164,25 +164,26 @@ impl Guard {
             1 => stopping.await,
             _ => self.rt.spawn(stopping),
         }
-        self.note(End::Stop);
+        self.record_process_end(ProcessEnd::Stop);
     }
 
     /// Records in the history what the end of a process may have lost. Only a single-node cluster
     /// may lose records that way.
-    fn note/*>record_process_end*/(&self, end: End) {
+    fn record_process_end(&self, end: ProcessEnd) {
         if self.nodes.len() == 1 {
             let now = self.rt.now();
             self.history
-                .with(|history| note_end(&self.topics, end, now, history));
+                .with(|history| record_possible_loss(&self.topics, end, now, history));
         }
     }
 
     /// Counts a majority crash if most nodes are down or have lost state. Call it right after a
     /// kill or a power loss.
     fn count_majority_crash(&self) {
-        let affected = self.nodes_that(|node| !node.is_serving() || node.lacks_state());
+        let affected = self.nodes_where(|node| !node.is_serving() || node.lacks_state());
         if affected.len() > self.nodes.len() / 2 {
-            self.harm.with(|counts| counts.majority_crashes += 1);
+            self.fault_counts
+                .with(|counts| counts.majority_crashes += 1);
         }
     }
 
@@ -190,6 +191,6 @@ impl Guard {
     fn start_all(&self) {
         self.nodes
             .iter()
-            .for_each(|node| operator::start(self, node, RESIZES));
+            .for_each(|node| operator::start_node(self, node, RESIZE_PER_MILLE));
     }
 }

@@ -22,33 +22,39 @@ mod logging;
 mod nemesis;
 mod node;
 mod operator;
-mod pause/*>outage*/;
+mod outage;
 mod permits;
 mod repair;
 mod run;
 mod settings;
-mod short_lived/*>topic_churn*/;
-mod steady/*>steady_load*/;
+mod steady_load;
 mod switch;
-mod tail/*>tail_latency*/;
+mod tail_latency;
 mod testbed;
+mod topic_churn;
 mod topics;
 mod unguarded;
 mod yielding;
 
-pub use absence::absence;
+pub use absence::run_absence;
 pub use bulk::bulk_percent;
-pub use cut::cut;
-pub use degraded::{Answers, Endured, LASTING_FAULTS, degraded};
-pub use hang::hang;
+pub use cut::measure_cut_recovery;
+pub use degraded::{DegradedReport, HealthVerdictCounts, LASTING_FAULTS, degraded};
+pub use hang::measure_disk_hang;
 pub use nemesis::Fault;
-pub use pause::{Loss, pause};
-pub use permits::{Cleanup, Delusion, WaitEnds, compaction_without_a_replica, permits};
-pub use repair::{Repair, Repaired, repair};
-pub use run::{Changed, Report, Setting, run};
-pub use steady::Felt;
+pub use outage::{OutageKind, measure_outages};
+pub use permits::{
+    CleanupKind, CompactionWaitEnd, DeletionHazard, check_deletion_permits,
+    compaction_without_a_replica,
+};
+pub use repair::{RepairLimit, RepairReport, measure_repair};
+pub use run::{ChangeCounts, ClusterReport, ClusterRunOptions, run};
+pub use steady_load::ProduceLatency;
 pub use switch::{SwitchCounts, SwitchReport, switches};
-pub use tail::tail;
-pub use testbed::Harm;
-pub use unguarded::{Ending, Feeders, Mirrored, Survived, mirrored, unguarded, unguarded_plan};
-pub use yielding::{Copied, Copying, yielding};
+pub use tail_latency::measure_tail_latency;
+pub use testbed::FaultCounts;
+pub use unguarded::{
+    FeederMode, MirrorCounts, UnguardedOutcome, UnguardedReport, mirrored, unguarded,
+    unguarded_plan,
+};
+pub use yielding::{TransferReport, TransferScenario, measure_yielding};

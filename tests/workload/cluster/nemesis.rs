@@ -1,13 +1,13 @@
 //! Injects and heals faults of processes, disks, clocks and the network. Each workload chooses its
-//! faults, and limits their damage through a [`Checker`].
+//! faults, and limits their damage through a [`FaultModel`].
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corelog_sim::{DiskFaults, Simulated, Weather};
+use corelog_sim::{DiskFaults, PacketFaults, Simulated};
 
-use super::node::Node;
+use super::node::ClusterNode;
 use super::testbed::Testbed;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -36,9 +36,7 @@ pub enum Fault {
     /// The process is paused again and again, for three quarters of the time.
     Stutter,
     /// The wall clock jumps: by a little, by days, or back to the right time.
-    Clock {
-        days_max: i64,
-    },
+    Clock { days_max: i64 },
     /// Each disk operation is slower by a factor in this range.
     SlowDisk(u64, u64),
     /// Another program keeps filling the disk. The range is the space that it leaves free, in
@@ -92,88 +90,97 @@ pub(super) enum Damage<'a> {
 }
 
 /// A workload's rules for which damage is allowed, and which data loss that damage excuses.
-pub(super) trait Checker/*>FaultModel*/: Deref<Target = Testbed> {
+pub(super) trait FaultModel: Deref<Target = Testbed> {
     /// Calls `inflict` unless the workload forbids this damage, and records which data may now be
     /// lost.
-    fn damage/*>apply_damage*/(&self, node: &Node, damage: Damage<'_>, inflict: &dyn Fn());
+    fn apply_damage(&self, node: &ClusterNode, damage: Damage<'_>, inflict: &dyn Fn());
 }
 
 /// The fault model that allows all damage, and excuses no data loss.
-impl Checker for &Testbed {
-    fn damage(&self, _: &Node, _: Damage<'_>, inflict: &dyn Fn()) {
+impl FaultModel for &Testbed {
+    fn apply_damage(&self, _: &ClusterNode, _: Damage<'_>, inflict: &dyn Fn()) {
         inflict();
     }
 }
 
-/// Injects `fault` into `node`. A lasting fault continues until [`cure`] or [`heal`], neither of
-/// which starts a node.
-pub(super) fn inflict/*>inject_fault*/(testbed: &dyn Checker, node: &Node, fault: Fault) {
+/// Injects `fault` into `node`. A lasting fault continues until [`heal_fault`] or
+/// [`heal_all_faults`], neither of which starts a node.
+pub(super) fn inject_fault(testbed: &dyn FaultModel, node: &ClusterNode, fault: Fault) {
     let draw = |min: u64, max: u64| {
         let drawn = min + testbed.below(max - min + 1);
-        testbed.tell(format!("{fault:?} of {}: {drawn}", node.id));
+        testbed.log_step(format!("{fault:?} of {}: {drawn}", node.id));
         drawn
     };
     match fault {
         Fault::Kill => destroy(testbed, node, Damage::Process),
         Fault::PowerLoss => destroy(testbed, node, Damage::Unflushed),
         Fault::LoseDisk => destroy(testbed, node, Damage::Disk),
-        Fault::LoseFile => lose_file(testbed, node),
-        Fault::Flip => flip(testbed, node),
+        Fault::LoseFile => delete_random_file(testbed, node),
+        Fault::Flip => flip_random_bit(testbed, node),
         Fault::Rot => {
-            for (path, bytes) in files(node, "log") {
+            for (path, bytes) in files_with_extension(node, "log") {
                 if bytes > 0 && testbed.chance(200) {
                     destroy(testbed, node, Damage::Bit(&path, testbed.below(bytes)));
                 }
             }
         }
         Fault::Pause(min, max) => {
-            testbed.harm.with(|counts| counts.pauses += 1);
+            testbed.fault_counts.with(|counts| counts.pauses += 1);
             node.host.pause(Duration::from_millis(draw(min, max)));
         }
         Fault::Stutter => {
-            testbed.tell(format!("Stutter of {}", node.id));
-            repeat(testbed, node, STUTTER_INTERVAL_MS, |node| {
+            testbed.log_step(format!("Stutter of {}", node.id));
+            repeat_until_healed(testbed, node, STUTTER_INTERVAL_MS, |node| {
                 node.host.pause(STUTTER_PAUSE)
             });
         }
-        Fault::Clock { days_max } => set_clock(testbed, node, days_max),
+        Fault::Clock { days_max } => jump_clock(testbed, node, days_max),
         Fault::SlowDisk(min, max) => {
             let slowness = draw(min, max) as u32;
             node.host.disk(|disk| disk.faults.slowness = slowness);
         }
         Fault::FullDisk(min, max) => {
             let free_bytes = draw(min, max) * HALF_RESERVE_BYTES;
-            repeat(testbed, node, REFILL_INTERVAL_MS, move |node| take_space(node, free_bytes));
+            repeat_until_healed(testbed, node, REFILL_INTERVAL_MS, move |node| {
+                fill_disk(node, free_bytes)
+            });
         }
         Fault::SmallDisk(min, max) => {
             let free_bytes = draw(min, max) << 10;
-            take_space(node, free_bytes);
+            fill_disk(node, free_bytes);
         }
         Fault::SlowNetwork(min, max) => {
             let bytes_per_second = draw(min, max) << 10;
             let host = node.host.index();
-            for other in testbed.others(node).iter().map(|other| other.host.index()) {
-                testbed.links(|links| links.slow(host, other, bytes_per_second));
-                testbed.links(|links| links.slow(other, host, bytes_per_second));
+            for other in testbed
+                .nodes_except(node)
+                .iter()
+                .map(|other| other.host.index())
+            {
+                testbed.with_links(|links| links.limit_bandwidth(host, other, bytes_per_second));
+                testbed.with_links(|links| links.limit_bandwidth(other, host, bytes_per_second));
             }
         }
-        Fault::Split => cut_off(testbed, &testbed.nodes_that(|_| testbed.chance(400))),
-        Fault::Weather => change_weather(testbed),
+        Fault::Split => cut_off(testbed, &testbed.nodes_where(|_| testbed.chance(400))),
+        Fault::Weather => degrade_network(testbed),
         Fault::NameServer => {
             let timeout = Duration::from_millis(draw(0, 2000));
-            testbed.rt.sim().names(|names| names.outage = Some(timeout));
+            testbed
+                .rt
+                .sim()
+                .name_server(|names| names.outage = Some(timeout));
         }
         Fault::Lag
         | Fault::Reset
         | Fault::LinkCut
         | Fault::LinkCutOneWay
         | Fault::CutOffOneWay
-        | Fault::CutOff => harm_links(testbed, node, fault),
+        | Fault::CutOff => inject_link_fault(testbed, node, fault),
     }
 }
 
 /// Fills the node's disk until only `free_bytes` are free, as another program would.
-fn take_space/*>fill_disk*/(node: &Node, free_bytes: u64) {
+fn fill_disk(node: &ClusterNode, free_bytes: u64) {
     node.host.disk(|disk| {
         disk.shrink(free_bytes);
         // With the other program's files, the file system is large enough for a node to run on.
@@ -182,17 +189,17 @@ fn take_space/*>fill_disk*/(node: &Node, free_bytes: u64) {
 }
 
 /// Ends one lasting fault of `node`. For a fault of a link, this heals all links.
-pub(super) fn cure/*>heal_fault*/(testbed: &Testbed, node: &Node, fault: Fault) {
+pub(super) fn heal_fault(testbed: &Testbed, node: &ClusterNode, fault: Fault) {
     match fault {
         Fault::SlowDisk(..) => node.host.disk(|disk| disk.faults.slowness = 1),
         Fault::FullDisk(..) | Fault::SmallDisk(..) | Fault::Stutter => {
-            testbed.tell(format!("the disk of {} has free space again", node.id));
-            node.setup.with(|setup| setup.cures += 1);
+            testbed.log_step(format!("the disk of {} has free space again", node.id));
+            node.setup.with(|setup| setup.heal_count += 1);
             node.host.disk(|disk| disk.faults.capacity_bytes = None);
         }
         Fault::Clock { .. } => skew_clock(testbed, node, 0),
-        Fault::Weather => testbed.links(|links| links.weather = Weather::default()),
-        Fault::NameServer => testbed.rt.sim().names(|names| names.outage = None),
+        Fault::Weather => testbed.with_links(|links| links.packet_faults = PacketFaults::default()),
+        Fault::NameServer => testbed.rt.sim().name_server(|names| names.outage = None),
         Fault::SlowNetwork(..)
         | Fault::Lag
         | Fault::LinkCut
@@ -206,20 +213,20 @@ pub(super) fn cure/*>heal_fault*/(testbed: &Testbed, node: &Node, fault: Fault) 
 
 /// Restores all network links that are cut, slow or lagging.
 pub(super) fn heal_links(testbed: &Testbed) {
-    testbed.tell("heal the network");
-    testbed.links(|links| links.heal());
+    testbed.log_step("heal the network");
+    testbed.with_links(|links| links.heal());
 }
 
 /// Ends all lasting faults, except for wrong clocks.
-pub(super) fn heal/*>heal_all_faults*/(testbed: &Testbed) {
+pub(super) fn heal_all_faults(testbed: &Testbed) {
     heal_links(testbed);
-    testbed.links(|links| links.weather = Weather::default());
-    testbed.rt.sim().names(|names| names.outage = None);
+    testbed.with_links(|links| links.packet_faults = PacketFaults::default());
+    testbed.rt.sim().name_server(|names| names.outage = None);
     for node in testbed.nodes.iter() {
-        node.setup.with(|setup| setup.cures += 1);
+        node.setup.with(|setup| setup.heal_count += 1);
         node.host.disk(|disk| {
             disk.faults = DiskFaults {
-                forgets_flushes: disk.faults.forgets_flushes,
+                ignores_flushes: disk.faults.ignores_flushes,
                 ..DiskFaults::default()
             };
         });
@@ -227,44 +234,44 @@ pub(super) fn heal/*>heal_all_faults*/(testbed: &Testbed) {
 }
 
 /// Cuts all links between the nodes in `side` and the other nodes.
-pub(super) fn cut_off(testbed: &Testbed, side: &[Node]) {
+pub(super) fn cut_off(testbed: &Testbed, side: &[ClusterNode]) {
     let side: Vec<usize> = side.iter().map(|node| node.host.index()).collect();
-    testbed.tell(format!("cut off {side:?}"));
-    testbed.harm.with(|counts| counts.cuts += 1);
-    testbed.links(|links| links.split(testbed.nodes.len(), &side));
+    testbed.log_step(format!("cut off {side:?}"));
+    testbed.fault_counts.with(|counts| counts.link_faults += 1);
+    testbed.with_links(|links| links.split(testbed.nodes.len(), &side));
 }
 
 /// Applies `damage` to the node and counts it, if the workload's fault model allows it.
-fn destroy(testbed: &dyn Checker, node: &Node, damage: Damage<'_>) {
-    testbed.damage(node, damage, &|| {
-        testbed.tell(format!("node {} loses: {damage:?}", node.id));
+fn destroy(testbed: &dyn FaultModel, node: &ClusterNode, damage: Damage<'_>) {
+    testbed.apply_damage(node, damage, &|| {
+        testbed.log_step(format!("node {} loses: {damage:?}", node.id));
         match damage {
             Damage::Process => {
-                testbed.harm.with(|counts| counts.kills += 1);
+                testbed.fault_counts.with(|counts| counts.kills += 1);
                 node.kill();
             }
             Damage::Unflushed => {
-                testbed.harm.with(|counts| counts.power_losses += 1);
+                testbed.fault_counts.with(|counts| counts.power_losses += 1);
                 node.lose_power();
             }
             Damage::Disk => {
-                testbed.harm.with(|counts| counts.lost_disks += 1);
+                testbed.fault_counts.with(|counts| counts.lost_disks += 1);
                 node.kill();
                 node.replace_disk();
             }
             // The file may be gone already: a kill may have completed its removal.
             Damage::File(path) => drop(node.host.disk(|disk| disk.delete(path))),
             Damage::Bit(path, position) => {
-                testbed.harm.with(|counts| counts.flips += 1);
+                testbed.fault_counts.with(|counts| counts.bit_flips += 1);
                 let mask = 1 << testbed.below(8);
-                node.host.disk(|disk| disk.flip(path, position, mask));
+                node.host.disk(|disk| disk.flip_bits(path, position, mask));
             }
         }
     });
 }
 
 /// Returns the path and the length of each of the node's files with this extension, sorted by path.
-pub(super) fn files/*>files_with_extension*/(node: &Node, extension: &str) -> Vec<(PathBuf, u64)> {
+pub(super) fn files_with_extension(node: &ClusterNode, extension: &str) -> Vec<(PathBuf, u64)> {
     let mut files = node.host.disk(|disk| disk.files());
     files.retain(|(path, _)| path.extension().is_some_and(|actual| actual == extension));
     files
@@ -272,10 +279,14 @@ pub(super) fn files/*>files_with_extension*/(node: &Node, extension: &str) -> Ve
 
 /// Deletes a random file of a log, or the directory of a journal. Only for a journal is the node
 /// killed first.
-fn lose_file/*>delete_random_file*/(testbed: &dyn Checker, node: &Node) {
+fn delete_random_file(testbed: &dyn FaultModel, node: &ClusterNode) {
     let extension = testbed.one_of(["log", "log", "log", "map", "map", "map", "journal"]);
-    let aside = testbed.pick(&files(node, "aside")).filter(|_| testbed.chance(700));
-    let Some((mut path, _)) = aside.or_else(|| testbed.pick(&files(node, extension))) else {
+    let aside = testbed
+        .pick(&files_with_extension(node, "aside"))
+        .filter(|_| testbed.chance(700));
+    let Some((mut path, _)) =
+        aside.or_else(|| testbed.pick(&files_with_extension(node, extension)))
+    else {
         return;
     };
     if path.extension().is_some_and(|actual| actual == "journal") {
@@ -287,8 +298,8 @@ fn lose_file/*>delete_random_file*/(testbed: &dyn Checker, node: &Node) {
 
 /// Flips one bit in a segment or a map. Half of the flips hit the newest segment of a log, where
 /// the journal and the segment meet.
-fn flip/*>flip_random_bit*/(testbed: &dyn Checker, node: &Node) {
-    let mut files = files(node, testbed.one_of(["log", "log", "log", "log", "map"]));
+fn flip_random_bit(testbed: &dyn FaultModel, node: &ClusterNode) {
+    let mut files = files_with_extension(node, testbed.one_of(["log", "log", "log", "log", "map"]));
     files.retain(|(_, bytes)| *bytes > 0);
     if testbed.chance(500) {
         // Keep only the last file of each directory.
@@ -307,7 +318,7 @@ fn flip/*>flip_random_bit*/(testbed: &dyn Checker, node: &Node) {
 
 /// Skews the node's wall clock at random: none, seconds, up to an hour, up to `days_max` days,
 /// or eight days.
-fn set_clock/*>jump_clock*/(testbed: &Testbed, node: &Node, days_max: i64) {
+fn jump_clock(testbed: &Testbed, node: &ClusterNode, days_max: i64) {
     let random_skew = |max: i64| testbed.below(2 * max as u64) as i64 - max;
     let over_a_week = 8 * DAY_MS;
     let far = random_skew(days_max * DAY_MS);
@@ -325,24 +336,29 @@ fn set_clock/*>jump_clock*/(testbed: &Testbed, node: &Node, days_max: i64) {
 }
 
 /// Sets the node's wall clock `skew_ms` ahead of the true time, or behind it if negative.
-fn skew_clock(testbed: &Testbed, node: &Node, skew_ms: i64) {
+fn skew_clock(testbed: &Testbed, node: &ClusterNode, skew_ms: i64) {
     let direction = if skew_ms < 0 { "behind" } else { "ahead" };
-    testbed.tell(format!(
+    testbed.log_step(format!(
         "the clock of {} is {} h {direction}",
         node.id,
         skew_ms.abs() / HOUR_MS
     ));
-    testbed.harm.with(|counts| counts.jumps += 1);
+    testbed.fault_counts.with(|counts| counts.clock_jumps += 1);
     node.host.set_wall_skew(skew_ms);
     node.setup.with(|setup| setup.skew_ms = skew_ms);
 }
 
 /// Spawns a task that calls `action` at each interval, until the node's faults are healed.
-fn repeat/*>repeat_until_healed*/(testbed: &Testbed, node: &Node, interval_ms: u64, action: impl Fn(&Node) + 'static) {
-    let heal_count = |node: &Node| node.setup.with(|setup| setup.cures);
-        let testbed = testbed.clone();
-        let node = node.clone();
-        let initial_count = heal_count(&node);
+fn repeat_until_healed(
+    testbed: &Testbed,
+    node: &ClusterNode,
+    interval_ms: u64,
+    action: impl Fn(&ClusterNode) + 'static,
+) {
+    let heal_count = |node: &ClusterNode| node.setup.with(|setup| setup.heal_count);
+    let testbed = testbed.clone();
+    let node = node.clone();
+    let initial_count = heal_count(&node);
     testbed.rt.clone().spawn(async move {
         while heal_count(&node) == initial_count {
             action(&node);
@@ -353,8 +369,13 @@ fn repeat/*>repeat_until_healed*/(testbed: &Testbed, node: &Node, interval_ms: u
 
 /// Cuts, delays or resets the links between `node` and one or all of its peers, as `fault`
 /// specifies.
-fn harm_links/*>inject_link_fault*/(testbed: &Testbed, node: &Node, fault: Fault) {
-    let mut peers = Vec::from_iter(testbed.others(node).iter().map(|other| other.host.index()));
+fn inject_link_fault(testbed: &Testbed, node: &ClusterNode, fault: Fault) {
+    let mut peers = Vec::from_iter(
+        testbed
+            .nodes_except(node)
+            .iter()
+            .map(|other| other.host.index()),
+    );
     let affects_all_peers = matches!(fault, Fault::CutOff | Fault::CutOffOneWay)
         || fault == Fault::Lag && testbed.chance(300);
     if !affects_all_peers {
@@ -363,13 +384,13 @@ fn harm_links/*>inject_link_fault*/(testbed: &Testbed, node: &Node, fault: Fault
     let host = node.host.index();
     let is_outgoing = testbed.chance(500);
     let lag = Duration::from_millis(100 + testbed.below(900));
-    testbed.tell(format!("{fault:?} of {host} and {peers:?}"));
-    testbed.harm.with(|counts| counts.cuts += 1);
-    let cut = |from, to| testbed.links(|links| links.cut(from, to));
+    testbed.log_step(format!("{fault:?} of {host} and {peers:?}"));
+    testbed.fault_counts.with(|counts| counts.link_faults += 1);
+    let cut = |from, to| testbed.with_links(|links| links.cut(from, to));
     for peer in peers {
         match fault {
             Fault::Reset => testbed.rt.sim().reset_streams(host, peer),
-            Fault::Lag => testbed.links(|links| links.lag(peer, host, lag)),
+            Fault::Lag => testbed.with_links(|links| links.set_extra_latency(peer, host, lag)),
             Fault::LinkCut | Fault::CutOff => {
                 cut(host, peer);
                 cut(peer, host);
@@ -381,13 +402,13 @@ fn harm_links/*>inject_link_fault*/(testbed: &Testbed, node: &Node, fault: Fault
 }
 
 /// Draws new rates of lost, duplicated and delayed packets for the whole network.
-fn change_weather/*>degrade_network*/(testbed: &Testbed) {
-    let weather = Weather {
-        lost: testbed.one_of([0, 10, 50, 200]),
-        doubled: testbed.one_of([0, 10, 100]),
-        late: testbed.one_of([0, 20, 100]),
+fn degrade_network(testbed: &Testbed) {
+    let weather = PacketFaults {
+        lost_per_mille: testbed.one_of([0, 10, 50, 200]),
+        duplicated_per_mille: testbed.one_of([0, 10, 100]),
+        late_per_mille: testbed.one_of([0, 20, 100]),
         delay_us_max: testbed.one_of([300, 3_000, 30_000]),
     };
-    testbed.tell(format!("{weather:?}"));
-    testbed.links(|links| links.weather = weather);
+    testbed.log_step(format!("{weather:?}"));
+    testbed.with_links(|links| links.packet_faults = weather);
 }

@@ -9,41 +9,41 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId, Random};
 use corelog_broker::{Broker, ClusterHealth};
-use corelog_log::{Finding, verify};
+use corelog_log::{VerifyFinding, verify};
 use corelog_rt::{Runtime, Shared, timeout};
 use corelog_sim::Host;
-pub(super) use corelog_simkafka::on;
-use corelog_simkafka::{DIR, End, SimNode, Stage};
+pub(super) use corelog_simkafka::run_on_core;
+use corelog_simkafka::{DATA_DIR, ExitReason, ProcessStage, SimNode};
 
 use super::settings;
 use crate::BulkCounts;
 
 /// The handle to the broker on one core of a node.
-pub(super) type Handle/*>BrokerHandle*/ = Broker;
+pub(super) type BrokerHandle = Broker;
 
 /// How long a single-node cluster may take to start, in simulated time.
-const READY_WITHIN/*>READY_TIMEOUT*/: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A simulated node, with the configuration and the bookkeeping that outlast its processes. Clones
 /// refer to the same node.
 #[derive(Clone)]
-pub(super) struct Node/*>ClusterNode*/ {
+pub(super) struct ClusterNode {
     pub id: NodeId,
-    node/*>sim_node*/: SimNode,
+    sim_node: SimNode,
     /// Fixed options for the log. With `None`, each start draws small ones.
-    pub log/*>log_options*/: Option<corelog_log::Options>,
+    pub log_options: Option<corelog_log::LogOptions>,
     /// The size of the cluster in a guarded workload, where no process may fail. `None` in other
     /// workloads.
-    guarded/*>guarded_node_count*/: Option<usize>,
-    pub setup: Shared<Setup>,
-    past/*>lifecycle*/: Shared<Past>,
+    guarded_node_count: Option<usize>,
+    pub setup: Shared<NodeSetup>,
+    lifecycle: Shared<NodeLifecycle>,
 }
 
 /// The configuration of a node's host, which the operator and the nemesis change.
 #[derive(Default)]
-pub(super) struct Setup/*>NodeSetup*/ {
+pub(super) struct NodeSetup {
     /// The node's settings as command-line flags, which are read at each start.
-    pub file/*>config_flags*/: String,
+    pub config_flags: String,
     /// The number of cores that a restart uses.
     pub cores: u16,
     /// How far the wall clock is ahead of the true time.
@@ -51,87 +51,90 @@ pub(super) struct Setup/*>NodeSetup*/ {
     /// Whether the log uses the default `settle_bytes` instead of a small value.
     pub settles_late: bool,
     /// How often the node's disk was replaced.
-    pub disk/*>disk_replacements*/: u64,
+    pub disk_replacements: u64,
     /// A counter that cancels delayed restarts: a timer starts the node only if the counter has not
     /// changed since the timer was set.
-    pub turn/*>restart_token*/: u64,
+    pub restart_token: u64,
     /// How often the node's faults were healed. A repeating fault stops when this changes.
-    pub cures/*>heal_count*/: u64,
+    pub heal_count: u64,
 }
 
 /// A node's membership, failures and counters across all of its processes.
 #[derive(Default)]
-struct Past/*>NodeLifecycle*/ {
+struct NodeLifecycle {
     /// The flags that name the node and its cluster. `None` for a spare host.
-    place/*>membership_flags*/: Option<String>,
+    membership_flags: Option<String>,
     /// Whether the node has lost its disk or its unflushed writes, and is not yet repaired.
-    is_wounded/*>may_lack_data*/: bool,
+    may_lack_data: bool,
     /// How often the node has left the cluster.
-    turns/*>removal_count*/: u32,
+    removal_count: u32,
     /// Whether the operator has requested the node's removal.
     may_leave: bool,
     /// Whether the node was removed, and its exit message advised keeping the data directory.
-    is_to_be_kept/*>must_keep_directory*/: bool,
+    must_keep_directory: bool,
     /// The bulk writes of the processes that have ended.
     bulk: BulkCounts,
     /// The exit messages of the processes that have failed.
     failures: Vec<String>,
 }
 
-impl Deref for Node {
+impl Deref for ClusterNode {
     type Target = SimNode;
 
     fn deref(&self) -> &SimNode {
-        &self.node
+        &self.sim_node
     }
 }
 
-impl Past {
+impl NodeLifecycle {
     /// Records how a process has ended, and asserts that this exit was allowed. A removed node
     /// becomes a spare host, and its disk is emptied unless it must be kept.
-    fn note_end/*>record_exit*/(&mut self, host: &Host, stage: &Stage, is_guarded: bool) {
+    fn record_exit(&mut self, host: &Host, stage: &ProcessStage, is_guarded: bool) {
         match stage {
-            Stage::Exited(Err(End::Failed(error))) => {
+            ProcessStage::Exited(Err(ExitReason::Failed(error))) => {
                 assert!(!is_guarded, "node {} exits: {error}", host.index());
                 self.failures.push(error.to_string());
             }
-            Stage::Exited(Err(End::Removed(message) | End::StaysRemoved(message))) => {
+            ProcessStage::Exited(Err(
+                ExitReason::Removed(message) | ExitReason::AlreadyRemoved(message),
+            )) => {
                 assert!(
                     self.may_leave,
                     "expelled: nobody has removed node {}",
                     host.index()
                 );
-                self.is_to_be_kept = !is_guarded && message.contains("corelog log salvage");
-                if !self.is_to_be_kept {
+                self.must_keep_directory = !is_guarded && message.contains("corelog log salvage");
+                if !self.must_keep_directory {
                     host.disk(|disk| disk.replace());
                 }
-                                self.place = None;
-                                self.is_wounded = false;
-                self.turns += 1;
+                self.membership_flags = None;
+                self.may_lack_data = false;
+                self.removal_count += 1;
             }
             _ => {}
         }
     }
 
     /// Returns the bulk writes of the ended processes plus those of `brokers`.
-    fn bulk_with/*>total_bulk_counts*/(&self, brokers: &[Broker]) -> BulkCounts {
+    fn total_bulk_counts(&self, brokers: &[Broker]) -> BulkCounts {
         let counts = brokers
             .iter()
-            .map(|broker| BulkCounts::of(&broker.stats().log));
+            .map(|broker| BulkCounts::from_stats(&broker.stats().log));
         counts.chain([self.bulk]).sum()
     }
 }
 
-impl Node {
+impl ClusterNode {
     /// Creates a node for a guarded workload, whose faults destroy flushed data only by replacing
     /// an entire disk. Its processes must not fail.
     pub(super) fn guarded(host: Host, node_count: usize, config_flags: String) -> Self {
         let node = Self::new(host, Some(node_count), config_flags);
-        node.expect_whole_journals();
+        node.expect_intact_journals();
         node
     }
 
-    /// Creates a node whose processes may fail. [`Node::take_failures`] returns their errors.
+    /// Creates a node whose processes may fail. [`ClusterNode::take_failures`] returns their
+    /// errors.
     pub(super) fn unguarded(host: Host, config_flags: String) -> Self {
         Self::new(host, None, config_flags)
     }
@@ -139,23 +142,23 @@ impl Node {
     /// Creates a node whose id is the index of `host`. The nodes must be the first hosts of the
     /// simulation.
     fn new(host: Host, guarded_node_count: Option<usize>, config_flags: String) -> Self {
-        let lifecycle = Shared::new(Past::default());
+        let lifecycle = Shared::new(NodeLifecycle::default());
         let node = Self {
             id: NodeId(host.index() as i32),
-            node: SimNode::new(host.clone()),
-            guarded: guarded_node_count,
-            log: None,
-            setup: Shared::new(Setup {
-                file: config_flags,
+            sim_node: SimNode::new(host.clone()),
+            guarded_node_count,
+            log_options: None,
+            setup: Shared::new(NodeSetup {
+                config_flags,
                 cores: 1,
-                ..Setup::default()
+                ..NodeSetup::default()
             }),
-            past: lifecycle.clone(),
+            lifecycle: lifecycle.clone(),
         };
-        node.watch_ends(move |stage, brokers| {
+        node.watch_exits(move |stage, brokers| {
             lifecycle.with(|lifecycle| {
-                lifecycle.bulk = lifecycle.bulk_with(brokers);
-                lifecycle.note_end(&host, stage, guarded_node_count.is_some());
+                lifecycle.bulk = lifecycle.total_bulk_counts(brokers);
+                lifecycle.record_exit(&host, stage, guarded_node_count.is_some());
             })
         });
         node
@@ -163,127 +166,137 @@ impl Node {
 
     /// Returns the exit messages of the processes that have failed since the last call.
     pub(super) fn take_failures(&self) -> Vec<String> {
-        self.past.with(|lifecycle| std::mem::take(&mut lifecycle.failures))
+        self.lifecycle
+            .with(|lifecycle| std::mem::take(&mut lifecycle.failures))
     }
 
     /// Returns `true` once after a removed node has advised keeping its data directory. The caller
     /// then takes the disk out.
-    pub(super) fn take_warning/*>take_keep_directory_warning*/(&self) -> bool {
-        self.past
-            .with(|lifecycle| std::mem::take(&mut lifecycle.is_to_be_kept))
+    pub(super) fn take_keep_directory_warning(&self) -> bool {
+        self.lifecycle
+            .with(|lifecycle| std::mem::take(&mut lifecycle.must_keep_directory))
     }
 
     /// Returns a number that distinguishes the node's current data directory from its earlier ones.
-    pub(super) fn directory/*>directory_generation*/(&self) -> u64 {
-        self.setup.with(|setup| setup.disk) + u64::from(self.turns())
+    pub(super) fn directory_generation(&self) -> u64 {
+        self.setup.with(|setup| setup.disk_replacements) + u64::from(self.removal_count())
     }
 
     /// Returns the id of the cluster that the data directory belongs to.
-    pub(super) fn cluster/*>cluster_id*/(&self) -> Option<String> {
-        Some(self.stored("node.json")?["cluster_id"].to_string())
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        Some(self.read_json("node.json")?["cluster_id"].to_string())
     }
 
     /// Returns whether the data directory belongs to no cluster.
     pub(super) fn is_blank(&self) -> bool {
-        self.cluster().is_none()
+        self.cluster_id().is_none()
     }
 
     /// Returns whether some of the node's replicas have lost their state and are not yet rebuilt.
     pub(super) fn lacks_state(&self) -> bool {
         self.brokers()
             .iter()
-            .any(|broker| broker.stats().forgetful > 0)
+            .any(|broker| broker.stats().recovering_replicas > 0)
     }
 
     /// Keeps the timers of earlier faults from starting the node.
-    pub(super) fn keep_down/*>cancel_pending_restart*/(&self) {
-        self.setup.with(|setup| setup.turn += 1);
+    pub(super) fn cancel_pending_restart(&self) {
+        self.setup.with(|setup| setup.restart_token += 1);
     }
 
     /// Returns whether the node is a member of the cluster, or is configured to join it.
     pub(super) fn is_member(&self) -> bool {
-        self.past.with(|lifecycle| lifecycle.place.is_some())
+        self.lifecycle
+            .with(|lifecycle| lifecycle.membership_flags.is_some())
     }
 
     /// Makes the node a member, whose later starts pass these nodes to `--join`.
-    pub(super) fn join/*>set_join_nodes*/<'a>(&self, nodes: impl IntoIterator<Item = &'a Node>) {
-        let membership_flags = settings::place(self, nodes.into_iter().map(Deref::deref));
-        self.past.with(|lifecycle| lifecycle.place = Some(membership_flags));
+    pub(super) fn set_join_nodes<'a>(&self, nodes: impl IntoIterator<Item = &'a ClusterNode>) {
+        let membership_flags =
+            settings::membership_flags(self, nodes.into_iter().map(Deref::deref));
+        self.lifecycle
+            .with(|lifecycle| lifecycle.membership_flags = Some(membership_flags));
     }
 
     /// Returns how often the node has left the cluster.
-    pub(super) fn turns/*>removal_count*/(&self) -> u32 {
-        self.past.with(|lifecycle| lifecycle.turns)
+    pub(super) fn removal_count(&self) -> u32 {
+        self.lifecycle.with(|lifecycle| lifecycle.removal_count)
     }
 
     /// Notes that the operator is removing the node, so that its exit is not a violation.
     pub(super) fn allow_to_leave(&self) {
-        self.past.with(|lifecycle| lifecycle.may_leave = true);
+        self.lifecycle.with(|lifecycle| lifecycle.may_leave = true);
     }
 
     /// Returns the bulk writes of all of the node's processes so far.
     pub(super) fn bulk_counts(&self) -> BulkCounts {
-        self.past.with(|lifecycle| lifecycle.bulk_with(&self.brokers()))
+        self.lifecycle
+            .with(|lifecycle| lifecycle.total_bulk_counts(&self.brokers()))
     }
 
     /// Returns whether the node handles requests, which it still does while it is stopping.
     pub(super) fn is_serving(&self) -> bool {
-        matches!(self.stage(), Stage::Serving | Stage::Stopping)
+        matches!(self.stage(), ProcessStage::Serving | ProcessStage::Stopping)
     }
 
     /// Cuts the power, which ends the process and may lose unflushed writes.
     pub(super) fn lose_power(&self) {
-        self.node.lose_power();
-        self.past.with(|lifecycle| lifecycle.is_wounded = true);
+        self.sim_node.lose_power();
+        self.lifecycle
+            .with(|lifecycle| lifecycle.may_lack_data = true);
     }
 
     /// Replaces the disk with an empty one. The process must have ended.
     pub(super) fn replace_disk(&self) {
         self.host.disk(|disk| disk.replace());
-        self.setup.with(|setup| setup.disk += 1);
-        self.past.with(|lifecycle| lifecycle.is_wounded = true);
+        self.setup.with(|setup| setup.disk_replacements += 1);
+        self.lifecycle
+            .with(|lifecycle| lifecycle.may_lack_data = true);
     }
 
     /// Returns whether the node may lack records that it has acknowledged. That holds from a power
     /// loss or a disk loss until its repair.
-    pub(super) fn is_wounded/*>may_lack_data*/(&self) -> bool {
+    pub(super) fn may_lack_data(&self) -> bool {
         let is_repaired = self.is_serving() && !self.lacks_state();
-        self.past.with(|lifecycle| {
-            lifecycle.is_wounded &= !is_repaired;
-            lifecycle.is_wounded
+        self.lifecycle.with(|lifecycle| {
+            lifecycle.may_lack_data &= !is_repaired;
+            lifecycle.may_lack_data
         })
     }
 
     /// Starts the process, unless it is running or the host is spare. For a guarded single node, a
     /// task on `driver` asserts that it gets ready in time.
     pub(super) fn start(&self, cores: u16, driver: &Runtime) {
-        let membership_flags = self.past.with(|lifecycle| lifecycle.place.clone());
+        let membership_flags = self
+            .lifecycle
+            .with(|lifecycle| lifecycle.membership_flags.clone());
         let Some(membership_flags) = membership_flags.filter(|_| !self.is_running()) else {
             return;
         };
         let config_flags = self.setup.with(|setup| {
-                        setup.cores = cores;
-                        setup.turn += 1;
-            setup.file.clone()
+            setup.cores = cores;
+            setup.restart_token += 1;
+            setup.config_flags.clone()
         });
         let random = &mut Random::new(driver.random());
-        let log_options = match self.guarded {
-            Some(node_count) => settings::log(random, node_count),
-            None if self.setup.with(|setup| setup.settles_late) => corelog_log::Options {
-                settle_bytes: corelog_log::Options::default().settle_bytes,
-                ..settings::eager_log(random)
+        let log_options = match self.guarded_node_count {
+            Some(node_count) => settings::random_log_options(random, node_count),
+            None if self.setup.with(|setup| setup.settles_late) => corelog_log::LogOptions {
+                settle_bytes: corelog_log::LogOptions::default().settle_bytes,
+                ..settings::eager_log_options(random)
             },
-            None => settings::eager_log(random),
+            None => settings::eager_log_options(random),
         };
         let flags = format!("{membership_flags} --cores {cores} {config_flags}");
-        self.serve(&flags, self.log.clone().unwrap_or(log_options));
-        if self.guarded == Some(1) {
+        self.serve(&flags, self.log_options.clone().unwrap_or(log_options));
+        if self.guarded_node_count == Some(1) {
             let node = self.clone();
-            let generation = self.life();
-            let deadline = driver.sleep(READY_WITHIN);
+            let generation = self.generation();
+            let deadline = driver.sleep(READY_TIMEOUT);
             driver.spawn(async move {
                 deadline.await;
-                let is_late = node.life() == generation && node.stage() == Stage::Starting;
+                let is_late =
+                    node.generation() == generation && node.stage() == ProcessStage::Starting;
                 assert!(!is_late, "node {} does not get ready", node.id);
             });
         }
@@ -296,7 +309,7 @@ impl Node {
 
     /// Returns whether the node is serving and not yet stopping.
     pub(super) fn may_stop(&self) -> bool {
-        self.stage() == Stage::Serving
+        self.stage() == ProcessStage::Serving
     }
 
     /// Stops the process by SIGTERM, and waits for its exit. Returns `false` if it was not serving,
@@ -305,16 +318,16 @@ impl Node {
         if !self.may_stop() {
             return false;
         }
-        let generation = self.life();
+        let generation = self.generation();
         self.terminate();
-        while self.last_moment_of(generation).is_none() {
+        while self.last_alive_at(generation).is_none() {
             driver.sleep(Duration::from_millis(1)).await;
         }
-        self.life() == generation && self.stage() == Stage::Exited(Ok(()))
+        self.generation() == generation && self.stage() == ProcessStage::Exited(Ok(()))
     }
 
     /// Waits until the node serves, if it is a member.
-    pub(super) async fn ready/*>wait_until_ready*/(&self, client_rt: &Runtime) {
+    pub(super) async fn wait_until_ready(&self, client_rt: &Runtime) {
         while self.is_member() && !self.is_serving() {
             client_rt.sleep(Duration::from_millis(10)).await;
         }
@@ -322,18 +335,18 @@ impl Node {
 
     /// Returns the cluster's health as each core of this node sees it.
     pub(super) fn health(&self) -> Vec<ClusterHealth> {
-        self.brokers().iter().map(Broker::health).collect()
+        self.brokers().iter().map(Broker::cached_health).collect()
     }
 
     /// Returns the number of compaction passes since the process started.
-    pub(super) fn passes/*>compaction_passes*/(&self) -> u64 {
-        let passes = |broker: &Handle| broker.stats().log.compaction.passes;
+    pub(super) fn compaction_passes(&self) -> u64 {
+        let passes = |broker: &BrokerHandle| broker.stats().log.compaction.passes;
         self.brokers().iter().map(passes).sum()
     }
 
     /// Waits until every core reports that all nodes are reachable, and that no partition is
     /// offline or under-replicated.
-    pub(super) async fn hears_that_all_is_well/*>wait_for_healthy_cluster*/(&self, client_rt: &Runtime) {
+    pub(super) async fn wait_for_healthy_cluster(&self, client_rt: &Runtime) {
         let is_healthy = |health: &ClusterHealth| {
             let unhealthy_partitions = health.leaderless + health.under_replicated;
             unhealthy_partitions == 0 && health.nodes.iter().all(|node| node.is_reachable)
@@ -344,13 +357,16 @@ impl Node {
     }
 
     /// Waits until a verification of the disk finds no corrupt records in any segment.
-    pub(super) async fn is_mended/*>wait_for_intact_segments*/(&self, client_rt: &Runtime) {
+    pub(super) async fn wait_for_intact_segments(&self, client_rt: &Runtime) {
         let rt = self.host.runtime(CoreId(0));
         loop {
-            let findings = verify(&rt, Path::new(DIR)).await;
+            let findings = verify(&rt, Path::new(DATA_DIR)).await;
             // The node keeps running, so files may vanish or look torn during the verification.
-            let has_corrupt_records = |finding: &Finding| {
-                let is_segment = finding.path.extension().is_some_and(|extension| extension == "log");
+            let has_corrupt_records = |finding: &VerifyFinding| {
+                let is_segment = finding
+                    .path
+                    .extension()
+                    .is_some_and(|extension| extension == "log");
                 is_segment && finding.offsets.is_some()
             };
             if findings.is_ok_and(|findings| !findings.iter().any(has_corrupt_records)) {
@@ -362,7 +378,7 @@ impl Node {
 
     /// Returns the broker of core `core_choice` modulo the number of cores, or `None` if the node
     /// is not serving.
-    pub(super) fn broker(&self, core_choice: u64) -> Option<Handle> {
+    pub(super) fn broker(&self, core_choice: u64) -> Option<BrokerHandle> {
         let mut brokers = self.is_serving().then(|| self.brokers())?;
         Some(brokers.swap_remove((core_choice % brokers.len() as u64) as usize))
     }
@@ -373,13 +389,16 @@ impl Node {
         &self,
         client_rt: &Runtime,
         time_limit: Duration,
-        request: impl FnOnce(Handle) -> F,
+        request: impl FnOnce(BrokerHandle) -> F,
     ) -> Option<T>
     where
         F: Future<Output = T> + 'static,
     {
         let broker = self.broker(client_rt.random())?;
-        let response = on(&broker.runtime().clone(), request(broker));
-        timeout(client_rt, time_limit, response).await.ok().flatten()
+        let response = run_on_core(&broker.runtime().clone(), request(broker));
+        timeout(client_rt, time_limit, response)
+            .await
+            .ok()
+            .flatten()
     }
 }

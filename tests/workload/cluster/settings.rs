@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use corelog_base::Random;
-use corelog_log::{JournalOptions, Options, ScrubOptions};
+use corelog_log::{JournalOptions, LogOptions, ScrubOptions};
 use corelog_simkafka::SimNode;
 
-use crate::placement::small_options;
+use crate::placement::small_log_options;
 
 /// Draws small log options for one start of a node, as if an operator had changed them.
 ///
 /// All nodes of a cluster get journal files of the same size, because a replica whose files are
 /// smaller than a batch stays out of sync.
-pub(super) fn log/*>random_log_options*/(random: &mut Random, node_count: usize) -> Options {
-    let small = small_options();
-    let small = Options {
+pub(super) fn random_log_options(random: &mut Random, node_count: usize) -> LogOptions {
+    let small = small_log_options();
+    let small = LogOptions {
         journal: JournalOptions {
             prewrite_bytes: 128 << 10,
             ..small.journal
@@ -24,7 +24,7 @@ pub(super) fn log/*>random_log_options*/(random: &mut Random, node_count: usize)
         ..small
     };
     let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
-    Options {
+    LogOptions {
         journal: JournalOptions {
             file_bytes: if node_count > 1 {
                 2 << 20
@@ -42,10 +42,10 @@ pub(super) fn log/*>random_log_options*/(random: &mut Random, node_count: usize)
 }
 
 /// Draws log options that settle records into segments early, so that there are files to delete.
-pub(super) fn eager_log/*>eager_log_options*/(random: &mut Random) -> Options {
-    let small = small_options();
+pub(super) fn eager_log_options(random: &mut Random) -> LogOptions {
+    let small = small_log_options();
     let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
-    Options {
+    LogOptions {
         journal: JournalOptions {
             files_max: 2,
             prewrite_bytes: 128 << 10,
@@ -55,7 +55,7 @@ pub(super) fn eager_log/*>eager_log_options*/(random: &mut Random) -> Options {
         settle_bytes: pick(&[512, 512, 2 << 10, 32 << 10]),
         compaction_bytes_max: 1 << 20,
         scrub: ScrubOptions {
-            every: Duration::from_secs(8),
+            pass_interval: Duration::from_secs(8),
             ..small.scrub
         },
         ..small
@@ -64,7 +64,7 @@ pub(super) fn eager_log/*>eager_log_options*/(random: &mut Random) -> Options {
 
 /// Returns the flags for the common broker settings, followed by `extra`. Internal topics get few
 /// partitions, and the default durability is the weakest one.
-pub(super) fn file/*>config_flags*/(extra: &[(&str, &str)]) -> String {
+pub(super) fn config_flags(extra: &[(&str, &str)]) -> String {
     let common = [
         ("offsets.topic.num.partitions", "2"),
         ("transaction.state.log.num.partitions", "2"),
@@ -78,11 +78,11 @@ pub(super) fn file/*>config_flags*/(extra: &[(&str, &str)]) -> String {
         ("group.share.min.record.lock.duration.ms", "3000"),
         ("corelog.durability", "memory"),
     ];
-    flags(common.iter().chain(extra))
+    broker_flags(common.iter().chain(extra))
 }
 
 /// Formats Kafka's broker settings as `-s` flags.
-pub(super) fn flags/*>broker_flags*/<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> String {
+pub(super) fn broker_flags<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> String {
     settings
         .map(|(name, value)| format!(" -s broker.{name}={value}"))
         .collect()
@@ -90,7 +90,10 @@ pub(super) fn flags/*>broker_flags*/<'a>(settings: impl Iterator<Item = &'a (&'a
 
 /// Returns the flags for a node's id, its peer address and the nodes that it joins. A node that
 /// would join only itself gets no `--join`.
-pub(super) fn place/*>membership_flags*/<'a>(node: &SimNode, join: impl IntoIterator<Item = &'a SimNode>) -> String {
+pub(super) fn membership_flags<'a>(
+    node: &SimNode,
+    join: impl IntoIterator<Item = &'a SimNode>,
+) -> String {
     let id = node.host.index();
     let address = node.host.address();
     let name = node.name();

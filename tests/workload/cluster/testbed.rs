@@ -8,25 +8,25 @@ use corelog_base::{CoreId, NodeId, Random};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::{Links, Sim, Simulated};
 
-use super::node::Node;
-use crate::seeds::text;
+use super::node::ClusterNode;
+use crate::seeds::panic_message;
 
 /// The number of injected faults, by kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Harm/*>FaultCounts*/ {
+pub struct FaultCounts {
     pub kills: u32,
     pub power_losses: u32,
     /// Kills and power losses that left a majority of the nodes down, or waiting for a repair.
     pub majority_crashes: u32,
     /// Network partitions, and links that were cut, delayed or reset.
-    pub cuts/*>link_faults*/: u32,
+    pub link_faults: u32,
     /// Pauses of a process, as by SIGSTOP.
     pub pauses: u32,
     /// Clean stops by SIGTERM.
     pub stops: u32,
-    pub jumps/*>clock_jumps*/: u32,
+    pub clock_jumps: u32,
     pub lost_disks: u32,
-    pub flips/*>bit_flips*/: u32,
+    pub bit_flips: u32,
 }
 
 /// The environment of one run: its nodes, its random numbers, a log of its steps, and its
@@ -35,27 +35,27 @@ pub struct Harm/*>FaultCounts*/ {
 pub(super) struct Testbed {
     /// The runtime of the host for clients and commands, which no fault affects.
     pub rt: Runtime,
-    pub nodes: Rc<[Node]>,
-    pub harm/*>fault_counts*/: Shared<Harm>,
+    pub nodes: Rc<[ClusterNode]>,
+    pub fault_counts: Shared<FaultCounts>,
     random: Shared<Random>,
     /// One line per step or fault, with its time. A failing seed prints them.
-    story/*>step_log*/: Shared<Vec<String>>,
+    step_log: Shared<Vec<String>>,
     /// The distinct messages of the checks that have failed.
-    verdicts/*>violations*/: Shared<Vec<String>>,
+    violations: Shared<Vec<String>>,
 }
 
 impl Testbed {
     /// Creates the testbed for `nodes`, and adds the clients' host to the simulation.
-    pub(super) fn new(sim: &Sim, nodes: Vec<Node>) -> Self {
+    pub(super) fn new(sim: &Sim, nodes: Vec<ClusterNode>) -> Self {
         let driver = sim.add_host();
-        sim.links(|links| links.shelter(driver.index()));
+        sim.links(|links| links.exempt_from_delays(driver.index()));
         Self {
             rt: driver.runtime(CoreId(0)),
             nodes: nodes.into(),
-            harm: Shared::new(Harm::default()),
+            fault_counts: Shared::new(FaultCounts::default()),
             random: Shared::new(sim.fork_random()),
-            story: Shared::new(Vec::new()),
-            verdicts: Shared::new(Vec::new()),
+            step_log: Shared::new(Vec::new()),
+            violations: Shared::new(Vec::new()),
         }
     }
 
@@ -67,16 +67,16 @@ impl Testbed {
     pub(super) fn run<T: 'static>(&self, workload: impl Future<Output = T> + 'static) -> T {
         let sim = self.rt.sim();
         let result = catch_unwind(AssertUnwindSafe(|| sim.block_on(&self.rt.host(), workload)));
-        let result = result.map_err(|panic| self.fail(text(panic)));
+        let result = result.map_err(|panic| self.record_violation(panic_message(panic)));
         // After a panic, a task may be in a state in which it can't be dropped.
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| sim.shut_down()))
             && result.is_ok()
         {
-            self.fail(text(panic));
+            self.record_violation(panic_message(panic));
         }
         let lines = |shared: &Shared<Vec<String>>| shared.with(|lines| lines.join("\n"));
-        let violations = lines(&self.verdicts);
-        let step_log = lines(&self.story);
+        let violations = lines(&self.violations);
+        let step_log = lines(&self.step_log);
 
         match result {
             Ok(report) if violations.is_empty() => report,
@@ -86,9 +86,9 @@ impl Testbed {
 
     /// Marks the seed as failed, but lets it continue, so that a frequent violation hides no other
     /// one.
-    pub(super) fn fail/*>record_violation*/(&self, violation: String) {
-        self.tell("FAILS");
-        self.verdicts.with(|violations| {
+    pub(super) fn record_violation(&self, violation: String) {
+        self.log_step("FAILS");
+        self.violations.with(|violations| {
             if !violations.contains(&violation) {
                 violations.push(violation);
             }
@@ -96,11 +96,11 @@ impl Testbed {
     }
 
     /// Adds a line to the log of steps, with the simulated time.
-    pub(super) fn tell/*>log_step*/(&self, message: impl AsRef<str>) {
+    pub(super) fn log_step(&self, message: impl AsRef<str>) {
         let message = message.as_ref();
         let seconds = self.rt.now().0 as f64 / 1e9;
         tracing::info!("==== {message}");
-        self.story
+        self.step_log
             .with(|step_log| step_log.push(format!("{seconds:8.3} {message}")));
     }
 
@@ -127,7 +127,7 @@ impl Testbed {
 
     /// Returns a random duration of up to `ms_max`. Each order of magnitude is equally likely,
     /// because some states last for a millisecond and others for seconds.
-    pub(super) fn any_time/*>random_duration*/(&self, ms_max: u64) -> Duration {
+    pub(super) fn random_duration(&self, ms_max: u64) -> Duration {
         let us_max = (ms_max * 1000) >> self.below(10);
         Duration::from_micros(us_max / 2 + self.below(us_max / 2 + 1))
     }
@@ -137,7 +137,7 @@ impl Testbed {
     }
 
     /// Spawns a task that calls `action` after `delay`.
-    pub(super) fn later/*>run_after*/(&self, delay: Duration, action: impl FnOnce(&Self) + 'static) {
+    pub(super) fn run_after(&self, delay: Duration, action: impl FnOnce(&Self) + 'static) {
         let testbed = self.clone();
         self.rt.spawn(async move {
             testbed.rt.sleep(delay).await;
@@ -146,7 +146,11 @@ impl Testbed {
     }
 
     /// Polls until `condition` holds. Returns `false` if `time_limit` passes first.
-    pub(super) async fn wait_until(&self, time_limit: Duration, condition: impl Fn() -> bool) -> bool {
+    pub(super) async fn wait_until(
+        &self,
+        time_limit: Duration,
+        condition: impl Fn() -> bool,
+    ) -> bool {
         let deadline = self.rt.now() + time_limit;
         let mut polls = 1;
         while !condition() {
@@ -161,19 +165,19 @@ impl Testbed {
     }
 
     /// Calls `change` on the links of the simulated network.
-    pub(super) fn links/*>with_links*/<O>(&self, change: impl FnOnce(&mut Links) -> O) -> O {
+    pub(super) fn with_links<O>(&self, change: impl FnOnce(&mut Links) -> O) -> O {
         self.rt.sim().links(change)
     }
 
-    pub(super) fn node(&self, id: NodeId) -> &Node {
+    pub(super) fn node(&self, id: NodeId) -> &ClusterNode {
         &self.nodes[id.0 as usize]
     }
 
-    pub(super) fn any_node/*>random_node*/(&self) -> &Node {
+    pub(super) fn random_node(&self) -> &ClusterNode {
         &self.nodes[self.below(self.nodes.len() as u64) as usize]
     }
 
-    pub(super) fn nodes_that/*>nodes_where*/(&self, predicate: impl Fn(&Node) -> bool) -> Vec<Node> {
+    pub(super) fn nodes_where(&self, predicate: impl Fn(&ClusterNode) -> bool) -> Vec<ClusterNode> {
         self.nodes
             .iter()
             .filter(|node| predicate(node))
@@ -181,11 +185,11 @@ impl Testbed {
             .collect()
     }
 
-    pub(super) fn others/*>nodes_except*/(&self, excluded: &Node) -> Vec<Node> {
-        self.nodes_that(|node| node.id != excluded.id)
+    pub(super) fn nodes_except(&self, excluded: &ClusterNode) -> Vec<ClusterNode> {
+        self.nodes_where(|node| node.id != excluded.id)
     }
 
-    pub(super) fn any_serving/*>random_serving_node*/(&self) -> Option<Node> {
-        self.pick(&self.nodes_that(Node::is_serving))
+    pub(super) fn random_serving_node(&self) -> Option<ClusterNode> {
+        self.pick(&self.nodes_where(ClusterNode::is_serving))
     }
 }

@@ -4,9 +4,9 @@ use corelog_base::Random;
 use corelog_cluster::{Durability, TopicSpec};
 use corelog_history::{Action, History, Key, Outcome, Process};
 
-use super::short_lived;
+use super::topic_churn;
 
-pub(super) const PARTITIONS/*>PARTITIONS_PER_TOPIC*/: i32 = 2;
+pub(super) const PARTITIONS_PER_TOPIC: i32 = 2;
 
 /// The approximate size of a bounded partition, whether `retention.bytes`, `retention.ms` or
 /// compaction bounds it.
@@ -16,19 +16,19 @@ pub(super) const BOUNDED_REPLICAS: usize = 3;
 
 /// The name and the settings of a topic that the clients use.
 #[derive(Clone, Debug)]
-pub(super) struct Topic/*>TopicProfile*/ {
+pub(super) struct TopicProfile {
     pub name: &'static str,
-    replication/*>replication_factor*/: i16,
+    replication_factor: i16,
     pub durability: Durability,
     pub is_compacted: bool,
     /// The name and the value of the setting that keeps the topic small under a steady load, if
     /// any.
-    pub bound/*>size_limit*/: Option<(&'static str, u64)>,
+    pub size_limit: Option<(&'static str, u64)>,
 }
 
 /// The way in which a node's process ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum End/*>ProcessEnd*/ {
+pub(super) enum ProcessEnd {
     /// A clean stop, which writes everything first.
     Stop,
     Kill,
@@ -37,22 +37,26 @@ pub(super) enum End/*>ProcessEnd*/ {
 
 /// Chooses the topics of a run. In a cluster they all have the durability `disk`, unless
 /// `acks_before_flush` is set. A single node also gets a topic with a random durability.
-pub(super) fn choose(node_count: usize, acks_before_flush: bool, random: &mut Random) -> Vec<Topic> {
-    let topic = |name, replication| Topic {
+pub(super) fn choose(
+    node_count: usize,
+    acks_before_flush: bool,
+    random: &mut Random,
+) -> Vec<TopicProfile> {
+    let topic = |name, replication| TopicProfile {
         name,
-        replication,
+        replication_factor: replication,
         durability: Durability::Disk,
         is_compacted: false,
-        bound: None,
+        size_limit: None,
     };
-    let compacted = |replication| Topic {
+    let compacted = |replication| TopicProfile {
         is_compacted: true,
         ..topic("compacted", replication)
     };
     let all_nodes = node_count as i16;
     if acks_before_flush {
         // Every node has a replica, so a minority of the nodes is also a minority of the replicas.
-        let weaker = |topic, durability| Topic {
+        let weaker = |topic, durability| TopicProfile {
             durability,
             ..topic
         };
@@ -66,7 +70,7 @@ pub(super) fn choose(node_count: usize, acks_before_flush: bool, random: &mut Ra
         return vec![topic("all", all_nodes), topic("some", 3), compacted(3)];
     }
     let durabilities = [Durability::Disk, Durability::Written, Durability::Memory];
-    let quick = Topic {
+    let quick = TopicProfile {
         durability: durabilities[random.below(3) as usize],
         ..topic("quick", 1)
     };
@@ -74,13 +78,13 @@ pub(super) fn choose(node_count: usize, acks_before_flush: bool, random: &mut Ra
 }
 
 /// Returns one topic for each way to bound a partition: by size, by age and by compaction.
-pub(super) fn bounded() -> Vec<Topic> {
-    let topic = |name, bound| Topic {
+pub(super) fn bounded() -> Vec<TopicProfile> {
+    let topic = |name, bound| TopicProfile {
         name,
-        replication: BOUNDED_REPLICAS as i16,
+        replication_factor: BOUNDED_REPLICAS as i16,
         durability: Durability::Disk,
         is_compacted: name == "compacted",
-        bound: Some(bound),
+        size_limit: Some(bound),
     };
     vec![
         topic("sized", ("retention.bytes", RETENTION_BYTES)),
@@ -90,15 +94,15 @@ pub(super) fn bounded() -> Vec<Topic> {
     ]
 }
 
-impl Topic {
+impl TopicProfile {
     /// Returns the topic that the workload `members` repeatedly creates and deletes.
-    pub(super) fn passing/*>short_lived*/(replication: i16) -> Self {
+    pub(super) fn short_lived(replication: i16) -> Self {
         Self {
-            name: short_lived::NAME,
-            replication,
+            name: topic_churn::TOPIC_NAME,
+            replication_factor: replication,
             durability: Durability::Disk,
             is_compacted: false,
-            bound: None,
+            size_limit: None,
         }
     }
 
@@ -110,7 +114,7 @@ impl Topic {
         set("durability", self.durability.name());
         // The clocks of nodes jump by days, and those of clients don't.
         set("message.timestamp.after.max.ms", &i64::MAX.to_string());
-        match (self.bound, random.below(3)) {
+        match (self.size_limit, random.below(3)) {
             (Some((name, value)), _) => set(name, &value.to_string()),
             (None, 0) => set("max.message.bytes", "2000"),
             (None, 1) => set("max.message.bytes", "20000"),
@@ -120,13 +124,13 @@ impl Topic {
             set("cleanup.policy", "compact");
             set("min.cleanable.dirty.ratio", "0");
         }
-        if self.is_compacted || self.bound.is_some() || random.chance(700) {
+        if self.is_compacted || self.size_limit.is_some() || random.chance(700) {
             set("segment.ms", "300");
         }
         TopicSpec {
             name: self.name.into(),
-            partitions: PARTITIONS,
-            replication: self.replication,
+            partitions: PARTITIONS_PER_TOPIC,
+            replication: self.replication_factor,
             assignments: Vec::new(),
             configs,
         }
@@ -134,11 +138,11 @@ impl Topic {
 
     /// Returns whether a single node keeps all acknowledged records of this topic when its process
     /// ends this way.
-    fn survives(&self, end: End) -> bool {
+    fn survives(&self, end: ProcessEnd) -> bool {
         match self.durability {
             Durability::Disk => true,
-            Durability::Written => end != End::PowerLoss,
-            Durability::Memory => end == End::Stop,
+            Durability::Written => end != ProcessEnd::PowerLoss,
+            Durability::Memory => end == ProcessEnd::Stop,
         }
     }
 }
@@ -146,17 +150,19 @@ impl Topic {
 /// Records in the history what the end of a single node's process means for each partition with a
 /// weak durability. The partition may have lost its latest records, or at least can't rule that
 /// out.
-pub(super) fn note_end/*>record_possible_loss*/(
-    topics: &[Topic],
-    end: End,
+pub(super) fn record_possible_loss(
+    topics: &[TopicProfile],
+    end: ProcessEnd,
     now: corelog_base::Monotonic,
     history: &mut History,
 ) {
-    let partition_topics = topics.iter().flat_map(|topic| (0..PARTITIONS).map(move |_| topic));
+    let partition_topics = topics
+        .iter()
+        .flat_map(|topic| (0..PARTITIONS_PER_TOPIC).map(move |_| topic));
     for (key, topic) in (0..).map(Key).zip(partition_topics) {
         let action = match topic.durability {
             Durability::Disk => continue,
-            _ if topic.survives(end) => Action::Doubt { key },
+            _ if topic.survives(end) => Action::ProducerStateUnknown { key },
             _ => Action::Loss { key },
         };
         let operation = history.invoke(now, Process(u32::MAX), action);

@@ -9,8 +9,8 @@
 //! - When compaction has finished, the compacted segments hold only the last record of each key.
 
 mod checker;
-mod facts/*>expected_log*/;
+mod expected_log;
 mod run;
 mod writer;
 
-pub use run::{Report, Setting, run};
+pub use run::{CompactionReport, CompactionRunOptions, run};

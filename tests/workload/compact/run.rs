@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, Random};
-use corelog_log::{BulkOptions, CompactionConfig, GroupConfig, Log, Options};
+use corelog_log::{BulkOptions, CompactionConfig, GroupConfig, Log, LogOptions};
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{Host, Sim};
 
-use super::checker::Checker;
-use super::facts::Told;
-use super::writer::Writer;
-use crate::log::boot::{Kit, boot};
-use crate::log::model::Model;
-use crate::placement::{random_durability, small_options};
+use super::checker::CompactionChecker;
+use super::expected_log::ModelCheckpoints;
+use super::writer::KeyedWriter;
+use crate::log::boot::{BootConfig, boot};
+use crate::log::model::LogModel;
+use crate::placement::{random_durability, small_log_options};
 
 /// The number of Raft groups in the log.
-const GROUPS/*>GROUP_COUNT*/: u64 = 2;
+const GROUP_COUNT: u64 = 2;
 /// The simulated time after which a start or a check counts as hanging.
-const PATIENCE/*>HANG_TIMEOUT*/: Duration = Duration::from_secs(600);
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Compaction counts as finished after this many consecutive requests without a new pass.
 const IDLE_ROUNDS_MIN: u32 = 5;
 /// The number of passes at which compaction counts as endless.
@@ -25,7 +25,7 @@ const PASSES_MAX: u64 = 5_000;
 
 /// The statistics of one seed of the workload `compact`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Report/*>CompactionReport*/ {
+pub struct CompactionReport {
     /// A hash of the run's events. Two runs of one seed have the same hash.
     pub trace_hash: u64,
     /// How often the log reported entries as persisted.
@@ -34,22 +34,22 @@ pub struct Report/*>CompactionReport*/ {
     pub power_losses: u32,
     /// The number of completed compaction passes.
     pub passes: u64,
-    pub given_up/*>abandoned_passes*/: u64,
+    pub abandoned_passes: u64,
     /// The number of records that were removed by the end of the run.
-    pub removed/*>removed_records*/: u64,
+    pub removed_records: u64,
 }
 
 /// The options of the workload `compact`.
 #[derive(Clone, Copy, Default)]
-pub struct Setting/*>CompactionRunOptions*/ {
+pub struct CompactionRunOptions {
     /// Whether every crash is a kill, and never a power loss.
     pub keeps_power: bool,
 }
 
 /// Draws small log options for a run.
-fn options/*>random_log_options*/(random: &mut Random) -> Options {
-    let small = small_options();
-    Options {
+fn random_log_options(random: &mut Random) -> LogOptions {
+    let small = small_log_options();
+    LogOptions {
         tail_cache_bytes_max: [0, 16 << 10, 256 << 10][random.below(3) as usize],
         settle_bytes: 4 << 10,
         bulk: BulkOptions {
@@ -63,9 +63,10 @@ fn options/*>random_log_options*/(random: &mut Random) -> Options {
 }
 
 /// Draws the segment size and the compaction settings for all groups of a run.
-fn config/*>random_group_config*/(random: &mut Random) -> GroupConfig {
-    let pick_ms =
-        |random: &mut Random, choices: [u64; 3]| Duration::from_millis(choices[random.below(3) as usize]);
+fn random_group_config(random: &mut Random) -> GroupConfig {
+    let pick_ms = |random: &mut Random, choices: [u64; 3]| {
+        Duration::from_millis(choices[random.below(3) as usize])
+    };
     GroupConfig {
         segment_bytes_max: [6 << 10, 12 << 10, 24 << 10][random.below(3) as usize],
         retention_age: None,
@@ -83,62 +84,65 @@ fn config/*>random_group_config*/(random: &mut Random) -> GroupConfig {
 ///
 /// # Panics
 /// If the compacted log differs from the model.
-pub fn run(seed: u64, run_options: &Setting) -> Report {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
+pub fn run(seed: u64, run_options: &CompactionRunOptions) -> CompactionReport {
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let driver = sim.add_host();
     let host = sim.add_host();
     let mut random = sim.fork_random();
-    let boot_config = Kit {
-        options: options(&mut random),
-        config: config(&mut random),
-        checkpoints: |model| Box::new(Told(model)),
+    let boot_config = BootConfig {
+        options: random_log_options(&mut random),
+        config: random_group_config(&mut random),
+        checkpoints: |model| Box::new(ModelCheckpoints(model)),
     };
-    let node = Node {
+    let node = CompactionRun {
         driver: driver.runtime(CoreId(0)),
         host: host.clone(),
-        model: Shared::new(Model::default()),
-        keys: 2 + random.below(30),
-        kit: boot_config,
-        setting: *run_options,
-        report: Report::default(),
+        model: Shared::new(LogModel::default()),
+        key_count: 2 + random.below(30),
+        boot_config,
+        run_options: *run_options,
+        report: CompactionReport::default(),
         random,
     };
-    let mut report = sim.block_on(&driver, node.live());
+    let mut report = sim.block_on(&driver, node.run());
     sim.shut_down();
     report.trace_hash = sim.trace_hash();
     report
 }
 
 /// One run of the workload: the host of the log, and the model that outlasts its crashes.
-struct Node/*>CompactionRun*/ {
+struct CompactionRun {
     /// The runtime that controls the run, on a host that never crashes.
     driver: Runtime,
     /// The host of the log under test.
     host: Host,
-    model: Shared<Model>,
+    model: Shared<LogModel>,
     /// The number of distinct record keys.
-    keys/*>key_count*/: u64,
-    kit/*>boot_config*/: Kit,
-    setting/*>run_options*/: Setting,
-    report: Report,
+    key_count: u64,
+    boot_config: BootConfig,
+    run_options: CompactionRunOptions,
+    report: CompactionReport,
     random: Random,
 }
 
-impl Node {
+impl CompactionRun {
     /// Runs several rounds that end in a crash. Then compacts everything, and checks the result.
-    async fn live/*>run*/(mut self) -> Report {
+    async fn run(mut self) -> CompactionReport {
         let random = &mut self.random;
         self.model.with(|model| {
-            for _ in 0..GROUPS {
+            for _ in 0..GROUP_COUNT {
                 let id = model.add_group();
                 let group = model.groups.get_mut(&id).expect("just added");
                 group.set_durability(random_durability(random));
             }
         });
         for _ in 0..3 + self.random.below(4) {
-            self.round().await;
+            self.run_round().await;
         }
-        let log = self.start(None).await.expect("the last start is not interrupted");
+        let log = self
+            .start(None)
+            .await
+            .expect("the last start is not interrupted");
         self.check_all(&log).await;
         self.compact_all(&log).await;
         self.check_all(&log).await;
@@ -149,28 +153,28 @@ impl Node {
 
     /// Starts the node, checks it, lets it work, and ends it by a kill or a power loss. Sometimes
     /// the crash comes during the start.
-    async fn round/*>run_round*/(&mut self) {
+    async fn run_round(&mut self) {
         let interrupt_after = self.random.chance(150).then(|| {
             let delay_us = self.random.below(20_000);
             Duration::from_micros(delay_us)
         });
         if let Some(log) = self.start(interrupt_after).await {
             self.check_all(&log).await;
-            self.work(&log);
+            self.spawn_writers(&log);
             let work_ms = 1 + self.random.below(150);
             self.driver.sleep(Duration::from_millis(work_ms)).await;
             let stats = log.core_stats();
             assert!(!stats.fenced, "the log is fenced on a healthy disk");
             self.report.passes += stats.compaction.passes;
-            self.report.given_up += stats.compaction.given_up;
+            self.report.abandoned_passes += stats.compaction.given_up;
         }
-        if self.setting.keeps_power || self.random.chance(350) {
+        if self.run_options.keeps_power || self.random.chance(350) {
             self.report.kills += 1;
             self.host.kill();
         } else {
             self.report.power_losses += 1;
             self.host.power_loss();
-            self.model.with(Model::lost_power);
+            self.model.with(LogModel::record_power_loss);
         }
     }
 
@@ -178,12 +182,12 @@ impl Node {
     async fn start(&mut self, interrupt_after: Option<Duration>) -> Option<Log> {
         let rt = self.host.runtime(CoreId(0));
         let (tx, rx) = oneshot();
-        let booting = boot(rt.clone(), 1, self.kit.clone(), self.model.clone());
+        let booting = boot(rt.clone(), 1, self.boot_config.clone(), self.model.clone());
         rt.spawn(async move {
             // The driver drops the receiver after its timeout.
             let _ = tx.send(booting.await);
         });
-        match timeout(&self.driver, interrupt_after.unwrap_or(PATIENCE), rx).await {
+        match timeout(&self.driver, interrupt_after.unwrap_or(HANG_TIMEOUT), rx).await {
             Ok(Some(Ok(logs))) => logs.into_iter().next(),
             Ok(Some(Err(error))) => panic!("start: {error}"),
             Ok(None) => panic!("the boot was dropped"),
@@ -194,24 +198,28 @@ impl Node {
         }
     }
 
-    fn writer(&self, log: &Log) -> Writer {
-        Writer {
+    fn writer(&self, log: &Log) -> KeyedWriter {
+        KeyedWriter {
             rt: self.host.runtime(CoreId(0)),
             log: log.clone(),
             model: self.model.clone(),
-            keys: self.keys,
+            key_count: self.key_count,
         }
     }
 
     /// Spawns the tasks that handle the log's events, request compaction, and write.
-    fn work/*>spawn_writers*/(&mut self, log: &Log) {
+    fn spawn_writers(&mut self, log: &Log) {
         let rt = self.host.runtime(CoreId(0));
         let writer = self.writer(log);
         let compaction_seed = self.random.next_u64();
         let writer_seed = self.random.next_u64();
-        rt.spawn(writer.clone().pump());
-        rt.spawn(writer.clone().compact(Random::new(compaction_seed)));
-        rt.spawn(writer.work(Random::new(writer_seed)));
+        rt.spawn(writer.clone().handle_events());
+        rt.spawn(
+            writer
+                .clone()
+                .compact_repeatedly(Random::new(compaction_seed)),
+        );
+        rt.spawn(writer.run(Random::new(writer_seed)));
     }
 
     /// Runs `task` on the node's core, and returns its result.
@@ -221,7 +229,7 @@ impl Node {
             // The driver drops the receiver after its timeout.
             let _ = tx.send(task.await);
         });
-        let result = timeout(&self.driver, PATIENCE, rx).await;
+        let result = timeout(&self.driver, HANG_TIMEOUT, rx).await;
         result.ok().flatten().expect("the task finishes in time")
     }
 
@@ -233,7 +241,7 @@ impl Node {
     /// Compares the contents of every group with the model.
     async fn check_all(&mut self, log: &Log) {
         for id in self.groups() {
-            let checker = Checker::new(log.clone(), id, self.model.clone());
+            let checker = CompactionChecker::new(log.clone(), id, self.model.clone());
             let mut random = Random::new(self.random.next_u64());
             self.on_core(async move { checker.check_all(&mut random).await })
                 .await;
@@ -243,9 +251,9 @@ impl Node {
     /// Asserts that every group is fully compacted, and adds the removed records to the report.
     async fn check_compacted(&mut self, log: &Log) {
         for id in self.groups() {
-            let checker = Checker::new(log.clone(), id, self.model.clone());
+            let checker = CompactionChecker::new(log.clone(), id, self.model.clone());
             let removed = self.on_core(async move { checker.check_compacted().await });
-            self.report.removed += removed.await;
+            self.report.removed_records += removed.await;
         }
     }
 
@@ -253,7 +261,7 @@ impl Node {
     /// passes run.
     async fn compact_all(&mut self, log: &Log) {
         for id in self.groups() {
-            let mut config = self.kit.config.clone();
+            let mut config = self.boot_config.config.clone();
             if let Some(compaction) = &mut config.compaction {
                 compaction.lag_min = Duration::ZERO;
                 compaction.dirty_ppm_min = 0;
@@ -269,11 +277,15 @@ impl Node {
         let mut passes = stats_before.passes;
         while idle_rounds < IDLE_ROUNDS_MIN {
             let requester = writer.clone();
-            self.on_core(async move { requester.ask_for_compaction() })
+            self.on_core(async move { requester.request_compaction() })
                 .await;
             self.driver.sleep(Duration::from_millis(200)).await;
             let stats = log.core_stats().compaction;
-            idle_rounds = if stats.passes == passes { idle_rounds + 1 } else { 0 };
+            idle_rounds = if stats.passes == passes {
+                idle_rounds + 1
+            } else {
+                0
+            };
             passes = stats.passes;
             let abandoned = stats.given_up - stats_before.given_up;
             assert!(

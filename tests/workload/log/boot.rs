@@ -2,42 +2,52 @@
 //! journals, open the logs, commit the placement, and retire old journals.
 
 use corelog_base::{CoreId, GroupId};
-use corelog_log::{Checkpoints, DiskUsers, GroupConfig, Log, Options, RestoredGroup};
+use corelog_log::{DiskUsers, GroupConfig, Log, LogOptions, ProducerStateSource, RestoredGroup};
 use corelog_rt::{Runtime, Shared, oneshot};
 use corelog_sim::Simulated;
 
-use super::model::Model;
-use crate::placement::{Failed, find, owner};
+use super::model::LogModel;
+use crate::placement::{BootError, owning_core, scan_data_dir};
 
 /// The open log of each core, or the reason why the start failed.
-pub(crate) type Opened/*>BootResult*/ = Result<Vec<Log>, Failed>;
+pub(crate) type BootResult = Result<Vec<Log>, BootError>;
 
 /// The configuration with which a workload opens its logs and creates its groups.
 #[derive(Clone)]
-pub(crate) struct Kit/*>BootConfig*/ {
-    pub options: Options,
+pub(crate) struct BootConfig {
+    pub options: LogOptions,
     pub config: GroupConfig,
     /// Creates a log's source of producer and transaction state from the model.
-    pub checkpoints: fn(Shared<Model>) -> Box<dyn Checkpoints>,
+    pub checkpoints: fn(Shared<LogModel>) -> Box<dyn ProducerStateSource>,
 }
 
 /// Recovers and opens one log per core, and checks the recovered groups against the model. The
 /// model then continues from the recovered state. Must run on core 0.
-pub(crate) async fn boot(rt: Runtime, cores: u16, boot_config: Kit, model: Shared<Model>) -> Opened {
-    let (placement, scan) = find(&rt, cores).await?;
+pub(crate) async fn boot(
+    rt: Runtime,
+    cores: u16,
+    boot_config: BootConfig,
+    model: Shared<LogModel>,
+) -> BootResult {
+    let (placement, scan) = scan_data_dir(&rt, cores).await?;
     assert!(!scan.is_incomplete(), "a frame is lost");
-    for (group, references) in scan.references() {
+    for (group, references) in scan.reference_flags() {
         // The journal's references to bulk writes must precede its other entries. Otherwise a node
         // that is rolled back would seal the segment before them, and lose them.
         let references_come_first = references.is_sorted_by_key(|is_reference| !is_reference);
-        assert!(references_come_first, "{group:?} has references behind data");
+        assert!(
+            references_come_first,
+            "{group:?} has references behind data"
+        );
     }
     let recovered: Vec<_> = model.with(|model| {
         let groups = scan.groups().iter();
-        groups.filter_map(|group| judge(model, group)).collect()
+        groups
+            .filter_map(|group| check_restored_group(model, group))
+            .collect()
     });
     let mut opening = Vec::new();
-    for (core, share) in (0..).map(CoreId).zip(placement.share_out(scan)) {
+    for (core, share) in (0..).map(CoreId).zip(placement.distribute(scan)) {
         let rt = rt.host().runtime(core);
         let (tx, rx) = oneshot();
         let options = boot_config.options.clone();
@@ -54,8 +64,8 @@ pub(crate) async fn boot(rt: Runtime, cores: u16, boot_config: Kit, model: Share
         logs.push(log.await.expect("the core's task runs to its end")?);
     }
     placement.commit(&rt).await?;
-    model.with(|model| adopt(model, &recovered));
-    restore_groups(&logs, &model, &boot_config.config).await?;
+    model.with(|model| reset_model(model, &recovered));
+    reconcile_groups(&logs, &model, &boot_config.config).await?;
     logs.iter().for_each(Log::start_scrubber);
     // Background work is paced in about half of the starts, so that crashes also come between its
     // pieces.
@@ -70,14 +80,14 @@ pub(crate) async fn boot(rt: Runtime, cores: u16, boot_config: Kit, model: Share
 }
 
 /// A group, with the state of its model that recovery has restored.
-type Judged/*>RecoveredGroup*/ = (GroupId, super::model::Found);
+type RecoveredGroup = (GroupId, super::model::RecoveredState);
 
 /// Asserts that a restored group is in a state that a crash may leave, and returns that state.
 /// Returns `None` for a removed group.
-fn judge/*>check_restored_group*/(model: &Model, restored: &RestoredGroup) -> Option<Judged> {
+fn check_restored_group(model: &LogModel, restored: &RestoredGroup) -> Option<RecoveredGroup> {
     let id = restored.group;
     match model.groups.get(&id) {
-        Some(group) => Some((id, group.judge(id, restored))),
+        Some(group) => Some((id, group.check_recovered(id, restored))),
         None => {
             assert!(model.removed.contains_key(&id), "{id:?} was never created");
             None
@@ -87,10 +97,10 @@ fn judge/*>check_restored_group*/(model: &Model, restored: &RestoredGroup) -> Op
 
 /// Resets each group's model to its recovered state. A group that was not recovered must have had
 /// nothing durable, and starts empty.
-fn adopt/*>reset_model*/(model: &mut Model, recovered: &[Judged]) {
+fn reset_model(model: &mut LogModel, recovered: &[RecoveredGroup]) {
     for (id, state) in recovered {
         if let Some(group) = model.groups.get_mut(id) {
-            group.adopt(state);
+            group.reset_to(state);
         }
     }
     for (id, group) in &mut model.groups {
@@ -103,13 +113,13 @@ fn adopt/*>reset_model*/(model: &mut Model, recovered: &[Judged]) {
 
 /// Creates, configures and removes groups until the logs match the model, which plays the part of
 /// the metadata.
-async fn restore_groups/*>reconcile_groups*/(
+async fn reconcile_groups(
     logs: &[Log],
-    model: &Shared<Model>,
+    model: &Shared<LogModel>,
     config: &GroupConfig,
-) -> Result<(), Failed> {
+) -> Result<(), BootError> {
     let cores = logs.len() as u16;
-    let log = |group| &logs[usize::from(owner(group, cores).0)];
+    let log = |group| &logs[usize::from(owning_core(group, cores).0)];
     let expected: Vec<_> = model.with(|model| {
         let groups = model.groups.iter();
         groups
@@ -121,7 +131,7 @@ async fn restore_groups/*>reconcile_groups*/(
             durability,
             ..config.clone()
         };
-        match log(id).last(id) {
+        match log(id).last_position(id) {
             Some(_) => log(id).configure(id, config),
             None => log(id).create_group(id, topic, partition, config)?,
         }

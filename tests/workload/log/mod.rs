@@ -11,4 +11,4 @@ mod reader;
 mod run;
 mod writer;
 
-pub use run::{Report, Setting, run, sites};
+pub use run::{LogReport, LogRunOptions, disk_call_sites, run};

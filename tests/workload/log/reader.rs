@@ -1,39 +1,47 @@
 //! Compares the reads of a log with the entries that were appended.
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset, Random, TimestampMs};
-use corelog_log::{Entries, Error, Kind, Log, Read};
-use corelog_record::{batches, records};
+use corelog_base::{EntryKind, GroupId, LogEntry, LogIndex, Offset, Random, TimestampMs};
+use corelog_log::{BatchRead, EntryRead, Error, ErrorKind, Log};
+use corelog_record::{iter_batches, read_records};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::Simulated;
 
-use super::model::Model;
+use super::model::LogModel;
 
 /// The limit on the decompressed records of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 /// The state of the simulated disk, which decides which read errors are acceptable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Disk/*>DiskCondition*/ {
-    Sound/*>Healthy*/,
+pub(super) enum DiskCondition {
+    Healthy,
     /// Reads may fail with I/O errors.
     Faulty,
     /// Bits of segments have flipped.
-    Rotten/*>Corrupt*/,
+    Corrupt,
 }
 
 /// Returns whether the disk of this runtime's host is healthy, or is set up to fail reads.
-pub(super) fn settings/*>disk_condition*/(rt: &Runtime) -> Disk {
+pub(super) fn disk_condition(rt: &Runtime) -> DiskCondition {
     let is_faulty = rt
         .host()
-        .disk(|disk| disk.faults.read_errors_ppm > 0 || disk.faults.breaks.is_some());
-    if is_faulty { Disk::Faulty } else { Disk::Sound }
+        .disk(|disk| disk.faults.read_errors_ppm > 0 || disk.faults.fail_at.is_some());
+    if is_faulty {
+        DiskCondition::Faulty
+    } else {
+        DiskCondition::Healthy
+    }
 }
 
 /// Returns the offset and the timestamp of the batch's first record that is at or after both
 /// `start` and `time`.
-fn first_left/*>first_record_from*/(entry: &Entry, start: Offset, time: TimestampMs) -> Option<(Offset, TimestampMs)> {
-    let records = records(&entry.data, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
+fn first_record_from(
+    entry: &LogEntry,
+    start: Offset,
+    time: TimestampMs,
+) -> Option<(Offset, TimestampMs)> {
+    let records = read_records(&entry.data, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
     let records = records.iter().map(|record| record.expect("a valid record"));
     let mut times = records.map(|record| (record.offset, record.timestamp));
     times.find(|(offset, timestamp)| *offset >= start && *timestamp >= time)
@@ -41,75 +49,88 @@ fn first_left/*>first_record_from*/(entry: &Entry, start: Offset, time: Timestam
 
 /// The size limit of one read.
 #[derive(Clone, Copy)]
-struct Limit/*>ReadLimit*/ {
+struct ReadLimit {
     bytes_max: u32,
     /// Whether the first batch is returned even if it exceeds `bytes_max`.
-    first_whole/*>min_one_batch*/: bool,
+    min_one_batch: bool,
 }
 
-impl Limit {
+impl ReadLimit {
     /// Asserts that a read respects the limit, and is empty only if its first batch is too large.
-    fn check(self, entries: &[Entry], from: Offset, parts: &[Bytes]) {
-        let mut batches = entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
+    fn check(self, entries: &[LogEntry], from: Offset, parts: &[Bytes]) {
+        let mut batches = entries
+            .iter()
+            .filter(|entry| entry.kind == EntryKind::Batch);
         let first = batches.find(|entry| entry.next_offset > from);
         let first_bytes = first.map_or(0, |entry| entry.data.len());
         let bytes = parts.concat().len();
         let bytes_max = self.bytes_max as usize;
-        let bytes_min = if self.first_whole { first_bytes } else { 0 };
+        let bytes_min = if self.min_one_batch { first_bytes } else { 0 };
         assert!(
             bytes <= bytes_max.max(bytes_min),
             "{bytes} bytes exceed the limit of {bytes_max} at offset {from}"
         );
-        let may_be_empty = !self.first_whole && first_bytes > bytes_max;
-        assert!(bytes > 0 || may_be_empty, "no batch within {bytes_max} bytes at offset {from}");
+        let may_be_empty = !self.min_one_batch && first_bytes > bytes_max;
+        assert!(
+            bytes > 0 || may_be_empty,
+            "no batch within {bytes_max} bytes at offset {from}"
+        );
     }
 }
 
 /// Reads one group of a log, and compares the results with the model.
-pub(super) struct Reader/*>ReadChecker*/ {
+pub(super) struct ReadChecker {
     log: Log,
     id: GroupId,
-    model: Shared<Model>,
+    model: Shared<LogModel>,
 }
 
-impl Reader {
-    pub(super) fn new(log: Log, id: GroupId, model: Shared<Model>) -> Self {
+impl ReadChecker {
+    pub(super) fn new(log: Log, id: GroupId, model: Shared<LogModel>) -> Self {
         Self { log, id, model }
     }
 
     /// Returns the model's committed entries from the log start on, and the log start offset.
-    fn expected/*>expected_entries*/(&self) -> Option<(Vec<Entry>, Offset)> {
+    fn expected_entries(&self) -> Option<(Vec<LogEntry>, Offset)> {
         self.model.with(|model| {
             let group = model.groups.get(&self.id)?;
-            let start = group.start();
+            let start = group.log_start();
             let first = start.index.0 as usize - 1;
             let committed = group.committed.0 as usize;
-            let entries = group.now.get(first..committed.max(first))?;
+            let entries = group.entries.get(first..committed.max(first))?;
             Some((entries.to_vec(), start.offset))
         })
     }
 
     /// Returns how often a snapshot has replaced the group's log. Returns `None` during an install,
     /// or if the group was removed.
-    fn turn/*>generation*/(&self) -> Option<u32> {
-        self.model
-            .with(|model| model.groups.get(&self.id).and_then(|group| group.turn()))
+    fn generation(&self) -> Option<u32> {
+        self.model.with(|model| {
+            model
+                .groups
+                .get(&self.id)
+                .and_then(|group| group.generation())
+        })
     }
 
     /// Asserts that a read has failed for a valid reason: the group was removed or trimmed
     /// meanwhile, or the disk is faulty.
-    fn excuse/*>assert_error_is_allowed*/(&self, error: &Error, from: Offset, disk: Disk) {
+    fn assert_error_is_allowed(&self, error: &Error, from: Offset, disk: DiskCondition) {
         let is_deleted = self.model.with(|model| {
             let group = model.groups.get(&self.id);
-            group.is_none_or(|group| group.start().offset > from)
+            group.is_none_or(|group| group.log_start().offset > from)
         });
-        let is_disk_fault = disk == Disk::Faulty && error.kind == Kind::Io;
-        assert!(is_deleted || is_disk_fault, "{:?}: read at {from}: {error}", self.id);
+        let is_disk_fault = disk == DiskCondition::Faulty && error.kind == ErrorKind::Io;
+        assert!(
+            is_deleted || is_disk_fault,
+            "{:?}: read at {from}: {error}",
+            self.id
+        );
     }
 
     /// Checks a few consecutive reads from a random offset, or sometimes a lookup by timestamp.
-    pub(super) async fn look/*>check_random_reads*/(&self, random: &mut Random, disk: Disk) {
-        let Some((entries, start)) = self.expected() else {
+    pub(super) async fn check_random_reads(&self, random: &mut Random, disk: DiskCondition) {
+        let Some((entries, start)) = self.expected_entries() else {
             return;
         };
         let Some(last) = entries.last() else { return };
@@ -119,31 +140,32 @@ impl Reader {
         }
         let mut from = start.plus(random.below((end.0 - start.0) as u64) as i64);
         if random.chance(200) {
-            self.look_by_time(&entries, start, random, disk).await;
+            self.check_timestamp_lookup(&entries, start, random, disk)
+                .await;
             return;
         }
-        let generation = self.turn();
+        let generation = self.generation();
         for _ in 0..=random.below(6) {
             let upper_bound = [100, 5_000, 100_000][random.below(3) as usize];
-            let limit = Limit {
+            let limit = ReadLimit {
                 bytes_max: 1 + random.below(upper_bound) as u32,
-                first_whole: random.chance(500),
+                min_one_batch: random.chance(500),
             };
             let result = self.read(from, end, limit).await;
             // If a snapshot has interfered, the result may come from another log.
-            if generation.is_none() || self.turn() != generation {
+            if generation.is_none() || self.generation() != generation {
                 return;
             }
             match result {
                 Ok(parts) => {
-                    let next = self.compare(&entries, from, &parts);
+                    let next = self.check_batches(&entries, from, &parts);
                     limit.check(&entries, from, &parts);
                     if next == from {
                         return;
                     }
                     from = next;
                 }
-                Err(error) => return self.excuse(&error, from, disk),
+                Err(error) => return self.assert_error_is_allowed(&error, from, disk),
             }
             if from >= end {
                 return;
@@ -152,28 +174,29 @@ impl Reader {
     }
 
     /// Reads batches in `from..end` from memory or disk.
-    async fn read(&self, from: Offset, end: Offset, limit: Limit) -> Result<Vec<Bytes>, Error> {
-        let Limit {
+    async fn read(&self, from: Offset, end: Offset, limit: ReadLimit) -> Result<Vec<Bytes>, Error> {
+        let ReadLimit {
             bytes_max,
-            first_whole: min_one_batch,
+            min_one_batch,
         } = limit;
         let read = self.log.read(self.id, from, end, bytes_max, min_one_batch);
         match read? {
-            Read::Ready(parts) => Ok(parts),
-            Read::Disk(plan) => plan.run(&self.log).await,
+            BatchRead::Ready(parts) => Ok(parts),
+            BatchRead::Disk(plan) => plan.run(&self.log).await,
         }
     }
 
     /// Asserts that `parts` equal the written batches, starting with the one that contains `from`.
     /// Returns the offset after the last batch.
-    fn compare/*>check_batches*/(&self, entries: &[Entry], from: Offset, parts: &[Bytes]) -> Offset {
+    fn check_batches(&self, entries: &[LogEntry], from: Offset, parts: &[Bytes]) -> Offset {
         let id = self.id;
         let bytes = parts.concat();
-        let is_expected = |entry: &&Entry| entry.kind == EntryKind::Batch && entry.next_offset > from;
+        let is_expected =
+            |entry: &&LogEntry| entry.kind == EntryKind::Batch && entry.next_offset > from;
         let mut expected = entries.iter().filter(is_expected);
         let mut checked_bytes = 0;
         let mut end = from;
-        for batch in batches(&bytes) {
+        for batch in iter_batches(&bytes) {
             let (header, batch) = batch.expect("complete batches");
             let entry = expected.next().expect("each returned batch was written");
             assert_eq!(
@@ -184,37 +207,41 @@ impl Reader {
             checked_bytes += batch.len();
             end = entry.next_offset;
         }
-        assert_eq!(checked_bytes, bytes.len(), "{id:?}: a partial batch at {from}");
+        assert_eq!(
+            checked_bytes,
+            bytes.len(),
+            "{id:?}: a partial batch at {from}"
+        );
         end
     }
 
     /// Looks up the timestamp of a random batch, and compares the result with the model.
-    async fn look_by_time/*>check_timestamp_lookup*/(
+    async fn check_timestamp_lookup(
         &self,
-        entries: &[Entry],
+        entries: &[LogEntry],
         start: Offset,
         random: &mut Random,
-        disk: Disk,
+        disk: DiskCondition,
     ) {
         let Some(last) = entries.last() else { return };
         let random_entry = &entries[random.below(entries.len() as u64) as usize];
-        let batch = batches(&random_entry.data).flatten().next();
+        let batch = iter_batches(&random_entry.data).flatten().next();
         let time = batch.map_or(TimestampMs(0), |(header, _)| header.max_timestamp);
         let expected = entries
             .iter()
             .filter(|entry| entry.kind == EntryKind::Batch && entry.next_offset > start)
-            .find_map(|entry| first_left(entry, start, time));
-        let generation = self.turn();
+            .find_map(|entry| first_record_from(entry, start, time));
+        let generation = self.generation();
         let result = self.log.offset_at_time(self.id, time, last.next_offset);
         let result = result.await;
-        if generation.is_none() || self.turn() != generation {
+        if generation.is_none() || self.generation() != generation {
             return;
         }
         match result {
             Ok(actual) => {
                 let start_has_moved = self.model.with(|model| {
                     let group = model.groups.get(&self.id);
-                    group.is_none_or(|group| group.start().offset != start)
+                    group.is_none_or(|group| group.log_start().offset != start)
                 });
                 assert!(
                     actual == expected || start_has_moved,
@@ -222,43 +249,50 @@ impl Reader {
                     self.id
                 );
             }
-            Err(error) => self.excuse(&error, start, disk),
+            Err(error) => self.assert_error_is_allowed(&error, start, disk),
         }
     }
 
     /// Asserts that `error` reports injected corruption, and counts it. Returns the offset after
     /// the corrupt range.
-    fn note_damage/*>record_corruption*/(&self, error: &Error, disk: Disk) -> Offset {
+    fn record_corruption(&self, error: &Error, disk: DiskCondition) -> Offset {
         let id = self.id;
-        let is_expected = disk == Disk::Rotten && error.kind == Kind::Corrupt;
+        let is_expected = disk == DiskCondition::Corrupt && error.kind == ErrorKind::Corrupt;
         assert!(is_expected, "{id:?} is read at rest: {error}");
-        self.model.with(|model| model.damaged += 1);
-        let range = error.range.as_ref().expect("a corruption error has a range");
+        self.model.with(|model| model.corrupt_reads += 1);
+        let range = error
+            .range
+            .as_ref()
+            .expect("a corruption error has a range");
         range.end
     }
 
     /// Compares the entire group with the model, both by index and by offset. Nothing may write
     /// meanwhile.
-    pub(super) async fn check_all(&self, disk: Disk) {
+    pub(super) async fn check_all(&self, disk: DiskCondition) {
         let id = self.id;
         let model = self.model.with(|model| {
             let group = model.groups.get(&id)?;
-            Some((group.now.clone(), group.start(), group.end()))
+            Some((group.entries.clone(), group.log_start(), group.end_offset()))
         });
         let Some((expected_entries, start, end)) = model else {
             return;
         };
         let mut next = start.index;
         let last = LogIndex(expected_entries.len() as u64);
-        assert_eq!(self.log.last(id).map(|position| position.index), Some(last), "{id:?}");
+        assert_eq!(
+            self.log.last_position(id).map(|position| position.index),
+            Some(last),
+            "{id:?}"
+        );
         while next <= last {
-            let read = self.log.entries(id, next, last.next(), 20_000);
+            let read = self.log.read_entries(id, next, last.next(), 20_000);
             let read = match read.expect("the log has the model's entries") {
-                Entries::Ready(entries) => entries,
-                Entries::Disk(plan) => match plan.run(&self.log).await {
+                EntryRead::Ready(entries) => entries,
+                EntryRead::Disk(plan) => match plan.run(&self.log).await {
                     Ok(entries) => entries,
                     Err(error) => {
-                        self.note_damage(&error, disk);
+                        self.record_corruption(&error, disk);
                         break;
                     }
                 },
@@ -279,29 +313,36 @@ impl Reader {
                 "{id:?}"
             );
         }
-        self.check_records(&expected_entries, start.offset, end, disk).await;
+        self.check_records(&expected_entries, start.offset, end, disk)
+            .await;
     }
 
     /// Reads the offsets `start..end`, and compares the batches with `entries`. Skips the ranges
     /// that are reported as corrupt.
-    async fn check_records(&self, entries: &[Entry], start: Offset, end: Offset, disk: Disk) {
+    async fn check_records(
+        &self,
+        entries: &[LogEntry],
+        start: Offset,
+        end: Offset,
+        disk: DiskCondition,
+    ) {
         let mut from = start;
         while from < end {
-            let limit = Limit {
+            let limit = ReadLimit {
                 bytes_max: 50_000,
-                first_whole: true,
+                min_one_batch: true,
             };
             let parts = match self.read(from, end, limit).await {
                 Ok(parts) => parts,
                 Err(error) => {
-                    let corrupt_end = self.note_damage(&error, disk);
+                    let corrupt_end = self.record_corruption(&error, disk);
                     from = corrupt_end.max(from.plus(1));
                     continue;
                 }
             };
-            self.compare(entries, from, &parts);
+            self.check_batches(entries, from, &parts);
             let bytes = parts.concat();
-            let last = batches(&bytes)
+            let last = iter_batches(&bytes)
                 .flatten()
                 .last()
                 .map(|(header, _)| header.next_offset());

@@ -6,4 +6,4 @@
 mod query;
 mod routes;
 
-pub(super) use routes::{Visit, answer};
+pub(super) use routes::{PageRequest, handle_request};

@@ -4,69 +4,71 @@ use std::str::FromStr;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 
-use crate::status::{Filter, Listing, Position, Refusal, Search};
+use crate::status::{ListQuery, RecordSearch, RecordSearchFilter, SearchStart, StatusError};
 
 /// The maximum length of a search text, which is compared with each field of each record.
 const SEARCH_BYTES_MAX: usize = 256;
 
 /// The part of a URL after the `?`, still percent-encoded.
-pub(super) struct Query/*>QueryString*/<'a>(pub(super) &'a str);
+pub(super) struct QueryString<'a>(pub(super) &'a str);
 
-impl Query<'_> {
+impl QueryString<'_> {
     /// Returns the topic name in the required parameter `topic`.
-    pub(super) fn topic(&self) -> Result<String, Refusal> {
-        let name = self.value("topic", "a topic's name")?;
-        name.ok_or_else(|| Refusal::Invalid("name a topic with topic=NAME".to_owned()))
+    pub(super) fn topic(&self) -> Result<String, StatusError> {
+        let name = self.parse_parameter("topic", "a topic's name")?;
+        name.ok_or_else(|| StatusError::Invalid("name a topic with topic=NAME".to_owned()))
     }
 
     /// Returns the group id in the required parameter `group`.
-    pub(super) fn group(&self) -> Result<String, Refusal> {
+    pub(super) fn group(&self) -> Result<String, StatusError> {
         let id = self.text("group")?;
-        id.ok_or_else(|| Refusal::Invalid("name a group with group=ID".to_owned()))
+        id.ok_or_else(|| StatusError::Invalid("name a group with group=ID".to_owned()))
     }
 
     /// Returns the parameter `name` as UTF-8 text, or `None` if it is absent.
-    pub(super) fn text(&self, name: &str) -> Result<Option<String>, Refusal> {
-        self.value(name, "UTF-8")
+    pub(super) fn text(&self, name: &str) -> Result<Option<String>, StatusError> {
+        self.parse_parameter(name, "UTF-8")
     }
 
     /// Parses the parameters that filter, sort and page a list.
-    pub(super) fn listing/*>list_query*/(&self) -> Result<Listing, Refusal> {
-        Ok(Listing {
-            search: self.sought("search")?,
+    pub(super) fn list_query(&self) -> Result<ListQuery, StatusError> {
+        Ok(ListQuery {
+            search: self.search_text("search")?,
             sort: self.text("sort")?,
             order: self.text("order")?,
-            first: self.number("first")?.unwrap_or(0),
+            first_row: self.number("first")?.unwrap_or(0),
         })
     }
 
     /// Returns the parameter `name` as an integer, or `None` if it is absent.
-    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Refusal> {
-        self.value(name, "a whole number")
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, StatusError> {
+        self.parse_parameter(name, "a whole number")
     }
 
     /// Parses the parameters of `/api/records`. A search for a key or a text starts at the oldest
     /// record, unless an offset or a time is given.
-    pub(super) fn search/*>record_search*/(&self) -> Result<Search, Refusal> {
-        let filter = self.filter()?;
+    pub(super) fn record_search(&self) -> Result<RecordSearch, StatusError> {
+        let filter = self.record_filter()?;
         let offset = self.number("offset")?.map(Offset);
         let time = self.number::<i64>("time")?;
         if filter.offset.is_some() && (offset.is_some() || time.is_some()) {
             let message = "record names one offset: leave out offset and time";
-            return Err(Refusal::Invalid(message.to_owned()));
+            return Err(StatusError::Invalid(message.to_owned()));
         }
         let from = match (offset.or(filter.offset), time) {
             (Some(_), Some(_)) => {
-                return Err(Refusal::Invalid(
+                return Err(StatusError::Invalid(
                     "give an offset or a time, not both".to_owned(),
                 ));
             }
-            (Some(offset), None) => Position::Offset(offset),
-            (None, Some(time)) => Position::Time(TimestampMs(time.max(0))),
-            (None, None) if filter != Filter::default() => Position::Offset(Offset(0)),
-            (None, None) => Position::Newest,
+            (Some(offset), None) => SearchStart::Offset(offset),
+            (None, Some(time)) => SearchStart::Time(TimestampMs(time.max(0))),
+            (None, None) if filter != RecordSearchFilter::default() => {
+                SearchStart::Offset(Offset(0))
+            }
+            (None, None) => SearchStart::Newest,
         };
-        Ok(Search {
+        Ok(RecordSearch {
             topic: self.topic()?,
             partition: self.number("partition")?.map(PartitionIndex),
             from,
@@ -76,20 +78,20 @@ impl Query<'_> {
 
     /// Returns the search text in the parameter `name`, which is empty if absent. Rejects a text
     /// longer than [`SEARCH_BYTES_MAX`].
-    fn sought/*>search_text*/(&self, name: &str) -> Result<String, Refusal> {
+    fn search_text(&self, name: &str) -> Result<String, StatusError> {
         let text = self.text(name)?.unwrap_or_default();
         if text.len() > SEARCH_BYTES_MAX {
             let message = format!("search for a text of at most {SEARCH_BYTES_MAX} bytes");
-            return Err(Refusal::Invalid(message));
+            return Err(StatusError::Invalid(message));
         }
         Ok(text)
     }
 
     /// Parses the parameters that select records: `key`, `text` and `record` (an offset).
-    fn filter/*>record_filter*/(&self) -> Result<Filter, Refusal> {
-        let text = self.sought("text")?;
-        Ok(Filter {
-            key: self.bytes("key")?,
+    fn record_filter(&self) -> Result<RecordSearchFilter, StatusError> {
+        let text = self.search_text("text")?;
+        Ok(RecordSearchFilter {
+            key: self.parameter_bytes("key")?,
             uppercase_text: (!text.is_empty()).then(|| text.to_uppercase()),
             offset: self.number("record")?.map(Offset),
         })
@@ -97,27 +99,34 @@ impl Query<'_> {
 
     /// Parses the parameter `name`, if present. `expected` describes a valid value for the error
     /// message.
-    fn value/*>parse_parameter*/<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, Refusal> {
+    fn parse_parameter<T: FromStr>(
+        &self,
+        name: &str,
+        expected: &str,
+    ) -> Result<Option<T>, StatusError> {
         let parse = |bytes: Vec<u8>| {
-            let parsed = String::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
-            parsed.ok_or_else(|| Refusal::Invalid(format!("{name} must be {expected}")))
+            let parsed = String::from_utf8(bytes)
+                .ok()
+                .and_then(|text| text.parse().ok());
+            parsed.ok_or_else(|| StatusError::Invalid(format!("{name} must be {expected}")))
         };
-        self.bytes(name)?.map(parse).transpose()
+        self.parameter_bytes(name)?.map(parse).transpose()
     }
 
     /// Returns the percent-decoded value of the first parameter called `name`, if any.
-    fn bytes/*>parameter_bytes*/(&self, name: &str) -> Result<Option<Vec<u8>>, Refusal> {
+    fn parameter_bytes(&self, name: &str) -> Result<Option<Vec<u8>>, StatusError> {
         let mut pairs = self.0.split('&').filter_map(|pair| pair.split_once('='));
         let parameter = pairs.find(|(key, _)| *key == name);
-        let invalid = || Refusal::Invalid(format!("each % in {name} needs two hexadecimal digits"));
-        let decoded = parameter.map(|(_, value)| decode(value).ok_or_else(invalid));
+        let invalid =
+            || StatusError::Invalid(format!("each % in {name} needs two hexadecimal digits"));
+        let decoded = parameter.map(|(_, value)| percent_decode(value).ok_or_else(invalid));
         decoded.transpose()
     }
 }
 
 /// Decodes a form-encoded value: `+` is a space, and `%XX` is a byte. Returns `None` for a
 /// malformed escape.
-fn decode/*>percent_decode*/(text: &str) -> Option<Vec<u8>> {
+fn percent_decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = text.bytes();
     let mut decoded = Vec::new();
     while let Some(byte) = bytes.next() {
@@ -137,18 +146,23 @@ mod tests {
 
     #[test]
     fn a_search_is_read_or_refused_with_the_reason() {
-        let search = Query("topic=t&key=a+b%26%ff&partition=2").search().unwrap();
-        let expected = Search {
+        let search = QueryString("topic=t&key=a+b%26%ff&partition=2")
+            .record_search()
+            .unwrap();
+        let expected = RecordSearch {
             topic: "t".into(),
             partition: Some(PartitionIndex(2)),
-            from: Position::Offset(Offset(0)),
-            filter: Filter {
+            from: SearchStart::Offset(Offset(0)),
+            filter: RecordSearchFilter {
                 key: Some(b"a b&\xff".to_vec()),
-                ..Filter::default()
+                ..RecordSearchFilter::default()
             },
         };
         assert_eq!(search, expected);
-        assert_eq!(Query("topic=t").search().unwrap().from, Position::Newest);
+        assert_eq!(
+            QueryString("topic=t").record_search().unwrap().from,
+            SearchStart::Newest
+        );
         let long = format!("topic=t&text={}", "x".repeat(SEARCH_BYTES_MAX + 1));
         for (query, message) in [
             ("", "name a topic"),
@@ -161,7 +175,7 @@ mod tests {
             (long.as_str(), "at most 256 bytes"),
             ("topic=%ff", "a topic's name"),
         ] {
-            let error = format!("{:?}", Query(query).search().unwrap_err());
+            let error = format!("{:?}", QueryString(query).record_search().unwrap_err());
             assert!(error.contains(message), "{query}: {error}");
         }
     }

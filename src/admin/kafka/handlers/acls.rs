@@ -9,27 +9,30 @@ use corelog_cluster::{
     PolicyRequest, ResourceType,
 };
 use corelog_front::Reply;
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::operation::Turn;
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
+use corelog_front::operation::TimeSlice;
 use corelog_wire::kafka::{
     AclCreation, AclCreationResult, AclDescription, CreateAclsRequest, CreateAclsResponse,
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse, ErrorCode,
 };
 
-use super::policy::{change, check_count, each_told, invalid, refusal, told};
+use super::policy::{
+    check_part_count, error_fields, error_fields_per_part, invalid_request, submit_policy_changes,
+    to_api_error,
+};
 
 /// Kafka's code that matches every value in an enumerated field of an ACL filter.
-const ANY/*>FILTER_ANY*/: i8 = 1;
+const FILTER_ANY: i8 = 1;
 /// Kafka's pattern type that selects all ACLs that apply to a resource name.
-const MATCH/*>PATTERN_TYPE_MATCH*/: i8 = 2;
+const PATTERN_TYPE_MATCH: i8 = 2;
 /// The memory reserved for a DescribeAcls response, as a multiple of the size of all stored ACLs.
 const DESCRIBE_MEMORY_FACTOR: u64 = 3;
 
 /// Handles DescribeAcls: returns the ACLs that match a filter, grouped by resource.
-pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeAclsRequest::decode(call.version, call.body())?;
-    let acls = match stored(call) {
+    let acls = match stored_acls(call) {
         Ok(acls) => acls,
         Err(error) => {
             return Ok(call.reply(&DescribeAclsResponse {
@@ -42,9 +45,9 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let credit = call
         .session
         .pools()
-        .take_work(acls.bytes() as u64 * DESCRIBE_MEMORY_FACTOR)
+        .take_work(acls.estimated_bytes() as u64 * DESCRIBE_MEMORY_FACTOR)
         .await;
-    let filter = filter(&DeleteAclsFilter {
+    let filter = parse_filter(&DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,
         pattern_type_filter: request.pattern_type_filter,
@@ -57,14 +60,17 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let mut matching = filter.map_or(Vec::new(), |filter| acls.matching(&filter));
     matching.sort_unstable();
     let resources = matching
-        .chunk_by(|a, b| resource(a) == resource(b))
+        .chunk_by(|a, b| resource_pattern(a) == resource_pattern(b))
         .map(|resource_acls| {
-            let (resource_type, pattern_type, resource_name) = resource(resource_acls[0]);
+            let (resource_type, pattern_type, resource_name) = resource_pattern(resource_acls[0]);
             DescribeAclsResource {
                 resource_type,
                 resource_name,
                 pattern_type,
-                acls: resource_acls.iter().map(|acl| description(acl)).collect(),
+                acls: resource_acls
+                    .iter()
+                    .map(|acl| acl_description(acl))
+                    .collect(),
             }
         });
     let response = DescribeAclsResponse {
@@ -75,21 +81,26 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 }
 
 /// Handles CreateAcls: validates each ACL, and has the controller store the valid ones.
-pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn create(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = CreateAclsRequest::decode(call.version, call.body())?;
     let count = request.creations.len();
-    let outcomes = match stored(call).and(check_count(count)) {
+    let outcomes = match stored_acls(call).and(check_part_count(count)) {
         Ok(()) => {
-            let parts = request.creations.iter().map(|creation| acl(&creation)).collect();
-            Ok(change(call, parts, PolicyRequest::CreateAcls).await)
+            let parts = request
+                .creations
+                .iter()
+                .map(|creation| parse_acl(&creation))
+                .collect();
+            Ok(submit_policy_changes(call, parts, PolicyRequest::CreateAcls).await)
         }
         Err(error) => Err(error),
     };
-    let results =
-        each_told(&outcomes, count).map(|(error_code, error_message)| AclCreationResult {
+    let results = error_fields_per_part(&outcomes, count).map(|(error_code, error_message)| {
+        AclCreationResult {
             error_code,
             error_message,
-        });
+        }
+    });
     Ok(call.reply(&CreateAclsResponse {
         results: results.collect(),
         ..Default::default()
@@ -100,24 +111,25 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
 ///
 /// This node evaluates the filters, and the controller deletes exactly the matched ACLs. So a
 /// deletion that is resent after an election deletes nothing more.
-pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DeleteAclsRequest::decode(call.version, call.body())?;
     let count = request.filters.len();
     let matched = match_filters(call, &request).await;
-    let matches_of = |filter_index: usize| match matched.as_ref().map(|per_filter| &per_filter[filter_index]) {
-        Ok(Ok(acls)) => acls.as_slice(),
-        _ => &[],
-    };
+    let matches_of =
+        |filter_index: usize| match matched.as_ref().map(|per_filter| &per_filter[filter_index]) {
+            Ok(Ok(acls)) => acls.as_slice(),
+            _ => &[],
+        };
     // Several filters may match one ACL. Delete it once, and report the outcome under each filter.
     let to_delete: BTreeSet<&Acl> = (0..count).flat_map(matches_of).collect();
     let to_delete = Vec::from_iter(to_delete);
     let parts = to_delete.iter().map(|acl| Ok(Acl::clone(acl))).collect();
-    let outcomes = change(call, parts, PolicyRequest::DeleteAcls).await;
-    let results = each_told(&matched, count).enumerate();
+    let outcomes = submit_policy_changes(call, parts, PolicyRequest::DeleteAcls).await;
+    let results = error_fields_per_part(&matched, count).enumerate();
     let results = results.map(|(filter_index, (error_code, error_message))| {
         let rows = matches_of(filter_index).iter().map(|acl| {
             let acl_index = to_delete.partition_point(|other| *other < acl);
-            deleted(acl, &outcomes[acl_index])
+            deletion_result(acl, &outcomes[acl_index])
         });
         DeleteAclsFilterResult {
             error_code,
@@ -134,30 +146,30 @@ pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
 /// Returns the ACLs that each filter of a DeleteAcls request matches. A filter fails if it would
 /// bring the total above [`POLICY_PARTS_MAX`].
 async fn match_filters(
-    call: &Call,
+    call: &KafkaCall,
     request: &DeleteAclsRequest<'_>,
-) -> Result<Vec<Result<Vec<Acl>, Fault>>, Fault> {
-    stored(call).and(check_count(request.filters.len()))?;
+) -> Result<Vec<Result<Vec<Acl>, ApiError>>, ApiError> {
+    stored_acls(call).and(check_part_count(request.filters.len()))?;
     // A lagging node would miss an ACL, and report to the client that there is none.
     if !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
-    let acls = stored(call)?;
+    let acls = stored_acls(call)?;
     let rt = call.context.broker.runtime();
     let mut matched = Vec::new();
     let mut remaining = POLICY_PARTS_MAX;
-    let mut time_slice = Turn::begin(rt);
+    let mut time_slice = TimeSlice::begin(rt);
     for wire_filter in request.filters.iter() {
-        matched.push(filter(&wire_filter).and_then(|filter| {
+        matched.push(parse_filter(&wire_filter).and_then(|filter| {
             let matching = acls.matching(&filter);
             remaining = remaining.checked_sub(matching.len()).ok_or_else(|| {
-                invalid(format!(
+                invalid_request(format!(
                     "one request deletes at most {POLICY_PARTS_MAX} ACLs: narrow the filter"
                 ))
             })?;
             Ok(matching.into_iter().cloned().collect())
         }));
-        time_slice.next(rt).await;
+        time_slice.yield_if_expired(rt).await;
     }
     Ok(matched)
 }
@@ -167,7 +179,7 @@ async fn match_filters(
 ///
 /// Enforcement is not required, because a cluster that is being secured needs its ACLs before any
 /// node enforces them.
-fn stored/*>stored_acls*/(call: &Call) -> Result<Arc<Acls>, Fault> {
+fn stored_acls(call: &KafkaCall) -> Result<Arc<Acls>, ApiError> {
     call.context.broker.image(|image| {
         let has_had_user_or_acl = image.users().has_ever_had_user() || image.acls().revision() > 0;
         if has_had_user_or_acl || call.context.access.is_enforced() {
@@ -175,39 +187,49 @@ fn stored/*>stored_acls*/(call: &Call) -> Result<Arc<Acls>, Fault> {
         }
         let message =
             "no authorizer is configured: every client that reaches this broker may do everything";
-        Err(Fault::new(ErrorCode::SECURITY_DISABLED, message))
+        Err(ApiError::new(ErrorCode::SECURITY_DISABLED, message))
     })
 }
 
 /// Converts and validates one ACL of a CreateAcls request.
-fn acl/*>parse_acl*/(creation: &AclCreation<'_>) -> Result<Acl, Fault> {
+fn parse_acl(creation: &AclCreation<'_>) -> Result<Acl, ApiError> {
     let acl = Acl {
-        resource_type: known(
+        resource_type: parse_code(
             "resource type",
             creation.resource_type,
             ResourceType::of_number,
         )?,
-        pattern_type: known(
+        pattern_type: parse_code(
             "pattern type",
             creation.resource_pattern_type,
             PatternType::of_number,
         )?,
-        operation: known("operation", creation.operation, AclOperation::of_number)?,
-        permission: known("permission", creation.permission_type, Permission::of_number)?,
+        operation: parse_code("operation", creation.operation, AclOperation::of_number)?,
+        permission: parse_code(
+            "permission",
+            creation.permission_type,
+            Permission::of_number,
+        )?,
         name: creation.resource_name.to_owned(),
         principal: creation.principal.to_owned(),
         host: creation.host.to_owned(),
     };
-    acl.check().map_err(refusal)?;
+    acl.check().map_err(to_api_error)?;
     Ok(acl)
 }
 
 /// Converts an ACL filter from its wire form. Fails if it has an unknown code.
-fn filter/*>parse_filter*/<'a>(filter: &DeleteAclsFilter<'a>) -> Result<AclFilter<'a>, Fault> {
-        /// Converts the code of an enumerated field. Returns `None` for [`ANY`].
-        fn unless_any<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<Option<T>, Fault> {
-            (code != ANY).then(|| known(field, code, from_code)).transpose()
-        }
+fn parse_filter<'a>(filter: &DeleteAclsFilter<'a>) -> Result<AclFilter<'a>, ApiError> {
+    /// Converts the code of an enumerated field. Returns `None` for [`FILTER_ANY`].
+    fn unless_any<T>(
+        field: &str,
+        code: i8,
+        from_code: fn(i8) -> Option<T>,
+    ) -> Result<Option<T>, ApiError> {
+        (code != FILTER_ANY)
+            .then(|| parse_code(field, code, from_code))
+            .transpose()
+    }
     Ok(AclFilter {
         resource_type: unless_any(
             "resource type",
@@ -215,9 +237,11 @@ fn filter/*>parse_filter*/<'a>(filter: &DeleteAclsFilter<'a>) -> Result<AclFilte
             ResourceType::of_number,
         )?,
         pattern: match filter.pattern_type_filter {
-            ANY => PatternFilter::Any,
-            MATCH => PatternFilter::Match,
-            number => PatternFilter::Only(known("pattern type", number, PatternType::of_number)?),
+            FILTER_ANY => PatternFilter::Any,
+            PATTERN_TYPE_MATCH => PatternFilter::Match,
+            number => {
+                PatternFilter::Only(parse_code("pattern type", number, PatternType::of_number)?)
+            }
         },
         name: filter.resource_name_filter,
         principal: filter.principal_filter,
@@ -228,12 +252,12 @@ fn filter/*>parse_filter*/<'a>(filter: &DeleteAclsFilter<'a>) -> Result<AclFilte
 }
 
 /// Converts the code of an enumerated ACL field. `field` names it in the error for an unknown code.
-fn known/*>parse_code*/<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<T, Fault> {
-    from_code(code).ok_or_else(|| invalid(format!("no ACL can have the {field} {code}")))
+fn parse_code<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<T, ApiError> {
+    from_code(code).ok_or_else(|| invalid_request(format!("no ACL can have the {field} {code}")))
 }
 
 /// Returns an ACL's resource type, pattern type and resource name, in their wire form.
-fn resource/*>resource_pattern*/(acl: &Acl) -> (i8, i8, &str) {
+fn resource_pattern(acl: &Acl) -> (i8, i8, &str) {
     (
         acl.resource_type.number(),
         acl.pattern_type.number(),
@@ -242,7 +266,7 @@ fn resource/*>resource_pattern*/(acl: &Acl) -> (i8, i8, &str) {
 }
 
 /// Builds an ACL's entry in a DescribeAcls response.
-fn description/*>acl_description*/(acl: &Acl) -> AclDescription<'_> {
+fn acl_description(acl: &Acl) -> AclDescription<'_> {
     AclDescription {
         principal: &acl.principal,
         host: &acl.host,
@@ -252,9 +276,12 @@ fn description/*>acl_description*/(acl: &Acl) -> AclDescription<'_> {
 }
 
 /// Builds a matched ACL's entry in a DeleteAcls response.
-fn deleted/*>deletion_result*/<'a>(acl: &'a Acl, outcome: &'a Result<(), Fault>) -> DeleteAclsMatchingAcl<'a> {
-    let (error_code, error_message) = told(outcome);
-    let (resource_type, pattern_type, resource_name) = resource(acl);
+fn deletion_result<'a>(
+    acl: &'a Acl,
+    outcome: &'a Result<(), ApiError>,
+) -> DeleteAclsMatchingAcl<'a> {
+    let (error_code, error_message) = error_fields(outcome);
+    let (resource_type, pattern_type, resource_name) = resource_pattern(acl);
     DeleteAclsMatchingAcl {
         error_code,
         error_message,

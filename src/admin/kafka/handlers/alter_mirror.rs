@@ -1,46 +1,47 @@
-//! AlterMirror: creates mirrored topics, changes their roles, lists them, and describes their partitions.
+//! AlterMirror: creates mirrored topics, changes their roles, lists them, and describes their
+//! partitions.
 
-use corelog_base::{MirrorStanding, MirrorTarget, TopicId};
+use corelog_base::{MirrorPartitionStatus, MirrorTarget, TopicId};
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::AclOperation::{Alter, ClusterAction};
 use corelog_cluster::{MirrorRequest, ResourceType};
-use corelog_front::Needs;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::RequiredAcls;
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes, resolve_partition_key};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     AlterMirrorRequest, AlterMirrorResponse, ErrorCode, ListedMirror, MirrorChange,
     MirrorChangeResult, MirrorCreation, MirrorCreationResult, MirrorPartitionResult,
     MirrorTargetData,
 };
 
-use super::create_topics::spec;
-use super::mutations;
+use super::create_topics::parse_topic_spec;
+use super::mutation_quota;
 
 /// The target size of one page of mirrored topics. A page ends with the topic that reaches it.
 const PAGE_BYTES: usize = 1 << 20;
 /// The estimated size of a listed topic, excluding its name and its note.
-const TOPIC_BYTES/*>LISTED_TOPIC_BYTES*/: usize = 128;
+const LISTED_TOPIC_BYTES: usize = 128;
 /// The estimated size of a described partition with its report, excluding its detail.
-const PARTITION_BYTES/*>DESCRIBED_PARTITION_BYTES*/: usize = 2 << 10;
+const DESCRIBED_PARTITION_BYTES: usize = 2 << 10;
 /// The memory reserved for handling a request, as a multiple of the size of its body.
 const REQUEST_MEMORY_FACTOR: usize = 8;
 
 /// One page of the list of mirrored topics.
 #[derive(Default)]
-struct Page/*>MirrorListPage*/ {
+struct MirrorListPage {
     /// The name, id, partition count and mirror target of each topic.
     topics: Vec<(String, TopicId, u32, MirrorTarget)>,
     /// The topic with which the next page starts, or `None` on the last page.
-    next/*>next_topic*/: Option<String>,
+    next_topic: Option<String>,
 }
 
 /// Handles AlterMirror: creates mirrored topics, changes their targets, lists them and describes
 /// their partitions, in that order.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AlterMirrorRequest::decode(call.version, call.body())?;
-    if let Err(error) = check(call, &request).await {
+    if let Err(error) = check_request(call, &request).await {
         return Ok(call.reply(&AlterMirrorResponse {
             error_code: error.code,
             error_message: error.message.as_deref(),
@@ -50,18 +51,24 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let credit = call
         .session
         .pools()
-        .take_work(work_bytes(call, &request))
+        .take_work(estimate_memory_bytes(call, &request))
         .await;
-    let creations = request.creations.iter().map(|requested| creation(call, &requested));
-    let created = alter(call, creations.collect(), request.timeout_ms).await;
-    let changes = request.changes.iter().map(|requested| change(call, &requested));
-    let changed = alter(call, changes.collect(), request.timeout_ms).await;
+    let creations = request
+        .creations
+        .iter()
+        .map(|requested| authorize_creation(call, &requested));
+    let created = submit_to_controller(call, creations.collect(), request.timeout_ms).await;
+    let changes = request
+        .changes
+        .iter()
+        .map(|requested| authorize_change(call, &requested));
+    let changed = submit_to_controller(call, changes.collect(), request.timeout_ms).await;
     let changed: Vec<_> = (changed.into_iter().zip(request.changes.iter()))
-        .map(|(outcome, requested)| outcome.and_then(|()| target_after(call, &requested)))
+        .map(|(outcome, requested)| outcome.and_then(|()| target_after_change(call, &requested)))
         .collect();
     let page = request
         .list_from
-        .map(|from| list(call, from))
+        .map(|from| list_mirrors(call, from))
         .unwrap_or_default();
     let topics = page
         .topics
@@ -70,14 +77,14 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             name,
             topic_id: *id,
             partitions: *partitions,
-            target: MirrorTargetData::of(target),
+            target: MirrorTargetData::from_target(target),
         });
-    let statuses = describe(call, &request).await;
+    let statuses = describe_partitions(call, &request).await;
     let reply = call.reply(&AlterMirrorResponse {
         creations: created.iter().map(creation_result).collect(),
         changes: changed.iter().map(change_result).collect(),
         topics: topics.collect(),
-        list_next: page.next.as_deref(),
+        list_next: page.next_topic.as_deref(),
         partitions: statuses.iter().map(partition_result).collect(),
         ..Default::default()
     });
@@ -86,12 +93,12 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Rejects a request with too many items. Before a listing, confirms with the controller quorum
 /// that this node's metadata is current.
-async fn check/*>check_request*/(call: &Call, request: &AlterMirrorRequest<'_>) -> Result<(), Fault> {
+async fn check_request(call: &KafkaCall, request: &AlterMirrorRequest<'_>) -> Result<(), ApiError> {
     let count = request.creations.len().max(request.changes.len());
     let count_max = AlterMirrorRequest::PARTS_MAX;
     if count.max(request.partitions.len()) > count_max {
         let message = format!("one request names at most {count_max} topics or partitions");
-        return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     // Commands lift fences based on this list, so an isolated node must not return a stale one.
     if request.list_from.is_some() && !call.context.broker.confirm_metadata().await {
@@ -101,53 +108,78 @@ async fn check/*>check_request*/(call: &Call, request: &AlterMirrorRequest<'_>) 
 }
 
 /// Estimates the memory to reserve for an AlterMirror request and its response.
-fn work_bytes/*>estimate_memory_bytes*/(call: &Call, request: &AlterMirrorRequest<'_>) -> u64 {
-    let details = request.partitions.iter().filter(|requested| requested.partition == 0);
+fn estimate_memory_bytes(call: &KafkaCall, request: &AlterMirrorRequest<'_>) -> u64 {
+    let details = request
+        .partitions
+        .iter()
+        .filter(|requested| requested.partition == 0);
     let bytes = REQUEST_MEMORY_FACTOR * call.body().len()
         + request.list_from.map_or(0, |_| 2 * PAGE_BYTES)
-        + request.partitions.len() * PARTITION_BYTES
-        + details.count() * MirrorStanding::DETAIL_BYTES_MAX;
+        + request.partitions.len() * DESCRIBED_PARTITION_BYTES
+        + details.count() * MirrorPartitionStatus::DETAIL_BYTES_MAX;
     bytes as u64
 }
 
 /// Checks the ACLs for creating a mirrored topic, and returns the request for the controller.
-fn creation/*>authorize_creation*/(call: &Call, creation: &MirrorCreation<'_>) -> Result<MirrorRequest, Fault> {
-    let authorizer = call.rights();
-    authorizer.needing(Needs::on_cluster(ClusterAction)).cluster()?;
-    authorizer.needing(Needs::CREATE).topic(creation.topic.name)?;
+fn authorize_creation(
+    call: &KafkaCall,
+    creation: &MirrorCreation<'_>,
+) -> Result<MirrorRequest, ApiError> {
+    let authorizer = call.authorizer();
+    authorizer
+        .requiring(RequiredAcls::on_cluster(ClusterAction))
+        .authorize_cluster()?;
+    authorizer
+        .requiring(RequiredAcls::CREATE)
+        .authorize_topic(creation.topic.name)?;
     Ok(MirrorRequest::Create(
-        spec(&creation.topic),
-        wanted(&creation.target)?,
+        parse_topic_spec(&creation.topic),
+        parse_target(&creation.target)?,
     ))
 }
 
 /// Checks the ACLs for changing a topic's mirror target, and returns the request for the
 /// controller.
-fn change/*>authorize_change*/(call: &Call, requested: &MirrorChange<'_>) -> Result<MirrorRequest, Fault> {
-    call.rights().needing(Needs::on_cluster(Alter)).cluster()?;
-    Ok(MirrorRequest::Set(requested.topic_id, wanted(&requested.target)?))
+fn authorize_change(
+    call: &KafkaCall,
+    requested: &MirrorChange<'_>,
+) -> Result<MirrorRequest, ApiError> {
+    call.authorizer()
+        .requiring(RequiredAcls::on_cluster(Alter))
+        .authorize_cluster()?;
+    Ok(MirrorRequest::Set(
+        requested.topic_id,
+        parse_target(&requested.target)?,
+    ))
 }
 
 /// Converts a mirror target from its wire form. Fails if its role is unknown.
-fn wanted/*>parse_target*/(target: &MirrorTargetData<'_>) -> Result<MirrorTarget, Fault> {
-    let unknown = || Fault::new(ErrorCode::INVALID_REQUEST, "there is no such role");
+fn parse_target(target: &MirrorTargetData<'_>) -> Result<MirrorTarget, ApiError> {
+    let unknown = || ApiError::new(ErrorCode::INVALID_REQUEST, "there is no such role");
     target.to_target().ok_or_else(unknown)
 }
 
 /// Sends the valid parts to the controller, subject to the mutation quota. Returns one outcome per
 /// part.
-async fn alter/*>submit_to_controller*/(
-    call: &Call,
-    mut parts: Vec<Result<MirrorRequest, Fault>>,
+async fn submit_to_controller(
+    call: &KafkaCall,
+    mut parts: Vec<Result<MirrorRequest, ApiError>>,
     timeout_ms: i32,
-) -> Vec<Result<(), Fault>> {
-    let quota = mutations::admit(call, &mut parts, false);
-        let valid = good(&parts);
-        let count = valid.len();
-        let admin_request = AdminRequest::Mirror(valid);
-        let outcomes = merge(
-            parts,
-            admin(call, admin_request, limit(timeout_ms), count, done).await,
+) -> Vec<Result<(), ApiError>> {
+    let quota = mutation_quota::admit(call, &mut parts, false);
+    let valid = collect_valid(&parts);
+    let count = valid.len();
+    let admin_request = AdminRequest::Mirror(valid);
+    let outcomes = merge_outcomes(
+        parts,
+        change_metadata(
+            call,
+            admin_request,
+            admin_timeout(timeout_ms),
+            count,
+            expect_done,
+        )
+        .await,
     );
     quota.charge(&outcomes);
     outcomes
@@ -158,33 +190,37 @@ async fn alter/*>submit_to_controller*/(
 /// # Errors
 /// A timeout if this node doesn't have that revision yet, or has a later one. The client then
 /// repeats the change, and the controller reports whether it is still in effect.
-fn target_after/*>target_after_change*/(call: &Call, requested: &MirrorChange<'_>) -> Result<MirrorTarget, Fault> {
+fn target_after_change(
+    call: &KafkaCall,
+    requested: &MirrorChange<'_>,
+) -> Result<MirrorTarget, ApiError> {
     let broker = &call.context.broker;
     let target = broker.image(|image| image.topic(requested.topic_id)?.mirror().cloned());
-    let changed = target.filter(|current| current.revision == requested.target.revision.saturating_add(1));
+    let changed =
+        target.filter(|current| current.revision == requested.target.revision.saturating_add(1));
     Ok(changed.ok_or(Error::TimedOut)?)
 }
 
 /// Returns one page of the mirrored topics that the client may describe, in order of name, starting
 /// at `first_topic`.
-fn list/*>list_mirrors*/(call: &Call, first_topic: &str) -> Page {
-    let authorizer = call.rights();
-    let mut page = Page::default();
+fn list_mirrors(call: &KafkaCall, first_topic: &str) -> MirrorListPage {
+    let authorizer = call.authorizer();
+    let mut page = MirrorListPage::default();
     let mut bytes = 0;
     call.context.broker.image(|image| {
         let topics = image
             .topics()
             .skip_while(|topic| topic.name.as_str() < first_topic);
         let mirrors = topics.filter_map(|topic| Some((topic, topic.mirror()?)));
-        let visible =
-            mirrors.filter(|(topic, _)| authorizer.sees(image, ResourceType::Topic, &topic.name));
+        let visible = mirrors
+            .filter(|(topic, _)| authorizer.is_visible(image, ResourceType::Topic, &topic.name));
         for (topic, target) in visible {
             let name = topic.name.clone();
             if bytes >= PAGE_BYTES {
-                page.next = Some(name);
+                page.next_topic = Some(name);
                 break;
             }
-            bytes += TOPIC_BYTES + name.len() + target.note.len();
+            bytes += LISTED_TOPIC_BYTES + name.len() + target.note.len();
             page.topics
                 .push((name, topic.id, topic.partition_count(), target.clone()));
         }
@@ -193,19 +229,25 @@ fn list/*>list_mirrors*/(call: &Call, first_topic: &str) -> Page {
 }
 
 /// Returns the mirror status of each requested partition, in order.
-async fn describe/*>describe_partitions*/(
-    call: &Call,
+async fn describe_partitions(
+    call: &KafkaCall,
     request: &AlterMirrorRequest<'_>,
-) -> Vec<Result<MirrorStanding, Fault>> {
+) -> Vec<Result<MirrorPartitionStatus, ApiError>> {
     let keys = request.partitions.iter();
-    let keys = keys.map(|requested| key_of(call, requested.topic, requested.partition).map_err(Fault::from));
+    let keys = keys.map(|requested| {
+        resolve_partition_key(call, requested.topic, requested.partition).map_err(ApiError::from)
+    });
     let keys: Vec<_> = keys.collect();
-    let statuses = call.context.broker.mirror_standings(good(&keys)).await;
-    merge(keys, statuses)
+    let statuses = call
+        .context
+        .broker
+        .mirror_statuses(collect_valid(&keys))
+        .await;
+    merge_outcomes(keys, statuses)
 }
 
 /// Builds the response entry for the creation of one mirrored topic.
-fn creation_result(outcome: &Result<(), Fault>) -> MirrorCreationResult<'_> {
+fn creation_result(outcome: &Result<(), ApiError>) -> MirrorCreationResult<'_> {
     match outcome {
         Ok(()) => MirrorCreationResult::default(),
         Err(error) => MirrorCreationResult {
@@ -217,7 +259,7 @@ fn creation_result(outcome: &Result<(), Fault>) -> MirrorCreationResult<'_> {
 
 /// Builds the response entry for one change of a target: its new revision and generation, or the
 /// error.
-fn change_result(outcome: &Result<MirrorTarget, Fault>) -> MirrorChangeResult<'_> {
+fn change_result(outcome: &Result<MirrorTarget, ApiError>) -> MirrorChangeResult<'_> {
     match outcome {
         Ok(target) => MirrorChangeResult {
             revision: target.revision,
@@ -233,9 +275,11 @@ fn change_result(outcome: &Result<MirrorTarget, Fault>) -> MirrorChangeResult<'_
 }
 
 /// Builds the response entry for one described partition.
-fn partition_result(outcome: &Result<MirrorStanding, Fault>) -> MirrorPartitionResult<'_> {
+fn partition_result(
+    outcome: &Result<MirrorPartitionStatus, ApiError>,
+) -> MirrorPartitionResult<'_> {
     match outcome {
-        Ok(status) => MirrorPartitionResult::of(status),
+        Ok(status) => MirrorPartitionResult::from_status(status),
         Err(error) => MirrorPartitionResult {
             error_code: error.code,
             error_message: error.message.as_deref(),

@@ -1,12 +1,12 @@
 //! ConsumerGroupDescribe (KIP-848).
 
 use corelog_coordinator::groups::{
-    DescribedConsumer, DescribedConsumerMember, Reply as GroupReply, Request, TopicPartitions,
+    ConsumerGroupDescription, ConsumerMemberDescription, GroupReply, GroupRequest, TopicPartitions,
 };
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask;
-use corelog_front::kafka::handlers::operations;
-use corelog_front::kafka::{Call, Malformed};
+use corelog_front::kafka::handlers::authorized_operations;
+use corelog_front::kafka::handlers::groups::send_group_request;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     ConsumerGroupDescribeAssignment, ConsumerGroupDescribeMember, ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse, ConsumerGroupDescribeTopicPartitions, DescribedConsumerGroup,
@@ -20,17 +20,22 @@ const MEMBER_TYPE_CONSUMER: i8 = 1;
 
 /// Handles ConsumerGroupDescribe. A group is described only if the client may describe all topics
 /// of its members.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ConsumerGroupDescribeRequest::decode(call.version, call.body())?;
     let mut outcomes = Vec::new();
     for group in request.group_ids.iter() {
-        let reply = ask(call, group, Request::DescribeConsumer(group.to_owned())).await;
+        let reply = send_group_request(
+            call,
+            group,
+            GroupRequest::DescribeConsumer(group.to_owned()),
+        )
+        .await;
         let described = reply.and_then(|reply| {
             let GroupReply::DescribedConsumer(described) = reply else {
                 unreachable!("a describe request gets a description")
             };
-            call.rights()
-                .topics(described.members.iter().flat_map(topics))?;
+            call.authorizer()
+                .authorize_topics(described.members.iter().flat_map(member_topic_names))?;
             Ok(described)
         });
         outcomes.push((group, described));
@@ -40,8 +45,13 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|(group_id, outcome)| DescribedConsumerGroup {
             group_id,
-            authorized_operations: operations::of_described(call, include_operations, group_id, outcome),
-            ..row(outcome)
+            authorized_operations: authorized_operations::for_described_group(
+                call,
+                include_operations,
+                group_id,
+                outcome,
+            ),
+            ..group_result(outcome)
         });
     Ok(call.reply(&ConsumerGroupDescribeResponse {
         groups: groups.collect(),
@@ -51,7 +61,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Returns the topics of a member's subscription, assignment and target assignment. Skips deleted
 /// topics, whose names are empty.
-fn topics/*>member_topic_names*/(member: &DescribedConsumerMember) -> impl Iterator<Item = &str> {
+fn member_topic_names(member: &ConsumerMemberDescription) -> impl Iterator<Item = &str> {
     let assigned = member.assigned.iter().chain(&member.target);
     let names = member
         .topics
@@ -61,14 +71,16 @@ fn topics/*>member_topic_names*/(member: &DescribedConsumerMember) -> impl Itera
 }
 
 /// Builds a group's entry in the response, except for its id and authorized operations.
-fn row/*>group_result*/(outcome: &Result<DescribedConsumer, ErrorCode>) -> DescribedConsumerGroup<'_> {
+fn group_result(
+    outcome: &Result<ConsumerGroupDescription, ErrorCode>,
+) -> DescribedConsumerGroup<'_> {
     match outcome {
         Ok(described) => DescribedConsumerGroup {
             group_state: described.state,
             group_epoch: described.epoch,
             assignment_epoch: described.assignment_epoch,
             assignor_name: described.assignor,
-            members: described.members.iter().map(member).collect(),
+            members: described.members.iter().map(member_to_wire).collect(),
             ..Default::default()
         },
         Err(ErrorCode::GROUP_ID_NOT_FOUND) => DescribedConsumerGroup {
@@ -85,7 +97,7 @@ fn row/*>group_result*/(outcome: &Result<DescribedConsumer, ErrorCode>) -> Descr
 }
 
 /// Builds a member's entry in a ConsumerGroupDescribe response.
-fn member/*>member_to_wire*/(member: &DescribedConsumerMember) -> ConsumerGroupDescribeMember<'_> {
+fn member_to_wire(member: &ConsumerMemberDescription) -> ConsumerGroupDescribeMember<'_> {
     ConsumerGroupDescribeMember {
         member_id: &member.id,
         instance_id: member.instance.as_deref(),
@@ -95,14 +107,18 @@ fn member/*>member_to_wire*/(member: &DescribedConsumerMember) -> ConsumerGroupD
         client_host: &member.client.host,
         subscribed_topic_names: member.topics.iter().map(String::as_str).collect(),
         subscribed_topic_regex: member.pattern.as_deref(),
-        assignment: assignment(&member.assigned),
-        target_assignment: assignment(&member.target),
-        member_type: if member.classic { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
+        assignment: assignment_to_wire(&member.assigned),
+        target_assignment: assignment_to_wire(&member.target),
+        member_type: if member.is_classic {
+            MEMBER_TYPE_CLASSIC
+        } else {
+            MEMBER_TYPE_CONSUMER
+        },
     }
 }
 
 /// Converts a member's current or target assignment for the response.
-fn assignment/*>assignment_to_wire*/(topics: &[TopicPartitions]) -> ConsumerGroupDescribeAssignment<'_> {
+fn assignment_to_wire(topics: &[TopicPartitions]) -> ConsumerGroupDescribeAssignment<'_> {
     let topics = topics.iter();
     ConsumerGroupDescribeAssignment {
         topic_partitions: topics

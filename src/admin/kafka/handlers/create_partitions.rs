@@ -2,44 +2,51 @@
 
 use corelog_base::NodeId;
 use corelog_broker::AdminRequest;
-use corelog_cluster::{NewPartitions, repeated};
+use corelog_cluster::{NewPartitions, find_duplicates};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult, ErrorCode,
 };
 
-use super::mutations;
+use super::mutation_quota;
 
 /// Handles CreatePartitions: has the controller raise each topic's partition count, subject to the
 /// mutation quota.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = CreatePartitionsRequest::decode(call.version, call.body())?;
-    let repeated = repeated(request.topics.iter().map(|topic| topic.name));
-    let mut parts: Vec<Result<NewPartitions, Fault>> = request
+    let repeated = find_duplicates(request.topics.iter().map(|topic| topic.name));
+    let mut parts: Vec<Result<NewPartitions, ApiError>> = request
         .topics
         .iter()
         .map(|topic| {
             if repeated.contains(topic.name) {
                 let message = "the topic is named twice";
-                return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+                return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
             }
-            call.rights().topic(topic.name)?;
-            Ok(wanted(&topic))
+            call.authorizer().authorize_topic(topic.name)?;
+            Ok(parse_new_partitions(&topic))
         })
         .collect();
-    let quota = mutations::admit(call, &mut parts, request.validate_only);
-    let topics = good(&parts);
+    let quota = mutation_quota::admit(call, &mut parts, request.validate_only);
+    let topics = collect_valid(&parts);
     let count = topics.len();
     let admin_request = AdminRequest::AddPartitions {
         topics,
         validate_only: request.validate_only,
     };
-    let outcomes = admin(call, admin_request, limit(request.timeout_ms), count, done).await;
-    let outcomes = merge(parts, outcomes);
+    let outcomes = change_metadata(
+        call,
+        admin_request,
+        admin_timeout(request.timeout_ms),
+        count,
+        expect_done,
+    )
+    .await;
+    let outcomes = merge_outcomes(parts, outcomes);
     quota.charge(&outcomes);
     let results = request.topics.iter().zip(&outcomes);
     let results = results.map(|(topic, outcome)| CreatePartitionsTopicResult {
@@ -59,7 +66,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Converts one topic of the request: its new partition count, and any manual replica assignments.
-fn wanted/*>parse_new_partitions*/(topic: &CreatePartitionsTopic<'_>) -> NewPartitions {
+fn parse_new_partitions(topic: &CreatePartitionsTopic<'_>) -> NewPartitions {
     let assignments = topic.assignments.iter().flat_map(|list| list.iter());
     let nodes = |assignment: corelog_wire::kafka::CreatePartitionsAssignment<'_>| {
         assignment.broker_ids.iter().map(NodeId).collect()

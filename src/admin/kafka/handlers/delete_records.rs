@@ -4,8 +4,8 @@ use corelog_base::Offset;
 use corelog_broker::{Error, TrimPart};
 use corelog_cluster::is_internal;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes, resolve_partition_key};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult, ErrorCode,
@@ -16,16 +16,20 @@ const HIGH_WATERMARK: i64 = -1;
 
 /// Handles DeleteRecords: deletes each partition's records before an offset, and returns its new
 /// log start offset.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DeleteRecordsRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
-            parts.push(part(call, topic.name, &partition));
+            parts.push(parse_trim_part(call, topic.name, &partition));
         }
     }
-    let log_starts = call.context.broker.trim(good(&parts)).await;
-    let mut log_starts = merge(parts, log_starts).into_iter();
+    let log_starts = call
+        .context
+        .broker
+        .delete_records(collect_valid(&parts))
+        .await;
+    let mut log_starts = merge_outcomes(parts, log_starts).into_iter();
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
         partitions: topic
@@ -47,8 +51,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Checks the ACLs, and that the topic's records may be deleted. Internal topics hold the broker's
 /// own state, and compact-only topics must keep the last value of each key.
-fn permitted/*>check_deletion_allowed*/(call: &Call, topic: &str) -> Result<(), ErrorCode> {
-    call.rights().topic(topic)?;
+fn check_deletion_allowed(call: &KafkaCall, topic: &str) -> Result<(), ErrorCode> {
+    call.authorizer().authorize_topic(topic)?;
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
@@ -64,10 +68,15 @@ fn permitted/*>check_deletion_allowed*/(call: &Call, topic: &str) -> Result<(), 
 
 /// Authorizes and validates one partition of a DeleteRecords request, and converts it for the
 /// broker.
-fn part/*>parse_trim_part*/(call: &Call, topic: &str, partition: &DeleteRecordsPartition) -> Result<TrimPart, Fault> {
-    permitted(call, topic)?;
+fn parse_trim_part(
+    call: &KafkaCall,
+    topic: &str,
+    partition: &DeleteRecordsPartition,
+) -> Result<TrimPart, ApiError> {
+    check_deletion_allowed(call, topic)?;
     Ok(TrimPart {
-        key: key_of(call, topic, partition.partition_index).map_err(Fault::from)?,
+        key: resolve_partition_key(call, topic, partition.partition_index)
+            .map_err(ApiError::from)?,
         before: match partition.offset {
             HIGH_WATERMARK => None,
             0.. => Some(Offset(partition.offset)),

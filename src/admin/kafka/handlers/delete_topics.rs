@@ -2,19 +2,19 @@
 
 use corelog_base::TopicId;
 use corelog_broker::{AdminRequest, Error};
-use corelog_cluster::repeated;
+use corelog_cluster::find_duplicates;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
 };
 
-use super::mutations;
+use super::mutation_quota;
 
 /// Handles DeleteTopics: has the controller delete each topic, subject to the mutation quota.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DeleteTopicsRequest::decode(call.version, call.body())?;
     // Up to version 5, the request has only names.
     let topics: Vec<DeleteTopicState<'_>> = match call.version {
@@ -28,13 +28,16 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             .collect(),
         _ => request.topics.iter().collect(),
     };
-    let mut parts: Vec<Result<TopicId, Fault>> = topics.iter().map(|topic| find(call, topic)).collect();
+    let mut parts: Vec<Result<TopicId, ApiError>> = topics
+        .iter()
+        .map(|topic| resolve_topic_id(call, topic))
+        .collect();
     // Compare ids, because a request may name one topic both by name and by id.
-    let repeated = repeated(parts.iter().flatten().copied());
+    let repeated = find_duplicates(parts.iter().flatten().copied());
     for part in &mut parts {
         if part.as_ref().is_ok_and(|id| repeated.contains(id)) {
             let message = "the topic is named twice";
-            *part = Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+            *part = Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
     }
     // Look up the names for the response before the topics are gone.
@@ -49,12 +52,19 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|part| part.as_ref().map_or(TopicId::ZERO, |id| *id));
     let ids: Vec<TopicId> = ids.collect();
-    let quota = mutations::admit(call, &mut parts, false);
-    let valid_ids = good(&parts);
+    let quota = mutation_quota::admit(call, &mut parts, false);
+    let valid_ids = collect_valid(&parts);
     let count = valid_ids.len();
     let admin_request = AdminRequest::DeleteTopics(valid_ids);
-    let outcomes = admin(call, admin_request, limit(request.timeout_ms), count, done).await;
-    let outcomes = merge(parts, outcomes);
+    let outcomes = change_metadata(
+        call,
+        admin_request,
+        admin_timeout(request.timeout_ms),
+        count,
+        expect_done,
+    )
+    .await;
+    let outcomes = merge_outcomes(parts, outcomes);
     quota.charge(&outcomes);
     let responses = topics.iter().zip(&outcomes).zip(names.iter().zip(&ids));
     let responses = responses.map(|((topic, outcome), (name, id))| DeletableTopicResult {
@@ -79,20 +89,20 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Authorizes the deletion of a topic that is given by name or by id, and returns its id.
-fn find/*>resolve_topic_id*/(call: &Call, topic: &DeleteTopicState<'_>) -> Result<TopicId, Fault> {
+fn resolve_topic_id(call: &KafkaCall, topic: &DeleteTopicState<'_>) -> Result<TopicId, ApiError> {
     let broker = &call.context.broker;
     match topic.name {
-        Some(_) if topic.topic_id != TopicId::ZERO => Err(Fault::new(
+        Some(_) if topic.topic_id != TopicId::ZERO => Err(ApiError::new(
             ErrorCode::INVALID_REQUEST,
             "a topic is named by its name or by its id, not by both",
         )),
         Some(name) => {
-            call.rights().topic(name)?;
+            call.authorizer().authorize_topic(name)?;
             let id = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
             id.ok_or_else(|| Error::UnknownPartition.into())
         }
         None => {
-            call.rights().topic_id(topic.topic_id)?;
+            call.authorizer().authorize_topic_id(topic.topic_id)?;
             Ok(topic.topic_id)
         }
     }

@@ -1,82 +1,90 @@
 //! DescribeCluster, with the extensions for `corelog top`, `cluster health` and `cluster may-stop`.
 
 use corelog_base::NodeId;
-use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
+use corelog_broker::{FindingSummary, HealthVerdict, OutOfSyncReplica, Severity, StopVerdict};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::operations;
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_metrics::Detail;
+use corelog_front::kafka::handlers::authorized_operations;
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
+use corelog_metrics::StatusDetail;
 use corelog_wire::kafka::{
-    ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,
-    ClusterHealthPartition, ClusterStopObstacle, DescribeClusterBroker, DescribeClusterRequest,
-    DescribeClusterResponse, ErrorCode,
+    ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthNode,
+    ClusterHealthPartition, ClusterHealthReplica, ClusterStopObstacle, DescribeClusterBroker,
+    DescribeClusterRequest, DescribeClusterResponse, ErrorCode,
 };
 
 /// Kafka's code with which a client requests the brokers' endpoints.
-const BROKERS/*>ENDPOINT_TYPE_BROKERS*/: i8 = 1;
+const ENDPOINT_TYPE_BROKERS: i8 = 1;
 /// Kafka's code with which a client requests the controllers' endpoints.
-const CONTROLLERS/*>ENDPOINT_TYPE_CONTROLLERS*/: i8 = 2;
+const ENDPOINT_TYPE_CONTROLLERS: i8 = 2;
 
 /// Handles DescribeCluster: returns the brokers and, on request, the cluster's health or whether a
 /// node may stop. A request for the status gets only the status.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeClusterRequest::decode(call.version, call.body())?;
     let endpoint_type = match call.version {
-        0 => BROKERS,
+        0 => ENDPOINT_TYPE_BROKERS,
         _ => request.endpoint_type,
     };
-    if let Err(error) = check(call, &request, endpoint_type) {
+    if let Err(error) = check_request(call, &request, endpoint_type) {
         return Ok(call.reply(&DescribeClusterResponse {
             error_code: error.code,
             error_message: error.message.as_deref(),
             ..Default::default()
         }));
     }
-    if let Some(detail) = Detail::of_number(request.corelog_status) {
-        return Ok(status(call, detail).await);
+    if let Some(detail) = StatusDetail::from_wire(request.corelog_status) {
+        return Ok(status_reply(call, detail).await);
     }
     let (health_verdict, stop_verdict) = if request.corelog_health {
         (Some(cluster_health(call, &request).await), None)
     } else {
-        (None, may_stop(call, NodeId(request.corelog_may_stop)).await)
+        (
+            None,
+            check_may_stop(call, NodeId(request.corelog_may_stop)).await,
+        )
     };
     let verdict = health_verdict.as_ref().map(HealthVerdict::is_healthy);
     let verdict = verdict.or(stop_verdict.as_ref().map(StopVerdict::is_safe));
     let findings = health_verdict.iter().flat_map(|verdict| &verdict.findings);
     let obstacles = stop_verdict.iter().flat_map(|verdict| &verdict.obstacles);
     let obstacles = obstacles.map(|obstacle| ClusterStopObstacle {
-        message: &obstacle.why,
+        message: &obstacle.message,
         is_by_design: obstacle.is_by_design,
     });
     let cluster_id = call.context.broker.image(|image| image.cluster_id());
     let cluster_id = cluster_id.map(|id| id.to_string()).unwrap_or_default();
     let endpoints = if request.include_fenced_brokers {
-        call.context.registered()
+        call.context.registered_endpoints()
     } else {
-        call.context.endpoints()
+        call.context.live_endpoints()
     };
     let brokers = endpoints.iter().map(|endpoint| DescribeClusterBroker {
         broker_id: endpoint.node.0,
         host: &endpoint.host,
         port: i32::from(endpoint.port),
         rack: endpoint.rack.as_deref(),
-        is_fenced: !call.context.broker.is_up(endpoint.node),
+        is_fenced: !call.context.broker.is_node_up(endpoint.node),
     });
     Ok(call.reply(&DescribeClusterResponse {
         endpoint_type,
         cluster_id: &cluster_id,
         controller_id: call.context.broker.admin_node().0,
         brokers: brokers.collect(),
-        cluster_authorized_operations: operations::of_cluster(
+        cluster_authorized_operations: authorized_operations::for_cluster(
             call,
             request.include_cluster_authorized_operations,
         ),
-        corelog_health: health_verdict.as_ref().map(health).unwrap_or_default(),
-        corelog_findings: findings.map(finding).collect(),
-        corelog_verdict: verdict.map_or(0, DescribeClusterResponse::verdict_of),
+        corelog_health: health_verdict
+            .as_ref()
+            .map(health_to_wire)
+            .unwrap_or_default(),
+        corelog_findings: findings.map(finding_to_wire).collect(),
+        corelog_verdict: verdict.map_or(0, DescribeClusterResponse::encode_verdict),
         corelog_obstacles: obstacles.collect(),
-        corelog_version: health_verdict.as_ref().map_or("", |_| env!("CARGO_PKG_VERSION")),
+        corelog_version: health_verdict
+            .as_ref()
+            .map_or("", |_| env!("CARGO_PKG_VERSION")),
         corelog_now_ms: health_verdict
             .as_ref()
             .map_or(0, |_| call.context.broker.runtime().wall().0),
@@ -86,18 +94,23 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Checks the ACLs and the endpoint type. Every client may list the brokers, so only corelog's
 /// extensions need an ACL.
-fn check/*>check_request*/(call: &Call, request: &DescribeClusterRequest, endpoint_type: i8) -> Result<(), Fault> {
+fn check_request(
+    call: &KafkaCall,
+    request: &DescribeClusterRequest,
+    endpoint_type: i8,
+) -> Result<(), ApiError> {
     if request.corelog_health || request.corelog_may_stop >= 0 || request.corelog_status != 0 {
-        call.rights().cluster()?;
+        call.authorizer().authorize_cluster()?;
     }
-    refusal(endpoint_type).map_or(Ok(()), |(code, message)| Err(Fault::new(code, message)))
+    endpoint_type_error(endpoint_type)
+        .map_or(Ok(()), |(code, message)| Err(ApiError::new(code, message)))
 }
 
 /// Returns the error for an endpoint type other than that of brokers.
-fn refusal/*>endpoint_type_error*/(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
+fn endpoint_type_error(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
     match endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => Some((
+        ENDPOINT_TYPE_BROKERS => None,
+        ENDPOINT_TYPE_CONTROLLERS => Some((
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
             "this is a broker listener: use --bootstrap-server, not --bootstrap-controller",
         )),
@@ -109,11 +122,13 @@ fn refusal/*>endpoint_type_error*/(endpoint_type: i8) -> Option<(ErrorCode, &'st
 }
 
 /// Builds the response for `corelog top`: the status as JSON, and none of Kafka's fields.
-async fn status/*>status_reply*/(call: &Call, detail: Detail) -> Reply {
+async fn status_reply(call: &KafkaCall, detail: StatusDetail) -> Reply {
     let status = match &call.context.status {
         Some(source) => {
             let rt = call.context.broker.runtime();
-            source.status_json(rt, call.session.viewer(), detail).await
+            source
+                .status_json(rt, call.session.identity(), detail)
+                .await
         }
         None => Ok(String::new()),
     };
@@ -132,7 +147,7 @@ async fn status/*>status_reply*/(call: &Call, detail: Detail) -> Reply {
 
 /// Checks the cluster's health. For a client that reads no findings, any problem shows as an
 /// under-replicated partition.
-async fn cluster_health(call: &Call, request: &DescribeClusterRequest) -> HealthVerdict {
+async fn cluster_health(call: &KafkaCall, request: &DescribeClusterRequest) -> HealthVerdict {
     let mut verdict = call.context.broker.cluster_health().await;
     let mut findings = verdict.findings.iter();
     // Clients before 0.2.0 read no findings. Only this count makes them report "not healthy".
@@ -146,13 +161,13 @@ async fn cluster_health(call: &Call, request: &DescribeClusterRequest) -> Health
 ///
 /// Returns `None` if there is no such node, or if any node runs a version that can't report its
 /// state. The client then decides from the metadata, so that a rolling upgrade can continue.
-async fn may_stop/*>check_may_stop*/(call: &Call, node: NodeId) -> Option<StopVerdict> {
+async fn check_may_stop(call: &KafkaCall, node: NodeId) -> Option<StopVerdict> {
     let broker = &call.context.broker;
     let can_check = broker.image(|image| {
         image.node(node).is_some()
             && image
                 .nodes()
-                .all(|member| *member.versions.end() >= LEVEL_OF_SAFETY_RULES)
+                .all(|member| *member.supported_levels.end() >= LEVEL_OF_SAFETY_RULES)
     });
     if can_check {
         Some(broker.may_stop(node).await)
@@ -162,7 +177,7 @@ async fn may_stop/*>check_may_stop*/(call: &Call, node: NodeId) -> Option<StopVe
 }
 
 /// Converts a summary of health findings for the response.
-fn finding/*>finding_to_wire*/(summary: &Summary) -> ClusterFinding<'_> {
+fn finding_to_wire(summary: &FindingSummary) -> ClusterFinding<'_> {
     let partitions = summary.partitions.iter();
     let partitions = partitions.map(|(topic, index)| ClusterFindingPartition {
         topic,
@@ -174,13 +189,13 @@ fn finding/*>finding_to_wire*/(summary: &Summary) -> ClusterFinding<'_> {
         node_id: summary.node.map_or(-1, |node| node.0),
         partitions: partitions.collect(),
         partition_count: i32::try_from(summary.partition_count).unwrap_or(i32::MAX),
-        message: &summary.why,
+        message: &summary.message,
         command: summary.command.as_deref().unwrap_or_default(),
     }
 }
 
 /// Converts the health of nodes and partitions for the response to `corelog cluster health`.
-fn health/*>health_to_wire*/(verdict: &HealthVerdict) -> ClusterHealth<'_> {
+fn health_to_wire(verdict: &HealthVerdict) -> ClusterHealth<'_> {
     let health = &verdict.partitions;
     let count = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
     let nodes = health.nodes.iter().map(|node| ClusterHealthNode {
@@ -188,27 +203,30 @@ fn health/*>health_to_wire*/(verdict: &HealthVerdict) -> ClusterHealth<'_> {
         cores: i32::from(node.node.cores),
         is_reachable: node.is_reachable,
         since_ms: node.since.map_or(-1, |since| since.0),
-        leads: count(node.leads),
-        holds: count(node.holds),
+        leader_count: count(node.leader_count),
+        replica_count: count(node.replica_count),
         is_active: node.node.state == NodeState::Active,
     });
-    let replica_to_wire = |replica: &Behind| ClusterHealthCopy {
+    let replica_to_wire = |replica: &OutOfSyncReplica| ClusterHealthReplica {
         node_id: replica.node.0,
         since_ms: replica.since.0,
-        has_forgotten: replica.has_forgotten,
+        has_lost_state: replica.has_lost_state,
     };
-    let unhealthy = health.lacking.iter().map(|partition| ClusterHealthPartition {
-        topic: &partition.topic,
-        partition_index: partition.partition.0,
-        leader_id: partition.leader.map_or(-1, |leader| leader.0),
-        copies: count(partition.copies),
-        behind: partition.behind.iter().map(replica_to_wire).collect(),
-    });
+    let unhealthy = health
+        .unhealthy_partitions
+        .iter()
+        .map(|partition| ClusterHealthPartition {
+            topic: &partition.topic,
+            partition_index: partition.partition.0,
+            leader_id: partition.leader.map_or(-1, |leader| leader.0),
+            replica_count: count(partition.replica_count),
+            out_of_sync: partition.out_of_sync.iter().map(replica_to_wire).collect(),
+        });
     ClusterHealth {
-        partitions: count(health.partitions),
+        partitions: count(health.partition_count),
         leaderless: count(health.leaderless),
         under_replicated: count(health.under_replicated),
         nodes: nodes.collect(),
-        lacking: unhealthy.collect(),
+        unhealthy: unhealthy.collect(),
     }
 }

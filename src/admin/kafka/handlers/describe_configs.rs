@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use corelog_base::NodeId;
-use corelog_cluster::{ConfigType, DescribedConfig, Image};
+use corelog_cluster::{ConfigType, DescribedConfig, MetadataImage};
 use corelog_front::Reply;
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::operation::{Checked, source_number};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
+use corelog_front::operation::{AuthorizationResult, config_source_id};
 use corelog_wire::kafka::{
     Array, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, ErrorCode,
@@ -24,19 +24,19 @@ pub(super) const BROKER_LOGGER: i8 = 8;
 pub(super) const GROUP: i8 = 32;
 
 /// The estimated memory for describing and encoding all configs of one resource.
-const TABLE_BYTES/*>DESCRIBED_RESOURCE_BYTES*/: u64 = 16 << 10;
+const DESCRIBED_RESOURCE_BYTES: u64 = 16 << 10;
 
 /// The optional fields that the client requests for each config.
 #[derive(Clone, Copy)]
-struct Detail/*>IncludedConfigFields*/ {
+struct IncludedConfigFields {
     synonyms: bool,
     documentation: bool,
 }
 
 /// Handles DescribeConfigs: returns the configs of each requested topic, broker, logger or group.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeConfigsRequest::decode(call.version, call.body())?;
-    let included = Detail {
+    let included = IncludedConfigFields {
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
     };
@@ -49,19 +49,19 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let credit = call
         .session
         .pools()
-        .take_work(TABLE_BYTES * seen.len() as u64)
+        .take_work(DESCRIBED_RESOURCE_BYTES * seen.len() as u64)
         .await;
     let resources = request.resources.iter().zip(&is_first_mention);
     let described = resources.map(|(resource, is_first_mention)| {
         if !is_first_mention {
             let message = "the resource is named twice";
-            return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
-        authorize(call, resource.resource_type, resource.resource_name)?;
+        authorize_config_resource(call, resource.resource_type, resource.resource_name)?;
         let broker = &call.context.broker;
-        broker.image(|image| describe(image, local_node, &resource))
+        broker.image(|image| describe_resource(image, local_node, &resource))
     });
-    let described: Vec<Result<Vec<DescribedConfig>, Fault>> = described.collect();
+    let described: Vec<Result<Vec<DescribedConfig>, ApiError>> = described.collect();
     let results = request
         .resources
         .iter()
@@ -74,7 +74,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             };
             match described {
                 Ok(configs) => DescribeConfigsResult {
-                    configs: configs.iter().map(|config| row(config, included)).collect(),
+                    configs: configs
+                        .iter()
+                        .map(|config| config_to_wire(config, included))
+                        .collect(),
                     ..result
                 },
                 Err(error) => DescribeConfigsResult {
@@ -93,40 +96,44 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Checks the ACLs for a resource's configs. Topics and groups have their own ACLs, and all other
 /// types use the cluster's.
-pub(super) fn authorize/*>authorize_config_resource*/(call: &Call, resource_type: i8, name: &str) -> Checked {
+pub(super) fn authorize_config_resource(
+    call: &KafkaCall,
+    resource_type: i8,
+    name: &str,
+) -> AuthorizationResult {
     match resource_type {
-        TOPIC => call.rights().topic(name),
-        GROUP => call.rights().group(name),
-        _ => call.rights().cluster(),
+        TOPIC => call.authorizer().authorize_topic(name),
+        GROUP => call.authorizer().authorize_group(name),
+        _ => call.authorizer().authorize_cluster(),
     }
 }
 
 /// Returns the requested configs of one resource, or all of them if the request names none.
-fn describe/*>describe_resource*/(
-    image: &Image,
+fn describe_resource(
+    image: &MetadataImage,
     local_node: NodeId,
     resource: &DescribeConfigsResource<'_>,
-) -> Result<Vec<DescribedConfig>, Fault> {
+) -> Result<Vec<DescribedConfig>, ApiError> {
     let name = resource.resource_name;
     let mut configs = match (resource.resource_type, name) {
         (TOPIC, name) => {
             corelog_cluster::check_topic_name(name)
-                .map_err(|error| Fault::from(corelog_broker::Error::Cluster(error)))?;
+                .map_err(|error| ApiError::from(corelog_broker::Error::Cluster(error)))?;
             let topic = image.topic_named(name);
             image.describe_topic(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?)
         }
-        (BROKER, "") => image.describe_brokers(),
-        (BROKER, name) => image.describe_broker(broker(image, name)?),
+        (BROKER, "") => image.describe_broker_defaults(),
+        (BROKER, name) => image.describe_broker(parse_broker_id(image, name)?),
         (GROUP, "") => {
             let message = "the group id is empty";
-            return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
         (GROUP, group) => image.describe_group(group),
         (BROKER_LOGGER, name) => {
-            logger::check_node(name, local_node)?;
-            vec![logger::describe()]
+            logger::check_is_local_node(name, local_node)?;
+            vec![logger::describe_log_level()]
         }
-        (resource_type, _) => return Err(unknown_kind(resource_type)),
+        (resource_type, _) => return Err(unknown_resource_type(resource_type)),
     };
     // An empty list requests all configs, as a null list does.
     let keys = resource.configuration_keys.as_ref();
@@ -138,23 +145,26 @@ fn describe/*>describe_resource*/(
 }
 
 /// Parses a resource name as the id of a registered broker.
-pub(super) fn broker/*>parse_broker_id*/(image: &Image, name: &str) -> Result<NodeId, Fault> {
+pub(super) fn parse_broker_id(image: &MetadataImage, name: &str) -> Result<NodeId, ApiError> {
     let node = name.parse().ok().map(NodeId);
     let registered = node.filter(|node| image.node(*node).is_some());
     registered.ok_or_else(|| {
         let message = format!("there is no broker {name:?}: use the id of a registered broker");
-        Fault::new(ErrorCode::INVALID_REQUEST, message)
+        ApiError::new(ErrorCode::INVALID_REQUEST, message)
     })
 }
 
 /// Returns the error for a resource type that has no configs in corelog.
-pub(super) fn unknown_kind/*>unknown_resource_type*/(resource_type: i8) -> Fault {
+pub(super) fn unknown_resource_type(resource_type: i8) -> ApiError {
     let message = format!("resource type {resource_type} has no configs in corelog");
-    Fault::new(ErrorCode::INVALID_REQUEST, message)
+    ApiError::new(ErrorCode::INVALID_REQUEST, message)
 }
 
 /// Builds a config's entry in the response, with synonyms and documentation if requested.
-fn row/*>config_to_wire*/(config: &DescribedConfig, included: Detail) -> DescribeConfigsResourceResult<'_> {
+fn config_to_wire(
+    config: &DescribedConfig,
+    included: IncludedConfigFields,
+) -> DescribeConfigsResourceResult<'_> {
     let synonyms: Array<'_, _> = if included.synonyms {
         config
             .synonyms
@@ -162,7 +172,7 @@ fn row/*>config_to_wire*/(config: &DescribedConfig, included: Detail) -> Describ
             .map(|synonym| DescribeConfigsSynonym {
                 name: synonym.name,
                 value: synonym.value.as_deref(),
-                source: source_number(synonym.source),
+                source: config_source_id(synonym.source),
             })
             .collect()
     } else {
@@ -172,16 +182,16 @@ fn row/*>config_to_wire*/(config: &DescribedConfig, included: Detail) -> Describ
         name: config.name,
         value: config.value.as_deref(),
         read_only: config.read_only,
-        config_source: source_number(config.source),
+        config_source: config_source_id(config.source),
         is_sensitive: config.sensitive,
         synonyms,
-        config_type: type_number(config.kind),
+        config_type: config_type_code(config.kind),
         documentation: included.documentation.then_some(config.documentation),
     }
 }
 
 /// Returns Kafka's code for the data type of a config.
-fn type_number/*>config_type_code*/(kind: ConfigType) -> i8 {
+fn config_type_code(kind: ConfigType) -> i8 {
     match kind {
         ConfigType::Boolean => 1,
         ConfigType::String => 2,

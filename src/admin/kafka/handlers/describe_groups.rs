@@ -1,20 +1,20 @@
 //! DescribeGroups: classic groups.
 
-use corelog_coordinator::groups::{Described, Reply as GroupReply, Request};
+use corelog_coordinator::groups::{ClassicGroupDescription, GroupReply, GroupRequest};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask;
-use corelog_front::kafka::handlers::operations;
-use corelog_front::kafka::{Call, Malformed};
+use corelog_front::kafka::handlers::authorized_operations;
+use corelog_front::kafka::handlers::groups::send_group_request;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode,
 };
 
 /// Handles DescribeGroups: returns the state and the members of each classic group.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeGroupsRequest::decode(call.version, call.body())?;
     let mut outcomes = Vec::new();
     for group in request.groups.iter() {
-        let reply = ask(call, group, Request::Describe(group.to_owned())).await;
+        let reply = send_group_request(call, group, GroupRequest::Describe(group.to_owned())).await;
         outcomes.push((
             group,
             reply.map(|reply| match reply {
@@ -26,8 +26,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let include_operations = request.include_authorized_operations;
     let groups = outcomes.iter().map(|(group, outcome)| DescribedGroup {
         group_id: group,
-        authorized_operations: operations::of_group(call, include_operations, group),
-        ..row(outcome)
+        authorized_operations: authorized_operations::for_group(call, include_operations, group),
+        ..group_result(outcome)
     });
     Ok(call.reply(&DescribeGroupsResponse {
         groups: groups.collect(),
@@ -36,7 +36,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Builds a group's entry in the response, except for its id and authorized operations.
-fn row/*>group_result*/(outcome: &Result<Described, ErrorCode>) -> DescribedGroup<'_> {
+fn group_result(outcome: &Result<ClassicGroupDescription, ErrorCode>) -> DescribedGroup<'_> {
     match outcome {
         Ok(described) => DescribedGroup {
             group_state: described.state,

@@ -6,8 +6,8 @@ use std::path::Path;
 use corelog_base::TopicId;
 use corelog_broker::PartitionSize;
 use corelog_front::Reply;
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::operation::code;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
+use corelog_front::operation::broker_error_code;
 use corelog_wire::kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
@@ -15,7 +15,7 @@ use corelog_wire::kafka::{
 
 /// Handles DescribeLogDirs: returns the data directory's total and free space, and the size of each
 /// requested replica in it.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeLogDirsRequest::decode(call.version, call.body())?;
     // `None` requests all partitions.
     let mut requested: Option<BTreeSet<(&str, i32)>> = None;
@@ -25,7 +25,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             requested.extend(topic.partitions.iter().map(|index| (topic.topic, index)));
         }
     }
-    let directory = directory(call);
+    let directory = data_dir(call);
     let space = call
         .context
         .broker
@@ -33,11 +33,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .space(Path::new(&directory))
         .await
         .ok();
-    let (sizes, error_code) = match call.context.broker.sizes().await {
+    let (sizes, error_code) = match call.context.broker.partition_sizes().await {
         Ok(sizes) => (sizes, ErrorCode::NONE),
-        Err(error) => (Vec::new(), code(&error)),
+        Err(error) => (Vec::new(), broker_error_code(&error)),
     };
-    let names = names(call, &sizes);
+    let names = topic_names(call, &sizes);
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for size in &sizes {
         let Some(name) = names.get(&size.key.topic) else {
@@ -55,7 +55,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             .or_default()
             .push(DescribeLogDirsPartition {
                 partition_index: index,
-                partition_size: signed(size.bytes),
+                partition_size: saturating_i64(size.bytes),
                 offset_lag: 0,
                 is_future_key: false,
             });
@@ -72,8 +72,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         error_code,
         log_dir: &directory,
         topics: topics.collect(),
-        total_bytes: space.map_or(-1, |space| signed(space.total_bytes)),
-        usable_bytes: space.map_or(-1, |space| signed(space.free_bytes)),
+        total_bytes: space.map_or(-1, |space| saturating_i64(space.total_bytes)),
+        usable_bytes: space.map_or(-1, |space| saturating_i64(space.free_bytes)),
         is_cordoned,
     };
     Ok(call.reply(&DescribeLogDirsResponse {
@@ -83,7 +83,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Returns this node's data directory, from its config `log.dirs` or else `log.dir`.
-pub(super) fn directory/*>data_dir*/(call: &Call) -> String {
+pub(super) fn data_dir(call: &KafkaCall) -> String {
     let node = call.context.broker.node();
     let configs = call
         .context
@@ -93,11 +93,13 @@ pub(super) fn directory/*>data_dir*/(call: &Call) -> String {
         let config = configs.iter().find(|config| config.name == name);
         config.and_then(|config| config.value.clone())
     };
-    value_of("log.dirs").or(value_of("log.dir")).unwrap_or_default()
+    value_of("log.dirs")
+        .or(value_of("log.dir"))
+        .unwrap_or_default()
 }
 
 /// Returns the names of the topics in `sizes`, except for deleted ones.
-fn names/*>topic_names*/(call: &Call, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
+fn topic_names(call: &KafkaCall, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
     let ids: BTreeSet<TopicId> = sizes.iter().map(|size| size.key.topic).collect();
     call.context.broker.image(|image| {
         let with_name = |id: TopicId| Some((id, image.topic(id)?.name.clone()));
@@ -105,6 +107,6 @@ fn names/*>topic_names*/(call: &Call, sizes: &[PartitionSize]) -> BTreeMap<Topic
     })
 }
 
-fn signed/*>saturating_i64*/(bytes: u64) -> i64 {
+fn saturating_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

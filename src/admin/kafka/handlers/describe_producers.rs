@@ -2,8 +2,8 @@
 
 use corelog_broker::ProducerInfo;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::parts::{good, key_of, merge};
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes, resolve_partition_key};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeProducersTopicResponse, ProducerState,
@@ -11,15 +11,23 @@ use corelog_wire::kafka::{
 
 /// Handles DescribeProducers: returns the state of the idempotent and transactional producers of
 /// each partition.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeProducersRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         let keys = topic.partition_indexes.iter();
-        parts.extend(keys.map(|index| key_of(call, topic.name, index).map_err(Fault::from)));
+        parts.extend(
+            keys.map(|index| {
+                resolve_partition_key(call, topic.name, index).map_err(ApiError::from)
+            }),
+        );
     }
-    let outcomes = call.context.broker.producers(good(&parts)).await;
-    let outcomes = merge(parts, outcomes);
+    let outcomes = call
+        .context
+        .broker
+        .describe_producers(collect_valid(&parts))
+        .await;
+    let outcomes = merge_outcomes(parts, outcomes);
     let mut remaining = outcomes.iter();
     let topics = request
         .topics
@@ -30,7 +38,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                 .partition_indexes
                 .iter()
                 .zip(&mut remaining)
-                .map(|(index, outcome)| partition(index, outcome))
+                .map(|(index, outcome)| partition_result(index, outcome))
                 .collect(),
         });
     Ok(call.reply(&DescribeProducersResponse {
@@ -40,14 +48,14 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Builds a partition's entry in the response: its producers, or the error.
-fn partition/*>partition_result*/(
+fn partition_result(
     partition_index: i32,
-    outcome: &Result<Vec<ProducerInfo>, Fault>,
+    outcome: &Result<Vec<ProducerInfo>, ApiError>,
 ) -> DescribeProducersPartitionResponse<'_> {
     match outcome {
         Ok(producers) => DescribeProducersPartitionResponse {
             partition_index,
-            active_producers: producers.iter().map(state).collect(),
+            active_producers: producers.iter().map(producer_to_wire).collect(),
             ..Default::default()
         },
         Err(error) => DescribeProducersPartitionResponse {
@@ -60,13 +68,13 @@ fn partition/*>partition_result*/(
 }
 
 /// Builds a producer's entry in a DescribeProducers response.
-fn state/*>producer_to_wire*/(producer: &ProducerInfo) -> ProducerState {
+fn producer_to_wire(producer: &ProducerInfo) -> ProducerState {
     ProducerState {
         producer_id: producer.producer.0,
         producer_epoch: i32::from(producer.epoch.0),
         last_sequence: producer.last_sequence,
         last_timestamp: producer.last_timestamp.0,
         coordinator_epoch: producer.coordinator_epoch,
-        current_txn_start_offset: producer.transaction.map_or(-1, |offset| offset.0),
+        current_txn_start_offset: producer.transaction_start.map_or(-1, |offset| offset.0),
     }
 }

@@ -1,36 +1,37 @@
 //! DescribeQuorum: the state of the controller quorum.
 
 use corelog_base::{NodeId, TimestampMs};
-use corelog_broker::Quorum;
+use corelog_broker::QuorumStatus;
 use corelog_front::Reply;
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode, QuorumListener, QuorumNode,
     QuorumPartition, QuorumReplica, QuorumTopic,
 };
 
 /// Kafka's topic name for the metadata log.
-const METADATA/*>METADATA_TOPIC*/: &str = "__cluster_metadata";
+const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The listener name that the response gives to every node's client endpoint.
-const LISTENER/*>LISTENER_NAME*/: &str = "PLAINTEXT";
+const LISTENER_NAME: &str = "PLAINTEXT";
 
 /// Handles DescribeQuorum: returns the leader, voters and observers of the metadata log, with their
 /// log end offsets.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeQuorumRequest::decode(call.version, call.body())?;
-    let quorum = call.context.broker.quorum().await;
+    let quorum = call.context.broker.describe_quorum().await;
     let log_ends = match &quorum {
-        Ok(_) => call.context.broker.metadata_ends().await,
+        Ok(_) => call.context.broker.metadata_log_ends().await,
         Err(_) => Vec::new(),
     };
     let now = call.context.broker.runtime().wall();
     let mut errors = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
-            let is_metadata_log = topic.topic_name == METADATA && partition.partition_index == 0;
+            let is_metadata_log =
+                topic.topic_name == METADATA_TOPIC && partition.partition_index == 0;
             errors.push(match (&quorum, is_metadata_log) {
-                (_, false) => Some(Fault::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
-                (Err(error), true) => Some(Fault::from(error)),
+                (_, false) => Some(ApiError::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
+                (Err(error), true) => Some(ApiError::from(error)),
                 (Ok(_), true) => None,
             });
         }
@@ -43,7 +44,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             .iter()
             .zip(&mut remaining)
             .map(|(requested, error)| match (error, &quorum) {
-                (None, Ok(quorum)) => partition(quorum, &log_ends, now),
+                (None, Ok(quorum)) => quorum_partition(quorum, &log_ends, now),
                 (error, _) => QuorumPartition {
                     partition_index: requested.partition_index,
                     error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code),
@@ -56,11 +57,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             })
             .collect(),
     });
-    let endpoints = call.context.registered();
+    let endpoints = call.context.registered_endpoints();
     let nodes = endpoints.iter().map(|endpoint| QuorumNode {
         node_id: endpoint.node.0,
         listeners: vec![QuorumListener {
-            name: LISTENER,
+            name: LISTENER_NAME,
             host: &endpoint.host,
             port: endpoint.port,
         }]
@@ -75,8 +76,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Builds the response entry for the metadata log. `log_ends` has the log end offset of each node
 /// that has responded. Those that are not voters are listed as observers.
-fn partition/*>quorum_partition*/(
-    quorum: &Quorum,
+fn quorum_partition(
+    quorum: &QuorumStatus,
     log_ends: &[(NodeId, i64)],
     now: TimestampMs,
 ) -> QuorumPartition<'static> {
@@ -117,7 +118,7 @@ mod tests {
 
     #[test]
     fn followers_that_keep_up_lag_or_are_silent_look_different() {
-        let quorum = Quorum {
+        let quorum = QuorumStatus {
             leader: NodeId(1),
             epoch: LeaderEpoch(3),
             high_watermark: 90,
@@ -125,9 +126,12 @@ mod tests {
             voters: (1..=4).map(NodeId).collect(),
         };
         let log_ends = [(2, 95), (3, 40), (5, 90)].map(|(node, end)| (NodeId(node), end));
-        let described = partition(&quorum, &log_ends, TimestampMs(7));
+        let described = quorum_partition(&quorum, &log_ends, TimestampMs(7));
         let row = |replica: QuorumReplica| {
-            let times = (replica.last_fetch_timestamp, replica.last_caught_up_timestamp);
+            let times = (
+                replica.last_fetch_timestamp,
+                replica.last_caught_up_timestamp,
+            );
             (replica.replica_id, replica.log_end_offset, times)
         };
         let voters: Vec<_> = described.current_voters.iter().map(row).collect();

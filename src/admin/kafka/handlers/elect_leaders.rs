@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId, PartitionIndex, TopicId};
-use corelog_broker::{Error, Leaderless, PartitionKey, RemainingReplica};
-use corelog_cluster::Kind;
+use corelog_broker::{Error, LeaderlessPartition, PartitionKey, RemainingReplica};
+use corelog_cluster::ErrorKind;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::parts::key_of;
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::operation::Changes;
+use corelog_front::kafka::handlers::parts::resolve_partition_key;
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
+use corelog_front::operation::PendingChangeLog;
 use corelog_wire::kafka::{
-    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode, Prospect,
-    ReplicaElectionResult,
+    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode,
+    RecoveryProspect, ReplicaElectionResult,
 };
 
 /// Kafka's election type that moves leadership to the preferred replica.
@@ -22,82 +22,85 @@ const PREFERRED: i8 = 0;
 /// Kafka's election type that accepts the loss of records to get a leader.
 const UNCLEAN: i8 = 1;
 /// corelog's election type that only reports which replica an unclean election would keep.
-const LOOKS/*>UNCLEAN_DRY_RUN*/: i8 = 100;
+const UNCLEAN_DRY_RUN: i8 = 100;
 /// corelog's election type that restarts a partition empty if none of its replicas is left.
-const EMPTY/*>START_EMPTY*/: i8 = 101;
+const START_EMPTY: i8 = 101;
 
 /// The upper bound on the timeout that a request may specify.
-const WAIT_MAX/*>REQUEST_TIMEOUT_MAX*/: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// The pause between two checks of an election's progress.
-const LOOK_EVERY/*>POLL_INTERVAL*/: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time that each step of an unclean election gets even if the request's timeout is shorter.
 /// Such an election can't be cancelled once it has started.
-const ELECTION_MIN/*>UNCLEAN_STEP_TIMEOUT_MIN*/: Duration = Duration::from_secs(3);
+const UNCLEAN_STEP_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// The deadlines that all partitions of an ElectLeaders request share.
 #[derive(Clone, Copy)]
-struct Limits/*>ElectionDeadlines*/ {
+struct ElectionDeadlines {
     /// The deadline for a leader to be elected.
-    elected/*>leader_elected*/: Monotonic,
+    leader_elected: Monotonic,
     /// The deadline for old leaders to notice that they have lost their majority.
-    noticed/*>quorum_loss_noticed*/: Monotonic,
+    quorum_loss_noticed: Monotonic,
 }
 
 /// The result of the election of one partition.
-struct Outcome/*>ElectionOutcome*/ {
+struct ElectionOutcome {
     /// The error code and message for the response. The code is `NONE` on success.
-    fault/*>error*/: Fault,
+    error: ApiError,
     /// What a leaderless partition needs to get a leader. `corelog cluster recover` reads this, so
     /// that it doesn't depend on the wording of the message.
-    prospect: Option<Prospect>,
+    prospect: Option<RecoveryProspect>,
     /// The nodes whose records an unclean election would abandon.
-    lost/*>lost_nodes*/: Vec<i32>,
+    lost_nodes: Vec<i32>,
 }
 
-impl<F: Into<Fault>> From<F> for Outcome {
+impl<F: Into<ApiError>> From<F> for ElectionOutcome {
     fn from(error: F) -> Self {
         Self {
-            fault: error.into(),
+            error: error.into(),
             prospect: None,
-            lost: Vec::new(),
+            lost_nodes: Vec::new(),
         }
     }
 }
 
 /// Handles ElectLeaders: runs the election for each requested partition in turn, or for all
 /// partitions if the list is null.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ElectLeadersRequest::decode(call.version, call.body())?;
     let election_type = request.election_type;
-    if !matches!(election_type, PREFERRED | UNCLEAN | LOOKS | EMPTY) {
+    if !matches!(
+        election_type,
+        PREFERRED | UNCLEAN | UNCLEAN_DRY_RUN | START_EMPTY
+    ) {
         return Ok(call.reply(&ElectLeadersResponse {
             error_code: ErrorCode::INVALID_REQUEST,
             ..Default::default()
         }));
     }
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
-    let limit = Duration::from_millis(timeout_ms).min(WAIT_MAX);
+    let limit = Duration::from_millis(timeout_ms).min(REQUEST_TIMEOUT_MAX);
     let now = call.context.broker.runtime().now();
-    let deadlines = Limits {
-        elected: now + limit,
-        noticed: now + ELECTION_MIN,
+    let deadlines = ElectionDeadlines {
+        leader_elected: now + limit,
+        quorum_loss_noticed: now + UNCLEAN_STEP_TIMEOUT_MIN,
     };
-    let mut outcomes_by_topic: Vec<(String, Vec<(i32, Outcome)>)> = Vec::new();
+    let mut outcomes_by_topic: Vec<(String, Vec<(i32, ElectionOutcome)>)> = Vec::new();
     match &request.topic_partitions {
         Some(topics) => {
             for topic in topics.iter() {
                 let mut outcomes = Vec::new();
                 for index in topic.partitions.iter() {
-                    let outcome = match key_of(call, topic.topic, index) {
-                        Ok(key) => elect(call, key, election_type, deadlines).await,
-                        Err(error) => Outcome::from(error),
+                    let outcome = match resolve_partition_key(call, topic.topic, index) {
+                        Ok(key) => elect_partition(call, key, election_type, deadlines).await,
+                        Err(error) => ElectionOutcome::from(error),
                     };
                     outcomes.push((index, outcome));
                 }
                 outcomes_by_topic.push((topic.topic.to_owned(), outcomes));
             }
         }
-        None => outcomes_by_topic = without_leader(call, election_type, deadlines).await,
+        None => outcomes_by_topic = elect_all_partitions(call, election_type, deadlines).await,
     }
     let results = outcomes_by_topic
         .iter()
@@ -107,10 +110,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                 .iter()
                 .map(|(partition_id, outcome)| ElectLeadersPartitionResult {
                     partition_id: *partition_id,
-                    error_code: outcome.fault.code,
-                    error_message: outcome.fault.message.as_deref(),
+                    error_code: outcome.error.code,
+                    error_message: outcome.error.message.as_deref(),
                     corelog_prospect: outcome.prospect.map_or(0, |prospect| prospect as i8),
-                    corelog_lost: outcome.lost.iter().copied().collect(),
+                    corelog_lost: outcome.lost_nodes.iter().copied().collect(),
                 })
                 .collect(),
         });
@@ -122,11 +125,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Runs the election for every partition, and returns the outcomes by topic. As in Kafka,
 /// partitions that need no election are omitted.
-async fn without_leader/*>elect_all_partitions*/(
-    call: &Call,
+async fn elect_all_partitions(
+    call: &KafkaCall,
     election_type: i8,
-    deadlines: Limits,
-) -> Vec<(String, Vec<(i32, Outcome)>)> {
+    deadlines: ElectionDeadlines,
+) -> Vec<(String, Vec<(i32, ElectionOutcome)>)> {
     let topics: Vec<(TopicId, String, u32)> = call.context.broker.image(|image| {
         let topics = image.topics();
         topics
@@ -137,8 +140,14 @@ async fn without_leader/*>elect_all_partitions*/(
     for (topic, name, count) in topics {
         let mut outcomes = Vec::new();
         for partition in (0..).map(PartitionIndex).take(count as usize) {
-            let outcome = elect(call, PartitionKey { topic, partition }, election_type, deadlines).await;
-            if outcome.fault.code != ErrorCode::ELECTION_NOT_NEEDED {
+            let outcome = elect_partition(
+                call,
+                PartitionKey { topic, partition },
+                election_type,
+                deadlines,
+            )
+            .await;
+            if outcome.error.code != ErrorCode::ELECTION_NOT_NEEDED {
                 outcomes.push((partition.0, outcome));
             }
         }
@@ -151,37 +160,42 @@ async fn without_leader/*>elect_all_partitions*/(
 
 /// Runs an election of the given type for one partition. A preferred election waits for the
 /// preferred replica to take over, as long as that replica is in sync.
-async fn elect/*>elect_partition*/(call: &Call, key: PartitionKey, election_type: i8, deadlines: Limits) -> Outcome {
+async fn elect_partition(
+    call: &KafkaCall,
+    key: PartitionKey,
+    election_type: i8,
+    deadlines: ElectionDeadlines,
+) -> ElectionOutcome {
     let broker = &call.context.broker;
     let preferred = broker.image(|image| {
         let partition = image.topic(key.topic)?.partition(key.partition)?;
         partition.replicas.first().map(|replica| replica.node)
     });
     let Some(preferred) = preferred else {
-        return Outcome::from(Error::UnknownPartition);
+        return ElectionOutcome::from(Error::UnknownPartition);
     };
     if election_type != PREFERRED {
-        return match broker.led_by(key) {
-            Some(_) => not_needed("the partition has a leader").into(),
+        return match broker.available_leader(key) {
+            Some(_) => election_not_needed("the partition has a leader").into(),
             None => elect_unclean(call, key, election_type, deadlines).await,
         };
     }
     let leader = broker.leadership(key).leader;
-    let error = judge(leader, preferred);
+    let error = preferred_election_error(leader, preferred);
     if error.code != ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE {
         return error.into();
     }
     let is_out_of_sync = || {
         broker
-            .missing(key)
+            .out_of_sync_replicas(key)
             .iter()
             .any(|replica| replica.node == preferred)
     };
-    while broker.runtime().now() < deadlines.elected && !is_out_of_sync() {
+    while broker.runtime().now() < deadlines.leader_elected && !is_out_of_sync() {
         if broker.leadership(key).leader == Some(preferred) {
-            return Outcome::from(ErrorCode::NONE);
+            return ElectionOutcome::from(ErrorCode::NONE);
         }
-        broker.runtime().sleep(LOOK_EVERY).await;
+        broker.runtime().sleep(POLL_INTERVAL).await;
     }
     error.into()
 }
@@ -189,80 +203,101 @@ async fn elect/*>elect_partition*/(call: &Call, key: PartitionKey, election_type
 /// Forces a leader for a partition that has lost its quorum: the replica with the most records
 /// leads alone, and all others are abandoned. If the election type doesn't permit that, only
 /// reports what remains.
-async fn elect_unclean(call: &Call, key: PartitionKey, election_type: i8, deadlines: Limits) -> Outcome {
+async fn elect_unclean(
+    call: &KafkaCall,
+    key: PartitionKey,
+    election_type: i8,
+    deadlines: ElectionDeadlines,
+) -> ElectionOutcome {
     let broker = &call.context.broker;
     let old_leadership = broker.leadership(key);
-    let remaining = match broker.leaderless(key).await {
+    let remaining = match broker.survey_replicas(key).await {
         Ok(remaining) => remaining,
-        Err(error) => return Outcome::from(error),
+        Err(error) => return ElectionOutcome::from(error),
     };
-    let leader = old_leadership.leader.filter(|leader| broker.can_reach(*leader));
+    let leader = old_leadership
+        .leader
+        .filter(|leader| broker.can_reach(*leader));
     if leader.is_some() && remaining.can_elect() {
         // A reconfiguration is in progress, so the group's members differ from the metadata.
-        return not_needed("the partition has a leader").into();
+        return election_not_needed("the partition has a leader").into();
     }
-    let is_up_but_unreachable = |node: &&NodeId| broker.is_up(**node) && !broker.can_reach(**node);
-    if let Some(node) = remaining.lost.iter().find(is_up_but_unreachable) {
+    let is_up_but_unreachable =
+        |node: &&NodeId| broker.is_node_up(**node) && !broker.can_reach(**node);
+    if let Some(node) = remaining.lost_nodes.iter().find(is_up_but_unreachable) {
         let message = format!(
             "node {node} is up, and only this node can't reach it: repair the link between them"
         );
-        return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into();
+        return ApiError::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into();
     }
     let survivor = remaining.survivor();
-    if !(election_type == UNCLEAN && survivor.is_some() || election_type == EMPTY && remaining.is_empty()) {
-        return Outcome {
-            fault: Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, tell(&remaining)),
-            prospect: Some(prospect(&remaining)),
-            lost: remaining.lost.iter().map(|node| node.0).collect(),
+    if !(election_type == UNCLEAN && survivor.is_some()
+        || election_type == START_EMPTY && remaining.is_empty())
+    {
+        return ElectionOutcome {
+            error: ApiError::new(
+                ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+                describe_remaining_replicas(&remaining),
+            ),
+            prospect: Some(election_prospect(&remaining)),
+            lost_nodes: remaining.lost_nodes.iter().map(|node| node.0).collect(),
         };
     }
     if let Some(survivor) = survivor
-        && let Err(outcome) = read(call, key, &remaining, survivor, deadlines).await
+        && let Err(outcome) = verify_survivor(call, key, &remaining, survivor, deadlines).await
     {
         return outcome;
     }
-    if broker.stays_led(key, deadlines.noticed).await {
-        return not_needed(
+    if broker
+        .keeps_leader_until(key, deadlines.quorum_loss_noticed)
+        .await
+    {
+        return election_not_needed(
             "the partition has a leader, which reaches replicas that this node does not",
         )
         .into();
     }
-    if let Err(error) = force(call, key, survivor, &remaining).await {
-        return Outcome::from(error);
+    if let Err(error) = force_reconfiguration(call, key, survivor, &remaining).await {
+        return ElectionOutcome::from(error);
     }
-    let deadline = deadlines.elected.max(broker.runtime().now() + ELECTION_MIN);
+    let deadline = deadlines
+        .leader_elected
+        .max(broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN);
     // Require a new epoch, because an old leader may not have noticed yet that it has lost its
     // majority.
-    let has_new_leader = || broker.led_by(key).is_some() && broker.leadership(key).epoch > old_leadership.epoch;
+    let has_new_leader = || {
+        broker.available_leader(key).is_some()
+            && broker.leadership(key).epoch > old_leadership.epoch
+    };
     while !has_new_leader() {
         if broker.runtime().now() >= deadline {
-            return Outcome::from(ErrorCode::REQUEST_TIMED_OUT);
+            return ElectionOutcome::from(ErrorCode::REQUEST_TIMED_OUT);
         }
-        broker.runtime().sleep(LOOK_EVERY).await;
+        broker.runtime().sleep(POLL_INTERVAL).await;
     }
-    Fault::new(ErrorCode::NONE, tell(&remaining)).into()
+    ApiError::new(ErrorCode::NONE, describe_remaining_replicas(&remaining)).into()
 }
 
 /// Has the controller continue the partition with `survivor` alone, or empty if there is none. Logs
 /// the change with its outcome.
-async fn force/*>force_reconfiguration*/(
-    call: &Call,
+async fn force_reconfiguration(
+    call: &KafkaCall,
     key: PartitionKey,
     survivor: Option<&RemainingReplica>,
-    remaining: &Leaderless,
+    remaining: &LeaderlessPartition,
 ) -> Result<(), Error> {
     let broker = &call.context.broker;
-    let authorizer = call.rights();
+    let authorizer = call.authorizer();
     let topic = broker.image(|image| image.topic(key.topic).map(|topic| topic.name.clone()));
     let topic = topic.unwrap_or_default();
     let index = key.partition.0;
-    let summary = tell(remaining);
+    let summary = describe_remaining_replicas(remaining);
     let description = format!("forced an unclean election of partition {topic}-{index}: {summary}");
-    let changes = Changes::new(&authorizer, vec![description]);
-    let retry_deadline = broker.runtime().now() + ELECTION_MIN;
+    let changes = PendingChangeLog::new(&authorizer, vec![description]);
+    let retry_deadline = broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN;
     // Retry a rejection for a while: the controller checks only once per second which nodes are up.
     while let Err(error) = broker
-        .survive(key, survivor, authorizer.caller(), ELECTION_MIN)
+        .force_reconfigure(key, survivor, authorizer.caller(), UNCLEAN_STEP_TIMEOUT_MIN)
         .await
     {
         let kind = match &error {
@@ -271,57 +306,65 @@ async fn force/*>force_reconfiguration*/(
         };
         // The partition was already forced, by an attempt whose reply was lost or by another
         // client.
-        if kind == Some(Kind::UnknownTopic) {
+        if kind == Some(ErrorKind::UnknownTopic) {
             break;
         }
-        if kind != Some(Kind::InvalidRequest) || broker.runtime().now() >= retry_deadline {
-            changes.end::<()>(&vec![Err(error.clone())]);
+        if kind != Some(ErrorKind::InvalidRequest) || broker.runtime().now() >= retry_deadline {
+            changes.log_outcomes::<()>(&vec![Err(error.clone())]);
             return Err(error);
         }
-        broker.runtime().sleep(LOOK_EVERY).await;
+        broker.runtime().sleep(POLL_INTERVAL).await;
     }
-    changes.end(&vec![Ok(())]);
+    changes.log_outcomes(&vec![Ok(())]);
     Ok(())
 }
 
 /// Waits until the chosen replica has read all its segments. Fails on a timeout, or if the best
 /// replica or the set of lost nodes has changed meanwhile.
-async fn read/*>verify_survivor*/(
-    call: &Call,
+async fn verify_survivor(
+    call: &KafkaCall,
     key: PartitionKey,
-    remaining: &Leaderless, survivor: &RemainingReplica,
-    deadlines: Limits,
-) -> Result<(), Outcome> {
+    remaining: &LeaderlessPartition,
+    survivor: &RemainingReplica,
+    deadlines: ElectionDeadlines,
+) -> Result<(), ElectionOutcome> {
     let broker = &call.context.broker;
-    let deadline = deadlines.elected.max(broker.runtime().now() + ELECTION_MIN);
-    while !broker.has_read(key, survivor).await {
+    let deadline = deadlines
+        .leader_elected
+        .max(broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN);
+    while !broker.poll_scrub(key, survivor).await {
         if broker.runtime().now() >= deadline {
             let message = format!(
                 "node {} is still reading its replica: try again",
                 survivor.replica.node
             );
-            return Err(Outcome {
-                prospect: Some(Prospect::Reading),
-                ..Fault::new(ErrorCode::REQUEST_TIMED_OUT, message).into()
+            return Err(ElectionOutcome {
+                prospect: Some(RecoveryProspect::LoadingLog),
+                ..ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message).into()
             });
         }
-        broker.runtime().sleep(LOOK_EVERY).await;
+        broker.runtime().sleep(POLL_INTERVAL).await;
     }
-    let rechecked = broker.leaderless(key).await?;
-    if rechecked.survivor().map(|best| best.replica) == Some(survivor.replica) && rechecked.lost == remaining.lost {
+    let rechecked = broker.survey_replicas(key).await?;
+    if rechecked.survivor().map(|best| best.replica) == Some(survivor.replica)
+        && rechecked.lost_nodes == remaining.lost_nodes
+    {
         return Ok(());
     }
-    let message = format!("the replicas were read, and now {}", tell(&rechecked));
-    Err(Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into())
+    let message = format!(
+        "the replicas were read, and now {}",
+        describe_remaining_replicas(&rechecked)
+    );
+    Err(ApiError::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into())
 }
 
 /// Classifies what a leaderless partition needs to get a leader.
-fn prospect/*>election_prospect*/(remaining: &Leaderless) -> Prospect {
-    match (remaining.silent.is_empty(), remaining.is_empty()) {
-        _ if remaining.can_elect() => Prospect::Elects,
-        (false, _) => Prospect::AwaitsAnswer,
-        (true, true) => Prospect::NoReplica,
-        (true, false) => Prospect::NeedsNodes,
+fn election_prospect(remaining: &LeaderlessPartition) -> RecoveryProspect {
+    match (remaining.silent_nodes.is_empty(), remaining.is_empty()) {
+        _ if remaining.can_elect() => RecoveryProspect::CanElect,
+        (false, _) => RecoveryProspect::AwaitsReport,
+        (true, true) => RecoveryProspect::NoReplica,
+        (true, false) => RecoveryProspect::NeedsNodes,
     }
 }
 
@@ -330,19 +373,23 @@ fn prospect/*>election_prospect*/(remaining: &Leaderless) -> Prospect {
 ///
 /// Keep the phrases "doesn't say what it has" and "; lost: ". The command line before 0.2.0 matches
 /// on them.
-fn tell/*>describe_remaining_replicas*/(remaining: &Leaderless) -> String {
+fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
     if remaining.can_elect() {
         return "enough replicas are there: it gets a leader by itself".to_owned();
     }
-    if let Some(node) = remaining.silent.first() {
+    if let Some(node) = remaining.silent_nodes.first() {
         return format!(
             "node {node} is there, but doesn't say what it has: ask again soon. If it runs an older version of corelog, \
              start the newer one there; if its replica is corrupt, see its log; if it is lost, too, stop it"
         );
     }
-    let lost: Vec<String> = remaining.lost.iter().map(ToString::to_string).collect();
+    let lost: Vec<String> = remaining
+        .lost_nodes
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     let lost = lost.join(", ");
-    let Some(survivor) = remaining.copies.first() else {
+    let Some(survivor) = remaining.replicas.first() else {
         return format!("no replica is left, so it would start empty; lost: {lost}");
     };
     let node = survivor.replica.node;
@@ -355,18 +402,18 @@ fn tell/*>describe_remaining_replicas*/(remaining: &Leaderless) -> String {
 
 /// Returns `ELECTION_NOT_NEEDED` if the preferred replica leads, and otherwise
 /// `PREFERRED_LEADER_NOT_AVAILABLE`.
-fn judge/*>preferred_election_error*/(leader: Option<NodeId>, preferred: NodeId) -> Fault {
+fn preferred_election_error(leader: Option<NodeId>, preferred: NodeId) -> ApiError {
     match leader {
-        Some(leader) if leader == preferred => not_needed("the preferred replica leads"),
-        _ => Fault::new(
+        Some(leader) if leader == preferred => election_not_needed("the preferred replica leads"),
+        _ => ApiError::new(
             ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
             "the preferred replica is out of sync, can't be reached, or didn't take over in time",
         ),
     }
 }
 
-fn not_needed/*>election_not_needed*/(message: &str) -> Fault {
-    Fault::new(ErrorCode::ELECTION_NOT_NEEDED, message)
+fn election_not_needed(message: &str) -> ApiError {
+    ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, message)
 }
 
 #[cfg(test)]
@@ -377,7 +424,9 @@ mod tests {
     fn each_way_to_need_no_election_or_have_none() {
         let preferred = NodeId(1);
         let other = NodeId(2);
-        let check = |leader, expected| assert_eq!(judge(leader, preferred).code, expected);
+        let check = |leader, expected| {
+            assert_eq!(preferred_election_error(leader, preferred).code, expected)
+        };
         check(Some(preferred), ErrorCode::ELECTION_NOT_NEEDED);
         check(Some(other), ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
         check(None, ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);

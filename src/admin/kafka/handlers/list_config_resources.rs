@@ -1,7 +1,7 @@
 //! ListConfigResources: the resources that DescribeConfigs can describe.
 
 use corelog_front::Reply;
-use corelog_front::kafka::{Call, Malformed};
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     ErrorCode, ListConfigResourcesRequest, ListConfigResourcesResponse, ListedConfigResource,
 };
@@ -14,7 +14,7 @@ const CLIENT_METRICS: i8 = 16;
 
 /// Handles ListConfigResources: lists the topics, brokers, loggers and configured groups, filtered
 /// by type.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListConfigResourcesRequest::decode(call.version, call.body())?;
     let mut requested_types: Vec<i8> = request.resource_types.iter().collect();
     // Version 0 is ListClientMetricsResources, which lists only that type.
@@ -24,7 +24,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         requested_types = vec![TOPIC, BROKER, BROKER_LOGGER, GROUP];
     }
     let supported_types = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
-    if requested_types.iter().any(|resource_type| !supported_types.contains(resource_type)) {
+    if requested_types
+        .iter()
+        .any(|resource_type| !supported_types.contains(resource_type))
+    {
         return Ok(call.reply(&ListConfigResourcesResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             ..Default::default()
@@ -44,10 +47,12 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             listed.extend(names.into_iter().map(|name| (resource_type, name)));
         }
     });
-    let resources = listed.iter().map(|(resource_type, name)| ListedConfigResource {
-        resource_name: name,
-        resource_type: *resource_type,
-    });
+    let resources = listed
+        .iter()
+        .map(|(resource_type, name)| ListedConfigResource {
+            resource_name: name,
+            resource_type: *resource_type,
+        });
     Ok(call.reply(&ListConfigResourcesResponse {
         config_resources: resources.collect(),
         ..Default::default()

@@ -1,24 +1,25 @@
 //! ListGroups: the groups that this broker coordinates.
 
 use corelog_cluster::ResourceType;
-use corelog_coordinator::groups::{List, Listed, Reply as GroupReply, Request};
-use corelog_coordinator::{Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
+use corelog_coordinator::groups::{GroupOverview, GroupReply, GroupRequest, ListGroupsFilter};
+use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask_all;
-use corelog_front::kafka::{Call, Malformed};
+use corelog_front::kafka::handlers::groups::send_to_local_coordinators;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 /// Handles ListGroups: returns this broker's groups that match the filters and that the client may
 /// describe.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListGroupsRequest::decode(call.version, call.body())?;
-    let list = List {
+    let list = ListGroupsFilter {
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),
     };
-    let list = CoordinatorRequest::Group(Request::List(list));
-    let (replies, error_code) = ask_all(call, Kind::Groups, &list).await;
-    let mut listed: Vec<Listed> = replies
+    let list = CoordinatorRequest::Group(GroupRequest::List(list));
+    let (replies, error_code) =
+        send_to_local_coordinators(call, CoordinatorKind::Groups, &list).await;
+    let mut listed: Vec<GroupOverview> = replies
         .into_iter()
         .flat_map(|reply| match reply {
             CoordinatorReply::Group(GroupReply::Listed(listed)) => listed,
@@ -26,7 +27,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         })
         .collect();
     call.context.broker.image(|image| {
-        listed.retain(|entry| call.rights().sees(image, ResourceType::Group, &entry.group));
+        listed.retain(|entry| {
+            call.authorizer()
+                .is_visible(image, ResourceType::Group, &entry.group)
+        });
     });
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: &group.group,

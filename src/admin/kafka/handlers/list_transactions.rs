@@ -3,14 +3,15 @@
 use corelog_base::ProducerId;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::transactions::{
-    Describe, Described, List, Listed, Reply as TransactionReply, Request, STATES,
+    DescribeTxnParams, ListTxnsFilter, TXN_STATE_NAMES, TxnDescription, TxnOverview,
+    TxnReply as TransactionReply, TxnRequest,
 };
-use corelog_coordinator::{Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
+use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask_all;
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::operation::coordinator_code;
-use corelog_front::operation::transactions::ask;
+use corelog_front::kafka::handlers::groups::send_to_local_coordinators;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
+use corelog_front::operation::coordinator_error_code;
+use corelog_front::operation::transactions::send_transaction_request;
 use corelog_wire::kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsTopicData,
     DescribeTransactionsTransactionState, ErrorCode, ListTransactionsRequest,
@@ -19,41 +20,46 @@ use corelog_wire::kafka::{
 
 /// Handles ListTransactions: returns this broker's transactions that match the filters and that the
 /// client may describe.
-pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListTransactionsRequest::decode(call.version, call.body())?;
     let (valid_states, unknown_states): (Vec<&str>, Vec<&str>) = request
         .state_filters
         .iter()
-        .partition(|state| STATES.contains(state));
-    let list = List {
-        states: valid_states.iter().map(|state| (*state).to_owned()).collect(),
+        .partition(|state| TXN_STATE_NAMES.contains(state));
+    let list = ListTxnsFilter {
+        states: valid_states
+            .iter()
+            .map(|state| (*state).to_owned())
+            .collect(),
         producers: request.producer_id_filters.iter().map(ProducerId).collect(),
         open_for_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
         pattern: request.transactional_id_pattern.map(str::to_owned),
     };
     // A filter with only unknown states matches nothing, whereas an empty filter matches all.
     let matches_nothing = valid_states.is_empty() && !unknown_states.is_empty();
-    let list = CoordinatorRequest::Transaction(Request::List(list));
+    let list = CoordinatorRequest::Transaction(TxnRequest::List(list));
     let (replies, error_code) = if matches_nothing {
         (Vec::new(), ErrorCode::NONE)
     } else {
-        ask_all(call, Kind::Transactions, &list).await
+        send_to_local_coordinators(call, CoordinatorKind::Transactions, &list).await
     };
     let listed = replies.into_iter().flat_map(|reply| match reply {
         CoordinatorReply::Transaction(TransactionReply::Listed(listed)) => listed,
         _ => unreachable!("a list request gets a list of transactions"),
     });
-    let listed: Vec<Listed> = call.context.broker.image(|image| {
-        let authorizer = call.rights();
+    let listed: Vec<TxnOverview> = call.context.broker.image(|image| {
+        let authorizer = call.authorizer();
         let resource_type = ResourceType::TransactionalId;
         listed
-            .filter(|transaction| authorizer.sees(image, resource_type, &transaction.id))
+            .filter(|transaction| {
+                authorizer.is_visible(image, resource_type, &transaction.transactional_id)
+            })
             .collect()
     });
     let states = listed
         .iter()
         .map(|listed| ListTransactionsTransactionState {
-            transactional_id: &listed.id,
+            transactional_id: &listed.transactional_id,
             producer_id: listed.producer.0,
             transaction_state: listed.state,
         });
@@ -67,39 +73,44 @@ pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
 
 /// Handles DescribeTransactions: returns the state, producer and partitions of each transactional
 /// id.
-pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeTransactionsRequest::decode(call.version, call.body())?;
     let mut outcomes = Vec::new();
     for id in request.transactional_ids.iter() {
-        outcomes.push((id, described(call, id).await));
+        outcomes.push((id, describe_transaction(call, id).await));
     }
     Ok(call.reply(&DescribeTransactionsResponse {
-        transaction_states: outcomes.iter().map(|(id, outcome)| row(id, outcome)).collect(),
+        transaction_states: outcomes
+            .iter()
+            .map(|(id, outcome)| transaction_result(id, outcome))
+            .collect(),
         ..Default::default()
     }))
 }
 
 /// Fetches a transaction's description from its coordinator, and removes the topics that the client
 /// may not describe.
-async fn described/*>describe_transaction*/(call: &Call, id: &str) -> Result<Described, ErrorCode> {
-    call.rights().transactional_id(id)?;
-    let describe = Request::Describe(Describe { id: id.to_owned() });
-    let reply = ask(&call.context.broker, id, describe).await;
-    let TransactionReply::Described(mut described) = reply.map_err(coordinator_code)? else {
+async fn describe_transaction(call: &KafkaCall, id: &str) -> Result<TxnDescription, ErrorCode> {
+    call.authorizer().authorize_transactional_id(id)?;
+    let describe = TxnRequest::Describe(DescribeTxnParams {
+        transactional_id: id.to_owned(),
+    });
+    let reply = send_transaction_request(&call.context.broker, id, describe).await;
+    let TransactionReply::Described(mut described) = reply.map_err(coordinator_error_code)? else {
         unreachable!("a describe request gets a description")
     };
     call.context.broker.image(|image| {
-        let authorizer = call.rights();
+        let authorizer = call.authorizer();
         let topics = &mut described.partitions;
-        topics.retain(|topic, _| authorizer.sees(image, ResourceType::Topic, topic));
+        topics.retain(|topic, _| authorizer.is_visible(image, ResourceType::Topic, topic));
     });
     Ok(described)
 }
 
 /// Builds a transaction's entry in a DescribeTransactions response.
-fn row/*>transaction_result*/<'a>(
+fn transaction_result<'a>(
     transactional_id: &'a str,
-    outcome: &'a Result<Described, ErrorCode>,
+    outcome: &'a Result<TxnDescription, ErrorCode>,
 ) -> DescribeTransactionsTransactionState<'a> {
     let described = match outcome {
         Ok(described) => described,

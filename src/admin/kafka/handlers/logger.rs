@@ -3,7 +3,7 @@
 
 use corelog_base::NodeId;
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigSource, ConfigType, DescribedConfig};
-use corelog_front::kafka::Fault;
+use corelog_front::kafka::ApiError;
 use corelog_logging::Level;
 use corelog_wire::kafka::ErrorCode;
 
@@ -11,20 +11,22 @@ use corelog_wire::kafka::ErrorCode;
 const ROOT: &str = "root";
 
 /// A validated change of this node's log level. `None` resets it to the setting `log.level`.
-pub(super) struct LevelChange/*>LogLevelChange*/(Option<Level>);
+pub(super) struct LogLevelChange(Option<Level>);
 
 /// Fails unless `resource_name` is this node's id. The log level is not in the metadata, so only
 /// the node itself has it. Kafka's admin client sends the request to that node.
-pub(super) fn check_node/*>check_is_local_node*/(resource_name: &str, local_node: NodeId) -> Result<(), Fault> {
+pub(super) fn check_is_local_node(resource_name: &str, local_node: NodeId) -> Result<(), ApiError> {
     if resource_name.parse() == Ok(local_node.0) {
         return Ok(());
     }
-    let message = format!("this is broker {local_node}: send requests for the log level of broker {resource_name:?} to that broker");
-    Err(Fault::new(ErrorCode::INVALID_REQUEST, message))
+    let message = format!(
+        "this is broker {local_node}: send requests for the log level of broker {resource_name:?} to that broker"
+    );
+    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
 /// Returns the current log level as the config `root`.
-pub(super) fn describe/*>describe_log_level*/() -> DescribedConfig {
+pub(super) fn describe_log_level() -> DescribedConfig {
     DescribedConfig {
         name: ROOT,
         value: Some(corelog_logging::level().to_string()),
@@ -37,10 +39,10 @@ pub(super) fn describe/*>describe_log_level*/() -> DescribedConfig {
     }
 }
 
-impl LevelChange {
+impl LogLevelChange {
     /// Parses a config change, which must set or delete the logger `root`.
-    pub(super) fn of/*>from_config_change*/(change: &ConfigChange) -> Result<Self, Fault> {
-        let invalid = |message: String| Fault::new(ErrorCode::INVALID_CONFIG, message);
+    pub(super) fn from_config_change(change: &ConfigChange) -> Result<Self, ApiError> {
+        let invalid = |message: String| ApiError::new(ErrorCode::INVALID_CONFIG, message);
         if change.name != ROOT {
             let name = &change.name;
             return Err(invalid(format!("there is no logger {name:?}, only {ROOT}")));
@@ -54,7 +56,7 @@ impl LevelChange {
             ConfigOperation::Delete => Ok(Self(None)),
             ConfigOperation::Append | ConfigOperation::Subtract => {
                 let message = "the log level is not a list: use SET or DELETE";
-                Err(Fault::new(ErrorCode::INVALID_REQUEST, message))
+                Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
             }
         }
     }

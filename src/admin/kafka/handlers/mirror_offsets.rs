@@ -4,23 +4,23 @@
 use corelog_base::Offset;
 use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, ResourceType};
 use corelog_coordinator::groups::{
-    MirrorView, MirrorWrite, NoteChange, OffsetChange, Reply as GroupReply, Request,
+    GroupReply, GroupRequest, MirrorGroupView, MirrorWrite, NoteChange, OffsetChange,
 };
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask;
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::operation::offsets::confirm_names;
+use corelog_front::kafka::handlers::groups::send_group_request;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
+use corelog_front::operation::offsets::confirm_topic_names;
 use corelog_wire::kafka::{
     ErrorCode, MirrorOffsetsNote, MirrorOffsetsOffset, MirrorOffsetsRequest, MirrorOffsetsResponse,
 };
 
 /// Handles MirrorOffsets: writes the request's commits and notes, or reads the group's if the
 /// request has none.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MirrorOffsetsRequest::decode(call.version, call.body())?;
-    let reply = coordinate(call, &request).await;
+    let reply = send_to_coordinator(call, &request).await;
     let response = match &reply {
-        Ok(GroupReply::MirrorView(view)) => visible_part(call, view),
+        Ok(GroupReply::MirrorView(view)) => visible_offsets_response(call, view),
         Ok(GroupReply::MirrorWritten { skipped_count }) => MirrorOffsetsResponse {
             skipped_count: u32::try_from(*skipped_count).unwrap_or(u32::MAX),
             ..Default::default()
@@ -36,25 +36,30 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Authorizes and validates a MirrorOffsets request, and sends it to the group's coordinator as a
 /// read or a write.
-async fn coordinate/*>send_to_coordinator*/(call: &Call, request: &MirrorOffsetsRequest<'_>) -> Result<GroupReply, ErrorCode> {
-    call.rights().group(request.group_id)?;
+async fn send_to_coordinator(
+    call: &KafkaCall,
+    request: &MirrorOffsetsRequest<'_>,
+) -> Result<GroupReply, ErrorCode> {
+    call.authorizer().authorize_group(request.group_id)?;
     let group_request = match request.commits.len() + request.notes.len() {
-        0 => Request::MirrorRead(request.group_id.to_owned()),
-        1..=MirrorOffsetsRequest::PARTS_MAX => Request::MirrorWrite(checked_write(call, request)?),
+        0 => GroupRequest::MirrorRead(request.group_id.to_owned()),
+        1..=MirrorOffsetsRequest::PARTS_MAX => {
+            GroupRequest::MirrorWrite(parse_write(call, request)?)
+        }
         _ => return Err(ErrorCode::INVALID_REQUEST),
     };
     let broker = &call.context.broker;
-    if broker.image(|image| image.level()) < LEVEL_OF_MIRROR_FACTS {
+    if broker.image(|image| image.feature_level()) < LEVEL_OF_MIRROR_FACTS {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
-    confirm_names(broker).await?;
-    ask(call, request.group_id, group_request).await
+    confirm_topic_names(broker).await?;
+    send_group_request(call, request.group_id, group_request).await
 }
 
 /// Converts the request's commits and notes for the coordinator. Fails as a whole if a topic is
 /// denied or a note is too long.
-fn checked_write/*>parse_write*/(
-    call: &Call,
+fn parse_write(
+    call: &KafkaCall,
     request: &MirrorOffsetsRequest<'_>,
 ) -> Result<MirrorWrite, ErrorCode> {
     let offset = |number: i64| (number >= 0).then_some(Offset(number));
@@ -64,7 +69,7 @@ fn checked_write/*>parse_write*/(
         notes: Vec::new(),
     };
     for commit in request.commits.iter() {
-        call.rights().topic_id(commit.topic_id)?;
+        call.authorizer().authorize_topic_id(commit.topic_id)?;
         write.offsets.push(OffsetChange {
             topic: commit.topic_id,
             partition: commit.partition,
@@ -75,7 +80,7 @@ fn checked_write/*>parse_write*/(
         });
     }
     for change in request.notes.iter() {
-        call.rights().topic_id(change.topic_id)?;
+        call.authorizer().authorize_topic_id(change.topic_id)?;
         if change.note.len() > MirrorOffsetsRequest::NOTE_BYTES_MAX {
             return Err(ErrorCode::INVALID_REQUEST);
         }
@@ -91,11 +96,21 @@ fn checked_write/*>parse_write*/(
 
 /// Builds the response to a read, without the offsets and notes of topics that the client may not
 /// read.
-fn visible_part/*>visible_offsets_response*/<'a>(call: &Call, view: &'a MirrorView) -> MirrorOffsetsResponse<'a> {
+fn visible_offsets_response<'a>(
+    call: &KafkaCall,
+    view: &'a MirrorGroupView,
+) -> MirrorOffsetsResponse<'a> {
     let broker = &call.context.broker;
-    let may_read =
-        |topic: &str| broker.image(|image| call.rights().sees(image, ResourceType::Topic, topic));
-    let offsets = view.offsets.iter().filter(|committed| may_read(&committed.topic));
+    let may_read = |topic: &str| {
+        broker.image(|image| {
+            call.authorizer()
+                .is_visible(image, ResourceType::Topic, topic)
+        })
+    };
+    let offsets = view
+        .offsets
+        .iter()
+        .filter(|committed| may_read(&committed.topic));
     let offsets = offsets.map(|committed| MirrorOffsetsOffset {
         topic: &committed.topic,
         partition: committed.partition,

@@ -1,35 +1,35 @@
 //! MirrorPair: changes and describes the patterns, exclusions and source settings of mirrors.
 
-use corelog_base::{Exclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
+use corelog_base::{MirrorExclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Describe};
 use corelog_cluster::{
     LEVEL_OF_MIRROR_FACTS, MirrorRequest, PAIR_PATTERNS_BYTES_MAX, ResourceType,
 };
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::parts::{good, merge};
-use corelog_front::kafka::{Call, Fault, Malformed};
-use corelog_front::{Needs, Reply};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
+use corelog_front::{Reply, RequiredAcls};
 use corelog_wire::kafka::{
     ErrorCode, MirrorPairRequest, MirrorPairResponse, PairChangeData, PairChangeResult,
     PairPatternData, PairTopicResult, SourceSettingData,
 };
 
 /// The estimated memory for one described topic with its source's settings.
-const TOPIC_BYTES/*>DESCRIBED_TOPIC_BYTES*/: usize = 4 << 10;
+const DESCRIBED_TOPIC_BYTES: usize = 4 << 10;
 /// The maximum number of findings and settings in one change.
-const ENTRIES_MAX/*>CHANGE_ENTRIES_MAX*/: usize = 64;
+const CHANGE_ENTRIES_MAX: usize = 64;
 /// The memory reserved for handling a request, as a multiple of the size of its body.
 const REQUEST_MEMORY_FACTOR: usize = 8;
 
 /// A topic's exclusion from mirroring, if any, and the recorded settings of its source topic.
-type TopicFacts/*>TopicMirrorFacts*/ = (Option<Exclusion>, SourceSettings);
+type TopicMirrorFacts = (Option<MirrorExclusion>, SourceSettings);
 
 /// Handles MirrorPair: applies the changes, and then lists the mirror patterns and describes the
 /// requested topics.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MirrorPairRequest::decode(call.version, call.body())?;
-    if let Err(error) = check(call, &request).await {
+    if let Err(error) = check_request(call, &request).await {
         return Ok(call.reply(&MirrorPairResponse {
             error_code: error.code,
             error_message: error.message.as_deref(),
@@ -37,17 +37,18 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }));
     }
     let work_bytes = REQUEST_MEMORY_FACTOR * call.body().len()
-        + (request.changes.len() + request.topics.len()) * TOPIC_BYTES
+        + (request.changes.len() + request.topics.len()) * DESCRIBED_TOPIC_BYTES
         + usize::from(request.list_patterns) * 2 * PAIR_PATTERNS_BYTES_MAX;
     let credit = call.session.pools().take_work(work_bytes as u64).await;
-    let changed = change_all(call, &request).await;
+    let changed = submit_changes(call, &request).await;
     let patterns = request.list_patterns.then(|| list_patterns(call));
-    let topics = Vec::from_iter(request.topics.iter().map(|name| describe(call, name)));
+    let topics = Vec::from_iter(request.topics.iter().map(|name| describe_topic(call, name)));
     let reply = call.reply(&MirrorPairResponse {
-        stores_facts: call.context.broker.image(|image| image.level()) >= LEVEL_OF_MIRROR_FACTS,
+        stores_facts: call.context.broker.image(|image| image.feature_level())
+            >= LEVEL_OF_MIRROR_FACTS,
         changes: changed.iter().map(change_result).collect(),
         patterns: (patterns.iter().flatten())
-            .map(|(pattern, unmirrored)| PairPatternData::of(pattern, unmirrored))
+            .map(|(pattern, unmirrored)| PairPatternData::from_pattern(pattern, unmirrored))
             .collect(),
         topics: topics.iter().map(topic_result).collect(),
         ..Default::default()
@@ -57,11 +58,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Rejects a request with too many items. Before a read, confirms with the controller quorum that
 /// this node's metadata is current.
-async fn check/*>check_request*/(call: &Call, request: &MirrorPairRequest<'_>) -> Result<(), Fault> {
+async fn check_request(call: &KafkaCall, request: &MirrorPairRequest<'_>) -> Result<(), ApiError> {
     let count_max = MirrorPairRequest::PARTS_MAX;
     if request.changes.len().max(request.topics.len()) > count_max {
         let message = format!("one request has at most {count_max} changes or topics");
-        return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     // A stale response would let the mirror process recreate a deleted topic.
     let reads_metadata = request.list_patterns || !request.topics.is_empty();
@@ -72,59 +73,82 @@ async fn check/*>check_request*/(call: &Call, request: &MirrorPairRequest<'_>) -
 }
 
 /// Sends the authorized changes to the controller, and returns one outcome per requested change.
-async fn change_all/*>submit_changes*/(call: &Call, request: &MirrorPairRequest<'_>) -> Vec<Result<(), Fault>> {
-    let parts = Vec::from_iter(request.changes.iter().map(|change| authorize(call, &change)));
-    let allowed = good(&parts);
+async fn submit_changes(
+    call: &KafkaCall,
+    request: &MirrorPairRequest<'_>,
+) -> Vec<Result<(), ApiError>> {
+    let parts = Vec::from_iter(
+        request
+            .changes
+            .iter()
+            .map(|change| authorize_change(call, &change)),
+    );
+    let allowed = collect_valid(&parts);
     let count = allowed.len();
     let admin_request = AdminRequest::Mirror(allowed);
-    merge(
+    merge_outcomes(
         parts,
-        admin(call, admin_request, limit(request.timeout_ms), count, done).await,
+        change_metadata(
+            call,
+            admin_request,
+            admin_timeout(request.timeout_ms),
+            count,
+            expect_done,
+        )
+        .await,
     )
 }
 
 /// Validates one change, checks the ACLs that its kind requires, and returns the request for the
 /// controller.
-fn authorize/*>authorize_change*/(call: &Call, requested: &PairChangeData<'_>) -> Result<MirrorRequest, Fault> {
-    let invalid = |message: &'static str| Fault::new(ErrorCode::INVALID_REQUEST, message);
+fn authorize_change(
+    call: &KafkaCall,
+    requested: &PairChangeData<'_>,
+) -> Result<MirrorRequest, ApiError> {
+    let invalid = |message: &'static str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
     let settings_count = requested.values.len() + requested.source_settings.len();
-    if settings_count + requested.pattern.unmirrored.len() > ENTRIES_MAX {
+    if settings_count + requested.pattern.unmirrored.len() > CHANGE_ENTRIES_MAX {
         return Err(invalid("the change has too many settings or findings"));
     }
     let change = requested
         .to_change()
         .ok_or_else(|| invalid("there is no such change"))?;
-    let authorizer = call.rights();
+    let authorizer = call.authorizer();
     let cluster_operation = match &change {
         PairChange::FollowSettings(update) => {
             authorizer
-                .needing(Needs::on_topic(AlterConfigs))
-                .topic(&update.topic)?;
+                .requiring(RequiredAcls::on_topic(AlterConfigs))
+                .authorize_topic(&update.topic)?;
             ClusterAction
         }
         PairChange::SetPattern(..) => ClusterAction,
         PairChange::RemovePattern(_) | PairChange::Exclude(..) | PairChange::Include(_) => Alter,
     };
-    authorizer.needing(Needs::on_cluster(cluster_operation)).cluster()?;
+    authorizer
+        .requiring(RequiredAcls::on_cluster(cluster_operation))
+        .authorize_cluster()?;
     Ok(MirrorRequest::Pair(change))
 }
 
 /// Returns each mirror pattern with its unmirrored topics, except for topics that the client may
 /// not describe.
-fn list_patterns(call: &Call) -> Vec<(PairPattern, Vec<UnmirroredTopic>)> {
-    let authorizer = call.rights().needing(Needs::on_topic(Describe));
+fn list_patterns(call: &KafkaCall) -> Vec<(PairPattern, Vec<UnmirroredTopic>)> {
+    let authorizer = call
+        .authorizer()
+        .requiring(RequiredAcls::on_topic(Describe));
     call.context.broker.image(|image| {
         let mut patterns = Vec::from_iter(image.pair_patterns().clone());
         for (_, unmirrored) in &mut patterns {
-            unmirrored.retain(|entry| authorizer.sees(image, ResourceType::Topic, &entry.topic));
+            unmirrored
+                .retain(|entry| authorizer.is_visible(image, ResourceType::Topic, &entry.topic));
         }
         patterns
     })
 }
 
 /// Checks the ACLs, and returns a topic's exclusion and source settings. The topic need not exist.
-fn describe/*>describe_topic*/(call: &Call, name: &str) -> Result<TopicFacts, Fault> {
-    call.rights().topic(name)?;
+fn describe_topic(call: &KafkaCall, name: &str) -> Result<TopicMirrorFacts, ApiError> {
+    call.authorizer().authorize_topic(name)?;
     Ok(call.context.broker.image(|image| {
         let settings = image
             .topic_named(name)
@@ -137,7 +161,7 @@ fn describe/*>describe_topic*/(call: &Call, name: &str) -> Result<TopicFacts, Fa
 }
 
 /// Builds the response entry for one change.
-fn change_result(outcome: &Result<(), Fault>) -> PairChangeResult<'_> {
+fn change_result(outcome: &Result<(), ApiError>) -> PairChangeResult<'_> {
     match outcome {
         Ok(()) => PairChangeResult::default(),
         Err(error) => PairChangeResult {
@@ -148,16 +172,16 @@ fn change_result(outcome: &Result<(), Fault>) -> PairChangeResult<'_> {
 }
 
 /// Builds the response entry for one described topic.
-fn topic_result(outcome: &Result<TopicFacts, Fault>) -> PairTopicResult<'_> {
+fn topic_result(outcome: &Result<TopicMirrorFacts, ApiError>) -> PairTopicResult<'_> {
     match outcome {
         Ok((exclusion, settings)) => {
             let (exclusion, excluded_source) =
-                exclusion.map(Exclusion::to_parts).unwrap_or_default();
+                exclusion.map(MirrorExclusion::to_parts).unwrap_or_default();
             PairTopicResult {
                 error_code: ErrorCode::NONE,
                 exclusion,
                 excluded_source,
-                source_settings: SourceSettingData::of_all(settings),
+                source_settings: SourceSettingData::from_settings(settings),
             }
         }
         Err(error) => PairTopicResult {

@@ -29,7 +29,7 @@ pub(super) mod list_transactions;
 mod logger;
 pub(super) mod mirror_offsets;
 pub(super) mod mirror_pair;
-mod mutations/*>mutation_quota*/;
+mod mutation_quota;
 pub(super) mod offset_delete;
 mod policy;
 pub(super) mod reassignments;

@@ -1,23 +1,23 @@
 //! OffsetDelete.
 
-use corelog_coordinator::groups::{DeleteOffsets, Request};
+use corelog_coordinator::groups::{DeleteOffsets, GroupRequest};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::ask;
-use corelog_front::kafka::{Call, Malformed};
-use corelog_front::operation::groups::codes;
+use corelog_front::kafka::handlers::groups::send_group_request;
+use corelog_front::kafka::{KafkaCall, MalformedRequest};
+use corelog_front::operation::groups::part_error_codes;
 use corelog_wire::kafka::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 };
 
 /// Handles OffsetDelete: deletes a group's committed offsets in the requested partitions.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;
-    let authorizer = call.rights();
-    let allowed = request
-        .topics
-        .iter()
-        .map(|topic| authorizer.group(request.group_id).is_ok() && authorizer.topic(topic.name).is_ok());
+    let authorizer = call.authorizer();
+    let allowed = request.topics.iter().map(|topic| {
+        authorizer.authorize_group(request.group_id).is_ok()
+            && authorizer.authorize_topic(topic.name).is_ok()
+    });
     let allowed: Vec<bool> = allowed.collect();
     let topics = request.topics.iter().zip(&allowed);
     let topics = topics.filter(|(_, allowed)| **allowed).map(|(topic, _)| {
@@ -28,7 +28,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         group: request.group_id.to_owned(),
         topics: topics.collect(),
     };
-    let reply = ask(call, request.group_id, Request::DeleteOffsets(delete)).await;
+    let reply =
+        send_group_request(call, request.group_id, GroupRequest::DeleteOffsets(delete)).await;
     if let Err(error_code) = reply {
         return Ok(call.reply(&OffsetDeleteResponse {
             error_code,
@@ -36,11 +37,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }));
     }
     // The coordinator returns codes only for the partitions of allowed topics, in order.
-    let mut codes = codes(reply, 0).into_iter();
+    let mut codes = part_error_codes(reply, 0).into_iter();
     let topics = request.topics.iter().zip(allowed).map(|(topic, allowed)| {
         let partitions = topic.partitions.iter();
         let partition_exists = |index| {
-            let find_partition = |image: &corelog_cluster::Image| {
+            let find_partition = |image: &corelog_cluster::MetadataImage| {
                 let topic = image.topic_named(topic.name)?;
                 topic.partition(corelog_base::PartitionIndex(index))?;
                 Some(())

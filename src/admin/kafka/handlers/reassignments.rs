@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_broker::AdminRequest;
-use corelog_cluster::{MoveReason, Moving, NodeState, Partition, Reassignment};
+use corelog_cluster::{MoveReason, NodeState, PartitionMove, PartitionRegistration, Reassignment};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
 use corelog_front::kafka::handlers::replicas;
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -22,12 +22,16 @@ const ALL_PARTITIONS: i32 = -1;
 
 /// Handles ListPartitionReassignments: returns the reassignments in progress, of the requested
 /// partitions or of all.
-pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListPartitionReassignmentsRequest::decode(call.version, call.body())?;
     let is_requested = |name: &str, partition: PartitionIndex| match &request.topics {
         None => true,
         Some(topics) => topics.iter().any(|topic| {
-            topic.name == name && topic.partition_indexes.iter().any(|index| index == partition.0)
+            topic.name == name
+                && topic
+                    .partition_indexes
+                    .iter()
+                    .any(|index| index == partition.0)
         }),
     };
     let mut moves: BTreeMap<String, Vec<OngoingPartitionReassignment<'_>>> = BTreeMap::new();
@@ -35,7 +39,7 @@ pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
         for (topic, partition, reassignment) in image.moves() {
             if is_requested(&topic.name, partition.index) {
                 let topic_moves = moves.entry(topic.name.clone()).or_default();
-                topic_moves.push(ongoing(partition, reassignment));
+                topic_moves.push(reassignment_to_wire(partition, reassignment));
             }
         }
     });
@@ -52,16 +56,19 @@ pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Builds the response entry for a partition that is being reassigned.
-fn ongoing/*>reassignment_to_wire*/(partition: &Partition, reassignment: &Moving) -> OngoingPartitionReassignment<'static> {
+fn reassignment_to_wire(
+    partition: &PartitionRegistration,
+    reassignment: &PartitionMove,
+) -> OngoingPartitionReassignment<'static> {
     OngoingPartitionReassignment {
         partition_index: partition.index.0,
-        replicas: replicas::all(partition).into(),
-        adding_replicas: replicas::adding(partition).into(),
-        removing_replicas: replicas::removing(partition).into(),
+        replicas: replicas::replica_nodes(partition).into(),
+        adding_replicas: replicas::adding_nodes(partition).into(),
+        removing_replicas: replicas::removing_nodes(partition).into(),
         corelog_reason: match reassignment.reason {
-            MoveReason::Asked => "asked",
+            MoveReason::Requested => "asked",
             MoveReason::Drain => "drain",
-            MoveReason::Replicas => "copies",
+            MoveReason::MissingReplicas => "copies",
             MoveReason::Balance => "balance",
         },
     }
@@ -69,12 +76,15 @@ fn ongoing/*>reassignment_to_wire*/(partition: &Partition, reassignment: &Moving
 
 /// Handles AlterPartitionReassignments: starts or cancels reassignments. corelog's extensions also
 /// set the states of nodes and the replication factors of topics.
-pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
-    let timeout = limit(request.timeout_ms);
+    let timeout = admin_timeout(request.timeout_ms);
     let mut nodes = Vec::new();
     for node in request.corelog_nodes.iter() {
-        nodes.push((node.node_id, set_state(call, &node, timeout).await.err()));
+        nodes.push((
+            node.node_id,
+            set_node_state(call, &node, timeout).await.err(),
+        ));
     }
     let mut partitions = Vec::new();
     let mut factors = Vec::new();
@@ -95,22 +105,30 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let topic_count = factors.len();
     let admin_request = AdminRequest::Reassign {
         partitions,
-        keeps_count: !request.allow_replication_factor_change,
+        keeps_replication_factor: !request.allow_replication_factor_change,
     };
-    let move_results = admin(call, admin_request, timeout, partition_count, done).await;
-    let factor_results = admin(call, AdminRequest::SetCopies(factors), timeout, topic_count, done).await;
-        let move_results = to_errors(move_results);
-        let factor_results = to_errors(factor_results);
+    let move_results =
+        change_metadata(call, admin_request, timeout, partition_count, expect_done).await;
+    let factor_results = change_metadata(
+        call,
+        AdminRequest::SetReplicationFactor(factors),
+        timeout,
+        topic_count,
+        expect_done,
+    )
+    .await;
+    let move_results = to_errors(move_results);
+    let factor_results = to_errors(factor_results);
     let mut move_results = move_results.iter();
     let mut factor_results = factor_results.iter();
     let responses = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut move_results);
         let mut outcomes: Vec<_> = partitions
-            .map(|(partition, error)| outcome(partition.partition_index, error.as_ref()))
+            .map(|(partition, error)| partition_result(partition.partition_index, error.as_ref()))
             .collect();
         if topic.corelog_copies > 0 {
-                        let error = factor_results.next().and_then(Option::as_ref);
-                        outcomes.push(outcome(ALL_PARTITIONS, error));
+            let error = factor_results.next().and_then(Option::as_ref);
+            outcomes.push(partition_result(ALL_PARTITIONS, error));
         }
         ReassignableTopicResponse {
             name: topic.name,
@@ -121,7 +139,7 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|(node_id, error)| ReassignableNodeResponse {
             node_id: *node_id,
-            error_code: code(error.as_ref()),
+            error_code: error_code_or_none(error.as_ref()),
             error_message: error.as_ref().and_then(|error| error.message.as_deref()),
         });
     Ok(call.reply(&AlterPartitionReassignmentsResponse {
@@ -133,34 +151,41 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Returns the error to report for each result, or `None` for a success.
-fn to_errors(results: Vec<Result<(), corelog_broker::Error>>) -> Vec<Option<Fault>> {
+fn to_errors(results: Vec<Result<(), corelog_broker::Error>>) -> Vec<Option<ApiError>> {
     results
         .into_iter()
-        .map(|outcome| outcome.err().map(Fault::from))
+        .map(|outcome| outcome.err().map(ApiError::from))
         .collect()
 }
 
 /// Builds a partition's entry in an AlterPartitionReassignments response.
-fn outcome/*>partition_result*/(partition_index: i32, error: Option<&Fault>) -> ReassignablePartitionResponse<'_> {
+fn partition_result(
+    partition_index: i32,
+    error: Option<&ApiError>,
+) -> ReassignablePartitionResponse<'_> {
     ReassignablePartitionResponse {
         partition_index,
-        error_code: code(error),
+        error_code: error_code_or_none(error),
         error_message: error.and_then(|error| error.message.as_deref()),
     }
 }
 
-fn code/*>error_code_or_none*/(error: Option<&Fault>) -> ErrorCode {
+fn error_code_or_none(error: Option<&ApiError>) -> ErrorCode {
     error.map_or(ErrorCode::NONE, |error| error.code)
 }
 
 /// Has the controller mark a node as active, draining or leaving.
-async fn set_state/*>set_node_state*/(call: &Call, requested: &ReassignableNode, timeout: Duration) -> Result<(), Fault> {
+async fn set_node_state(
+    call: &KafkaCall,
+    requested: &ReassignableNode,
+    timeout: Duration,
+) -> Result<(), ApiError> {
     let state = match requested.state {
         1 => NodeState::Active,
         2 => NodeState::Draining,
         3 => NodeState::Leaving,
         _ => {
-            return Err(Fault::new(
+            return Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,
                 "unknown node state",
             ));
@@ -168,7 +193,7 @@ async fn set_state/*>set_node_state*/(call: &Call, requested: &ReassignableNode,
     };
     let node = NodeId(requested.node_id);
     let request = AdminRequest::SetNodeState { node, state };
-    let outcomes = admin(call, request, timeout, 1, done).await;
+    let outcomes = change_metadata(call, request, timeout, 1, expect_done).await;
     let error = outcomes.into_iter().find_map(Result::err);
     error.map_or(Ok(()), |error| Err(error.into()))
 }

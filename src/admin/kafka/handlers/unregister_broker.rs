@@ -7,19 +7,21 @@ use corelog_base::NodeId;
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::NodeState;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin, done};
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::admin::{change_metadata, expect_done};
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 /// How long to wait for the controller. The request carries no timeout, and Kafka's admin client
 /// waits 30 seconds.
-const WAIT_MAX/*>CONTROLLER_TIMEOUT*/: Duration = Duration::from_secs(25);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Handles UnregisterBroker. Responds once the removal of the node has started, not when it is
 /// complete.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = UnregisterBrokerRequest::decode(call.version, call.body())?;
-    let error = remove(call, NodeId(request.broker_id)).await.err();
+    let error = start_node_removal(call, NodeId(request.broker_id))
+        .await
+        .err();
     Ok(call.reply(&UnregisterBrokerResponse {
         error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code),
         error_message: error.as_ref().and_then(|error| error.message.as_deref()),
@@ -28,10 +30,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Has the controller mark `node` as leaving the cluster.
-async fn remove/*>start_node_removal*/(call: &Call, node: NodeId) -> Result<(), Fault> {
+async fn start_node_removal(call: &KafkaCall, node: NodeId) -> Result<(), ApiError> {
     let state = NodeState::Leaving;
     let request = AdminRequest::SetNodeState { node, state };
-    let outcomes = admin(call, request, WAIT_MAX, 1, done).await;
+    let outcomes = change_metadata(call, request, CONTROLLER_TIMEOUT, 1, expect_done).await;
     let is_registered = || {
         call.context
             .broker
@@ -39,7 +41,7 @@ async fn remove/*>start_node_removal*/(call: &Call, node: NodeId) -> Result<(), 
     };
     match outcomes.into_iter().find_map(Result::err) {
         None => Ok(()),
-        Some(Error::Cluster(refusal)) if !is_registered() => Err(Fault::new(
+        Some(Error::Cluster(refusal)) if !is_registered() => Err(ApiError::new(
             ErrorCode::BROKER_ID_NOT_REGISTERED,
             refusal.message,
         )),

@@ -1,25 +1,25 @@
 //! UpdateFeatures. Only the cluster's feature level and the scope of ACLs can change.
 
 use corelog_broker::{AdminRequest, Error};
-use corelog_cluster::{ACL_SCOPE_FEATURE, AclScope, Kind, LEVEL_FEATURE};
+use corelog_cluster::{ACL_SCOPE_FEATURE, AclScope, ErrorKind, LEVEL_FEATURE};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin, done, limit};
-use corelog_front::kafka::handlers::api_versions::finalized;
-use corelog_front::kafka::{Call, Fault, Malformed};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::api_versions::finalized_feature_level;
+use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
     ErrorCode, FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 };
 
 /// Handles UpdateFeatures: finalizes the cluster's feature level, or sets the scope of ACLs.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = UpdateFeaturesRequest::decode(call.version, call.body())?;
     // As in Kafka, the first error fails the whole request. Among several updates only the feature
     // level can change, so apply it last, when all others have passed.
     let mut updates: Vec<_> = request.feature_updates.iter().collect();
     updates.sort_by_key(|update| update.feature == LEVEL_FEATURE);
     for update in &updates {
-        if let Err(error) = finalize(call, update, &request).await {
+        if let Err(error) = apply_feature_update(call, update, &request).await {
             return Ok(call.reply(&UpdateFeaturesResponse {
                 error_code: error.code,
                 error_message: error.message.as_deref(),
@@ -41,18 +41,18 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Applies one update of the feature level or the ACL scope. For any other feature, accepts only
 /// its current level.
-async fn finalize/*>apply_feature_update*/(
-    call: &Call,
+async fn apply_feature_update(
+    call: &KafkaCall,
     update: &FeatureUpdateKey<'_>,
     request: &UpdateFeaturesRequest<'_>,
-) -> Result<(), Fault> {
-    let refused = |message: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, message));
+) -> Result<(), ApiError> {
+    let refused = |message: &str| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
     if update.feature == ACL_SCOPE_FEATURE {
         return set_acl_scope(call, update.max_version_level, request).await;
     }
     if update.feature != LEVEL_FEATURE {
-        let level = call.context.broker.image(|image| image.level());
-        return match finalized(update.feature, level) {
+        let level = call.context.broker.image(|image| image.feature_level());
+        return match finalized_feature_level(update.feature, level) {
             Some(current) if current == update.max_version_level => Ok(()),
             Some(current) => refused(&format!(
                 "{} stays at {current}: only {LEVEL_FEATURE} can be changed",
@@ -64,14 +64,23 @@ async fn finalize/*>apply_feature_update*/(
     let Ok(level @ 1..) = u16::try_from(update.max_version_level) else {
         return refused("the feature level can't be disabled");
     };
-    let admin_request = AdminRequest::Finalize {
+    let admin_request = AdminRequest::FinalizeFeatureLevel {
         level,
         validate_only: request.validate_only,
     };
-    let outcomes = admin(call, admin_request, limit(request.timeout_ms), 1, done).await;
+    let outcomes = change_metadata(
+        call,
+        admin_request,
+        admin_timeout(request.timeout_ms),
+        1,
+        expect_done,
+    )
+    .await;
     match outcomes.into_iter().collect::<Result<(), Error>>() {
-        Err(Error::Cluster(error)) if error.kind == Kind::InvalidRequest => refused(&error.message),
-        outcome => outcome.map_err(Fault::from),
+        Err(Error::Cluster(error)) if error.kind == ErrorKind::InvalidRequest => {
+            refused(&error.message)
+        }
+        outcome => outcome.map_err(ApiError::from),
     }
 }
 
@@ -81,11 +90,11 @@ async fn finalize/*>apply_feature_update*/(
 /// Only the controller gives a cluster its first scope. Otherwise any client of an open cluster
 /// could lock all others out.
 async fn set_acl_scope(
-    call: &Call,
+    call: &KafkaCall,
     level: i16,
     request: &UpdateFeaturesRequest<'_>,
-) -> Result<(), Fault> {
-    let refused = |message: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, message));
+) -> Result<(), ApiError> {
+    let refused = |message: &str| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
     let scope = match (level, request.feature_updates.len()) {
         (0, 1) => AclScope::PerNode,
         (1, 1) => AclScope::Cluster,
@@ -101,8 +110,16 @@ async fn set_acl_scope(
              finalized: see 'corelog cluster health' and 'corelog cluster upgrade'",
         ),
         (Some(current), _) if current != scope && !request.validate_only => {
-            let admin_request = AdminRequest::Policy(broker.image(|image| image.scope_request(scope)));
-            let outcomes = admin(call, admin_request, limit(request.timeout_ms), 1, done).await;
+            let admin_request =
+                AdminRequest::Policy(broker.image(|image| image.acl_scope_request(scope)));
+            let outcomes = change_metadata(
+                call,
+                admin_request,
+                admin_timeout(request.timeout_ms),
+                1,
+                expect_done,
+            )
+            .await;
             Ok(outcomes.into_iter().collect::<Result<(), Error>>()?)
         }
         _ => Ok(()),

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{Offset, PartitionIndex};
-use corelog_cluster::{Image, Kind, TopicSpec};
-use corelog_coordinator::Event;
-use corelog_coordinator::shares::{DeadLetter, DeadLetters, Key};
+use corelog_cluster::{ErrorKind, MetadataImage, TopicSpec};
+use corelog_coordinator::CoordinatorEvent;
+use corelog_coordinator::shares::{DeadLetter, DeadLetters, SharePartitionKey};
 
-use super::markers::report;
+use super::markers::notify_coordinator;
 use crate::api::PartitionKey;
 use crate::api::admin::{AdminReply, AdminRequest};
-use crate::coordinators::{Destination, Originals, label};
+use crate::coordinators::{DeadLetterDestination, OriginalBatches, partition_label};
 use crate::core::controller;
 use crate::core::core::Core;
-use crate::core::forward::ask_leader;
+use crate::core::forward::call_leader;
 use crate::core::permit::wait_for_permit;
-use crate::remote::{Forwarded, PeerResponse};
+use crate::remote::{ForwardedRequest, PeerResponse};
 use crate::step::job::DeadLettersJob;
 use crate::{Error, Result};
 
@@ -30,18 +30,18 @@ use crate::{Error, Result};
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number of failed attempts to write dead letters after which a warning is logged. An election
 /// causes one or two.
-const FAILURES_TOLD/*>FAILURES_BEFORE_WARNING*/: u32 = 5;
+const FAILURES_BEFORE_WARNING: u32 = 5;
 
 /// The action that the metadata prescribes for the dead letters of a partition.
-enum Plan/*>DeadLetterPlan*/ {
+enum DeadLetterPlan {
     /// Append the letters to the dead-letter topic.
     Write {
-        to/*>destination*/: Destination,
+        destination: DeadLetterDestination,
         /// Whether each letter includes a copy of its original record.
-        copies/*>copies_records*/: bool,
+        copies_records: bool,
     },
     /// Create the dead-letter topic first.
-    Create/*>CreateTopic*/(TopicSpec),
+    CreateTopic(TopicSpec),
     /// Discard the letters, and log this reason. It is `None` if the group no longer has a
     /// dead-letter topic, or the source topic is deleted.
     Drop(Option<String>),
@@ -55,30 +55,41 @@ pub(super) async fn run(core: &Rc<Core>, job: DeadLettersJob) {
         failures,
     } = job.letters;
     let mut remaining = letters.as_slice();
-    if let Err(error) = write(core, &key, &mut remaining).await
-        && failures == FAILURES_TOLD
+    if let Err(error) = write_letters(core, &key, &mut remaining).await
+        && failures == FAILURES_BEFORE_WARNING
     {
         let group = &key.group;
-        let partition = name(core, &key);
-        tracing::warn!(group, partition, "cannot write dead letters yet, and will retry: {error}");
+        let partition = source_label(core, &key);
+        tracing::warn!(
+            group,
+            partition,
+            "cannot write dead letters yet, and will retry: {error}"
+        );
     }
     let count = letters.len() - remaining.len();
-    let event = || Event::DeadLettersWritten {
+    let event = || CoordinatorEvent::DeadLettersWritten {
         key: key.clone(),
         count,
     };
-    report(core, job.group, job.instance, event).await;
+    notify_coordinator(core, job.group, job.instance, event).await;
 }
 
 /// Writes dead letters batch by batch. Advances `remaining` past each letter that is written or
 /// dropped, so the progress survives an error.
-async fn write/*>write_letters*/(core: &Rc<Core>, key: &Key, remaining: &mut &[DeadLetter]) -> Result<()> {
-    let (destination, copies_records) = match prepare(core, key).await? {
-        Plan::Write { to: destination, copies: copies_records } => (destination, copies_records),
-        Plan::Create(_) => return Err(Error::UnknownPartition),
-        Plan::Drop(reason) => {
+async fn write_letters(
+    core: &Rc<Core>,
+    key: &SharePartitionKey,
+    remaining: &mut &[DeadLetter],
+) -> Result<()> {
+    let (destination, copies_records) = match prepare_topic(core, key).await? {
+        DeadLetterPlan::Write {
+            destination,
+            copies_records,
+        } => (destination, copies_records),
+        DeadLetterPlan::CreateTopic(_) => return Err(Error::UnknownPartition),
+        DeadLetterPlan::Drop(reason) => {
             if let Some(reason) = reason {
-                tell_dropped(core, key, remaining.len(), remaining, &reason);
+                log_dropped_letters(core, key, remaining.len(), remaining, &reason);
             }
             *remaining = &[];
             return Ok(());
@@ -86,28 +97,29 @@ async fn write/*>write_letters*/(core: &Rc<Core>, key: &Key, remaining: &mut &[D
     };
     while let Some(first) = remaining.first() {
         let originals = if copies_records {
-            read(core, source(key), first.offset).await?
+            read_originals(core, source_partition(key), first.offset).await?
         } else {
-            Originals::none_before(Offset(i64::MAX))
+            OriginalBatches::none_before(Offset(i64::MAX))
         };
-        let packed = destination.pack(remaining, &originals, core.log.stamp());
+        let packed = destination.pack(remaining, &originals, core.log.timestamp_now());
         // Free the original records before waiting for the append.
         drop(originals);
         let (done, rest) = remaining.split_at(packed.count);
         if let Some(batch) = packed.batch {
-            match append(core, destination.partition, batch).await {
+            match append_at_leader(core, destination.partition, batch).await {
                 // A retry would be refused for the same reason.
                 Err(reason @ (Error::TooLarge | Error::InvalidBatch(_))) => {
-                    tell_dropped(core, key, done.len(), done, &reason.to_string());
+                    log_dropped_letters(core, key, done.len(), done, &reason.to_string());
                 }
                 appended => appended?,
             }
         }
         if let Some((count, reason)) = packed.refused {
-            tell_dropped(
+            log_dropped_letters(
                 core,
                 key,
-                count, done,
+                count,
+                done,
                 &format!("the topic can't take them: {reason}"),
             );
         }
@@ -119,76 +131,89 @@ async fn write/*>write_letters*/(core: &Rc<Core>, key: &Key, remaining: &mut &[D
 /// Returns the plan for a partition's dead letters, after creating the dead-letter topic if that is
 /// needed and permitted. The plan still calls for the creation only if this node's image lacks the
 /// new topic.
-async fn prepare/*>prepare_topic*/(core: &Rc<Core>, key: &Key) -> Result<Plan> {
+async fn prepare_topic(core: &Rc<Core>, key: &SharePartitionKey) -> Result<DeadLetterPlan> {
     let current_plan = || core.view(|view| plan(view.image, key));
-    if let ready @ Plan::Write { .. } = current_plan() {
+    if let ready @ DeadLetterPlan::Write { .. } = current_plan() {
         return Ok(ready);
     }
     // Dropping letters is irreversible, and the topic or a setting may have been added a moment
     // ago. So confirm the metadata first.
     wait_for_permit(core).await?;
     let topic = match current_plan() {
-        Plan::Create(topic) => topic,
+        DeadLetterPlan::CreateTopic(topic) => topic,
         other => return Ok(other),
     };
     let request = AdminRequest::CreateTopics {
         topics: vec![topic],
         validate_only: false,
     };
-    let AdminReply::Created(outcomes) = controller::admin(core, request, CREATE_WAIT_MAX).await?
+    let AdminReply::Created(outcomes) =
+        controller::send_admin_request(core, request, CREATE_WAIT_MAX).await?
     else {
         unreachable!("a request to create topics gets the created topics as its reply")
     };
     match outcomes.into_iter().find_map(Result::err) {
         None => Ok(current_plan()),
-        Some(Error::Cluster(error)) if error.kind == Kind::TopicExists => Ok(current_plan()),
-        Some(Error::Cluster(error)) if error.kind == Kind::InvalidTopic => {
-            Ok(Plan::Drop(Some(error.message)))
+        Some(Error::Cluster(error)) if error.kind == ErrorKind::TopicExists => Ok(current_plan()),
+        Some(Error::Cluster(error)) if error.kind == ErrorKind::InvalidTopic => {
+            Ok(DeadLetterPlan::Drop(Some(error.message)))
         }
         Some(error) => Err(error),
     }
 }
 
 /// Decides from `image` what to do with the dead letters of a share group's partition.
-fn plan(image: &Image, key: &Key) -> Plan {
+fn plan(image: &MetadataImage, key: &SharePartitionKey) -> DeadLetterPlan {
     let (Some(name), Some(source)) = (image.dead_letter_topic(&key.group), image.topic(key.topic))
     else {
-        return Plan::Drop(None);
+        return DeadLetterPlan::Drop(None);
     };
     match (image.check_dead_letter_topic(name), image.topic_named(name)) {
-        (Err(error), _) => Plan::Drop(Some(error.message)),
-        (Ok(()), None) => Plan::Create(TopicSpec::for_dead_letters(name)),
-        (Ok(()), Some(topic)) => Plan::Write {
-            to: Destination::new(topic, key, &source.name),
-            copies: image.copies_dead_letters(&key.group),
+        (Err(error), _) => DeadLetterPlan::Drop(Some(error.message)),
+        (Ok(()), None) => DeadLetterPlan::CreateTopic(TopicSpec::for_dead_letters(name)),
+        (Ok(()), Some(topic)) => DeadLetterPlan::Write {
+            destination: DeadLetterDestination::new(topic, key, &source.name),
+            copies_records: image.copies_dead_letters(&key.group),
         },
     }
 }
 
 /// Reads the original records of dead letters from `offset` on. Returns an empty range for records
 /// that can never be read, so that their letters are written without them.
-async fn read/*>read_originals*/(core: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<Originals> {
-    let read = match ask_leader(core, source, |group| Forwarded::Read(group, offset)).await? {
-        PeerResponse::Records(read) => read,
-        _ => Err(Error::TimedOut),
-    };
+async fn read_originals(
+    core: &Rc<Core>,
+    source: PartitionKey,
+    offset: Offset,
+) -> Result<OriginalBatches> {
+    let read =
+        match call_leader(core, source, |group| ForwardedRequest::Read(group, offset)).await? {
+            PeerResponse::Records(read) => read,
+            _ => Err(Error::TimedOut),
+        };
     let next = Offset(offset.0 + 1);
     match read {
         Ok(batches) => {
-            let last = corelog_record::batches(&batches).flatten().last();
+            let last = corelog_record::iter_batches(&batches).flatten().last();
             let end = last.map_or(next, |(header, _)| header.next_offset().max(next));
-            Ok(Originals { batches, end })
+            Ok(OriginalBatches { batches, end })
         }
-        Err(Error::OffsetOutOfRange { start, .. }) => Ok(Originals::none_before(start.max(next))),
-        Err(Error::Storage(_) | Error::TooLarge) => Ok(Originals::none_before(next)),
+        Err(Error::OffsetOutOfRange { start, .. }) => {
+            Ok(OriginalBatches::none_before(start.max(next)))
+        }
+        Err(Error::Storage(_) | Error::TooLarge) => Ok(OriginalBatches::none_before(next)),
         Err(error) => Err(error),
     }
 }
 
 /// Appends a batch at the leader of `partition`, and waits for its commit.
-async fn append/*>append_at_leader*/(core: &Rc<Core>, partition: PartitionKey, batch: BytesMut) -> Result<()> {
-    let header = corelog_record::BatchHeader::parse(&batch).expect("a batch built by this broker is valid");
-    match ask_leader(core, partition, |group| Forwarded::Append(group, header, batch)).await? {
+async fn append_at_leader(core: &Rc<Core>, partition: PartitionKey, batch: BytesMut) -> Result<()> {
+    let header =
+        corelog_record::BatchHeader::parse(&batch).expect("a batch built by this broker is valid");
+    match call_leader(core, partition, |group| {
+        ForwardedRequest::Append(group, header, batch)
+    })
+    .await?
+    {
         PeerResponse::Produced(mut outcomes) => {
             outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop)
         }
@@ -197,7 +222,7 @@ async fn append/*>append_at_leader*/(core: &Rc<Core>, partition: PartitionKey, b
 }
 
 /// Returns the partition that the share group consumes.
-fn source/*>source_partition*/(key: &Key) -> PartitionKey {
+fn source_partition(key: &SharePartitionKey) -> PartitionKey {
     PartitionKey {
         topic: key.topic,
         partition: PartitionIndex(key.partition),
@@ -205,16 +230,22 @@ fn source/*>source_partition*/(key: &Key) -> PartitionKey {
 }
 
 /// Returns the name of the consumed partition, for log lines.
-fn name/*>source_label*/(core: &Core, key: &Key) -> String {
-    core.view(|view| label(view.image, source(key)))
+fn source_label(core: &Core, key: &SharePartitionKey) -> String {
+    core.view(|view| partition_label(view.image, source_partition(key)))
 }
 
 /// Logs an error that `count` of `letters` are dropped, with their range of offsets.
-fn tell_dropped/*>log_dropped_letters*/(core: &Core, key: &Key, count: usize, letters: &[DeadLetter], reason: &str) {
+fn log_dropped_letters(
+    core: &Core,
+    key: &SharePartitionKey,
+    count: usize,
+    letters: &[DeadLetter],
+    reason: &str,
+) {
     let offset = |letter: Option<&DeadLetter>| letter.map(|letter| letter.offset.0);
     tracing::error!(
         group = key.group,
-        partition = name(core, key),
+        partition = source_label(core, key),
         count,
         first = offset(letters.first()),
         last = offset(letters.last()),

@@ -8,29 +8,29 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{GroupId, NodeId, Offset};
-use corelog_record::{BatchHeader, batches};
+use corelog_record::{BatchHeader, iter_batches};
 
 use super::error::CoordinatorLogError;
 use super::rescue::READ_BYTES_MAX;
 use crate::Error;
 use crate::core::core::Core;
-use crate::remote::{PeerResponse, SegmentPart, SegmentPiece};
-use crate::repair::Driver;
-use crate::repair::blocks::{ANSWER_MAX, RETRY, TRIES_MAX};
+use crate::remote::{PeerResponse, SegmentRequest, SegmentResponse};
+use crate::repair::RepairDriver;
+use crate::repair::blocks::{FETCH_TIMEOUT, REPAIR_ATTEMPTS_MAX, RETRY_DELAY};
 use crate::shard::rescue::learners;
 
 /// The factor by which a read shrinks after a learner has refused it with a storage error.
 const READ_SHRINK_FACTOR: u32 = 4;
 
 /// A record batch read from a learner, with its parsed header.
-type Batch/*>LearnerBatch*/ = (BatchHeader, Bytes);
+type LearnerBatch = (BatchHeader, Bytes);
 
 /// The earliest batches of a range that any learner has.
 pub(super) struct LearnerRead {
     /// The first offset of the range that a learner could supply, or the range's end if there is
     /// none.
     pub(super) from: Offset,
-    pub(super) batches: Vec<Batch>,
+    pub(super) batches: Vec<LearnerBatch>,
 }
 
 /// Searches the learners for the earliest batches of `lost`. If they lack its start, the search may
@@ -51,22 +51,22 @@ pub(super) async fn read_from_learners(
         return Ok(earliest);
     }
     // Retry, because a connection may not be open yet, and a disk error may be transient.
-    for _ in 0..TRIES_MAX {
-        let batches = read_from_any(core, group, lost.clone()).await?;
+    for _ in 0..REPAIR_ATTEMPTS_MAX {
+        let batches = read_from_any_learner(core, group, lost.clone()).await?;
         if !batches.is_empty() {
             return Ok(LearnerRead {
                 from: lost.start,
                 batches,
             });
         }
-        core.rt.sleep(RETRY).await;
+        core.rt.sleep(RETRY_DELAY).await;
     }
     // The learners may lack only the start. Steps double until one reaches records, and then halve.
     let mut lacking = lost.start;
     while earliest.from.0 - lacking.0 > 1 {
         let step = (lacking.0 - lost.start.0 + 1).min((earliest.from.0 - lacking.0) / 2);
         let probed = lacking.plus(step);
-        let probed_batches = read_from_any(core, group, probed..lost.end).await?;
+        let probed_batches = read_from_any_learner(core, group, probed..lost.end).await?;
         if probed_batches.is_empty() {
             lacking = probed;
         } else {
@@ -80,31 +80,34 @@ pub(super) async fn read_from_learners(
 }
 
 /// Returns batches from the start of `wanted` on, from the first learner that has that start.
-async fn read_from_any/*>read_from_any_learner*/(
+async fn read_from_any_learner(
     core: &Rc<Core>,
     group: GroupId,
     wanted: Range<Offset>,
-) -> Result<Vec<Batch>, CoordinatorLogError> {
+) -> Result<Vec<LearnerBatch>, CoordinatorLogError> {
     let mut silent_node = None;
     for learner in core.shard.with(|shard| learners(shard, group)) {
-        if core.stopping() {
+        if core.is_shutting_down() {
             return Err(CoordinatorLogError::Stopping);
         }
         let Some(received) = read_batches(core, learner.node, group, wanted.start).await else {
-            silent_node = silent_node.or(learner.must_answer.then_some(learner.node));
+            silent_node = silent_node.or(learner.must_respond.then_some(learner.node));
             continue;
         };
-        let is_usable = |(header, _): &Batch| {
+        let is_usable = |(header, _): &LearnerBatch| {
             let is_wanted = header.base_offset < wanted.end && header.next_offset() > wanted.start;
             is_wanted && !is_outdated(core, group, header)
         };
-        let usable: Vec<Batch> = received.into_iter().take_while(is_usable).collect();
+        let usable: Vec<LearnerBatch> = received.into_iter().take_while(is_usable).collect();
         if !usable.is_empty() {
             return Ok(usable);
         }
     }
     match silent_node {
-        Some(node) => Err(CoordinatorLogError::SilentLearner { node, offset: wanted.start }),
+        Some(node) => Err(CoordinatorLogError::SilentLearner {
+            node,
+            offset: wanted.start,
+        }),
         None => Ok(Vec::new()),
     }
 }
@@ -113,7 +116,7 @@ async fn read_from_any/*>read_from_any_learner*/(
 fn is_outdated(core: &Rc<Core>, group: GroupId, header: &BatchHeader) -> bool {
     let known_epoch = core.view(|view| {
         let partition = view.replicas.get(&group)?.partition();
-        partition.epochs().at(header.base_offset)
+        partition.epochs().epoch_at(header.base_offset)
     });
     // Later epochs may have been lost with the records, so a higher one is no contradiction.
     known_epoch.is_some_and(|epoch| header.leader_epoch < epoch)
@@ -126,15 +129,19 @@ async fn read_batches(
     node: NodeId,
     group: GroupId,
     from: Offset,
-) -> Option<Vec<Batch>> {
+) -> Option<Vec<LearnerBatch>> {
     let mut received = BytesMut::new();
     let mut read_bytes = READ_BYTES_MAX;
-    while read_bytes > 0 && !matches!(batches(&received).next(), Some(Ok(_))) {
+    while read_bytes > 0 && !matches!(iter_batches(&received).next(), Some(Ok(_))) {
         let skip = received.len() as u64;
-        let part = SegmentPart::Records { from, skip, bytes: read_bytes };
-        match core.fetch_part(node, group, part, ANSWER_MAX).await? {
-            PeerResponse::Segment(Ok(SegmentPiece::Data(piece))) if piece.is_empty() => break,
-            PeerResponse::Segment(Ok(SegmentPiece::Data(piece))) => {
+        let part = SegmentRequest::Records {
+            from,
+            skip,
+            bytes: read_bytes,
+        };
+        match core.fetch_part(node, group, part, FETCH_TIMEOUT).await? {
+            PeerResponse::Segment(Ok(SegmentResponse::Data(piece))) if piece.is_empty() => break,
+            PeerResponse::Segment(Ok(SegmentResponse::Data(piece))) => {
                 received.extend_from_slice(&piece)
             }
             // The node refuses a read that reaches corruption of its own. A shorter one may not.
@@ -143,7 +150,7 @@ async fn read_batches(
         }
     }
     let received = received.freeze();
-    let complete = batches(&received).map_while(Result::ok);
+    let complete = iter_batches(&received).map_while(Result::ok);
     Some(Vec::from_iter(
         complete.map(|(header, batch)| (header, received.slice_ref(batch))),
     ))

@@ -6,45 +6,47 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::GroupId;
-use corelog_coordinator::Event;
-use corelog_coordinator::transactions::Marked;
+use corelog_coordinator::CoordinatorEvent;
+use corelog_coordinator::transactions::WrittenMarkers;
 
 use crate::Error;
 use crate::api::{MarkerPart, PartitionKey};
-use crate::coordinators::{label, marker_parts};
+use crate::coordinators::{marker_parts, partition_label};
 use crate::core::core::Core;
 use crate::core::permit::wait_for_permit;
 use crate::core::{controller, scatter};
 use crate::shard::Shard;
 use crate::step::effects::Effects;
-use crate::step::job::MarkJob;
+use crate::step::job::WriteMarkersJob;
 
 /// The first pause before failed markers are written again. It doubles with each attempt.
-const RETRY_MIN/*>RETRY_BACKOFF_MIN*/: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The longest pause between two attempts to write markers.
-const RETRY_MAX/*>RETRY_BACKOFF_MAX*/: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The pause between two attempts to catch up with the metadata.
-const LOOK_EVERY/*>METADATA_RETRY_INTERVAL*/: Duration = Duration::from_millis(100);
+const METADATA_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Writes a transaction's markers to all its partitions, and then notifies the coordinator. Ends
 /// early if another instance of the coordinator takes over.
-pub(crate) async fn run(core: &Rc<Core>, job: MarkJob) {
+pub(crate) async fn run(core: &Rc<Core>, job: WriteMarkersJob) {
     let is_current = || {
         core.shard.with(|shard| {
-            let hosted = shard.coordinators_mut().current(job.group, job.instance);
+            let hosted = shard
+                .coordinators_mut()
+                .get_instance_mut(job.group, job.instance);
             hosted.is_some()
         })
     };
-    if !mark_all(core, &job, is_current).await {
+    if !write_all_markers(core, &job, is_current).await {
         return;
     }
     let marked = || {
-        Event::Marked(Marked {
-            id: job.mark.id.clone(),
+        CoordinatorEvent::MarkersWritten(WrittenMarkers {
+            transactional_id: job.mark.transactional_id.clone(),
             producer: job.mark.producer,
         })
     };
-    report(core, job.group, job.instance, marked).await;
+    notify_coordinator(core, job.group, job.instance, marked).await;
 }
 
 /// Writes markers until each partition of the transaction has one or is certainly deleted. Returns
@@ -54,26 +56,32 @@ pub(crate) async fn run(core: &Rc<Core>, job: MarkJob) {
 /// belongs to a new topic. The marker then goes to the old topic, whose leader refuses it, or
 /// accepts it because its metadata is stale too. So names are resolved again for each attempt, and
 /// once more after this node has caught up with the metadata.
-async fn mark_all/*>write_all_markers*/(core: &Rc<Core>, job: &MarkJob, is_current: impl Fn() -> bool) -> bool {
-    let id = &job.mark.id;
+async fn write_all_markers(
+    core: &Rc<Core>,
+    job: &WriteMarkersJob,
+    is_current: impl Fn() -> bool,
+) -> bool {
+    let id = &job.mark.transactional_id;
     let mut done: BTreeSet<PartitionKey> = BTreeSet::new();
-    let mut backoff = RETRY_MIN;
+    let mut backoff = RETRY_BACKOFF_MIN;
     let mut has_warned = false;
     // Check the instance before each attempt. The older protocol keeps the producer's epoch, so a
     // marker that arrives after the next instance's marker would end the producer's next
     // transaction.
-    while is_current() && !core.stopping() {
+    while is_current() && !core.is_shutting_down() {
         let mut parts = core.view(|view| marker_parts(view.image, job));
         parts.retain(|part| !done.contains(&part.key));
         if parts.is_empty() {
-            match known_parts(core, job).await {
-                Some(confirmed) if confirmed.iter().all(|part| done.contains(&part.key)) => return true,
+            match resolve_partitions(core, job).await {
+                Some(confirmed) if confirmed.iter().all(|part| done.contains(&part.key)) => {
+                    return true;
+                }
                 _ => continue,
             }
         }
         let outcomes = scatter::write_markers(core, parts.clone()).await;
         done.extend(parts.iter().map(|part| part.key));
-        let Some(failed) = unmarked(core, id, parts, outcomes) else {
+        let Some(failed) = markers_to_retry(core, id, parts, outcomes) else {
             tracing::warn!(id, "another coordinator ends this transaction");
             return false;
         };
@@ -81,12 +89,12 @@ async fn mark_all/*>write_all_markers*/(core: &Rc<Core>, job: &MarkJob, is_curre
             done.remove(&part.key);
         }
         if let Some((part, error)) = failed.first() {
-            if backoff == RETRY_MAX && !std::mem::replace(&mut has_warned, true) {
-                let partition = core.view(|view| label(view.image, part.key));
+            if backoff == RETRY_BACKOFF_MAX && !std::mem::replace(&mut has_warned, true) {
+                let partition = core.view(|view| partition_label(view.image, part.key));
                 tracing::warn!(id, partition, "the end of a transaction waits: {error}");
             }
             core.rt.sleep(backoff).await;
-            backoff = (backoff * 2).min(RETRY_MAX);
+            backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
         }
     }
     false
@@ -97,7 +105,10 @@ async fn mark_all/*>write_all_markers*/(core: &Rc<Core>, job: &MarkJob, is_curre
 ///
 /// Only the controller quorum can confirm that a partition is deleted. But as long as every name
 /// resolves to a partition, a transaction does not wait for an unreachable controller.
-pub(crate) async fn known_parts/*>resolve_partitions*/(core: &Rc<Core>, job: &MarkJob) -> Option<Vec<MarkerPart>> {
+pub(crate) async fn resolve_partitions(
+    core: &Rc<Core>,
+    job: &WriteMarkersJob,
+) -> Option<Vec<MarkerPart>> {
     let partition_count: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
     let resolve = || core.view(|view| marker_parts(view.image, job));
     let has_controller = || {
@@ -106,21 +117,21 @@ pub(crate) async fn known_parts/*>resolve_partitions*/(core: &Rc<Core>, job: &Ma
             leader.is_some_and(|node| view.can_reach(node))
         })
     };
-    while !core.stopping() {
+    while !core.is_shutting_down() {
         if core.view(|view| view.boot.is_complete())
-            && (!has_controller() || controller::knows_all_topics(core).await)
+            && (!has_controller() || controller::ensure_current_metadata(core).await)
             && (resolve().len() == partition_count || wait_for_permit(core).await.is_ok())
         {
             return Some(resolve());
         }
-        core.rt.sleep(LOOK_EVERY).await;
+        core.rt.sleep(METADATA_RETRY_INTERVAL).await;
     }
     None
 }
 
 /// Returns the markers that must be written again, each with its error. Returns `None` if a newer
 /// coordinator has fenced this one. `id` is the transactional id.
-fn unmarked/*>markers_to_retry*/(
+fn markers_to_retry(
     core: &Core,
     id: &str,
     parts: Vec<MarkerPart>,
@@ -132,7 +143,7 @@ fn unmarked/*>markers_to_retry*/(
             Ok(()) => {}
             // A partition accepts a newer producer epoch only after the open transaction has ended.
             Err(Error::ProducerFenced) => {
-                let partition = core.view(|view| label(view.image, part.key));
+                let partition = core.view(|view| partition_label(view.image, part.key));
                 tracing::warn!(
                     id,
                     partition,
@@ -142,7 +153,7 @@ fn unmarked/*>markers_to_retry*/(
             // The partition accepts no more writes, so waiting for it would block the transactional
             // id.
             Err(Error::ReadOnly(reason)) => {
-                let partition = core.view(|view| label(view.image, part.key));
+                let partition = core.view(|view| partition_label(view.image, part.key));
                 tracing::error!(
                     id,
                     partition,
@@ -158,26 +169,26 @@ fn unmarked/*>markers_to_retry*/(
 
 /// Passes the result of a job to the coordinator, if `instance` is still the current one. Waits
 /// until the log has space for the records that the coordinator will write.
-pub(super) async fn report/*>notify_coordinator*/(
+pub(super) async fn notify_coordinator(
     core: &Rc<Core>,
     group: GroupId,
     instance: u64,
-    make_event: impl Fn() -> Event,
+    make_event: impl Fn() -> CoordinatorEvent,
 ) {
     let try_notify = |shard: &mut Shard, effects: &mut Effects| {
-        let capacity = shard.check_room(group, effects);
-        let Some(hosted) = shard.coordinators_mut().current(group, instance) else {
+        let capacity = shard.check_capacity(group, effects);
+        let Some(hosted) = shard.coordinators_mut().get_instance_mut(group, instance) else {
             return true;
         };
         if let Err(error) = capacity {
-            hosted.tell_starved(&error);
+            hosted.warn_write_blocked(&error);
             return false;
         }
         shard.with_coordinator(group, effects, |hosted, cx| hosted.step(make_event(), cx));
         true
     };
-    while !core.run(try_notify) && !core.stopping() {
-        core.rt.sleep(RETRY_MAX).await;
+    while !core.run(try_notify) && !core.is_shutting_down() {
+        core.rt.sleep(RETRY_BACKOFF_MAX).await;
     }
 }
 

@@ -4,44 +4,44 @@ use corelog_base::{
     CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs,
     TopicId,
 };
-use corelog_cluster::{Partition, Record, TopicCreated};
-use corelog_coordinator::Producer;
-use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
+use corelog_cluster::{MetadataRecord, PartitionRegistration, TopicCreated};
+use corelog_coordinator::ProducerIdAndEpoch;
+use corelog_coordinator::transactions::{PendingMarkers, TxnPartitionSet, TxnProtocol};
 use corelog_rt::Shared;
 
 use super::*;
-use crate::api::{Leadership, Produced, Quorum};
-use crate::core::testing::{Bench, TOPIC, check, member};
-use crate::metadata::Fresh;
+use crate::api::{Leadership, ProducedBatch, QuorumStatus};
+use crate::core::testing::{CoreFixture, TOPIC, check, member};
+use crate::metadata::UpdateContent;
 use crate::remote::PeerResponse;
-use crate::shard::lifecycle::applied;
+use crate::shard::lifecycle::handle_update_applied;
 
 const CONTROLLER: NodeId = NodeId(2);
 const OLD_LEADER: NodeId = NodeId(3);
 const NEW_LEADER: NodeId = NodeId(4);
-const WRITTEN: Produced = Produced {
-    base: Offset(1),
+const WRITTEN: ProducedBatch = ProducedBatch {
+    base_offset: Offset(1),
     log_start: Offset(0),
     append_time: TimestampMs::NONE,
 };
 
-fn lead/*>set_leader*/(bench: &Bench, group: GroupId, node: NodeId) {
+fn set_leader(bench: &CoreFixture, group: GroupId, node: NodeId) {
     let leader = Some(node);
     let epoch = LeaderEpoch(1);
     let leadership = Leadership { leader, epoch };
     bench
-        .here
+        .core
         .shard
         .with(|shard| shard.leaders_mut().set(group, leadership));
 }
 
 /// Replaces the topic `t` by a new one of the same name, led by [`NEW_LEADER`].
-fn make_again/*>recreate_topic*/(bench: &Bench) {
+fn recreate_topic(bench: &CoreFixture) {
     let group = GroupId(200);
     let created = TopicCreated {
         id: TopicId([4; 16]),
         name: "t".into(),
-        partitions: vec![Partition {
+        partitions: vec![PartitionRegistration {
             index: PartitionIndex(0),
             group,
             replicas: vec![member(NEW_LEADER.0)],
@@ -49,57 +49,60 @@ fn make_again/*>recreate_topic*/(bench: &Bench) {
         }],
         configs: Default::default(),
     };
-    bench.here.shard.with(|shard| {
+    bench.core.shard.with(|shard| {
         if shard.image().topic(TOPIC).is_some() {
-            for record in [Record::TopicDeleted(TOPIC), Record::TopicCreated(created)] {
+            for record in [
+                MetadataRecord::TopicDeleted(TOPIC),
+                MetadataRecord::TopicCreated(created),
+            ] {
                 let _ = shard.image_mut().apply(&record);
             }
         }
     });
-    lead(bench, group, NEW_LEADER);
+    set_leader(bench, group, NEW_LEADER);
 }
 
-fn job/*>abort_job*/() -> MarkJob {
-    let mark = Mark {
-        id: "id".into(),
-        producer: Producer {
+fn abort_job() -> WriteMarkersJob {
+    let mark = PendingMarkers {
+        transactional_id: "id".into(),
+        producer: ProducerIdAndEpoch {
             id: ProducerId(5),
             epoch: ProducerEpoch(1),
         },
-        protocol: Protocol::Epochs,
+        protocol: TxnProtocol::EpochPerTransaction,
         committed: false,
-        partitions: Partitions::from([("t".into(), BTreeSet::from([0]))]),
+        partitions: TxnPartitionSet::from([("t".into(), BTreeSet::from([0]))]),
     };
-    MarkJob {
+    WriteMarkersJob {
         group: GroupId::default(),
         instance: 1,
-        epoch: 1,
+        coordinator_epoch: 1,
         mark,
     }
 }
 
 /// Checks that the marker reaches the new topic. The old topic's leader responds with
 /// `old_outcome`. This node learns of the new topic when it sends a request to `trigger`.
-fn check_marked(old_outcome: Result<Produced, Error>, trigger: NodeId) {
+fn check_marked(old_outcome: Result<ProducedBatch, Error>, trigger: NodeId) {
     check(4, move |bench| async move {
-        bench.hear([Fresh::Complete]);
+        bench.publish_metadata([UpdateContent::Complete]);
         // Confirm the start's updates for the silent second core, or this node would wait for it.
         for version in 1..=2 {
             bench
-                .here
-                .run(|shard, effects| applied(shard, CoreId(1), version, effects));
+                .core
+                .run(|shard, effects| handle_update_applied(shard, CoreId(1), version, effects));
         }
-        bench.learn(&[OLD_LEADER.0]);
-        lead(&bench, GroupId::METADATA, CONTROLLER);
+        bench.add_topic_led_by(&[OLD_LEADER.0]);
+        set_leader(&bench, GroupId::METADATA, CONTROLLER);
         let ended = Shared::new(None);
         let is_marked = Shared::new(false);
-        let core = Rc::clone(&bench.here);
+        let core = Rc::clone(&bench.core);
         let end = ended.clone();
-        bench.here.rt.spawn(async move {
-            let is_done = mark_all(&core, &job(), || true).await;
+        bench.core.rt.spawn(async move {
+            let is_done = write_all_markers(&core, &abort_job(), || true).await;
             end.with(|end| *end = Some(is_done));
         });
-        let quorum = Quorum {
+        let quorum = QuorumStatus {
             leader: CONTROLLER,
             epoch: LeaderEpoch(1),
             high_watermark: 0,
@@ -107,10 +110,10 @@ fn check_marked(old_outcome: Result<Produced, Error>, trigger: NodeId) {
             voters: vec![CONTROLLER],
         };
         for _ in 0..100 {
-            bench.here.rt.sleep(Duration::from_millis(1)).await;
-            bench.answer(|node| {
+            bench.core.rt.sleep(Duration::from_millis(1)).await;
+            bench.respond_by_node(|node| {
                 if node == trigger {
-                    make_again(&bench);
+                    recreate_topic(&bench);
                 }
                 is_marked.with(|is_marked| *is_marked |= node == NEW_LEADER);
                 Some(match node {

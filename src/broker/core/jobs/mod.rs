@@ -3,7 +3,7 @@
 //!
 //! `dispatch.rs` starts every job. Those of replication and repair live in their own folders.
 
-mod aside/*>aborted_spill*/;
+mod aborted_spill;
 mod dead_letters;
 mod dispatch;
 mod error;

@@ -4,15 +4,15 @@ use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset};
 
-use super::aside;
+use super::aborted_spill;
 use crate::api::items::FetchItem;
-use crate::api::{Fetched, Isolation, OffsetFound};
+use crate::api::{FetchedPartition, Isolation, OffsetLookupResult};
 use crate::core::core::Core;
-use crate::replica::Share;
+use crate::replica::PartitionReadOptions;
 use crate::shard::{Shard, requests};
-use crate::step::job::{FetchJob, OffsetsJob, Part, Sought};
-use crate::step::message::{FetchReply, Reply, ReplyTo};
-use crate::util::turns::Turn;
+use crate::step::job::{FetchJob, ListOffsetsJob, OffsetLookup, PartitionRead};
+use crate::step::message::{ReplyTo, ShardFetchReply, ShardReply};
+use crate::util::fair_semaphore::FairPermit;
 use crate::{Error, Result};
 
 /// The maximum number of concurrent disk reads per core for clients.
@@ -22,31 +22,32 @@ use crate::{Error, Result};
 pub(crate) const DISK_TURNS: u64 = 32;
 
 /// Reads the partitions of a fetch that need the disk, and sends the reply.
-pub(super) async fn fetch/*>run_fetch*/(core: &Rc<Core>, job: FetchJob) {
+pub(super) async fn run_fetch(core: &Rc<Core>, job: FetchJob) {
     let mut outcomes = Vec::new();
     for (item, part) in job.items.iter().zip(job.parts) {
-        outcomes.push(read_part(core, job.reply_to, item, job.isolation, part).await);
+        outcomes.push(read_partition(core, job.reply_to, item, job.isolation, part).await);
     }
     // Some partitions were skipped to leave space for the disk reads. Those reads may have returned
     // nothing, after compaction or an error. Then read the skipped partitions now, or they would
     // starve.
-    let has_batches = |outcome: &Result<Fetched>| {
+    let has_batches = |outcome: &Result<FetchedPartition>| {
         let fetched = outcome.as_ref();
         fetched.is_ok_and(|fetched| !fetched.batches.is_empty())
     };
     let mut is_empty = !outcomes.iter().any(has_batches);
     for (item, outcome) in job.items.iter().zip(&mut outcomes) {
-        if is_empty && outcome.as_ref().is_ok_and(|fetched| fetched.is_cut) {
-            let options = Share {
+        if is_empty && outcome.as_ref().is_ok_and(|fetched| fetched.has_more) {
+            let options = PartitionReadOptions {
                 source: job.source,
                 isolation: job.isolation,
                 bytes_max: job.bytes_max,
-                is_first: true,
+                min_one_batch: true,
             };
-            let read = |shard: &mut Shard| requests::read(shard, item, options);
-            *outcome = read_part(
+            let read = |shard: &mut Shard| requests::read_partition(shard, item, options);
+            *outcome = read_partition(
                 core,
-                job.reply_to, item,
+                job.reply_to,
+                item,
                 job.isolation,
                 core.shard.with(read),
             )
@@ -54,31 +55,37 @@ pub(super) async fn fetch/*>run_fetch*/(core: &Rc<Core>, job: FetchJob) {
             is_empty = !has_batches(outcome);
         }
     }
-    let armed = job.armed;
-    core.deliver(job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
+    let armed = job.has_watch;
+    core.deliver_reply(
+        job.reply_to,
+        ShardReply::Fetch(ShardFetchReply {
+            outcomes,
+            has_watch: armed,
+        }),
+    );
 }
 
 /// Completes the fetch of one partition: reads its batches from disk if needed, and adds their
 /// aborted transactions.
-async fn read_part/*>read_partition*/(
+async fn read_partition(
     core: &Rc<Core>,
     reply_to: ReplyTo,
     item: &FetchItem,
     isolation: Isolation,
-    part: Part,
-) -> Result<Fetched> {
+    part: PartitionRead,
+) -> Result<FetchedPartition> {
     // `compacted_at_read` is how far the log was compacted when the batches were read. It is `None`
     // while they are still to be read.
     let (mut fetched, plan, mut compacted_at_read) = match part {
-        Part::Done(outcome) => return outcome,
-        Part::Unnamed {
+        PartitionRead::Done(outcome) => return outcome,
+        PartitionRead::NeedsAborted {
             fetched,
-            compacted,
+            compacted_end: compacted,
             plan,
         } => (fetched, plan, Some(compacted)),
-        Part::Disk { fetched, plan } => (fetched, plan, None),
+        PartitionRead::NeedsDisk { fetched, plan } => (fetched, plan, None),
     };
-    let _turn = turn(core, reply_to, item.group).await?;
+    let _turn = wait_for_disk_turn(core, reply_to, item.group).await?;
     // The loop repeats only if a segment is compacted for the first time during the read.
     loop {
         let compacted = match compacted_at_read.take() {
@@ -87,56 +94,62 @@ async fn read_part/*>read_partition*/(
                 let batches = plan.run_paced(&core.log).await.map_err(|error| {
                     let from = Some(item.offset);
                     core.shard
-                        .with(|shard| read_failed(shard, item.group, from, &error))
+                        .with(|shard| map_read_error(shard, item.group, from, &error))
                 })?;
-                fetched = fetched.filled(batches, plan.upto, plan.first_whole);
+                fetched = fetched.with_batches(batches, plan.end, plan.at_least_one);
                 let bytes = fetched.bytes();
                 core.shard
                     .with(|shard| shard.counters_mut().fetched_bytes += bytes);
-                core.log.compacted_upto(item.group)
+                core.log.compacted_end(item.group)
             }
         };
-        match aside::name_aborted(core, item, isolation, fetched, compacted).await? {
-            aside::Listed::Complete(complete) => return Ok(complete),
-            aside::Listed::Outdated(outdated) => fetched = outdated,
+        match aborted_spill::add_aborted_transactions(core, item, isolation, fetched, compacted)
+            .await?
+        {
+            aborted_spill::SpillLookupOutcome::Complete(complete) => return Ok(complete),
+            aborted_spill::SpillLookupOutcome::Outdated(outdated) => fetched = outdated,
         }
     }
 }
 
 /// Runs the lookups of a ListOffsets request one by one, and sends the reply.
-pub(super) async fn offsets/*>run_offset_lookups*/(core: &Rc<Core>, job: OffsetsJob) {
+pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
     let mut outcomes = Vec::new();
-    for lookup in job.sought {
-        outcomes.push(seek(core, job.reply_to, lookup).await);
+    for lookup in job.lookups {
+        outcomes.push(look_up_offset(core, job.reply_to, lookup).await);
     }
-    core.deliver(job.reply_to, Reply::Offsets(outcomes));
+    core.deliver_reply(job.reply_to, ShardReply::ListOffsets(outcomes));
 }
 
 /// Searches the log for the first offset at or after a time, or for that of the largest timestamp.
 /// Returns at once if `lookup` already has its result.
-async fn seek/*>look_up_offset*/(core: &Core, reply_to: ReplyTo, lookup: Sought) -> Result<OffsetFound> {
+async fn look_up_offset(
+    core: &Core,
+    reply_to: ReplyTo,
+    lookup: OffsetLookup,
+) -> Result<OffsetLookupResult> {
     let (group, time, offsets) = match lookup {
-        Sought::Known(outcome) => return outcome,
-        Sought::AtTime {
+        OffsetLookup::Done(outcome) => return outcome,
+        OffsetLookup::AtTime {
             group,
             time,
             offsets,
         } => (group, Some(time), offsets),
-        Sought::MaxTimestamp { group, offsets } => (group, None, offsets),
+        OffsetLookup::MaxTimestamp { group, offsets } => (group, None, offsets),
     };
-    let _turn = turn(core, reply_to, group).await?;
+    let _turn = wait_for_disk_turn(core, reply_to, group).await?;
     let result = match time {
         Some(time) => core.log.offset_at_time_within(group, time, offsets).await,
         None => core.log.max_timestamp_within(group, offsets).await,
     };
     core.shard.with(|shard| match result {
-        Ok(None) => Ok(OffsetFound::NONE),
-        Ok(Some((offset, timestamp))) => Ok(OffsetFound {
+        Ok(None) => Ok(OffsetLookupResult::NONE),
+        Ok(Some((offset, timestamp))) => Ok(OffsetLookupResult {
             offset,
             timestamp,
             epoch: requests::epoch_at(shard, group, offset),
         }),
-        Err(error) => Err(read_failed(shard, group, None, &error)),
+        Err(error) => Err(map_read_error(shard, group, None, &error)),
     })
 }
 
@@ -144,8 +157,12 @@ async fn seek/*>look_up_offset*/(core: &Core, reply_to: ReplyTo, lookup: Sought)
 ///
 /// # Errors
 /// `TimedOut` if the requester has stopped waiting meanwhile.
-async fn turn/*>wait_for_disk_turn*/(core: &Core, reply_to: ReplyTo, group: GroupId) -> Result<Turn<'_, GroupId>> {
-    let turn = core.disk_turns.take(group).await;
+async fn wait_for_disk_turn(
+    core: &Core,
+    reply_to: ReplyTo,
+    group: GroupId,
+) -> Result<FairPermit<'_, GroupId>> {
+    let turn = core.disk_turns.acquire(group).await;
     if core.is_abandoned(reply_to) {
         Err(Error::TimedOut)
     } else {
@@ -155,14 +172,14 @@ async fn turn/*>wait_for_disk_turn*/(core: &Core, reply_to: ReplyTo, group: Grou
 
 /// Converts a failed disk read to the error for the client. If the partition is no longer served,
 /// returns that error instead.
-fn read_failed/*>map_read_error*/(
+fn map_read_error(
     shard: &Shard,
     group: GroupId,
     from: Option<Offset>,
     error: &corelog_log::Error,
 ) -> Error {
     match shard.reader(group) {
-        Ok(reader) => reader.failed(from, error),
+        Ok(reader) => reader.map_read_error(from, error),
         Err(not_served) => not_served,
     }
 }

@@ -3,49 +3,54 @@
 use std::path::PathBuf;
 
 use corelog_base::LeaderEpoch;
-use corelog_consensus::Spec;
+use corelog_consensus::GroupSpec;
 use corelog_coordinator::groups::{
-    Commit, CommitPartition, CommitTopic, Fetch, Membership, Reply, Request,
+    CommitPartition, CommitTopic, GroupReply, GroupRequest, MemberIdentity, OffsetCommitParams,
+    OffsetFetchParams,
 };
-use corelog_coordinator::{Kind as CoordinatorKind, Reply as CoordinatorReply, Request as CoordinatorRequest};
-use corelog_log::{Event, GroupConfig};
+use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
+use corelog_log::{GroupConfig, LogEvent};
 use corelog_sim::Simulated;
 
 use super::*;
 use crate::Broker;
 use crate::api::PartitionKey;
-use crate::core::testing::{Bench, check, grows};
-use crate::metadata::Fresh;
-use crate::repair::Driver;
-use crate::shard::log_events;
-use crate::shard::rescue::known;
+use crate::core::testing::{CoreFixture, check, grow_to_three_replicas};
+use crate::metadata::UpdateContent;
+use crate::repair::RepairDriver;
+use crate::shard::handle_log_events;
+use crate::shard::rescue::export_coordinator_state;
 
-const GROUPS/*>GROUP_COUNT*/: i64 = 300;
+const GROUP_COUNT: i64 = 300;
 
 /// Sends a request to the group coordinator in partition `key`, and retries until it succeeds.
-async fn ask/*>call_coordinator*/(bench: &Bench, key: PartitionKey, request: Request) -> Reply {
-    let broker = Broker(bench.here.clone());
+async fn call_coordinator(
+    bench: &CoreFixture,
+    key: PartitionKey,
+    request: GroupRequest,
+) -> GroupReply {
+    let broker = Broker(bench.core.clone());
     loop {
         let attempt = CoordinatorRequest::Group(request.clone());
-        let call = broker.coordinate_at(key, attempt, Duration::from_secs(1));
+        let call = broker.call_coordinator_at(key, attempt, Duration::from_secs(1));
         match call.await {
             Ok(CoordinatorReply::Group(reply)) => return reply,
             // The coordinator is still loading.
-            _ => bench.here.rt.sleep(POLL).await,
+            _ => bench.core.rt.sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-fn commit(group: i64) -> Request {
+fn commit(group: i64) -> GroupRequest {
     let partition = CommitPartition {
         partition: 0,
         offset: Offset(group),
         leader_epoch: LeaderEpoch::UNKNOWN,
         metadata: "m".repeat(1_000),
     };
-    Request::Commit(Commit {
+    GroupRequest::Commit(OffsetCommitParams {
         group: group.to_string(),
-        membership: Membership {
+        membership: MemberIdentity {
             generation: -1,
             member: String::new(),
             instance: None,
@@ -59,8 +64,8 @@ fn commit(group: i64) -> Request {
     })
 }
 
-fn fetch(group: i64) -> Request {
-    Request::Fetch(Fetch {
+fn fetch(group: i64) -> GroupRequest {
+    GroupRequest::Fetch(OffsetFetchParams {
         group: group.to_string(),
         membership: None,
         topics: None,
@@ -68,11 +73,11 @@ fn fetch(group: i64) -> Request {
     })
 }
 
-/// Commits offsets for [`GROUPS`] consumer groups, and corrupts the first segment. Returns the
+/// Commits offsets for [`GROUP_COUNT`] consumer groups, and corrupts the first segment. Returns the
 /// partition, its Raft group, and each consumer group's OffsetFetch reply.
-async fn damaged/*>set_up_corrupt_log*/(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
-    let (key, spec) = bench.create_lone(CoordinatorKind::Groups.topic());
-    let core = &bench.here;
+async fn set_up_corrupt_log(bench: &CoreFixture) -> (PartitionKey, GroupId, Vec<GroupReply>) {
+    let (key, spec) = bench.create_single_replica(CoordinatorKind::Groups.topic());
+    let core = &bench.core;
     let group = spec.group;
     let config = GroupConfig {
         segment_bytes_max: 64 << 10,
@@ -80,37 +85,43 @@ async fn damaged/*>set_up_corrupt_log*/(bench: &Bench) -> (PartitionKey, GroupId
     };
     core.log.configure(group, config);
     let mut expected = Vec::new();
-    for id in 0..GROUPS {
-        ask(bench, key, commit(id)).await;
-        expected.push(ask(bench, key, fetch(id)).await);
+    for id in 0..GROUP_COUNT {
+        call_coordinator(bench, key, commit(id)).await;
+        expected.push(call_coordinator(bench, key, fetch(id)).await);
     }
     core.rt.sleep(Duration::from_secs(1)).await;
     core.rt.host().disk(|disk| {
         let is_first = |path: &PathBuf| path.ends_with("00000000000000000000.log");
         let mut files = disk.files().into_iter().map(|(path, _)| path);
         let path = files.find(is_first).expect("it is settled");
-        disk.flip(&path, 5_000, 1);
+        disk.flip_bits(&path, 5_000, 1);
     });
     (key, group, expected)
 }
 
 /// Reports to the shard that the first offset of `group` is corrupt.
-fn tell/*>report_corruption*/(bench: &Bench, group: GroupId) {
+fn report_corruption(bench: &CoreFixture, group: GroupId) {
     let range = Offset(0)..Offset(1);
-    let events = vec![Event::Corrupt { group, range }];
-    bench.here.run(|shard, effects| log_events(shard, events, effects));
+    let events = vec![LogEvent::Corrupt { group, range }];
+    bench
+        .core
+        .run(|shard, effects| handle_log_events(shard, events, effects));
 }
 
 /// The coordinator still has the corrupt records in memory, since it wrote or loaded them.
 #[test]
 fn groups_keep_their_offsets_where_a_log_is_corrupted_after_it_was_read() {
     check(1, |bench| async move {
-        let (key, group, expected) = damaged(&bench).await;
-        tell(&bench, group);
-        let serves = |shard: &mut Shard| shard.coordinators_mut().serves(group);
-        assert!(!bench.here.shard.with(serves));
+        let (key, group, expected) = set_up_corrupt_log(&bench).await;
+        report_corruption(&bench, group);
+        let serves = |shard: &mut Shard| shard.coordinators_mut().is_loaded(group);
+        assert!(!bench.core.shard.with(serves));
         for (id, expected) in (0..).zip(expected) {
-            assert_eq!(ask(&bench, key, fetch(id)).await, expected, "group {id}");
+            assert_eq!(
+                call_coordinator(&bench, key, fetch(id)).await,
+                expected,
+                "group {id}"
+            );
         }
     });
 }
@@ -119,14 +130,14 @@ fn groups_keep_their_offsets_where_a_log_is_corrupted_after_it_was_read() {
 #[test]
 fn a_corrupt_log_is_rebuilt_while_others_learn_from_it() {
     check(3, |bench| async move {
-        let (key, group, expected) = damaged(&bench).await;
-        bench.hear([Fresh::Records(vec![grows()])]);
-        bench.here.rt.sleep(Duration::from_secs(2)).await;
+        let (key, group, expected) = set_up_corrupt_log(&bench).await;
+        bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
+        bench.core.rt.sleep(Duration::from_secs(2)).await;
         // By now its coordinator has loaded again, as far as it could.
-        tell(&bench, group);
-        let last = ask(&bench, key, fetch(GROUPS - 1)).await;
+        report_corruption(&bench, group);
+        let last = call_coordinator(&bench, key, fetch(GROUP_COUNT - 1)).await;
         assert_eq!(last, expected[expected.len() - 1]);
-        let is_repairing = bench.here.repair(|cx| cx.state.is_repairing(group));
+        let is_repairing = bench.core.repair(|cx| cx.state.is_repairing(group));
         assert!(!is_repairing, "nobody else has it");
     });
 }
@@ -135,20 +146,20 @@ fn a_corrupt_log_is_rebuilt_while_others_learn_from_it() {
 #[test]
 fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
     check(1, |bench| async move {
-        let (key, group, expected) = damaged(&bench).await;
-        let host = bench.here.rt.host();
+        let (key, group, expected) = set_up_corrupt_log(&bench).await;
+        let host = bench.core.rt.host();
         host.disk(|disk| disk.faults.capacity_bytes = Some(1));
-        while bench.here.log.admit(group, 0).is_ok() {
-            bench.here.rt.sleep(POLL).await;
+        while bench.core.log.admit(group, 0).is_ok() {
+            bench.core.rt.sleep(POLL_INTERVAL).await;
         }
-        tell(&bench, group);
+        report_corruption(&bench, group);
         assert!(
             bench
-                .here
+                .core
                 .shard
-                .with(|shard| shard.coordinators_mut().serves(group))
+                .with(|shard| shard.coordinators_mut().is_loaded(group))
         );
-        assert_eq!(ask(&bench, key, fetch(7)).await, expected[7]);
+        assert_eq!(call_coordinator(&bench, key, fetch(7)).await, expected[7]);
     });
 }
 
@@ -157,10 +168,10 @@ fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
 #[test]
 fn a_stop_writes_down_what_a_coordinator_knew() {
     check(1, |bench| async move {
-        let (_, group, _) = damaged(&bench).await;
-        tell(&bench, group);
-        Broker(bench.here.clone()).drain().await;
-        let files = bench.here.rt.host().disk(|disk| disk.files());
+        let (_, group, _) = set_up_corrupt_log(&bench).await;
+        report_corruption(&bench, group);
+        Broker(bench.core.clone()).drain().await;
+        let files = bench.core.rt.host().disk(|disk| disk.files());
         let is_rescued = |(path, _): &(PathBuf, u64)| path.starts_with("/data/rescued");
         assert!(files.iter().any(is_rescued), "{files:?}");
     });
@@ -171,11 +182,12 @@ fn a_stop_writes_down_what_a_coordinator_knew() {
 #[test]
 fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.create_lone(CoordinatorKind::Groups.topic());
-        let core = &bench.here;
-        ask(&bench, key, commit(7)).await;
-        let expected = ask(&bench, key, fetch(7)).await;
-        bench.hear([Fresh::Records(vec![grows()])]);
+        let (key, GroupSpec { group, .. }) =
+            bench.create_single_replica(CoordinatorKind::Groups.topic());
+        let core = &bench.core;
+        call_coordinator(&bench, key, commit(7)).await;
+        let expected = call_coordinator(&bench, key, fetch(7)).await;
+        bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         core.rt.sleep(Duration::from_secs(2)).await;
         let members = |shard: &mut Shard| {
             let configuration = shard.view().consensus.configuration(group);
@@ -183,38 +195,44 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         };
         assert_eq!(core.shard.with(members), Some(3));
         let batches = core
-            .run(|shard, effects| known(shard, group, effects))
+            .run(|shard, effects| export_coordinator_state(shard, group, effects))
             .unwrap()
             .batches;
-        let (path, term) = core.shard.with(|shard| place_of(shard, group)).unwrap();
+        let (path, term) = core
+            .shard
+            .with(|shard| rescue_path_and_term(shard, group))
+            .unwrap();
         let batches = batches.concat();
         core.rt
             .create_dir_all(path.parent().unwrap())
             .await
             .unwrap();
-        let saved = Saved { term, batches }.encode();
+        let saved = RescueFile { term, batches }.encode();
         core.rt.write_small(&path, saved).await.unwrap();
         core.shard
             .with(|shard| shard.coordinators_mut().rescues.expect_file(group));
-        let job = LoadJob {
+        let job = LoadCoordinatorJob {
             group,
             instance: 0,
             from: Offset(0),
             until: Offset(1),
-            is_again: false,
+            is_retry: false,
         };
-        assert!(!restore(core, &job).await.unwrap());
+        assert!(!restore_rescued_records(core, &job).await.unwrap());
         for _ in 0..1_000 {
             let is_shared = core.shard.with(|shard| {
-                let is_old = shard.coordinators_mut().rescues.is_under_way(group);
+                let is_old = shard.coordinators_mut().rescues.is_in_progress(group);
                 !is_old && members(shard).is_some_and(|members| members > 1)
             });
             let has_file = core.rt.read_small(&path).await.is_ok();
             assert!(!is_shared || !has_file);
             core.rt.sleep(Duration::from_millis(1)).await;
         }
-        assert!(core.rt.read_small(&path).await.is_err(), "the rescue has not finished");
+        assert!(
+            core.rt.read_small(&path).await.is_err(),
+            "the rescue has not finished"
+        );
         assert_eq!(core.shard.with(members), Some(3));
-        assert_eq!(ask(&bench, key, fetch(7)).await, expected);
+        assert_eq!(call_coordinator(&bench, key, fetch(7)).await, expected);
     });
 }

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use corelog_base::Gathered;
+use corelog_base::GatheredBytes;
 use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
 use rkyv::bytecheck::CheckBytes;
 use rkyv::ser::allocator::ArenaHandle;
@@ -22,7 +22,7 @@ where
     T: WireType + for<'a> From<&'a PeerRequest> + TryInto<PeerRequest>,
     FrameError: From<T::Error>,
 {
-    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
         header.encode_with([T::from(request).to_archive()])
     }
 
@@ -36,7 +36,7 @@ where
     T: WireType + for<'a> From<&'a PeerResponse> + TryInto<PeerResponse>,
     FrameError: From<T::Error>,
 {
-    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> Gathered {
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
         header.encode_with([T::from(response).to_archive()])
     }
 

@@ -7,7 +7,7 @@
 //! | n | the client's archive |
 //! | rest | the body of the inner request's frame |
 
-use corelog_base::{CoreId, Gathered};
+use corelog_base::{CoreId, GatheredBytes};
 use corelog_cluster::{decode_caller, encode_caller};
 
 use super::traits::{RequestCodec, wrong_codec};
@@ -20,7 +20,7 @@ use crate::remote::header::{HEADER_BYTES, RequestHeader};
 pub(in crate::remote) struct EnvelopeCodec;
 
 impl RequestCodec for EnvelopeCodec {
-    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
         let PeerRequest::Admin(AdminRequest::Envelope(caller, inner)) = request else {
             wrong_codec()
         };

@@ -3,7 +3,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{CollectTree, NodeId};
-use corelog_cluster::FileReport;
+use corelog_cluster::ConfigFileReport;
 
 use super::traits::wrong_codec;
 use crate::api::admin::AdminRequest;
@@ -20,7 +20,7 @@ pub(in crate::remote) struct FileReportV1 {
 
 impl From<&PeerRequest> for FileReportV1 {
     fn from(request: &PeerRequest) -> Self {
-        let PeerRequest::Admin(AdminRequest::ReportFile(report)) = request else {
+        let PeerRequest::Admin(AdminRequest::ReportConfigFile(report)) = request else {
             wrong_codec()
         };
         Self {
@@ -33,7 +33,7 @@ impl From<&PeerRequest> for FileReportV1 {
 
 impl From<FileReportV1> for PeerRequest {
     fn from(report: FileReportV1) -> Self {
-        Self::Admin(AdminRequest::ReportFile(FileReport {
+        Self::Admin(AdminRequest::ReportConfigFile(ConfigFileReport {
             node: NodeId(report.node),
             incarnation: report.incarnation,
             values: report.values.into_iter().collect_tree(),

@@ -9,7 +9,7 @@ use super::traits::wrong_codec;
 use super::v1::ErrorV1;
 use crate::Error;
 use crate::api::OffsetQuery;
-use crate::remote::frame::{Forwarded, FrameError, PeerRequest, PeerResponse};
+use crate::remote::frame::{ForwardedRequest, FrameError, PeerRequest, PeerResponse};
 
 // The special timestamps of an offset lookup, as in Kafka's ListOffsets.
 const LATEST_TIMESTAMP: i64 = -1;
@@ -31,9 +31,9 @@ pub(in crate::remote) enum ForwardedV1 {
     },
     /// Looks up the offset for a time, or for one of the negative special timestamps of
     /// ListOffsets.
-    Offset/*>ListOffset*/ {
+    ListOffset {
         group: u64,
-        at/*>timestamp*/: i64,
+        timestamp: i64,
     },
 }
 
@@ -47,17 +47,17 @@ impl From<&PeerRequest> for ForwardedV1 {
             wrong_codec()
         };
         match forwarded {
-            Forwarded::Read(GroupId(group), Offset(offset)) => Self::Read {
+            ForwardedRequest::Read(GroupId(group), Offset(offset)) => Self::Read {
                 group: *group,
                 offset: *offset,
             },
-            Forwarded::Append(GroupId(group), _, batch) => Self::Append {
+            ForwardedRequest::Append(GroupId(group), _, batch) => Self::Append {
                 group: *group,
                 batch: batch.to_vec(),
             },
-            Forwarded::Offset(GroupId(group), query) => Self::Offset {
+            ForwardedRequest::Offset(GroupId(group), query) => Self::ListOffset {
                 group: *group,
-                at: match query {
+                timestamp: match query {
                     OffsetQuery::AtTime(time) => time.0.max(0),
                     OffsetQuery::Latest => LATEST_TIMESTAMP,
                     OffsetQuery::Earliest => EARLIEST_TIMESTAMP,
@@ -75,12 +75,14 @@ impl TryFrom<ForwardedV1> for PeerRequest {
 
     fn try_from(forwarded: ForwardedV1) -> Result<Self, FrameError> {
         Ok(Self::Forwarded(match forwarded {
-            ForwardedV1::Read { group, offset } => Forwarded::Read(GroupId(group), Offset(offset)),
-            ForwardedV1::Append { group, batch } => {
-                let header = corelog_record::verify(&batch).map_err(|_| FrameError)?;
-                Forwarded::Append(GroupId(group), header, Bytes::from(batch).into())
+            ForwardedV1::Read { group, offset } => {
+                ForwardedRequest::Read(GroupId(group), Offset(offset))
             }
-            ForwardedV1::Offset { group, at: timestamp } => {
+            ForwardedV1::Append { group, batch } => {
+                let header = corelog_record::verify_batch(&batch).map_err(|_| FrameError)?;
+                ForwardedRequest::Append(GroupId(group), header, Bytes::from(batch).into())
+            }
+            ForwardedV1::ListOffset { group, timestamp } => {
                 let query = match timestamp {
                     0.. => OffsetQuery::AtTime(TimestampMs(timestamp)),
                     LATEST_TIMESTAMP => OffsetQuery::Latest,
@@ -90,7 +92,7 @@ impl TryFrom<ForwardedV1> for PeerRequest {
                     LATEST_TIERED_TIMESTAMP => OffsetQuery::LatestTiered,
                     _ => return Err(FrameError),
                 };
-                Forwarded::Offset(GroupId(group), query)
+                ForwardedRequest::Offset(GroupId(group), query)
             }
         }))
     }
@@ -102,7 +104,8 @@ impl From<&PeerResponse> for RecordsV1 {
             wrong_codec()
         };
         Self(
-            result.as_ref()
+            result
+                .as_ref()
                 .map(|batches| batches.to_vec())
                 .map_err(ErrorV1::from),
         )

@@ -6,29 +6,29 @@ use corelog_base::{GroupId, Offset, Term};
 use corelog_log::LogEnd;
 
 use super::traits::wrong_codec;
-use crate::api::{Inspected, Inspection};
+use crate::api::{InspectionResult, ReplicaInspection};
 use crate::remote::frame::{PeerRequest, PeerResponse};
 
-/// The wire form of a request to run an [`Inspection`] on the replica of a group.
+/// The wire form of a request to run an [`ReplicaInspection`] on the replica of a group.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum InspectV1 {
     State { group: u64 },
-    Read/*>Scrub*/ { group: u64 },
-    Holds/*>HoldsLog*/ { group: u64, offset: i64, term: u64 },
+    Scrub { group: u64 },
+    HoldsLog { group: u64, offset: i64, term: u64 },
 }
 
 /// The wire form of the response to a replica inspection. It holds `None` if the result is not
 /// available yet.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct InspectedV1(Option<FactsV1>);
+pub(in crate::remote) struct InspectedV1(Option<InspectionResultV1>);
 
-/// The wire form of [`Inspected`].
+/// The wire form of [`InspectionResult`].
 #[derive(Archive, Serialize, Deserialize)]
-struct FactsV1/*>InspectionResultV1*/ {
+struct InspectionResultV1 {
     has_state: bool,
     is_corrupt: bool,
-    is_read/*>is_scrubbed*/: bool,
-    holds/*>holds_log*/: bool,
+    is_scrubbed: bool,
+    holds_log: bool,
 }
 
 impl From<&PeerRequest> for InspectV1 {
@@ -37,9 +37,9 @@ impl From<&PeerRequest> for InspectV1 {
             wrong_codec()
         };
         match inspection {
-            Inspection::State => Self::State { group },
-            Inspection::Read => Self::Read { group },
-            Inspection::Holds(end) => Self::Holds {
+            ReplicaInspection::State => Self::State { group },
+            ReplicaInspection::Scrub => Self::Scrub { group },
+            ReplicaInspection::HoldsLog(end) => Self::HoldsLog {
                 group,
                 offset: end.offset.0,
                 term: end.term.0,
@@ -51,16 +51,16 @@ impl From<&PeerRequest> for InspectV1 {
 impl From<InspectV1> for PeerRequest {
     fn from(request: InspectV1) -> Self {
         let (group, inspection) = match request {
-            InspectV1::State { group } => (group, Inspection::State),
-            InspectV1::Read { group } => (group, Inspection::Read),
-            InspectV1::Holds {
+            InspectV1::State { group } => (group, ReplicaInspection::State),
+            InspectV1::Scrub { group } => (group, ReplicaInspection::Scrub),
+            InspectV1::HoldsLog {
                 group,
                 offset,
                 term,
             } => {
                 let offset = Offset(offset);
                 let term = Term(term);
-                (group, Inspection::Holds(LogEnd { offset, term }))
+                (group, ReplicaInspection::HoldsLog(LogEnd { offset, term }))
             }
         };
         Self::Inspect(GroupId(group), inspection)
@@ -72,22 +72,22 @@ impl From<&PeerResponse> for InspectedV1 {
         let PeerResponse::Inspected(result) = response else {
             wrong_codec()
         };
-        Self(result.map(|result| FactsV1 {
+        Self(result.map(|result| InspectionResultV1 {
             has_state: result.has_state,
             is_corrupt: result.is_corrupt,
-            is_read: result.is_read,
-            holds: result.holds,
+            is_scrubbed: result.is_scrubbed,
+            holds_log: result.holds_log,
         }))
     }
 }
 
 impl From<InspectedV1> for PeerResponse {
     fn from(InspectedV1(result): InspectedV1) -> Self {
-        Self::Inspected(result.map(|result| Inspected {
+        Self::Inspected(result.map(|result| InspectionResult {
             has_state: result.has_state,
             is_corrupt: result.is_corrupt,
-            is_read: result.is_read,
-            holds: result.holds,
+            is_scrubbed: result.is_scrubbed,
+            holds_log: result.holds_log,
         }))
     }
 }

@@ -1,7 +1,7 @@
 //! The encoding of requests that create mirrored topics, or change their roles or cluster pairs.
 
-use corelog_base::{Gathered, TopicId};
-use corelog_cluster::{MirrorRequest, Record, decode, encode};
+use corelog_base::{GatheredBytes, TopicId};
+use corelog_cluster::{MetadataRecord, MirrorRequest, decode, encode};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::archive::WireType;
@@ -15,7 +15,7 @@ use crate::remote::header::RequestHeader;
 pub(in crate::remote) struct MirrorCodec;
 
 impl RequestCodec for MirrorCodec {
-    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
         let PeerRequest::Admin(AdminRequest::Mirror(parts)) = request else {
             wrong_codec()
         };
@@ -37,7 +37,7 @@ impl RequestCodec for MirrorCodec {
 #[derive(Archive, Serialize, Deserialize)]
 struct MirrorRequestV1 {
     /// The topic to create, or `None` if the request creates no topic.
-    new/*>new_topic*/: Option<TopicSpecV1>,
+    new_topic: Option<TopicSpecV1>,
     /// The requested mirror target, encoded as a metadata record. A new topic has the id zero. From
     /// feature level 7 on, the record may change a pair of clusters instead.
     record: Vec<u8>,
@@ -46,22 +46,25 @@ struct MirrorRequestV1 {
 impl MirrorRequestV1 {
     fn new(request: &MirrorRequest) -> Self {
         let (new_topic, record) = match request.clone() {
-            MirrorRequest::Create(spec, target) => {
-                (Some((&spec).into()), Record::Mirror(TopicId::ZERO, target))
-            }
-            MirrorRequest::Set(id, target) => (None, Record::Mirror(id, target)),
-            MirrorRequest::Pair(change) => (None, Record::Pair(change)),
+            MirrorRequest::Create(spec, target) => (
+                Some((&spec).into()),
+                MetadataRecord::Mirror(TopicId::ZERO, target),
+            ),
+            MirrorRequest::Set(id, target) => (None, MetadataRecord::Mirror(id, target)),
+            MirrorRequest::Pair(change) => (None, MetadataRecord::Pair(change)),
         };
         let record = encode(&[record]).to_vec();
-        Self { new: new_topic, record }
+        Self { new_topic, record }
     }
 
     /// Decodes the request. Returns `None` if its record is malformed or of an unexpected kind.
     fn into_request(self) -> Option<MirrorRequest> {
-        Some(match (self.new, decode(&self.record).ok()?.pop()?) {
-            (Some(spec), Record::Mirror(_, target)) => MirrorRequest::Create(spec.into(), target),
-            (None, Record::Mirror(id, target)) => MirrorRequest::Set(id, target),
-            (None, Record::Pair(change)) => MirrorRequest::Pair(change),
+        Some(match (self.new_topic, decode(&self.record).ok()?.pop()?) {
+            (Some(spec), MetadataRecord::Mirror(_, target)) => {
+                MirrorRequest::Create(spec.into(), target)
+            }
+            (None, MetadataRecord::Mirror(id, target)) => MirrorRequest::Set(id, target),
+            (None, MetadataRecord::Pair(change)) => MirrorRequest::Pair(change),
             _ => return None,
         })
     }

@@ -1,12 +1,12 @@
 //! The encodings of Raft messages, and of the announcements of leaders and ISRs.
 
 use bytes::Bytes;
-use corelog_base::Gathered;
+use corelog_base::GatheredBytes;
 use corelog_consensus::PeerMessage;
 
 use super::archive::WireType;
 use super::traits::{NotificationCodec, wrong_codec};
-use super::v1::{IsrV1, LeaderV1};
+use super::v1::{IsrUpdateV1, LeaderAnnouncementV1};
 use crate::remote::frame::{Frame, FrameError};
 use crate::remote::header::RawHeader;
 
@@ -14,7 +14,7 @@ use crate::remote::header::RawHeader;
 pub(in crate::remote) struct RaftCodec;
 
 impl NotificationCodec for RaftCodec {
-    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
         let Frame::Raft(message) = frame else {
             wrong_codec()
         };
@@ -32,16 +32,16 @@ impl NotificationCodec for RaftCodec {
 pub(in crate::remote) struct LeadersCodec;
 
 impl NotificationCodec for LeadersCodec {
-    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
         let Frame::Leaders(leaders) = frame else {
             wrong_codec()
         };
-        let leaders: Vec<_> = leaders.iter().map(LeaderV1::from).collect();
+        let leaders: Vec<_> = leaders.iter().map(LeaderAnnouncementV1::from).collect();
         header.encode_with([leaders.to_archive()])
     }
 
     fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
-        let leaders = Vec::<LeaderV1>::from_archive(&body)?;
+        let leaders = Vec::<LeaderAnnouncementV1>::from_archive(&body)?;
         Ok(Frame::Leaders(leaders.iter().map(Into::into).collect()))
     }
 }
@@ -50,16 +50,16 @@ impl NotificationCodec for LeadersCodec {
 pub(in crate::remote) struct IsrCodec;
 
 impl NotificationCodec for IsrCodec {
-    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
         let Frame::Isr(updates) = frame else {
             wrong_codec()
         };
-        let updates: Vec<_> = updates.iter().map(IsrV1::from).collect();
+        let updates: Vec<_> = updates.iter().map(IsrUpdateV1::from).collect();
         header.encode_with([updates.to_archive()])
     }
 
     fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
-        let updates = Vec::<IsrV1>::from_archive(&body)?;
+        let updates = Vec::<IsrUpdateV1>::from_archive(&body)?;
         Ok(Frame::Isr(updates.into_iter().map(Into::into).collect()))
     }
 }

@@ -1,6 +1,6 @@
 //! The encoding of requests that change users, ACLs or quotas.
 
-use corelog_base::Gathered;
+use corelog_base::GatheredBytes;
 use corelog_cluster::{decode_policy_request, encode_policy_request};
 
 use super::traits::{RequestCodec, wrong_codec};
@@ -12,7 +12,7 @@ use crate::remote::header::RequestHeader;
 pub(in crate::remote) struct PolicyCodec;
 
 impl RequestCodec for PolicyCodec {
-    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
         let PeerRequest::Admin(AdminRequest::Policy(policy)) = request else {
             wrong_codec()
         };

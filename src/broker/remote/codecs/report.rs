@@ -1,7 +1,9 @@
 //! The encodings of a node's reports about its health and its disk.
 
 use bytes::Bytes;
-use corelog_base::{CoreId, Gathered, GroupId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs};
+use corelog_base::{
+    CoreId, GatheredBytes, GroupId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs,
+};
 use corelog_cluster::ReplicaSize;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -9,15 +11,15 @@ use super::archive::WireType;
 use super::traits::{NotificationCodec, RequestCodec, ResponseCodec, wrong_codec};
 use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
 use crate::remote::header::{RawHeader, RequestHeader, ResponseHeader};
-use crate::status::cluster::Behind;
-use crate::status::findings::{Severity, Summary};
-use crate::status::report::{DiskReport, Led, Link, Report};
+use crate::status::cluster::OutOfSyncReplica;
+use crate::status::findings::{FindingSummary, Severity};
+use crate::status::report::{CoreLink, DiskReport, HealthReport, LeaderReport};
 
 /// The codec of the empty request for a node's health report, and of that report.
 pub(in crate::remote) struct HealthCodec;
 
 impl RequestCodec for HealthCodec {
-    fn encode_request(header: RequestHeader, _request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, _request: &PeerRequest) -> GatheredBytes {
         header.encode_with([])
     }
 
@@ -27,15 +29,15 @@ impl RequestCodec for HealthCodec {
 }
 
 impl ResponseCodec for HealthCodec {
-    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> Gathered {
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
         let PeerResponse::Health(report) = response else {
             wrong_codec()
         };
-        header.encode_with([ReportV1::new(report).to_archive()])
+        header.encode_with([HealthReportV1::new(report).to_archive()])
     }
 
     fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError> {
-        let report = Box::new(ReportV1::from_archive(body)?.into());
+        let report = Box::new(HealthReportV1::from_archive(body)?.into());
         Ok(header.into_frame(PeerResponse::Health(report)))
     }
 }
@@ -44,137 +46,157 @@ impl ResponseCodec for HealthCodec {
 pub(in crate::remote) struct DiskCodec;
 
 impl NotificationCodec for DiskCodec {
-    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
         let Frame::Disk(report) = frame else {
             wrong_codec()
         };
-        header.encode_with([DiskV1::new(report).to_archive()])
+        header.encode_with([DiskReportV1::new(report).to_archive()])
     }
 
     fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
-        Ok(Frame::Disk(DiskV1::from_archive(&body)?.into()))
+        Ok(Frame::Disk(DiskReportV1::from_archive(&body)?.into()))
     }
 }
 
-/// The wire form of a node's health [`Report`].
+/// The wire form of a node's health [`HealthReport`].
 #[derive(Archive, Serialize, Deserialize)]
-struct ReportV1/*>HealthReportV1*/ {
-    findings: Vec<SummaryV1>,
+struct HealthReportV1 {
+    findings: Vec<FindingSummaryV1>,
     /// The id and epoch of each healthy group that the node leads. Nearly all groups use this
     /// compact form.
-    led_well/*>healthy_led_groups*/: Vec<(u64, i32)>,
+    healthy_led_groups: Vec<(u64, i32)>,
     /// The groups that the node leads and that have lagging replicas or changing voters.
-    led_lacking/*>degraded_led_groups*/: Vec<LedV1>,
+    degraded_led_groups: Vec<LeaderReportV1>,
     /// The groups whose replica on the node can't vote or accept records.
-    unfit/*>unusable_replicas*/: Vec<u64>,
-    is_unfit/*>is_node_unusable*/: bool,
+    unusable_replicas: Vec<u64>,
+    is_node_unusable: bool,
     /// Each broken link as local core, remote node and remote core.
-    broken/*>broken_links*/: Vec<(u16, i32, u16)>,
+    broken_links: Vec<(u16, i32, u16)>,
 }
 
-/// The wire form of [`Led`], a leader's report about its group.
+/// The wire form of [`LeaderReport`], a leader's report about its group.
 #[derive(Archive, Serialize, Deserialize)]
-struct LedV1/*>LeaderReportV1*/ {
+struct LeaderReportV1 {
     group: u64,
     epoch: i32,
     /// For each out-of-sync replica: its node, since when in ms, and whether it has lost its state.
     out_of_sync: Vec<(i32, i64, bool)>,
     lagging: Vec<i32>,
-    is_changing/*>is_reconfiguring*/: bool,
+    is_reconfiguring: bool,
 }
 
 /// The wire form of a [`DiskReport`].
 #[derive(Archive, Serialize, Deserialize)]
-struct DiskV1/*>DiskReportV1*/ {
+struct DiskReportV1 {
     free_bytes: u64,
     /// For each replica: its group, its size in bytes, and whether it is complete.
     replicas: Vec<(u64, u64, bool)>,
 }
 
-/// The wire form of a [`Summary`] of health findings.
+/// The wire form of a [`FindingSummary`] of health findings.
 #[derive(Archive, Serialize, Deserialize)]
-struct SummaryV1/*>FindingSummaryV1*/ {
+struct FindingSummaryV1 {
     node: Option<i32>,
     kind: String,
     is_problem: bool,
     partitions: Vec<(String, i32)>,
     partition_count: u32,
-    why/*>message*/: String,
+    message: String,
     command: Option<String>,
 }
 
-impl ReportV1 {
-    fn new(report: &Report) -> Self {
-        let (healthy, degraded): (Vec<&Led>, Vec<&Led>) = report.led.iter().partition(|led| {
-            led.out_of_sync.is_empty() && led.lagging.is_empty() && !led.is_changing
-        });
-        let broken = report.broken.iter();
+impl HealthReportV1 {
+    fn new(report: &HealthReport) -> Self {
+        let (healthy, degraded): (Vec<&LeaderReport>, Vec<&LeaderReport>) =
+            report.led_groups.iter().partition(|led| {
+                led.out_of_sync.is_empty() && led.lagging.is_empty() && !led.is_reconfiguring
+            });
+        let broken = report.broken_links.iter();
         Self {
             findings: report.findings.iter().cloned().map(Into::into).collect(),
-            led_well: healthy.iter().map(|led| (led.group.0, led.epoch.0)).collect(),
-            led_lacking: degraded.into_iter().map(LedV1::from).collect(),
-            unfit: report.unfit.iter().map(|group| group.0).collect(),
-            is_unfit: report.is_unfit,
-            broken: broken.map(|link| (link.from.0, link.node.0, link.core.0)).collect(),
+            healthy_led_groups: healthy
+                .iter()
+                .map(|led| (led.group.0, led.epoch.0))
+                .collect(),
+            degraded_led_groups: degraded.into_iter().map(LeaderReportV1::from).collect(),
+            unusable_replicas: report
+                .unusable_replicas
+                .iter()
+                .map(|group| group.0)
+                .collect(),
+            is_node_unusable: report.is_node_unusable,
+            broken_links: broken
+                .map(|link| (link.local_core.0, link.peer_node.0, link.peer_core.0))
+                .collect(),
         }
     }
 }
 
-impl From<ReportV1> for Report {
-    fn from(report: ReportV1) -> Self {
-        let healthy = report.led_well.into_iter().map(|(group, epoch)| LedV1 {
-            group,
-            epoch,
-            out_of_sync: Vec::new(),
-            lagging: Vec::new(),
-            is_changing: false,
-        });
-        let broken = report.broken.into_iter().map(|(from, node, core)| Link {
-            from: CoreId(from),
-            node: NodeId(node),
-            core: CoreId(core),
-        });
+impl From<HealthReportV1> for HealthReport {
+    fn from(report: HealthReportV1) -> Self {
+        let healthy = report
+            .healthy_led_groups
+            .into_iter()
+            .map(|(group, epoch)| LeaderReportV1 {
+                group,
+                epoch,
+                out_of_sync: Vec::new(),
+                lagging: Vec::new(),
+                is_reconfiguring: false,
+            });
+        let broken = report
+            .broken_links
+            .into_iter()
+            .map(|(from, node, core)| CoreLink {
+                local_core: CoreId(from),
+                peer_node: NodeId(node),
+                peer_core: CoreId(core),
+            });
         Self {
             findings: report.findings.into_iter().map(Into::into).collect(),
-            led: healthy.chain(report.led_lacking).map(Into::into).collect(),
-            unfit: report.unfit.into_iter().map(GroupId).collect(),
-            is_unfit: report.is_unfit,
-            broken: broken.collect(),
+            led_groups: healthy
+                .chain(report.degraded_led_groups)
+                .map(Into::into)
+                .collect(),
+            unusable_replicas: report.unusable_replicas.into_iter().map(GroupId).collect(),
+            is_node_unusable: report.is_node_unusable,
+            broken_links: broken.collect(),
         }
     }
 }
 
-impl From<&Led> for LedV1 {
-    fn from(report: &Led) -> Self {
-        let replica = |replica: &Behind| (replica.node.0, replica.since.0, replica.has_forgotten);
+impl From<&LeaderReport> for LeaderReportV1 {
+    fn from(report: &LeaderReport) -> Self {
+        let replica =
+            |replica: &OutOfSyncReplica| (replica.node.0, replica.since.0, replica.has_lost_state);
         Self {
             group: report.group.0,
             epoch: report.epoch.0,
             out_of_sync: report.out_of_sync.iter().map(replica).collect(),
             lagging: report.lagging.iter().map(|node| node.0).collect(),
-            is_changing: report.is_changing,
+            is_reconfiguring: report.is_reconfiguring,
         }
     }
 }
 
-impl From<LedV1> for Led {
-    fn from(report: LedV1) -> Self {
-        let replica = |(node, since, has_lost_state)| Behind {
+impl From<LeaderReportV1> for LeaderReport {
+    fn from(report: LeaderReportV1) -> Self {
+        let replica = |(node, since, has_lost_state)| OutOfSyncReplica {
             node: NodeId(node),
             since: TimestampMs(since),
-            has_forgotten: has_lost_state,
+            has_lost_state,
         };
         Self {
             group: GroupId(report.group),
             epoch: LeaderEpoch(report.epoch),
             out_of_sync: report.out_of_sync.into_iter().map(replica).collect(),
             lagging: report.lagging.into_iter().map(NodeId).collect(),
-            is_changing: report.is_changing,
+            is_reconfiguring: report.is_reconfiguring,
         }
     }
 }
 
-impl DiskV1 {
+impl DiskReportV1 {
     fn new(report: &DiskReport) -> Self {
         let replica = |size: &ReplicaSize| (size.group.0, size.bytes, size.is_complete);
         Self {
@@ -184,8 +206,8 @@ impl DiskV1 {
     }
 }
 
-impl From<DiskV1> for DiskReport {
-    fn from(report: DiskV1) -> Self {
+impl From<DiskReportV1> for DiskReport {
+    fn from(report: DiskReportV1) -> Self {
         let replica = |(group, bytes, is_complete)| ReplicaSize {
             group: GroupId(group),
             bytes,
@@ -198,8 +220,8 @@ impl From<DiskV1> for DiskReport {
     }
 }
 
-impl From<Summary> for SummaryV1 {
-    fn from(summary: Summary) -> Self {
+impl From<FindingSummary> for FindingSummaryV1 {
+    fn from(summary: FindingSummary) -> Self {
         let partitions = summary.partitions.into_iter();
         Self {
             node: summary.node.map(|node| node.0),
@@ -207,14 +229,14 @@ impl From<Summary> for SummaryV1 {
             is_problem: summary.severity == Severity::Problem,
             partitions: partitions.map(|(topic, index)| (topic, index.0)).collect(),
             partition_count: summary.partition_count,
-            why: summary.why,
+            message: summary.message,
             command: summary.command,
         }
     }
 }
 
-impl From<SummaryV1> for Summary {
-    fn from(summary: SummaryV1) -> Self {
+impl From<FindingSummaryV1> for FindingSummary {
+    fn from(summary: FindingSummaryV1) -> Self {
         let partitions = summary.partitions.into_iter();
         let partitions = partitions.map(|(topic, index)| (topic, PartitionIndex(index)));
         Self {
@@ -227,7 +249,7 @@ impl From<SummaryV1> for Summary {
             },
             partitions: partitions.collect(),
             partition_count: summary.partition_count,
-            why: summary.why,
+            message: summary.message,
             command: summary.command,
         }
     }

@@ -3,7 +3,7 @@
 //! Decoding copies a body, because it outlives the connection's receive buffer.
 
 use bytes::Bytes;
-use corelog_base::Gathered;
+use corelog_base::GatheredBytes;
 
 use super::traits::{RequestCodec, ResponseCodec, wrong_codec};
 use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
@@ -13,7 +13,7 @@ use crate::remote::header::{RequestHeader, ResponseHeader};
 pub(in crate::remote) struct StatusCodec;
 
 impl RequestCodec for StatusCodec {
-    fn encode_request(header: RequestHeader, _request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, _request: &PeerRequest) -> GatheredBytes {
         header.encode_with([])
     }
 
@@ -23,7 +23,7 @@ impl RequestCodec for StatusCodec {
 }
 
 impl ResponseCodec for StatusCodec {
-    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> Gathered {
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
         let PeerResponse::Status(body) = response else {
             wrong_codec()
         };
@@ -39,7 +39,7 @@ impl ResponseCodec for StatusCodec {
 pub(in crate::remote) struct LookupCodec;
 
 impl RequestCodec for LookupCodec {
-    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
         let PeerRequest::StatusLookup(query) = request else {
             wrong_codec()
         };

@@ -1,7 +1,7 @@
 //! The interfaces between the table of calls and the codecs.
 
 use bytes::Bytes;
-use corelog_base::Gathered;
+use corelog_base::GatheredBytes;
 
 use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
 use crate::remote::header::{RawHeader, RequestHeader, ResponseHeader};
@@ -9,7 +9,7 @@ use crate::remote::header::{RawHeader, RequestHeader, ResponseHeader};
 /// The encoding of one kind of request between brokers.
 pub(in crate::remote) trait RequestCodec {
     /// Returns the complete frame. Panics if this codec has no encoding for the request.
-    fn encode_request(header: RequestHeader, request: &PeerRequest) -> Gathered;
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes;
 
     /// Decodes the bytes after the header. Fails if they are malformed.
     fn decode_request(header: RequestHeader, body: &[u8]) -> Result<Frame, FrameError>;
@@ -18,7 +18,7 @@ pub(in crate::remote) trait RequestCodec {
 /// The encoding of one kind of response between brokers.
 pub(in crate::remote) trait ResponseCodec {
     /// Returns the complete frame. Panics if this codec has no encoding for the response.
-    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> Gathered;
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> GatheredBytes;
 
     /// Decodes the bytes after the header. Fails if they are malformed.
     fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError>;
@@ -27,7 +27,7 @@ pub(in crate::remote) trait ResponseCodec {
 /// The encoding of one kind of frame that gets no response.
 pub(in crate::remote) trait NotificationCodec {
     /// Returns the complete frame. Panics if this codec has no encoding for the notification.
-    fn encode_notification(header: RawHeader, frame: &Frame) -> Gathered;
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes;
 
     /// Decodes the bytes after the header. Fails if they are malformed.
     fn decode_notification(body: Bytes) -> Result<Frame, FrameError>;

@@ -2,11 +2,11 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{LogIndex, Member, NodeId, PartitionIndex, TopicId};
-use corelog_cluster::{Admission, ClusterId, MetadataReplica, NodeState, Reassignment};
+use corelog_base::{LogIndex, NodeId, PartitionIndex, RaftMember, TopicId};
+use corelog_cluster::{AdmissionRequest, ClusterId, MetadataReplica, NodeState, Reassignment};
 
 use super::traits::wrong_codec;
-use super::v1::{nodes_in, nodes_out};
+use super::v1::{decode_node_ids, encode_node_ids};
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::remote::frame::{FrameError, PeerRequest, PeerResponse};
 
@@ -22,21 +22,21 @@ pub(in crate::remote) struct MemberV2 {
 pub(in crate::remote) enum RequestV2 {
     Reassign {
         partitions: Vec<ReassignmentV2>,
-        keeps_count/*>keeps_replication_factor*/: bool,
+        keeps_replication_factor: bool,
     },
-    SetCopies/*>SetReplicationFactor*/(Vec<(String, u16)>),
+    SetReplicationFactor(Vec<(String, u16)>),
     SetNodeState {
         node: i32,
         /// The new state's code: 1 active, 2 draining, 3 leaving.
         state: u8,
     },
-    Moved/*>CompleteReassignment*/ {
+    CompleteReassignment {
         topic: [u8; 16],
         partition: i32,
         replicas: Vec<MemberV2>,
         epoch: u32,
     },
-    Admit/*>AdmitNode*/ {
+    AdmitNode {
         name: String,
         incarnation: u64,
         node: Option<i32>,
@@ -54,7 +54,7 @@ pub(in crate::remote) struct ReassignmentV2 {
 
 /// The wire form of a [`MetadataReplica`].
 #[derive(Archive, Serialize, Deserialize)]
-struct KeeperV2/*>MetadataReplicaV2*/ {
+struct MetadataReplicaV2 {
     replica: MemberV2,
     name: String,
     incarnation: u64,
@@ -67,7 +67,7 @@ pub(in crate::remote) struct AdmittedV2 {
     applied: u64,
     replica: MemberV2,
     cluster: [u8; 16],
-    members: Vec<KeeperV2>,
+    members: Vec<MetadataReplicaV2>,
 }
 
 impl From<&PeerRequest> for RequestV2 {
@@ -78,12 +78,14 @@ impl From<&PeerRequest> for RequestV2 {
         match request {
             AdminRequest::Reassign {
                 partitions,
-                keeps_count,
+                keeps_replication_factor: keeps_count,
             } => Self::Reassign {
                 partitions: partitions.iter().map(ReassignmentV2::from).collect(),
-                keeps_count: *keeps_count,
+                keeps_replication_factor: *keeps_count,
             },
-            AdminRequest::SetCopies(topics) => Self::SetCopies(topics.clone()),
+            AdminRequest::SetReplicationFactor(topics) => {
+                Self::SetReplicationFactor(topics.clone())
+            }
             AdminRequest::SetNodeState { node, state } => Self::SetNodeState {
                 node: node.0,
                 state: match state {
@@ -92,18 +94,18 @@ impl From<&PeerRequest> for RequestV2 {
                     NodeState::Leaving => 3,
                 },
             },
-            AdminRequest::Moved {
+            AdminRequest::CompleteReassignment {
                 topic,
                 partition,
                 replicas,
                 epoch,
-            } => Self::Moved {
+            } => Self::CompleteReassignment {
                 topic: topic.0,
                 partition: partition.0,
                 replicas: replicas.iter().map(MemberV2::from).collect(),
                 epoch: *epoch,
             },
-            AdminRequest::Admit(admission) => Self::Admit {
+            AdminRequest::AdmitNode(admission) => Self::AdmitNode {
                 name: admission.name.clone(),
                 incarnation: admission.incarnation,
                 node: admission.node.map(|node| node.0),
@@ -120,12 +122,12 @@ impl TryFrom<RequestV2> for PeerRequest {
         Ok(Self::Admin(match request {
             RequestV2::Reassign {
                 partitions,
-                keeps_count,
+                keeps_replication_factor: keeps_count,
             } => AdminRequest::Reassign {
                 partitions: partitions.into_iter().map(Reassignment::from).collect(),
-                keeps_count,
+                keeps_replication_factor: keeps_count,
             },
-            RequestV2::SetCopies(topics) => AdminRequest::SetCopies(topics),
+            RequestV2::SetReplicationFactor(topics) => AdminRequest::SetReplicationFactor(topics),
             RequestV2::SetNodeState { node, state } => AdminRequest::SetNodeState {
                 node: NodeId(node),
                 state: match state {
@@ -135,22 +137,22 @@ impl TryFrom<RequestV2> for PeerRequest {
                     _ => return Err(FrameError),
                 },
             },
-            RequestV2::Moved {
+            RequestV2::CompleteReassignment {
                 topic,
                 partition,
                 replicas,
                 epoch,
-            } => AdminRequest::Moved {
+            } => AdminRequest::CompleteReassignment {
                 topic: TopicId(topic),
                 partition: PartitionIndex(partition),
-                replicas: replicas.into_iter().map(Member::from).collect(),
+                replicas: replicas.into_iter().map(RaftMember::from).collect(),
                 epoch,
             },
-            RequestV2::Admit {
+            RequestV2::AdmitNode {
                 name,
                 incarnation,
                 node,
-            } => AdminRequest::Admit(Admission {
+            } => AdminRequest::AdmitNode(AdmissionRequest {
                 name,
                 incarnation,
                 node: node.map(NodeId),
@@ -172,7 +174,7 @@ impl From<&PeerResponse> for AdmittedV2 {
         else {
             wrong_codec()
         };
-        let member = |member: &MetadataReplica| KeeperV2 {
+        let member = |member: &MetadataReplica| MetadataReplicaV2 {
             replica: MemberV2::from(&member.replica),
             name: member.name.clone(),
             incarnation: member.incarnation,
@@ -188,7 +190,7 @@ impl From<&PeerResponse> for AdmittedV2 {
 
 impl From<AdmittedV2> for PeerResponse {
     fn from(admitted: AdmittedV2) -> Self {
-        let member = |member: KeeperV2| MetadataReplica {
+        let member = |member: MetadataReplicaV2| MetadataReplica {
             replica: member.replica.into(),
             name: member.name,
             incarnation: member.incarnation,
@@ -209,7 +211,7 @@ impl From<&Reassignment> for ReassignmentV2 {
         Self {
             topic: reassignment.topic.clone(),
             partition: reassignment.partition.0,
-            nodes: reassignment.nodes.as_deref().map(nodes_out),
+            nodes: reassignment.nodes.as_deref().map(encode_node_ids),
         }
     }
 }
@@ -219,13 +221,13 @@ impl From<ReassignmentV2> for Reassignment {
         Self {
             topic: reassignment.topic,
             partition: PartitionIndex(reassignment.partition),
-            nodes: reassignment.nodes.map(nodes_in),
+            nodes: reassignment.nodes.map(decode_node_ids),
         }
     }
 }
 
-impl From<&Member> for MemberV2 {
-    fn from(member: &Member) -> Self {
+impl From<&RaftMember> for MemberV2 {
+    fn from(member: &RaftMember) -> Self {
         Self {
             node: member.node.0,
             id: member.id,
@@ -233,7 +235,7 @@ impl From<&Member> for MemberV2 {
     }
 }
 
-impl From<MemberV2> for Member {
+impl From<MemberV2> for RaftMember {
     fn from(member: MemberV2) -> Self {
         Self {
             node: NodeId(member.node),

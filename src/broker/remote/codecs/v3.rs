@@ -3,12 +3,13 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::{GroupId, LogIndex, Member, NodeId, Offset, PartitionIndex, Term, TopicId};
-use corelog_cluster::Survivor;
+use corelog_base::{GroupId, LogIndex, NodeId, Offset, PartitionIndex, RaftMember, Term, TopicId};
+use corelog_cluster::SurvivingReplica;
 use corelog_consensus::Configuration;
 use corelog_coordinator::shares::{
-    Acknowledge, Acquire, Acquired, Batch, ConnectionId, Key, Mode, Next, Position, Reply, Request,
-    Verdicts,
+    AcknowledgeParams, AcknowledgedRange, AcquireLimitMode, AcquireParams, AcquiredRange,
+    BatchOffsets, ConnectionId, NextOffsetParams, SharePartitionKey, SharePosition,
+    ShareStateReply, ShareStateRequest,
 };
 
 use super::traits::wrong_codec;
@@ -21,17 +22,17 @@ use crate::remote::frame::{FrameError, PeerRequest, PeerResponse};
 /// The wire form of the [`PeerRequest`]s that feature level 4 added.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum RequestV3 {
-    Finalize/*>FinalizeFeatureLevel*/ {
+    FinalizeFeatureLevel {
         level: u16,
         validate_only: bool,
     },
-    Share(ShareV3),
+    Share(ShareRequestV3),
     /// Requests the end offset of the partition with this group id.
-    End/*>EndOffset*/(u64),
+    EndOffset(u64),
     /// Requests a description of the receiver's replica of this offline group.
-    Remains/*>RemainingReplica*/(u64),
+    RemainingReplica(u64),
     /// Makes a partition continue with only this replica.
-    Force/*>ForceReconfigure*/ {
+    ForceReconfigure {
         topic: [u8; 16],
         partition: i32,
         node: i32,
@@ -42,52 +43,49 @@ pub(in crate::remote) enum RequestV3 {
 /// The wire form of the [`PeerResponse`]s that feature level 4 added.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum ResponseV3 {
-    Share(SharedV3),
+    Share(ShareResponseV3),
     /// A partition's end offset, or the result of a forwarded offset lookup.
-    End/*>Offset*/(Result<i64, ErrorV1>),
+    Offset(Result<i64, ErrorV1>),
     /// The sender's replica of an offline partition. `None` if it has no usable replica, and an
     /// error if it can't determine that yet.
-    Remains/*>RemainingReplica*/(Result<Option<RemainsV3>, ErrorV1>),
+    RemainingReplica(Result<Option<RemainingReplicaV3>, ErrorV1>),
 }
 
 /// The wire form of a [`RemainingReplica`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct RemainsV3/*>RemainingReplicaV3*/ {
+pub(in crate::remote) struct RemainingReplicaV3 {
     node: i32,
     replica: u64,
-    term/*>last_term*/: u64,
-    index/*>last_index*/: u64,
-    start/*>log_start*/: i64,
-    end/*>log_end*/: i64,
-    is_whole/*>is_complete*/: bool,
+    last_term: u64,
+    last_index: u64,
+    log_start: i64,
+    log_end: i64,
+    is_complete: bool,
     /// The Raft configuration, encoded as in a log entry.
     configuration: Vec<u8>,
 }
 
 /// The wire form of a request to the coordinator of a share group's state in one partition.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct ShareV3/*>ShareRequestV3*/ {
+pub(in crate::remote) struct ShareRequestV3 {
     /// The Raft group of the coordinator's partition.
     coordinator: u64,
     /// The share group's id.
     group: String,
     topic: [u8; 16],
     partition: i32,
-    asked/*>operation*/: AskedV3,
+    operation: ShareOperationV3,
 }
 
 /// The wire form of an operation on a share group's state in one partition.
 #[derive(Archive, Serialize, Deserialize)]
-enum AskedV3/*>ShareOperationV3*/ {
+enum ShareOperationV3 {
     /// Initializes the group's start offset, unless it has one.
     Begin(i64),
     /// Requests the next offset that can be acquired. The value is the log start.
     Next(i64),
     /// Reports that a read at the offset `read` failed because the log ends at `end`.
-    Cut/*>LogTruncated*/ {
-        read: i64,
-        end: i64,
-    },
+    LogTruncated { read: i64, end: i64 },
     /// Locks records for a member, among the batches that were read starting at `from`.
     Acquire {
         member: String,
@@ -97,7 +95,7 @@ enum AskedV3/*>ShareOperationV3*/ {
         batches: Vec<(i64, i64, bool)>,
         records_max: u32,
         /// Whether `records_max` is exact. Otherwise it may be exceeded up to the end of a batch.
-        only_records/*>is_limit_strict*/: bool,
+        is_limit_strict: bool,
     },
     Acknowledge {
         member: String,
@@ -117,9 +115,9 @@ enum AskedV3/*>ShareOperationV3*/ {
     Delete,
 }
 
-/// The wire form of a share coordinator's successful [`Reply`].
+/// The wire form of a share coordinator's successful [`ShareStateReply`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum SharedV3/*>ShareResponseV3*/ {
+pub(in crate::remote) enum ShareResponseV3 {
     Done,
     /// The group has no state in the partition, or the member may have lost its lock in a failover.
     Unknown,
@@ -137,22 +135,24 @@ pub(in crate::remote) enum SharedV3/*>ShareResponseV3*/ {
 impl From<&PeerRequest> for RequestV3 {
     fn from(request: &PeerRequest) -> Self {
         match request {
-            PeerRequest::Admin(AdminRequest::Finalize {
+            PeerRequest::Admin(AdminRequest::FinalizeFeatureLevel {
                 level,
                 validate_only,
-            }) => Self::Finalize {
+            }) => Self::FinalizeFeatureLevel {
                 level: *level,
                 validate_only: *validate_only,
             },
-            PeerRequest::Share(group, request) => Self::Share(ShareV3::new(*group, request)),
-            PeerRequest::Admin(AdminRequest::Force(survivor)) => Self::Force {
-                topic: survivor.topic.0,
-                partition: survivor.partition.0,
-                node: survivor.replica.node.0,
-                replica: survivor.replica.id,
-            },
-            PeerRequest::EndOffset(group) => Self::End(group.0),
-            PeerRequest::RemainingReplica(group) => Self::Remains(group.0),
+            PeerRequest::Share(group, request) => Self::Share(ShareRequestV3::new(*group, request)),
+            PeerRequest::Admin(AdminRequest::ForceReconfigure(survivor)) => {
+                Self::ForceReconfigure {
+                    topic: survivor.topic.0,
+                    partition: survivor.partition.0,
+                    node: survivor.replica.node.0,
+                    replica: survivor.replica.id,
+                }
+            }
+            PeerRequest::EndOffset(group) => Self::EndOffset(group.0),
+            PeerRequest::RemainingReplica(group) => Self::RemainingReplica(group.0),
             _ => wrong_codec(),
         }
     }
@@ -161,25 +161,25 @@ impl From<&PeerRequest> for RequestV3 {
 impl From<RequestV3> for PeerRequest {
     fn from(request: RequestV3) -> Self {
         match request {
-            RequestV3::Finalize {
+            RequestV3::FinalizeFeatureLevel {
                 level,
                 validate_only,
-            } => Self::Admin(AdminRequest::Finalize {
+            } => Self::Admin(AdminRequest::FinalizeFeatureLevel {
                 level,
                 validate_only,
             }),
             RequestV3::Share(share) => Self::Share(GroupId(share.coordinator), share.into()),
-            RequestV3::End(group) => Self::EndOffset(GroupId(group)),
-            RequestV3::Remains(group) => Self::RemainingReplica(GroupId(group)),
-            RequestV3::Force {
+            RequestV3::EndOffset(group) => Self::EndOffset(GroupId(group)),
+            RequestV3::RemainingReplica(group) => Self::RemainingReplica(GroupId(group)),
+            RequestV3::ForceReconfigure {
                 topic,
                 partition,
                 node,
                 replica,
-            } => Self::Admin(AdminRequest::Force(Survivor {
+            } => Self::Admin(AdminRequest::ForceReconfigure(SurvivingReplica {
                 topic: TopicId(topic),
                 partition: PartitionIndex(partition),
-                replica: Member {
+                replica: RaftMember {
                     node: NodeId(node),
                     id: replica,
                 },
@@ -191,14 +191,16 @@ impl From<RequestV3> for PeerRequest {
 impl From<&PeerResponse> for ResponseV3 {
     fn from(response: &PeerResponse) -> Self {
         match response {
-            PeerResponse::Share(reply) => Self::Share(SharedV3::from(reply)),
+            PeerResponse::Share(reply) => Self::Share(ShareResponseV3::from(reply)),
             PeerResponse::Offset(end) => {
                 let end = end.as_ref().map(|end| end.0);
-                Self::End(end.map_err(ErrorV1::from))
+                Self::Offset(end.map_err(ErrorV1::from))
             }
             PeerResponse::RemainingReplica(result) => {
-                let result = result.as_ref().map(|remaining| remaining.as_ref().map(RemainsV3::from));
-                Self::Remains(result.map_err(ErrorV1::from))
+                let result = result
+                    .as_ref()
+                    .map(|remaining| remaining.as_ref().map(RemainingReplicaV3::from));
+                Self::RemainingReplica(result.map_err(ErrorV1::from))
             }
             _ => wrong_codec(),
         }
@@ -211,150 +213,156 @@ impl TryFrom<ResponseV3> for PeerResponse {
     fn try_from(response: ResponseV3) -> Result<Self, FrameError> {
         Ok(match response {
             ResponseV3::Share(reply) => Self::Share(reply.into()),
-            ResponseV3::End(Ok(end)) => Self::Offset(Ok(Offset(end))),
-            ResponseV3::End(Err(error)) => Self::Offset(Err(Error::try_from(error)?)),
-            ResponseV3::Remains(Ok(remaining)) => {
+            ResponseV3::Offset(Ok(end)) => Self::Offset(Ok(Offset(end))),
+            ResponseV3::Offset(Err(error)) => Self::Offset(Err(Error::try_from(error)?)),
+            ResponseV3::RemainingReplica(Ok(remaining)) => {
                 Self::RemainingReplica(Ok(remaining.map(RemainingReplica::try_from).transpose()?))
             }
-            ResponseV3::Remains(Err(error)) => Self::RemainingReplica(Err(Error::try_from(error)?)),
+            ResponseV3::RemainingReplica(Err(error)) => {
+                Self::RemainingReplica(Err(Error::try_from(error)?))
+            }
         })
     }
 }
 
-impl From<&RemainingReplica> for RemainsV3 {
+impl From<&RemainingReplica> for RemainingReplicaV3 {
     fn from(remaining: &RemainingReplica) -> Self {
         Self {
             node: remaining.replica.node.0,
             replica: remaining.replica.id,
-            term: remaining.last.0.0,
-            index: remaining.last.1.0,
-            start: remaining.offsets.start.0,
-            end: remaining.offsets.end.0,
-            is_whole: remaining.is_whole,
+            last_term: remaining.last_entry.0.0,
+            last_index: remaining.last_entry.1.0,
+            log_start: remaining.offsets.start.0,
+            log_end: remaining.offsets.end.0,
+            is_complete: remaining.is_complete,
             configuration: remaining.configuration.encode().to_vec(),
         }
     }
 }
 
-impl TryFrom<RemainsV3> for RemainingReplica {
+impl TryFrom<RemainingReplicaV3> for RemainingReplica {
     type Error = FrameError;
 
-    fn try_from(remaining: RemainsV3) -> Result<Self, FrameError> {
+    fn try_from(remaining: RemainingReplicaV3) -> Result<Self, FrameError> {
         Ok(Self {
-            replica: Member {
+            replica: RaftMember {
                 node: NodeId(remaining.node),
                 id: remaining.replica,
             },
-            last: (Term(remaining.term), LogIndex(remaining.index)),
-            offsets: Offset(remaining.start)..Offset(remaining.end),
-            is_whole: remaining.is_whole,
-            configuration: Configuration::read(&remaining.configuration).ok_or(FrameError)?,
+            last_entry: (Term(remaining.last_term), LogIndex(remaining.last_index)),
+            offsets: Offset(remaining.log_start)..Offset(remaining.log_end),
+            is_complete: remaining.is_complete,
+            configuration: Configuration::from_entry_data(&remaining.configuration)
+                .ok_or(FrameError)?,
         })
     }
 }
 
-impl ShareV3 {
-    fn new(coordinator: GroupId, request: &Request) -> Self {
+impl ShareRequestV3 {
+    fn new(coordinator: GroupId, request: &ShareStateRequest) -> Self {
         let (key, operation) = match request {
-            Request::Begin { key, start } => (key, AskedV3::Begin(start.0)),
-            Request::Next(Next { key, log_start }) => (key, AskedV3::Next(log_start.0)),
-            Request::Cut { key, read, end } => (
+            ShareStateRequest::Initialize { key, start } => (key, ShareOperationV3::Begin(start.0)),
+            ShareStateRequest::NextOffset(NextOffsetParams { key, log_start }) => {
+                (key, ShareOperationV3::Next(log_start.0))
+            }
+            ShareStateRequest::Truncate { key, read, end } => (
                 key,
-                AskedV3::Cut {
+                ShareOperationV3::LogTruncated {
                     read: read.0,
                     end: end.0,
                 },
             ),
-            Request::Acquire(acquire) => (&acquire.key, AskedV3::from(acquire)),
-            Request::Acknowledge(Acknowledge {
+            ShareStateRequest::Acquire(acquire) => (&acquire.key, ShareOperationV3::from(acquire)),
+            ShareStateRequest::Acknowledge(AcknowledgeParams {
                 key,
                 member,
                 batches,
             }) => {
                 let batches = batches.iter();
-                let batches = batches.map(|batch| (batch.first.0, batch.last.0, batch.types.clone()));
-                let operation = AskedV3::Acknowledge {
+                let batches =
+                    batches.map(|batch| (batch.first.0, batch.last.0, batch.types.clone()));
+                let operation = ShareOperationV3::Acknowledge {
                     member: member.clone(),
                     batches: batches.collect(),
                 };
                 (key, operation)
             }
-            Request::Release {
+            ShareStateRequest::Release {
                 key,
                 member,
                 connection,
             } => {
-                let operation = AskedV3::Release {
+                let operation = ShareOperationV3::Release {
                     member: member.clone(),
                     connection: connection.map(|connection| connection.0),
                 };
                 (key, operation)
             }
-            Request::Read(key) => (key, AskedV3::Read),
-            Request::Set { key, start } => (key, AskedV3::Set(start.0)),
-            Request::Delete(key) => (key, AskedV3::Delete),
+            ShareStateRequest::Read(key) => (key, ShareOperationV3::Read),
+            ShareStateRequest::Reset { key, start } => (key, ShareOperationV3::Set(start.0)),
+            ShareStateRequest::Delete(key) => (key, ShareOperationV3::Delete),
         };
         Self {
             coordinator: coordinator.0,
             group: key.group.clone(),
             topic: key.topic.0,
             partition: key.partition,
-            asked: operation,
+            operation,
         }
     }
 }
 
-impl From<&Acquire> for AskedV3 {
-    fn from(acquire: &Acquire) -> Self {
+impl From<&AcquireParams> for ShareOperationV3 {
+    fn from(acquire: &AcquireParams) -> Self {
         let batches = acquire.batches.iter();
         Self::Acquire {
             member: acquire.member.clone(),
             connection: acquire.connection.0,
             from: acquire.from.0,
             batches: batches
-                .map(|batch| (batch.first.0, batch.last.0, batch.control))
+                .map(|batch| (batch.first.0, batch.last.0, batch.is_skipped))
                 .collect(),
             records_max: acquire.records_max,
-            only_records: acquire.mode == Mode::Records,
+            is_limit_strict: acquire.mode == AcquireLimitMode::Records,
         }
     }
 }
 
-impl From<ShareV3> for Request {
-    fn from(share: ShareV3) -> Self {
-        let key = Key {
+impl From<ShareRequestV3> for ShareStateRequest {
+    fn from(share: ShareRequestV3) -> Self {
+        let key = SharePartitionKey {
             group: share.group,
             topic: TopicId(share.topic),
             partition: share.partition,
         };
-        match share.asked {
-            AskedV3::Begin(start) => Self::Begin {
+        match share.operation {
+            ShareOperationV3::Begin(start) => Self::Initialize {
                 key,
                 start: Offset(start),
             },
-            AskedV3::Next(log_start) => Self::Next(Next {
+            ShareOperationV3::Next(log_start) => Self::NextOffset(NextOffsetParams {
                 key,
                 log_start: Offset(log_start),
             }),
-            AskedV3::Cut { read, end } => Self::Cut {
+            ShareOperationV3::LogTruncated { read, end } => Self::Truncate {
                 key,
                 read: Offset(read),
                 end: Offset(end),
             },
-            AskedV3::Acquire {
+            ShareOperationV3::Acquire {
                 member,
                 connection,
                 from,
                 batches,
                 records_max,
-                only_records,
+                is_limit_strict: only_records,
             } => {
-                let batch = |(first, last, control)| Batch {
+                let batch = |(first, last, control)| BatchOffsets {
                     first: Offset(first),
                     last: Offset(last),
-                    control,
+                    is_skipped: control,
                 };
-                Self::Acquire(Acquire {
+                Self::Acquire(AcquireParams {
                     key,
                     member,
                     connection: ConnectionId(connection),
@@ -362,76 +370,82 @@ impl From<ShareV3> for Request {
                     batches: batches.into_iter().map(batch).collect(),
                     records_max,
                     mode: if only_records {
-                        Mode::Records
+                        AcquireLimitMode::Records
                     } else {
-                        Mode::Batches
+                        AcquireLimitMode::Batches
                     },
                 })
             }
-            AskedV3::Acknowledge { member, batches } => Self::Acknowledge(Acknowledge {
-                key,
-                member,
-                batches: batches.into_iter().map(verdicts).collect(),
-            }),
-            AskedV3::Release { member, connection } => Self::Release {
+            ShareOperationV3::Acknowledge { member, batches } => {
+                Self::Acknowledge(AcknowledgeParams {
+                    key,
+                    member,
+                    batches: batches.into_iter().map(decode_acknowledgements).collect(),
+                })
+            }
+            ShareOperationV3::Release { member, connection } => Self::Release {
                 key,
                 member,
                 connection: connection.map(ConnectionId),
             },
-            AskedV3::Read => Self::Read(key),
-            AskedV3::Set(start) => Self::Set {
+            ShareOperationV3::Read => Self::Read(key),
+            ShareOperationV3::Set(start) => Self::Reset {
                 key,
                 start: Offset(start),
             },
-            AskedV3::Delete => Self::Delete(key),
+            ShareOperationV3::Delete => Self::Delete(key),
         }
     }
 }
 
 /// Decodes the acknowledgements for one range of offsets.
-fn verdicts/*>decode_acknowledgements*/((first, last, types): (i64, i64, Vec<i8>)) -> Verdicts {
-    Verdicts {
+fn decode_acknowledgements((first, last, types): (i64, i64, Vec<i8>)) -> AcknowledgedRange {
+    AcknowledgedRange {
         first: Offset(first),
         last: Offset(last),
         types,
     }
 }
 
-impl From<&Reply> for SharedV3 {
-    fn from(reply: &Reply) -> Self {
+impl From<&ShareStateReply> for ShareResponseV3 {
+    fn from(reply: &ShareStateReply) -> Self {
         match reply {
-            Reply::Done => Self::Done,
-            Reply::Unknown => Self::Unknown,
-            Reply::Next(offset) => Self::Next(offset.map(|offset| offset.0)),
-            Reply::Acquired(acquired) => {
+            ShareStateReply::Done => Self::Done,
+            ShareStateReply::Unknown => Self::Unknown,
+            ShareStateReply::NextOffset(offset) => Self::Next(offset.map(|offset| offset.0)),
+            ShareStateReply::Acquired(acquired) => {
                 let acquired = acquired.iter();
-                Self::Acquired(acquired.map(|range| (range.first.0, range.last.0, range.count)).collect())
+                Self::Acquired(
+                    acquired
+                        .map(|range| (range.first.0, range.last.0, range.delivery_count))
+                        .collect(),
+                )
             }
-            Reply::Position(position) => Self::Position {
+            ShareStateReply::Position(position) => Self::Position {
                 start: position.start.0,
-                done: position.done,
+                done: position.completed_count,
             },
         }
     }
 }
 
-impl From<SharedV3> for Reply {
-    fn from(response: SharedV3) -> Self {
+impl From<ShareResponseV3> for ShareStateReply {
+    fn from(response: ShareResponseV3) -> Self {
         match response {
-            SharedV3::Done => Self::Done,
-            SharedV3::Unknown => Self::Unknown,
-            SharedV3::Next(offset) => Self::Next(offset.map(Offset)),
-            SharedV3::Acquired(acquired) => {
-                let decode_range = |(first, last, count)| Acquired {
+            ShareResponseV3::Done => Self::Done,
+            ShareResponseV3::Unknown => Self::Unknown,
+            ShareResponseV3::Next(offset) => Self::NextOffset(offset.map(Offset)),
+            ShareResponseV3::Acquired(acquired) => {
+                let decode_range = |(first, last, count)| AcquiredRange {
                     first: Offset(first),
                     last: Offset(last),
-                    count,
+                    delivery_count: count,
                 };
                 Self::Acquired(acquired.into_iter().map(decode_range).collect())
             }
-            SharedV3::Position { start, done } => Self::Position(Position {
+            ShareResponseV3::Position { start, done } => Self::Position(SharePosition {
                 start: Offset(start),
-                done,
+                completed_count: done,
             }),
         }
     }

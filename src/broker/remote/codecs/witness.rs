@@ -1,6 +1,6 @@
 //! The encodings of the request to a witness, and of its response.
 
-use corelog_base::{CoreId, Gathered, GroupId, LeaderEpoch, NodeId};
+use corelog_base::{CoreId, GatheredBytes, GroupId, LeaderEpoch, NodeId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::archive::WireType;
@@ -8,19 +8,19 @@ use super::traits::{RequestCodec, ResponseCodec, wrong_codec};
 use crate::api::Leadership;
 use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
 use crate::remote::header::{RequestHeader, ResponseHeader};
-use crate::status::witness::{LedThere, Testimony};
+use crate::status::witness::{WitnessReport, WitnessedGroup};
 
 /// The codec of the call that gets a node's view of the nodes that the requester can't reach.
 pub(in crate::remote) struct WitnessCodec;
 
 impl RequestCodec for WitnessCodec {
-    fn encode_request(mut header: RequestHeader, request: &PeerRequest) -> Gathered {
+    fn encode_request(mut header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
         let PeerRequest::Witness(unreachable_nodes) = request else {
             wrong_codec()
         };
         let body = WitnessRequestV1 {
-            core: header.reply_core.0,
-            lost: numbers(unreachable_nodes),
+            reply_core: header.reply_core.0,
+            unreachable_nodes: encode_node_ids(unreachable_nodes),
         };
         // Unlike all other requests, this one was released with the core in its body, and with
         // zero in the header.
@@ -30,13 +30,15 @@ impl RequestCodec for WitnessCodec {
 
     fn decode_request(mut header: RequestHeader, body: &[u8]) -> Result<Frame, FrameError> {
         let request = WitnessRequestV1::from_archive(body)?;
-        header.reply_core = CoreId(request.core);
-        Ok(header.into_frame(PeerRequest::Witness(nodes(request.lost))))
+        header.reply_core = CoreId(request.reply_core);
+        Ok(header.into_frame(PeerRequest::Witness(decode_node_ids(
+            request.unreachable_nodes,
+        ))))
     }
 }
 
 impl ResponseCodec for WitnessCodec {
-    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> Gathered {
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
         let PeerResponse::Witness(report) = response else {
             wrong_codec()
         };
@@ -53,65 +55,65 @@ impl ResponseCodec for WitnessCodec {
 #[derive(Archive, Serialize, Deserialize)]
 struct WitnessRequestV1 {
     /// The requester's core that waits for the response.
-    core/*>reply_core*/: u16,
+    reply_core: u16,
     /// The nodes that the requester can't reach.
-    lost/*>unreachable_nodes*/: Vec<i32>,
+    unreachable_nodes: Vec<i32>,
 }
 
-/// The wire form of a [`Testimony`].
+/// The wire form of a [`WitnessReport`].
 #[derive(Archive, Serialize, Deserialize)]
 struct WitnessResponseV1 {
-    reached/*>reachable_nodes*/: Vec<i32>,
-    led/*>led_groups*/: Vec<LedThereV1>,
+    reachable_nodes: Vec<i32>,
+    led_groups: Vec<WitnessedGroupV1>,
     metadata_end: i64,
 }
 
-/// The wire form of a [`LedThere`].
+/// The wire form of a [`WitnessedGroup`].
 #[derive(Archive, Serialize, Deserialize)]
-struct LedThereV1/*>WitnessedGroupV1*/ {
+struct WitnessedGroupV1 {
     group: u64,
     leader: Option<i32>,
     epoch: i32,
     out_of_sync: Vec<i32>,
 }
 
-fn numbers/*>encode_node_ids*/(nodes: &[NodeId]) -> Vec<i32> {
+fn encode_node_ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-fn nodes/*>decode_node_ids*/(numbers: Vec<i32>) -> Vec<NodeId> {
+fn decode_node_ids(numbers: Vec<i32>) -> Vec<NodeId> {
     numbers.into_iter().map(NodeId).collect()
 }
 
-impl From<&Testimony> for WitnessResponseV1 {
-    fn from(report: &Testimony) -> Self {
-        let led = report.led.iter().map(|led| LedThereV1 {
+impl From<&WitnessReport> for WitnessResponseV1 {
+    fn from(report: &WitnessReport) -> Self {
+        let led = report.led_groups.iter().map(|led| WitnessedGroupV1 {
             group: led.group.0,
             leader: led.leadership.leader.map(|node| node.0),
             epoch: led.leadership.epoch.0,
-            out_of_sync: numbers(&led.out_of_sync),
+            out_of_sync: encode_node_ids(&led.out_of_sync),
         });
         Self {
-            reached: numbers(&report.reached),
-            led: led.collect(),
+            reachable_nodes: encode_node_ids(&report.reachable_nodes),
+            led_groups: led.collect(),
             metadata_end: report.metadata_end,
         }
     }
 }
 
-impl From<WitnessResponseV1> for Testimony {
+impl From<WitnessResponseV1> for WitnessReport {
     fn from(report: WitnessResponseV1) -> Self {
-        let led = report.led.into_iter().map(|led| LedThere {
+        let led = report.led_groups.into_iter().map(|led| WitnessedGroup {
             group: GroupId(led.group),
             leadership: Leadership {
                 leader: led.leader.map(NodeId),
                 epoch: LeaderEpoch(led.epoch),
             },
-            out_of_sync: nodes(led.out_of_sync),
+            out_of_sync: decode_node_ids(led.out_of_sync),
         });
         Self {
-            reached: nodes(report.reached),
-            led: led.collect(),
+            reachable_nodes: decode_node_ids(report.reachable_nodes),
+            led_groups: led.collect(),
             metadata_end: report.metadata_end,
         }
     }

@@ -1,33 +1,37 @@
 //! Samples of the errors that nodes of feature level 4 send.
 
 use corelog_base::{LeaderEpoch, NodeId, Offset};
-use corelog_cluster::Kind;
+use corelog_cluster::ErrorKind;
 
-use super::parts::{Named, answer, framed, reply};
+use super::parts::{NamedSamples, admin_reply_frame, framed, response_frame};
 use crate::Error;
 use crate::remote::{Frame, PeerResponse};
 
 /// Returns one response frame per error of feature level 4.
-pub(in crate::remote) fn frames() -> Named<Frame> {
-    let mut frames = framed(without_content(), |error| reply(Err(error)));
-    frames.extend(framed(with_content(), |error| reply(Err(error))));
-    frames.extend(framed(refused_changes(), refusal));
-    frames.extend(framed(of_coordinators(), |error| {
-        answer(PeerResponse::Transaction(Err(error)))
+pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
+    let mut frames = framed(errors_without_payload(), |error| {
+        admin_reply_frame(Err(error))
+    });
+    frames.extend(framed(errors_with_payload(), |error| {
+        admin_reply_frame(Err(error))
+    }));
+    frames.extend(framed(controller_error_kinds(), refusal_frame));
+    frames.extend(framed(coordinator_errors(), |error| {
+        response_frame(PeerResponse::Transaction(Err(error)))
     }));
     frames
 }
 
 /// Returns the frame with which the controller refuses a change.
-pub(super) fn refusal/*>refusal_frame*/(kind: Kind) -> Frame {
+pub(super) fn refusal_frame(kind: ErrorKind) -> Frame {
     let message = "the reason".into();
-    reply(Err(Error::Cluster(corelog_cluster::Error {
+    admin_reply_frame(Err(Error::Cluster(corelog_cluster::Error {
         kind,
         message,
     })))
 }
 
-fn without_content/*>errors_without_payload*/() -> Named<Error> {
+fn errors_without_payload() -> NamedSamples<Error> {
     vec![
         ("error/unknown-partition", Error::UnknownPartition),
         ("error/unknown-topic-id", Error::UnknownTopicId),
@@ -54,7 +58,7 @@ fn without_content/*>errors_without_payload*/() -> Named<Error> {
     ]
 }
 
-fn with_content/*>errors_with_payload*/() -> Named<Error> {
+fn errors_with_payload() -> NamedSamples<Error> {
     let leader = Some(NodeId(1));
     let epoch = LeaderEpoch(2);
     let start = Offset(3);
@@ -81,31 +85,31 @@ fn with_content/*>errors_with_payload*/() -> Named<Error> {
     ]
 }
 
-fn refused_changes/*>controller_error_kinds*/() -> Named<Kind> {
+fn controller_error_kinds() -> NamedSamples<ErrorKind> {
     vec![
-        ("refusal/invalid-topic", Kind::InvalidTopic),
-        ("refusal/topic-exists", Kind::TopicExists),
-        ("refusal/unknown-topic", Kind::UnknownTopic),
-        ("refusal/unknown-topic-id", Kind::UnknownTopicId),
-        ("refusal/invalid-partitions", Kind::InvalidPartitions),
+        ("refusal/invalid-topic", ErrorKind::InvalidTopic),
+        ("refusal/topic-exists", ErrorKind::TopicExists),
+        ("refusal/unknown-topic", ErrorKind::UnknownTopic),
+        ("refusal/unknown-topic-id", ErrorKind::UnknownTopicId),
+        ("refusal/invalid-partitions", ErrorKind::InvalidPartitions),
         (
             "refusal/invalid-replication-factor",
-            Kind::InvalidReplicationFactor,
+            ErrorKind::InvalidReplicationFactor,
         ),
         (
             "refusal/invalid-replica-assignment",
-            Kind::InvalidReplicaAssignment,
+            ErrorKind::InvalidReplicaAssignment,
         ),
-        ("refusal/invalid-config", Kind::InvalidConfig),
-        ("refusal/invalid-request", Kind::InvalidRequest),
-        ("refusal/policy-violation", Kind::PolicyViolation),
-        ("refusal/deletion-disabled", Kind::DeletionDisabled),
-        ("refusal/malformed", Kind::Malformed),
-        ("refusal/nothing-moves", Kind::NothingMoves),
+        ("refusal/invalid-config", ErrorKind::InvalidConfig),
+        ("refusal/invalid-request", ErrorKind::InvalidRequest),
+        ("refusal/policy-violation", ErrorKind::PolicyViolation),
+        ("refusal/deletion-disabled", ErrorKind::DeletionDisabled),
+        ("refusal/malformed", ErrorKind::Malformed),
+        ("refusal/nothing-moves", ErrorKind::NoReassignmentInProgress),
     ]
 }
 
-fn of_coordinators/*>coordinator_errors*/() -> Named<corelog_coordinator::Error> {
+fn coordinator_errors() -> NamedSamples<corelog_coordinator::Error> {
     use corelog_coordinator::Error::*;
     vec![
         ("coordinator/loading", Loading),

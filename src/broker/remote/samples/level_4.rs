@@ -6,47 +6,56 @@ use corelog_base::{
     TopicId,
 };
 use corelog_cluster::{
-    Admission, ConfigChange, ConfigOperation, ConfigResource, Endpoint, ListenerAddress,
-    NewPartitions, Node, NodeState, Reassignment, Survivor,
+    AdmissionRequest, ConfigChange, ConfigOperation, ConfigResource, ListenerAddress,
+    NewPartitions, NodeEndpoint, NodeRegistration, NodeState, Reassignment, SurvivingReplica,
 };
 use corelog_consensus::PeerMessage;
-use corelog_coordinator::transactions::{Add, Protocol, Verify};
-use corelog_coordinator::{Producer, shares, transactions};
+use corelog_coordinator::transactions::{AddPartitionsParams, TxnProtocol, VerifyPartitionsParams};
+use corelog_coordinator::{ProducerIdAndEpoch, shares, transactions};
 
 use super::parts::{
-    CLUSTER, GROUP, Named, TOPIC, ask, ask_controller, framed, member, segment, topic_spec,
+    CLUSTER, GROUP, NamedSamples, TOPIC, admin_request_frame, framed, member, request_frame,
+    segment, topic_spec,
 };
-use crate::Behind;
+use crate::OutOfSyncReplica;
 use crate::api::admin::AdminRequest;
 use crate::api::items::MarkerItem;
-use crate::api::{EndMarker, Leadership, MarkerEpoch};
-use crate::remote::{Frame, PeerRequest, SegmentPart};
-use crate::status::leaders::LeaderNews;
+use crate::api::{EndMarker, Leadership, MarkerEpochRule};
+use crate::remote::{Frame, PeerRequest, SegmentRequest};
+use crate::status::leaders::LeaderAnnouncement;
 
 /// Returns the sample requests and notifications of feature level 4.
-pub(in crate::remote) fn frames() -> Named<Frame> {
+pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     let mut frames = vec![
         ("raft", Frame::Raft(heartbeat())),
-        ("leaders", leaders()),
-        ("isr", isr()),
-        ("ask/quorum", ask(PeerRequest::Quorum)),
-        ("ask/markers", ask(markers())),
-        ("ask/end", ask(PeerRequest::EndOffset(GROUP))),
-        ("ask/remains", ask(PeerRequest::RemainingReplica(GROUP))),
+        ("leaders", leaders_frame()),
+        ("isr", isr_frame()),
+        ("ask/quorum", request_frame(PeerRequest::Quorum)),
+        ("ask/markers", request_frame(markers_request())),
+        ("ask/end", request_frame(PeerRequest::EndOffset(GROUP))),
+        (
+            "ask/remains",
+            request_frame(PeerRequest::RemainingReplica(GROUP)),
+        ),
     ];
-    for requests in [topics(), configs(), nodes(), replicas()] {
-        frames.extend(framed(requests, ask_controller));
+    for requests in [
+        topic_requests(),
+        config_requests(),
+        node_requests(),
+        placement_requests(),
+    ] {
+        frames.extend(framed(requests, admin_request_frame));
     }
-    frames.extend(framed(transactions(), |request| {
-        ask(PeerRequest::Transaction(GROUP, request))
+    frames.extend(framed(transaction_requests(), |request| {
+        request_frame(PeerRequest::Transaction(GROUP, request))
     }));
-    for requests in [share_positions(), share_deliveries()] {
+    for requests in [share_position_requests(), share_delivery_requests()] {
         frames.extend(framed(requests, |request| {
-            ask(PeerRequest::Share(GROUP, request))
+            request_frame(PeerRequest::Share(GROUP, request))
         }));
     }
-    frames.extend(framed(segment_parts(), |part| {
-        ask(PeerRequest::Segment(GROUP, part))
+    frames.extend(framed(segment_requests(), |part| {
+        request_frame(PeerRequest::Segment(GROUP, part))
     }));
     frames
 }
@@ -62,28 +71,31 @@ fn heartbeat() -> PeerMessage {
     PeerMessage::decode(bytes.freeze()).unwrap()
 }
 
-fn leaders/*>leaders_frame*/() -> Frame {
-    let announcement = |group, leader, epoch| LeaderNews {
+fn leaders_frame() -> Frame {
+    let announcement = |group, leader, epoch| LeaderAnnouncement {
         group: GroupId(group),
         leadership: Leadership {
             leader,
             epoch: LeaderEpoch(epoch),
         },
     };
-    Frame::Leaders(vec![announcement(1, Some(NodeId(2)), 3), announcement(4, None, 5)])
+    Frame::Leaders(vec![
+        announcement(1, Some(NodeId(2)), 3),
+        announcement(4, None, 5),
+    ])
 }
 
-fn isr/*>isr_frame*/() -> Frame {
-    let replica = |node, since, has_lost_state| Behind {
+fn isr_frame() -> Frame {
+    let replica = |node, since, has_lost_state| OutOfSyncReplica {
         node: NodeId(node),
         since: TimestampMs(since),
-        has_forgotten: has_lost_state,
+        has_lost_state,
     };
     let out_of_sync = vec![replica(2, 3, true), replica(4, 5, false)];
     Frame::Isr(vec![(GroupId(1), out_of_sync), (GroupId(6), Vec::new())])
 }
 
-fn markers/*>markers_request*/() -> PeerRequest {
+fn markers_request() -> PeerRequest {
     let marker = |committed, rule| MarkerItem {
         group: GROUP,
         producer: ProducerId(2),
@@ -92,15 +104,15 @@ fn markers/*>markers_request*/() -> PeerRequest {
             committed,
             coordinator_epoch: 4,
         },
-        rule,
+        epoch_rule: rule,
     };
     PeerRequest::Markers(vec![
-        marker(true, MarkerEpoch::AtLeast),
-        marker(false, MarkerEpoch::Above),
+        marker(true, MarkerEpochRule::AtLeast),
+        marker(false, MarkerEpochRule::Above),
     ])
 }
 
-fn topics/*>topic_requests*/() -> Named<AdminRequest> {
+fn topic_requests() -> NamedSamples<AdminRequest> {
     let create = |validate_only| AdminRequest::CreateTopics {
         topics: vec![topic_spec()],
         validate_only,
@@ -124,7 +136,7 @@ fn topics/*>topic_requests*/() -> Named<AdminRequest> {
     ]
 }
 
-fn configs/*>config_requests*/() -> Named<AdminRequest> {
+fn config_requests() -> NamedSamples<AdminRequest> {
     let change = |name: &str, operation, value: Option<&str>| ConfigChange {
         name: name.into(),
         operation,
@@ -150,7 +162,7 @@ fn configs/*>config_requests*/() -> Named<AdminRequest> {
         replace: false,
         validate_only: true,
     };
-    let finalize = |validate_only| AdminRequest::Finalize {
+    let finalize = |validate_only| AdminRequest::FinalizeFeatureLevel {
         level: 4,
         validate_only,
     };
@@ -163,12 +175,12 @@ fn configs/*>config_requests*/() -> Named<AdminRequest> {
 }
 
 /// Returns a node with all optional fields set.
-fn node() -> Node {
-    let endpoint = |host: &str, port| Endpoint {
+fn node() -> NodeRegistration {
+    let endpoint = |host: &str, port| NodeEndpoint {
         host: host.into(),
         port,
     };
-    Node {
+    NodeRegistration {
         id: NodeId(2),
         host: "kafka.example".into(),
         port: 9092,
@@ -182,17 +194,17 @@ fn node() -> Node {
         peers: Some(endpoint("peers.example", 9292)),
         native: Some(endpoint("native.example", 9192)),
         incarnation: 77,
-        versions: 3..=4,
+        supported_levels: 3..=4,
         state: NodeState::Active,
     }
 }
 
-fn nodes/*>node_requests*/() -> Named<AdminRequest> {
+fn node_requests() -> NamedSamples<AdminRequest> {
     let register = |node| AdminRequest::RegisterNode {
         cluster: CLUSTER,
         node,
     };
-    let bare = |state| Node {
+    let bare = |state| NodeRegistration {
         listeners: Vec::new(),
         rack: None,
         peers: None,
@@ -205,7 +217,7 @@ fn nodes/*>node_requests*/() -> Named<AdminRequest> {
         state,
     };
     let admit = |node| {
-        AdminRequest::Admit(Admission {
+        AdminRequest::AdmitNode(AdmissionRequest {
             name: "new.example:9292".into(),
             incarnation: 77,
             node,
@@ -226,7 +238,7 @@ fn nodes/*>node_requests*/() -> Named<AdminRequest> {
     ]
 }
 
-fn replicas/*>placement_requests*/() -> Named<AdminRequest> {
+fn placement_requests() -> NamedSamples<AdminRequest> {
     let partition = PartitionIndex(3);
     let reassign = |nodes, keeps_count| AdminRequest::Reassign {
         partitions: vec![Reassignment {
@@ -234,21 +246,21 @@ fn replicas/*>placement_requests*/() -> Named<AdminRequest> {
             partition,
             nodes,
         }],
-        keeps_count,
+        keeps_replication_factor: keeps_count,
     };
     let nodes = vec![NodeId(2), NodeId(1)];
-    let moved = AdminRequest::Moved {
+    let moved = AdminRequest::CompleteReassignment {
         topic: TOPIC,
         partition,
         replicas: vec![member(2), member(1)],
         epoch: 8,
     };
-    let force = AdminRequest::Force(Survivor {
+    let force = AdminRequest::ForceReconfigure(SurvivingReplica {
         topic: TOPIC,
         partition,
         replica: member(4),
     });
-    let factor = AdminRequest::SetCopies(vec![("orders".into(), 3)]);
+    let factor = AdminRequest::SetReplicationFactor(vec![("orders".into(), 3)]);
     vec![
         ("admin/reassign", reassign(Some(nodes), true)),
         ("admin/reassign/cancel", reassign(None, false)),
@@ -258,71 +270,74 @@ fn replicas/*>placement_requests*/() -> Named<AdminRequest> {
     ]
 }
 
-fn transactions/*>transaction_requests*/() -> Named<transactions::Request> {
-    let producer = Producer {
+fn transaction_requests() -> NamedSamples<transactions::TxnRequest> {
+    let producer = ProducerIdAndEpoch {
         id: ProducerId(2),
         epoch: ProducerEpoch(3),
     };
     let add = |protocol| {
-        transactions::Request::Add(Add {
-            id: "transfer".into(),
+        transactions::TxnRequest::AddPartitions(AddPartitionsParams {
+            transactional_id: "transfer".into(),
             producer,
             protocol,
             partitions: [("a".into(), [4, 5].into()), ("b".into(), [6].into())].into(),
         })
     };
-    let verify = transactions::Request::Verify(Verify {
-        id: "transfer".into(),
+    let verify = transactions::TxnRequest::Verify(VerifyPartitionsParams {
+        transactional_id: "transfer".into(),
         producer,
         partitions: vec![("b".into(), 4), ("a".into(), 5)],
     });
     vec![
         ("ask/transaction/verify", verify),
-        ("ask/transaction/add-classic", add(Protocol::Classic)),
-        ("ask/transaction/add-epochs", add(Protocol::Epochs)),
+        ("ask/transaction/add-classic", add(TxnProtocol::Classic)),
+        (
+            "ask/transaction/add-epochs",
+            add(TxnProtocol::EpochPerTransaction),
+        ),
     ]
 }
 
-fn share_key() -> shares::Key {
-    shares::Key {
+fn share_key() -> shares::SharePartitionKey {
+    shares::SharePartitionKey {
         group: "workers".into(),
         topic: TOPIC,
         partition: 3,
     }
 }
 
-fn share_positions/*>share_position_requests*/() -> Named<shares::Request> {
-    use shares::Request::{Begin, Cut, Delete, Next, Read, Set};
+fn share_position_requests() -> NamedSamples<shares::ShareStateRequest> {
+    use shares::ShareStateRequest::{Delete, Initialize, NextOffset, Read, Reset, Truncate};
     let key = share_key;
     let start = Offset(4);
-    let next = shares::Next {
+    let next = shares::NextOffsetParams {
         key: key(),
         log_start: Offset(5),
     };
-    let cut = Cut {
+    let cut = Truncate {
         key: key(),
         read: Offset(7),
         end: Offset(6),
     };
     vec![
-        ("ask/share/begin", Begin { key: key(), start }),
-        ("ask/share/next", Next(next)),
+        ("ask/share/begin", Initialize { key: key(), start }),
+        ("ask/share/next", NextOffset(next)),
         ("ask/share/cut", cut),
         ("ask/share/read", Read(key())),
-        ("ask/share/set", Set { key: key(), start }),
+        ("ask/share/set", Reset { key: key(), start }),
         ("ask/share/delete", Delete(key())),
     ]
 }
 
-fn share_deliveries/*>share_delivery_requests*/() -> Named<shares::Request> {
+fn share_delivery_requests() -> NamedSamples<shares::ShareStateRequest> {
     let connection = shares::ConnectionId(4);
-    let batch = |first, last, control| shares::Batch {
+    let batch = |first, last, control| shares::BatchOffsets {
         first: Offset(first),
         last: Offset(last),
-        control,
+        is_skipped: control,
     };
     let acquire = |mode| {
-        shares::Request::Acquire(shares::Acquire {
+        shares::ShareStateRequest::Acquire(shares::AcquireParams {
             key: share_key(),
             member: "member".into(),
             connection,
@@ -332,40 +347,49 @@ fn share_deliveries/*>share_delivery_requests*/() -> Named<shares::Request> {
             mode,
         })
     };
-    let acknowledge = shares::Request::Acknowledge(shares::Acknowledge {
+    let acknowledge = shares::ShareStateRequest::Acknowledge(shares::AcknowledgeParams {
         key: share_key(),
         member: "member".into(),
-        batches: vec![shares::Verdicts {
+        batches: vec![shares::AcknowledgedRange {
             first: Offset(5),
             last: Offset(6),
             types: vec![2, 1],
         }],
     });
-    let release = |connection| shares::Request::Release {
+    let release = |connection| shares::ShareStateRequest::Release {
         key: share_key(),
         member: "member".into(),
         connection,
     };
     vec![
-        ("ask/share/acquire-batches", acquire(shares::Mode::Batches)),
-        ("ask/share/acquire-records", acquire(shares::Mode::Records)),
+        (
+            "ask/share/acquire-batches",
+            acquire(shares::AcquireLimitMode::Batches),
+        ),
+        (
+            "ask/share/acquire-records",
+            acquire(shares::AcquireLimitMode::Records),
+        ),
         ("ask/share/acknowledge", acknowledge),
         ("ask/share/release", release(None)),
         ("ask/share/release/connection", release(Some(connection))),
     ]
 }
 
-fn segment_parts/*>segment_requests*/() -> Named<SegmentPart> {
-    let records = SegmentPart::Records {
+fn segment_requests() -> NamedSamples<SegmentRequest> {
+    let records = SegmentRequest::Records {
         from: Offset(1),
         skip: 2,
         bytes: 3,
     };
     vec![
-        ("ask/segment/list", SegmentPart::List),
-        ("ask/segment/map", SegmentPart::Map(segment())),
-        ("ask/segment/bytes", SegmentPart::Bytes(segment(), 1 << 33)),
-        ("ask/segment/aside", SegmentPart::Aside(Offset(8))),
+        ("ask/segment/list", SegmentRequest::List),
+        ("ask/segment/map", SegmentRequest::Map(segment())),
+        (
+            "ask/segment/bytes",
+            SegmentRequest::Bytes(segment(), 1 << 33),
+        ),
+        ("ask/segment/aside", SegmentRequest::SpillFile(Offset(8))),
         ("ask/segment/records", records),
     ]
 }

@@ -5,103 +5,108 @@ use corelog_base::{
     CoreId, GroupId, LeaderEpoch, NodeId, Offset, PartitionIndex, Term, TimestampMs,
 };
 use corelog_cluster::{
-    Acl, AclOperation, Credential, FileReport, Kind, PatternType, Permission, PolicyRequest,
+    Acl, AclOperation, ConfigFileReport, ErrorKind, PatternType, Permission, PolicyRequest,
     QuotaChange, QuotaEntity, QuotaKind, QuotaName, ReplicaSize, ResourceType, ScramMechanism,
-    SecurityEntry, UserChange,
+    SecurityEntry, UserChange, UserCredential,
 };
 use corelog_log::LogEnd;
 use corelog_record::{BatchBuilder, Codec};
 
-use super::errors::refusal;
-use super::parts::{GROUP, Named, answer, ask, ask_controller, framed, quorum};
+use super::errors::refusal_frame;
+use super::parts::{
+    GROUP, NamedSamples, admin_request_frame, framed, quorum, request_frame, response_frame,
+};
 use crate::api::admin::AdminRequest;
-use crate::api::{Inspected, Inspection, Leadership, OffsetQuery, Told};
-use crate::remote::{Forwarded, Frame, PeerRequest, PeerResponse};
-use crate::status::findings::{Severity, Summary};
-use crate::status::report::{DiskReport, Led, Link, Report};
-use crate::status::witness::{LedThere, Testimony};
-use crate::{Behind, Error};
+use crate::api::{ClockReport, InspectionResult, Leadership, OffsetQuery, ReplicaInspection};
+use crate::remote::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
+use crate::status::findings::{FindingSummary, Severity};
+use crate::status::report::{CoreLink, DiskReport, HealthReport, LeaderReport};
+use crate::status::witness::{WitnessReport, WitnessedGroup};
+use crate::{Error, OutOfSyncReplica};
 
 /// Returns the sample frames that feature level 5 added.
-pub(in crate::remote) fn frames() -> Named<Frame> {
-    let report = |report| answer(PeerResponse::Health(Box::new(report)));
+pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
+    let report = |report| response_frame(PeerResponse::Health(Box::new(report)));
     let unreachable_nodes = vec![NodeId(2), NodeId(1)];
     let metrics = PeerResponse::Status(Bytes::from_static(b"figures"));
     let mut frames = vec![
-        ("health/ask", ask(PeerRequest::Health)),
-        ("health/report", report(health())),
-        ("health/report/empty", report(Report::default())),
-        ("disk", disk()),
-        ("witness/ask", ask(PeerRequest::Witness(unreachable_nodes))),
-        ("witness/testimony", testimony()),
-        ("bulletin/ask", ask(PeerRequest::Status)),
-        ("bulletin/tell", answer(metrics)),
-        ("admin/report-file", ask_controller(file_report())),
+        ("health/ask", request_frame(PeerRequest::Health)),
+        ("health/report", report(health_report())),
+        ("health/report/empty", report(HealthReport::default())),
+        ("disk", disk_frame()),
+        (
+            "witness/ask",
+            request_frame(PeerRequest::Witness(unreachable_nodes)),
+        ),
+        ("witness/testimony", witness_frame()),
+        ("bulletin/ask", request_frame(PeerRequest::Status)),
+        ("bulletin/tell", response_frame(metrics)),
+        ("admin/report-file", admin_request_frame(file_report())),
     ];
-    frames.extend(framed(policy(), |request| {
-        ask_controller(AdminRequest::Policy(request))
+    frames.extend(framed(policy_requests(), |request| {
+        admin_request_frame(AdminRequest::Policy(request))
     }));
     frames.extend(framed(inspections(), |request| {
-        ask(PeerRequest::Inspect(GROUP, request))
+        request_frame(PeerRequest::Inspect(GROUP, request))
     }));
-    frames.extend(framed(forwarded(), |request| {
-        ask(PeerRequest::Forwarded(request))
+    frames.extend(framed(forwarded_requests(), |request| {
+        request_frame(PeerRequest::Forwarded(request))
     }));
-    frames.extend(framed(answers(), answer));
-    frames.extend(framed(refused_changes(), refusal));
+    frames.extend(framed(responses(), response_frame));
+    frames.extend(framed(controller_error_kinds(), refusal_frame));
     frames
 }
 
-fn health/*>health_report*/() -> Report {
-    let problem = Summary {
+fn health_report() -> HealthReport {
+    let problem = FindingSummary {
         node: Some(NodeId(2)),
         kind: "kind".into(),
         severity: Severity::Problem,
         partitions: vec![("orders".into(), PartitionIndex(3))],
         partition_count: 4,
-        why: "the reason".into(),
+        message: "the reason".into(),
         command: Some("the command".into()),
     };
-    let warning = Summary {
+    let warning = FindingSummary {
         node: None,
         severity: Severity::Warning,
         command: None,
         ..problem.clone()
     };
-    let led = |group, epoch| Led {
+    let led = |group, epoch| LeaderReport {
         group: GroupId(group),
         epoch: LeaderEpoch(epoch),
         out_of_sync: Vec::new(),
         lagging: Vec::new(),
-        is_changing: false,
+        is_reconfiguring: false,
     };
-    let degraded = Led {
-        out_of_sync: vec![Behind {
+    let degraded = LeaderReport {
+        out_of_sync: vec![OutOfSyncReplica {
             node: NodeId(9),
             since: TimestampMs(10),
-            has_forgotten: true,
+            has_lost_state: true,
         }],
         lagging: vec![NodeId(11)],
         ..led(7, 8)
     };
-    let changing = Led {
-        is_changing: true,
+    let changing = LeaderReport {
+        is_reconfiguring: true,
         ..led(12, 13)
     };
-    Report {
+    HealthReport {
         findings: vec![problem, warning],
-        led: vec![led(5, 6), degraded, changing],
-        unfit: vec![GroupId(14)],
-        is_unfit: true,
-        broken: vec![Link {
-            from: CoreId(15),
-            node: NodeId(16),
-            core: CoreId(17),
+        led_groups: vec![led(5, 6), degraded, changing],
+        unusable_replicas: vec![GroupId(14)],
+        is_node_unusable: true,
+        broken_links: vec![CoreLink {
+            local_core: CoreId(15),
+            peer_node: NodeId(16),
+            peer_core: CoreId(17),
         }],
     }
 }
 
-fn disk/*>disk_frame*/() -> Frame {
+fn disk_frame() -> Frame {
     let replica = |group, bytes, is_complete| ReplicaSize {
         group: GroupId(group),
         bytes,
@@ -113,8 +118,8 @@ fn disk/*>disk_frame*/() -> Frame {
     })
 }
 
-fn testimony/*>witness_frame*/() -> Frame {
-    let led = |group, leader, epoch, out_of_sync| LedThere {
+fn witness_frame() -> Frame {
+    let led = |group, leader, epoch, out_of_sync| WitnessedGroup {
         group: GroupId(group),
         leadership: Leadership {
             leader,
@@ -122,27 +127,27 @@ fn testimony/*>witness_frame*/() -> Frame {
         },
         out_of_sync,
     };
-    let report = Testimony {
-        reached: vec![NodeId(2), NodeId(1)],
-        led: vec![
+    let report = WitnessReport {
+        reachable_nodes: vec![NodeId(2), NodeId(1)],
+        led_groups: vec![
             led(3, Some(NodeId(4)), 5, vec![NodeId(6)]),
             led(7, None, 8, Vec::new()),
         ],
         metadata_end: 9,
     };
-    answer(PeerResponse::Witness(report))
+    response_frame(PeerResponse::Witness(report))
 }
 
 fn file_report() -> AdminRequest {
-    AdminRequest::ReportFile(FileReport {
+    AdminRequest::ReportConfigFile(ConfigFileReport {
         node: NodeId(2),
         incarnation: 77,
         values: [("log.retention.ms".into(), "-1".into())].into(),
     })
 }
 
-pub(super) fn credential(mechanism: ScramMechanism) -> Credential {
-    Credential::new(mechanism, 4096, b"salt", b"stored key", b"server key")
+pub(super) fn credential(mechanism: ScramMechanism) -> UserCredential {
+    UserCredential::new(mechanism, 4096, b"salt", b"stored key", b"server key")
 }
 
 /// Returns ACLs that cover each operation, resource type, pattern type and permission.
@@ -179,7 +184,7 @@ fn acls() -> Vec<Acl> {
     rows.map(acl).to_vec()
 }
 
-fn policy/*>policy_requests*/() -> Named<PolicyRequest> {
+fn policy_requests() -> NamedSamples<PolicyRequest> {
     let change = UserChange {
         name: "ann".into(),
         set: vec![credential(ScramMechanism::Sha256)],
@@ -233,27 +238,27 @@ fn policy/*>policy_requests*/() -> Named<PolicyRequest> {
     ]
 }
 
-fn inspections() -> Named<Inspection> {
+fn inspections() -> NamedSamples<ReplicaInspection> {
     let end = LogEnd {
         offset: Offset(2),
         term: Term(3),
     };
     vec![
-        ("ask/inspect/state", Inspection::State),
-        ("ask/inspect/read", Inspection::Read),
-        ("ask/inspect/holds", Inspection::Holds(end)),
+        ("ask/inspect/state", ReplicaInspection::State),
+        ("ask/inspect/read", ReplicaInspection::Scrub),
+        ("ask/inspect/holds", ReplicaInspection::HoldsLog(end)),
     ]
 }
 
-fn forwarded/*>forwarded_requests*/() -> Named<Forwarded> {
+fn forwarded_requests() -> NamedSamples<ForwardedRequest> {
     let mut batch = BatchBuilder::new(Codec::None);
     batch.push(TimestampMs(1), None, Some(b"v"), &[]).unwrap();
     let batch = batch.finish();
-    let header = corelog_record::verify(&batch).unwrap();
-    let offset = |query| Forwarded::Offset(GROUP, query);
+    let header = corelog_record::verify_batch(&batch).unwrap();
+    let offset = |query| ForwardedRequest::Offset(GROUP, query);
     vec![
-        ("ask/read", Forwarded::Read(GROUP, Offset(3))),
-        ("ask/append", Forwarded::Append(GROUP, header, batch)),
+        ("ask/read", ForwardedRequest::Read(GROUP, Offset(3))),
+        ("ask/append", ForwardedRequest::Append(GROUP, header, batch)),
         (
             "ask/offset/time",
             offset(OffsetQuery::AtTime(TimestampMs(5))),
@@ -266,18 +271,18 @@ fn forwarded/*>forwarded_requests*/() -> Named<Forwarded> {
     ]
 }
 
-fn answers/*>responses*/() -> Named<PeerResponse> {
+fn responses() -> NamedSamples<PeerResponse> {
     let with_only_flag = |flag: u8| {
-        PeerResponse::Inspected(Some(Inspected {
+        PeerResponse::Inspected(Some(InspectionResult {
             has_state: flag == 0,
             is_corrupt: flag == 1,
-            is_read: flag == 2,
-            holds: flag == 3,
+            is_scrubbed: flag == 2,
+            holds_log: flag == 3,
         }))
     };
     // Release 23bcccd sends one clock, which stands for both.
     let time = TimestampMs(1_700_000_000_123);
-    let clock = Told {
+    let clock = ClockReport {
         steady: time,
         wall: time,
     };
@@ -300,11 +305,11 @@ fn answers/*>responses*/() -> Named<PeerResponse> {
     ]
 }
 
-fn refused_changes/*>controller_error_kinds*/() -> Named<Kind> {
+fn controller_error_kinds() -> NamedSamples<ErrorKind> {
     vec![
-        ("refusal/level-too-low", Kind::LevelTooLow),
-        ("refusal/bad-credential", Kind::UnacceptableCredential),
-        ("refusal/unknown-credential", Kind::UnknownCredential),
-        ("refusal/conflict", Kind::Conflict),
+        ("refusal/level-too-low", ErrorKind::FeatureLevelTooLow),
+        ("refusal/bad-credential", ErrorKind::UnacceptableCredential),
+        ("refusal/unknown-credential", ErrorKind::UnknownCredential),
+        ("refusal/conflict", ErrorKind::Conflict),
     ]
 }

@@ -1,20 +1,20 @@
 //! Samples of the frames that nodes send from feature level 7 on.
 
 use corelog_base::{
-    Exclusion, PairChange, PairPattern, SettingsUpdate, SourceSetting, UnmirroredTopic,
+    MirrorExclusion, MirrorSettingsUpdate, PairChange, PairPattern, SourceSetting, UnmirroredTopic,
 };
 use corelog_cluster::MirrorRequest;
 
-use super::parts::{Named, TOPIC, ask_controller};
+use super::parts::{NamedSamples, TOPIC, admin_request_frame};
 use crate::api::admin::AdminRequest;
 use crate::remote::Frame;
 
 /// Returns the sample frames that feature level 7 added.
-pub(in crate::remote) fn frames() -> Named<Frame> {
+pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     let changes = pair_changes().map(MirrorRequest::Pair).to_vec();
     vec![(
         "admin/mirror/pair",
-        ask_controller(AdminRequest::Mirror(changes)),
+        admin_request_frame(AdminRequest::Mirror(changes)),
     )]
 }
 
@@ -36,9 +36,9 @@ fn pair_changes() -> [PairChange; 5] {
     [
         PairChange::SetPattern(pattern.clone(), vec![unmirrored]),
         PairChange::RemovePattern(pattern),
-        PairChange::Exclude("excluded".into(), Exclusion::MirrorDeleted(TOPIC)),
+        PairChange::Exclude("excluded".into(), MirrorExclusion::MirrorDeleted(TOPIC)),
         PairChange::Include("included".into()),
-        PairChange::FollowSettings(SettingsUpdate {
+        PairChange::FollowSettings(MirrorSettingsUpdate {
             topic: "orders-eu".into(),
             source: TOPIC,
             revision: 3,

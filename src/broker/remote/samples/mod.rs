@@ -6,7 +6,7 @@
 
 pub(super) mod errors;
 pub(super) mod level_4;
-pub(super) mod level_4_answers/*>level_4_responses*/;
+pub(super) mod level_4_responses;
 pub(super) mod level_5;
 pub(super) mod level_6;
 pub(super) mod level_7;

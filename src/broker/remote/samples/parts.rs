@@ -1,18 +1,18 @@
 //! Values that several samples share, and helpers that wrap requests and responses in frames.
 
 use corelog_base::{
-    CoreId, GroupId, LeaderEpoch, LogIndex, Member, NodeId, Offset, PartitionIndex, Term,
+    CoreId, GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, RaftMember, Term,
     TimestampMs, TopicId,
 };
 use corelog_cluster::{ClusterId, TopicSpec};
-use corelog_log::{Position, SegmentFile};
+use corelog_log::{LogPosition, SegmentFile};
 
-use crate::api::Quorum;
+use crate::api::QuorumStatus;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::remote::{Frame, PeerRequest, PeerResponse};
 
 /// Sample values, each with its name in the recorded file.
-pub(in crate::remote) type Named/*>NamedSamples*/<T> = Vec<(&'static str, T)>;
+pub(in crate::remote) type NamedSamples<T> = Vec<(&'static str, T)>;
 
 pub(super) const CORE: CoreId = CoreId(0x0a09);
 pub(super) const SLOT: u64 = 0x0807_0605_0403_0201;
@@ -20,7 +20,7 @@ pub(super) const GROUP: GroupId = GroupId(0x51);
 pub(super) const TOPIC: TopicId = TopicId(*b"id of the topic.");
 pub(super) const CLUSTER: ClusterId = ClusterId(*b"id of a cluster.");
 
-pub(super) fn ask/*>request_frame*/(request: PeerRequest) -> Frame {
+pub(super) fn request_frame(request: PeerRequest) -> Frame {
     Frame::Request {
         reply_core: CORE,
         slot: SLOT,
@@ -28,31 +28,34 @@ pub(super) fn ask/*>request_frame*/(request: PeerRequest) -> Frame {
     }
 }
 
-pub(super) fn ask_controller/*>admin_request_frame*/(request: AdminRequest) -> Frame {
-    ask(PeerRequest::Admin(request))
+pub(super) fn admin_request_frame(request: AdminRequest) -> Frame {
+    request_frame(PeerRequest::Admin(request))
 }
 
-pub(super) fn answer/*>response_frame*/(response: PeerResponse) -> Frame {
+pub(super) fn response_frame(response: PeerResponse) -> Frame {
     Frame::Response {
         slot: SLOT,
         response,
     }
 }
 
-pub(super) fn reply/*>admin_reply_frame*/(reply: crate::Result<AdminReply>) -> Frame {
+pub(super) fn admin_reply_frame(reply: crate::Result<AdminReply>) -> Frame {
     let applied = LogIndex(0x52);
-    answer(PeerResponse::Admin { applied, reply })
+    response_frame(PeerResponse::Admin { applied, reply })
 }
 
 /// Wraps each sample in a frame, keeping its name.
-pub(super) fn framed<T>(values: Named<T>, frame: impl Fn(T) -> Frame) -> Named<Frame> {
+pub(super) fn framed<T>(
+    values: NamedSamples<T>,
+    frame: impl Fn(T) -> Frame,
+) -> NamedSamples<Frame> {
     let values = values.into_iter();
     values.map(|(name, value)| (name, frame(value))).collect()
 }
 
 /// Returns a Raft member on `node`, whose replica id is the node's id plus 0x60.
-pub(super) fn member(node: u8) -> Member {
-    Member {
+pub(super) fn member(node: u8) -> RaftMember {
+    RaftMember {
         node: NodeId(node.into()),
         id: 0x60 + u64::from(node),
     }
@@ -74,19 +77,19 @@ pub(super) fn topic_spec() -> TopicSpec {
 pub(super) fn segment() -> SegmentFile {
     SegmentFile {
         base_offset: Offset(1),
-        last: Position {
+        last: LogPosition {
             index: LogIndex(2),
             term: Term(3),
             next_offset: Offset(4),
         },
         bytes: 5,
         generation: 6,
-        begun: TimestampMs(7),
+        created_at: TimestampMs(7),
     }
 }
 
-pub(super) fn quorum() -> Quorum {
-    Quorum {
+pub(super) fn quorum() -> QuorumStatus {
+    QuorumStatus {
         leader: NodeId(1),
         epoch: LeaderEpoch(2),
         high_watermark: 3,

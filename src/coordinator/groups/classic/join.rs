@@ -2,30 +2,31 @@
 
 use std::time::Duration;
 
-use super::{Classic, Member, State};
-use crate::groups::cx::Cx;
-use crate::groups::{Join, Joined, JoinedMember, Reply};
-use crate::{Error, Result, Token};
+use super::{ClassicGroup, ClassicGroupMember, ClassicGroupState};
+use crate::groups::cx::GroupContext;
+use crate::groups::{GroupReply, JoinGroupParams, JoinGroupResult, JoinedMember};
+use crate::{CoordinatorToken, Error, Result};
 
 /// The time that a new member may wait for its first generation before it is removed.
-pub(super) const FIRST_JOIN_MAX/*>NEW_MEMBER_JOIN_TIMEOUT*/: Duration = Duration::from_secs(5 * 60);
+pub(super) const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The effect of a JoinGroup request from an existing member.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kept/*>RejoinOutcome*/ {
+enum RejoinOutcome {
     /// The member receives the current generation at once.
-    Generation/*>SameGeneration*/,
+    SameGeneration,
     /// The member waits for a new generation.
-    Nothing/*>Rebalance*/,
+    Rebalance,
 }
 
-impl Join {
+impl JoinGroupParams {
     /// Checks that the requested session timeout lies within the configured bounds.
-    pub(in super::super) fn check_session/*>check_session_timeout*/(&self, cx: &Cx<'_>) -> Result<()> {
-        let session = u64::try_from(self.session_ms).map_err(|_| Error::InvalidSessionTimeout)?;
+    pub(in super::super) fn check_session_timeout(&self, cx: &GroupContext<'_>) -> Result<()> {
+        let session =
+            u64::try_from(self.session_timeout_ms).map_err(|_| Error::InvalidSessionTimeout)?;
         let session = Duration::from_millis(session);
         let settings = cx.settings();
-        if session < settings.session_min || session > settings.session_max {
+        if session < settings.session_timeout_min || session > settings.session_timeout_max {
             Err(Error::InvalidSessionTimeout)
         } else {
             Ok(())
@@ -33,9 +34,14 @@ impl Join {
     }
 }
 
-impl Classic {
+impl ClassicGroup {
     /// Handles JoinGroup. The response is sent at once, or when the next generation begins.
-    pub(in super::super) fn join(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
+    pub(in super::super) fn join(
+        &mut self,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         if let Err(error) = self.try_join(join, token, cx) {
             cx.reply(token, Err(error));
         }
@@ -43,10 +49,14 @@ impl Classic {
 
     /// Checks a JoinGroup request's session timeout and protocols, and the group's size limit.
     /// Changes nothing.
-    pub(in super::super) fn judge/*>validate_join*/(&self, join: &Join, cx: &Cx<'_>) -> Result<()> {
-        join.check_session(cx)?;
-        self.check_room(join, cx.settings().members_max)?;
-        if self.supports(join) {
+    pub(in super::super) fn validate_join(
+        &self,
+        join: &JoinGroupParams,
+        cx: &GroupContext<'_>,
+    ) -> Result<()> {
+        join.check_session_timeout(cx)?;
+        self.check_capacity(join, cx.settings().members_max)?;
+        if self.supports_protocols(join) {
             Ok(())
         } else {
             Err(Error::InconsistentProtocol)
@@ -55,42 +65,59 @@ impl Classic {
 
     /// Validates a JoinGroup request, and dispatches it by the kind of member. The caller sends any
     /// error.
-    fn try_join(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) -> Result<()> {
-        self.judge(join, cx)?;
+    fn try_join(
+        &mut self,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<()> {
+        self.validate_join(join, cx)?;
         match (join.member.is_empty(), &join.instance) {
-            (true, Some(instance)) => self.join_static(join, instance, token, cx),
-            (true, None) => self.join_new(join, token, cx),
-            (false, _) => self.join_known(join, token, cx)?,
+            (true, Some(instance)) => self.join_new_static(join, instance, token, cx),
+            (true, None) => self.join_new_dynamic(join, token, cx),
+            (false, _) => self.join_with_member_id(join, token, cx)?,
         }
         Ok(())
     }
 
     /// Returns `GroupFull` if accepting this member would exceed `members_max`.
-    fn check_room/*>check_capacity*/(&self, join: &Join, members_max: u32) -> Result<()> {
-        let is_full = |members: usize| members >= usize::try_from(members_max).unwrap_or(usize::MAX);
+    fn check_capacity(&self, join: &JoinGroupParams, members_max: u32) -> Result<()> {
+        let is_full =
+            |members: usize| members >= usize::try_from(members_max).unwrap_or(usize::MAX);
         let existing = self.members.get(&join.member);
         let instance_id = join.instance.as_ref();
-        let is_known_instance = instance_id.is_some_and(|instance| self.statics.contains_key(instance));
+        let is_known_instance =
+            instance_id.is_some_and(|instance| self.static_members.contains_key(instance));
         let has_capacity = match (self.state, existing) {
-            (State::Empty, _) => true,
+            (ClassicGroupState::Empty, _) => true,
             // During a rebalance, the members that join first get the available slots.
-            (State::Preparing, Some(member)) if member.joining.is_some() => true,
-            (State::Preparing, _) if !is_known_instance => !is_full(self.joining_count()),
+            (ClassicGroupState::PreparingRebalance, Some(member))
+                if member.pending_join.is_some() =>
+            {
+                true
+            }
+            (ClassicGroupState::PreparingRebalance, _) if !is_known_instance => {
+                !is_full(self.joining_count())
+            }
             (_, Some(_)) => true,
             _ => is_known_instance || !is_full(self.members.len()),
         };
-        if has_capacity { Ok(()) } else { Err(Error::GroupFull) }
+        if has_capacity {
+            Ok(())
+        } else {
+            Err(Error::GroupFull)
+        }
     }
 
     /// Returns the number of members that wait in JoinGroup, plus the pending member ids.
     fn joining_count(&self) -> usize {
-        let joining = self.members.values().filter(|m| m.joining.is_some());
-        joining.count() + self.invited.len()
+        let joining = self.members.values().filter(|m| m.pending_join.is_some());
+        joining.count() + self.pending_members.len()
     }
 
     /// Returns whether the request has the group's protocol type, and a protocol that all other
     /// members support.
-    fn supports/*>supports_protocols*/(&self, join: &Join) -> bool {
+    fn supports_protocols(&self, join: &JoinGroupParams) -> bool {
         if join.protocol_type.is_empty() || join.protocols.is_empty() {
             return false;
         }
@@ -99,45 +126,65 @@ impl Classic {
         }
         // A member that rejoins is not bound by its own earlier protocols.
         let others = self.members.iter().filter(|(id, _)| **id != join.member);
-        let is_common = |name: &str| others.clone().all(|(_, member)| member.has(name));
+        let is_common = |name: &str| {
+            others
+                .clone()
+                .all(|(_, member)| member.supports_protocol(name))
+        };
         self.protocol_type == join.protocol_type
             && join.protocols.iter().any(|(name, _)| is_common(name))
     }
 
     /// Handles a dynamic member without an id. A client that supports KIP-394 only receives an id,
     /// with which it must join again.
-    fn join_new/*>join_new_dynamic*/(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) {
-        let id = cx.member_id(&join.client.id);
-        if join.abilities.takes_id {
-            let session_ms = u64::try_from(join.session_ms).unwrap_or(0);
+    fn join_new_dynamic(
+        &mut self,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
+        let id = cx.generate_member_id(&join.client.id);
+        if join.capabilities.supports_member_id_required {
+            let session_ms = u64::try_from(join.session_timeout_ms).unwrap_or(0);
             let deadline = cx.wake_in(Duration::from_millis(session_ms));
-            self.invited.insert(id.clone(), deadline);
-            return cx.reply(token, Ok(Reply::JoinAs(id)));
+            self.pending_members.insert(id.clone(), deadline);
+            return cx.reply(token, Ok(GroupReply::MemberIdRequired(id)));
         }
-        self.add(id, join, token, cx);
+        self.add_member(id, join, token, cx);
     }
 
     /// Handles a static member without a member id. It replaces any member with the same instance
     /// id.
-    fn join_static/*>join_new_static*/(&mut self, join: &Join, instance: &str, token: Token, cx: &mut Cx<'_>) {
-        let id = cx.member_id(instance);
-        match self.statics.get(instance).cloned() {
-            None => self.add(id, join, token, cx),
-            Some(old_id) => self.replace(&old_id, id, join, token, cx),
+    fn join_new_static(
+        &mut self,
+        join: &JoinGroupParams,
+        instance: &str,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
+        let id = cx.generate_member_id(instance);
+        match self.static_members.get(instance).cloned() {
+            None => self.add_member(id, join, token, cx),
+            Some(old_id) => self.replace_static_member(&old_id, id, join, token, cx),
         }
     }
 
     /// Handles a request that has a member id: admits a pending member, or lets an existing one
     /// rejoin.
-    fn join_known/*>join_with_member_id*/(&mut self, join: &Join, token: Token, cx: &mut Cx<'_>) -> Result<()> {
-        if self.invited.remove(&join.member).is_some() {
+    fn join_with_member_id(
+        &mut self,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<()> {
+        if self.pending_members.remove(&join.member).is_some() {
             if join.instance.is_some() {
                 return Err(Error::InvalidRequest);
             }
-            self.add(join.member.clone(), join, token, cx);
+            self.add_member(join.member.clone(), join, token, cx);
             return Ok(());
         }
-        let id = self.member_of(&crate::groups::Membership {
+        let id = self.validate_member(&crate::groups::MemberIdentity {
             generation: self.generation,
             member: join.member.clone(),
             instance: join.instance.clone(),
@@ -146,26 +193,26 @@ impl Classic {
         let has_same_protocols = self.members.get(&id).map(|m| m.protocols == join.protocols);
         let is_leader = self.leader.as_ref() == Some(&id);
         let outcome = match (self.state, has_same_protocols) {
-            (State::Empty, _) => return Err(Error::UnknownMember),
+            (ClassicGroupState::Empty, _) => return Err(Error::UnknownMember),
             // The member has missed its response, or has changed nothing. But a stable group's
             // leader rejoins to trigger a rebalance.
-            (State::Completing, Some(true)) => Kept::Generation,
-            (State::Stable, Some(true)) if !is_leader => Kept::Generation,
-            _ => Kept::Nothing,
+            (ClassicGroupState::CompletingRebalance, Some(true)) => RejoinOutcome::SameGeneration,
+            (ClassicGroupState::Stable, Some(true)) if !is_leader => RejoinOutcome::SameGeneration,
+            _ => RejoinOutcome::Rebalance,
         };
         match outcome {
-            Kept::Generation => {
-                self.touch(&id, cx);
-                let includes_members = self.state == State::Completing;
-                let joined = self.joined(&id, includes_members);
-                cx.reply(token, Ok(Reply::Joined(joined)));
+            RejoinOutcome::SameGeneration => {
+                self.renew_session(&id, cx);
+                let includes_members = self.state == ClassicGroupState::CompletingRebalance;
+                let joined = self.join_response(&id, includes_members);
+                cx.reply(token, Ok(GroupReply::Joined(joined)));
             }
-            Kept::Nothing => {
+            RejoinOutcome::Rebalance => {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.update(join);
-                    wait(&mut member.joining, token, cx);
+                    park_request(&mut member.pending_join, token, cx);
                 }
-                self.touch(&id, cx);
+                self.renew_session(&id, cx);
                 self.rebalance(cx);
             }
         }
@@ -173,11 +220,17 @@ impl Classic {
     }
 
     /// Adds a member that waits for the next generation, and starts a rebalance.
-    fn add/*>add_member*/(&mut self, id: String, join: &Join, token: Token, cx: &mut Cx<'_>) {
-        let mut member = Member::new(join, cx.wake_in(FIRST_JOIN_MAX));
-        member.joining = Some(token);
+    fn add_member(
+        &mut self,
+        id: String,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
+        let mut member = ClassicGroupMember::new(join, cx.wake_in(NEW_MEMBER_JOIN_TIMEOUT));
+        member.pending_join = Some(token);
         if let Some(instance) = &join.instance {
-            self.statics.insert(instance.clone(), id.clone());
+            self.static_members.insert(instance.clone(), id.clone());
         }
         if self.members.is_empty() {
             self.protocol_type.clone_from(&join.protocol_type);
@@ -186,55 +239,62 @@ impl Classic {
             self.leader = Some(id.clone());
         }
         self.members.insert(id, member);
-        if let Some(join_phase) = &mut self.preparing {
-            join_phase.grown = true;
+        if let Some(join_phase) = &mut self.join_phase {
+            join_phase.has_new_member = true;
         }
         self.rebalance(cx);
     }
 
     /// Gives a restarted static member the new `id`, and fences its old one. No rebalance is needed
     /// if the group is stable and keeps its protocol.
-    fn replace/*>replace_static_member*/(&mut self, old_id: &str, id: String, join: &Join, token: Token, cx: &mut Cx<'_>) {
+    fn replace_static_member(
+        &mut self,
+        old_id: &str,
+        id: String,
+        join: &JoinGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         let Some(mut member) = self.members.remove(old_id) else {
-            return self.add(id, join, token, cx);
+            return self.add_member(id, join, token, cx);
         };
-        let waiting = [member.joining.take(), member.syncing.take()];
+        let waiting = [member.pending_join.take(), member.pending_sync.take()];
         for waiting in waiting.into_iter().flatten() {
             cx.reply(waiting, Err(Error::FencedInstance));
         }
         let previous_leader = self.leader.clone();
         member.update(join);
-        if let Some(instance) = &member.instance {
-            self.statics.insert(instance.clone(), id.clone());
+        if let Some(instance) = &member.instance_id {
+            self.static_members.insert(instance.clone(), id.clone());
         }
         if previous_leader.as_deref() == Some(old_id) {
             self.leader = Some(id.clone());
         }
         self.members.insert(id.clone(), member);
-        if self.state == State::Stable && self.choose() == self.protocol {
+        if self.state == ClassicGroupState::Stable && self.select_protocol() == self.protocol {
             let is_leader = self.leader.as_ref() == Some(&id);
-            let skips_assignment = is_leader && join.abilities.skips_assignment;
-            let mut joined = self.joined(&id, skips_assignment);
+            let skips_assignment = is_leader && join.capabilities.supports_skip_assignment;
+            let mut joined = self.join_response(&id, skips_assignment);
             joined.skip_assignment = skips_assignment;
             if is_leader && !skips_assignment {
                 // This client can't be instructed to skip the assignment (KIP-814), so hide that it
                 // is the leader.
                 joined.leader = previous_leader.unwrap_or_default();
             }
-            self.touch(&id, cx);
-            cx.store(self.record());
-            return cx.reply(token, Ok(Reply::Joined(joined)));
+            self.renew_session(&id, cx);
+            cx.store(self.to_record());
+            return cx.reply(token, Ok(GroupReply::Joined(joined)));
         }
         if let Some(member) = self.members.get_mut(&id) {
-            member.joining = Some(token);
+            member.pending_join = Some(token);
         }
-        self.touch(&id, cx);
+        self.renew_session(&id, cx);
         self.rebalance(cx);
     }
 
     /// Builds a member's JoinGroup response for the current generation. With `includes_members`,
     /// the leader's response lists all members.
-    pub(super) fn joined/*>join_response*/(&self, id: &str, includes_members: bool) -> Joined {
+    pub(super) fn join_response(&self, id: &str, includes_members: bool) -> JoinGroupResult {
         let protocol = self.protocol.clone().unwrap_or_default();
         let leader = self.leader.clone().unwrap_or_default();
         let members = if includes_members && leader == id {
@@ -242,14 +302,14 @@ impl Classic {
                 .iter()
                 .map(|(id, member)| JoinedMember {
                     id: id.clone(),
-                    instance: member.instance.clone(),
+                    instance: member.instance_id.clone(),
                     metadata: member.metadata(&protocol),
                 })
                 .collect()
         } else {
             Vec::new()
         };
-        Joined {
+        JoinGroupResult {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol,
@@ -263,7 +323,11 @@ impl Classic {
 
 /// Stores a request's token until it can be completed. An earlier request in the slot fails with
 /// `RebalanceInProgress`.
-pub(super) fn wait/*>park_request*/(slot: &mut Option<Token>, token: Token, cx: &mut Cx<'_>) {
+pub(super) fn park_request(
+    slot: &mut Option<CoordinatorToken>,
+    token: CoordinatorToken,
+    cx: &mut GroupContext<'_>,
+) {
     if let Some(previous) = slot.replace(token) {
         cx.reply(previous, Err(Error::RebalanceInProgress));
     }

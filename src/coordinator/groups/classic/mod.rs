@@ -14,10 +14,10 @@ mod convert;
 mod group;
 mod join;
 mod member;
-mod phase/*>rebalance*/;
+mod rebalance;
 mod sync;
 
-pub(super) use convert::Part;
-use group::Preparing;
-pub(super) use group::{CONSUMER, Classic, State};
-pub(super) use member::Member;
+pub(super) use convert::MigratingMember;
+use group::JoinPhase;
+pub(super) use group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupState};
+pub(super) use member::ClassicGroupMember;

@@ -1,44 +1,56 @@
 //! SyncGroup: the leader provides the assignments, and every member fetches its own.
 
-use super::join::wait;
-use super::{Classic, State};
-use crate::groups::cx::Cx;
-use crate::groups::{Reply, Sync, Synced};
-use crate::{Error, Result, Token};
+use super::join::park_request;
+use super::{ClassicGroup, ClassicGroupState};
+use crate::groups::cx::GroupContext;
+use crate::groups::{GroupReply, SyncGroupParams, SyncGroupResult};
+use crate::{CoordinatorToken, Error, Result};
 
-impl Classic {
+impl ClassicGroup {
     /// Handles SyncGroup. The response is sent at once, or when the leader's assignments arrive.
-    pub(in super::super) fn sync(&mut self, sync: &Sync, token: Token, cx: &mut Cx<'_>) {
+    pub(in super::super) fn sync(
+        &mut self,
+        sync: &SyncGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) {
         if let Err(error) = self.try_sync(sync, token, cx) {
             cx.reply(token, Err(error));
         }
     }
 
     /// Validates a SyncGroup request, and responds to it or parks it. The caller sends any error.
-    fn try_sync(&mut self, sync: &Sync, token: Token, cx: &mut Cx<'_>) -> Result<()> {
-        let id = self.member_of(&sync.membership)?.to_owned();
+    fn try_sync(
+        &mut self,
+        sync: &SyncGroupParams,
+        token: CoordinatorToken,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<()> {
+        let id = self.validate_member(&sync.membership)?.to_owned();
         self.check_generation(&sync.membership)?;
-        let differs = |requested: &Option<String>, actual: &str| requested.as_deref().is_some_and(|s| s != actual);
+        let differs = |requested: &Option<String>, actual: &str| {
+            requested.as_deref().is_some_and(|s| s != actual)
+        };
         let protocol = self.protocol.clone().unwrap_or_default();
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &protocol) {
             return Err(Error::InconsistentProtocol);
         }
         match self.state {
-            State::Empty => Err(Error::UnknownMember),
-            State::Preparing => Err(Error::RebalanceInProgress),
-            State::Stable => {
-                self.touch(&id, cx);
-                self.give(&id, token, cx);
+            ClassicGroupState::Empty => Err(Error::UnknownMember),
+            ClassicGroupState::PreparingRebalance => Err(Error::RebalanceInProgress),
+            ClassicGroupState::Stable => {
+                self.renew_session(&id, cx);
+                self.send_assignment(&id, token, cx);
                 Ok(())
             }
-            State::Completing => {
+            ClassicGroupState::CompletingRebalance => {
                 if let Some(member) = self.members.get_mut(&id) {
-                    wait(&mut member.syncing, token, cx);
-                    member.synced = true;
+                    park_request(&mut member.pending_sync, token, cx);
+                    member.has_synced = true;
                 }
-                self.touch(&id, cx);
+                self.renew_session(&id, cx);
                 if self.leader.as_ref() == Some(&id) {
-                    self.settle(sync, cx);
+                    self.apply_assignments(sync, cx);
                 }
                 Ok(())
             }
@@ -47,7 +59,7 @@ impl Classic {
 
     /// Stores the leader's assignments, makes the group stable, and responds to the waiting
     /// members. A member that the leader omits gets an empty assignment.
-    fn settle/*>apply_assignments*/(&mut self, sync: &Sync, cx: &mut Cx<'_>) {
+    fn apply_assignments(&mut self, sync: &SyncGroupParams, cx: &mut GroupContext<'_>) {
         for member in self.members.values_mut() {
             member.assignment.clear();
         }
@@ -56,33 +68,34 @@ impl Classic {
                 member.assignment = assignment.clone();
             }
         }
-        let sync_deadline = self.sync_until;
-        self.go(State::Stable, cx);
+        let sync_deadline = self.sync_deadline;
+        self.transition_to(ClassicGroupState::Stable, cx);
         // The transition clears the deadline, but it still applies to members that have not synced.
-        self.sync_until = sync_deadline.filter(|_| self.members.values().any(|member| !member.synced));
-        cx.store(self.record());
-        let waiting: Vec<(String, Token)> = self
+        self.sync_deadline =
+            sync_deadline.filter(|_| self.members.values().any(|member| !member.has_synced));
+        cx.store(self.to_record());
+        let waiting: Vec<(String, CoordinatorToken)> = self
             .members
             .iter_mut()
-            .filter_map(|(id, member)| Some((id.clone(), member.syncing.take()?)))
+            .filter_map(|(id, member)| Some((id.clone(), member.pending_sync.take()?)))
             .collect();
         for (id, token) in waiting {
-            self.touch(&id, cx);
-            self.give(&id, token, cx);
+            self.renew_session(&id, cx);
+            self.send_assignment(&id, token, cx);
         }
     }
 
     /// Responds to a member's SyncGroup request with its assignment.
-    fn give/*>send_assignment*/(&mut self, id: &str, token: Token, cx: &mut Cx<'_>) {
+    fn send_assignment(&mut self, id: &str, token: CoordinatorToken, cx: &mut GroupContext<'_>) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        member.synced = true;
-        let synced = Synced {
+        member.has_synced = true;
+        let synced = SyncGroupResult {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone().unwrap_or_default(),
             assignment: member.assignment.clone(),
         };
-        cx.reply(token, Ok(Reply::Synced(synced)));
+        cx.reply(token, Ok(GroupReply::Synced(synced)));
     }
 }

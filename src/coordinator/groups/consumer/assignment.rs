@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::TopicId;
 
-use crate::groups::standing::Held;
+use crate::groups::reconciliation::AssignmentSet;
 
 /// A set of partitions, grouped by topic. It has no topic without partitions.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -21,7 +21,7 @@ impl Assignment {
     }
 
     /// Returns every partition, in order.
-    pub(in super::super) fn each/*>iter*/(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
+    pub(in super::super) fn iter(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
         let topics = self.0.iter();
         topics.flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
     }
@@ -34,7 +34,7 @@ impl Assignment {
     }
 
     /// Returns the partitions by topic, in the form of a heartbeat's reply.
-    pub(super) fn listed/*>to_topic_list*/(&self) -> Vec<(TopicId, Vec<i32>)> {
+    pub(super) fn to_topic_list(&self) -> Vec<(TopicId, Vec<i32>)> {
         self.topics()
             .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
             .collect()
@@ -42,35 +42,35 @@ impl Assignment {
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.each().count()
+        self.iter().count()
     }
 }
 
-impl Held for Assignment {
-    type One = (TopicId, i32);
+impl AssignmentSet for Assignment {
+    type Element = (TopicId, i32);
 
     fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn and(&self, other: &Assignment) -> Assignment {
-        self.each()
+    fn intersection(&self, other: &Assignment) -> Assignment {
+        self.iter()
             .filter(|(t, p)| other.contains(*t, *p))
             .collect()
     }
 
-    fn minus(&self, other: &Assignment) -> Assignment {
-        self.each()
+    fn difference(&self, other: &Assignment) -> Assignment {
+        self.iter()
             .filter(|(t, p)| !other.contains(*t, *p))
             .collect()
     }
 
-    fn plus(&self, other: &Assignment) -> Assignment {
-        self.each().chain(other.each()).collect()
+    fn union(&self, other: &Assignment) -> Assignment {
+        self.iter().chain(other.iter()).collect()
     }
 
-    fn dated(&self) -> impl Iterator<Item = (TopicId, i32)> {
-        self.each()
+    fn tracked_elements(&self) -> impl Iterator<Item = (TopicId, i32)> {
+        self.iter()
     }
 }
 

@@ -7,38 +7,41 @@ use corelog_base::{CollectTree, TopicId};
 use super::Assignment;
 
 /// The names of the supported assignors, with the default first.
-pub(super) const NAMES/*>ASSIGNOR_NAMES*/: [&str; 2] = ["uniform", "range"];
+pub(super) const ASSIGNOR_NAMES: [&str; 2] = ["uniform", "range"];
 
 /// The most passes over all partitions when subscriptions differ. Each move evens out two loads, so
 /// few passes are needed.
-const PASSES_MAX/*>BALANCING_PASSES_MAX*/: usize = 64;
+const BALANCING_PASSES_MAX: usize = 64;
 
 /// The subscriptions, the topic sizes and the previous target from which an assignment is computed.
-pub(super) struct Input/*>AssignorInput*/<'a> {
+pub(super) struct AssignorInput<'a> {
     /// The existing topics to which each member subscribes, by member id.
-    pub(super) members/*>subscriptions*/: &'a BTreeMap<String, BTreeSet<TopicId>>,
+    pub(super) subscriptions: &'a BTreeMap<String, BTreeSet<TopicId>>,
     /// The number of partitions of each topic.
-    pub(super) partitions/*>partition_counts*/: &'a BTreeMap<TopicId, u32>,
+    pub(super) partition_counts: &'a BTreeMap<TopicId, u32>,
     /// The previous target assignment of each member.
-    pub(super) before/*>previous_target*/: &'a BTreeMap<String, Assignment>,
+    pub(super) previous_target: &'a BTreeMap<String, Assignment>,
 }
 
 /// Computes each member's target assignment with the assignor `name`. An unknown name selects
 /// `uniform`.
-pub(super) fn assign(name: &str, input: &Input<'_>) -> BTreeMap<String, Assignment> {
+pub(super) fn assign(name: &str, input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
     match name {
-        "range" => range(input),
-        _ => uniform(input),
+        "range" => assign_range(input),
+        _ => assign_uniform(input),
     }
 }
 
-fn partitions/*>partition_indexes*/(count: u32) -> impl Iterator<Item = i32> {
+fn partition_indexes(count: u32) -> impl Iterator<Item = i32> {
     (0..count).filter_map(|index| i32::try_from(index).ok())
 }
 
 /// Returns the ids of the members that subscribe to a topic.
-fn readers/*>subscribers_of*/<'a>(input: &'a Input<'_>, topic: TopicId) -> impl Iterator<Item = &'a String> + Clone {
-    let members = input.members.iter();
+fn subscribers_of<'a>(
+    input: &'a AssignorInput<'_>,
+    topic: TopicId,
+) -> impl Iterator<Item = &'a String> + Clone {
+    let members = input.subscriptions.iter();
     members
         .filter(move |(_, topics)| topics.contains(&topic))
         .map(|(id, _)| id)
@@ -46,16 +49,16 @@ fn readers/*>subscribers_of*/<'a>(input: &'a Input<'_>, topic: TopicId) -> impl 
 
 /// Assigns a contiguous range of each topic to each subscriber. Topics with the same size and
 /// subscribers are divided in the same way.
-fn range/*>assign_range*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
-    let mut target = nothing(input);
-    for (topic, count) in input.partitions {
-        let subscribers: Vec<&String> = readers(input, *topic).collect();
+fn assign_range(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
+    let mut target = empty_target(input);
+    for (topic, count) in input.partition_counts {
+        let subscribers: Vec<&String> = subscribers_of(input, *topic).collect();
         if subscribers.is_empty() {
             continue;
         }
         let quota = *count as usize / subscribers.len();
         let remainder = *count as usize % subscribers.len();
-        let mut unassigned = partitions(*count);
+        let mut unassigned = partition_indexes(*count);
         for (index, subscriber) in subscribers.into_iter().enumerate() {
             let share = quota + usize::from(index < remainder);
             for partition in unassigned.by_ref().take(share) {
@@ -69,40 +72,45 @@ fn range/*>assign_range*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
 }
 
 /// Returns an empty assignment for each member.
-fn nothing/*>empty_target*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
-    let members = input.members.keys();
+fn empty_target(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
+    let members = input.subscriptions.keys();
     members
         .map(|id| (id.clone(), Assignment::default()))
         .collect_tree()
 }
 
 /// Spreads the partitions evenly over the members, and moves as few as possible.
-fn uniform/*>assign_uniform*/(input: &Input<'_>) -> BTreeMap<String, Assignment> {
+fn assign_uniform(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
     let mut owners: BTreeMap<(TopicId, i32), &String> = BTreeMap::new();
     // Start from the previous target, as far as it is still valid.
-    for (id, topics) in input.members {
-        let previous = input.before.get(id).into_iter().flat_map(Assignment::each);
+    for (id, topics) in input.subscriptions {
+        let previous = input
+            .previous_target
+            .get(id)
+            .into_iter()
+            .flat_map(Assignment::iter);
         for (topic, partition) in previous {
-            let count = input.partitions.get(&topic).copied().unwrap_or(0);
+            let count = input.partition_counts.get(&topic).copied().unwrap_or(0);
             let exists = u32::try_from(partition).is_ok_and(|index| index < count);
             if exists && topics.contains(&topic) {
                 owners.entry((topic, partition)).or_insert(id);
             }
         }
     }
-    let mut loads: BTreeMap<&String, usize> = input.members.keys().map(|id| (id, 0)).collect_tree();
+    let mut loads: BTreeMap<&String, usize> =
+        input.subscriptions.keys().map(|id| (id, 0)).collect_tree();
     for owner in owners.values() {
         *loads.entry(owner).or_default() += 1;
     }
-    let mut subscriptions = input.members.values();
+    let mut subscriptions = input.subscriptions.values();
     let first = subscriptions.next();
     let is_homogeneous = subscriptions.all(|topics| Some(topics) == first);
     if is_homogeneous {
-        level(input, &mut owners, &loads)
+        balance_homogeneous(input, &mut owners, &loads)
     } else {
-        level_each(input, &mut owners, &mut loads)
+        balance_heterogeneous(input, &mut owners, &mut loads)
     }
-    let mut target = nothing(input);
+    let mut target = empty_target(input);
     for ((topic, partition), owner) in owners {
         if let Some(assignment) = target.get_mut(owner) {
             assignment.insert(topic, partition);
@@ -113,19 +121,19 @@ fn uniform/*>assign_uniform*/(input: &Input<'_>) -> BTreeMap<String, Assignment>
 
 /// Balances members that all have the same subscription. The least loaded gets the unassigned
 /// partitions, and then partitions of the most loaded.
-fn level/*>balance_homogeneous*/<'a>(
-    input: &'a Input<'_>,
+fn balance_homogeneous<'a>(
+    input: &'a AssignorInput<'_>,
     owners: &mut BTreeMap<(TopicId, i32), &'a String>,
     loads: &BTreeMap<&'a String, usize>,
 ) {
     let mut by_load: BTreeSet<(usize, &String)> =
         loads.iter().map(|(id, n)| (*n, *id)).collect_tree();
-    let subscription = input.members.values().next();
-    for (topic, count) in input.partitions {
+    let subscription = input.subscriptions.values().next();
+    for (topic, count) in input.partition_counts {
         if !subscription.is_some_and(|topics| topics.contains(topic)) {
             continue;
         }
-        for partition in partitions(*count) {
+        for partition in partition_indexes(*count) {
             if !owners.contains_key(&(*topic, partition))
                 && let Some((load, id)) = by_load.pop_first()
             {
@@ -159,16 +167,16 @@ fn level/*>balance_homogeneous*/<'a>(
 
 /// Balances members with different subscriptions, by moving each partition to the least loaded
 /// subscriber of its topic.
-fn level_each/*>balance_heterogeneous*/<'a>(
-    input: &'a Input<'_>,
+fn balance_heterogeneous<'a>(
+    input: &'a AssignorInput<'_>,
     owners: &mut BTreeMap<(TopicId, i32), &'a String>,
     loads: &mut BTreeMap<&'a String, usize>,
 ) {
-    for _ in 0..PASSES_MAX {
+    for _ in 0..BALANCING_PASSES_MAX {
         let mut moved = false;
-        for (topic, count) in input.partitions {
-            let subscribers: Vec<&String> = readers(input, *topic).collect();
-            for partition in partitions(*count) {
+        for (topic, count) in input.partition_counts {
+            let subscribers: Vec<&String> = subscribers_of(input, *topic).collect();
+            for partition in partition_indexes(*count) {
                 let load = |id: &&String| (loads.get(*id).copied().unwrap_or(0), (*id).clone());
                 let Some(least_loaded) = subscribers.iter().copied().min_by_key(load) else {
                     continue;

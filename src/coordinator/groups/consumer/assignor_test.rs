@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::{Random, TopicId};
 
 use super::Assignment;
-use super::assignor::{Input, assign};
-use crate::groups::standing::Held;
+use super::assignor::{AssignorInput, assign};
+use crate::groups::reconciliation::AssignmentSet;
 
 fn topic(index: u8) -> TopicId {
     TopicId([index + 1; 16])
@@ -14,11 +14,12 @@ fn topic(index: u8) -> TopicId {
 
 fn members(subscriptions: &[&[u8]]) -> BTreeMap<String, BTreeSet<TopicId>> {
     let numbered = subscriptions.iter().enumerate();
-    numbered.map(|(index, topics)| {
-        let topics = topics.iter().map(|t| topic(*t)).collect();
-        (format!("m{index:04}"), topics)
-    })
-    .collect()
+    numbered
+        .map(|(index, topics)| {
+            let topics = topics.iter().map(|t| topic(*t)).collect();
+            (format!("m{index:04}"), topics)
+        })
+        .collect()
 }
 
 fn topics(counts: &[u32]) -> BTreeMap<TopicId, u32> {
@@ -26,17 +27,22 @@ fn topics(counts: &[u32]) -> BTreeMap<TopicId, u32> {
 }
 
 /// Asserts that every subscribed partition is assigned to exactly one of its subscribers.
-fn check(input: &Input<'_>, target: &BTreeMap<String, Assignment>) {
+fn check(input: &AssignorInput<'_>, target: &BTreeMap<String, Assignment>) {
     let mut seen = BTreeSet::new();
     for (id, assignment) in target {
-        for (topic, partition) in assignment.each() {
+        for (topic, partition) in assignment.iter() {
             assert!(seen.insert((topic, partition)), "two owners");
-            assert!(input.members[id].contains(&topic), "not a reader");
+            assert!(input.subscriptions[id].contains(&topic), "not a reader");
         }
     }
-    let is_subscribed = |topic: &TopicId| input.members.values().any(|topics| topics.contains(topic));
+    let is_subscribed = |topic: &TopicId| {
+        input
+            .subscriptions
+            .values()
+            .any(|topics| topics.contains(topic))
+    };
     let expected: u32 = input
-        .partitions
+        .partition_counts
         .iter()
         .filter(|(t, _)| is_subscribed(t))
         .map(|(_, n)| n)
@@ -53,14 +59,14 @@ fn range_gives_neighbours() {
     let members = members(&[&[0, 1], &[0, 1]]);
     let partitions = topics(&[3, 3]);
     let previous = BTreeMap::new();
-    let input = Input {
-        members: &members,
-        partitions: &partitions,
-        before: &previous,
+    let input = AssignorInput {
+        subscriptions: &members,
+        partition_counts: &partitions,
+        previous_target: &previous,
     };
     let target = assign("range", &input);
     check(&input, &target);
-    let first: Vec<_> = target["m0000"].each().collect();
+    let first: Vec<_> = target["m0000"].iter().collect();
     assert_eq!(
         first,
         [(topic(0), 0), (topic(0), 1), (topic(1), 0), (topic(1), 1)]
@@ -73,25 +79,28 @@ fn uniform_moves_only_what_it_must() {
     let ten = members(&[&[0, 1][..]; 10]);
     let eleven = members(&[&[0, 1][..]; 11]);
     let empty = BTreeMap::new();
-    let input = Input {
-        members: &ten,
-        partitions: &partitions,
-        before: &empty,
+    let input = AssignorInput {
+        subscriptions: &ten,
+        partition_counts: &partitions,
+        previous_target: &empty,
     };
     let first = assign("uniform", &input);
     check(&input, &first);
     let counts = sizes(&first);
     assert!(counts.iter().all(|n| (10..=11).contains(n)), "{counts:?}");
-    let input = Input {
-        members: &eleven,
-        partitions: &partitions,
-        before: &first,
+    let input = AssignorInput {
+        subscriptions: &eleven,
+        partition_counts: &partitions,
+        previous_target: &first,
     };
     let second = assign("uniform", &input);
     check(&input, &second);
     let counts = sizes(&second);
     assert!(counts.iter().all(|n| (9..=10).contains(n)), "{counts:?}");
-    let lost: usize = first.iter().map(|(id, a)| a.minus(&second[id]).len()).sum();
+    let lost: usize = first
+        .iter()
+        .map(|(id, a)| a.difference(&second[id]).len())
+        .sum();
     assert_eq!(lost, second["m0010"].len());
 }
 
@@ -113,16 +122,16 @@ fn uniform_evens_out_among_readers_of_different_topics() {
         let members = members(&subscriptions);
         let partitions = topics(&counts);
         let previous = BTreeMap::new();
-        let input = Input {
-            members: &members,
-            partitions: &partitions,
-            before: &previous,
+        let input = AssignorInput {
+            subscriptions: &members,
+            partition_counts: &partitions,
+            previous_target: &previous,
         };
         let target = assign("uniform", &input);
         check(&input, &target);
         // No member could take a partition from one that has two more.
         for (id, assignment) in &target {
-            for (topic, _) in assignment.each() {
+            for (topic, _) in assignment.iter() {
                 let others = target
                     .iter()
                     .filter(|(other, _)| members[*other].contains(&topic));

@@ -9,28 +9,33 @@ use corelog_wire::kafka::internal::{
 };
 
 use super::Assignment;
-use super::group::Consumer;
-use super::member::{ClassicWishes, Member, Phase, Standing, Wishes};
-use super::places::Entry;
+use super::group::ConsumerGroup;
+use super::member::{
+    ClassicJoinMetadata, ConsumerMember, ConsumerMemberMetadata, CurrentPartitions,
+    ReconciliationPhase,
+};
+use super::membership::JoinKind;
 use super::records;
-use crate::groups::classic::{Classic, Part, State};
-use crate::groups::cx::Cx;
-use crate::groups::records::{made, no_classic_group};
-use crate::groups::standing::Held;
-use crate::groups::{Join, Joined, Leaver, Membership, Reply, Synced};
-use crate::{Error, Result, Topics};
+use crate::groups::classic::{ClassicGroup, ClassicGroupState, MigratingMember};
+use crate::groups::cx::GroupContext;
+use crate::groups::reconciliation::AssignmentSet;
+use crate::groups::records::{classic_group_tombstone, expect_encoded};
+use crate::groups::{
+    GroupReply, JoinGroupParams, JoinGroupResult, MemberIdentity, MemberToRemove, SyncGroupResult,
+};
+use crate::{Error, Result, TopicCatalog};
 
 /// The highest supported version of the embedded consumer protocol.
 const PROTOCOL_VERSION_MAX: i16 = 3;
 
 /// Converts partitions by topic name into an assignment by topic id. Omits topics that don't exist.
-fn by_id/*>resolve_topic_ids*/<'a>(
+fn resolve_topic_ids<'a>(
     named: impl Iterator<Item = ConsumerProtocolPartitions<'a>>,
-    topics: &dyn Topics,
+    topics: &dyn TopicCatalog,
 ) -> Assignment {
     let mut assignment = Assignment::default();
     for topic in named {
-        if let Some((id, _)) = topics.named(topic.topic) {
+        if let Some((id, _)) = topics.by_name(topic.topic) {
             for partition in topic.partitions.iter() {
                 assignment.insert(id, partition);
             }
@@ -40,12 +45,18 @@ fn by_id/*>resolve_topic_ids*/<'a>(
 }
 
 /// Encodes an assignment for a classic member, in the protocol version of its `subscription`.
-fn in_words/*>encode_classic_assignment*/(assignment: &Assignment, subscription: &[u8], topics: &dyn Topics) -> Bytes {
+fn encode_classic_assignment(
+    assignment: &Assignment,
+    subscription: &[u8],
+    topics: &dyn TopicCatalog,
+) -> Bytes {
     let subscription_version = subscription.first_chunk().copied().map(i16::from_be_bytes);
-    let version = subscription_version.unwrap_or(0).clamp(0, PROTOCOL_VERSION_MAX);
+    let version = subscription_version
+        .unwrap_or(0)
+        .clamp(0, PROTOCOL_VERSION_MAX);
     let named = assignment.topics().filter_map(|(id, partitions)| {
         Some(ConsumerProtocolPartitions {
-            topic: topics.with_id(id)?.0,
+            topic: topics.by_id(id)?.0,
             partitions: partitions.iter().copied().collect(),
         })
     });
@@ -53,140 +64,166 @@ fn in_words/*>encode_classic_assignment*/(assignment: &Assignment, subscription:
         assigned_partitions: named.collect(),
         user_data: None,
     };
-    made(value.encode(version))
+    expect_encoded(value.encode(version))
 }
 
 /// Builds a classic member's metadata from the subscription in its first protocol. Returns `None`
 /// if that cannot be decoded.
-fn wishes/*>metadata_from_classic*/(classic_member: &Part) -> Option<Wishes> {
+fn metadata_from_classic(classic_member: &MigratingMember) -> Option<ConsumerMemberMetadata> {
     let (_, metadata) = classic_member.protocols.first()?;
     let subscription = ConsumerProtocolSubscription::decode(metadata).ok()?;
-    Some(Wishes {
-        instance: classic_member.instance.clone(),
+    Some(ConsumerMemberMetadata {
+        instance: classic_member.instance_id.clone(),
         rack: subscription.rack_id.map(str::to_owned),
         client: classic_member.client.clone(),
         topics: subscription.topics.iter().map(str::to_owned).collect_tree(),
         pattern: None,
-        rebalance_ms: classic_member.rebalance_ms,
+        rebalance_timeout_ms: classic_member.rebalance_timeout_ms,
         assignor: None,
-        classic: Some(ClassicWishes {
-            session_ms: classic_member.session_ms,
+        classic: Some(ClassicJoinMetadata {
+            session_timeout_ms: classic_member.session_timeout_ms,
             protocols: classic_member.protocols.clone(),
         }),
     })
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Converts a classic group. Returns `None` if a member's subscription or assignment cannot be
-    /// decoded. Nothing is stored until [`Consumer::follow`].
-    pub(in super::super) fn of_classic/*>from_classic*/(classic: &Classic, topics: &dyn Topics) -> Option<Consumer> {
-        let mut group = Consumer::new(&classic.id);
-        if classic.state() == State::Empty {
+    /// decoded. Nothing is stored until [`ConsumerGroup::replace_classic`].
+    pub(in super::super) fn from_classic(
+        classic: &ClassicGroup,
+        topics: &dyn TopicCatalog,
+    ) -> Option<ConsumerGroup> {
+        let mut group = ConsumerGroup::new(&classic.id);
+        if classic.state() == ClassicGroupState::Empty {
             return Some(group);
         }
         group.epoch = classic.generation();
         group.target_epoch = group.epoch;
-        for classic_member in classic.parts() {
-            let metadata = wishes(&classic_member)?;
+        for classic_member in classic.export_members() {
+            let metadata = metadata_from_classic(&classic_member)?;
             let decoded = ConsumerProtocolAssignment::decode(&classic_member.assignment);
             let assigned = if classic_member.assignment.is_empty() {
                 Assignment::default()
             } else {
-                by_id(decoded.ok()?.assigned_partitions.iter(), topics)
+                resolve_topic_ids(decoded.ok()?.assigned_partitions.iter(), topics)
             };
-            group.note(&classic_member.id, metadata);
-            group.target.insert(classic_member.id.clone(), assigned.clone());
-            let current = Standing {
+            group.set_metadata(&classic_member.id, metadata);
+            group
+                .target
+                .insert(classic_member.id.clone(), assigned.clone());
+            let current = CurrentPartitions {
                 epoch: group.epoch,
-                previous: group.epoch,
+                previous_epoch: group.epoch,
                 assigned,
-                ..Standing::default()
+                ..CurrentPartitions::default()
             };
-            group.place(&classic_member.id, current.dated(group.epoch));
+            group.set_assignment(
+                &classic_member.id,
+                current.with_assignment_epochs(group.epoch),
+            );
         }
         Some(group)
     }
 
     /// Dissolves the classic group from which this one was converted, and stores this group in its
     /// place.
-    pub(in super::super) fn follow/*>replace_classic*/(&mut self, classic: &mut Classic, cx: &mut Cx<'_>) {
-        classic.dissolve(cx);
+    pub(in super::super) fn replace_classic(
+        &mut self,
+        classic: &mut ClassicGroup,
+        cx: &mut GroupContext<'_>,
+    ) {
+        classic.fail_pending_requests(cx);
         if classic.was_stored() {
-            cx.store(no_classic_group(&self.id));
+            cx.store(classic_group_tombstone(&self.id));
         }
         if !self.members.is_empty() {
-            self.since = cx.wall();
-            self.store_all(cx);
-            self.resume(cx);
+            self.epoch_bumped_at = cx.wall();
+            self.store_members_and_assignments(cx);
+            self.restart_timers(cx);
         }
     }
 
     /// Emits all records of the group's state.
-    pub(in super::super) fn retell/*>snapshot*/(&self, cx: &mut Cx<'_>) {
+    pub(in super::super) fn snapshot(&self, cx: &mut GroupContext<'_>) {
         if !self.was_stored() {
             return;
         }
-        self.store_all(cx);
+        self.store_members_and_assignments(cx);
         let wall = cx.wall().0;
-        for (pattern, topics) in &self.patterns {
-            cx.store(records::pattern(&self.id, pattern, topics.iter(), wall));
+        for (pattern, topics) in &self.resolved_patterns {
+            cx.store(records::resolved_pattern(
+                &self.id,
+                pattern,
+                topics.iter(),
+                wall,
+            ));
         }
     }
 
     /// Emits the records of the group's epochs, and of each member's metadata, target and current
     /// assignment.
-    fn store_all/*>store_members_and_assignments*/(&self, cx: &mut Cx<'_>) {
+    fn store_members_and_assignments(&self, cx: &mut GroupContext<'_>) {
         for (id, member) in &self.members {
-            cx.store(records::wishes(&self.id, id, &member.wishes));
+            cx.store(records::member_metadata(&self.id, id, &member.metadata));
         }
-        cx.store(records::epoch(&self.id, self.epoch, self.hash));
+        cx.store(records::group_epoch(&self.id, self.epoch, self.topics_hash));
         for (id, target) in &self.target {
-            cx.store(records::target(&self.id, id, target));
+            cx.store(records::target_assignment(&self.id, id, target));
         }
         cx.store(records::target_epoch(&self.id, self.target_epoch));
         for (id, member) in &self.members {
-            cx.store(records::standing(&self.id, id, &member.standing));
+            cx.store(records::current_assignment(&self.id, id, &member.current));
         }
     }
 
     /// Builds the classic group that replaces this one once only classic members remain.
-    pub(in super::super) fn to_classic(&self, cx: &Cx<'_>) -> Classic {
+    pub(in super::super) fn to_classic(&self, cx: &GroupContext<'_>) -> ClassicGroup {
         let classic_members = self.members.iter().filter_map(|(id, member)| {
-            let classic = member.wishes.classic.as_ref()?;
+            let classic = member.metadata.classic.as_ref()?;
             let (_, subscription) = classic.protocols.first()?;
-            let assigned = &member.standing.assigned;
-            Some(Part {
+            let assigned = &member.current.assigned;
+            Some(MigratingMember {
                 id: id.clone(),
-                instance: member.wishes.instance.clone(),
-                client: member.wishes.client.clone(),
-                session_ms: classic.session_ms,
-                rebalance_ms: member.wishes.rebalance_ms,
+                instance_id: member.metadata.instance.clone(),
+                client: member.metadata.client.clone(),
+                session_timeout_ms: classic.session_timeout_ms,
+                rebalance_timeout_ms: member.metadata.rebalance_timeout_ms,
                 protocols: classic.protocols.clone(),
-                assignment: in_words(assigned, subscription, cx.at.topics),
+                assignment: encode_classic_assignment(assigned, subscription, cx.env.topics),
             })
         });
-        let epochs = self.members.values().map(|member| member.standing.epoch);
+        let epochs = self.members.values().map(|member| member.current.epoch);
         let oldest = epochs.clone().min();
         let newest = epochs.max();
         let generations = oldest.unwrap_or(self.epoch)..=newest.unwrap_or(self.epoch);
-        Classic::of_parts(&self.id, generations, classic_members.collect(), cx)
+        ClassicGroup::from_migrating_members(&self.id, generations, classic_members.collect(), cx)
     }
 
     /// Handles a classic member's JoinGroup. The member gets its epoch as the generation, and is
     /// never the leader.
-    pub(in super::super) fn classic_join(&mut self, join: &Join, cx: &mut Cx<'_>) -> Result<Reply> {
-        join.check_session(cx)?;
-        if join.member.is_empty() && join.instance.is_none() && join.abilities.takes_id {
-            return Ok(Reply::JoinAs(cx.member_id(&join.client.id)));
+    pub(in super::super) fn classic_join(
+        &mut self,
+        join: &JoinGroupParams,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<GroupReply> {
+        join.check_session_timeout(cx)?;
+        if join.member.is_empty()
+            && join.instance.is_none()
+            && join.capabilities.supports_member_id_required
+        {
+            return Ok(GroupReply::MemberIdRequired(
+                cx.generate_member_id(&join.client.id),
+            ));
         }
         let (protocol, metadata) = join.protocols.first().ok_or(Error::InconsistentProtocol)?;
         let subscription = ConsumerProtocolSubscription::decode(metadata);
         let subscription = subscription.map_err(|_| Error::InconsistentProtocol)?;
-        if join.protocol_type != crate::groups::classic::CONSUMER {
+        if join.protocol_type != crate::groups::classic::CONSUMER_PROTOCOL_TYPE {
             return Err(Error::InconsistentProtocol);
         }
-        let owned = by_id(subscription.owned_partitions.iter(), cx.at.topics);
-        let holder = join.instance.as_ref().map(|i| self.statics.get(i));
+        let owned = resolve_topic_ids(subscription.owned_partitions.iter(), cx.env.topics);
+        let holder = join.instance.as_ref().map(|i| self.static_members.get(i));
         match holder {
             Some(Some(holder)) if !join.member.is_empty() && *holder != join.member => {
                 return Err(Error::FencedInstance);
@@ -201,25 +238,26 @@ impl Consumer {
             return Err(Error::GroupFull);
         }
         let id = if join.member.is_empty() {
-            cx.member_id(&join.client.id)
+            cx.generate_member_id(&join.client.id)
         } else {
             join.member.clone()
         };
-        let classic_member = Part::of_join(&id, join);
-        let member_metadata = wishes(&classic_member).ok_or(Error::InconsistentProtocol)?;
-        self.holds.refuse(&id, Error::FencedMemberEpoch, cx);
-        let join_kind = self.enter(&id, join.instance.as_deref(), cx);
-        let subscription_changed = self.want(&id, member_metadata, join_kind, cx);
-        let topics_changed = self.look(cx);
-        if join_kind == Entry::New || subscription_changed || topics_changed {
-            self.bump(cx);
+        let classic_member = MigratingMember::from_join(&id, join);
+        let member_metadata =
+            metadata_from_classic(&classic_member).ok_or(Error::InconsistentProtocol)?;
+        self.held_heartbeats.fail(&id, Error::FencedMemberEpoch, cx);
+        let join_kind = self.add_member(&id, join.instance.as_deref(), cx);
+        let subscription_changed = self.update_metadata(&id, member_metadata, join_kind, cx);
+        let topics_changed = self.refresh_topics(cx);
+        if join_kind == JoinKind::New || subscription_changed || topics_changed {
+            self.bump_epoch(cx);
         }
-        self.aim(cx);
+        self.update_target(cx);
         self.reconcile(&id, Some(&owned), cx);
-        self.touch(&id, cx);
-        self.await_classic(&id, cx);
-        let epoch = self.members.get(&id).map(|m| m.standing.epoch);
-        Ok(Reply::Joined(Joined {
+        self.renew_session(&id, cx);
+        self.start_rejoin_timer(&id, cx);
+        let epoch = self.members.get(&id).map(|m| m.current.epoch);
+        Ok(GroupReply::Joined(JoinGroupResult {
             generation: epoch.unwrap_or_default(),
             protocol_type: join.protocol_type.clone(),
             protocol: protocol.clone(),
@@ -232,17 +270,20 @@ impl Consumer {
 
     /// Returns the member that sent a request, if it uses the classic protocol, owns its instance
     /// id, and has the right generation.
-    fn classic_member/*>validate_classic_member*/(&self, membership: &Membership) -> Result<&Member> {
+    fn validate_classic_member(&self, membership: &MemberIdentity) -> Result<&ConsumerMember> {
         if let Some(instance) = &membership.instance {
-            let holder = self.statics.get(instance).ok_or(Error::UnknownMember)?;
+            let holder = self
+                .static_members
+                .get(instance)
+                .ok_or(Error::UnknownMember)?;
             if *holder != membership.member {
                 return Err(Error::FencedInstance);
             }
         }
         let member = self.members.get(&membership.member);
-        let member = member.filter(|member| member.wishes.classic.is_some());
+        let member = member.filter(|member| member.metadata.classic.is_some());
         let member = member.ok_or(Error::UnknownMember)?;
-        if membership.generation == member.standing.epoch {
+        if membership.generation == member.current.epoch {
             Ok(member)
         } else {
             Err(Error::IllegalGeneration)
@@ -251,33 +292,37 @@ impl Consumer {
 
     /// Starts the rebalance timeout within which a classic member must join again or request its
     /// assignment.
-    fn await_classic/*>start_rejoin_timer*/(&mut self, id: &str, cx: &mut Cx<'_>) {
+    fn start_rejoin_timer(&mut self, id: &str, cx: &mut GroupContext<'_>) {
         if let Some(member) = self.members.get_mut(id) {
-            member.rejoin_by = Some(cx.wake_in(member.rebalance()));
+            member.rejoin_by = Some(cx.wake_in(member.rebalance_timeout()));
         }
     }
 
     /// Handles a classic member's SyncGroup, and returns its current assignment.
     pub(in super::super) fn classic_sync(
         &mut self,
-        membership: &Membership,
-        cx: &mut Cx<'_>,
-    ) -> Result<Reply> {
-        let member = self.classic_member(membership)?;
-        let classic = member.wishes.classic.as_ref();
+        membership: &MemberIdentity,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<GroupReply> {
+        let member = self.validate_classic_member(membership)?;
+        let classic = member.metadata.classic.as_ref();
         let (protocol, subscription) = classic
             .and_then(|classic| classic.protocols.first())
             .ok_or(Error::UnknownMember)?;
-        let synced = Synced {
-            protocol_type: crate::groups::classic::CONSUMER.to_owned(),
+        let synced = SyncGroupResult {
+            protocol_type: crate::groups::classic::CONSUMER_PROTOCOL_TYPE.to_owned(),
             protocol: protocol.clone(),
-            assignment: in_words(&member.standing.assigned, subscription, cx.at.topics),
+            assignment: encode_classic_assignment(
+                &member.current.assigned,
+                subscription,
+                cx.env.topics,
+            ),
         };
-        self.touch(&membership.member, cx);
+        self.renew_session(&membership.member, cx);
         if let Some(member) = self.members.get_mut(&membership.member) {
             member.rejoin_by = None;
         }
-        Ok(Reply::Synced(synced))
+        Ok(GroupReply::Synced(synced))
     }
 
     /// Handles a classic member's Heartbeat. If the member has to reconcile, returns
@@ -286,44 +331,48 @@ impl Consumer {
     /// Nothing is stored. The heartbeats of the other members refresh the topics and the target.
     pub(in super::super) fn classic_heartbeat(
         &mut self,
-        membership: &Membership,
-        cx: &mut Cx<'_>,
-    ) -> Result<Reply> {
-        self.classic_member(membership)?;
-        self.touch(&membership.member, cx);
-        let member = self.classic_member(membership)?;
-        let current = &member.standing;
+        membership: &MemberIdentity,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<GroupReply> {
+        self.validate_classic_member(membership)?;
+        self.renew_session(&membership.member, cx);
+        let member = self.validate_classic_member(membership)?;
+        let current = &member.current;
         let waits_for_others = || {
             let empty = Assignment::default();
             let target = self.target.get(&membership.member).unwrap_or(&empty);
-            let pending = target.minus(&current.assigned);
+            let pending = target.difference(&current.assigned);
             pending
-                .each()
+                .iter()
                 .all(|partition| self.owners.contains_key(&partition))
         };
         let must_rejoin = match current.phase {
             _ if current.epoch < self.epoch => true,
-            Phase::Stable => false,
-            Phase::Unrevoked => true,
-            Phase::Unreleased => !waits_for_others(),
+            ReconciliationPhase::Stable => false,
+            ReconciliationPhase::Unrevoked => true,
+            ReconciliationPhase::Unreleased => !waits_for_others(),
         };
         if !must_rejoin {
-            return Ok(Reply::Done);
+            return Ok(GroupReply::Done);
         }
         if member.rejoin_by.is_none() {
-            self.await_classic(&membership.member, cx);
+            self.start_rejoin_timer(&membership.member, cx);
         }
         Err(Error::RebalanceInProgress)
     }
 
     /// Handles LeaveGroup, and returns the outcome for each member.
-    pub(in super::super) fn classic_leave(&mut self, members: &[Leaver], cx: &mut Cx<'_>) -> Reply {
+    pub(in super::super) fn classic_leave(
+        &mut self,
+        members: &[MemberToRemove],
+        cx: &mut GroupContext<'_>,
+    ) -> GroupReply {
         let mut outcomes = Vec::new();
         for leaving in members {
             let holder = leaving
                 .instance
                 .as_ref()
-                .map(|i| self.statics.get(i).cloned());
+                .map(|i| self.static_members.get(i).cloned());
             let id = match holder {
                 Some(None) => Err(Error::UnknownMember),
                 Some(Some(holder)) if leaving.member.is_empty() || holder == leaving.member => {
@@ -339,11 +388,11 @@ impl Consumer {
                     Err(Error::UnknownMember)
                 }
             });
-            outcomes.push(member_id.map(|id| self.remove(&id, cx)));
+            outcomes.push(member_id.map(|id| self.remove_member(&id, cx)));
         }
         if outcomes.iter().any(Result::is_ok) {
-            self.shrunk(cx);
+            self.on_members_removed(cx);
         }
-        Reply::Left(outcomes)
+        GroupReply::Left(outcomes)
     }
 }

@@ -5,32 +5,35 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{Monotonic, TimestampMs, TopicId};
 
-use super::holds::Holds;
-use super::member::{Member, Standing};
+use super::holds::HeldHeartbeats;
+use super::member::{ConsumerMember, CurrentPartitions};
 use super::{Assignment, records};
-use crate::groups::cx::Cx;
-use crate::groups::{Commit, DescribedConsumer, DescribedConsumerMember, Membership, Viewer};
-use crate::{Error, Result, Topics};
+use crate::groups::cx::GroupContext;
+use crate::groups::{
+    ConsumerGroupDescription, ConsumerMemberDescription, MemberIdentity, OffsetCommitParams,
+    TopicViewer,
+};
+use crate::{Error, Result, TopicCatalog};
 
 /// A consumer group (KIP-848), whose partitions the coordinator assigns.
 #[derive(Default)]
-pub(in super::super) struct Consumer/*>ConsumerGroup*/ {
+pub(in super::super) struct ConsumerGroup {
     pub(in super::super) id: String,
     /// The group epoch, which every change that affects the target assignment bumps.
     pub(super) epoch: i32,
     /// The time of the last epoch bump. In an empty group, that is when the last member left.
-    pub(super) since/*>epoch_bumped_at*/: TimestampMs,
+    pub(super) epoch_bumped_at: TimestampMs,
     /// The hash of the subscribed topics' names, ids and sizes at the current epoch.
-    pub(super) hash/*>topics_hash*/: i64,
+    pub(super) topics_hash: i64,
     /// The group epoch for which the target assignment was computed.
     pub(super) target_epoch: i32,
     /// The target assignment, by member id.
     pub(super) target: BTreeMap<String, Assignment>,
-    pub(super) members: BTreeMap<String, Member>,
+    pub(super) members: BTreeMap<String, ConsumerMember>,
     /// The member id of each static member, by instance id.
-    pub(super) statics/*>static_members*/: BTreeMap<String, String>,
+    pub(super) static_members: BTreeMap<String, String>,
     /// The topics that each subscribed pattern matched when it was last resolved.
-    pub(super) patterns/*>resolved_patterns*/: BTreeMap<String, BTreeSet<String>>,
+    pub(super) resolved_patterns: BTreeMap<String, BTreeSet<String>>,
     /// The id of the member that owns each partition, including partitions that it still has to
     /// revoke.
     pub(super) owners: BTreeMap<(TopicId, i32), String>,
@@ -38,17 +41,17 @@ pub(in super::super) struct Consumer/*>ConsumerGroup*/ {
     pub(super) topics_changed: bool,
     /// The client identity of the last heartbeat. As in Kafka, patterns are matched with the ACLs
     /// of the member whose heartbeat triggers the refresh.
-    pub(super) viewer: Option<Viewer>,
+    pub(super) viewer: Option<TopicViewer>,
     /// The current assignments that were replayed before their member's metadata. Used only while
     /// loading.
-    pub(super) nameless/*>assignments_without_member*/: BTreeMap<String, Standing>,
-    pub(super) holds/*>held_heartbeats*/: Holds,
+    pub(super) assignments_without_member: BTreeMap<String, CurrentPartitions>,
+    pub(super) held_heartbeats: HeldHeartbeats,
     /// A lower bound of all members' deadlines. With it, the end of a held heartbeat needs no scan
     /// of the members.
-    pub(super) due/*>earliest_expiry*/: Option<Monotonic>,
+    pub(super) earliest_expiry: Option<Monotonic>,
 }
 
-impl Consumer {
+impl ConsumerGroup {
     pub(in super::super) fn new(id: &str) -> Self {
         Self {
             id: id.to_owned(),
@@ -71,14 +74,15 @@ impl Consumer {
     }
 
     /// Returns whether the group has members, and all use the classic protocol.
-    pub(in super::super) fn is_classic/*>has_only_classic_members*/(&self) -> bool {
+    pub(in super::super) fn has_only_classic_members(&self) -> bool {
         let mut members = self.members.values();
-        !self.members.is_empty() && members.all(|member| member.wishes.classic.is_some())
+        !self.members.is_empty() && members.all(|member| member.metadata.classic.is_some())
     }
 
     /// Returns Kafka's name of the group's state.
     pub(in super::super) fn state(&self) -> &'static str {
-        let is_reconciled = |member: &Member| member.standing.is_settled(self.target_epoch);
+        let is_reconciled =
+            |member: &ConsumerMember| member.current.is_reconciled(self.target_epoch);
         if self.members.is_empty() {
             "Empty"
         } else if self.epoch > self.target_epoch {
@@ -91,7 +95,7 @@ impl Consumer {
     }
 
     /// Marks the subscribed topics as needing a refresh.
-    pub(in super::super) fn note_topics/*>mark_topics_changed*/(&mut self) {
+    pub(in super::super) fn mark_topics_changed(&mut self) {
         self.topics_changed = true;
     }
 
@@ -99,7 +103,7 @@ impl Consumer {
     pub(in super::super) fn subscribes(&self, topic: &str) -> bool {
         self.members
             .keys()
-            .any(|id| self.wanted(id).any(|name| name == topic))
+            .any(|id| self.subscribed_topics(id).any(|name| name == topic))
     }
 
     /// Returns the topic of each partition that a member owns, with repeats.
@@ -108,21 +112,21 @@ impl Consumer {
     }
 
     /// Returns the names of the topics to which a member subscribes, by name or by pattern.
-    pub(super) fn wanted/*>subscribed_topics*/(&self, id: &str) -> impl Iterator<Item = &String> {
-        let metadata = self.members.get(id).map(|member| &member.wishes);
+    pub(super) fn subscribed_topics(&self, id: &str) -> impl Iterator<Item = &String> {
+        let metadata = self.members.get(id).map(|member| &member.metadata);
         let named = metadata.into_iter().flat_map(|metadata| &metadata.topics);
         let pattern = metadata.and_then(|metadata| metadata.pattern.as_ref());
-        let matched = pattern.and_then(|pattern| self.patterns.get(pattern));
+        let matched = pattern.and_then(|pattern| self.resolved_patterns.get(pattern));
         named.chain(matched.into_iter().flatten())
     }
 
     /// Checks that an offset commit or fetch comes from a member in its current epoch.
-    pub(in super::super) fn check/*>validate_member*/(&self, membership: &Membership) -> Result<()> {
+    pub(in super::super) fn validate_member(&self, membership: &MemberIdentity) -> Result<()> {
         let member = self.members.get(&membership.member);
         let member = member.ok_or(Error::UnknownMember)?;
         match (
-            &member.wishes.classic,
-            membership.generation == member.standing.epoch,
+            &member.metadata.classic,
+            membership.generation == member.current.epoch,
         ) {
             (_, true) => Ok(()),
             (Some(_), false) => Err(Error::IllegalGeneration),
@@ -136,14 +140,14 @@ impl Consumer {
     /// (KIP-1251). The heartbeat with its new epoch may still be in flight.
     pub(in super::super) fn check_commit(
         &self,
-        commit: &Commit,
+        commit: &OffsetCommitParams,
         transactional: bool,
     ) -> Result<()> {
         let membership = &commit.membership;
-        if membership.may_be_outside(self.is_empty(), transactional) {
+        if membership.may_commit_as_non_member(self.is_empty(), transactional) {
             return Ok(());
         }
-        let checked = self.check(membership);
+        let checked = self.validate_member(membership);
         let Some(member) = self.members.get(&membership.member) else {
             return checked;
         };
@@ -152,9 +156,9 @@ impl Consumer {
             let partitions = topic.partitions.iter();
             partitions.map(|partition| (topic.id, partition.partition))
         });
-        let since = &member.standing.since;
+        let since = &member.current.assignment_epochs;
         let was_owned = |partition| since.get(&partition).is_some_and(|since| *since <= epoch);
-        if epoch < member.standing.epoch && partitions.all(was_owned) {
+        if epoch < member.current.epoch && partitions.all(was_owned) {
             Ok(())
         } else {
             checked
@@ -164,7 +168,7 @@ impl Consumer {
     /// Returns when the last member left, or `None` if the group has members. Offset retention
     /// counts from then.
     pub(in super::super) fn empty_since(&self) -> Option<TimestampMs> {
-        self.members.is_empty().then_some(self.since)
+        self.members.is_empty().then_some(self.epoch_bumped_at)
     }
 
     pub(in super::super) fn epoch(&self) -> i32 {
@@ -172,25 +176,25 @@ impl Consumer {
     }
 
     /// Removes all members, and emits the tombstones that delete the group.
-    pub(in super::super) fn bury/*>store_tombstones*/(&mut self, cx: &mut Cx<'_>) {
+    pub(in super::super) fn store_tombstones(&mut self, cx: &mut GroupContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
-            self.remove(&id, cx);
+            self.remove_member(&id, cx);
         }
-        for pattern in std::mem::take(&mut self.patterns).into_keys() {
-            cx.store(records::no_pattern(&self.id, &pattern));
+        for pattern in std::mem::take(&mut self.resolved_patterns).into_keys() {
+            cx.store(records::resolved_pattern_tombstone(&self.id, &pattern));
         }
-        cx.store(records::no_target_epoch(&self.id));
-        cx.store(records::no_epoch(&self.id));
+        cx.store(records::target_epoch_tombstone(&self.id));
+        cx.store(records::group_epoch_tombstone(&self.id));
     }
 
     /// Describes the group and its members for ConsumerGroupDescribe.
-    pub(in super::super) fn describe(&self, topics: &dyn Topics) -> DescribedConsumer {
+    pub(in super::super) fn describe(&self, topics: &dyn TopicCatalog) -> ConsumerGroupDescription {
         let with_names = |assignment: &Assignment| {
             let named = assignment.topics();
             named
                 .map(|(id, partitions)| {
-                    let name = topics.with_id(id).map(|(name, _)| name);
+                    let name = topics.by_id(id).map(|(name, _)| name);
                     let name = name.unwrap_or_default().to_owned();
                     (id, name, partitions.iter().copied().collect())
                 })
@@ -198,21 +202,21 @@ impl Consumer {
         };
         let empty = Assignment::default();
         let members = self.members.iter().map(|(id, member)| {
-            let metadata = &member.wishes;
-            DescribedConsumerMember {
+            let metadata = &member.metadata;
+            ConsumerMemberDescription {
                 id: id.clone(),
                 instance: metadata.instance.clone(),
                 rack: metadata.rack.clone(),
-                epoch: member.standing.epoch,
+                epoch: member.current.epoch,
                 client: metadata.client.clone(),
                 topics: metadata.topics.iter().cloned().collect(),
                 pattern: metadata.pattern.clone(),
-                assigned: with_names(&member.standing.assigned),
+                assigned: with_names(&member.current.assigned),
                 target: with_names(self.target.get(id).unwrap_or(&empty)),
-                classic: metadata.classic.is_some(),
+                is_classic: metadata.classic.is_some(),
             }
         });
-        DescribedConsumer {
+        ConsumerGroupDescription {
             state: self.state(),
             epoch: self.epoch,
             assignment_epoch: self.target_epoch,

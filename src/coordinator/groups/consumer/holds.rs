@@ -9,90 +9,100 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use super::group::Consumer;
-use crate::groups::cx::Cx;
-use crate::groups::{Beat, Reply};
-use crate::{Error, Token};
+use super::group::ConsumerGroup;
+use crate::groups::cx::GroupContext;
+use crate::groups::{GroupReply, MemberHeartbeatResult};
+use crate::{CoordinatorToken, Error};
 
 /// The heartbeats of a group whose replies are held, at most one per member.
 #[derive(Default)]
-pub(super) struct Holds/*>HeldHeartbeats*/ {
+pub(super) struct HeldHeartbeats {
     /// The token and the deadline of each held heartbeat, by member id.
-    by_member: BTreeMap<String, (Token, Monotonic)>,
+    by_member: BTreeMap<String, (CoordinatorToken, Monotonic)>,
     /// The ids of the waiting members, ordered by deadline.
-    by_end/*>by_deadline*/: BTreeSet<(Monotonic, String)>,
+    by_deadline: BTreeSet<(Monotonic, String)>,
     /// Whether the current step has changed the target or has released a partition.
-    has_news/*>needs_reconcile*/: bool,
+    needs_reconcile: bool,
 }
 
-impl Holds {
+impl HeldHeartbeats {
     /// Holds a member's heartbeat for at most `limit`. The member must have no other held
     /// heartbeat.
-    pub(super) fn add(&mut self, id: String, token: Token, limit: Duration, cx: &Cx<'_>) {
+    pub(super) fn add(
+        &mut self,
+        id: String,
+        token: CoordinatorToken,
+        limit: Duration,
+        cx: &GroupContext<'_>,
+    ) {
         let settings = cx.settings();
         // A member counts its session from the last heartbeat that got a reply. So the next reply
         // must arrive within that session.
-        let interval = settings.consumer_heartbeat;
-        let spare = settings.consumer_session.saturating_sub(interval);
+        let interval = settings.consumer_heartbeat_interval;
+        let spare = settings.consumer_session_timeout.saturating_sub(interval);
         let deadline = cx.now() + limit.min(interval).min(spare / 2);
-        self.by_end.insert((deadline, id.clone()));
+        self.by_deadline.insert((deadline, id.clone()));
         let previous = self.by_member.insert(id, (token, deadline));
         assert!(previous.is_none(), "a heartbeat ends the hold before it");
     }
 
     /// Requests that the waiting members be reconciled at the end of this step.
-    pub(super) fn note_news/*>request_reconcile*/(&mut self) {
-        self.has_news = true;
+    pub(super) fn request_reconcile(&mut self) {
+        self.needs_reconcile = true;
     }
 
     /// Replies with an error to the member's held heartbeat, if it has one.
-    pub(super) fn refuse/*>fail*/(&mut self, id: &str, error: Error, cx: &mut Cx<'_>) {
+    pub(super) fn fail(&mut self, id: &str, error: Error, cx: &mut GroupContext<'_>) {
         if let Some(token) = self.take(id) {
             cx.reply(token, Err(error));
         }
     }
 
     /// Removes the member's held heartbeat, and returns its token.
-    fn take(&mut self, id: &str) -> Option<Token> {
+    fn take(&mut self, id: &str) -> Option<CoordinatorToken> {
         let (id, (token, deadline)) = self.by_member.remove_entry(id)?;
-        self.by_end.remove(&(deadline, id));
+        self.by_deadline.remove(&(deadline, id));
         Some(token)
     }
 }
 
-impl Consumer {
-    pub(in super::super) fn has_holds/*>has_held_heartbeats*/(&self) -> bool {
-        !self.holds.by_member.is_empty()
+impl ConsumerGroup {
+    pub(in super::super) fn has_held_heartbeats(&self) -> bool {
+        !self.held_heartbeats.by_member.is_empty()
     }
 
     /// Ends a step: replies to the held heartbeats that it affects, and sets the timer. If the step
     /// changed nothing, this stores nothing and visits no member.
-    pub(in super::super) fn finish_step(&mut self, cx: &mut Cx<'_>) {
+    pub(in super::super) fn finish_step(&mut self, cx: &mut GroupContext<'_>) {
         // Waiting members send no heartbeat that would trigger a new target, so compute it now.
-        if self.has_holds() {
-            if self.look(cx) {
-                self.bump(cx);
+        if self.has_held_heartbeats() {
+            if self.refresh_topics(cx) {
+                self.bump_epoch(cx);
             }
-            self.aim(cx);
+            self.update_target(cx);
         }
-        if std::mem::take(&mut self.holds.has_news) {
-            let waiting: Vec<String> = self.holds.by_member.keys().cloned().collect();
+        if std::mem::take(&mut self.held_heartbeats.needs_reconcile) {
+            let waiting: Vec<String> = self.held_heartbeats.by_member.keys().cloned().collect();
             for id in waiting {
-                self.push(&id, cx);
+                self.push_assignment(&id, cx);
             }
         }
         // Up to this point, only the deadlines of members have set the timer.
-        self.due = self.due.into_iter().chain(cx.wake).min();
-        let deadline = self.holds.by_end.first().map(|(deadline, _)| *deadline);
-        if let Some(next) = self.due.into_iter().chain(deadline).min() {
+        self.earliest_expiry = self.earliest_expiry.into_iter().chain(cx.next_tick).min();
+        let deadline = self
+            .held_heartbeats
+            .by_deadline
+            .first()
+            .map(|(deadline, _)| *deadline);
+        if let Some(next) = self.earliest_expiry.into_iter().chain(deadline).min() {
             cx.wake_at(next);
         }
     }
 
     /// Reconciles a waiting member, and replies if its assignment or epoch changes. The member has
     /// sent nothing new, so it releases no partition and its session is not extended.
-    fn push/*>push_assignment*/(&mut self, id: &str, cx: &mut Cx<'_>) {
-        let epoch = |group: &Self| group.members.get(id).map(|member| member.standing.epoch);
+    fn push_assignment(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        let epoch = |group: &Self| group.members.get(id).map(|member| member.current.epoch);
         let previous = epoch(self);
         if self.reconcile(id, None, cx) || epoch(self) != previous {
             self.end_hold(id, cx);
@@ -100,20 +110,23 @@ impl Consumer {
     }
 
     /// Replies to the member's held heartbeat, if it has one, with its current assignment.
-    pub(super) fn end_hold(&mut self, id: &str, cx: &mut Cx<'_>) {
-        if let Some(token) = self.holds.take(id) {
-            let reply = self.members.get(id).map(|member| Beat {
+    pub(super) fn end_hold(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        if let Some(token) = self.held_heartbeats.take(id) {
+            let reply = self.members.get(id).map(|member| MemberHeartbeatResult {
                 member: id.to_owned(),
-                epoch: member.standing.epoch,
-                assignment: Some(member.standing.assigned.listed()),
+                epoch: member.current.epoch,
+                assignment: Some(member.current.assigned.to_topic_list()),
             });
-            cx.reply(token, reply.map(Reply::Beat).ok_or(Error::UnknownMember));
+            cx.reply(
+                token,
+                reply.map(GroupReply::Heartbeat).ok_or(Error::UnknownMember),
+            );
         }
     }
 
     /// Replies to the held heartbeats whose deadline has passed.
-    pub(super) fn end_due_holds(&mut self, cx: &mut Cx<'_>) {
-        while let Some((deadline, id)) = self.holds.by_end.first().cloned()
+    pub(super) fn end_due_holds(&mut self, cx: &mut GroupContext<'_>) {
+        while let Some((deadline, id)) = self.held_heartbeats.by_deadline.first().cloned()
             && deadline <= cx.now()
         {
             self.end_hold(&id, cx);

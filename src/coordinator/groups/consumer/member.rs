@@ -7,65 +7,65 @@ use bytes::Bytes;
 use corelog_base::{Monotonic, TopicId};
 
 use super::Assignment;
-use crate::groups::Client;
-pub(super) use crate::groups::standing::Phase;
-use crate::groups::standing::{self, AWAY, Seat};
+use crate::groups::MemberClient;
+pub(super) use crate::groups::reconciliation::ReconciliationPhase;
+use crate::groups::reconciliation::{self, ReconciledMember, STATIC_LEAVE_EPOCH};
 
-impl Phase {
+impl ReconciliationPhase {
     /// Returns the number under which a consumer group's records store this state.
-    pub(super) fn number/*>to_consumer_code*/(self) -> i8 {
+    pub(super) fn to_consumer_code(self) -> i8 {
         match self {
-            Phase::Stable => 0,
-            Phase::Unrevoked => 1,
-            Phase::Unreleased => 2,
+            ReconciliationPhase::Stable => 0,
+            ReconciliationPhase::Unrevoked => 1,
+            ReconciliationPhase::Unreleased => 2,
         }
     }
 
     /// Decodes a member's state from a consumer group's record. An unknown number means stable.
-    pub(super) fn of/*>from_consumer_code*/(code: i8) -> Phase {
+    pub(super) fn from_consumer_code(code: i8) -> ReconciliationPhase {
         match code {
-            1 => Phase::Unrevoked,
-            2 => Phase::Unreleased,
-            _ => Phase::Stable,
+            1 => ReconciliationPhase::Unrevoked,
+            2 => ReconciliationPhase::Unreleased,
+            _ => ReconciliationPhase::Stable,
         }
     }
 }
 
 /// The subscription and the settings that a member has last sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(in super::super) struct Wishes/*>ConsumerMemberMetadata*/ {
+pub(in super::super) struct ConsumerMemberMetadata {
     /// The `group.instance.id` of a static member.
     pub(super) instance: Option<String>,
     pub(super) rack: Option<String>,
-    pub(super) client: Client,
+    pub(super) client: MemberClient,
     /// The topics that are subscribed by name.
     pub(super) topics: BTreeSet<String>,
     /// The regular expression of the subscribed topics.
     pub(super) pattern: Option<String>,
-    pub(super) rebalance_ms/*>rebalance_timeout_ms*/: i32,
+    pub(super) rebalance_timeout_ms: i32,
     /// The name of the preferred server-side assignor.
     pub(super) assignor: Option<String>,
     /// The additional metadata of a member that uses JoinGroup and SyncGroup.
-    pub(super) classic: Option<ClassicWishes>,
+    pub(super) classic: Option<ClassicJoinMetadata>,
 }
 
 /// The session timeout and the protocols from a classic member's JoinGroup.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in super::super) struct ClassicWishes/*>ClassicJoinMetadata*/ {
-    pub(super) session_ms/*>session_timeout_ms*/: i32,
+pub(in super::super) struct ClassicJoinMetadata {
+    pub(super) session_timeout_ms: i32,
     pub(super) protocols: Vec<(String, Bytes)>,
 }
 
 /// A member's epoch, its assigned partitions, and those that it must revoke.
-pub(super) type Standing/*>CurrentPartitions*/ = standing::Standing<Assignment>;
+pub(super) type CurrentPartitions = reconciliation::ReconciliationState<Assignment>;
 
 /// A member of a consumer group, with its assignment and its deadlines.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(in super::super) struct Member/*>ConsumerMember*/ {
-    pub(super) wishes/*>metadata*/: Wishes,
-    pub(super) standing/*>current*/: Standing,
+pub(in super::super) struct ConsumerMember {
+    pub(super) metadata: ConsumerMemberMetadata,
+    pub(super) current: CurrentPartitions,
     /// The time at which the member is removed unless it sends a heartbeat.
-    pub(super) deadline/*>session_deadline*/: Monotonic,
+    pub(super) session_deadline: Monotonic,
     /// The time at which the member is removed unless it has revoked its partitions.
     pub(super) revoke_by: Option<Monotonic>,
     /// The time at which a classic member is removed unless it has joined again or requested its
@@ -73,34 +73,34 @@ pub(in super::super) struct Member/*>ConsumerMember*/ {
     pub(super) rejoin_by: Option<Monotonic>,
 }
 
-impl Member {
-    pub(super) fn rebalance/*>rebalance_timeout*/(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.wishes.rebalance_ms).unwrap_or(0))
+impl ConsumerMember {
+    pub(super) fn rebalance_timeout(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.metadata.rebalance_timeout_ms).unwrap_or(0))
     }
 
     /// Returns the earliest of the deadlines at which the member is removed.
-    pub(super) fn due/*>expires_at*/(&self) -> Monotonic {
+    pub(super) fn expires_at(&self) -> Monotonic {
         let rebalance_deadlines = self.revoke_by.into_iter().chain(self.rejoin_by);
-        rebalance_deadlines.fold(self.deadline, Monotonic::min)
+        rebalance_deadlines.fold(self.session_deadline, Monotonic::min)
     }
 
     /// Returns the partitions that no other member may get: those assigned, and those not yet
     /// revoked.
-    pub(super) fn holds/*>owned_partitions*/(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
-        let current = &self.standing;
-        current.assigned.each().chain(current.revoking.each())
+    pub(super) fn owned_partitions(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
+        let current = &self.current;
+        current.assigned.iter().chain(current.revoking.iter())
     }
 }
 
-impl Seat for Member {
-    type Held = Assignment;
+impl ReconciledMember for ConsumerMember {
+    type Assigned = Assignment;
 
-    fn standing(&self) -> &Standing {
-        &self.standing
+    fn reconciliation(&self) -> &CurrentPartitions {
+        &self.current
     }
 
-    fn is_released(&self) -> bool {
+    fn is_replaceable(&self) -> bool {
         // A classic member cannot announce a temporary leave, so it can always be replaced.
-        self.standing.epoch == AWAY || self.wishes.classic.is_some()
+        self.current.epoch == STATIC_LEAVE_EPOCH || self.metadata.classic.is_some()
     }
 }

@@ -16,8 +16,8 @@ mod group;
 mod heartbeat;
 mod holds;
 mod member;
+mod membership;
 mod pattern;
-mod places/*>membership*/;
 mod reconcile;
 mod records;
 mod replay;
@@ -27,6 +27,6 @@ mod target;
 mod assignor_test;
 
 pub(super) use assignment::Assignment;
-pub(super) use group::Consumer;
-pub(super) use replay::group_of;
+pub(super) use group::ConsumerGroup;
+pub(super) use replay::consumer_group_id;
 pub(super) use target::hash_of_topics;

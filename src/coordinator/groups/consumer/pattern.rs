@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::groups::Viewer;
-use crate::{Kind, Result, Topics, pattern::whole};
+use crate::groups::TopicViewer;
+use crate::{CoordinatorKind, Result, TopicCatalog, pattern::compile_anchored};
 
 /// Returns the topics whose whole name matches a pattern.
 ///
@@ -12,16 +12,16 @@ use crate::{Kind, Result, Topics, pattern::whole};
 ///
 /// # Errors
 /// `InvalidRegularExpression` if the pattern is malformed or too large.
-pub(super) fn matches/*>matching_topics*/(
+pub(super) fn matching_topics(
     pattern: &str,
-    viewer: Option<&Viewer>,
-    topics: &dyn Topics,
+    viewer: Option<&TopicViewer>,
+    topics: &dyn TopicCatalog,
 ) -> Result<BTreeSet<String>> {
-    let regex = whole(pattern)?;
+    let regex = compile_anchored(pattern)?;
     let mut matched = BTreeSet::new();
-    topics.each(&mut |name, _, _| {
+    topics.for_each_topic(&mut |name, _, _| {
         let is_visible = || viewer.is_none_or(|viewer| topics.is_visible(viewer, name));
-        if Kind::of_topic(name).is_none() && regex.is_match(name) && is_visible() {
+        if CoordinatorKind::from_topic(name).is_none() && regex.is_match(name) && is_visible() {
             matched.insert(name.to_owned());
         }
     });

@@ -5,68 +5,79 @@ use std::collections::BTreeMap;
 use corelog_base::TopicId;
 
 use super::Assignment;
-use super::member::Standing;
+use super::member::CurrentPartitions;
 
 /// Returns the partitions in `wanted` that no member owns, or that this member itself was revoking.
-pub(super) fn free/*>available_partitions*/(
+pub(super) fn available_partitions(
     wanted: &Assignment,
-    current: &Standing,
+    current: &CurrentPartitions,
     owners: &BTreeMap<(TopicId, i32), String>,
 ) -> Assignment {
     let is_free = |partition: &(TopicId, i32)| {
         !owners.contains_key(partition) || current.revoking.contains(partition.0, partition.1)
     };
-    wanted.each().filter(is_free).collect()
+    wanted.iter().filter(is_free).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::groups::standing::{Phase, Target};
+    use crate::groups::reconciliation::{ReconciliationInput, ReconciliationPhase};
 
     const T: TopicId = TopicId([1; 16]);
 
-    fn some/*>assignment*/(partitions: &[i32]) -> Assignment {
+    fn assignment(partitions: &[i32]) -> Assignment {
         partitions.iter().map(|p| (T, *p)).collect()
     }
 
     #[test]
-    fn lets_go_before_it_gets/*>a_member_revokes_before_it_gets_partitions*/() {
-        let current = Standing {
+    fn a_member_revokes_before_it_gets_partitions() {
+        let current = CurrentPartitions {
             epoch: 1,
-            assigned: some(&[0, 1]),
-            ..Standing::default()
+            assigned: assignment(&[0, 1]),
+            ..CurrentPartitions::default()
         };
         let owned_by_member = |p: i32| ((T, p), "me".to_owned());
-        let owners: BTreeMap<_, _> = [owned_by_member(0), owned_by_member(1), ((T, 2), "other".to_owned())].into();
-        let target = some(&[1, 2, 3]);
-        let reconcile = |current: &Standing, owned: Option<&Assignment>, owners| {
-            current.next(&Target {
+        let owners: BTreeMap<_, _> = [
+            owned_by_member(0),
+            owned_by_member(1),
+            ((T, 2), "other".to_owned()),
+        ]
+        .into();
+        let target = assignment(&[1, 2, 3]);
+        let reconcile = |current: &CurrentPartitions, owned: Option<&Assignment>, owners| {
+            current.reconcile(&ReconciliationInput {
                 epoch: 2,
                 assigned: &target,
                 owned,
-                free: &|wanted| free(wanted, current, owners),
+                filter_available: &|wanted| available_partitions(wanted, current, owners),
             })
         };
         let first = reconcile(&current, None, &owners);
-        assert_eq!((first.phase, first.epoch), (Phase::Unrevoked, 1));
+        assert_eq!(
+            (first.phase, first.epoch),
+            (ReconciliationPhase::Unrevoked, 1)
+        );
         assert_eq!(
             (&first.assigned, &first.revoking),
-            (&some(&[1]), &some(&[0]))
+            (&assignment(&[1]), &assignment(&[0]))
         );
         assert_eq!(reconcile(&first, None, &owners), first);
-        assert_eq!(reconcile(&first, Some(&some(&[0, 1])), &owners), first);
-        let second = reconcile(&first, Some(&some(&[1])), &owners);
         assert_eq!(
-            (second.phase, second.epoch, second.previous),
-            (Phase::Unreleased, 2, 1)
+            reconcile(&first, Some(&assignment(&[0, 1])), &owners),
+            first
         );
-        assert_eq!(second.assigned, some(&[1, 3]));
+        let second = reconcile(&first, Some(&assignment(&[1])), &owners);
+        assert_eq!(
+            (second.phase, second.epoch, second.previous_epoch),
+            (ReconciliationPhase::Unreleased, 2, 1)
+        );
+        assert_eq!(second.assigned, assignment(&[1, 3]));
         let owners: BTreeMap<_, _> = [owned_by_member(1), owned_by_member(3)].into();
         let third = reconcile(&second, None, &owners);
         assert_eq!(
             (third.phase, third.assigned),
-            (Phase::Stable, some(&[1, 2, 3]))
+            (ReconciliationPhase::Stable, assignment(&[1, 2, 3]))
         );
     }
 }

@@ -13,13 +13,15 @@ use corelog_wire::kafka::internal::{
 };
 
 use super::Assignment;
-use super::group::Consumer;
-use super::member::{ClassicWishes, Phase, Standing, Wishes};
-use crate::Replayed;
-use crate::groups::Client;
+use super::group::ConsumerGroup;
+use super::member::{
+    ClassicJoinMetadata, ConsumerMemberMetadata, CurrentPartitions, ReconciliationPhase,
+};
+use crate::ReplayedRecord;
+use crate::groups::MemberClient;
 
 /// Returns the group id in a key, if the key is that of a consumer group's record.
-pub(in super::super) fn group_of/*>consumer_group_id*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
+pub(in super::super) fn consumer_group_id<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     match key {
         OffsetsKey::ConsumerGroupMetadata(key) => Some(key.group_id),
         OffsetsKey::ConsumerGroupMemberMetadata(key) => Some(key.group_id),
@@ -33,7 +35,7 @@ pub(in super::super) fn group_of/*>consumer_group_id*/<'k>(key: &OffsetsKey<'k>)
 
 /// Decodes a member's partitions, and adds the epoch in which it got each to `since`. Records of
 /// older versions lack these epochs, so the member's `epoch` is used.
-fn held/*>decode_partitions_with_epochs*/(
+fn decode_partitions_with_epochs(
     topics: &Array<'_, HeldTopicPartitions<'_>>,
     epoch: i32,
     since: &mut BTreeMap<(TopicId, i32), i32>,
@@ -54,7 +56,7 @@ fn held/*>decode_partitions_with_epochs*/(
 }
 
 /// Decodes the partitions of a target assignment.
-fn assignment/*>decode_partitions*/(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
+fn decode_partitions(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
     let mut decoded = Assignment::default();
     for topic in topics.iter() {
         for partition in topic.partitions.iter() {
@@ -64,12 +66,12 @@ fn assignment/*>decode_partitions*/(topics: &Array<'_, MemberTopicPartitions<'_>
     decoded
 }
 
-impl Consumer {
+impl ConsumerGroup {
     /// Applies one of this group's records while loading.
     pub(in super::super) fn replay(
         &mut self,
         key: &OffsetsKey<'_>,
-        record: &Replayed<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> Result<(), corelog_wire::Error> {
         let value = record.value;
         match key {
@@ -77,12 +79,12 @@ impl Consumer {
                 if let Some(value) = value {
                     let value = ConsumerGroupMetadataValue::decode(value)?;
                     self.epoch = value.epoch;
-                    self.hash = value.metadata_hash;
-                    self.since = record.timestamp;
+                    self.topics_hash = value.metadata_hash;
+                    self.epoch_bumped_at = record.timestamp;
                 }
             }
             OffsetsKey::ConsumerGroupMemberMetadata(key) => {
-                self.replay_wishes(key.member_id, value)?;
+                self.replay_member_metadata(key.member_id, value)?;
             }
             OffsetsKey::ConsumerGroupTargetAssignmentMetadata(_) => {
                 if let Some(value) = value {
@@ -93,22 +95,22 @@ impl Consumer {
             OffsetsKey::ConsumerGroupTargetAssignmentMember(key) => match value {
                 Some(value) => {
                     let value = ConsumerGroupTargetAssignmentMemberValue::decode(value)?;
-                    let target = assignment(&value.topic_partitions);
+                    let target = decode_partitions(&value.topic_partitions);
                     self.target.insert(key.member_id.to_owned(), target);
                 }
                 None => drop(self.target.remove(key.member_id)),
             },
             OffsetsKey::ConsumerGroupCurrentMemberAssignment(key) => {
-                self.replay_standing(key.member_id, value)?;
+                self.replay_current_assignment(key.member_id, value)?;
             }
             OffsetsKey::ConsumerGroupRegularExpression(key) => match value {
                 Some(value) => {
                     let value = ConsumerGroupRegularExpressionValue::decode(value)?;
                     let topics = value.topics.iter().map(str::to_owned).collect_tree();
                     let pattern = key.regular_expression.to_owned();
-                    self.patterns.insert(pattern, topics);
+                    self.resolved_patterns.insert(pattern, topics);
                 }
-                None => drop(self.patterns.remove(key.regular_expression)),
+                None => drop(self.resolved_patterns.remove(key.regular_expression)),
             },
             _ => {}
         }
@@ -116,17 +118,21 @@ impl Consumer {
     }
 
     /// Applies a member's metadata record. A tombstone removes the member.
-    fn replay_wishes/*>replay_member_metadata*/(&mut self, id: &str, value: Option<&[u8]>) -> Result<(), corelog_wire::Error> {
+    fn replay_member_metadata(
+        &mut self,
+        id: &str,
+        value: Option<&[u8]>,
+    ) -> Result<(), corelog_wire::Error> {
         let Some(value) = value else {
-            self.forget(id);
+            self.drop_member(id);
             return Ok(());
         };
         let value = ConsumerGroupMemberMetadataValue::decode(value)?;
         let classic = value.classic_member_metadata.as_ref();
-        let metadata = Wishes {
+        let metadata = ConsumerMemberMetadata {
             instance: value.instance_id.map(str::to_owned),
             rack: value.rack_id.map(str::to_owned),
-            client: Client {
+            client: MemberClient {
                 id: value.client_id.to_owned(),
                 host: value.client_host.to_owned(),
             },
@@ -136,10 +142,10 @@ impl Consumer {
                 .map(str::to_owned)
                 .collect_tree(),
             pattern: value.subscribed_topic_regex.map(str::to_owned),
-            rebalance_ms: value.rebalance_timeout_ms,
+            rebalance_timeout_ms: value.rebalance_timeout_ms,
             assignor: value.server_assignor.map(str::to_owned),
-            classic: classic.map(|classic| ClassicWishes {
-                session_ms: classic.session_timeout_ms,
+            classic: classic.map(|classic| ClassicJoinMetadata {
+                session_timeout_ms: classic.session_timeout_ms,
                 protocols: classic
                     .supported_protocols
                     .iter()
@@ -147,59 +153,77 @@ impl Consumer {
                     .collect(),
             }),
         };
-        self.note(id, metadata);
-        if let Some(current) = self.nameless.remove(id) {
-            self.place(id, current);
+        self.set_metadata(id, metadata);
+        if let Some(current) = self.assignments_without_member.remove(id) {
+            self.set_assignment(id, current);
         }
         Ok(())
     }
 
     /// Applies a member's current assignment record, or keeps it until the member's metadata is
     /// replayed.
-    fn replay_standing/*>replay_current_assignment*/(
+    fn replay_current_assignment(
         &mut self,
         id: &str,
         value: Option<&[u8]>,
     ) -> Result<(), corelog_wire::Error> {
-        self.nameless.remove(id);
+        self.assignments_without_member.remove(id);
         let current = match value {
             Some(value) => {
                 let value = ConsumerGroupCurrentMemberAssignmentValue::decode(value)?;
                 let epoch = value.member_epoch;
                 let mut since = BTreeMap::new();
-                Standing {
+                CurrentPartitions {
                     epoch,
-                    previous: value.previous_member_epoch,
-                    phase: Phase::of(value.state),
-                    assigned: held(&value.assigned_partitions, epoch, &mut since),
-                    revoking: held(&value.partitions_pending_revocation, epoch, &mut since),
-                    since,
+                    previous_epoch: value.previous_member_epoch,
+                    phase: ReconciliationPhase::from_consumer_code(value.state),
+                    assigned: decode_partitions_with_epochs(
+                        &value.assigned_partitions,
+                        epoch,
+                        &mut since,
+                    ),
+                    revoking: decode_partitions_with_epochs(
+                        &value.partitions_pending_revocation,
+                        epoch,
+                        &mut since,
+                    ),
+                    assignment_epochs: since,
                 }
             }
-            None => Standing::default(),
+            None => CurrentPartitions::default(),
         };
         if self.members.contains_key(id) {
-            self.place(id, current);
+            self.set_assignment(id, current);
         } else if value.is_some() {
             // Compaction keeps the last record of each key, so the member's metadata may follow.
-            self.nameless.insert(id.to_owned(), current);
+            self.assignments_without_member
+                .insert(id.to_owned(), current);
         }
         Ok(())
     }
 }
 
 #[cfg(test)]
-impl Consumer {
+impl ConsumerGroup {
     /// Formats all state that the group's replies depend on, except for timers.
-    pub(in super::super) fn portrait/*>dump_state*/(&self) -> String {
+    pub(in super::super) fn dump_state(&self) -> String {
         let members = self.members.iter();
         let members: Vec<_> = members
-            .map(|(id, member)| (id, &member.wishes, &member.standing))
+            .map(|(id, member)| (id, &member.metadata, &member.current))
             .collect();
         format!(
             "{members:#?} {:#?} {:#?}",
-            (self.epoch, self.target_epoch, self.hash, &self.target),
-            (&self.statics, &self.patterns, self.empty_since()),
+            (
+                self.epoch,
+                self.target_epoch,
+                self.topics_hash,
+                &self.target
+            ),
+            (
+                &self.static_members,
+                &self.resolved_patterns,
+                self.empty_since()
+            ),
         )
     }
 }

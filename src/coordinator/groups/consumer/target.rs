@@ -4,97 +4,107 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CollectTree, TopicId};
 
-use super::assignor::{self, Input};
-use super::group::Consumer;
+use super::assignor::{self, AssignorInput};
+use super::group::ConsumerGroup;
 use super::{pattern, records};
-use crate::Topics;
-use crate::groups::cx::Cx;
+use crate::TopicCatalog;
+use crate::groups::cx::GroupContext;
 
 /// The initial value of a 64-bit FNV-1a hash.
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 /// The multiplier of a 64-bit FNV-1a hash.
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
-impl Consumer {
+impl ConsumerGroup {
     /// Increments and stores the group epoch. The next heartbeat computes a new target, or this
     /// step does if a heartbeat is held.
-    pub(super) fn bump/*>bump_epoch*/(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn bump_epoch(&mut self, cx: &mut GroupContext<'_>) {
         self.epoch += 1;
-        self.since = cx.wall();
-        cx.store(records::epoch(&self.id, self.epoch, self.hash));
+        self.epoch_bumped_at = cx.wall();
+        cx.store(records::group_epoch(&self.id, self.epoch, self.topics_hash));
     }
 
     /// Resolves the subscriptions again if they or the topics may have changed. Returns whether the
     /// subscribed topics or their sizes differ.
-    pub(super) fn look/*>refresh_topics*/(&mut self, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn refresh_topics(&mut self, cx: &mut GroupContext<'_>) -> bool {
         if !std::mem::take(&mut self.topics_changed) {
             return false;
         }
         let used: BTreeSet<String> = self
             .members
             .values()
-            .filter_map(|member| member.wishes.pattern.clone())
+            .filter_map(|member| member.metadata.pattern.clone())
             .collect_tree();
         let unused = self
-            .patterns
+            .resolved_patterns
             .keys()
             .filter(|pattern| !used.contains(*pattern));
         for pattern in unused.cloned().collect::<Vec<_>>() {
-            self.patterns.remove(&pattern);
-            cx.store(records::no_pattern(&self.id, &pattern));
+            self.resolved_patterns.remove(&pattern);
+            cx.store(records::resolved_pattern_tombstone(&self.id, &pattern));
         }
         for pattern in used {
             // The pattern was validated when the member sent it.
-            let matched = pattern::matches(&pattern, self.viewer.as_ref(), cx.at.topics);
+            let matched = pattern::matching_topics(&pattern, self.viewer.as_ref(), cx.env.topics);
             let matched = matched.unwrap_or_default();
-            if self.patterns.get(&pattern) != Some(&matched) {
+            if self.resolved_patterns.get(&pattern) != Some(&matched) {
                 let wall = cx.wall().0;
-                cx.store(records::pattern(&self.id, &pattern, matched.iter(), wall));
-                self.patterns.insert(pattern, matched);
+                cx.store(records::resolved_pattern(
+                    &self.id,
+                    &pattern,
+                    matched.iter(),
+                    wall,
+                ));
+                self.resolved_patterns.insert(pattern, matched);
             }
         }
-        let hash = self.topics_hash(cx.at.topics);
-        let changed = hash != self.hash;
-        self.hash = hash;
+        let hash = self.compute_topics_hash(cx.env.topics);
+        let changed = hash != self.topics_hash;
+        self.topics_hash = hash;
         changed
     }
 
     /// Hashes all topics to which any member subscribes.
-    fn topics_hash/*>compute_topics_hash*/(&self, topics: &dyn Topics) -> i64 {
+    fn compute_topics_hash(&self, topics: &dyn TopicCatalog) -> i64 {
         let mut names: BTreeSet<&String> = BTreeSet::new();
         for id in self.members.keys() {
-            names.extend(self.wanted(id));
+            names.extend(self.subscribed_topics(id));
         }
         hash_of_topics(&names, topics)
     }
 
     /// Computes and stores the target assignment for the current epoch, unless that is done
     /// already.
-    pub(super) fn aim/*>update_target*/(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn update_target(&mut self, cx: &mut GroupContext<'_>) {
         if self.target_epoch >= self.epoch {
             return;
         }
         let mut partitions = BTreeMap::new();
         let mut members = BTreeMap::new();
         for id in self.members.keys() {
-            let subscribed = self.wanted(id).filter_map(|name| cx.at.topics.named(name));
+            let subscribed = self
+                .subscribed_topics(id)
+                .filter_map(|name| cx.env.topics.by_name(name));
             let subscribed: Vec<(TopicId, u32)> = subscribed.collect();
-            members.insert(id.clone(), subscribed.iter().map(|(id, _)| *id).collect_tree());
+            members.insert(
+                id.clone(),
+                subscribed.iter().map(|(id, _)| *id).collect_tree(),
+            );
             partitions.extend(subscribed);
         }
-        let input = Input {
-            members: &members,
-            partitions: &partitions,
-            before: &self.target,
+        let input = AssignorInput {
+            subscriptions: &members,
+            partition_counts: &partitions,
+            previous_target: &self.target,
         };
         let target = assignor::assign(self.assignor(), &input);
         for (id, assignment) in &target {
             if self.target.get(id) != Some(assignment) {
-                cx.store(records::target(&self.id, id, assignment));
+                cx.store(records::target_assignment(&self.id, id, assignment));
             }
         }
         self.target = target;
-        self.holds.note_news();
+        self.held_heartbeats.request_reconcile();
         self.target_epoch = self.epoch;
         cx.store(records::target_epoch(&self.id, self.target_epoch));
     }
@@ -102,10 +112,15 @@ impl Consumer {
     /// Returns the assignor that most members prefer, or the default on a tie.
     pub(super) fn assignor(&self) -> &'static str {
         let votes = |name: &str| {
-            let preferred = self.members.values().map(|m| m.wishes.assignor.as_deref());
-            preferred.filter(|preferred| *preferred == Some(name)).count()
+            let preferred = self
+                .members
+                .values()
+                .map(|m| m.metadata.assignor.as_deref());
+            preferred
+                .filter(|preferred| *preferred == Some(name))
+                .count()
         };
-        let [default, other] = assignor::NAMES;
+        let [default, other] = assignor::ASSIGNOR_NAMES;
         if votes(other) > votes(default) {
             other
         } else {
@@ -116,7 +131,10 @@ impl Consumer {
 
 /// Returns an FNV-1a hash of the names, ids and partition counts of the named topics that exist. It
 /// is never 0.
-pub(in super::super) fn hash_of_topics(names: &BTreeSet<&String>, topics: &dyn Topics) -> i64 {
+pub(in super::super) fn hash_of_topics(
+    names: &BTreeSet<&String>,
+    topics: &dyn TopicCatalog,
+) -> i64 {
     let mut hash = FNV_OFFSET_BASIS;
     let mut mix = |bytes: &[u8]| {
         for byte in bytes {
@@ -124,7 +142,7 @@ pub(in super::super) fn hash_of_topics(names: &BTreeSet<&String>, topics: &dyn T
         }
     };
     for name in names {
-        if let Some((id, count)) = topics.named(name) {
+        if let Some((id, count)) = topics.by_name(name) {
             mix(name.as_bytes());
             mix(&id.0);
             mix(&count.to_be_bytes());

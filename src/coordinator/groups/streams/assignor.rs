@@ -9,60 +9,62 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::CollectTree;
 
-use super::plan::Part;
-use super::{Task, Tasks};
+use super::plan::SubtopologyPlan;
+use super::{StreamsTask, TaskAssignment};
 
 /// The members, the tasks and the previous target from which a task assignment is computed.
-pub(super) struct Input/*>TaskAssignorInput*/<'a> {
+pub(super) struct TaskAssignorInput<'a> {
     /// The process id of each member, by member id.
     pub(super) members: BTreeMap<&'a str, &'a str>,
-    pub(super) parts/*>subtopologies*/: &'a BTreeMap<String, Part>,
-    pub(super) before/*>previous_target*/: &'a BTreeMap<String, Tasks>,
+    pub(super) subtopologies: &'a BTreeMap<String, SubtopologyPlan>,
+    pub(super) previous_target: &'a BTreeMap<String, TaskAssignment>,
     /// The number of standbys per stateful task.
-    pub(super) standbys/*>standby_replicas*/: u32,
+    pub(super) standby_replicas: u32,
 }
 
 /// A member, with the tasks that were assigned to it so far.
-struct Member/*>MemberLoad*/<'a> {
+struct MemberLoad<'a> {
     id: &'a str,
     /// The index of the member's process.
     process: usize,
-    tasks: Tasks,
+    tasks: TaskAssignment,
 }
 
 /// A process of the application, with the tasks that were assigned to its members so far.
 #[derive(Default)]
-struct Process/*>ProcessLoad*/ {
-    members/*>member_count*/: usize,
-    tasks: BTreeSet<Task>,
+struct ProcessLoad {
+    member_count: usize,
+    tasks: BTreeSet<StreamsTask>,
 }
 
 /// The state of a task assignment in progress. It refers to members and processes by index.
-struct Assignor/*>TaskAssignor*/<'a> {
-    members: Vec<Member<'a>>,
-    processes: Vec<Process>,
+struct TaskAssignor<'a> {
+    members: Vec<MemberLoad<'a>>,
+    processes: Vec<ProcessLoad>,
     /// The members that had each task in the previous target, and whether it was active there.
-    before/*>previous_owners*/: BTreeMap<&'a Task, Vec<(usize, bool)>>,
+    previous_owners: BTreeMap<&'a StreamsTask, Vec<(usize, bool)>>,
 }
 
 /// Computes each member's target tasks: first the stateful active ones, then the stateless ones,
 /// then the standbys.
-pub(super) fn assign(input: &Input<'_>) -> BTreeMap<String, Tasks> {
-    let tasks = |stateful: bool| -> Vec<Task> {
-        let subtopologies = input.parts.iter();
-        let subtopologies = subtopologies.filter(|(_, subtopology)| subtopology.stateful == stateful);
+pub(super) fn assign(input: &TaskAssignorInput<'_>) -> BTreeMap<String, TaskAssignment> {
+    let tasks = |stateful: bool| -> Vec<StreamsTask> {
+        let subtopologies = input.subtopologies.iter();
+        let subtopologies =
+            subtopologies.filter(|(_, subtopology)| subtopology.stateful == stateful);
         let tasks_of_kind = subtopologies.flat_map(|(id, subtopology)| {
-            let partitions = (0..subtopology.tasks).filter_map(|index| i32::try_from(index).ok());
+            let partitions =
+                (0..subtopology.task_count).filter_map(|index| i32::try_from(index).ok());
             partitions.map(|partition| (id.clone(), partition))
         });
         tasks_of_kind.collect()
     };
-    let mut assignor = Assignor::new(input);
+    let mut assignor = TaskAssignor::new(input);
     if !input.members.is_empty() {
         let stateful = tasks(true);
         assignor.place_active(&stateful);
         assignor.place_active(&tasks(false));
-        assignor.place_standbys(&stateful, input.standbys);
+        assignor.place_standbys(&stateful, input.standby_replicas);
     }
     let members = assignor.members.into_iter();
     members
@@ -70,58 +72,63 @@ pub(super) fn assign(input: &Input<'_>) -> BTreeMap<String, Tasks> {
         .collect_tree()
 }
 
-impl<'a> Assignor<'a> {
-    fn new(input: &Input<'a>) -> Self {
+impl<'a> TaskAssignor<'a> {
+    fn new(input: &TaskAssignorInput<'a>) -> Self {
         let names: BTreeSet<&str> = input.members.values().copied().collect_tree();
         let process_indexes: BTreeMap<&str, usize> = names.into_iter().zip(0..).collect_tree();
-        let mut processes: Vec<Process> = Vec::new();
-        processes.resize_with(process_indexes.len(), Process::default);
+        let mut processes: Vec<ProcessLoad> = Vec::new();
+        processes.resize_with(process_indexes.len(), ProcessLoad::default);
         let mut members = Vec::new();
-        let mut previous_owners: BTreeMap<&Task, Vec<(usize, bool)>> = BTreeMap::new();
+        let mut previous_owners: BTreeMap<&StreamsTask, Vec<(usize, bool)>> = BTreeMap::new();
         for (id, process) in &input.members {
             let process = process_indexes.get(process).copied().unwrap_or(0);
-            processes[process].members += 1;
-            for task in input.before.get(*id).into_iter().flat_map(Tasks::each) {
-                let was_active = input.before[*id].active.contains(task);
+            processes[process].member_count += 1;
+            for task in input
+                .previous_target
+                .get(*id)
+                .into_iter()
+                .flat_map(TaskAssignment::iter)
+            {
+                let was_active = input.previous_target[*id].active.contains(task);
                 let owners = previous_owners.entry(task).or_default();
                 owners.push((members.len(), was_active));
             }
-            members.push(Member {
+            members.push(MemberLoad {
                 id,
                 process,
-                tasks: Tasks::default(),
+                tasks: TaskAssignment::default(),
             });
         }
         Self {
             members,
             processes,
-            before: previous_owners,
+            previous_owners,
         }
     }
 
     /// Returns the member whose process has the fewest tasks per member. Ties go to the member with
     /// the fewest tasks.
-    fn idlest/*>least_loaded*/(&self, members: impl Iterator<Item = usize>) -> Option<usize> {
+    fn least_loaded(&self, members: impl Iterator<Item = usize>) -> Option<usize> {
         members.min_by_key(|index| {
             let member = &self.members[*index];
             let process = &self.processes[member.process];
             // The load is counted in thousandths of a task per member.
-            let load = process.tasks.len() * 1_000 / process.members;
+            let load = process.tasks.len() * 1_000 / process.member_count;
             (load, member.tasks.len(), *index)
         })
     }
 
     /// Assigns each task as active to one member. Active tasks from earlier calls count towards the
     /// balance.
-    fn place_active(&mut self, tasks: &[Task]) {
+    fn place_active(&mut self, tasks: &[StreamsTask]) {
         let count = self.members.len();
-        let active = |member: &Member<'_>| member.tasks.active.len();
+        let active = |member: &MemberLoad<'_>| member.tasks.active.len();
         let total = self.members.iter().map(active).sum::<usize>() + tasks.len();
         let quota = total / count;
         let above_quota = self.members.iter().filter(|member| active(member) > quota);
         // The number of members that may still get one task more than the quota.
         let mut extra_slots = (total % count).saturating_sub(above_quota.count());
-        let mut unassigned: Vec<&Task> = tasks.iter().collect();
+        let mut unassigned: Vec<&StreamsTask> = tasks.iter().collect();
         // Round 0 tries the member where the task was active, round 1 also those with a standby of
         // it, and round 2 any member.
         for round in 0..3 {
@@ -130,11 +137,13 @@ impl<'a> Assignor<'a> {
                     let active = active(&self.members[*index]);
                     active < quota || active == quota && extra_slots > 0
                 };
-                let owners = self.before.get(task).into_iter().flatten();
+                let owners = self.previous_owners.get(task).into_iter().flatten();
                 let owners = owners.filter(|(_, was_active)| *was_active || round > 0);
                 let chosen = match round {
-                    0 | 1 => self.idlest(owners.map(|(index, _)| *index).filter(has_capacity)),
-                    _ => self.idlest((0..count).filter(has_capacity)),
+                    0 | 1 => {
+                        self.least_loaded(owners.map(|(index, _)| *index).filter(has_capacity))
+                    }
+                    _ => self.least_loaded((0..count).filter(has_capacity)),
                 };
                 let Some(index) = chosen else {
                     return true;
@@ -151,7 +160,7 @@ impl<'a> Assignor<'a> {
 
     /// Assigns up to `replicas` standbys of each task, each in a process that does not have the
     /// task yet. Prefers previous owners that are below their fair share.
-    fn place_standbys(&mut self, tasks: &[Task], replicas: u32) {
+    fn place_standbys(&mut self, tasks: &[StreamsTask], replicas: u32) {
         let replicas = (replicas as usize).min(self.processes.len() - 1);
         let placed: usize = self.members.iter().map(|member| member.tasks.len()).sum();
         let fair_share = (placed + replicas * tasks.len()).div_ceil(self.members.len());
@@ -159,11 +168,11 @@ impl<'a> Assignor<'a> {
             let processes = self.processes.iter();
             let lacks_task: Vec<bool> = processes.map(|p| !p.tasks.contains(task)).collect();
             let is_eligible = |index: &usize| lacks_task[self.members[*index].process];
-            let owners = self.before.get(task).into_iter().flatten();
+            let owners = self.previous_owners.get(task).into_iter().flatten();
             let sticky = owners.map(|(index, _)| *index).filter(is_eligible);
             let sticky = sticky.filter(|index| self.members[*index].tasks.len() < fair_share);
-            let any_member = || self.idlest((0..self.members.len()).filter(is_eligible));
-            if let Some(index) = self.idlest(sticky).or_else(any_member) {
+            let any_member = || self.least_loaded((0..self.members.len()).filter(is_eligible));
+            if let Some(index) = self.least_loaded(sticky).or_else(any_member) {
                 let member = &mut self.members[index];
                 member.tasks.standby.insert(task.clone());
                 self.processes[member.process].tasks.insert(task.clone());

@@ -4,33 +4,39 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::Random;
 
-use super::assignor::{Input, assign};
-use super::plan::Part;
+use super::assignor::{TaskAssignorInput, assign};
+use super::plan::SubtopologyPlan;
 use super::*;
 
-fn parts/*>subtopologies*/(specs: &[(&str, u32, bool)]) -> BTreeMap<String, Part> {
+fn subtopologies(specs: &[(&str, u32, bool)]) -> BTreeMap<String, SubtopologyPlan> {
     let parts = specs.iter();
     parts
         .map(|(id, tasks, stateful)| {
             let tasks = *tasks;
             let stateful = *stateful;
-            ((*id).to_owned(), Part { tasks, stateful })
+            (
+                (*id).to_owned(),
+                SubtopologyPlan {
+                    task_count: tasks,
+                    stateful,
+                },
+            )
         })
         .collect()
 }
 
-type Target = BTreeMap<String, Tasks>;
+type Target = BTreeMap<String, TaskAssignment>;
 
-fn share_out/*>assign_and_check*/(members: &[(String, String)], before: &Target, standbys: u32) -> Target {
-    let parts = parts(&[("0", 7, false), ("1", 10, true)]);
+fn assign_and_check(members: &[(String, String)], before: &Target, standbys: u32) -> Target {
+    let parts = subtopologies(&[("0", 7, false), ("1", 10, true)]);
     let members = members.iter();
-    let target = assign(&Input {
+    let target = assign(&TaskAssignorInput {
         members: members
             .map(|(id, process)| (id.as_str(), process.as_str()))
             .collect(),
-        parts: &parts,
-        before,
-        standbys,
+        subtopologies: &parts,
+        previous_target: before,
+        standby_replicas: standbys,
     });
     check(&target, &parts);
     target
@@ -38,14 +44,14 @@ fn share_out/*>assign_and_check*/(members: &[(String, String)], before: &Target,
 
 /// Asserts that every task is active once, and that the members' active tasks differ by at most
 /// one.
-fn check(target: &Target, parts: &BTreeMap<String, Part>) {
+fn check(target: &Target, parts: &BTreeMap<String, SubtopologyPlan>) {
     let mut active = BTreeSet::new();
     for task in target.values().flat_map(|tasks| &tasks.active) {
         assert!(active.insert(task), "{task:?} is active twice");
     }
-    let count: u32 = parts.values().map(|part| part.tasks).sum();
+    let count: u32 = parts.values().map(|part| part.task_count).sum();
     assert_eq!(active.len(), count as usize);
-    let stateful = |tasks: &Tasks| {
+    let stateful = |tasks: &TaskAssignment| {
         tasks
             .active
             .iter()
@@ -64,7 +70,7 @@ fn check(target: &Target, parts: &BTreeMap<String, Part>) {
 }
 
 #[test]
-fn tasks_are_even_and_copies_are_elsewhere/*>tasks_are_balanced_and_standbys_are_in_other_processes*/() {
+fn tasks_are_balanced_and_standbys_are_in_other_processes() {
     let mut random = Random::new(1);
     let mut members: Vec<(String, String)> = vec![("m".to_owned(), "p".to_owned())];
     let mut target = Target::new();
@@ -75,11 +81,11 @@ fn tasks_are_even_and_copies_are_elsewhere/*>tasks_are_balanced_and_standbys_are
             members.push((format!("m{step}"), format!("p{}", random.below(5))));
         }
         let standbys = random.below(3) as u32;
-        target = share_out(&members, &target, standbys);
+        target = assign_and_check(&members, &target, standbys);
         let processes: BTreeSet<&String> = members.iter().map(|(_, process)| process).collect();
-        let mut hosts: BTreeMap<&Task, BTreeSet<&String>> = BTreeMap::new();
+        let mut hosts: BTreeMap<&StreamsTask, BTreeSet<&String>> = BTreeMap::new();
         for (id, process) in &members {
-            for task in target[id].each() {
+            for task in target[id].iter() {
                 assert!(
                     hosts.entry(task).or_default().insert(process),
                     "{task:?} twice"
@@ -96,10 +102,11 @@ fn tasks_are_even_and_copies_are_elsewhere/*>tasks_are_balanced_and_standbys_are
 
 #[test]
 fn a_task_only_moves_if_it_must() {
-    let four_members: Vec<(String, String)> = (0..4).map(|i| (format!("m{i}"), format!("p{i}"))).collect();
-    let first = share_out(&four_members, &Target::new(), 1);
-    assert_eq!(share_out(&four_members, &first, 1), first);
-    let next = share_out(&four_members[..3], &first, 1);
+    let four_members: Vec<(String, String)> =
+        (0..4).map(|i| (format!("m{i}"), format!("p{i}"))).collect();
+    let first = assign_and_check(&four_members, &Target::new(), 1);
+    assert_eq!(assign_and_check(&four_members, &first, 1), first);
+    let next = assign_and_check(&four_members[..3], &first, 1);
     for (id, tasks) in &next {
         assert!(first[id].active.is_subset(&tasks.active), "{id}");
     }

@@ -1,53 +1,55 @@
 //! Handles StreamsGroupHeartbeat, with which a member joins, stays and leaves.
 
-use super::group::Streams;
-use super::member::Wishes;
-use super::places::Entry;
-use super::{Status, StreamsBeat, StreamsHeartbeat, Tasks, Topology};
-use crate::groups::cx::Cx;
-use crate::groups::standing::{AWAY, Claim, Held, admit};
+use super::group::StreamsGroup;
+use super::member::StreamsMemberMetadata;
+use super::membership::JoinKind;
+use super::{StreamsCondition, StreamsHeartbeat, StreamsHeartbeatResult, TaskAssignment, Topology};
+use crate::groups::cx::GroupContext;
+use crate::groups::reconciliation::{
+    AssignmentSet, HeartbeatSender, STATIC_LEAVE_EPOCH, validate_sender,
+};
 use crate::{Error, Result};
 
 impl StreamsHeartbeat {
     /// Returns why the request is invalid, or `None` if it is valid.
-    pub fn flaw/*>validation_error*/(&self) -> Option<&'static str> {
+    pub fn validation_error(&self) -> Option<&'static str> {
         let owns_tasks = self.owned.as_ref().is_some_and(|owned| !owned.is_empty());
         match self.epoch {
             _ if self.member.is_empty() => Some("the member's id is missing"),
             _ if self.instance.as_deref() == Some("") => {
                 Some("the instance id is empty: a member that is not static has none")
             }
-            0 if self.rebalance_ms.is_none() => {
+            0 if self.rebalance_timeout_ms.is_none() => {
                 Some("a member that joins (epoch 0) must send its rebalance timeout")
             }
             0 if owns_tasks => Some("a member that joins (epoch 0) has no tasks yet"),
             0 => match &self.topology {
-                Some(topology) => topology.flaw(),
+                Some(topology) => topology.validation_error(),
                 None => Some("a member that joins (epoch 0) must send its topology"),
             },
             _ if self.topology.is_some() => {
                 Some("only a member that joins (epoch 0) may send its topology")
             }
-            AWAY if self.instance.is_none() => {
+            STATIC_LEAVE_EPOCH if self.instance.is_none() => {
                 Some("only a static member, which has an instance id, leaves with epoch -2")
             }
-            AWAY.. => None,
+            STATIC_LEAVE_EPOCH.. => None,
             _ => Some("the member's epoch is -2, -1, 0 or above"),
         }
     }
 }
 
-impl Streams {
+impl StreamsGroup {
     /// Handles a heartbeat. A negative epoch leaves the group.
     pub(in super::super) fn heartbeat(
         &mut self,
         request: &StreamsHeartbeat,
-        cx: &mut Cx<'_>,
-    ) -> Result<StreamsBeat> {
+        cx: &mut GroupContext<'_>,
+    ) -> Result<StreamsHeartbeatResult> {
         match request.epoch {
             0.. => {
-                self.judge(request, cx)?;
-                self.stay(request, cx)
+                self.check_admission(request, cx)?;
+                self.join_or_update(request, cx)
             }
             _ => self.leave(request, cx),
         }
@@ -55,20 +57,30 @@ impl Streams {
 
     /// Checks whether the member may join or stay, and whether its topology is acceptable. Changes
     /// nothing.
-    pub(in super::super) fn judge/*>check_admission*/(&self, request: &StreamsHeartbeat, cx: &Cx<'_>) -> Result<()> {
-        let claim = Claim {
-            member: &request.member,
-            instance: request.instance.as_deref(),
+    pub(in super::super) fn check_admission(
+        &self,
+        request: &StreamsHeartbeat,
+        cx: &GroupContext<'_>,
+    ) -> Result<()> {
+        let claim = HeartbeatSender {
+            member_id: &request.member,
+            instance_id: request.instance.as_deref(),
             epoch: request.epoch,
         };
         let members_max = cx.settings().members_max;
-        admit(&claim, &self.members, &self.statics, members_max, || {
-            request.owned.clone()
-        })?;
+        validate_sender(
+            &claim,
+            &self.members,
+            &self.static_members,
+            members_max,
+            || request.owned.clone(),
+        )?;
         match (&request.topology, &self.topology) {
             // A member with an older topology is admitted, and gets the status `StaleTopology`.
             (Some(requested), Some(existing))
-                if requested != existing && requested.epoch >= existing.epoch && !self.is_alone(request) =>
+                if requested != existing
+                    && requested.epoch >= existing.epoch
+                    && !self.is_alone(request) =>
             {
                 Err(Error::OtherTopology)
             }
@@ -78,37 +90,51 @@ impl Streams {
 
     /// Returns whether the group has no other member, so that the sender may replace the topology.
     fn is_alone(&self, request: &StreamsHeartbeat) -> bool {
-        let holder = request.instance.as_ref().and_then(|i| self.statics.get(i));
+        let holder = request
+            .instance
+            .as_ref()
+            .and_then(|i| self.static_members.get(i));
         let mut members = self.members.keys();
         members.all(|id| *id == request.member || Some(id) == holder)
     }
 
     /// Handles the heartbeat of a member that joins or stays: updates its metadata and the target,
     /// and reconciles its tasks.
-    fn stay/*>join_or_update*/(&mut self, request: &StreamsHeartbeat, cx: &mut Cx<'_>) -> Result<StreamsBeat> {
+    fn join_or_update(
+        &mut self,
+        request: &StreamsHeartbeat,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<StreamsHeartbeatResult> {
         let id = request.member.as_str();
-        self.await_others(cx);
-        let join_kind = self.enter(id, request.instance.as_deref(), cx);
-        let process_changed = self.want(id, self.wishes(request), join_kind, cx);
+        self.start_initial_delay(cx);
+        let join_kind = self.add_member(id, request.instance.as_deref(), cx);
+        let process_changed =
+            self.update_metadata(id, self.updated_metadata(request), join_kind, cx);
         let topology = request.topology.as_ref();
-        let topology_changed = topology.is_some_and(|topology| self.adopt(topology, cx));
-        let standbys = cx.streams().standbys;
-        let standbys_changed = std::mem::replace(&mut self.standbys, standbys) != standbys;
-        let topics_changed = self.look(cx);
-        let readiness_changed = self.is_under_way() != self.validated;
-        if topology_changed || topics_changed || readiness_changed || join_kind == Entry::New || process_changed || standbys_changed {
-            self.bump(cx);
+        let topology_changed = topology.is_some_and(|topology| self.adopt_topology(topology, cx));
+        let standbys = cx.streams_settings().standby_replicas;
+        let standbys_changed = std::mem::replace(&mut self.standby_replicas, standbys) != standbys;
+        let topics_changed = self.refresh_topics(cx);
+        let readiness_changed = self.can_assign_tasks() != self.validated;
+        if topology_changed
+            || topics_changed
+            || readiness_changed
+            || join_kind == JoinKind::New
+            || process_changed
+            || standbys_changed
+        {
+            self.bump_epoch(cx);
         }
-        self.aim(cx);
+        self.update_target(cx);
         // A joining member owns no task, even if it omits the list.
-        let empty = Tasks::default();
+        let empty = TaskAssignment::default();
         let owned = request.owned.as_ref();
         let owned = owned.or((request.epoch == 0).then_some(&empty));
         let tasks_changed = self.reconcile(id, owned, cx);
-        self.touch(id, cx);
-        self.wake(cx);
+        self.renew_session(id, cx);
+        self.schedule_tick(cx);
         if request.shutdown {
-            self.shutdown = Some(id.to_owned());
+            self.shutdown_requester = Some(id.to_owned());
         }
         let statuses = self.statuses(id);
         let member = self.members.get_mut(id).ok_or(Error::UnknownMember)?;
@@ -118,27 +144,30 @@ impl Streams {
         if let Some(offsets) = &request.end_offsets {
             member.end_offsets.clone_from(offsets);
         }
-        let epoch = member.standing.epoch;
-        let assigned = member.standing.assigned.clone();
+        let epoch = member.current.epoch;
+        let assigned = member.current.assigned.clone();
         // If an earlier reply was lost, the member's epoch or tasks differ. Then send the tasks
         // again.
-        let is_outdated = request.epoch != epoch || request.owned.as_ref().is_some_and(|o| *o != assigned);
+        let is_outdated =
+            request.epoch != epoch || request.owned.as_ref().is_some_and(|o| *o != assigned);
         let plan = self.plan.as_ref();
-        Ok(StreamsBeat {
+        Ok(StreamsHeartbeatResult {
             member: id.to_owned(),
             epoch,
             tasks: (tasks_changed || is_outdated).then_some(assigned),
             statuses,
             endpoints_epoch: self.endpoints_epoch,
             endpoints: (request.endpoints_epoch != self.endpoints_epoch)
-                .then(|| self.endpoints(cx.at.topics)),
-            missing: plan.map(|plan| plan.missing.clone()).unwrap_or_default(),
+                .then(|| self.endpoints(cx.env.topics)),
+            missing_topics: plan
+                .map(|plan| plan.missing_topics.clone())
+                .unwrap_or_default(),
         })
     }
 
     /// Stores a joining member's topology as the group's, unless other members run a newer one.
     /// Returns whether it has changed, which may change the tasks even for the same topics.
-    fn adopt/*>adopt_topology*/(&mut self, topology: &Topology, cx: &mut Cx<'_>) -> bool {
+    fn adopt_topology(&mut self, topology: &Topology, cx: &mut GroupContext<'_>) -> bool {
         let is_older = self
             .topology
             .as_ref()
@@ -154,20 +183,25 @@ impl Streams {
 
     /// Returns the member's metadata with a heartbeat applied. Omitted fields keep their values,
     /// unless the member joins with epoch 0.
-    fn wishes/*>updated_metadata*/(&self, request: &StreamsHeartbeat) -> Wishes {
-        let existing = self.members.get(&request.member).filter(|_| request.epoch != 0);
-        let previous = existing.map(|member| member.wishes.clone());
-        let previous = previous.unwrap_or_else(|| Wishes {
+    fn updated_metadata(&self, request: &StreamsHeartbeat) -> StreamsMemberMetadata {
+        let existing = self
+            .members
+            .get(&request.member)
+            .filter(|_| request.epoch != 0);
+        let previous = existing.map(|member| member.metadata.clone());
+        let previous = previous.unwrap_or_else(|| StreamsMemberMetadata {
             // Without a process id, the member counts as a process of its own.
             process: request.member.clone(),
-            ..Wishes::default()
+            ..StreamsMemberMetadata::default()
         });
         let topology = request.topology.as_ref();
-        Wishes {
+        StreamsMemberMetadata {
             instance: request.instance.clone().or(previous.instance),
             rack: request.rack.clone().or(previous.rack),
             client: request.client.clone(),
-            rebalance_ms: request.rebalance_ms.unwrap_or(previous.rebalance_ms),
+            rebalance_timeout_ms: request
+                .rebalance_timeout_ms
+                .unwrap_or(previous.rebalance_timeout_ms),
             topology_epoch: topology.map_or(previous.topology_epoch, |topology| topology.epoch),
             process: request.process.clone().unwrap_or(previous.process),
             endpoint: request.endpoint.clone().or(previous.endpoint),
@@ -176,52 +210,66 @@ impl Streams {
     }
 
     /// Returns the conditions to report to a member, each with a message.
-    fn statuses(&self, id: &str) -> Vec<(Status, String)> {
+    fn statuses(&self, id: &str) -> Vec<(StreamsCondition, String)> {
         let mut statuses = Vec::new();
-        let member_epoch = self.members.get(id).map_or(0, |m| m.wishes.topology_epoch);
+        let member_epoch = self
+            .members
+            .get(id)
+            .map_or(0, |m| m.metadata.topology_epoch);
         let group_epoch = self.topology.as_ref().map_or(0, |topology| topology.epoch);
         if member_epoch < group_epoch {
-            let message =
-                format!("the member's topology has epoch {member_epoch}, and the group's has {group_epoch}");
-            statuses.push((Status::StaleTopology, message));
+            let message = format!(
+                "the member's topology has epoch {member_epoch}, and the group's has {group_epoch}"
+            );
+            statuses.push((StreamsCondition::StaleTopology, message));
         }
-        statuses.extend(self.plan.as_ref().and_then(|plan| plan.flaw.clone()));
-        if self.delayed.is_some() {
+        statuses.extend(self.plan.as_ref().and_then(|plan| plan.problem.clone()));
+        if self.initial_delay_end.is_some() {
             let message = "the group is new, and waits for more members";
-            statuses.push((Status::Delayed, message.to_owned()));
+            statuses.push((StreamsCondition::AssignmentDelayed, message.to_owned()));
         }
-        if let Some(id) = &self.shutdown {
+        if let Some(id) = &self.shutdown_requester {
             let message = format!("member {id} has requested that the application stop");
-            statuses.push((Status::Shutdown, message));
+            statuses.push((StreamsCondition::Shutdown, message));
         }
         statuses
     }
 
     /// Handles the heartbeat of a member that leaves, for good or temporarily as a static member.
-    fn leave(&mut self, request: &StreamsHeartbeat, cx: &mut Cx<'_>) -> Result<StreamsBeat> {
+    fn leave(
+        &mut self,
+        request: &StreamsHeartbeat,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<StreamsHeartbeatResult> {
         if let Some(instance) = &request.instance {
-            let holder = self.statics.get(instance).ok_or(Error::UnknownMember)?;
+            let holder = self
+                .static_members
+                .get(instance)
+                .ok_or(Error::UnknownMember)?;
             if *holder != request.member {
                 return Err(Error::FencedInstance);
             }
         }
-        let member = self.members.get(&request.member).ok_or(Error::UnknownMember)?;
+        let member = self
+            .members
+            .get(&request.member)
+            .ok_or(Error::UnknownMember)?;
         if request.shutdown {
-            self.shutdown = Some(request.member.clone());
+            self.shutdown_requester = Some(request.member.clone());
         }
-        if request.epoch == AWAY {
+        if request.epoch == STATIC_LEAVE_EPOCH {
             // A static member keeps its tasks until its session expires.
-            let current = member.standing.left_at(AWAY);
-            self.stand(&request.member, current, cx);
-            self.end_shutdown();
+            let current = member.current.after_static_leave(STATIC_LEAVE_EPOCH);
+            self.update_assignment(&request.member, current, cx);
+            self.clear_shutdown_if_stopped();
         } else {
-            self.remove(&request.member, cx);
-            self.shrunk(cx);
+            self.remove_member(&request.member, cx);
+            self.on_members_removed(cx);
         }
-        Ok(StreamsBeat {
+        Ok(StreamsHeartbeatResult {
             member: request.member.clone(),
             epoch: request.epoch,
-            ..StreamsBeat::default()
+            ..StreamsHeartbeatResult::default()
         })
     }
 }

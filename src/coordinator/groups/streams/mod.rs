@@ -14,7 +14,7 @@ mod endpoints;
 mod group;
 mod heartbeat;
 mod member;
-mod places/*>membership*/;
+mod membership;
 mod plan;
 mod records;
 mod replay;
@@ -26,6 +26,6 @@ mod assignor_test;
 mod plan_test;
 
 pub use crate::api::streams::*;
-pub use crate::api::topology::{Copartitioned, InternalTopic, Subtopology, Topology};
-pub(super) use group::Streams;
-pub(super) use replay::group_of;
+pub use crate::api::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
+pub(super) use group::StreamsGroup;
+pub(super) use replay::streams_group_id;

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use corelog_base::CollectTree;
 
-use super::{InternalTopic, Status, Subtopology, Topology};
-use crate::Topics;
+use super::{InternalTopic, StreamsCondition, Subtopology, Topology};
+use crate::TopicCatalog;
 
 /// The most tasks of one group. A group with more gets no assignment.
 const TASKS_MAX: u64 = 50_000;
@@ -18,203 +18,239 @@ const TASKS_MAX: u64 = 50_000;
 /// The tasks that a topology has with the existing topics, or the problem that prevents them from
 /// running.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Plan/*>TopologyPlan*/ {
+pub(super) struct TopologyPlan {
     /// The tasks of each subtopology, by id. It is empty while there is a problem.
-    pub(super) parts/*>subtopologies*/: BTreeMap<String, Part>,
+    pub(super) subtopologies: BTreeMap<String, SubtopologyPlan>,
     /// The reason why no task can run, with a message.
-    pub(super) flaw/*>problem*/: Option<(Status, String)>,
+    pub(super) problem: Option<(StreamsCondition, String)>,
     /// The internal topics to create, with their partition counts.
-    pub(super) missing/*>missing_topics*/: Vec<InternalTopic>,
+    pub(super) missing_topics: Vec<InternalTopic>,
 }
 
 /// The number and the kind of one subtopology's tasks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Part/*>SubtopologyPlan*/ {
-    pub(super) tasks/*>task_count*/: u32,
+pub(super) struct SubtopologyPlan {
+    pub(super) task_count: u32,
     /// Whether the tasks have changelogs, so that they can have standbys.
     pub(super) stateful: bool,
 }
 
 /// The reason why a topology's tasks cannot run, with a message.
-type Flaw/*>PlanProblem*/ = (Status, String);
+type PlanProblem = (StreamsCondition, String);
 
 /// The partition counts that a topology's topics have, or will have once they are created.
-struct Counts/*>PartitionCounts*/<'a> {
-    topics: &'a dyn Topics,
+struct PartitionCounts<'a> {
+    topics: &'a dyn TopicCatalog,
     /// The counts that were specified or derived for repartition topics.
-    decided/*>planned*/: BTreeMap<&'a str, u32>,
+    planned: BTreeMap<&'a str, u32>,
 }
 
-impl Plan {
+impl TopologyPlan {
     /// Plans a topology against the existing topics.
-    pub(super) fn of/*>new*/(topology: &Topology, topics: &dyn Topics) -> Plan {
-        let with_problem = |problem| Plan {
-            flaw: Some(problem),
-            ..Plan::default()
+    pub(super) fn new(topology: &Topology, topics: &dyn TopicCatalog) -> TopologyPlan {
+        let with_problem = |problem| TopologyPlan {
+            problem: Some(problem),
+            ..TopologyPlan::default()
         };
-        let (subtopologies, missing) = match decide(topology, topics) {
+        let (subtopologies, missing) = match resolve_topology(topology, topics) {
             Ok(resolved) => resolved,
             Err(problem) => return with_problem(problem),
         };
         if missing.is_empty() {
-            return Plan {
-                parts: subtopologies,
-                ..Plan::default()
+            return TopologyPlan {
+                subtopologies,
+                ..TopologyPlan::default()
             };
         }
         let names = missing.iter().map(|topic| topic.name.as_str());
-        let message = format!("internal topics are missing: {}", list(names));
-        Plan {
-            missing,
-            ..with_problem((Status::MissingInternal, message))
+        let message = format!("internal topics are missing: {}", join_names(names));
+        TopologyPlan {
+            missing_topics: missing,
+            ..with_problem((StreamsCondition::MissingInternalTopics, message))
         }
     }
 
     /// Returns whether the tasks can run.
     pub(super) fn is_ready(&self) -> bool {
-        self.flaw.is_none()
+        self.problem.is_none()
     }
 }
 
-fn list/*>join_names*/<'a>(names: impl Iterator<Item = &'a str>) -> String {
+fn join_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
 /// The tasks of each subtopology, and the internal topics that are missing.
-type Decided/*>ResolvedTopology*/ = (BTreeMap<String, Part>, Vec<InternalTopic>);
+type ResolvedTopology = (BTreeMap<String, SubtopologyPlan>, Vec<InternalTopic>);
 
 /// Determines the partition counts of all topics, and from them the tasks and the missing internal
 /// topics.
-fn decide/*>resolve_topology*/(topology: &Topology, topics: &dyn Topics) -> Result<Decided, Flaw> {
-    let mut counts = Counts {
+fn resolve_topology(
+    topology: &Topology,
+    topics: &dyn TopicCatalog,
+) -> Result<ResolvedTopology, PlanProblem> {
+    let mut counts = PartitionCounts {
         topics,
-        decided: BTreeMap::new(),
+        planned: BTreeMap::new(),
     };
-    counts.find_sources(topology)?;
-    counts.repartition(topology)?;
-    for subtopology in &topology.parts {
-        counts.copartition(subtopology)?;
+    counts.check_sources_exist(topology)?;
+    counts.size_repartition_topics(topology)?;
+    for subtopology in &topology.subtopologies {
+        counts.enforce_copartitioning(subtopology)?;
     }
     let mut subtopologies = BTreeMap::new();
     let mut missing = Vec::new();
-    for subtopology in &topology.parts {
-        let tasks = subtopology.inputs().filter_map(|name| counts.of(name)).max();
+    for subtopology in &topology.subtopologies {
+        let tasks = subtopology
+            .inputs()
+            .filter_map(|name| counts.get(name))
+            .max();
         let tasks = tasks.unwrap_or(0);
-        for topic in &subtopology.repartitions {
-            let required = counts.decided.get(topic.name.as_str()).copied();
-            counts.check(topic, required, &mut missing)?;
+        for topic in &subtopology.repartition_sources {
+            let required = counts.planned.get(topic.name.as_str()).copied();
+            counts.check_internal_topic(topic, required, &mut missing)?;
         }
         // A table may use its source topic as its changelog. That needs no internal topic.
         let inputs: BTreeSet<&String> = subtopology.inputs().collect_tree();
         let is_internal = |topic: &&InternalTopic| !inputs.contains(&topic.name);
         for topic in subtopology.changelogs.iter().filter(is_internal) {
-            counts.check(topic, Some(tasks), &mut missing)?;
+            counts.check_internal_topic(topic, Some(tasks), &mut missing)?;
         }
         let stateful = !subtopology.changelogs.is_empty();
-        subtopologies.insert(subtopology.id.clone(), Part { tasks, stateful });
+        subtopologies.insert(
+            subtopology.id.clone(),
+            SubtopologyPlan {
+                task_count: tasks,
+                stateful,
+            },
+        );
     }
-    let tasks: u64 = subtopologies.values().map(|subtopology| u64::from(subtopology.tasks)).sum();
+    let tasks: u64 = subtopologies
+        .values()
+        .map(|subtopology| u64::from(subtopology.task_count))
+        .sum();
     if tasks > TASKS_MAX {
         let message = format!("{tasks} tasks are more than the {TASKS_MAX} that a group may have");
-        Err((Status::WronglyPartitioned, message))
+        Err((StreamsCondition::IncorrectlyPartitioned, message))
     } else {
         Ok((subtopologies, missing))
     }
 }
 
-impl<'a> Counts<'a> {
+impl<'a> PartitionCounts<'a> {
     /// Returns a topic's partition count: the actual one if it exists, or else the planned one.
-    fn of/*>get*/(&self, name: &str) -> Option<u32> {
-        let actual = self.topics.named(name).map(|(_, count)| count);
-        actual.or_else(|| self.decided.get(name).copied())
+    fn get(&self, name: &str) -> Option<u32> {
+        let actual = self.topics.by_name(name).map(|(_, count)| count);
+        actual.or_else(|| self.planned.get(name).copied())
     }
 
     /// Checks that every source topic exists, or is one of the topology's repartition topics.
-    fn find_sources/*>check_sources_exist*/(&self, topology: &Topology) -> Result<(), Flaw> {
-        let repartitions = topology.parts.iter().flat_map(|subtopology| &subtopology.repartitions);
+    fn check_sources_exist(&self, topology: &Topology) -> Result<(), PlanProblem> {
+        let repartitions = topology
+            .subtopologies
+            .iter()
+            .flat_map(|subtopology| &subtopology.repartition_sources);
         let repartitions: BTreeSet<&String> = repartitions.map(|topic| &topic.name).collect_tree();
-        let sources = topology.parts.iter().flat_map(|subtopology| &subtopology.sources);
-        let missing = sources.filter(|name| self.of(name).is_none() && !repartitions.contains(name));
+        let sources = topology
+            .subtopologies
+            .iter()
+            .flat_map(|subtopology| &subtopology.sources);
+        let missing =
+            sources.filter(|name| self.get(name).is_none() && !repartitions.contains(name));
         let mut missing: Vec<&str> = missing.map(String::as_str).collect();
         missing.sort_unstable();
         missing.dedup();
         if missing.is_empty() {
             Ok(())
         } else {
-            let message = format!("source topics are missing: {}", list(missing.into_iter()));
-            Err((Status::MissingSources, message))
+            let message = format!(
+                "source topics are missing: {}",
+                join_names(missing.into_iter())
+            );
+            Err((StreamsCondition::MissingSourceTopics, message))
         }
     }
 
     /// Derives the partition count of each repartition topic from the inputs of its writer. Counts
     /// propagate along chains of such topics.
-    fn repartition/*>size_repartition_topics*/(&mut self, topology: &'a Topology) -> Result<(), Flaw> {
-        let repartitions = || topology.parts.iter().flat_map(|subtopology| &subtopology.repartitions);
+    fn size_repartition_topics(&mut self, topology: &'a Topology) -> Result<(), PlanProblem> {
+        let repartitions = || {
+            topology
+                .subtopologies
+                .iter()
+                .flat_map(|subtopology| &subtopology.repartition_sources)
+        };
         for topic in repartitions() {
             if let Some(count) = u32::try_from(topic.partitions).ok().filter(|n| *n > 0) {
-                self.decided.insert(&topic.name, count);
+                self.planned.insert(&topic.name, count);
             }
         }
         let mut readers: BTreeMap<&String, Vec<&Subtopology>> = BTreeMap::new();
-        for subtopology in &topology.parts {
+        for subtopology in &topology.subtopologies {
             for name in subtopology.inputs() {
                 readers.entry(name).or_default().push(subtopology);
             }
         }
         let mut resolved = BTreeSet::new();
-        let mut queue: VecDeque<&Subtopology> = topology.parts.iter().collect();
+        let mut queue: VecDeque<&Subtopology> = topology.subtopologies.iter().collect();
         while let Some(subtopology) = queue.pop_front() {
             if resolved.contains(&subtopology.id) {
                 continue;
             }
-            let Some(count) = subtopology.inputs().filter_map(|name| self.of(name)).max() else {
+            let Some(count) = subtopology.inputs().filter_map(|name| self.get(name)).max() else {
                 // The subtopology is queued again once one of its inputs has a count.
                 continue;
             };
             resolved.insert(&subtopology.id);
-            for sink in &subtopology.sinks {
-                if self.of(sink).is_none() {
-                    self.decided.insert(sink, count);
+            for sink in &subtopology.repartition_sinks {
+                if self.get(sink).is_none() {
+                    self.planned.insert(sink, count);
                     queue.extend(readers.remove(sink).into_iter().flatten());
                 }
             }
         }
-        match repartitions().find(|topic| self.of(&topic.name).is_none()) {
+        match repartitions().find(|topic| self.get(&topic.name).is_none()) {
             None => Ok(()),
             Some(topic) => {
-                let message = format!("the number of partitions of {} cannot be determined", topic.name);
-                Err((Status::WronglyPartitioned, message))
+                let message = format!(
+                    "the number of partitions of {} cannot be determined",
+                    topic.name
+                );
+                Err((StreamsCondition::IncorrectlyPartitioned, message))
             }
         }
     }
 
     /// Plans the same partition count for all topics of each copartition group. Topics with a fixed
     /// count must already agree.
-    fn copartition/*>enforce_copartitioning*/(&mut self, subtopology: &'a Subtopology) -> Result<(), Flaw> {
-        let derived = subtopology.repartitions.iter().filter(|t| t.partitions == 0);
+    fn enforce_copartitioning(&mut self, subtopology: &'a Subtopology) -> Result<(), PlanProblem> {
+        let derived = subtopology
+            .repartition_sources
+            .iter()
+            .filter(|t| t.partitions == 0);
         let derived: BTreeSet<&String> = derived.map(|topic| &topic.name).collect_tree();
-        for group in &subtopology.copartitioned {
-            let names = subtopology.together(group);
+        for group in &subtopology.copartition_groups {
+            let names = subtopology.copartitioned_topics(group);
             let (flexible, fixed): (Vec<&String>, Vec<&String>) =
                 names.into_iter().partition(|name| derived.contains(name));
-            let mut fixed_counts = fixed.iter().filter_map(|name| self.of(name));
+            let mut fixed_counts = fixed.iter().filter_map(|name| self.get(name));
             let count = fixed_counts.next();
             if fixed_counts.any(|other| Some(other) != count) {
                 let details = fixed.iter().map(|name| {
-                    let count = self.of(name).unwrap_or(0);
+                    let count = self.get(name).unwrap_or(0);
                     format!("{name} has {count}")
                 });
                 let details: Vec<String> = details.collect();
                 let message = format!(
                     "topics that are joined need the same number of partitions: {}",
-                    list(details.iter().map(String::as_str)),
+                    join_names(details.iter().map(String::as_str)),
                 );
-                return Err((Status::WronglyPartitioned, message));
+                return Err((StreamsCondition::IncorrectlyPartitioned, message));
             }
-            let largest = || flexible.iter().filter_map(|name| self.of(name)).max();
+            let largest = || flexible.iter().filter_map(|name| self.get(name)).max();
             if let Some(count) = count.or_else(largest) {
                 for name in flexible {
-                    self.decided.insert(name, count);
+                    self.planned.insert(name, count);
                 }
             }
         }
@@ -223,20 +259,20 @@ impl<'a> Counts<'a> {
 
     /// Adds an internal topic to `missing` if it does not exist. Fails if it exists with another
     /// partition count than `required`.
-    fn check/*>check_internal_topic*/(
+    fn check_internal_topic(
         &self,
         topic: &InternalTopic,
         required: Option<u32>,
         missing: &mut Vec<InternalTopic>,
-    ) -> Result<(), Flaw> {
-        let actual = self.topics.named(&topic.name).map(|(_, count)| count);
+    ) -> Result<(), PlanProblem> {
+        let actual = self.topics.by_name(&topic.name).map(|(_, count)| count);
         match (actual, required) {
             (Some(actual), Some(required)) if actual != required => {
                 let message = format!(
                     "the internal topic {} has {actual} partitions, and {required} are needed",
                     topic.name,
                 );
-                Err((Status::WronglyPartitioned, message))
+                Err((StreamsCondition::IncorrectlyPartitioned, message))
             }
             (None, required) => {
                 missing.push(InternalTopic {

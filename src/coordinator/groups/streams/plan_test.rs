@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use corelog_base::TopicId;
 
-use super::plan::Plan;
+use super::plan::TopologyPlan;
 use super::*;
-use crate::Topics;
+use crate::TopicCatalog;
 use crate::groups::testing::TestTopics;
 
 fn internal(name: &str, partitions: i32) -> InternalTopic {
@@ -27,43 +27,51 @@ fn names(names: &[&str]) -> Vec<String> {
 fn check(
     subtopologies: Vec<Subtopology>,
     existing: &[(&str, u32)],
-    expected: Result<&[(&str, i32)], Status>,
+    expected: Result<&[(&str, i32)], StreamsCondition>,
 ) -> BTreeMap<String, u32> {
     let topics = existing.iter().zip(1..);
     let topics =
         topics.map(|((name, count), id)| ((*name).to_owned(), (TopicId([id; 16]), *count)));
-    let plan = Plan::of(
-        &Topology { epoch: 0, parts: subtopologies },
+    let plan = TopologyPlan::new(
+        &Topology {
+            epoch: 0,
+            subtopologies,
+        },
         &TestTopics(topics.collect(), None),
     );
-    let missing = plan.missing.iter().map(|t| (t.name.as_str(), t.partitions));
+    let missing = plan
+        .missing_topics
+        .iter()
+        .map(|t| (t.name.as_str(), t.partitions));
     let missing: Vec<_> = missing.collect();
-    let actual = match &plan.flaw {
-        Some((status, _)) if *status != Status::MissingInternal => Err(*status),
+    let actual = match &plan.problem {
+        Some((status, _)) if *status != StreamsCondition::MissingInternalTopics => Err(*status),
         _ => Ok(missing.as_slice()),
     };
-    assert_eq!(actual, expected, "{:?}", plan.flaw);
-    let subtopologies = plan.parts.into_iter();
-    subtopologies.map(|(id, subtopology)| (id, subtopology.tasks)).collect()
+    assert_eq!(actual, expected, "{:?}", plan.problem);
+    let subtopologies = plan.subtopologies.into_iter();
+    subtopologies
+        .map(|(id, subtopology)| (id, subtopology.task_count))
+        .collect()
 }
 
 /// Returns two subtopologies. The first reads `a` and writes `r`. The second joins `r` with `b`,
 /// and is stateful.
-fn joining/*>join_topology*/(partitions: i32) -> Vec<Subtopology> {
+fn join_topology(partitions: i32) -> Vec<Subtopology> {
     let first = Subtopology {
         id: "0".to_owned(),
         sources: names(&["a"]),
-        sinks: names(&["r"]),
+        repartition_sinks: names(&["r"]),
         ..Subtopology::default()
     };
     let second = Subtopology {
         id: "1".to_owned(),
         sources: names(&["b"]),
-        repartitions: vec![internal("r", partitions)],
+        repartition_sources: vec![internal("r", partitions)],
         changelogs: vec![internal("c", 0)],
-        copartitioned: vec![Copartitioned {
+        copartition_groups: vec![CopartitionGroup {
             sources: vec![0],
-            repartitions: vec![0],
+            repartition_sources: vec![0],
         }],
         ..Subtopology::default()
     };
@@ -73,29 +81,33 @@ fn joining/*>join_topology*/(partitions: i32) -> Vec<Subtopology> {
 #[test]
 fn topics_follow_from_each_other() {
     let existing = [("a", 3), ("b", 5)];
-    check(joining(0), &existing, Ok(&[("r", 5), ("c", 5)]));
-    check(joining(5), &existing, Ok(&[("r", 5), ("c", 5)]));
+    check(join_topology(0), &existing, Ok(&[("r", 5), ("c", 5)]));
+    check(join_topology(5), &existing, Ok(&[("r", 5), ("c", 5)]));
     let all_topics = [("a", 3), ("b", 5), ("r", 5), ("c", 5)];
-    let tasks = check(joining(0), &all_topics, Ok(&[]));
+    let tasks = check(join_topology(0), &all_topics, Ok(&[]));
     assert_eq!(tasks.into_values().collect::<Vec<_>>(), [3, 5]);
     // Without the join, the count follows from the writer's input.
-    let mut alone = joining(0);
+    let mut alone = join_topology(0);
     alone[1].sources.clear();
-    alone[1].copartitioned.clear();
+    alone[1].copartition_groups.clear();
     check(alone, &existing, Ok(&[("r", 3), ("c", 3)]));
 }
 
 #[test]
-fn what_stands_in_the_way_is_said/*>each_problem_is_reported_with_its_status*/() {
-    check(joining(0), &[("b", 5)], Err(Status::MissingSources));
-    let wrong = Err(Status::WronglyPartitioned);
-    check(joining(4), &[("a", 3), ("b", 5)], wrong);
-    check(joining(0), &[("a", 3), ("b", 5), ("r", 4)], wrong);
-    check(joining(0), &[("a", 3), ("b", 5), ("c", 4)], wrong);
-    check(joining(0), &[("a", 3), ("b", 50_000)], wrong);
-    let mut unwritten = joining(0);
-    unwritten[0].sinks.clear();
-    unwritten[1].copartitioned.clear();
+fn each_problem_is_reported_with_its_status() {
+    check(
+        join_topology(0),
+        &[("b", 5)],
+        Err(StreamsCondition::MissingSourceTopics),
+    );
+    let wrong = Err(StreamsCondition::IncorrectlyPartitioned);
+    check(join_topology(4), &[("a", 3), ("b", 5)], wrong);
+    check(join_topology(0), &[("a", 3), ("b", 5), ("r", 4)], wrong);
+    check(join_topology(0), &[("a", 3), ("b", 5), ("c", 4)], wrong);
+    check(join_topology(0), &[("a", 3), ("b", 50_000)], wrong);
+    let mut unwritten = join_topology(0);
+    unwritten[0].repartition_sinks.clear();
+    unwritten[1].copartition_groups.clear();
     check(unwritten, &[("a", 3), ("b", 5)], wrong);
 }
 
@@ -111,19 +123,19 @@ fn a_table_restored_from_its_source_needs_no_topic() {
 }
 
 /// A cluster whose only topic is `t`, with two partitions. It counts the lookups.
-struct Counting/*>CountingTopics*/(Cell<usize>);
+struct CountingTopics(Cell<usize>);
 
-impl Topics for Counting {
-    fn named(&self, name: &str) -> Option<(TopicId, u32)> {
+impl TopicCatalog for CountingTopics {
+    fn by_name(&self, name: &str) -> Option<(TopicId, u32)> {
         self.0.set(self.0.get() + 1);
         (name == "t").then_some((TopicId([1; 16]), 2))
     }
 
-    fn with_id(&self, _: TopicId) -> Option<(&str, u32)> {
+    fn by_id(&self, _: TopicId) -> Option<(&str, u32)> {
         None
     }
 
-    fn each(&self, _: &mut dyn FnMut(&str, TopicId, u32)) {}
+    fn for_each_topic(&self, _: &mut dyn FnMut(&str, TopicId, u32)) {}
 }
 
 #[test]
@@ -132,21 +144,31 @@ fn a_long_chain_is_followed_from_its_end_in_one_go() {
     let name = |index: usize| format!("r{index}");
     let subtopology = |index: usize| Subtopology {
         id: index.to_string(),
-        repartitions: vec![internal(&name(index + 1), 0)],
-        sinks: vec![name(index)],
+        repartition_sources: vec![internal(&name(index + 1), 0)],
+        repartition_sinks: vec![name(index)],
         ..Subtopology::default()
     };
     let mut subtopologies: Vec<Subtopology> = (0..LEN).map(subtopology).collect();
     subtopologies.push(Subtopology {
         id: "first".to_owned(),
         sources: names(&["t"]),
-        sinks: vec![name(LEN)],
+        repartition_sinks: vec![name(LEN)],
         ..Subtopology::default()
     });
-    let topics = Counting(Cell::new(0));
-    let plan = Plan::of(&Topology { epoch: 0, parts: subtopologies }, &topics);
-    assert_eq!(plan.missing.len(), LEN);
-    assert!(plan.missing.iter().all(|topic| topic.partitions == 2));
+    let topics = CountingTopics(Cell::new(0));
+    let plan = TopologyPlan::new(
+        &Topology {
+            epoch: 0,
+            subtopologies,
+        },
+        &topics,
+    );
+    assert_eq!(plan.missing_topics.len(), LEN);
+    assert!(
+        plan.missing_topics
+            .iter()
+            .all(|topic| topic.partitions == 2)
+    );
     assert!(topics.0.get() < 10 * LEN, "{} lookups", topics.0.get());
 }
 
@@ -159,17 +181,25 @@ fn a_topology_has_bounds() {
     };
     let error_of = |subtopology| {
         let subtopologies = vec![subtopology];
-        Topology { epoch: 0, parts: subtopologies }.flaw()
+        Topology {
+            epoch: 0,
+            subtopologies,
+        }
+        .validation_error()
     };
     assert_eq!(error_of(subtopology(100, 9_999)), None);
     assert!(error_of(subtopology(101, 1)).unwrap().contains("100 bytes"));
-    assert!(error_of(subtopology(1, 10_000)).unwrap().contains("10,000 topics"));
-    let group = Copartitioned {
+    assert!(
+        error_of(subtopology(1, 10_000))
+            .unwrap()
+            .contains("10,000 topics")
+    );
+    let group = CopartitionGroup {
         sources: vec![0; 10_000],
-        ..Copartitioned::default()
+        ..CopartitionGroup::default()
     };
     let joined = Subtopology {
-        copartitioned: vec![group],
+        copartition_groups: vec![group],
         ..subtopology(1, 1)
     };
     assert!(error_of(joined).unwrap().contains("10,000 topics"));

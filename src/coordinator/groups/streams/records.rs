@@ -15,15 +15,17 @@ use corelog_wire::kafka::{
     Array, KeyValue, StreamsCopartitionGroup, StreamsEndpoint, StreamsSubtopology,
 };
 
-use super::group::Streams;
-use super::member::{Standing, Wishes};
-use super::{Subtopology, Task, Tasks, Topology, by_part, task_ids};
-use crate::Stored;
-use crate::groups::records::made;
-use crate::groups::standing::Phase;
+use super::group::StreamsGroup;
+use super::member::{CurrentTasks, StreamsMemberMetadata};
+use super::{
+    StreamsTask, Subtopology, TaskAssignment, Topology, partitions_by_subtopology, task_ids,
+};
+use crate::CoordinatorRecord;
+use crate::groups::reconciliation::ReconciliationPhase;
+use crate::groups::records::expect_encoded;
 
 /// Kafka's name of the setting under which a group's record stores its number of standbys.
-pub(super) const STANDBYS/*>STANDBY_REPLICAS_KEY*/: &str = "num.standby.replicas";
+pub(super) const STANDBY_REPLICAS_KEY: &str = "num.standby.replicas";
 
 /// The stored state of a member that has its target tasks.
 pub(super) const STATE_STABLE: i8 = 1;
@@ -32,45 +34,45 @@ pub(super) const STATE_UNREVOKED: i8 = 2;
 /// The stored state of a member that waits for others to release tasks.
 pub(super) const STATE_UNRELEASED: i8 = 3;
 
-fn stored/*>record*/(key: Bytes, value: Option<Bytes>) -> Stored {
-    Stored { key, value }
+fn record(key: Bytes, value: Option<Bytes>) -> CoordinatorRecord {
+    CoordinatorRecord { key, value }
 }
 
 fn epoch_key(group_id: &str) -> Bytes {
-    made(StreamsGroupMetadataKey { group_id }.encode())
+    expect_encoded(StreamsGroupMetadataKey { group_id }.encode())
 }
 
-pub(super) fn no_epoch/*>group_epoch_tombstone*/(group: &str) -> Stored {
-    stored(epoch_key(group), None)
+pub(super) fn group_epoch_tombstone(group: &str) -> CoordinatorRecord {
+    record(epoch_key(group), None)
 }
 
 fn target_epoch_key(group_id: &str) -> Bytes {
-    made(StreamsGroupTargetAssignmentMetadataKey { group_id }.encode())
+    expect_encoded(StreamsGroupTargetAssignmentMetadataKey { group_id }.encode())
 }
 
-pub(super) fn no_target_epoch/*>target_epoch_tombstone*/(group: &str) -> Stored {
-    stored(target_epoch_key(group), None)
+pub(super) fn target_epoch_tombstone(group: &str) -> CoordinatorRecord {
+    record(target_epoch_key(group), None)
 }
 
 fn topology_key(group_id: &str) -> Bytes {
-    made(StreamsGroupTopologyKey { group_id }.encode())
+    expect_encoded(StreamsGroupTopologyKey { group_id }.encode())
 }
 
-pub(super) fn no_topology/*>topology_tombstone*/(group: &str) -> Stored {
-    stored(topology_key(group), None)
+pub(super) fn topology_tombstone(group: &str) -> CoordinatorRecord {
+    record(topology_key(group), None)
 }
 
 /// Returns the key of a member's metadata record.
-fn wishes_key/*>member_key*/(group_id: &str, member_id: &str) -> Bytes {
+fn member_key(group_id: &str, member_id: &str) -> Bytes {
     let key = StreamsGroupMemberMetadataKey {
         group_id,
         member_id,
     };
-    made(key.encode())
+    expect_encoded(key.encode())
 }
 
-pub(super) fn no_wishes/*>member_metadata_tombstone*/(group: &str, member: &str) -> Stored {
-    stored(wishes_key(group, member), None)
+pub(super) fn member_metadata_tombstone(group: &str, member: &str) -> CoordinatorRecord {
+    record(member_key(group, member), None)
 }
 
 /// Returns the key of a member's target assignment record.
@@ -79,84 +81,103 @@ fn target_key(group_id: &str, member_id: &str) -> Bytes {
         group_id,
         member_id,
     };
-    made(key.encode())
+    expect_encoded(key.encode())
 }
 
-pub(super) fn no_target/*>target_assignment_tombstone*/(group: &str, member: &str) -> Stored {
-    stored(target_key(group, member), None)
+pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> CoordinatorRecord {
+    record(target_key(group, member), None)
 }
 
 /// Returns the key of a member's current assignment record.
-fn standing_key/*>current_assignment_key*/(group_id: &str, member_id: &str) -> Bytes {
+fn current_assignment_key(group_id: &str, member_id: &str) -> Bytes {
     let key = StreamsGroupCurrentMemberAssignmentKey {
         group_id,
         member_id,
     };
-    made(key.encode())
+    expect_encoded(key.encode())
 }
 
-pub(super) fn no_standing/*>current_assignment_tombstone*/(group: &str, member: &str) -> Stored {
-    stored(standing_key(group, member), None)
+pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> CoordinatorRecord {
+    record(current_assignment_key(group, member), None)
 }
 
 /// Returns the record with a group's epoch, the hash of its topics, and its assignment settings.
-pub(super) fn epoch/*>group_epoch*/(group: &Streams) -> Stored {
-    let standbys = group.standbys.to_string();
+pub(super) fn group_epoch(group: &StreamsGroup) -> CoordinatorRecord {
+    let standbys = group.standby_replicas.to_string();
     let settings = vec![KeyValue {
-        key: STANDBYS,
+        key: STANDBY_REPLICAS_KEY,
         value: &standbys,
     }];
     let topology = group.topology.as_ref().filter(|_| group.validated);
     let value = StreamsGroupMetadataValue {
         epoch: group.epoch,
-        metadata_hash: group.hash,
+        metadata_hash: group.topics_hash,
         validated_topology_epoch: topology.map_or(-1, |topology| topology.epoch),
         last_assignment_configs: Some(settings.into()),
         ..Default::default()
     };
-    stored(epoch_key(&group.id), Some(made(value.encode(0))))
+    record(epoch_key(&group.id), Some(expect_encoded(value.encode(0))))
 }
 
 /// Returns the record with the epoch of a group's target assignment.
-pub(super) fn target_epoch(group: &str, assignment_epoch: i32) -> Stored {
+pub(super) fn target_epoch(group: &str, assignment_epoch: i32) -> CoordinatorRecord {
     let value = StreamsGroupTargetAssignmentMetadataValue {
         assignment_epoch,
         ..Default::default()
     };
-    stored(target_epoch_key(group), Some(made(value.encode(0))))
+    record(
+        target_epoch_key(group),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
 /// Returns the record with a group's topology.
-pub(super) fn topology(group: &str, topology: &Topology) -> Stored {
+pub(super) fn topology(group: &str, topology: &Topology) -> CoordinatorRecord {
     let value = StreamsGroupTopologyValue {
         epoch: topology.epoch,
-        subtopologies: topology.parts.iter().map(part).collect(),
+        subtopologies: topology
+            .subtopologies
+            .iter()
+            .map(encode_subtopology)
+            .collect(),
     };
-    stored(topology_key(group), Some(made(value.encode(0))))
+    record(topology_key(group), Some(expect_encoded(value.encode(0))))
 }
 
 /// Converts a subtopology to its form in a record.
-fn part/*>encode_subtopology*/(subtopology: &Subtopology) -> StreamsSubtopology<'_> {
-    let groups = subtopology.copartitioned.iter();
+fn encode_subtopology(subtopology: &Subtopology) -> StreamsSubtopology<'_> {
+    let groups = subtopology.copartition_groups.iter();
     StreamsSubtopology {
         subtopology_id: &subtopology.id,
         source_topics: subtopology.sources.iter().map(String::as_str).collect(),
         source_topic_regex: Array::default(),
         state_changelog_topics: subtopology.changelogs.iter().map(Into::into).collect(),
-        repartition_sink_topics: subtopology.sinks.iter().map(String::as_str).collect(),
-        repartition_source_topics: subtopology.repartitions.iter().map(Into::into).collect(),
+        repartition_sink_topics: subtopology
+            .repartition_sinks
+            .iter()
+            .map(String::as_str)
+            .collect(),
+        repartition_source_topics: subtopology
+            .repartition_sources
+            .iter()
+            .map(Into::into)
+            .collect(),
         copartition_groups: groups
             .map(|group| StreamsCopartitionGroup {
                 source_topics: group.sources.iter().copied().collect(),
                 source_topic_regex: Array::default(),
-                repartition_source_topics: group.repartitions.iter().copied().collect(),
+                repartition_source_topics: group.repartition_sources.iter().copied().collect(),
             })
             .collect(),
     }
 }
 
 /// Returns the record with a member's identity and settings.
-pub(super) fn wishes/*>member_metadata*/(group: &str, member: &str, metadata: &Wishes) -> Stored {
+pub(super) fn member_metadata(
+    group: &str,
+    member: &str,
+    metadata: &StreamsMemberMetadata,
+) -> CoordinatorRecord {
     let tags = metadata.tags.iter();
     let endpoint = metadata.endpoint.as_ref();
     let value = StreamsGroupMemberMetadataValue {
@@ -164,35 +185,45 @@ pub(super) fn wishes/*>member_metadata*/(group: &str, member: &str, metadata: &W
         rack_id: metadata.rack.as_deref(),
         client_id: &metadata.client.id,
         client_host: &metadata.client.host,
-        rebalance_timeout_ms: metadata.rebalance_ms,
+        rebalance_timeout_ms: metadata.rebalance_timeout_ms,
         topology_epoch: metadata.topology_epoch,
         process_id: &metadata.process,
         user_endpoint: endpoint.map(|(host, port)| StreamsEndpoint { host, port: *port }),
         client_tags: tags.map(|(key, value)| KeyValue { key, value }).collect(),
     };
-    stored(wishes_key(group, member), Some(made(value.encode(0))))
+    record(
+        member_key(group, member),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
 /// Returns the record with a member's target tasks.
-pub(super) fn target/*>target_assignment*/(group: &str, member: &str, tasks: &Tasks) -> Stored {
+pub(super) fn target_assignment(
+    group: &str,
+    member: &str,
+    tasks: &TaskAssignment,
+) -> CoordinatorRecord {
     let value = StreamsGroupTargetAssignmentMemberValue {
         active_tasks: task_ids(&tasks.active),
         standby_tasks: task_ids(&tasks.standby),
         warmup_tasks: task_ids(&tasks.warmup),
     };
-    stored(target_key(group, member), Some(made(value.encode(0))))
+    record(
+        target_key(group, member),
+        Some(expect_encoded(value.encode(0))),
+    )
 }
 
 /// Converts tasks to their form in a record, with the epochs of their assignment if `since` is
 /// given.
-fn held/*>encode_tasks_with_epochs*/<'a>(
-    tasks: &'a BTreeSet<Task>,
-    since: Option<&BTreeMap<Task, i32>>,
+fn encode_tasks_with_epochs<'a>(
+    tasks: &'a BTreeSet<StreamsTask>,
+    since: Option<&BTreeMap<StreamsTask, i32>>,
 ) -> Array<'a, HeldStreamsTaskIds<'a>> {
-    let subtopologies = by_part(tasks).into_iter();
+    let subtopologies = partitions_by_subtopology(tasks).into_iter();
     subtopologies
         .map(|(subtopology_id, partitions)| {
-            let epoch = |since: &BTreeMap<Task, i32>, partition: i32| {
+            let epoch = |since: &BTreeMap<StreamsTask, i32>, partition: i32| {
                 let task = (subtopology_id.to_owned(), partition);
                 since.get(&task).copied().unwrap_or(0)
             };
@@ -209,24 +240,31 @@ fn held/*>encode_tasks_with_epochs*/<'a>(
 }
 
 /// Returns the record with a member's epoch, its assigned tasks, and those that it must revoke.
-pub(super) fn standing/*>current_assignment*/(group: &str, member: &str, current: &Standing) -> Stored {
+pub(super) fn current_assignment(
+    group: &str,
+    member: &str,
+    current: &CurrentTasks,
+) -> CoordinatorRecord {
     let assigned = &current.assigned;
     let revoking = &current.revoking;
-    let since = Some(&current.since);
+    let since = Some(&current.assignment_epochs);
     let value = StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
-        previous_member_epoch: current.previous,
+        previous_member_epoch: current.previous_epoch,
         state: match current.phase {
-            Phase::Stable => STATE_STABLE,
-            Phase::Unrevoked => STATE_UNREVOKED,
-            Phase::Unreleased => STATE_UNRELEASED,
+            ReconciliationPhase::Stable => STATE_STABLE,
+            ReconciliationPhase::Unrevoked => STATE_UNREVOKED,
+            ReconciliationPhase::Unreleased => STATE_UNRELEASED,
         },
-        active_tasks: held(&assigned.active, since),
-        standby_tasks: held(&assigned.standby, None),
-        warmup_tasks: held(&assigned.warmup, None),
-        active_tasks_pending_revocation: held(&revoking.active, since),
-        standby_tasks_pending_revocation: held(&revoking.standby, None),
-        warmup_tasks_pending_revocation: held(&revoking.warmup, None),
+        active_tasks: encode_tasks_with_epochs(&assigned.active, since),
+        standby_tasks: encode_tasks_with_epochs(&assigned.standby, None),
+        warmup_tasks: encode_tasks_with_epochs(&assigned.warmup, None),
+        active_tasks_pending_revocation: encode_tasks_with_epochs(&revoking.active, since),
+        standby_tasks_pending_revocation: encode_tasks_with_epochs(&revoking.standby, None),
+        warmup_tasks_pending_revocation: encode_tasks_with_epochs(&revoking.warmup, None),
     };
-    stored(standing_key(group, member), Some(made(value.encode(0))))
+    record(
+        current_assignment_key(group, member),
+        Some(expect_encoded(value.encode(0))),
+    )
 }

@@ -11,16 +11,16 @@ use corelog_wire::kafka::internal::{
 };
 use corelog_wire::kafka::{Array, StreamsTaskIds};
 
-use super::group::Streams;
-use super::member::{Standing, Wishes};
-use super::records::{STANDBYS, STATE_UNRELEASED, STATE_UNREVOKED};
-use super::{Task, Tasks, Topology};
-use crate::Replayed;
-use crate::groups::Client;
-use crate::groups::standing::Phase;
+use super::group::StreamsGroup;
+use super::member::{CurrentTasks, StreamsMemberMetadata};
+use super::records::{STANDBY_REPLICAS_KEY, STATE_UNRELEASED, STATE_UNREVOKED};
+use super::{StreamsTask, TaskAssignment, Topology};
+use crate::ReplayedRecord;
+use crate::groups::MemberClient;
+use crate::groups::reconciliation::ReconciliationPhase;
 
 /// Returns the group id in a key, if the key is that of a Kafka Streams group's record.
-pub(in super::super) fn group_of/*>streams_group_id*/<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
+pub(in super::super) fn streams_group_id<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
     match key {
         OffsetsKey::StreamsGroupMetadata(key) => Some(key.group_id),
         OffsetsKey::StreamsGroupMemberMetadata(key) => Some(key.group_id),
@@ -33,21 +33,22 @@ pub(in super::super) fn group_of/*>streams_group_id*/<'k>(key: &OffsetsKey<'k>) 
 }
 
 /// Decodes the tasks of one role in a target assignment.
-fn tasks/*>decode_tasks*/(subtopologies: &Array<'_, StreamsTaskIds<'_>>) -> BTreeSet<Task> {
+fn decode_tasks(subtopologies: &Array<'_, StreamsTaskIds<'_>>) -> BTreeSet<StreamsTask> {
     let mut decoded = BTreeSet::new();
     for subtopology in subtopologies.iter() {
         let partitions = subtopology.partitions.iter();
-        decoded.extend(partitions.map(|partition| (subtopology.subtopology_id.to_owned(), partition)));
+        decoded
+            .extend(partitions.map(|partition| (subtopology.subtopology_id.to_owned(), partition)));
     }
     decoded
 }
 
 /// Decodes a member's tasks of one role, and adds the recorded epochs of their assignment to
 /// `since`.
-fn held/*>decode_tasks_with_epochs*/(
+fn decode_tasks_with_epochs(
     subtopologies: &Array<'_, HeldStreamsTaskIds<'_>>,
-    since: &mut BTreeMap<Task, i32>,
-) -> BTreeSet<Task> {
+    since: &mut BTreeMap<StreamsTask, i32>,
+) -> BTreeSet<StreamsTask> {
     let mut decoded = BTreeSet::new();
     for subtopology in subtopologies.iter() {
         let epochs = subtopology.assignment_epochs.iter();
@@ -65,59 +66,61 @@ fn held/*>decode_tasks_with_epochs*/(
 
 /// Decodes a member's current assignment. Active tasks without a recorded epoch get the member's
 /// epoch.
-fn standing/*>decode_current_assignment*/(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> Standing {
+fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> CurrentTasks {
     let mut since = BTreeMap::new();
-    let mut decode = |subtopologies| held(subtopologies, &mut since);
-    let assigned = Tasks {
+    let mut decode = |subtopologies| decode_tasks_with_epochs(subtopologies, &mut since);
+    let assigned = TaskAssignment {
         active: decode(&value.active_tasks),
         standby: decode(&value.standby_tasks),
         warmup: decode(&value.warmup_tasks),
     };
-    let revoking = Tasks {
+    let revoking = TaskAssignment {
         active: decode(&value.active_tasks_pending_revocation),
         standby: decode(&value.standby_tasks_pending_revocation),
         warmup: decode(&value.warmup_tasks_pending_revocation),
     };
-    Standing {
+    CurrentTasks {
         epoch: value.member_epoch,
-        previous: value.previous_member_epoch,
+        previous_epoch: value.previous_member_epoch,
         phase: match value.state {
-            STATE_UNREVOKED => Phase::Unrevoked,
-            STATE_UNRELEASED => Phase::Unreleased,
-            _ => Phase::Stable,
+            STATE_UNREVOKED => ReconciliationPhase::Unrevoked,
+            STATE_UNRELEASED => ReconciliationPhase::Unreleased,
+            _ => ReconciliationPhase::Stable,
         },
         assigned,
         revoking,
-        since,
+        assignment_epochs: since,
     }
-    .dated(value.member_epoch.max(0))
+    .with_assignment_epochs(value.member_epoch.max(0))
 }
 
-impl Streams {
+impl StreamsGroup {
     /// Applies one of this group's records while loading.
     pub(in super::super) fn replay(
         &mut self,
         key: &OffsetsKey<'_>,
-        record: &Replayed<'_>,
+        record: &ReplayedRecord<'_>,
     ) -> Result<(), corelog_wire::Error> {
         match (key, record.value) {
             (OffsetsKey::StreamsGroupMetadata(_), Some(value)) => {
                 let value = StreamsGroupMetadataValue::decode(value)?;
                 self.epoch = value.epoch;
-                self.hash = value.metadata_hash;
+                self.topics_hash = value.metadata_hash;
                 self.validated = value.validated_topology_epoch >= 0;
-                self.since = record.timestamp;
+                self.epoch_bumped_at = record.timestamp;
                 let settings = value.last_assignment_configs.iter();
                 let mut settings = settings.flat_map(|settings| settings.iter());
-                let standbys = settings.find(|setting| setting.key == STANDBYS);
-                self.standbys = standbys.and_then(|s| s.value.parse().ok()).unwrap_or(0);
+                let standbys = settings.find(|setting| setting.key == STANDBY_REPLICAS_KEY);
+                self.standby_replicas = standbys.and_then(|s| s.value.parse().ok()).unwrap_or(0);
             }
             (OffsetsKey::StreamsGroupTopology(_), Some(value)) => {
                 let value = StreamsGroupTopologyValue::decode(value)?;
                 let subtopologies = value.subtopologies.iter();
                 self.topology = Some(Topology {
                     epoch: value.epoch,
-                    parts: subtopologies.map(|subtopology| (&subtopology).into()).collect(),
+                    subtopologies: subtopologies
+                        .map(|subtopology| (&subtopology).into())
+                        .collect(),
                 });
             }
             (OffsetsKey::StreamsGroupTopology(_), None) => self.topology = None,
@@ -127,10 +130,10 @@ impl Streams {
             }
             (OffsetsKey::StreamsGroupTargetAssignmentMember(key), Some(value)) => {
                 let value = StreamsGroupTargetAssignmentMemberValue::decode(value)?;
-                let target = Tasks {
-                    active: tasks(&value.active_tasks),
-                    standby: tasks(&value.standby_tasks),
-                    warmup: tasks(&value.warmup_tasks),
+                let target = TaskAssignment {
+                    active: decode_tasks(&value.active_tasks),
+                    standby: decode_tasks(&value.standby_tasks),
+                    warmup: decode_tasks(&value.warmup_tasks),
                 };
                 self.target.insert(key.member_id.to_owned(), target);
             }
@@ -138,13 +141,13 @@ impl Streams {
                 self.target.remove(key.member_id);
             }
             (OffsetsKey::StreamsGroupMemberMetadata(key), Some(value)) => {
-                self.replay_wishes(key.member_id, value)?;
+                self.replay_member_metadata(key.member_id, value)?;
             }
             (OffsetsKey::StreamsGroupMemberMetadata(key), None) => {
-                self.forget(key.member_id);
+                self.drop_member(key.member_id);
             }
             (OffsetsKey::StreamsGroupCurrentMemberAssignment(key), value) => {
-                self.replay_standing(key.member_id, value)?;
+                self.replay_current_assignment(key.member_id, value)?;
             }
             _ => {}
         }
@@ -152,18 +155,22 @@ impl Streams {
     }
 
     /// Applies a member's metadata record, and its current assignment if that was replayed first.
-    fn replay_wishes/*>replay_member_metadata*/(&mut self, id: &str, value: &[u8]) -> Result<(), corelog_wire::Error> {
+    fn replay_member_metadata(
+        &mut self,
+        id: &str,
+        value: &[u8],
+    ) -> Result<(), corelog_wire::Error> {
         let value = StreamsGroupMemberMetadataValue::decode(value)?;
         let endpoint = value.user_endpoint.as_ref();
         let tags = value.client_tags.iter();
-        let metadata = Wishes {
+        let metadata = StreamsMemberMetadata {
             instance: value.instance_id.map(str::to_owned),
             rack: value.rack_id.map(str::to_owned),
-            client: Client {
+            client: MemberClient {
                 id: value.client_id.to_owned(),
                 host: value.client_host.to_owned(),
             },
-            rebalance_ms: value.rebalance_timeout_ms,
+            rebalance_timeout_ms: value.rebalance_timeout_ms,
             topology_epoch: value.topology_epoch,
             process: value.process_id.to_owned(),
             endpoint: endpoint.map(|endpoint| (endpoint.host.to_owned(), endpoint.port)),
@@ -171,29 +178,32 @@ impl Streams {
                 .map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
                 .collect_tree(),
         };
-        self.note(id, metadata);
-        if let Some(current) = self.nameless.remove(id)
+        self.set_metadata(id, metadata);
+        if let Some(current) = self.assignments_without_member.remove(id)
             && let Some(member) = self.members.get_mut(id)
         {
-            member.standing = current;
+            member.current = current;
         }
         Ok(())
     }
 
     /// Applies a member's current assignment record, or keeps it until the member's metadata is
     /// replayed.
-    fn replay_standing/*>replay_current_assignment*/(
+    fn replay_current_assignment(
         &mut self,
         id: &str,
         value: Option<&[u8]>,
     ) -> Result<(), corelog_wire::Error> {
-        self.nameless.remove(id);
+        self.assignments_without_member.remove(id);
         let value = value.map(StreamsGroupCurrentMemberAssignmentValue::decode);
-        let current = value.transpose()?.as_ref().map(standing);
+        let current = value.transpose()?.as_ref().map(decode_current_assignment);
         match (self.members.get_mut(id), current) {
-            (Some(member), current) => member.standing = current.unwrap_or_default(),
+            (Some(member), current) => member.current = current.unwrap_or_default(),
             // Compaction keeps the last record of each key, so the member's metadata may follow.
-            (None, Some(current)) => drop(self.nameless.insert(id.to_owned(), current)),
+            (None, Some(current)) => drop(
+                self.assignments_without_member
+                    .insert(id.to_owned(), current),
+            ),
             (None, None) => {}
         }
         Ok(())
@@ -201,25 +211,25 @@ impl Streams {
 }
 
 #[cfg(test)]
-impl Streams {
+impl StreamsGroup {
     /// Formats all state that the group's replies depend on, except for timers.
-    pub(in super::super) fn portrait/*>dump_state*/(&self) -> String {
+    pub(in super::super) fn dump_state(&self) -> String {
         let members = self.members.iter();
         let members: Vec<_> = members
-            .map(|(id, member)| (id, &member.wishes, &member.standing))
+            .map(|(id, member)| (id, &member.metadata, &member.current))
             .collect();
         format!(
             "{members:#?} {:#?} {:#?}",
             (
                 self.epoch,
                 self.target_epoch,
-                self.hash,
+                self.topics_hash,
                 self.validated,
-                self.standbys
+                self.standby_replicas
             ),
             (
                 &self.target,
-                &self.statics,
+                &self.static_members,
                 &self.topology,
                 self.empty_since()
             ),

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Task, Tasks};
-use crate::groups::standing::Held;
+use super::{StreamsTask, TaskAssignment};
+use crate::groups::reconciliation::AssignmentSet;
 
-impl Tasks {
+impl TaskAssignment {
     /// Applies a set operation to the tasks of each role separately.
-    fn with/*>combine_by_role*/(
+    fn combine_by_role(
         &self,
-        other: &Tasks,
-        operation: impl Fn(&BTreeSet<Task>, &BTreeSet<Task>) -> BTreeSet<Task>,
-    ) -> Tasks {
-        Tasks {
+        other: &TaskAssignment,
+        operation: impl Fn(&BTreeSet<StreamsTask>, &BTreeSet<StreamsTask>) -> BTreeSet<StreamsTask>,
+    ) -> TaskAssignment {
+        TaskAssignment {
             active: operation(&self.active, &other.active),
             standby: operation(&self.standby, &other.standby),
             warmup: operation(&self.warmup, &other.warmup),
@@ -20,26 +20,26 @@ impl Tasks {
     }
 }
 
-impl Held for Tasks {
-    type One = Task;
+impl AssignmentSet for TaskAssignment {
+    type Element = StreamsTask;
 
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    fn and(&self, other: &Tasks) -> Tasks {
-        self.with(other, |a, b| a & b)
+    fn intersection(&self, other: &TaskAssignment) -> TaskAssignment {
+        self.combine_by_role(other, |a, b| a & b)
     }
 
-    fn minus(&self, other: &Tasks) -> Tasks {
-        self.with(other, |a, b| a - b)
+    fn difference(&self, other: &TaskAssignment) -> TaskAssignment {
+        self.combine_by_role(other, |a, b| a - b)
     }
 
-    fn plus(&self, other: &Tasks) -> Tasks {
-        self.with(other, |a, b| a | b)
+    fn union(&self, other: &TaskAssignment) -> TaskAssignment {
+        self.combine_by_role(other, |a, b| a | b)
     }
 
-    fn dated(&self) -> impl Iterator<Item = Task> {
+    fn tracked_elements(&self) -> impl Iterator<Item = StreamsTask> {
         self.active.iter().cloned()
     }
 }

@@ -1,9 +1,10 @@
 //! AddPartitionsToTxn. Clients send one transaction per request. From version 4 on, brokers send
 //! many.
 
-use corelog_coordinator::Producer;
+use corelog_coordinator::ProducerIdAndEpoch;
 use corelog_coordinator::transactions::{
-    Add, Partitions, Protocol, Reply as TransactionReply, Request, Verify,
+    AddPartitionsParams, TxnPartitionSet, TxnProtocol, TxnReply as TransactionReply, TxnRequest,
+    VerifyPartitionsParams,
 };
 use corelog_wire::kafka::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -11,36 +12,36 @@ use corelog_wire::kafka::{
     ErrorCode,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::error::coordinator_code;
-use crate::access::Needs;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::error::coordinator_error_code;
+use crate::access::RequiredAcls;
 use crate::connection::Reply;
 use crate::operation::groups::outcome_code;
-use crate::operation::transactions::{ask, producer};
+use crate::operation::transactions::{producer_from_wire, send_transaction_request};
 
 /// The first version with several transactions per request, which only brokers send.
 const BATCHED_VERSION_MIN: i16 = 4;
 
 /// The topics and partitions that a request lists for one transaction.
-type Topics/*>RequestTopics*/<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
+type RequestTopics<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
 
 /// Handles AddPartitionsToTxn: adds partitions to transactions, or only verifies that they are part
 /// of them.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AddPartitionsToTxnRequest::decode(call.version, call.body())?;
     if call.version < BATCHED_VERSION_MIN {
         let id = request.v3_and_below_transactional_id;
         let producer_id = request.v3_and_below_producer_id;
         let epoch = request.v3_and_below_producer_epoch;
         let topics = &request.v3_and_below_topics;
-        let codes = add(call, id, producer(producer_id, epoch), topics).await;
+        let codes = add_partitions(call, id, producer_from_wire(producer_id, epoch), topics).await;
         return Ok(call.reply(&AddPartitionsToTxnResponse {
-            results_by_topic_v3_and_below: rows(topics, &codes).into(),
+            results_by_topic_v3_and_below: build_topic_results(topics, &codes).into(),
             ..Default::default()
         }));
     }
     // Only Kafka's brokers send these versions.
-    if let Err(denied) = call.rights().cluster() {
+    if let Err(denied) = call.authorizer().authorize_cluster() {
         return Ok(call.reply(&AddPartitionsToTxnResponse {
             error_code: denied.code(),
             ..Default::default()
@@ -49,11 +50,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let mut results = Vec::new();
     for transaction in request.transactions.iter() {
         let id = transaction.transactional_id;
-        let producer = producer(transaction.producer_id, transaction.producer_epoch);
+        let producer = producer_from_wire(transaction.producer_id, transaction.producer_epoch);
         let codes = if transaction.verify_only {
-            verify(call, id, producer, &transaction.topics).await
+            verify_partitions(call, id, producer, &transaction.topics).await
         } else {
-            add(call, id, producer, &transaction.topics).await
+            add_partitions(call, id, producer, &transaction.topics).await
         };
         results.push((transaction, codes));
     }
@@ -61,7 +62,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|(transaction, codes)| AddPartitionsToTxnResult {
             transactional_id: transaction.transactional_id,
-            topic_results: rows(&transaction.topics, codes).into(),
+            topic_results: build_topic_results(&transaction.topics, codes).into(),
         });
     Ok(call.reply(&AddPartitionsToTxnResponse {
         results_by_transaction: results.collect(),
@@ -70,7 +71,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Returns the topic name and index of each partition, in the order of the request.
-fn each/*>flatten_partitions*/<'a>(topics: &Topics<'a>) -> Vec<(&'a str, i32)> {
+fn flatten_partitions<'a>(topics: &RequestTopics<'a>) -> Vec<(&'a str, i32)> {
     let mut partitions = Vec::new();
     for topic in topics.iter() {
         partitions.extend(topic.partitions.iter().map(|index| (topic.name, index)));
@@ -80,18 +81,23 @@ fn each/*>flatten_partitions*/<'a>(topics: &Topics<'a>) -> Vec<(&'a str, i32)> {
 
 /// Adds all of the partitions to a transaction, or none of them. Returns one error code per
 /// partition.
-async fn add/*>add_partitions*/(call: &Call, transactional_id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
+async fn add_partitions(
+    call: &KafkaCall,
+    transactional_id: &str,
+    producer: ProducerIdAndEpoch,
+    topics: &RequestTopics<'_>,
+) -> Vec<ErrorCode> {
     let authorizer = match call.version {
         // The caller has checked ClusterAction, which is all that these versions need.
-        BATCHED_VERSION_MIN.. => call.rights().needing(Needs::NOTHING),
-        _ => call.rights(),
+        BATCHED_VERSION_MIN.. => call.authorizer().requiring(RequiredAcls::NOTHING),
+        _ => call.authorizer(),
     };
-    let requested = each(topics);
-    if let Err(denied) = authorizer.transactional_id(transactional_id) {
+    let requested = flatten_partitions(topics);
+    if let Err(denied) = authorizer.authorize_transactional_id(transactional_id) {
         return vec![denied.code(); requested.len()];
     }
     let check = |&(topic, index): &(&str, i32)| {
-        authorizer.topic(topic)?;
+        authorizer.authorize_topic(topic)?;
         let exists = call.context.broker.image(|image| {
             let count = image.topic_named(topic).map_or(0, |t| t.partition_count());
             u32::try_from(index).is_ok_and(|index| index < count)
@@ -106,38 +112,54 @@ async fn add/*>add_partitions*/(call: &Call, transactional_id: &str, producer: P
             |result: &Result<(), _>| result.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
         return results.iter().map(code).collect();
     }
-    let mut partitions = Partitions::new();
+    let mut partitions = TxnPartitionSet::new();
     for (topic, index) in requested {
         partitions
             .entry(topic.to_owned())
             .or_default()
             .insert(index);
     }
-    let add = Add {
-        id: transactional_id.to_owned(),
+    let add = AddPartitionsParams {
+        transactional_id: transactional_id.to_owned(),
         producer,
-        protocol: Protocol::Classic,
+        protocol: TxnProtocol::Classic,
         partitions,
     };
-    let added = ask(&call.context.broker, transactional_id, Request::Add(add)).await;
-    let code = added.map_or_else(coordinator_code, |_| ErrorCode::NONE);
+    let added = send_transaction_request(
+        &call.context.broker,
+        transactional_id,
+        TxnRequest::AddPartitions(add),
+    )
+    .await;
+    let code = added.map_or_else(coordinator_error_code, |_| ErrorCode::NONE);
     vec![code; results.len()]
 }
 
 /// Checks with the coordinator whether each partition is in the transaction. Returns one error code
 /// per partition.
-async fn verify/*>verify_partitions*/(call: &Call, transactional_id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
-    let requested = each(topics)
+async fn verify_partitions(
+    call: &KafkaCall,
+    transactional_id: &str,
+    producer: ProducerIdAndEpoch,
+    topics: &RequestTopics<'_>,
+) -> Vec<ErrorCode> {
+    let requested = flatten_partitions(topics)
         .into_iter()
         .map(|(topic, index)| (topic.to_owned(), index));
     let partitions: Vec<(String, i32)> = requested.collect();
     let count = partitions.len();
-    let verify = Verify {
-        id: transactional_id.to_owned(),
+    let verify = VerifyPartitionsParams {
+        transactional_id: transactional_id.to_owned(),
         producer,
         partitions,
     };
-    let outcomes = match ask(&call.context.broker, transactional_id, Request::Verify(verify)).await {
+    let outcomes = match send_transaction_request(
+        &call.context.broker,
+        transactional_id,
+        TxnRequest::Verify(verify),
+    )
+    .await
+    {
         Ok(TransactionReply::Partitions(outcomes)) => outcomes,
         Ok(_) => unreachable!("expected a reply with one outcome per partition"),
         Err(error) => vec![Err(error); count],
@@ -146,7 +168,10 @@ async fn verify/*>verify_partitions*/(call: &Call, transactional_id: &str, produ
 }
 
 /// Builds the response's topics from one error code per requested partition.
-fn rows/*>build_topic_results*/<'a>(topics: &Topics<'a>, codes: &[ErrorCode]) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
+fn build_topic_results<'a>(
+    topics: &RequestTopics<'a>,
+    codes: &[ErrorCode],
+) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
     let mut codes = codes.iter();
     let results = topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
         name: topic.name,

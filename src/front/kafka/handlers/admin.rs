@@ -4,30 +4,37 @@ use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Outcomes};
 
-use super::super::call::Call;
-pub use crate::operation::done;
+use super::super::call::KafkaCall;
+pub use crate::operation::expect_done;
 
 /// The shortest timeout of a metadata change, even if the client requests less. A commit takes one
 /// or two flushes.
-const LIMIT_MIN/*>ADMIN_TIMEOUT_MIN*/: Duration = Duration::from_secs(1);
+const ADMIN_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The longest timeout of a metadata change, even if the client requests more.
-const LIMIT_MAX/*>ADMIN_TIMEOUT_MAX*/: Duration = Duration::from_secs(300);
+const ADMIN_TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// Returns how long to wait for a metadata change: the request's `timeout_ms`, clamped to the
 /// allowed range.
-pub fn limit/*>admin_timeout*/(timeout_ms: i32) -> Duration {
+pub fn admin_timeout(timeout_ms: i32) -> Duration {
     let requested = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    requested.clamp(LIMIT_MIN, LIMIT_MAX)
+    requested.clamp(ADMIN_TIMEOUT_MIN, ADMIN_TIMEOUT_MAX)
 }
 
 /// Sends a metadata change to the controller on behalf of the call's client, and returns one
-/// outcome per part. See [`crate::operation::admin`].
-pub async fn admin/*>change_metadata*/<T>(
-    call: &Call,
+/// outcome per part. See [`crate::operation::change_metadata`].
+pub async fn change_metadata<T>(
+    call: &KafkaCall,
     request: AdminRequest,
     timeout: Duration,
     part_count: usize,
     extract_outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    crate::operation::admin(&call.rights(), request, timeout, part_count, extract_outcomes).await
+    crate::operation::change_metadata(
+        &call.authorizer(),
+        request,
+        timeout,
+        part_count,
+        extract_outcomes,
+    )
+    .await
 }

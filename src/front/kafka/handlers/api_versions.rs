@@ -1,12 +1,12 @@
 //! ApiVersions: the APIs and features that this broker supports.
 
 use corelog_base::NodeId;
-use corelog_cluster::{ClusterId, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, LEVELS};
+use corelog_cluster::{ClusterId, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, SUPPORTED_FEATURE_LEVELS};
 use corelog_wire::kafka::{
     ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{KafkaCall, MalformedRequest};
 use crate::connection::Reply;
 
 /// The first version in which the client sends the name and version of its software (KIP-511).
@@ -16,7 +16,7 @@ const SOFTWARE_VERSION_MIN: i16 = 3;
 const LEVEL_ZERO_VERSION_MIN: i16 = 4;
 
 /// The supported and finalized levels of one feature (KIP-584).
-struct Feature/*>FeatureLevels*/ {
+struct FeatureLevels {
     name: &'static str,
     /// The lowest and the highest supported level.
     supported: (i16, i16),
@@ -25,11 +25,11 @@ struct Feature/*>FeatureLevels*/ {
 }
 
 /// Handles ApiVersions: lists the supported API versions and feature levels.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ApiVersionsRequest::decode(call.version, call.body())?;
     let broker = &call.context.broker;
-    let (cluster, level) = broker.image(|image| (image.cluster_id(), image.level()));
-    if let Err(error_code) = check(&request, call.version, cluster, broker.node()) {
+    let (cluster, level) = broker.image(|image| (image.cluster_id(), image.feature_level()));
+    if let Err(error_code) = validate_request(&request, call.version, cluster, broker.node()) {
         return Ok(call.reply(&ApiVersionsResponse {
             error_code,
             ..Default::default()
@@ -38,9 +38,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let name = request.client_software_name;
     let version = request.client_software_version;
     tracing::debug!(peer = %call.peer, name, version, "a client reported its software");
-    let features = features(level);
-    let is_understood =
-        |feature: &&Feature| feature.supported.0 > 0 || call.version >= LEVEL_ZERO_VERSION_MIN;
+    let features = features_at_level(level);
+    let is_understood = |feature: &&FeatureLevels| {
+        feature.supported.0 > 0 || call.version >= LEVEL_ZERO_VERSION_MIN
+    };
     let supported = features
         .iter()
         .filter(is_understood)
@@ -55,7 +56,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         min_version_level: feature.finalized,
     });
     Ok(call.reply(&ApiVersionsResponse {
-        api_keys: call.context.apis.advertised().into(),
+        api_keys: call.context.apis.advertised_versions().into(),
         supported_features: supported.collect(),
         // The cluster's feature level serves as the epoch, because it rises whenever any feature
         // does.
@@ -71,7 +72,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 /// # Errors
 /// `INVALID_REQUEST`, or `REBOOTSTRAP_REQUIRED` if the client expects another node or cluster at
 /// this address.
-pub(in super::super) fn check/*>validate_request*/(
+pub(in super::super) fn validate_request(
     request: &ApiVersionsRequest<'_>,
     version: i16,
     cluster: Option<ClusterId>,
@@ -81,7 +82,7 @@ pub(in super::super) fn check/*>validate_request*/(
         request.client_software_name,
         request.client_software_version,
     ];
-    if version >= SOFTWARE_VERSION_MIN && !software.into_iter().all(is_software) {
+    if version >= SOFTWARE_VERSION_MIN && !software.into_iter().all(is_valid_software_label) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let is_cluster = |expected: &str| cluster.is_none_or(|local| local.to_string() == expected);
@@ -96,15 +97,17 @@ pub(in super::super) fn check/*>validate_request*/(
 
 /// Returns the finalized level of a feature, or `None` if corelog doesn't have it. `level` is the
 /// level of `corelog.version`.
-pub fn finalized/*>finalized_feature_level*/(name: &str, level: u16) -> Option<i16> {
-    let matching = features(level).into_iter().find(|f| f.name == name);
+pub fn finalized_feature_level(name: &str, level: u16) -> Option<i16> {
+    let matching = features_at_level(level)
+        .into_iter()
+        .find(|f| f.name == name);
     matching.map(|feature| feature.finalized)
 }
 
 /// Returns all features that ApiVersions lists while `corelog.version` is at `level`.
-fn features/*>features_at_level*/(level: u16) -> [Feature; 5] {
+fn features_at_level(level: u16) -> [FeatureLevels; 5] {
     let to_wire = |level: u16| i16::try_from(level).unwrap_or(i16::MAX);
-    let fully_enabled = |name, level| Feature {
+    let fully_enabled = |name, level| FeatureLevels {
         name,
         supported: (0, level),
         finalized: level,
@@ -114,15 +117,18 @@ fn features/*>features_at_level*/(level: u16) -> [Feature; 5] {
         fully_enabled("transaction.version", 2),
         // At 1 Kafka Streams may use its own group protocol (KIP-1071).
         fully_enabled("streams.version", 1),
-        Feature {
+        FeatureLevels {
             name: LEVEL_FEATURE,
-            supported: (to_wire(*LEVELS.start()), to_wire(*LEVELS.end())),
+            supported: (
+                to_wire(*SUPPORTED_FEATURE_LEVELS.start()),
+                to_wire(*SUPPORTED_FEATURE_LEVELS.end()),
+            ),
             finalized: to_wire(level),
         },
         // At 1 consumers may use the protocol of KIP-848.
         fully_enabled("group.version", 1),
         // At 1 there are share groups (KIP-932), and at 2 they have dead-letter topics (KIP-1191).
-        Feature {
+        FeatureLevels {
             finalized: if level >= LEVEL_OF_SAFETY_RULES { 2 } else { 1 },
             ..fully_enabled("share.version", 2)
         },
@@ -131,7 +137,7 @@ fn features/*>features_at_level*/(level: u16) -> [Feature; 5] {
 
 /// Whether a client's software name or version is valid (KIP-511). It may contain letters, digits,
 /// '-' and '.', and must start and end with a letter or digit.
-fn is_software/*>is_valid_software_label*/(text: &str) -> bool {
+fn is_valid_software_label(text: &str) -> bool {
     let is_allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.');
     let ends = [text.bytes().next(), text.bytes().last()];
     text.bytes().all(is_allowed)
@@ -142,15 +148,15 @@ fn is_software/*>is_valid_software_label*/(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_software;
+    use super::is_valid_software_label;
 
     #[test]
     fn software_names() {
         for good in ["a", "apache-kafka-java", "4.1.0", "librdkafka"] {
-            assert!(is_software(good), "{good}");
+            assert!(is_valid_software_label(good), "{good}");
         }
         for bad in ["", "-a", "a.", "a b", "ä", "a_b"] {
-            assert!(!is_software(bad), "{bad}");
+            assert!(!is_valid_software_label(bad), "{bad}");
         }
     }
 }

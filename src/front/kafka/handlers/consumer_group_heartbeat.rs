@@ -2,24 +2,26 @@
 
 use std::time::Duration;
 
-use corelog_coordinator::groups::{Beat, ConsumerHeartbeat};
+use corelog_coordinator::groups::{ConsumerHeartbeat, MemberHeartbeatResult};
 use corelog_wire::kafka::{
     ConsumerGroupHeartbeatAssignment, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, ConsumerGroupHeartbeatTopicPartitions, ErrorCode,
 };
 
-use super::super::call::{Call, Fault, Malformed};
+use super::super::call::{ApiError, KafkaCall, MalformedRequest};
 use crate::connection::Reply;
-use crate::operation::groups::{admit, client, heartbeat, viewer};
+use crate::operation::groups::{
+    acl_identity, authorize_group_and_topics, client_identity, send_consumer_heartbeat,
+};
 
 /// The first version in which a member generates its own id.
 const CLIENT_MEMBER_ID_VERSION_MIN: i16 = 1;
 
 /// Handles ConsumerGroupHeartbeat: returns the member's epoch, and its assignment if the
 /// coordinator has sent one.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ConsumerGroupHeartbeatRequest::decode(call.version, call.body())?;
-    let reply = match ask(call, &request).await {
+    let reply = match send_to_coordinator(call, &request).await {
         Ok(reply) => reply,
         Err(api_error) => {
             return Ok(call.reply(&ConsumerGroupHeartbeatResponse {
@@ -29,7 +31,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             }));
         }
     };
-    let settings = call.context.broker.image(|image| image.group_settings(request.group_id));
+    let settings = call
+        .context
+        .broker
+        .image(|image| image.group_settings(request.group_id));
     let assignment = reply.assignment.as_ref().map(|topics| {
         let topics = topics.iter();
         ConsumerGroupHeartbeatAssignment {
@@ -46,7 +51,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     Ok(call.reply(&ConsumerGroupHeartbeatResponse {
         member_id: Some(&reply.member),
         member_epoch: reply.epoch,
-        heartbeat_interval_ms: i32::try_from(settings.consumer_heartbeat.as_millis())
+        heartbeat_interval_ms: i32::try_from(settings.consumer_heartbeat_interval.as_millis())
             .unwrap_or(i32::MAX),
         assignment,
         ..Default::default()
@@ -54,18 +59,30 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Checks the ACLs and the member id, and sends the heartbeat to the group's coordinator.
-async fn ask/*>send_to_coordinator*/(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Beat, Fault> {
+async fn send_to_coordinator(
+    call: &KafkaCall,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<MemberHeartbeatResult, ApiError> {
     let topics = request.subscribed_topic_names.iter().flatten();
-    let group = admit(&call.rights(), request.group_id, topics)?;
+    let group = authorize_group_and_topics(&call.authorizer(), request.group_id, topics)?;
     if call.version >= CLIENT_MEMBER_ID_VERSION_MIN && request.member_id.is_empty() {
         let message = "the member's id is missing: from version 1 on, the client must generate it";
-        return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
-    heartbeat(&call.context.broker, group, said(call, request), Vec::new()).await
+    send_consumer_heartbeat(
+        &call.context.broker,
+        group,
+        heartbeat_from_request(call, request),
+        Vec::new(),
+    )
+    .await
 }
 
 /// Converts the request to the coordinator's heartbeat type.
-fn said/*>heartbeat_from_request*/(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHeartbeat {
+fn heartbeat_from_request(
+    call: &KafkaCall,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> ConsumerHeartbeat {
     let owned = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
         topics
@@ -75,17 +92,18 @@ fn said/*>heartbeat_from_request*/(call: &Call, request: &ConsumerGroupHeartbeat
     let topics = request.subscribed_topic_names.as_ref();
     ConsumerHeartbeat {
         group: request.group_id.to_owned(),
-        client: client(&call.rights()),
+        client: client_identity(&call.authorizer()),
         member: request.member_id.to_owned(),
         epoch: request.member_epoch,
         instance: request.instance_id.map(str::to_owned),
         rack: request.rack_id.map(str::to_owned),
-        rebalance_ms: (request.rebalance_timeout_ms >= 0).then_some(request.rebalance_timeout_ms),
+        rebalance_timeout_ms: (request.rebalance_timeout_ms >= 0)
+            .then_some(request.rebalance_timeout_ms),
         topics: topics.map(|topics| topics.iter().map(str::to_owned).collect()),
         pattern: request.subscribed_topic_regex.map(str::to_owned),
         assignor: request.server_assignor.map(str::to_owned),
         owned,
-        viewer: viewer(&call.rights()),
+        viewer: acl_identity(&call.authorizer()),
         hold_max: Duration::ZERO,
     }
 }

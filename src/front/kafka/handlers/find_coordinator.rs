@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use corelog_broker::PartitionKey;
-use corelog_coordinator::Kind;
+use corelog_coordinator::CoordinatorKind;
 use corelog_wire::kafka::{
     Coordinator, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::context::Endpoint;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::context::BrokerEndpoint;
 use crate::connection::Reply;
 use crate::operation::await_leaders;
 use crate::operation::groups::coordinator_partition;
@@ -21,26 +21,31 @@ const SHARE_VERSION_MIN: i16 = 6;
 
 /// Handles FindCoordinator: returns the address of each key's coordinator, after a short wait for
 /// elections in progress.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = FindCoordinatorRequest::decode(call.version, call.body())?;
-    let kind = kind(request.key_type, call.version);
+    let kind = coordinator_kind(request.key_type, call.version);
     let keys: Vec<&str> = match call.version {
         ..BATCHED_VERSION_MIN => vec![request.key],
         _ => request.coordinator_keys.iter().collect(),
     };
     let mut partitions = Vec::new();
     for key in &keys {
-        partitions.push(partition(call, kind, key).await);
+        partitions.push(find_partition(call, kind, key).await);
     }
     let distinct: BTreeSet<PartitionKey> = partitions.iter().flatten().copied().collect();
     if !distinct.is_empty() {
         let broker = &call.context.broker;
-        call.context.roll_calls.take(broker).await;
+        call.context.liveness_probe.probe(broker).await;
         await_leaders(broker, &Vec::from_iter(distinct)).await;
     }
-    let endpoints = partitions.into_iter().map(|partition| leader(call, partition?));
+    let endpoints = partitions
+        .into_iter()
+        .map(|partition| leader_endpoint(call, partition?));
     let results: Vec<_> = keys.into_iter().zip(endpoints).collect();
-    let coordinators: Vec<Coordinator<'_>> = results.iter().map(|(key, result)| row(key, result)).collect();
+    let coordinators: Vec<Coordinator<'_>> = results
+        .iter()
+        .map(|(key, result)| build_coordinator(key, result))
+        .collect();
     // Older versions have their only coordinator at the top level of the response.
     let first = coordinators.first().cloned().unwrap_or_default();
     Ok(call.reply(&FindCoordinatorResponse {
@@ -55,26 +60,30 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Converts Kafka's `key_type`. Returns `None` if this version has no such type.
-fn kind/*>coordinator_kind*/(key_type: i8, version: i16) -> Option<Kind> {
+fn coordinator_kind(key_type: i8, version: i16) -> Option<CoordinatorKind> {
     match (key_type, version) {
-        (0, _) => Some(Kind::Groups),
-        (1, _) => Some(Kind::Transactions),
-        (2, SHARE_VERSION_MIN..) => Some(Kind::ShareState),
+        (0, _) => Some(CoordinatorKind::Groups),
+        (1, _) => Some(CoordinatorKind::Transactions),
+        (2, SHARE_VERSION_MIN..) => Some(CoordinatorKind::ShareState),
         _ => None,
     }
 }
 
 /// Checks the ACLs, and returns the internal partition whose leader coordinates `key`.
-async fn partition/*>find_partition*/(call: &Call, kind: Option<Kind>, key: &str) -> Result<PartitionKey, ErrorCode> {
+async fn find_partition(
+    call: &KafkaCall,
+    kind: Option<CoordinatorKind>,
+    key: &str,
+) -> Result<PartitionKey, ErrorCode> {
     let Some(kind) = kind else {
         return Err(ErrorCode::INVALID_REQUEST);
     };
-    let result = coordinator_partition(&call.rights(), kind, key).await;
+    let result = coordinator_partition(&call.authorizer(), kind, key).await;
     result.map_err(|api_error| api_error.code)
 }
 
 /// Returns the endpoint of a partition's leader, or COORDINATOR_NOT_AVAILABLE.
-fn leader/*>leader_endpoint*/(call: &Call, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {
+fn leader_endpoint(call: &KafkaCall, partition: PartitionKey) -> Result<BrokerEndpoint, ErrorCode> {
     let leader = call.context.broker.route(partition).leadership.leader;
     let endpoints = call.context.endpoints_of(leader.into_iter());
     let endpoint = endpoints.into_iter().next();
@@ -82,7 +91,10 @@ fn leader/*>leader_endpoint*/(call: &Call, partition: PartitionKey) -> Result<En
 }
 
 /// Builds the response's entry for one key from its endpoint or its error.
-fn row/*>build_coordinator*/<'k>(key: &'k str, result: &'k Result<Endpoint, ErrorCode>) -> Coordinator<'k> {
+fn build_coordinator<'k>(
+    key: &'k str,
+    result: &'k Result<BrokerEndpoint, ErrorCode>,
+) -> Coordinator<'k> {
     match result {
         Ok(endpoint) => Coordinator {
             key,
@@ -108,10 +120,10 @@ mod tests {
 
     #[test]
     fn key_types_have_versions() {
-        assert_eq!(kind(0, 0), Some(Kind::Groups));
-        assert_eq!(kind(1, 1), Some(Kind::Transactions));
-        assert_eq!(kind(2, 6), Some(Kind::ShareState));
-        assert_eq!(kind(2, 5), None);
-        assert_eq!(kind(3, 6), None);
+        assert_eq!(coordinator_kind(0, 0), Some(CoordinatorKind::Groups));
+        assert_eq!(coordinator_kind(1, 1), Some(CoordinatorKind::Transactions));
+        assert_eq!(coordinator_kind(2, 6), Some(CoordinatorKind::ShareState));
+        assert_eq!(coordinator_kind(2, 5), None);
+        assert_eq!(coordinator_kind(3, 6), None);
     }
 }

@@ -1,27 +1,35 @@
 //! Helpers for the handlers of the group APIs.
 
 use corelog_broker::PartitionKey;
-use corelog_coordinator::groups::{Membership, Reply, Request};
-use corelog_coordinator::{Error, Kind, Reply as CoordinatorReply, Request as CoordinatorRequest};
+use corelog_coordinator::groups::{GroupReply, GroupRequest, MemberIdentity};
+use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error};
 use corelog_wire::kafka::ErrorCode;
 
-use super::super::call::Call;
-use super::super::error::coordinator_code;
-use crate::operation::groups::{self, ANSWER_MAX};
+use super::super::call::KafkaCall;
+use super::super::error::coordinator_error_code;
+use crate::operation::groups::{self, COORDINATOR_TIMEOUT};
 
 /// Checks the group's ACLs, sends a request to its coordinator, and returns the reply.
-pub async fn ask/*>send_group_request*/(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
-    groups::ask(&call.rights(), group, request).await
+pub async fn send_group_request(
+    call: &KafkaCall,
+    group: &str,
+    request: GroupRequest,
+) -> Result<GroupReply, ErrorCode> {
+    groups::authorize_and_send(&call.authorizer(), group, request).await
 }
 
 /// Sends a request to every coordinator of a kind on this node. Returns their replies, and the last
-/// error or `NONE`.
-pub async fn ask_all/*>send_to_local_coordinators*/(call: &Call, kind: Kind, request: &CoordinatorRequest) -> (Vec<CoordinatorReply>, ErrorCode) {
+/// error or `NO_MECHANISM`.
+pub async fn send_to_local_coordinators(
+    call: &KafkaCall,
+    kind: CoordinatorKind,
+    request: &CoordinatorRequest,
+) -> (Vec<CoordinatorReply>, ErrorCode) {
     let broker = &call.context.broker;
     let mut replies = Vec::new();
     let mut last_error = ErrorCode::NONE;
     for partition in broker.coordinator_partitions(kind) {
-        let pending = broker.coordinate_at(partition, request.clone(), ANSWER_MAX);
+        let pending = broker.call_coordinator_at(partition, request.clone(), COORDINATOR_TIMEOUT);
         match pending.await {
             Ok(reply) => replies.push(reply),
             // The result would lack this partition's entries, so the client must retry.
@@ -30,7 +38,7 @@ pub async fn ask_all/*>send_to_local_coordinators*/(call: &Call, kind: Kind, req
             }
             // Another broker coordinates this partition.
             Err(Error::NotCoordinator) => {}
-            Err(error) => last_error = coordinator_code(error),
+            Err(error) => last_error = coordinator_error_code(error),
         }
     }
     (replies, last_error)
@@ -40,15 +48,19 @@ pub async fn ask_all/*>send_to_local_coordinators*/(call: &Call, kind: Kind, req
 ///
 /// All other brokers still list what they have. Otherwise one offline partition would hide the
 /// groups of all other partitions for as long as it is offline.
-fn may_coordinate(call: &Call, key: PartitionKey) -> bool {
+fn may_coordinate(call: &KafkaCall, key: PartitionKey) -> bool {
     let broker = &call.context.broker;
     let has_replica = || {
         broker.image(|image| {
             let partition = image
                 .topic(key.topic)
                 .and_then(|topic| topic.partition(key.partition));
-            partition
-                .is_some_and(|assigned| assigned.replicas.iter().any(|replica| replica.node == broker.node()))
+            partition.is_some_and(|assigned| {
+                assigned
+                    .replicas
+                    .iter()
+                    .any(|replica| replica.node == broker.node())
+            })
         })
     };
     let leader = broker.leadership(key).leader;
@@ -56,7 +68,7 @@ fn may_coordinate(call: &Call, key: PartitionKey) -> bool {
 }
 
 /// Returns the error code of a request that succeeds or fails as a whole.
-pub fn code/*>reply_error_code*/(reply: &Result<Reply, ErrorCode>) -> ErrorCode {
+pub fn reply_error_code(reply: &Result<GroupReply, ErrorCode>) -> ErrorCode {
     match reply {
         Ok(_) => ErrorCode::NONE,
         Err(code) => *code,
@@ -64,8 +76,12 @@ pub fn code/*>reply_error_code*/(reply: &Result<Reply, ErrorCode>) -> ErrorCode 
 }
 
 /// Builds a member's identity from the generation, member id and group instance id of a request.
-pub(super) fn membership/*>membership_from_wire*/(generation: i32, member: &str, instance: Option<&str>) -> Membership {
-    Membership {
+pub(super) fn membership_from_wire(
+    generation: i32,
+    member: &str,
+    instance: Option<&str>,
+) -> MemberIdentity {
+    MemberIdentity {
         generation,
         member: member.to_owned(),
         instance: instance.map(str::to_owned),

@@ -1,26 +1,27 @@
 //! Heartbeat of a member of a classic group.
 
-use corelog_coordinator::groups::{Heartbeat, Request};
+use corelog_coordinator::groups::{ClassicHeartbeat, GroupRequest};
 use corelog_wire::kafka::{HeartbeatRequest, HeartbeatResponse};
 
-use super::super::call::{Call, Malformed};
-use super::groups::{ask, code, membership};
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::groups::{membership_from_wire, reply_error_code, send_group_request};
 use crate::connection::Reply;
 
 /// Handles Heartbeat: passes a classic group member's heartbeat to the coordinator.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = HeartbeatRequest::decode(call.version, call.body())?;
-    let heartbeat = Heartbeat {
+    let heartbeat = ClassicHeartbeat {
         group: request.group_id.to_owned(),
-        membership: membership(
+        membership: membership_from_wire(
             request.generation_id,
             request.member_id,
             request.group_instance_id,
         ),
     };
-    let reply = ask(call, request.group_id, Request::Heartbeat(heartbeat)).await;
+    let reply =
+        send_group_request(call, request.group_id, GroupRequest::Heartbeat(heartbeat)).await;
     Ok(call.reply(&HeartbeatResponse {
-        error_code: code(&reply),
+        error_code: reply_error_code(&reply),
         ..Default::default()
     }))
 }

@@ -6,16 +6,18 @@ use std::time::Duration;
 use corelog_rt::timeout;
 use corelog_wire::kafka::{InitProducerIdRequest, InitProducerIdResponse};
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{KafkaCall, MalformedRequest};
 use crate::connection::Reply;
-use crate::operation::transactions::{NO_ID, init, producer};
+use crate::operation::transactions::{
+    PRODUCER_ID_UNAVAILABLE, init_transactional_producer, producer_from_wire,
+};
 
 /// How long a cut-off node tries to allocate a producer id. It may still have unused ids from
 /// before.
 const CUT_OFF_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Handles InitProducerId: returns a producer id and epoch.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = InitProducerIdRequest::decode(call.version, call.body())?;
     let error_response = |error_code| InitProducerIdResponse {
         error_code,
@@ -23,12 +25,14 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         producer_epoch: -1,
         ..Default::default()
     };
-    let authorizer = call.rights();
+    let authorizer = call.authorizer();
     if let Some(id) = request.transactional_id {
         // A producer that reinitializes sends its id and epoch. A new producer sends -1 for both.
-        let sent = producer(request.producer_id, request.producer_epoch);
-        let current = (sent != producer(-1, -1)).then_some(sent);
-        let result = init(&authorizer, id, request.transaction_timeout_ms, current).await;
+        let sent = producer_from_wire(request.producer_id, request.producer_epoch);
+        let current = (sent != producer_from_wire(-1, -1)).then_some(sent);
+        let result =
+            init_transactional_producer(&authorizer, id, request.transaction_timeout_ms, current)
+                .await;
         return Ok(call.reply(&match result {
             Ok(producer) => InitProducerIdResponse {
                 producer_id: producer.id.0,
@@ -39,19 +43,25 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         }));
     }
     // An idempotent producer that already had an id (KIP-360) gets a new one too, as in Kafka.
-    if let Err(denied) = authorizer.producer_id() {
+    if let Err(denied) = authorizer.authorize_idempotent_producer() {
         return Ok(call.reply(&error_response(denied.code())));
     }
     let broker = &call.context.broker;
     let result = if broker.is_cut_off() {
         // Only the controller can allocate more ids. Closing the connection makes the client try
         // another node.
-        match timeout(broker.runtime(), CUT_OFF_WAIT_MAX, broker.producer_id()).await {
+        match timeout(
+            broker.runtime(),
+            CUT_OFF_WAIT_MAX,
+            broker.allocate_producer_id(),
+        )
+        .await
+        {
             Ok(result) => result,
             Err(_) => return Ok(Reply::Close),
         }
     } else {
-        broker.producer_id().await
+        broker.allocate_producer_id().await
     };
     let response = match result {
         Ok((id, epoch)) => InitProducerIdResponse {
@@ -59,7 +69,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             producer_epoch: epoch.0,
             ..Default::default()
         },
-        Err(_) => error_response(NO_ID),
+        Err(_) => error_response(PRODUCER_ID_UNAVAILABLE),
     };
     Ok(call.reply(&response))
 }

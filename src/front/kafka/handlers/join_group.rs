@@ -2,15 +2,17 @@
 //! coordinator owns the decoded request.
 
 use bytes::Bytes;
-use corelog_coordinator::groups::{Abilities, Join, Joined, Reply as GroupReply, Request};
+use corelog_coordinator::groups::{
+    GroupReply, GroupRequest, JoinCapabilities, JoinGroupParams, JoinGroupResult,
+};
 use corelog_wire::kafka::{
     ErrorCode, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
 };
 
-use super::super::call::{Call, Malformed};
-use super::groups::ask;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::groups::send_group_request;
 use crate::connection::Reply;
-use crate::operation::groups::client;
+use crate::operation::groups::client_identity;
 
 /// The first version whose clients join again with the id that MEMBER_ID_REQUIRED carries.
 const MEMBER_ID_REQUIRED_VERSION_MIN: i16 = 4;
@@ -21,26 +23,26 @@ const SKIP_ASSIGNMENT_VERSION_MIN: i16 = 9;
 
 /// Handles JoinGroup: adds a member to a classic group, and responds once the group has its next
 /// generation.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = JoinGroupRequest::decode(call.version, call.body())?;
     let protocols = request.protocols.iter();
     let protocols = protocols.map(|p| (p.name.to_owned(), Bytes::copy_from_slice(p.metadata)));
-    let join = Join {
+    let join = JoinGroupParams {
         group: request.group_id.to_owned(),
-        client: client(&call.rights()),
+        client: client_identity(&call.authorizer()),
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
-        session_ms: request.session_timeout_ms,
-        rebalance_ms: match call.version {
+        session_timeout_ms: request.session_timeout_ms,
+        rebalance_timeout_ms: match call.version {
             // Version 0 has no rebalance timeout.
             0 => request.session_timeout_ms,
             _ => request.rebalance_timeout_ms,
         },
         protocol_type: request.protocol_type.to_owned(),
         protocols: protocols.collect(),
-        abilities: Abilities {
-            takes_id: call.version >= MEMBER_ID_REQUIRED_VERSION_MIN,
-            skips_assignment: call.version >= SKIP_ASSIGNMENT_VERSION_MIN,
+        capabilities: JoinCapabilities {
+            supports_member_id_required: call.version >= MEMBER_ID_REQUIRED_VERSION_MIN,
+            supports_skip_assignment: call.version >= SKIP_ASSIGNMENT_VERSION_MIN,
         },
     };
     let error_response = |error_code, member_id| JoinGroupResponse {
@@ -50,9 +52,11 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         ..Default::default()
     };
     Ok(
-        match ask(call, request.group_id, Request::Join(join)).await {
-            Ok(GroupReply::Joined(joined)) => call.reply(&response(&joined)),
-            Ok(GroupReply::JoinAs(id)) => call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id)),
+        match send_group_request(call, request.group_id, GroupRequest::Join(join)).await {
+            Ok(GroupReply::Joined(joined)) => call.reply(&build_response(&joined)),
+            Ok(GroupReply::MemberIdRequired(id)) => {
+                call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id))
+            }
             Ok(_) => unreachable!("unexpected reply to JoinGroup"),
             Err(code) => call.reply(&error_response(code, request.member_id)),
         },
@@ -60,7 +64,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Builds the response to a successful join.
-fn response/*>build_response*/(joined: &Joined) -> JoinGroupResponse<'_> {
+fn build_response(joined: &JoinGroupResult) -> JoinGroupResponse<'_> {
     let members = joined.members.iter().map(|member| JoinGroupResponseMember {
         member_id: &member.id,
         group_instance_id: member.instance.as_deref(),

@@ -1,20 +1,20 @@
 //! LeaveGroup: one member, or since version 3 many.
 
-use corelog_coordinator::groups::{Leave, Leaver, Request};
+use corelog_coordinator::groups::{GroupRequest, LeaveGroupParams, MemberToRemove};
 use corelog_wire::kafka::{
     ErrorCode, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
 };
 
-use super::super::call::{Call, Malformed};
-use super::groups::ask;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::groups::send_group_request;
 use crate::connection::Reply;
-use crate::operation::groups::codes;
+use crate::operation::groups::part_error_codes;
 
 /// The first version with several members per request.
 const BATCHED_VERSION_MIN: i16 = 3;
 
 /// Handles LeaveGroup: removes members from a group, and returns one error code per member.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = LeaveGroupRequest::decode(call.version, call.body())?;
     let single = [MemberIdentity {
         member_id: request.member_id,
@@ -24,22 +24,22 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         ..BATCHED_VERSION_MIN => single.to_vec(),
         _ => request.members.iter().collect(),
     };
-    let members = leavers.iter().map(|leaver| Leaver {
+    let members = leavers.iter().map(|leaver| MemberToRemove {
         member: leaver.member_id.to_owned(),
         instance: leaver.group_instance_id.map(str::to_owned),
     });
-    let leave = Leave {
+    let leave = LeaveGroupParams {
         group: request.group_id.to_owned(),
         members: members.collect(),
     };
-    let reply = ask(call, request.group_id, Request::Leave(leave)).await;
+    let reply = send_group_request(call, request.group_id, GroupRequest::Leave(leave)).await;
     // If the group doesn't exist, each member is reported as unknown. Other errors apply to the
     // whole request.
     let top_level_code = match &reply {
         Err(ErrorCode::UNKNOWN_MEMBER_ID) | Ok(_) => ErrorCode::NONE,
         Err(code) => *code,
     };
-    let codes = codes(reply, leavers.len());
+    let codes = part_error_codes(reply, leavers.len());
     let member_responses = leavers.iter().zip(&codes);
     let member_responses = member_responses.map(|(leaver, code)| LeaveGroupMemberResponse {
         member_id: leaver.member_id,

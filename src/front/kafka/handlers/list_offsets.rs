@@ -1,29 +1,29 @@
 //! ListOffsets: finds the start or end of a partition, or the offset at a timestamp.
 
 use corelog_base::{LeaderEpoch, TimestampMs};
-use corelog_broker::{Isolation, OffsetFound, OffsetPart, OffsetQuery};
-use corelog_cluster::repeated;
+use corelog_broker::{Isolation, ListOffsetPart, OffsetLookupResult, OffsetQuery};
+use corelog_cluster::find_duplicates;
 use corelog_wire::kafka::{
     ErrorCode, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
-use super::super::call::{Call, Fault, Malformed};
-use super::fetch::isolation;
-use super::parts::{good, key_of, merge};
+use super::super::call::{ApiError, KafkaCall, MalformedRequest};
+use super::fetch::isolation_from_wire;
+use super::parts::{collect_valid, merge_outcomes, resolve_partition_key};
 use crate::connection::Reply;
-use crate::operation::ask_leaders;
+use crate::operation::query_leaders;
 
 /// Handles ListOffsets. A partition that the request lists more than once gets INVALID_REQUEST.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListOffsetsRequest::decode(call.version, call.body())?;
-    let isolation = isolation(request.isolation_level);
+    let isolation = isolation_from_wire(request.isolation_level);
     let mut requested = Vec::new();
     for topic in request.topics.iter() {
         let indexes = topic.partitions.iter().map(|p| p.partition_index);
         requested.extend(indexes.map(|index| (topic.name, index)));
     }
-    let repeated = repeated(requested.into_iter());
+    let repeated = find_duplicates(requested.into_iter());
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
@@ -31,21 +31,21 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             parts.push(if is_repeated {
                 Err(ErrorCode::INVALID_REQUEST.into())
             } else {
-                part(call, isolation, topic.name, &partition)
+                resolve_partition(call, isolation, topic.name, &partition)
             });
         }
     }
     let broker = &call.context.broker;
     let list_offsets = async |parts| broker.list_offsets(parts).await;
-    let results = ask_leaders(broker, good(&parts), |part| part.key, list_offsets).await;
-    let mut results = merge(parts, results).into_iter();
+    let results = query_leaders(broker, collect_valid(&parts), |part| part.key, list_offsets).await;
+    let mut results = merge_outcomes(parts, results).into_iter();
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
             .zip(&mut results)
-            .map(|(partition, result)| answer(partition.partition_index, result))
+            .map(|(partition, result)| build_partition_response(partition.partition_index, result))
             .collect(),
     });
     Ok(call.reply(&ListOffsetsResponse {
@@ -55,16 +55,16 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Authorizes one requested partition, and converts it to the broker's offset query.
-fn part/*>resolve_partition*/(
-    call: &Call,
+fn resolve_partition(
+    call: &KafkaCall,
     isolation: Isolation,
     topic: &str,
     partition: &ListOffsetsPartition,
-) -> Result<OffsetPart, Fault> {
-    let query = query(partition.timestamp, call.version)?;
+) -> Result<ListOffsetPart, ApiError> {
+    let query = query_from_timestamp(partition.timestamp, call.version)?;
     let epoch = partition.current_leader_epoch;
-    Ok(OffsetPart {
-        key: key_of(call, topic, partition.partition_index)?,
+    Ok(ListOffsetPart {
+        key: resolve_partition_key(call, topic, partition.partition_index)?,
         isolation,
         leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
         query,
@@ -73,7 +73,7 @@ fn part/*>resolve_partition*/(
 
 /// Converts a request's timestamp to a query. Negative timestamps are special queries, and each is
 /// valid from the version that introduced it.
-fn query/*>query_from_timestamp*/(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
+fn query_from_timestamp(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     match (timestamp, version) {
         (0.., _) => Ok(OffsetQuery::AtTime(TimestampMs(timestamp))),
         (-1, _) => Ok(OffsetQuery::Latest),
@@ -88,7 +88,10 @@ fn query/*>query_from_timestamp*/(timestamp: i64, version: i16) -> Result<Offset
 }
 
 /// Builds one partition of the response from its offset or its error.
-fn answer/*>build_partition_response*/(index: i32, result: Result<OffsetFound, Fault>) -> ListOffsetsPartitionResponse {
+fn build_partition_response(
+    index: i32,
+    result: Result<OffsetLookupResult, ApiError>,
+) -> ListOffsetsPartitionResponse {
     match result {
         Ok(listed) => ListOffsetsPartitionResponse {
             partition_index: index,
@@ -110,12 +113,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_have_versions/*>special_timestamps_need_their_versions*/() {
-        assert_eq!(query(-3, 7), Ok(OffsetQuery::MaxTimestamp));
-        assert_eq!(query(-4, 8), Ok(OffsetQuery::EarliestLocal));
-        assert_eq!(query(-5, 9), Ok(OffsetQuery::LatestTiered));
+    fn special_timestamps_need_their_versions() {
+        assert_eq!(query_from_timestamp(-3, 7), Ok(OffsetQuery::MaxTimestamp));
+        assert_eq!(query_from_timestamp(-4, 8), Ok(OffsetQuery::EarliestLocal));
+        assert_eq!(query_from_timestamp(-5, 9), Ok(OffsetQuery::LatestTiered));
         for (timestamp, version) in [(-3, 6), (-4, 7), (-5, 8), (-6, 10), (-7, 11)] {
-            assert_eq!(query(timestamp, version), Err(ErrorCode::UNSUPPORTED_VERSION));
+            assert_eq!(
+                query_from_timestamp(timestamp, version),
+                Err(ErrorCode::UNSUPPORTED_VERSION)
+            );
         }
     }
 }

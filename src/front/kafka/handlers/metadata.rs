@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
-use corelog_broker::{LEADER_WAIT_MAX, PartitionKey, Route};
-use corelog_cluster::{Image, Partition, ResourceType, Topic, check_topic_name, is_internal};
+use corelog_broker::{LEADER_WAIT_MAX, PartitionKey, PartitionRoute};
+use corelog_cluster::{
+    MetadataImage, PartitionRegistration, ResourceType, TopicImage, check_topic_name, is_internal,
+};
 use corelog_wire::kafka::{
     Array, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::context::{Context, Endpoint};
-use super::{operations, replicas};
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::context::{BrokerEndpoint, KafkaContext};
+use super::{authorized_operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
 use crate::operation::await_leaders;
@@ -24,26 +26,26 @@ const TOPIC_IDS_VERSION_MIN: i16 = 12;
 
 /// How long an unreachable node stays in the list of brokers. It is longer than a response waits
 /// for an election.
-const LOST_LISTED_FOR/*>LOST_BROKER_LISTED_FOR*/: Duration = LEADER_WAIT_MAX.saturating_mul(2);
+const LOST_BROKER_LISTED_FOR: Duration = LEADER_WAIT_MAX.saturating_mul(2);
 
 /// The result of looking up one topic of a Metadata request.
-enum Found/*>TopicLookup*/<'a> {
+enum TopicLookup<'a> {
     /// The topic exists, and the client may see it.
-    Topic/*>Found*/(TopicId),
+    Found(TopicId),
     /// The topic was requested by a name that is unknown, invalid or denied, or it could not be
     /// created.
-    Named/*>NameError*/(&'a str, ErrorCode),
+    NameError(&'a str, ErrorCode),
     /// The topic was requested by an id that is unknown, invalid or denied.
-    NoId/*>IdError*/(TopicId, ErrorCode),
+    IdError(TopicId, ErrorCode),
 }
 
-impl<'a> Found<'a> {
+impl<'a> TopicLookup<'a> {
     /// Returns the name of a topic that doesn't exist, unless the client may not see it.
-    fn missing/*>missing_name*/(&self) -> Option<&'a str> {
+    fn missing_name(&self) -> Option<&'a str> {
         match self {
-            Found::Named(_, ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
-            Found::Named(name, _) => Some(name),
-            Found::Topic(_) | Found::NoId(..) => None,
+            TopicLookup::NameError(_, ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
+            TopicLookup::NameError(name, _) => Some(name),
+            TopicLookup::Found(_) | TopicLookup::IdError(..) => None,
         }
     }
 
@@ -51,8 +53,8 @@ impl<'a> Found<'a> {
     fn is_unknown(&self) -> bool {
         matches!(
             self,
-            Found::Named(_, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-                | Found::NoId(_, ErrorCode::UNKNOWN_TOPIC_ID)
+            TopicLookup::NameError(_, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                | TopicLookup::IdError(_, ErrorCode::UNKNOWN_TOPIC_ID)
         )
     }
 }
@@ -61,7 +63,7 @@ impl<'a> Found<'a> {
 ///
 /// It runs before the request reserves memory for its response, because all clients of a dead node
 /// request metadata at the same time.
-pub(in super::super) async fn await_elections(call: &Call) {
+pub(in super::super) async fn await_elections(call: &KafkaCall) {
     let broker = &call.context.broker;
     // A single node has no other node to wait for.
     if broker.image(|image| image.nodes().nth(1).is_none()) {
@@ -71,12 +73,12 @@ pub(in super::super) async fn await_elections(call: &Call) {
     if topics.is_empty() {
         return;
     }
-    call.context.roll_calls.take(broker).await;
+    call.context.liveness_probe.probe(broker).await;
     let mut leaderless = Vec::new();
     for topic in topics {
         let leaders = (0..)
             .map(PartitionIndex)
-            .zip(replicas::routes(broker, topic));
+            .zip(replicas::topic_routes(broker, topic));
         let missing = leaders.filter(|(_, route)| route.leadership.leader.is_none());
         leaderless.extend(missing.map(|(partition, _)| PartitionKey { topic, partition }));
     }
@@ -84,7 +86,7 @@ pub(in super::super) async fn await_elections(call: &Call) {
 }
 
 /// Returns the requested topics that exist and that the client may see. Writes no audit lines.
-fn visible_topics(call: &Call) -> BTreeSet<TopicId> {
+fn visible_topics(call: &KafkaCall) -> BTreeSet<TopicId> {
     let Ok(request) = MetadataRequest::decode(call.version, call.body()) else {
         return BTreeSet::new();
     };
@@ -94,18 +96,23 @@ fn visible_topics(call: &Call) -> BTreeSet<TopicId> {
             _ => image.topic(requested.topic_id),
         };
         let mut topics: BTreeSet<TopicId> = BTreeSet::new();
-        match asked(&request, call.version) {
-            Some(requested) => topics.extend(requested.iter().filter_map(find).map(|topic| topic.id)),
+        match requested_topics(&request, call.version) {
+            Some(requested) => {
+                topics.extend(requested.iter().filter_map(find).map(|topic| topic.id))
+            }
             None => topics.extend(image.topics().map(|topic| topic.id)),
         }
-        let is_visible = |topic: &Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
+        let is_visible = |topic: &TopicImage| {
+            call.authorizer()
+                .is_visible(image, ResourceType::Topic, &topic.name)
+        };
         topics.retain(|id| image.topic(*id).is_some_and(is_visible));
         topics
     })
 }
 
 /// Returns the topics that the request lists, or `None` if it requests all topics.
-fn asked/*>requested_topics*/<'r, 'a>(
+fn requested_topics<'r, 'a>(
     request: &'r MetadataRequest<'a>,
     version: i16,
 ) -> Option<&'r Array<'a, MetadataRequestTopic<'a>>> {
@@ -116,12 +123,12 @@ fn asked/*>requested_topics*/<'r, 'a>(
 
 /// Handles Metadata: looks up the requested topics, creates missing ones if that is allowed, and
 /// builds the response.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MetadataRequest::decode(call.version, call.body())?;
     let context = &call.context;
-    let requested = asked(&request, call.version);
+    let requested = requested_topics(&request, call.version);
     let look_up_topics = || match requested {
-        None => every_topic(call),
+        None => all_visible_topics(call),
         Some(topics) => {
             // List a repeated topic only once, so that the size of the metadata bounds the
             // response.
@@ -129,39 +136,42 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             let topics = topics.iter();
             topics
                 .filter(|topic| seen.insert((topic.name, topic.topic_id)))
-                .map(|topic| find(call, &topic))
+                .map(|topic| look_up_topic(call, &topic))
                 .collect()
         }
     };
     let mut lookups = look_up_topics();
     // Another node may have acknowledged the topic's creation a moment ago.
-    if lookups.iter().any(Found::is_unknown) && context.broker.catch_up_metadata().await {
+    if lookups.iter().any(TopicLookup::is_unknown) && context.broker.catch_up_metadata().await {
         lookups = look_up_topics();
     }
     if request.allow_auto_topic_creation {
-        create_missing(call, &mut lookups).await;
+        create_missing_topics(call, &mut lookups).await;
     }
-    Ok(answer(call, &request, &lookups))
+    Ok(build_response(call, &request, &lookups))
 }
 
 /// Returns all topics that the client may see.
-fn every_topic/*>all_visible_topics*/<'a>(call: &Call) -> Vec<Found<'a>> {
+fn all_visible_topics<'a>(call: &KafkaCall) -> Vec<TopicLookup<'a>> {
     call.context.broker.image(|image| {
-        let is_visible = |topic: &&Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
+        let is_visible = |topic: &&TopicImage| {
+            call.authorizer()
+                .is_visible(image, ResourceType::Topic, &topic.name)
+        };
         let topics = image.topics().filter(is_visible);
-        topics.map(|topic| Found::Topic(topic.id)).collect()
+        topics.map(|topic| TopicLookup::Found(topic.id)).collect()
     })
 }
 
 /// Looks up one requested topic by name or by id, and checks its ACLs.
-fn find/*>look_up_topic*/<'a>(call: &Call, requested: &MetadataRequestTopic<'a>) -> Found<'a> {
+fn look_up_topic<'a>(call: &KafkaCall, requested: &MetadataRequestTopic<'a>) -> TopicLookup<'a> {
     let context = &call.context;
     let version = call.version;
     let id = requested.topic_id;
     match requested.name {
         Some(name) if id == TopicId::ZERO => {
-            if let Err(denied) = call.rights().topic(name) {
-                return Found::Named(name, denied.code());
+            if let Err(denied) = call.authorizer().authorize_topic(name) {
+                return TopicLookup::NameError(name, denied.code());
             }
             let topic = context
                 .broker
@@ -172,34 +182,39 @@ fn find/*>look_up_topic*/<'a>(call: &Call, requested: &MetadataRequestTopic<'a>)
                 Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
             };
-            topic.map_or(Found::Named(name, missing_code), Found::Topic)
-        }
-        // Versions 10 and 11 have the id field, but don't support lookups by id.
-        _ if version < TOPIC_IDS_VERSION_MIN || id == TopicId::ZERO => Found::NoId(id, ErrorCode::INVALID_REQUEST),
-        _ if context.broker.image(|image| image.topic(id).is_some()) => {
-            let allowed = call.rights().topic_id(id);
-            allowed.map_or_else(
-                |denied| Found::NoId(id, denied.code()),
-                |()| Found::Topic(id),
+            topic.map_or(
+                TopicLookup::NameError(name, missing_code),
+                TopicLookup::Found,
             )
         }
-        _ => Found::NoId(id, ErrorCode::UNKNOWN_TOPIC_ID),
+        // Versions 10 and 11 have the id field, but don't support lookups by id.
+        _ if version < TOPIC_IDS_VERSION_MIN || id == TopicId::ZERO => {
+            TopicLookup::IdError(id, ErrorCode::INVALID_REQUEST)
+        }
+        _ if context.broker.image(|image| image.topic(id).is_some()) => {
+            let allowed = call.authorizer().authorize_topic_id(id);
+            allowed.map_or_else(
+                |denied| TopicLookup::IdError(id, denied.code()),
+                |()| TopicLookup::Found(id),
+            )
+        }
+        _ => TopicLookup::IdError(id, ErrorCode::UNKNOWN_TOPIC_ID),
     }
 }
 
 /// Creates the missing topics that were requested by name if the broker permits it, and updates
 /// their lookups.
-async fn create_missing/*>create_missing_topics*/(call: &Call, lookups: &mut [Found<'_>]) {
+async fn create_missing_topics(call: &KafkaCall, lookups: &mut [TopicLookup<'_>]) {
     let broker = &call.context.broker;
-    let missing = lookups.iter().filter_map(Found::missing);
-    let errors = operation::create_missing(&call.rights(), missing).await;
+    let missing = lookups.iter().filter_map(TopicLookup::missing_name);
+    let errors = operation::auto_create_topics(&call.authorizer(), missing).await;
     for lookup in lookups {
-        if let Some(name) = lookup.missing() {
+        if let Some(name) = lookup.missing_name() {
             let id = broker.image(|image| image.topic_named(name).map(|t| t.id));
             match (id, errors.get(name)) {
                 // The topic exists now, whether this or another connection has created it.
-                (Some(id), _) => *lookup = Found::Topic(id),
-                (None, Some(code)) => *lookup = Found::Named(name, *code),
+                (Some(id), _) => *lookup = TopicLookup::Found(id),
+                (None, Some(code)) => *lookup = TopicLookup::NameError(name, *code),
                 (None, None) => {}
             }
         }
@@ -213,37 +228,43 @@ async fn create_missing/*>create_missing_topics*/(call: &Call, lookups: &mut [Fo
 /// response moves a partition away from that broker, the partition may lose its new leader too,
 /// until the client's next scan a second later. Admin clients name no topics when they look for
 /// brokers.
-fn brokers/*>listed_brokers*/(context: &Context, request: &MetadataRequest<'_>) -> Vec<Endpoint> {
-    let live = context.endpoints();
-    let lost = context.broker.lost_within(LOST_LISTED_FOR);
+fn listed_brokers(context: &KafkaContext, request: &MetadataRequest<'_>) -> Vec<BrokerEndpoint> {
+    let live = context.live_endpoints();
+    let lost = context.broker.recently_lost_nodes(LOST_BROKER_LISTED_FOR);
     if lost.is_empty() || request.topics.as_ref().is_none_or(Array::is_empty) {
         return live;
     }
-    let mut listed = context.registered();
+    let mut listed = context.registered_endpoints();
     listed.retain(|endpoint| lost.contains(&endpoint.node) || live.contains(endpoint));
     listed
 }
 
 /// Builds the Metadata response from the topic lookups.
-fn answer/*>build_response*/(call: &Call, request: &MetadataRequest<'_>, lookups: &[Found<'_>]) -> Reply {
+fn build_response(
+    call: &KafkaCall,
+    request: &MetadataRequest<'_>,
+    lookups: &[TopicLookup<'_>],
+) -> Reply {
     let context = &call.context;
-    let routes: Vec<Vec<Route>> = lookups
+    let routes: Vec<Vec<PartitionRoute>> = lookups
         .iter()
         .map(|lookup| match lookup {
-            Found::Topic(id) => replicas::routes(&context.broker, *id),
+            TopicLookup::Found(id) => replicas::topic_routes(&context.broker, *id),
             _ => Vec::new(),
         })
         .collect();
-    let cluster_operations = operations::of_cluster(call, request.include_cluster_authorized_operations);
+    let cluster_operations =
+        authorized_operations::for_cluster(call, request.include_cluster_authorized_operations);
     let includes_topic_operations = request.include_topic_authorized_operations;
-    let endpoints = brokers(context, request);
+    let endpoints = listed_brokers(context, request);
     let controller = context.broker.admin_node();
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
         let topics = lookups.iter().zip(&routes).map(|(lookup, routes)| {
-            let mut entry = topic(image, lookup, routes);
+            let mut entry = build_topic(image, lookup, routes);
             if includes_topic_operations {
-                entry.topic_authorized_operations = operations::of_topic(call, image, entry.name);
+                entry.topic_authorized_operations =
+                    authorized_operations::for_topic(call, image, entry.name);
             }
             entry
         });
@@ -265,7 +286,11 @@ fn answer/*>build_response*/(call: &Call, request: &MetadataRequest<'_>, lookups
 }
 
 /// Builds one topic of the Metadata response, with its partitions or its error.
-fn topic/*>build_topic*/<'i>(image: &'i Image, lookup: &Found<'i>, routes: &[Route]) -> MetadataResponseTopic<'i> {
+fn build_topic<'i>(
+    image: &'i MetadataImage,
+    lookup: &TopicLookup<'i>,
+    routes: &[PartitionRoute],
+) -> MetadataResponseTopic<'i> {
     let failed = |name, topic_id, error_code| MetadataResponseTopic {
         error_code,
         name,
@@ -274,15 +299,15 @@ fn topic/*>build_topic*/<'i>(image: &'i Image, lookup: &Found<'i>, routes: &[Rou
         ..Default::default()
     };
     match lookup {
-        Found::Named(name, code) => failed(Some(*name), TopicId::ZERO, *code),
-        Found::NoId(id, code) => failed(None, *id, *code),
-        Found::Topic(id) => match image.topic(*id) {
+        TopicLookup::NameError(name, code) => failed(Some(*name), TopicId::ZERO, *code),
+        TopicLookup::IdError(id, code) => failed(None, *id, *code),
+        TopicLookup::Found(id) => match image.topic(*id) {
             None => failed(None, *id, ErrorCode::UNKNOWN_TOPIC_ID),
             Some(topic) => MetadataResponseTopic {
                 name: Some(&topic.name),
                 topic_id: topic.id,
                 is_internal: is_internal(&topic.name),
-                partitions: partitions(topic, routes),
+                partitions: build_partitions(topic, routes),
                 ..Default::default()
             },
         },
@@ -290,8 +315,11 @@ fn topic/*>build_topic*/<'i>(image: &'i Image, lookup: &Found<'i>, routes: &[Rou
 }
 
 /// Builds the response's partitions of a topic. `routes` has one entry per partition, in order.
-fn partitions/*>build_partitions*/<'i>(topic: &Topic, routes: &[Route]) -> Array<'i, MetadataResponsePartition<'i>> {
-    let build = |(partition, route): (&Partition, &Route)| {
+fn build_partitions<'i>(
+    topic: &TopicImage,
+    routes: &[PartitionRoute],
+) -> Array<'i, MetadataResponsePartition<'i>> {
+    let build = |(partition, route): (&PartitionRegistration, &PartitionRoute)| {
         let current_nodes = partition.replicas.iter().map(|replica| replica.node.0);
         MetadataResponsePartition {
             error_code: match route.leadership.leader {
@@ -301,10 +329,12 @@ fn partitions/*>build_partitions*/<'i>(topic: &Topic, routes: &[Route]) -> Array
             partition_index: partition.index.0,
             leader_id: replicas::leader_id(route),
             leader_epoch: route.leadership.epoch.0,
-            isr_nodes: replicas::in_sync(partition, route).into(),
-            replica_nodes: replicas::all(partition).into(),
-            offline_replicas: replicas::offline(route).into(),
-            corelog_nodes: current_nodes.filter(|_| partition.moving.is_some()).collect(),
+            isr_nodes: replicas::isr_nodes(partition, route).into(),
+            replica_nodes: replicas::replica_nodes(partition).into(),
+            offline_replicas: replicas::offline_nodes(route).into(),
+            corelog_nodes: current_nodes
+                .filter(|_| partition.moving.is_some())
+                .collect(),
         }
     };
     topic.partitions().iter().zip(routes).map(build).collect()

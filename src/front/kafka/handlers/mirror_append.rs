@@ -1,61 +1,63 @@
 //! MirrorAppend: appends batches of another cluster at their original offsets, and takes the mirror
 //! process's reports.
 //!
-//! The topic's rules for producers don't apply, because the source has accepted these batches. The checks here ensure that
-//! every replica can commit them.
+//! The topic's rules for producers don't apply, because the source has accepted these batches. The
+//! checks here ensure that every replica can commit them.
 
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use corelog_base::{MirrorStanding, Offset, PartitionIndex, TopicId};
-use corelog_broker::{MirrorEnds, MirrorHolder, MirrorPart, PartitionKey};
+use corelog_base::{MirrorPartitionStatus, Offset, PartitionIndex, TopicId};
+use corelog_broker::{MirrorHolder, MirrorLogRange, MirrorPart, PartitionKey};
 use corelog_cluster::{AclOperation, ResourceType};
-use corelog_record::{BatchHeader, EndMarker, batches, verify};
+use corelog_record::{BatchHeader, EndMarker, iter_batches, verify_batch};
 use corelog_wire::kafka::{
     ErrorCode, MirrorAppendPart, MirrorAppendRequest, MirrorAppendResponse, MirrorAppendResult,
 };
 
-use super::super::call::{Call, Fault, Malformed};
-use super::parts::merge;
-use super::produce_response::REASONS_MAX;
-use crate::access::Needs;
+use super::super::call::{ApiError, KafkaCall, MalformedRequest};
+use super::parts::merge_outcomes;
+use super::produce_response::ERROR_MESSAGES_MAX;
+use crate::access::RequiredAcls;
 use crate::connection::{Reply, Started, Task};
-use crate::operation::{Checked, Refusal, Turn};
+use crate::operation::{AuthorizationResult, BatchRejection, TimeSlice};
 
 /// The highest end offset of a mirrored batch. It leaves a promoted partition more offsets than it
 /// can ever use.
-const OFFSET_MAX/*>MIRRORED_OFFSET_MAX*/: Offset = Offset(1 << 62);
+const MIRRORED_OFFSET_MAX: Offset = Offset(1 << 62);
 
 /// A decoded and validated MirrorAppend request, before its batches are split out of the body.
-struct Plan/*>MirrorAppendPlan*/ {
+struct MirrorAppendPlan {
     /// The mirror process that has sent the request.
     holder: MirrorHolder,
     timeout: Duration,
     /// The result of validating each part of the request.
-    checks/*>validations*/: Vec<Result<(), Fault>>,
+    validations: Vec<Result<(), ApiError>>,
     /// The valid parts, each with the position of its batches in the body. The batches have no
     /// bytes yet.
-    parts/*>valid_parts*/: Vec<(usize, MirrorPart)>,
+    valid_parts: Vec<(usize, MirrorPart)>,
 }
 
 /// Validates and submits a MirrorAppend request. When the task ends, later requests can't overtake
 /// its batches. The task that it returns waits for the outcomes and builds the response.
-pub(in super::super) fn start(call: Call) -> Task<Started> {
+pub(in super::super) fn start(call: KafkaCall) -> Task<Started> {
     Box::pin(async move {
-        let plan = match read(&call).await {
+        let plan = match decode_and_validate(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
         let (responder, body, credit) = call.take_body();
-        let parts = split(body, plan.parts);
-        let validations = plan.checks;
+        let parts = attach_batch_bytes(body, plan.valid_parts);
+        let validations = plan.validations;
         let broker = &responder.context.broker;
         let submitted = broker.submit_mirror(plan.holder, parts, plan.timeout).await;
-        Started::Later(Box::pin(async move {
+        Started::Pending(Box::pin(async move {
             let outcomes = responder.context.broker.finish_mirror(submitted).await;
-            let outcomes = merge(validations, outcomes);
-            let mut messages_left = REASONS_MAX;
-            let parts = outcomes.iter().map(|outcome| result(outcome, &mut messages_left));
+            let outcomes = merge_outcomes(validations, outcomes);
+            let mut messages_left = ERROR_MESSAGES_MAX;
+            let parts = outcomes
+                .iter()
+                .map(|outcome| build_part_result(outcome, &mut messages_left));
             let reply = responder.reply(&MirrorAppendResponse {
                 parts: parts.collect(),
                 ..Default::default()
@@ -68,51 +70,55 @@ pub(in super::super) fn start(call: Call) -> Task<Started> {
 }
 
 /// Decodes the request and validates each part. Yields between parts if that takes long.
-async fn read/*>decode_and_validate*/(call: &Call) -> Result<Plan, Malformed> {
+async fn decode_and_validate(call: &KafkaCall) -> Result<MirrorAppendPlan, MalformedRequest> {
     let request = MirrorAppendRequest::decode(call.version, call.body())?;
-    let mut plan = Plan {
+    let mut plan = MirrorAppendPlan {
         holder: MirrorHolder {
             id: request.holder,
             connection: call.session.liveness(),
         },
         timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
-        checks: Vec::new(),
-        parts: Vec::new(),
+        validations: Vec::new(),
+        valid_parts: Vec::new(),
     };
     let rt = call.context.broker.runtime();
-    let mut time_slice = Turn::begin(rt);
+    let mut time_slice = TimeSlice::begin(rt);
     for part in request.parts.iter() {
         let position = part.records.range().map_or(0, |range| range.start);
-        let checked = check(call, request.holder, &part);
-        let checked = checked.map(|part| plan.parts.push((position, part)));
-        plan.checks.push(checked);
-        time_slice.next(rt).await;
+        let checked = validate_part(call, request.holder, &part);
+        let checked = checked.map(|part| plan.valid_parts.push((position, part)));
+        plan.validations.push(checked);
+        time_slice.yield_if_expired(rt).await;
     }
     Ok(plan)
 }
 
 /// Authorizes and validates one part, and converts it to the broker's type without the bytes of its
 /// batches.
-fn check/*>validate_part*/(call: &Call, holder: u64, part: &MirrorAppendPart<'_>) -> Result<MirrorPart, Fault> {
-    let invalid = |message: &str| Fault::new(ErrorCode::INVALID_REQUEST, message);
-    call.rights().topic_id(part.topic_id)?;
+fn validate_part(
+    call: &KafkaCall,
+    holder: u64,
+    part: &MirrorAppendPart<'_>,
+) -> Result<MirrorPart, ApiError> {
+    let invalid = |message: &str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
+    call.authorizer().authorize_topic_id(part.topic_id)?;
     let log_start = (part.log_start >= 0).then_some(Offset(part.log_start));
     if log_start.is_some() {
-        may_trim(call, part.topic_id)?;
+        authorize_trim(call, part.topic_id)?;
     }
     let records = part.records.bytes().unwrap_or_default();
     if holder == 0 && (!records.is_empty() || log_start.is_some() || part.report.is_some()) {
         return Err(invalid("holder 0 may only set the detail"));
     }
     if let Some(detail) = part.detail
-        && (part.partition != 0 || detail.len() > MirrorStanding::DETAIL_BYTES_MAX)
+        && (part.partition != 0 || detail.len() > MirrorPartitionStatus::DETAIL_BYTES_MAX)
     {
         return Err(invalid("only partition 0 takes a detail, of up to 64 KiB"));
     }
     let unknown = || invalid("the report has an unknown state");
     let report = part.report.as_ref();
     let report = report.map(|report| report.to_report().ok_or_else(unknown));
-    let headers = headers(records).map_err(|refusal| refusal.fault)?;
+    let headers = validate_batches(records).map_err(|refusal| refusal.error)?;
     Ok(MirrorPart {
         key: PartitionKey {
             topic: part.topic_id,
@@ -132,35 +138,38 @@ fn check/*>validate_part*/(call: &Call, holder: u64, part: &MirrorAppendPart<'_>
 ///
 /// Every mirror of a log that starts above offset 0 trims its filler batches. So AlterConfigs is
 /// accepted too, since it can already shorten the retention.
-fn may_trim/*>authorize_trim*/(call: &Call, topic: TopicId) -> Checked {
-    let authorizer = call.rights();
-    let config_authorizer = authorizer.needing(Needs::on_topic(AclOperation::AlterConfigs));
+fn authorize_trim(call: &KafkaCall, topic: TopicId) -> AuthorizationResult {
+    let authorizer = call.authorizer();
+    let config_authorizer =
+        authorizer.requiring(RequiredAcls::on_topic(AclOperation::AlterConfigs));
     // Test without an audit line first, so that a client with only Delete causes no denial in the
     // log.
     let may_alter_configs = call.context.broker.image(|image| {
         let topic = image.topic(topic);
-        topic.is_some_and(|topic| config_authorizer.sees(image, ResourceType::Topic, &topic.name))
+        topic.is_some_and(|topic| {
+            config_authorizer.is_visible(image, ResourceType::Topic, &topic.name)
+        })
     });
     if may_alter_configs {
-        config_authorizer.topic_id(topic)
+        config_authorizer.authorize_topic_id(topic)
     } else {
         authorizer
-            .needing(Needs::on_topic(AclOperation::Delete))
-            .topic_id(topic)
+            .requiring(RequiredAcls::on_topic(AclOperation::Delete))
+            .authorize_topic_id(topic)
     }
 }
 
 /// Checks that `records` holds complete and intact batches with contiguous offsets, and returns
 /// their headers.
-fn headers/*>validate_batches*/(records: &[u8]) -> Result<Vec<BatchHeader>, Refusal> {
-    let refuse = |message: &str| Err(Fault::new(ErrorCode::INVALID_RECORD, message).into());
+fn validate_batches(records: &[u8]) -> Result<Vec<BatchHeader>, BatchRejection> {
+    let refuse = |message: &str| Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
     let mut headers: Vec<BatchHeader> = Vec::new();
-    let mut remaining = batches(records);
+    let mut remaining = iter_batches(records);
     let mut bytes = 0;
     while let Some((_, batch)) = remaining.next().transpose()? {
-        let header = verify(batch)?;
+        let header = verify_batch(batch)?;
         header.attributes.codec()?;
-        if header.base_offset < Offset(0) || header.next_offset() > OFFSET_MAX {
+        if header.base_offset < Offset(0) || header.next_offset() > MIRRORED_OFFSET_MAX {
             return refuse("a batch's offsets must lie between 0 and 2^62");
         }
         EndMarker::parse(&header, batch)?;
@@ -181,7 +190,7 @@ fn headers/*>validate_batches*/(records: &[u8]) -> Result<Vec<BatchHeader>, Refu
 }
 
 /// Splits the bytes of each batch out of the request's body, without a copy.
-fn split/*>attach_batch_bytes*/(mut body: BytesMut, mut parts: Vec<(usize, MirrorPart)>) -> Vec<MirrorPart> {
+fn attach_batch_bytes(mut body: BytesMut, mut parts: Vec<(usize, MirrorPart)>) -> Vec<MirrorPart> {
     let body_bytes = body.len();
     for (position, part) in parts.iter_mut().filter(|(_, p)| !p.batches.is_empty()) {
         let consumed = body_bytes - body.len();
@@ -195,8 +204,8 @@ fn split/*>attach_batch_bytes*/(mut body: BytesMut, mut parts: Vec<(usize, Mirro
 
 /// Builds the response's entry for one part. An error has a message only while `messages_left` is
 /// above 0, and counts it down.
-fn result/*>build_part_result*/<'a>(
-    outcome: &'a Result<MirrorEnds, Fault>,
+fn build_part_result<'a>(
+    outcome: &'a Result<MirrorLogRange, ApiError>,
     messages_left: &mut usize,
 ) -> MirrorAppendResult<'a> {
     match outcome {
@@ -218,7 +227,7 @@ fn result/*>build_part_result*/<'a>(
 }
 
 /// Builds the error response for a client that lacks the ACL on the cluster.
-pub(in super::super) fn refuse(call: &Call, message: &str) -> Result<Reply, Malformed> {
+pub(in super::super) fn refuse(call: &KafkaCall, message: &str) -> Result<Reply, MalformedRequest> {
     MirrorAppendRequest::decode(call.version, call.body())?;
     Ok(call.reply(&MirrorAppendResponse {
         error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
@@ -230,7 +239,7 @@ pub(in super::super) fn refuse(call: &Call, message: &str) -> Result<Reply, Malf
 #[cfg(test)]
 mod tests {
     use corelog_base::{TimestampMs, crc32c};
-    use corelog_record::{BatchBuilder, Codec, filler};
+    use corelog_record::{BatchBuilder, Codec, filler_batch};
 
     use super::*;
 
@@ -247,9 +256,9 @@ mod tests {
 
     #[test]
     fn only_batches_that_every_replica_can_commit_pass() {
-        let filler_at = |base| filler(Offset(base), 5).to_vec();
+        let filler_at = |base| filler_batch(Offset(base), 5).to_vec();
         let good = [with_attributes(0), filler_at(1), filler_at(6)].concat();
-        assert_eq!(headers(&good).unwrap().len(), 3);
+        assert_eq!(validate_batches(&good).unwrap().len(), 3);
         let mut corrupt = filler_at(0);
         corrupt[30] ^= 1;
         for (case, bad) in [
@@ -261,7 +270,7 @@ mod tests {
             ("a control record without a key", with_attributes(0x30)),
             ("an unknown codec", with_attributes(7)),
         ] {
-            assert!(headers(&bad).is_err(), "{case}");
+            assert!(validate_batches(&bad).is_err(), "{case}");
         }
     }
 }

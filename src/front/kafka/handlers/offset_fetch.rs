@@ -1,16 +1,18 @@
 //! OffsetFetch: returns the committed offsets of groups.
 
-use corelog_coordinator::groups::{Committed, Membership};
+use corelog_coordinator::groups::{FetchedOffset, MemberIdentity};
 use corelog_wire::kafka::{
     Array, ErrorCode, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
-use super::super::call::{Call, Malformed};
-use super::groups::membership;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::groups::membership_from_wire;
 use crate::connection::Reply;
-use crate::operation::offsets::{Told, Wanted, fetch, prepare_fetch};
+use crate::operation::offsets::{
+    TopicOffsetsRequest, TopicOffsetsResult, fetch_committed_offsets, prepare_offset_fetch,
+};
 
 /// The first version whose response has a top-level error code.
 const TOP_LEVEL_ERROR_VERSION_MIN: i16 = 2;
@@ -20,40 +22,59 @@ const BATCHED_VERSION_MIN: i16 = 8;
 const TOPIC_IDS_VERSION_MIN: i16 = 10;
 
 /// Handles OffsetFetch: returns the committed offsets of one or several groups.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
-    let authorizer = call.rights();
-    let confirmed = prepare_fetch(&call.context.broker).await;
+    let authorizer = call.authorizer();
+    let confirmed = prepare_offset_fetch(&call.context.broker).await;
     if call.version < BATCHED_VERSION_MIN {
         let requested = request.topics.as_ref().map(|topics| {
             let topics = topics.iter();
             topics
-                .map(|topic| Wanted::by_name(topic.name, topic.partition_indexes.iter().collect()))
+                .map(|topic| {
+                    TopicOffsetsRequest::by_name(
+                        topic.name,
+                        topic.partition_indexes.iter().collect(),
+                    )
+                })
                 .collect::<Vec<_>>()
         });
         let stable = request.require_stable;
-        let result = fetch(&authorizer, request.group_id, None, &requested, stable, confirmed).await;
-        return Ok(call.reply(&single(&result, requested.as_deref(), call.version)));
+        let result = fetch_committed_offsets(
+            &authorizer,
+            request.group_id,
+            None,
+            &requested,
+            stable,
+            confirmed,
+        )
+        .await;
+        return Ok(call.reply(&build_single_group_response(
+            &result,
+            requested.as_deref(),
+            call.version,
+        )));
     }
     let mut results = Vec::new();
     for group in request.groups.iter() {
         let requested = group.topics.as_ref().map(|topics| {
             let topics = topics.iter();
-            topics.map(|topic| wanted(call, &topic)).collect::<Vec<_>>()
+            topics
+                .map(|topic| to_topic_request(call, &topic))
+                .collect::<Vec<_>>()
         });
-        let result = fetch(
+        let result = fetch_committed_offsets(
             &authorizer,
             group.group_id,
-            member(&group),
+            requesting_member(&group),
             &requested,
             request.require_stable,
             confirmed,
         );
         let result = result.await.map(|topics| match requested {
-        Some(_) => topics,
-        None => topics
-        .into_iter()
-        .filter_map(|topic| with_id(call, topic))
+            Some(_) => topics,
+            None => topics
+                .into_iter()
+                .filter_map(|topic| with_topic_id(call, topic))
                 .collect(),
         });
         results.push((group.group_id, result));
@@ -61,7 +82,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let groups = results.iter().map(|(group_id, result)| match result {
         Ok(topics) => OffsetFetchResponseGroup {
             group_id,
-            topics: topics.iter().map(row).collect(),
+            topics: topics.iter().map(build_topic).collect(),
             error_code: ErrorCode::NONE,
         },
         Err(error_code) => OffsetFetchResponseGroup {
@@ -78,10 +99,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 
 /// Returns the member that fetches the offsets, or `None` if the request has neither a member id
 /// nor an epoch.
-fn member/*>requesting_member*/(group: &OffsetFetchRequestGroup<'_>) -> Option<Membership> {
+fn requesting_member(group: &OffsetFetchRequestGroup<'_>) -> Option<MemberIdentity> {
     let has_member = group.member_id.is_some() || group.member_epoch >= 0;
     has_member.then(|| {
-        membership(
+        membership_from_wire(
             group.member_epoch,
             group.member_id.unwrap_or_default(),
             None,
@@ -90,43 +111,43 @@ fn member/*>requesting_member*/(group: &OffsetFetchRequestGroup<'_>) -> Option<M
 }
 
 /// Converts one requested topic, by name or by id as the request's version requires.
-fn wanted/*>to_topic_request*/(call: &Call, topic: &OffsetFetchRequestTopics<'_>) -> Wanted {
+fn to_topic_request(call: &KafkaCall, topic: &OffsetFetchRequestTopics<'_>) -> TopicOffsetsRequest {
     let partitions = topic.partition_indexes.iter().collect();
     match call.version {
-        ..TOPIC_IDS_VERSION_MIN => Wanted::by_name(topic.name, partitions),
-        _ => Wanted::by_id(&call.context.broker, topic.topic_id, partitions),
+        ..TOPIC_IDS_VERSION_MIN => TopicOffsetsRequest::by_name(topic.name, partitions),
+        _ => TopicOffsetsRequest::by_id(&call.context.broker, topic.topic_id, partitions),
     }
 }
 
 /// Adds the topic's id to its offsets if this version identifies topics by id. Returns `None` if
 /// the id is needed and the topic no longer exists.
-fn with_id/*>with_topic_id*/(call: &Call, offsets: Told) -> Option<Told> {
+fn with_topic_id(call: &KafkaCall, offsets: TopicOffsetsResult) -> Option<TopicOffsetsResult> {
     if call.version < TOPIC_IDS_VERSION_MIN {
         return Some(offsets);
     }
     let broker = &call.context.broker;
     let id = broker.image(|image| image.topic_named(&offsets.name).map(|topic| topic.id))?;
-    Some(Told { id, ..offsets })
+    Some(TopicOffsetsResult { id, ..offsets })
 }
 
 /// Builds one topic of the response, in the format of version 8 and later.
-fn row/*>build_topic*/(offsets: &Told) -> OffsetFetchResponseTopics<'_> {
+fn build_topic(offsets: &TopicOffsetsResult) -> OffsetFetchResponseTopics<'_> {
     OffsetFetchResponseTopics {
         name: &offsets.name,
         topic_id: offsets.id,
         partitions: offsets
             .partitions
             .iter()
-            .map(|(index, result)| partition(*index, result))
+            .map(|(index, result)| build_partition(*index, result))
             .collect(),
     }
 }
 
 /// Builds one partition of the response. The offset is -1 if none is committed or the fetch has
 /// failed.
-fn partition/*>build_partition*/(
+fn build_partition(
     partition_index: i32,
-    result: &Result<Option<Committed>, ErrorCode>,
+    result: &Result<Option<FetchedOffset>, ErrorCode>,
 ) -> OffsetFetchResponsePartitions<'_> {
     match result {
         Ok(Some(committed)) => OffsetFetchResponsePartitions {
@@ -151,9 +172,9 @@ fn partition/*>build_partition*/(
 
 /// Builds the response for versions below 8. Version 1 has no top-level error code, so each
 /// partition repeats the error.
-fn single/*>build_single_group_response*/<'t>(
-    result: &'t Result<Vec<Told>, ErrorCode>,
-    requested: Option<&'t [Wanted]>,
+fn build_single_group_response<'t>(
+    result: &'t Result<Vec<TopicOffsetsResult>, ErrorCode>,
+    requested: Option<&'t [TopicOffsetsRequest]>,
     version: i16,
 ) -> OffsetFetchResponse<'t> {
     let topic = |name: &'t str, rows: Array<'t, OffsetFetchResponsePartitions<'t>>| {
@@ -173,7 +194,7 @@ fn single/*>build_single_group_response*/<'t>(
         Ok(topics) => OffsetFetchResponse {
             topics: topics
                 .iter()
-                .map(|offsets| topic(&offsets.name, row(offsets).partitions))
+                .map(|offsets| topic(&offsets.name, build_topic(offsets).partitions))
                 .collect(),
             ..Default::default()
         },
@@ -185,9 +206,12 @@ fn single/*>build_single_group_response*/<'t>(
                     let rows = requested.partitions.iter();
                     let rows = rows.map(|index| OffsetFetchResponsePartitions {
                         error_code: *code,
-                        ..partition(*index, &Ok(None))
+                        ..build_partition(*index, &Ok(None))
                     });
-                    topic(requested.name.as_deref().unwrap_or_default(), rows.collect())
+                    topic(
+                        requested.name.as_deref().unwrap_or_default(),
+                        rows.collect(),
+                    )
                 })
                 .collect(),
             ..Default::default()

@@ -2,36 +2,36 @@
 //! was truncated below its position (KIP-320).
 
 use corelog_base::LeaderEpoch;
-use corelog_broker::EpochPart;
+use corelog_broker::EpochLookupPart;
 use corelog_wire::kafka::{
     EpochEndOffset, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
 
-use super::super::call::{Call, Fault, Malformed};
-use super::parts::{good, key_of, merge};
+use super::super::call::{ApiError, KafkaCall, MalformedRequest};
+use super::parts::{collect_valid, merge_outcomes, resolve_partition_key};
 use crate::connection::Reply;
-use crate::operation::ask_leaders;
+use crate::operation::query_leaders;
 
 /// Handles OffsetForLeaderEpoch: returns the end offset of the requested epoch in each partition.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = OffsetForLeaderEpochRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let current = partition.current_leader_epoch;
-            let key = key_of(call, topic.topic, partition.partition);
-            parts.push(key.map_err(Fault::from).map(|key| EpochPart {
+            let key = resolve_partition_key(call, topic.topic, partition.partition);
+            parts.push(key.map_err(ApiError::from).map(|key| EpochLookupPart {
                 key,
-                current: (current >= 0).then_some(LeaderEpoch(current)),
-                asked: LeaderEpoch(partition.leader_epoch),
+                current_epoch: (current >= 0).then_some(LeaderEpoch(current)),
+                requested_epoch: LeaderEpoch(partition.leader_epoch),
             }));
         }
     }
     let broker = &call.context.broker;
-    let query = async |parts| broker.epoch_ends(parts).await;
-    let results = ask_leaders(broker, good(&parts), |part| part.key, query).await;
-    let mut results = merge(parts, results).into_iter();
+    let query = async |parts| broker.epoch_end_offsets(parts).await;
+    let results = query_leaders(broker, collect_valid(&parts), |part| part.key, query).await;
+    let mut results = merge_outcomes(parts, results).into_iter();
     let topics = request
         .topics
         .iter()

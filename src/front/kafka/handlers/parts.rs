@@ -3,8 +3,8 @@
 use corelog_base::PartitionIndex;
 use corelog_broker::{Error, PartitionKey};
 
-use super::super::call::Call;
-use crate::operation::Denied;
+use super::super::call::KafkaCall;
+use crate::operation::AccessDenied;
 
 /// Checks a topic's ACLs, and resolves its name to a partition key. The broker checks later whether
 /// the topic has that partition.
@@ -12,8 +12,14 @@ use crate::operation::Denied;
 /// # Errors
 /// `TopicForbidden` if the ACLs deny the topic, whether it exists or not. `UnknownPartition` if it
 /// doesn't exist.
-pub fn key_of/*>resolve_partition_key*/(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, Error> {
-    call.rights().topic(topic).map_err(Denied::of_topic)?;
+pub fn resolve_partition_key(
+    call: &KafkaCall,
+    topic: &str,
+    partition: i32,
+) -> Result<PartitionKey, Error> {
+    call.authorizer()
+        .authorize_topic(topic)
+        .map_err(AccessDenied::into_topic_error)?;
     let id = call
         .context
         .broker
@@ -25,13 +31,13 @@ pub fn key_of/*>resolve_partition_key*/(call: &Call, topic: &str, partition: i32
 }
 
 /// Returns the parts without an error, which can be sent to the broker.
-pub fn good/*>collect_valid*/<P: Clone, E>(parts: &[Result<P, E>]) -> Vec<P> {
+pub fn collect_valid<P: Clone, E>(parts: &[Result<P, E>]) -> Vec<P> {
     parts.iter().flatten().cloned().collect()
 }
 
 /// Replaces each valid part with its outcome from the broker, in order. The other parts keep their
 /// errors.
-pub fn merge/*>merge_outcomes*/<P, T, E>(
+pub fn merge_outcomes<P, T, E>(
     parts: Vec<Result<P, E>>,
     outcomes: Vec<Result<T, Error>>,
 ) -> Vec<Result<T, E>>
@@ -61,8 +67,8 @@ mod tests {
             Ok(2),
             Err(Error::TimedOut),
         ];
-        assert_eq!(good(&parts), [1, 2]);
-        let merged = merge(parts, vec![Ok('a'), Err(Error::EpochFenced)]);
+        assert_eq!(collect_valid(&parts), [1, 2]);
+        let merged = merge_outcomes(parts, vec![Ok('a'), Err(Error::EpochFenced)]);
         let expected = vec![
             Err(Error::UnknownPartition),
             Ok('a'),

@@ -4,21 +4,23 @@
 use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
-use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced};
-use corelog_coordinator::transactions::Protocol;
-use corelog_record::ProducerState;
+use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, ProducedBatch};
+use corelog_coordinator::transactions::TxnProtocol;
+use corelog_record::BatchProducer;
 use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::{self, ErrorCode, ProduceResponse, TopicProduceResponse};
 use smallvec::SmallVec;
 
-use super::super::call::{Call, Caller, Fault, Malformed};
+use super::super::call::{ApiError, KafkaCall, MalformedRequest, Responder};
 use super::super::refused_batches::SequenceKey;
 use super::produce_response::{
-    Answer, Outcome, REASONS_MAX, TopicAnswer, partition, reasons, response,
+    BatchStatus, ERROR_MESSAGES_MAX, PartitionSlot, TopicSlots, build_partition_response,
+    build_response, error_messages,
 };
 use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{
-    Batches, Checked, Place, Refusal, Rules, TopicRef, Turn, Zstd, lacks_leader, outlast,
+    AcceptedBatches, AuthorizationResult, BatchLocation, BatchRejection, BatchValidator, TimeSlice,
+    TopicRef, ZstdSupport, is_leader_unknown, retry_during_elections,
 };
 
 /// The minimum timeout for the commit with acks=0 and acks=1. Kafka responds to these at the
@@ -29,7 +31,7 @@ const COMMIT_WAIT_MIN: Duration = Duration::from_secs(30);
 const ZSTD_VERSION_MIN: i16 = 7;
 
 /// The first version in which a write adds its partition to the transaction (KIP-890).
-const IMPLICIT_VERSION_MIN/*>IMPLICIT_ADD_VERSION_MIN*/: i16 = 12;
+const IMPLICIT_ADD_VERSION_MIN: i16 = 12;
 
 /// The first version that identifies topics by id.
 const TOPIC_IDS_VERSION_MIN: i16 = 13;
@@ -38,31 +40,31 @@ const TOPIC_IDS_VERSION_MIN: i16 = 13;
 const ACKS_ALL: i16 = -1;
 
 /// A Produce request whose batches have been submitted, and which waits for their outcomes.
-struct Pending/*>PendingProduce*/ {
-    caller/*>responder*/: Caller,
+struct PendingProduce {
+    responder: Responder,
     acks: i16,
     timeout: Duration,
     /// The request's topics and partitions, in the order of the response.
-    topics: SmallVec<[TopicAnswer; 1]>,
+    topics: SmallVec<[TopicSlots; 1]>,
     /// The memory reservations of recompressed batches, which are held until the response is built.
-    _recompressed/*>_recompression_credits*/: Vec<Credit>,
+    _recompression_credits: Vec<Credit>,
 }
 
 /// Decodes, validates and submits a Produce request. When the task ends, later requests can't
 /// overtake its batches. The task that it returns waits for the outcomes and builds the response.
-pub(in super::super) fn start(mut call: Call) -> Task<Started> {
+pub(in super::super) fn start(mut call: KafkaCall) -> Task<Started> {
     Box::pin(async move {
-        let mut plan = Plan::default();
-        if let Err(malformed) = plan.read(&call).await {
+        let mut plan = ProducePlan::default();
+        if let Err(malformed) = plan.decode_and_validate(&call).await {
             return Started::Done(call.refuse(&malformed));
         }
         if plan.transactional_id.is_some() {
             // Boxed, so that the future of any other request stays small.
-            Box::pin(plan.verify(&call)).await;
+            Box::pin(plan.verify_transactions(&call)).await;
         }
-        let timing = call.timed.take();
+        let timing = call.timing.take();
         let (responder, body, credit) = call.take_body();
-        let (parts, recompressed) = plan.batches.split(body);
+        let (parts, recompressed) = plan.batches.take_parts(body);
         let (acks, timeout) = match plan.acks {
             ACKS_ALL => (Acks::InSync, plan.timeout),
             _ => (Acks::Commit, plan.timeout.max(COMMIT_WAIT_MIN)),
@@ -79,20 +81,24 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
                 timing,
             )
             .await;
-        let mut pending = Pending {
-            caller: responder,
+        let mut pending = PendingProduce {
+            responder,
             acks: plan.acks,
             timeout: plan.timeout,
             topics: plan.topics,
-            _recompressed: recompressed,
+            _recompression_credits: recompressed,
         };
-        Started::Later(Box::pin(async move {
+        Started::Pending(Box::pin(async move {
             let mut outcomes = submitted.outcomes().await;
-            if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
-                Box::pin(pending.name_leaders(&mut outcomes)).await;
+            if pending.acks != 0
+                && outcomes
+                    .iter()
+                    .any(|o| o.as_ref().is_err_and(is_leader_unknown))
+            {
+                Box::pin(pending.await_leader_hints(&mut outcomes)).await;
             }
             pending.pass_on_retriable_errors(&outcomes);
-            let reply = pending.reply(&outcomes);
+            let reply = pending.build_reply(&outcomes);
             // The batches are slices of the frame, so its memory stays reserved until here.
             drop(credit);
             reply
@@ -102,50 +108,58 @@ pub(in super::super) fn start(mut call: Call) -> Task<Started> {
 
 /// A decoded and validated Produce request, before its batches are submitted.
 #[derive(Default)]
-struct Plan/*>ProducePlan*/ {
+struct ProducePlan {
     transactional_id: Option<String>,
     acks: i16,
     timeout: Duration,
     /// The request's topics and partitions, in the order of the response.
-    topics: SmallVec<[TopicAnswer; 1]>,
-    batches: Batches,
-    /// How many more error messages the response may carry, out of [`REASONS_MAX`].
-    reasons_left/*>messages_left*/: usize,
+    topics: SmallVec<[TopicSlots; 1]>,
+    batches: AcceptedBatches,
+    /// How many more error messages the response may carry, out of [`ERROR_MESSAGES_MAX`].
+    messages_left: usize,
 }
 
-impl Plan {
+impl ProducePlan {
     /// Decodes the request into this plan, and validates each batch. Yields between batches if that
     /// takes long.
-    async fn read/*>decode_and_validate*/(&mut self, call: &Call) -> Result<(), Malformed> {
+    async fn decode_and_validate(&mut self, call: &KafkaCall) -> Result<(), MalformedRequest> {
         let request = kafka::ProduceRequest::decode(call.version, call.body())?;
         self.transactional_id = request.transactional_id.map(str::to_owned);
         self.timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         self.acks = request.acks;
-        self.reasons_left = REASONS_MAX;
+        self.messages_left = ERROR_MESSAGES_MAX;
         // An error of the whole request is reported for each of its partitions.
-        let rejection = match (check_transactions(call, &request), request.acks) {
-            (Err(denied), _) => Some(Fault::from(denied).into()),
+        let rejection = match (
+            authorize_transactional_batches(call, &request),
+            request.acks,
+        ) {
+            (Err(denied), _) => Some(ApiError::from(denied).into()),
             (Ok(()), -1..=1) => None,
-            (Ok(()), _) => Some(Refusal::from(ErrorCode::INVALID_REQUIRED_ACKS)),
+            (Ok(()), _) => Some(BatchRejection::from(ErrorCode::INVALID_REQUIRED_ACKS)),
         };
         let rt = call.context.broker.runtime();
-        let mut time_slice = Turn::begin(rt);
+        let mut time_slice = TimeSlice::begin(rt);
         for topic in request.topic_data.iter() {
             let validator = match &rejection {
                 Some(rejection) => Err(rejection.clone()),
-                None => rules(call, topic.name, topic.topic_id),
+                None => topic_validator(call, topic.name, topic.topic_id),
             };
             let mut slots = SmallVec::new();
             for partition in topic.partition_data.iter() {
-                let checked = validator.as_ref().map_err(Refusal::clone);
-                let checked = checked
-                    .and_then(|validator| self.check(validator, &partition, &call.session.pools().records));
-                time_slice.next(rt).await;
-                let refused = |rejection| Outcome::Refused(Box::new(self.shorten(rejection)));
-                slots.push(Answer {
-                    index: partition.index,
-                    producer: partition.records.bytes().and_then(ProducerState::of_batch),
-                    outcome: checked.map_or_else(refused, Outcome::Submitted),
+                let checked = validator.as_ref().map_err(BatchRejection::clone);
+                let checked = checked.and_then(|validator| {
+                    self.accept_batch(validator, &partition, &call.session.pools().records)
+                });
+                time_slice.yield_if_expired(rt).await;
+                let refused =
+                    |rejection| BatchStatus::Refused(Box::new(self.limit_messages(rejection)));
+                slots.push(PartitionSlot {
+                    partition_index: partition.index,
+                    producer: partition
+                        .records
+                        .bytes()
+                        .and_then(BatchProducer::from_batch),
+                    status: checked.map_or_else(refused, BatchStatus::Submitted),
                 });
             }
             self.topics
@@ -154,41 +168,43 @@ impl Plan {
         Ok(())
     }
 
-    /// Removes those messages of a rejection that would exceed [`REASONS_MAX`] for this response.
-    /// The error code stays.
-    fn shorten/*>limit_messages*/(&mut self, mut rejection: Refusal) -> Refusal {
-        if self.reasons_left == 0 {
-            return rejection.fault.code.into();
+    /// Removes those messages of a rejection that would exceed [`ERROR_MESSAGES_MAX`] for this
+    /// response. The error code stays.
+    fn limit_messages(&mut self, mut rejection: BatchRejection) -> BatchRejection {
+        if self.messages_left == 0 {
+            return rejection.error.code.into();
         }
-        self.reasons_left -= 1;
-        rejection.records.truncate(self.reasons_left);
-        rejection.records.shrink_to_fit();
-        self.reasons_left -= rejection.records.len();
+        self.messages_left -= 1;
+        rejection.record_errors.truncate(self.messages_left);
+        rejection.record_errors.shrink_to_fit();
+        self.messages_left -= rejection.record_errors.len();
         rejection
     }
 
     /// Verifies the transactional batches with their coordinator, unless the transaction is already
     /// open in their partition. Marks the batches that fail as refused.
-    async fn verify/*>verify_transactions*/(&mut self, call: &Call) {
+    async fn verify_transactions(&mut self, call: &KafkaCall) {
         // Without a transactional id there is no coordinator. The partition refuses such batches
         // itself.
         let Some(id) = self.transactional_id.as_deref() else {
             return;
         };
         let protocol = match call.version {
-            IMPLICIT_VERSION_MIN.. => Protocol::Epochs,
-            _ => Protocol::Classic,
+            IMPLICIT_ADD_VERSION_MIN.. => TxnProtocol::EpochPerTransaction,
+            _ => TxnProtocol::Classic,
         };
         let new_indexes = self
             .batches
-            .verify(&call.context.broker, id, protocol)
+            .verify_transactions(&call.context.broker, id, protocol)
             .await;
         let mut topics = std::mem::take(&mut self.topics);
         for slot in topics.iter_mut().flat_map(|(_, _, slots)| slots) {
-            if let Outcome::Submitted(index) = slot.outcome {
-                slot.outcome = match new_indexes[index].clone() {
-                    Ok(index) => Outcome::Submitted(index),
-                    Err(api_error) => Outcome::Refused(Box::new(self.shorten(api_error.into()))),
+            if let BatchStatus::Submitted(index) = slot.status {
+                slot.status = match new_indexes[index].clone() {
+                    Ok(index) => BatchStatus::Submitted(index),
+                    Err(api_error) => {
+                        BatchStatus::Refused(Box::new(self.limit_messages(api_error.into())))
+                    }
                 };
             }
         }
@@ -196,99 +212,114 @@ impl Plan {
     }
 
     /// Validates and accepts one partition's batch. Returns its index among the batches to submit.
-    fn check/*>accept_batch*/(
+    fn accept_batch(
         &mut self,
-        validator: &Rules,
+        validator: &BatchValidator,
         partition: &kafka::PartitionProduceData<'_>,
         record_memory: &Credits,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, BatchRejection> {
         let message = "a partition needs exactly one batch";
         let (Some(bytes), Some(range)) = (partition.records.bytes(), partition.records.range())
         else {
-            return Err(Fault::new(ErrorCode::INVALID_RECORD, message).into());
+            return Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
         };
-        let location = Place {
+        let location = BatchLocation {
             partition: partition.index,
-            range,
+            body_range: range,
         };
-        self.batches.accept(validator, location, bytes, record_memory)
+        self.batches
+            .accept(validator, location, bytes, record_memory)
     }
 }
 
 /// Authorizes a topic by name or by id, as the request's version requires, and returns the
 /// validator for its batches.
-fn rules/*>topic_validator*/(call: &Call, name: &str, id: TopicId) -> Result<Rules, Refusal> {
+fn topic_validator(
+    call: &KafkaCall,
+    name: &str,
+    id: TopicId,
+) -> Result<BatchValidator, BatchRejection> {
     let topic = match call.version {
         TOPIC_IDS_VERSION_MIN.. => TopicRef::Id(id),
         _ => TopicRef::Name(name),
     };
     let zstd = match call.version {
-        ZSTD_VERSION_MIN.. => Zstd::Taken,
-        _ => Zstd::Refused,
+        ZSTD_VERSION_MIN.. => ZstdSupport::Allowed,
+        _ => ZstdSupport::Refused,
     };
-    Rules::of(&call.rights(), topic, zstd, call.context.request_bytes_max)
+    BatchValidator::for_topic(
+        &call.authorizer(),
+        topic,
+        zstd,
+        call.context.request_bytes_max,
+    )
 }
 
 /// Checks the ACLs of the transactional id for each transactional batch. One denial fails the whole
 /// request.
-fn check_transactions/*>authorize_transactional_batches*/(call: &Call, request: &kafka::ProduceRequest<'_>) -> Checked {
+fn authorize_transactional_batches(
+    call: &KafkaCall,
+    request: &kafka::ProduceRequest<'_>,
+) -> AuthorizationResult {
     if !call.context.access.is_enforced() {
         return Ok(());
     }
     for topic in request.topic_data.iter() {
         for partition in topic.partition_data.iter() {
             let batch = partition.records.bytes().unwrap_or_default();
-            call.rights().batch(request.transactional_id, batch)?;
+            call.authorizer()
+                .authorize_transactional_batch(request.transactional_id, batch)?;
         }
     }
     Ok(())
 }
 
-impl Pending {
+impl PendingProduce {
     /// Waits for the elections during which batches were refused, and adds the new leaders to their
     /// errors. The batches stay refused.
-    async fn name_leaders/*>await_leader_hints*/(&self, outcomes: &mut [Result<Produced, Error>]) {
-        let broker = &self.caller.context.broker;
+    async fn await_leader_hints(&self, outcomes: &mut [Result<ProducedBatch, Error>]) {
+        let broker = &self.responder.context.broker;
         let mut keys = vec![None; outcomes.len()];
         for (name, id, slots) in &self.topics {
             let id_by_name = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
             let topic = id_by_name.unwrap_or(*id);
             for slot in slots {
-                if let Outcome::Submitted(index) = slot.outcome {
-                    let partition = PartitionIndex(slot.index);
+                if let BatchStatus::Submitted(index) = slot.status {
+                    let partition = PartitionIndex(slot.partition_index);
                     keys[index] = Some(PartitionKey { topic, partition });
                 }
             }
         }
-        let key_of = |index: usize, error: &Error| keys[index].filter(|_| lacks_leader(error));
+        let key_of = |index: usize, error: &Error| keys[index].filter(|_| is_leader_unknown(error));
         let retry = async |indexes: &[usize]| {
             let keys = indexes.iter().filter_map(|index| keys[*index]);
             let leaders = keys.map(|key| broker.route(key).leadership);
             let rejection = |Leadership { leader, epoch }| Err(Error::NotLeader { leader, epoch });
             leaders.map(rejection).collect()
         };
-        outlast(broker, outcomes, self.timeout, key_of, retry).await;
+        retry_during_elections(broker, outcomes, self.timeout, key_of, retry).await;
     }
 
     /// Replaces a batch's sequence gap with the retriable error of the earlier batch that has
     /// caused the gap.
     ///
     /// A connection finishes its requests in order, so the earlier batch is already recorded.
-    fn pass_on_retriable_errors(&mut self, outcomes: &[Result<Produced, Error>]) {
+    fn pass_on_retriable_errors(&mut self, outcomes: &[Result<ProducedBatch, Error>]) {
         let message = "an earlier batch of this producer was refused, and must be sent again first";
-        self.caller.refused_batches.with(|refused| {
+        self.responder.refused_batches.with(|refused| {
             for (name, id, slots) in &mut self.topics {
                 for slot in slots {
                     let Some(producer) = slot.producer else {
                         continue;
                     };
-                    let code = slot.code(outcomes);
+                    let code = slot.error_code(outcomes);
                     if code.is_none() && refused.is_empty() {
                         continue;
                     }
-                    let key = SequenceKey::new(name, *id, slot.index, producer);
-                    if let Some(code) = refused.note(key, producer.base_sequence, code) {
-                        slot.outcome = Outcome::Refused(Box::new(Fault::new(code, message).into()));
+                    let key = SequenceKey::new(name, *id, slot.partition_index, producer);
+                    if let Some(code) = refused.record_outcome(key, producer.base_sequence, code) {
+                        slot.status =
+                            BatchStatus::Refused(Box::new(ApiError::new(code, message).into()));
                     }
                 }
             }
@@ -297,15 +328,15 @@ impl Pending {
 
     /// Builds the response from the outcomes. With acks=0 it sends nothing, and closes the
     /// connection on an error.
-    fn reply/*>build_reply*/(&self, outcomes: &[Result<Produced, Error>]) -> Reply {
+    fn build_reply(&self, outcomes: &[Result<ProducedBatch, Error>]) -> Reply {
         if self.acks == 0 {
             // Closing the connection is the only way to report an error to this client.
-            return match self.failure(outcomes) {
-                None => Reply::Silence,
+            return match self.first_error(outcomes) {
+                None => Reply::NoResponse,
                 Some(code) => {
-                    let api = ApiId::kafka(self.caller.api.key.number());
-                    self.caller.context.meter.outcome(api, code.0);
-                    tracing::debug!(peer = %self.caller.peer, %code, "closing the connection: a Produce with acks=0 failed");
+                    let api = ApiId::kafka(self.responder.api.key.number());
+                    self.responder.context.meter.count_error(api, code.0);
+                    tracing::debug!(peer = %self.responder.peer, %code, "closing the connection: a Produce with acks=0 failed");
                     Reply::Close
                 }
             };
@@ -314,13 +345,13 @@ impl Pending {
         if let ([(name, topic_id, slots)], [Ok(_)]) = (&self.topics[..], outcomes)
             && let [slot] = &slots[..]
         {
-            let partitions = [partition(slot, outcomes, &[])];
+            let partitions = [build_partition_response(slot, outcomes, &[])];
             let topics = [TopicProduceResponse {
                 name,
                 topic_id: *topic_id,
                 partition_responses: partitions[..].into(),
             }];
-            return self.caller.reply(&ProduceResponse {
+            return self.responder.reply(&ProduceResponse {
                 responses: topics[..].into(),
                 ..Default::default()
             });
@@ -329,16 +360,20 @@ impl Pending {
             Err(Error::NotLeader { leader, .. }) => *leader,
             _ => None,
         });
-        let endpoints = self.caller.context.endpoints_of(new_leaders);
-        let reasons = reasons(outcomes);
-        self.caller
-            .reply(&response(&self.topics, outcomes, &reasons, &endpoints))
+        let endpoints = self.responder.context.endpoints_of(new_leaders);
+        let reasons = error_messages(outcomes);
+        self.responder.reply(&build_response(
+            &self.topics,
+            outcomes,
+            &reasons,
+            &endpoints,
+        ))
     }
 
     /// Returns the error code of the first partition that has failed, if any.
-    fn failure/*>first_error*/(&self, outcomes: &[Result<Produced, Error>]) -> Option<ErrorCode> {
+    fn first_error(&self, outcomes: &[Result<ProducedBatch, Error>]) -> Option<ErrorCode> {
         let slots = self.topics.iter().flat_map(|(_, _, slots)| slots);
-        let mut codes = slots.map(|slot| slot.code(outcomes));
+        let mut codes = slots.map(|slot| slot.error_code(outcomes));
         codes.find(|code| !code.is_none())
     }
 }

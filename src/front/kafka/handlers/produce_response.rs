@@ -1,78 +1,78 @@
 //! The response to Produce, made from the outcome of each batch.
 
 use corelog_base::TopicId;
-use corelog_broker::{Error, Leadership, Produced};
-use corelog_record::ProducerState;
+use corelog_broker::{Error, Leadership, ProducedBatch};
+use corelog_record::BatchProducer;
 use corelog_wire::kafka::{
     Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
     ProduceResponse, TopicProduceResponse,
 };
 use smallvec::SmallVec;
 
-use super::super::context::Endpoint;
-use crate::operation::Refusal;
+use super::super::context::BrokerEndpoint;
+use crate::operation::BatchRejection;
 
 /// The maximum number of partitions and records per request that get an error message.
 ///
 /// The others get only the code. A request may have a million small batches, and no memory budget
 /// covers the messages.
-pub(super) const REASONS_MAX/*>ERROR_MESSAGES_MAX*/: usize = 1000;
+pub(super) const ERROR_MESSAGES_MAX: usize = 1000;
 
 /// The name and id of a topic as the Produce request has them, and the response slots of its
 /// partitions.
-pub(super) type TopicAnswer/*>TopicSlots*/ = (String, TopicId, SmallVec<[Answer; 1]>);
+pub(super) type TopicSlots = (String, TopicId, SmallVec<[PartitionSlot; 1]>);
 
 /// One partition's slot in a Produce response, which refers to the outcome of its batch.
-pub(super) struct Answer/*>PartitionSlot*/ {
-    pub(super) index/*>partition_index*/: i32,
+pub(super) struct PartitionSlot {
+    pub(super) partition_index: i32,
     /// The producer id, epoch and sequence of the batch, or `None` if the producer is not
     /// idempotent.
-    pub(super) producer: Option<ProducerState>,
-    pub(super) outcome/*>status*/: Outcome,
+    pub(super) producer: Option<BatchProducer>,
+    pub(super) status: BatchStatus,
 }
 
 /// Whether a produced batch gets its outcome from the broker, or is refused by the listener.
-pub(super) enum Outcome/*>BatchStatus*/ {
+pub(super) enum BatchStatus {
     /// The batch's outcome has this index among those of the submitted batches.
     Submitted(usize),
     /// The listener refuses the batch for this reason.
-    Refused(Box<Refusal>),
+    Refused(Box<BatchRejection>),
 }
 
-impl Answer {
+impl PartitionSlot {
     /// Returns this partition's error code, given the outcomes of all submitted batches.
-    pub(super) fn code/*>error_code*/(&self, outcomes: &[Result<Produced, Error>]) -> ErrorCode {
-        match &self.outcome {
-            Outcome::Refused(rejection) => rejection.fault.code,
-            Outcome::Submitted(index) => match &outcomes[*index] {
+    pub(super) fn error_code(&self, outcomes: &[Result<ProducedBatch, Error>]) -> ErrorCode {
+        match &self.status {
+            BatchStatus::Refused(rejection) => rejection.error.code,
+            BatchStatus::Submitted(index) => match &outcomes[*index] {
                 Ok(_) => ErrorCode::NONE,
-                Err(error) => super::super::error::code(error),
+                Err(error) => super::super::error::broker_error_code(error),
             },
         }
     }
 }
 
-/// Returns the index and the error message of up to [`REASONS_MAX`] failed batches, sorted by
-/// index. `NotLeader` gets no message, because the client just retries on another broker.
-pub(super) fn reasons/*>error_messages*/(outcomes: &[Result<Produced, Error>]) -> Vec<(usize, String)> {
+/// Returns the index and the error message of up to [`ERROR_MESSAGES_MAX`] failed batches, sorted
+/// by index. `NotLeader` gets no message, because the client just retries on another broker.
+pub(super) fn error_messages(outcomes: &[Result<ProducedBatch, Error>]) -> Vec<(usize, String)> {
     let failed = outcomes.iter().enumerate().filter_map(|(index, outcome)| {
         let error = outcome.as_ref().err();
         error.map(|error| (index, error))
     });
     failed
         .filter(|(_, error)| !matches!(error, Error::NotLeader { .. }))
-        .take(REASONS_MAX)
+        .take(ERROR_MESSAGES_MAX)
         .map(|(index, error)| (index, error.to_string()))
         .collect()
 }
 
 /// Builds the Produce response. `endpoints` has the addresses of the new leaders that its errors
 /// name.
-pub(super) fn response/*>build_response*/<'a>(
-    topics: &'a [TopicAnswer],
-    outcomes: &'a [Result<Produced, Error>],
+pub(super) fn build_response<'a>(
+    topics: &'a [TopicSlots],
+    outcomes: &'a [Result<ProducedBatch, Error>],
     messages: &'a [(usize, String)],
-    endpoints: &'a [Endpoint],
+    endpoints: &'a [BrokerEndpoint],
 ) -> ProduceResponse<'a> {
     let topics = topics
         .iter()
@@ -81,50 +81,50 @@ pub(super) fn response/*>build_response*/<'a>(
             topic_id: *topic_id,
             partition_responses: slots
                 .iter()
-                .map(|slot| partition(slot, outcomes, messages))
+                .map(|slot| build_partition_response(slot, outcomes, messages))
                 .collect(),
         });
     ProduceResponse {
         responses: topics.collect(),
-        node_endpoints: endpoints.iter().map(Endpoint::to_wire).collect(),
+        node_endpoints: endpoints.iter().map(BrokerEndpoint::to_wire).collect(),
         ..Default::default()
     }
 }
 
 /// Builds one partition of the Produce response from its offsets or its error.
-pub(super) fn partition/*>build_partition_response*/<'a>(
-    slot: &'a Answer,
-    outcomes: &'a [Result<Produced, Error>],
+pub(super) fn build_partition_response<'a>(
+    slot: &'a PartitionSlot,
+    outcomes: &'a [Result<ProducedBatch, Error>],
     messages: &'a [(usize, String)],
 ) -> PartitionProduceResponse<'a> {
     let defaults = PartitionProduceResponse {
-        index: slot.index,
+        index: slot.partition_index,
         base_offset: -1,
         ..Default::default()
     };
-    let outcome = match &slot.outcome {
-        Outcome::Refused(rejection) => Err(rejection),
-        Outcome::Submitted(index) => Ok((*index, &outcomes[*index])),
+    let outcome = match &slot.status {
+        BatchStatus::Refused(rejection) => Err(rejection),
+        BatchStatus::Submitted(index) => Ok((*index, &outcomes[*index])),
     };
     match outcome {
         Ok((_, Ok(produced))) => PartitionProduceResponse {
-            base_offset: produced.base.0,
+            base_offset: produced.base_offset.0,
             log_append_time_ms: produced.append_time.0,
             log_start_offset: produced.log_start.0,
             ..defaults
         },
         Ok((failed_index, Err(error))) => PartitionProduceResponse {
-            error_code: super::super::error::code(error),
+            error_code: super::super::error::broker_error_code(error),
             error_message: messages
                 .binary_search_by_key(&failed_index, |(index, _)| *index)
                 .ok()
                 .map(|position| messages[position].1.as_str()),
-            current_leader: current_leader(error),
+            current_leader: leader_hint_from_error(error),
             ..defaults
         },
         Err(rejection) => PartitionProduceResponse {
-            error_code: rejection.fault.code,
-            error_message: rejection.fault.message.as_deref(),
+            error_code: rejection.error.code,
+            error_message: rejection.error.message.as_deref(),
             record_errors: record_errors(rejection),
             ..defaults
         },
@@ -132,25 +132,26 @@ pub(super) fn partition/*>build_partition_response*/<'a>(
 }
 
 /// Converts the invalid records of a rejected batch to the response's `record_errors` (KIP-467).
-fn record_errors(rejection: &Refusal) -> Array<'_, BatchIndexAndErrorMessage<'_>> {
-    let errors = rejection.records.iter();
-    errors.map(|(record, message)| BatchIndexAndErrorMessage {
-        batch_index: *record,
-        batch_index_error_message: Some(*message),
-    })
-    .collect()
+fn record_errors(rejection: &BatchRejection) -> Array<'_, BatchIndexAndErrorMessage<'_>> {
+    let errors = rejection.record_errors.iter();
+    errors
+        .map(|(record, message)| BatchIndexAndErrorMessage {
+            batch_index: *record,
+            batch_index_error_message: Some(*message),
+        })
+        .collect()
 }
 
 /// Returns the leader that a `NotLeader` error names, or the empty default for any other error.
-pub(super) fn current_leader/*>leader_hint_from_error*/(error: &Error) -> LeaderIdAndEpoch {
+pub(super) fn leader_hint_from_error(error: &Error) -> LeaderIdAndEpoch {
     match *error {
         Error::NotLeader { leader, epoch } => leader_hint(Leadership { leader, epoch }),
         _ => LeaderIdAndEpoch::default(),
     }
 }
 
-/// Converts a leader and its epoch to the `current_leader` field of a response (KIP-951). The id is
-/// -1 if there is no leader.
+/// Converts a leader and its epoch to the `leader_hint_from_error` field of a response (KIP-951).
+/// The id is -1 if there is no leader.
 pub(super) fn leader_hint(leadership: Leadership) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch {
         leader_id: leadership.leader.map_or(-1, |node| node.0),
@@ -166,14 +167,14 @@ mod tests {
     use super::*;
 
     /// Encodes a response with this error, and passes `test` what a client of this version decodes.
-    fn read/*>with_decoded_response*/(version: i16, error: Error, test: impl FnOnce(&ProduceResponse<'_>)) {
-        let slot = Answer {
-            index: 4,
+    fn with_decoded_response(version: i16, error: Error, test: impl FnOnce(&ProduceResponse<'_>)) {
+        let slot = PartitionSlot {
+            partition_index: 4,
             producer: None,
-            outcome: Outcome::Submitted(0),
+            status: BatchStatus::Submitted(0),
         };
         let topics = [("t".to_owned(), TopicId::ZERO, [slot].into())];
-        let endpoint = Endpoint {
+        let endpoint = BrokerEndpoint {
             node: NodeId(2),
             host: "other.test".into(),
             port: 9093,
@@ -182,7 +183,7 @@ mod tests {
         let outcomes = [Err(error)];
         let endpoints = [endpoint];
         let mut encoder = Encoder::response(kafka::ApiKey::Produce, version, 1);
-        response(&topics, &outcomes, &[], &endpoints).encode(version, &mut encoder);
+        build_response(&topics, &outcomes, &[], &endpoints).encode(version, &mut encoder);
         let frame = encoder.finish().unwrap().concat();
         let (_, body) =
             kafka::ResponseHeader::decode(kafka::ApiKey::Produce, version, &frame[4..]).unwrap();
@@ -196,7 +197,7 @@ mod tests {
                 leader: Some(NodeId(2)),
                 epoch: LeaderEpoch(7),
             };
-            read(version, error, |response| {
+            with_decoded_response(version, error, |response| {
                 let topic = response.responses.first().unwrap();
                 let partition = topic.partition_responses.first().unwrap();
                 let code = partition.error_code;

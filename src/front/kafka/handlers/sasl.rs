@@ -7,15 +7,15 @@ use corelog_wire::kafka::{
     SaslHandshakeResponse,
 };
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{KafkaCall, MalformedRequest};
 use crate::connection::Reply;
 
 /// The error message for a SaslAuthenticate request outside a login.
-pub(in super::super) const NO_LOGIN/*>UNEXPECTED_LOGIN_MESSAGE*/: &str =
+pub(in super::super) const UNEXPECTED_LOGIN_MESSAGE: &str =
     "no login is due: this listener has no SASL, or the client has logged in already";
 
 /// Handles a SaslHandshake when no login is expected: responds with ILLEGAL_SASL_STATE.
-pub(in super::super) async fn handshake(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handshake(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     SaslHandshakeRequest::decode(call.version, call.body())?;
     Ok(call.reply(&SaslHandshakeResponse {
         error_code: ErrorCode::ILLEGAL_SASL_STATE,
@@ -24,11 +24,11 @@ pub(in super::super) async fn handshake(call: &Call) -> Result<Reply, Malformed>
 }
 
 /// Handles a SaslAuthenticate when no login is expected: responds with ILLEGAL_SASL_STATE.
-pub(in super::super) async fn authenticate(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn authenticate(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     SaslAuthenticateRequest::decode(call.version, call.body())?;
     Ok(call.reply(&SaslAuthenticateResponse {
         error_code: ErrorCode::ILLEGAL_SASL_STATE,
-        error_message: Some(NO_LOGIN),
+        error_message: Some(UNEXPECTED_LOGIN_MESSAGE),
         ..Default::default()
     }))
 }

@@ -5,14 +5,19 @@ use corelog_wire::kafka::{
     ShareAcknowledgeTopicResponse,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::share_sessions::{CLOSE, Entry, OPEN, Place};
-use super::shares::{acknowledge, by_topic, close, enter, millis, patience, settings, verdicts};
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::share_sessions::{
+    FINAL_EPOCH, INITIAL_EPOCH, ShareSessionUpdate, TopicIdPartition,
+};
+use super::shares::{
+    acknowledge, acknowledgements_from_wire, close_session, coordinator_deadline, group_by_topic,
+    saturating_millis, share_settings, update_session,
+};
 use crate::connection::Reply;
 
 /// Handles ShareAcknowledge: passes each partition's acknowledgements to its coordinator, and
 /// closes the session at its final epoch.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ShareAcknowledgeRequest::decode(call.version, call.body())?;
     let error_response = |error_code: ErrorCode| ShareAcknowledgeResponse {
         error_code,
@@ -26,33 +31,33 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let epoch = request.share_session_epoch;
     let session_result = match epoch {
         // Only a fetch opens a session.
-        OPEN => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
+        INITIAL_EPOCH => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
         _ => {
-            let update = Entry {
+            let update = ShareSessionUpdate {
                 epoch,
-                adds: &[],
-                forgets: &[],
+                added: &[],
+                forgotten: &[],
             };
-            enter(call, &member, &update).await
+            update_session(call, &member, &update).await
         }
     };
     if let Err(code) = session_result {
         return Ok(call.reply(&error_response(code)));
     }
-    let deadline = patience(&call.context);
-    let mut results: Vec<(Place, ErrorCode)> = Vec::new();
+    let deadline = coordinator_deadline(&call.context);
+    let mut results: Vec<(TopicIdPartition, ErrorCode)> = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let key = (topic.topic_id, partition.partition_index);
-            let batches = verdicts(&partition.acknowledgement_batches);
+            let batches = acknowledgements_from_wire(&partition.acknowledgement_batches);
             let error = acknowledge(call, &member, key, batches, deadline).await;
             results.push((key, error));
         }
     }
-    if epoch == CLOSE {
-        close(call, &member).await;
+    if epoch == FINAL_EPOCH {
+        close_session(call, &member).await;
     }
-    let topics = by_topic(results);
+    let topics = group_by_topic(results);
     let responses = topics
         .iter()
         .map(|(topic_id, partitions)| ShareAcknowledgeTopicResponse {
@@ -67,7 +72,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                 .collect(),
         });
     Ok(call.reply(&ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: millis(settings(call, group).lock),
+        acquisition_lock_timeout_ms: saturating_millis(
+            share_settings(call, group).record_lock_duration,
+        ),
         responses: responses.collect(),
         ..Default::default()
     }))

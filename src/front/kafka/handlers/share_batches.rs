@@ -2,34 +2,35 @@
 //! acquired.
 
 use bytes::Bytes;
-use corelog_broker::Fetched;
-use corelog_coordinator::shares::{Acquired, Batch};
-use corelog_record::{BatchHeader, batches};
+use corelog_broker::FetchedPartition;
+use corelog_coordinator::shares::{AcquiredRange, BatchOffsets};
+use corelog_record::{BatchHeader, iter_batches};
 
 /// Returns the offset range of each fetched batch, for the share coordinator.
 ///
 /// It stops at the first batch that can't be parsed, because the coordinator treats offsets between
 /// two ranges as deleted. Aborted and empty batches are marked like control batches, so no member
 /// acquires them. An empty batch may span billions of offsets.
-pub(super) fn spans/*>batch_offset_ranges*/(fetched: &Fetched) -> Vec<Batch> {
+pub(super) fn batch_offset_ranges(fetched: &FetchedPartition) -> Vec<BatchOffsets> {
     let is_aborted = |header: &BatchHeader| {
         let mut aborted = fetched.aborted.iter();
         aborted.any(|transaction| {
-            let within = transaction.first <= header.base_offset && header.base_offset <= transaction.last;
+            let within = transaction.first_offset <= header.base_offset
+                && header.base_offset <= transaction.marker_offset;
             within && transaction.producer == header.producer_id
         })
     };
     let mut ranges = Vec::new();
     for chunk in &fetched.batches {
-        let mut remaining = batches(chunk);
+        let mut remaining = iter_batches(chunk);
         for batch in remaining.by_ref() {
             let Ok((header, _)) = batch else {
                 return ranges;
             };
-            ranges.push(Batch {
+            ranges.push(BatchOffsets {
                 first: header.base_offset,
                 last: header.last_offset(),
-                control: header.attributes.is_control()
+                is_skipped: header.attributes.is_control()
                     || header.record_count == 0
                     || header.attributes.is_transactional() && is_aborted(&header),
             });
@@ -42,14 +43,14 @@ pub(super) fn spans/*>batch_offset_ranges*/(fetched: &Fetched) -> Vec<Batch> {
 }
 
 /// Returns the batches that contain at least one acquired record, without a copy.
-pub(super) fn given/*>select_acquired_batches*/(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
+pub(super) fn select_acquired_batches(chunks: &[Bytes], acquired: &[AcquiredRange]) -> Vec<Bytes> {
     let mut selected = Vec::new();
     for chunk in chunks {
         // Adjacent batches are merged into one slice, `begin..end`.
         let mut begin = 0;
         let mut end = 0;
         let mut position = 0;
-        for (header, batch) in batches(chunk).flatten() {
+        for (header, batch) in iter_batches(chunk).flatten() {
             let index = acquired.partition_point(|range| range.last < header.base_offset);
             let first = acquired.get(index).map(|range| range.first);
             if first.is_some_and(|first| first <= header.last_offset()) {
@@ -75,14 +76,14 @@ mod tests {
 
     #[test]
     fn nobody_gets_the_offsets_of_an_empty_batch() {
-        let mut fetched = Fetched::default();
-        let filler = corelog_record::filler(Offset(1), 1 << 31);
+        let mut fetched = FetchedPartition::default();
+        let filler = corelog_record::filler_batch(Offset(1), 1 << 31);
         fetched.batches.push(filler.freeze());
-        let expected = Batch {
+        let expected = BatchOffsets {
             first: Offset(1),
             last: Offset(1 << 31),
-            control: true,
+            is_skipped: true,
         };
-        assert_eq!(spans(&fetched), [expected]);
+        assert_eq!(batch_offset_ranges(&fetched), [expected]);
     }
 }

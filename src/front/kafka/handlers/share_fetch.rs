@@ -5,81 +5,86 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Monotonic, Offset};
-use corelog_broker::{Error, FetchPart, FetchRequest, Fetched, Isolation, Source};
+use corelog_broker::{Error, FetchPart, FetchRequest, FetchSource, FetchedPartition, Isolation};
 use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
-    Acquire, Acquired, ConnectionId, Mode, Next, Reply as ShareReply, Request,
+    AcquireLimitMode, AcquireParams, AcquiredRange, ConnectionId, NextOffsetParams,
+    ShareStateReply as ShareReply, ShareStateRequest,
 };
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
     ShareFetchResponse, ShareFetchableTopicResponse,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::error::code;
-use super::super::share_sessions::{CLOSE, Entry, Member, OPEN, Place};
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::error::broker_error_code;
+use super::super::share_sessions::{
+    FINAL_EPOCH, INITIAL_EPOCH, ShareMemberKey, ShareSessionUpdate, TopicIdPartition,
+};
 use super::produce_response;
-use super::share_batches::{given, spans};
+use super::share_batches::{batch_offset_ranges, select_acquired_batches};
 use super::shares::{
-    acknowledge, ask, by_topic, check, close, enter, is_coming, key, millis, partition_key,
-    patience, settings, start, verdicts,
+    acknowledge, acknowledgements_from_wire, authorize_existing_partition, close_session,
+    coordinator_deadline, group_by_topic, is_coordinator_pending, partition_key,
+    resolve_start_offset, saturating_millis, send_share_request, share_partition_key,
+    share_settings, update_session,
 };
 use crate::connection::Reply;
 
 /// The upper limit for a request's `max_bytes`.
-const BYTES_MAX/*>RESPONSE_BYTES_MAX*/: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The upper limit for a request's `max_records`.
-const RECORDS_MAX/*>RESPONSE_RECORDS_MAX*/: u32 = 2_000;
+const RESPONSE_RECORDS_MAX: u32 = 2_000;
 /// The longest time that a ShareFetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often a waiting request checks for records that other members have released.
-const LOOK/*>RELEASE_POLL_INTERVAL*/: Duration = Duration::from_millis(200);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of consecutive attempts to acquire records of one partition. An attempt may
 /// find only markers, or records that another member has acquired first.
-const LOOKS_MAX/*>ACQUIRE_ATTEMPTS_MAX*/: u32 = 8;
+const ACQUIRE_ATTEMPTS_MAX: u32 = 8;
 
 /// The result of a ShareFetch for one partition.
 #[derive(Default)]
-struct Row/*>SharePartitionResult*/ {
+struct SharePartitionResult {
     /// The error code of the request's acknowledgements for this partition.
-    acknowledged/*>acknowledge_error*/: ErrorCode,
-    code/*>fetch_error*/: ErrorCode,
+    acknowledge_error: ErrorCode,
+    fetch_error: ErrorCode,
     /// The batches that contain the acquired records.
     records: Vec<Bytes>,
     /// The offset ranges that the member has acquired.
-    acquired: Vec<Acquired>,
+    acquired: Vec<AcquiredRange>,
 }
 
 /// The result of trying to acquire records of one partition.
-enum Found/*>AcquireOutcome*/ {
+enum AcquireOutcome {
     /// The member has acquired these offset ranges, which lie in these batches.
-    Records(Vec<Bytes>, Vec<Acquired>),
+    Records(Vec<Bytes>, Vec<AcquiredRange>),
     /// The group has reached the end of the partition, which is at this offset.
-    Nothing/*>AtEnd*/(Offset),
+    AtEnd(Offset),
     /// All available records are locked, or the group has reached its limit of locks.
-    Held/*>AllLocked*/,
+    AllLocked,
 }
 
 /// The member that a ShareFetch acquires records for, and how much it may still acquire.
-struct Wanted/*>AcquireBudget*/<'a> {
-    member: &'a Member,
+struct AcquireBudget<'a> {
+    member: &'a ShareMemberKey,
     connection: ConnectionId,
     /// Whether the record limit is strict, or whole batches are acquired.
-    mode: Mode,
+    mode: AcquireLimitMode,
     records_left: u32,
     bytes_left: u64,
     settings: ShareSettings,
 }
 
-impl Wanted<'_> {
+impl AcquireBudget<'_> {
     /// Whether the response has reached its limit of records or bytes.
-    fn is_spent/*>is_exhausted*/(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.records_left == 0 || self.bytes_left == 0
     }
 
     /// Returns the isolation level that the share group is configured with.
     fn isolation(&self) -> Isolation {
-        if self.settings.committed {
+        if self.settings.read_committed {
             Isolation::Committed
         } else {
             Isolation::Uncommitted
@@ -87,19 +92,25 @@ impl Wanted<'_> {
     }
 
     /// Selects the batches that contain the acquired records, and deducts them from the budget.
-    fn take/*>deduct_acquired*/(&mut self, batches: &[Bytes], acquired: Vec<Acquired>) -> Found {
-        let count = acquired.iter().map(|range| range.last.0 - range.first.0 + 1);
+    fn deduct_acquired(
+        &mut self,
+        batches: &[Bytes],
+        acquired: Vec<AcquiredRange>,
+    ) -> AcquireOutcome {
+        let count = acquired
+            .iter()
+            .map(|range| range.last.0 - range.first.0 + 1);
         let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
-        let records = given(batches, &acquired);
+        let records = select_acquired_batches(batches, &acquired);
         let bytes = records.iter().map(|records| records.len() as u64);
         self.records_left = self.records_left.saturating_sub(count);
         self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
-        Found::Records(records, acquired)
+        AcquireOutcome::Records(records, acquired)
     }
 }
 
 /// Handles ShareFetch: updates the session, applies the acknowledgements, and acquires records.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ShareFetchRequest::decode(call.version, call.body())?;
     let error_response = |error_code: ErrorCode| ShareFetchResponse {
         error_code,
@@ -111,62 +122,64 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     };
     let member = (group.to_owned(), member.to_owned());
     let epoch = request.share_session_epoch;
-    let (added, forgotten) = named(&request);
+    let (added, forgotten) = added_and_forgotten(&request);
     let has_acknowledgements = request.topics.iter().any(|topic| {
         let mut partitions = topic.partitions.iter();
         partitions.any(|partition| !partition.acknowledgement_batches.is_empty())
     });
-    let update = Entry {
+    let update = ShareSessionUpdate {
         epoch,
-        adds: &added,
-        forgets: &forgotten,
+        added: &added,
+        forgotten: &forgotten,
     };
-    let session_result = if epoch == OPEN && has_acknowledgements {
+    let session_result = if epoch == INITIAL_EPOCH && has_acknowledgements {
         // A member can't have acquired records before it has a session.
         Err(ErrorCode::INVALID_REQUEST)
     } else {
-        enter(call, &member, &update).await
+        update_session(call, &member, &update).await
     };
     let connection = match session_result {
         Ok(connection) => connection,
         Err(code) => return Ok(call.reply(&error_response(code))),
     };
-    let deadline = patience(&call.context);
-    let settings = settings(call, group);
-    let mut results: Vec<(Place, Row)> = Vec::new();
+    let deadline = coordinator_deadline(&call.context);
+    let settings = share_settings(call, group);
+    let mut results: Vec<(TopicIdPartition, SharePartitionResult)> = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let key = (topic.topic_id, partition.partition_index);
-            let batches = verdicts(&partition.acknowledgement_batches);
+            let batches = acknowledgements_from_wire(&partition.acknowledgement_batches);
             if !batches.is_empty() {
                 let acknowledged = acknowledge(call, &member, key, batches, deadline).await;
-                let result = Row {
-                    acknowledged,
-                    ..Row::default()
+                let result = SharePartitionResult {
+                    acknowledge_error: acknowledged,
+                    ..SharePartitionResult::default()
                 };
                 results.push((key, result));
             }
         }
     }
-    if epoch == CLOSE {
-        close(call, &member).await;
+    if epoch == FINAL_EPOCH {
+        close_session(call, &member).await;
     } else if !request.is_renew_ack {
-        let mut budget = Wanted::of(&request, &member, connection, settings);
+        let mut budget = AcquireBudget::from_request(&request, &member, connection, settings);
         budget.bytes_left = budget
             .bytes_left
             .min(call.session.account().fetch_bytes_max());
-        fetch(call, budget, request.max_wait_ms, &mut results).await;
+        acquire_or_wait(call, budget, request.max_wait_ms, &mut results).await;
     }
     let bytes = results
         .iter()
         .flat_map(|(_, result)| &result.records)
         .map(|r| r.len() as u64);
     let credit = call.session.pools().take_work(bytes.sum()).await;
-    Ok(answer(call, results, settings.lock).holding(credit))
+    Ok(build_response(call, results, settings.record_lock_duration).holding(credit))
 }
 
 /// Returns the partitions that the request adds to its session, and those that it removes.
-fn named/*>added_and_forgotten*/(request: &ShareFetchRequest<'_>) -> (Vec<Place>, Vec<Place>) {
+fn added_and_forgotten(
+    request: &ShareFetchRequest<'_>,
+) -> (Vec<TopicIdPartition>, Vec<TopicIdPartition>) {
     let topics = request.topics.iter();
     let added = topics.flat_map(|topic| {
         let partitions = topic.partitions.iter().map(|p| p.partition_index);
@@ -181,11 +194,12 @@ fn named/*>added_and_forgotten*/(request: &ShareFetchRequest<'_>) -> (Vec<Place>
     (added.collect(), forgotten.collect())
 }
 
-impl<'a> Wanted<'a> {
-    /// Takes the limits from the request, capped at [`RECORDS_MAX`] and [`BYTES_MAX`].
-    fn of/*>from_request*/(
+impl<'a> AcquireBudget<'a> {
+    /// Takes the limits from the request, capped at [`RESPONSE_RECORDS_MAX`] and
+    /// [`RESPONSE_BYTES_MAX`].
+    fn from_request(
         request: &ShareFetchRequest<'_>,
-        member: &'a Member,
+        member: &'a ShareMemberKey,
         connection: ConnectionId,
         settings: ShareSettings,
     ) -> Self {
@@ -194,84 +208,97 @@ impl<'a> Wanted<'a> {
             member,
             connection,
             mode: match request.share_acquire_mode {
-                1 => Mode::Records,
-                _ => Mode::Batches,
+                1 => AcquireLimitMode::Records,
+                _ => AcquireLimitMode::Batches,
             },
             records_left: u32::try_from(request.max_records)
                 .unwrap_or(0)
-                .min(RECORDS_MAX),
-            bytes_left: u64::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX),
+                .min(RESPONSE_RECORDS_MAX),
+            bytes_left: u64::try_from(request.max_bytes)
+                .unwrap_or(0)
+                .min(RESPONSE_BYTES_MAX),
         }
     }
 }
 
 /// Tries all partitions of the session repeatedly, until one has records or an error, or the wait
 /// ends. Adds the outcomes to `results`.
-async fn fetch/*>acquire_or_wait*/(
-    call: &Call,
-    mut budget: Wanted<'_>,
+async fn acquire_or_wait(
+    call: &KafkaCall,
+    mut budget: AcquireBudget<'_>,
     max_wait_ms: i32,
-    results: &mut Vec<(Place, Row)>,
+    results: &mut Vec<(TopicIdPartition, SharePartitionResult)>,
 ) {
     // A member that only acknowledges requests 0 bytes, and gets its response at once.
-    if budget.is_spent() {
+    if budget.is_exhausted() {
         return;
     }
     let rt = call.context.broker.runtime();
     let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
     let deadline = rt.now() + wait.min(WAIT_MAX);
     // The ACLs may change during the wait.
-    while call.rights().group(&budget.member.0).is_ok() {
+    while call.authorizer().authorize_group(&budget.member.0).is_ok() {
         let mut ends = Vec::new();
         let mut has_result = false;
-        let shares = &call.context.shares;
-        let partitions = shares.with(|shares| shares.places(budget.member));
+        let shares = &call.context.share_sessions;
+        let partitions = shares.with(|shares| shares.rotate_partitions(budget.member));
         for partition in partitions {
-            if budget.is_spent() {
+            if budget.is_exhausted() {
                 break;
             }
-            match look(call, partition, &mut budget).await {
-                Ok(Found::Records(records, acquired)) => {
+            match acquire_from_partition(call, partition, &mut budget).await {
+                Ok(AcquireOutcome::Records(records, acquired)) => {
                     has_result = true;
-                    let result = row(results, partition);
+                    let result = find_or_insert_result(results, partition);
                     result.records = records;
                     result.acquired = acquired;
                 }
-                Ok(Found::Nothing(end)) => ends.push((partition, end)),
-                Ok(Found::Held) => {}
+                Ok(AcquireOutcome::AtEnd(end)) => ends.push((partition, end)),
+                Ok(AcquireOutcome::AllLocked) => {}
                 // The coordinator will be ready for a later round or request.
-                Err(code) if is_coming(code) => {}
+                Err(code) if is_coordinator_pending(code) => {}
                 Err(code) => {
                     has_result = true;
-                    row(results, partition).code = code;
+                    find_or_insert_result(results, partition).fetch_error = code;
                 }
             }
         }
         if has_result || rt.now() >= deadline {
             return;
         }
-        pause(call, &ends, budget.isolation(), deadline).await;
+        wait_for_records(call, &ends, budget.isolation(), deadline).await;
     }
 }
 
 /// Returns a partition's entry in `results`, and adds an empty one if there is none.
-fn row/*>find_or_insert_result*/(results: &mut Vec<(Place, Row)>, partition: Place) -> &mut Row {
-    let index = match results.iter().position(|(existing, _)| *existing == partition) {
+fn find_or_insert_result(
+    results: &mut Vec<(TopicIdPartition, SharePartitionResult)>,
+    partition: TopicIdPartition,
+) -> &mut SharePartitionResult {
+    let index = match results
+        .iter()
+        .position(|(existing, _)| *existing == partition)
+    {
         Some(index) => index,
         None => {
-            results.push((partition, Row::default()));
+            results.push((partition, SharePartitionResult::default()));
             results.len() - 1
         }
     };
     &mut results[index].1
 }
 
-/// Waits until a partition has records beyond its offset in `ends`, for at most [`LOOK`] and not
-/// beyond `deadline`.
-async fn pause/*>wait_for_records*/(call: &Call, ends: &[(Place, Offset)], isolation: Isolation, deadline: Monotonic) {
+/// Waits until a partition has records beyond its offset in `ends`, for at most
+/// [`RELEASE_POLL_INTERVAL`] and not beyond `deadline`.
+async fn wait_for_records(
+    call: &KafkaCall,
+    ends: &[(TopicIdPartition, Offset)],
+    isolation: Isolation,
+    deadline: Monotonic,
+) {
     let broker = &call.context.broker;
     let rt = broker.runtime();
-    let wait_max = deadline.since(rt.now()).min(LOOK);
+    let wait_max = deadline.since(rt.now()).min(RELEASE_POLL_INTERVAL);
     if ends.is_empty() {
         return rt.sleep(wait_max).await;
     }
@@ -282,7 +309,7 @@ async fn pause/*>wait_for_records*/(call: &Call, ends: &[(Place, Offset)], isola
         bytes_max: 1,
     });
     let request = FetchRequest {
-        source: Source::Leader,
+        source: FetchSource::Leader,
         wait_max,
         bytes_min: 1,
         bytes_max: 1,
@@ -292,7 +319,7 @@ async fn pause/*>wait_for_records*/(call: &Call, ends: &[(Place, Offset)], isola
     let wait_end = rt.now() + wait_max;
     let fetched = broker.fetch(request).await;
     let has_records =
-        |part: &Result<Fetched, Error>| part.as_ref().is_ok_and(|f| !f.batches.is_empty());
+        |part: &Result<FetchedPartition, Error>| part.as_ref().is_ok_and(|f| !f.batches.is_empty());
     // The fetch may have returned early with an error. Sleep, so that the caller doesn't spin.
     if !fetched.iter().any(has_records) {
         rt.sleep(wait_end.since(rt.now())).await;
@@ -301,27 +328,31 @@ async fn pause/*>wait_for_records*/(call: &Call, ends: &[(Place, Offset)], isola
 
 /// Tries to acquire records of one partition: gets the next available offset from the coordinator,
 /// reads from there, and requests the locks.
-async fn look/*>acquire_from_partition*/(call: &Call, partition: Place, budget: &mut Wanted<'_>) -> Result<Found, ErrorCode> {
-    check(call, partition)?;
+async fn acquire_from_partition(
+    call: &KafkaCall,
+    partition: TopicIdPartition,
+    budget: &mut AcquireBudget<'_>,
+) -> Result<AcquireOutcome, ErrorCode> {
+    authorize_existing_partition(call, partition)?;
     let context = &call.context;
     let member = budget.member;
-    let key = key(&member.0, partition);
+    let key = share_partition_key(&member.0, partition);
     let mut log_start = Offset(0);
-    for _ in 0..LOOKS_MAX {
-        let next = Request::Next(Next {
+    for _ in 0..ACQUIRE_ATTEMPTS_MAX {
+        let next = ShareStateRequest::NextOffset(NextOffsetParams {
             key: key.clone(),
             log_start,
         });
-        let offset = match ask(context, &key, next, None).await? {
-            ShareReply::Next(Some(offset)) => offset,
-            ShareReply::Next(None) => return Ok(Found::Held),
+        let offset = match send_share_request(context, &key, next, None).await? {
+            ShareReply::NextOffset(Some(offset)) => offset,
+            ShareReply::NextOffset(None) => return Ok(AcquireOutcome::AllLocked),
             // The group has no state in this partition yet.
             _ => {
-                begin(call, partition, budget).await?;
+                initialize_start_offset(call, partition, budget).await?;
                 continue;
             }
         };
-        let fetched = match read(call, partition, offset, budget).await {
+        let fetched = match read_partition(call, partition, offset, budget).await {
             Ok(fetched) => fetched,
             // The records have been deleted. The next attempt reports the log start to the
             // coordinator.
@@ -331,65 +362,72 @@ async fn look/*>acquire_from_partition*/(call: &Call, partition: Place, budget: 
             }
             // The group's position is beyond the end of the log.
             Err(Error::OffsetOutOfRange { end, .. }) => {
-                let truncation = Request::Cut {
+                let truncation = ShareStateRequest::Truncate {
                     key: key.clone(),
                     read: offset,
                     end,
                 };
-                ask(context, &key, truncation, None).await?;
+                send_share_request(context, &key, truncation, None).await?;
                 continue;
             }
-            Err(error) => return Err(code(&error)),
+            Err(error) => return Err(broker_error_code(&error)),
         };
         if fetched.batches.is_empty() {
-            return Ok(Found::Nothing(offset));
+            return Ok(AcquireOutcome::AtEnd(offset));
         }
         // Record the acquisition first, because the connection may close before the reply arrives.
-        let shares = &context.shares;
-        shares.with(|shares| shares.hold(member, call.peer, partition));
-        let acquire = Request::Acquire(Acquire {
+        let shares = &context.share_sessions;
+        shares.with(|shares| shares.record_acquisition(member, call.peer, partition));
+        let acquire = ShareStateRequest::Acquire(AcquireParams {
             key: key.clone(),
             member: member.1.clone(),
             connection: budget.connection,
             from: offset,
-            batches: spans(&fetched),
+            batches: batch_offset_ranges(&fetched),
             records_max: budget.records_left,
             mode: budget.mode,
         });
-        if let ShareReply::Acquired(acquired) = ask(context, &key, acquire, None).await?
+        if let ShareReply::Acquired(acquired) =
+            send_share_request(context, &key, acquire, None).await?
             && !acquired.is_empty()
         {
-            return Ok(budget.take(&fetched.batches, acquired));
+            return Ok(budget.deduct_acquired(&fetched.batches, acquired));
         }
     }
-    Ok(Found::Held)
+    Ok(AcquireOutcome::AllLocked)
 }
 
 /// Stores the offset at which the group starts in a partition.
 ///
 /// That offset is permanent, and the group's settings may have changed a moment ago. So the
 /// metadata is confirmed first.
-async fn begin/*>initialize_start_offset*/(call: &Call, partition: Place, budget: &mut Wanted<'_>) -> Result<(), ErrorCode> {
+async fn initialize_start_offset(
+    call: &KafkaCall,
+    partition: TopicIdPartition,
+    budget: &mut AcquireBudget<'_>,
+) -> Result<(), ErrorCode> {
     if !call.context.broker.confirm_metadata().await {
         return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
     let group = &budget.member.0;
-    budget.settings = settings(call, group);
-    let key = key(group, partition);
-    let begin = Request::Begin {
+    budget.settings = share_settings(call, group);
+    let key = share_partition_key(group, partition);
+    let begin = ShareStateRequest::Initialize {
         key: key.clone(),
-        start: start(call, partition, budget.settings.start).await?,
+        start: resolve_start_offset(call, partition, budget.settings.offset_reset).await?,
     };
-    ask(&call.context, &key, begin, None).await.map(drop)
+    send_share_request(&call.context, &key, begin, None)
+        .await
+        .map(drop)
 }
 
 /// Reads a partition from `offset` up to the remaining byte budget, without waiting.
-async fn read/*>read_partition*/(
-    call: &Call,
-    partition: Place,
+async fn read_partition(
+    call: &KafkaCall,
+    partition: TopicIdPartition,
     offset: Offset,
-    budget: &Wanted<'_>,
-) -> Result<Fetched, Error> {
+    budget: &AcquireBudget<'_>,
+) -> Result<FetchedPartition, Error> {
     let bytes_max = budget.bytes_left;
     let part = FetchPart {
         key: partition_key(partition),
@@ -398,7 +436,7 @@ async fn read/*>read_partition*/(
         bytes_max,
     };
     let request = FetchRequest {
-        source: Source::Leader,
+        source: FetchSource::Leader,
         wait_max: Duration::ZERO,
         bytes_min: 0,
         bytes_max,
@@ -410,20 +448,26 @@ async fn read/*>read_partition*/(
 }
 
 /// Builds the ShareFetch response, and counts its records in the metrics.
-fn answer/*>build_response*/(call: &Call, results: Vec<(Place, Row)>, lock_timeout: Duration) -> Reply {
+fn build_response(
+    call: &KafkaCall,
+    results: Vec<(TopicIdPartition, SharePartitionResult)>,
+    lock_timeout: Duration,
+) -> Reply {
     // NOT_LEADER_OR_FOLLOWER comes with the current leader (KIP-951).
-    let leader = |partition: Place, result: &Row| {
-        let has_moved = result.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+    let leader = |partition: TopicIdPartition, result: &SharePartitionResult| {
+        let has_moved = result.fetch_error == ErrorCode::NOT_LEADER_OR_FOLLOWER;
         let route = has_moved.then(|| call.context.broker.route(partition_key(partition)));
         route.map(|route| route.leadership)
     };
-    let leaders = results.iter().filter_map(|(key, result)| leader(*key, result)?.leader);
+    let leaders = results
+        .iter()
+        .filter_map(|(key, result)| leader(*key, result)?.leader);
     let endpoints = call.context.endpoints_of(leaders);
     for (partition, result) in &results {
         let broker = &call.context.broker;
         broker.count_delivered(partition_key(*partition), &result.records);
     }
-    let topics = by_topic(results);
+    let topics = group_by_topic(results);
     let responses = topics
         .iter()
         .map(|(topic_id, partitions)| ShareFetchableTopicResponse {
@@ -434,30 +478,36 @@ fn answer/*>build_response*/(call: &Call, results: Vec<(Place, Row)>, lock_timeo
                     current_leader: leader((*topic_id, *index), result)
                         .map(produce_response::leader_hint)
                         .unwrap_or_default(),
-                    ..data(*index, result)
+                    ..build_partition_data(*index, result)
                 })
                 .collect(),
         });
     call.reply(&ShareFetchResponse {
-        acquisition_lock_timeout_ms: millis(lock_timeout),
+        acquisition_lock_timeout_ms: saturating_millis(lock_timeout),
         responses: responses.collect(),
-        node_endpoints: endpoints.iter().map(|endpoint| endpoint.to_wire()).collect(),
+        node_endpoints: endpoints
+            .iter()
+            .map(|endpoint| endpoint.to_wire())
+            .collect(),
         ..Default::default()
     })
 }
 
 /// Builds one partition of the ShareFetch response, without the leader hint.
-fn data/*>build_partition_data*/(index: i32, result: &Row) -> ShareFetchPartitionData<'_> {
+fn build_partition_data(index: i32, result: &SharePartitionResult) -> ShareFetchPartitionData<'_> {
     let acquired = result.acquired.iter().map(|acquired| AcquiredRecords {
         first_offset: acquired.first.0,
         last_offset: acquired.last.0,
-        delivery_count: acquired.count,
+        delivery_count: acquired.delivery_count,
     });
     ShareFetchPartitionData {
         partition_index: index,
-        error_code: result.code,
-        error_message: result.code.name().filter(|_| !result.code.is_none()),
-        acknowledge_error_code: result.acknowledged,
+        error_code: result.fetch_error,
+        error_message: result
+            .fetch_error
+            .name()
+            .filter(|_| !result.fetch_error.is_none()),
+        acknowledge_error_code: result.acknowledge_error,
         records: if result.records.is_empty() {
             Records::EMPTY
         } else {

@@ -2,7 +2,7 @@
 
 use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
-    DescribedShare, DescribedShareMember, Reply as GroupReply, Request, ShareHeartbeat,
+    GroupReply, GroupRequest, ShareGroupDescription, ShareHeartbeat, ShareMemberDescription,
 };
 use corelog_wire::kafka::{
     DescribedShareGroup, ErrorCode, ShareGroupDescribeAssignment, ShareGroupDescribeMember,
@@ -11,21 +11,21 @@ use corelog_wire::kafka::{
     ShareGroupHeartbeatTopicPartitions,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::error::coordinator_code;
-use super::groups::ask;
-use super::operations;
-use super::shares::{millis, settings};
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::error::coordinator_error_code;
+use super::authorized_operations;
+use super::groups::send_group_request;
+use super::shares::{saturating_millis, share_settings};
 use crate::connection::Reply;
-use crate::operation::groups::{admit, client, consult};
+use crate::operation::groups::{authorize_group_and_topics, client_identity, send_to_coordinator};
 
 /// Handles ShareGroupHeartbeat: returns the member's epoch, and its assignment if the coordinator
 /// has sent one.
-pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ShareGroupHeartbeatRequest::decode(call.version, call.body())?;
     let topics = request.subscribed_topic_names.as_ref();
-    let group = match admit(
-        &call.rights(),
+    let group = match authorize_group_and_topics(
+        &call.authorizer(),
         request.group_id,
         topics.into_iter().flatten(),
     ) {
@@ -40,7 +40,7 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
     };
     let heartbeat = ShareHeartbeat {
         group: request.group_id.to_owned(),
-        client: client(&call.rights()),
+        client: client_identity(&call.authorizer()),
         member: request.member_id.to_owned(),
         epoch: request.member_epoch,
         rack: request.rack_id.map(str::to_owned),
@@ -48,16 +48,16 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
     };
     // The coordinator's error carries no reason, so determine the reason before the heartbeat is
     // moved.
-    let validation_error = heartbeat.flaw();
-    let group_request = Request::ShareHeartbeat(Box::new(heartbeat));
-    let reply = match consult(&call.context.broker, group, group_request).await {
-        Ok(GroupReply::Beat(reply)) => reply,
+    let validation_error = heartbeat.validation_error();
+    let group_request = GroupRequest::ShareHeartbeat(Box::new(heartbeat));
+    let reply = match send_to_coordinator(&call.context.broker, group, group_request).await {
+        Ok(GroupReply::Heartbeat(reply)) => reply,
         Ok(_) => unreachable!("unexpected reply to a share heartbeat"),
         Err(error) => {
             let message = validation_error.filter(|_| error == Error::InvalidRequest);
             let message = message.map_or_else(|| error.to_string(), str::to_owned);
             return Ok(call.reply(&ShareGroupHeartbeatResponse {
-                error_code: coordinator_code(error),
+                error_code: coordinator_error_code(error),
                 error_message: Some(&message),
                 ..Default::default()
             }));
@@ -76,11 +76,11 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
                 .collect(),
         }
     });
-    let interval = settings(call, request.group_id).heartbeat;
+    let interval = share_settings(call, request.group_id).heartbeat_interval;
     Ok(call.reply(&ShareGroupHeartbeatResponse {
         member_id: Some(&reply.member),
         member_epoch: reply.epoch,
-        heartbeat_interval_ms: millis(interval),
+        heartbeat_interval_ms: saturating_millis(interval),
         assignment,
         ..Default::default()
     }))
@@ -88,23 +88,32 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
 
 /// Handles ShareGroupDescribe. A group fails if its members have a topic that the client may not
 /// describe.
-pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ShareGroupDescribeRequest::decode(call.version, call.body())?;
     let mut results = Vec::new();
     for group in request.group_ids.iter() {
-        let described = described(call, group).await.and_then(|described| {
-            call.rights()
-                .topics(described.members.iter().flat_map(topics))?;
-            Ok(described)
-        });
+        let described = describe_share_group(call, group)
+            .await
+            .and_then(|described| {
+                call.authorizer()
+                    .authorize_topics(described.members.iter().flat_map(member_topic_names))?;
+                Ok(described)
+            });
         results.push((group, described));
     }
     let with_operations = request.include_authorized_operations;
-    let groups = results.iter().map(|(group_id, result)| DescribedShareGroup {
-        group_id,
-        authorized_operations: operations::of_described(call, with_operations, group_id, result),
-        ..row(result)
-    });
+    let groups = results
+        .iter()
+        .map(|(group_id, result)| DescribedShareGroup {
+            group_id,
+            authorized_operations: authorized_operations::for_described_group(
+                call,
+                with_operations,
+                group_id,
+                result,
+            ),
+            ..build_group(result)
+        });
     Ok(call.reply(&ShareGroupDescribeResponse {
         groups: groups.collect(),
         ..Default::default()
@@ -112,8 +121,11 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 }
 
 /// Checks a share group's ACLs, and gets its description from its coordinator.
-pub async fn described/*>describe_share_group*/(call: &Call, group: &str) -> Result<DescribedShare, ErrorCode> {
-    match ask(call, group, Request::DescribeShare(group.to_owned())).await? {
+pub async fn describe_share_group(
+    call: &KafkaCall,
+    group: &str,
+) -> Result<ShareGroupDescription, ErrorCode> {
+    match send_group_request(call, group, GroupRequest::DescribeShare(group.to_owned())).await? {
         GroupReply::DescribedShare(described) => Ok(described),
         _ => unreachable!("expected the description of a share group"),
     }
@@ -121,21 +133,21 @@ pub async fn described/*>describe_share_group*/(call: &Call, group: &str) -> Res
 
 /// Returns the names of a member's subscribed and assigned topics. A deleted topic has no name, and
 /// is skipped.
-fn topics/*>member_topic_names*/(member: &DescribedShareMember) -> impl Iterator<Item = &str> {
+fn member_topic_names(member: &ShareMemberDescription) -> impl Iterator<Item = &str> {
     let assigned = member.assigned.iter().map(|(_, name, _)| name);
     let names = member.topics.iter().chain(assigned).map(String::as_str);
     names.filter(|name| !name.is_empty())
 }
 
 /// Builds one group of the ShareGroupDescribe response from its description or its error.
-fn row/*>build_group*/(result: &Result<DescribedShare, ErrorCode>) -> DescribedShareGroup<'_> {
+fn build_group(result: &Result<ShareGroupDescription, ErrorCode>) -> DescribedShareGroup<'_> {
     match result {
         Ok(described) => DescribedShareGroup {
             group_state: described.state,
             group_epoch: described.epoch,
             assignment_epoch: described.epoch,
             assignor_name: "simple",
-            members: described.members.iter().map(member).collect(),
+            members: described.members.iter().map(build_member).collect(),
             ..Default::default()
         },
         Err(code) => DescribedShareGroup {
@@ -151,7 +163,7 @@ fn row/*>build_group*/(result: &Result<DescribedShare, ErrorCode>) -> DescribedS
 }
 
 /// Builds one member of the ShareGroupDescribe response.
-fn member/*>build_member*/(member: &DescribedShareMember) -> ShareGroupDescribeMember<'_> {
+fn build_member(member: &ShareMemberDescription) -> ShareGroupDescribeMember<'_> {
     let topics = member.assigned.iter();
     ShareGroupDescribeMember {
         member_id: &member.id,

@@ -1,15 +1,17 @@
-//! StreamsGroupHeartbeat, StreamsGroupDescribe (KIP-1071) and StreamsGroupTopologyDescriptionUpdate.
+//! StreamsGroupHeartbeat, StreamsGroupDescribe (KIP-1071) and
+//! StreamsGroupTopologyDescriptionUpdate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::CollectTree;
 use corelog_broker::{AdminReply, AdminRequest};
-use corelog_cluster::{Image, StreamsSettings, TopicSpec};
+use corelog_cluster::{MetadataImage, StreamsSettings, TopicSpec};
 use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
-    DescribedStreams, DescribedStreamsMember, EndpointPartitions, InternalTopic, Reply as GroupReply,
-    Request, Status, StreamsBeat, StreamsHeartbeat, Subtopology, Task, Tasks, Topology, task_ids,
+    EndpointPartitions, GroupReply, GroupRequest, InternalTopic, StreamsCondition,
+    StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult, StreamsMemberDescription,
+    StreamsTask, Subtopology, TaskAssignment, Topology, task_ids,
 };
 use corelog_wire::kafka::{
     Array, DescribedStreamsGroup, DescribedStreamsSubtopology, DescribedStreamsTopology, ErrorCode,
@@ -20,44 +22,44 @@ use corelog_wire::kafka::{
     StreamsTaskIds, StreamsTaskOffset, StreamsTopicPartitions,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::error::{code, coordinator_code};
-use super::admin::admin;
-use super::groups::ask;
-use super::operations;
-use super::shares::millis;
-use crate::access::Needs;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::error::{broker_error_code, coordinator_error_code};
+use super::admin::change_metadata;
+use super::authorized_operations;
+use super::groups::send_group_request;
+use super::shares::saturating_millis;
+use crate::access::RequiredAcls;
 use crate::connection::Reply;
-use crate::operation::groups::{admit, client, consult};
-use crate::operation::{Excess, Mutations};
+use crate::operation::groups::{authorize_group_and_topics, client_identity, send_to_coordinator};
+use crate::operation::{MutationCharge, OverQuotaPolicy};
 
 /// How long a heartbeat waits for the creation of internal topics. If that takes longer, a later
 /// heartbeat finds them.
-const CREATE_MAX/*>CREATE_TOPICS_TIMEOUT*/: Duration = Duration::from_secs(5);
+const CREATE_TOPICS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The memory limit for the decoded tasks that a member reports as its own. All tasks of the
 /// largest group take less.
-const OWNED_BYTES_MAX/*>OWNED_TASKS_BYTES_MAX*/: usize = 8 << 20;
+const OWNED_TASKS_BYTES_MAX: usize = 8 << 20;
 
 /// The first version whose clients know the status of a delayed assignment.
-const STATUSES_VERSION_MIN/*>DELAYED_STATUS_VERSION_MIN*/: i16 = 1;
+const DELAYED_STATUS_VERSION_MIN: i16 = 1;
 
 /// Handles StreamsGroupHeartbeat: passes the heartbeat to the coordinator, and creates the internal
 /// topics that the group lacks.
-pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = StreamsGroupHeartbeatRequest::decode(call.version, call.body())?;
     let error_reply = |error: Error, message: &str| {
         call.reply(&StreamsGroupHeartbeatResponse {
-            error_code: coordinator_code(error),
+            error_code: coordinator_error_code(error),
             error_message: Some(message),
             ..Default::default()
         })
     };
     let topology = request.topology.as_ref().map(Topology::from);
-    let group = match admit(
-        &call.rights(),
+    let group = match authorize_group_and_topics(
+        &call.authorizer(),
         request.group_id,
-        topology.iter().flat_map(topics),
+        topology.iter().flat_map(topology_topic_names),
     ) {
         Ok(group) => group,
         Err(denied) => {
@@ -68,26 +70,26 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
             }));
         }
     };
-    if names_patterns(&request) {
+    if has_source_topic_regex(&request) {
         let message =
             "regular expressions for source topics are not supported, as in Kafka: name each topic";
         return Ok(error_reply(Error::InvalidRequest, message));
     }
-    if owned_bytes(&request) > OWNED_BYTES_MAX {
+    if owned_tasks_bytes(&request) > OWNED_TASKS_BYTES_MAX {
         let message = "the heartbeat has too many tasks, or ids that are too long";
         return Ok(error_reply(Error::InvalidRequest, message));
     }
     let heartbeat = StreamsHeartbeat {
-        client: client(&call.rights()),
+        client: client_identity(&call.authorizer()),
         topology,
-        ..said(&request)
+        ..heartbeat_from_request(&request)
     };
     // The coordinator's error carries no reason, so determine the reason before the heartbeat is
     // moved.
-    let validation_error = heartbeat.flaw();
-    let group_request = Request::StreamsHeartbeat(Box::new(heartbeat));
-    let mut reply = match consult(&call.context.broker, group, group_request).await {
-        Ok(GroupReply::StreamsBeat(reply)) => reply,
+    let validation_error = heartbeat.validation_error();
+    let group_request = GroupRequest::StreamsHeartbeat(Box::new(heartbeat));
+    let mut reply = match send_to_coordinator(&call.context.broker, group, group_request).await {
+        Ok(GroupReply::StreamsHeartbeat(reply)) => reply,
         Ok(_) => unreachable!("unexpected reply to a streams heartbeat"),
         Err(error) => {
             let message = validation_error.filter(|_| error == Error::InvalidRequest);
@@ -95,21 +97,33 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
             return Ok(error_reply(error, &message));
         }
     };
-    if let Some(message) = create(call, &reply.missing).await {
+    if let Some(message) = create_internal_topics(call, &reply.missing_topics).await {
         let missing = reply.statuses.iter_mut();
-        for (_, text) in missing.filter(|(status, _)| *status == Status::MissingInternal) {
+        for (_, text) in
+            missing.filter(|(status, _)| *status == StreamsCondition::MissingInternalTopics)
+        {
             text.push_str(&message);
         }
     }
-    let settings = |image: &Image| image.group_settings(request.group_id).streams;
-    Ok(answer(call, &reply, &call.context.broker.image(settings)))
+    let settings = |image: &MetadataImage| image.group_settings(request.group_id).streams;
+    Ok(build_heartbeat_response(
+        call,
+        &reply,
+        &call.context.broker.image(settings),
+    ))
 }
 
 /// Returns the names of all source, sink, changelog and repartition topics of a topology.
-fn topics/*>topology_topic_names*/(topology: &Topology) -> impl Iterator<Item = &str> {
-    topology.parts.iter().flat_map(|subtopology| {
-        let internal = subtopology.changelogs.iter().chain(&subtopology.repartitions);
-        let names = subtopology.sources.iter().chain(&subtopology.sinks);
+fn topology_topic_names(topology: &Topology) -> impl Iterator<Item = &str> {
+    topology.subtopologies.iter().flat_map(|subtopology| {
+        let internal = subtopology
+            .changelogs
+            .iter()
+            .chain(&subtopology.repartition_sources);
+        let names = subtopology
+            .sources
+            .iter()
+            .chain(&subtopology.repartition_sinks);
         names
             .chain(internal.map(|topic| &topic.name))
             .map(String::as_str)
@@ -117,7 +131,7 @@ fn topics/*>topology_topic_names*/(topology: &Topology) -> impl Iterator<Item = 
 }
 
 /// Whether the heartbeat's topology selects any source topics by a regular expression.
-fn names_patterns/*>has_source_topic_regex*/(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
+fn has_source_topic_regex(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
     let topologies = request.topology.iter();
     let mut subtopologies = topologies.flat_map(|topology| topology.subtopologies.iter());
     subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty())
@@ -125,7 +139,7 @@ fn names_patterns/*>has_source_topic_regex*/(request: &StreamsGroupHeartbeatRequ
 
 /// Returns the memory that the member's tasks take once they are decoded. Each task has a copy of
 /// its subtopology id, which the request has only once.
-fn owned_bytes/*>owned_tasks_bytes*/(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
+fn owned_tasks_bytes(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
     let roles = [
         &request.active_tasks,
         &request.standby_tasks,
@@ -133,15 +147,15 @@ fn owned_bytes/*>owned_tasks_bytes*/(request: &StreamsGroupHeartbeatRequest<'_>)
     ];
     let parts = roles.into_iter().flatten().flat_map(Array::iter);
     let bytes = parts.map(|part| {
-        let task_bytes = size_of::<Task>() + part.subtopology_id.len();
+        let task_bytes = size_of::<StreamsTask>() + part.subtopology_id.len();
         part.partitions.len() * task_bytes
     });
     bytes.sum()
 }
 
 /// Converts the request to the coordinator's heartbeat type, without the client and the topology.
-fn said/*>heartbeat_from_request*/(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
-    let tasks = |parts: &Option<Array<'_, StreamsTaskIds<'_>>>| -> Option<BTreeSet<Task>> {
+fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
+    let tasks = |parts: &Option<Array<'_, StreamsTaskIds<'_>>>| -> Option<BTreeSet<StreamsTask>> {
         let parts = parts.as_ref()?.iter();
         let task_keys = parts.flat_map(|part| {
             let partitions: Vec<i32> = part.partitions.iter().collect();
@@ -176,8 +190,9 @@ fn said/*>heartbeat_from_request*/(request: &StreamsGroupHeartbeatRequest<'_>) -
         endpoints_epoch: request.endpoint_information_epoch,
         instance: request.instance_id.map(str::to_owned),
         rack: request.rack_id.map(str::to_owned),
-        rebalance_ms: (request.rebalance_timeout_ms >= 0).then_some(request.rebalance_timeout_ms),
-        owned: reports_tasks.then(|| Tasks {
+        rebalance_timeout_ms: (request.rebalance_timeout_ms >= 0)
+            .then_some(request.rebalance_timeout_ms),
+        owned: reports_tasks.then(|| TaskAssignment {
             active: tasks(&request.active_tasks).unwrap_or_default(),
             standby: tasks(&request.standby_tasks).unwrap_or_default(),
             warmup: tasks(&request.warmup_tasks).unwrap_or_default(),
@@ -198,19 +213,19 @@ fn said/*>heartbeat_from_request*/(request: &StreamsGroupHeartbeatRequest<'_>) -
 
 /// Creates an application's missing internal topics. If any can't be created, returns the reasons
 /// as a suffix for the heartbeat's status text.
-async fn create/*>create_internal_topics*/(call: &Call, missing: &[InternalTopic]) -> Option<String> {
-    let authorizer = call.rights().needing(Needs::CREATE);
+async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> Option<String> {
+    let authorizer = call.authorizer().requiring(RequiredAcls::CREATE);
     let mut denials = Vec::new();
     let mut missing: Vec<&InternalTopic> = missing.iter().collect();
     missing.retain(|topic| {
-        let denied = authorizer.topic(&topic.name).err();
+        let denied = authorizer.authorize_topic(&topic.name).err();
         denials.extend(denied.iter().map(ToString::to_string));
         denied.is_none()
     });
     let topics = missing.iter().map(|topic| TopicSpec {
         name: topic.name.clone(),
         partitions: topic.partitions,
-        replication: match topic.replication {
+        replication: match topic.replication_factor {
             // The default replication factor is 0 in a topology, and -1 in a new topic.
             0 => -1,
             count => count,
@@ -227,7 +242,7 @@ async fn create/*>create_internal_topics*/(call: &Call, missing: &[InternalTopic
     let mut parts: Vec<_> = topics.map(Ok).collect();
     let broker = &call.context.broker;
     let account = call.session.account();
-    let mutations = Mutations::admit(broker, account, &mut parts, Excess::Refused);
+    let mutations = MutationCharge::admit(broker, account, &mut parts, OverQuotaPolicy::Refuse);
     if parts.iter().any(Result::is_err) {
         denials.push("the quota controller_mutation_rate is used up".into());
     }
@@ -240,10 +255,10 @@ async fn create/*>create_internal_topics*/(call: &Call, missing: &[InternalTopic
         topics,
         validate_only: false,
     };
-    let outcomes = admin(
+    let outcomes = change_metadata(
         call,
         request,
-        CREATE_MAX,
+        CREATE_TOPICS_TIMEOUT,
         indexes.len(),
         |reply| match reply {
             AdminReply::Created(outcomes) => outcomes,
@@ -252,66 +267,80 @@ async fn create/*>create_internal_topics*/(call: &Call, missing: &[InternalTopic
     )
     .await;
     let indexed_outcomes = indexes.into_iter().zip(&outcomes);
-    mutations.charge_quietly(
-        indexed_outcomes.filter_map(|(index, outcome)| Some((index, code(outcome.as_ref().err()?)))),
+    mutations.charge_without_throttling(
+        indexed_outcomes.filter_map(|(index, outcome)| {
+            Some((index, broker_error_code(outcome.as_ref().err()?)))
+        }),
     );
     // Another member's heartbeat may have been faster.
     let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-    let errors = errors.filter(|error| code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
+    let errors = errors.filter(|error| broker_error_code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
     let mut errors: Vec<String> = errors.map(ToString::to_string).chain(denials).collect();
     errors.dedup();
     (!errors.is_empty()).then(|| format!("; not created: {}", errors.join("; ")))
 }
 
 /// Builds the StreamsGroupHeartbeat response from the coordinator's reply and the group's settings.
-fn answer/*>build_heartbeat_response*/(call: &Call, reply: &StreamsBeat, settings: &StreamsSettings) -> Reply {
+fn build_heartbeat_response(
+    call: &KafkaCall,
+    reply: &StreamsHeartbeatResult,
+    settings: &StreamsSettings,
+) -> Reply {
     let tasks = reply.tasks.as_ref();
-    let is_supported =
-        |status: &Status| call.version >= STATUSES_VERSION_MIN || *status != Status::Delayed;
-    let statuses = reply.statuses.iter().filter(|(status, _)| is_supported(status));
+    let is_supported = |status: &StreamsCondition| {
+        call.version >= DELAYED_STATUS_VERSION_MIN || *status != StreamsCondition::AssignmentDelayed
+    };
+    let statuses = reply
+        .statuses
+        .iter()
+        .filter(|(status, _)| is_supported(status));
     let statuses = statuses.map(|(status, status_detail)| StreamsGroupStatus {
-        status_code: number(*status),
+        status_code: status_to_wire(*status),
         status_detail,
     });
     let endpoints = reply.endpoints.as_ref();
     call.reply(&StreamsGroupHeartbeatResponse {
         member_id: &reply.member,
         member_epoch: reply.epoch,
-        heartbeat_interval_ms: millis(settings.heartbeat),
-        acceptable_recovery_lag_legacy: i32::try_from(settings.lag_max).unwrap_or(i32::MAX),
-        task_offset_interval_ms: millis(settings.offsets_interval),
-        acceptable_recovery_lag: settings.lag_max,
+        heartbeat_interval_ms: saturating_millis(settings.heartbeat_interval),
+        acceptable_recovery_lag_legacy: i32::try_from(settings.recovery_lag_max)
+            .unwrap_or(i32::MAX),
+        task_offset_interval_ms: saturating_millis(settings.task_offset_interval),
+        acceptable_recovery_lag: settings.recovery_lag_max,
         status: Some(statuses.collect()),
         active_tasks: tasks.map(|tasks| task_ids(&tasks.active)),
         standby_tasks: tasks.map(|tasks| task_ids(&tasks.standby)),
         warmup_tasks: tasks.map(|tasks| task_ids(&tasks.warmup)),
         endpoint_information_epoch: reply.endpoints_epoch,
-        partitions_by_user_endpoint: endpoints.map(|rows| rows.iter().map(endpoint_row).collect()),
+        partitions_by_user_endpoint: endpoints
+            .map(|rows| rows.iter().map(build_endpoint_partitions).collect()),
         ..Default::default()
     })
 }
 
 /// Returns Kafka's code for the status of a streams group.
-fn number/*>status_to_wire*/(status: Status) -> i8 {
+fn status_to_wire(status: StreamsCondition) -> i8 {
     match status {
-        Status::StaleTopology => 0,
-        Status::MissingSources => 1,
-        Status::WronglyPartitioned => 2,
-        Status::MissingInternal => 3,
-        Status::Shutdown => 4,
-        Status::Delayed => 5,
+        StreamsCondition::StaleTopology => 0,
+        StreamsCondition::MissingSourceTopics => 1,
+        StreamsCondition::IncorrectlyPartitioned => 2,
+        StreamsCondition::MissingInternalTopics => 3,
+        StreamsCondition::Shutdown => 4,
+        StreamsCondition::AssignmentDelayed => 5,
     }
 }
 
 /// Converts a member's host and port for interactive queries to the response's type.
-fn endpoint/*>endpoint_to_wire*/((host, port): &(String, u16)) -> StreamsEndpoint<'_> {
+fn endpoint_to_wire((host, port): &(String, u16)) -> StreamsEndpoint<'_> {
     StreamsEndpoint { host, port: *port }
 }
 
 /// Builds the response's list of the active and standby partitions at one member's endpoint.
-fn endpoint_row/*>build_endpoint_partitions*/(row: &EndpointPartitions) -> StreamsEndpointPartitions<'_> {
+fn build_endpoint_partitions(row: &EndpointPartitions) -> StreamsEndpointPartitions<'_> {
     /// Converts partition indexes by topic name to the response's type.
-    fn partitions/*>partitions_to_wire*/(topics: &BTreeMap<String, Vec<i32>>) -> Array<'_, StreamsTopicPartitions<'_>> {
+    fn partitions_to_wire(
+        topics: &BTreeMap<String, Vec<i32>>,
+    ) -> Array<'_, StreamsTopicPartitions<'_>> {
         let topics = topics.iter();
         topics
             .map(|(topic, partitions)| StreamsTopicPartitions {
@@ -321,40 +350,48 @@ fn endpoint_row/*>build_endpoint_partitions*/(row: &EndpointPartitions) -> Strea
             .collect()
     }
     StreamsEndpointPartitions {
-        user_endpoint: endpoint(&row.endpoint),
-        active_partitions: partitions(&row.active),
-        standby_partitions: partitions(&row.standby),
+        user_endpoint: endpoint_to_wire(&row.endpoint),
+        active_partitions: partitions_to_wire(&row.active),
+        standby_partitions: partitions_to_wire(&row.standby),
     }
 }
 
 /// Handles StreamsGroupDescribe. A group fails if its topology has a topic that the client may not
 /// describe.
-pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = StreamsGroupDescribeRequest::decode(call.version, call.body())?;
     let mut results = Vec::new();
     for group in request.group_ids.iter() {
-        let outcome = ask(call, group, Request::DescribeStreams(group.to_owned())).await;
+        let outcome =
+            send_group_request(call, group, GroupRequest::DescribeStreams(group.to_owned())).await;
         let outcome = outcome.and_then(|reply| {
             if let GroupReply::DescribedStreams(described) = &reply {
-                call.rights()
-                    .topics(described.topology.iter().flat_map(topics))?;
+                call.authorizer()
+                    .authorize_topics(described.topology.iter().flat_map(topology_topic_names))?;
             }
             Ok(reply)
         });
         results.push((group, outcome));
     }
     let with_operations = request.include_authorized_operations;
-    let groups = results.iter().map(|(group_id, result)| DescribedStreamsGroup {
-        group_id,
-        authorized_operations: operations::of_described(call, with_operations, group_id, result),
-        // No description is ever stored, because no heartbeat response requests one.
-        topology_description_status: i8::from(request.include_topology_description),
-        ..match result {
-            Ok(GroupReply::DescribedStreams(described)) => row(described),
-            Ok(_) => unreachable!("expected the description of a streams group"),
-            Err(code) => unknown(*code),
-        }
-    });
+    let groups = results
+        .iter()
+        .map(|(group_id, result)| DescribedStreamsGroup {
+            group_id,
+            authorized_operations: authorized_operations::for_described_group(
+                call,
+                with_operations,
+                group_id,
+                result,
+            ),
+            // No description is ever stored, because no heartbeat response requests one.
+            topology_description_status: i8::from(request.include_topology_description),
+            ..match result {
+                Ok(GroupReply::DescribedStreams(described)) => build_group(described),
+                Ok(_) => unreachable!("expected the description of a streams group"),
+                Err(code) => build_failed_group(*code),
+            }
+        });
     Ok(call.reply(&StreamsGroupDescribeResponse {
         groups: groups.collect(),
         ..Default::default()
@@ -366,9 +403,11 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 /// Kafka stores descriptions only through a plugin, has none by default, and then responds in the
 /// same way. Members send a description only if a heartbeat response requests it, which never
 /// happens here.
-pub(in super::super) async fn update_description(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn update_description(
+    call: &KafkaCall,
+) -> Result<Reply, MalformedRequest> {
     let request = StreamsGroupTopologyDescriptionUpdateRequest::decode(call.version, call.body())?;
-    if let Err(denied) = call.rights().group(request.group_id) {
+    if let Err(denied) = call.authorizer().authorize_group(request.group_id) {
         return Ok(call.reply(&StreamsGroupTopologyDescriptionUpdateResponse {
             error_code: denied.code(),
             error_message: Some(&denied.to_string()),
@@ -385,7 +424,7 @@ pub(in super::super) async fn update_description(call: &Call) -> Result<Reply, M
 }
 
 /// Builds the response's entry for a group that can't be described.
-fn unknown/*>build_failed_group*/(code: ErrorCode) -> DescribedStreamsGroup<'static> {
+fn build_failed_group(code: ErrorCode) -> DescribedStreamsGroup<'static> {
     DescribedStreamsGroup {
         error_code: code,
         error_message: code.name(),
@@ -398,7 +437,7 @@ fn unknown/*>build_failed_group*/(code: ErrorCode) -> DescribedStreamsGroup<'sta
 }
 
 /// Builds one group of the StreamsGroupDescribe response.
-fn row/*>build_group*/(described: &DescribedStreams) -> DescribedStreamsGroup<'_> {
+fn build_group(described: &StreamsGroupDescription) -> DescribedStreamsGroup<'_> {
     let topology = described.topology.as_ref();
     DescribedStreamsGroup {
         group_state: described.state,
@@ -408,32 +447,44 @@ fn row/*>build_group*/(described: &DescribedStreams) -> DescribedStreamsGroup<'_
             epoch: topology.epoch,
             // Null is valid, but Kafka's admin client fails at it.
             subtopologies: Some(if described.ready {
-                topology.parts.iter().map(part).collect()
+                topology
+                    .subtopologies
+                    .iter()
+                    .map(build_subtopology)
+                    .collect()
             } else {
                 Array::EMPTY
             }),
         }),
-        members: described.members.iter().map(member).collect(),
+        members: described.members.iter().map(build_member).collect(),
         assignor_name: Some("sticky"),
         ..Default::default()
     }
 }
 
 /// Builds one subtopology of the StreamsGroupDescribe response.
-fn part/*>build_subtopology*/(subtopology: &Subtopology) -> DescribedStreamsSubtopology<'_> {
+fn build_subtopology(subtopology: &Subtopology) -> DescribedStreamsSubtopology<'_> {
     DescribedStreamsSubtopology {
         subtopology_id: &subtopology.id,
         source_topics: subtopology.sources.iter().map(String::as_str).collect(),
-        repartition_sink_topics: subtopology.sinks.iter().map(String::as_str).collect(),
+        repartition_sink_topics: subtopology
+            .repartition_sinks
+            .iter()
+            .map(String::as_str)
+            .collect(),
         state_changelog_topics: subtopology.changelogs.iter().map(Into::into).collect(),
-        repartition_source_topics: subtopology.repartitions.iter().map(Into::into).collect(),
+        repartition_source_topics: subtopology
+            .repartition_sources
+            .iter()
+            .map(Into::into)
+            .collect(),
     }
 }
 
 /// Builds one member of the StreamsGroupDescribe response.
-fn member/*>build_member*/(member: &DescribedStreamsMember) -> StreamsGroupDescribeMember<'_> {
+fn build_member(member: &StreamsMemberDescription) -> StreamsGroupDescribeMember<'_> {
     /// Converts active, standby and warm-up tasks to the response's type.
-    fn assignment/*>assignment_to_wire*/(tasks: &Tasks) -> StreamsGroupDescribeAssignment<'_> {
+    fn assignment_to_wire(tasks: &TaskAssignment) -> StreamsGroupDescribeAssignment<'_> {
         StreamsGroupDescribeAssignment {
             active_tasks: task_ids(&tasks.active),
             standby_tasks: task_ids(&tasks.standby),
@@ -441,7 +492,9 @@ fn member/*>build_member*/(member: &DescribedStreamsMember) -> StreamsGroupDescr
         }
     }
     /// Converts the offset of each task to the response's type.
-    fn offsets/*>task_offsets_to_wire*/(offsets: &BTreeMap<Task, i64>) -> Array<'_, StreamsTaskOffset<'_>> {
+    fn task_offsets_to_wire(
+        offsets: &BTreeMap<StreamsTask, i64>,
+    ) -> Array<'_, StreamsTaskOffset<'_>> {
         let offsets = offsets.iter();
         offsets
             .map(|((subtopology_id, partition), offset)| StreamsTaskOffset {
@@ -461,12 +514,12 @@ fn member/*>build_member*/(member: &DescribedStreamsMember) -> StreamsGroupDescr
         client_host: &member.client.host,
         topology_epoch: member.topology_epoch,
         process_id: &member.process,
-        user_endpoint: member.endpoint.as_ref().map(endpoint),
+        user_endpoint: member.endpoint.as_ref().map(endpoint_to_wire),
         client_tags: tags.map(|(key, value)| KeyValue { key, value }).collect(),
-        task_offsets: offsets(&member.offsets),
-        task_end_offsets: offsets(&member.end_offsets),
-        assignment: assignment(&member.assigned),
-        target_assignment: assignment(&member.target),
+        task_offsets: task_offsets_to_wire(&member.offsets),
+        task_end_offsets: task_offsets_to_wire(&member.end_offsets),
+        assignment: assignment_to_wire(&member.assigned),
+        target_assignment: assignment_to_wire(&member.target),
         is_classic: false,
     }
 }

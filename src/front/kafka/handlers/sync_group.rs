@@ -1,11 +1,11 @@
 //! SyncGroup: distributes the assignment that the leader of a classic group has computed.
 
 use bytes::Bytes;
-use corelog_coordinator::groups::{Reply as GroupReply, Request, Sync};
+use corelog_coordinator::groups::{GroupReply, GroupRequest, SyncGroupParams};
 use corelog_wire::kafka::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
-use super::super::call::{Call, Malformed};
-use super::groups::{ask, membership};
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::groups::{membership_from_wire, send_group_request};
 use crate::connection::Reply;
 
 /// The first version in which the request must name the group's protocol type and protocol.
@@ -13,7 +13,7 @@ const NAMED_PROTOCOL_VERSION_MIN: i16 = 5;
 
 /// Handles SyncGroup: passes the leader's assignments to the coordinator, and returns this member's
 /// assignment.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = SyncGroupRequest::decode(call.version, call.body())?;
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if call.version >= NAMED_PROTOCOL_VERSION_MIN && !has_protocol {
@@ -25,9 +25,9 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let assignments = request.assignments.iter();
     let assignments =
         assignments.map(|a| (a.member_id.to_owned(), Bytes::copy_from_slice(a.assignment)));
-    let sync = Sync {
+    let sync = SyncGroupParams {
         group: request.group_id.to_owned(),
-        membership: membership(
+        membership: membership_from_wire(
             request.generation_id,
             request.member_id,
             request.group_instance_id,
@@ -37,7 +37,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         assignments: assignments.collect(),
     };
     Ok(
-        match ask(call, request.group_id, Request::Sync(sync)).await {
+        match send_group_request(call, request.group_id, GroupRequest::Sync(sync)).await {
             Ok(GroupReply::Synced(synced)) => call.reply(&SyncGroupResponse {
                 protocol_type: Some(&synced.protocol_type),
                 protocol_name: Some(&synced.protocol),

@@ -1,26 +1,28 @@
 //! AddOffsetsToTxn and EndTxn.
 
-use corelog_coordinator::transactions::{Add, Protocol, Request};
+use corelog_coordinator::transactions::{AddPartitionsParams, TxnProtocol, TxnRequest};
 use corelog_wire::kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, EndTxnRequest, EndTxnResponse, ErrorCode,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::error::coordinator_code;
+use super::super::call::{KafkaCall, MalformedRequest};
+use super::super::error::coordinator_error_code;
 use crate::connection::Reply;
-use crate::operation::transactions::{Transaction, ask, offsets_partition, producer};
+use crate::operation::transactions::{
+    TransactionRef, offsets_partition, producer_from_wire, send_transaction_request,
+};
 
 /// The first version of EndTxn in which each transaction has an epoch of its own (KIP-890).
 const EPOCHS_VERSION_MIN: i16 = 5;
 
 /// Handles AddOffsetsToTxn: adds the partition with a group's offsets to a transaction.
-pub(in super::super) async fn add_offsets(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn add_offsets(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AddOffsetsToTxnRequest::decode(call.version, call.body())?;
     let id = request.transactional_id;
-    let authorizer = call.rights();
+    let authorizer = call.authorizer();
     if let Err(denied) = authorizer
-        .transactional_id(id)
-        .and_then(|()| authorizer.group(request.group_id))
+        .authorize_transactional_id(id)
+        .and_then(|()| authorizer.authorize_group(request.group_id))
     {
         return Ok(call.reply(&AddOffsetsToTxnResponse {
             error_code: denied.code(),
@@ -29,17 +31,17 @@ pub(in super::super) async fn add_offsets(call: &Call) -> Result<Reply, Malforme
     }
     let added = match offsets_partition(&call.context.broker, request.group_id).await {
         Ok(partitions) => {
-            let add = Add {
-                id: id.to_owned(),
-                producer: producer(request.producer_id, request.producer_epoch),
-                protocol: Protocol::Classic,
+            let add = AddPartitionsParams {
+                transactional_id: id.to_owned(),
+                producer: producer_from_wire(request.producer_id, request.producer_epoch),
+                protocol: TxnProtocol::Classic,
                 partitions,
             };
-            ask(&call.context.broker, id, Request::Add(add)).await
+            send_transaction_request(&call.context.broker, id, TxnRequest::AddPartitions(add)).await
         }
         Err(error) => Err(error),
     };
-    let error_code = added.map_or_else(coordinator_code, |_| ErrorCode::NONE);
+    let error_code = added.map_or_else(coordinator_error_code, |_| ErrorCode::NONE);
     Ok(call.reply(&AddOffsetsToTxnResponse {
         error_code,
         ..Default::default()
@@ -47,17 +49,17 @@ pub(in super::super) async fn add_offsets(call: &Call) -> Result<Reply, Malforme
 }
 
 /// Handles EndTxn: commits or aborts a transaction.
-pub(in super::super) async fn end(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn end(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = EndTxnRequest::decode(call.version, call.body())?;
-    let transaction = Transaction {
-        id: request.transactional_id,
-        producer: producer(request.producer_id, request.producer_epoch),
+    let transaction = TransactionRef {
+        transactional_id: request.transactional_id,
+        producer: producer_from_wire(request.producer_id, request.producer_epoch),
         protocol: match call.version {
-            EPOCHS_VERSION_MIN.. => Protocol::Epochs,
-            _ => Protocol::Classic,
+            EPOCHS_VERSION_MIN.. => TxnProtocol::EpochPerTransaction,
+            _ => TxnProtocol::Classic,
         },
     };
-    let ended = transaction.end(&call.rights(), request.committed).await;
+    let ended = transaction.end(&call.authorizer(), request.committed).await;
     Ok(call.reply(&match ended {
         Ok(next) if call.version >= EPOCHS_VERSION_MIN => EndTxnResponse {
             producer_id: next.id.0,

@@ -4,79 +4,97 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use corelog_broker::{Error, FetchPart, Fetched, Isolation, Outcomes, PartitionKey, Source};
+use corelog_broker::{
+    Error, FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes, PartitionKey,
+};
 use corelog_cluster::QuotaKind;
 use corelog_rt::Credit;
 use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::{Patience, Read, code};
+use crate::operation::{FetchOperation, FetchWaitLimit, broker_error_code};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
-const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 4;
+const DECODED_SIZE_FACTOR: u64 = 4;
 /// The most partitions in a Fetch of version 2. Each takes 56 bytes of the response, plus some for
 /// aborted transactions.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
 /// Handles version 1 of Fetch, which always reads uncommitted records.
-pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
+pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
     let request = view.read::<v1::FetchRequest>()?;
-    let read = Read {
-        source: Source::Leader,
+    let read = FetchOperation {
+        source: FetchSource::Leader,
         isolation: Isolation::Uncommitted,
-        parts: request.parts.iter().map(|p| Ok(part(p))).collect(),
+        parts: request
+            .parts
+            .iter()
+            .map(|p| Ok(decode_fetch_part(p)))
+            .collect(),
         wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
         bytes_min: u64::from(request.bytes_min.to_native()),
         bytes_max: u64::from(request.bytes_max.to_native()),
     };
-    let (outcomes, credit) = run(call, read, credit).await;
-    let mut payload = Payload::default();
+    let (outcomes, credit) = read_partitions(call, read, credit).await;
+    let mut payload = FetchPayload::default();
     let parts = outcomes.into_iter();
-    let parts = parts.map(|outcome| older(payload.take(outcome)));
+    let parts = parts.map(|outcome| fetched_to_v1(payload.append(outcome)));
     let parts = parts.collect();
-    let reply = call.reply_with(&v1::FetchResponse { parts }, payload.batches);
-    Ok(hold(reply, credit))
+    let reply = call.reply_with_payload(&v1::FetchResponse { parts }, payload.batches);
+    Ok(attach_credit(reply, credit))
 }
 
 /// Handles version 2 of Fetch, which adds the isolation level.
-pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
+pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
     let request = view.read::<v2::FetchRequest>()?;
     if request.parts.len() > PARTS_MAX {
-        return Err(Malformed::TOO_LONG);
+        return Err(MalformedFrame::TOO_MANY_PARTS);
     }
-    let read = Read {
-        source: Source::Leader,
-        isolation: isolation(request.isolation),
-        parts: request.parts.iter().map(|p| Ok(part(p))).collect(),
+    let read = FetchOperation {
+        source: FetchSource::Leader,
+        isolation: decode_isolation(request.isolation),
+        parts: request
+            .parts
+            .iter()
+            .map(|p| Ok(decode_fetch_part(p)))
+            .collect(),
         wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
         bytes_min: u64::from(request.bytes_min.to_native()),
         bytes_max: u64::from(request.bytes_max.to_native()),
     };
-    let (outcomes, credit) = run(call, read, credit).await;
-    let mut payload = Payload::default();
-    let parts = outcomes.into_iter().map(|outcome| payload.take(outcome));
+    let (outcomes, credit) = read_partitions(call, read, credit).await;
+    let mut payload = FetchPayload::default();
+    let parts = outcomes.into_iter().map(|outcome| payload.append(outcome));
     let parts = parts.collect();
-    let reply = call.reply_with(&v2::FetchResponse { parts }, payload.batches);
-    Ok(hold(reply, credit))
+    let reply = call.reply_with_payload(&v2::FetchResponse { parts }, payload.batches);
+    Ok(attach_credit(reply, credit))
 }
 
 /// Reads the authorized partitions within the client's fetch quota, and charges the quota. Returns
 /// one outcome per partition, and the memory reserved for the records.
-async fn run/*>read_partitions*/(call: &Call, mut read: Read, work: Credit) -> (Outcomes<Fetched>, Option<Credit>) {
-    let wait_limit = Patience::of(call.frame_bytes(), work);
-    let memory = call.context.memory(&call.session);
+async fn read_partitions(
+    call: &NativeCall,
+    mut read: FetchOperation,
+    work: Credit,
+) -> (Outcomes<FetchedPartition>, Option<Credit>) {
+    let wait_limit = FetchWaitLimit::for_request(call.frame_bytes(), work);
+    let memory = call.context.read_memory(&call.session);
     let account = call.session.account();
     read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
     let (outcomes, credit) = read
-        .run_for(&call.rights(), &memory, wait_limit.wait_max)
+        .run_authorized(&call.authorizer(), &memory, wait_limit.wait_max)
         .await;
     if account.is_limited() {
-        let bytes: u64 = outcomes.iter().flatten().map(Fetched::bytes).sum();
+        let bytes: u64 = outcomes.iter().flatten().map(FetchedPartition::bytes).sum();
         account.charge(
             memory.broker.runtime().now(),
             QuotaKind::Fetch,
@@ -87,7 +105,7 @@ async fn run/*>read_partitions*/(call: &Call, mut read: Read, work: Credit) -> (
 }
 
 /// Attaches the memory reservation, if there is one, to the reply until it is sent.
-fn hold/*>attach_credit*/(reply: Reply, credit: Option<Credit>) -> Reply {
+fn attach_credit(reply: Reply, credit: Option<Credit>) -> Reply {
     match credit {
         Some(credit) => reply.holding(credit),
         None => reply,
@@ -95,15 +113,15 @@ fn hold/*>attach_credit*/(reply: Reply, credit: Option<Credit>) -> Reply {
 }
 
 /// Decodes an isolation level. An unknown number means read-committed.
-pub(super) fn isolation/*>decode_isolation*/(number: u8) -> Isolation {
+pub(super) fn decode_isolation(number: u8) -> Isolation {
     match number {
-        v2::UNCOMMITTED => Isolation::Uncommitted,
+        v2::READ_UNCOMMITTED => Isolation::Uncommitted,
         _ => Isolation::Committed,
     }
 }
 
 /// Converts one partition of a request to the broker's form. A negative leader epoch means none.
-pub(super) fn part/*>decode_fetch_part*/(part: &v1::ArchivedFetchPart) -> FetchPart {
+pub(super) fn decode_fetch_part(part: &v1::ArchivedFetchPart) -> FetchPart {
     let epoch = part.epoch.to_native();
     FetchPart {
         key: PartitionKey {
@@ -118,17 +136,20 @@ pub(super) fn part/*>decode_fetch_part*/(part: &v1::ArchivedFetchPart) -> FetchP
 
 /// The record batches of a response, concatenated in the order of its partitions.
 #[derive(Default)]
-pub(in super::super) struct Payload/*>FetchPayload*/ {
+pub(in super::super) struct FetchPayload {
     pub(in super::super) batches: Vec<Bytes>,
     /// The total size of the batches. The limit on a response keeps it far below 4 GiB.
     pub(in super::super) bytes: u32,
 }
 
-impl Payload {
+impl FetchPayload {
     /// Appends a partition's batches to the payload, and returns the response entry with their
     /// position, or with the error.
-    pub(in super::super) fn take/*>append*/(&mut self, outcome: Result<Fetched, Error>) -> v2::Fetched {
-        let empty = v2::Fetched {
+    pub(in super::super) fn append(
+        &mut self,
+        outcome: Result<FetchedPartition, Error>,
+    ) -> v2::FetchedPart {
+        let empty = v2::FetchedPart {
             error: 0,
             high_watermark: -1,
             last_stable: -1,
@@ -142,11 +163,11 @@ impl Payload {
                 let bytes = u32::try_from(fetched.bytes()).unwrap_or(u32::MAX);
                 self.bytes = self.bytes.saturating_add(bytes);
                 self.batches.extend(fetched.batches);
-                let aborted = fetched.aborted.iter().map(|aborted| v2::Aborted {
+                let aborted = fetched.aborted.iter().map(|aborted| v2::AbortedTxn {
                     producer: aborted.producer.0,
-                    first: aborted.first.0,
+                    first: aborted.first_offset.0,
                 });
-                v2::Fetched {
+                v2::FetchedPart {
                     high_watermark: fetched.high_watermark.0,
                     last_stable: fetched.last_stable.0,
                     log_start: fetched.log_start.0,
@@ -160,8 +181,8 @@ impl Payload {
                     Error::OffsetOutOfRange { start, end } => (start.0, end.0),
                     _ => (-1, -1),
                 };
-                v2::Fetched {
-                    error: code(&error).0,
+                v2::FetchedPart {
+                    error: broker_error_code(&error).0,
                     high_watermark,
                     log_start,
                     ..empty
@@ -172,8 +193,8 @@ impl Payload {
 }
 
 /// Converts a partition's response entry to version 1, which has no transaction fields.
-pub(in super::super) fn older/*>fetched_to_v1*/(fetched: v2::Fetched) -> v1::Fetched {
-    v1::Fetched {
+pub(in super::super) fn fetched_to_v1(fetched: v2::FetchedPart) -> v1::FetchedPart {
+    v1::FetchedPart {
         error: fetched.error,
         high_watermark: fetched.high_watermark,
         log_start: fetched.log_start,

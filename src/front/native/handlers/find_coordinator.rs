@@ -1,23 +1,23 @@
 //! FindCoordinator: the node and the core that coordinate a group or a transactional id.
 
-use corelog_coordinator::{Error, Kind};
+use corelog_coordinator::{CoordinatorKind, Error};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::groups::{
-    FindCoordinatorRequest, FindCoordinatorResponse, GROUP, TRANSACTION,
+    FindCoordinatorRequest, FindCoordinatorResponse, KEY_KIND_GROUP, KEY_KIND_TRANSACTION,
 };
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{MalformedFrame, NativeCall};
 use super::super::routes;
-use super::names::name;
+use super::names::validate_name;
 use crate::connection::Reply;
 use crate::operation::groups::coordinator_partition;
-use crate::operation::{Fault, await_leaders};
+use crate::operation::{ApiError, await_leaders};
 
 /// Handles a FindCoordinator request.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
     let view = call.view()?;
     let request = view.read::<FindCoordinatorRequest>()?;
-    let result = find(call, request.kind, &request.key).await;
+    let result = find_coordinator(call, request.kind, &request.key).await;
     let response = result.unwrap_or_else(|error| FindCoordinatorResponse {
         error: error.code.0,
         message: error.message.unwrap_or_default(),
@@ -28,26 +28,30 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 /// Looks up the node and core that coordinate the group or transactional id `key`.
-async fn find/*>find_coordinator*/(call: &Call, kind: u8, key: &str) -> Result<FindCoordinatorResponse, Fault> {
+async fn find_coordinator(
+    call: &NativeCall,
+    kind: u8,
+    key: &str,
+) -> Result<FindCoordinatorResponse, ApiError> {
     let kind = match kind {
-        GROUP => Kind::Groups,
-        TRANSACTION => Kind::Transactions,
+        KEY_KIND_GROUP => CoordinatorKind::Groups,
+        KEY_KIND_TRANSACTION => CoordinatorKind::Transactions,
         _ => {
             let message = "the kind must be 0 for a group, or 1 for a transactional id";
-            return Err(Fault::new(ErrorCode::INVALID_REQUEST, message));
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
     };
-    let partition = coordinator_partition(&call.rights(), kind, name(key)?).await?;
+    let partition = coordinator_partition(&call.authorizer(), kind, validate_name(key)?).await?;
     let broker = &call.context.broker;
     // Wait for a liveness check and for a running election, so that the response doesn't name a
     // node that has just stopped.
-    call.context.roll_calls.take(broker).await;
+    call.context.roll_calls.probe(broker).await;
     await_leaders(broker, &[partition]).await;
     let leader = routes::leader(broker, &call.context.address, partition);
     let (node, core) = leader.ok_or(Error::Unavailable)?;
     if node.port == 0 {
         let message = format!("the coordinator, node {}, has no native listener", node.id);
-        return Err(Fault::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, message));
+        return Err(ApiError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, message));
     }
     Ok(FindCoordinatorResponse {
         error: 0,

@@ -3,22 +3,22 @@
 
 use corelog_cluster::{ResourceType, is_internal};
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
+use corelog_wire::native::v1::{ApiVersionRange, HelloRequest, HelloResponse};
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
 use corelog_wire::native::{Api, ApiRange};
 
-use super::super::call::{Call, Malformed};
-use super::super::context::Context;
-use super::map::Map;
+use super::super::call::{MalformedFrame, NativeCall};
+use super::super::context::NativeContext;
+use super::topic_list::BoundedTopicList;
 use crate::connection::Reply;
 
 /// The memory to reserve for building and encoding a response with all topics.
-const WORK_BYTES/*>RESPONSE_MEMORY_BYTES*/: u64 = 2 << 20;
+const RESPONSE_MEMORY_BYTES: u64 = 2 << 20;
 
 /// Handles version 1 of Hello: stores the client id, and responds with as many of the visible
 /// topics as fit.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(WORK_BYTES).await;
+pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call.reserve_memory(RESPONSE_MEMORY_BYTES).await;
     let view = call.view()?;
     let hello = view.read::<HelloRequest>()?;
     call.session.account().set_client_id(hello.client.as_str());
@@ -29,35 +29,38 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         "hello"
     );
     let context = &call.context;
-    let authorizer = call.rights();
+    let authorizer = call.authorizer();
     let ids: Vec<_> = context.broker.image(|image| {
         let topics = image.topics().filter(|topic| !is_internal(&topic.name));
-        let topics = topics.filter(|topic| authorizer.sees(image, ResourceType::Topic, &topic.name));
+        let topics =
+            topics.filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name));
         topics.map(|topic| topic.id).collect()
     });
-    let mut topic_list = Map::of_version_1();
+    let mut topic_list = BoundedTopicList::for_v1();
     for id in ids {
-        if topic_list.is_cut {
+        if topic_list.is_truncated {
             break;
         }
         topic_list.add(&context.broker, id);
     }
     let response = HelloResponse {
-        topics: topic_list.into_version_1(),
-        ..answer(context)
+        topics: topic_list.into_v1(),
+        ..base_response(context)
     };
     Ok(call.reply(&response).holding(credit))
 }
 
 /// Refuses a login request on a listener without SASL. Real logins are handled in
 /// `native/login.rs`.
-pub(in super::super) async fn needless_login/*>handle_unexpected_login*/(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_unexpected_login(
+    call: &NativeCall,
+) -> Result<Reply, MalformedFrame> {
     call.view()?.read::<LoginRequest>()?;
-    Ok(call.reply(&no_login()))
+    Ok(call.reply(&unexpected_login_response()))
 }
 
 /// Builds the ILLEGAL_SASL_STATE response to a login that is not expected.
-pub(in super::super) fn no_login/*>unexpected_login_response*/() -> LoginResponse {
+pub(in super::super) fn unexpected_login_response() -> LoginResponse {
     let message = "no login is due: this listener has no SASL, or the client has logged in already";
     login_response(ErrorCode::ILLEGAL_SASL_STATE, message)
 }
@@ -74,7 +77,7 @@ pub(in super::super) fn login_response(error: ErrorCode, message: &str) -> Login
 }
 
 /// Builds a Hello response that describes this node, without any topics.
-fn answer/*>base_response*/(context: &Context) -> HelloResponse {
+fn base_response(context: &NativeContext) -> HelloResponse {
     let broker = &context.broker;
     HelloResponse {
         error: 0,
@@ -83,9 +86,9 @@ fn answer/*>base_response*/(context: &Context) -> HelloResponse {
         cluster: broker
             .image(|image| image.cluster_id())
             .map_or([0; 16], |id| id.0),
-        ranges: ranges(),
+        ranges: supported_versions(),
         host: context.address.host.clone(),
-        ports: context.address.ports(broker.cores()),
+        ports: context.address.ports(broker.core_count()),
         core: broker.core().0,
         payload_bytes_max: context.payload_bytes_max,
         topics: Vec::new(),
@@ -93,17 +96,17 @@ fn answer/*>base_response*/(context: &Context) -> HelloResponse {
 }
 
 /// Returns the range of versions that this build supports for each API.
-pub(in super::super) fn ranges/*>supported_versions*/() -> Vec<Range> {
+pub(in super::super) fn supported_versions() -> Vec<ApiVersionRange> {
     let range = |api: Api| {
         let ApiRange { api, min, max } = api.range();
-        Range { api, min, max }
+        ApiVersionRange { api, min, max }
     };
     Api::ALL.into_iter().map(range).collect()
 }
 
 /// Replies to a request with an unsupported API or version. The response is a Hello of version 1,
 /// which every client can read, with UNSUPPORTED_VERSION and all supported versions.
-pub(in super::super) fn unsupported/*>reply_unsupported*/(call: &Call) -> Reply {
+pub(in super::super) fn reply_unsupported(call: &NativeCall) -> Reply {
     let api = call.header.api;
     let version = call.header.version;
     let message = match Api::from_number(api).map(Api::range) {
@@ -116,6 +119,6 @@ pub(in super::super) fn unsupported/*>reply_unsupported*/(call: &Call) -> Reply 
     call.reply(&HelloResponse {
         error: ErrorCode::UNSUPPORTED_VERSION.0,
         message,
-        ..answer(&call.context)
+        ..base_response(&call.context)
     })
 }

@@ -2,20 +2,20 @@
 
 use corelog_wire::native::v1::{InitProducerRequest, InitProducerResponse};
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::code;
+use crate::operation::broker_error_code;
 
 /// Handles an InitProducer request: responds with a new producer id and epoch.
-pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
     call.view()?.read::<InitProducerRequest>()?;
-    let allocated = match call.rights().producer_id() {
+    let allocated = match call.authorizer().authorize_idempotent_producer() {
         Ok(()) => call
             .context
             .broker
-            .producer_id()
+            .allocate_producer_id()
             .await
-            .map_err(|error| code(&error)),
+            .map_err(|error| broker_error_code(&error)),
         Err(denied) => Err(denied.code()),
     };
     let response = match allocated {

@@ -1,18 +1,20 @@
 //! ListOffsets: finds a partition's earliest or latest offset, or an offset by timestamp.
 
 use corelog_base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
-use corelog_broker::{Error, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey};
+use corelog_broker::{
+    Error, Isolation, ListOffsetPart, OffsetLookupResult, OffsetQuery, PartitionKey,
+};
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::{ArchivedListPart, Listed};
+use corelog_wire::native::v1::{ArchivedListOffsetsPart, ListedPart};
 use corelog_wire::native::{v1, v2};
 
-use super::super::call::{Call, Malformed};
-use super::fetch::isolation;
+use super::super::call::{MalformedFrame, NativeCall};
+use super::fetch::decode_isolation;
 use crate::connection::Reply;
-use crate::operation::{ask_leaders, code};
+use crate::operation::{broker_error_code, query_leaders};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
-const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 6;
+const DECODED_SIZE_FACTOR: u64 = 6;
 
 /// The special timestamp that requests the latest offset, as in Kafka.
 const LATEST_TIMESTAMP: i64 = -1;
@@ -22,22 +24,26 @@ const EARLIEST_TIMESTAMP: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 
 /// Handles version 1 of ListOffsets, which includes uncommitted records.
-pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
+pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
     let request = view.read::<v1::ListOffsetsRequest>()?;
-    let parts = find(call, &request.parts, Isolation::Uncommitted).await;
+    let parts = look_up_offsets(call, &request.parts, Isolation::Uncommitted).await;
     Ok(call
         .reply(&v1::ListOffsetsResponse { parts })
         .holding(credit))
 }
 
 /// Handles version 2 of ListOffsets, which adds the isolation level.
-pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
+pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
     let request = view.read::<v2::ListOffsetsRequest>()?;
-    let parts = find(call, &request.parts, isolation(request.isolation)).await;
+    let parts = look_up_offsets(call, &request.parts, decode_isolation(request.isolation)).await;
     Ok(call
         .reply(&v2::ListOffsetsResponse { parts })
         .holding(credit))
@@ -45,28 +51,33 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
 
 /// Authorizes and looks up the requested offsets. Returns one response entry per partition, in the
 /// request's order.
-async fn find/*>look_up_offsets*/(call: &Call, parts: &[ArchivedListPart], isolation: Isolation) -> Vec<Listed> {
+async fn look_up_offsets(
+    call: &NativeCall,
+    parts: &[ArchivedListOffsetsPart],
+    isolation: Isolation,
+) -> Vec<ListedPart> {
     let requested = parts.iter().map(|requested| {
-        call.rights().topic_id(TopicId(requested.topic))?;
-        part(requested, isolation).ok_or(ErrorCode::INVALID_REQUEST)
+        call.authorizer()
+            .authorize_topic_id(TopicId(requested.topic))?;
+        decode_part(requested, isolation).ok_or(ErrorCode::INVALID_REQUEST)
     });
-    let requested: Vec<Result<OffsetPart, ErrorCode>> = requested.collect();
+    let requested: Vec<Result<ListOffsetPart, ErrorCode>> = requested.collect();
     let valid = requested.iter().flatten().copied().collect();
     let broker = &call.context.broker;
     let query = async |parts| broker.list_offsets(parts).await;
-    let outcomes = ask_leaders(broker, valid, |part: &OffsetPart| part.key, query).await;
+    let outcomes = query_leaders(broker, valid, |part: &ListOffsetPart| part.key, query).await;
     let mut outcomes = outcomes.into_iter();
     // The broker saw only the valid partitions, so merge its outcomes with the refusals.
     let parts = requested.iter().map(|part| match part {
-        Ok(_) => listed(outcomes.next().unwrap_or(Err(Error::Stopping))),
-        Err(code) => failed(*code),
+        Ok(_) => response_entry(outcomes.next().unwrap_or(Err(Error::Stopping))),
+        Err(code) => error_entry(*code),
     });
     parts.collect()
 }
 
 /// Converts one partition of a request to the broker's query. Returns `None` for a negative
 /// timestamp without a meaning.
-fn part/*>decode_part*/(part: &ArchivedListPart, isolation: Isolation) -> Option<OffsetPart> {
+fn decode_part(part: &ArchivedListOffsetsPart, isolation: Isolation) -> Option<ListOffsetPart> {
     let query = match part.time.to_native() {
         time @ 0.. => OffsetQuery::AtTime(TimestampMs(time)),
         LATEST_TIMESTAMP => OffsetQuery::Latest,
@@ -75,7 +86,7 @@ fn part/*>decode_part*/(part: &ArchivedListPart, isolation: Isolation) -> Option
         _ => return None,
     };
     let epoch = part.epoch.to_native();
-    Some(OffsetPart {
+    Some(ListOffsetPart {
         key: PartitionKey {
             topic: TopicId(part.topic),
             partition: PartitionIndex(part.partition.to_native()),
@@ -87,21 +98,21 @@ fn part/*>decode_part*/(part: &ArchivedListPart, isolation: Isolation) -> Option
 }
 
 /// Converts the outcome of one offset lookup to its response entry.
-fn listed/*>response_entry*/(outcome: Result<OffsetFound, Error>) -> Listed {
+fn response_entry(outcome: Result<OffsetLookupResult, Error>) -> ListedPart {
     match outcome {
-        Ok(located) => Listed {
+        Ok(located) => ListedPart {
             error: 0,
             offset: located.offset.0,
             time: located.timestamp.0,
             epoch: located.epoch.0,
         },
-        Err(error) => failed(code(&error)),
+        Err(error) => error_entry(broker_error_code(&error)),
     }
 }
 
 /// Builds the response entry of a partition whose lookup has failed.
-fn failed/*>error_entry*/(code: ErrorCode) -> Listed {
-    Listed {
+fn error_entry(code: ErrorCode) -> ListedPart {
+    ListedPart {
         error: code.0,
         offset: -1,
         time: -1,

@@ -8,17 +8,17 @@ use corelog_cluster::ResourceType;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{v1, v2};
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{MalformedFrame, NativeCall};
 use super::super::routes::nodes;
-use super::map::Map;
+use super::topic_list::BoundedTopicList;
 use crate::connection::Reply;
 use crate::operation;
 
 /// The memory to reserve for building and encoding a response with all topics.
-pub(super) const WORK_BYTES/*>RESPONSE_MEMORY_BYTES*/: u64 = 2 << 20;
+pub(super) const RESPONSE_MEMORY_BYTES: u64 = 2 << 20;
 
 /// The fields of a Metadata request of any version.
-struct Asked/*>MetadataQuery*/<'a> {
+struct MetadataQuery<'a> {
     /// The requested topics, or `None` for all topics.
     names: Option<Vec<&'a str>>,
     /// Whether to create the named topics that don't exist.
@@ -26,36 +26,40 @@ struct Asked/*>MetadataQuery*/<'a> {
 }
 
 /// Handles version 1 of Metadata, whose response lists no nodes.
-pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(WORK_BYTES + call.frame_bytes()).await;
+pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(RESPONSE_MEMORY_BYTES + call.frame_bytes())
+        .await;
     let view = call.view()?;
     let request = view.read::<v1::MetadataRequest>()?;
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
-    let mut topic_list = Map::of_version_1();
+    let mut topic_list = BoundedTopicList::for_v1();
     let create = request.create;
-    fill(call, Asked { names, create }, &mut topic_list).await;
-    let (error, message) = outcome(&topic_list);
+    collect_topics(call, MetadataQuery { names, create }, &mut topic_list).await;
+    let (error, message) = response_error(&topic_list);
     let response = v1::MetadataResponse {
         error,
         message,
-        topics: topic_list.into_version_1(),
+        topics: topic_list.into_v1(),
     };
     Ok(call.reply(&response).holding(credit))
 }
 
 /// Handles version 2 of Metadata without the `watch` flag. `watch.rs` handles requests that set it.
-pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(WORK_BYTES + call.frame_bytes()).await;
+pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(RESPONSE_MEMORY_BYTES + call.frame_bytes())
+        .await;
     let view = call.view()?;
     let request = view.read::<v2::MetadataRequest>()?;
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
     let nodes = nodes(&call.context.broker, &call.context.address);
-    let mut topic_list = Map::beside(&nodes);
+    let mut topic_list = BoundedTopicList::for_v2(&nodes);
     let create = request.create;
-    fill(call, Asked { names, create }, &mut topic_list).await;
-    let (error, message) = outcome(&topic_list);
+    collect_topics(call, MetadataQuery { names, create }, &mut topic_list).await;
+    let (error, message) = response_error(&topic_list);
     let response = v2::MetadataResponse {
         error,
         message,
@@ -67,14 +71,19 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
 
 /// Adds the requested topics to the list, and first creates missing ones if requested. A named
 /// topic that is forbidden or unknown gets an error entry.
-async fn fill/*>collect_topics*/(call: &Call, query: Asked<'_>, topic_list: &mut Map) {
+async fn collect_topics(
+    call: &NativeCall,
+    query: MetadataQuery<'_>,
+    topic_list: &mut BoundedTopicList,
+) {
     let broker = &call.context.broker;
-    let authorizer = call.rights();
+    let authorizer = call.authorizer();
     match query.names {
         None => {
             let ids: Vec<TopicId> = broker.image(|image| {
                 let topics = image.topics();
-                let topics = topics.filter(|t| authorizer.sees(image, ResourceType::Topic, &t.name));
+                let topics =
+                    topics.filter(|t| authorizer.is_visible(image, ResourceType::Topic, &t.name));
                 topics.map(|topic| topic.id).collect()
             });
             ids.into_iter().for_each(|id| topic_list.add(broker, id));
@@ -85,7 +94,7 @@ async fn fill/*>collect_topics*/(call: &Call, query: Asked<'_>, topic_list: &mut
             let names: Vec<(&str, bool)> = names
                 .into_iter()
                 .filter(|name| seen.insert(*name))
-                .map(|name| (name, authorizer.topic(name).is_ok()))
+                .map(|name| (name, authorizer.authorize_topic(name).is_ok()))
                 .collect();
             let find = |name: &str| broker.image(|image| image.topic_named(name).map(|t| t.id));
             let allowed = names
@@ -98,16 +107,18 @@ async fn fill/*>collect_topics*/(call: &Call, query: Asked<'_>, topic_list: &mut
             }
             // `missing` is lazy, so it now skips the topics that the catch-up has brought.
             let refused = if query.create {
-                operation::create_missing(&authorizer, missing).await
+                operation::auto_create_topics(&authorizer, missing).await
             } else {
                 Default::default()
             };
             for (name, is_allowed) in names {
                 let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 match find(name) {
-                    _ if !is_allowed => topic_list.add_failed(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+                    _ if !is_allowed => {
+                        topic_list.add_error(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+                    }
                     Some(id) => topic_list.add(broker, id),
-                    None => topic_list.add_failed(name, *refused.get(name).unwrap_or(&unknown)),
+                    None => topic_list.add_error(name, *refused.get(name).unwrap_or(&unknown)),
                 }
             }
         }
@@ -116,9 +127,10 @@ async fn fill/*>collect_topics*/(call: &Call, query: Asked<'_>, topic_list: &mut
 
 /// Returns the response's error code and message: MESSAGE_TOO_LARGE if the list is truncated, and
 /// otherwise none.
-fn outcome/*>response_error*/(topic_list: &Map) -> (i16, String) {
-    let message = "the metadata of all topics doesn't fit one response: request fewer topics, by name";
-    if topic_list.is_cut {
+fn response_error(topic_list: &BoundedTopicList) -> (i16, String) {
+    let message =
+        "the metadata of all topics doesn't fit one response: request fewer topics, by name";
+    if topic_list.is_truncated {
         (ErrorCode::MESSAGE_TOO_LARGE.0, message.to_owned())
     } else {
         (ErrorCode::NONE.0, String::new())

@@ -3,59 +3,64 @@
 //! Coordinators store them in Kafka's formats, and return them to Kafka's clients. An archive can
 //! hold longer strings than those formats, so each name is checked here first.
 
-use corelog_coordinator::groups::Membership;
-use corelog_coordinator::transactions::Protocol;
+use corelog_coordinator::groups::MemberIdentity;
+use corelog_coordinator::transactions::TxnProtocol;
 use corelog_wire::kafka::{ErrorCode, STRING_BYTES_MAX};
-use corelog_wire::native::groups::ArchivedMember;
-use corelog_wire::native::transactions::ArchivedProducer;
+use corelog_wire::native::groups::ArchivedGroupMemberIdentity;
+use corelog_wire::native::transactions::ArchivedTxnProducer;
 
-use crate::operation::Fault;
-use crate::operation::transactions::{Transaction, producer};
+use crate::operation::ApiError;
+use crate::operation::transactions::{TransactionRef, producer_from_wire};
 
 /// The error for a name or an id that exceeds the length limit of Kafka's strings.
-pub(super) struct TooLong/*>NameTooLong*/;
+pub(super) struct NameTooLong;
 
 /// Returns `text` if it is short enough for a string of Kafka's protocol.
-pub(super) fn name/*>validate_name*/(text: &str) -> Result<&str, TooLong> {
+pub(super) fn validate_name(text: &str) -> Result<&str, NameTooLong> {
     (text.len() <= STRING_BYTES_MAX)
         .then_some(text)
-        .ok_or(TooLong)
+        .ok_or(NameTooLong)
 }
 
 /// Returns a member's group id and its identity in that group, after checking the lengths of the
 /// names.
-pub(super) fn member/*>decode_member*/(member: &ArchivedMember) -> Result<(&str, Membership), TooLong> {
-    let instance = member.instance.as_ref().map(|id| name(id.as_str()));
-    let membership = Membership {
+pub(super) fn decode_member(
+    member: &ArchivedGroupMemberIdentity,
+) -> Result<(&str, MemberIdentity), NameTooLong> {
+    let instance = member
+        .instance
+        .as_ref()
+        .map(|id| validate_name(id.as_str()));
+    let membership = MemberIdentity {
         generation: member.epoch.to_native(),
-        member: name(&member.id)?.to_owned(),
+        member: validate_name(&member.id)?.to_owned(),
         instance: instance.transpose()?.map(str::to_owned),
     };
-    Ok((name(&member.group)?, membership))
+    Ok((validate_name(&member.group)?, membership))
 }
 
 /// Builds the reference to a producer's transaction, after checking the length of the transactional
 /// id.
-pub(super) fn transaction/*>decode_transaction*/<'a>(
+pub(super) fn decode_transaction<'a>(
     id: &'a str,
-    archived: &ArchivedProducer,
-) -> Result<Transaction<'a>, TooLong> {
-    Ok(Transaction {
-        id: name(id)?,
-        producer: producer(archived.id.to_native(), archived.epoch.to_native()),
-        protocol: Protocol::Epochs,
+    archived: &ArchivedTxnProducer,
+) -> Result<TransactionRef<'a>, NameTooLong> {
+    Ok(TransactionRef {
+        transactional_id: validate_name(id)?,
+        producer: producer_from_wire(archived.id.to_native(), archived.epoch.to_native()),
+        protocol: TxnProtocol::EpochPerTransaction,
     })
 }
 
-impl From<TooLong> for ErrorCode {
-    fn from(_: TooLong) -> Self {
+impl From<NameTooLong> for ErrorCode {
+    fn from(_: NameTooLong) -> Self {
         ErrorCode::INVALID_REQUEST
     }
 }
 
-impl From<TooLong> for Fault {
-    fn from(error: TooLong) -> Self {
+impl From<NameTooLong> for ApiError {
+    fn from(error: NameTooLong) -> Self {
         let message = format!("an id or a name may have at most {STRING_BYTES_MAX} bytes");
-        Fault::new(error.into(), message)
+        ApiError::new(error.into(), message)
     }
 }

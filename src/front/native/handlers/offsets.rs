@@ -1,95 +1,123 @@
 //! OffsetCommit, TxnOffsetCommit and OffsetFetch: the committed offsets of consumer groups.
 
 use corelog_base::{LeaderEpoch, Offset, TopicId};
-use corelog_coordinator::groups::{Commit, CommitPartition, Request};
+use corelog_coordinator::groups::{CommitPartition, GroupRequest, OffsetCommitParams};
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::META_BYTES_MAX;
 use corelog_wire::native::groups::{
-    ArchivedOffsetCommitRequest, ArchivedOffsetFetchRequest, Committed, OffsetCommitRequest,
+    ArchivedOffsetCommitRequest, ArchivedOffsetFetchRequest, CommittedPart, OffsetCommitRequest,
     OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use corelog_wire::native::transactions::{
     ArchivedTxnOffsetCommitRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
-use super::super::call::{Call, Malformed};
-use super::names::{member, name, transaction};
+use super::super::call::{MalformedFrame, NativeCall};
+use super::names::{decode_member, decode_transaction, validate_name};
 use crate::connection::Reply;
-use crate::operation::offsets::{self, Refusals, Wanted};
-use crate::operation::{Rights, TopicRef, coordinator_code, groups};
+use crate::operation::offsets::{self, OffsetCommitFilter, TopicOffsetsRequest};
+use crate::operation::{Authorizer, TopicRef, coordinator_error_code, groups};
 
 /// The memory to reserve for a decoded commit, as a multiple of its frame's size.
-const COMMIT_WORK_TIMES/*>COMMIT_DECODED_SIZE_FACTOR*/: u64 = 8;
+const COMMIT_DECODED_SIZE_FACTOR: u64 = 8;
 /// The memory to reserve for an OffsetFetch, as a multiple of its frame's size. It is high because
 /// the request names a partition in 4 bytes.
-const FETCH_WORK_TIMES/*>FETCH_DECODED_SIZE_FACTOR*/: u64 = 32;
+const FETCH_DECODED_SIZE_FACTOR: u64 = 32;
 /// The most partitions in an OffsetFetch: as many as fit the response, at 16 bytes each.
-const FETCHED_MAX/*>FETCH_PARTITIONS_MAX*/: usize = META_BYTES_MAX as usize / 16 - 1;
+const FETCH_PARTITIONS_MAX: usize = META_BYTES_MAX as usize / 16 - 1;
 
 /// The error code of each partition of an offset commit, or the error that failed the whole commit.
-type Outcome/*>CommitResult*/ = Result<Vec<ErrorCode>, ErrorCode>;
+type CommitResult = Result<Vec<ErrorCode>, ErrorCode>;
 
 /// Handles an OffsetCommit request.
-pub(in super::super) async fn commit(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * COMMIT_WORK_TIMES).await;
+pub(in super::super) async fn commit(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
-    let outcome = store(&call.rights(), view.read::<OffsetCommitRequest>()?).await;
-    let response = told(ApiKey::OffsetCommit, outcome);
+    let outcome = commit_offsets(&call.authorizer(), view.read::<OffsetCommitRequest>()?).await;
+    let response = build_commit_response(ApiKey::OffsetCommit, outcome);
     Ok(call.reply(&response).holding(credit))
 }
 
 /// Handles a TxnOffsetCommit request.
-pub(in super::super) async fn commit_in_transaction(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * COMMIT_WORK_TIMES).await;
+pub(in super::super) async fn commit_in_transaction(
+    call: &NativeCall,
+) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
-    let outcome = stage(&call.rights(), view.read::<TxnOffsetCommitRequest>()?).await;
-    let offsets = told(ApiKey::TxnOffsetCommit, outcome);
+    let outcome =
+        commit_transactional_offsets(&call.authorizer(), view.read::<TxnOffsetCommitRequest>()?)
+            .await;
+    let offsets = build_commit_response(ApiKey::TxnOffsetCommit, outcome);
     Ok(call
         .reply(&TxnOffsetCommitResponse { offsets })
         .holding(credit))
 }
 
 /// Handles an OffsetFetch request.
-pub(in super::super) async fn fetch(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(call.frame_bytes() * FETCH_WORK_TIMES).await;
+pub(in super::super) async fn fetch(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call
+        .reserve_memory(call.frame_bytes() * FETCH_DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
-    let (error, parts) = match find(&call.rights(), view.read::<OffsetFetchRequest>()?).await {
-        Ok(parts) => (0, parts),
-        Err(code) => (ApiKey::OffsetFetch.newest_code(code).0, Vec::new()),
-    };
+    let (error, parts) =
+        match fetch_committed_offsets(&call.authorizer(), view.read::<OffsetFetchRequest>()?).await
+        {
+            Ok(parts) => (0, parts),
+            Err(code) => (
+                ApiKey::OffsetFetch.code_in_newest_version(code).0,
+                Vec::new(),
+            ),
+        };
     Ok(call
         .reply(&OffsetFetchResponse { error, parts })
         .holding(credit))
 }
 
 /// Authorizes an offset commit, and sends it to the group's coordinator.
-async fn store/*>commit_offsets*/(authorizer: &Rights<'_>, request: &ArchivedOffsetCommitRequest) -> Outcome {
-    let (commit, refusals) = sift(authorizer, request)?;
-    let reply = groups::ask(authorizer, &request.member.group, Request::Commit(commit)).await?;
-    Ok(refusals.merge(Ok(reply)))
+async fn commit_offsets(
+    authorizer: &Authorizer<'_>,
+    request: &ArchivedOffsetCommitRequest,
+) -> CommitResult {
+    let (commit, refusals) = prepare_commit(authorizer, request)?;
+    let reply = groups::authorize_and_send(
+        authorizer,
+        &request.member.group,
+        GroupRequest::Commit(commit),
+    )
+    .await?;
+    Ok(refusals.merge_reply(Ok(reply)))
 }
 
 /// Authorizes an offset commit, adds the group to the transaction, and commits the offsets as part
 /// of it.
-async fn stage/*>commit_transactional_offsets*/(authorizer: &Rights<'_>, request: &ArchivedTxnOffsetCommitRequest) -> Outcome {
-    let transaction = transaction(&request.transactional_id, &request.producer)?;
-    authorizer.transactional_id(transaction.id)?;
-    let (commit, refusals) = sift(authorizer, &request.offsets)?;
-    let joined = transaction.join(authorizer.broker, &commit.group).await;
-    let joined = joined.map_err(coordinator_code)?;
-    let reply = joined.commit(authorizer.broker, commit).await?;
-    Ok(refusals.merge(Ok(reply)))
+async fn commit_transactional_offsets(
+    authorizer: &Authorizer<'_>,
+    request: &ArchivedTxnOffsetCommitRequest,
+) -> CommitResult {
+    let transaction = decode_transaction(&request.transactional_id, &request.producer)?;
+    authorizer.authorize_transactional_id(transaction.transactional_id)?;
+    let (commit, refusals) = prepare_commit(authorizer, &request.offsets)?;
+    let joined = transaction
+        .include_offsets_partition(authorizer.broker, &commit.group)
+        .await;
+    let joined = joined.map_err(coordinator_error_code)?;
+    let reply = joined.commit_offsets(authorizer.broker, commit).await?;
+    Ok(refusals.merge_reply(Ok(reply)))
 }
 
 /// Checks the group's ACL, and splits a request into the commit for the coordinator and the
 /// partitions that are refused here.
-fn sift/*>prepare_commit*/(
-    authorizer: &Rights<'_>,
+fn prepare_commit(
+    authorizer: &Authorizer<'_>,
     request: &ArchivedOffsetCommitRequest,
-) -> Result<(Commit, Refusals), ErrorCode> {
-    let (group, membership) = member(&request.member)?;
-    authorizer.group(group)?;
-    let mut refusals = Refusals::default();
+) -> Result<(OffsetCommitParams, OffsetCommitFilter), ErrorCode> {
+    let (group, membership) = decode_member(&request.member)?;
+    authorizer.authorize_group(group)?;
+    let mut refusals = OffsetCommitFilter::default();
     let runs = request.parts.chunk_by(|a, b| a.topic == b.topic);
     let topics = runs.filter_map(|parts| {
         let topic = TopicRef::Id(TopicId(parts.first()?.topic));
@@ -99,9 +127,9 @@ fn sift/*>prepare_commit*/(
             leader_epoch: LeaderEpoch::UNKNOWN,
             metadata: String::new(),
         });
-        refusals.sift(authorizer, group, topic, partitions)
+        refusals.filter_topic(authorizer, group, topic, partitions)
     });
-    let commit = Commit {
+    let commit = OffsetCommitParams {
         group: group.to_owned(),
         membership,
         retention_ms: None,
@@ -112,8 +140,8 @@ fn sift/*>prepare_commit*/(
 
 /// Builds the response to a commit, with the error codes that the newest version of `kafka_api`
 /// would return.
-fn told/*>build_commit_response*/(kafka_api: ApiKey, outcome: Outcome) -> OffsetCommitResponse {
-    let number = |code: ErrorCode| kafka_api.newest_code(code).0;
+fn build_commit_response(kafka_api: ApiKey, outcome: CommitResult) -> OffsetCommitResponse {
+    let number = |code: ErrorCode| kafka_api.code_in_newest_version(code).0;
     let (error, parts) = match outcome {
         Ok(codes) => (0, codes.into_iter().map(number).collect()),
         Err(code) => (number(code), Vec::new()),
@@ -123,30 +151,42 @@ fn told/*>build_commit_response*/(kafka_api: ApiKey, outcome: Outcome) -> Offset
 
 /// Returns the group's stable committed offset for each requested partition, or -1 where it has
 /// none.
-async fn find/*>fetch_committed_offsets*/(
-    authorizer: &Rights<'_>,
+async fn fetch_committed_offsets(
+    authorizer: &Authorizer<'_>,
     request: &ArchivedOffsetFetchRequest,
-) -> Result<Vec<Committed>, ErrorCode> {
-    let group = name(&request.group)?;
+) -> Result<Vec<CommittedPart>, ErrorCode> {
+    let group = validate_name(&request.group)?;
     let counts = request.topics.iter().map(|topic| topic.partitions.len());
-    if counts.sum::<usize>() > FETCHED_MAX {
+    if counts.sum::<usize>() > FETCH_PARTITIONS_MAX {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let confirmed = offsets::prepare_fetch(authorizer.broker).await;
+    let confirmed = offsets::prepare_offset_fetch(authorizer.broker).await;
     let requested = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|index| index.to_native());
-        Wanted::by_id(authorizer.broker, TopicId(topic.topic), partitions.collect())
+        TopicOffsetsRequest::by_id(
+            authorizer.broker,
+            TopicId(topic.topic),
+            partitions.collect(),
+        )
     });
     let requested = Some(requested.collect());
     let require_stable = true;
-    let topics = offsets::fetch(authorizer, group, None, &requested, require_stable, confirmed).await?;
+    let topics = offsets::fetch_committed_offsets(
+        authorizer,
+        group,
+        None,
+        &requested,
+        require_stable,
+        confirmed,
+    )
+    .await?;
     let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
     let parts = partitions.map(|(_, committed)| match committed {
-        Ok(committed) => Committed {
+        Ok(committed) => CommittedPart {
             error: 0,
             offset: committed.map_or(-1, |committed| committed.offset.0),
         },
-        Err(code) => Committed {
+        Err(code) => CommittedPart {
             error: code.0,
             offset: -1,
         },

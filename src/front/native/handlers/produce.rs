@@ -4,17 +4,22 @@
 use std::time::Duration;
 
 use corelog_base::TopicId;
-use corelog_broker::{Acks, Error, ProduceRequest, Produced};
-use corelog_coordinator::transactions::Protocol;
+use corelog_broker::{Acks, Error, ProduceRequest, ProducedBatch};
+use corelog_coordinator::transactions::TxnProtocol;
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::v1::ArchivedProducePart;
-use corelog_wire::native::{META_BYTES_MAX, Outbound, View, check_places, transactions, v1, v2};
+use corelog_wire::native::{
+    FrameView, META_BYTES_MAX, Outbound, check_payload_ranges, transactions, v1, v2,
+};
 use smallvec::{SmallVec, smallvec};
 
-use super::super::call::{Call, Malformed};
-use super::names::name;
+use super::super::call::{MalformedFrame, NativeCall};
+use super::names::validate_name;
 use crate::connection::{Started, Task};
-use crate::operation::{Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd, code};
+use crate::operation::{
+    AcceptedBatches, BatchLocation, BatchRejection, BatchValidator, TimeSlice, TopicRef,
+    ZstdSupport, broker_error_code,
+};
 
 /// The shortest time that a request with `acks=1` waits for its commit, because such clients may
 /// send any timeout.
@@ -25,16 +30,16 @@ const PARTS_MAX: usize = META_BYTES_MAX as usize / 32 - 1;
 const ACKS_ALL: i16 = -1;
 
 /// Decodes the request and builds the response for one version of Produce.
-pub(in super::super) trait Version/*>ProduceVersion*/: 'static {
+pub(in super::super) trait ProduceVersion: 'static {
     type Response: Outbound;
     /// Validates the archive, and returns the request's fields.
-    fn asked/*>decode_request*/<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed>;
+    fn decode_request<'v>(view: &'v FrameView<'_>) -> Result<DecodedProduce<'v>, MalformedFrame>;
     /// Builds the response from the result of each batch.
-    fn response/*>build_response*/(parts: impl Iterator<Item = v2::Produced>) -> Self::Response;
+    fn build_response(parts: impl Iterator<Item = v2::ProducedPart>) -> Self::Response;
 }
 
 /// The fields of a Produce request of any version.
-pub(in super::super) struct Asked/*>DecodedProduce*/<'v> {
+pub(in super::super) struct DecodedProduce<'v> {
     transactional_id: Option<&'v str>,
     /// The required acknowledgements. Only -1 (all) and 1 are valid.
     acks: i16,
@@ -51,12 +56,12 @@ pub(in super::super) enum V2 {}
 /// Version 3 of Produce, whose request adds a transactional id.
 pub(in super::super) enum V3 {}
 
-impl Version for V1 {
+impl ProduceVersion for V1 {
     type Response = v1::ProduceResponse;
 
-    fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed> {
+    fn decode_request<'v>(view: &'v FrameView<'_>) -> Result<DecodedProduce<'v>, MalformedFrame> {
         let request = view.read::<v1::ProduceRequest>()?;
-        Ok(Asked {
+        Ok(DecodedProduce {
             transactional_id: None,
             acks: request.acks.to_native(),
             timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
@@ -64,8 +69,8 @@ impl Version for V1 {
         })
     }
 
-    fn response(parts: impl Iterator<Item = v2::Produced>) -> v1::ProduceResponse {
-        let parts = parts.map(|part| v1::Produced {
+    fn build_response(parts: impl Iterator<Item = v2::ProducedPart>) -> v1::ProduceResponse {
+        let parts = parts.map(|part| v1::ProducedPart {
             error: part.error,
             base_offset: part.base_offset,
         });
@@ -75,12 +80,12 @@ impl Version for V1 {
     }
 }
 
-impl Version for V2 {
+impl ProduceVersion for V2 {
     type Response = v2::ProduceResponse;
 
-    fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed> {
+    fn decode_request<'v>(view: &'v FrameView<'_>) -> Result<DecodedProduce<'v>, MalformedFrame> {
         let request = view.read::<v2::ProduceRequest>()?;
-        Ok(Asked {
+        Ok(DecodedProduce {
             transactional_id: None,
             acks: request.acks.to_native(),
             timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
@@ -88,19 +93,19 @@ impl Version for V2 {
         })
     }
 
-    fn response(parts: impl Iterator<Item = v2::Produced>) -> v2::ProduceResponse {
+    fn build_response(parts: impl Iterator<Item = v2::ProducedPart>) -> v2::ProduceResponse {
         v2::ProduceResponse {
             parts: parts.collect(),
         }
     }
 }
 
-impl Version for V3 {
+impl ProduceVersion for V3 {
     type Response = transactions::ProduceResponse;
 
-    fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed> {
+    fn decode_request<'v>(view: &'v FrameView<'_>) -> Result<DecodedProduce<'v>, MalformedFrame> {
         let request = view.read::<transactions::ProduceRequest>()?;
-        Ok(Asked {
+        Ok(DecodedProduce {
             transactional_id: Some(request.transactional_id.as_str()),
             acks: request.acks.to_native(),
             timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
@@ -108,18 +113,21 @@ impl Version for V3 {
         })
     }
 
-    fn response(parts: impl Iterator<Item = v2::Produced>) -> transactions::ProduceResponse {
+    fn build_response(
+        parts: impl Iterator<Item = v2::ProducedPart>,
+    ) -> transactions::ProduceResponse {
         transactions::ProduceResponse {
             parts: parts.collect(),
         }
     }
 }
 
-impl Asked<'_> {
+impl DecodedProduce<'_> {
     /// Authorizes the transactional id, and validates `acks`. An error refuses all batches.
-    fn check/*>validate*/(&self, call: &Call) -> Result<(), ErrorCode> {
+    fn validate(&self, call: &NativeCall) -> Result<(), ErrorCode> {
         if let Some(id) = self.transactional_id {
-            call.rights().transactional_id(name(id)?)?;
+            call.authorizer()
+                .authorize_transactional_id(validate_name(id)?)?;
         }
         match self.acks {
             ACKS_ALL | 1 => Ok(()),
@@ -130,26 +138,28 @@ impl Asked<'_> {
 
 /// Validates and submits the batches of a Produce request. Their order is fixed when the task
 /// completes, and the future that it returns waits for their outcomes.
-pub(in super::super) fn start<V: Version>(mut call: Call) -> Task<Started> {
+pub(in super::super) fn start<V: ProduceVersion>(mut call: NativeCall) -> Task<Started> {
     Box::pin(async move {
-        let mut plan = match Plan::of::<V>(&call).await {
+        let mut plan = match NativeProducePlan::from_call::<V>(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
         let timed = call.timed.take();
-        let (responder, payload, credit) = call.take_payload();
-        let (parts, recompressed) = plan.batches.split(payload);
+        let (responder, payload, credit) = call.into_parts();
+        let (parts, recompressed) = plan.batches.take_parts(payload);
         let request = ProduceRequest {
             acks: plan.acks,
             timeout: plan.timeout,
             parts,
         };
         let submitted = responder.context.broker.submit_timed(request, timed).await;
-        let admissions = plan.answers;
-        Started::Later(Box::pin(async move {
+        let admissions = plan.admissions;
+        Started::Pending(Box::pin(async move {
             let outcomes = submitted.outcomes().await;
-            let parts = admissions.iter().map(|admission| produced(admission, &outcomes));
-            let reply = responder.reply(&V::response(parts));
+            let parts = admissions
+                .iter()
+                .map(|admission| response_entry(admission, &outcomes));
+            let reply = responder.reply(&V::build_response(parts));
             // The memory of the batches stays reserved until all have an outcome.
             drop((credit, recompressed));
             reply
@@ -158,116 +168,141 @@ pub(in super::super) fn start<V: Version>(mut call: Call) -> Task<Started> {
 }
 
 /// A validated Produce request: the batches to submit, and the errors of those that were refused.
-struct Plan/*>NativeProducePlan*/ {
+struct NativeProducePlan {
     acks: Acks,
     /// How long the broker waits for the acknowledgements.
     timeout: Duration,
     /// The result of validating each batch of the request: its index among the submitted batches,
     /// or the error that refused it.
-    answers/*>admissions*/: SmallVec<[Result<usize, ErrorCode>; 1]>,
+    admissions: SmallVec<[Result<usize, ErrorCode>; 1]>,
     /// The accepted batches.
-    batches: Batches,
+    batches: AcceptedBatches,
 }
 
-impl Plan {
+impl NativeProducePlan {
     /// Decodes a request, and authorizes and validates each of its batches.
-    async fn of/*>from_call*/<V: Version>(call: &Call) -> Result<Plan, Malformed> {
+    async fn from_call<V: ProduceVersion>(
+        call: &NativeCall,
+    ) -> Result<NativeProducePlan, MalformedFrame> {
         let view = call.view()?;
-        let request = V::asked(&view)?;
-        let mut plan = Plan::new(&request);
-        let ranges = request.parts.iter().map(|part| corelog_wire::native::Place {
-            position: part.position.to_native(),
-            bytes: part.bytes.to_native(),
-        });
-        check_places(ranges, call.header.payload_bytes)?;
+        let request = V::decode_request(&view)?;
+        let mut plan = NativeProducePlan::new(&request);
+        let ranges = request
+            .parts
+            .iter()
+            .map(|part| corelog_wire::native::PayloadRange {
+                position: part.position.to_native(),
+                bytes: part.bytes.to_native(),
+            });
+        check_payload_ranges(ranges, call.header.payload_bytes)?;
         if request.parts.len() > PARTS_MAX {
-            return Err(Malformed::TOO_LONG);
+            return Err(MalformedFrame::TOO_MANY_PARTS);
         }
-        if let Err(code) = request.check(call) {
-            plan.answers = smallvec![Err(code); request.parts.len()];
+        if let Err(code) = request.validate(call) {
+            plan.admissions = smallvec![Err(code); request.parts.len()];
             return Ok(plan);
         }
         let rt = call.context.broker.runtime();
-        let mut turn = Turn::begin(rt);
+        let mut turn = TimeSlice::begin(rt);
         // Consecutive batches of one topic share the lookup of its rules.
-        let mut cached_rules: Option<([u8; 16], Result<Rules, Refusal>)> = None;
+        let mut cached_rules: Option<([u8; 16], Result<BatchValidator, BatchRejection>)> = None;
         for part in request.parts {
-            if cached_rules.as_ref().is_none_or(|(topic, _)| *topic != part.topic) {
+            if cached_rules
+                .as_ref()
+                .is_none_or(|(topic, _)| *topic != part.topic)
+            {
                 let topic = TopicRef::Id(TopicId(part.topic));
                 let payload_bytes_max = call.context.payload_bytes_max;
-                let rules = Rules::of(&call.rights(), topic, Zstd::Taken, payload_bytes_max);
+                let rules = BatchValidator::for_topic(
+                    &call.authorizer(),
+                    topic,
+                    ZstdSupport::Allowed,
+                    payload_bytes_max,
+                );
                 cached_rules = Some((part.topic, rules));
             }
-            let Some((_, rules)) = &cached_rules else { continue };
-            plan.check(call, request.transactional_id, rules, part);
-            turn.next(rt).await;
+            let Some((_, rules)) = &cached_rules else {
+                continue;
+            };
+            plan.admit_batch(call, request.transactional_id, rules, part);
+            turn.yield_if_expired(rt).await;
         }
         if let Some(id) = request.transactional_id {
             // Boxed, so that the future of any other request stays small.
-            Box::pin(plan.verify(call, id)).await;
+            Box::pin(plan.add_to_transaction(call, id)).await;
         }
         Ok(plan)
     }
 
     /// Adds the partitions to the transaction. Batches that its coordinator refuses are not
     /// submitted.
-    async fn verify/*>add_to_transaction*/(&mut self, call: &Call, id: &str) {
+    async fn add_to_transaction(&mut self, call: &NativeCall, id: &str) {
         let broker = &call.context.broker;
-        let indexes = self.batches.verify(broker, id, Protocol::Epochs).await;
-        let accepted = self.answers.iter_mut().filter(|admission| admission.is_ok());
+        let indexes = self
+            .batches
+            .verify_transactions(broker, id, TxnProtocol::EpochPerTransaction)
+            .await;
+        let accepted = self
+            .admissions
+            .iter_mut()
+            .filter(|admission| admission.is_ok());
         for (admission, index) in accepted.zip(indexes) {
-            *admission = index.map_err(|error| ApiKey::Produce.newest_code(error.code));
+            *admission = index.map_err(|error| ApiKey::Produce.code_in_newest_version(error.code));
         }
     }
 
     /// Creates a plan with the request's acknowledgement mode and timeout, and no batches yet.
-    fn new(request: &Asked<'_>) -> Plan {
+    fn new(request: &DecodedProduce<'_>) -> NativeProducePlan {
         let (acks, timeout) = match request.acks {
             ACKS_ALL => (Acks::InSync, request.timeout),
             _ => (Acks::Commit, request.timeout.max(COMMIT_WAIT_MIN)),
         };
-        Plan {
+        NativeProducePlan {
             acks,
             timeout,
-            answers: SmallVec::with_capacity(request.parts.len()),
-            batches: Batches::default(),
+            admissions: SmallVec::with_capacity(request.parts.len()),
+            batches: AcceptedBatches::default(),
         }
     }
 
     /// Authorizes and validates one batch, and adds the batch or its error to the plan.
-    fn check/*>admit_batch*/(
+    fn admit_batch(
         &mut self,
-        call: &Call,
+        call: &NativeCall,
         transactional_id: Option<&str>,
-        rules: &Result<Rules, Refusal>,
+        rules: &Result<BatchValidator, BatchRejection>,
         part: &ArchivedProducePart,
     ) {
         let payload = call.payload();
         let records = &call.session.pools().records;
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
-        let location = Place {
+        let location = BatchLocation {
             partition: part.partition.to_native(),
-            range: range.clone(),
+            body_range: range.clone(),
         };
         // All ranges were already checked against the payload's length.
         let bytes = payload.get(range).unwrap_or_default();
-        let checked = match (call.rights().batch(transactional_id, bytes), rules) {
+        let checked = match (
+            call.authorizer()
+                .authorize_transactional_batch(transactional_id, bytes),
+            rules,
+        ) {
             (Err(denied), _) => Err(denied.code().into()),
             (Ok(()), Ok(rules)) => self.batches.accept(rules, location, bytes, records),
             (Ok(()), Err(refusal)) => Err(refusal.clone()),
         };
-        self.answers
-            .push(checked.map_err(|refusal| refusal.fault.code));
+        self.admissions
+            .push(checked.map_err(|refusal| refusal.error.code));
     }
 }
 
 /// Builds one batch's response entry, from its refusal or from the outcome at its index.
-fn produced/*>response_entry*/(
+fn response_entry(
     admission: &Result<usize, ErrorCode>,
-    outcomes: &[Result<Produced, Error>],
-) -> v2::Produced {
-    let failed = |code: ErrorCode| v2::Produced {
+    outcomes: &[Result<ProducedBatch, Error>],
+) -> v2::ProducedPart {
+    let failed = |code: ErrorCode| v2::ProducedPart {
         error: code.0,
         base_offset: -1,
         log_start: -1,
@@ -276,14 +311,14 @@ fn produced/*>response_entry*/(
     match admission {
         Err(code) => failed(*code),
         Ok(index) => match outcomes.get(*index) {
-            Some(Ok(produced)) => v2::Produced {
+            Some(Ok(produced)) => v2::ProducedPart {
                 error: 0,
-                base_offset: produced.base.0,
+                base_offset: produced.base_offset.0,
                 log_start: produced.log_start.0,
                 append_time: produced.append_time.0,
             },
-            Some(Err(error)) => failed(code(error)),
-            None => failed(code(&Error::Stopping)),
+            Some(Err(error)) => failed(broker_error_code(error)),
+            None => failed(broker_error_code(&Error::Stopping)),
         },
     }
 }

@@ -3,31 +3,36 @@
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
-use corelog_cluster::{Topic, TopicSpec};
+use corelog_cluster::{TopicImage, TopicSpec};
 use corelog_wire::native::v1::{
     CreateTopicRequest, CreateTopicResponse, DeleteTopicRequest, DeleteTopicResponse,
-    DescribeTopicRequest, DescribeTopicResponse, Described,
+    DescribeTopicRequest, DescribeTopicResponse, DescribedTopicConfig,
 };
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::{Excess, Fault, Mutation, Mutations, admin, done, source_number};
+use crate::operation::{
+    ApiError, MutationCharge, OverQuotaPolicy, PartitionMutation, change_metadata,
+    config_source_id, expect_done,
+};
 
 /// How long a request waits for its topic to be created or deleted. This normally takes one or two
 /// flushes.
-const WAIT_MAX/*>CHANGE_TIMEOUT*/: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The approximate memory for describing and encoding the configs of a topic.
-const TABLE_BYTES/*>DESCRIBE_MEMORY_BYTES*/: u64 = 16 << 10;
+const DESCRIBE_MEMORY_BYTES: u64 = 16 << 10;
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
-const WORK_TIMES/*>DECODED_SIZE_FACTOR*/: u64 = 4;
+const DECODED_SIZE_FACTOR: u64 = 4;
 
 /// Handles a CreateTopic request. A dry run only validates it, and uses no quota.
-pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
-    let _credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
+pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let _credit = call
+        .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
+        .await;
     let view = call.view()?;
     let request = view.read::<CreateTopicRequest>()?;
-    if let Err(denied) = call.rights().topic(&request.name) {
-        let (error, message) = told(Some(denied));
+    if let Err(denied) = call.authorizer().authorize_topic(&request.name) {
+        let (error, message) = error_fields(Some(denied));
         return Ok(call.reply(&CreateTopicResponse { error, message }));
     }
     let configs = request.configs.iter();
@@ -49,60 +54,70 @@ pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
         validate_only: request.dry,
     };
     let excess = if request.dry {
-        Excess::Free
+        OverQuotaPolicy::Exempt
     } else {
-        Excess::Refused
+        OverQuotaPolicy::Refuse
     };
     let extract_outcomes = |reply| match reply {
         AdminReply::Created(outcomes) => outcomes,
         _ => unreachable!("the reply to CreateTopics is always Created"),
     };
-    let (error, message) = told(change(call, spec, excess, build_request, extract_outcomes).await);
+    let (error, message) =
+        error_fields(submit_mutation(call, spec, excess, build_request, extract_outcomes).await);
     Ok(call.reply(&CreateTopicResponse { error, message }))
 }
 
 /// Handles a DeleteTopic request.
-pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
+pub(in super::super) async fn delete(call: &NativeCall) -> Result<Reply, MalformedFrame> {
     let view = call.view()?;
     let request = view.read::<DeleteTopicRequest>()?;
     let broker = &call.context.broker;
     let name = request.name.as_str();
     // A topic with this name may have just been created through another node.
     broker.catch_up_metadata().await;
-    if let Err(denied) = call.rights().topic(name) {
-        let (error, message) = told(Some(denied));
+    if let Err(denied) = call.authorizer().authorize_topic(name) {
+        let (error, message) = error_fields(Some(denied));
         return Ok(call.reply(&DeleteTopicResponse { error, message }));
     }
     let failure = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
         None => Some(Error::UnknownPartition.into()),
-        Some(id) => change(call, id, Excess::Refused, AdminRequest::DeleteTopics, done).await,
+        Some(id) => {
+            submit_mutation(
+                call,
+                id,
+                OverQuotaPolicy::Refuse,
+                AdminRequest::DeleteTopics,
+                expect_done,
+            )
+            .await
+        }
     };
-    let (error, message) = told(failure);
+    let (error, message) = error_fields(failure);
     Ok(call.reply(&DeleteTopicResponse { error, message }))
 }
 
 /// Handles a DescribeTopic request: responds with the topic's replication factor and configs.
-pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
-    let credit = call.admit(TABLE_BYTES).await;
+pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let credit = call.reserve_memory(DESCRIBE_MEMORY_BYTES).await;
     let view = call.view()?;
     let request = view.read::<DescribeTopicRequest>()?;
     // The response must include any change that another node has acknowledged.
     call.context.broker.catch_up_metadata().await;
-    let denied = call.rights().topic(&request.name).err();
+    let denied = call.authorizer().authorize_topic(&request.name).err();
     let described = call.context.broker.image(|image| {
         let topic = image.topic_named(request.name.as_str());
         let topic = topic.filter(|_| denied.is_none())?;
         let configs = image.describe_topic(topic).into_iter();
-        let configs = configs.map(|config| Described {
+        let configs = configs.map(|config| DescribedTopicConfig {
             name: config.name.to_owned(),
             value: config.value,
-            source: source_number(config.source),
+            source: config_source_id(config.source),
         });
-        Some((replicas(topic), configs.collect()))
+        Some((replication_factor(topic), configs.collect()))
     });
     let (error, message) = match denied {
-        Some(denied) => told(Some(denied)),
-        None => told(described.is_none().then_some(Error::UnknownPartition)),
+        Some(denied) => error_fields(Some(denied)),
+        None => error_fields(described.is_none().then_some(Error::UnknownPartition)),
     };
     let (replicas, configs) = described.unwrap_or_default();
     let response = DescribeTopicResponse {
@@ -116,22 +131,22 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 
 /// Submits one topic creation or deletion within the client's mutation quota. Returns the error, or
 /// `None` on success.
-async fn change/*>submit_mutation*/<M: Mutation, T>(
-    call: &Call,
+async fn submit_mutation<M: PartitionMutation, T>(
+    call: &NativeCall,
     mutation: M,
-    excess: Excess,
+    excess: OverQuotaPolicy,
     request: impl FnOnce(Vec<M>) -> AdminRequest,
     outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
-) -> Option<Fault> {
+) -> Option<ApiError> {
     let broker = &call.context.broker;
     let mut parts = [Ok(mutation)];
-    let mutations = Mutations::admit(broker, call.session.account(), &mut parts, excess);
-    let outcomes: Vec<Result<T, Fault>> = match parts {
+    let mutations = MutationCharge::admit(broker, call.session.account(), &mut parts, excess);
+    let outcomes: Vec<Result<T, ApiError>> = match parts {
         [Ok(mutation)] => {
-            let outcomes = admin(
-                &call.rights(),
+            let outcomes = change_metadata(
+                &call.authorizer(),
                 request(vec![mutation]),
-                WAIT_MAX,
+                CHANGE_TIMEOUT,
                 1,
                 outcomes,
             )
@@ -145,15 +160,15 @@ async fn change/*>submit_mutation*/<M: Mutation, T>(
 }
 
 /// Returns the lowest number of replicas among the topic's partitions.
-fn replicas/*>replication_factor*/(topic: &Topic) -> i16 {
+fn replication_factor(topic: &TopicImage) -> i16 {
     let partitions = topic.partitions().iter();
     let fewest = partitions.map(|partition| partition.replicas.len()).min();
     i16::try_from(fewest.unwrap_or(0)).unwrap_or(i16::MAX)
 }
 
 /// Returns the error code and message for a response: 0 and an empty message without a failure.
-fn told/*>error_fields*/(failure: Option<impl Into<Fault>>) -> (i16, String) {
-    match failure.map(Into::<Fault>::into) {
+fn error_fields(failure: Option<impl Into<ApiError>>) -> (i16, String) {
+    match failure.map(Into::<ApiError>::into) {
         None => (0, String::new()),
         Some(error) => (error.code.0, error.message.unwrap_or_default()),
     }

@@ -12,33 +12,33 @@ use corelog_broker::RouteChanges;
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{MetadataRequest, MetadataResponse, Node};
-use corelog_wire::native::{FLAG_MORE, Header, Message, View};
+use corelog_wire::native::{FLAG_MORE, FrameView, Message, NativeHeader};
 use futures_lite::future::or;
 
-use super::super::board::Hold;
-use super::super::call::{Call, Malformed, response, rights};
-use super::super::context::Context;
-use super::super::door::limits;
+use super::super::call::{MalformedFrame, NativeCall, authorizer_for, encode_response};
+use super::super::context::NativeContext;
+use super::super::listener::request_limits;
+use super::super::route_cache::RouteHandle;
 use super::super::routes;
-use super::super::subscriptions::{Place, Subscriptions};
-use super::map::Map;
-use super::metadata::WORK_BYTES;
-use crate::connection::{Aside, Pushes, Session};
+use super::super::subscriptions::{SubscriptionSlot, SubscriptionTable};
+use super::metadata::RESPONSE_MEMORY_BYTES;
+use super::topic_list::BoundedTopicList;
+use crate::connection::{ClientSession, OutOfBandReply, PushSender};
 
 /// The length limit of a topic's name, as in Kafka.
-const NAME_BYTES_MAX/*>TOPIC_NAME_BYTES_MAX*/: usize = 249;
+const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The memory of a watched topic's name and cache entry, counted in subscribed partitions.
-const PARTS_PER_NAME/*>PARTITIONS_CHARGED_PER_TOPIC*/: usize = 4;
+const PARTITIONS_CHARGED_PER_TOPIC: usize = 4;
 /// The largest pushed frame that needs no pool memory. It uses the connection's small private
 /// allowance for unsent responses.
-const OWN_FRAME_BYTES_MAX/*>UNPOOLED_FRAME_BYTES_MAX*/: u64 = 4 << 10;
+const UNPOOLED_FRAME_BYTES_MAX: u64 = 4 << 10;
 
 /// Returns whether a Metadata frame requests a watch. Returns false for a malformed frame, which is
 /// then refused like any other.
-pub(in super::super) fn is_asked/*>is_watch_request*/(frame: &[u8]) -> bool {
-    let header = Header::parse(frame, limits(u32::MAX)).ok();
+pub(in super::super) fn is_watch_request(frame: &[u8]) -> bool {
+    let header = NativeHeader::parse(frame, request_limits(u32::MAX)).ok();
     let header = header.filter(|header| header.version == MetadataRequest::VERSION);
-    let view = header.and_then(|header| View::of(header, frame).ok());
+    let view = header.and_then(|header| FrameView::from_frame(header, frame).ok());
     view.is_some_and(|view| {
         view.read::<MetadataRequest>()
             .is_ok_and(|request| request.watch)
@@ -47,155 +47,173 @@ pub(in super::super) fn is_asked/*>is_watch_request*/(frame: &[u8]) -> bool {
 
 /// Registers a metadata watch, and returns the stream that pushes its updates. Returns an error
 /// response if the request is invalid or a limit is reached.
-pub(in super::super) fn begin/*>handle_watch*/(
-    call: &Call,
-    subscriptions: &Subscriptions,
-    sender: Pushes,
-) -> Result<Aside, Malformed> {
+pub(in super::super) fn handle_watch(
+    call: &NativeCall,
+    subscriptions: &SubscriptionTable,
+    sender: PushSender,
+) -> Result<OutOfBandReply, MalformedFrame> {
     let view = call.view()?;
     let request = view.read::<MetadataRequest>()?;
-    let refuse = |code, message| Ok(Aside::Reply(call.reply(&without_news(code, message))));
+    let refuse = |code, message| {
+        Ok(OutOfBandReply::Done(
+            call.reply(&empty_response(code, message)),
+        ))
+    };
     let names = request.topics.as_ref().filter(|_| !request.create);
-    let Some(names) = names.filter(|names| names.iter().all(|name| name.len() <= NAME_BYTES_MAX))
+    let Some(names) =
+        names.filter(|names| names.iter().all(|name| name.len() <= TOPIC_NAME_BYTES_MAX))
     else {
-        let message =
-            "a watch needs the names of its topics, of at most 249 bytes each, and can't create topics";
+        let message = "a watch needs the names of its topics, of at most 249 bytes each, and can't create topics";
         return refuse(ErrorCode::INVALID_REQUEST, message);
     };
-    let parts = names.len() * PARTS_PER_NAME;
-    let slot = match subscriptions.begin(call.header.correlation, parts, 0) {
+    let parts = names.len() * PARTITIONS_CHARGED_PER_TOPIC;
+    let slot = match subscriptions.register(call.header.correlation, parts, 0) {
         Ok(Some(slot)) => slot,
-        Ok(None) => return Err(Malformed::REPEATED),
-        Err(code) => return refuse(code, "this connection has too many subscriptions or subscribed partitions"),
+        Ok(None) => return Err(MalformedFrame::DUPLICATE_ID),
+        Err(code) => {
+            return refuse(
+                code,
+                "this connection has too many subscriptions or subscribed partitions",
+            );
+        }
     };
     let names: BTreeSet<&str> = names.iter().map(|name| name.as_str()).collect_tree();
-    let topics = names.into_iter().map(|name| Watched {
-        hold: call.context.board.hold(name),
+    let topics = names.into_iter().map(|name| WatchedTopic {
+        routes: call.context.route_cache.acquire(name),
         is_allowed: true,
-        told: None,
+        sent_version: None,
     });
-    let watch = Watch {
+    let watch = MetadataWatch {
         context: Rc::clone(&call.context),
         session: call.session.clone(),
         header: call.header,
         changes: call.context.broker.route_changes(),
-        pushes: sender,
-        place: slot,
+        sender,
+        slot,
         topics: topics.collect(),
-        nodes: Vec::new(),
-        judged: None,
-        seen: None,
+        sent_nodes: Vec::new(),
+        authorized_revision: None,
+        synced_version: None,
         sent_at: call.context.broker.runtime().now(),
     };
-    Ok(Aside::Stream(Box::pin(watch.run())))
+    Ok(OutOfBandReply::Stream(Box::pin(watch.run())))
 }
 
 /// A running watch, which pushes changes of nodes and partition leaders to the client.
-struct Watch/*>MetadataWatch*/ {
-    context: Rc<Context>,
-    session: Session,
+struct MetadataWatch {
+    context: Rc<NativeContext>,
+    session: ClientSession,
     /// The header of the Metadata request.
-    header: Header,
+    header: NativeHeader,
     /// Counts and signals the broker's route changes. The count is the route version.
     changes: RouteChanges,
-    pushes/*>sender*/: Pushes,
-    place/*>slot*/: Place,
-    topics: Vec<Watched>,
+    sender: PushSender,
+    slot: SubscriptionSlot,
+    topics: Vec<WatchedTopic>,
     /// The nodes as they were last sent to the client.
-    nodes/*>sent_nodes*/: Vec<Node>,
+    sent_nodes: Vec<Node>,
     /// The ACL revision at which the topics were last authorized. `None` at first, and if ACLs are
     /// not enforced.
-    judged/*>authorized_revision*/: Option<u64>,
+    authorized_revision: Option<u64>,
     /// The route version through which the client has all changes, or `None` while more must be
     /// sent.
-    seen/*>synced_version*/: Option<u64>,
+    synced_version: Option<u64>,
     /// The time of the last frame, from which the next keepalive is due.
     sent_at: Monotonic,
 }
 
 /// One topic of a metadata watch.
-struct Watched/*>WatchedTopic*/ {
-    hold/*>routes*/: Hold,
+struct WatchedTopic {
+    routes: RouteHandle,
     /// Whether the ACLs allow the client to describe the topic.
     is_allowed: bool,
     /// The route version through which the client knows this topic, or `None` if the topic must be
     /// sent in full.
-    told/*>sent_version*/: Option<u64>,
+    sent_version: Option<u64>,
 }
 
-impl Watch {
+impl MetadataWatch {
     /// Pushes updates and keepalives until the client unsubscribes, and then sends the final frame.
     async fn run(mut self) {
         loop {
             let unsubscribed = async {
-                self.place.control.ended().await;
+                self.slot.control.unsubscribed().await;
                 None
             };
-            let Some(credit) = or(unsubscribed, async { Some(self.due().await) }).await else {
-                return self.send(0, &without_news(ErrorCode::NONE, ""), None);
+            let Some(credit) = or(unsubscribed, async { Some(self.wait_until_due().await) }).await
+            else {
+                return self.send_frame(0, &empty_response(ErrorCode::NONE, ""), None);
             };
-            let update = self.news();
+            let update = self.build_update();
             let now = self.context.broker.runtime().now();
-            let is_keepalive_due = now.since(self.sent_at) >= self.context.silence_max;
+            let is_keepalive_due = now.since(self.sent_at) >= self.context.keepalive_interval;
             if !update.nodes.is_empty() || !update.topics.is_empty() || is_keepalive_due {
                 self.sent_at = now;
-                self.send(FLAG_MORE, &update, Some(credit));
+                self.send_frame(FLAG_MORE, &update, Some(credit));
             }
         }
     }
 
     /// Waits until an update or a keepalive may be due, and the connection has capacity. Returns
     /// the memory reserved for the frame.
-    async fn due/*>wait_until_due*/(&self) -> Credit {
+    async fn wait_until_due(&self) -> Credit {
         let rt = self.context.broker.runtime();
-        if let Some(version) = self.seen {
-            let keepalive_due = rt.sleep((self.sent_at + self.context.silence_max).since(rt.now()));
-            or(self.changes.after(version), keepalive_due).await;
+        if let Some(version) = self.synced_version {
+            let keepalive_due =
+                rt.sleep((self.sent_at + self.context.keepalive_interval).since(rt.now()));
+            or(self.changes.changed_since(version), keepalive_due).await;
         }
         // Limit the rate of refreshes, so that many simultaneous elections share one frame.
-        let refresh_times = self.topics.iter().map(|topic| topic.hold.rests_until());
+        let refresh_times = self
+            .topics
+            .iter()
+            .map(|topic| topic.routes.next_refresh_at());
         if let Some(until) = refresh_times.max().filter(|until| *until > rt.now()) {
             rt.sleep(until.since(rt.now())).await;
         }
-        self.pushes.room().await;
-        self.session.pools().take_work(WORK_BYTES).await
+        self.sender.wait_for_capacity().await;
+        self.session.pools().take_work(RESPONSE_MEMORY_BYTES).await
     }
 
     /// Builds a response with as many unsent changes as fit one frame, and marks those as sent.
-    fn news/*>build_update*/(&mut self) -> MetadataResponse {
-        self.judge_again();
+    fn build_update(&mut self) -> MetadataResponse {
+        self.reauthorize();
         let broker = &self.context.broker;
         let version = self.changes.count();
         let mut nodes = routes::nodes(broker, &self.context.address);
         // The nodes are sent only if they have changed.
-        if nodes == self.nodes {
+        if nodes == self.sent_nodes {
             nodes.clear()
         } else {
-            self.nodes.clone_from(&nodes)
+            self.sent_nodes.clone_from(&nodes)
         }
-        let mut topic_list = Map::beside(&nodes);
+        let mut topic_list = BoundedTopicList::for_v2(&nodes);
         let mut sent_count = 0;
         for topic in &mut self.topics {
-                        if topic.is_allowed {
-                            if let Some(changes) = topic.hold.news(broker, topic.told, version) {
-                                topic_list.push(changes);
-                            }
-                        } else if topic.told.is_none() {
-                            topic_list.add_failed(topic.hold.name(), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-                        }
-            if topic_list.is_cut {
+            if topic.is_allowed {
+                if let Some(changes) =
+                    topic
+                        .routes
+                        .changes_since(broker, topic.sent_version, version)
+                {
+                    topic_list.push(changes);
+                }
+            } else if topic.sent_version.is_none() {
+                topic_list.add_error(topic.routes.name(), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+            }
+            if topic_list.is_truncated {
                 break;
             }
-            topic.told = Some(version);
+            topic.sent_version = Some(version);
             sent_count += 1;
         }
         // The topics that did not fit come first in the next frame.
         self.topics.rotate_left(sent_count);
-        self.seen = (!topic_list.is_cut).then_some(version);
+        self.synced_version = (!topic_list.is_truncated).then_some(version);
         MetadataResponse {
             nodes,
             topics: topic_list.topics,
-            ..without_news(ErrorCode::NONE, "")
+            ..empty_response(ErrorCode::NONE, "")
         }
     }
 
@@ -203,44 +221,46 @@ impl Watch {
     /// is sent again.
     ///
     /// The ACLs are in the metadata image, so their changes also wake this watch.
-    fn judge_again/*>reauthorize*/(&mut self) {
-        let authorizer = rights(&self.context, &self.session, &self.header);
-        let revision = authorizer.revision();
-        if std::mem::replace(&mut self.judged, revision) == revision {
+    fn reauthorize(&mut self) {
+        let authorizer = authorizer_for(&self.context, &self.session, &self.header);
+        let revision = authorizer.acl_revision();
+        if std::mem::replace(&mut self.authorized_revision, revision) == revision {
             return;
         }
-        authorizer.session.grants(|grants| grants.begin_request());
+        authorizer
+            .session
+            .with_grants(|grants| grants.begin_request());
         for topic in &mut self.topics {
-            let is_allowed = authorizer.topic(topic.hold.name()).is_ok();
+            let is_allowed = authorizer.authorize_topic(topic.routes.name()).is_ok();
             if std::mem::replace(&mut topic.is_allowed, is_allowed) != is_allowed {
-                topic.told = None;
+                topic.sent_version = None;
             }
         }
     }
 
     /// Encodes and queues one frame. A large frame holds `credit` until it is sent. Closes the
     /// connection if encoding fails.
-    fn send/*>send_frame*/(&self, flags: u8, message: &MetadataResponse, credit: Option<Credit>) {
+    fn send_frame(&self, flags: u8, message: &MetadataResponse, credit: Option<Credit>) {
         self.context.count_outcome(message);
-        match response(self.place.id, flags, message, Vec::new()) {
+        match encode_response(self.slot.id, flags, message, Vec::new()) {
             Ok(mut response) => {
                 let bytes = response.bytes();
-                response.credit = credit.filter(|_| bytes > OWN_FRAME_BYTES_MAX);
+                response.credit = credit.filter(|_| bytes > UNPOOLED_FRAME_BYTES_MAX);
                 if let Some(credit) = &mut response.credit {
                     credit.shrink_to(bytes);
                 }
-                self.pushes.push(response);
+                self.sender.push(response);
             }
             Err(error) => {
                 tracing::error!(%error, "a frame of a watch cannot be encoded");
-                self.pushes.close();
+                self.sender.close();
             }
         }
     }
 }
 
 /// Builds a Metadata response without nodes or topics.
-fn without_news/*>empty_response*/(code: ErrorCode, message: &str) -> MetadataResponse {
+fn empty_response(code: ErrorCode, message: &str) -> MetadataResponse {
     MetadataResponse {
         error: code.0,
         message: message.to_owned(),

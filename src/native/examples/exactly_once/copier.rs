@@ -85,8 +85,8 @@ async fn transact(
         messages = match timeout_at(deadline, consumer.next_event()).await {
             Ok(Ok(Event::Records(more))) => more,
             Ok(Err(error)) => return Err(error),
-            // The time is up, or the assignment changes. Revoked partitions are ours until the next poll, so the
-            // commit succeeds. After lost ones, `send_offsets` fails.
+            // The time is up, or the assignment changes. Revoked partitions are ours until the next
+            // poll, so the commit succeeds. After lost ones, `send_offsets` fails.
             _ => break,
         };
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::producer::TransactionalProducer;
-use super::session::Session;
+use super::session::TransactionSession;
 use crate::{Client, Error, Kind, ProducerBuilder};
 
 /// The maximum length of a transactional id. It is the longest string of Kafka's protocol, whose
@@ -15,7 +15,7 @@ const ID_BYTES_MAX: usize = i16::MAX as usize;
 pub struct TransactionalBuilder {
     client: Client,
     producer: ProducerBuilder,
-    id/*>transactional_id*/: String,
+    transactional_id: String,
     timeout: Duration,
 }
 
@@ -24,7 +24,7 @@ impl TransactionalBuilder {
         Self {
             client,
             producer,
-            id,
+            transactional_id: id,
             timeout: Duration::from_secs(60),
         }
     }
@@ -37,16 +37,17 @@ impl TransactionalBuilder {
         self
     }
 
-    /// Finds the topic, and takes the transactional id. That fences each earlier producer with this id, and aborts its
-    /// open transaction.
+    /// Finds the topic, and takes the transactional id. That fences each earlier producer with this
+    /// id, and aborts its open transaction.
     ///
     /// # Cancel safety
     /// Safe, but the earlier producer may have been fenced.
     ///
     /// # Errors
-    /// As [`ProducerBuilder::build`]; a forbidden id; `Unsupported` if the broker has no native transactions.
+    /// As [`ProducerBuilder::build`]; a forbidden id; `Unsupported` if the broker has no native
+    /// transactions.
     pub async fn build(self) -> Result<TransactionalProducer, Error> {
-        if !(1..=ID_BYTES_MAX).contains(&self.id.len()) {
+        if !(1..=ID_BYTES_MAX).contains(&self.transactional_id.len()) {
             let context = format!("a transactional id has 1 to {ID_BYTES_MAX} bytes");
             return Err(Error::new(Kind::Invalid, context));
         }
@@ -56,7 +57,12 @@ impl TransactionalBuilder {
         };
         // Build the producer first, so that a wrong setting or topic fences no other producer.
         let producer = self.producer.build().await?;
-        let session = Session::start(self.client, self.id, timeout_ms.unsigned_abs()).await?;
+        let session = TransactionSession::start(
+            self.client,
+            self.transactional_id,
+            timeout_ms.unsigned_abs(),
+        )
+        .await?;
         Ok(TransactionalProducer::new(producer, session))
     }
 }

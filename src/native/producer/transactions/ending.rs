@@ -7,84 +7,85 @@
 //! | refused at the first try, or not sent | refused | never commits | ends |
 //! | refused at a later try, or with an unreadable response | refused | unknown | ends |
 //!
-//! The coordinator refuses a commit in the same way whether the transaction has timed out or another producer has the
-//! id. It accepts the abort only in the first case, and never after a commit.
+//! The coordinator refuses a commit in the same way whether the transaction has timed out or
+//! another producer has the id. It accepts the abort only in the first case, and never after a
+//! commit.
 
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::super::lane::Identity;
-use super::super::tended::pause_after;
+use super::super::in_flight::ProducerIdentity;
+use super::super::partition_sender::pause_after;
 use super::errors::{Consequence, is_fenced};
-use super::session::{End, Session};
-use crate::backoff::pauses;
+use super::session::{EndDecision, TransactionSession};
+use crate::backoff::retry_pauses;
 use crate::counters::Count;
-use crate::error::closed;
+use crate::error::closed_error;
 use crate::{Error, GroupOffsets, Kind, Producer};
 
 /// The handle of the task that commits or aborts a transaction. The task retries while this handle
 /// lives, and for `retry_for` after that.
-pub(super) struct Ending/*>PendingEnd*/ {
-    end/*>decision*/: End,
-    task: JoinHandle<Option<Ended>>,
+pub(super) struct PendingEnd {
+    decision: EndDecision,
+    task: JoinHandle<Option<EndOutcome>>,
     /// The error message of the last failed attempt.
-    trouble/*>last_error*/: watch::Receiver<String>,
+    last_error: watch::Receiver<String>,
 }
 
 /// The final outcome of a commit or an abort.
 #[must_use]
-pub(super) enum Ended/*>EndOutcome*/ {
+pub(super) enum EndOutcome {
     /// The transaction ended as requested. Holds the id and epoch for the next one.
-    AsAsked/*>AsRequested*/(Identity),
+    AsRequested(ProducerIdentity),
     /// The transaction was to commit, but was aborted because of this error. The producer can
     /// continue.
-    Aborted(Identity, Error),
+    Aborted(ProducerIdentity, Error),
     /// The producer can begin no more transactions.
     Fatal(Error),
 }
 
 /// The task that commits or aborts one transaction.
-struct Task/*>EndTask*/ {
-    session: Session,
+struct EndTask {
+    session: TransactionSession,
     /// The consumer offsets in the transaction, to be marked as committed with it.
     offsets: Vec<GroupOffsets>,
     /// Publishes the message of each failed attempt. It closes when the handle is dropped.
-    trouble/*>last_error*/: watch::Sender<String>,
+    last_error: watch::Sender<String>,
 }
 
 /// An error of EndTransaction that is not retriable.
-struct Refusal/*>EndRefusal*/ {
+struct EndRefusal {
     error: Error,
     /// Whether an attempt may have taken effect despite the error.
     in_doubt: bool,
 }
 
-impl Ending {
+impl PendingEnd {
     /// Spawns the task that ends the transaction. An abort fails the unacknowledged records at
     /// once.
     pub(super) fn start(
-        session: &Session,
+        session: &TransactionSession,
         producer: &Producer,
         offsets: Vec<GroupOffsets>,
-        end: End,
+        end: EndDecision,
     ) -> Self {
-        if end == End::Abort {
+        if end == EndDecision::Abort {
             let aborted = Error::new(Kind::Closed, "the transaction was aborted");
-            producer.shared().fail(&aborted);
+            producer.shared().fail_transaction(&aborted);
         }
         let (error_sender, last_error) = watch::channel(String::new());
-        let task = Task {
+        let task = EndTask {
             session: session.clone(),
             offsets,
-            trouble: error_sender,
+            last_error: error_sender,
         };
         let run = task.run(producer.clone(), end);
         Self {
-            end,
+            decision: end,
             task: session.client.runtime().spawn(run),
-            trouble: last_error,
+            last_error,
         }
     }
 
@@ -95,11 +96,11 @@ impl Ending {
     /// If an attempt has failed and `retry_for` has passed. The task continues.
     pub(super) async fn wait(
         &mut self,
-        session: &Session,
+        session: &TransactionSession,
         producer: &Producer,
-    ) -> Result<Ended, Error> {
+    ) -> Result<EndOutcome, Error> {
         let task = &mut self.task;
-        let last_error = &mut self.trouble;
+        let last_error = &mut self.last_error;
         let overdue = async {
             producer.flush().await;
             sleep(session.client.options().retry_for).await;
@@ -110,46 +111,50 @@ impl Ending {
             joined = task => Some(joined.ok().flatten()),
             Ok(()) = overdue => None,
         };
-        match (joined, self.end) {
+        match (joined, self.decision) {
             (Some(Some(ended)), _) => Ok(ended),
             // The client's runtime has ended.
-            (Some(None), End::Commit) => {
-                Ok(Ended::Fatal(Consequence::FatalAndUnknown.of(closed())))
-            }
-            (Some(None), End::Abort) => Ok(Ended::Fatal(Consequence::Fatal.of(closed()))),
-            (None, End::Commit) => {
+            (Some(None), EndDecision::Commit) => Ok(EndOutcome::Fatal(
+                Consequence::FatalAndUnknown.attach_to(closed_error()),
+            )),
+            (Some(None), EndDecision::Abort) => Ok(EndOutcome::Fatal(
+                Consequence::Fatal.attach_to(closed_error()),
+            )),
+            (None, EndDecision::Commit) => {
                 // If the transaction had already failed, the task sent no commit, so the outcome is
                 // known.
-                producer.shared().open().check()?;
-                Err(Consequence::Unknown.of(self.timed_out()))
+                producer.shared().accumulator().check_transaction()?;
+                Err(Consequence::OutcomeUnknown.attach_to(self.timeout_error()))
             }
-            (None, End::Abort) => Err(self.timed_out()),
+            (None, EndDecision::Abort) => Err(self.timeout_error()),
         }
     }
 
-    fn timed_out/*>timeout_error*/(&self) -> Error {
-        let last = self.trouble.borrow().clone();
+    fn timeout_error(&self) -> Error {
+        let last = self.last_error.borrow().clone();
         let context =
             format!("a transaction's end was not confirmed in time; the last try: {last}");
         Error::new(Kind::TimedOut, context)
     }
 }
 
-impl Task {
+impl EndTask {
     /// Waits for all records, and then commits or aborts. Returns `None` if it gives up,
     /// `retry_for` after the handle was dropped.
-    async fn run(self, producer: Producer, end: End) -> Option<Ended> {
+    async fn run(self, producer: Producer, end: EndDecision) -> Option<EndOutcome> {
         producer.flush().await;
-        let written = producer.shared().open().check();
+        let written = producer.shared().accumulator().check_transaction();
         let ending = async {
             match (end, written) {
-                (End::Commit, Ok(())) => self.commit().await,
-                (End::Commit, Err(error)) => self.abort(Some(error), Consequence::Fatal).await,
-                (End::Abort, _) => self.abort(None, Consequence::Fatal).await,
+                (EndDecision::Commit, Ok(())) => self.commit().await,
+                (EndDecision::Commit, Err(error)) => {
+                    self.abort(Some(error), Consequence::Fatal).await
+                }
+                (EndDecision::Abort, _) => self.abort(None, Consequence::Fatal).await,
             }
         };
         let abandoned = async {
-            self.trouble.closed().await;
+            self.last_error.closed().await;
             sleep(self.session.client.options().retry_for).await;
         };
         tokio::select! {
@@ -159,15 +164,17 @@ impl Task {
     }
 
     /// Commits the transaction, and aborts it if the coordinator refuses the commit.
-    async fn commit(&self) -> Ended {
-        match self.ask(End::Commit).await {
+    async fn commit(&self) -> EndOutcome {
+        match self.end_with_retries(EndDecision::Commit).await {
             Ok(next) => {
-                self.offsets.iter().for_each(GroupOffsets::note_committed);
-                self.session.client.count(Count::TransactionsCommitted, 1);
-                tracing::debug!(transactional_id = %self.session.id, "committed a transaction");
-                Ended::AsAsked(next)
+                self.offsets.iter().for_each(GroupOffsets::mark_committed);
+                self.session
+                    .client
+                    .add_to_counter(Count::TransactionsCommitted, 1);
+                tracing::debug!(transactional_id = %self.session.transactional_id, "committed a transaction");
+                EndOutcome::AsRequested(next)
             }
-            Err(Refusal { error, in_doubt }) => {
+            Err(EndRefusal { error, in_doubt }) => {
                 let if_refused = if in_doubt {
                     Consequence::FatalAndUnknown
                 } else {
@@ -180,37 +187,39 @@ impl Task {
 
     /// Aborts the transaction. `cause` is the reason why a requested commit failed, and
     /// `if_refused` marks the error if the abort fails too.
-    async fn abort(&self, cause: Option<Error>, if_refused: Consequence) -> Ended {
-        let transactional_id = self.session.id.as_str();
-        let next = match self.ask(End::Abort).await {
+    async fn abort(&self, cause: Option<Error>, if_refused: Consequence) -> EndOutcome {
+        let transactional_id = self.session.transactional_id.as_str();
+        let next = match self.end_with_retries(EndDecision::Abort).await {
             Ok(next) => next,
             Err(refusal) => {
-                let error = if_refused.of(refusal.error);
+                let error = if_refused.attach_to(refusal.error);
                 tracing::warn!(transactional_id, %error, "a transactional producer has ended");
-                return Ended::Fatal(error);
+                return EndOutcome::Fatal(error);
             }
         };
-        self.session.client.count(Count::TransactionsAborted, 1);
+        self.session
+            .client
+            .add_to_counter(Count::TransactionsAborted, 1);
         tracing::debug!(transactional_id, "aborted a transaction");
         match cause {
-            None => Ended::AsAsked(next),
+            None => EndOutcome::AsRequested(next),
             Some(cause) if is_fenced(&cause) => {
                 let kind = Kind::Broker(ErrorCode::TRANSACTION_ABORTABLE);
                 let context = "the coordinator has aborted the transaction: its timeout has passed, \
                                or another producer has requested the id";
-                Ended::Aborted(next, Error::new(kind, context))
+                EndOutcome::Aborted(next, Error::new(kind, context))
             }
-            Some(cause) => Ended::Aborted(next, cause),
+            Some(cause) => EndOutcome::Aborted(next, cause),
         }
     }
 
     /// Sends EndTransaction until it succeeds or its error is not retriable. Returns the id and
     /// epoch for the next transaction.
-    async fn ask/*>end_with_retries*/(&self, end: End) -> Result<Identity, Refusal> {
-        let mut pauses = pauses(self.session.client.options());
+    async fn end_with_retries(&self, end: EndDecision) -> Result<ProducerIdentity, EndRefusal> {
+        let mut pauses = retry_pauses(self.session.client.options());
         let mut in_doubt = false;
         loop {
-            let error = match self.session.end(end).await {
+            let error = match self.session.try_end(end).await {
                 Ok(next) => return Ok(next),
                 Err(error) => error,
             };
@@ -218,10 +227,10 @@ impl Task {
             // written its decision.
             in_doubt |= error.is_retriable() || error.code().is_none_or(|code| code < 0);
             if !error.is_retriable() {
-                return Err(Refusal { error, in_doubt });
+                return Err(EndRefusal { error, in_doubt });
             }
             tracing::debug!(?end, %error, "an attempt to end a transaction failed");
-            self.trouble.send_replace(error.to_string());
+            self.last_error.send_replace(error.to_string());
             sleep(pause_after(&error, &mut pauses)).await;
         }
     }

@@ -11,7 +11,7 @@ use crate::{Error, Kind};
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Consequence {
     /// The transaction may have committed. The producer remains usable.
-    Unknown/*>OutcomeUnknown*/,
+    OutcomeUnknown,
     /// The producer can't continue, and the transaction never commits.
     Fatal,
     /// The producer can't continue, and the transaction may have committed.
@@ -26,7 +26,7 @@ impl Error {
     /// False for all errors of consumers and of other producers.
     pub fn is_fatal(&self) -> bool {
         self.consequence()
-            .is_some_and(|consequence| consequence != Consequence::Unknown)
+            .is_some_and(|consequence| consequence != Consequence::OutcomeUnknown)
     }
 
     /// Returns whether the transaction may have committed, although [`crate::Transaction::commit`]
@@ -44,12 +44,12 @@ impl Error {
 
 impl Consequence {
     /// Returns `cause`, marked with this consequence.
-    pub(super) fn of/*>attach_to*/(self, cause: Error) -> Error {
+    pub(super) fn attach_to(self, cause: Error) -> Error {
         match cause.kind {
-            Kind::Broker(_) => Error::with(cause.kind, cause.context, self),
+            Kind::Broker(_) => Error::with_source(cause.kind, cause.context, self),
             // Without its mismatch, a refused connection would look retriable.
-            Kind::Connect => Error::with(Kind::Closed, cause.to_string(), self),
-            kind => Error::with(kind, cause.to_string(), self),
+            Kind::Connect => Error::with_source(Kind::Closed, cause.to_string(), self),
+            kind => Error::with_source(kind, cause.to_string(), self),
         }
     }
 }
@@ -66,7 +66,7 @@ pub(super) fn is_fenced(error: &Error) -> bool {
 impl fmt::Display for Consequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Unknown => "the transaction may have committed",
+            Self::OutcomeUnknown => "the transaction may have committed",
             Self::Fatal => "this producer cannot go on",
             Self::FatalAndUnknown => {
                 "this producer cannot go on, and its last transaction may have committed"

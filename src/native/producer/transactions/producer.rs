@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::super::handle::Shared;
-use super::ending::{Ended, Ending};
-use super::session::{End, Session};
-use crate::coordinator::Coordinator;
+use super::super::handle::ProducerShared;
+use super::ending::{EndOutcome, PendingEnd};
+use super::session::{EndDecision, TransactionSession};
+use crate::coordinator::CoordinatorClient;
 use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
 
-/// Writes records and a group's offsets in transactions, one at a time. A consumer with [`crate::Isolation::Committed`]
-/// sees all of a transaction or nothing.
+/// Writes records and a group's offsets in transactions, one at a time. A consumer with
+/// [`crate::Isolation::Committed`] sees all of a transaction or nothing.
 ///
-/// This loop copies each record exactly once. After any error that is not fatal, it goes back to the committed offsets.
-/// That is right even if the outcome is unknown, because those offsets are only returned once the transaction has ended.
+/// This loop copies each record exactly once. After any error that is not fatal, it goes back to
+/// the committed offsets. That is right even if the outcome is unknown, because those offsets are
+/// only returned once the transaction has ended.
 ///
 /// ```no_run
 /// use corelog_native::{Client, Commit, Error, Isolation, Record};
@@ -47,43 +48,43 @@ use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
 /// ```
 pub struct TransactionalProducer {
     producer: Producer,
-    session: Session,
-    state: State,
+    session: TransactionSession,
+    state: TransactionState,
     /// The consumer offsets that were added to the open transaction.
     offsets: Vec<GroupOffsets>,
     /// The coordinator of each group whose offsets were sent.
-    groups/*>group_coordinators*/: BTreeMap<String, Coordinator>,
+    group_coordinators: BTreeMap<String, CoordinatorClient>,
 }
 
 /// The state of a transactional producer's current transaction.
-enum State/*>TransactionState*/ {
+enum TransactionState {
     /// Nothing was sent in this epoch, so there is nothing to end.
-    Unused/*>Empty*/,
+    Empty,
     /// Records or offsets were sent, so the transaction needs a commit or an abort.
-    Used/*>Ongoing*/,
+    Ongoing,
     /// A commit or an abort has started, and its result was not returned yet.
-    Ending(Ending),
+    Ending(PendingEnd),
     /// A fatal error has occurred, which every later call returns.
     Failed(Error),
 }
 
 /// An open transaction. Dropping it aborts it in the background.
 ///
-/// Once a call or a record has failed, the whole transaction has: its other records are given up, and
-/// [`Transaction::commit`] aborts it. So no [`Ack`] needs to be awaited.
+/// Once a call or a record has failed, the whole transaction has: its other records are given up,
+/// and [`Transaction::commit`] aborts it. So no [`Ack`] needs to be awaited.
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction<'a> {
     owner: &'a mut TransactionalProducer,
 }
 
 impl TransactionalProducer {
-    pub(super) fn new(producer: Producer, session: Session) -> Self {
+    pub(super) fn new(producer: Producer, session: TransactionSession) -> Self {
         Self {
             producer,
             session,
-            state: State::Unused,
+            state: TransactionState::Empty,
             offsets: Vec::new(),
-            groups: BTreeMap::new(),
+            group_coordinators: BTreeMap::new(),
         }
     }
 
@@ -94,16 +95,19 @@ impl TransactionalProducer {
     /// Safe.
     ///
     /// # Errors
-    /// Those of [`TransactionalProducer::settle`], which are about the last transaction. So a commit that was cancelled
-    /// cannot fail unnoticed.
+    /// Those of [`TransactionalProducer::settle`], which are about the last transaction. So a
+    /// commit that was cancelled cannot fail unnoticed.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, Error> {
         self.settle().await?;
-        self.producer.shared().open().begin(self.session.identity);
+        self.producer
+            .shared()
+            .accumulator()
+            .begin_transaction(self.session.identity);
         Ok(Transaction { owner: self })
     }
 
-    /// Waits for a commit or an abort that was cancelled or has timed out, and returns its result. If there is none,
-    /// or its result was returned before, this succeeds at once.
+    /// Waits for a commit or an abort that was cancelled or has timed out, and returns its result.
+    /// If there is none, or its result was returned before, this succeeds at once.
     ///
     /// ```no_run
     /// # use corelog_native::{Error, Record, TransactionalProducer};
@@ -122,32 +126,35 @@ impl TransactionalProducer {
     /// Safe: the next call gets the result.
     ///
     /// # Errors
-    /// Those of [`Transaction::commit`] or [`Transaction::abort`]. A fatal error is returned by every later call, too.
+    /// Those of [`Transaction::commit`] or [`Transaction::abort`]. A fatal error is returned by
+    /// every later call, too.
     pub async fn settle(&mut self) -> Result<(), Error> {
         // A transaction may have been leaked instead of dropped.
-        self.end(End::Abort);
+        self.start_ending(EndDecision::Abort);
         let ended = match &mut self.state {
-            State::Unused | State::Used => return Ok(()),
-            State::Failed(error) => return Err(error.clone()),
-            State::Ending(ending) => ending.wait(&self.session, &self.producer).await?,
+            TransactionState::Empty | TransactionState::Ongoing => return Ok(()),
+            TransactionState::Failed(error) => return Err(error.clone()),
+            TransactionState::Ending(ending) => ending.wait(&self.session, &self.producer).await?,
         };
         let (next, result) = match ended {
-            Ended::AsAsked(next) => (next, Ok(())),
-            Ended::Aborted(next, error) => (next, Err(error)),
-            Ended::Fatal(error) => {
-                self.state = State::Failed(error.clone());
+            EndOutcome::AsRequested(next) => (next, Ok(())),
+            EndOutcome::Aborted(next, error) => (next, Err(error)),
+            EndOutcome::Fatal(error) => {
+                self.state = TransactionState::Failed(error.clone());
                 return Err(error);
             }
         };
         self.session.identity = next;
-        self.state = State::Unused;
+        self.state = TransactionState::Empty;
         result
     }
 
-    /// Waits until the last transaction has ended. If a program exits before, that one may stay open until its timeout.
+    /// Waits until the last transaction has ended. If a program exits before, that one may stay
+    /// open until its timeout.
     ///
     /// # Cancel safety
-    /// As a drop of the producer: the end is still tried for [`crate::Builder::retry_for`], and its result is lost.
+    /// As a drop of the producer: the end is still tried for [`crate::Builder::retry_for`], and its
+    /// result is lost.
     ///
     /// # Errors
     /// Those of [`TransactionalProducer::settle`].
@@ -157,10 +164,15 @@ impl TransactionalProducer {
 
     /// Starts to commit or abort the ongoing transaction in the background. Only the first call per
     /// transaction has an effect.
-    fn end/*>start_ending*/(&mut self, end: End) {
-        if matches!(self.state, State::Used) {
+    fn start_ending(&mut self, end: EndDecision) {
+        if matches!(self.state, TransactionState::Ongoing) {
             let offsets = std::mem::take(&mut self.offsets);
-            self.state = State::Ending(Ending::start(&self.session, &self.producer, offsets, end));
+            self.state = TransactionState::Ending(PendingEnd::start(
+                &self.session,
+                &self.producer,
+                offsets,
+                end,
+            ));
         }
     }
 }
@@ -171,20 +183,22 @@ impl Transaction<'_> {
     /// Sends a record as part of the transaction; see [`Producer::send`].
     ///
     /// # Cancel safety
-    /// A call that is dropped fails the transaction, which would otherwise commit without the record.
+    /// A call that is dropped fails the transaction, which would otherwise commit without the
+    /// record.
     ///
     /// # Errors
     /// Those of [`Producer::send`], or an earlier failure of this transaction.
     pub fn send(&mut self, record: Record) -> impl Future<Output = Result<Ack, Error>> {
-        self.owner.state = State::Used;
+        self.owner.state = TransactionState::Ongoing;
         let producer = &self.owner.producer;
-        Step(producer.shared()).run(producer.send(record))
+        FailOnDrop(producer.shared()).run(producer.send(record))
     }
 
     /// Sends a record to any topic as part of the transaction; see [`Producer::send_to`].
     ///
     /// # Cancel safety
-    /// A call that is dropped fails the transaction, which would otherwise commit without the record.
+    /// A call that is dropped fails the transaction, which would otherwise commit without the
+    /// record.
     ///
     /// # Errors
     /// Those of [`Producer::send_to`], or an earlier failure of this transaction.
@@ -193,20 +207,21 @@ impl Transaction<'_> {
         topic: &str,
         record: Record,
     ) -> impl Future<Output = Result<Ack, Error>> {
-        self.owner.state = State::Used;
+        self.owner.state = TransactionState::Ongoing;
         let producer = &self.owner.producer;
-        Step(producer.shared()).run(producer.send_to(topic, record))
+        FailOnDrop(producer.shared()).run(producer.send_to(topic, record))
     }
 
-    /// Adds a consumer's offsets, which its group then commits if and only if the transaction commits. The consumer
-    /// must not commit by itself: give it [`crate::Commit::Manual`].
+    /// Adds a consumer's offsets, which its group then commits if and only if the transaction
+    /// commits. The consumer must not commit by itself: give it [`crate::Commit::Manual`].
     ///
     /// # Cancel safety
-    /// A call that is dropped fails the transaction, which might otherwise commit without the offsets.
+    /// A call that is dropped fails the transaction, which might otherwise commit without the
+    /// offsets.
     ///
     /// # Errors
-    /// The consumer has lost one of the partitions, or its membership; an earlier failure of this transaction; no
-    /// response within [`crate::Builder::retry_for`].
+    /// The consumer has lost one of the partitions, or its membership; an earlier failure of this
+    /// transaction; no response within [`crate::Builder::retry_for`].
     pub fn send_offsets(
         &mut self,
         offsets: &GroupOffsets,
@@ -217,14 +232,14 @@ impl Transaction<'_> {
         let offsets = offsets.clone();
         let is_empty = offsets.is_empty();
         if !is_empty {
-            owner.state = State::Used;
+            owner.state = TransactionState::Ongoing;
             owner.offsets.push(offsets.clone());
         }
-        let group = owner.groups.entry(offsets.group().to_owned());
-        let group =
-            &*group.or_insert_with(|| Coordinator::of_group(&session.client, offsets.group()));
-        Step(shared).run(async move {
-            shared.open().check()?;
+        let group = owner.group_coordinators.entry(offsets.group().to_owned());
+        let group = &*group
+            .or_insert_with(|| CoordinatorClient::for_group(&session.client, offsets.group()));
+        FailOnDrop(shared).run(async move {
+            shared.accumulator().check_transaction()?;
             if is_empty {
                 Ok(())
             } else {
@@ -233,22 +248,25 @@ impl Transaction<'_> {
         })
     }
 
-    /// Waits until all records are written, and commits. A transaction without records and offsets needs no request.
+    /// Waits until all records are written, and commits. A transaction without records and offsets
+    /// needs no request.
     ///
     /// # Cancel safety
-    /// The commit starts with this call, and goes on if the future is dropped. [`TransactionalProducer::settle`] or the
-    /// next [`TransactionalProducer::begin`] then returns its result.
+    /// The commit starts with this call, and goes on if the future is dropped.
+    /// [`TransactionalProducer::settle`] or the next [`TransactionalProducer::begin`] then returns
+    /// its result.
     ///
     /// # Errors
-    /// - With [`Error::is_outcome_unknown`], the transaction may have committed. Usually the coordinator has not
-    ///   responded within [`crate::Builder::retry_for`], and the commit goes on in the background.
-    /// - After any other error the transaction never commits: a record or a call has failed, its timeout has passed, or
-    ///   the producer was fenced.
+    /// - With [`Error::is_outcome_unknown`], the transaction may have committed. Usually the
+    ///   coordinator has not responded within [`crate::Builder::retry_for`], and the commit goes on
+    ///   in the background.
+    /// - After any other error the transaction never commits: a record or a call has failed, its
+    ///   timeout has passed, or the producer was fenced.
     ///
     /// The producer can go on unless the error [is fatal](Error::is_fatal).
     pub fn commit(self) -> impl Future<Output = Result<(), Error>> {
-        self.owner.end(End::Commit);
-        self.ended()
+        self.owner.start_ending(EndDecision::Commit);
+        self.wait_for_outcome()
     }
 
     /// Aborts. Records without an acknowledgement fail at once, with `Closed`.
@@ -257,39 +275,42 @@ impl Transaction<'_> {
     /// Safe: the abort goes on in the background.
     ///
     /// # Errors
-    /// A [fatal](Error::is_fatal) one, or `TimedOut` after [`crate::Builder::retry_for`]. The transaction never commits.
+    /// A [fatal](Error::is_fatal) one, or `TimedOut` after [`crate::Builder::retry_for`]. The
+    /// transaction never commits.
     pub async fn abort(self) -> Result<(), Error> {
-        self.owner.end(End::Abort);
-        self.ended().await
+        self.owner.start_ending(EndDecision::Abort);
+        self.wait_for_outcome().await
     }
 
-    async fn ended/*>wait_for_outcome*/(self) -> Result<(), Error> {
+    async fn wait_for_outcome(self) -> Result<(), Error> {
         self.owner.settle().await
     }
 }
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
-        self.owner.end(End::Abort);
+        self.owner.start_ending(EndDecision::Abort);
     }
 }
 
 /// A guard that fails the transaction unless the guarded call completes successfully.
-struct Step/*>FailOnDrop*/<'a>(&'a Shared);
+struct FailOnDrop<'a>(&'a ProducerShared);
 
-impl Step<'_> {
+impl FailOnDrop<'_> {
     /// Awaits `work`, and fails the transaction if it returns an error.
     async fn run<T>(self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let result = work.await.inspect_err(|error| self.0.fail(error));
+        let result = work
+            .await
+            .inspect_err(|error| self.0.fail_transaction(error));
         // The call was not cancelled, so disarm the guard.
         std::mem::forget(self);
         result
     }
 }
 
-impl Drop for Step<'_> {
+impl Drop for FailOnDrop<'_> {
     fn drop(&mut self) {
         let context = "a call that adds to the transaction was cancelled";
-        self.0.fail(&Error::new(Kind::Invalid, context));
+        self.0.fail_transaction(&Error::new(Kind::Invalid, context));
     }
 }

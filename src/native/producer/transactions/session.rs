@@ -2,79 +2,79 @@
 
 use std::time::Duration;
 
-use corelog_base::{Pauses, ProducerEpoch, ProducerId, entropy};
-use corelog_connect::{Backoff, Failure};
+use corelog_base::{JitteredBackoff, ProducerEpoch, ProducerId, entropy};
+use corelog_connect::{Backoff, RetriableError};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::transactions::{
-    ArchivedProducer, EndTransactionRequest, EndTransactionResponse, InitTransactionsRequest,
-    InitTransactionsResponse, Producer, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    ArchivedTxnProducer, EndTransactionRequest, EndTransactionResponse, InitTransactionsRequest,
+    InitTransactionsResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnProducer,
 };
 
-use super::super::lane::Identity;
-use crate::coordinator::Coordinator;
-use crate::error::check;
+use super::super::in_flight::ProducerIdentity;
+use crate::coordinator::CoordinatorClient;
+use crate::error::check_code;
 use crate::options::UNKNOWN_TOPIC_TRIES;
 use crate::reply::Reply;
 use crate::{Client, Error, GroupOffsets, Kind};
 
 /// The longest pause between attempts at a coordinator. It is short, because markers are written,
 /// and a member gets its next epoch, within moments.
-const PAUSE_MAX/*>RETRY_PAUSE_MAX*/: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The way in which a transaction is to end.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum End/*>EndDecision*/ {
+pub(super) enum EndDecision {
     Commit,
     Abort,
 }
 
 /// A producer's transactional id, with its current epoch and its transaction coordinator.
 #[derive(Clone)]
-pub(super) struct Session/*>TransactionSession*/ {
+pub(super) struct TransactionSession {
     pub client: Client,
-    pub id/*>transactional_id*/: String,
+    pub transactional_id: String,
     /// The producer id and epoch of the open transaction, or of the next one.
-    pub identity: Identity,
-    coordinator: Coordinator,
+    pub identity: ProducerIdentity,
+    coordinator: CoordinatorClient,
 }
 
-impl Session {
+impl TransactionSession {
     /// Sends InitTransactions, with retries. That takes over the transactional id, and fences its
     /// previous producer.
     pub(super) async fn start(client: Client, id: String, timeout_ms: u32) -> Result<Self, Error> {
-        let coordinator = Coordinator::of_transaction(&client, &id);
+        let coordinator = CoordinatorClient::for_transaction(&client, &id);
         let request = InitTransactionsRequest {
             transactional_id: id.clone(),
             timeout_ms,
             current: None,
         };
-        let decode = |reply: &Reply| -> Result<Identity, Error> {
+        let decode = |reply: &Reply| -> Result<ProducerIdentity, Error> {
             let response = reply.meta.read::<InitTransactionsResponse>()?;
             let code = response.error.to_native();
-            check(code, reason(code), || {
+            check_code(code, explain_code(code), || {
                 format!("take the transactional id '{id}'")
             })?;
-            Ok(identity_of(&response.producer))
+            Ok(decode_identity(&response.producer))
         };
-        let mut backoff = Tries::new(&client);
+        let mut backoff = CoordinatorBackoff::new(&client);
         let identity = loop {
             match coordinator.call(&request, Duration::ZERO, decode).await {
                 Ok(identity) => break identity,
-                Err(error) => backoff.again(error).await?,
+                Err(error) => backoff.wait_before_retry(error).await?,
             }
         };
         tracing::info!(transactional_id = %id, ?identity, "took a transactional id");
         Ok(Self {
             client,
-            id,
+            transactional_id: id,
             identity,
             coordinator,
         })
     }
 
     /// Returns the producer id and epoch in the form that requests carry.
-    fn producer/*>wire_identity*/(&self) -> Producer {
-        Producer {
+    fn wire_identity(&self) -> TxnProducer {
+        TxnProducer {
             id: self.identity.id.0,
             epoch: self.identity.epoch.0,
         }
@@ -83,54 +83,56 @@ impl Session {
     /// Adds offsets to the open transaction, at their group's coordinator.
     pub(super) async fn send_offsets(
         &self,
-        group: &Coordinator,
+        group: &CoordinatorClient,
         offsets: &GroupOffsets,
     ) -> Result<(), Error> {
-        let mut backoff = Tries::new(&self.client);
+        let mut backoff = CoordinatorBackoff::new(&self.client);
         loop {
             let request = TxnOffsetCommitRequest {
-                transactional_id: self.id.clone(),
-                producer: self.producer(),
-                offsets: offsets.request()?,
+                transactional_id: self.transactional_id.clone(),
+                producer: self.wire_identity(),
+                offsets: offsets.build_request()?,
             };
             let count = request.offsets.parts.len();
-            let decode = |reply: &Reply| check_offsets(reply, offsets.group(), count);
+            let decode = |reply: &Reply| check_offsets_response(reply, offsets.group(), count);
             match group.call(&request, Duration::ZERO, decode).await {
                 Ok(()) => return Ok(()),
-                Err(error) => backoff.again(error).await?,
+                Err(error) => backoff.wait_before_retry(error).await?,
             }
         }
     }
 
     /// Sends one EndTransaction request, which is safe to repeat. Returns the next transaction's
     /// identity, which has a new producer id once the epochs are used up.
-    pub(super) async fn end/*>try_end*/(&self, end: End) -> Result<Identity, Error> {
+    pub(super) async fn try_end(&self, end: EndDecision) -> Result<ProducerIdentity, Error> {
         let request = EndTransactionRequest {
-            transactional_id: self.id.clone(),
-            producer: self.producer(),
-            commit: end == End::Commit,
+            transactional_id: self.transactional_id.clone(),
+            producer: self.wire_identity(),
+            commit: end == EndDecision::Commit,
         };
-        let decode = |reply: &Reply| -> Result<Identity, Error> {
+        let decode = |reply: &Reply| -> Result<ProducerIdentity, Error> {
             let response = reply.meta.read::<EndTransactionResponse>()?;
             let code = response.error.to_native();
-            check(code, reason(code), || {
-                format!("end a transaction of '{}'", self.id)
+            check_code(code, explain_code(code), || {
+                format!("end a transaction of '{}'", self.transactional_id)
             })?;
-            Ok(identity_of(&response.producer))
+            Ok(decode_identity(&response.producer))
         };
-        self.coordinator.call(&request, Duration::ZERO, decode).await
+        self.coordinator
+            .call(&request, Duration::ZERO, decode)
+            .await
     }
 }
 
-fn identity_of/*>decode_identity*/(producer: &ArchivedProducer) -> Identity {
-    Identity {
+fn decode_identity(producer: &ArchivedTxnProducer) -> ProducerIdentity {
+    ProducerIdentity {
         id: ProducerId(producer.id.to_native()),
         epoch: ProducerEpoch(producer.epoch.to_native()),
     }
 }
 
 /// Returns an explanation for a transaction coordinator's error code, or an empty string.
-fn reason/*>explain_code*/(code: i16) -> &'static str {
+fn explain_code(code: i16) -> &'static str {
     match ErrorCode(code) {
         ErrorCode::PRODUCER_FENCED => "another producer has taken the id",
         ErrorCode::INVALID_PRODUCER_ID_MAPPING => "the id has expired, or another producer has it",
@@ -140,10 +142,10 @@ fn reason/*>explain_code*/(code: i16) -> &'static str {
 }
 
 /// Checks that a TxnOffsetCommit response accepts all `count` offsets.
-fn check_offsets/*>check_offsets_response*/(reply: &Reply, group: &str, count: usize) -> Result<(), Error> {
+fn check_offsets_response(reply: &Reply, group: &str, count: usize) -> Result<(), Error> {
     let response = &reply.meta.read::<TxnOffsetCommitResponse>()?.offsets;
     for code in std::iter::once(&response.error).chain(response.parts.iter()) {
-        check(code.to_native(), "", || {
+        check_code(code.to_native(), "", || {
             format!("add offsets of group '{group}' to the transaction")
         })?;
     }
@@ -155,39 +157,42 @@ fn check_offsets/*>check_offsets_response*/(reply: &Reply, group: &str, count: u
 }
 
 /// The retry state of one request to a coordinator.
-struct Tries/*>CoordinatorBackoff*/(Backoff);
+struct CoordinatorBackoff(Backoff);
 
 /// An error for which a stale member epoch also counts as retriable, because the next request
 /// carries the current epoch.
-struct Failed/*>CoordinatorFailure*/(Error);
+struct CoordinatorFailure(Error);
 
-impl Tries {
+impl CoordinatorBackoff {
     fn new(client: &Client) -> Self {
         let options = client.options();
-        let max = options.backoff_max.min(PAUSE_MAX);
-        let pauses = Pauses::new(options.backoff_min, max, entropy());
+        let max = options.backoff_max.min(RETRY_PAUSE_MAX);
+        let pauses = JitteredBackoff::new(options.backoff_min, max, entropy());
         Self(Backoff::new(pauses, options.retry_for).unknown_topic_tries(UNKNOWN_TOPIC_TRIES))
     }
 
     /// Sleeps before the next attempt, or returns `error` if it is not to be retried.
-    async fn again/*>wait_before_retry*/(&mut self, error: Error) -> Result<(), Error> {
-        let log_retry = |Failed(error): Failed, pause: Duration| {
+    async fn wait_before_retry(&mut self, error: Error) -> Result<(), Error> {
+        let log_retry = |CoordinatorFailure(error): CoordinatorFailure, pause: Duration| {
             tracing::debug!(%error, ?pause, "retrying a request to the coordinator");
         };
-        let waited = self.0.again(Failed(error), log_retry).await;
+        let waited = self
+            .0
+            .wait_for_retry(CoordinatorFailure(error), log_retry)
+            .await;
         waited.map_err(|failed| failed.0)
     }
 }
 
-impl Failure for Failed {
-    fn may_pass(&self) -> bool {
+impl RetriableError for CoordinatorFailure {
+    fn should_retry(&self) -> bool {
         match self.0.kind {
             Kind::Broker(ErrorCode::ILLEGAL_GENERATION | ErrorCode::STALE_MEMBER_EPOCH) => true,
             _ => self.0.is_retriable(),
         }
     }
 
-    fn names_unknown_topic(&self) -> bool {
+    fn reports_unknown_topic(&self) -> bool {
         self.0.is_unknown_topic() || self.0.kind == Kind::Broker(ErrorCode::UNKNOWN_TOPIC_ID)
     }
 }
@@ -195,7 +200,7 @@ impl Failure for Failed {
 #[cfg(test)]
 mod tests {
     use corelog_wire::native::groups::OffsetCommitResponse;
-    use corelog_wire::native::{Header, Limits, META_BYTES_MAX, encode};
+    use corelog_wire::native::{META_BYTES_MAX, NativeFrameLimits, NativeHeader, encode};
 
     use super::*;
 
@@ -208,13 +213,14 @@ mod tests {
         };
         let frame = encode(1, 0, &TxnOffsetCommitResponse { offsets }, vec![]);
         let frame: Vec<u8> = frame.unwrap().concat();
-        let limits = Limits {
+        let limits = NativeFrameLimits {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 0,
         };
-        let header = Header::parse(&frame, limits).unwrap();
-        let reply = Reply::of(header, frame.into()).unwrap();
-        check_offsets(&reply, "g", 2).map_err(|error| Failed(error).may_pass())
+        let header = NativeHeader::parse(&frame, limits).unwrap();
+        let reply = Reply::from_frame(header, frame.into()).unwrap();
+        check_offsets_response(&reply, "g", 2)
+            .map_err(|error| CoordinatorFailure(error).should_retry())
     }
 
     #[test]

@@ -8,13 +8,13 @@ use corelog_record::BatchHeader;
 use corelog_wire::kafka::ErrorCode;
 
 use super::{Transaction, TransactionalProducer};
-use crate::testing::{FORBIDDEN, Fake, Fate, TOPIC, lock, ranges, soon};
+use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, ranges, soon};
 use crate::{Error, Kind, Record};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-async fn start(retry_for: Duration) -> (Fake, TransactionalProducer) {
-    let fake = Fake::start(1, 1).await;
+async fn start(retry_for: Duration) -> (FakeBroker, TransactionalProducer) {
+    let fake = FakeBroker::start(1, 1).await;
     fake.change(|state| state.ranges = ranges(3));
     let client = fake.builder().retry_for(retry_for).connect().await.unwrap();
     let producer = client.producer(TOPIC).delivery_timeout(DAY);
@@ -34,22 +34,26 @@ async fn commit(producer: &mut TransactionalProducer) -> Result<(), Error> {
 }
 
 /// Returns for each ended transaction whether it committed.
-fn ended(fake: &Fake) -> Vec<bool> {
+fn ended(fake: &FakeBroker) -> Vec<bool> {
     lock(&fake.state).transactions.ended.clone()
 }
 
 /// Returns the producer id, epoch and sequence of each written batch.
-fn numbers/*>batch_stamps*/(fake: &Fake) -> Vec<(i64, i16, i32)> {
+fn batch_stamps(fake: &FakeBroker) -> Vec<(i64, i16, i32)> {
     let stamp = |batch: &Bytes| {
         let header = BatchHeader::parse(batch).unwrap();
         assert!(header.attributes.is_transactional());
-        (header.producer_id.0, header.producer_epoch.0, header.base_sequence)
+        (
+            header.producer_id.0,
+            header.producer_epoch.0,
+            header.base_sequence,
+        )
     };
     fake.batches(0).iter().map(stamp).collect()
 }
 
 /// Returns a name for the outcome of a commit.
-fn verdict/*>classify*/(result: Result<(), Error>) -> &'static str {
+fn classify(result: Result<(), Error>) -> &'static str {
     if let Err(error) = &result {
         assert!(!(error.is_outcome_unknown() && error.is_retriable()));
     }
@@ -65,12 +69,23 @@ fn verdict/*>classify*/(result: Result<(), Error>) -> &'static str {
 #[tokio::test]
 async fn each_transaction_commits_once_under_its_own_epoch_whatever_is_lost() {
     let (fake, mut producer) = start(DAY).await;
-    let waits = Fate::Refused(ErrorCode::CONCURRENT_TRANSACTIONS);
-    let moved = Fate::Refused(ErrorCode::NOT_COORDINATOR);
+    let waits = InjectedFault::Refused(ErrorCode::CONCURRENT_TRANSACTIONS);
+    let moved = InjectedFault::Refused(ErrorCode::NOT_COORDINATOR);
     for _ in 0..4 {
         fake.change(|state| {
-            state.fates = [waits, Fate::Lost, Fate::Unanswered].into();
-            state.transactions.fates = [moved, Fate::Lost, Fate::Unanswered, waits].into();
+            state.faults = [
+                waits,
+                InjectedFault::RequestLost,
+                InjectedFault::ResponseLost,
+            ]
+            .into();
+            state.transactions.faults = [
+                moved,
+                InjectedFault::RequestLost,
+                InjectedFault::ResponseLost,
+                waits,
+            ]
+            .into();
         });
         commit(&mut producer).await.unwrap();
         // Empty ones take no epoch.
@@ -78,7 +93,10 @@ async fn each_transaction_commits_once_under_its_own_epoch_whatever_is_lost() {
         producer.begin().await.unwrap().abort().await.unwrap();
     }
     assert_eq!(ended(&fake), [true; 4]);
-    assert_eq!(numbers(&fake), [(0, 1, 0), (0, 2, 0), (0, 3, 0), (1, 0, 0)]);
+    assert_eq!(
+        batch_stamps(&fake),
+        [(0, 1, 0), (0, 2, 0), (0, 3, 0), (1, 0, 0)]
+    );
 }
 
 #[tokio::test]
@@ -101,7 +119,7 @@ async fn a_failure_that_was_ignored_fails_the_commit() {
         }
         let error = soon(transaction.commit()).await.unwrap_err();
         assert_eq!(error.kind, kind);
-        assert_eq!(verdict(Err(error)), "aborted");
+        assert_eq!(classify(Err(error)), "aborted");
     }
     commit(&mut producer).await.unwrap();
     assert_eq!(ended(&fake), [false, false, false, false, true]);
@@ -111,39 +129,39 @@ async fn a_failure_that_was_ignored_fails_the_commit() {
 async fn an_abort_awaits_no_batch_and_leaves_none_to_the_next_transaction() {
     let (fake, mut producer) = start(DAY).await;
     fake.change(|state| {
-        state.fates = [Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS)].into();
-        state.held = true;
+        state.faults = [InjectedFault::Refused(ErrorCode::NOT_ENOUGH_REPLICAS)].into();
+        state.holds_produces = true;
     });
     let mut transaction = producer.begin().await.unwrap();
     let sent = transaction.send(Record::new("sent")).await.unwrap();
-    fake.until(|state| state.produces == [(3, 1)]).await;
+    fake.wait_until(|state| state.produces == [(3, 1)]).await;
     let unsent = transaction.send(Record::new("unsent")).await.unwrap();
     soon(transaction.abort()).await.unwrap();
     for ack in [sent, unsent] {
         assert_eq!(soon(ack).await.unwrap_err().kind, Kind::Closed);
     }
-    fake.change(|state| state.held = false);
+    fake.change(|state| state.holds_produces = false);
     let mut transaction = begin(&mut producer).await;
     transaction.send(Record::new("second")).await.unwrap();
     soon(transaction.commit()).await.unwrap();
-    assert_eq!(numbers(&fake), [(0, 2, 0), (0, 2, 1)]);
+    assert_eq!(batch_stamps(&fake), [(0, 2, 0), (0, 2, 1)]);
 }
 
 #[tokio::test]
-async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says/*>a_commit_is_unknown_until_the_coordinator_responds*/() {
+async fn a_commit_is_unknown_until_the_coordinator_responds() {
     for (fault, expected) in [
-        (Fate::Unanswered, "committed"),
-        (Fate::Lost, "committed"),
-        (Fate::Lost, "aborted"),
-        (Fate::Unanswered, "fatal and unknown"),
+        (InjectedFault::ResponseLost, "committed"),
+        (InjectedFault::RequestLost, "committed"),
+        (InjectedFault::RequestLost, "aborted"),
+        (InjectedFault::ResponseLost, "fatal and unknown"),
     ] {
         let (fake, mut producer) = start(Duration::from_millis(10)).await;
         fake.change(|state| {
-            state.transactions.fates = [fault].into();
+            state.transactions.faults = [fault].into();
             state.transactions.is_loading = true;
         });
-        assert_eq!(verdict(commit(&mut producer).await), "unknown");
-        let mut outcome = verdict(soon(producer.begin()).await.map(drop));
+        assert_eq!(classify(commit(&mut producer).await), "unknown");
+        let mut outcome = classify(soon(producer.begin()).await.map(drop));
         assert_eq!(outcome, "unknown");
         fake.change(|state| {
             state.transactions.is_loading = false;
@@ -154,7 +172,7 @@ async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says/*>a_co
             }
         });
         while outcome == "unknown" {
-            outcome = verdict(soon(producer.settle()).await);
+            outcome = classify(soon(producer.settle()).await);
         }
         assert_eq!(outcome, expected);
         assert_eq!(ended(&fake), [expected != "aborted"]);
@@ -163,24 +181,25 @@ async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says/*>a_co
 }
 
 #[tokio::test]
-async fn a_cancelled_commit_goes_on_and_the_next_begin_tells_its_failure/*>a_cancelled_commit_goes_on_and_the_next_begin_returns_its_failure*/() {
+async fn a_cancelled_commit_goes_on_and_the_next_begin_returns_its_failure() {
     let (fake, mut producer) = start(DAY).await;
     drop(begin(&mut producer).await.commit());
-    fake.until(|state| state.transactions.ended == [true]).await;
+    fake.wait_until(|state| state.transactions.ended == [true])
+        .await;
     let transaction = begin(&mut producer).await;
     fake.change(|state| state.transactions.time_out());
     drop(transaction.commit());
-    assert_eq!(verdict(soon(producer.begin()).await.map(drop)), "aborted");
+    assert_eq!(classify(soon(producer.begin()).await.map(drop)), "aborted");
     std::mem::forget(begin(&mut producer).await);
     commit(&mut producer).await.unwrap();
     assert_eq!(ended(&fake), [true, false, false, true]);
     fake.change(|state| state.transactions.fence());
-    assert_eq!(verdict(commit(&mut producer).await), "fatal");
+    assert_eq!(classify(commit(&mut producer).await), "fatal");
 }
 
 #[tokio::test]
-async fn wrong_settings_and_an_old_leader_are_told/*>wrong_settings_and_an_old_leader_are_reported*/() {
-    let fake = Fake::start(1, 1).await;
+async fn wrong_settings_and_an_old_leader_are_reported() {
+    let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let plain = || client.producer(TOPIC);
     for wrong in [

@@ -3,19 +3,19 @@
 use super::*;
 
 /// A function that parses a value and stores it in the settings.
-type Set/*>Setter*/ = fn(&mut Settings, &str) -> Result<(), String>;
+type Setter = fn(&mut NodeSettings, &str) -> Result<(), String>;
 
 /// The definition of one setting.
-pub struct Key/*>SettingKey*/ {
+pub struct SettingKey {
     pub name: &'static str,
     /// The description for users. It ends with the default in parentheses.
     pub help: &'static str,
-    pub(super) set: Set,
+    pub(super) set: Setter,
 }
 
-impl Key {
+impl SettingKey {
     /// Returns the help text without the default.
-    pub fn meaning/*>description*/(&self) -> &'static str {
+    pub fn description(&self) -> &'static str {
         let (meaning, _) = self.help.rsplit_once('(').unwrap_or((self.help, ""));
         meaning.trim_end()
     }
@@ -27,9 +27,9 @@ impl Key {
     }
 }
 
-/// Creates a row of [`KEYS`].
-const fn key(name: &'static str, help: &'static str, set: Set) -> Key {
-    Key { name, help, set }
+/// Creates a row of [`SETTING_KEYS`].
+const fn key(name: &'static str, help: &'static str, set: Setter) -> SettingKey {
+    SettingKey { name, help, set }
 }
 
 /// Defines a size setting of the storage layer, with its minimum.
@@ -57,33 +57,37 @@ macro_rules! sasl_key {
 }
 
 /// All of corelog's settings. Kafka's configs, in the section `broker`, are not listed here.
-pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
+pub const SETTING_KEYS: &[SettingKey] = &[
     key("data", "data directory (corelog-data)", |s, v| {
-        s.data = folder(v)?;
+        s.data_dir = parse_path(v)?;
         Ok(())
     }),
-    key("node_id", "this broker's id, fixed at the first start (1)", |s, v| {
-        s.node_id = Some(NodeId(number(v, 0, i32::MAX)?));
-        Ok(())
-    }),
+    key(
+        "node_id",
+        "this broker's id, fixed at the first start (1)",
+        |s, v| {
+            s.node_id = Some(NodeId(parse_number(v, 0, i32::MAX)?));
+            Ok(())
+        },
+    ),
     key(
         "cores",
         "CPU numbers such as 0,2-3, or a count (all)",
         |s, v| {
-            s.cores = core_choice(v)?;
+            s.cores = parse_core_choice(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "runtime",
         "ring, glommio or epoll (ring, or epoll where io_uring is refused)",
         |s, v| {
-            s.runtime = Some(runtime_kind(v)?);
+            s.runtime = Some(parse_runtime_kind(v)?);
             Ok(())
-        }
+        },
     ),
     key("spin", "never park an idle core (false)", |s, v| {
-        s.spin = flag(v)?;
+        s.spin = parse_bool(v)?;
         Ok(())
     }),
     key(
@@ -96,31 +100,31 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
                 _ => return Err("must be low or normal".into()),
             };
             Ok(())
-        }
+        },
     ),
     key(
         "insecure",
         "serve other hosts even without TLS and authentication (false)",
         |s, v| {
-            s.insecure = flag(v)?;
+            s.insecure = parse_bool(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "join",
         "nodes that form a cluster, including this one, or any members of a cluster to join: HOST:PORT,… (none, a cluster of one)",
         |s, v| {
-            s.join = names(v)?;
+            s.join = parse_peer_names(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "peers.listen",
         "address on which core 0 listens for other nodes; further cores use the following ports (this node's in join; alone, beside kafka.listen at 9292 if that is free)",
         |s, v| {
-            s.peers_listen = Some(HostPort::one(v)?);
+            s.peers_listen = Some(HostPort::parse_and_resolve(v)?);
             Ok(())
-        }
+        },
     ),
     key(
         "peers.advertise",
@@ -128,7 +132,7 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         |s, v| {
             s.peers_advertise = Some(v.parse()?);
             Ok(())
-        }
+        },
     ),
     key(
         "rack",
@@ -136,55 +140,55 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         |s, v| {
             s.rack = Some(v.to_owned());
             Ok(())
-        }
+        },
     ),
     key(
-        SECRET,
+        CLUSTER_SECRET_KEY,
         "shared secret of the cluster's nodes; the same on each, in a file or the environment (none)",
         |s, v| {
-            s.secret = Some(Secret::new(v));
+            s.secret = Some(ClusterSecret::new(v));
             Ok(())
-        }
+        },
     ),
     key(
         "security.dir",
         "directory with this node's certificate and its cluster's authority, or off (the folder security in the data directory, or /etc/corelog, if it has an authority)",
-        |s, v| s.security.set_dir(v)
+        |s, v| s.security.set_dir(v),
     ),
     key(
-        TOKEN,
+        JOIN_TOKEN_KEY,
         "lets this node get its certificate, from `corelog security token`; needed once (none)",
-        |s, v| s.security.set_token(v)
+        |s, v| s.security.set_token(v),
     ),
     key(
         "security.token_file",
         "a file that holds the token (none)",
-        |s, v| s.security.set_token_file(v)
+        |s, v| s.security.set_token_file(v),
     ),
     key(
         "security.names",
         "more hosts for this node's certificate, such as a load balancer's: HOST,… (none)",
-        |s, v| s.security.set_names(v)
+        |s, v| s.security.set_names(v),
     ),
     key(
         "security.certificate_seconds",
         "lifetime of this node's certificate; it is renewed after half of it (90d)",
-        |s, v| s.security.set_lifetime(v)
+        |s, v| s.security.set_lifetime(v),
     ),
     key(
         "sasl.admin_password_file",
         "file with the password of the user admin, who is created if the cluster has never had a user (admin.password in security.dir, if it is there)",
         |s, v| {
-            s.sasl.admin_password_file = Some(folder(v)?);
+            s.sasl.admin_password_file = Some(parse_path(v)?);
             Ok(())
-        }
+        },
     ),
     sasl_key!(
         sasl::MECHANISMS,
         "how clients may log in: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER (both of SCRAM; PLAIN with TLS; OAUTHBEARER with a key set)"
     ),
     sasl_key!(
-        sasl::SESSION,
+        sasl::SESSION_MAX,
         "a client must log in again within this time, 0 for never (0)"
     ),
     sasl_key!(
@@ -203,7 +207,10 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         sasl::JWKS_AUTHORITY,
         "certificate authorities of the key set's server (the host's)"
     ),
-    sasl_key!(sasl::ISSUER, "the iss claim that every token must have (none)"),
+    sasl_key!(
+        sasl::ISSUER,
+        "the iss claim that every token must have (none)"
+    ),
     sasl_key!(
         sasl::AUDIENCE,
         "a token must have one of these in aud (none)"
@@ -220,38 +227,38 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         "kafka.listen",
         "address, or several as NAME://HOST:PORT,… (127.0.0.1:9092; with join, this node's address there)",
         |s, v| {
-            s.kafka_listen = HostPort::all(v)?;
+            s.kafka_listen = HostPort::parse_list(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "kafka.advertise",
         "HOST:PORT advertised to clients, or one for each listener as NAME://HOST:PORT,… (the listen address)",
         |s, v| {
-            s.kafka_advertise = HostPort::advertised(v)?;
+            s.kafka_advertise = HostPort::parse_advertised_list(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "native.listen",
         "address of core 0, or off; further cores use the following ports (127.0.0.1, Kafka's port + 100)",
-        |s, v| s.set_native_listen(v)
+        |s, v| s.set_native_listen(v),
     ),
     key(
         "native.advertise",
         "host advertised to native clients (the listen address)",
         |s, v| {
-            s.native_advertise = Some(host(v)?);
+            s.native_advertise = Some(parse_host(v)?);
             Ok(())
-        }
+        },
     ),
     key(
         "kafka.connections_max",
         "connections per core, fewer if memory or descriptors are short (16384)",
         |s, v| {
-            s.connections_max = number(v, 1, 1_000_000)?;
+            s.connections_max = parse_number(v, 1, 1_000_000)?;
             Ok(())
-        }
+        },
     ),
     key(
         "kafka.memory_bytes",
@@ -259,79 +266,85 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         |s, v| {
             s.request_memory_bytes = Some(parse_bytes(v, 16 << 20)?);
             Ok(())
-        }
+        },
     ),
     key(
         "kafka.request_wait_seconds",
         "a request must arrive within this time, plus 1 s per MiB (30)",
         |s, v| {
-            s.request_wait = seconds(v)?;
+            s.request_wait = parse_seconds(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "kafka.response_wait_seconds",
         "a client must receive 1 MiB of a response within this time (30)",
         |s, v| {
-            s.response_wait = seconds(v)?;
+            s.response_wait = parse_seconds(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "http.wait_seconds",
         "a connection without a response is closed after this time (60)",
         |s, v| {
-            s.http_wait = seconds(v)?;
+            s.http_wait = parse_seconds(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "http.listen",
         "address of the status page, /live, /ready and /metrics (127.0.0.1:9644)",
         |s, v| {
-            s.http_listen = HostPort::one(v)?;
+            s.http_listen = HostPort::parse_and_resolve(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "log.level",
         "level of the log on standard error: error, warn, info, debug or trace (info)",
-        |s, v| v.parse().map(|level| s.log_level = level)
+        |s, v| v.parse().map(|level| s.log_level = level),
     ),
     key(
         "log.format",
         "format of log lines: text or json (text)",
-        |s, v| v.parse().map(|format| s.log_format = format)
+        |s, v| v.parse().map(|format| s.log_format = format),
     ),
     key(
         "metrics.listen",
         "a further address that serves only /metrics, without TLS or a login, or `off` (off)",
         |s, v| {
-            s.metrics_listen = (v != "off").then(|| HostPort::one(v)).transpose()?;
+            s.metrics_listen = (v != "off")
+                .then(|| HostPort::parse_and_resolve(v))
+                .transpose()?;
             Ok(())
-        }
+        },
     ),
     key(
         "protocol",
         "security protocol of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL (PLAINTEXT; a secured node has SASL_SSL, and SSL for HTTP beyond loopback)",
-        |s, v| v.parse().map(|protocol| s.protocols.all = Some(protocol))
+        |s, v| {
+            v.parse()
+                .map(|protocol| s.protocols.global = Some(protocol))
+        },
     ),
     key(
         "kafka.protocol",
         "security protocol of Kafka's listeners; or NAME:PROTOCOL,… for each (a listener's name if that is a protocol, else as protocol)",
-        |s, v| s.protocols.set_kafka(v)
+        |s, v| s.protocols.set_kafka(v),
     ),
     key(
         "native.protocol",
         "security protocol of the native listener (as protocol)",
-        |s, v| v
-            .parse()
-            .map(|protocol| s.protocols.native = Some(protocol))
+        |s, v| {
+            v.parse()
+                .map(|protocol| s.protocols.native = Some(protocol))
+        },
     ),
     key(
         "http.protocol",
         "security protocol of the HTTP listener; /live and /ready also answer without TLS (as protocol)",
-        |s, v| v.parse().map(|protocol| s.protocols.http = Some(protocol))
+        |s, v| v.parse().map(|protocol| s.protocols.http = Some(protocol)),
     ),
     ssl!(
         "ssl.keystore.location",
@@ -346,7 +359,10 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         "ssl.key.location",
         "file with the key in PEM, if the key store has only certificates (none)"
     ),
-    ssl!("ssl.key.password", "password of the key (that of the key store)"),
+    ssl!(
+        "ssl.key.password",
+        "password of the key (that of the key store)"
+    ),
     ssl!("ssl.keystore.key", "the key itself, in PEM (none)"),
     ssl!(
         "ssl.keystore.certificate.chain",
@@ -360,7 +376,10 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         "ssl.truststore.location",
         "file with the authorities of clients: PEM, PKCS12 or JKS (the cluster's)"
     ),
-    ssl!("ssl.truststore.password", "password of the trust store (none)"),
+    ssl!(
+        "ssl.truststore.password",
+        "password of the trust store (none)"
+    ),
     ssl!(
         "ssl.truststore.type",
         "PEM, PKCS12 or JKS; the content decides (any)"
@@ -398,25 +417,25 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         "acl.enforce",
         "allow nothing without an ACL, even if no listener authenticates (true if a listener authenticates)",
         |s, v| {
-            s.authorization.enforce = Some(flag(v)?);
+            s.authorization.enforce = Some(parse_bool(v)?);
             Ok(())
-        }
+        },
     ),
     key(
         "acl.super_users",
         "principals that need no ACL: User:NAME;User:NAME;… (none)",
         |s, v| {
-            s.authorization.super_users = authorization::super_users(v)?;
+            s.authorization.super_users = authorization::parse_super_users(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "audit.file",
         "the audit log, or off (audit.log in the data directory if ACLs are enforced, else off)",
         |s, v| {
-            s.authorization.audit_file = authorization::audit_file(v)?;
+            s.authorization.audit_file = authorization::parse_audit_file(v)?;
             Ok(())
-        }
+        },
     ),
     key(
         "audit.file_bytes",
@@ -424,7 +443,7 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
         |s, v| {
             s.authorization.audit_file_bytes_max = parse_bytes(v, 1 << 20)?;
             Ok(())
-        }
+        },
     ),
     key(
         "log.journal_file_bytes",
@@ -434,15 +453,15 @@ pub const KEYS/*>SETTING_KEYS*/: &[Key] = &[
             s.log.journal.prewrite_bytes =
                 s.log.journal.prewrite_bytes.min(s.log.journal.file_bytes);
             Ok(())
-        }
+        },
     ),
     key(
         "log.journal_files_max",
         "journal files per core (4)",
         |s, v| {
-            s.log.journal.files_max = number(v, 2, 1024)?;
+            s.log.journal.files_max = parse_number(v, 2, 1024)?;
             Ok(())
-        }
+        },
     ),
     log_bytes!(
         "log.unsettled_bytes",

@@ -3,46 +3,46 @@
 use std::path::Path;
 
 use corelog_base::CoreId;
-use corelog_peers::{AgeKeeper, Me, Quorum};
+use corelog_peers::{AgeQuorum, DataDirAgeMonitor, LocalNode};
 use corelog_rt::{Runtime, Shared};
 
-use crate::world::{Core, MS, SECOND, World, me, send};
+use crate::world::{MS, SECOND, TestCore, World, local_node, send};
 
 const DIR: &str = "/data";
 const FILE: &str = "/data/age";
 
 /// The result of a node's age check so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State/*>AgeStatus*/ {
-    Compares/*>Comparing*/,
+enum AgeStatus {
+    Comparing,
     Current,
     Outdated,
     /// Found outdated while the node ran.
-    Overtaken/*>NeedsRestart*/,
+    NeedsRestart,
 }
 
-struct Node/*>TestNode*/ {
-    state: Shared<State>,
-    keeper/*>monitor*/: Shared<Option<AgeKeeper>>,
+struct TestNode {
+    state: Shared<AgeStatus>,
+    monitor: Shared<Option<DataDirAgeMonitor>>,
 }
 
 /// Three nodes with one core each.
-struct Three/*>TestCluster*/ {
+struct TestCluster {
     world: World,
-    nodes: [Option<Node>; 3],
-    processes/*>last_process_id*/: u8,
+    nodes: [Option<TestNode>; 3],
+    last_process_id: u8,
 }
 
-impl Three {
+impl TestCluster {
     /// Starts three nodes, and lets them run for a while.
     fn new(seed: u64) -> Self {
         let mut cluster = Self {
             world: World::new(seed, 3),
             nodes: [None, None, None],
-            processes: 0,
+            last_process_id: 0,
         };
         (0..3).for_each(|node| cluster.start(node));
-        cluster.check([Some(State::Current); 3]);
+        cluster.check([Some(AgeStatus::Current); 3]);
         cluster
     }
 
@@ -50,43 +50,44 @@ impl Three {
         self.world.hosts[node].runtime(CoreId(0))
     }
 
-    fn open(&mut self, node: usize) -> Core {
-        self.processes += 1;
-        self.world.open(Me {
-            process: [self.processes; 3],
-            ..me(node as i32, 0)
+    fn open(&mut self, node: usize) -> TestCore {
+        self.last_process_id += 1;
+        self.world.open(LocalNode {
+            process: [self.last_process_id; 3],
+            ..local_node(node as i32, 0)
         })
     }
 
     fn start(&mut self, node: usize) {
         let core = self.open(node);
         let rt = self.rt(node);
-        let state = Shared::new(State::Compares);
+        let state = Shared::new(AgeStatus::Comparing);
         let monitor = Shared::new(None);
-        self.nodes[node] = Some(Node {
+        self.nodes[node] = Some(TestNode {
             state: state.clone(),
-            keeper: monitor.clone(),
+            monitor: monitor.clone(),
         });
         self.rt(node).spawn(async move {
             rt.create_dir_all(Path::new(DIR)).await.unwrap();
             rt.sync_dir(Path::new("/")).await.unwrap();
-            let quorum = Quorum {
-                voters: 3,
+            let quorum = AgeQuorum {
+                voter_count: 3,
                 is_voter: true,
             };
-            let checked = AgeKeeper::prove(&core.peers, Path::new(DIR), quorum).await;
+            let checked =
+                DataDirAgeMonitor::check_at_startup(&core.peers, Path::new(DIR), quorum).await;
             let checked = checked.unwrap();
             monitor.with(|monitor| *monitor = Some(checked.clone()));
             let verdict = if checked.was_outdated() {
-                State::Outdated
+                AgeStatus::Outdated
             } else {
-                State::Current
+                AgeStatus::Current
             };
             state.with(|state| *state = verdict);
             core.attach();
-            rt.spawn(talk(rt.clone(), core, node));
+            rt.spawn(keep_sending(rt.clone(), core, node));
             assert!(checked.run().await);
-            state.with(|state| *state = State::Overtaken);
+            state.with(|state| *state = AgeStatus::NeedsRestart);
         });
     }
 
@@ -95,8 +96,8 @@ impl Three {
         self.nodes[node] = None;
     }
 
-    fn keeper/*>monitor*/(&self, node: usize) -> AgeKeeper {
-        let monitor = &self.nodes[node].as_ref().unwrap().keeper;
+    fn monitor(&self, node: usize) -> DataDirAgeMonitor {
+        let monitor = &self.nodes[node].as_ref().unwrap().monitor;
         monitor.with(|monitor| monitor.clone().unwrap())
     }
 
@@ -118,31 +119,31 @@ impl Three {
 
     /// Runs for more than two increments of the counters, then checks each node's status.
     #[track_caller]
-    fn check(&self, expected: [Option<State>; 3]) {
+    fn check(&self, expected: [Option<AgeStatus>; 3]) {
         self.world.sim.run_for(12 * SECOND);
-        let state = |node: &Option<Node>| Some(node.as_ref()?.state.with(|state| *state));
+        let state = |node: &Option<TestNode>| Some(node.as_ref()?.state.with(|state| *state));
         assert_eq!(self.nodes.each_ref().map(state), expected);
     }
 }
 
 /// Sends to all other nodes continuously, as a broker does.
-async fn talk/*>keep_sending*/(rt: Runtime, core: Core, node: usize) {
+async fn keep_sending(rt: Runtime, core: TestCore, node: usize) {
     loop {
         for other in (0..3).filter(|other| *other != node as i32) {
-            let _ = send(&core, (other, 0), corelog_peers::Lane::Urgent, 1, 1);
+            let _ = send(&core, (other, 0), corelog_peers::TrafficClass::Urgent, 1, 1);
         }
-        drop(core.frames());
+        drop(core.take_frames());
         rt.sleep(100 * MS).await;
     }
 }
 
-const CURRENT: Option<State> = Some(State::Current);
-const OUTDATED: Option<State> = Some(State::Outdated);
+const CURRENT: Option<AgeStatus> = Some(AgeStatus::Current);
+const OUTDATED: Option<AgeStatus> = Some(AgeStatus::Outdated);
 
 #[test]
 fn no_loss_of_power_makes_a_directory_outdated() {
     for seed in 0..8 {
-        let mut cluster = Three::new(seed);
+        let mut cluster = TestCluster::new(seed);
         let mut random = corelog_base::Random::new(seed);
         for _ in 0..40 {
             let node = random.below(3) as usize;
@@ -156,22 +157,22 @@ fn no_loss_of_power_makes_a_directory_outdated() {
 }
 
 #[test]
-fn a_backup_is_outdated_until_its_logs_say_so/*>a_backup_is_outdated_until_its_logs_record_that*/() {
-    let mut cluster = Three::new(1);
+fn a_backup_is_outdated_until_its_logs_record_that() {
+    let mut cluster = TestCluster::new(1);
     let backup = cluster.backup(0);
     cluster.check([CURRENT; 3]);
     // The peers have stored the counter, and startup waits for one of them.
     (1..3).for_each(|node| cluster.kill(node));
     cluster.restore(0, &backup);
-    cluster.check([Some(State::Compares), None, None]);
+    cluster.check([Some(AgeStatus::Comparing), None, None]);
     assert_eq!(cluster.backup(0), backup, "it doesn't count on");
     cluster.start(1);
     cluster.check([OUTDATED, CURRENT, None]);
     cluster.kill(0);
     cluster.start(0);
     cluster.check([OUTDATED, CURRENT, None]);
-    let monitor = cluster.keeper(0);
-    cluster.block_on(0, async move { monitor.hand_to_logs().await });
+    let monitor = cluster.monitor(0);
+    cluster.block_on(0, async move { monitor.clear_outdated().await });
     cluster.kill(0);
     cluster.start(0);
     cluster.start(2);
@@ -182,7 +183,7 @@ fn a_backup_is_outdated_until_its_logs_say_so/*>a_backup_is_outdated_until_its_l
 
 #[test]
 fn a_peer_that_returns_late_still_shows_a_backup_outdated() {
-    let mut cluster = Three::new(2);
+    let mut cluster = TestCluster::new(2);
     cluster.kill(1);
     let backup = cluster.backup(0);
     cluster.check([CURRENT, None, CURRENT]);
@@ -192,7 +193,7 @@ fn a_peer_that_returns_late_still_shows_a_backup_outdated() {
     // Node 0 counts past the value that node 2 has seen.
     (0..3).for_each(|_| cluster.check([CURRENT, CURRENT, None]));
     cluster.start(2);
-    cluster.check([Some(State::Overtaken), CURRENT, CURRENT]);
+    cluster.check([Some(AgeStatus::NeedsRestart), CURRENT, CURRENT]);
     cluster.kill(2);
     cluster.kill(0);
     cluster.start(0);
@@ -201,7 +202,7 @@ fn a_peer_that_returns_late_still_shows_a_backup_outdated() {
 
 #[test]
 fn backups_that_never_served_leave_the_real_directories_current() {
-    let mut cluster = Three::new(6);
+    let mut cluster = TestCluster::new(6);
     let backups = [0, 1].map(|node| cluster.backup(node));
     cluster.check([CURRENT; 3]);
     (0..2).for_each(|node| cluster.kill(node));
@@ -215,9 +216,9 @@ fn backups_that_never_served_leave_the_real_directories_current() {
 
 #[test]
 fn a_stop_outdates_the_copies_from_before_it() {
-    let mut cluster = Three::new(3);
+    let mut cluster = TestCluster::new(3);
     let backup = cluster.backup(0);
-    let monitor = cluster.keeper(0);
+    let monitor = cluster.monitor(0);
     cluster.block_on(0, async move { monitor.stop().await });
     cluster.restore(0, &backup);
     cluster.check([OUTDATED, CURRENT, CURRENT]);
@@ -225,7 +226,7 @@ fn a_stop_outdates_the_copies_from_before_it() {
 
 #[test]
 fn nodes_that_are_restored_together_go_on() {
-    let mut cluster = Three::new(4);
+    let mut cluster = TestCluster::new(4);
     let backups = [0, 1, 2].map(|node| cluster.backup(node));
     cluster.check([CURRENT; 3]);
     (0..3).for_each(|node| cluster.kill(node));
@@ -234,13 +235,13 @@ fn nodes_that_are_restored_together_go_on() {
 }
 
 #[test]
-fn a_peer_without_a_counter_counts_for_the_quorum_and_is_told_none/*>a_peer_without_a_counter_counts_for_the_quorum_and_is_sent_none*/() {
-    let mut cluster = Three::new(5);
+fn a_peer_without_a_counter_counts_for_the_quorum_and_is_sent_none() {
+    let mut cluster = TestCluster::new(5);
     (0..3).for_each(|node| cluster.kill(node));
     let older = cluster.open(1);
     older.attach();
     cluster.start(0);
     cluster.check([CURRENT, None, None]);
-    assert_eq!(older.log.with(|log| log.reaches.len()), 1);
-    assert!(older.frames().len() > 100);
+    assert_eq!(older.log.with(|log| log.reachabilities.len()), 1);
+    assert!(older.take_frames().len() > 100);
 }

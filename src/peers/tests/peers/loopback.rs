@@ -6,93 +6,96 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{CoreId, NodeId};
-use corelog_peers::{Frame, Lane, Me, Options, Peers, Place, Reach, Receiver, Sent};
+use corelog_peers::{
+    FrameReceiver, LocalNode, PeerEndpoint, PeerLocation, PeerReachability, ReceivedFrame,
+    SendOutcome, TrafficClass, TransportOptions,
+};
 use corelog_rt::{CorePlan, Notify, Runtime, RuntimeKind, Shared, timeout};
 
-use crate::world::{me, number, payload};
+use crate::world::{frame_number, local_node, payload};
 
 const FRAMES: u64 = 2000;
 /// The time limit of each wait. It is far more than anything here takes on a loaded machine.
-const PATIENCE/*>WAIT_MAX*/: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The last frame number of each traffic class, and the other node's reachability.
 #[derive(Default)]
-struct Seen/*>Observed*/ {
+struct Observed {
     urgent: u64,
     bulk: u64,
-    reach: Option<Reach>,
+    reach: Option<PeerReachability>,
 }
 
 #[derive(Clone)]
 struct Watcher {
-    seen: Shared<Seen>,
-    news/*>updated*/: Notify,
+    seen: Shared<Observed>,
+    updated: Notify,
 }
 
-impl Receiver for Watcher {
-    fn receive(&self, frame: Frame) {
+impl FrameReceiver for Watcher {
+    fn receive(&self, frame: ReceivedFrame) {
         self.seen.with(|seen| {
-            let last = match frame.lane {
-                Lane::Urgent => &mut seen.urgent,
-                Lane::Bulk => &mut seen.bulk,
+            let last = match frame.class {
+                TrafficClass::Urgent => &mut seen.urgent,
+                TrafficClass::Bulk => &mut seen.bulk,
             };
             *last += 1;
-            assert_eq!(number(&frame), *last);
+            assert_eq!(frame_number(&frame), *last);
         });
-        self.news.notify();
+        self.updated.notify();
     }
 
-    fn changed(&self, _: NodeId, reach: Reach) {
+    fn on_reachability_changed(&self, _: NodeId, reach: PeerReachability) {
         self.seen.with(|seen| seen.reach = Some(reach));
-        self.news.notify();
+        self.updated.notify();
     }
 
-    fn lost(&self, _: NodeId) {}
+    fn on_frames_lost(&self, _: NodeId) {}
 }
 
 impl Watcher {
-    async fn until(&self, rt: &Runtime, condition: impl Fn(&mut Seen) -> bool) {
+    async fn until(&self, rt: &Runtime, condition: impl Fn(&mut Observed) -> bool) {
         let waiting = async {
             while !self.seen.with(|seen| condition(seen)) {
-                self.news.notified().await;
+                self.updated.notified().await;
             }
         };
-        assert!(timeout(rt, PATIENCE, waiting).await.is_ok());
+        assert!(timeout(rt, WAIT_MAX, waiting).await.is_ok());
     }
 }
 
 /// Lets the two nodes learn each other's address once both listen.
-struct Meeting/*>AddressExchange*/ {
+struct AddressExchange {
     addresses: Mutex<[Option<SocketAddr>; 2]>,
-    both/*>barrier*/: Barrier,
+    barrier: Barrier,
 }
 
-async fn node/*>run_node*/(rt: Runtime, exchange: Arc<Meeting>) {
+async fn run_node(rt: Runtime, exchange: Arc<AddressExchange>) {
     let local_id = rt.core().0;
     let other = 1 - rt.core().0;
     let watcher = Watcher {
-        seen: Shared::new(Seen::default()),
-        news: Notify::new(),
+        seen: Shared::new(Observed::default()),
+        updated: Notify::new(),
     };
-    let local = Me {
+    let local = LocalNode {
         core: CoreId(0),
-        ..me(i32::from(local_id), 0)
+        ..local_node(i32::from(local_id), 0)
     };
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let peers = Peers::open(rt.clone(), local, listen, Options::default());
+    let peers = PeerEndpoint::open(rt.clone(), local, listen, TransportOptions::default());
     let peers = peers.await.unwrap();
     peers.attach(watcher.clone());
     exchange.addresses.lock().unwrap()[usize::from(local_id)] = Some(peers.address());
-    exchange.both.wait();
+    exchange.barrier.wait();
     let address = exchange.addresses.lock().unwrap()[usize::from(other)].unwrap();
     let to = NodeId(i32::from(other));
     let core = CoreId(0);
-    let location = Place {
+    let location = PeerLocation {
         address,
         cores: 1,
         incarnation: 100 + u64::from(other),
     };
-    peers.know(to, location);
+    peers.set_location(to, location);
     if local_id == 0 {
         for round in 1..=FRAMES {
             let bytes = if round % 500 == 0 {
@@ -100,35 +103,43 @@ async fn node/*>run_node*/(rt: Runtime, exchange: Arc<Meeting>) {
             } else {
                 round as usize
             };
-            let bulk = peers.send(to, core, Lane::Bulk, payload(round, bytes));
-            let urgent = peers.send(to, core, Lane::Urgent, payload(round, 100));
-            assert_eq!((bulk, urgent), (Sent::Queued, Sent::Queued));
+            let bulk = peers.send(to, core, TrafficClass::Bulk, payload(round, bytes));
+            let urgent = peers.send(to, core, TrafficClass::Urgent, payload(round, 100));
+            assert_eq!((bulk, urgent), (SendOutcome::Queued, SendOutcome::Queued));
         }
         watcher.until(&rt, |seen| seen.urgent == 1).await;
         peers.close().await;
     } else {
-        let has_all = |seen: &mut Seen| seen.urgent == FRAMES && seen.bulk == FRAMES;
+        let has_all = |seen: &mut Observed| seen.urgent == FRAMES && seen.bulk == FRAMES;
         watcher.until(&rt, has_all).await;
         let ack: Vec<Bytes> = payload(1, 10);
-        assert_eq!(peers.send(to, core, Lane::Urgent, ack), Sent::Queued);
+        assert_eq!(
+            peers.send(to, core, TrafficClass::Urgent, ack),
+            SendOutcome::Queued
+        );
         watcher
-            .until(&rt, |seen| seen.reach == Some(Reach::Lost))
+            .until(&rt, |seen| seen.reach == Some(PeerReachability::Lost))
             .await;
         peers.close().await;
     }
 }
 
 fn check(kind: RuntimeKind) {
-    let exchange = Arc::new(Meeting {
+    let exchange = Arc::new(AddressExchange {
         addresses: Mutex::default(),
-        both: Barrier::new(2),
+        barrier: Barrier::new(2),
     });
     let plans = [0, 1].map(|core| CorePlan {
         core: CoreId(core),
         cpu: None,
     });
-    let main = move |rt| node(rt, Arc::clone(&exchange));
-    let cores = corelog_rt::start(kind, plans.to_vec(), corelog_rt::Options::default(), main);
+    let main = move |rt| run_node(rt, Arc::clone(&exchange));
+    let cores = corelog_rt::start(
+        kind,
+        plans.to_vec(),
+        corelog_rt::RuntimeOptions::default(),
+        main,
+    );
     cores.unwrap().join();
 }
 

@@ -2,10 +2,10 @@
 
 mod age;
 mod bounds;
-mod exchange/*>query*/;
 mod faults;
-mod greeting/*>handshake*/;
+mod handshake;
 mod loopback;
+mod query;
 mod relay;
 mod tls;
 mod world;

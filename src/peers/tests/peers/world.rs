@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{CoreId, Monotonic, NodeId, Random};
-use corelog_peers::{Frame, Lane, Me, Options, Peers, Place, Reach, Receiver, Secret, Sent};
+use corelog_peers::{
+    ClusterSecret, FrameReceiver, LocalNode, PeerEndpoint, PeerLocation, PeerReachability,
+    ReceivedFrame, SendOutcome, TrafficClass, TransportOptions,
+};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::{Host, Sim};
 
@@ -14,9 +17,9 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// The events that a core has received since it started.
 #[derive(Default)]
-pub(crate) struct Log/*>EventLog*/ {
-    pub(crate) frames: Vec<Frame>,
-    pub(crate) reaches/*>reachabilities*/: Vec<(Monotonic, NodeId, Reach)>,
+pub(crate) struct EventLog {
+    pub(crate) frames: Vec<ReceivedFrame>,
+    pub(crate) reachabilities: Vec<(Monotonic, NodeId, PeerReachability)>,
     /// The nodes for which frames may have been lost.
     pub(crate) lost: Vec<NodeId>,
 }
@@ -24,45 +27,46 @@ pub(crate) struct Log/*>EventLog*/ {
 #[derive(Clone)]
 struct Recorder {
     rt: Runtime,
-    log: Shared<Log>,
+    log: Shared<EventLog>,
 }
 
-impl Receiver for Recorder {
-    fn receive(&self, frame: Frame) {
+impl FrameReceiver for Recorder {
+    fn receive(&self, frame: ReceivedFrame) {
         self.log.with(|log| log.frames.push(frame));
     }
 
-    fn changed(&self, node: NodeId, reach: Reach) {
+    fn on_reachability_changed(&self, node: NodeId, reach: PeerReachability) {
         let now = self.rt.now();
-        self.log.with(|log| log.reaches.push((now, node, reach)));
+        self.log
+            .with(|log| log.reachabilities.push((now, node, reach)));
     }
 
-    fn lost(&self, node: NodeId) {
+    fn on_frames_lost(&self, node: NodeId) {
         self.log.with(|log| log.lost.push(node));
     }
 }
 
 /// One core of one process of a node.
-pub(crate) struct Core/*>TestCore*/ {
-    pub(crate) peers: Peers,
-    pub(crate) log: Shared<Log>,
+pub(crate) struct TestCore {
+    pub(crate) peers: PeerEndpoint,
+    pub(crate) log: Shared<EventLog>,
     recorder: Recorder,
 }
 
-impl Core {
+impl TestCore {
     /// Starts to accept frames from other nodes.
     pub(crate) fn attach(&self) {
         self.peers.attach(self.recorder.clone());
     }
 
     /// Takes the frames that have arrived since the last call.
-    pub(crate) fn frames/*>take_frames*/(&self) -> Vec<Frame> {
+    pub(crate) fn take_frames(&self) -> Vec<ReceivedFrame> {
         self.log.with(|log| std::mem::take(&mut log.frames))
     }
 
-    pub(crate) fn last_reach/*>reachability*/(&self, node: i32) -> Option<Reach> {
-        let latest = |log: &mut Log| {
-            let mut reaches = log.reaches.iter().rev();
+    pub(crate) fn reachability(&self, node: i32) -> Option<PeerReachability> {
+        let latest = |log: &mut EventLog| {
+            let mut reaches = log.reachabilities.iter().rev();
             let last = reaches.find(|(_, other, _)| *other == NodeId(node));
             last.map(|(_, _, reach)| *reach)
         };
@@ -74,31 +78,31 @@ impl Core {
 pub(crate) struct World {
     pub(crate) sim: Sim,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) options: Options,
+    pub(crate) options: TransportOptions,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, hosts: usize) -> Self {
-        let sim = Sim::new(seed, corelog_sim::Options::default());
+        let sim = Sim::new(seed, corelog_sim::SimOptions::default());
         let hosts = (0..hosts).map(|_| sim.add_host()).collect();
         Self {
             sim,
             hosts,
-            options: Options::default(),
+            options: TransportOptions::default(),
         }
     }
 
     /// Starts a core that has the locations of all other nodes, and accepts their frames.
-    pub(crate) fn start(&self, local: Me) -> Core {
+    pub(crate) fn start(&self, local: LocalNode) -> TestCore {
         let core = self.open(local);
         core.attach();
         core
     }
 
-    /// Like [`World::start`], but refuses frames until [`Core::attach`].
-    pub(crate) fn open(&self, local: Me) -> Core {
+    /// Like [`World::start`], but refuses frames until [`TestCore::attach`].
+    pub(crate) fn open(&self, local: LocalNode) -> TestCore {
         let rt = self.hosts[index(local.node)].runtime(local.core);
-        let log = Shared::new(Log::default());
+        let log = Shared::new(EventLog::default());
         let recorder = Recorder {
             rt: rt.clone(),
             log: log.clone(),
@@ -106,17 +110,17 @@ impl World {
         let mut listen = address(local.node);
         listen.set_port(listen.port() + local.core.0);
         let node = local.node;
-        let opening = Peers::open(rt, local, listen, self.options);
+        let opening = PeerEndpoint::open(rt, local, listen, self.options);
         let peers = self
             .sim
             .block_on(&self.hosts[index(node)], opening)
             .unwrap();
         for other in (0..self.hosts.len() as i32).map(NodeId) {
             if other != node {
-                peers.know(other, place(other));
+                peers.set_location(other, location_of(other));
             }
         }
-        Core {
+        TestCore {
             peers,
             log,
             recorder,
@@ -124,7 +128,11 @@ impl World {
     }
 
     /// Runs the simulation until the condition holds, and returns how long that took.
-    pub(crate) fn until/*>run_until*/(&self, limit: Duration, mut condition: impl FnMut() -> bool) -> Duration {
+    pub(crate) fn run_until(
+        &self,
+        limit: Duration,
+        mut condition: impl FnMut() -> bool,
+    ) -> Duration {
         let began = self.sim.now();
         while !condition() {
             let took = self.sim.now().since(began);
@@ -140,8 +148,8 @@ pub(crate) fn index(node: NodeId) -> usize {
 }
 
 /// Returns the identity of a core. Nodes count from 0, and have two cores.
-pub(crate) fn me/*>local_node*/(node: i32, core: u16) -> Me {
-    Me {
+pub(crate) fn local_node(node: i32, core: u16) -> LocalNode {
+    LocalNode {
         cluster: [1; 16],
         node: NodeId(node),
         incarnation: 100 + node as u64,
@@ -149,7 +157,7 @@ pub(crate) fn me/*>local_node*/(node: i32, core: u16) -> Me {
         cores: 2,
         process: [0; 3],
         versions: 1..=1,
-        secret: Secret::new("between us"),
+        secret: ClusterSecret::new("between us"),
     }
 }
 
@@ -157,8 +165,8 @@ fn address(node: NodeId) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, node.0 as u8 + 1], 9300))
 }
 
-pub(crate) fn place/*>location_of*/(node: NodeId) -> Place {
-    Place {
+pub(crate) fn location_of(node: NodeId) -> PeerLocation {
+    PeerLocation {
         address: address(node),
         cores: 2,
         incarnation: 100 + node.0 as u64,
@@ -177,7 +185,7 @@ pub(crate) fn payload(number: u64, bytes: usize) -> Vec<Bytes> {
 }
 
 /// Checks that a frame is intact, and returns its number.
-pub(crate) fn number/*>frame_number*/(frame: &Frame) -> u64 {
+pub(crate) fn frame_number(frame: &ReceivedFrame) -> u64 {
     let (head, rest) = frame.bytes.split_first_chunk().expect("a number");
     let number = u64::from_le_bytes(*head);
     assert!(
@@ -187,7 +195,13 @@ pub(crate) fn number/*>frame_number*/(frame: &Frame) -> u64 {
     number
 }
 
-pub(crate) fn send(from: &Core, to: (i32, u16), class: Lane, number: u64, bytes: usize) -> Sent {
+pub(crate) fn send(
+    from: &TestCore,
+    to: (i32, u16),
+    class: TrafficClass,
+    number: u64,
+    bytes: usize,
+) -> SendOutcome {
     let node = NodeId(to.0);
     let core = CoreId(to.1);
     from.peers.send(node, core, class, payload(number, bytes))

@@ -1,10 +1,11 @@
 //! Tests against a golden batch, including one violation of each validation rule.
 
-use crate::common::{Plain, build, random_records, read};
+use crate::common::{PlainRecord, build_batch, decode_batch, random_records};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, TimestampMs, crc32c};
 use corelog_record::{
-    BatchBuilder, BatchHeader, Codec, Kind, Policy, ProducerState, batches, first_at_or_after,
-    max_timestamp_record, stamp, stamp_append_time, stamp_max_timestamp, validate, verify,
+    BatchBuilder, BatchHeader, BatchProducer, Codec, ErrorKind, ValidationPolicy,
+    first_record_at_or_after, iter_batches, max_timestamp_record, stamp, stamp_append_time,
+    stamp_max_timestamp, validate_produced_batch, verify_batch,
 };
 
 /// One record, made by hand from the layout: key `k`, value `value`, header `h` = null,
@@ -31,14 +32,14 @@ const GOLDEN: [u8; 77] = [
     2, 2, b'h', 1,                       // one header with a null value
 ];
 
-fn golden/*>golden_builder*/() -> BatchBuilder {
+fn golden_builder() -> BatchBuilder {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.producer(ProducerState {
+    builder.producer(BatchProducer {
         id: ProducerId(7),
         epoch: ProducerEpoch(1),
         base_sequence: 5,
     });
-    let header = corelog_record::Header {
+    let header = corelog_record::RecordHeader {
         key: b"h",
         value: None,
     };
@@ -55,14 +56,14 @@ fn golden/*>golden_builder*/() -> BatchBuilder {
 
 #[test]
 fn golden_bytes() {
-    assert_eq!(golden().finish()[..], GOLDEN);
-    let header = verify(&GOLDEN).expect("the golden batch is valid");
+    assert_eq!(golden_builder().finish()[..], GOLDEN);
+    let header = verify_batch(&GOLDEN).expect("the golden batch is valid");
     assert_eq!(header.batch_bytes as usize, GOLDEN.len());
     assert_eq!(header.producer_id, ProducerId(7));
     assert_eq!(header.last_sequence(), 5);
     assert_eq!(
-        read(&GOLDEN),
-        [Plain {
+        decode_batch(&GOLDEN),
+        [PlainRecord {
             offset: 0,
             timestamp: 1_700_000_000_000,
             key: Some(b"k".to_vec()),
@@ -74,7 +75,7 @@ fn golden_bytes() {
 
 /// Changes the golden batch, recomputes its CRC, and asserts that validation fails with `kind`.
 #[track_caller]
-fn refused/*>assert_refused*/(kind: Kind, policy: &Policy, change: impl FnOnce(&mut Vec<u8>)) {
+fn assert_refused(kind: ErrorKind, policy: &ValidationPolicy, change: impl FnOnce(&mut Vec<u8>)) {
     let mut batch = GOLDEN.to_vec();
     change(&mut batch);
     if batch.len() >= BatchHeader::BYTES {
@@ -82,51 +83,51 @@ fn refused/*>assert_refused*/(kind: Kind, policy: &Policy, change: impl FnOnce(&
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
     }
     assert_eq!(
-        validate(&batch, policy).map_err(|error| error.kind),
+        validate_produced_batch(&batch, policy).map_err(|error| error.kind),
         Err(kind)
     );
 }
 
 #[test]
 fn each_rule_has_its_refusal() {
-    let policy = Policy::default();
-    assert!(validate(&GOLDEN, &policy).is_ok());
-    refused(Kind::Truncated, &policy, |batch| batch.truncate(60));
-    refused(Kind::Truncated, &policy, |batch| batch.truncate(76));
-    refused(Kind::Length, &policy, |batch| batch.push(0));
-    refused(Kind::Length, &policy, |batch| {
+    let policy = ValidationPolicy::default();
+    assert!(validate_produced_batch(&GOLDEN, &policy).is_ok());
+    assert_refused(ErrorKind::Truncated, &policy, |batch| batch.truncate(60));
+    assert_refused(ErrorKind::Truncated, &policy, |batch| batch.truncate(76));
+    assert_refused(ErrorKind::Length, &policy, |batch| batch.push(0));
+    assert_refused(ErrorKind::Length, &policy, |batch| {
         batch[8..12].copy_from_slice(&48i32.to_be_bytes())
     });
-    refused(Kind::Length, &policy, |batch| batch[8] = 0xff);
-    refused(Kind::Magic, &policy, |batch| batch[16] = 1);
-    refused(Kind::Codec, &policy, |batch| batch[22] = 5);
-    refused(Kind::Timestamp, &policy, |batch| batch[22] = 8);
-    refused(Kind::Producer, &policy, |batch| batch[22] = 0x20);
-    refused(Kind::Count, &policy, |batch| batch[26] = 1);
-    refused(Kind::Count, &policy, |batch| batch[60] = 2);
-    refused(Kind::Count, &policy, |batch| batch[60] = 0);
-    refused(Kind::Count, &policy, |batch| {
+    assert_refused(ErrorKind::Length, &policy, |batch| batch[8] = 0xff);
+    assert_refused(ErrorKind::Magic, &policy, |batch| batch[16] = 1);
+    assert_refused(ErrorKind::Codec, &policy, |batch| batch[22] = 5);
+    assert_refused(ErrorKind::Timestamp, &policy, |batch| batch[22] = 8);
+    assert_refused(ErrorKind::Producer, &policy, |batch| batch[22] = 0x20);
+    assert_refused(ErrorKind::Count, &policy, |batch| batch[26] = 1);
+    assert_refused(ErrorKind::Count, &policy, |batch| batch[60] = 2);
+    assert_refused(ErrorKind::Count, &policy, |batch| batch[60] = 0);
+    assert_refused(ErrorKind::Count, &policy, |batch| {
         (batch[26], batch[60]) = (0xff, 0)
     });
-    refused(Kind::Count, &policy, |batch| {
+    assert_refused(ErrorKind::Count, &policy, |batch| {
         batch[..8].copy_from_slice(&i64::MAX.to_be_bytes())
     });
-    refused(Kind::Producer, &policy, |batch| batch[51] = 0xff);
-    refused(Kind::Producer, &policy, |batch| batch[53] = 0xff);
-    refused(Kind::Length, &policy, |batch| batch[61] = 32);
-    refused(Kind::Length, &policy, |batch| batch[65] = 100);
-    refused(Kind::Count, &policy, |batch| batch[64] = 2);
+    assert_refused(ErrorKind::Producer, &policy, |batch| batch[51] = 0xff);
+    assert_refused(ErrorKind::Producer, &policy, |batch| batch[53] = 0xff);
+    assert_refused(ErrorKind::Length, &policy, |batch| batch[61] = 32);
+    assert_refused(ErrorKind::Length, &policy, |batch| batch[65] = 100);
+    assert_refused(ErrorKind::Count, &policy, |batch| batch[64] = 2);
     let mut flipped = GOLDEN;
     flipped[70] ^= 1;
     assert_eq!(
-        verify(&flipped).map_err(|error| error.kind),
-        Err(Kind::Checksum)
+        verify_batch(&flipped).map_err(|error| error.kind),
+        Err(ErrorKind::Checksum)
     );
 }
 
 #[test]
 fn a_count_of_two_with_one_record_is_refused() {
-    refused(Kind::Length, &Policy::default(), |batch| {
+    assert_refused(ErrorKind::Length, &ValidationPolicy::default(), |batch| {
         batch[26] = 1;
         batch[60] = 2;
     });
@@ -134,29 +135,33 @@ fn a_count_of_two_with_one_record_is_refused() {
 
 #[test]
 fn keys_are_required_inside_compressed_batches_too() {
-    let policy = Policy {
+    let policy = ValidationPolicy {
         keys_required: true,
-        ..Policy::default()
+        ..ValidationPolicy::default()
     };
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(codec);
         let timestamp = TimestampMs(5);
-        builder.push(timestamp, Some(b"k"), None, &[]).expect("fits");
-        builder.push(timestamp, None, Some(b"v"), &[]).expect("fits");
+        builder
+            .push(timestamp, Some(b"k"), None, &[])
+            .expect("fits");
+        builder
+            .push(timestamp, None, Some(b"v"), &[])
+            .expect("fits");
         let batch = builder.finish();
-        assert!(validate(&batch, &Policy::default()).is_ok());
-        let error = validate(&batch, &policy).expect_err("a key is missing");
-        assert_eq!((error.kind, error.record), (Kind::NullKey, Some(1)));
+        assert!(validate_produced_batch(&batch, &ValidationPolicy::default()).is_ok());
+        let error = validate_produced_batch(&batch, &policy).expect_err("a key is missing");
+        assert_eq!((error.kind, error.record), (ErrorKind::NullKey, Some(1)));
     }
 }
 
 #[test]
 fn timestamps_are_bounded() {
-    let policy = Policy {
+    let policy = ValidationPolicy {
         timestamp_max: TimestampMs(1_699_999_999_999),
-        ..Policy::default()
+        ..ValidationPolicy::default()
     };
-    refused(Kind::Timestamp, &policy, |_| {});
+    assert_refused(ErrorKind::Timestamp, &policy, |_| {});
 }
 
 /// Some clients leave the maximum timestamp at -1 or 0, or set it to that of an arbitrary record.
@@ -171,16 +176,16 @@ fn the_largest_timestamp_is_that_of_the_records() {
             added.expect("fits");
         }
         let good = builder.finish();
-        let policy = Policy {
-            walk: true,
-            ..Policy::default()
+        let policy = ValidationPolicy {
+            check_compressed_records: true,
+            ..ValidationPolicy::default()
         };
         for wrong in [-1, 0, times[0], i64::MAX] {
             let mut batch = good.to_vec();
             batch[35..43].copy_from_slice(&wrong.to_be_bytes());
             let crc = crc32c(&batch[21..]);
             batch[17..21].copy_from_slice(&crc.to_be_bytes());
-            let header = validate(&batch, &policy).expect("the records are valid");
+            let header = validate_produced_batch(&batch, &policy).expect("the records are valid");
             assert_eq!(Some(&header.max_timestamp.0), times.iter().max());
             stamp_max_timestamp(&mut batch, header.max_timestamp);
             assert_eq!(batch, good, "{codec}: {wrong}");
@@ -190,17 +195,17 @@ fn the_largest_timestamp_is_that_of_the_records() {
 
 #[test]
 fn stamping_keeps_the_crc_and_append_time_makes_a_new_one() {
-    let mut batch = golden().finish();
+    let mut batch = golden_builder().finish();
     stamp(&mut batch, Offset(1 << 40), LeaderEpoch(9));
-    let header = verify(&batch).expect("the CRC does not cover the stamp");
+    let header = verify_batch(&batch).expect("the CRC does not cover the stamp");
     assert_eq!(header.base_offset, Offset(1 << 40));
     assert_eq!(header.next_offset(), Offset((1 << 40) + 1));
     assert_eq!(header.leader_epoch, LeaderEpoch(9));
     stamp_append_time(&mut batch, TimestampMs(1234));
-    let header = verify(&batch).expect("the CRC is new");
+    let header = verify_batch(&batch).expect("the CRC is new");
     assert!(header.attributes.is_append_time());
     assert_eq!(header.max_timestamp, TimestampMs(1234));
-    assert_eq!(read(&batch)[0].timestamp, 1234);
+    assert_eq!(decode_batch(&batch)[0].timestamp, 1234);
 }
 
 #[test]
@@ -217,23 +222,26 @@ fn sequences_wrap_to_zero() {
 fn concatenated_batches_end_at_a_partial_one() {
     let mut bytes = Vec::new();
     for seed in 0..3 {
-        bytes.extend_from_slice(&build(&random_records(&mut Random::new(seed)), Codec::Zstd));
+        bytes.extend_from_slice(&build_batch(
+            &random_records(&mut Random::new(seed)),
+            Codec::Zstd,
+        ));
     }
     let first = BatchHeader::parse(&bytes).expect("valid").batch_bytes as usize;
     for cut in [0, 1, 60, first - 1] {
-        assert_eq!(batches(&bytes[..cut]).count(), 0);
+        assert_eq!(iter_batches(&bytes[..cut]).count(), 0);
     }
     let cut = bytes.len() - 1;
-    let parsed: Result<Vec<_>, _> = batches(&bytes[..cut]).collect();
+    let parsed: Result<Vec<_>, _> = iter_batches(&bytes[..cut]).collect();
     let parsed = parsed.expect("no error at a cut");
     assert_eq!(parsed.len(), 2);
     assert_eq!(parsed[0].1, &bytes[..first]);
     bytes[first + 16] = 0;
-    let kinds: Vec<_> = batches(&bytes)
+    let kinds: Vec<_> = iter_batches(&bytes)
         .map(|item| item.map_err(|error| error.kind))
         .collect();
     assert_eq!(kinds.len(), 2);
-    assert_eq!(kinds[1].as_ref().err(), Some(&Kind::Magic));
+    assert_eq!(kinds[1].as_ref().err(), Some(&ErrorKind::Magic));
 }
 
 #[test]
@@ -247,7 +255,9 @@ fn lookup_by_time() {
         }
         builder.stamp(Offset(100), LeaderEpoch(0));
         let batch = builder.finish();
-        let find = |timestamp| first_at_or_after(&batch, TimestampMs(timestamp), 1 << 20).expect("valid");
+        let find = |timestamp| {
+            first_record_at_or_after(&batch, TimestampMs(timestamp), 1 << 20).expect("valid")
+        };
         assert_eq!(find(5), Some((Offset(100), TimestampMs(10))));
         assert_eq!(find(11), Some((Offset(101), TimestampMs(30))));
         assert_eq!(find(31), None);
@@ -263,22 +273,23 @@ fn a_batch_without_records_is_valid_but_no_producer_may_send_it() {
     batch[60] = 0;
     let crc = crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    assert!(verify(&batch).is_ok());
-    assert_eq!(read(&batch), []);
-    let refused = validate(&batch, &Policy::default()).map_err(|error| error.kind);
-    assert_eq!(refused, Err(Kind::Count));
+    assert!(verify_batch(&batch).is_ok());
+    assert_eq!(decode_batch(&batch), []);
+    let refused =
+        validate_produced_batch(&batch, &ValidationPolicy::default()).map_err(|error| error.kind);
+    assert_eq!(refused, Err(ErrorKind::Count));
 }
 
 #[test]
 fn a_filler_takes_its_offsets_and_no_producer_may_send_it() {
     for count in [1, 1 << 31] {
         let base = Offset(1_000_000_000_000);
-        let batch = corelog_record::filler(base, count);
-        let header = verify(&batch).unwrap();
+        let batch = corelog_record::filler_batch(base, count);
+        let header = verify_batch(&batch).unwrap();
         assert!(header.is_filler());
         assert_eq!(batch.len(), BatchHeader::BYTES);
         assert_eq!(header.base_offset, base);
         assert_eq!(header.next_offset(), base.plus(count.into()));
-        assert!(validate(&batch, &Policy::default()).is_err());
+        assert!(validate_produced_batch(&batch, &ValidationPolicy::default()).is_err());
     }
 }

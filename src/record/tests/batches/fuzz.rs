@@ -1,21 +1,22 @@
 //! Seeded mutation of batches of every codec. Nothing may panic, or allocate more than the sum of
 //! four times the input, 64 KiB and the output limit.
 
-use crate::common::{build, random_records};
+use crate::common::{build_batch, random_records};
 use corelog_base::{Random, TimestampMs, crc32c};
-use corelog_fuzz::{Counting, Fuzz, measure};
+use corelog_fuzz::{CountingAllocator, Fuzz, measure};
 use corelog_record::{
-    BatchHeader, Codec, Kind, Policy, batches, compress, decompress_capped, first_at_or_after,
-    max_timestamp_record, recompress, records, validate,
+    BatchHeader, Codec, ErrorKind, ValidationPolicy, compress, decompress_capped,
+    first_record_at_or_after, iter_batches, max_timestamp_record, read_records, recompress,
+    validate_produced_batch,
 };
 
-const CAP/*>OUTPUT_BYTES_MAX*/: usize = 96 << 10;
+const OUTPUT_BYTES_MAX: usize = 96 << 10;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Returns the peak of the memory that `work` allocates.
-fn peak_of/*>peak_bytes*/(work: impl FnOnce()) -> usize {
+fn peak_bytes(work: impl FnOnce()) -> usize {
     measure(work).1.peak_bytes
 }
 
@@ -47,7 +48,7 @@ fn mutate(random: &mut Random, batch: &mut Vec<u8>) {
 
 /// Builds a valid batch. Most are small, because bugs are in the handling of lengths and not of
 /// payloads.
-fn original/*>random_batch*/(random: &mut Random, codec: Codec) -> Vec<u8> {
+fn random_batch(random: &mut Random, codec: Codec) -> Vec<u8> {
     let mut records = random_records(random);
     if random.chance(950) {
         records.truncate(6);
@@ -57,7 +58,7 @@ fn original/*>random_batch*/(random: &mut Random, codec: Codec) -> Vec<u8> {
             }
         }
     }
-    build(&records, codec).to_vec()
+    build_batch(&records, codec).to_vec()
 }
 
 /// Returns a generator that derives eight mutants from each random batch.
@@ -66,7 +67,7 @@ fn mutants(codec: Codec) -> impl FnMut(&mut Random) -> Vec<u8> {
     let mut batch = Vec::new();
     move |random| {
         if made.is_multiple_of(8) {
-            batch = original(random, codec);
+            batch = random_batch(random, codec);
         }
         made += 1;
         let mut mutant = batch.clone();
@@ -77,21 +78,21 @@ fn mutants(codec: Codec) -> impl FnMut(&mut Random) -> Vec<u8> {
 
 /// Runs every decoder on a batch. The output limit is four times the input, because a broker's
 /// limit would dominate the measured memory.
-fn exercise/*>run_decoders*/(batch: &[u8]) {
+fn run_decoders(batch: &[u8]) {
     let cap = 4 * batch.len();
-    let policy = Policy {
-        walk: true,
+    let policy = ValidationPolicy {
+        check_compressed_records: true,
         keys_required: true,
         decompressed_bytes_max: cap,
-        ..Policy::default()
+        ..ValidationPolicy::default()
     };
-    let _ = validate(batch, &policy);
-    let _ = batches(batch).filter(Result::is_ok).count();
-    if let Ok(records) = records(batch, cap) {
+    let _ = validate_produced_batch(batch, &policy);
+    let _ = iter_batches(batch).filter(Result::is_ok).count();
+    if let Ok(records) = read_records(batch, cap) {
         let walk = records.iter().flatten();
         let _ = walk.map(|record| record.headers().count()).sum::<usize>();
     }
-    let _ = first_at_or_after(batch, TimestampMs(1), cap);
+    let _ = first_record_at_or_after(batch, TimestampMs(1), cap);
     let _ = max_timestamp_record(batch, cap);
 }
 
@@ -102,10 +103,11 @@ fn mutations_neither_panic_nor_take_memory() {
         let mut runs = 0;
         let mut accepted = 0;
         let name = format!("record batch {codec}");
-        fuzz.run_made(&name, 0, mutants(codec), |batch| {
-            exercise(batch);
+        fuzz.run_generated(&name, 0, mutants(codec), |batch| {
+            run_decoders(batch);
             runs += 1;
-            accepted += u64::from(validate(batch, &Policy::default()).is_ok());
+            accepted +=
+                u64::from(validate_produced_batch(batch, &ValidationPolicy::default()).is_ok());
         });
         assert!(
             accepted > 0 && accepted < runs,
@@ -121,7 +123,7 @@ fn mutations_are_recompressed_without_a_panic() {
         let mut random = Random::new(5);
         let mut make = mutants(codec);
         let batches = (0..1000).map(|_| make(&mut random));
-        let built = batches.filter(|batch| recompress(batch, Codec::Lz4, CAP).is_ok());
+        let built = batches.filter(|batch| recompress(batch, Codec::Lz4, OUTPUT_BYTES_MAX).is_ok());
         let built = built.count();
         assert!((1..1000).contains(&built), "{codec}: {built}");
     }
@@ -131,14 +133,14 @@ fn mutations_are_recompressed_without_a_panic() {
 fn random_bytes_decompress_to_nothing_large() {
     for seed in 0..2000 {
         let mut random = Random::new(seed);
-        let mut bytes = crate::common::bytes(&mut random, 4000);
+        let mut bytes = crate::common::random_bytes(&mut random, 4000);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             // A valid prefix reaches deeper into the decoder than noise does.
             let mut input = compress(codec, &bytes);
             input.truncate(1 + random.below(30) as usize);
             input.append(&mut bytes.clone());
-            let bound = 4 * input.len() + (64 << 10) + CAP;
-            let peak = peak_of(|| drop(decompress_capped(codec, &input, CAP)));
+            let bound = 4 * input.len() + (64 << 10) + OUTPUT_BYTES_MAX;
+            let peak = peak_bytes(|| drop(decompress_capped(codec, &input, OUTPUT_BYTES_MAX)));
             assert!(peak <= bound, "seed {seed}, {codec}: {peak} above {bound}");
         }
         bytes.clear();
@@ -163,9 +165,9 @@ fn bombs_are_refused_before_memory_grows() {
         );
         let cap = 1 << 20;
         let bound = (64 << 10) + cap;
-        let peak = peak_of(|| {
+        let peak = peak_bytes(|| {
             let refused = decompress_capped(codec, &bomb, cap).map_err(|error| error.kind);
-            assert_eq!(refused, Err(Kind::TooLarge), "{codec}");
+            assert_eq!(refused, Err(ErrorKind::TooLarge), "{codec}");
         });
         assert!(peak <= bound, "{codec}: {peak} above {bound}");
     }
@@ -181,16 +183,20 @@ fn a_zstd_bomb_without_a_content_size_is_refused() {
         bomb.extend_from_slice(&header.to_le_bytes()[..3]);
         bomb.push(0);
     }
-    let peak = peak_of(|| {
-        let refused = decompress_capped(Codec::Zstd, &bomb, CAP).map_err(|error| error.kind);
-        assert_eq!(refused, Err(Kind::TooLarge));
+    let peak = peak_bytes(|| {
+        let refused =
+            decompress_capped(Codec::Zstd, &bomb, OUTPUT_BYTES_MAX).map_err(|error| error.kind);
+        assert_eq!(refused, Err(ErrorKind::TooLarge));
     });
-    assert!(peak <= 4 * bomb.len() + (64 << 10) + CAP, "{peak}");
+    assert!(
+        peak <= 4 * bomb.len() + (64 << 10) + OUTPUT_BYTES_MAX,
+        "{peak}"
+    );
 }
 
 #[test]
 fn the_cap_is_inclusive() {
-    let plain = crate::common::bytes(&mut Random::new(3), 50_000);
+    let plain = crate::common::random_bytes(&mut Random::new(3), 50_000);
     for codec in Codec::ALL {
         let compressed = compress(codec, &plain);
         assert_eq!(
@@ -200,7 +206,7 @@ fn the_cap_is_inclusive() {
         let refused = decompress_capped(codec, &compressed, plain.len() - 1);
         assert_eq!(
             refused.map_err(|error| error.kind),
-            Err(Kind::TooLarge),
+            Err(ErrorKind::TooLarge),
             "{codec}"
         );
     }

@@ -1,9 +1,9 @@
 //! Round trips in both directions against the `kafka-protocol` crate, for every codec.
 
-use crate::common::{Plain, build, random_records, read};
+use crate::common::{PlainRecord, build_batch, decode_batch, random_records};
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, Random};
-use corelog_record::{Codec, Policy, recompress, stamp, validate};
+use corelog_record::{Codec, ValidationPolicy, recompress, stamp, validate_produced_batch};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::{
@@ -23,9 +23,9 @@ fn compression(codec: Codec) -> Compression {
     }
 }
 
-fn oracle_encode(records: &[Plain], codec: Codec) -> BytesMut {
+fn oracle_encode(records: &[PlainRecord], codec: Codec) -> BytesMut {
     let text = |bytes: &[u8]| StrBytes::from_string(String::from_utf8_lossy(bytes).into_owned());
-    let convert = |record: &Plain| Record {
+    let convert = |record: &PlainRecord| Record {
         transactional: false,
         control: false,
         delete_horizon: false,
@@ -54,11 +54,11 @@ fn oracle_encode(records: &[Plain], codec: Codec) -> BytesMut {
     out
 }
 
-fn oracle_decode(batch: &[u8]) -> (Compression, Vec<Plain>) {
+fn oracle_decode(batch: &[u8]) -> (Compression, Vec<PlainRecord>) {
     let mut bytes = Bytes::copy_from_slice(batch);
     let set = RecordBatchDecoder::decode(&mut bytes).expect("the oracle decodes");
     assert!(bytes.is_empty(), "exactly one batch");
-    let convert = |record: Record| Plain {
+    let convert = |record: Record| PlainRecord {
         offset: record.offset,
         timestamp: record.timestamp,
         key: record.key.map(|key| key.to_vec()),
@@ -76,7 +76,7 @@ fn oracle_decode(batch: &[u8]) -> (Compression, Vec<Plain>) {
 }
 
 /// Runs `test` for every codec over many random batches.
-fn each/*>for_each_batch*/(test: impl Fn(Codec, &[Plain])) {
+fn for_each_batch(test: impl Fn(Codec, &[PlainRecord])) {
     for seed in 0..SEEDS {
         let records = random_records(&mut Random::new(seed));
         for codec in Codec::ALL {
@@ -87,8 +87,8 @@ fn each/*>for_each_batch*/(test: impl Fn(Codec, &[Plain])) {
 
 #[test]
 fn the_oracle_reads_what_we_build() {
-    each(|codec, records| {
-        let (compression_read, read) = oracle_decode(&build(records, codec));
+    for_each_batch(|codec, records| {
+        let (compression_read, read) = oracle_decode(&build_batch(records, codec));
         assert_eq!(compression_read, compression(codec));
         assert_eq!(read, records);
     });
@@ -96,16 +96,16 @@ fn the_oracle_reads_what_we_build() {
 
 #[test]
 fn we_read_what_the_oracle_builds() {
-    each(|codec, records| {
+    for_each_batch(|codec, records| {
         let batch = oracle_encode(records, codec);
-        let policy = Policy {
-            walk: true,
-            ..Policy::default()
+        let policy = ValidationPolicy {
+            check_compressed_records: true,
+            ..ValidationPolicy::default()
         };
-        let header = validate(&batch, &policy).expect("the batch is valid");
+        let header = validate_produced_batch(&batch, &policy).expect("the batch is valid");
         assert_eq!(header.attributes.codec(), Ok(codec));
         assert_eq!(header.record_count as usize, records.len());
-        assert_eq!(read(&batch), records);
+        assert_eq!(decode_batch(&batch), records);
     });
 }
 
@@ -114,7 +114,7 @@ fn uncompressed_batches_are_equal_byte_for_byte() {
     for seed in 0..SEEDS {
         let records = random_records(&mut Random::new(seed));
         assert_eq!(
-            build(&records, Codec::None),
+            build_batch(&records, Codec::None),
             oracle_encode(&records, Codec::None)
         );
     }
@@ -122,11 +122,12 @@ fn uncompressed_batches_are_equal_byte_for_byte() {
 
 #[test]
 fn recompression_keeps_the_records() {
-    each(|codec, records| {
-        let mut batch = build(records, Codec::Lz4);
+    for_each_batch(|codec, records| {
+        let mut batch = build_batch(records, Codec::Lz4);
         stamp(&mut batch, Offset(1000), LeaderEpoch(7));
         let recompressed = recompress(&batch, codec, 64 << 20).expect("the batch recompresses");
-        let header = validate(&recompressed, &Policy::default()).expect("the result is valid");
+        let header = validate_produced_batch(&recompressed, &ValidationPolicy::default())
+            .expect("the result is valid");
         assert_eq!(header.attributes.codec(), Ok(codec));
         assert_eq!(header.base_offset, Offset(1000));
         assert_eq!(header.leader_epoch, LeaderEpoch(7));

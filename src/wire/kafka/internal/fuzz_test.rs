@@ -18,7 +18,10 @@ fn corpus(name: &str) -> Vec<Seed> {
 }
 
 fn random<'a, T: Stored<'a> + Arbitrary<'a>>(random: &mut Random, prefix: i16) -> T {
-    T::arbitrary(random, T::layout(prefix).expect("the type supports this prefix"))
+    T::arbitrary(
+        random,
+        T::layout(prefix).expect("the type supports this prefix"),
+    )
 }
 
 /// Decodes the input, encodes the result to visit every field, and decodes that again.
@@ -60,7 +63,10 @@ macro_rules! check_corpus {
             }
             for seed in seen {
                 let value = $name::decode(&seed.bytes).expect("it is a seed");
-                assert_eq!(encode(&value, prefix).expect("the message can be encoded"), seed.bytes);
+                assert_eq!(
+                    encode(&value, prefix).expect("the message can be encoded"),
+                    seed.bytes
+                );
             }
         }
     };
@@ -98,7 +104,9 @@ macro_rules! compare {
     ($name:ident) => {
         use kafka_protocol::messages::$name as Theirs;
         use kafka_protocol::protocol::{Decodable, Encodable};
-        for (prefix, seed) in $name::PREFIXES.flat_map(|prefix| (0..60).map(move |seed| (prefix, seed))) {
+        for (prefix, seed) in
+            $name::PREFIXES.flat_map(|prefix| (0..60).map(move |seed| (prefix, seed)))
+        {
             let value: $name = random(&mut Random::new(seed), prefix);
             let ours = encode(&value, prefix).expect("the message can be encoded");
             let mut unread = ours.slice(2..);

@@ -2,7 +2,7 @@
 
 use super::java_test::check;
 use super::*;
-use crate::kafka::java_streams_test::{SETTING, part};
+use crate::kafka::java_streams_test::{SETTING, subtopology};
 use crate::kafka::{Array, StreamsEndpoint, StreamsTaskIds};
 
 #[test]
@@ -137,7 +137,7 @@ fn streams_group_topology() {
     );
     let value = StreamsGroupTopologyValue {
         epoch: 4,
-        subtopologies: vec![part()].into(),
+        subtopologies: vec![subtopology()].into(),
     };
     check(
         0,

@@ -13,7 +13,10 @@ pub(super) const ID: TopicId = TopicId([1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 2
 /// Checks that `value` encodes to Java's bytes, and that these decode to `value`.
 #[track_caller]
 pub(super) fn check<'a, T: Stored<'a> + PartialEq + Debug>(prefix: i16, value: &T, java: &'a [u8]) {
-    assert_eq!(encode(value, prefix).expect("the message can be encoded"), java);
+    assert_eq!(
+        encode(value, prefix).expect("the message can be encoded"),
+        java
+    );
     assert_eq!(&decode::<T>(java).expect("Java wrote it"), value);
 }
 
@@ -205,7 +208,10 @@ fn keys_by_their_type() {
         let read = OffsetsKey::decode(&bytes).expect("it is a key");
         assert_eq!(read, OffsetsKey::OffsetCommit(key.clone()));
     }
-    assert_eq!(key.encode().expect("the message can be encoded")[..2], [0, 1]);
+    assert_eq!(
+        key.encode().expect("the message can be encoded")[..2],
+        [0, 1]
+    );
     assert_eq!(
         OffsetsKey::decode(b"\x00\x02\x00\x01g"),
         Ok(OffsetsKey::GroupMetadata(GroupMetadataKey { group: "g" }))

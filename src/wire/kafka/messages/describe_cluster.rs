@@ -70,7 +70,7 @@ message! {
         under_replicated: i32 [0..],
         nodes: Array<'a, ClusterHealthNode> [0..],
         /// The first few partitions that are offline or under-replicated.
-        lacking/*>unhealthy*/: Array<'a, ClusterHealthPartition<'a>> [0..],
+        unhealthy: Array<'a, ClusterHealthPartition<'a>> [0..],
     }
 
     /// A problem or a warning from the health check.
@@ -113,9 +113,9 @@ message! {
         /// never has.
         since_ms: i64 [0..] = -1,
         /// The number of partitions that the node leads.
-        leads/*>leader_count*/: i32 [0..],
+        leader_count: i32 [0..],
         /// The number of replicas on the node.
-        holds/*>replica_count*/: i32 [0..],
+        replica_count: i32 [0..],
         @tagged {
             /// Whether the node accepts partitions, that is, was not drained. Earlier versions
             /// don't send it.
@@ -129,16 +129,16 @@ message! {
         partition_index: i32 [0..],
         /// The leader, or -1 if there is none.
         leader_id: i32 [0..] = -1,
-        copies/*>replica_count*/: i32 [0..],
-        behind/*>out_of_sync*/: Array<'a, ClusterHealthCopy> [0..],
+        replica_count: i32 [0..],
+        out_of_sync: Array<'a, ClusterHealthReplica> [0..],
     }
 
     /// A replica that is out of sync.
-    ClusterHealthCopy/*>ClusterHealthReplica*/ {
+    ClusterHealthReplica {
         node_id: i32 [0..],
         /// The time since which it is out of sync, in milliseconds since 1970.
         since_ms: i64 [0..],
-        has_forgotten/*>has_lost_state*/: bool [0..],
+        has_lost_state: bool [0..],
     }
 
     DescribeClusterBroker<'a> {
@@ -152,12 +152,12 @@ message! {
 
 impl DescribeClusterResponse<'_> {
     /// Returns the value of `corelog_verdict` for yes or no.
-    pub const fn verdict_of/*>encode_verdict*/(is_yes: bool) -> i8 {
+    pub const fn encode_verdict(is_yes: bool) -> i8 {
         if is_yes { 1 } else { 2 }
     }
 
     /// Returns the result of the health or may-stop check, or `None` if the broker gave none.
     pub fn verdict(&self) -> Option<bool> {
-        (self.corelog_verdict != 0).then_some(self.corelog_verdict == Self::verdict_of(true))
+        (self.corelog_verdict != 0).then_some(self.corelog_verdict == Self::encode_verdict(true))
     }
 }

@@ -41,7 +41,8 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         @tagged {
-            /// The number of a [`Prospect`] (a corelog extension). Brokers before 0.2.0 omit it.
+            /// The number of a [`RecoveryProspect`] (a corelog extension). Brokers before 0.2.0
+            /// omit it.
             10_000: corelog_prospect: i8 [2..],
             /// The nodes whose records an unclean election would give up. It is sent with
             /// `corelog_prospect`.
@@ -52,31 +53,33 @@ message! {
 
 /// The way in which an offline partition can get a leader again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Prospect/*>RecoveryProspect*/ {
+pub enum RecoveryProspect {
     /// A quorum of its replicas is available, and will elect a leader.
-    Elects/*>CanElect*/ = 1,
+    CanElect = 1,
     /// A node is reachable, but has not reported the state of its replica.
-    AwaitsAnswer/*>AwaitsReport*/ = 2,
+    AwaitsReport = 2,
     /// Lost nodes must come back, or an unclean election must give up their records.
     NeedsNodes = 3,
     /// No replica is left. Lost nodes must come back, or the partition must start empty.
     NoReplica = 4,
     /// An unclean election has chosen a replica, which is still reading its log. Repeat the
     /// request.
-    Reading/*>LoadingLog*/ = 5,
+    LoadingLog = 5,
 }
 
-impl Prospect {
+impl RecoveryProspect {
     /// Decodes `corelog_prospect`. Returns `None` for 0, which means that the broker sent none, and
     /// for numbers of later versions.
-    pub fn of/*>from_number*/(number: i8) -> Option<Self> {
+    pub fn from_number(number: i8) -> Option<Self> {
         let prospects = [
-            Self::Elects,
-            Self::AwaitsAnswer,
+            Self::CanElect,
+            Self::AwaitsReport,
             Self::NeedsNodes,
             Self::NoReplica,
-            Self::Reading,
+            Self::LoadingLog,
         ];
-        prospects.into_iter().find(|prospect| *prospect as i8 == number)
+        prospects
+            .into_iter()
+            .find(|prospect| *prospect as i8 == number)
     }
 }

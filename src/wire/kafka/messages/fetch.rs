@@ -119,5 +119,5 @@ message! {
 impl FetchRequest<'_> {
     /// The replica id with which reverse mirroring also reads the records that DeleteRecords has
     /// hidden from clients. Kafka and older versions of corelog treat it as a consumer's.
-    pub const WAY_BACK_REPLICA_ID/*>REVERSE_MIRROR_REPLICA_ID*/: i32 = -20_000;
+    pub const REVERSE_MIRROR_REPLICA_ID: i32 = -20_000;
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{
-    CopyState, HoldState, LastLevel, MirrorCause, MirrorHold, MirrorProgress, MirrorReport,
-    MirrorStanding, MirrorTarget, Offset, Role, TopicId,
+    HoldState, LastCaughtUp, MirrorCause, MirrorHold, MirrorPartitionStatus, MirrorProgress,
+    MirrorReport, MirrorRole, MirrorTarget, MirroringState, Offset, TopicId,
 };
 
 use super::CreatableTopic;
 use crate::kafka::table::{message, nullable_structure};
 use crate::kafka::{Array, ErrorCode, Records};
 
-/// The age that encodes [`LastLevel::Never`]. An unknown age is -1.
-const NEVER_LEVEL/*>NEVER_CAUGHT_UP*/: i64 = -2;
+/// The age that encodes [`LastCaughtUp::Never`]. An unknown age is -1.
+const NEVER_CAUGHT_UP: i64 = -2;
 
 message! {
     request MirrorAppend => MirrorAppendResponse<'a>;
@@ -57,9 +57,9 @@ message! {
         is_present: bool [0..],
         /// An end offset of the source's log. A mirror that reaches it has caught up to the time of
         /// that observation.
-        level_end/*>caught_up_end*/: i64 [0..] = -1,
+        caught_up_end: i64 [0..] = -1,
         /// The time since the source's log ended at that offset.
-        level_age_ms/*>caught_up_age_ms*/: i64 [0..] = -1,
+        caught_up_age_ms: i64 [0..] = -1,
         /// The source's log start offset.
         source_start: i64 [0..] = -1,
         /// The source's `delete.retention.ms`, if it compacts the topic.
@@ -68,7 +68,7 @@ message! {
 
     /// The wire form of [`MirrorReport`]: the mirror process's state and lag for one partition.
     MirrorReportData<'a> {
-        /// The number of a [`CopyState`].
+        /// The number of a [`MirroringState`].
         state: i8 [0..],
         /// The end of the other cluster's log, or -1 if it was never seen.
         source_end: i64 [0..] = -1,
@@ -146,7 +146,7 @@ message! {
     MirrorTargetData<'a> {
         /// A counter that increases with each change of the target.
         revision: u32 [0..],
-        /// The number of a [`Role`].
+        /// The number of a [`MirrorRole`].
         role: i8 [0..],
         /// A counter that increases with each change of the role.
         generation: u32 [0..],
@@ -199,11 +199,11 @@ message! {
         target: MirrorTargetData<'a> [0..],
     }
 
-    /// The wire form of [`MirrorStanding`]: a partition's mirroring status at its leader.
+    /// The wire form of [`MirrorPartitionStatus`]: a partition's mirroring status at its leader.
     MirrorPartitionResult<'a> {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
-        /// The number of a [`Role`].
+        /// The number of a [`MirrorRole`].
         role: i8 [0..],
         generation: u32 [0..],
         /// The log end offset at which the partition entered its role.
@@ -221,7 +221,7 @@ message! {
         detail_age_ms: u64 [0..],
         @tagged {
             /// The time since the mirror was last caught up; -1 if unknown, -2 if never.
-            0: level_age_ms/*>caught_up_age_ms*/: i64 [0..] = -1,
+            0: caught_up_age_ms: i64 [0..] = -1,
             1: promotion_age_ms: i64 [0..] = -1,
             /// The first offset that a mirror hold keeps from deletion, or -1 without a hold.
             2: hold_from: i64 [0..] = -1,
@@ -239,7 +239,7 @@ impl AlterMirrorRequest<'_> {
 
 impl<'a> MirrorReportData<'a> {
     /// Converts a report, and truncates its message to the length that a leader keeps.
-    pub fn of/*>from_report*/(report: &'a MirrorReport) -> Self {
+    pub fn from_report(report: &'a MirrorReport) -> Self {
         Self {
             state: report.state as i8,
             source_end: report.source_end.map_or(-1, |end| end.0),
@@ -247,31 +247,31 @@ impl<'a> MirrorReportData<'a> {
             lag_ms: millis(report.lag),
             skipped_offsets: report.skipped_offsets,
             cause: report.cause as i8,
-            message: cut(&report.message),
+            message: truncate_message(&report.message),
         }
     }
 
     /// Converts back to a report, with a truncated message. Returns `None` for an unknown state.
     pub fn to_report(&self) -> Option<MirrorReport> {
         Some(MirrorReport {
-            state: CopyState::of_number(self.state.cast_unsigned())?,
-            source_end: offset(self.source_end),
+            state: MirroringState::from_number(self.state.cast_unsigned())?,
+            source_end: decode_offset(self.source_end),
             lag_records: self.lag_records,
             lag: Duration::from_millis(self.lag_ms),
             skipped_offsets: self.skipped_offsets,
-            cause: MirrorCause::of_number(self.cause.cast_unsigned()),
-            message: cut(self.message).to_owned(),
+            cause: MirrorCause::from_number(self.cause.cast_unsigned()),
+            message: truncate_message(self.message).to_owned(),
         })
     }
 }
 
 impl MirrorProgressData {
     /// Converts the progress, with -1 for each unknown value.
-    pub fn of/*>from_progress*/(progress: MirrorProgress) -> Self {
+    pub fn from_progress(progress: MirrorProgress) -> Self {
         Self {
             is_present: true,
-            level_end: progress.level.map_or(-1, |(end, _)| end.0),
-            level_age_ms: optional_millis(progress.level.map(|(_, age)| age)),
+            caught_up_end: progress.caught_up_to.map_or(-1, |(end, _)| end.0),
+            caught_up_age_ms: optional_millis(progress.caught_up_to.map(|(_, age)| age)),
             source_start: progress.source_start.map_or(-1, |start| start.0),
             delete_retention_ms: optional_millis(progress.delete_retention),
         }
@@ -280,16 +280,17 @@ impl MirrorProgressData {
     /// Converts back, or returns `None` if the sender included no progress.
     pub fn to_progress(&self) -> Option<MirrorProgress> {
         self.is_present.then(|| MirrorProgress {
-            level: offset(self.level_end).zip(duration(self.level_age_ms)),
-            source_start: offset(self.source_start),
-            delete_retention: duration(self.delete_retention_ms),
+            caught_up_to: decode_offset(self.caught_up_end)
+                .zip(decode_duration(self.caught_up_age_ms)),
+            source_start: decode_offset(self.source_start),
+            delete_retention: decode_duration(self.delete_retention_ms),
         })
     }
 }
 
 impl<'a> MirrorTargetData<'a> {
     /// Converts a target, and borrows its note.
-    pub fn of/*>from_target*/(target: &'a MirrorTarget) -> Self {
+    pub fn from_target(target: &'a MirrorTarget) -> Self {
         Self {
             revision: target.revision,
             role: target.role as i8,
@@ -304,7 +305,7 @@ impl<'a> MirrorTargetData<'a> {
     pub fn to_target(&self) -> Option<MirrorTarget> {
         Some(MirrorTarget {
             revision: self.revision,
-            role: Role::of_number(self.role.cast_unsigned())?,
+            role: MirrorRole::from_number(self.role.cast_unsigned())?,
             generation: self.generation,
             source: self.source,
             reverse: self.reverse,
@@ -315,7 +316,7 @@ impl<'a> MirrorTargetData<'a> {
 
 impl<'a> MirrorPartitionResult<'a> {
     /// Builds a successful result from a partition's status.
-    pub fn of/*>from_status*/(status: &'a MirrorStanding) -> Self {
+    pub fn from_status(status: &'a MirrorPartitionStatus) -> Self {
         let report = status.report.as_ref();
         let detail = status.detail.as_ref();
         Self {
@@ -328,14 +329,14 @@ impl<'a> MirrorPartitionResult<'a> {
             log_start: status.log_start.0,
             last_stable: status.last_stable.0,
             end: status.end.0,
-            report: report.map(|(report, _)| MirrorReportData::of(report)),
+            report: report.map(|(report, _)| MirrorReportData::from_report(report)),
             report_age_ms: report.map_or(0, |(_, age)| millis(*age)),
             detail: detail.map(|(detail, _)| &detail[..]),
             detail_age_ms: detail.map_or(0, |(_, age)| millis(*age)),
-            level_age_ms: match status.last_level {
-                LastLevel::Unknown => -1,
-                LastLevel::Never => NEVER_LEVEL,
-                LastLevel::Ago(age) => optional_millis(Some(age)),
+            caught_up_age_ms: match status.last_caught_up {
+                LastCaughtUp::Unknown => -1,
+                LastCaughtUp::Never => NEVER_CAUGHT_UP,
+                LastCaughtUp::Ago(age) => optional_millis(Some(age)),
             },
             promotion_age_ms: optional_millis(status.promotion_age),
             hold_from: status.hold.map_or(-1, |hold| hold.from.0),
@@ -345,36 +346,36 @@ impl<'a> MirrorPartitionResult<'a> {
 
     /// Converts back to a status, and ignores the error code. Returns `None` for an unknown role or
     /// report state.
-    pub fn to_standing/*>to_status*/(&self) -> Option<MirrorStanding> {
+    pub fn to_status(&self) -> Option<MirrorPartitionStatus> {
         let report = match &self.report {
             Some(report) => Some(report.to_report()?),
             None => None,
         };
         let detail = self.detail.map(Bytes::copy_from_slice);
-        Some(MirrorStanding {
-            role: Role::of_number(self.role.cast_unsigned())?,
+        Some(MirrorPartitionStatus {
+            role: MirrorRole::from_number(self.role.cast_unsigned())?,
             generation: self.generation,
             role_offset: Offset(self.role_offset),
-            promotion_offset: offset(self.promotion_offset),
+            promotion_offset: decode_offset(self.promotion_offset),
             log_start: Offset(self.log_start),
             last_stable: Offset(self.last_stable),
             end: Offset(self.end),
             report: report.map(|report| (report, Duration::from_millis(self.report_age_ms))),
             detail: detail.map(|detail| (detail, Duration::from_millis(self.detail_age_ms))),
-            last_level: match self.level_age_ms {
-                NEVER_LEVEL => LastLevel::Never,
-                age => duration(age).map_or(LastLevel::Unknown, LastLevel::Ago),
+            last_caught_up: match self.caught_up_age_ms {
+                NEVER_CAUGHT_UP => LastCaughtUp::Never,
+                age => decode_duration(age).map_or(LastCaughtUp::Unknown, LastCaughtUp::Ago),
             },
-            promotion_age: duration(self.promotion_age_ms),
-            hold: offset(self.hold_from)
-                .zip(HoldState::of_number(self.hold_state.cast_unsigned()))
+            promotion_age: decode_duration(self.promotion_age_ms),
+            hold: decode_offset(self.hold_from)
+                .zip(HoldState::from_number(self.hold_state.cast_unsigned()))
                 .map(|(from, state)| MirrorHold { from, state }),
         })
     }
 }
 
 /// Converts an offset field, in which a negative number means none.
-fn offset/*>decode_offset*/(number: i64) -> Option<Offset> {
+fn decode_offset(number: i64) -> Option<Offset> {
     (number >= 0).then_some(Offset(number))
 }
 
@@ -390,12 +391,12 @@ fn optional_millis(duration: Option<Duration>) -> i64 {
 }
 
 /// Converts a field in milliseconds, in which a negative number means none.
-fn duration/*>decode_duration*/(millis: i64) -> Option<Duration> {
+fn decode_duration(millis: i64) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
 /// Shortens a report's message to the maximum length, at a character boundary.
-fn cut/*>truncate_message*/(message: &str) -> &str {
+fn truncate_message(message: &str) -> &str {
     let mut ends = (0..=message.len().min(MirrorReport::MESSAGE_BYTES_MAX)).rev();
     ends.find_map(|end| message.get(..end)).unwrap_or_default()
 }

@@ -87,7 +87,7 @@ pub enum OffsetAuthor {
 
 impl OffsetAuthor {
     /// Decodes the `author` field. Returns `None` for an unknown number.
-    pub fn of_number/*>from_number*/(number: i8) -> Option<Self> {
+    pub fn from_number(number: i8) -> Option<Self> {
         let authors = [Self::Unknown, Self::Mirror, Self::Client, Self::EarlierRole];
         authors.get(usize::try_from(number).ok()?).copied()
     }

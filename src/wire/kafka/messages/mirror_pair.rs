@@ -1,23 +1,23 @@
 //! MirrorPair: reads and changes which topics belong to a pair of clusters. Only corelog has it.
 
 use corelog_base::{
-    CollectTree, Exclusion, PairChange, PairPattern, SettingsUpdate, SourceSetting, SourceSettings,
-    TopicId, UnmirroredTopic,
+    CollectTree, MirrorExclusion, MirrorSettingsUpdate, PairChange, PairPattern, SourceSetting,
+    SourceSettings, TopicId, UnmirroredTopic,
 };
 
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
 
 /// The `kind` that encodes [`PairChange::SetPattern`].
-const SET_PATTERN/*>KIND_SET_PATTERN*/: i8 = 1;
+const KIND_SET_PATTERN: i8 = 1;
 /// The `kind` that encodes [`PairChange::RemovePattern`].
-const REMOVE_PATTERN/*>KIND_REMOVE_PATTERN*/: i8 = 2;
+const KIND_REMOVE_PATTERN: i8 = 2;
 /// The `kind` that encodes [`PairChange::Exclude`].
-const EXCLUDE/*>KIND_EXCLUDE*/: i8 = 3;
+const KIND_EXCLUDE: i8 = 3;
 /// The `kind` that encodes [`PairChange::Include`].
-const INCLUDE/*>KIND_INCLUDE*/: i8 = 4;
+const KIND_INCLUDE: i8 = 4;
 /// The `kind` that encodes [`PairChange::FollowSettings`].
-const FOLLOW_SETTINGS/*>KIND_FOLLOW_SETTINGS*/: i8 = 5;
+const KIND_FOLLOW_SETTINGS: i8 = 5;
 
 message! {
     request MirrorPair => MirrorPairResponse<'a>;
@@ -99,7 +99,7 @@ message! {
     /// The exclusion and the source settings of one requested topic.
     PairTopicResult<'a> {
         error_code: ErrorCode [0..],
-        /// The reason for the topic's exclusion, as [`Exclusion::to_parts`] encodes it.
+        /// The reason for the topic's exclusion, as [`MirrorExclusion::to_parts`] encodes it.
         exclusion: i8 [0..],
         excluded_source: TopicId [0..],
         source_settings: Array<'a, SourceSettingData<'a>> [0..],
@@ -112,9 +112,9 @@ impl MirrorPairRequest<'_> {
 }
 
 impl<'a> PairChangeData<'a> {
-    /// Converts a change. Any exclusion is sent as [`Exclusion::Requested`], because only the
+    /// Converts a change. Any exclusion is sent as [`MirrorExclusion::Requested`], because only the
     /// controller records deletions.
-    pub fn of/*>from_change*/(change: &'a PairChange) -> Self {
+    pub fn from_change(change: &'a PairChange) -> Self {
         let pattern_change = |kind, pattern| Self {
             kind,
             pattern,
@@ -126,23 +126,25 @@ impl<'a> PairChangeData<'a> {
             ..Default::default()
         };
         match change {
-            PairChange::SetPattern(pattern, unmirrored) => {
-                pattern_change(SET_PATTERN, PairPatternData::of(pattern, unmirrored))
-            }
-            PairChange::RemovePattern(pattern) => {
-                pattern_change(REMOVE_PATTERN, PairPatternData::of(pattern, &[]))
-            }
-            PairChange::Exclude(topic, _) => topic_change(EXCLUDE, topic),
-            PairChange::Include(topic) => topic_change(INCLUDE, topic),
+            PairChange::SetPattern(pattern, unmirrored) => pattern_change(
+                KIND_SET_PATTERN,
+                PairPatternData::from_pattern(pattern, unmirrored),
+            ),
+            PairChange::RemovePattern(pattern) => pattern_change(
+                KIND_REMOVE_PATTERN,
+                PairPatternData::from_pattern(pattern, &[]),
+            ),
+            PairChange::Exclude(topic, _) => topic_change(KIND_EXCLUDE, topic),
+            PairChange::Include(topic) => topic_change(KIND_INCLUDE, topic),
             PairChange::FollowSettings(update) => Self {
                 source: update.source,
                 revision: update.revision,
                 values: (update.values.iter())
                     .map(|(key, value)| PairValueData { key, value })
                     .collect(),
-                source_settings: SourceSettingData::of_all(&update.source_settings),
+                source_settings: SourceSettingData::from_settings(&update.source_settings),
                 replaces_overrides: update.replaces_overrides,
-                ..topic_change(FOLLOW_SETTINGS, &update.topic)
+                ..topic_change(KIND_FOLLOW_SETTINGS, &update.topic)
             },
         }
     }
@@ -152,11 +154,11 @@ impl<'a> PairChangeData<'a> {
         let topic = self.topic.to_owned();
         let (pattern, unmirrored) = self.pattern.to_pattern();
         Some(match self.kind {
-            SET_PATTERN => PairChange::SetPattern(pattern, unmirrored),
-            REMOVE_PATTERN => PairChange::RemovePattern(pattern),
-            EXCLUDE => PairChange::Exclude(topic, Exclusion::Requested),
-            INCLUDE => PairChange::Include(topic),
-            FOLLOW_SETTINGS => PairChange::FollowSettings(SettingsUpdate {
+            KIND_SET_PATTERN => PairChange::SetPattern(pattern, unmirrored),
+            KIND_REMOVE_PATTERN => PairChange::RemovePattern(pattern),
+            KIND_EXCLUDE => PairChange::Exclude(topic, MirrorExclusion::Requested),
+            KIND_INCLUDE => PairChange::Include(topic),
+            KIND_FOLLOW_SETTINGS => PairChange::FollowSettings(MirrorSettingsUpdate {
                 topic,
                 source: self.source,
                 revision: self.revision,
@@ -173,7 +175,7 @@ impl<'a> PairChangeData<'a> {
 
 impl<'a> PairPatternData<'a> {
     /// Converts a pattern and its unmirrored topics, and borrows their strings.
-    pub fn of/*>from_pattern*/(pattern: &'a PairPattern, unmirrored: &'a [UnmirroredTopic]) -> Self {
+    pub fn from_pattern(pattern: &'a PairPattern, unmirrored: &'a [UnmirroredTopic]) -> Self {
         let unmirrored = unmirrored.iter().map(|entry| UnmirroredTopicData {
             topic: &entry.topic,
             message: &entry.message,
@@ -203,7 +205,7 @@ impl<'a> PairPatternData<'a> {
 
 impl<'a> SourceSettingData<'a> {
     /// Converts a map of source settings to an array, in key order.
-    pub fn of_all/*>from_settings*/(settings: &'a SourceSettings) -> Array<'a, Self> {
+    pub fn from_settings(settings: &'a SourceSettings) -> Array<'a, Self> {
         let entries = settings.iter().map(|(key, setting)| Self {
             key,
             value: &setting.value,

@@ -1,4 +1,5 @@
-//! How often a small request allocates. The count includes the simulator's own share, and the client's.
+//! How often a small request allocates. The count includes the simulator's own share, and the
+//! client's.
 
 use bytes::Bytes;
 use corelog_base::TopicId;
@@ -6,11 +7,11 @@ use corelog_fuzz::measure;
 use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode, FetchPartition, FetchRequest, FetchTopic};
 use corelog_wire::native::{Outbound, v2};
 
-use crate::fixtures::node::{Node, batch, check};
+use crate::fixtures::node::{TestNode, batch, check};
 use crate::fixtures::{kafka, native, trio};
 
 #[global_allocator]
-static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
+static ALLOCATOR: corelog_fuzz::CountingAllocator = corelog_fuzz::CountingAllocator;
 
 const IN_FLIGHT: usize = 64;
 const ROUNDS: usize = 100;
@@ -40,7 +41,7 @@ async fn produce(topic: TopicId, mut client: kafka::Client, rounds: usize) {
         for _ in 0..IN_FLIGHT {
             // Behind the correlation id and its tags.
             assert_eq!(
-                kafka::produced(&client.frame().await.unwrap()[5..]).0,
+                kafka::decode_produce_result(&client.read_frame().await.unwrap()[5..]).0,
                 ErrorCode::NONE
             );
         }
@@ -51,7 +52,12 @@ async fn produce(topic: TopicId, mut client: kafka::Client, rounds: usize) {
 fn a_kafka_request_allocates_little() {
     let run = |rounds| {
         check(async move |node| {
-            produce(node.topic("t", &[]).await, node.client(0).await, rounds).await
+            produce(
+                node.create_topic("t", &[]).await,
+                node.client(0).await,
+                rounds,
+            )
+            .await
         })
     };
     check_per_request(run, 15.0);
@@ -62,7 +68,7 @@ fn two_followers_add_few_allocations() {
     let run = |rounds| {
         trio::check(async move |trio| {
             produce(
-                trio.topic("t", &[0, 1, 2]).await,
+                trio.create_topic("t", &[0, 1, 2]).await,
                 trio.client(0).await,
                 rounds,
             )
@@ -75,8 +81,8 @@ fn two_followers_add_few_allocations() {
 /// Each fetch waits for its record. The count is of both requests, one at a time.
 #[test]
 fn a_consumer_at_the_end_allocates_little() {
-    async fn follow(node: Node, rounds: usize) {
-        node.topic("t", &[]).await;
+    async fn follow(node: TestNode, rounds: usize) {
+        node.create_topic("t", &[]).await;
         let mut producer = node.client(0).await;
         let mut consumer = node.client(0).await;
         let records = batch(&["a"]);
@@ -101,7 +107,13 @@ fn a_consumer_at_the_end_allocates_little() {
             consumer.send(11, &request).await;
             assert_eq!(producer.produce("t", 0, &records).await.1, fetch_offset);
             // Behind the base offset and the leader epoch, which the broker sets.
-            assert!(consumer.frame().await.unwrap().ends_with(&records[16..]));
+            assert!(
+                consumer
+                    .read_frame()
+                    .await
+                    .unwrap()
+                    .ends_with(&records[16..])
+            );
         }
     }
     check_per_request(|rounds| check(move |node| follow(node, rounds)), 141.0);
@@ -109,8 +121,8 @@ fn a_consumer_at_the_end_allocates_little() {
 
 #[test]
 fn a_native_request_allocates_little() {
-    async fn produce(node: Node, rounds: usize) {
-        let topic = node.topic("t", &[]).await;
+    async fn produce(node: TestNode, rounds: usize) {
+        let topic = node.create_topic("t", &[]).await;
         let records = batch(&["a"]).freeze();
         let request = native::produce(topic.0, 0, records.len());
         let requests = pipelined(&request.frame(1, 0, vec![records]).unwrap());
@@ -118,7 +130,7 @@ fn a_native_request_allocates_little() {
         for _ in 0..rounds {
             client.send_raw(vec![requests.clone()]).await;
             for _ in 0..IN_FLIGHT {
-                let answer = client.frame().await.unwrap();
+                let answer = client.read_frame().await.unwrap();
                 assert_eq!(
                     answer.view().read::<v2::ProduceResponse>().unwrap().parts[0].error,
                     0

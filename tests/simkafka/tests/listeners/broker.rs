@@ -1,5 +1,5 @@
-//! What the broker promises across a restart and behind its listeners' backs: asked directly, on a whole
-//! node.
+//! What the broker promises across a restart and behind its listeners' backs: asked directly, on a
+//! whole node.
 
 use std::time::Duration;
 
@@ -7,45 +7,53 @@ use corelog_base::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
 };
 use corelog_broker::{
-    Acks, AdminRequest, EndMarker, Error, Isolation, MarkerEpoch, MarkerPart, OffsetPart,
-    OffsetQuery, PartitionKey, ProducePart, ProduceRequest, Produced, TrimPart, Verified,
+    Acks, AdminRequest, EndMarker, Error, Isolation, ListOffsetPart, MarkerEpochRule, MarkerPart,
+    OffsetQuery, PartitionKey, ProducePart, ProduceRequest, ProducedBatch, TransactionVerification,
+    TrimPart,
 };
 use corelog_coordinator::groups::{
-    Commit, CommitPartition, CommitTopic, Fetch, Membership, Reply as GroupReply, Request,
-    TransactionalCommit,
+    CommitPartition, CommitTopic, GroupReply, GroupRequest, MemberIdentity, OffsetCommitParams,
+    OffsetFetchParams, TransactionalCommit,
 };
-use corelog_coordinator::{Error as Refusal, Kind, Producer, Reply, Request as Asked};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest as Asked, Error as Refusal,
+    ProducerIdAndEpoch,
+};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 use futures_lite::future::zip;
 
-use crate::fixtures::node::{Node, check};
+use crate::fixtures::node::{TestNode, check};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Of the whole way of a batch, from the listener to the disk and back.
 const LOOKUPS_MAX: u64 = 6;
-const PRODUCER: Producer = Producer {
+const PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
     id: ProducerId(5),
     epoch: ProducerEpoch(1),
 };
 
-async fn ask(node: &Node, group: &str, request: Request) -> Result<Reply, Refusal> {
+async fn ask(
+    node: &TestNode,
+    group: &str,
+    request: GroupRequest,
+) -> Result<CoordinatorReply, Refusal> {
     let broker = node.broker(0);
     let asked = Asked::Group(request);
     broker
-        .coordinate(Kind::Groups, group, asked, PATIENCE)
+        .call_coordinator(CoordinatorKind::Groups, group, asked, PATIENCE)
         .await
 }
 
-fn commit(group: &str, offset: i64) -> Commit {
+fn commit(group: &str, offset: i64) -> OffsetCommitParams {
     let partition = CommitPartition {
         partition: 0,
         offset: Offset(offset),
         leader_epoch: LeaderEpoch::UNKNOWN,
         metadata: String::new(),
     };
-    Commit {
+    OffsetCommitParams {
         group: group.into(),
-        membership: Membership {
+        membership: MemberIdentity {
             generation: -1,
             member: String::new(),
             instance: None,
@@ -60,26 +68,26 @@ fn commit(group: &str, offset: i64) -> Commit {
 }
 
 async fn commit_in_transaction(
-    node: &Node,
-    producer: Producer,
+    node: &TestNode,
+    producer: ProducerIdAndEpoch,
     group: &str,
 ) -> Result<(), Refusal> {
     let commit = commit(group, 7);
-    let request = Request::TransactionalCommit(TransactionalCommit { producer, commit });
+    let request = GroupRequest::TransactionalCommit(TransactionalCommit { producer, commit });
     ask(node, group, request).await.map(drop)
 }
 
 /// The offset that a group has, once its coordinator is there.
-async fn committed(node: &Node, group: &str) -> Option<i64> {
+async fn committed(node: &TestNode, group: &str) -> Option<i64> {
     for _ in 0..100 {
-        let fetch = Fetch {
+        let fetch = OffsetFetchParams {
             group: group.into(),
             membership: None,
             topics: Some(vec![("t".into(), vec![0])]),
             require_stable: false,
         };
-        if let Ok(Reply::Group(GroupReply::Fetched(topics))) =
-            ask(node, group, Request::Fetch(fetch)).await
+        if let Ok(CoordinatorReply::Group(GroupReply::Fetched(topics))) =
+            ask(node, group, GroupRequest::Fetch(fetch)).await
         {
             let found = topics[0].partitions[0].1.clone().unwrap();
             return found.map(|committed| committed.offset.0);
@@ -89,9 +97,11 @@ async fn committed(node: &Node, group: &str) -> Option<i64> {
     panic!("the coordinator of {group} stays away");
 }
 
-async fn end(node: &Node, group: &str, producer: Producer) -> Result<(), Error> {
+async fn end(node: &TestNode, group: &str, producer: ProducerIdAndEpoch) -> Result<(), Error> {
     let broker = node.broker(0);
-    let key = broker.coordinator_partition(Kind::Groups, group).await;
+    let key = broker
+        .coordinator_partition(CoordinatorKind::Groups, group)
+        .await;
     let part = MarkerPart {
         key: key.unwrap(),
         producer: producer.id,
@@ -100,7 +110,7 @@ async fn end(node: &Node, group: &str, producer: Producer) -> Result<(), Error> 
             committed: true,
             coordinator_epoch: 1,
         },
-        rule: MarkerEpoch::AtLeast,
+        epoch_rule: MarkerEpochRule::AtLeast,
     };
     broker.write_markers(vec![part]).await.remove(0)
 }
@@ -108,7 +118,7 @@ async fn end(node: &Node, group: &str, producer: Producer) -> Result<(), Error> 
 #[test]
 fn the_first_client_of_a_new_coordinator_need_not_come_again() {
     check(|node| async move {
-        let request = Request::Commit(commit("group", 3));
+        let request = GroupRequest::Commit(commit("group", 3));
         ask(&node, "group", request).await.unwrap();
         assert_eq!(committed(&node, "group").await, Some(3));
     });
@@ -117,14 +127,14 @@ fn the_first_client_of_a_new_coordinator_need_not_come_again() {
 #[test]
 fn a_transaction_that_ends_while_its_offsets_are_rescued_counts() {
     check(|node| async move {
-        ask(&node, "group", Request::Commit(commit("group", 3)))
+        ask(&node, "group", GroupRequest::Commit(commit("group", 3)))
             .await
             .unwrap();
         commit_in_transaction(&node, PRODUCER, "group")
             .await
             .unwrap();
         // The first record of the group, which is not of the transaction.
-        node.restart_damaged("group").await;
+        node.restart_corrupted("group").await;
         let ended = async || loop {
             match end(&node, "group", PRODUCER).await {
                 Err(Error::NotLeader { .. } | Error::OffsetNotAvailable) => {
@@ -144,7 +154,7 @@ fn offsets_behind_their_marker_cost_no_other_group() {
         commit_in_transaction(&node, PRODUCER, "group")
             .await
             .unwrap();
-        let newer = Producer {
+        let newer = ProducerIdAndEpoch {
             epoch: ProducerEpoch(2),
             ..PRODUCER
         };
@@ -152,9 +162,11 @@ fn offsets_behind_their_marker_cost_no_other_group() {
         let late = commit_in_transaction(&node, PRODUCER, "group").await;
         assert_eq!(late, Err(Refusal::ProducerFenced));
         let broker = node.broker(0);
-        let key = broker.coordinator_partition(Kind::Groups, "group").await;
-        let list = Asked::Group(Request::List(Default::default()));
-        let asked = broker.coordinate_at(key.unwrap(), list, PATIENCE);
+        let key = broker
+            .coordinator_partition(CoordinatorKind::Groups, "group")
+            .await;
+        let list = Asked::Group(GroupRequest::List(Default::default()));
+        let asked = broker.call_coordinator_at(key.unwrap(), list, PATIENCE);
         assert!(asked.await.is_ok(), "the coordinator is read anew");
     });
 }
@@ -163,14 +175,21 @@ fn offsets_behind_their_marker_cost_no_other_group() {
 fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
     check(|node| async move {
         let broker = node.broker(0);
-        let key = broker.coordinator_partition(Kind::Groups, "group").await;
+        let key = broker
+            .coordinator_partition(CoordinatorKind::Groups, "group")
+            .await;
         let key = key.unwrap();
         let producer = PRODUCER;
         // The transaction was verified before this marker came.
         end(&node, "group", producer).await.unwrap();
         let commit = commit("group", 7);
         let late = TransactionalCommit { producer, commit };
-        let late = broker.commit_offsets(key, late, Verified::After(None), PATIENCE);
+        let late = broker.commit_transactional_offsets(
+            key,
+            late,
+            TransactionVerification::AfterMarker(None),
+            PATIENCE,
+        );
         assert_eq!(late.await, Err(Refusal::NotInTransaction));
         // The producer's next transaction decides nothing about them.
         end(&node, "group", producer).await.unwrap();
@@ -179,13 +198,13 @@ fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
 }
 
 async fn produce(
-    node: &Node,
+    node: &TestNode,
     topic: TopicId,
     producer: Option<(ProducerId, i32)>,
-) -> Result<Produced, Error> {
+) -> Result<ProducedBatch, Error> {
     let mut builder = BatchBuilder::new(Codec::None);
     if let Some((id, base_sequence)) = producer {
-        builder.producer(ProducerState {
+        builder.producer(BatchProducer {
             id,
             epoch: ProducerEpoch(0),
             base_sequence,
@@ -196,7 +215,7 @@ async fn produce(
     let batch = builder.finish();
     let part = ProducePart {
         key: first(topic),
-        verified: Verified::No,
+        verified: TransactionVerification::Unverified,
         header: BatchHeader::parse(&batch).unwrap(),
         batch,
     };
@@ -218,7 +237,7 @@ fn first(topic: TopicId) -> PartitionKey {
 #[test]
 fn deleted_records_stay_deleted_after_a_crash() {
     check(|node| async move {
-        let topic = node.topic("t", &[("durability", "memory")]).await;
+        let topic = node.create_topic("t", &[("durability", "memory")]).await;
         for _ in 0..3 {
             produce(&node, topic, None).await.unwrap();
         }
@@ -226,9 +245,12 @@ fn deleted_records_stay_deleted_after_a_crash() {
             key: first(topic),
             before: Some(Offset(2)),
         };
-        assert_eq!(node.broker(0).trim(vec![trim]).await, [Ok(Offset(2))]);
-        node.restart_damaged("this is nowhere").await;
-        let earliest = OffsetPart {
+        assert_eq!(
+            node.broker(0).delete_records(vec![trim]).await,
+            [Ok(Offset(2))]
+        );
+        node.restart_corrupted("this is nowhere").await;
+        let earliest = ListOffsetPart {
             key: first(topic),
             isolation: Isolation::Uncommitted,
             leader_epoch: None,
@@ -243,14 +265,18 @@ fn deleted_records_stay_deleted_after_a_crash() {
 #[test]
 fn log_starts_may_follow_each_other_closely() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let trim = || async {
             let key = first(topic);
             let part = TrimPart { key, before: None };
-            node.broker(0).trim(vec![part]).await.remove(0).unwrap()
+            node.broker(0)
+                .delete_records(vec![part])
+                .await
+                .remove(0)
+                .unwrap()
         };
         for pause in (0..1000).step_by(20) {
-            let end = Offset(produce(&node, topic, None).await.unwrap().base.0 + 1);
+            let end = Offset(produce(&node, topic, None).await.unwrap().base_offset.0 + 1);
             let later = async {
                 node.broker(0)
                     .runtime()
@@ -267,11 +293,15 @@ fn log_starts_may_follow_each_other_closely() {
 #[test]
 fn an_emptied_partition_writes_nothing() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         produce(&node, topic, None).await.unwrap();
         let key = first(topic);
         let trim = TrimPart { key, before: None };
-        node.broker(0).trim(vec![trim]).await.remove(0).unwrap();
+        node.broker(0)
+            .delete_records(vec![trim])
+            .await
+            .remove(0)
+            .unwrap();
         let frames = || {
             let written = |core| node.broker(core).stats().log.frames_written;
             written(0) + written(1)
@@ -292,16 +322,16 @@ fn an_emptied_partition_writes_nothing() {
 #[test]
 fn a_producer_goes_on_when_its_topic_is_made_again_after_a_restart() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
-        let (id, _) = node.broker(0).producer_id().await.unwrap();
+        let topic = node.create_topic("t", &[]).await;
+        let (id, _) = node.broker(0).allocate_producer_id().await.unwrap();
         produce(&node, topic, Some((id, 0))).await.unwrap();
         let gone = AdminRequest::DeleteTopics(vec![topic]);
         node.broker(0).admin(gone, PATIENCE).await.unwrap();
-        node.restart_damaged("this is nowhere").await;
-        let topic = node.topic("t", &[]).await;
+        node.restart_corrupted("this is nowhere").await;
+        let topic = node.create_topic("t", &[]).await;
         produce(&node, topic, Some((id, 1))).await.unwrap();
         // Another topic was never there.
-        let other = node.topic("other", &[]).await;
+        let other = node.create_topic("other", &[]).await;
         let refused = produce(&node, other, Some((id, 1))).await;
         assert_eq!(refused, Err(Error::SequenceGap));
     });
@@ -312,13 +342,13 @@ fn a_producer_goes_on_when_its_topic_is_made_again_after_a_restart() {
 fn a_small_batch_costs_few_lookups() {
     const BATCHES: u64 = 100;
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         produce(&node, topic, None).await.unwrap();
-        let before = corelog_base::lookups();
+        let before = corelog_base::id_map_lookups();
         for _ in 0..BATCHES {
             produce(&node, topic, None).await.unwrap();
         }
-        let lookups = (corelog_base::lookups() - before) / BATCHES;
+        let lookups = (corelog_base::id_map_lookups() - before) / BATCHES;
         assert!(lookups <= LOOKUPS_MAX, "{lookups} lookups");
     });
 }

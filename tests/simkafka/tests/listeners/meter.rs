@@ -12,16 +12,16 @@ use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, Encoder, ErrorCode, Messag
 use corelog_wire::native::v1::HelloRequest;
 
 use crate::fixtures::native;
-use crate::fixtures::node::{Node, batch, check};
+use crate::fixtures::node::{TestNode, batch, check};
 
-async fn sample(node: &Node) -> RequestsSample {
-    node.door(0).meter().sample(node.runtime()).await
+async fn sample(node: &TestNode) -> RequestsSample {
+    node.kafka_listener(0).meter().sample(node.runtime()).await
 }
 
 #[test]
 fn requests_errors_times_and_clients_of_both_protocols_are_counted() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await.0;
+        let topic = node.create_topic("t", &[]).await.0;
         node.await_sample().await;
         let mut kafka = node.client(0).await;
         let records = batch(&["a", "b"]);
@@ -33,7 +33,7 @@ fn requests_errors_times_and_clients_of_both_protocols_are_counted() {
             software: String::new(),
             ranges: Vec::new(),
         };
-        native.ask(&hello).await;
+        native.call(&hello).await;
         assert_ne!(native.produce(topic, 9, &records).await.0, 0);
         let (_, fetched) = native.fetch(topic, 0, 0).await;
         assert_eq!(fetched.len(), records.len());
@@ -65,7 +65,7 @@ fn requests_errors_times_and_clients_of_both_protocols_are_counted() {
             (2, 3, 1)
         );
         assert!(cost.sent_bytes > fetched.len() as u64 && cost.address.is_some());
-        let delivered = node.broker(0).sample().await.delivered;
+        let delivered = node.broker(0).sample().await.delivered_bytes;
         assert_eq!(
             delivered.into_values().collect::<Vec<_>>(),
             [fetched.len() as u64]
@@ -92,10 +92,10 @@ fn a_client_that_keeps_changing_its_id_takes_bounded_memory_and_short_slices() {
                 client.send_raw(encoder.finish().unwrap()).await;
             }
             for client in &mut clients {
-                client.frame().await.unwrap();
+                client.read_frame().await.unwrap();
             }
         }
-        let door = node.door(0);
+        let door = node.kafka_listener(0);
         let mut sampling = pin!(door.meter().sample(node.runtime()));
         let mut slices = 1;
         let found = loop {

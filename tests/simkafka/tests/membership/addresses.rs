@@ -1,4 +1,5 @@
-//! Members that come back at other addresses, or to other members; and starts that must not take part.
+//! Members that come back at other addresses, or to other members; and starts that must not take
+//! part.
 
 use std::time::Duration;
 

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, ProducerEpoch, TimestampMs};
 use corelog_broker::PartitionKey;
 use corelog_client::{Client, NewTopic};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_sim::Disk;
-use corelog_simkafka::{Acks, Call, Connection, Partition, Produce, Refusal};
+use corelog_simkafka::{
+    Acks, Connection, Partition, PartitionRefusal, ProduceParams, ResponseFuture,
+};
 
 use crate::world::{Node, World};
 
@@ -20,7 +22,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// Batches of one record that only the deposed leader has.
 const STALE_BATCHES: usize = 6;
 
-fn batch(records: usize, producer: Option<ProducerState>) -> Bytes {
+fn batch(records: usize, producer: Option<BatchProducer>) -> Bytes {
     let mut batch = BatchBuilder::new(Codec::None);
     if let Some(producer) = producer {
         batch.producer(producer);
@@ -37,22 +39,23 @@ fn send(
     connection: &Connection,
     partition: Partition,
     batch: &Bytes,
-) -> Call<Vec<Result<Offset, Refusal>>> {
-    connection.produce(&Produce {
+) -> ResponseFuture<Vec<Result<Offset, PartitionRefusal>>> {
+    connection.produce(&ProduceParams {
         acks: Acks::All,
         timeout: ELECTION,
-        within: None,
+        transaction: None,
         batches: vec![(partition, batch.clone())],
     })
 }
 
-/// Repeats a batch until one of these nodes acknowledges it. Gives that node and the batch's offset.
+/// Repeats a batch until one of these nodes acknowledges it. Gives that node and the batch's
+/// offset.
 #[track_caller]
 fn append<'a>(nodes: &[&'a Node], partition: Partition, batch: &Bytes) -> (&'a Node, Offset) {
     let offer = |node: &&'a Node| {
         let connection = node.connect()?;
         let answer = node.wait_for(send(&connection, partition, batch))??;
-        Some((*node, answer.told[0].ok()?))
+        Some((*node, answer.body[0].ok()?))
     };
     nodes[0].until(|| nodes.iter().find_map(offer))
 }
@@ -89,7 +92,7 @@ fn folder(node: &Node, name: &str) -> PathBuf {
 /// How often the node has begun to seal a segment, which cuts the file to its length.
 fn seals(node: &Node) -> u64 {
     node.host.disk(|disk| {
-        let sites = disk.sites.iter();
+        let sites = disk.call_counts.iter();
         let cuts = sites.filter(|(site, _)| site.operation == "cut");
         cuts.map(|(_, count)| count).sum()
     })
@@ -136,8 +139,8 @@ fn leads(node: &Node, partition: Partition) -> bool {
 fn idempotent_batch(node: &Node) -> Bytes {
     let connection = node.connect().unwrap();
     let answer = node.wait_for(connection.init_producer_id()).flatten();
-    let producer = ProducerState {
-        id: answer.unwrap().told.unwrap(),
+    let producer = BatchProducer {
+        id: answer.unwrap().body.unwrap(),
         epoch: ProducerEpoch(0),
         base_sequence: 0,
     };
@@ -156,7 +159,7 @@ fn stall_trim(world: &World, leader: &Node, partition: Partition, nodes: &[&Node
     step_until(world, || {
         for (node, _) in left.extract_if(.., |(node, before)| seals(node) > *before) {
             let segments = folder(node, &partition.topic.to_string());
-            node.host.disk(|disk| disk.held = vec![segments]);
+            node.host.disk(|disk| disk.stalled_dirs = vec![segments]);
         }
         left.is_empty()
     });
@@ -165,7 +168,7 @@ fn stall_trim(world: &World, leader: &Node, partition: Partition, nodes: &[&Node
 
 fn hold_journal(node: &Node) {
     let journal = folder(node, "journal");
-    node.host.disk(|disk| disk.held.push(journal));
+    node.host.disk(|disk| disk.stalled_dirs.push(journal));
 }
 
 /// The trim writes its checkpoint while the journal is still held up. Then the power fails.
@@ -176,14 +179,14 @@ fn checkpoint_and_lose_power(world: &World, partition: Partition, nodes: &[&Node
     };
     assert!(!nodes.iter().any(has_checkpoint));
     for node in nodes {
-        node.host.disk(|disk| disk.held.remove(0));
+        node.host.disk(|disk| disk.stalled_dirs.remove(0));
     }
     world.sim.run_for(MOMENT);
     assert!(nodes.iter().all(has_checkpoint));
     for node in nodes {
         node.host.disk(Disk::lose_unflushed);
         node.lose_power();
-        node.host.disk(|disk| disk.held.clear());
+        node.host.disk(|disk| disk.stalled_dirs.clear());
     }
 }
 
@@ -267,7 +270,7 @@ fn a_checkpoint_of_a_lost_term_hides_no_batch_of_the_term_before() {
     step_until(&world, || {
         majority.iter().any(|node| leads(node, partition))
     });
-    let flush_when_idle = corelog_log::Options::default().journal.seal_after;
+    let flush_when_idle = corelog_log::LogOptions::default().journal.seal_after;
     world.sim.run_for(flush_when_idle / 2);
     majority.into_iter().for_each(hold_journal);
     world.sim.run_for(MOMENT);
@@ -281,7 +284,7 @@ fn a_checkpoint_of_a_lost_term_hides_no_batch_of_the_term_before() {
     }
     let end = old.until(|| {
         old.wait_for(connection.high_watermark(partition))??
-            .told
+            .body
             .ok()
     });
     assert_eq!(end, Offset(2));

@@ -56,7 +56,7 @@ fn create(node: &Node, partitions: i32, (name, value): (&str, &str)) -> Partitio
 fn log_start(node: &Node, partition: Partition) -> Offset {
     node.until(|| {
         node.wait_for(node.connect()?.log_start(partition))??
-            .told
+            .body
             .ok()
     })
 }

@@ -23,12 +23,12 @@ fn nodes_find_themselves_once_the_name_server_is_there() {
     let (nodes, join) = world.nodes::<3>();
     world
         .sim
-        .names(|names| names.outage = Some(Duration::from_secs(10)));
+        .name_server(|names| names.outage = Some(Duration::from_secs(10)));
     nodes
         .iter()
         .for_each(|node| node.start(&format!("--join {join}")));
     nodes[0].is_unready("no name server answers");
-    world.sim.names(|names| names.outage = None);
+    world.sim.name_server(|names| names.outage = None);
     nodes.iter().for_each(Node::is_ready);
     assert_eq!(nodes.each_ref().map(Node::id), [1, 2, 3]);
 }
@@ -45,12 +45,12 @@ fn a_first_start_that_is_killed_goes_on_where_it_was() {
     }
     b.kill();
     let missing = format!("waits for {} (not started)", b.name());
-    let first = a.until(|| a.stored("placement"));
+    let first = a.until(|| a.read_json("placement"));
     assert_eq!(first["finished"], false);
     a.kill();
     a.start("");
     a.says(&missing);
-    assert_eq!(a.stored("placement"), Some(first));
+    assert_eq!(a.read_json("placement"), Some(first));
 }
 
 #[test]

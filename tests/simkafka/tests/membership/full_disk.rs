@@ -12,7 +12,7 @@ const RESERVE_BYTES: u64 = 4 * MIB;
 
 /// With small journals, and logs that settle early.
 fn start(node: &Node, flags: &str) {
-    let mut log = corelog_log::Options::default();
+    let mut log = corelog_log::LogOptions::default();
     (log.journal.file_bytes, log.journal.prewrite_bytes) = (MIB, MIB);
     (log.disk_reserve_bytes, log.settle_bytes) = (RESERVE_BYTES, 64 << 10);
     node.serve(&format!("--cores 1 {flags}"), log);
@@ -65,7 +65,8 @@ fn until_records_take_less(node: &Node, bytes: u64) {
     node.until(|| (used_bytes(node, "/data/topics") < bytes).then_some(()));
 }
 
-/// Three nodes with 4 MB in `orders`. So many of them then reach their reserve, while 8 MB more are sent.
+/// Three nodes with 4 MB in `orders`. So many of them then reach their reserve, while 8 MB more are
+/// sent.
 fn three(world: &World, small: usize) -> ([Node; 3], String) {
     let (nodes, names) = world.nodes();
     nodes.iter().for_each(|node| join(node, &names));
@@ -162,7 +163,8 @@ fn a_full_follower_catches_up_with_a_deletion_after_a_restart() {
     large.is_healthy();
 }
 
-/// A single node with 4 MB in one segment of `orders`. Its disk seems to have room, and has not a byte.
+/// A single node with 4 MB in one segment of `orders`. Its disk seems to have room, and has not a
+/// byte.
 fn under_a_quota(world: &World) -> Node {
     let node = world.node();
     start(&node, &node.flags_as(&node.name()));

@@ -34,7 +34,8 @@ fn a_fourth_machine_joins_and_goes_back() {
     assert_eq!(fourth.identity(), identity);
 }
 
-/// It is killed after the cluster has let it in: before it has heard of that, and before it has written all of it.
+/// It is killed after the cluster has let it in: before it has heard of that, and before it has
+/// written all of it.
 #[test]
 fn an_entrance_that_is_killed_goes_on_and_gives_one_id() {
     let world = World::new();
@@ -42,7 +43,7 @@ fn an_entrance_that_is_killed_goes_on_and_gives_one_id() {
     let b = world.node();
     for node in [&a, &b] {
         b.join(&a.name());
-        while node.stored("member.json").unwrap()["learners"].is_null() {
+        while node.read_json("member.json").unwrap()["learners"].is_null() {
             world.sim.step();
         }
         b.kill();
@@ -88,7 +89,8 @@ fn joining_at_the_port_for_clients_ends_with_the_right_one() {
     b.exits(1, "that is a port for Kafka's clients");
 }
 
-/// A restart replays the metadata, which names both owners of the id. Their incarnations are random, so seeds differ.
+/// A restart replays the metadata, which names both owners of the id. Their incarnations are
+/// random, so seeds differ.
 #[test]
 fn a_node_with_the_id_of_a_removed_one_is_heard_after_a_restart() {
     for seed in 0..6 {
@@ -147,7 +149,8 @@ fn a_node_that_loses_its_disk_while_it_joins_is_admitted_when_the_quorum_returns
         let ([a, b], join) = world.cluster();
         let new = world.node();
         new.join(&join);
-        let has_admitted = |node: &Node| !node.stored("member.json").unwrap()["learners"].is_null();
+        let has_admitted =
+            |node: &Node| !node.read_json("member.json").unwrap()["learners"].is_null();
         while !has_admitted(&a) && !has_admitted(&b) {
             world.sim.step();
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use corelog_base::Offset;
 use corelog_client::TopicFilter;
-use corelog_record::batches;
-use corelog_simkafka::{Fetch, FetchPart, Partition, SimNode};
+use corelog_record::iter_batches;
+use corelog_simkafka::{FetchParams, FetchPart, Partition, SimNode};
 
 use crate::world::{Node, World};
 
@@ -14,7 +14,7 @@ const BATCHES: usize = 8;
 const RECORDS: usize = 150;
 
 fn start(node: &Node, flags: &str) {
-    let mut log = corelog_log::Options::default();
+    let mut log = corelog_log::LogOptions::default();
     (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 << 20, 256 << 10);
     (log.bulk.bytes_per_second_min, log.bulk.bytes_ahead_min) = (0, 0);
     node.serve(&format!("--cores 1 {flags}"), log);
@@ -34,8 +34,8 @@ fn flip(node: &Node, batch: usize, within: usize) -> impl Fn() -> bool {
     let segments = files.filter(|(path, _)| path.extension().is_some_and(|e| e == "log"));
     let (path, _) = segments.max_by_key(|(_, bytes)| *bytes).unwrap();
     let sound = node.host.disk(|disk| disk.peek(&path)).unwrap();
-    let at = batches(&sound).next().unwrap().unwrap().1.len() * batch + within;
-    node.host.disk(|disk| disk.flip(&path, at as u64, 1));
+    let at = iter_batches(&sound).next().unwrap().unwrap().1.len() * batch + within;
+    node.host.disk(|disk| disk.flip_bits(&path, at as u64, 1));
     move || node.host.disk(|disk| disk.peek(&path)).unwrap()[at] == sound[at]
 }
 
@@ -51,7 +51,7 @@ fn refused(node: &Node, count: usize) -> Vec<usize> {
     let is_refused = |batch: &usize| {
         let offset = Offset((batch * RECORDS) as i64);
         let bytes_max = 1;
-        let call = connection.fetch(&Fetch {
+        let call = connection.fetch(&FetchParams {
             is_read_committed: false,
             wait_max: Duration::ZERO,
             bytes_min: 0,
@@ -62,8 +62,8 @@ fn refused(node: &Node, count: usize) -> Vec<usize> {
                 bytes_max,
             }],
         });
-        let told = node.wait_for(call).flatten().unwrap().told.remove(0);
-        told.map(|fetched| corelog_record::verify(&fetched.batches).unwrap())
+        let told = node.wait_for(call).flatten().unwrap().body.remove(0);
+        told.map(|fetched| corelog_record::verify_batch(&fetched.batches).unwrap())
             .is_err()
     };
     (0..count).filter(is_refused).collect()

@@ -34,7 +34,10 @@ fn a_loss_outlasts_an_interrupted_start_on_more_cores() {
     lagging.join(&join);
     world.sim.run_for(Duration::from_secs(10));
     for node in [&resized, &lagging] {
-        assert!(node.unready().is_some(), "it serves without the topic");
+        assert!(
+            node.unready_reason().is_some(),
+            "it serves without the topic"
+        );
     }
     whole.join(&join);
     resized.is_ready();
@@ -43,7 +46,7 @@ fn a_loss_outlasts_an_interrupted_start_on_more_cores() {
 
     // The loss is over, so a replica that the next start doesn't find is a new one.
     resized.stop();
-    resized.expect_whole_journals();
+    resized.expect_intact_journals();
     resized.start_with_cores(2, &flags);
     resized.is_ready();
 }
@@ -87,13 +90,13 @@ fn all_nodes_name_a_coordinator_that_has_lost_its_journal() {
     holder.until(|| {
         let connection = holder.connect()?;
         let call = connection.commit_offset("g", orders, Offset(7));
-        holder.wait_for(call)??.told.ok()
+        holder.wait_for(call)??.body.ok()
     });
     holder.is_healthy();
     for node in &nodes {
         let connection = node.connect().unwrap();
         let found = node.wait_for(connection.find_coordinator("g")).flatten();
-        assert_eq!(found.unwrap().told, Ok(holder.address()));
+        assert_eq!(found.unwrap().body, Ok(holder.address()));
     }
 }
 

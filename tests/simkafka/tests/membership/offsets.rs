@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, PartitionIndex, TopicId};
 use corelog_broker::AdminRequest;
-use corelog_client::{NewTopic, NodeWish, TopicFilter};
+use corelog_client::{DesiredNodeState, NewTopic, TopicFilter};
 use corelog_cluster::TopicSpec;
-use corelog_simkafka::{Command, Partition};
+use corelog_simkafka::{OperatorCommand, Partition};
 
 use crate::world::{Node, World};
 
@@ -23,14 +23,14 @@ fn commit(node: &Node, group: &str, offset: i64) {
     node.until(|| {
         let connection = node.connect()?;
         let call = connection.commit_offset(group, ORDERS, Offset(offset));
-        node.wait_for(call)??.told.ok()
+        node.wait_for(call)??.body.ok()
     });
 }
 
 fn committed(node: &Node, group: &str) -> Offset {
     node.until(|| {
         node.wait_for(node.connect()?.committed_offset(group, ORDERS))??
-            .told
+            .body
             .ok()
     })
 }
@@ -42,10 +42,9 @@ fn cluster(world: &World) -> (Node, Node, String) {
     nodes[0].create("__consumer_offsets", 3, 3);
     nodes[0].is_healthy();
     let broker = nodes[0].brokers().remove(0);
-    let quorum = corelog_simkafka::on(
-        &broker.runtime().clone(),
-        async move { broker.quorum().await },
-    );
+    let quorum = corelog_simkafka::run_on_core(&broker.runtime().clone(), async move {
+        broker.describe_quorum().await
+    });
     let leader = nodes[0].wait_for(quorum).flatten().unwrap().unwrap().leader;
     nodes.sort_by_key(|node| node.id() != leader.0);
     let [controller, node, _] = nodes;
@@ -53,7 +52,7 @@ fn cluster(world: &World) -> (Node, Node, String) {
     let group = node.until(|| {
         let group = groups.next()?;
         let found = node.wait_for(node.connect()?.find_coordinator(&group))??;
-        (found.told == Ok(node.address())).then_some(group)
+        (found.body == Ok(node.address())).then_some(group)
     });
     commit(&node, &group, 1);
     (controller, node, group)
@@ -67,9 +66,9 @@ fn a_coordinator_that_lags_commits_for_the_topic_that_has_the_name_now() {
     let to = node.host.index();
     world
         .sim
-        .links(|links| links.lag(from, to, Duration::from_millis(600)));
+        .links(|links| links.set_extra_latency(from, to, Duration::from_millis(600)));
     let broker = controller.brokers().remove(0);
-    let renewed = corelog_simkafka::on(&broker.runtime().clone(), async move {
+    let renewed = corelog_simkafka::run_on_core(&broker.runtime().clone(), async move {
         let old = broker.image(|image| image.topic_named("orders").unwrap().id);
         let topic = TopicSpec {
             name: "orders".into(),
@@ -115,7 +114,7 @@ fn an_internal_topic_is_the_same_whoever_causes_its_creation() {
     node.is_ready();
     node.run(async |client| {
         client
-            .metadata(TopicFilter::OrCreate(&["__consumer_offsets"]))
+            .metadata(TopicFilter::NamedOrCreate(&["__consumer_offsets"]))
             .await
     });
     let topic = NewTopic {
@@ -140,8 +139,8 @@ fn corrupt_voter_with_learners(world: &World) -> [Node; 3] {
     let [voter, learner] = world.grown();
     voter.create("orders", 1, 1);
     voter.create(OFFSETS, 1, 1);
-    voter.command(|| Command::Alter(OFFSETS, vec![("segment.ms", "1000".into())]));
-    voter.command(|| Command::Reassign(OFFSETS, 0, Some(vec![NodeId(voter.id())])));
+    voter.command(|| OperatorCommand::AlterTopic(OFFSETS, vec![("segment.ms", "1000".into())]));
+    voter.command(|| OperatorCommand::Reassign(OFFSETS, 0, Some(vec![NodeId(voter.id())])));
     world.sim.run_for(Duration::from_secs(3));
     commit(&voter, "billing", 7);
     let broker = voter.brokers().remove(0);
@@ -186,7 +185,7 @@ fn a_corrupt_only_voter_waits_for_a_learner_until_that_is_drained() {
     let world = World::new();
     let [voter, learner, _empty] = corrupt_voter_with_learners(&world);
     voter.says(&format!("`corelog cluster drain {}`", learner.id()));
-    voter.command(|| Command::SetNode(NodeId(learner.id()), NodeWish::Drained));
+    voter.command(|| OperatorCommand::SetNode(NodeId(learner.id()), DesiredNodeState::Drained));
     voter.says("are lost");
     assert_eq!(committed(&voter, "billing"), Offset(-1));
 }

@@ -124,7 +124,7 @@ fn a_member_without_its_data_joins_as_a_new_one_while_another_is_away() {
 fn three_voters(world: &World) -> [Node; 3] {
     let nodes = world.grown();
     for node in &nodes {
-        node.until(|| node.stored("member.json")?["voters"].get(2).cloned());
+        node.until(|| node.read_json("member.json")?["voters"].get(2).cloned());
     }
     nodes[0].is_healthy();
     nodes
@@ -160,7 +160,7 @@ fn a_member_without_its_data_is_ready_once_it_has_its_records_again() {
     a.kill();
     b.kill();
     for _ in 0..40 {
-        assert!(c.unready().unwrap().starts_with("repairing"));
+        assert!(c.unready_reason().unwrap().starts_with("repairing"));
         world.sim.run_for(Duration::from_millis(100));
     }
     c.kill();
@@ -204,7 +204,7 @@ fn a_member_without_its_data_is_not_ready_while_another_replica_has_failed() {
     blank.says("has started");
     for _ in 0..100 {
         world.sim.run_for(Duration::from_millis(100));
-        let why = blank.unready().expect("it lacks the records");
+        let why = blank.unready_reason().expect("it lacks the records");
         assert!(why.starts_with("repairing"), "{why}");
     }
     failed.kill();
@@ -242,7 +242,9 @@ fn a_recovery_that_cannot_ask_gives_up_no_node() {
         .unwrap()
         .unwrap_err();
     assert!(why.contains("Too many open files"), "{why}");
-    world.sim.names(|names| names.outage = Some(Duration::ZERO));
+    world
+        .sim
+        .name_server(|names| names.outage = Some(Duration::ZERO));
     let why = a
         .wait_for(a.recover(Some(vec![2, 3])))
         .unwrap()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_simkafka::Command;
+use corelog_simkafka::OperatorCommand;
 
 use crate::world::{Node, World};
 
@@ -38,7 +38,7 @@ fn a_restored_node_makes_no_quorum_with_one_that_lags() {
         restored.says(OUTDATED);
     }
     restored.says(&format!("waits for {}", whole.name()));
-    assert!(restored.unready().is_some() && lagging.unready().is_some());
+    assert!(restored.unready_reason().is_some() && lagging.unready_reason().is_some());
     whole.join(&join);
     restored.is_ready();
     whole.is_healthy();
@@ -120,7 +120,8 @@ fn a_cluster_that_is_restored_as_a_whole_goes_on() {
     assert_eq!(nodes[0].consume("orders", 0), 100);
 }
 
-/// A single node was copied, has grown to three, and runs on that copy again. The others can't reach it yet.
+/// A single node was copied, has grown to three, and runs on that copy again. The others can't
+/// reach it yet.
 fn forked(world: &World) -> [Node; 3] {
     let ([first, b, c], _) = world.nodes();
     first.start_alone();
@@ -134,7 +135,7 @@ fn forked(world: &World) -> [Node; 3] {
         node.join(&first.name());
         node.is_ready();
     }
-    b.command(|| Command::SetReplicas(vec!["orders".into()], 3));
+    b.command(|| OperatorCommand::SetReplicas(vec!["orders".into()], 3));
     b.create("later", 1, 3);
     b.produce("later", 0, 7);
     world.sim.run_for(Duration::from_secs(10));
@@ -187,7 +188,7 @@ fn a_removed_node_says_to_keep_a_directory_with_unconfirmed_records() {
     let [first, b, _c] = forked(&world);
     first.says(OUTDATED);
     b.is_healthy();
-    b.command(|| Command::SetReplicas(vec!["orders".into(), "later".into()], 2));
+    b.command(|| OperatorCommand::SetReplicas(vec!["orders".into(), "later".into()], 2));
     b.remove(first.id());
     first.exits(0, "Keep /data");
     first.start_alone();
@@ -205,7 +206,7 @@ fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
         first.kill();
         first.start_alone();
         world.sim.run_for(Duration::from_secs(20));
-        assert!(first.unready().is_some());
+        assert!(first.unready_reason().is_some());
     }
     first.kill();
     first
@@ -265,7 +266,7 @@ fn a_start_takes_the_members_from_the_log_if_their_list_could_not_be_written() {
     let world = World::new();
     let ([first, b, c], _) = world.nodes();
     let voters = || {
-        first.stored("member.json").unwrap()["voters"]
+        first.read_json("member.json").unwrap()["voters"]
             .as_array()
             .unwrap()
             .len()

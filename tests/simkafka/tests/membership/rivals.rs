@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Offset};
 use corelog_client::TopicFilter;
-use corelog_simkafka::{DIR, Partition, on};
+use corelog_simkafka::{DATA_DIR, Partition, run_on_core};
 
 use crate::waits::finding;
 use crate::world::{Node, World};
@@ -18,7 +18,7 @@ fn five(world: &World) -> ([Node; 2], String, [Node; 3]) {
         node.is_ready();
     }
     for node in &later {
-        node.until(|| node.stored("member.json")?["voters"].get(4).cloned());
+        node.until(|| node.read_json("member.json")?["voters"].get(4).cloned());
     }
     world.sim.run_for(Duration::from_secs(2));
     (founders, join, later)
@@ -35,14 +35,14 @@ fn start_blank(nodes: &[Node], join: &str) {
 fn gives_usual_id(node: &Node) -> bool {
     let asked = node.connect().unwrap();
     let answer = node.wait_for(asked.init_producer_id()).flatten().unwrap();
-    answer.told.unwrap().0 < 1 << 62
+    answer.body.unwrap().0 < 1 << 62
 }
 
 fn dismiss(node: &Node, cluster: &str) -> Result<(), String> {
     let rt = node.host.runtime(CoreId(0));
     let cluster = cluster.trim_matches('"').to_owned();
-    let running = on(&rt.clone(), async move {
-        let dismissed = corelog_node::dismiss(&rt, DIR.as_ref(), &cluster).await;
+    let running = run_on_core(&rt.clone(), async move {
+        let dismissed = corelog_node::dismiss(&rt, DATA_DIR.as_ref(), &cluster).await;
         dismissed.map_err(|error| error.to_string())
     });
     node.wait_for(running).unwrap().unwrap()
@@ -80,7 +80,7 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
         node.wait_for(asked.commit_offset("g", partition, Offset(1)))
             .flatten()
             .unwrap()
-            .told
+            .body
             .is_ok()
     };
     a.until(|| founders.iter().any(commits).then_some(()));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset};
-use corelog_simkafka::Command;
+use corelog_simkafka::OperatorCommand;
 
 use crate::world::{Node, World};
 
@@ -11,7 +11,7 @@ const MIB: u64 = 1 << 20;
 
 /// A copy takes a second for each segment.
 fn start(node: &Node, names: &str) {
-    let mut log = corelog_log::Options::default();
+    let mut log = corelog_log::LogOptions::default();
     (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 * MIB, MIB);
     (log.settle_bytes, log.tail_cache_bytes_max) = (64 << 10, 0);
     let rate = format!("-s broker.leader.replication.throttled.rate={MIB}");
@@ -25,7 +25,7 @@ fn start(node: &Node, names: &str) {
 }
 
 fn move_to(node: &Node) {
-    node.command(|| Command::Reassign("t", 0, Some(vec![NodeId(node.id())])));
+    node.command(|| OperatorCommand::Reassign("t", 0, Some(vec![NodeId(node.id())])));
 }
 
 /// The first node has the only replica, with 12,000 records in a dozen segments.
@@ -34,7 +34,7 @@ fn filled(world: &World) -> ([Node; 3], String) {
     nodes.iter().for_each(|node| start(node, &names));
     nodes.iter().for_each(Node::is_ready);
     nodes[0].create("t", 1, 1);
-    nodes[0].command(|| Command::Alter("t", vec![("segment.bytes", MIB.to_string())]));
+    nodes[0].command(|| OperatorCommand::AlterTopic("t", vec![("segment.bytes", MIB.to_string())]));
     move_to(&nodes[0]);
     world.sim.run_for(Duration::from_secs(5));
     (0..300).for_each(|_| nodes[0].produce("t", 0, 40));
@@ -72,10 +72,10 @@ fn a_trim_behind_corrupt_bytes_lets_a_move_end() {
     let world = World::new();
     let ([from, to, _other], _) = filled(&world);
     let first = segments(&from, "0").into_iter().min().unwrap();
-    from.host.disk(|disk| disk.flip(&first, 100_000, 1));
+    from.host.disk(|disk| disk.flip_bits(&first, 100_000, 1));
     move_to(&to);
     from.until_health_is(false);
-    from.command(|| Command::Trim("t", Offset(400)));
+    from.command(|| OperatorCommand::Trim("t", Offset(400)));
     to.until(|| segments(&from, "0").is_empty().then_some(()));
     assert!(segments(&to, "0").len() >= 9);
     to.is_healthy();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId};
-use corelog_simkafka::{Command, Finding, NodeWish, Terminal};
+use corelog_simkafka::{DesiredNodeState, Finding, OperatorCommand, Terminal};
 
 use crate::world::{Node, World};
 
@@ -71,13 +71,13 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
     let ([a, _, _, dead, blank], join) = world.cluster();
     let move_to = |nodes: &[i32]| {
         let nodes = Vec::from_iter(nodes.iter().copied().map(NodeId));
-        a.command(|| Command::Reassign("orders", 0, Some(nodes.clone())));
+        a.command(|| OperatorCommand::Reassign("orders", 0, Some(nodes.clone())));
     };
     a.create("orders", 1, 3);
     a.produce("orders", 0, 100);
     move_to(&[1, 2, 5]);
     a.until(|| {
-        a.run(async |client| client.moves().await)
+        a.run(async |client| client.list_moves().await)
             .is_empty()
             .then_some(())
     });
@@ -89,14 +89,20 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
     assert_eq!(command.as_deref(), Some("corelog cluster remove 5"));
 
     let terminal = Terminal::new(&world.sim.add_host().runtime(CoreId(0)), a.address());
-    let removing = terminal.run(Command::SetNode(NodeId(5), NodeWish::Removed));
+    let removing = terminal.run(OperatorCommand::SetNode(
+        NodeId(5),
+        DesiredNodeState::Removed,
+    ));
     let why = a.wait_for(removing).unwrap().unwrap_err();
     let advice = "`corelog cluster drain 5`, then `corelog topic alter --replicas 4 orders`";
     assert!(why.contains(advice), "{why}");
-    a.command(|| Command::SetNode(NodeId(5), NodeWish::Drained));
-    let topics = a.wait_for(terminal.topics_above(4)).unwrap().unwrap();
+    a.command(|| OperatorCommand::SetNode(NodeId(5), DesiredNodeState::Drained));
+    let topics = a
+        .wait_for(terminal.topics_with_more_replicas(4))
+        .unwrap()
+        .unwrap();
     assert_eq!(topics, ["orders"]);
-    a.command(|| Command::SetReplicas(topics.clone(), 4));
+    a.command(|| OperatorCommand::SetReplicas(topics.clone(), 4));
     a.remove(5);
     blank.is_ready();
     a.produce("orders", 0, 1);
@@ -125,15 +131,15 @@ fn a_node_joins_although_the_first_member_is_cut_off() {
 #[cfg(debug_assertions)]
 #[test]
 fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
-    use corelog_cluster::{LEVEL, LEVEL_OF_SAFETY_RULES};
+    use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_OF_SAFETY_RULES};
     use corelog_simkafka::planted;
 
     let world = World::new();
-    planted::register_level(LEVEL_OF_SAFETY_RULES - 1);
+    planted::cap_feature_level(LEVEL_OF_SAFETY_RULES - 1);
     let [a] = world.grown();
     let b = world.node();
     a.stop();
-    planted::register_level(LEVEL);
+    planted::cap_feature_level(FEATURE_LEVEL_MAX);
     a.start_alone();
     b.join(&a.name());
     b.is_unready("`corelog cluster upgrade finalize`");
@@ -142,12 +148,17 @@ fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
     let command = finding(&a, "level_not_finalized").command;
     assert_eq!(command.as_deref(), Some("corelog cluster upgrade finalize"));
     let terminal = Terminal::new(&world.sim.add_host().runtime(CoreId(0)), a.address());
-    let finalizing = async move { terminal.run(Command::Finalize(LEVEL)).await };
+    let finalizing = async move {
+        terminal
+            .run(OperatorCommand::Finalize(FEATURE_LEVEL_MAX))
+            .await
+    };
     a.wait_for(finalizing).unwrap().unwrap();
     b.is_ready();
 }
 
-/// Node 3 goes to another machine, as a pod does. Its name leads to its old address, then nowhere, then to the new one.
+/// Node 3 goes to another machine, as a pod does. Its name leads to its old address, then nowhere,
+/// then to the new one.
 fn check_late_name(bring_data: impl Fn(&Node, &Node)) {
     let world = World::new();
     let ([a, _, old], join) = world.cluster();
@@ -161,15 +172,17 @@ fn check_late_name(bring_data: impl Fn(&Node, &Node)) {
         "serve --data /data --cores 1 --insecure --security-dir off --listen-native off -s audit.file=off \
          -s log.journal_file_bytes=4MiB --join {join}"
     );
-    new.spawn(corelog_simkafka::SimNode::settings(line.split_whitespace()));
+    new.spawn(corelog_simkafka::SimNode::parse_settings(
+        line.split_whitespace(),
+    ));
     new.says("its own name");
-    world.sim.names(|names| names.addresses.remove(&host));
+    world.sim.name_server(|names| names.addresses.remove(&host));
     world.sim.run_for(Duration::from_secs(5));
     new.is_unready("its own name");
     let addresses = vec![new.host.address()];
     world
         .sim
-        .names(|names| names.addresses.insert(host, addresses));
+        .name_server(|names| names.addresses.insert(host, addresses));
     new.is_ready();
     assert_eq!(new.identity(), identity);
     a.is_healthy();

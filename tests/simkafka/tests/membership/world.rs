@@ -1,4 +1,5 @@
-//! Simulated machines, as a person at a terminal sees them. Time passes only while a test waits for something.
+//! Simulated machines, as a person at a terminal sees them. Time passes only while a test waits for
+//! something.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -7,13 +8,14 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId, Offset, PartitionIndex};
-use corelog_client::{Client, Error, NewTopic, NodeWish, TopicFilter};
+use corelog_client::{Client, DesiredNodeState, Error, NewTopic, TopicFilter};
 use corelog_cluster::core_of;
-use corelog_record::{BatchBuilder, Codec, batches};
+use corelog_record::{BatchBuilder, Codec, iter_batches};
 use corelog_rt::{Runtime, timeout};
-use corelog_sim::{Sim, Simulated, Snapshot};
+use corelog_sim::{DiskSnapshot, Sim, Simulated};
 use corelog_simkafka::{
-    Acks, Call, Connection, Fetch, FetchPart, Partition, Produce, SimNode, Stage, command,
+    Acks, Connection, FetchParams, FetchPart, Partition, ProcessStage, ProduceParams,
+    ResponseFuture, SimNode, run_with_client,
 };
 use tracing::subscriber::DefaultGuard;
 
@@ -60,7 +62,7 @@ impl World {
 
     pub(crate) fn with_seed(seed: u64) -> Self {
         let sim = Sim::new(seed, Default::default());
-        let whereabouts = sim.whereabouts();
+        let whereabouts = sim.poll_tracker();
         let lines = tracing_subscriber::fmt()
             .without_time()
             .with_writer(move || Log(whereabouts.get().1));
@@ -128,7 +130,7 @@ impl Node {
     }
 
     pub(crate) fn start_with_cores(&self, cores: u16, flags: &str) {
-        let mut log = corelog_log::Options::default();
+        let mut log = corelog_log::LogOptions::default();
         (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 << 20, 256 << 10);
         self.unread(VecDeque::clear);
         self.serve(&format!("--cores {cores} {flags}"), log);
@@ -163,7 +165,7 @@ impl Node {
                 "{} is {:?}: {:?}",
                 self.name(),
                 self.stage(),
-                self.unready()
+                self.unready_reason()
             );
             pause += Duration::from_millis(1);
             self.rt.sim().run_for(pause);
@@ -187,19 +189,19 @@ impl Node {
 
     #[track_caller]
     pub(crate) fn is_ready(&self) {
-        self.until(|| self.unready().is_none().then_some(()));
+        self.until(|| self.unready_reason().is_none().then_some(()));
     }
 
     /// Waits until `/ready` says no, with these words.
     #[track_caller]
     pub(crate) fn is_unready(&self, words: &str) {
-        self.until(|| self.unready().filter(|why| why.contains(words)));
+        self.until(|| self.unready_reason().filter(|why| why.contains(words)));
     }
 
     #[track_caller]
     pub(crate) fn exits(&self, code: u8, words: &str) {
         let ended = self.until(|| match self.stage() {
-            Stage::Exited(ended) => Some(ended),
+            ProcessStage::Exited(ended) => Some(ended),
             _ => None,
         });
         let (got, said) = ended
@@ -223,19 +225,19 @@ impl Node {
         assert_eq!(self.unread(|lines| lines.drain(..).find(is_wrong)), None);
     }
 
-    pub(crate) fn backup(&self) -> Snapshot {
+    pub(crate) fn backup(&self) -> DiskSnapshot {
         self.host.disk(|disk| disk.snapshot())
     }
 
     /// Kills the node, and gives what its disk had.
-    pub(crate) fn lose_data(&self) -> Snapshot {
+    pub(crate) fn lose_data(&self) -> DiskSnapshot {
         self.kill();
         let old = self.backup();
         self.host.disk(|disk| disk.replace());
         old
     }
 
-    pub(crate) fn put_data(&self, data: &Snapshot) -> Snapshot {
+    pub(crate) fn put_data(&self, data: &DiskSnapshot) -> DiskSnapshot {
         let old = self.lose_data();
         self.host.disk(|disk| disk.restore(data));
         old
@@ -243,7 +245,7 @@ impl Node {
 
     /// The ids of the cluster and of the node, if the disk has them.
     pub(crate) fn identity(&self) -> Option<(String, i32)> {
-        let stored = self.stored("node.json")?;
+        let stored = self.read_json("node.json")?;
         Some((
             stored["cluster_id"].to_string(),
             stored["node_id"].as_i64()? as i32,
@@ -274,7 +276,7 @@ impl Node {
         self.until(|| {
             let body = body.clone();
             let body = |client| async { body(client).await.map_err(|error| error.to_string()) };
-            let done = self.wait_for(command(self.rt.clone(), self.address(), body))?;
+            let done = self.wait_for(run_with_client(self.rt.clone(), self.address(), body))?;
             done.inspect_err(|why| println!("a command fails: {why}"))
                 .ok()
         })
@@ -294,14 +296,18 @@ impl Node {
     }
 
     #[track_caller]
-    pub(crate) fn command(&self, command: impl Fn() -> corelog_simkafka::Command) {
+    pub(crate) fn command(&self, command: impl Fn() -> corelog_simkafka::OperatorCommand) {
         let terminal = corelog_simkafka::Terminal::new(&self.rt, self.address());
         self.until(|| self.wait_for(terminal.run(command()))?.ok());
     }
 
     #[track_caller]
     pub(crate) fn remove(&self, id: i32) {
-        self.run(async move |client| client.set_node(NodeId(id), NodeWish::Removed).await);
+        self.run(async move |client| {
+            client
+                .set_node_state(NodeId(id), DesiredNodeState::Removed)
+                .await
+        });
     }
 
     #[track_caller]
@@ -351,7 +357,7 @@ impl Node {
         &self,
         name: &'static str,
         index: i32,
-        ask: impl FnOnce(&Connection, Partition) -> Call<T>,
+        ask: impl FnOnce(&Connection, Partition) -> ResponseFuture<T>,
     ) -> Option<T> {
         let metadata = self.run(async |client| client.metadata(TopicFilter::All).await);
         let topic = metadata.topics.get(name)?;
@@ -373,7 +379,7 @@ impl Node {
                     index,
                 },
             ))??
-            .told,
+            .body,
         )
     }
 
@@ -383,10 +389,10 @@ impl Node {
         let time = self.rt.wall();
         (0..records).for_each(|_| batch.push(time, None, Some(&[7; 1000]), &[]).unwrap());
         let told = self.ask_leader(topic, index, |connection, partition| {
-            connection.produce(&Produce {
+            connection.produce(&ProduceParams {
                 acks: Acks::All,
                 timeout: ANSWER_MAX,
-                within: None,
+                transaction: None,
                 batches: vec![(partition, batch.finish().freeze())],
             })
         });
@@ -405,7 +411,7 @@ impl Node {
         let bytes_max = 1 << 20;
         self.until(|| {
             let told = self.ask_leader(topic, index, |connection, partition| {
-                connection.fetch(&Fetch {
+                connection.fetch(&FetchParams {
                     is_read_committed: false,
                     wait_max: Duration::ZERO,
                     bytes_min: 0,
@@ -418,7 +424,7 @@ impl Node {
                 })
             });
             let fetched = told?.remove(0).ok()?;
-            for (header, _) in batches(&fetched.batches).map(Result::unwrap) {
+            for (header, _) in iter_batches(&fetched.batches).map(Result::unwrap) {
                 assert_eq!(header.base_offset, offset);
                 offset = header.next_offset();
             }

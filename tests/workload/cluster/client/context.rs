@@ -9,45 +9,46 @@ use corelog_history::{Action, History, Key, OperationId, Outcome, Process, Trans
 use corelog_rt::{Runtime, Shared};
 use corelog_simkafka::{ErrorCode, Partition};
 
-use crate::cluster::node::Node;
-use crate::cluster::testbed::Harm;
-use crate::cluster::topics::Topic;
+use crate::cluster::node::ClusterNode;
+use crate::cluster::testbed::FaultCounts;
+use crate::cluster::topics::TopicProfile;
 
 /// The state that all clients of a run share: the nodes, the partitions and the history.
 #[derive(Clone)]
-pub(in crate::cluster) struct Context/*>ClientContext*/ {
+pub(in crate::cluster) struct ClientContext {
     /// The runtime of the clients' host.
     pub rt: Runtime,
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<ClusterNode>,
     /// The partitions that the clients use, indexed by the history's [`Key`].
     pub keys: Vec<PartitionKey>,
     /// The topic of each partition in `keys`.
-    pub topics: Vec<Topic>,
+    pub topics: Vec<TopicProfile>,
     /// The operations of all clients, with their outcomes.
     pub history: Shared<History>,
     /// The faults that were injected so far.
-    pub harm/*>fault_counts*/: Shared<Harm>,
+    pub fault_counts: Shared<FaultCounts>,
     /// The next unused record value.
     pub next_value: Shared<u64>,
     /// The number of the transaction that began last.
-    pub next_transaction/*>last_transaction*/: Shared<u64>,
+    pub last_transaction: Shared<u64>,
     /// Whether bits flip on a node's disk, so that a fetch may fail with a retriable storage error.
-    pub rots/*>has_bit_rot*/: bool,
+    pub has_bit_rot: bool,
     /// Set when all faults are healed. The clients then finish their work and return.
     pub ending: Shared<bool>,
     /// Set when all producers have finished. The members of share groups then consume the rest and
     /// return.
-    pub written/*>writers_done*/: Shared<bool>,
+    pub writers_done: Shared<bool>,
 }
 
 /// How long a client waits for a response.
-pub(super) const PATIENCE/*>REQUEST_TIMEOUT*/: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Context {
+impl ClientContext {
     /// Records the start of an operation in the history.
     pub(in crate::cluster) fn invoke(&self, process: Process, action: Action) -> OperationId {
         let now = self.rt.now();
-        self.history.with(|history| history.invoke(now, process, action))
+        self.history
+            .with(|history| history.invoke(now, process, action))
     }
 
     /// Records the outcome of an operation in the history, at the current time.
@@ -57,7 +58,8 @@ impl Context {
 
     /// Records the outcome of an operation in the history, at the given time.
     pub(super) fn complete_at(&self, time: Monotonic, id: OperationId, outcome: Outcome) {
-        self.history.with(|history| history.complete(time, id, outcome));
+        self.history
+            .with(|history| history.complete(time, id, outcome));
     }
 
     /// Returns whether the clients should finish their work.
@@ -65,18 +67,18 @@ impl Context {
         self.ending.with(|ending| *ending)
     }
 
-    pub(super) fn is_written/*>are_writers_done*/(&self) -> bool {
-        self.written.with(|written| *written)
+    pub(super) fn are_writers_done(&self) -> bool {
+        self.writers_done.with(|written| *written)
     }
 
     /// Returns the broker's key for a partition of the history.
-    pub(super) fn key/*>partition_key*/(&self, key: Key) -> PartitionKey {
+    pub(super) fn partition_key(&self, key: Key) -> PartitionKey {
         self.keys[key.0 as usize]
     }
 
     /// Returns the topic and the index by which Kafka requests name a partition of the history.
     pub(in crate::cluster) fn partition(&self, key: Key) -> Partition {
-        let PartitionKey { topic, partition } = self.key(key);
+        let PartitionKey { topic, partition } = self.partition_key(key);
         Partition {
             name: self.topics[key.0 as usize].name,
             topic,
@@ -89,13 +91,13 @@ impl Context {
         (0..self.keys.len() as u32).map(Key).collect()
     }
 
-    pub(in crate::cluster) fn any_node/*>random_node*/(&self, random: &mut Random) -> Node {
+    pub(in crate::cluster) fn random_node(&self, random: &mut Random) -> ClusterNode {
         self.nodes[random.below(self.nodes.len() as u64) as usize].clone()
     }
 
     /// Returns a random node that is serving, or any node if none is. This models a client that
     /// tries the next node as soon as a connection is refused.
-    pub(super) fn serving_node/*>random_serving_node*/(&self, random: &mut Random) -> Node {
+    pub(super) fn random_serving_node(&self, random: &mut Random) -> ClusterNode {
         let first = random.below(self.nodes.len() as u64) as usize;
         let mut candidates = self.nodes[first..].iter().chain(&self.nodes[..first]);
         let serving = candidates.find(|node| node.is_serving());
@@ -103,26 +105,26 @@ impl Context {
     }
 
     /// Returns the history's key of a random partition.
-    pub(super) fn any_key/*>random_key*/(&self, random: &mut Random) -> Key {
+    pub(super) fn random_key(&self, random: &mut Random) -> Key {
         Key(random.below(self.keys.len() as u64) as u32)
     }
 
     /// Chooses the node for a request about a partition: usually the leader that a random node
     /// reports, and otherwise that random node.
-    pub(super) fn pick/*>likely_leader*/(&self, key: Key, random: &mut Random) -> Node {
-        let random_node = self.any_node(random);
+    pub(super) fn likely_leader(&self, key: Key, random: &mut Random) -> ClusterNode {
+        let random_node = self.random_node(random);
         if self.nodes.len() == 1 || random.chance(150) {
             return random_node;
         }
         let leader = random_node
             .broker(random.next_u64())
-            .and_then(|broker| broker.leadership(self.key(key)).leader);
+            .and_then(|broker| broker.leadership(self.partition_key(key)).leader);
         let leader_node = self.nodes.iter().find(|node| Some(node.id) == leader);
         leader_node.cloned().unwrap_or(random_node)
     }
 
     /// Allocates `count` record values that are unique in the run.
-    pub(in crate::cluster) fn values/*>next_values*/(&self, count: u64) -> Vec<Value> {
+    pub(in crate::cluster) fn next_values(&self, count: u64) -> Vec<Value> {
         self.next_value.with(|next| {
             let first = *next;
             *next += count;
@@ -132,7 +134,7 @@ impl Context {
 
     /// Allocates a transaction number that is unique in the run.
     pub(super) fn next_transaction(&self) -> Transaction {
-        self.next_transaction.with(|next| {
+        self.last_transaction.with(|next| {
             *next += 1;
             Transaction(*next)
         })
@@ -144,7 +146,7 @@ impl Context {
 
     /// Returns whether the partition has the durability `disk`, so that acknowledged records
     /// survive every fault.
-    pub(in crate::cluster) fn keeps/*>is_durable*/(&self, key: Key) -> bool {
+    pub(in crate::cluster) fn is_durable(&self, key: Key) -> bool {
         self.topics[key.0 as usize].durability == Durability::Disk
     }
 
@@ -154,14 +156,16 @@ impl Context {
     ///
     /// # Panics
     /// If the partition can't have lost track of what the producer had written.
-    pub(super) fn check_doubt/*>assert_gap_is_allowed*/(&self, key: Key, sequences: &str) {
+    pub(super) fn assert_gap_is_allowed(&self, key: Key, sequences: &str) {
         // A majority that crashed without flushing can't tell whether it lost records. That enters
         // the history only here, so that all other runs keep their checks of order and duplicates.
-        if !self.keeps(key) && self.harm.with(|harm| harm.majority_crashes > 0) {
-            let operation = self.invoke(Process(u32::MAX), Action::Doubt { key });
+        if !self.is_durable(key) && self.fault_counts.with(|harm| harm.majority_crashes > 0) {
+            let operation = self.invoke(Process(u32::MAX), Action::ProducerStateUnknown { key });
             self.complete(operation, Outcome::Done);
         }
-        let may_have_lost_state = self.history.with(|history| history.has_doubted(key));
+        let may_have_lost_state = self
+            .history
+            .with(|history| history.may_lack_producer_state(key));
         assert!(
             may_have_lost_state,
             "{key:?} reports a sequence gap before the oldest pending batch: {sequences}"
@@ -169,7 +173,7 @@ impl Context {
     }
 
     /// Returns whether a client retries a request to a coordinator after this error.
-    pub(super) fn is_passing/*>is_retriable*/(&self, code: ErrorCode) -> bool {
+    pub(super) fn is_retriable(&self, code: ErrorCode) -> bool {
         match code {
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -184,7 +188,7 @@ impl Context {
     }
 
     /// Sleeps for up to 40 ms, or for up to 400 ms in one call of ten.
-    pub(super) async fn rest/*>random_pause*/(&self, random: &mut Random) {
+    pub(super) async fn random_pause(&self, random: &mut Random) {
         let is_long = random.chance(100);
         let pause_us = random.below(if is_long { 400_000 } else { 40_000 });
         self.rt.sleep(Duration::from_micros(pause_us)).await;

@@ -4,30 +4,32 @@ use std::time::Duration;
 
 use corelog_base::{Offset, Random, Term};
 use corelog_rt::{Runtime, timeout};
-use corelog_simkafka::{Acks, Connection, ErrorCode, Fetch, FetchPart, Partition, Produce};
+use corelog_simkafka::{
+    Acks, Connection, ErrorCode, FetchParams, FetchPart, Partition, ProduceParams,
+};
 
-use super::context::Context;
-use crate::batch::{Size, random_batch};
+use super::context::ClientContext;
+use crate::batch::{RecordSizes, random_batch};
 
 /// The time limit for connecting, and for the requests that follow.
-const PATIENCE/*>ATTEMPT_TIMEOUT*/: Duration = Duration::from_secs(1);
-const PAUSE/*>ATTEMPT_INTERVAL*/: Duration = Duration::from_millis(20);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends unauthorized requests to each node in turn until the run ends. Returns the number of
 /// refused attempts.
-pub(in crate::cluster) async fn intrude/*>run_intruder*/(rt: Runtime, cx: Context) -> u64 {
+pub(in crate::cluster) async fn run_intruder(rt: Runtime, cx: ClientContext) -> u64 {
     let mut random = Random::new(rt.random());
     let mut refusals = 0;
     for node in cx.nodes.iter().cycle().take_while(|_| !cx.is_ending()) {
-        rt.sleep(PAUSE).await;
-        let opening = timeout(&rt, PATIENCE, Connection::open(&rt, node.address()));
+        rt.sleep(ATTEMPT_INTERVAL).await;
+        let opening = timeout(&rt, ATTEMPT_TIMEOUT, Connection::open(&rt, node.address()));
         let Ok(Ok(connection)) = opening.await else {
             continue;
         };
         let keys = cx.all_keys();
         let partition = cx.partition(keys[random.below(keys.len() as u64) as usize]);
-        let requests = attempt(&rt, &connection, partition, &mut random);
-        if let Ok(Some(())) = timeout(&rt, PATIENCE, requests).await {
+        let requests = assert_requests_refused(&rt, &connection, partition, &mut random);
+        if let Ok(Some(())) = timeout(&rt, ATTEMPT_TIMEOUT, requests).await {
             refusals += 1;
         }
     }
@@ -36,21 +38,21 @@ pub(in crate::cluster) async fn intrude/*>run_intruder*/(rt: Runtime, cx: Contex
 
 /// Sends a Produce, a Fetch and a Metadata request, and asserts that each is refused. Returns
 /// `None` if the connection closes first.
-async fn attempt/*>assert_requests_refused*/(
+async fn assert_requests_refused(
     rt: &Runtime,
     connection: &Connection,
     partition: Partition,
     random: &mut Random,
 ) -> Option<()> {
     const FORBIDDEN: Option<ErrorCode> = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    let (batch, _) = random_batch(random, Size::Mixed, Offset(0), Term(0), rt.wall());
-    let produce = Produce {
+    let (batch, _) = random_batch(random, RecordSizes::Mixed, Offset(0), Term(0), rt.wall());
+    let produce = ProduceParams {
         acks: Acks::Leader,
-        timeout: PATIENCE,
-        within: None,
+        timeout: ATTEMPT_TIMEOUT,
+        transaction: None,
         batches: vec![(partition, batch)],
     };
-    let produce_result = connection.produce(&produce).await?.told.remove(0);
+    let produce_result = connection.produce(&produce).await?.body.remove(0);
     assert_eq!(
         produce_result.err().map(|refusal| refusal.code),
         FORBIDDEN,
@@ -61,16 +63,20 @@ async fn attempt/*>assert_requests_refused*/(
         offset: Offset(0),
         bytes_max: 1000,
     };
-    let fetch = Fetch {
+    let fetch = FetchParams {
         is_read_committed: false,
         wait_max: Duration::ZERO,
         bytes_min: 1,
         bytes_max: 1000,
         parts: vec![part],
     };
-    let fetch_result = connection.fetch(&fetch).await?.told.remove(0);
-    assert_eq!(fetch_result.err().map(|refusal| refusal.code), FORBIDDEN, "an intruder reads");
-    let metadata = connection.metadata(partition).await?.told;
+    let fetch_result = connection.fetch(&fetch).await?.body.remove(0);
+    assert_eq!(
+        fetch_result.err().map(|refusal| refusal.code),
+        FORBIDDEN,
+        "an intruder reads"
+    );
+    let metadata = connection.metadata(partition).await?.body;
     assert_eq!(metadata.leader, None, "an intruder sees a topic");
     Some(())
 }

@@ -4,28 +4,28 @@
 //! requests use Kafka's protocol, and pass through the product's listener and handlers. Only a
 //! partition's leader is read directly from a node's memory.
 
+mod batch_queue;
+#[cfg(test)]
+mod batch_queue_test;
 mod consumer;
 mod context;
 mod coordinator;
+mod idempotent_producer;
 mod intruder;
-mod lane/*>batch_queue*/;
-#[cfg(test)]
-mod lane_test/*>batch_queue_test*/;
 mod offsets;
-mod plain/*>plain_producer*/;
-mod producer/*>idempotent_producer*/;
+mod plain_producer;
 mod sender;
 mod sessions;
-mod sharer/*>share_consumer*/;
-mod transactor/*>transactional_producer*/;
+mod share_consumer;
+mod transactional_producer;
 mod trimmer;
 
-pub(super) use consumer::{Records, consume, log_start, read_all};
-pub(super) use context::Context;
-pub(super) use intruder::intrude;
-pub(super) use offsets::commit;
-pub(super) use plain::produce;
-pub(super) use producer::produce_idempotently;
-pub(super) use sharer::{Deliveries, share};
-pub(super) use transactor::transact;
-pub(super) use trimmer::trim;
+pub(super) use consumer::{DecodedFetch, consume, fetch_log_start, final_read};
+pub(super) use context::ClientContext;
+pub(super) use idempotent_producer::produce_idempotently;
+pub(super) use intruder::run_intruder;
+pub(super) use offsets::commit_offsets;
+pub(super) use plain_producer::produce;
+pub(super) use share_consumer::{ShareDeliveries, run_share_consumer};
+pub(super) use transactional_producer::produce_transactionally;
+pub(super) use trimmer::run_trimmer;

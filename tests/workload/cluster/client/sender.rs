@@ -6,31 +6,33 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, ProducerEpoch, ProducerId, Random};
 use corelog_history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
-use corelog_record::ProducerState;
+use corelog_record::BatchProducer;
 use corelog_rt::timeout;
-use corelog_simkafka::{Acks, Call, ErrorCode, Produce, Refusal, Transactional};
+use corelog_simkafka::{
+    Acks, ErrorCode, PartitionRefusal, ProduceParams, ResponseFuture, TransactionConfig,
+};
 
-use super::context::{Context, PATIENCE};
-use super::lane::{Content, Fate, Habit, Lane, Said};
-use super::sessions::Sessions;
-use crate::batch::{Kind, value_batch};
+use super::batch_queue::{BatchContent, BatchOutcome, BatchQueue, BatchResponse, RetryStyle};
+use super::context::{ClientContext, REQUEST_TIMEOUT};
+use super::sessions::NodeConnections;
+use crate::batch::{BatchOptions, value_batch};
 
 /// The maximum number of a producer's requests in flight.
 const IN_FLIGHT_MAX: usize = 5;
 /// The number of queued batches at which a partition's queue takes no new ones.
-const WAITING_MAX/*>QUEUED_BATCHES_MAX*/: usize = 8;
+const QUEUED_BATCHES_MAX: usize = 8;
 
 /// A produce request whose response is outstanding.
-struct Flight/*>InFlightRequest*/ {
-    to/*>node*/: NodeId,
+struct InFlightRequest {
+    node: NodeId,
     /// The partition and the history's operation of each batch, in request order.
     batches: Vec<(Key, OperationId)>,
-    answer/*>response*/: Call<Vec<Result<Offset, Refusal>>>,
+    response: ResponseFuture<Vec<Result<Offset, PartitionRefusal>>>,
 }
 
 /// Queues, sends and retries the batches of an idempotent or transactional producer.
-pub(super) struct Sender/*>BatchSender*/ {
-    pub cx: Context,
+pub(super) struct BatchSender {
+    pub cx: ClientContext,
     /// The producer's identity in the history.
     pub process: Process,
     pub random: Random,
@@ -38,17 +40,17 @@ pub(super) struct Sender/*>BatchSender*/ {
     /// The highest producer epoch used so far.
     pub epoch: i16,
     /// The open transaction, if there is one.
-    pub within/*>transaction*/: Option<(Transaction, Transactional)>,
+    pub transaction: Option<(Transaction, TransactionConfig)>,
     /// Whether the transaction can only be aborted. Nothing is sent while this is set.
-    pub is_doomed/*>must_abort*/: bool,
-    lanes/*>queues*/: BTreeMap<Key, Lane>,
-    sessions: Sessions,
+    pub must_abort: bool,
+    queues: BTreeMap<Key, BatchQueue>,
+    sessions: NodeConnections,
     /// The outstanding requests, oldest first.
-    flights/*>in_flight*/: VecDeque<Flight>,
+    in_flight: VecDeque<InFlightRequest>,
 }
 
 /// Draws a batch's record count, and the bytes of padding per record.
-pub(super) fn random_shape/*>random_batch_shape*/(random: &mut Random) -> (u64, usize) {
+pub(super) fn random_batch_shape(random: &mut Random) -> (u64, usize) {
     let (count, padding_bytes) = match random.below(100) {
         0 => (1 + random.below(3), 500_000),
         1..=5 => (1 + random.below(60), 3_000),
@@ -58,79 +60,88 @@ pub(super) fn random_shape/*>random_batch_shape*/(random: &mut Random) -> (u64, 
     (count, random.below(padding_bytes) as usize)
 }
 
-impl Sender {
-    pub(super) fn new(cx: Context, process: Process, mut random: Random, id: ProducerId) -> Self {
+impl BatchSender {
+    pub(super) fn new(
+        cx: ClientContext,
+        process: Process,
+        mut random: Random,
+        id: ProducerId,
+    ) -> Self {
         // The checker then requires this producer's records to be written in order.
-        cx.history.with(|history| history.order(process));
+        cx.history.with(|history| history.mark_ordered(process));
         let retry_style = if random.chance(600) {
-            Habit::OneByOne
+            RetryStyle::OneByOne
         } else {
-            Habit::AllAtOnce
+            RetryStyle::AllAtOnce
         };
         let keys = cx.all_keys().into_iter();
         Self {
-            lanes: keys.map(|key| (key, Lane::new(retry_style, 0))).collect(),
+            queues: keys
+                .map(|key| (key, BatchQueue::new(retry_style, 0)))
+                .collect(),
             cx,
             process,
             random,
             id,
             epoch: 0,
-            within: None,
-            is_doomed: false,
-            sessions: Sessions::default(),
-            flights: VecDeque::new(),
+            transaction: None,
+            must_abort: false,
+            sessions: NodeConnections::default(),
+            in_flight: VecDeque::new(),
         }
     }
 
     /// Returns whether no batch is queued or in flight.
     pub(super) fn is_done(&self) -> bool {
-        self.lanes.values().all(Lane::is_empty)
+        self.queues.values().all(BatchQueue::is_empty)
     }
 
     /// Queues a new random batch for a partition, unless its queue is full.
-    pub(super) fn write/*>enqueue_batch*/(&mut self, key: Key) {
-        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
-        if queue.len() >= WAITING_MAX {
+    pub(super) fn enqueue_batch(&mut self, key: Key) {
+        let queue = self.queues.get_mut(&key).expect("one queue per partition");
+        if queue.len() >= QUEUED_BATCHES_MAX {
             return;
         }
-        let (count, padding_bytes) = random_shape(&mut self.random);
-        let content = Content {
-            values: self.cx.values(count),
-            padding: padding_bytes,
-            time: self.cx.rt.wall(),
+        let (count, padding_bytes) = random_batch_shape(&mut self.random);
+        let content = BatchContent {
+            values: self.cx.next_values(count),
+            padding_bytes,
+            timestamp: self.cx.rt.wall(),
         };
-        let operation = self.invoke(key, &content.values);
-        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+        let operation = self.invoke_send(key, &content.values);
+        let queue = self.queues.get_mut(&key).expect("one queue per partition");
         queue.push(operation, content);
     }
 
     /// Records the start of a send in the history.
-    fn invoke/*>invoke_send*/(&self, key: Key, values: &[Value]) -> OperationId {
+    fn invoke_send(&self, key: Key, values: &[Value]) -> OperationId {
         let send = Action::Send {
             key,
             values: values.to_vec(),
-            within: self.within.as_ref().map(|transaction| transaction.0),
+            transaction: self.transaction.as_ref().map(|transaction| transaction.0),
         };
         self.cx.invoke(self.process, send)
     }
 
     /// Sends as many requests as are allowed, and then handles the oldest response. Pauses if
     /// nothing is in flight.
-    pub(super) async fn turn/*>send_and_receive*/(&mut self) {
-        if self.within.is_none() {
-            self.mend_lanes();
+    pub(super) async fn send_and_receive(&mut self) {
+        if self.transaction.is_none() {
+            self.bump_epoch_after_gaps();
         }
-        while !self.is_doomed && self.flights.len() < IN_FLIGHT_MAX && self.send().await {}
-        match self.flights.pop_front() {
-            Some(request) => self.hear(request).await,
-            None => self.cx.rest(&mut self.random).await,
+        while !self.must_abort && self.in_flight.len() < IN_FLIGHT_MAX && self.send_request().await
+        {
+        }
+        match self.in_flight.pop_front() {
+            Some(request) => self.receive_response(request).await,
+            None => self.cx.random_pause(&mut self.random).await,
         }
     }
 
     /// Renumbers each queue that has a sequence gap under a new producer epoch.
-    fn mend_lanes/*>bump_epoch_after_gaps*/(&mut self) {
-        for queue in self.lanes.values_mut() {
-            if queue.is_broken() {
+    fn bump_epoch_after_gaps(&mut self) {
+        for queue in self.queues.values_mut() {
+            if queue.prune_and_check_gap() {
                 self.epoch += 1;
                 queue.renumber(self.epoch);
             }
@@ -138,21 +149,21 @@ impl Sender {
     }
 
     /// Continues under an unused pair of producer id and epoch, with all sequences starting at 0.
-    pub(super) fn begin/*>start_epoch*/(&mut self, id: ProducerId, epoch: i16) {
-                self.id = id;
-                self.epoch = epoch;
-        let queues = self.lanes.values_mut();
+    pub(super) fn start_epoch(&mut self, id: ProducerId, epoch: i16) {
+        self.id = id;
+        self.epoch = epoch;
+        let queues = self.queues.values_mut();
         queues.for_each(|queue| queue.renumber(epoch));
     }
 
     /// Waits for the requests in flight, and then drops all unacknowledged batches.
-    pub(super) async fn give_up/*>abandon_batches*/(&mut self) {
+    pub(super) async fn abandon_batches(&mut self) {
         // This keeps the loop below from sending more requests.
-        self.is_doomed = true;
-        while !self.flights.is_empty() {
-            self.turn().await;
+        self.must_abort = true;
+        while !self.in_flight.is_empty() {
+            self.send_and_receive().await;
         }
-        for (operation, was_sent) in self.lanes.values_mut().flat_map(Lane::clear) {
+        for (operation, was_sent) in self.queues.values_mut().flat_map(BatchQueue::clear) {
             let outcome = if was_sent {
                 Outcome::Unknown
             } else {
@@ -160,21 +171,24 @@ impl Sender {
             };
             self.cx.complete(operation, outcome);
         }
-        self.is_doomed = false;
+        self.must_abort = false;
     }
 
     /// Sends one request with the next batches of some partitions of one node. Returns `false` if
     /// no batch is ready or the connection fails.
-    async fn send/*>send_request*/(&mut self) -> bool {
+    async fn send_request(&mut self) -> bool {
         let mut target = None;
-        let mut request = Produce {
+        let mut request = ProduceParams {
             acks: if self.random.chance(500) {
                 Acks::Leader
             } else {
                 Acks::All
             },
             timeout: Duration::from_secs(1 + self.random.below(4)),
-            within: self.within.as_ref().map(|transaction| transaction.1.clone()),
+            transaction: self
+                .transaction
+                .as_ref()
+                .map(|transaction| transaction.1.clone()),
             batches: Vec::new(),
         };
         let mut batches = Vec::new();
@@ -182,25 +196,27 @@ impl Sender {
         let first = self.random.below(keys.len() as u64) as usize;
         keys.rotate_left(first);
         for key in keys {
-            let node = self.cx.pick(key, &mut self.random);
+            let node = self.cx.likely_leader(key, &mut self.random);
             if target.is_some_and(|target| target != node.id) {
                 continue;
             }
-            let queue = self.lanes.get_mut(&key).expect("one queue per partition");
-            let Some(next) = queue.next() else { continue };
-            let options = Kind {
-                producer: ProducerState {
+            let queue = self.queues.get_mut(&key).expect("one queue per partition");
+            let Some(next) = queue.next_to_send() else {
+                continue;
+            };
+            let options = BatchOptions {
+                producer: BatchProducer {
                     id: self.id,
                     epoch: ProducerEpoch(next.epoch),
-                    base_sequence: next.sequence,
+                    base_sequence: next.base_sequence,
                 },
-                is_transactional: self.within.is_some(),
+                is_transactional: self.transaction.is_some(),
                 has_keys: self.cx.is_compacted(key),
             };
-            let Content {
+            let BatchContent {
                 values,
-                padding: padding_bytes,
-                time,
+                padding_bytes,
+                timestamp: time,
             } = next.content;
             let batch = value_batch(&values, &options, time, padding_bytes);
             request
@@ -213,21 +229,21 @@ impl Sender {
             }
         }
         let Some(target) = target else { return false };
-        if !self.sessions.is_up(target) {
+        if !self.sessions.is_connected(target) {
             self.disconnect(target);
         }
         let node = &self.cx.nodes[target.0 as usize];
-        let Some(session) = self.sessions.open(&self.cx, node).await else {
+        let Some(session) = self.sessions.connect(&self.cx, node).await else {
             for (key, operation) in batches {
-                self.answered(key, operation, Said::Refused);
+                self.handle_batch_response(key, operation, BatchResponse::Refused);
             }
             return false;
         };
         let response = session.send(|connection| connection.produce(&request));
-        self.flights.push_back(Flight {
-            to: target,
+        self.in_flight.push_back(InFlightRequest {
+            node: target,
             batches,
-            answer: response,
+            response,
         });
         true
     }
@@ -235,95 +251,107 @@ impl Sender {
     /// Closes the connection to `node`. The batches in flight on it are then in doubt.
     fn disconnect(&mut self, node: NodeId) {
         self.sessions.close(node);
-        let in_flight = std::mem::take(&mut self.flights);
-        let (lost, kept) = in_flight.into_iter().partition(|request| request.to == node);
-        self.flights = kept;
-        let lost: VecDeque<Flight> = lost;
+        let in_flight = std::mem::take(&mut self.in_flight);
+        let (lost, kept) = in_flight
+            .into_iter()
+            .partition(|request| request.node == node);
+        self.in_flight = kept;
+        let lost: VecDeque<InFlightRequest> = lost;
         for (key, operation) in lost.into_iter().flat_map(|request| request.batches) {
-            self.answered(key, operation, Said::Nothing);
+            self.handle_batch_response(key, operation, BatchResponse::Unknown);
         }
     }
 
     /// Waits for the response to `request`, and applies it to the request's batches. Pauses after a
     /// refusal or a lost response.
-    async fn hear/*>receive_response*/(&mut self, request: Flight) {
-        let received = timeout(&self.cx.rt, PATIENCE, request.answer).await;
+    async fn receive_response(&mut self, request: InFlightRequest) {
+        let received = timeout(&self.cx.rt, REQUEST_TIMEOUT, request.response).await;
         // Drop an occasional response, as if the connection had broken.
         let response = received.ok().flatten().filter(|_| !self.random.chance(20));
         let Some(response) = response else {
             for (key, operation) in request.batches {
-                self.answered(key, operation, Said::Nothing);
+                self.handle_batch_response(key, operation, BatchResponse::Unknown);
             }
-            self.disconnect(request.to);
-            return self.cx.rest(&mut self.random).await;
+            self.disconnect(request.node);
+            return self.cx.random_pause(&mut self.random).await;
         };
         let mut is_refused = false;
-        for ((key, operation), result) in request.batches.into_iter().zip(response.told) {
+        for ((key, operation), result) in request.batches.into_iter().zip(response.body) {
             let batch_response = match result {
                 Ok(base) => {
                     let sent = Outcome::Sent { base: base.0 };
-                    self.cx.complete_at(response.at, operation, sent);
-                    Said::Written
+                    self.cx.complete_at(response.received_at, operation, sent);
+                    BatchResponse::Written
                 }
-                Err(refusal) => self.refused(operation, refusal.code),
+                Err(refusal) => self.handle_error(operation, refusal.code),
             };
-            is_refused |= matches!(batch_response, Said::Refused | Said::Gap);
-            self.answered(key, operation, batch_response);
+            is_refused |= matches!(
+                batch_response,
+                BatchResponse::Refused | BatchResponse::SequenceGap
+            );
+            self.handle_batch_response(key, operation, batch_response);
         }
         if is_refused {
-            self.cx.rest(&mut self.random).await;
+            self.cx.random_pause(&mut self.random).await;
         }
     }
 
     /// Classifies a batch's error code. Also records a duplicate as written, and notes if the
     /// transaction must abort. Panics on an unexpected error.
-    fn refused/*>handle_error*/(&mut self, operation: OperationId, code: ErrorCode) -> Said {
+    fn handle_error(&mut self, operation: OperationId, code: ErrorCode) -> BatchResponse {
         match code {
-            ErrorCode::MESSAGE_TOO_LARGE => Said::TooLarge,
-            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => Said::Gap,
+            ErrorCode::MESSAGE_TOO_LARGE => BatchResponse::TooLarge,
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => BatchResponse::SequenceGap,
             ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
                 self.cx.complete(operation, Outcome::Written);
-                Said::Written
+                BatchResponse::Written
             }
             // NOT_ENOUGH_REPLICAS also means that the coordinator can't verify the transaction now.
-            ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::CONCURRENT_TRANSACTIONS => Said::Refused,
+            ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::CONCURRENT_TRANSACTIONS => {
+                BatchResponse::Refused
+            }
             // In a cluster, a node may not have received the topic's metadata yet.
             ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 if self.cx.nodes.len() > 1 =>
             {
-                Said::Refused
+                BatchResponse::Refused
             }
             // The batch may have been written despite the error, or may still be written.
             ErrorCode::REQUEST_TIMED_OUT
             | ErrorCode::KAFKA_STORAGE_ERROR
             | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
-            | ErrorCode::NOT_LEADER_OR_FOLLOWER => Said::Nothing,
+            | ErrorCode::NOT_LEADER_OR_FOLLOWER => BatchResponse::Unknown,
             // The coordinator has aborted the transaction after its timeout.
             ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::INVALID_TXN_STATE
             | ErrorCode::TRANSACTION_ABORTABLE
-                if self.within.is_some() =>
+                if self.transaction.is_some() =>
             {
-                self.is_doomed = true;
-                Said::Refused
+                self.must_abort = true;
+                BatchResponse::Refused
             }
             other => panic!("an idempotent producer got an unexpected error: {other}"),
         }
     }
 
     /// Passes a batch's response to its queue, and acts on the outcome.
-    fn answered/*>handle_batch_response*/(&mut self, key: Key, operation: OperationId, batch_response: Said) {
-        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
-        match queue.answered(operation, batch_response) {
-            Fate::Written | Fate::Again => {}
-            Fate::Missed => {
+    fn handle_batch_response(
+        &mut self,
+        key: Key,
+        operation: OperationId,
+        batch_response: BatchResponse,
+    ) {
+        let queue = self.queues.get_mut(&key).expect("one queue per partition");
+        match queue.handle_response(operation, batch_response) {
+            BatchOutcome::Written | BatchOutcome::Retry => {}
+            BatchOutcome::UnexpectedGap => {
                 // Only a new epoch closes the gap, and a new epoch needs a new transaction.
-                self.is_doomed |= self.within.is_some();
+                self.must_abort |= self.transaction.is_some();
                 let sequences = queue.to_string();
-                self.cx.check_doubt(key, &sequences);
+                self.cx.assert_gap_is_allowed(key, &sequences);
             }
-            Fate::GivenUp { in_doubt } => {
-                self.is_doomed |= self.within.is_some();
+            BatchOutcome::Abandoned { in_doubt } => {
+                self.must_abort |= self.transaction.is_some();
                 let outcome = if in_doubt {
                     Outcome::Unknown
                 } else {
@@ -331,25 +359,25 @@ impl Sender {
                 };
                 self.cx.complete(operation, outcome);
             }
-            Fate::Split => self.split(key, operation),
+            BatchOutcome::Split => self.split_batch(key, operation),
         }
     }
 
     /// Splits a batch that is too large into two halves, or sometimes into single records.
-    fn split/*>split_batch*/(&mut self, key: Key, operation: OperationId) {
+    fn split_batch(&mut self, key: Key, operation: OperationId) {
         self.cx.complete(operation, Outcome::Split);
-        let content = self.lanes[&key].content(operation);
+        let content = self.queues[&key].content(operation);
         let half = content.values.len().div_ceil(2);
         let records_max = if self.random.chance(300) { 1 } else { half };
         let parts = content.values.chunks(records_max).map(|values| {
-            let content = Content {
+            let content = BatchContent {
                 values: values.to_vec(),
                 ..content
             };
-            (self.invoke(key, values), content)
+            (self.invoke_send(key, values), content)
         });
         let parts = parts.collect();
-        let queue = self.lanes.get_mut(&key).expect("one queue per partition");
+        let queue = self.queues.get_mut(&key).expect("one queue per partition");
         queue.split(operation, parts);
     }
 }

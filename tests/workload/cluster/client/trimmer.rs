@@ -5,16 +5,20 @@ use std::time::Duration;
 use corelog_base::{Offset, Random};
 use corelog_history::{Action, Outcome, Process};
 
-use super::context::{Context, PATIENCE};
-use super::sessions::Sessions;
+use super::context::{ClientContext, REQUEST_TIMEOUT};
+use super::sessions::NodeConnections;
 
 /// Sends DeleteRecords for random partitions and offsets until the run ends.
-pub(in crate::cluster) async fn trim/*>run_trimmer*/(cx: Context, process: Process, mut random: Random) {
-    let mut sessions = Sessions::default();
+pub(in crate::cluster) async fn run_trimmer(
+    cx: ClientContext,
+    process: Process,
+    mut random: Random,
+) {
+    let mut sessions = NodeConnections::default();
     while !cx.is_ending() {
         let pause = Duration::from_millis(random.below(3000));
         cx.rt.sleep(pause).await;
-        let key = cx.any_key(&mut random);
+        let key = cx.random_key(&mut random);
         if cx.is_compacted(key) {
             // The broker refuses DeleteRecords for a compacted topic.
             continue;
@@ -22,12 +26,12 @@ pub(in crate::cluster) async fn trim/*>run_trimmer*/(cx: Context, process: Proce
         let acknowledged = cx.history.with(|history| history.highest_acknowledged(key));
         let before = random.below(acknowledged.max(0) as u64 + 1) as i64;
         let operation = cx.invoke(process, Action::Trim { key, before });
-        let node = cx.pick(key, &mut random);
+        let node = cx.likely_leader(key, &mut random);
         let partition = cx.partition(key);
-        let call = sessions.ask(&cx, &node, |connection| {
-            connection.delete_records(partition, Offset(before), PATIENCE)
+        let call = sessions.call(&cx, &node, |connection| {
+            connection.delete_records(partition, Offset(before), REQUEST_TIMEOUT)
         });
-        let outcome = match call.await.map(|response| response.told) {
+        let outcome = match call.await.map(|response| response.body) {
             Some(Ok(())) => Outcome::Done,
             _ => Outcome::Unknown,
         };

@@ -9,13 +9,13 @@ use corelog_base::Monotonic;
 use corelog_rt::Shared;
 
 use super::victim::Victim;
-use crate::cluster::client::Context;
-use crate::cluster::node::Node;
+use crate::cluster::client::ClientContext;
+use crate::cluster::node::ClusterNode;
 use crate::cluster::topics::RETENTION_BYTES;
-use crate::placement::DIR;
+use crate::placement::DATA_DIR;
 
 /// The bytes that are written to each partition while the fault lasts.
-pub(super) const WRITTEN_BYTES/*>PARTITION_WRITE_BYTES*/: u64 = 40 * RETENTION_BYTES;
+pub(super) const PARTITION_WRITE_BYTES: u64 = 40 * RETENTION_BYTES;
 /// The disk space that one replica may use: its retention, 9 s of writes, and the segments' maps.
 ///
 /// Deletion waits for the segment to end, for a round of upkeep, for a permit and for other
@@ -23,13 +23,13 @@ pub(super) const WRITTEN_BYTES/*>PARTITION_WRITE_BYTES*/: u64 = 40 * RETENTION_B
 const REPLICA_BYTES_MAX: u64 = 8 * RETENTION_BYTES;
 /// How long a replica with retention may exceed [`REPLICA_BYTES_MAX`]. This allows for a leader
 /// election and a change of controller.
-const RETENTION_LATE_MAX/*>RETENTION_DELAY_MAX*/: Duration = Duration::from_secs(10);
+const RETENTION_DELAY_MAX: Duration = Duration::from_secs(10);
 /// How long a compacted replica may exceed [`REPLICA_BYTES_MAX`].
 ///
 /// While a replica copies the segments, each compaction pass waits until the log has doubled, and
 /// for at least 10 s. The pass then takes about five rounds of upkeep, and a follower is one pass
 /// behind its leader.
-const COMPACTION_LATE_MAX/*>COMPACTION_DELAY_MAX*/: Duration = Duration::from_secs(50);
+const COMPACTION_DELAY_MAX: Duration = Duration::from_secs(50);
 /// The largest journal that a core may choose: four files of 2 MiB.
 const JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// The memory that a node may hold per core.
@@ -37,16 +37,20 @@ const JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// This covers unsettled records (2 MiB), the window of followers that catch up (6 MiB), caches,
 /// and the buffers of the journal and of connections. For comparison, a node of three receives 30
 /// MiB of records.
-const MEMORY_BYTES_MAX/*>CORE_MEMORY_BYTES_MAX*/: u64 = 12 << 20;
+const CORE_MEMORY_BYTES_MAX: u64 = 12 << 20;
 
-const LOOK_EVERY/*>DISK_CHECK_INTERVAL*/: Duration = Duration::from_millis(500);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks the disk usage of all nodes periodically, and never returns. Keeps the largest size of
 /// any replica in `peak_replica_bytes`.
 ///
 /// # Panics
 /// If a journal exceeds its bound, or a replica does so for too long.
-pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, peak_replica_bytes: Shared<u64>) {
+pub(super) async fn watch_disks(
+    cx: ClientContext,
+    victim: Rc<Victim>,
+    peak_replica_bytes: Shared<u64>,
+) {
     let keys = cx
         .all_keys()
         .into_iter()
@@ -57,25 +61,27 @@ pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, peak_replica_by
     // Keyed by node id and directory.
     let mut last_within_bound: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
     loop {
-        cx.rt.sleep(LOOK_EVERY).await;
+        cx.rt.sleep(DISK_CHECK_INTERVAL).await;
         let now = cx.rt.now();
         for node in &cx.nodes {
             // A slow or full disk can't rewrite or delete as fast as others. That harms only its
             // own node.
             let is_exempt = victim.has_bad_disk(node);
-            for (dir, bytes) in folders(node) {
+            for (dir, bytes) in bytes_by_dir(node) {
                 let is_compacted = compacted_topics.iter().any(|topic| dir.contains(topic));
                 let (bytes_max, delay_max) = if dir.starts_with("journal") {
                     (JOURNAL_BYTES_MAX, Duration::ZERO)
                 } else if is_compacted {
-                    (REPLICA_BYTES_MAX, COMPACTION_LATE_MAX)
+                    (REPLICA_BYTES_MAX, COMPACTION_DELAY_MAX)
                 } else {
-                    (REPLICA_BYTES_MAX, RETENTION_LATE_MAX)
+                    (REPLICA_BYTES_MAX, RETENTION_DELAY_MAX)
                 };
                 if bytes_max == REPLICA_BYTES_MAX && !is_exempt {
                     peak_replica_bytes.with(|peak| *peak = bytes.max(*peak));
                 }
-                let since = last_within_bound.entry((node.id.0, dir.clone())).or_insert(now);
+                let since = last_within_bound
+                    .entry((node.id.0, dir.clone()))
+                    .or_insert(now);
                 // A node that is down neither deletes nor receives records.
                 if bytes <= bytes_max || is_exempt || !node.is_running() {
                     *since = now;
@@ -85,7 +91,7 @@ pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, peak_replica_by
                     "node {} has {bytes} bytes in {dir} at {:.1} s: {:?}",
                     node.id,
                     now.0 as f64 / 1e9,
-                    files(node, &dir),
+                    list_files(node, &dir),
                 );
             }
         }
@@ -94,10 +100,10 @@ pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, peak_replica_by
 
 /// Returns the size of each journal and each replica on a node's disk, by directory. A replica
 /// includes the logs that are set aside or being rebuilt beside it.
-fn folders/*>bytes_by_dir*/(node: &Node) -> BTreeMap<String, u64> {
+fn bytes_by_dir(node: &ClusterNode) -> BTreeMap<String, u64> {
     let mut sizes = BTreeMap::new();
     for (path, bytes) in node.host.disk(|disk| disk.files()) {
-        let dir = path.strip_prefix(DIR).ok().and_then(Path::parent);
+        let dir = path.strip_prefix(DATA_DIR).ok().and_then(Path::parent);
         let dir = dir.unwrap_or(&path).to_string_lossy();
         let name = dir.split('.').next().unwrap_or_default();
         *sizes.entry(name.to_owned()).or_default() += bytes;
@@ -105,10 +111,12 @@ fn folders/*>bytes_by_dir*/(node: &Node) -> BTreeMap<String, u64> {
     sizes
 }
 
-/// Returns the name and size of each file in a directory of [`folders`], except the segments' maps.
-fn files/*>list_files*/(node: &Node, dir: &str) -> Vec<(String, u64)> {
+/// Returns the name and size of each file in a directory of [`bytes_by_dir`], except the segments'
+/// maps.
+fn list_files(node: &ClusterNode, dir: &str) -> Vec<(String, u64)> {
     let entries = node.host.disk(|disk| disk.files()).into_iter();
-    let entries = entries.filter(|(path, _)| path.extension().is_none_or(|extension| extension != "map"));
+    let entries =
+        entries.filter(|(path, _)| path.extension().is_none_or(|extension| extension != "map"));
     let named = entries
         .filter_map(|(path, bytes)| Some((path.to_str()?.split_once(dir)?.1.to_owned(), bytes)));
     named.collect()
@@ -118,14 +126,14 @@ fn files/*>list_files*/(node: &Node, dir: &str) -> Vec<(String, u64)> {
 /// way misses nothing that the process held.
 ///
 /// # Panics
-/// If the result exceeds [`MEMORY_BYTES_MAX`].
-pub(super) fn kill_and_weigh/*>kill_and_measure_memory*/(node: &Node, held_bytes: fn() -> isize) -> u64 {
+/// If the result exceeds [`CORE_MEMORY_BYTES_MAX`].
+pub(super) fn kill_and_measure_memory(node: &ClusterNode, held_bytes: fn() -> isize) -> u64 {
     let cores = node.brokers().len().max(1) as u64;
     let bytes_before = held_bytes();
     node.kill();
     let bytes = u64::try_from(bytes_before - held_bytes()).unwrap_or(0) / cores;
     assert!(
-        bytes <= MEMORY_BYTES_MAX,
+        bytes <= CORE_MEMORY_BYTES_MAX,
         "node {} holds {bytes} bytes per core",
         node.id
     );

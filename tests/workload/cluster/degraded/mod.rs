@@ -14,13 +14,13 @@
 //!   `may-stop` are correct, whenever the commands run.
 //! - The history has no anomaly, and the cluster is healthy again after the fault.
 
-mod answers/*>health_checker*/;
 mod bounds;
 mod client;
+mod health_checker;
 mod load;
 mod run;
 mod victim;
 
-pub use answers::Answers;
-pub use run::{Endured, degraded};
+pub use health_checker::HealthVerdictCounts;
+pub use run::{DegradedReport, degraded};
 pub use victim::LASTING_FAULTS;

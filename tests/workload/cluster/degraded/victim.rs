@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use crate::cluster::nemesis::Fault;
-use crate::cluster::node::Node;
+use crate::cluster::node::ClusterNode;
 
 /// The faults that a node may have for a whole run. Seeds take them in turn, so any ten consecutive
 /// seeds cover all of them.
@@ -23,7 +23,7 @@ pub const LASTING_FAULTS: [Fault; 10] = [
 
 /// The node that has the run's lasting fault.
 pub(super) struct Victim {
-    pub node: Node,
+    pub node: ClusterNode,
     pub fault: Fault,
     /// Whether the fault has begun and not yet ended.
     pub is_faulty: Cell<bool>,
@@ -31,12 +31,12 @@ pub(super) struct Victim {
 
 impl Victim {
     /// Returns whether `node` is the victim and has the fault now.
-    pub(super) fn is/*>is_faulty_node*/(&self, node: &Node) -> bool {
+    pub(super) fn is_faulty_node(&self, node: &ClusterNode) -> bool {
         node.id == self.node.id && self.is_faulty.get()
     }
 
     /// Returns whether `node` is the victim and has a slow or full disk now.
-    pub(super) fn has_bad_disk(&self, node: &Node) -> bool {
-        self.is(node) && matches!(self.fault, Fault::SlowDisk(..) | Fault::FullDisk(..))
+    pub(super) fn has_bad_disk(&self, node: &ClusterNode) -> bool {
+        self.is_faulty_node(node) && matches!(self.fault, Fault::SlowDisk(..) | Fault::FullDisk(..))
     }
 }

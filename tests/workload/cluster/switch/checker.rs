@@ -7,10 +7,10 @@ use corelog_mirror::{Difference, DifferenceKind};
 use corelog_record::OwnedRecord;
 use corelog_simkafka::{ClusterView, PartitionView, TopicView};
 
-use super::ledger::{ExpectedPartition, ExpectedTopic, Ledger};
+use super::ledger::{ExpectedPartition, ExpectedTopic, SwitchLedger};
 
 /// A mismatch between what a client sees at the primary and what the ledger expects.
-pub(super) struct Anomaly/*>SwitchAnomaly*/ {
+pub(super) struct SwitchAnomaly {
     /// The kind of [`Difference`] with which a switch can announce this anomaly. `None` if nothing
     /// excuses it.
     pub kind: Option<DifferenceKind>,
@@ -18,12 +18,12 @@ pub(super) struct Anomaly/*>SwitchAnomaly*/ {
     /// The consumer group, if the anomaly is about a committed offset.
     pub group: Option<&'static str>,
     /// The anomaly's label, such as `record-lost`, followed by the details.
-    text/*>message*/: String,
+    message: String,
 }
 
-impl Anomaly {
+impl SwitchAnomaly {
     /// Returns whether a difference that the switch reported covers this anomaly.
-    pub(super) fn is_named_by/*>is_announced_by*/(&self, difference: &Difference) -> bool {
+    pub(super) fn is_announced_by(&self, difference: &Difference) -> bool {
         let names_topic = difference.topic.as_ref() == Some(&self.topic);
         match (self.kind, difference.kind) {
             (None, _) => false,
@@ -34,7 +34,7 @@ impl Anomaly {
             }
             (Some(DifferenceKind::Settings), DifferenceKind::Settings) => {
                 // The second word of the message is the setting's name.
-                let setting = self.text.split(' ').nth(1);
+                let setting = self.message.split(' ').nth(1);
                 names_topic && setting.is_some_and(|name| difference.message.contains(name))
             }
             (Some(kind), announced) => kind == announced && names_topic,
@@ -46,30 +46,31 @@ impl Anomaly {
             kind,
             topic: topic.to_owned(),
             group: None,
-            text: message,
+            message,
         }
     }
 }
 
-impl fmt::Display for Anomaly {
+impl fmt::Display for SwitchAnomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, in {}", self.text, self.topic)
+        write!(f, "{}, in {}", self.message, self.topic)
     }
 }
 
 /// Returns all mismatches between the ledger and a cluster's topics, records and committed offsets.
-pub(super) fn anomalies/*>find_anomalies*/(ledger: &Ledger, view: &ClusterView) -> Vec<Anomaly> {
-    let topic_anomaly =
-        |name, message: &str| Anomaly::new(Some(DifferenceKind::Topics), name, message.into());
+pub(super) fn find_anomalies(ledger: &SwitchLedger, view: &ClusterView) -> Vec<SwitchAnomaly> {
+    let topic_anomaly = |name, message: &str| {
+        SwitchAnomaly::new(Some(DifferenceKind::Topics), name, message.into())
+    };
     let mut anomalies = Vec::new();
     for (name, expected) in &ledger.topics {
         match view.topics.get(*name) {
-            Some(actual) => anomalies.extend(topic_anomalies(ledger, name, expected, actual)),
+            Some(actual) => anomalies.extend(find_topic_anomalies(ledger, name, expected, actual)),
             None => anomalies.push(topic_anomaly(name, "topic-missing: it does not exist")),
         }
     }
     for name in view.topics.keys().map(String::as_str) {
-        if !ledger.topics.contains_key(name) && !ledger.strays.contains(name) {
+        if !ledger.topics.contains_key(name) && !ledger.abandoned_topics.contains(name) {
             anomalies.push(topic_anomaly(name, "topic-back: it was deleted"));
         }
     }
@@ -85,9 +86,9 @@ pub(super) fn anomalies/*>find_anomalies*/(ledger: &Ledger, view: &ClusterView) 
                 "offset-changed: {group} has {actual:?} for {expected:?}, partition {}",
                 partition.partition
             );
-            anomalies.push(Anomaly {
+            anomalies.push(SwitchAnomaly {
                 group: Some(group),
-                ..Anomaly::new(Some(DifferenceKind::Groups), &partition.topic, message)
+                ..SwitchAnomaly::new(Some(DifferenceKind::Groups), &partition.topic, message)
             });
         }
     }
@@ -95,14 +96,14 @@ pub(super) fn anomalies/*>find_anomalies*/(ledger: &Ledger, view: &ClusterView) 
 }
 
 /// Returns the mismatches in one topic's settings, partition count and records.
-fn topic_anomalies/*>find_topic_anomalies*/(
-    ledger: &Ledger,
+fn find_topic_anomalies(
+    ledger: &SwitchLedger,
     name: &str,
     expected: &ExpectedTopic,
     actual: &TopicView,
-) -> Vec<Anomaly> {
+) -> Vec<SwitchAnomaly> {
     let mut anomalies = Vec::new();
-    let mut report = |kind, message| anomalies.push(Anomaly::new(kind, name, message));
+    let mut report = |kind, message| anomalies.push(SwitchAnomaly::new(kind, name, message));
     for (key, value) in &expected.settings {
         let actual_value = &actual.settings[key];
         if actual_value != value {
@@ -118,7 +119,12 @@ fn topic_anomalies/*>find_topic_anomalies*/(
             format!("partitions-changed: there are {}", actual.partitions.len()),
         );
     }
-    for (index, (partition, actual)) in expected.partitions.iter().zip(&actual.partitions).enumerate() {
+    for (index, (partition, actual)) in expected
+        .partitions
+        .iter()
+        .zip(&actual.partitions)
+        .enumerate()
+    {
         let location = format!(
             "partition {index} with offsets {}..{}",
             actual.start, actual.end
@@ -135,7 +141,7 @@ fn topic_anomalies/*>find_topic_anomalies*/(
                 format!("aborted-read: offset {} of {location}", record.offset),
             );
         }
-        if let Some(message) = record_anomaly(expected, partition, actual) {
+        if let Some(message) = find_record_anomaly(expected, partition, actual) {
             report(
                 Some(DifferenceKind::Partitions),
                 format!("{message} of {location}"),
@@ -147,7 +153,7 @@ fn topic_anomalies/*>find_topic_anomalies*/(
 
 /// Describes the first record of a partition that is lost, altered, or back after its deletion.
 /// Records of unacknowledged writes may be present or absent.
-fn record_anomaly/*>find_record_anomaly*/(
+fn find_record_anomaly(
     topic: &ExpectedTopic,
     expected: &ExpectedPartition,
     actual: &PartitionView,
@@ -155,8 +161,10 @@ fn record_anomaly/*>find_record_anomaly*/(
     if actual.end < expected.end {
         return Some(format!("record-lost: below the end {}", expected.end));
     }
-    let by_offset = BTreeMap::from_iter(actual.records.iter().map(|record| (record.offset, record)));
-    let actual_by_key = BTreeMap::from_iter(actual.records.iter().map(|record| (&record.key, record)));
+    let by_offset =
+        BTreeMap::from_iter(actual.records.iter().map(|record| (record.offset, record)));
+    let actual_by_key =
+        BTreeMap::from_iter(actual.records.iter().map(|record| (&record.key, record)));
     let last_by_key = BTreeMap::from_iter(
         expected
             .records
@@ -166,7 +174,7 @@ fn record_anomaly/*>find_record_anomaly*/(
     let owed = expected.records.range(expected.start..);
     for (offset, record) in owed.take_while(|(offset, _)| **offset < actual.last_stable) {
         // Where retention has overtaken the mirror, expired records are missing above its start.
-        let is_expired = Some(record.timestamp) <= topic.expired_until;
+        let is_expired = Some(record.timestamp) <= topic.expired_through;
         let is_replaced = topic.was_compacted && last_by_key[&record.key] > *offset;
         match by_offset.get(offset) {
             Some(stored) if *stored != record => {

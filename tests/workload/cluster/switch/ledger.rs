@@ -14,13 +14,13 @@ pub(super) const GROUPS: [&str; 2] = ["billing", "shipping"];
 /// The names that topics may have. The first topic is never deleted.
 pub(super) const TOPICS: [&str; 6] = ["app.a", "app.b", "app.c", "app.d", "app.e", "app.f"];
 /// The pattern that selects all of [`TOPICS`] for mirroring.
-pub(super) const PATTERN/*>TOPIC_PATTERN*/: &str = "app.*";
+pub(super) const TOPIC_PATTERN: &str = "app.*";
 /// The `delete.retention.ms` below which the mirror may miss tombstones during an outage.
 const SAFE_TOMBSTONE_RETENTION_MS_MIN: i64 = 60_000;
 
 /// The topics, records and committed offsets that clients expect of the primary.
 #[derive(Default)]
-pub(super) struct Ledger/*>SwitchLedger*/ {
+pub(super) struct SwitchLedger {
     pub topics: BTreeMap<&'static str, ExpectedTopic>,
     /// The committed offsets that the primary must have.
     pub offsets: GroupOffsets,
@@ -34,11 +34,11 @@ pub(super) struct Ledger/*>SwitchLedger*/ {
     pub obstacles: BTreeSet<&'static str>,
     /// The topics that a switch has left behind, or that the operator has given up. No client uses
     /// them.
-    pub strays/*>abandoned_topics*/: BTreeSet<&'static str>,
+    pub abandoned_topics: BTreeSet<&'static str>,
     /// The names under which both clusters have created a topic independently. When the destination
     /// deletes its topic, the source's topic is mirrored, as the remedy for that difference
     /// promises.
-    pub namesakes/*>conflicting_names*/: BTreeSet<&'static str>,
+    pub conflicting_names: BTreeSet<&'static str>,
 }
 
 /// The settings and partitions that a topic must have at the primary.
@@ -47,7 +47,7 @@ pub(super) struct ExpectedTopic {
     pub settings: BTreeMap<String, String>,
     pub partitions: Vec<ExpectedPartition>,
     /// The latest timestamp of records that retention may have deleted.
-    pub expired_until/*>expired_through*/: Option<TimestampMs>,
+    pub expired_through: Option<TimestampMs>,
     /// Whether the topic has ever had the cleanup policy `compact`.
     pub was_compacted: bool,
 }
@@ -64,19 +64,22 @@ pub(super) struct ExpectedPartition {
 }
 
 /// Returns the entry of [`TOPICS`] that equals `name`, for its static lifetime.
-pub(super) fn known_topic/*>static_topic_name*/(name: &str) -> &'static str {
+pub(super) fn static_topic_name(name: &str) -> &'static str {
     TOPICS
         .into_iter()
         .find(|topic| *topic == name)
         .expect("the workload creates no other topics")
 }
 
-impl Ledger {
-    pub(super) fn partition/*>partition_mut*/(&mut self, topic_partition: &TopicPartition) -> &mut ExpectedPartition {
-        &mut self.topic(&topic_partition.topic).partitions[topic_partition.partition.0 as usize]
+impl SwitchLedger {
+    pub(super) fn partition_mut(
+        &mut self,
+        topic_partition: &TopicPartition,
+    ) -> &mut ExpectedPartition {
+        &mut self.topic_mut(&topic_partition.topic).partitions[topic_partition.partition.0 as usize]
     }
 
-    pub(super) fn topic/*>topic_mut*/(&mut self, name: &str) -> &mut ExpectedTopic {
+    pub(super) fn topic_mut(&mut self, name: &str) -> &mut ExpectedTopic {
         self.topics
             .get_mut(name)
             .expect("clients use topics that exist")
@@ -87,7 +90,7 @@ impl Ledger {
     /// # Panics
     /// If another record was acknowledged at the same offset.
     pub(super) fn acknowledge(&mut self, topic_partition: &TopicPartition, record: OwnedRecord) {
-        let expected = self.partition(topic_partition);
+        let expected = self.partition_mut(topic_partition);
         expected.end = expected.end.max(record.offset.plus(1));
         let previous = expected.records.insert(record.offset, record);
         assert_eq!(previous, None, "offset-reused: {topic_partition}");
@@ -96,12 +99,14 @@ impl Ledger {
     /// Stops expecting a topic and its committed offsets.
     pub(super) fn remove_topic(&mut self, name: &str) {
         self.topics.remove(name);
-        self.offsets.retain(|(_, topic_partition), _| topic_partition.topic != name);
-        self.standby_offsets.retain(|(_, topic_partition), _| topic_partition.topic != name);
+        self.offsets
+            .retain(|(_, topic_partition), _| topic_partition.topic != name);
+        self.standby_offsets
+            .retain(|(_, topic_partition), _| topic_partition.topic != name);
     }
 
     /// Makes the committed offsets, settings and log bounds of a checked view the expected ones.
-    pub(super) fn adopt/*>adopt_view*/(&mut self, view: &ClusterView) {
+    pub(super) fn adopt_view(&mut self, view: &ClusterView) {
         self.offsets = view.offsets.clone();
         self.offsets
             .retain(|(_, topic_partition), _| self.topics.contains_key(&*topic_partition.topic));
@@ -122,20 +127,20 @@ impl Ledger {
             return topic.adopt_records(actual);
         }
         self.remove_topic(name);
-        self.strays.insert(known_topic(name));
-        self.obstacles.insert(known_topic(name));
+        self.abandoned_topics.insert(static_topic_name(name));
+        self.obstacles.insert(static_topic_name(name));
     }
 
     /// Notes which records retention and compaction may have removed under the current settings.
     /// Call this before the settings change.
-    pub(super) fn apply_settings/*>note_possible_cleanup*/(&mut self, now: TimestampMs) {
+    pub(super) fn note_possible_cleanup(&mut self, now: TimestampMs) {
         for topic in self.topics.values_mut() {
-            topic.was_compacted |= topic.has_policy("compact");
-            if let Some(retention_ms @ 0..) = topic.number("retention.ms")
-                && topic.has_policy("delete")
+            topic.was_compacted |= topic.has_cleanup_policy("compact");
+            if let Some(retention_ms @ 0..) = topic.numeric_setting("retention.ms")
+                && topic.has_cleanup_policy("delete")
             {
-                topic.expired_until = topic
-                    .expired_until
+                topic.expired_through = topic
+                    .expired_through
                     .max(Some(TimestampMs(now.0 - retention_ms)));
             }
         }
@@ -143,10 +148,10 @@ impl Ledger {
 
     /// Notes that the mirror may fall behind and miss tombstones. Each topic that keeps them only
     /// briefly becomes an obstacle.
-    pub(super) fn note_outage/*>note_mirror_outage*/(&mut self) {
+    pub(super) fn note_mirror_outage(&mut self) {
         for (name, topic) in &self.topics {
             if topic
-                .number("delete.retention.ms")
+                .numeric_setting("delete.retention.ms")
                 .is_some_and(|ms| ms < SAFE_TOMBSTONE_RETENTION_MS_MIN)
             {
                 self.obstacles.insert(name);
@@ -156,7 +161,7 @@ impl Ledger {
 }
 
 impl ExpectedTopic {
-    pub(super) fn has_policy/*>has_cleanup_policy*/(&self, policy: &str) -> bool {
+    pub(super) fn has_cleanup_policy(&self, policy: &str) -> bool {
         self.settings["cleanup.policy"].contains(policy)
     }
 
@@ -175,7 +180,7 @@ impl ExpectedTopic {
         }
     }
 
-    fn number/*>numeric_setting*/(&self, setting: &str) -> Option<i64> {
+    fn numeric_setting(&self, setting: &str) -> Option<i64> {
         self.settings.get(setting)?.parse().ok()
     }
 }

@@ -9,47 +9,47 @@ use std::time::Duration;
 use corelog_base::{CoreId, Monotonic};
 use corelog_rt::{Runtime, Task};
 use corelog_sim::{Sim, Simulated};
-use corelog_simkafka::{Admin, AdminRequest, ClusterView, MirrorCommands};
+use corelog_simkafka::{AdminChange, ClusterView, MirrorCommands, SimAdminClient};
 
-use super::ledger::{GROUPS, PATTERN};
+use super::ledger::{GROUPS, TOPIC_PATTERN};
 use crate::cluster::nemesis::{self, Fault};
-use crate::cluster::node::Node;
+use crate::cluster::node::ClusterNode;
 use crate::cluster::settings;
 use crate::cluster::testbed::Testbed;
 
 /// The time in which a cluster must serve a client. It is longer than any fault in progress.
-pub(super) const PATIENCE/*>UNAVAILABILITY_MAX*/: Duration = Duration::from_secs(60);
+pub(super) const UNAVAILABILITY_MAX: Duration = Duration::from_secs(60);
 /// The pause before a client repeats a request that failed.
 pub(super) const RETRY_PAUSE_MS: u64 = 250;
 
 /// One of the two clusters, named by its role in `mirror run`. A switch doesn't change the names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Side/*>ClusterSide*/ {
+pub(super) enum ClusterSide {
     Source,
     Destination,
 }
 
 /// The source and destination clusters, and the mirror process between them.
-pub(super) struct Pair/*>ClusterPair*/ {
+pub(super) struct ClusterPair {
     pub bed: Testbed,
     pub commands: MirrorCommands,
     /// The runtime of the machine on which `mirror run` and the switches run.
     pub mirror_rt: Runtime,
     /// The cluster that clients write to.
-    pub primary: Side,
+    pub primary: ClusterSide,
     /// Whether the source is kept down for a failover.
     is_source_lost: bool,
-    /// The nodes of each cluster, indexed by [`Side`].
-    nodes: [Vec<Node>; 2],
-    /// The admin client of each cluster, indexed by [`Side`].
-    admins: [Admin; 2],
+    /// The nodes of each cluster, indexed by [`ClusterSide`].
+    nodes: [Vec<ClusterNode>; 2],
+    /// The admin client of each cluster, indexed by [`ClusterSide`].
+    admins: [SimAdminClient; 2],
     /// The task of `mirror run`, if it is running. Dropping the task kills the mirror.
-    mirror/*>mirror_task*/: Option<Task<()>>,
+    mirror_task: Option<Task<()>>,
     /// The time at which the last fault ends or has ended. `None` before the first fault.
     faults_end: Option<Monotonic>,
 }
 
-impl Side {
+impl ClusterSide {
     pub(super) fn other(self) -> Self {
         match self {
             Self::Source => Self::Destination,
@@ -58,9 +58,9 @@ impl Side {
     }
 }
 
-impl Pair {
+impl ClusterPair {
     /// Sets up two clusters of one or three nodes with random options. No node is started yet.
-    pub(super) fn draw/*>random*/(sim: &Sim) -> Self {
+    pub(super) fn random(sim: &Sim) -> Self {
         let mut random = sim.fork_random();
         let node_counts = match random.below(30) {
             0 => [3, 3],
@@ -77,10 +77,14 @@ impl Pair {
         ];
         let nodes = node_counts.map(|count| {
             Vec::from_iter((0..count).map(|_| {
-                let mut node = Node::guarded(sim.add_host(), count, settings::flags(config.iter()));
-                node.log = Some(corelog_log::Options {
+                let mut node = ClusterNode::guarded(
+                    sim.add_host(),
+                    count,
+                    settings::broker_flags(config.iter()),
+                );
+                node.log_options = Some(corelog_log::LogOptions {
                     scrub: corelog_log::ScrubOptions::default(),
-                    ..settings::eager_log(&mut random)
+                    ..settings::eager_log_options(&mut random)
                 });
                 node
             }))
@@ -91,23 +95,23 @@ impl Pair {
             .map(|nodes| Vec::from_iter(nodes.iter().map(|node| node.address())));
         let admins = addresses
             .clone()
-            .map(|addresses| Admin::new(&bed.rt, addresses));
+            .map(|addresses| SimAdminClient::new(&bed.rt, addresses));
         let [source, destination] = addresses;
         let follow_deletes = bed.chance(400);
-        bed.tell(format!(
+        bed.log_step(format!(
             "{node_counts:?} nodes, --follow-deletes is {follow_deletes}"
         ));
         Self {
             commands: MirrorCommands {
                 source,
                 destination,
-                patterns: vec![PATTERN.into()],
+                patterns: vec![TOPIC_PATTERN.into()],
                 follow_deletes,
             },
             mirror_rt: sim.add_host().runtime(CoreId(0)),
-            primary: Side::Source,
+            primary: ClusterSide::Source,
             is_source_lost: false,
-            mirror: None,
+            mirror_task: None,
             faults_end: None,
             bed,
             nodes,
@@ -116,34 +120,34 @@ impl Pair {
     }
 
     /// Starts all nodes, and waits until both clusters have formed.
-    pub(super) async fn form/*>form_clusters*/(&self) {
+    pub(super) async fn form_clusters(&self) {
         for nodes in &self.nodes {
             for node in nodes {
-                node.join(nodes);
+                node.set_join_nodes(nodes);
                 node.restart(&self.bed.rt);
             }
         }
-        self.outlast_faults().await;
+        self.await_end_of_faults().await;
         // The controller raises the feature level once all nodes have registered.
         self.bed.sleep_ms(300).await;
     }
 
-    pub(super) fn nodes(&self, side: Side) -> &[Node] {
+    pub(super) fn nodes(&self, side: ClusterSide) -> &[ClusterNode] {
         &self.nodes[side as usize]
     }
 
     /// Returns the cluster that is not the primary, or `None` while the source is lost.
-    pub(super) fn standby(&self) -> Option<Side> {
+    pub(super) fn standby(&self) -> Option<ClusterSide> {
         (!self.is_source_lost).then(|| self.primary.other())
     }
 
     /// Sends an admin request to a cluster until it succeeds.
     ///
     /// # Panics
-    /// If it still fails after [`PATIENCE`].
-    pub(super) async fn send(&mut self, side: Side, request: AdminRequest) {
-        self.bed.tell(format!("{side:?}: {request:?}"));
-        let deadline = self.bed.rt.now() + PATIENCE;
+    /// If it still fails after [`UNAVAILABILITY_MAX`].
+    pub(super) async fn send(&mut self, side: ClusterSide, request: AdminChange) {
+        self.bed.log_step(format!("{side:?}: {request:?}"));
+        let deadline = self.bed.rt.now() + UNAVAILABILITY_MAX;
         while let Err(error) = self.admins[side as usize].send(request.clone()).await {
             assert!(
                 self.bed.rt.now() < deadline,
@@ -156,11 +160,11 @@ impl Pair {
     /// Reads a cluster's topics, settings, records and committed offsets as a client sees them.
     ///
     /// # Panics
-    /// If that still fails after [`PATIENCE`].
-    pub(super) async fn view/*>read_view*/(&mut self, side: Side) -> ClusterView {
-        let deadline = self.bed.rt.now() + PATIENCE;
+    /// If that still fails after [`UNAVAILABILITY_MAX`].
+    pub(super) async fn read_view(&mut self, side: ClusterSide) -> ClusterView {
+        let deadline = self.bed.rt.now() + UNAVAILABILITY_MAX;
         loop {
-            match self.admins[side as usize].view(&GROUPS).await {
+            match self.admins[side as usize].read_cluster(&GROUPS).await {
                 Ok(view) => return view,
                 Err(error) => assert!(
                     self.bed.rt.now() < deadline,
@@ -173,43 +177,43 @@ impl Pair {
 
     /// Starts `mirror run` unless it is running. It is restarted after each exit, as under systemd.
     pub(super) fn start_mirror(&mut self) {
-        if self.mirror.is_some() {
+        if self.mirror_task.is_some() {
             return;
         }
-        self.bed.tell("start the mirror");
+        self.bed.log_step("start the mirror");
         let bed = self.bed.clone();
         let commands = self.commands.clone();
-        self.mirror = Some(Task::spawn(&self.mirror_rt, async move |rt| {
+        self.mirror_task = Some(Task::spawn(&self.mirror_rt, async move |rt| {
             loop {
                 let exit = commands.run(rt).await;
-                bed.tell(format!("the mirror exits: {exit:?}"));
+                bed.log_step(format!("the mirror exits: {exit:?}"));
                 rt.sleep(Duration::from_secs(2)).await;
             }
         }));
     }
 
     pub(super) fn kill_mirror(&mut self) {
-        if self.mirror.take().is_some() {
-            self.bed.tell("kill the mirror");
+        if self.mirror_task.take().is_some() {
+            self.bed.log_step("kill the mirror");
         }
     }
 
     /// Kills, powers off or cuts off a random serving node for up to four seconds.
-    pub(super) fn harm_node/*>inject_node_fault*/(&mut self) {
+    pub(super) fn inject_node_fault(&mut self) {
         let bed = &self.bed;
-        let Some(node) = bed.any_serving() else {
+        let Some(node) = bed.random_serving_node() else {
             return;
         };
         let duration = Duration::from_millis(bed.below(4000));
         self.faults_end = self.faults_end.max(Some(bed.rt.now() + duration));
         let fault = bed.one_of([Fault::Kill, Fault::PowerLoss, Fault::CutOff]);
-        nemesis::inflict(&bed, &node, fault);
+        nemesis::inject_fault(&bed, &node, fault);
         if fault != Fault::CutOff {
-            let turn = node.setup.with(|setup| setup.turn);
-            return bed.later(duration, move |bed| {
+            let turn = node.setup.with(|setup| setup.restart_token);
+            return bed.run_after(duration, move |bed| {
                 // Skip the start if the node was started or is being kept down meanwhile.
-                if node.setup.with(|setup| setup.turn) == turn {
-                    bed.tell(format!("start {}", node.id));
+                if node.setup.with(|setup| setup.restart_token) == turn {
+                    bed.log_step(format!("start {}", node.id));
                     node.restart(&bed.rt);
                 }
             });
@@ -218,11 +222,11 @@ impl Pair {
         let mirror_host = self.mirror_rt.host().index();
         for (from, to) in [(node_host, mirror_host), (mirror_host, node_host)] {
             if bed.chance(600) {
-                bed.tell(format!("cut {from} from {to}; the mirror is {mirror_host}"));
-                bed.links(|links| links.cut(from, to));
+                bed.log_step(format!("cut {from} from {to}; the mirror is {mirror_host}"));
+                bed.with_links(|links| links.cut(from, to));
             }
         }
-        bed.later(duration, nemesis::heal_links);
+        bed.run_after(duration, nemesis::heal_links);
     }
 
     /// Returns whether a fault is in progress, or ended less than `window` ago.
@@ -234,7 +238,7 @@ impl Pair {
     /// Waits until all nodes of the primary have the same topics, so that a check may query any of
     /// them.
     pub(super) async fn await_metadata(&self) {
-        let topics = |node: &Node| {
+        let topics = |node: &ClusterNode| {
             Some(
                 node.broker(0)?
                     .image(|image| image.topics().cloned().collect::<Vec<_>>()),
@@ -247,22 +251,22 @@ impl Pair {
                 .all(|node| topics(node).is_some() && topics(node) == topics(&nodes[0]))
         };
         assert!(
-            self.bed.wait_until(PATIENCE, agree).await,
+            self.bed.wait_until(UNAVAILABILITY_MAX, agree).await,
             "unavailable: a node lacks metadata"
         );
     }
 
     /// Waits until the faults have ended, and each running node is serving.
-    pub(super) async fn outlast_faults/*>await_end_of_faults*/(&self) {
+    pub(super) async fn await_end_of_faults(&self) {
         let is_over = || {
             !self.has_faults_within(Duration::ZERO)
                 && self
                     .bed
-                    .nodes_that(|node| node.is_running() && !node.is_serving())
+                    .nodes_where(|node| node.is_running() && !node.is_serving())
                     .is_empty()
         };
         assert!(
-            self.bed.wait_until(PATIENCE, is_over).await,
+            self.bed.wait_until(UNAVAILABILITY_MAX, is_over).await,
             "unavailable: a node does not start"
         );
     }
@@ -271,18 +275,18 @@ impl Pair {
     pub(super) fn lose_source(&mut self) {
         self.is_source_lost = true;
         let fault = self.bed.one_of([Fault::Kill, Fault::PowerLoss]);
-        for node in self.nodes(Side::Source) {
-            nemesis::inflict(&&self.bed, node, fault);
-            node.keep_down();
+        for node in self.nodes(ClusterSide::Source) {
+            nemesis::inject_fault(&&self.bed, node, fault);
+            node.cancel_pending_restart();
         }
     }
 
     /// Restarts the nodes of the source after [`Self::lose_source`].
     pub(super) fn restore_source(&mut self) {
-        self.bed.tell("the source returns");
+        self.bed.log_step("the source returns");
         self.is_source_lost = false;
         self.faults_end = self.faults_end.max(Some(self.bed.rt.now()));
-        for node in self.nodes(Side::Source) {
+        for node in self.nodes(ClusterSide::Source) {
             node.restart(&self.bed.rt);
         }
     }

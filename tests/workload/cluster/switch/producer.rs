@@ -6,104 +6,136 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::Offset;
 use corelog_client::TopicPartition;
-use corelog_record::{BatchBuilder, Codec, OwnedRecord, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec, OwnedRecord};
 use corelog_rt::timeout;
-use corelog_simkafka::{Acks, Connection, Partition, Produce, Producer, Transactional};
+use corelog_simkafka::{
+    Acks, Connection, Partition, ProduceParams, ProducerSession, TransactionConfig,
+};
 
-use super::ledger::{Ledger, known_topic};
-use super::pair::{PATIENCE, Pair, RETRY_PAUSE_MS, Side};
+use super::ledger::{SwitchLedger, static_topic_name};
+use super::pair::{ClusterPair, ClusterSide, RETRY_PAUSE_MS, UNAVAILABILITY_MAX};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(40);
 /// The number of keys that are repeatedly overwritten and deleted.
-const SHARED_KEYS/*>SHARED_KEY_COUNT*/: u64 = 6;
+const SHARED_KEY_COUNT: u64 = 6;
 
 /// An open transaction at the primary, with one record.
-pub(super) struct Transaction/*>OpenTransaction*/ {
-    producer: Producer,
-    at/*>partition*/: TopicPartition,
+pub(super) struct OpenTransaction {
+    producer: ProducerSession,
+    partition: TopicPartition,
     record: OwnedRecord,
 }
 
 /// Writes a batch of values and tombstones for shared keys to the primary, and retries until it is
 /// acknowledged.
-pub(super) async fn write/*>write_shared_keys*/(pair: &Pair, ledger: &mut Ledger, partition: &TopicPartition) {
+pub(super) async fn write_shared_keys(
+    pair: &ClusterPair,
+    ledger: &mut SwitchLedger,
+    partition: &TopicPartition,
+) {
     let bed = &pair.bed;
     let mut records = Vec::from_iter((0..=bed.below(3)).map(|_| unique_record(pair)));
     for record in &mut records {
-        record.key = Some(bed.below(SHARED_KEYS).to_string().into());
+        record.key = Some(bed.below(SHARED_KEY_COUNT).to_string().into());
         record.value.take_if(|_| bed.chance(350));
     }
-    write_all(pair, ledger, partition, records).await;
+    write_until_acknowledged(pair, ledger, partition, records).await;
 }
 
 /// Writes a record with a new key to the primary. Such writes let segments roll.
-pub(super) async fn write_unique(pair: &Pair, ledger: &mut Ledger, partition: &TopicPartition) {
-    write_all(pair, ledger, partition, vec![unique_record(pair)]).await;
+pub(super) async fn write_unique(
+    pair: &ClusterPair,
+    ledger: &mut SwitchLedger,
+    partition: &TopicPartition,
+) {
+    write_until_acknowledged(pair, ledger, partition, vec![unique_record(pair)]).await;
 }
 
 /// Writes a tombstone for the key whose current value is the oldest.
-pub(super) async fn delete_key/*>delete_oldest_key*/(pair: &Pair, ledger: &mut Ledger, partition: &TopicPartition) {
-    let records = ledger.partition(partition).records.values();
+pub(super) async fn delete_oldest_key(
+    pair: &ClusterPair,
+    ledger: &mut SwitchLedger,
+    partition: &TopicPartition,
+) {
+    let records = ledger.partition_mut(partition).records.values();
     let latest_by_key = BTreeMap::from_iter(records.map(|record| (&record.key, record)));
-    let present = latest_by_key.into_values().filter(|record| record.value.is_some());
+    let present = latest_by_key
+        .into_values()
+        .filter(|record| record.value.is_some());
     if let Some(oldest) = present.min_by_key(|record| record.offset) {
         let tombstone = OwnedRecord {
             key: oldest.key.clone(),
             value: None,
             ..unique_record(pair)
         };
-        write_all(pair, ledger, partition, vec![tombstone]).await;
+        write_until_acknowledged(pair, ledger, partition, vec![tombstone]).await;
     }
 }
 
 /// Tries once to write a record to a cluster. If it is acknowledged, the ledger expects it at the
 /// primary, whichever cluster accepted it.
-pub(super) async fn try_write(pair: &Pair, side: Side, ledger: &mut Ledger, partition: &TopicPartition) {
+pub(super) async fn try_write(
+    pair: &ClusterPair,
+    side: ClusterSide,
+    ledger: &mut SwitchLedger,
+    partition: &TopicPartition,
+) {
     let mut records = [unique_record(pair)];
-    if produce(pair, side, partition, &mut records, None).await.is_some() {
+    if produce(pair, side, partition, &mut records, None)
+        .await
+        .is_some()
+    {
         let [record] = records;
         ledger.acknowledge(partition, record);
     }
 }
 
-impl Transaction {
+impl OpenTransaction {
     /// Begins a transaction under a new transactional id, and writes one record. Returns `None` if
     /// a request fails.
     pub(super) async fn begin(
-        pair: &Pair,
-        ledger: &mut Ledger,
+        pair: &ClusterPair,
+        ledger: &mut SwitchLedger,
         partition: TopicPartition,
     ) -> Option<Self> {
         let rt = &pair.bed.rt;
-        let config = Transactional {
+        let config = TransactionConfig {
             id: rt.now().0.to_string(),
-            has_epochs: true,
+            has_epoch_per_transaction: true,
         };
         let initializing = async {
-            let coordinator = coordinator(pair, &config).await?;
+            let coordinator = connect_to_coordinator(pair, &config).await?;
             coordinator
                 .init_transactions(&config, TRANSACTION_TIMEOUT)
                 .await?
-                .told
+                .body
                 .ok()
         };
         let producer = timeout(rt, REQUEST_TIMEOUT, initializing).await.ok()??;
-        pair.bed.tell(format!("begin a transaction in {partition}"));
+        pair.bed
+            .log_step(format!("begin a transaction in {partition}"));
         let mut records = [unique_record(pair)];
         ledger.uncommitted_keys.extend(records[0].key.clone());
-        produce(pair, pair.primary, &partition, &mut records, Some(&producer)).await?;
+        produce(
+            pair,
+            pair.primary,
+            &partition,
+            &mut records,
+            Some(&producer),
+        )
+        .await?;
         let [record] = records;
         Some(Self {
             producer,
-            at: partition,
+            partition,
             record,
         })
     }
 
     /// Commits or aborts the transaction at random. After an acknowledged commit, the ledger
     /// expects its record.
-    pub(super) async fn end(self, pair: &Pair, ledger: &mut Ledger) {
+    pub(super) async fn end(self, pair: &ClusterPair, ledger: &mut SwitchLedger) {
         let commits = pair.bed.chance(600);
         // The commit may take effect even without a response, so the record may become visible from
         // here on.
@@ -113,22 +145,22 @@ impl Transaction {
                 .retain(|key| Some(key) != self.record.key.as_ref());
         }
         let ending = async {
-            let coordinator = coordinator(pair, &self.producer.within).await?;
+            let coordinator = connect_to_coordinator(pair, &self.producer.config).await?;
             coordinator
                 .end_transaction(&self.producer, commits)
                 .await?
-                .told
+                .body
                 .ok()
         };
         let has_ended = matches!(
             timeout(&pair.bed.rt, REQUEST_TIMEOUT, ending).await,
             Ok(Some(_))
         );
-        pair.bed.tell(format!(
+        pair.bed.log_step(format!(
             "end the transaction: commits {commits}, succeeds {has_ended}"
         ));
         if commits && has_ended {
-            ledger.acknowledge(&self.at, self.record);
+            ledger.acknowledge(&self.partition, self.record);
         }
     }
 }
@@ -137,14 +169,14 @@ impl Transaction {
 /// ledger.
 ///
 /// # Panics
-/// If that takes longer than [`PATIENCE`].
-async fn write_all/*>write_until_acknowledged*/(
-    pair: &Pair,
-    ledger: &mut Ledger,
+/// If that takes longer than [`UNAVAILABILITY_MAX`].
+async fn write_until_acknowledged(
+    pair: &ClusterPair,
+    ledger: &mut SwitchLedger,
     partition: &TopicPartition,
     mut records: Vec<OwnedRecord>,
 ) {
-    let deadline = pair.bed.rt.now() + PATIENCE;
+    let deadline = pair.bed.rt.now() + UNAVAILABILITY_MAX;
     while produce(pair, pair.primary, partition, &mut records, None)
         .await
         .is_none()
@@ -162,7 +194,7 @@ async fn write_all/*>write_until_acknowledged*/(
 
 /// Returns a record with a random key and the current time. Its offset is set when it is
 /// acknowledged.
-fn unique_record(pair: &Pair) -> OwnedRecord {
+fn unique_record(pair: &ClusterPair) -> OwnedRecord {
     let id = format!("{:016x}", pair.bed.rt.random());
     OwnedRecord {
         offset: Offset(0),
@@ -176,26 +208,26 @@ fn unique_record(pair: &Pair) -> OwnedRecord {
 /// Sends one batch to a random node of a cluster, and sets the records' offsets. Follows one leader
 /// hint. Returns `None` if the outcome is unknown.
 async fn produce(
-    pair: &Pair,
-    side: Side,
+    pair: &ClusterPair,
+    side: ClusterSide,
     target: &TopicPartition,
     records: &mut [OwnedRecord],
-    producer: Option<&Producer>,
+    producer: Option<&ProducerSession>,
 ) -> Option<()> {
     let rt = &pair.bed.rt;
     let node = pair.bed.pick(pair.nodes(side))?;
     let partition = Partition {
-        name: known_topic(&target.topic),
+        name: static_topic_name(&target.topic),
         topic: node
             .broker(0)?
             .image(|image| Some(image.topic_named(&target.topic)?.id))?,
         index: target.partition.0,
     };
-    let request = Produce {
+    let request = ProduceParams {
         acks: Acks::All,
         timeout: REQUEST_TIMEOUT,
-        within: producer.map(|producer| producer.within.clone()),
-        batches: vec![(partition, batch(records, producer))],
+        transaction: producer.map(|producer| producer.config.clone()),
+        batches: vec![(partition, build_batch(records, producer))],
     };
     let send = async |address| {
         Some(
@@ -204,7 +236,7 @@ async fn produce(
                 .ok()?
                 .produce(&request)
                 .await?
-                .told[0],
+                .body[0],
         )
     };
     let sending = async {
@@ -225,10 +257,10 @@ async fn produce(
 }
 
 /// Encodes records as one batch, which is transactional if there is a `producer`.
-fn batch/*>build_batch*/(records: &[OwnedRecord], producer: Option<&Producer>) -> Bytes {
+fn build_batch(records: &[OwnedRecord], producer: Option<&ProducerSession>) -> Bytes {
     let mut batch = BatchBuilder::new(Codec::None);
     if let Some(producer) = producer {
-        batch.transactional().producer(ProducerState {
+        batch.transactional().producer(BatchProducer {
             id: producer.id,
             epoch: producer.epoch,
             base_sequence: 0,
@@ -249,13 +281,16 @@ fn batch/*>build_batch*/(records: &[OwnedRecord], producer: Option<&Producer>) -
 
 /// Connects to a transaction's coordinator at the primary. The first lookup creates the
 /// coordinator's topic, so this repeats the lookup until it succeeds.
-async fn coordinator/*>connect_to_coordinator*/(pair: &Pair, config: &Transactional) -> Option<Connection> {
+async fn connect_to_coordinator(
+    pair: &ClusterPair,
+    config: &TransactionConfig,
+) -> Option<Connection> {
     let node = pair.bed.pick(pair.nodes(pair.primary))?;
     let connection = Connection::open(&pair.bed.rt, node.address()).await.ok()?;
     loop {
         let response = connection.find_transaction_coordinator(&config.id).await?;
         pair.bed.sleep_ms(50).await;
-        if let Ok(address) = response.told {
+        if let Ok(address) = response.body {
             return Connection::open(&pair.bed.rt, address).await.ok();
         }
     }

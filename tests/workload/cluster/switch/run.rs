@@ -1,17 +1,17 @@
 //! Runs one seed, from the forming of both clusters to the last check.
 
 use corelog_sim::Sim;
-use corelog_simkafka::Switch;
+use corelog_simkafka::SwitchSubcommand;
 
-use super::operator::{Operator, SwitchCounts};
-use super::pair::{Pair, Side};
-use super::steps::Scene;
+use super::operator::{SwitchCounts, SwitchOperator};
+use super::pair::{ClusterPair, ClusterSide};
+use super::steps::SwitchScenario;
 use crate::cluster::logging;
-use crate::cluster::testbed::Harm;
+use crate::cluster::testbed::FaultCounts;
 
 /// The wait before the last check. It is longer than a round of the mirror, which must change
 /// nothing at the new primary.
-const AFTERMATH_MS/*>FINAL_WAIT_MS*/: u64 = 6000;
+const FINAL_WAIT_MS: u64 = 6000;
 
 /// The results of one seed of the workload `switch`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,7 +19,7 @@ pub struct SwitchReport {
     /// The hash of the simulation's trace, which is equal in each replay of a seed.
     pub trace_hash: u64,
     /// The counts of the injected faults.
-    pub harm/*>faults*/: Harm,
+    pub faults: FaultCounts,
     pub commands: SwitchCounts,
     /// The number of records in the ledger at the end.
     pub acknowledged: u64,
@@ -30,21 +30,21 @@ pub struct SwitchReport {
 /// # Panics
 /// If a property does not hold. The message lists all steps that were taken.
 pub fn switches(seed: u64) -> SwitchReport {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
-    let _logging = logging::if_asked(&sim);
-    let pair = Pair::draw(&sim);
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
+    let _logging = logging::init_from_env(&sim);
+    let pair = ClusterPair::random(&sim);
     let bed = pair.bed.clone();
-    let mut operator = Operator {
-        scenario: Scene::draw(pair),
+    let mut operator = SwitchOperator {
+        scenario: SwitchScenario::random(pair),
         counts: SwitchCounts::default(),
     };
     bed.run(async move {
         switch_repeatedly(&mut operator).await;
-        let Scene { pair, ledger, .. } = &operator.scenario;
+        let SwitchScenario { pair, ledger, .. } = &operator.scenario;
         let partitions = ledger.topics.values().flat_map(|topic| &topic.partitions);
         SwitchReport {
             trace_hash: sim.trace_hash(),
-            harm: pair.bed.harm.with(|counts| *counts),
+            faults: pair.bed.fault_counts.with(|counts| *counts),
             commands: operator.counts,
             acknowledged: partitions
                 .map(|partition| partition.records.len() as u64)
@@ -55,9 +55,9 @@ pub fn switches(seed: u64) -> SwitchReport {
 
 /// Forms both clusters, runs two to four switches with random steps between them, and checks the
 /// last primary.
-async fn switch_repeatedly(operator: &mut Operator) {
+async fn switch_repeatedly(operator: &mut SwitchOperator) {
     let bed = operator.scenario.pair.bed.clone();
-    operator.scenario.pair.form().await;
+    operator.scenario.pair.form_clusters().await;
     operator.scenario.populate().await;
     operator.scenario.pair.start_mirror();
     bed.sleep_ms(bed.below(6000)).await;
@@ -67,13 +67,15 @@ async fn switch_repeatedly(operator: &mut Operator) {
             operator.scenario.lift_retention().await;
         }
         let switch = match operator.scenario.pair.primary {
-            Side::Destination => Switch::Failback,
-            Side::Source if bed.chance(300) => Switch::Failover,
-            Side::Source if switches_left == 0 && bed.chance(500) => Switch::Promote,
-            Side::Source => Switch::PromoteReverse,
+            ClusterSide::Destination => SwitchSubcommand::Failback,
+            ClusterSide::Source if bed.chance(300) => SwitchSubcommand::Failover,
+            ClusterSide::Source if switches_left == 0 && bed.chance(500) => {
+                SwitchSubcommand::Promote
+            }
+            ClusterSide::Source => SwitchSubcommand::PromoteReverse,
         };
-        if switch != Switch::Failover {
-            operator.switch(switch).await;
+        if switch != SwitchSubcommand::Failover {
+            operator.run_planned_switch(switch).await;
             continue;
         }
         operator.fail_over().await;
@@ -81,9 +83,9 @@ async fn switch_repeatedly(operator: &mut Operator) {
         if bed.chance(500) {
             operator.scenario.outlast_retention().await;
         }
-        operator.reverse().await;
+        operator.start_reverse_mirroring().await;
     }
     operator.scenario.take_steps(2).await;
-    bed.sleep_ms(AFTERMATH_MS).await;
-    operator.check("in the end", |_| false).await;
+    bed.sleep_ms(FINAL_WAIT_MS).await;
+    operator.check_primary("in the end", |_| false).await;
 }

@@ -4,21 +4,23 @@ use std::ops::RangeInclusive;
 
 use corelog_base::{Offset, PartitionIndex};
 use corelog_client::{ConfigChange, NewTopic, TopicPartition};
-use corelog_simkafka::AdminRequest;
+use corelog_simkafka::AdminChange;
 
-use super::ledger::{ExpectedPartition, ExpectedTopic, GROUPS, Ledger, TOPICS, known_topic};
-use super::pair::{Pair, Side};
-use super::producer::{self, Transaction};
+use super::ledger::{
+    ExpectedPartition, ExpectedTopic, GROUPS, SwitchLedger, TOPICS, static_topic_name,
+};
+use super::pair::{ClusterPair, ClusterSide};
+use super::producer::{self, OpenTransaction};
 
 /// The settings of a topic that keeps all records.
-const KEPT/*>UNLIMITED_SETTINGS*/: &str = "cleanup.policy=delete retention.ms=-1";
+const UNLIMITED_SETTINGS: &str = "cleanup.policy=delete retention.ms=-1";
 /// The settings of a topic whose records expire within seconds.
-const EXPIRING/*>EXPIRING_SETTINGS*/: &str = "cleanup.policy=delete retention.ms=4000 segment.ms=1000";
+const EXPIRING_SETTINGS: &str = "cleanup.policy=delete retention.ms=4000 segment.ms=1000";
 /// The settings of a compacted topic whose tombstones expire within seconds.
-const TABLE/*>COMPACTED_SETTINGS*/: &str =
+const COMPACTED_SETTINGS: &str =
     "cleanup.policy=compact delete.retention.ms=8000 segment.ms=1000 min.cleanable.dirty.ratio=0";
-/// The topic settings and values from which [`Step::Alter`] chooses.
-const CHANGES/*>SETTING_CHANGES*/: [(&str, &str); 10] = [
+/// The topic settings and values from which [`SwitchStep::Alter`] chooses.
+const SETTING_CHANGES: [(&str, &str); 10] = [
     ("retention.ms", "-1"),
     ("retention.ms", "4000"),
     ("retention.ms", "3600000"),
@@ -30,12 +32,12 @@ const CHANGES/*>SETTING_CHANGES*/: [(&str, &str); 10] = [
     ("min.compaction.lag.ms", "2000"),
     ("segment.ms", "1500"),
 ];
-/// The number of topics at which [`Step::CreateTopic`] creates no more.
+/// The number of topics at which [`SwitchStep::CreateTopic`] creates no more.
 const TOPIC_COUNT_MAX: usize = 3;
 
 /// A kind of action or fault that may happen between two switches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step/*>SwitchStep*/ {
+pub(super) enum SwitchStep {
     /// Writes a batch to each partition.
     Write,
     /// Begins a transaction, or ends the open one.
@@ -60,56 +62,64 @@ pub(super) enum Step/*>SwitchStep*/ {
 }
 
 /// The state of one run: both clusters, the steps that may be taken, and what clients expect.
-pub(super) struct Scene/*>SwitchScenario*/ {
-    pub pair: Pair,
-    pub ledger: Ledger,
+pub(super) struct SwitchScenario {
+    pub pair: ClusterPair,
+    pub ledger: SwitchLedger,
     /// The kinds of steps that this seed takes. With few kinds, each is tested more deeply.
-    steps/*>enabled_steps*/: Vec<Step>,
-    transaction: Option<Transaction>,
+    enabled_steps: Vec<SwitchStep>,
+    transaction: Option<OpenTransaction>,
 }
 
-impl Scene {
+impl SwitchScenario {
     /// Creates a scenario with a random subset of the steps. Writes and commits are always enabled.
-    pub(super) fn draw/*>random*/(pair: Pair) -> Self {
+    pub(super) fn random(pair: ClusterPair) -> Self {
         let mut steps = vec![
-            Step::Transact,
-            Step::Commit,
-            Step::DeleteOffsets,
-            Step::UseStandby,
-            Step::Alter,
-            Step::DeleteRecords,
-            Step::AddPartition,
-            Step::CreateTopic,
-            Step::DeleteTopic,
-            Step::RestartMirror,
-            Step::Outage,
-            Step::HarmNode,
+            SwitchStep::Transact,
+            SwitchStep::Commit,
+            SwitchStep::DeleteOffsets,
+            SwitchStep::UseStandby,
+            SwitchStep::Alter,
+            SwitchStep::DeleteRecords,
+            SwitchStep::AddPartition,
+            SwitchStep::CreateTopic,
+            SwitchStep::DeleteTopic,
+            SwitchStep::RestartMirror,
+            SwitchStep::Outage,
+            SwitchStep::HarmNode,
         ];
         steps.retain(|_| pair.bed.chance(500));
-        steps.extend([Step::Write, Step::Commit]);
-        pair.bed.tell(format!("{steps:?}"));
+        steps.extend([SwitchStep::Write, SwitchStep::Commit]);
+        pair.bed.log_step(format!("{steps:?}"));
         Self {
             pair,
-            ledger: Ledger::default(),
-            steps,
+            ledger: SwitchLedger::default(),
+            enabled_steps: steps,
             transaction: None,
         }
     }
 
     /// Returns whether this seed takes steps of this kind.
-    pub(super) fn has/*>is_enabled*/(&self, step: Step) -> bool {
-        self.steps.contains(&step)
+    pub(super) fn is_enabled(&self, step: SwitchStep) -> bool {
+        self.enabled_steps.contains(&step)
     }
 
     /// Creates two topics with records and committed offsets. The first topic is never deleted, so
     /// there is always something to switch.
     pub(super) async fn populate(&mut self) {
         let bed = self.pair.bed.clone();
-        self.create(TOPICS[0], bed.one_of([KEPT, EXPIRING, EXPIRING]))
-            .await;
-        self.create(TOPICS[1], TABLE).await;
-        for step in [Step::Write, Step::Write, Step::Commit, Step::Commit] {
-            self.take(step).await;
+        self.create_topic(
+            TOPICS[0],
+            bed.one_of([UNLIMITED_SETTINGS, EXPIRING_SETTINGS, EXPIRING_SETTINGS]),
+        )
+        .await;
+        self.create_topic(TOPICS[1], COMPACTED_SETTINGS).await;
+        for step in [
+            SwitchStep::Write,
+            SwitchStep::Write,
+            SwitchStep::Commit,
+            SwitchStep::Commit,
+        ] {
+            self.take_step(step).await;
         }
     }
 
@@ -118,9 +128,9 @@ impl Scene {
     pub(super) async fn take_steps(&mut self, count: u64) {
         let bed = self.pair.bed.clone();
         for _ in 0..count {
-            bed.rt.sleep(bed.any_time(4000)).await;
-            let step = bed.pick(&self.steps).expect("each seed writes");
-            self.take(step).await;
+            bed.rt.sleep(bed.random_duration(4000)).await;
+            let step = bed.pick(&self.enabled_steps).expect("each seed writes");
+            self.take_step(step).await;
         }
     }
 
@@ -128,7 +138,7 @@ impl Scene {
     /// removed the tombstones.
     pub(super) async fn outlast_retention(&mut self) {
         for partition in self.partitions() {
-            producer::delete_key(&self.pair, &mut self.ledger, &partition).await;
+            producer::delete_oldest_key(&self.pair, &mut self.ledger, &partition).await;
         }
         for _ in 0..self.pair.bed.one_of([2, 7, 7]) {
             self.pair.bed.sleep_ms(2500).await;
@@ -140,17 +150,17 @@ impl Scene {
 
     /// Makes the retention of the first topic unlimited.
     pub(super) async fn lift_retention(&mut self) {
-        self.alter(TOPICS[0], "retention.ms", "-1").await;
+        self.alter_setting(TOPICS[0], "retention.ms", "-1").await;
     }
 
     /// Adds a second partition to a topic at the primary, unless it has two.
     pub(super) async fn add_partition(&mut self, topic: &'static str) {
         self.ledger
-            .topic(topic)
+            .topic_mut(topic)
             .partitions
             .resize_with(2, Default::default);
         self.pair
-            .send(self.pair.primary, AdminRequest::SetPartitionCount(topic, 2))
+            .send(self.pair.primary, AdminChange::SetPartitionCount(topic, 2))
             .await;
     }
 
@@ -159,7 +169,7 @@ impl Scene {
         self.transaction = None;
     }
 
-    pub(super) fn any_partition/*>random_partition*/(&self) -> TopicPartition {
+    pub(super) fn random_partition(&self) -> TopicPartition {
         self.pair
             .bed
             .pick(&self.partitions())
@@ -167,9 +177,9 @@ impl Scene {
     }
 
     /// Injects a short fault into a random node, and notes that the mirror may fall behind.
-    pub(super) fn harm_node/*>inject_node_fault*/(&mut self) {
-        self.ledger.note_outage();
-        self.pair.harm_node();
+    pub(super) fn inject_node_fault(&mut self) {
+        self.ledger.note_mirror_outage();
+        self.pair.inject_node_fault();
     }
 
     /// Returns all partitions of the topics in the ledger.
@@ -184,85 +194,101 @@ impl Scene {
 
     /// Takes one step, on a random partition or topic if it needs one. Skips a step that doesn't
     /// apply.
-    async fn take/*>take_step*/(&mut self, step: Step) {
+    async fn take_step(&mut self, step: SwitchStep) {
         let bed = self.pair.bed.clone();
         let primary = self.pair.primary;
-        let partition = self.any_partition();
-        let topic = known_topic(&partition.topic);
+        let partition = self.random_partition();
+        let topic = static_topic_name(&partition.topic);
         match step {
-            Step::Write => {
+            SwitchStep::Write => {
                 for partition in self.partitions() {
-                    producer::write(&self.pair, &mut self.ledger, &partition).await;
+                    producer::write_shared_keys(&self.pair, &mut self.ledger, &partition).await;
                 }
             }
-            Step::Transact => match self.transaction.take() {
+            SwitchStep::Transact => match self.transaction.take() {
                 Some(open) => open.end(&self.pair, &mut self.ledger).await,
                 None => {
-                    self.transaction = Transaction::begin(&self.pair, &mut self.ledger, partition).await
+                    self.transaction =
+                        OpenTransaction::begin(&self.pair, &mut self.ledger, partition).await
                 }
             },
-            Step::Commit => {
-                let ExpectedPartition { start, end, .. } = *self.ledger.partition(&partition);
-                self.commit(primary, partition, start..=end).await;
+            SwitchStep::Commit => {
+                let ExpectedPartition { start, end, .. } = *self.ledger.partition_mut(&partition);
+                self.commit_random_offset(primary, partition, start..=end)
+                    .await;
             }
-            Step::DeleteOffsets => self.delete_offsets(primary, partition).await,
-            Step::UseStandby => self.use_standby(partition).await,
-            Step::Alter => {
-                let (key, value) = bed.one_of(CHANGES);
-                self.alter(topic, key, value).await;
+            SwitchStep::DeleteOffsets => self.delete_offsets(primary, partition).await,
+            SwitchStep::UseStandby => self.change_standby_offsets(partition).await,
+            SwitchStep::Alter => {
+                let (key, value) = bed.one_of(SETTING_CHANGES);
+                self.alter_setting(topic, key, value).await;
             }
-            Step::DeleteRecords if self.ledger.topic(topic).has_policy("delete") => {
-                let expected = self.ledger.partition(&partition);
+            SwitchStep::DeleteRecords
+                if self.ledger.topic_mut(topic).has_cleanup_policy("delete") =>
+            {
+                let expected = self.ledger.partition_mut(&partition);
                 let before = Offset(bed.below(expected.end.0 as u64 + 1) as i64);
                 expected.start = expected.start.max(before);
                 self.pair
-                    .send(primary, AdminRequest::DeleteRecords(partition, before))
+                    .send(primary, AdminChange::DeleteRecords(partition, before))
                     .await;
             }
-            Step::AddPartition => self.add_partition(topic).await,
-            Step::CreateTopic if self.ledger.topics.len() < TOPIC_COUNT_MAX => {
-                self.create_any().await
+            SwitchStep::AddPartition => self.add_partition(topic).await,
+            SwitchStep::CreateTopic if self.ledger.topics.len() < TOPIC_COUNT_MAX => {
+                self.create_random_topic().await
             }
-            Step::DeleteTopic if topic != TOPICS[0] => {
+            SwitchStep::DeleteTopic if topic != TOPICS[0] => {
                 self.abandon_transaction();
                 self.ledger.remove_topic(topic);
                 self.ledger.obstacles.insert(topic);
-                if self.ledger.namesakes.remove(topic) && primary == Side::Destination {
-                    self.ledger.strays.insert(topic);
+                if self.ledger.conflicting_names.remove(topic)
+                    && primary == ClusterSide::Destination
+                {
+                    self.ledger.abandoned_topics.insert(topic);
                 }
                 self.pair
-                    .send(primary, AdminRequest::DeleteTopic(topic))
+                    .send(primary, AdminChange::DeleteTopic(topic))
                     .await;
             }
-            Step::RestartMirror => {
+            SwitchStep::RestartMirror => {
                 self.pair.kill_mirror();
                 self.pair.start_mirror();
             }
             // The outage takes steps itself, and a recursive future must be boxed.
-            Step::Outage => Box::pin(self.outage()).await,
-            Step::HarmNode => self.harm_node(),
-            Step::DeleteRecords | Step::CreateTopic | Step::DeleteTopic => {}
+            SwitchStep::Outage => Box::pin(self.run_mirror_outage()).await,
+            SwitchStep::HarmNode => self.inject_node_fault(),
+            SwitchStep::DeleteRecords | SwitchStep::CreateTopic | SwitchStep::DeleteTopic => {}
         }
     }
 
     /// Stops the mirror while other steps, retention and compaction go on, and then starts it
     /// again. A seed has at most one outage, because it is slow to simulate.
-    async fn outage/*>run_mirror_outage*/(&mut self) {
-        self.steps.retain(|step| *step != Step::Outage);
+    async fn run_mirror_outage(&mut self) {
+        self.enabled_steps
+            .retain(|step| *step != SwitchStep::Outage);
         self.pair.kill_mirror();
         for _ in 0..3 {
-            let step = self.pair.bed.pick(&self.steps).expect("each seed writes");
-            if step != Step::RestartMirror {
-                self.take(step).await;
+            let step = self
+                .pair
+                .bed
+                .pick(&self.enabled_steps)
+                .expect("each seed writes");
+            if step != SwitchStep::RestartMirror {
+                self.take_step(step).await;
             }
         }
         self.outlast_retention().await;
-        self.ledger.note_outage();
+        self.ledger.note_mirror_outage();
         self.pair.start_mirror();
     }
 
     /// Commits an offset within `range` for a random group, and enters it in the ledger.
-    async fn commit/*>commit_random_offset*/(&mut self, side: Side, partition: TopicPartition, range: RangeInclusive<Offset>) {
+    async fn commit_random_offset(
+        &mut self,
+        side: ClusterSide,
+        partition: TopicPartition,
+        range: RangeInclusive<Offset>,
+    ) {
         let (start, end) = range.into_inner();
         let bed = &self.pair.bed;
         let group = bed.one_of(GROUPS);
@@ -279,12 +305,12 @@ impl Scene {
         };
         offsets.insert((group, partition.clone()), commit.clone());
         self.pair
-            .send(side, AdminRequest::Commit(group, partition, commit))
+            .send(side, AdminChange::CommitOffset(group, partition, commit))
             .await;
     }
 
     /// Deletes a random group in one cluster, or only its offset for `partition`.
-    async fn delete_offsets(&mut self, side: Side, partition: TopicPartition) {
+    async fn delete_offsets(&mut self, side: ClusterSide, partition: TopicPartition) {
         let group = self.pair.bed.one_of(GROUPS);
         let offsets = if side == self.pair.primary {
             &mut self.ledger.offsets
@@ -293,71 +319,76 @@ impl Scene {
         };
         let request = if self.pair.bed.chance(600) {
             offsets.retain(|(owner, _), _| *owner != group);
-            AdminRequest::DeleteGroup(group)
+            AdminChange::DeleteGroup(group)
         } else {
             offsets.remove(&(group, partition.clone()));
-            AdminRequest::DeleteOffset(group, partition)
+            AdminChange::DeleteOffset(group, partition)
         };
         self.pair.send(side, request).await;
     }
 
     /// Commits or deletes a group's offsets at the standby, if the standby has this partition.
-    async fn use_standby/*>change_standby_offsets*/(&mut self, partition: TopicPartition) {
+    async fn change_standby_offsets(&mut self, partition: TopicPartition) {
         let Some(standby) = self.pair.standby() else {
             return;
         };
-        let view = self.pair.view(standby).await;
+        let view = self.pair.read_view(standby).await;
         let topic = view.topics.get(&partition.topic);
-        let Some(log) = topic.and_then(|topic| topic.partitions.get(partition.partition.0 as usize))
+        let Some(log) =
+            topic.and_then(|topic| topic.partitions.get(partition.partition.0 as usize))
         else {
             return;
         };
         if self.pair.bed.chance(600) {
-            self.commit(standby, partition, log.start..=log.end).await;
+            self.commit_random_offset(standby, partition, log.start..=log.end)
+                .await;
         } else {
             self.delete_offsets(standby, partition).await;
         }
     }
 
     /// Changes a topic's setting at the primary and in the ledger.
-    async fn alter/*>alter_setting*/(&mut self, topic: &'static str, key: &str, value: &str) {
+    async fn alter_setting(&mut self, topic: &'static str, key: &str, value: &str) {
         let change = ConfigChange::Set(key.into(), value.into());
         self.pair
-            .send(self.pair.primary, AdminRequest::Alter(topic, change))
+            .send(
+                self.pair.primary,
+                AdminChange::AlterTopicConfig(topic, change),
+            )
             .await;
-        self.ledger.apply_settings(self.pair.bed.rt.wall());
+        self.ledger.note_possible_cleanup(self.pair.bed.rt.wall());
         self.ledger
-            .topic(topic)
+            .topic_mut(topic)
             .settings
             .insert(key.into(), value.into());
     }
 
     /// Creates a topic with a random name and settings, unless the name is in use. The name may be
     /// that of a deleted topic, or of an ordinary topic at the standby.
-    async fn create_any/*>create_random_topic*/(&mut self) {
+    async fn create_random_topic(&mut self) {
         let bed = self.pair.bed.clone();
         let name = bed.one_of(TOPICS);
-        if self.ledger.topics.contains_key(name) || self.ledger.strays.contains(name) {
+        if self.ledger.topics.contains_key(name) || self.ledger.abandoned_topics.contains(name) {
             return;
         }
-        let settings = bed.one_of([KEPT, EXPIRING, TABLE]);
-        if self.pair.primary == Side::Destination {
+        let settings = bed.one_of([UNLIMITED_SETTINGS, EXPIRING_SETTINGS, COMPACTED_SETTINGS]);
+        if self.pair.primary == ClusterSide::Destination {
             self.ledger.obstacles.insert(name);
         } else if bed.chance(250) {
             self.ledger.obstacles.insert(name);
-            self.ledger.namesakes.insert(name);
+            self.ledger.conflicting_names.insert(name);
             self.pair
                 .send(
-                    Side::Destination,
-                    AdminRequest::CreateTopic(new_topic(name, settings)),
+                    ClusterSide::Destination,
+                    AdminChange::CreateTopic(new_topic(name, settings)),
                 )
                 .await;
         }
-        self.create(name, settings).await;
+        self.create_topic(name, settings).await;
     }
 
     /// Creates a topic at the primary and in the ledger, and writes its first record.
-    async fn create/*>create_topic*/(&mut self, name: &'static str, settings: &str) {
+    async fn create_topic(&mut self, name: &'static str, settings: &str) {
         let topic = new_topic(name, settings);
         let expected = ExpectedTopic {
             settings: topic.configs.iter().cloned().collect(),
@@ -365,7 +396,7 @@ impl Scene {
             ..Default::default()
         };
         self.pair
-            .send(self.pair.primary, AdminRequest::CreateTopic(topic))
+            .send(self.pair.primary, AdminChange::CreateTopic(topic))
             .await;
         self.ledger.topics.insert(name, expected);
         producer::write_unique(

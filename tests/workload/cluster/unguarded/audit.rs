@@ -8,105 +8,125 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corelog_base::NodeId;
-use corelog_sim::Removal;
+use corelog_sim::FileRemoval;
 
-use super::ledger::{Claim, Nodes, Partition};
-use super::marks::{Marks, RecordId, files_of, in_file, in_journals, topic_folder};
-use super::scene::Scene;
-use super::topics::Topic;
-use crate::cluster::node::Node;
+use super::ledger::{NodeSet, RecordClaim, TrackedPartition};
+use super::marks::{RecordId, RecordIds, find_in_file, find_in_journals, topic_dir, topic_files};
+use super::scenario::UnguardedScenario;
+use super::topics::WorkloadTopic;
+use crate::cluster::node::ClusterNode;
 
 /// The records on one disk, grouped by the kind of file that holds them.
 #[derive(Default)]
-struct Holdings/*>DiskRecords*/ {
+struct DiskRecords {
     /// The records in live entries of the journals.
-    journals: Marks,
+    journals: RecordIds,
     /// The records in the segments of the current logs.
-    segments: Marks,
+    segments: RecordIds,
     /// The records in maps, which store the tails of segments. A map also has earlier tails, which
     /// are in the segment by now.
-    maps: Marks,
+    maps: RecordIds,
     /// The records in logs that were set aside.
-    aside/*>set_aside*/: Marks,
+    set_aside: RecordIds,
     /// The records in other files, such as a log that is still being copied. They support no claim.
-    arriving/*>incoming*/: Marks,
+    incoming: RecordIds,
 }
 
-impl Holdings {
+impl DiskRecords {
     /// Scans the journals and topic files on a node's disk for records.
-    fn of/*>scan*/(scenario: &Scene, node: &Node) -> Self {
+    fn scan(scenario: &UnguardedScenario, node: &ClusterNode) -> Self {
         let mut records = Self {
-            journals: in_journals(node, scenario.seed),
+            journals: find_in_journals(node, scenario.seed),
             ..Self::default()
         };
-        let topics = Topic::ALL.into_iter();
-        for file in topics.flat_map(|topic| files_of(&node.host, scenario.key(topic).topic)) {
+        let topics = WorkloadTopic::ALL.into_iter();
+        for file in
+            topics.flat_map(|topic| topic_files(&node.host, scenario.partition_key(topic).topic))
+        {
             let extension = |path: &Path| Some(path.extension()?.to_str()?.to_owned());
             let dir_extension = file.path.parent().and_then(extension);
             let file_extension = extension(&file.path);
             let marks = match (dir_extension.as_deref(), file_extension.as_deref()) {
                 (None, Some("log")) => &mut records.segments,
                 (None, Some("map")) => &mut records.maps,
-                (Some(suffix), Some("log")) if suffix != "next" => &mut records.aside,
-                _ => &mut records.arriving,
+                (Some(suffix), Some("log")) if suffix != "next" => &mut records.set_aside,
+                _ => &mut records.incoming,
             };
-            marks.extend(in_file(&file));
+            marks.extend(find_in_file(&file));
         }
         records
     }
 
     /// Returns whether any file on the disk holds the record.
-    fn has/*>contains*/(&self, id: RecordId) -> bool {
+    fn contains(&self, id: RecordId) -> bool {
         let locations = [
             &self.journals,
             &self.segments,
             &self.maps,
-            &self.aside,
-            &self.arriving,
+            &self.set_aside,
+            &self.incoming,
         ];
         locations.iter().any(|marks| marks.contains(&id))
     }
 
     /// Returns the strongest claim for a record that this disk of `node` supports by itself.
-    fn supports/*>supported_claim*/(&self, id: RecordId, node: NodeId, partition: &Partition) -> Claim {
+    fn supported_claim(
+        &self,
+        id: RecordId,
+        node: NodeId,
+        partition: &TrackedPartition,
+    ) -> RecordClaim {
         if partition
             .quorum
-            .rotten
+            .corrupt_records
             .get(&id)
             .is_some_and(|nodes| nodes.contains(&node))
         {
-            return Claim::Nothing;
+            return RecordClaim::Nothing;
         }
-        let is_in_journal = self.journals.contains(&id) && !partition.unlinked.contains_key(&node);
+        let is_in_journal =
+            self.journals.contains(&id) && !partition.unlinked_writers.contains_key(&node);
         let is_in_log = is_in_journal || self.segments.contains(&id);
         let is_intact = !partition.quorum.corrupt.contains(&node);
         let is_served = is_intact && (is_in_log || self.maps.contains(&id));
         let assignment = &partition.assignment;
         match (assignment.target.contains(&node), is_served) {
-            (true, true) => Claim::Served,
-            (true, false) if is_in_log || self.aside.contains(&id) => Claim::Kept,
-            (false, true) if assignment.members.contains(&node) => Claim::UntilMoved,
-            _ => Claim::Nothing,
+            (true, true) => RecordClaim::Served,
+            (true, false) if is_in_log || self.set_aside.contains(&id) => RecordClaim::OnDisk,
+            (false, true) if assignment.members.contains(&node) => RecordClaim::ServedUntilMoved,
+            _ => RecordClaim::Nothing,
         }
     }
 }
 
 /// The records on each node's disk.
-type Disks/*>RecordsByNode*/ = BTreeMap<NodeId, Holdings>;
+type RecordsByNode = BTreeMap<NodeId, DiskRecords>;
 
 /// Scans the disks of all nodes, and returns their records.
 ///
 /// # Panics
 /// If a record that is owed is on no disk.
-fn check_disks/*>scan_and_check_disks*/(scenario: &Scene) -> Disks {
-    scenario.look();
+fn scan_and_check_disks(scenario: &UnguardedScenario) -> RecordsByNode {
+    scenario.update_ledger();
     let nodes = scenario.nodes.iter();
-    let disks: Disks = nodes.map(|node| (node.id, Holdings::of(scenario, node))).collect();
-    for topic in Topic::ALL {
-        let mut missing = scenario.ledger.with(|ledger| ledger.owed(topic, Claim::Kept));
-        missing.retain(|id| !disks.values().any(|disk| disk.has(*id)));
-        let describe = || scenario.ledger.with(|ledger| ledger.describe(&missing));
-        assert!(missing.is_empty(), "destroyed: {} are on no disk", describe());
+    let disks: RecordsByNode = nodes
+        .map(|node| (node.id, DiskRecords::scan(scenario, node)))
+        .collect();
+    for topic in WorkloadTopic::ALL {
+        let mut missing = scenario
+            .ledger
+            .with(|ledger| ledger.owed_records(topic, RecordClaim::OnDisk));
+        missing.retain(|id| !disks.values().any(|disk| disk.contains(*id)));
+        let describe = || {
+            scenario
+                .ledger
+                .with(|ledger| ledger.describe_records(&missing))
+        };
+        assert!(
+            missing.is_empty(),
+            "destroyed: {} are on no disk",
+            describe()
+        );
     }
     disks
 }
@@ -115,26 +135,27 @@ fn check_disks/*>scan_and_check_disks*/(scenario: &Scene) -> Disks {
 ///
 /// # Panics
 /// If a record that is owed is on no disk.
-pub(super) fn check/*>check_nothing_destroyed*/(scenario: &Scene) {
-    check_disks(scenario);
+pub(super) fn check_nothing_destroyed(scenario: &UnguardedScenario) {
+    scan_and_check_disks(scenario);
 }
 
 /// Lowers the claim of each record of `topics` to the strongest that one of `disks` supports.
-fn weaken/*>weaken_claims*/(scenario: &Scene, topics: &[Topic], disks: &Disks) {
-    scenario.doubt_health();
+fn weaken_claims(scenario: &UnguardedScenario, topics: &[WorkloadTopic], disks: &RecordsByNode) {
+    scenario.reset_healthy_since();
     scenario.ledger.with(|ledger| {
         // Unacknowledged records may have been committed on exactly the disks that are gone.
-        ledger.release(|record| topics.contains(&record.topic) && record.offset.is_none());
+        ledger.release_claims(|record| topics.contains(&record.topic) && record.offset.is_none());
         for topic in topics {
-            let partition = ledger.of(*topic).clone();
-            for id in ledger.owed(*topic, Claim::Kept) {
-                let support =
-                    |(node, disk): (&NodeId, &Holdings)| disk.supports(id, *node, &partition);
+            let partition = ledger.partition_mut(*topic).clone();
+            for id in ledger.owed_records(*topic, RecordClaim::OnDisk) {
+                let support = |(node, disk): (&NodeId, &DiskRecords)| {
+                    disk.supported_claim(id, *node, &partition)
+                };
                 let claim = disks.iter().map(support).max();
-                ledger.weaken(id, claim.unwrap_or(Claim::Nothing));
+                ledger.weaken_claim(id, claim.unwrap_or(RecordClaim::Nothing));
             }
         }
-        ledger.judge_quorums();
+        ledger.note_lost_quorums();
     });
 }
 
@@ -143,11 +164,15 @@ fn weaken/*>weaken_claims*/(scenario: &Scene, topics: &[Topic], disks: &Disks) {
 ///
 /// # Panics
 /// If corelog had already destroyed an owed record.
-pub(super) fn destroy/*>apply_damage*/(scenario: &Scene, node: &Node, inflict: impl FnOnce()) {
-    let mut disks = check_disks(scenario);
+pub(super) fn apply_damage(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    inflict: impl FnOnce(),
+) {
+    let mut disks = scan_and_check_disks(scenario);
     inflict();
-    disks.insert(node.id, Holdings::of(scenario, node));
-    weaken(scenario, &Topic::ALL, &disks);
+    disks.insert(node.id, DiskRecords::scan(scenario, node));
+    weaken_claims(scenario, &WorkloadTopic::ALL, &disks);
 }
 
 /// Replaces the disk of a removed node, as an operator does who stores the old disk elsewhere. This
@@ -155,18 +180,20 @@ pub(super) fn destroy/*>apply_damage*/(scenario: &Scene, node: &Node, inflict: i
 ///
 /// It also covers a known limitation: "a file that is lost on the target of a move may be noticed
 /// only after the move has ended".
-pub(super) fn archive/*>archive_disk*/(scenario: &Scene, node: &Node) {
-    scenario.tell(format!("keep the disk of {}", node.id));
-    let records = Holdings::of(scenario, node);
+pub(super) fn archive_disk(scenario: &UnguardedScenario, node: &ClusterNode) {
+    scenario.log_step(format!("keep the disk of {}", node.id));
+    let records = DiskRecords::scan(scenario, node);
     scenario.ledger.with(|ledger| {
         for id in 0..ledger.records.len() as RecordId {
-            let partition = ledger.of(ledger.records[id as usize].topic);
+            let partition = ledger.partition_mut(ledger.records[id as usize].topic);
             let is_lost_on_target = partition
                 .assignment
                 .target
                 .is_subset(&partition.quorum.corrupt);
-            if records.has(id) && (is_lost_on_target || ledger.claim(id) == Claim::Kept) {
-                ledger.weaken(id, Claim::Nothing);
+            if records.contains(id)
+                && (is_lost_on_target || ledger.effective_claim(id) == RecordClaim::OnDisk)
+            {
+                ledger.weaken_claim(id, RecordClaim::Nothing);
             }
         }
     });
@@ -177,38 +204,43 @@ pub(super) fn archive/*>archive_disk*/(scenario: &Scene, node: &Node) {
 /// Notes that the operator declares nodes as `lost`, so records of the topic that only they hold
 /// are no longer owed. The `unreachable` ones may keep serving the partition until they are
 /// notified.
-pub(super) fn give_up/*>give_up_replicas*/(scenario: &Scene, topic: Topic, lost: &Nodes, unreachable: &Nodes) {
-    let mut disks = check_disks(scenario);
+pub(super) fn give_up_replicas(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    lost: &NodeSet,
+    unreachable: &NodeSet,
+) {
+    let mut disks = scan_and_check_disks(scenario);
     disks.retain(|node, _| !lost.contains(node));
     scenario.ledger.with(|ledger| {
-        let partition = ledger.of(topic);
-        partition.given_up.extend(unreachable);
-        partition.quorum.may_wait = true;
+        let partition = ledger.partition_mut(topic);
+        partition.declared_lost.extend(unreachable);
+        partition.quorum.may_need_operator = true;
         partition.quorum.may_refuse_writes = true;
     });
-    weaken(scenario, &[topic], &disks);
+    weaken_claims(scenario, &[topic], &disks);
 }
 
 /// Checks a file that corelog has just unlinked, replaced or truncated.
 ///
 /// # Panics
 /// If that file had the last copy of a record that is owed.
-pub(super) fn removed/*>check_removal*/(scenario: &Scene, node_id: NodeId, removal: &Removal) {
+pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, removal: &FileRemoval) {
     let path = &removal.file.path;
     let keys = scenario
         .ledger
         .with(|ledger| Vec::from_iter(ledger.partitions.iter().map(|partition| partition.key)));
     let Some(key) = keys
         .iter()
-        .find(|key| path.starts_with(topic_folder(key.topic)))
+        .find(|key| path.starts_with(topic_dir(key.topic)))
     else {
         return;
     };
-    let mut missing = in_file(&removal.file);
-    let retain_owed = |missing: &mut Marks| {
+    let mut missing = find_in_file(&removal.file);
+    let retain_owed = |missing: &mut RecordIds| {
         scenario
             .ledger
-            .with(|ledger| missing.retain(|id| ledger.claim(*id) >= Claim::Kept));
+            .with(|ledger| missing.retain(|id| ledger.effective_claim(*id) >= RecordClaim::OnDisk));
     };
     retain_owed(&mut missing);
     // Search the same disk and the same segment first, because most records are found there.
@@ -218,20 +250,20 @@ pub(super) fn removed/*>check_removal*/(scenario: &Scene, node_id: NodeId, remov
         if missing.is_empty() {
             return;
         }
-        let mut files = files_of(&node.host, key.topic);
+        let mut files = topic_files(&node.host, key.topic);
         files.sort_by_key(|file| file.path.file_prefix() != path.file_prefix());
         for file in files {
             if !missing.is_empty() {
-                missing = &missing - &in_file(&file);
+                missing = &missing - &find_in_file(&file);
             }
         }
     }
-    scenario.look();
+    scenario.update_ledger();
     retain_owed(&mut missing);
     // The journals come last, because each scan needs a simulation of its own.
     for node in nodes {
         if !missing.is_empty() {
-            missing = &missing - &in_journals(&node, scenario.seed);
+            missing = &missing - &find_in_journals(&node, scenario.seed);
         }
     }
     let site = removal.site;
@@ -239,7 +271,7 @@ pub(super) fn removed/*>check_removal*/(scenario: &Scene, node_id: NodeId, remov
     let describe = || {
         scenario
             .ledger
-            .with(|ledger| ledger.describe(&Vec::from_iter(missing.clone())))
+            .with(|ledger| ledger.describe_records(&Vec::from_iter(missing.clone())))
     };
     assert!(
         missing.is_empty(),
@@ -255,28 +287,34 @@ pub(super) fn removed/*>check_removal*/(scenario: &Scene, node_id: NodeId, remov
 ///
 /// # Panics
 /// If the node lacks owed records of a partition that must recover without the operator.
-pub(super) fn check_ready(scenario: &Scene, node: &Node, sent_before_start: RecordId) {
-    scenario.look();
-    let records = Holdings::of(scenario, node);
+pub(super) fn check_ready(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    sent_before_start: RecordId,
+) {
+    scenario.update_ledger();
+    let records = DiskRecords::scan(scenario, node);
     let may_be_forked = scenario.notes.with(|notes| notes.may_be_forked);
     scenario.ledger.with(|ledger| {
         // Until the cluster is healthy again, replicas may have diverged. Those wait for the
         // operator.
-        if may_be_forked && ledger.metadata.may_wait {
+        if may_be_forked && ledger.metadata.may_need_operator {
             return;
         }
-        for topic in Topic::ALL {
-            let mut missing = ledger.owed(topic, Claim::Served);
-            missing.retain(|id| *id < sent_before_start && !records.has(*id));
-            let partition = ledger.of(topic);
+        for topic in WorkloadTopic::ALL {
+            let mut missing = ledger.owed_records(topic, RecordClaim::Served);
+            missing.retain(|id| *id < sent_before_start && !records.contains(*id));
+            let partition = ledger.partition_mut(topic);
             let assignment = &partition.assignment;
             let node_id = node.id;
-            let is_assigned = assignment.replicas.contains(&node_id) && assignment.target.contains(&node_id);
-            let is_early = is_assigned && !partition.quorum.may_wait && !missing.is_empty();
+            let is_assigned =
+                assignment.replicas.contains(&node_id) && assignment.target.contains(&node_id);
+            let is_early =
+                is_assigned && !partition.quorum.may_need_operator && !missing.is_empty();
             assert!(
                 !is_early,
                 "early: node {node_id} is ready without {}",
-                ledger.describe(&missing)
+                ledger.describe_records(&missing)
             );
         }
     });

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use bytes::Buf;
 use corelog_base::{Monotonic, NodeId};
-use corelog_sim::Snapshot;
+use corelog_sim::DiskSnapshot;
 
 use super::audit;
-use super::scene::Scene;
-use crate::cluster::node::Node;
-use crate::placement::DIR;
+use super::scenario::UnguardedScenario;
+use crate::cluster::node::ClusterNode;
+use crate::placement::DATA_DIR;
 
 /// How long before a backup a record may have been sent, and still have reached the disk after it.
-const UNDER_WAY/*>IN_FLIGHT_MAX*/: Duration = Duration::from_secs(2);
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(2);
 /// A rise of a directory's counter by more than this shows that the node has detected a restore.
-const JUMP_MIN/*>COUNTER_JUMP_MIN*/: u64 = 1 << 31;
+const COUNTER_JUMP_MIN: u64 = 1 << 31;
 
 /// The position of the directory's counter in the file `age`.
 const COUNTER_POSITION: usize = 28;
@@ -30,25 +30,25 @@ const PEER_BYTES: usize = 23;
 
 /// A copy of a node's data directory from an earlier time.
 pub(super) struct Backup {
-    pub node: Node,
-    snapshot: Snapshot,
+    pub node: ClusterNode,
+    snapshot: DiskSnapshot,
     /// Identifies the data directory among those that the node has had.
-    directory/*>directory_id*/: u64,
-    taken/*>taken_at*/: Monotonic,
+    directory_id: u64,
+    taken_at: Monotonic,
     /// The number of metadata voters that the directory lists.
-    voters/*>voter_count*/: usize,
-    cluster/*>cluster_id*/: String,
+    voter_count: usize,
+    cluster_id: String,
     /// The members that the directory lists. A restored node connects to these.
-    known/*>members*/: Vec<NodeId>,
+    members: Vec<NodeId>,
 }
 
 /// A restored backup whose node has not yet detected that its data is outdated.
-pub(super) struct Unnoticed/*>UndetectedRestore*/ {
+pub(super) struct UndetectedRestore {
     node: NodeId,
     /// Identifies the data directory among those that the node has had.
-    directory/*>directory_id*/: u64,
+    directory_id: u64,
     /// The time at which the backup was taken.
-    taken/*>taken_at*/: Monotonic,
+    taken_at: Monotonic,
     /// The directory's age counter in the backup.
     counter: u64,
     /// The peers that have stored a later value of the counter, each with the id of the process
@@ -56,30 +56,30 @@ pub(super) struct Unnoticed/*>UndetectedRestore*/ {
     witnesses: Vec<(NodeId, u64)>,
     /// The members that the node connects to at its start. `None` for a single node, which is
     /// rebuilt once any peer connects to it.
-    known/*>known_members*/: Option<Vec<NodeId>>,
+    known_members: Option<Vec<NodeId>>,
     /// Whether the backup is of a single node that others have joined since.
-    has_grown/*>has_cluster_grown*/: bool,
+    has_cluster_grown: bool,
     /// Whether this restore excuses no further losses.
-    is_past/*>is_done_excusing*/: bool,
+    is_done_excusing: bool,
 }
 
 /// The contents of a node's file `age`, with which restored backups are detected.
 /// `src/peers/age_file.rs` describes the format.
 #[derive(Default)]
-struct Age/*>AgeFile*/ {
+struct AgeFile {
     /// The age counter of the node's own data directory.
     counter: u64,
     /// Each peer's id, the highest counter received from it, and the id of the process that sent
     /// it.
-    heard/*>peer_counters*/: Vec<(NodeId, u64, u64)>,
+    peer_counters: Vec<(NodeId, u64, u64)>,
 }
 
-impl Age {
+impl AgeFile {
     /// Reads the file from a node's disk. Returns the default if it doesn't exist.
-    fn of/*>read*/(node: &Node) -> Self {
+    fn read(node: &ClusterNode) -> Self {
         let bytes = node
             .host
-            .disk(|disk| disk.peek(&Path::new(DIR).join("age")));
+            .disk(|disk| disk.peek(&Path::new(DATA_DIR).join("age")));
         let parse_peer = |peer: &[u8]| {
             (
                 NodeId((&peer[..4]).get_i32_le()),
@@ -89,7 +89,10 @@ impl Age {
         };
         bytes.map_or_else(Self::default, |bytes| Self {
             counter: (&bytes[COUNTER_POSITION..]).get_u64_le(),
-            heard: bytes[PEERS_POSITION..].chunks(PEER_BYTES).map(parse_peer).collect(),
+            peer_counters: bytes[PEERS_POSITION..]
+                .chunks(PEER_BYTES)
+                .map(parse_peer)
+                .collect(),
         })
     }
 }
@@ -97,140 +100,167 @@ impl Age {
 impl Backup {
     /// Backs up a node's data directory, or returns `None` if it belongs to no cluster. For a
     /// running node, this acts like a snapshot of a virtual machine's disk.
-    pub(super) fn take(scenario: &Scene, node: &Node) -> Option<Self> {
-        let cluster = node.cluster()?;
-        let member_file = node.stored("member.json")?;
-        let lists =
-            ["voters", "learners"].map(|list| member_file[list].as_array().cloned().unwrap_or_default());
+    pub(super) fn take(scenario: &UnguardedScenario, node: &ClusterNode) -> Option<Self> {
+        let cluster = node.cluster_id()?;
+        let member_file = node.read_json("member.json")?;
+        let lists = ["voters", "learners"]
+            .map(|list| member_file[list].as_array().cloned().unwrap_or_default());
         let members = lists
             .iter()
             .flatten()
             .map(|member| NodeId(member["node"].as_i64().expect("an id") as i32));
-        scenario.tell(format!("back up {}", node.id));
+        scenario.log_step(format!("back up {}", node.id));
         Some(Self {
             node: node.clone(),
             snapshot: node.host.disk(|disk| disk.snapshot()),
-            directory: node.directory(),
-            taken: scenario.rt.now(),
-            voters: lists[0].len(),
-            cluster,
-            known: members.collect(),
+            directory_id: node.directory_generation(),
+            taken_at: scenario.rt.now(),
+            voter_count: lists[0].len(),
+            cluster_id: cluster,
+            members: members.collect(),
         })
     }
 
     /// Kills the node and replaces its data directory with the backup. Does nothing if the node has
     /// changed its directory or cluster since.
-    pub(super) fn put_back/*>restore*/(&self, scenario: &Scene) {
+    pub(super) fn restore(&self, scenario: &UnguardedScenario) {
         let node = &self.node;
-        if node.directory() != self.directory
-            || node.cluster().is_some_and(|current| current != self.cluster)
+        if node.directory_generation() != self.directory_id
+            || node
+                .cluster_id()
+                .is_some_and(|current| current != self.cluster_id)
         {
             return;
         }
-        scenario.tell(format!(
+        scenario.log_step(format!(
             "restore {}, from a cluster of {}",
-            node.id, self.voters
+            node.id, self.voter_count
         ));
-        audit::destroy(scenario, node, || {
+        audit::apply_damage(scenario, node, || {
             node.kill();
             node.host.disk(|disk| disk.restore(&self.snapshot));
-            scenario.ledger.with(|ledger| ledger.wound(node.id));
+            scenario
+                .ledger
+                .with(|ledger| ledger.note_lost_state(node.id));
         });
-        scenario
-            .ledger
-            .with(|ledger| ledger.forks.extend((self.voters == 1).then_some(node.id)));
-        let counter = Age::of(node).counter;
-        let witness = |peer: &Node| {
-            let mut entries = Age::of(peer).heard.into_iter();
-            let (.., process) = entries.find(|(id, received, _)| *id == node.id && *received > counter)?;
+        scenario.ledger.with(|ledger| {
+            ledger
+                .forked_nodes
+                .extend((self.voter_count == 1).then_some(node.id))
+        });
+        let counter = AgeFile::read(node).counter;
+        let witness = |peer: &ClusterNode| {
+            let mut entries = AgeFile::read(peer).peer_counters.into_iter();
+            let (.., process) =
+                entries.find(|(id, received, _)| *id == node.id && *received > counter)?;
             Some((peer.id, process))
         };
-        let restore = Unnoticed {
+        let restore = UndetectedRestore {
             node: node.id,
-            directory: self.directory,
-            taken: self.taken,
+            directory_id: self.directory_id,
+            taken_at: self.taken_at,
             counter,
-            known: (self.voters > 1).then(|| self.known.clone()),
-            has_grown: self.voters == 1 && scenario.members().iter().any(|other| other.id != node.id),
-            is_past: false,
-            witnesses: scenario.others(node).iter().filter_map(witness).collect(),
+            known_members: (self.voter_count > 1).then(|| self.members.clone()),
+            has_cluster_grown: self.voter_count == 1
+                && scenario.members().iter().any(|other| other.id != node.id),
+            is_done_excusing: false,
+            witnesses: scenario
+                .nodes_except(node)
+                .iter()
+                .filter_map(witness)
+                .collect(),
         };
-        scenario.notes.with(|notes| notes.unnoticed.push(restore));
-        scenario.look();
+        scenario
+            .notes
+            .with(|notes| notes.undetected_restores.push(restore));
+        scenario.update_ledger();
     }
 }
 
-impl Unnoticed {
+impl UndetectedRestore {
     /// Excuses in the ledger what this restore may have cost by now. Returns false once the node
     /// has detected the restore, or never will.
-    pub(super) fn follow/*>update_ledger*/(&mut self, scenario: &Scene) -> bool {
-        let is_pending = !self.is_past && self.excuse(scenario);
-        self.is_past = !is_pending;
-        let is_pending = is_pending || self.is_beside_its_cluster(scenario);
+    pub(super) fn update_ledger(&mut self, scenario: &UnguardedScenario) -> bool {
+        let is_pending = !self.is_done_excusing && self.excuse_losses(scenario);
+        self.is_done_excusing = !is_pending;
+        let is_pending = is_pending || self.is_still_forked(scenario);
         // A fork's metadata will be discarded, and with it the nodes that joined the fork.
-        if is_pending && self.has_grown && scenario.node(self.node).is_serving() {
-            let joining = scenario.nodes_that(|node| node.is_blank() && node.is_running());
-            joining.iter().for_each(Node::allow_to_leave);
+        if is_pending && self.has_cluster_grown && scenario.node(self.node).is_serving() {
+            let joining = scenario.nodes_where(|node| node.is_blank() && node.is_running());
+            joining.iter().for_each(ClusterNode::allow_to_leave);
         }
 
-        scenario
-            .ledger
-            .with(|ledger| ledger.forks.retain(|node| is_pending || *node != self.node));
+        scenario.ledger.with(|ledger| {
+            ledger
+                .forked_nodes
+                .retain(|node| is_pending || *node != self.node)
+        });
         is_pending
     }
 
     /// Returns whether a restored single node is still its own only voter, although its cluster has
     /// grown. There may be no witness, because a full disk stores no counter.
-    fn is_beside_its_cluster/*>is_still_forked*/(&self, scenario: &Scene) -> bool {
+    fn is_still_forked(&self, scenario: &UnguardedScenario) -> bool {
         let node = scenario.node(self.node);
-        let voter_count = || Some(node.stored("member.json")?["voters"].as_array()?.len());
+        let voter_count = || Some(node.read_json("member.json")?["voters"].as_array()?.len());
 
-        self.has_grown
-            && node.directory() == self.directory
-            && scenario.others(node).iter().any(|other| !other.is_blank())
+        self.has_cluster_grown
+            && node.directory_generation() == self.directory_id
+            && scenario
+                .nodes_except(node)
+                .iter()
+                .any(|other| !other.is_blank())
             && voter_count() == Some(1)
     }
 
     /// Excuses the loss of everything since the backup if no witness can reveal the restore to the
     /// node. Returns whether the restore must be checked again.
-    fn excuse/*>excuse_losses*/(&mut self, scenario: &Scene) -> bool {
+    fn excuse_losses(&mut self, scenario: &UnguardedScenario) -> bool {
         let node = scenario.node(self.node);
-        if node.directory() != self.directory || Age::of(node).counter > self.counter + JUMP_MIN {
+        if node.directory_generation() != self.directory_id
+            || AgeFile::read(node).counter > self.counter + COUNTER_JUMP_MIN
+        {
             // A fork keeps serving until it has stored that it is outdated.
             return node.is_serving()
-                && scenario.ledger.with(|ledger| ledger.forks.contains(&node.id));
+                && scenario
+                    .ledger
+                    .with(|ledger| ledger.forked_nodes.contains(&node.id));
         }
         self.witnesses.retain(|(peer, process)| {
-            Age::of(scenario.node(*peer))
-                .heard
+            AgeFile::read(scenario.node(*peer))
+                .peer_counters
                 .iter()
-                .any(|(id, received, sender)| (*id, sender) == (node.id, process) && *received > self.counter)
+                .any(|(id, received, sender)| {
+                    (*id, sender) == (node.id, process) && *received > self.counter
+                })
         });
         let is_reachable = |(peer, _): &(NodeId, u64)| {
-            self.known.as_ref().is_none_or(|known| known.contains(peer))
-                && scenario.are_in_reach(node, scenario.node(*peer))
+            self.known_members
+                .as_ref()
+                .is_none_or(|known| known.contains(peer))
+                && scenario.can_communicate(node, scenario.node(*peer))
         };
         let takes_part = !node.brokers().is_empty();
         if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_reachable) {
             // Everything that was committed since the backup may now be replaced.
             scenario.ledger.with(|ledger| {
-                ledger.release(|record| record.sent + UNDER_WAY >= self.taken);
-                ledger.metadata.may_wait = true;
+                ledger.release_claims(|record| record.sent_at + IN_FLIGHT_MAX >= self.taken_at);
+                ledger.metadata.may_need_operator = true;
             });
-            scenario.metadata_went_back();
+            scenario.note_metadata_rollback();
             scenario.notes.with(|notes| notes.may_be_forked = true);
             // The restored metadata may lack the nodes that have joined since.
-            let is_new = |other: &Node| {
+            let is_new = |other: &ClusterNode| {
                 !other.is_blank()
                     && self
-                        .known
+                        .known_members
                         .as_ref()
                         .is_some_and(|known| !known.contains(&other.id))
             };
             scenario
-                .nodes_that(is_new)
+                .nodes_where(is_new)
                 .iter()
-                .for_each(Node::allow_to_leave);
+                .for_each(ClusterNode::allow_to_leave);
         }
         !self.witnesses.is_empty()
     }

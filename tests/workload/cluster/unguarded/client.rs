@@ -6,41 +6,52 @@ use std::time::Duration;
 use bytes::BytesMut;
 use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_broker::{
-    Acks, AdminReply, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation,
-    MarkerEpoch, MarkerPart, PartitionKey, ProducePart, ProduceRequest, Source, Verified,
+    Acks, AdminReply, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, FetchSource,
+    FetchedPartition, Isolation, MarkerEpochRule, MarkerPart, PartitionKey, ProducePart,
+    ProduceRequest, TransactionVerification,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
-use corelog_record::{Aborted, BatchBuilder, BatchHeader, Codec, ProducerState, batches, records};
+use corelog_record::{
+    AbortedFilter, BatchBuilder, BatchHeader, BatchProducer, Codec, iter_batches, read_records,
+};
 
-use super::ledger::Record;
+use super::ledger::TrackedRecord;
 use super::marks::{self, RecordId};
-use super::scene::{PATIENCE, Scene};
-use super::topics::Topic;
+use super::scenario::{REQUEST_TIMEOUT, UnguardedScenario};
+use super::topics::WorkloadTopic;
 use super::{groups, transactions};
-use crate::cluster::node::{Handle, Node};
+use crate::cluster::node::{BrokerHandle, ClusterNode};
 
 /// The most padding of a large record. Batches of such records take the bulk path, which bypasses
 /// the journal.
-const LARGE_BYTES/*>LARGE_PADDING_BYTES_MAX*/: u64 = 100_000;
-const PRODUCE_WITHIN/*>PRODUCE_TIMEOUT*/: Duration = Duration::from_secs(1);
-/// The number of transactions that [`abort_many`] aborts. A partition moves aborted transactions to
-/// a file once it has more than 20,000.
-const ABORTS/*>ABORT_COUNT*/: i64 = 21_000;
+const LARGE_PADDING_BYTES_MAX: u64 = 100_000;
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of transactions that [`abort_many_transactions`] aborts. A partition moves aborted
+/// transactions to a file once it has more than 20,000.
+const ABORT_COUNT: i64 = 21_000;
 /// The number of transactions that are written and aborted together.
-const ABORTS_AT_ONCE/*>ABORTS_PER_ROUND*/: i64 = 1_000;
+const ABORTS_PER_ROUND: i64 = 1_000;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
 
 /// Builds a request with `acks=all` for one batch.
-fn request/*>produce_request*/(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
+fn produce_request(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
     ProduceRequest {
         acks: Acks::InSync,
-        timeout: PRODUCE_WITHIN,
-        parts: vec![part(key, batch, Verified::No)],
+        timeout: PRODUCE_TIMEOUT,
+        parts: vec![produce_part(
+            key,
+            batch,
+            TransactionVerification::Unverified,
+        )],
     }
 }
 
 /// Wraps a batch as one partition's part of a produce request.
-fn part/*>produce_part*/(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
+fn produce_part(
+    key: PartitionKey,
+    batch: BytesMut,
+    verified: TransactionVerification,
+) -> ProducePart {
     ProducePart {
         key,
         verified,
@@ -51,32 +62,39 @@ fn part/*>produce_part*/(key: PartitionKey, batch: BytesMut, verified: Verified)
 
 /// Tries once to write to a topic, and returns whether that is acknowledged. An internal topic is
 /// written through its coordinator.
-pub(super) async fn send/*>try_write*/(scenario: &Scene, topic: Topic) -> bool {
+pub(super) async fn try_write(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
     if let Some(mirror) = scenario.mirror_of(topic) {
-        return mirror.takes_records(scenario).await;
+        return mirror.try_write(scenario).await;
     }
     match topic {
-        Topic::Offsets => groups::commit(scenario, Topic::Kept).await,
-        Topic::Transactions => transactions::transact(scenario).await,
-        Topic::Kept if scenario.notes.with(|notes| notes.is_heavy) => {
-            send_padded(scenario, topic, LARGE_BYTES).await
+        WorkloadTopic::Offsets => groups::try_commit(scenario, WorkloadTopic::Kept).await,
+        WorkloadTopic::Transactions => transactions::run_transaction(scenario).await,
+        WorkloadTopic::Kept if scenario.notes.with(|notes| notes.has_large_data) => {
+            send_padded(scenario, topic, LARGE_PADDING_BYTES_MAX).await
         }
-        _ => send_padded(scenario, topic, if scenario.chance(50) { 3000 } else { 200 }).await,
+        _ => {
+            send_padded(
+                scenario,
+                topic,
+                if scenario.chance(50) { 3000 } else { 200 },
+            )
+            .await
+        }
     }
 }
 
 /// Sends up to 3 MB in large batches, as fast as they are acknowledged.
-pub(super) async fn burst/*>send_burst*/(scenario: &Scene, topic: Topic) {
-    scenario.tell(format!("a burst for {topic:?}"));
+pub(super) async fn send_burst(scenario: &UnguardedScenario, topic: WorkloadTopic) {
+    scenario.log_step(format!("a burst for {topic:?}"));
     for _ in 0..10 + scenario.below(20) {
-        if !send_padded(scenario, topic, LARGE_BYTES).await {
+        if !send_padded(scenario, topic, LARGE_PADDING_BYTES_MAX).await {
             return;
         }
     }
 }
 
 /// Returns whether any node acknowledges a record for a topic that is not in the ledger.
-pub(super) async fn is_taken/*>is_writable*/(scenario: &Scene, topic: TopicId) -> bool {
+pub(super) async fn is_writable(scenario: &UnguardedScenario, topic: TopicId) -> bool {
     let key = PartitionKey {
         topic,
         partition: PartitionIndex(0),
@@ -86,9 +104,10 @@ pub(super) async fn is_taken/*>is_writable*/(scenario: &Scene, topic: TopicId) -
         builder
             .push(scenario.rt.wall(), None, None, &[])
             .expect("a small record fits");
-        let request = request(key, builder.finish());
-        let produce = |broker: Handle| async move { broker.produce(request).await[0].is_ok() };
-        if node.call(&scenario.rt, PATIENCE, produce).await == Some(true) {
+        let request = produce_request(key, builder.finish());
+        let produce =
+            |broker: BrokerHandle| async move { broker.produce(request).await[0].is_ok() };
+        if node.call(&scenario.rt, REQUEST_TIMEOUT, produce).await == Some(true) {
             return true;
         }
     }
@@ -96,57 +115,61 @@ pub(super) async fn is_taken/*>is_writable*/(scenario: &Scene, topic: TopicId) -
 }
 
 /// Sends one batch without a producer id, and returns whether it is acknowledged.
-async fn send_padded(scenario: &Scene, topic: Topic, padding_bytes_max: u64) -> bool {
-    send_as(scenario, topic, ProducerState::NONE, padding_bytes_max).await
+async fn send_padded(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    padding_bytes_max: u64,
+) -> bool {
+    send_as_producer(scenario, topic, BatchProducer::NONE, padding_bytes_max).await
 }
 
 /// Sends one to three marked records to the topic's leader, and enters them in the ledger. Returns
 /// whether the batch is acknowledged.
-pub(super) async fn send_as/*>send_as_producer*/(
-    scenario: &Scene,
-    topic: Topic,
-    producer: ProducerState,
+pub(super) async fn send_as_producer(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    producer: BatchProducer,
     padding_bytes_max: u64,
 ) -> bool {
     let Some(leader) = scenario.leader(topic) else {
         return false;
     };
-    let timestamp = TimestampMs(scenario.rt.wall().0 - topic.age_ms());
+    let timestamp = TimestampMs(scenario.rt.wall().0 - topic.record_age_ms());
     let mut builder = BatchBuilder::new(Codec::None);
     let mut ids = Vec::new();
     builder.producer(producer);
     for _ in 0..1 + scenario.below(3) {
         let is_superseded = scenario.chance(400);
-        let record = Record {
+        let record = TrackedRecord {
             is_superseded,
-            ..Record::new(topic, scenario.rt.now())
+            ..TrackedRecord::new(topic, scenario.rt.now())
         };
-        let id = scenario.ledger.with(|ledger| ledger.send(record));
+        let id = scenario.ledger.with(|ledger| ledger.add_record(record));
         // All superseded records share one key, so that compaction has something to remove.
         let key = if is_superseded { RecordId::MAX } else { id };
 
-        let value = marks::value(id, scenario.below(padding_bytes_max) as usize);
+        let value = marks::marked_value(id, scenario.below(padding_bytes_max) as usize);
         let pushed = builder.push(timestamp, Some(&key.to_le_bytes()), Some(&value), &[]);
         pushed.expect("a small record fits");
         ids.push(id);
     }
-    let request = request(scenario.key(topic), builder.finish());
+    let request = produce_request(scenario.partition_key(topic), builder.finish());
     let ledger = scenario.ledger.clone();
-    let produce = |broker: Handle| async move {
+    let produce = |broker: BrokerHandle| async move {
         let produced = broker.produce(request).await.pop()?.ok()?;
         // Update the ledger on the broker's core, so that no fault can come between the
         // acknowledgement and its entry.
-        for (offset, id) in (produced.base.0..).map(Offset).zip(ids) {
+        for (offset, id) in (produced.base_offset.0..).map(Offset).zip(ids) {
             ledger.with(|ledger| ledger.acknowledge(id, offset, broker.node()));
         }
         Some(())
     };
-    leader.call(&scenario.rt, PATIENCE, produce).await == Some(Some(()))
+    leader.call(&scenario.rt, REQUEST_TIMEOUT, produce).await == Some(Some(()))
 }
 
 /// Writes 1.5 MB of settings for an unused group, so that a replica of the metadata needs many
 /// appends to catch up.
-pub(super) async fn fill_metadata(scenario: &Scene) {
+pub(super) async fn fill_metadata(scenario: &UnguardedScenario) {
     for round in 0..50 {
         let change = ConfigChange {
             name: "consumer.session.timeout.ms".into(),
@@ -158,7 +181,7 @@ pub(super) async fn fill_metadata(scenario: &Scene) {
             replace: false,
             validate_only: false,
         };
-        match scenario.ask(request).await {
+        match scenario.send_admin_request(request).await {
             Some(reply) => assert_eq!(reply, AdminReply::Done(vec![Ok(())])),
             None => return,
         }
@@ -166,20 +189,20 @@ pub(super) async fn fill_metadata(scenario: &Scene) {
 }
 
 /// Aborts so many transactions that each replica has a `.aside` file. No coordinator takes part.
-pub(super) async fn abort_many/*>abort_many_transactions*/(scenario: &Scene, topic: Topic) {
-    let key = scenario.key(topic);
+pub(super) async fn abort_many_transactions(scenario: &UnguardedScenario, topic: WorkloadTopic) {
+    let key = scenario.partition_key(topic);
     let timestamp = scenario.rt.wall();
     let epoch = |round: i64| ProducerEpoch(round as i16);
     let batch = |id: ProducerId, round: i64| {
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.transactional().producer(ProducerState {
+        builder.transactional().producer(BatchProducer {
             id,
             epoch: epoch(round),
             base_sequence: 0,
         });
         let pushed = builder.push(timestamp, Some(b""), Some(b"aborted"), &[]);
         pushed.expect("a small record fits");
-        part(key, builder.finish(), Verified::ByEpoch)
+        produce_part(key, builder.finish(), TransactionVerification::ByEpoch)
     };
     let marker = |producer: ProducerId, round: i64| MarkerPart {
         key,
@@ -189,22 +212,22 @@ pub(super) async fn abort_many/*>abort_many_transactions*/(scenario: &Scene, top
             committed: false,
             coordinator_epoch: 0,
         },
-        rule: MarkerEpoch::Above,
+        epoch_rule: MarkerEpochRule::Above,
     };
-    let producers = || (0..ABORTS_AT_ONCE).map(ProducerId);
-    let reserved = scenario.ask(AdminRequest::ReserveProducerIds);
+    let producers = || (0..ABORTS_PER_ROUND).map(ProducerId);
+    let reserved = scenario.send_admin_request(AdminRequest::ReserveProducerIds);
     assert!(
         reserved.await.is_some(),
         "a healthy cluster reserves producer ids"
     );
-    for round in 0..ABORTS / ABORTS_AT_ONCE {
+    for round in 0..ABORT_COUNT / ABORTS_PER_ROUND {
         let request = ProduceRequest {
             acks: Acks::InSync,
-            timeout: PATIENCE,
+            timeout: REQUEST_TIMEOUT,
             parts: producers().map(|id| batch(id, round)).collect(),
         };
         let markers: Vec<_> = producers().map(|id| marker(id, round)).collect();
-        let abort = |broker: Handle| async move {
+        let abort = |broker: BrokerHandle| async move {
             broker.produce(request).await;
             broker
                 .write_markers(markers)
@@ -212,9 +235,15 @@ pub(super) async fn abort_many/*>abort_many_transactions*/(scenario: &Scene, top
                 .iter()
                 .all(Result::is_ok)
         };
-        let leader = scenario.leader(topic).expect("a healthy partition has a leader");
-        let is_aborted = leader.call(&scenario.rt, 2 * PATIENCE, abort).await;
-        assert_eq!(is_aborted, Some(true), "a healthy partition accepts markers");
+        let leader = scenario
+            .leader(topic)
+            .expect("a healthy partition has a leader");
+        let is_aborted = leader.call(&scenario.rt, 2 * REQUEST_TIMEOUT, abort).await;
+        assert_eq!(
+            is_aborted,
+            Some(true),
+            "a healthy partition accepts markers"
+        );
     }
 }
 
@@ -226,17 +255,23 @@ pub(super) async fn abort_many/*>abort_many_transactions*/(scenario: &Scene, top
 ///
 /// # Panics
 /// If a `read_committed` fetch exposes a record of an aborted transaction.
-pub(super) async fn read/*>read_replica*/(
-    scenario: &Scene,
-    node: &Node,
-    topic: Topic,
+pub(super) async fn read_replica(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    topic: WorkloadTopic,
     isolation: Isolation,
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
     let mut ids_by_offset = BTreeMap::new();
     let mut next = Offset(0);
     loop {
         let fetched = match fetch(scenario, node, topic, isolation, next).await {
-            None => return Err(format!("is {:?}: {:?}", node.stage(), node.unready())),
+            None => {
+                return Err(format!(
+                    "is {:?}: {:?}",
+                    node.stage(),
+                    node.unready_reason()
+                ));
+            }
             Some(Err(Error::OffsetOutOfRange { start, .. })) if start > next => {
                 next = start;
                 continue;
@@ -244,10 +279,10 @@ pub(super) async fn read/*>read_replica*/(
             Some(Err(error)) => return Err(format!("refuses offset {next}: {error}")),
             Some(Ok(fetched)) => fetched,
         };
-        let Some(end) = fetched.end().filter(|end| *end > next) else {
+        let Some(end) = fetched.next_offset().filter(|end| *end > next) else {
             return Ok(ids_by_offset);
         };
-        for (offset, id) in visible(&fetched) {
+        for (offset, id) in visible_records(&fetched) {
             let node_id = node.id;
             let topic = topic.name();
             let may_see = id.is_some() || isolation == Isolation::Uncommitted;
@@ -263,45 +298,60 @@ pub(super) async fn read/*>read_replica*/(
 
 /// Sends one fetch to a node's replica, whether or not it leads. Returns `None` without a response.
 pub(super) async fn fetch(
-    scenario: &Scene,
-    node: &Node,
-    topic: Topic,
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    topic: WorkloadTopic,
     isolation: Isolation,
     offset: Offset,
-) -> Option<Result<Fetched, Error>> {
+) -> Option<Result<FetchedPartition, Error>> {
     let request = FetchRequest {
-        source: Source::AnyCopy,
+        source: FetchSource::AnyReplica,
         isolation,
         wait_max: Duration::ZERO,
         bytes_min: 0,
         bytes_max: FETCH_BYTES_MAX,
         parts: vec![FetchPart {
-            key: scenario.key(topic),
+            key: scenario.partition_key(topic),
             offset,
             leader_epoch: None,
             bytes_max: FETCH_BYTES_MAX,
         }],
     };
-    let fetch = |broker: Handle| async move { broker.fetch(request).await.pop() };
-    node.call(&scenario.rt, PATIENCE, fetch).await.flatten()
+    let fetch = |broker: BrokerHandle| async move { broker.fetch(request).await.pop() };
+    node.call(&scenario.rt, REQUEST_TIMEOUT, fetch)
+        .await
+        .flatten()
 }
 
 /// Returns the offset and id of each record that a consumer would deliver from a fetch. A record
 /// without an id belongs to an aborted transaction.
-fn visible/*>visible_records*/(fetched: &Fetched) -> Vec<(Offset, Option<RecordId>)> {
-    let transactions = fetched.aborted.iter().map(|aborted_range| (aborted_range.first, aborted_range.producer));
-    let mut aborted = Aborted::new(transactions.collect());
+fn visible_records(fetched: &FetchedPartition) -> Vec<(Offset, Option<RecordId>)> {
+    let transactions = fetched
+        .aborted
+        .iter()
+        .map(|aborted_range| (aborted_range.first_offset, aborted_range.producer));
+    let mut aborted = AbortedFilter::new(transactions.collect());
     let bytes = fetched.batches.concat();
     let mut visible = Vec::new();
-    for batch in batches(&bytes) {
+    for batch in iter_batches(&bytes) {
         let (header, batch) = batch.expect("complete batches");
-        let records = records(batch, 64 << 20).expect("a valid batch");
-        let records: Vec<_> = records.iter().map(|record| record.expect("a valid record")).collect();
+        let records = read_records(batch, 64 << 20).expect("a valid batch");
+        let records: Vec<_> = records
+            .iter()
+            .map(|record| record.expect("a valid record"))
+            .collect();
         let is_control = header.attributes.is_control();
-        let control_key = records.first().and_then(|record| record.key).filter(|_| is_control);
-        if !aborted.hides(&header, control_key) && !is_control {
-            let id = |value: Option<&[u8]>| marks::in_bytes(value?).next();
-            visible.extend(records.iter().map(|record| (record.offset, id(record.value))));
+        let control_key = records
+            .first()
+            .and_then(|record| record.key)
+            .filter(|_| is_control);
+        if !aborted.should_skip(&header, control_key) && !is_control {
+            let id = |value: Option<&[u8]>| marks::find_in_bytes(value?).next();
+            visible.extend(
+                records
+                    .iter()
+                    .map(|record| (record.offset, id(record.value))),
+            );
         }
     }
     visible

@@ -10,59 +10,59 @@ use corelog_base::{Monotonic, NodeId, Offset};
 use corelog_broker::PartitionKey;
 
 use super::marks::RecordId;
-use super::topics::Topic;
+use super::topics::WorkloadTopic;
 
 /// A set of node ids.
-pub(super) type Nodes/*>NodeSet*/ = BTreeSet<NodeId>;
+pub(super) type NodeSet = BTreeSet<NodeId>;
 
 /// The guarantee that corelog owes for a record, from weakest to strongest. After the
 /// acknowledgement, a claim only gets weaker.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Claim/*>RecordClaim*/ {
+pub(super) enum RecordClaim {
     /// Nothing is owed: the nemesis has destroyed the record, or the operator has given it up.
     Nothing,
     /// The record was sent, and has no acknowledgement that counts.
-    Unanswered/*>Unacknowledged*/,
+    Unacknowledged,
     /// The record must stay on some disk. Only corrupt replicas, old directories or logs that were
     /// set aside hold it.
-    Kept/*>OnDisk*/,
+    OnDisk,
     /// The record must be served until the partition's move ends. Only replicas that the move
     /// removes hold it.
-    UntilMoved/*>ServedUntilMoved*/,
+    ServedUntilMoved,
     /// Each replica must serve the record.
     Served,
 }
 
 /// The ledger's entry for a record or an offset commit that a client has sent.
 #[derive(Clone, Debug)]
-pub(super) struct Record/*>TrackedRecord*/ {
+pub(super) struct TrackedRecord {
     /// The topic that stores the record.
-    pub topic: Topic,
+    pub topic: WorkloadTopic,
     /// The topic whose deletion removes the record. It differs from `topic` only for a committed
     /// offset.
-    pub about/*>subject_topic*/: Topic,
+    pub subject_topic: WorkloadTopic,
     /// Whether the record is in a transaction whose commit was acknowledged.
     pub is_committed: bool,
-    pub sent/*>sent_at*/: Monotonic,
+    pub sent_at: Monotonic,
     /// Whether later records share this record's key, so that compaction may remove it.
     pub is_superseded: bool,
     /// The record's offset, once it is acknowledged.
     pub offset: Option<Offset>,
-    /// The record's claim, before [`Ledger::claim`] applies the permitted deletions.
-    pub claim: Claim,
+    /// The record's claim, before [`ClaimLedger::effective_claim`] applies the permitted deletions.
+    pub claim: RecordClaim,
 }
 
-impl Record {
+impl TrackedRecord {
     /// Creates the entry of a record that is not acknowledged yet.
-    pub(super) fn new(topic: Topic, sent_at: Monotonic) -> Self {
+    pub(super) fn new(topic: WorkloadTopic, sent_at: Monotonic) -> Self {
         Self {
             topic,
-            about: topic,
+            subject_topic: topic,
             is_committed: false,
-            sent: sent_at,
+            sent_at,
             is_superseded: false,
             offset: None,
-            claim: Claim::Unanswered,
+            claim: RecordClaim::Unacknowledged,
         }
     }
 }
@@ -70,7 +70,7 @@ impl Record {
 /// The time during which a setting permits deleting records. It covers all records that were sent
 /// before the setting was confirmed as reverted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Permit/*>DeletionWindow*/ {
+pub(super) enum DeletionWindow {
     /// The setting was never in effect.
     #[default]
     Never,
@@ -80,7 +80,7 @@ pub(super) enum Permit/*>DeletionWindow*/ {
     Until(Monotonic),
 }
 
-impl Permit {
+impl DeletionWindow {
     /// Ends the window at `end`, if it is open.
     pub(super) fn close(&mut self, end: Monotonic) {
         if *self == Self::Open {
@@ -89,53 +89,53 @@ impl Permit {
     }
 
     /// Returns whether the record was sent before the window ended, and so may be deleted.
-    fn covers(self, record: &Record) -> bool {
+    fn covers(self, record: &TrackedRecord) -> bool {
         match self {
             Self::Never => false,
             Self::Open => true,
-            Self::Until(end) => record.sent <= end,
+            Self::Until(end) => record.sent_at <= end,
         }
     }
 }
 
 /// The damage to the replicas of one Raft group, and whether it has cost the group its quorum.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Quorum/*>QuorumDamage*/ {
+pub(super) struct QuorumDamage {
     /// Each set of voters that the group may have had since the cluster was last healthy.
-    pub configurations: BTreeSet<Nodes>,
+    pub configurations: BTreeSet<NodeSet>,
     /// The nodes whose replica has a deleted or corrupt file. A node may detect that at any later
     /// time, so it stays here until its disk is replaced.
-    pub corrupt: Nodes,
+    pub corrupt: NodeSet,
     /// The nodes on which a bit of each record's batch was flipped. They count as intact for all
     /// other records.
-    pub rotten/*>corrupt_records*/: BTreeMap<RecordId, Nodes>,
+    pub corrupt_records: BTreeMap<RecordId, NodeSet>,
     /// The nodes that may have lost acknowledged but unflushed records since the cluster was last
     /// healthy.
-    pub unflushed/*>lost_unflushed*/: Nodes,
+    pub lost_unflushed: NodeSet,
     /// Whether the group may stay unavailable until the operator acts, because at some moment a
     /// configuration had no intact majority.
-    pub may_wait/*>may_need_operator*/: bool,
+    pub may_need_operator: bool,
     /// Whether the group has lacked an intact majority even apart from flipped bits in records.
     /// Such flips cost only their offsets, and writes must continue.
     pub may_refuse_writes: bool,
 }
 
-impl Quorum {
+impl QuorumDamage {
     /// Returns whether each record is intact on a majority of each configuration, without the
     /// `lost` nodes.
-    fn holds/*>has_majority_for_each_record*/(&self, lost: &Nodes) -> bool {
+    fn has_majority_for_each_record(&self, lost: &NodeSet) -> bool {
         self.has_majority(lost)
             && self
-                .rotten
+                .corrupt_records
                 .values()
                 .all(|corrupt| self.has_majority(&(lost | corrupt)))
     }
 
     /// Returns whether each configuration has a majority of intact replicas, without the `lost`
     /// nodes. Ignores flipped bits in records.
-    fn has_majority(&self, lost: &Nodes) -> bool {
+    fn has_majority(&self, lost: &NodeSet) -> bool {
         let is_intact = |node: &&NodeId| {
-            [lost, &self.corrupt, &self.unflushed]
+            [lost, &self.corrupt, &self.lost_unflushed]
                 .iter()
                 .all(|nodes| !nodes.contains(node))
         };
@@ -145,25 +145,25 @@ impl Quorum {
     }
 
     /// Returns whether any replica has a deleted file or a flipped bit.
-    pub(super) fn is_damaged/*>has_corruption*/(&self) -> bool {
-        !self.corrupt.is_empty() || self.rotten.values().any(|nodes| !nodes.is_empty())
+    pub(super) fn has_corruption(&self) -> bool {
+        !self.corrupt.is_empty() || self.corrupt_records.values().any(|nodes| !nodes.is_empty())
     }
 }
 
 /// The nodes to which the latest metadata assigns a partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Assignment/*>ReplicaNodes*/ {
+pub(super) struct ReplicaNodes {
     /// The nodes of the current replicas.
-    pub replicas: Nodes,
+    pub replicas: NodeSet,
     /// The nodes that the partition moves to. Equal to `replicas` without a move.
-    pub target: Nodes,
+    pub target: NodeSet,
     /// All nodes that may have a replica.
-    pub members: Nodes,
+    pub members: NodeSet,
 }
 
-impl fmt::Display for Assignment {
+impl fmt::Display for ReplicaNodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids = |nodes: &Nodes| Vec::from_iter(nodes.iter().map(|node| node.0));
+        let ids = |nodes: &NodeSet| Vec::from_iter(nodes.iter().map(|node| node.0));
         write!(
             f,
             "on {:?} for {:?}",
@@ -176,88 +176,88 @@ impl fmt::Display for Assignment {
 /// The ledger's entry for a topic's only partition: its replicas, their damage, and the permitted
 /// deletions.
 #[derive(Clone, Debug)]
-pub(super) struct Partition/*>TrackedPartition*/ {
+pub(super) struct TrackedPartition {
     pub key: PartitionKey,
-    pub assignment: Assignment,
-    pub quorum: Quorum,
+    pub assignment: ReplicaNodes,
+    pub quorum: QuorumDamage,
     /// The window in which retention may delete records.
-    pub retention: Permit,
+    pub retention: DeletionWindow,
     /// The window in which compaction may remove superseded records.
-    pub compaction: Permit,
+    pub compaction: DeletionWindow,
     /// The highest offset of any DeleteRecords request. Records below it may be deleted.
-    pub trimmed/*>trimmed_before*/: Offset,
+    pub trimmed_before: Offset,
     /// The nodes that the operator has declared lost. They may be alive, but their acknowledgements
     /// don't count.
-    pub given_up/*>declared_lost*/: Nodes,
+    pub declared_lost: NodeSet,
     /// The nodes whose newest segment was deleted while they ran, each with the number of that
     /// process. The process may keep writing to the unlinked file, which can't be read.
-    pub unlinked/*>unlinked_writers*/: BTreeMap<NodeId, u64>,
+    pub unlinked_writers: BTreeMap<NodeId, u64>,
 }
 
 /// All records that clients have sent, and the faults and commands that decide what corelog still
 /// owes for them.
 #[derive(Default)]
-pub(super) struct Ledger/*>ClaimLedger*/ {
+pub(super) struct ClaimLedger {
     /// All records that were sent, indexed by [`RecordId`].
-    pub records: Vec<Record>,
-    /// The partition of each topic, in the order of [`Topic::ALL`]. Empty until the topics are
-    /// created.
-    pub partitions: Vec<Partition>,
+    pub records: Vec<TrackedRecord>,
+    /// The partition of each topic, in the order of [`WorkloadTopic::ALL`]. Empty until the topics
+    /// are created.
+    pub partitions: Vec<TrackedPartition>,
     /// The damage to the metadata's Raft group.
-    pub metadata: Quorum,
+    pub metadata: QuorumDamage,
     /// The voters and learners in the latest metadata.
-    pub members: Nodes,
+    pub members: NodeSet,
     /// The nodes that have lost their state since the cluster was last healthy.
-    pub wounded/*>lost_state*/: Nodes,
+    pub lost_state: NodeSet,
     /// The restored single nodes that no peer has connected to yet. Records that they acknowledge
     /// only have to stay on their disks.
-    pub forks/*>forked_nodes*/: Nodes,
+    pub forked_nodes: NodeSet,
     /// The node that can't be started, if any. Its disk is intact.
-    pub dead/*>dead_node*/: Option<NodeId>,
+    pub dead_node: Option<NodeId>,
     /// The window in which the operator ignored health's advice to finalize an upgrade. Each node's
     /// own retention may delete records then.
-    pub unfinalized/*>unfinalized_upgrade*/: Permit,
-    /// Whether [`Topic::Renewed`] is deleted and not yet created again.
-    is_deleted/*>is_renewed_deleted*/: bool,
-    /// Whether the deletion of [`Topic::Renewed`] was ever requested.
-    was_deleted/*>was_renewed_deleted*/: bool,
-    /// Whether a deletion of [`Topic::Renewed`] may still take effect at any time, or may have been
-    /// undone.
-    pub is_deletion_open/*>is_deletion_in_doubt*/: bool,
+    pub unfinalized_upgrade: DeletionWindow,
+    /// Whether [`WorkloadTopic::Renewed`] is deleted and not yet created again.
+    is_renewed_deleted: bool,
+    /// Whether the deletion of [`WorkloadTopic::Renewed`] was ever requested.
+    was_renewed_deleted: bool,
+    /// Whether a deletion of [`WorkloadTopic::Renewed`] may still take effect at any time, or may
+    /// have been undone.
+    pub is_deletion_in_doubt: bool,
     /// Whether a lost quorum may have left a transaction open until it is aborted by hand.
-    has_lost_transactions/*>may_transactions_hang*/: bool,
+    may_transactions_hang: bool,
 }
 
-impl Ledger {
+impl ClaimLedger {
     /// Starts tracking a topic that was just created, or created again.
-    pub(super) fn add/*>add_topic*/(&mut self, topic: Topic, key: PartitionKey) {
+    pub(super) fn add_topic(&mut self, topic: WorkloadTopic, key: PartitionKey) {
         // Only the last topic is ever created again, so this drops no other entry.
         self.partitions.truncate(topic as usize);
-        self.partitions.push(Partition {
+        self.partitions.push(TrackedPartition {
             key,
-            assignment: Assignment::default(),
-            quorum: Quorum::default(),
-            retention: Permit::Never,
+            assignment: ReplicaNodes::default(),
+            quorum: QuorumDamage::default(),
+            retention: DeletionWindow::Never,
             compaction: match topic {
-                Topic::Compacted => Permit::Open,
-                _ => Permit::Never,
+                WorkloadTopic::Compacted => DeletionWindow::Open,
+                _ => DeletionWindow::Never,
             },
-            trimmed: Offset(0),
-            given_up: Nodes::new(),
-            unlinked: BTreeMap::new(),
+            trimmed_before: Offset(0),
+            declared_lost: NodeSet::new(),
+            unlinked_writers: BTreeMap::new(),
         });
-        self.is_deleted = false;
+        self.is_renewed_deleted = false;
     }
 
     /// Returns the entry of a topic's only partition.
-    pub(super) fn of/*>partition_mut*/(&mut self, topic: Topic) -> &mut Partition {
+    pub(super) fn partition_mut(&mut self, topic: WorkloadTopic) -> &mut TrackedPartition {
         &mut self.partitions[topic as usize]
     }
 
     /// Enters a record that is about to be sent, and returns its id.
-    pub(super) fn send/*>add_record*/(&mut self, mut record: Record) -> RecordId {
-        if self.may_be_deleted(record.about) {
-            record.claim = Claim::Nothing;
+    pub(super) fn add_record(&mut self, mut record: TrackedRecord) -> RecordId {
+        if self.may_be_deleted(record.subject_topic) {
+            record.claim = RecordClaim::Nothing;
         }
         self.records.push(record);
         (self.records.len() - 1) as RecordId
@@ -273,63 +273,80 @@ impl Ledger {
         let replicas = &partition.assignment.replicas;
         let is_majority_unlinked = 2 * replicas
             .iter()
-            .filter(|node| partition.unlinked.contains_key(node))
+            .filter(|node| partition.unlinked_writers.contains_key(node))
             .count()
             > replicas.len();
-        if record.claim == Claim::Unanswered && !partition.given_up.contains(&leader) && !is_majority_unlinked {
-            record.claim = if self.forks.contains(&leader) {
-                Claim::Kept
+        if record.claim == RecordClaim::Unacknowledged
+            && !partition.declared_lost.contains(&leader)
+            && !is_majority_unlinked
+        {
+            record.claim = if self.forked_nodes.contains(&leader) {
+                RecordClaim::OnDisk
             } else {
-                Claim::Served
+                RecordClaim::Served
             };
         }
     }
 
     /// Returns what is owed for a record, given the deletions that settings and commands permit.
     /// Nothing is owed for an unacknowledged record.
-    pub(super) fn claim/*>effective_claim*/(&self, id: RecordId) -> Claim {
+    pub(super) fn effective_claim(&self, id: RecordId) -> RecordClaim {
         let record = &self.records[id as usize];
         let partition = &self.partitions[record.topic as usize];
         let is_unprotected = !matches!(
             record.topic,
-            Topic::Kept | Topic::Compacted | Topic::Written | Topic::Renewed
+            WorkloadTopic::Kept
+                | WorkloadTopic::Compacted
+                | WorkloadTopic::Written
+                | WorkloadTopic::Renewed
         );
         let may_be_removed = partition.retention.covers(record)
-            || self.may_be_deleted(record.about)
-            || is_unprotected && self.unfinalized.covers(record)
+            || self.may_be_deleted(record.subject_topic)
+            || is_unprotected && self.unfinalized_upgrade.covers(record)
             || record.is_superseded && partition.compaction.covers(record)
             || record
                 .offset
-                .is_none_or(|offset| offset < partition.trimmed);
-        if may_be_removed { Claim::Nothing } else { record.claim }
+                .is_none_or(|offset| offset < partition.trimmed_before);
+        if may_be_removed {
+            RecordClaim::Nothing
+        } else {
+            record.claim
+        }
     }
 
     /// Returns the records of a topic whose effective claim is at least `claim_min`.
-    pub(super) fn owed/*>owed_records*/(&self, topic: Topic, claim_min: Claim) -> Vec<RecordId> {
+    pub(super) fn owed_records(
+        &self,
+        topic: WorkloadTopic,
+        claim_min: RecordClaim,
+    ) -> Vec<RecordId> {
         let records = (0..).zip(&self.records);
-        let owed = records.filter(|(id, record)| record.topic == topic && self.claim(*id) >= claim_min);
+        let owed = records
+            .filter(|(id, record)| record.topic == topic && self.effective_claim(*id) >= claim_min);
         owed.map(|(id, _)| id).collect()
     }
 
     /// Lowers a record's claim to `claim`, unless it is weaker already.
-    pub(super) fn weaken/*>weaken_claim*/(&mut self, id: RecordId, claim: Claim) {
+    pub(super) fn weaken_claim(&mut self, id: RecordId, claim: RecordClaim) {
         let record = &mut self.records[id as usize];
         record.claim = record.claim.min(claim);
     }
 
     /// Drops the claims of all records that match, so that nothing is owed for them.
-    pub(super) fn release/*>release_claims*/(&mut self, matches: impl Fn(&Record) -> bool) {
+    pub(super) fn release_claims(&mut self, matches: impl Fn(&TrackedRecord) -> bool) {
         let records = self.records.iter_mut().filter(|record| matches(record));
-        records.for_each(|record| record.claim = Claim::Nothing);
+        records.for_each(|record| record.claim = RecordClaim::Nothing);
     }
 
     /// Updates the nodes of a topic's partition. A change of its replicas ends the claims that last
     /// only until a move.
-    pub(super) fn assign/*>set_assignment*/(&mut self, topic: Topic, assignment: Assignment) {
-        if self.of(topic).assignment.replicas != assignment.replicas {
-            self.release(|record| record.topic == topic && record.claim == Claim::UntilMoved);
+    pub(super) fn set_assignment(&mut self, topic: WorkloadTopic, assignment: ReplicaNodes) {
+        if self.partition_mut(topic).assignment.replicas != assignment.replicas {
+            self.release_claims(|record| {
+                record.topic == topic && record.claim == RecordClaim::ServedUntilMoved
+            });
         }
-        let partition = self.of(topic);
+        let partition = self.partition_mut(topic);
         let voters = [&assignment.replicas, &assignment.target];
         let configurations = &mut partition.quorum.configurations;
         configurations.extend(voters.into_iter().cloned());
@@ -337,7 +354,7 @@ impl Ledger {
     }
 
     /// Returns the damage entries of all partitions and of the metadata.
-    fn quorums/*>quorums_mut*/(&mut self) -> impl Iterator<Item = &mut Quorum> {
+    fn quorums_mut(&mut self) -> impl Iterator<Item = &mut QuorumDamage> {
         let partitions = self.partitions.iter_mut();
         let quorums = partitions.map(|partition| &mut partition.quorum);
         quorums.chain([&mut self.metadata])
@@ -345,79 +362,89 @@ impl Ledger {
 
     /// Marks each Raft group that lacks an intact majority now, and excuses the losses that may
     /// follow.
-    pub(super) fn judge_quorums/*>note_lost_quorums*/(&mut self) {
-        let lost = self.wounded.clone();
-        for quorum in self.quorums() {
-            quorum.may_wait |= !quorum.holds(&lost);
+    pub(super) fn note_lost_quorums(&mut self) {
+        let lost = self.lost_state.clone();
+        for quorum in self.quorums_mut() {
+            quorum.may_need_operator |= !quorum.has_majority_for_each_record(&lost);
             quorum.may_refuse_writes |= !quorum.has_majority(&lost);
         }
-        self.has_lost_transactions |= self.metadata.may_wait
-            || self.of(Topic::Kept).quorum.may_wait
-            || self.of(Topic::Transactions).quorum.may_wait;
-        let written = &self.of(Topic::Written).quorum;
-        if written.may_wait && !written.unflushed.is_empty() {
-            self.release(|record| record.topic == Topic::Written);
+        self.may_transactions_hang |= self.metadata.may_need_operator
+            || self
+                .partition_mut(WorkloadTopic::Kept)
+                .quorum
+                .may_need_operator
+            || self
+                .partition_mut(WorkloadTopic::Transactions)
+                .quorum
+                .may_need_operator;
+        let written = &self.partition_mut(WorkloadTopic::Written).quorum;
+        if written.may_need_operator && !written.lost_unflushed.is_empty() {
+            self.release_claims(|record| record.topic == WorkloadTopic::Written);
         }
     }
 
     /// Returns whether both the topic's partition and the metadata have an intact quorum without
     /// the `dead` node.
-    pub(super) fn does_without/*>has_quorum_without*/(&self, topic: Topic, dead: NodeId) -> bool {
-        let lost = &self.wounded | &Nodes::from([dead]);
+    pub(super) fn has_quorum_without(&self, topic: WorkloadTopic, dead: NodeId) -> bool {
+        let lost = &self.lost_state | &NodeSet::from([dead]);
         [&self.metadata, &self.partitions[topic as usize].quorum]
             .iter()
-            .all(|quorum| !quorum.may_wait && quorum.holds(&lost))
+            .all(|quorum| !quorum.may_need_operator && quorum.has_majority_for_each_record(&lost))
     }
 
     /// Returns the transactional records among `ids` that a `read_committed` consumer must receive.
     /// There are none if a transaction may hang.
-    pub(super) fn committed/*>filter_committed*/(&self, ids: &[RecordId]) -> Vec<RecordId> {
-        let may_hang = self.has_lost_transactions
+    pub(super) fn filter_committed(&self, ids: &[RecordId]) -> Vec<RecordId> {
+        let may_hang = self.may_transactions_hang
             || self
-                .dead
-                .is_some_and(|dead| !self.does_without(Topic::Transactions, dead));
+                .dead_node
+                .is_some_and(|dead| !self.has_quorum_without(WorkloadTopic::Transactions, dead));
         ids.iter()
             .copied()
             .filter(|id| !may_hang && self.records[*id as usize].is_committed)
             .collect()
     }
 
-    /// Notes that a node loses power, and with it perhaps unflushed records of [`Topic::Written`].
-    pub(super) fn lose_power/*>note_power_loss*/(&mut self, node: NodeId) {
-        self.of(Topic::Written).quorum.unflushed.insert(node);
-        self.judge_quorums();
+    /// Notes that a node loses power, and with it perhaps unflushed records of
+    /// [`WorkloadTopic::Written`].
+    pub(super) fn note_power_loss(&mut self, node: NodeId) {
+        self.partition_mut(WorkloadTopic::Written)
+            .quorum
+            .lost_unflushed
+            .insert(node);
+        self.note_lost_quorums();
     }
 
     /// Notes that a flipped bit has corrupted a record on one node.
-    pub(super) fn rot/*>note_corrupt_record*/(&mut self, id: RecordId, node: NodeId) {
+    pub(super) fn note_corrupt_record(&mut self, id: RecordId, node: NodeId) {
         let topic = self.records[id as usize].topic;
-        self.of(topic)
+        self.partition_mut(topic)
             .quorum
-            .rotten
+            .corrupt_records
             .entry(id)
             .or_default()
             .insert(node);
     }
 
-    /// Notes that the operator requests the deletion of [`Topic::Renewed`], and releases its
-    /// records and committed offsets.
-    pub(super) fn delete/*>note_topic_deletion*/(&mut self) {
-        self.is_deleted = true;
-        self.was_deleted = true;
-        self.is_deletion_open |= !self.forks.is_empty();
-        self.release(|record| record.about == Topic::Renewed);
+    /// Notes that the operator requests the deletion of [`WorkloadTopic::Renewed`], and releases
+    /// its records and committed offsets.
+    pub(super) fn note_topic_deletion(&mut self) {
+        self.is_renewed_deleted = true;
+        self.was_renewed_deleted = true;
+        self.is_deletion_in_doubt |= !self.forked_nodes.is_empty();
+        self.release_claims(|record| record.subject_topic == WorkloadTopic::Renewed);
     }
 
     /// Returns whether a topic is deleted, or has a deletion whose outcome is unknown.
-    pub(super) fn may_be_deleted(&self, topic: Topic) -> bool {
-        topic == Topic::Renewed && (self.is_deleted || self.is_deletion_open)
+    pub(super) fn may_be_deleted(&self, topic: WorkloadTopic) -> bool {
+        topic == WorkloadTopic::Renewed && (self.is_renewed_deleted || self.is_deletion_in_doubt)
     }
 
     /// Returns whether the nemesis has deleted or changed a file on the node's current disk.
-    pub(super) fn is_damaged/*>has_corrupt_files*/(&mut self, node: NodeId) -> bool {
-        self.quorums().any(|quorum| {
+    pub(super) fn has_corrupt_files(&mut self, node: NodeId) -> bool {
+        self.quorums_mut().any(|quorum| {
             quorum
-                .rotten
+                .corrupt_records
                 .values()
                 .chain([&quorum.corrupt])
                 .any(|nodes| nodes.contains(&node))
@@ -425,15 +452,19 @@ impl Ledger {
     }
 
     /// Notes that a node has lost its state to an empty disk or a restored backup.
-    pub(super) fn wound/*>note_lost_state*/(&mut self, node: NodeId) {
-        self.wounded.insert(node);
-        self.judge_quorums();
+    pub(super) fn note_lost_state(&mut self, node: NodeId) {
+        self.lost_state.insert(node);
+        self.note_lost_quorums();
     }
 
     /// Clears a node's corruption from the ledger, because it has none of its former files.
-    pub(super) fn forget_disk/*>clear_corruption*/(&mut self, node: NodeId) {
-        for quorum in self.quorums() {
-            for nodes in quorum.rotten.values_mut().chain([&mut quorum.corrupt]) {
+    pub(super) fn clear_corruption(&mut self, node: NodeId) {
+        for quorum in self.quorums_mut() {
+            for nodes in quorum
+                .corrupt_records
+                .values_mut()
+                .chain([&mut quorum.corrupt])
+            {
                 nodes.remove(&node);
             }
         }
@@ -441,31 +472,31 @@ impl Ledger {
 
     /// Notes that each replica is in sync and no partition moves, so earlier losses no longer count
     /// against any quorum.
-    pub(super) fn all_is_well/*>note_healthy*/(&mut self) {
-        self.wounded.clear();
-        for quorum in self.quorums() {
+    pub(super) fn note_healthy(&mut self) {
+        self.lost_state.clear();
+        for quorum in self.quorums_mut() {
             quorum.configurations.clear();
-            quorum.unflushed.clear();
-            quorum.may_wait = false;
+            quorum.lost_unflushed.clear();
+            quorum.may_need_operator = false;
             quorum.may_refuse_writes = false;
         }
         for partition in &mut self.partitions {
-            partition.given_up.clear();
+            partition.declared_lost.clear();
         }
     }
 
     /// Permits again each deletion that the operator's commands have ever permitted. The metadata
     /// may have returned to an earlier state, and so to any earlier setting.
-    pub(super) fn reopen_permits/*>reopen_deletion_windows*/(&mut self) {
-        self.is_deletion_open |= self.was_deleted;
-        let altered = &mut self.partitions[Topic::Altered as usize];
+    pub(super) fn reopen_deletion_windows(&mut self) {
+        self.is_deletion_in_doubt |= self.was_renewed_deleted;
+        let altered = &mut self.partitions[WorkloadTopic::Altered as usize];
         for window in [
             &mut altered.retention,
             &mut altered.compaction,
-            &mut self.unfinalized,
+            &mut self.unfinalized_upgrade,
         ] {
-            if *window != Permit::Never {
-                *window = Permit::Open;
+            if *window != DeletionWindow::Never {
+                *window = DeletionWindow::Open;
             }
         }
     }
@@ -483,23 +514,27 @@ impl Ledger {
         let is_missing = |id: &RecordId| {
             let offset = self.records[*id as usize].offset;
             let is_present = offset.and_then(|offset| read.get(&offset)) == Some(id);
-            !is_present && self.claim(*id) >= Claim::UntilMoved
+            !is_present && self.effective_claim(*id) >= RecordClaim::ServedUntilMoved
         };
         match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
             [] => Ok(()),
-            missing => Err(format!("lacks {}", self.describe(missing))),
+            missing => Err(format!("lacks {}", self.describe_records(missing))),
         }
     }
 
     /// Describes records of one topic for a message, as in "3 records of kept at offsets 7 to 12".
-    pub(super) fn describe/*>describe_records*/(&self, ids: &[RecordId]) -> String {
+    pub(super) fn describe_records(&self, ids: &[RecordId]) -> String {
         let records = || ids.iter().map(|id| &self.records[*id as usize]);
         let offsets = || records().filter_map(|record| Some(record.offset?.0));
         let topic = records().next().map(|record| {
-            if record.about == record.topic {
+            if record.subject_topic == record.topic {
                 record.topic.name().into()
             } else {
-                format!("{} for {}", record.topic.name(), record.about.name())
+                format!(
+                    "{} for {}",
+                    record.topic.name(),
+                    record.subject_topic.name()
+                )
             }
         });
         let first = offsets().min();

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{CoreId, TopicId};
-use corelog_sim::{Host, Options, Sim, StoredFile};
+use corelog_sim::{FileSnapshot, Host, Sim, SimOptions};
 use corelog_simkafka::SimNode;
 
-use crate::placement::DIR;
+use crate::placement::DATA_DIR;
 
 /// The text with which each mark begins.
-const MAGIC/*>MARK_PREFIX*/: &str = "~owd";
+const MARK_PREFIX: &str = "~owd";
 /// The number of decimal digits of the id in a mark, and of the check number after it.
 const DIGITS: usize = 6;
 /// The sum of a mark's id and its check number. A corrupt mark has another sum.
@@ -23,27 +23,31 @@ const CHECK_TOTAL: RecordId = 999_999;
 /// The number of a record, in the order in which records were sent.
 pub(super) type RecordId = u32;
 /// A set of records, such as those whose marks are in a file.
-pub(super) type Marks/*>RecordIds*/ = BTreeSet<RecordId>;
+pub(super) type RecordIds = BTreeSet<RecordId>;
 
 /// Returns both copies of a record's mark. The mark is text, so it can also serve as a group's
 /// name.
-pub(super) fn mark/*>format_mark*/(record: RecordId) -> String {
-    format!("{MAGIC}{record:0DIGITS$}{:0DIGITS$}", CHECK_TOTAL - record).repeat(2)
+pub(super) fn format_mark(record: RecordId) -> String {
+    format!(
+        "{MARK_PREFIX}{record:0DIGITS$}{:0DIGITS$}",
+        CHECK_TOTAL - record
+    )
+    .repeat(2)
 }
 
 /// Returns a record's value: its mark, followed by padding.
-pub(super) fn value/*>marked_value*/(record: RecordId, padding_bytes: usize) -> Vec<u8> {
-    let mut value = mark(record).into_bytes();
+pub(super) fn marked_value(record: RecordId, padding_bytes: usize) -> Vec<u8> {
+    let mut value = format_mark(record).into_bytes();
     value.resize(value.len() + padding_bytes, b'.');
     value
 }
 
 /// Returns the record id of each valid mark in `bytes`. An id may occur more than once.
-pub(super) fn in_bytes/*>find_in_bytes*/(bytes: &[u8]) -> impl Iterator<Item = RecordId> {
+pub(super) fn find_in_bytes(bytes: &[u8]) -> impl Iterator<Item = RecordId> {
     let parse = |digits: &[u8]| str::from_utf8(digits).ok()?.parse::<RecordId>().ok();
     memchr::memchr_iter(b'~', bytes).filter_map(move |position| {
         let digits = bytes[position..]
-            .strip_prefix(MAGIC.as_bytes())?
+            .strip_prefix(MARK_PREFIX.as_bytes())?
             .get(..2 * DIGITS)?;
         let record = parse(&digits[..DIGITS])?;
         (record + parse(&digits[DIGITS..])? == CHECK_TOTAL).then_some(record)
@@ -51,22 +55,22 @@ pub(super) fn in_bytes/*>find_in_bytes*/(bytes: &[u8]) -> impl Iterator<Item = R
 }
 
 /// Returns the records whose marks are in a file.
-pub(super) fn in_file/*>find_in_file*/(file: &StoredFile) -> Marks {
-    let mut marks = Marks::new();
+pub(super) fn find_in_file(file: &FileSnapshot) -> RecordIds {
+    let mut marks = RecordIds::new();
     for page in file.pages() {
-        marks.extend(in_bytes(&page[..]));
+        marks.extend(find_in_bytes(&page[..]));
     }
     marks
 }
 
 /// Returns the path of a topic's directory on a node's disk.
-pub(super) fn topic_folder/*>topic_dir*/(topic: TopicId) -> PathBuf {
-    Path::new(DIR).join("topics").join(topic.to_string())
+pub(super) fn topic_dir(topic: TopicId) -> PathBuf {
+    Path::new(DATA_DIR).join("topics").join(topic.to_string())
 }
 
 /// Returns the files of a topic on a host, including those of logs that were set aside.
-pub(super) fn files_of/*>topic_files*/(host: &Host, topic: TopicId) -> Vec<StoredFile> {
-    host.disk(|disk| disk.stored_below(&topic_folder(topic)))
+pub(super) fn topic_files(host: &Host, topic: TopicId) -> Vec<FileSnapshot> {
+    host.disk(|disk| disk.snapshot_files_below(&topic_dir(topic)))
 }
 
 /// Returns the records that the node would recover from its journals at a start.
@@ -74,18 +78,18 @@ pub(super) fn files_of/*>topic_files*/(host: &Host, topic: TopicId) -> Vec<Store
 /// Journal files also contain released frames, so this runs the log's scan on a copy of the disk,
 /// in a separate simulation. That simulation gets the run's `seed`, because a panic prints the seed
 /// of the latest one.
-pub(super) fn in_journals/*>find_in_journals*/(node: &SimNode, seed: u64) -> Marks {
+pub(super) fn find_in_journals(node: &SimNode, seed: u64) -> RecordIds {
     let journals = node.journals();
     let snapshot = node.host.disk(|disk| disk.snapshot());
-    let sim = Sim::new(seed, Options::default());
+    let sim = Sim::new(seed, SimOptions::default());
     let copy = sim.add_host();
     copy.disk(|disk| disk.restore(&snapshot));
     let rt = copy.runtime(CoreId(0));
     let scanning = async move {
-        let mut marks = Marks::new();
-        if let Ok(scan) = corelog_log::scan(&rt, Path::new(DIR), &journals).await {
+        let mut marks = RecordIds::new();
+        if let Ok(scan) = corelog_log::scan(&rt, Path::new(DATA_DIR), &journals).await {
             let entries = scan.groups().iter().flat_map(|group| &group.entries);
-            entries.for_each(|entry| marks.extend(in_bytes(&entry.data)));
+            entries.for_each(|entry| marks.extend(find_in_bytes(&entry.data)));
         }
         marks
     };
@@ -101,11 +105,11 @@ mod tests {
 
     #[test]
     fn a_record_is_found_wherever_its_value_is_cut() {
-        let value = value(77, 5);
+        let value = marked_value(77, 5);
         for cut in 0..value.len() {
             let (before, after) = value.split_at(cut);
-            let ids: Marks = in_bytes(before).chain(in_bytes(after)).collect();
-            assert_eq!(ids, Marks::from([77]), "cut at {cut}");
+            let ids: RecordIds = find_in_bytes(before).chain(find_in_bytes(after)).collect();
+            assert_eq!(ids, RecordIds::from([77]), "cut at {cut}");
         }
     }
 }

@@ -12,12 +12,12 @@ use super::marks::RecordId;
 
 /// A period in which the partition is a mirror: the generation of its role, and the offset at which
 /// it starts.
-pub(super) type Period/*>MirrorPeriod*/ = (u32, Offset);
+pub(super) type MirrorPeriod = (u32, Offset);
 
 /// The part of the source's history that a record belongs to. A source truncates at most once, so
 /// it has up to two histories.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Branch/*>HistoryBranch*/ {
+pub(super) enum HistoryBranch {
     /// The record precedes any truncation, and so is in both histories.
     Common,
     /// The truncation removed the record.
@@ -28,44 +28,45 @@ pub(super) enum Branch/*>HistoryBranch*/ {
 
 /// The period, offset and branch at which the source wrote a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Origin/*>RecordOrigin*/ {
-    pub period: Period,
+pub(super) struct RecordOrigin {
+    pub period: MirrorPeriod,
     pub offset: Offset,
-    pub branch: Branch,
+    pub branch: HistoryBranch,
     pub may_be_compacted: bool,
 }
 
 /// All records that the source has ever written, against which replicas are checked.
 #[derive(Default)]
-pub(super) struct Histories/*>SourceHistories*/ {
+pub(super) struct SourceHistories {
     /// The origin of each record of the source. All other records are local.
-    pub origins: BTreeMap<RecordId, Origin>,
+    pub origins: BTreeMap<RecordId, RecordOrigin>,
     /// The periods in which a replica may mix both histories. This is a known limitation: the
     /// source has truncated, and the destination has deleted or compacted the batch that would
     /// reveal it.
-    pub unverifiable/*>unverifiable_periods*/: BTreeSet<Period>,
+    pub unverifiable_periods: BTreeSet<MirrorPeriod>,
 }
 
-impl Histories {
+impl SourceHistories {
     /// Checks a replica's records, which were `read` up to its end. Records below `log_start` may
     /// have been deleted during the read.
     ///
     /// # Errors
     /// If a record is doubled, shifted or skipped, or if periods or histories are mixed.
-    pub(super) fn check/*>check_replica*/(
+    pub(super) fn check_replica(
         &self,
         read: &BTreeMap<Offset, RecordId>,
         log_start: Offset,
     ) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         let mut previous_period = None;
-        let mut last_by_period = BTreeMap::<Period, Origin>::new();
+        let mut last_by_period = BTreeMap::<MirrorPeriod, RecordOrigin>::new();
         for (offset, id) in read {
             if !seen.insert(*id) {
                 return Err(format!("doubled: offset {offset} repeats a record"));
             }
             let origin = self.origins.get(id).copied();
-            let preceding = std::mem::replace(&mut previous_period, origin.map(|origin| origin.period));
+            let preceding =
+                std::mem::replace(&mut previous_period, origin.map(|origin| origin.period));
             let Some(origin) = origin else { continue };
             if origin.offset != *offset {
                 return Err(format!("shifted: offset {offset} has {origin:?}"));
@@ -76,15 +77,16 @@ impl Histories {
             if preceding != Some(origin.period) {
                 return Err(format!("mixed: other records precede {origin:?}"));
             }
-            let is_spliced = ![Branch::Common, origin.branch].contains(&last.branch);
-            if is_spliced && !self.unverifiable.contains(&origin.period) {
+            let is_spliced = ![HistoryBranch::Common, origin.branch].contains(&last.branch);
+            if is_spliced && !self.unverifiable_periods.contains(&origin.period) {
                 return Err(format!("spliced: {origin:?} follows {last:?}"));
             }
         }
-        let is_required = |origin: &Origin| {
-            let has_one_history = !self.unverifiable.contains(&origin.period);
+        let is_required = |origin: &RecordOrigin| {
+            let has_one_history = !self.unverifiable_periods.contains(&origin.period);
             last_by_period.get(&origin.period).is_some_and(|last| {
-                (origin.branch == Branch::Common || origin.branch == last.branch && has_one_history)
+                (origin.branch == HistoryBranch::Common
+                    || origin.branch == last.branch && has_one_history)
                     && (log_start..last.offset).contains(&origin.offset)
                     && !origin.may_be_compacted
             })
@@ -107,8 +109,8 @@ mod tests {
     /// Returns the anomaly in a read, or an empty string. Records 0 and 1 are common, 2 was
     /// truncated, and 3 and 4 replaced it. Record 9 is local.
     fn verdict(read: &[(i64, RecordId)]) -> String {
-        use Branch::{Common, Rewritten, Truncated};
-        let origin = |(offset, branch)| Origin {
+        use HistoryBranch::{Common, Rewritten, Truncated};
+        let origin = |(offset, branch)| RecordOrigin {
             period: (1, Offset(0)),
             offset: Offset(offset),
             branch,
@@ -121,15 +123,18 @@ mod tests {
             (3, Rewritten),
             (4, Rewritten),
         ];
-        let histories = Histories {
+        let histories = SourceHistories {
             origins: (0..).zip(written.map(origin)).collect(),
-            ..Histories::default()
+            ..SourceHistories::default()
         };
         let read = read
             .iter()
             .map(|(offset, id)| (Offset(*offset), *id))
             .collect();
-        histories.check(&read, Offset(0)).err().unwrap_or_default()
+        histories
+            .check_replica(&read, Offset(0))
+            .err()
+            .unwrap_or_default()
     }
 
     #[test]

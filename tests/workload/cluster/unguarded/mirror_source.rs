@@ -6,49 +6,49 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use corelog_record::{
-    BareRecords, BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState, Thinning, stamp,
-    without_records,
+    BatchBuilder, BatchCompactor, BatchHeader, BatchProducer, Codec, CompactionRecords, EndMarker,
+    stamp, without_records,
 };
 
-use super::ledger::Record;
+use super::ledger::TrackedRecord;
 use super::marks::{self, RecordId};
-use super::mirror_history::{Branch, Histories, Origin, Period};
-use super::scene::Scene;
-use super::topics::Topic;
+use super::mirror_history::{HistoryBranch, MirrorPeriod, RecordOrigin, SourceHistories};
+use super::scenario::UnguardedScenario;
+use super::topics::WorkloadTopic;
 
 /// The producer that commits all its transactions. Each producer always ends them the same way, so
 /// a truncated marker changes no outcome.
-const COMMITS/*>COMMITTING_PRODUCER*/: ProducerId = ProducerId(0);
+const COMMITTING_PRODUCER: ProducerId = ProducerId(0);
 /// The producer that aborts all its transactions.
-const ABORTS/*>ABORTING_PRODUCER*/: ProducerId = ProducerId(1);
+const ABORTING_PRODUCER: ProducerId = ProducerId(1);
 /// The log start of a source that has deleted its early records. It doesn't fit into 32 bits.
 const HIGH_LOG_START: Offset = Offset(10_000_000_000);
 /// The number of ids that idempotent producers have per period of mirroring.
 const PRODUCER_IDS_PER_PERIOD: i64 = 1_000_000;
 
 /// A batch in the log of the modelled source.
-struct Stored/*>SourceBatch*/ {
+struct SourceBatch {
     header: BatchHeader,
     batch: Bytes,
     /// Whether compaction may remove the batch's records.
     is_superseded: bool,
 }
 
-impl Stored {
+impl SourceBatch {
     /// Compacts the batch if it is superseded, and returns whether anything remains. Like Kafka's
     /// cleaner, this may leave only the header, or some of the records.
-    fn compact(&mut self, scenario: &Scene) -> bool {
+    fn compact(&mut self, scenario: &UnguardedScenario) -> bool {
         if !self.is_superseded {
             return true;
         }
         let section = &self.batch[BatchHeader::BYTES..];
         let compacted = match (
             scenario.below(4),
-            BareRecords::new(&self.header, section).nth(1),
+            CompactionRecords::new(&self.header, section).nth(1),
         ) {
             (0, _) => without_records(&self.batch),
             (1, Some(second)) => {
-                let mut thinning = Thinning::new(&self.header);
+                let mut thinning = BatchCompactor::new(&self.header);
                 thinning.keep(&second.expect("a valid record"));
                 thinning.finish(&self.batch, section, None)
             }
@@ -61,34 +61,38 @@ impl Stored {
 }
 
 /// An in-memory model of the source partition during one period of mirroring.
-pub(super) struct Source/*>SourceModel*/ {
-    topic: Topic,
-    period: Period,
-    pub start/*>log_start*/: Offset,
-    pub end/*>log_end*/: Offset,
-    log: Vec<Stored>,
+pub(super) struct SourceModel {
+    topic: WorkloadTopic,
+    period: MirrorPeriod,
+    pub log_start: Offset,
+    pub log_end: Offset,
+    log: Vec<SourceBatch>,
     /// The number of batches at the start of the log that compaction has passed. No truncation
     /// reaches them.
-    clean_count/*>compacted_count*/: usize,
+    compacted_count: usize,
     /// The branch that new records belong to.
-    pub branch: Branch,
+    pub branch: HistoryBranch,
     /// The checksum of each batch that was ever written, from before any compaction.
-    pub crcs/*>written_crcs*/: BTreeSet<u32>,
+    pub written_crcs: BTreeSet<u32>,
 }
 
 /// Returns the epoch and sequence of a producer's first batch.
-pub(super) fn first_of/*>initial_producer_state*/(id: ProducerId) -> ProducerState {
-    ProducerState {
+pub(super) fn initial_producer_state(id: ProducerId) -> BatchProducer {
+    BatchProducer {
         id,
         epoch: ProducerEpoch(0),
         base_sequence: 0,
     }
 }
 
-impl Source {
+impl SourceModel {
     /// Creates an empty source for a period. After a failback, the source ends where the
     /// destination does.
-    pub(super) fn new(scenario: &Scene, topic: Topic, period: Period) -> Self {
+    pub(super) fn new(
+        scenario: &UnguardedScenario,
+        topic: WorkloadTopic,
+        period: MirrorPeriod,
+    ) -> Self {
         let starts_high = period.1 == Offset(0) && scenario.chance(300);
         let start = if starts_high {
             HIGH_LOG_START
@@ -98,12 +102,12 @@ impl Source {
         Self {
             topic,
             period,
-            start,
-            end: start,
+            log_start: start,
+            log_end: start,
             log: Vec::new(),
-            clean_count: 0,
-            branch: Branch::Common,
-            crcs: BTreeSet::new(),
+            compacted_count: 0,
+            branch: HistoryBranch::Common,
+            written_crcs: BTreeSet::new(),
         }
     }
 
@@ -119,85 +123,97 @@ impl Source {
     }
 
     /// Takes one random step: usually a write, sometimes a compaction, and rarely the truncation.
-    pub(super) fn step(&mut self, scenario: &Scene, histories: &mut Histories) {
+    pub(super) fn step(&mut self, scenario: &UnguardedScenario, histories: &mut SourceHistories) {
         match (scenario.below(50), self.branch) {
-            (0, Branch::Common) => self.truncate(scenario, histories),
-            (1..=5, Branch::Common) => {
-                (0..6).for_each(|_| self.write(scenario, histories));
+            (0, HistoryBranch::Common) => self.truncate(scenario, histories),
+            (1..=5, HistoryBranch::Common) => {
+                (0..6).for_each(|_| self.write_random_batch(scenario, histories));
                 self.log.retain_mut(|stored| stored.compact(scenario));
                 // Leave a gap in the offsets, which may be wider than one batch can span.
                 if scenario.chance(50) {
-                    self.end = self.end.plus(scenario.below(1 << 33) as i64);
+                    self.log_end = self.log_end.plus(scenario.below(1 << 33) as i64);
                 }
-                self.write(scenario, histories);
-                self.clean_count = self.log.len();
+                self.write_random_batch(scenario, histories);
+                self.compacted_count = self.log.len();
             }
-            _ => self.write(scenario, histories),
+            _ => self.write_random_batch(scenario, histories),
         }
     }
 
     /// Truncates the uncompacted part of the log at a random batch, and writes beyond the former
     /// end. So the log end doesn't reveal the truncation.
-    fn truncate(&mut self, scenario: &Scene, histories: &mut Histories) {
-        let dirty_count = self.log.len() - self.clean_count;
+    fn truncate(&mut self, scenario: &UnguardedScenario, histories: &mut SourceHistories) {
+        let dirty_count = self.log.len() - self.compacted_count;
         if dirty_count == 0 {
             return;
         }
-        let kept_count = self.clean_count + scenario.below(dirty_count as u64) as usize;
-        let former_end = self.end;
-        self.end = self.log[kept_count].header.base_offset;
+        let kept_count = self.compacted_count + scenario.below(dirty_count as u64) as usize;
+        let former_end = self.log_end;
+        self.log_end = self.log[kept_count].header.base_offset;
         self.log.truncate(kept_count);
-        scenario.tell(format!(
+        scenario.log_step(format!(
             "the source truncates from {former_end} to {}",
-            self.end
+            self.log_end
         ));
         for origin in histories.origins.values_mut() {
-            if origin.period == self.period && origin.offset >= self.end {
-                origin.branch = Branch::Truncated;
+            if origin.period == self.period && origin.offset >= self.log_end {
+                origin.branch = HistoryBranch::Truncated;
             }
         }
-        self.branch = Branch::Rewritten;
-        while self.end <= former_end {
-            self.write(scenario, histories);
+        self.branch = HistoryBranch::Rewritten;
+        while self.log_end <= former_end {
+            self.write_random_batch(scenario, histories);
         }
     }
 
     /// Appends an idempotent, transactional or control batch. Enters its records in the ledger and
     /// in `histories`, unless they will be aborted.
-    fn write/*>write_random_batch*/(&mut self, scenario: &Scene, histories: &mut Histories) {
+    fn write_random_batch(
+        &mut self,
+        scenario: &UnguardedScenario,
+        histories: &mut SourceHistories,
+    ) {
         // No two batches are equal, and each idempotent one has a producer of its own.
-        let serial = self.crcs.len() as i32;
-        let idempotent = ProducerId(i64::from(self.period.0) * PRODUCER_IDS_PER_PERIOD + i64::from(serial));
-        let producer = scenario.one_of([COMMITS, ABORTS, idempotent, idempotent, idempotent]);
+        let serial = self.written_crcs.len() as i32;
+        let idempotent =
+            ProducerId(i64::from(self.period.0) * PRODUCER_IDS_PER_PERIOD + i64::from(serial));
+        let producer = scenario.one_of([
+            COMMITTING_PRODUCER,
+            ABORTING_PRODUCER,
+            idempotent,
+            idempotent,
+            idempotent,
+        ]);
         if scenario.chance(if producer == idempotent { 50 } else { 400 }) {
             let marker = EndMarker {
-                committed: producer == COMMITS,
+                committed: producer == COMMITTING_PRODUCER,
                 coordinator_epoch: serial,
             };
-            let mut batch = marker.batch(producer, ProducerEpoch(0), scenario.rt.wall());
+            let mut batch = marker.to_batch(producer, ProducerEpoch(0), scenario.rt.wall());
             if producer == idempotent {
                 batch = without_records(&batch).expect("a complete batch");
             }
             return self.append(batch, false);
         }
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.producer(first_of(producer));
+        builder.producer(initial_producer_state(producer));
         if producer != idempotent {
-            builder.transactional().producer(ProducerState {
+            builder.transactional().producer(BatchProducer {
                 base_sequence: serial,
-                ..first_of(producer)
+                ..initial_producer_state(producer)
             });
         }
         // A failover may abort any transaction, and then compaction removes its records.
         let is_superseded = producer != idempotent || scenario.chance(400);
-        for offset in self.end.0..=self.end.0 + scenario.below(2) as i64 {
-            let record = Record {
+        for offset in self.log_end.0..=self.log_end.0 + scenario.below(2) as i64 {
+            let record = TrackedRecord {
                 is_superseded,
-                ..Record::new(self.topic, scenario.rt.now())
+                ..TrackedRecord::new(self.topic, scenario.rt.now())
             };
             // An aborted record has no mark.
-            let id = (producer != ABORTS).then(|| scenario.ledger.with(|ledger| ledger.send(record)));
-            let origin = Origin {
+            let id = (producer != ABORTING_PRODUCER)
+                .then(|| scenario.ledger.with(|ledger| ledger.add_record(record)));
+            let origin = RecordOrigin {
                 period: self.period,
                 offset: Offset(offset),
                 branch: self.branch,
@@ -205,8 +221,15 @@ impl Source {
             };
             histories.origins.extend(id.map(|id| (id, origin)));
             let key = id.filter(|_| !is_superseded).unwrap_or(RecordId::MAX);
-            let value = id.map_or_else(Vec::new, |id| marks::value(id, scenario.below(200) as usize));
-            let pushed = builder.push(scenario.rt.wall(), Some(&key.to_le_bytes()), Some(&value), &[]);
+            let value = id.map_or_else(Vec::new, |id| {
+                marks::marked_value(id, scenario.below(200) as usize)
+            });
+            let pushed = builder.push(
+                scenario.rt.wall(),
+                Some(&key.to_le_bytes()),
+                Some(&value),
+                &[],
+            );
             pushed.expect("a small record fits");
         }
         self.append(builder.finish(), is_superseded);
@@ -214,11 +237,11 @@ impl Source {
 
     /// Assigns the next offsets to a batch, and appends it to the log.
     fn append(&mut self, mut batch: BytesMut, is_superseded: bool) {
-        stamp(&mut batch, self.end, LeaderEpoch(40));
+        stamp(&mut batch, self.log_end, LeaderEpoch(40));
         let header = BatchHeader::parse(&batch).expect("the batch was just built");
-        self.end = header.next_offset();
-        self.crcs.insert(header.crc);
-        self.log.push(Stored {
+        self.log_end = header.next_offset();
+        self.written_crcs.insert(header.crc);
+        self.log.push(SourceBatch {
             header,
             batch: batch.freeze(),
             is_superseded,

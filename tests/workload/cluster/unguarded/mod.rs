@@ -32,13 +32,13 @@ mod mirror_source;
 mod procedures;
 mod recovery;
 mod retention;
-mod rivals/*>split_brain*/;
 mod run;
-mod scene/*>scenario*/;
+mod scenario;
+mod split_brain;
 mod steps;
 mod topics;
 mod transactions;
 mod verdict;
 
-pub use mirror::{Feeders, Mirrored};
-pub use run::{Ending, Survived, mirrored, unguarded, unguarded_plan};
+pub use mirror::{FeederMode, MirrorCounts};
+pub use run::{UnguardedOutcome, UnguardedReport, mirrored, unguarded, unguarded_plan};

@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-use corelog_cluster::{LEVEL, LEVEL_OF_SAFETY_RULES};
+use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_OF_SAFETY_RULES};
 use corelog_rt::Shared;
 use corelog_sim::Sim;
 
-use super::ledger::{Claim, Ledger};
-use super::mirror::{Feeders, Mirror, Mirrored};
-use super::scene::{Notes, PATIENCE, Scene};
-use super::steps::{Kind, Steps};
-use super::topics::{File, Topic};
+use super::ledger::{ClaimLedger, RecordClaim};
+use super::mirror::{FeederMode, MirrorCounts, MirrorWorkload};
+use super::scenario::{REQUEST_TIMEOUT, ScenarioNotes, UnguardedScenario};
+use super::steps::{StepKind, StepRunner};
+use super::topics::{NodeConfigFile, WorkloadTopic};
 use super::{audit, client, groups, retention, verdict};
-use crate::cluster::node::Node;
-use crate::cluster::testbed::{Harm, Testbed};
+use crate::cluster::node::ClusterNode;
+use crate::cluster::testbed::{FaultCounts, Testbed};
 use crate::cluster::{logging, operator};
 
 /// The time after which a run begins no further random step.
-const HARM_MAX/*>FAULT_PHASE_MAX*/: Duration = Duration::from_secs(25);
+const FAULT_PHASE_MAX: Duration = Duration::from_secs(25);
 
 /// The state in which a run left the cluster, from best to worst. In each case, all owed records
 /// are on some disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Ending/*>UnguardedOutcome*/ {
+pub enum UnguardedOutcome {
     /// Each partition is served, and no command was needed after the last step.
     Healed,
     /// Each partition is served after `cluster recover` or `log recover`.
@@ -35,10 +35,10 @@ pub enum Ending/*>UnguardedOutcome*/ {
 
 /// The results of one seed of the workload `unguarded` or `mirror`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Survived/*>UnguardedReport*/ {
+pub struct UnguardedReport {
     /// The hash of the simulation's trace, which is equal in each replay of a seed.
     pub trace_hash: u64,
-    pub ending/*>outcome*/: Ending,
+    pub outcome: UnguardedOutcome,
     pub kills: u32,
     pub power_losses: u32,
     /// The number of acknowledged records and offset commits.
@@ -51,40 +51,51 @@ pub struct Survived/*>UnguardedReport*/ {
 ///
 /// # Panics
 /// If a property does not hold. The message lists all steps that were taken.
-pub fn unguarded(seed: u64) -> Survived {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
-    let _logging = logging::if_asked(&sim);
+pub fn unguarded(seed: u64) -> UnguardedReport {
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
+    let _logging = logging::init_from_env(&sim);
     let (scenario, initial_count) = set_up(&sim, seed);
-    survive(&sim, &scenario, initial_count)
+    run_and_report(&sim, &scenario, initial_count)
 }
 
 /// Runs one seed of [`unguarded`] in which a topic is a mirror.
 ///
 /// # Panics
 /// If a property does not hold.
-pub fn mirrored(seed: u64, feeder_mode: Feeders) -> (Survived, Mirrored) {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
-    let _logging = logging::if_asked(&sim);
+pub fn mirrored(seed: u64, feeder_mode: FeederMode) -> (UnguardedReport, MirrorCounts) {
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
+    let _logging = logging::init_from_env(&sim);
     let (mut scenario, initial_count) = set_up(&sim, seed);
-    let mirror = Mirror::draw(&scenario, feeder_mode);
+    let mirror = MirrorWorkload::random(&scenario, feeder_mode);
     scenario.mirror = Some(mirror.clone());
-    (survive(&sim, &scenario, initial_count), mirror.counts())
+    (
+        run_and_report(&sim, &scenario, initial_count),
+        mirror.counts(),
+    )
 }
 
 /// Runs the simulation to its end, and builds the report.
-fn survive/*>run_and_report*/(sim: &Sim, scenario: &Scene, initial_count: usize) -> Survived {
-    let outcome = scenario.run(live(scenario.clone(), initial_count));
-    let Harm {
+fn run_and_report(
+    sim: &Sim,
+    scenario: &UnguardedScenario,
+    initial_count: usize,
+) -> UnguardedReport {
+    let outcome = scenario.run(run_workload(scenario.clone(), initial_count));
+    let FaultCounts {
         kills,
         power_losses,
         ..
-    } = scenario.harm.with(|counts| *counts);
+    } = scenario.fault_counts.with(|counts| *counts);
     scenario.ledger.with(|ledger| {
-        let acknowledged = ledger.records.iter().filter(|record| record.offset.is_some());
-        let owed = Topic::ALL.map(|topic| ledger.owed(topic, Claim::Kept).len() as u64);
-        Survived {
+        let acknowledged = ledger
+            .records
+            .iter()
+            .filter(|record| record.offset.is_some());
+        let owed = WorkloadTopic::ALL
+            .map(|topic| ledger.owed_records(topic, RecordClaim::OnDisk).len() as u64);
+        UnguardedReport {
             trace_hash: sim.trace_hash(),
-            ending: outcome,
+            outcome,
             kills,
             power_losses,
             acknowledged: acknowledged.count() as u64,
@@ -95,16 +106,16 @@ fn survive/*>run_and_report*/(sim: &Sim, scenario: &Scene, initial_count: usize)
 
 /// Describes the machines and the kinds of steps that a seed chooses, without running it.
 pub fn unguarded_plan(seed: u64) -> String {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let (scenario, initial_count) = set_up(&sim, seed);
-    let plan = Steps::draw(&scenario, initial_count).plan();
+    let plan = StepRunner::random(&scenario, initial_count).describe_plan();
     sim.shut_down();
     plan
 }
 
 /// Creates random machines, and watches their file removals and panics. Returns the scenario, and
 /// the number of nodes that form the initial cluster.
-fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
+fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
     let mut random = sim.fork_random();
     let initial_count = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
     let machine_count = initial_count.max([3, 3, 4, 5][random.below(4) as usize]);
@@ -112,7 +123,7 @@ fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
     let settles_late = random.chance(300);
     let new_machine = |_| {
         let cores = 1 + u16::from(random.chance(200));
-        let node = Node::unguarded(sim.add_host(), File::Keeps.flags());
+        let node = ClusterNode::unguarded(sim.add_host(), NodeConfigFile::KeepsAll.flags());
         node.setup.with(|setup| {
             setup.cores = cores;
             setup.settles_late = settles_late;
@@ -126,11 +137,11 @@ fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
     };
     let machines = (0..machine_count).map(new_machine).collect();
 
-    let scenario = Scene {
+    let scenario = UnguardedScenario {
         seed,
         bed: Testbed::new(sim, machines),
-        ledger: Shared::new(Ledger::default()),
-        notes: Shared::new(Notes::default()),
+        ledger: Shared::new(ClaimLedger::default()),
+        notes: Shared::new(ScenarioNotes::default()),
         mirror: None,
     };
     for machine in scenario.nodes.iter() {
@@ -138,44 +149,51 @@ fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
         let node = machine.id;
         machine
             .host
-            .watch_removals(move |removal| audit::removed(&scenario, node, removal));
+            .watch_removals(move |removal| audit::check_removal(&scenario, node, removal));
     }
     for machine in scenario.nodes.iter() {
         let scenario = scenario.clone();
         let node = machine.clone();
         machine
             .host
-            .watch_panics(move |message| scenario.abort(&node, message));
+            .watch_panics(move |message| scenario.handle_panic(&node, message));
     }
     (scenario, initial_count)
 }
 
 /// Forms the cluster, takes random steps while clients write, and runs the final checks.
-async fn live/*>run_workload*/(scenario: Scene, initial_count: usize) -> Ending {
-    let mut steps = Steps::draw(&scenario, initial_count);
-    scenario.tell(steps.plan());
+async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> UnguardedOutcome {
+    let mut steps = StepRunner::random(&scenario, initial_count);
+    scenario.log_step(steps.describe_plan());
     let kinds = &steps.kinds;
-    form(&scenario, initial_count, kinds.contains(&Kind::Finalize)).await;
-    scenario.rt.spawn(scenario.clone().watch());
-    if kinds.contains(&Kind::LoseFile) && scenario.chance(120) {
-        scenario.tell("abort many transactions in Kept");
-        client::abort_many(&scenario, Topic::Kept).await;
+    form_cluster(
+        &scenario,
+        initial_count,
+        kinds.contains(&StepKind::Finalize),
+    )
+    .await;
+    scenario.rt.spawn(scenario.clone().monitor());
+    if kinds.contains(&StepKind::LoseFile) && scenario.chance(120) {
+        scenario.log_step("abort many transactions in Kept");
+        client::abort_many_transactions(&scenario, WorkloadTopic::Kept).await;
     }
-    if steps.kinds.contains(&Kind::LoseDisk) && scenario.chance(250) {
-        scenario.tell("records and metadata are large");
-        scenario.notes.with(|notes| notes.is_heavy = true);
+    if steps.kinds.contains(&StepKind::LoseDisk) && scenario.chance(250) {
+        scenario.log_step("records and metadata are large");
+        scenario.notes.with(|notes| notes.has_large_data = true);
     }
     // Retention deletes from the start of a log, so the timestamps of the first records matter
     // most.
-    if kinds.contains(&Kind::Clock) && scenario.chance(500) {
-        steps.take(Kind::Clock).await;
-        scenario.wait_until(4 * PATIENCE, || scenario.is_well()).await;
+    if kinds.contains(&StepKind::Clock) && scenario.chance(500) {
+        steps.take_step(StepKind::Clock).await;
+        scenario
+            .wait_until(4 * REQUEST_TIMEOUT, || scenario.is_healthy())
+            .await;
         scenario.sleep_ms(scenario.below(8000)).await;
     }
     let is_ending = Shared::new(false);
-    for topic in Topic::ALL {
+    for topic in WorkloadTopic::ALL {
         if let Some(mirror) = scenario.mirror_of(topic) {
-            mirror.spawn(&scenario, &is_ending);
+            mirror.spawn_actors(&scenario, &is_ending);
             continue;
         }
         // Requests to coordinators go through sockets, which are slower to simulate.
@@ -184,92 +202,105 @@ async fn live/*>run_workload*/(scenario: Scene, initial_count: usize) -> Ending 
         let is_ending = is_ending.clone();
         scenario.rt.clone().spawn(async move {
             while !is_ending.with(|is_ending| *is_ending) {
-                client::send(&scenario, topic).await;
+                client::try_write(&scenario, topic).await;
                 scenario.sleep_ms(scenario.below(pause_ms_max)).await;
             }
         });
     }
     scenario.sleep_ms(500 + scenario.below(3000)).await;
-    steps.begin().await;
+    steps.take_initial_steps().await;
     if scenario.chance(500) {
-        scenario.wait_until(4 * PATIENCE, || scenario.is_well()).await;
+        scenario
+            .wait_until(4 * REQUEST_TIMEOUT, || scenario.is_healthy())
+            .await;
     }
-    let deadline = scenario.rt.now() + HARM_MAX;
+    let deadline = scenario.rt.now() + FAULT_PHASE_MAX;
     for _ in 0..3 + scenario.below(10) {
-        if scenario.rt.now() < deadline && !scenario.nodes.iter().all(Node::is_blank) {
+        if scenario.rt.now() < deadline && !scenario.nodes.iter().all(ClusterNode::is_blank) {
             let pause = Duration::from_millis(scenario.below(2) * scenario.below(3000));
-            scenario.rt.sleep(pause + scenario.any_time(1000)).await;
-            steps.take_one().await;
+            scenario
+                .rt
+                .sleep(pause + scenario.random_duration(1000))
+                .await;
+            steps.take_random_step().await;
         }
     }
     // Timers end the last faults, and retention and compaction get their rounds.
     scenario.sleep_ms(2000 + scenario.below(4000)).await;
     is_ending.with(|is_ending| *is_ending = true);
-    verdict::judge(&scenario).await
+    verdict::run_final_checks(&scenario).await
 }
 
 /// Forms a cluster of the first `initial_count` nodes, and creates the topics. If `is_upgraded`,
 /// the cluster forms at an earlier release's feature level, and is then restarted with the current
 /// one.
-async fn form/*>form_cluster*/(scenario: &Scene, initial_count: usize, is_upgraded: bool) {
+async fn form_cluster(scenario: &UnguardedScenario, initial_count: usize, is_upgraded: bool) {
     let initial_nodes = &scenario.nodes[..initial_count];
     let start = async |level: u16| {
         #[cfg(debug_assertions)]
-        corelog_simkafka::planted::register_level(level);
-        scenario.tell(format!("the binary supports feature level {level}"));
+        corelog_simkafka::planted::cap_feature_level(level);
+        scenario.log_step(format!("the binary supports feature level {level}"));
         initial_nodes.iter().for_each(|node| scenario.start(node));
-        let is_formed = scenario.wait_until(10 * PATIENCE, || initial_nodes.iter().all(Node::is_serving));
+        let is_formed = scenario.wait_until(10 * REQUEST_TIMEOUT, || {
+            initial_nodes.iter().all(ClusterNode::is_serving)
+        });
         assert!(is_formed.await, "the cluster does not form");
         // The controller raises the feature level once all nodes have registered.
         scenario.sleep_ms(300).await;
     };
-    initial_nodes.iter().for_each(|node| node.join(initial_nodes));
+    initial_nodes
+        .iter()
+        .for_each(|node| node.set_join_nodes(initial_nodes));
     start(if is_upgraded {
         LEVEL_OF_SAFETY_RULES - 1
     } else {
-        LEVEL
+        FEATURE_LEVEL_MAX
     })
     .await;
-    for topic in Topic::ALL {
+    for topic in WorkloadTopic::ALL {
         if topic.is_internal() {
-            create_internal(scenario, topic).await
+            create_internal_topic(scenario, topic).await
         } else {
             scenario
-                .create(topic, initial_nodes.len())
+                .create_topic(topic, initial_nodes.len())
                 .await
                 .expect("a healthy cluster creates topics")
         }
     }
     if is_upgraded {
-        scenario.tell(format!("upgrade a cluster of {}", initial_nodes.len()));
+        scenario.log_step(format!("upgrade a cluster of {}", initial_nodes.len()));
         for node in initial_nodes {
-            operator::stop(scenario, node).await;
+            operator::stop_node(scenario, node).await;
         }
-        start(LEVEL).await;
+        start(FEATURE_LEVEL_MAX).await;
         retention::consider_finalizing(scenario).await;
     }
     let have_leaders = || {
-        Topic::ALL
+        WorkloadTopic::ALL
             .iter()
             .all(|topic| scenario.leader(*topic).is_some())
     };
     assert!(
-        scenario.wait_until(10 * PATIENCE, have_leaders).await,
+        scenario
+            .wait_until(10 * REQUEST_TIMEOUT, have_leaders)
+            .await,
         "new topics get no leaders"
     );
-    scenario.look();
+    scenario.update_ledger();
 }
 
 /// Creates an internal topic by looking up its coordinator, and adds it to the ledger.
-async fn create_internal/*>create_internal_topic*/(scenario: &Scene, topic: Topic) {
-    groups::coordinator(scenario, topic).await;
+async fn create_internal_topic(scenario: &UnguardedScenario, topic: WorkloadTopic) {
+    groups::connect_to_coordinator(scenario, topic).await;
     let id = || {
         scenario.nodes[0]
             .broker(0)?
             .image(|image| Some(image.topic_named(topic.name())?.id))
     };
-    scenario.wait_until(PATIENCE, || id().is_some()).await;
-    scenario.add(
+    scenario
+        .wait_until(REQUEST_TIMEOUT, || id().is_some())
+        .await;
+    scenario.track_topic(
         topic,
         id().expect("a healthy cluster creates its internal topics"),
     );

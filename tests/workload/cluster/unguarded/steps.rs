@@ -5,24 +5,25 @@
 
 use std::time::Duration;
 
-use corelog_simkafka::{Command, NodeWish};
+use corelog_simkafka::{DesiredNodeState, OperatorCommand};
 
 use super::backup::Backup;
 use super::marks::RecordId;
 use super::procedures::{
-    SLOW_DISK, SLOW_NETWORK, WAIT_MAX, add_node, change_retention, damage_file, die, edit_file,
-    end, reassign, recover, restart, restart_all, set_clock, set_replicas, stop_if_allowed,
+    HEALTH_WAIT_MAX, SLOW_DISK, SLOW_NETWORK, add_node, change_retention, damage_file,
+    edit_config_file, end_process, lose_nodes_and_recover, power_off_permanently, reassign,
+    restart, restart_all, set_replicas, skew_clock, stop_if_allowed,
 };
-use super::scene::{FAULT_MS_MAX, PATIENCE, Scene};
-use super::topics::{File, Topic};
-use super::{audit, client, groups, recovery, retention, rivals};
-use crate::cluster::nemesis::{self, Fault, inflict};
-use crate::cluster::node::Node;
+use super::scenario::{FAULT_MS_MAX, REQUEST_TIMEOUT, UnguardedScenario};
+use super::topics::{NodeConfigFile, WorkloadTopic};
+use super::{audit, client, groups, recovery, retention, split_brain};
+use crate::cluster::nemesis::{self, Fault, inject_fault};
+use crate::cluster::node::ClusterNode;
 use crate::cluster::operator;
 
 /// A kind of fault or operator action. `sim --with` selects seeds by these names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind/*>StepKind*/ {
+pub(super) enum StepKind {
     /// Ends one node's process, and starts it again later.
     Restart,
     /// Ends the processes of all members, and starts them one by one.
@@ -72,38 +73,38 @@ pub(super) enum Kind/*>StepKind*/ {
 }
 
 /// Each kind of step, with the number of seeds per thousand that enable it.
-const KINDS/*>KINDS_PER_MILLE*/: &[(Kind, u64)] = &[
-    (Kind::Restart, 450),
-    (Kind::RestartAll, 200),
-    (Kind::Passing(Fault::Split), 300),
-    (Kind::Passing(Fault::Pause(1, FAULT_MS_MAX)), 100),
-    (Kind::Passing(SLOW_DISK), 80),
-    (Kind::Passing(SLOW_NETWORK), 80),
-    (Kind::Passing(Fault::Lag), 150),
-    (Kind::Passing(Fault::FullDisk(0, 0)), 100),
-    (Kind::Passing(Fault::FullDisk(1, 2)), 80),
-    (Kind::Passing(Fault::NameServer), 80),
-    (Kind::Death, 100),
-    (Kind::SmallDisk, 80),
-    (Kind::Flip, 150),
-    (Kind::LoseDisks, 80),
-    (Kind::Renew, 150),
-    (Kind::Finalize, 120),
-    (Kind::MayStop, 60),
-    (Kind::Clock, 150),
-    (Kind::LoseDisk, 400),
-    (Kind::ReplaceAllDisks, 80),
-    (Kind::LoseFile, 250),
-    (Kind::Restore, 150),
-    (Kind::AddNode, 250),
-    (Kind::RemoveNode, 200),
-    (Kind::Replicas, 250),
-    (Kind::Move, 200),
-    (Kind::Retention, 250),
-    (Kind::EditFile, 100),
-    (Kind::Trim, 80),
-    (Kind::Recover, 150),
-    (Kind::RecoverAlone, 50),
+const KINDS_PER_MILLE: &[(StepKind, u64)] = &[
+    (StepKind::Restart, 450),
+    (StepKind::RestartAll, 200),
+    (StepKind::Passing(Fault::Split), 300),
+    (StepKind::Passing(Fault::Pause(1, FAULT_MS_MAX)), 100),
+    (StepKind::Passing(SLOW_DISK), 80),
+    (StepKind::Passing(SLOW_NETWORK), 80),
+    (StepKind::Passing(Fault::Lag), 150),
+    (StepKind::Passing(Fault::FullDisk(0, 0)), 100),
+    (StepKind::Passing(Fault::FullDisk(1, 2)), 80),
+    (StepKind::Passing(Fault::NameServer), 80),
+    (StepKind::Death, 100),
+    (StepKind::SmallDisk, 80),
+    (StepKind::Flip, 150),
+    (StepKind::LoseDisks, 80),
+    (StepKind::Renew, 150),
+    (StepKind::Finalize, 120),
+    (StepKind::MayStop, 60),
+    (StepKind::Clock, 150),
+    (StepKind::LoseDisk, 400),
+    (StepKind::ReplaceAllDisks, 80),
+    (StepKind::LoseFile, 250),
+    (StepKind::Restore, 150),
+    (StepKind::AddNode, 250),
+    (StepKind::RemoveNode, 200),
+    (StepKind::Replicas, 250),
+    (StepKind::Move, 200),
+    (StepKind::Retention, 250),
+    (StepKind::EditFile, 100),
+    (StepKind::Trim, 80),
+    (StepKind::Recover, 150),
+    (StepKind::RecoverAlone, 50),
 ];
 
 /// How long a careful step waits in a healthy cluster: just longer than the ledger needs to rely on
@@ -111,50 +112,52 @@ const KINDS/*>KINDS_PER_MILLE*/: &[(Kind, u64)] = &[
 const HEALTHY_WAIT_MS: u64 = 2600;
 
 /// Chooses and takes the random faults and operator actions of one seed.
-pub(super) struct Steps/*>StepRunner*/ {
-    scenario: Scene,
+pub(super) struct StepRunner {
+    scenario: UnguardedScenario,
     /// The kinds of steps that this seed has enabled.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<StepKind>,
     /// The kinds whose turn has not come in this round.
-    due/*>remaining_kinds*/: Vec<Kind>,
+    remaining_kinds: Vec<StepKind>,
     /// Whether joining nodes may have another configuration file than the initial ones.
-    do_files_differ/*>may_configs_differ*/: bool,
+    may_configs_differ: bool,
     /// The share of destructive steps that first wait for a healthy cluster.
-    care/*>careful_per_mille*/: u64,
+    careful_per_mille: u64,
     /// The backups that were taken and not yet restored, the latest last.
     backups: Vec<Backup>,
     /// The number of nodes that formed the cluster.
-    founders/*>initial_count*/: usize,
+    initial_count: usize,
 }
 
-impl Steps {
+impl StepRunner {
     /// Creates a runner with a random choice of at least two kinds of steps.
-    pub(super) fn draw/*>random*/(scenario: &Scene, initial_count: usize) -> Self {
+    pub(super) fn random(scenario: &UnguardedScenario, initial_count: usize) -> Self {
         let mut kinds = Vec::new();
         while kinds.len() < 2 {
-            let drawn = KINDS.iter().filter(|(_, per_mille)| scenario.chance(*per_mille));
+            let drawn = KINDS_PER_MILLE
+                .iter()
+                .filter(|(_, per_mille)| scenario.chance(*per_mille));
             kinds = drawn.map(|(kind, _)| *kind).collect();
         }
         if scenario.mirror.is_some() {
             // Roles need the latest feature level. A move after a trim starts with a snapshot.
-            kinds.retain(|kind| *kind != Kind::Finalize);
-            kinds.extend([Kind::Trim, Kind::Move]);
+            kinds.retain(|kind| *kind != StepKind::Finalize);
+            kinds.extend([StepKind::Trim, StepKind::Move]);
         }
         Self {
             scenario: scenario.clone(),
             kinds,
-            due: Vec::new(),
-            do_files_differ: scenario.chance(500),
-            care: scenario.pick(&[0, 500, 1000]).unwrap_or(0),
+            remaining_kinds: Vec::new(),
+            may_configs_differ: scenario.chance(500),
+            careful_per_mille: scenario.pick(&[0, 500, 1000]).unwrap_or(0),
             backups: Vec::new(),
-            founders: initial_count,
+            initial_count,
         }
     }
 
     /// Describes the cluster's size and the enabled kinds of steps. `sim --with` searches this
     /// text.
-    pub(super) fn plan/*>describe_plan*/(&self) -> String {
-        let initial_count = self.founders;
+    pub(super) fn describe_plan(&self) -> String {
+        let initial_count = self.initial_count;
         let machine_count = self.scenario.nodes.len();
         let kinds = &self.kinds;
         format!("{initial_count} of {machine_count} machines form the cluster; {kinds:?}")
@@ -162,61 +165,67 @@ impl Steps {
 
     /// Takes the first backups, if the seed restores any. Usually grows a cluster of fewer than
     /// three nodes, at once or after a few steps.
-    pub(super) async fn begin/*>take_initial_steps*/(&mut self) {
+    pub(super) async fn take_initial_steps(&mut self) {
         let scenario = &self.scenario.clone();
-        if self.kinds.contains(&Kind::Restore) {
-            let chosen = scenario.nodes_that(|_| scenario.chance(500));
-            self.backups
-                .extend(chosen.iter().filter_map(|node| Backup::take(scenario, node)));
+        if self.kinds.contains(&StepKind::Restore) {
+            let chosen = scenario.nodes_where(|_| scenario.chance(500));
+            self.backups.extend(
+                chosen
+                    .iter()
+                    .filter_map(|node| Backup::take(scenario, node)),
+            );
         }
-        if self.founders < 3 && scenario.chance(900) {
+        if self.initial_count < 3 && scenario.chance(900) {
             while scenario.chance(200) {
-                self.take_one().await;
+                self.take_random_step().await;
             }
-            self.disturb();
-            self.grow(3.max(scenario.nodes.len() - scenario.below(2) as usize))
+            self.start_overlapping_faults();
+            self.grow_cluster(3.max(scenario.nodes.len() - scenario.below(2) as usize))
                 .await;
         }
     }
 
     /// Starts some of the seed's temporary faults, so that they overlap the next step. Otherwise
     /// the two would seldom coincide.
-    fn disturb/*>start_overlapping_faults*/(&self) {
+    fn start_overlapping_faults(&self) {
         for kind in &self.kinds {
-            if let Kind::Passing(fault) = kind
+            if let StepKind::Passing(fault) = kind
                 && self.scenario.chance(350)
             {
-                self.scenario.for_long(&self.victim(), *fault);
+                self.scenario
+                    .inflict_for_max_time(&self.choose_victim(), *fault);
             }
         }
     }
 
     /// Chooses the kind of the next step, and may start faults that overlap it. Each kind has at
     /// least one turn per round.
-    fn next/*>next_kind*/(&mut self) -> Kind {
-        if self.due.is_empty() {
-            self.due.clone_from(&self.kinds);
+    fn next_kind(&mut self) -> StepKind {
+        if self.remaining_kinds.is_empty() {
+            self.remaining_kinds.clone_from(&self.kinds);
         }
-        let index = self.scenario.below(self.due.len() as u64) as usize;
+        let index = self.scenario.below(self.remaining_kinds.len() as u64) as usize;
         let kind = if self.scenario.chance(700) {
-            self.due.remove(index)
+            self.remaining_kinds.remove(index)
         } else {
-            self.due[index]
+            self.remaining_kinds[index]
         };
-        if !matches!(kind, Kind::Passing(_)) {
-            self.disturb();
+        if !matches!(kind, StepKind::Passing(_)) {
+            self.start_overlapping_faults();
         }
         kind
     }
 
     /// Adds nodes until the cluster has `node_count`. Then gives most topics up to three replicas.
-    async fn grow/*>grow_cluster*/(&self, node_count: usize) {
+    async fn grow_cluster(&self, node_count: usize) {
         let scenario = &self.scenario;
         for _ in scenario.members().len()..node_count {
-            let file = scenario.pick(&File::ALL).filter(|_| self.do_files_differ);
-            add_node(scenario, file.unwrap_or(File::Keeps)).await;
+            let file = scenario
+                .pick(&NodeConfigFile::ALL)
+                .filter(|_| self.may_configs_differ);
+            add_node(scenario, file.unwrap_or(NodeConfigFile::KeepsAll)).await;
         }
-        let topics: Vec<Topic> = Topic::ALL
+        let topics: Vec<WorkloadTopic> = WorkloadTopic::ALL
             .into_iter()
             .filter(|_| scenario.chance(900))
             .collect();
@@ -225,7 +234,7 @@ impl Steps {
 
     /// Returns a random member. The first one is preferred, because in a cluster that has grown it
     /// was once the only voter.
-    fn victim/*>choose_victim*/(&self) -> Node {
+    fn choose_victim(&self) -> ClusterNode {
         let scenario = &self.scenario;
         let members = self.scenario.members();
         let first = members.first().filter(|_| scenario.chance(300)).cloned();
@@ -234,72 +243,79 @@ impl Steps {
     }
 
     /// Waits for a healthy cluster before a destructive step, as often as this seed is careful.
-    async fn take_care/*>maybe_wait_until_healthy*/(&self) {
-        if self.scenario.chance(self.care) {
+    async fn maybe_wait_until_healthy(&self) {
+        if self.scenario.chance(self.careful_per_mille) {
             let scenario = &self.scenario;
-            scenario.wait_until(WAIT_MAX, || scenario.is_well()).await;
+            scenario
+                .wait_until(HEALTH_WAIT_MAX, || scenario.is_healthy())
+                .await;
             scenario.sleep_ms(HEALTHY_WAIT_MS).await;
         }
     }
 
-    pub(super) async fn take_one/*>take_random_step*/(&mut self) {
-        let kind = self.next();
-        self.take(kind).await;
+    pub(super) async fn take_random_step(&mut self) {
+        let kind = self.next_kind();
+        self.take_step(kind).await;
     }
 
     /// Takes one step of this kind, on a random member or topic.
-    pub(super) async fn take/*>take_step*/(&mut self, kind: Kind) {
+    pub(super) async fn take_step(&mut self, kind: StepKind) {
         let scenario = &self.scenario.clone();
-        let topic = scenario.any_topic();
-        let node = &self.victim();
+        let topic = scenario.random_topic();
+        let node = &self.choose_victim();
         let members = scenario.members();
         match kind {
-            Kind::Restart => restart(scenario, node).await,
-            Kind::RestartAll => restart_all(scenario).await,
-            Kind::Passing(fault) => scenario.for_a_while(node, fault),
-            Kind::Death => die(scenario, node),
-            Kind::SmallDisk => {
-                inflict(scenario, node, Fault::SmallDisk(1100, 2000));
-                client::burst(scenario, Topic::Renewed).await;
+            StepKind::Restart => restart(scenario, node).await,
+            StepKind::RestartAll => restart_all(scenario).await,
+            StepKind::Passing(fault) => scenario.inflict_temporarily(node, fault),
+            StepKind::Death => power_off_permanently(scenario, node),
+            StepKind::SmallDisk => {
+                inject_fault(scenario, node, Fault::SmallDisk(1100, 2000));
+                client::send_burst(scenario, WorkloadTopic::Renewed).await;
             }
-            Kind::Clock => set_clock(scenario, node).await,
-            Kind::Flip => self.flip(topic).await,
-            Kind::LoseDisk => self.lose_disk(node).await,
-            Kind::LoseDisks => {
-                self.take_care().await;
+            StepKind::Clock => skew_clock(scenario, node).await,
+            StepKind::Flip => self.flip_bits(topic).await,
+            StepKind::LoseDisk => self.lose_disk(node).await,
+            StepKind::LoseDisks => {
+                self.maybe_wait_until_healthy().await;
                 let count = members.len().min(scenario.one_of([1, 2, 2, 3]));
-                rivals::lose_disks(scenario, &members[..count], self.founders).await;
+                split_brain::lose_disks(scenario, &members[..count], self.initial_count).await;
             }
-            Kind::ReplaceAllDisks => self.replace_all_disks().await,
-            Kind::LoseFile => damage_file(scenario, node, Fault::LoseFile).await,
-            Kind::Restore => self.restore(node).await,
-            Kind::AddNode => self.grow(members.len() + 1).await,
-            Kind::RemoveNode => operator::remove_node(scenario, node, members.len() - 1).await,
-            Kind::Replicas => {
-                let topics = scenario.one_of([&Topic::ALL[..], std::slice::from_ref(&topic)]);
+            StepKind::ReplaceAllDisks => self.replace_all_disks().await,
+            StepKind::LoseFile => damage_file(scenario, node, Fault::LoseFile).await,
+            StepKind::Restore => self.back_up_or_restore(node).await,
+            StepKind::AddNode => self.grow_cluster(members.len() + 1).await,
+            StepKind::RemoveNode => operator::remove_node(scenario, node, members.len() - 1).await,
+            StepKind::Replicas => {
+                let topics =
+                    scenario.one_of([&WorkloadTopic::ALL[..], std::slice::from_ref(&topic)]);
                 let count = 1 + scenario.below(members.len() as u64) as usize;
                 set_replicas(scenario, topics, count).await;
             }
-            Kind::Move if scenario.chance(600) => reassign(scenario, topic).await,
-            Kind::Move => {
-                let state = scenario.one_of([NodeWish::Drained, NodeWish::Drained, NodeWish::Active]);
-                operator::run(scenario, Command::SetNode(node.id, state)).await;
+            StepKind::Move if scenario.chance(600) => reassign(scenario, topic).await,
+            StepKind::Move => {
+                let state = scenario.one_of([
+                    DesiredNodeState::Drained,
+                    DesiredNodeState::Drained,
+                    DesiredNodeState::Active,
+                ]);
+                operator::run_command(scenario, OperatorCommand::SetNode(node.id, state)).await;
             }
-            Kind::Retention => change_retention(scenario).await,
-            Kind::EditFile => edit_file(scenario, node).await,
-            Kind::Trim => retention::trim(scenario, topic).await,
-            Kind::Renew => {
+            StepKind::Retention => change_retention(scenario).await,
+            StepKind::EditFile => edit_config_file(scenario, node).await,
+            StepKind::Trim => retention::trim(scenario, topic).await,
+            StepKind::Renew => {
                 for _ in 0..=scenario.below(3) {
-                    retention::renew(scenario).await;
-                    groups::commit(scenario, Topic::Renewed).await;
+                    retention::recreate_topic(scenario).await;
+                    groups::try_commit(scenario, WorkloadTopic::Renewed).await;
                     scenario.sleep_ms(scenario.below(1500)).await;
-                    groups::check(scenario, Topic::Renewed).await;
+                    groups::check_offsets(scenario, WorkloadTopic::Renewed).await;
                 }
             }
-            Kind::Finalize => retention::consider_finalizing(scenario).await,
-            Kind::MayStop => stop_if_allowed(scenario, node).await,
-            Kind::Recover => recover(scenario, node).await,
-            Kind::RecoverAlone => self.recover_alone().await,
+            StepKind::Finalize => retention::consider_finalizing(scenario).await,
+            StepKind::MayStop => stop_if_allowed(scenario, node).await,
+            StepKind::Recover => lose_nodes_and_recover(scenario, node).await,
+            StepKind::RecoverAlone => self.recover_alone().await,
         }
     }
 
@@ -308,58 +324,64 @@ impl Steps {
         let scenario = &self.scenario;
         if scenario.members().len() > 1 && recovery::recover_alone(scenario).await {
             scenario
-                .wait_until(PATIENCE, || scenario.any_serving().is_some())
+                .wait_until(REQUEST_TIMEOUT, || scenario.random_serving_node().is_some())
                 .await;
-            self.grow(3).await;
+            self.grow_cluster(3).await;
         }
     }
 
     /// Flips bits on up to three nodes, often after a burst of large batches for `topic`.
-    async fn flip/*>flip_bits*/(&self, topic: Topic) {
+    async fn flip_bits(&self, topic: WorkloadTopic) {
         if !topic.is_internal() && self.scenario.chance(600) {
-            client::burst(&self.scenario, topic).await;
+            client::send_burst(&self.scenario, topic).await;
         }
         for _ in 0..=self.scenario.below(3) {
-            damage_file(&self.scenario, &self.victim(), Fault::Flip).await;
+            damage_file(&self.scenario, &self.choose_victim(), Fault::Flip).await;
         }
     }
 
     /// Restarts a node with an empty disk. Other faults often follow while it catches up.
-    async fn lose_disk(&self, node: &Node) {
+    async fn lose_disk(&self, node: &ClusterNode) {
         let scenario = &self.scenario;
-        self.take_care().await;
-        inflict(scenario, node, Fault::LoseDisk);
+        self.maybe_wait_until_healthy().await;
+        inject_fault(scenario, node, Fault::LoseDisk);
         if scenario.chance(250) {
             return scenario.start_later(node);
         }
-        let has_large_data = scenario.notes.with(|notes| notes.is_heavy);
+        let has_large_data = scenario.notes.with(|notes| notes.has_large_data);
         if has_large_data {
-            scenario.for_a_while(node, SLOW_NETWORK);
+            scenario.inflict_temporarily(node, SLOW_NETWORK);
         } else if scenario.chance(400) {
-            scenario.for_a_while(node, SLOW_DISK);
+            scenario.inflict_temporarily(node, SLOW_DISK);
         }
         scenario.start(node);
         scenario
-            .wait_until(WAIT_MAX, || !node.brokers().is_empty())
+            .wait_until(HEALTH_WAIT_MAX, || !node.brokers().is_empty())
             .await;
         if scenario.chance(500) {
-            scenario.wait_until(PATIENCE, || node.is_serving()).await;
+            scenario
+                .wait_until(REQUEST_TIMEOUT, || node.is_serving())
+                .await;
         }
         for _ in 0..scenario.below(3) {
-            let extra_ms = if has_large_data { scenario.below(2000) } else { 0 };
+            let extra_ms = if has_large_data {
+                scenario.below(2000)
+            } else {
+                0
+            };
             scenario
                 .rt
-                .sleep(scenario.any_time(300) + Duration::from_millis(extra_ms))
+                .sleep(scenario.random_duration(300) + Duration::from_millis(extra_ms))
                 .await;
             let other = if scenario.chance(500) {
                 node.clone()
             } else {
-                self.victim()
+                self.choose_victim()
             };
             if scenario.chance(750) {
                 restart(scenario, &other).await
             } else {
-                scenario.for_a_while(&other, Fault::CutOff)
+                scenario.inflict_temporarily(&other, Fault::CutOff)
             }
         }
     }
@@ -368,16 +390,18 @@ impl Steps {
     /// ready node has its records. Gives up if one isn't ready in time.
     async fn replace_all_disks(&self) {
         let scenario = &self.scenario;
-        self.take_care().await;
+        self.maybe_wait_until_healthy().await;
         for node in scenario.members() {
-            inflict(scenario, &node, Fault::LoseDisk);
+            inject_fault(scenario, &node, Fault::LoseDisk);
             if scenario.chance(500) {
-                scenario.for_a_while(&node, SLOW_DISK);
+                scenario.inflict_temporarily(&node, SLOW_DISK);
             }
-            let sent_count = scenario.ledger.with(|ledger| ledger.records.len() as RecordId);
+            let sent_count = scenario
+                .ledger
+                .with(|ledger| ledger.records.len() as RecordId);
             scenario.start(&node);
-            let deadline = scenario.rt.now() + WAIT_MAX;
-            while node.unready().is_some() {
+            let deadline = scenario.rt.now() + HEALTH_WAIT_MAX;
+            while node.unready_reason().is_some() {
                 if scenario.rt.now() >= deadline {
                     return;
                 }
@@ -389,19 +413,21 @@ impl Steps {
 
     /// Backs up `node`, restores the latest backup or all of them, or does both. During a restore,
     /// the other nodes may lag or be down.
-    async fn restore/*>back_up_or_restore*/(&mut self, node: &Node) {
+    async fn back_up_or_restore(&mut self, node: &ClusterNode) {
         let scenario = &self.scenario.clone();
         if self.backups.is_empty() || scenario.chance(400) {
             let is_stopped = scenario.chance(700);
             if is_stopped {
-                end(scenario, node).await;
+                end_process(scenario, node).await;
             }
             self.backups.extend(Backup::take(scenario, node));
             if !is_stopped && scenario.chance(700) {
-                end(scenario, node).await;
+                end_process(scenario, node).await;
             }
             scenario.start(node);
-            scenario.wait_until(PATIENCE, || node.is_serving()).await;
+            scenario
+                .wait_until(REQUEST_TIMEOUT, || node.is_serving())
+                .await;
             scenario.sleep_ms(scenario.below(3000)).await;
             if scenario.chance(500) {
                 return;
@@ -410,7 +436,7 @@ impl Steps {
         let Some(backup) = self.backups.pop() else {
             return;
         };
-        self.take_care().await;
+        self.maybe_wait_until_healthy().await;
         let mut others = scenario.members();
         others.retain(|other| other.id != backup.node.id);
         if let Some(lagging) = scenario.pick(&others).filter(|_| scenario.chance(600)) {
@@ -424,7 +450,7 @@ impl Steps {
         }
         let kept_count = scenario.one_of([0, self.backups.len()]);
         for backup in self.backups.drain(kept_count..).chain([backup]) {
-            backup.put_back(scenario);
+            backup.restore(scenario);
             scenario.start(&backup.node);
         }
     }

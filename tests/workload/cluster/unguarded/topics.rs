@@ -8,7 +8,7 @@ use crate::cluster::testbed::Testbed;
 
 /// A topic of the workload. The topics differ in what decides how long their records are kept.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Topic/*>WorkloadTopic*/ {
+pub(super) enum WorkloadTopic {
     /// Keeps all records for ever.
     Kept,
     /// Has a retention and cleanup policy that the operator changes and reverts.
@@ -31,7 +31,7 @@ pub(super) enum Topic/*>WorkloadTopic*/ {
     Renewed,
 }
 
-impl Topic {
+impl WorkloadTopic {
     pub(super) const ALL: [Self; 9] = [
         Self::Kept,
         Self::Altered,
@@ -59,7 +59,7 @@ impl Topic {
         }
     }
 
-    pub(super) fn named/*>from_name*/(name: &str) -> Self {
+    pub(super) fn from_name(name: &str) -> Self {
         Self::ALL
             .into_iter()
             .find(|topic| topic.name() == name)
@@ -71,7 +71,7 @@ impl Topic {
     }
 
     /// Returns how far producers backdate the timestamps of this topic's records.
-    pub(super) fn age_ms/*>record_age_ms*/(self) -> i64 {
+    pub(super) fn record_age_ms(self) -> i64 {
         match self {
             Self::Inherited => 30 * DAY_MS,
             _ => 0,
@@ -80,7 +80,7 @@ impl Topic {
 
     /// Returns the request that creates the topic, with a random `segment.ms` and at most
     /// `node_count` replicas.
-    pub(super) fn spec/*>random_spec*/(self, bed: &Testbed, node_count: usize) -> NewTopic {
+    pub(super) fn random_spec(self, bed: &Testbed, node_count: usize) -> NewTopic {
         let unlimited = "retention.ms=-1 cleanup.policy=delete";
         let timestamp_type = bed.one_of(["CreateTime", "LogAppendTime"]);
         let specific = match self {
@@ -94,9 +94,15 @@ impl Topic {
         };
         let segment_ms = bed.one_of([700, 700, 700, 60_000]) + bed.below(2500);
         let config_text = format!("{specific} segment.ms={segment_ms} min.cleanable.dirty.ratio=0");
-        let configs = config_text.split(' ').filter_map(|setting| setting.split_once('='));
-        let replicas = bed.one_of([1, 2, 3, 3, 3, 3, 3, 3, 3, 5]).min(node_count as i16);
-        bed.tell(format!("create {self:?} with {replicas} replicas: {config_text}"));
+        let configs = config_text
+            .split(' ')
+            .filter_map(|setting| setting.split_once('='));
+        let replicas = bed
+            .one_of([1, 2, 3, 3, 3, 3, 3, 3, 3, 5])
+            .min(node_count as i16);
+        bed.log_step(format!(
+            "create {self:?} with {replicas} replicas: {config_text}"
+        ));
         NewTopic {
             name: self.name().into(),
             partitions: Some(1),
@@ -110,25 +116,25 @@ impl Topic {
 
 /// A node's configuration file, by its defaults for topics without settings of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum File/*>NodeConfigFile*/ {
+pub(super) enum NodeConfigFile {
     /// Keeps records for ever. All initial nodes have this file.
-    Keeps/*>KeepsAll*/,
+    KeepsAll,
     /// Sets no retention, like the documented command that adds a node. The default is a week.
-    Silent/*>Unset*/,
+    Unset,
     /// Deletes records after half a second.
     Expires,
     /// Sets the cleanup policy `compact`.
     Compacts,
 }
 
-impl File {
-    pub(super) const ALL: [Self; 4] = [Self::Keeps, Self::Silent, Self::Expires, Self::Compacts];
+impl NodeConfigFile {
+    pub(super) const ALL: [Self; 4] = [Self::KeepsAll, Self::Unset, Self::Expires, Self::Compacts];
 
     /// Returns the file's settings as command-line flags.
     pub(super) fn flags(self) -> String {
         let specific: &[(&str, &str)] = match self {
-            Self::Keeps => &[("log.retention.ms", "-1"), ("log.cleanup.policy", "delete")],
-            Self::Silent => &[],
+            Self::KeepsAll => &[("log.retention.ms", "-1"), ("log.cleanup.policy", "delete")],
+            Self::Unset => &[],
             Self::Expires => &[("log.retention.ms", "500")],
             Self::Compacts => &[("log.cleanup.policy", "compact")],
         };
@@ -139,6 +145,6 @@ impl File {
             ("offsets.topic.num.partitions", "1"),
             ("transaction.state.log.num.partitions", "1"),
         ];
-        settings::flags(specific.iter().chain(&common))
+        settings::broker_flags(specific.iter().chain(&common))
     }
 }

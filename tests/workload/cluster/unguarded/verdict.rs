@@ -7,46 +7,46 @@ use std::time::Duration;
 use corelog_base::{NodeId, Offset};
 use corelog_broker::{AdminRequest, Isolation};
 
-use super::ledger::Claim;
-use super::marks::{RecordId, files_of};
-use super::recovery::{self, Advice};
-use super::run::Ending;
-use super::scene::{FAULT_MS_MAX, Scene};
-use super::topics::Topic;
+use super::ledger::RecordClaim;
+use super::marks::{RecordId, topic_files};
+use super::recovery::{self, HealthAdvice};
+use super::run::UnguardedOutcome;
+use super::scenario::{FAULT_MS_MAX, UnguardedScenario};
+use super::topics::WorkloadTopic;
 use super::{audit, client, groups, retention};
-use crate::cluster::node::Node;
+use crate::cluster::node::ClusterNode;
 use crate::cluster::{nemesis, operator};
 
 /// The time in which a cluster must heal if it needs no operator.
-const HEALED_WITHIN/*>HEALING_TIME_MAX*/: Duration = Duration::from_secs(90);
+const HEALING_TIME_MAX: Duration = Duration::from_secs(90);
 /// How long the operator waits after a lost quorum before following health's advice.
-const COMMAND_AFTER/*>OPERATOR_DELAY*/: Duration = Duration::from_secs(16);
+const OPERATOR_DELAY: Duration = Duration::from_secs(16);
 /// The most rounds of waiting and running recovery commands. One command may uncover the need for
 /// the next.
-const ROUNDS_MAX/*>RECOVERY_ROUNDS_MAX*/: u32 = 5;
+const RECOVERY_ROUNDS_MAX: u32 = 5;
 
 /// A topic whose partition is not served, and the reason.
-type Unserved/*>UnservedTopic*/ = (Topic, String);
+type UnservedTopic = (WorkloadTopic, String);
 
 /// Ends all faults, checks that the cluster recovers, and returns how far it did.
 ///
 /// # Panics
 /// If a property of the workload does not hold.
-pub(super) async fn judge/*>run_final_checks*/(scenario: &Scene) -> Ending {
-    make_room(scenario).await;
-    nemesis::heal(scenario);
-    go_on_without_the_dead(scenario).await;
-    set_clocks_right(scenario).await;
-    let outcome = heal(scenario).await;
-    if outcome != Ending::Healed || scenario.chance(500) {
+pub(super) async fn run_final_checks(scenario: &UnguardedScenario) -> UnguardedOutcome {
+    check_deletion_frees_space(scenario).await;
+    nemesis::heal_all_faults(scenario);
+    check_without_dead_node(scenario).await;
+    correct_clocks(scenario).await;
+    let outcome = recover_cluster(scenario).await;
+    if outcome != UnguardedOutcome::Healed || scenario.chance(500) {
         return outcome;
     }
     // Some damage shows only at the next start.
-    for node in scenario.nodes_that(Node::is_serving) {
-        operator::stop(scenario, &node).await;
+    for node in scenario.nodes_where(ClusterNode::is_serving) {
+        operator::stop_node(scenario, &node).await;
         scenario.start(&node);
     }
-    heal(scenario).await
+    recover_cluster(scenario).await
 }
 
 /// Waits for all partitions to be served, and runs the commands that health suggests for those that
@@ -55,60 +55,66 @@ pub(super) async fn judge/*>run_final_checks*/(scenario: &Scene) -> Ending {
 /// # Panics
 /// If a partition with an intact quorum needs a command, health reports no problem for an unserved
 /// one, or the commands don't help.
-async fn heal/*>recover_cluster*/(scenario: &Scene) -> Ending {
-    let mut outcome = Ending::Healed;
-    let mut topics = Topic::ALL.to_vec();
-    for round in 1..=ROUNDS_MAX {
-        let is_last = round == ROUNDS_MAX;
-        let unserved = wait_for(scenario, &topics, is_last).await;
-        audit::check(scenario);
+async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
+    let mut outcome = UnguardedOutcome::Healed;
+    let mut topics = WorkloadTopic::ALL.to_vec();
+    for round in 1..=RECOVERY_ROUNDS_MAX {
+        let is_last = round == RECOVERY_ROUNDS_MAX;
+        let unserved = wait_until_served(scenario, &topics, is_last).await;
+        audit::check_nothing_destroyed(scenario);
         let Some((_, reason)) = unserved.first() else {
             return outcome;
         };
         assert!(!is_last, "stuck: after all commands, {reason}");
         for (topic, reason) in &unserved {
             assert!(
-                may_wait(scenario, *topic),
+                may_need_operator(scenario, *topic),
                 "unserved: a quorum's disks are intact, and {reason}"
             );
         }
-        scenario.tell(format!("waits: {reason}"));
-        outcome = outcome.max(Ending::Recovered);
-        let advice = Advice::ask(scenario).await;
-        if advice.replace_contradicted(scenario) {
+        scenario.log_step(format!("waits: {reason}"));
+        outcome = outcome.max(UnguardedOutcome::Recovered);
+        let advice = HealthAdvice::collect(scenario).await;
+        if advice.replace_contradicted_disk(scenario) {
             continue;
         }
-        let is_forked =
-            scenario.notes.with(|notes| notes.may_be_forked) && advice.names("log recover");
+        let is_forked = scenario.notes.with(|notes| notes.may_be_forked)
+            && advice.suggests_command("log recover");
         if is_forked || !has_controller(scenario).await {
-            let is_excused = scenario.ledger.with(|ledger| ledger.metadata.may_wait);
+            let is_excused = scenario
+                .ledger
+                .with(|ledger| ledger.metadata.may_need_operator);
             assert!(
                 is_excused,
                 "stuck: a quorum of the metadata's disks is intact, and {reason}"
             );
             if !recovery::recover_alone(scenario).await {
-                return Ending::MetadataLost;
+                return UnguardedOutcome::MetadataLost;
             }
-            if !advice.names("log recover") {
-                scenario
-                    .fail("silent: the metadata has no leader, and health names no command".into());
+            if !advice.suggests_command("log recover") {
+                scenario.record_violation(
+                    "silent: the metadata has no leader, and health names no command".into(),
+                );
             }
             continue;
         }
-        advice.follow(scenario).await;
-        if round > 1 && !advice.names("cluster recover") {
+        advice.run_suggested_commands(scenario).await;
+        if round > 1 && !advice.suggests_command("cluster recover") {
             check_no_recovery_needed(scenario, &advice).await;
         }
         for (topic, reason) in unserved {
             assert!(
-                !advice.about(topic).is_empty(),
+                !advice.problem_kinds(topic).is_empty(),
                 "silent: health is good, and {reason}"
             );
             // Perhaps no replica has all records, and only `log salvage` can get the rest.
-            if round > 2 && may_wait(scenario, topic) && has_corrupt_replica(scenario, topic) {
-                check_writes(scenario, topic).await;
+            if round > 2
+                && may_need_operator(scenario, topic)
+                && has_corrupt_replica(scenario, topic)
+            {
+                check_writable_despite_corruption(scenario, topic).await;
                 topics.retain(|other| *other != topic);
-                outcome = Ending::Corrupt;
+                outcome = UnguardedOutcome::Corrupt;
             }
         }
     }
@@ -117,34 +123,38 @@ async fn heal/*>recover_cluster*/(scenario: &Scene) -> Ending {
 
 /// Runs `cluster recover` although `advice` doesn't suggest it, and fails the seed for each
 /// partition that needed it.
-async fn check_no_recovery_needed(scenario: &Scene, advice: &Advice) {
+async fn check_no_recovery_needed(scenario: &UnguardedScenario, advice: &HealthAdvice) {
     for topic in recovery::recover_partitions(scenario).await {
-        let kinds = advice.about(topic);
-        scenario.fail(format!(
+        let kinds = advice.problem_kinds(topic);
+        scenario.record_violation(format!(
             "silent: a partition needs `cluster recover`, and health reports only {kinds:?}"
         ));
     }
 }
 
 /// Returns whether the nemesis has deleted or changed a file of any replica of a topic.
-fn has_corrupt_replica(scenario: &Scene, topic: Topic) -> bool {
+fn has_corrupt_replica(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
     scenario
         .ledger
-        .with(|ledger| ledger.of(topic).quorum.is_damaged())
+        .with(|ledger| ledger.partition_mut(topic).quorum.has_corruption())
 }
 
 /// Returns whether a topic may stay unavailable until the operator acts, because it or the metadata
 /// has lost its quorum.
-fn may_wait/*>may_need_operator*/(scenario: &Scene, topic: Topic) -> bool {
-    scenario
-        .ledger
-        .with(|ledger| ledger.metadata.may_wait || ledger.of(topic).quorum.may_wait)
+fn may_need_operator(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
+    scenario.ledger.with(|ledger| {
+        ledger.metadata.may_need_operator || ledger.partition_mut(topic).quorum.may_need_operator
+    })
 }
 
 /// Returns whether a request that needs the controller succeeds within a few attempts.
-async fn has_controller(scenario: &Scene) -> bool {
+async fn has_controller(scenario: &UnguardedScenario) -> bool {
     for _ in 0..5 {
-        if scenario.ask(AdminRequest::ReserveProducerIds).await.is_some() {
+        if scenario
+            .send_admin_request(AdminRequest::ReserveProducerIds)
+            .await
+            .is_some()
+        {
             return true;
         }
         scenario.sleep_ms(500).await;
@@ -156,44 +166,49 @@ async fn has_controller(scenario: &Scene) -> bool {
 /// growing.
 ///
 /// The journal's headroom is finite, so the files may stay if health reports that it is used up.
-async fn make_room/*>check_deletion_frees_space*/(scenario: &Scene) {
-    let is_small = |node: &Node| node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
+async fn check_deletion_frees_space(scenario: &UnguardedScenario) {
+    let is_small = |node: &ClusterNode| node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
     if !scenario.nodes.iter().any(is_small) {
         return;
     }
     scenario.sleep_ms(FAULT_MS_MAX).await;
-    let advice = Advice::ask(scenario).await;
-    let old_topic_id = scenario.key(Topic::Renewed).topic;
+    let advice = HealthAdvice::collect(scenario).await;
+    let old_topic_id = scenario.partition_key(WorkloadTopic::Renewed).topic;
     if advice
         .problems
         .iter()
         .any(|finding| finding.kind == "disk_full")
-        && retention::renew(scenario).await
+        && retention::recreate_topic(scenario).await
     {
-        let keeps_files = |node: &Node| {
-            is_small(node) && node.is_serving() && !files_of(&node.host, old_topic_id).is_empty()
+        let keeps_files = |node: &ClusterNode| {
+            is_small(node) && node.is_serving() && !topic_files(&node.host, old_topic_id).is_empty()
         };
         if !scenario
-            .wait_until(2 * COMMAND_AFTER, || !scenario.nodes.iter().any(keeps_files))
+            .wait_until(2 * OPERATOR_DELAY, || {
+                !scenario.nodes.iter().any(keeps_files)
+            })
             .await
-            && !Advice::ask(scenario).await.says("headroom is used up")
+            && !HealthAdvice::collect(scenario)
+                .await
+                .contains("headroom is used up")
         {
-            scenario.fail("full: a full disk keeps the files of a deleted topic".into());
+            scenario
+                .record_violation("full: a full disk keeps the files of a deleted topic".into());
         }
     }
 }
 
 /// Corrects wrong clocks in most runs, and may restart their nodes. Then waits for a few rounds of
 /// retention.
-async fn set_clocks_right/*>correct_clocks*/(scenario: &Scene) {
-    let skewed = scenario.nodes_that(|node| node.setup.with(|setup| setup.skew_ms != 0));
+async fn correct_clocks(scenario: &UnguardedScenario) {
+    let skewed = scenario.nodes_where(|node| node.setup.with(|setup| setup.skew_ms != 0));
     if skewed.is_empty() || scenario.chance(250) {
         return;
     }
     for node in &skewed {
-        nemesis::cure(scenario, node, nemesis::Fault::Clock { days_max: 0 });
+        nemesis::heal_fault(scenario, node, nemesis::Fault::Clock { days_max: 0 });
         if scenario.chance(700) {
-            operator::stop(scenario, node).await;
+            operator::stop_node(scenario, node).await;
             scenario.start(node);
         }
     }
@@ -202,14 +217,16 @@ async fn set_clocks_right/*>correct_clocks*/(scenario: &Scene) {
 
 /// Checks that a partition with one replica still accepts writes after flipped bits in records. A
 /// corrupt batch in a segment may cost only its own offsets.
-async fn check_writes/*>check_writable_despite_corruption*/(scenario: &Scene, topic: Topic) {
+async fn check_writable_despite_corruption(scenario: &UnguardedScenario, topic: WorkloadTopic) {
     let must_accept = scenario.ledger.with(|ledger| {
-        let is_metadata_intact = !ledger.metadata.may_wait;
-        let partition = ledger.of(topic);
-        is_metadata_intact && !partition.quorum.may_refuse_writes && partition.assignment.members.len() == 1
+        let is_metadata_intact = !ledger.metadata.may_need_operator;
+        let partition = ledger.partition_mut(topic);
+        is_metadata_intact
+            && !partition.quorum.may_refuse_writes
+            && partition.assignment.members.len() == 1
     });
-    if must_accept && !topic.is_internal() && !client::send(scenario, topic).await {
-        scenario.fail(format!(
+    if must_accept && !topic.is_internal() && !client::try_write(scenario, topic).await {
+        scenario.record_violation(format!(
             "read only: {} takes no record after a flipped bit in a segment",
             topic.name()
         ));
@@ -221,33 +238,42 @@ async fn check_writes/*>check_writable_despite_corruption*/(scenario: &Scene, to
 ///
 /// Only a node with a blank disk may wait for the dead one, until the operator runs the command
 /// that health suggests.
-async fn go_on_without_the_dead/*>check_without_dead_node*/(scenario: &Scene) {
-    let Some(dead) = scenario.ledger.with(|ledger| ledger.dead) else {
+async fn check_without_dead_node(scenario: &UnguardedScenario) {
+    let Some(dead) = scenario.ledger.with(|ledger| ledger.dead_node) else {
         return;
     };
-    let has_quorum = |topic: &Topic| {
+    let has_quorum = |topic: &WorkloadTopic| {
         scenario
             .ledger
-            .with(|ledger| ledger.does_without(*topic, dead))
+            .with(|ledger| ledger.has_quorum_without(*topic, dead))
     };
-    let topics = Vec::from_iter(Topic::ALL.into_iter().filter(has_quorum));
-    let mut unserved = wait_for(scenario, &topics, true).await;
-    if !unserved.is_empty() && Advice::ask(scenario).await.end_replacement(scenario).await {
-        unserved = wait_for(scenario, &topics, true).await;
+    let topics = Vec::from_iter(WorkloadTopic::ALL.into_iter().filter(has_quorum));
+    let mut unserved = wait_until_served(scenario, &topics, true).await;
+    if !unserved.is_empty()
+        && HealthAdvice::collect(scenario)
+            .await
+            .run_suggested_removal(scenario)
+            .await
+    {
+        unserved = wait_until_served(scenario, &topics, true).await;
     }
     if let Some((_, reason)) = unserved.iter().find(|(topic, _)| has_quorum(topic)) {
-        scenario.fail(format!(
+        scenario.record_violation(format!(
             "unserved: a quorum is intact without the dead node {dead}, and {reason}"
         ));
     }
-    scenario.ledger.with(|ledger| ledger.dead = None);
+    scenario.ledger.with(|ledger| ledger.dead_node = None);
 }
 
 /// Starts all members, and waits until the topics are served. Returns those that still aren't at
 /// the time limit.
 ///
 /// The limit is short if all of them may need the operator, unless this `is_last` wait.
-async fn wait_for/*>wait_until_served*/(scenario: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserved> {
+async fn wait_until_served(
+    scenario: &UnguardedScenario,
+    topics: &[WorkloadTopic],
+    is_last: bool,
+) -> Vec<UnservedTopic> {
     let started = scenario.rt.now();
     let mut remaining = topics.to_vec();
     loop {
@@ -256,41 +282,53 @@ async fn wait_for/*>wait_until_served*/(scenario: &Scene, topics: &[Topic], is_l
         let pause = Duration::from_secs(1) + (waited / 4).min(Duration::from_secs(3));
         scenario
             .rt
-            .sleep(pause.min(HEALED_WITHIN.saturating_sub(waited)))
+            .sleep(pause.min(HEALING_TIME_MAX.saturating_sub(waited)))
             .await;
         let mut unserved = Vec::new();
         for topic in remaining {
-            unserved.extend(serves(scenario, topic).await.err().map(|reason| (topic, reason)));
+            unserved.extend(
+                check_served(scenario, topic)
+                    .await
+                    .err()
+                    .map(|reason| (topic, reason)),
+            );
         }
         remaining = unserved.iter().map(|(topic, _)| *topic).collect();
         if remaining.is_empty() {
             return unserved;
         }
-        let advice = Advice::ask(scenario).await;
-        let needs_operator = !is_last && remaining.iter().all(|topic| may_wait(scenario, *topic));
+        let advice = HealthAdvice::collect(scenario).await;
+        let needs_operator = !is_last
+            && remaining
+                .iter()
+                .all(|topic| may_need_operator(scenario, *topic));
         let limit = if needs_operator {
-            COMMAND_AFTER
+            OPERATOR_DELAY
         } else {
-            HEALED_WITHIN
+            HEALING_TIME_MAX
         };
         if scenario.rt.now().since(started) >= limit {
             // List first the partitions that should have recovered without the operator.
-            unserved.sort_by_key(|(topic, _)| may_wait(scenario, *topic));
-            let describe = |(topic, reason): Unserved| {
+            unserved.sort_by_key(|(topic, _)| may_need_operator(scenario, *topic));
+            let describe = |(topic, reason): UnservedTopic| {
                 (
                     topic,
-                    format!("{}: {reason}; health: {:?}", topic.name(), advice.about(topic)),
+                    format!(
+                        "{}: {reason}; health: {:?}",
+                        topic.name(),
+                        advice.problem_kinds(topic)
+                    ),
                 )
             };
             return unserved.into_iter().map(describe).collect();
         }
-        restart_after_failed_flushes(scenario, &advice).await;
+        stop_nodes_with_failed_flush(scenario, &advice).await;
     }
 }
 
 /// Stops each node on a thin disk for which health suggests a restart, because a failed flush is
 /// never retried. The caller starts it again.
-async fn restart_after_failed_flushes/*>stop_nodes_with_failed_flush*/(scenario: &Scene, advice: &Advice) {
+async fn stop_nodes_with_failed_flush(scenario: &UnguardedScenario, advice: &HealthAdvice) {
     let findings = advice
         .problems
         .iter()
@@ -300,18 +338,23 @@ async fn restart_after_failed_flushes/*>stop_nodes_with_failed_flush*/(scenario:
         .map(|id| scenario.node(id))
     {
         if node.host.disk(|disk| disk.is_thin) {
-            operator::stop(scenario, node).await;
+            operator::stop_node(scenario, node).await;
         }
     }
 }
 
 /// Starts all members that are down, as a service manager does. This includes each machine with
 /// data, which may be a member according to its own metadata.
-fn start_members(scenario: &Scene) {
+fn start_members(scenario: &UnguardedScenario) {
     for node in scenario.members().iter().filter(|node| !node.is_member()) {
-        node.join(&scenario.others(node));
+        node.set_join_nodes(&scenario.nodes_except(node));
     }
-    for node in [scenario.members(), scenario.nodes_that(|node| !node.is_blank())].concat() {
+    for node in [
+        scenario.members(),
+        scenario.nodes_where(|node| !node.is_blank()),
+    ]
+    .concat()
+    {
         scenario.start(&node);
     }
 }
@@ -320,19 +363,22 @@ fn start_members(scenario: &Scene) {
 ///
 /// # Errors
 /// If either fails, or the partition is still moving.
-async fn serves/*>check_served*/(scenario: &Scene, topic: Topic) -> Result<(), String> {
+async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Result<(), String> {
     if scenario.ledger.with(|ledger| ledger.may_be_deleted(topic)) {
         return Ok(());
     }
-    let (assignment, dead) = scenario
-        .ledger
-        .with(|ledger| (ledger.of(topic).assignment.clone(), ledger.dead));
-    if !client::send(scenario, topic).await {
+    let (assignment, dead) = scenario.ledger.with(|ledger| {
+        (
+            ledger.partition_mut(topic).assignment.clone(),
+            ledger.dead_node,
+        )
+    });
+    if !client::try_write(scenario, topic).await {
         let unready = Vec::from_iter(
             scenario
                 .members()
                 .iter()
-                .filter_map(|member| Some((member.id.0, member.unready()?))),
+                .filter_map(|member| Some((member.id.0, member.unready_reason()?))),
         );
         return Err(format!(
             "it takes no record; {assignment}, unready: {unready:?}"
@@ -343,19 +389,23 @@ async fn serves/*>check_served*/(scenario: &Scene, topic: Topic) -> Result<(), S
     }
     let owed = scenario
         .ledger
-        .with(|ledger| ledger.owed(topic, Claim::UntilMoved));
+        .with(|ledger| ledger.owed_records(topic, RecordClaim::ServedUntilMoved));
     match topic {
-        Topic::Transactions => return Ok(()),
-        Topic::Offsets => return has_all(scenario, &owed, &groups::read(scenario, &owed).await?),
+        WorkloadTopic::Transactions => return Ok(()),
+        WorkloadTopic::Offsets => {
+            return check_has_owed(
+                scenario,
+                &owed,
+                &groups::fetch_offsets(scenario, &owed).await?,
+            );
+        }
         // Followers receive the commit index with the next heartbeat.
         _ => scenario.sleep_ms(150).await,
     }
-    for node in assignment
-        .replicas
-        .into_iter()
-        .filter(|node| dead.is_none_or(|dead| dead != *node && !is_given_up(scenario, *node)))
-    {
-        let read = read_replica(scenario, topic, node, &owed).await;
+    for node in assignment.replicas.into_iter().filter(|node| {
+        dead.is_none_or(|dead| dead != *node && !is_blank_and_leaving(scenario, *node))
+    }) {
+        let read = check_replica(scenario, topic, node, &owed).await;
         read.map_err(|reason| format!("node {node} {reason}"))?;
     }
     Ok(())
@@ -363,7 +413,7 @@ async fn serves/*>check_served*/(scenario: &Scene, topic: Topic) -> Result<(), S
 
 /// Returns whether a node has lost its directory, which is being removed from the cluster. Machines
 /// keep their ids here, so the node rejoins only after the removal.
-fn is_given_up/*>is_blank_and_leaving*/(scenario: &Scene, node: NodeId) -> bool {
+fn is_blank_and_leaving(scenario: &UnguardedScenario, node: NodeId) -> bool {
     scenario.node(node).is_blank() && scenario.is_leaving(node)
 }
 
@@ -371,28 +421,31 @@ fn is_given_up/*>is_blank_and_leaving*/(scenario: &Scene, node: NodeId) -> bool 
 ///
 /// # Errors
 /// If a read fails, or lacks records.
-async fn read_replica/*>check_replica*/(
-    scenario: &Scene,
-    topic: Topic,
+async fn check_replica(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
     node: NodeId,
     owed: &[RecordId],
 ) -> Result<(), String> {
-    let read = |isolation| client::read(scenario, scenario.node(node), topic, isolation);
+    let read = |isolation| client::read_replica(scenario, scenario.node(node), topic, isolation);
     // This read comes first, so that a visible aborted record is reported whatever else the replica
     // lacks.
     let committed = read(Isolation::Committed).await;
     let records = read(Isolation::Uncommitted).await?;
     if let Some(mirror) = scenario.mirror_of(topic) {
-        mirror.check(scenario, scenario.node(node), &records).await;
+        mirror
+            .check_replica(scenario, scenario.node(node), &records)
+            .await;
     }
-    has_all(scenario, owed, &records)?;
-    let visible = scenario.ledger.with(|ledger| ledger.committed(owed));
-    has_all(scenario, &visible, &committed?).map_err(|reason| format!("{reason} for read_committed"))
+    check_has_owed(scenario, owed, &records)?;
+    let visible = scenario.ledger.with(|ledger| ledger.filter_committed(owed));
+    check_has_owed(scenario, &visible, &committed?)
+        .map_err(|reason| format!("{reason} for read_committed"))
 }
 
 /// Checks that a read has all `owed` records, as far as the ledger still requires them.
-fn has_all/*>check_has_owed*/(
-    scenario: &Scene,
+fn check_has_owed(
+    scenario: &UnguardedScenario,
     owed: &[RecordId],
     read: &BTreeMap<Offset, RecordId>,
 ) -> Result<(), String> {

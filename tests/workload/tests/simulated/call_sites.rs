@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use corelog_sim::Site;
-use corelog_workload::{log, seeds};
+use corelog_sim::DiskCallSite;
+use corelog_workload::{log, run_seeds};
 
 /// Seeds whose operations are looked at.
 const SEEDS: u64 = 48;
@@ -11,21 +11,21 @@ const SEEDS: u64 = 48;
 const TIMES: usize = 3;
 
 /// Where the product's own code asks; what the simulator does for itself is not of interest.
-fn is_of_the_log(site: &Site) -> bool {
+fn is_of_the_log(site: &DiskCallSite) -> bool {
     site.file.contains("src/log/")
 }
 
 #[test]
 fn each_operation_may_fail_once() {
-    let (found, _) = seeds("log", 0..SEEDS, 1, log::sites);
-    let mut all: BTreeMap<Site, Vec<(u64, u64)>> = BTreeMap::new();
+    let (found, _) = run_seeds("log", 0..SEEDS, 1, log::disk_call_sites);
+    let mut all: BTreeMap<DiskCallSite, Vec<(u64, u64)>> = BTreeMap::new();
     for (seed, sites) in found {
         for (site, count) in sites.into_iter().filter(|(s, _)| is_of_the_log(s)) {
             all.entry(site).or_default().push((seed, count));
         }
     }
     let writes = ["write", "commit", "flush", "flush folder"];
-    let count = |of: &dyn Fn(&Site) -> bool| all.keys().filter(|s| of(s)).count();
+    let count = |of: &dyn Fn(&DiskCallSite) -> bool| all.keys().filter(|s| of(s)).count();
     let written = count(&|s| writes.contains(&s.operation));
     let read = count(&|s| s.operation == "read");
     println!(
@@ -34,7 +34,7 @@ fn each_operation_may_fail_once() {
     );
     assert!(written >= 20 && read >= 4, "{:#?}", all.keys());
     // Where in a run an operation fails: early, in the middle, late.
-    let cases: Vec<(Site, u64, u64)> = all
+    let cases: Vec<(DiskCallSite, u64, u64)> = all
         .iter()
         .flat_map(|(site, runs)| {
             (0..TIMES).filter_map(|time| {
@@ -44,14 +44,14 @@ fn each_operation_may_fail_once() {
             })
         })
         .collect();
-    let (reports, failures) = seeds("log", 0..cases.len() as u64, 3, |case| {
+    let (reports, failures) = run_seeds("log", 0..cases.len() as u64, 3, |case| {
         let (site, seed, at) = cases[case as usize];
-        let setting = log::Setting {
-            breaks: Some((site, at)),
-            ..log::Setting::default()
+        let setting = log::LogRunOptions {
+            failing_operation: Some((site, at)),
+            ..log::LogRunOptions::default()
         };
         let report = log::run(seed, &setting);
-        (site, report.has_broken)
+        (site, report.has_injected_failure)
     });
     let lines: Vec<String> = failures
         .iter()

@@ -1,4 +1,5 @@
-//! The tests that run a log or whole nodes in simulated time. They are one program, so that an edit links one.
+//! The tests that run a log or whole nodes in simulated time. They are one program, so that an edit
+//! links one.
 
 mod call_sites;
 mod degraded;
@@ -14,4 +15,4 @@ mod unguarded;
 
 /// The workload `degraded` weighs the memory of nodes.
 #[global_allocator]
-static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
+static ALLOCATOR: corelog_fuzz::CountingAllocator = corelog_fuzz::CountingAllocator;

@@ -1,7 +1,7 @@
 //! Bugs on purpose: the checkers that pass every seed of the product see each of them.
 
-use corelog_log::planted::{Bug, wake};
-use corelog_workload::{cluster, compact, log, seeds};
+use corelog_log::planted::{PlantedBug, enable_bug};
+use corelog_workload::{cluster, compact, log, run_seeds};
 
 /// How many seeds a bug may hide in, and how many run before somebody looks.
 const SEEDS: u64 = 300;
@@ -11,7 +11,7 @@ const AT_A_TIME: u64 = 20;
 fn check_caught<T: Send>(name: &str, words: &[&str], run: impl Fn(u64) -> T + Sync) {
     let mut said = Vec::new();
     for first in (0..SEEDS).step_by(AT_A_TIME as usize) {
-        let (_, failures) = seeds(name, first..first + AT_A_TIME, 2, &run);
+        let (_, failures) = run_seeds(name, first..first + AT_A_TIME, 2, &run);
         said.extend(failures.into_iter().map(|failure| failure.message));
         let sees = |message: &String| words.iter().any(|word| message.contains(word));
         if said.iter().any(sees) {
@@ -33,9 +33,9 @@ const NO_PAST: [&str; 4] = [
 
 #[test]
 fn a_log_that_acknowledges_before_it_flushes_is_caught() {
-    let setting = log::Setting::default();
+    let setting = log::LogRunOptions::default();
     check_caught("log", &NO_PAST, |seed| {
-        wake(Bug::AcknowledgesEarly);
+        enable_bug(PlantedBug::AcknowledgesEarly);
         log::run(seed, &setting)
     });
 }
@@ -43,9 +43,9 @@ fn a_log_that_acknowledges_before_it_flushes_is_caught() {
 /// The journal itself says that a frame is gone which a later one counted as flushed.
 #[test]
 fn a_disk_that_forgets_flushes_is_caught() {
-    let setting = log::Setting {
+    let setting = log::LogRunOptions {
         forgets_flushes: true,
-        ..log::Setting::default()
+        ..log::LogRunOptions::default()
     };
     let words = [&NO_PAST[..], &["is damaged", "a frame is lost"]].concat();
     check_caught("log", &words, |seed| log::run(seed, &setting));
@@ -53,9 +53,9 @@ fn a_disk_that_forgets_flushes_is_caught() {
 
 #[test]
 fn a_node_that_acknowledges_before_it_flushes_is_caught() {
-    let setting = cluster::Setting::of(1);
+    let setting = cluster::ClusterRunOptions::new(1);
     check_caught("one", &LOST, |seed| {
-        wake(Bug::AcknowledgesEarly);
+        enable_bug(PlantedBug::AcknowledgesEarly);
         cluster::run(seed, &setting)
     });
 }
@@ -63,9 +63,9 @@ fn a_node_that_acknowledges_before_it_flushes_is_caught() {
 /// What a consumer of several partitions has of it: the records between are gone.
 #[test]
 fn a_read_that_skips_a_large_batch_is_caught() {
-    let setting = log::Setting::default();
+    let setting = log::LogRunOptions::default();
     check_caught("log", &["read at"], |seed| {
-        wake(Bug::SkipsLarge);
+        enable_bug(PlantedBug::SkipsLarge);
         log::run(seed, &setting)
     });
 }
@@ -73,18 +73,18 @@ fn a_read_that_skips_a_large_batch_is_caught() {
 /// A producer waits until somebody else writes.
 #[test]
 fn a_flush_that_nobody_hears_of_is_caught() {
-    let setting = log::Setting::default();
+    let setting = log::LogRunOptions::default();
     check_caught("log", &["are persisted"], |seed| {
-        wake(Bug::SaysLess);
+        enable_bug(PlantedBug::OmitsPersistedEvent);
         log::run(seed, &setting)
     });
 }
 
 #[test]
 fn a_recovery_that_keeps_what_was_cut_off_is_caught() {
-    let setting = log::Setting::default();
+    let setting = log::LogRunOptions::default();
     check_caught("log", &NO_PAST, |seed| {
-        wake(Bug::KeepsConflicts);
+        enable_bug(PlantedBug::KeepsConflicts);
         log::run(seed, &setting)
     });
 }
@@ -92,10 +92,10 @@ fn a_recovery_that_keeps_what_was_cut_off_is_caught() {
 /// Power fails between the reference and the data.
 #[test]
 fn a_journal_that_refers_to_what_is_not_written_is_caught() {
-    let setting = log::Setting::default();
+    let setting = log::LogRunOptions::default();
     let words = [&NO_PAST[..], &["is damaged", "Damaged", "corrupt data"]].concat();
     check_caught("log", &words, |seed| {
-        wake(Bug::RefersEarly);
+        enable_bug(PlantedBug::RefersEarly);
         log::run(seed, &setting)
     });
 }
@@ -103,9 +103,9 @@ fn a_journal_that_refers_to_what_is_not_written_is_caught() {
 /// Power fails between the replacement and the data.
 #[test]
 fn a_compaction_that_replaces_before_it_flushes_is_caught() {
-    let setting = compact::Setting::default();
+    let setting = compact::CompactionRunOptions::default();
     check_caught("compact", &["is read at rest"], |seed| {
-        wake(Bug::ReplacesEarly);
+        enable_bug(PlantedBug::ReplacesEarly);
         compact::run(seed, &setting)
     });
 }
@@ -113,9 +113,9 @@ fn a_compaction_that_replaces_before_it_flushes_is_caught() {
 /// A process alone takes nothing that was written: the bug needs a power loss.
 #[test]
 fn a_kill_does_not_see_what_was_not_flushed() {
-    let setting = compact::Setting { keeps_power: true };
-    let (reports, failures) = seeds("compact", 0..10, 1, |seed| {
-        wake(Bug::ReplacesEarly);
+    let setting = compact::CompactionRunOptions { keeps_power: true };
+    let (reports, failures) = run_seeds("compact", 0..10, 1, |seed| {
+        enable_bug(PlantedBug::ReplacesEarly);
         compact::run(seed, &setting)
     });
     assert_eq!(failures, []);
@@ -125,7 +125,7 @@ fn a_kill_does_not_see_what_was_not_flushed() {
 /// Its offsets do not fit what follows, so it gives up, and in the end nobody is left to agree.
 #[test]
 fn a_follower_that_keeps_what_was_cut_off_is_caught() {
-    let setting = cluster::Setting::of(3);
+    let setting = cluster::ClusterRunOptions::new(3);
     let words = [&LOST[..], &["after healing"]].concat();
     check_caught("three", &words, |seed| {
         corelog_consensus::planted::keep_conflicts(true);
@@ -136,7 +136,7 @@ fn a_follower_that_keeps_what_was_cut_off_is_caught() {
 #[test]
 fn a_mirror_that_goes_on_after_its_source_has_truncated_is_caught() {
     check_caught("mirror", &["spliced:"], |seed| {
-        cluster::mirrored(seed, cluster::Feeders::Careless)
+        cluster::mirrored(seed, cluster::FeederMode::IgnoreDivergence)
     });
 }
 
@@ -151,21 +151,21 @@ fn a_node_that_forgets_that_its_disk_was_replaced_is_caught() {
 
 #[test]
 fn a_recovery_that_ignores_checksums_is_caught() {
-    let setting = log::Setting::default();
+    let setting = log::LogRunOptions::default();
     check_caught("log", &NO_PAST, |seed| {
-        wake(Bug::IgnoresChecksums);
+        enable_bug(PlantedBug::IgnoresChecksums);
         log::run(seed, &setting)
     });
 }
 
 #[test]
 fn a_read_that_ignores_checksums_is_caught() {
-    let setting = log::Setting {
-        rots: true,
-        ..log::Setting::default()
+    let setting = log::LogRunOptions {
+        has_bit_rot: true,
+        ..log::LogRunOptions::default()
     };
     check_caught("log", &["other bytes", "is not Entry"], |seed| {
-        wake(Bug::IgnoresChecksums);
+        enable_bug(PlantedBug::IgnoresChecksums);
         log::run(seed, &setting)
     });
 }
@@ -173,11 +173,11 @@ fn a_read_that_ignores_checksums_is_caught() {
 /// The other side of the test above: with checksums, every flipped bit that is read is named.
 #[test]
 fn bits_that_flip_are_named() {
-    let setting = log::Setting {
-        rots: true,
-        ..log::Setting::default()
+    let setting = log::LogRunOptions {
+        has_bit_rot: true,
+        ..log::LogRunOptions::default()
     };
-    let (reports, failures) = seeds("log", 0..40, 1, |seed| log::run(seed, &setting));
+    let (reports, failures) = run_seeds("log", 0..40, 1, |seed| log::run(seed, &setting));
     assert_eq!(failures, []);
-    assert!(reports.iter().any(|(_, report)| report.damaged > 0));
+    assert!(reports.iter().any(|(_, report)| report.corrupt_reads > 0));
 }

@@ -1,11 +1,11 @@
 //! A few seeds of switches between two clusters. The example `sim` runs many more.
 
 use corelog_workload::cluster::{SwitchCounts, switches};
-use corelog_workload::seeds;
+use corelog_workload::run_seeds;
 
 #[test]
 fn a_switch_changes_only_what_it_names() {
-    let (reports, failures) = seeds("switch", 0..20, 1, switches);
+    let (reports, failures) = run_seeds("switch", 0..20, 1, switches);
     assert_eq!(failures, []);
     let occurs = |count: fn(SwitchCounts) -> u32| {
         reports.iter().any(|(_, report)| count(report.commands) > 0)

@@ -1,14 +1,14 @@
 //! A few seeds of the workload without guards. The example `sim` runs many more.
 
-use corelog_workload::cluster::{Ending, Feeders, Mirrored, mirrored, unguarded};
-use corelog_workload::seeds;
+use corelog_workload::cluster::{FeederMode, MirrorCounts, UnguardedOutcome, mirrored, unguarded};
+use corelog_workload::run_seeds;
 
 #[test]
 fn nothing_that_is_owed_is_destroyed() {
-    let (reports, failures) = seeds("unguarded", 0..20, 1, unguarded);
+    let (reports, failures) = run_seeds("unguarded", 0..20, 1, unguarded);
     assert_eq!(failures, []);
-    let ends_with = |ending| reports.iter().any(|(_, report)| report.ending == ending);
-    assert!(ends_with(Ending::Healed) && ends_with(Ending::Recovered));
+    let ends_with = |ending| reports.iter().any(|(_, report)| report.outcome == ending);
+    assert!(ends_with(UnguardedOutcome::Healed) && ends_with(UnguardedOutcome::Recovered));
     // A checker that excuses most records would find nothing.
     let acknowledged: u64 = reports.iter().map(|(_, report)| report.acknowledged).sum();
     let owed: u64 = reports.iter().map(|(_, report)| report.owed).sum();
@@ -22,9 +22,12 @@ fn a_seed_replays() {
 
 #[test]
 fn a_mirror_has_one_history_of_its_source_and_then_its_own_records() {
-    let (reports, failures) = seeds("mirror", 0..6, 1, |seed| mirrored(seed, Feeders::Careful));
+    let (reports, failures) = run_seeds("mirror", 0..6, 1, |seed| {
+        mirrored(seed, FeederMode::StopOnDivergence)
+    });
     assert_eq!(failures, []);
-    let occurs = |count: fn(&Mirrored) -> u64| reports.iter().any(|(_, (_, did))| count(did) > 0);
+    let occurs =
+        |count: fn(&MirrorCounts) -> u64| reports.iter().any(|(_, (_, did))| count(did) > 0);
     assert!(
         occurs(|did| did.fillers) && occurs(|did| did.stops),
         "{reports:?}"

@@ -3,7 +3,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{LeaderEpoch, NodeId, Offset};
-use corelog_cluster::{Kind, ResourceType};
+use corelog_cluster::{ErrorKind, ResourceType};
 
 use crate::Error;
 use crate::remote::frame::FrameError;
@@ -11,45 +11,46 @@ use crate::remote::frame::FrameError;
 /// The wire form of a broker [`Error`]. Fields that an error doesn't use are zero or empty.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct ErrorV1 {
-    /// An index into [`PLAIN`], or the code of an error with a payload.
-    kind/*>code*/: u8,
+    /// An index into [`ERRORS_WITHOUT_PAYLOAD`], or the code of an error with a payload.
+    code: u8,
     /// The leader or controller to which the error redirects.
     node: Option<i32>,
-    /// The leader epoch, the log start, or an index into [`KINDS`], depending on the code.
-    first/*>first_number*/: i64,
+    /// The leader epoch, the log start, or an index into [`CLUSTER_ERROR_KINDS`], depending on the
+    /// code.
+    first_number: i64,
     /// The log end, for an offset that is out of range.
-    second/*>second_number*/: i64,
-    text/*>message*/: String,
+    second_number: i64,
+    message: String,
 }
 
 /// The kinds of the controller's errors, indexed by their number on the wire. The order is frozen:
 /// add new kinds at the end.
-const KINDS/*>CLUSTER_ERROR_KINDS*/: [Kind; 20] = [
-    Kind::InvalidTopic,
-    Kind::TopicExists,
-    Kind::UnknownTopic,
-    Kind::UnknownTopicId,
-    Kind::InvalidPartitions,
-    Kind::InvalidReplicationFactor,
-    Kind::InvalidReplicaAssignment,
-    Kind::InvalidConfig,
-    Kind::InvalidRequest,
-    Kind::PolicyViolation,
-    Kind::DeletionDisabled,
-    Kind::Malformed,
-    Kind::NothingMoves,
-    Kind::LevelTooLow,
-    Kind::UnacceptableCredential,
-    Kind::UnknownCredential,
-    Kind::Conflict,
-    Kind::Forbidden(ResourceType::Topic),
-    Kind::Forbidden(ResourceType::Group),
-    Kind::Forbidden(ResourceType::Cluster),
+const CLUSTER_ERROR_KINDS: [ErrorKind; 20] = [
+    ErrorKind::InvalidTopic,
+    ErrorKind::TopicExists,
+    ErrorKind::UnknownTopic,
+    ErrorKind::UnknownTopicId,
+    ErrorKind::InvalidPartitions,
+    ErrorKind::InvalidReplicationFactor,
+    ErrorKind::InvalidReplicaAssignment,
+    ErrorKind::InvalidConfig,
+    ErrorKind::InvalidRequest,
+    ErrorKind::PolicyViolation,
+    ErrorKind::DeletionDisabled,
+    ErrorKind::Malformed,
+    ErrorKind::NoReassignmentInProgress,
+    ErrorKind::FeatureLevelTooLow,
+    ErrorKind::UnacceptableCredential,
+    ErrorKind::UnknownCredential,
+    ErrorKind::Conflict,
+    ErrorKind::Forbidden(ResourceType::Topic),
+    ErrorKind::Forbidden(ResourceType::Group),
+    ErrorKind::Forbidden(ResourceType::Cluster),
 ];
 
 /// The errors that carry no data, indexed by their code on the wire. The order is frozen: add new
 /// errors at the end.
-const PLAIN/*>ERRORS_WITHOUT_PAYLOAD*/: [Error; 19] = [
+const ERRORS_WITHOUT_PAYLOAD: [Error; 19] = [
     Error::UnknownPartition,
     Error::UnknownTopicId,
     Error::EpochFenced,
@@ -83,33 +84,33 @@ const CODE_CLUSTER_ERROR: u8 = 206;
 impl From<&Error> for ErrorV1 {
     fn from(error: &Error) -> Self {
         let mut encoded = Self {
-            kind: 0,
+            code: 0,
             node: None,
-            first: 0,
-            second: 0,
-            text: String::new(),
+            first_number: 0,
+            second_number: 0,
+            message: String::new(),
         };
-        encoded.kind = match error {
+        encoded.code = match error {
             Error::NotLeader { leader, epoch } => {
-                                encoded.node = leader.map(|node| node.0);
-                                encoded.first = i64::from(epoch.0);
-                                CODE_NOT_LEADER
+                encoded.node = leader.map(|node| node.0);
+                encoded.first_number = i64::from(epoch.0);
+                CODE_NOT_LEADER
             }
             Error::OffsetOutOfRange { start, end } => {
-                                encoded.first = start.0;
-                                encoded.second = end.0;
-                                CODE_OFFSET_OUT_OF_RANGE
+                encoded.first_number = start.0;
+                encoded.second_number = end.0;
+                CODE_OFFSET_OUT_OF_RANGE
             }
             Error::InvalidBatch(reason) => {
-                encoded.text.clone_from(reason);
+                encoded.message.clone_from(reason);
                 CODE_INVALID_BATCH
             }
             Error::Storage(reason) => {
-                encoded.text.clone_from(reason);
+                encoded.message.clone_from(reason);
                 CODE_STORAGE
             }
             Error::ReadOnly(reason) => {
-                encoded.text.clone_from(reason);
+                encoded.message.clone_from(reason);
                 CODE_READ_ONLY
             }
             Error::NotController { leader } => {
@@ -117,17 +118,21 @@ impl From<&Error> for ErrorV1 {
                 CODE_NOT_CONTROLLER
             }
             Error::Cluster(error) => {
-                let kind = KINDS.iter().position(|kind| *kind == error.kind);
-                encoded.first = kind.map_or(-1, |kind| kind as i64);
-                encoded.text.clone_from(&error.message);
+                let kind = CLUSTER_ERROR_KINDS
+                    .iter()
+                    .position(|kind| *kind == error.kind);
+                encoded.first_number = kind.map_or(-1, |kind| kind as i64);
+                encoded.message.clone_from(&error.message);
                 CODE_CLUSTER_ERROR
             }
             plain => {
-                                let index = PLAIN.iter().position(|listed| listed == plain);
-                                let index = index.expect("every error that is sent between nodes has a code");
-                                u8::try_from(index).expect("the table has fewer than 256 errors")
-                            }
-                        };
+                let index = ERRORS_WITHOUT_PAYLOAD
+                    .iter()
+                    .position(|listed| listed == plain);
+                let index = index.expect("every error that is sent between nodes has a code");
+                u8::try_from(index).expect("the table has fewer than 256 errors")
+            }
+        };
         encoded
     }
 }
@@ -136,29 +141,34 @@ impl TryFrom<ErrorV1> for Error {
     type Error = FrameError;
 
     fn try_from(error: ErrorV1) -> Result<Self, FrameError> {
-                let node = error.node.map(NodeId);
-                Ok(match error.kind {
-                    CODE_NOT_LEADER => Error::NotLeader {
+        let node = error.node.map(NodeId);
+        Ok(match error.code {
+            CODE_NOT_LEADER => Error::NotLeader {
                 leader: node,
-                epoch: LeaderEpoch(i32::try_from(error.first).map_err(|_| FrameError)?),
+                epoch: LeaderEpoch(i32::try_from(error.first_number).map_err(|_| FrameError)?),
             },
             CODE_OFFSET_OUT_OF_RANGE => Error::OffsetOutOfRange {
-                start: Offset(error.first),
-                end: Offset(error.second),
+                start: Offset(error.first_number),
+                end: Offset(error.second_number),
             },
-            CODE_INVALID_BATCH => Error::InvalidBatch(error.text),
-            CODE_STORAGE => Error::Storage(error.text),
-            CODE_READ_ONLY => Error::ReadOnly(error.text),
+            CODE_INVALID_BATCH => Error::InvalidBatch(error.message),
+            CODE_STORAGE => Error::Storage(error.message),
+            CODE_READ_ONLY => Error::ReadOnly(error.message),
             CODE_NOT_CONTROLLER => Error::NotController { leader: node },
             CODE_CLUSTER_ERROR => {
-                let kind = usize::try_from(error.first).ok();
-                let kind = kind.and_then(|kind| KINDS.get(kind)).ok_or(FrameError)?;
+                let kind = usize::try_from(error.first_number).ok();
+                let kind = kind
+                    .and_then(|kind| CLUSTER_ERROR_KINDS.get(kind))
+                    .ok_or(FrameError)?;
                 Error::Cluster(corelog_cluster::Error {
                     kind: *kind,
-                    message: error.text,
+                    message: error.message,
                 })
             }
-                        code => PLAIN.get(usize::from(code)).cloned().ok_or(FrameError)?,
+            code => ERRORS_WITHOUT_PAYLOAD
+                .get(usize::from(code))
+                .cloned()
+                .ok_or(FrameError)?,
         })
     }
 }

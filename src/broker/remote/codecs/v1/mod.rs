@@ -7,5 +7,5 @@ mod segments;
 mod transactions;
 
 pub(in crate::remote) use errors::ErrorV1;
-pub(in crate::remote) use requests::{RequestV1, TopicSpecV1, nodes_in, nodes_out};
-pub(in crate::remote) use responses::{IsrV1, LeaderV1, ResponseV1};
+pub(in crate::remote) use requests::{RequestV1, TopicSpecV1, decode_node_ids, encode_node_ids};
+pub(in crate::remote) use responses::{IsrUpdateV1, LeaderAnnouncementV1, ResponseV1};

@@ -4,14 +4,15 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{GroupId, NodeId, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use corelog_cluster::{
-    ClusterId, ConfigChange, ConfigOperation, ConfigResource, NewPartitions, Record, TopicSpec,
+    ClusterId, ConfigChange, ConfigOperation, ConfigResource, MetadataRecord, NewPartitions,
+    TopicSpec,
 };
 
-use super::segments::SegmentPartV1;
-use super::transactions::TransactionV1;
+use super::segments::SegmentRequestV1;
+use super::transactions::TransactionRequestV1;
 use crate::api::admin::AdminRequest;
 use crate::api::items::MarkerItem;
-use crate::api::{EndMarker, MarkerEpoch};
+use crate::api::{EndMarker, MarkerEpochRule};
 use crate::remote::codecs::traits::wrong_codec;
 use crate::remote::frame::{FrameError, PeerRequest};
 
@@ -28,7 +29,7 @@ pub(in crate::remote) enum RequestV1 {
         validate_only: bool,
     },
     AlterConfigs {
-        resources: Vec<(ResourceV1, Vec<ConfigChangeV1>)>,
+        resources: Vec<(ConfigResourceV1, Vec<ConfigChangeV1>)>,
         replace: bool,
         validate_only: bool,
     },
@@ -43,9 +44,9 @@ pub(in crate::remote) enum RequestV1 {
     /// Writes transaction markers.
     Markers(Vec<MarkerV1>),
     /// Adds partitions to a transaction, or verifies that they are in it.
-    Transaction(TransactionV1),
+    Transaction(TransactionRequestV1),
     /// Requests a part of a replica's files.
-    Segment(Box<SegmentPartV1>),
+    Segment(Box<SegmentRequestV1>),
 }
 
 // The size is frozen, because older brokers use it to locate the root of the archive.
@@ -74,7 +75,7 @@ pub(in crate::remote) struct NewPartitionsV1 {
 
 /// The wire form of a [`ConfigResource`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum ResourceV1/*>ConfigResourceV1*/ {
+pub(in crate::remote) enum ConfigResourceV1 {
     Topic(String),
     Brokers,
     Broker(i32),
@@ -99,14 +100,14 @@ pub(in crate::remote) struct MarkerV1 {
     committed: bool,
     coordinator_epoch: i32,
     /// Whether the marker's producer epoch is higher than the transaction's (KIP-890).
-    above/*>bumps_epoch*/: bool,
+    bumps_epoch: bool,
 }
 
-pub(in crate::remote) fn nodes_out/*>encode_node_ids*/(nodes: &[NodeId]) -> Vec<i32> {
+pub(in crate::remote) fn encode_node_ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-pub(in crate::remote) fn nodes_in/*>decode_node_ids*/(nodes: Vec<i32>) -> Vec<NodeId> {
+pub(in crate::remote) fn decode_node_ids(nodes: Vec<i32>) -> Vec<NodeId> {
     nodes.into_iter().map(NodeId).collect()
 }
 
@@ -118,7 +119,7 @@ impl From<&TopicSpec> for TopicSpecV1 {
             partitions: topic.partitions,
             replication: topic.replication,
             assignments: assignments
-                .map(|(index, nodes)| (index.0, nodes_out(nodes)))
+                .map(|(index, nodes)| (index.0, encode_node_ids(nodes)))
                 .collect(),
             configs: topic.configs.clone(),
         }
@@ -133,7 +134,7 @@ impl From<TopicSpecV1> for TopicSpec {
             partitions: topic.partitions,
             replication: topic.replication,
             assignments: assignments
-                .map(|(index, nodes)| (PartitionIndex(index), nodes_in(nodes)))
+                .map(|(index, nodes)| (PartitionIndex(index), decode_node_ids(nodes)))
                 .collect(),
             configs: topic.configs,
         }
@@ -173,7 +174,7 @@ impl TryFrom<ConfigChangeV1> for ConfigChange {
     }
 }
 
-impl From<&ConfigResource> for ResourceV1 {
+impl From<&ConfigResource> for ConfigResourceV1 {
     fn from(resource: &ConfigResource) -> Self {
         match resource {
             ConfigResource::Topic(name) => Self::Topic(name.clone()),
@@ -184,13 +185,13 @@ impl From<&ConfigResource> for ResourceV1 {
     }
 }
 
-impl From<ResourceV1> for ConfigResource {
-    fn from(resource: ResourceV1) -> Self {
+impl From<ConfigResourceV1> for ConfigResource {
+    fn from(resource: ConfigResourceV1) -> Self {
         match resource {
-            ResourceV1::Topic(name) => Self::Topic(name),
-            ResourceV1::Brokers => Self::Brokers,
-            ResourceV1::Broker(node) => Self::Broker(NodeId(node)),
-            ResourceV1::Group(group) => Self::Group(group),
+            ConfigResourceV1::Topic(name) => Self::Topic(name),
+            ConfigResourceV1::Brokers => Self::Brokers,
+            ConfigResourceV1::Broker(node) => Self::Broker(NodeId(node)),
+            ConfigResourceV1::Group(group) => Self::Group(group),
         }
     }
 }
@@ -204,11 +205,11 @@ impl From<&PeerRequest> for RequestV1 {
                 Self::Markers(items.iter().map(MarkerV1::from).collect())
             }
             PeerRequest::Transaction(group, request) => {
-                let encoded = TransactionV1::new(*group, request);
+                let encoded = TransactionRequestV1::new(*group, request);
                 Self::Transaction(encoded.expect("only Add and Verify are sent between nodes"))
             }
             PeerRequest::Segment(group, part) => {
-                Self::Segment(Box::new(SegmentPartV1::new(*group, part)))
+                Self::Segment(Box::new(SegmentRequestV1::new(*group, part)))
             }
             _ => wrong_codec(),
         }
@@ -235,7 +236,11 @@ impl From<&AdminRequest> for RequestV1 {
                 let topic = |topic: &NewPartitions| NewPartitionsV1 {
                     topic: topic.topic.clone(),
                     total: topic.total,
-                    assignments: topic.assignments.iter().map(|nodes| nodes_out(nodes)).collect(),
+                    assignments: topic
+                        .assignments
+                        .iter()
+                        .map(|nodes| encode_node_ids(nodes))
+                        .collect(),
                 };
                 Self::AddPartitions {
                     topics: topics.iter().map(topic).collect(),
@@ -249,7 +254,7 @@ impl From<&AdminRequest> for RequestV1 {
             } => {
                 let resource = |(resource, changes): &(ConfigResource, Vec<ConfigChange>)| {
                     let changes = changes.iter().map(ConfigChangeV1::from).collect();
-                    (ResourceV1::from(resource), changes)
+                    (ConfigResourceV1::from(resource), changes)
                 };
                 Self::AlterConfigs {
                     resources: resources.iter().map(resource).collect(),
@@ -259,7 +264,7 @@ impl From<&AdminRequest> for RequestV1 {
             }
             AdminRequest::RegisterNode { cluster, node } => Self::RegisterNode {
                 cluster: cluster.0,
-                node: corelog_cluster::encode(&[Record::Node(node.clone())]).to_vec(),
+                node: corelog_cluster::encode(&[MetadataRecord::Node(node.clone())]).to_vec(),
             },
             AdminRequest::ReserveProducerIds => Self::ReserveProducerIds,
             _ => wrong_codec(),
@@ -289,7 +294,7 @@ impl TryFrom<RequestV1> for PeerRequest {
                 let topic = |topic: NewPartitionsV1| NewPartitions {
                     topic: topic.topic,
                     total: topic.total,
-                    assignments: topic.assignments.into_iter().map(nodes_in).collect(),
+                    assignments: topic.assignments.into_iter().map(decode_node_ids).collect(),
                 };
                 AdminRequest::AddPartitions {
                     topics: topics.into_iter().map(topic).collect(),
@@ -315,7 +320,7 @@ impl TryFrom<RequestV1> for PeerRequest {
             }
             RequestV1::RegisterNode { cluster, node } => {
                 let mut records = corelog_cluster::decode(&node).map_err(|_| FrameError)?;
-                let Some(Record::Node(node)) = records.pop() else {
+                let Some(MetadataRecord::Node(node)) = records.pop() else {
                     return Err(FrameError);
                 };
                 AdminRequest::RegisterNode {
@@ -335,7 +340,7 @@ impl TryFrom<RequestV1> for PeerRequest {
                 return Ok(Self::Transaction(group, encoded.into_request()));
             }
             RequestV1::Segment(encoded) => {
-                let (group, part) = encoded.into_part();
+                let (group, part) = encoded.into_request();
                 return Ok(Self::Segment(group, part));
             }
         }))
@@ -350,7 +355,7 @@ impl From<&MarkerItem> for MarkerV1 {
             epoch: item.epoch.0,
             committed: item.marker.committed,
             coordinator_epoch: item.marker.coordinator_epoch,
-            above: item.rule == MarkerEpoch::Above,
+            bumps_epoch: item.epoch_rule == MarkerEpochRule::Above,
         }
     }
 }
@@ -365,10 +370,10 @@ impl From<MarkerV1> for MarkerItem {
                 committed: item.committed,
                 coordinator_epoch: item.coordinator_epoch,
             },
-            rule: if item.above {
-                MarkerEpoch::Above
+            epoch_rule: if item.bumps_epoch {
+                MarkerEpochRule::Above
             } else {
-                MarkerEpoch::AtLeast
+                MarkerEpochRule::AtLeast
             },
         }
     }

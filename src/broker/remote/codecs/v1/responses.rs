@@ -5,26 +5,27 @@ use std::collections::BTreeMap;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{
-    Gathered, GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, TimestampMs, TopicId,
+    GatheredBytes, GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, TimestampMs,
+    TopicId,
 };
 
 use super::errors::ErrorV1;
-use super::requests::{nodes_in, nodes_out};
-use super::segments::SegmentPieceV1;
-use super::transactions::JoinedV1;
+use super::requests::{decode_node_ids, encode_node_ids};
+use super::segments::SegmentResponseV1;
+use super::transactions::TransactionResponseV1;
 use crate::api::admin::{AdminReply, CreatedTopic};
-use crate::api::{Leadership, Produced, Quorum, Told};
+use crate::api::{ClockReport, Leadership, ProducedBatch, QuorumStatus};
 use crate::remote::codecs::archive::WireType;
 use crate::remote::codecs::traits::{ResponseCodec, wrong_codec};
 use crate::remote::frame::{Frame, FrameError, PeerResponse};
 use crate::remote::header::ResponseHeader;
-use crate::status::cluster::Behind;
-use crate::status::leaders::LeaderNews;
+use crate::status::cluster::OutOfSyncReplica;
+use crate::status::leaders::LeaderAnnouncement;
 use crate::{Error, Outcomes};
 
 /// The wire form of the announcement of one group's leader.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct LeaderV1/*>LeaderAnnouncementV1*/ {
+pub(in crate::remote) struct LeaderAnnouncementV1 {
     group: u64,
     leader: Option<i32>,
     epoch: i32,
@@ -32,24 +33,24 @@ pub(in crate::remote) struct LeaderV1/*>LeaderAnnouncementV1*/ {
 
 /// The wire form of the announcement of one group's out-of-sync replicas.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct IsrV1/*>IsrUpdateV1*/ {
+pub(in crate::remote) struct IsrUpdateV1 {
     group: u64,
-    behind/*>out_of_sync*/: Vec<BehindV1>,
+    out_of_sync: Vec<OutOfSyncReplicaV1>,
 }
 
-/// The wire form of [`Behind`].
+/// The wire form of [`OutOfSyncReplica`].
 #[derive(Archive, Serialize, Deserialize)]
-struct BehindV1/*>OutOfSyncReplicaV1*/ {
+struct OutOfSyncReplicaV1 {
     node: i32,
-    since/*>since_ms*/: i64,
-    has_forgotten/*>has_lost_state*/: bool,
+    since_ms: i64,
+    has_lost_state: bool,
 }
 
 /// The wire form of the [`PeerResponse`]s of feature level 2.
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) enum ResponseV1 {
     /// The controller's applied index, and the result for each topic to be created.
-    Created(u64, Vec<Result<CreatedV1, ErrorV1>>),
+    Created(u64, Vec<Result<CreatedTopicV1, ErrorV1>>),
     /// The controller's applied index, and the result for each part of an admin request.
     Done(u64, Vec<Result<(), ErrorV1>>),
     /// The controller's applied index, and the start and exclusive end of the reserved producer
@@ -57,11 +58,11 @@ pub(in crate::remote) enum ResponseV1 {
     ProducerIds(u64, i64, i64),
     /// The sender's applied metadata index, and the error that failed an entire admin request.
     Refused(u64, ErrorV1),
-    Quorum(Result<QuorumV1, ErrorV1>),
+    Quorum(Result<QuorumStatusV1, ErrorV1>),
     /// The result of each transaction marker, or of a forwarded append.
-    Produced(Vec<Result<ProducedV1, ErrorV1>>),
-    Transaction(JoinedV1),
-    Segment(Box<Result<SegmentPieceV1, ErrorV1>>),
+    Produced(Vec<Result<ProducedBatchV1, ErrorV1>>),
+    Transaction(TransactionResponseV1),
+    Segment(Box<Result<SegmentResponseV1, ErrorV1>>),
 }
 
 // The size is frozen, because older brokers use it to locate the root of the archive.
@@ -69,7 +70,7 @@ const _: () = assert!(size_of::<ArchivedResponseV1>() == 56);
 
 /// The wire form of a [`CreatedTopic`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct CreatedV1/*>CreatedTopicV1*/ {
+pub(in crate::remote) struct CreatedTopicV1 {
     id: [u8; 16],
     partitions: i32,
     replication: i16,
@@ -78,7 +79,7 @@ pub(in crate::remote) struct CreatedV1/*>CreatedTopicV1*/ {
 
 /// The wire form of the state of the controller quorum.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct QuorumV1/*>QuorumStatusV1*/ {
+pub(in crate::remote) struct QuorumStatusV1 {
     leader: i32,
     epoch: i32,
     high_watermark: i64,
@@ -88,8 +89,8 @@ pub(in crate::remote) struct QuorumV1/*>QuorumStatusV1*/ {
 
 /// The wire form of the result of appending one batch.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct ProducedV1/*>ProducedBatchV1*/ {
-    base/*>base_offset*/: i64,
+pub(in crate::remote) struct ProducedBatchV1 {
+    base_offset: i64,
     log_start: i64,
     append_time: i64,
 }
@@ -103,7 +104,7 @@ const WALL_CLOCK_MARK: [u8; 8] = *b"\xff\xfe\xff\xfeWALL";
 /// archive. Versions before 0.3.0 don't send these 16 bytes, and skip them because an archive is
 /// read from its end.
 impl ResponseCodec for ResponseV1 {
-    fn encode_response(mut header: ResponseHeader, response: &PeerResponse) -> Gathered {
+    fn encode_response(mut header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
         let archive = Self::from(response).to_archive();
         let PeerResponse::Quorum(_, Some(clocks)) = response else {
             return header.encode_with([archive]);
@@ -116,7 +117,7 @@ impl ResponseCodec for ResponseV1 {
     fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError> {
         let mut response = PeerResponse::try_from(Self::from_archive(body)?)?;
         if let PeerResponse::Quorum(_, clocks) = &mut response {
-            *clocks = header.steady_clock.map(|steady| Told {
+            *clocks = header.steady_clock.map(|steady| ClockReport {
                 steady,
                 wall: decode_wall_clock(body).unwrap_or(steady),
             });
@@ -132,7 +133,10 @@ fn decode_wall_clock(body: &[u8]) -> Option<TimestampMs> {
 }
 
 /// Converts a list of results to its wire form.
-fn outcomes_out/*>encode_outcomes*/<T, V>(outcomes: &Outcomes<T>, encode_value: impl Fn(&T) -> V) -> Vec<Result<V, ErrorV1>> {
+fn encode_outcomes<T, V>(
+    outcomes: &Outcomes<T>,
+    encode_value: impl Fn(&T) -> V,
+) -> Vec<Result<V, ErrorV1>> {
     let outcomes = outcomes.iter();
     outcomes
         .map(|outcome| outcome.as_ref().map(&encode_value).map_err(ErrorV1::from))
@@ -140,7 +144,7 @@ fn outcomes_out/*>encode_outcomes*/<T, V>(outcomes: &Outcomes<T>, encode_value: 
 }
 
 /// Converts a list of results from its wire form. Fails if one of the errors is malformed.
-fn outcomes_in/*>decode_outcomes*/<V, T>(
+fn decode_outcomes<V, T>(
     outcomes: Vec<Result<V, ErrorV1>>,
     decode_value: impl Fn(V) -> T,
 ) -> Result<Outcomes<T>, FrameError> {
@@ -157,14 +161,16 @@ impl From<&PeerResponse> for ResponseV1 {
             PeerResponse::Admin { applied, reply } => match reply {
                 Ok(AdminReply::Created(topics)) => Self::Created(
                     applied.0,
-                    outcomes_out(topics, |topic| CreatedV1 {
+                    encode_outcomes(topics, |topic| CreatedTopicV1 {
                         id: topic.id.0,
-                        partitions: topic.partitions.0,
-                        replication: topic.replication,
+                        partitions: topic.partition_count.0,
+                        replication: topic.replication_factor,
                         configs: topic.configs.clone(),
                     }),
                 ),
-                Ok(AdminReply::Done(outcomes)) => Self::Done(applied.0, outcomes_out(outcomes, |()| ())),
+                Ok(AdminReply::Done(outcomes)) => {
+                    Self::Done(applied.0, encode_outcomes(outcomes, |()| ()))
+                }
                 Ok(AdminReply::ProducerIds(ids)) => {
                     Self::ProducerIds(applied.0, ids.start, ids.end)
                 }
@@ -172,25 +178,27 @@ impl From<&PeerResponse> for ResponseV1 {
                 Err(error) => Self::Refused(applied.0, ErrorV1::from(error)),
             },
             PeerResponse::Quorum(result, _) => {
-                let quorum = |quorum: &Quorum| QuorumV1 {
+                let quorum = |quorum: &QuorumStatus| QuorumStatusV1 {
                     leader: quorum.leader.0,
                     epoch: quorum.epoch.0,
                     high_watermark: quorum.high_watermark,
                     log_end: quorum.log_end,
-                    voters: nodes_out(&quorum.voters),
+                    voters: encode_node_ids(&quorum.voters),
                 };
                 Self::Quorum(result.as_ref().map(quorum).map_err(ErrorV1::from))
             }
             PeerResponse::Produced(outcomes) => {
-                Self::Produced(outcomes_out(outcomes, |produced| ProducedV1 {
-                    base: produced.base.0,
+                Self::Produced(encode_outcomes(outcomes, |produced| ProducedBatchV1 {
+                    base_offset: produced.base_offset.0,
                     log_start: produced.log_start.0,
                     append_time: produced.append_time.0,
                 }))
             }
-            PeerResponse::Transaction(response) => Self::Transaction(JoinedV1::from(response)),
+            PeerResponse::Transaction(response) => {
+                Self::Transaction(TransactionResponseV1::from(response))
+            }
             PeerResponse::Segment(result) => {
-                let result = result.as_ref().map(SegmentPieceV1::from);
+                let result = result.as_ref().map(SegmentResponseV1::from);
                 Self::Segment(Box::new(result.map_err(ErrorV1::from)))
             }
             _ => wrong_codec(),
@@ -204,17 +212,18 @@ impl TryFrom<ResponseV1> for PeerResponse {
     fn try_from(response: ResponseV1) -> Result<Self, FrameError> {
         let (applied, reply) = match response {
             ResponseV1::Created(applied, topics) => {
-                let topics = outcomes_in(topics, |topic| CreatedTopic {
+                let topics = decode_outcomes(topics, |topic| CreatedTopic {
                     id: TopicId(topic.id),
-                    partitions: PartitionIndex(topic.partitions),
-                    replication: topic.replication,
+                    partition_count: PartitionIndex(topic.partitions),
+                    replication_factor: topic.replication,
                     configs: topic.configs,
                 })?;
                 (applied, Ok(AdminReply::Created(topics)))
             }
-            ResponseV1::Done(applied, outcomes) => {
-                (applied, Ok(AdminReply::Done(outcomes_in(outcomes, |()| ())?)))
-            }
+            ResponseV1::Done(applied, outcomes) => (
+                applied,
+                Ok(AdminReply::Done(decode_outcomes(outcomes, |()| ())?)),
+            ),
             ResponseV1::ProducerIds(applied, start, end) => {
                 (applied, Ok(AdminReply::ProducerIds(start..end)))
             }
@@ -223,26 +232,26 @@ impl TryFrom<ResponseV1> for PeerResponse {
                 return Ok(Self::Quorum(Err(Error::try_from(error)?), None));
             }
             ResponseV1::Quorum(Ok(quorum)) => {
-                let quorum = Quorum {
+                let quorum = QuorumStatus {
                     leader: NodeId(quorum.leader),
                     epoch: LeaderEpoch(quorum.epoch),
                     high_watermark: quorum.high_watermark,
                     log_end: quorum.log_end,
-                    voters: nodes_in(quorum.voters),
+                    voters: decode_node_ids(quorum.voters),
                 };
                 return Ok(Self::Quorum(Ok(quorum), None));
             }
             ResponseV1::Produced(outcomes) => {
-                return Ok(Self::Produced(outcomes_in(outcomes, |produced| {
-                    Produced {
-                        base: Offset(produced.base),
+                return Ok(Self::Produced(decode_outcomes(outcomes, |produced| {
+                    ProducedBatch {
+                        base_offset: Offset(produced.base_offset),
                         log_start: Offset(produced.log_start),
                         append_time: TimestampMs(produced.append_time),
                     }
                 })?));
             }
             ResponseV1::Transaction(response) => {
-                return Ok(Self::Transaction(response.into_answer()?));
+                return Ok(Self::Transaction(response.into_result()?));
             }
             ResponseV1::Segment(result) => {
                 return Ok(Self::Segment(match *result {
@@ -256,8 +265,8 @@ impl TryFrom<ResponseV1> for PeerResponse {
     }
 }
 
-impl From<&LeaderNews> for LeaderV1 {
-    fn from(announcement: &LeaderNews) -> Self {
+impl From<&LeaderAnnouncement> for LeaderAnnouncementV1 {
+    fn from(announcement: &LeaderAnnouncement) -> Self {
         Self {
             group: announcement.group.0,
             leader: announcement.leadership.leader.map(|node| node.0),
@@ -266,8 +275,8 @@ impl From<&LeaderNews> for LeaderV1 {
     }
 }
 
-impl From<&LeaderV1> for LeaderNews {
-    fn from(announcement: &LeaderV1) -> Self {
+impl From<&LeaderAnnouncementV1> for LeaderAnnouncement {
+    fn from(announcement: &LeaderAnnouncementV1) -> Self {
         Self {
             group: GroupId(announcement.group),
             leadership: Leadership {
@@ -278,27 +287,30 @@ impl From<&LeaderV1> for LeaderNews {
     }
 }
 
-impl From<&(GroupId, Vec<Behind>)> for IsrV1 {
-    fn from((group, behind): &(GroupId, Vec<Behind>)) -> Self {
-        let behind = behind.iter().map(|behind| BehindV1 {
+impl From<&(GroupId, Vec<OutOfSyncReplica>)> for IsrUpdateV1 {
+    fn from((group, behind): &(GroupId, Vec<OutOfSyncReplica>)) -> Self {
+        let behind = behind.iter().map(|behind| OutOfSyncReplicaV1 {
             node: behind.node.0,
-            since: behind.since.0,
-            has_forgotten: behind.has_forgotten,
+            since_ms: behind.since.0,
+            has_lost_state: behind.has_lost_state,
         });
         Self {
             group: group.0,
-            behind: behind.collect(),
+            out_of_sync: behind.collect(),
         }
     }
 }
 
-impl From<IsrV1> for (GroupId, Vec<Behind>) {
-    fn from(announcement: IsrV1) -> Self {
-        let behind = announcement.behind.into_iter().map(|behind| Behind {
-            node: NodeId(behind.node),
-            since: TimestampMs(behind.since),
-            has_forgotten: behind.has_forgotten,
-        });
+impl From<IsrUpdateV1> for (GroupId, Vec<OutOfSyncReplica>) {
+    fn from(announcement: IsrUpdateV1) -> Self {
+        let behind = announcement
+            .out_of_sync
+            .into_iter()
+            .map(|behind| OutOfSyncReplica {
+                node: NodeId(behind.node),
+                since: TimestampMs(behind.since_ms),
+                has_lost_state: behind.has_lost_state,
+            });
         (GroupId(announcement.group), behind.collect())
     }
 }

@@ -4,70 +4,78 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{GroupId, ProducerEpoch, ProducerId};
-use corelog_coordinator::transactions::{Add, Protocol, Reply, Request, Verify};
-use corelog_coordinator::{Error, Producer, Result as Coordinated};
+use corelog_coordinator::transactions::{
+    AddPartitionsParams, TxnProtocol, TxnReply, TxnRequest, VerifyPartitionsParams,
+};
+use corelog_coordinator::{Error, ProducerIdAndEpoch, Result as Coordinated};
 
 use crate::remote::frame::FrameError;
 
 /// The wire form of a request to add partitions to a transaction, or to verify that they are in it.
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct TransactionV1/*>TransactionRequestV1*/ {
+pub(in crate::remote) struct TransactionRequestV1 {
     /// The Raft group of the coordinator's partition.
     pub(super) group: u64,
-    id/*>transactional_id*/: String,
+    transactional_id: String,
     producer: i64,
     epoch: i16,
     /// The topic name and index of each partition.
     partitions: Vec<(String, i32)>,
-    join/*>operation*/: JoinV1,
+    operation: TransactionOperationV1,
 }
 
 /// Selects whether partitions are only verified or added to a transaction, and under which
 /// protocol.
 #[derive(Archive, Serialize, Deserialize)]
-enum JoinV1/*>TransactionOperationV1*/ {
+enum TransactionOperationV1 {
     /// Checks that the partitions are already in the transaction.
     Verify,
     /// Adds the partitions under the protocol before KIP-890.
-    Classic/*>AddClassic*/,
+    AddClassic,
     /// Adds the partitions under KIP-890, where each transaction has its own epoch.
-    Epochs/*>AddWithEpochs*/,
+    AddWithEpochs,
 }
 
 /// The wire form of a transaction coordinator's response. Errors are indexes into [`Error::ALL`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum JoinedV1/*>TransactionResponseV1*/ {
+pub(in crate::remote) enum TransactionResponseV1 {
     /// The request succeeded for all partitions.
-    All/*>Done*/,
+    Done,
     /// The result for each partition.
-    Each/*>PerPartition*/(Vec<Result<(), u16>>),
+    PerPartition(Vec<Result<(), u16>>),
     /// The entire request failed with this error.
     Refused(u16),
 }
 
-impl TransactionV1 {
-    /// Encodes an `Add` or `Verify` request. Returns `None` for other requests, which leaders never
-    /// send.
-    pub(in crate::remote) fn new(group: GroupId, request: &Request) -> Option<Self> {
+impl TransactionRequestV1 {
+    /// Encodes an `AddPartitionsParams` or `VerifyPartitionsParams` request. Returns `None` for
+    /// other requests, which leaders never send.
+    pub(in crate::remote) fn new(group: GroupId, request: &TxnRequest) -> Option<Self> {
         let (id, producer, partitions, operation) = match request {
-            Request::Verify(Verify {
-                id,
+            TxnRequest::Verify(VerifyPartitionsParams {
+                transactional_id: id,
                 producer,
                 partitions,
-            }) => (id, producer, partitions.clone(), JoinV1::Verify),
-            Request::Add(Add {
+            }) => (
                 id,
+                producer,
+                partitions.clone(),
+                TransactionOperationV1::Verify,
+            ),
+            TxnRequest::AddPartitions(AddPartitionsParams {
+                transactional_id: id,
                 producer,
                 protocol,
                 partitions,
             }) => {
-                let flatten_topic = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
-                    let indexes = indexes.iter().map(|index| (topic.clone(), *index));
-                    indexes.collect::<Vec<_>>()
-                };
+                let flatten_topic =
+                    |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
+                        let indexes = indexes.iter().map(|index| (topic.clone(), *index));
+                        indexes.collect::<Vec<_>>()
+                    };
                 let operation = match protocol {
-                    Protocol::Classic => JoinV1::Classic,
-                    Protocol::Epochs => JoinV1::Epochs,
+                    TxnProtocol::Classic => TransactionOperationV1::AddClassic,
+                    TxnProtocol::EpochPerTransaction => TransactionOperationV1::AddWithEpochs,
                 };
                 (
                     id,
@@ -80,37 +88,37 @@ impl TransactionV1 {
         };
         Some(Self {
             group: group.0,
-            id: id.clone(),
+            transactional_id: id.clone(),
             producer: producer.id.0,
             epoch: producer.epoch.0,
             partitions,
-            join: operation,
+            operation,
         })
     }
 
-    /// Decodes the `Add` or `Verify` request for the coordinator.
-    pub(super) fn into_request(self) -> Request {
-        let producer = Producer {
+    /// Decodes the `AddPartitionsParams` or `VerifyPartitionsParams` request for the coordinator.
+    pub(super) fn into_request(self) -> TxnRequest {
+        let producer = ProducerIdAndEpoch {
             id: ProducerId(self.producer),
             epoch: ProducerEpoch(self.epoch),
         };
-        let protocol = match self.join {
-            JoinV1::Verify => {
-                return Request::Verify(Verify {
-                    id: self.id,
+        let protocol = match self.operation {
+            TransactionOperationV1::Verify => {
+                return TxnRequest::Verify(VerifyPartitionsParams {
+                    transactional_id: self.transactional_id,
                     producer,
                     partitions: self.partitions,
                 });
             }
-            JoinV1::Classic => Protocol::Classic,
-            JoinV1::Epochs => Protocol::Epochs,
+            TransactionOperationV1::AddClassic => TxnProtocol::Classic,
+            TransactionOperationV1::AddWithEpochs => TxnProtocol::EpochPerTransaction,
         };
-        let mut partitions = corelog_coordinator::transactions::Partitions::new();
+        let mut partitions = corelog_coordinator::transactions::TxnPartitionSet::new();
         for (topic, index) in self.partitions {
             partitions.entry(topic).or_default().insert(index);
         }
-        Request::Add(Add {
-            id: self.id,
+        TxnRequest::AddPartitions(AddPartitionsParams {
+            transactional_id: self.transactional_id,
             producer,
             protocol,
             partitions,
@@ -119,44 +127,47 @@ impl TransactionV1 {
 }
 
 /// Returns the wire code of a coordinator's error.
-fn number/*>encode_error*/(error: &Error) -> u16 {
+fn encode_error(error: &Error) -> u16 {
     let index = Error::ALL.iter().position(|listed| listed == error);
-    u16::try_from(index.expect("every error is listed")).expect("the number of errors fits in 16 bits")
+    u16::try_from(index.expect("every error is listed"))
+        .expect("the number of errors fits in 16 bits")
 }
 
 /// Returns the coordinator's error for a wire code. Fails if the code is unknown.
-fn error/*>decode_error*/(code: u16) -> Result<Error, FrameError> {
+fn decode_error(code: u16) -> Result<Error, FrameError> {
     let listed = Error::ALL.get(usize::from(code));
     listed.copied().ok_or(FrameError)
 }
 
-impl From<&Coordinated<Reply>> for JoinedV1 {
-    fn from(response: &Coordinated<Reply>) -> Self {
+impl From<&Coordinated<TxnReply>> for TransactionResponseV1 {
+    fn from(response: &Coordinated<TxnReply>) -> Self {
         match response {
-            Ok(Reply::Partitions(results)) => {
-                let results = results.iter().map(|result| result.as_ref().copied().map_err(number));
-                Self::Each(results.collect())
+            Ok(TxnReply::Partitions(results)) => {
+                let results = results
+                    .iter()
+                    .map(|result| result.as_ref().copied().map_err(encode_error));
+                Self::PerPartition(results.collect())
             }
-            // `Done` is the only other reply to `Add` and `Verify`.
-            Ok(_) => Self::All,
-            Err(error) => Self::Refused(number(error)),
+            // `Done` is the only other reply to `AddPartitionsParams` and `VerifyPartitionsParams`.
+            Ok(_) => Self::Done,
+            Err(error) => Self::Refused(encode_error(error)),
         }
     }
 }
 
-impl JoinedV1 {
+impl TransactionResponseV1 {
     /// Decodes the coordinator's result. Fails if an error code is unknown.
-    pub(super) fn into_answer/*>into_result*/(self) -> Result<Coordinated<Reply>, FrameError> {
+    pub(super) fn into_result(self) -> Result<Coordinated<TxnReply>, FrameError> {
         Ok(match self {
-            JoinedV1::All => Ok(Reply::Done),
-            JoinedV1::Each(results) => {
+            TransactionResponseV1::Done => Ok(TxnReply::Done),
+            TransactionResponseV1::PerPartition(results) => {
                 let results = results.into_iter().map(|result| match result {
                     Ok(()) => Ok(Ok(())),
-                    Err(code) => error(code).map(Err),
+                    Err(code) => decode_error(code).map(Err),
                 });
-                Ok(Reply::Partitions(results.collect::<Result<_, _>>()?))
+                Ok(TxnReply::Partitions(results.collect::<Result<_, _>>()?))
             }
-            JoinedV1::Refused(code) => Err(error(code)?),
+            TransactionResponseV1::Refused(code) => Err(decode_error(code)?),
         })
     }
 }

@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::BytesMut;
 use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_broker::{
-    Acks, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation, MarkerEpoch,
-    MarkerPart, PartitionKey, ProducePart, ProduceRequest, Source, Verified,
+    Acks, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, FetchSource, FetchedPartition,
+    Isolation, MarkerEpochRule, MarkerPart, PartitionKey, ProducePart, ProduceRequest,
+    TransactionVerification,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 
-use crate::fixtures::node::{Node, check};
+use crate::fixtures::node::{TestNode, check};
 
 const TRANSACTIONS: i64 = 36_000;
 const AT_ONCE: i64 = 1_000;
@@ -25,7 +26,7 @@ fn key(topic: TopicId) -> PartitionKey {
 
 fn batch(id: i64) -> BytesMut {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.transactional().producer(ProducerState {
+    builder.transactional().producer(BatchProducer {
         id: ProducerId(id),
         epoch: ProducerEpoch(0),
         base_sequence: 0,
@@ -36,12 +37,12 @@ fn batch(id: i64) -> BytesMut {
 }
 
 /// One transaction of each producer, all aborted.
-async fn abort(node: &Node, topic: TopicId, ids: std::ops::Range<i64>) {
+async fn abort(node: &TestNode, topic: TopicId, ids: std::ops::Range<i64>) {
     let parts = ids.clone().map(|id| {
         let batch = batch(id);
         ProducePart {
             key: key(topic),
-            verified: Verified::ByEpoch,
+            verified: TransactionVerification::ByEpoch,
             header: BatchHeader::parse(&batch).unwrap(),
             batch,
         }
@@ -61,15 +62,19 @@ async fn abort(node: &Node, topic: TopicId, ids: std::ops::Range<i64>) {
             committed: false,
             coordinator_epoch: 0,
         },
-        rule: MarkerEpoch::Above,
+        epoch_rule: MarkerEpochRule::Above,
     });
     let ended = node.broker(0).write_markers(markers.collect()).await;
     assert!(ended.iter().all(Result::is_ok), "{:?}", ended.first());
 }
 
-async fn try_fetch(node: &Node, topic: TopicId, offset: i64) -> Result<Fetched, Error> {
+async fn try_fetch(
+    node: &TestNode,
+    topic: TopicId,
+    offset: i64,
+) -> Result<FetchedPartition, Error> {
     let request = FetchRequest {
-        source: Source::Leader,
+        source: FetchSource::Leader,
         isolation: Isolation::Committed,
         wait_max: Duration::ZERO,
         bytes_min: 1,
@@ -85,14 +90,14 @@ async fn try_fetch(node: &Node, topic: TopicId, offset: i64) -> Result<Fetched, 
     found.pop().unwrap()
 }
 
-async fn fetch(node: &Node, topic: TopicId, offset: i64) -> Fetched {
+async fn fetch(node: &TestNode, topic: TopicId, offset: i64) -> FetchedPartition {
     try_fetch(node, topic, offset).await.unwrap()
 }
 
 /// A topic with so many aborted transactions that the oldest are in a file.
-async fn with_a_file(node: &Node, transactions: i64) -> TopicId {
+async fn with_a_file(node: &TestNode, transactions: i64) -> TopicId {
     let configs = [("segment.bytes", "1048576"), ("retention.ms", "-1")];
-    let topic = node.topic("t", &configs).await;
+    let topic = node.create_topic("t", &configs).await;
     for first in (0..transactions).step_by(AT_ONCE as usize) {
         abort(node, topic, first..first + AT_ONCE).await;
     }
@@ -105,13 +110,13 @@ async fn with_a_file(node: &Node, transactions: i64) -> TopicId {
 }
 
 /// Checks that each batch with records is named as aborted, and counts these batches.
-fn count_named(found: &Fetched) -> usize {
+fn count_named(found: &FetchedPartition) -> usize {
     let bytes = found.batches.concat();
-    let headers = corelog_record::batches(&bytes).map(|batch| batch.unwrap().0);
+    let headers = corelog_record::iter_batches(&bytes).map(|batch| batch.unwrap().0);
     let data = headers.filter(|h| h.record_count > 0 && !h.attributes.is_control());
     let check = |header: &BatchHeader| {
         let wanted = (header.producer_id, header.base_offset);
-        let mut named = found.aborted.iter().map(|a| (a.producer, a.first));
+        let mut named = found.aborted.iter().map(|a| (a.producer, a.first_offset));
         assert!(named.any(|named| named == wanted), "{wanted:?}");
     };
     data.inspect(check).count()
@@ -121,7 +126,7 @@ fn count_named(found: &Fetched) -> usize {
 fn readers_are_refused_where_a_list_is_corrupt() {
     check(|node| async move {
         let topic = with_a_file(&node, 24_000).await;
-        node.damage_largest("aside", 100);
+        node.corrupt_largest_file("aside", 100);
         let refused = try_fetch(&node, topic, 0).await;
         assert!(matches!(&refused, Err(Error::Storage(why)) if why.contains(".aside")));
         assert!(count_named(&fetch(&node, topic, 46_000).await) > 100);
@@ -131,7 +136,8 @@ fn readers_are_refused_where_a_list_is_corrupt() {
     });
 }
 
-/// Such a reader holds batches that the pass removes, and the partition forgets their transactions with them.
+/// Such a reader holds batches that the pass removes, and the partition forgets their transactions
+/// with them.
 #[test]
 fn a_reader_that_compaction_overtakes_gets_no_aborted_record() {
     check(|node| async move {
@@ -171,11 +177,11 @@ fn readers_hear_of_aborted_transactions_however_many_there_are() {
             assert!(!found.batches.is_empty());
             let bytes = found.batches.concat();
             let mut data = 0;
-            for batch in corelog_record::batches(&bytes) {
+            for batch in corelog_record::iter_batches(&bytes) {
                 let (header, _) = batch.unwrap();
                 let first = header.base_offset;
-                let is_named = |aborted: &corelog_broker::Aborted| {
-                    (aborted.producer, aborted.first) == (header.producer_id, first)
+                let is_named = |aborted: &corelog_broker::AbortedTransaction| {
+                    (aborted.producer, aborted.first_offset) == (header.producer_id, first)
                 };
                 assert!(found.aborted.iter().any(is_named), "{first} from {offset}");
                 data += 1;

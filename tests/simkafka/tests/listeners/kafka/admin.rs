@@ -32,7 +32,7 @@ async fn create(
         timeout_ms: 5000,
         validate_only,
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = CreateTopicsResponse::decode(version, &body).unwrap();
     let topics = response.topics.iter();
     topics
@@ -119,7 +119,7 @@ fn a_created_topic_tells_its_configuration() {
                 validate_only,
                 ..Default::default()
             };
-            let body = client.ask(7, &request).await;
+            let body = client.call(7, &request).await;
             let response = CreateTopicsResponse::decode(7, &body).unwrap();
             let created = response.topics.first().unwrap();
             assert_eq!(created.topic_id == TopicId::ZERO, validate_only);
@@ -144,7 +144,7 @@ async fn delete(
         topic_names: names.into(),
         timeout_ms: 5000,
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = DeleteTopicsResponse::decode(version, &body).unwrap();
     let responses = response.responses.iter();
     responses
@@ -161,7 +161,7 @@ fn topics_are_deleted_by_name_and_by_id() {
             topic_id: TopicId::ZERO,
         };
         for version in 1..=5 {
-            node.topic("t", &[]).await;
+            node.create_topic("t", &[]).await;
             let deleted = delete(&mut client, version, vec![by_name("t"), by_name("none")]).await;
             let expected = [
                 (Some("t".to_owned()), NONE),
@@ -178,8 +178,8 @@ fn topics_are_deleted_by_name_and_by_id() {
             name: None,
             topic_id,
         };
-        let a = node.topic("a", &[]).await;
-        let b = node.topic("b", &[]).await;
+        let a = node.create_topic("a", &[]).await;
+        let b = node.create_topic("b", &[]).await;
         let both = DeleteTopicState {
             name: Some("b"),
             topic_id: b,
@@ -200,7 +200,7 @@ fn topics_are_deleted_by_name_and_by_id() {
 fn deletion_can_be_switched_off() {
     let configure = "-s broker.delete.topic.enable=false";
     check_with(configure, |node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let asked = DeleteTopicState {
             name: Some("t"),
@@ -214,7 +214,7 @@ fn deletion_can_be_switched_off() {
 #[test]
 fn partitions_are_added() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for (version, total) in (0..=3).zip(5..) {
             let wanted = |name, count| CreatePartitionsTopic {
@@ -227,7 +227,7 @@ fn partitions_are_added() {
                 timeout_ms: 5000,
                 validate_only: false,
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = CreatePartitionsResponse::decode(version, &body).unwrap();
             let results = response.results.iter().map(|r| (r.name, r.error_code));
             let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -238,7 +238,7 @@ fn partitions_are_added() {
             let written = client.produce("t", total - 1, &batch(&["one"])).await;
             assert_eq!(written, (NONE, 0));
             // No increase.
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = CreatePartitionsResponse::decode(version, &body).unwrap();
             let again = response.results.first().unwrap();
             assert_eq!(again.error_code, ErrorCode::INVALID_PARTITIONS);
@@ -249,7 +249,7 @@ fn partitions_are_added() {
 #[test]
 fn records_are_deleted() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
         client.produce("t", 0, &batch(&["a", "b", "c"])).await;
         client.produce("t", 0, &batch(&["d"])).await;
@@ -278,7 +278,7 @@ fn records_that_nobody_may_delete() {
             ("last", "compact", ErrorCode::POLICY_VIOLATION),
             ("both", "compact,delete", NONE),
         ] {
-            node.topic(name, &[("cleanup.policy", policy)]).await;
+            node.create_topic(name, &[("cleanup.policy", policy)]).await;
             let mut client = node.client(0).await;
             assert_eq!(client.trim(name, 0, -1).await.0, expected, "{name}");
         }
@@ -292,7 +292,7 @@ fn records_that_nobody_may_delete() {
             timeout_ms: 5000,
             validate_only: false,
         };
-        let body = node.client(0).await.ask(3, &request).await;
+        let body = node.client(0).await.call(3, &request).await;
         let response = CreatePartitionsResponse::decode(3, &body).unwrap();
         let refused = response.results.first().unwrap().error_code;
         assert_eq!(refused, ErrorCode::INVALID_TOPIC_EXCEPTION);
@@ -321,7 +321,7 @@ async fn increment(
         resources: vec![resource].into(),
         validate_only: false,
     };
-    let body = client.ask(1, &request).await;
+    let body = client.call(1, &request).await;
     let response = IncrementalAlterConfigsResponse::decode(1, &body).unwrap();
     response.responses.first().unwrap().error_code
 }
@@ -329,7 +329,7 @@ async fn increment(
 #[test]
 fn configurations_change_step_by_step() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let large = batch(&["x".repeat(300).as_str()]);
         let set = [("max.message.bytes", 0, Some("200"))];
@@ -400,7 +400,8 @@ fn configurations_change_step_by_step() {
 #[test]
 fn configurations_are_replaced() {
     check(|node| async move {
-        node.topic("t", &[("max.message.bytes", "100")]).await;
+        node.create_topic("t", &[("max.message.bytes", "100")])
+            .await;
         let mut client = node.client(0).await;
         for version in 0..=2 {
             let config = AlterableConfig {
@@ -421,7 +422,7 @@ fn configurations_are_replaced() {
                     resources: resources.into(),
                     validate_only: false,
                 };
-                let body = client.ask(version, &request).await;
+                let body = client.call(version, &request).await;
                 let response = AlterConfigsResponse::decode(version, &body).unwrap();
                 let codes = response.responses.iter().map(|r| r.error_code);
                 assert_eq!(codes.collect::<Vec<_>>(), expected);

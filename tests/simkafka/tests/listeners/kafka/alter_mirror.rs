@@ -1,31 +1,31 @@
 //! The targets of mirrored topics: through any node, in large numbers, and under ACLs.
 
-use corelog_base::{PartitionIndex, Role, TopicId};
+use corelog_base::{MirrorRole, PartitionIndex, TopicId};
 use corelog_client::{NewTopic, TopicPartition};
 use corelog_cluster::AclOperation::{Alter, ClusterAction, Create, Describe};
-use corelog_cluster::LEVEL;
+use corelog_cluster::FEATURE_LEVEL_MAX;
 use corelog_node::planted;
-use corelog_simkafka::command;
+use corelog_simkafka::run_with_client;
 use corelog_wire::kafka::{AlterMirrorRequest, MirrorTargetData};
 
 use super::rights::show;
 use super::rights_cases::{Case, of, one};
-use crate::fixtures::guarded::{check_guarded, cluster, topic};
+use crate::fixtures::guarded::{check_with_acls, cluster, topic};
 use crate::fixtures::logins::SECOND;
-use crate::fixtures::trio::{self, Trio};
+use crate::fixtures::trio::{self, ThreeNodeCluster};
 
-fn target(revision: u32, role: Role) -> MirrorTargetData<'static> {
+fn target(revision: u32, role: MirrorRole) -> MirrorTargetData<'static> {
     of! { MirrorTargetData revision: revision, role: role as i8, source: TopicId([9; 16]) }
 }
 
 pub(super) fn creation(name: &'static str) -> Case {
     Case::of(
-        of! { AlterMirrorRequest creations: one! { MirrorCreation target: target(0, Role::Mirror),
+        of! { AlterMirrorRequest creations: one! { MirrorCreation target: target(0, MirrorRole::Mirror),
         topic: of! { CreatableTopic name: name, num_partitions: 1, replication_factor: 1 } } },
     )
 }
 
-pub(super) fn change(topic: TopicId, revision: u32, role: Role) -> Case {
+pub(super) fn change(topic: TopicId, revision: u32, role: MirrorRole) -> Case {
     Case::of(
         of! { AlterMirrorRequest changes: one! { MirrorChange topic_id: topic, target: target(revision, role) } },
     )
@@ -35,7 +35,7 @@ fn list() -> Case {
     Case::of(of! { AlterMirrorRequest list_from: Some("") })
 }
 
-async fn check_told(trio: &Trio, node: i32, case: Case, expected: &str) {
+async fn check_told(trio: &ThreeNodeCluster, node: i32, case: Case, expected: &str) {
     let told = show(&mut trio.client(node).await, &case, 0).await;
     assert!(told.contains(expected), "{expected}: {told}");
 }
@@ -43,11 +43,11 @@ async fn check_told(trio: &Trio, node: i32, case: Case, expected: &str) {
 #[test]
 fn every_node_takes_changes_and_none_lists_old_targets() {
     trio::check(async |trio| {
-        let id = trio.topic("t", &[0, 1, 2]).await;
+        let id = trio.create_topic("t", &[0, 1, 2]).await;
         for (node, name, role) in [
-            (0, "in-0", Role::Fenced),
-            (1, "in-1", Role::Mirror),
-            (2, "in-2", Role::Writable),
+            (0, "in-0", MirrorRole::Fenced),
+            (1, "in-1", MirrorRole::Mirror),
+            (2, "in-2", MirrorRole::Writable),
         ] {
             check_told(
                 &trio,
@@ -68,19 +68,19 @@ fn every_node_takes_changes_and_none_lists_old_targets() {
 
 #[test]
 fn mirrors_wait_for_the_end_of_an_upgrade() {
-    planted::register_level(5);
+    planted::cap_feature_level(5);
     trio::check(async |trio| {
-        trio.topic("t", &[0, 1, 2]).await;
+        trio.create_topic("t", &[0, 1, 2]).await;
         for node in 0..3 {
             check_told(&trio, node, creation("new"), "cluster upgrade finalize").await;
         }
     });
-    planted::register_level(LEVEL);
+    planted::cap_feature_level(FEATURE_LEVEL_MAX);
 }
 
 #[test]
 fn the_client_splits_long_requests_and_follows_the_pages() {
-    let mut wanted = target(0, Role::Mirror).to_target().unwrap();
+    let mut wanted = target(0, MirrorRole::Mirror).to_target().unwrap();
     wanted.note = vec![7; 5000].into();
     let names = (0..=AlterMirrorRequest::PARTS_MAX).map(|at| format!("t{at:03}"));
     let names: Vec<String> = names.collect();
@@ -92,7 +92,7 @@ fn the_client_splits_long_requests_and_follows_the_pages() {
     };
     let topics = Vec::from_iter(names.iter().map(|name| (new(name), wanted.clone())));
     trio::check(async move |trio| {
-        trio.topic("ordinary", &[0, 1, 2]).await;
+        trio.create_topic("ordinary", &[0, 1, 2]).await;
         let body = move |client: corelog_client::Client| async move {
             let created = client.create_mirrors(&topics).await.unwrap();
             assert_eq!(created.iter().flatten().count(), names.len(), "{created:?}");
@@ -101,22 +101,22 @@ fn the_client_splits_long_requests_and_follows_the_pages() {
             assert!(listed.iter().all(|topic| topic.target.note == wanted.note));
             Ok(names)
         };
-        let created = command(trio.rt.clone(), trio.node(0).address(), body).await;
+        let created = run_with_client(trio.rt.clone(), trio.node(0).address(), body).await;
         let names: Vec<String> = created.unwrap();
         // This client tries only once, so the partitions get their leaders first.
         trio.rt.sleep(3 * SECOND).await;
         let body = move |client: corelog_client::Client| async move {
             let first = |name: &String| TopicPartition::new(name, PartitionIndex(0));
             let partitions = Vec::from_iter(names.iter().map(first));
-            let standings = client.mirror_standings(&partitions).await;
+            let standings = client.mirror_statuses(&partitions).await;
             let mirrors = standings
                 .values()
                 .flatten()
-                .filter(|one| one.role == Role::Mirror);
+                .filter(|one| one.role == MirrorRole::Mirror);
             assert_eq!(mirrors.count(), names.len(), "{standings:?}");
             Ok(())
         };
-        command(trio.rt.clone(), trio.node(0).address(), body)
+        run_with_client(trio.rt.clone(), trio.node(0).address(), body)
             .await
             .unwrap();
     });
@@ -124,8 +124,8 @@ fn the_client_splits_long_requests_and_follows_the_pages() {
 
 #[test]
 fn changes_need_their_acls_and_leave_a_line_in_the_audit_log() {
-    check_guarded(|node| async move {
-        let id = node.topic("old", &[]).await;
+    check_with_acls(|node| async move {
+        let id = node.create_topic("old", &[]).await;
         let creates = vec![
             cluster(Describe),
             cluster(ClusterAction),
@@ -135,7 +135,7 @@ fn changes_need_their_acls_and_leave_a_line_in_the_audit_log() {
         for (case, needs, sentence) in [
             (creation("new"), creates, "replicas=1: role=mirror"),
             (
-                change(id, 0, Role::Fenced),
+                change(id, 0, MirrorRole::Fenced),
                 vec![cluster(Alter)],
                 "topic old: role=fenced",
             ),
@@ -147,7 +147,7 @@ fn changes_need_their_acls_and_leave_a_line_in_the_audit_log() {
             }
             node.allow_only(&needs).await;
             let told = show(&mut client, &case, 0).await;
-            let mut lines = node.audit();
+            let mut lines = node.take_audit_lines();
             lines.retain(|line| line["change"].to_string().contains(sentence));
             assert_eq!(lines.len(), 1, "{told}");
         }

@@ -1,7 +1,7 @@
 //! Elections, reassignments, the metadata's quorum, and what there is to configure.
 
 use corelog_base::NodeId;
-use corelog_cluster::{LEVEL, LEVEL_FEATURE, NodeState};
+use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_FEATURE, NodeState};
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiVersionsRequest,
     ApiVersionsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
@@ -26,7 +26,7 @@ const UNKNOWN: ErrorCode = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
 #[test]
 fn leaders_need_no_election() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
         let topic = |topic, partitions: Vec<i32>| ElectLeadersTopicPartitions {
             topic,
@@ -39,7 +39,7 @@ fn leaders_need_no_election() {
                 topic_partitions: Some(topics.into()),
                 timeout_ms: 1000,
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = ElectLeadersResponse::decode(version, &body).unwrap();
             let results = response.replica_election_results.iter();
             let codes: Vec<ErrorCode> = results
@@ -50,14 +50,14 @@ fn leaders_need_no_election() {
             assert_eq!(response.error_code, NONE);
         }
         // Of all, those are told that need one.
-        let body = client.ask(2, &ElectLeadersRequest::default()).await;
+        let body = client.call(2, &ElectLeadersRequest::default()).await;
         let response = ElectLeadersResponse::decode(2, &body).unwrap();
         assert!(response.replica_election_results.is_empty());
         let request = ElectLeadersRequest {
             election_type: 7,
             ..Default::default()
         };
-        let body = client.ask(2, &request).await;
+        let body = client.call(2, &request).await;
         let response = ElectLeadersResponse::decode(2, &body).unwrap();
         assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST);
     });
@@ -66,7 +66,7 @@ fn leaders_need_no_election() {
 #[test]
 fn only_the_present_assignment_is_accepted() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let partition = |partition_index, replicas: Option<Vec<i32>>| ReassignablePartition {
             partition_index,
@@ -90,7 +90,7 @@ fn only_the_present_assignment_is_accepted() {
                 topics: vec![topic("t", partitions), none].into(),
                 ..Default::default()
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = AlterPartitionReassignmentsResponse::decode(version, &body).unwrap();
             let codes: Vec<ErrorCode> = response
                 .responses
@@ -109,7 +109,7 @@ fn only_the_present_assignment_is_accepted() {
             assert_eq!(codes, expected);
         }
         let request = ListPartitionReassignmentsRequest::default();
-        let body = client.ask(0, &request).await;
+        let body = client.call(0, &request).await;
         let response = ListPartitionReassignmentsResponse::decode(0, &body).unwrap();
         assert_eq!((response.error_code, response.topics.len()), (NONE, 0));
     });
@@ -121,7 +121,8 @@ fn the_quorum_of_the_metadata() {
         let mut client = node.client(1).await;
         let mut before = 0;
         for version in 0..=2 {
-            node.topic(["a", "b", "c"][version as usize], &[]).await;
+            node.create_topic(["a", "b", "c"][version as usize], &[])
+                .await;
             let topic = |topic_name| DescribeQuorumTopic {
                 topic_name,
                 partitions: vec![DescribeQuorumPartition { partition_index: 0 }].into(),
@@ -129,7 +130,7 @@ fn the_quorum_of_the_metadata() {
             let request = DescribeQuorumRequest {
                 topics: vec![topic("__cluster_metadata"), topic("a")].into(),
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = DescribeQuorumResponse::decode(version, &body).unwrap();
             let topics = response.topics.iter();
             let found: Vec<_> = topics.map(|t| t.partitions.first().unwrap()).collect();
@@ -152,7 +153,7 @@ fn the_quorum_of_the_metadata() {
 #[test]
 fn what_can_be_configured() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for (version, kinds, expected) in [
             (0, vec![], Some(vec![])),
@@ -168,7 +169,7 @@ fn what_can_be_configured() {
             let request = ListConfigResourcesRequest {
                 resource_types: kinds.into(),
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = ListConfigResourcesResponse::decode(version, &body).unwrap();
             let found = response.config_resources.iter();
             let found: Vec<_> = found.map(|r| (r.resource_name, r.resource_type)).collect();
@@ -186,7 +187,7 @@ fn neither_quotas_nor_users() {
         let mut client = node.client(0).await;
         for version in 0..=1 {
             let request = DescribeClientQuotasRequest::default();
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = DescribeClientQuotasResponse::decode(version, &body).unwrap();
             assert_eq!(response.error_code, NONE);
             assert!(response.entries.is_some_and(|entries| entries.is_empty()));
@@ -195,7 +196,7 @@ fn neither_quotas_nor_users() {
             let request = DescribeUserScramCredentialsRequest {
                 users: users.map(Into::into),
             };
-            let body = client.ask(0, &request).await;
+            let body = client.call(0, &request).await;
             let response = DescribeUserScramCredentialsResponse::decode(0, &body).unwrap();
             assert_eq!(
                 (response.error_code, response.results.len()),
@@ -216,11 +217,11 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
             client_software_version: "1",
             ..Default::default()
         };
-        let body = client.ask(4, &request).await;
+        let body = client.call(4, &request).await;
         let response = ApiVersionsResponse::decode(4, &body).unwrap();
         let mut finalized = response.finalized_features.iter();
         let level = finalized.find(|feature| feature.name == LEVEL_FEATURE);
-        let highest = i16::try_from(LEVEL).unwrap();
+        let highest = i16::try_from(FEATURE_LEVEL_MAX).unwrap();
         assert_eq!(level.unwrap().max_version_level, highest);
         let wrong = ErrorCode::INVALID_UPDATE_VERSION;
         let cases = [
@@ -243,7 +244,7 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
                     feature_updates: vec![update].into(),
                     ..Default::default()
                 };
-                let body = client.ask(version, &request).await;
+                let body = client.call(version, &request).await;
                 let response = UpdateFeaturesResponse::decode(version, &body).unwrap();
                 let code = response.error_code;
                 assert_eq!(code, expected, "{feature} {max_version_level} {version}");
@@ -259,7 +260,7 @@ fn unregistering_a_broker_removes_it() {
         let me = node.broker(0).node().0;
         let other = NodeId(me + 1);
         let mut unregister = async |broker_id| {
-            let body = client.ask(0, &UnregisterBrokerRequest { broker_id }).await;
+            let body = client.call(0, &UnregisterBrokerRequest { broker_id }).await;
             UnregisterBrokerResponse::decode(0, &body)
                 .unwrap()
                 .error_code
@@ -270,7 +271,7 @@ fn unregistering_a_broker_removes_it() {
         );
         // No other node could take its partitions.
         assert_eq!(unregister(me).await, ErrorCode::INVALID_REQUEST);
-        node.register_other(other).await;
+        node.register_absent_node(other).await;
         assert_eq!(unregister(other.0).await, NONE);
         let state = node
             .broker(0)
@@ -290,7 +291,7 @@ fn a_topology_description_is_refused_as_by_kafka_without_a_plugin() {
             member_id: "m",
             ..Default::default()
         };
-        let body = node.client(0).await.ask(0, &request).await;
+        let body = node.client(0).await.call(0, &request).await;
         let response = StreamsGroupTopologyDescriptionUpdateResponse::decode(0, &body).unwrap();
         assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
     });
@@ -310,7 +311,7 @@ fn the_data_directory_is_cordoned_by_its_name_or_a_star() {
             ("0", "*", NONE, true),
         ] {
             let told = set(&mut client, (BROKER, broker), "cordoned.log.dirs", value).await;
-            let body = client.ask(5, &DescribeLogDirsRequest::default()).await;
+            let body = client.call(5, &DescribeLogDirsRequest::default()).await;
             let response = DescribeLogDirsResponse::decode(5, &body).unwrap();
             let found = response.results.first().unwrap().is_cordoned;
             assert_eq!((told, found), (code, is_cordoned), "{broker} {value}");

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use corelog_base::{TimestampMs, crc32c};
-use corelog_record::{BatchBuilder, Codec, batches, verify};
+use corelog_record::{BatchBuilder, Codec, iter_batches, verify_batch};
 use corelog_wire::kafka::ErrorCode;
 
 use crate::fixtures::node::{check, check_with};
@@ -41,8 +41,8 @@ fn unreadable(codec: Codec) -> BytesMut {
 #[test]
 fn the_largest_timestamp_is_that_of_the_records() {
     check(|node| async move {
-        node.topic("t", &[]).await;
-        node.topic("recompressed", &[("compression.type", "lz4")])
+        node.create_topic("t", &[]).await;
+        node.create_topic("recompressed", &[("compression.type", "lz4")])
             .await;
         let mut client = node.client(0).await;
         for topic in ["t", "recompressed"] {
@@ -54,9 +54,9 @@ fn the_largest_timestamp_is_that_of_the_records() {
                     let written = client.produce(topic, partition, &batch).await;
                     assert_eq!(written, (NONE, offset), "{codec} {said}");
                     let bytes = client.fetch_bytes(topic, partition, offset).await;
-                    let (header, batch) = batches(&bytes).next().unwrap().unwrap();
+                    let (header, batch) = iter_batches(&bytes).next().unwrap().unwrap();
                     assert_eq!(header.max_timestamp.0, NOW + 7, "{codec} {said}");
-                    verify(batch).unwrap();
+                    verify_batch(batch).unwrap();
                 }
             }
         }
@@ -66,7 +66,7 @@ fn the_largest_timestamp_is_that_of_the_records() {
 #[test]
 fn what_nobody_could_read_is_refused_for_good() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for codec in COMPRESSED {
             for batch in [miscounted(codec), unreadable(codec)] {
@@ -83,7 +83,7 @@ fn what_nobody_could_read_is_refused_for_good() {
 fn the_check_can_be_switched_off() {
     let off = "-s broker.corelog.compressed.check.enable=false";
     check_with(off, |node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let written = node
             .client(0)
             .await

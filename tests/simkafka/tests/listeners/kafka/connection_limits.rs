@@ -3,20 +3,22 @@
 use corelog_wire::kafka::*;
 
 use super::rights_cases::{of, one};
-use crate::fixtures::node::{Client, Node, check, check_with};
+use crate::fixtures::node::{Client, TestNode, check, check_with};
 use crate::fixtures::quotas::SECOND;
 use crate::fixtures::tenants::check_tenants;
 
 async fn is_served(client: &mut Client) -> bool {
     client.flood(3, &ApiVersionsRequest::default(), 1);
-    client.frame().await.is_some()
+    client.read_frame().await.is_some()
 }
 
 /// Connects to any core so many times, and gives the connections that are served.
-async fn connect(node: &Node, count: usize) -> Vec<Client> {
+async fn connect(node: &TestNode, count: usize) -> Vec<Client> {
     let mut served = Vec::new();
     for _ in 0..count {
-        served.push(Client::connect(node.runtime().clone(), node.door(0).local_addr()).await);
+        served.push(
+            Client::connect(node.runtime().clone(), node.kafka_listener(0).local_addr()).await,
+        );
     }
     for mut client in std::mem::take(&mut served) {
         if is_served(&mut client).await {
@@ -39,7 +41,7 @@ fn an_address_has_a_limit_or_an_override() {
             let request = of! { AlterConfigsRequest resources: one! { AlterConfigsResource resource_type: 4,
                 configs: one! { AlterableConfig name: "max.connections.per.ip.overrides", value: Some(value) } }
             };
-            let body = open[0].ask(2, &request).await;
+            let body = open[0].call(2, &request).await;
             let response = AlterConfigsResponse::decode(2, &body).unwrap();
             assert_eq!(response.responses.first().unwrap().error_code.0, code);
         }
@@ -79,7 +81,7 @@ fn new_connections_beyond_the_quota_wait_for_a_second_or_are_closed() {
                 entity: one! { ClientQuotaEntity entity_type: "ip", entity_name: Some(name) },
                 ops: one! { ClientQuotaOp key: "connection_creation_rate", value: rate } }
             };
-            let body = admin.ask(1, &request).await;
+            let body = admin.call(1, &request).await;
             let response = AlterClientQuotasResponse::decode(1, &body).unwrap();
             assert_eq!(response.entries.first().unwrap().error_code.0, code);
         }

@@ -7,7 +7,7 @@ use corelog_wire::kafka::{
     OffsetCommitResponse, OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponse,
 };
 
-use crate::fixtures::node::{Client, Node, check};
+use crate::fixtures::node::{Client, TestNode, check};
 
 /// So many that several of them share each partition.
 const GROUPS: i64 = 150;
@@ -23,7 +23,7 @@ fn comes_again(code: ErrorCode) -> bool {
     away.contains(&code)
 }
 
-async fn commit(node: &Node, client: &mut Client, group: &str, offset: i64) {
+async fn commit(node: &TestNode, client: &mut Client, group: &str, offset: i64) {
     let partition = OffsetCommitRequestPartition {
         committed_offset: offset,
         ..Default::default()
@@ -39,7 +39,7 @@ async fn commit(node: &Node, client: &mut Client, group: &str, offset: i64) {
         ..Default::default()
     };
     for _ in 0..100 {
-        let body = client.ask(8, &request).await;
+        let body = client.call(8, &request).await;
         let response = OffsetCommitResponse::decode(8, &body).unwrap();
         let partitions = response.topics.first().unwrap().partitions;
         let code = partitions.first().unwrap().error_code;
@@ -52,7 +52,7 @@ async fn commit(node: &Node, client: &mut Client, group: &str, offset: i64) {
     panic!("{group} hangs");
 }
 
-async fn committed(node: &Node, client: &mut Client, group: &str) -> i64 {
+async fn committed(node: &TestNode, client: &mut Client, group: &str) -> i64 {
     let topic = OffsetFetchRequestTopic {
         name: "t",
         partition_indexes: vec![0].into(),
@@ -63,7 +63,7 @@ async fn committed(node: &Node, client: &mut Client, group: &str) -> i64 {
         ..Default::default()
     };
     for _ in 0..100 {
-        let body = client.ask(7, &request).await;
+        let body = client.call(7, &request).await;
         let response = OffsetFetchResponse::decode(7, &body).unwrap();
         if !comes_again(response.error_code) {
             assert_eq!(response.error_code, ErrorCode::NONE);
@@ -78,13 +78,13 @@ async fn committed(node: &Node, client: &mut Client, group: &str) -> i64 {
 #[test]
 fn one_damaged_record_costs_one_offset() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for number in 0..GROUPS {
             let group = format!("group-{number:03}");
             commit(&node, &mut client, &group, number).await;
         }
-        node.restart_damaged("group-077").await;
+        node.restart_corrupted("group-077").await;
         let mut expected: Vec<i64> = (0..GROUPS).collect();
         expected[77] = -1;
         // Another start finds nothing to repair.
@@ -98,7 +98,7 @@ fn one_damaged_record_costs_one_offset() {
             assert_eq!(found, expected);
             commit(&node, &mut client, "group-077", 1000).await;
             expected[77] = 1000;
-            node.restart_damaged("this is nowhere").await;
+            node.restart_corrupted("this is nowhere").await;
         }
     });
 }

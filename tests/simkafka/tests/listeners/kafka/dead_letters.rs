@@ -1,16 +1,17 @@
-//! Dead-letter topics of share groups, through a connection. The expected records are those of Kafka 4.4.
+//! Dead-letter topics of share groups, through a connection. The expected records are those of
+//! Kafka 4.4.
 
 use std::time::Duration;
 
-use corelog_base::{Role, TimestampMs, TopicId};
-use corelog_record::{BatchBuilder, Codec, Header, batches, records};
+use corelog_base::{MirrorRole, TimestampMs, TopicId};
+use corelog_record::{BatchBuilder, Codec, RecordHeader, iter_batches, read_records};
 use corelog_wire::kafka::ErrorCode;
 
 use super::alter_mirror::change;
 use super::rights::show;
 use super::shares::{acknowledge, begin, configure, fetch, place, set};
 use crate::fixtures::kafka::{BROKER, GROUP};
-use crate::fixtures::node::{Client, Node, check};
+use crate::fixtures::node::{Client, TestNode, check};
 
 const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
@@ -18,15 +19,15 @@ const TAKES: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 const REJECT: i8 = 3;
 const REJECTED: &str = "Offset rejected by client.";
 
-/// Group "g" with this dead-letter topic, and three records in topic "t". The second one is large. Gives the epoch of
-/// the member's next request too.
-async fn group(node: &Node, dead_letters: &str) -> (Client, TopicId, i32) {
-    let topic = node.topic("t", &[]).await;
+/// Group "g" with this dead-letter topic, and three records in topic "t". The second one is large.
+/// Gives the epoch of the member's next request too.
+async fn group(node: &TestNode, dead_letters: &str) -> (Client, TopicId, i32) {
+    let topic = node.create_topic("t", &[]).await;
     let mut client = node.client(0).await;
     configure(&mut client, TOPIC_NAME, dead_letters).await;
     let epoch = begin(&mut client, topic).await;
     let mut builder = BatchBuilder::new(Codec::Gzip);
-    let own = [Header {
+    let own = [RecordHeader {
         key: b"own",
         value: None,
     }];
@@ -55,7 +56,7 @@ async fn reject_all(client: &mut Client, topic: TopicId, epoch: i32) {
     assert_eq!(code, ErrorCode::NONE);
 }
 
-async fn until_start(node: &Node, client: &mut Client, start: i64) {
+async fn until_start(node: &TestNode, client: &mut Client, start: i64) {
     for _ in 0..200 {
         if place(client).await.0 == start {
             return;
@@ -69,8 +70,8 @@ async fn until_start(node: &Node, client: &mut Client, start: i64) {
 async fn letters(client: &mut Client, topic: &str) -> Vec<String> {
     let text = |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap_or(b"null").to_vec()).unwrap();
     let mut lines = Vec::new();
-    for found in batches(&client.fetch_bytes(topic, 0, 0).await) {
-        for record in records(found.unwrap().1, 1 << 20).unwrap().iter() {
+    for found in iter_batches(&client.fetch_bytes(topic, 0, 0).await) {
+        for record in read_records(found.unwrap().1, 1 << 20).unwrap().iter() {
             let record = record.unwrap();
             let headers = record
                 .headers()
@@ -102,7 +103,7 @@ fn rejected(contents: [&str; 3]) -> Vec<String> {
 #[test]
 fn a_dead_letter_has_only_headers_by_default() {
     check(|node| async move {
-        node.topic("dlq.t", &[TAKES]).await;
+        node.create_topic("dlq.t", &[TAKES]).await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
         reject_all(&mut client, topic, epoch).await;
         until_start(&node, &mut client, 3).await;
@@ -116,7 +117,7 @@ fn a_dead_letter_has_only_headers_by_default() {
 #[test]
 fn a_copy_that_is_too_large_for_the_topic_goes_without_key_and_value() {
     check(|node| async move {
-        node.topic("dlq.t", &[TAKES, ("max.message.bytes", "400")])
+        node.create_topic("dlq.t", &[TAKES, ("max.message.bytes", "400")])
             .await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
         configure(&mut client, COPIES, "true").await;
@@ -163,7 +164,7 @@ fn a_topic_that_takes_no_dead_letters_holds_the_group_up_no_more_than_none() {
     ];
     for (name, configs) in cases {
         check(move |node| async move {
-            node.topic(name, configs).await;
+            node.create_topic(name, configs).await;
             let (mut client, topic, epoch) = group(&node, name).await;
             reject_all(&mut client, topic, epoch).await;
             until_start(&node, &mut client, 3).await;
@@ -186,13 +187,13 @@ fn a_topic_that_takes_no_dead_letters_holds_the_group_up_no_more_than_none() {
 #[test]
 fn dead_letters_wait_for_a_fence_to_be_lifted() {
     check(|node| async move {
-        let fenced = node.topic("dlq.t", &[TAKES]).await;
+        let fenced = node.create_topic("dlq.t", &[TAKES]).await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
-        show(&mut client, &change(fenced, 0, Role::Fenced), 0).await;
+        show(&mut client, &change(fenced, 0, MirrorRole::Fenced), 0).await;
         reject_all(&mut client, topic, epoch).await;
         node.runtime().sleep(Duration::from_secs(2)).await;
         assert_eq!(letters(&mut client, "dlq.t").await, [""; 0]);
-        show(&mut client, &change(fenced, 1, Role::Writable), 0).await;
+        show(&mut client, &change(fenced, 1, MirrorRole::Writable), 0).await;
         until_start(&node, &mut client, 3).await;
         let written = letters(&mut client, "dlq.t").await;
         assert_eq!(written, rejected(["null:null"; 3]));
@@ -203,13 +204,13 @@ fn dead_letters_wait_for_a_fence_to_be_lifted() {
 #[test]
 fn dead_letters_are_written_after_a_crash() {
     check(|node| async move {
-        node.topic("dlq.t", &[TAKES]).await;
+        node.create_topic("dlq.t", &[TAKES]).await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
         node.slow_disk(100);
         reject_all(&mut client, topic, epoch).await;
         assert_eq!(letters(&mut client, "dlq.t").await, [""; 0]);
         node.slow_disk(1);
-        node.restart_damaged("this is nowhere").await;
+        node.restart_corrupted("this is nowhere").await;
         node.runtime().sleep(Duration::from_secs(5)).await;
         let mut client = node.client(0).await;
         until_start(&node, &mut client, 3).await;

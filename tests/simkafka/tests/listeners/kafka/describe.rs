@@ -8,7 +8,7 @@ use corelog_wire::kafka::{
 };
 
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 
 use crate::fixtures::kafka::{BROKER, BROKER_LOGGER, TOPIC};
 use crate::fixtures::node::{Client, batch, check};
@@ -26,7 +26,7 @@ fn resource(resource_type: i8, resource_name: &str) -> DescribeConfigsResource<'
 #[test]
 fn every_configuration_is_told_with_default_and_source() {
     check(|node| async move {
-        node.topic("t", &[("retention.ms", "5000")]).await;
+        node.create_topic("t", &[("retention.ms", "5000")]).await;
         let mut client = node.client(0).await;
         for version in 1..=4 {
             let request = DescribeConfigsRequest {
@@ -34,7 +34,7 @@ fn every_configuration_is_told_with_default_and_source() {
                 include_synonyms: true,
                 include_documentation: true,
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = DescribeConfigsResponse::decode(version, &body).unwrap();
             let results: Vec<_> = response.results.iter().collect();
             assert!(results.iter().all(|result| result.error_code == NONE));
@@ -71,7 +71,7 @@ fn a_logger_has_the_source_that_tools_look_for() {
             resources: vec![resource(BROKER_LOGGER, "0")].into(),
             ..Default::default()
         };
-        let body = client.ask(4, &request).await;
+        let body = client.call(4, &request).await;
         let response = DescribeConfigsResponse::decode(4, &body).unwrap();
         let configs = &response.results.first().unwrap().configs;
         let found: Vec<_> = configs.iter().map(|c| (c.name, c.config_source)).collect();
@@ -82,8 +82,8 @@ fn a_logger_has_the_source_that_tools_look_for() {
 #[test]
 fn configurations_that_are_not_there() {
     check(|node| async move {
-        node.topic("t", &[]).await;
-        node.topic("u", &[]).await;
+        node.create_topic("t", &[]).await;
+        node.create_topic("u", &[]).await;
         let mut client = node.client(0).await;
         let some = DescribeConfigsResource {
             configuration_keys: Some(vec!["retention.ms", "none"].into()),
@@ -109,7 +109,7 @@ fn configurations_that_are_not_there() {
             .into(),
             ..Default::default()
         };
-        let body = client.ask(4, &request).await;
+        let body = client.call(4, &request).await;
         let response = DescribeConfigsResponse::decode(4, &body).unwrap();
         let results = response.results.iter();
         let results: Vec<_> = results.map(|r| (r.error_code, r.configs.len())).collect();
@@ -143,7 +143,7 @@ fn the_cluster() {
                     endpoint_type,
                     ..Default::default()
                 };
-                let body = client.ask(version, &request).await;
+                let body = client.call(version, &request).await;
                 let response = DescribeClusterResponse::decode(version, &body).unwrap();
                 if version == 0 || expected == NONE {
                     assert_eq!(response.error_code, NONE);
@@ -177,7 +177,7 @@ async fn page(
             partition_index: *index,
         }),
     };
-    let body = client.ask(0, &request).await;
+    let body = client.call(0, &request).await;
     let response = DescribeTopicPartitionsResponse::decode(0, &body).unwrap();
     let topics = response.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter().map(|p| p.partition_index);
@@ -196,7 +196,7 @@ async fn page(
 fn topics_come_page_by_page() {
     check(|node| async move {
         for name in ["b", "a", "c"] {
-            node.topic(name, &[]).await;
+            node.create_topic(name, &[]).await;
         }
         let mut client = node.client(0).await;
         let mut cursor = None;
@@ -230,13 +230,13 @@ fn topics_come_page_by_page() {
 #[test]
 fn the_data_directory_and_what_partitions_take() {
     check(|node| async move {
-        node.topic("t", &[]).await;
-        node.topic("u", &[]).await;
+        node.create_topic("t", &[]).await;
+        node.create_topic("u", &[]).await;
         let mut client = node.client(0).await;
         client.produce("t", 1, &batch(&["one"])).await;
         for version in 1..=4 {
             let body = client
-                .ask(version, &DescribeLogDirsRequest::default())
+                .call(version, &DescribeLogDirsRequest::default())
                 .await;
             let response = DescribeLogDirsResponse::decode(version, &body).unwrap();
             let result = response.results.first().unwrap();
@@ -259,7 +259,7 @@ fn the_data_directory_and_what_partitions_take() {
                     .into(),
                 ),
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = DescribeLogDirsResponse::decode(version, &body).unwrap();
             let topics = response.results.first().unwrap().topics;
             let topic = topics.first().unwrap();
@@ -276,14 +276,14 @@ fn the_data_directory_and_what_partitions_take() {
 #[test]
 fn producers_that_partitions_remember() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
-        let body = client.ask(4, &InitProducerIdRequest::default()).await;
+        let body = client.call(4, &InitProducerIdRequest::default()).await;
         let id = InitProducerIdResponse::decode(4, &body)
             .unwrap()
             .producer_id;
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.producer(ProducerState {
+        builder.producer(BatchProducer {
             id: ProducerId(id),
             epoch: ProducerEpoch(0),
             base_sequence: 0,
@@ -300,7 +300,7 @@ fn producers_that_partitions_remember() {
         let request = DescribeProducersRequest {
             topics: vec![topic].into(),
         };
-        let body = client.ask(0, &request).await;
+        let body = client.call(0, &request).await;
         let response = DescribeProducersResponse::decode(0, &body).unwrap();
         let partitions = response.topics.first().unwrap().partitions;
         let found: Vec<_> = partitions

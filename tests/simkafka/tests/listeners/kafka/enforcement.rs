@@ -1,12 +1,12 @@
 //! Nodes whose own settings differ in whether they enforce ACLs.
 
-use corelog_cluster::{LEVEL, LEVEL_FEATURE};
+use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_FEATURE};
 use corelog_node::planted;
 use corelog_wire::kafka::{DescribeClientQuotasResponse, ErrorCode, UpdateFeaturesResponse};
 
 use super::rights_cases::{of, one};
 use crate::fixtures::logins::SECOND;
-use crate::fixtures::trio::{self, Trio};
+use crate::fixtures::trio::{self, ThreeNodeCluster};
 
 const OPEN: &str = "";
 const CLOSED: &str = "-s acl.enforce=true";
@@ -14,11 +14,11 @@ const CLOSED: &str = "-s acl.enforce=true";
 const ADMIN: &str = "-s acl.enforce=true -s acl.super_users=User:ANONYMOUS";
 const SCOPE: &str = "corelog.acl.enforcement";
 
-async fn is_open(trio: &Trio, node: i32) -> bool {
+async fn is_open(trio: &ThreeNodeCluster, node: i32) -> bool {
     let body = trio
         .client(node)
         .await
-        .ask(1, &of! { DescribeClientQuotasRequest })
+        .call(1, &of! { DescribeClientQuotasRequest })
         .await;
     DescribeClientQuotasResponse::decode(1, &body)
         .unwrap()
@@ -26,16 +26,16 @@ async fn is_open(trio: &Trio, node: i32) -> bool {
         == ErrorCode::NONE
 }
 
-async fn set(trio: &Trio, node: i32, feature: &str, level: u16) -> ErrorCode {
+async fn set(trio: &ThreeNodeCluster, node: i32, feature: &str, level: u16) -> ErrorCode {
     trio.rt.sleep(3 * SECOND).await;
     let request = of! { UpdateFeaturesRequest
     feature_updates: one! { FeatureUpdateKey feature: feature, max_version_level: level.cast_signed() } };
-    let body = trio.client(node).await.ask(1, &request).await;
+    let body = trio.client(node).await.call(1, &request).await;
     UpdateFeaturesResponse::decode(1, &body).unwrap().error_code
 }
 
 /// Empty if there is none.
-async fn warning(trio: &Trio) -> String {
+async fn warning(trio: &ThreeNodeCluster) -> String {
     trio.rt.sleep(3 * SECOND).await;
     trio.finding(0, "acl_enforcement").await.unwrap_or_default()
 }
@@ -80,16 +80,19 @@ fn the_command_can_be_taken_back() {
 
 #[test]
 fn a_mix_is_a_warning_until_the_upgrade_is_finalized() {
-    planted::register_level(5);
+    planted::cap_feature_level(5);
     trio::check_with([ADMIN, CLOSED, CLOSED], async |trio| {
-        planted::register_level(LEVEL);
+        planted::cap_feature_level(FEATURE_LEVEL_MAX);
         for (node, flags) in [(0, ADMIN), (1, CLOSED), (2, CLOSED), (2, OPEN)] {
             trio.restart(node, flags).await;
         }
         assert!(is_open(&trio, 2).await);
         assert!(warning(&trio).await.contains("of the others: 2."));
         trio.restart(2, CLOSED).await;
-        assert_eq!(set(&trio, 0, LEVEL_FEATURE, LEVEL).await, ErrorCode::NONE);
+        assert_eq!(
+            set(&trio, 0, LEVEL_FEATURE, FEATURE_LEVEL_MAX).await,
+            ErrorCode::NONE
+        );
         trio.restart(2, OPEN).await;
         assert!(!is_open(&trio, 2).await);
     });

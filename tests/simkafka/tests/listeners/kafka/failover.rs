@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, PartitionIndex, TopicId};
 use corelog_broker::{Error, LEADER_WAIT_MAX, PartitionKey};
-use corelog_coordinator::shares::Key;
+use corelog_coordinator::shares::SharePartitionKey;
 use corelog_wire::kafka::{
     ErrorCode, FetchRequest, FetchResponse, FetchTopic, FindCoordinatorRequest,
     FindCoordinatorResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -14,7 +14,7 @@ use corelog_wire::kafka::{
 use super::fetch::{filled, partition, request, told};
 use super::{offsets, shares};
 use crate::fixtures::node::{Client, batch, produce_request};
-use crate::fixtures::trio::{Trio, check};
+use crate::fixtures::trio::{ThreeNodeCluster, check};
 
 const NONE: ErrorCode = ErrorCode::NONE;
 const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
@@ -48,9 +48,9 @@ fn fetch(ids: &[TopicId]) -> FetchRequest<'static> {
 }
 
 /// The leader of partition 0, and how long the answer took.
-async fn leader(trio: &Trio, client: &mut Client) -> (i32, Duration) {
+async fn leader(trio: &ThreeNodeCluster, client: &mut Client) -> (i32, Duration) {
     let began = trio.rt.now();
-    let body = client.ask(12, &metadata()).await;
+    let body = client.call(12, &metadata()).await;
     let response = MetadataResponse::decode(12, &body).unwrap();
     let partition = response.topics.first().unwrap().partitions.first().unwrap();
     (partition.leader_id, trio.rt.now().since(began))
@@ -59,7 +59,7 @@ async fn leader(trio: &Trio, client: &mut Client) -> (i32, Duration) {
 /// The code for partition 0, and the leader that is named with its address.
 async fn produce(client: &mut Client) -> (ErrorCode, Option<i32>) {
     let request = produce_request("t", TopicId::ZERO, 0, &batch(&["v"]));
-    let body = client.ask(10, &request).await;
+    let body = client.call(10, &request).await;
     let response = ProduceResponse::decode(10, &body).unwrap();
     let topic = response.responses.first().unwrap();
     let partition = topic.partition_responses.first().unwrap();
@@ -72,7 +72,7 @@ async fn produce(client: &mut Client) -> (ErrorCode, Option<i32>) {
 fn metadata_names_neither_the_dead_leader_nor_none() {
     for unnoticed in [Duration::ZERO, 20 * MS] {
         check(async move |trio| {
-            trio.topic("t", ALL).await;
+            trio.create_topic("t", ALL).await;
             let mut client = trio.client(2).await;
             let (before, took) = leader(&trio, &mut client).await;
             assert!(before == 0 && took < 5 * MS, "{before} {took:?}");
@@ -86,10 +86,10 @@ fn metadata_names_neither_the_dead_leader_nor_none() {
 #[test]
 fn a_lost_node_leaves_the_brokers_later_than_its_partitions() {
     check(async |trio| {
-        trio.topic("t", ALL).await;
+        trio.create_topic("t", ALL).await;
         let mut client = trio.client(2).await;
         let mut brokers = async |request: MetadataRequest<'_>| {
-            let body = client.ask(12, &request).await;
+            let body = client.call(12, &request).await;
             let response = MetadataResponse::decode(12, &body).unwrap();
             Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id))
         };
@@ -115,10 +115,10 @@ fn the_new_coordinator_is_named() {
                 key: "g",
                 ..Default::default()
             };
-            let body = client.ask(3, &request).await;
+            let body = client.call(3, &request).await;
             FindCoordinatorResponse::decode(3, &body).unwrap().node_id
         };
-        trio.topic("t", ALL).await;
+        trio.create_topic("t", ALL).await;
         let mut client = trio.client(0).await;
         find(&mut client).await;
         trio.rt.sleep(10_000 * MS).await;
@@ -133,9 +133,9 @@ fn the_new_coordinator_is_named() {
 #[test]
 fn an_election_without_an_end_holds_answers_once() {
     check(async |trio| {
-        trio.topic("t", ALL).await;
+        trio.create_topic("t", ALL).await;
         let mut client = trio.client(2).await;
-        trio.jam();
+        trio.cut_between_1_and_2();
         trio.kill(0, Duration::ZERO);
         let (first, took) = leader(&trio, &mut client).await;
         assert_eq!(first, -1);
@@ -153,7 +153,7 @@ fn an_election_without_an_end_holds_answers_once() {
 #[test]
 fn a_partition_without_a_quorum_holds_no_answer() {
     check(async |trio| {
-        trio.topic("t", &[0, 1]).await;
+        trio.create_topic("t", &[0, 1]).await;
         let mut client = trio.client(1).await;
         trio.kill(0, Duration::ZERO);
         let (named, took) = leader(&trio, &mut client).await;
@@ -164,7 +164,7 @@ fn a_partition_without_a_quorum_holds_no_answer() {
 #[test]
 fn a_batch_that_comes_during_an_election_is_told_the_winner() {
     check(async |trio| {
-        trio.topic("t", ALL).await;
+        trio.create_topic("t", ALL).await;
         let mut client = trio.client(2).await;
         trio.slow_disks(SLOWNESS);
         trio.kill(0, Duration::ZERO);
@@ -172,11 +172,11 @@ fn a_batch_that_comes_during_an_election_is_told_the_winner() {
     });
 }
 
-/// The topic `t` has a record, and so has `u`, which node 1 leads from the start. Returns when node 1 has been
-/// elected for `t`, and doesn't know yet what is committed.
-async fn just_elected(trio: &Trio) -> ([TopicId; 2], Client) {
-    let topic = trio.topic("t", ALL).await;
-    let other = trio.topic("u", &[1]).await;
+/// The topic `t` has a record, and so has `u`, which node 1 leads from the start. Returns when node
+/// 1 has been elected for `t`, and doesn't know yet what is committed.
+async fn just_elected(trio: &ThreeNodeCluster) -> ([TopicId; 2], Client) {
+    let topic = trio.create_topic("t", ALL).await;
+    let other = trio.create_topic("u", &[1]).await;
     let mut client = trio.client(1).await;
     assert_eq!(produce(&mut trio.client(0).await).await.0, NONE);
     assert_eq!(client.produce("u", 0, &batch(&["v"])).await.0, NONE);
@@ -186,9 +186,12 @@ async fn just_elected(trio: &Trio) -> ([TopicId; 2], Client) {
     let broker = trio.broker(1);
     let partition = PartitionIndex(0);
     let key = PartitionKey { topic, partition };
-    trio.until(|| broker.leadership(key).leader == Some(NodeId(1)))
+    trio.wait_until(|| broker.leadership(key).leader == Some(NodeId(1)))
         .await;
-    assert_eq!(broker.end(key).await, Err(Error::OffsetNotAvailable));
+    assert_eq!(
+        broker.high_watermark(key).await,
+        Err(Error::OffsetNotAvailable)
+    );
     ([topic, other], client)
 }
 
@@ -216,7 +219,7 @@ fn a_new_leader_refuses_no_fetch_that_has_records_of_another_partition() {
     check(async |trio| {
         let (ids, mut client) = just_elected(&trio).await;
         let request = fetch(&ids);
-        let body = client.ask(16, &request).await;
+        let body = client.call(16, &request).await;
         let response = FetchResponse::decode(16, &body).unwrap();
         assert_eq!(
             told(&response),
@@ -231,7 +234,7 @@ fn a_fetch_that_may_not_wait_is_not_held() {
         let (ids, mut client) = just_elected(&trio).await;
         let mut request = fetch(&ids[..1]);
         request.max_wait_ms = 0;
-        let body = client.ask(16, &request).await;
+        let body = client.call(16, &request).await;
         let response = FetchResponse::decode(16, &body).unwrap();
         assert_eq!(told(&response), [(0, NOT_LEADER, -1, vec![])]);
     });
@@ -242,7 +245,10 @@ fn a_fetch_that_may_not_wait_is_not_held() {
 fn a_fetch_during_a_transfer_is_told_the_new_leader() {
     for count in [1, 2] {
         check(async move |trio| {
-            let ids = [trio.topic("t", ALL).await, trio.topic("u", &[0]).await];
+            let ids = [
+                trio.create_topic("t", ALL).await,
+                trio.create_topic("u", &[0]).await,
+            ];
             let mut client = trio.client(0).await;
             assert_eq!(client.produce("u", 0, &batch(&["v"])).await.0, NONE);
             trio.slow_disks(SLOWNESS);
@@ -250,7 +256,7 @@ fn a_fetch_during_a_transfer_is_told_the_new_leader() {
             let began = trio.rt.now();
             let request = fetch(&ids[..count]);
             loop {
-                let body = client.ask(16, &request).await;
+                let body = client.call(16, &request).await;
                 let response = FetchResponse::decode(16, &body).unwrap();
                 let topic = response.responses.first().unwrap();
                 let found = topic.partitions.first().unwrap();
@@ -268,20 +274,20 @@ fn a_fetch_during_a_transfer_is_told_the_new_leader() {
 #[test]
 fn a_stopping_node_tells_late_producers_the_new_leader_and_then_closes() {
     check(async |trio| {
-        let topic = trio.topic("t", ALL).await;
+        let topic = trio.create_topic("t", ALL).await;
         let mut client = trio.client(0).await;
         let began = trio.rt.now();
         trio.stop(0);
         let partition = PartitionIndex(0);
         let leader = || trio.broker(0).leadership(PartitionKey { topic, partition });
-        trio.until(|| leader().leader.is_some_and(|node| node.0 != 0))
+        trio.wait_until(|| leader().leader.is_some_and(|node| node.0 != 0))
             .await;
         for _ in 0..5 {
             trio.rt.sleep(30 * MS).await;
             let named = leader().leader.map(|node| node.0);
             assert_eq!(produce(&mut client).await, (NOT_LEADER, named));
         }
-        assert!(client.frame().await.is_none());
+        assert!(client.read_frame().await.is_none());
         assert!(trio.rt.now().since(began) < 350 * MS);
     });
 }
@@ -289,7 +295,7 @@ fn a_stopping_node_tells_late_producers_the_new_leader_and_then_closes() {
 #[test]
 fn a_client_that_never_goes_does_not_keep_a_stopping_node() {
     check(async |trio| {
-        trio.topic("t", ALL).await;
+        trio.create_topic("t", ALL).await;
         let mut client = trio.client(0).await;
         let began = trio.rt.now();
         trio.stop(0);
@@ -299,18 +305,19 @@ fn a_client_that_never_goes_does_not_keep_a_stopping_node() {
         }
         trio.rt.sleep(10 * MS).await;
         leader(&trio, &mut client).await;
-        assert!(client.frame().await.is_none());
+        assert!(client.read_frame().await.is_none());
         assert!(trio.rt.now().since(began) < 540 * MS);
     });
 }
 
-/// A member holds the only record of a topic, from its leader on node 0. The coordinator of the lock is elsewhere.
-async fn holding(trio: &Trio) -> (TopicId, Client) {
+/// A member holds the only record of a topic, from its leader on node 0. The coordinator of the
+/// lock is elsewhere.
+async fn holding(trio: &ThreeNodeCluster) -> (TopicId, Client) {
     let mut client = trio.client(0).await;
     shares::configure(&mut client, "share.auto.offset.reset", "earliest").await;
     for name in ["t", "u", "v", "w", "x", "y"] {
-        let topic = trio.topic(name, ALL).await;
-        let key = Key {
+        let topic = trio.create_topic(name, ALL).await;
+        let key = SharePartitionKey {
             group: "g".into(),
             topic,
             partition: 0,
@@ -322,9 +329,9 @@ async fn holding(trio: &Trio) -> (TopicId, Client) {
             ..Default::default()
         };
         // The internal topic is made, and its leaders settle.
-        client.ask(6, &find).await;
+        client.call(6, &find).await;
         trio.rt.sleep(10_000 * MS).await;
-        let body = client.ask(6, &find).await;
+        let body = client.call(6, &find).await;
         let found = FindCoordinatorResponse::decode(6, &body).unwrap();
         if found.coordinators.first().unwrap().node_id > 0 {
             assert_eq!(client.produce(name, 0, &batch(&["v"])).await.0, NONE);
@@ -337,10 +344,10 @@ async fn holding(trio: &Trio) -> (TopicId, Client) {
 }
 
 /// Waits until a node other than 0 leads, and connects to it.
-async fn next_leader(trio: &Trio, topic: TopicId) -> Client {
+async fn next_leader(trio: &ThreeNodeCluster, topic: TopicId) -> Client {
     let partition = PartitionIndex(0);
     let leader = || trio.broker(1).leadership(PartitionKey { topic, partition });
-    trio.until(|| leader().leader.is_some_and(|node| node.0 != 0))
+    trio.wait_until(|| leader().leader.is_some_and(|node| node.0 != 0))
         .await;
     trio.rt.sleep(20 * MS).await;
     trio.client(leader().leader.unwrap().0).await
@@ -364,7 +371,7 @@ fn a_verdict_after_a_transfer_counts_unless_another_member_has_the_record() {
             let (topic, mut client) = holding(&trio).await;
             let broker = trio.broker(0);
             let rt = broker.runtime().clone();
-            rt.spawn(async move { broker.hand_over().await });
+            rt.spawn(async move { broker.transfer_leaderships().await });
             let mut other = next_leader(&trio, topic).await;
             if is_taken {
                 let given = shares::fetch(&mut other, "other", topic, 0).await;
@@ -389,12 +396,12 @@ fn a_waiting_fetch_makes_way_for_a_question_about_leaders() {
             client.send(13, &poll).await;
             rt.sleep(delay).await;
             client.send(12, &metadata()).await;
-            assert!(client.frame().await.is_some());
-            client.answer::<MetadataRequest<'_>>(12).await;
+            assert!(client.read_frame().await.is_some());
+            client.read_response::<MetadataRequest<'_>>(12).await;
             assert!(rt.now().since(began) < delay + 10 * MS);
         }
         let began = rt.now();
-        client.ask(13, &poll).await;
+        client.call(13, &poll).await;
         assert!(rt.now().since(began) >= 500 * MS, "the next one waits");
     });
 }

@@ -9,7 +9,7 @@ use corelog_wire::kafka::{
 };
 
 use crate::fixtures::node::{
-    Node, batch, check, check_with_memory, produce_request, produced, values,
+    TestNode, batch, check, check_with_memory, decode_produce_result, produce_request, values,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -55,8 +55,8 @@ pub(super) fn told(response: &FetchResponse<'_>) -> Vec<(i32, ErrorCode, i64, Ve
     told
 }
 
-pub(super) async fn filled(node: &Node, name: &str) -> TopicId {
-    let id = node.topic(name, &[]).await;
+pub(super) async fn filled(node: &TestNode, name: &str) -> TopicId {
+    let id = node.create_topic(name, &[]).await;
     let mut client = node.client(0).await;
     for values in [&["a", "b", "c"][..], &["d", "e", "f"]] {
         assert_eq!(
@@ -77,7 +77,7 @@ fn every_version_reads_what_was_written() {
             let mut client = node.client(core).await;
             for version in 4..=18 {
                 let body = client
-                    .ask(version, &request("t", id, vec![partition(0, 0)]))
+                    .call(version, &request("t", id, vec![partition(0, 0)]))
                     .await;
                 let response = FetchResponse::decode(version, &body).unwrap();
                 assert_eq!(response.error_code, NONE);
@@ -106,7 +106,7 @@ fn an_offset_inside_a_batch_returns_the_whole_batch() {
             (5, vec![3, 4, 5]),
         ] {
             let body = client
-                .ask(11, &request("t", TopicId::ZERO, vec![partition(0, offset)]))
+                .call(11, &request("t", TopicId::ZERO, vec![partition(0, offset)]))
                 .await;
             let response = FetchResponse::decode(11, &body).unwrap();
             assert_eq!(told(&response), [(0, NONE, 6, expected)]);
@@ -126,7 +126,7 @@ fn the_first_partition_with_records_gives_a_batch_above_every_limit() {
         }
         let mut request = request("t", TopicId::ZERO, partitions);
         request.max_bytes = 1;
-        let body = client.ask(11, &request).await;
+        let body = client.call(11, &request).await;
         let response = FetchResponse::decode(11, &body).unwrap();
         let told = told(&response);
         assert_eq!(told[0], (1, NONE, 0, vec![]));
@@ -146,7 +146,7 @@ fn positions_out_of_range_and_unknown_partitions() {
             (6, (0, NONE, 6, vec![])),
         ] {
             let body = client
-                .ask(11, &request("t", id, vec![partition(0, offset)]))
+                .call(11, &request("t", id, vec![partition(0, offset)]))
                 .await;
             let response = FetchResponse::decode(11, &body).unwrap();
             assert_eq!(told(&response), [expected]);
@@ -160,7 +160,7 @@ fn positions_out_of_range_and_unknown_partitions() {
             let started = node.runtime().now();
             let mut request = request(name, id, vec![partition(index, 0)]);
             request.max_wait_ms = 30_000;
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = FetchResponse::decode(version, &body).unwrap();
             assert_eq!(told(&response), [(index, expected, -1, vec![])]);
             // An error does not wait.
@@ -175,7 +175,10 @@ fn leader_epochs_are_compared() {
         let id = filled(&node, "t").await;
         let mut client = node.client(0).await;
         let bytes = client.fetch_bytes("t", 0, 0).await;
-        let (header, _) = corelog_record::batches(&bytes).next().unwrap().unwrap();
+        let (header, _) = corelog_record::iter_batches(&bytes)
+            .next()
+            .unwrap()
+            .unwrap();
         let epoch = header.leader_epoch.0;
         assert!(epoch >= 1);
         for (known, expected) in [
@@ -186,7 +189,7 @@ fn leader_epochs_are_compared() {
         ] {
             let mut asked = partition(0, 0);
             asked.current_leader_epoch = known;
-            let body = client.ask(12, &request("t", id, vec![asked])).await;
+            let body = client.call(12, &request("t", id, vec![asked])).await;
             let response = FetchResponse::decode(12, &body).unwrap();
             assert_eq!(told(&response)[0].1, expected, "epoch {known}");
         }
@@ -196,7 +199,7 @@ fn leader_epochs_are_compared() {
 #[test]
 fn zstd_needs_version_10() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let mut builder = BatchBuilder::new(Codec::Zstd);
         let now = corelog_base::TimestampMs(1_700_000_000_000);
@@ -204,7 +207,7 @@ fn zstd_needs_version_10() {
         client.produce("t", 0, &builder.finish()).await;
         for (version, expected) in [(9, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE), (10, NONE)] {
             let body = client
-                .ask(version, &request("t", TopicId::ZERO, vec![partition(0, 0)]))
+                .call(version, &request("t", TopicId::ZERO, vec![partition(0, 0)]))
                 .await;
             let response = FetchResponse::decode(version, &body).unwrap();
             assert_eq!(told(&response)[0].1, expected);
@@ -223,7 +226,7 @@ fn a_session_tells_what_changed() {
             vec![partition(0, 0), partition(1, 0), partition(2, 0)],
         );
         open.session_epoch = 0;
-        let body = client.ask(13, &open).await;
+        let body = client.call(13, &open).await;
         let response = FetchResponse::decode(13, &body).unwrap();
         let session = response.session_id;
         assert!(session > 0);
@@ -232,7 +235,7 @@ fn a_session_tells_what_changed() {
         next.session_id = session;
         for (epoch, expected) in [(1, vec![]), (2, vec![(1, NONE, 1, vec![0])])] {
             next.session_epoch = epoch;
-            let body = client.ask(13, &next).await;
+            let body = client.call(13, &next).await;
             let response = FetchResponse::decode(13, &body).unwrap();
             assert_eq!((response.error_code, response.session_id), (NONE, session));
             assert_eq!(told(&response), expected);
@@ -246,7 +249,7 @@ fn a_session_tells_what_changed() {
             (session ^ 1, ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
         ] {
             next.session_id = id;
-            let body = client.ask(13, &next).await;
+            let body = client.call(13, &next).await;
             let response = FetchResponse::decode(13, &body).unwrap();
             assert_eq!((response.error_code, response.session_id), (expected, 0));
             assert!(response.responses.is_empty());
@@ -260,7 +263,7 @@ fn a_session_tells_what_changed() {
         };
         next.forgotten_topics_data = vec![forgotten].into();
         client.produce("t", 2, &batch(&["new"])).await;
-        let body = client.ask(13, &next).await;
+        let body = client.call(13, &next).await;
         let response = FetchResponse::decode(13, &body).unwrap();
         assert_eq!(told(&response), [(2, NONE, 1, vec![0])]);
     });
@@ -275,13 +278,13 @@ fn nothing_is_read_below_the_start() {
         assert_eq!(start, (NONE, 4));
         for (offset, expected) in [(3, ErrorCode::OFFSET_OUT_OF_RANGE), (4, NONE)] {
             let body = client
-                .ask(11, &request("t", TopicId::ZERO, vec![partition(0, offset)]))
+                .call(11, &request("t", TopicId::ZERO, vec![partition(0, offset)]))
                 .await;
             let response = FetchResponse::decode(11, &body).unwrap();
             assert_eq!(told(&response)[0].1, expected);
         }
         let body = client
-            .ask(11, &request("t", TopicId::ZERO, vec![partition(0, 4)]))
+            .call(11, &request("t", TopicId::ZERO, vec![partition(0, 4)]))
             .await;
         let response = FetchResponse::decode(11, &body).unwrap();
         let data = response
@@ -298,7 +301,7 @@ fn nothing_is_read_below_the_start() {
 #[test]
 fn what_is_not_committed_is_not_given() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut writer = node.client(0).await;
         let mut reader = node.client(1).await;
         node.slow_disk(1000);
@@ -314,7 +317,7 @@ fn what_is_not_committed_is_not_given() {
         ] {
             let mut request = request("t", id, vec![partition(0, offset)]);
             request.max_wait_ms = 0;
-            let body = reader.ask(13, &request).await;
+            let body = reader.call(13, &request).await;
             let response = FetchResponse::decode(13, &body).unwrap();
             assert_eq!(told(&response), [expected]);
         }
@@ -322,9 +325,9 @@ fn what_is_not_committed_is_not_given() {
         let mut poll = request("t", id, vec![partition(0, 0)]);
         poll.max_wait_ms = 60_000;
         reader.send(13, &poll).await;
-        let answer = writer.answer::<ProduceRequest>(9).await;
-        assert_eq!(produced(&answer), (NONE, 0));
-        let body = reader.answer::<FetchRequest>(13).await;
+        let answer = writer.read_response::<ProduceRequest>(9).await;
+        assert_eq!(decode_produce_result(&answer), (NONE, 0));
+        let body = reader.read_response::<FetchRequest>(13).await;
         let response = FetchResponse::decode(13, &body).unwrap();
         assert_eq!(told(&response), [(0, NONE, 2, vec![0, 1])]);
     });
@@ -338,7 +341,7 @@ fn read_committed_is_told_that_nothing_was_aborted() {
         for version in 4..=18 {
             let mut request = request("t", id, vec![partition(0, 0)]);
             request.isolation_level = 1;
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = FetchResponse::decode(version, &body).unwrap();
             assert_eq!(told(&response), [(0, NONE, 6, vec![0, 1, 2, 3, 4, 5])]);
             let topic = response.responses.first().unwrap();
@@ -353,7 +356,7 @@ fn read_committed_is_told_that_nothing_was_aborted() {
 fn an_error_that_comes_up_ends_the_wait() {
     check(|node| async move {
         for (version, name) in [(12, "a"), (13, "b")] {
-            let id = node.topic(name, &[]).await;
+            let id = node.create_topic(name, &[]).await;
             let mut reader = node.client(0).await;
             let mut admin = node.client(1).await;
             let mut poll = request(name, id, vec![partition(0, 0), partition(1, 0)]);
@@ -370,8 +373,8 @@ fn an_error_that_comes_up_ends_the_wait() {
                 ..Default::default()
             };
             let started = node.runtime().now();
-            admin.ask(6, &request).await;
-            let body = reader.answer::<FetchRequest>(version).await;
+            admin.call(6, &request).await;
+            let body = reader.read_response::<FetchRequest>(version).await;
             assert!(node.runtime().now().since(started) < SECOND);
             let response = FetchResponse::decode(version, &body).unwrap();
             let codes: Vec<ErrorCode> = told(&response).iter().map(|told| told.1).collect();
@@ -387,7 +390,7 @@ fn an_error_that_comes_up_ends_the_wait() {
 fn fetches_share_the_memory_that_there_is() {
     const BATCH_BYTES: usize = 50_000;
     check_with_memory(8 << 20, |node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut writer = node.client(0).await;
         for _ in 0..60 {
             let value = "x".repeat(BATCH_BYTES);
@@ -407,7 +410,7 @@ fn fetches_share_the_memory_that_there_is() {
         }
         let mut sizes = Vec::new();
         for reader in &mut readers {
-            let body = reader.answer::<FetchRequest>(11).await;
+            let body = reader.read_response::<FetchRequest>(11).await;
             sizes.push(body.len());
         }
         // A quarter of the memory for all, and beyond it one batch each.
@@ -417,7 +420,7 @@ fn fetches_share_the_memory_that_there_is() {
         let shared: usize = sizes.iter().filter(|size| **size >= least.end).sum();
         assert!(shared <= 2 << 20, "{sizes:?}");
         // All of it has come back.
-        let body = readers[3].ask(11, &poll).await;
+        let body = readers[3].call(11, &poll).await;
         assert!(body.len() > 900_000);
     });
 }
@@ -425,7 +428,7 @@ fn fetches_share_the_memory_that_there_is() {
 #[test]
 fn damage_that_a_read_finds_is_refused_and_the_rest_goes_on() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         // More than what is kept in memory, in batches of many chunks of the segment.
         let value = "x".repeat(1_000_000);
@@ -436,12 +439,12 @@ fn damage_that_a_read_finds_is_refused_and_the_rest_goes_on() {
             );
         }
         node.runtime().sleep(10 * SECOND).await;
-        node.damage_segment(500_000);
+        node.corrupt_segment(500_000);
         let full = ErrorCode::KAFKA_STORAGE_ERROR;
         for _ in 0..2 {
             for (offset, expected) in [(0, (full, vec![])), (1, (NONE, vec![1]))] {
                 let body = client
-                    .ask(13, &request("t", id, vec![partition(0, offset)]))
+                    .call(13, &request("t", id, vec![partition(0, offset)]))
                     .await;
                 let response = FetchResponse::decode(13, &body).unwrap();
                 let found = told(&response).remove(0);

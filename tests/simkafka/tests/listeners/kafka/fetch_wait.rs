@@ -6,7 +6,7 @@ use corelog_base::TopicId;
 use corelog_wire::kafka::{ErrorCode, FetchPartition, FetchRequest, FetchResponse};
 
 use super::fetch::{filled, partition, request, told};
-use crate::fixtures::node::{Node, batch, check, check_on_disk};
+use crate::fixtures::node::{TestNode, batch, check, check_on_disk};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,7 +22,7 @@ fn waits_for_enough_bytes_or_for_the_time() {
             vec![partition(0, 6), partition(1, 0), partition(2, 0)],
         );
         let started = node.runtime().now();
-        let body = reader.ask(13, &poll).await;
+        let body = reader.call(13, &poll).await;
         let waited = node.runtime().now().since(started);
         assert!(waited >= SECOND / 2 && waited < SECOND, "{waited:?}");
         let response = FetchResponse::decode(13, &body).unwrap();
@@ -34,7 +34,7 @@ fn waits_for_enough_bytes_or_for_the_time() {
             node.runtime().sleep(SECOND).await;
             writer.produce("t", index, &batch(&["new"])).await;
             let started = node.runtime().now();
-            let frame = reader.frame().await.unwrap();
+            let frame = reader.read_frame().await.unwrap();
             assert!(node.runtime().now().since(started) < SECOND);
             assert!(frame.windows(3).any(|w| w == b"new"));
             poll = request(
@@ -52,15 +52,15 @@ fn waits_for_enough_bytes_or_for_the_time() {
         node.runtime().sleep(SECOND).await;
         let started = node.runtime().now();
         writer.produce("t", 3, &batch(&["two"])).await;
-        let frame = reader.frame().await.unwrap();
+        let frame = reader.read_frame().await.unwrap();
         assert!(node.runtime().now().since(started) < SECOND);
         assert!(frame.windows(3).any(|w| w == b"one") && frame.windows(3).any(|w| w == b"two"));
     });
 }
 
 /// How long an empty partition is waited for, and what is taken meanwhile of each pool.
-async fn poll(node: &Node, id: TopicId, parts: usize, bytes_min: i32) -> (Duration, [u64; 3]) {
-    let pools = node.door(0).pools();
+async fn poll(node: &TestNode, id: TopicId, parts: usize, bytes_min: i32) -> (Duration, [u64; 3]) {
+    let pools = node.kafka_listener(0).pools();
     let free = pools.clone().map(|pool| pool.free());
     let mut reader = node.client(0).await;
     let mut poll = request("t", id, vec![partition(3, 0); parts]);
@@ -69,7 +69,7 @@ async fn poll(node: &Node, id: TopicId, parts: usize, bytes_min: i32) -> (Durati
     reader.send(13, &poll).await;
     node.runtime().sleep(SECOND / 20).await;
     let during = pools.clone().map(|pool| pool.free());
-    reader.frame().await.unwrap();
+    reader.read_frame().await.unwrap();
     let waited = node.runtime().now().since(started);
     assert_eq!(pools.map(|pool| pool.free()), free);
     let taken = [0, 1, 2].map(|pool| free[pool] - during[pool]);
@@ -107,11 +107,11 @@ fn who_wakes_reads_as_much_as_is_there() {
         node.runtime().sleep(SECOND).await;
         let value = "x".repeat(300_000);
         writer.produce("t", 3, &batch(&[&value, "last"])).await;
-        let frame = reader.frame().await.unwrap();
+        let frame = reader.read_frame().await.unwrap();
         assert!(frame.windows(4).any(|w| w == b"last"));
         assert_eq!(
-            node.door(0).pools().map(|pool| pool.free()),
-            node.door(0).pools().map(|pool| pool.total())
+            node.kafka_listener(0).pools().map(|pool| pool.free()),
+            node.kafka_listener(0).pools().map(|pool| pool.total())
         );
     });
 }
@@ -139,7 +139,7 @@ fn minute(id: TopicId, partitions: i32, bytes_min: usize) -> FetchRequest<'stati
 #[test]
 fn bytes_are_summed_over_all_cores() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
         let one = batch(&["one"]);
@@ -151,7 +151,7 @@ fn bytes_are_summed_over_all_cores() {
             }
         }
         let started = node.runtime().now();
-        let body = reader.answer::<FetchRequest>(13).await;
+        let body = reader.read_response::<FetchRequest>(13).await;
         assert!(node.runtime().now().since(started) < SECOND);
         let all = [0, 1, 2, 3].map(|partition| (partition, vec![0, 1]));
         assert_eq!(offsets(&body), all);
@@ -161,7 +161,7 @@ fn bytes_are_summed_over_all_cores() {
 #[test]
 fn what_came_during_the_wait_is_returned_at_its_end() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
         for (bytes_min, offset) in [(50_000, 0), (1 << 20, 1)] {
@@ -171,7 +171,7 @@ fn what_came_during_the_wait_is_returned_at_its_end() {
             for partition in 0..4 {
                 writer.produce("t", partition, &batch(&["one"])).await;
             }
-            let body = reader.answer::<FetchRequest>(13).await;
+            let body = reader.read_response::<FetchRequest>(13).await;
             let waited = node.runtime().now().since(started);
             assert!((60 * SECOND..62 * SECOND).contains(&waited), "{waited:?}");
             let all = [0, 1, 2, 3].map(|partition| (partition, (0..=offset).collect()));
@@ -193,7 +193,7 @@ fn what_is_left_out_for_its_size_counts_as_found() {
         let mut poll = request("t", id, vec![first]);
         (poll.max_wait_ms, poll.min_bytes) = (60_000, 1000);
         let started = node.runtime().now();
-        let body = reader.ask(13, &poll).await;
+        let body = reader.call(13, &poll).await;
         assert!(node.runtime().now().since(started) < SECOND);
         assert_eq!(offsets(&body), [(0, vec![0, 1, 2])]);
     });
@@ -202,7 +202,7 @@ fn what_is_left_out_for_its_size_counts_as_found() {
 #[test]
 fn who_reads_from_disk_is_woken_too() {
     check_on_disk(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
         let one = batch(&["one"]);
@@ -212,7 +212,7 @@ fn who_reads_from_disk_is_woken_too() {
         node.runtime().sleep(SECOND).await;
         let started = node.runtime().now();
         writer.produce("t", 0, &one).await;
-        let body = reader.answer::<FetchRequest>(13).await;
+        let body = reader.read_response::<FetchRequest>(13).await;
         assert!(node.runtime().now().since(started) < SECOND);
         assert_eq!(offsets(&body), [(0, vec![0, 1])]);
     });
@@ -222,7 +222,7 @@ fn who_reads_from_disk_is_woken_too() {
 #[test]
 fn a_read_that_a_deletion_overtakes_is_told_where_the_log_starts() {
     check_on_disk(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
         // What fills no block of the disk is still in memory.
@@ -236,7 +236,7 @@ fn a_read_that_a_deletion_overtakes_is_told_where_the_log_starts() {
         node.runtime().sleep(SECOND / 100).await;
         node.slow_disk(1);
         assert_eq!(writer.trim("t", 0, 4).await, (ErrorCode::NONE, 4));
-        let body = reader.answer::<FetchRequest>(13).await;
+        let body = reader.read_response::<FetchRequest>(13).await;
         let response = FetchResponse::decode(13, &body).unwrap();
         let code = told(&response).remove(0).1;
         assert_eq!(code, ErrorCode::OFFSET_OUT_OF_RANGE);

@@ -23,7 +23,7 @@ async fn ready(client: &mut Client, group: &str) {
             group_id: group,
             ..Default::default()
         };
-        let body = client.ask(4, &request).await;
+        let body = client.call(4, &request).await;
         match HeartbeatResponse::decode(4, &body).unwrap().error_code {
             // A coordinator that loads finds no fault with any member.
             ErrorCode::NONE => {}
@@ -39,7 +39,7 @@ async fn find(client: &mut Client, key_type: i8, keys: &[&str]) -> Vec<(String, 
         coordinator_keys: keys.into(),
         ..Default::default()
     };
-    let body = client.ask(6, &request).await;
+    let body = client.call(6, &request).await;
     let response = FindCoordinatorResponse::decode(6, &body).unwrap();
     let found = response.coordinators.iter();
     found
@@ -65,7 +65,7 @@ fn coordinators_are_found_by_every_version() {
                 key: "a",
                 ..Default::default()
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = FindCoordinatorResponse::decode(version, &body).unwrap();
             assert_eq!((response.node_id, response.error_code), (me, none));
         }
@@ -90,7 +90,7 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
         protocols: protocols(),
         ..Default::default()
     };
-    let body = client.ask(9, &request).await;
+    let body = client.call(9, &request).await;
     let given = JoinGroupResponse::decode(9, &body).unwrap();
     assert_eq!(given.error_code, ErrorCode::MEMBER_ID_REQUIRED);
     let member = given.member_id.to_owned();
@@ -98,7 +98,7 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
         member_id: &member,
         ..request
     };
-    let body = client.ask(9, &request).await;
+    let body = client.call(9, &request).await;
     let joined = JoinGroupResponse::decode(9, &body).unwrap();
     assert_eq!(joined.error_code, ErrorCode::NONE);
     assert_eq!((joined.leader, joined.generation_id), (&member[..], 1));
@@ -116,7 +116,7 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
         assignments: vec![assignment].into(),
         ..Default::default()
     };
-    let body = client.ask(5, &request).await;
+    let body = client.call(5, &request).await;
     let synced = SyncGroupResponse::decode(5, &body).unwrap();
     assert_eq!(synced.assignment, b"everything");
     member
@@ -148,7 +148,7 @@ async fn commit(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let body = client.ask(9, &request).await;
+    let body = client.call(9, &request).await;
     let response = OffsetCommitResponse::decode(9, &body).unwrap();
     let partitions = response.topics.first().unwrap().partitions;
     partitions.iter().map(|p| p.error_code).collect()
@@ -169,7 +169,7 @@ async fn committed(client: &mut Client, group: &str) -> Vec<(i32, i64, String)> 
         groups: vec![asked].into(),
         ..Default::default()
     };
-    let body = client.ask(9, &request).await;
+    let body = client.call(9, &request).await;
     let response = OffsetFetchResponse::decode(9, &body).unwrap();
     let group = response.groups.first().unwrap();
     assert_eq!(group.error_code, ErrorCode::NONE);
@@ -185,7 +185,7 @@ async fn committed(client: &mut Client, group: &str) -> Vec<(i32, i64, String)> 
 #[test]
 fn a_member_lives_and_commits() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
         find(&mut client, 0, &["g"]).await;
         ready(&mut client, "g").await;
@@ -199,7 +199,7 @@ fn a_member_lives_and_commits() {
         let expected = [(0, 7, "note".to_owned()), (1, -1, String::new())];
         assert_eq!(committed(&mut client, "g").await, expected);
 
-        let body = client.ask(5, &ListGroupsRequest::default()).await;
+        let body = client.call(5, &ListGroupsRequest::default()).await;
         let listed = ListGroupsResponse::decode(5, &body).unwrap();
         let group = listed.groups.first().unwrap();
         assert_eq!(
@@ -215,7 +215,7 @@ fn a_member_lives_and_commits() {
             members: vec![leaver].into(),
             ..Default::default()
         };
-        let body = client.ask(5, &request).await;
+        let body = client.call(5, &request).await;
         let left = LeaveGroupResponse::decode(5, &body).unwrap();
         assert_eq!(left.members.first().unwrap().error_code, none);
         let request = DescribeGroupsRequest {
@@ -223,7 +223,7 @@ fn a_member_lives_and_commits() {
             include_authorized_operations: true,
         };
         for (version, code) in [(5, none), (6, ErrorCode::GROUP_ID_NOT_FOUND)] {
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let described = DescribeGroupsResponse::decode(version, &body).unwrap();
             let groups = described.groups.iter();
             let told: Vec<_> = groups.map(|g| (g.error_code, g.group_state)).collect();
@@ -235,7 +235,7 @@ fn a_member_lives_and_commits() {
 #[test]
 fn offsets_and_groups_are_deleted() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         find(&mut client, 0, &["g"]).await;
         ready(&mut client, "g").await;
@@ -252,7 +252,7 @@ fn offsets_and_groups_are_deleted() {
             group_id: "g",
             topics: vec![topic].into(),
         };
-        let body = client.ask(0, &request).await;
+        let body = client.call(0, &request).await;
         let response = OffsetDeleteResponse::decode(0, &body).unwrap();
         assert_eq!(response.error_code, none);
         let expected = [(0, -1, String::new()), (1, 9, "note".to_owned())];
@@ -261,7 +261,7 @@ fn offsets_and_groups_are_deleted() {
             groups_names: vec!["g"].into(),
         };
         for code in [none, ErrorCode::GROUP_ID_NOT_FOUND] {
-            let body = client.ask(2, &request).await;
+            let body = client.call(2, &request).await;
             let response = DeleteGroupsResponse::decode(2, &body).unwrap();
             assert_eq!(response.results.first().unwrap().error_code, code);
         }
@@ -293,7 +293,7 @@ async fn commit_in_transaction(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let body = client.ask(5, &request).await;
+    let body = client.call(5, &request).await;
     let response = TxnOffsetCommitResponse::decode(5, &body).unwrap();
     let topic = response.topics.first().unwrap();
     topic.partitions.first().unwrap().error_code
@@ -302,7 +302,7 @@ async fn commit_in_transaction(
 #[test]
 fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         find(&mut client, 0, &["g"]).await;
         ready(&mut client, "g").await;
@@ -314,7 +314,7 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
             topic_partitions: Some(Array::default()),
             ..Default::default()
         };
-        let body = client.ask(1, &request).await;
+        let body = client.call(1, &request).await;
         let joined = ConsumerGroupHeartbeatResponse::decode(1, &body).unwrap();
         assert_eq!(
             (joined.error_code, joined.member_epoch),
@@ -327,7 +327,7 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
             producer_epoch: -1,
         };
         let who = loop {
-            let body = client.ask(5, &request).await;
+            let body = client.call(5, &request).await;
             let made = InitProducerIdResponse::decode(5, &body).unwrap();
             match made.error_code {
                 ErrorCode::NONE => break (made.producer_id, made.producer_epoch),
@@ -345,7 +345,7 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
 #[test]
 fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
     check_on_disk(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         ready(&mut client, "g").await;
         // The load takes several reads from the disk.
@@ -365,22 +365,22 @@ fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
             ..Default::default()
         };
         for _ in 0..4 {
-            client.ask(8, &commit).await;
+            client.call(8, &commit).await;
         }
         node.slow_disk(100);
-        node.restart_damaged("this is nowhere").await;
+        node.restart_corrupted("this is nowhere").await;
         let mut client = node.client(0).await;
         let beat = HeartbeatRequest {
             group_id: "g",
             ..Default::default()
         };
         for version in 0..=4 {
-            let body = client.ask(version, &beat).await;
+            let body = client.call(version, &beat).await;
             let response = HeartbeatResponse::decode(version, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
         }
         // It was loading all the while.
-        let body = client.ask(5, &ListGroupsRequest::default()).await;
+        let body = client.call(5, &ListGroupsRequest::default()).await;
         let listed = ListGroupsResponse::decode(5, &body).unwrap();
         assert_eq!(listed.error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
         ready(&mut client, "g").await;

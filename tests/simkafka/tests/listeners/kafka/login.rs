@@ -1,8 +1,9 @@
-//! Logins in Kafka's protocol. Codes and closes are those of a running Kafka 4.4, unless the manual lists a difference.
+//! Logins in Kafka's protocol. Codes and closes are those of a running Kafka 4.4, unless the manual
+//! lists a difference.
 
 use bytes::Bytes;
 use corelog_admin::KAFKA_APIS;
-use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
+use corelog_auth::{ClientCredentials, ClientLogin, ClientStep, ExposeSecret, ScramHash};
 use corelog_rt::timeout;
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, ApiKey,
@@ -13,7 +14,7 @@ use corelog_wire::kafka::{
 
 use crate::fixtures::kafka::Client;
 use crate::fixtures::logins::{SECOND, bearer, check, check_with, plain, scram, set_password};
-use crate::fixtures::node::Node;
+use crate::fixtures::node::TestNode;
 
 const FAILED: ErrorCode = ErrorCode::SASL_AUTHENTICATION_FAILED;
 const ILLEGAL: ErrorCode = ErrorCode::ILLEGAL_SASL_STATE;
@@ -24,7 +25,7 @@ pub(super) async fn handshake(
     mechanism: &str,
 ) -> (ErrorCode, Vec<String>) {
     let body = client
-        .ask(version, &SaslHandshakeRequest { mechanism })
+        .call(version, &SaslHandshakeRequest { mechanism })
         .await;
     let response = SaslHandshakeResponse::decode(version, &body).unwrap();
     (
@@ -36,7 +37,7 @@ pub(super) async fn handshake(
 /// The session's lifetime, or the refusal.
 pub(super) async fn login(
     client: &mut Client,
-    credentials: &Credentials,
+    credentials: &ClientCredentials,
 ) -> Result<i64, (ErrorCode, String)> {
     let (code, _) = handshake(client, 1, credentials.mechanism().name()).await;
     if code != ErrorCode::NONE {
@@ -45,7 +46,9 @@ pub(super) async fn login(
     let (mut login, mut token) = ClientLogin::start(credentials);
     loop {
         let auth_bytes = token.expose_secret();
-        let body = client.ask(2, &SaslAuthenticateRequest { auth_bytes }).await;
+        let body = client
+            .call(2, &SaslAuthenticateRequest { auth_bytes })
+            .await;
         let response = SaslAuthenticateResponse::decode(2, &body).unwrap();
         if response.error_code != ErrorCode::NONE {
             return Err((response.error_code, response.error_message.unwrap().into()));
@@ -57,7 +60,7 @@ pub(super) async fn login(
     }
 }
 
-async fn logged_in(node: &Node, credentials: &Credentials) -> Client {
+async fn logged_in(node: &TestNode, credentials: &ClientCredentials) -> Client {
     let mut client = node.client(1).await;
     login(&mut client, credentials).await.unwrap();
     client
@@ -66,12 +69,12 @@ async fn logged_in(node: &Node, credentials: &Credentials) -> Client {
 /// False if the connection is closed instead.
 pub(super) async fn is_served(client: &mut Client) -> bool {
     client.send(12, &MetadataRequest::default()).await;
-    client.frame().await.is_some()
+    client.read_frame().await.is_some()
 }
 
-async fn closes_within(node: &Node, client: &mut Client, seconds: u32) -> bool {
+async fn closes_within(node: &TestNode, client: &mut Client, seconds: u32) -> bool {
     matches!(
-        timeout(node.runtime(), seconds * SECOND, client.frame()).await,
+        timeout(node.runtime(), seconds * SECOND, client.read_frame()).await,
         Ok(None)
     )
 }
@@ -84,15 +87,15 @@ fn framed(bytes: &[u8]) -> Vec<Bytes> {
 fn every_mechanism_logs_in_with_both_handshakes() {
     check(|node| async move {
         for credentials in [
-            scram(Hash::Sha256, "alice", "secret"),
-            scram(Hash::Sha512, "alice", "secret"),
+            scram(ScramHash::Sha256, "alice", "secret"),
+            scram(ScramHash::Sha512, "alice", "secret"),
             plain("alice", "secret"),
             plain("carol", "secret"),
             bearer(&node, "dave", 60),
         ] {
             assert!(is_served(&mut logged_in(&node, &credentials).await).await);
             let mut client = node.client(0).await;
-            client.ask(3, &ApiVersionsRequest::default()).await;
+            client.call(3, &ApiVersionsRequest::default()).await;
             assert_eq!(
                 handshake(&mut client, 0, credentials.mechanism().name())
                     .await
@@ -103,7 +106,7 @@ fn every_mechanism_logs_in_with_both_handshakes() {
             let mut step = ClientStep::Send(token);
             while let ClientStep::Send(token) = step {
                 client.send_raw(framed(token.expose_secret())).await;
-                step = login.step(&client.frame().await.unwrap()).unwrap();
+                step = login.step(&client.read_frame().await.unwrap()).unwrap();
             }
             assert!(is_served(&mut client).await, "{credentials:?}");
         }
@@ -116,8 +119,8 @@ fn a_refusal_comes_after_the_delay_and_closes() {
     check_with(flags, |node| async move {
         let wrong = "Authentication failed: invalid username or password";
         for (credentials, code, message) in [
-            (scram(Hash::Sha256, "alice", "wrong"), FAILED, wrong),
-            (scram(Hash::Sha256, "nobody", "secret"), FAILED, wrong),
+            (scram(ScramHash::Sha256, "alice", "wrong"), FAILED, wrong),
+            (scram(ScramHash::Sha256, "nobody", "secret"), FAILED, wrong),
             (plain("alice", "wrong"), FAILED, wrong),
             (plain("nobody", "secret"), FAILED, wrong),
             (
@@ -126,7 +129,7 @@ fn a_refusal_comes_after_the_delay_and_closes() {
                 "Authentication failed: the token has expired",
             ),
             (
-                scram(Hash::Sha512, "alice", "secret"),
+                scram(ScramHash::Sha512, "alice", "secret"),
                 ErrorCode::UNSUPPORTED_SASL_MECHANISM,
                 "",
             ),
@@ -145,7 +148,7 @@ fn a_refusal_comes_after_the_delay_and_closes() {
         let mut client = node.client(0).await;
         handshake(&mut client, 0, "PLAIN").await;
         client.send_raw(framed(b"\0a\0b")).await;
-        assert_eq!(client.frame().await, None);
+        assert_eq!(client.read_frame().await, None);
     });
 }
 
@@ -184,7 +187,7 @@ fn before_the_login_every_api_in_every_version_closes() {
                         _ => false,
                     };
                     assert_eq!(
-                        client.frame().await.is_some(),
+                        client.read_frame().await.is_some(),
                         is_answered,
                         "{} {version}",
                         api.key
@@ -241,7 +244,7 @@ fn ask_for(name: &str) -> MetadataRequest<'_> {
 #[test]
 fn before_the_login_frames_are_small_and_take_no_shared_memory() {
     check(|node| async move {
-        let free = node.door(0).free_frame_bytes();
+        let free = node.kafka_listener(0).free_frame_bytes();
         for (bytes, closes) in [
             (64u32 << 10, false),
             ((64 << 10) + 1, true),
@@ -256,10 +259,10 @@ fn before_the_login_frames_are_small_and_take_no_shared_memory() {
                 closes,
                 "{bytes}"
             );
-            assert_eq!(node.door(0).free_frame_bytes(), free);
+            assert_eq!(node.kafka_listener(0).free_frame_bytes(), free);
         }
         let mut client = logged_in(&node, &plain("alice", "secret")).await;
-        client.ask(1, &ask_for("large")).await;
+        client.call(1, &ask_for("large")).await;
         let batch = crate::fixtures::node::batch(&[&"x".repeat(200_000)]);
         node.runtime().sleep(SECOND).await;
         assert_eq!(
@@ -277,13 +280,13 @@ fn a_login_has_a_deadline_and_an_address_a_limit() {
         let mut waiting = Vec::new();
         for _ in 0..16 {
             let mut client = node.client(0).await;
-            client.ask(3, &ApiVersionsRequest::default()).await;
+            client.call(3, &ApiVersionsRequest::default()).await;
             waiting.push(client);
         }
         assert!(closes_within(&node, &mut node.client(0).await, 1).await);
         // Requests don't prolong the deadline.
         node.runtime().sleep(25 * SECOND).await;
-        waiting[0].ask(3, &ApiVersionsRequest::default()).await;
+        waiting[0].call(3, &ApiVersionsRequest::default()).await;
         for client in &mut waiting {
             assert!(closes_within(&node, client, 8).await);
         }
@@ -317,7 +320,7 @@ fn a_session_is_renewed_only_by_the_same_user_and_mechanism() {
             (plain("bob", "secret"), FAILED),
             (plain("alice", "wrong"), FAILED),
             (
-                scram(Hash::Sha256, "alice", "secret"),
+                scram(ScramHash::Sha256, "alice", "secret"),
                 ErrorCode::UNSUPPORTED_SASL_MECHANISM,
             ),
         ] {
@@ -346,7 +349,7 @@ fn where_no_login_is_due_the_connection_goes_on() {
             (ILLEGAL, Vec::new())
         );
         let body = client
-            .ask(
+            .call(
                 1,
                 &SaslAuthenticateRequest {
                     auth_bytes: b"\0bob\0secret",
@@ -368,9 +371,9 @@ fn where_no_login_is_due_the_connection_goes_on() {
 #[test]
 fn a_deleted_user_or_a_new_password_ends_the_connections() {
     check(|node| async move {
-        let mut alice = logged_in(&node, &scram(Hash::Sha512, "alice", "secret")).await;
+        let mut alice = logged_in(&node, &scram(ScramHash::Sha512, "alice", "secret")).await;
         let mut bob = logged_in(&node, &plain("bob", "secret")).await;
-        bob.ask(1, &ask_for("empty")).await;
+        bob.call(1, &ask_for("empty")).await;
         set_password(&node, "alice", Some("new")).await;
         assert!(closes_within(&node, &mut alice, 3).await);
         assert!(is_served(&mut bob).await);
@@ -406,14 +409,15 @@ fn a_user_who_is_deleted_within_the_exchange_does_not_log_in() {
     check(|node| async move {
         let mut client = node.client(0).await;
         handshake(&mut client, 0, "SCRAM-SHA-256").await;
-        let (mut login, first) = ClientLogin::start(&scram(Hash::Sha256, "alice", "secret"));
+        let (mut login, first) = ClientLogin::start(&scram(ScramHash::Sha256, "alice", "secret"));
         client.send_raw(framed(first.expose_secret())).await;
-        let ClientStep::Send(last) = login.step(&client.frame().await.unwrap()).unwrap() else {
+        let ClientStep::Send(last) = login.step(&client.read_frame().await.unwrap()).unwrap()
+        else {
             panic!("SCRAM has two steps");
         };
         set_password(&node, "alice", None).await;
         client.send_raw(framed(last.expose_secret())).await;
-        assert_eq!(client.frame().await, None);
+        assert_eq!(client.read_frame().await, None);
     });
 }
 
@@ -451,7 +455,7 @@ fn no_setting_that_comes_over_the_network_names_a_file_an_address_or_a_class() {
                 }]
                 .into();
                 let body = client
-                    .ask(
+                    .call(
                         2,
                         &AlterConfigsRequest {
                             resources,

@@ -36,7 +36,7 @@ async fn ask(
     version: i16,
     request: &MetadataRequest<'_>,
 ) -> Vec<(Option<String>, ErrorCode, usize)> {
-    let body = client.ask(version, request).await;
+    let body = client.call(version, request).await;
     let response = MetadataResponse::decode(version, &body).unwrap();
     let topics = response.topics.iter();
     topics
@@ -54,8 +54,8 @@ const UNKNOWN: ErrorCode = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
 #[test]
 fn null_and_empty_mean_what_the_version_says() {
     check(|node| async move {
-        node.topic("a", &[]).await;
-        node.topic("b", &[]).await;
+        node.create_topic("a", &[]).await;
+        node.create_topic("b", &[]).await;
         let all = [found("a", NONE, 4), found("b", NONE, 4)];
         let mut client = node.client(1).await;
         let empty = MetadataRequest {
@@ -96,9 +96,9 @@ fn a_name_that_no_topic_can_have_is_told_at_once() {
 #[test]
 fn brokers_cluster_and_leaders() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
-        let body = client.ask(12, &named(&["t"])).await;
+        let body = client.call(12, &named(&["t"])).await;
         let response = MetadataResponse::decode(12, &body).unwrap();
         let broker = response.brokers.first().unwrap();
         assert_eq!(
@@ -123,7 +123,7 @@ fn brokers_cluster_and_leaders() {
             include_topic_authorized_operations: true,
             ..named(&["t"])
         };
-        let body = client.ask(12, &request).await;
+        let body = client.call(12, &request).await;
         let response = MetadataResponse::decode(12, &body).unwrap();
         assert!(response.topics.first().unwrap().topic_authorized_operations > 0);
     });
@@ -132,10 +132,10 @@ fn brokers_cluster_and_leaders() {
 #[test]
 fn cluster_id_from_version_2_on_and_topic_ids_from_10() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for version in 0..=13 {
-            let body = client.ask(version, &named(&["t"])).await;
+            let body = client.call(version, &named(&["t"])).await;
             let response = MetadataResponse::decode(version, &body).unwrap();
             assert_eq!(response.cluster_id.is_some(), version >= 2, "{version}");
             let told = response.topics.first().unwrap().topic_id;
@@ -149,7 +149,7 @@ fn cluster_id_from_version_2_on_and_topic_ids_from_10() {
 fn a_partition_without_a_known_leader() {
     check(|node| async move {
         let mut client = node.client(0).await;
-        node.register_other(NodeId(1)).await;
+        node.register_absent_node(NodeId(1)).await;
         let assignment = CreatableReplicaAssignment {
             partition_index: 0,
             broker_ids: vec![1].into(),
@@ -166,10 +166,10 @@ fn a_partition_without_a_known_leader() {
             timeout_ms: 5000,
             ..Default::default()
         };
-        let body = client.ask(7, &request).await;
+        let body = client.call(7, &request).await;
         let created = CreateTopicsResponse::decode(7, &body).unwrap();
         assert_eq!(created.topics.first().unwrap().error_code, NONE);
-        let body = client.ask(12, &named(&["elsewhere"])).await;
+        let body = client.call(12, &named(&["elsewhere"])).await;
         let response = MetadataResponse::decode(12, &body).unwrap();
         assert_eq!(response.brokers.len(), 2);
         let topic = response.topics.first().unwrap();
@@ -184,7 +184,7 @@ fn a_partition_without_a_known_leader() {
 #[test]
 fn topics_by_id_from_version_12_on() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for version in [12, 13] {
             let expected = [found("t", NONE, 4)];
@@ -245,7 +245,7 @@ fn two_connections_create_one_topic() {
         }
         let mut ids = Vec::new();
         for client in &mut clients {
-            let frame = client.frame().await.unwrap();
+            let frame = client.read_frame().await.unwrap();
             let response = MetadataResponse::decode(12, &frame[5..]).unwrap();
             // Who comes second may be asked to come again.
             let code = response.topics.first().unwrap().error_code;
@@ -255,7 +255,7 @@ fn two_connections_create_one_topic() {
             );
         }
         for client in &mut clients {
-            let body = client.ask(12, &request).await;
+            let body = client.call(12, &request).await;
             let response = MetadataResponse::decode(12, &body).unwrap();
             let topic = response.topics.first().unwrap();
             assert_eq!(topic.error_code, NONE);
@@ -270,14 +270,14 @@ fn brokers_that_are_lost_are_not_told() {
     check(|node| async move {
         let mut client = node.client(0).await;
         for other in [1, 2] {
-            node.register_other(NodeId(other)).await;
+            node.register_absent_node(NodeId(other)).await;
         }
-        let lose = |other| node.broker(0).peer_changed(NodeId(other), false);
+        let lose = |other| node.broker(0).set_peer_reachable(NodeId(other), false);
         for (lost, told) in [(None, vec![0, 1, 2]), (Some(2), vec![0, 1])] {
             if let Some(lost) = lost {
                 lose(lost);
             }
-            let body = client.ask(12, &named(&[])).await;
+            let body = client.call(12, &named(&[])).await;
             let response = MetadataResponse::decode(12, &body).unwrap();
             let brokers: Vec<i32> = response.brokers.iter().map(|b| b.node_id).collect();
             assert_eq!(brokers, told);
@@ -286,13 +286,13 @@ fn brokers_that_are_lost_are_not_told() {
             include_fenced_brokers: true,
             ..Default::default()
         };
-        let body = client.ask(2, &request).await;
+        let body = client.call(2, &request).await;
         let response = DescribeClusterResponse::decode(2, &body).unwrap();
         let fenced: Vec<bool> = response.brokers.iter().map(|b| b.is_fenced).collect();
         assert_eq!(fenced, [false, false, true]);
         // Without all others, this broker is perhaps the one that is cut off.
         lose(1);
-        let body = client.ask(12, &named(&[])).await;
+        let body = client.call(12, &named(&[])).await;
         let response = MetadataResponse::decode(12, &body).unwrap();
         assert_eq!(response.brokers.len(), 3);
     });

@@ -33,7 +33,7 @@ pub(super) async fn ask(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = ListOffsetsResponse::decode(version, &body).unwrap();
     let found = response.topics.first().unwrap().partitions.first().unwrap();
     (
@@ -59,7 +59,7 @@ async fn fill(client: &mut Client, topic: &str, times: &[&[i64]]) {
 #[test]
 fn positions_and_times() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
         fill(&mut client, "t", &[&[10, 20], &[15, 90, 30], &[40]]).await;
         assert_eq!(client.trim("t", 0, 1).await, (NONE, 1));
@@ -100,7 +100,7 @@ fn positions_and_times() {
 #[test]
 fn every_version_and_every_refusal() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         fill(&mut client, "t", &[&[10]]).await;
         for version in 1..=11 {
@@ -135,7 +135,7 @@ fn every_version_and_every_refusal() {
             topics: vec![topic].into(),
             ..Default::default()
         };
-        let body = client.ask(9, &request).await;
+        let body = client.call(9, &request).await;
         let response = ListOffsetsResponse::decode(9, &body).unwrap();
         let codes = response.topics.first().unwrap().partitions;
         let codes: Vec<ErrorCode> = codes.iter().map(|p| p.error_code).collect();
@@ -163,7 +163,7 @@ pub(super) async fn end_of(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = OffsetForLeaderEpochResponse::decode(version, &body).unwrap();
     response.topics.first().unwrap().partitions.first().unwrap()
 }
@@ -171,7 +171,7 @@ pub(super) async fn end_of(
 #[test]
 fn where_epochs_end() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         client.produce("t", 0, &batch(&["one", "two"])).await;
         let epoch = ask(&mut client, 9, "t", partition(0, -1)).await.3;

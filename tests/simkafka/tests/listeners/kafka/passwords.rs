@@ -1,9 +1,9 @@
 //! Which password opens what after a change, and in a cluster that has no user yet.
 
-use corelog_auth::{ClientLogin, ExposeSecret, Hash, SALT_BYTES, salted_password};
+use corelog_auth::{ClientLogin, ExposeSecret, SALT_BYTES, ScramHash, salted_password};
 use corelog_cluster::{PolicyRequest, UserChange};
-use corelog_front::login::stored_credentials;
-use corelog_simkafka::Stage;
+use corelog_front::login::derive_stored_credentials;
+use corelog_simkafka::ProcessStage;
 use corelog_wire::kafka::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ErrorCode,
     SaslAuthenticateRequest,
@@ -13,12 +13,12 @@ use super::login::{handshake, is_served, login};
 use super::rights_cases::{of, one};
 use crate::fixtures::kafka::Client;
 use crate::fixtures::logins::{SECOND, check, plain, scram};
-use crate::fixtures::node::Node;
-use crate::fixtures::trio::{self, Trio};
+use crate::fixtures::node::TestNode;
+use crate::fixtures::trio::{self, ThreeNodeCluster};
 
 /// As corelog stores a password.
-async fn set_twins(node: &Node, password: &str) {
-    let set = stored_credentials(&password.into(), &[7; SALT_BYTES]);
+async fn set_twins(node: &TestNode, password: &str) {
+    let set = derive_stored_credentials(&password.into(), &[7; SALT_BYTES]);
     let change = UserChange {
         name: "alice".into(),
         set,
@@ -32,7 +32,7 @@ async fn set_twins(node: &Node, password: &str) {
 }
 
 async fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest<'_>) {
-    let body = client.ask(0, request).await;
+    let body = client.call(0, request).await;
     let response = AlterUserScramCredentialsResponse::decode(0, &body).unwrap();
     assert_eq!(
         response.results.first().unwrap().error_code,
@@ -41,23 +41,23 @@ async fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest<'
 }
 
 /// As Kafka's tools do.
-async fn set(client: &mut Client, hash: Hash, password: &str) {
+async fn set(client: &mut Client, hash: ScramHash, password: &str) {
     let salt = format!("{password} {hash:?}");
     let salted = salted_password(hash, &password.into(), salt.as_bytes(), 4096);
     let request = of! { AlterUserScramCredentialsRequest upsertions: one! { ScramCredentialUpsertion name: "alice",
-    mechanism: hash.number(), iterations: 4096, salt: salt.as_bytes(), salted_password: salted.expose_secret() } };
+    mechanism: hash.mechanism_code(), iterations: 4096, salt: salt.as_bytes(), salted_password: salted.expose_secret() } };
     alter(client, &request).await;
 }
 
-async fn connect(node: &Node, user: &str, password: &str) -> Client {
+async fn connect(node: &TestNode, user: &str, password: &str) -> Client {
     let mut client = node.client(0).await;
     login(&mut client, &plain(user, password)).await.unwrap();
     client
 }
 
 /// The mechanisms that take this password.
-async fn opens(node: &Node, password: &str) -> String {
-    let [short, long] = Hash::ALL.map(|hash| scram(hash, "alice", password));
+async fn opens(node: &TestNode, password: &str) -> String {
+    let [short, long] = ScramHash::ALL.map(|hash| scram(hash, "alice", password));
     let mut found = Vec::new();
     for (name, credentials) in [
         ("256", short),
@@ -75,17 +75,23 @@ async fn opens(node: &Node, password: &str) -> String {
 fn a_twin_ends_only_when_the_other_one_is_replaced() {
     check(|node| async move {
         let mut admin = connect(&node, "bob", "secret").await;
-        for (hash, left) in [(Hash::Sha512, "512 PLAIN"), (Hash::Sha256, "256 PLAIN")] {
+        for (hash, left) in [
+            (ScramHash::Sha512, "512 PLAIN"),
+            (ScramHash::Sha256, "256 PLAIN"),
+        ] {
             set_twins(&node, "leaked").await;
             assert_eq!(opens(&node, "leaked").await, "256 512 PLAIN");
             set(&mut admin, hash, "fresh").await;
             assert_eq!(opens(&node, "leaked").await, "");
             assert_eq!(opens(&node, "fresh").await, left);
         }
-        for (hash, left) in [(Hash::Sha512, "256 PLAIN"), (Hash::Sha256, "512 PLAIN")] {
+        for (hash, left) in [
+            (ScramHash::Sha512, "256 PLAIN"),
+            (ScramHash::Sha256, "512 PLAIN"),
+        ] {
             set_twins(&node, "leaked").await;
             let request = of! { AlterUserScramCredentialsRequest
-            deletions: one! { ScramCredentialDeletion name: "alice", mechanism: hash.number() } };
+            deletions: one! { ScramCredentialDeletion name: "alice", mechanism: hash.mechanism_code() } };
             alter(&mut admin, &request).await;
             assert_eq!(opens(&node, "leaked").await, left);
         }
@@ -96,9 +102,9 @@ fn a_twin_ends_only_when_the_other_one_is_replaced() {
 fn other_credentials_stay_and_cleartext_goes_by_the_newest() {
     check(|node| async move {
         let mut admin = connect(&node, "bob", "secret").await;
-        set(&mut admin, Hash::Sha256, "old").await;
+        set(&mut admin, ScramHash::Sha256, "old").await;
         let mut earlier = connect(&node, "alice", "old").await;
-        set(&mut admin, Hash::Sha512, "new").await;
+        set(&mut admin, ScramHash::Sha512, "new").await;
         assert_eq!(opens(&node, "old").await, "256");
         assert_eq!(opens(&node, "new").await, "512 PLAIN");
         node.runtime().sleep(SECOND).await;
@@ -111,17 +117,17 @@ fn a_user_changes_its_own_password_by_one_request_per_mechanism() {
     check(|node| async move {
         set_twins(&node, "old").await;
         let mut own = connect(&node, "alice", "old").await;
-        for hash in Hash::ALL {
+        for hash in ScramHash::ALL {
             set(&mut own, hash, "new").await;
             node.runtime().sleep(SECOND * 99 / 100).await;
         }
         assert_eq!(opens(&node, "new").await, "256 512 PLAIN");
-        assert_eq!(own.frame().await, None);
+        assert_eq!(own.read_frame().await, None);
     });
 }
 
 /// Node 0 has the first administrator's password.
-fn check_new_cluster(name: &str, test: impl AsyncFnOnce(Trio) + 'static) {
+fn check_new_cluster(name: &str, test: impl AsyncFnOnce(ThreeNodeCluster) + 'static) {
     let path = std::env::temp_dir().join(format!("corelog-{name}-{}", std::process::id()));
     std::fs::write(&path, "secret").unwrap();
     let logins = "--protocol SASL_PLAINTEXT -s sasl.mechanisms=PLAIN,SCRAM-SHA-512";
@@ -131,8 +137,9 @@ fn check_new_cluster(name: &str, test: impl AsyncFnOnce(Trio) + 'static) {
 }
 
 /// Holds a node up between the cluster's formation and its own registration.
-async fn delay(trio: &Trio, node: i32, seconds: u32) {
-    trio.until(|| !trio.node(node).brokers().is_empty()).await;
+async fn delay(trio: &ThreeNodeCluster, node: i32, seconds: u32) {
+    trio.wait_until(|| !trio.node(node).brokers().is_empty())
+        .await;
     trio.node(node).host.pause(seconds * SECOND);
 }
 
@@ -140,8 +147,8 @@ async fn delay(trio: &Trio, node: i32, seconds: u32) {
 fn the_first_administrator_logs_in_as_soon_as_a_node_is_ready() {
     check_new_cluster("ready", async |trio| {
         delay(&trio, 2, 8).await;
-        let ready = || (0..3).find(|node| trio.node(*node).stage() == Stage::Serving);
-        trio.until(|| ready().is_some()).await;
+        let ready = || (0..3).find(|node| trio.node(*node).stage() == ProcessStage::Serving);
+        trio.wait_until(|| ready().is_some()).await;
         let mut client = trio.client(ready().unwrap()).await;
         assert_eq!(login(&mut client, &plain("admin", "secret")).await, Ok(0));
     });
@@ -151,10 +158,11 @@ fn the_first_administrator_logs_in_as_soon_as_a_node_is_ready() {
 fn no_password_is_called_wrong_before_the_users_are_known() {
     check_new_cluster("unknown", async |trio| {
         delay(&trio, 0, 28).await;
-        trio.until(|| trio.node(1).stage() == Stage::Serving).await;
+        trio.wait_until(|| trio.node(1).stage() == ProcessStage::Serving)
+            .await;
         for credentials in [
             plain("admin", "secret"),
-            scram(Hash::Sha512, "admin", "secret"),
+            scram(ScramHash::Sha512, "admin", "secret"),
         ] {
             let mut client = trio.client(1).await;
             handshake(&mut client, 1, credentials.mechanism().name()).await;
@@ -163,9 +171,10 @@ fn no_password_is_called_wrong_before_the_users_are_known() {
             client
                 .send(2, &SaslAuthenticateRequest { auth_bytes })
                 .await;
-            assert_eq!(client.frame().await, None);
+            assert_eq!(client.read_frame().await, None);
         }
-        trio.until(|| trio.node(0).stage() == Stage::Serving).await;
+        trio.wait_until(|| trio.node(0).stage() == ProcessStage::Serving)
+            .await;
         for (password, passes) in [("wrong", false), ("secret", true)] {
             let verdict = login(&mut trio.client(1).await, &plain("admin", password)).await;
             assert_eq!(verdict.is_ok(), passes);

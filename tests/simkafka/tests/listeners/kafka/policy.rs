@@ -1,6 +1,7 @@
-//! Users, ACLs and quotas through their APIs. `tests/compat/differential` compares the details with Kafka's answers.
+//! Users, ACLs and quotas through their APIs. `tests/compat/differential` compares the details with
+//! Kafka's answers.
 
-use corelog_auth::{ExposeSecret, Hash};
+use corelog_auth::{ExposeSecret, ScramHash};
 use corelog_cluster::{POLICY_PARTS_MAX, ScramMechanism};
 use corelog_wire::kafka::*;
 
@@ -18,7 +19,7 @@ async fn set_user(client: &mut Client, name: &str, salted_password: &[u8]) -> i1
         upsertions: vec![upsertion].into(),
         ..Default::default()
     };
-    let body = client.ask(0, &request).await;
+    let body = client.call(0, &request).await;
     let response = AlterUserScramCredentialsResponse::decode(0, &body).unwrap();
     response.results.first().unwrap().error_code.0
 }
@@ -34,7 +35,7 @@ async fn create_acls(client: &mut Client, names: &[&str]) -> Vec<i16> {
         permission_type: 3,
     });
     let creations = creations.collect();
-    let body = client.ask(3, &CreateAclsRequest { creations }).await;
+    let body = client.call(3, &CreateAclsRequest { creations }).await;
     let response = CreateAclsResponse::decode(3, &body).unwrap();
     response.results.iter().map(|r| r.error_code.0).collect()
 }
@@ -67,7 +68,7 @@ fn all_is_stored_and_survives_a_kill() {
         let entries = vec![entry].into();
         let validate_only = false;
         client
-            .ask(
+            .call(
                 1,
                 &AlterClientQuotasRequest {
                     entries,
@@ -76,16 +77,22 @@ fn all_is_stored_and_survives_a_kill() {
             )
             .await;
 
-        node.restart_damaged("no file has this text").await;
+        node.restart_corrupted("no file has this text").await;
         let client = &mut node.client(1).await;
         let stored = node.broker(1).image(|image| {
             let credential = image.users().credential("ann", ScramMechanism::Sha256);
             credential.unwrap().stored_key().expose_secret().to_vec()
         });
-        let keys =
-            corelog_auth::Credential::from_salted_password(Hash::Sha256, &salted, b"salt", 4096);
+        let keys = corelog_auth::StoredCredential::from_salted_password(
+            ScramHash::Sha256,
+            &salted,
+            b"salt",
+            4096,
+        );
         assert_eq!(stored, keys.stored_key);
-        let body = client.ask(1, &DescribeClientQuotasRequest::default()).await;
+        let body = client
+            .call(1, &DescribeClientQuotasRequest::default())
+            .await;
         let quotas = DescribeClientQuotasResponse::decode(1, &body).unwrap();
         let quota = quotas.entries.unwrap().first().unwrap();
         assert_eq!(quota.values.first().unwrap().value, 1e9);
@@ -98,7 +105,7 @@ fn all_is_stored_and_survives_a_kill() {
             ..Default::default()
         };
         let filters = vec![matching].into();
-        let body = client.ask(3, &DeleteAclsRequest { filters }).await;
+        let body = client.call(3, &DeleteAclsRequest { filters }).await;
         let deleted = DeleteAclsResponse::decode(3, &body).unwrap();
         let deleted = deleted.filter_results.first().unwrap().matching_acls;
         let deleted = Vec::from_iter(

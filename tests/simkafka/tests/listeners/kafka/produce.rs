@@ -5,18 +5,20 @@ use corelog_base::{TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::{ErrorCode, ProduceRequest, ProduceResponse};
 
-use crate::fixtures::node::{Node, batch, check, check_with_memory, produce_request, produced};
+use crate::fixtures::node::{
+    TestNode, batch, check, check_with_memory, decode_produce_result, produce_request,
+};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
 #[test]
 fn every_version_writes() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
         for (version, offset) in (3..=13).zip((0..).step_by(2)) {
             let request = produce_request("t", id, 3, &batch(&["one", "two"]));
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = ProduceResponse::decode(version, &body).unwrap();
             let topic = response.responses.first().unwrap();
             let partition = topic.partition_responses.first().unwrap();
@@ -37,8 +39,8 @@ fn every_version_writes() {
 #[test]
 fn several_partitions_of_several_topics_in_one_request() {
     check(|node| async move {
-        node.topic("a", &[]).await;
-        node.topic("b", &[]).await;
+        node.create_topic("a", &[]).await;
+        node.create_topic("b", &[]).await;
         let mut client = node.client(0).await;
         let mut request = ProduceRequest {
             acks: 1,
@@ -60,7 +62,7 @@ fn several_partitions_of_several_topics_in_one_request() {
             });
         }
         request.topic_data = topics.into();
-        let body = client.ask(8, &request).await;
+        let body = client.call(8, &request).await;
         let response = ProduceResponse::decode(8, &body).unwrap();
         let mut codes = Vec::new();
         for topic in response.responses.iter() {
@@ -92,7 +94,8 @@ fn several_partitions_of_several_topics_in_one_request() {
 #[test]
 fn refusals_have_their_codes() {
     check(|node| async move {
-        node.topic("t", &[("max.message.bytes", "200")]).await;
+        node.create_topic("t", &[("max.message.bytes", "200")])
+            .await;
         let id = TopicId([3; 16]);
         let mut client = node.client(0).await;
         let good = batch(&["one"]);
@@ -109,7 +112,7 @@ fn refusals_have_their_codes() {
         for (topic, bytes, expected) in cases {
             assert_eq!(client.produce(topic, 0, bytes).await, (expected, -1));
         }
-        let body = client.ask(13, &produce_request("", id, 0, &good)).await;
+        let body = client.call(13, &produce_request("", id, 0, &good)).await;
         let response = ProduceResponse::decode(13, &body).unwrap();
         let partition = response
             .responses
@@ -121,7 +124,7 @@ fn refusals_have_their_codes() {
         let mut request = produce_request("t", TopicId::ZERO, 0, &good);
         for acks in [2, -2] {
             request.acks = acks;
-            let body = client.ask(9, &request).await;
+            let body = client.call(9, &request).await;
             let response = ProduceResponse::decode(9, &body).unwrap();
             let partition = response
                 .responses
@@ -139,7 +142,7 @@ fn refusals_have_their_codes() {
 #[test]
 fn clients_do_not_write_to_internal_topics() {
     check(|node| async move {
-        node.topic("__consumer_offsets", &[]).await;
+        node.create_topic("__consumer_offsets", &[]).await;
         let mut client = node.client(0).await;
         let written = client
             .produce("__consumer_offsets", 0, &batch(&["one"]))
@@ -151,7 +154,7 @@ fn clients_do_not_write_to_internal_topics() {
 #[test]
 fn acks_0_answers_nothing_and_closes_on_an_error() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["one"]));
         request.acks = 0;
@@ -164,7 +167,7 @@ fn acks_0_answers_nothing_and_closes_on_an_error() {
         let mut request = produce_request("t", TopicId::ZERO, 9, &batch(&["one"]));
         request.acks = 0;
         client.send(9, &request).await;
-        assert!(client.frame().await.is_none());
+        assert!(client.read_frame().await.is_none());
         // A client that closes right behind its last batch has written it.
         let mut client = node.client(0).await;
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["three"]));
@@ -172,14 +175,15 @@ fn acks_0_answers_nothing_and_closes_on_an_error() {
         client.send(9, &request).await;
         client.close();
         let mut client = node.client(1).await;
-        assert_eq!(client.wait_for("t", 0, 3).await.len(), 3);
+        assert_eq!(client.wait_for_records("t", 0, 3).await.len(), 3);
     });
 }
 
 #[test]
 fn acks_all_needs_no_more_replicas_than_there_are() {
     check(|node| async move {
-        node.topic("t", &[("min.insync.replicas", "2")]).await;
+        node.create_topic("t", &[("min.insync.replicas", "2")])
+            .await;
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
@@ -189,11 +193,11 @@ fn acks_all_needs_no_more_replicas_than_there_are() {
 #[test]
 fn the_brokers_time_is_told() {
     check(|node| async move {
-        node.topic("t", &[("message.timestamp.type", "LogAppendTime")])
+        node.create_topic("t", &[("message.timestamp.type", "LogAppendTime")])
             .await;
         let mut client = node.client(0).await;
         let request = produce_request("t", TopicId::ZERO, 0, &batch(&["one"]));
-        let body = client.ask(9, &request).await;
+        let body = client.call(9, &request).await;
         let response = ProduceResponse::decode(9, &body).unwrap();
         let partition = response
             .responses
@@ -204,21 +208,28 @@ fn the_brokers_time_is_told() {
             .unwrap();
         assert!(partition.log_append_time_ms >= NOW.0);
         let bytes = client.fetch_bytes("t", 0, 0).await;
-        let (header, batch) = corelog_record::batches(&bytes).next().unwrap().unwrap();
+        let (header, batch) = corelog_record::iter_batches(&bytes)
+            .next()
+            .unwrap()
+            .unwrap();
         assert!(header.attributes.is_append_time());
         assert_eq!(header.max_timestamp.0, partition.log_append_time_ms);
-        corelog_record::verify(batch).unwrap();
+        corelog_record::verify_batch(batch).unwrap();
     });
 }
 
 #[test]
 fn a_topic_with_its_own_codec_stores_it() {
     check(|node| async move {
-        node.topic("t", &[("compression.type", "zstd")]).await;
+        node.create_topic("t", &[("compression.type", "zstd")])
+            .await;
         let mut client = node.client(0).await;
         client.produce("t", 0, &batch(&["one", "two"])).await;
         let bytes = client.fetch_bytes("t", 0, 0).await;
-        let (header, _) = corelog_record::batches(&bytes).next().unwrap().unwrap();
+        let (header, _) = corelog_record::iter_batches(&bytes)
+            .next()
+            .unwrap()
+            .unwrap();
         assert_eq!(header.attributes.codec(), Ok(Codec::Zstd));
         assert_eq!(client.fetch_all("t", 0).await.len(), 2);
     });
@@ -234,17 +245,17 @@ fn one(codec: Codec, timestamp: TimestampMs, value: &[u8]) -> BytesMut {
 #[test]
 fn a_timeout_is_told_and_the_data_may_survive() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         node.slow_disk(1000);
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["one"]));
         request.timeout_ms = 1;
-        let written = produced(&client.ask(9, &request).await);
+        let written = decode_produce_result(&client.call(9, &request).await);
         assert_eq!(written, (ErrorCode::REQUEST_TIMED_OUT, -1));
         // With acks=1 the append alone counts in Kafka: a short timeout is no error.
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["two"]));
         (request.acks, request.timeout_ms) = (1, 1);
-        let written = produced(&client.ask(9, &request).await);
+        let written = decode_produce_result(&client.call(9, &request).await);
         assert_eq!(written, (ErrorCode::NONE, 1));
         assert_eq!(client.fetch_all("t", 0).await.len(), 2);
     });
@@ -253,7 +264,8 @@ fn a_timeout_is_told_and_the_data_may_survive() {
 #[test]
 fn the_record_without_a_key_is_named_from_version_8_on() {
     check(|node| async move {
-        node.topic("t", &[("cleanup.policy", "compact")]).await;
+        node.create_topic("t", &[("cleanup.policy", "compact")])
+            .await;
         let mut client = node.client(0).await;
         let mut builder = BatchBuilder::new(Codec::None);
         builder.push(NOW, Some(b"key"), Some(b"one"), &[]).unwrap();
@@ -261,7 +273,7 @@ fn the_record_without_a_key_is_named_from_version_8_on() {
         let bytes = builder.finish();
         for version in [7, 8, 12] {
             let request = produce_request("t", TopicId::ZERO, 0, &bytes);
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = ProduceResponse::decode(version, &body).unwrap();
             let topic = response.responses.first().unwrap();
             let partition = topic.partition_responses.first().unwrap();
@@ -282,7 +294,8 @@ fn the_record_without_a_key_is_named_from_version_8_on() {
 #[test]
 fn a_request_has_a_bound_for_its_reasons() {
     check(|node| async move {
-        node.topic("t", &[("cleanup.policy", "compact")]).await;
+        node.create_topic("t", &[("cleanup.policy", "compact")])
+            .await;
         let mut client = node.client(0).await;
         let mut builder = BatchBuilder::new(Codec::None);
         for _ in 0..200 {
@@ -294,7 +307,7 @@ fn a_request_has_a_bound_for_its_reasons() {
         let partition = topic.partition_data.first().unwrap();
         topic.partition_data = std::iter::repeat_n(partition, 20).collect();
         request.topic_data = [topic].into_iter().collect();
-        let body = client.ask(9, &request).await;
+        let body = client.call(9, &request).await;
         let response = ProduceResponse::decode(9, &body).unwrap();
         let topic = response.responses.first().unwrap();
         let partitions: Vec<_> = topic.partition_responses.iter().collect();
@@ -310,7 +323,7 @@ fn a_request_has_a_bound_for_its_reasons() {
 #[test]
 fn older_formats_early_zstd_and_far_timestamps_are_refused() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let mut old = batch(&["one"]);
         old[16] = 1;
@@ -336,7 +349,7 @@ fn older_formats_early_zstd_and_far_timestamps_are_refused() {
             ),
         ] {
             let request = produce_request("t", TopicId::ZERO, 0, &bytes);
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = ProduceResponse::decode(version, &body).unwrap();
             let topic = response.responses.first().unwrap();
             let partition = topic.partition_responses.first().unwrap();
@@ -348,7 +361,7 @@ fn older_formats_early_zstd_and_far_timestamps_are_refused() {
 #[test]
 fn a_stored_batch_is_what_was_sent_but_for_offset_and_epoch() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         client.produce("t", 0, &batch(&["before"])).await;
         let codecs = [
@@ -365,7 +378,7 @@ fn a_stored_batch_is_what_was_sent_but_for_offset_and_epoch() {
                 (ErrorCode::NONE, offset)
             );
             let stored = client.fetch_bytes("t", 0, offset).await;
-            let header = corelog_record::verify(&stored).unwrap();
+            let header = corelog_record::verify_batch(&stored).unwrap();
             assert_eq!(header.base_offset.0, offset);
             assert!(header.leader_epoch.0 >= 1);
             assert_eq!(stored[8..12], sent[8..12], "length");
@@ -381,7 +394,7 @@ fn a_stored_batch_is_what_was_sent_but_for_offset_and_epoch() {
 #[test]
 fn batches_that_grow_are_bounded_by_the_doors_memory() {
     check_with_memory(5 << 20, |node| async move {
-        node.topic("t", &[("compression.type", "uncompressed")])
+        node.create_topic("t", &[("compression.type", "uncompressed")])
             .await;
         let mut client = node.client(0).await;
         let bytes = one(Codec::Zstd, NOW, &vec![7; 400_000]);
@@ -404,7 +417,7 @@ fn batches_that_grow_are_bounded_by_the_doors_memory() {
         };
         // Three quarters of a quarter of 5 MiB hold two of them, each time.
         for _ in 0..3 {
-            let body = client.ask(9, &request).await;
+            let body = client.call(9, &request).await;
             let response = ProduceResponse::decode(9, &body).unwrap();
             let partitions = response.responses.first().unwrap().partition_responses;
             let codes: Vec<ErrorCode> = partitions.iter().map(|p| p.error_code).collect();
@@ -418,7 +431,7 @@ fn batches_that_grow_are_bounded_by_the_doors_memory() {
 #[test]
 fn a_failed_disk_is_told_and_what_was_committed_can_be_read() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
@@ -432,7 +445,7 @@ fn a_failed_disk_is_told_and_what_was_committed_can_be_read() {
 }
 
 /// In batches too small to go around the journal.
-async fn burst(node: &Node) -> Vec<(ErrorCode, i64)> {
+async fn burst(node: &TestNode) -> Vec<(ErrorCode, i64)> {
     const CLIENTS: usize = 8;
     const EACH: usize = 150;
     let mut clients = Vec::new();
@@ -448,8 +461,8 @@ async fn burst(node: &Node) -> Vec<(ErrorCode, i64)> {
     let mut written = Vec::new();
     for client in &mut clients {
         for _ in 0..EACH {
-            let frame = client.frame().await.unwrap();
-            written.push(produced(&frame[5..]));
+            let frame = client.read_frame().await.unwrap();
+            written.push(decode_produce_result(&frame[5..]));
         }
     }
     written
@@ -458,11 +471,11 @@ async fn burst(node: &Node) -> Vec<(ErrorCode, i64)> {
 #[test]
 fn a_full_disk_is_told_at_once_and_writes_go_on_when_there_is_room() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
-        node.bound_disk(Some(0));
+        node.set_disk_capacity(Some(0));
         let started = node.runtime().now();
         let codes: Vec<ErrorCode> = burst(&node).await.into_iter().map(|w| w.0).collect();
         // The time-outs are a minute.
@@ -480,7 +493,7 @@ fn a_full_disk_is_told_at_once_and_writes_go_on_when_there_is_room() {
         assert!(codes.contains(&full), "{codes:?}");
         let again = client.produce("t", 0, &batch(&["two"])).await;
         assert_eq!(again.0, full);
-        node.bound_disk(None);
+        node.set_disk_capacity(None);
         node.runtime().sleep(Duration::from_secs(3)).await;
         let written = client.produce("t", 0, &batch(&["three"])).await;
         assert_eq!(written.0, none);

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_wire::kafka::{
     ErrorCode, InitProducerIdRequest, InitProducerIdResponse, ProduceRequest,
 };
 
 use super::audit::set_configs;
-use crate::fixtures::node::{Client, check, produce_request, produced};
+use crate::fixtures::node::{Client, check, decode_produce_result, produce_request};
 use crate::fixtures::trio;
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -18,7 +18,7 @@ const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 /// A batch of `count` records of an idempotent producer.
 fn sequenced(id: ProducerId, epoch: i16, base_sequence: i32, count: usize) -> BytesMut {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.producer(ProducerState {
+    builder.producer(BatchProducer {
         id,
         epoch: ProducerEpoch(epoch),
         base_sequence,
@@ -30,7 +30,7 @@ fn sequenced(id: ProducerId, epoch: i16, base_sequence: i32, count: usize) -> By
 }
 
 async fn producer_id(client: &mut Client) -> ProducerId {
-    let body = client.ask(4, &InitProducerIdRequest::default()).await;
+    let body = client.call(4, &InitProducerIdRequest::default()).await;
     let response = InitProducerIdResponse::decode(4, &body).unwrap();
     assert_eq!(
         (response.error_code, response.producer_epoch),
@@ -42,7 +42,7 @@ async fn producer_id(client: &mut Client) -> ProducerId {
 #[test]
 fn idempotence() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let id = producer_id(&mut client).await;
         let other = producer_id(&mut client).await;
@@ -104,7 +104,8 @@ fn idempotence() {
 #[test]
 fn a_first_batch_that_was_refused_comes_before_the_next() {
     check(|node| async move {
-        node.topic("t", &[("max.message.bytes", "150")]).await;
+        node.create_topic("t", &[("max.message.bytes", "150")])
+            .await;
         let mut client = node.client(0).await;
         let id = producer_id(&mut client).await;
         let gap = (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
@@ -128,7 +129,7 @@ fn a_first_batch_that_was_refused_comes_before_the_next() {
 fn the_batches_behind_a_retriable_refusal_get_its_error() {
     trio::check(async |trio| {
         for topic in ["a", "b", "other"] {
-            trio.topic(topic, &[0, 1, 2]).await;
+            trio.create_topic(topic, &[0, 1, 2]).await;
         }
         trio.kill(2, Duration::ZERO);
         trio.rt.sleep(Duration::from_secs(5)).await;
@@ -177,7 +178,7 @@ fn the_batches_behind_a_retriable_refusal_get_its_error() {
 #[test]
 fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let id = producer_id(&mut client).await;
         let mut corrupt = sequenced(id, 0, 0, 1);
@@ -187,8 +188,11 @@ fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
             client.send(9, &request).await;
         }
         for _ in 0..3 {
-            let frame = client.frame().await.unwrap();
-            assert_eq!(produced(&frame[5..]), (ErrorCode::CORRUPT_MESSAGE, -1));
+            let frame = client.read_frame().await.unwrap();
+            assert_eq!(
+                decode_produce_result(&frame[5..]),
+                (ErrorCode::CORRUPT_MESSAGE, -1)
+            );
         }
         let elsewhere = client.produce("t", 1, &sequenced(id, 0, 1, 1)).await;
         assert_eq!(elsewhere.0, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -198,7 +202,7 @@ fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
 #[test]
 fn a_duplicate_is_answered_once_the_original_has_committed() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut first = node.client(0).await;
         let mut second = node.client(1).await;
         let id = producer_id(&mut first).await;
@@ -211,16 +215,16 @@ fn a_duplicate_is_answered_once_the_original_has_committed() {
         // As long as nothing is readable, nobody is answered.
         let mut reader = node.client(0).await;
         assert_eq!(reader.fetch_all("t", 0).await, []);
-        let frame = second.answer::<ProduceRequest>(9).await;
-        assert_eq!(produced(&frame), (ErrorCode::NONE, 0));
+        let frame = second.read_response::<ProduceRequest>(9).await;
+        assert_eq!(decode_produce_result(&frame), (ErrorCode::NONE, 0));
         assert_eq!(reader.fetch_all("t", 0).await.len(), 2);
         for correlation_id in [2, 3] {
-            let frame = first.frame().await.unwrap();
+            let frame = first.read_frame().await.unwrap();
             assert_eq!(
                 i32::from_be_bytes(*frame.first_chunk().unwrap()),
                 correlation_id
             );
-            assert_eq!(produced(&frame[5..]), (ErrorCode::NONE, 0));
+            assert_eq!(decode_produce_result(&frame[5..]), (ErrorCode::NONE, 0));
         }
         assert_eq!(reader.fetch_all("t", 0).await.len(), 2);
     });

@@ -36,10 +36,10 @@ fn api_versions_at_every_version() {
                 client_software_version: "1.0",
                 ..Default::default()
             };
-            let body = client.ask(version, &request).await;
+            let body = client.call(version, &request).await;
             let response = ApiVersionsResponse::decode(version, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
-            let expected = KAFKA_APIS.advertised();
+            let expected = KAFKA_APIS.advertised_versions();
             assert_eq!(response.api_keys.iter().collect::<Vec<_>>(), expected);
             let mut features = response.supported_features.iter();
             assert_eq!(features.any(|f| f.min_version == 0), version >= 4);
@@ -71,7 +71,7 @@ fn a_client_that_means_another_node_is_told_to_bootstrap_again() {
                 cluster_id,
                 node_id,
             };
-            let body = client.ask(5, &request).await;
+            let body = client.call(5, &request).await;
             let response = ApiVersionsResponse::decode(5, &body).unwrap();
             assert_eq!(response.error_code, expected, "{cluster_id:?} {node_id}");
             assert_eq!(response.api_keys.is_empty(), !expected.is_none());
@@ -88,7 +88,7 @@ fn api_versions_wants_a_sound_name_from_version_3_on() {
             client_software_version: "1.0",
             ..Default::default()
         };
-        let body = client.ask(3, &request).await;
+        let body = client.call(3, &request).await;
         let response = ApiVersionsResponse::decode(3, &body).unwrap();
         assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST);
     });
@@ -109,15 +109,18 @@ fn a_flexible_header_has_a_plain_client_id_and_unknown_tags_are_skipped() {
         let header = b"\x00\x12\x00\x04\x00\x00\x00\x2a\x00\x03abc\x01\x09\x03xyz";
         let body = b"\x02a\x04b.1\x02\x05\x00\x46\x02pq";
         client.send_raw(framed(&[&header[..], body].concat())).await;
-        let frame = client.frame().await.unwrap();
+        let frame = client.read_frame().await.unwrap();
         // Behind the correlation id is the code: the header has no tags, though it is flexible.
         assert_eq!(frame[..6], *b"\x00\x00\x00\x2a\x00\x00");
-        assert_eq!(usize::from(frame[6]), KAFKA_APIS.advertised().len() + 1);
+        assert_eq!(
+            usize::from(frame[6]),
+            KAFKA_APIS.advertised_versions().len() + 1
+        );
         // A null client id; Metadata of no topic, with tags in header and body.
         let header = b"\x00\x03\x00\x0d\x00\x00\x00\x2b\xff\xff\x01\x7f\x01z";
         let body = b"\x01\x00\x00\x01\x11\x01z";
         client.send_raw(framed(&[&header[..], body].concat())).await;
-        let frame = client.frame().await.unwrap();
+        let frame = client.read_frame().await.unwrap();
         assert_eq!(frame[..5], *b"\x00\x00\x00\x2b\x00", "a header with tags");
     });
 }
@@ -125,7 +128,7 @@ fn a_flexible_header_has_a_plain_client_id_and_unknown_tags_are_skipped() {
 #[test]
 fn a_nullable_struct_has_one_byte_before_it() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         // DescribeTopicPartitions of "t", two partitions a page; the cursor follows.
         let request = b"\x00\x4b\x00\x00\x00\x00\x00\x01\xff\xff\x00\x02\x02t\x00\x00\x00\x00\x02";
@@ -136,7 +139,7 @@ fn a_nullable_struct_has_one_byte_before_it() {
             client
                 .send_raw(framed(&[&request[..], cursor].concat()))
                 .await;
-            let frame = client.frame().await.unwrap();
+            let frame = client.read_frame().await.unwrap();
             assert_eq!(&frame[frame.len() - next.len()..], next);
         }
     });
@@ -151,14 +154,14 @@ fn a_frame_of_100_mib_may_begin_and_a_longer_one_closes() {
         client.send_raw(vec![length]).await;
         let second = Duration::from_secs(1);
         assert!(
-            timeout(node.runtime(), second, client.frame())
+            timeout(node.runtime(), second, client.read_frame())
                 .await
                 .is_err()
         );
         let mut client = node.client(0).await;
         let length = Bytes::copy_from_slice(&(max + 1).to_be_bytes());
         client.send_raw(vec![length]).await;
-        assert!(client.frame().await.is_none());
+        assert!(client.read_frame().await.is_none());
     });
 }
 
@@ -170,7 +173,7 @@ fn api_versions_at_an_unknown_version_is_answered_at_version_0() {
             client
                 .send_raw(raw(18, version, 77, b"whatever follows"))
                 .await;
-            let frame = client.frame().await.unwrap();
+            let frame = client.read_frame().await.unwrap();
             let (header, body) = ResponseHeader::decode(ApiKey::ApiVersions, 0, &frame).unwrap();
             assert_eq!(header.correlation_id, 77);
             let response = ApiVersionsResponse::decode(0, body).unwrap();
@@ -180,14 +183,18 @@ fn api_versions_at_an_unknown_version_is_answered_at_version_0() {
             assert_eq!(response.api_keys.len(), 1);
         }
         // The connection goes on.
-        client.ask(0, &ApiVersionsRequest::default()).await;
+        client.call(0, &ApiVersionsRequest::default()).await;
     });
 }
 
 #[test]
 fn whatever_is_not_served_closes() {
     check(|node| async move {
-        let served: BTreeSet<i16> = KAFKA_APIS.advertised().iter().map(|a| a.api_key).collect();
+        let served: BTreeSet<i16> = KAFKA_APIS
+            .advertised_versions()
+            .iter()
+            .map(|a| a.api_key)
+            .collect();
         let unknown = (0..100)
             .filter(|key| !served.contains(key))
             .map(|key| (key, 0));
@@ -214,7 +221,7 @@ fn whatever_is_not_served_closes() {
             let mut client = node.client(0).await;
             client.send_raw(raw(key, version, 1, &[0; 40])).await;
             assert!(
-                client.frame().await.is_none(),
+                client.read_frame().await.is_none(),
                 "key {key} version {version}"
             );
         }
@@ -227,7 +234,7 @@ fn random_bodies_are_answered_or_closed() {
         let mut random = Random::new(3);
         let mut answered = 0;
         let mut closed = 0;
-        for api in KAFKA_APIS.advertised() {
+        for api in KAFKA_APIS.advertised_versions() {
             for version in api.min_version..=api.max_version {
                 for _ in 0..20 {
                     let mut body = vec![0; random.below(60) as usize];
@@ -249,7 +256,7 @@ fn random_bodies_are_answered_or_closed() {
         }
         assert!(answered > 100 && closed > 100, "{answered} {closed}");
         // Nobody has hurt the broker.
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let written = node.client(0).await.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
     });
@@ -258,14 +265,14 @@ fn random_bodies_are_answered_or_closed() {
 #[test]
 fn a_body_that_ends_too_early_closes() {
     check(|node| async move {
-        for api in KAFKA_APIS.advertised() {
+        for api in KAFKA_APIS.advertised_versions() {
             let mut client = node.client(0).await;
             // A tagged header, and an array of more than there is.
             let body = [0, 0xff, 0xff, 0xff, 0xff, 0x0f];
             client
                 .send_raw(raw(api.api_key, api.max_version, 1, &body))
                 .await;
-            assert!(client.frame().await.is_none(), "{api:?}");
+            assert!(client.read_frame().await.is_none(), "{api:?}");
         }
     });
 }
@@ -295,20 +302,20 @@ async fn correlation(client: &mut Client) -> i32 {
 }
 
 async fn correlation_or_close(client: &mut Client) -> Option<i32> {
-    let frame = client.frame().await?;
+    let frame = client.read_frame().await?;
     Some(i32::from_be_bytes(*frame.first_chunk().unwrap()))
 }
 
 #[test]
 fn responses_come_in_request_order_and_long_polls_hold_up_nobody_else() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut waiting = node.client(0).await;
         let mut other = node.client(0).await;
         waiting.send(4, &long_poll("t")).await;
         // Metadata would end the poll.
         waiting.send(0, &ApiVersionsRequest::default()).await;
-        let early = timeout(node.runtime(), Duration::from_secs(1), waiting.frame()).await;
+        let early = timeout(node.runtime(), Duration::from_secs(1), waiting.read_frame()).await;
         assert!(
             early.is_err(),
             "the poll waits, and so does what follows it"
@@ -326,7 +333,7 @@ fn responses_come_in_request_order_and_long_polls_hold_up_nobody_else() {
 #[test]
 fn pipelined_produces_keep_their_order_in_the_log() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
         let values: Vec<String> = (0..50).map(|n| format!("value {n}")).collect();
         for value in &values {
@@ -345,22 +352,29 @@ fn pipelined_produces_keep_their_order_in_the_log() {
 #[test]
 fn a_disconnect_disarms_what_waits() {
     check(|node| async move {
-        node.topic("t", &[]).await;
-        let before = node.broker(0).pending() + node.broker(1).pending();
+        node.create_topic("t", &[]).await;
+        let before =
+            node.broker(0).pending_request_count() + node.broker(1).pending_request_count();
         let mut client = node.client(0).await;
         client.send(4, &long_poll("t")).await;
         node.runtime().sleep(Duration::from_millis(100)).await;
-        assert!(node.broker(0).pending() + node.broker(1).pending() > before);
+        assert!(
+            node.broker(0).pending_request_count() + node.broker(1).pending_request_count()
+                > before
+        );
         client.close();
         node.runtime().sleep(Duration::from_millis(100)).await;
-        assert_eq!(node.broker(0).pending() + node.broker(1).pending(), before);
+        assert_eq!(
+            node.broker(0).pending_request_count() + node.broker(1).pending_request_count(),
+            before
+        );
     });
 }
 
 #[test]
 fn a_drain_answers_what_was_sent_and_closes() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut waiting = node.client(0).await;
         let mut writing = node.client(0).await;
         waiting.send(4, &long_poll("t")).await;
@@ -368,10 +382,10 @@ fn a_drain_answers_what_was_sent_and_closes() {
         let request = produce_request("t", TopicId::ZERO, 1, &batch(&["one"]));
         writing.send(9, &request).await;
         node.runtime().sleep(Duration::from_millis(1)).await;
-        node.door(0).drain().await;
-        assert_eq!(node.door(0).counters().connections_open, 0);
-        assert!(waiting.frame().await.is_none());
+        node.kafka_listener(0).drain().await;
+        assert_eq!(node.kafka_listener(0).counters().connections_open, 0);
+        assert!(waiting.read_frame().await.is_none());
         assert_eq!(correlation(&mut writing).await, 1);
-        assert!(writing.frame().await.is_none());
+        assert!(writing.read_frame().await.is_none());
     });
 }

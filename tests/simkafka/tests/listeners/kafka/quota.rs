@@ -1,4 +1,5 @@
-//! The rates that clients of Kafka's protocol reach under quotas. These clients never pause by themselves.
+//! The rates that clients of Kafka's protocol reach under quotas. These clients never pause by
+//! themselves.
 
 use corelog_base::TopicId;
 use corelog_cluster::QuotaKind;
@@ -6,21 +7,26 @@ use corelog_rt::timeout;
 use corelog_wire::kafka::*;
 use futures_lite::future::zip;
 
-use crate::fixtures::node::{Client, Node, check, check_with, produce_request, values};
-use crate::fixtures::quotas::{RATE, SECOND, check_rate, fill, large_batch, measure, set_quota};
+use crate::fixtures::node::{Client, TestNode, check, check_with, produce_request, values};
+use crate::fixtures::quotas::{
+    RATE, SECOND, check_rate, fill_partition, large_batch, measure, set_quota,
+};
 
 /// The throttle time of the response.
 async fn produce(client: &mut Client, batch: &[u8]) -> i32 {
     let body = client
-        .ask(9, &produce_request("t", TopicId::ZERO, 0, batch))
+        .call(9, &produce_request("t", TopicId::ZERO, 0, batch))
         .await;
-    assert_eq!(crate::fixtures::node::produced(&body).0, ErrorCode::NONE);
+    assert_eq!(
+        crate::fixtures::node::decode_produce_result(&body).0,
+        ErrorCode::NONE
+    );
     ProduceResponse::decode(9, &body).unwrap().throttle_time_ms
 }
 
 /// The codes of topics with so many partitions each, and the throttle time.
 async fn create(
-    node: &Node,
+    node: &TestNode,
     version: i16,
     topics: &[(&str, i32)],
     validate_only: bool,
@@ -36,7 +42,7 @@ async fn create(
         timeout_ms: 5000,
         validate_only,
     };
-    let body = node.client(1).await.ask(version, &request).await;
+    let body = node.client(1).await.call(version, &request).await;
     let response = CreateTopicsResponse::decode(version, &body).unwrap();
     let codes = response.topics.iter().map(|topic| topic.error_code.0);
     (codes.collect(), response.throttle_time_ms)
@@ -45,7 +51,7 @@ async fn create(
 #[test]
 fn producers_on_two_cores_share_one_quota() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         set_quota(&node, None, QuotaKind::Produce, Some(RATE)).await;
         let run = async |core| {
             let mut client = node.client(core).await;
@@ -69,7 +75,7 @@ fn producers_on_two_cores_share_one_quota() {
 #[test]
 fn a_producer_without_acknowledgements_is_slowed_and_loses_nothing() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(RATE)).await;
         let mut client = node.client(0).await;
         let batch = large_batch();
@@ -91,8 +97,8 @@ fn a_producer_without_acknowledgements_is_slowed_and_loses_nothing() {
 #[test]
 fn a_consumer_reaches_its_rate_in_small_responses() {
     check(|node| async move {
-        node.topic("t", &[]).await;
-        fill(&node).await;
+        node.create_topic("t", &[]).await;
+        fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
         let mut client = node.client(1).await;
         let mut offset = 0;
@@ -111,10 +117,10 @@ fn a_consumer_reaches_its_rate_in_small_responses() {
 #[test]
 fn a_share_consumer_reaches_its_rate() {
     check(|node| async move {
-        let topic_id = node.topic("t", &[]).await;
+        let topic_id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let mut epochs = super::shares::begin(&mut client, topic_id).await..;
-        fill(&node).await;
+        fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
         let mut told = 0;
         let step = async || {
@@ -126,7 +132,7 @@ fn a_share_consumer_reaches_its_rate() {
                 max_records: 100,
                 ..Default::default()
             };
-            let body = client.ask(2, &request).await;
+            let body = client.call(2, &request).await;
             told = ShareFetchResponse::decode(2, &body)
                 .unwrap()
                 .throttle_time_ms;
@@ -140,12 +146,13 @@ fn a_share_consumer_reaches_its_rate() {
 #[test]
 fn request_time_limits_every_api() {
     check(|node| async move {
-        // No time passes in a simulated handler, so each request costs its overhead: 0.001 % of a second.
+        // No time passes in a simulated handler, so each request costs its overhead: 0.001 % of a
+        // second.
         set_quota(&node, None, QuotaKind::Request, Some(0.02)).await;
         let mut client = node.client(0).await;
         let mut told = 0;
         let step = async || {
-            let body = client.ask(3, &ApiVersionsRequest::default()).await;
+            let body = client.call(3, &ApiVersionsRequest::default()).await;
             told = ApiVersionsResponse::decode(3, &body)
                 .unwrap()
                 .throttle_time_ms;
@@ -156,7 +163,7 @@ fn request_time_limits_every_api() {
         // However small the quota is, a pause for request time ends after a second.
         set_quota(&node, None, QuotaKind::Request, Some(1e-300)).await;
         for _ in 0..3 {
-            let body = client.ask(3, &ApiVersionsRequest::default()).await;
+            let body = client.call(3, &ApiVersionsRequest::default()).await;
             assert_eq!(
                 ApiVersionsResponse::decode(3, &body)
                     .unwrap()
@@ -186,7 +193,7 @@ fn partitions_beyond_the_quota_are_refused_or_waited_for() {
             topic_names: vec!["a"].into(),
             ..Default::default()
         };
-        let body = node.client(0).await.ask(5, &delete).await;
+        let body = node.client(0).await.call(5, &delete).await;
         let deleted = DeleteTopicsResponse::decode(5, &body).unwrap();
         assert_eq!(deleted.responses.first().unwrap().error_code.0, 89);
         let grown = CreatePartitionsTopic {
@@ -198,7 +205,7 @@ fn partitions_beyond_the_quota_are_refused_or_waited_for() {
             topics: vec![grown].into(),
             ..Default::default()
         };
-        let body = node.client(0).await.ask(3, &grow).await;
+        let body = node.client(0).await.call(3, &grow).await;
         let grown = CreatePartitionsResponse::decode(3, &body).unwrap();
         assert_eq!(grown.results.first().unwrap().error_code.0, 89);
 
@@ -212,7 +219,7 @@ fn partitions_beyond_the_quota_are_refused_or_waited_for() {
             ..Default::default()
         };
         for is_created in [false, true] {
-            node.client(0).await.ask(12, &lookup).await;
+            node.client(0).await.call(12, &lookup).await;
             let found = node
                 .broker(0)
                 .image(|image| image.topic_named("auto").is_some());
@@ -226,7 +233,7 @@ fn partitions_beyond_the_quota_are_refused_or_waited_for() {
 #[test]
 fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let rt = node.runtime();
         let batch = large_batch();
         set_quota(&node, Some("another"), QuotaKind::Produce, Some(1.0)).await;
@@ -237,9 +244,9 @@ fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
         let request = produce_request("t", TopicId::ZERO, 0, &batch);
         let mut again = node.client(1).await;
         again.send(9, &request).await;
-        assert!(timeout(rt, 20 * SECOND, again.frame()).await.is_err());
+        assert!(timeout(rt, 20 * SECOND, again.read_frame()).await.is_err());
         client.send(9, &request).await;
-        assert!(timeout(rt, 20 * SECOND, client.frame()).await.is_err());
+        assert!(timeout(rt, 20 * SECOND, client.read_frame()).await.is_err());
         set_quota(&node, Some("test"), QuotaKind::Produce, None).await;
         rt.sleep(2 * SECOND).await;
         // The first two batches and the two that have waited are there.
@@ -250,11 +257,11 @@ fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
 #[test]
 fn a_throttled_connection_does_not_hold_up_a_stop() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         set_quota(&node, None, QuotaKind::Produce, Some(1.0)).await;
         let mut client = node.client(0).await;
         assert!(produce(&mut client, &large_batch()).await > 0);
-        let drained = timeout(node.runtime(), SECOND / 2, node.door(0).drain()).await;
+        let drained = timeout(node.runtime(), SECOND / 2, node.kafka_listener(0).drain()).await;
         assert!(drained.is_ok());
     });
 }
@@ -264,7 +271,7 @@ fn a_producer_that_connects_for_each_batch_is_slowed_and_loses_nothing() {
     check_with(
         "-s broker.connections.max.idle.ms=5000",
         |node| async move {
-            node.topic("t", &[]).await;
+            node.create_topic("t", &[]).await;
             set_quota(&node, None, QuotaKind::Produce, Some(200.0)).await;
             let batch = large_batch();
             let request = ProduceRequest {
@@ -286,15 +293,15 @@ fn a_producer_that_connects_for_each_batch_is_slowed_and_loses_nothing() {
 #[test]
 fn a_new_consumer_is_answered_beside_a_long_debt_and_pipelining_gains_nothing() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let rt = node.runtime();
         let mut old = node.client(0).await;
         produce(&mut old, &large_batch()).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(100.0)).await;
         old.fetch_bytes("t", 0, 1).await;
         old.flood(11, &super::tenants::fetch("t", 1), 10);
-        assert!(old.frame().await.is_some());
-        assert!(timeout(rt, 5 * SECOND, old.frame()).await.is_err());
+        assert!(old.read_frame().await.is_some());
+        assert!(timeout(rt, 5 * SECOND, old.read_frame()).await.is_err());
         let mut new = node.client(1).await;
         let found = timeout(rt, SECOND, new.fetch_bytes("t", 0, 0)).await;
         assert!(found.is_ok_and(|bytes| !bytes.is_empty()));
@@ -304,7 +311,7 @@ fn a_new_consumer_is_answered_beside_a_long_debt_and_pipelining_gains_nothing() 
 #[test]
 fn a_paused_request_that_wants_an_answer_ends_with_its_client() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         set_quota(&node, None, QuotaKind::Produce, Some(200.0)).await;
         produce(&mut node.client(0).await, &large_batch()).await;
         // The larger one is read only after its pause.

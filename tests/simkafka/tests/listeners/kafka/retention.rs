@@ -7,7 +7,7 @@ use corelog_base::TimestampMs;
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::ErrorCode;
 
-use crate::fixtures::node::{Node, batch, check, check_with};
+use crate::fixtures::node::{TestNode, batch, check, check_with};
 
 const NONE: ErrorCode = ErrorCode::NONE;
 
@@ -15,7 +15,7 @@ const OFTEN: &str =
     "-s broker.log.retention.check.interval.ms=10000 -s broker.log.cleaner.backoff.ms=1000";
 
 /// Where a partition begins after so many seconds.
-async fn start_after(node: &Node, seconds: u64) -> i64 {
+async fn start_after(node: &TestNode, seconds: u64) -> i64 {
     node.runtime().sleep(Duration::from_secs(seconds)).await;
     let (code, start) = node.client(0).await.trim("t", 0, 0).await;
     assert_eq!(code, NONE);
@@ -31,7 +31,7 @@ fn one(time: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> BytesMut {
 #[test]
 fn what_was_written_within_five_minutes_is_not_deleted_by_age() {
     check(|node| async move {
-        node.topic("t", &[("retention.ms", "1000")]).await;
+        node.create_topic("t", &[("retention.ms", "1000")]).await;
         start_after(&node, 200).await;
         let written = node.client(0).await.produce("t", 0, &batch(&["old"])).await;
         assert_eq!(written, (NONE, 0));
@@ -44,7 +44,7 @@ fn what_was_written_within_five_minutes_is_not_deleted_by_age() {
 #[test]
 fn a_log_is_emptied_by_age_again_and_again() {
     check_with(OFTEN, |node| async move {
-        node.topic("t", &[("retention.ms", "3000")]).await;
+        node.create_topic("t", &[("retention.ms", "3000")]).await;
         for (time, offset) in [1_700_000_000_000, 5, -1, -1, 5].into_iter().zip(0..) {
             let record = one(time, None, Some(b"x"));
             let written = node.client(0).await.produce("t", 0, &record).await;
@@ -64,7 +64,7 @@ fn a_quiet_compacted_topic_loses_the_values_of_deleted_keys() {
             ("max.compaction.lag.ms", "60000"),
             ("min.cleanable.dirty.ratio", "0.9"),
         ];
-        node.topic("t", &settings).await;
+        node.create_topic("t", &settings).await;
         let mut client = node.client(0).await;
         for value in [Some(&b"secret"[..]), None] {
             let record = one(1_700_000_000_000, Some(b"ann"), value);
@@ -81,7 +81,8 @@ fn a_quiet_compacted_topic_loses_the_values_of_deleted_keys() {
 #[test]
 fn a_partition_that_keeps_little_is_trimmed_before_a_segment_is_full() {
     check_with(OFTEN, |node| async move {
-        node.topic("t", &[("retention.bytes", "1048576")]).await;
+        node.create_topic("t", &[("retention.bytes", "1048576")])
+            .await;
         let mut client = node.client(0).await;
         let large = batch(&["x".repeat(200_000).as_str()]);
         for _ in 0..20 {

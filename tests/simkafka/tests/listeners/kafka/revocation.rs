@@ -1,12 +1,12 @@
 //! A client that was revoked asks a node that has not heard of it.
 
-use corelog_auth::Hash;
-use corelog_base::Role;
+use corelog_auth::ScramHash;
+use corelog_base::MirrorRole;
 use corelog_cluster::{
-    Acl, AclOperation, CLUSTER_RESOURCE, LEVEL, PatternType, Permission, PolicyRequest,
+    Acl, AclOperation, CLUSTER_RESOURCE, FEATURE_LEVEL_MAX, PatternType, Permission, PolicyRequest,
     ResourceType, ScramMechanism, UserChange,
 };
-use corelog_front::login::stored_credentials;
+use corelog_front::login::derive_stored_credentials;
 use corelog_node::planted;
 use corelog_wire::kafka::{ApiKey, ResponseHeader};
 
@@ -14,7 +14,7 @@ use super::alter_mirror;
 use super::login::login;
 use super::rights_cases::{Case, Topics, all, of, one};
 use crate::fixtures::logins::{SECOND, scram};
-use crate::fixtures::trio::{self, Trio};
+use crate::fixtures::trio::{self, ThreeNodeCluster};
 
 const LOGINS: &str = "--protocol SASL_PLAINTEXT";
 
@@ -44,7 +44,10 @@ fn everything() -> Vec<Acl> {
 /// None deletes the user.
 fn password(password: Option<&str>) -> PolicyRequest {
     let (set, delete) = match password {
-        Some(password) => (stored_credentials(&password.into(), b"salt"), Vec::new()),
+        Some(password) => (
+            derive_stored_credentials(&password.into(), b"salt"),
+            Vec::new(),
+        ),
         None => (Vec::new(), ScramMechanism::ALL.into()),
     };
     PolicyRequest::AlterUsers(vec![UserChange {
@@ -54,9 +57,9 @@ fn password(password: Option<&str>) -> PolicyRequest {
     }])
 }
 
-async fn change(trio: &Trio, node: i32, request: PolicyRequest) {
+async fn change(trio: &ThreeNodeCluster, node: i32, request: PolicyRequest) {
     let outcomes = trio
-        .on(node, async |broker| {
+        .run_on(node, async |broker| {
             broker.change_policy(request, 10 * SECOND).await
         })
         .await;
@@ -64,13 +67,15 @@ async fn change(trio: &Trio, node: i32, request: PolicyRequest) {
 }
 
 /// Makes `ops` an administrator, cuts the node off, and revokes. Gives the controller.
-async fn revoke_behind(trio: &Trio, late: i32, revocation: PolicyRequest) -> i32 {
+async fn revoke_behind(trio: &ThreeNodeCluster, late: i32, revocation: PolicyRequest) -> i32 {
     change(trio, late, password(Some("secret"))).await;
     change(trio, late, PolicyRequest::CreateAcls(everything())).await;
     trio.cut_off(late);
     trio.rt.sleep(15 * SECOND).await;
     let controller = trio
-        .on((late + 1) % 3, async |broker| broker.quorum().await)
+        .run_on((late + 1) % 3, async |broker| {
+            broker.describe_quorum().await
+        })
         .await
         .unwrap()
         .leader
@@ -79,8 +84,9 @@ async fn revoke_behind(trio: &Trio, late: i32, revocation: PolicyRequest) -> i32
     controller
 }
 
-/// Sends each request while the node is cut off, and ends the cut. A connection that is closed gives no answer.
-async fn ask_late(trio: &Trio, late: i32, cases: &[Case]) -> Vec<String> {
+/// Sends each request while the node is cut off, and ends the cut. A connection that is closed
+/// gives no answer.
+async fn ask_late(trio: &ThreeNodeCluster, late: i32, cases: &[Case]) -> Vec<String> {
     let version = |case: &Case| match case.key {
         ApiKey::CreateTopics | ApiKey::DeleteTopics => 6,
         ApiKey::CreateAcls => 1,
@@ -89,7 +95,7 @@ async fn ask_late(trio: &Trio, late: i32, cases: &[Case]) -> Vec<String> {
     let mut clients = Vec::new();
     for case in cases {
         let mut client = trio.client(late).await;
-        login(&mut client, &scram(Hash::Sha512, "ops", "secret"))
+        login(&mut client, &scram(ScramHash::Sha512, "ops", "secret"))
             .await
             .unwrap();
         client.send_raw((case.encode)(version(case))).await;
@@ -99,7 +105,7 @@ async fn ask_late(trio: &Trio, late: i32, cases: &[Case]) -> Vec<String> {
     trio.heal();
     let mut answers = Vec::new();
     for (case, mut client) in cases.iter().zip(clients) {
-        if let Some(frame) = client.frame().await {
+        if let Some(frame) = client.read_frame().await {
             let (_, body) = ResponseHeader::decode(case.key, version(case), &frame).unwrap();
             answers.push((case.show)(version(case), body));
         }
@@ -127,21 +133,21 @@ fn changes(topics: Topics, level: u16) -> Vec<Case> {
         Case::of(of! { AlterPartitionReassignmentsRequest timeout_ms: 30_000,
             topics: one! { ReassignableTopic name: topics.name, corelog_copies: 1 } }),
     ]);
-    if level == LEVEL {
+    if level == FEATURE_LEVEL_MAX {
         cases.push(alter_mirror::creation("mirror"));
-        cases.push(alter_mirror::change(topics.id, 0, Role::Fenced));
+        cases.push(alter_mirror::change(topics.id, 0, MirrorRole::Fenced));
     }
     cases
 }
 
 fn check_nothing_changes(revocation: PolicyRequest) {
-    for level in [LEVEL, 5] {
+    for level in [FEATURE_LEVEL_MAX, 5] {
         let revocation = revocation.clone();
-        planted::register_level(level);
+        planted::cap_feature_level(level);
         trio::check_with([LOGINS; 3], async move |trio| {
             let name = "orders";
-            let doomed = trio.topic("doomed", &[0, 1, 2]).await;
-            let id = trio.topic(name, &[0, 1, 2]).await;
+            let doomed = trio.create_topic("doomed", &[0, 1, 2]).await;
+            let id = trio.create_topic(name, &[0, 1, 2]).await;
             let cases = changes(Topics { name, id, doomed }, level);
             let stays_connected = matches!(revocation, PolicyRequest::DeleteAcls(_));
             let controller = revoke_behind(&trio, 2, revocation).await;
@@ -166,7 +172,7 @@ fn check_nothing_changes(revocation: PolicyRequest) {
             assert!(!stays_connected || answers.len() == cases.len());
         });
     }
-    planted::register_level(LEVEL);
+    planted::cap_feature_level(FEATURE_LEVEL_MAX);
 }
 
 #[test]
@@ -206,7 +212,7 @@ fn only_the_forbidden_part_is_refused_and_audited() {
                 .image(|image| image.topic_named(name).is_some())
         };
         assert!(exists("ours") && !exists("theirs"), "{answers:?}");
-        let mut lines = audit.lines();
+        let mut lines = audit.take_lines();
         lines.retain(|line| line["rule"] == "controller" && line["verdict"] == "refused");
         assert!(
             matches!(&lines[..], [line] if line["resource"] == "theirs"),

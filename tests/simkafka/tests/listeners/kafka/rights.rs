@@ -1,4 +1,5 @@
-//! Every API of the table in every version: without each operation that it needs, and with exactly those.
+//! Every API of the table in every version: without each operation that it needs, and with exactly
+//! those.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use corelog_cluster::{AclOperation, ResourceType};
 use corelog_wire::kafka::{ApiKey, ErrorCode, InitProducerIdResponse, ResponseHeader};
 
 use super::rights_cases::{Case, Topics, all, of, one};
-use crate::fixtures::guarded::{Guarded, Right, check_guarded};
+use crate::fixtures::guarded::{AclNode, ResourceAccess, check_with_acls};
 use crate::fixtures::kafka::Client;
 use crate::fixtures::node::batch;
 
@@ -17,14 +18,14 @@ const REFUSED: &str = "_AUTHORIZATION_FAILED";
 /// The response as text.
 pub(super) async fn show(client: &mut Client, case: &Case, version: i16) -> String {
     client.send_raw((case.encode)(version)).await;
-    let frame = client.frame().await.expect("a response, not a close");
+    let frame = client.read_frame().await.expect("a response, not a close");
     let (_, body) = ResponseHeader::decode(case.key, version, &frame).unwrap();
     (case.show)(version, body)
 }
 
 /// As [`show`], once the request's coordinator is there.
 pub(super) async fn settled(
-    node: &Guarded,
+    node: &AclNode,
     client: &mut Client,
     case: &Case,
     version: i16,
@@ -39,11 +40,11 @@ pub(super) async fn settled(
 }
 
 /// On a connection of its own.
-async fn ask(node: &Guarded, case: &Case, version: i16) -> String {
+async fn ask(node: &AclNode, case: &Case, version: i16) -> String {
     let mut client = node.client(version.unsigned_abs() % 2).await;
     if case.key == ApiKey::ShareAcknowledge {
         let opens = of! { ShareFetchRequest group_id: Some("sharing"), member_id: Some("m") };
-        client.ask(version, &opens).await;
+        client.call(version, &opens).await;
     }
     let told = show(&mut client, case, version).await;
     client.close();
@@ -57,28 +58,28 @@ fn versions(case: &Case) -> Vec<i16> {
 }
 
 /// Topics with a record, the transaction `open`, and all coordinators.
-async fn create(node: &Guarded) -> Topics {
+async fn create(node: &AclNode) -> Topics {
     let topics = Topics {
         name: "secret",
-        id: node.topic("secret", &[]).await,
-        doomed: node.topic("doomed", &[]).await,
+        id: node.create_topic("secret", &[]).await,
+        doomed: node.create_topic("doomed", &[]).await,
     };
     let mut client = node.client(0).await;
     client.produce("secret", 0, &batch(&["v"])).await;
     let init = of! { InitProducerIdRequest transactional_id: Some("open"), transaction_timeout_ms: 900_000 };
     settled(node, &mut client, &Case::of(init.clone()), 1).await;
-    let body = client.ask(1, &init).await;
+    let body = client.call(1, &init).await;
     let given = InitProducerIdResponse::decode(1, &body).unwrap();
     let add = of! { AddPartitionsToTxnRequest v3_and_below_transactional_id: "open",
         v3_and_below_producer_id: given.producer_id, v3_and_below_producer_epoch: given.producer_epoch,
         v3_and_below_topics: one! { AddPartitionsToTxnTopic name: "secret", partitions: vec![3].into() }
     };
-    client.ask(1, &add).await;
+    client.call(1, &add).await;
     topics
 }
 
 /// Groups of each kind, with members or offsets. An earlier case may have deleted them.
-async fn restore_groups(node: &Guarded, cases: &[Case]) {
+async fn restore_groups(node: &AclNode, cases: &[Case]) {
     node.allow_all_but(&[]).await;
     let mut client = node.client(0).await;
     for key in [
@@ -96,7 +97,7 @@ async fn restore_groups(node: &Guarded, cases: &[Case]) {
     node.runtime().sleep(Duration::from_secs(7)).await;
 }
 
-fn code(case: &Case, (_, resource_type, _): Right) -> ErrorCode {
+fn code(case: &Case, (_, resource_type, _): ResourceAccess) -> ErrorCode {
     match resource_type {
         // Fetch has no other.
         _ if case.key == ApiKey::Fetch => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -107,14 +108,14 @@ fn code(case: &Case, (_, resource_type, _): Right) -> ErrorCode {
     }
 }
 
-/// The ACLs lack the operation at `missing`, and allow the earlier ones. `absent` is the same case for a topic that
-/// doesn't exist.
-async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), missing: usize) {
+/// The ACLs lack the operation at `missing`, and allow the earlier ones. `absent` is the same case
+/// for a topic that doesn't exist.
+async fn check_refused(node: &AclNode, topics: Topics, cases: (&Case, &Case), missing: usize) {
     let (case, absent) = cases;
     let right = case.needs[missing];
-    let before = node.state().await;
+    let before = node.dump_state().await;
     for version in versions(case) {
-        node.audit();
+        node.take_audit_lines();
         let told = ask(node, case, version).await;
         let what = format!("{} v{version} without {right:?}: {told}", case.key);
         if let Some(hidden) = case.hides.filter(|_| missing + 1 == case.needs.len()) {
@@ -141,7 +142,10 @@ async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), mi
                 && line["resource"] == name
         };
         assert_eq!(
-            node.audit().iter().filter(|line| is_line(line)).count(),
+            node.take_audit_lines()
+                .iter()
+                .filter(|line| is_line(line))
+                .count(),
             1,
             "{what}"
         );
@@ -152,7 +156,7 @@ async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), mi
             "{what}"
         );
     }
-    let after = node.state().await;
+    let after = node.dump_state().await;
     assert_eq!(before.0, after.0, "{} without {right:?}", case.key);
     // With the operations before it, the request may have made its group.
     assert!(
@@ -162,7 +166,7 @@ async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), mi
     );
 }
 
-async fn check_allowed(node: &Guarded, case: &Case, rights: &[Right]) {
+async fn check_allowed(node: &AclNode, case: &Case, rights: &[ResourceAccess]) {
     node.allow_only(rights).await;
     for version in versions(case) {
         let told = ask(node, case, version).await;
@@ -179,7 +183,7 @@ async fn check_allowed(node: &Guarded, case: &Case, rights: &[Right]) {
 
 #[test]
 fn every_api_needs_exactly_what_kafka_does() {
-    check_guarded(|node| async move {
+    check_with_acls(|node| async move {
         let topics = create(&node).await;
         let cases = all(topics);
         let absent = all(Topics {
@@ -229,7 +233,7 @@ fn every_row_of_the_table_has_cases_that_ask_for_all_of_it() {
             .collect();
         let listed = ResourceType::ALL
             .iter()
-            .filter_map(|kind| api.needs.on(*kind, ""));
+            .filter_map(|kind| api.needs.action_for(*kind, ""));
         let listed: BTreeSet<_> = listed
             .map(|want| (want.resource_type, want.operation))
             .collect();
@@ -237,6 +241,6 @@ fn every_row_of_the_table_has_cases_that_ask_for_all_of_it() {
         let mut instead = own().filter_map(|case| case.instead);
         let instead = instead.find(|(_, kind, _)| *kind == ResourceType::Cluster);
         let instead: Option<AclOperation> = instead.map(|(operation, ..)| operation);
-        assert_eq!(api.needs.instead, instead, "{}", api.key);
+        assert_eq!(api.needs.cluster_alternative, instead, "{}", api.key);
     }
 }

@@ -1,6 +1,8 @@
-//! A request of each API, and the operations that Kafka needs for it, in the order in which it checks them.
+//! A request of each API, and the operations that Kafka needs for it, in the order in which it
+//! checks them.
 //!
-//! This list is written by Kafka's rules, and not from `api.rs`. `rights.rs` holds the two against each other.
+//! This list is written by Kafka's rules, and not from `api.rs`. `rights.rs` holds the two against
+//! each other.
 
 use std::fmt::Debug;
 
@@ -9,15 +11,17 @@ use corelog_base::TopicId;
 use corelog_cluster::AclOperation::*;
 use corelog_wire::kafka::{self as wire, ApiKey, Encoder, Message, Request};
 
-use crate::fixtures::guarded::{Right, cluster, group, topic, transaction, transactional_batch};
+use crate::fixtures::guarded::{
+    ResourceAccess, cluster, group, topic, transaction, transactional_batch,
+};
 use crate::fixtures::node::batch;
 
 pub(super) struct Case {
     pub(super) key: ApiKey,
     pub(super) is_for: fn(i16) -> bool,
-    pub(super) needs: Vec<Right>,
+    pub(super) needs: Vec<ResourceAccess>,
     /// This is enough by itself.
-    pub(super) instead: Option<Right>,
+    pub(super) instead: Option<ResourceAccess>,
     /// Without the last operation there is no error, but the response lacks this name.
     pub(super) hides: Option<&'static str>,
     pub(super) encode: Box<dyn Fn(i16) -> Vec<Bytes>>,

@@ -1,4 +1,5 @@
-//! What ACLs do beyond one request's refusal: to waiting requests, to topics that a request causes, and in the audit log.
+//! What ACLs do beyond one request's refusal: to waiting requests, to topics that a request causes,
+//! and in the audit log.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use serde_json::json;
 use super::rights::{settled, show};
 use super::rights_cases::{Case, of, one};
 use crate::fixtures::guarded::{
-    Guarded, check_guarded, cluster, group, topic, transaction, transactional_batch,
+    AclNode, check_with_acls, cluster, group, topic, transaction, transactional_batch,
 };
 use crate::fixtures::kafka::{Client, produce_request};
 use crate::fixtures::node::batch;
@@ -19,14 +20,14 @@ use crate::fixtures::node::batch;
 const SECOND: Duration = Duration::from_secs(1);
 const FORBIDDEN: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
 
-fn exists(node: &Guarded, name: &str) -> bool {
+fn exists(node: &AclNode, name: &str) -> bool {
     node.broker(0)
         .image(|image| image.topic_named(name).is_some())
 }
 
 /// Of the next response to a Fetch: its session, and each partition's code and bytes.
 async fn fetched(client: &mut Client) -> (i32, Vec<(ErrorCode, usize)>) {
-    let body = client.answer::<FetchRequest<'_>>(12).await;
+    let body = client.read_response::<FetchRequest<'_>>(12).await;
     let response = FetchResponse::decode(12, &body).unwrap();
     let rows = response.responses.iter().map(|topic| {
         let row = topic.partitions.first().unwrap();
@@ -37,8 +38,8 @@ async fn fetched(client: &mut Client) -> (i32, Vec<(ErrorCode, usize)>) {
 
 #[test]
 fn a_waiting_fetch_and_its_session_end_with_their_acl() {
-    check_guarded(|node| async move {
-        node.topic("t", &[]).await;
+    check_with_acls(|node| async move {
+        node.create_topic("t", &[]).await;
         let mut reader = node.client(1).await;
         let mut writer = node.client(0).await;
         let opens = of! { FetchRequest session_epoch: 0,
@@ -73,8 +74,8 @@ fn a_waiting_fetch_and_its_session_end_with_their_acl() {
 
 #[test]
 fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
-    check_guarded(|node| async move {
-        let id = node.topic("t", &[]).await;
+    check_with_acls(|node| async move {
+        let id = node.create_topic("t", &[]).await;
         let mut first = node.client(0).await;
         let mut second = node.client(0).await;
         let start = of! { AlterShareGroupOffsetsRequest group_id: "g", topics: one! { AlterShareGroupOffsetsRequestTopic
@@ -133,8 +134,11 @@ fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
 
 #[test]
 fn a_pattern_matches_what_its_member_may_describe_now() {
-    check_guarded(|node| async move {
-        let ids = [node.topic("a", &[]).await, node.topic("b", &[]).await];
+    check_with_acls(|node| async move {
+        let ids = [
+            node.create_topic("a", &[]).await,
+            node.create_topic("b", &[]).await,
+        ];
         let mut client = node.client(0).await;
         let joins = Case::of(
             of! { ConsumerGroupHeartbeatRequest group_id: "g", member_id: "m", rebalance_timeout_ms: 1000,
@@ -161,8 +165,8 @@ fn a_pattern_matches_what_its_member_may_describe_now() {
 
 #[test]
 fn topics_that_a_request_creates_on_the_way_need_create() {
-    check_guarded(|node| async move {
-        node.topic("t", &[]).await;
+    check_with_acls(|node| async move {
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let metadata = Case::of(
             of! { MetadataRequest topics: Some(one! { MetadataRequestTopic name: Some("new") }) },
@@ -197,8 +201,8 @@ fn topics_that_a_request_creates_on_the_way_need_create() {
 
 #[test]
 fn a_dead_letter_topic_needs_write_and_a_new_one_create() {
-    check_guarded(|node| async move {
-        node.topic("dlq.t", &[("errors.deadletterqueue.group.enable", "true")])
+    check_with_acls(|node| async move {
+        node.create_topic("dlq.t", &[("errors.deadletterqueue.group.enable", "true")])
             .await;
         let mut client = node.client(0).await;
         let set = |name| {
@@ -233,9 +237,9 @@ fn a_dead_letter_topic_needs_write_and_a_new_one_create() {
 
 #[test]
 fn a_forbidden_topic_fails_alone_but_in_a_transaction() {
-    check_guarded(|node| async move {
-        node.topic("a", &[]).await;
-        node.topic("b", &[]).await;
+    check_with_acls(|node| async move {
+        node.create_topic("a", &[]).await;
+        node.create_topic("b", &[]).await;
         node.allow_only(&[topic(Write, "a"), transaction(Write, "*")])
             .await;
         let mut client = node.client(0).await;
@@ -243,7 +247,7 @@ fn a_forbidden_topic_fails_alone_but_in_a_transaction() {
         let mut both = request("b", &batch(&["v"]));
         let second = request("a", &batch(&["v"])).topic_data;
         both.topic_data = both.topic_data.iter().chain(&second).collect();
-        let body = client.ask(9, &both).await;
+        let body = client.call(9, &both).await;
         let topics = wire::ProduceResponse::decode(9, &body).unwrap().responses;
         let codes = topics
             .iter()
@@ -264,14 +268,14 @@ fn a_forbidden_topic_fails_alone_but_in_a_transaction() {
         assert_eq!(code, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
         both.acks = 0;
         client.send(9, &both).await;
-        assert_eq!(client.frame().await, None);
+        assert_eq!(client.read_frame().await, None);
     });
 }
 
 #[test]
 fn a_client_is_told_what_it_may_do() {
-    check_guarded(|node| async move {
-        node.topic("t", &[]).await;
+    check_with_acls(|node| async move {
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let metadata = of! { MetadataRequest topics: Some(one! { MetadataRequestTopic name: Some("t") }),
             include_cluster_authorized_operations: true, include_topic_authorized_operations: true
@@ -283,8 +287,8 @@ fn a_client_is_told_what_it_may_do() {
             (&some, [1 << 4 | 1 << 8, 1 << 3 | 1 << 8, 1 << 7 | 1 << 8]),
         ] {
             node.allow_only(allowed).await;
-            let one = client.ask(10, &metadata).await;
-            let other = client.ask(5, &groups).await;
+            let one = client.call(10, &metadata).await;
+            let other = client.call(5, &groups).await;
             let one = wire::MetadataResponse::decode(10, &one).unwrap();
             let other = wire::DescribeGroupsResponse::decode(5, &other).unwrap();
             let found = [
@@ -296,7 +300,7 @@ fn a_client_is_told_what_it_may_do() {
         }
         node.allow_only(&[cluster(Create)]).await;
         let create = of! { CreateTopicsRequest topics: one! { CreatableTopic name: "new", num_partitions: 1, replication_factor: 1 } };
-        let body = client.ask(7, &create).await;
+        let body = client.call(7, &create).await;
         let created = wire::CreateTopicsResponse::decode(7, &body)
             .unwrap()
             .topics
@@ -312,15 +316,15 @@ fn a_client_is_told_what_it_may_do() {
 
 #[test]
 fn reads_and_writes_are_audited_once_and_refusals_each_time() {
-    check_guarded(|node| async move {
-        node.topic("t", &[]).await;
+    check_with_acls(|node| async move {
+        node.create_topic("t", &[]).await;
         node.allow_all_but(&[topic(Write, "u")]).await;
         let mut client = node.client(0).await;
-        node.audit();
+        node.take_audit_lines();
         for name in ["t", "u", "t", "u"] {
             client.produce(name, 0, &batch(&["v"])).await;
         }
-        let mut lines = node.audit();
+        let mut lines = node.take_audit_lines();
         for line in &mut lines {
             let line = line.as_object_mut().unwrap();
             assert!(
@@ -353,14 +357,18 @@ fn reads_and_writes_are_audited_once_and_refusals_each_time() {
         );
         assert_eq!(lines, [allowed, refused.clone(), refused]);
         node.client(0).await.produce("t", 0, &batch(&["v"])).await;
-        assert_eq!(node.audit().len(), 1, "another connection has its own line");
+        assert_eq!(
+            node.take_audit_lines().len(),
+            1,
+            "another connection has its own line"
+        );
     });
 }
 
 #[test]
 fn each_change_has_a_line_without_secrets() {
-    check_guarded(|node| async move {
-        let id = node.topic("t", &[("retention.ms", "5000")]).await;
+    check_with_acls(|node| async move {
+        let id = node.create_topic("t", &[("retention.ms", "5000")]).await;
         let mut client = node.client(0).await;
         let grow = |validate_only, count| {
             of! { CreatePartitionsRequest validate_only: validate_only,
@@ -368,21 +376,21 @@ fn each_change_has_a_line_without_secrets() {
             }
         };
         for request in [grow(true, 9), grow(false, 2), grow(false, 6)] {
-            client.ask(3, &request).await;
+            client.call(3, &request).await;
         }
         let user = of! { AlterUserScramCredentialsRequest upsertions: one! { ScramCredentialUpsertion name: "u", mechanism: 1,
             iterations: 4096, salt: &[1; 16], salted_password: &[2; 32] }
         };
-        client.ask(0, &user).await;
+        client.call(0, &user).await;
         let quota = of! { AlterClientQuotasRequest entries: one! { AlterClientQuotasEntry
             entity: one! { ClientQuotaEntity entity_type: "user", entity_name: Some("u") },
             ops: one! { ClientQuotaOp key: "producer_byte_rate", value: 1e6 } }
         };
-        client.ask(1, &quota).await;
+        client.call(1, &quota).await;
         let acl = of! { CreateAclsRequest creations: one! { AclCreation resource_type: 2, resource_name: "t",
             principal: "User:u", host: "*", operation: 3, permission_type: 3 }
         };
-        client.ask(3, &acl).await;
+        client.call(3, &acl).await;
         // This client doesn't wait for the answer.
         node.slow_disk(10_000);
         client
@@ -395,7 +403,7 @@ fn each_change_has_a_line_without_secrets() {
         client.close();
         node.runtime().sleep(SECOND).await;
         let lines = node
-            .audit()
+            .take_audit_lines()
             .into_iter()
             .filter(|line| line["event"] == "change");
         let text = |line: &serde_json::Value, key| line[key].as_str().unwrap().to_owned();

@@ -22,7 +22,7 @@ async fn heartbeat(client: &mut Client, epoch: i32) -> ErrorCode {
         subscribed_topic_names: Some(vec!["t"].into()),
         ..Default::default()
     };
-    let body = client.ask(1, &request).await;
+    let body = client.call(1, &request).await;
     let told = ShareGroupHeartbeatResponse::decode(1, &body).unwrap();
     told.error_code
 }
@@ -50,7 +50,7 @@ pub(super) async fn fetch(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let body = client.ask(2, &request).await;
+    let body = client.call(2, &request).await;
     let response = ShareFetchResponse::decode(2, &body).unwrap();
     if !response.error_code.is_none() {
         return Err(response.error_code);
@@ -91,7 +91,7 @@ pub(super) async fn acknowledge(
         topics: vec![topic].into(),
         ..Default::default()
     };
-    let body = client.ask(2, &request).await;
+    let body = client.call(2, &request).await;
     let response = ShareAcknowledgeResponse::decode(2, &body).unwrap();
     match response.responses.first() {
         Some(topic) => topic.partitions.first().unwrap().error_code,
@@ -122,7 +122,7 @@ pub(super) async fn place(client: &mut Client) -> (i64, i64) {
     let request = DescribeShareGroupOffsetsRequest {
         groups: vec![asked].into(),
     };
-    let body = client.ask(1, &request).await;
+    let body = client.call(1, &request).await;
     let response = DescribeShareGroupOffsetsResponse::decode(1, &body).unwrap();
     let group = response.groups.first().unwrap();
     assert_eq!(group.error_code, ErrorCode::NONE);
@@ -133,7 +133,7 @@ pub(super) async fn place(client: &mut Client) -> (i64, i64) {
 #[test]
 fn samples_show_what_a_share_group_got_and_is_done_with() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let records = batch(&["a", "b", "c", "d"]);
         let epoch = begin(&mut client, topic).await;
@@ -144,15 +144,18 @@ fn samples_show_what_a_share_group_got_and_is_done_with() {
             let accepted = acknowledge(&mut client, topic, epoch, (offset, offset), vec![1]);
             assert_eq!(accepted.await, ErrorCode::NONE);
         }
-        let delivered = node.broker(0).sample().await.delivered;
+        let delivered = node.broker(0).sample().await.delivered_bytes;
         assert_eq!(delivered.values().sum::<u64>(), records.len() as u64);
         let mut told = Vec::new();
         for core in 0..2 {
             let rows = node.broker(core).sample_groups().await.pages.concat();
-            told.extend(
-                rows.iter()
-                    .map(|row| (row.group.to_string(), row.offset.unwrap().0, row.done)),
-            );
+            told.extend(rows.iter().map(|row| {
+                (
+                    row.group.to_string(),
+                    row.offset.unwrap().0,
+                    row.completed_count,
+                )
+            }));
         }
         assert_eq!(told, [("g".to_owned(), 1, 1)]);
     });
@@ -162,7 +165,7 @@ fn samples_show_what_a_share_group_got_and_is_done_with() {
 fn records_are_given_taken_and_given_back() {
     check(|node| async move {
         let none = ErrorCode::NONE;
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let epoch = begin(&mut client, topic).await - 1;
         for values in [&["a", "b"][..], &["c"]] {
@@ -195,7 +198,7 @@ fn records_are_given_taken_and_given_back() {
             groups_names: vec!["g"].into(),
         };
         for code in [ErrorCode::NON_EMPTY_GROUP, none] {
-            let body = client.ask(2, &delete).await;
+            let body = client.call(2, &delete).await;
             let deleted = DeleteGroupsResponse::decode(2, &body).unwrap();
             assert_eq!(deleted.results.first().unwrap().error_code, code);
             heartbeat(&mut client, -1).await;
@@ -228,7 +231,7 @@ pub(super) async fn set(
         resources: vec![resource].into(),
         ..Default::default()
     };
-    let body = client.ask(1, &request).await;
+    let body = client.call(1, &request).await;
     let response = IncrementalAlterConfigsResponse::decode(1, &body).unwrap();
     response.responses.first().unwrap().error_code
 }
@@ -237,7 +240,7 @@ pub(super) async fn set(
 fn a_group_begins_where_it_is_told() {
     check(|node| async move {
         let none = ErrorCode::NONE;
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["a", "b"])).await;
         assert_eq!(written.0, none);
@@ -260,7 +263,7 @@ fn a_group_begins_where_it_is_told() {
 fn offsets_may_be_set_before_the_group_is_there() {
     check(|node| async move {
         let none = ErrorCode::NONE;
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["a", "b", "c"])).await;
         assert_eq!(written.0, none);
@@ -277,7 +280,7 @@ fn offsets_may_be_set_before_the_group_is_there() {
             topics: vec![topic].into(),
         };
         loop {
-            let body = client.ask(0, &request).await;
+            let body = client.call(0, &request).await;
             let response = AlterShareGroupOffsetsResponse::decode(0, &body).unwrap();
             if response.error_code != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
                 assert_eq!(response.error_code, none);
@@ -292,7 +295,7 @@ fn offsets_may_be_set_before_the_group_is_there() {
 fn the_end_of_a_connection_gives_back_what_came_by_it() {
     check(|node| async move {
         let none = ErrorCode::NONE;
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let epoch = begin(&mut client, topic).await;
         let mut other = node.client(1).await;
@@ -305,7 +308,8 @@ fn the_end_of_a_connection_gives_back_what_came_by_it() {
         let held = fetch(&mut other, "other", topic, 0).await;
         assert_eq!(held, Ok((none, Vec::new())));
         client.close();
-        // Long before the locks run out. The member may have died of one of these records, so that delivery counts.
+        // Long before the locks run out. The member may have died of one of these records, so that
+        // delivery counts.
         let given = fetch(&mut other, "other", topic, 1).await;
         assert_eq!(given, Ok((none, vec![(0, 3, 2)])));
         let mut client = node.client(0).await;
@@ -317,7 +321,7 @@ fn the_end_of_a_connection_gives_back_what_came_by_it() {
 #[test]
 fn a_fetch_for_no_bytes_or_no_records_acquires_nothing() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let epoch = begin(&mut client, topic).await;
         client.produce("t", 0, &batch(&["a"])).await;
@@ -330,7 +334,7 @@ fn a_fetch_for_no_bytes_or_no_records_acquires_nothing() {
                 max_records,
                 ..Default::default()
             };
-            let body = client.ask(2, &request).await;
+            let body = client.call(2, &request).await;
             let response = ShareFetchResponse::decode(2, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
             assert!(response.responses.is_empty());

@@ -47,7 +47,7 @@ async fn beat(client: &mut Client, epoch: i32) -> (ErrorCode, i32, Option<Vec<i3
         process_id: joins.then_some("p"),
         ..Default::default()
     };
-    let body = client.ask(1, &request).await;
+    let body = client.call(1, &request).await;
     let told = StreamsGroupHeartbeatResponse::decode(1, &body).unwrap();
     let tasks = told.active_tasks.map(|parts| {
         let partitions = parts
@@ -69,14 +69,14 @@ async fn beat(client: &mut Client, epoch: i32) -> (ErrorCode, i32, Option<Vec<i3
 fn an_application_gets_its_topics_and_its_tasks() {
     check(|node| async move {
         let none = ErrorCode::NONE;
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let mut first = beat(&mut client, 0).await;
         while first.0 == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
             first = beat(&mut client, 0).await;
         }
         assert_eq!(first, (none, 1, Some(vec![]), vec![3, 5]));
-        let made = |image: &corelog_cluster::Image| {
+        let made = |image: &corelog_cluster::MetadataImage| {
             let topic = image
                 .topic_named("counts")
                 .expect("the heartbeat has made it");
@@ -94,7 +94,7 @@ fn an_application_gets_its_topics_and_its_tasks() {
             group_ids: vec!["g", "other"].into(),
             ..Default::default()
         };
-        let body = client.ask(1, &describe).await;
+        let body = client.call(1, &describe).await;
         let described = StreamsGroupDescribeResponse::decode(1, &body).unwrap();
         let groups: Vec<_> = described.groups.iter().collect();
         assert_eq!(
@@ -123,7 +123,7 @@ fn tasks_that_would_take_the_memory_are_refused_before_they_are_read() {
             active_tasks: Some(vec![tasks].into()),
             ..Default::default()
         };
-        let body = client.ask(1, &request).await;
+        let body = client.call(1, &request).await;
         let told = StreamsGroupHeartbeatResponse::decode(1, &body).unwrap();
         assert_eq!(told.error_code, ErrorCode::INVALID_REQUEST);
     });
@@ -138,7 +138,7 @@ fn an_application_whose_topics_are_missing_can_be_described() {
             group_ids: vec!["g"].into(),
             ..Default::default()
         };
-        let body = client.ask(1, &describe).await;
+        let body = client.call(1, &describe).await;
         let described = StreamsGroupDescribeResponse::decode(1, &body).unwrap();
         let group = described.groups.first().unwrap();
         assert_eq!(group.group_state, "NotReady");
@@ -152,7 +152,7 @@ fn internal_topics_wait_for_the_mutation_quota() {
     check(|node| async move {
         set_quota(&node, None, QuotaKind::Mutation, Some(0.1)).await;
         // Its four partitions overdraw the quota by 30 seconds.
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for is_created in [false, true] {
             while beat(&mut client, 0).await.0 != ErrorCode::NONE {

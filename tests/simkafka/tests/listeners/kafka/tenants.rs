@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::rights_cases::{of, one};
 use crate::fixtures::node::{Client, batch, produce_request};
 use crate::fixtures::quotas::{SECOND, set_quota};
-use crate::fixtures::tenants::{Tenants, check_tenants};
+use crate::fixtures::tenants::{MultiTenantNode, check_tenants};
 
 /// Three of them leave less of the frames' memory than [`check_served`] needs.
 const HUGE_BYTES: usize = (4 << 20) - 1000;
@@ -24,7 +24,7 @@ pub(super) fn fetch(topic: &str, partitions: i32) -> FetchRequest<'_> {
 }
 
 async fn session(client: &mut Client, request: &FetchRequest<'_>) -> i32 {
-    let body = client.ask(11, request).await;
+    let body = client.call(11, request).await;
     FetchResponse::decode(11, &body).unwrap().session_id
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn look_up(client: &mut Client, prefix: &str, count: usize) {
         .map(|name| of! { MetadataRequestTopic name: Some(name) });
     let request =
         of! { MetadataRequest topics: Some(topics.collect()), allow_auto_topic_creation: false };
-    client.ask(12, &request).await;
+    client.call(12, &request).await;
 }
 
 async fn write(client: &mut Client, topic: &str, bytes: usize) -> ErrorCode {
@@ -47,7 +47,7 @@ async fn write(client: &mut Client, topic: &str, bytes: usize) -> ErrorCode {
 }
 
 /// The quiet tenant logs in, writes, reads in a session, is refused once, and changes a config.
-async fn check_served(node: &Tenants, beside: &str) {
+async fn check_served(node: &MultiTenantNode, beside: &str) {
     node.runtime().sleep(SECOND / 2).await;
     let work = async {
         let mut client = node.login("quiet").await;
@@ -62,7 +62,7 @@ async fn check_served(node: &Tenants, beside: &str) {
     };
     let done = timeout(node.runtime(), SECOND / 2, work).await;
     assert!(done.is_ok(), "no answer beside {beside}");
-    let lines = node.audit.lines();
+    let lines = node.audit.take_lines();
     for (key, value) in [
         ("event", "login"),
         ("operation", "Write"),
@@ -75,7 +75,7 @@ async fn check_served(node: &Tenants, beside: &str) {
     }
 }
 
-async fn noisy(node: &Tenants, count: usize) -> Vec<Client> {
+async fn noisy(node: &MultiTenantNode, count: usize) -> Vec<Client> {
     let mut clients = Vec::new();
     for _ in 0..count {
         clients.push(node.login("noisy").await);
@@ -128,7 +128,7 @@ fn a_throttled_request_holds_no_shared_memory() {
     check_tenants("", |node| async move {
         let mut readers = noisy(&node, 3).await;
         write(&mut readers[0], "noisy", 500_000).await;
-        node.limit("noisy", QuotaKind::Fetch, 5000.0).await;
+        node.set_user_quota("noisy", QuotaKind::Fetch, 5000.0).await;
         for reader in &mut readers {
             reader.fetch_bytes("noisy", 0, 1).await;
         }
@@ -138,7 +138,7 @@ fn a_throttled_request_holds_no_shared_memory() {
             reader.flood(9, &produce_request("noisy", TopicId::ZERO, 0, &huge), 1);
         }
         check_served(&node, "throttled readers").await;
-        assert_eq!(node.door(0).free_frame_bytes(), 12 << 20);
+        assert_eq!(node.kafka_listener(0).free_frame_bytes(), 12 << 20);
     });
 }
 

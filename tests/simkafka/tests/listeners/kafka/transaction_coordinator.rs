@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_wire::kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse, AddPartitionsToTxnTopic, DescribeTransactionsRequest,
@@ -22,7 +22,7 @@ const IMPLICIT: i16 = 12;
 
 fn batch((id, epoch): Who, base_sequence: i32, value: &str) -> BytesMut {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.transactional().producer(ProducerState {
+    builder.transactional().producer(BatchProducer {
         id: ProducerId(id),
         epoch: ProducerEpoch(epoch),
         base_sequence,
@@ -47,7 +47,7 @@ async fn init(client: &mut Client, current: Option<Who>) -> (ErrorCode, Who) {
 /// Asks as clients do: again while the coordinator loads.
 async fn ask_init(client: &mut Client, request: &InitProducerIdRequest<'_>) -> (ErrorCode, Who) {
     loop {
-        let body = client.ask(5, request).await;
+        let body = client.call(5, request).await;
         let response = InitProducerIdResponse::decode(5, &body).unwrap();
         if response.error_code != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
             let who = (response.producer_id, response.producer_epoch);
@@ -68,7 +68,7 @@ async fn add(client: &mut Client, (id, epoch): Who, partitions: &[i32]) -> Vec<E
         .into(),
         ..Default::default()
     };
-    let body = client.ask(3, &request).await;
+    let body = client.call(3, &request).await;
     let response = AddPartitionsToTxnResponse::decode(3, &body).unwrap();
     let topics = response.results_by_topic_v3_and_below.first().unwrap();
     let partitions = topics.results_by_partition.iter();
@@ -92,7 +92,7 @@ async fn produce(client: &mut Client, version: i16, batch: &[u8]) -> ErrorCode {
         }]
         .into(),
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = ProduceResponse::decode(version, &body).unwrap();
     let topic = response.responses.first().unwrap();
     topic.partition_responses.first().unwrap().error_code
@@ -110,7 +110,7 @@ async fn end(
         producer_epoch: epoch,
         committed,
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = EndTxnResponse::decode(version, &body).unwrap();
     let who = (response.producer_id, response.producer_epoch);
     (response.error_code, who)
@@ -128,7 +128,7 @@ async fn committed(client: &mut Client) -> Vec<String> {
 #[test]
 fn the_older_protocol_from_end_to_end() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (code, who) = init(&mut client, None).await;
         assert_eq!((code, who.1), (ErrorCode::NONE, 0));
@@ -165,7 +165,8 @@ fn the_older_protocol_from_end_to_end() {
 #[test]
 fn a_first_batch_that_was_refused_comes_before_the_next() {
     check(|node| async move {
-        node.topic("t", &[("max.message.bytes", "150")]).await;
+        node.create_topic("t", &[("max.message.bytes", "150")])
+            .await;
         let mut client = node.client(0).await;
         let (_, who) = init(&mut client, None).await;
         assert_eq!(add(&mut client, who, &[0]).await, [ErrorCode::NONE]);
@@ -187,7 +188,7 @@ fn a_first_batch_that_was_refused_comes_before_the_next() {
 #[test]
 fn each_transaction_has_an_epoch_and_partitions_join_by_being_written() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, mut who) = init(&mut client, None).await;
         for (value, commits) in [("a", true), ("b", false), ("c", true)] {
@@ -210,7 +211,7 @@ fn each_transaction_has_an_epoch_and_partitions_join_by_being_written() {
 #[test]
 fn a_new_producer_fences_the_old_one() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, old) = init(&mut client, None).await;
         let code = produce(&mut client, IMPLICIT, &batch(old, 0, "old")).await;
@@ -263,7 +264,7 @@ async fn commit_offset_of(
         .into(),
         ..Default::default()
     };
-    let body = client.ask(version, &request).await;
+    let body = client.call(version, &request).await;
     let response = TxnOffsetCommitResponse::decode(version, &body).unwrap();
     let topic = response.topics.first().unwrap();
     topic.partitions.first().unwrap().error_code
@@ -282,7 +283,7 @@ async fn offset(client: &mut Client) -> (ErrorCode, i64) {
         require_stable: true,
         ..Default::default()
     };
-    let body = client.ask(7, &request).await;
+    let body = client.call(7, &request).await;
     let response = OffsetFetchResponse::decode(7, &body).unwrap();
     let topic = response.topics.first().unwrap();
     let partition = topic.partitions.first().unwrap();
@@ -292,7 +293,7 @@ async fn offset(client: &mut Client) -> (ErrorCode, i64) {
 #[test]
 fn offsets_count_once_their_transaction_is_committed() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, who) = init(&mut client, None).await;
         // Without AddOffsetsToTxn they are in no transaction.
@@ -304,7 +305,7 @@ fn offsets_count_once_their_transaction_is_committed() {
             producer_epoch: who.1,
             group_id: "g",
         };
-        let body = client.ask(3, &request).await;
+        let body = client.call(3, &request).await;
         let response = AddOffsetsToTxnResponse::decode(3, &body).unwrap();
         assert_eq!(response.error_code, ErrorCode::NONE);
         assert_eq!(commit_offset(&mut client, 3, who).await, ErrorCode::NONE);
@@ -331,7 +332,7 @@ fn offsets_count_once_their_transaction_is_committed() {
 #[test]
 fn tools_list_and_describe() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, who) = init(&mut client, None).await;
         add(&mut client, who, &[0]).await;
@@ -347,7 +348,7 @@ fn tools_list_and_describe() {
             };
             // Other coordinators of the node may still load.
             let body = loop {
-                let body = client.ask(2, &request).await;
+                let body = client.call(2, &request).await;
                 let response = ListTransactionsResponse::decode(2, &body).unwrap();
                 if response.error_code != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
                     break body;
@@ -361,7 +362,7 @@ fn tools_list_and_describe() {
         let request = DescribeTransactionsRequest {
             transactional_ids: vec!["tx", "none"].into(),
         };
-        let body = client.ask(0, &request).await;
+        let body = client.call(0, &request).await;
         let response = DescribeTransactionsResponse::decode(0, &body).unwrap();
         let states: Vec<_> = response.transaction_states.iter().collect();
         let found = &states[0];
@@ -379,7 +380,7 @@ fn tools_list_and_describe() {
 #[test]
 fn bad_requests_have_their_codes() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for (id, timeout, expected) in [
             ("", 60_000, ErrorCode::INVALID_REQUEST),
@@ -404,7 +405,7 @@ fn bad_requests_have_their_codes() {
 #[test]
 fn offsets_of_a_fenced_producer_are_refused_with_47_in_every_version() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, old) = init(&mut client, None).await;
         let (_, new) = init(&mut client, None).await;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
-use corelog_broker::{Acks, PartitionKey, ProducePart, ProduceRequest, Verified};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
+use corelog_broker::{Acks, PartitionKey, ProducePart, ProduceRequest, TransactionVerification};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 use corelog_wire::kafka::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic, ErrorCode,
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
@@ -13,13 +13,13 @@ use corelog_wire::kafka::{
     WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use crate::fixtures::node::{Client, Node, check, values};
+use crate::fixtures::node::{Client, TestNode, check, values};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
 fn transactional(id: i64, epoch: i16, base_sequence: i32, value: &str) -> BytesMut {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.transactional().producer(ProducerState {
+    builder.transactional().producer(BatchProducer {
         id: ProducerId(id),
         epoch: ProducerEpoch(epoch),
         base_sequence,
@@ -30,13 +30,17 @@ fn transactional(id: i64, epoch: i16, base_sequence: i32, value: &str) -> BytesM
 }
 
 /// Writes one record to partition 0, as if the coordinator had verified its transaction.
-async fn write(node: &Node, topic: TopicId, batch: BytesMut) -> Result<i64, corelog_broker::Error> {
+async fn write(
+    node: &TestNode,
+    topic: TopicId,
+    batch: BytesMut,
+) -> Result<i64, corelog_broker::Error> {
     let part = ProducePart {
         key: PartitionKey {
             topic,
             partition: PartitionIndex(0),
         },
-        verified: Verified::ByEpoch,
+        verified: TransactionVerification::ByEpoch,
         header: BatchHeader::parse(&batch).unwrap(),
         batch,
     };
@@ -46,7 +50,10 @@ async fn write(node: &Node, topic: TopicId, batch: BytesMut) -> Result<i64, core
         parts: vec![part],
     };
     let mut outcomes = node.broker(0).produce(request).await;
-    outcomes.pop().unwrap().map(|produced| produced.base.0)
+    outcomes
+        .pop()
+        .unwrap()
+        .map(|produced| produced.base_offset.0)
 }
 
 async fn end(
@@ -71,7 +78,7 @@ async fn end(
     let request = WriteTxnMarkersRequest {
         markers: vec![marker].into(),
     };
-    let body = client.ask(2, &request).await;
+    let body = client.call(2, &request).await;
     let response = WriteTxnMarkersResponse::decode(2, &body).unwrap();
     let marker = response.markers.first().unwrap();
     let partition = marker.topics.first().unwrap().partitions.first();
@@ -114,7 +121,7 @@ fn seen(body: &[u8]) -> Seen {
     let partition = topic.partitions.first().unwrap();
     assert_eq!(partition.error_code, ErrorCode::NONE);
     let records = partition.records.bytes().unwrap_or_default();
-    let headers = corelog_record::batches(records).map(Result::unwrap);
+    let headers = corelog_record::iter_batches(records).map(Result::unwrap);
     let aborted = partition.aborted_transactions.as_ref();
     Seen {
         high_watermark: partition.high_watermark,
@@ -139,7 +146,7 @@ async fn latest(client: &mut Client, isolation_level: i8) -> i64 {
         .into(),
         ..Default::default()
     };
-    let body = client.ask(7, &request).await;
+    let body = client.call(7, &request).await;
     let response = ListOffsetsResponse::decode(7, &body).unwrap();
     let topic = response.topics.first().unwrap();
     topic.partitions.first().unwrap().offset
@@ -148,13 +155,13 @@ async fn latest(client: &mut Client, isolation_level: i8) -> i64 {
 #[test]
 fn readers_of_committed_transactions_stop_at_the_first_that_is_open() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         for (id, sequence) in [(7, 0), (8, 0), (7, 1)] {
             let batch = transactional(id, 0, sequence, "v");
             write(&node, topic, batch).await.unwrap();
         }
-        let all = seen(&client.ask(11, &fetch(0, 0, 0)).await);
+        let all = seen(&client.call(11, &fetch(0, 0, 0)).await);
         assert_eq!((all.offsets, all.aborted), (vec![0, 1, 2], None));
         let none = Seen {
             high_watermark: 3,
@@ -162,25 +169,25 @@ fn readers_of_committed_transactions_stop_at_the_first_that_is_open() {
             offsets: vec![],
             aborted: Some(vec![]),
         };
-        assert_eq!(seen(&client.ask(11, &fetch(0, 1, 0)).await), none);
+        assert_eq!(seen(&client.call(11, &fetch(0, 1, 0)).await), none);
         assert_eq!(
             (latest(&mut client, 0).await, latest(&mut client, 1).await),
             (3, 0)
         );
 
         assert_eq!(end(&mut client, 7, 1, false, 0).await, ErrorCode::NONE);
-        let found = seen(&client.ask(11, &fetch(0, 1, 0)).await);
+        let found = seen(&client.call(11, &fetch(0, 1, 0)).await);
         assert_eq!(
             (found.offsets, found.aborted),
             (vec![0], Some(vec![(7, 0)]))
         );
         assert_eq!(end(&mut client, 8, 1, true, 0).await, ErrorCode::NONE);
         assert_eq!(latest(&mut client, 1).await, 5);
-        let found = seen(&client.ask(11, &fetch(1, 1, 0)).await);
+        let found = seen(&client.call(11, &fetch(1, 1, 0)).await);
         assert_eq!((found.offsets, found.last_stable), (vec![1, 2, 3, 4], 5));
         assert_eq!(found.aborted, Some(vec![(7, 0)]));
         // Behind the aborted transaction's marker nothing of it is named any more.
-        let found = seen(&client.ask(11, &fetch(4, 1, 0)).await);
+        let found = seen(&client.call(11, &fetch(4, 1, 0)).await);
         assert_eq!((found.offsets, found.aborted), (vec![4], Some(vec![])));
     });
 }
@@ -188,7 +195,7 @@ fn readers_of_committed_transactions_stop_at_the_first_that_is_open() {
 #[test]
 fn a_long_poll_wakes_when_a_transaction_ends() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut reader = node.client(1).await;
         let mut other = node.client(0).await;
         write(&node, topic, transactional(7, 0, 0, "v"))
@@ -202,7 +209,7 @@ fn a_long_poll_wakes_when_a_transaction_ends() {
             .unwrap();
         node.runtime().sleep(Duration::from_secs(1)).await;
         assert_eq!(end(&mut other, 7, 1, true, 0).await, ErrorCode::NONE);
-        let found = seen(&reader.answer::<FetchRequest<'_>>(11).await);
+        let found = seen(&reader.read_response::<FetchRequest<'_>>(11).await);
         assert_eq!(found.offsets, [0, 1, 2]);
         let took = node.runtime().now().since(started);
         assert!(
@@ -215,7 +222,7 @@ fn a_long_poll_wakes_when_a_transaction_ends() {
 #[test]
 fn a_marker_is_flushed_before_it_counts() {
     check(|node| async move {
-        let topic = node.topic("t", &[("durability", "memory")]).await;
+        let topic = node.create_topic("t", &[("durability", "memory")]).await;
         let mut client = node.client(0).await;
         node.slow_disk(10_000);
         let rt = node.runtime();
@@ -232,7 +239,7 @@ fn a_marker_is_flushed_before_it_counts() {
 #[test]
 fn a_marker_fences_what_comes_late() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         write(&node, topic, transactional(7, 0, 0, "a"))
             .await
@@ -260,7 +267,7 @@ fn a_marker_fences_what_comes_late() {
 #[test]
 fn describe_producers_tells_of_open_transactions() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         assert_eq!(
             client
@@ -283,7 +290,7 @@ fn describe_producers_tells_of_open_transactions() {
                 }]
                 .into(),
             };
-            let body = client.ask(0, &request).await;
+            let body = client.call(0, &request).await;
             let response = DescribeProducersResponse::decode(0, &body).unwrap();
             let topic = response.topics.first().unwrap();
             let partition = topic.partitions.first().unwrap();
@@ -301,7 +308,7 @@ fn describe_producers_tells_of_open_transactions() {
 #[test]
 fn deleted_records_hold_no_reader_up() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
+        let topic = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         write(&node, topic, transactional(7, 0, 0, "v"))
             .await
@@ -317,7 +324,7 @@ fn deleted_records_hold_no_reader_up() {
         assert_eq!(client.trim("t", 0, 1).await, (ErrorCode::NONE, 1));
         assert_eq!(latest(&mut client, 1).await, 1);
         assert_eq!(end(&mut client, 7, 1, false, 0).await, ErrorCode::NONE);
-        let body = client.ask(11, &fetch(1, 1, 0)).await;
+        let body = client.call(11, &fetch(1, 1, 0)).await;
         let found = seen(&body);
         assert_eq!(
             (found.offsets, found.aborted),

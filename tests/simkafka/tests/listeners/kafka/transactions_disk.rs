@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_wire::kafka::{
     EndTxnRequest, EndTxnResponse, ErrorCode, InitProducerIdRequest, InitProducerIdResponse,
 };
 
-use crate::fixtures::node::{Client, Node, batch, check, produce_request, produced};
+use crate::fixtures::node::{
+    Client, TestNode, batch, check, decode_produce_result, produce_request,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 const NONE: ErrorCode = ErrorCode::NONE;
@@ -24,7 +26,7 @@ struct Producer {
 }
 
 impl Producer {
-    async fn new(node: &Node, number: i32) -> Producer {
+    async fn new(node: &TestNode, number: i32) -> Producer {
         let mut producer = Producer {
             id: format!("tx-{number}"),
             value: "a value".to_owned(),
@@ -45,7 +47,7 @@ impl Producer {
             producer_id: -1,
             producer_epoch: -1,
         };
-        let body = self.client.ask(5, &request).await;
+        let body = self.client.call(5, &request).await;
         let response = InitProducerIdResponse::decode(5, &body).unwrap();
         self.who = (response.producer_id, response.producer_epoch);
         response.error_code
@@ -53,7 +55,7 @@ impl Producer {
 
     fn batch(&self) -> BytesMut {
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.transactional().producer(ProducerState {
+        builder.transactional().producer(BatchProducer {
             id: ProducerId(self.who.0),
             epoch: ProducerEpoch(self.who.1),
             base_sequence: 0,
@@ -69,8 +71,8 @@ impl Producer {
         let mut request = produce_request(topic, TopicId::ZERO, self.partition, &batch);
         request.transactional_id = Some(&self.id);
         request.acks = acks;
-        let body = self.client.ask(12, &request).await;
-        assert_eq!(produced(&body).0, NONE);
+        let body = self.client.call(12, &request).await;
+        assert_eq!(decode_produce_result(&body).0, NONE);
     }
 
     async fn commit(&mut self) -> ErrorCode {
@@ -80,13 +82,13 @@ impl Producer {
             producer_epoch: self.who.1,
             committed: true,
         };
-        let body = self.client.ask(5, &request).await;
+        let body = self.client.call(5, &request).await;
         EndTxnResponse::decode(5, &body).unwrap().error_code
     }
 }
 
 /// What a reader of committed records sees in a partition, once nothing is open there.
-async fn committed(node: &Node, partition: i32) -> Vec<String> {
+async fn committed(node: &TestNode, partition: i32) -> Vec<String> {
     let mut client = node.client(0).await;
     loop {
         if let Some(values) = client.fetch_committed("t", partition).await {
@@ -99,13 +101,13 @@ async fn committed(node: &Node, partition: i32) -> Vec<String> {
 #[test]
 fn a_commit_that_is_acknowledged_after_a_full_disk_is_one() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut told = Vec::new();
         // How the coordinators' timers and the look at the free space follow each other depends on
         // how long the start takes.
         for slowness in [1, 10, 20, 30, 40, 60] {
             node.slow_disk(slowness);
-            node.restart_damaged("this is nowhere").await;
+            node.restart_corrupted("this is nowhere").await;
             node.slow_disk(1);
             told.extend(commits_after_a_full_disk(&node, slowness).await);
         }
@@ -122,7 +124,7 @@ fn a_commit_that_is_acknowledged_after_a_full_disk_is_one() {
 
 /// Whose commits are acknowledged, of those that were open while the disk was full for longer than
 /// they may be.
-async fn commits_after_a_full_disk(node: &Node, round: u32) -> Vec<String> {
+async fn commits_after_a_full_disk(node: &TestNode, round: u32) -> Vec<String> {
     let mut producers = Vec::new();
     for number in 0..12 {
         let mut producer = Producer::new(node, number).await;
@@ -132,9 +134,9 @@ async fn commits_after_a_full_disk(node: &Node, round: u32) -> Vec<String> {
     for producer in &mut producers {
         producer.write("t", -1).await;
     }
-    node.bound_disk(Some(0));
+    node.set_disk_capacity(Some(0));
     node.runtime().sleep(10 * SECOND).await;
-    node.bound_disk(None);
+    node.set_disk_capacity(None);
     let mut told = Vec::new();
     while !producers.is_empty() {
         for mut producer in std::mem::take(&mut producers) {
@@ -153,13 +155,13 @@ async fn commits_after_a_full_disk(node: &Node, round: u32) -> Vec<String> {
 #[test]
 fn a_partition_that_is_read_only_for_good_blocks_no_transactional_id() {
     check(|node| async move {
-        node.topic("t", &[]).await;
+        node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["a damaged one"])).await;
         assert_eq!(written, (NONE, 0));
         let mut producer = Producer::new(&node, 0).await;
         producer.write("t", -1).await;
-        node.restart_damaged("a damaged one").await;
+        node.restart_corrupted("a damaged one").await;
         let mut client = node.client(0).await;
         let refused = client.produce("t", 0, &batch(&["more"])).await.0;
         assert_eq!(refused, ErrorCode::KAFKA_STORAGE_ERROR);
@@ -176,7 +178,8 @@ fn a_partition_that_is_read_only_for_good_blocks_no_transactional_id() {
 #[test]
 fn a_topic_that_wants_more_replicas_than_it_has_blocks_no_transactional_id() {
     check(|node| async move {
-        node.topic("t", &[("min.insync.replicas", "2")]).await;
+        node.create_topic("t", &[("min.insync.replicas", "2")])
+            .await;
         let mut producer = Producer::new(&node, 0).await;
         producer.write("t", 1).await;
         assert_eq!(producer.commit().await, NONE);

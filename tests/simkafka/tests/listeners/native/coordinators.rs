@@ -4,16 +4,16 @@ use corelog_cluster::AclOperation::{Describe, Read, Write};
 use corelog_cluster::{QuotaKind, ResourceType};
 use corelog_wire::kafka::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ErrorCode};
 use corelog_wire::native::Api;
-use corelog_wire::native::groups::{GROUP, OffsetCommitResponse, TRANSACTION};
+use corelog_wire::native::groups::{KEY_KIND_GROUP, KEY_KIND_TRANSACTION, OffsetCommitResponse};
 
 use super::member::App;
-use crate::fixtures::guarded::{Right, check_guarded, group, topic, transaction};
-use crate::fixtures::node::{Node, batch, check};
+use crate::fixtures::guarded::{ResourceAccess, check_with_acls, group, topic, transaction};
+use crate::fixtures::node::{TestNode, batch, check};
 use crate::fixtures::quotas::{SECOND, set_quota};
 
 /// A member with all four partitions of `t`.
-async fn alone(node: &Node) -> (App, [u8; 16]) {
-    let id = node.topic("t", &[]).await.0;
+async fn alone(node: &TestNode) -> (App, [u8; 16]) {
+    let id = node.create_topic("t", &[]).await.0;
     let mut app = App::connect(node, 0, "a", id).await;
     assert_eq!(app.heartbeat().await, (0, 4));
     (app, id)
@@ -39,7 +39,7 @@ fn assignments_are_pushed_and_commits_pass_a_held_heartbeat() {
             group_ids: vec!["g"].into(),
             ..Default::default()
         };
-        let body = node.client(0).await.ask(0, &request).await;
+        let body = node.client(0).await.call(0, &request).await;
         let told = ConsumerGroupDescribeResponse::decode(0, &body).unwrap();
         let group = told.groups.first().unwrap();
         let member = group.members.first().unwrap();
@@ -149,7 +149,7 @@ fn each_part_of_a_commit_has_its_own_code() {
         request.parts = vec![request.parts[0].clone(); 3];
         request.parts[0].partition = 4;
         request.parts[1].topic = [9; 16];
-        let answer = app.client.ask(&request).await;
+        let answer = app.client.call(&request).await;
         let view = answer.view();
         let parts = view.read::<OffsetCommitResponse>().unwrap().parts.iter();
         assert_eq!(
@@ -171,7 +171,7 @@ fn a_small_commit_that_would_store_very_much_is_refused() {
         assert_eq!(app.commit(1).await, 0);
         let mut request = app.offsets(2);
         request.parts = vec![request.parts[0].clone(); 1_100];
-        let answer = app.client.ask(&request).await;
+        let answer = app.client.call(&request).await;
         let view = answer.view();
         let parts = view.read::<OffsetCommitResponse>().unwrap().parts.iter();
         assert_eq!(parts.filter(|code| code.to_native() == 28).count(), 1_100);
@@ -180,7 +180,7 @@ fn a_small_commit_that_would_store_very_much_is_refused() {
 }
 
 /// Each call with the operations that it needs, in an order in which all succeed.
-fn calls() -> Vec<(Api, Vec<Right>)> {
+fn calls() -> Vec<(Api, Vec<ResourceAccess>)> {
     let member = group(Read, "g");
     let producer = transaction(Write, "x");
     let sees_group = group(Describe, "g");
@@ -208,8 +208,8 @@ async fn call(app: &mut App, api: Api) -> i16 {
         Api::FindCoordinator => {
             let group = app.beat.member.group.clone();
             let id = app.transactional_id.clone();
-            let first = app.find(GROUP, &group).await;
-            first.max(app.find(TRANSACTION, &id).await)
+            let first = app.find(KEY_KIND_GROUP, &group).await;
+            first.max(app.find(KEY_KIND_TRANSACTION, &id).await)
         }
         Api::GroupHeartbeat => app.heartbeat().await.0,
         Api::OffsetCommit => app.commit(1).await,
@@ -248,7 +248,7 @@ fn names_that_no_record_can_hold_are_refused() {
 
 #[test]
 fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
-    check_guarded(|node| async move {
+    check_with_acls(|node| async move {
         let (mut app, _) = alone(&node).await;
         // All partitions of the internal topics get their leaders.
         node.runtime().sleep(SECOND).await;
@@ -260,11 +260,12 @@ fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
                     ResourceType::Group => 30,
                     _ => 53,
                 };
-                let before = node.state().await;
+                let before = node.dump_state().await;
                 assert_eq!(call(&mut app, api).await, code, "{api:?} {right:?}");
-                // As in Kafka's protocol, the group joins the transaction whatever becomes of its topics.
+                // As in Kafka's protocol, the group joins the transaction whatever becomes of its
+                // topics.
                 if (api, code) != (Api::TxnOffsetCommit, 29) {
-                    assert_eq!(node.state().await, before, "{api:?} {right:?}");
+                    assert_eq!(node.dump_state().await, before, "{api:?} {right:?}");
                 }
             }
             node.allow_only(&needed).await;
@@ -275,8 +276,8 @@ fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
 
 #[test]
 fn a_change_of_the_acls_ends_a_held_heartbeat() {
-    check_guarded(|node| async move {
-        let id = node.topic("t", &[]).await.0;
+    check_with_acls(|node| async move {
+        let id = node.create_topic("t", &[]).await.0;
         let mut app = App::connect(&node, 0, "a", id).await;
         (app.beat.topics, app.beat.pattern) = (Vec::new(), "t.*".into());
         node.allow_all_but(&[topic(Describe, "t")]).await;
@@ -289,7 +290,7 @@ fn a_change_of_the_acls_ends_a_held_heartbeat() {
             assert_eq!(app.hear(held).await, expected);
             assert!(node.runtime().now().since(began) < 2 * SECOND);
         }
-        let line = node.audit().pop().unwrap();
+        let line = node.take_audit_lines().pop().unwrap();
         let keys = ["client_id", "api", "resource_type", "verdict"];
         let expected = ["app", "GroupHeartbeat", "Group", "refused"];
         assert_eq!(keys.map(|key| line[key].as_str().unwrap()), expected);

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use corelog_wire::native::v1::*;
-use corelog_wire::native::{Api, ApiRange, HEADER_BYTES, common, encode, v2};
+use corelog_wire::native::{Api, ApiRange, HEADER_BYTES, encode, negotiate_version, v2};
 
-use crate::fixtures::native::{Answer, Client, fetch, part, produce};
-use crate::fixtures::node::{Node, batch, check, values};
+use crate::fixtures::native::{Client, ReceivedFrame, fetch, part, produce};
+use crate::fixtures::node::{TestNode, batch, check, values};
 
-fn hello(ranges: Vec<Range>) -> HelloRequest {
+fn hello(ranges: Vec<ApiVersionRange>) -> HelloRequest {
     HelloRequest {
         client: "test".into(),
         software: "test 1".into(),
@@ -16,14 +16,14 @@ fn hello(ranges: Vec<Range>) -> HelloRequest {
 }
 
 /// The version to use of an API, for a client that speaks `ours`.
-async fn agreed(client: &mut Client, ours: Range) -> Option<u16> {
+async fn agreed(client: &mut Client, ours: ApiVersionRange) -> Option<u16> {
     let api = ours.api;
-    let range = |r: &Range| ApiRange {
+    let range = |r: &ApiVersionRange| ApiRange {
         api: r.api,
         min: r.min,
         max: r.max,
     };
-    let answer = client.ask(&hello(vec![ours.clone()])).await;
+    let answer = client.call(&hello(vec![ours.clone()])).await;
     let view = answer.view();
     let hello = view.read::<HelloResponse>().unwrap();
     assert_eq!(hello.error, 0);
@@ -33,11 +33,11 @@ async fn agreed(client: &mut Client, ours: Range) -> Option<u16> {
         min: theirs.min.to_native(),
         max: theirs.max.to_native(),
     };
-    common(range(&ours), theirs)
+    negotiate_version(range(&ours), theirs)
 }
 
-async fn client_and_topic(node: &Node) -> (Client, [u8; 16]) {
-    let id = node.topic("t", &[]).await;
+async fn client_and_topic(node: &TestNode) -> (Client, [u8; 16]) {
+    let id = node.create_topic("t", &[]).await;
     (Client::connect(node, 0).await, id.0)
 }
 
@@ -46,7 +46,7 @@ fn a_client_one_version_behind_works() {
     check(|node| async move {
         let (mut client, id) = client_and_topic(&node).await;
         for api in [Api::Produce, Api::Fetch, Api::Subscribe, Api::ListOffsets] {
-            let ours = Range {
+            let ours = ApiVersionRange {
                 api: api.number(),
                 min: 1,
                 max: 1,
@@ -59,7 +59,7 @@ fn a_client_one_version_behind_works() {
             timeout_ms: 5000,
             parts: produce(id, 0, one.len()).parts,
         };
-        let answer = client.ask_with(&request, vec![one]).await;
+        let answer = client.call_with_payload(&request, vec![one]).await;
         let view = answer.view();
         let response = view.read::<ProduceResponse>().unwrap();
         assert_eq!(response.parts[0].error, 0);
@@ -73,7 +73,7 @@ fn a_client_one_version_behind_works() {
 fn a_client_one_version_ahead_works() {
     check(|node| async move {
         let (mut client, id) = client_and_topic(&node).await;
-        let ours = |api| Range {
+        let ours = |api| ApiVersionRange {
             api,
             min: 1,
             max: 4,
@@ -121,7 +121,7 @@ fn what_is_not_spoken_is_answered_with_what_is() {
             (900, 1, "there is no api 900"),
         ] {
             client.send_raw(changed(api, version)).await;
-            let answer = client.frame().await.unwrap();
+            let answer = client.read_frame().await.unwrap();
             let header = answer.header;
             assert_eq!((header.api, header.version, header.correlation), (1, 1, 9));
             let view = answer.view();
@@ -131,16 +131,16 @@ fn what_is_not_spoken_is_answered_with_what_is() {
             assert_eq!(told.ranges.len(), Api::ALL.len());
         }
         // The connection goes on.
-        let answer = client.ask(&InitProducerRequest { flags: 0 }).await;
+        let answer = client.call(&InitProducerRequest { flags: 0 }).await;
         let view = answer.view();
         assert_eq!(view.read::<InitProducerResponse>().unwrap().error, 0);
     });
 }
 
-async fn closes(node: &Node, frame: Bytes) {
+async fn closes(node: &TestNode, frame: Bytes) {
     let mut client = Client::connect(node, 0).await;
     client.send_raw(vec![frame]).await;
-    assert!(client.frame().await.is_none());
+    assert!(client.read_frame().await.is_none());
 }
 
 #[test]
@@ -168,8 +168,8 @@ fn frames_that_contradict_themselves_close_the_connection() {
             header[at..at + 4].copy_from_slice(&length.to_le_bytes());
             closes(&node, header.into()).await;
         }
-        assert_eq!(node.native_door(0).counters().connections_open, 0);
-        assert_eq!(node.native_door(0).pools()[0].free(), 192 << 20);
+        assert_eq!(node.native_listener(0).counters().connections_open, 0);
+        assert_eq!(node.native_listener(0).pools()[0].free(), 192 << 20);
     });
 }
 
@@ -179,12 +179,12 @@ fn version_2_tells_what_is_committed() {
     check(|node| async move {
         let (mut client, id) = client_and_topic(&node).await;
         client.produce(id, 0, &batch(&["one"])).await;
-        for isolation in [v2::UNCOMMITTED, v2::COMMITTED] {
+        for isolation in [v2::READ_UNCOMMITTED, v2::READ_COMMITTED] {
             let request = v2::FetchRequest {
                 isolation,
                 ..fetch(id, 0, 0).into()
             };
-            let answer = client.ask(&request).await;
+            let answer = client.call(&request).await;
             let view = answer.view();
             let response = view.read::<v2::FetchResponse>().unwrap();
             let told = &response.parts[0];
@@ -198,14 +198,14 @@ fn version_2_tells_what_is_committed() {
             assert!(told.aborted.is_empty() && told.bytes > 0);
             let latest = v2::ListOffsetsRequest {
                 isolation,
-                parts: vec![ListPart {
+                parts: vec![ListOffsetsPart {
                     topic: id,
                     partition: 0,
                     epoch: -1,
                     time: -1,
                 }],
             };
-            let answer = client.ask(&latest).await;
+            let answer = client.call(&latest).await;
             let view = answer.view();
             let response = view.read::<v2::ListOffsetsResponse>().unwrap();
             assert_eq!(response.parts[0].offset, 1);
@@ -216,7 +216,7 @@ fn version_2_tells_what_is_committed() {
                 parts: vec![part(id, 0, 0)],
             };
             let subscription = client.send(&request, Vec::new()).await;
-            let pushed: Answer = client.frame().await.unwrap();
+            let pushed: ReceivedFrame = client.read_frame().await.unwrap();
             assert_eq!(pushed.header.correlation, subscription);
             let view = pushed.view();
             let response = view.read::<v2::SubscribeResponse>().unwrap();

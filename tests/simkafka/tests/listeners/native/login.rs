@@ -1,6 +1,6 @@
 //! Logins in the native protocol.
 
-use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
+use corelog_auth::{ClientCredentials, ClientLogin, ClientStep, ExposeSecret, ScramHash};
 use corelog_rt::timeout;
 use corelog_wire::native::v1::{CreateTopicRequest, HelloRequest, HelloResponse, SubscribeRequest};
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
@@ -8,7 +8,7 @@ use corelog_wire::native::{Api, HEADER_BYTES, Outbound};
 
 use crate::fixtures::logins::{SECOND, bearer, check, check_with, plain, scram, set_password};
 use crate::fixtures::native::{Client, part};
-use crate::fixtures::node::Node;
+use crate::fixtures::node::TestNode;
 
 fn hello() -> HelloRequest {
     HelloRequest {
@@ -19,14 +19,14 @@ fn hello() -> HelloRequest {
 }
 
 /// The session's lifetime, or the error.
-async fn login(client: &mut Client, credentials: &Credentials) -> Result<u64, i16> {
+async fn login(client: &mut Client, credentials: &ClientCredentials) -> Result<u64, i16> {
     let (mut login, mut token) = ClientLogin::start(credentials);
     loop {
         let request = LoginRequest {
             mechanism: credentials.mechanism().name().into(),
             token: token.expose_secret().to_vec(),
         };
-        let answer = client.ask(&request).await;
+        let answer = client.call(&request).await;
         let view = answer.view();
         let response = view.read::<LoginResponse>().unwrap();
         if response.error != 0 {
@@ -40,7 +40,7 @@ async fn login(client: &mut Client, credentials: &Credentials) -> Result<u64, i1
 }
 
 /// A client that has subscribed to the topic `t`, which has no records.
-async fn subscriber(node: &Node, credentials: &Credentials) -> Client {
+async fn subscriber(node: &TestNode, credentials: &ClientCredentials) -> Client {
     let mut client = Client::connect(node, 0).await;
     login(&mut client, credentials).await.unwrap();
     let create = CreateTopicRequest {
@@ -50,8 +50,8 @@ async fn subscriber(node: &Node, credentials: &Credentials) -> Client {
         configs: Vec::new(),
         dry: false,
     };
-    client.ask(&create).await;
-    let answer = client.ask(&hello()).await;
+    client.call(&create).await;
+    let answer = client.call(&hello()).await;
     let id = answer.view().read::<HelloResponse>().unwrap().topics[0].id;
     node.runtime().sleep(SECOND / 10).await;
     let request = SubscribeRequest {
@@ -65,7 +65,7 @@ async fn subscriber(node: &Node, credentials: &Credentials) -> Client {
 
 async fn closes_within(client: &mut Client, seconds: u32) -> bool {
     let rt = client.runtime().clone();
-    let closed = async { while client.frame().await.is_some() {} };
+    let closed = async { while client.read_frame().await.is_some() {} };
     timeout(&rt, seconds * SECOND, closed).await.is_ok()
 }
 
@@ -82,7 +82,7 @@ fn before_the_login_every_api_gets_a_refusal_that_old_clients_can_read() {
                 frame[6..8].copy_from_slice(&version.to_le_bytes());
                 let mut client = Client::connect(&node, 1).await;
                 client.send_raw(vec![frame.into()]).await;
-                let answer = client.frame().await.unwrap();
+                let answer = client.read_frame().await.unwrap();
                 assert_eq!(
                     (
                         answer.header.api,
@@ -115,8 +115,8 @@ fn a_refusal_has_its_code_and_closes() {
         "-s sasl.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512",
         |node| async move {
             for (credentials, expected) in [
-                (scram(Hash::Sha256, "alice", "secret"), Ok(0)),
-                (scram(Hash::Sha512, "alice", "wrong"), Err(58)),
+                (scram(ScramHash::Sha256, "alice", "secret"), Ok(0)),
+                (scram(ScramHash::Sha512, "alice", "wrong"), Err(58)),
                 (plain("alice", "secret"), Err(33)),
             ] {
                 let mut client = Client::connect(&node, 0).await;
@@ -128,7 +128,7 @@ fn a_refusal_has_its_code_and_closes() {
     crate::fixtures::node::check(|node| async move {
         let mut client = Client::connect(&node, 0).await;
         assert_eq!(login(&mut client, &plain("alice", "secret")).await, Err(34));
-        let answer = client.ask(&hello()).await;
+        let answer = client.call(&hello()).await;
         assert_eq!(answer.view().read::<HelloResponse>().unwrap().error, 0);
     });
 }
@@ -147,14 +147,14 @@ fn a_subscription_ends_with_its_token_unless_the_client_logs_in_again() {
         assert!(closes_within(&mut silent, 8).await);
         assert!(!closes_within(&mut renewing, 8).await);
         node.runtime().sleep(10 * SECOND).await;
-        assert_eq!(node.native_door(0).counters().connections_open, 0);
+        assert_eq!(node.native_listener(0).counters().connections_open, 0);
     });
 }
 
 #[test]
 fn a_subscription_ends_with_its_user() {
     check(|node| async move {
-        let mut client = subscriber(&node, &scram(Hash::Sha256, "alice", "secret")).await;
+        let mut client = subscriber(&node, &scram(ScramHash::Sha256, "alice", "secret")).await;
         set_password(&node, "alice", None).await;
         assert!(closes_within(&mut client, 3).await);
     });

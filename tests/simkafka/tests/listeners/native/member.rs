@@ -1,32 +1,33 @@
-//! A client that is a member of a group and the producer of a transactional id. It uses the topic `t`.
+//! A client that is a member of a group and the producer of a transactional id. It uses the topic
+//! `t`.
 
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_wire::native::groups::*;
 use corelog_wire::native::transactions::*;
 use corelog_wire::native::{FLAG_RESPONSE, v1};
 
 use crate::fixtures::native::{Client, produce};
-use crate::fixtures::node::Node;
+use crate::fixtures::node::TestNode;
 
 /// Each call gives the first error code of its answer.
 pub(super) struct App {
     pub(super) client: Client,
     pub(super) beat: GroupHeartbeatRequest,
     pub(super) transactional_id: String,
-    pub(super) producer: Producer,
+    pub(super) producer: TxnProducer,
     topic: [u8; 16],
 }
 
 impl App {
     /// Returns once both coordinators have loaded.
-    pub(super) async fn connect(node: &Node, core: u16, id: &str, topic: [u8; 16]) -> Self {
+    pub(super) async fn connect(node: &TestNode, core: u16, id: &str, topic: [u8; 16]) -> Self {
         let mut app = Self {
             client: Client::connect(node, core).await,
             beat: GroupHeartbeatRequest {
-                member: Member {
+                member: GroupMemberIdentity {
                     group: "g".into(),
                     id: id.into(),
                     epoch: 0,
@@ -40,7 +41,7 @@ impl App {
                 hold: true,
             },
             transactional_id: "x".into(),
-            producer: Producer { id: -1, epoch: -1 },
+            producer: TxnProducer { id: -1, epoch: -1 },
             topic,
         };
         let hello = v1::HelloRequest {
@@ -48,7 +49,7 @@ impl App {
             software: String::new(),
             ranges: Vec::new(),
         };
-        app.client.ask(&hello).await;
+        app.client.call(&hello).await;
         for _ in 0..100 {
             if app.init().await == 0 && app.committed().await.0 == 0 {
                 return app;
@@ -60,7 +61,10 @@ impl App {
 
     pub(super) async fn find(&mut self, kind: u8, key: &str) -> i16 {
         let key = key.to_owned();
-        let answer = self.client.ask(&FindCoordinatorRequest { kind, key }).await;
+        let answer = self
+            .client
+            .call(&FindCoordinatorRequest { kind, key })
+            .await;
         let view = answer.view();
         let told = view.read::<FindCoordinatorResponse>().unwrap();
         assert_eq!(told.node == 0, told.error == 0);
@@ -73,7 +77,7 @@ impl App {
 
     /// The next frame answers this heartbeat. Also gives the number of partitions.
     pub(super) async fn hear(&mut self, correlation: u64) -> (i16, usize) {
-        let answer = self.client.frame().await.unwrap();
+        let answer = self.client.read_frame().await.unwrap();
         let header = answer.header;
         let view = answer.view();
         assert_eq!(
@@ -86,7 +90,7 @@ impl App {
         }
         assert!(told.interval_ms == 5_000 && told.session_timeout_ms == 45_000);
         assert!(told.assigned.iter().all(|topic| topic.name.as_str() == "t"));
-        let owned = told.assigned.iter().map(|topic| Partitions {
+        let owned = told.assigned.iter().map(|topic| PartitionsOfTopic {
             topic: topic.topic,
             partitions: topic.partitions.iter().map(|p| p.to_native()).collect(),
         });
@@ -114,7 +118,7 @@ impl App {
 
     pub(super) async fn commit(&mut self, offset: i64) -> i16 {
         let request = self.offsets(offset);
-        let answer = self.client.ask(&request).await;
+        let answer = self.client.call(&request).await;
         first_error(answer.view().read::<OffsetCommitResponse>().unwrap())
     }
 
@@ -124,7 +128,7 @@ impl App {
             producer: self.producer,
             offsets: self.offsets(offset),
         };
-        let answer = self.client.ask(&request).await;
+        let answer = self.client.call(&request).await;
         let view = answer.view();
         first_error(&view.read::<TxnOffsetCommitResponse>().unwrap().offsets)
     }
@@ -132,12 +136,12 @@ impl App {
     pub(super) async fn committed(&mut self) -> (i16, i64) {
         let request = OffsetFetchRequest {
             group: self.beat.member.group.clone(),
-            topics: vec![Partitions {
+            topics: vec![PartitionsOfTopic {
                 topic: self.topic,
                 partitions: vec![0],
             }],
         };
-        let answer = self.client.ask(&request).await;
+        let answer = self.client.call(&request).await;
         let view = answer.view();
         let told = view.read::<OffsetFetchResponse>().unwrap();
         match told.parts.first() {
@@ -152,7 +156,7 @@ impl App {
             timeout_ms: 60_000,
             current: None,
         };
-        let answer = self.client.ask(&request).await;
+        let answer = self.client.call(&request).await;
         let view = answer.view();
         let told = view.read::<InitTransactionsResponse>().unwrap();
         self.go_on_as(told.error.to_native(), &told.producer)
@@ -164,7 +168,7 @@ impl App {
             producer: self.producer,
             commit,
         };
-        let answer = self.client.ask(&request).await;
+        let answer = self.client.call(&request).await;
         // The markers follow the answer.
         self.client.runtime().sleep(Duration::from_secs(1)).await;
         let view = answer.view();
@@ -172,7 +176,7 @@ impl App {
         self.go_on_as(told.error.to_native(), &told.producer)
     }
 
-    fn go_on_as(&mut self, error: i16, producer: &ArchivedProducer) -> i16 {
+    fn go_on_as(&mut self, error: i16, producer: &ArchivedTxnProducer) -> i16 {
         if error == 0 {
             self.producer.id = producer.id.to_native();
             self.producer.epoch = producer.epoch.to_native();
@@ -180,11 +184,12 @@ impl App {
         error
     }
 
-    /// Sends one request per value before it reads the first answer. They start a transaction in the partition.
+    /// Sends one request per value before it reads the first answer. They start a transaction in
+    /// the partition.
     pub(super) async fn produce(&mut self, partition: i32, values: &[&str]) -> Vec<i16> {
         for (base_sequence, value) in (0..).zip(values) {
             let mut builder = BatchBuilder::new(Codec::None);
-            builder.transactional().producer(ProducerState {
+            builder.transactional().producer(BatchProducer {
                 id: ProducerId(self.producer.id),
                 epoch: ProducerEpoch(self.producer.epoch),
                 base_sequence,
@@ -204,7 +209,7 @@ impl App {
         }
         let mut codes = Vec::new();
         for _ in values {
-            let answer = self.client.frame().await.unwrap();
+            let answer = self.client.read_frame().await.unwrap();
             let view = answer.view();
             let told = view.read::<ProduceResponse>().unwrap();
             codes.push(told.parts[0].error.to_native());

@@ -5,24 +5,26 @@ use corelog_wire::native::v1::*;
 use futures_lite::future::zip;
 
 use crate::fixtures::native::{Client, part};
-use crate::fixtures::node::{Node, check, values};
-use crate::fixtures::quotas::{RATE, SECOND, check_rate, fill, large_batch, measure, set_quota};
+use crate::fixtures::node::{TestNode, check, values};
+use crate::fixtures::quotas::{
+    RATE, SECOND, check_rate, fill_partition, large_batch, measure, set_quota,
+};
 
-async fn connect(node: &Node, core: u16) -> Client {
+async fn connect(node: &TestNode, core: u16) -> Client {
     let mut client = Client::connect(node, core).await;
     let hello = HelloRequest {
         client: "test".into(),
         software: String::new(),
         ranges: Vec::new(),
     };
-    client.ask(&hello).await;
+    client.call(&hello).await;
     client
 }
 
 #[test]
 fn both_protocols_share_the_quota_of_a_client_id() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut native = connect(&node, 0).await;
         let mut kafka = node.client(1).await;
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(RATE)).await;
@@ -43,8 +45,8 @@ fn both_protocols_share_the_quota_of_a_client_id() {
 #[test]
 fn fetches_reach_their_rate() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
-        fill(&node).await;
+        let id = node.create_topic("t", &[]).await;
+        fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
         let mut client = connect(&node, 1).await;
         let mut offset = 0;
@@ -60,9 +62,9 @@ fn fetches_reach_their_rate() {
 #[test]
 fn a_subscription_reaches_its_rate_and_its_connection_goes_on() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let rt = node.runtime();
-        fill(&node).await;
+        fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
         let mut client = connect(&node, 0).await;
         let subscribe = SubscribeRequest {
@@ -71,17 +73,17 @@ fn a_subscription_reaches_its_rate_and_its_connection_goes_on() {
             parts: vec![part(id.0, 0, 0)],
         };
         let subscription = client.send(&subscribe, Vec::new()).await;
-        let step = async || client.frame().await.unwrap().payload().len();
+        let step = async || client.read_frame().await.unwrap().payload().len();
         check_rate(measure(&node, step).await, RATE);
         let start = rt.now();
         client
             .send(&UnsubscribeRequest { subscription }, Vec::new())
             .await;
-        assert!(client.frame().await.unwrap().payload().is_empty());
+        assert!(client.read_frame().await.unwrap().payload().is_empty());
         assert!(rt.now().since(start) < SECOND / 10);
         // A new subscription waits as the old one would have.
         client.send(&subscribe, Vec::new()).await;
-        assert!(!client.frame().await.unwrap().payload().is_empty());
+        assert!(!client.read_frame().await.unwrap().payload().is_empty());
         assert!(rt.now().since(start) > SECOND / 2);
     });
 }
@@ -98,14 +100,14 @@ fn topics_beyond_the_quota_are_refused() {
                 configs: Vec::new(),
                 dry: false,
             };
-            let answer = connect(&node, 0).await.ask(&request).await;
+            let answer = connect(&node, 0).await.call(&request).await;
             assert_eq!(
                 answer.view().read::<CreateTopicResponse>().unwrap().error,
                 expected
             );
         }
         let delete = DeleteTopicRequest { name: "a".into() };
-        let answer = connect(&node, 1).await.ask(&delete).await;
+        let answer = connect(&node, 1).await.call(&delete).await;
         assert_eq!(
             answer.view().read::<DeleteTopicResponse>().unwrap().error,
             89

@@ -15,7 +15,7 @@ const UNKNOWN_TOPIC: i16 = 3;
 #[test]
 fn hello_tells_who_this_is_and_where_each_partition_is() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         for core in 0..2 {
             let mut client = Client::connect(&node, core).await;
             let request = HelloRequest {
@@ -23,7 +23,7 @@ fn hello_tells_who_this_is_and_where_each_partition_is() {
                 software: "test 1".into(),
                 ranges: Vec::new(),
             };
-            let answer = client.ask(&request).await;
+            let answer = client.call(&request).await;
             let view = answer.view();
             let hello = view.read::<HelloResponse>().unwrap();
             assert_eq!(hello.error, NONE);
@@ -57,7 +57,7 @@ fn metadata_creates_what_kafkas_clients_could_create() {
         topics: Some(vec!["new".into(), "no good".into()]),
         create,
     };
-    let errors = |answer: &crate::fixtures::native::Answer| {
+    let errors = |answer: &crate::fixtures::native::ReceivedFrame| {
         let view = answer.view();
         let metadata = view.read::<MetadataResponse>().unwrap();
         let errors = metadata.topics.iter().map(|t| t.error.to_native());
@@ -65,18 +65,18 @@ fn metadata_creates_what_kafkas_clients_could_create() {
     };
     check(move |node| async move {
         let mut client = Client::connect(&node, 1).await;
-        assert_eq!(errors(&client.ask(&ask(false)).await), [3, 3]);
-        assert_eq!(errors(&client.ask(&ask(true)).await), [NONE, 17]);
+        assert_eq!(errors(&client.call(&ask(false)).await), [3, 3]);
+        assert_eq!(errors(&client.call(&ask(true)).await), [NONE, 17]);
         let all = MetadataRequest {
             topics: None,
             create: true,
         };
-        assert_eq!(errors(&client.ask(&all).await), [NONE]);
+        assert_eq!(errors(&client.call(&all).await), [NONE]);
     });
     let off = "-s broker.auto.create.topics.enable=false";
     check_with(off, move |node| async move {
         let mut client = Client::connect(&node, 1).await;
-        assert_eq!(errors(&client.ask(&ask(true)).await), [3, 3]);
+        assert_eq!(errors(&client.call(&ask(true)).await), [3, 3]);
     });
 }
 
@@ -95,13 +95,13 @@ fn topics_are_made_and_deleted() {
                 }],
                 dry,
             };
-            let answer = client.ask(&request).await;
+            let answer = client.call(&request).await;
             let view = answer.view();
             let created = view.read::<CreateTopicResponse>().unwrap();
             assert_eq!(created.error, expected, "{}", created.message.as_str());
         }
         let request = DescribeTopicRequest { name: "t".into() };
-        let answer = client.ask(&request).await;
+        let answer = client.call(&request).await;
         let view = answer.view();
         let described = view.read::<DescribeTopicResponse>().unwrap();
         assert!(described.error == NONE && described.replicas == 1);
@@ -113,12 +113,12 @@ fn topics_are_made_and_deleted() {
         }
         for expected in [NONE, UNKNOWN_TOPIC] {
             let request = DeleteTopicRequest { name: "t".into() };
-            let answer = client.ask(&request).await;
+            let answer = client.call(&request).await;
             let view = answer.view();
             let deleted = view.read::<DeleteTopicResponse>().unwrap();
             assert_eq!(deleted.error, expected, "{}", deleted.message.as_str());
         }
-        let answer = client.ask(&request).await;
+        let answer = client.call(&request).await;
         let view = answer.view();
         let described = view.read::<DescribeTopicResponse>().unwrap();
         assert_eq!(described.error, UNKNOWN_TOPIC);
@@ -130,7 +130,7 @@ fn topics_are_made_and_deleted() {
 #[test]
 fn either_protocol_reads_what_the_other_wrote() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut kafka = node.client(0).await;
         for partition in 0..4 {
             let mut native = Client::connect(&node, 1).await;
@@ -153,7 +153,7 @@ fn either_protocol_reads_what_the_other_wrote() {
 fn a_produce_answers_each_part_in_its_version() {
     check(|node| async move {
         let id = node
-            .topic("t", &[("message.timestamp.type", "LogAppendTime")])
+            .create_topic("t", &[("message.timestamp.type", "LogAppendTime")])
             .await;
         let mut client = Client::connect(&node, 0).await;
         let good = batch(&["one"]);
@@ -185,14 +185,14 @@ fn a_produce_answers_each_part_in_its_version() {
             timeout_ms: 0,
             parts,
         };
-        let answer = client.ask_with(&request, payload()).await;
+        let answer = client.call_with_payload(&request, payload()).await;
         let view = answer.view();
         let response = view.read::<ProduceResponse>().unwrap();
         let found: Vec<i16> = response.parts.iter().map(|p| p.error.to_native()).collect();
         assert_eq!(found, errors);
         assert_eq!(response.parts[0].base_offset, 0);
         let answer = client
-            .ask_with(&v2::ProduceRequest::from(request), payload())
+            .call_with_payload(&v2::ProduceRequest::from(request), payload())
             .await;
         let view = answer.view();
         let response = view.read::<v2::ProduceResponse>().unwrap();
@@ -210,7 +210,7 @@ fn a_produce_answers_each_part_in_its_version() {
 #[test]
 fn acks_are_one_or_all() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let one = batch(&["one"]).freeze();
         for (acks, expected) in [(-1, NONE), (1, NONE), (0, 21), (2, 21)] {
@@ -218,7 +218,7 @@ fn acks_are_one_or_all() {
                 acks,
                 ..produce(id.0, 0, one.len())
             };
-            let answer = client.ask_with(&request, vec![one.clone()]).await;
+            let answer = client.call_with_payload(&request, vec![one.clone()]).await;
             let view = answer.view();
             let response = view.read::<v2::ProduceResponse>().unwrap();
             assert_eq!(response.parts[0].error, expected, "{acks}");
@@ -229,7 +229,7 @@ fn acks_are_one_or_all() {
 #[test]
 fn produces_overlap_and_are_answered_in_order() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let batch = batch(&["one"]).freeze();
         let mut sent = Vec::new();
@@ -238,7 +238,7 @@ fn produces_overlap_and_are_answered_in_order() {
             sent.push(client.send(&request, vec![batch.clone()]).await);
         }
         for (turn, correlation) in sent.into_iter().enumerate() {
-            let answer = client.frame().await.unwrap();
+            let answer = client.read_frame().await.unwrap();
             assert_eq!(answer.header.correlation, correlation);
             let view = answer.view();
             let response = view.read::<v2::ProduceResponse>().unwrap();
@@ -251,7 +251,7 @@ fn produces_overlap_and_are_answered_in_order() {
 #[test]
 fn a_fetch_waits_for_records_and_tells_errors() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut reader = Client::connect(&node, 0).await;
         let mut writer = Client::connect(&node, 1).await;
         let started = node.runtime().now();
@@ -262,7 +262,7 @@ fn a_fetch_waits_for_records_and_tells_errors() {
         reader.send(&request, Vec::new()).await;
         node.runtime().sleep(Duration::from_secs(1)).await;
         writer.produce(id.0, 2, &batch(&["late"])).await;
-        let answer = reader.frame().await.unwrap();
+        let answer = reader.read_frame().await.unwrap();
         assert!(node.runtime().now().since(started) < Duration::from_secs(2));
         let view = answer.view();
         let response = view.read::<FetchResponse>().unwrap();
@@ -274,7 +274,10 @@ fn a_fetch_waits_for_records_and_tells_errors() {
             ),
             (1, 0)
         );
-        assert_eq!(values(answer.bytes_of(fetched)), [(0, "late".to_owned())]);
+        assert_eq!(
+            values(answer.fetched_bytes(fetched)),
+            [(0, "late".to_owned())]
+        );
         let wrong = FetchRequest {
             parts: vec![
                 part(id.0, 0, 7),
@@ -286,7 +289,7 @@ fn a_fetch_waits_for_records_and_tells_errors() {
             ],
             ..fetch(id.0, 0, 0)
         };
-        let answer = reader.ask(&wrong).await;
+        let answer = reader.call(&wrong).await;
         let view = answer.view();
         let response = view.read::<FetchResponse>().unwrap();
         let errors: Vec<i16> = response.parts.iter().map(|p| p.error.to_native()).collect();
@@ -297,12 +300,12 @@ fn a_fetch_waits_for_records_and_tells_errors() {
 #[test]
 fn offsets_are_found_by_place_and_time() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 1).await;
         for _ in 0..3 {
             client.produce(id.0, 1, &batch(&["one", "two"])).await;
         }
-        let ask = |time| ListPart {
+        let ask = |time| ListOffsetsPart {
             topic: id.0,
             partition: 1,
             epoch: -1,
@@ -313,7 +316,7 @@ fn offsets_are_found_by_place_and_time() {
                 .map(ask)
                 .to_vec(),
         };
-        let answer = client.ask(&request).await;
+        let answer = client.call(&request).await;
         let view = answer.view();
         let response = view.read::<ListOffsetsResponse>().unwrap();
         let found = response
@@ -331,7 +334,7 @@ fn producers_get_an_id_each() {
         let mut client = Client::connect(&node, 1).await;
         let mut seen = Vec::new();
         for _ in 0..2 {
-            let answer = client.ask(&InitProducerRequest { flags: 0 }).await;
+            let answer = client.call(&InitProducerRequest { flags: 0 }).await;
             let view = answer.view();
             let response = view.read::<InitProducerResponse>().unwrap();
             assert_eq!(

@@ -6,15 +6,16 @@ use corelog_cluster::AclOperation::*;
 use corelog_wire::native::{Api, FLAG_MORE, v1, v2};
 
 use crate::fixtures::guarded::{
-    Guarded, Right, check_guarded, cluster, topic, transactional_batch,
+    AclNode, ResourceAccess, check_with_acls, cluster, topic, transactional_batch,
 };
-use crate::fixtures::native::{Answer, Client, fetch, part, produce};
+use crate::fixtures::native::{Client, ReceivedFrame, fetch, part, produce};
 use crate::fixtures::node::batch;
 
 const FORBIDDEN: i16 = 29;
 
-/// The operation that a call needs, and its code without that. Hello has no code, and leaves the topic out.
-fn needs(api: Api) -> Option<(Right, i16)> {
+/// The operation that a call needs, and its code without that. Hello has no code, and leaves the
+/// topic out.
+fn needs(api: Api) -> Option<(ResourceAccess, i16)> {
     let operation = match api {
         Api::Hello | Api::Metadata | Api::ListOffsets => Describe,
         Api::CreateTopic => Create,
@@ -39,7 +40,7 @@ fn needs(api: Api) -> Option<(Right, i16)> {
 /// Reads a field of an answer.
 macro_rules! read {
     ($answer:expr, $type:ty, |$response:ident| $field:expr) => {{
-        let answer: Answer = $answer;
+        let answer: ReceivedFrame = $answer;
         let view = answer.view();
         let $response = view.read::<$type>().unwrap();
         ($field, answer.payload().len())
@@ -60,7 +61,7 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
                 ranges,
             };
             let code = |is_hidden| if is_hidden { FORBIDDEN } else { 0 };
-            read!(client.ask(&hello).await, v1::HelloResponse, |r| code(
+            read!(client.call(&hello).await, v1::HelloResponse, |r| code(
                 r.topics.is_empty()
             ))
         }
@@ -71,10 +72,10 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
             };
             let all = request(None);
             let named = request(Some(vec![name()]));
-            let (count, _) = read!(client.ask(&all).await, v1::MetadataResponse, |r| r
+            let (count, _) = read!(client.call(&all).await, v1::MetadataResponse, |r| r
                 .topics
                 .len());
-            let ((code, told), _) = read!(client.ask(&named).await, v1::MetadataResponse, |r| (
+            let ((code, told), _) = read!(client.call(&named).await, v1::MetadataResponse, |r| (
                 r.topics[0].error.to_native(),
                 r.topics[0].id
             ));
@@ -90,28 +91,29 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
                 configs: Vec::new(),
                 dry: false,
             };
-            let (code, _) = read!(client.ask(&request).await, v1::CreateTopicResponse, |r| r
+            let (code, _) = read!(client.call(&request).await, v1::CreateTopicResponse, |r| r
                 .error
                 .to_native());
             (if code == 36 { 0 } else { code }, 0)
         }
         (Api::DeleteTopic, 1) => {
             let request = v1::DeleteTopicRequest { name: name() };
-            read!(client.ask(&request).await, v1::DeleteTopicResponse, |r| r
+            read!(client.call(&request).await, v1::DeleteTopicResponse, |r| r
                 .error
                 .to_native())
         }
         (Api::DescribeTopic, 1) => {
             let request = v1::DescribeTopicRequest { name: name() };
-            read!(client.ask(&request).await, v1::DescribeTopicResponse, |r| (
-                r.error.to_native(),
-                r.configs.len()
-            ))
+            read!(
+                client.call(&request).await,
+                v1::DescribeTopicResponse,
+                |r| (r.error.to_native(), r.configs.len())
+            )
             .0
         }
         (Api::InitProducer, 1) => {
             let request = v1::InitProducerRequest { flags: 0 };
-            read!(client.ask(&request).await, v1::InitProducerResponse, |r| r
+            read!(client.call(&request).await, v1::InitProducerResponse, |r| r
                 .error
                 .to_native())
         }
@@ -127,11 +129,11 @@ async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
         watch,
     };
     let named = || Some(vec!["secret".to_owned()]);
-    let all = client.ask(&request(None, false)).await;
+    let all = client.call(&request(None, false)).await;
     let (count, _) = read!(all, v2::MetadataResponse, |r| r.topics.len());
-    let asked = client.ask(&request(named(), false)).await;
+    let asked = client.call(&request(named(), false)).await;
     client.send(&request(named(), true), Vec::new()).await;
-    let [asked, pushed] = [asked, client.frame().await.unwrap()].map(|answer| {
+    let [asked, pushed] = [asked, client.read_frame().await.unwrap()].map(|answer| {
         let each = |topic: &v2::ArchivedTopic| {
             let facts = [
                 topic.id == id,
@@ -152,7 +154,7 @@ async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
 async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16, usize) {
     let parts = vec![part(id, 0, 0)];
     let records = batch(&["v"]).freeze();
-    let listed = vec![v1::ListPart {
+    let listed = vec![v1::ListOffsetsPart {
         topic: id,
         partition: 0,
         epoch: -1,
@@ -169,16 +171,17 @@ async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]
                 parts: produce(id, 0, records.len()).parts,
             };
             read!(
-                client.ask_with(&request, vec![records]).await,
+                client.call_with_payload(&request, vec![records]).await,
                 v1::ProduceResponse,
                 |r| r.parts[0].error.to_native()
             )
         }
         (Api::Produce, 2) => (client.produce(id, 0, &records).await.0, 0),
-        (Api::Fetch, 1) => read!(client.ask(&fetch(id, 0, 0)).await, v1::FetchResponse, |r| r
-            .parts[0]
-            .error
-            .to_native()),
+        (Api::Fetch, 1) => read!(
+            client.call(&fetch(id, 0, 0)).await,
+            v1::FetchResponse,
+            |r| r.parts[0].error.to_native()
+        ),
         (Api::Fetch, 2) => {
             let request = v2::FetchRequest {
                 wait_max_ms: 0,
@@ -187,7 +190,7 @@ async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]
                 isolation,
                 parts,
             };
-            read!(client.ask(&request).await, v2::FetchResponse, |r| r.parts
+            read!(client.call(&request).await, v2::FetchResponse, |r| r.parts
                 [0]
             .error
             .to_native())
@@ -212,13 +215,13 @@ async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]
 async fn ask_offsets_or_subscribe(
     client: &mut Client,
     call: (Api, u16),
-    parts: Vec<v1::ListPart>,
+    parts: Vec<v1::ListOffsetsPart>,
     subscribe: v2::SubscribeRequest,
 ) -> (i16, usize) {
     match call {
         (Api::ListOffsets, 1) => {
             let request = v1::ListOffsetsRequest { parts };
-            read!(client.ask(&request).await, v1::ListOffsetsResponse, |r| r
+            read!(client.call(&request).await, v1::ListOffsetsResponse, |r| r
                 .parts[0]
                 .error
                 .to_native())
@@ -228,7 +231,7 @@ async fn ask_offsets_or_subscribe(
                 isolation: 0,
                 parts,
             };
-            read!(client.ask(&request).await, v2::ListOffsetsResponse, |r| r
+            read!(client.call(&request).await, v2::ListOffsetsResponse, |r| r
                 .parts[0]
                 .error
                 .to_native())
@@ -240,26 +243,26 @@ async fn ask_offsets_or_subscribe(
                 parts: subscribe.parts,
             };
             client.send(&request, Vec::new()).await;
-            read!(client.frame().await.unwrap(), v1::SubscribeResponse, |r| r
-                .parts[0]
-                .fetched
-                .error
-                .to_native())
+            read!(
+                client.read_frame().await.unwrap(),
+                v1::SubscribeResponse,
+                |r| r.parts[0].fetched.error.to_native()
+            )
         }
         (Api::Subscribe, 2) => {
             client.send(&subscribe, Vec::new()).await;
-            read!(client.frame().await.unwrap(), v2::SubscribeResponse, |r| r
-                .parts[0]
-                .fetched
-                .error
-                .to_native())
+            read!(
+                client.read_frame().await.unwrap(),
+                v2::SubscribeResponse,
+                |r| r.parts[0].fetched.error.to_native()
+            )
         }
         _ => panic!("{call:?}: add it to this test"),
     }
 }
 
 /// On a connection of its own.
-async fn ask_once(node: &Guarded, api: Api, version: u16, id: [u8; 16]) -> (i16, usize) {
+async fn ask_once(node: &AclNode, api: Api, version: u16, id: [u8; 16]) -> (i16, usize) {
     let mut client = Client::connect(node, version % 2).await;
     let told = ask(&mut client, api, version, id).await;
     client.close();
@@ -268,8 +271,8 @@ async fn ask_once(node: &Guarded, api: Api, version: u16, id: [u8; 16]) -> (i16,
 
 #[test]
 fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
-    check_guarded(|node| async move {
-        let id = node.topic("secret", &[]).await.0;
+    check_with_acls(|node| async move {
+        let id = node.create_topic("secret", &[]).await.0;
         node.client(0)
             .await
             .produce("secret", 0, &batch(&["v"]))
@@ -292,13 +295,13 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
                     others[1]
                 };
                 node.allow_all_but(&[right, instead]).await;
-                let before = node.state().await;
+                let before = node.dump_state().await;
                 assert_eq!(
                     ask_once(&node, api, version, id).await,
                     (code, 0),
                     "{api:?} v{version}"
                 );
-                assert_eq!(node.state().await, before, "{api:?} v{version}");
+                assert_eq!(node.dump_state().await, before, "{api:?} v{version}");
                 node.allow_only(&[]).await;
                 assert_eq!(
                     ask_once(&node, api, version, id).await,
@@ -325,7 +328,7 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
             topics,
             create: true,
         };
-        let (code, _) = read!(client.ask(&creates).await, v1::MetadataResponse, |r| r
+        let (code, _) = read!(client.call(&creates).await, v1::MetadataResponse, |r| r
             .topics[0]
             .error
             .to_native());
@@ -338,25 +341,26 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
 
 #[test]
 fn a_batch_enters_no_transaction_and_the_audit_log_knows_the_client() {
-    check_guarded(|node| async move {
-        let id = node.topic("secret", &[]).await.0;
+    check_with_acls(|node| async move {
+        let id = node.create_topic("secret", &[]).await.0;
         let mut client = Client::connect(&node, 0).await;
         ask(&mut client, Api::Hello, 1, id).await;
         assert_eq!(client.produce(id, 0, &transactional_batch()).await.0, 53);
-        let line = node.audit().pop().unwrap();
+        let line = node.take_audit_lines().pop().unwrap();
         let keys = ["listener", "client_id", "api", "resource_type", "verdict"];
         let expected = ["native", "tool", "Produce", "TransactionalId", "refused"];
         assert_eq!(keys.map(|key| line[key].as_str().unwrap()), expected);
     });
 }
 
-/// Of the next frame that has parts or is the last: each part's place and code, and the bytes of records.
+/// Of the next frame that has parts or is the last: each part's place and code, and the bytes of
+/// records.
 async fn news(client: &mut Client) -> (Vec<(u32, i16)>, usize) {
     loop {
-        let answer = client.frame().await.unwrap();
+        let answer = client.read_frame().await.unwrap();
         let is_last = answer.header.flags & FLAG_MORE == 0;
         let each =
-            |sent: &v1::ArchivedSent| (sent.part.to_native(), sent.fetched.error.to_native());
+            |sent: &v1::ArchivedPushedPart| (sent.part.to_native(), sent.fetched.error.to_native());
         let told: (Vec<_>, _) = read!(answer, v1::SubscribeResponse, |r| r
             .parts
             .iter()
@@ -370,9 +374,9 @@ async fn news(client: &mut Client) -> (Vec<(u32, i16)>, usize) {
 
 #[test]
 fn a_subscription_loses_the_topics_that_are_taken_away() {
-    check_guarded(|node| async move {
-        let a = node.topic("a", &[]).await.0;
-        let b = node.topic("b", &[]).await.0;
+    check_with_acls(|node| async move {
+        let a = node.create_topic("a", &[]).await.0;
+        let b = node.create_topic("b", &[]).await.0;
         let mut reader = Client::connect(&node, 1).await;
         let mut writer = Client::connect(&node, 0).await;
         let rt = node.runtime();

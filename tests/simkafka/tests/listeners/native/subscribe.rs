@@ -7,8 +7,8 @@ use corelog_rt::timeout;
 use corelog_wire::native::v1::*;
 use corelog_wire::native::{FLAG_MORE, FLAG_RESPONSE};
 
-use crate::fixtures::native::{Answer, Client, fetch, part, produce};
-use crate::fixtures::node::{Node, batch, check, check_with, values};
+use crate::fixtures::native::{Client, ReceivedFrame, fetch, part, produce};
+use crate::fixtures::node::{TestNode, batch, check, check_with, values};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MORE: u8 = FLAG_RESPONSE | FLAG_MORE;
@@ -25,12 +25,12 @@ fn subscribe(credit_bytes: u64, parts: Vec<FetchPart>) -> SubscribeRequest {
 type Told = (u32, i16, Vec<(i64, String)>);
 
 /// What a frame says: of each part its place, its error, and its records.
-fn told(answer: &Answer) -> Vec<Told> {
+fn told(answer: &ReceivedFrame) -> Vec<Told> {
     let view = answer.view();
     let response = view.read::<SubscribeResponse>().unwrap();
     assert_eq!(response.error, 0);
     let parts = response.parts.iter().map(|sent| {
-        let records = values(answer.bytes_of(&sent.fetched));
+        let records = values(answer.fetched_bytes(&sent.fetched));
         let error = sent.fetched.error.to_native();
         (sent.part.to_native(), error, records)
     });
@@ -44,13 +44,13 @@ fn one(part: u32, offset: i64, value: &str) -> Vec<Told> {
 /// Nothing comes for a second.
 async fn is_quiet(client: &mut Client) -> bool {
     let rt = client.runtime().clone();
-    timeout(&rt, SECOND, client.frame()).await.is_err()
+    timeout(&rt, SECOND, client.read_frame()).await.is_err()
 }
 
 #[test]
 fn what_is_committed_is_pushed_without_being_asked_for() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         for core in 0..2 {
             let mut reader = Client::connect(&node, core).await;
             let mut writer = Client::connect(&node, 0).await;
@@ -62,7 +62,7 @@ fn what_is_committed_is_pushed_without_being_asked_for() {
                 for place in 0..2 {
                     let offset = base + turn;
                     writer.produce(id.0, place, &batch(&["v"])).await;
-                    let frame = reader.frame().await.unwrap();
+                    let frame = reader.read_frame().await.unwrap();
                     assert_eq!(frame.header.correlation, sent);
                     assert_eq!(frame.header.flags, MORE);
                     assert_eq!(told(&frame), one(place as u32, offset, "v"));
@@ -75,7 +75,7 @@ fn what_is_committed_is_pushed_without_being_asked_for() {
 #[test]
 fn who_is_behind_catches_up_in_frames_of_its_size() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let value = "x".repeat(3000);
         for turn in 0..40 {
@@ -88,7 +88,7 @@ fn who_is_behind_catches_up_in_frames_of_its_size() {
         client.send(&request, Vec::new()).await;
         let mut next = [0; 4];
         while next != [10; 4] {
-            let frame = client.frame().await.unwrap();
+            let frame = client.read_frame().await.unwrap();
             assert!(frame.payload().len() <= 10_000);
             for (place, error, records) in told(&frame) {
                 assert_eq!(error, 0);
@@ -108,7 +108,7 @@ fn who_is_behind_catches_up_in_frames_of_its_size() {
 #[test]
 fn credit_is_overdrawn_by_one_batch_at_most() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let bytes = batch(&["v"]).len() as u64;
         for _ in 0..6 {
@@ -119,7 +119,7 @@ fn credit_is_overdrawn_by_one_batch_at_most() {
         let mut offsets = Vec::new();
         let mut take = async |client: &mut Client, count: usize| {
             while offsets.len() < count {
-                for (_, _, records) in told(&client.frame().await.unwrap()) {
+                for (_, _, records) in told(&client.read_frame().await.unwrap()) {
                     offsets.extend(records.iter().map(|(offset, _)| *offset));
                 }
             }
@@ -142,14 +142,14 @@ fn credit_is_overdrawn_by_one_batch_at_most() {
 #[test]
 fn an_end_is_told_and_later_credit_is_ignored() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let request = subscribe(1 << 20, vec![part(id.0, 0, 0)]);
         let subscription = client.send(&request, Vec::new()).await;
         client
             .send(&UnsubscribeRequest { subscription }, Vec::new())
             .await;
-        let last = client.frame().await.unwrap();
+        let last = client.read_frame().await.unwrap();
         assert_eq!(
             (last.header.correlation, last.header.flags),
             (subscription, FLAG_RESPONSE)
@@ -171,13 +171,13 @@ fn an_end_is_told_and_later_credit_is_ignored() {
 #[test]
 fn a_part_ends_by_its_error_and_the_others_go_on() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let parts = vec![part(id.0, 0, 9), part(id.0, 1, 0), part([3; 16], 0, 0)];
         client.send(&subscribe(1 << 20, parts), Vec::new()).await;
         let mut failed = Vec::new();
         while failed.len() < 2 {
-            let frame = client.frame().await.unwrap();
+            let frame = client.read_frame().await.unwrap();
             assert_eq!(frame.header.flags, MORE);
             failed.extend(
                 told(&frame)
@@ -189,13 +189,13 @@ fn a_part_ends_by_its_error_and_the_others_go_on() {
         assert_eq!(failed, [(0, 1), (2, 100)]);
         let mut other = Client::connect(&node, 1).await;
         other.produce(id.0, 1, &batch(&["v"])).await;
-        assert_eq!(told(&client.frame().await.unwrap()), one(1, 0, "v"));
+        assert_eq!(told(&client.read_frame().await.unwrap()), one(1, 0, "v"));
         // The topic goes, and with it the last part.
-        other.ask(&DeleteTopicRequest { name: "t".into() }).await;
-        let frame = client.frame().await.unwrap();
+        other.call(&DeleteTopicRequest { name: "t".into() }).await;
+        let frame = client.read_frame().await.unwrap();
         let (part, error, _) = told(&frame).remove(0);
         assert!(part == 1 && [3, 100].contains(&error), "{error}");
-        let last = client.frame().await.unwrap();
+        let last = client.read_frame().await.unwrap();
         assert!(last.header.flags == FLAG_RESPONSE && told(&last).is_empty());
     });
 }
@@ -205,7 +205,7 @@ fn a_part_ends_by_its_error_and_the_others_go_on() {
 #[test]
 fn a_subscription_and_requests_do_not_hold_each_other_up() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let request = subscribe(1, vec![part(id.0, 0, 0)]);
         let subscription = client.send(&request, Vec::new()).await;
@@ -217,7 +217,7 @@ fn a_subscription_and_requests_do_not_hold_each_other_up() {
         let mut writer = Client::connect(&node, 1).await;
         for offset in 0..3 {
             writer.produce(id.0, 0, &batch(&["v"])).await;
-            let frame = client.frame().await.unwrap();
+            let frame = client.read_frame().await.unwrap();
             assert_eq!(frame.header.correlation, subscription);
             assert_eq!(told(&frame), one(0, offset, "v"));
             let credit = CreditRequest {
@@ -227,11 +227,14 @@ fn a_subscription_and_requests_do_not_hold_each_other_up() {
             client.send(&credit, Vec::new()).await;
         }
         writer.produce(id.0, 1, &batch(&["v"])).await;
-        assert_eq!(client.frame().await.unwrap().header.correlation, poll);
+        assert_eq!(client.read_frame().await.unwrap().header.correlation, poll);
         // Its own produce is answered and pushed.
         let own = batch(&["own"]).freeze();
         let sent = client.send(&produce(id.0, 0, own.len()), vec![own]).await;
-        let frames = [client.frame().await.unwrap(), client.frame().await.unwrap()];
+        let frames = [
+            client.read_frame().await.unwrap(),
+            client.read_frame().await.unwrap(),
+        ];
         let mut found = frames.map(|frame| frame.header.correlation);
         found.sort_unstable();
         assert_eq!(found, [subscription, sent]);
@@ -242,7 +245,7 @@ fn a_subscription_and_requests_do_not_hold_each_other_up() {
 fn silence_is_broken_by_empty_frames() {
     let idle = "-s broker.connections.max.idle.ms=20000";
     check_with(idle, |node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         // One with credit, one without.
         for credit in [1 << 20, 0] {
             let mut client = Client::connect(&node, 0).await;
@@ -251,28 +254,28 @@ fn silence_is_broken_by_empty_frames() {
                 .await;
             for _ in 0..6 {
                 let began = node.runtime().now();
-                let frame = client.frame().await.expect("no idle connection");
+                let frame = client.read_frame().await.expect("no idle connection");
                 assert!(frame.header.flags == MORE && told(&frame).is_empty());
                 let took = node.runtime().now().since(began);
                 assert!(took > 9 * SECOND && took < 12 * SECOND, "{took:?}");
             }
         }
         let mut idle = Client::connect(&node, 0).await;
-        assert!(idle.frame().await.is_none());
+        assert!(idle.read_frame().await.is_none());
     });
 }
 
-fn free(node: &Node) -> Vec<u64> {
-    let door = node.native_door(0);
+fn free(node: &TestNode) -> Vec<u64> {
+    let door = node.native_listener(0);
     let mut free: Vec<u64> = door.pools().iter().map(|pool| pool.free()).collect();
-    free.push(door.stream_bytes_free());
+    free.push(door.free_stream_bytes());
     free
 }
 
 #[test]
 fn what_a_connection_subscribes_to_is_bounded_and_freed() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let before = free(&node);
         let mut client = Client::connect(&node, 0).await;
         for _ in 0..64 {
@@ -283,12 +286,12 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
         let refused = client
             .send(&subscribe(1, vec![part(id.0, 0, 0)]), Vec::new())
             .await;
-        let frame = client.frame().await.unwrap();
+        let frame = client.read_frame().await.unwrap();
         assert_eq!(
             (frame.header.correlation, frame.header.flags),
             (refused, FLAG_RESPONSE)
         );
-        let error = |frame: &Answer| {
+        let error = |frame: &ReceivedFrame| {
             let view = frame.view();
             view.read::<SubscribeResponse>().unwrap().error.to_native()
         };
@@ -300,7 +303,7 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
             hoarder.send(&subscribe(0, many.clone()), Vec::new()).await;
             frames += 1;
             let rt = node.runtime().clone();
-            if let Ok(frame) = timeout(&rt, SECOND, hoarder.frame()).await {
+            if let Ok(frame) = timeout(&rt, SECOND, hoarder.read_frame()).await {
                 assert_eq!(error(&frame.unwrap()), 89);
                 break;
             }
@@ -311,7 +314,7 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
         hoarder.close();
         node.runtime().sleep(SECOND).await;
         assert_eq!(free(&node), before);
-        assert_eq!(node.native_door(0).counters().connections_open, 0);
+        assert_eq!(node.native_listener(0).counters().connections_open, 0);
     });
 }
 
@@ -319,7 +322,7 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
 #[test]
 fn a_slow_reader_holds_little_and_is_closed() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let before = free(&node);
         let mut reader = Client::connect(&node, 0).await;
         let mut writer = Client::connect(&node, 0).await;
@@ -333,7 +336,7 @@ fn a_slow_reader_holds_little_and_is_closed() {
         let held = before[2] - free(&node)[2];
         assert!(held <= 4 << 20, "{held}");
         node.runtime().sleep(40 * SECOND).await;
-        assert_eq!(node.native_door(0).counters().connections_expired, 1);
+        assert_eq!(node.native_listener(0).counters().connections_expired, 1);
         assert_eq!(free(&node), before);
     });
 }
@@ -341,12 +344,12 @@ fn a_slow_reader_holds_little_and_is_closed() {
 #[test]
 fn an_id_that_is_in_use_closes() {
     check(|node| async move {
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let request = subscribe(1, vec![part(id.0, 0, 0)]);
         let frame = corelog_wire::native::encode(7, 0, &request, Vec::<Bytes>::new()).unwrap();
         client.send_raw(frame.clone()).await;
         client.send_raw(frame).await;
-        assert!(client.frame().await.is_none());
+        assert!(client.read_frame().await.is_none());
     });
 }

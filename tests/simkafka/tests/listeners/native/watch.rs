@@ -9,9 +9,9 @@ use corelog_rt::timeout;
 use corelog_wire::native::v1::{Partition, UnsubscribeRequest};
 use corelog_wire::native::v2::{self, MetadataRequest, MetadataResponse};
 
-use crate::fixtures::guarded::{check_guarded, topic};
-use crate::fixtures::native::{Answer, Client};
-use crate::fixtures::node::{NATIVE_PORT, Node, check};
+use crate::fixtures::guarded::{check_with_acls, topic};
+use crate::fixtures::native::{Client, ReceivedFrame};
+use crate::fixtures::node::{NATIVE_PORT, TestNode, check};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,7 +23,7 @@ fn watch(names: &[&str]) -> MetadataRequest {
     }
 }
 
-fn read(answer: &Answer) -> MetadataResponse {
+fn read(answer: &ReceivedFrame) -> MetadataResponse {
     let view = answer.view();
     let told = view.read::<MetadataResponse>().unwrap();
     let nodes = told.nodes.iter().map(|node| v2::Node {
@@ -61,7 +61,7 @@ fn read(answer: &Answer) -> MetadataResponse {
 async fn pushed(client: &mut Client) -> Vec<MetadataResponse> {
     let rt = client.runtime().clone();
     let mut frames = Vec::new();
-    while let Ok(answer) = timeout(&rt, SECOND, client.frame()).await {
+    while let Ok(answer) = timeout(&rt, SECOND, client.read_frame()).await {
         let answer = answer.unwrap();
         assert!(answer.header.has_more());
         frames.push(read(&answer));
@@ -85,12 +85,12 @@ fn last(frames: Vec<MetadataResponse>) -> v2::Topic {
     topics.reduce(merge).unwrap()
 }
 
-async fn asked(node: &Node) -> MetadataResponse {
+async fn asked(node: &TestNode) -> MetadataResponse {
     let request = MetadataRequest {
         watch: false,
         ..watch(&["t"])
     };
-    read(&Client::connect(node, 0).await.ask(&request).await)
+    read(&Client::connect(node, 0).await.call(&request).await)
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_watch_tells_what_a_question_would_through_a_topics_life() {
         assert_eq!(told, ("broker.test", NATIVE_PORT, 2, true));
         let mut generation = 0;
         for _ in 0..2 {
-            node.topic("t", &[]).await;
+            node.create_topic("t", &[]).await;
             let frames = pushed(&mut client).await;
             assert!(frames.iter().all(|frame| frame.nodes.is_empty()));
             let topic = last(frames);
@@ -117,13 +117,13 @@ fn a_watch_tells_what_a_question_would_through_a_topics_life() {
             node.broker(0).admin(delete, 10 * SECOND).await.unwrap();
             assert_eq!(last(pushed(&mut client).await).error, 3);
         }
-        node.topic("other", &[]).await;
+        node.create_topic("other", &[]).await;
         assert_eq!(pushed(&mut client).await, []);
-        let alive = read(&client.frame().await.unwrap());
+        let alive = read(&client.read_frame().await.unwrap());
         assert!(alive.nodes.is_empty() && alive.topics.is_empty());
         let end = UnsubscribeRequest { subscription: id };
         client.send(&end, Vec::new()).await;
-        assert!(!client.frame().await.unwrap().header.has_more());
+        assert!(!client.read_frame().await.unwrap().header.has_more());
     });
 }
 
@@ -133,7 +133,7 @@ fn a_new_node_is_pushed_also_if_it_has_no_native_listener() {
         let mut client = Client::connect(&node, 1).await;
         client.send(&watch(&[]), Vec::new()).await;
         assert_eq!(pushed(&mut client).await[0].nodes.len(), 1);
-        node.register_other(NodeId(4)).await;
+        node.register_absent_node(NodeId(4)).await;
         let nodes = pushed(&mut client).await.pop().unwrap().nodes;
         let told: Vec<_> = nodes.iter().map(|node| (node.id, node.port)).collect();
         assert_eq!(told, [(0, NATIVE_PORT), (4, 0)]);
@@ -148,32 +148,32 @@ fn watches_that_cannot_be_are_refused_and_the_connection_goes_on() {
         let mut creates = watch(&["t"]);
         (all.topics, creates.create) = (None, true);
         for request in [all, creates, watch(&[&"t".repeat(250)])] {
-            assert_eq!(read(&client.ask(&request).await).error, 42);
+            assert_eq!(read(&client.call(&request).await).error, 42);
         }
-        let free = node.native_door(0).stream_bytes_free();
+        let free = node.native_listener(0).free_stream_bytes();
         let many = watch(&vec!["t"; 50_000]);
-        assert_eq!(read(&client.ask(&many).await).error, 89);
+        assert_eq!(read(&client.call(&many).await).error, 89);
         for _ in 0..64 {
             client.send(&watch(&["t", "u"]), Vec::new()).await;
         }
         assert_eq!(pushed(&mut client).await.len(), 64);
-        assert_eq!(read(&client.ask(&watch(&["t"])).await).error, 44);
-        assert!(node.native_door(0).stream_bytes_free() < free);
+        assert_eq!(read(&client.call(&watch(&["t"])).await).error, 44);
+        assert!(node.native_listener(0).free_stream_bytes() < free);
         client.close();
         node.runtime().sleep(SECOND).await;
-        assert_eq!(node.native_door(0).stream_bytes_free(), free);
+        assert_eq!(node.native_listener(0).free_stream_bytes(), free);
     });
 }
 
 #[test]
 fn a_watch_is_silent_about_a_topic_while_the_acls_hide_it() {
-    check_guarded(|node| async move {
+    check_with_acls(|node| async move {
         let mut client = Client::connect(&node, 1).await;
         client.send(&watch(&["t"]), Vec::new()).await;
         assert_eq!(last(pushed(&mut client).await).error, 3);
         node.allow_all_but(&[topic(Describe, "t")]).await;
         assert_eq!(last(pushed(&mut client).await).error, 29);
-        let id = node.topic("t", &[]).await;
+        let id = node.create_topic("t", &[]).await;
         assert_eq!(pushed(&mut client).await, []);
         node.allow_only(&[topic(Describe, "t")]).await;
         let told = last(pushed(&mut client).await);
@@ -184,7 +184,7 @@ fn a_watch_is_silent_about_a_topic_while_the_acls_hide_it() {
 /// Each change of the ACLs makes 150 kB of news, 9 MB in all.
 #[test]
 fn a_client_that_does_not_read_gets_the_last_state_and_not_each() {
-    check_guarded(|node| async move {
+    check_with_acls(|node| async move {
         let names: Vec<String> = (0..500).map(|n| format!("{n:0>249}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let mut client = Client::connect(&node, 0).await;
@@ -195,7 +195,7 @@ fn a_client_that_does_not_read_gets_the_last_state_and_not_each() {
                 node.runtime().sleep(SECOND / 100).await;
             }
         }
-        let work = &node.native_door(0).pools()[1];
+        let work = &node.native_listener(0).pools()[1];
         assert!(work.total() - work.free() < 2 << 20);
         let frames = pushed(&mut client).await;
         assert!(frames.len() < 20, "{} frames", frames.len());

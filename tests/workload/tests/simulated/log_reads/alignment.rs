@@ -10,7 +10,7 @@ use super::reads::check;
 use super::*;
 
 /// Runs a life of a process on a machine, to its end.
-async fn live<F: Future<Output = Vec<Entry>> + 'static>(host: &Host, life: F) -> Vec<Entry> {
+async fn live<F: Future<Output = Vec<LogEntry>> + 'static>(host: &Host, life: F) -> Vec<LogEntry> {
     let (sender, receiver) = oneshot();
     host.runtime(CoreId(0)).spawn(async move {
         // The test waits for it.
@@ -20,7 +20,7 @@ async fn live<F: Future<Output = Vec<Entry>> + 'static>(host: &Host, life: F) ->
 }
 
 /// All that was written is there.
-async fn read_all(log: &Log, all: &[Entry]) {
+async fn read_all(log: &Log, all: &[LogEntry]) {
     let mut from = Offset(0);
     let end = all.last().map_or(Offset(0), |e| e.next_offset);
     while from < end {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_log::{Ages, Durability};
+use corelog_log::{Durability, RetentionTimes};
 use corelog_rt::Runtime;
 
 use super::*;
@@ -12,12 +12,12 @@ async fn change(log: &Log, random: &mut Random) -> (LogIndex, Bytes) {
     let mut all = Vec::new();
     while all
         .last()
-        .is_none_or(|e: &Entry| e.kind != EntryKind::Batch)
+        .is_none_or(|e: &LogEntry| e.kind != EntryKind::Batch)
     {
         write(log, random, &mut all, 1).await;
     }
     let last = all.last().expect("it has a batch");
-    let members = Entry {
+    let members = LogEntry {
         index: last.index.next(),
         term: Term(1),
         kind: EntryKind::Members,
@@ -28,7 +28,7 @@ async fn change(log: &Log, random: &mut Random) -> (LogIndex, Bytes) {
     let said = (members.index, members.data.clone());
     log.append(GROUP, vec![members], None).unwrap();
     let is_persisted =
-        |event: &Event| matches!(event, Event::Persisted { index, .. } if *index == said.0);
+        |event: &LogEvent| matches!(event, LogEvent::Persisted { index, .. } if *index == said.0);
     while !log.events().await.iter().any(is_persisted) {}
     log.commit(GROUP, said.0);
     said
@@ -58,14 +58,14 @@ fn members_are_found_after_a_kill_when_their_segment_was_closed() {
             };
             let log = open(&rt, &options, &config).await;
             let said = change(&log, &mut random).await;
-            let ages = Ages {
+            let ages = RetentionTimes {
                 now: TimestampMs(i64::MAX),
-                fresh: Offset(0),
-                quiet: TimestampMs(0),
+                recent_from: Offset(0),
+                idle_since: TimestampMs(0),
             };
             // The journal is at rest by then.
             rt.sleep(Duration::from_secs(1)).await;
-            let _ = log.retention(GROUP, &ages);
+            let _ = log.check_retention(GROUP, &ages);
             rt.sleep(Duration::from_millis(100)).await;
             // The test waits for it.
             let _ = sender.send(said);

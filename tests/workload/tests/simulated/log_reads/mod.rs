@@ -4,11 +4,12 @@ use std::path::Path;
 
 use bytes::Bytes;
 use corelog_base::{
-    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, Offset, PartitionIndex,
+    CoreId, EntryKind, GroupId, HardState, LeaderEpoch, LogEntry, LogIndex, Offset, PartitionIndex,
     Random, Term, TimestampMs, TopicId,
 };
 use corelog_log::{
-    Event, GroupConfig, JournalId, JournalOptions, Log, NoCheckpoints, Options, Read, scan,
+    BatchRead, GroupConfig, JournalId, JournalOptions, Log, LogEvent, LogOptions, NoProducerState,
+    scan,
 };
 use corelog_record::{BatchBuilder, Codec};
 use corelog_rt::Runtime;
@@ -25,7 +26,7 @@ const JOURNAL: JournalId = JournalId(1);
 /// Runs `life` for each seed, on one core of the first of two machines of its own.
 fn seeds<F: Future<Output = ()> + 'static>(count: u64, life: impl Fn([Host; 2], Random) -> F) {
     for seed in 0..count {
-        let sim = Sim::new(seed, corelog_sim::Options::default());
+        let sim = Sim::new(seed, corelog_sim::SimOptions::default());
         let hosts = [sim.add_host(), sim.add_host()];
         println!("seed {seed}");
         sim.block_on(&hosts[0], life(hosts.clone(), sim.fork_random()));
@@ -34,8 +35,8 @@ fn seeds<F: Future<Output = ()> + 'static>(count: u64, life: impl Fn([Host; 2], 
 }
 
 /// So small that little is in memory.
-fn options(random: &mut Random) -> Options {
-    Options {
+fn options(random: &mut Random) -> LogOptions {
+    LogOptions {
         dir: "/data".into(),
         journal: JournalOptions {
             file_bytes: 4 << 20,
@@ -46,21 +47,26 @@ fn options(random: &mut Random) -> Options {
         block_cache_bytes_max: 256 << 10,
         settle_bytes: 1 + random.below(64 << 10),
         disk_reserve_bytes: 0,
-        ..Options::default()
+        ..LogOptions::default()
     }
 }
 
 /// Opens the log, as it was left or for the first time.
-async fn open(rt: &Runtime, options: &Options, config: &GroupConfig) -> Log {
+async fn open(rt: &Runtime, options: &LogOptions, config: &GroupConfig) -> Log {
     // A journal that was there before and is gone has lost records.
     let is_first = rt.read_dir(Path::new("/data/journal")).await.is_err();
     let known = if is_first { &[][..] } else { &[JOURNAL] };
     let found = scan(rt, Path::new("/data"), known).await.unwrap();
     assert!(!found.is_incomplete());
-    let share = found.share_out(&[JOURNAL], 1, |_| CoreId(0)).remove(0);
-    let log = Log::open(rt.clone(), options.clone(), share, Box::new(NoCheckpoints));
+    let share = found.split_by_core(&[JOURNAL], 1, |_| CoreId(0)).remove(0);
+    let log = Log::open(
+        rt.clone(),
+        options.clone(),
+        share,
+        Box::new(NoProducerState),
+    );
     let log = log.await.unwrap();
-    match log.last(GROUP) {
+    match log.last_position(GROUP) {
         Some(_) => log.configure(GROUP, config.clone()),
         None => {
             let topic = TopicId([3; 16]);
@@ -92,7 +98,7 @@ fn batch(random: &mut Random, base: Offset) -> (Bytes, Offset) {
 }
 
 /// The entry behind these: one of ten takes no offset.
-fn entry(random: &mut Random, before: &[Entry]) -> Entry {
+fn entry(random: &mut Random, before: &[LogEntry]) -> LogEntry {
     let base_offset = before.last().map_or(Offset(0), |last| last.next_offset);
     let (kind, data, next_offset) = match random.below(10) {
         0 => (EntryKind::Opening, Bytes::new(), base_offset),
@@ -101,7 +107,7 @@ fn entry(random: &mut Random, before: &[Entry]) -> Entry {
             (EntryKind::Batch, data, next)
         }
     };
-    Entry {
+    LogEntry {
         index: LogIndex(before.len() as u64 + 1),
         term: Term(1),
         kind,
@@ -112,14 +118,14 @@ fn entry(random: &mut Random, before: &[Entry]) -> Entry {
 }
 
 /// Appends and commits `count` more entries, one after the other.
-async fn write(log: &Log, random: &mut Random, all: &mut Vec<Entry>, count: usize) {
+async fn write(log: &Log, random: &mut Random, all: &mut Vec<LogEntry>, count: usize) {
     for _ in 0..count {
         write_ahead(log, random, all, 1).await;
     }
 }
 
 /// Appends `count` more entries at once, and commits each that is durable.
-async fn write_ahead(log: &Log, random: &mut Random, all: &mut Vec<Entry>, count: usize) {
+async fn write_ahead(log: &Log, random: &mut Random, all: &mut Vec<LogEntry>, count: usize) {
     for _ in 0..count {
         let entry = entry(random, all);
         let first = HardState {
@@ -135,7 +141,7 @@ async fn write_ahead(log: &Log, random: &mut Random, all: &mut Vec<Entry>, count
     let mut durable = LogIndex(0);
     while durable < last {
         for event in log.events().await {
-            if let Event::Persisted { index, .. } = event {
+            if let LogEvent::Persisted { index, .. } = event {
                 log.commit(GROUP, index);
                 durable = index;
             }
@@ -152,8 +158,8 @@ async fn read(
 ) -> Vec<u8> {
     let read = log.read(GROUP, from, upto, bytes_max, first_whole);
     let parts = match read.unwrap() {
-        Read::Ready(parts) => parts,
-        Read::Disk(plan) => plan.run(log).await.unwrap(),
+        BatchRead::Ready(parts) => parts,
+        BatchRead::Disk(plan) => plan.run(log).await.unwrap(),
     };
     parts.concat()
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use corelog_record::records;
+use corelog_record::read_records;
 
 use super::*;
 
 /// Whole batches without a gap from the one that holds `from` on, as many as may come. Where they
 /// end.
 pub(super) fn check(
-    all: &[Entry],
+    all: &[LogEntry],
     (from, upto): (Offset, Offset),
     (bytes_max, first_whole): (u32, bool),
     found: &[u8],
@@ -95,7 +95,7 @@ fn records_are_found_by_time_from_the_start_on() {
         let end = all.last().unwrap().next_offset;
         let mut times = Vec::new();
         for entry in all.iter().filter(|e| e.kind == EntryKind::Batch) {
-            for record in &records(&entry.data, 0).unwrap() {
+            for record in &read_records(&entry.data, 0).unwrap() {
                 let record = record.unwrap();
                 times.push((record.offset, record.timestamp));
             }
@@ -103,9 +103,9 @@ fn records_are_found_by_time_from_the_start_on() {
         let mut start = Offset(0);
         while start < end {
             let moved = log
-                .start_at(GROUP, start, corelog_base::LogIndex(u64::MAX))
+                .log_start_for(GROUP, start, corelog_base::LogIndex(u64::MAX))
                 .unwrap();
-            log.set_start(GROUP, moved);
+            log.advance_log_start(GROUP, moved);
             let left = || times.iter().filter(|(offset, _)| *offset >= start).copied();
             let time = TimestampMs(1000 + start.0 + random.below(30) as i64 - 5);
             let found = log.offset_at_time(GROUP, time, end).await.unwrap();
@@ -120,8 +120,8 @@ fn records_are_found_by_time_from_the_start_on() {
 }
 
 /// No tail stays in memory: a read soon finds all of it on the disk.
-fn without_tail(random: &mut Random) -> Options {
-    Options {
+fn without_tail(random: &mut Random) -> LogOptions {
+    LogOptions {
         tail_cache_bytes_max: 0,
         settle_bytes: 1,
         ..options(random)
@@ -145,15 +145,15 @@ fn reads_before_damage_take_memory_once() {
                 files.filter(|(path, _)| path.extension().is_some_and(|e| e == "log"));
             let (path, bytes) = segments.next().unwrap();
             assert!(bytes > 200_000, "{bytes}");
-            disk.flip(&path, 100_000, 1);
+            disk.flip_bits(&path, 100_000, 1);
         });
         let mut from = Offset(0);
         let end = all.last().unwrap().next_offset;
         let mut refused = 0;
         while refused < 20 {
             let plan = match log.read(GROUP, from, end, 1 << 20, true).unwrap() {
-                Read::Disk(plan) => plan,
-                Read::Ready(_) => panic!("{from} is in memory"),
+                BatchRead::Disk(plan) => plan,
+                BatchRead::Ready(_) => panic!("{from} is in memory"),
             };
             match plan.run(&log).await {
                 Ok(parts) => from = check(&all, (from, end), (1 << 20, true), &parts.concat()),
@@ -193,8 +193,8 @@ fn a_read_ends_where_a_segment_is_gone() {
         let end = all.last().unwrap().next_offset;
         let lost = loop {
             let plan = match log.read(GROUP, from, end, 1 << 20, true).unwrap() {
-                Read::Disk(plan) => plan,
-                Read::Ready(_) => panic!("{from} is in memory"),
+                BatchRead::Disk(plan) => plan,
+                BatchRead::Ready(_) => panic!("{from} is in memory"),
             };
             match plan.run(&log).await {
                 Ok(parts) => from = check(&all, (from, end), (1 << 20, true), &parts.concat()),

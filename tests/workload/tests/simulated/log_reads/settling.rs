@@ -18,7 +18,7 @@ fn file_with(host: &Host, extension: &str) -> PathBuf {
         .unwrap()
 }
 
-async fn check_all(rt: &Runtime, options: &Options, all: &[Entry]) {
+async fn check_all(rt: &Runtime, options: &LogOptions, all: &[LogEntry]) {
     let log = open(rt, options, &GroupConfig::default()).await;
     let mut from = Offset(0);
     let end = all.last().unwrap().next_offset;
@@ -49,7 +49,8 @@ fn a_map_that_is_deleted_while_open_is_written_again() {
     });
 }
 
-/// A start would believe the map of the failed try, and drop the journal's entries for an empty segment.
+/// A start would believe the map of the failed try, and drop the journal's entries for an empty
+/// segment.
 #[test]
 fn a_retry_removes_the_map_before_it_empties_the_segment() {
     seeds(1, |[host, _], mut random| async move {

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Until a log of several segments is about to begin anew, and the first file of the new one is there.
-/// `has_lost_state`: others may need the old one for longer.
+/// Until a log of several segments is about to begin anew, and the first file of the new one is
+/// there. `has_lost_state`: others may need the old one for longer.
 async fn begins_anew(stage: &Stage, has_lost_state: bool) {
     let life = open_segments(stage).await;
     let log = life.log.clone();
@@ -40,8 +40,8 @@ fn what_is_salvaged_is_what_a_start_finds() {
     }
 }
 
-/// Killed while a log begins anew, before the journal that says so was flushed. Then a start has put the new log
-/// in the old one's place, and the power goes: one of the two is there, whole.
+/// Killed while a log begins anew, before the journal that says so was flushed. Then a start has
+/// put the new log in the old one's place, and the power goes: one of the two is there, whole.
 #[test]
 fn a_start_that_loses_power_leaves_one_log_whole() {
     for seed in 0..200 {
@@ -95,7 +95,7 @@ async fn with_former(stage: &Stage) -> Life {
     begins_anew(stage, true).await;
     stage.driver.sleep(Duration::from_secs(1)).await;
     stage.host.kill();
-    let options = Options {
+    let options = LogOptions {
         settle_bytes: 32 << 10,
         ..options(4)
     };

@@ -20,14 +20,14 @@ struct Producer {
 impl Producer {
     /// A log with so many groups, from [`GROUP`] on.
     async fn new(rt: Runtime, groups: u64, (config, bulk): (GroupConfig, BulkOptions)) -> Self {
-        let options = Options {
+        let options = LogOptions {
             bulk,
             settle_bytes: 4 << 20,
             ..options(4)
         };
         let found = scan(&rt, &options.dir, &[]).await.unwrap();
-        let share = found.share_out(&[FIRST], 1, |_| CoreId(0)).remove(0);
-        let log = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints));
+        let share = found.split_by_core(&[FIRST], 1, |_| CoreId(0)).remove(0);
+        let log = Log::open(rt.clone(), options, share, Box::new(NoProducerState));
         let producer = Self {
             log: log.await.unwrap(),
             persisted: Shared::new(BTreeMap::new()),
@@ -48,7 +48,7 @@ impl Producer {
     async fn commit(self) {
         loop {
             for event in self.log.events().await {
-                if let Event::Persisted { group, index, .. } = event {
+                if let LogEvent::Persisted { group, index, .. } = event {
                     self.log.commit(group, index);
                     self.persisted.with(|all| all.insert(group, index));
                 }
@@ -58,12 +58,12 @@ impl Producer {
 
     /// A batch, or for 0 bytes an entry without records.
     fn append(&self, group: GroupId, bytes: usize) -> LogIndex {
-        let last = self.log.last(group).unwrap();
+        let last = self.log.last_position(group).unwrap();
         let (kind, records, data) = match bytes {
             0 => (EntryKind::Opening, 0, Bytes::new()),
             _ => (EntryKind::Batch, 1, batch(last.next_offset, bytes)),
         };
-        let entry = Entry {
+        let entry = LogEntry {
             index: last.index.next(),
             term: Term(1),
             kind,
@@ -127,7 +127,8 @@ fn with_options<F: Future<Output = ()> + 'static>(
     });
 }
 
-/// Each group in turn gets a batch of each size. At least `percent_min` of these bytes go around the journal.
+/// Each group in turn gets a batch of each size. At least `percent_min` of these bytes go around
+/// the journal.
 fn check_share(groups: u64, segment_bytes_max: u64, sizes: Vec<usize>, percent_min: u64) {
     let config = GroupConfig {
         segment_bytes_max,
@@ -237,7 +238,7 @@ fn a_flush_covers_what_is_on_its_way_around_the_journal() {
         assert!(bytes > 49 * LARGE as u64, "{bytes}");
         producer.rt.sleep(Duration::from_micros(1)).await;
         let persisted = producer.persisted.with(|all| all[&GROUP]);
-        assert_eq!(persisted, producer.log.last(GROUP).unwrap().index);
+        assert_eq!(persisted, producer.log.last_position(GROUP).unwrap().index);
     });
 }
 

@@ -1,13 +1,15 @@
-//! New journal files: large frames extend them without zeros, and small frames hardly feel the zeros.
+//! New journal files: large frames extend them without zeros, and small frames hardly feel the
+//! zeros.
 
 use corelog_log::DiskUsers;
 use corelog_sim::Bandwidth;
 
 use super::*;
 
-/// A sixteenth of a new file is prewritten, as by default. The disk takes 500 MB/s. Nothing goes around the journal.
+/// A sixteenth of a new file is prewritten, as by default. The disk takes 500 MB/s. Nothing goes
+/// around the journal.
 async fn open_new(stage: &Stage, file_mib: u64) -> Life {
-    let options = Options {
+    let options = LogOptions {
         journal: JournalOptions {
             file_bytes: file_mib << 20,
             prewrite_bytes: file_mib << 16,
@@ -91,13 +93,15 @@ fn small_frames_are_about_as_fast_while_zeros_are_written() {
         }
         assert!(journal_bytes(&stage.host) > 110 << 20);
         took.sort_unstable();
-        // By itself, a flush takes up to 0.5 ms, but for one in a hundred. A piece of zeros takes as long.
+        // By itself, a flush takes up to 0.5 ms, but for one in a hundred. A piece of zeros takes
+        // as long.
         let slow = took[took.len() * 97 / 100];
         assert!(slow < Duration::from_micros(1_200), "{slow:?}");
     });
 }
 
-/// Writes frames of any size until the power fails, again and again. Another program fills the disk at times.
+/// Writes frames of any size until the power fails, again and again. Another program fills the disk
+/// at times.
 #[test]
 fn what_was_flushed_outlives_power_losses_and_full_disks() {
     for seed in 0..16 {
@@ -117,7 +121,7 @@ fn what_was_flushed_outlives_power_losses_and_full_disks() {
                 let persisted = life.persisted.with(|persisted| *persisted);
                 stage.host.power_loss();
                 stage.host.disk(|disk| disk.faults.capacity_bytes = None);
-                let options = Options {
+                let options = LogOptions {
                     journal: JournalOptions {
                         file_bytes: 4 << 20,
                         ..options(4).journal
@@ -126,7 +130,7 @@ fn what_was_flushed_outlives_power_losses_and_full_disks() {
                 };
                 // The start asserts that nothing is corrupt.
                 life = stage.open(options, FIRST, FIRST).await;
-                match life.log.last(GROUP) {
+                match life.log.last_position(GROUP) {
                     Some(last) => assert!(last.index >= persisted, "seed {seed}"),
                     None => return assert_eq!(persisted, LogIndex(0)),
                 }

@@ -1,6 +1,6 @@
 //! A disk without a free byte, and more accepted batches than the journal can hold.
 
-use corelog_log::Kind;
+use corelog_log::ErrorKind;
 
 use super::*;
 
@@ -18,7 +18,7 @@ async fn blocked(stage: &Stage, durability: Durability) -> Life {
     stage.host.disk(|disk| disk.faults.capacity_bytes = Some(0));
     life.append_to(OTHER, 1, 300, 20 * KIB);
     stage.driver.sleep(Duration::from_secs(3)).await;
-    assert!(life.log.is_stalled());
+    assert!(life.log.is_waiting_for_space());
     life
 }
 
@@ -41,8 +41,8 @@ fn a_log_start_overtakes_the_batches_of_other_groups() {
 #[test]
 fn closing_tells_whether_acknowledged_records_are_lost() {
     for (durability, kind) in [
-        (Durability::Written, Kind::DiskFull),
-        (Durability::Memory, Kind::Fenced),
+        (Durability::Written, ErrorKind::DiskFull),
+        (Durability::Memory, ErrorKind::Fenced),
     ] {
         run(1, |stage, _| async move {
             let log = blocked(&stage, durability).await.log;

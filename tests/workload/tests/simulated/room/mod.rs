@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{
-    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, Offset,
+    CoreId, EntryKind, GroupId, HardState, LeaderEpoch, LogEntry, LogIndex, LogStart, Offset,
     PartitionIndex, Random, Term, TimestampMs, TopicId,
 };
 use corelog_log::{
-    Ages, BulkOptions, Durability, Event, GroupConfig, JournalId, JournalOptions, Log,
-    NoCheckpoints, Options, Scan, salvage, scan, verify,
+    BulkOptions, Durability, GroupConfig, JournalId, JournalOptions, Log, LogEvent, LogOptions,
+    NoProducerState, RecoveryScan, RetentionTimes, salvage, scan, verify,
 };
 use corelog_record::{BatchBuilder, Codec};
 use corelog_rt::{Shared, oneshot, timeout};
@@ -42,8 +42,8 @@ fn batch(base: Offset, bytes: usize) -> Bytes {
 }
 
 /// Files of 1 MiB; nothing is settled but for their release.
-fn options(files_max: u32) -> Options {
-    Options {
+fn options(files_max: u32) -> LogOptions {
+    LogOptions {
         dir: PathBuf::from("/data"),
         journal: JournalOptions {
             file_bytes: 1 << 20,
@@ -58,7 +58,7 @@ fn options(files_max: u32) -> Options {
             entry_bytes_min: u64::MAX,
             ..BulkOptions::default()
         },
-        ..Options::default()
+        ..LogOptions::default()
     }
 }
 
@@ -68,8 +68,9 @@ fn journal_files(host: &Host) -> usize {
     files.iter().filter(|(path, _)| is_journal(path)).count()
 }
 
-/// After a start nothing counts as committed until consensus has gone on, so nothing can be released:
-/// its vote and its opening entry find room all the same. Then the journal gets small again.
+/// After a start nothing counts as committed until consensus has gone on, so nothing can be
+/// released: its vote and its opening entry find room all the same. Then the journal gets small
+/// again.
 #[test]
 fn a_start_with_full_journal_files_goes_on() {
     for to in [FIRST, JournalId(2)] {
@@ -126,7 +127,7 @@ fn closing_writes_all_that_waits() {
 fn a_log_start_survives_with_what_it_follows() {
     for seed in 0..50 {
         run(seed, |stage, mut random| async move {
-            let options = Options {
+            let options = LogOptions {
                 settle_bytes: 32 << 10,
                 ..options(2)
             };
@@ -137,7 +138,7 @@ fn a_log_start_survives_with_what_it_follows() {
                 stage.driver.yield_now().await;
                 let us = random.below(300);
                 stage.driver.sleep(Duration::from_micros(us)).await;
-                let last = life.log.last(GROUP).unwrap();
+                let last = life.log.last_position(GROUP).unwrap();
                 if random.chance(300) && life.persisted.with(|p| *p) == last.index {
                     life.begin_at_end();
                 }
@@ -172,13 +173,13 @@ fn a_flush_is_told_after_the_durability_has_changed() {
     });
 }
 
-/// What is on its way around the journal is in nobody else's hands, though it counts as committed once nobody
-/// asks for its flush any more.
+/// What is on its way around the journal is in nobody else's hands, though it counts as committed
+/// once nobody asks for its flush any more.
 #[test]
 fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
     run(1, |stage, _| async move {
         let small = options(4);
-        let options = Options {
+        let options = LogOptions {
             settle_bytes: 32 << 10,
             bulk: BulkOptions {
                 entry_bytes_min: 16 << 10,
@@ -207,7 +208,8 @@ fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
     });
 }
 
-/// Entries that were cut off stay in the journal until it has what took their place, however full it is.
+/// Entries that were cut off stay in the journal until it has what took their place, however full
+/// it is.
 #[test]
 fn what_is_cut_off_goes_once_the_journal_says_so() {
     for seed in 0..50 {
@@ -221,7 +223,7 @@ fn what_is_cut_off_goes_once_the_journal_says_so() {
                 .create_group(other, TOPIC, PartitionIndex(1), config);
             created.unwrap();
             let put = |term, indexes: Range<u64>| {
-                let entries = indexes.map(|index| Entry {
+                let entries = indexes.map(|index| LogEntry {
                     index: LogIndex(index),
                     term: Term(term),
                     kind: EntryKind::Opening,
@@ -311,7 +313,7 @@ fn a_start_on_a_short_disk_goes_on_when_there_is_room() {
         });
         let life = stage.open(options(4), FIRST, JournalId(2)).await;
         assert!(stage.driver.now().since(Default::default()) >= Duration::from_secs(20));
-        assert_eq!(life.log.last(GROUP).unwrap().index, LogIndex(60));
+        assert_eq!(life.log.last_position(GROUP).unwrap().index, LogIndex(60));
     });
 }
 
@@ -319,7 +321,7 @@ fn a_start_on_a_short_disk_goes_on_when_there_is_room() {
 #[test]
 fn a_follower_takes_no_more_than_twice_its_budget() {
     run(1, |stage, _| async move {
-        let options = Options {
+        let options = LogOptions {
             unsettled_bytes_max: 256 << 10,
             ..options(4)
         };
@@ -331,23 +333,24 @@ fn a_follower_takes_no_more_than_twice_its_budget() {
                 .create_group(other, TOPIC, PartitionIndex(1), GroupConfig::default());
         created.unwrap();
         life.append(1, 20, 20 * KIB);
-        assert!(life.log.may_follow(GROUP, LogIndex(20)));
+        assert!(life.log.admits_follower_append(GROUP, LogIndex(20)));
         life.append(1, 10, 20 * KIB);
-        assert!(!life.log.may_follow(GROUP, LogIndex(30)));
+        assert!(!life.log.admits_follower_append(GROUP, LogIndex(30)));
         // It takes the place of what it has, or is all that this group gets.
-        assert!(life.log.may_follow(GROUP, LogIndex(29)));
-        assert!(life.log.may_follow(other, LogIndex(0)));
-        while !life.log.may_follow(GROUP, LogIndex(30)) {
+        assert!(life.log.admits_follower_append(GROUP, LogIndex(29)));
+        assert!(life.log.admits_follower_append(other, LogIndex(0)));
+        while !life.log.admits_follower_append(GROUP, LogIndex(30)) {
             stage.driver.sleep(Duration::from_millis(1)).await;
         }
     });
 }
 
-/// Leaders send nothing to a replica that says it is stuck. Two nodes that need each other would wait for ever.
+/// Leaders send nothing to a replica that says it is stuck. Two nodes that need each other would
+/// wait for ever.
 #[test]
 fn memory_that_waits_for_a_quorum_does_not_make_a_disk_stuck() {
     run(1, |stage, _| async move {
-        let options = Options {
+        let options = LogOptions {
             unsettled_bytes_max: 256 << 10,
             ..options(4)
         };
@@ -372,7 +375,7 @@ fn memory_that_waits_for_a_quorum_does_not_make_a_disk_stuck() {
 
 /// Writes some small segments.
 async fn open_segments(stage: &Stage) -> Life {
-    let options = Options {
+    let options = LogOptions {
         settle_bytes: 32 << 10,
         ..options(4)
     };
@@ -387,7 +390,7 @@ async fn open_segments(stage: &Stage) -> Life {
     let written = life.clone();
     stage.run(async move { written.persisted().await }).await;
     stage.driver.sleep(Duration::from_secs(1)).await;
-    assert!(life.log.stats(GROUP).unwrap().segments > 5);
+    assert!(life.log.group_stats(GROUP).unwrap().segments > 5);
     life
 }
 

@@ -58,7 +58,8 @@ fn a_start_misses_what_it_cannot_read() {
     );
 }
 
-/// The log opens on its own journal while blocks of it can't be read, and takes a vote of another group.
+/// The log opens on its own journal while blocks of it can't be read, and takes a vote of another
+/// group.
 #[test]
 fn a_bad_sector_of_the_journal_refuses_no_start() {
     for seed in 0..30 {
@@ -73,9 +74,9 @@ fn a_bad_sector_of_the_journal_refuses_no_start() {
             stage.host.kill();
             set_errors(&stage, ERRORS_PPM);
             let found = stage.scan(FIRST).await;
-            let share = found.share_out(&[FIRST], 2, |_| CoreId(0)).remove(0);
+            let share = found.split_by_core(&[FIRST], 2, |_| CoreId(0)).remove(0);
             let rt = stage.host.runtime(CoreId(0));
-            let open = Log::open(rt, options(4), share, Box::new(NoCheckpoints));
+            let open = Log::open(rt, options(4), share, Box::new(NoProducerState));
             let log = stage.run(open).await.expect("a start ends").unwrap();
             let other = GroupId(8);
             let config = GroupConfig::default();
@@ -100,7 +101,7 @@ fn a_bad_sector_of_the_journal_refuses_no_start() {
 fn a_bad_sector_of_a_segment_keeps_no_log_from_moving() {
     for seed in 0..50 {
         run(seed, |stage, mut random| async move {
-            let options = Options {
+            let options = LogOptions {
                 settle_bytes: 32 << 10,
                 ..options(4)
             };
@@ -112,10 +113,10 @@ fn a_bad_sector_of_a_segment_keeps_no_log_from_moving() {
             stage.host.kill();
             let found = stage.scan(FIRST).await;
             let to = JournalId(2);
-            let share = found.share_out(&[to], 3, |_| CoreId(0)).remove(0);
+            let share = found.split_by_core(&[to], 3, |_| CoreId(0)).remove(0);
             set_errors(&stage, ERRORS_PPM);
             let rt = stage.host.runtime(CoreId(0));
-            let open = Log::open(rt, options, share, Box::new(NoCheckpoints));
+            let open = Log::open(rt, options, share, Box::new(NoProducerState));
             let log = stage.run(open).await.expect("a start ends").unwrap();
             assert!(!log.core_stats().fenced);
         });

@@ -14,7 +14,7 @@ pub(crate) fn run<F: Future<Output = ()> + 'static>(
     seed: u64,
     play: impl FnOnce(Stage, Random) -> F,
 ) {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
+    let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let driver = sim.add_host();
     let host = sim.add_host();
     let stage = Stage {
@@ -48,7 +48,7 @@ impl Stage {
         timeout(&self.driver, limit, receiver).await.ok().flatten()
     }
 
-    pub(crate) async fn scan(&self, journal: JournalId) -> Scan {
+    pub(crate) async fn scan(&self, journal: JournalId) -> RecoveryScan {
         let rt = self.host.runtime(CoreId(0));
         // A first start has no journal.
         let is_first = self.host.disk(|disk| disk.files().is_empty());
@@ -61,7 +61,7 @@ impl Stage {
     }
 
     /// Opens the log with what the journal `from` holds.
-    pub(crate) async fn open(&self, options: Options, from: JournalId, to: JournalId) -> Life {
+    pub(crate) async fn open(&self, options: LogOptions, from: JournalId, to: JournalId) -> Life {
         let opened = self.open_for(PATIENCE, options, from, to).await;
         opened.expect("a start ends")
     }
@@ -69,16 +69,16 @@ impl Stage {
     pub(crate) async fn open_for(
         &self,
         limit: Duration,
-        options: Options,
+        options: LogOptions,
         from: JournalId,
         to: JournalId,
     ) -> Option<Life> {
         let found = self.scan(from).await;
         assert!(found.groups().iter().all(|g| g.corruption.is_empty()));
-        let share = found.share_out(&[to], 1 + to.0 as u32, |_| CoreId(0));
+        let share = found.split_by_core(&[to], 1 + to.0 as u32, |_| CoreId(0));
         let share = share.into_iter().next().unwrap();
         let rt = self.host.runtime(CoreId(0));
-        let open = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints));
+        let open = Log::open(rt.clone(), options, share, Box::new(NoProducerState));
         let log = self.run_for(limit, open).await?.unwrap();
         let life = Life {
             rt,
@@ -104,7 +104,7 @@ impl Life {
         self.rt.spawn(async move {
             loop {
                 for event in life.log.events().await {
-                    if let Event::Persisted {
+                    if let LogEvent::Persisted {
                         group: GROUP,
                         index,
                         ..
@@ -136,7 +136,7 @@ impl Life {
 
     /// Entries of another group are never committed.
     pub(crate) fn append_to(&self, group: GroupId, term: u64, count: u64, bytes: usize) {
-        let last = self.log.last(group).unwrap();
+        let last = self.log.last_position(group).unwrap();
         let is_new = last.term < Term(term);
         let vote = HardState {
             term: Term(term),
@@ -144,7 +144,7 @@ impl Life {
             commit: LogIndex(0),
         };
         let base = |at| last.next_offset.plus(at as i64);
-        let entries = (0..count).map(|at| Entry {
+        let entries = (0..count).map(|at| LogEntry {
             index: LogIndex(last.index.0 + 1 + at),
             term: Term(term),
             kind: EntryKind::Batch,
@@ -160,30 +160,30 @@ impl Life {
 
     /// The log begins behind all that there is.
     pub(crate) fn begin_at_end(&self) {
-        let last = self.log.last(GROUP).unwrap();
+        let last = self.log.last_position(GROUP).unwrap();
         let start = LogStart {
             index: last.index.next(),
             term_before: last.term,
             offset: last.next_offset,
         };
-        self.log.set_start(GROUP, start);
+        self.log.advance_log_start(GROUP, start);
     }
 
     /// Asks for retention as the broker does, until one segment is left.
     pub(crate) async fn emptied(&self) {
-        let ages = Ages {
+        let ages = RetentionTimes {
             now: TimestampMs(0),
-            fresh: Offset(0),
-            quiet: TimestampMs(0),
+            recent_from: Offset(0),
+            idle_since: TimestampMs(0),
         };
-        while self.log.stats(GROUP).unwrap().segments > 1 {
-            assert_eq!(self.log.retention(GROUP, &ages), None);
+        while self.log.group_stats(GROUP).unwrap().segments > 1 {
+            assert_eq!(self.log.check_retention(GROUP, &ages), None);
             self.rt.sleep(Duration::from_millis(100)).await;
         }
     }
 
     pub(crate) async fn persisted(&self) {
-        let last = self.log.last(GROUP).unwrap().index;
+        let last = self.log.last_position(GROUP).unwrap().index;
         while self.persisted.with(|p| *p) < last {
             self.rt.sleep(Duration::from_millis(1)).await;
         }

@@ -1,4 +1,5 @@
-//! Background work hardly delays producers, on disks whose flushes wait for the bytes ahead of them.
+//! Background work hardly delays producers, on disks whose flushes wait for the bytes ahead of
+//! them.
 //!
 //! Latencies are counted in flushes. A batch waits for the frame in flight and for its own, and
 //! each of the two may wait for a piece of background work. So four flushes are the aim.
@@ -8,8 +9,8 @@ mod node;
 use std::time::Duration;
 
 use corelog_base::{LogStart, Offset, PartitionIndex};
-use corelog_log::{CompactionConfig, GroupConfig, Read, WorkKind};
-use corelog_record::batches;
+use corelog_log::{BatchRead, CompactionConfig, GroupConfig, WorkKind};
+use corelog_record::iter_batches;
 use corelog_sim::{DiskProfile, Simulated};
 use node::{BATCH_BYTES, MB, Node, PARTITIONS, TOPIC, group, run};
 
@@ -91,7 +92,9 @@ fn a_write_that_hangs_holds_up_no_other_partition() {
     run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
         warm_up(&node, LOAD).await;
         let folder = format!("/data/topics/{TOPIC}/3");
-        node.rt.host().disk(|disk| disk.held.push(folder.into()));
+        node.rt
+            .host()
+            .disk(|disk| disk.stalled_dirs.push(folder.into()));
         assert!(node.produce(120 * MB, LOAD).await <= FLUSHES_MAX);
         assert!(node.unsettled_bytes() < LEVEL_BYTES);
     });
@@ -127,12 +130,12 @@ async fn read_old(node: Node) {
     let mut from = Offset(0);
     loop {
         let read = log.read(group(OLD), from, Offset(i64::MAX), 1 << 20, true);
-        let Read::Disk(plan) = read.unwrap() else {
+        let BatchRead::Disk(plan) = read.unwrap() else {
             from = Offset(0);
             continue;
         };
         for part in plan.run_paced(log).await.unwrap() {
-            for (header, _) in batches(&part).map(Result::unwrap) {
+            for (header, _) in iter_batches(&part).map(Result::unwrap) {
                 assert_eq!(header.base_offset, from);
                 from = header.next_offset();
             }
@@ -185,8 +188,10 @@ fn a_compaction_gets_much_of_the_disk_and_is_hardly_felt() {
         rt.spawn(async move {
             let log = node.log(OLD);
             loop {
-                if let Some(start) = log.compact(group(OLD), node.rt.wall(), Offset(i64::MAX)) {
-                    log.set_start(group(OLD), start);
+                if let Some(start) =
+                    log.request_compaction(group(OLD), node.rt.wall(), Offset(i64::MAX))
+                {
+                    log.advance_log_start(group(OLD), start);
                 }
                 node.rt.sleep(10 * node.disk.flush).await;
             }
@@ -221,13 +226,13 @@ fn many_deletions_at_once_hold_up_neither_producers_nor_settling() {
         node.produce(60 * MB, LOAD / 8.0).await;
         set_segment_bytes(1 << 30);
         for id in (0..PARTITIONS).map(group) {
-            let last = log.last(id).unwrap();
+            let last = log.last_position(id).unwrap();
             let start = LogStart {
                 index: last.index,
                 term_before: last.term,
                 offset: last.next_offset.plus(-1),
             };
-            log.set_start(id, start);
+            log.advance_log_start(id, start);
         }
         assert!(node.produce(400 * MB, LOAD).await <= FLUSHES_MAX);
         assert!(node.take_done_bytes(WorkKind::Deletion) > 58 * MB);
@@ -298,7 +303,7 @@ fn a_stop_does_not_wait_for_the_pace_of_settling() {
 
 #[test]
 fn three_nodes_have_a_flat_tail_at_half_of_their_rate() {
-    let felt = corelog_workload::cluster::tail(1);
+    let felt = corelog_workload::cluster::measure_tail_latency(1);
     println!("{felt:?}");
     assert!(felt.p99 <= 3 * felt.p50);
 }

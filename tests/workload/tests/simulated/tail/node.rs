@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{
-    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, Monotonic, PartitionIndex,
-    Term, TimestampMs, TopicId,
+    CoreId, EntryKind, GroupId, HardState, LeaderEpoch, LogEntry, LogIndex, Monotonic,
+    PartitionIndex, Term, TimestampMs, TopicId,
 };
 use corelog_log::{
-    DiskUsers, Event, GroupConfig, JournalId, JournalOptions, Log, NoCheckpoints, Options,
+    DiskUsers, GroupConfig, JournalId, JournalOptions, Log, LogEvent, LogOptions, NoProducerState,
     WorkKind, scan,
 };
 use corelog_record::{BatchBuilder, Codec};
@@ -40,9 +40,9 @@ struct Producer {
 
 /// Runs a scenario on a new node. The partition with the index [`PARTITIONS`] gets no load.
 pub(super) fn run(disk: DiskProfile, cores: u16, scenario: impl AsyncFnOnce(Node) + 'static) {
-    let options = corelog_sim::Options {
+    let options = corelog_sim::SimOptions {
         stalls_ppm: 0,
-        ..corelog_sim::Options::default()
+        ..corelog_sim::SimOptions::default()
     };
     let sim = Sim::new(1, options);
     let host = sim.add_host();
@@ -61,7 +61,7 @@ pub(super) fn group(partition: u64) -> GroupId {
 impl Node {
     async fn start(rt: Runtime, disk: DiskProfile, cores: u16) -> Self {
         let file_bytes = JOURNAL_FILES_BYTES / u64::from(cores);
-        let options = Options {
+        let options = LogOptions {
             dir: "/data".into(),
             journal: JournalOptions {
                 file_bytes,
@@ -69,7 +69,7 @@ impl Node {
                 ..JournalOptions::default()
             },
             tail_cache_bytes_max: 0,
-            ..Options::default()
+            ..LogOptions::default()
         };
         let journals = Vec::from_iter((1..=u64::from(cores)).map(JournalId));
         let found = scan(&rt, Path::new("/data"), &[]).await.unwrap();
@@ -79,9 +79,14 @@ impl Node {
             logs: Vec::new(),
             producer: Shared::new(Producer::default()),
         };
-        for (core, share) in (0..).zip(found.share_out(&journals, 1, |_| CoreId(0))) {
+        for (core, share) in (0..).zip(found.split_by_core(&journals, 1, |_| CoreId(0))) {
             let rt = node.rt.host().runtime(CoreId(core));
-            let log = Log::open(rt.clone(), options.clone(), share, Box::new(NoCheckpoints));
+            let log = Log::open(
+                rt.clone(),
+                options.clone(),
+                share,
+                Box::new(NoProducerState),
+            );
             let log = log.await.unwrap();
             rt.spawn(node.clone().commit_what_is_durable(log.clone()));
             node.logs.push(log);
@@ -116,7 +121,7 @@ impl Node {
     async fn commit_what_is_durable(self, log: Log) {
         loop {
             for event in log.events().await {
-                let Event::Persisted { group, index, .. } = event else {
+                let LogEvent::Persisted { group, index, .. } = event else {
                     continue;
                 };
                 log.commit(group, index);
@@ -137,7 +142,7 @@ impl Node {
     pub(super) fn append(&self, partition: u64) {
         let log = self.log(partition);
         let group = group(partition);
-        let last = log.last(group).unwrap();
+        let last = log.last_position(group).unwrap();
         let mut batch = BatchBuilder::new(Codec::None);
         batch.stamp(last.next_offset, LeaderEpoch(1));
         let key = last.index.0.to_le_bytes();
@@ -145,7 +150,7 @@ impl Node {
         batch
             .push(TimestampMs(1), Some(&key), Some(&value), &[])
             .unwrap();
-        let entry = Entry {
+        let entry = LogEntry {
             index: last.index.next(),
             term: Term(1),
             kind: EntryKind::Batch,

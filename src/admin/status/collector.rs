@@ -1,0 +1,202 @@
+//! Collects the reports of all nodes, and caches the status that is merged from them. However many
+//! viewers there are, they cause at most one round of requests per second.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use corelog_base::{NodeId, TimestampMs};
+use corelog_cluster::{LEVEL_OF_LONG_REPORTS, MetadataImage};
+use corelog_metrics::{ClusterOverview, MetricsReport, ReceivedReport, StatusFinding};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::core_requests::{CoreRequestError, CoreRequestQueue, StatusCoreRequest};
+use super::topology::{status_finding, topology_status};
+
+/// How long a status is reused for further viewers.
+const STATUS_CACHE_TTL: Duration = Duration::from_secs(1);
+/// How long to wait for a reply from core 0, which itself waits a second for other nodes' reports.
+pub(super) const CORE_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between two rounds of collecting health findings while viewers request them. A round
+/// queries every core of every node.
+const FINDINGS_PAUSE: Duration = Duration::from_secs(5);
+/// How long one round of collecting health findings may take.
+const FINDINGS_ROUND_TIMEOUT: Duration = Duration::from_secs(20);
+/// The age from which cached findings are no longer shown.
+const FINDINGS_AGE_MAX: Duration = Duration::from_secs(20);
+/// How long a viewer waits for the first findings. A node that hangs delays the round, but must not
+/// delay the page.
+const FINDINGS_WAIT_MAX: Duration = Duration::from_millis(1_500);
+
+/// The cluster's status with the metadata image from which it was built, or why it could not be
+/// built.
+pub(super) type StatusSnapshotResult =
+    Result<Arc<(ClusterOverview, Arc<MetadataImage>)>, CoreRequestError>;
+
+/// Collects and caches the reports and the health findings of all nodes.
+#[derive(Default)]
+pub(super) struct StatusCollector {
+    /// This node's latest report. `None` until the node has measured something.
+    local_report: watch::Sender<Option<MetricsReport>>,
+    /// The collected reports and the last status. The lock is held during a round, so that viewers
+    /// who arrive meanwhile share its result.
+    cache: Mutex<ReportCache>,
+    /// The latest health findings, and when they were collected.
+    findings: watch::Sender<Option<(Instant, Vec<StatusFinding>)>>,
+    /// Wakes the task that refreshes the findings.
+    findings_requested: Notify,
+}
+
+/// The last report of each node, and the status that was last built from them.
+#[derive(Default)]
+struct ReportCache {
+    /// The last report of each member, and when it was received. A dead node's report stays,
+    /// because it is part of the cluster's history.
+    reports: BTreeMap<NodeId, (Instant, MetricsReport)>,
+    /// The result of the last round, and when that round ended.
+    last_snapshot: Option<(Instant, StatusSnapshotResult)>,
+}
+
+impl StatusCollector {
+    /// Replaces this node's own report.
+    pub(super) fn set_local_report(&self, report: MetricsReport) {
+        self.local_report.send_replace(Some(report));
+    }
+
+    /// Returns the cached status, or builds a new one if that is older than [`STATUS_CACHE_TTL`].
+    pub(super) async fn status(
+        &self,
+        local_node: NodeId,
+        core_requests: &CoreRequestQueue,
+    ) -> StatusSnapshotResult {
+        let mut cache = self.cache.lock().await;
+        if let Some((built_at, cached)) = &cache.last_snapshot
+            && built_at.elapsed() < STATUS_CACHE_TTL
+        {
+            return cached.clone();
+        }
+        if let Some(report) = self.local_report.borrow().clone() {
+            cache.reports.insert(local_node, (Instant::now(), report));
+        }
+        let snapshot = cache.build_status(local_node, core_requests).await;
+        cache.last_snapshot = Some((Instant::now(), snapshot.clone()));
+        snapshot
+    }
+
+    /// Fetches the other nodes' reports into the cache, without building a status.
+    pub(super) async fn refresh_reports(&self, core_requests: &CoreRequestQueue) {
+        // Ignore the error: if core 0 doesn't reply, a viewer's own request reports that.
+        drop(self.cache.lock().await.refresh_reports(core_requests).await);
+    }
+
+    /// Requests a refresh of the health findings, and returns recent ones. Returns
+    /// [`StatusFinding::pending`] if there are none within [`FINDINGS_WAIT_MAX`].
+    pub(super) async fn findings(&self) -> Vec<StatusFinding> {
+        self.findings_requested.notify_one();
+        let mut findings = self.findings.subscribe();
+        let is_recent =
+            |(collected_at, _): &(Instant, _)| collected_at.elapsed() < FINDINGS_AGE_MAX;
+        let recent = findings.wait_for(|cached| cached.as_ref().is_some_and(is_recent));
+        match timeout(FINDINGS_WAIT_MAX, recent).await {
+            Ok(Ok(cached)) => cached.clone().map(|(_, list)| list).unwrap_or_default(),
+            _ => vec![StatusFinding::pending()],
+        }
+    }
+
+    /// Collects the cluster's health findings whenever a viewer has requested them, with
+    /// [`FINDINGS_PAUSE`] between rounds.
+    pub(super) async fn run_findings_refresh(&self, core_requests: &CoreRequestQueue) -> ! {
+        loop {
+            self.findings_requested.notified().await;
+            if let Ok(summaries) = core_requests
+                .call(FINDINGS_ROUND_TIMEOUT, StatusCoreRequest::Findings)
+                .await
+            {
+                let findings = summaries.into_iter().map(status_finding).collect();
+                self.findings.send_replace(Some((Instant::now(), findings)));
+            }
+            sleep(FINDINGS_PAUSE).await;
+        }
+    }
+}
+
+impl ReportCache {
+    /// Fetches the other nodes' reports, and drops those of nodes that have left the cluster.
+    /// Returns the current metadata image.
+    async fn refresh_reports(
+        &mut self,
+        core_requests: &CoreRequestQueue,
+    ) -> Result<Arc<MetadataImage>, CoreRequestError> {
+        for (node, encoded) in core_requests
+            .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::PeerReports)
+            .await?
+        {
+            if let Some(report) = MetricsReport::decode(&encoded) {
+                self.reports.insert(node, (Instant::now(), report));
+            }
+        }
+        let image = core_requests
+            .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image)
+            .await?;
+        self.reports.retain(|node, _| image.node(*node).is_some());
+        Ok(image)
+    }
+
+    /// Refreshes the reports, and merges them with the metadata and the health into a status.
+    async fn build_status(
+        &mut self,
+        local_node: NodeId,
+        core_requests: &CoreRequestQueue,
+    ) -> StatusSnapshotResult {
+        let image = self.refresh_reports(core_requests).await?;
+        let health = core_requests
+            .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Health)
+            .await?;
+        let reports = self
+            .reports
+            .iter()
+            .map(|(node, (received_at, report))| ReceivedReport {
+                node: node.0,
+                age_seconds: received_at.elapsed().as_secs(),
+                report,
+            });
+        let reports: Vec<ReceivedReport<'_>> = reports.collect();
+        let status =
+            topology_status(local_node, wall_clock_now(), &image, &health).with_reports(&reports);
+        Ok(Arc::new((status, image)))
+    }
+}
+
+/// Returns a message for each reason why `status` may lack stats of topics and groups.
+pub(super) fn missing_stats_notes(status: &ClusterOverview, feature_level: u16) -> Vec<String> {
+    let may_be_truncated = status.nodes.len() > 1 && feature_level < LEVEL_OF_LONG_REPORTS;
+    let truncation_note =
+        "other nodes report only their largest metrics until the upgrade is finalized";
+    let without_stats = status.nodes.iter().filter(|node| node.figures.is_none());
+    without_stats
+        .map(|node| format!("node {} has not told its figures", node.id))
+        .chain(may_be_truncated.then(|| truncation_note.to_owned()))
+        .collect()
+}
+
+pub(super) fn wall_clock_now() -> TimestampMs {
+    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_may_be_incomplete_until_the_upgrade_is_finalized() {
+        let two_nodes = r#"{"nodes": [{"id": 1, "figures": {}}, {"id": 2, "figures": {}}]}"#;
+        let status: ClusterOverview = serde_json::from_str(two_nodes).unwrap();
+        assert!(missing_stats_notes(&status, LEVEL_OF_LONG_REPORTS).is_empty());
+        assert_eq!(
+            missing_stats_notes(&status, LEVEL_OF_LONG_REPORTS - 1).len(),
+            1
+        );
+    }
+}

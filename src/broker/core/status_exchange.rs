@@ -1,0 +1,86 @@
+//! Exchanges the data of the status page between nodes.
+//!
+//! Each node publishes a report with its metrics. The metadata core serves that report from memory,
+//! so the exchange needs neither a quorum nor a disk. A *lookup* requests details that the report
+//! lacks, and runs a handler that the status page has registered.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use corelog_base::{CollectTree, NodeId};
+
+use super::core::Core;
+use super::health::call_all;
+use super::peers;
+use crate::remote::{Call, PeerRequest, PeerResponse};
+use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply};
+
+/// How long to wait for the status reports of the other nodes.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for the other nodes' responses to a lookup, which may wait for a coordinator.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// A running lookup for the status page. It yields the encoded result, if there is one.
+pub(crate) type StatusLookupFuture = Pin<Box<dyn Future<Output = Option<Bytes>>>>;
+
+/// The data that this node offers to the status pages of other nodes.
+#[derive(Default)]
+pub(crate) struct PublishedStatus {
+    /// This node's latest metrics, as the status page has encoded them.
+    pub(crate) report: Bytes,
+    /// Handles another node's encoded lookup. `None` until the status page has registered a
+    /// handler.
+    pub(crate) lookup_handler: Option<Rc<dyn Fn(Bytes) -> StatusLookupFuture>>,
+}
+
+/// Requests the status report of every other node, or runs `lookup` on each. Returns the responses
+/// that arrive in time. Sends nothing below the feature level of the call.
+pub(crate) async fn query_peers(core: &Core, lookup: Option<Bytes>) -> Vec<(NodeId, Bytes)> {
+    let (call, wait_max) = match lookup {
+        Some(_) => (Call::StatusLookup, LOOKUP_WAIT_MAX),
+        None => (Call::Status, REPORT_WAIT_MAX),
+    };
+    if !peers::cluster_supports_call(core, call) {
+        return Vec::new();
+    }
+    let targets = core.other_nodes().into_iter();
+    let targets = targets.map(|node| (node, METADATA_CORE)).collect_tree();
+    let make_request = || match &lookup {
+        Some(query) => PeerRequest::StatusLookup(query.clone()),
+        None => PeerRequest::Status,
+    };
+    let replies = call_all(core, targets, wait_max, make_request).await;
+    let bodies = replies
+        .into_iter()
+        .filter_map(|((node, _), reply)| match reply {
+            Some(ShardReply::Remote(PeerResponse::Status(body))) => Some((node, body)),
+            _ => None,
+        });
+    bodies.collect()
+}
+
+/// Responds to another node with the metrics that this node has published.
+pub(super) fn handle_status_request(core: &Core, reply_to: ReplyTo) {
+    let body = core
+        .published_status
+        .with(|published| published.report.clone());
+    core.respond_to_peer(reply_to, PeerResponse::Status(body));
+}
+
+/// Runs another node's lookup in a new task, and responds with the result. The response is empty
+/// if there is no result.
+pub(super) fn handle_lookup_request(core: &Rc<Core>, reply_to: ReplyTo, query: Bytes) {
+    let task_core = Rc::clone(core);
+    let handler = core
+        .published_status
+        .with(|published| published.lookup_handler.clone());
+    core.rt.spawn(async move {
+        let body = match handler {
+            Some(handler) => handler(query).await,
+            None => None,
+        };
+        task_core.respond_to_peer(reply_to, PeerResponse::Status(body.unwrap_or_default()));
+    });
+}

@@ -1,0 +1,79 @@
+//! The parts of a core's health report that cover its Raft groups and its links to other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use corelog_base::{CollectTree, CoreId, GroupId, NodeId, RaftMember};
+use corelog_cluster::core_of;
+
+use crate::replication::isr;
+use crate::status::report::LeaderReport;
+use crate::view::View;
+
+/// The lag above which a voter is reported as lagging. A voter that had all committed records more
+/// recently could complete a quorum without a noticeable pause.
+const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
+
+/// Returns the replication status of each Raft group that this core leads.
+pub(crate) fn leader_reports(view: &View<'_>) -> Vec<LeaderReport> {
+    let mut out_of_sync: BTreeMap<_, _> = isr::out_of_sync(view).into_iter().collect_tree();
+    let led = groups_with_voters(view).filter(|(group, _)| view.leads(*group));
+    let led = led.map(|(group, voters)| {
+        let statuses = view
+            .consensus
+            .voter_statuses(group, view.now(), VOTER_LAG_MAX);
+        let lagging = statuses.iter().filter(|status| {
+            status
+                .out_of_sync_since
+                .or(status.rejoining_since)
+                .is_some()
+                || status.is_unreachable
+        });
+        let matches_metadata = |members: &[RaftMember]| {
+            members.len() == voters.len() && members.iter().all(|voter| voters.contains(voter))
+        };
+        let configuration = view.consensus.configuration(group);
+        LeaderReport {
+            group,
+            epoch: view.leadership(group).epoch,
+            out_of_sync: out_of_sync.remove(&group).unwrap_or_default(),
+            lagging: lagging.map(|status| status.member.node).collect(),
+            is_reconfiguring: configuration.is_some_and(|current| {
+                !current.outgoing_voters.is_empty() || !matches_metadata(&current.voters)
+            }),
+        }
+    });
+    led.collect()
+}
+
+/// Returns the cores of other nodes that share a Raft group with this core. Any of them may be
+/// needed after an election. For the metadata core, this includes every other node's metadata core.
+pub(crate) fn peer_cores(view: &View<'_>) -> BTreeSet<(NodeId, CoreId)> {
+    let shared = groups_with_voters(view)
+        .flat_map(|(group, voters)| voters.iter().map(move |voter| (group, voter.node)));
+    let metadata = view
+        .other_nodes()
+        .into_iter()
+        .filter(|_| view.has_controller);
+    let members = shared.chain(metadata.map(|node| (GroupId::METADATA, node)));
+    let remote = members.filter(|(_, node)| *node != view.node);
+    let cores = remote.filter_map(|(group, node)| {
+        let cores = view.image.node(node)?.cores;
+        Some((node, core_of(group, cores)))
+    });
+    cores.collect_tree()
+}
+
+/// Returns each Raft group with a replica on this core, and its voters according to the metadata.
+fn groups_with_voters<'a>(
+    view: &View<'a>,
+) -> impl Iterator<Item = (GroupId, &'a [RaftMember])> + use<'a> {
+    let image = view.image;
+    let replicas = view.replicas;
+    let partitions = image.topics().flat_map(|topic| topic.partitions());
+    let local = partitions.filter(move |partition| replicas.contains_key(&partition.group));
+    let metadata = (GroupId::METADATA, image.voters());
+    local
+        .map(|partition| (partition.group, &partition.replicas[..]))
+        .chain(view.has_controller.then_some(metadata))
+}

@@ -1,0 +1,220 @@
+//! The periodic maintenance of a replica: it expires producers, rewrites abort markers that a crash
+//! lost, spills aborted transactions to files, and plans retention and compaction.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use corelog_base::{Monotonic, Offset, ProducerId, TimestampMs};
+use corelog_partition::{
+    AbortedSpillFile, AbortedTransaction, AppendOrigin, ProducerInfo, ProducerTransactionStatus,
+};
+use corelog_record::{BatchHeader, EndMarker};
+
+use super::append::{Appender, BatchAppend};
+use super::commit::truncate_log_prefix;
+use super::cx::ReplicaContext;
+use super::deletion::{self, DeletionPlan};
+use super::log_start_delay::{CompactionDelay, LogStartDelay};
+use super::mirror_role::advance_mirror_role;
+use super::replica::Replica;
+use super::write_times::{RetentionCheckTime, WriteTimes};
+use crate::Error;
+use crate::step::job::{Job, SpillAbortedJob};
+
+/// The most corrupt offset ranges that are recorded and logged per partition.
+const CORRUPT_RANGES_MAX: usize = 64;
+
+/// The state that a replica keeps between rounds of periodic maintenance, such as retention and
+/// compaction.
+#[derive(Default)]
+pub(crate) struct MaintenanceState {
+    /// The aborted transactions whose markers a crash has lost. They get new markers.
+    lost_aborts: Vec<AbortedTransaction>,
+    /// Whether a job is writing or removing spill files of aborted transactions.
+    is_spilling: bool,
+    /// The start and end offsets of the corruption that reads have found; at most
+    /// [`CORRUPT_RANGES_MAX`] ranges.
+    corrupt_ranges: BTreeMap<Offset, Offset>,
+    /// The time of the last compaction request to the log, from which the backoff counts.
+    pub(super) compaction_requested_at: Monotonic,
+    /// The offset below which a leader has permitted compaction. Startup recovers it from the
+    /// journal or the newest segment.
+    pub(super) compaction_bound: Offset,
+    /// The times at which records were written, for time-based retention.
+    pub(super) write_times: WriteTimes,
+    /// Whether the log may still have entries below the log start offset, such as those that
+    /// another replica needed.
+    pub(super) is_log_start_pending: bool,
+    /// Delays the deletion below a committed log start for lagging replicas.
+    pub(super) log_start_delay: LogStartDelay,
+    /// Delays compaction for lagging replicas.
+    pub(super) compaction_delay: CompactionDelay,
+    /// Whether all replicas have lost the log's tail, and no entry records that yet.
+    pub(super) has_unrecorded_tail_loss: bool,
+}
+
+impl MaintenanceState {
+    pub(super) fn new(lost_aborts: Vec<AbortedTransaction>) -> Self {
+        Self {
+            lost_aborts,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the range that spans all known corrupt offsets at or above `log_start`.
+    pub(crate) fn corrupt_above(&self, log_start: Offset) -> Option<Range<Offset>> {
+        let ranges = self
+            .corrupt_ranges
+            .iter()
+            .filter(|(_, end)| **end > log_start);
+        let ranges = ranges.map(|(start, end)| log_start.max(*start)..*end);
+        ranges.reduce(|span, next| span.start..span.end.max(next.end))
+    }
+
+    /// Records and logs corruption that a read has found in a segment. Only reads of these offsets
+    /// are refused. The same holds after a restart, which doesn't read the segments.
+    pub(crate) fn report_corruption(&mut self, partition: &str, range: &Range<Offset>) {
+        // If the range is already below the log start offset, the log can now discard it.
+        self.is_log_start_pending = true;
+        // Each retry of a client finds the range again, so log it only once.
+        if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
+            && self.corrupt_ranges.insert(range.start, range.end).is_none()
+        {
+            let Range { start, end } = range;
+            tracing::error!(
+                partition,
+                "offsets {start} to {end} are corrupt on disk: reads of them are refused"
+            );
+        }
+    }
+}
+
+/// The parameters that one round of maintenance passes to every replica.
+#[derive(Clone, Copy)]
+pub(crate) struct MaintenanceRound {
+    pub(crate) time: RetentionCheckTime,
+    /// The cutoff for idle producers: those that have not written since are removed.
+    pub(crate) producer_expiry: TimestampMs,
+    /// The next producer id to be allocated. `None` until the local metadata is complete, because
+    /// it may lack allocations until then.
+    pub(crate) next_producer: Option<ProducerId>,
+}
+
+impl Replica {
+    /// Runs one round of periodic maintenance. Returns what retention and compaction would delete,
+    /// given a permit.
+    pub(crate) fn run_maintenance(
+        &mut self,
+        round: &MaintenanceRound,
+        cx: &mut ReplicaContext<'_>,
+    ) -> Option<DeletionPlan> {
+        if self.maintenance.is_log_start_pending {
+            truncate_log_prefix(self, cx);
+        }
+        spill_aborted(self, cx);
+        let producers = self.partition.producers_mut();
+        producers.expire(round.producer_expiry);
+        if let Some(next_id) = round.next_producer {
+            producers.limit_forgotten_ids(next_id);
+        }
+        if self.accepts_appends() {
+            rewrite_lost_aborts(self, cx);
+            advance_mirror_role(self, cx);
+        }
+        deletion::plan_deletion(self, round.time, cx)
+    }
+
+    /// Fails with `Stalled` the client requests whose proposed batches wait for disk space, so that
+    /// clients need not wait for their timeouts.
+    ///
+    /// The batches stay proposed, and may commit once there is space. A producer's retry is refused
+    /// until then, and afterwards gets the batch's offset.
+    pub(crate) fn fail_stalled_appends(&mut self, cx: &mut ReplicaContext<'_>) {
+        let is_client = |appender| matches!(appender, Appender::Produce(_) | Appender::Marker(_));
+        let proposed = &mut self.batches.proposed;
+        for ack in proposed.take_if(|ack| is_client(ack.appender)) {
+            cx.fail_append(ack.appender, Error::Stalled);
+        }
+    }
+
+    /// Completes the job that spills aborted transactions. The transactions in the `written` file
+    /// are dropped from memory.
+    pub(crate) fn finish_spill(&mut self, written: Option<AbortedSpillFile>) {
+        self.maintenance.is_spilling = false;
+        if let Some(file) = written {
+            let aborted = self.partition.producers_mut().aborted_mut();
+            aborted.complete_spill(file);
+        }
+    }
+}
+
+/// Starts a job, if one is needed, that spills aborted transactions to a file and removes obsolete
+/// files. This keeps the list in memory short.
+fn spill_aborted(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
+    if replica.maintenance.is_spilling {
+        return;
+    }
+    let group = replica.assignment.group;
+    let producers = replica.partition.producers_mut();
+    // Use the flushed start: a crash may undo a later one, and make aborted records readable again.
+    producers.trim(cx.env.flushed_start(group));
+    let aborted = producers.aborted_mut();
+    let dropped = aborted.take_obsolete_through();
+    let new_file = aborted.prepare_spill(cx.env.settled_end(group));
+    if new_file.is_some() || dropped.is_some() {
+        replica.maintenance.is_spilling = true;
+        cx.effects.jobs.push(Job::SpillAborted(SpillAbortedJob {
+            group,
+            to_write: new_file,
+            remove_through: dropped,
+        }));
+    }
+}
+
+/// Appends the abort markers that a crash has lost, for the transactions that are still open.
+pub(super) fn rewrite_lost_aborts(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
+    let partition = &replica.partition;
+    let producer_of = |lost: &AbortedTransaction| partition.producers().get(lost.producer);
+    let is_open = |lost: &AbortedTransaction| {
+        producer_of(lost)
+            .is_some_and(|producer| producer.transaction_start == Some(lost.first_offset))
+    };
+    let lost_aborts = &mut replica.maintenance.lost_aborts;
+    lost_aborts.retain(is_open);
+    let open = lost_aborts.iter().filter_map(producer_of).collect();
+    abort_transactions(replica, open, cx);
+}
+
+/// Appends abort markers for the open transactions of `producers`. Does nothing while batches are
+/// held, so the caller must repeat this until the transactions have ended.
+pub(super) fn abort_transactions(
+    replica: &mut Replica,
+    mut producers: Vec<ProducerInfo>,
+    cx: &mut ReplicaContext<'_>,
+) {
+    if replica.batches.has_held() {
+        return;
+    }
+    // Skip the transactions whose marker is already proposed.
+    producers.retain(|info| {
+        replica
+            .partition
+            .transaction_status(info.producer, info.epoch)
+            == ProducerTransactionStatus::Open
+    });
+    for producer in producers {
+        let marker = EndMarker {
+            committed: false,
+            coordinator_epoch: producer.coordinator_epoch,
+        };
+        let batch = marker.to_batch(producer.producer, producer.epoch, cx.env.wall());
+        let append = BatchAppend {
+            appender: Appender::Internal,
+            origin: AppendOrigin::Abort(marker),
+            header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
+            batch,
+            needs_min_isr: false,
+        };
+        replica.append(append, cx);
+    }
+}

@@ -1,0 +1,98 @@
+//! Checks whether a consumer group's offsets may join a transaction in this partition.
+
+use corelog_coordinator::{Error, ProducerIdAndEpoch};
+use corelog_partition::{ProducerTransactionStatus, TransactionVerification};
+
+use super::replica::Replica;
+
+/// Checks that a producer may commit offsets in its transaction, before the group coordinator
+/// accepts them in the same step. The replica must be a ready leader.
+///
+/// The partition must not refuse the offsets' records later, because the coordinator would lose its
+/// whole state.
+///
+/// # Errors
+/// `ProducerFenced`; `NotInTransaction` if the transaction has ended since it was verified;
+/// `Unavailable` while a marker of the producer waits to be proposed.
+pub(crate) fn check_transactional_offsets(
+    replica: &Replica,
+    producer: ProducerIdAndEpoch,
+    verified: TransactionVerification,
+) -> Result<(), Error> {
+    match replica
+        .partition
+        .transaction_status(producer.id, producer.epoch)
+    {
+        ProducerTransactionStatus::Fenced => Err(Error::ProducerFenced),
+        // The producer state doesn't include this marker yet, and the offsets would be appended
+        // after it.
+        _ if replica.batches.has_held_marker(producer.id) => Err(Error::Unavailable),
+        ProducerTransactionStatus::Closed { last_marker: ended } if !verified.may_open(ended) => {
+            Err(Error::NotInTransaction)
+        }
+        ProducerTransactionStatus::Closed { .. } | ProducerTransactionStatus::Open => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::{GroupId, Offset, ProducerEpoch, ProducerId};
+    use corelog_partition::MarkerEpochRule;
+    use corelog_record::EndMarker;
+
+    use super::super::testing::{ReplicaHarness, transactional};
+    use super::super::{Appender, begin_transfer, end_transfer};
+    use super::*;
+    use crate::api::items::MarkerItem;
+
+    const PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
+        id: ProducerId(5),
+        epoch: ProducerEpoch(0),
+    };
+
+    #[test]
+    fn offsets_join_no_transaction_whose_marker_has_come() {
+        let mut harness = ReplicaHarness::new(1);
+        harness.lead();
+        let check = |harness: &ReplicaHarness, verified| {
+            check_transactional_offsets(&harness.replica, PRODUCER, verified)
+        };
+        assert_eq!(
+            check(&harness, TransactionVerification::AfterMarker(None)),
+            Ok(())
+        );
+        harness.append(transactional(0, PRODUCER.id.0, 0));
+        assert_eq!(check(&harness, TransactionVerification::Unverified), Ok(()));
+        let marker = MarkerItem {
+            group: GroupId(7),
+            producer: PRODUCER.id,
+            epoch: PRODUCER.epoch,
+            marker: EndMarker {
+                committed: false,
+                coordinator_epoch: 1,
+            },
+            epoch_rule: MarkerEpochRule::AtLeast,
+        };
+        // The marker is held during a leader transfer that fails.
+        begin_transfer(&mut harness.replica);
+        harness.step(|replica, cx| replica.append_marker(&marker, Appender::Internal, cx));
+        assert_eq!(
+            check(&harness, TransactionVerification::Unverified),
+            Err(Error::Unavailable)
+        );
+        harness.step(end_transfer);
+        for late in [
+            TransactionVerification::Unverified,
+            TransactionVerification::AfterMarker(None),
+        ] {
+            assert_eq!(check(&harness, late), Err(Error::NotInTransaction));
+        }
+        assert_eq!(
+            check(
+                &harness,
+                TransactionVerification::AfterMarker(Some(Offset(1)))
+            ),
+            Ok(())
+        );
+    }
+}

@@ -1,0 +1,228 @@
+//! Reconciles a member's current assignment with its target, in groups where the coordinator
+//! assigns. An assignment consists of partitions (KIP-848), or of tasks in their roles (KIP-1071).
+
+use std::collections::BTreeMap;
+
+use corelog_base::CollectTree;
+
+use crate::{Error, Result};
+
+/// The epoch of a static member that has left temporarily, and keeps its assignment.
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// The progress of a member towards its target assignment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum ReconciliationPhase {
+    /// The member has the full assignment of its epoch.
+    #[default]
+    Stable,
+    /// The member has yet to confirm a revocation.
+    Unrevoked,
+    /// Other members have yet to release part of this member's target.
+    Unreleased,
+}
+
+/// A set of partitions or tasks that can be assigned to a member.
+pub(super) trait AssignmentSet: Clone + Default + PartialEq {
+    /// A partition or task, for which the epoch of its assignment is tracked.
+    type Element: Clone + Ord;
+
+    fn is_empty(&self) -> bool;
+    fn intersection(&self, other: &Self) -> Self;
+    fn difference(&self, other: &Self) -> Self;
+    fn union(&self, other: &Self) -> Self;
+    /// Returns the elements whose assignment epoch is tracked: all partitions, or the active tasks.
+    fn tracked_elements(&self) -> impl Iterator<Item = Self::Element>;
+}
+
+/// A member's epoch and current assignment, on its way to the target assignment.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct ReconciliationState<H: AssignmentSet> {
+    /// The member epoch, or [`STATIC_LEAVE_EPOCH`] for a static member that has left temporarily.
+    pub(super) epoch: i32,
+    /// The epoch before the current one, which may still be accepted if a response was lost.
+    pub(super) previous_epoch: i32,
+    pub(super) phase: ReconciliationPhase,
+    /// The elements that the member may use.
+    pub(super) assigned: H,
+    /// The elements that the member must give up, and owns until it confirms that.
+    pub(super) revoking: H,
+    /// The epoch in which each element was assigned, including those being revoked.
+    pub(super) assignment_epochs: BTreeMap<H::Element, i32>,
+}
+
+/// The inputs to one step of a member's reconciliation.
+pub(super) struct ReconciliationInput<'a, H> {
+    /// The epoch of the target assignment.
+    pub(super) epoch: i32,
+    /// The member's target assignment.
+    pub(super) assigned: &'a H,
+    /// The elements that the member reports as owned, or None if its heartbeat omits them.
+    pub(super) owned: Option<&'a H>,
+    /// Returns the part of a set that no other member still owns.
+    pub(super) filter_available: &'a dyn Fn(&H) -> H,
+}
+
+impl<H: AssignmentSet> ReconciliationState<H> {
+    /// Returns whether the member has its full assignment for the target `epoch`.
+    pub(super) fn is_reconciled(&self, epoch: i32) -> bool {
+        self.phase == ReconciliationPhase::Stable && self.epoch == epoch
+    }
+
+    /// Updates the assignment epochs: new elements get `epoch`, and those no longer owned are
+    /// dropped.
+    pub(super) fn with_assignment_epochs(mut self, epoch: i32) -> Self {
+        let previous = std::mem::take(&mut self.assignment_epochs);
+        let elements = self
+            .assigned
+            .tracked_elements()
+            .chain(self.revoking.tracked_elements());
+        let since = |element: &H::Element| previous.get(element).copied().unwrap_or(epoch);
+        self.assignment_epochs = elements
+            .map(|element| (element.clone(), since(&element)))
+            .collect_tree();
+        self
+    }
+
+    /// Returns the state in `epoch` of a static member that has left. It has nothing to revoke, and
+    /// keeps its assignment for its successor.
+    pub(super) fn after_static_leave(&self, epoch: i32) -> Self {
+        let kept = Self {
+            epoch,
+            previous_epoch: 0,
+            phase: ReconciliationPhase::Stable,
+            assigned: self.assigned.clone(),
+            revoking: H::default(),
+            assignment_epochs: BTreeMap::new(),
+        };
+        // Date the elements to epoch 0, so that they count in whichever epoch the successor begins.
+        kept.with_assignment_epochs(0)
+    }
+
+    /// Returns the member's state after one step towards its target.
+    ///
+    /// Revocations come first, and the member stays in its epoch until it confirms them. It then
+    /// receives the part of its target that is available.
+    pub(super) fn reconcile(&self, target: &ReconciliationInput<'_, H>) -> Self {
+        match self.phase {
+            _ if self.is_reconciled(target.epoch) => self.clone(),
+            ReconciliationPhase::Unrevoked if may_still_own(&self.revoking, target.owned) => {
+                self.clone()
+            }
+            _ => self.advance(target),
+        }
+    }
+
+    /// Starts a revocation if the member owns elements outside its target. Otherwise moves it to
+    /// the target epoch, and grants the available elements.
+    fn advance(&self, target: &ReconciliationInput<'_, H>) -> Self {
+        let retained = self.assigned.intersection(target.assigned);
+        let revoking = self.assigned.difference(target.assigned);
+        if !revoking.is_empty() && may_still_own(&revoking, target.owned) {
+            return Self {
+                phase: ReconciliationPhase::Unrevoked,
+                assigned: retained,
+                revoking,
+                ..self.clone()
+            }
+            .with_assignment_epochs(target.epoch);
+        }
+        let missing = target.assigned.difference(&self.assigned);
+        let granted = (target.filter_available)(&missing);
+        Self {
+            epoch: target.epoch,
+            previous_epoch: if self.epoch == target.epoch {
+                self.previous_epoch
+            } else {
+                self.epoch
+            },
+            phase: if granted == missing {
+                ReconciliationPhase::Stable
+            } else {
+                ReconciliationPhase::Unreleased
+            },
+            assigned: retained.union(&granted),
+            revoking: H::default(),
+            assignment_epochs: self.assignment_epochs.clone(),
+        }
+        .with_assignment_epochs(target.epoch)
+    }
+}
+
+/// Returns whether a member may still own any of `revoking`. That is assumed if it has not reported
+/// what it owns.
+fn may_still_own<H: AssignmentSet>(revoking: &H, owned: Option<&H>) -> bool {
+    owned.is_none_or(|owned| !owned.intersection(revoking).is_empty())
+}
+
+/// The identity and epoch that a heartbeat states.
+pub(super) struct HeartbeatSender<'a> {
+    pub(super) member_id: &'a str,
+    pub(super) instance_id: Option<&'a str>,
+    pub(super) epoch: i32,
+}
+
+/// A member of a consumer or Streams group, as [`validate_sender`] needs to see it.
+pub(super) trait ReconciledMember {
+    /// The type of the member's assignment.
+    type Assigned: AssignmentSet;
+
+    /// Returns the member's epoch and current assignment.
+    fn reconciliation(&self) -> &ReconciliationState<Self::Assigned>;
+
+    /// Returns whether another member may take over this static member's instance id.
+    fn is_replaceable(&self) -> bool {
+        self.reconciliation().epoch == STATIC_LEAVE_EPOCH
+    }
+}
+
+/// Checks a heartbeat's member id, instance id and epoch, and the group's capacity for a new
+/// member.
+///
+/// `static_members` maps instance ids to member ids. `owned` returns the elements that the
+/// heartbeat reports.
+pub(super) fn validate_sender<M: ReconciledMember>(
+    sender: &HeartbeatSender<'_>,
+    members: &BTreeMap<String, M>,
+    static_members: &BTreeMap<String, String>,
+    members_max: u32,
+    owned: impl FnOnce() -> Option<M::Assigned>,
+) -> Result<()> {
+    let epoch = sender.epoch;
+    match sender
+        .instance_id
+        .map(|instance| static_members.get(instance))
+    {
+        Some(Some(current_id)) if *current_id != sender.member_id => {
+            return if epoch != 0 {
+                Err(Error::FencedInstance)
+            } else if members
+                .get(current_id)
+                .is_none_or(ReconciledMember::is_replaceable)
+            {
+                Ok(())
+            } else {
+                Err(Error::UnreleasedInstance)
+            };
+        }
+        Some(None) if epoch != 0 => return Err(Error::UnknownMember),
+        _ => {}
+    }
+    let Some(member) = members.get(sender.member_id) else {
+        return match epoch {
+            0 if u32::try_from(members.len()).is_ok_and(|count| count < members_max) => Ok(()),
+            0 => Err(Error::GroupFull),
+            _ => Err(Error::UnknownMember),
+        };
+    };
+    let state = member.reconciliation();
+    // A member that rejoins with epoch 0 owns nothing. A member that missed the last response has
+    // its previous epoch, and may own no more than it is assigned.
+    let is_subset = |owned: M::Assigned| owned.difference(&state.assigned).is_empty();
+    let missed_last_response = || epoch == state.previous_epoch && owned().is_some_and(is_subset);
+    if epoch == 0 || epoch == state.epoch || epoch < state.epoch && missed_last_response() {
+        Ok(())
+    } else {
+        Err(Error::FencedMemberEpoch)
+    }
+}

@@ -1,0 +1,338 @@
+//! The life cycle of a Kafka Streams group's members: joining, reconciliation, leaving and expiry.
+
+use std::collections::BTreeSet;
+
+use corelog_base::{CollectTree, Monotonic};
+
+use super::assignor::{self, TaskAssignorInput};
+use super::group::StreamsGroup;
+use super::member::{CurrentTasks, StreamsMember, StreamsMemberMetadata};
+use super::plan::TopologyPlan;
+use super::{StreamsTask, TaskAssignment, records};
+use crate::groups::consumer::hash_of_topics;
+use crate::groups::cx::GroupContext;
+use crate::groups::reconciliation::{ReconciliationInput, ReconciliationPhase, STATIC_LEAVE_EPOCH};
+
+/// The exclusive bound of the random epoch with which a loaded group's endpoint information starts.
+const INITIAL_ENDPOINTS_EPOCH_END: u64 = 1 << 30;
+
+/// The way in which the sender of a heartbeat has become a member of the group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum JoinKind {
+    /// The sender was a member already.
+    Existing,
+    /// The sender is an additional member, so the group needs a new target.
+    New,
+    /// The sender replaces a static member and inherits its tasks. Nothing changes for the others.
+    StaticReplacement,
+}
+
+impl StreamsGroup {
+    /// Increments and stores the group epoch. The next heartbeat computes a new target.
+    pub(super) fn bump_epoch(&mut self, cx: &mut GroupContext<'_>) {
+        self.epoch += 1;
+        self.epoch_bumped_at = cx.wall();
+        self.validated = self.can_assign_tasks();
+        cx.store(records::group_epoch(self));
+    }
+
+    /// Starts the wait for more members, if the group is still empty.
+    pub(super) fn start_initial_delay(&mut self, cx: &mut GroupContext<'_>) {
+        let delay = cx.streams_settings().initial_delay;
+        if self.members.is_empty() && !delay.is_zero() {
+            self.initial_delay_end = Some(cx.wake_in(delay));
+        }
+    }
+
+    /// Computes the plan again if the topics may have changed. Returns whether the topology's
+    /// topics or their sizes differ.
+    pub(super) fn refresh_topics(&mut self, cx: &mut GroupContext<'_>) -> bool {
+        let changed = std::mem::take(&mut self.topics_changed);
+        if !changed && self.plan.is_some() {
+            return false;
+        }
+        let Some(topology) = &self.topology else {
+            return false;
+        };
+        self.plan = Some(TopologyPlan::new(topology, cx.env.topics));
+        let hash = hash_of_topics(&topology.topics().collect_tree(), cx.env.topics);
+        std::mem::replace(&mut self.topics_hash, hash) != hash
+    }
+
+    /// Computes and stores the target assignment for the current epoch, unless that is done
+    /// already.
+    pub(super) fn update_target(&mut self, cx: &mut GroupContext<'_>) {
+        if self.target_epoch >= self.epoch {
+            return;
+        }
+        let members = self.members.iter();
+        let empty = TopologyPlan::default();
+        let plan = self.plan.as_ref().filter(|_| self.can_assign_tasks());
+        let target = assignor::assign(&TaskAssignorInput {
+            members: members
+                .map(|(id, member)| (id.as_str(), member.metadata.process.as_str()))
+                .collect_tree(),
+            subtopologies: &plan.unwrap_or(&empty).subtopologies,
+            previous_target: &self.target,
+            standby_replicas: self.standby_replicas,
+        });
+        for (id, tasks) in &target {
+            if self.target.get(id) != Some(tasks) {
+                cx.store(records::target_assignment(&self.id, id, tasks));
+            }
+        }
+        self.target = target;
+        self.target_epoch = self.epoch;
+        cx.store(records::target_epoch(&self.id, self.target_epoch));
+    }
+
+    /// Moves a member one step towards its target assignment. `owned` has the tasks that it
+    /// reports. Returns whether its assigned tasks have changed.
+    pub(super) fn reconcile(
+        &mut self,
+        id: &str,
+        owned: Option<&TaskAssignment>,
+        cx: &mut GroupContext<'_>,
+    ) -> bool {
+        let Some(member) = self.members.get(id) else {
+            return false;
+        };
+        if member.current.is_reconciled(self.target_epoch) {
+            return false;
+        }
+        let others = || self.members.iter().filter(|(other, _)| *other != id);
+        // The threads of a process share a state directory, so only one may have a task in any
+        // role.
+        let state_is_free = |task: &StreamsTask| {
+            let process = &member.metadata.process;
+            !others().any(|(_, other)| other.metadata.process == *process && other.owns(task))
+        };
+        let active_is_free = |task: &StreamsTask| {
+            state_is_free(task) && !others().any(|(_, other)| other.owns_active(task))
+        };
+        let free_replicas = |tasks: &BTreeSet<StreamsTask>| {
+            let free = tasks.iter().filter(|task| state_is_free(task));
+            free.cloned().collect_tree()
+        };
+        let free = |wanted: &TaskAssignment| TaskAssignment {
+            active: {
+                let free = wanted.active.iter().filter(|task| active_is_free(task));
+                free.cloned().collect_tree()
+            },
+            standby: free_replicas(&wanted.standby),
+            warmup: free_replicas(&wanted.warmup),
+        };
+        let empty = TaskAssignment::default();
+        let next = member.current.reconcile(&ReconciliationInput {
+            epoch: self.target_epoch,
+            assigned: self.target.get(id).unwrap_or(&empty),
+            owned,
+            filter_available: &free,
+        });
+        if next == member.current {
+            return false;
+        }
+        let changed = next.assigned != member.current.assigned;
+        self.update_assignment(id, next, cx);
+        changed
+    }
+
+    /// Stores and applies a member's new assignment, and starts or stops its revocation timeout.
+    pub(super) fn update_assignment(
+        &mut self,
+        id: &str,
+        next: CurrentTasks,
+        cx: &mut GroupContext<'_>,
+    ) {
+        cx.store(records::current_assignment(&self.id, id, &next));
+        let Some(member) = self.members.get_mut(id) else {
+            return;
+        };
+        if member.metadata.endpoint.is_some() && member.current.assigned != next.assigned {
+            self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
+        }
+        member.current = next;
+        member.revoke_by = match member.current.phase {
+            ReconciliationPhase::Unrevoked => Some(cx.wake_in(member.rebalance_timeout())),
+            _ => None,
+        };
+    }
+
+    /// Adds a member, unless it exists. A static member takes over the tasks and the target of the
+    /// previous member with its instance id.
+    pub(super) fn add_member(
+        &mut self,
+        id: &str,
+        instance: Option<&str>,
+        cx: &mut GroupContext<'_>,
+    ) -> JoinKind {
+        let holder = instance.and_then(|instance| self.static_members.get(instance));
+        let previous = holder.filter(|holder| *holder != id).cloned();
+        let is_member = self.members.contains_key(id);
+        let Some(previous) = previous else {
+            self.members.entry(id.to_owned()).or_default();
+            return if is_member {
+                JoinKind::Existing
+            } else {
+                JoinKind::New
+            };
+        };
+        if is_member {
+            // The member id was in use without this instance id. That membership ends first.
+            self.remove_member(id, cx);
+        }
+        let member = self.members.get(&previous).cloned().unwrap_or_default();
+        let target = self.target.get(&previous).cloned().unwrap_or_default();
+        self.remove_member(&previous, cx);
+        cx.store(records::target_assignment(&self.id, id, &target));
+        self.target.insert(id.to_owned(), target);
+        let inherited = member.current.after_static_leave(0);
+        self.members.insert(id.to_owned(), member);
+        self.update_assignment(id, inherited, cx);
+        if is_member {
+            JoinKind::New
+        } else {
+            JoinKind::StaticReplacement
+        }
+    }
+
+    /// Applies and stores a member's metadata, if that is new. Returns whether its process id has
+    /// changed.
+    pub(super) fn update_metadata(
+        &mut self,
+        id: &str,
+        metadata: StreamsMemberMetadata,
+        join_kind: JoinKind,
+        cx: &mut GroupContext<'_>,
+    ) -> bool {
+        let previous = self.members.get(id).map(|member| member.metadata.clone());
+        let previous = previous.unwrap_or_default();
+        if join_kind == JoinKind::Existing && metadata == previous {
+            return false;
+        }
+        cx.store(records::member_metadata(&self.id, id, &metadata));
+        if metadata.endpoint != previous.endpoint {
+            self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
+        }
+        let process_changed = metadata.process != previous.process;
+        self.set_metadata(id, metadata);
+        process_changed
+    }
+
+    /// Sets a member's metadata and registers its instance id, without storing a record. Creates
+    /// the member if needed.
+    pub(super) fn set_metadata(&mut self, id: &str, metadata: StreamsMemberMetadata) {
+        self.unregister_instance(id);
+        if let Some(instance) = &metadata.instance {
+            self.static_members.insert(instance.clone(), id.to_owned());
+        }
+        self.members.entry(id.to_owned()).or_default().metadata = metadata;
+    }
+
+    /// Frees the instance id of the member `id`, if it has one.
+    fn unregister_instance(&mut self, id: &str) {
+        self.static_members.retain(|_, holder| holder != id);
+    }
+
+    /// Removes a member from memory, which releases its tasks, without storing a record.
+    pub(super) fn drop_member(&mut self, id: &str) -> Option<StreamsMember> {
+        self.unregister_instance(id);
+        self.members.remove(id)
+    }
+
+    /// Removes a member, and emits its tombstones. After the last removal, the caller must call
+    /// [`StreamsGroup::on_members_removed`].
+    pub(super) fn remove_member(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        let Some(member) = self.drop_member(id) else {
+            return;
+        };
+        if member.metadata.endpoint.is_some() {
+            self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
+        }
+        self.target.remove(id);
+        cx.store(records::current_assignment_tombstone(&self.id, id));
+        cx.store(records::target_assignment_tombstone(&self.id, id));
+        cx.store(records::member_metadata_tombstone(&self.id, id));
+    }
+
+    /// Clears the shutdown request once every member has left, so that the application may start
+    /// again.
+    pub(super) fn clear_shutdown_if_stopped(&mut self) {
+        let mut members = self.members.values();
+        if members.all(|member| member.current.epoch == STATIC_LEAVE_EPOCH) {
+            self.shutdown_requester = None;
+        }
+    }
+
+    /// Bumps the epoch after members were removed, so that their tasks are reassigned.
+    pub(super) fn on_members_removed(&mut self, cx: &mut GroupContext<'_>) {
+        if self.members.is_empty() {
+            self.initial_delay_end = None;
+        }
+        self.clear_shutdown_if_stopped();
+        self.refresh_topics(cx);
+        self.bump_epoch(cx);
+    }
+
+    /// Removes the members whose session or rebalance timeout has expired, and ends the initial
+    /// delay when it is over.
+    pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
+        let now = cx.now();
+        let expired = self.members.iter().filter(|(_, m)| m.expires_at() <= now);
+        let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        for id in &expired {
+            self.remove_member(id, cx);
+        }
+        // After the delay, the next heartbeat bumps the epoch.
+        self.initial_delay_end.take_if(|until| *until <= now);
+        if !expired.is_empty() {
+            self.on_members_removed(cx);
+        }
+        self.schedule_tick(cx);
+    }
+
+    /// Requests a tick at the earliest deadline of a member, or at the end of the initial delay.
+    pub(super) fn schedule_tick(&self, cx: &mut GroupContext<'_>) {
+        let members = self.members.values().map(StreamsMember::expires_at);
+        if let Some(next) = members.chain(self.initial_delay_end).min() {
+            cx.wake_at(next);
+        }
+    }
+
+    /// Restarts the session and rebalance timeouts of all members, after loading or after a stall.
+    ///
+    /// Also drops assignments that have no member metadata. Their records stay in the log, and are
+    /// superseded if that member ever joins.
+    pub(in super::super) fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
+        self.assignments_without_member.clear();
+        let members = &self.members;
+        self.target.retain(|id, _| members.contains_key(id));
+        if self.endpoints_epoch == 0 {
+            // Members may have an epoch from the previous coordinator. A random one is unlikely to
+            // equal it.
+            let epoch = cx.random.below(INITIAL_ENDPOINTS_EPOCH_END);
+            self.endpoints_epoch = i32::try_from(epoch).unwrap_or(0);
+        }
+        let delay = cx.streams_settings().initial_delay;
+        self.initial_delay_end = self.initial_delay_end.map(|_| cx.wake_in(delay));
+        let ids: Vec<String> = self.members.keys().cloned().collect();
+        for id in ids {
+            self.renew_session(&id, cx);
+            if let Some(member) = self.members.get_mut(&id)
+                && member.current.phase == ReconciliationPhase::Unrevoked
+            {
+                member.revoke_by = Some(cx.wake_in(member.rebalance_timeout()));
+            }
+        }
+        self.schedule_tick(cx);
+    }
+
+    /// Restarts a member's session timeout.
+    pub(super) fn renew_session(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        let session = cx.streams_settings().session_timeout;
+        if let Some(member) = self.members.get_mut(id) {
+            member.session_deadline = cx.wake_in(session);
+            debug_assert!(member.session_deadline > Monotonic(0));
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! A listener on one core: accepts connections, closes those that miss a deadline, and drains them
+//! at shutdown.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Add;
+use std::rc::Rc;
+
+use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream, TcpStream};
+use corelog_tls_stream::MaybeTls;
+use futures_lite::future::or;
+
+use super::budget::ListenerBudget;
+use super::connection::ServerConnection;
+use super::frame_reader::{FrameReader, Framing};
+use super::options::{ACCEPT_BACKOFF_MAX, ACCEPT_BACKOFF_MIN, ListenerOptions, SWEEP_INTERVAL};
+use super::permit::ConnectionPermit;
+use super::pipeline::{CloseReason, MemoryPressure, RequestPipeline};
+use super::request_timer::RequestTimer;
+use super::service::RequestService;
+use super::session::ClientSession;
+use crate::tls::{AcceptedStream, HandshakeLimiter};
+
+/// The connection and traffic counters of one listener on one core, for metrics.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ListenerCounters {
+    pub connections_open: u64,
+    pub connections_accepted: u64,
+    /// The number of connections that were closed on arrival, because a limit was reached.
+    pub connections_refused: u64,
+    /// The number of connections that were closed as idle, or as too slow in sending or receiving.
+    pub connections_expired: u64,
+    /// The number of requests received.
+    pub requests: u64,
+    pub received_bytes: u64,
+    /// The number of responses sent.
+    pub responses: u64,
+    pub sent_bytes: u64,
+}
+
+impl Add for ListenerCounters {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            connections_open: self.connections_open + other.connections_open,
+            connections_accepted: self.connections_accepted + other.connections_accepted,
+            connections_refused: self.connections_refused + other.connections_refused,
+            connections_expired: self.connections_expired + other.connections_expired,
+            requests: self.requests + other.requests,
+            received_bytes: self.received_bytes + other.received_bytes,
+            responses: self.responses + other.responses,
+            sent_bytes: self.sent_bytes + other.sent_bytes,
+        }
+    }
+}
+
+impl ListenerCounters {
+    /// Counts one received request of this size.
+    pub(crate) fn count_request(&mut self, bytes: u64) {
+        self.requests += 1;
+        self.received_bytes += bytes;
+    }
+
+    /// Counts sent responses and their total size.
+    pub(crate) fn count_responses(&mut self, responses: u64, bytes: u64) {
+        self.responses += responses;
+        self.sent_bytes += bytes;
+    }
+}
+
+/// Creates the service that handles the requests of a new connection.
+pub(crate) type ServiceFactory = Box<dyn Fn(ClientSession) -> Box<dyn RequestService>>;
+
+/// Accepts and serves client connections at one address, on one core. Clones share the listener.
+pub struct ClientListener(Rc<ListenerState>);
+
+impl Clone for ClientListener {
+    fn clone(&self) -> Self {
+        Self(Rc::clone(&self.0))
+    }
+}
+
+/// The state that a listener's handles and tasks share.
+struct ListenerState {
+    rt: Runtime,
+    options: Rc<ListenerOptions>,
+    /// The address to which the socket is bound.
+    address: SocketAddr,
+    budget: ListenerBudget,
+    framing: Framing,
+    service_factory: ServiceFactory,
+    /// Runs and limits the TLS handshakes. `None` without TLS.
+    handshakes: Option<HandshakeLimiter>,
+    /// The open connections by id, bounded by `connections_max`.
+    connections: Shared<BTreeMap<u64, (RequestPipeline, TcpStream, ClientSession)>>,
+    counters: Shared<ListenerCounters>,
+    /// Held by every connection's task, so that a drain can wait for all of them.
+    gate: Gate,
+    /// Stops the accept loop.
+    stop_accepting: Notify,
+    /// Stops the loop that checks deadlines.
+    stop_sweeping: Notify,
+}
+
+impl ClientListener {
+    /// Binds `address`, and spawns the tasks that accept connections and check their deadlines.
+    ///
+    /// # Errors
+    /// If the address can't be bound.
+    ///
+    /// # Panics
+    /// If the frame pool can't hold one request of the largest size.
+    pub(crate) async fn listen(
+        rt: Runtime,
+        address: SocketAddr,
+        options: ListenerOptions,
+        budget: ListenerBudget,
+        framing: Framing,
+        service_factory: ServiceFactory,
+    ) -> io::Result<Self> {
+        assert!(budget.pools.frames.total() >= u64::from(options.request_bytes_max));
+        let socket = rt.listen(address).await?;
+        let listener = Self(Rc::new(ListenerState {
+            address: socket.local_addr()?,
+            handshakes: options.tls.clone().map(HandshakeLimiter::new),
+            rt,
+            options: Rc::new(options),
+            budget,
+            framing,
+            service_factory,
+            connections: Shared::new(BTreeMap::new()),
+            counters: Shared::new(ListenerCounters::default()),
+            gate: Gate::new(),
+            stop_accepting: Notify::new(),
+            stop_sweeping: Notify::new(),
+        }));
+        let inner = Rc::clone(&listener.0);
+        listener.0.rt.spawn(async move {
+            or(inner.accept_loop(&socket), inner.stop_accepting.notified()).await;
+        });
+        let inner = Rc::clone(&listener.0);
+        listener.0.rt.spawn(async move {
+            or(inner.sweep_loop(), inner.stop_sweeping.notified()).await;
+        });
+        Ok(listener)
+    }
+
+    /// Returns the bound address, with the assigned port if port 0 was requested.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.address
+    }
+
+    /// Returns the free bytes of the core's pool for request frames, for metrics.
+    pub fn free_frame_bytes(&self) -> u64 {
+        self.0.budget.pools.frames.free()
+    }
+
+    /// Returns the memory pools for frames, for decoding and for records. Tests check them for
+    /// leaks.
+    pub fn pools(&self) -> [corelog_rt::Credits; 3] {
+        let pools = &self.0.budget.pools;
+        [&pools.frames, &pools.work, &pools.records].map(Clone::clone)
+    }
+
+    /// Returns the free bytes of the core's pool for subscriptions.
+    pub fn free_stream_bytes(&self) -> u64 {
+        self.0.budget.pools.streams.free()
+    }
+
+    /// Returns the request metrics that all listeners of the core share.
+    pub fn meter(&self) -> &super::RequestMeter {
+        &self.0.budget.meter
+    }
+
+    /// Returns the current values of the listener's counters.
+    pub fn counters(&self) -> ListenerCounters {
+        self.0.counters.with(|counters| *counters)
+    }
+
+    /// Stops accepting and reading, and waits until every connection is closed, which takes a few
+    /// seconds at most. Started requests are still answered, except for those that wait for
+    /// records.
+    pub async fn drain(&self) {
+        self.0.stop_accepting.notify();
+        let pipelines: Vec<RequestPipeline> = self.0.connections.with(|open| {
+            open.values()
+                .map(|(pipeline, ..)| pipeline.clone())
+                .collect()
+        });
+        let closed = self.0.gate.close();
+        for pipeline in pipelines {
+            pipeline.end(CloseReason::Drained);
+        }
+        closed.await;
+        // Stop the sweep last, so that deadlines still apply during the drain.
+        self.0.stop_sweeping.notify();
+    }
+}
+
+impl ListenerState {
+    /// Accepts connections forever, with exponential backoff after errors.
+    async fn accept_loop(self: &Rc<Self>, listener: &Listener) {
+        let mut backoff = ACCEPT_BACKOFF_MIN;
+        loop {
+            match listener.accept().await {
+                Ok(stream) => {
+                    backoff = ACCEPT_BACKOFF_MIN;
+                    self.admit(stream);
+                }
+                // File descriptors or kernel memory have run out. Accepting works again once other
+                // connections have closed.
+                Err(error) => {
+                    tracing::warn!(%error, pause_ms = backoff.as_millis() as u64, "accept failed");
+                    self.rt.sleep(backoff).await;
+                    backoff = (backoff * 2).min(ACCEPT_BACKOFF_MAX);
+                }
+            }
+        }
+    }
+
+    /// Spawns the task that serves a new connection. Closes the connection instead if a limit is
+    /// reached, or the listener is draining.
+    fn admit(self: &Rc<Self>, stream: TcpStream) {
+        let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
+        let session = ClientSession::new(stream.peer_addr(), Rc::clone(&self.budget.pools));
+        let permit = || ConnectionPermit::acquire(&self.budget, &self.options, &session, &pipeline);
+        let admitted = self
+            .gate
+            .enter()
+            .and_then(|gate_guard| Some((permit()?, gate_guard)));
+        let Some((permit, gate_guard)) = admitted else {
+            self.counters
+                .with(|counters| counters.connections_refused += 1);
+            stream.close();
+            return;
+        };
+        let id = self.counters.with(|counters| {
+            counters.connections_open += 1;
+            counters.connections_accepted += 1;
+            counters.connections_accepted
+        });
+        self.connections
+            .with(|open| open.insert(id, (pipeline.clone(), stream.clone(), session.clone())));
+        let inner = Rc::clone(self);
+        self.rt.spawn(async move {
+            if !permit.delay.is_zero() {
+                inner.rt.sleep(permit.delay).await;
+            }
+            if let Some(stream) = inner.handshake(stream, &pipeline, &session).await {
+                inner.serve(stream, pipeline, session, permit).await;
+            }
+            inner.connections.with(|open| open.remove(&id));
+            inner
+                .counters
+                .with(|counters| counters.connections_open -= 1);
+            drop(gate_guard);
+        });
+    }
+
+    /// Runs the TLS handshake if the listener has TLS, and stores the client's certificates and
+    /// principal in the session. Returns `None` if the handshake fails, or the connection is ended
+    /// first.
+    async fn handshake(
+        &self,
+        socket: TcpStream,
+        pipeline: &RequestPipeline,
+        session: &ClientSession,
+    ) -> Option<MaybeTls<TcpStream>> {
+        let Some(handshakes) = &self.handshakes else {
+            return Some(MaybeTls::Plain(socket));
+        };
+        let wait = self.options.frame_wait;
+        let audit = self.options.access.audit();
+        let handshake = Box::pin(handshakes.accept(&self.rt, socket.clone(), wait, audit));
+        let ended = async {
+            pipeline.ended().await;
+            socket.close();
+            None
+        };
+        let AcceptedStream { stream, principal } = or(ended, handshake).await?;
+        if stream.is_tls() {
+            session.set_certificates(stream.peer_certificates());
+        }
+        if let Some(principal) = principal {
+            session.set_principal(principal);
+        }
+        Some(stream)
+    }
+
+    /// Returns the future that serves an admitted connection until it closes.
+    fn serve(
+        &self,
+        stream: MaybeTls<TcpStream>,
+        pipeline: RequestPipeline,
+        session: ClientSession,
+        permit: ConnectionPermit,
+    ) -> impl Future<Output = ()> {
+        let frames = FrameReader::new(
+            stream.clone(),
+            pipeline.clone(),
+            self.budget.pools.frames.clone(),
+            self.framing,
+            self.options.request_bytes_max,
+        );
+        let meter = self.budget.meter.clone();
+        let labels = self.framing.labels;
+        let connection = ServerConnection {
+            timer: RequestTimer::new(self.rt.clone(), meter, labels, session.clone()),
+            rt: self.rt.clone(),
+            stream,
+            pipeline,
+            service: (self.service_factory)(session),
+            counters: self.counters.clone(),
+            permit,
+        };
+        connection.serve(frames)
+    }
+
+    /// Periodically closes the connections that have missed a deadline. This needs one timer per
+    /// listener instead of several per request.
+    async fn sweep_loop(&self) {
+        loop {
+            self.rt.sleep(SWEEP_INTERVAL).await;
+            let now = self.rt.now();
+            self.budget.remove_unused_shares();
+            let idle_max = self.options.idle_max;
+            let overdue: Vec<_> = self.connections.with(|open| {
+                let connections = open.values();
+                let check =
+                    |(pipeline, stream, session): &(RequestPipeline, TcpStream, ClientSession)| {
+                        let pools = [&*self.budget.pools, session.pools()];
+                        let pressure = MemoryPressure {
+                            frames: pools.iter().any(|pools| pools.frames.has_waiters()),
+                            any: pools.iter().any(|pools| pools.has_waiters()),
+                        };
+                        Some((
+                            pipeline.check_deadlines(now, idle_max, pressure)?,
+                            stream.clone(),
+                        ))
+                    };
+                connections.filter_map(check).collect()
+            });
+            for (deadline, stream) in overdue {
+                tracing::debug!(peer = %stream.peer_addr(), why = ?deadline, "closed a connection that timed out");
+                self.counters
+                    .with(|counters| counters.connections_expired += 1);
+                stream.close();
+            }
+        }
+    }
+}

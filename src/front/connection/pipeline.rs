@@ -1,0 +1,567 @@
+//! The requests in flight on one connection, and its deadlines. The connection's loops share this
+//! state.
+//!
+//! A request passes each stage once: queued, running, finished, sent. It never overtakes another
+//! request, so responses leave in the order of their requests.
+
+use std::collections::VecDeque;
+use std::future::{Future, poll_fn};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use corelog_base::Monotonic;
+use corelog_rt::Shared;
+
+use super::options::{
+    ListenerOptions, PRESSURE_FRAME_BYTES_PER_SECOND_MIN, PRESSURE_FRAME_GRACE,
+    PRESSURE_SEND_WAIT_MAX, PUSHED_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, UNPOOLED_UNSENT_BYTES_MAX,
+    UNSENT_BYTES_MAX,
+};
+use super::service::{Reply, RequestFrame, ResponseFrame, Task};
+
+/// The reason why a connection ends, which decides whether its remaining responses are sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CloseReason {
+    /// The client has disconnected, or the connection is unusable. Remaining responses are
+    /// discarded.
+    Disconnected,
+    /// The node closes the connection in an orderly way, such as at shutdown. Started requests are
+    /// still answered.
+    Drained,
+}
+
+/// An item in the queue of a connection's write loop.
+pub(crate) enum WriteItem {
+    /// A response to send.
+    Response(ResponseFrame),
+    /// Closes the connection after the earlier responses.
+    Close,
+}
+
+/// The requests and responses of one connection, by stage.
+#[derive(Default)]
+struct PipelineState {
+    /// The requests that were read and have not started.
+    queued: VecDeque<RequestFrame>,
+    /// The concurrent requests in order, each with the size of its frame. The oldest is removed
+    /// while it is awaited.
+    running: VecDeque<(u64, Task<Reply>)>,
+    /// Whether the oldest concurrent request was removed from `running` and is being awaited.
+    is_awaiting_oldest: bool,
+    /// The total frame size of the concurrent requests that have not finished.
+    running_bytes: u64,
+    /// The frame size of the request that was dequeued last.
+    current_bytes: u64,
+    /// Whether a request was dequeued, and is neither in `running` nor finished yet.
+    has_current: bool,
+    /// The streams that the stream loop has not picked up yet. The service bounds their number.
+    new_streams: Vec<Task<()>>,
+    /// The responses that wait for the write loop, in order.
+    finished: VecDeque<WriteItem>,
+    /// The size of the responses that are finished or being sent. Both hold memory.
+    unsent_bytes: u64,
+    /// The size of the responses that are being sent.
+    sending_bytes: u64,
+    /// The size of the unsent responses that no memory pool accounts for.
+    unpooled_unsent_bytes: u64,
+    /// The size of the responses being sent that no memory pool accounts for.
+    unpooled_sending_bytes: u64,
+    /// The reason why the connection is ending, or `None` while it is open.
+    close_reason: Option<CloseReason>,
+    /// Whether the node has ended the connection, so that no request waits for its quota any
+    /// longer.
+    is_closed_by_node: bool,
+    deadlines: ConnectionDeadlines,
+    /// Wakes the connection's task. One waker is enough, because all loops run in that task.
+    waker: Option<Waker>,
+    /// Whether a loop waits for a later loop to make progress, which must then wake the task.
+    is_blocked: bool,
+}
+
+/// The timestamps from which the periodic sweep decides whether a connection has timed out.
+#[derive(Default)]
+struct ConnectionDeadlines {
+    /// The time of the last request or response.
+    last_active: Monotonic,
+    /// The time by which the partly received frame must be complete, or `None` without such a
+    /// frame.
+    frame_deadline: Option<Monotonic>,
+    /// The time at which the current frame began to arrive.
+    frame_started_at: Monotonic,
+    /// The bytes of the current frame that have arrived since its deadline started.
+    frame_received_bytes: u64,
+    /// Whether the frame's deadline is suspended, because the frame waits for memory or for its
+    /// quota.
+    is_frame_suspended: bool,
+    /// The time at which the current write to the socket began, or `None` without one.
+    send_started_at: Option<Monotonic>,
+    /// The time until which the connection is throttled, and starts no request.
+    muted_until: Monotonic,
+    /// The time of the last sweep. The loops use it instead of reading the clock.
+    now: Monotonic,
+    /// The time allowed for receiving a frame: [`ListenerOptions::frame_wait`].
+    frame_wait: Duration,
+    /// The time allowed for one write to the socket: [`ListenerOptions::send_wait`].
+    send_wait: Duration,
+}
+
+/// Keeps one connection's requests in order from reading to sending, and tracks its deadlines.
+///
+/// Clones share the state. Only the connection's own task may wait on it.
+#[derive(Clone)]
+pub(crate) struct RequestPipeline(Shared<PipelineState>);
+
+/// Which memory pools have waiting requests. Slow connections get shorter deadlines then.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct MemoryPressure {
+    /// Whether a request waits for frame memory.
+    pub(crate) frames: bool,
+    /// Whether a request waits for any pool. A slow receiver can block each of them, through its
+    /// unsent responses and the requests behind those.
+    pub(crate) any: bool,
+}
+
+/// The deadline that a connection has missed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MissedDeadline {
+    /// A request frame did not arrive completely in time.
+    Frame,
+    /// The client did not read its responses in time.
+    Send,
+    /// The connection had no requests for longer than the idle timeout.
+    Idle,
+}
+
+impl RequestPipeline {
+    /// Creates the empty pipeline of a connection that was accepted at `now`.
+    pub(crate) fn new(now: Monotonic, options: &ListenerOptions) -> Self {
+        Self(Shared::new(PipelineState {
+            deadlines: ConnectionDeadlines {
+                last_active: now,
+                now,
+                frame_wait: options.frame_wait,
+                send_wait: options.send_wait,
+                ..ConnectionDeadlines::default()
+            },
+            ..PipelineState::default()
+        }))
+    }
+
+    /// Updates the state and wakes the connection's task, because any of its loops may be able to
+    /// continue.
+    fn update_and_wake<O>(&self, update: impl FnOnce(&mut PipelineState) -> O) -> O {
+        let (result, waker) = self.0.with(|state| {
+            state.is_blocked = false;
+            (update(state), state.waker.take())
+        });
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        result
+    }
+
+    /// Updates the state to move a request to its next stage. Wakes the task only if an earlier
+    /// loop is blocked, because the later loops are polled next anyway.
+    fn advance(&self, update: impl FnOnce(&mut PipelineState)) {
+        if self.0.with(|state| state.is_blocked) {
+            self.update_and_wake(update)
+        } else {
+            self.0.with(update)
+        }
+    }
+
+    /// Waits until `check` returns a value, for a condition that a later loop fulfils. `check` runs
+    /// at every poll of the task.
+    fn wait_for_downstream<O>(
+        &self,
+        mut check: impl FnMut(&mut PipelineState) -> Option<O>,
+    ) -> impl Future<Output = O> {
+        self.wait_for(move |state| {
+            let value = check(state);
+            state.is_blocked |= value.is_none();
+            value
+        })
+    }
+
+    /// Waits until `check` returns a value, for a condition that an earlier loop or another task
+    /// fulfils.
+    fn wait_for<O>(
+        &self,
+        mut check: impl FnMut(&mut PipelineState) -> Option<O>,
+    ) -> impl Future<Output = O> {
+        let state = self.0.clone();
+        poll_fn(move |cx| {
+            state.with(|state| match check(state) {
+                Some(value) => Poll::Ready(value),
+                None => {
+                    state.register_waker(cx);
+                    Poll::Pending
+                }
+            })
+        })
+    }
+
+    // Deadlines. The sweep runs once per second, so they are accurate to about two seconds.
+
+    /// Starts or extends the deadline for a partly received frame. `bytes` is the frame's length,
+    /// or 0 if that is not known yet.
+    pub(crate) fn start_frame_deadline(&self, bytes: u64) {
+        self.0.with(|state| {
+            // A large frame gets one more second per MiB.
+            let wait = state.deadlines.frame_wait + Duration::from_secs(bytes >> 20);
+            if state.deadlines.frame_deadline.is_none() {
+                state.deadlines.frame_started_at = state.deadlines.now;
+                state.deadlines.frame_received_bytes = 0;
+            }
+            // Count from the first byte, so that a client gains no time by sending the length
+            // slowly.
+            let deadline = state.deadlines.frame_started_at + wait;
+            let previous = state.deadlines.frame_deadline.unwrap_or(deadline);
+            state.deadlines.frame_deadline = Some(previous.max(deadline));
+        });
+    }
+
+    /// Suspends or resumes the current frame's deadline. It is suspended while the frame waits for
+    /// memory or for its quota.
+    pub(crate) fn set_frame_suspended(&self, is_suspended: bool) {
+        self.0
+            .with(|state| state.deadlines.is_frame_suspended = is_suspended);
+    }
+
+    /// Records that more bytes of the current frame have arrived.
+    pub(crate) fn record_frame_progress(&self, bytes: u64) {
+        self.0
+            .with(|state| state.deadlines.frame_received_bytes += bytes);
+    }
+
+    /// Clears the deadline of a frame that is now complete, and resets the idle timer.
+    pub(crate) fn clear_frame_deadline(&self) {
+        self.0.with(|state| {
+            state.deadlines.frame_deadline = None;
+            state.deadlines.last_active = state.deadlines.now;
+        });
+    }
+
+    /// Starts the deadline for a write to the socket.
+    pub(crate) fn start_send_deadline(&self) {
+        self.0.with(|state| {
+            state.deadlines.send_started_at = Some(state.deadlines.now);
+        });
+    }
+
+    /// Clears the deadline of a completed write, and resets the idle timer.
+    pub(crate) fn clear_send_deadline(&self) {
+        self.0.with(|state| {
+            state.deadlines.send_started_at = None;
+            state.deadlines.last_active = state.deadlines.now;
+        });
+    }
+
+    /// Advances the connection's clock to `now`, and returns the deadline that it has missed, if
+    /// any.
+    pub(crate) fn check_deadlines(
+        &self,
+        now: Monotonic,
+        idle_max: Option<Duration>,
+        pressure: MemoryPressure,
+    ) -> Option<MissedDeadline> {
+        self.0.with(|state| {
+            state.deadlines.advance_to(now);
+            if state.deadlines.is_frame_overdue(pressure.frames) {
+                return Some(MissedDeadline::Frame);
+            }
+            if state.deadlines.is_send_overdue(pressure.any) {
+                return Some(MissedDeadline::Send);
+            }
+            let idle = now.since(state.deadlines.last_active);
+            let is_idle = state.in_flight() == 0 && idle_max.is_some_and(|max| idle >= max);
+            is_idle.then_some(MissedDeadline::Idle)
+        })
+    }
+
+    /// Resets the idle timer, so that a connection that waits for a quota is not closed as idle.
+    pub(crate) fn reset_idle_timer(&self) {
+        self.0
+            .with(|state| state.deadlines.last_active = state.deadlines.now);
+    }
+
+    /// Returns the time until which a response has throttled the connection, or zero if none has.
+    pub(crate) fn muted_until(&self) -> Monotonic {
+        self.0.with(|state| state.deadlines.muted_until)
+    }
+
+    /// Throttles the connection: no request starts before `until`. Never shortens an earlier
+    /// throttle.
+    pub(crate) fn mute(&self, until: Monotonic) {
+        self.0.with(|state| {
+            state.deadlines.muted_until = state.deadlines.muted_until.max(until);
+        });
+    }
+
+    // The stages of a request.
+
+    /// Waits until the limits on requests in flight and on unsent bytes allow reading another
+    /// request.
+    pub(crate) fn wait_for_read_capacity(&self) -> impl Future<Output = ()> {
+        self.wait_for_downstream(|state| state.has_read_capacity().then_some(()))
+    }
+
+    /// Waits until no earlier request is queued or runs exclusively. A request must not hold shared
+    /// memory while it is queued behind a long poll.
+    pub(crate) fn wait_for_empty_queue(&self) -> impl Future<Output = ()> {
+        self.wait_for_downstream(|state| {
+            (state.queued.is_empty() && !state.has_current).then_some(())
+        })
+    }
+
+    /// Waits until the frames of the running requests total at most `bytes_max`.
+    pub(crate) fn wait_for_running_bytes(&self, bytes_max: u64) -> impl Future<Output = ()> {
+        self.wait_for_downstream(move |state| (state.running_bytes <= bytes_max).then_some(()))
+    }
+
+    /// Queues a request that was just read.
+    pub(crate) fn enqueue(&self, frame: RequestFrame) {
+        self.advance(|state| state.queued.push_back(frame));
+    }
+
+    /// Dequeues the next request, once the unsent responses are below their limits, and makes it
+    /// the current request. Returns `None` when the connection has ended and the queue is empty.
+    pub(crate) fn next_request(&self) -> impl Future<Output = Option<RequestFrame>> {
+        self.wait_for(|state| {
+            debug_assert!(!state.has_current);
+            let is_full = state.unsent_bytes >= UNSENT_BYTES_MAX
+                || state.unpooled_unsent_bytes >= UNPOOLED_UNSENT_BYTES_MAX;
+            if is_full && state.close_reason.is_none() {
+                state.is_blocked = true;
+                return None;
+            }
+            match state.queued.pop_front() {
+                Some(frame) => {
+                    state.has_current = true;
+                    state.current_bytes = frame.bytes.len() as u64;
+                    Some(Some(frame))
+                }
+                None => state.close_reason.is_some().then_some(None),
+            }
+        })
+    }
+
+    /// Waits until all requests before the current one have finished.
+    pub(crate) fn wait_for_earlier_requests(&self) -> impl Future<Output = ()> {
+        self.wait_for_downstream(|state| {
+            (state.running.is_empty() && !state.is_awaiting_oldest).then_some(())
+        })
+    }
+
+    /// Moves the current request to the concurrent ones, so that the next can start. `task`
+    /// produces its reply.
+    pub(crate) fn run_concurrently(&self, task: Task<Reply>) {
+        self.advance(|state| {
+            state.has_current = false;
+            state.running_bytes += state.current_bytes;
+            state.running.push_back((state.current_bytes, task));
+        });
+    }
+
+    /// Queues the reply to the current request. All earlier requests must have finished.
+    pub(crate) fn finish_current(&self, reply: Reply) {
+        self.advance(|state| {
+            debug_assert!(state.running.is_empty() && !state.is_awaiting_oldest);
+            state.has_current = false;
+            state.queue_reply(reply);
+        });
+    }
+
+    /// Drops the current request without a reply.
+    pub(crate) fn drop_current(&self) {
+        self.update_and_wake(|state| state.has_current = false);
+    }
+
+    /// Awaits the concurrent requests in order, and queues their replies. Never returns.
+    pub(crate) async fn finish_loop(&self) {
+        loop {
+            let oldest = self.wait_for(|state| {
+                let oldest = state.running.pop_front();
+                state.is_awaiting_oldest = oldest.is_some();
+                oldest
+            });
+            let (bytes, task) = oldest.await;
+            let reply = task.await;
+            self.advance(|state| {
+                state.running_bytes -= bytes;
+                state.is_awaiting_oldest = false;
+                state.queue_reply(reply);
+            });
+        }
+    }
+
+    /// Hands a new stream's task to the connection's stream loop.
+    pub(crate) fn add_stream(&self, task: Task<()>) {
+        self.update_and_wake(|state| state.new_streams.push(task));
+    }
+
+    /// Moves the streams that were added since the last call into `streams`, and registers the
+    /// waker for the next one.
+    pub(crate) fn take_new_streams(&self, cx: &Context<'_>, streams: &mut Vec<Task<()>>) {
+        self.0.with(|state| {
+            streams.append(&mut state.new_streams);
+            state.register_waker(cx);
+        });
+    }
+
+    /// Drops the streams that were never polled. Each refers to this pipeline, so the cycle would
+    /// leak its memory.
+    pub(crate) fn drop_new_streams(&self) {
+        drop(self.0.with(|state| std::mem::take(&mut state.new_streams)));
+    }
+
+    /// Waits until few enough bytes are unsent for a stream to push another response. Never
+    /// completes once the connection has ended.
+    pub(crate) fn wait_for_push_capacity(&self) -> impl Future<Output = ()> {
+        self.wait_for_downstream(|state| {
+            let has_capacity = state.unsent_bytes < PUSHED_BYTES_MAX
+                && state.unpooled_unsent_bytes < UNPOOLED_UNSENT_BYTES_MAX;
+            (has_capacity && state.close_reason.is_none()).then_some(())
+        })
+    }
+
+    /// Queues a reply for sending, without waiting for the requests that are still running.
+    pub(crate) fn push_out_of_band(&self, reply: Reply) {
+        self.update_and_wake(|state| state.queue_reply(reply));
+    }
+
+    /// Waits for a finished response, and then takes all of them in order, for sending.
+    pub(crate) fn take_finished(&self) -> impl Future<Output = Vec<WriteItem>> {
+        self.wait_for(|state| {
+            if state.finished.is_empty() {
+                return None;
+            }
+            state.sending_bytes = state.unsent_bytes;
+            state.unpooled_sending_bytes = state.unpooled_unsent_bytes;
+            Some(state.finished.drain(..).collect())
+        })
+    }
+
+    /// Records that the responses from [`RequestPipeline::take_finished`] were sent, which frees
+    /// their capacity.
+    pub(crate) fn mark_sent(&self) {
+        self.advance(|state| {
+            state.unsent_bytes -= std::mem::take(&mut state.sending_bytes);
+            state.unpooled_unsent_bytes -= std::mem::take(&mut state.unpooled_sending_bytes);
+        });
+    }
+
+    // Closing.
+
+    /// Ends the connection. A disconnect overrides a drain.
+    pub(crate) fn end(&self, reason: CloseReason) {
+        self.update_and_wake(|state| {
+            state.is_closed_by_node |= reason == CloseReason::Drained;
+            if state.close_reason != Some(CloseReason::Disconnected) {
+                state.close_reason = Some(reason);
+            }
+        });
+    }
+
+    /// Ends the connection at once, because a new connection takes its slot.
+    pub(crate) fn evict(&self) {
+        self.update_and_wake(|state| {
+            state.close_reason = Some(CloseReason::Disconnected);
+            state.is_closed_by_node = true;
+        });
+    }
+
+    /// Waits until the node ends the connection, whether or not the client has disconnected before.
+    pub(crate) fn closed_by_node(&self) -> impl Future<Output = ()> {
+        self.wait_for(|state| state.is_closed_by_node.then_some(()))
+    }
+
+    /// Waits until the connection is ended, and returns the reason.
+    pub(crate) fn ended(&self) -> impl Future<Output = CloseReason> {
+        self.wait_for(|state| state.close_reason)
+    }
+
+    /// Waits until all requests have finished and their responses are sent, or the client has
+    /// disconnected.
+    pub(crate) fn wait_until_flushed(&self) -> impl Future<Output = ()> {
+        self.wait_for_downstream(|state| {
+            (state.in_flight() == 0 || state.close_reason == Some(CloseReason::Disconnected))
+                .then_some(())
+        })
+    }
+}
+
+impl ConnectionDeadlines {
+    /// Sets the clock to `now`. A suspended frame's deadline moves by the elapsed time.
+    fn advance_to(&mut self, now: Monotonic) {
+        if self.is_frame_suspended {
+            let elapsed = now.since(self.now);
+            self.frame_started_at = self.frame_started_at + elapsed;
+            self.frame_deadline = self.frame_deadline.map(|deadline| deadline + elapsed);
+        }
+        self.now = now;
+    }
+
+    /// Returns whether the current frame has missed its deadline. Under memory pressure, it must
+    /// also arrive at a minimum rate.
+    fn is_frame_overdue(&self, is_under_pressure: bool) -> bool {
+        let Some(deadline) = self.frame_deadline else {
+            return false;
+        };
+        let elapsed = self.now.since(self.frame_started_at);
+        let bytes_min = elapsed.as_secs() * PRESSURE_FRAME_BYTES_PER_SECOND_MIN;
+        let is_stalled = elapsed >= PRESSURE_FRAME_GRACE && self.frame_received_bytes < bytes_min;
+        deadline <= self.now || is_under_pressure && is_stalled
+    }
+
+    /// Returns whether the current write has taken too long. The limit is shorter under memory
+    /// pressure.
+    fn is_send_overdue(&self, is_under_pressure: bool) -> bool {
+        let wait = if is_under_pressure {
+            self.send_wait.min(PRESSURE_SEND_WAIT_MAX)
+        } else {
+            self.send_wait
+        };
+        let started_at = self.send_started_at;
+        started_at.is_some_and(|started_at| self.now.since(started_at) >= wait)
+    }
+}
+
+impl PipelineState {
+    /// Returns the number of requests in all stages. The responses that are being sent count as
+    /// one.
+    fn in_flight(&self) -> usize {
+        let running = self.running.len() + usize::from(self.is_awaiting_oldest);
+        let sending = usize::from(self.sending_bytes > 0);
+        self.queued.len() + usize::from(self.has_current) + running + self.finished.len() + sending
+    }
+
+    /// Stores the waker of the connection's task.
+    fn register_waker(&mut self, cx: &Context<'_>) {
+        if !self.waker.as_ref().is_some_and(|w| w.will_wake(cx.waker())) {
+            self.waker = Some(cx.waker().clone());
+        }
+    }
+
+    /// Returns whether another request may be read.
+    fn has_read_capacity(&self) -> bool {
+        self.in_flight() < REQUESTS_IN_FLIGHT_MAX && self.unsent_bytes < UNSENT_BYTES_MAX
+    }
+
+    /// Queues a reply for the write loop, and accounts for its size.
+    fn queue_reply(&mut self, reply: Reply) {
+        match reply {
+            Reply::Send(response) => {
+                self.unsent_bytes += response.bytes();
+                self.unpooled_unsent_bytes += response.unpooled_bytes();
+                self.finished.push_back(WriteItem::Response(response));
+            }
+            Reply::NoResponse => {}
+            Reply::Close => {
+                self.finished.push_back(WriteItem::Close);
+                // The requests after this one would never be answered.
+                self.queued.clear();
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Counts the requests of one connection, and times those that the core's meter chooses.
+//!
+//! A request that is not timed costs a few additions: no clock is read for it, and nothing is
+//! allocated or looked up.
+
+use std::future::poll_fn;
+use std::time::Duration;
+
+use corelog_base::Monotonic;
+use corelog_broker::sample::RequestTiming;
+use corelog_rt::{Runtime, Shared};
+
+use super::meter::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, SharedClientCost};
+use super::service::{Reply, RequestFrame, RequestService, Started, Task};
+use super::session::ClientSession;
+
+/// The number of initial requests at which a connection's client is identified. The login and the
+/// greeting are over by then. Later, only timed requests update the identity.
+const IDENTIFYING_REQUESTS: u64 = 8;
+/// The length to which client ids are truncated in metrics.
+const CLIENT_ID_BYTES_MAX: usize = 128;
+
+/// Functions that extract the labels of request metrics from a protocol's frames. They must accept
+/// malformed frames.
+#[derive(Clone, Copy)]
+pub(crate) struct FrameLabels {
+    /// Returns the API of a frame.
+    pub(crate) api: fn(&[u8]) -> ApiId,
+    /// Returns the id of the protocol's Produce API.
+    pub(crate) produce_api: fn() -> ApiId,
+    /// Returns the client id in a frame, or `None` if the frame has none.
+    pub(crate) client_id: fn(&[u8]) -> Option<String>,
+}
+
+/// Records the request metrics of one connection: counts all requests, and times a sample of them.
+/// Clones share the state.
+#[derive(Clone)]
+pub(super) struct RequestTimer {
+    rt: Runtime,
+    meter: RequestMeter,
+    state: Shared<RequestTimerState>,
+}
+
+/// The client for which a connection's requests are counted, and the timings in progress.
+struct RequestTimerState {
+    labels: FrameLabels,
+    /// The id of the protocol's Produce API.
+    produce_api: ApiId,
+    session: ClientSession,
+    /// The number of requests that the connection has read.
+    request_count: u64,
+    /// The name under which the client is tracked, or `None` while it is counted with the other
+    /// clients.
+    client_name: Option<ClientName>,
+    /// The last client id that was seen in a request.
+    client_id: String,
+    /// The usage counters to which the connection adds.
+    cost: SharedClientCost,
+    /// The timed requests whose responses are not sent yet, each with the time at which its
+    /// response was ready. Bounded by the requests in flight.
+    unsent: Vec<(RequestTime, Monotonic)>,
+    /// The number of leading entries of `unsent` whose responses are being sent.
+    sending_count: usize,
+}
+
+impl RequestTimer {
+    pub(super) fn new(
+        rt: Runtime,
+        meter: RequestMeter,
+        labels: FrameLabels,
+        session: ClientSession,
+    ) -> Self {
+        let state = Shared::new(RequestTimerState {
+            labels,
+            produce_api: (labels.produce_api)(),
+            session,
+            request_count: 0,
+            client_name: None,
+            client_id: String::new(),
+            cost: meter.other_clients_cost(),
+            unsent: Vec::new(),
+            sending_count: 0,
+        });
+        Self { rt, meter, state }
+    }
+
+    /// Counts a request that was just read, and attaches timestamps to it if it is chosen for
+    /// timing.
+    pub(super) fn on_request_read(&self, frame: &mut RequestFrame) {
+        self.state.with(|state| {
+            let api = (state.labels.api)(&frame.bytes);
+            frame.timed = self.meter.count_request(api).map(|weight| {
+                let read = self.rt.now();
+                Box::new(RequestTiming {
+                    weight,
+                    received_at: read,
+                    handler_started_at: read,
+                })
+            });
+            state.request_count += 1;
+            if frame.timed.is_some() || state.request_count <= IDENTIFYING_REQUESTS {
+                state.identify_client(&frame.bytes, &self.meter);
+            }
+            let bytes = frame.bytes.len() as u64;
+            let is_produce = api == state.produce_api;
+            state.update_cost(|cost| {
+                cost.requests += 1;
+                cost.received_bytes += bytes;
+                cost.produce_requests += u64::from(is_produce);
+                cost.produce_bytes += if is_produce { bytes } else { 0 };
+            });
+        });
+    }
+
+    /// Starts a request with [`RequestService::start`], and times it if it was chosen for timing.
+    pub(super) fn start_request(
+        &self,
+        service: &dyn RequestService,
+        mut frame: RequestFrame,
+    ) -> Task<Started> {
+        let Some((timed, api)) = self.mark_started(&mut frame) else {
+            return service.start(frame);
+        };
+        let timer = self.clone();
+        let task = service.start(frame);
+        Box::pin(async move {
+            match timer.measure_polls(timed, task).await {
+                Started::Done(reply) => Started::Done(timer.on_reply_ready(timed, api, reply)),
+                Started::Pending(task) => Started::Pending(timer.time_reply(timed, api, task)),
+            }
+        })
+    }
+
+    /// Records the start time of a timed request, and returns its timestamps and API. Returns
+    /// `None` if the request is not timed.
+    pub(super) fn mark_started(&self, frame: &mut RequestFrame) -> Option<(RequestTiming, ApiId)> {
+        let timed = frame.timed.as_deref_mut()?;
+        timed.handler_started_at = self.rt.now();
+        let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
+        Some((*timed, api))
+    }
+
+    /// Wraps the future of a started request, so that its CPU time and latency are recorded.
+    pub(super) fn time_reply(
+        self,
+        timed: RequestTiming,
+        api: ApiId,
+        task: Task<Reply>,
+    ) -> Task<Reply> {
+        Box::pin(async move {
+            let reply = self.measure_polls(timed, task).await;
+            self.on_reply_ready(timed, api, reply)
+        })
+    }
+
+    /// Marks all responses that are ready as being sent.
+    pub(super) fn on_send_started(&self) {
+        self.state
+            .with(|state| state.sending_count = state.unsent.len());
+    }
+
+    /// Adds sent bytes to the client's usage.
+    pub(super) fn count_sent(&self, bytes: u64) {
+        self.state
+            .with(|state| state.update_cost(|cost| cost.sent_bytes += bytes));
+    }
+
+    /// Records the latencies of the timed requests whose responses the socket has just accepted.
+    pub(super) fn on_send_finished(&self) {
+        self.state.with(|state| {
+            if state.sending_count > 0 {
+                let now = self.rt.now();
+                for (time, ready_at) in state
+                    .unsent
+                    .drain(..std::mem::take(&mut state.sending_count))
+                {
+                    let send = Some(now.since(ready_at));
+                    self.meter.record_time(RequestTime { send, ..time });
+                }
+            }
+        });
+    }
+
+    /// Runs a task, and charges the time spent polling it to the client.
+    async fn measure_polls<T>(&self, timed: RequestTiming, mut task: Task<T>) -> T {
+        let mut busy = Duration::ZERO;
+        let output = poll_fn(|cx| {
+            let poll_start = self.rt.now();
+            let polled = task.as_mut().poll(cx);
+            busy += self.rt.now().since(poll_start);
+            polled
+        })
+        .await;
+        // This request also stands for those that were not timed.
+        let busy = busy.saturating_mul(u32::try_from(timed.weight).unwrap_or(u32::MAX));
+        self.state
+            .with(|state| state.update_cost(|cost| cost.busy += busy));
+        output
+    }
+
+    /// Records the queue and handling times of a finished request, and passes its reply through.
+    /// With a response, the timing is completed after the send.
+    fn on_reply_ready(&self, timed: RequestTiming, api: ApiId, reply: Reply) -> Reply {
+        let now = self.rt.now();
+        let time = RequestTime {
+            api,
+            weight: timed.weight,
+            queue: timed.handler_started_at.since(timed.received_at),
+            handle: now.since(timed.handler_started_at),
+            send: None,
+        };
+        match reply {
+            Reply::Send(_) => self.state.with(|state| state.unsent.push((time, now))),
+            _ => self.meter.record_time(time),
+        }
+        reply
+    }
+}
+
+impl RequestTimerState {
+    /// Applies `update` to the client's usage counters.
+    fn update_cost(&self, update: impl FnOnce(&mut ClientCost)) {
+        let mut cost = self.cost.get();
+        update(&mut cost);
+        self.cost.set(cost);
+    }
+
+    /// Switches to the usage counters of the current principal and the frame's client id, if either
+    /// has changed.
+    fn identify_client(&mut self, frame: &[u8], meter: &RequestMeter) {
+        if let Some(mut id) = (self.labels.client_id)(frame) {
+            id.truncate(id.floor_char_boundary(CLIENT_ID_BYTES_MAX));
+            id.shrink_to_fit();
+            self.client_id = id;
+        }
+        let principal = self.session.principal();
+        let current = self.client_name.as_ref();
+        if current.is_some_and(|name| name.principal == principal && name.id == self.client_id) {
+            return;
+        }
+        let id = self.client_id.clone();
+        let name = ClientName { principal, id };
+        (self.client_name, self.cost) = match meter.client_cost(&name) {
+            Some(shared_cost) => (Some(name), shared_cost),
+            None => (None, meter.other_clients_cost()),
+        };
+        let address = self.session.peer().ip();
+        self.update_cost(|cost| cost.address = Some(address));
+    }
+}

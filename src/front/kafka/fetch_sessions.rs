@@ -1,0 +1,443 @@
+//! Incremental fetch sessions (KIP-227).
+//!
+//! A consumer lists its partitions once. Later requests and responses contain only what has
+//! changed. Each core has its own cache. A session from another core gets
+//! FETCH_SESSION_ID_NOT_FOUND, and the client then opens a new one.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{
+    CollectTree, LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, TopicId,
+};
+
+/// The maximum number of fetch sessions per core, like Kafka's
+/// `max.incremental.fetch.session.cache.slots`.
+const SESSIONS_MAX: usize = 1000;
+/// The idle time after which a session may be evicted to make space for another.
+const EVICTION_IDLE_MIN: Duration = Duration::from_secs(120);
+/// The idle time after which a session expires. It is twice the longest wait of a fetch.
+const SESSION_IDLE_MAX: Duration = Duration::from_secs(600);
+/// The minimum time between two scans for expired sessions.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// The length of the longest valid topic name.
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+/// The session epoch with which a request opens a new session.
+const INITIAL_EPOCH: i32 = 0;
+/// Keeps the 31 bits of a random number that fit in a positive session id.
+const SESSION_ID_MASK: u64 = 0x7fff_ffff;
+/// The maximum number of partitions in all sessions of a core. Each takes about 150 bytes.
+const PARTITIONS_MAX: usize = 100_000;
+
+/// A topic as a Fetch request identifies it: by name, or by id from version 13 on.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum SessionTopic {
+    Id(TopicId),
+    Name(Rc<str>),
+}
+
+/// Identifies a partition within a fetch session.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct SessionPartitionKey {
+    pub(super) topic: SessionTopic,
+    pub(super) partition: PartitionIndex,
+}
+
+/// The offset and limits with which a consumer fetches one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct PartitionFetchParams {
+    pub(super) offset: Offset,
+    /// The current leader epoch as the consumer knows it, if it has sent one.
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) bytes_max: u32,
+}
+
+/// The offsets that a response has reported for a partition. If they change, the next incremental
+/// response must include the partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct ReportedOffsets {
+    pub(super) high_watermark: Offset,
+    pub(super) log_start: Offset,
+}
+
+/// The fields of a Fetch request that open, update or close its session.
+pub(super) struct FetchSessionRequest {
+    /// The client's principal, or `Sessionless` if ACLs are not enforced. Other principals can
+    /// neither use nor close its session, because a session contains topic names.
+    pub(super) owner: Option<Principal>,
+    pub(super) session_id: i32,
+    /// The request's number in its session. 0 opens a session, and a negative epoch fetches without
+    /// one.
+    pub(super) session_epoch: i32,
+    /// The added and changed partitions, or all partitions in a full request.
+    pub(super) partitions: Vec<(SessionPartitionKey, PartitionFetchParams)>,
+    /// The partitions to remove from the session.
+    pub(super) forgotten: Vec<SessionPartitionKey>,
+}
+
+/// Whether a Fetch response belongs to a session, and whether it is full or incremental.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SessionMode {
+    /// A full response with session id 0.
+    Sessionless,
+    /// A full response that opens this session.
+    New { id: i32 },
+    /// A response with only the partitions of this session that have changed.
+    Incremental { id: i32 },
+}
+
+impl SessionMode {
+    /// Returns the session id for the response, which is 0 without a session.
+    pub(super) fn session_id(self) -> i32 {
+        match self {
+            SessionMode::Sessionless => 0,
+            SessionMode::New { id } | SessionMode::Incremental { id } => id,
+        }
+    }
+}
+
+/// The reason why an incremental Fetch can't use its session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FetchSessionError {
+    /// This core has no session with that id and principal.
+    NotFound,
+    /// The request's epoch is not the session's next one.
+    WrongEpoch,
+    /// The request uses topic ids in a session that uses names, or the reverse.
+    TopicIdMismatch,
+}
+
+/// The partitions to read for a Fetch request, after the request has been applied to its session.
+#[derive(Debug)]
+pub(super) struct FetchSessionPlan {
+    pub(super) mode: SessionMode,
+    /// The partitions in the order in which they are read.
+    pub(super) partitions: Vec<(SessionPartitionKey, PartitionFetchParams)>,
+    /// Whether the request has added partitions to a session.
+    has_added_partitions: bool,
+}
+
+/// The state that a fetch session keeps for one partition between requests.
+struct CachedPartition {
+    params: PartitionFetchParams,
+    /// The offsets in the last response. `Sessionless` before the first response and after an
+    /// error.
+    reported: Option<ReportedOffsets>,
+}
+
+/// The cached partitions of one consumer that fetches incrementally.
+struct FetchSession {
+    /// The principal that opened the session, or `Sessionless` if ACLs are not enforced.
+    owner: Option<Principal>,
+    /// The epoch that the next request must have; 1 or above.
+    next_epoch: i32,
+    partitions: BTreeMap<SessionPartitionKey, CachedPartition>,
+    last_used: Monotonic,
+    /// The partition after the last one that returned records. The next read starts there, so that
+    /// one busy partition does not fill every response.
+    first_to_read: Option<SessionPartitionKey>,
+}
+
+/// An amount of space in the session cache, as numbers of sessions and partitions.
+#[derive(Clone, Copy, Default)]
+struct CacheUsage {
+    session_count: usize,
+    partition_count: usize,
+}
+
+/// The fetch sessions of one listener on one core.
+#[derive(Default)]
+pub(super) struct FetchSessionCache {
+    /// The sessions by their ids.
+    sessions: BTreeMap<i32, FetchSession>,
+    /// The total number of partitions in all sessions.
+    partition_count: usize,
+    /// The earliest time of the next scan for expired sessions.
+    next_sweep: Monotonic,
+}
+
+impl FetchSessionCache {
+    /// Opens, updates or closes the session of a request, and returns the partitions to read. The
+    /// id of a new session is derived from `random`.
+    pub(super) fn plan_fetch(
+        &mut self,
+        request: FetchSessionRequest,
+        now: Monotonic,
+        random: u64,
+    ) -> Result<FetchSessionPlan, FetchSessionError> {
+        if now >= self.next_sweep {
+            self.next_sweep = now + SWEEP_INTERVAL;
+            self.remove_expired(now);
+        }
+        if request.session_epoch > INITIAL_EPOCH {
+            return self.plan_incremental(request, now);
+        }
+        // A full request closes the session that it names.
+        let existing = self.sessions.get(&request.session_id);
+        if existing.is_some_and(|session| session.owner == request.owner) {
+            self.remove(request.session_id);
+        }
+        let id = match request.session_epoch {
+            INITIAL_EPOCH => self.create(&request, now, random),
+            _ => None,
+        };
+        Ok(FetchSessionPlan {
+            mode: id.map_or(SessionMode::Sessionless, |id| SessionMode::New { id }),
+            partitions: request.partitions,
+            has_added_partitions: id.is_some(),
+        })
+    }
+
+    /// Closes the session if the request has added partitions to it, and any partition is refused
+    /// or can't exist. Without a session the client lists all partitions again, so it keeps
+    /// receiving the error.
+    pub(super) fn close_if_refused(
+        &mut self,
+        plan: &mut FetchSessionPlan,
+        is_any_refused: impl FnOnce() -> bool,
+    ) {
+        let is_too_long = |(key, _): &(SessionPartitionKey, PartitionFetchParams)| matches!(&key.topic, SessionTopic::Name(name) if name.len() > TOPIC_NAME_BYTES_MAX);
+        if plan.has_added_partitions
+            && (is_any_refused() || plan.partitions.iter().any(is_too_long))
+        {
+            self.remove(plan.mode.session_id());
+            plan.mode = SessionMode::Sessionless;
+        }
+    }
+
+    /// Opens a session with the request's partitions, and returns its id. Returns `Sessionless` if
+    /// there are no partitions, the id is 0 or in use, or the cache is full.
+    fn create(
+        &mut self,
+        request: &FetchSessionRequest,
+        now: Monotonic,
+        random: u64,
+    ) -> Option<i32> {
+        let requested = &request.partitions;
+        let id = i32::try_from(random & SESSION_ID_MASK)
+            .ok()
+            .filter(|id| *id > 0)?;
+        let additional = CacheUsage {
+            session_count: 1,
+            partition_count: requested.len(),
+        };
+        if requested.is_empty()
+            || self.sessions.contains_key(&id)
+            || !self.evict_until_fits(&request.owner, additional, now)
+        {
+            return None;
+        }
+        let cached = |params| CachedPartition {
+            params,
+            reported: None,
+        };
+        let partitions: BTreeMap<SessionPartitionKey, CachedPartition> = requested
+            .iter()
+            .map(|(key, params)| (key.clone(), cached(*params)))
+            .collect_tree();
+        self.partition_count += partitions.len();
+        let session = FetchSession {
+            owner: request.owner.clone(),
+            next_epoch: 1,
+            partitions,
+            last_used: now,
+            first_to_read: None,
+        };
+        self.sessions.insert(id, session);
+        Some(id)
+    }
+
+    /// Evicts idle sessions, least recently used first, until `additional` fits in the cache.
+    /// Returns whether it fits.
+    fn evict_until_fits(
+        &mut self,
+        owner: &Option<Principal>,
+        additional: CacheUsage,
+        now: Monotonic,
+    ) -> bool {
+        while !self.fits(owner, additional) {
+            let least_recent = self
+                .sessions
+                .iter()
+                .min_by_key(|(_, session)| session.last_used);
+            match least_recent {
+                Some((id, session)) if now.since(session.last_used) >= EVICTION_IDLE_MIN => {
+                    self.remove(*id)
+                }
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    /// Whether the cache has space for `additional`. One principal may use at most half of the
+    /// cache.
+    fn fits(&self, owner: &Option<Principal>, additional: CacheUsage) -> bool {
+        let is_within_half = || {
+            let mut owner_usage = additional;
+            for session in self
+                .sessions
+                .values()
+                .filter(|session| session.owner == *owner)
+            {
+                owner_usage.session_count += 1;
+                owner_usage.partition_count += session.partitions.len();
+            }
+            owner_usage.session_count <= SESSIONS_MAX / 2
+                && owner_usage.partition_count <= PARTITIONS_MAX / 2
+        };
+        self.sessions.len() + additional.session_count <= SESSIONS_MAX
+            && self.partition_count + additional.partition_count <= PARTITIONS_MAX
+            && (owner.is_none() || is_within_half())
+    }
+
+    /// Removes the sessions that have been idle for [`SESSION_IDLE_MAX`].
+    fn remove_expired(&mut self, now: Monotonic) {
+        self.sessions
+            .retain(|_, session| now.since(session.last_used) < SESSION_IDLE_MAX);
+        self.partition_count = self
+            .sessions
+            .values()
+            .map(|session| session.partitions.len())
+            .sum();
+    }
+
+    fn remove(&mut self, id: i32) {
+        if let Some(session) = self.sessions.remove(&id) {
+            self.partition_count -= session.partitions.len();
+        }
+    }
+
+    /// Applies an incremental request to its session, and returns all partitions of the session.
+    fn plan_incremental(
+        &mut self,
+        request: FetchSessionRequest,
+        now: Monotonic,
+    ) -> Result<FetchSessionPlan, FetchSessionError> {
+        let session = self
+            .sessions
+            .get_mut(&request.session_id)
+            .filter(|session| session.owner == request.owner)
+            .ok_or(FetchSessionError::NotFound)?;
+        if session.next_epoch != request.session_epoch {
+            return Err(FetchSessionError::WrongEpoch);
+        }
+        if !session.has_same_topic_naming(&request) {
+            return Err(FetchSessionError::TopicIdMismatch);
+        }
+        let count_before = session.partitions.len();
+        session.update(request.partitions);
+        let has_added = session.partitions.len() > count_before;
+        for key in &request.forgotten {
+            session.partitions.remove(key);
+        }
+        session.last_used = now;
+        // The epoch wraps to 1, because 0 would open a new session.
+        session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
+        let parts = session.partitions_in_read_order();
+        let count_after = session.partitions.len();
+        self.partition_count = self.partition_count - count_before + count_after;
+        // Close a session that is empty or has outgrown the cache. The client learns of that from a
+        // full response with session id 0.
+        if count_after == 0
+            || has_added && !self.evict_until_fits(&request.owner, CacheUsage::default(), now)
+        {
+            self.remove(request.session_id);
+            return Ok(FetchSessionPlan {
+                mode: SessionMode::Sessionless,
+                partitions: parts,
+                has_added_partitions: false,
+            });
+        }
+        Ok(FetchSessionPlan {
+            mode: SessionMode::Incremental {
+                id: request.session_id,
+            },
+            partitions: parts,
+            has_added_partitions: has_added,
+        })
+    }
+
+    /// Records the result of reading one partition, and returns whether the response must include
+    /// the partition. `reported` is `Sessionless` if the read has failed.
+    pub(super) fn record_result(
+        &mut self,
+        mode: SessionMode,
+        key: &SessionPartitionKey,
+        reported: Option<ReportedOffsets>,
+        has_records: bool,
+    ) -> bool {
+        let (id, is_full) = match mode {
+            SessionMode::Sessionless => return true,
+            SessionMode::New { id } => (id, true),
+            SessionMode::Incremental { id } => (id, false),
+        };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return true;
+        };
+        let Some(cached) = session.partitions.get_mut(key) else {
+            return true;
+        };
+        let has_changed = reported.is_none() || cached.reported != reported || has_records;
+        cached.reported = reported;
+        if has_records {
+            let after = (Bound::Excluded(key), Bound::Unbounded);
+            let next = session
+                .partitions
+                .range::<SessionPartitionKey, _>(after)
+                .next();
+            session.first_to_read = next.map(|(key, _)| key.clone());
+        }
+        is_full || has_changed
+    }
+}
+
+impl FetchSession {
+    /// Whether the request identifies topics in the same way as the session: all by id, or all by
+    /// name.
+    fn has_same_topic_naming(&self, request: &FetchSessionRequest) -> bool {
+        let by_id = |key: &SessionPartitionKey| matches!(key.topic, SessionTopic::Id(_));
+        let Some(uses_ids) = self.partitions.keys().next().map(by_id) else {
+            return true;
+        };
+        let keys = request.partitions.iter().map(|(key, _)| key);
+        keys.chain(&request.forgotten)
+            .all(|key| by_id(key) == uses_ids)
+    }
+
+    /// Adds partitions to the session, or replaces their fetch parameters.
+    fn update(&mut self, partitions: Vec<(SessionPartitionKey, PartitionFetchParams)>) {
+        for (key, params) in partitions {
+            let cached = CachedPartition {
+                params,
+                reported: None,
+            };
+            self.partitions
+                .entry(key)
+                .and_modify(|existing| existing.params = params)
+                .or_insert(cached);
+        }
+    }
+
+    /// Returns all partitions in round-robin order, starting after the last one that returned
+    /// records.
+    fn partitions_in_read_order(&self) -> Vec<(SessionPartitionKey, PartitionFetchParams)> {
+        let to_owned =
+            |(key, cached): (&SessionPartitionKey, &CachedPartition)| (key.clone(), cached.params);
+        match &self.first_to_read {
+            None => self.partitions.iter().map(to_owned).collect(),
+            Some(first) => {
+                let tail = self.partitions.range(first..);
+                tail.chain(self.partitions.range(..first))
+                    .map(to_owned)
+                    .collect()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "fetch_sessions_test.rs"]
+mod tests;

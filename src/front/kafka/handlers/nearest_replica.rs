@@ -1,0 +1,148 @@
+//! Fetching from the nearest replica (KIP-392).
+//!
+//! The leader redirects a consumer that names its rack to an in-sync replica in that rack. A
+//! follower that is out of sync redirects the consumer back.
+
+use corelog_base::{NodeId, RaftMember};
+use corelog_broker::{Broker, PartitionKey, PartitionRoute};
+
+/// The node from which a consumer should read a partition instead of this one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ReplicaRedirect {
+    /// The leader redirects the consumer to this replica in the consumer's rack.
+    ToSameRack(NodeId),
+    /// A follower that receives no new records redirects the consumer to this node.
+    FromStaleFollower(NodeId),
+}
+
+/// Returns the replica that a consumer should read from instead, if any. `rack` is the consumer's
+/// rack, and empty if it names none.
+pub(super) fn find_redirect(
+    broker: &Broker,
+    rack: &str,
+    key: PartitionKey,
+) -> Option<ReplicaRedirect> {
+    if rack.is_empty() {
+        return None;
+    }
+    let route = broker.route(key);
+    let is_cut_off = broker.is_cut_off();
+    broker.image(|image| {
+        let partition = image.topic(key.topic)?.partition(key.partition)?;
+        let is_near = |node: NodeId| {
+            let node = image.node(node);
+            image.broker_settings().rack_aware_fetch
+                && node.is_some_and(|node| node.rack.as_deref() == Some(rack))
+        };
+        let local = LocalNodeState {
+            node: broker.node(),
+            is_cut_off,
+        };
+        choose_redirect(local, &route, &partition.replicas, is_near)
+    })
+}
+
+/// The id and connectivity of the node that has received the fetch.
+#[derive(Clone, Copy)]
+struct LocalNodeState {
+    node: NodeId,
+    /// Whether this node has lost contact with the controller or its quorum.
+    is_cut_off: bool,
+}
+
+/// Chooses a consumer's redirect from a partition's leader and ISR. `is_near` returns whether a
+/// node is in the consumer's rack.
+fn choose_redirect(
+    local: LocalNodeState,
+    route: &PartitionRoute,
+    replicas: &[RaftMember],
+    is_near: impl Fn(NodeId) -> bool,
+) -> Option<ReplicaRedirect> {
+    let nodes = || replicas.iter().map(|replica| replica.node);
+    let is_in_sync = |node: &NodeId| !route.out_of_sync.contains(node);
+    match route.leadership.leader {
+        Some(leader) if leader == local.node => {
+            let nearest = nodes().filter(is_in_sync).find(|node| is_near(*node));
+            nearest
+                .filter(|_| !is_near(leader))
+                .map(ReplicaRedirect::ToSameRack)
+        }
+        // This node has no replica, so the fetch fails with an error that names the leader.
+        _ if nodes().all(|node| node != local.node) => None,
+        Some(leader) => {
+            (!is_in_sync(&local.node)).then_some(ReplicaRedirect::FromStaleFollower(leader))
+        }
+        // Any other replica leads, follows the leader, or can name it. Prefer a replica that is
+        // known to be up.
+        None if local.is_cut_off => {
+            let others = nodes().filter(|node| *node != local.node);
+            others
+                .min_by_key(|node| route.offline.contains(node))
+                .map(ReplicaRedirect::FromStaleFollower)
+        }
+        None => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::LeaderEpoch;
+    use corelog_broker::Leadership;
+
+    use super::*;
+
+    /// Returns the redirect that `node` chooses. The replicas are on nodes 1, 2 and 3, and the
+    /// consumer is in the rack of node 3.
+    fn redirect_at(
+        node: i32,
+        leader: Option<i32>,
+        out_of_sync: &[i32],
+        is_cut_off: bool,
+    ) -> Option<ReplicaRedirect> {
+        let route = PartitionRoute {
+            leadership: Leadership {
+                leader: leader.map(NodeId),
+                epoch: LeaderEpoch(1),
+            },
+            out_of_sync: out_of_sync.iter().copied().map(NodeId).collect(),
+            offline: out_of_sync.iter().copied().map(NodeId).collect(),
+        };
+        let replicas = [1, 2, 3].map(|node| RaftMember {
+            node: NodeId(node),
+            id: 1,
+        });
+        let node = NodeId(node);
+        choose_redirect(
+            LocalNodeState { node, is_cut_off },
+            &route,
+            &replicas,
+            |node| node.0 == 3,
+        )
+    }
+
+    #[test]
+    fn a_consumer_reads_only_from_a_follower_that_keeps_up() {
+        assert_eq!(
+            redirect_at(1, Some(1), &[], false),
+            Some(ReplicaRedirect::ToSameRack(NodeId(3)))
+        );
+        assert_eq!(redirect_at(1, Some(1), &[3], false), None);
+        assert_eq!(redirect_at(3, Some(3), &[], false), None);
+        assert_eq!(redirect_at(3, Some(1), &[2], false), None);
+        assert_eq!(
+            redirect_at(3, Some(2), &[3], false),
+            Some(ReplicaRedirect::FromStaleFollower(NodeId(2)))
+        );
+        assert_eq!(
+            redirect_at(3, None, &[], true),
+            Some(ReplicaRedirect::FromStaleFollower(NodeId(1)))
+        );
+        assert_eq!(
+            redirect_at(3, None, &[1], true),
+            Some(ReplicaRedirect::FromStaleFollower(NodeId(2)))
+        );
+        // An election is short, and a node without a replica names the leader with its error.
+        assert_eq!(redirect_at(3, None, &[], false), None);
+        assert_eq!(redirect_at(4, Some(1), &[4], false), None);
+    }
+}

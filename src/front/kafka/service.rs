@@ -1,0 +1,216 @@
+//! Dispatches the request frames of a connection to their handlers.
+
+use std::future::ready;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_rt::Shared;
+use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
+
+use super::call::{KafkaCall, ParsedHeader};
+use super::context::KafkaContext;
+use super::refused_batches::RefusedBatches;
+use super::{handlers, quotas};
+use crate::connection::{
+    ClientSession, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started,
+    Task,
+};
+use crate::operation::{ConnectionThrottle, CutOffLookups};
+
+/// Dispatches the requests of one Kafka connection, and holds the state that they share.
+pub(super) struct KafkaService {
+    context: Rc<KafkaContext>,
+    /// The client's address.
+    peer: SocketAddr,
+    session: ClientSession,
+    cut_off_lookups: Shared<CutOffLookups>,
+    throttle: ConnectionThrottle,
+    refused_batches: Shared<RefusedBatches>,
+}
+
+impl KafkaService {
+    pub(super) fn new(context: Rc<KafkaContext>, session: ClientSession) -> Self {
+        Self {
+            throttle: ConnectionThrottle::new(&context.broker, &context.quota_ledger, &session),
+            context,
+            peer: session.peer(),
+            session,
+            cut_off_lookups: Shared::new(CutOffLookups::default()),
+            refused_batches: Shared::new(RefusedBatches::default()),
+        }
+    }
+
+    /// Records a request, and returns whether to close the connection so that the client tries
+    /// another node. This only happens on a node that is cut off: see [`CutOffLookups`].
+    fn should_disconnect(&self, api: ApiKey) -> bool {
+        let broker = &self.context.broker;
+        match api {
+            ApiKey::Metadata | ApiKey::FindCoordinator => self
+                .cut_off_lookups
+                .with(|lookups| lookups.should_disconnect(broker)),
+            ApiKey::Produce | ApiKey::MirrorAppend | ApiKey::Fetch | ApiKey::ShareFetch => {
+                self.cut_off_lookups
+                    .with(CutOffLookups::record_produce_or_fetch);
+                false
+            }
+            _ => false,
+        }
+    }
+
+    /// Handles a request whose header is malformed, or whose API or version is not served.
+    /// ApiVersions gets an error response. Any other request closes the connection.
+    fn reject_unsupported(&self, header: Option<ParsedHeader>) -> Reply {
+        match header {
+            Some(header) if header.api_key == ApiKey::ApiVersions.number() => {
+                unsupported_version_reply(header)
+            }
+            Some(header) => {
+                let key = header.api_key;
+                let version = header.version;
+                tracing::warn!(peer = %self.peer, key, version, "closing the connection: unsupported API or version");
+                Reply::Close
+            }
+            None => {
+                tracing::warn!(peer = %self.peer, "closing the connection: malformed request header");
+                Reply::Close
+            }
+        }
+    }
+}
+
+/// Builds the response to an ApiVersions request of an unsupported version. The response has
+/// version 0 and lists the supported range, so that the client can retry (KIP-511).
+pub(super) fn unsupported_version_reply(header: ParsedHeader) -> Reply {
+    let versions = ApiKey::ApiVersions.versions();
+    let supported = [ApiVersion {
+        api_key: ApiKey::ApiVersions.number(),
+        min_version: *versions.start(),
+        max_version: *versions.end(),
+    }];
+    let response = ApiVersionsResponse {
+        error_code: ErrorCode::UNSUPPORTED_VERSION,
+        api_keys: supported[..].into(),
+        ..Default::default()
+    };
+    let mut encoder = Encoder::response(ApiKey::ApiVersions, 0, header.correlation_id);
+    response.encode(0, &mut encoder);
+    match encoder.finish() {
+        Ok(parts) => Reply::Send(ResponseFrame {
+            parts,
+            credit: None,
+            throttle: Duration::ZERO,
+        }),
+        Err(_) => Reply::Close,
+    }
+}
+
+/// Whether this request should end the wait of an earlier Fetch on its connection.
+///
+/// A consumer sends these requests to follow a new leader or coordinator, even on a connection
+/// where its Fetch waits for other partitions.
+fn is_urgent(frame: &[u8]) -> bool {
+    let urgent_apis = [
+        ApiKey::Metadata,
+        ApiKey::FindCoordinator,
+        ApiKey::OffsetForLeaderEpoch,
+        ApiKey::ListOffsets,
+    ];
+    let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
+    urgent_apis.iter().any(|api| Some(api.number()) == key)
+}
+
+/// Starts a request's handler on a node that enforces ACLs. Replies with an error instead if the
+/// whole request needs an ACL on the cluster that the client lacks.
+fn start_if_allowed(call: KafkaCall) -> Task<Started> {
+    call.session.with_grants(|grants| grants.begin_request());
+    let api = call.api;
+    let refused = api
+        .refusal
+        .and_then(|refusal| Some((refusal, call.authorizer().authorize_cluster().err()?)));
+    let Some((refusal, denied)) = refused else {
+        return (api.start)(call);
+    };
+    Box::pin(async move {
+        let credit = call.admit().await;
+        Started::Done(match refusal(&call, &denied.to_string()) {
+            Ok(reply) => reply.holding(credit),
+            Err(malformed) => call.refuse(&malformed),
+        })
+    })
+}
+
+impl RequestService for KafkaService {
+    fn ordering(&self, frame: &[u8]) -> RequestOrdering {
+        let append_keys = [ApiKey::Produce.number(), ApiKey::MirrorAppend.number()];
+        match frame.first_chunk() {
+            Some(key) if append_keys.contains(&i16::from_be_bytes(*key)) => {
+                RequestOrdering::Concurrent
+            }
+            _ => RequestOrdering::Exclusive,
+        }
+    }
+
+    fn on_request_read(&self, frame: &[u8]) {
+        if is_urgent(frame) {
+            self.session.urgent_requests().on_read();
+        }
+    }
+
+    fn has_quotas(&self) -> bool {
+        self.throttle.is_enabled()
+    }
+
+    fn throttle_delay(&self, frame_start: &[u8]) -> Duration {
+        quotas::request_delay(&self.throttle, &self.session, frame_start)
+    }
+
+    fn expects_response(&self, frame: &[u8]) -> bool {
+        quotas::produce_acks(frame) != Some(0)
+    }
+
+    fn charge_quotas(&self, frame: &[u8]) {
+        quotas::charge_request(&self.throttle, &self.session, frame);
+    }
+
+    fn start(&self, frame: RequestFrame) -> Task<Started> {
+        if is_urgent(&frame.bytes) {
+            self.session.urgent_requests().on_started();
+        }
+        let header = ParsedHeader::parse(&frame.bytes).ok();
+        let apis = self.context.apis;
+        let served =
+            header.and_then(|header| Some((header, apis.find(header.api_key, header.version)?)));
+        match served {
+            Some((_, api)) if self.should_disconnect(api.key) => {
+                tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
+                Box::pin(ready(Started::Done(Reply::Close)))
+            }
+            Some((header, api)) => {
+                let context = Rc::clone(&self.context);
+                let refused_batches = self.refused_batches.clone();
+                let call = KafkaCall::new(
+                    context,
+                    self.session.clone(),
+                    refused_batches,
+                    api,
+                    header,
+                    frame,
+                );
+                self.throttle
+                    .charge_task_time(if self.context.access.is_enforced() {
+                        start_if_allowed(call)
+                    } else {
+                        (api.start)(call)
+                    })
+            }
+            None => Box::pin(ready(Started::Done(self.reject_unsupported(header)))),
+        }
+    }
+
+    fn on_close(&self) -> Task<()> {
+        let context = Rc::clone(&self.context);
+        let peer = self.peer;
+        Box::pin(async move { handlers::shares::on_connection_closed(&context, peer).await })
+    }
+}

@@ -1,0 +1,208 @@
+//! Dispatches each native request to the handler for its API and version.
+
+use std::cell::OnceCell;
+use std::future::ready;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_cluster::QuotaKind;
+use corelog_rt::Shared;
+use corelog_wire::native::{Api, HEADER_BYTES};
+
+use super::call::{MalformedFrame, NativeCall};
+use super::context::NativeContext;
+use super::handlers::heartbeat::HeartbeatQueue;
+use super::handlers::subscribe::{self, SubscribeVersion};
+use super::handlers::{
+    fetch, find_coordinator, hello, init_producer, list_offsets, metadata, offsets, produce,
+    topics, transactions, watch,
+};
+use super::subscriptions::SubscriptionTable;
+use crate::connection::{
+    ClientSession, OutOfBandReply, PushSender, Reply, RequestFrame, RequestOrdering,
+    RequestService, Started, Task,
+};
+use crate::operation::{ConnectionThrottle, CutOffLookups};
+
+/// The byte position of the API number in a frame's header.
+const API_NUMBER_POSITION: usize = 4;
+const _: () = assert!(API_NUMBER_POSITION + 2 <= HEADER_BYTES);
+
+/// Dispatches the requests of one native connection to their handlers, and applies its quotas.
+pub(super) struct NativeService {
+    context: Rc<NativeContext>,
+    peer: SocketAddr,
+    session: ClientSession,
+    /// The connection's subscriptions. Created on first use, because their memory pool depends on
+    /// the login.
+    subscriptions: OnceCell<SubscriptionTable>,
+    /// The connection's unanswered group heartbeats. Created on first use.
+    heartbeats: OnceCell<HeartbeatQueue>,
+    /// Tracks whether the client keeps looking for a coordinator while this node is cut off.
+    lookups: Shared<CutOffLookups>,
+    throttle: ConnectionThrottle,
+}
+
+impl NativeService {
+    pub(super) fn new(context: Rc<NativeContext>, session: ClientSession) -> Self {
+        Self {
+            subscriptions: OnceCell::new(),
+            heartbeats: OnceCell::new(),
+            lookups: Shared::new(CutOffLookups::default()),
+            throttle: ConnectionThrottle::new(&context.broker, &context.ledger, &session),
+            context,
+            peer: session.peer(),
+            session,
+        }
+    }
+
+    /// Records a request, and returns whether to close the connection so that the client tries
+    /// another node. That happens if it keeps looking for a coordinator while this node is cut off.
+    fn should_disconnect(&self, api: Option<Api>) -> bool {
+        self.lookups.with(|lookups| match api {
+            Some(Api::FindCoordinator) => lookups.should_disconnect(&self.context.broker),
+            Some(Api::Produce | Api::Fetch) => {
+                lookups.record_produce_or_fetch();
+                false
+            }
+            _ => false,
+        })
+    }
+
+    /// Parses a frame's header. Logs a warning and returns `None` if the frame is not a valid
+    /// request.
+    fn parse_call(&self, frame: RequestFrame) -> Option<NativeCall> {
+        match NativeCall::new(Rc::clone(&self.context), self.session.clone(), frame) {
+            Ok(call) if call.header.flags == 0 => Some(call),
+            Ok(_) => {
+                tracing::warn!(peer = %self.peer, "closing the connection: the client sent a response instead of a request");
+                None
+            }
+            Err(MalformedFrame(error)) => {
+                tracing::warn!(peer = %self.peer, %error, "closing the connection after an invalid request frame");
+                None
+            }
+        }
+    }
+}
+
+/// Boxes a future that runs a handler to completion. A malformed request closes the connection.
+macro_rules! whole {
+    ($call:ident, $handler:path) => {
+        Box::pin(async move {
+            let reply = $handler(&$call).await;
+            Started::Done(reply.unwrap_or_else(|malformed| $call.refuse(&malformed)))
+        })
+    };
+}
+
+/// Returns the API in a frame's header, or `None` if it is unknown or the frame is too short.
+pub(super) fn peek_api(frame: &[u8]) -> Option<Api> {
+    let number = frame.get(API_NUMBER_POSITION..)?.first_chunk()?;
+    Api::from_number(u16::from_le_bytes(*number))
+}
+
+/// Returns the byte-rate quota that applies to a request, if it is a Produce or a Fetch.
+fn byte_quota_kind(frame: &[u8]) -> Option<QuotaKind> {
+    match peek_api(frame)? {
+        Api::Produce => Some(QuotaKind::Produce),
+        Api::Fetch => Some(QuotaKind::Fetch),
+        _ => None,
+    }
+}
+
+impl RequestService for NativeService {
+    fn ordering(&self, frame: &[u8]) -> RequestOrdering {
+        match peek_api(frame) {
+            Some(Api::Produce) => RequestOrdering::Concurrent,
+            Some(Api::Subscribe | Api::Credit | Api::Unsubscribe | Api::GroupHeartbeat) => {
+                RequestOrdering::OutOfBand
+            }
+            Some(Api::Metadata) if watch::is_watch_request(frame) => RequestOrdering::OutOfBand,
+            _ => RequestOrdering::Exclusive,
+        }
+    }
+
+    fn has_quotas(&self) -> bool {
+        self.throttle.is_enabled()
+    }
+
+    fn throttle_delay(&self, head: &[u8]) -> Duration {
+        if self.throttle.is_enabled() {
+            self.throttle.next_delay(byte_quota_kind(head))
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn charge_quotas(&self, frame: &[u8]) {
+        if self.throttle.is_enabled() {
+            self.throttle.charge(byte_quota_kind(frame), frame.len());
+        }
+    }
+
+    fn start(&self, frame: RequestFrame) -> Task<Started> {
+        let Some(call) = self.parse_call(frame) else {
+            return Box::pin(ready(Started::Done(Reply::Close)));
+        };
+        let api = Api::from_number(call.header.api);
+        if self.should_disconnect(api) {
+            tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
+            return Box::pin(ready(Started::Done(Reply::Close)));
+        }
+        let request = match (api, call.header.version) {
+            (Some(Api::Produce), 1) => produce::start::<produce::V1>(call),
+            (Some(Api::Produce), 2) => produce::start::<produce::V2>(call),
+            (Some(Api::Produce), 3) => produce::start::<produce::V3>(call),
+            (Some(Api::Fetch), 1) => whole!(call, fetch::handle_v1),
+            (Some(Api::Fetch), 2) => whole!(call, fetch::handle_v2),
+            (Some(Api::ListOffsets), 1) => whole!(call, list_offsets::handle_v1),
+            (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle_v2),
+            (Some(Api::Hello), 1) => whole!(call, hello::handle),
+            (Some(Api::Hello), 2) => whole!(call, hello::handle_unexpected_login),
+            (Some(Api::Metadata), 1) => whole!(call, metadata::handle_v1),
+            (Some(Api::Metadata), 2) => whole!(call, metadata::handle_v2),
+            (Some(Api::CreateTopic), 1) => whole!(call, topics::create),
+            (Some(Api::DeleteTopic), 1) => whole!(call, topics::delete),
+            (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
+            (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
+            (Some(Api::FindCoordinator), 1) => whole!(call, find_coordinator::handle),
+            (Some(Api::OffsetCommit), 1) => whole!(call, offsets::commit),
+            (Some(Api::OffsetFetch), 1) => whole!(call, offsets::fetch),
+            (Some(Api::InitTransactions), 1) => whole!(call, transactions::init),
+            (Some(Api::TxnOffsetCommit), 1) => whole!(call, offsets::commit_in_transaction),
+            (Some(Api::EndTransaction), 1) => whole!(call, transactions::end),
+            _ => Box::pin(ready(Started::Done(hello::reply_unsupported(&call)))),
+        };
+        self.throttle.charge_task_time(request)
+    }
+
+    fn handle_out_of_band(&self, frame: RequestFrame, sender: PushSender) -> OutOfBandReply {
+        let Some(call) = self.parse_call(frame) else {
+            return OutOfBandReply::Done(Reply::Close);
+        };
+        let subscriptions = self
+            .subscriptions
+            .get_or_init(|| SubscriptionTable::new(self.session.pools().streams.clone()));
+        let result = match (Api::from_number(call.header.api), call.header.version) {
+            (Some(Api::Subscribe), 1) => {
+                subscribe::handle_subscribe(&call, SubscribeVersion::V1, subscriptions, sender)
+            }
+            (Some(Api::Subscribe), 2) => {
+                subscribe::handle_subscribe(&call, SubscribeVersion::V2, subscriptions, sender)
+            }
+            (Some(Api::Metadata), 2) => watch::handle_watch(&call, subscriptions, sender),
+            (Some(Api::Credit), 1) => subscribe::handle_credit(&call, subscriptions),
+            (Some(Api::Unsubscribe), 1) => subscribe::handle_unsubscribe(&call, subscriptions),
+            (Some(Api::GroupHeartbeat), 1) => {
+                let heartbeats = self.heartbeats.get_or_init(HeartbeatQueue::new);
+                return self
+                    .throttle
+                    .charge_unordered_task_time(heartbeats.start(call, sender));
+            }
+            _ => Ok(OutOfBandReply::Done(hello::reply_unsupported(&call))),
+        };
+        result.unwrap_or_else(|malformed| OutOfBandReply::Done(call.refuse(&malformed)))
+    }
+}

@@ -1,0 +1,127 @@
+//! Holds the validated batches of a produce request until they are submitted to the broker.
+
+use std::ops::Range;
+
+use bytes::{Buf, BytesMut};
+use corelog_broker::{PartitionKey, ProducePart, TransactionVerification};
+use corelog_record::{BatchHeader, stamp_max_timestamp};
+use corelog_rt::{Credit, Credits};
+use corelog_wire::kafka::ErrorCode;
+use smallvec::SmallVec;
+
+use super::ApiError;
+use super::batch::{BatchRejection, BatchValidator};
+
+/// A validated batch whose bytes are still in the request's body.
+pub(super) struct AcceptedBatch {
+    pub(super) key: PartitionKey,
+    pub(super) header: BatchHeader,
+    /// The batch's byte range in the request's body.
+    body_range: Range<usize>,
+    /// The bytes to store instead of those in the body, if the topic requires another codec.
+    recompressed: Option<BytesMut>,
+    /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
+    pub(super) verified: TransactionVerification,
+}
+
+/// The target partition of a batch, and the batch's byte range in the request's body.
+pub(crate) struct BatchLocation {
+    pub(crate) partition: i32,
+    pub(crate) body_range: Range<usize>,
+}
+
+/// The validated batches of one produce request, in the order of its body.
+#[derive(Default)]
+pub(crate) struct AcceptedBatches {
+    pub(super) accepted: SmallVec<[AcceptedBatch; 1]>,
+    /// The memory reserved for recompressed batches, which may be a thousand times as large as what
+    /// the client sent.
+    recompression_credits: Vec<Credit>,
+}
+
+impl AcceptedBatches {
+    /// Validates a batch and adds it. Returns its index among the batches to submit.
+    ///
+    /// # Errors
+    /// If the batch breaks the topic's rules, or no memory is free for its recompressed form.
+    pub(crate) fn accept(
+        &mut self,
+        validator: &BatchValidator,
+        location: BatchLocation,
+        bytes: &[u8],
+        record_memory: &Credits,
+    ) -> Result<usize, BatchRejection> {
+        let validated = validator.validate(location.partition, bytes)?;
+        if let Some(batch) = &validated.recompressed {
+            let message = "no memory is free to recompress this batch";
+            let credit = try_reserve_from_core_pool(record_memory, batch.len() as u64);
+            // The error is retriable: other requests release their memory once their batches are
+            // committed.
+            let credit =
+                credit.ok_or_else(|| ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))?;
+            self.recompression_credits.push(credit);
+        }
+        self.accepted.push(AcceptedBatch {
+            key: validated.key,
+            header: validated.header,
+            body_range: location.body_range,
+            recompressed: validated.recompressed,
+            verified: TransactionVerification::Unverified,
+        });
+        Ok(self.accepted.len() - 1)
+    }
+
+    /// Splits the batches out of `body` without a copy, and corrects each batch's maximum timestamp
+    /// if the client has sent a wrong one.
+    ///
+    /// Also returns the memory reservations of recompressed batches. The caller must keep them for
+    /// as long as those batches are held.
+    pub(crate) fn take_parts(&mut self, mut body: BytesMut) -> (Vec<ProducePart>, Vec<Credit>) {
+        let mut parts = Vec::with_capacity(self.accepted.len());
+        // Split from the back, so that the ranges of the earlier batches stay valid.
+        while let Some(accepted) = self.accepted.pop() {
+            body.truncate(accepted.body_range.end);
+            let original = if self.accepted.is_empty() {
+                body.advance(accepted.body_range.start);
+                std::mem::take(&mut body)
+            } else {
+                body.split_off(accepted.body_range.start)
+            };
+            let mut batch = accepted.recompressed.unwrap_or(original);
+            stamp_max_timestamp(&mut batch, accepted.header.max_timestamp);
+            parts.push(ProducePart {
+                key: accepted.key,
+                verified: accepted.verified,
+                header: accepted.header,
+                batch,
+            });
+        }
+        parts.reverse();
+        (parts, std::mem::take(&mut self.recompression_credits))
+    }
+}
+
+/// Reserves memory from the core's whole pool, without waiting.
+///
+/// It bypasses the principal's share, because that principal's fetches may hold all of the share
+/// and a batch can't wait.
+fn try_reserve_from_core_pool(record_memory: &Credits, bytes: u64) -> Option<Credit> {
+    let pool = record_memory
+        .parent()
+        .unwrap_or_else(|| record_memory.clone());
+    // A batch that is larger than the pool reserves the whole pool, as in a read.
+    pool.try_take(bytes.min(pool.total()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_recompressed_while_fetches_hold_the_share_of_its_principal() {
+        let share = Credits::new(100).share(50);
+        let _fetches = share.try_take(50).unwrap();
+        assert!(try_reserve_from_core_pool(&share, 50).is_some());
+        assert!(try_reserve_from_core_pool(&share, 51).is_none());
+    }
+}

@@ -1,0 +1,28 @@
+//! Limits how long the validation of one request occupies the core.
+
+use std::time::Duration;
+
+use corelog_base::Monotonic;
+use corelog_rt::Runtime;
+
+/// How long a request runs before it yields. A request of 1 MiB may hold dozens of batches that
+/// take a tenth of a second each to decompress.
+const TIME_SLICE: Duration = Duration::from_micros(200);
+
+/// Makes a long loop yield to the other tasks of its core. It holds the time of the last yield.
+pub struct TimeSlice(Monotonic);
+
+impl TimeSlice {
+    pub fn begin(rt: &Runtime) -> Self {
+        Self(rt.now())
+    }
+
+    /// Yields to other tasks if the time slice is used up, and then starts a new slice. Call it
+    /// between two batches.
+    pub async fn yield_if_expired(&mut self, rt: &Runtime) {
+        if rt.now().since(self.0) >= TIME_SLICE {
+            rt.yield_now().await;
+            self.0 = rt.now();
+        }
+    }
+}

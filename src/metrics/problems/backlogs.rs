@@ -1,0 +1,67 @@
+//! Detects background work whose backlog keeps growing.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::background::BackgroundWorkMetrics;
+
+/// The number of consecutive minutes in which a backlog must grow to cause a hint.
+pub(super) const GROWTH_MINUTES: usize = 5;
+/// The total growth that a backlog needs to cause a hint. Any disk can absorb less.
+const GROWTH_BYTES_MIN: u64 = 64 << 20;
+
+/// Tracks the backlog of each kind of background work per minute, oldest minute first. The last
+/// minute is still in progress.
+#[derive(Default)]
+pub(crate) struct BacklogTracker(BTreeMap<&'static str, VecDeque<MinuteBacklog>>);
+
+/// The lowest backlog of one kind of work during one minute.
+struct MinuteBacklog {
+    /// The minute's number, counted from the node's start.
+    number: u64,
+    /// The lowest backlog in the minute. Work comes in bursts, so only the minimum shows what stays
+    /// undone.
+    lowest_bytes: u64,
+}
+
+/// A backlog that has grown for [`GROWTH_MINUTES`].
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct GrowingBacklog {
+    /// The kind of background work, such as `compaction`.
+    pub(super) kind: &'static str,
+    /// The lowest backlog in the last complete minute.
+    pub(super) bytes: u64,
+}
+
+impl BacklogTracker {
+    /// Records the backlogs at `second`, which counts from the node's start.
+    pub(crate) fn observe(&mut self, second: u64, background: &[BackgroundWorkMetrics]) {
+        let number = second / 60;
+        for work in background {
+            let minutes = self.0.entry(work.kind).or_default();
+            match minutes.back_mut().filter(|minute| minute.number == number) {
+                Some(minute) => {
+                    minute.lowest_bytes = minute.lowest_bytes.min(work.backlog_bytes);
+                }
+                None => minutes.push_back(MinuteBacklog {
+                    number,
+                    lowest_bytes: work.backlog_bytes,
+                }),
+            }
+            // Keep the minutes of growth, the minute before them, and the current minute.
+            minutes.drain(..minutes.len().saturating_sub(GROWTH_MINUTES + 2));
+        }
+    }
+
+    /// Returns the largest backlog that has grown in each of the last [`GROWTH_MINUTES`].
+    pub(super) fn largest_growing(&self) -> Option<GrowingBacklog> {
+        let growing = self.0.iter().filter_map(|(kind, minutes)| {
+            let complete = Vec::from_iter(minutes.range(..minutes.len() - 1));
+            let bytes = complete.get(GROWTH_MINUTES)?.lowest_bytes;
+            let grows =
+                complete.is_sorted_by(|earlier, later| earlier.lowest_bytes < later.lowest_bytes);
+            (grows && bytes - complete[0].lowest_bytes >= GROWTH_BYTES_MIN)
+                .then_some(GrowingBacklog { kind, bytes })
+        });
+        growing.max_by_key(|backlog| backlog.bytes)
+    }
+}

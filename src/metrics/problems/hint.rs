@@ -1,0 +1,173 @@
+//! Hints, which describe a problem and its cause in one sentence, and the delays with which they
+//! begin and end.
+
+use serde::{Deserialize, Serialize};
+
+use crate::mirror::MirrorHealth;
+
+/// The time for which a rule must hold before its hint is shown, so that a burst causes no hint.
+const BEGIN_DELAY_SECONDS: u64 = 10;
+/// The time for which a hint stays after its rule last held, so that it doesn't flicker.
+const END_DELAY_SECONDS: u64 = 15;
+
+/// A one-sentence diagnosis for operators, with the node, topic, group or client that it concerns.
+/// A hint never makes a cluster unhealthy.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hint {
+    /// The machine-readable kind: one of the constants of this type, such as [`Self::SLOW_DISK`].
+    pub kind: String,
+    pub node: Option<i32>,
+    pub core: Option<u16>,
+    pub topic: Option<String>,
+    pub partition: Option<i32>,
+    pub group: Option<String>,
+    /// The `client.id` that the hint concerns.
+    pub client: Option<String>,
+    /// The time at which the problem began, in milliseconds since 1970 on the node that detected
+    /// it.
+    pub since_ms: Option<i64>,
+    /// The time until the disk is full, for [`Self::DISK_FILLING`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
+    pub message: String,
+    /// The message for a viewer who may not describe `topic`. If it is `None`, such a viewer
+    /// doesn't get the hint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub without_topic: Option<String>,
+}
+
+/// The beginning or end of a hint, to be logged.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum HintChange {
+    Began(Hint),
+    /// The hint no longer applies. Holds its last version.
+    Ended(Hint),
+}
+
+impl Hint {
+    pub const NODE_DOWN: &str = "node_down";
+    pub const QUORUM_LOST: &str = "quorum_lost";
+    pub const SLOW_DISK: &str = "slow_disk";
+    pub const DISK_FILLING: &str = "disk_filling";
+    /// The kind of hint about background disk work that falls behind.
+    pub const GROWING_BACKLOG: &str = "growing_backlog";
+    /// The kind of hint about an overloaded core, or about a partition that gets most of its
+    /// topic's writes.
+    pub const HOT_CORE: &str = "hot_core";
+    pub const TINY_BATCHES: &str = "tiny_batches";
+    pub const LAGGING_GROUP: &str = "lagging_group";
+    /// The kind of hint for [`MirrorHealth::Silent`]: no mirror process reports progress.
+    pub const MIRROR_SILENT: &str = "mirror_silent";
+    pub const MIRROR_STOPPED: &str = "mirror_stopped";
+    /// The kind of hint about records that the source has beyond the promotion offset.
+    pub const MIRROR_STRANDED: &str = "mirror_stranded";
+
+    /// Returns the kind of hint for a mirror's state, or `None` if the state is not a problem. The
+    /// health check has a warning of the same kind.
+    pub fn kind_for_mirror_state(state: MirrorHealth) -> Option<&'static str> {
+        match state {
+            MirrorHealth::Silent => Some(Self::MIRROR_SILENT),
+            MirrorHealth::Stopped => Some(Self::MIRROR_STOPPED),
+            MirrorHealth::Stranded => Some(Self::MIRROR_STRANDED),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the hint concerns a mirror. The topic identifies such a hint. In other
+    /// hints, the topic is only a cause and may change.
+    pub fn is_about_mirror(&self) -> bool {
+        self.kind.starts_with("mirror_")
+    }
+
+    pub(crate) fn new(kind: &str, message: String) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            message,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether both hints describe the same problem, although their numbers may differ.
+    pub fn is_same_problem(&self, other: &Self) -> bool {
+        (&self.kind, self.node, self.core) == (&other.kind, other.node, other.core)
+            && (&self.group, &self.client) == (&other.group, &other.client)
+            && (!self.is_about_mirror() || self.topic == other.topic)
+    }
+}
+
+/// Debounces a node's hints: each begins only after its rule has held for a while, and ends with a
+/// delay.
+#[derive(Default)]
+pub(crate) struct HintTracker(Vec<TrackedHint>);
+
+/// A hint with the period in which its rule has held.
+struct TrackedHint {
+    hint: Hint,
+    /// The second in which the rule first held.
+    first_second: u64,
+    /// The second in which the rule last held.
+    last_second: u64,
+    /// Whether the rule has held long enough for the hint to be shown.
+    is_active: bool,
+}
+
+impl HintTracker {
+    /// Records the hints whose rules hold at `second`, and returns those that begin or end as a
+    /// result. `wall_ms` is the same moment on the node's wall clock.
+    pub(crate) fn update(
+        &mut self,
+        detected: Vec<Hint>,
+        second: u64,
+        wall_ms: i64,
+    ) -> Vec<HintChange> {
+        let mut changes = Vec::new();
+        // A hint that is not active yet starts over if its rule stops holding.
+        self.0.retain(|tracked| {
+            tracked.is_active
+                || detected
+                    .iter()
+                    .any(|hint| hint.is_same_problem(&tracked.hint))
+        });
+        for mut hint in detected {
+            match self
+                .0
+                .iter_mut()
+                .find(|tracked| tracked.hint.is_same_problem(&hint))
+            {
+                Some(tracked) => {
+                    hint.since_ms = tracked.hint.since_ms;
+                    tracked.hint = hint;
+                    tracked.last_second = second;
+                }
+                None => {
+                    hint.since_ms = Some(wall_ms);
+                    self.0.push(TrackedHint {
+                        hint,
+                        first_second: second,
+                        last_second: second,
+                        is_active: false,
+                    });
+                }
+            }
+        }
+        self.0.retain_mut(|tracked| {
+            if !tracked.is_active && second - tracked.first_second >= BEGIN_DELAY_SECONDS {
+                tracked.is_active = true;
+                changes.push(HintChange::Began(tracked.hint.clone()));
+            }
+            let has_ended = second - tracked.last_second >= END_DELAY_SECONDS;
+            if has_ended {
+                changes.push(HintChange::Ended(tracked.hint.clone()));
+            }
+            !has_ended
+        });
+        changes
+    }
+
+    /// Returns the hints that have begun and not yet ended.
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Hint> {
+        let active = self.0.iter().filter(|tracked| tracked.is_active);
+        active.map(|tracked| &tracked.hint)
+    }
+}

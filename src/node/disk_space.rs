@@ -1,0 +1,90 @@
+//! Makes startup wait for free disk space. It fails only if the whole file system is too small.
+
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use corelog_admin::http::HttpState;
+use corelog_log::is_out_of_space;
+use corelog_rt::Runtime;
+
+use crate::config::NodeSettings;
+use crate::data_dir::identity::has_placement_file;
+use crate::error::{Context, Error};
+use crate::host::checks::check_space;
+
+/// The pause before a write is retried on a full disk.
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The pause before the whole startup is retried on a full disk.
+const RESTART_DELAY: Duration = Duration::from_secs(3);
+
+/// Retries a write while the disk is full. Each attempt must write its whole file again. `name` is
+/// the file's name for the log.
+pub(crate) async fn retry_write<T>(
+    rt: &Runtime,
+    name: &str,
+    write: impl AsyncFn() -> io::Result<T>,
+) -> io::Result<T> {
+    loop {
+        match write().await {
+            Err(error) if is_out_of_space(&error) => log_waiting(&format!("write {name}: {error}")),
+            result => return result,
+        };
+        rt.sleep(WRITE_RETRY_DELAY).await;
+    }
+}
+
+/// Retries a blocking step while the disk is full. It is for the steps before the node runs.
+pub(crate) async fn retry_while_disk_full<T>(
+    step: impl Fn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    loop {
+        match step() {
+            Err(error) if error.is_disk_full() => log_waiting(&error),
+            result => return result,
+        };
+        Runtime::housekeeping().sleep(WRITE_RETRY_DELAY).await;
+    }
+}
+
+/// Reports a full disk to the log and to `/ready`, then sleeps for [`RESTART_DELAY`].
+pub(crate) async fn pause_before_restart(rt: &Runtime, http_state: &HttpState, error: &Error) {
+    http_state.set_unready_reason(Some(log_waiting(error)));
+    rt.sleep(RESTART_DELAY).await;
+}
+
+/// Waits until the disk has enough free space for a first start. A later start doesn't wait, so
+/// that it can delete data.
+///
+/// # Errors
+/// If the whole file system is too small.
+pub(crate) async fn wait_for_first_start(
+    rt: &Runtime,
+    http_state: &HttpState,
+    settings: &NodeSettings,
+    cores: u16,
+) -> Result<(), Error> {
+    while !has_placement_file(rt, &settings.data_dir).await {
+        let space = rt.space(&settings.data_dir).await;
+        let space = space.context("query the free disk space")?;
+        let Err(error) = check_space(settings, cores, space.free_bytes) else {
+            break;
+        };
+        if check_space(settings, cores, space.total_bytes).is_err() {
+            return Err(error.hint(format!(
+                ": this file system has only {} MiB in all",
+                space.total_bytes >> 20
+            )));
+        }
+        http_state.set_unready_reason(Some(log_waiting(&error)));
+        rt.sleep(WRITE_RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Logs that startup waits for disk space, and returns that message.
+fn log_waiting(reason: &dyn Display) -> String {
+    let message = format!("the start waits for space: {reason}");
+    tracing::warn!("{message}");
+    message
+}

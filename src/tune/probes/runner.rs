@@ -1,0 +1,149 @@
+//! Runs the probes of the table.
+
+use std::path::Path;
+
+use super::machine::{ProbeContext, TuningTarget};
+use super::{disk, interrupts, limits, processor, system};
+use crate::finding::TuningFinding;
+use crate::host::{BlockDeviceStack, Device, Host, Mount};
+use crate::table::{HostSetting, Probe, SettingFilter};
+
+/// The result of comparing a host with the table of recommended settings.
+#[derive(Debug)]
+pub struct HostReport {
+    /// The findings in the table's order. Each selected setting has at least one.
+    pub findings: Vec<TuningFinding>,
+    /// The CPUs that the broker has or should get, ascending.
+    pub cpus: Vec<usize>,
+    /// The names of the physical disks that back the data directory.
+    pub disks: Vec<String>,
+}
+
+/// Checks the selected settings of a host. It only reads, and doesn't need root. A setting that the
+/// host doesn't expose is `Unknown`.
+pub fn inspect_host(host: &Host, broker: &TuningTarget, selection: &SettingFilter) -> HostReport {
+    let machine = ProbeContext::read(host, broker);
+    let mut findings = Vec::new();
+    for setting in HostSetting::table()
+        .iter()
+        .filter(|s| selection.includes(&s.id))
+    {
+        let setting_findings = run_probe(&machine, setting);
+        // A probe that runs per device returns nothing if there is no such device.
+        if setting_findings.is_empty() {
+            findings.push(TuningFinding::new(setting, "this host"));
+        }
+        findings.extend(setting_findings);
+    }
+    HostReport {
+        findings,
+        cpus: machine.layout.broker.iter().copied().collect(),
+        disks: machine.disks.physical.into_iter().map(|d| d.name).collect(),
+    }
+}
+
+/// Returns a warning, with the remedy, for each setting that keeps flushes in `data_dir` from
+/// reaching its disks.
+///
+/// `data_dir` is an absolute path. Only the mounts and these disks are read, which is cheap enough
+/// for every start of a broker.
+pub fn dropped_flush_warnings(host: &Host, data_dir: &Path) -> Vec<String> {
+    let Some(mount) = Mount::containing(host, data_dir) else {
+        return Vec::new();
+    };
+    let disks = BlockDeviceStack::from_mount(host, &mount);
+    let mut findings = Vec::new();
+    for setting in HostSetting::table() {
+        let new_finding = |subject: &str| TuningFinding::new(setting, subject);
+        match setting.probe {
+            Probe::WriteCache => {
+                findings.extend(
+                    disks
+                        .iter()
+                        .map(|d| disk::check_write_cache(host, new_finding(&d.name), d)),
+                );
+            }
+            Probe::Barriers => findings.push(disk::check_barriers(
+                Some(&mount),
+                new_finding(&data_dir.to_string_lossy()),
+            )),
+            _ => {}
+        }
+    }
+    let warning = |finding: &TuningFinding| {
+        let name = &finding.name;
+        let current = finding.current.as_ref()?;
+        let remedy = finding.verdict.manual_instructions()?;
+        Some(format!(
+            "flushes don't reach the disk ({name}: {current}), so {remedy}"
+        ))
+    };
+    findings.iter().filter_map(warning).collect()
+}
+
+/// Runs a setting's probe, and returns one finding for the host or one per device.
+fn run_probe(machine: &ProbeContext, setting: &'static HostSetting) -> Vec<TuningFinding> {
+    /// A probe that checks one disk or network card.
+    type DeviceProbe = fn(&ProbeContext, TuningFinding, &Device) -> TuningFinding;
+    let on_host = |probe: fn(&ProbeContext, TuningFinding) -> TuningFinding| {
+        vec![probe(
+            machine,
+            TuningFinding::new(setting, &machine.data_dir),
+        )]
+    };
+    let on_devices = |devices: &mut dyn Iterator<Item = &Device>, probe: DeviceProbe| {
+        let findings = devices.map(|d| probe(machine, TuningFinding::new(setting, &d.name), d));
+        findings.collect::<Vec<_>>()
+    };
+    let disks = &machine.disks;
+    let cards = &machine.network_cards;
+    match setting.probe {
+        Probe::Sysctl => on_host(system::check_sysctl),
+        Probe::File => on_host(system::check_file),
+        Probe::Kernel => on_host(system::check_kernel_version),
+        Probe::IoUring => on_host(system::check_io_uring),
+        Probe::Seccomp => on_host(system::check_seccomp),
+        Probe::ClockSource => on_host(system::check_clock_source),
+        Probe::Swap => on_host(system::check_swap),
+        Probe::OpenFiles => vec![limits::check_limit(
+            machine.host,
+            setting,
+            &limits::OPEN_FILES,
+        )],
+        Probe::LockedMemory => vec![limits::check_limit(
+            machine.host,
+            setting,
+            &limits::LOCKED_MEMORY,
+        )],
+        Probe::Cores => on_host(processor::check_cores),
+        Probe::Governor => on_host(processor::check_governor),
+        Probe::IdleStates => on_host(processor::check_idle_states),
+        Probe::Numa => on_devices(&mut machine.devices(), processor::check_numa_node),
+        Probe::NetworkInterrupts => {
+            on_devices(&mut cards.iter(), interrupts::check_movable_interrupts)
+        }
+        Probe::DiskInterrupts => on_devices(
+            &mut disks.physical.iter(),
+            interrupts::check_movable_interrupts,
+        ),
+        Probe::ManagedInterrupts => {
+            on_devices(&mut machine.devices(), interrupts::check_managed_interrupts)
+        }
+        Probe::PacketSteering => on_devices(&mut cards.iter(), interrupts::check_packet_steering),
+        Probe::Irqbalance => on_host(interrupts::check_irqbalance),
+        Probe::Queue => on_devices(
+            &mut disks.with_queues(machine.host),
+            disk::check_queue_setting,
+        ),
+        Probe::WriteCache => on_devices(&mut disks.iter(), |machine, finding, disk| {
+            disk::check_write_cache(machine.host, finding, disk)
+        }),
+        Probe::DiskKind => on_devices(&mut disks.physical.iter(), disk::check_disk_kind),
+        Probe::FileSystem => on_host(disk::check_file_system),
+        Probe::AccessTimes => on_host(disk::check_access_times),
+        Probe::Barriers => {
+            on_host(|machine, finding| disk::check_barriers(machine.mount.as_ref(), finding))
+        }
+        Probe::Trim => on_host(disk::check_trim),
+    }
+}

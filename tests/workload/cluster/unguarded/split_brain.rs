@@ -1,0 +1,77 @@
+//! Checks for split brain: several nodes lose their disks at once, and start with their original
+//! command lines.
+//!
+//! Property: while a member that has its data can reach them, they acknowledge nothing as a cluster
+//! of their own.
+
+use std::time::Duration;
+
+use super::client;
+use super::scenario::{FAULT_MS_MAX, UnguardedScenario};
+use super::topics::WorkloadTopic;
+use crate::cluster::nemesis::{Fault, inject_fault};
+use crate::cluster::node::ClusterNode;
+use crate::cluster::operator;
+
+/// The time in which members try several times to connect to a silent peer.
+const RECONNECT_WAIT_MS: u64 = 6_000;
+
+/// Restarts the victims with empty disks, and fails the seed if they accept records as a second
+/// cluster within reach of the first. The first `initial_count` machines formed the original
+/// cluster.
+pub(super) async fn lose_disks(
+    scenario: &UnguardedScenario,
+    victims: &[ClusterNode],
+    initial_count: usize,
+) {
+    let cluster_ids = Vec::from_iter(scenario.nodes.iter().filter_map(ClusterNode::cluster_id));
+    for node in victims {
+        inject_fault(scenario, node, Fault::LoseDisk);
+        if node.host.index() < initial_count {
+            node.set_join_nodes(&scenario.nodes[..initial_count]);
+        }
+        scenario.start(node);
+    }
+    let is_in_cluster = |node: &ClusterNode| {
+        node.cluster_id()
+            .is_some_and(|cluster_id| cluster_ids.contains(&cluster_id))
+    };
+    let limit = Duration::from_millis(FAULT_MS_MAX + RECONNECT_WAIT_MS);
+    scenario
+        .wait_until(limit, || victims.iter().all(is_in_cluster))
+        .await;
+    // A blank machine that was waiting may have joined them.
+    let outsiders = scenario.nodes_where(|node| {
+        !is_in_cluster(node)
+            && (node.is_running()
+                || !node.is_blank()
+                || victims.iter().any(|victim| victim.id == node.id))
+    });
+    let can_contact = |member: &ClusterNode, node: &ClusterNode| {
+        let is_known = member
+            .brokers()
+            .first()
+            .is_some_and(|broker| broker.image(|image| image.node(node.id).is_some()));
+        is_in_cluster(member) && is_known && scenario.can_communicate(member, node)
+    };
+    for node in outsiders.iter().filter(|node| node.is_serving()) {
+        let is_contacted = scenario
+            .nodes
+            .iter()
+            .any(|member| can_contact(member, node));
+        let topic = WorkloadTopic::Kept.random_spec(scenario, 1);
+        if let Ok(id) = operator::terminal(scenario, node).create_topic(topic).await {
+            scenario.sleep_ms(1000).await;
+            if is_contacted && client::is_writable(scenario, id).await {
+                scenario.record_violation(format!(
+                    "split: a second cluster of {initial_count} acknowledges records under the old names"
+                ));
+            }
+        }
+    }
+    // Dissolve any second cluster, so that the run continues with one.
+    for node in &outsiders {
+        inject_fault(scenario, node, Fault::LoseDisk);
+    }
+    outsiders.iter().for_each(|node| scenario.start(node));
+}
